@@ -31,7 +31,7 @@ type env struct {
 }
 
 func newEnv(ctx context.Context, o options, progress io.Writer) (*env, error) {
-	for _, tool := range []string{"redis-server", "redis-benchmark", "redis-cli"} {
+	for _, tool := range []string{devredis.Binary(), "redis-benchmark", "redis-cli"} {
 		if _, err := exec.LookPath(tool); err != nil {
 			return nil, fmt.Errorf("%s is not on PATH: install Debian's redis-server and redis-tools: %w", tool, err)
 		}
@@ -57,7 +57,7 @@ func (e *env) startRedis() error {
 	if err != nil {
 		return err
 	}
-	e.redis = exec.Command("redis-server", "--port", e.port, "--bind", "127.0.0.1", "--save", "", "--appendonly", "no",
+	e.redis = exec.Command(devredis.Binary(), "--port", e.port, "--bind", "127.0.0.1", "--save", "", "--appendonly", "no",
 		"--dir", e.dir, "--maxclients", "40000")
 	e.redis.SysProcAttr = devredis.DiesWithParent()
 	if err := e.redis.Start(); err != nil {

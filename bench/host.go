@@ -9,6 +9,8 @@ import (
 	"runtime/debug"
 	"strings"
 	"time"
+
+	"github.com/evtlog/evtlog/internal/devredis"
 )
 
 // Host describes the machine and the programs of a report.
@@ -35,7 +37,7 @@ func describeHost(ctx context.Context, e *env) Host {
 		Date: time.Now().UTC().Format(time.RFC3339), System: system(), CPU: cpuModel(), Cores: runtime.NumCPU(),
 		Go: runtime.Version(), Quick: e.quick, LoadBefore: load(), Revision: revision(ctx),
 	}
-	if out, err := exec.CommandContext(ctx, "redis-server", "--version").Output(); err == nil {
+	if out, err := exec.CommandContext(ctx, devredis.Binary(), "--version").Output(); err == nil {
 		h.Redis = field(string(out), "v=")
 	}
 	if program, err := e.peers(); err == nil {

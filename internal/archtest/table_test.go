@@ -86,7 +86,7 @@ var table = []row{
 	// Programs, and what only they and tests use.
 	{path: "internal/archtest"},
 	{path: "internal/freeport"},
-	{path: "internal/redistest", may: []string{"internal/freeport"}},
+	{path: "internal/redistest", may: []string{"internal/devredis", "internal/freeport"}},
 	{path: "internal/faultproxy"},
 	{path: "internal/browser", third: []string{"github.com/chromedp"}},
 	{path: "internal/screenshots", may: []string{"internal/browser"}},

@@ -1,5 +1,6 @@
 // Package redistest starts a real redis-server for a test: on a free port, with
-// its own directory, killed and removed at the end.
+// its own directory, killed and removed at the end. The variable EVTLOG_REDIS_SERVER
+// chooses another program, such as valkey-server.
 package redistest
 
 import (
@@ -17,6 +18,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/evtlog/evtlog/internal/devredis"
 	"github.com/evtlog/evtlog/internal/freeport"
 )
 
@@ -68,9 +70,9 @@ func startSentinel(t testing.TB) *Server {
 
 func start(t testing.TB, args func(s *Server, port string) []string) *Server {
 	t.Helper()
-	path, err := exec.LookPath("redis-server")
+	path, err := exec.LookPath(devredis.Binary())
 	if err != nil {
-		t.Fatalf("redis-server is not on PATH; run scripts/test.sh, which installs it: %v", err)
+		t.Fatalf("redistest: %v; scripts/test.sh installs redis-server, and EVTLOG_REDIS_SERVER chooses another program", err)
 	}
 	dir, err := os.MkdirTemp("", "evtlog-redis-")
 	if err != nil {
