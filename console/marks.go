@@ -49,6 +49,8 @@ func markOf(e evtlog.Event, streams []evtlog.StreamName) (Mark, bool) {
 		return Mark{e.Stream, "second writer", true}, true
 	case evtlog.Lost:
 		return Mark{e.Stream, "records lost", true}, true
+	case evtlog.GroupStartedAtEnd:
+		return Mark{e.Stream, e.Group + " started at the end", false}, true
 	case evtlog.GroupRecreated:
 		return Mark{e.Stream, e.Group + " made again", true}, true
 	case evtlog.DeadLettered:

@@ -47,6 +47,8 @@ func line(e evtlog.Event) (level slog.Level, msg string, attrs []any) {
 		return slog.LevelWarn, "handler failed", []any{"stream", e.Stream, "group", e.Group, "id", e.ID, "attempts", e.Attempts, "panicked", e.Panicked, "err", e.Err}
 	case evtlog.DeadLettered:
 		return slog.LevelError, "entry moved to the dead stream", []any{"stream", e.Stream, "group", e.Group, "entry", e.Entry, "attempts", e.Attempts, "reason", e.Reason}
+	case evtlog.GroupStartedAtEnd:
+		return slog.LevelWarn, "group was created at the end of the log; if it existed before, move it back with a seek", []any{"stream", e.Stream, "group", e.Group, "after", e.After}
 	case evtlog.GroupRecreated:
 		return slog.LevelWarn, "group had been deleted and was created again", []any{"stream", e.Stream, "group", e.Group, "at", e.At}
 	case evtlog.GroupRepositioned:

@@ -1,0 +1,80 @@
+package integration
+
+import (
+	"context"
+	"sync"
+	"testing"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/actors/streamconsumer"
+	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/redistest"
+	"github.com/evtlog/evtlog/redislog"
+	"github.com/evtlog/evtlog/runtime"
+)
+
+// reports keeps the events of one type.
+type reports[E evtlog.Event] struct {
+	mu   sync.Mutex
+	list []E
+}
+
+func (r *reports[E]) observe(e evtlog.Event) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if e, ok := e.(E); ok {
+		r.list = append(r.list, e)
+	}
+}
+
+func (r *reports[E]) all() []E {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.list
+}
+
+// startConsumer starts a runtime without an archive that has one member of the group g.
+func startConsumer(t *testing.T, srv *redistest.Server, c runtime.Consumer, observer evtlog.Observer) *runtime.Runtime {
+	t.Helper()
+	c.Stream, c.Group = streamName, "g"
+	if c.Handler == nil {
+		c.Handler = func(context.Context, evtlog.Delivery) error { return nil }
+	}
+	return start(t, runtime.Config{Redis: redislog.Config{URL: srv.URL()}, Consumers: []runtime.Consumer{c}, Observer: observer})
+}
+
+// appendAndSweep appends n records, archives and trims, and returns their ids.
+func appendAndSweep(t *testing.T, log *runtime.Log, n int, value string) (ids []evtid.ID) {
+	t.Helper()
+	for range n {
+		id, err := log.Append(testContext(t), evtlog.F("v", value))
+		if err != nil {
+			t.Fatal(err)
+		}
+		ids = append(ids, id)
+	}
+	if err := log.Sweep(testContext(t)); err != nil {
+		t.Fatal(err)
+	}
+	return ids
+}
+
+func TestGroupThatSkipsArchivedRecordsIsReported(t *testing.T) {
+	t.Parallel()
+	srv := redistest.Start(t)
+	var started reports[evtlog.GroupStartedAtEnd]
+	join := func() {
+		stop(t, startConsumer(t, srv, runtime.Consumer{Start: streamconsumer.FromNew}, started.observe))
+	}
+	join() // the log is empty
+	_, log := oneStream(t, srv, runtime.Stream{Archive: openVolume(t)})
+	ids := appendAndSweep(t, log, 20, "x")
+	srv.Do("FLUSHALL")
+	appendAndSweep(t, log, 0, "")
+	join()
+	join() // the group exists
+	want := evtlog.GroupStartedAtEnd{Stream: streamName, Group: "g", After: ids[19]}
+	if got := started.all(); len(got) != 1 || got[0] != want {
+		t.Errorf("events = %+v, want %+v", got, want)
+	}
+}
