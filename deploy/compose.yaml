@@ -3,7 +3,8 @@
 #   docker compose -f deploy/compose.yaml up --build
 #   curl -H 'Authorization: Bearer change-this-token' -d '{"event":"hello"}' http://127.0.0.1:4437/cm/feed
 #
-# The nodes talk in cleartext within the network of this file. See docs/deploy.md for TLS.
+# The nodes talk in cleartext, so every container of this file can act as a node.
+# In production use certificates: see docs/deploy.md.
 x-evtlog: &evtlog
   build: ..
   image: evtlog
@@ -16,6 +17,7 @@ x-archive: &archive
   <<: *evtlog
   environment:
     EVTLOG_ARCHIVE_TOKEN: change-this-archive-token
+    EVTLOG_ARCHIVE_ADMIN_TOKEN: change-this-admin-token # the server does not get this one
 
 services:
   redis:

@@ -80,8 +80,11 @@ func carries(authorization, token string) bool {
 }
 
 // isNode reports whether the certificate is a node's: the nodes' CA signed it,
-// for use by a server. That of a client is of another CA, or for clients only.
+// and it names the usage serverAuth. Verify alone accepts one that names no usage, or "any".
 func isNode(conn *tls.ConnectionState, nodes *x509.CertPool) bool {
+	if !slices.Contains(conn.PeerCertificates[0].ExtKeyUsage, x509.ExtKeyUsageServerAuth) {
+		return false
+	}
 	between := x509.NewCertPool()
 	for _, c := range conn.PeerCertificates[1:] {
 		between.AddCert(c)
@@ -112,7 +115,7 @@ func loadCredentials(files api.TLS) (credentials, error) {
 	}
 	leaf := cert.Current().Leaf
 	for _, usage := range []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth} {
-		if !slices.Contains(leaf.ExtKeyUsage, usage) && !slices.Contains(leaf.ExtKeyUsage, x509.ExtKeyUsageAny) {
+		if !slices.Contains(leaf.ExtKeyUsage, usage) {
 			return credentials{}, fmt.Errorf("replica: %w: certificate %s must be for server and for client authentication: a node is both", api.ErrBadRequest, files.Cert)
 		}
 	}

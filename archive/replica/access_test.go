@@ -69,6 +69,8 @@ func TestAccess(t *testing.T) {
 		{"a client with the admin token", who.game, "adm1n", probes | reads | appends | admin},
 		{"a client with a node's name and both usages", who.gameWithBothUsages, "", probes | reads},
 		{"a client that the nodes' CA signed", who.nodeOnlyByName, "", probes | reads},
+		{"a certificate of the nodes' CA without a usage", who.nodes.sign("none"), "", probes | reads},
+		{"a certificate of the nodes' CA for any usage", who.nodes.sign("any", x509.ExtKeyUsageAny), "", probes | reads},
 		{"a node", who.node, "", probes | reads | peer},
 		{"a certificate of a foreign CA", who.stranger, "adm1n", nothing},
 	} {

@@ -23,11 +23,11 @@ func kindOf(err error) string {
 		return "removed"
 	case errors.Is(err, archive.ErrCorrupt):
 		return "corrupt"
-	case errors.Is(err, errStalled):
+	case errors.Is(err, errStalled), errors.Is(err, errTransferHangs):
 		return "stalled"
 	case errors.Is(err, errSpace), errors.Is(err, volume.ErrFull):
 		return "disk"
-	case errors.Is(err, errPort):
+	case errors.Is(err, errPort), errors.Is(err, errUnreachable):
 		return "port"
 	}
 	return "failed"

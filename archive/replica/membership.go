@@ -128,3 +128,38 @@ func checkRemove(servers []raft.Server, leaving raft.Server, force bool) error {
 	}
 	return nil
 }
+
+// successors returns the voter that id names, or with "" all voters but the leader. It returns
+// at least one, or an error that wraps api.ErrMembership.
+func successors(servers []raft.Server, leader, id string) (voters []raft.Server, err error) {
+	if id != "" {
+		to, err := findMember(servers, id)
+		if err == nil && to.Suffrage != raft.Voter {
+			err = fmt.Errorf("replica: %w: %s has no vote", api.ErrMembership, to.ID)
+		}
+		return []raft.Server{to}, err
+	}
+	for _, s := range servers {
+		if s.Suffrage == raft.Voter && string(s.ID) != leader {
+			voters = append(voters, s)
+		}
+	}
+	if len(voters) == 0 {
+		return nil, fmt.Errorf("replica: %w: %s is the only voter; add a node first", api.ErrMembership, leader)
+	}
+	return voters, nil
+}
+
+// checkSuccessor returns an error if the status of a voter shows that it cannot take over the
+// leadership at once.
+func checkSuccessor(s raft.Server, st api.Status, committed uint64) error {
+	switch {
+	case st.Member != string(s.ID):
+		return fmt.Errorf("%s does not run at %s", s.ID, hostOf(s.Address))
+	case st.LastContactMS < 0 || st.LastContactMS > electionTimeout.Milliseconds():
+		return fmt.Errorf("%s gets no heartbeats from the leader", s.ID)
+	case !caughtUp(st, committed):
+		return fmt.Errorf("%s has applied only %d of %d entries", s.ID, st.Applied, committed)
+	}
+	return nil
+}

@@ -196,6 +196,9 @@ func (s service) Join(ctx context.Context, req *connect.Request[pb.JoinRequest])
 	if err != nil {
 		return reply[pb.JoinResponse](nil, err)
 	}
+	if req.Msg.GetMember() != m.id {
+		m.called.Store(true)
+	}
 	done, err := s.admit(ctx, m, req.Msg)
 	return reply(&pb.JoinResponse{Done: done}, err)
 }

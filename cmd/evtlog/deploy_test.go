@@ -247,6 +247,32 @@ func TestManifests(t *testing.T) {
 	}
 }
 
+// The server faces the internet, so it can neither act as a node nor change the members.
+func TestDeployedServerIsOnlyAClient(t *testing.T) {
+	read := func(name string) string {
+		text, err := os.ReadFile("../../deploy/" + name)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return string(text)
+	}
+	const admin = "EVTLOG_ARCHIVE_ADMIN_TOKEN"
+	for _, secret := range []string{admin, "evtlog-archive-admin", "evtlog-archive-tls"} {
+		if !strings.Contains(read("kubernetes/archive.yaml"), secret) || strings.Contains(read("kubernetes/serve.yaml"), secret) {
+			t.Errorf("kubernetes: the nodes must have %s, and the server must not", secret)
+		}
+	}
+	var file compose
+	if err := yaml.Unmarshal([]byte(read("compose.yaml")), &file); err != nil {
+		t.Fatal(err)
+	}
+	for name, service := range file.Services {
+		if has := service.Environment[admin] != ""; has != strings.HasPrefix(name, "archive-") {
+			t.Errorf("compose: %s has the admin token: %t", name, has)
+		}
+	}
+}
+
 func checkContainer(t *testing.T, m manifest, c container) {
 	t.Helper()
 	ports, volumes := map[string]bool{}, map[string]bool{}

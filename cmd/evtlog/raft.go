@@ -128,7 +128,7 @@ func (a *app) transferCommand() *cobra.Command {
 		}
 		return a.show(map[string]string{"leader": api.Name(leader)}, [][2]string{{"leader", api.Name(leader)}})
 	})
-	cmd.Flags().StringVar(&node, "to", "", "name or member id of the new leader (default: the node with the most entries)")
+	cmd.Flags().StringVar(&node, "to", "", "name or member id of the new leader (default: any node that is up to date)")
 	return cmd
 }
 

@@ -1,5 +1,7 @@
 # An archive of three nodes. The certificates come from the Secret evtlog-archive-tls:
-# see "Certificates" in docs/deploy.md.
+# see "Certificates" in docs/deploy.md. Only the nodes and their operator get the admin token:
+#
+#   kubectl create secret generic evtlog-archive-admin --from-literal=token=$(openssl rand -hex 16)
 apiVersion: v1
 kind: Service
 metadata:
@@ -65,6 +67,8 @@ spec:
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             - name: EVTLOG_ARCHIVE_TOKEN
               valueFrom: {secretKeyRef: {name: evtlog, key: archive-token}}
+            - name: EVTLOG_ARCHIVE_ADMIN_TOKEN
+              valueFrom: {secretKeyRef: {name: evtlog-archive-admin, key: token}}
           ports:
             - {name: archive, containerPort: 7461}
           livenessProbe:

@@ -89,6 +89,12 @@ func TestCertificates(t *testing.T) {
 	if _, err := (api.TLS{Cert: in("tls.crt"), Key: in("tls.key"), CA: in("ca.crt")}).Client(); err != nil {
 		t.Error(err)
 	}
+	for purpose, allowed := range map[string]bool{"sslclient": true, "sslserver": false} {
+		out, err := exec.CommandContext(t.Context(), "openssl", "verify", "-CAfile", in("ca.crt"), "-purpose", purpose, in("client.crt")).CombinedOutput()
+		if (err == nil) != allowed {
+			t.Errorf("the client's certificate as %s: %v\n%s", purpose, err, out)
+		}
+	}
 	if out, err := exec.CommandContext(t.Context(), "openssl", "verify", "-CAfile", in("ca.crt"), "-verify_hostname", "evtlog-archive-1.evtlog-archive", in("tls.crt")).CombinedOutput(); err != nil {
 		t.Errorf("%v\n%s", err, out)
 	}

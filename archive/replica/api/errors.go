@@ -33,8 +33,8 @@ var (
 	// ErrRemoved means that the node was removed from the cluster. To add it
 	// again, delete its directory and start it.
 	ErrRemoved = errors.New("node was removed from the cluster")
-	// ErrMembership means that a change of members was refused. The message says
-	// why, and what to do instead.
+	// ErrMembership means that a change of the members or of the leader was refused. The
+	// message says why, and what to do instead.
 	ErrMembership = errors.New("membership change refused")
 )
 

@@ -1,0 +1,134 @@
+package replica
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/evtlog/evtlog/archive/replica/api"
+)
+
+var (
+	errTransferHangs = errors.New("a transfer of the leadership does not end and blocks all appends; raft is restarted")
+	errUnreachable   = errors.New("the other nodes follow this leader, but their calls do not reach its port; it gives up the leadership")
+)
+
+// transfer transfers the leadership to a voter, or with "" to any voter that is up to date,
+// and returns the id of the new leader. If the transfer fails, the error wraps
+// api.ErrMembership, so clients do not repeat it: each attempt holds up appends.
+func (m *member) transfer(ctx context.Context, id string) (string, error) {
+	candidates, err := successors(m.servers(), m.id, id)
+	if err != nil {
+		return "", err
+	}
+	if string(candidates[0].ID) == m.id {
+		return m.id, nil
+	}
+	to, err := m.firstReady(ctx, candidates)
+	if err == nil {
+		err = m.transferTo(ctx, to)
+	}
+	switch {
+	case errors.Is(err, raft.ErrNotLeader):
+		return "", &api.NotLeaderError{}
+	case err != nil:
+		return "", fmt.Errorf("replica: transfer the leadership of %s: %w: %w; check the status of the nodes", m.id, api.ErrMembership, err)
+	}
+	for sleep(ctx, 5*time.Millisecond) {
+		if lead := m.notLeader(); lead != nil && lead.LeaderID != "" {
+			return lead.LeaderID, nil
+		}
+	}
+	return "", fmt.Errorf("replica: transfer: no new leader yet: %w", ctx.Err())
+}
+
+// firstReady asks all candidates for their status, and returns the first that can take over.
+func (m *member) firstReady(ctx context.Context, candidates []raft.Server) (_ raft.Server, err error) {
+	ctx, cancel := context.WithTimeout(ctx, 2*electionTimeout)
+	defer cancel()
+	committed := m.raft.CommitIndex()
+	ready, failed := make(chan raft.Server, len(candidates)), make(chan error, len(candidates))
+	for _, s := range candidates {
+		go func() {
+			st, err := m.n.server.status(ctx, hostOf(s.Address))
+			if err == nil {
+				err = checkSuccessor(s, st, committed)
+			}
+			if err != nil {
+				failed <- err
+				return
+			}
+			ready <- s
+		}()
+	}
+	for range candidates {
+		select {
+		case s := <-ready:
+			return s, nil
+		case why := <-failed:
+			err = errors.Join(err, why)
+		}
+	}
+	return raft.Server{}, err
+}
+
+func (m *member) transferTo(ctx context.Context, to raft.Server) error {
+	defer m.transfers.Add(1)
+	return await(ctx, func() raft.Future { return m.raft.LeadershipTransferToServer(to.ID, to.Address) })
+}
+
+// handOver transfers the leadership, so that the cluster has no leader for milliseconds, and
+// not for a timeout.
+func (m *member) handOver(ctx context.Context) {
+	if !m.leadsOthers() {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, 2*electionTimeout)
+	defer cancel()
+	if _, err := m.transfer(ctx, ""); err != nil && m.leadsOthers() {
+		m.n.cfg.Logger.Warn("the leadership could not be handed over", "node", m.n.cfg.Name, "error", err)
+	}
+}
+
+// leadsOthers reports whether m is the leader of a cluster with more than one voter.
+func (m *member) leadsOthers() bool {
+	_, err := successors(m.servers(), m.id, "")
+	return err == nil && m.raft.State() == raft.Leader
+}
+
+// watchTransfers ends the member if a transfer does not end. raft 1.7.3 can wait for ever for
+// a target that fell silent. It then rejects every entry, in later terms too.
+func (m *member) watchTransfers() {
+	since, ended := time.Now(), uint64(0)
+	for sleep(m.ctx, watchEvery) {
+		var err error
+		if made := m.transfers.Load(); made != ended {
+			if err = await(m.ctx, func() raft.Future { return m.raft.Barrier(enqueueTimeout) }); err == nil {
+				ended = made
+			}
+		}
+		if !errors.Is(err, raft.ErrLeadershipTransferInProgress) {
+			since = time.Now()
+		} else if time.Since(since) > m.n.cfg.stallLimit {
+			m.end(fmt.Errorf("replica: node %s: %w", m.n.cfg.Name, errTransferHangs))
+		}
+	}
+}
+
+// watchPort hands the leadership over if the calls of keepMembership stop arriving. A leader
+// dials its followers, so no election replaces one whose own port cannot be reached.
+func (m *member) watchPort() {
+	since := time.Now()
+	for sleep(m.ctx, watchEvery) {
+		if m.called.Swap(false) || !m.leadsOthers() {
+			since = time.Now()
+		} else if time.Since(since) > m.n.cfg.unreachableLimit {
+			m.n.alarm(fmt.Errorf("replica: node %s at %s: %w", m.n.cfg.Name, m.n.address, errUnreachable))
+			m.handOver(m.ctx)
+			since = time.Now()
+		}
+	}
+}

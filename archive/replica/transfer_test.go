@@ -1,0 +1,107 @@
+package replica
+
+import (
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/evtlog/evtlog/archive/replica/api"
+	"github.com/evtlog/evtlog/internal/faultproxy"
+	"github.com/evtlog/evtlog/internal/redistest"
+)
+
+// proxiedCluster starts three nodes, each behind a proxy. The leader is the first.
+func proxiedCluster(t *testing.T, cfg Config) (nodes []*Node, proxies []*faultproxy.Proxy) {
+	t.Helper()
+	for _, name := range []string{"a", "b", "c"} {
+		cfg.Name, cfg.Bootstrap, cfg.Listen = name, name == "a", redistest.FreeAddr(t)
+		proxy := faultproxy.StartRaw(t, cfg.Listen)
+		cfg.Advertise = proxy.Addr
+		nodes, proxies = append(nodes, startNode(t, cfg)), append(proxies, proxy)
+		cfg.Peers = []string{nodes[0].Address()}
+		t.Cleanup(proxy.Close)
+	}
+	awaitVoters(t, nodes, 3)
+	write(t, nodes[0], 1, 10)
+	if _, err := nodes[0].server.client.Transfer(t.Context(), "a"); err != nil {
+		t.Fatal(err)
+	}
+	return nodes, proxies
+}
+
+func hasAlarm(n *Node, alarm error) bool {
+	return strings.Contains(strings.Join(n.alarms(), "\n"), alarm.Error())
+}
+
+// raft's pipeline can block for ever after a follower has rejected a request (hashicorp/raft 612).
+func TestReplicationIsNotPipelined(t *testing.T) {
+	t.Parallel()
+	n := startNode(t, Config{Name: "a", Bootstrap: true})
+	m := n.current.Load()
+	if _, err := m.trans.AppendEntriesPipeline(raft.ServerID(m.id), n.memberAddress()); !errors.Is(err, raft.ErrPipelineReplicationNotSupported) {
+		t.Errorf("raft can open a pipeline: %v", err)
+	}
+}
+
+func TestTransferRejectsASilentTarget(t *testing.T) {
+	t.Parallel()
+	nodes, proxies := proxiedCluster(t, Config{})
+	proxies[1].Silence(true)
+	if _, err := nodes[0].server.client.Transfer(t.Context(), "b"); !errors.Is(err, api.ErrMembership) {
+		t.Fatalf("transfer to a silent node: %v", err)
+	}
+	if id, err := nodes[0].server.client.Transfer(t.Context(), ""); err != nil || api.Name(id) != "c" {
+		t.Errorf("%q leads, want the node that replies: %v", id, err)
+	}
+}
+
+// The target falls silent after it was checked.
+func TestHangingTransferRestartsRaft(t *testing.T) {
+	t.Parallel()
+	nodes, proxies := proxiedCluster(t, Config{stallLimit: time.Second})
+	m := nodes[0].current.Load()
+	target, err := findMember(m.servers(), "b")
+	if err != nil {
+		t.Fatal(err)
+	}
+	proxies[1].Silence(true)
+	write(t, nodes[0], 11, 20)
+	until(t, "a transfer that hangs", func() bool {
+		return errors.Is(m.transferTo(t.Context(), target), raft.ErrLeadershipTransferInProgress)
+	})
+	until(t, "the alarm", func() bool { return hasAlarm(nodes[0], errTransferHangs) })
+	proxies[1].Heal()
+	write(t, nodes[0], 21, 30)
+	wantLevel(t, nodes, 30)
+}
+
+func TestUnreachableLeaderStepsDown(t *testing.T) {
+	t.Parallel()
+	nodes, proxies := proxiedCluster(t, Config{unreachableLimit: 2 * confirmEvery})
+	proxies[0].Refuse(true)
+	proxies[0].CutAll()
+	write(t, nodes[1], 11, 20)
+	if !hasAlarm(nodes[0], errUnreachable) {
+		t.Errorf("alarms: %q", nodes[0].alarms())
+	}
+}
+
+func TestCheckSuccessor(t *testing.T) {
+	for name, c := range map[string]struct {
+		status api.Status
+		ok     bool
+	}{
+		"up to date":            {api.Status{Member: "b-1", Applied: 990}, true},
+		"another member":        {api.Status{Member: "b-2", Applied: 990}, false},
+		"far behind":            {api.Status{Member: "b-1", Applied: 10}, false},
+		"raft has fallen quiet": {api.Status{Member: "b-1", Applied: 990, LastContactMS: 1000}, false},
+		"raft has never come":   {api.Status{Member: "b-1", Applied: 990, LastContactMS: -1}, false},
+	} {
+		if err := checkSuccessor(raft.Server{ID: "b-1"}, c.status, 1000); (err == nil) != c.ok {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+}
