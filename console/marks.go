@@ -48,6 +48,9 @@ func markOf(e evtlog.Event, streams []evtlog.StreamName) (Mark, bool) {
 	case evtlog.SecondWriter:
 		return Mark{e.Stream, "second writer", true}, true
 	case evtlog.Lost:
+		if e.Uncertain {
+			return Mark{e.Stream, "records may be lost", true}, true
+		}
 		return Mark{e.Stream, "records lost", true}, true
 	case evtlog.GroupStartedAtEnd:
 		return Mark{e.Stream, e.Group + " started at the end", false}, true

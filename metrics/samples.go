@@ -59,7 +59,7 @@ var (
 	archiveAppends  = runtimeMetrics.define(counter, "archive_folds_total", "Runs of records that were archived.", "stream")
 	archivedRecords = runtimeMetrics.define(counter, "archive_folded_records_total", "Records that were archived.", "stream")
 	trimmed         = runtimeMetrics.define(counter, "trimmed_total", "Records that were trimmed from the live stream.", "stream")
-	lost            = runtimeMetrics.define(counter, "lost_ranges_total", "Ranges of records that a group, or everybody (no group), can no longer read.", "stream", "group")
+	lost            = runtimeMetrics.define(counter, "lost_ranges_total", "Ranges of records that are lost, or may be, for a group or for all readers (no group).", "stream", "group")
 
 	components   = runtimeMetrics.define(gauge, "components", "Components of the runtime by state.", "state")
 	restarts     = runtimeMetrics.define(counter, "actor_restarts_total", "Restarts of components by role.", "actor")

@@ -36,9 +36,12 @@ func line(e evtlog.Event) (level slog.Level, msg string, attrs []any) {
 	case evtlog.Trimmed:
 		return slog.LevelDebug, "trimmed", []any{"stream", e.Stream, "through", e.Through, "removed", e.Removed}
 	case evtlog.Lost:
-		return slog.LevelError, "records lost", []any{"stream", e.Stream, "group", e.Group, "after", e.After, "to", e.To, "reason", e.Reason}
+		if msg = "records lost"; e.Uncertain {
+			msg = "records may be lost"
+		}
+		return slog.LevelError, msg, []any{"stream", e.Stream, "group", e.Group, "after", e.After, "to", e.To, "reason", e.Reason}
 	case evtlog.Rewound:
-		return slog.LevelWarn, "redis came back without archived records, groups get them again", []any{"stream", e.Stream, "after", e.After, "to", e.To}
+		return slog.LevelWarn, "redis may lack archived records, groups get them from the archive", []any{"stream", e.Stream, "after", e.After, "to", e.To}
 	case evtlog.Drained:
 		return slog.LevelInfo, "own pending entries drained", []any{"stream", e.Stream, "group", e.Group, "consumer", e.Consumer, "entries", e.Entries}
 	case evtlog.Reclaimed:

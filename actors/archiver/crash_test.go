@@ -47,6 +47,14 @@ func (l steppedLog) TrimThrough(ctx context.Context, through, archived evtid.ID)
 	return stepped(l, func() (redislog.TrimResult, error) { return l.Log.TrimThrough(ctx, through, archived) })
 }
 
+func (l steppedLog) Groups(ctx context.Context) ([]redislog.GroupInfo, error) {
+	return stepped(l, func() ([]redislog.GroupInfo, error) { return l.Log.Groups(ctx) })
+}
+
+func (l steppedLog) Head(ctx context.Context) (redislog.StreamHead, error) {
+	return stepped(l, func() (redislog.StreamHead, error) { return l.Log.Head(ctx) })
+}
+
 // At each step in turn the process dies, or the one command fails, while records are appended.
 // The next process finds everything, archives it once and trims to the policy.
 func TestFaultAtEachStep(t *testing.T) {

@@ -1,0 +1,45 @@
+package archiver
+
+import (
+	"maps"
+
+	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/redislog"
+)
+
+// unexplained returns the ids up to the watermark w that are below the oldest live record, and
+// that no trim of evtlog explains. If the archive has one of them, another program has removed it.
+func unexplained(h redislog.StreamHead, w evtid.ID) redislog.Span {
+	span := redislog.Span{After: h.Trimmed, To: w}
+	if h.Checkpoint.Trimmed.Less(h.Rewound) {
+		span.After = h.Checkpoint.Trimmed // a loss has raised the trim mark since
+	}
+	if !h.Oldest.IsZero() {
+		span.To = evtid.Earlier(w, h.Oldest.Prev())
+	}
+	return span
+}
+
+// nextCheckpoint returns the checkpoint after a check. groups were read before h. removed is the
+// newest archived record that another program has removed, or the zero ID. rewound is true if a
+// group has to go back for it.
+func nextCheckpoint(h redislog.StreamHead, groups []redislog.GroupInfo, removed, w evtid.ID) (next redislog.Checkpoint, rewound bool) {
+	next = redislog.Checkpoint{Trimmed: evtid.Later(h.Trimmed, removed), Groups: map[string]evtid.ID{}}
+	if !h.Oldest.IsZero() {
+		next.Oldest = h.Oldest.Entry()
+	}
+	for _, g := range groups {
+		switch {
+		case g.Late: // its late stream has its position
+		case g.HasLate && h.Checkpoint.Groups[g.Name].Less(removed):
+			rewound = true
+		case !g.LastDelivered.IsZero():
+			next.Groups[g.Name] = evtid.Earlier(g.LastDelivered, w) // the check says nothing about newer records
+		}
+	}
+	return next, rewound
+}
+
+func sameCheckpoint(a, b redislog.Checkpoint) bool {
+	return a.Trimmed == b.Trimmed && a.Oldest == b.Oldest && maps.Equal(a.Groups, b.Groups)
+}

@@ -1,0 +1,191 @@
+package archiver
+
+import (
+	"context"
+	"net"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/actors/internal/latefill"
+	"github.com/evtlog/evtlog/archive"
+	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/faultproxy"
+	"github.com/evtlog/evtlog/internal/redistest"
+	"github.com/evtlog/evtlog/redislog"
+)
+
+// reading is a group that counts how often it gets each record.
+type reading struct {
+	*world
+	name string
+	got  map[evtid.ID]int
+}
+
+func (w *world) must(err error) {
+	w.t.Helper()
+	if err != nil {
+		w.t.Fatal(err)
+	}
+}
+
+func (w *world) newReading(name string) reading {
+	_, err := w.log.CreateGroup(w.t.Context(), name, redislog.Head())
+	w.must(err)
+	return reading{w, name, map[evtid.ID]int{}}
+}
+
+// read acknowledges up to n records, and returns their number.
+func (g reading) read(n int) int {
+	r, err := g.log.NewGroupReader(g.t.Context(), g.name, "m")
+	g.must(err)
+	defer r.Close()
+	entries, err := r.ReadNew(n, 0)
+	g.must(err)
+	for _, e := range entries {
+		g.got[e.ID]++
+		r.Ack(e.ID)
+	}
+	g.must(r.FlushAcks())
+	return len(entries)
+}
+
+// missed reads to the end, and returns how many archived records the group did not get.
+func (g reading) missed() int {
+	filler := latefill.Filler{Log: g.log, Stream: feed, Archive: g.arch, Lost: func(l evtlog.Lost) { g.observe(l) }}
+	for more := true; more; {
+		_, progress, err := filler.Pass(g.t.Context())
+		g.must(err)
+		more = g.read(1000) > 0 || progress
+	}
+	return len(slices.DeleteFunc(g.archived(), func(id evtid.ID) bool { return g.got[id] > 0 }))
+}
+
+// sweepOnce makes one pass as a process that starts and ends.
+func (w *world) sweepOnce(cfg Config, log Log) {
+	w.t.Helper()
+	a := w.archiver(cfg, log)
+	w.must(a.Sweep(w.t.Context()))
+	a.lease.Release(w.t.Context())
+}
+
+// Another program trims at each step of a pass in turn. One group passes the hole at once, and one
+// is stopped.
+func TestForeignTrimAtEachStep(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	for _, cfg := range []Config{{}, {Keep: evtlog.KeepLast(3)}} {
+		for _, keep := range []string{"0", "5", "15"} {
+			for at, steps := 0, 1; at < steps; at++ {
+				w.reset()
+				running, stopped := w.newReading("running"), w.newReading("stopped")
+				w.append(30)
+				running.read(10)
+				w.sweepOnce(Config{}, nil)
+				w.append(10)
+				steps = 0
+				w.sweepOnce(cfg, steppedLog{w.log, func() error {
+					if steps++; steps-1 == at {
+						w.server.Do("XTRIM", feed.Key(), "MAXLEN", keep)
+						running.read(1000)
+					}
+					return nil
+				}})
+				w.sweepOnce(cfg, nil)
+				if r, s := running.missed(), stopped.missed(); r+s > 0 || running.got[id(10)] != 1 {
+					t.Errorf("%+v, MAXLEN %s at step %d: the groups missed %d and %d records; record 10 came %d times", cfg.Keep, keep, at, r, s, running.got[id(10)])
+				}
+			}
+		}
+	}
+}
+
+// An operator trims while no process runs. A group that had finished must not get its history again.
+func TestForeignTrimSparesAGroupThatHadReadIt(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	g := w.newReading("g")
+	w.server.Do("XGROUP", "CREATE", feed.Key(), "foreign", "0")
+	w.append(500)
+	g.read(500)
+	w.sweepOnce(Config{}, nil)
+	w.server.Do("XTRIM", feed.Key(), "MAXLEN", "100")
+	w.server.Do("CONFIG", "SET", "maxmemory", "1")
+	w.sweepOnce(Config{}, nil)
+	w.sweepOnce(Config{}, nil)
+	w.server.Do("CONFIG", "SET", "maxmemory", "0")
+	if g.missed() > 0 || g.got[id(1)] != 1 || g.got[id(500)] != 1 || len(events[evtlog.Rewound](w)) > 0 {
+		t.Errorf("the group was moved back: %+v", w.events)
+	}
+	if lost := events[evtlog.Lost](w); len(lost) != 1 || lost[0].Group != "foreign" || lost[0].To != id(400) || !lost[0].Uncertain {
+		t.Errorf("reported %+v; want that the foreign group may have missed 400", lost)
+	}
+	if n := w.newReading("new").missed(); n > 0 {
+		t.Errorf("a new group missed %d records", n)
+	}
+}
+
+// afterAppend is an archive that calls a function between storing records and its reply.
+type afterAppend struct {
+	archive.Archive
+	then func()
+}
+
+func (a afterAppend) Append(ctx context.Context, stream evtlog.StreamName, prev evtid.ID, records []evtlog.Record) (evtid.ID, error) {
+	defer a.then()
+	return a.Archive.Append(ctx, stream, prev, records)
+}
+
+// A replica that lacks a run becomes the primary while the archive stores that run.
+func TestFailoverBeforeTheWatermarkIsPublished(t *testing.T) {
+	t.Parallel()
+	for name, args := range map[string][]string{"with INFO": nil, "without INFO": {"--rename-command", "INFO", ""}} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			w := &world{t: t, server: redistest.Start(t, append(args, "--repl-diskless-sync-delay", "0")...)}
+			replica, proxy := redistest.Start(t, args...), faultproxy.Start(t, w.server.Addr)
+			client, err := redislog.Open(t.Context(), redislog.Config{URL: proxy.URL()})
+			w.must(err)
+			defer client.Close()
+			w.log = client.Log(feed)
+			w.reset()
+			g := w.newReading("g")
+			w.append(5)
+			w.sweepOnce(Config{}, nil)
+
+			host, port, _ := net.SplitHostPort(w.server.Addr)
+			replica.Do("REPLICAOF", host, port)
+			for tick := time.Tick(10 * time.Millisecond); strings.TrimPrefix(replica.Do("XLEN", feed.Key()), ":") != "5"; {
+				<-tick
+			}
+			replica.Do("REPLICAOF", "NO", "ONE")
+			w.append(20)
+			a := w.archiver(Config{}, nil)
+			a.arch = afterAppend{w.arch, func() {
+				proxy.Retarget(replica.Addr)
+				proxy.CutAll()
+			}}
+			_ = a.Sweep(t.Context()) // it may fail with the cut connection
+			a.arch = w.arch
+			w.append(5)
+			w.must(a.Sweep(t.Context()))
+			if n := g.missed(); n > 0 || len(w.archived()) != 30 {
+				t.Errorf("the group missed %d of %d archived records", n, len(w.archived()))
+			}
+		})
+	}
+}
+
+func TestNotArchived(t *testing.T) {
+	var live []evtlog.Record
+	for _, n := range []int{1, 2, 3, 4, 6, 7} {
+		live = append(live, evtlog.Record{ID: id(n)})
+	}
+	got := notArchived(live, []evtid.ID{id(3), id(5)})
+	want := []redislog.Span{{After: id(1).Prev(), To: id(2)}, {After: id(4).Prev(), To: id(4)}, {After: id(6).Prev(), To: id(7)}}
+	if !slices.Equal(got, want) {
+		t.Errorf("%v, want %v", got, want)
+	}
+}

@@ -1,0 +1,82 @@
+package redislog
+
+import (
+	"context"
+	"encoding/json"
+
+	"github.com/gomodule/redigo/redis"
+
+	"github.com/evtlog/evtlog/evtid"
+)
+
+// Checkpoint describes an archived stream at a moment when no other program had removed records
+// from it. After a foreign trim it says how far back each group has to go. It is stored in Redis,
+// so it outlives the process, and goes back in time with the stream.
+type Checkpoint struct {
+	// Trimmed is the trim mark: groups get the records up to it from the archive.
+	Trimmed evtid.ID `json:"trimmed,omitzero"`
+	// Oldest is the entry id of the oldest live record, "" for an empty stream.
+	// [Log.TrimThrough] removes nothing if another program has removed that record: the trim would
+	// hide the hole.
+	Oldest string `json:"oldest"`
+	// Groups has, by name, a position up to which the group has missed nothing. For other groups
+	// that position is Trimmed.
+	Groups map[string]evtid.ID `json:"groups,omitempty"`
+}
+
+// StreamHead is the old end of a stream.
+type StreamHead struct {
+	// Oldest is the oldest live record, the zero ID for an empty stream.
+	Oldest evtid.ID
+	// Trimmed and Rewound are the results of [Log.Trimmed] and [Log.Rewound].
+	Trimmed, Rewound evtid.ID
+	// Checkpoint is the last one that was saved, or the zero value.
+	Checkpoint Checkpoint
+}
+
+// Head reads the old end of the stream. The marks are read after the oldest record, so they cover
+// each trim by evtlog that Oldest shows.
+func (l *Log) Head(ctx context.Context) (h StreamHead, err error) {
+	oldest, _, err := l.Page(ctx, evtid.ID{}, evtid.Max, 1)
+	if err != nil {
+		return h, err
+	}
+	if len(oldest) > 0 {
+		h.Oldest = oldest[0].ID
+	}
+	if h.Trimmed, err = l.Trimmed(ctx); err != nil {
+		return h, err
+	}
+	if h.Rewound, err = l.Rewound(ctx); err != nil {
+		return h, err
+	}
+	err = l.ask(ctx, "checkpoint", command{"GET", l.stream.Checkpoint()}, func(reply any) error {
+		if text, _ := redis.Bytes(reply, nil); json.Unmarshal(text, &h.Checkpoint) != nil {
+			h.Checkpoint = Checkpoint{} // safe: groups go back further
+		}
+		return nil
+	})
+	return h, err
+}
+
+// SaveCheckpoint replaces the checkpoint, also at the server's memory limit. It does nothing
+// unless w is the published watermark.
+func (l *Log) SaveCheckpoint(ctx context.Context, c Checkpoint, w evtid.ID) error {
+	text, err := json.Marshal(c)
+	if err != nil {
+		return err
+	}
+	keys := []string{l.stream.Key(), l.stream.Archived(), l.stream.Checkpoint()}
+	return l.ask(ctx, "save checkpoint", eval(checkpointScript, keys, textOf(w), string(text)), nil)
+}
+
+// AdoptTrim lets the groups read a span from the archive that another program has trimmed. Each
+// group goes back to its position in c. skipped are the groups that only other programs use, and
+// that may have missed records. AdoptTrim does nothing unless w is the published watermark.
+func (l *Log) AdoptTrim(ctx context.Context, span Span, w evtid.ID, c Checkpoint) (skipped []string, err error) {
+	err = l.with(ctx, "adopt trim", func(s *session) (err error) {
+		skipped, err = l.rewind(s, span, w.String(), w, c.Groups)
+		return err
+	})
+	return skipped, err
+}
