@@ -1,110 +1,174 @@
 package evtlog_test
 
 import (
+	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
+	"math/big"
 	"reflect"
-	"slices"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/evtlog/evtlog"
 )
 
-type place struct {
-	Room string `evtlog:"room"`
-}
+func recordOf(fields ...evtlog.Field) evtlog.Record { return evtlog.Record{Fields: fields} }
 
-type everything struct {
-	place
-	Text     string        `evtlog:"text"`
-	Bytes    []byte        `evtlog:"bytes"`
-	Yes      bool          `evtlog:"yes"`
-	Small    int8          `evtlog:"small"`
-	Big      uint64        `evtlog:"big"`
-	Share    float32       `evtlog:"share"`
-	At       time.Time     `evtlog:"at"`
-	For      time.Duration `evtlog:"for"`
-	Optional *int          `evtlog:"optional"`
-	Zero     string        `evtlog:"zero,omitempty"`
-	Tags     []string      `evtlog:"tags"`
-	Left     string        `evtlog:"-"`
-	Plain    string
-}
+func TestUnmarshalReturnsWhatMarshalTook(t *testing.T) {
+	type customer struct {
+		ID   uint64   `json:"id"`
+		Tags []string `json:"tags"`
+	}
+	at := time.Date(2026, 12, 17, 1, 2, 3, 4, time.UTC)
+	for want, in := range map[string]any{
+		`{"C":{"id":18446744073709551615,"tags":null}}`: struct{ C customer }{customer{ID: 1<<64 - 1}},
 
-func TestMarshalRoundTrip(t *testing.T) {
-	three := 3
-	in := everything{
-		place: place{"r1"}, Text: "a\x00é", Bytes: []byte{0xff, 0}, Yes: true, Small: -128, Big: 1<<64 - 1, Share: 0.1,
-		At: time.Date(2026, 12, 17, 1, 2, 3, 4, time.UTC), For: time.Second, Optional: &three, Tags: []string{"x", "y"}, Plain: "p",
-	}
-	fields, err := evtlog.Marshal(&in)
-	if err != nil {
-		t.Fatal(err)
-	}
-	want := []evtlog.Field{
-		{"room", "r1"}, {"text", "a\x00é"}, {"bytes", "\xff\x00"}, {"yes", "true"}, {"small", "-128"}, {"big", "18446744073709551615"},
-		{"share", "0.1"}, {"at", "2026-12-17T01:02:03.000000004Z"}, {"for", "1000000000"}, {"optional", "3"}, {"tags", `["x","y"]`}, {"Plain", "p"},
-	}
-	if !slices.Equal(fields, want) {
-		t.Errorf("got  %q\nwant %q", fields, want)
-	}
-	var out everything
-	if err := (evtlog.Record{Fields: fields}).Unmarshal(&out); err != nil || !reflect.DeepEqual(in, out) {
-		t.Errorf("came back as %+v, %v", out, err)
-	}
-}
-
-func TestMarshalLeavesOut(t *testing.T) {
-	type event struct {
-		Optional *time.Time `evtlog:"optional"`
-		Zero     int        `evtlog:"zero,omitempty"`
-	}
-	if fields, err := evtlog.Marshal(event{}); err != nil || len(fields) != 0 {
-		t.Errorf("%q, %v", fields, err)
-	}
-}
-
-func TestUnmarshalRefuses(t *testing.T) {
-	record := evtlog.Record{Fields: []evtlog.Field{evtlog.F("small", "300"), evtlog.F("at", "yesterday")}}
-	for _, target := range []any{nil, 3, everything{}, new(int), (*everything)(nil)} {
-		if err := record.Unmarshal(target); !errors.Is(err, evtlog.ErrBadType) {
-			t.Errorf("%T: %v", target, err)
+		`{"N":42}`:                         &struct{ N big.Int }{*big.NewInt(42)},
+		`{"N":43}`:                         struct{ N big.Int }{*big.NewInt(43)},
+		`{"n":44}`:                         map[string]*big.Int{"n": big.NewInt(44)},
+		`"<a&b>�"`:                         "<a&b>\ufffd",
+		`"/wA="`:                           []byte{0xff, 0},
+		`null`:                             (*customer)(nil),
+		`["\ufffd\ud83d",1.0]`:             json.RawMessage(`["\ufffd\ud83d",1.0]`),
+		`"2026-12-17T01:02:03.000000004Z"`: struct{ time.Time }{at},
+	} {
+		data, err := evtlog.Marshal(in)
+		if err != nil || data != evtlog.F("data", want) {
+			t.Errorf("%T: %q, %v; want %s", in, data, err, want)
+		}
+		out := reflect.New(reflect.TypeOf(in))
+		if err := recordOf(evtlog.F("header", "\xff"), data).Unmarshal(out.Interface()); err != nil || !reflect.DeepEqual(in, out.Elem().Interface()) {
+			t.Errorf("%s came back as %v, %v", want, out.Elem(), err)
 		}
 	}
-	if _, err := evtlog.Marshal("text"); !errors.Is(err, evtlog.ErrBadType) {
-		t.Error(err)
+}
+
+// stamped embeds a type that encodes itself, and overrides its method.
+type stamped struct {
+	time.Time
+	N int
+}
+
+func (s stamped) MarshalJSON() ([]byte, error) { return json.Marshal([]int{s.Year(), s.N}) }
+
+func TestMarshalFollowsJSONTagsAndMethods(t *testing.T) {
+	type payment struct {
+		*payment
+		Card  string `json:"-"`
+		Note  string `json:"note,omitempty"`
+		Total int    `json:"total"`
 	}
-	var refused *evtlog.ValueError
-	if err := record.Unmarshal(new(everything)); !errors.As(err, &refused) || refused.Name != "small" {
-		t.Error(err)
+	cycle := &payment{Card: "4111\xff", Total: 3}
+	cycle.payment = cycle
+	for want, in := range map[string]any{`{"total":3}`: cycle, `[1,2]`: stamped{N: 2}, `null`: nil} {
+		if data, err := evtlog.Marshal(in); err != nil || data.Value != want {
+			t.Errorf("%T: %q, %v; want %s", in, data, err, want)
+		}
 	}
-	if want := `evtlog: field "small" is "300", not a value of type int8: value out of range`; refused.Error() != want {
-		t.Errorf("got %v", refused)
+}
+
+func TestMarshalRejectsWhatWouldBeLost(t *testing.T) {
+	type timed struct {
+		time.Time
+		N int
 	}
-	if _, err := evtlog.Marshal(struct{ F func() }{func() {}}); !errors.As(err, &refused) || refused.Name != "F" {
-		t.Error(err)
+	for _, c := range []struct {
+		in   any
+		want string
+	}{
+		{&timed{N: 1}, "embedded Time"},
+		{[]any{timed{N: 1}}, "embedded Time"},
+		{map[string]big.Int{"n": *big.NewInt(42)}, "use *big.Int"},
+		{struct{ Names []string }{[]string{"Jos\xe9"}}, `"Jos\xe9" is not UTF-8`},
+		{map[string]int{"\xff": 1}, "not UTF-8"},
+		{json.RawMessage("\"\xff\""), "not UTF-8"},
+		{func() {}, "unsupported type"},
+	} {
+		if data, err := evtlog.Marshal(c.in); err == nil || !strings.Contains(err.Error(), c.want) {
+			t.Errorf("%T: %q, %v; want an error with %q", c.in, data, err, c.want)
+		}
+	}
+}
+
+func TestUnmarshalReadsFlatFieldsAsStrings(t *testing.T) {
+	var got struct {
+		Player string `json:"player"`
+		Points int    `json:"points,string"`
+	}
+	err := recordOf(evtlog.F("player", "ada"), evtlog.F("points", "83"), evtlog.F("player", "bob")).Unmarshal(&got)
+	if err != nil || got.Player != "ada" || got.Points != 83 {
+		t.Errorf("%+v, %v", got, err)
+	}
+}
+
+func TestUnmarshalRejects(t *testing.T) {
+	type meta struct{ Trace string }
+	for field, want := range map[evtlog.Field]string{
+		evtlog.F("Trace", "t"):       "embedded pointer to unexported struct",
+		evtlog.F("data", "plain"):    "invalid character",
+		evtlog.F("data", "\"\xff\""): `field "data" is not UTF-8`,
+		evtlog.F("name", "Jos\xe9"):  `field "name" is not UTF-8`,
+	} {
+		if err := recordOf(field).Unmarshal(&struct{ *meta }{}); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%q: %v; want an error with %q", field, err, want)
+		}
+	}
+}
+
+func TestTypedDeadLettersOnlyWhatDoesNotDecode(t *testing.T) {
+	var got []int
+	handler := evtlog.Typed(func(_ context.Context, _ evtlog.Delivery, event struct{ N int }) error {
+		got = append(got, event.N)
+		return io.EOF
+	})
+	for i, data := range []string{`{"N":1}`, `{}`, `{"N":"one"}`, `{`} {
+		err := handler(t.Context(), evtlog.Delivery{Record: recordOf(evtlog.F("data", data))})
+		var dead *evtlog.DeadError
+		if decodes := i < 2; errors.As(err, &dead) == decodes || errors.Is(err, io.EOF) != decodes {
+			t.Errorf("%s: %v", data, err)
+		}
+	}
+	if fmt.Sprint(got) != "[1 0]" {
+		t.Errorf("the function got %v", got)
 	}
 }
 
 func ExampleMarshal() {
-	type Scored struct {
-		Event  string `evtlog:"event"`
-		Player string `evtlog:"player"`
-		Points int    `evtlog:"points"`
+	type Paid struct {
+		Customer string  `json:"customer"`
+		Total    float64 `json:"total"`
 	}
-	fields, err := evtlog.Marshal(Scored{Event: "scored", Player: "ada", Points: 83})
-	if err != nil {
-		panic(err)
-	}
-	fmt.Println(fields) // give them to Append
+	data, err := evtlog.Marshal(Paid{Customer: "ada", Total: 12.5})
+	fmt.Println(data.Name, data.Value, err) // give data to Append
 
-	var scored Scored
-	if err := (evtlog.Record{Fields: fields}).Unmarshal(&scored); err != nil {
-		panic(err)
-	}
-	fmt.Println(scored.Player, scored.Points)
+	var paid Paid
+	err = evtlog.Record{Fields: []evtlog.Field{data}}.Unmarshal(&paid)
+	fmt.Println(paid.Customer, paid.Total, err)
 	// Output:
-	// [{event scored} {player ada} {points 83}]
-	// ada 83
+	// data {"customer":"ada","total":12.5} <nil>
+	// ada 12.5 <nil>
+}
+
+func ExampleTyped() {
+	type Paid struct {
+		Customer string `json:"customer"`
+	}
+	mail := evtlog.Typed(func(_ context.Context, _ evtlog.Delivery, paid Paid) error {
+		fmt.Println("mail for", paid.Customer)
+		return nil
+	})
+
+	for _, event := range []string{`{"customer":"ada"}`, `{"customer":7}`} {
+		record := evtlog.Record{Fields: []evtlog.Field{evtlog.F("data", event)}}
+		var dead *evtlog.DeadError
+		if errors.As(mail(context.Background(), evtlog.Delivery{Record: record}), &dead) {
+			fmt.Println("dead letter:", event)
+		}
+	}
+	// Output:
+	// mail for ada
+	// dead letter: {"customer":7}
 }

@@ -8,9 +8,12 @@ import (
 	"io"
 	"mime"
 	"net/http"
+	"net/url"
+	"strings"
 	"time"
 
 	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/internal/recordjson"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -26,7 +29,7 @@ func (h *Handler) append(w http.ResponseWriter, r *http.Request, log *runtime.Lo
 	if err != nil {
 		return err
 	}
-	batch, err := parseRecords(body)
+	batch, err := parseBody(body, r.URL.Query())
 	if err != nil {
 		return badRequest("%w", err)
 	}
@@ -45,13 +48,26 @@ func (h *Handler) append(w http.ResponseWriter, r *http.Request, log *runtime.Lo
 	return nil
 }
 
+// parseBody reads events, or with the parameter "records" the form that a GET returns.
+func parseBody(body []byte, query url.Values) ([][]evtlog.Field, error) {
+	switch value := query.Get("records"); {
+	case recordjson.IsBlank(body):
+		return nil, errors.New("the body is empty; send a JSON value")
+	case !query.Has("records"):
+		return recordjson.ParseBatch(body, recordjson.ParseEvent)
+	case value != "" && value != "true" && value != "1":
+		return nil, fmt.Errorf("records=%s: write ?records, or leave it out to append events", value)
+	}
+	return recordjson.ParseBatch(body, recordjson.ParseRecord)
+}
+
 // checkHeaders refuses what this server would otherwise ignore. curl -d says that it
 // sends a form.
 func checkHeaders(head http.Header) error {
-	switch media, _, _ := mime.ParseMediaType(head.Get("Content-Type")); media {
-	case "", "application/json", "application/x-www-form-urlencoded":
+	switch media, _, _ := mime.ParseMediaType(head.Get("Content-Type")); {
+	case media == "", media == "application/json", strings.HasSuffix(media, "+json"), media == "application/x-www-form-urlencoded":
 	default:
-		return &refusal{http.StatusConflict, fmt.Errorf("the content type is %s; the stream takes application/json", media)}
+		return &refusal{http.StatusConflict, fmt.Errorf("the content type is %s; the stream takes application/json, or a type that ends in +json", media)}
 	}
 	for _, name := range []string{"Producer-Id", "Producer-Epoch", "Producer-Seq", "Stream-Seq", "Stream-Closed"} {
 		if len(head.Values(name)) > 0 {

@@ -3,6 +3,7 @@ package httplog
 import (
 	"errors"
 	"net/http"
+	"slices"
 	"strings"
 	"testing"
 
@@ -19,12 +20,11 @@ func TestAppend(t *testing.T) {
 	many := post(`[{"event":"x"},{"event":"y"}]`, "Content-Type", "application/json; charset=utf-8")
 	many.want(t, "an array", 204, "")
 	all := s.get("/cm/feed")
-	if all.next() != many.next() || !strings.Contains(all.body, `"fields":{"event":"hello","a":"1"}}`) || strings.Count(all.body, "event") != 3 {
+	if all.next() != many.next() || !strings.Contains(all.body, `"data":{"event":"hello","a":"1"}}`) || strings.Count(all.body, "event") != 3 {
 		t.Errorf("appended %s to %s; the log is %s", one.next(), many.next(), all.body)
 	}
 	for body, want := range map[string]string{
-		"": "empty", "[]": "empty array", "{": "EOF", "3": "object of strings", `{"n":3}`: `"n" is not a string`,
-		`{"n":{}}`: "not a string", `[{"a":"b"},3]`: "object of strings", `{"a":"b"}{`: "more behind", `{"id":"x"}`: "id",
+		"": "empty", "[]": "empty array", "{": "invalid JSON", "{}\n{}": "line 2: invalid JSON", "[1,\n\"Jos\xe9\"]": "line 2: invalid UTF-8",
 	} {
 		post(body).want(t, body, 400, want)
 	}
@@ -34,6 +34,35 @@ func TestAppend(t *testing.T) {
 	s.do(http.MethodPost, "/cm/mirror", `{"a":"b"}`).want(t, "a read-only stream", 405, "read-only")
 	if got := s.get("/cm/feed"); got.body != all.body {
 		t.Errorf("a refused request has appended: %s", got.body)
+	}
+}
+
+func TestAnyJSONComesBack(t *testing.T) {
+	s := newSite(t, Options{})
+	for body, want := range map[string]string{
+		`{"id": "o-1", "customer": {"tier": "<gold>"}}`: `{"id":"o-1","customer":{"tier":"<gold>"}}`,
+		"\ufeff12.50\r\n": `12.50`, `null`: `null`, `[[1, 2]]`: `[1,2]`,
+	} {
+		s.do(http.MethodPost, "/cm/feed", body, "Content-Type", "application/cloudevents+json; charset=utf-8").want(t, body, 204, "")
+		s.get("/cm/feed").want(t, body, 200, `Z","data":`+want+`}]`)
+	}
+}
+
+func TestBinaryFieldsAreReadAndCopied(t *testing.T) {
+	s := newSite(t, Options{})
+	fields := []evtlog.Field{evtlog.F("key", "ada"), evtlog.F("b", "\xff\x00\x80"), evtlog.F("b", "2"), evtlog.F("data", "plain")}
+	id, err := s.log.Append(t.Context(), fields...)
+	if err != nil {
+		t.Fatal(err)
+	}
+	read := s.get("/cm/feed")
+	read.want(t, "read", 200, `"key":"ada","fields_base64":[["Yg==","/wCA"],`)
+	s.do(http.MethodPost, "/cm/feed?records", read.body).want(t, "copy", 204, "")
+	s.do(http.MethodPost, "/cm/feed?records", `[{},{"total":1}]`).want(t, "an event", 400, "element 2")
+	s.do(http.MethodPost, "/cm/feed?records", `[{},{"fields":{"id":"1"}}]`).want(t, "a field id", 400, "reserved")
+	s.do(http.MethodPost, "/cm/feed?records=false", `{}`).want(t, "a value", 400, "leave it out")
+	if page, err := s.log.ReadPage(t.Context(), id); err != nil || len(page.Records) != 1 || !slices.Equal(page.Records[0].Fields, fields) {
+		t.Errorf("the copy is %#v, %v", page.Records, err)
 	}
 }
 

@@ -9,10 +9,12 @@
 //	GET  /cm/feed?offset=X&live=long-poll   waits for a record after X
 //	GET  /cm/feed?offset=X&live=sse         server-sent events
 //	HEAD /cm/feed                           the offset of the end
-//	POST /cm/feed                           appends {"name":"value",…}, or an array of them
+//	POST /cm/feed                           appends any JSON value; an array is a batch
+//	POST /cm/feed?records                   appends records in the form that GET returns
 //
 // Records come as a JSON array of {"id":"EVT…","at":"2026-12-17T10:00:00.000Z",
-// "fields":{"name":"value"}}. The offset of a record is its id. The header
+// "data":EVENT}. A record may also have "key", "fields" or "fields_base64": see
+// docs/formats/json.md. The offset of a record is its id. The header
 // Stream-Next-Offset says which offset to ask for next.
 //
 // If records behind the offset have been trimmed and are in no archive, the answer is

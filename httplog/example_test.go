@@ -52,7 +52,7 @@ func ExampleNew() {
 	}
 	defer resp.Body.Close()
 	body, err := io.ReadAll(resp.Body)
-	fmt.Println(strings.Contains(string(body), `"fields":{"event":"hello"}`), err)
+	fmt.Println(strings.Contains(string(body), `"data":{"event":"hello"}`), err)
 	// Output:
 	// 204 No Content
 	// true <nil>

@@ -2,7 +2,6 @@ package main
 
 import (
 	"bufio"
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -14,37 +13,49 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/actors/publisher"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/recordjson"
 	"github.com/evtlog/evtlog/keyspace"
 	"github.com/evtlog/evtlog/runtime"
 )
 
-// appendBatch is the largest number of lines sent in one round trip.
-const appendBatch = 256
+// The lines of one round trip are complete at appendBatch lines or at appendBatchBytes.
+const (
+	appendBatch      = 256
+	appendBatchBytes = 4 << 20
+)
 
 func (a *app) appendCommand() *cobra.Command {
 	var (
 		names   arguments
+		records bool
 		timeout time.Duration
 	)
 	cmd := &cobra.Command{
 		Use:   "append",
 		Short: "Append JSON lines from standard input, printing one receipt per line",
-		Long: "Each line is a JSON object of scalars; its members become the fields of one\n" +
-			"record, in their order. One id per line is printed, in order. A line that is\n" +
-			"refused ends the command with its number; the lines before it are kept.",
-		Example: "  evtlog append cm/feed < events.jsonl",
+		Long: "Each line is one event: any JSON value. It is stored in the field \"data\", without\n" +
+			"white space and otherwise unchanged. One id per line is printed, in order. A line\n" +
+			"that is rejected ends the command with its number; the lines before it are kept.\n\n" +
+			"With --records each line is a record as replay prints it. That copies a stream,\n" +
+			"under new ids, and writes flat fields: {\"fields\":{\"name\":\"value\"}}.",
+		Example: "  evtlog append shop/orders < events.jsonl\n  evtlog replay shop/orders | evtlog append shop/copy --records",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return a.appendLines(cmd.Context(), names.stream, timeout)
+			parse := recordjson.ParseEvent
+			if records {
+				parse = recordjson.ParseRecord
+			}
+			return a.appendLines(cmd.Context(), names.stream, parse, timeout)
 		},
 	}
 	a.take(cmd, &names, "STREAM")
+	cmd.Flags().BoolVar(&records, "records", false, "the lines are records as replay prints them, not events")
 	cmd.Flags().DurationVar(&timeout, "timeout", 30*time.Second, "how long one append may take")
 	before(cmd, func() error { return positive("timeout", timeout) })
 	a.outputFlag(cmd, "id", "id")
 	return cmd
 }
 
-func (a *app) appendLines(ctx context.Context, stream keyspace.StreamName, timeout time.Duration) (err error) {
+func (a *app) appendLines(ctx context.Context, stream keyspace.StreamName, parse recordjson.Parser, timeout time.Duration) (err error) {
 	rt, err := runtime.Start(ctx, runtime.Config{
 		Redis:   a.redisConfig(),
 		Streams: []runtime.Stream{{Name: stream}},
@@ -59,7 +70,7 @@ func (a *app) appendLines(ctx context.Context, stream keyspace.StreamName, timeo
 	}()
 	log := rt.Stream(stream)
 	out := &itemPrinter{format: a.output, out: bufio.NewWriter(a.out)}
-	lines := readLines(ctx, a.in)
+	lines := readLines(ctx, a.in, parse)
 	for {
 		batch, readErr := nextLines(ctx, lines)
 		if err := a.appendOnce(ctx, log, batch, timeout, out); err != nil {
@@ -131,7 +142,7 @@ type inputLine struct {
 
 // readLines parses lines in a goroutine of its own, so that a batch can take the available
 // lines without waiting for more.
-func readLines(ctx context.Context, in io.Reader) <-chan inputLine {
+func readLines(ctx context.Context, in io.Reader, parse recordjson.Parser) <-chan inputLine {
 	lines := make(chan inputLine, appendBatch)
 	go func() {
 		defer close(lines)
@@ -149,11 +160,10 @@ func readLines(ctx context.Context, in io.Reader) <-chan inputLine {
 		}
 		for scan.Scan() {
 			number++
-			line := bytes.TrimSpace(scan.Bytes())
-			if len(line) == 0 {
+			if recordjson.IsBlank(scan.Bytes()) {
 				continue
 			}
-			fields, err := parseFields(line)
+			fields, err := parse(scan.Bytes())
 			if err == nil {
 				err = evtlog.CheckFields(fields)
 			}
@@ -175,7 +185,7 @@ func readLines(ctx context.Context, in io.Reader) <-chan inputLine {
 // ctx ends, because a person may be typing. The error is io.EOF itself behind the last line, a
 // *lineError, or the cause of ctx; lines before it are returned with it.
 func nextLines(ctx context.Context, lines <-chan inputLine) (batch []inputLine, err error) {
-	for len(batch) < appendBatch {
+	for size := 0; len(batch) < appendBatch && size < appendBatchBytes; {
 		var l inputLine
 		open := true
 		if len(batch) == 0 {
@@ -198,6 +208,7 @@ func nextLines(ctx context.Context, lines <-chan inputLine) (batch []inputLine, 
 			return batch, &lineError{line: l.number, err: l.err}
 		}
 		batch = append(batch, l)
+		size += evtlog.Size(l.fields)
 	}
 	return batch, nil
 }

@@ -15,9 +15,11 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/actors/publisher"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/feed"
 	"github.com/evtlog/evtlog/internal/redistest"
+	"github.com/evtlog/evtlog/runtime"
 )
 
 // cli runs one command line in this process.
@@ -47,7 +49,7 @@ func TestAppendAndReplay(t *testing.T) {
 		t.Fatalf("exit %d: %s", code, stderr)
 	}
 	lines := strings.Split(strings.TrimSpace(out), "\n")
-	if len(lines) != 2 || !strings.HasPrefix(lines[0], `{"id":"`+ids[0]) || !strings.HasSuffix(lines[1], `"fields":{"event":"scored","n":"2","event":"again"}}`) {
+	if len(lines) != 2 || !strings.HasPrefix(lines[0], `{"id":"`+ids[0]) || !strings.HasSuffix(lines[1], `"data":{"event":"scored","n":2,"event":"again"}}`) {
 		t.Errorf("replay printed %q", lines)
 	}
 
@@ -65,6 +67,22 @@ func TestAppendAndReplay(t *testing.T) {
 		if code != exitOK || out != c.want {
 			t.Errorf("replay %v: exit %d, printed %q, want %q; %s", c.args, code, out, c.want, stderr)
 		}
+	}
+}
+
+func TestTableShowsEventsWithoutControlCharacters(t *testing.T) {
+	got := fieldsText([]evtlog.Field{evtlog.F("data", "{\n\t\"a\":\"é\u009b\"}"), evtlog.F("\x1b", "\xff")})
+	if want := `\x1b="\xff" {"a":"é\u009b"}`; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+func TestDeadLettersArePrintedAsRecords(t *testing.T) {
+	var out strings.Builder
+	letter := runtime.DeadLetter{Fields: []evtlog.Field{evtlog.F("data", `{"a":"<b>"}`), evtlog.F("b", "\xff\x00\x80")}}
+	err := (&app{out: &out, output: "jsonl"}).showLetters([]runtime.DeadLetter{letter})
+	if err != nil || !strings.Contains(out.String(), `"data":{"a":"<b>"},"fields_base64":[["Yg==","/wCA"]]`) {
+		t.Errorf("%s, %v", &out, err)
 	}
 }
 
@@ -102,13 +120,13 @@ func TestManyLines(t *testing.T) {
 	}
 	for i, line := range lines {
 		var got struct {
-			ID     string            `json:"id"`
-			Fields map[string]string `json:"fields"`
+			ID   string            `json:"id"`
+			Data map[string]string `json:"data"`
 		}
 		if err := json.Unmarshal([]byte(line), &got); err != nil {
 			t.Fatalf("line %d: %v: %s", i+1, err, line)
 		}
-		if got.ID != ids[i] || got.Fields[fmt.Sprintf("k%d", i%7)] != values[i] {
+		if got.ID != ids[i] || got.Data[fmt.Sprintf("k%d", i%7)] != values[i] {
 			t.Fatalf("line %d: got %s, want id %s and value %q", i+1, line, ids[i], values[i])
 		}
 	}
@@ -132,13 +150,25 @@ func randomText(rnd *rand.Rand) string {
 	return string(runes)
 }
 
+// The publisher rejects a batch that is larger than its queue.
+func TestLongLinesAreSentInSmallBatches(t *testing.T) {
+	lines := make(chan inputLine, appendBatch)
+	long := []evtlog.Field{evtlog.F("data", strings.Repeat("1", 1_000_000))}
+	for range appendBatch {
+		lines <- inputLine{fields: long}
+	}
+	if batch, err := nextLines(t.Context(), lines); err != nil || len(batch)*evtlog.Size(long) > publisher.DefaultMaxQueuedBytes/2 {
+		t.Errorf("a batch of %d lines, %v", len(batch), err)
+	}
+}
+
 func TestAppendRefusals(t *testing.T) {
 	srv := redistest.Start(t)
 	where := []string{"append", "--redis", srv.URL(), "q/s"}
 	for _, c := range []struct{ name, in, want string }{
-		{name: "not an object", in: "{\"a\":\"1\"}\n[1]\n{\"a\":\"2\"}\n", want: "line 2"},
-		{name: "nested", in: "{\"a\":\"1\"}\n\n{\"a\":{}}\n", want: "line 3"},
-		{name: "reserved", in: "{\"a\":\"1\"}\n{\"id\":\"x\"}\n", want: "line 2"},
+		{name: "not JSON", in: "1\n\nplain\n2\n", want: "line 3: invalid JSON at byte 1"},
+		{name: "not UTF-8", in: "1\n\"Jos\xe9\"\n2\n", want: "line 2: invalid UTF-8 at byte 5"},
+		{name: "two values", in: "1\n{} {}\n", want: "line 2: invalid JSON at byte 4"},
 		{name: "broken off", in: "{\"a\":\"1\"}\n{\"a\":\"2\"", want: "line 2"},
 		{name: "too long", in: "{\"a\":\"1\"}\n{\"a\":\"" + strings.Repeat("x", 9<<20) + "\"}\n", want: "line 2: it is longer than a record"},
 		{name: "too large", in: "{\"a\":\"1\"}\n{\"a\":\"" + strings.Repeat("x", 1<<20) + "\"}\n", want: "line 2"},

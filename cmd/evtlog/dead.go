@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -14,7 +13,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/feed"
+	"github.com/evtlog/evtlog/internal/recordjson"
 	"github.com/evtlog/evtlog/keyspace"
 	"github.com/evtlog/evtlog/runtime"
 )
@@ -112,15 +111,14 @@ func (f *deadFlags) with(ctx context.Context, a *app, all bool, do func(*runtime
 
 // letterView is a dead letter as the verbs print it.
 type letterView struct {
-	ID       evtid.ID `json:"id"`
+	// Record has the id and time of the letter, and the fields of the original record.
+	recordjson.Record
 	Group    string   `json:"group"`
 	Attempts int      `json:"attempts"`
 	Reason   string   `json:"reason"`
 	First    string   `json:"first_failed"`
 	Last     string   `json:"last_failed"`
 	Origin   evtid.ID `json:"origin"`
-	// Fields is an object in the order of the record. Bytes that are not UTF-8 are replaced.
-	Fields json.RawMessage `json:"fields"`
 	// State is open, retried or dropped.
 	State     string `json:"state"`
 	RetriedAs string `json:"retried_as,omitempty"`
@@ -128,8 +126,9 @@ type letterView struct {
 
 func viewLetter(l runtime.DeadLetter) letterView {
 	v := letterView{
-		ID: l.ID, Group: l.Group, Attempts: l.Attempts, Reason: l.Reason, First: l.First, Last: l.Last,
-		Origin: l.Origin, Fields: feed.AppendFields(nil, l.Fields), State: "open",
+		Record: recordjson.Of(evtlog.Record{ID: l.ID, Fields: l.Fields}),
+		Group:  l.Group, Attempts: l.Attempts, Reason: l.Reason, First: l.First, Last: l.Last,
+		Origin: l.Origin, State: "open",
 	}
 	switch {
 	case l.Dropped:
@@ -162,7 +161,7 @@ func (a *app) deadListCommand() *cobra.Command {
 }
 
 func (a *app) showLetters(letters []runtime.DeadLetter) error {
-	return a.list(each(letters, viewLetter), "LETTER\tGROUP\tATTEMPTS\tSTATE\tREASON\tFIELDS", func(w io.Writer) {
+	return a.list(each(letters, viewLetter), "LETTER\tGROUP\tATTEMPTS\tSTATE\tREASON\tRECORD", func(w io.Writer) {
 		for _, l := range letters {
 			fmt.Fprintf(w, "%s\t%s\t%d\t%s\t%s\t%s\n", idAndTime(l.ID), l.Group, l.Attempts, viewLetter(l).State, shortened(l.Reason), fieldsText(l.Fields))
 		}

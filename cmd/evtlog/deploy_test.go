@@ -139,7 +139,7 @@ func TestReadmeServer(t *testing.T) {
 	for _, err = shell(commands[2]); err != nil && time.Now().Before(deadline); _, err = shell(commands[2]) {
 		<-time.After(50 * time.Millisecond) // it starts
 	}
-	if answer, err := shell(commands[3]); err != nil || !strings.Contains(answer, `"fields":{"event":"hello"}`) {
+	if answer, err := shell(commands[3]); err != nil || !strings.Contains(answer, `"data":{"event":"hello"}`) {
 		t.Errorf("read: %q, %v", answer, err)
 	}
 }

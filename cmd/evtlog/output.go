@@ -54,6 +54,7 @@ func (a *app) list(v any, head string, rows func(w io.Writer)) error {
 // json prints a value as one document, or as lines.
 func (a *app) json(v any) error {
 	enc := json.NewEncoder(a.out)
+	enc.SetEscapeHTML(false)
 	list := reflect.ValueOf(v)
 	switch {
 	case a.output != "jsonl":

@@ -5,12 +5,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strconv"
 	"strings"
+	"unicode"
 
 	"github.com/spf13/cobra"
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
+	"github.com/evtlog/evtlog/internal/recordjson"
 	"github.com/evtlog/evtlog/keyspace"
 	"github.com/evtlog/evtlog/redislog"
 )
@@ -99,7 +102,7 @@ type recordPrinter struct {
 	buf []byte
 }
 
-func (p *recordPrinter) print(r evtlog.Record) (err error) {
+func (p *recordPrinter) print(r evtlog.Record) error {
 	p.buf = p.buf[:0]
 	switch p.format {
 	case "id":
@@ -107,21 +110,36 @@ func (p *recordPrinter) print(r evtlog.Record) (err error) {
 	case "table":
 		p.buf = fmt.Appendf(p.buf, "%s  %s  %-7s  %s", r.ID, r.ID.Time().Format("2006-01-02 15:04:05.000"), r.Source, fieldsText(r.Fields))
 	default:
-		p.buf, err = appendRecordJSON(p.buf, r)
-	}
-	if err != nil {
-		return err
+		p.buf = recordjson.Append(p.buf, r)
 	}
 	return p.put(p.buf)
 }
 
+// fieldsText returns a record for a table: name="value" for each field, then the JSON event.
 func fieldsText(fields []evtlog.Field) string {
+	event, rest := recordjson.CutEvent(fields)
+	var words []string
+	for _, f := range rest {
+		name := strconv.Quote(f.Name)
+		words = append(words, fmt.Sprintf("%s=%q", name[1:len(name)-1], f.Value))
+	}
+	if event != "" {
+		words = append(words, printable(event))
+	}
+	return strings.Join(words, " ")
+}
+
+// printable returns JSON text on one line, with escapes for the characters that control a terminal.
+func printable(event string) string {
 	var b strings.Builder
-	for i, f := range fields {
-		if i > 0 {
-			b.WriteByte(' ')
+	for _, r := range event {
+		switch {
+		case r < ' ': // white space between values
+		case unicode.In(r, unicode.Cc, unicode.Bidi_Control):
+			fmt.Fprintf(&b, `\u%04x`, r)
+		default:
+			b.WriteRune(r)
 		}
-		fmt.Fprintf(&b, "%s=%q", f.Name, f.Value)
 	}
 	return b.String()
 }

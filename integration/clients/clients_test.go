@@ -318,7 +318,7 @@ func TestCurl(t *testing.T) {
 	needs(t, "curl")
 	s := newSite(t)
 	out, err := exec.CommandContext(t.Context(), "sh", "-ec", snippet(t, "curl", s.url(t))).Output()
-	if err != nil || !strings.Contains(string(out), `"fields":{"event":"hello"}`) {
+	if err != nil || !strings.Contains(string(out), `"data":{"event":"hello"}`) {
 		t.Errorf("%s, %v", out, err)
 	}
 }

@@ -49,6 +49,7 @@ var table = []row{
 	{path: "keyspace", may: []string{"evtid"}, pure: true},
 	{path: ".", may: []string{"evtid", "keyspace"}, pure: true},
 	{path: "feed", may: []string{".", "evtid"}, pure: true},
+	{path: "internal/recordjson", may: []string{".", "evtid", "feed"}, pure: true},
 
 	// The only package that speaks to Redis.
 	{path: "redislog", may: []string{".", "evtid", "keyspace", "feed"}, third: []string{redigo}},
@@ -77,7 +78,7 @@ var table = []row{
 
 	{path: "runtime", may: []string{".", "evtid", "keyspace", "feed", "redislog", "archive", "archive/volume",
 		"actors/supervise", "actors/publisher", "actors/streamconsumer", "actors/retention", "actors/archiver", "actors/lossdetector"}},
-	{path: "httplog", may: []string{".", "evtid", "feed", "archive", "runtime"}},
+	{path: "httplog", may: []string{".", "evtid", "internal/recordjson", "archive", "runtime"}},
 	{path: "console/...", may: []string{".", "evtid", "keyspace", "feed", "redislog", "archive", "archive/replica/api", "actors/supervise", "runtime", "console/..."}},
 	{path: "evtlogtest", may: []string{".", "evtid", "archive", "archive/archivetest", "redislog", "runtime", "internal/devredis"}},
 	{path: "metrics/...", may: []string{".", "evtid", "archive", "archive/replica/api", "actors/supervise", "runtime", "metrics/..."},
