@@ -5,7 +5,9 @@ import (
 	"go/ast"
 	"go/parser"
 	"go/token"
+	"os"
 	"path"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strconv"
@@ -167,6 +169,32 @@ func TestNoDangerousCommands(t *testing.T) {
 	bad := file{"a.go", []byte("package a\nvar x = []string{\"XDEL\", `keys`, \"XDELX\"}\n")}
 	if found := literals(bad, isDangerous); len(found) != 2 || found[0] != "a.go:2:18: XDEL" {
 		t.Errorf("of two commands that are not allowed %q were found", found)
+	}
+}
+
+// dangerousInLua reports whether a line of a script can block the server, or leave a snapshot that
+// the server cannot load. Scripts may use XDEL, because every exact trim by id is trim_below.
+func dangerousInLua(line string) bool {
+	code, _, _ := strings.Cut(strings.ToUpper(strings.ReplaceAll(line, `"`, "'")), "--")
+	code = regexp.MustCompile(`'MINID', ('~'|'0-1'|OLDEST_KEPT\[1\])`).ReplaceAllString(code, "")
+	return regexp.MustCompile(`'(MINID|KEYS|ENTRIESADDED|MAXDELETEDID)'`).MatchString(code)
+}
+
+func TestNoDangerousCommandsInScripts(t *testing.T) {
+	scripts, _ := filepath.Glob(filepath.Join(root(t), "redislog", "scripts", "*.lua"))
+	for _, path := range scripts {
+		text, err := os.ReadFile(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for line := range strings.Lines(string(text)) {
+			if dangerousInLua(line) {
+				t.Errorf("%s: %s: trim with trim_below, set no counter of a stream, and list no keys", path, strings.TrimSpace(line))
+			}
+		}
+	}
+	if len(scripts) == 0 || !dangerousInLua(`redis.call('XTRIM', late, "minid", oldest)`) {
+		t.Error("the check finds no scripts, or passes an exact trim")
 	}
 }
 

@@ -44,16 +44,18 @@ type process struct {
 
 // Start starts a server with the given extra arguments, such as "--appendonly", "yes". It
 // waits until the server serves. Without redis-server on PATH the test fails: a skipped test
-// would look like a passed one.
+// would look like a passed one. It also fails if the server cannot load its own snapshot at the end.
 func Start(t testing.TB, args ...string) *Server {
 	t.Helper()
-	return start(t, func(s *Server, port string) []string {
+	s := start(t, func(s *Server, port string) []string {
 		return append([]string{
 			"--port", port, "--bind", "127.0.0.1", "--dir", s.Dir,
 			"--save", "", "--daemonize", "no", "--logfile", s.logFile(),
-			"--enable-debug-command", "yes",
+			"--enable-debug-command", "yes", "--user", checkUser, "on", "nopass", "+debug",
 		}, args...)
 	})
+	t.Cleanup(s.checkSnapshot)
+	return s
 }
 
 // startSentinel starts a sentinel that watches nothing yet.
@@ -152,23 +154,27 @@ func (s *Server) List(words ...string) []string {
 	return list
 }
 
-func (s *Server) send(words []string) (answer string, list []string, err error) {
+// send runs commands on a new connection, and returns the reply to the last one.
+func (s *Server) send(commands ...[]string) (answer string, list []string, err error) {
 	conn, err := net.DialTimeout("tcp", s.Addr, 2*time.Second)
 	if err != nil {
 		return "", nil, fmt.Errorf("redistest: %w", err)
 	}
 	defer conn.Close()
 	_ = conn.SetDeadline(time.Now().Add(30 * time.Second))
-	var b strings.Builder
-	fmt.Fprintf(&b, "*%d\r\n", len(words))
-	for _, w := range words {
-		fmt.Fprintf(&b, "$%d\r\n%s\r\n", len(w), w)
-	}
-	if _, err = io.WriteString(conn, b.String()); err == nil {
-		answer, list, err = readAnswer(bufio.NewReader(conn))
-	}
-	if err != nil {
-		return "", nil, fmt.Errorf("redistest: %s at %s: %w", words[0], s.Addr, err)
+	replies := bufio.NewReader(conn)
+	for _, words := range commands {
+		var b strings.Builder
+		fmt.Fprintf(&b, "*%d\r\n", len(words))
+		for _, w := range words {
+			fmt.Fprintf(&b, "$%d\r\n%s\r\n", len(w), w)
+		}
+		if _, err = io.WriteString(conn, b.String()); err == nil {
+			answer, list, err = readAnswer(replies)
+		}
+		if err != nil {
+			return "", nil, fmt.Errorf("redistest: %s at %s: %w", words[0], s.Addr, err)
+		}
 	}
 	return answer, list, nil
 }

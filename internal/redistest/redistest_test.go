@@ -1,6 +1,7 @@
 package redistest
 
 import (
+	"os"
 	"strings"
 	"testing"
 )
@@ -48,5 +49,13 @@ func TestTakenPort(t *testing.T) {
 	}
 	if err := b.run(); err == nil || !strings.Contains(err.Error(), "ended") {
 		t.Fatalf("got %v", err)
+	}
+}
+
+func TestSnapshotIsLoadedDespiteAPassword(t *testing.T) {
+	s := Start(t, "--requirepass", "secret")
+	s.checkSnapshot()
+	if log, _ := os.ReadFile(s.logFile()); !strings.Contains(string(log), "DB reloaded") {
+		t.Errorf("the log of the server:\n%s", log)
 	}
 }

@@ -19,7 +19,7 @@ end
 
 -- Remove what the group has finished. One old pending entry must not keep all behind it.
 local oldest = redis.call('XPENDING', late, group)[2] or read
-redis.call('XTRIM', late, 'MINID', oldest)
+trim_below(late, oldest)
 if redis.call('XLEN', late) > 10000 then
   for _, e in ipairs(redis.call('XRANGE', late, oldest, read, 'COUNT', 500)) do
     if #redis.call('XPENDING', late, group, e[1], e[1], 1) == 0 then redis.call('XDEL', late, e[1]) end

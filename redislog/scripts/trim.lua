@@ -49,6 +49,6 @@ end
 redis.pcall('XADD', trimmed, 'MAXLEN', 1, newest, 't', '') -- refused if it is there already
 answer[2] = redis.call('XTRIM', live, 'MINID', '~', keep, 'LIMIT', 10000)
 if answer[2] > 5000 then return answer end
-answer[2] = answer[2] + redis.call('XTRIM', live, 'MINID', '=', keep)
+answer[2] = answer[2] + trim_below(live, keep)
 answer[1] = 0
 return answer
