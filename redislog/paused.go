@@ -18,7 +18,7 @@ func (l *Log) SetPaused(ctx context.Context, group string, paused bool) error {
 	if _, err := l.Members(ctx, group); err != nil {
 		return err
 	}
-	return l.ask(ctx, "SADD", command{"SADD", l.stream.Paused(), group}, nil)
+	return l.ask(ctx, "pause "+group, eval(pauseScript, []string{l.stream.Paused()}, group), nil)
 }
 
 // PausedGroups returns the groups that SetPaused has paused.

@@ -19,6 +19,8 @@ const (
 	// liveBlock is how long the live reader waits for an append before it checks that no
 	// stream has lost records.
 	liveBlock = 10 * time.Second
+	// liveRetry is the time between two checks of a stream that Redis rejects.
+	liveRetry = time.Second
 	// liveLinger is how long a stream without followers is still read, because an HTTP client
 	// that polls will soon follow it again.
 	liveLinger = 30 * time.Second
@@ -52,6 +54,8 @@ type followed struct {
 	// checked is when the end of the stream was last looked up, and restarts what Restarts was then.
 	checked  time.Time
 	restarts int64
+	// rejected is when Redis last rejected a check.
+	rejected time.Time
 	// followers and left, when the last one left, are guarded by liveReader.mu.
 	followers int
 	left      time.Time
@@ -163,17 +167,18 @@ func (r *liveReader) serve() error {
 			}
 			defer w.Close()
 		}
+		streams, block, err := r.readable(streams)
+		if err != nil {
+			return err
+		}
 		watched := make([]redislog.Watched, len(streams))
 		for i, s := range streams {
-			if err := s.check(r.ctx); err != nil {
-				return err
-			}
 			watched[i] = redislog.Watched{Log: s.redis, After: s.seen}
 		}
 		if joined.Err() != nil {
 			continue
 		}
-		err := w.Wait(joined, watched, liveBlock)
+		err = w.Wait(joined, watched, block)
 		switch {
 		case joined.Err() != nil:
 			return errJoined // this has closed the connection
@@ -189,6 +194,32 @@ func (r *liveReader) serve() error {
 			}
 		}
 	}
+}
+
+// readable checks the streams, and returns those that can be read and how long to wait for them.
+// If Redis rejects one stream, for example a key of another type, only its followers get the error.
+func (r *liveReader) readable(all []*followed) (streams []*followed, block time.Duration, err error) {
+	block = liveBlock
+	for _, s := range all {
+		if s.err != nil && time.Since(s.rejected) < liveRetry {
+			block, err = liveRetry, s.err
+			continue
+		}
+		err = s.check(r.ctx)
+		switch class := redislog.Classify(err); {
+		case err == nil:
+			streams = append(streams, s)
+		case class == redislog.Terminal || class == redislog.Caller:
+			block, s.rejected = liveRetry, time.Now()
+			s.fail(err)
+		default:
+			return nil, 0, err
+		}
+	}
+	if len(streams) == 0 {
+		return nil, 0, err
+	}
+	return streams, block, nil
 }
 
 // take returns the streams to read, and a context that ends when one is added. If

@@ -35,7 +35,8 @@ func nextAttempt(attempt int, pause, held time.Duration) int {
 // Errors do not end the sequence: continue the loop. A payload that is not a
 // flat JSON object of strings is yielded as an error. If the connection is
 // lost, the error is a *redislog.ConnError, and announcements are missed until
-// the next one is made. The sequence ends without an error if ctx ends or the
+// the next one is made. If Redis rejects that one, the error says why.
+// The sequence ends without an error if ctx ends or the
 // runtime stops. Range over it once; until then it keeps a connection open.
 //
 // To miss nothing, use Log.Follow. The announcement of a record carries its id
@@ -71,7 +72,10 @@ func (rt *Runtime) Subscribe(ctx context.Context, queue string) (iter.Seq2[feed.
 			if supervise.Wait(ctx, pause) != nil {
 				return
 			}
-			sub, _ = rt.client.Subscribe(ctx, queue)
+			sub, err = rt.client.Subscribe(ctx, queue)
+			if redislog.Classify(err) == redislog.Terminal && !yield(feed.Announcement{}, err) {
+				return
+			}
 		}
 	}, nil
 }

@@ -1,6 +1,9 @@
 package supervise
 
-import "time"
+import (
+	"errors"
+	"time"
+)
 
 // outcome is the result of a call of Run.
 type outcome struct {
@@ -13,9 +16,11 @@ type outcome struct {
 
 // history has the recent restarts of a component.
 type history struct {
+	// started is true once the component has been ready.
+	started bool
 	// attempts counts restarts since the last healthy period.
 	attempts int
-	// recent holds the times of those restarts that are inside Policy.Within,
+	// recent holds the times of the restarts after a panic that are inside Policy.Within,
 	// oldest first.
 	recent []time.Time
 }
@@ -41,24 +46,32 @@ type verdict struct {
 
 // decide is the restart rule. p has its defaults, rnd is in [0, 1).
 func decide(p Policy, o outcome, h history, now time.Time, rnd float64) verdict {
+	h.started = h.started || o.ready
 	switch {
 	case o.err == nil:
 		return verdict{action: finish, next: h}
-	case IsTerminal(o.err):
+	case IsTerminal(o.err) && !h.started:
 		return verdict{action: giveUp, next: h}
 	}
 	if o.ready && o.readyFor >= p.Healthy {
-		h = history{}
+		h = history{started: true}
 	}
-	recent := since(h.recent, now.Add(-p.Within))
-	if len(recent) >= p.MaxRestarts {
-		return verdict{action: giveUp, next: history{attempts: h.attempts, recent: recent}}
+	if isBug(o.err) {
+		h.recent = since(h.recent, now.Add(-p.Within))
+		if len(h.recent) >= p.MaxRestarts {
+			return verdict{action: giveUp, next: h}
+		}
+		h.recent = append(h.recent, now)
 	}
-	return verdict{
-		action: restart,
-		delay:  Backoff{Min: p.Min, Max: p.Max}.Delay(h.attempts, rnd),
-		next:   history{attempts: h.attempts + 1, recent: append(recent, now)},
-	}
+	delay := Backoff{Min: p.Min, Max: p.Max}.Delay(h.attempts, rnd)
+	h.attempts++
+	return verdict{action: restart, delay: delay, next: h}
+}
+
+// isBug reports whether Run ended without returning. Only that uses up restarts.
+func isBug(err error) bool {
+	var panicked *PanicError
+	return errors.As(err, &panicked) || errors.Is(err, errGoexit)
 }
 
 // since returns a copy of the times after from.

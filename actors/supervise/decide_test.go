@@ -9,7 +9,10 @@ import (
 	"pgregory.net/rapid"
 )
 
-var errBoom = errors.New("boom")
+var (
+	errBoom = errors.New("boom")
+	errBug  = &PanicError{Value: errBoom}
+)
 
 func TestDecide(t *testing.T) {
 	now := time.Unix(1_800_000_000, 0)
@@ -20,7 +23,7 @@ func TestDecide(t *testing.T) {
 		}
 		return times
 	}
-	ready := outcome{err: errBoom, ready: true, readyFor: time.Second}
+	ready := outcome{err: errBug, ready: true, readyFor: time.Second}
 	for _, tc := range []struct {
 		name     string
 		out      outcome
@@ -30,15 +33,17 @@ func TestDecide(t *testing.T) {
 		attempts int
 	}{
 		{name: "first failure", out: ready, want: restart, delay: 50 * time.Millisecond, attempts: 1},
-		{name: "second failure waits longer", out: ready, history: history{1, ago(10)}, want: restart, delay: 100 * time.Millisecond, attempts: 2},
+		{name: "second failure waits longer", out: ready, history: history{true, 1, ago(10)}, want: restart, delay: 100 * time.Millisecond, attempts: 2},
 		{name: "the pause has a cap", out: ready, history: history{attempts: 40, recent: ago(70)}, want: restart, delay: 500 * time.Millisecond, attempts: 41},
-		{name: "budget spent", out: ready, history: history{2, ago(50, 10)}, want: giveUp, attempts: 2},
-		{name: "an old restart left the window", out: ready, history: history{2, ago(60, 10)}, want: restart, delay: 200 * time.Millisecond, attempts: 3},
-		{name: "healthy just long enough", out: outcome{err: errBoom, ready: true, readyFor: 30 * time.Second}, history: history{2, ago(50, 40)}, want: restart, delay: 50 * time.Millisecond, attempts: 1},
-		{name: "healthy not quite long enough", out: outcome{err: errBoom, ready: true, readyFor: 30*time.Second - 1}, history: history{2, ago(50, 40)}, want: giveUp, attempts: 2},
-		{name: "a long life without ready is not healthy", out: outcome{err: errBoom, readyFor: time.Hour}, history: history{2, ago(50, 40)}, want: giveUp, attempts: 2},
+		{name: "budget spent", out: ready, history: history{true, 2, ago(50, 10)}, want: giveUp, attempts: 2},
+		{name: "an old restart left the window", out: ready, history: history{true, 2, ago(60, 10)}, want: restart, delay: 200 * time.Millisecond, attempts: 3},
+		{name: "healthy just long enough", out: outcome{err: errBug, ready: true, readyFor: 30 * time.Second}, history: history{true, 2, ago(50, 40)}, want: restart, delay: 50 * time.Millisecond, attempts: 1},
+		{name: "healthy not quite long enough", out: outcome{err: errBug, ready: true, readyFor: 30*time.Second - 1}, history: history{true, 2, ago(50, 40)}, want: giveUp, attempts: 2},
+		{name: "a long life without ready is not healthy", out: outcome{err: errBug, readyFor: time.Hour}, history: history{true, 2, ago(50, 40)}, want: giveUp, attempts: 2},
 		{name: "terminal", out: outcome{err: Terminal(errBoom)}, want: giveUp},
-		{name: "terminal although healthy", out: outcome{err: Terminal(errBoom), ready: true, readyFor: time.Hour}, want: giveUp},
+		{name: "terminal after it was ready", out: outcome{err: Terminal(errBoom), ready: true}, want: restart, delay: 50 * time.Millisecond, attempts: 1},
+		{name: "terminal after an earlier run was ready", out: outcome{err: Terminal(errBoom)}, history: history{started: true}, want: restart, delay: 50 * time.Millisecond, attempts: 1},
+		{name: "an error needs no budget", out: outcome{err: errBoom}, history: history{true, 2, ago(50, 10)}, want: restart, delay: 200 * time.Millisecond, attempts: 3},
 		{name: "done", out: outcome{ready: true}, want: finish},
 		{name: "done before it was ready", want: finish},
 		{name: "terminal inside a panic", out: outcome{err: &PanicError{Value: Terminal(errBoom)}}, want: giveUp},
@@ -52,7 +57,7 @@ func TestDecide(t *testing.T) {
 
 func TestNegativeMaxRestartsAllowsNone(t *testing.T) {
 	p := Policy{MaxRestarts: -1}.withDefaults()
-	if v := decide(p, outcome{err: errBoom}, history{}, time.Unix(0, 0), 0); v.action != giveUp {
+	if v := decide(p, outcome{err: errBug}, history{}, time.Unix(0, 0), 0); v.action != giveUp {
 		t.Errorf("got %+v, want to give up", v)
 	}
 }
@@ -65,7 +70,7 @@ func TestDecideNeverPassesTheBudget(t *testing.T) {
 		now, h := time.Unix(1_800_000_000, 0), history{}
 		var granted []time.Time
 		for range 50 {
-			out := outcome{err: errBoom, ready: rapid.Bool().Draw(t, "ready")}
+			out := outcome{err: errBug, ready: rapid.Bool().Draw(t, "ready")}
 			if out.ready {
 				out.readyFor = time.Duration(rapid.IntRange(0, 29).Draw(t, "ready for")) * time.Second
 			}

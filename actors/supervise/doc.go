@@ -1,5 +1,5 @@
 // Package supervise runs the long-lived work of a program: a component that fails is
-// restarted with a growing pause, one that keeps failing is reported as failed and not
+// restarted with a growing pause, one that keeps panicking is reported as failed and not
 // started again, and everything stops in order.
 //
 //	root
@@ -17,9 +17,10 @@
 //   - The pause before a restart is random between 0 and a limit that doubles from
 //     Policy.Min to Policy.Max. A component that was ready for Policy.Healthy begins at
 //     Min again.
-//   - More than Policy.MaxRestarts restarts within Policy.Within, or one error marked with
-//     Terminal, end the component for good. It is reported as evtlog.Failed, and all other
-//     components continue.
+//   - Once a component has been ready, no error that Run returns ends it. Before that, an
+//     error marked with Terminal does, and fails Start.
+//   - More than Policy.MaxRestarts panics within Policy.Within end the component for good.
+//     It is reported as evtlog.Failed, and all other components continue.
 //
 // Stop ends the components in the reverse order of the calls of Start. Two Systems can
 // live in one process.

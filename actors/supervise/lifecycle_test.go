@@ -248,7 +248,7 @@ func TestAComponentFailsAlone(t *testing.T) {
 			spec("bad", func(_ context.Context, ready func()) error {
 				ready()
 				<-fail
-				return errBoom
+				panic(errBoom)
 			})); err != nil {
 			t.Fatal(err)
 		}

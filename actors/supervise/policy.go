@@ -23,8 +23,9 @@ type Policy struct {
 	// for the first, doubled for each further one, never above Max. Zero means
 	// 100 ms and 10 s.
 	Min, Max time.Duration
-	// MaxRestarts is the number of restarts allowed within Within; after one more failure the
-	// component is Failed. Zero means 10, a negative value allows none.
+	// MaxRestarts is the number of restarts after a panic that are allowed within Within; after
+	// one more panic the component is Failed. Returned errors do not count. Zero means 10, a
+	// negative value allows none.
 	MaxRestarts int
 	// Within is the window that MaxRestarts counts in. Zero means 1 minute.
 	Within time.Duration

@@ -16,7 +16,7 @@ type Spec struct {
 	//
 	// After ctx has ended, nil and ctx's own error are a clean stop. Before that, nil
 	// means that the work is done for good. After an error or a panic, Run is called
-	// again after a pause, unless the error is marked with Terminal.
+	// again after a pause; see Terminal and Policy.MaxRestarts for the exceptions.
 	Run func(ctx context.Context, ready func()) error
 	// StopTimeout is how long a stop waits for Run to return. After that the stop continues
 	// without it, and its error names the component. Zero means 10 s.

@@ -13,6 +13,7 @@
 -- This reserves ids, not time: a process that was stopped for an hour can still send
 -- the ids that it has minted, because no other process can have minted them.
 local set, count = KEYS[1], tonumber(ARGV[1])
+redis.call('ZREM', set, '') -- changes nothing; after a write the next ones work at the memory limit, too
 local time = redis.call('TIME')
 local now = time[1] * 1000 + math.floor(time[2] / 1000)
 local last = string.format('%.0f', now + ARGV[2])

@@ -4,12 +4,10 @@ package poll
 
 import (
 	"context"
-	"errors"
 	"math/rand/v2"
 	"time"
 
 	"github.com/evtlog/evtlog/actors/supervise"
-	"github.com/evtlog/evtlog/redislog"
 )
 
 // maxPause limits the pause after failures, so that the component works again within five
@@ -27,8 +25,8 @@ type Loop struct {
 
 // Run calls work at once, and then at each interval and notification, until ctx ends. full
 // is false if a notification led to the call. Run reports each result to the supervisor. After
-// a failure it calls work again, with growing pauses. It returns an error that only a person
-// can correct, such as missing rights in Redis.
+// a failure it calls work again, with growing pauses. No error ends it: the result is
+// always nil, for supervise.Spec.Run to return.
 func (l Loop) Run(ctx context.Context, work func(ctx context.Context, full bool) error) error {
 	var due time.Time
 	for failures := 0; ctx.Err() == nil; {
@@ -36,9 +34,6 @@ func (l Loop) Run(ctx context.Context, work func(ctx context.Context, full bool)
 		err := work(ctx, full)
 		if ctx.Err() != nil {
 			return nil
-		}
-		if needsPerson(err) {
-			return supervise.Terminal(err)
 		}
 		supervise.Report(ctx, err)
 		if err != nil {
@@ -54,12 +49,6 @@ func (l Loop) Run(ctx context.Context, work func(ctx context.Context, full bool)
 		l.wait(ctx, due)
 	}
 	return nil
-}
-
-// needsPerson reports whether Redis refused for a reason that only a person can correct.
-func needsPerson(err error) bool {
-	var refusal *redislog.ServerError
-	return errors.As(err, &refusal) && refusal.Class == redislog.Terminal
 }
 
 // wait returns when the next call is due, on a notification, or when ctx ends.
