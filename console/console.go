@@ -8,7 +8,7 @@
 //	mux.Handle("/console/", http.StripPrefix("/console", pages))
 //
 // Everyone who reaches the handler can read every record of the declared streams. Put
-// your own log-in in front of it.
+// your own log-in in front of it. An open page passes it again once a minute.
 //
 // A request goes from console.go to live.go, for the moving parts of the page, or to
 // records.go, for stored records. Both show data of the collector, which gets it from the
@@ -24,6 +24,7 @@ import (
 	"sync"
 
 	"github.com/evtlog/evtlog/archive/replica/api"
+	"github.com/evtlog/evtlog/internal/httpio"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -53,6 +54,7 @@ type console struct {
 	collector *collector
 	index     *template.Template
 	opts      Options
+	reads     httpio.Reads
 	resolving sync.Mutex // held while a dead letter is retried or dropped
 }
 
@@ -70,16 +72,29 @@ func New(rt *runtime.Runtime, opts Options) (http.Handler, error) {
 		return nil, err
 	}
 	src := source{rt}
-	c := &console{source: src, collector: collect(src, opts), index: index, opts: opts}
+	c := &console{source: src, collector: collect(src, opts), index: index, opts: opts, reads: httpio.NewReads()}
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /{$}", c.page)
 	mux.Handle("GET /assets/", http.FileServerFS(files))
 	mux.HandleFunc("GET /live", c.live)
-	mux.HandleFunc("GET /records", c.records)
-	mux.HandleFunc("GET /record", c.record)
+	mux.HandleFunc("GET /records", c.limited(c.records))
+	mux.HandleFunc("GET /record", c.limited(c.record))
 	mux.HandleFunc("GET /dead", c.dead)
 	mux.HandleFunc("POST /act", c.act)
-	return secure(mux), nil
+	return httpio.Deadlines(secure(mux), httpio.Timeout), nil
+}
+
+// limited makes a handler that reads the log wait for its turn.
+func (c *console) limited(read http.HandlerFunc) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		leave, err := c.reads.Enter(r.Context())
+		if err != nil {
+			refuse(w, http.StatusServiceUnavailable, err)
+			return
+		}
+		defer leave()
+		read(w, r)
+	}
 }
 
 // page serves the only page; its script shows the screens. All addresses in it are

@@ -13,11 +13,13 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/actors/supervise"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/httpio"
 )
 
 const (
-	// writeTime is how long a browser may take for one event.
-	writeTime = 10 * time.Second
+	// feedTime is how long one response lasts. The page then has to pass the login again, so
+	// revoked access ends.
+	feedTime = time.Minute
 	// coarse is the number of ticks between two sums in the list of all streams.
 	coarse = 20
 )
@@ -40,17 +42,13 @@ func (c *console) live(w http.ResponseWriter, r *http.Request) {
 	}
 	defer c.collector.watch(name)()
 	after, _ := strconv.ParseInt(r.Header.Get("Last-Event-ID"), 10, 64)
-	w.Header().Set("Content-Type", "text/event-stream")
-	w.Header().Set("Cache-Control", "no-store")
-	w.Header().Set("X-Accel-Buffering", "no")
-	out := http.NewResponseController(w)
+	out, end := httpio.StartEvents(w), time.Now().Add(feedTime)
 	view := view{collector: c.collector, stream: name, after: after}
-	for {
-		if event := view.next(); len(event) > 0 {
-			_ = out.SetWriteDeadline(time.Now().Add(writeTime)) // not every server can
-			if _, err := w.Write(event); err != nil || out.Flush() != nil {
-				return
-			}
+	for out.Send(view.next()) {
+		if out.Buffered || time.Now().After(end) {
+			out.ReconnectIn(rest)
+			out.Send([]byte("event: end\ndata:\n\n")) // the page shows no lost connection
+			return
 		}
 		wait := rest
 		if name != "" && view.newest.IsZero() {

@@ -3,7 +3,11 @@ package console
 import (
 	"context"
 	"errors"
+	"net/http/httptest"
+	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/actors/supervise"
@@ -62,4 +66,18 @@ func TestAskNodes(t *testing.T) {
 	if n := nodes[2]; n.State != "silent" || n.Error != "refused" || n.Behind != 0 {
 		t.Errorf("the node that does not answer is %+v", n)
 	}
+}
+
+// A page whose access was revoked must not keep its feed.
+func TestFeedEndsAfterAMinute(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := &console{collector: &collector{streams: map[evtlog.StreamName]*stream{"cm/feed": {name: "cm/feed"}}}}
+		ctx, cancel := context.WithTimeout(t.Context(), 61*time.Second)
+		defer cancel()
+		w := httptest.NewRecorder()
+		c.live(w, httptest.NewRequestWithContext(ctx, "GET", "/live?stream=cm/feed", nil))
+		if ctx.Err() != nil || !strings.Contains(w.Body.String(), "event: end\n") {
+			t.Errorf("the feed did not end by itself: %q", w.Body)
+		}
+	})
 }

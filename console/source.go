@@ -3,6 +3,7 @@ package console
 import (
 	"context"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/evtlog/evtlog"
@@ -25,7 +26,8 @@ func (s source) deadLetters(ctx context.Context, stream evtlog.StreamName, known
 			return nil, known, false
 		}
 		if !l.Done() {
-			letters = append(letters, l)
+			// The page shows no fields, and the strings of a letter may share their memory.
+			letters = append(letters, runtime.DeadLetter{ID: l.ID, Origin: l.Origin, Attempts: l.Attempts, Group: strings.Clone(l.Group), Reason: strings.Clone(l.Reason)})
 		}
 		if len(letters) == lettersRead {
 			break

@@ -1,7 +1,8 @@
 # Redis, an archive of three nodes, and the HTTP server, for a first look at all parts:
 #
-#   docker compose -f deploy/compose.yaml up --build
-#   curl -H 'Authorization: Bearer change-this-token' -d '{"event":"hello"}' http://127.0.0.1:4437/cm/feed
+#   TOKEN=$(openssl rand -hex 16); echo "$TOKEN append" > deploy/tokens.txt
+#   docker compose -f deploy/compose.yaml up --build --detach
+#   curl -H "Authorization: Bearer $TOKEN" -d '{"event":"hello"}' http://127.0.0.1:4437/cm/feed
 #
 # The nodes talk in cleartext, so every container of this file can act as a node.
 # In production use certificates: see docs/deploy.md.

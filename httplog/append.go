@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"mime"
 	"net/http"
 	"net/url"
@@ -25,11 +24,15 @@ func (h *Handler) append(w http.ResponseWriter, r *http.Request, log *runtime.Lo
 	if err := checkHeaders(r.Header); err != nil {
 		return err
 	}
-	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, h.opts.MaxBody))
+	body, release, err := h.readBody(w, r)
 	if err != nil {
 		return err
 	}
+	defer release()
 	batch, err := parseBody(body, r.URL.Query())
+	if errors.Is(err, recordjson.ErrLongBatch) {
+		return &refusal{http.StatusRequestEntityTooLarge, err}
+	}
 	if err != nil {
 		return badRequest("%w", err)
 	}
@@ -99,7 +102,10 @@ func appendMany(ctx context.Context, w http.ResponseWriter, log *runtime.Log, ba
 			written++
 			continue
 		}
-		answer[i].Error = r.Err.Error()
+		answer[i].Error = publicText(r.Err)
+		if isUncertain(r.Err) && !isUncertain(err) {
+			err = r.Err // 503 would say that nothing was appended
+		}
 	}
 	switch written {
 	case 0:
@@ -112,4 +118,9 @@ func appendMany(ctx context.Context, w http.ResponseWriter, log *runtime.Log, ba
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(http.StatusConflict)
 	return json.NewEncoder(w).Encode(answer)
+}
+
+func isUncertain(err error) bool {
+	var uncertain *evtlog.UncertainError
+	return errors.As(err, &uncertain)
 }

@@ -197,7 +197,7 @@ func array(dst []byte, records []evtlog.Record) []byte {
 // TestConformance runs the public suite and wants all tests of the groups that are
 // about what is served here. It takes a minute:
 //
-//	go test -tags conformance -run TestConformance -v ./httplog
+//	scripts/conformance.sh
 func TestConformance(t *testing.T) {
 	url, declared := redistest.Start(t).URL(), 0
 	declare := func() (free []*runtime.Log) {
@@ -234,7 +234,7 @@ func TestConformance(t *testing.T) {
 	report := filepath.Join(t.TempDir(), "report.json")
 	// "chunk-size pagination" makes two requests, and then 100,000 comparisons of its own. A busy
 	// machine needs more than the usual five seconds for them.
-	suite := command(t, dir, "npx", "vitest", "run", "--retry=2", "--testTimeout=20000", "--reporter=json", "--outputFile="+report)
+	suite := command(t, dir, "npx", "vitest", "run", "--testTimeout=20000", "--reporter=json", "--outputFile="+report)
 	suite.Env = append(os.Environ(), "SERVER="+srv.URL)
 	out, _ := suite.CombinedOutput() // fails if any test does
 	text, err := os.ReadFile(report)
@@ -272,11 +272,14 @@ func judge(t *testing.T, report []byte) {
 	if err := json.Unmarshal(report, &results); err != nil {
 		t.Fatal(err)
 	}
-	passed := map[string]int{}
+	passed, failed := map[string]int{}, 0
 	for _, file := range results.TestResults {
 		for _, r := range file.AssertionResults {
 			group := strings.Join(r.AncestorTitles, " / ")
 			name := group + " / " + r.Title
+			if r.Status == "failed" {
+				failed++
+			}
 			switch {
 			case r.Status == "passed":
 				passed[group]++
@@ -290,5 +293,10 @@ func judge(t *testing.T, report []byte) {
 	for _, n := range passed {
 		total += n
 	}
-	t.Logf("%d tests passed: %v", total, passed)
+	t.Logf("passed, by group: %v", passed)
+	result := fmt.Sprintf("%d of %d tests pass", total, total+failed)
+	t.Log(result)
+	if page, err := os.ReadFile("../docs/clients.md"); err != nil || !bytes.Contains(page, []byte(result)) {
+		t.Errorf("docs/clients.md does not say %q (%v)", result, err)
+	}
 }

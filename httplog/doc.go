@@ -3,7 +3,7 @@
 //
 // A stream cm/feed is read and appended to at the path /cm/feed, in the Durable
 // Streams protocol (https://github.com/durable-streams/durable-streams), so that its
-// public clients work, and the EventSource of a browser and curl as well:
+// public clients can read and append, as can curl and the EventSource of a browser:
 //
 //	GET  /cm/feed?offset=-1                 all records from the beginning, in pages
 //	GET  /cm/feed?offset=X&live=long-poll   waits for a record after X

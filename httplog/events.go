@@ -1,61 +1,74 @@
 package httplog
 
 import (
-	"fmt"
+	"context"
 	"net/http"
+	"strings"
 	"time"
 
+	"github.com/evtlog/evtlog/internal/httpio"
 	"github.com/evtlog/evtlog/runtime"
 )
 
 const (
-	// writeTimeout is how long a client may take to accept an event.
-	writeTimeout = 10 * time.Second
-	// keepBuffer is the largest buffer that a waiting reader keeps.
-	keepBuffer = 4 << 10
+	// heartbeat is the longest silence in a response. Proxies and mobile networks close
+	// connections that are idle for 30 s or more.
+	heartbeat = 15 * time.Second
+	// quickReconnect is the client's pause after a response that ended as planned.
+	quickReconnect = 100 * time.Millisecond
 )
 
-// events answers with server-sent events: "data" with the records, then "control" with
-// the offset behind them. After Options.EventStream, at an error and when the handler
-// is drained, the response ends and the client comes back; what is wrong it is then
-// told by a status.
+// events replies with server-sent events: "data" with the records, then "control" with the
+// offset behind them. The response ends after Options.EventStream, at an error, or if the handler
+// is drained. The client then reconnects, and gets the status of an error that lasts.
 func (h *Handler) events(q *request) error {
 	ctx, cancel := h.liveContext(q.r.Context(), h.opts.EventStream)
 	defer cancel()
-	out := http.NewResponseController(q.w)
-	var buf []byte
-	started := false
-	for page, err := range q.log.FollowPages(ctx, q.from.after) {
-		if err != nil && !started {
-			return err
-		}
-		if err != nil {
+	page, err := h.nextEvents(ctx, q)
+	if err != nil {
+		return err
+	}
+	out := httpio.StartEvents(q.w)
+	end, _ := ctx.Deadline()
+	for ; err == nil; page, err = h.nextEvents(ctx, q) {
+		hasRecords := len(page.Records) > 0
+		if !h.sendEvents(q, out, page) || h.draining.Err() != nil {
 			return nil
 		}
-		if !started {
-			started = true
-			q.beginEvents()
-			buf = append(buf, "retry:100\n"...)
-		}
-		buf = q.appendEvents(buf, page)
-		if err := out.SetWriteDeadline(time.Now().Add(writeTimeout)); err != nil {
-			return fmt.Errorf("httplog: server-sent events need a connection with deadlines: %w", err)
-		}
-		if _, err := q.w.Write(buf); err != nil || out.Flush() != nil {
-			return nil // the client has gone
-		}
-		if buf = buf[:0]; cap(buf) > keepBuffer {
-			buf = nil
+		if time.Now().After(end) || out.Buffered && hasRecords {
+			out.ReconnectIn(quickReconnect)
+			return nil
 		}
 	}
 	return nil
 }
 
-func (q *request) beginEvents() {
-	head := q.w.Header()
-	head.Set("Content-Type", "text/event-stream")
-	head.Set("Cache-Control", "no-cache, no-store")
-	head.Set("X-Accel-Buffering", "no") // nginx would collect events
+// nextEvents is next, limited to the time until a heartbeat is due.
+func (h *Handler) nextEvents(ctx context.Context, q *request) (runtime.Page, error) {
+	ctx, cancel := context.WithTimeout(ctx, heartbeat)
+	defer cancel()
+	return h.next(ctx, q)
+}
+
+// sendEvents sends a page, or a comment if the page has nothing new. It reports whether it could.
+func (h *Handler) sendEvents(q *request, out *httpio.Events, page runtime.Page) bool {
+	if len(page.Records) == 0 && q.upToDate {
+		return out.Send([]byte(": waiting\n"))
+	}
+	q.upToDate = page.UpToDate
+	lines := q.appendEvents(nil, page)
+	release, err := h.sending.reserve(int64(len(lines)))
+	if err != nil {
+		h.logFailure(q.r, err)
+		return false
+	}
+	defer release()
+	return out.Send(lines)
+}
+
+// fromEventSource reports whether a request looks like that of a browser's EventSource.
+func fromEventSource(r *http.Request) bool {
+	return r.Method == http.MethodGet && r.URL.Query().Get("live") == "sse" && strings.Contains(r.Header.Get("Accept"), "text/event-stream")
 }
 
 // appendEvents appends the events for a page. Each has the offset as its id, which an

@@ -23,17 +23,19 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 // site is a runtime with the stream cm/feed, which keeps three records when swept, the
 // stream cm/mirror, which is read-only, and an HTTP server.
 type site struct {
-	t   *testing.T
-	rt  *runtime.Runtime
-	log *runtime.Log
-	h   *Handler
-	url string
+	t     *testing.T
+	rt    *runtime.Runtime
+	log   *runtime.Log
+	h     *Handler
+	url   string
+	redis *redistest.Server
 }
 
 func newSite(t *testing.T, opts Options) *site {
 	t.Helper()
+	redis := redistest.Start(t)
 	rt, err := runtime.Start(t.Context(), runtime.Config{
-		Redis: redislog.Config{URL: redistest.Start(t).URL()},
+		Redis: redislog.Config{URL: redis.URL()},
 		Streams: []runtime.Stream{
 			{Name: "cm/feed", Retention: evtlog.Keep{Last: 3, Exact: true}},
 			{Name: "cm/mirror", ReadOnly: true},
@@ -55,7 +57,7 @@ func newSite(t *testing.T, opts Options) *site {
 		h.Drain()
 		srv.Close()
 	})
-	return &site{t: t, rt: rt, log: rt.Stream("cm/feed"), h: h, url: srv.URL}
+	return &site{t: t, rt: rt, log: rt.Stream("cm/feed"), h: h, url: srv.URL, redis: redis}
 }
 
 // answer is a response that was read.

@@ -9,9 +9,11 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/internal/httpio"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -54,7 +56,8 @@ type Options struct {
 	// EventStream is how long a response of server-sent events lasts. The client then
 	// continues with a new request. 0 means 60 s.
 	EventStream time.Duration
-	// Logger gets a line for each request that failed on the server's side. nil
+	// Logger gets the cause of failures on the server's side, at most one line a second.
+	// Clients do not get it. nil
 	// discards them.
 	Logger *slog.Logger
 }
@@ -105,7 +108,12 @@ type Handler struct {
 	// crossOrigin refuses appends that a page of another origin makes a browser send.
 	crossOrigin *http.CrossOriginProtection
 	// live has room for each live reader.
-	live chan struct{}
+	live  chan struct{}
+	reads httpio.Reads
+	// sending counts pages, and receiving the bodies of POSTs.
+	sending, receiving budget
+	// logged is the Unix time of the last log line.
+	logged atomic.Int64
 	// draining ends when live readers are to leave.
 	draining context.Context
 	drain    context.CancelFunc
@@ -114,15 +122,19 @@ type Handler struct {
 // New returns the handler of rt's declared streams. Mount it at the root, or below a
 // prefix with http.StripPrefix. The error is an *evtlog.ConfigError.
 //
-// The server must not limit the time to write a response (http.Server.WriteTimeout):
-// live responses last up to a minute. The handler itself closes a connection that
-// takes no data for ten seconds.
+// The handler disconnects a client that takes more than ten seconds for 64 KiB of a body or a
+// response. This replaces the server's ReadTimeout and WriteTimeout; set ReadHeaderTimeout.
+//
+// Middleware that wraps the http.ResponseWriter should have an Unwrap method, and a Flush method
+// if it compresses. Without Unwrap only the server's timeouts apply: keep WriteTimeout above
+// Options.EventStream. Without both, a response of server-sent events ends after its first
+// records, and the client reconnects for the next ones.
 func New(rt *runtime.Runtime, opts Options) (*Handler, error) {
 	if err := opts.validate(); err != nil {
 		return nil, err
 	}
 	opts = opts.withDefaults()
-	h := &Handler{rt: rt, opts: opts, crossOrigin: http.NewCrossOriginProtection(), live: make(chan struct{}, opts.MaxLive)}
+	h := &Handler{rt: rt, opts: opts, crossOrigin: http.NewCrossOriginProtection(), live: make(chan struct{}, opts.MaxLive), reads: httpio.NewReads()}
 	for _, origin := range opts.Origins {
 		if err := h.crossOrigin.AddTrustedOrigin(origin); err != nil {
 			return nil, &evtlog.ConfigError{Field: "Options.Origins", Value: origin, Reason: "it is not an origin", Err: err}
@@ -139,6 +151,10 @@ func (h *Handler) Drain() { h.drain() }
 
 // ServeHTTP implements http.Handler.
 func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	httpio.Deadlines(http.HandlerFunc(h.reply), httpio.Timeout).ServeHTTP(w, r)
+}
+
+func (h *Handler) reply(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("X-Content-Type-Options", "nosniff")
 	w.Header().Set("Cache-Control", "no-store")
 	h.allowOrigin(w, r)
@@ -164,7 +180,7 @@ func (h *Handler) serve(w http.ResponseWriter, r *http.Request) error {
 		return errMethod
 	}
 	if err := h.crossOrigin.Check(r); err != nil {
-		return &refusal{http.StatusForbidden, fmt.Errorf("%w; add the page's origin to Options.Origins", err)}
+		return &refusal{http.StatusForbidden, fmt.Errorf("%w; add the page's origin to the server's origins (http.origins, Options.Origins)", err)}
 	}
 	name := evtlog.StreamName(strings.TrimPrefix(r.URL.Path, "/"))
 	if err := name.Check(); err != nil {
@@ -199,7 +215,8 @@ func (h *Handler) allowOrigin(w http.ResponseWriter, r *http.Request) {
 	head.Set("Access-Control-Expose-Headers", "Stream-Next-Offset, Stream-Cursor, Stream-Up-To-Date, ETag, Retry-After")
 	if r.Method == http.MethodOptions {
 		head.Set("Access-Control-Allow-Methods", allowed)
-		head.Set("Access-Control-Allow-Headers", "Authorization, Content-Type, If-None-Match")
+		// The origin is trusted, and Authorize or middleware may read any header.
+		head.Set("Access-Control-Allow-Headers", r.Header.Get("Access-Control-Request-Headers"))
 		head.Set("Access-Control-Max-Age", "600")
 	}
 }

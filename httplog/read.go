@@ -5,6 +5,8 @@ import (
 	"errors"
 	"net/http"
 	"net/url"
+	"strconv"
+	"strings"
 	"time"
 
 	"github.com/evtlog/evtlog/evtid"
@@ -20,10 +22,13 @@ type request struct {
 	from    position
 	// cursor is the one to send.
 	cursor string
+	// upToDate is true if the last page reached the end of the log.
+	upToDate bool
 }
 
 var (
 	errDraining = &refusal{http.StatusServiceUnavailable, errors.New("the server is stopping; repeat the request")}
+	errSlow     = &refusal{http.StatusServiceUnavailable, errors.New("the stream could not be read in time; repeat the request later")}
 	errFull     = &refusal{http.StatusServiceUnavailable, errors.New("too many live readers; repeat the request later")}
 )
 
@@ -50,7 +55,7 @@ func (h *Handler) read(w http.ResponseWriter, r *http.Request, log *runtime.Log,
 		w.Header().Set("Stream-Next-Offset", formatOffset(req.from.after))
 		return nil
 	case live == "":
-		return req.catchUp()
+		return h.catchUp(req)
 	}
 	leave, err := h.enter()
 	if err != nil {
@@ -101,45 +106,82 @@ func (h *Handler) enter() (leave func(), err error) {
 	}
 }
 
-// catchUp answers with what is in the log now.
-func (q *request) catchUp() error {
+// catchUp replies with the records that are in the log now.
+func (h *Handler) catchUp(q *request) error {
 	if q.from.end {
-		return q.write(runtime.Page{UpToDate: true})
+		return h.write(q, runtime.Page{UpToDate: true})
 	}
-	page, err := q.log.ReadPage(q.r.Context(), q.from.after)
+	page, err := h.readPage(q)
 	if err != nil {
 		return err
 	}
 	next := nextOffset(q.from.after, page)
 	tag := `"` + formatOffset(q.from.after) + ":" + formatOffset(next) + `"`
 	q.w.Header().Set("ETag", tag)
-	if q.r.Header.Get("If-None-Match") == tag {
+	// A cache may send a list, and a proxy that compresses puts W/ before the tag.
+	if strings.Contains(q.r.Header.Get("If-None-Match"), tag) {
 		q.describe(page)
 		q.w.WriteHeader(http.StatusNotModified)
 		return nil
 	}
-	return q.write(page)
+	return h.write(q, page)
 }
 
-// longPoll answers with the records after the offset as soon as there are some.
+// readTimeout limits a read that does not wait for new records.
+const readTimeout = 30 * time.Second
+
+func (h *Handler) readPage(q *request) (runtime.Page, error) {
+	ctx, cancel := context.WithTimeout(q.r.Context(), readTimeout)
+	defer cancel()
+	leave, err := h.reads.Enter(ctx)
+	if err != nil {
+		return runtime.Page{}, err
+	}
+	defer leave()
+	return q.log.ReadPage(ctx, q.from.after)
+}
+
+// longPoll replies with the records after the offset as soon as there are some.
 func (h *Handler) longPoll(q *request) error {
 	q.w.Header().Set("Stream-Cursor", q.cursor)
 	ctx, cancel := h.liveContext(q.r.Context(), h.opts.LongPoll)
 	defer cancel()
-	for page, err := range q.log.FollowPages(ctx, q.from.after) {
-		switch {
-		case err != nil:
-			return err
-		case len(page.Records) > 0:
-			return q.write(page)
-		}
+	page, err := h.next(ctx, q)
+	if err == nil && len(page.Records) == 0 {
+		q.upToDate = true
+		page, err = h.next(ctx, q)
 	}
-	if err := q.r.Context().Err(); err != nil {
+	if err != nil {
 		return err
 	}
-	q.describe(runtime.Page{UpToDate: true})
+	if len(page.Records) > 0 {
+		return h.write(q, page)
+	}
+	q.describe(page)
 	q.w.WriteHeader(http.StatusNoContent)
 	return nil
+}
+
+// next returns the next page of a live reader. A reader that is up to date waits for records, and
+// gets an empty page if ctx ends first. Each call follows the log afresh, so that no records that
+// were read ahead stay in memory while a slow client accepts the page.
+func (h *Handler) next(ctx context.Context, q *request) (runtime.Page, error) {
+	if !q.upToDate {
+		leave, err := h.reads.Enter(ctx)
+		if err != nil {
+			return runtime.Page{}, errSlow
+		}
+		defer leave()
+	}
+	for page, err := range q.log.FollowPages(ctx, q.from.after) {
+		if err != nil || len(page.Records) > 0 || !q.upToDate {
+			return page, err
+		}
+	}
+	if !q.upToDate {
+		return runtime.Page{}, errSlow
+	}
+	return runtime.Page{UpToDate: true}, q.r.Context().Err()
 }
 
 // liveContext ends with the request, after d, or if the handler is drained.
@@ -158,13 +200,24 @@ func (q *request) describe(page runtime.Page) {
 		head.Set("Stream-Up-To-Date", "true")
 	} else {
 		head.Set("Cache-Control", "private, max-age=60")
+		head.Add("Vary", "Authorization, Cookie")
 	}
 }
 
-// write answers with a page. An error means that the client has gone.
-func (q *request) write(page runtime.Page) error {
+// write replies with a page.
+func (h *Handler) write(q *request, page runtime.Page) error {
+	body := q.content.appendTo(nil, page.Records)
+	release, err := h.sending.reserve(int64(len(body)))
+	if err != nil {
+		return err
+	}
+	defer release()
 	q.describe(page)
-	_, _ = q.w.Write(q.content.appendTo(nil, page.Records))
+	// Without the length, a proxy that speaks HTTP/1.0 takes a page that was cut off for a whole one.
+	if head := q.w.Header(); head.Get("Content-Encoding") == "" { // else middleware compresses
+		head.Set("Content-Length", strconv.Itoa(len(body)))
+	}
+	_, _ = q.w.Write(body) // an error means that the client has gone
 	return nil
 }
 

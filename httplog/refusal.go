@@ -5,10 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"time"
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/httpio"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -39,6 +41,14 @@ func (h *Handler) refuse(w http.ResponseWriter, r *http.Request, err error) {
 	status, next := statusOf(err)
 	head := w.Header()
 	head.Del("ETag")
+	if status >= http.StatusInternalServerError {
+		h.logFailure(r, err)
+	}
+	if status == http.StatusServiceUnavailable && fromEventSource(r) {
+		// An EventSource never reconnects after a status other than 200.
+		httpio.StartEvents(w).Send([]byte(": " + publicText(err) + "\n"))
+		return
+	}
 	switch status {
 	case http.StatusUnauthorized:
 		head.Set("WWW-Authenticate", "Bearer")
@@ -49,11 +59,32 @@ func (h *Handler) refuse(w http.ResponseWriter, r *http.Request, err error) {
 	case http.StatusGone:
 		head.Set("Stream-Next-Offset", formatOffset(next))
 	}
-	if status >= http.StatusInternalServerError {
-		h.opts.Logger.WarnContext(r.Context(), "httplog: request failed", "method", r.Method, "path", r.URL.Path, "status", status, "err", err)
-	}
-	http.Error(w, err.Error(), status)
+	http.Error(w, publicText(err), status)
 }
+
+// logFailure logs at most one line a second: during an outage every client fails again and again.
+func (h *Handler) logFailure(r *http.Request, err error) {
+	if now := time.Now().Unix(); h.logged.Swap(now) != now {
+		h.opts.Logger.WarnContext(r.Context(), "httplog: request failed", "method", r.Method, "path", r.URL.Path, "err", err)
+	}
+}
+
+// publicText returns the text of an error for the client. The errors of Redis and of the archive
+// name addresses, users and files, so only the log gets them.
+func publicText(err error) string {
+	var refused *refusal
+	var uncertain *evtlog.UncertainError
+	switch status, _ := statusOf(err); {
+	case errors.As(err, &refused), status < statusClientGone:
+		return err.Error()
+	case errors.As(err, &uncertain):
+		return fmt.Sprintf("the append of %s is uncertain; look for this id in the stream before you repeat the request", uncertain.ID)
+	}
+	return "the stream is unavailable, and the server's log says why; repeat the request later"
+}
+
+// statusClientGone is nginx's status for a request that the client has cancelled.
+const statusClientGone = 499
 
 // statusOf returns the status for an error, and where to continue behind a gap.
 func statusOf(err error) (status int, next evtid.ID) {
@@ -61,7 +92,6 @@ func statusOf(err error) (status int, next evtid.ID) {
 	var gap *archive.GapError
 	var beyond *runtime.BeyondEndError
 	var uncertain *evtlog.UncertainError
-	var tooLarge *http.MaxBytesError
 	switch {
 	case errors.As(err, &refused):
 		return refused.status, next
@@ -71,14 +101,14 @@ func statusOf(err error) (status int, next evtid.ID) {
 		return http.StatusGone, beyond.End()
 	case errors.As(err, &uncertain):
 		return http.StatusGatewayTimeout, next // the text names the id
-	case errors.As(err, &tooLarge), errors.Is(err, evtlog.ErrTooLarge):
+	case errors.Is(err, evtlog.ErrTooLarge):
 		return http.StatusRequestEntityTooLarge, next
 	case errors.Is(err, evtlog.ErrBadField):
 		return http.StatusBadRequest, next
 	case errors.Is(err, runtime.ErrReadOnlyStream), errors.Is(err, runtime.ErrUnknownStream):
 		return http.StatusMethodNotAllowed, next
 	case errors.Is(err, context.Canceled):
-		return 499, next // the client has gone; only the log shows it
+		return statusClientGone, next
 	}
 	return http.StatusServiceUnavailable, next
 }

@@ -88,7 +88,7 @@ func TestLiveStreamForgets(t *testing.T) {
 			if n == 3 {
 				held = s.above(at(0))
 			}
-			if len(s.records) > liveRecords || s.bytes > liveBytes || s.bytes != len(s.records)*(1+len(value)) {
+			if len(s.records) > liveRecords || s.bytes > liveBytes || s.bytes != len(s.records)*(fieldBytes+1+len(value)) {
 				t.Fatalf("%s: %d records, %d bytes", what, len(s.records), s.bytes)
 			}
 		}

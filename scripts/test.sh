@@ -48,6 +48,8 @@ install chromium chromium
 install promtool prometheus           # checks the alert rules
 install python3 python3
 install curl curl
+PATH=$PATH:/usr/sbin # where Debian puts nginx
+install nginx nginx
 
 module=$(go list -m)
 packages=()

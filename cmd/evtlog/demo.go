@@ -15,6 +15,7 @@ import (
 
 	"github.com/evtlog/evtlog/archive/replica"
 	"github.com/evtlog/evtlog/internal/demo"
+	"github.com/evtlog/evtlog/internal/httpio"
 )
 
 func (a *app) demoCommand() *cobra.Command {
@@ -37,6 +38,9 @@ func (a *app) demoCommand() *cobra.Command {
 			if duration < 0 {
 				return usage(fmt.Errorf("--duration %s must not be negative; 0 plays until Ctrl-C", duration))
 			}
+			if !httpio.Loopback(listen) {
+				return usage(fmt.Errorf("--listen %q is not a loopback address, and the page has no login; use 127.0.0.1, and ssh -L from another machine", listen))
+			}
 			if headless {
 				listen = ""
 			}
@@ -45,7 +49,7 @@ func (a *app) demoCommand() *cobra.Command {
 	}
 	cmd.Flags().DurationVar(&duration, "duration", 0, "how long to play (0: until Ctrl-C)")
 	cmd.Flags().BoolVar(&headless, "headless", false, "open no page, print nothing while playing, and kill a consumer every few seconds")
-	cmd.Flags().StringVar(&listen, "listen", "127.0.0.1:0", "address of the page; port 0 takes a free one")
+	cmd.Flags().StringVar(&listen, "listen", "127.0.0.1:0", "loopback address of the page; port 0 takes a free one")
 	a.outputFlag(cmd, "table")
 	cmd.AddCommand(a.demoChild("mail", demo.Mail), a.demoChild("writer", demo.Writer), a.demoNodeCommand())
 	return cmd

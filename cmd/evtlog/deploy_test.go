@@ -28,7 +28,18 @@ type compose struct {
 		Command     []string
 		Environment map[string]string
 	}
-	Secrets map[string]struct{ File string }
+}
+
+const httpToken = "5b1c6d0e9f3a4c2b"
+
+// tokensFile returns the path of a file in which httpToken may append.
+func tokensFile(t *testing.T) string {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), "tokens.txt")
+	if err := os.WriteFile(path, []byte(httpToken+" append\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return path
 }
 
 // TestComposeCommands runs the commands of the compose file, without containers: three
@@ -43,7 +54,7 @@ func TestComposeCommands(t *testing.T) {
 		t.Fatal(err)
 	}
 	// What containers have apart, this host has under other names.
-	names := []string{"redis://redis:6379", redistest.Start(t).URL(), "/run/secrets/tokens", filepath.Join("../../deploy", file.Secrets["tokens"].File)}
+	names := []string{"redis://redis:6379", redistest.Start(t).URL(), "/run/secrets/tokens", tokensFile(t)}
 	address := map[string]string{}
 	for name := range file.Services {
 		if strings.HasPrefix(name, "archive-") {
@@ -83,7 +94,7 @@ func TestComposeCommands(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		req.Header.Set("Authorization", "Bearer change-this-token")
+		req.Header.Set("Authorization", "Bearer "+httpToken)
 		resp, err := http.DefaultClient.Do(req)
 		if err != nil {
 			return 0, "", err
@@ -309,12 +320,13 @@ func checkConfigMap(t *testing.T, text string) {
 	t.Helper()
 	dir := t.TempDir()
 	path := filepath.Join(dir, "serve.yaml")
-	text = strings.ReplaceAll(text, "/secrets/tokens.txt", "../../deploy/tokens.txt")
+	text = strings.ReplaceAll(text, "/secrets/tokens.txt", tokensFile(t))
 	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	cfg, err := server.Load(path, func(string) (string, bool) { return "", false })
 	if err == nil {
+		cfg.Archive.CA, cfg.Archive.Cert, cfg.Archive.Key = "", "", "" // files of a Secret
 		_, err = cfg.Check()
 	}
 	if err != nil {

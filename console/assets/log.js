@@ -1,6 +1,7 @@
 // What the server tells of the streams, as server-sent events.
 
 const KEEP = 16 * 60e3; // ms of history: a little more than the longest axis
+const SILENCE = 75e3; // ms without an event after which a connection is dead, as after a change of network
 
 // Log puts the frames of one stream together. frame() is what the drawing takes.
 export class Log {
@@ -55,18 +56,25 @@ export class Log {
 // browser connects again by itself and gets what it missed.
 export function connect(base, stream, on) {
   let source, since = 0, timer;
+  const lost = () => { since ||= Date.now(); on.lost?.(since); };
+  const reopenIn = ms => { clearTimeout(timer); timer = setTimeout(() => { lost(); open(); }, ms); };
   const open = () => {
+    let planned = false; // the server ends each response after a minute
+    source?.close();
+    reopenIn(SILENCE);
     source = new EventSource(`${base}live${stream ? `?stream=${encodeURIComponent(stream)}` : ""}`);
     for (const kind of ["frame", "streams", "server", "nodes", "components"]) {
       source.addEventListener(kind, e => {
+        reopenIn(SILENCE);
         if (since) { since = 0; on.lost?.(0); }
         on[kind]?.(JSON.parse(e.data));
       });
     }
+    source.addEventListener("end", () => { planned = true; });
     source.onerror = () => {
-      since ||= Date.now();
-      on.lost?.(since);
-      if (source.readyState === EventSource.CLOSED) timer = setTimeout(open, 3000);
+      if (!planned) lost();
+      planned = false;
+      if (source.readyState === EventSource.CLOSED) reopenIn(3000);
     };
   };
   open();

@@ -20,7 +20,6 @@ import (
 	"github.com/evtlog/evtlog/archive/archivetest"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/httplog"
-	"github.com/evtlog/evtlog/internal/browser"
 	"github.com/evtlog/evtlog/internal/faultproxy"
 	"github.com/evtlog/evtlog/internal/redistest"
 	"github.com/evtlog/evtlog/redislog"
@@ -270,34 +269,18 @@ func (p *page) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	fmt.Fprint(w, reporting, p.html)
 }
 
-func inBrowser(t *testing.T, s *site, p *page, address string) *client {
-	p.client.mu.Lock()
-	p.html = snippet(t, "Browser", s.url(t))
-	p.client.mu.Unlock()
-	b, err := browser.Start(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(b.Close)
-	if _, err := b.Open(address, browser.View{Width: 1280, Height: 900}); err != nil {
-		t.Fatal(err)
-	}
-	return p.client
-}
-
 // TestClientsReadEverything runs the snippets for browsers, JavaScript and Python while
 // 10,000 records are appended and each client is cut off three times. Each prints every
 // record, once and in order.
 func TestClientsReadEverything(t *testing.T) {
-	p := &page{client: newClient("Browser")}
-	pages := httptest.NewServer(p)
-	t.Cleanup(pages.Close)
-	s := newSite(t, pages.URL)
+	p, origin := newPage(t, "Browser")
+	s := newSite(t, origin)
 	first, err := s.log.Append(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
-	clients := []*client{inBrowser(t, s, p, pages.URL), javaScript(t, "JavaScript", s.url(t)), python(t, s.url(t))}
+	p.open(t, origin, snippet(t, "Browser", s.url(t)))
+	clients := []*client{p.client, javaScript(t, "JavaScript", s.url(t)), python(t, s.url(t))}
 	for _, c := range clients {
 		c.await(t, 1)
 	}

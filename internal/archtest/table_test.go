@@ -78,8 +78,9 @@ var table = []row{
 
 	{path: "runtime", may: []string{".", "evtid", "keyspace", "feed", "redislog", "archive", "archive/volume",
 		"actors/supervise", "actors/publisher", "actors/streamconsumer", "actors/retention", "actors/archiver", "actors/lossdetector"}},
-	{path: "httplog", may: []string{".", "evtid", "internal/recordjson", "archive", "runtime"}},
-	{path: "console/...", may: []string{".", "evtid", "keyspace", "feed", "redislog", "archive", "archive/replica/api", "actors/supervise", "runtime", "console/..."}},
+	{path: "internal/httpio"},
+	{path: "httplog", may: []string{".", "evtid", "internal/httpio", "internal/recordjson", "archive", "runtime"}},
+	{path: "console/...", may: []string{".", "evtid", "keyspace", "feed", "redislog", "archive", "archive/replica/api", "actors/supervise", "runtime", "internal/httpio", "console/..."}},
 	{path: "evtlogtest", may: []string{".", "evtid", "archive", "archive/archivetest", "redislog", "runtime", "internal/devredis"}},
 	{path: "metrics/...", may: []string{".", "evtid", "archive", "archive/replica/api", "actors/supervise", "runtime", "metrics/..."},
 		third: []string{prometheus, "go.opentelemetry.io/otel"}},

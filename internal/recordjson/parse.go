@@ -66,8 +66,8 @@ func ParseBatch(text []byte, parse Parser) ([][]evtlog.Field, error) {
 		fields, err := parse(value)
 		return [][]evtlog.Field{fields}, err
 	}
-	var elements []json.RawMessage
-	if err := json.Unmarshal(value, &elements); err != nil {
+	elements, err := splitArray(value)
+	if err != nil {
 		return nil, err
 	}
 	if len(elements) == 0 {
@@ -80,6 +80,26 @@ func ParseBatch(text []byte, parse Parser) ([][]evtlog.Field, error) {
 		}
 	}
 	return batch, nil
+}
+
+// maxBatch limits an array, because an element of one byte takes hundreds as a record.
+const maxBatch = 10_000
+
+// ErrLongBatch is returned by ParseBatch for an array with too many elements.
+var ErrLongBatch = fmt.Errorf("the array has more than %d elements; send it in parts", maxBatch)
+
+// splitArray returns the elements of a valid JSON array.
+func splitArray(array []byte) (elements []json.RawMessage, err error) {
+	d := json.NewDecoder(bytes.NewReader(array))
+	for _, err = d.Token(); err == nil && d.More(); {
+		if len(elements) == maxBatch {
+			return nil, ErrLongBatch
+		}
+		var element json.RawMessage
+		err = d.Decode(&element)
+		elements = append(elements, element)
+	}
+	return elements, err
 }
 
 // IsBlank reports whether text has only white space, after a byte order mark or not.

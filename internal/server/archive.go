@@ -3,6 +3,8 @@ package server
 import (
 	"fmt"
 	"io"
+	"os"
+	"path/filepath"
 
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/archive/replica/api"
@@ -31,4 +33,20 @@ func (a Archive) open() (archive.Archive, io.Closer, error) {
 		return nodes, nodes, nil
 	}
 	return nil, nil, nil
+}
+
+// check returns the errors of open that show without a connection. It does not open a file,
+// which a running server may have locked.
+func (a Archive) check() error {
+	if a.File != "" {
+		if _, err := os.Stat(filepath.Dir(a.File)); err != nil {
+			return fmt.Errorf("serve: archive.file: %w; create the directory", err)
+		}
+		return nil
+	}
+	_, nodes, err := a.open()
+	if nodes == nil {
+		return err
+	}
+	return nodes.Close()
 }

@@ -14,6 +14,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/internal/httpio"
 )
 
 // Config is the file of "evtlog serve". Each key is also a variable of the environment,
@@ -94,6 +95,10 @@ func (h HTTP) scheme() string {
 	return "http"
 }
 
+const cleartextWarning = "tokens cross the network in cleartext; set http.cert and http.key, or put a proxy with TLS in front"
+
+func (h HTTP) cleartextTokens() bool { return h.Cert == "" && !httpio.Loopback(h.Listen) }
+
 // Health is the port for /livez, /readyz and /metrics, without TLS or tokens.
 type Health struct {
 	// Listen is host:port. Default 127.0.0.1:4438; "off" for none.
@@ -162,18 +167,26 @@ func (c Config) validate() error {
 		return refuse("archive", c.Archive.File, "it has both file and nodes", "leave one of them out")
 	case (c.HTTP.Cert == "") != (c.HTTP.Key == ""):
 		return refuse("http.cert", c.HTTP.Cert, "a certificate needs a key, and a key a certificate", "set http.cert and http.key")
-	case c.HTTP.Tokens == "" && !loopback(c.HTTP.Listen):
+	case c.HTTP.Tokens == "" && !httpio.Loopback(c.HTTP.Listen):
 		return refuse("http.listen", c.HTTP.Listen, "everybody who reaches this address could read and append", "set http.tokens, or listen on 127.0.0.1")
+	case c.Drain < 0:
+		return refuse("drain", c.Drain.String(), "it is negative", "leave it out for the default")
+	case c.Health.Listen == c.HTTP.Listen && !strings.HasSuffix(c.HTTP.Listen, ":0"):
+		return refuse("health.listen", c.Health.Listen, "http.listen is the same address", `choose another port, or "off"`)
+	case c.Health.Listen == "off":
+		return checkListen("http.listen", c.HTTP.Listen)
 	}
-	return nil
+	return errors.Join(checkListen("http.listen", c.HTTP.Listen), checkListen("health.listen", c.Health.Listen))
 }
 
-// loopback reports whether only this host reaches an address.
-func loopback(address string) bool {
-	host, _, err := net.SplitHostPort(address)
-	if err != nil {
-		return false
+// checkListen returns an error if an address is not host:port.
+func checkListen(field, address string) error {
+	_, port, err := net.SplitHostPort(address)
+	if err == nil {
+		_, err = net.LookupPort("tcp", port)
 	}
-	ip := net.ParseIP(host)
-	return host == "localhost" || ip != nil && ip.IsLoopback()
+	if err != nil {
+		return &evtlog.ConfigError{Field: field, Value: address, Reason: err.Error(), Hint: "write host:port, such as 127.0.0.1:4437", Err: err}
+	}
+	return nil
 }

@@ -55,12 +55,24 @@ func TestRefusedConfigurations(t *testing.T) {
 	for text, want := range map[string]string{
 		"htpp: {}": "htpp",
 		"":         "streams",
-		"streams: [{name: a/b, keep_last: 1, keep_for: 1s}]":                 "streams[0]",
-		"streams: [{name: a/b}]\nhttp: {listen: ':4437'}":                    "http.listen",
-		"streams: [{name: a/b}]\nhttp: {cert: x}":                            "http.cert",
-		"streams: [{name: a/b}]\narchive: {file: x, nodes: [a:1]}":           "archive",
-		"streams: [{name: console/b}]\nhttp: {console: true}":                "http.console",
-		"streams: [{name: a/b}]\nhttp: {listen: 'localhost:1', tokens: /no}": "tokens",
+		"streams: [{name: a/b, keep_last: 1, keep_for: 1s}]":                      "streams[0]",
+		"streams: [{name: a/b}]\nhttp: {listen: ':4437'}":                         "http.listen",
+		"streams: [{name: a/b}]\nhttp: {cert: x}":                                 "http.cert",
+		"streams: [{name: a/b}]\narchive: {file: x, nodes: [a:1]}":                "archive",
+		"streams: [{name: 'a b/c'}]":                                              "Name",
+		"streams: [{name: feed}]":                                                 "queue",
+		"streams: [{name: a/b}, {name: a/b}]":                                     "declare it once",
+		"streams: [{name: a/b}]\nredis: {url: 'http://nonsense'}":                 "redis.url",
+		"streams: [{name: a/b}]\nhttp: {origins: [example.com]}":                  "not an origin",
+		"streams: [{name: a/b}]\nhttp: {listen: '127.0.0.1:99999'}":               "http.listen",
+		"streams: [{name: a/b}]\nhealth: {listen: nowhere}":                       "health.listen",
+		"streams: [{name: a/b}]\nhealth: {listen: '127.0.0.1:4437'}":              "same address",
+		"streams: [{name: a/b}]\ndrain: -1s":                                      "drain",
+		"streams: [{name: a/b}]\narchive: {file: /no/such/file}":                  "archive.file",
+		"streams: [{name: a/b}]\narchive: {nodes: [a:1], ca: /no/ca}":             "/no/ca",
+		"streams: [{name: a/b}]\nhttp: {tokens: ../../deploy/tokens.example.txt}": "published example",
+		"streams: [{name: console/b}]\nhttp: {console: true}":                     "http.console",
+		"streams: [{name: a/b}]\nhttp: {listen: 'localhost:1', tokens: /no}":      "tokens",
 	} {
 		c, err := Load(file(t, text), environment())
 		if err == nil {
@@ -95,6 +107,33 @@ func TestExample(t *testing.T) {
 	for _, k := range append(keys(reflect.ValueOf(&c).Elem(), ""), keys(reflect.ValueOf(&Stream{}).Elem(), "")...) {
 		if name := k.path[strings.LastIndexByte(k.path, '.')+1:]; !strings.Contains(string(text), name+":") {
 			t.Errorf("%s does not show the key %s", path, k.path)
+		}
+	}
+}
+
+func TestCheckPrintsNoPassword(t *testing.T) {
+	for url, want := range map[string]string{
+		"redis://user:secret@host":                           "host:6379",
+		"redis+sentinel://a,b/main?sentinel_password=secret": "a:26379, b:26379",
+		"redis://secret@host":                                "redis.url",
+		"user:secret@host:6379":                              "redis.url",
+		"redis://user:1/secret@host":                         "redis.url",
+	} {
+		text, err := Config{Redis: Redis{URL: url}, Streams: []Stream{{Name: "a/b"}}}.withDefaults().Check()
+		if err != nil {
+			text = err.Error()
+		}
+		if strings.Contains(text, "secret") || !strings.Contains(text, want) {
+			t.Errorf("%s: %q, want %q and no password", url, text, want)
+		}
+	}
+}
+
+func TestCheckWarnsOfTokensWithoutTLS(t *testing.T) {
+	for listen, want := range map[string]bool{":4437": true, "127.0.0.1:4437": false} {
+		plan, err := Config{HTTP: HTTP{Listen: listen, Tokens: file(t, reader+" read")}, Streams: []Stream{{Name: "a/b"}}}.withDefaults().Check()
+		if err != nil || strings.Contains(plan, "cleartext") != want {
+			t.Errorf("%s: %q, %v", listen, plan, err)
 		}
 	}
 }

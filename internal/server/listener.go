@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net"
 	"net/http"
 	"sync/atomic"
@@ -14,6 +15,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/internal/httpio"
 	"github.com/evtlog/evtlog/metrics"
 	"github.com/evtlog/evtlog/runtime"
 )
@@ -22,19 +24,25 @@ import (
 type listener struct {
 	address string
 	server  *http.Server
-	ended   chan error
+	ended   chan struct{}
 }
 
 // listen serves handler. nil for secure means cleartext.
-func listen(address string, handler http.Handler, secure *tls.Config) (*listener, error) {
+func (s *Server) listen(address string, handler http.Handler, secure *tls.Config) (*listener, error) {
 	socket, err := net.Listen("tcp", address)
 	if err != nil {
 		return nil, err
 	}
 	l := &listener{
 		address: socket.Addr().String(),
-		server:  &http.Server{Handler: handler, TLSConfig: secure, ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 2 * time.Minute, MaxHeaderBytes: 32 << 10},
-		ended:   make(chan error, 1),
+		server: &http.Server{
+			Handler: handler, TLSConfig: secure, MaxHeaderBytes: 32 << 10,
+			// The streams and the console replace these timeouts with deadlines of their own.
+			ReadTimeout: httpio.Timeout, WriteTimeout: 3 * httpio.Timeout, IdleTimeout: 2 * time.Minute,
+			// The deadline of one response does not help if the whole connection is stuck.
+			HTTP2: &http.HTTP2Config{WriteByteTimeout: httpio.Timeout},
+		},
+		ended: make(chan struct{}),
 	}
 	serve := l.server.Serve
 	if secure != nil {
@@ -43,19 +51,19 @@ func listen(address string, handler http.Handler, secure *tls.Config) (*listener
 	go func() {
 		defer close(l.ended)
 		if err := serve(socket); !errors.Is(err, http.ErrServerClosed) {
-			l.ended <- fmt.Errorf("serve: %s: %w", l.address, err)
+			s.fail(fmt.Errorf("serve: %s: %w", l.address, err))
 		}
 	}()
 	return l, nil
 }
 
-// stop lets running requests finish. If ctx ends first, it cuts them off.
-func (l *listener) stop(ctx context.Context) error {
-	err := l.server.Shutdown(ctx)
-	if err != nil {
-		err = errors.Join(fmt.Errorf("serve: requests on %s were cut off: %w", l.address, err), l.server.Close())
+// stop lets running requests finish. If ctx ends first, it cuts them off. That is no error: any
+// client can cause it.
+func (l *listener) stop(ctx context.Context, log *slog.Logger) {
+	if err := l.server.Shutdown(ctx); err != nil {
+		log.Warn("requests were cut off", "address", l.address, "err", errors.Join(err, l.server.Close()))
 	}
-	return errors.Join(err, <-l.ended)
+	<-l.ended
 }
 
 // probes answers the health port: /livez while the process runs, /readyz while clients

@@ -2,8 +2,10 @@ package server
 
 import (
 	"fmt"
-	"net/url"
 	"strings"
+
+	"github.com/evtlog/evtlog/httplog"
+	"github.com/evtlog/evtlog/redislog"
 )
 
 // Check validates the configuration and describes in words what Start will do. It
@@ -16,6 +18,13 @@ func (c Config) Check() (string, error) {
 	if err := s.load(); err != nil {
 		return "", err
 	}
+	redis, err := c.Redis.describe()
+	if err != nil {
+		return "", err
+	}
+	if err := c.checkParts(); err != nil {
+		return "", err
+	}
 	var b strings.Builder
 	line := func(what, format string, args ...any) {
 		fmt.Fprintf(&b, "%-8s %s\n", what, fmt.Sprintf(format, args...))
@@ -26,24 +35,43 @@ func (c Config) Check() (string, error) {
 		who = fmt.Sprintf("for the bearers of %d tokens", len(*tokens))
 	}
 	line("http", "%s %s", address, who)
+	if c.HTTP.cleartextTokens() {
+		line("warning", cleartextWarning)
+	}
 	if c.HTTP.Console {
 		line("console", "%s%s", address, consolePath)
 	}
-	line("health", "http://%s/readyz", c.Health.Listen)
-	line("redis", "%s", redacted(c.Redis.URL))
+	if c.Health.Listen != "off" {
+		line("health", "http://%s/readyz", c.Health.Listen)
+	}
+	line("redis", "%s", redis)
 	for _, stream := range c.Streams {
 		line("stream", "%s %s", stream.Name, stream.describe(c.Archive))
 	}
 	return b.String(), nil
 }
 
-// redacted returns a URL without its password.
-func redacted(text string) string {
-	u, err := url.Parse(text)
-	if err != nil {
-		return "(not a URL)"
+// checkParts runs the checks that the runtime, the handler and the archive run at their start.
+func (c Config) checkParts() error {
+	if err := c.runtime(nil).Check(); err != nil {
+		return err
 	}
-	return u.Redacted()
+	if _, err := httplog.New(nil, httplog.Options{Authorize: httplog.Public, Origins: c.HTTP.Origins, MaxLive: c.HTTP.MaxLive}); err != nil {
+		return fmt.Errorf("serve: http: %w", err)
+	}
+	return c.Archive.check()
+}
+
+// describe returns only the hosts: any other part of the URL may hold a password.
+func (r Redis) describe() (string, error) {
+	if r.URL == TryRedis {
+		return "a private server; all records are lost at the end", nil
+	}
+	addresses, err := redislog.Config{URL: r.URL}.Addresses()
+	if err != nil {
+		return "", fmt.Errorf("serve: redis.url: %w", err)
+	}
+	return strings.Join(addresses, ", "), nil
 }
 
 func (s Stream) describe(a Archive) string {

@@ -62,6 +62,9 @@ func (t Tokens) add(words []string) error {
 	if len(words[0]) < minToken {
 		return fmt.Errorf("the token is shorter than %d characters; make one with: openssl rand -hex 16", minToken)
 	}
+	if strings.HasPrefix(words[0], "change-this") {
+		return errors.New("the token is the published example; make one with: openssl rand -hex 16")
+	}
 	var g grant
 	if len(words) > 1 {
 		g.access = httplog.Access(words[1])
@@ -82,7 +85,8 @@ func (t Tokens) add(words []string) error {
 
 // find returns the rights of the sender of a request.
 func (t Tokens) find(r *http.Request) (g grant, known bool) {
-	token, ok := strings.CutPrefix(r.Header.Get("Authorization"), "Bearer ")
+	scheme, token, _ := strings.Cut(r.Header.Get("Authorization"), " ")
+	ok := strings.EqualFold(scheme, "Bearer")
 	if _, password, basic := r.BasicAuth(); basic {
 		token, ok = password, true
 	}
