@@ -22,7 +22,7 @@ type fault struct {
 	needs func(*storm) bool
 	// do causes the fault, and adds its target to the entry. If Redis may lose records, do
 	// sets Since: the records that were acknowledged after it, and are not archived, may be
-	// lost.
+	// lost. With To, only those up to that id.
 	do func(context.Context, *storm, *entry) error
 }
 
@@ -43,6 +43,9 @@ var faults = []fault{
 	{"delete the stream", nil, deleteStream},
 	{"FLUSHALL", nil, flushAll},
 	{"Redis at its memory limit", nil, memoryLimit},
+	{restarting, nil, restartWhileFull},
+	{"logins are refused", nil, refuseLogins},
+	{"another program trims", nil, foreignTrim},
 	{"cut off an archive node", hasNodes, isolateNode},
 	{"damage an archive node's files", hasNodes, damageNode},
 	{"a full disk under the archive", func(s *storm) bool { return s.disk != "" }, fillDisk},
@@ -57,8 +60,11 @@ const (
 	oneKnow = "one knows"
 )
 
-// killing is the name of the fault that kills processes. The judge looks for it.
-const killing = "kill a process"
+// The names of the faults that kill a process. The judge looks for them.
+const (
+	killing    = "kill a process"
+	restarting = "restart a process while Redis is full"
+)
 
 // firstOutage allows one outage in a long run, because it takes as long as five other faults.
 func firstOutage(s *storm) bool { return s.long && !s.hadOutage }
@@ -224,7 +230,7 @@ func failOver(ctx context.Context, s *storm, e *entry) error {
 
 func deleteStream(ctx context.Context, s *storm, e *entry) error {
 	e.Since = everything
-	_, err := redisDo(ctx, s.redis.url(), "DEL", streamKey)
+	_, err := redisDo(ctx, s.redis.url(), "DEL", streamKey, keyOf(plainStream))
 	return err
 }
 
@@ -234,11 +240,52 @@ func flushAll(ctx context.Context, s *storm, e *entry) error {
 	return err
 }
 
+// foreignTrim cuts both streams at a moment of the last three seconds.
+func foreignTrim(ctx context.Context, s *storm, e *entry) error {
+	at := time.Now().Add(-s.moment(0, 3*time.Second))
+	e.Since = everything
+	e.To, _ = bounds(at, at)
+	for _, key := range []string{streamKey, keyOf(plainStream)} {
+		if _, err := redisDo(ctx, s.redis.url(), "XTRIM", key, "MINID", e.To.Next().Entry()); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func refuseLogins(ctx context.Context, s *storm, _ *entry) error {
+	_, errOff := redisDo(ctx, s.redis.url(), "ACL", "SETUSER", user, "off")
+	_, errKill := redisDo(ctx, s.redis.url(), "CLIENT", "KILL", "USER", user)
+	pause(ctx, s.moment(time.Second, 5*time.Second))
+	_, errOn := redisDo(ctx, s.redis.url(), "ACL", "SETUSER", user, "on")
+	return errors.Join(errOff, errKill, errOn)
+}
+
 func memoryLimit(ctx context.Context, s *storm, _ *entry) error {
-	if _, err := redisDo(ctx, s.redis.url(), "CONFIG", "SET", "maxmemory", "1mb"); err != nil {
+	return s.whileFull(ctx, func() error { return nil })
+}
+
+// restartWhileFull keeps Redis full until a worker has started again.
+func restartWhileFull(ctx context.Context, s *storm, e *entry) error {
+	return s.whileFull(ctx, func() error {
+		w := s.anyWorker(e)
+		w.kill()
+		if err := w.start(); err != nil {
+			return err
+		}
+		return s.each(ctx, "has started while Redis is full", func(w *member) bool { return s.said(w, started) })
+	})
+}
+
+// whileFull holds Redis above its memory limit during f, and for some seconds more.
+func (s *storm) whileFull(ctx context.Context, f func() error) error {
+	if _, err := redisDo(ctx, s.redis.url(), "CONFIG", "SET", "maxmemory", "1"); err != nil {
 		return err
 	}
-	pause(ctx, s.moment(500*time.Millisecond, 3*time.Second))
+	if err := f(); err != nil {
+		return err
+	}
+	pause(ctx, s.moment(500*time.Millisecond, 6*time.Second))
 	_, err := redisDo(ctx, s.redis.url(), "CONFIG", "SET", "maxmemory", "0")
 	return err
 }

@@ -13,22 +13,39 @@ import (
 
 // The topics of the entries.
 const (
-	appended  = "append"    // a writer's call and its answer
-	handled   = "handle"    // a handler has finished a record
-	followed  = "follow"    // a follower was given a record
-	windowed  = "window"    // a reader was given the records of a window
-	marked    = "watermark" // how far the archive reaches, and what Redis says about it
-	lost      = "lost"      // an event: records are gone
-	noted     = "note"      // any other event, or an error that a reader was given
-	condition = "health"    // a process says how it is
-	faulted   = "fault"     // the storm has broken something, and repaired it
-	died      = "died"      // a process has ended by itself
-	stuck     = "stuck"     // nothing happens any more
-	stalled   = "stall"     // the machine did not run the storm itself in time
-	quiet     = "quiet"     // a process appends no more, and knows all answers
-	living    = "living"    // what Redis holds, at the end
-	archived  = "archived"  // what the archive holds, at the end
+	appended     = "append"    // a writer's call and its answer
+	handled      = "handle"    // a handler has finished a record
+	followed     = "follow"    // a follower was given a record
+	windowed     = "window"    // a reader was given the records of a window
+	marked       = "watermark" // how far the archive reaches, and what Redis says about it
+	lost         = "lost"      // an event: records are gone
+	startedAtEnd = "at end"    // an event: a group was created after the record To
+	noted        = "note"      // any other event, or an error that a reader was given
+	condition    = "health"    // a process says how it is
+	faulted      = "fault"     // the storm has broken something, and repaired it
+	started      = "started"   // a process has started its runtime
+	letters      = "letters"   // what the dead stream holds, at the end
+	died         = "died"      // a process has ended by itself
+	stuck        = "stuck"     // nothing happens any more
+	stalled      = "stall"     // the machine did not run the storm itself in time
+	quiet        = "quiet"     // a process appends no more, and knows all answers
+	living       = "living"    // what Redis holds, at the end
+	archived     = "archived"  // what the archive holds, at the end
 )
+
+// The streams beside the archived one.
+const (
+	plainStream = "plain"    // has retention, and no archive
+	deadStream  = "log.dead" // the dead letters of the archived stream
+)
+
+// The groups with a role of their own. Group "a" has none.
+const (
+	deadGroup = "b" // dead-letters some records
+	newGroup  = "n" // starts with FromNew
+)
+
+var groups = []string{"a", deadGroup, newGroup}
 
 // Answers to an append.
 const (
@@ -46,6 +63,8 @@ type entry struct {
 	// By is the process and how often it was started, such as "writer.3".
 	By   string `json:"by"`
 	What string `json:"what"`
+	// Stream is plainStream or deadStream, or "" for the archived stream.
+	Stream string `json:"stream,omitempty"`
 	// Body is the text that only one record has.
 	Body   string `json:"body,omitempty"`
 	ID     id     `json:"id,omitzero"`
@@ -54,8 +73,8 @@ type entry struct {
 	// After and To are a range of ids, After < id <= To.
 	After id `json:"after,omitzero"`
 	To    id `json:"to,omitzero"`
-	// Apart is true if a process without the archive has reported the range as lost.
-	Apart bool `json:"apart,omitempty"`
+	// Uncertain is true if the range was reported as one that may be lost.
+	Uncertain bool `json:"uncertain,omitempty"`
 	// Records are the content of a window or of the archive.
 	Records []record `json:"records,omitempty"`
 	// Since is set if Redis has lost records: the moment to which its data went back.
@@ -75,7 +94,7 @@ func now() int64 { return time.Now().UnixMicro() }
 func (e entry) String() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s %-10s %-9s", time.UnixMicro(e.Ended).Format("15:04:05.000"), e.By, e.What)
-	for _, part := range []string{e.Group, e.Body, entryID(e.ID), e.Answer, span(e.After, e.To), e.Text} {
+	for _, part := range []string{e.Stream, e.Group, e.Body, entryID(e.ID), e.Answer, span(e.After, e.To), e.Text} {
 		if part != "" {
 			b.WriteString(" " + part)
 		}

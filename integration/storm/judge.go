@@ -35,6 +35,10 @@ type facts struct {
 	health map[string]entry
 	// given are the handled records by group, follower and id.
 	given map[string]map[id][]entry
+	// letters are the dead letters in the end.
+	letters []record
+	// plain and dead are the facts of the other streams.
+	plain, dead *facts
 }
 
 // figures are the numbers of one seed, or of all.
@@ -71,7 +75,7 @@ type verdict struct {
 // judge applies every rule to the history so far.
 func (s *storm) judge() verdict {
 	f := sortOut(s.history.all())
-	v := verdict{figures: figures{Seeds: 1, Faults: len(f.faults), Repeats: f.repeats("a") + f.repeats("b")}}
+	v := verdict{figures: figures{Seeds: 1, Faults: len(f.faults), Repeats: f.repeats("a") + f.repeats(deadGroup) + f.repeats(newGroup)}}
 	v.Acknowledged, v.LongestPause = s.history.pace()
 	of := map[string]int{}
 	for _, r := range rules {
@@ -92,10 +96,22 @@ func (s *storm) judge() verdict {
 }
 
 func sortOut(entries []entry) *facts {
+	f := factsOf("", entries)
+	f.plain, f.dead = factsOf(plainStream, entries), factsOf(deadStream, entries)
+	return f
+}
+
+// factsOf sorts the entries about one stream, and those about the whole system.
+func factsOf(stream string, entries []entry) *facts {
 	f := &facts{entries: entries, at: map[string][]id{}, in: map[id]string{}, given: map[string]map[id][]entry{}, health: map[string]entry{}}
 	answers := map[string]entry{}
 	for _, e := range entries {
+		if e.Stream != stream && e.What != faulted && e.What != condition {
+			continue
+		}
 		switch e.What {
+		case letters:
+			f.letters = e.Records
 		case appended:
 			answers[e.Body] = e
 		case faulted:
@@ -148,7 +164,7 @@ func (f *facts) between(after, to id) []record {
 // that was not archived by then.
 func (f *facts) mayBeLost(e entry) (entry, bool) {
 	for _, fault := range f.faults {
-		if fault.Since == 0 || e.Ended < fault.Since || e.Began > fault.Ended {
+		if fault.Since == 0 || e.Ended < fault.Since || e.Began > fault.Ended || !fault.To.IsZero() && fault.To.Less(e.ID) {
 			continue
 		}
 		if !f.archivedBefore(e.ID, fault.Began) {

@@ -26,6 +26,9 @@ func sound() []entry {
 			entry{What: handled, By: "member.1", Ended: t + 20, Group: "b", ID: r.ID, Body: r.Body},
 			entry{What: followed, By: "reader.1", Ended: t + 20, ID: r.ID, Body: r.Body})
 	}
+	last := h[len(h)-1]
+	h = append(h, entry{What: startedAtEnd, By: "member.1", Group: newGroup, To: records[3].ID},
+		entry{What: handled, By: "member.1", Ended: last.Ended, Group: newGroup, ID: last.ID, Body: last.Body})
 	end := h[len(h)-1].Ended + 10
 	return append(h,
 		entry{What: marked, Began: end, Ended: end + 1, ID: records[2].ID, To: records[2].ID},
@@ -39,7 +42,16 @@ func first(h []entry, what string) *entry {
 	return &h[slices.IndexFunc(h, func(e entry) bool { return e.What == what })]
 }
 
+func inPlain(e entry) entry {
+	e.Stream = plainStream
+	return e
+}
+
 func TestRules(t *testing.T) {
+	rejected := entry{What: handled, By: "member.1", Group: deadGroup}
+	for !isPoison(rejected.Body) {
+		rejected.Body += "x"
+	}
 	second := time.Second.Microseconds()
 	for _, test := range []struct {
 		name string
@@ -64,9 +76,9 @@ func TestRules(t *testing.T) {
 		{"a loss is reported of what is there", func(h []entry) []entry { return append(h, entry{What: lost, To: h[0].ID}) }, exactLosses},
 		{"a process without the archive reports too much", func(h []entry) []entry {
 			return append(h, entry{What: appended, By: "writer.1", Answer: ok, Began: h[0].Ended + 1, Ended: h[0].Ended + 2, ID: h[0].ID.Next(), Body: "gone"},
-				entry{What: lost, To: h[0].ID.Next(), Apart: true}, entry{What: faulted, Since: everything, Began: h[0].Ended + 3, Ended: h[0].Ended + 4})
+				entry{What: lost, To: h[0].ID.Next(), Uncertain: true}, entry{What: faulted, Since: everything, Began: h[0].Ended + 3, Ended: h[0].Ended + 4})
 		}, ""},
-		{"a process without the archive reports what is there", func(h []entry) []entry { return append(h, entry{What: lost, To: h[0].ID, Apart: true}) }, exactLosses},
+		{"a process without the archive reports what is there", func(h []entry) []entry { return append(h, entry{What: lost, To: h[0].ID, Uncertain: true}) }, exactLosses},
 		{"a loss is reported of nothing", func(h []entry) []entry { return append(h, entry{What: lost, After: h[0].ID, To: h[0].ID.Next()}) }, exactLosses},
 		{"a refused record is there", func(h []entry) []entry { first(h, appended).Answer = refused; return h }, "a refused record is not in the log"},
 		{"a record is there twice", func(h []entry) []entry {
@@ -74,10 +86,26 @@ func TestRules(t *testing.T) {
 			r := record{ID: l.Records[2].ID.Next(), Body: h[0].Body}
 			l.Records = append(slices.Clone(l.Records), r)
 			return append(h, entry{What: handled, Group: "a", ID: r.ID, Body: r.Body}, entry{What: handled, Group: "b", ID: r.ID, Body: r.Body},
-				entry{What: followed, By: "reader.1", ID: r.ID, Body: r.Body})
+				entry{What: handled, Group: newGroup, ID: r.ID, Body: r.Body}, entry{What: followed, By: "reader.1", ID: r.ID, Body: r.Body})
 		}, single},
 		{"ids go back", func(h []entry) []entry { h[0].Began, h[0].Ended = h[4].Ended+1, h[4].Ended+2; return h }, "a later append has a higher id"},
 		{"a group lacks a record", func(h []entry) []entry { return slices.Delete(h, 1, 2) }, everyGroup},
+		{"a new group skips more than it said", func(h []entry) []entry { first(h, startedAtEnd).To = h[0].ID; return h }, everyGroup},
+		{"a dead letter is kept", func(h []entry) []entry {
+			return append(h, rejected, entry{What: letters, Records: []record{{Body: rejected.Body}}})
+		}, ""},
+		{"a dead letter is gone", func(h []entry) []entry { return append(h, rejected) }, everyLetter},
+		{"a good record is a dead letter", func(h []entry) []entry { return append(h, entry{What: letters, Records: []record{{Body: h[0].Body}}}) }, everyLetter},
+		{"without an archive, a record is handled", func(h []entry) []entry { return append(h, inPlain(h[0]), inPlain(h[1])) }, ""},
+		{"without an archive, a record is skipped", func(h []entry) []entry { return append(h, inPlain(h[0])) }, withoutArchive},
+		{"without an archive, a record is reported", func(h []entry) []entry {
+			return append(h, inPlain(h[0]), inPlain(entry{What: lost, Group: "a", To: h[0].ID}))
+		}, ""},
+		{"without an archive, a record is written twice", func(h []entry) []entry {
+			again := inPlain(h[1])
+			again.ID = again.ID.Next()
+			return append(h, inPlain(h[0]), inPlain(h[1]), again)
+		}, withoutArchive},
 		{"a follower lacks a record", func(h []entry) []entry { return slices.Delete(h, 3, 4) }, everyFollower},
 		{"a follower is given a record twice", func(h []entry) []entry { return slices.Insert(h, 4, h[3]) }, everyFollower},
 		{"a window lacks a record", func(h []entry) []entry {

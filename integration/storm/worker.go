@@ -2,6 +2,7 @@ package main
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -21,11 +22,12 @@ const batch = 50
 type job struct {
 	By    string // how it names itself in the history
 	Redis string
+	// Stream is plainStream, or "" for the archived stream.
+	Stream string
 	// Archive is "file:PATH", the addresses of the nodes, or "" for none.
 	Archive string
-	// Writers is how many goroutines append. A worker that appends and has the archive also
-	// archives and trims: it keeps the newest Keep records in Redis, and archives once Fold
-	// records have gathered.
+	// Writers is how many goroutines append. With Keep the worker trims to the newest Keep
+	// records, and with Fold it archives once Fold records have gathered.
 	Writers int
 	Keep    int64
 	Fold    int
@@ -74,6 +76,7 @@ func runWorker(text string) error {
 		return err
 	}
 	defer closer.Close()
+	w.say(entry{What: started})
 	w.start(ctx, write)
 	for {
 		select {
@@ -89,6 +92,8 @@ func runWorker(text string) error {
 				w.say(entry{What: quiet})
 			case archived:
 				w.sayArchived(ctx)
+			case letters:
+				w.sayLetters(ctx)
 			}
 		}
 	}
@@ -135,7 +140,7 @@ func (w *worker) start(ctx, write context.Context) {
 
 // say adds a line to the history.
 func (w *worker) say(e entry) {
-	e.By = w.By
+	e.By, e.Stream = w.By, cmp.Or(e.Stream, w.Stream)
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	e.Ended = now()
@@ -211,8 +216,14 @@ func (w *worker) handle(ctx context.Context, group string, r record, attempts in
 		}
 	}
 	w.say(entry{What: handled, Began: began, Group: group, ID: r.ID, Body: r.Body})
+	if group == deadGroup && isPoison(r.Body) {
+		return errPoison
+	}
 	return nil
 }
+
+// isPoison reports whether deadGroup dead-letters a record.
+func isPoison(body string) bool { return crc32.ChecksumIEEE([]byte(body))%100 == 50 }
 
 func (w *worker) follow(ctx context.Context) {
 	for r, err := range w.sys.follow(ctx, w.After) {
@@ -273,8 +284,18 @@ func (w *worker) watchHealth(ctx context.Context) {
 func (w *worker) sayArchived(ctx context.Context) {
 	call, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
-	records, err := w.sys.archived(call)
+	records, err := w.sys.archived(call, "")
 	w.say(entry{What: archived, Records: records, Text: text(err)})
+}
+
+// sayLetters reports the dead letters. It reads Redis first: a letter that is trimmed meanwhile is
+// in the archive.
+func (w *worker) sayLetters(ctx context.Context) {
+	call, cancel := context.WithTimeout(ctx, 30*time.Second)
+	defer cancel()
+	live, errLive := entries(call, w.Redis, "XRANGE", keyOf(deadStream), "-", "+")
+	stored, err := w.sys.archived(call, deadStream)
+	w.say(entry{What: letters, Records: append(stored, live...), Text: text(errors.Join(errLive, err))})
 }
 
 func text(err error) string {
