@@ -1,7 +1,7 @@
 -- Trims the live stream. Groups lose nothing: their pending entries move to their late streams,
 -- and records that they have not read are added there from the archive.
 --
--- KEYS: live stream, trimmed mark, watermark, checkpoint
+-- KEYS: live stream, trimmed mark, watermark, checkpoint, rewound mark
 -- ARGV: newest id to remove, oldest id to keep, prefix of the names of late streams, the
 -- archive's watermark ('' for none)
 -- Answer: 1 if it must be called again; the number of entries removed; the newest removed id,
@@ -12,10 +12,13 @@ local published = redis.call('GET', KEYS[3]) or ''
 if published ~= ARGV[4] then return {-1, 0, published} end
 local newest = newest_through(live, through)
 if newest == '0-0' then return {0, 0, ''} end
--- If another program has trimmed since the checkpoint, this trim would hide the hole.
-local checkpoint = published ~= '' and redis.call('GET', KEYS[4])
-local oldest = checkpoint and checkpoint:match('"oldest":"(%d+%-%d+)"')
-if oldest and was_removed(live, trimmed, oldest) then return {0, 0, ''} end
+-- If another program has trimmed since the checkpoint, this trim would hide the hole. With an
+-- archive it waits for the next checkpoint. Without one it leaves a mark for the loss detector.
+local oldest = (redis.call('GET', KEYS[4]) or ''):match('"oldest":"(%d+%-%d+)"')
+if oldest and was_removed(live, trimmed, oldest) then
+  if published ~= '' then return {0, 0, ''} end
+  redis.call('SET', KEYS[5], newest)
+end
 
 local answer, groups, moves = {1, 0, newest}, groups_of(live), MOVES
 for _, g in ipairs(groups) do
@@ -50,5 +53,7 @@ redis.pcall('XADD', trimmed, 'MAXLEN', 1, newest, 't', '') -- refused if it is t
 answer[2] = redis.call('XTRIM', live, 'MINID', '~', keep, 'LIMIT', 10000)
 if answer[2] > 5000 then return answer end
 answer[2] = answer[2] + trim_below(live, keep)
+local first = published == '' and redis.call('XRANGE', live, '-', '+', 'COUNT', 1)[1]
+if first then redis.call('SET', KEYS[4], '{"oldest":"' .. first[1] .. '"}') end
 answer[1] = 0
 return answer
