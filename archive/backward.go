@@ -5,6 +5,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/paging"
 )
 
 // backward reads newest first: the live stream down to its oldest record, then
@@ -53,7 +54,7 @@ func (m *merge) backwardPage(high evtid.ID) (next evtid.ID, short bool, err erro
 	if len(page) > 0 {
 		high = lastID(page).Prev()
 	}
-	return high, len(page) < asked, nil
+	return high, !paging.Full(page, asked), nil
 }
 
 // below yields the records of the window below the live stream.

@@ -53,9 +53,8 @@ type PageFacts struct {
 	Cursor evtid.ID
 	// To is the inclusive end of the window. It is never the zero ID.
 	To evtid.ID
-	// Records is the length of the page, Asked the length that was asked for. If
-	// Records is less, the stream has nothing beyond the page.
-	Records, Asked int
+	// Full is false if the stream has nothing of the window beyond the page.
+	Full bool
 	// Last is the id of the page's last record, zero if the page is empty.
 	Last evtid.ID
 	// Proof was read after the page.
@@ -73,7 +72,7 @@ func DecidePage(f PageFacts) Step {
 		return AskWatermark
 	case f.Cursor.Less(bound):
 		return ReadArchive
-	case f.Records < f.Asked || !f.Last.Less(f.To):
+	case !f.Full || !f.Last.Less(f.To):
 		return YieldLast
 	}
 	return YieldPage

@@ -6,7 +6,7 @@ import "testing"
 var step Step
 
 func BenchmarkDecidePage(b *testing.B) {
-	f := PageFacts{Cursor: at(5), To: at(9000), Records: 1000, Asked: 1000, Last: at(2000), Proof: Proof{Published: at(5)}}
+	f := PageFacts{Cursor: at(5), To: at(9000), Full: true, Last: at(2000), Proof: Proof{Published: at(5)}}
 	b.ReportAllocs()
 	for b.Loop() {
 		step = DecidePage(f)

@@ -53,7 +53,7 @@ func TestDecidePage(t *testing.T) {
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
-			facts := PageFacts{Cursor: at(tt.cursor), To: at(tt.to), Records: tt.records, Asked: tt.asked, Last: at(tt.last), Proof: tt.proof}
+			facts := PageFacts{Cursor: at(tt.cursor), To: at(tt.to), Full: tt.records >= tt.asked, Last: at(tt.last), Proof: tt.proof}
 			if got := DecidePage(facts); got != tt.want {
 				t.Errorf("DecidePage(%+v) = %s, want %s", facts, got, tt.want)
 			}

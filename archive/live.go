@@ -27,10 +27,12 @@ type Live interface {
 
 	// Page returns up to n records with after < id <= to in mint order. published is
 	// the archive's watermark as published in Redis, or the zero ID if none is. It is
-	// read after the records in the same pipeline, never before. If there are fewer
-	// than n records, the range has no others. The records belong to the caller.
+	// read after the records in the same pipeline, never before. A page of two or more
+	// records may end at 2 MiB of names and values. Any other page with fewer than n
+	// records is the last of the range. The records belong to the caller.
 	Page(ctx context.Context, after, to evtid.ID, n int) (page []evtlog.Record, published evtid.ID, err error)
 
-	// PageBefore returns up to n records with after < id <= to, newest first.
+	// PageBefore returns up to n records with after < id <= to, newest first. It may
+	// end early like Page.
 	PageBefore(ctx context.Context, after, to evtid.ID, n int) ([]evtlog.Record, error)
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/actors/supervise"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/paging"
 	"github.com/evtlog/evtlog/redislog"
 )
 
@@ -284,7 +285,7 @@ func (s *followed) read(ctx context.Context, entry string) error {
 		if s.restarted() {
 			return nil // check begins at the end
 		}
-		more = len(page) == livePage
+		more = paging.Full(page, livePage)
 		switch {
 		case len(page) > 0 && page[0].ID == s.top:
 			page = page[1:]

@@ -13,7 +13,7 @@ import (
 // were appended after Redis had lost the watermark, with ids below it, so they cannot be archived.
 func (a *Archiver) reportBelowWatermark(ctx context.Context, span redislog.Span) error {
 	for !span.Empty() {
-		page, _, err := a.log.Page(ctx, span.After, span.To, firstPage)
+		page, _, err := a.log.Page(ctx, span.After, span.To, maxRun)
 		if err != nil || len(page) == 0 {
 			return err
 		}

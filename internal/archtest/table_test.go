@@ -48,14 +48,15 @@ var table = []row{
 	{path: "evtid", pure: true},
 	{path: "keyspace", may: []string{"evtid"}, pure: true},
 	{path: ".", may: []string{"evtid", "keyspace"}, pure: true},
+	{path: "internal/paging", may: []string{"."}, pure: true},
 	{path: "feed", may: []string{".", "evtid"}, pure: true},
 	{path: "internal/recordjson", may: []string{".", "evtid", "feed"}, pure: true},
 
 	// The only package that speaks to Redis.
-	{path: "redislog", may: []string{".", "evtid", "keyspace", "feed"}, third: []string{redigo}},
+	{path: "redislog", may: []string{".", "evtid", "internal/paging", "keyspace", "feed"}, third: []string{redigo}},
 
 	// What an archive promises, then the two stores that keep the promise.
-	{path: "archive", may: []string{".", "evtid"}},
+	{path: "archive", may: []string{".", "evtid", "internal/paging"}},
 	{path: "archive/archivetest", may: []string{".", "evtid", "archive"}},
 	{path: "archive/commit", may: []string{".", "evtid", "archive"}, pure: true},
 	{path: "archive/volume", may: []string{".", "evtid", "archive", "archive/commit"}, third: []string{bbolt}},
@@ -69,14 +70,14 @@ var table = []row{
 	// The actors. None of them knows another; runtime wires them together.
 	{path: "actors/supervise", may: []string{"."}, third: []string{protoactor}},
 	{path: "actors/supervise/supervisetest", may: []string{".", "actors/supervise"}, third: []string{goleak}},
-	{path: "actors/internal/...", may: []string{".", "evtid", "keyspace", "redislog", "archive", "actors/supervise"}},
+	{path: "actors/internal/...", may: []string{".", "evtid", "internal/paging", "keyspace", "redislog", "archive", "actors/supervise"}},
 	{path: "actors/publisher", may: actorMay("archive", "feed")},
 	{path: "actors/streamconsumer", may: actorMay("archive")},
 	{path: "actors/retention", may: actorMay()},
 	{path: "actors/archiver", may: actorMay("archive")},
-	{path: "actors/lossdetector", may: actorMay("archive")},
+	{path: "actors/lossdetector", may: actorMay("archive", "internal/paging")},
 
-	{path: "runtime", may: []string{".", "evtid", "keyspace", "feed", "redislog", "archive", "archive/volume",
+	{path: "runtime", may: []string{".", "evtid", "internal/paging", "keyspace", "feed", "redislog", "archive", "archive/volume",
 		"actors/supervise", "actors/publisher", "actors/streamconsumer", "actors/retention", "actors/archiver", "actors/lossdetector"}},
 	{path: "internal/httpio"},
 	{path: "httplog", may: []string{".", "evtid", "internal/httpio", "internal/recordjson", "archive", "runtime"}},

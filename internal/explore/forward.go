@@ -222,7 +222,7 @@ func (o ForwardOrder) page(s forwardState, step Step[forwardState]) {
 func (o ForwardOrder) decide(s *forwardState) {
 	decision := o.Decide(archive.PageFacts{
 		Cursor: ids[s.cursor], To: ids[s.to],
-		Records: s.page.len(), Asked: int(s.size), Last: ids[s.page.last],
+		Full: s.page.len() >= int(s.size), Last: ids[s.page.last],
 		Proof: s.proof.real(),
 	})
 	switch decision {

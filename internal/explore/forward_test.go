@@ -36,7 +36,7 @@ func trusting(f archive.PageFacts) archive.Step {
 }
 
 func emptyEnds(f archive.PageFacts) archive.Step {
-	if f.Records == 0 {
+	if f.Last.IsZero() {
 		return archive.YieldLast
 	}
 	return archive.DecidePage(f)
@@ -49,7 +49,7 @@ func noneIsProof(f archive.PageFacts) archive.Step {
 
 // abovePublished compares the published watermark with the page instead of the cursor.
 func abovePublished(f archive.PageFacts) archive.Step {
-	if bound, _ := f.Proof.Bound(); f.Records > 0 && bound.Less(f.Last) {
+	if bound, _ := f.Proof.Bound(); bound.Less(f.Last) {
 		f.Proof = archive.Proof{Asked: true}
 	}
 	return archive.DecidePage(f)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/paging"
 	"github.com/evtlog/evtlog/redislog"
 )
 
@@ -52,7 +53,7 @@ func Find(ctx context.Context, live Live, keep evtlog.Keep, now time.Time, slack
 func byTime(ctx context.Context, live Live, bound evtid.ID, slack int64) (through evtid.ID, err error) {
 	if slack > 1 {
 		due, _, err := live.Page(ctx, evtid.ID{}, bound, int(slack))
-		if err != nil || int64(len(due)) < slack {
+		if err != nil || !paging.Full(due, int(slack)) {
 			return evtid.ID{}, err
 		}
 	}
@@ -84,7 +85,7 @@ func byCount(ctx context.Context, live Live, keep, slack int64) (through evtid.I
 func fromNewest(ctx context.Context, live Live, n int64) (evtid.ID, error) {
 	for before := evtid.Max; ; {
 		page, err := live.PageBefore(ctx, evtid.ID{}, before, int(min(n, pageSize)))
-		if err != nil || int64(len(page)) < min(n, pageSize) {
+		if err != nil || !paging.Full(page, int(min(n, pageSize))) {
 			return evtid.ID{}, err
 		}
 		last := page[len(page)-1].ID

@@ -1,0 +1,21 @@
+// Package paging defines when a page of records from Redis is full. redislog ends its pages by
+// this rule, and its callers use it to tell a full page from the last one.
+package paging
+
+import "github.com/evtlog/evtlog"
+
+// Bytes is the size of a full page, names and values together.
+const Bytes = 2 << 20
+
+// Full reports whether a page of up to n records has reached a limit, so that more records may
+// follow it. A single record never fills a page by its size: readers overlap their pages by one.
+func Full(page []evtlog.Record, n int) bool {
+	if len(page) >= n {
+		return true
+	}
+	size := 0
+	for i := range page {
+		size += evtlog.Size(page[i].Fields)
+	}
+	return len(page) > 1 && size >= Bytes
+}

@@ -1,0 +1,152 @@
+package redislog
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"strconv"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/internal/paging"
+)
+
+// Redis limits a range by entries only. So a page is read in steps, each with a COUNT that is
+// estimated from the sizes seen before. A stream of small records needs one step.
+const (
+	// maxCount limits the COUNT of an estimate, and maxGrowth its rise from step to step.
+	maxCount, maxGrowth = 1000, 32
+	// maxPageBytes is the size at which the rest of a reply is dropped with its connection.
+	// That happens if large records follow small ones.
+	maxPageBytes = 2 * paging.Bytes
+)
+
+// errReadAgain ends an attempt at a page that has to be read again from its beginning.
+var errReadAgain = errors.New("the page is read again with another COUNT")
+
+// rangeQuery asks for one page of up to n records.
+type rangeQuery struct {
+	// verb is XRANGE or XREVRANGE, from and to are its bounds.
+	verb, from, to string
+	n              int
+	// then is a command that follows each step in its round trip, or nil. receive reads its reply.
+	then    []string
+	receive func(*wire) error
+}
+
+// rangePage collects the replies to the steps of a rangeQuery.
+type rangePage struct {
+	records []evtlog.Record
+	// foreign are the entries that no EVT id can name.
+	foreign []Entry
+	// bytes is the size of records, largest that of the largest entry.
+	bytes, largest int
+	// last is the position of the last entry, "" before the first one.
+	last string
+}
+
+// readRange returns a page that is full by paging.Full, or has all records of the range.
+func (l *Log) readRange(ctx context.Context, q rangeQuery) (page rangePage, err error) {
+	count := min(q.n, countFor(paging.Bytes, cmp.Or(int(l.largest.Load()), evtlog.DefaultMaxRecordBytes)))
+	for {
+		err = l.with(ctx, q.verb, func(s *session) error {
+			page = rangePage{}
+			return page.read(s, l.stream.Key(), q, count)
+		})
+		if size := int64(page.largest); size > l.largest.Load() {
+			l.largest.Store(size)
+		}
+		if err == nil {
+			return page, nil
+		}
+		if !errors.Is(err, errReadAgain) {
+			return rangePage{}, err
+		}
+		count = min(q.n, page.entries())
+	}
+}
+
+// countFor returns how many entries of a size fill room bytes.
+func countFor(room, size int) int { return min(max(room, 0)/max(size, 1)+1, maxCount) }
+
+func (p *rangePage) entries() int { return len(p.records) + len(p.foreign) }
+
+// read takes steps until the page is full or the range ends. count is that of the first step.
+func (p *rangePage) read(s *session, key string, q rangeQuery, count int) error {
+	for {
+		entries, bytes := p.entries(), p.bytes
+		if err := p.step(s, key, q, count); err != nil {
+			return err
+		}
+		if p.entries()-entries < count || paging.Full(p.records, q.n) {
+			return nil
+		}
+		count = min(q.n-len(p.records), maxGrowth*count, countFor(paging.Bytes-p.bytes, (p.bytes-bytes)/count))
+	}
+}
+
+// step reads up to count more entries. It begins with the last entry of the step before: while
+// that one is in the stream, no trim has left a hole between the two steps.
+func (p *rangePage) step(s *session, key string, q rangeQuery, count int) error {
+	w := s.wire
+	if p.last != "" {
+		q.from, count = p.last, count+1
+	}
+	w.encode(q.verb, key, q.from, q.to, "COUNT", strconv.Itoa(count))
+	if q.then != nil {
+		w.encode(q.then...)
+	}
+	if err := w.flush(s.op, 0); err != nil {
+		return err
+	}
+	err := p.receive(w, s.op)
+	if q.then != nil && w.err == nil {
+		err = cmp.Or(err, q.receive(w)) // also after a rejection, or it is taken for the next reply
+	}
+	return err
+}
+
+// receive adds the reply to an XRANGE or XREVRANGE. The error is errReadAgain if the reply is
+// too large, or does not begin with p.last.
+func (p *rangePage) receive(w *wire, op string) error {
+	count, err := w.array(op)
+	if err != nil {
+		return err
+	}
+	p.records = slices.Grow(p.records, int(min(max(count, 0), maxCount)))
+	joined := p.last == ""
+	for i := range count {
+		if p.bytes >= maxPageBytes && len(p.records) > 1 {
+			_ = w.close() // first, so that the server is not taken for lost
+			_ = w.fail(op, errReadAgain)
+			return errReadAgain
+		}
+		e, ok, err := w.in.entry()
+		switch {
+		case err != nil:
+			return w.fail(op, err)
+		case !ok || e.Missing:
+			return w.fail(op, protocolError("a range holds an entry without a body"))
+		case i == 0 && !joined && cmp.Or(e.Raw, e.ID.Entry()) == p.last:
+			joined = true
+			continue
+		case i == count-1:
+			p.last = cmp.Or(e.Raw, e.ID.Entry())
+		}
+		p.add(&e)
+	}
+	if !joined {
+		return errReadAgain
+	}
+	return nil
+}
+
+func (p *rangePage) add(e *Entry) {
+	size := evtlog.Size(e.Fields)
+	p.largest = max(p.largest, size, 1)
+	if e.Raw != "" {
+		p.foreign = append(p.foreign, *e)
+		return
+	}
+	p.records, p.bytes = append(p.records, e.Record), p.bytes+size
+}
