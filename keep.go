@@ -11,7 +11,8 @@ import (
 type Keep struct {
 	// Last keeps the newest so many records.
 	Last int64
-	// For keeps the records minted in the last so long, by the wall clock.
+	// For keeps the records minted in the last so long, by the clock of Redis, which ids
+	// follow too. If that clock jumps ahead, the jump is ignored for ten seconds.
 	For time.Duration
 	// Since keeps the records minted in the millisecond of this instant or later.
 	Since time.Time

@@ -67,11 +67,13 @@ func (m *merge) below(high evtid.ID) error {
 	if err != nil {
 		return m.wrap("published watermark", high, err)
 	}
+	if m.arch == nil {
+		return m.checkGap(liveFacts{cursor: m.after, to: high, proof: Proof{Published: published}}, nil)
+	}
 	if !published.IsZero() {
 		published = evtid.Later(published, m.whole.load())
 	}
-	// A read down to the zero ID ends at the oldest record that is kept.
-	facts := BelowFacts{After: m.after, High: high, Proof: Proof{Published: published, Asked: m.arch == nil && m.after.IsZero()}}
+	facts := BelowFacts{After: m.after, High: high, Proof: Proof{Published: published}}
 	step := DecideBelow(facts)
 	if step == AskWatermark {
 		if err := m.ask(&facts.Proof); err != nil {
@@ -83,9 +85,6 @@ func (m *merge) below(high evtid.ID) error {
 		return nil
 	}
 	bound, _ := facts.Proof.Bound()
-	if m.arch == nil {
-		return m.gapError(m.after, evtid.Earlier(bound, high), reason(facts.Proof))
-	}
 	m.learn(bound)
 	return m.backwardArchive(high)
 }

@@ -118,18 +118,20 @@ type liveFacts struct {
 	proof Proof
 }
 
-// needsRemoved reports whether gapBefore needs the result of Live.Removed. A read
-// from the zero ID does not: it begins at the oldest record that is kept.
+// needsRemoved reports whether gapBefore needs the result of Live.Removed. No trim passes a
+// published watermark. If none is published, a read from the zero ID begins at the oldest record
+// that is kept.
 func needsRemoved(f liveFacts) bool {
-	_, known := f.proof.Bound()
-	return !known && !f.seen && !f.cursor.IsZero()
+	if f.proof.Published.IsZero() {
+		return !f.seen && !f.cursor.IsZero()
+	}
+	return !f.seen && f.cursor.Less(f.proof.Published)
 }
 
 // gapBefore reports whether records between the cursor and the page may have been
 // trimmed. These are the records above the cursor up to and including to.
 func gapBefore(f liveFacts) (to evtid.ID, gone bool) {
-	bound, _ := f.proof.Bound()
-	to = evtid.Earlier(bound, f.to)
+	to = evtid.Earlier(f.proof.Watermark, f.to)
 	if !f.first.IsZero() {
 		to = evtid.Earlier(to, f.first.Prev())
 	}

@@ -119,7 +119,7 @@ func TestGapBefore(t *testing.T) {
 		"the record at the cursor is there":                  {liveFacts{cursor: at(2), to: at(9), first: at(5), seen: true}, evtid.ID{}, false},
 		"the record at the cursor is there, watermark above": {liveFacts{cursor: at(2), to: at(9), first: at(5), seen: true, proof: Proof{Published: at(8)}}, evtid.ID{}, false},
 		"from the beginning":                                 {liveFacts{to: at(9), first: at(5)}, evtid.ID{}, false},
-		"from the beginning, archived elsewhere":             {liveFacts{to: at(9), first: at(5), proof: Proof{Published: at(4)}}, at(4), true},
+		"from the beginning, archived elsewhere":             {liveFacts{to: at(9), first: at(5), proof: Proof{Published: at(8), Watermark: at(4), Asked: true}}, at(4), true},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {

@@ -1,6 +1,7 @@
 package archive
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -42,6 +43,11 @@ func (r *archiveRead) run() (newest evtid.ID, err error) {
 	for r.rest.After.Less(r.rest.To) {
 		before := r.rest
 		err := r.attempt()
+		if err != nil {
+			if done, err := r.fromLive(err); done || err != nil {
+				return r.newest, cmp.Or(err, r.gap)
+			}
+		}
 		switch {
 		case err == nil && r.left == 0:
 			return r.newest, nil

@@ -21,8 +21,7 @@ type Live interface {
 	Restarts() int64
 
 	// Removed returns an id above which no record has left the stream, the zero ID
-	// if none ever has. It may be higher than the newest record that was removed,
-	// but is always below the oldest one that is kept.
+	// if none ever has. It may be higher than the newest record that was removed.
 	Removed(ctx context.Context) (evtid.ID, error)
 
 	// Page returns up to n records with after < id <= to in mint order. published is

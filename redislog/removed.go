@@ -7,36 +7,31 @@ import (
 )
 
 // Removed returns an id above which no record has left the stream, the zero ID if none ever
-// has or there is no stream. Trims of this program leave a mark. Without one, the server's
-// count of added entries shows whether something is missing, which then was below the oldest
-// record. Before Redis 7 there is no such count, and Removed returns the zero ID.
+// has. Trims of this program leave a mark. Without one, the server's count of added entries
+// shows whether something is missing, which then was below the oldest record. If the stream was
+// deleted, the published watermark shows that it had older records.
 func (l *Log) Removed(ctx context.Context) (removed evtid.ID, err error) {
-	if removed, err = l.Trimmed(ctx); err != nil || !removed.IsZero() {
-		return removed, err
-	}
-	err = l.ask(ctx, "XINFO STREAM", command{"XINFO", "STREAM", l.stream.Key()}, func(reply any) (err error) {
-		removed, err = removedOf(reply)
-		return err
-	})
-	if isNoKey(err) {
-		return evtid.ID{}, nil
-	}
-	return removed, err
-}
-
-func removedOf(reply any) (evtid.ID, error) {
-	info := flatMap(reply)
-	length := intOr(info["length"], 0)
-	switch intOr(info["entries-added"], -1) {
-	case -1, length:
-		return evtid.ID{}, nil
-	}
-	if length == 0 {
-		return topOf(reply)
-	}
-	oldest, _, _, err := firstID([]any{info["first-entry"]})
-	if err != nil || oldest.IsZero() {
+	published, err := l.PublishedWatermark(ctx)
+	if err != nil {
 		return evtid.ID{}, err
 	}
-	return oldest.Prev(), nil
+	info, err := l.Info(ctx)
+	if err != nil {
+		return evtid.ID{}, err
+	}
+	mark, err := l.Trimmed(ctx) // last, so that it covers each trim that info shows
+	return removedOf(info, mark, published), err
+}
+
+func removedOf(info StreamInfo, mark, published evtid.ID) evtid.ID {
+	removed := mark
+	if mark.IsZero() && info.EntriesAdded > info.Length {
+		if removed = info.First.Prev(); info.Length == 0 {
+			removed = info.Last
+		}
+	}
+	if info.Length == 0 || published.Less(info.First) {
+		return evtid.Later(removed, published)
+	}
+	return removed
 }

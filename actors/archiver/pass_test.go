@@ -30,6 +30,7 @@ func TestPass(t *testing.T) {
 		{"keep everything", Config{Window: 50}, 1000, 1000, 1000},
 		{"keep since", Config{Keep: evtlog.KeepSince(id(31).Time())}, 900, 900, 870},
 		{"keep for", Config{Keep: evtlog.KeepFor(time.Minute)}, 900, 900, 0},
+		{"keep for, by the clock of redis", Config{Keep: evtlog.KeepFor(time.Hour - 31*time.Millisecond)}, 900, 900, 870},
 		{"no stream", Config{Keep: evtlog.KeepLast(100), Commit: true}, 0, 0, 0},
 		{"a long backlog", Config{Keep: evtlog.KeepLast(10)}, 70_000, 70_000, 10},
 	} {
@@ -270,5 +271,22 @@ func TestRefusedForGood(t *testing.T) {
 	})
 	if err := w.archiver(Config{Keep: evtlog.KeepLast(10)}, nil).tick(t.Context()); !errors.Is(err, archive.ErrRejected) || len(w.live()) != 100 {
 		t.Fatalf("%v, %d live", err, len(w.live()))
+	}
+}
+
+func TestWindowArchivesAQuietStream(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	a := w.archiver(Config{Window: 100}, nil)
+	for round := range 2 {
+		w.append(70)
+		for pass := 1; pass <= 9; pass++ {
+			if err := a.tick(t.Context()); err != nil {
+				t.Fatal(err)
+			}
+			if got, want := len(w.archived()), 70*(round+pass/9); got != want {
+				t.Fatalf("round %d, pass %d: %d records are archived, want %d", round, pass, got, want)
+			}
+		}
 	}
 }

@@ -117,9 +117,13 @@ func (w *world) archiver(cfg Config, log Log) *Archiver {
 		log = w.log
 	}
 	cfg.Stream, cfg.Observer = feed, w.observe
-	cfg.Now = func() time.Time { return noon.Add(time.Hour) }
-	return New(cfg, log, w.arch)
+	return New(cfg, atOne{log}, w.arch)
 }
+
+// atOne is a server whose clock stands an hour after noon.
+type atOne struct{ Log }
+
+func (atOne) Time(context.Context) (time.Time, error) { return noon.Add(time.Hour), nil }
 
 // tick is what the component does once a second.
 func (a *Archiver) tick(ctx context.Context) error { return a.work(ctx, true) }

@@ -118,7 +118,7 @@ func play(ctx context.Context, plain bool) (r report, err error) {
 	rt, err := runtime.Start(ctx, runtime.Config{
 		Redis: redislog.Config{URL: redis.URL},
 		Streams: []runtime.Stream{{
-			Name: stream, Archive: store, Durability: runtime.Window(1000), Retention: evtlog.Keep{Last: kept, Exact: true},
+			Name: stream, Archive: store, Retention: evtlog.Keep{Last: kept, Exact: true},
 		}},
 		Observer: func(e evtlog.Event) {
 			if t, ok := e.(evtlog.Trimmed); ok {

@@ -70,7 +70,7 @@ var table = []row{
 	// The actors. None of them knows another; runtime wires them together.
 	{path: "actors/supervise", may: []string{"."}, third: []string{protoactor}},
 	{path: "actors/supervise/supervisetest", may: []string{".", "actors/supervise"}, third: []string{goleak}},
-	{path: "actors/internal/...", may: []string{".", "evtid", "internal/paging", "keyspace", "redislog", "archive", "actors/supervise"}},
+	{path: "actors/internal/...", may: []string{".", "evtid", "actors/internal/serverclock", "internal/paging", "keyspace", "redislog", "archive", "actors/supervise"}},
 	{path: "actors/publisher", may: actorMay("archive", "feed")},
 	{path: "actors/streamconsumer", may: actorMay("archive")},
 	{path: "actors/retention", may: actorMay()},

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/actors/internal/serverclock"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/paging"
 	"github.com/evtlog/evtlog/redislog"
@@ -24,19 +25,25 @@ const (
 
 // Live is the part of *redislog.Log that Find uses.
 type Live interface {
+	Time(ctx context.Context) (time.Time, error)
 	Info(ctx context.Context) (redislog.StreamInfo, error)
 	Page(ctx context.Context, after, to evtid.ID, n int) ([]evtlog.Record, evtid.ID, error)
 	PageBefore(ctx context.Context, after, to evtid.ID, n int) ([]evtlog.Record, error)
 }
 
 // Find returns the newest record that is due to be trimmed, or the zero ID if fewer than slack
-// records are due. more is true if newer records are due as well.
-func Find(ctx context.Context, live Live, keep evtlog.Keep, now time.Time, slack int64) (through evtid.ID, more bool, err error) {
+// records are due. more is true if newer records are due as well. The caller keeps clock
+// from call to call.
+func Find(ctx context.Context, live Live, keep evtlog.Keep, clock *serverclock.Clock, slack int64) (through evtid.ID, more bool, err error) {
 	if keep.Last > 0 {
 		return byCount(ctx, live, keep.Last, slack)
 	}
 	oldest := keep.Since
 	if keep.For > 0 {
+		now, err := serverTime(ctx, live, clock)
+		if err != nil {
+			return evtid.ID{}, false, err
+		}
 		oldest = now.Add(-keep.For)
 	}
 	if oldest.IsZero() {
@@ -48,6 +55,17 @@ func Find(ctx context.Context, live Live, keep evtlog.Keep, now time.Time, slack
 	}
 	through, err = byTime(ctx, live, bound, slack)
 	return through, false, err
+}
+
+// serverTime returns the time of the clock by which ids are minted. While a jump is in doubt, it
+// returns the earlier of the two times, which keeps more records.
+func serverTime(ctx context.Context, live Live, clock *serverclock.Clock) (time.Time, error) {
+	sent := time.Now()
+	now, err := live.Time(ctx)
+	if err == nil && clock.Observe(now, sent, time.Now()) && clock.Now().Before(now) {
+		now = clock.Now()
+	}
+	return now, err
 }
 
 func byTime(ctx context.Context, live Live, bound evtid.ID, slack int64) (through evtid.ID, err error) {

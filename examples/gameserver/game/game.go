@@ -101,7 +101,6 @@ func (g *Game) Streams() []runtime.Stream {
 	if g.opts.Archive != nil {
 		for i := range streams {
 			streams[i].Archive = g.opts.Archive
-			streams[i].Durability = runtime.Window(50)
 			streams[i].Retention = evtlog.KeepLast(g.opts.Hot)
 		}
 	}
