@@ -25,12 +25,11 @@ func TestParseBenchmark(t *testing.T) {
 			name: "quotes and commas in the command", rate: 1520484.88, p50: 55, p99: 255,
 			out: header + `"PUBLISH c {"a":"b","c":"d"}","1520484.88","0.065","0.048","0.055","0.175","0.255","0.295"` + "\n",
 		},
-		{name: "before 6.2", out: `"XADD s * a b","37000.00"` + "\n", rate: 37000},
 		{name: "nothing", out: "", fails: "cannot read"},
 		{name: "words", out: "Could not connect to Redis", fails: "cannot read"},
 		{name: "short", out: header + `"XADD","1"`, fails: "cannot read"},
-		{name: "no number", out: `"XADD","fast"`, fails: "requests per second"},
-		{name: "too quick", out: `"XADD","0.00"`, fails: "too quick"},
+		{name: "no number", out: header + `"XADD","fast","0","0","0","0","0","0"`, fails: "requests per second"},
+		{name: "too quick", out: header + `"XADD","0.00","0","0","0","0","0","0"`, fails: "too quick"},
 		{name: "bad latency", out: header + `"XADD","10","x","x","x","x","x","x"`, fails: "latencies"},
 	} {
 		s, err := parseBenchmark(c.out, 1000)

@@ -73,8 +73,8 @@ func BenchmarkDecodeEntry(b *testing.B) {
 	rd := newReader(&endless{data: bytes.Repeat([]byte(wireEntry(id.Entry(), words...)), 100)})
 	b.ReportAllocs()
 	for b.Loop() {
-		if _, ok, err := rd.entry(); !ok || err != nil {
-			b.Fatal(ok, err)
+		if _, err := rd.entry(); err != nil {
+			b.Fatal(err)
 		}
 	}
 }
@@ -201,8 +201,8 @@ func TestDecodeAllocations(t *testing.T) {
 	} {
 		rd := newReader(&endless{data: bytes.Repeat([]byte(wireEntry(id.Entry(), c.words...)), 100)})
 		got := testing.AllocsPerRun(1000, func() {
-			if _, ok, err := rd.entry(); !ok || err != nil {
-				t.Fatal(ok, err)
+			if _, err := rd.entry(); err != nil {
+				t.Fatal(err)
 			}
 		})
 		if got > c.want {

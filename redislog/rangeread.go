@@ -121,11 +121,11 @@ func (p *rangePage) receive(w *wire, op string) error {
 			_ = w.fail(op, errReadAgain)
 			return errReadAgain
 		}
-		e, ok, err := w.in.entry()
+		e, err := w.in.entry()
 		switch {
 		case err != nil:
 			return w.fail(op, err)
-		case !ok || e.Missing:
+		case e.Missing:
 			return w.fail(op, protocolError("a range holds an entry without a body"))
 		case i == 0 && !joined && cmp.Or(e.Raw, e.ID.Entry()) == p.last:
 			joined = true

@@ -166,7 +166,6 @@ func TestEntry(t *testing.T) {
 	for name, c := range map[string]struct {
 		wire string
 		want Entry
-		none bool
 	}{
 		"branded":      {wire: wireEntry(id.Entry(), "id", id.String(), "k", "v", "k", ""), want: Entry{Record: evtlog.Record{ID: id, Fields: fields}}},
 		"only the id":  {wire: wireEntry(id.Entry(), "id", id.String()), want: Entry{Record: evtlog.Record{ID: id}}},
@@ -178,8 +177,6 @@ func TestEntry(t *testing.T) {
 		"binary":       {wire: wireEntry(id.Entry(), "id", id.String(), "\x00\xff", "a\r\nb"), want: Entry{Record: evtlog.Record{ID: id, Fields: []evtlog.Field{{Name: "\x00\xff", Value: "a\r\nb"}}}}},
 		"nil body":     {wire: "*2\r\n$15\r\n1746090000000-0\r\n*-1\r\n", want: Entry{Record: evtlog.Record{ID: id.Prev().Prev()}, Missing: true}},
 		"nil string":   {wire: "*2\r\n$15\r\n1746090000000-0\r\n$-1\r\n", want: Entry{Missing: true}},
-		"nil entry":    {wire: "*-1\r\n", none: true},
-		"nil bulk":     {wire: "$-1\r\n", none: true},
 		"before 2024":  {wire: wireEntry("5-0", "k", "v", "k", ""), want: Entry{Record: evtlog.Record{Fields: fields, Unbranded: true}, Raw: "5-0"}},
 		"big tail":     {wire: wireEntry("1746090000000-4194304", "id", "x"), want: Entry{Record: evtlog.Record{Fields: []evtlog.Field{{Name: "id", Value: "x"}}, Unbranded: true}, Raw: "1746090000000-4194304", Stored: "x"}},
 	} {
@@ -187,9 +184,9 @@ func TestEntry(t *testing.T) {
 			c.want.ID, _ = evtid.ParseEntry("1746090000000-0")
 		}
 		rd := newReader(iotest.OneByteReader(strings.NewReader(c.wire + "+next\r\n")))
-		got, ok, err := rd.entry()
-		if err != nil || ok == c.none || fmt.Sprintf("%#v", got) != fmt.Sprintf("%#v", c.want) {
-			t.Errorf("%s: got %#v, %v, %v; want %#v", name, got, ok, err, c.want)
+		got, err := rd.entry()
+		if err != nil || fmt.Sprintf("%#v", got) != fmt.Sprintf("%#v", c.want) {
+			t.Errorf("%s: got %#v, %v; want %#v", name, got, err, c.want)
 			continue
 		}
 		if h, err := rd.line(); err != nil || string(h.text) != "next" {
@@ -201,6 +198,7 @@ func TestEntry(t *testing.T) {
 func TestEntryRefused(t *testing.T) {
 	for name, wire := range map[string]string{
 		"status":      "+OK\r\n",
+		"nil entry":   "*-1\r\n",
 		"three parts": "*3\r\n$3\r\n1-1\r\n*0\r\n*0\r\n",
 		"number id":   "*2\r\n:1\r\n*0\r\n",
 		"nil id":      "*2\r\n$-1\r\n*0\r\n",
@@ -214,10 +212,10 @@ func TestEntryRefused(t *testing.T) {
 		"cut":         wireEntry(at(0).Entry(), "k", "v")[:20],
 	} {
 		rd := newReader(strings.NewReader(wire))
-		e, ok, err := rd.entry()
+		e, err := rd.entry()
 		var protocol protocolError
-		if ok || err == nil || !errors.As(err, &protocol) && !errors.Is(err, io.ErrUnexpectedEOF) {
-			t.Errorf("%s: got %#v, %v, %v", name, e, ok, err)
+		if err == nil || !errors.As(err, &protocol) && !errors.Is(err, io.ErrUnexpectedEOF) {
+			t.Errorf("%s: got %#v, %v", name, e, err)
 		}
 	}
 }
@@ -227,7 +225,7 @@ func TestEntryRefused(t *testing.T) {
 func TestEntryOwnsItsMemory(t *testing.T) {
 	wire := wireEntry(at(0).Entry(), "id", at(0).String(), "name", "value")
 	rd := newReader(strings.NewReader(wire + wire))
-	first, _, err := rd.entry()
+	first, err := rd.entry()
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -69,7 +69,7 @@ func TestParseSlots(t *testing.T) {
 
 // One caller asks; the others wait no longer than their contexts.
 func TestSlowDiscoveryHoldsNobody(t *testing.T) {
-	top := newTopology(endpoint{seeds: []string{"a", "b"}, cluster: true})
+	top := newTopology(endpoint{seeds: []string{"a"}, cluster: true})
 	asked, answer := make(chan struct{}), make(chan struct{})
 	top.discover = func(context.Context, string) ([]slotRange, error) {
 		close(asked)
@@ -97,12 +97,12 @@ func TestInvalidateDecidesWhoIsAsked(t *testing.T) {
 	top := newTopology(endpoint{seeds: []string{"a:1", "b:1"}, cluster: true})
 	var replaced []string
 	top.onReplaced = func(addr string) { replaced = append(replaced, addr) }
-	top.learn([]slotRange{{0, 9, "a:1"}, {10, 99, "b:1"}})
+	top.learn("a:1", []slotRange{{0, 9, "a:1"}, {10, 99, "b:1"}})
 	top.invalidate("a:1", "MOVED 3 c:1")
 	if got := top.candidates(); !slices.Equal(got, []string{"c:1", "b:1", "a:1"}) {
 		t.Errorf("after MOVED: %q", got)
 	}
-	top.learn([]slotRange{{0, 9, "c:1"}, {10, 99, "b:1"}})
+	top.learn("a:1", []slotRange{{0, 9, "c:1"}, {10, 99, "b:1"}})
 	if !slices.Equal(replaced, []string{"a:1"}) {
 		t.Errorf("replaced: %q", replaced)
 	}

@@ -1,8 +1,12 @@
 package redislog
 
 import (
+	"cmp"
+	"context"
 	"fmt"
 	"slices"
+
+	"github.com/gomodule/redigo/redis"
 )
 
 // VersionError says that the server's version is known not to work. Upgrade the
@@ -19,39 +23,43 @@ func (e *VersionError) Error() string {
 	return fmt.Sprintf("redislog: redis %s at %s is not supported: %s", e.Version, e.Addr, e.Reason)
 }
 
-// version is major, minor, patch.
-type version [3]int
-
-// parseVersion reads "7.0.15". Missing parts read as 0; ok is false if there is no leading
-// number.
-func parseVersion(s string) (v version, ok bool) {
-	n, _ := fmt.Sscanf(s, "%d.%d.%d", &v[0], &v[1], &v[2])
-	return v, n > 0
-}
-
-func (v version) less(o version) bool { return slices.Compare(v[:], o[:]) < 0 }
-
-// badVersions are refused: from is the first, until the first good one again.
-var badVersions = []struct {
-	from, until version
-	reason      string
-}{
-	{version{0, 0, 0}, version{6, 2, 0}, "6.2 or later is needed (XAUTOCLAIM, XTRIM MINID, exclusive ranges)"},
-	{version{6, 2, 0}, version{6, 2, 7}, "XTRIM MINID can remove entries above the id asked for (redis issue 9410); upgrade to 6.2.7 or later"},
-	{version{7, 0, 0}, version{7, 0, 5}, "XAUTOCLAIM over trimmed entries corrupts the server's memory (CVE-2022-31144, CVE-2022-35951); upgrade to 7.0.5 or later"},
-}
-
-// checkVersion refuses known bad versions. A server that does not say its
-// version passes.
-func checkVersion(s string) (reason string, ok bool) {
-	v, known := parseVersion(s)
-	if !known {
+// checkVersion rejects versions before 7.0.5. A server that does not report its version passes.
+func checkVersion(text string) (reason string, ok bool) {
+	v := make([]int, 3) // missing parts read as 0
+	if n, _ := fmt.Sscanf(text, "%d.%d.%d", &v[0], &v[1], &v[2]); n == 0 || slices.Compare(v, []int{7, 0, 5}) >= 0 {
 		return "", true
 	}
-	for _, bad := range badVersions {
-		if !v.less(bad.from) && v.less(bad.until) {
-			return bad.reason, false
-		}
+	reason = "upgrade to Redis 7.0.5 or later, or to Valkey"
+	if v[0] == 7 {
+		reason = "XAUTOCLAIM over trimmed entries corrupts its memory (CVE-2022-31144, CVE-2022-35951); " + reason
 	}
-	return "", true
+	return reason, false
+}
+
+// closeIfUnsupported closes the connection and returns a *VersionError if the server is too old.
+// Each connection of the pool is checked, because a failover can lead to another version.
+func (w *wire) closeIfUnsupported(ctx context.Context) error {
+	info, err := redis.String(w.ask(ctx, "INFO", "server")) // a hosted server may reject it
+	if w.err != nil {
+		return cmp.Or(err, w.err)
+	}
+	version := infoField(info, "redis_version") // Valkey reports the version that it is compatible with
+	if reason, ok := checkVersion(version); !ok {
+		_ = w.close()
+		return &VersionError{Version: version, Reason: reason, Addr: w.addr}
+	}
+	return nil
+}
+
+// versionOf returns the version in the reply to INFO server, for people to read.
+func versionOf(info string) string {
+	if v := infoField(info, "valkey_version"); v != "" {
+		return "Valkey " + v
+	}
+	return infoField(info, "redis_version")
+}
+
+// modeOf returns the mode in the reply to INFO server. Valkey has its own name for the field.
+func modeOf(info string) string {
+	return cmp.Or(infoField(info, "redis_mode"), infoField(info, "server_mode"))
 }

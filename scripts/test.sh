@@ -26,7 +26,7 @@ install() {
 	shift
 	command -v "$command" >/dev/null && return
 	command -v apt-get >/dev/null ||
-		fail "$command is not on PATH and there is no apt-get to install it with; install it by hand (Redis 6.2 or later, a C compiler) and run this again"
+		fail "$command is not on PATH and there is no apt-get to install it with; install it by hand (Redis 7.0.5 or later, a C compiler) and run this again"
 	[ "$(id -u)" -eq 0 ] || command -v sudo >/dev/null ||
 		fail "$command is not on PATH and installing it needs root; run as root: apt-get install $*"
 	echo "test.sh: $command is missing; installing $*"

@@ -10,14 +10,18 @@ import (
 
 	"github.com/evtlog/evtlog/archive/replica/api"
 	"github.com/evtlog/evtlog/internal/faultproxy"
-	"github.com/evtlog/evtlog/internal/redistest"
+	"github.com/evtlog/evtlog/internal/freeport"
 )
 
 // proxiedCluster starts three nodes, each behind a proxy. The leader is the first.
 func proxiedCluster(t *testing.T, cfg Config) (nodes []*Node, proxies []*faultproxy.Proxy) {
 	t.Helper()
 	for _, name := range []string{"a", "b", "c"} {
-		cfg.Name, cfg.Bootstrap, cfg.Listen = name, name == "a", redistest.FreeAddr(t)
+		listen, err := freeport.Address()
+		if err != nil {
+			t.Fatal(err)
+		}
+		cfg.Name, cfg.Bootstrap, cfg.Listen = name, name == "a", listen
 		proxy := faultproxy.StartRaw(t, cfg.Listen)
 		cfg.Advertise = proxy.Addr
 		nodes, proxies = append(nodes, startNode(t, cfg)), append(proxies, proxy)
