@@ -4,6 +4,8 @@
 #
 #   scripts/test.sh                             all packages
 #   scripts/test.sh -run TestMint ./evtid/...   arguments go to go test
+#
+# EVTLOG_REDIS_SERVER chooses another server, such as valkey-server.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
