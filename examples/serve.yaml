@@ -6,6 +6,7 @@
 redis:
   # "try" starts a Redis for a first look, and loses all records at the end.
   # For more than that name a server: redis://127.0.0.1:6379 or rediss://user:password@host
+  # The login is read again on SIGHUP; rediss://user@host?password_file=/path at each connect.
   url: try
 
 streams:
