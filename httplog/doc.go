@@ -8,6 +8,7 @@
 //	GET  /cm/feed?offset=-1                 all records from the beginning, in pages
 //	GET  /cm/feed?offset=X&live=long-poll   waits for a record after X
 //	GET  /cm/feed?offset=X&live=sse         server-sent events
+//	GET  /cm/feed?from=2h&to=1h             a stretch of time, in pages
 //	HEAD /cm/feed                           the offset of the end
 //	POST /cm/feed                           appends any JSON value; an array is a batch
 //	POST /cm/feed?records                   appends records in the form that GET returns

@@ -20,6 +20,8 @@ type request struct {
 	log     *runtime.Log
 	content content
 	from    position
+	// to is the last id of a read that is not live, zero for the end of the log.
+	to evtid.ID
 	// cursor is the one to send.
 	cursor string
 	// upToDate is true if the last page reached the end of the log.
@@ -41,6 +43,9 @@ func (h *Handler) read(w http.ResponseWriter, r *http.Request, log *runtime.Log,
 		return err
 	}
 	req := &request{w: w, r: r, log: log, content: c, from: from, cursor: nextCursor(time.Now(), query.Get("cursor"))}
+	if err := req.narrow(query); err != nil {
+		return err
+	}
 	w.Header().Set("Content-Type", c.mediaType)
 	if r.Method == http.MethodHead {
 		req.from.end = true
@@ -87,7 +92,7 @@ func begin(query url.Values, lastEventID string) (position, error) {
 		return position{}, badRequest("the offset is empty; use -1 for the beginning")
 	case len(offsets) == 1:
 		return parseOffset(offsets[0])
-	case live != "":
+	case live != "" && query.Get("from") == "":
 		return position{}, badRequest("live=%s needs an offset; use offset=-1 for the beginning or offset=now for the end", live)
 	}
 	return position{}, nil
@@ -115,6 +120,7 @@ func (h *Handler) catchUp(q *request) error {
 	if err != nil {
 		return err
 	}
+	page = through(page, q.to)
 	next := nextOffset(q.from.after, page)
 	tag := `"` + formatOffset(q.from.after) + ":" + formatOffset(next) + `"`
 	q.w.Header().Set("ETag", tag)

@@ -23,7 +23,7 @@ func TestEachExitCode(t *testing.T) {
 	t.Setenv("EVTLOG_REDIS_URL", redis.URL())
 	commands := map[int]string{
 		exitOK:          "append q/s",
-		exitFailed:      "append q/s", // the line is no object
+		exitFailed:      "append q/s", // the line is not JSON
 		exitUsage:       "append",
 		exitNotFound:    "stream info q/absent",
 		exitUnavailable: "stream ls --redis redis://" + redistest.FreeAddr(t),

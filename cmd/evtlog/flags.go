@@ -6,6 +6,9 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/internal/timearg"
 )
 
 // before adds a check that runs before a verb does anything.
@@ -66,4 +69,14 @@ func positive(flag string, d time.Duration) error {
 		return usage(fmt.Errorf("--%s %s must be positive", flag, d))
 	}
 	return nil
+}
+
+// parseWindow sets the ends of w from the flags --from and --to.
+func parseWindow(w *evtlog.Window, from, to string) error {
+	ends, err := timearg.Window(from, to, time.Now())
+	if err != nil {
+		return err
+	}
+	w.After, w.To = ends.After, ends.To
+	return w.Check()
 }

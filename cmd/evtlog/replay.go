@@ -14,6 +14,7 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/internal/recordjson"
+	"github.com/evtlog/evtlog/internal/timearg"
 	"github.com/evtlog/evtlog/keyspace"
 	"github.com/evtlog/evtlog/redislog"
 )
@@ -31,7 +32,7 @@ func (a *app) replayCommand() *cobra.Command {
 		Long: "Prints the records of a window, the oldest first. Both ends are included. --archive\n" +
 			"joins a local archive file with the live stream, --nodes a replicated archive. It\n" +
 			"may take any time; an archive that gives nothing for --archive-timeout ends it.\n\n" +
-			"--from and --to take " + timeHelp + ".",
+			"--from and --to take " + timearg.Help + ".",
 		Example: "  evtlog replay cm/feed --from 5m\n  evtlog replay cm/feed --from yesterday --to today --nodes archive-1:7461",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := parseWindow(&w, from, to); err != nil {

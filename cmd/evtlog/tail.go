@@ -11,6 +11,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/timearg"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -38,7 +39,7 @@ func (a *app) tailCommand() *cobra.Command {
 		},
 	}
 	a.take(cmd, &names, "STREAM")
-	cmd.Flags().StringVar(&from, "from", "", "begin at "+timeHelp)
+	cmd.Flags().StringVar(&from, "from", "", "begin at "+timearg.Help)
 	join.add(cmd, "join")
 	a.outputFlag(cmd, "table", "id")
 	return cmd

@@ -50,6 +50,7 @@ var table = []row{
 	{path: ".", may: []string{"evtid", "keyspace"}, pure: true},
 	{path: "internal/paging", may: []string{"."}, pure: true},
 	{path: "feed", may: []string{".", "evtid"}, pure: true},
+	{path: "internal/timearg", may: []string{".", "evtid"}, pure: true},
 	{path: "internal/recordjson", may: []string{".", "evtid", "feed"}, pure: true},
 
 	// The only package that speaks to Redis.
@@ -80,8 +81,9 @@ var table = []row{
 	{path: "runtime", may: []string{".", "evtid", "internal/paging", "keyspace", "feed", "redislog", "archive", "archive/volume",
 		"actors/supervise", "actors/publisher", "actors/streamconsumer", "actors/retention", "actors/archiver", "actors/lossdetector"}},
 	{path: "internal/httpio"},
-	{path: "httplog", may: []string{".", "evtid", "internal/httpio", "internal/recordjson", "archive", "runtime"}},
-	{path: "console/...", may: []string{".", "evtid", "keyspace", "feed", "redislog", "archive", "archive/replica/api", "actors/supervise", "runtime", "internal/httpio", "console/..."}},
+	{path: "httplog", may: []string{".", "evtid", "internal/httpio", "internal/recordjson", "internal/timearg", "archive", "runtime"}},
+	{path: "console/...", third: []string{"github.com/tidwall/gjson"},
+		may: []string{".", "evtid", "keyspace", "internal/recordjson", "redislog", "archive", "archive/replica/api", "actors/supervise", "runtime", "internal/httpio", "console/..."}},
 	{path: "evtlogtest", may: []string{".", "evtid", "archive", "archive/archivetest", "redislog", "runtime", "internal/devredis"}},
 	{path: "metrics/...", may: []string{".", "evtid", "archive", "archive/replica/api", "actors/supervise", "runtime", "metrics/..."},
 		third: []string{prometheus, "go.opentelemetry.io/otel"}},

@@ -1,4 +1,5 @@
-package main
+// Package timearg reads the times that people write in flags and in URLs.
+package timearg
 
 import (
 	"fmt"
@@ -10,11 +11,11 @@ import (
 	"github.com/evtlog/evtlog/evtid"
 )
 
-// timeHelp explains the values that parseTime takes, for the help of flags.
-const timeHelp = "an id, 2026-01-02T15:04:05Z, a date, now, today, yesterday, or how long ago: 90s, 5m, 2h, 7d"
+// Help explains the values that Window takes, for the help of flags.
+const Help = "an id, 2026-01-02T15:04:05Z, a date, now, today, yesterday, or how long ago: 90s, 5m, 2h, 7d"
 
-// parseTime reads a point in time. Dates and days begin at midnight in now's time zone.
-func parseTime(s string, now time.Time) (time.Time, error) {
+// Parse reads a point in time. Dates and days begin at midnight in now's time zone.
+func Parse(s string, now time.Time) (time.Time, error) {
 	midnight := time.Date(now.Year(), now.Month(), now.Day(), 0, 0, 0, 0, now.Location())
 	switch s {
 	case "now":
@@ -36,38 +37,38 @@ func parseTime(s string, now time.Time) (time.Time, error) {
 	if t, err := time.Parse(time.RFC3339Nano, s); err == nil {
 		return t, nil
 	}
-	return time.Time{}, fmt.Errorf("%q is not a time: give %s", s, timeHelp)
+	return time.Time{}, fmt.Errorf("%q is not a time: give %s", s, Help)
 }
 
-// parseWindow reads both ends of a window, which are included.
-func parseWindow(w *evtlog.Window, from, to string) error {
+// Window reads both ends of a window, which are included. "" leaves an end open.
+func Window(from, to string, now time.Time) (w evtlog.Window, err error) {
 	if id, err := evtid.Parse(from); err == nil {
 		w.After = id.Prev()
 	} else if from != "" {
-		t, err := parseTime(from, time.Now())
+		t, err := Parse(from, now)
 		if err != nil {
-			return fmt.Errorf("--from %w", err)
+			return w, fmt.Errorf("from %w", err)
 		}
 		since, err := evtlog.Since(t)
 		if err != nil {
-			return fmt.Errorf("--from: %w", err)
+			return w, fmt.Errorf("from: %w", err)
 		}
 		w.After = since.After
 	}
 	if id, err := evtid.Parse(to); err == nil {
 		w.To = id
 	} else if to != "" {
-		t, err := parseTime(to, time.Now())
+		t, err := Parse(to, now)
 		if err != nil {
-			return fmt.Errorf("--to %w", err)
+			return w, fmt.Errorf("to %w", err)
 		}
 		until, err := evtlog.Between(time.UnixMilli(0), t)
 		if err != nil {
-			return fmt.Errorf("--to: %w", err)
+			return w, fmt.Errorf("to: %w", err)
 		}
 		if w.To = until.To; until.After == evtid.Max {
 			w.After = evtid.Max // the window ends before the first possible id
 		}
 	}
-	return w.Check()
+	return w, w.Check()
 }

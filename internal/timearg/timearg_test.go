@@ -1,4 +1,4 @@
-package main
+package timearg
 
 import (
 	"testing"
@@ -18,12 +18,12 @@ func TestParseTime(t *testing.T) {
 		"2026-01-02":           "2026-01-02T00:00:00+01:00",
 		"2026-01-02T15:04:05Z": "2026-01-02T15:04:05Z",
 	} {
-		if got, err := parseTime(text, now); err != nil || got.Format(time.RFC3339) != want {
+		if got, err := Parse(text, now); err != nil || got.Format(time.RFC3339) != want {
 			t.Errorf("%s: %s, %v; want %s", text, got.Format(time.RFC3339), err, want)
 		}
 	}
 	for _, text := range []string{"", "5", "-5m", "-1d", "tomorrow", "2026-13-01", "d"} {
-		if got, err := parseTime(text, now); err == nil {
+		if got, err := Parse(text, now); err == nil {
 			t.Errorf("%q was read as %s", text, got)
 		}
 	}
