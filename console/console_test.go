@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"context"
 	"encoding/json"
-	"fmt"
 	"io"
 	"net/http"
 	"net/http/httptest"
@@ -173,11 +172,11 @@ func TestRecords(t *testing.T) {
 	}
 
 	var one struct {
-		Fields [][2]string
-		Kept   string
+		JSON string
+		Kept string
 	}
 	s.get("record?stream=cm/feed&id="+ids[1].String(), &one)
-	if fmt.Sprint(one.Fields) != "[[event scored] [n 1]]" || one.Kept == "" {
+	if !strings.HasSuffix(one.JSON, `Z","fields":{"event":"scored","n":"1"}}`) || one.Kept == "" {
 		t.Errorf("the record is %+v", one)
 	}
 	for path, want := range map[string]int{

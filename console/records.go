@@ -13,6 +13,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/recordjson"
 )
 
 const (
@@ -28,34 +29,30 @@ const (
 	brief = 200
 )
 
-// record is a record as the page gets it.
+// record is a record as a list shows it.
 type record struct {
-	ID     evtid.ID    `json:"id"`
-	At     int64       `json:"at"`
-	Writer int         `json:"writer"`
-	Source string      `json:"source"` // "live" or "archive"
-	Fields [][2]string `json:"fields"`
+	ID      evtid.ID    `json:"id"`
+	At      int64       `json:"at"`
+	Writer  int         `json:"writer"`
+	Source  string      `json:"source"` // "live" or "archive"
+	Summary [][2]string `json:"summary"`
 }
 
-// recordOf takes at most limit bytes of each value.
-func recordOf(r evtlog.Record, edge evtid.ID, limit int) record {
-	out := record{ID: r.ID, At: r.ID.Time().UnixMilli(), Writer: r.ID.Node(), Source: "live", Fields: make([][2]string, len(r.Fields))}
+func recordOf(r evtlog.Record, edge evtid.ID) record {
+	out := record{ID: r.ID, At: r.ID.Time().UnixMilli(), Writer: r.ID.Node(), Source: "live", Summary: summary(r)}
 	if r.Source == evtlog.Archived || !edge.Less(r.ID) {
 		out.Source = "archive"
-	}
-	for i, f := range r.Fields {
-		out.Fields[i] = [2]string{text(f.Name, limit), text(f.Value, limit)}
 	}
 	return out
 }
 
-// text returns bytes as text, in hexadecimal if they are not UTF-8.
-func text(s string, limit int) string {
+// text returns the first bytes of s as text, in hexadecimal if they are not UTF-8.
+func text(s string) string {
 	if !utf8.ValidString(s) {
-		return "0x" + hex.EncodeToString([]byte(s[:min(len(s), limit/2)]))
+		return "0x" + hex.EncodeToString([]byte(s[:min(len(s), brief/2)]))
 	}
-	if len(s) > limit {
-		return strings.ToValidUTF8(s[:limit], "") + "…"
+	if len(s) > brief {
+		return strings.ToValidUTF8(s[:brief], "") + "…"
 	}
 	return s
 }
@@ -64,7 +61,7 @@ func text(s string, limit int) string {
 func recordsOf(newest []evtlog.Record, above, edge evtid.ID) (out []record) {
 	for _, r := range newest {
 		if above.Less(r.ID) {
-			out = append(out, recordOf(r, edge, brief))
+			out = append(out, recordOf(r, edge))
 		}
 	}
 	return out
@@ -107,7 +104,7 @@ func (p *page) take(r evtlog.Record) bool {
 	if matches(r, p.find) {
 		p.Count++
 		if !full {
-			p.Records = append(p.Records, recordOf(r, p.edge, brief))
+			p.Records = append(p.Records, recordOf(r, p.edge))
 		}
 	}
 	return true
@@ -177,18 +174,6 @@ func windowOf(query url.Values) (w evtlog.Window, err error) {
 	return w, w.Check()
 }
 
-// matches reports whether a record matches a search. "player=mira" searches for a field with
-// that value, any other text for a field that contains it.
-func matches(r evtlog.Record, find string) bool {
-	name, value, exact := strings.Cut(find, "=")
-	for _, f := range r.Fields {
-		if exact && f.Name == name && f.Value == value || strings.Contains(f.Value, find) {
-			return true
-		}
-	}
-	return find == "" || r.ID.String() == find
-}
-
 // record serves one whole record, and what each group did with it.
 func (c *console) record(w http.ResponseWriter, r *http.Request) {
 	stream := evtlog.StreamName(r.URL.Query().Get("stream"))
@@ -197,8 +182,7 @@ func (c *console) record(w http.ResponseWriter, r *http.Request) {
 		refuse(w, http.StatusBadRequest, err)
 		return
 	}
-	edge, ok := c.collector.edge(stream)
-	if !ok {
+	if _, ok := c.collector.edge(stream); !ok {
 		refuse(w, http.StatusNotFound, undeclared(stream))
 		return
 	}
@@ -209,10 +193,11 @@ func (c *console) record(w http.ResponseWriter, r *http.Request) {
 	}
 	kept, groups := c.collector.fate(stream, id)
 	answerJSON(w, struct {
-		record
+		// JSON is the printed record. It is a string because JavaScript would round its numbers.
+		JSON   string      `json:"json"`
 		Kept   string      `json:"kept"`
 		Groups [][2]string `json:"groups"`
-	}{recordOf(found[0], edge, evtlog.DefaultMaxRecordBytes), kept, groups})
+	}{string(recordjson.Append(nil, found[0])), kept, groups})
 }
 
 // letter is a dead letter as the page gets it.
@@ -230,7 +215,7 @@ func (c *console) dead(w http.ResponseWriter, r *http.Request) {
 	letters := []letter{}
 	for _, l := range c.collector.deadLetters(groupKey{evtlog.StreamName(query.Get("stream")), query.Get("group")}) {
 		if len(letters) < lettersShown {
-			letters = append(letters, letter{l.ID, l.Origin.String(), text(l.Reason, brief), l.Attempts, l.ID.Time().UnixMilli()})
+			letters = append(letters, letter{l.ID, l.Origin.String(), text(l.Reason), l.Attempts, l.ID.Time().UnixMilli()})
 		}
 	}
 	answerJSON(w, letters)

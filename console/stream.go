@@ -117,6 +117,8 @@ type frame struct {
 	Groups  []group `json:"groups"`
 	// Newest are records that were not sent yet, newest first.
 	Newest []record `json:"newest,omitempty"`
+	// unsent makes Newest. It parses events, so call it without the collector's lock.
+	unsent func() []record
 }
 
 type edge struct {

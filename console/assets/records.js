@@ -7,7 +7,7 @@ export function recordList(log) {
   let from, to, paused = false, rows = [], next = "", asked = 0, shown = 0, failure = "", marked;
   const title = h("span", { role: "status" }), list = h("ol.feed"), command = h("code");
   const hold = h("button", { type: "button", "aria-keyshortcuts": "Space", onclick() { paused = !paused; put(hold, paused ? "Resume" : "Pause"); load(); } }, "Pause");
-  const search = h("input", { type: "search", placeholder: "player=mira", "aria-label": "Search records", oninput: () => load() });
+  const search = h("input", { type: "search", placeholder: "customer.tier=gold", "aria-label": "Search records", oninput: () => load() });
   const copy = h("button.quiet", { type: "button", onclick: () => navigator.clipboard?.writeText(command.textContent).then(() => { put(copy, "Copied"); setTimeout(() => put(copy, "Copy"), 1500); }) }, "Copy");
   const end = h("div");
   const el = h("section.panel", {}, h("div.head", {}, h("h2", {}, title), h("span.grow"), search, hold), list, end, h("div.command", {}, command, copy));
@@ -55,9 +55,9 @@ export function recordList(log) {
   }
 
   const row = (r, source) => {
-    const t = clock(r.at, 3), [event, rest] = headline(r.fields);
+    const t = clock(r.at, 3), [event, rest] = headline(r.summary);
     return h("li", {}, h("button", { type: "button", onclick: () => detail(log, r) },
-      h("time", {}, t.slice(0, 8), h("i", {}, t.slice(8))), h("span.what", {}, h("b", {}, event), rest.map(([k, v]) => [h("span", {}, k), " ", v])),
+      h("time", {}, t.slice(0, 8), h("i", {}, t.slice(8))), h("span.what", {}, event && h("b", {}, event), rest.map(([k, v]) => [h("span", {}, k), " ", v])),
       h("span.id", {}, r.id), h(`span.tag.${source}`, {}, h("span", {}, source === "live" ? "only in Redis" : "archived"))));
   };
 
@@ -72,23 +72,37 @@ export function recordList(log) {
   };
 }
 
-// headline takes the field that names the event out of the others.
-function headline(fields) {
-  const at = Math.max(0, fields.findIndex(([k]) => k === "event"));
-  return [fields[at]?.[1] ?? "", fields.filter((_, i) => i !== at)];
+// headline separates the value that names the event from the others.
+function headline(pairs) {
+  const at = ["event", "type", "action", "kind"].map(name => pairs.findIndex(([k]) => k === name)).find(i => i >= 0);
+  return [pairs[at]?.[1] ?? "", pairs.filter((_, i) => i !== at)];
+}
+
+// indented lays out compact JSON. It does not parse it, which would round large numbers and
+// drop repeated members.
+function indented(json) {
+  let depth = 0;
+  const line = step => "\n" + "  ".repeat(Math.min(depth += step, 16));
+  return json.replace(/"[^"\\]*(?:\\.[^"\\]*)*"|\{\}|\[\]|[{}[\],:]/g, token => {
+    if (token.length > 1) return token;
+    if ("{[".includes(token)) return token + line(1);
+    if ("}]".includes(token)) return line(-1) + token;
+    return token === "," ? token + line(0) : ": ";
+  });
 }
 
 // detail says all that is known of one record, and who has handled it.
 async function detail(log, r) {
-  const box = $("#detail"), list = (pairs, kind = "dl") => h(kind, {}, pairs.map(([k, v]) => [h("dt", {}, k), h("dd", {}, v)]));
-  const head = h("div.head", {}, h("h1", { id: "detail-title" }, headline(r.fields)[0]), h("span.grow"), h("button", { type: "button", onclick: () => box.close() }, "Close"));
+  const box = $("#detail"), list = pairs => h("dl", {}, pairs.map(([k, v]) => [h("dt", {}, k), h("dd", {}, v)]));
+  const head = h("div.head", {}, h("h1", { id: "detail-title" }, headline(r.summary)[0] || r.id), h("span.grow"), h("button", { type: "button", onclick: () => box.close() }, "Close"));
   const facts = [["Id", r.id], ["Appended", clock(r.at, 3)], ["Writer", `number ${r.writer}`]];
   box.replaceChildren(head, list(facts));
   box.showModal();
   try {
     const full = await ask(`record?${new URLSearchParams({ stream: log.name, id: r.id })}`);
-    box.replaceChildren(head, list([...facts, ["Kept in", full.kept]]), h("h2", {}, "Fields"), list(full.fields, "dl.mono"),
-      h("h2", {}, "Groups"), h("ul", {}, (full.groups ?? []).map(([g, did]) => h("li", {}, h("span.state", {}, `${g}: ${did}`)))));
+    box.replaceChildren(head, list([...facts, ["Kept in", full.kept]]),
+      h("h2", { hidden: !full.groups?.length }, "Groups"), h("ul", {}, (full.groups ?? []).map(([g, did]) => h("li", {}, h("span.state", {}, `${g}: ${did}`)))),
+      h("h2", {}, "Record"), h("pre", {}, indented(full.json)));
   } catch (e) {
     box.append(h("p.muted", {}, e.message));
   }
