@@ -14,23 +14,26 @@ import (
 // shop is a program to be tested: it sends a mail for each order and counts them.
 type shop struct{ mails []string }
 
-func (s *shop) mail(_ context.Context, d evtlog.Delivery) error {
-	customer, ok := d.Get("customer")
-	if !ok {
+type order struct {
+	Customer string `json:"customer"`
+}
+
+func (s *shop) mail(_ context.Context, _ evtlog.Delivery, o order) error {
+	if o.Customer == "" {
 		return evtlog.Dead("an order without a customer")
 	}
-	s.mails = append(s.mails, customer)
+	s.mails = append(s.mails, o.Customer)
 	return nil
 }
 
 // A handler is a function: call it.
 func TestHandlerRefusesOrdersWithoutCustomer(t *testing.T) {
 	var s shop
-	if err := s.mail(t.Context(), evtlogtest.Delivery("shop/orders", evtlog.F("customer", "ada"))); err != nil {
+	if err := evtlog.Typed(s.mail)(t.Context(), evtlogtest.Delivery("shop/orders", evtlog.F("data", `{"customer":"ada"}`))); err != nil {
 		t.Error(err)
 	}
 	var dead *evtlog.DeadError
-	if err := s.mail(t.Context(), evtlogtest.Delivery("shop/orders")); !errors.As(err, &dead) {
+	if err := evtlog.Typed(s.mail)(t.Context(), evtlogtest.Delivery("shop/orders")); !errors.As(err, &dead) {
 		t.Errorf("got %v", err)
 	}
 }
@@ -40,9 +43,9 @@ func TestOrdersAreMailed(t *testing.T) {
 	var s shop
 	rt := evtlogtest.Start(t, runtime.Config{
 		Streams:   []runtime.Stream{{Name: "shop/orders"}},
-		Consumers: []runtime.Consumer{{Stream: "shop/orders", Group: "mail", Handler: s.mail}},
+		Consumers: []runtime.Consumer{{Stream: "shop/orders", Group: "mail", Handler: evtlog.Typed(s.mail)}},
 	})
-	if _, err := rt.Stream("shop/orders").Append(t.Context(), evtlog.F("customer", "ada")); err != nil {
+	if _, err := rt.Stream("shop/orders").Append(t.Context(), evtlog.F("data", `{"customer":"ada"}`)); err != nil {
 		t.Fatal(err)
 	}
 	evtlogtest.Drain(t, rt)
@@ -58,7 +61,7 @@ func TestOldOrdersAreFound(t *testing.T) {
 	})
 	orders := rt.Stream("shop/orders")
 	for range 5 {
-		if _, err := orders.Append(t.Context(), evtlog.F("customer", "ada")); err != nil {
+		if _, err := orders.Append(t.Context(), evtlog.F("data", `{"customer":"ada"}`)); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -50,7 +50,7 @@ func TestReadmeProgram(t *testing.T) {
 	if err != nil {
 		t.Fatalf("%v:\n%s", err, out)
 	}
-	for _, word := range []string{"appended EVT", "mail for EVT", "{event paid}", "drained <nil>"} {
+	for _, word := range []string{"appended EVT", "mail for EVT", "ada 12.5", "drained <nil>"} {
 		if !strings.Contains(string(out), word) {
 			t.Errorf("the output lacks %q:\n%s", word, out)
 		}

@@ -113,7 +113,7 @@ func (g *Game) Consumers() []runtime.Consumer {
 	return []runtime.Consumer{
 		{
 			Stream: evtlog.StreamName(g.opts.Queue + "/" + Guesses), Group: ScoreGroup, Name: "score-1",
-			Handler: g.score,
+			Handler: evtlog.Typed(g.score),
 			Block:   200 * time.Millisecond, RetryMin: 50 * time.Millisecond,
 		},
 		{
@@ -140,11 +140,12 @@ func (g *Game) Attach(ctx context.Context, rt *runtime.Runtime) error {
 func (g *Game) rebuild(ctx context.Context) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	for work, err := range g.guesses.Read(ctx, evtlog.Window{}) {
+	for rec, err := range g.guesses.Read(ctx, evtlog.Window{}) {
 		if err != nil {
 			return err
 		}
-		if kind, _ := work.Get("kind"); kind == KindOpen {
+		// The consumer dead-letters a record that does not decode.
+		if work := (Work{}); rec.Unmarshal(&work) == nil && work.Kind == KindOpen {
 			if err := g.table.Open(work); err != nil {
 				return err
 			}
@@ -162,19 +163,22 @@ func (g *Game) rebuild(ctx context.Context) error {
 // Open starts a round and returns its name.
 func (g *Game) Open(ctx context.Context, secret Code) (string, error) {
 	round := "r" + strconv.FormatInt(time.Now().UnixNano(), 36)
-	_, err := g.submit(ctx, evtlog.F("kind", KindOpen), evtlog.F("round", round), evtlog.F("secret", secret.String()))
+	_, err := g.submit(ctx, Work{Kind: KindOpen, Round: round, Secret: secret.String()})
 	return round, err
 }
 
 // Guess submits a guess as work. The id is the receipt; what it scored follows
 // on the feed.
 func (g *Game) Guess(ctx context.Context, round, player string, code Code) (evtid.ID, error) {
-	return g.submit(ctx, evtlog.F("kind", KindGuess), evtlog.F("round", round),
-		evtlog.F("player", player), evtlog.F("code", code.String()))
+	return g.submit(ctx, Work{Kind: KindGuess, Round: round, Player: player, Code: code.String()})
 }
 
-func (g *Game) submit(ctx context.Context, fields ...evtlog.Field) (evtid.ID, error) {
-	id, err := g.guesses.Append(ctx, fields...)
+func (g *Game) submit(ctx context.Context, work Work) (evtid.ID, error) {
+	data, err := evtlog.Marshal(work)
+	if err != nil {
+		return evtid.ID{}, err
+	}
+	id, err := g.guesses.Append(ctx, data)
 	var uncertain *evtlog.UncertainError
 	if errors.As(err, &uncertain) {
 		id, err = uncertain.ID, g.guesses.Resolve(ctx, uncertain.ID)
@@ -196,7 +200,7 @@ func (g *Game) Notices(player string) []Notice {
 }
 
 // score handles the work: it decides, then announces and appends the verdict.
-func (g *Game) score(ctx context.Context, d evtlog.Delivery) error {
+func (g *Game) score(ctx context.Context, d evtlog.Delivery, work Work) error {
 	select {
 	case <-g.ready:
 	case <-ctx.Done():
@@ -205,29 +209,28 @@ func (g *Game) score(ctx context.Context, d evtlog.Delivery) error {
 	// One call runs at a time; the lock is for the readers of other goroutines.
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	switch kind, _ := d.Get("kind"); kind {
+	switch work.Kind {
 	case KindOpen:
-		return g.open(ctx, d)
+		return g.open(ctx, d, work)
 	case KindGuess:
-		return g.guess(ctx, d)
+		return g.guess(ctx, d, work)
 	default:
-		return fmt.Errorf("work %s has the unknown kind %q", d.ID, kind)
+		return fmt.Errorf("work %s has the unknown kind %q", d.ID, work.Kind)
 	}
 }
 
-func (g *Game) open(ctx context.Context, d evtlog.Delivery) error {
-	if err := g.table.Open(d.Record); err != nil {
+func (g *Game) open(ctx context.Context, d evtlog.Delivery, work Work) error {
+	if err := g.table.Open(work); err != nil {
 		return err
 	}
-	round, _ := d.Get("round")
-	if g.table.Opened(round) {
+	if g.table.Opened(work.Round) {
 		return nil
 	}
-	return g.announce(ctx, EventOpened, d.ID, evtlog.F("round", round))
+	return g.announce(ctx, EventOpened, d.ID, evtlog.F("round", work.Round))
 }
 
-func (g *Game) guess(ctx context.Context, d evtlog.Delivery) error {
-	v, err := g.table.Judge(d.Record)
+func (g *Game) guess(ctx context.Context, d evtlog.Delivery, work Work) error {
+	v, err := g.table.Judge(d.ID, work)
 	if err != nil || v.Late {
 		return err
 	}

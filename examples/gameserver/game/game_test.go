@@ -204,7 +204,7 @@ func TestHandlersAreIdempotent(t *testing.T) {
 		}
 	}
 	notices := len(p.Notices("ann"))
-	again(p.guesses, p.score)
+	again(p.guesses, evtlog.Typed(p.score))
 	again(p.feed, p.notify)
 	if after := len(p.replay(t, round)); after != before {
 		t.Errorf("%d facts became %d", before, after)

@@ -16,6 +16,15 @@ const (
 	EventSettled = "settled"
 )
 
+// Work is an event of the stream of guesses: a round to open, or a guess to score.
+type Work struct {
+	Kind   string `json:"kind"`
+	Round  string `json:"round"`
+	Secret string `json:"secret,omitempty"`
+	Player string `json:"player,omitempty"`
+	Code   string `json:"code,omitempty"`
+}
+
 // Table is what the score consumer knows about the rounds that are being
 // played, from both streams. It decides, and does no I/O; it belongs to
 // one goroutine.
@@ -40,12 +49,10 @@ type round struct {
 func NewTable() *Table { return &Table{rounds: map[string]*round{}} }
 
 // Open takes an "open" work item. A round that is known already stays as it is.
-func (t *Table) Open(work evtlog.Record) error {
-	name, _ := work.Get("round")
-	text, _ := work.Get("secret")
-	secret, err := ParseCode(text)
-	if err == nil && t.rounds[name] == nil {
-		t.rounds[name] = &round{secret: secret, scored: map[evtid.ID]bool{}}
+func (t *Table) Open(work Work) error {
+	secret, err := ParseCode(work.Secret)
+	if err == nil && t.rounds[work.Round] == nil {
+		t.rounds[work.Round] = &round{secret: secret, scored: map[evtid.ID]bool{}}
 	}
 	return err
 }
@@ -73,12 +80,9 @@ type Verdict struct {
 }
 
 // Judge decides a guess without changing the table.
-func (t *Table) Judge(work evtlog.Record) (Verdict, error) {
-	var v Verdict
-	v.Round, _ = work.Get("round")
-	v.Player, _ = work.Get("player")
-	text, _ := work.Get("code")
-	code, err := ParseCode(text)
+func (t *Table) Judge(id evtid.ID, work Work) (Verdict, error) {
+	v := Verdict{Round: work.Round, Player: work.Player}
+	code, err := ParseCode(work.Code)
 	if err != nil {
 		return v, err
 	}
@@ -87,7 +91,7 @@ func (t *Table) Judge(work evtlog.Record) (Verdict, error) {
 	switch {
 	case r == nil:
 		v.Late = true
-	case r.scored[work.ID]:
+	case r.scored[id]:
 		v.Repeat = true
 	case !r.settled.IsZero():
 		v.Late = true
