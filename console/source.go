@@ -2,11 +2,13 @@ package console
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 	"time"
 
 	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/runtime"
 )
@@ -22,6 +24,9 @@ func (s source) deadLetters(ctx context.Context, stream evtlog.StreamName, known
 		return nil, known, false
 	}
 	for l, err := range s.DeadLetters(ctx, stream) {
+		if errors.Is(err, archive.ErrGap) {
+			break // only another process has the archive with the older letters
+		}
 		if err != nil {
 			return nil, known, false
 		}

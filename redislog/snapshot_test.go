@@ -17,7 +17,7 @@ func TestTrimsLeaveNoEmptyNode(t *testing.T) {
 	for name, c := range map[string]struct{ setup, script, call, key, nodes string }{
 		"a late stream ends with a deleted entry": {
 			"GROUP g " + positionWhileLate + "; XADD S:late:g 1-0 n 1; XADD S:late:g 2-0 x y; XDEL S:late:g 2-0; XGROUP SETID S:late:g g 2-0",
-			fillScript, "4 S S:late:g S:trimmed S:late: g 2-0", "S:late:g", "0",
+			pruneScript, "2 S S:late:g g", "S:late:g", "0",
 		},
 		"another program deleted the newest record":         {"FILL 1 100; XDEL S 100-0", trimScript, trim, "S", "0"},
 		"another program deleted the last record of a node": {"FILL 1 150; XDEL S 100-0", trimScript, trim, "S", "1"},

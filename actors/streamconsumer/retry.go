@@ -14,26 +14,29 @@ import (
 type retries struct {
 	mu    sync.Mutex
 	items map[evtid.ID]retryItem
+	bytes int       // of all items
 	order retryHeap // may hold stale items: the map decides
 }
 
 type retryItem struct {
 	id    evtid.ID
+	bytes int
 	due   time.Time
 	first time.Time // when this process saw it fail first
 }
 
 // put schedules an entry, also if it is scheduled already.
-func (r *retries) put(id evtid.ID, now, due time.Time) {
+func (r *retries) put(id evtid.ID, bytes int, now, due time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.items == nil {
 		r.items = map[evtid.ID]retryItem{}
 	}
-	item := retryItem{id: id, due: due, first: now}
+	item := retryItem{id: id, bytes: bytes, due: due, first: now}
 	if old, ok := r.items[id]; ok {
 		item.first = old.first
 	}
+	r.bytes += bytes - r.items[id].bytes
 	r.items[id] = item
 	heap.Push(&r.order, item)
 }
@@ -43,8 +46,16 @@ func (r *retries) remove(ids ...evtid.ID) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, id := range ids {
+		r.bytes -= r.items[id].bytes
 		delete(r.items, id)
 	}
+}
+
+// size returns the number of scheduled entries, and the bytes of their fields.
+func (r *retries) size() (entries, bytes int) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return len(r.items), r.bytes
 }
 
 // firstFailed returns when this process saw the entry fail first, the zero Time if it

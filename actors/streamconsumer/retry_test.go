@@ -3,6 +3,7 @@ package streamconsumer
 import (
 	"context"
 	"errors"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -219,21 +220,15 @@ func TestDeadLetterFields(t *testing.T) {
 
 func TestTooLargeDeadLetterIsTruncated(t *testing.T) {
 	w := newWorld(t)
-	ids := w.append(1)
-	j := journal{then: func(context.Context, evtlog.Delivery) error { return errors.New("cannot") }}
-	m := w.start("a", j.handle, with(func(c *Config) { c.MaxDeliveries = 1 }), func(_ *Config, p *ports) {
-		dead := p.dead
-		p.dead = func(ctx context.Context, fields ...evtlog.Field) (evtid.ID, error) {
-			if fields[0].Name == "n" {
-				return evtid.ID{}, &evtlog.TooLargeError{Size: 2, Limit: 1}
-			}
-			return dead(ctx, fields...)
+	w.put(w.log, tid(1), evtlog.F("v", strings.Repeat("x", evtlog.DefaultMaxRecordBytes-1)))
+	w.put(w.log, tid(2), slices.Repeat([]evtlog.Field{evtlog.F("v", "x")}, evtlog.MaxFields)...)
+	m := w.start("a", func(context.Context, evtlog.Delivery) error { return evtlog.Dead("cannot") })
+	until(t, "the entries are dead", func() bool { return m.Stats().Dead == 2 })
+	for i, letter := range w.records(w.deadLog()) {
+		origin, _ := letter.Get(FieldOrigin)
+		if _, truncated := letter.Get(FieldTruncated); !truncated || origin != tid(i+1).String() {
+			t.Errorf("dead letter %d is about %s, and has %d fields", i, origin, len(letter.Fields))
 		}
-	})
-	until(t, "the entry is dead", func() bool { return m.Stats().Dead == 1 })
-	letters := w.records(w.deadLog())
-	if origin, _ := letters[0].Get(FieldOrigin); origin != ids[0].String() {
-		t.Errorf("dead letter = %v", letters[0])
 	}
 }
 

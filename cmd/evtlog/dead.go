@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/recordjson"
 	"github.com/evtlog/evtlog/keyspace"
@@ -38,6 +39,7 @@ func (a *app) deadCommand() *cobra.Command {
 // deadFlags select from the dead letters of a stream.
 type deadFlags struct {
 	names           arguments
+	join            joinFlags
 	group, from, to string
 	ids             []string
 	limit           int
@@ -46,6 +48,7 @@ type deadFlags struct {
 
 func (f *deadFlags) add(a *app, cmd *cobra.Command) {
 	a.take(cmd, &f.names, "STREAM")
+	f.join.add(cmd, "read older letters from")
 	cmd.Flags().StringVar(&f.group, "group", "", "only the letters of this group")
 	cmd.Flags().StringSliceVar(&f.ids, "id", nil, "only these letters")
 	cmd.Flags().StringVar(&f.from, "from", "", "dead-lettered at or after this time, or a letter's id")
@@ -71,42 +74,61 @@ func (f *deadFlags) selects(l runtime.DeadLetter) bool {
 		(len(f.ids) == 0 || slices.Contains(f.ids, l.ID.String()))
 }
 
-// with starts a runtime that can retry or drop dead letters, and calls do with the selected
-// ones, the newest first. all includes letters that were retried or dropped before.
-func (f *deadFlags) with(ctx context.Context, a *app, all bool, do func(*runtime.Runtime, []runtime.DeadLetter) error) (err error) {
-	stream := f.names.stream
-	rt, err := runtime.Start(ctx, runtime.Config{
-		Redis: a.redisConfig(), Streams: []runtime.Stream{{Name: stream}, {Name: stream.Dead()}},
-	})
+// with calls do with the selected letters, the newest first. all includes letters that were
+// retried or dropped before. If older letters need the archive, do gets the others first.
+func (f *deadFlags) with(ctx context.Context, a *app, all bool, do func([]runtime.DeadLetter) error) (err error) {
+	client, err := a.open(ctx)
 	if err != nil {
 		return err
 	}
-	defer func() {
-		stopping, cancel := context.WithTimeout(context.WithoutCancel(ctx), 30*time.Second)
-		defer cancel()
-		err = errors.Join(err, rt.Stop(stopping))
-	}()
-	if info, err := rt.Stream(stream).Info(ctx); err != nil {
+	defer client.Close()
+	arch, shut, err := f.join.open()
+	if err != nil {
 		return err
-	} else if !info.Exists {
-		return absent(stream)
 	}
+	defer func() { err = errors.Join(err, shut()) }()
+	source, dead := client.Log(f.names.stream), client.Log(f.names.stream.Dead())
+	info, err := source.Info(ctx)
+	if err != nil {
+		return err
+	}
+	letters, err := f.read(ctx, archive.NewReader(source.Stream(), source, arch), archive.NewReader(dead.Stream(), dead, arch), all)
+	switch {
+	case arch == nil && errors.Is(err, archive.ErrGap):
+		return errors.Join(do(letters), fmt.Errorf("older letters are in the archive only, give --archive or --nodes: %w", err))
+	case err != nil:
+		return err
+	case len(letters) == 0 && !info.Exists:
+		return absent(f.names.stream)
+	}
+	return do(letters)
+}
+
+// read returns the selected letters, also those before an error.
+func (f *deadFlags) read(ctx context.Context, source, dead evtlog.Reader, all bool) ([]runtime.DeadLetter, error) {
 	letters := []runtime.DeadLetter{}
-	for l, err := range rt.DeadLetters(ctx, stream) {
-		if err != nil {
-			return err
+	for l, err := range runtime.ReadDeadLetters(ctx, dead) {
+		if err != nil || !f.window.After.Less(l.ID) {
+			return letters, err
 		}
-		if !f.window.After.Less(l.ID) {
-			break // the rest is older
+		if !f.selects(l) || l.Done() && !all {
+			continue
 		}
-		if f.selects(l) && (all || !l.Done()) {
-			letters = append(letters, l)
-		}
-		if f.limit > 0 && len(letters) == f.limit {
+		if letters = append(letters, withFields(ctx, source, l)); len(letters) == f.limit || len(letters) == len(f.ids) {
 			break
 		}
 	}
-	return do(rt, letters)
+	return letters, nil
+}
+
+// withFields completes a truncated letter, if its record can be read.
+func withFields(ctx context.Context, source evtlog.Reader, l runtime.DeadLetter) runtime.DeadLetter {
+	if l.Truncated {
+		for r, err := range source.Read(ctx, evtlog.Window{After: l.Origin.Prev(), To: l.Origin}) {
+			l.Fields, l.Truncated = r.Fields, err != nil
+		}
+	}
+	return l
 }
 
 // letterView is a dead letter as the verbs print it.
@@ -149,9 +171,7 @@ func (a *app) deadListCommand() *cobra.Command {
 		Short:   "List the dead letters of a stream, the newest first",
 		Example: "  evtlog dead ls cm/feed --from yesterday --group notify",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return which.with(cmd.Context(), a, all, func(_ *runtime.Runtime, letters []runtime.DeadLetter) error {
-				return a.showLetters(letters)
-			})
+			return which.with(cmd.Context(), a, all, a.showLetters)
 		},
 	}
 	which.add(a, cmd)
@@ -178,9 +198,12 @@ func shortened(reason string) string {
 	return fmt.Sprintf("%q", reason)
 }
 
+// letterAction retries or drops a letter. It returns the id of the new record, or the zero ID.
+type letterAction func(context.Context, *runtime.Runtime, evtlog.StreamName, runtime.DeadLetter) (evtid.ID, error)
+
 // letterCommand returns the command "dead retry" or "dead drop", which calls apply for each
-// letter. apply returns the id of the new record, or the zero ID.
-func (a *app) letterCommand(use, short, long string, apply func(context.Context, *runtime.Runtime, evtlog.StreamName, runtime.DeadLetter) (evtid.ID, error)) *cobra.Command {
+// letter.
+func (a *app) letterCommand(use, short, long string, apply letterAction) *cobra.Command {
 	var (
 		which    deadFlags
 		dry, yes bool
@@ -192,11 +215,9 @@ func (a *app) letterCommand(use, short, long string, apply func(context.Context,
 			if dry == yes {
 				return usage(fmt.Errorf("%s changes the stream: give --yes to do it, or --dry-run to see which letters that would be", use))
 			}
-			return which.with(cmd.Context(), a, false, func(rt *runtime.Runtime, letters []runtime.DeadLetter) error {
+			return which.with(cmd.Context(), a, false, func(letters []runtime.DeadLetter) error {
 				if yes {
-					if err := a.applyAll(letters, func(l runtime.DeadLetter) (evtid.ID, error) {
-						return apply(cmd.Context(), rt, which.names.stream, l)
-					}); err != nil {
+					if err := a.applyAll(cmd.Context(), which.names.stream, letters, apply); err != nil {
 						return err
 					}
 				}
@@ -212,12 +233,24 @@ func (a *app) letterCommand(use, short, long string, apply func(context.Context,
 }
 
 // applyAll retries or drops letters, and notes it in them.
-func (a *app) applyAll(letters []runtime.DeadLetter, apply func(runtime.DeadLetter) (evtid.ID, error)) error {
+func (a *app) applyAll(ctx context.Context, stream evtlog.StreamName, letters []runtime.DeadLetter, apply letterAction) (err error) {
+	// This runtime only appends: it gets no archive, so it neither archives nor trims.
+	rt, err := runtime.Start(ctx, runtime.Config{
+		Redis: a.redisConfig(), Streams: []runtime.Stream{{Name: stream}, {Name: stream.Dead()}},
+	})
+	if err != nil {
+		return err
+	}
+	defer func() {
+		stopping, cancel := context.WithTimeout(context.WithoutCancel(ctx), 30*time.Second)
+		defer cancel()
+		err = errors.Join(err, rt.Stop(stopping))
+	}()
 	progress := a.progress()
 	defer progress.stop()
 	for i, l := range letters {
 		progress.say("%d of %d letters are done", i, len(letters))
-		as, err := apply(l)
+		as, err := apply(ctx, rt, stream, l)
 		if err != nil {
 			return fmt.Errorf("%d of %d letters are done, run the command again for the rest: letter %s: %w", i, len(letters), l.ID, err)
 		}

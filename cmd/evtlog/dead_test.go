@@ -4,11 +4,13 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/archive/volume"
 	"github.com/evtlog/evtlog/internal/redistest"
 	"github.com/evtlog/evtlog/redislog"
 	"github.com/evtlog/evtlog/runtime"
@@ -79,5 +81,52 @@ func TestDeadVerbs(t *testing.T) {
 	}
 	if all := dead("ls q/s --all"); len(all) != 3 || all[0].RetriedAs == "" {
 		t.Errorf("all: %+v", all)
+	}
+}
+
+// archivedLetters stores four letters of 200 KB, of which the oldest leave Redis. It returns the
+// path of the archive.
+func archivedLetters(t *testing.T, srv *redistest.Server) string {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), "archive.db")
+	store, err := volume.Open(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	rt, err := runtime.Start(t.Context(), runtime.Config{
+		Redis: redislog.Config{URL: srv.URL()}, Streams: []runtime.Stream{{Name: "q/s", Archive: store}},
+		Consumers: []runtime.Consumer{{Stream: "q/s", Group: "g", Handler: func(context.Context, evtlog.Delivery) error { return evtlog.Dead("declined") }}},
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	record := []evtlog.Field{evtlog.F("v", strings.Repeat("x", 200_000))}
+	_, err = rt.Stream("q/s").AppendBatch(t.Context(), [][]evtlog.Field{record, record, record, record})
+	if err := errors.Join(err, rt.Drain(t.Context()), rt.Stop(t.Context()), store.Close()); err != nil {
+		t.Fatal(err)
+	}
+	return path
+}
+
+func TestDeadCommandsReadTheArchive(t *testing.T) {
+	srv := redistest.Start(t, "--maxmemory", "8mb")
+	path := archivedLetters(t, srv)
+	dead := func(line string) (letters []json.RawMessage, code int, stderr string) {
+		code, out, stderr := cli(t, "", append(strings.Fields("dead "+line), "--redis", srv.URL(), "-o", "json")...)
+		if err := json.Unmarshal([]byte(out), &letters); err != nil {
+			t.Fatalf("dead %s: %v: %s", line, err, stderr)
+		}
+		return letters, code, stderr
+	}
+	if got, code, stderr := dead("ls q/s"); len(got) == 0 || code == exitOK || !strings.Contains(stderr, "--archive") {
+		t.Errorf("without the archive: %d letters, exit %d: %s", len(got), code, stderr)
+	}
+	for _, c := range []struct {
+		line string
+		want int
+	}{{"ls q/s", 4}, {"drop q/s --yes --limit 3", 3}, {"retry q/s --yes", 1}, {"ls q/s", 0}} {
+		if got, code, stderr := dead(c.line + " --archive " + path); len(got) != c.want || code != exitOK || stderr != "" {
+			t.Errorf("%s: %d letters, want %d; exit %d: %s", c.line, len(got), c.want, code, stderr)
+		}
 	}
 }

@@ -17,16 +17,8 @@ if not read or position_of(live, group) ~= LATE_POSITION or last_id(late) ~= new
   return 0
 end
 
--- Remove what the group has finished. One old pending entry must not keep all behind it.
-local oldest = redis.call('XPENDING', late, group)[2] or read
-trim_below(late, oldest)
-if redis.call('XLEN', late) > 10000 then
-  for _, e in ipairs(redis.call('XRANGE', late, oldest, read, 'COUNT', 500)) do
-    if #redis.call('XPENDING', late, group, e[1], e[1], 1) == 0 then redis.call('XDEL', late, e[1]) end
-  end
-end
-
 if through then
+  remove_finished(late, group)
   if has_above(late, read) or has_above(trimmed, through) then return 0 end
   recreate_group(live, group, later(through, newest))
 end

@@ -32,6 +32,7 @@ for _, g in ipairs(groups) do
       redis.call('DEL', g.late)
       recreate_group(g.late, g.name, 0)
     end
+    remove_finished(g.late, g.name)
     if g.pending > 0 then moves = moves - move_pending(live, g.late, g.name, through, moves) end
     if moves <= 0 then return answer end
   end

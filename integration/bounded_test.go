@@ -1,0 +1,200 @@
+package integration
+
+import (
+	"context"
+	"errors"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/redistest"
+	"github.com/evtlog/evtlog/redislog"
+	"github.com/evtlog/evtlog/runtime"
+)
+
+var tenKB = strings.Repeat("x", 10_000)
+
+func smallServer(t *testing.T) *redistest.Server { return redistest.Start(t, "--maxmemory", "8mb") }
+
+func alwaysDead(context.Context, evtlog.Delivery) error { return evtlog.Dead("declined") }
+
+func lengthOf(srv *redistest.Server, key string) int {
+	n, _ := strconv.Atoi(srv.Do("XLEN", key)[1:])
+	return n
+}
+
+func drainAll(t *testing.T, rt *runtime.Runtime) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	if err := rt.Drain(ctx); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// deadOrigins returns the records that have a dead letter.
+func deadOrigins(t *testing.T, rt *runtime.Runtime) map[evtid.ID]bool {
+	t.Helper()
+	origins := map[evtid.ID]bool{}
+	for l, err := range rt.DeadLetters(testContext(t), streamName) {
+		if err != nil {
+			t.Fatal(err)
+		}
+		origins[l.Origin] = true
+	}
+	return origins
+}
+
+// awaitDegraded waits for a Degraded component whose error contains text.
+func awaitDegraded(t *testing.T, rt *runtime.Runtime, text string) {
+	t.Helper()
+	eventually(t, 30*time.Second, "health says: "+text, func() bool {
+		for _, c := range rt.Health().Components {
+			if c.State == evtlog.Degraded && strings.Contains(c.Err.Error(), text) {
+				return true
+			}
+		}
+		return false
+	})
+}
+
+func TestDeadLettersDoNotFillRedis(t *testing.T) {
+	t.Parallel()
+	srv := smallServer(t)
+	rt := start(t, runtime.Config{
+		Redis:     redislog.Config{URL: srv.URL()},
+		Streams:   []runtime.Stream{{Name: streamName, Archive: openVolume(t), Retention: evtlog.KeepLast(10)}},
+		Consumers: []runtime.Consumer{{Stream: streamName, Group: "g", Handler: alwaysDead}},
+	})
+	for range 20 {
+		appendAndSweep(t, rt.Stream(streamName), 50, tenKB)
+	}
+	drainAll(t, rt)
+	if all, live := len(deadOrigins(t, rt)), lengthOf(srv, key+".dead"); all != 1000 || live > 55 {
+		t.Errorf("%d letters, %d of them in Redis; want 1000, and about 512 KiB", all, live)
+	}
+}
+
+// The consumer has no archive. It trims no letter that the other process has not archived.
+func TestDeadLettersWaitForTheArchiveOfAnotherProcess(t *testing.T) {
+	t.Parallel()
+	srv, stream := smallServer(t), runtime.Stream{Archive: openVolume(t)}
+	writer, log := oneStream(t, srv, stream)
+	appendAndSweep(t, log, 120, tenKB)
+	stop(t, writer)
+	var lost reports[evtlog.Lost]
+	consumer := startConsumer(t, srv, runtime.Consumer{Handler: alwaysDead, RetryMax: time.Second}, lost.observe)
+	awaitDegraded(t, consumer, "not archived yet")
+	if live := lengthOf(srv, key+".dead"); live > 55 {
+		t.Errorf("%d letters are in Redis, want about 512 KiB", live)
+	}
+	stream.Name = streamName
+	writer = start(t, runtime.Config{Redis: redislog.Config{URL: srv.URL()}, Streams: []runtime.Stream{stream}})
+	drainAll(t, consumer)
+	if all := len(deadOrigins(t, writer)); all != 120 || len(lost.all()) > 0 {
+		t.Errorf("%d letters, want 120; lost: %v", all, lost.all())
+	}
+}
+
+func TestLostDeadLettersAreReported(t *testing.T) {
+	t.Parallel()
+	srv := smallServer(t)
+	_, log := oneStream(t, srv, runtime.Stream{})
+	var lost reports[evtlog.Lost]
+	consumer := startConsumer(t, srv, runtime.Consumer{Handler: alwaysDead}, lost.observe)
+	dead := consumer.Stream(streamName.Dead())
+	awaitReport := func(what string, id evtid.ID) {
+		eventually(t, 30*time.Second, what+" is reported", func() bool {
+			for _, l := range lost.all() {
+				if l.Stream == dead.Name() && l.After.Less(id) && !l.To.Less(id) {
+					return true
+				}
+			}
+			return false
+		})
+	}
+	appendAndSweep(t, log, 1, tenKB)
+	drainAll(t, consumer)
+	first := collect(t, dead, evtlog.Window{})[0]
+	appendAndSweep(t, log, 100, tenKB)
+	drainAll(t, consumer)
+	awaitReport("the trim at the limit", first.ID)
+	kept := collect(t, dead, evtlog.Window{})
+	if len(kept) < 35 || len(kept) > 55 {
+		t.Fatalf("%d letters are kept, want 384 to 512 KiB", len(kept))
+	}
+	srv.Do("DEL", key+".dead")
+	awaitReport("the deletion", kept[len(kept)-1].ID)
+}
+
+func TestWaitingRecordsDoNotFillRedis(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		value      string
+		maxWaiting int
+	}{"bytes": {tenKB, 0}, "entries": {"x", 20}} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			srv := smallServer(t)
+			_, log := oneStream(t, srv, runtime.Stream{Archive: openVolume(t), Retention: evtlog.KeepLast(10)})
+			var corrected atomic.Bool
+			consumer := startConsumer(t, srv, runtime.Consumer{MaxWaiting: c.maxWaiting, MaxDeliveries: -1, Handler: func(context.Context, evtlog.Delivery) error {
+				if corrected.Load() {
+					return nil
+				}
+				return evtlog.RetryAfter(time.Second, errors.New("not now"))
+			}}, nil)
+			for range 20 {
+				appendAndSweep(t, log, 50, c.value)
+			}
+			awaitDegraded(t, consumer, "reads no new records")
+			corrected.Store(true)
+			drainAll(t, consumer)
+			eventually(t, 30*time.Second, "all are handled, and the member is ready", func() bool {
+				return consumer.Health().OK() && consumer.Consumers()[0].Acked == 1000
+			})
+		})
+	}
+}
+
+// The group reads 10 MB from the archive while its first record stays pending.
+func TestOneWaitingRecordKeepsNoOthersInRedis(t *testing.T) {
+	t.Parallel()
+	srv := smallServer(t)
+	_, log := oneStream(t, srv, runtime.Stream{Archive: openVolume(t), Retention: evtlog.KeepLast(10)})
+	first := appendAndSweep(t, log, 1, tenKB)[0]
+	for range 20 {
+		appendAndSweep(t, log, 50, tenKB)
+	}
+	consumer := startConsumer(t, srv, runtime.Consumer{Handler: func(_ context.Context, d evtlog.Delivery) error {
+		if d.ID == first {
+			return evtlog.RetryAfter(time.Hour, errors.New("not now"))
+		}
+		return nil
+	}}, nil)
+	eventually(t, 30*time.Second, "the others are handled", func() bool { return consumer.Consumers()[0].Acked == 1000 })
+}
+
+// Each trim moves pending entries to the late stream, also of a group that never becomes late.
+func TestFinishedEntriesLeaveTheLateStream(t *testing.T) {
+	t.Parallel()
+	srv := redistest.Start(t)
+	_, log := oneStream(t, srv, runtime.Stream{})
+	live := client(t, srv)
+	stop(t, startConsumer(t, srv, runtime.Consumer{}, nil))
+	for range 5 {
+		id := appendAndSweep(t, log, 1, "x")[0]
+		srv.Do("XREADGROUP", "GROUP", "g", "m", "STREAMS", key, ">")
+		if _, err := live.TrimThrough(t.Context(), id, evtid.ID{}); err != nil {
+			t.Fatal(err)
+		}
+		srv.Do("XACK", streamName.Late("g"), "g", id.Entry())
+	}
+	if n := lengthOf(srv, streamName.Late("g")); n != 1 {
+		t.Errorf("the late stream has %d entries, want that of the last trim", n)
+	}
+}

@@ -1,0 +1,29 @@
+package redislog
+
+import (
+	"context"
+
+	"github.com/gomodule/redigo/redis"
+)
+
+// The bounds of MemoryShare.
+const minShare, maxShare = 512 << 10, 32 << 20
+
+// MemoryShare returns how many bytes of records may stay in Redis beside those that the retention
+// policy keeps: in one dead stream, or pending for one member. It is a sixteenth of the server's
+// maxmemory, from 512 KiB to 32 MiB, and 32 MiB if the server shows no limit.
+func (l *Log) MemoryShare(ctx context.Context) (bytes int, err error) {
+	err = l.with(ctx, "INFO memory", func(s *session) error {
+		replies, err := s.pipeline(command{"INFO", "memory"})
+		if err != nil {
+			return err
+		}
+		info, _ := redis.String(replies[0], nil) // a server may reject INFO
+		bytes = maxShare
+		if limit := number(infoField(info, "maxmemory")); limit > 0 {
+			bytes = int(min(max(limit/16, minShare), maxShare))
+		}
+		return nil
+	})
+	return bytes, err
+}
