@@ -79,6 +79,24 @@ func TestDeadLettersDoNotFillRedis(t *testing.T) {
 	}
 }
 
+func TestDeadLettersOutliveRedis(t *testing.T) {
+	t.Parallel()
+	srv, stream := redistest.Start(t), runtime.Stream{Archive: openVolume(t)}
+	writer, log := oneStream(t, srv, stream)
+	appendAndSweep(t, log, 20, "x")
+	consumer := startConsumer(t, srv, runtime.Consumer{Handler: alwaysDead}, nil)
+	drainAll(t, consumer)
+	stop(t, writer)
+	if n := len(deadOrigins(t, consumer)); n != 20 {
+		t.Errorf("the process without the archive lists %d letters, want 20", n)
+	}
+	stop(t, consumer)
+	srv.Do("FLUSHALL")
+	if writer, _ = oneStream(t, srv, stream); len(deadOrigins(t, writer)) != 20 {
+		t.Error("letters are missing after Redis came back empty")
+	}
+}
+
 // The consumer has no archive. It trims no letter that the other process has not archived.
 func TestDeadLettersWaitForTheArchiveOfAnotherProcess(t *testing.T) {
 	t.Parallel()

@@ -44,13 +44,14 @@ func (l *Log) Groups(ctx context.Context) (groups []GroupInfo, err error) {
 		for i, g := range groups {
 			cmds[i] = command{"XINFO", "GROUPS", l.stream.Late(g.Name)}
 		}
-		replies, err := s.pipeline(cmds...)
+		replies, err := s.pipeline(append(cmds, command{"XREVRANGE", l.stream.Trimmed(), "+", "-", "COUNT", 1})...)
 		if err != nil {
 			return err
 		}
-		for i, reply := range replies {
+		trimmed, _, _, _ := firstID(replies[len(groups)]) // without the mark, a position is too low at worst
+		for i, reply := range replies[:len(groups)] {
 			if late, err := groupsOf(reply); err == nil && len(late) > 0 {
-				groups[i] = groups[i].join(late[0])
+				groups[i] = groups[i].join(late[0], trimmed)
 			}
 		}
 		return nil
@@ -61,8 +62,10 @@ func (l *Log) Groups(ctx context.Context) (groups []GroupInfo, err error) {
 	return groups, err
 }
 
-// join adds the data of the group in the late stream.
-func (g GroupInfo) join(late GroupInfo) GroupInfo {
+// join adds the data of the group in the late stream. If Redis came back empty, the position in
+// the live stream is 0, and only the late one shows which trimmed records the group has read.
+func (g GroupInfo) join(late GroupInfo, trimmed evtid.ID) GroupInfo {
+	g.LastDelivered = evtid.Later(g.LastDelivered, evtid.Earlier(late.LastDelivered, trimmed))
 	g.HasLate, g.Pending = true, g.Pending+late.Pending
 	if g.Late {
 		g.LastDelivered = late.LastDelivered
@@ -167,6 +170,8 @@ type GroupState struct {
 	Archived evtid.ID
 	// BeganNew is the newest record when the group was created, if it was created with New.
 	BeganNew evtid.ID
+	// Late is true if the group reads its late stream.
+	Late bool
 	// If the group was moved back, From is its position before, and To the one after.
 	Moved    bool
 	From, To evtid.ID
@@ -191,7 +196,7 @@ func (l *Log) CheckGroup(ctx context.Context, group string, last evtid.ID) (g Gr
 		if err != nil {
 			return err
 		}
-		if len(ids) < 3 {
+		if len(ids) < 4 {
 			return l.noGroup(group)
 		}
 		g, err = groupState(ids)
@@ -203,15 +208,15 @@ func (l *Log) CheckGroup(ctx context.Context, group string, last evtid.ID) (g Gr
 
 // groupState decodes the answer of check.lua.
 func groupState(ids []string) (g GroupState, err error) {
-	at := make([]evtid.ID, 4)
+	at := make([]evtid.ID, 5)
 	for i, id := range ids {
-		if id != "" {
+		if id != "" && i != 3 {
 			if at[i], err = floorPosition(id); err != nil {
 				return g, err
 			}
 		}
 	}
-	g = GroupState{Finished: at[0], BeganNew: at[2], Moved: len(ids) > 3, From: at[3], To: at[0]}
+	g = GroupState{Finished: at[0], BeganNew: at[2], Late: ids[3] != "", Moved: len(ids) > 4, From: at[4], To: at[0]}
 	if ids[1] != "" {
 		g.Finished = evtid.Earlier(at[0], at[1].Prev())
 	}

@@ -104,12 +104,8 @@ func (d *deadStream) onceUsed(spec supervise.Spec, polls bool) supervise.Spec {
 		}
 		select {
 		case <-d.used:
-		case <-ctx.Done():
-		}
-		select {
-		case <-d.used: // also during a stop, for the archiver's last pass
 			return run(ctx, ready)
-		default:
+		case <-ctx.Done():
 			return nil
 		}
 	}

@@ -33,6 +33,8 @@ func nextCheckpoint(h redislog.StreamHead, groups []redislog.GroupInfo, removed,
 		case g.Late: // its late stream has its position
 		case g.HasLate && h.Checkpoint.Groups[g.Name].Less(removed):
 			rewound = true
+		case g.HasLate && g.Pending > 0 && !removed.IsZero(): // it goes back to a removed pending entry
+			rewound = true
 		case !g.LastDelivered.IsZero():
 			next.Groups[g.Name] = evtid.Earlier(g.LastDelivered, w) // the check says nothing about newer records
 		}

@@ -1,5 +1,5 @@
 // Package streamconsumer consumes a stream as one member of a consumer group: it reads
-// entries, calls the program's handler, and acknowledges them. It needs Redis only.
+// entries, calls the program's handler, and acknowledges them. It connects to Redis only.
 //
 // # How it works
 //
@@ -13,7 +13,7 @@
 // acknowledges, retries or dead-letters each result. The other files are run (connections),
 // loop (what comes next), read (new entries), pending (the other two sources), workers,
 // delivery (one entry from read to finish), retry, deadletter, lease (what keeps entries and
-// name this member's), group.
+// name this member's), group, stalled (why no new entries come).
 //
 // New entries come from the live stream and from the group's late stream, with one command:
 // what was trimmed before the group read it is put into the late stream by the process that
@@ -36,5 +36,6 @@
 // that may have ended a process is read and handled alone, so that its neighbours are not
 // blamed.
 //
-// Entries that other programs deleted while they were pending are reported as evtlog.Lost.
+// A pending entry that another program has trimmed comes again from the archive. If no archive has
+// it, or it was deleted with XDEL, it is reported as evtlog.Lost.
 package streamconsumer

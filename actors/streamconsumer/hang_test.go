@@ -2,7 +2,9 @@ package streamconsumer
 
 import (
 	"context"
+	"errors"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -80,4 +82,44 @@ func TestSlowHandlerAloneInItsGroup(t *testing.T) {
 			t.Errorf("Attempts of %s = %d, want 1", d.ID, d.Attempts)
 		}
 	}
+}
+
+// The entries behind a slow handler are released. If no other member takes them, they still come
+// before newer ones.
+func TestOrderIsKeptAfterAHandlerSlowerThanMinIdle(t *testing.T) {
+	w := newWorld(t)
+	ids, release := w.append(3), make(chan struct{})
+	j := hanging(ids[0], release)
+	m := w.start("a", j.handle)
+	until(t, "two are released", func() bool { s := m.Stats(); return s.Running == 1 && s.Queued == 0 })
+	ids = append(ids, w.append(3)...)
+	close(release)
+	until(t, "all are done", func() bool { return w.allDone(ids[5]) })
+	equalIDs(t, "handled", j.ids(), ids)
+}
+
+func TestFailedCheckOfOwnershipSkipsNoEntry(t *testing.T) {
+	var j journal
+	var checks atomic.Int32
+	m := newMember(&Consumer{cfg: Config{Name: "a", Handler: j.handle}.withDefaults(), ports: ports{rnd: func() float64 { return 0 }}})
+	m.ctx, m.workers.base = t.Context(), t.Context()
+	m.workers.confirm = func(context.Context) error {
+		if checks.Add(1) == 1 {
+			return errors.New("connection reset")
+		}
+		return nil
+	}
+	m.workers.add(unconfirmed(tids(1, 2)))
+	m.awaitHandlers()
+	equalIDs(t, "handled", j.ids(), tids(1, 2))
+}
+
+// unconfirmed returns deliveries whose ownership has to be checked before they start.
+func unconfirmed(ids []evtid.ID) []*delivery {
+	run := make([]*delivery, len(ids))
+	for i, id := range ids {
+		run[i] = &delivery{}
+		run[i].entry.ID = id
+	}
+	return run
 }

@@ -184,3 +184,22 @@ func TestNameOutlastsAServerWithoutMemory(t *testing.T) {
 		t.Errorf("Stats = %+v", s)
 	}
 }
+
+// A frozen process wakes up. It notices the loss of its name first, and then receives the reply to
+// an old read. Those entries are pending under the name, but belong to the process that has it now.
+func TestEntriesReceivedAfterTheNameWasLostAreNotHandled(t *testing.T) {
+	w := newWorld(t)
+	ids := w.append(2)
+	w.abandon("member-1", 2)
+	var j journal
+	cfg := Config{Stream: w.stream, Group: testGroup, Handler: j.handle}
+	m := newMember(&Consumer{cfg: cfg.withDefaults(), ports: ports{log: w.log, rnd: func() float64 { return 0 }}})
+	m.ctx, m.workers.base = t.Context(), t.Context()
+	m.leased.Store(&heldName{"member-1", time.Now().Add(-time.Second)})
+	if err := m.renew(t.Context()); !errors.Is(err, ErrNameLost) {
+		t.Fatalf("renew = %v, want ErrNameLost", err)
+	}
+	m.workers.add(unconfirmed(ids))
+	m.awaitHandlers()
+	equalIDs(t, "handled", j.ids(), nil)
+}

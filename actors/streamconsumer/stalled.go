@@ -1,11 +1,19 @@
 package streamconsumer
 
 import (
+	"errors"
 	"fmt"
+	"slices"
 	"time"
 
+	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/actors/supervise"
+	"github.com/evtlog/evtlog/redislog"
 )
+
+// unservedAfter is how long a late group waits for the process that trims its stream. Within this
+// time, another such process has taken over from one that died.
+const unservedAfter = 5 * time.Second
 
 // setHealth sets one of the reasons for which a connected member gets no new entries.
 func (m *member) setHealth(reason *error, err error) {
@@ -15,7 +23,7 @@ func (m *member) setHealth(reason *error, err error) {
 	}
 }
 
-func (m *member) reportHealth() { supervise.Report(m.ctx, m.limitErr) }
+func (m *member) reportHealth() { supervise.Report(m.ctx, errors.Join(m.limitErr, m.lateErr)) }
 
 // readLimit asks the server how many bytes may wait for another attempt.
 func (m *member) readLimit() (err error) {
@@ -46,4 +54,48 @@ func (m *member) hold() error {
 		return m.readLimit() // maxmemory may have been raised
 	}
 	return nil
+}
+
+// checkLate notices if the group is late and no process fills its late stream.
+func (m *member) checkLate(late bool) (err error) {
+	var groups []redislog.LateGroup
+	if late {
+		if groups, err = m.ports.log.LateGroups(m.ctx); err != nil {
+			return err
+		}
+	}
+	i := slices.IndexFunc(groups, func(g redislog.LateGroup) bool { return g.Group == m.cfg.Group && !g.Read.Less(g.Filled) })
+	switch {
+	case i < 0:
+		m.unservedSince = time.Time{}
+	case m.unservedSince.IsZero() || m.unservedAt != groups[i].Filled:
+		m.unservedSince, m.unservedAt = time.Now(), groups[i].Filled
+	case time.Since(m.unservedSince) >= unservedAfter:
+		return m.skipOrWait(groups[i])
+	}
+	m.setHealth(&m.lateErr, nil)
+	return nil
+}
+
+// skipOrWait lets an unserved group continue after the trimmed records, unless an archive has them.
+func (m *member) skipOrWait(g redislog.LateGroup) error {
+	watermark, err := m.ports.log.PublishedWatermark(m.ctx) // after g, so that it covers g.Trimmed
+	if err != nil {
+		return err
+	}
+	missed := g.Filled.Less(g.Trimmed)
+	if missed && (!watermark.IsZero() || m.progress.Load().archived) {
+		m.setHealth(&m.lateErr, fmt.Errorf("streamconsumer: group %s waits for the archived records up to %s; run a process that declares %s with its archive, check that Redis has free memory, or seek the group past them",
+			m.cfg.Group, g.Trimmed, m.cfg.Stream))
+		return nil
+	}
+	done, err := m.ports.log.Return(m.ctx, g, g.Trimmed)
+	if missed && (done || err != nil) {
+		m.count.lost.Add(1)
+		m.cfg.Observer.Emit(evtlog.Lost{
+			Stream: m.cfg.Stream, Group: m.cfg.Group, After: g.Filled, To: g.Trimmed,
+			Reason: "trimmed before the group had read it, and the stream has no archive",
+		})
+	}
+	return err
 }

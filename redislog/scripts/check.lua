@@ -4,8 +4,8 @@
 -- KEYS: as in place.lua
 -- ARGV: group, an id up to which it was given everything
 -- Answer: nothing if there is no group. Otherwise an id up to which it has read everything, its
--- oldest pending entry or '', where it began if that was '$' or '', and, if the group was
--- moved, its position before
+-- oldest pending entry or '', where it began if that was '$' or '', 'late' or '', and, if the
+-- group was moved, its position before
 local live, late, trimmed = KEYS[1], KEYS[2], KEYS[3]
 local group, position, top = ARGV[1], position_of(KEYS[1], ARGV[1]), last_id(KEYS[1])
 if not position then return {} end
@@ -23,9 +23,10 @@ for _, key in ipairs({live, late}) do
   local pending = position_of(key, group) and redis.call('XPENDING', key, group)
   if pending and pending[1] > 0 then oldest = pending[2] end
 end
-if position == LATE_POSITION then
+local state = position == LATE_POSITION and 'late' or ''
+if state == 'late' then
   position = position_of(late, group)
 else
   position = later(position, last_id(late)) -- the group has read all of it
 end
-return {position, oldest, redis.call('GET', KEYS[5]) or '', moved}
+return {position, oldest, redis.call('GET', KEYS[5]) or '', state, moved}

@@ -23,9 +23,11 @@ end
 local answer, groups, moves = {1, 0, newest}, groups_of(live), MOVES
 for _, g in ipairs(groups) do
   g.late = prefix .. g.name
-  g.has_late = redis.call('EXISTS', g.late) == 1
+  g.has_late = is_late_stream(g.late, g.name)
   if g.has_late and g.position ~= LATE_POSITION then
-    if less(g.position, last_id(g.late)) then
+    if published ~= '' and not less(newest_through(trimmed, '+'), last_id(g.late)) then
+      g.position = later(g.position, last_id(g.late)) -- the position is 0 after Redis came back empty
+    elseif less(g.position, last_id(g.late)) then
       -- The live stream was deleted and began again at lower ids. So does the late one, as
       -- soon as nothing is pending there.
       if redis.call('XPENDING', g.late, g.name)[1] > 0 then return {0, 0, ''} end

@@ -1,0 +1,121 @@
+package integration
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/internal/redistest"
+	"github.com/evtlog/evtlog/redislog"
+	"github.com/evtlog/evtlog/runtime"
+)
+
+func TestUnservedGroupWithoutAnArchiveContinues(t *testing.T) {
+	t.Parallel()
+	srv := redistest.Start(t)
+	writer, log := oneStream(t, srv, runtime.Stream{Retention: evtlog.Keep{Last: 2, Exact: true}})
+	ids := appendAndSweep(t, log, 5, "x")
+	stop(t, writer)
+	var lost reports[evtlog.Lost]
+	consumer := startConsumer(t, srv, runtime.Consumer{}, lost.observe)
+	drainAll(t, consumer)
+	if got, n := lost.all(), consumer.Consumers()[0].Delivered; len(got) != 1 || got[0].To != ids[2] || n != 2 {
+		t.Errorf("%d deliveries and Lost = %+v; want 2, and the range up to %s", n, got, ids[2])
+	}
+}
+
+func TestUnservedGroupSaysThatItWaitsForTheArchive(t *testing.T) {
+	t.Parallel()
+	srv, store := redistest.Start(t), openVolume(t)
+	writer, log := oneStream(t, srv, runtime.Stream{Archive: store, Retention: evtlog.KeepLast(2)})
+	appendAndSweep(t, log, 5, "x")
+	stop(t, writer)
+	consumer := startConsumer(t, srv, runtime.Consumer{}, nil)
+	awaitDegraded(t, consumer, "waits for the archived records")
+	oneStream(t, srv, runtime.Stream{Archive: store, ReadOnly: true})
+	eventually(t, 30*time.Second, "all are handled, and the member is ready", func() bool {
+		return consumer.Health().OK() && consumer.Consumers()[0].Acked == 5
+	})
+}
+
+// The member meets the entries without bodies before the archiver does.
+func TestPendingEntriesOfAForeignTrimComeFromTheArchive(t *testing.T) {
+	t.Parallel()
+	for owner, keep := range map[string]string{"m": "2", "dead-peer": "0"} {
+		srv, stream := redistest.Start(t), runtime.Stream{Archive: openVolume(t)}
+		writer, log := oneStream(t, srv, stream)
+		stop(t, startConsumer(t, srv, runtime.Consumer{}, nil))
+		ids := appendAndSweep(t, log, 6, "x")
+		srv.Do("XREADGROUP", "GROUP", "g", owner, "STREAMS", key, ">")
+		srv.Do("XACK", key, "g", ids[0].Entry())
+		appendAndSweep(t, log, 0, "")
+		stop(t, writer)
+		srv.Do("XTRIM", key, "MAXLEN", keep)
+
+		var lost reports[evtlog.Lost]
+		var handled sync.Map
+		consumer := startConsumer(t, srv, runtime.Consumer{Name: "m", Block: 20 * time.Millisecond, Handler: func(_ context.Context, d evtlog.Delivery) error {
+			handled.Store(d.ID, true)
+			return nil
+		}}, lost.observe)
+		for range 10 {
+			last := consumer.Consumers()[0].LastReply
+			eventually(t, 30*time.Second, "the member reads", func() bool { return consumer.Consumers()[0].LastReply.After(last) })
+		}
+		oneStream(t, srv, stream)
+		drainAll(t, consumer)
+		for i, id := range ids {
+			if _, ok := handled.Load(id); ok != (i > 0) || len(lost.all()) > 0 {
+				t.Fatalf("pending for %s: record %d handled: %v; lost: %v", owner, i, ok, lost.all())
+			}
+		}
+	}
+}
+
+func TestPendingEntryThatNoArchiveHasIsReported(t *testing.T) {
+	t.Parallel()
+	srv, stream := redistest.Start(t), runtime.Stream{Archive: openVolume(t)}
+	writer, log := oneStream(t, srv, stream)
+	appendAndSweep(t, log, 1, "good")
+	stop(t, writer)
+	var lost reports[evtlog.Lost]
+	consumer := startConsumer(t, srv, runtime.Consumer{MinIdle: time.Second, Name: "m", MaxDeliveries: -1, Handler: func(_ context.Context, d evtlog.Delivery) error {
+		if v, _ := d.Get("v"); v == "good" {
+			return nil
+		}
+		return errors.New("not now")
+	}}, lost.observe)
+	drainAll(t, consumer)
+	writer, log = oneStream(t, srv, stream)
+	appendAndSweep(t, log, 0, "")
+	stop(t, writer)
+	plain := start(t, runtime.Config{Redis: redislog.Config{URL: srv.URL()}, Streams: []runtime.Stream{{Name: streamName}}})
+	id := appendAndSweep(t, plain.Stream(streamName), 1, "bad")[0]
+	eventually(t, 30*time.Second, "the record fails", func() bool { return consumer.Consumers()[0].Failed > 0 })
+	srv.Do("XTRIM", key, "MAXLEN", "0")
+	oneStream(t, srv, stream)
+	drainAll(t, consumer)
+	if got := lost.all(); len(got) != 1 || got[0].To != id || got[0].Uncertain {
+		t.Errorf("Lost = %+v, want %s", got, id)
+	}
+}
+
+func TestFinishedGroupHasNoLagAfterRedisCameBackEmpty(t *testing.T) {
+	t.Parallel()
+	srv := redistest.Start(t)
+	rt, log := oneStream(t, srv, runtime.Stream{Archive: openVolume(t), Retention: evtlog.KeepLast(1)})
+	last := appendAndSweep(t, log, 20, "x")[19]
+	srv.Do("FLUSHALL")
+	if _, err := client(t, srv).CreateGroup(t.Context(), "g", redislog.AfterID(last, last)); err != nil { // as a member does
+		t.Fatal(err)
+	}
+	for _, appended := range []int{0, 3} {
+		appendAndSweep(t, log, appended, "x")
+		if lags, err := rt.Lag(t.Context()); err != nil || !lags[0].Known || lags[0].Entries != int64(appended) {
+			t.Errorf("lag = %+v, %v; want %d", lags, err, appended)
+		}
+	}
+}

@@ -1,0 +1,10 @@
+-- Moves pending entries that another program has trimmed, and that the archive lacks, to the late
+-- stream. There they have the mark of a lost body, which the member reports.
+--
+-- KEYS: live stream, late stream, watermark
+-- ARGV: group, the newest id to move, the archive's watermark
+-- Answer: 1 if it must be called again
+local live, late, group = KEYS[1], KEYS[2], ARGV[1]
+if redis.call('GET', KEYS[3]) ~= ARGV[3] or not position_of(live, group) then return 0 end
+if not is_late_stream(late, group) or not trimmed_pending(live, late, group) then return 0 end
+return move_pending(live, late, group, ARGV[2], MOVES) == MOVES and 1 or 0
