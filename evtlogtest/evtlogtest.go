@@ -7,6 +7,7 @@ package evtlogtest
 
 import (
 	"context"
+	"log/slog"
 	"testing"
 	"time"
 
@@ -24,7 +25,8 @@ const patience = 10 * time.Second
 
 // Start starts a runtime on a log of its own in memory, and stops it at the end of the test.
 // cfg.Redis is ignored. The test fails if the runtime does not start, or does not stop
-// within 10 seconds.
+// within 10 seconds. Without a cfg.Logger, logs such as the errors of handlers go to the output
+// of the test.
 //
 // For a program, the log behaves like one in Redis, except for durability and speed. Use a
 // real server for measurements and for tests of failures.
@@ -36,6 +38,12 @@ func Start(t testing.TB, cfg runtime.Config) *runtime.Runtime {
 	}
 	t.Cleanup(server.Close)
 	cfg.Redis = redislog.Config{URL: "redis://" + server.Addr()}
+	var level slog.LevelVar
+	level.Set(slog.LevelError) // the start warns about the settings of the log in memory
+	defer level.Set(slog.LevelInfo)
+	if cfg.Logger == nil {
+		cfg.Logger = slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: &level}))
+	}
 	rt, err := runtime.Start(t.Context(), cfg)
 	if err != nil {
 		t.Fatalf("evtlogtest: %v", err)
@@ -52,7 +60,8 @@ func Start(t testing.TB, cfg runtime.Config) *runtime.Runtime {
 
 // Drain waits until every group of the runtime's consumers has handled all records of its
 // stream, those included that handlers append meanwhile. The test fails if that takes more
-// than 10 seconds, and the message names a group that is behind. A record whose handler
+// than 10 seconds, and the message names a group that is behind, with the last error of its
+// handler. A record whose handler
 // fails again and again holds it up until it is dead-lettered: give the consumer a short
 // RetryMin and a small MaxDeliveries.
 func Drain(t testing.TB, rt *runtime.Runtime) {

@@ -57,8 +57,7 @@ type Options struct {
 	// continues with a new request. 0 means 60 s.
 	EventStream time.Duration
 	// Logger gets the cause of failures on the server's side, at most one line a second.
-	// Clients do not get it. nil
-	// discards them.
+	// Clients do not get it. nil means slog.Default().
 	Logger *slog.Logger
 }
 
@@ -76,7 +75,7 @@ func (o Options) withDefaults() Options {
 		o.EventStream = time.Minute
 	}
 	if o.Logger == nil {
-		o.Logger = slog.New(slog.DiscardHandler)
+		o.Logger = slog.Default()
 	}
 	return o
 }

@@ -5,6 +5,7 @@ import (
 	"log/slog"
 
 	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/actors/supervise"
 )
 
 // logged returns an observer that writes each event as a log line and passes it to next.
@@ -43,11 +44,11 @@ func line(e evtlog.Event) (level slog.Level, msg string, attrs []any) {
 	case evtlog.Rewound:
 		return slog.LevelWarn, "redis may lack archived records, groups get them from the archive", []any{"stream", e.Stream, "after", e.After, "to", e.To}
 	case evtlog.Drained:
-		return slog.LevelInfo, "own pending entries drained", []any{"stream", e.Stream, "group", e.Group, "consumer", e.Consumer, "entries", e.Entries}
+		return slog.LevelDebug, "own pending entries drained", []any{"stream", e.Stream, "group", e.Group, "consumer", e.Consumer, "entries", e.Entries}
 	case evtlog.Reclaimed:
 		return slog.LevelInfo, "entries of dead peers taken over", []any{"stream", e.Stream, "group", e.Group, "consumer", e.Consumer, "entries", e.Entries}
 	case evtlog.HandlerFailed:
-		return slog.LevelWarn, "handler failed", []any{"stream", e.Stream, "group", e.Group, "id", e.ID, "attempts", e.Attempts, "panicked", e.Panicked, "err", e.Err}
+		return slog.LevelWarn, "handler failed", []any{"stream", e.Stream, "group", e.Group, "id", e.ID, "attempts", e.Attempts, "err", e.Err, supervise.StackAttr(e.Err)}
 	case evtlog.DeadLettered:
 		return slog.LevelError, "entry moved to the dead stream", []any{"stream", e.Stream, "group", e.Group, "entry", e.Entry, "attempts", e.Attempts, "reason", e.Reason}
 	case evtlog.GroupStartedAtEnd:

@@ -21,6 +21,8 @@ type Stats struct {
 	NotOwned int64
 	// Failed counts handler calls that returned an error or panicked.
 	Failed int64
+	// LastFailure is the error of the last of these calls, or nil.
+	LastFailure error
 	// Redelivered counts handler calls with Attempts above 1.
 	Redelivered int64
 	// Drained counts entries found pending under the own name after a connect.
@@ -64,6 +66,7 @@ type counters struct {
 	drained, reclaimed, recovered, dead, lost       atomic.Int64
 	reconnects, handlerTime                         atomic.Int64 // the time in nanoseconds
 	lastReply                                       atomic.Int64 // Unix nanoseconds, 0 never
+	lastFailure                                     atomic.Pointer[error]
 }
 
 func (c *counters) stats() Stats {
@@ -71,10 +74,13 @@ func (c *counters) stats() Stats {
 		Delivered: c.delivered.Load(), Acked: c.acked.Load(), NotOwned: c.notOwned.Load(),
 		Failed: c.failed.Load(), Redelivered: c.redelivered.Load(), Drained: c.drained.Load(),
 		Reclaimed: c.reclaimed.Load(), Recovered: c.recovered.Load(), Dead: c.dead.Load(),
-		Lost: c.lost.Load(), Reconnects: c.reconnects.Load(),
+		Lost: c.lost.Load(), Reconnects: c.reconnects.Load(), HandlerTime: time.Duration(c.handlerTime.Load()),
 	}
 	if at := c.lastReply.Load(); at != 0 {
 		s.LastReply = time.Unix(0, at)
+	}
+	if err := c.lastFailure.Load(); err != nil {
+		s.LastFailure = *err
 	}
 	return s
 }

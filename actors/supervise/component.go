@@ -27,12 +27,13 @@ type component struct {
 	history  history
 	pause    *time.Timer
 	overdue  *time.Timer
+	workOver *time.Timer
 	stopping bool
 
 	// System.mu guards these.
 	node    Node
 	stopErr error
-	// abandoned is true if Run had not returned within StopTimeout.
+	// abandoned is true if Run had not returned within its time to stop.
 	abandoned bool
 }
 
@@ -98,10 +99,11 @@ func (c *component) Receive(ctx actor.Context) {
 }
 
 func (c *component) start() {
-	work, cancel := context.WithCancelCause(context.Background())
-	c.run = &run{component: c, cancel: cancel}
-	work = context.WithValue(work, reportKey{}, c.run.report)
-	go c.run.do(work)
+	ctx, cancel := context.WithCancelCause(context.Background())
+	work, interrupt := context.WithCancelCause(c.system.work)
+	c.run = &run{component: c, cancel: cancel, interrupt: interrupt}
+	ctx = context.WithValue(ctx, reportKey{}, c.run.report)
+	go c.run.do(context.WithValue(ctx, workKey{}, work))
 }
 
 func (c *component) report(err error) {
@@ -115,8 +117,10 @@ func (c *component) report(err error) {
 
 func (c *component) runEnded(o outcome) {
 	c.run.cancel(evtlog.ErrStopped)
+	c.run.interrupt(evtlog.ErrStopped)
 	c.run = nil
 	if c.stopping {
+		c.workOver.Stop()
 		c.overdue.Stop()
 		c.system.update(func() { c.stopErr = o.err })
 		c.end(evtlog.Stopped, o.err)
@@ -151,6 +155,8 @@ func (c *component) stop(within time.Duration) {
 		return
 	}
 	c.run.cancel(evtlog.ErrStopped)
+	interrupt := c.run.interrupt
+	c.workOver = time.AfterFunc(workShare(within), func() { interrupt(evtlog.ErrStopped) })
 	c.overdue = time.AfterFunc(within, func() { c.tell(stopOverdue{}) })
 }
 
@@ -188,6 +194,7 @@ func (c *component) tell(message any) { c.system.actors.Root.Send(c.pid, message
 type run struct {
 	component *component
 	cancel    context.CancelCauseFunc
+	interrupt context.CancelCauseFunc // of its WorkContext
 	readyAt   atomic.Pointer[time.Time]
 }
 

@@ -120,16 +120,14 @@ func TestStopShare(t *testing.T) {
 	for _, tc := range []struct {
 		name     string
 		deadline time.Time
-		left     int
 		want     time.Duration
 	}{
-		{"no deadline", time.Time{}, 3, 10 * time.Second},
-		{"a far one", now.Add(time.Hour), 3, 10 * time.Second},
-		{"shared by three", now.Add(6 * time.Second), 3, 2 * time.Second},
-		{"all for the last", now.Add(6 * time.Second), 1, 6 * time.Second},
-		{"passed", now.Add(-time.Second), 2, stopGrace},
+		{"no deadline", time.Time{}, 10 * time.Second},
+		{"a far one", now.Add(time.Hour), time.Hour - 5*time.Second},
+		{"a near one", now.Add(10 * time.Second), 8 * time.Second},
+		{"passed", now.Add(-time.Second), stopGrace},
 	} {
-		if got := stopShare(10*time.Second, tc.deadline, now, tc.left); got != tc.want {
+		if got := stopShare(10*time.Second, tc.deadline, now); got != tc.want {
 			t.Errorf("%s: %s, want %s", tc.name, got, tc.want)
 		}
 	}

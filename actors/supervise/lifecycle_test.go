@@ -314,8 +314,8 @@ func TestStopNamesWhatDidNotEnd(t *testing.T) {
 		if err := s.Stop(ctx); !errors.As(err, &late) || !slices.Equal(late.Components, []string{"deaf"}) {
 			t.Errorf("got %v; want the component named", err)
 		}
-		if took := time.Since(begin); took != 2*time.Second {
-			t.Errorf("the stop took %s of 4s for two starts, want 2s", took)
+		if took := time.Since(begin); took != 3200*time.Millisecond {
+			t.Errorf("the stop took %s of 4s, want a fifth less", took)
 		}
 		close(let)
 	})

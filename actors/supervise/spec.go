@@ -18,8 +18,8 @@ type Spec struct {
 	// means that the work is done for good. After an error or a panic, Run is called
 	// again after a pause; see Terminal and Policy.MaxRestarts for the exceptions.
 	Run func(ctx context.Context, ready func()) error
-	// StopTimeout is how long a stop waits for Run to return. After that the stop continues
-	// without it, and its error names the component. Zero means 10 s.
+	// StopTimeout is how long a stop without a deadline waits for Run to return. After that the
+	// stop continues without it, and its error names the component. Zero means 10 s.
 	StopTimeout time.Duration
 	// Depth returns the length of the component's queue, for Tree. It may be called at any
 	// time, from any goroutine. nil means that the component has no queue.
@@ -43,7 +43,20 @@ func (s Spec) validate() error {
 	return nil
 }
 
-type reportKey struct{}
+type (
+	reportKey struct{}
+	workKey   struct{}
+)
+
+// WorkContext returns a context for work that a stop should let finish. It ends shortly before
+// the component's time to stop is over, so that Run can still clean up. ctx must be the context of
+// Run, or derived from it; any other context is returned as it is.
+func WorkContext(ctx context.Context) context.Context {
+	if work, ok := ctx.Value(workKey{}).(context.Context); ok {
+		return work
+	}
+	return ctx
+}
 
 // Report tells the supervisor how a component is doing while it runs. An error makes it
 // Degraded, such as a lost connection that Run is working to replace; nil makes it Ready

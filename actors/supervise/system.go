@@ -19,13 +19,16 @@ import (
 // caller does not wait for it, but the component can still flush its data.
 const stopGrace = 100 * time.Millisecond
 
+// maxReserve limits the part of a stop's time that is kept for the later steps.
+const maxReserve = 5 * time.Second
+
 // Config configures a System. The zero value is valid.
 type Config struct {
 	// Policy is the restart policy of the components.
 	Policy Policy
 	// Observer receives evtlog.StateChanged and evtlog.Restarted. nil is none.
 	Observer evtlog.Observer
-	// Logger receives the same as log lines. nil discards them.
+	// Logger receives the same as log lines. nil means slog.Default().
 	Logger *slog.Logger
 	// Rand returns a random number in [0, 1) for the jitter of restarts, and must be safe
 	// for concurrent use. nil means math/rand/v2.
@@ -35,7 +38,7 @@ type Config struct {
 func (c Config) withDefaults() Config {
 	c.Policy = c.Policy.withDefaults()
 	if c.Logger == nil {
-		c.Logger = slog.New(slog.DiscardHandler)
+		c.Logger = slog.Default()
 	}
 	if c.Rand == nil {
 		c.Rand = rand.Float64
@@ -56,12 +59,16 @@ type System struct {
 	stopping bool
 	// stopped is closed when everything has ended.
 	stopped chan struct{}
+	// work is the parent of each WorkContext. It is cancelled if a call of Stop gives up.
+	work      context.Context
+	interrupt context.CancelCauseFunc
 }
 
 // NewSystem returns a System without components.
 func NewSystem(cfg Config) *System {
 	s := &System{cfg: cfg.withDefaults(), stopped: make(chan struct{})}
 	s.logger = s.cfg.Logger
+	s.work, s.interrupt = context.WithCancelCause(context.Background())
 	s.actors = actor.NewActorSystem(
 		actor.WithLoggerFactory(func(*actor.ActorSystem) *slog.Logger { return slog.New(slog.DiscardHandler) }),
 		// The throttle holds a goroutine for one interval after a dead letter.
@@ -152,12 +159,13 @@ func (s *System) notReady(c *component, cause error) error {
 }
 
 // Stop stops all components: those of one Start side by side, and after them those of
-// the Start before it. Each has its StopTimeout, or its share of the time until ctx's
-// deadline if that is less. Stop may be called at any time and any number of times.
+// the Start before it. Each has the time until ctx's deadline, less a fifth of it (at most 5 s)
+// for the later steps. Without a deadline it has its StopTimeout.
+// Stop may be called at any time and any number of times.
 //
 // It returns when all components have ended. If ctx ends before, it returns a *StopError that
 // names the components that are still running, and the stop continues. The error also names
-// components that ignored their StopTimeout, or ended with an error.
+// components that did not end in their time, or ended with an error.
 func (s *System) Stop(ctx context.Context) error {
 	s.mu.Lock()
 	first := !s.stopping
@@ -171,6 +179,7 @@ func (s *System) Stop(ctx context.Context) error {
 	case <-s.stopped:
 		return s.stopError(nil)
 	case <-ctx.Done():
+		s.interrupt(evtlog.ErrStopped)
 	}
 	select {
 	case <-s.stopped:
@@ -182,9 +191,9 @@ func (s *System) Stop(ctx context.Context) error {
 
 // shutdown runs once. Nothing is started any more.
 func (s *System) shutdown(deadline time.Time) {
-	for i, layer := range slices.Backward(s.layers) {
+	for _, layer := range slices.Backward(s.layers) {
 		for _, c := range layer {
-			c.tell(stop{within: stopShare(c.spec.StopTimeout, deadline, time.Now(), i+1)})
+			c.tell(stop{within: stopShare(c.spec.StopTimeout, deadline, time.Now())})
 		}
 		for _, c := range layer {
 			<-c.ended
@@ -197,14 +206,17 @@ func (s *System) shutdown(deadline time.Time) {
 	close(s.stopped)
 }
 
-// stopShare returns how long to wait for a component if so many layers must end before
-// the deadline, its own included. A zero deadline is none.
-func stopShare(timeout time.Duration, deadline, now time.Time, layers int) time.Duration {
+// stopShare returns how long to wait for a component. A zero deadline is none.
+func stopShare(timeout time.Duration, deadline, now time.Time) time.Duration {
 	if deadline.IsZero() {
 		return timeout
 	}
-	return min(timeout, max(stopGrace, deadline.Sub(now)/time.Duration(layers)))
+	left := deadline.Sub(now)
+	return max(stopGrace, left-min(left/5, maxReserve))
 }
+
+// workShare returns the part of a component's time to stop in which its work may still finish.
+func workShare(within time.Duration) time.Duration { return within - min(within/10, time.Second) }
 
 // stopError joins the errors of the stop. cause is the reason why the wait ended early, or nil.
 func (s *System) stopError(cause error) error {

@@ -56,34 +56,37 @@ func (s *System) update(change func()) {
 // setState enters a state and reports that if it is another one. A nil err leaves the
 // last error in place.
 func (c *component) setState(state evtlog.State, err error) {
-	changed := false
+	var before evtlog.State
 	c.system.update(func() {
-		if changed = c.node.State != state; changed {
+		if before = c.node.State; before != state {
 			c.node.State, c.node.Since = state, time.Now()
 		}
 		if err != nil {
 			c.node.Err = err
 		}
 	})
-	if !changed {
+	if before == state {
 		return
 	}
 	attrs := []any{"component", c.spec.Name}
 	if err != nil {
-		attrs = append(attrs, "error", err)
+		attrs = append(attrs, "error", err, StackAttr(err))
 	}
-	c.system.logger.Log(context.Background(), levelOf(state), "component "+state.String(), attrs...)
+	c.system.logger.Log(context.Background(), levelOf(before, state), "component "+state.String(), attrs...)
 	c.system.emit(evtlog.StateChanged{Component: c.spec.Name, State: state, Err: err})
 }
 
-func levelOf(state evtlog.State) slog.Level {
-	switch state {
-	case evtlog.Degraded:
+// levelOf returns the log level of a change of state. A normal start and stop are not shown.
+func levelOf(before, state evtlog.State) slog.Level {
+	switch {
+	case state == evtlog.Degraded:
 		return slog.LevelWarn
-	case evtlog.Failed:
+	case state == evtlog.Failed:
 		return slog.LevelError
+	case state == evtlog.Ready && before == evtlog.Degraded:
+		return slog.LevelInfo
 	}
-	return slog.LevelInfo
+	return slog.LevelDebug
 }
 
 // emit calls the observer. A panic of it must not end the component that reports.

@@ -34,8 +34,7 @@ type Config struct {
 	// Zero means 3 s.
 	CallTimeout time.Duration
 
-	// Logger gets a line for every attempt that failed, at debug level. nil
-	// discards them.
+	// Logger gets a line for every attempt that failed, at debug level. nil means slog.Default().
 	Logger *slog.Logger
 }
 
@@ -43,7 +42,7 @@ func (c Config) withDefaults() Config {
 	c.Timeout = cmp.Or(c.Timeout, 10*time.Second)
 	c.CallTimeout = cmp.Or(c.CallTimeout, min(3*time.Second, c.Timeout))
 	if c.Logger == nil {
-		c.Logger = slog.New(slog.DiscardHandler)
+		c.Logger = slog.Default()
 	}
 	return c
 }

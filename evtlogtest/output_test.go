@@ -1,0 +1,41 @@
+package evtlogtest_test
+
+import (
+	"context"
+	"io"
+	"strings"
+	"testing"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/evtlogtest"
+	"github.com/evtlog/evtlog/runtime"
+)
+
+// captured is a test whose output is kept.
+type captured struct {
+	testing.TB
+	out strings.Builder
+}
+
+func (c *captured) Output() io.Writer { return &c.out }
+
+func TestOutputHasTheErrorOfAHandler(t *testing.T) {
+	test := &captured{TB: t}
+	rt := evtlogtest.Start(test, runtime.Config{
+		Streams: []runtime.Stream{{Name: "q/s"}},
+		Consumers: []runtime.Consumer{{
+			Stream: "q/s", Group: "g", MaxDeliveries: 1,
+			Handler: func(context.Context, evtlog.Delivery) error { panic("no such customer") },
+		}},
+	})
+	if _, err := rt.Stream("q/s").Append(t.Context(), evtlog.F("n", "1")); err != nil {
+		t.Fatal(err)
+	}
+	evtlogtest.Drain(t, rt)
+	if err := rt.Stop(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	if first, _, _ := strings.Cut(test.out.String(), "\n"); !strings.Contains(first, "no such customer") {
+		t.Errorf("the output begins with %q", first)
+	}
+}

@@ -1,0 +1,61 @@
+package integration
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/actors/supervise"
+	"github.com/evtlog/evtlog/internal/redistest"
+	"github.com/evtlog/evtlog/redislog"
+	"github.com/evtlog/evtlog/runtime"
+)
+
+// stopDuring stops a runtime while its handler does work, and then appends a record. It returns the
+// server, and checks that the stop has archived both records.
+func stopDuring(t *testing.T, deadline, work time.Duration) *redistest.Server {
+	t.Helper()
+	srv, store, began := redistest.Start(t), openVolume(t), make(chan *runtime.Log)
+	rt := start(t, runtime.Config{
+		Redis: redislog.Config{URL: srv.URL()}, Streams: []runtime.Stream{{Name: streamName, Archive: store}},
+		Consumers: []runtime.Consumer{{Stream: streamName, Group: "g", Name: "first", MinIdle: time.Hour, Handler: func(ctx context.Context, _ evtlog.Delivery) error {
+			log := <-began
+			interrupted := supervise.Wait(ctx, work)
+			if _, err := log.Append(t.Context(), evtlog.F("v", "second")); err != nil {
+				t.Error(err)
+			}
+			return interrupted
+		}}},
+	})
+	appendAndSweep(t, rt.Stream(streamName), 1, "first")
+	began <- rt.Stream(streamName)
+	ctx, cancel := context.WithTimeout(t.Context(), deadline)
+	defer cancel()
+	if err := rt.Stop(ctx); err != nil {
+		t.Fatal(err)
+	}
+	last, _ := client(t, srv).Last(t.Context())
+	if w, err := store.Watermark(t.Context(), streamName); err != nil || w != last {
+		t.Errorf("archived up to %s, %v; want %s", w, err, last)
+	}
+	return srv
+}
+
+func TestStopLetsAHandlerFinish(t *testing.T) {
+	t.Parallel()
+	if got := pending(stopDuring(t, 10*time.Second, 3*time.Second)); got != nothingPending {
+		t.Errorf("pending: %s", got)
+	}
+}
+
+func TestInterruptedRecordIsReleasedAndLosesNoAttempt(t *testing.T) {
+	t.Parallel()
+	srv := stopDuring(t, 8*time.Second, time.Hour)
+	drainAll(t, startConsumer(t, srv, runtime.Consumer{Name: "second", MinIdle: time.Hour, Handler: func(_ context.Context, d evtlog.Delivery) error {
+		if d.Attempts != 1 {
+			t.Errorf("%v comes as attempt %d", d.Fields, d.Attempts)
+		}
+		return nil
+	}}, nil))
+}
