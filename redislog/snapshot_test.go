@@ -13,7 +13,7 @@ import (
 // after the append-only file was replayed.
 func TestTrimsLeaveNoEmptyNode(t *testing.T) {
 	t.Parallel()
-	trim := "3 S S:trimmed S:archived 99-0 99-1 S:late: "
+	trim := "5 S S:trimmed S:archived S:checkpoint S:rewound 99-0 99-1 S:late: "
 	for name, c := range map[string]struct{ setup, script, call, key, nodes string }{
 		"a late stream ends with a deleted entry": {
 			"GROUP g " + positionWhileLate + "; XADD S:late:g 1-0 n 1; XADD S:late:g 2-0 x y; XDEL S:late:g 2-0; XGROUP SETID S:late:g g 2-0",
