@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"strings"
+	"sync"
 
 	"github.com/gomodule/redigo/redis"
 
@@ -20,11 +21,13 @@ import (
 // consume is the consumer's process. All it knows is the Redis URL. It prints "joined", and
 // then the id of each record.
 func consume(ctx context.Context, stream evtlog.StreamName, out io.Writer) error {
+	joined := sync.OnceFunc(func() { fmt.Fprintln(out, "joined") })
 	rt, err := runtime.Start(ctx, runtime.Config{
 		Redis: redislog.Config{URL: os.Getenv(urlVariable)},
 		Consumers: []runtime.Consumer{{
 			Stream: stream, Group: group, Name: "a", Start: streamconsumer.FromHead,
 			Handler: func(_ context.Context, d evtlog.Delivery) error {
+				joined() // a record can come before Start has returned
 				_, err := fmt.Fprintln(out, d.ID)
 				return err
 			},
@@ -33,7 +36,7 @@ func consume(ctx context.Context, stream evtlog.StreamName, out io.Writer) error
 	if err != nil {
 		return err
 	}
-	fmt.Fprintln(out, "joined")
+	joined()
 	<-ctx.Done()
 	return rt.Stop(context.WithoutCancel(ctx))
 }
