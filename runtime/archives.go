@@ -50,8 +50,10 @@ func (l *Log) prepareReads() {
 	for prepared := int64(-1); l.ended.Err() == nil; _ = supervise.Wait(l.ended, prepareEvery) {
 		if restarts := l.redis.Restarts(); restarts != prepared {
 			prepared = restarts
-			for range l.reader.Read(l.ended, evtlog.Window{After: evtid.Max}) {
-				prepared = -1 // an empty read yields only errors
+			for _, err := range l.reader.Read(l.ended, evtlog.Window{After: evtid.Max}) {
+				if err != nil {
+					prepared = -1
+				}
 			}
 		}
 	}

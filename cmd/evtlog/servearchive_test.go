@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -24,13 +25,15 @@ func serveFeed(t *testing.T, redis, more string) (url string, stop func()) {
 		t.Fatal(err)
 	}
 	cmd, _, _ := program(t, t.Output(), "serve", "--config", path)
-	stop = func() {
+	stop = sync.OnceFunc(func() {
 		_ = cmd.Process.Signal(syscall.SIGTERM)
-		_ = cmd.Wait()
-	}
+		if err := cmd.Wait(); err != nil {
+			t.Errorf("the server ended with %v", err)
+		}
+	})
 	t.Cleanup(stop)
 	url = "http://" + public + "/cm/feed"
-	pollFor(t, "the server", func() bool { return bodyOf(http.Get(url)) != "" }) //nolint:bodyclose // bodyOf closes it
+	pollFor(t, "the server", func() bool { return bodyOf(http.Get(url)) != "" })
 	return url, stop
 }
 
@@ -76,7 +79,7 @@ func TestServeArchivesAQuietStreamAndTheRestAtItsStop(t *testing.T) {
 	// Nothing was trimmed, so readers without the archive get everything.
 	replay(63, "--from", "5m")
 	url, stop := serveFeed(t, srv.URL(), "")
-	if body := bodyOf(http.Get(url)); strings.Count(body, "hello") != 63 { //nolint:bodyclose // bodyOf closes it
+	if body := bodyOf(http.Get(url)); strings.Count(body, "hello") != 63 {
 		t.Errorf("GET without the archive: %s", body)
 	}
 	stop()
