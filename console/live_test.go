@@ -3,7 +3,9 @@ package console
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net/http/httptest"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -80,4 +82,14 @@ func TestFeedEndsAfterAMinute(t *testing.T) {
 			t.Errorf("the feed did not end by itself: %q", w.Body)
 		}
 	})
+}
+
+func TestListsKeepLittleOfALargeRecord(t *testing.T) {
+	large := evtlog.Record{Fields: slices.Repeat([]evtlog.Field{evtlog.F("a", strings.Repeat("x", 1000))}, 1000)}
+	live, stored := stream{}, page{limit: searched}
+	live.show([]evtlog.Record{large}, time.Now())
+	stored.take(large)
+	if kept, sent := len(fmt.Sprint(live.newest)), len(fmt.Sprint(stored.Records)); kept > 10_000 || sent > 10_000 {
+		t.Errorf("the live list keeps %d bytes, and a page has %d", kept, sent)
+	}
 }

@@ -54,14 +54,17 @@ func text(s string) string {
 	if len(s) > brief {
 		return strings.ToValidUTF8(s[:brief], "") + "…"
 	}
-	return s
+	return strings.Clone(s) // s may be a part of a large record
 }
 
 // recordsOf returns the records above an id, newest first as they stand.
-func recordsOf(newest []evtlog.Record, above, edge evtid.ID) (out []record) {
+func recordsOf(newest []record, above, edge evtid.ID) (out []record) {
 	for _, r := range newest {
+		if !edge.Less(r.ID) {
+			r.Source = "archive"
+		}
 		if above.Less(r.ID) {
-			out = append(out, recordOf(r, edge))
+			out = append(out, r)
 		}
 	}
 	return out

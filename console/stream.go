@@ -27,9 +27,9 @@ type stream struct {
 	marks    []mark
 	groups   []group
 	letters  []runtime.DeadLetter
-	deadLast evtid.ID        // the newest id of the dead stream when letters were read
-	newest   []evtlog.Record // for the live list, newest first
-	shown    time.Time       // when newest got its last record
+	deadLast evtid.ID  // the newest id of the dead stream when letters were read
+	newest   []record  // for the live list, newest first
+	shown    time.Time // when newest got its last record
 	viewers  int
 	looked   time.Time
 }
@@ -83,7 +83,11 @@ func (s *stream) next(now time.Time) evtlog.Window {
 
 // show puts records, newest first, on top of the live list.
 func (s *stream) show(records []evtlog.Record, now time.Time) {
-	all := append(records, s.newest...)
+	var all []record
+	for _, r := range records {
+		all = append(all, recordOf(r, s.edge))
+	}
+	all = append(all, s.newest...)
 	s.newest, s.shown = all[:min(len(all), newestKept)], now
 }
 

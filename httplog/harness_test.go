@@ -20,7 +20,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// site is a runtime with the stream cm/feed, which keeps three records when swept, the
+// site is a runtime with the stream cm/feed, the stream cm/short, which keeps three records, the
 // stream cm/mirror, which is read-only, and an HTTP server.
 type site struct {
 	t     *testing.T
@@ -37,7 +37,8 @@ func newSite(t *testing.T, opts Options) *site {
 	rt, err := runtime.Start(t.Context(), runtime.Config{
 		Redis: redislog.Config{URL: redis.URL()},
 		Streams: []runtime.Stream{
-			{Name: "cm/feed", Retention: evtlog.Keep{Last: 3, Exact: true}},
+			{Name: "cm/feed"},
+			{Name: "cm/short", Retention: evtlog.Keep{Last: 3, Exact: true}},
 			{Name: "cm/mirror", ReadOnly: true},
 		},
 	})

@@ -82,6 +82,7 @@ func TestPages(t *testing.T) {
 // TestGone checks that each way of reading reports trimmed records, and does not skip them.
 func TestGone(t *testing.T) {
 	s := newSite(t, Options{})
+	s.log = s.rt.Stream("cm/short")
 	ids := s.append(10)
 	if err := s.log.Sweep(t.Context()); err != nil {
 		t.Fatal(err)
@@ -91,16 +92,16 @@ func TestGone(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, live := range []string{"", "&live=long-poll", "&live=sse"} {
-		gone := s.get("/cm/feed?offset=" + ids[2].String() + live)
+		gone := s.get("/cm/short?offset=" + ids[2].String() + live)
 		gone.want(t, "after a trimmed record"+live, 410, "missing")
-		s.get("/cm/feed?offset="+gone.next()).want(t, "behind the gap", 200, `[{"id":"`+ids[7].String()+`"`)
-		beyond := s.get("/cm/feed?offset=" + future.String() + live)
+		s.get("/cm/short?offset="+gone.next()).want(t, "behind the gap", 200, `[{"id":"`+ids[7].String()+`"`)
+		beyond := s.get("/cm/short?offset=" + future.String() + live)
 		beyond.want(t, "beyond the end"+live, 410, "beyond the end")
 		if beyond.next() != ids[9].String() {
 			t.Errorf("beyond the end%s: next %s", live, beyond.next())
 		}
 	}
-	s.get("/cm/feed?offset=-1").want(t, "from the beginning", 200, `[{"id":"`+ids[7].String()+`"`)
+	s.get("/cm/short?offset=-1").want(t, "from the beginning", 200, `[{"id":"`+ids[7].String()+`"`)
 }
 
 func TestRefusedRequests(t *testing.T) {
