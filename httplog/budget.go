@@ -11,7 +11,7 @@ import (
 
 const (
 	// budgetBytes is the size of a budget.
-	budgetBytes = 48 << 20
+	budgetBytes = 32 << 20
 	// smallBody is the largest body that is not counted: its connection takes as much memory. So
 	// slow clients that use up a budget do not stop small appends, or readers that are up to date.
 	smallBody = 32 << 10

@@ -189,7 +189,7 @@ func TestStalledClientsHoldLimitedMemory(t *testing.T) {
 	end := s.do("POST", "/cm/feed", large).next()
 	var clients sync.WaitGroup
 	resume := make(chan struct{})
-	for range 51 {
+	for range budgetBytes/len(large) + 1 {
 		for _, method := range []string{"GET", "POST"} {
 			c := stalledClient{httptest.NewRecorder(), make(chan struct{}), resume}
 			clients.Go(func() {

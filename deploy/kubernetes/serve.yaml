@@ -50,6 +50,7 @@ spec:
           image: evtlog
           args: [serve, --config=/config/serve.yaml]
           env:
+            - {name: GOMEMLIMIT, value: 400MiB} # collect garbage before the limit below is reached
             - name: EVTLOG_REDIS_URL
               valueFrom: {secretKeyRef: {name: evtlog, key: redis-url}}
             - name: EVTLOG_ARCHIVE_TOKEN
