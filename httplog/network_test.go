@@ -218,3 +218,12 @@ func TestLongArraysAreRejected(t *testing.T) {
 	s.do("POST", "/cm/feed", "[{}"+strings.Repeat(",{}", 10_000)+"]").want(t, "one too many", 413, "in parts")
 	s.do("POST", "/cm/feed", "[{}"+strings.Repeat(",{}", 9_999)+"]").want(t, "the limit", 204, "")
 }
+
+func TestShortLiveResponsesHaveTheStoredRecords(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, Options{LongPoll: time.Nanosecond, EventStream: time.Nanosecond})
+	id := s.append(1)[0].String()
+	for _, live := range []string{"long-poll", "sse"} {
+		s.get("/cm/feed?offset=-1&live="+live).want(t, live, 200, id)
+	}
+}

@@ -134,7 +134,7 @@ func (h *Handler) catchUp(q *request) error {
 }
 
 // readTimeout limits a read that does not wait for new records.
-const readTimeout = 30 * time.Second
+const readTimeout = 15 * time.Second
 
 func (h *Handler) readPage(q *request) (runtime.Page, error) {
 	ctx, cancel := context.WithTimeout(q.r.Context(), readTimeout)
@@ -173,6 +173,10 @@ func (h *Handler) longPoll(q *request) error {
 // were read ahead stay in memory while a slow client accepts the page.
 func (h *Handler) next(ctx context.Context, q *request) (runtime.Page, error) {
 	if !q.upToDate {
+		// This read does not wait for records, so it may finish even if the response is due to end.
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(q.r.Context(), readTimeout)
+		defer cancel()
 		leave, err := h.reads.Enter(ctx)
 		if err != nil {
 			return runtime.Page{}, errSlow
