@@ -16,8 +16,7 @@ type Checkpoint struct {
 	// Trimmed is the trim mark: groups get the records up to it from the archive.
 	Trimmed evtid.ID `json:"trimmed,omitzero"`
 	// Oldest is the entry id of the oldest live record, "" for an empty stream.
-	// [Log.TrimThrough] removes nothing if another program has removed that record: the trim would
-	// hide the hole.
+	// Each trim by evtlog renews it, so its absence shows a trim by another program.
 	Oldest string `json:"oldest"`
 	// Groups has, by name, a position up to which the group has missed nothing. For other groups
 	// that position is Trimmed.
@@ -44,19 +43,24 @@ func (l *Log) Head(ctx context.Context) (h StreamHead, err error) {
 	if len(oldest) > 0 {
 		h.Oldest = oldest[0].ID
 	}
+	if h.Checkpoint, err = l.checkpoint(ctx); err != nil {
+		return h, err
+	}
 	if h.Trimmed, err = l.Trimmed(ctx); err != nil {
 		return h, err
 	}
-	if h.Rewound, err = l.Rewound(ctx); err != nil {
-		return h, err
-	}
+	h.Rewound, err = l.Rewound(ctx)
+	return h, err
+}
+
+func (l *Log) checkpoint(ctx context.Context) (c Checkpoint, err error) {
 	err = l.ask(ctx, "checkpoint", command{"GET", l.stream.Checkpoint()}, func(reply any) error {
-		if text, _ := redis.Bytes(reply, nil); json.Unmarshal(text, &h.Checkpoint) != nil {
-			h.Checkpoint = Checkpoint{} // safe: groups go back further
+		if text, _ := redis.Bytes(reply, nil); json.Unmarshal(text, &c) != nil {
+			c = Checkpoint{} // safe: groups go back further
 		}
 		return nil
 	})
-	return h, err
+	return c, err
 }
 
 // SaveCheckpoint replaces the checkpoint, also at the server's memory limit. It does nothing

@@ -19,19 +19,32 @@ func (l *Log) Removed(ctx context.Context) (removed evtid.ID, err error) {
 	if err != nil {
 		return evtid.ID{}, err
 	}
+	checkpoint, err := l.checkpoint(ctx)
+	if err != nil {
+		return evtid.ID{}, err
+	}
 	mark, err := l.Trimmed(ctx) // last, so that it covers each trim that info shows
+	if kept, _ := evtid.ParseEntry(checkpoint.Oldest); mark.Less(kept) && (info.Length == 0 || kept.Less(info.First)) {
+		mark = evtid.Later(kept, belowOldest(info)) // another program has trimmed beyond the mark
+	}
 	return removedOf(info, mark, published), err
 }
 
 func removedOf(info StreamInfo, mark, published evtid.ID) evtid.ID {
 	removed := mark
 	if mark.IsZero() && info.EntriesAdded > info.Length {
-		if removed = info.First.Prev(); info.Length == 0 {
-			removed = info.Last
-		}
+		removed = belowOldest(info)
 	}
 	if info.Length == 0 || published.Less(info.First) {
 		return evtid.Later(removed, published)
 	}
 	return removed
+}
+
+// belowOldest returns the highest id that a removed record can have had.
+func belowOldest(info StreamInfo) evtid.ID {
+	if info.Length == 0 {
+		return info.Last
+	}
+	return info.First.Prev()
 }

@@ -55,7 +55,10 @@ func (a *Archiver) archiveRest(ctx context.Context) error {
 	if err := a.compare(ctx); err != nil {
 		return err
 	}
-	return a.archive(ctx, true)
+	if err := a.archive(ctx, true); err != nil {
+		return err
+	}
+	return a.checkHead(ctx)
 }
 
 // overtaken reports whether err only says that another process has archived since published was read.

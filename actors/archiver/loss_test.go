@@ -2,6 +2,7 @@ package archiver
 
 import (
 	"context"
+	"errors"
 	"net"
 	"slices"
 	"strings"
@@ -124,6 +125,22 @@ func TestForeignTrimSparesAGroupThatHadReadIt(t *testing.T) {
 	}
 	if n := w.newReading("new").missed(); n > 0 {
 		t.Errorf("a new group missed %d records", n)
+	}
+}
+
+// No archiver runs after the foreign trim, so the trim mark stays where it was.
+func TestReadWithoutTheArchiveNamesAForeignTrim(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.append(50)
+	w.sweepOnce(Config{Keep: evtlog.KeepLast(40)}, nil)
+	w.server.Do("XTRIM", feed.Key(), "MAXLEN", "10")
+	var last error
+	for _, err := range archive.NewReader(feed, w.log, nil).Read(t.Context(), evtlog.Window{After: id(20)}) {
+		last = err
+	}
+	if gap, ok := errors.AsType[*archive.GapError](last); !ok || gap.To != id(41).Prev() {
+		t.Errorf("the read ended with %v; want a gap up to record 40", last)
 	}
 }
 

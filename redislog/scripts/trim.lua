@@ -14,7 +14,8 @@ local newest = newest_through(live, through)
 if newest == '0-0' then return {0, 0, ''} end
 -- If another program has trimmed since the checkpoint, this trim would hide the hole. With an
 -- archive it waits for the next checkpoint. Without one it leaves a mark for the loss detector.
-local oldest = (redis.call('GET', KEYS[4]) or ''):match('"oldest":"(%d+%-%d+)"')
+local checkpoint = redis.call('GET', KEYS[4]) or '{"oldest":""}'
+local oldest = checkpoint:match('"oldest":"(%d+%-%d+)"')
 if oldest and was_removed(live, trimmed, oldest) then
   if published ~= '' then return {0, 0, ''} end
   redis.call('SET', KEYS[5], newest)
@@ -56,7 +57,7 @@ redis.pcall('XADD', trimmed, 'MAXLEN', 1, newest, 't', '') -- refused if it is t
 answer[2] = redis.call('XTRIM', live, 'MINID', '~', keep, 'LIMIT', 10000)
 if answer[2] > 5000 then return answer end
 answer[2] = answer[2] + trim_below(live, keep)
-local first = published == '' and redis.call('XRANGE', live, '-', '+', 'COUNT', 1)[1]
-if first then redis.call('SET', KEYS[4], '{"oldest":"' .. first[1] .. '"}') end
+oldest = (redis.call('XRANGE', live, '-', '+', 'COUNT', 1)[1] or {''})[1]
+redis.call('SET', KEYS[4], (checkpoint:gsub('"oldest":"[^"]*"', '"oldest":"' .. oldest .. '"', 1)))
 answer[1] = 0
 return answer
