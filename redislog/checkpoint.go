@@ -76,11 +76,12 @@ func (l *Log) SaveCheckpoint(ctx context.Context, c Checkpoint, w evtid.ID) erro
 
 // AdoptTrim lets the groups read a span from the archive that another program has trimmed. Each
 // group goes back to its position in c. skipped are the groups that only other programs use, and
-// that may have missed records. AdoptTrim does nothing unless w is the published watermark.
-func (l *Log) AdoptTrim(ctx context.Context, span Span, w evtid.ID, c Checkpoint) (skipped []string, err error) {
+// that may have missed records. moved is true if a group went back. AdoptTrim does nothing
+// unless w is the published watermark.
+func (l *Log) AdoptTrim(ctx context.Context, span Span, w evtid.ID, c Checkpoint) (skipped []string, moved bool, err error) {
 	err = l.with(ctx, "adopt trim", func(s *session) (err error) {
-		skipped, err = l.rewind(s, span, w.String(), w, c.Groups)
+		skipped, moved, err = l.rewind(s, span, w.String(), w, c.Groups)
 		return err
 	})
-	return skipped, err
+	return skipped, moved, err
 }

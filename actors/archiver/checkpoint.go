@@ -20,26 +20,19 @@ func unexplained(h redislog.StreamHead, w evtid.ID) redislog.Span {
 	return span
 }
 
-// nextCheckpoint returns the checkpoint after a check. groups were read before h. removed is the
-// newest archived record that another program has removed, or the zero ID. rewound is true if a
-// group has to go back for it.
-func nextCheckpoint(h redislog.StreamHead, groups []redislog.GroupInfo, removed, w evtid.ID) (next redislog.Checkpoint, rewound bool) {
-	next = redislog.Checkpoint{Trimmed: evtid.Later(h.Trimmed, removed), Groups: map[string]evtid.ID{}}
+// nextCheckpoint returns the checkpoint after a check. groups were read before h. The check has
+// raised the trim mark to adopted, unless that is the zero ID.
+func nextCheckpoint(h redislog.StreamHead, groups []redislog.GroupInfo, adopted, w evtid.ID) redislog.Checkpoint {
+	next := redislog.Checkpoint{Trimmed: evtid.Later(h.Trimmed, adopted), Groups: map[string]evtid.ID{}}
 	if !h.Oldest.IsZero() {
 		next.Oldest = h.Oldest.Entry()
 	}
 	for _, g := range groups {
-		switch {
-		case g.Late: // its late stream has its position
-		case g.HasLate && h.Checkpoint.Groups[g.Name].Less(removed):
-			rewound = true
-		case g.HasLate && g.Pending > 0 && !removed.IsZero(): // it goes back to a removed pending entry
-			rewound = true
-		case !g.LastDelivered.IsZero():
+		if !g.Late && !g.LastDelivered.IsZero() { // a late group has its position in its late stream
 			next.Groups[g.Name] = evtid.Earlier(g.LastDelivered, w) // the check says nothing about newer records
 		}
 	}
-	return next, rewound
+	return next
 }
 
 func sameCheckpoint(a, b redislog.Checkpoint) bool {

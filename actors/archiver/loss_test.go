@@ -128,6 +128,28 @@ func TestForeignTrimSparesAGroupThatHadReadIt(t *testing.T) {
 	}
 }
 
+// A producer appends with MAXLEN. A busy group that it has overtaken goes back once, not with each pass.
+func TestConstantForeignTrimsRewindOnce(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	g := w.newReading("g")
+	w.append(100)
+	w.sweepOnce(Config{}, nil)
+	for range 20 {
+		w.append(9)
+		w.server.Do("XTRIM", feed.Key(), "MAXLEN", "100")
+		g.missed()
+		w.append(1)
+		w.server.Do("XREADGROUP", "GROUP", "g", "busy", "STREAMS", feed.Key(), ">")
+		w.sweepOnce(Config{}, nil)
+		w.server.Do("XACK", feed.Key(), "g", id(w.appended).Entry())
+		g.got[id(w.appended)]++
+	}
+	if n, rewinds := g.missed(), len(events[evtlog.Rewound](w)); n > 0 || rewinds != 1 {
+		t.Errorf("the group missed %d records, and went back %d times", n, rewinds)
+	}
+}
+
 // No archiver runs after the foreign trim, so the trim mark stays where it was.
 func TestReadWithoutTheArchiveNamesAForeignTrim(t *testing.T) {
 	t.Parallel()
