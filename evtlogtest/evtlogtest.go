@@ -61,9 +61,8 @@ func Start(t testing.TB, cfg runtime.Config) *runtime.Runtime {
 // Drain waits until every group of the runtime's consumers has handled all records of its
 // stream, those included that handlers append meanwhile. The test fails if that takes more
 // than 10 seconds, and the message names a group that is behind, with the last error of its
-// handler. A record whose handler
-// fails again and again holds it up until it is dead-lettered: give the consumer a short
-// RetryMin and a small MaxDeliveries.
+// handler. A record whose handler fails again and again holds it up until it is dead-lettered:
+// give the consumer a short RetryMin and a small MaxDeliveries.
 func Drain(t testing.TB, rt *runtime.Runtime) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), patience)

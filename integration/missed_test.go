@@ -89,7 +89,7 @@ func TestPendingEntryThatNoArchiveHasIsReported(t *testing.T) {
 		return errors.New("not now")
 	}}, lost.observe)
 	drainAll(t, consumer)
-	writer, log = oneStream(t, srv, stream)
+	writer, log = oneStream(t, srv, stream) // its checkpoint has the position of the group
 	appendAndSweep(t, log, 0, "")
 	stop(t, writer)
 	plain := start(t, runtime.Config{Redis: redislog.Config{URL: srv.URL()}, Streams: []runtime.Stream{{Name: streamName}}})

@@ -90,6 +90,9 @@ func (c *runtimeCollector) consumers(s *samples) {
 		s.add(lost, 0, stream, stats.Group)
 		s.summary(processDuration, uint64(stats.Delivered), stats.HandlerTime, stream, stats.Group)
 	}
+	for _, stats := range c.rt.Consumers() { // last, so that they take no label from a consumed stream
+		s.add(lost, 0, s.stream(stats.Stream.Dead()), "")
+	}
 }
 
 // streams adds the metrics that are read from Redis and the archives. It returns the number of
