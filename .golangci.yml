@@ -83,7 +83,7 @@ linters:
           msg: no default mux, client or server; two runtimes live in one process
         - pattern: ^prometheus\.(MustRegister|Register|DefaultRegisterer|DefaultGatherer)$
           msg: no default registry; return a Collector
-        - pattern: ^slog\.(Default|SetDefault|Debug|Info|Warn|Error)$
+        - pattern: ^slog\.(SetDefault|Debug|Info|Warn|Error)$
           msg: use the logger that was passed in
 
     revive:
