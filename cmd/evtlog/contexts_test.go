@@ -80,7 +80,7 @@ func TestServeRedis(t *testing.T) {
 	t.Setenv("EVTLOG_CONTEXTS", writeFile(t, "contexts.yaml", testContexts))
 	config := writeFile(t, "serve.yaml", "redis: {url: 'redis://file:1'}\nstreams: [{name: cm/feed}]")
 	for flags, want := range map[string]string{
-		"": "redis://file:1", "--context prod": "@prod:1", "--redis redis://flag:1": "redis://flag:1",
+		"": " file:1", "--context prod": " prod:1", "--redis redis://flag:1": " flag:1",
 	} {
 		code, out, stderr := cli(t, "", append([]string{"serve", "--check", "--config", config}, strings.Fields(flags)...)...)
 		if code != exitOK || !strings.Contains(out, want) || strings.Contains(out, "secret") {

@@ -321,8 +321,8 @@ func TestConsumerGroup(t *testing.T) {
 	}
 	t.Cleanup(func() { _ = rt.Stop(context.Background()) })
 	var want []string
-	appendSome := func() {
-		for range 200 {
+	appendSome := func(n int) {
+		for range n {
 			id, err := rt.Stream("cm/feed").Append(t.Context())
 			if err != nil {
 				t.Fatal(err)
@@ -331,13 +331,15 @@ func TestConsumerGroup(t *testing.T) {
 		}
 	}
 	member := javaScript(t, "Consumer group", strings.TrimSuffix(srv.URL(), "/0"))
-	appendSome()
+	appendSome(1) // too few for a trim, which must not come before the member has created its group
 	member.await(t, len(want))
-	appendSome()
+	appendSome(200)
+	member.await(t, len(want))
+	appendSome(200)
 	if err := rt.Stream("cm/feed").Sweep(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	appendSome()
+	appendSome(200)
 	member.await(t, len(want))
 	if strings.Join(member.ids, " ") != strings.Join(want, " ") {
 		t.Errorf("the member was given %d records, not the %d that were appended, in their order", len(member.ids), len(want))
