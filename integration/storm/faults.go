@@ -37,7 +37,7 @@ var faults = []fault{
 	{"connections that pass on a few bytes at a time", nil, network(3*time.Second, trickle)},
 	{"slow connections", nil, network(3*time.Second, delay)},
 	{"freeze Redis", nil, freezeRedis},
-	{"kill Redis", nil, killRedis},
+	{killingRedis, nil, killRedis},
 	{"Redis returns as it was", keepsFiles, returnOlder},
 	{"fail over to a replica that lags", nil, failOver},
 	{"delete the stream", nil, deleteStream},
@@ -62,8 +62,9 @@ const (
 
 // The names of the faults that kill a process. The judge looks for them.
 const (
-	killing    = "kill a process"
-	restarting = "restart a process while Redis is full"
+	killing      = "kill a process"
+	killingRedis = "kill Redis"
+	restarting   = "restart a process while Redis is full"
 )
 
 // firstOutage allows one outage in a long run, because it takes as long as five other faults.

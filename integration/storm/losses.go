@@ -97,9 +97,12 @@ func (f *facts) lossBetween(from, to int64) bool {
 	return slices.ContainsFunc(f.faults, func(fault entry) bool { return fault.Since != 0 && fault.Began < to && from < fault.Ended })
 }
 
-// inDoubt reports whether Redis may have lost records in the half minute before a report.
+// inDoubt reports whether Redis has restarted, or may have lost records, in the half minute before
+// a report. A process without the archive cannot know that a restart was harmless.
 func (f *facts) inDoubt(l entry) bool {
-	return f.lossBetween(l.Ended-30*time.Second.Microseconds(), l.Ended)
+	return slices.ContainsFunc(f.faults, func(fault entry) bool {
+		return (fault.Since != 0 || fault.Answer == killingRedis) && fault.Began < l.Ended && l.Ended < fault.Ended+30*time.Second.Microseconds()
+	})
 }
 
 // killedWithin reports whether a process was killed in the time of a range: then there may
