@@ -216,3 +216,30 @@ func TestFinishedEntriesLeaveTheLateStream(t *testing.T) {
 		t.Errorf("the late stream has %d entries, want that of the last trim", n)
 	}
 }
+
+// A server declares the dead stream ReadOnly, so that its clients can read the letters.
+func TestReadOnlyDeadStreamIsArchivedWithItsSource(t *testing.T) {
+	t.Parallel()
+	srv, store := redistest.Start(t), openVolume(t)
+	writer := start(t, runtime.Config{
+		Redis:   redislog.Config{URL: srv.URL()},
+		Streams: []runtime.Stream{{Name: streamName, Archive: store}, {Name: streamName.Dead(), ReadOnly: true}},
+	})
+	appendAndSweep(t, writer.Stream(streamName), 1, "x")
+	drainAll(t, startConsumer(t, srv, runtime.Consumer{Handler: alwaysDead}, nil))
+	stop(t, writer)
+	if w, err := store.Watermark(t.Context(), streamName.Dead()); err != nil || w.IsZero() {
+		t.Errorf("the letter is not archived: %v", err)
+	}
+}
+
+func TestRetryAppendsNothingIfItCannotMarkTheLetter(t *testing.T) {
+	t.Parallel()
+	srv := redistest.Start(t)
+	writer, log := oneStream(t, srv, runtime.Stream{})
+	id := appendAndSweep(t, log, 1, "x")[0]
+	_, err := writer.RetryDead(t.Context(), streamName, runtime.DeadLetter{ID: id, Origin: id, Fields: []evtlog.Field{evtlog.F("v", "x")}})
+	if n := lengthOf(srv, key); !errors.Is(err, runtime.ErrUnknownStream) || n != 1 {
+		t.Errorf("%d records and %v; want 1 and ErrUnknownStream", n, err)
+	}
+}

@@ -40,6 +40,11 @@ func (p plan) consumes(name evtlog.StreamName) bool {
 	return slices.ContainsFunc(p.consumers, func(c consumerPlan) bool { return c.Stream == name })
 }
 
+// archivesSourceOf reports whether name is the dead stream of a stream that this runtime archives.
+func (p plan) archivesSourceOf(name evtlog.StreamName) bool {
+	return slices.ContainsFunc(p.Streams, func(s Stream) bool { return s.Name.Dead() == name && s.Archive != nil && !s.ReadOnly })
+}
+
 // shareArchives gives each declared dead stream that has no archive that of its source.
 func (p *plan) shareArchives() {
 	p.Streams = slices.Clone(p.Streams)
