@@ -7,14 +7,18 @@ import (
 	"net/http"
 	"os"
 	"sync/atomic"
+
+	"github.com/evtlog/evtlog/runtime"
 )
 
 const (
 	// budgetBytes is the size of a budget.
 	budgetBytes = 32 << 20
 	// smallBody is the largest body that is not counted: its connection takes as much memory. So
-	// slow clients that use up a budget do not stop small appends, or readers that are up to date.
+	// slow clients that use up a budget do not stop the appends and reads of small records.
 	smallBody = 32 << 10
+	// framingBytes is more than server-sent events add to a page.
+	framingBytes = 512
 )
 
 var errBusy = &refusal{http.StatusServiceUnavailable, errors.New("too many large transfers at once; repeat the request later")}
@@ -33,6 +37,20 @@ func (b *budget) reserve(size int64) (release func(), err error) {
 		return nil, errBusy
 	}
 	return func() { b.used.Add(-size) }, nil
+}
+
+// fit cuts a page to a small body while the budget is used up. It keeps at least one record.
+func (b *budget) fit(page runtime.Page, c content) runtime.Page {
+	if b.used.Load() < budgetBytes {
+		return page
+	}
+	var body []byte
+	for i := range page.Records {
+		if body = c.appendTo(body, page.Records[i:i+1]); i > 0 && len(body)+framingBytes > smallBody {
+			return runtime.Page{Records: page.Records[:i]}
+		}
+	}
+	return page
 }
 
 // readBody returns the body of a POST, which counts towards the budget until release is called.

@@ -227,3 +227,27 @@ func TestShortLiveResponsesHaveTheStoredRecords(t *testing.T) {
 		s.get("/cm/feed?offset=-1&live="+live).want(t, live, 200, id)
 	}
 }
+
+func TestReadersCatchUpWhileSlowClientsUseTheBudget(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, Options{EventStream: time.Nanosecond})
+	const records = 100
+	event := `"` + strings.Repeat("x", 1000) + `"`
+	end := s.do("POST", "/cm/feed", "["+event+strings.Repeat(","+event, records-1)+"]").next()
+	s.h.sending.used.Store(budgetBytes)
+	ids := regexp.MustCompile(`\{"id":"(\w+)"`)
+	for _, live := range []string{"", "&live=long-poll", "&live=sse"} {
+		got := 0
+		for offset := "-1"; offset != end; {
+			page := s.get("/cm/feed?offset=" + offset + live)
+			found := ids.FindAllStringSubmatch(page.body, -1)
+			if len(found) == 0 {
+				t.Fatalf("%q after %d records: %d %s", live, got, page.status, page.body)
+			}
+			got, offset = got+len(found), found[len(found)-1][1]
+			if upToDate := page.head.Get("Stream-Up-To-Date") != "" || strings.Contains(page.body, "upToDate"); upToDate != (got == records) {
+				t.Errorf("%q after %d records: up to date is %t", live, got, upToDate)
+			}
+		}
+	}
+}

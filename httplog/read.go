@@ -120,7 +120,7 @@ func (h *Handler) catchUp(q *request) error {
 	if err != nil {
 		return err
 	}
-	page = through(page, q.to)
+	page = h.sending.fit(through(page, q.to), q.content)
 	next := nextOffset(q.from.after, page)
 	tag := `"` + formatOffset(q.from.after) + ":" + formatOffset(next) + `"`
 	q.w.Header().Set("ETag", tag)
@@ -169,7 +169,7 @@ func (h *Handler) longPoll(q *request) error {
 }
 
 // next returns the next page of a live reader. A reader that is up to date waits for records, and
-// gets an empty page if ctx ends first. Each call follows the log afresh, so that no records that
+// gets an empty page if ctx ends first. Each call starts a new follower, so that no records that
 // were read ahead stay in memory while a slow client accepts the page.
 func (h *Handler) next(ctx context.Context, q *request) (runtime.Page, error) {
 	if !q.upToDate {
@@ -185,7 +185,7 @@ func (h *Handler) next(ctx context.Context, q *request) (runtime.Page, error) {
 	}
 	for page, err := range q.log.FollowPages(ctx, q.from.after) {
 		if err != nil || len(page.Records) > 0 || !q.upToDate {
-			return page, err
+			return h.sending.fit(page, q.content), err
 		}
 	}
 	if !q.upToDate {
