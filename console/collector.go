@@ -184,9 +184,13 @@ func (c *collector) lookAt(s *stream) error {
 	if err != nil {
 		return nil // a gap or a time-out: the next look reads what is there then
 	}
+	rows := make([]record, len(records))
+	for i, r := range records { // without the lock, because it parses events
+		rows[i] = recordOf(r, evtid.ID{})
+	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	s.show(records, time.Now())
+	s.show(rows, time.Now())
 	return nil
 }
 

@@ -84,7 +84,7 @@ func New(rt *runtime.Runtime, opts Options) (http.Handler, error) {
 	return httpio.Deadlines(secure(mux), httpio.Timeout), nil
 }
 
-// limited makes a handler that reads the log wait for its turn.
+// limited makes a handler that reads the log wait while too many reads are running.
 func (c *console) limited(read http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		leave, err := c.reads.Enter(r.Context())

@@ -84,7 +84,6 @@ func (v *view) next() []byte {
 		v.changed(&out, "components", componentsOf(v.source.Health().Components))
 		write(&out, "streams", v.after, frames)
 	case len(frames) > 0:
-		frames[0].Newest = frames[0].unsent()
 		write(&out, "frame", v.after, frames[0])
 	}
 	return out.Bytes()
@@ -103,8 +102,7 @@ func (v *view) latest() (server, []node, []frame) {
 	if f.Now <= v.after {
 		return v.server, v.nodes, nil
 	}
-	newest, sent, edge := s.newest, v.newest, s.edge
-	f.unsent = func() []record { return recordsOf(newest, sent, edge) }
+	f.Newest = recordsOf(s.newest, v.newest, s.edge)
 	if len(s.newest) > 0 {
 		v.newest = s.newest[0].ID
 	}

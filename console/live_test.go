@@ -87,7 +87,7 @@ func TestFeedEndsAfterAMinute(t *testing.T) {
 func TestListsKeepLittleOfALargeRecord(t *testing.T) {
 	large := evtlog.Record{Fields: slices.Repeat([]evtlog.Field{evtlog.F("a", strings.Repeat("x", 1000))}, 1000)}
 	live, stored := stream{}, page{limit: searched}
-	live.show([]evtlog.Record{large}, time.Now())
+	live.show([]record{recordOf(large, live.edge)}, time.Now())
 	stored.take(large)
 	if kept, sent := len(fmt.Sprint(live.newest)), len(fmt.Sprint(stored.Records)); kept > 10_000 || sent > 10_000 {
 		t.Errorf("the live list keeps %d bytes, and a page has %d", kept, sent)

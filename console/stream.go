@@ -82,12 +82,8 @@ func (s *stream) next(now time.Time) evtlog.Window {
 }
 
 // show puts records, newest first, on top of the live list.
-func (s *stream) show(records []evtlog.Record, now time.Time) {
-	var all []record
-	for _, r := range records {
-		all = append(all, recordOf(r, s.edge))
-	}
-	all = append(all, s.newest...)
+func (s *stream) show(records []record, now time.Time) {
+	all := append(records, s.newest...)
 	s.newest, s.shown = all[:min(len(all), newestKept)], now
 }
 
@@ -121,8 +117,6 @@ type frame struct {
 	Groups  []group `json:"groups"`
 	// Newest are records that were not sent yet, newest first.
 	Newest []record `json:"newest,omitempty"`
-	// unsent makes Newest. It parses events, so call it without the collector's lock.
-	unsent func() []record
 }
 
 type edge struct {
