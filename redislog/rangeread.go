@@ -26,9 +26,9 @@ var errReadAgain = errors.New("the page is read again with another COUNT")
 
 // rangeQuery asks for one page of up to n records.
 type rangeQuery struct {
-	// verb is XRANGE or XREVRANGE, from and to are its bounds.
-	verb, from, to string
-	n              int
+	// command is XRANGE or XREVRANGE, from and to are its bounds.
+	command, from, to string
+	n                 int
 	// then is a command that follows each step in its round trip, or nil. receive reads its reply.
 	then    []string
 	receive func(*wire) error
@@ -49,7 +49,7 @@ type rangePage struct {
 func (l *Log) readRange(ctx context.Context, q rangeQuery) (page rangePage, err error) {
 	count := min(q.n, countFor(paging.Bytes, cmp.Or(int(l.largest.Load()), evtlog.DefaultMaxRecordBytes)))
 	for {
-		err = l.with(ctx, q.verb, func(s *session) error {
+		err = l.with(ctx, q.command, func(s *session) error {
 			page = rangePage{}
 			return page.read(s, l.stream.Key(), q, count)
 		})
@@ -92,7 +92,7 @@ func (p *rangePage) step(s *session, key string, q rangeQuery, count int) error 
 	if p.last != "" {
 		q.from, count = p.last, count+1
 	}
-	w.encode(q.verb, key, q.from, q.to, "COUNT", strconv.Itoa(count))
+	w.encode(q.command, key, q.from, q.to, "COUNT", strconv.Itoa(count))
 	if q.then != nil {
 		w.encode(q.then...)
 	}

@@ -11,7 +11,7 @@ func TestTrimBetweenTwoStepsLeavesNoHole(t *testing.T) {
 	srv, l := realLog(t)
 	fill(t, l, 1, 10)
 	page, err := l.readRange(t.Context(), rangeQuery{
-		verb: "XRANGE", from: "-", to: "+", n: 100, then: []string{"PING"},
+		command: "XRANGE", from: "-", to: "+", n: 100, then: []string{"PING"},
 		receive: func(w *wire) error {
 			srv.Do("XTRIM", l.stream.Key(), "MAXLEN", "4")
 			_, err := w.value("PING")
@@ -33,7 +33,7 @@ func TestSmallRecordsTakeOneRoundTrip(t *testing.T) {
 	}
 	steps := 0
 	page, err := l.readRange(t.Context(), rangeQuery{
-		verb: "XRANGE", from: "-", to: "+", n: 1000, then: []string{"PING"},
+		command: "XRANGE", from: "-", to: "+", n: 1000, then: []string{"PING"},
 		receive: func(w *wire) error {
 			steps++
 			_, err := w.value("PING")

@@ -63,11 +63,7 @@ func (a *app) appendLines(ctx context.Context, stream keyspace.StreamName, parse
 	if err != nil {
 		return err
 	}
-	defer func() {
-		stopCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), timeout)
-		defer cancel()
-		err = errors.Join(err, rt.Stop(stopCtx))
-	}()
+	defer func() { err = errors.Join(err, stopWithin(ctx, rt, timeout)) }()
 	log := rt.Stream(stream)
 	out := &itemPrinter{format: a.output, out: bufio.NewWriter(a.out)}
 	lines := readLines(ctx, a.in, parse)

@@ -241,11 +241,7 @@ func (a *app) applyAll(ctx context.Context, stream evtlog.StreamName, letters []
 	if err != nil {
 		return err
 	}
-	defer func() {
-		stopping, cancel := context.WithTimeout(context.WithoutCancel(ctx), 30*time.Second)
-		defer cancel()
-		err = errors.Join(err, rt.Stop(stopping))
-	}()
+	defer func() { err = errors.Join(err, stopWithin(ctx, rt, 30*time.Second)) }()
 	progress := a.progress()
 	defer progress.stop()
 	for i, l := range letters {

@@ -58,11 +58,7 @@ func (a *app) tail(ctx context.Context, stream evtlog.StreamName, after evtid.ID
 	if err != nil {
 		return err
 	}
-	defer func() {
-		stopping, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
-		defer cancel()
-		err = errors.Join(err, rt.Stop(stopping))
-	}()
+	defer func() { err = errors.Join(err, stopWithin(ctx, rt, 5*time.Second)) }()
 	log := rt.Stream(stream)
 	if after == evtid.Max {
 		if after, err = log.End(ctx); err != nil {
@@ -85,4 +81,11 @@ func (a *app) tail(ctx context.Context, stream evtlog.StreamName, after evtid.ID
 		}
 	}
 	return p.flush(true)
+}
+
+// stopWithin stops the runtime of a command, also after ctx has ended.
+func stopWithin(ctx context.Context, rt *runtime.Runtime, timeout time.Duration) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), timeout)
+	defer cancel()
+	return rt.Stop(ctx)
 }

@@ -1,5 +1,5 @@
 // Package paging defines when a page of records from Redis is full. redislog ends its pages by
-// this rule, and its callers use it to tell a full page from the last one.
+// this rule, and its callers use it to distinguish a full page from the last one.
 package paging
 
 import "github.com/evtlog/evtlog"
