@@ -19,6 +19,7 @@ func TestDocumentedCommands(t *testing.T) {
 	redis := redistest.Start(t, "--appendonly", "yes")
 	t.Setenv("EVTLOG_REDIS_URL", redis.URL())
 	redis.Do("XGROUP", "CREATE", "emq:{cm}:stream:feed", "notify", "0", "MKSTREAM")
+	redis.Do("XGROUP", "CREATE", "emq:{cm}:stream:feed", "mail", "0", "MKSTREAM")
 	redis.Do("XGROUP", "CREATE", "emq:{shop}:stream:orders", "mail", "0", "MKSTREAM")
 	files, err := filepath.Glob("../../docs/*.md")
 	if err != nil {
