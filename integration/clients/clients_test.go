@@ -202,7 +202,7 @@ func (c *client) run(t *testing.T, dir, name string, args ...string) {
 func modules(t *testing.T) {
 	t.Helper()
 	needs(t, "npm")
-	if _, err := os.Stat("node_modules"); err == nil {
+	if exec.CommandContext(t.Context(), "npm", "ls").Run() == nil { // fails if one is missing
 		return
 	}
 	if out, err := exec.CommandContext(t.Context(), "npm", "ci", "--no-audit", "--no-fund").CombinedOutput(); err != nil {
