@@ -20,6 +20,13 @@ func unexplained(h redislog.StreamHead, w evtid.ID) redislog.Span {
 	return span
 }
 
+// trimmedPast reports whether another program has removed the record at the watermark w, and
+// perhaps newer ones.
+func trimmedPast(h redislog.StreamHead, w evtid.ID) bool {
+	kept, err := evtid.ParseEntry(h.Checkpoint.Oldest)
+	return w.Less(h.Oldest) && (h.Trimmed.Less(w) || err == nil && kept.Less(h.Oldest))
+}
+
 // nextCheckpoint returns the checkpoint after a check. groups were read before h. The check has
 // raised the trim mark to adopted, unless that is the zero ID.
 func nextCheckpoint(h redislog.StreamHead, groups []redislog.GroupInfo, adopted, w evtid.ID) redislog.Checkpoint {
