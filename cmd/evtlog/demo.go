@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -81,7 +80,7 @@ func (a *app) demo(cmd *cobra.Command, cfg demo.Config, headless bool) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(a.show(report, reportRows(report)), report.Err())
+	return atStop(a.show(report, reportRows(report)), report.Err())
 }
 
 // openBrowser opens the page if this is a terminal on a desktop. Errors are ignored: the

@@ -66,10 +66,15 @@ func TestComposeCommands(t *testing.T) {
 	names = append(names, "0.0.0.0:4437", public)
 	t.Setenv("EVTLOG_HEALTH_LISTEN", redistest.FreeAddr(t))
 
-	ctx, stop := context.WithCancel(context.Background())
-	var running sync.WaitGroup
-	defer running.Wait()
-	defer stop()
+	var nodes, front sync.WaitGroup
+	nodesCtx, stopNodes := context.WithCancel(context.Background())
+	frontCtx, stopFront := context.WithCancel(context.Background())
+	defer func() { // in the order of depends_on: the server archives at its stop
+		stopFront()
+		front.Wait()
+		stopNodes()
+		nodes.Wait()
+	}()
 	for name, service := range file.Services {
 		if name == "redis" {
 			continue
@@ -81,6 +86,10 @@ func TestComposeCommands(t *testing.T) {
 		args := make([]string, len(service.Command))
 		for i, word := range service.Command {
 			args[i] = here.Replace(word)
+		}
+		ctx, running := nodesCtx, &nodes
+		if name == "serve" {
+			ctx, running = frontCtx, &front
 		}
 		running.Go(func() {
 			var problems bytes.Buffer

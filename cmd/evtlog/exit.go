@@ -37,6 +37,19 @@ func (e usageError) Unwrap() error { return e.error }
 
 func usage(err error) error { return usageError{err} }
 
+// stopError is a failure of a command whose usual end is a signal. The signal does not explain it.
+type stopError struct{ error }
+
+func (e stopError) Unwrap() error { return e.error }
+
+// atStop joins errors into a stopError. It returns nil if all are nil.
+func atStop(errs ...error) error {
+	if err := errors.Join(errs...); err != nil {
+		return stopError{err}
+	}
+	return nil
+}
+
 // exitCode maps the error of a verb to the code of the process.
 func exitCode(ctx context.Context, err error) int {
 	var (
@@ -62,7 +75,7 @@ func exitCode(ctx context.Context, err error) int {
 		errors.As(err, &file) && errors.Is(file, fs.ErrNotExist), // named on the command line
 		is(evtlog.ErrBadWindow, evtid.ErrBeforeUnixEpoch, api.ErrBadRequest, api.ErrForeignCluster, api.ErrDenied, evtlog.ErrDenied):
 		return exitUsage
-	case ctx.Err() != nil:
+	case ctx.Err() != nil && !errors.As(err, new(stopError)):
 		return exitInterrupted
 	case is(errNotFound, evtlog.ErrNoGroup):
 		return exitNotFound
@@ -95,6 +108,7 @@ func exitCodesHelp() *cobra.Command {
   5    not appended: the stream already has a later id than any record can get
   6    integrity: stored bytes do not match their checksums
   7    time-out
-  130  interrupted`,
+  130  interrupted. A running server that gets a signal ends with 0, or with the code
+       of the error of its stop`,
 	}
 }

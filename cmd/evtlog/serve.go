@@ -92,5 +92,5 @@ func (a *app) serve(ctx context.Context, cfg replica.Config) error {
 	}
 	stopCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), handOver)
 	defer cancel()
-	return errors.Join(node.Err(), node.Stop(stopCtx))
+	return atStop(node.Err(), node.Stop(stopCtx))
 }

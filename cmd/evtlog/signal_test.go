@@ -171,3 +171,20 @@ func TestDemoEndsDuringAFault(t *testing.T) {
 		t.Errorf("it ended with %v", err)
 	}
 }
+
+// A signal is the usual end of a server, so it does not explain why the last archiving failed.
+func TestAFailedStopOfServeIsNoInterrupt(t *testing.T) {
+	srv := redistest.Start(t)
+	t.Setenv("EVTLOG_STREAMS", "[{name: q/s}]")
+	t.Setenv("EVTLOG_HEALTH_LISTEN", "off")
+	t.Setenv("EVTLOG_ARCHIVE_FILE", filepath.Join(t.TempDir(), "a.db"))
+	cmd, _, out := program(t, t.Output(), "serve", "--redis", srv.URL(), "--listen", "127.0.0.1:0")
+	if _, err := out.ReadString('\n'); err != nil {
+		t.Fatal(err)
+	}
+	srv.Kill()
+	_ = cmd.Process.Signal(syscall.SIGTERM)
+	if err := cmd.Wait(); cmd.ProcessState.ExitCode() != exitUnavailable {
+		t.Errorf("it ended with %v, want exit code %d", err, exitUnavailable)
+	}
+}
