@@ -64,8 +64,8 @@ func line(e evtlog.Event) (level slog.Level, msg string, attrs []any) {
 			return slog.LevelInfo, "setting of redis was corrected", []any{"warning", e.Warning}
 		}
 		return slog.LevelWarn, "setting of redis", []any{"warning", e.Warning}
-	case evtlog.Unbranded:
-		return slog.LevelWarn, "entry without its id", []any{"stream", e.Stream, "id", e.ID, "stored", e.Stored}
+	case evtlog.Unbranded: // each record of a producer that uses XADD
+		return slog.LevelDebug, "entry without its id", []any{"stream", e.Stream, "id", e.ID, "stored", e.Stored}
 	}
 	return slog.LevelInfo, "event", []any{"event", e}
 }
