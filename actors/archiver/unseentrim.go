@@ -17,6 +17,13 @@ func (a *Archiver) checkDowntime(ctx context.Context, w evtid.ID) error {
 	if err != nil {
 		return err
 	}
+	head, err := a.log.Head(ctx)
+	if err != nil {
+		return err
+	}
+	if trimmedPast(head, w) { // also if a rewind has raised the trim mark above live records
+		removed = head.Oldest.Prev()
+	}
 	return a.reportUnseen(ctx, redislog.Span{After: w, To: removed})
 }
 
