@@ -4,7 +4,7 @@ import { $, h, put, num, plural, clock } from "./lib.js";
 import { ask } from "./log.js";
 
 export function recordList(log) {
-  let from, to, paused = false, rows = [], next = "", asked = 0, shown = 0, failure = "", marked;
+  let from, to, paused = false, rows = [], next = "", asked = 0, shown = 0, failure = "";
   const title = h("span", { role: "status" }), list = h("ol.feed"), command = h("code");
   const hold = h("button", { type: "button", "aria-keyshortcuts": "Space", onclick() { paused = !paused; put(hold, paused ? "Resume" : "Pause"); load(); } }, "Pause");
   const search = h("input", { type: "search", placeholder: "customer.tier=gold", "aria-label": "Search records", oninput: () => load() });
@@ -51,7 +51,6 @@ export function recordList(log) {
     if (!now.length) now.push(h("li.empty.muted", {}, failure || (search.value ? "No record fits the search." : from ? "No records in this range." : "Nothing yet.")));
     for (const li of old.values()) if (!now.includes(li)) li.remove();
     now.forEach((li, i) => { if (list.children[i] !== li) list.insertBefore(li, list.children[i] ?? null); });
-    if (records.length && !marked) marked = performance.mark("first records");
   }
 
   const row = (r, source) => {
