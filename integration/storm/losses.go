@@ -74,7 +74,9 @@ func lettersAreKept(f *facts) (found []violation) {
 		if !isPoison(e.Body) || kept[e.Body] || f.in[e.ID] == "" && f.reported("", e.ID) || f.killedBeforeCheck(e) {
 			continue
 		}
-		if !slices.ContainsFunc(f.dead.losses, func(l entry) bool { return e.ID.Less(l.To) && f.lossBetween(e.Began, l.Ended) }) {
+		// The id of the letter is unknown. It is above its record, and within seconds of the rejection.
+		latest, _ := bounds(time.UnixMicro(e.Ended).Add(10*time.Second), time.Now())
+		if !slices.ContainsFunc(f.dead.losses, func(l entry) bool { return l.After.Less(latest) && e.ID.Less(l.To) && f.lossBetween(e.Began, l.Ended) }) {
 			found = append(found, violation{id: e.ID, body: e.Body, at: e.Ended, text: "its dead letter is gone, and no event reports the loss"})
 		}
 	}
