@@ -18,7 +18,7 @@ runs=()
 for server in "$@"; do
 	(
 		name=$("$server" --version | cut -d ' ' -f 1,3)
-		EVTLOG_REDIS_SERVER=$server xargs go test -count 1 -p 1 -timeout 15m <<<"$packages" 2>&1 | sed -u "s|^|$name: |"
+		EVTLOG_REDIS_SERVER=$server xargs go test -count 1 -p 1 -parallel 4 -timeout 15m <<<"$packages" 2>&1 | sed -u "s|^|$name: |"
 	) &
 	runs+=($!)
 done

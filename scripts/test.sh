@@ -66,8 +66,8 @@ if [ ${#packages[@]} -eq 0 ]; then
 fi
 
 go vet "${packages[@]}"
-# Everything is compiled at full width first; then one package at a time is run:
-# many tests are about real time-outs, and two packages would starve each other.
+# Everything is compiled first, so that the compiler does not starve tests of real timeouts.
+# The tests mostly wait, so two packages run at a time.
 go test -race -run '^$' "${packages[@]}" >/dev/null
 go test ./internal/explore # one goroutine each: it runs nothing under the race detector
-exec go test -race -p 1 -timeout 20m "$@"
+exec go test -race -p 2 -parallel 4 -timeout 20m "$@"
