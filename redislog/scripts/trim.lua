@@ -22,13 +22,15 @@ if oldest and was_removed(live, trimmed, oldest) then
 end
 
 local answer, groups, moves = {1, 0, newest}, groups_of(live), MOVES
+local mark = newest_through(trimmed, '+')
 for _, g in ipairs(groups) do
   g.late = prefix .. g.name
   g.has_late = is_late_stream(g.late, g.name)
   if g.has_late and g.position ~= LATE_POSITION then
-    if published ~= '' and not less(newest_through(trimmed, '+'), last_id(g.late)) then
-      g.position = later(g.position, last_id(g.late)) -- the position is 0 after Redis came back empty
-    elseif less(g.position, last_id(g.late)) then
+    local read = last_id(g.late)
+    if published ~= '' and not less(mark, read) then
+      g.position = later(g.position, read) -- the position is 0 after Redis came back empty
+    elseif less(g.position, read) then
       -- The live stream was deleted and began again at lower ids. So does the late one, as
       -- soon as nothing is pending there.
       if redis.call('XPENDING', g.late, g.name)[1] > 0 then return {0, 0, ''} end
