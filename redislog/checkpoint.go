@@ -33,6 +33,12 @@ type StreamHead struct {
 	Checkpoint Checkpoint
 }
 
+// OldestRemoved reports whether the oldest record of the checkpoint has left the stream.
+func (h StreamHead) OldestRemoved() bool {
+	kept, err := evtid.ParseEntry(h.Checkpoint.Oldest)
+	return err == nil && (h.Oldest.IsZero() || kept.Less(h.Oldest))
+}
+
 // Head reads the old end of the stream. The marks are read after the oldest record, so they cover
 // each trim by evtlog that Oldest shows.
 func (l *Log) Head(ctx context.Context) (h StreamHead, err error) {

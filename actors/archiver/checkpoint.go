@@ -23,8 +23,7 @@ func unexplained(h redislog.StreamHead, w evtid.ID) redislog.Span {
 // trimmedPast reports whether another program has removed the record at the watermark w, and
 // perhaps newer ones.
 func trimmedPast(h redislog.StreamHead, w evtid.ID) bool {
-	kept, err := evtid.ParseEntry(h.Checkpoint.Oldest)
-	return w.Less(h.Oldest) && (h.Trimmed.Less(w) || err == nil && kept.Less(h.Oldest))
+	return w.Less(h.Oldest) && (h.Trimmed.Less(w) || h.OldestRemoved())
 }
 
 // nextCheckpoint returns the checkpoint after a check. groups were read before h. The check has

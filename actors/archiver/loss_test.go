@@ -150,6 +150,27 @@ func TestConstantForeignTrimsRewindOnce(t *testing.T) {
 	}
 }
 
+// A group passes a foreign trim, and the next pass has to rewind for another reason.
+func TestRewindDoesNotHideAForeignTrim(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	g := w.newReading("g")
+	w.append(30)
+	g.read(10)
+	w.sweepOnce(Config{}, nil)
+	w.append(5)
+	run, err := w.log.ReadRun(t.Context(), id(30), 5)
+	w.must(err)
+	_, err = w.arch.Append(t.Context(), feed, id(30), run.Records) // and never published
+	w.must(err)
+	w.server.Do("XTRIM", feed.Key(), "MAXLEN", "10")
+	g.read(1000)
+	w.sweepOnce(Config{}, nil)
+	if n := g.missed(); n > 0 || g.got[id(10)] != 1 {
+		t.Errorf("the group missed %d records; record 10 came %d times", n, g.got[id(10)])
+	}
+}
+
 // No archiver runs after the foreign trim, so the trim mark stays where it was.
 func TestReadWithoutTheArchiveNamesAForeignTrim(t *testing.T) {
 	t.Parallel()
