@@ -2,6 +2,7 @@ package main
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 )
 
@@ -126,6 +127,9 @@ func factsOf(stream string, entries []entry) *facts {
 			f.give(cmp.Or(e.Group, owner(e.By)), e)
 		case living, archived:
 			f.complete = f.complete || e.What == archived
+			if n := len(e.Records); n > 0 && e.What == archived { // up to its end, readers get only what the archive has
+				maps.DeleteFunc(f.in, func(at id, _ string) bool { return at.Less(e.Records[n-1].ID) })
+			}
 			for _, r := range e.Records {
 				f.in[r.ID] = r.Body
 			}

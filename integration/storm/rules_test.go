@@ -65,6 +65,11 @@ func TestRules(t *testing.T) {
 			return append(h, entry{What: appended, By: "writer.1", Answer: ok, Began: h[0].Ended + 1, Ended: h[0].Ended + 2, ID: h[0].ID.Next(), Body: "gone"},
 				entry{What: lost, After: h[0].ID, To: h[0].ID.Next()})
 		}, present},
+		{"a record is in Redis only, below the end of the archive", func(h []entry) []entry {
+			a, l := first(h, archived), first(h, living)
+			a.Records, l.Records = a.Records[1:], slices.Concat(a.Records[:1], l.Records)
+			return append(h, entry{What: lost, To: h[0].ID})
+		}, present},
 		{"a record is gone with FLUSHALL", func(h []entry) []entry {
 			return append(h, entry{What: appended, By: "writer.1", Answer: ok, Began: h[0].Ended + 1, Ended: h[0].Ended + 2, ID: h[0].ID.Next(), Body: "gone"},
 				entry{What: lost, After: h[0].ID, To: h[0].ID.Next()}, entry{What: faulted, Since: everything, Began: h[0].Ended + 3, Ended: h[0].Ended + 4})
