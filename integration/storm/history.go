@@ -20,6 +20,7 @@ const (
 	marked       = "watermark" // how far the archive reaches, and what Redis says about it
 	lost         = "lost"      // an event: records are gone
 	startedAtEnd = "at end"    // an event: a group was created after the record To
+	rewound      = "rewound"   // an event: the groups get the records above After again
 	noted        = "note"      // any other event, or an error that a reader was given
 	condition    = "health"    // a process says how it is
 	faulted      = "fault"     // the storm has broken something, and repaired it

@@ -31,6 +31,7 @@ type facts struct {
 	answers []entry
 	faults  []entry
 	losses  []entry
+	rewinds []entry
 	marks   []entry
 	// health is what each process said last.
 	health map[string]entry
@@ -119,6 +120,8 @@ func factsOf(stream string, entries []entry) *facts {
 			f.faults = append(f.faults, e)
 		case lost:
 			f.losses = append(f.losses, e)
+		case rewound:
+			f.rewinds = append(f.rewinds, e)
 		case marked:
 			f.marks = append(f.marks, e)
 		case condition:

@@ -42,6 +42,14 @@ func first(h []entry, what string) *entry {
 	return &h[slices.IndexFunc(h, func(e entry) bool { return e.What == what })]
 }
 
+// rewindAfter adds a fault of a process, a rewind, and more repeats than one fault allows.
+func rewindAfter(h []entry, process string) []entry {
+	first(h, marked).By = "keeper.1"
+	at := h[1].Ended
+	h = append(h, entry{What: faulted, Body: process, Began: at, Ended: at + 1}, entry{What: rewound, Ended: at + 2})
+	return append(h, slices.Repeat(h[1:2], 4*batch)...)
+}
+
 func inPlain(e entry) entry {
 	e.Stream = plainStream
 	return e
@@ -119,6 +127,8 @@ func TestRules(t *testing.T) {
 			return h
 		}, wholeWindows},
 		{"a group repeats without a fault", func(h []entry) []entry { return append(h, h[1]) }, fewRepeats},
+		{"a rewind follows a fault of the archiver", func(h []entry) []entry { return rewindAfter(h, "keeper") }, ""},
+		{"a rewind follows a fault of a member", func(h []entry) []entry { return rewindAfter(h, "member") }, fewRepeats},
 		{"the watermark moves back", func(h []entry) []entry {
 			m := *first(h, marked)
 			m.Began, m.Ended, m.ID, m.To = m.Ended+1, m.Ended+2, h[0].ID, h[0].ID
