@@ -1,6 +1,6 @@
 # What compilers and go vet let pass. Few linters, each with a reason; a finding
 # is fixed, or excused at its line with //nolint:name // why.
-# internal/archtest/testdata/badlint breaks every rule below that is our own, and
+# internal/testing/archtest/testdata/badlint breaks every rule below that is our own, and
 # CI fails unless it is found out: that proves this file is loaded.
 version: "2"
 
@@ -28,7 +28,7 @@ linters:
 
   settings:
     depguard:
-      # The table in internal/archtest says what each package may import. These
+      # The table in internal/testing/archtest says what each package may import. These
       # are the edges that cost most when they slip in; the editor shows them.
       rules:
         redis:
@@ -47,10 +47,10 @@ linters:
               desc: only archive/replica knows raft, so that programs without a cluster do not link it
         actors:
           list-mode: lax
-          files: ["!**/actors/supervise/**"]
+          files: ["!**/internal/supervise/**"]
           deny:
             - pkg: github.com/asynkron/protoactor-go
-              desc: only actors/supervise knows the actor library and its rough edges
+              desc: only internal/supervise knows the actor library and its rough edges
         pure:
           list-mode: lax
           files: ["**/evtid/*.go", "**/keyspace/*.go", "**/feed/*.go", "!$test"]
@@ -110,7 +110,7 @@ linters:
       - std-error-handling # Close, Flush and printing to stdout and stderr
     rules:
       # Programs own the process.
-      - path: ^(cmd|examples|bench|integration/storm|internal/screenshots)/
+      - path: ^(cmd|examples|bench|integration/storm|internal/testing/screenshots)/
         linters: [forbidigo]
       # Errors and values that need no verb are documented as "ErrX: when it occurs".
       - linters: [revive]

@@ -4,7 +4,7 @@ import "github.com/evtlog/evtlog/evtid"
 
 // Step is what a merged read does next. DecidePage and DecideBelow choose it.
 //
-// They are exported for the model checker in internal/explore, which runs the
+// They are exported for the model checker in internal/testing/explore, which runs the
 // same functions as the Reader. A program does not need them.
 type Step string
 

@@ -15,7 +15,7 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/internal/devredis"
 	"github.com/evtlog/evtlog/internal/freeport"
-	"github.com/evtlog/evtlog/redislog"
+	"github.com/evtlog/evtlog/internal/redislog"
 )
 
 // env is the server and the directory that the tests work with.

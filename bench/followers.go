@@ -10,9 +10,9 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
-	"github.com/evtlog/evtlog/archive/commit"
 	"github.com/evtlog/evtlog/archive/replica"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/commit"
 )
 
 // caughtUp is the number of records of a full run.

@@ -23,8 +23,8 @@ import (
 	"net/http"
 	"sync"
 
-	"github.com/evtlog/evtlog/archive/replica/api"
 	"github.com/evtlog/evtlog/internal/httpio"
+	"github.com/evtlog/evtlog/internal/replica/api"
 	"github.com/evtlog/evtlog/runtime"
 )
 

@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/actors/supervise"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/httpio"
+	"github.com/evtlog/evtlog/internal/supervise"
 )
 
 const (

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/internal/browser"
+	"github.com/evtlog/evtlog/internal/testing/browser"
 )
 
 // load is how long the page is watched. A minute shows more than CI has time for:

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/evtlog/evtlog/archive/replica/api"
+	"github.com/evtlog/evtlog/internal/replica/api"
 )
 
 // node is one node of the archive as the page gets it.

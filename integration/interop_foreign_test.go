@@ -15,7 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/evtlog/evtlog/internal/redistest"
+	"github.com/evtlog/evtlog/internal/testing/redistest"
 )
 
 // plain is a connection that speaks RESP word by word, as another program in

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/evtlog/evtlog/internal/redistest"
+	"github.com/evtlog/evtlog/internal/testing/redistest"
 )
 
 // goCode finds the blocks of Go in a document.
@@ -32,7 +32,7 @@ func TestReadmeProgram(t *testing.T) {
 	// The program takes the default server. Here it gets the one of the test.
 	local := strings.NewReplacer(
 		"runtime.Config{", `runtime.Config{Redis: redislog.Config{URL: "`+srv.URL()+`"},`,
-		"import (", `import ("github.com/evtlog/evtlog/redislog"`+"\n",
+		"import (", `import ("github.com/evtlog/evtlog/internal/redislog"`+"\n",
 	).Replace(program[1])
 	clone, err := filepath.Abs("..")
 	if err != nil {

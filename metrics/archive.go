@@ -3,7 +3,7 @@ package metrics
 import (
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/evtlog/evtlog/archive/replica/api"
+	"github.com/evtlog/evtlog/internal/replica/api"
 )
 
 // archiveMetrics are all families that NewArchive collects.

@@ -8,8 +8,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus/testutil"
 
 	"github.com/evtlog/evtlog/archive"
-	"github.com/evtlog/evtlog/archive/replica/api"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/replica/api"
 )
 
 func status() api.Status {

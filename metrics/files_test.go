@@ -12,7 +12,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/evtlog/evtlog/archive/replica"
-	"github.com/evtlog/evtlog/archive/replica/api"
+	"github.com/evtlog/evtlog/internal/replica/api"
 	"github.com/evtlog/evtlog/metrics"
 )
 

@@ -12,10 +12,10 @@ import (
 	"github.com/prometheus/client_golang/prometheus/testutil"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/archive/archivetest"
-	"github.com/evtlog/evtlog/internal/redistest"
+	"github.com/evtlog/evtlog/internal/redislog"
+	"github.com/evtlog/evtlog/internal/testing/archivetest"
+	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/metrics"
-	"github.com/evtlog/evtlog/redislog"
 	"github.com/evtlog/evtlog/runtime"
 )
 

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/actors/supervise"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/supervise"
 )
 
 // flushArchives archives the records that are only in Redis, for all streams side by side. Later

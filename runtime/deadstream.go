@@ -7,11 +7,11 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/actors/lossdetector"
 	"github.com/evtlog/evtlog/actors/retention"
-	"github.com/evtlog/evtlog/actors/supervise"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/redislog"
+	"github.com/evtlog/evtlog/internal/lossdetector"
+	"github.com/evtlog/evtlog/internal/redislog"
+	"github.com/evtlog/evtlog/internal/supervise"
 )
 
 // firstLetterPoll is the interval of the check whether another process has stored a letter.

@@ -5,7 +5,7 @@ import (
 	"log/slog"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/actors/supervise"
+	"github.com/evtlog/evtlog/internal/supervise"
 )
 
 // logged returns an observer that writes each event as a log line and passes it to next.

@@ -6,7 +6,7 @@ import (
 	"sync"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/redislog"
+	"github.com/evtlog/evtlog/internal/redislog"
 )
 
 // Streams returns the names of the declared streams, sorted.

@@ -6,8 +6,8 @@ import (
 	"testing"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/internal/redistest"
-	"github.com/evtlog/evtlog/redislog"
+	"github.com/evtlog/evtlog/internal/redislog"
+	"github.com/evtlog/evtlog/internal/testing/redistest"
 )
 
 func liveRecordsOf(from, to uint64, value string) (records []evtlog.Record) {

@@ -6,10 +6,10 @@ import (
 	"math/rand/v2"
 	"time"
 
-	"github.com/evtlog/evtlog/actors/supervise"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/feed"
-	"github.com/evtlog/evtlog/redislog"
+	"github.com/evtlog/evtlog/internal/feed"
+	"github.com/evtlog/evtlog/internal/redislog"
+	"github.com/evtlog/evtlog/internal/supervise"
 )
 
 // reconnect is the back-off after a connection was lost that subscribes or follows.

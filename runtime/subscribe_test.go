@@ -5,9 +5,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/evtlog/evtlog/feed"
-	"github.com/evtlog/evtlog/internal/redistest"
-	"github.com/evtlog/evtlog/redislog"
+	"github.com/evtlog/evtlog/internal/feed"
+	"github.com/evtlog/evtlog/internal/redislog"
+	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/runtime"
 )
 

@@ -5,8 +5,8 @@ import (
 	"log/slog"
 	"time"
 
-	"github.com/evtlog/evtlog/actors/supervise"
-	"github.com/evtlog/evtlog/redislog"
+	"github.com/evtlog/evtlog/internal/redislog"
+	"github.com/evtlog/evtlog/internal/supervise"
 )
 
 // renewEvery is the time between two renewals of the writer number, a third of its term.

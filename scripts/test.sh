@@ -69,5 +69,5 @@ go vet "${packages[@]}"
 # Everything is compiled first, so that the compiler does not starve tests of real timeouts.
 # The tests mostly wait, so two packages run at a time.
 go test -race -run '^$' "${packages[@]}" >/dev/null
-go test ./internal/explore # one goroutine each: it runs nothing under the race detector
+go test ./internal/testing/explore # one goroutine each: it runs nothing under the race detector
 exec go test -race -p 2 -parallel 4 -timeout 20m "$@"

@@ -6,7 +6,7 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/redislog"
+	"github.com/evtlog/evtlog/internal/redislog"
 )
 
 // reportBelowWatermark reports the live records of a rewound span that the archive lacks. They

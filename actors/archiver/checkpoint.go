@@ -4,7 +4,7 @@ import (
 	"maps"
 
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/redislog"
+	"github.com/evtlog/evtlog/internal/redislog"
 )
 
 // unexplained returns the ids up to the watermark w that are below the oldest live record, and

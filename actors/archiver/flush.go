@@ -5,8 +5,8 @@ import (
 	"errors"
 	"time"
 
-	"github.com/evtlog/evtlog/actors/supervise"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/supervise"
 )
 
 // flushPoll is the time between two checks whether the holder of the lease has archived.

@@ -13,9 +13,9 @@ import (
 	"github.com/evtlog/evtlog/actors/internal/latefill"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/faultproxy"
-	"github.com/evtlog/evtlog/internal/redistest"
-	"github.com/evtlog/evtlog/redislog"
+	"github.com/evtlog/evtlog/internal/redislog"
+	"github.com/evtlog/evtlog/internal/testing/faultproxy"
+	"github.com/evtlog/evtlog/internal/testing/redistest"
 )
 
 // reading is a group that counts how often it gets each record.

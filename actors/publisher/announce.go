@@ -7,7 +7,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/feed"
+	"github.com/evtlog/evtlog/internal/feed"
 	"github.com/evtlog/evtlog/keyspace"
 )
 

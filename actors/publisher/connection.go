@@ -6,7 +6,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/redislog"
+	"github.com/evtlog/evtlog/internal/redislog"
 )
 
 // conn is a connection for appends. *redislog.Writer implements it: commands are

@@ -11,7 +11,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/redislog"
+	"github.com/evtlog/evtlog/internal/redislog"
 )
 
 // fakeStream is a stream in memory whose connections break, refuse and stall as

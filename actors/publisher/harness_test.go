@@ -10,11 +10,11 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/actors/publisher"
-	"github.com/evtlog/evtlog/actors/supervise"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/redistest"
-	"github.com/evtlog/evtlog/redislog"
+	"github.com/evtlog/evtlog/internal/redislog"
+	"github.com/evtlog/evtlog/internal/supervise"
+	"github.com/evtlog/evtlog/internal/testing/redistest"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

@@ -11,8 +11,8 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/actors/publisher"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/faultproxy"
-	"github.com/evtlog/evtlog/internal/redistest"
+	"github.com/evtlog/evtlog/internal/testing/faultproxy"
+	"github.com/evtlog/evtlog/internal/testing/redistest"
 )
 
 func appendAll(t testing.TB, b *bench, n int) (ids []evtid.ID) {

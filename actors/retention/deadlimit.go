@@ -10,9 +10,9 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/actors/internal/poll"
-	"github.com/evtlog/evtlog/actors/supervise"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/redislog"
+	"github.com/evtlog/evtlog/internal/redislog"
+	"github.com/evtlog/evtlog/internal/supervise"
 )
 
 const (

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/redislog"
+	"github.com/evtlog/evtlog/internal/redislog"
 )
 
 // breaker breaks the private connection at chosen reads of new entries, before

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/actors/supervise"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/supervise"
 )
 
 func TestPoisonHoldsNothingUpAndEndsInTheDeadStream(t *testing.T) {

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/actors/supervise"
-	"github.com/evtlog/evtlog/actors/supervise/supervisetest"
+	"github.com/evtlog/evtlog/internal/supervise"
+	"github.com/evtlog/evtlog/internal/testing/supervisetest"
 )
 
 func TestStopOfAParkedMemberTakesNoTime(t *testing.T) {

@@ -8,8 +8,8 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/evtlog/evtlog/archive/replica/api"
-	pb "github.com/evtlog/evtlog/archive/replica/replicapb"
+	"github.com/evtlog/evtlog/internal/replica/api"
+	pb "github.com/evtlog/evtlog/internal/replica/replicapb"
 )
 
 // need is the credential that a call requires.

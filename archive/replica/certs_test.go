@@ -15,7 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/evtlog/evtlog/archive/replica/api"
+	"github.com/evtlog/evtlog/internal/replica/api"
 )
 
 // testCA signs certificates for tests and keeps all files in one directory.

@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog/archive"
-	"github.com/evtlog/evtlog/archive/archivetest"
-	"github.com/evtlog/evtlog/archive/replica/api"
 	"github.com/evtlog/evtlog/archive/replica/client"
+	"github.com/evtlog/evtlog/internal/replica/api"
+	"github.com/evtlog/evtlog/internal/testing/archivetest"
 )
 
 // startNode starts a node on a free port. The zero values of cfg are filled in.

@@ -7,10 +7,10 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
-	"github.com/evtlog/evtlog/archive/commit"
-	"github.com/evtlog/evtlog/archive/replica/api"
 	"github.com/evtlog/evtlog/archive/replica/client"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/commit"
+	"github.com/evtlog/evtlog/internal/replica/api"
 )
 
 // embedded is the archive for the node's own process. It uses the node for everything that the

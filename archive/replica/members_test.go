@@ -8,12 +8,12 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/archive/archivetest"
-	"github.com/evtlog/evtlog/archive/commit"
-	"github.com/evtlog/evtlog/archive/replica/api"
-	pb "github.com/evtlog/evtlog/archive/replica/replicapb"
 	"github.com/evtlog/evtlog/archive/volume"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/commit"
+	"github.com/evtlog/evtlog/internal/replica/api"
+	pb "github.com/evtlog/evtlog/internal/replica/replicapb"
+	"github.com/evtlog/evtlog/internal/testing/archivetest"
 )
 
 // Requests to join in the name of nodes that are not there change nothing: the

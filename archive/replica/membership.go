@@ -5,8 +5,8 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/evtlog/evtlog/archive/replica/api"
-	pb "github.com/evtlog/evtlog/archive/replica/replicapb"
+	"github.com/evtlog/evtlog/internal/replica/api"
+	pb "github.com/evtlog/evtlog/internal/replica/replicapb"
 )
 
 // decideBeginning says how an empty node begins. answers are those of its peers;

@@ -7,8 +7,8 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/evtlog/evtlog/archive/replica/api"
-	pb "github.com/evtlog/evtlog/archive/replica/replicapb"
+	"github.com/evtlog/evtlog/internal/replica/api"
+	pb "github.com/evtlog/evtlog/internal/replica/replicapb"
 )
 
 func TestDecideBeginning(t *testing.T) {

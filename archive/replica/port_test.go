@@ -16,8 +16,8 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog/archive"
-	"github.com/evtlog/evtlog/archive/replica/api"
 	"github.com/evtlog/evtlog/archive/replica/client"
+	"github.com/evtlog/evtlog/internal/replica/api"
 )
 
 // Connections that say nothing do not keep the other nodes out, however many.

@@ -11,8 +11,8 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/evtlog/evtlog/archive/replica/api"
-	pb "github.com/evtlog/evtlog/archive/replica/replicapb"
+	"github.com/evtlog/evtlog/internal/replica/api"
+	pb "github.com/evtlog/evtlog/internal/replica/replicapb"
 )
 
 // clusterID returns the id of the node's cluster, "" while it has none.

@@ -8,7 +8,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/evtlog/evtlog/archive/replica/api"
+	"github.com/evtlog/evtlog/internal/replica/api"
 )
 
 var (

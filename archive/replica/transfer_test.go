@@ -8,9 +8,9 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/evtlog/evtlog/archive/replica/api"
-	"github.com/evtlog/evtlog/internal/faultproxy"
 	"github.com/evtlog/evtlog/internal/freeport"
+	"github.com/evtlog/evtlog/internal/replica/api"
+	"github.com/evtlog/evtlog/internal/testing/faultproxy"
 )
 
 // proxiedCluster starts three nodes, each behind a proxy. The leader is the first.

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/archive/archivetest"
+	"github.com/evtlog/evtlog/internal/testing/archivetest"
 )
 
 // children are what the test binary does if it was started as a child.

@@ -14,8 +14,8 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
-	"github.com/evtlog/evtlog/archive/archivetest"
-	"github.com/evtlog/evtlog/archive/commit"
+	"github.com/evtlog/evtlog/internal/commit"
+	"github.com/evtlog/evtlog/internal/testing/archivetest"
 )
 
 // sound makes a file with many entries and returns its bytes.

@@ -11,7 +11,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/evtlog/evtlog/archive/archivetest"
+	"github.com/evtlog/evtlog/internal/testing/archivetest"
 )
 
 // Only Linux has the child that appends under a limit.

@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/evtlog/evtlog/archive/archivetest"
-	"github.com/evtlog/evtlog/archive/commit"
+	"github.com/evtlog/evtlog/internal/commit"
+	"github.com/evtlog/evtlog/internal/testing/archivetest"
 )
 
 // entry returns an entry with the records from..to behind record prev.

@@ -16,7 +16,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
-	"github.com/evtlog/evtlog/archive/archivetest"
+	"github.com/evtlog/evtlog/internal/testing/archivetest"
 )
 
 func TestConformance(t *testing.T) {

@@ -18,8 +18,8 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/evtlog/evtlog/internal/redistest"
 	"github.com/evtlog/evtlog/internal/server"
+	"github.com/evtlog/evtlog/internal/testing/redistest"
 )
 
 // compose is what the test needs of a compose file.

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/evtlog/evtlog/internal/redistest"
+	"github.com/evtlog/evtlog/internal/testing/redistest"
 )
 
 // command finds a command line of evtlog in a document: in a block or between backquotes.

@@ -10,8 +10,8 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
-	"github.com/evtlog/evtlog/archive/replica/api"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/replica/api"
 )
 
 // The exit codes. They are part of the interface.

@@ -9,10 +9,10 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/evtlog/evtlog/archive/archivetest"
 	"github.com/evtlog/evtlog/archive/volume"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/redistest"
+	"github.com/evtlog/evtlog/internal/testing/archivetest"
+	"github.com/evtlog/evtlog/internal/testing/redistest"
 )
 
 // Each code that "evtlog help exit-codes" lists occurs.

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/evtlog/evtlog/internal/redistest"
+	"github.com/evtlog/evtlog/internal/testing/redistest"
 )
 
 // fieldName finds what speaks of a field of a Go configuration.

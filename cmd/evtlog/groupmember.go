@@ -11,8 +11,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/keyspace"
-	"github.com/evtlog/evtlog/redislog"
 )
 
 func (a *app) groupRemoveMemberCommand() *cobra.Command {

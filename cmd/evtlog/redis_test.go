@@ -9,7 +9,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/evtlog/evtlog/internal/redistest"
+	"github.com/evtlog/evtlog/internal/testing/redistest"
 )
 
 func TestServeReadsANewPasswordOnHangup(t *testing.T) {

@@ -14,9 +14,9 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/internal/recordjson"
+	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/internal/timearg"
 	"github.com/evtlog/evtlog/keyspace"
-	"github.com/evtlog/evtlog/redislog"
 )
 
 func (a *app) replayCommand() *cobra.Command {

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/evtlog/evtlog/internal/redistest"
+	"github.com/evtlog/evtlog/internal/testing/redistest"
 )
 
 // serveFeed runs a server of cm/feed as a process, with further lines of configuration. It returns

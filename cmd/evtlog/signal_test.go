@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/evtlog/evtlog/internal/redistest"
+	"github.com/evtlog/evtlog/internal/testing/redistest"
 )
 
 // program starts the program as a process of its own, and kills it after a minute.

@@ -10,8 +10,8 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/keyspace"
-	"github.com/evtlog/evtlog/redislog"
 )
 
 func (a *app) streamCommand() *cobra.Command {

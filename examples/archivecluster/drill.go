@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/archive/replica/api"
 	"github.com/evtlog/evtlog/archive/replica/client"
 	"github.com/evtlog/evtlog/internal/devredis"
+	"github.com/evtlog/evtlog/internal/replica/api"
 )
 
 const (

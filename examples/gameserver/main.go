@@ -25,7 +25,7 @@ import (
 	"github.com/evtlog/evtlog/console"
 	"github.com/evtlog/evtlog/examples/gameserver/game"
 	"github.com/evtlog/evtlog/internal/devredis"
-	"github.com/evtlog/evtlog/redislog"
+	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/runtime"
 )
 

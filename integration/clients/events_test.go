@@ -16,8 +16,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/evtlog/evtlog/internal/browser"
-	"github.com/evtlog/evtlog/internal/redistest"
+	"github.com/evtlog/evtlog/internal/testing/browser"
+	"github.com/evtlog/evtlog/internal/testing/redistest"
 )
 
 // awkwardEvents are changed by a program that decodes and encodes them.

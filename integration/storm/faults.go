@@ -12,7 +12,7 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/evtlog/evtlog/internal/faultproxy"
+	"github.com/evtlog/evtlog/internal/testing/faultproxy"
 )
 
 // fault breaks a part of the system, and repairs it before it returns.

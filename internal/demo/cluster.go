@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog/archive"
-	"github.com/evtlog/evtlog/archive/replica/api"
 	"github.com/evtlog/evtlog/archive/replica/client"
+	"github.com/evtlog/evtlog/internal/replica/api"
 )
 
 // clusterID names the demonstration's archive.

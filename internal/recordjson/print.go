@@ -12,7 +12,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/feed"
+	"github.com/evtlog/evtlog/internal/feed"
 )
 
 // keyField is the name of the field that holds the record's key.

@@ -7,9 +7,9 @@ import (
 	"path/filepath"
 
 	"github.com/evtlog/evtlog/archive"
-	"github.com/evtlog/evtlog/archive/replica/api"
 	"github.com/evtlog/evtlog/archive/replica/client"
 	"github.com/evtlog/evtlog/archive/volume"
+	"github.com/evtlog/evtlog/internal/replica/api"
 )
 
 // open opens the archive, nil if none is configured.

@@ -12,9 +12,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/evtlog/evtlog/archive/replica/api"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/redistest"
+	"github.com/evtlog/evtlog/internal/replica/api"
+	"github.com/evtlog/evtlog/internal/testing/redistest"
 )
 
 // section returns the first code block under a heading of docs/deploy.md.

@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/redislog"
+	"github.com/evtlog/evtlog/internal/redislog"
 )
 
 // SetLogin makes new connections to Redis use the login of r. If r is wrong, or names other

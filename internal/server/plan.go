@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"github.com/evtlog/evtlog/httplog"
-	"github.com/evtlog/evtlog/redislog"
+	"github.com/evtlog/evtlog/internal/redislog"
 )
 
 // Check validates the configuration and describes in words what Start will do. It

@@ -7,7 +7,7 @@ import (
 	"math/rand/v2"
 	"time"
 
-	"github.com/evtlog/evtlog/actors/supervise"
+	"github.com/evtlog/evtlog/internal/supervise"
 )
 
 // maxPause limits the pause after failures, so that the component works again within five

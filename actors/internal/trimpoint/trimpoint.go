@@ -11,7 +11,7 @@ import (
 	"github.com/evtlog/evtlog/actors/internal/serverclock"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/paging"
-	"github.com/evtlog/evtlog/redislog"
+	"github.com/evtlog/evtlog/internal/redislog"
 )
 
 const (

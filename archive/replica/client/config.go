@@ -7,7 +7,7 @@ import (
 	"log/slog"
 	"time"
 
-	"github.com/evtlog/evtlog/archive/replica/api"
+	"github.com/evtlog/evtlog/internal/replica/api"
 )
 
 // Config configures a Client. Only Addresses is required.

@@ -7,7 +7,7 @@ import (
 	"connectrpc.com/connect"
 
 	"github.com/evtlog/evtlog/archive"
-	"github.com/evtlog/evtlog/archive/replica/api"
+	"github.com/evtlog/evtlog/internal/replica/api"
 )
 
 // outcome classifies the error of one attempt of a call.

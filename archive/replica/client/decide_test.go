@@ -10,7 +10,7 @@ import (
 	"connectrpc.com/connect"
 
 	"github.com/evtlog/evtlog/archive"
-	"github.com/evtlog/evtlog/archive/replica/api"
+	"github.com/evtlog/evtlog/internal/replica/api"
 )
 
 func TestJudge(t *testing.T) {

@@ -1,0 +1,349 @@
+// Package lossdetector reports records that have disappeared from a stream: a failover
+// or a restart of Redis lost them, or the stream was deleted.
+//
+// A Detector remembers records that were in the stream, and looks for them once a second. A
+// loss reaches from the nearest record below a missing one to the nearest above it. gap.go
+// decides, lossdetector.go asks Redis and the archive.
+//
+// A Detector cannot know everything. Records that other processes appended since its last
+// look may be lost without a trace. Without the archive, it also reports records that were
+// archived or trimmed since its last look.
+package lossdetector
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/archive"
+	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/paging"
+	"github.com/evtlog/evtlog/internal/redislog"
+	"github.com/evtlog/evtlog/internal/supervise"
+)
+
+// Stream is what it reads. *redislog.Log implements it.
+type Stream interface {
+	// Page and PageBefore return records with after < id <= to, oldest or newest first. Page
+	// also returns the published watermark, as PublishedWatermark does.
+	Page(ctx context.Context, after, to evtid.ID, n int) ([]evtlog.Record, evtid.ID, error)
+	PageBefore(ctx context.Context, after, to evtid.ID, n int) ([]evtlog.Record, error)
+	// PublishedWatermark returns the newest id that is known to be archived, Rewound what it was
+	// when Redis last lost archived records, Trimmed the newest id that may have been trimmed.
+	PublishedWatermark(ctx context.Context) (evtid.ID, error)
+	Rewound(ctx context.Context) (evtid.ID, error)
+	Trimmed(ctx context.Context) (evtid.ID, error)
+	// Info tells the newest record, and how many there ever were.
+	Info(ctx context.Context) (redislog.StreamInfo, error)
+	// Restarts returns a number that changes with each start and failover of the server.
+	Restarts() int64
+}
+
+const (
+	// every is the time between two looks.
+	every = time.Second
+	// maxCommitted bounds the memory for commits while looks fail.
+	maxCommitted = 200_000
+	// maxFound bounds how many losses a Detector remembers, so that it reports none twice.
+	maxFound = 100
+	// maxPage is how many records are read at once.
+	maxPage = 1000
+)
+
+// errPostponed ends a look that finds a loss above the archive's watermark. An archiver may have
+// read the records before, or an append in flight may get an id among them: both get one second.
+var errPostponed = errors.New("the report is left to the next look")
+
+// Spec returns the component that looks at all streams once a second. It is degraded
+// while Redis is away, so that also a process that only reads says so.
+func Spec(streams []*Detector) supervise.Spec {
+	return supervise.Spec{Name: "lossdetector", Run: func(ctx context.Context, ready func()) error {
+		for _, d := range streams {
+			_ = d.Look(ctx) // it learns the marks; the next look reports an error
+		}
+		ready()
+		for supervise.Wait(ctx, every) == nil {
+			var failed error
+			for _, d := range streams {
+				if err := d.Look(ctx); err != nil {
+					failed = err
+				}
+			}
+			if ctx.Err() == nil {
+				supervise.Report(ctx, failed)
+			}
+		}
+		return nil
+	}}
+}
+
+// Detector watches one stream. One goroutine calls Look; any may call Committed.
+type Detector struct {
+	name     evtlog.StreamName
+	stream   Stream
+	archive  archive.Archive
+	observer evtlog.Observer
+
+	// last is the newest record of the last look.
+	last evtid.ID
+	// restarts, and the number of records that there ever were, are those of the last look.
+	restarts, added int64
+	// postponed is true if the last look has found a loss, and left the report to the next one.
+	postponed bool
+	// found are the latest losses.
+	found []gap
+	// floor is the id up to which records were archived or trimmed at the last look, oldest the
+	// first record above it, and rewound the mark of the archiver then.
+	floor, oldest, rewound evtid.ID
+
+	commits sync.Mutex
+	// committed are both ends of the flushes since the last look.
+	committed []evtid.ID
+}
+
+// New returns the Detector of a stream. arch is nil in a process without the archive.
+func New(name evtlog.StreamName, stream Stream, arch archive.Archive, observer evtlog.Observer) *Detector {
+	return &Detector{
+		name: name, stream: stream, archive: arch, observer: observer,
+		restarts: max(stream.Restarts(), 1), // the first server counts as one
+	}
+}
+
+// Committed remembers one end of a flush until the next look. It does not block.
+func (d *Detector) Committed(id evtid.ID) {
+	d.commits.Lock()
+	defer d.commits.Unlock()
+	if len(d.committed) == maxCommitted {
+		d.committed = d.committed[:maxCommitted-1]
+	}
+	d.committed = append(d.committed, id)
+}
+
+// Look compares the stream with what was in it before, and emits an evtlog.Lost for the
+// records that are gone. After an error, the next look finds the same loss.
+func (d *Detector) Look(ctx context.Context) error {
+	if err := d.look(ctx); err != nil && !errors.Is(err, errPostponed) {
+		return fmt.Errorf("look for lost records in %s: %w", d.name, err)
+	}
+	return nil
+}
+
+func (d *Detector) look(ctx context.Context) error {
+	// It is read first, so that a record is either known to the next look or still committed.
+	info, err := d.stream.Info(ctx)
+	if err != nil {
+		return err
+	}
+	restarts := d.stream.Restarts()
+	known := d.known()
+	floor, oldest, rewound, err := d.marks(ctx)
+	if err != nil {
+		return err
+	}
+	lost := restarts != d.restarts || rewound != d.rewound || beganAgain(d.added, info.EntriesAdded, gap{d.last, info.Newest}, known)
+	if !lost {
+		if lost, err = d.missesAny(ctx, known); err != nil {
+			return err
+		}
+	}
+	if lost && len(known) > 0 {
+		if _, err := d.check(ctx, known, known[len(known)-1]); err != nil {
+			return err
+		}
+	}
+	if err := d.checkOldest(ctx, oldest); err != nil {
+		return err
+	}
+	d.floor, d.oldest, d.rewound, d.postponed = floor, oldest, rewound, false
+	d.last, d.restarts, d.added = info.Newest, restarts, info.EntriesAdded
+	d.commits.Lock()
+	defer d.commits.Unlock()
+	d.committed = slices.DeleteFunc(d.committed, func(id evtid.ID) bool { return !info.Newest.Less(id) })
+	return nil
+}
+
+// marks reads what the next look compares with.
+func (d *Detector) marks(ctx context.Context) (floor, oldest, rewound evtid.ID, err error) {
+	if floor, err = d.stream.PublishedWatermark(ctx); err == nil && floor.IsZero() {
+		floor, err = d.stream.Trimmed(ctx)
+	}
+	if err != nil {
+		return floor, oldest, rewound, err
+	}
+	page, _, err := d.stream.Page(ctx, floor, evtid.Max, 1)
+	if len(page) > 0 {
+		oldest = page[0].ID
+	}
+	if err == nil {
+		rewound, err = d.stream.Rewound(ctx)
+	}
+	return floor, oldest, rewound, err
+}
+
+// checkOldest reports what a foreign trim has removed. now is the first record above the floor.
+func (d *Detector) checkOldest(ctx context.Context, now evtid.ID) error {
+	if d.oldest.IsZero() || d.oldest == now {
+		return nil
+	}
+	lost, err := d.missesAny(ctx, []evtid.ID{d.oldest})
+	if err == nil && lost {
+		_, err = d.check(ctx, []evtid.ID{d.oldest}, evtid.Later(d.last, d.oldest))
+	}
+	return err
+}
+
+// known returns the records that have to be in the log, in order: the newest one of the last look,
+// and those that a writer has named since.
+func (d *Detector) known() []evtid.ID {
+	d.commits.Lock()
+	defer d.commits.Unlock()
+	known := slices.Clone(d.committed)
+	if !d.last.IsZero() {
+		known = append(known, d.last)
+	}
+	slices.SortFunc(known, evtid.ID.Compare)
+	return slices.Compact(known)
+}
+
+// missesAny reports whether records have disappeared without a trim. It is enough to look for the
+// oldest and newest, and for those up to the last look: they may have been lost before it.
+func (d *Detector) missesAny(ctx context.Context, known []evtid.ID) (bool, error) {
+	for i, id := range known {
+		if i > 0 && d.last.Less(id) && i < len(known)-1 {
+			continue
+		}
+		at, err := newestUpTo(ctx, d.stream, id)
+		if err != nil {
+			return false, err
+		}
+		if at == id {
+			continue
+		}
+		trimmed, err := d.stream.Trimmed(ctx)
+		if err != nil {
+			return false, err
+		}
+		rewound, err := d.stream.Rewound(ctx)
+		if err != nil || !wasTrimmed(id, trimmed, rewound) {
+			return true, err
+		}
+		if d.archive == nil {
+			continue
+		}
+		if lost, err := d.check(ctx, known[i:i+1], known[len(known)-1]); err != nil || lost {
+			return true, err
+		}
+	}
+	return false, nil
+}
+
+// check reports those of some records that are lost. They were in the stream, and they ascend.
+// newest is the newest record that was there.
+func (d *Detector) check(ctx context.Context, ids []evtid.ID, newest evtid.ID) (lost bool, err error) {
+	near, err := d.read(ctx, ids)
+	if err != nil {
+		return false, err
+	}
+	for _, id := range slices.Backward(ids) {
+		if slices.ContainsFunc(d.found, func(g gap) bool { return g.has(id) }) {
+			lost = true
+			continue
+		}
+		if g, gone := near.gapAround(id, newest, d.found); gone {
+			if d.archive != nil && near.watermark.Less(g.to) && !d.postponed {
+				d.postponed = true
+				return true, errPostponed
+			}
+			lost = true
+			d.report(g)
+		}
+	}
+	return lost, nil
+}
+
+func (d *Detector) report(g gap) {
+	if d.found = append(d.found, g); len(d.found) > maxFound {
+		d.found = slices.Delete(d.found, 0, 1)
+	}
+	d.observer.Emit(evtlog.Lost{
+		Stream: d.name, After: g.after, To: g.to, Uncertain: d.archive == nil,
+		Reason: "redis does not have these records any more, and they are not known to be archived: a failover or restart lost them, or another program removed them",
+	})
+}
+
+// read returns what the log has from the first of some records to the last, and the nearest
+// records on both sides. It asks the stream first: what is trimmed after that is in the archive
+// by then.
+func (d *Detector) read(ctx context.Context, ids []evtid.ID) (near neighbourhood, err error) {
+	if d.archive != nil { // while it is away, nothing can be decided, and the range grows
+		if _, err := d.archive.Watermark(ctx, d.name); err != nil {
+			return near, err
+		}
+	}
+	from, to := ids[0], ids[len(ids)-1]
+	before, err := newestUpTo(ctx, d.stream, from)
+	if err != nil {
+		return near, err
+	}
+	near.ids = append(near.ids, before)
+	size := min(len(ids)+1, maxPage)
+	for after, more := from, true; more; {
+		page, _, err := d.stream.Page(ctx, after, evtid.Max, size)
+		if err != nil {
+			return near, err
+		}
+		for _, r := range page {
+			near.ids, after = append(near.ids, r.ID), r.ID
+		}
+		more = paging.Full(page, size) && !to.Less(after)
+	}
+	if d.archive != nil {
+		err = d.addArchived(ctx, from, to, &near)
+	} else { // a later trim explains nothing: it may have passed over the hole
+		near.trimmed = d.floor
+	}
+	slices.SortFunc(near.ids, evtid.ID.Compare)
+	return near, err
+}
+
+// addArchived adds the records of the archive. The watermark does not tell whether a record is
+// archived: newer ones may have been archived since it was lost.
+func (d *Detector) addArchived(ctx context.Context, from, to evtid.ID, near *neighbourhood) error {
+	watermark, err := d.archive.Watermark(ctx, d.name)
+	if err != nil || watermark.IsZero() {
+		return err
+	}
+	near.watermark = watermark
+	for r, err := range d.archive.Read(ctx, d.name, archive.Range{To: evtid.Earlier(from, watermark), AtLeast: watermark, Reverse: true}) {
+		if err != nil {
+			return err
+		}
+		near.ids = append(near.ids, r.ID)
+		break
+	}
+	if !from.Less(watermark) {
+		return nil
+	}
+	for r, err := range d.archive.Read(ctx, d.name, archive.Range{After: from, To: watermark, AtLeast: watermark}) {
+		if err != nil {
+			return err
+		}
+		if near.ids = append(near.ids, r.ID); to.Less(r.ID) {
+			break
+		}
+	}
+	return nil
+}
+
+// newestUpTo returns the newest record of the stream at or below an id.
+func newestUpTo(ctx context.Context, stream Stream, to evtid.ID) (evtid.ID, error) {
+	page, err := stream.PageBefore(ctx, evtid.ID{}, to, 1)
+	if err != nil || len(page) == 0 {
+		return evtid.ID{}, err
+	}
+	return page[0].ID, nil
+}

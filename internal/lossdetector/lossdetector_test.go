@@ -1,0 +1,557 @@
+package lossdetector_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/lossdetector"
+	"github.com/evtlog/evtlog/internal/redislog"
+	"github.com/evtlog/evtlog/internal/testing/archivetest"
+	"github.com/evtlog/evtlog/internal/testing/redistest"
+)
+
+const feed evtlog.StreamName = "cm/feed"
+
+// world is a stream with records 0..9, its archive, and what was reported.
+type world struct {
+	t        *testing.T
+	server   *redistest.Server
+	arch     *archivetest.Memory
+	log      *redislog.Log
+	detector *lossdetector.Detector
+	lost     []evtlog.Lost
+	records  []evtlog.Record
+	trimmed  evtid.ID
+	// failovers is how often failover was called.
+	failovers int64
+}
+
+// trimmed adds the mark of a trim.
+type trimmed struct {
+	*redislog.Log
+	w *world
+}
+
+func (s trimmed) Trimmed(context.Context) (evtid.ID, error) { return s.w.trimmed, nil }
+
+func newWorld(t *testing.T) *world {
+	w := &world{t: t, server: redistest.Start(t), arch: archivetest.NewMemory()}
+	client, err := redislog.Open(t.Context(), redislog.Config{URL: w.server.URL()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = client.Close() })
+	w.log = client.Log(feed)
+	w.detector = lossdetector.New(feed, trimmed{w.log, w}, w.arch, w.observe)
+	var minter evtid.Minter
+	for range 50 {
+		id, err := minter.Mint(time.Now().UnixMilli(), 1)
+		if err != nil {
+			t.Fatal(err)
+		}
+		w.records = append(w.records, evtlog.Record{ID: id, Fields: []evtlog.Field{evtlog.F("k", "v")}})
+	}
+	w.write(0, 10)
+	w.look()
+	return w
+}
+
+func (w *world) observe(e evtlog.Event) { w.lost = append(w.lost, e.(evtlog.Lost)) }
+
+func (w *world) write(from, to int) {
+	for _, r := range w.records[from:to] {
+		w.server.Do("XADD", feed.Key(), r.ID.Entry(), "id", r.ID.String(), "k", "v")
+	}
+}
+
+// Restarts counts the calls of failover.
+func (s trimmed) Restarts() int64 { return s.Log.Restarts() + s.w.failovers }
+
+// failover closes the connections, and later ones count as those to another server.
+func (w *world) failover() {
+	w.failovers++
+	w.server.Do("CLIENT", "KILL", "TYPE", "normal")
+}
+
+func (w *world) archived(from, to int) {
+	prev, err := w.arch.Watermark(w.t.Context(), feed)
+	if err == nil {
+		_, err = w.arch.Append(w.t.Context(), feed, prev, w.records[from:to])
+	}
+	if err != nil {
+		w.t.Fatal(err)
+	}
+}
+
+// publish publishes a record as the watermark, from another one.
+func (w *world) publish(prev, to int) {
+	w.t.Helper()
+	if ok, err := w.log.Publish(w.t.Context(), redislog.Run{}, w.idOr0(prev), w.records[to].ID); err != nil || !ok {
+		w.t.Fatal(ok, err)
+	}
+}
+
+// look looks twice: the first look may postpone its report.
+func (w *world) look() {
+	w.t.Helper()
+	for range 2 {
+		if err := w.detector.Look(w.t.Context()); err != nil {
+			w.t.Fatal(err)
+		}
+	}
+}
+
+func (w *world) idOr0(n int) evtid.ID {
+	if n < 0 {
+		return evtid.ID{}
+	}
+	return w.records[n].ID
+}
+
+func (w *world) upTo(n int) evtid.ID {
+	if n < 0 {
+		return w.records[-n].ID.Prev()
+	}
+	return w.records[n].ID
+}
+
+func TestLook(t *testing.T) {
+	for _, tt := range []struct {
+		name   string
+		happen func(w *world)
+		// after and to are record numbers of the one loss; none if to is 0. A negative one is
+		// what is just below that record.
+		after, to int
+	}{
+		{name: "nothing", happen: func(*world) {}},
+		{name: "appends", happen: func(w *world) { w.write(10, 12) }},
+		{name: "a trim", happen: func(w *world) {
+			w.archived(0, 8)
+			w.server.Do("XTRIM", feed.Key(), "MAXLEN", "2")
+			w.trimmed = w.records[7].ID
+		}},
+		{name: "a trim past all that was known", happen: func(w *world) {
+			w.write(10, 20)
+			w.archived(0, 15)
+			w.server.Do("XTRIM", feed.Key(), "MAXLEN", "5")
+			w.trimmed = w.records[14].ID
+		}},
+		{name: "the tail is gone", after: 4, to: 9, happen: func(w *world) { w.server.Do("DEL", feed.Key()); w.write(0, 5) }},
+		{name: "the tail is gone, and others append", after: 4, to: -11, happen: func(w *world) {
+			w.server.Do("DEL", feed.Key())
+			w.write(0, 5)
+			w.write(11, 13)
+		}},
+		{name: "deleted, part of it was archived", after: 6, to: 9, happen: func(w *world) { w.archived(0, 7); w.server.Do("FLUSHALL") }},
+		{name: "deleted, all of it was archived", happen: func(w *world) { w.archived(0, 10); w.server.Do("FLUSHALL"); w.write(10, 12) }},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			w := newWorld(t)
+			tt.happen(w)
+			for range 3 {
+				w.look()
+			}
+			switch {
+			case tt.to == 0 && len(w.lost) > 0:
+				t.Errorf("reported %+v", w.lost)
+			case tt.to == 0:
+			case len(w.lost) != 1 || w.lost[0].After != w.records[tt.after].ID || w.lost[0].To != w.upTo(tt.to):
+				t.Errorf("reported %+v; want one loss, (%s, %s]", w.lost, w.records[tt.after].ID, w.upTo(tt.to))
+			}
+		})
+	}
+}
+
+// A writer knows records that no look has seen.
+func TestTheWriterKnowsMore(t *testing.T) {
+	w := newWorld(t)
+	w.write(10, 15)
+	w.server.Do("DEL", feed.Key())
+	w.write(0, 12)
+	w.detector.Committed(w.records[14].ID)
+	w.look()
+	if len(w.lost) != 1 || w.lost[0].After != w.records[11].ID || w.lost[0].To != w.records[14].ID {
+		t.Errorf("reported %+v", w.lost)
+	}
+}
+
+// Newer records were archived before the look: the archive has a gap, and says so.
+func TestALossBelowTheWatermark(t *testing.T) {
+	w := newWorld(t)
+	w.archived(0, 9)
+	w.server.Do("DEL", feed.Key())
+	w.write(10, 15)
+	w.archived(10, 14)
+	w.look()
+	if len(w.lost) != 1 || w.lost[0].After != w.records[8].ID || w.lost[0].To != w.records[10].ID.Prev() {
+		t.Errorf("reported %+v", w.lost)
+	}
+}
+
+// The stream is deleted and written again between two looks, and the archive has newer records.
+func TestALossBetweenLooks(t *testing.T) {
+	w := newWorld(t)
+	w.archived(0, 10)
+	for _, r := range w.records[10:15] {
+		w.detector.Committed(r.ID)
+	}
+	w.server.Do("DEL", feed.Key())
+	w.write(15, 20)
+	w.detector.Committed(w.records[19].ID)
+	w.archived(15, 18)
+	w.server.Do("XTRIM", feed.Key(), "MAXLEN", "2")
+	w.trimmed = w.records[17].ID
+	for range 3 {
+		w.look()
+	}
+	if len(w.lost) != 1 || w.lost[0].After != w.records[9].ID || w.lost[0].To != w.records[15].ID.Prev() {
+		t.Errorf("reported %+v", w.lost)
+	}
+}
+
+// The stream is deleted while another process appends: its next record has an older id than
+// the one that was lost.
+func TestALossBehindAnOlderID(t *testing.T) {
+	w := newWorld(t)
+	w.write(11, 12)
+	w.detector.Committed(w.records[11].ID)
+	w.server.Do("DEL", feed.Key())
+	w.archived(0, 10)
+	w.write(10, 11)
+	w.write(12, 14)
+	w.detector.Committed(w.records[13].ID)
+	w.look()
+	if len(w.lost) != 1 || w.lost[0].After != w.records[10].ID || w.lost[0].To != w.records[12].ID.Prev() {
+		t.Errorf("reported %+v; want record 11", w.lost)
+	}
+}
+
+// After a failover, newer records were appended before the next look. The oldest commits since
+// the last one are there.
+func TestALossBetweenCommits(t *testing.T) {
+	w := newWorld(t)
+	for _, r := range w.records[10:14] {
+		w.detector.Committed(r.ID)
+	}
+	w.failover()
+	w.write(10, 12) // 12 and 13 are lost
+	w.write(15, 18)
+	w.detector.Committed(w.records[16].ID)
+	for range 3 {
+		_ = w.detector.Look(t.Context()) // the first finds its connection closed
+	}
+	if len(w.lost) != 1 || w.lost[0].After != w.records[11].ID || w.lost[0].To != w.records[15].ID.Prev() {
+		t.Errorf("reported %+v; want records 12 to 14", w.lost)
+	}
+}
+
+// One flush is lost, and many newer ones were archived and trimmed before the look.
+func TestALossAmongArchivedRecords(t *testing.T) {
+	w := newWorld(t)
+	w.write(10, 31)
+	w.archived(0, 31)
+	w.look()
+	w.server.Do("DEL", feed.Key()) // with record 31
+	w.write(32, 50)
+	for _, r := range w.records[31:50] {
+		w.detector.Committed(r.ID)
+	}
+	w.archived(32, 49)
+	w.server.Do("XTRIM", feed.Key(), "MAXLEN", "1")
+	w.look()
+	if len(w.lost) != 1 || w.lost[0].After != w.records[30].ID || w.lost[0].To != w.records[32].ID.Prev() {
+		t.Errorf("reported %+v; want record 31", w.lost)
+	}
+}
+
+// An append is under way while the newest records are lost. It gets an id among theirs.
+func TestAnAppendDuringALoss(t *testing.T) {
+	w := newWorld(t)
+	w.server.Do("DEL", feed.Key())
+	w.write(0, 5)
+	if err := w.detector.Look(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	w.write(7, 8)
+	w.look()
+	if len(w.lost) != 1 || w.lost[0].After != w.records[7].ID || w.lost[0].To != w.records[9].ID {
+		t.Errorf("reported %+v; want records 8 and 9", w.lost)
+	}
+}
+
+// Redis fails over before the first look.
+func TestALossBeforeTheFirstLook(t *testing.T) {
+	w := newWorld(t)
+	d := lossdetector.New(feed, trimmed{w.log, w}, nil, w.observe)
+	d.Committed(w.records[11].ID)
+	w.failover()
+	w.write(12, 14)
+	d.Committed(w.records[13].ID)
+	for range 2 {
+		_ = d.Look(t.Context()) // the first finds its connection closed
+	}
+	if len(w.lost) != 1 || w.lost[0].After != w.records[9].ID || w.lost[0].To != w.records[12].ID.Prev() {
+		t.Errorf("reported %+v; want records 10 and 11", w.lost)
+	}
+}
+
+// Redis loses records twice before the next look.
+func TestTwoLossesBetweenLooks(t *testing.T) {
+	w := newWorld(t)
+	w.failover()
+	w.write(12, 14) // 10 and 11 are lost, and then 14 and 15
+	w.write(16, 18)
+	for _, r := range w.records[10:18] {
+		w.detector.Committed(r.ID)
+	}
+	for range 3 {
+		_ = w.detector.Look(t.Context()) // the first finds its connection closed
+	}
+	var found []string
+	for _, l := range w.lost {
+		found = append(found, fmt.Sprint(l.After, l.To))
+	}
+	want := []string{fmt.Sprint(w.records[13].ID, w.records[16].ID.Prev()), fmt.Sprint(w.records[9].ID, w.records[12].ID.Prev())}
+	if !slices.Equal(found, want) {
+		t.Errorf("reported %v, want %v", found, want)
+	}
+}
+
+// The writer names its last record only after the first look that follows a failover.
+func TestALossThatIsNamedLate(t *testing.T) {
+	w := newWorld(t)
+	w.failover()
+	w.write(11, 14)
+	for range 2 {
+		_ = w.detector.Look(t.Context()) // the first finds its connection closed
+	}
+	w.detector.Committed(w.records[10].ID)
+	w.look()
+	if len(w.lost) != 1 || w.lost[0].After != w.records[9].ID || w.lost[0].To != w.records[11].ID.Prev() {
+		t.Errorf("reported %+v; want record 10", w.lost)
+	}
+}
+
+// The first look after a failover comes late: newer records were archived and trimmed.
+func TestALossBeforeATrim(t *testing.T) {
+	w := newWorld(t)
+	w.archived(0, 10)
+	for _, r := range w.records[10:18] {
+		w.detector.Committed(r.ID)
+	}
+	w.failover()
+	w.write(13, 18) // 10 to 12 are lost
+	w.archived(13, 17)
+	w.server.Do("XTRIM", feed.Key(), "MAXLEN", "2")
+	w.trimmed = w.records[15].ID
+	for range 3 {
+		_ = w.detector.Look(t.Context()) // the first finds its connection closed
+	}
+	if len(w.lost) != 1 || w.lost[0].After != w.records[9].ID || w.lost[0].To != w.records[13].ID.Prev() {
+		t.Errorf("reported %+v; want records 10 to 12", w.lost)
+	}
+}
+
+// Redis comes back without its newest records, and the archiver archives newer ones at once. A
+// process without the archive reports all above the watermark of its last look.
+func TestTheArchiverGoesOn(t *testing.T) {
+	for _, tt := range []struct {
+		name string
+		// back are the records that come back, from 0 on.
+		lost string
+		back int
+		// early looks also before the archiver is back, which then trims.
+		early bool
+	}{
+		{name: "the stream was deleted", lost: "DEL " + feed.Key()},
+		{name: "redis lost everything", lost: "FLUSHALL"},
+		{name: "the stream was deleted, and the writer looks first", lost: "DEL " + feed.Key(), early: true},
+		{name: "redis is as it was", lost: "FLUSHALL", back: 4},
+		{name: "redis is as it was, and the writer is back first", lost: "FLUSHALL", back: 4, early: true},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			w := newWorld(t)
+			d := lossdetector.New(feed, w.log, nil, w.observe)
+			look := func() {
+				t.Helper()
+				if err := d.Look(t.Context()); err != nil {
+					t.Fatal(err)
+				}
+			}
+			w.publish(-1, 2)
+			look()
+			w.publish(2, 6)
+			w.server.Do(strings.Fields(tt.lost)...)
+			if tt.back > 0 {
+				w.write(0, tt.back)
+				w.publish(-1, 2)
+			}
+			if tt.early {
+				d.Committed(w.records[9].ID)
+				look()
+			}
+			w.write(10, 12)
+			if _, err := w.log.Compare(t.Context(), w.records[6].ID); err != nil {
+				t.Fatal(err)
+			}
+			w.publish(6, 11)
+			if tt.early {
+				if _, err := w.log.TrimThrough(t.Context(), w.records[10].ID, w.records[11].ID); err != nil {
+					t.Fatal(err)
+				}
+			}
+			for _, r := range w.records[3:10] {
+				d.Committed(r.ID)
+			}
+			look()
+			look()
+			if len(w.lost) == 0 || w.lost[0].After != w.records[max(2, tt.back-1)].ID || w.lost[0].To.Less(w.records[9].ID) || !w.lost[0].To.Less(w.records[10].ID) {
+				t.Errorf("reported %+v; want a loss up to record 9", w.lost)
+			}
+		})
+	}
+}
+
+// All that the last look saw is archived, and newer records are lost.
+func TestTheNewestWereNotArchived(t *testing.T) {
+	for _, lose := range []string{"FLUSHALL", "DEL " + feed.Key()} {
+		w := newWorld(t)
+		w.detector = lossdetector.New(feed, w.log, nil, w.observe)
+		w.publish(-1, 2)
+		w.look()
+		w.publish(2, 9)
+		w.write(10, 12)
+		w.detector.Committed(w.records[11].ID)
+		w.server.Do(strings.Fields(lose)...)
+		w.write(12, 14)
+		w.detector.Committed(w.records[13].ID)
+		w.look()
+		if lose == "FLUSHALL" { // redis may lose more before the archiver archives again
+			if _, err := w.log.Compare(t.Context(), w.records[9].ID); err != nil {
+				t.Fatal(err)
+			}
+		} else {
+			w.publish(9, 13)
+		}
+		w.look()
+		if len(w.lost) != 1 || w.lost[0].After != w.records[2].ID || w.lost[0].To != w.records[12].ID.Prev() {
+			t.Errorf("%s: reported %+v; want records 3 to 11", lose, w.lost)
+		}
+	}
+}
+
+// Redis loses everything twice, and the second time it had fewer records than have come since.
+func TestYoungStreamIsLost(t *testing.T) {
+	w := newWorld(t)
+	w.archived(0, 10)
+	w.write(10, 12)
+	w.detector.Committed(w.records[11].ID)
+	w.server.Do("FLUSHALL")
+	w.write(12, 30)
+	w.detector.Committed(w.records[29].ID)
+	w.look()
+	if len(w.lost) != 1 || w.lost[0].After != w.records[9].ID || w.lost[0].To != w.records[12].ID.Prev() {
+		t.Errorf("reported %+v; want records 10 and 11", w.lost)
+	}
+}
+
+// A look that fails forgets nothing, although the writer has appended more by the next.
+func TestAFailedLook(t *testing.T) {
+	w := newWorld(t)
+	w.write(10, 15)
+	w.server.Do("DEL", feed.Key())
+	w.failover()
+	w.write(0, 12)
+	w.detector.Committed(w.records[14].ID)
+	if err := w.detector.Look(t.Context()); err == nil {
+		t.Error("a look on a closed connection found out something")
+	}
+	w.write(16, 18)
+	w.detector.Committed(w.records[17].ID)
+	w.look()
+	if len(w.lost) != 1 || w.lost[0].After != w.records[11].ID || w.lost[0].To != w.records[16].ID.Prev() {
+		t.Errorf("reported %+v", w.lost)
+	}
+}
+
+// Nothing is reported before the archive has answered.
+func TestTheArchiveIsAway(t *testing.T) {
+	w := newWorld(t)
+	w.archived(0, 10)
+	w.server.Do("FLUSHALL")
+	away := errors.New("away")
+	w.arch.SetHook(func(context.Context, archivetest.Step) error { return away })
+	w.write(10, 11)
+	if err := w.detector.Look(t.Context()); !errors.Is(err, away) {
+		t.Errorf("look without the archive: %v", err)
+	}
+	w.arch.SetHook(nil)
+	w.look()
+	if len(w.lost) != 0 {
+		t.Errorf("reported %+v", w.lost)
+	}
+}
+
+// Newer records are archived and trimmed before a process without the archive looks.
+func TestATrimPassesOverALoss(t *testing.T) {
+	w := newWorld(t)
+	w.detector = lossdetector.New(feed, w.log, nil, w.observe)
+	w.publish(-1, 2)
+	w.look()
+	w.server.Do("DEL", feed.Key())
+	w.write(10, 30)
+	w.publish(2, 29)
+	if _, err := w.log.TrimThrough(t.Context(), w.records[20].ID, w.records[29].ID); err != nil {
+		t.Fatal(err)
+	}
+	w.look()
+	if len(w.lost) != 1 || w.lost[0].After != w.records[2].ID || w.lost[0].To.Less(w.records[9].ID) {
+		t.Errorf("reported %+v; want at least records 3 to 9", w.lost)
+	}
+}
+
+// The archiver has read records, Redis loses them, and the archive stores them after the look.
+func TestRecordsInFlightToTheArchiveAreNotLost(t *testing.T) {
+	w := newWorld(t)
+	w.server.Do("DEL", feed.Key())
+	w.write(10, 12)
+	if err := w.detector.Look(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	w.archived(0, 10)
+	if w.look(); len(w.lost) > 0 {
+		t.Errorf("reported %+v", w.lost)
+	}
+}
+
+// Without an archive, the retention passes over a hole before the next look.
+func TestRetentionDoesNotHideALoss(t *testing.T) {
+	for _, lose := range [][]string{{"XTRIM", feed.Key(), "MAXLEN", "1"}, {"FLUSHALL"}} {
+		w := newWorld(t)
+		trim := func(through int) {
+			if _, err := w.log.TrimThrough(t.Context(), w.records[through].ID, evtid.ID{}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		w.detector = lossdetector.New(feed, w.log, nil, w.observe)
+		trim(2)
+		w.look()
+		w.server.Do(lose...)
+		w.write(10, 30)
+		for _, r := range w.records[10:30] {
+			w.detector.Committed(r.ID)
+		}
+		trim(20)
+		w.look()
+		if len(w.lost) != 1 || w.lost[0].After != w.records[2].ID || w.lost[0].To.Less(w.records[9].ID) || !w.lost[0].Uncertain {
+			t.Errorf("%s: reported %+v; want that records 3 to 9 may be lost", lose[0], w.lost)
+		}
+	}
+}

@@ -1,0 +1,183 @@
+package redislog
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/gomodule/redigo/redis"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/evtid"
+)
+
+// A consumer group reads the live stream until a trim overtakes it: then some of the
+// records that it has not read are in the archive only. From then on the group reads a
+// stream of its own, its late stream, whose entries have the ids of the records.
+//
+//   - The trim (trim.lua) sets the position of the group in the live stream above every id,
+//     so that the group reads nothing from there. Pending entries move to the late stream,
+//     with owner, idle time and delivery count.
+//   - A process that has the archive fills the late stream (fill.lua and Fill), a bit ahead of the
+//     group.
+//   - Once the group has read all trimmed records, it returns to the live stream.
+//
+// Members read both streams with one command, and need not know from which one an entry
+// comes. Three rules hold at all times:
+//
+//   - An entry is pending in the live stream or in the late one, never in both, and only
+//     moves from the first to the second.
+//   - The ids of the late stream only go up. The group has read every record up to the newest
+//     id that the late stream ever had, except those that are in the late stream.
+//   - If a group is not late, it has read all of its late stream.
+//
+// internal/testing/explore tries every order of these steps.
+
+// LateGroup is a group whose next records have left the live stream.
+type LateGroup struct {
+	Group string
+	// Read is the newest record that the group has read, Filled the newest one of its late
+	// stream. The records above Filled, up to Trimmed, have to come from the archive.
+	Read, Filled, Trimmed evtid.ID
+	// newest is Filled as the server writes it. It may be the position of a foreign entry.
+	newest string
+}
+
+// LateGroups lists the groups that are late. It leaves out a group whose late stream was deleted
+// or replaced: its next member creates that again.
+func (l *Log) LateGroups(ctx context.Context) (late []LateGroup, err error) {
+	err = l.with(ctx, "late groups", func(s *session) error {
+		reply, err := s.do(command{"XINFO", "GROUPS", l.stream.Key()})
+		if err != nil {
+			return err
+		}
+		groups, err := groupsOf(reply)
+		if err != nil {
+			return err
+		}
+		late = nil
+		cmds := []command{{"XREVRANGE", l.stream.Trimmed(), "+", "-", "COUNT", 1}}
+		for _, g := range groups {
+			if g.Late {
+				late = append(late, LateGroup{Group: g.Name})
+				cmds = append(cmds, command{"XINFO", "GROUPS", l.stream.Late(g.Name)}, command{"XINFO", "STREAM", l.stream.Late(g.Name)})
+			}
+		}
+		if len(late) == 0 {
+			return nil
+		}
+		replies, err := s.pipeline(cmds...)
+		if err != nil {
+			return err
+		}
+		trimmed, _, _, err := firstID(replies[0])
+		for i := range late {
+			late[i].Trimmed = trimmed
+			err = errors.Join(err, late[i].read(replies[2*i+1], replies[2*i+2]))
+		}
+		late = slices.DeleteFunc(late, func(g LateGroup) bool { return g.newest == "" })
+		return cmp.Or(s.refusal(replies[0]), err)
+	})
+	if isNoKey(err) {
+		return nil, nil
+	}
+	return late, err
+}
+
+// read sets the fields from the server's answers about the late stream and its group. It sets
+// nothing if one of them is missing.
+func (g *LateGroup) read(groups, stream any) error {
+	list, err := groupsOf(groups)
+	if _, rejected := stream.(error); rejected || err != nil || len(list) == 0 {
+		return err
+	}
+	g.Read = list[0].LastDelivered
+	g.Filled, err = topOf(stream)
+	g.newest, _ = redis.String(flatMap(stream)["last-generated-id"], nil)
+	g.newest = cmp.Or(g.newest, "0-0") // the embedded stand-in says nothing of an empty stream
+	return err
+}
+
+// fillStep is how many records one transaction adds: it keeps the server for a millisecond.
+const fillStep = 1000
+
+// Fill adds the records that follow the newest one of the late stream, oldest first. done is
+// false if nothing changed, because another process was faster.
+func (l *Log) Fill(ctx context.Context, g LateGroup, records []evtlog.Record) (done bool, err error) {
+	// This is no part of the transaction, because the server rejects that at its memory limit.
+	if err := l.ask(ctx, "prune "+g.Group, eval(pruneScript, l.memberKeys(g.Group), g.Group), nil); err != nil {
+		return false, err
+	}
+	for part := range slices.Chunk(records, fillStep) {
+		added, err := l.fill(ctx, g, part)
+		if err != nil || !added {
+			return done, err
+		}
+		done, g.newest = true, part[len(part)-1].ID.Entry()
+	}
+	return done, nil
+}
+
+// fill adds records in one transaction, because commands of their own cost the server a third
+// less than a script that adds them. The transaction begins with the script that checks the
+// group. If the check fails, the script moves the late stream away until the last command, so
+// the others add nothing.
+func (l *Log) fill(ctx context.Context, g LateGroup, records []evtlog.Record) (done bool, err error) {
+	late, aside := l.stream.Late(g.Group), l.stream.Late("")
+	err = l.with(ctx, "fill "+g.Group, func(s *session) error {
+		w := s.wire
+		w.encode("MULTI")
+		w.encode("EVAL", fillScript, "4", l.stream.Key(), late, l.stream.Trimmed(), aside, g.Group, g.newest)
+		head := appendBulk(appendBulk(appendBulk(nil, "XADD"), late), "NOMKSTREAM")
+		for _, rec := range records {
+			w.encodeRecord(3, head, rec.ID, rec.Fields)
+		}
+		w.encode("RENAME", aside, late)
+		w.encode("EXEC")
+		if err := w.flush(s.op, 0); err != nil {
+			return err
+		}
+		done, err = w.filled(s.op, len(records))
+		return err
+	})
+	return done, err
+}
+
+// filled reads the answers to the transaction of fill with n records. If the server refuses a
+// command before EXEC, it runs none.
+func (w *wire) filled(op string, n int) (done bool, err error) {
+	for range n + 3 { // up to EXEC
+		if _, refused := w.answer(op); err == nil {
+			err = refused
+		}
+	}
+	if _, refused := w.array(op); err != nil || refused != nil {
+		return false, cmp.Or(err, refused)
+	}
+	for i := range n + 2 { // the answers behind EXEC; RENAME fails if nothing was moved
+		size, readErr := w.in.whole()
+		if readErr != nil {
+			return false, w.fail(op, readErr)
+		}
+		answer := string(w.in.buffered()[:size])
+		w.in.r += size
+		if answer[0] == '-' && i <= n && err == nil {
+			err = serverError(op, w.addr, answer[1:size-2])
+		}
+		done = done || i == 0 && answer == ":1\r\n"
+	}
+	return done, err
+}
+
+// Return lets a group return to the live stream that has read all of its late one. The archive
+// has no more records up to through. done is false if nothing changed: it is too early, or
+// another process was faster.
+func (l *Log) Return(ctx context.Context, g LateGroup, through evtid.ID) (done bool, err error) {
+	cmd := eval(fillScript, l.groupKeys(g.Group), g.Group, g.newest, positionOf(through))
+	err = l.ask(ctx, "return "+g.Group, cmd, func(reply any) error {
+		done = intOr(reply, 0) == 1
+		return nil
+	})
+	return done, err
+}

@@ -1,0 +1,236 @@
+package redislog
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/testing/redistest"
+)
+
+// trim removes everything through a record of a stream without an archive.
+func trim(t *testing.T, l *Log, through int) TrimResult {
+	t.Helper()
+	res, err := l.TrimThrough(t.Context(), at(through), evtid.ID{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return res
+}
+
+// lateGroup returns the one group that is late.
+func lateGroup(t *testing.T, l *Log) LateGroup {
+	t.Helper()
+	late, err := l.LateGroups(t.Context())
+	if err != nil || len(late) != 1 {
+		t.Fatalf("late groups: %+v, %v", late, err)
+	}
+	return late[0]
+}
+
+// A group that a trim overtakes keeps what is pending, with its owner, is given the
+// rest from its late stream, in order, and then returns to the live one.
+func TestLateGroup(t *testing.T) {
+	_, l := realLog(t)
+	fill(t, l, 1, 9)
+	createGroup(t, l, "g", Head())
+	slow, quick := readerOf(t, l, "g", "slow"), readerOf(t, l, "g", "quick")
+	if _, err := slow.ReadNew(2, 0); err != nil {
+		t.Fatal(err)
+	}
+	old, _, err := l.Page(t.Context(), evtid.ID{}, at(6), 10)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if res := trim(t, l, 6); res.Removed != 6 || res.Through != at(6) {
+		t.Fatalf("%+v", res)
+	}
+	if entries, err := quick.ReadNew(10, 0); err != nil || len(entries) != 0 {
+		t.Fatalf("a late group was given %v, %v", entries, err)
+	}
+	late := lateGroup(t, l)
+	if late != (LateGroup{Group: "g", Read: at(2), Filled: at(2), Trimmed: at(6), newest: at(2).Entry()}) {
+		t.Fatalf("%+v", late)
+	}
+	if done, err := l.Fill(t.Context(), late, old[2:]); err != nil || !done {
+		t.Fatalf("fill: %v, %v", done, err)
+	}
+	entries, err := quick.ReadNew(10, 0)
+	if err != nil || entries[0].Source != evtlog.Archived {
+		t.Fatalf("%v, %v", entries, err)
+	}
+	wantIDs(t, idsOf(entries), 3, 4, 5, 6)
+	if done, err := l.Return(t.Context(), lateGroup(t, l), at(6)); err != nil || !done {
+		t.Fatalf("return: %v, %v", done, err)
+	}
+	if entries, err = quick.ReadNew(10, 0); err != nil {
+		t.Fatal(err)
+	}
+	wantIDs(t, idsOf(entries), 7, 8, 9)
+	pending, err := l.Pending(t.Context(), "g", evtid.ID{}, 10, "slow", 0)
+	if err != nil || len(pending) != 2 || !pending[0].Late || pending[0].Attempts != 1 {
+		t.Fatalf("%+v, %v", pending, err)
+	}
+}
+
+// Members that wait in a read are given the next record at once when their group returns
+// to the live stream.
+func TestReturnWakesMembers(t *testing.T) {
+	srv, l := realLog(t)
+	fill(t, l, 1, 3)
+	createGroup(t, l, "g", Head())
+	trim(t, l, 2)
+	m, got := readerOf(t, l, "g", "m"), make(chan []Entry)
+	go func() {
+		entries, err := m.ReadNew(10, time.Minute)
+		if err != nil {
+			t.Error(err)
+		}
+		got <- entries
+	}()
+	soon(t, "it waits", func() bool { return strings.Contains(srv.Do("INFO", "clients"), "blocked_clients:1") })
+	if done, err := l.Return(t.Context(), lateGroup(t, l), at(2)); err != nil || !done {
+		t.Fatal(done, err)
+	}
+	select {
+	case entries := <-got:
+		wantIDs(t, idsOf(entries), 3)
+	case <-time.After(10 * time.Second):
+		t.Fatal("the member waits on")
+	}
+}
+
+// More pending entries than one call moves, and more entries than one call removes.
+func TestTrimInSteps(t *testing.T) {
+	_, l := realLog(t)
+	fill(t, l, 1, 25_000)
+	createGroup(t, l, "g", Head())
+	if _, err := readerOf(t, l, "g", "m").ReadNew(1234, 0); err != nil {
+		t.Fatal(err)
+	}
+	if res := trim(t, l, 24_000); res.Removed != 24_000 {
+		t.Fatalf("%+v", res)
+	}
+	pending, err := l.Pending(t.Context(), "g", evtid.ID{}, 2000, "", 0)
+	if err != nil || len(pending) != 1234 || !pending[1233].Late {
+		t.Fatalf("%d pending, %v", len(pending), err)
+	}
+}
+
+// A group that no member of this program ever joined has no late stream: it skips what is
+// trimmed, and the trim says so, once. When one joins, it is not skipped again.
+func TestGroupOfOtherPrograms(t *testing.T) {
+	srv, l := realLog(t)
+	fill(t, l, 1, 9)
+	srv.Do("XGROUP", "CREATE", l.stream.Key(), "g", "0")
+	srv.Do("XREADGROUP", "GROUP", "g", "elixir", "COUNT", "2", "STREAMS", l.stream.Key(), ">")
+	if got := trim(t, l, 4).Skipped; len(got) != 1 || got[0] != (SkippedGroup{Group: "g", Span: Span{After: at(2), To: at(4)}}) {
+		t.Fatalf("%+v", got)
+	}
+	if got := trim(t, l, 4).Skipped; len(got) != 0 {
+		t.Fatalf("told again: %+v", got)
+	}
+	if created, err := l.CreateGroup(t.Context(), "g", Head()); err != nil || created {
+		t.Fatalf("%v, %v", created, err)
+	}
+	if got := trim(t, l, 6).Skipped; len(got) != 0 {
+		t.Fatalf("%+v", got)
+	}
+	if late := lateGroup(t, l); late.Filled != at(4) || late.Trimmed != at(6) {
+		t.Fatalf("%+v", late)
+	}
+}
+
+// A fill that comes too late changes nothing: another process was faster, the group was moved
+// back, it is not late any more, or it was deleted.
+func TestFillThatComesTooLate(t *testing.T) {
+	for name, before := range map[string]func(t *testing.T, srv *redistest.Server, l *Log, late LateGroup){
+		"another process was faster": func(t *testing.T, _ *redistest.Server, l *Log, late LateGroup) {
+			if done, err := l.Fill(t.Context(), late, []evtlog.Record{{ID: at(1)}, {ID: at(2)}}); err != nil || !done {
+				t.Fatal(done, err)
+			}
+		},
+		"the group is not late any more": func(t *testing.T, _ *redistest.Server, l *Log, _ LateGroup) {
+			if _, err := l.Seek(t.Context(), "g", at(5), evtid.ID{}, false); err != nil {
+				t.Fatal(err)
+			}
+		},
+		"the late stream has no group": func(_ *testing.T, srv *redistest.Server, l *Log, _ LateGroup) {
+			srv.Do("XGROUP", "DESTROY", l.stream.Late("g"), "g")
+		},
+		"the late stream is gone": func(_ *testing.T, srv *redistest.Server, l *Log, _ LateGroup) {
+			srv.Do("DEL", l.stream.Late("g"))
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			srv, l := realLog(t)
+			fill(t, l, 1, 6)
+			createGroup(t, l, "g", Head())
+			trim(t, l, 4)
+			late := lateGroup(t, l)
+			before(t, srv, l, late)
+			content := func() string {
+				return fmt.Sprint(srv.Do("DBSIZE"), srv.Do("XRANGE", l.stream.Late("g"), "-", "+"), srv.Do("XINFO", "GROUPS", l.stream.Key()))
+			}
+			want := content()
+			if done, err := l.Fill(t.Context(), late, []evtlog.Record{{ID: at(1)}, {ID: at(2)}, {ID: at(3)}}); err != nil || done {
+				t.Errorf("done %v, %v", done, err)
+			}
+			if got := content(); got != want {
+				t.Errorf("the server has\n%s, want\n%s", got, want)
+			}
+		})
+	}
+}
+
+// The late stream may end at a position that no id can name, and records may have more fields
+// than a script could add.
+func TestOddLateEntries(t *testing.T) {
+	srv, l := realLog(t)
+	fill(t, l, 1, 3)
+	odd := fmt.Sprintf("%d-9999999", baseMillis+3)
+	srv.Do("XADD", l.stream.Key(), odd, "x", "y")
+	fill(t, l, 4, 6)
+	createGroup(t, l, "g", Head())
+	m := readerOf(t, l, "g", "m")
+	if entries, err := m.ReadNew(4, 0); err != nil || len(entries) != 4 {
+		t.Fatalf("%v, %v", entries, err)
+	}
+	trim(t, l, 6)
+	late := lateGroup(t, l)
+	if late.newest != odd {
+		t.Fatalf("%+v", late)
+	}
+	records := []evtlog.Record{{ID: at(4)}, {ID: at(5), Fields: make([]evtlog.Field, 3900)}, {ID: at(6), Fields: make([]evtlog.Field, 5000)}}
+	if done, err := l.Fill(t.Context(), late, records); err != nil || !done {
+		t.Fatal(done, err)
+	}
+	entries, err := m.ReadNew(10, 0)
+	if err != nil || len(entries) != 3 || len(entries[1].Fields) != 3900 || len(entries[2].Fields) != 5000 {
+		t.Fatalf("%d entries, %v", len(entries), err)
+	}
+}
+
+// A pending entry with the most fields there can be survives the trim.
+func TestWidePendingEntryMoves(t *testing.T) {
+	_, l := realLog(t)
+	w := writerOf(t, l)
+	w.Append(at(1), make([]evtlog.Field, 3900))
+	if err := errors.Join(w.Flush(), w.ReceiveAppend(at(1))); err != nil {
+		t.Fatal(err)
+	}
+	createGroup(t, l, "g", Head())
+	m := readerOf(t, l, "g", "m")
+	if _, err := m.ReadNew(1, 0); err != nil {
+		t.Fatal(err)
+	}
+	trim(t, l, 1)
+	entries, err := m.ReadPending(true, evtid.ID{}, 10)
+	if err != nil || len(entries) != 1 || len(entries[0].Fields) != 3900 {
+		t.Fatalf("%d entries, %v", len(entries), err)
+	}
+}

@@ -1,0 +1,122 @@
+package redislog
+
+import (
+	"errors"
+	"fmt"
+	"runtime"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/testing/redistest"
+	"github.com/evtlog/evtlog/keyspace"
+)
+
+func numberOf(t testing.TB, c *Client, fixed int) *WriterNumber {
+	t.Helper()
+	n, err := c.TakeWriterNumber(t.Context(), fixed)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return n
+}
+
+func TestEachProcessHasItsOwnNumber(t *testing.T) {
+	srv := redistest.Start(t)
+	const processes = 40
+	taken := make([]*WriterNumber, processes)
+	var wg sync.WaitGroup
+	for i := range taken {
+		c := openAt(t, Config{URL: srv.URL()})
+		wg.Go(func() { taken[i] = numberOf(t, c, 0) })
+	}
+	wg.Wait()
+	seen := map[int]bool{}
+	for _, n := range taken {
+		seen[n.Number()] = true
+	}
+	if len(seen) != processes {
+		t.Fatalf("%d processes have %d numbers", processes, len(seen))
+	}
+	before := taken[0].Number()
+	if err := taken[0].Renew(t.Context()); err != nil || taken[0].Number() != before {
+		t.Fatalf("renewed number %d is %d, %v", before, taken[0].Number(), err)
+	}
+}
+
+// A number whose process ended without a word can be taken again after its term, and
+// the next holder mints above all that the former one may have minted.
+func TestANumberIsTakenOver(t *testing.T) {
+	srv, l := realLog(t)
+	n := numberOf(t, l.c, 0)
+	// All other numbers are taken for long.
+	for i := range evtid.MaxNode + 1 {
+		if i != n.Number() {
+			srv.Do("ZADD", keyspace.WritersKey, "9000000000000000", fmt.Sprint(i))
+		}
+	}
+	if _, err := l.c.TakeWriterNumber(t.Context(), 0); !errors.Is(err, ErrNoWriterNumber) {
+		t.Fatalf("no number is free: %v", err)
+	}
+	now := time.Now().UnixMilli()
+	if _, from, ok := n.Reserve(now); from != now || !ok {
+		t.Fatalf("a new number may be minted from %d, now is %d", from, now)
+	}
+	if _, _, ok := n.Reserve(now + numberTerm.Milliseconds()); ok {
+		t.Fatal("the number is valid after its term")
+	}
+	// Its term ends.
+	end := now - 1
+	srv.Do("ZADD", keyspace.WritersKey, fmt.Sprint(end), fmt.Sprint(n.Number()))
+	next := numberOf(t, l.c, 0)
+	if number, from, ok := next.Reserve(end - 100); number != n.Number() || from != end+1 || !ok {
+		t.Fatalf("the next process has number %d from %d; want %d from %d", number, from, n.Number(), end+1)
+	}
+	if err := n.Renew(t.Context()); !errors.Is(err, ErrNoWriterNumber) {
+		t.Fatalf("the former process renews a number that is taken: %v", err)
+	}
+}
+
+func TestAReleasedNumberIsSoonFree(t *testing.T) {
+	srv, l := realLog(t)
+	n := numberOf(t, l.c, 0)
+	if err := n.Release(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	var score int64
+	fmt.Sscan(srv.Do("ZSCORE", keyspace.WritersKey, fmt.Sprint(n.Number())), &score)
+	if ahead := score - time.Now().UnixMilli(); ahead > numberMargin.Milliseconds() {
+		t.Fatalf("the released number is taken for another %d ms", ahead)
+	}
+}
+
+// A number that was set by hand is taken from the process that has it, and that process takes
+// another one.
+func TestANumberSetByHand(t *testing.T) {
+	_, l := realLog(t)
+	// The first one that is given out, 0, cannot be set by hand.
+	numberOf(t, l.c, 0)
+	automatic := numberOf(t, l.c, 0)
+	// Two processes with one number differ by the end of their terms.
+	for begin := time.Now().UnixMilli(); time.Now().UnixMilli() == begin; runtime.Gosched() {
+	}
+	byHand := numberOf(t, l.c, automatic.Number())
+	if byHand.Number() != automatic.Number() {
+		t.Fatalf("number %d was set, taken is %d", automatic.Number(), byHand.Number())
+	}
+	for range 2 {
+		for _, n := range []*WriterNumber{automatic, byHand} {
+			if err := n.Renew(t.Context()); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	if byHand.Number() == automatic.Number() {
+		t.Fatalf("two processes have number %d", byHand.Number())
+	}
+	var bad *evtid.NodeError
+	if _, err := l.c.TakeWriterNumber(t.Context(), 1024); !errors.As(err, &bad) {
+		t.Fatalf("number 1024: %v", err)
+	}
+}

@@ -1,0 +1,169 @@
+package supervise_test
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"go.uber.org/goleak"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/internal/supervise"
+)
+
+func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+
+// quick is a policy for tests that run in real time.
+var quick = supervise.Policy{Min: time.Microsecond, Max: 10 * time.Microsecond}
+
+// journal is an observer that keeps what it saw.
+type journal struct {
+	mu     sync.Mutex
+	events []evtlog.Event
+}
+
+func (j *journal) observe(e evtlog.Event) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	j.events = append(j.events, e)
+}
+
+// states returns the states that a component went through.
+func (j *journal) states(component string) []evtlog.State {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	var out []evtlog.State
+	for _, e := range j.events {
+		if s, ok := e.(evtlog.StateChanged); ok && s.Component == component {
+			out = append(out, s.State)
+		}
+	}
+	return out
+}
+
+func (j *journal) restarts(component string) []evtlog.Restarted {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	var out []evtlog.Restarted
+	for _, e := range j.events {
+		if r, ok := e.(evtlog.Restarted); ok && r.Component == component {
+			out = append(out, r)
+		}
+	}
+	return out
+}
+
+// within is the deadline of everything that should take no time.
+func within(t *testing.T) context.Context {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+	t.Cleanup(cancel)
+	return ctx
+}
+
+func spec(name string, run func(ctx context.Context, ready func()) error) supervise.Spec {
+	return supervise.Spec{Name: name, Run: run}
+}
+
+// serve is a component that is ready at once and runs until its context ends.
+func serve(ctx context.Context, ready func()) error {
+	ready()
+	<-ctx.Done()
+	return ctx.Err()
+}
+
+func mustStop(t *testing.T, s *supervise.System) {
+	t.Helper()
+	if err := s.Stop(within(t)); err != nil {
+		t.Errorf("stop: %v", err)
+	}
+}
+
+func find(s *supervise.System, path string) (supervise.Node, bool) {
+	for _, n := range s.Tree() {
+		if n.Path == path {
+			return n, true
+		}
+	}
+	return supervise.Node{}, false
+}
+
+// await waits until cond holds.
+func await(t *testing.T, what string, cond func() bool) {
+	t.Helper()
+	ctx := within(t)
+	for !cond() {
+		if err := supervise.Wait(ctx, time.Millisecond); err != nil {
+			t.Fatalf("waiting until %s: %v", what, err)
+		}
+	}
+}
+
+// Components of one Start run side by side. Those of a later one stop first.
+func TestOrderOfStartAndStop(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var mu sync.Mutex
+		var log []string
+		component := func(name string) supervise.Spec {
+			return spec(name, func(ctx context.Context, ready func()) error {
+				time.Sleep(time.Second)
+				ready()
+				<-ctx.Done()
+				time.Sleep(time.Second)
+				mu.Lock()
+				defer mu.Unlock()
+				log = append(log, name[:1])
+				return nil
+			})
+		}
+		s := supervise.NewSystem(supervise.Config{})
+		begin := time.Now()
+		for _, layer := range []string{"a", "b", "c"} {
+			if err := s.Start(t.Context(), component(layer+"/1"), component(layer+"/2")); err != nil {
+				t.Fatal(err)
+			}
+		}
+		mustStop(t, s)
+		if took := time.Since(begin); took != 6*time.Second {
+			t.Errorf("three starts and stops of a second each took %s", took)
+		}
+		if got := strings.Join(log, ""); got != "ccbbaa" {
+			t.Errorf("they ended in the order %s", got)
+		}
+		for _, n := range s.Tree() {
+			if n.State != evtlog.Stopped {
+				t.Errorf("%s is %v", n.Path, n.State)
+			}
+		}
+	})
+}
+
+func TestAFailingComponentIsRestartedAndRecovers(t *testing.T) {
+	var j journal
+	s := supervise.NewSystem(supervise.Config{Policy: quick, Observer: j.observe})
+	defer mustStop(t, s)
+	fails := 3
+	if err := s.Start(within(t), spec("b/c", func(ctx context.Context, ready func()) error {
+		if fails--; fails >= 0 {
+			return errBoom
+		}
+		return serve(ctx, ready)
+	})); err != nil {
+		t.Fatal(err)
+	}
+	restarts := j.restarts("b/c")
+	if len(restarts) != 3 || restarts[2].Restarts != 3 || !errors.Is(restarts[0].Reason, errBoom) {
+		t.Errorf("restarts: %+v", restarts)
+	}
+	if got := j.states("b/c"); !slices.Equal(got, []evtlog.State{evtlog.Starting, evtlog.Degraded, evtlog.Ready}) {
+		t.Errorf("states: %v", got)
+	}
+	if n, _ := find(s, "b/c"); n.Restarts != 3 || !errors.Is(n.Err, errBoom) {
+		t.Errorf("node: %+v", n)
+	}
+}

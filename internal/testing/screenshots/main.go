@@ -1,0 +1,145 @@
+// Command screenshots makes the pictures in docs/img from the running demonstration:
+//
+//	go run ./internal/testing/screenshots
+//
+// It takes about two minutes, because the time axis has to fill. The pictures need the
+// fonts Inter and Noto Color Emoji (Debian: fonts-inter, fonts-noto-color-emoji).
+package main
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"os/signal"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/evtlog/evtlog/internal/testing/browser"
+)
+
+// pictures are the files in docs/img, and whether each has dark colours.
+var pictures = map[string]bool{"console.png": false, "console-dark.png": true}
+
+// minute makes the axis of the console one minute long.
+const minute = `(s => { s.value = 60000; s.dispatchEvent(new Event("change")) })(document.querySelector("select"))`
+
+func main() {
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
+	err := run(ctx, filepath.Join("docs", "img"))
+	stop()
+	if err != nil {
+		fmt.Fprintln(os.Stderr, "screenshots:", err)
+		os.Exit(1)
+	}
+}
+
+func run(ctx context.Context, dir string) (err error) {
+	if _, err := os.Stat("go.mod"); err != nil {
+		return errors.New("run this in the top folder of the repository")
+	}
+	tmp, err := os.MkdirTemp("", "screenshots-")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(tmp)
+	program := filepath.Join(tmp, "evtlog")
+	if out, err := exec.CommandContext(ctx, "go", "build", "-o", program, "./cmd/evtlog").CombinedOutput(); err != nil {
+		return fmt.Errorf("%w: %s", err, out)
+	}
+	demo := exec.Command(program, "demo")
+	demo.Env = append(os.Environ(), "EVTLOG_REDIS_URL=")
+	says, err := demo.StderrPipe()
+	if err != nil {
+		return err
+	}
+	if err := demo.Start(); err != nil {
+		return err
+	}
+	defer func() {
+		_ = demo.Process.Signal(syscall.SIGINT)
+		_, _ = io.Copy(io.Discard, says)
+		err = errors.Join(err, demo.Wait())
+	}()
+	lines := bufio.NewReader(says)
+	for {
+		line, err := lines.ReadString('\n')
+		if err != nil {
+			return fmt.Errorf("the demonstration ended early: %w", err)
+		}
+		if _, url, ok := strings.Cut(line, "Open "); ok {
+			go func() { _, _ = io.Copy(io.Discard, lines) }()
+			return take(ctx, strings.TrimSpace(url), dir)
+		}
+	}
+}
+
+// take breaks a few things, waits until they are mended, and takes all pictures.
+func take(ctx context.Context, url, dir string) error {
+	if err := os.MkdirAll(dir, 0o755); err != nil {
+		return err
+	}
+	b, err := browser.Start(ctx)
+	if err != nil {
+		return err
+	}
+	defer b.Close()
+	demo, err := b.Open(url, browser.View{Width: 1280, Height: 870})
+	if err != nil {
+		return err
+	}
+	for _, step := range []struct {
+		key, done string
+		rest      time.Duration
+	}{
+		{done: "true", rest: 35 * time.Second},
+		{key: "1", done: `document.querySelectorAll("#faults .done").length === 1`, rest: 5 * time.Second},
+		{key: "2", done: `document.querySelectorAll("#faults .done").length === 2`, rest: 5 * time.Second},
+		{key: "5", done: `document.querySelector("#faults li:last-child").textContent.includes("has trimmed")`},
+	} {
+		if err := demo.Press(step.key); err != nil {
+			return err
+		}
+		if _, err := demo.Until(step.done, time.Minute); err != nil {
+			return err
+		}
+		select {
+		case <-time.After(step.rest):
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+	for file, dark := range pictures {
+		file = filepath.Join(dir, file)
+		if err := takeConsole(b, url, file, dark); err != nil {
+			return fmt.Errorf("%s: %w", file, err)
+		}
+		fmt.Println(file)
+	}
+	return nil
+}
+
+func takeConsole(b *browser.Browser, url, file string, dark bool) error {
+	page, err := b.Open(url+"console/#/s/cm/feed", browser.View{Width: 1280, Height: 800, Dark: dark})
+	if err != nil {
+		return err
+	}
+	defer page.Close()
+	// The page draws as soon as it has heard from its server.
+	if _, err := page.Until(`document.querySelector("canvas")?.getBoundingClientRect().height > 0`, time.Minute); err != nil {
+		return err
+	}
+	if _, err := browser.Eval[bool](page, minute+"; new Promise(done => setTimeout(() => done(true), 2500))"); err != nil {
+		return err
+	}
+	png, err := page.Picture()
+	if err != nil {
+		return err
+	}
+	return os.WriteFile(file, png, 0o644)
+}
