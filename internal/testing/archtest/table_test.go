@@ -45,6 +45,7 @@ var impure = []string{"log", "log/slog", "net", "net/http", "os", "os/exec", "os
 // above it. The tests of a package may import every package of the module but
 // an actor's sibling.
 var table = []row{
+	{path: "internal/testing/wait"},
 	{path: "evtid", pure: true},
 	{path: "keyspace", may: []string{"evtid"}, pure: true},
 	{path: ".", may: []string{"evtid", "keyspace"}, pure: true},
@@ -90,8 +91,9 @@ var table = []row{
 
 	// Programs, and what only they and tests use.
 	{path: "internal/testing/archtest"},
+	{path: "internal/testing/long"},
 	{path: "internal/freeport"},
-	{path: "internal/testing/redistest", may: []string{"internal/devredis", "internal/freeport"}},
+	{path: "internal/testing/redistest", may: []string{"internal/devredis", "internal/freeport", "internal/testing/wait"}},
 	{path: "internal/testing/faultproxy"},
 	{path: "internal/testing/browser", third: []string{"github.com/chromedp"}},
 	{path: "internal/testing/screenshots", may: []string{"internal/testing/browser"}},
