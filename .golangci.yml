@@ -47,10 +47,10 @@ linters:
               desc: only archive/replica knows raft, so that programs without a cluster do not link it
         actors:
           list-mode: lax
-          files: ["!**/internal/supervise/**"]
+          files: ["!**/supervise*/**", "!**/actors/**", "!**/runtime/**"]
           deny:
             - pkg: github.com/asynkron/protoactor-go
-              desc: only internal/supervise knows the actor library and its rough edges
+              desc: only the actors and their supervisor know the actor library
         pure:
           list-mode: lax
           files: ["**/evtid/*.go", "**/keyspace/*.go", "**/feed/*.go", "!$test"]

@@ -2,9 +2,10 @@ package supervise
 
 import (
 	"context"
-	"errors"
-	"runtime/debug"
-	"sync/atomic"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
 	"time"
 
 	"github.com/asynkron/protoactor-go/actor"
@@ -12,217 +13,185 @@ import (
 	"github.com/evtlog/evtlog"
 )
 
-// component is the actor of one Spec. It starts Run on a goroutine of its own, and
-// again after a failure. Receive only handles short messages, and never waits.
-type component struct {
+// Component is the address and the health of one actor. It is safe for concurrent use.
+type Component struct {
 	system *System
+	parent *Component
 	spec   Spec
-	pid    *actor.PID
-	// up is closed when the component is ready for the first time, or has ended. ended is
-	// closed when it has ended for good.
-	up, ended chan struct{}
-
-	// The actor alone uses these. run is nil during the pause before a restart.
-	run      *run
-	history  history
-	pause    *time.Timer
-	overdue  *time.Timer
-	workOver *time.Timer
-	stopping bool
+	path   string
+	pid    *actor.PID // set before spawned is closed
+	// up is closed once the actor has been ready, or has ended. stopped is closed once a Stop of
+	// this component is complete.
+	spawned, up, ended, stopped chan struct{}
+	markUp, end                 func()
+	// ctx and work are the parents of the contexts of each [Self].
+	ctx, work         context.Context
+	cancel, interrupt context.CancelCauseFunc
+	history           history // only the parent's strategy uses it
+	stopOnce          sync.Once
+	reporting         sync.Mutex // keeps changes of state and their events in one order
 
 	// System.mu guards these.
-	node    Node
-	stopErr error
-	// abandoned is true if Run had not returned within its time to stop.
-	abandoned bool
+	node     Node
+	children []*Component
+	closing  bool // true once it or an ancestor is to stop
+	stopErr  error
 }
 
-// late is embedded in every message: each may meet an actor that has ended, which the
-// actor library must not log.
-type late struct{}
-
-// IgnoreDeadLetterLogging implements the actor library's marker interface.
-func (late) IgnoreDeadLetterLogging() {}
-
-type (
-	runReady struct {
-		late
-		run *run
+func newComponent(system *System, parent *Component, spec Spec) *Component {
+	if spec.Run != nil {
+		spec.New = goroutine(spec.Run)
 	}
-	runReport struct {
-		late
-		run *run
-		err error
+	c := &Component{
+		system: system, parent: parent, spec: spec,
+		spawned: make(chan struct{}), up: make(chan struct{}), ended: make(chan struct{}), stopped: make(chan struct{}),
 	}
-	runEnded struct {
-		late
-		run     *run
-		outcome outcome
+	if parent != nil {
+		c.path = strings.TrimPrefix(parent.path+"/"+spec.Name, "/")
 	}
-	pauseOver struct{ late }
-	stop      struct {
-		late
-		within time.Duration
-	}
-	stopOverdue struct{ late }
-)
-
-// Receive implements actor.Actor.
-func (c *component) Receive(ctx actor.Context) {
-	switch m := ctx.Message().(type) {
-	case *actor.Started:
-		c.setState(evtlog.Starting, nil)
-		c.start()
-	case pauseOver:
-		if !c.hasEnded() {
-			c.start()
+	c.node = Node{Path: c.path, State: evtlog.Stopped, Since: time.Now()}
+	c.ctx, c.cancel = context.WithCancelCause(context.Background())
+	c.work, c.interrupt = context.WithCancelCause(context.Background())
+	c.markUp = sync.OnceFunc(func() { close(c.up) })
+	c.end = sync.OnceFunc(func() {
+		if c.Node().State != evtlog.Failed {
+			c.setState(context.Background(), evtlog.Stopped, nil)
 		}
-	case runReady:
-		if m.run == c.run {
-			c.setState(evtlog.Ready, nil)
-			c.isUp()
+		c.markUp()
+		close(c.ended)
+	})
+	return c
+}
+
+// spawn starts the actor as a child of ctx.
+func (c *Component) spawn(ctx actor.SpawnerContext) {
+	c.pid = ctx.Spawn(actor.PropsFromProducer(c.incarnate, actor.WithSupervisor(strategy{c.system})))
+	close(c.spawned)
+}
+
+func (c *Component) incarnate() actor.Actor {
+	if c.spec.New == nil {
+		c.markUp()
+		return actor.ReceiveFunc(func(ctx actor.Context) {
+			if child, ok := ctx.Message().(*Component); ok {
+				child.spawn(ctx)
+			}
+		})
+	}
+	s := &Self{Component: c, timers: map[any]*time.Timer{}}
+	s.ctx, s.cancel = context.WithCancelCause(c.ctx)
+	s.work, s.interrupt = context.WithCancelCause(c.work)
+	return s
+}
+
+// Start spawns children of a parent side by side, and returns once all are ready or done.
+// Children that fail meanwhile are restarted as always. ctx limits the start only.
+//
+// The error names the child that was not ready. It is a [*FailedError], [evtlog.ErrStopped], or
+// the cause of ctx with the child's last error. Children that were spawned are returned with
+// it, and continue until they are stopped.
+func (c *Component) Start(ctx context.Context, specs ...Spec) ([]*Component, error) {
+	children, err := c.adopt(specs)
+	for _, child := range children {
+		if child.spec.New != nil {
+			child.setState(child.ctx, evtlog.Starting, nil)
 		}
-	case runReport:
-		if m.run == c.run {
-			c.report(m.err)
+		c.post(child)
+	}
+	for _, child := range children {
+		if err := child.waitUntilUp(ctx); err != nil {
+			return children, err
 		}
-	case runEnded:
-		if m.run == c.run {
-			c.runEnded(m.outcome)
+	}
+	return children, err
+}
+
+// adopt enters children in the tree. It holds the lock that Stop takes, so that Stop misses none.
+func (c *Component) adopt(specs []Spec) ([]*Component, error) {
+	c.system.mu.Lock()
+	defer c.system.mu.Unlock()
+	if c.closing {
+		return nil, fmt.Errorf("supervise: start: %w", evtlog.ErrStopped)
+	}
+	all := c.children
+	for _, spec := range specs {
+		child := newComponent(c.system, c, spec)
+		if slices.ContainsFunc(all, func(other *Component) bool { return other.path == child.path }) {
+			return nil, fmt.Errorf("supervise: start of %s: a component of this name exists; choose another", child.path)
 		}
-	case stop:
-		c.stop(m.within)
-	case stopOverdue:
-		c.system.update(func() { c.abandoned = true })
-		c.end(evtlog.Stopped, nil)
+		all = append(all, child)
 	}
+	c.children = all
+	return slices.Clone(all[len(all)-len(specs):]), nil
 }
 
-func (c *component) start() {
-	ctx, cancel := context.WithCancelCause(context.Background())
-	work, interrupt := context.WithCancelCause(c.system.work)
-	c.run = &run{component: c, cancel: cancel, interrupt: interrupt}
-	ctx = context.WithValue(ctx, reportKey{}, c.run.report)
-	go c.run.do(context.WithValue(ctx, workKey{}, work))
-}
-
-func (c *component) report(err error) {
-	switch {
-	case err != nil:
-		c.setState(evtlog.Degraded, err)
-	case c.run.readyAt.Load() != nil:
-		c.setState(evtlog.Ready, nil)
-	}
-}
-
-func (c *component) runEnded(o outcome) {
-	c.run.cancel(evtlog.ErrStopped)
-	c.run.interrupt(evtlog.ErrStopped)
-	c.run = nil
-	if c.stopping {
-		c.workOver.Stop()
-		c.overdue.Stop()
-		c.system.update(func() { c.stopErr = o.err })
-		c.end(evtlog.Stopped, o.err)
-		return
-	}
-	v := decide(c.system.cfg.Policy, o, c.history, time.Now(), c.system.cfg.Rand())
-	c.history = v.next
-	switch v.action {
-	case finish:
-		c.end(evtlog.Stopped, nil)
-	case giveUp:
-		c.end(evtlog.Failed, &FailedError{Component: c.spec.Name, Restarts: c.history.attempts, Err: o.err})
-	case restart:
-		c.system.update(func() { c.node.Restarts++ })
-		c.setState(evtlog.Degraded, o.err)
-		c.system.logger.Warn("component restarts", "component", c.spec.Name, "reason", o.err, "restarts", c.history.attempts, "delay", v.delay)
-		c.system.emit(evtlog.Restarted{Component: c.spec.Name, Reason: o.err, Restarts: c.history.attempts, Delay: v.delay})
-		c.pause = time.AfterFunc(v.delay, func() { c.tell(pauseOver{}) })
-	}
-}
-
-func (c *component) stop(within time.Duration) {
-	if c.stopping || c.hasEnded() {
-		return
-	}
-	c.stopping = true
-	if c.run == nil {
-		if c.pause != nil {
-			c.pause.Stop()
-		}
-		c.end(evtlog.Stopped, nil)
-		return
-	}
-	c.run.cancel(evtlog.ErrStopped)
-	interrupt := c.run.interrupt
-	c.workOver = time.AfterFunc(workShare(within), func() { interrupt(evtlog.ErrStopped) })
-	c.overdue = time.AfterFunc(within, func() { c.tell(stopOverdue{}) })
-}
-
-// end is the last state of a component. Messages that come later find no run.
-func (c *component) end(state evtlog.State, err error) {
-	if c.hasEnded() {
-		return
-	}
-	c.run = nil
-	c.setState(state, err)
-	c.isUp()
-	close(c.ended)
-}
-
-func (c *component) hasEnded() bool {
-	select {
-	case <-c.ended:
-		return true
-	default:
-		return false
-	}
-}
-
-func (c *component) isUp() {
+func (c *Component) waitUntilUp(ctx context.Context) (err error) {
 	select {
 	case <-c.up:
+	case <-ctx.Done():
+		if last := c.Node().Err; last != nil {
+			return fmt.Errorf("supervise: start: %s was not ready: %w (its last error: %w)", c.path, context.Cause(ctx), last)
+		}
+		return fmt.Errorf("supervise: start: %s was not ready: %w", c.path, context.Cause(ctx))
+	}
+	c.system.update(func() {
+		if c.node.State == evtlog.Failed {
+			err = c.node.Err
+		} else if c.closing {
+			err = fmt.Errorf("supervise: start: %w", evtlog.ErrStopped)
+		}
+	})
+	return err
+}
+
+func (c *Component) post(message any) {
+	<-c.spawned
+	c.system.actors.Root.Send(c.pid, message)
+}
+
+// Send puts a message into the actor's mailbox, which outlives restarts and has no bound. It
+// does nothing if c is nil or has stopped.
+func (c *Component) Send(message any) {
+	if c != nil {
+		c.post(envelope{message: message})
+	}
+}
+
+// Restart has the supervisor restart the actor, as if it had failed with reason.
+func (c *Component) Restart(reason error) { c.Send(fail{reason}) }
+
+// Done is closed once the actor has ended for good.
+func (c *Component) Done() <-chan struct{} { return c.ended }
+
+// Request is embedded in a message that has a reply. If the actor panics, the panic is the reply.
+type Request struct {
+	// Context ends if the caller gives up, or if the actor is to stop.
+	Context context.Context
+	reply   chan error
+}
+
+// Reply sets the result of [Ask]. Only the first call counts.
+func (r Request) Reply(err error) {
+	select {
+	case r.reply <- err:
 	default:
-		close(c.up)
 	}
 }
 
-func (c *component) tell(message any) { c.system.actors.Root.Send(c.pid, message) }
-
-// run is one call of Spec.Run, on its own goroutine.
-type run struct {
-	component *component
-	cancel    context.CancelCauseFunc
-	interrupt context.CancelCauseFunc // of its WorkContext
-	readyAt   atomic.Pointer[time.Time]
-}
-
-var errGoexit = errors.New("runtime.Goexit in the component")
-
-func (r *run) do(ctx context.Context) {
-	err := errGoexit
-	defer func() {
-		if v := recover(); v != nil {
-			err = &PanicError{Value: v, Stack: debug.Stack()}
-		}
-		if ctx.Err() != nil && (errors.Is(err, context.Canceled) || errors.Is(err, evtlog.ErrStopped)) {
-			err = nil
-		}
-		o := outcome{err: err}
-		if at := r.readyAt.Load(); at != nil {
-			o.ready, o.readyFor = true, time.Since(*at)
-		}
-		r.component.tell(runEnded{run: r, outcome: o})
-	}()
-	err = r.component.spec.Run(ctx, r.ready)
-}
-
-func (r *run) ready() {
-	now := time.Now()
-	if r.readyAt.CompareAndSwap(nil, &now) {
-		r.component.tell(runReady{run: r})
+// Ask sends a message of type M to c and returns its reply, the cause of ctx, or
+// [evtlog.ErrStopped] if the actor has ended.
+func Ask[M ~struct{ Request }](ctx context.Context, c *Component) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	defer context.AfterFunc(c.ctx, func() { cancel(evtlog.ErrStopped) })()
+	r := Request{ctx, make(chan error, 1)}
+	c.Send(M{r})
+	select {
+	case err := <-r.reply:
+		return err
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	case <-c.ended:
+		return fmt.Errorf("%s: %w", c.path, evtlog.ErrStopped)
 	}
 }
-
-func (r *run) report(err error) { r.component.tell(runReport{run: r, err: err}) }

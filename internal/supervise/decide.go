@@ -5,11 +5,11 @@ import (
 	"time"
 )
 
-// outcome is the result of a call of Run.
+// outcome is the end of an incarnation.
 type outcome struct {
-	// err is the error that it returned, or its panic.
+	// err is its error or its panic.
 	err error
-	// ready is true if Run had called ready. readyFor is the time from that call to its end.
+	// ready is true if it had called Ready. readyFor is the time from that call to its end.
 	ready    bool
 	readyFor time.Duration
 }
@@ -25,21 +25,10 @@ type history struct {
 	recent []time.Time
 }
 
-type action uint8
-
-const (
-	// finish: the component is done, and that is fine.
-	finish action = iota
-	// restart: Run is called again after verdict.delay.
-	restart
-	// giveUp: the component has failed.
-	giveUp
-)
-
 type verdict struct {
-	action action
-	// delay is set for restart.
-	delay time.Duration
+	// giveUp is true if the actor has failed for good. Otherwise it restarts after delay.
+	giveUp bool
+	delay  time.Duration
 	// next replaces the history.
 	next history
 }
@@ -47,11 +36,8 @@ type verdict struct {
 // decide is the restart rule. p has its defaults, rnd is in [0, 1).
 func decide(p Policy, o outcome, h history, now time.Time, rnd float64) verdict {
 	h.started = h.started || o.ready
-	switch {
-	case o.err == nil:
-		return verdict{action: finish, next: h}
-	case IsTerminal(o.err) && !h.started:
-		return verdict{action: giveUp, next: h}
+	if IsTerminal(o.err) && !h.started {
+		return verdict{giveUp: true, next: h}
 	}
 	if o.ready && o.readyFor >= p.Healthy {
 		h = history{started: true}
@@ -59,16 +45,16 @@ func decide(p Policy, o outcome, h history, now time.Time, rnd float64) verdict 
 	if isBug(o.err) {
 		h.recent = since(h.recent, now.Add(-p.Within))
 		if len(h.recent) >= p.MaxRestarts {
-			return verdict{action: giveUp, next: h}
+			return verdict{giveUp: true, next: h}
 		}
 		h.recent = append(h.recent, now)
 	}
 	delay := Backoff{Min: p.Min, Max: p.Max}.Delay(h.attempts, rnd)
 	h.attempts++
-	return verdict{action: restart, delay: delay, next: h}
+	return verdict{delay: delay, next: h}
 }
 
-// isBug reports whether Run ended without returning. Only that uses up restarts.
+// isBug reports whether err is a panic. Only that uses up restarts.
 func isBug(err error) bool {
 	var panicked *PanicError
 	return errors.As(err, &panicked) || errors.Is(err, errGoexit)

@@ -28,36 +28,34 @@ func TestDecide(t *testing.T) {
 		name     string
 		out      outcome
 		history  history
-		want     action
+		giveUp   bool
 		delay    time.Duration
 		attempts int
 	}{
-		{name: "first failure", out: ready, want: restart, delay: 50 * time.Millisecond, attempts: 1},
-		{name: "second failure waits longer", out: ready, history: history{true, 1, ago(10)}, want: restart, delay: 100 * time.Millisecond, attempts: 2},
-		{name: "the pause has a cap", out: ready, history: history{attempts: 40, recent: ago(70)}, want: restart, delay: 500 * time.Millisecond, attempts: 41},
-		{name: "budget spent", out: ready, history: history{true, 2, ago(50, 10)}, want: giveUp, attempts: 2},
-		{name: "an old restart left the window", out: ready, history: history{true, 2, ago(60, 10)}, want: restart, delay: 200 * time.Millisecond, attempts: 3},
-		{name: "healthy just long enough", out: outcome{err: errBug, ready: true, readyFor: 30 * time.Second}, history: history{true, 2, ago(50, 40)}, want: restart, delay: 50 * time.Millisecond, attempts: 1},
-		{name: "healthy not quite long enough", out: outcome{err: errBug, ready: true, readyFor: 30*time.Second - 1}, history: history{true, 2, ago(50, 40)}, want: giveUp, attempts: 2},
-		{name: "a long life without ready is not healthy", out: outcome{err: errBug, readyFor: time.Hour}, history: history{true, 2, ago(50, 40)}, want: giveUp, attempts: 2},
-		{name: "terminal", out: outcome{err: Terminal(errBoom)}, want: giveUp},
-		{name: "terminal after it was ready", out: outcome{err: Terminal(errBoom), ready: true}, want: restart, delay: 50 * time.Millisecond, attempts: 1},
-		{name: "terminal after an earlier run was ready", out: outcome{err: Terminal(errBoom)}, history: history{started: true}, want: restart, delay: 50 * time.Millisecond, attempts: 1},
-		{name: "an error needs no budget", out: outcome{err: errBoom}, history: history{true, 2, ago(50, 10)}, want: restart, delay: 200 * time.Millisecond, attempts: 3},
-		{name: "done", out: outcome{ready: true}, want: finish},
-		{name: "done before it was ready", want: finish},
-		{name: "terminal inside a panic", out: outcome{err: &PanicError{Value: Terminal(errBoom)}}, want: giveUp},
+		{name: "first failure", out: ready, delay: 50 * time.Millisecond, attempts: 1},
+		{name: "second failure waits longer", out: ready, history: history{true, 1, ago(10)}, delay: 100 * time.Millisecond, attempts: 2},
+		{name: "the pause has a cap", out: ready, history: history{attempts: 40, recent: ago(70)}, delay: 500 * time.Millisecond, attempts: 41},
+		{name: "budget spent", out: ready, history: history{true, 2, ago(50, 10)}, giveUp: true, attempts: 2},
+		{name: "an old restart left the window", out: ready, history: history{true, 2, ago(60, 10)}, delay: 200 * time.Millisecond, attempts: 3},
+		{name: "healthy just long enough", out: outcome{err: errBug, ready: true, readyFor: 30 * time.Second}, history: history{true, 2, ago(50, 40)}, delay: 50 * time.Millisecond, attempts: 1},
+		{name: "healthy not quite long enough", out: outcome{err: errBug, ready: true, readyFor: 30*time.Second - 1}, history: history{true, 2, ago(50, 40)}, giveUp: true, attempts: 2},
+		{name: "a long life without ready is not healthy", out: outcome{err: errBug, readyFor: time.Hour}, history: history{true, 2, ago(50, 40)}, giveUp: true, attempts: 2},
+		{name: "terminal", out: outcome{err: Terminal(errBoom)}, giveUp: true},
+		{name: "terminal after it was ready", out: outcome{err: Terminal(errBoom), ready: true}, delay: 50 * time.Millisecond, attempts: 1},
+		{name: "terminal after an earlier run was ready", out: outcome{err: Terminal(errBoom)}, history: history{started: true}, delay: 50 * time.Millisecond, attempts: 1},
+		{name: "an error needs no budget", out: outcome{err: errBoom}, history: history{true, 2, ago(50, 10)}, delay: 200 * time.Millisecond, attempts: 3},
+		{name: "terminal inside a panic", out: outcome{err: &PanicError{Value: Terminal(errBoom)}}, giveUp: true},
 	} {
 		v := decide(p, tc.out, tc.history, now, 0.5)
-		if v.action != tc.want || v.delay != tc.delay || v.next.attempts != tc.attempts {
-			t.Errorf("%s: got %+v; want action %d, delay %s, attempts %d", tc.name, v, tc.want, tc.delay, tc.attempts)
+		if v.giveUp != tc.giveUp || v.delay != tc.delay || v.next.attempts != tc.attempts {
+			t.Errorf("%s: got %+v; want giveUp %v, delay %s, attempts %d", tc.name, v, tc.giveUp, tc.delay, tc.attempts)
 		}
 	}
 }
 
 func TestNegativeMaxRestartsAllowsNone(t *testing.T) {
 	p := Policy{MaxRestarts: -1}.withDefaults()
-	if v := decide(p, outcome{err: errBug}, history{}, time.Unix(0, 0), 0); v.action != giveUp {
+	if v := decide(p, outcome{err: errBug}, history{}, time.Unix(0, 0), 0); !v.giveUp {
 		t.Errorf("got %+v, want to give up", v)
 	}
 }
@@ -75,7 +73,7 @@ func TestDecideNeverPassesTheBudget(t *testing.T) {
 				out.readyFor = time.Duration(rapid.IntRange(0, 29).Draw(t, "ready for")) * time.Second
 			}
 			v := decide(p, out, h, now, rapid.Float64Range(0, 0.999).Draw(t, "rnd"))
-			if v.action == giveUp {
+			if v.giveUp {
 				return
 			}
 			if v.delay < 0 || v.delay > p.Max {

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"runtime/debug"
 	"strings"
 )
 
@@ -33,7 +34,7 @@ func IsTerminal(err error) bool {
 	return errors.As(err, &t) && t.Terminal()
 }
 
-// PanicError is a panic in Run, turned into an error.
+// PanicError is a panic of an actor, turned into an error.
 type PanicError struct {
 	// Value is the argument of the call of panic.
 	Value any
@@ -48,6 +49,16 @@ func (e *PanicError) Error() string { return fmt.Sprintf("panic: %v", e.Value) }
 func (e *PanicError) Unwrap() error {
 	err, _ := e.Value.(error)
 	return err
+}
+
+// Catch returns the error of f, or its panic as a [*PanicError].
+func Catch(f func() error) (err error) {
+	defer func() {
+		if v := recover(); v != nil {
+			err = &PanicError{Value: v, Stack: debug.Stack()}
+		}
+	}()
+	return f()
 }
 
 // StackAttr returns the stack of the PanicError in err, for a log line. For other errors it

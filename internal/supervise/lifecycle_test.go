@@ -13,6 +13,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/asynkron/protoactor-go/actor"
+
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/internal/supervise"
 )
@@ -342,27 +344,41 @@ func TestStopWithoutTime(t *testing.T) {
 	mustStop(t, s)
 }
 
-func TestBadInputIsRefused(t *testing.T) {
-	s := supervise.NewSystem(supervise.Config{})
+// A subtree stops alone, and its name is free again. A message outlives a restart, and a request
+// that causes a panic gets it as its reply.
+func TestSubtree(t *testing.T) {
+	type crash struct{ supervise.Request }
+	type ping struct{ supervise.Request }
+	child := supervise.Spec{Name: "child", New: func(self *supervise.Self) actor.Actor {
+		self.Ready()
+		return actor.ReceiveFunc(func(ctx actor.Context) {
+			switch m := ctx.Message().(type) {
+			case crash, *actor.Restarting:
+				panic(errBoom)
+			case ping:
+				m.Reply(nil)
+			}
+		})
+	}}
+	s, ctx := supervise.NewSystem(supervise.Config{Policy: quick}), within(t)
 	defer mustStop(t, s)
-	ok := spec("a", serve)
-	for want, try := range map[string]func() error{
-		"Spec.Name":        func() error { return s.Start(t.Context(), spec("", serve)) },
-		"Spec.Run":         func() error { return s.Start(t.Context(), supervise.Spec{Name: "a"}) },
-		"Spec.StopTimeout": func() error { return s.Start(t.Context(), supervise.Spec{Name: "a", Run: serve, StopTimeout: -1}) },
-		"of this name":     func() error { return s.Start(t.Context(), ok, ok) },
-		"Min": func() error {
-			return supervise.NewSystem(supervise.Config{Policy: supervise.Policy{Min: -1}}).Start(t.Context(), ok)
-		},
-	} {
-		if err := try(); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("got %v; want it to name %s", err, want)
+	for range 2 {
+		parent, err := s.Root().Start(ctx, supervise.Spec{Name: "parent"})
+		if err != nil {
+			t.Fatal(err)
 		}
-	}
-	if err := s.Start(within(t), ok); err != nil {
-		t.Fatal(err)
-	}
-	if err := s.Start(within(t), ok); err == nil {
-		t.Error("a second component of one name was started")
+		c, _ := parent[0].Start(ctx, child)
+		if _, err := parent[0].Start(ctx, child); err == nil {
+			t.Error("a second child of one name was started")
+		}
+		if first, second := supervise.Ask[crash](ctx, c[0]), supervise.Ask[ping](ctx, c[0]); !errors.Is(first, errBoom) || second != nil {
+			t.Errorf("the replies are %v and %v", first, second)
+		}
+		if n, _ := find(s, "parent/child"); n.Restarts != 1 {
+			t.Errorf("%+v", n)
+		}
+		if err := parent[0].Stop(ctx); err != nil || len(s.Tree()) > 0 || !errors.Is(supervise.Ask[ping](ctx, c[0]), evtlog.ErrStopped) {
+			t.Errorf("after the stop: %v, %+v", err, s.Tree())
+		}
 	}
 }

@@ -2,68 +2,97 @@ package supervise
 
 import (
 	"context"
-	"fmt"
 	"time"
+
+	"github.com/asynkron/protoactor-go/actor"
 )
 
-// Spec describes one component.
+// Spec describes one actor.
 type Spec struct {
-	// Name is the path of the component, such as "stream/cm/feed/publisher". It is
-	// unique in its System.
+	// Name is unique among the children of one parent. The path of an actor is its parent's
+	// path, a slash, and its name.
 	Name string
-	// Run does the work until ctx ends. It calls ready once it can serve; further calls
-	// do nothing. It frees everything that it holds before it returns.
+	// New returns the actor, at the start and at each restart. nil makes a parent, which only
+	// supervises its children.
 	//
-	// After ctx has ended, nil and ctx's own error are a clean stop. Before that, nil
-	// means that the work is done for good. After an error or a panic, Run is called
-	// again after a pause; see Terminal and Policy.MaxRestarts for the exceptions.
+	// The actor first receives [actor.Started], and calls [Self.Ready] once it can serve. Before
+	// [actor.Restarting] and [actor.Stopping], [Self.Context] is cancelled, so Receive may block
+	// under it. After them, the supervisor waits for the goroutines of [Self.Go]. An actor whose
+	// work is done stops itself, and is not restarted.
+	New func(self *Self) actor.Actor
+	// Run is an actor that is one goroutine.
 	Run func(ctx context.Context, ready func()) error
-	// StopTimeout is how long a stop without a deadline waits for Run to return. After that the
-	// stop continues without it, and its error names the component. Zero means 10 s.
+	// Stage orders a stop.
+	Stage Stage
+	// StopTimeout is how long a stop without a deadline waits for the actor. After that the
+	// stop continues without it, and its error names the actor. Zero means 10 s.
 	StopTimeout time.Duration
-	// Depth returns the length of the component's queue, for Tree. It may be called at any
-	// time, from any goroutine. nil means that the component has no queue.
+	// Depth returns the length of the actor's queue, for [System.Tree]. It may be called at any
+	// time, from any goroutine. nil means that the actor has no queue.
 	Depth func() int
 }
 
-func (s Spec) withDefaults() Spec {
-	s.StopTimeout = orDefault(s.StopTimeout, DefaultStopTimeout)
-	return s
-}
+// Stage orders a stop. All actors of one stage stop side by side, whichever parent they have,
+// and before those of a lower stage.
+type Stage int
 
-func (s Spec) validate() error {
-	switch {
-	case s.Name == "":
-		return fmt.Errorf("supervise: Spec.Name is empty: name the component, such as stream/cm/feed/publisher")
-	case s.Run == nil:
-		return fmt.Errorf("supervise: Spec.Run of %s is nil: it must do the work", s.Name)
-	case s.StopTimeout < 0:
-		return fmt.Errorf("supervise: Spec.StopTimeout of %s is %s: it must not be negative; 0 means %s", s.Name, s.StopTimeout, DefaultStopTimeout)
-	}
-	return nil
-}
-
-type (
-	reportKey struct{}
-	workKey   struct{}
+// The stages. Handlers append, appended records are archived, and the services serve them all.
+const (
+	Services Stage = iota
+	Archivers
+	Publishers
+	Consumers
 )
 
-// WorkContext returns a context for work that a stop should let finish. It ends shortly before
-// the component's time to stop is over, so that Run can still clean up. ctx must be the context of
-// Run, or derived from it; any other context is returned as it is.
+// Periodic returns an actor that calls check at its start, and then at intervals. It is ready
+// after the first call, and degraded while check fails.
+func Periodic(name string, every time.Duration, check func(context.Context) error) Spec {
+	type tick struct{}
+	return Spec{Name: name, New: func(self *Self) actor.Actor {
+		return actor.ReceiveFunc(func(ctx actor.Context) {
+			switch ctx.Message().(type) {
+			case *actor.Started, tick:
+				err := check(self.Context())
+				self.Ready()
+				self.Repeat(every, tick{}, err)
+			}
+		})
+	}}
+}
+
+type selfKey struct{}
+
+func goroutine(run func(context.Context, func()) error) func(*Self) actor.Actor {
+	type done struct{}
+	return func(self *Self) actor.Actor {
+		return actor.ReceiveFunc(func(ctx actor.Context) {
+			switch ctx.Message().(type) {
+			case *actor.Started:
+				self.Go(func(ctx context.Context) error {
+					err := run(context.WithValue(ctx, selfKey{}, self), self.Ready)
+					if err == nil {
+						self.Send(done{})
+					}
+					return err
+				})
+			case done:
+				ctx.Stop(ctx.Self())
+			}
+		})
+	}
+}
+
+// WorkContext is [Self.WorkContext] for the context of Spec.Run.
 func WorkContext(ctx context.Context) context.Context {
-	if work, ok := ctx.Value(workKey{}).(context.Context); ok {
-		return work
+	if self, ok := ctx.Value(selfKey{}).(*Self); ok {
+		return self.WorkContext()
 	}
 	return ctx
 }
 
-// Report tells the supervisor how a component is doing while it runs. An error makes it
-// Degraded, such as a lost connection that Run is working to replace; nil makes it Ready
-// again. Repeating a condition has no effect. ctx must be the context of Run, or derived from
-// it; with any other context Report does nothing.
+// Report is [Self.Report] for the context of Spec.Run.
 func Report(ctx context.Context, err error) {
-	if f, ok := ctx.Value(reportKey{}).(func(error)); ok {
-		f(err)
+	if self, ok := ctx.Value(selfKey{}).(*Self); ok {
+		self.Report(err)
 	}
 }

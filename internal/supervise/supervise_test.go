@@ -104,7 +104,7 @@ func await(t *testing.T, what string, cond func() bool) {
 	}
 }
 
-// Components of one Start run side by side. Those of a later one stop first.
+// Components of one Start run side by side. Those of a higher stage stop first.
 func TestOrderOfStartAndStop(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var mu sync.Mutex
@@ -123,8 +123,10 @@ func TestOrderOfStartAndStop(t *testing.T) {
 		}
 		s := supervise.NewSystem(supervise.Config{})
 		begin := time.Now()
-		for _, layer := range []string{"a", "b", "c"} {
-			if err := s.Start(t.Context(), component(layer+"/1"), component(layer+"/2")); err != nil {
+		for i, name := range []string{"a", "b", "c"} {
+			one, two := component(name+"/1"), component(name+"/2")
+			one.Stage, two.Stage = supervise.Stage(i), supervise.Stage(i)
+			if err := s.Start(t.Context(), one, two); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -3,7 +3,6 @@ package supervise
 import (
 	"context"
 	"log/slog"
-	"slices"
 	"time"
 
 	"github.com/evtlog/evtlog"
@@ -24,26 +23,34 @@ type Node struct {
 	Depth int
 }
 
-// Tree returns every component in start order. After Stop it shows how everything
-// ended.
-func (s *System) Tree() []Node {
-	s.mu.Lock()
-	all := slices.Concat(s.layers...)
-	s.mu.Unlock()
-	nodes := make([]Node, len(all))
-	for i, c := range all {
-		nodes[i] = s.read(c)
-		if c.spec.Depth != nil {
-			nodes[i].Depth = c.spec.Depth()
+// Tree returns all actors but the parents, which have no state, in the order of their start.
+func (s *System) Tree() (nodes []Node) {
+	var all []*Component
+	s.update(func() { all = s.root.subtree() })
+	for _, c := range all {
+		if c.spec.New != nil {
+			nodes = append(nodes, c.Node())
 		}
 	}
 	return nodes
 }
 
-func (s *System) read(c *component) Node {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return c.node
+// subtree returns c and all below it. The caller holds System.mu.
+func (c *Component) subtree() []*Component {
+	all := []*Component{c}
+	for _, child := range c.children {
+		all = append(all, child.subtree()...)
+	}
+	return all
+}
+
+// Node returns the condition of the actor.
+func (c *Component) Node() (n Node) {
+	c.system.update(func() { n = c.node })
+	if c.spec.Depth != nil {
+		n.Depth = c.spec.Depth()
+	}
+	return n
 }
 
 // update changes what s.mu guards.
@@ -54,8 +61,13 @@ func (s *System) update(change func()) {
 }
 
 // setState enters a state and reports that if it is another one. A nil err leaves the
-// last error in place.
-func (c *component) setState(state evtlog.State, err error) {
+// last error in place. It does nothing once ctx has ended.
+func (c *Component) setState(ctx context.Context, state evtlog.State, err error) {
+	c.reporting.Lock()
+	defer c.reporting.Unlock()
+	if ctx.Err() != nil {
+		return
+	}
 	var before evtlog.State
 	c.system.update(func() {
 		if before = c.node.State; before != state {
@@ -68,12 +80,12 @@ func (c *component) setState(state evtlog.State, err error) {
 	if before == state {
 		return
 	}
-	attrs := []any{"component", c.spec.Name}
+	attrs := []any{"component", c.path}
 	if err != nil {
 		attrs = append(attrs, "error", err, StackAttr(err))
 	}
-	c.system.logger.Log(context.Background(), levelOf(before, state), "component "+state.String(), attrs...)
-	c.system.emit(evtlog.StateChanged{Component: c.spec.Name, State: state, Err: err})
+	c.system.cfg.Logger.Log(context.Background(), levelOf(before, state), "component "+state.String(), attrs...)
+	c.system.emit(evtlog.StateChanged{Component: c.path, State: state, Err: err})
 }
 
 // levelOf returns the log level of a change of state. A normal start and stop are not shown.
@@ -93,7 +105,7 @@ func levelOf(before, state evtlog.State) slog.Level {
 func (s *System) emit(e evtlog.Event) {
 	defer func() {
 		if v := recover(); v != nil {
-			s.logger.Error("observer panicked", "event", e, "panic", v)
+			s.cfg.Logger.Error("observer panicked", "event", e, "panic", v)
 		}
 	}()
 	s.cfg.Observer.Emit(e)

@@ -99,7 +99,7 @@ func TestMadeUpEdges(t *testing.T) {
 		{at: "archive/replica/snapstore", imports: in(raft, us("archive/volume"), us("archive/replica/manifest"))},
 		{at: "archive/replica/client", imports: in(raft), fault: "no such module"},
 		{at: "archive/replica/client", imports: in(us("archive/replica")), fault: "does not allow"},
-		{at: "actors/publisher", imports: in(protoactor + "/actor"), fault: "no such module"},
+		{at: "console", imports: in(protoactor + "/actor"), fault: "no such module"},
 		{at: "actors/publisher", imports: in(redigo + "/redis"), fault: "no such module"},
 		{at: "actors/publisher", imports: in(us("actors/retention")), fault: "do not know each other"},
 		{at: "actors/publisher", test: in(us("actors/retention")), fault: "in tests neither"},

@@ -208,8 +208,8 @@ func TestOnlyTheActorPackageIsUsed(t *testing.T) {
 		}
 		for _, l := range literals(f, within(protoactor)) {
 			found++
-			if !strings.HasSuffix(l, ": "+protoactor+"/actor") {
-				t.Errorf("%s: only its package actor is used here", l)
+			if !strings.HasSuffix(l, ": "+protoactor+"/actor") && !strings.HasSuffix(l, "/eventstream") {
+				t.Errorf("%s: only its local actors are used here", l)
 			}
 		}
 	}

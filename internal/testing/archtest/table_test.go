@@ -71,16 +71,16 @@ var table = []row{
 
 	// The actors. None of them knows another; runtime wires them together.
 	{path: "internal/supervise", may: []string{"."}, third: []string{protoactor}},
-	{path: "internal/testing/supervisetest", may: []string{".", "internal/supervise"}, third: []string{goleak}},
-	{path: "actors/internal/...", may: []string{".", "evtid", "actors/internal/serverclock", "internal/paging", "keyspace", "internal/redislog", "archive", "internal/supervise"}},
-	{path: "actors/publisher", may: actorMay("archive", "internal/feed")},
-	{path: "actors/streamconsumer", may: actorMay("archive")},
-	{path: "actors/retention", may: actorMay()},
-	{path: "actors/archiver", may: actorMay("archive")},
+	{path: "internal/testing/supervisetest", may: []string{".", "internal/supervise"}, third: []string{goleak, protoactor}},
+	{path: "actors/internal/...", may: []string{".", "evtid", "actors/internal/serverclock", "internal/paging", "keyspace", "internal/redislog", "archive", "internal/supervise"}, third: []string{protoactor}},
+	{path: "actors/publisher", may: actorMay("archive", "internal/feed"), third: []string{protoactor}},
+	{path: "actors/streamconsumer", may: actorMay("archive"), third: []string{protoactor}},
+	{path: "actors/retention", may: actorMay(), third: []string{protoactor}},
+	{path: "actors/archiver", may: actorMay("archive"), third: []string{protoactor}},
 	{path: "internal/lossdetector", may: actorMay("archive", "internal/paging")},
 
 	{path: "runtime", may: []string{".", "evtid", "internal/paging", "keyspace", "internal/feed", "internal/redislog", "archive", "archive/volume",
-		"internal/supervise", "actors/publisher", "actors/streamconsumer", "actors/retention", "actors/archiver", "internal/lossdetector"}},
+		"internal/supervise", "actors/publisher", "actors/streamconsumer", "actors/retention", "actors/archiver", "internal/lossdetector"}, third: []string{protoactor}},
 	{path: "internal/httpio"},
 	{path: "httplog", may: []string{".", "evtid", "internal/httpio", "internal/recordjson", "internal/timearg", "archive", "runtime"}},
 	{path: "console/...", third: []string{"github.com/tidwall/gjson"},
@@ -126,7 +126,7 @@ var owners = map[string][]string{
 	redigo:     {"internal/redislog", "bench/...", "integration/storm", "examples/lategroup"},
 	raft:       {"archive/replica/...", "bench/..."},
 	raftStore:  {"archive/replica/...", "bench/..."},
-	protoactor: {"internal/supervise"},
+	protoactor: {"internal/supervise", "internal/testing/supervisetest", "actors/internal/...", "actors/publisher", "actors/streamconsumer", "actors/retention", "actors/archiver", "runtime"},
 }
 
 // links says what must not be reached from a package by any number of steps.
