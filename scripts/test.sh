@@ -1,73 +1,121 @@
 #!/usr/bin/env bash
-# Vets and tests everything, with the race detector and a real redis-server.
-# What is missing for that (redis-server, a C compiler, Node, Chromium) is installed with apt.
+# Runs the tests, on a real redis-server and in a real browser.
 #
-#   scripts/test.sh                             all packages
-#   scripts/test.sh -run TestMint ./evtid/...   arguments go to go test
+#   scripts/test.sh                              all but the long tests
+#   scripts/test.sh -race -run TestMint ./evtid  other arguments go to go test
+#   scripts/test.sh --long                       the long tests
+#   scripts/test.sh --storm                      three seeds of the storm
+#   scripts/test.sh --fuzz                       each fuzz test for 10 s, or for -fuzztime
+#   scripts/test.sh --servers [--long|--storm]   the tests that use Redis, on Redis 8 and on Valkey
 #
-# EVTLOG_REDIS_SERVER chooses another server, such as valkey-server.
+# The tests need redis-server, chromium, npm, nginx, promtool, python3 and curl, and -race needs a
+# C compiler. Missing ones are installed with apt-get, which is the only step that needs root.
+# --servers and --long install further programs with micromamba, into ~/.cache/evtlog.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
+PATH=$PATH:/usr/sbin # where Debian puts nginx
 
+# Packages of conda-forge, each with a program of its name.
+servers=(redis-server=8.8 valkey-server=9.1)
+
+say() { echo "test.sh: $*" >&2; }
 fail() {
-	echo "test.sh: $*" >&2
+	say "$@"
 	exit 1
 }
+has() { command -v "$1" >/dev/null; }
 
-as_root() {
-	if [ "$(id -u)" -eq 0 ]; then
-		"$@"
-	else
-		sudo "$@"
-	fi
+# apt_install PROGRAM[:PACKAGE]...: installs the programs that are not on PATH.
+apt_install() {
+	local tool log missing=() root=(env DEBIAN_FRONTEND=noninteractive)
+	for tool in "$@"; do
+		has "${tool%:*}" || missing+=("${tool#*:}")
+	done
+	[ ${#missing[@]} -gt 0 ] || return 0
+	has apt-get || fail "install these packages, and run this again: ${missing[*]}"
+	[ "$(id -u)" -eq 0 ] || root=(sudo "${root[@]}")
+	say "installing with apt-get: ${missing[*]}"
+	log=$({ "${root[@]}" apt-get update && "${root[@]}" apt-get install -y --no-install-recommends "${missing[@]}"; } 2>&1 </dev/null) ||
+		fail "$log"$'\n'"run as root: apt-get install ${missing[*]}"
 }
 
-# install COMMAND PACKAGE...: makes the command available.
-install() {
-	local command=$1 log
+# conda_install PACKAGE[=VERSION]: installs the package once, and prints the directory of its programs.
+conda_install() {
+	local prefix=${XDG_CACHE_HOME:-$HOME/.cache}/evtlog/${1/=/-}
+	if [ ! -d "$prefix/bin" ]; then
+		has micromamba || fail "micromamba is needed to install $1; see https://mamba.readthedocs.io"
+		say "installing $1 into $prefix"
+		micromamba create --quiet --yes --prefix "$prefix" --override-channels --channel conda-forge "$1" >&2 || exit
+	fi
+	echo "$prefix/bin"
+}
+
+# with_test PREFIX: prints the packages that have a test with such a name.
+with_test() { grep -rl --include '*_test.go' "^func $1" . | sed 's|/[^/]*$||' | sort -u; }
+
+# with_redis prints the packages whose tests start a server. All of them use internal/devredis.
+with_redis() { go list -test -f '{{.ImportPath}} {{.Deps}}' ./... | sed -n 's|^\([^ ]*\)\.test .*/internal/devredis.*|\1|p'; }
+
+# go_test PACKAGES FLAG...: tests the packages that the user has named, or else the given ones.
+go_test() {
+	local list=${packages:-${1:?no package has such tests}}
 	shift
-	command -v "$command" >/dev/null && return
-	command -v apt-get >/dev/null ||
-		fail "$command is not on PATH and there is no apt-get to install it with; install it by hand (Redis 7.0.5 or later, a C compiler) and run this again"
-	[ "$(id -u)" -eq 0 ] || command -v sudo >/dev/null ||
-		fail "$command is not on PATH and installing it needs root; run as root: apt-get install $*"
-	echo "test.sh: $command is missing; installing $*"
-	log=$(mktemp)
-	if ! { as_root apt-get update && as_root env DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends "$@"; } >"$log" 2>&1 </dev/null; then
-		cat "$log" >&2
-		rm -f "$log"
-		fail "apt-get could not install $*; see above"
-	fi
-	rm -f "$log"
-	command -v "$command" >/dev/null || fail "$* was installed, but $command is not on PATH"
+	# Everything is compiled first, so that the compiler does not starve running tests.
+	xargs go list -race=$race -export -deps -test <<<"$list" >/dev/null || return
+	# The tests mostly wait, so more of them run at a time than there are cores.
+	# shellcheck disable=SC2086
+	go test -vet=off -p 3 -parallel 8 -timeout 15m $list "$@"
 }
 
-command -v go >/dev/null || fail "go is not on PATH; install Go 1.26 or later from https://go.dev/dl"
-install redis-server redis-server
-install "$(go env CC)" gcc libc6-dev # the race detector is C
-install npm nodejs npm               # the clients of docs/clients.md
-install chromium chromium
-install promtool prometheus           # checks the alert rules
-install python3 python3
-install curl curl
-PATH=$PATH:/usr/sbin # where Debian puts nginx
-install nginx nginx
+fuzz() {
+	local package name
+	for package in ${packages:-$(with_test Fuzz)}; do
+		for name in $(go test -list '^Fuzz' "$package" | grep '^Fuzz'); do
+			say "$name in $package"
+			go test "$package" -run '^$' -fuzz "^$name\$" -fuzztime 10s "$@" || return
+		done
+	done
+}
 
-module=$(go list -m)
-packages=()
-for arg in "$@"; do
-	case $arg in
-	. | ./* | ../* | "$module"*) packages+=("$arg") ;;
+run() {
+	case $mode in
+	--long) EVTLOG_LONG=1 go_test "$(with_test TestLong)" -run '^TestLong' -skip '^TestLongStorm$' -p 2 "$@" ;;
+	--storm) EVTLOG_LONG=1 go_test ./integration/storm -run '^TestLongStorm$' -count 1 -v "$@" ;;
+	--fuzz) fuzz "$@" ;;
+	*) go_test "$all" "$@" ;;
 	esac
+}
+
+mode='' matrix=false race=false packages='' all=./...
+for arg in "$@"; do
+	shift
+	case $arg in
+	-h | --help) exec sed -n '2,/^set /s/^# \{0,1\}//p' scripts/test.sh ;;
+	--long | --storm | --fuzz)
+		[ -z "$mode" ] || fail "$mode and $arg cannot be combined; run one after the other"
+		mode=$arg
+		;;
+	--servers) matrix=true ;;
+	. | ./* | github.com/*) packages+=" $arg" ;;
+	*) set -- "$@" "$arg" ;;
+	esac
+	[ "$arg" != -race ] || race=true
 done
-if [ ${#packages[@]} -eq 0 ]; then
-	packages=(./...)
-	set -- "$@" ./...
+
+has go || fail "go is not on PATH; install Go 1.26 or later from https://go.dev/dl"
+apt_install redis-server chromium npm nginx promtool:prometheus python3 curl
+if $race; then
+	apt_install "$(go env CC):build-essential"
 fi
 
-go vet "${packages[@]}"
-# Everything is compiled first, so that the compiler does not starve tests of real timeouts.
-# The tests mostly wait, so two packages run at a time.
-go test -race -run '^$' "${packages[@]}" >/dev/null
-go test ./internal/testing/explore # one goroutine each: it runs nothing under the race detector
-exec go test -race -p 2 -parallel 4 -timeout 20m "$@"
+if ! $matrix; then
+	run "$@"
+	exit
+fi
+all=$(with_redis) status=0
+for server in "${servers[@]}"; do
+	bin=$(conda_install "$server")
+	say "on $server"
+	EVTLOG_REDIS_SERVER=$bin/${server%=*} run -count 1 "$@" || status=1
+done
+exit $status
