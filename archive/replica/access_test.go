@@ -18,6 +18,7 @@ import (
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/replica/api"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
+	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
 // callers are everybody who may knock at a node's port.
@@ -42,12 +43,13 @@ func newCallers(t testing.TB) callers {
 
 // Who may do what, with every kind of certificate and token.
 func TestAccess(t *testing.T) {
+	t.Parallel()
 	who := newCallers(t)
 	n := startNode(t, Config{
 		Name: "a", Bootstrap: true, TLS: who.node, Token: "t0ken", AdminToken: "adm1n",
 		Handlers: map[string]http.Handler{"/metrics": http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "ok") })},
 	})
-	until(t, "the node to be ready", func() bool { _, ok := probe(n.checks()); return ok })
+	wait.For(t, "the node to be ready", func() bool { _, ok := probe(n.checks()); return ok })
 	const (
 		probes = 1 << iota
 		reads

@@ -2,16 +2,15 @@ package replica
 
 import (
 	"cmp"
-	"context"
 	"log/slog"
 	"os"
 	"testing"
-	"time"
 
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/archive/replica/client"
 	"github.com/evtlog/evtlog/internal/replica/api"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
+	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
 // startNode starts a node on a free port. The zero values of cfg are filled in.
@@ -30,9 +29,7 @@ func startNode(t testing.TB, cfg Config) *Node {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
-		defer cancel()
-		_ = n.Stop(ctx)
+		_ = n.Stop(wait.Context(t))
 	})
 	return n
 }
@@ -48,18 +45,6 @@ func startCluster(t testing.TB, size int) []*Node {
 	return nodes
 }
 
-// until waits for a condition.
-func until(t testing.TB, what string, done func() bool) {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
-	defer cancel()
-	for !done() {
-		if !sleep(ctx, 5*time.Millisecond) {
-			t.Fatalf("waited in vain for %s", what)
-		}
-	}
-}
-
 // leaderOf returns the node that leads, and what it knows.
 func leaderOf(nodes []*Node) (*Node, api.Status) {
 	for _, n := range nodes {
@@ -72,7 +57,7 @@ func leaderOf(nodes []*Node) (*Node, api.Status) {
 
 func awaitVoters(t testing.TB, nodes []*Node, size int) {
 	t.Helper()
-	until(t, "all votes", func() bool {
+	wait.For(t, "all votes", func() bool {
 		_, st := leaderOf(nodes)
 		voters := 0
 		for _, s := range st.Servers {
@@ -100,6 +85,7 @@ func newTestClient(t testing.TB, cfg client.Config, nodes ...*Node) *client.Clie
 // The cluster keeps the promises of an archive, from inside a node and over the
 // network.
 func TestConformance(t *testing.T) {
+	t.Parallel()
 	nodes := startCluster(t, 3)
 	t.Run("embedded", func(t *testing.T) {
 		archivetest.Conformance(t, func(*testing.T) archive.Archive { return nodes[1].Archive() })

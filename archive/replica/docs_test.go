@@ -17,6 +17,7 @@ import (
 // The certificates that docs/operations-archive.md has people make are those that
 // three nodes and a client need.
 func TestCertificateRecipe(t *testing.T) {
+	t.Parallel()
 	page, err := os.ReadFile("../../docs/operations-archive.md")
 	if err != nil {
 		t.Fatal(err)

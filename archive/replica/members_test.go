@@ -1,7 +1,6 @@
 package replica
 
 import (
-	"context"
 	"errors"
 	"strings"
 	"testing"
@@ -14,11 +13,13 @@ import (
 	"github.com/evtlog/evtlog/internal/replica/api"
 	pb "github.com/evtlog/evtlog/internal/replica/replicapb"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
+	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
 // Requests to join in the name of nodes that are not there change nothing: the
 // leader asks the node itself.
 func TestInventedMembers(t *testing.T) {
+	t.Parallel()
 	nodes := startCluster(t, 3)
 	leader, _ := leaderOf(nodes)
 	for _, address := range []string{"127.0.0.1:1", leader.Address()} {
@@ -41,6 +42,7 @@ func TestInventedMembers(t *testing.T) {
 // A removed node ends by itself and is not let in again with its old files. With
 // an empty directory it joins as a new member.
 func TestRemovedAndAdded(t *testing.T) {
+	t.Parallel()
 	const stream = evtlog.StreamName("q/s")
 	nodes := startCluster(t, 3)
 	if _, err := nodes[0].Archive().Append(t.Context(), stream, evtid.ID{}, archivetest.Records(1, 100)); err != nil {
@@ -74,7 +76,7 @@ func TestRemovedAndAdded(t *testing.T) {
 	}
 	added := startNode(t, Config{Name: "c", Peers: []string{nodes[0].Address()}})
 	awaitVoters(t, nodes[:2], 3)
-	until(t, "the archive on the new disk", func() bool {
+	wait.For(t, "the archive on the new disk", func() bool {
 		st := added.Status()
 		return len(st.Streams) == 1 && st.Streams[0].Records == 100
 	})
@@ -83,6 +85,7 @@ func TestRemovedAndAdded(t *testing.T) {
 // Each of two removals at the same time would leave three voters. Together they would leave two, so
 // one is refused.
 func TestTwoRemovals(t *testing.T) {
+	t.Parallel()
 	nodes := startCluster(t, 4)
 	if _, err := nodes[0].server.client.Transfer(t.Context(), "a"); err != nil {
 		t.Fatal(err)
@@ -103,6 +106,7 @@ func TestTwoRemovals(t *testing.T) {
 
 // The leader can be removed, and the leadership given to a node by name.
 func TestRemoveLeader(t *testing.T) {
+	t.Parallel()
 	nodes := startCluster(t, 3)
 	if id, err := nodes[0].server.client.Transfer(t.Context(), "b"); err != nil || api.Name(id) != "b" {
 		t.Fatalf("%s leads: %v", id, err)
@@ -118,10 +122,11 @@ func TestRemoveLeader(t *testing.T) {
 
 // A second node with the name of a running one is refused, and says why.
 func TestNameInUse(t *testing.T) {
+	t.Parallel()
 	var log lines
 	a := startNode(t, Config{Name: "a", Bootstrap: true})
 	startNode(t, Config{Name: "a", Peers: []string{a.Address()}, Logger: slogTo(&log)})
-	until(t, "the refusal", func() bool { return log.count("give each node its own") == 1 })
+	wait.For(t, "the refusal", func() bool { return log.count("give each node its own") == 1 })
 	if got := len(a.Status().Servers); got != 1 {
 		t.Errorf("%d members", got)
 	}
@@ -130,9 +135,10 @@ func TestNameInUse(t *testing.T) {
 // A node stays ready however many leaders its cluster has had without an append. Each
 // of them writes an entry that holds nothing to apply, as a barrier does.
 func TestReadyAfterElections(t *testing.T) {
+	t.Parallel()
 	n := startNode(t, Config{Name: "a", Bootstrap: true})
 	ready := func() bool { _, ok := probe(n.checks()); return ok }
-	until(t, "the node to be ready", ready)
+	wait.For(t, "the node to be ready", ready)
 	m, err := n.member()
 	if err != nil {
 		t.Fatal(err)
@@ -151,6 +157,7 @@ func TestReadyAfterElections(t *testing.T) {
 // A question for the watermark ends with the leadership, even if the entry that it
 // waits for never gets to the other nodes and no further one follows.
 func TestWatermarkAfterLeadership(t *testing.T) {
+	t.Parallel()
 	nodes := startCluster(t, 3)
 	write(t, nodes[0], 1, 10)
 	lead, _ := leaderOf(nodes)
@@ -166,8 +173,7 @@ func TestWatermarkAfterLeadership(t *testing.T) {
 	if err := m.vol.Store([]volume.Entry{entry}); err != nil {
 		t.Fatal(err)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
-	defer cancel()
+	ctx := wait.Context(t)
 	answer := make(chan error, 1)
 	go func() {
 		_, err := m.watermark(ctx, feed)

@@ -18,10 +18,12 @@ import (
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/archive/replica/client"
 	"github.com/evtlog/evtlog/internal/replica/api"
+	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
 // Connections that say nothing do not keep the other nodes out, however many.
 func TestSilentConnections(t *testing.T) {
+	t.Parallel()
 	who := newCallers(t)
 	var log lines
 	n := startNode(t, Config{Name: "a", Bootstrap: true, TLS: who.node, Logger: slogTo(&log)})
@@ -61,7 +63,7 @@ func TestSilentConnections(t *testing.T) {
 		}
 		_ = c.Close()
 	}
-	until(t, "the end of the first silent connections", func() bool { return len(opened) > 0 })
+	wait.For(t, "the end of the first silent connections", func() bool { return len(opened) > 0 })
 	if got := log.count("TLS handshake"); got > 2 {
 		t.Errorf("%d lines about failed handshakes", got)
 	}
@@ -95,6 +97,7 @@ func (l *lines) count(text string) (n int) {
 // A replaced certificate is used without a restart, and one that is cut off while
 // it is copied is not.
 func TestNewCertificate(t *testing.T) {
+	t.Parallel()
 	who := newCallers(t)
 	n := startNode(t, Config{Name: "a", Bootstrap: true, TLS: who.node})
 	serial := func() *big.Int {
@@ -130,6 +133,7 @@ func TestNewCertificate(t *testing.T) {
 
 // A certificate that fits half of what a node does is refused at the start.
 func TestCertificateForOneUse(t *testing.T) {
+	t.Parallel()
 	who := newCallers(t)
 	_, err := Start(t.Context(), Config{Dir: t.TempDir(), Name: "a", Cluster: "test", Listen: "127.0.0.1:0", Bootstrap: true, TLS: who.nodeOnlyByName})
 	if err == nil || !strings.Contains(err.Error(), "server and for client authentication") {
@@ -174,6 +178,7 @@ func TestFlood(t *testing.T) {
 
 // A dead follower costs one line, and its return another. The status names it.
 func TestSilentMember(t *testing.T) {
+	t.Parallel()
 	var log lines
 	a := startNode(t, Config{Name: "a", Bootstrap: true, Logger: slogTo(&log)})
 	b := Config{Name: "b", Dir: t.TempDir(), Peers: []string{a.Address()}, NonVoter: true}
@@ -187,11 +192,11 @@ func TestSilentMember(t *testing.T) {
 		}
 		return false
 	}
-	until(t, "the follower", func() bool { return len(a.Status().Servers) == 2 })
+	wait.For(t, "the follower", func() bool { return len(a.Status().Servers) == 2 })
 	if err := follower.Stop(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	until(t, "the leader to notice", silent)
+	wait.For(t, "the leader to notice", silent)
 	if !sleep(t.Context(), 2*time.Second) {
 		t.Fatal("no time")
 	}
@@ -199,11 +204,12 @@ func TestSilentMember(t *testing.T) {
 		t.Errorf("%d lines in all:\n%s", got, &log.buf)
 	}
 	startNode(t, b)
-	until(t, "the leader to notice the return", func() bool { return !silent() && log.count("a member answers again") == 1 })
+	wait.For(t, "the leader to notice the return", func() bool { return !silent() && log.count("a member answers again") == 1 })
 }
 
 // Without TLS a node listens on its own host only.
 func TestExposure(t *testing.T) {
+	t.Parallel()
 	cfg := Config{Dir: t.TempDir(), Name: "a", Cluster: "test", Listen: "0.0.0.0:0", Advertise: "127.0.0.1:1", Bootstrap: true}
 	if _, err := Start(t.Context(), cfg); err == nil || !strings.Contains(err.Error(), "AllowInsecureNetwork") {
 		t.Error(err)
@@ -212,6 +218,7 @@ func TestExposure(t *testing.T) {
 
 // A node that cannot join because of a certificate says so.
 func TestJoinWithForeignCertificate(t *testing.T) {
+	t.Parallel()
 	who := newCallers(t)
 	a := startNode(t, Config{Name: "a", Bootstrap: true, TLS: who.node})
 	ctx, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
@@ -224,6 +231,7 @@ func TestJoinWithForeignCertificate(t *testing.T) {
 
 // A node refuses reads beyond its limit, so that they cannot use up its memory.
 func TestTooManyReads(t *testing.T) {
+	t.Parallel()
 	n := startNode(t, Config{Name: "a", Bootstrap: true})
 	for range maxReads {
 		n.server.reads <- struct{}{}

@@ -13,6 +13,7 @@ import (
 
 // A damaged length in raft.db points beyond the mapped file. Reading there must not end the process.
 func TestDamagedLengthOfAVote(t *testing.T) {
+	t.Parallel()
 	path := filepath.Join(t.TempDir(), raftFile)
 	stable, err := openStable(path)
 	if err != nil {

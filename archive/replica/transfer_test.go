@@ -11,6 +11,7 @@ import (
 	"github.com/evtlog/evtlog/internal/freeport"
 	"github.com/evtlog/evtlog/internal/replica/api"
 	"github.com/evtlog/evtlog/internal/testing/faultproxy"
+	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
 // proxiedCluster starts three nodes, each behind a proxy. The leader is the first.
@@ -73,10 +74,10 @@ func TestHangingTransferRestartsRaft(t *testing.T) {
 	}
 	proxies[1].Silence(true)
 	write(t, nodes[0], 11, 20)
-	until(t, "a transfer that hangs", func() bool {
+	wait.For(t, "a transfer that hangs", func() bool {
 		return errors.Is(m.transferTo(t.Context(), target), raft.ErrLeadershipTransferInProgress)
 	})
-	until(t, "the alarm", func() bool { return hasAlarm(nodes[0], errTransferHangs) })
+	wait.For(t, "the alarm", func() bool { return hasAlarm(nodes[0], errTransferHangs) })
 	proxies[1].Heal()
 	write(t, nodes[0], 21, 30)
 	wantLevel(t, nodes, 30)

@@ -75,6 +75,7 @@ func number(millis int64, zero bool) int {
 // Everything that was acknowledged before a SIGKILL is there after it, and nothing
 // else but what was being written. EVTLOG_KILLS sets the number of kills.
 func TestKilledWriter(t *testing.T) {
+	t.Parallel()
 	kills := 10
 	if s := os.Getenv("EVTLOG_KILLS"); s != "" {
 		kills, _ = strconv.Atoi(s)

@@ -43,6 +43,7 @@ func sound(t *testing.T) []byte {
 // Wherever bytes are damaged: records that are wrong never come out, and the
 // process lives.
 func TestDamagedBytes(t *testing.T) {
+	t.Parallel()
 	whole := sound(t)
 	const page = 4096
 	// The seed is fixed: by bad luck a branch page leads back to itself, and bbolt
@@ -96,6 +97,7 @@ func TestDamagedBytes(t *testing.T) {
 // One of bbolt's meta pages is the newest commit: without it bbolt would go on with
 // the one before.
 func TestDamagedMetaPage(t *testing.T) {
+	t.Parallel()
 	whole := sound(t)
 	for page := range 2 {
 		path := filepath.Join(t.TempDir(), "archive.db")
@@ -126,6 +128,7 @@ func damage(t *testing.T, v *Volume, sequence uint64) {
 // A damaged entry is reported after the records before it, and replaced if there is
 // another copy.
 func TestRepair(t *testing.T) {
+	t.Parallel()
 	v := openAt(t, filepath.Join(t.TempDir(), "archive.db"))
 	for n := range 10 {
 		appendTo(t, v, feed, n*10+1, n*10+10)

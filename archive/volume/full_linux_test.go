@@ -67,6 +67,7 @@ func appendUnderALimit(path string) error {
 }
 
 func TestFileSizeLimit(t *testing.T) {
+	t.Parallel()
 	if out, err := startChild("limited", filepath.Join(t.TempDir(), "archive.db")).Output(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
@@ -74,6 +75,7 @@ func TestFileSizeLimit(t *testing.T) {
 
 // On a real full disk, if the system lets the test make a small one.
 func TestFullDisk(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	if err := syscall.Mount("tmpfs", dir, "tmpfs", 0, "size=2m"); err != nil {
 		// TestFileSizeLimit goes the same way with another error of the system.

@@ -30,6 +30,7 @@ func store(t *testing.T, v *Volume, entries ...Entry) {
 
 // A node stores entries first and applies them once they are committed.
 func TestStoreThenApply(t *testing.T) {
+	t.Parallel()
 	v := open(t)
 	entries := []Entry{
 		{Sequence: 1, Term: 1, Type: TypeMembers, Time: time.Unix(0, 0), Data: []byte("members")},
@@ -80,6 +81,7 @@ func TestStoreThenApply(t *testing.T) {
 
 // Another leader may replace the end of the log, but no applied entries.
 func TestTruncate(t *testing.T) {
+	t.Parallel()
 	path := filepath.Join(t.TempDir(), "archive.db")
 	v := openAt(t, path)
 	store(t, v, entry(t, 1, 0, 1, 10), entry(t, 2, 10, 11, 5000), entry(t, 3, 5000, 5001, 5002))
@@ -107,6 +109,7 @@ func TestTruncate(t *testing.T) {
 // Two archives of the same commits have the same chains, whatever else is between
 // them in the log.
 func TestChains(t *testing.T) {
+	t.Parallel()
 	local, node := open(t), open(t)
 	var all []Entry
 	var requests []*appendRequest

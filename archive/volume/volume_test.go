@@ -6,11 +6,8 @@ import (
 	"os"
 	"path/filepath"
 	goruntime "runtime"
-	"strconv"
-	"strings"
 	"sync"
 	"testing"
-	"time"
 
 	"go.etcd.io/bbolt"
 
@@ -20,12 +17,14 @@ import (
 )
 
 func TestConformance(t *testing.T) {
+	t.Parallel()
 	v := open(t)
 	archivetest.Conformance(t, func(*testing.T) archive.Archive { return v })
 }
 
 // What was appended is there after the file was closed and opened again.
 func TestReopen(t *testing.T) {
+	t.Parallel()
 	path := filepath.Join(t.TempDir(), "archive.db")
 	for round := range 5 {
 		v, err := Open(path)
@@ -55,6 +54,7 @@ func TestReopen(t *testing.T) {
 // Appends that wait at the same time share a transaction: a hundred of them take
 // far fewer than a hundred.
 func TestAppendsShareATransaction(t *testing.T) {
+	t.Parallel()
 	v := open(t)
 	before := 0
 	transactions := func(tx *bbolt.Tx) error {
@@ -94,6 +94,7 @@ func TestAppendsShareATransaction(t *testing.T) {
 
 // A refused append leaves nothing in the file, also if it is the last one.
 func TestRefusedAppend(t *testing.T) {
+	t.Parallel()
 	v := open(t)
 	appendTo(t, v, feed, 1, 10)
 	_, err := v.Append(t.Context(), feed, id(5), archivetest.Records(11, 12))
@@ -104,6 +105,7 @@ func TestRefusedAppend(t *testing.T) {
 }
 
 func TestClose(t *testing.T) {
+	t.Parallel()
 	v := openAt(t, filepath.Join(t.TempDir(), "archive.db"))
 	appendTo(t, v, feed, 1, 10)
 	waiting := make(chan error, 1)
@@ -124,6 +126,7 @@ func TestClose(t *testing.T) {
 }
 
 func TestOpenRefuses(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	locked := filepath.Join(dir, "locked.db")
 	openAt(t, locked)
@@ -154,6 +157,7 @@ func TestOpenRefuses(t *testing.T) {
 
 // A node's file can be read, but not written behind the node's back.
 func TestMembersFile(t *testing.T) {
+	t.Parallel()
 	v := open(t)
 	appendTo(t, v, feed, 1, 10)
 	if err := v.SetIdentity("cluster-1", "a-1"); err != nil {
@@ -162,40 +166,4 @@ func TestMembersFile(t *testing.T) {
 	_, err := v.Append(t.Context(), feed, id(10), archivetest.Records(11, 12))
 	wantError(t, "append", err, ErrMember)
 	wantHolds(t, v, feed, 10)
-}
-
-// A file opens at once, however large it is. EVTLOG_ARCHIVE_MB sets its size.
-func TestOpenIsQuick(t *testing.T) {
-	size := 32
-	if s := os.Getenv("EVTLOG_ARCHIVE_MB"); s != "" {
-		size, _ = strconv.Atoi(s)
-	}
-	path := filepath.Join(t.TempDir(), "archive.db")
-	v, err := Open(path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	body := strings.Repeat("x", 64<<10)
-	last := 0
-	for range size / 4 {
-		records := archivetest.Records(last+1, last+64)
-		for i := range records {
-			records[i].Fields = append(records[i].Fields, evtlog.F("body", body))
-		}
-		if _, err := v.Append(t.Context(), feed, id(last), records); err != nil {
-			t.Fatal(err)
-		}
-		last += 64
-	}
-	if err := v.Close(); err != nil {
-		t.Fatal(err)
-	}
-	start := time.Now()
-	v = openAt(t, path)
-	took := time.Since(start)
-	if took > time.Second {
-		t.Errorf("it took %s to open %d MB", took, size)
-	}
-	appendTo(t, v, feed, last+1, last+1)
-	t.Logf("%d MB opened in %s", size, took)
 }

@@ -6,19 +6,39 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net"
+	"sync"
+	"time"
 )
 
-// Address returns a loopback address with a port on which nothing listens. The port is below
-// those that systems give to outgoing connections, so it also stays free while a server
-// restarts.
+// claims keeps the sockets of claim open until the process ends.
+var claims sync.Map
+
+// Address returns a loopback address with a port on which nothing listens. The port also stays
+// free while a server restarts: it is below those that systems give to outgoing connections,
+// and no other call returns it, in any process, while this process runs.
 func Address() (string, error) {
 	var failed error
 	for range 20 {
-		l, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", 10_000+rand.IntN(20_000)))
+		address := fmt.Sprintf("127.0.0.1:%d", 10_000+rand.IntN(20_000))
+		err := claim(address)
 		if err == nil {
-			return l.Addr().String(), l.Close()
+			return address, nil
 		}
 		failed = errors.Join(failed, err)
 	}
 	return "", fmt.Errorf("find a free port: %w", failed)
+}
+
+// claim binds the UDP port of the same number as a lock, and checks that the TCP port is free.
+// It dials to check: a listener would live on for a moment in a child that is being started.
+func claim(address string) error {
+	lock, err := net.ListenPacket("udp", address)
+	if err != nil {
+		return err
+	}
+	if conn, err := net.DialTimeout("tcp", address, time.Second); err == nil {
+		return errors.Join(fmt.Errorf("%s is in use", address), conn.Close(), lock.Close())
+	}
+	claims.Store(address, lock)
+	return nil
 }

@@ -9,6 +9,7 @@ import (
 func TestReadBackward(t *testing.T) { holds(t, Backward(BackwardOrder{})) }
 
 func TestWrongBackwardReads(t *testing.T) {
+	t.Parallel()
 	tests := map[string]struct {
 		order BackwardOrder
 		why   string

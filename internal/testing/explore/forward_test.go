@@ -9,6 +9,7 @@ import (
 func TestReadForward(t *testing.T) { holds(t, Forward(ForwardOrder{})) }
 
 func TestWrongForwardReads(t *testing.T) {
+	t.Parallel()
 	tests := map[string]struct {
 		order ForwardOrder
 		why   string

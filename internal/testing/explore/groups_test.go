@@ -3,6 +3,7 @@ package explore
 import "testing"
 
 func TestLateGroupIsGivenEverything(t *testing.T) {
+	t.Parallel()
 	for name, order := range map[string]LateOrder{
 		"two members":                            {},
 		"one of them reads the live stream only": {OneForeign: true},
@@ -13,6 +14,7 @@ func TestLateGroupIsGivenEverything(t *testing.T) {
 }
 
 func TestWrongLateOrders(t *testing.T) {
+	t.Parallel()
 	tests := map[string]struct {
 		order LateOrder
 		want  string
@@ -33,6 +35,7 @@ func TestWrongLateOrders(t *testing.T) {
 }
 
 func TestServerForgets(t *testing.T) {
+	t.Parallel()
 	for name, order := range map[string]ForgetOrder{
 		"a group":       {ThreeRecords: true},
 		"and a reader":  {Reader: true},
@@ -44,6 +47,7 @@ func TestServerForgets(t *testing.T) {
 }
 
 func TestWrongForgetOrders(t *testing.T) {
+	t.Parallel()
 	tests := map[string]ForgetOrder{
 		"publish without sending groups back":              {NoCompare: true},
 		"publish what was read before the server forgot":   {AnyServer: true},

@@ -9,7 +9,7 @@ import (
 )
 
 // TestMain runs nothing under the race detector: an exploration is one goroutine, and would
-// take ten times as long. scripts/test.sh runs these tests without it.
+// take ten times as long. .ci/run runs these tests without it.
 func TestMain(*testing.M) {
 	fmt.Println("explore: run these tests without -race")
 	os.Exit(0)

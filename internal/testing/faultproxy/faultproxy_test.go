@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/alicebob/miniredis/v2"
+
+	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
 // session is a client that speaks inline commands.
@@ -211,13 +213,7 @@ func TestRawAnswers(t *testing.T) {
 	if _, err := io.WriteString(s.conn, "lost"); err != nil {
 		t.Fatal(err)
 	}
-	tick := time.NewTicker(time.Millisecond)
-	defer tick.Stop()
-	for end := time.Now().Add(20 * time.Second); p.Swallowing() > 0; <-tick.C {
-		if time.Now().After(end) {
-			t.Fatal("the answer was not swallowed")
-		}
-	}
+	wait.For(t, "the reply to be swallowed", func() bool { return p.Swallowing() == 0 })
 	if _, err := io.WriteString(s.conn, "kept"); err != nil {
 		t.Fatal(err)
 	}

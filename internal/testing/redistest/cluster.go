@@ -5,7 +5,8 @@ import (
 	"strconv"
 	"strings"
 	"testing"
-	"time"
+
+	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
 // Cluster is a Redis Cluster of masters with one replica each.
@@ -25,7 +26,7 @@ func StartCluster(t testing.TB, n int, args ...string) *Cluster {
 		_, bus, _ := net.SplitHostPort(FreeAddr(t))
 		s := Start(t, append([]string{
 			"--cluster-enabled", "yes", "--cluster-port", bus, "--cluster-node-timeout", "1000",
-			"--cluster-replica-validity-factor", "0", "--repl-diskless-sync-delay", "0",
+			"--cluster-replica-validity-factor", "0",
 		}, args...)...)
 		buses[s] = bus
 		return s
@@ -42,9 +43,9 @@ func StartCluster(t testing.TB, n int, args ...string) *Cluster {
 	}
 	for i, replica := range c.Replicas {
 		id := c.Masters[i].Do("CLUSTER", "MYID")
-		waitFor(t, "a replica follows its master", func() bool { return replica.Do("CLUSTER", "REPLICATE", id) == "+OK" })
+		wait.For(t, "a replica to follow its master", func() bool { return replica.Do("CLUSTER", "REPLICATE", id) == "+OK" })
 	}
-	waitFor(t, "the cluster is complete", func() bool {
+	wait.For(t, "a complete cluster", func() bool {
 		for i, s := range all {
 			info := s.Do("CLUSTER", "INFO")
 			if !strings.Contains(info, "cluster_state:ok") || !strings.Contains(info, "cluster_known_nodes:"+strconv.Itoa(2*n)) {
@@ -149,7 +150,7 @@ func StartSentinels(t testing.TB) *Watched {
 		s.Do("SENTINEL", "SET", "main", "failover-timeout", "5000")
 		w.Sentinels = append(w.Sentinels, s)
 	}
-	waitFor(t, "the sentinels know each other and the replicas", func() bool {
+	wait.For(t, "the sentinels to know each other and the replicas", func() bool {
 		for _, s := range w.Sentinels {
 			if len(s.List("SENTINEL", "SENTINELS", "main")) < 2 || len(s.List("SENTINEL", "REPLICAS", "main")) < 2 {
 				return false
@@ -178,17 +179,6 @@ func (w *Watched) Primary() *Server {
 		}
 	}
 	return nil
-}
-
-func waitFor(t testing.TB, what string, done func() bool) {
-	t.Helper()
-	limit := time.Now().Add(60 * time.Second)
-	for !done() {
-		if time.Now().After(limit) {
-			t.Fatalf("redistest: after a minute it does not hold that %s", what)
-		}
-		time.Sleep(20 * time.Millisecond)
-	}
 }
 
 func number(s string) int {

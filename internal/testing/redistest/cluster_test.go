@@ -3,6 +3,7 @@ package redistest
 import "testing"
 
 func TestClusterMovesASlot(t *testing.T) {
+	t.Parallel()
 	c := StartCluster(t, 2)
 	slot := 3300 // of "b"
 	owner, replica := c.Owner(t, slot)
@@ -18,6 +19,7 @@ func TestClusterMovesASlot(t *testing.T) {
 }
 
 func TestSentinelsNameThePrimary(t *testing.T) {
+	t.Parallel()
 	w := StartSentinels(t)
 	if w.Primary() != w.Servers[0] {
 		t.Errorf("the sentinel names %v", w.Primary())

@@ -20,6 +20,7 @@ import (
 
 	"github.com/evtlog/evtlog/internal/devredis"
 	"github.com/evtlog/evtlog/internal/freeport"
+	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
 // Server is one redis-server process. Its methods are for the test's goroutine.
@@ -50,7 +51,7 @@ func Start(t testing.TB, args ...string) *Server {
 	s := start(t, func(s *Server, port string) []string {
 		return append([]string{
 			"--port", port, "--bind", "127.0.0.1", "--dir", s.Dir,
-			"--save", "", "--daemonize", "no", "--logfile", s.logFile(),
+			"--save", "", "--repl-diskless-sync-delay", "0", "--daemonize", "no", "--logfile", s.logFile(),
 			"--enable-debug-command", "yes", "--user", checkUser, "on", "nopass", "+debug",
 		}, args...)
 	})
@@ -156,12 +157,12 @@ func (s *Server) List(words ...string) []string {
 
 // send runs commands on a new connection, and returns the reply to the last one.
 func (s *Server) send(commands ...[]string) (answer string, list []string, err error) {
-	conn, err := net.DialTimeout("tcp", s.Addr, 2*time.Second)
+	conn, err := net.DialTimeout("tcp", s.Addr, wait.Timeout)
 	if err != nil {
 		return "", nil, fmt.Errorf("redistest: %w", err)
 	}
 	defer conn.Close()
-	_ = conn.SetDeadline(time.Now().Add(30 * time.Second))
+	_ = conn.SetDeadline(time.Now().Add(wait.Timeout))
 	replies := bufio.NewReader(conn)
 	for _, words := range commands {
 		var b strings.Builder
@@ -224,20 +225,18 @@ func (s *Server) run() error {
 	s.mu.Lock()
 	s.proc = p
 	s.mu.Unlock()
-	limit := time.After(20 * time.Second)
-	for {
+	var err error
+	wait.For(s.t, "the server on "+s.Addr, func() bool {
 		log, _ := os.ReadFile(s.logFile())
-		if strings.Contains(string(log), "Ready to accept connections") || strings.Contains(string(log), "Sentinel ID is") {
-			return nil
-		}
 		select {
 		case <-p.ended:
-			return fmt.Errorf("redistest: the server on %s ended: %s", s.Addr, log)
-		case <-limit:
-			return fmt.Errorf("redistest: the server on %s did not get ready: %s", s.Addr, log)
-		case <-time.After(2 * time.Millisecond):
+			err = fmt.Errorf("redistest: the server on %s ended: %s", s.Addr, log)
+			return true
+		default:
+			return strings.Contains(string(log), "Ready to accept connections") || strings.Contains(string(log), "Sentinel ID is")
 		}
-	}
+	})
+	return err
 }
 
 func (s *Server) signal(sig syscall.Signal) {

@@ -7,6 +7,7 @@ import (
 )
 
 func TestServer(t *testing.T) {
+	t.Parallel()
 	a, b := Start(t), Start(t, "--appendonly", "yes", "--appendfsync", "always")
 	if a.Addr == b.Addr || a.Dir == b.Dir {
 		t.Fatalf("%+v and %+v share something", a, b)
@@ -41,6 +42,7 @@ func TestServer(t *testing.T) {
 // TestTakenPort: the server that already has the port is not taken for the new
 // one.
 func TestTakenPort(t *testing.T) {
+	t.Parallel()
 	a := Start(t)
 	b := &Server{Dir: t.TempDir(), t: t, Addr: a.Addr}
 	b.args = append([]string{}, a.args...)
@@ -53,6 +55,7 @@ func TestTakenPort(t *testing.T) {
 }
 
 func TestSnapshotIsLoadedDespiteAPassword(t *testing.T) {
+	t.Parallel()
 	s := Start(t, "--requirepass", "secret")
 	s.checkSnapshot()
 	if log, _ := os.ReadFile(s.logFile()); !strings.Contains(string(log), "DB reloaded") {
