@@ -139,7 +139,7 @@ func (e *env) stall(ctx context.Context, log *runtime.Log, callers int) (float64
 		done.Go(func() {
 			<-gate
 			begun.Add(1)
-			if _, err := log.Append(ctx, fields...); errors.As(err, new(*publisher.OverloadedError)) {
+			if _, err := log.Append(ctx, fields...); errors.Is(err, evtlog.ErrOverloaded) && ctx.Err() == nil {
 				refused.Add(1)
 				<-ctx.Done()
 			}

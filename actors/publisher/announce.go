@@ -43,7 +43,7 @@ func (p *Publisher) Announce(ctx context.Context, event string, fields ...evtlog
 
 func isJob(f evtlog.Field) bool { return f.Name == jobField }
 
-// checkAnnouncement refuses a JSON object with two members of one name: readers
+// checkAnnouncement rejects a JSON object with two members of one name: readers
 // disagree about which of them counts.
 func checkAnnouncement(event string, fields []evtlog.Field) error {
 	if event == "" {
@@ -94,17 +94,17 @@ func (a *announcements) encode(c conn) int {
 	return n
 }
 
-// receiveAnnounced reads the answer to an announcement. A refusal costs only that
+// receiveAnnounced reads the reply to an announcement. A rejection costs only that
 // announcement.
 func (w *writer) receiveAnnounced() error {
 	_, err := w.conn.ReceiveInt()
 	switch {
 	case err == nil:
 		w.p.stats.announced.Add(1)
-	case !isRefusal(err):
+	case !isRejection(err):
 		return err
 	default:
-		w.p.cfg.Logger.Warn("announcement refused", "stream", w.p.name, "error", err)
+		w.p.cfg.Logger.Warn("announcement rejected", "stream", w.p.name, "error", err)
 	}
 	return nil
 }

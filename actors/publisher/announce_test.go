@@ -5,11 +5,13 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
 // An announcement names the newest record that this writer knew, also one of another
 // writer.
 func TestPrevIsTheNewestKnownRecord(t *testing.T) {
+	t.Parallel()
 	f := &fakeStream{}
 	p := onFake(t, f, Config{})
 	run(t, p)
@@ -25,7 +27,7 @@ func TestPrevIsTheNewestKnownRecord(t *testing.T) {
 	if _, err := p.Announce(t.Context(), "e"); err != nil {
 		t.Fatal(err)
 	}
-	waitFor(t, "it is announced", func() bool { return p.Stats().Announced == 1 })
+	wait.For(t, "it is announced", func() bool { return p.Stats().Announced == 1 })
 	records := f.all()
 	want := `{"event":"e","job":"` + records[2].ID.String() + `","evt":"` + records[2].ID.String() + `","prev":"` + other.String() + `"}`
 	if got := string(f.published[0]); got != want {

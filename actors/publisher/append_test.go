@@ -11,14 +11,16 @@ import (
 	"github.com/evtlog/evtlog/actors/publisher"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
+	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
 // Many callers at once: every receipt is in the stream exactly once, the stream
 // is in id order, and each caller's records are in the order of its calls.
 func TestOrderTheorem(t *testing.T) {
+	t.Parallel()
 	const callers, each = 64, 800
 	b := running(t, redistest.Start(t), publisher.Config{Number: fixed(7)})
-	ctx := within(t)
+	ctx := wait.Context(t)
 	receipts := make([][]evtid.ID, callers)
 	var wg sync.WaitGroup
 	for c := range callers {
@@ -58,9 +60,10 @@ func TestOrderTheorem(t *testing.T) {
 }
 
 func TestAppendBatchIsContiguous(t *testing.T) {
+	t.Parallel()
 	const callers, rounds, size = 8, 10, 300
 	b := running(t, redistest.Start(t), publisher.Config{})
-	ctx := within(t)
+	ctx := wait.Context(t)
 	var wg sync.WaitGroup
 	for c := range callers {
 		wg.Go(func() {
@@ -89,9 +92,10 @@ func TestAppendBatchIsContiguous(t *testing.T) {
 	}
 }
 
-func TestBadRecordsAreRefusedBeforeTheWire(t *testing.T) {
+func TestBadRecordsAreRejectedBeforeTheWire(t *testing.T) {
+	t.Parallel()
 	b := running(t, redistest.Start(t), publisher.Config{MaxQueuedBytes: 2 << 20})
-	ctx := within(t)
+	ctx := wait.Context(t)
 	big := evtlog.F("k", string(make([]byte, evtlog.DefaultMaxRecordBytes)))
 	announce := func(extra string) func() error {
 		return func() error {

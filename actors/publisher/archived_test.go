@@ -14,9 +14,10 @@ import (
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
 	"github.com/evtlog/evtlog/internal/testing/faultproxy"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
+	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
-// inDoubt runs one append whose answer is swallowed, does meanwhile to the stream
+// inDoubt runs one append whose reply is swallowed, does meanwhile to the stream
 // what the test wants while the publisher cannot connect, and returns the
 // verdict.
 func inDoubt(t *testing.T, arch archive.Archive, meanwhile func(t *testing.T, server *redistest.Server, b *bench)) (*bench, evtid.ID, error) {
@@ -31,12 +32,12 @@ func inDoubt(t *testing.T, arch archive.Archive, meanwhile func(t *testing.T, se
 	var id evtid.ID
 	go func() {
 		var err error
-		id, err = b.Append(within(t), evtlog.F("k", "in doubt"))
+		id, err = b.Append(wait.Context(t), evtlog.F("k", "in doubt"))
 		verdict <- err
 	}()
-	await(t, "the answer was swallowed", func() bool { return proxy.Swallowing() == 0 })
+	wait.For(t, "the reply was swallowed", func() bool { return proxy.Swallowing() == 0 })
 	proxy.Refuse(true)
-	await(t, "the connection was given up", func() bool { return b.Stats().Unresolved == 1 })
+	wait.For(t, "the connection was given up", func() bool { return b.Stats().Unresolved == 1 })
 	meanwhile(t, server, direct)
 	proxy.Refuse(false)
 	err := <-verdict
@@ -48,13 +49,14 @@ func archiveAll(t *testing.T, arch archive.Archive, b *bench) []evtlog.Record {
 	t.Helper()
 	records := stored(t, b.log)
 	name := evtlog.StreamName("cm/feed")
-	if _, err := arch.Append(within(t), name, evtid.ID{}, records); err != nil {
+	if _, err := arch.Append(wait.Context(t), name, evtid.ID{}, records); err != nil {
 		t.Fatal(err)
 	}
 	return records
 }
 
 func TestARecordThatWasArchivedMeanwhileIsCommitted(t *testing.T) {
+	t.Parallel()
 	arch := archivetest.NewMemory()
 	var records []evtlog.Record
 	_, id, err := inDoubt(t, arch, func(t *testing.T, server *redistest.Server, b *bench) {
@@ -68,6 +70,7 @@ func TestARecordThatWasArchivedMeanwhileIsCommitted(t *testing.T) {
 
 // The top stays above it, so no command can bring it back: it gets a new id.
 func TestARecordThatIsNowhereIsWrittenAgain(t *testing.T) {
+	t.Parallel()
 	var lost evtid.ID
 	b, id, err := inDoubt(t, archivetest.NewMemory(), func(t *testing.T, server *redistest.Server, b *bench) {
 		lost = stored(t, b.log)[3].ID
@@ -82,6 +85,7 @@ func TestARecordThatIsNowhereIsWrittenAgain(t *testing.T) {
 }
 
 func TestATrimmedRecordWithoutArchiveStaysUncertain(t *testing.T) {
+	t.Parallel()
 	b, _, err := inDoubt(t, nil, func(t *testing.T, server *redistest.Server, _ *bench) {
 		server.Do("XTRIM", feedStream(t).Key(), "MAXLEN", "=", "0")
 	})
@@ -93,6 +97,7 @@ func TestATrimmedRecordWithoutArchiveStaysUncertain(t *testing.T) {
 }
 
 func TestAnotherRecordHasTheID(t *testing.T) {
+	t.Parallel()
 	for name, arch := range map[string]archive.Archive{"live": nil, "archived": archivetest.NewMemory()} {
 		t.Run(name, func(t *testing.T) {
 			var taken evtid.ID
@@ -120,25 +125,27 @@ func TestAnotherRecordHasTheID(t *testing.T) {
 // The stream is deleted before anything else was appended: whether an id is in the
 // log, the archive tells.
 func TestResolveOfAnArchivedIDWithoutAStream(t *testing.T) {
+	t.Parallel()
 	arch := archivetest.NewMemory()
 	server := redistest.Start(t)
 	b := start(t, server.URL(), publisher.Config{}, arch)
 	ids := appendAll(t, b, 2)
 	archiveAll(t, arch, b)
 	server.Do("DEL", feedStream(t).Key())
-	if err := b.Resolve(within(t), ids[1]); err != nil {
+	if err := b.Resolve(wait.Context(t), ids[1]); err != nil {
 		t.Errorf("resolve of an archived record: %v", err)
 	}
-	if err := b.Resolve(within(t), ids[0].Prev()); !errors.As(err, new(*evtlog.RejectedError)) {
+	if err := b.Resolve(wait.Context(t), ids[0].Prev()); !errors.As(err, new(*evtlog.RejectedError)) {
 		t.Errorf("resolve of an id that the archive has passed: %v", err)
 	}
-	if err := b.Resolve(within(t), ids[1].Next()); !errors.As(err, new(*evtlog.UncertainError)) {
+	if err := b.Resolve(wait.Context(t), ids[1].Next()); !errors.As(err, new(*evtlog.UncertainError)) {
 		t.Errorf("resolve of an id that may still come: %v", err)
 	}
 }
 
 // A new writer starts above what is only in the archive, whatever the clock says.
 func TestTheFirstIDIsAboveTheArchive(t *testing.T) {
+	t.Parallel()
 	arch := archivetest.NewMemory()
 	server := redistest.Start(t)
 	later, err := evtid.Make(time.Now().Add(30*time.Second).UnixMilli(), 9, 0)
@@ -146,7 +153,7 @@ func TestTheFirstIDIsAboveTheArchive(t *testing.T) {
 		t.Fatal(err)
 	}
 	name := evtlog.StreamName("cm/feed")
-	if _, err := arch.Append(within(t), name, evtid.ID{}, []evtlog.Record{{ID: later}}); err != nil {
+	if _, err := arch.Append(wait.Context(t), name, evtid.ID{}, []evtlog.Record{{ID: later}}); err != nil {
 		t.Fatal(err)
 	}
 	b := start(t, server.URL(), publisher.Config{}, arch)
@@ -155,9 +162,10 @@ func TestTheFirstIDIsAboveTheArchive(t *testing.T) {
 	}
 }
 
-// While the archive does not answer, appends continue, also in a process that starts
+// While the archive does not reply, appends continue, also in a process that starts
 // meanwhile. A record is uncertain only if it can be nowhere else than in the archive.
 func TestTheArchiveIsAway(t *testing.T) {
+	t.Parallel()
 	arch := archivetest.NewMemory()
 	down := func(context.Context, archivetest.Step) error { return errors.New("archive is down") }
 	b, _, err := inDoubt(t, arch, func(t *testing.T, server *redistest.Server, b *bench) {
@@ -172,17 +180,17 @@ func TestTheArchiveIsAway(t *testing.T) {
 	appendAll(t, b, 1)
 	late := publisher.New(publisher.Config{}, b.log, arch)
 	system := supervise.NewSystem(supervise.Config{})
-	if err := system.Start(within(t), late.Spec()); err != nil {
+	if err := system.Start(wait.Context(t), late.Spec()); err != nil {
 		t.Errorf("start without the archive: %v", err)
 	}
-	if _, err := late.Append(within(t), evtlog.F("k", "v")); err != nil {
+	if _, err := late.Append(wait.Context(t), evtlog.F("k", "v")); err != nil {
 		t.Errorf("append without the archive: %v", err)
 	}
 	arch.SetHook(nil)
-	if err := b.Resolve(within(t), uncertain.ID); err != nil {
+	if err := b.Resolve(wait.Context(t), uncertain.ID); err != nil {
 		t.Errorf("resolve once the archive is back: %v", err)
 	}
-	if err := system.Stop(within(t)); err != nil {
+	if err := system.Stop(wait.Context(t)); err != nil {
 		t.Error(err)
 	}
 }

@@ -39,7 +39,7 @@ func (w *writer) tick(ctx context.Context) error {
 func (w *writer) receiveClock(f *flush) error {
 	now, err := w.conn.ReceiveTime()
 	if err != nil {
-		if isRefusal(err) {
+		if isRejection(err) {
 			return nil // the local clock is used until the next reading
 		}
 		return err

@@ -10,6 +10,7 @@ import (
 // The server's clock is an hour ahead for a moment, also on a new connection: no id
 // is minted by it.
 func TestALeapOfTheServersClock(t *testing.T) {
+	t.Parallel()
 	f := &fakeStream{}
 	p := onFake(t, f, Config{})
 	run(t, p)
@@ -28,6 +29,7 @@ func TestALeapOfTheServersClock(t *testing.T) {
 
 // A writer mints by the server's clock, not by its own.
 func TestIDsFollowTheServersClock(t *testing.T) {
+	t.Parallel()
 	f := &fakeStream{}
 	f.ahead.Store(int64(-3 * time.Hour))
 	p := onFake(t, f, Config{})

@@ -10,7 +10,7 @@ import (
 )
 
 // conn is a connection for appends. *redislog.Writer implements it: commands are
-// encoded, flushed together, and answered in order.
+// encoded, flushed together, and replied to in order.
 type conn interface {
 	Append(id evtid.ID, fields []evtlog.Field)
 	Publish(payload []byte)

@@ -1,6 +1,7 @@
 package publisher
 
 import (
+	"context"
 	"fmt"
 	"runtime/debug"
 	"time"
@@ -8,17 +9,17 @@ import (
 
 // If nothing is queued and nothing is in flight, the writer sleeps. Two switches between
 // goroutines take longer than all other work of the client for a record. So a lone caller
-// writes to the connection itself and reads its own answer. On loopback, that saves a third of
+// writes to the connection itself and reads its own reply. On loopback, that saves a third of
 // the time of an append.
 //
-// It does only the plain case. If the answer is late, a refusal or a lost connection,
+// It does only the plain case. If the reply is late, a rejection or a lost connection,
 // the caller leaves the record in flight and notifies the writer, as if the writer had
 // sent it. queue.writing admits one of them at a time.
 
 const (
-	// directPatience is how long a caller waits for the answer. It does not look at
+	// directTimeout is how long a caller waits for the reply. It does not check
 	// its context meanwhile.
-	directPatience = time.Millisecond
+	directTimeout = time.Millisecond
 	// maxDirectBytes is the largest charge of a record that is written directly. It
 	// fits into the empty buffer of the socket, so that writing never blocks.
 	maxDirectBytes = 4 << 10
@@ -40,7 +41,7 @@ func (w *writer) writeDirectly(r *record) {
 	}
 	w.p.stats.flushes.Add(1)
 	f.sent = time.Now()
-	if w.lost = w.conn.Flush(); w.lost == nil && w.conn.Await(directPatience) {
+	if w.lost = w.conn.Flush(); w.lost == nil && w.conn.Await(directTimeout) {
 		w.lost = w.receive()
 	}
 }
@@ -65,10 +66,15 @@ func (w *writer) allowsDirect() bool {
 
 // sleep releases the connection until there is work or the queue is closed. It returns
 // the loss of the connection that a direct write met.
-func (w *writer) sleep() error {
+func (w *writer) sleep(ctx context.Context) error {
 	w.largest = 0
 	w.p.queue.writing.Unlock()
-	<-w.p.queue.notified
+	select {
+	case <-w.p.queue.notified:
+	case <-ctx.Done():
+		w.p.queue.notify() // ends the direct writes
+		<-w.p.queue.notified
+	}
 	w.p.queue.writing.Lock()
 	panicked, lost := w.panicked, w.lost
 	w.panicked, w.lost = nil, nil

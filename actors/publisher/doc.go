@@ -3,11 +3,17 @@
 //
 // # Where to read
 //
-// A call makes a batch of records (batch.go) and puts it into the queue (queue.go). One
+// Begin with actor.go. The actor decides when to connect, to disconnect and to drain. Records
+// bypass its mailbox: a call makes a batch (batch.go) and puts it into the queue (queue.go). One
 // goroutine, the writer, takes records from there, mints their ids, sends them, and reads the
-// answers (writer.go); outcome.go reports the results to the callers. If the connection is
-// lost, reconnect.go resolves the records in flight, by the rules in resolve.go. A lone caller
+// replies (writer.go); outcome.go reports the results to the callers. After a lost connection or a
+// restart, reconnect.go resolves the records in flight, by the rules in resolve.go. A lone caller
 // sends its record itself (directwrite.go).
+//
+// # Idle streams
+//
+// Before its first append, and five seconds after its last one, a publisher has no connection, no
+// goroutine and no timer. The next append connects, and reads the stream's top and the clock.
 //
 // # Order
 //
@@ -20,21 +26,21 @@
 //
 // Any number of processes append to one stream. All of them mint by the clock of the
 // Redis server, each under a number of its own. If another writer has appended above
-// an id in the meantime, the server refuses it. That refusal proves that the record
+// an id in the meantime, the server rejects it. That rejection proves that the record
 // was not written, so it gets a new id, above the top. The records of one AppendBatch
 // keep their order, but records of others may stand between them.
 //
 // # Outcomes
 //
-// Each append is committed, rejected, or uncertain with its id. After a lost answer
+// Each append is committed, rejected, or uncertain with its id. After a lost reply
 // the id is looked up: if the stream or the archive has it with the same fields, the
 // record is committed. If it is absent and something later is there, it was not
 // written and gets a new id. Otherwise the same id is sent again, which can never
-// write twice. A caller whose context ends before that gets an *evtlog.UncertainError;
-// Resolve returns the outcome later.
+// write twice. A caller whose context ends before that gets an [*evtlog.UncertainError];
+// [Publisher.Resolve] returns the outcome later.
 //
 // # Memory
 //
 // Records that wait or are in flight, and calls that wait for room, stay within
-// Config.MaxQueuedBytes however many there are.
+// [Config.MaxQueuedBytes] however many there are.
 package publisher

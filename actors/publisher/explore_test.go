@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// An exhaustive search of a small instance of lost answers: three records, three connections,
+// An exhaustive search of a small instance of lost replies: three records, three connections,
 // commands of dead connections that still arrive, memory that runs out and comes back, an
 // archiver that archives and trims at any moment. In every reachable state, the result that a
 // caller got must be true, and stay true.
@@ -24,8 +24,8 @@ type rules struct {
 	absentIsFinal bool
 	// archiveFirst: the archive is asked before the lookup.
 	archiveFirst bool
-	// refusalIsFinal: a refusal of a copy that was sent again proves that nothing was written.
-	refusalIsFinal bool
+	// rejectionIsFinal: a rejection of a copy that was sent again proves that nothing was written.
+	rejectionIsFinal bool
 	// noArchiveAsked: below the top means not written.
 	noArchiveAsked bool
 }
@@ -39,9 +39,9 @@ type world struct {
 	// next..last are sent and not executed.
 	conns  [exploredConns]struct{ next, last int }
 	nConns int
-	// answers are those of the writer's connection, not read; lost is true when
+	// replies are those of the writer's connection, not read; lost is true when
 	// it has hung up.
-	answers [exploredRecords + 1]byte
+	replies [exploredRecords + 1]byte
 	lost    bool
 	// at is the record that is being resolved, told has the results that callers got.
 	at   int
@@ -118,7 +118,7 @@ func (w world) environment() (out []world) {
 	out = append(out, archived, trimmed)
 	if w.nConns > 0 && !w.lost && w.nConns < exploredConns {
 		hungUp := w
-		hungUp.lost, hungUp.answers = true, [exploredRecords + 1]byte{}
+		hungUp.lost, hungUp.replies = true, [exploredRecords + 1]byte{}
 		out = append(out, hungUp)
 	}
 	return out
@@ -128,17 +128,17 @@ func (w world) environment() (out []world) {
 func (w world) execute(c int) world {
 	id := w.conns[c].next
 	w.conns[c].next++
-	answer := accepted
+	reply := accepted
 	switch {
 	case w.full:
-		answer = outOfMemory
+		reply = outOfMemory
 	case id <= w.top:
-		answer = tooSmall
+		reply = tooSmall
 	default:
 		w.live[id], w.top = true, id
 	}
 	if c == w.nConns-1 && !w.lost {
-		w.answers[id] = answer
+		w.replies[id] = reply
 	}
 	return w
 }
@@ -160,20 +160,20 @@ func (w world) send() world {
 	w.conns[w.nConns].next, w.conns[w.nConns].last = w.at, exploredRecords
 	w.nConns++
 	w.lost, w.looked, w.evidence = false, false, evidence{}
-	w.answers = [exploredRecords + 1]byte{}
+	w.replies = [exploredRecords + 1]byte{}
 	return w
 }
 
 func (w world) read(r rules) []world {
-	switch answer := w.answers[w.at]; {
-	case answer == 0:
+	switch reply := w.replies[w.at]; {
+	case reply == 0:
 		return nil
-	case answer == accepted:
+	case reply == accepted:
 		return []world{w.tell(toldCommitted)}
-	case w.nConns == 1, r.refusalIsFinal && answer == outOfMemory:
+	case w.nConns == 1, r.rejectionIsFinal && reply == outOfMemory:
 		return []world{w.tell(toldNotWritten)}
 	}
-	// A refusal of a copy: look again, on a new connection.
+	// A rejection of a copy: lookup again, on a new connection.
 	if w.nConns == exploredConns {
 		return nil
 	}
@@ -253,6 +253,7 @@ func explore(r rules) (states int, fault string, path []world) {
 }
 
 func TestOutcomesAreTrueInEveryReachableState(t *testing.T) {
+	t.Parallel()
 	states, fault, path := explore(rules{})
 	if fault != "" {
 		for _, w := range path {
@@ -267,7 +268,7 @@ func TestOutcomesAreTrueInEveryReachableState(t *testing.T) {
 	for name, r := range map[string]rules{
 		"an absent record was not written":                        {absentIsFinal: true},
 		"the archive is asked before the lookup":                  {archiveFirst: true},
-		"a refused copy proves that nothing was written":          {refusalIsFinal: true},
+		"a rejected copy proves that nothing was written":         {rejectionIsFinal: true},
 		"below the top was not written, whatever the archive has": {noArchiveAsked: true},
 	} {
 		if _, fault, _ := explore(r); fault == "" {

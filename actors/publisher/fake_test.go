@@ -12,9 +12,11 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/redislog"
+	"github.com/evtlog/evtlog/internal/supervise"
+	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
-// fakeStream is a stream in memory whose connections break, refuse and stall as
+// fakeStream is a stream in memory whose connections break, reject and stall as
 // the test says.
 type fakeStream struct {
 	mu      sync.Mutex
@@ -23,12 +25,12 @@ type fakeStream struct {
 	// onFlush is called before a flush is executed: an error breaks the connection
 	// before that, after reports that it breaks after.
 	onFlush func() (err error, after bool)
-	// refuse returns the refusal of an append, nil to execute it.
-	refuse func(id evtid.ID) error
+	// reject returns the rejection of an append, nil to execute it.
+	reject func(id evtid.ID) error
 	// onDial is called at each connection, with mu held. dials counts them.
 	onDial func()
 	dials  int
-	// slow reports that the answer takes longer than a direct write waits.
+	// slow reports that the reply takes longer than a direct write waits.
 	slow func() bool
 	// ahead is how far the server's clock is ahead.
 	ahead     atomic.Int64
@@ -65,11 +67,11 @@ func (f *fakeStream) write(id evtid.ID, fields ...evtlog.Field) {
 
 func (f *fakeStream) now() time.Time { return time.Now().Add(time.Duration(f.ahead.Load())) }
 
-// fakeConn executes at Flush and answers from memory.
+// fakeConn executes at Flush and replies from memory.
 type fakeConn struct {
 	f       *fakeStream
 	pending []func() (int64, error)
-	answers []error
+	replies []error
 	numbers []int64
 	broken  error
 }
@@ -79,8 +81,8 @@ var errBroken = &redislog.ConnError{Op: "XADD", Addr: "fake", Err: errors.New("b
 func (c *fakeConn) Append(id evtid.ID, fields []evtlog.Field) {
 	fields = slices.Clone(fields)
 	c.pending = append(c.pending, func() (int64, error) {
-		if c.f.refuse != nil {
-			if err := c.f.refuse(id); err != nil {
+		if c.f.reject != nil {
+			if err := c.f.reject(id); err != nil {
 				return 0, err
 			}
 		}
@@ -119,54 +121,54 @@ func (c *fakeConn) Flush() error {
 	defer c.f.mu.Unlock()
 	for _, execute := range c.pending {
 		n, err := execute()
-		c.numbers, c.answers = append(c.numbers, n), append(c.answers, err)
+		c.numbers, c.replies = append(c.numbers, n), append(c.replies, err)
 	}
 	c.pending = c.pending[:0]
 	return nil
 }
 
 func (c *fakeConn) Await(time.Duration) bool {
-	return c.broken == nil && (c.f.slow == nil || !c.f.slow()) && len(c.answers) > 0 && c.answers[0] == nil
+	return c.broken == nil && (c.f.slow == nil || !c.f.slow()) && len(c.replies) > 0 && c.replies[0] == nil
 }
 
-func (c *fakeConn) answer() (int64, error) {
+func (c *fakeConn) reply() (int64, error) {
 	if c.broken != nil {
 		return 0, c.broken
 	}
-	n, err := c.numbers[0], c.answers[0]
-	c.numbers, c.answers = c.numbers[1:], c.answers[1:]
+	n, err := c.numbers[0], c.replies[0]
+	c.numbers, c.replies = c.numbers[1:], c.replies[1:]
 	return n, err
 }
 
 func (c *fakeConn) ReceiveAppend(evtid.ID) error {
-	_, err := c.answer()
+	_, err := c.reply()
 	return err
 }
 
-func (c *fakeConn) ReceiveInt() (int64, error) { return c.answer() }
+func (c *fakeConn) ReceiveInt() (int64, error) { return c.reply() }
 
 func (c *fakeConn) ReceiveTime() (time.Time, error) {
-	us, err := c.answer()
+	us, err := c.reply()
 	return time.UnixMicro(us), err
 }
 
 func (c *fakeConn) Lookup(ids ...evtid.ID) (redislog.Lookup, error) {
-	if len(c.answers) > 0 || len(c.pending) > 0 {
-		panic("a lookup while answers are outstanding")
+	if len(c.replies) > 0 || len(c.pending) > 0 {
+		panic("a lookup while replies are outstanding")
 	}
 	c.f.mu.Lock()
 	defer c.f.mu.Unlock()
-	look := redislog.Lookup{Time: c.f.now(), Top: c.f.top, Found: make([]evtlog.Record, len(ids))}
+	lookup := redislog.Lookup{Time: c.f.now(), Top: c.f.top, Found: make([]evtlog.Record, len(ids))}
 	if len(c.f.records) > 0 {
-		look.First = c.f.records[0].ID
+		lookup.First = c.f.records[0].ID
 	}
 	for i, id := range ids {
 		at, ok := slices.BinarySearchFunc(c.f.records, id, func(r evtlog.Record, id evtid.ID) int { return r.ID.Compare(id) })
 		if ok {
-			look.Found[i] = c.f.records[at]
+			lookup.Found[i] = c.f.records[at]
 		}
 	}
-	return look, c.broken
+	return lookup, c.broken
 }
 
 func (c *fakeConn) Close() error { return nil }
@@ -176,28 +178,28 @@ var feedName = evtlog.StreamName("cm/feed")
 // onFake makes a publisher on a fake stream.
 func onFake(t testing.TB, f *fakeStream, cfg Config) *Publisher {
 	t.Helper()
-	return newPublisher(cfg, feedName, f.dial, nil)
+	return newPublisher(cfg, feedName, f.dial, nil).IdleAfter(Never)
 }
 
-// run runs the writer until the test ends, as a supervisor would: a panic starts it
-// again. The returned function stops it.
+// For the tests outside the package.
+const (
+	Never               = 200 * 365 * 24 * time.Hour
+	PerRecord, PerField = recordOverhead, fieldOverhead
+)
+
+func (p *Publisher) IdleAfter(d time.Duration) *Publisher {
+	p.idleTimeout = d
+	return p
+}
+
+// run runs the actor until stop is called or the test ends.
 func run(t testing.TB, p *Publisher) (stop func()) {
 	t.Helper()
-	ctx, cancel := context.WithCancel(context.Background())
-	done := make(chan struct{})
-	go func() {
-		defer close(done)
-		for ctx.Err() == nil {
-			func() {
-				defer func() { _ = recover() }()
-				_ = p.writer.run(ctx, func() {})
-			}()
-		}
-	}()
-	stop = sync.OnceFunc(func() {
-		cancel()
-		<-done
-	})
+	system := supervise.NewSystem(supervise.Config{Policy: supervise.Policy{Min: 1, Max: 1, MaxRestarts: 1e6}})
+	stop = func() { _ = system.Stop(context.Background()) }
 	t.Cleanup(stop)
+	if err := system.Start(wait.Context(t), p.Spec()); err != nil {
+		t.Fatal(err)
+	}
 	return stop
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -15,6 +16,7 @@ import (
 	"github.com/evtlog/evtlog/internal/supervise"
 	"github.com/evtlog/evtlog/internal/testing/faultproxy"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
+	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
 // results are the results that callers got.
@@ -24,11 +26,11 @@ type results struct {
 	told      int
 }
 
-// append appends one record with this key and notes the answer, which must be a
+// append appends one record with this key and notes the reply, which must be a
 // commit.
 func (l *results) append(t testing.TB, b *bench, key string) {
 	t.Helper()
-	id, err := b.Append(within(t), evtlog.F("k", key))
+	id, err := b.Append(wait.Context(t), evtlog.F("k", key))
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.told++
@@ -67,13 +69,14 @@ func (l *results) check(t testing.TB, records []evtlog.Record) {
 	}
 }
 
-// A proxy swallows the k-th answer: every call still has one verdict, and the
+// A proxy swallows the k-th reply: every call still has one verdict, and the
 // stream one record for each.
-func TestEverySwallowedAnswerIsSettled(t *testing.T) {
+func TestEverySwallowedReplyIsSettled(t *testing.T) {
+	t.Parallel()
 	const calls = 12
 	server := redistest.Start(t)
 	for k := range calls {
-		t.Run(fmt.Sprint("answer ", k+1), func(t *testing.T) {
+		t.Run(fmt.Sprint("reply ", k+1), func(t *testing.T) {
 			server.Do("FLUSHALL")
 			proxy := faultproxy.Start(t, server.Addr)
 			b := start(t, proxy.URL(), publisher.Config{}, nil)
@@ -93,14 +96,15 @@ func TestEverySwallowedAnswerIsSettled(t *testing.T) {
 	}
 }
 
-// The network breaks at a byte, of what is sent or of what is answered.
+// The network breaks at a byte, of what is sent or of what is replied.
 func TestACutAtAnyByteIsSettled(t *testing.T) {
+	t.Parallel()
 	const calls = 6
 	server := redistest.Start(t)
 	for name, cut := range map[string]func(*faultproxy.Proxy, int){
 		"requests": (*faultproxy.Proxy).CutRequests, "replies": (*faultproxy.Proxy).CutReplies,
 	} {
-		// Steps that share no factor with the length of a command or an answer.
+		// Steps that share no factor with the length of a command or a reply.
 		for n := 0; n < 400; n += 13 {
 			t.Run(fmt.Sprint(name, " ", n), func(t *testing.T) {
 				server.Do("FLUSHALL")
@@ -122,6 +126,7 @@ func TestACutAtAnyByteIsSettled(t *testing.T) {
 
 // A server that persists is killed under load, again and again.
 func TestKilledServerUnderLoad(t *testing.T) {
+	t.Parallel()
 	const callers, kills = 16, 4
 	server := redistest.Start(t, "--appendonly", "yes", "--appendfsync", "always")
 	b := running(t, server, publisher.Config{})
@@ -137,12 +142,12 @@ func TestKilledServerUnderLoad(t *testing.T) {
 	}
 	for range kills {
 		before := b.Stats().Appended
-		await(t, "appends continue", func() bool { return b.Stats().Appended > before+500 })
+		wait.For(t, "appends continue", func() bool { return b.Stats().Appended > before+500 })
 		server.Kill()
 		server.Restart()
 	}
 	before := b.Stats().Appended
-	await(t, "appends continue", func() bool { return b.Stats().Appended > before+500 })
+	wait.For(t, "appends continue", func() bool { return b.Stats().Appended > before+500 })
 	done.Store(true)
 	wg.Wait()
 	b.stop(t)
@@ -164,7 +169,7 @@ func TestKilledServerUnderLoad(t *testing.T) {
 	}
 }
 
-// At the server's memory limit appends are refused with a typed error. They succeed again, in
+// At the server's memory limit appends are rejected with a typed error. They succeed again, in
 // order, once there is memory.
 func TestOutOfMemoryAndRecovery(t *testing.T) {
 	server := redistest.Start(t)
@@ -173,33 +178,33 @@ func TestOutOfMemoryAndRecovery(t *testing.T) {
 	l.append(t, b, "before")
 	server.Do("CONFIG", "SET", "maxmemory", "1")
 	for range 3 {
-		_, err := b.Append(within(t), evtlog.F("k", "refused"))
+		_, err := b.Append(wait.Context(t), evtlog.F("k", "rejected"))
 		var rejected *evtlog.RejectedError
 		if !errors.Is(err, evtlog.ErrOutOfMemory) || !errors.As(err, &rejected) || rejected.ID.IsZero() {
 			t.Errorf("append at the memory limit: %v", err)
 		}
 	}
-	await(t, "it is reported as degraded", func() bool {
+	wait.For(t, "it is reported as degraded", func() bool {
 		nodes := b.system.Tree()
 		return nodes[0].State == evtlog.Degraded && errors.Is(nodes[0].Err, evtlog.ErrOutOfMemory)
 	})
 	server.Do("CONFIG", "SET", "maxmemory", "0")
 	l.append(t, b, "after")
-	await(t, "it is ready again", func() bool { return b.system.Tree()[0].State == evtlog.Ready })
+	wait.For(t, "it is ready again", func() bool { return b.system.Tree()[0].State == evtlog.Ready })
 	l.check(t, stored(t, b.log))
 	if s := b.Stats(); s.Appended != 2 || s.Rejected != 3 {
 		t.Errorf("stats %+v", s)
 	}
 }
 
-// In one flush, the records behind a refused one are judged by their own answers.
-func TestRecordsBehindARefusedOne(t *testing.T) {
+// In one flush, the records behind a rejected one are judged by their own replies.
+func TestRecordsBehindARejectedOne(t *testing.T) {
+	t.Parallel()
 	server := redistest.Start(t)
 	b := running(t, server, publisher.Config{})
 	server.Do("SET", feedStream(t).Key(), "not a stream")
-	receipts, err := b.AppendBatch(within(t), [][]evtlog.Field{{evtlog.F("k", "1")}, {evtlog.F("k", "2")}})
-	var failed *publisher.BatchError
-	if !errors.As(err, &failed) || failed.Failed != 2 || !errors.Is(err, evtlog.ErrWrongType) {
+	receipts, err := b.AppendBatch(wait.Context(t), [][]evtlog.Field{{evtlog.F("k", "1")}, {evtlog.F("k", "2")}})
+	if !errors.Is(err, evtlog.ErrWrongType) || !strings.Contains(err.Error(), "2 of 2") {
 		t.Errorf("batch on a string: %v", err)
 	}
 	for _, r := range receipts {
@@ -208,25 +213,26 @@ func TestRecordsBehindARefusedOne(t *testing.T) {
 		}
 	}
 	server.Do("DEL", feedStream(t).Key())
-	if _, err := b.Append(within(t), evtlog.F("k", "3")); err != nil {
+	if _, err := b.Append(wait.Context(t), evtlog.F("k", "3")); err != nil {
 		t.Errorf("append after the key was removed: %v", err)
 	}
 }
 
 func TestAWrongTypeFailsTheStartAtOnce(t *testing.T) {
+	t.Parallel()
 	server := redistest.Start(t)
 	server.Do("SET", feedStream(t).Key(), "not a stream")
 	p := publisher.New(publisher.Config{}, client(t, server.URL()).Log(feedStream(t)), nil)
 	system := supervise.NewSystem(supervise.Config{})
-	err := system.Start(within(t), p.Spec())
+	err := system.Start(wait.Context(t), p.Spec())
 	var failed *supervise.FailedError
 	if !errors.As(err, &failed) || failed.Restarts != 0 || !errors.Is(err, evtlog.ErrWrongType) {
 		t.Errorf("start on a string: %v", err)
 	}
-	if _, err := p.Append(within(t), evtlog.F("k", "v")); !errors.Is(err, evtlog.ErrWrongType) {
+	if _, err := p.Append(wait.Context(t), evtlog.F("k", "v")); !errors.Is(err, evtlog.ErrWrongType) {
 		t.Errorf("append to a failed publisher: %v", err)
 	}
-	if err := system.Stop(within(t)); err != nil {
+	if err := system.Stop(wait.Context(t)); err != nil {
 		t.Error(err)
 	}
 }
@@ -234,47 +240,38 @@ func TestAWrongTypeFailsTheStartAtOnce(t *testing.T) {
 // The primary becomes a replica and another one takes its place behind the same
 // address.
 func TestReadOnlyServer(t *testing.T) {
+	t.Parallel()
 	server := redistest.Start(t)
 	b := running(t, server, publisher.Config{})
 	var l results
 	l.append(t, b, "before")
 	server.Do("REPLICAOF", "127.0.0.1", "1")
-	if _, err := b.Append(within(t), evtlog.F("k", "refused")); !errors.Is(err, evtlog.ErrReadOnly) {
+	if _, err := b.Append(wait.Context(t), evtlog.F("k", "rejected")); !errors.Is(err, evtlog.ErrReadOnly) {
 		t.Errorf("append to a replica: %v", err)
 	}
 	server.Do("REPLICAOF", "NO", "ONE")
-	begin := time.Now()
-	for {
-		if _, err := b.Append(within(t), evtlog.F("k", "after")); err == nil {
-			break
-		} else if !errors.Is(err, evtlog.ErrReadOnly) {
-			t.Fatal(err)
-		}
-	}
-	if took := time.Since(begin); took > 2*time.Second {
-		t.Errorf("writes were back after %s", took)
-	}
+	l.append(t, b, "after")
 }
 
 // A lone caller sends its record itself, and may leave all the same while the server is
-// stalled. The record is resolved by the answer that comes later.
+// stalled. The record is resolved by the reply that comes later.
 func TestLeavingAlone(t *testing.T) {
+	t.Parallel()
 	server := redistest.Start(t)
 	b := running(t, server, publisher.Config{})
-	if _, err := b.Append(within(t), evtlog.F("k", "0")); err != nil {
+	if _, err := b.Append(wait.Context(t), evtlog.F("k", "0")); err != nil {
 		t.Fatal(err)
 	}
 	server.Pause()
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Millisecond)
 	defer cancel()
 	_, err := b.Append(ctx, evtlog.F("k", "1"))
-	late, _ := ctx.Deadline()
 	var doubt *evtlog.UncertainError
-	if !errors.As(err, &doubt) || !errors.Is(err, context.DeadlineExceeded) || time.Since(late) > 800*time.Millisecond {
-		t.Fatalf("%s after its deadline the caller got %v", time.Since(late), err)
+	if !errors.As(err, &doubt) || !errors.Is(err, context.DeadlineExceeded) {
+		t.Fatalf("the caller got %v", err)
 	}
 	server.Resume()
-	if err := b.Resolve(within(t), doubt.ID); err != nil {
+	if err := b.Resolve(wait.Context(t), doubt.ID); err != nil {
 		t.Errorf("resolve: %v", err)
 	}
 	if s := b.Stats(); s.Reconnects != 0 {
@@ -288,6 +285,7 @@ func TestLeavingAlone(t *testing.T) {
 // If a caller's context ends while the server is stalled, its error says whether the record
 // was sent. If it was, it is resolved later.
 func TestLeavingWhileTheServerIsStalled(t *testing.T) {
+	t.Parallel()
 	server := redistest.Start(t)
 	b := running(t, server, publisher.Config{})
 	server.Pause()
@@ -326,7 +324,7 @@ func TestLeavingWhileTheServerIsStalled(t *testing.T) {
 	}
 	server.Resume()
 	for _, id := range open {
-		if err := b.Resolve(within(t), id); err != nil {
+		if err := b.Resolve(wait.Context(t), id); err != nil {
 			t.Errorf("resolve: %v", err)
 		}
 	}

@@ -15,24 +15,17 @@ import (
 	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/internal/supervise"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
+	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 func feedStream(testing.TB) evtlog.StreamName { return "cm/feed" }
 
-// within is the deadline of what should take no time.
-func within(t testing.TB) context.Context {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 40*time.Second)
-	t.Cleanup(cancel)
-	return ctx
-}
-
 // client opens a client that is closed at the end of the test.
 func client(t testing.TB, url string) *redislog.Client {
 	t.Helper()
-	c, err := redislog.Open(within(t), redislog.Config{URL: url, CommandTimeout: time.Second})
+	c, err := redislog.Open(wait.Context(t), redislog.Config{URL: url, CommandTimeout: time.Second})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -57,21 +50,29 @@ type bench struct {
 // start runs a publisher on url and stops it at the end of the test.
 func start(t testing.TB, url string, cfg publisher.Config, arch archive.Archive) *bench {
 	t.Helper()
+	b := newBench(t, url, cfg, arch)
+	b.run(t, b.Spec())
+	return b
+}
+
+func newBench(t testing.TB, url string, cfg publisher.Config, arch archive.Archive) *bench {
+	t.Helper()
 	b := &bench{}
 	cfg.Observer = b.observe
 	b.log = client(t, url).Log(feedStream(t))
-	b.Publisher = publisher.New(cfg, b.log, arch)
+	b.Publisher = publisher.New(cfg, b.log, arch).IdleAfter(publisher.Never)
 	b.system = supervise.NewSystem(supervise.Config{Observer: b.observe})
-	if err := b.system.Start(within(t), b.Spec()); err != nil {
+	return b
+}
+
+func (b *bench) run(t testing.TB, spec supervise.Spec) *supervise.Component {
+	t.Helper()
+	t.Cleanup(func() { _ = b.system.Stop(wait.Context(t)) })
+	started, err := b.system.Root().Start(wait.Context(t), spec)
+	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() {
-		// A test that expects an error of the stop has stopped before.
-		ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
-		defer cancel()
-		_ = b.system.Stop(ctx)
-	})
-	return b
+	return started[0]
 }
 
 func running(t testing.TB, s *redistest.Server, cfg publisher.Config) *bench {
@@ -81,7 +82,7 @@ func running(t testing.TB, s *redistest.Server, cfg publisher.Config) *bench {
 
 func (b *bench) stop(t testing.TB) {
 	t.Helper()
-	if err := b.system.Stop(within(t)); err != nil {
+	if err := b.system.Stop(wait.Context(t)); err != nil {
 		t.Errorf("stop: %v", err)
 	}
 }
@@ -117,7 +118,7 @@ func stored(t testing.TB, log *redislog.Log) []evtlog.Record {
 	var all []evtlog.Record
 	after := evtid.ID{}
 	for {
-		page, _, err := log.Page(within(t), after, evtid.Max, 5000)
+		page, _, err := log.Page(wait.Context(t), after, evtid.Max, 5000)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -125,16 +126,5 @@ func stored(t testing.TB, log *redislog.Log) []evtlog.Record {
 			return all
 		}
 		after = page[len(page)-1].ID
-	}
-}
-
-// await waits until cond holds.
-func await(t testing.TB, what string, cond func() bool) {
-	t.Helper()
-	ctx := within(t)
-	for !cond() {
-		if err := supervise.Wait(ctx, time.Millisecond); err != nil {
-			t.Fatalf("waiting until %s: %v", what, err)
-		}
 	}
 }

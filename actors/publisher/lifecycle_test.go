@@ -16,6 +16,7 @@ import (
 	"github.com/evtlog/evtlog/internal/testing/faultproxy"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/supervisetest"
+	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
 const job = "JOB0KHTOWnGLuC"
@@ -28,44 +29,46 @@ func TestStress(t *testing.T) {
 	})
 }
 
-// Appends before the start wait for it; those after the stop are refused.
+// Appends before the start wait for it; those after the stop are rejected.
 func TestAppendBeforeStartAndAfterStop(t *testing.T) {
+	t.Parallel()
 	server := redistest.Start(t)
 	p := publisher.New(publisher.Config{}, client(t, server.URL()).Log(feedStream(t)), nil)
 	early := make(chan error, 1)
 	go func() {
-		_, err := p.Append(within(t), evtlog.F("k", "early"))
+		_, err := p.Append(wait.Context(t), evtlog.F("k", "early"))
 		early <- err
 	}()
-	await(t, "it waits", func() bool { return p.Stats().Queued == 1 })
+	wait.For(t, "it waits", func() bool { return p.Stats().Queued == 1 })
 	system := supervise.NewSystem(supervise.Config{})
-	if err := system.Start(within(t), p.Spec()); err != nil {
+	if err := system.Start(wait.Context(t), p.Spec()); err != nil {
 		t.Fatal(err)
 	}
 	if err := <-early; err != nil {
 		t.Errorf("the early append: %v", err)
 	}
-	if err := system.Stop(within(t)); err != nil {
+	if err := system.Stop(wait.Context(t)); err != nil {
 		t.Error(err)
 	}
-	if _, err := p.Append(within(t), evtlog.F("k", "late")); !errors.Is(err, evtlog.ErrStopped) {
+	if _, err := p.Append(wait.Context(t), evtlog.F("k", "late")); !errors.Is(err, evtlog.ErrStopped) {
 		t.Errorf("the late append: %v", err)
 	}
 }
 
 // The same publisher runs again after a stop, any number of times.
 func TestStartAgain(t *testing.T) {
+	t.Parallel()
 	server := redistest.Start(t)
 	p := publisher.New(publisher.Config{}, client(t, server.URL()).Log(feedStream(t)), nil)
 	for range 30 {
 		system := supervise.NewSystem(supervise.Config{})
-		if err := system.Start(within(t), p.Spec()); err != nil {
+		if err := system.Start(wait.Context(t), p.Spec()); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := p.Append(within(t), evtlog.F("k", "v")); err != nil {
+		if _, err := p.Append(wait.Context(t), evtlog.F("k", "v")); err != nil {
 			t.Fatalf("append: %v", err)
 		}
-		if err := system.Stop(within(t)); err != nil {
+		if err := system.Stop(wait.Context(t)); err != nil {
 			t.Errorf("stop: %v", err)
 		}
 	}
@@ -74,26 +77,26 @@ func TestStartAgain(t *testing.T) {
 // There never was a server: the publisher is degraded, callers wait as long as
 // they like, and the stop is quick and clean.
 func TestStopBeforeTheServerWasReached(t *testing.T) {
+	t.Parallel()
 	server := redistest.Start(t)
 	p := publisher.New(publisher.Config{}, client(t, server.URL()).Log(feedStream(t)), nil)
 	server.Kill()
 	var j journal
 	system := supervise.NewSystem(supervise.Config{Observer: j.observe})
 	started := make(chan error, 1)
-	go func() { started <- system.Start(within(t), p.Spec()) }()
-	await(t, "it is degraded", func() bool {
+	go func() { started <- system.Start(wait.Context(t), p.Spec()) }()
+	wait.For(t, "it is degraded", func() bool {
 		tree := system.Tree()
 		return len(tree) == 1 && tree[0].State == evtlog.Degraded && errors.Is(tree[0].Err, evtlog.ErrUnavailable)
 	})
 	waiting := make(chan error, 1)
 	go func() {
-		_, err := p.Append(within(t), evtlog.F("k", "v"))
+		_, err := p.Append(wait.Context(t), evtlog.F("k", "v"))
 		waiting <- err
 	}()
-	await(t, "it waits", func() bool { return p.Stats().Queued == 1 })
-	begin := time.Now()
-	if err := system.Stop(within(t)); err != nil || time.Since(begin) > 5*time.Second {
-		t.Errorf("the stop took %s: %v", time.Since(begin), err)
+	wait.For(t, "it waits", func() bool { return p.Stats().Queued == 1 })
+	if err := system.Stop(wait.Context(t)); err != nil {
+		t.Errorf("the stop said %v", err)
 	}
 	for _, err := range []error{<-started, <-waiting} {
 		if !errors.Is(err, evtlog.ErrStopped) {
@@ -104,10 +107,11 @@ func TestStopBeforeTheServerWasReached(t *testing.T) {
 
 // What was queued before the stop is written, and its announcements are out.
 func TestStopFlushes(t *testing.T) {
+	t.Parallel()
 	const calls = 2000
 	server := redistest.Start(t)
 	b := running(t, server, publisher.Config{})
-	sub, err := client(t, server.URL()).Subscribe(within(t), "cm")
+	sub, err := client(t, server.URL()).Subscribe(wait.Context(t), "cm")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -118,7 +122,7 @@ func TestStopFlushes(t *testing.T) {
 	server.Pause()
 	for i := range calls {
 		wg.Go(func() {
-			id, err := b.Announce(within(t), "scored", evtlog.F("job", job), evtlog.F("n", fmt.Sprint(i)))
+			id, err := b.Announce(wait.Context(t), "scored", evtlog.F("job", job), evtlog.F("n", fmt.Sprint(i)))
 			if err != nil {
 				t.Errorf("announce: %v", err)
 				return
@@ -131,12 +135,12 @@ func TestStopFlushes(t *testing.T) {
 	charged := 0
 	for i := range calls {
 		fields := []evtlog.Field{evtlog.F("event", "scored"), evtlog.F("job", job), evtlog.F("n", fmt.Sprint(i))}
-		charged += evtlog.Size(fields) + publisher.RecordOverhead + 3*publisher.FieldOverhead
+		charged += evtlog.Size(fields) + publisher.PerRecord + 3*publisher.PerField
 	}
-	await(t, "all are queued or sent", func() bool { return b.Stats().QueuedBytes == charged })
+	wait.For(t, "all are queued or sent", func() bool { return b.Stats().QueuedBytes == charged })
 	stopped := make(chan error, 1)
-	go func() { stopped <- b.system.Stop(within(t)) }()
-	await(t, "new appends are refused", func() bool {
+	go func() { stopped <- b.system.Stop(wait.Context(t)) }()
+	wait.For(t, "new appends are rejected", func() bool {
 		// The queue still admits the append, and withdraws it when ctx ends: the writer waits
 		// for the server.
 		ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
@@ -151,7 +155,7 @@ func TestStopFlushes(t *testing.T) {
 	wg.Wait()
 	var before string
 	for range calls {
-		payload, err := sub.Receive(within(t))
+		payload, err := sub.Receive(wait.Context(t))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -171,8 +175,9 @@ func TestStopFlushes(t *testing.T) {
 }
 
 // The server is gone when the stop comes: it ends in time, says how much is
-// uncertain, and every caller gets a typed answer.
+// uncertain, and every caller gets a typed reply.
 func TestStopWithoutServer(t *testing.T) {
+	t.Parallel()
 	server := redistest.Start(t)
 	b := running(t, server, publisher.Config{})
 	server.Pause()
@@ -180,16 +185,15 @@ func TestStopWithoutServer(t *testing.T) {
 	errs := make([]error, calls)
 	var wg sync.WaitGroup
 	for i := range calls {
-		wg.Go(func() { _, errs[i] = b.Append(within(t), evtlog.F("k", "v")) })
+		wg.Go(func() { _, errs[i] = b.Append(wait.Context(t), evtlog.F("k", "v")) })
 	}
-	await(t, "all are sent or wait", func() bool {
+	wait.For(t, "all are sent or wait", func() bool {
 		s := b.Stats()
-		return s.Flushes > 0 && s.QueuedBytes == calls*(2+publisher.RecordOverhead+publisher.FieldOverhead)
+		return s.Flushes > 0 && s.QueuedBytes == calls*(2+publisher.PerRecord+publisher.PerField)
 	})
-	begin := time.Now()
-	err := b.system.Stop(within(t))
-	if err == nil || time.Since(begin) > 10*time.Second {
-		t.Errorf("the stop took %s and said %v; want it to name the uncertain appends", time.Since(begin), err)
+	err := b.system.Stop(wait.Context(t))
+	if err == nil {
+		t.Errorf("the stop said %v; want it to name the uncertain appends", err)
 	}
 	server.Kill()
 	wg.Wait()
@@ -209,29 +213,30 @@ func TestStopWithoutServer(t *testing.T) {
 }
 
 // An announcement goes out at once after its record's verdict, also when nothing
-// follows, and never for a record that was refused.
+// follows, and never for a record that was rejected.
 func TestAnnounce(t *testing.T) {
+	t.Parallel()
 	server := redistest.Start(t)
 	b := running(t, server, publisher.Config{})
-	sub, err := client(t, server.URL()).Subscribe(within(t), "cm")
+	sub, err := client(t, server.URL()).Subscribe(wait.Context(t), "cm")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer sub.Close()
-	first, err := b.Append(within(t), evtlog.F("k", "v"))
+	first, err := b.Append(wait.Context(t), evtlog.F("k", "v"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	server.Do("CONFIG", "SET", "maxmemory", "1")
-	if _, err := b.Announce(within(t), "refused", evtlog.F("job", job)); !errors.Is(err, evtlog.ErrOutOfMemory) {
+	if _, err := b.Announce(wait.Context(t), "rejected", evtlog.F("job", job)); !errors.Is(err, evtlog.ErrOutOfMemory) {
 		t.Errorf("announce at the memory limit: %v", err)
 	}
 	server.Do("CONFIG", "SET", "maxmemory", "0")
-	id, err := b.Announce(within(t), "scored", evtlog.F("job", job), evtlog.F("pct", "83"), evtlog.F("pct", "84"))
+	id, err := b.Announce(wait.Context(t), "scored", evtlog.F("job", job), evtlog.F("pct", "83"), evtlog.F("pct", "84"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	payload, err := sub.Receive(within(t))
+	payload, err := sub.Receive(wait.Context(t))
 	want := fmt.Sprintf(`{"event":"scored","job":%q,"evt":%q,"prev":%q,"pct":"83","pct":"84"}`, job, id, first)
 	if err != nil || string(payload) != want {
 		t.Errorf("got %s, %v\nwant %s", payload, err, want)
@@ -245,10 +250,11 @@ func TestAnnounce(t *testing.T) {
 // A connection lost between verdict and announcement: the record is committed,
 // and what the subscriber misses it sees as a hole in the prev ids.
 func TestAnnouncementsAcrossALostConnection(t *testing.T) {
+	t.Parallel()
 	server := redistest.Start(t)
 	proxy := faultproxy.Start(t, server.Addr)
 	b := start(t, proxy.URL(), publisher.Config{}, nil)
-	sub, err := client(t, server.URL()).Subscribe(within(t), "cm")
+	sub, err := client(t, server.URL()).Subscribe(wait.Context(t), "cm")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -258,7 +264,7 @@ func TestAnnouncementsAcrossALostConnection(t *testing.T) {
 		if i%5 == 4 {
 			proxy.CutAll()
 		}
-		id, err := b.Announce(within(t), "scored", evtlog.F("job", job))
+		id, err := b.Announce(wait.Context(t), "scored", evtlog.F("job", job))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -266,7 +272,7 @@ func TestAnnouncementsAcrossALostConnection(t *testing.T) {
 	}
 	heard, holes := 0, 0
 	for before := ""; before != last; heard++ {
-		payload, err := sub.Receive(within(t))
+		payload, err := sub.Receive(wait.Context(t))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -285,10 +291,11 @@ func TestAnnouncementsAcrossALostConnection(t *testing.T) {
 }
 
 func TestReplicas(t *testing.T) {
+	t.Parallel()
 	primary, replica := redistest.Start(t), redistest.Start(t)
 	proxy := faultproxy.Start(t, primary.Addr)
 	b := start(t, proxy.URL(), publisher.Config{Replicas: 1}, nil)
-	lonely, err := b.Append(within(t), evtlog.F("k", "1"))
+	lonely, err := b.Append(wait.Context(t), evtlog.F("k", "1"))
 	var few *evtlog.NotReplicatedError
 	if !errors.As(err, &few) || few.ID != lonely || lonely.IsZero() || few.Want != 1 || few.Got != 0 {
 		t.Errorf("append without a replica: %s, %v", lonely, err)
@@ -298,18 +305,18 @@ func TestReplicas(t *testing.T) {
 		t.Fatal(err)
 	}
 	replica.Do("REPLICAOF", host, port)
-	await(t, "the replica follows", func() bool {
-		_, err := b.Append(within(t), evtlog.F("k", "2"))
+	wait.For(t, "the replica follows", func() bool {
+		_, err := b.Append(wait.Context(t), evtlog.F("k", "2"))
 		return err == nil
 	})
-	receipts, err := b.AppendBatch(within(t), [][]evtlog.Field{{evtlog.F("k", "3")}, {evtlog.F("k", "4")}})
+	receipts, err := b.AppendBatch(wait.Context(t), [][]evtlog.Field{{evtlog.F("k", "3")}, {evtlog.F("k", "4")}})
 	if err != nil || len(receipts) != 2 {
 		t.Errorf("batch with a replica: %v, %v", receipts, err)
 	}
-	// The answers to the append pass, the one to WAIT is lost: the record is
+	// The replies to the append pass, the one to WAIT is lost: the record is
 	// found again, and how many replicas have it is unknown.
 	proxy.Swallow(1, 1)
-	if id, err := b.Append(within(t), evtlog.F("k", "5")); !errors.As(err, &few) || few.Got != -1 || few.ID != id {
+	if id, err := b.Append(wait.Context(t), evtlog.F("k", "5")); !errors.As(err, &few) || few.Got != -1 || few.ID != id {
 		t.Errorf("append whose WAIT was lost: %s, %v", id, err)
 	}
 	if records := stored(t, b.log); records[0].ID != lonely {

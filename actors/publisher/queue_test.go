@@ -3,13 +3,12 @@ package publisher
 import (
 	"context"
 	"errors"
-	"runtime"
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
 	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
 // batchOf makes a batch of records that are charged cost each.
@@ -32,57 +31,16 @@ func put(ctx context.Context, q *queue, b *batch) error {
 	return q.push(b)
 }
 
-func waitFor(t *testing.T, what string, cond func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(20 * time.Second); !cond(); runtime.Gosched() {
-		if time.Now().After(deadline) {
-			t.Fatalf("waiting until %s", what)
-		}
-	}
-}
-
 func waiters(q *queue) func(n int) func() bool {
 	return func(n int) func() bool {
 		return func() bool {
-			q.mu.Lock()
-			defer q.mu.Unlock()
-			return q.waiting.Len() == n
+			return q.waiting.Load() == int64(n)
 		}
-	}
-}
-
-func TestQueueAdmitsInOrder(t *testing.T) {
-	q := newQueue(feedName, limits{100, 10})
-	if err := put(t.Context(), q, batchOf(60, 1)); err != nil {
-		t.Fatal(err)
-	}
-	var order []int
-	var mu sync.Mutex
-	var wg sync.WaitGroup
-	// The second would fit beside the first; it must not pass the big one that
-	// came before it, which would then wait for ever.
-	for i, cost := range []int{90, 10} {
-		wg.Go(func() {
-			if err := put(t.Context(), q, batchOf(cost, 1)); err != nil {
-				t.Error(err)
-			}
-			mu.Lock()
-			order = append(order, cost)
-			mu.Unlock()
-		})
-		waitFor(t, "it waits", waiters(q)(i+1))
-	}
-	if got := q.take(nil, 10, 1000); len(got) != 1 {
-		t.Errorf("%d records were admitted", len(got))
-	}
-	q.release(60)
-	wg.Wait()
-	if _, used, _ := q.depth(); used != 100 || len(order) != 2 {
-		t.Errorf("%d are charged; order %v", used, order)
 	}
 }
 
 func TestQueueGivesBackTheRoomOfThoseWhoLeave(t *testing.T) {
+	t.Parallel()
 	q := newQueue(feedName, limits{100, 10})
 	first := batchOf(100, 1)
 	if err := put(t.Context(), q, first); err != nil {
@@ -91,9 +49,9 @@ func TestQueueGivesBackTheRoomOfThoseWhoLeave(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	left, admitted := make(chan error), make(chan error)
 	go func() { left <- put(ctx, q, batchOf(100, 1)) }()
-	waitFor(t, "one waits", waiters(q)(1))
+	wait.For(t, "one waits", waiters(q)(1))
 	go func() { admitted <- put(t.Context(), q, batchOf(10, 1)) }()
-	waitFor(t, "two wait", waiters(q)(2))
+	wait.For(t, "two wait", waiters(q)(2))
 	cancel()
 	if err := <-left; !errors.Is(err, evtlog.ErrOverloaded) || !errors.Is(err, context.Canceled) {
 		t.Errorf("got %v", err)
@@ -108,6 +66,7 @@ func TestQueueGivesBackTheRoomOfThoseWhoLeave(t *testing.T) {
 }
 
 func TestQueueLetsOnlySoManyWait(t *testing.T) {
+	t.Parallel()
 	q := newQueue(feedName, limits{bytes: 100, calls: 3})
 	if err := put(t.Context(), q, batchOf(100, 1)); err != nil {
 		t.Fatal(err)
@@ -116,16 +75,15 @@ func TestQueueLetsOnlySoManyWait(t *testing.T) {
 	told := make(chan error)
 	for i := range 3 {
 		go func() { told <- put(ctx, q, batchOf(100, 1)) }()
-		waitFor(t, "it waits", waiters(q)(i+1))
+		wait.For(t, "it waits", waiters(q)(i+1))
 	}
-	var refused *OverloadedError
 	err := put(t.Context(), q, batchOf(1, 1))
-	if !errors.As(err, &refused) || refused.Waiting != 3 || !errors.Is(err, evtlog.ErrOverloaded) || !strings.Contains(err.Error(), "3 calls") {
+	if !errors.Is(err, evtlog.ErrOverloaded) || !strings.Contains(err.Error(), "3 calls") {
 		t.Errorf("the fourth got %v", err)
 	}
 	cancel()
 	for range 3 {
-		if err := <-told; !errors.Is(err, context.Canceled) || errors.As(err, &refused) {
+		if err := <-told; !errors.Is(err, context.Canceled) {
 			t.Errorf("one that waited got %v", err)
 		}
 	}
@@ -135,6 +93,7 @@ func TestQueueLetsOnlySoManyWait(t *testing.T) {
 }
 
 func TestQueueTakesABatchInParts(t *testing.T) {
+	t.Parallel()
 	q := newQueue(feedName, limits{10_000, 10})
 	several, single := batchOf(10, 5), batchOf(10, 1)
 	for _, r := range []*batch{several, single} {
@@ -159,53 +118,50 @@ func TestQueueTakesABatchInParts(t *testing.T) {
 	}
 }
 
-func TestQueueClosesAndOpens(t *testing.T) {
-	q := newQueue(feedName, limits{100, 10})
-	if err := put(t.Context(), q, batchOf(100, 1)); err != nil {
+func TestAStopRejectsTheCallsThatWaitForRoom(t *testing.T) {
+	t.Parallel()
+	p := onFake(t, &fakeStream{}, Config{MaxQueuedBytes: 1 << 20})
+	stop := run(t, p)
+	if err := p.queue.admit(t.Context(), p.queue.limits.bytes); err != nil {
 		t.Fatal(err)
 	}
-	waiting := make(chan error)
-	go func() { waiting <- put(t.Context(), q, batchOf(50, 1)) }()
-	waitFor(t, "one waits", waiters(q)(1))
-	q.close(evtlog.ErrStopped)
-	q.close(evtlog.ErrDenied)
-	for _, err := range []error{<-waiting, put(t.Context(), q, batchOf(1, 1))} {
-		if !errors.Is(err, evtlog.ErrStopped) {
-			t.Errorf("got %v", err)
-		}
-	}
-	if q.sleep(false) {
-		t.Error("a closed queue lets the writer wait")
-	}
-	if got := q.take(nil, 9, 999); len(got) != 1 {
-		t.Errorf("%d records are left, want the one that was queued", len(got))
-	}
-	q.release(100)
-	q.open()
-	if err := put(t.Context(), q, batchOf(100, 1)); err != nil {
-		t.Error(err)
-	}
-	if _, used, _ := q.depth(); used != 100 {
-		t.Errorf("%d are charged", used)
+	result := make(chan error)
+	go func() { _, err := p.Append(t.Context(), evtlog.F("k", "v")); result <- err }()
+	wait.For(t, "one waits", waiters(p.queue)(1))
+	stop()
+	_ = p.queue.push(batchOf(p.queue.limits.bytes, 1))
+	if err := <-result; !errors.Is(err, evtlog.ErrStopped) || p.Stats().QueuedBytes != 0 {
+		t.Errorf("got %v, %+v", err, p.Stats())
 	}
 }
 
-func TestQueueNotifiesTheWriter(t *testing.T) {
+func TestQueueAdmitsInOrder(t *testing.T) {
 	q := newQueue(feedName, limits{100, 10})
-	for range 3 {
-		if !q.sleep(false) {
-			t.Fatal("an empty queue does not let the writer wait")
-		}
-		go func() { _ = put(t.Context(), q, batchOf(1, 1)) }()
-		<-q.notified
-		if q.sleep(false) {
-			t.Fatal("the writer may wait although there is something to take")
-		}
-		if got := q.take(nil, 9, 99); len(got) != 1 {
-			t.Fatalf("took %d", len(got))
-		}
+	if err := put(t.Context(), q, batchOf(60, 1)); err != nil {
+		t.Fatal(err)
 	}
-	q.sleep(false)
-	q.close(evtlog.ErrStopped)
-	<-q.notified
+	var order []int
+	var mu sync.Mutex
+	var wg sync.WaitGroup
+	// The second would fit beside the first; it must not pass the big one that
+	// came before it, which would then wait for ever.
+	for i, cost := range []int{90, 10} {
+		wg.Go(func() {
+			if err := put(t.Context(), q, batchOf(cost, 1)); err != nil {
+				t.Error(err)
+			}
+			mu.Lock()
+			order = append(order, cost)
+			mu.Unlock()
+		})
+		wait.For(t, "it waits", waiters(q)(i+1))
+	}
+	if got := q.take(nil, 10, 1000); len(got) != 1 {
+		t.Errorf("%d records were admitted", len(got))
+	}
+	q.release(60)
+	wg.Wait()
+	if _, used, _ := q.depth(); used != 100 || len(order) != 2 {
+		t.Errorf("%d are charged; order %v", used, order)
+	}
 }

@@ -13,12 +13,13 @@ import (
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/testing/faultproxy"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
+	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
 func appendAll(t testing.TB, b *bench, n int) (ids []evtid.ID) {
 	t.Helper()
 	for i := range n {
-		id, err := b.Append(within(t), evtlog.F("n", fmt.Sprint(i)))
+		id, err := b.Append(wait.Context(t), evtlog.F("n", fmt.Sprint(i)))
 		if err != nil {
 			t.Fatalf("append %d: %v", i, err)
 		}
@@ -31,8 +32,9 @@ func appendAll(t testing.TB, b *bench, n int) (ids []evtid.ID) {
 }
 
 // Four writers append to one stream, singly and in batches, while their connections
-// are cut: nothing is refused, missing, doubled, or out of its caller's order.
+// are cut: nothing is rejected, missing, doubled, or out of its caller's order.
 func TestSeveralWriters(t *testing.T) {
+	t.Parallel()
 	const writers, calls, size = 4, 400, 40
 	server := redistest.Start(t)
 	var wg sync.WaitGroup
@@ -49,7 +51,7 @@ func TestSeveralWriters(t *testing.T) {
 					if c == 0 && n%50 == 49 {
 						proxy.CutAll()
 					}
-					id, err := b.Append(within(t), evtlog.F("caller", caller), evtlog.F("n", fmt.Sprint(n)))
+					id, err := b.Append(wait.Context(t), evtlog.F("caller", caller), evtlog.F("n", fmt.Sprint(n)))
 					if err != nil {
 						t.Errorf("%s: append %d: %v", caller, n, err)
 					}
@@ -64,7 +66,7 @@ func TestSeveralWriters(t *testing.T) {
 				for i := range records {
 					records[i] = []evtlog.Field{evtlog.F("caller", caller), evtlog.F("n", fmt.Sprint(n+i))}
 				}
-				receipts, err := b.AppendBatch(within(t), records)
+				receipts, err := b.AppendBatch(wait.Context(t), records)
 				if err != nil {
 					t.Errorf("%s: batch at %d: %v", caller, n, err)
 				}
@@ -101,8 +103,9 @@ func TestSeveralWriters(t *testing.T) {
 	}
 }
 
-// With Strict an overtaken record is refused, with the top, and the next one is not.
+// With Strict an overtaken record is rejected, with the top, and the next one is not.
 func TestStrict(t *testing.T) {
+	t.Parallel()
 	server := redistest.Start(t)
 	b := running(t, server, publisher.Config{Number: fixed(3), Strict: true})
 	appendAll(t, b, 1)
@@ -111,8 +114,8 @@ func TestStrict(t *testing.T) {
 		t.Fatal(err)
 	}
 	server.Do("XADD", feedStream(t).Key(), other.Entry(), "id", other.String(), "k", "v")
-	var refused *evtlog.NonMonotonicError
-	if _, err := b.Append(within(t), evtlog.F("k", "refused")); !errors.As(err, &refused) || refused.Top != other || refused.ID.IsZero() {
+	var rejected *evtlog.NonMonotonicError
+	if _, err := b.Append(wait.Context(t), evtlog.F("k", "rejected")); !errors.As(err, &rejected) || rejected.Top != other || rejected.ID.IsZero() {
 		t.Errorf("the append that met the other writer: %v", err)
 	}
 	if id := appendAll(t, b, 2)[0]; !other.Less(id) {
@@ -126,6 +129,7 @@ func TestStrict(t *testing.T) {
 // Appends continue if the top is hours ahead of the clock. Health reports it as a fault until
 // the clock has caught up.
 func TestATopFarAheadOfTheClock(t *testing.T) {
+	t.Parallel()
 	server := redistest.Start(t)
 	b := running(t, server, publisher.Config{})
 	ahead, err := evtid.Make(time.Now().Add(2*time.Hour).UnixMilli(), 9, 0)
@@ -136,7 +140,7 @@ func TestATopFarAheadOfTheClock(t *testing.T) {
 	if id := appendAll(t, b, 5)[0]; !ahead.Less(id) || id.UnixMilli() > ahead.UnixMilli()+100 {
 		t.Errorf("%s follows the top %s", id.Entry(), ahead.Entry())
 	}
-	await(t, "it is reported", func() bool {
+	wait.For(t, "it is reported", func() bool {
 		err := b.system.Tree()[0].Err
 		return err != nil && strings.Contains(err.Error(), "ahead of the clock")
 	})
@@ -145,10 +149,11 @@ func TestATopFarAheadOfTheClock(t *testing.T) {
 // The server ends a connection that sends it more than it takes. The record is given
 // up alone; those around it, and those after it, are appended.
 func TestARecordThatTheServerDoesNotTake(t *testing.T) {
+	t.Parallel()
 	server := redistest.Start(t, "--client-query-buffer-limit", "1mb")
 	b := running(t, server, publisher.Config{})
 	big := evtlog.F("k", strings.Repeat("x", evtlog.DefaultMaxRecordBytes-1))
-	receipts, err := b.AppendBatch(within(t), [][]evtlog.Field{{evtlog.F("k", "1")}, {big}, {evtlog.F("k", "3")}})
+	receipts, err := b.AppendBatch(wait.Context(t), [][]evtlog.Field{{evtlog.F("k", "1")}, {big}, {evtlog.F("k", "3")}})
 	if len(receipts) != 3 || receipts[0].Err != nil || receipts[2].Err != nil {
 		t.Fatalf("%+v, %v", receipts, err)
 	}
@@ -157,7 +162,7 @@ func TestARecordThatTheServerDoesNotTake(t *testing.T) {
 		t.Fatalf("the record over the limit: %v", receipts[1].Err)
 	}
 	var rejected *evtlog.RejectedError
-	if err := b.Resolve(within(t), uncertain.ID); !errors.As(err, &rejected) {
+	if err := b.Resolve(wait.Context(t), uncertain.ID); !errors.As(err, &rejected) {
 		t.Errorf("once a later record is there: %v", err)
 	}
 	appendAll(t, b, 2)
@@ -167,6 +172,7 @@ func TestARecordThatTheServerDoesNotTake(t *testing.T) {
 }
 
 func TestResolveOfAnyID(t *testing.T) {
+	t.Parallel()
 	server := redistest.Start(t)
 	b := running(t, server, publisher.Config{})
 	ids := appendAll(t, b, 2)
@@ -180,25 +186,25 @@ func TestResolveOfAnyID(t *testing.T) {
 	}
 	var rejected *evtlog.RejectedError
 	var doubt *evtlog.UncertainError
-	if err := b.Resolve(within(t), evtid.ID{}); err == nil {
+	if err := b.Resolve(wait.Context(t), evtid.ID{}); err == nil {
 		t.Error("the zero id was resolved")
 	}
-	if err := b.Resolve(within(t), ids[1]); err != nil {
+	if err := b.Resolve(wait.Context(t), ids[1]); err != nil {
 		t.Errorf("a committed id: %v", err)
 	}
-	if err := b.Resolve(within(t), never); !errors.As(err, &rejected) {
+	if err := b.Resolve(wait.Context(t), never); !errors.As(err, &rejected) {
 		t.Errorf("an id that was never appended: %v", err)
 	}
-	if err := b.Resolve(within(t), last.Next()); !errors.As(err, &doubt) {
+	if err := b.Resolve(wait.Context(t), last.Next()); !errors.As(err, &doubt) {
 		t.Errorf("an id above the top: %v", err)
 	}
 	// The record was trimmed, and there is no archive: its outcome can no longer be found out.
 	server.Do("XTRIM", feedStream(t).Key(), "MAXLEN", "=", "0")
-	if err := b.Resolve(within(t), ids[1]); !errors.As(err, &doubt) {
+	if err := b.Resolve(wait.Context(t), ids[1]); !errors.As(err, &doubt) {
 		t.Errorf("a trimmed id: %v", err)
 	}
 	b.stop(t)
-	if err := b.Resolve(within(t), ids[1]); !errors.As(err, &doubt) {
+	if err := b.Resolve(wait.Context(t), ids[1]); !errors.As(err, &doubt) {
 		t.Errorf("after the stop: %v", err)
 	}
 }

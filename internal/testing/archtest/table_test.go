@@ -73,7 +73,7 @@ var table = []row{
 	{path: "internal/supervise", may: []string{"."}, third: []string{protoactor}},
 	{path: "internal/testing/supervisetest", may: []string{".", "internal/supervise"}, third: []string{goleak, protoactor}},
 	{path: "actors/internal/...", may: []string{".", "evtid", "actors/internal/serverclock", "internal/paging", "keyspace", "internal/redislog", "archive", "internal/supervise"}, third: []string{protoactor}},
-	{path: "actors/publisher", may: actorMay("archive", "internal/feed"), third: []string{protoactor}},
+	{path: "actors/publisher", may: actorMay("archive", "internal/feed"), third: []string{protoactor, "golang.org/x/sync"}},
 	{path: "actors/streamconsumer", may: actorMay("archive"), third: []string{protoactor}},
 	{path: "actors/retention", may: actorMay(), third: []string{protoactor}},
 	{path: "actors/archiver", may: actorMay("archive"), third: []string{protoactor}},
