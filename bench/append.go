@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -107,12 +108,12 @@ const announcement = `{"event":"scored","job":"JOB0KHTOWnGLuC","game":"3f1d8c52-
 
 // onStream runs f on a runtime with one fresh stream and checks at the end how
 // many records it holds.
-func (e *env) onStream(ctx context.Context, f func(log *runtime.Log) (sample, error)) (sample, error) {
+func (e *env) onStream(ctx context.Context, f func(log *runtime.Stream) (sample, error)) (sample, error) {
 	name, err := e.fresh(ctx)
 	if err != nil {
 		return sample{}, err
 	}
-	rt, log, err := e.start(ctx, runtime.Config{Streams: []runtime.Stream{{Name: streamOf(name)}}})
+	rt, log, err := e.start(ctx, fixture.Process{Streams: []runtime.StreamConfig{{Name: streamOf(name)}}})
 	if err != nil {
 		return sample{}, err
 	}
@@ -131,7 +132,7 @@ func (e *env) onStream(ctx context.Context, f func(log *runtime.Log) (sample, er
 // appends lets callers append, each waiting for its receipt.
 func appends(n, callers int) measurement {
 	return func(ctx context.Context, e *env) (sample, error) {
-		return e.onStream(ctx, func(log *runtime.Log) (sample, error) {
+		return e.onStream(ctx, func(log *runtime.Stream) (sample, error) {
 			return e.called(e.scale(n), callers, func() error {
 				_, err := log.Append(ctx, fields...)
 				return err
@@ -147,7 +148,7 @@ func batches(n int) measurement {
 		for i := range batch {
 			batch[i] = fields
 		}
-		return e.onStream(ctx, func(log *runtime.Log) (sample, error) {
+		return e.onStream(ctx, func(log *runtime.Stream) (sample, error) {
 			rounds := e.scale(n) / perBatch
 			latencies := make([]time.Duration, rounds)
 			s, err := e.timed(rounds*perBatch, func() error {
@@ -169,7 +170,7 @@ func batches(n int) measurement {
 // after the last receipt, but callers do not wait for it.
 func announces(n, callers int) measurement {
 	return func(ctx context.Context, e *env) (sample, error) {
-		return e.onStream(ctx, func(log *runtime.Log) (sample, error) {
+		return e.onStream(ctx, func(log *runtime.Stream) (sample, error) {
 			start := time.Now()
 			s, err := e.called(e.scale(n), callers, func() error {
 				_, err := log.Announce(ctx, "scored", fields[1:]...)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/internal/redislog"
+	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -88,22 +89,22 @@ func consumes(n, members int) measurement {
 
 // consumeAll counts from the start of the members' runtime until all records are acknowledged.
 func (e *env) consumeAll(ctx context.Context, name string, records, members int) (sample, error) {
-	cfg := runtime.Config{Redis: e.redisConfig()}
+	cfg := fixture.Process{Redis: e.redisConfig()}
 	for i := range members {
-		cfg.Consumers = append(cfg.Consumers, runtime.Consumer{
-			Stream: streamOf(name), Group: "g", Name: "c" + strconv.Itoa(i), Count: 100,
+		cfg.Consumers = append(cfg.Consumers, fixture.Consumer{
+			Stream: streamOf(name), Group: "g", ConsumerConfig: runtime.ConsumerConfig{Name: "c" + strconv.Itoa(i), Count: 100},
 			Handler: func(context.Context, evtlog.Delivery) error { return nil },
 		})
 	}
 	var rt *runtime.Runtime
 	s, err := e.timed(records, func() (err error) {
-		if rt, err = runtime.Start(ctx, cfg); err != nil {
+		if rt, err = fixture.Start(ctx, cfg); err != nil {
 			return err
 		}
 		return until(ctx, "everything is acknowledged", func() (bool, error) {
 			var acked int64
 			for _, c := range rt.Consumers() {
-				acked += c.Acked
+				acked += c.Stats().Acked
 			}
 			return acked >= int64(records), nil
 		})
@@ -146,10 +147,10 @@ func endToEnd(n int) measurement {
 			return sample{}, err
 		}
 		handled := make(chan time.Time, 1)
-		rt, log, err := e.start(ctx, runtime.Config{
-			Streams: []runtime.Stream{{Name: streamOf(name)}},
-			Consumers: []runtime.Consumer{{
-				Stream: streamOf(name), Group: "g", Name: "c",
+		rt, log, err := e.start(ctx, fixture.Process{
+			Streams: []runtime.StreamConfig{{Name: streamOf(name)}},
+			Consumers: []fixture.Consumer{{
+				Stream: streamOf(name), Group: "g", ConsumerConfig: runtime.ConsumerConfig{Name: "c"},
 				Handler: func(context.Context, evtlog.Delivery) error {
 					handled <- time.Now()
 					return nil

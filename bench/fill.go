@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -19,7 +20,7 @@ func (e *env) fill(ctx context.Context, n int) (string, error) {
 }
 
 func (e *env) fillStream(ctx context.Context, name string, n int) error {
-	rt, log, err := e.start(ctx, runtime.Config{Streams: []runtime.Stream{{Name: streamOf(name)}}})
+	rt, log, err := e.start(ctx, fixture.Process{Streams: []runtime.StreamConfig{{Name: streamOf(name)}}})
 	if err != nil {
 		return err
 	}
@@ -39,9 +40,9 @@ func (e *env) fillStream(ctx context.Context, name string, n int) error {
 }
 
 // start starts a runtime on the server and returns it with its first stream.
-func (e *env) start(ctx context.Context, cfg runtime.Config) (*runtime.Runtime, *runtime.Log, error) {
+func (e *env) start(ctx context.Context, cfg fixture.Process) (*runtime.Runtime, *runtime.Stream, error) {
 	cfg.Redis = e.redisConfig()
-	rt, err := runtime.Start(ctx, cfg)
+	rt, err := fixture.Start(ctx, cfg)
 	if err != nil {
 		return nil, nil, err
 	}

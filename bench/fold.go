@@ -10,6 +10,7 @@ import (
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/archive/volume"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -101,7 +102,7 @@ func (e *env) foldsAll(ctx context.Context, records int, arch archive.Archive) (
 	}
 	stream := streamOf(name)
 	s, err := e.timed(records, func() error {
-		rt, log, err := e.start(ctx, runtime.Config{Streams: []runtime.Stream{
+		rt, log, err := e.start(ctx, fixture.Process{Streams: []runtime.StreamConfig{
 			{Name: streamOf(name), Durability: runtime.Commit, Archive: arch},
 		}})
 		if err != nil {
@@ -140,8 +141,8 @@ func foldsSingle(c *cluster) measurement {
 			return s, err
 		}
 		folded := make(chan foldedAt, 1024)
-		rt, log, err := e.start(ctx, runtime.Config{
-			Streams: []runtime.Stream{{Name: streamOf(name), Durability: runtime.Commit, Archive: arch}},
+		rt, log, err := e.start(ctx, fixture.Process{
+			Streams: []runtime.StreamConfig{{Name: streamOf(name), Durability: runtime.Commit, Archive: arch}},
 			Observer: func(ev evtlog.Event) {
 				if f, ok := ev.(evtlog.Folded); ok {
 					folded <- foldedAt{f.To, time.Now(), f.Took}
@@ -163,7 +164,7 @@ type foldedAt struct {
 	took time.Duration
 }
 
-func (e *env) foldLone(ctx context.Context, log *runtime.Log, n int, folded <-chan foldedAt) (sample, error) {
+func (e *env) foldLone(ctx context.Context, log *runtime.Stream, n int, folded <-chan foldedAt) (sample, error) {
 	latencies, alone := make([]time.Duration, n), make([]time.Duration, n)
 	s, err := e.timed(n, func() error {
 		for i := range n {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -162,17 +163,17 @@ func recordPoint(ctx context.Context, e *env, size int) (Point, error) {
 // appendTo has callers append to streams in turn, and measures the cost of one
 // record and the heap that each stream keeps.
 func (e *env) appendTo(ctx context.Context, names []string, callers int, record []evtlog.Field) (Point, error) {
-	cfg := runtime.Config{Redis: e.redisConfig()}
+	cfg := fixture.Process{Redis: e.redisConfig()}
 	for _, name := range names {
-		cfg.Streams = append(cfg.Streams, runtime.Stream{Name: streamOf(name)})
+		cfg.Streams = append(cfg.Streams, runtime.StreamConfig{Name: streamOf(name)})
 	}
 	before := heap()
-	rt, err := runtime.Start(ctx, cfg)
+	rt, err := fixture.Start(ctx, cfg)
 	if err != nil {
 		return Point{}, err
 	}
 	defer e.stop(ctx, rt)
-	logs := make([]*runtime.Log, len(names))
+	logs := make([]*runtime.Stream, len(names))
 	for i, name := range names {
 		logs[i] = rt.Stream(streamOf(name))
 	}
@@ -199,23 +200,23 @@ func consumersPoint(ctx context.Context, e *env, members int) (Point, error) {
 	if err != nil {
 		return Point{}, err
 	}
-	cfg := runtime.Config{Redis: e.redisConfig()}
+	cfg := fixture.Process{Redis: e.redisConfig()}
 	for i := range members {
-		cfg.Consumers = append(cfg.Consumers, runtime.Consumer{
-			Stream: streamOf(name), Group: "g", Name: "c" + strconv.Itoa(i),
+		cfg.Consumers = append(cfg.Consumers, fixture.Consumer{
+			Stream: streamOf(name), Group: "g", ConsumerConfig: runtime.ConsumerConfig{Name: "c" + strconv.Itoa(i)},
 			Handler: func(context.Context, evtlog.Delivery) error { return nil },
 		})
 	}
 	before := heap()
 	start := time.Now()
-	rt, err := runtime.Start(ctx, cfg)
+	rt, err := fixture.Start(ctx, cfg)
 	if err != nil {
 		return Point{}, err
 	}
 	err = until(ctx, "everything is acknowledged", func() (bool, error) {
 		var acked int64
 		for _, c := range rt.Consumers() {
-			acked += c.Acked
+			acked += c.Stats().Acked
 		}
 		return acked >= 4*grown, nil
 	})

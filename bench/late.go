@@ -7,6 +7,7 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive/volume"
 	"github.com/evtlog/evtlog/internal/redislog"
+	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -69,7 +70,7 @@ func (e *env) archiveAndTrim(ctx context.Context, name string) (stop func() erro
 	if err != nil {
 		return nil, err
 	}
-	rt, log, err := e.start(ctx, runtime.Config{Streams: []runtime.Stream{
+	rt, log, err := e.start(ctx, fixture.Process{Streams: []runtime.StreamConfig{
 		{Name: streamOf(name), Archive: store, Retention: evtlog.KeepLast(1)},
 	}})
 	if err != nil {

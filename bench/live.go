@@ -14,6 +14,7 @@ import (
 
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/httplog"
+	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -22,9 +23,9 @@ func liveTests() []test {
 }
 
 // liveLog starts a runtime with one stream that holds a record.
-func liveLog(ctx context.Context, e *env) (*runtime.Runtime, *runtime.Log, error) {
+func liveLog(ctx context.Context, e *env) (*runtime.Runtime, *runtime.Stream, error) {
 	name := streamOf(e.unused("live"))
-	rt, err := runtime.Start(ctx, runtime.Config{Redis: e.redisConfig(), Streams: []runtime.Stream{{Name: name}}})
+	rt, err := fixture.Start(ctx, fixture.Process{Redis: e.redisConfig(), Streams: []runtime.StreamConfig{{Name: name}}})
 	if err != nil {
 		return nil, nil, err
 	}

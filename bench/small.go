@@ -14,6 +14,7 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/actors/publisher"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -69,10 +70,10 @@ func idleTest(ctx context.Context, e *env) ([]Row, error) {
 	if err != nil {
 		return nil, err
 	}
-	cfg := runtime.Config{Streams: []runtime.Stream{{Name: streamOf(name)}}}
+	cfg := fixture.Process{Streams: []runtime.StreamConfig{{Name: streamOf(name)}}}
 	for i := range idleConsumers {
-		cfg.Consumers = append(cfg.Consumers, runtime.Consumer{
-			Stream: streamOf(name), Group: "g" + strconv.Itoa(i), Name: "c",
+		cfg.Consumers = append(cfg.Consumers, fixture.Consumer{
+			Stream: streamOf(name), Group: "g" + strconv.Itoa(i), ConsumerConfig: runtime.ConsumerConfig{Name: "c"},
 			Handler: func(context.Context, evtlog.Delivery) error { return nil },
 		})
 	}
@@ -108,7 +109,7 @@ func memoryTest(ctx context.Context, e *env) ([]Row, error) {
 	if err != nil {
 		return nil, err
 	}
-	rt, log, err := e.start(ctx, runtime.Config{Streams: []runtime.Stream{{Name: streamOf(name)}}})
+	rt, log, err := e.start(ctx, fixture.Process{Streams: []runtime.StreamConfig{{Name: streamOf(name)}}})
 	if err != nil {
 		return nil, err
 	}
@@ -130,7 +131,7 @@ func memoryTest(ctx context.Context, e *env) ([]Row, error) {
 
 // stall lets callers append and returns by how much the heap has grown when all
 // of them wait or were refused, and how many were. The callers end with it.
-func (e *env) stall(ctx context.Context, log *runtime.Log, callers int) (float64, int64, publisher.Stats, error) {
+func (e *env) stall(ctx context.Context, log *runtime.Stream, callers int) (float64, int64, publisher.Stats, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	gate := make(chan struct{})
 	var begun, refused atomic.Int64

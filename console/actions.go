@@ -85,18 +85,23 @@ func (c *console) do(ctx context.Context, a Action) (text string, err error) {
 		if a.DryRun {
 			return "Its members finish the records that they are handling, then pause.", nil
 		}
-		return "Paused.", c.source.Pause(ctx, a.Stream, a.Group)
+		return "Paused.", c.source.Stream(a.Stream).Group(a.Group).Pause(ctx)
 	case Resume:
 		if a.DryRun {
 			return "Its members continue where they stopped.", nil
 		}
-		return "Resumed.", c.source.Resume(a.Stream, a.Group)
+		return "Resumed.", c.source.Stream(a.Stream).Group(a.Group).Resume(ctx)
 	case Move:
 		to, err := positionOf(a.To, time.Now())
 		if err != nil {
 			return "", err
 		}
-		report, err := c.source.Seek(ctx, a.Stream, a.Group, to, a.DryRun)
+		group := c.source.Stream(a.Stream).Group(a.Group)
+		seek := group.Seek
+		if a.DryRun {
+			seek = group.PlanSeek
+		}
+		report, err := seek(ctx, to)
 		return sayMove(report), err
 	case Retry, Drop:
 		return c.retryOrDrop(ctx, a)
@@ -116,11 +121,11 @@ func (c *console) retryOrDrop(ctx context.Context, a Action) (string, error) {
 	case a.Do == Drop && a.DryRun:
 		return "Takes the letter off this list. The record itself stays in the log.", nil
 	case a.Do == Drop:
-		return "Dropped.", c.source.DropDead(ctx, a.Stream, letter)
+		return "Dropped.", c.source.Stream(a.Stream).Group(letter.Group).Drop(ctx, letter)
 	case a.DryRun:
 		return "Appends the record again under a new id. All groups of the stream receive it.", nil
 	}
-	id, err := c.source.RetryDead(ctx, a.Stream, letter)
+	id, err := c.source.Stream(a.Stream).Group(letter.Group).Retry(ctx, letter)
 	return fmt.Sprintf("Appended again as %s. All groups of the stream receive it.", id), err
 }
 
@@ -128,24 +133,24 @@ func (c *console) retryOrDrop(ctx context.Context, a Action) (string, error) {
 var units = strings.NewReplacer(" ago", "", "seconds", "s", "second", "s", "minutes", "m", "minute", "m", "min", "m", "hours", "h", "hour", "h", " ", "")
 
 // positionOf reads where a group is to be moved.
-func positionOf(text string, now time.Time) (runtime.Position, error) {
+func positionOf(text string, now time.Time) (evtid.ID, error) {
 	text = strings.TrimSpace(text)
 	switch text {
 	case "head":
-		return runtime.Position{}, nil
+		return evtid.ID{}, nil
 	case "end":
-		return runtime.After(evtid.Max), nil
+		return evtid.Max, nil
 	}
 	if id, err := evtid.Parse(text); err == nil {
-		return runtime.After(id), nil
+		return id, nil
 	}
 	if t, err := time.Parse(time.RFC3339Nano, text); err == nil {
-		return runtime.FromInstant(t), nil
+		return evtid.Before(t)
 	}
 	if ago, err := time.ParseDuration(units.Replace(text)); err == nil && ago >= 0 {
-		return runtime.FromInstant(now.Add(-ago)), nil
+		return evtid.Before(now.Add(-ago))
 	}
-	return runtime.Position{}, fmt.Errorf("%q is no position: write head, end, 12 min ago, an instant such as %s, or an id", text, now.UTC().Format(time.RFC3339))
+	return evtid.ID{}, fmt.Errorf("%q is no position: write head, end, 12 min ago, an instant such as %s, or an id", text, now.UTC().Format(time.RFC3339))
 }
 
 // sayMove puts a move into words.

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/runtime"
 )
 
 func TestPositionOf(t *testing.T) {
@@ -20,11 +19,11 @@ func TestPositionOf(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for text, want := range map[string]runtime.Position{
-		"head": {}, "end": runtime.After(evtid.Max), id.String(): runtime.After(id),
-		"12 min ago": runtime.FromInstant(now.Add(-12 * time.Minute)), "90s": runtime.FromInstant(now.Add(-90 * time.Second)),
-		"5 minutes ago": runtime.FromInstant(now.Add(-5 * time.Minute)), "1 second ago": runtime.FromInstant(now.Add(-time.Second)),
-		"2 hours ago": runtime.FromInstant(now.Add(-2 * time.Hour)), " 2026-05-01T11:00:00Z ": runtime.FromInstant(now.Add(-time.Hour)),
+	for text, want := range map[string]evtid.ID{
+		"head": {}, "end": evtid.Max, id.String(): id,
+		"12 min ago": before(now.Add(-12 * time.Minute)), "90s": before(now.Add(-90 * time.Second)),
+		"5 minutes ago": before(now.Add(-5 * time.Minute)), "1 second ago": before(now.Add(-time.Second)),
+		"2 hours ago": before(now.Add(-2 * time.Hour)), " 2026-05-01T11:00:00Z ": before(now.Add(-time.Hour)),
 	} {
 		if got, err := positionOf(text, now); err != nil || got != want {
 			t.Errorf("%q is read as %v, %v", text, got, err)
@@ -113,3 +112,5 @@ func TestReadOnlyUnlessAuthorized(t *testing.T) {
 		t.Error("the page offers changes")
 	}
 }
+
+func before(t time.Time) evtid.ID { id, _ := evtid.Before(t); return id }

@@ -73,7 +73,10 @@ func collect(src source, opts Options) *collector {
 		nodesNow: make(chan struct{}, 1), ended: src.Done(),
 		streams: map[evtlog.StreamName]*stream{},
 	}
-	names := src.Streams()
+	var names []evtlog.StreamName
+	for _, s := range src.Streams() {
+		names = append(names, s.Name())
+	}
 	for _, name := range names {
 		c.streams[name] = &stream{name: name, archived: src.Stream(name).HasArchive(), groups: []group{}}
 	}

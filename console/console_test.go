@@ -17,10 +17,9 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/actors/streamconsumer"
 	"github.com/evtlog/evtlog/archive/volume"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/redislog"
+	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/runtime"
 )
@@ -33,7 +32,7 @@ type site struct {
 	t     *testing.T
 	redis *redistest.Server
 	rt    *runtime.Runtime
-	feed  *runtime.Log
+	feed  *runtime.Stream
 }
 
 func serve(t *testing.T, opts Options, handler evtlog.Handler) site {
@@ -43,10 +42,10 @@ func serve(t *testing.T, opts Options, handler evtlog.Handler) site {
 	if err != nil {
 		t.Fatal(err)
 	}
-	rt, err := runtime.Start(t.Context(), runtime.Config{
-		Redis:     redislog.Config{URL: srv.URL()},
-		Streams:   []runtime.Stream{{Name: "cm/feed", Archive: store, Durability: runtime.Window(1000), Retention: evtlog.KeepLast(30)}},
-		Consumers: []runtime.Consumer{{Stream: "cm/feed", Group: "notify", Name: "notify-1", Start: streamconsumer.FromHead, Handler: handler, MaxDeliveries: 1}},
+	rt, err := fixture.Start(t.Context(), fixture.Process{
+		Redis:     runtime.Redis{URL: srv.URL()},
+		Streams:   []runtime.StreamConfig{{Name: "cm/feed", Archive: store, Durability: runtime.Batch(1000), Retention: evtlog.KeepLast(30)}},
+		Consumers: []fixture.Consumer{{Stream: "cm/feed", Group: "notify", ConsumerConfig: runtime.ConsumerConfig{Name: "notify-1", Start: evtlog.FromHead, MaxDeliveries: 1}, Handler: handler}},
 	})
 	if err != nil {
 		t.Fatal(err)

@@ -10,7 +10,6 @@ import (
 	"github.com/alicebob/miniredis/v2"
 
 	"github.com/evtlog/evtlog/console"
-	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -20,12 +19,11 @@ func Example() {
 	must(err)
 	defer server.Close()
 	ctx := context.Background()
-	rt, err := runtime.Start(ctx, runtime.Config{
-		Redis:   redislog.Config{URL: "redis://" + server.Addr()},
-		Streams: []runtime.Stream{{Name: "shop/orders"}},
-	})
+	rt, err := runtime.Start(ctx, runtime.Config{Redis: runtime.Redis{URL: "redis://" + server.Addr()}})
 	must(err)
 	defer func() { must(rt.Stop(ctx)) }()
+	_, err = rt.Open(ctx, runtime.StreamConfig{Name: "shop/orders"})
+	must(err)
 
 	pages, err := console.New(rt, console.Options{
 		Authorize: func(r *http.Request, a console.Action) error {

@@ -35,7 +35,7 @@ func TestMarkOf(t *testing.T) {
 		event evtlog.Event
 		want  Mark
 	}{
-		{evtlog.Restarted{Component: "consumer/cm/feed/notify/notify-1"}, Mark{"cm/feed", "notify-1 restarted", true}},
+		{evtlog.Restarted{Component: "stream/cm/feed/group/notify/notify-1"}, Mark{"cm/feed", "notify-1 restarted", true}},
 		{evtlog.Restarted{Component: "stream/cm/feed/a/publisher"}, Mark{"cm/feed/a", "publisher restarted", true}},
 		{evtlog.StateChanged{Component: "redis/settings", State: evtlog.Failed}, Mark{"", "settings gave up", true}},
 		{evtlog.StateChanged{Component: "redis/settings", State: evtlog.Ready}, Mark{}},

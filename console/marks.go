@@ -65,7 +65,7 @@ func markOf(e evtlog.Event, streams []evtlog.StreamName) (Mark, bool) {
 }
 
 // place finds the stream in the path of a component, such as
-// "consumer/cm/feed/notify/notify-1", and returns the last name of the path.
+// "stream/cm/feed/group/notify/notify-1", and returns the last name of the path.
 func place(component string, streams []evtlog.StreamName) (stream evtlog.StreamName, who string) {
 	for _, s := range streams {
 		if strings.Contains(component+"/", "/"+string(s)+"/") && len(s) > len(stream) {

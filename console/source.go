@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/runtime"
 )
@@ -19,12 +18,12 @@ type source struct{ *runtime.Runtime }
 // deadLetters returns the open dead letters, and the newest id of the dead stream. If the
 // stream has no newer id than known, nothing is read, and ok is false.
 func (s source) deadLetters(ctx context.Context, stream evtlog.StreamName, known evtid.ID) (letters []runtime.DeadLetter, last evtid.ID, ok bool) {
-	info, err := s.Stream(stream.Dead()).Info(ctx)
+	info, err := s.Stream(stream).Dead().Info(ctx)
 	if err != nil || info.Last == known {
 		return nil, known, false
 	}
-	for l, err := range s.DeadLetters(ctx, stream) {
-		if errors.Is(err, archive.ErrGap) {
+	for l, err := range s.Stream(stream).DeadLetters(ctx) {
+		if errors.Is(err, evtlog.ErrGap) {
 			break // only another process has the archive with the older letters
 		}
 		if err != nil {
@@ -43,7 +42,7 @@ func (s source) deadLetters(ctx context.Context, stream evtlog.StreamName, known
 
 // deadLetter finds a letter that was neither retried nor dropped.
 func (s source) deadLetter(ctx context.Context, stream evtlog.StreamName, id evtid.ID) (runtime.DeadLetter, error) {
-	for l, err := range s.DeadLetters(ctx, stream) {
+	for l, err := range s.Stream(stream).DeadLetters(ctx) {
 		if err != nil {
 			return l, err
 		}
@@ -77,13 +76,10 @@ type counts struct {
 // elsewhere has none.
 func (s source) counts(now time.Time) map[groupKey]counts {
 	all := map[groupKey]counts{}
-	for _, c := range s.Consumers() {
-		key := groupKey{c.Stream, c.Group}
+	for _, consumer := range s.Consumers() {
+		c, key := consumer.Stats(), groupKey{consumer.Group().Stream().Name(), consumer.Group().Name()}
 		g, more := all[key]
 		m := member{Name: c.Member, State: "working", Pending: int64(c.Queued + c.Running + c.Waiting), Reply: -1}
-		if m.Name == "" {
-			m.Name = c.Name
-		}
 		if !c.LastReply.IsZero() {
 			m.Reply = now.Sub(c.LastReply).Milliseconds()
 		}
@@ -104,7 +100,7 @@ func (s source) counts(now time.Time) map[groupKey]counts {
 
 // others returns the members that Redis knows of a group.
 func (s source) others(ctx context.Context, k groupKey) ([]member, error) {
-	infos, err := s.Stream(k.stream).Members(ctx, k.group)
+	infos, err := s.Stream(k.stream).Group(k.group).Members(ctx)
 	if err != nil {
 		return nil, err
 	}

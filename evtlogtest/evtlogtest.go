@@ -15,13 +15,12 @@ import (
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/devredis"
-	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
 	"github.com/evtlog/evtlog/runtime"
 )
 
-// patience is how long Drain and the end of a test wait.
-const patience = 10 * time.Second
+// timeout is how long Drain and the end of a test wait.
+const timeout = 10 * time.Second
 
 // Start starts a runtime on a log of its own in memory, and stops it at the end of the test.
 // cfg.Redis is ignored. The test fails if the runtime does not start, or does not stop
@@ -37,7 +36,7 @@ func Start(t testing.TB, cfg runtime.Config) *runtime.Runtime {
 		t.Fatalf("evtlogtest: %v", err)
 	}
 	t.Cleanup(server.Close)
-	cfg.Redis = redislog.Config{URL: "redis://" + server.Addr()}
+	cfg.Redis = runtime.Redis{URL: "redis://" + server.Addr()}
 	var level slog.LevelVar
 	level.Set(slog.LevelError) // the start warns about the settings of the log in memory
 	defer level.Set(slog.LevelInfo)
@@ -49,13 +48,33 @@ func Start(t testing.TB, cfg runtime.Config) *runtime.Runtime {
 		t.Fatalf("evtlogtest: %v", err)
 	}
 	t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), patience)
+		ctx, cancel := context.WithTimeout(context.Background(), timeout)
 		defer cancel()
 		if err := rt.Stop(ctx); err != nil {
 			t.Errorf("evtlogtest: %v", err)
 		}
 	})
 	return rt
+}
+
+// Open is [runtime.Runtime.Open], and fails the test on an error.
+func Open(t testing.TB, rt *runtime.Runtime, cfg runtime.StreamConfig) *runtime.Stream {
+	t.Helper()
+	s, err := rt.Open(t.Context(), cfg)
+	if err != nil {
+		t.Fatalf("evtlogtest: %v", err)
+	}
+	return s
+}
+
+// Consume is [runtime.Group.Consume], and fails the test on an error.
+func Consume(t testing.TB, g *runtime.Group, handler evtlog.Handler, cfg runtime.ConsumerConfig) *runtime.Consumer {
+	t.Helper()
+	c, err := g.Consume(t.Context(), handler, cfg)
+	if err != nil {
+		t.Fatalf("evtlogtest: %v", err)
+	}
+	return c
 }
 
 // Drain waits until every group of the runtime's consumers has handled all records of its
@@ -65,7 +84,7 @@ func Start(t testing.TB, cfg runtime.Config) *runtime.Runtime {
 // give the consumer a short RetryMin and a small MaxDeliveries.
 func Drain(t testing.TB, rt *runtime.Runtime) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), timeout)
 	defer cancel()
 	if err := rt.Drain(ctx); err != nil {
 		t.Fatalf("evtlogtest: %v", err)
@@ -73,7 +92,7 @@ func Drain(t testing.TB, rt *runtime.Runtime) {
 }
 
 // Records returns all records of a stream, the oldest first.
-func Records(t testing.TB, log *runtime.Log) []evtlog.Record {
+func Records(t testing.TB, log *runtime.Stream) []evtlog.Record {
 	t.Helper()
 	var records []evtlog.Record
 	for r, err := range log.Read(t.Context(), evtlog.Window{}) {
@@ -95,7 +114,7 @@ func Delivery(stream evtlog.StreamName, fields ...evtlog.Field) evtlog.Delivery 
 	}
 }
 
-// NewArchive returns an empty archive in memory, for runtime.Stream.Archive.
+// NewArchive returns an empty archive in memory, for runtime.StreamConfig.Archive.
 func NewArchive() archive.Archive { return archivetest.NewMemory() }
 
 // ids makes the ids of deliveries. It is shared so that no two of them are equal.

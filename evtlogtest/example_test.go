@@ -41,11 +41,10 @@ func TestHandlerRefusesOrdersWithoutCustomer(t *testing.T) {
 // Start and Drain test the way from Append to the handler.
 func TestOrdersAreMailed(t *testing.T) {
 	var s shop
-	rt := evtlogtest.Start(t, runtime.Config{
-		Streams:   []runtime.Stream{{Name: "shop/orders"}},
-		Consumers: []runtime.Consumer{{Stream: "shop/orders", Group: "mail", Handler: evtlog.Typed(s.mail)}},
-	})
-	if _, err := rt.Stream("shop/orders").Append(t.Context(), evtlog.F("data", `{"customer":"ada"}`)); err != nil {
+	rt := evtlogtest.Start(t, runtime.Config{})
+	orders := evtlogtest.Open(t, rt, runtime.StreamConfig{Name: "shop/orders"})
+	evtlogtest.Consume(t, orders.Group("mail"), evtlog.Typed(s.mail), runtime.ConsumerConfig{})
+	if _, err := orders.Append(t.Context(), evtlog.F("data", `{"customer":"ada"}`)); err != nil {
 		t.Fatal(err)
 	}
 	evtlogtest.Drain(t, rt)
@@ -56,10 +55,8 @@ func TestOrdersAreMailed(t *testing.T) {
 
 // An archive in memory shows that a program finds what Redis no longer has.
 func TestOldOrdersAreFound(t *testing.T) {
-	rt := evtlogtest.Start(t, runtime.Config{
-		Streams: []runtime.Stream{{Name: "shop/orders", Retention: evtlog.KeepLast(1), Archive: evtlogtest.NewArchive()}},
-	})
-	orders := rt.Stream("shop/orders")
+	rt := evtlogtest.Start(t, runtime.Config{})
+	orders := evtlogtest.Open(t, rt, runtime.StreamConfig{Name: "shop/orders", Retention: evtlog.KeepLast(1), Archive: evtlogtest.NewArchive()})
 	for range 5 {
 		if _, err := orders.Append(t.Context(), evtlog.F("data", `{"customer":"ada"}`)); err != nil {
 			t.Fatal(err)
@@ -76,18 +73,15 @@ func TestOldOrdersAreFound(t *testing.T) {
 
 // A record whose handler always fails ends in the dead stream.
 func TestBadOrdersAreSetAside(t *testing.T) {
-	rt := evtlogtest.Start(t, runtime.Config{
-		Streams: []runtime.Stream{{Name: "shop/orders"}},
-		Consumers: []runtime.Consumer{{
-			Stream: "shop/orders", Group: "mail", MaxDeliveries: 2, RetryMin: time.Millisecond, RetryMax: time.Millisecond,
-			Handler: func(context.Context, evtlog.Delivery) error { return errors.New("the mail server is away") },
-		}},
-	})
-	if _, err := rt.Stream("shop/orders").Append(t.Context()); err != nil {
+	rt := evtlogtest.Start(t, runtime.Config{})
+	orders := evtlogtest.Open(t, rt, runtime.StreamConfig{Name: "shop/orders"})
+	handler := func(context.Context, evtlog.Delivery) error { return errors.New("the mail server is away") }
+	evtlogtest.Consume(t, orders.Group("mail"), handler, runtime.ConsumerConfig{MaxDeliveries: 2, RetryMin: time.Millisecond, RetryMax: time.Millisecond})
+	if _, err := orders.Append(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	evtlogtest.Drain(t, rt)
-	if dead := evtlogtest.Records(t, rt.Stream("shop/orders.dead")); len(dead) != 1 {
+	if dead := evtlogtest.Records(t, orders.Dead()); len(dead) != 1 {
 		t.Errorf("%d dead letters", len(dead))
 	}
 }

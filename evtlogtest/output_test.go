@@ -21,13 +21,10 @@ func (c *captured) Output() io.Writer { return &c.out }
 
 func TestOutputHasTheErrorOfAHandler(t *testing.T) {
 	test := &captured{TB: t}
-	rt := evtlogtest.Start(test, runtime.Config{
-		Streams: []runtime.Stream{{Name: "q/s"}},
-		Consumers: []runtime.Consumer{{
-			Stream: "q/s", Group: "g", MaxDeliveries: 1,
-			Handler: func(context.Context, evtlog.Delivery) error { panic("no such customer") },
-		}},
-	})
+	rt := evtlogtest.Start(test, runtime.Config{})
+	orders := evtlogtest.Open(t, rt, runtime.StreamConfig{Name: "q/s"})
+	handler := func(context.Context, evtlog.Delivery) error { panic("no such customer") }
+	evtlogtest.Consume(t, orders.Group("g"), handler, runtime.ConsumerConfig{MaxDeliveries: 1})
 	if _, err := rt.Stream("q/s").Append(t.Context(), evtlog.F("n", "1")); err != nil {
 		t.Fatal(err)
 	}

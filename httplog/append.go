@@ -20,7 +20,7 @@ import (
 const appendTimeout = 30 * time.Second
 
 // append answers POST: 204 with the offset behind the records.
-func (h *Handler) append(w http.ResponseWriter, r *http.Request, log *runtime.Log) error {
+func (h *Handler) append(w http.ResponseWriter, r *http.Request, log *runtime.Stream) error {
 	if err := checkHeaders(r.Header); err != nil {
 		return err
 	}
@@ -89,7 +89,7 @@ type receipt struct {
 // appendMany appends an array. It is not atomic: if some records were written and
 // others were not, the answer is 409 with a receipt for each, because the client must
 // not repeat the request.
-func appendMany(ctx context.Context, w http.ResponseWriter, log *runtime.Log, batch [][]evtlog.Field) error {
+func appendMany(ctx context.Context, w http.ResponseWriter, log *runtime.Stream, batch [][]evtlog.Field) error {
 	receipts, err := log.AppendBatch(ctx, batch)
 	if len(receipts) == 0 {
 		return err

@@ -20,7 +20,7 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/internal/redislog"
+	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/runtime"
 )
@@ -31,18 +31,18 @@ import (
 type creator struct {
 	h *Handler
 	// declare returns more declared streams.
-	declare func() []*runtime.Log
+	declare func() []*runtime.Stream
 
 	mu sync.Mutex
 	// free are declared streams that no path uses yet.
-	free    []*runtime.Log
+	free    []*runtime.Stream
 	streams map[string]*created
 }
 
 // created is the stream of a path.
 type created struct {
 	mu  sync.Mutex
-	log *runtime.Log
+	log *runtime.Stream
 	content
 }
 
@@ -200,13 +200,13 @@ func array(dst []byte, records []evtlog.Record) []byte {
 //	scripts/conformance.sh
 func TestConformance(t *testing.T) {
 	url, declared := redistest.Start(t).URL(), 0
-	declare := func() (free []*runtime.Log) {
-		cfg := runtime.Config{Redis: redislog.Config{URL: url}}
+	declare := func() (free []*runtime.Stream) {
+		cfg := fixture.Process{Redis: runtime.Redis{URL: url}}
 		for range 200 {
 			declared++
-			cfg.Streams = append(cfg.Streams, runtime.Stream{Name: evtlog.StreamName(fmt.Sprintf("ds/s%d", declared))})
+			cfg.Streams = append(cfg.Streams, runtime.StreamConfig{Name: evtlog.StreamName(fmt.Sprintf("ds/s%d", declared))})
 		}
-		rt, err := runtime.Start(t.Context(), cfg)
+		rt, err := fixture.Start(t.Context(), cfg)
 		if err != nil {
 			panic(err)
 		}

@@ -11,7 +11,6 @@ import (
 	"github.com/alicebob/miniredis/v2"
 
 	"github.com/evtlog/evtlog/httplog"
-	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -24,13 +23,15 @@ func ExampleNew() {
 	defer server.Close()
 
 	ctx := context.Background()
-	rt, err := runtime.Start(ctx, runtime.Config{
-		Redis: redislog.Config{URL: "redis://" + server.Addr()}, Streams: []runtime.Stream{{Name: "cm/feed"}},
-	})
+	rt, err := runtime.Start(ctx, runtime.Config{Redis: runtime.Redis{URL: "redis://" + server.Addr()}})
 	if err != nil {
 		panic(err)
 	}
 	defer rt.Stop(ctx)
+	_, err = rt.Open(ctx, runtime.StreamConfig{Name: "cm/feed"})
+	if err != nil {
+		panic(err)
+	}
 	streams, err := httplog.New(rt, httplog.Options{Authorize: httplog.Public})
 	if err != nil {
 		panic(err)

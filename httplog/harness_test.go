@@ -13,7 +13,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/redislog"
+	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/runtime"
 )
@@ -25,7 +25,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 type site struct {
 	t     *testing.T
 	rt    *runtime.Runtime
-	log   *runtime.Log
+	log   *runtime.Stream
 	h     *Handler
 	url   string
 	redis *redistest.Server
@@ -34,9 +34,9 @@ type site struct {
 func newSite(t *testing.T, opts Options) *site {
 	t.Helper()
 	redis := redistest.Start(t)
-	rt, err := runtime.Start(t.Context(), runtime.Config{
-		Redis: redislog.Config{URL: redis.URL()},
-		Streams: []runtime.Stream{
+	rt, err := fixture.Start(t.Context(), fixture.Process{
+		Redis: runtime.Redis{URL: redis.URL()},
+		Streams: []runtime.StreamConfig{
 			{Name: "cm/feed"},
 			{Name: "cm/short", Retention: evtlog.Keep{Last: 3, Exact: true}},
 			{Name: "cm/mirror", ReadOnly: true},

@@ -188,10 +188,10 @@ func (h *Handler) serve(w http.ResponseWriter, r *http.Request) error {
 	if err := h.opts.Authorize(r, name, access); err != nil {
 		return denied(err)
 	}
-	if !slices.Contains(h.rt.Streams(), name) {
+	log := h.rt.Stream(name)
+	if log == nil {
 		return &refusal{http.StatusNotFound, fmt.Errorf("there is no stream %s; the server's configuration declares streams", name)}
 	}
-	log := h.rt.Stream(name)
 	if access == Append {
 		return h.append(w, r, log)
 	}

@@ -17,7 +17,7 @@ import (
 type request struct {
 	w       http.ResponseWriter
 	r       *http.Request
-	log     *runtime.Log
+	log     *runtime.Stream
 	content content
 	from    position
 	// to is the last id of a read that is not live, zero for the end of the log.
@@ -35,7 +35,7 @@ var (
 )
 
 // read answers GET and HEAD.
-func (h *Handler) read(w http.ResponseWriter, r *http.Request, log *runtime.Log, c content) error {
+func (h *Handler) read(w http.ResponseWriter, r *http.Request, log *runtime.Stream, c content) error {
 	query := r.URL.Query()
 	live := query.Get("live")
 	from, err := begin(query, r.Header.Get("Last-Event-ID"))

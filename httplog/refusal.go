@@ -8,10 +8,8 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/httpio"
-	"github.com/evtlog/evtlog/runtime"
 )
 
 // refusal is an error with the status that the client is given.
@@ -89,8 +87,8 @@ const statusClientGone = 499
 // statusOf returns the status for an error, and where to continue behind a gap.
 func statusOf(err error) (status int, next evtid.ID) {
 	var refused *refusal
-	var gap *archive.GapError
-	var beyond *runtime.BeyondEndError
+	var gap *evtlog.GapError
+	var beyond *evtlog.BeyondEndError
 	var uncertain *evtlog.UncertainError
 	switch {
 	case errors.As(err, &refused):
@@ -105,7 +103,7 @@ func statusOf(err error) (status int, next evtid.ID) {
 		return http.StatusRequestEntityTooLarge, next
 	case errors.Is(err, evtlog.ErrBadField):
 		return http.StatusBadRequest, next
-	case errors.Is(err, runtime.ErrReadOnlyStream), errors.Is(err, runtime.ErrUnknownStream):
+	case errors.Is(err, evtlog.ErrReadOnlyStream):
 		return http.StatusMethodNotAllowed, next
 	case errors.Is(err, context.Canceled):
 		return statusClientGone, next

@@ -24,7 +24,7 @@ func TestArchiveBeforeTrim(t *testing.T) {
 	} {
 		t.Run(step, func(t *testing.T) {
 			srv := redistest.Start(t)
-			_, log := oneStream(t, srv, runtime.Stream{})
+			_, log := oneStream(t, srv, runtime.StreamConfig{})
 			store := openVolume(t)
 			live := client(t, srv)
 			reader := archive.NewReader(streamName, live, store)

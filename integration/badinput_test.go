@@ -10,6 +10,7 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/redislog"
+	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/keyspace"
 	"github.com/evtlog/evtlog/runtime"
@@ -19,7 +20,7 @@ import (
 // its typed error, which names the value, and nothing is written.
 func TestRefusedInput(t *testing.T) {
 	srv := redistest.Start(t)
-	_, log := oneStream(t, srv, runtime.Stream{})
+	_, log := oneStream(t, srv, runtime.StreamConfig{})
 	ctx := testContext(t)
 	day := time.Date(2026, 1, 2, 0, 0, 0, 0, time.UTC)
 	read := func(w evtlog.Window) error {
@@ -29,10 +30,8 @@ func TestRefusedInput(t *testing.T) {
 		return nil
 	}
 	window := func(from, to time.Time) error {
-		for _, err := range log.Window(ctx, from, to) {
-			return err
-		}
-		return nil
+		_, err := evtlog.Between(from, to)
+		return err
 	}
 	appendErr := func(fields ...evtlog.Field) error { _, err := log.Append(ctx, fields...); return err }
 	announceErr := func(job string) error { _, err := log.Announce(ctx, "scored", evtlog.F("job", job)); return err }
@@ -67,32 +66,32 @@ func TestRefusedStart(t *testing.T) {
 	foreign.Do("SET", keyspace.VersionKey, "echomq:9.9.9")
 	wrongType := redistest.Start(t)
 	wrongType.Do("SET", key, "a string")
-	stream := func(queue, name string) []runtime.Stream {
-		return []runtime.Stream{{Name: evtlog.StreamName(queue + "/" + name)}}
+	stream := func(queue, name string) []runtime.StreamConfig {
+		return []runtime.StreamConfig{{Name: evtlog.StreamName(queue + "/" + name)}}
 	}
 	at := func(url string) redislog.Config { return redislog.Config{URL: url} }
 	srv.Kill()
 
 	for _, c := range []struct {
 		what, names string
-		cfg         runtime.Config
+		cfg         fixture.Process
 		is          error
 	}{
-		{"absent server", srv.Addr, runtime.Config{Redis: at(srv.URL()), Streams: stream(queue, name)}, evtlog.ErrUnavailable},
-		{"no password", locked.Addr, runtime.Config{Redis: at(locked.URL()), Streams: stream(queue, name)}, evtlog.ErrDenied},
-		{"wrong password", locked.Addr, runtime.Config{Redis: at("redis://:wrong@" + locked.Addr), Streams: stream(queue, name)}, evtlog.ErrDenied},
-		{"foreign format", "echomq:9.9.9", runtime.Config{Redis: at(foreign.URL()), Streams: stream(queue, name)}, evtlog.ErrForeignFormat},
-		{"key of another type", "q/s", runtime.Config{Redis: at(wrongType.URL()), Streams: stream(queue, name)}, evtlog.ErrWrongType},
-		{"bad node", "1024", runtime.Config{Node: 1024}, nil},
-		{"bad queue", "Streams[0]", runtime.Config{Streams: stream("a{b}", name)}, nil},
-		{"bad stream", "Streams[0]", runtime.Config{Streams: stream(queue, "a:b")}, nil},
-		{"duplicate writer", "Streams[1]", runtime.Config{Streams: append(stream(queue, name), stream(queue, name)...)}, nil},
-		{"dial without archive", "Streams[0].Archive", runtime.Config{Streams: []runtime.Stream{{Name: streamName, Durability: runtime.Commit}}}, nil},
+		{"absent server", srv.Addr, fixture.Process{Redis: at(srv.URL()), Streams: stream(queue, name)}, evtlog.ErrUnavailable},
+		{"no password", locked.Addr, fixture.Process{Redis: at(locked.URL()), Streams: stream(queue, name)}, evtlog.ErrDenied},
+		{"wrong password", locked.Addr, fixture.Process{Redis: at("redis://:wrong@" + locked.Addr), Streams: stream(queue, name)}, evtlog.ErrDenied},
+		{"foreign format", "echomq:9.9.9", fixture.Process{Redis: at(foreign.URL()), Streams: stream(queue, name)}, evtlog.ErrForeignFormat},
+		{"key of another type", "q/s", fixture.Process{Redis: at(wrongType.URL()), Streams: stream(queue, name)}, evtlog.ErrWrongType},
+		{"bad node", "1024", fixture.Process{Node: 1024}, nil},
+		{"bad queue", "Name", fixture.Process{Streams: stream("a{b}", name)}, nil},
+		{"bad stream", "Name", fixture.Process{Streams: stream(queue, "a:b")}, nil},
+		{"duplicate writer", "is open", fixture.Process{Streams: append(stream(queue, name), stream(queue, name)...)}, nil},
+		{"dial without archive", "Archive", fixture.Process{Streams: []runtime.StreamConfig{{Name: streamName, Durability: runtime.Commit}}}, nil},
 	} {
 		t.Run(c.what, func(t *testing.T) {
 			ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 			defer cancel()
-			rt, err := runtime.Start(ctx, c.cfg)
+			rt, err := fixture.Start(ctx, c.cfg)
 			if err == nil {
 				stop(t, rt)
 				t.Fatal("it started")

@@ -11,7 +11,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/redislog"
+	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/runtime"
 )
@@ -40,7 +40,7 @@ func drainAll(t *testing.T, rt *runtime.Runtime) {
 func deadOrigins(t *testing.T, rt *runtime.Runtime) map[evtid.ID]bool {
 	t.Helper()
 	origins := map[evtid.ID]bool{}
-	for l, err := range rt.DeadLetters(testContext(t), streamName) {
+	for l, err := range rt.Stream(streamName).DeadLetters(testContext(t)) {
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -65,10 +65,10 @@ func awaitDegraded(t *testing.T, rt *runtime.Runtime, text string) {
 func TestDeadLettersDoNotFillRedis(t *testing.T) {
 	t.Parallel()
 	srv := smallServer(t)
-	rt := start(t, runtime.Config{
-		Redis:     redislog.Config{URL: srv.URL()},
-		Streams:   []runtime.Stream{{Name: streamName, Archive: openVolume(t), Retention: evtlog.KeepLast(10)}},
-		Consumers: []runtime.Consumer{{Stream: streamName, Group: "g", Handler: alwaysDead}},
+	rt := start(t, fixture.Process{
+		Redis:     runtime.Redis{URL: srv.URL()},
+		Streams:   []runtime.StreamConfig{{Name: streamName, Archive: openVolume(t), Retention: evtlog.KeepLast(10)}},
+		Consumers: []fixture.Consumer{{Stream: streamName, Group: "g", Handler: alwaysDead}},
 	})
 	for range 20 {
 		appendAndSweep(t, rt.Stream(streamName), 50, tenKB)
@@ -81,10 +81,10 @@ func TestDeadLettersDoNotFillRedis(t *testing.T) {
 
 func TestDeadLettersOutliveRedis(t *testing.T) {
 	t.Parallel()
-	srv, stream := redistest.Start(t), runtime.Stream{Archive: openVolume(t)}
+	srv, stream := redistest.Start(t), runtime.StreamConfig{Archive: openVolume(t)}
 	writer, log := oneStream(t, srv, stream)
 	appendAndSweep(t, log, 20, "x")
-	consumer := startConsumer(t, srv, runtime.Consumer{Handler: alwaysDead}, nil)
+	consumer := startConsumer(t, srv, fixture.Consumer{Handler: alwaysDead}, nil)
 	drainAll(t, consumer)
 	stop(t, writer)
 	if n := len(deadOrigins(t, consumer)); n != 20 {
@@ -100,18 +100,18 @@ func TestDeadLettersOutliveRedis(t *testing.T) {
 // The consumer has no archive. It trims no letter that the other process has not archived.
 func TestDeadLettersWaitForTheArchiveOfAnotherProcess(t *testing.T) {
 	t.Parallel()
-	srv, stream := smallServer(t), runtime.Stream{Archive: openVolume(t)}
+	srv, stream := smallServer(t), runtime.StreamConfig{Archive: openVolume(t)}
 	writer, log := oneStream(t, srv, stream)
 	appendAndSweep(t, log, 120, tenKB)
 	stop(t, writer)
 	var lost reports[evtlog.Lost]
-	consumer := startConsumer(t, srv, runtime.Consumer{Handler: alwaysDead, RetryMax: time.Second}, lost.observe)
+	consumer := startConsumer(t, srv, fixture.Consumer{ConsumerConfig: runtime.ConsumerConfig{RetryMax: time.Second}, Handler: alwaysDead}, lost.observe)
 	awaitDegraded(t, consumer, "not archived yet")
 	if live := lengthOf(srv, key+".dead"); live > 55 {
 		t.Errorf("%d letters are in Redis, want about 512 KiB", live)
 	}
 	stream.Name = streamName
-	writer = start(t, runtime.Config{Redis: redislog.Config{URL: srv.URL()}, Streams: []runtime.Stream{stream}})
+	writer = start(t, fixture.Process{Redis: runtime.Redis{URL: srv.URL()}, Streams: []runtime.StreamConfig{stream}})
 	drainAll(t, consumer)
 	if all := len(deadOrigins(t, writer)); all != 120 || len(lost.all()) > 0 {
 		t.Errorf("%d letters, want 120; lost: %v", all, lost.all())
@@ -121,10 +121,10 @@ func TestDeadLettersWaitForTheArchiveOfAnotherProcess(t *testing.T) {
 func TestLostDeadLettersAreReported(t *testing.T) {
 	t.Parallel()
 	srv := smallServer(t)
-	_, log := oneStream(t, srv, runtime.Stream{})
+	_, log := oneStream(t, srv, runtime.StreamConfig{})
 	var lost reports[evtlog.Lost]
-	consumer := startConsumer(t, srv, runtime.Consumer{Handler: alwaysDead}, lost.observe)
-	dead := consumer.Stream(streamName.Dead())
+	consumer := startConsumer(t, srv, fixture.Consumer{Handler: alwaysDead}, lost.observe)
+	dead := consumer.Stream(streamName).Dead()
 	awaitReport := func(what string, id evtid.ID) {
 		eventually(t, 30*time.Second, what+" is reported", func() bool {
 			for _, l := range lost.all() {
@@ -158,9 +158,9 @@ func TestWaitingRecordsDoNotFillRedis(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			srv := smallServer(t)
-			_, log := oneStream(t, srv, runtime.Stream{Archive: openVolume(t), Retention: evtlog.KeepLast(10)})
+			_, log := oneStream(t, srv, runtime.StreamConfig{Archive: openVolume(t), Retention: evtlog.KeepLast(10)})
 			var corrected atomic.Bool
-			consumer := startConsumer(t, srv, runtime.Consumer{MaxWaiting: c.maxWaiting, MaxDeliveries: -1, Handler: func(context.Context, evtlog.Delivery) error {
+			consumer := startConsumer(t, srv, fixture.Consumer{ConsumerConfig: runtime.ConsumerConfig{MaxWaiting: c.maxWaiting, MaxDeliveries: -1}, Handler: func(context.Context, evtlog.Delivery) error {
 				if corrected.Load() {
 					return nil
 				}
@@ -173,7 +173,7 @@ func TestWaitingRecordsDoNotFillRedis(t *testing.T) {
 			corrected.Store(true)
 			drainAll(t, consumer)
 			eventually(t, 30*time.Second, "all are handled, and the member is ready", func() bool {
-				return consumer.Health().OK() && consumer.Consumers()[0].Acked == 1000
+				return consumer.Health().OK() && consumer.Consumers()[0].Stats().Acked == 1000
 			})
 		})
 	}
@@ -183,27 +183,27 @@ func TestWaitingRecordsDoNotFillRedis(t *testing.T) {
 func TestOneWaitingRecordKeepsNoOthersInRedis(t *testing.T) {
 	t.Parallel()
 	srv := smallServer(t)
-	_, log := oneStream(t, srv, runtime.Stream{Archive: openVolume(t), Retention: evtlog.KeepLast(10)})
+	_, log := oneStream(t, srv, runtime.StreamConfig{Archive: openVolume(t), Retention: evtlog.KeepLast(10)})
 	first := appendAndSweep(t, log, 1, tenKB)[0]
 	for range 20 {
 		appendAndSweep(t, log, 50, tenKB)
 	}
-	consumer := startConsumer(t, srv, runtime.Consumer{Handler: func(_ context.Context, d evtlog.Delivery) error {
+	consumer := startConsumer(t, srv, fixture.Consumer{Handler: func(_ context.Context, d evtlog.Delivery) error {
 		if d.ID == first {
 			return evtlog.RetryAfter(time.Hour, errors.New("not now"))
 		}
 		return nil
 	}}, nil)
-	eventually(t, 30*time.Second, "the others are handled", func() bool { return consumer.Consumers()[0].Acked == 1000 })
+	eventually(t, 30*time.Second, "the others are handled", func() bool { return consumer.Consumers()[0].Stats().Acked == 1000 })
 }
 
 // Each trim moves pending entries to the late stream, also of a group that never becomes late.
 func TestFinishedEntriesLeaveTheLateStream(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
-	_, log := oneStream(t, srv, runtime.Stream{})
+	_, log := oneStream(t, srv, runtime.StreamConfig{})
 	live := client(t, srv)
-	stop(t, startConsumer(t, srv, runtime.Consumer{}, nil))
+	stop(t, startConsumer(t, srv, fixture.Consumer{}, nil))
 	for range 5 {
 		id := appendAndSweep(t, log, 1, "x")[0]
 		srv.Do("XREADGROUP", "GROUP", "g", "m", "STREAMS", key, ">")
@@ -217,16 +217,15 @@ func TestFinishedEntriesLeaveTheLateStream(t *testing.T) {
 	}
 }
 
-// A server declares the dead stream ReadOnly, so that its clients can read the letters.
-func TestReadOnlyDeadStreamIsArchivedWithItsSource(t *testing.T) {
+func TestDeadStreamIsArchivedWithItsSource(t *testing.T) {
 	t.Parallel()
 	srv, store := redistest.Start(t), openVolume(t)
-	writer := start(t, runtime.Config{
-		Redis:   redislog.Config{URL: srv.URL()},
-		Streams: []runtime.Stream{{Name: streamName, Archive: store}, {Name: streamName.Dead(), ReadOnly: true}},
+	writer := start(t, fixture.Process{
+		Redis:   runtime.Redis{URL: srv.URL()},
+		Streams: []runtime.StreamConfig{{Name: streamName, Archive: store}},
 	})
 	appendAndSweep(t, writer.Stream(streamName), 1, "x")
-	drainAll(t, startConsumer(t, srv, runtime.Consumer{Handler: alwaysDead}, nil))
+	drainAll(t, startConsumer(t, srv, fixture.Consumer{Handler: alwaysDead}, nil))
 	stop(t, writer)
 	if w, err := store.Watermark(t.Context(), streamName.Dead()); err != nil || w.IsZero() {
 		t.Errorf("the letter is not archived: %v", err)
@@ -236,10 +235,11 @@ func TestReadOnlyDeadStreamIsArchivedWithItsSource(t *testing.T) {
 func TestRetryAppendsNothingIfItCannotMarkTheLetter(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
-	writer, log := oneStream(t, srv, runtime.Stream{})
+	_, log := oneStream(t, srv, runtime.StreamConfig{})
 	id := appendAndSweep(t, log, 1, "x")[0]
-	_, err := writer.RetryDead(t.Context(), streamName, runtime.DeadLetter{ID: id, Origin: id, Fields: []evtlog.Field{evtlog.F("v", "x")}})
-	if n := lengthOf(srv, key); !errors.Is(err, runtime.ErrUnknownStream) || n != 1 {
-		t.Errorf("%d records and %v; want 1 and ErrUnknownStream", n, err)
+	srv.Do("SET", key+".dead", "x")
+	_, err := log.Group("g").Retry(t.Context(), runtime.DeadLetter{Group: "g", ID: id, Origin: id, Fields: []evtlog.Field{evtlog.F("v", "x")}})
+	if n := lengthOf(srv, key); !errors.Is(err, evtlog.ErrWrongType) || n != 1 {
+		t.Errorf("%d records and %v; want 1 and ErrWrongType", n, err)
 	}
 }

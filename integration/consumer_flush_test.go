@@ -17,7 +17,7 @@ import (
 func TestFlushedStreamIsHandledFromTheArchive(t *testing.T) {
 	srv := redistest.Start(t)
 	store := openVolume(t)
-	_, log := oneStream(t, srv, runtime.Stream{Durability: runtime.Commit, Archive: store})
+	_, log := oneStream(t, srv, runtime.StreamConfig{Durability: runtime.Commit, Archive: store})
 	ids := appendN(t, log, 60)
 	eventually(t, 10*time.Second, "everything archived", func() bool {
 		w, err := log.Watermark(testContext(t))

@@ -12,18 +12,18 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/redislog"
+	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/runtime"
 )
 
 // consumerConfig is a member of group g on q/s that does not own the stream.
-func consumerConfig(srv *redistest.Server, member string, h evtlog.Handler) runtime.Config {
-	return runtime.Config{
-		Redis: redislog.Config{URL: srv.URL()}, Node: 2,
-		Consumers: []runtime.Consumer{{
-			Stream: streamName, Group: "g", Name: member,
-			Handler: h, Block: 100 * time.Millisecond, MinIdle: 300 * time.Millisecond,
-			RetryMin: 20 * time.Millisecond, RetryMax: 50 * time.Millisecond, MaxDeliveries: 4,
+func consumerConfig(srv *redistest.Server, member string, h evtlog.Handler) fixture.Process {
+	return fixture.Process{
+		Redis: runtime.Redis{URL: srv.URL()}, Node: 2,
+		Consumers: []fixture.Consumer{{
+			Stream: streamName, Group: "g", ConsumerConfig: runtime.ConsumerConfig{Name: member, Block: 100 * time.Millisecond, MinIdle: 300 * time.Millisecond, RetryMin: 20 * time.Millisecond, RetryMax: 50 * time.Millisecond, MaxDeliveries: 4},
+			Handler: h,
 		}},
 	}
 }
@@ -64,7 +64,7 @@ func (d *deliveries) get(id evtid.ID) (found evtlog.Delivery, times int) {
 }
 
 // appendN appends n records and returns their ids.
-func appendN(t *testing.T, log *runtime.Log, n int) []evtid.ID {
+func appendN(t *testing.T, log *runtime.Stream, n int) []evtid.ID {
 	t.Helper()
 	var ids []evtid.ID
 	for i := range n {
@@ -94,7 +94,7 @@ const nothingPending = "*0"
 
 func TestOwnPendingFirst(t *testing.T) {
 	srv := redistest.Start(t)
-	_, log := oneStream(t, srv, runtime.Stream{})
+	_, log := oneStream(t, srv, runtime.StreamConfig{})
 	ids := appendN(t, log, 30)
 	crashed(t, srv, "m1", 10)
 	var got deliveries
@@ -112,7 +112,7 @@ func TestOwnPendingFirst(t *testing.T) {
 
 func TestDeadPeerIsReclaimed(t *testing.T) {
 	srv := redistest.Start(t)
-	_, log := oneStream(t, srv, runtime.Stream{})
+	_, log := oneStream(t, srv, runtime.StreamConfig{})
 	ids := appendN(t, log, 30)
 	crashed(t, srv, "dead", 10)
 	var got deliveries
@@ -127,7 +127,7 @@ func TestDeadPeerIsReclaimed(t *testing.T) {
 
 func TestPoisonDoesNotHoldOthersBack(t *testing.T) {
 	srv := redistest.Start(t)
-	_, log := oneStream(t, srv, runtime.Stream{})
+	_, log := oneStream(t, srv, runtime.StreamConfig{})
 	ids := appendN(t, log, 5)
 	poison, panics := ids[1], ids[3]
 	var got deliveries
@@ -156,7 +156,7 @@ func TestPoisonDoesNotHoldOthersBack(t *testing.T) {
 func TestTrimmedPendingEntryComesFromTheArchive(t *testing.T) {
 	srv := redistest.Start(t)
 	store := openVolume(t)
-	_, log := oneStream(t, srv, runtime.Stream{
+	_, log := oneStream(t, srv, runtime.StreamConfig{
 		Retention: evtlog.KeepLast(3), Durability: runtime.Commit, Archive: store,
 	})
 	ids := appendN(t, log, 20)

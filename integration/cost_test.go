@@ -15,7 +15,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/redislog"
+	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/runtime"
 )
@@ -50,8 +50,8 @@ func TestPoisonCostsLittle(t *testing.T) {
 // delivery until all records that can be handled are handled.
 func consumeAll(t *testing.T, srv *redistest.Server, stream string, records, poison int) time.Duration {
 	t.Helper()
-	base := runtime.Config{Redis: redislog.Config{URL: srv.URL()}, Node: 1, Streams: []runtime.Stream{{Name: evtlog.StreamName(queue + "/" + stream)}}}
-	writer, err := runtime.Start(testContext(t), base)
+	base := fixture.Process{Redis: runtime.Redis{URL: srv.URL()}, Node: 1, Streams: []runtime.StreamConfig{{Name: evtlog.StreamName(queue + "/" + stream)}}}
+	writer, err := fixture.Start(testContext(t), base)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -73,10 +73,9 @@ func consumeAll(t *testing.T, srv *redistest.Server, stream string, records, poi
 	if poison > 0 {
 		every = records / (poison + 1)
 	}
-	cfg := runtime.Config{Redis: redislog.Config{URL: srv.URL()}, Node: 2, Consumers: []runtime.Consumer{{
-		Stream: evtlog.StreamName(queue + "/" + stream), Group: "g", Name: "m",
-		// Shorter than the defaults, so that the test ends; still ten attempts each.
-		RetryMin: 100 * time.Millisecond, RetryMax: 300 * time.Millisecond, MaxDeliveries: 10,
+	cfg := fixture.Process{Redis: runtime.Redis{URL: srv.URL()}, Node: 2, Consumers: []fixture.Consumer{{
+		Stream: evtlog.StreamName(queue + "/" + stream), Group: "g", ConsumerConfig: runtime.ConsumerConfig{Name: "m", // Shorter than the defaults, so that the test ends; still ten attempts each.
+			RetryMin: 100 * time.Millisecond, RetryMax: 300 * time.Millisecond, MaxDeliveries: 10},
 		Handler: func(_ context.Context, d evtlog.Delivery) error {
 			first.CompareAndSwap(0, time.Now().UnixNano())
 			v, _ := d.Get("v")
@@ -89,7 +88,7 @@ func consumeAll(t *testing.T, srv *redistest.Server, stream string, records, poi
 			return nil
 		},
 	}}}
-	reader, err := runtime.Start(testContext(t), cfg)
+	reader, err := fixture.Start(testContext(t), cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -108,7 +107,7 @@ func TestIdleConsumersCostLittle(t *testing.T) {
 	const consumers = 50
 	limit, _ := soak(t, 10*time.Second)
 	srv := redistest.Start(t)
-	_, log := oneStream(t, srv, runtime.Stream{})
+	_, log := oneStream(t, srv, runtime.StreamConfig{})
 	if _, err := log.Append(testContext(t), evtlog.F("v", "0")); err != nil {
 		t.Fatal(err)
 	}
@@ -149,13 +148,13 @@ func TestOutageCostsLittle(t *testing.T) {
 	srv := redistest.Start(t, "--appendonly", "yes")
 	watch := &stateWatch{}
 	dials := &dialCounter{who: map[string]int{}}
-	cfg := runtime.Config{
-		Redis: redislog.Config{URL: srv.URL(), Dialer: dials.dial}, Node: 1, Observer: watch.observe,
-		Streams: []runtime.Stream{{Name: streamName, Retention: evtlog.KeepLast(100)}},
+	cfg := fixture.Process{
+		Redis: runtime.Redis{URL: srv.URL(), Dialer: dials.dial}, Node: 1, Observer: watch.observe,
+		Streams: []runtime.StreamConfig{{Name: streamName, Retention: evtlog.KeepLast(100)}},
 	}
 	for i := range consumers {
-		cfg.Consumers = append(cfg.Consumers, runtime.Consumer{
-			Stream: streamName, Group: fmt.Sprintf("g%d", i), Name: "m",
+		cfg.Consumers = append(cfg.Consumers, fixture.Consumer{
+			Stream: streamName, Group: fmt.Sprintf("g%d", i), ConsumerConfig: runtime.ConsumerConfig{Name: "m"},
 			Handler: func(context.Context, evtlog.Delivery) error { return nil },
 		})
 	}

@@ -12,8 +12,8 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/internal/testing/faultproxy"
+	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/runtime"
 )
@@ -24,14 +24,14 @@ type failover struct {
 	t                *testing.T
 	primary, replica *redistest.Server
 	proxy            *faultproxy.Proxy
-	log              *runtime.Log
+	log              *runtime.Stream
 
 	mu      sync.Mutex
 	handled map[evtid.ID]int
 	lost    []evtlog.Lost
 }
 
-func newFailover(t *testing.T, s runtime.Stream) *failover {
+func newFailover(t *testing.T, s runtime.StreamConfig) *failover {
 	t.Helper()
 	f := &failover{t: t, primary: redistest.Start(t), replica: redistest.Start(t), handled: map[evtid.ID]int{}}
 	host, port, _ := strings.Cut(f.primary.Addr, ":")
@@ -41,10 +41,10 @@ func newFailover(t *testing.T, s runtime.Stream) *failover {
 	})
 	f.proxy = faultproxy.Start(t, f.primary.Addr)
 	s.Name = streamName
-	rt := start(t, runtime.Config{
-		Redis: redislog.Config{URL: f.proxy.URL()}, Node: 1, Streams: []runtime.Stream{s},
-		Consumers: []runtime.Consumer{{
-			Stream: streamName, Group: "g", Name: "m",
+	rt := start(t, fixture.Process{
+		Redis: runtime.Redis{URL: f.proxy.URL()}, Node: 1, Streams: []runtime.StreamConfig{s},
+		Consumers: []fixture.Consumer{{
+			Stream: streamName, Group: "g", ConsumerConfig: runtime.ConsumerConfig{Name: "m"},
 			Handler: func(_ context.Context, d evtlog.Delivery) error {
 				f.mu.Lock()
 				defer f.mu.Unlock()
@@ -103,7 +103,7 @@ func (f *failover) handledAll(ids []evtid.ID) bool {
 // new one never had. They are reported as lost, in one range that holds them and
 // nothing else, and what is appended next goes above them and reaches the group.
 func TestFailoverThrowsRecordsAway(t *testing.T) {
-	f := newFailover(t, runtime.Stream{})
+	f := newFailover(t, runtime.StreamConfig{})
 	kept := f.append(50)
 	f.replicated(kept[49])
 	f.part()
@@ -129,7 +129,7 @@ func TestFailoverThrowsRecordsAway(t *testing.T) {
 // TestFailoverWithReplicas: a writer that waits for a replica is not told that a
 // record is committed which only the old primary has.
 func TestFailoverWithReplicas(t *testing.T) {
-	f := newFailover(t, runtime.Stream{Replicas: 1})
+	f := newFailover(t, runtime.StreamConfig{Replicas: 1})
 	kept := f.append(10)
 	f.part()
 	ctx, cancel := context.WithTimeout(testContext(t), 2*time.Second)

@@ -14,8 +14,8 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/internal/testing/faultproxy"
+	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/runtime"
 )
@@ -91,7 +91,7 @@ type followed struct {
 	rnd   *rand.Rand
 	proxy *faultproxy.Proxy
 	rt    *runtime.Runtime
-	log   *runtime.Log
+	log   *runtime.Stream
 	cuts  int
 
 	mu  sync.Mutex
@@ -103,10 +103,10 @@ func newFollowed(t *testing.T) *followed {
 	f := &followed{t: t, rnd: random(t)}
 	srv := redistest.Start(t)
 	f.proxy = faultproxy.Start(t, srv.Addr)
-	f.rt = start(t, runtime.Config{
-		Redis: redislog.Config{URL: f.proxy.URL()}, Node: 1,
-		Streams: []runtime.Stream{{
-			Name: streamName, Retention: evtlog.KeepLast(500), Durability: runtime.Window(200), Archive: openVolume(t),
+	f.rt = start(t, fixture.Process{
+		Redis: runtime.Redis{URL: f.proxy.URL()}, Node: 1,
+		Streams: []runtime.StreamConfig{{
+			Name: streamName, Retention: evtlog.KeepLast(500), Durability: runtime.Batch(200), Archive: openVolume(t),
 		}},
 	})
 	f.log = f.rt.Stream(streamName)

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/internal/supervise"
+	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/runtime"
 )
@@ -16,10 +16,10 @@ import (
 // server, and checks that the stop has archived both records.
 func stopDuring(t *testing.T, deadline, work time.Duration) *redistest.Server {
 	t.Helper()
-	srv, store, began := redistest.Start(t), openVolume(t), make(chan *runtime.Log)
-	rt := start(t, runtime.Config{
-		Redis: redislog.Config{URL: srv.URL()}, Streams: []runtime.Stream{{Name: streamName, Archive: store}},
-		Consumers: []runtime.Consumer{{Stream: streamName, Group: "g", Name: "first", MinIdle: time.Hour, Handler: func(ctx context.Context, _ evtlog.Delivery) error {
+	srv, store, began := redistest.Start(t), openVolume(t), make(chan *runtime.Stream)
+	rt := start(t, fixture.Process{
+		Redis: runtime.Redis{URL: srv.URL()}, Streams: []runtime.StreamConfig{{Name: streamName, Archive: store}},
+		Consumers: []fixture.Consumer{{Stream: streamName, Group: "g", ConsumerConfig: runtime.ConsumerConfig{Name: "first", MinIdle: time.Hour}, Handler: func(ctx context.Context, _ evtlog.Delivery) error {
 			log := <-began
 			interrupted := supervise.Wait(ctx, work)
 			if _, err := log.Append(t.Context(), evtlog.F("v", "second")); err != nil {
@@ -52,7 +52,7 @@ func TestStopLetsAHandlerFinish(t *testing.T) {
 func TestInterruptedRecordIsReleasedAndLosesNoAttempt(t *testing.T) {
 	t.Parallel()
 	srv := stopDuring(t, 8*time.Second, time.Hour)
-	drainAll(t, startConsumer(t, srv, runtime.Consumer{Name: "second", MinIdle: time.Hour, Handler: func(_ context.Context, d evtlog.Delivery) error {
+	drainAll(t, startConsumer(t, srv, fixture.Consumer{ConsumerConfig: runtime.ConsumerConfig{Name: "second", MinIdle: time.Hour}, Handler: func(_ context.Context, d evtlog.Delivery) error {
 		if d.Attempts != 1 {
 			t.Errorf("%v comes as attempt %d", d.Fields, d.Attempts)
 		}

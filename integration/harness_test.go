@@ -18,6 +18,7 @@ import (
 	"github.com/evtlog/evtlog/archive/volume"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/redislog"
+	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/runtime"
 )
@@ -58,9 +59,9 @@ func random(t *testing.T) *rand.Rand {
 
 // start starts a runtime and stops it at the end of the test, which fails when
 // it does not stop cleanly.
-func start(t *testing.T, cfg runtime.Config) *runtime.Runtime {
+func start(t *testing.T, cfg fixture.Process) *runtime.Runtime {
 	t.Helper()
-	rt, err := runtime.Start(testContext(t), cfg)
+	rt, err := fixture.Start(testContext(t), cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -78,10 +79,10 @@ func stop(t *testing.T, rt *runtime.Runtime) {
 }
 
 // oneStream is a runtime on a fresh server with the given stream, called q/s.
-func oneStream(t *testing.T, srv *redistest.Server, s runtime.Stream) (*runtime.Runtime, *runtime.Log) {
+func oneStream(t *testing.T, srv *redistest.Server, s runtime.StreamConfig) (*runtime.Runtime, *runtime.Stream) {
 	t.Helper()
 	s.Name = streamName
-	rt := start(t, runtime.Config{Redis: redislog.Config{URL: srv.URL()}, Node: 1, Streams: []runtime.Stream{s}})
+	rt := start(t, fixture.Process{Redis: runtime.Redis{URL: srv.URL()}, Node: 1, Streams: []runtime.StreamConfig{s}})
 	return rt, rt.Stream(streamName)
 }
 
@@ -199,7 +200,7 @@ func (r *receipts) check(t *testing.T, records []evtlog.Record, extraAllowed boo
 // appendLoop appends from several callers until ctx ends or each has made n
 // appends (0: no limit), and keeps the receipts. Appends that were refused or
 // are uncertain are passed to failed, which may be nil: then they fail the test.
-func appendLoop(ctx context.Context, t *testing.T, log *runtime.Log, callers, n int, got *receipts, failed func(err error)) {
+func appendLoop(ctx context.Context, t *testing.T, log *runtime.Stream, callers, n int, got *receipts, failed func(err error)) {
 	var wg sync.WaitGroup
 	for caller := range callers {
 		wg.Go(func() {

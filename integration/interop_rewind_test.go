@@ -9,7 +9,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/redislog"
+	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/runtime"
 )
@@ -20,7 +20,7 @@ import (
 // nothing is skipped.
 func TestRewoundGroupIsGivenEverythingAgain(t *testing.T) {
 	srv := redistest.Start(t)
-	_, log := oneStream(t, srv, runtime.Stream{})
+	_, log := oneStream(t, srv, runtime.StreamConfig{})
 	ids := appendN(t, log, 50)
 	var got deliveries
 	start(t, consumerConfig(srv, "m1", got.handle))
@@ -53,11 +53,11 @@ func TestTrimmedStreamSurvivesReloads(t *testing.T) {
 			t.Run(how+", kept "+kept, func(t *testing.T) {
 				srv := redistest.Start(t, "--appendonly", "yes", "--appendfsync", "always")
 				store := openVolume(t)
-				declared := runtime.Stream{Name: streamName, Retention: retention, Durability: runtime.Commit, Archive: store}
-				cfg := runtime.Config{Redis: redislog.Config{URL: srv.URL()}, Node: 1, Streams: []runtime.Stream{declared}}
+				declared := runtime.StreamConfig{Name: streamName, Retention: retention, Durability: runtime.Commit, Archive: store}
+				cfg := fixture.Process{Redis: runtime.Redis{URL: srv.URL()}, Node: 1, Streams: []runtime.StreamConfig{declared}}
 				var ids []evtid.ID
 				for round := range 3 {
-					rt, err := runtime.Start(testContext(t), cfg)
+					rt, err := fixture.Start(testContext(t), cfg)
 					if err != nil {
 						t.Fatal(err)
 					}

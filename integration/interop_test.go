@@ -19,6 +19,7 @@ import (
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/feed"
 	"github.com/evtlog/evtlog/internal/redislog"
+	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/runtime"
 )
@@ -101,15 +102,15 @@ func foreign(t *testing.T, srv *redistest.Server, group, name string, minIdle ti
 }
 
 // hardTrimmed is q/s with an archive and a small hot window.
-func hardTrimmed(t *testing.T, srv *redistest.Server, hot int64) (*runtime.Log, archive.Archive) {
+func hardTrimmed(t *testing.T, srv *redistest.Server, hot int64) (*runtime.Stream, archive.Archive) {
 	t.Helper()
 	store := openVolume(t)
-	_, log := oneStream(t, srv, runtime.Stream{Retention: evtlog.KeepLast(hot), Durability: runtime.Commit, Archive: store})
+	_, log := oneStream(t, srv, runtime.StreamConfig{Retention: evtlog.KeepLast(hot), Durability: runtime.Commit, Archive: store})
 	return log, store
 }
 
 // sweeping archives and trims all the time, until the returned function is called.
-func sweeping(t *testing.T, log *runtime.Log) (stop func()) {
+func sweeping(t *testing.T, log *runtime.Stream) (stop func()) {
 	t.Helper()
 	var wg sync.WaitGroup
 	ending := make(chan struct{})
@@ -133,7 +134,7 @@ func sweeping(t *testing.T, log *runtime.Log) (stop func()) {
 
 // appendSlowly appends n records in a hundred bursts, over about a second and a
 // half. It may be called by any goroutine.
-func appendSlowly(t *testing.T, log *runtime.Log, n int) (ids []evtid.ID) {
+func appendSlowly(t *testing.T, log *runtime.Stream, n int) (ids []evtid.ID) {
 	for len(ids) < n {
 		id, err := log.Append(context.WithoutCancel(t.Context()), evtlog.F("v", fmt.Sprint(len(ids))))
 		if err != nil {
@@ -157,7 +158,7 @@ func member(t *testing.T, srv *redistest.Server, group string, arch archive.Arch
 	})
 	cfg.Consumers[0].Group, cfg.Consumers[0].MinIdle = group, minIdle
 	if arch != nil {
-		cfg.Streams = []runtime.Stream{{Name: streamName, ReadOnly: true, Archive: arch}}
+		cfg.Streams = []runtime.StreamConfig{{Name: streamName, ReadOnly: true, Archive: arch}}
 	}
 	cfg.Observer = l.observe
 	start(t, cfg)
@@ -231,7 +232,7 @@ func TestForeignMemberSharesAGroup(t *testing.T) {
 func TestForeignMemberTakesOverFromOurs(t *testing.T) {
 	const minIdle = 1200 * time.Millisecond // room for a busy machine
 	srv := redistest.Start(t)
-	_, log := oneStream(t, srv, runtime.Stream{})
+	_, log := oneStream(t, srv, runtime.StreamConfig{})
 	ids := appendN(t, log, 5)
 	l := newRecorder()
 
@@ -282,13 +283,13 @@ func TestForeignMemberTakesOverFromOurs(t *testing.T) {
 
 // withEvents starts one stream that is archived and trimmed to so many records, and collects
 // its events.
-func withEvents(t *testing.T, srv *redistest.Server, hot int64) (*runtime.Log, func() []evtlog.Event) {
+func withEvents(t *testing.T, srv *redistest.Server, hot int64) (*runtime.Stream, func() []evtlog.Event) {
 	t.Helper()
 	var mu sync.Mutex
 	var events []evtlog.Event
-	rt := start(t, runtime.Config{
-		Redis:   redislog.Config{URL: srv.URL()},
-		Streams: []runtime.Stream{{Name: streamName, Retention: evtlog.KeepLast(hot), Durability: runtime.Commit, Archive: openVolume(t)}},
+	rt := start(t, fixture.Process{
+		Redis:   runtime.Redis{URL: srv.URL()},
+		Streams: []runtime.StreamConfig{{Name: streamName, Retention: evtlog.KeepLast(hot), Durability: runtime.Commit, Archive: openVolume(t)}},
 		Observer: func(e evtlog.Event) {
 			mu.Lock()
 			defer mu.Unlock()
@@ -546,7 +547,7 @@ func TestForeignReaderOfTheWatermark(t *testing.T) {
 func TestAnnouncementsBothWays(t *testing.T) {
 	srv := redistest.Start(t)
 	ops, _ := golden(t)
-	rt, log := oneStream(t, srv, runtime.Stream{})
+	rt, log := oneStream(t, srv, runtime.StreamConfig{})
 	channel := "emq:{" + queue + "}:events"
 	subscriber := dialPlain(t, srv.Addr)
 	subscriber.must(t, "SUBSCRIBE", channel)
@@ -565,7 +566,7 @@ func TestAnnouncementsBothWays(t *testing.T) {
 		value, _, _ := strings.Cut(e[1], " ") // "1 (integer)"
 		extra = append(extra, evtlog.F(e[0], value))
 	}
-	if n, err := rt.Publish(testContext(t), queue, feed.Announcement{Event: in.Input.Event, Job: in.Input.Job, Extra: extra}); err != nil || n != 1 {
+	if n, err := rt.Publish(testContext(t), queue, evtlog.Announcement{Event: in.Input.Event, Job: in.Input.Job, Extra: extra}); err != nil || n != 1 {
 		t.Fatalf("%d subscribers, %v", n, err)
 	}
 	if got, want := received(), in.Commands[0][2]; got != want {
@@ -611,7 +612,7 @@ func TestAnnouncementsBothWays(t *testing.T) {
 	n := 0
 	for a, err := range announcements {
 		payload := decoded(t, vectors.Encode[n].Payload)
-		if err != nil || string(a.AppendTo(nil)) != payload {
+		if err != nil || string(feed.AppendTo(nil, a)) != payload {
 			t.Errorf("%s: %q was read as %+v, %v", vectors.Encode[n].Note, payload, a, err)
 		}
 		if n++; n == len(vectors.Encode) {
@@ -629,14 +630,14 @@ func TestFenceIsShared(t *testing.T) {
 	_, fence := golden(t)
 	srv := redistest.Start(t)
 	srv.Do("SET", fence[0], fence[1], "NX")
-	oneStream(t, srv, runtime.Stream{})
+	oneStream(t, srv, runtime.StreamConfig{})
 	fresh := redistest.Start(t)
-	oneStream(t, fresh, runtime.Stream{})
+	oneStream(t, fresh, runtime.StreamConfig{})
 	if got := fresh.Do("GET", fence[0]); got != fence[1] {
 		t.Errorf("the fence is %q, the reference looks for %q", got, fence[1])
 	}
 	fresh.Do("SET", fence[0], "echomq:4")
-	if _, err := runtime.Start(testContext(t), runtime.Config{Redis: redislog.Config{URL: fresh.URL()}}); !errors.Is(err, evtlog.ErrForeignFormat) {
+	if _, err := fixture.Start(testContext(t), fixture.Process{Redis: runtime.Redis{URL: fresh.URL()}}); !errors.Is(err, evtlog.ErrForeignFormat) {
 		t.Errorf("another format is answered with %v", err)
 	}
 }
@@ -645,7 +646,7 @@ func TestFenceIsShared(t *testing.T) {
 // ours left off.
 func TestOurGroupIsOrdinary(t *testing.T) {
 	srv := redistest.Start(t)
-	_, log := oneStream(t, srv, runtime.Stream{})
+	_, log := oneStream(t, srv, runtime.StreamConfig{})
 	ids := appendN(t, log, 10)
 	l := newRecorder()
 	cfg := consumerConfig(srv, "ours", func(_ context.Context, d evtlog.Delivery) error {

@@ -12,6 +12,7 @@ import (
 	"github.com/evtlog/evtlog/archive/replica"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/redislog"
+	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/runtime"
 )
@@ -34,8 +35,8 @@ var lateGroups = []string{"g1", "g2"}
 // live members at a time.
 func TestLateGroupsReadTheArchive(t *testing.T) {
 	node := startNode(t)
-	d := newDrill(t, runtime.Stream{
-		Retention: evtlog.KeepLast(hotWindow), Durability: runtime.Window(100), Archive: node.Archive(),
+	d := newDrill(t, runtime.StreamConfig{
+		Retention: evtlog.KeepLast(hotWindow), Durability: runtime.Batch(100), Archive: node.Archive(),
 	})
 	d.run()
 	for _, g := range lateGroups {
@@ -51,7 +52,7 @@ func TestLateGroupsReadTheArchive(t *testing.T) {
 // TestLateGroupsLoseWhatTheyAreTold does the same without an archive. What a
 // group did not handle is exactly what its members and the trimmer reported.
 func TestLateGroupsLoseWhatTheyAreTold(t *testing.T) {
-	d := newDrill(t, runtime.Stream{Retention: evtlog.Keep{Last: hotWindow, Exact: true}})
+	d := newDrill(t, runtime.StreamConfig{Retention: evtlog.Keep{Last: hotWindow, Exact: true}})
 	d.run()
 	for _, g := range lateGroups {
 		f := d.history.check(t, g, d.appended, true)
@@ -97,7 +98,7 @@ type drill struct {
 	t       *testing.T
 	rnd     *rand.Rand
 	history *history
-	log     *runtime.Log
+	log     *runtime.Stream
 	live    *redislog.Log
 	members [3]*memberProcess
 	kills   int
@@ -105,13 +106,13 @@ type drill struct {
 	appended []evtid.ID
 }
 
-func newDrill(t *testing.T, s runtime.Stream) *drill {
+func newDrill(t *testing.T, s runtime.StreamConfig) *drill {
 	t.Helper()
 	d := &drill{t: t, rnd: random(t), history: newHistory(lateIdle, lateGroups...)}
 	srv := redistest.Start(t)
 	s.Name = streamName
-	rt := start(t, runtime.Config{
-		Redis: redislog.Config{URL: srv.URL()}, Node: 1, Streams: []runtime.Stream{s}, Observer: d.history.trimmed,
+	rt := start(t, fixture.Process{
+		Redis: runtime.Redis{URL: srv.URL()}, Node: 1, Streams: []runtime.StreamConfig{s}, Observer: d.history.trimmed,
 	})
 	d.log = rt.Stream(streamName)
 	d.live = client(t, srv)

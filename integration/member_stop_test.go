@@ -19,7 +19,7 @@ import (
 func TestTerminateDuringAHandler(t *testing.T) {
 	const records, slow = 10, 4
 	srv := redistest.Start(t)
-	_, log := oneStream(t, srv, runtime.Stream{})
+	_, log := oneStream(t, srv, runtime.StreamConfig{})
 	live := client(t, srv)
 	var ids []evtid.ID
 	for i := range records {

@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/internal/redislog"
+	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -78,7 +78,7 @@ func serveMember(text string) error {
 	ctx, cancel := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 	defer cancel()
 	m := &memberProgram{cfg: cfg}
-	rt, err := runtime.Start(ctx, m.runtimeConfig())
+	rt, err := fixture.Start(ctx, m.runtimeConfig())
 	if err != nil {
 		return err
 	}
@@ -98,12 +98,11 @@ type memberProgram struct {
 	mu  sync.Mutex
 }
 
-func (m *memberProgram) runtimeConfig() runtime.Config {
-	rc := runtime.Config{Redis: redislog.Config{URL: m.cfg.URL}, Node: m.cfg.Node, Observer: m.observe}
-	c := runtime.Consumer{
-		Stream: streamName, Name: m.cfg.Name, Handler: m.handle,
-		MinIdle: m.cfg.MinIdle, Block: m.cfg.Block, Count: m.cfg.Count, MaxDeliveries: -1,
-		RetryMin: 10 * time.Millisecond, RetryMax: 50 * time.Millisecond,
+func (m *memberProgram) runtimeConfig() fixture.Process {
+	rc := fixture.Process{Redis: runtime.Redis{URL: m.cfg.URL}, Node: m.cfg.Node, Observer: m.observe}
+	c := fixture.Consumer{
+		Stream: streamName, ConsumerConfig: runtime.ConsumerConfig{Name: m.cfg.Name, MinIdle: m.cfg.MinIdle, Block: m.cfg.Block, Count: m.cfg.Count, MaxDeliveries: -1, RetryMin: 10 * time.Millisecond, RetryMax: 50 * time.Millisecond},
+		Handler: m.handle,
 	}
 	for _, g := range m.cfg.Groups {
 		c.Group = g

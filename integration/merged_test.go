@@ -23,8 +23,8 @@ func TestMergedReadEqualsOracle(t *testing.T) {
 	const windows, readers = 10_000, 4
 	srv := redistest.Start(t)
 	store := openVolume(t)
-	_, log := oneStream(t, srv, runtime.Stream{
-		Retention: evtlog.KeepLast(200), Durability: runtime.Window(50), Archive: store,
+	_, log := oneStream(t, srv, runtime.StreamConfig{
+		Retention: evtlog.KeepLast(200), Durability: runtime.Batch(50), Archive: store,
 	})
 	ctx, done := context.WithCancel(testContext(t))
 	var writer sync.WaitGroup
@@ -136,7 +136,7 @@ func (o *oracle) window(rnd *rand.Rand) (evtlog.Window, []evtid.ID) {
 }
 
 // compare reads a window and says where its records came from.
-func compare(ctx context.Context, log *runtime.Log, w evtlog.Window, want []evtid.ID) (archived, live int, err error) {
+func compare(ctx context.Context, log *runtime.Stream, w evtlog.Window, want []evtid.ID) (archived, live int, err error) {
 	i := 0
 	for r, err := range log.Read(ctx, w) {
 		if err != nil {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/internal/redislog"
+	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/runtime"
 )
@@ -16,13 +17,13 @@ import (
 func TestUnservedGroupWithoutAnArchiveContinues(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
-	writer, log := oneStream(t, srv, runtime.Stream{Retention: evtlog.Keep{Last: 2, Exact: true}})
+	writer, log := oneStream(t, srv, runtime.StreamConfig{Retention: evtlog.Keep{Last: 2, Exact: true}})
 	ids := appendAndSweep(t, log, 5, "x")
 	stop(t, writer)
 	var lost reports[evtlog.Lost]
-	consumer := startConsumer(t, srv, runtime.Consumer{}, lost.observe)
+	consumer := startConsumer(t, srv, fixture.Consumer{}, lost.observe)
 	drainAll(t, consumer)
-	if got, n := lost.all(), consumer.Consumers()[0].Delivered; len(got) != 1 || got[0].To != ids[2] || n != 2 {
+	if got, n := lost.all(), consumer.Consumers()[0].Stats().Delivered; len(got) != 1 || got[0].To != ids[2] || n != 2 {
 		t.Errorf("%d deliveries and Lost = %+v; want 2, and the range up to %s", n, got, ids[2])
 	}
 }
@@ -30,14 +31,14 @@ func TestUnservedGroupWithoutAnArchiveContinues(t *testing.T) {
 func TestUnservedGroupSaysThatItWaitsForTheArchive(t *testing.T) {
 	t.Parallel()
 	srv, store := redistest.Start(t), openVolume(t)
-	writer, log := oneStream(t, srv, runtime.Stream{Archive: store, Retention: evtlog.KeepLast(2)})
+	writer, log := oneStream(t, srv, runtime.StreamConfig{Archive: store, Retention: evtlog.KeepLast(2)})
 	appendAndSweep(t, log, 5, "x")
 	stop(t, writer)
-	consumer := startConsumer(t, srv, runtime.Consumer{}, nil)
+	consumer := startConsumer(t, srv, fixture.Consumer{}, nil)
 	awaitDegraded(t, consumer, "waits for the archived records")
-	oneStream(t, srv, runtime.Stream{Archive: store, ReadOnly: true})
+	oneStream(t, srv, runtime.StreamConfig{Archive: store, ReadOnly: true})
 	eventually(t, 30*time.Second, "all are handled, and the member is ready", func() bool {
-		return consumer.Health().OK() && consumer.Consumers()[0].Acked == 5
+		return consumer.Health().OK() && consumer.Consumers()[0].Stats().Acked == 5
 	})
 }
 
@@ -45,9 +46,9 @@ func TestUnservedGroupSaysThatItWaitsForTheArchive(t *testing.T) {
 func TestPendingEntriesOfAForeignTrimComeFromTheArchive(t *testing.T) {
 	t.Parallel()
 	for owner, keep := range map[string]string{"m": "2", "dead-peer": "0"} {
-		srv, stream := redistest.Start(t), runtime.Stream{Archive: openVolume(t)}
+		srv, stream := redistest.Start(t), runtime.StreamConfig{Archive: openVolume(t)}
 		writer, log := oneStream(t, srv, stream)
-		stop(t, startConsumer(t, srv, runtime.Consumer{}, nil))
+		stop(t, startConsumer(t, srv, fixture.Consumer{}, nil))
 		ids := appendAndSweep(t, log, 6, "x")
 		srv.Do("XREADGROUP", "GROUP", "g", owner, "STREAMS", key, ">")
 		srv.Do("XACK", key, "g", ids[0].Entry())
@@ -57,13 +58,13 @@ func TestPendingEntriesOfAForeignTrimComeFromTheArchive(t *testing.T) {
 
 		var lost reports[evtlog.Lost]
 		var handled sync.Map
-		consumer := startConsumer(t, srv, runtime.Consumer{Name: "m", Block: 20 * time.Millisecond, Handler: func(_ context.Context, d evtlog.Delivery) error {
+		consumer := startConsumer(t, srv, fixture.Consumer{ConsumerConfig: runtime.ConsumerConfig{Name: "m", Block: 20 * time.Millisecond}, Handler: func(_ context.Context, d evtlog.Delivery) error {
 			handled.Store(d.ID, true)
 			return nil
 		}}, lost.observe)
 		for range 10 {
-			last := consumer.Consumers()[0].LastReply
-			eventually(t, 30*time.Second, "the member reads", func() bool { return consumer.Consumers()[0].LastReply.After(last) })
+			last := consumer.Consumers()[0].Stats().LastReply
+			eventually(t, 30*time.Second, "the member reads", func() bool { return consumer.Consumers()[0].Stats().LastReply.After(last) })
 		}
 		oneStream(t, srv, stream)
 		drainAll(t, consumer)
@@ -77,12 +78,12 @@ func TestPendingEntriesOfAForeignTrimComeFromTheArchive(t *testing.T) {
 
 func TestPendingEntryThatNoArchiveHasIsReported(t *testing.T) {
 	t.Parallel()
-	srv, stream := redistest.Start(t), runtime.Stream{Archive: openVolume(t)}
+	srv, stream := redistest.Start(t), runtime.StreamConfig{Archive: openVolume(t)}
 	writer, log := oneStream(t, srv, stream)
 	appendAndSweep(t, log, 1, "good")
 	stop(t, writer)
 	var lost reports[evtlog.Lost]
-	consumer := startConsumer(t, srv, runtime.Consumer{MinIdle: time.Second, Name: "m", MaxDeliveries: -1, Handler: func(_ context.Context, d evtlog.Delivery) error {
+	consumer := startConsumer(t, srv, fixture.Consumer{ConsumerConfig: runtime.ConsumerConfig{MinIdle: time.Second, Name: "m", MaxDeliveries: -1}, Handler: func(_ context.Context, d evtlog.Delivery) error {
 		if v, _ := d.Get("v"); v == "good" {
 			return nil
 		}
@@ -92,9 +93,9 @@ func TestPendingEntryThatNoArchiveHasIsReported(t *testing.T) {
 	writer, log = oneStream(t, srv, stream) // its checkpoint has the position of the group
 	appendAndSweep(t, log, 0, "")
 	stop(t, writer)
-	plain := start(t, runtime.Config{Redis: redislog.Config{URL: srv.URL()}, Streams: []runtime.Stream{{Name: streamName}}})
+	plain := start(t, fixture.Process{Redis: runtime.Redis{URL: srv.URL()}, Streams: []runtime.StreamConfig{{Name: streamName}}})
 	id := appendAndSweep(t, plain.Stream(streamName), 1, "bad")[0]
-	eventually(t, 30*time.Second, "the record fails", func() bool { return consumer.Consumers()[0].Failed > 0 })
+	eventually(t, 30*time.Second, "the record fails", func() bool { return consumer.Consumers()[0].Stats().Failed > 0 })
 	srv.Do("XTRIM", key, "MAXLEN", "0")
 	oneStream(t, srv, stream)
 	drainAll(t, consumer)
@@ -106,7 +107,7 @@ func TestPendingEntryThatNoArchiveHasIsReported(t *testing.T) {
 func TestFinishedGroupHasNoLagAfterRedisCameBackEmpty(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
-	rt, log := oneStream(t, srv, runtime.Stream{Archive: openVolume(t), Retention: evtlog.KeepLast(1)})
+	rt, log := oneStream(t, srv, runtime.StreamConfig{Archive: openVolume(t), Retention: evtlog.KeepLast(1)})
 	last := appendAndSweep(t, log, 20, "x")[19]
 	srv.Do("FLUSHALL")
 	if _, err := client(t, srv).CreateGroup(t.Context(), "g", redislog.AfterID(last, last)); err != nil { // as a member does

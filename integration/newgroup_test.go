@@ -6,9 +6,8 @@ import (
 	"testing"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/actors/streamconsumer"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/redislog"
+	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/runtime"
 )
@@ -34,17 +33,17 @@ func (r *reports[E]) all() []E {
 }
 
 // startConsumer starts a runtime without an archive that has one member of the group g.
-func startConsumer(t *testing.T, srv *redistest.Server, c runtime.Consumer, observer evtlog.Observer) *runtime.Runtime {
+func startConsumer(t *testing.T, srv *redistest.Server, c fixture.Consumer, observer evtlog.Observer) *runtime.Runtime {
 	t.Helper()
 	c.Stream, c.Group = streamName, "g"
 	if c.Handler == nil {
 		c.Handler = func(context.Context, evtlog.Delivery) error { return nil }
 	}
-	return start(t, runtime.Config{Redis: redislog.Config{URL: srv.URL()}, Consumers: []runtime.Consumer{c}, Observer: observer})
+	return start(t, fixture.Process{Redis: runtime.Redis{URL: srv.URL()}, Consumers: []fixture.Consumer{c}, Observer: observer})
 }
 
 // appendAndSweep appends n records, archives and trims, and returns their ids.
-func appendAndSweep(t *testing.T, log *runtime.Log, n int, value string) (ids []evtid.ID) {
+func appendAndSweep(t *testing.T, log *runtime.Stream, n int, value string) (ids []evtid.ID) {
 	t.Helper()
 	for range n {
 		id, err := log.Append(testContext(t), evtlog.F("v", value))
@@ -64,10 +63,10 @@ func TestGroupThatSkipsArchivedRecordsIsReported(t *testing.T) {
 	srv := redistest.Start(t)
 	var started reports[evtlog.GroupStartedAtEnd]
 	join := func() {
-		stop(t, startConsumer(t, srv, runtime.Consumer{Start: streamconsumer.FromNew}, started.observe))
+		stop(t, startConsumer(t, srv, fixture.Consumer{ConsumerConfig: runtime.ConsumerConfig{Start: evtlog.FromNew}}, started.observe))
 	}
 	join() // the log is empty
-	_, log := oneStream(t, srv, runtime.Stream{Archive: openVolume(t)})
+	_, log := oneStream(t, srv, runtime.StreamConfig{Archive: openVolume(t)})
 	ids := appendAndSweep(t, log, 20, "x")
 	srv.Do("FLUSHALL")
 	appendAndSweep(t, log, 0, "")

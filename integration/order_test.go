@@ -14,7 +14,7 @@ import (
 func TestOrderTheorem(t *testing.T) {
 	const callers, each = 64, 200_000 / 64
 	srv := redistest.Start(t)
-	_, log := oneStream(t, srv, runtime.Stream{})
+	_, log := oneStream(t, srv, runtime.StreamConfig{})
 	got := newReceipts()
 	appendLoop(testContext(t), t, log, callers, each, got, nil)
 	if got.len() != callers*each {

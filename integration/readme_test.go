@@ -31,8 +31,7 @@ func TestReadmeProgram(t *testing.T) {
 	}
 	// The program takes the default server. Here it gets the one of the test.
 	local := strings.NewReplacer(
-		"runtime.Config{", `runtime.Config{Redis: redislog.Config{URL: "`+srv.URL()+`"},`,
-		"import (", `import ("github.com/evtlog/evtlog/internal/redislog"`+"\n",
+		"runtime.Config{", `runtime.Config{Redis: runtime.Redis{URL: "`+srv.URL()+`"},`,
 	).Replace(program[1])
 	clone, err := filepath.Abs("..")
 	if err != nil {
@@ -67,7 +66,6 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive/volume"
-	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/evtlogtest"
 	"github.com/evtlog/evtlog/runtime"
 )
@@ -91,7 +89,7 @@ func TestDocumentedCode(t *testing.T) {
 			if strings.HasPrefix(m[1], "package main") {
 				continue // TestReadmeProgram runs it
 			}
-			program += "\nfunc _(ctx context.Context, t *testing.T, rt *runtime.Runtime, mail evtlog.Handler, id evtid.ID) {{\n" + statements(m[1]) + "\n}}\n"
+			program += "\nfunc _(ctx context.Context, t *testing.T, rt *runtime.Runtime, orders *runtime.Stream, mail evtlog.Handler, id evtlog.ID) {{\n" + statements(m[1]) + "\n}}\n"
 			fragments++
 		}
 	}
@@ -113,7 +111,7 @@ func statements(fragment string) string {
 	fragment = strings.NewReplacer("{ … }", "{ _, _ = rec, err }", "\n…\n", "\n_ = err\n").Replace(fragment)
 	fragment = regexp.MustCompile(`(?m)^runtime\.`).ReplaceAllString(fragment, "_ = $0")
 	if regexp.MustCompile(`^\w+: `).MatchString(fragment) {
-		return "_ = runtime.Consumer{\n" + fragment + "\n}"
+		return "_ = runtime.ConsumerConfig{\n" + fragment + "\n}"
 	}
 	if strings.HasPrefix(fragment, "err :=") {
 		fragment += "\n_ = err"

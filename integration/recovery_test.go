@@ -14,8 +14,8 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/internal/supervise"
+	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/runtime"
 )
@@ -45,11 +45,11 @@ type fullRuntime struct {
 func startFullRuntime(t *testing.T) *fullRuntime {
 	f := &fullRuntime{srv: redistest.Start(t), store: &lockedArchive{Archive: openVolume(t)}}
 	f.srv.Do("ACL", "SETUSER", "app", "on", ">secret", "~*", "&*", "+@all")
-	f.Runtime = start(t, runtime.Config{
-		Redis:       redislog.Config{URL: "redis://app:secret@" + f.srv.Addr},
+	f.Runtime = start(t, fixture.Process{
+		Redis:       runtime.Redis{URL: "redis://app:secret@" + f.srv.Addr},
 		Supervision: supervise.Policy{MaxRestarts: -1},
-		Streams:     []runtime.Stream{{Name: streamName, Archive: f.store}, {Name: "q/short", Retention: evtlog.KeepLast(10)}},
-		Consumers: []runtime.Consumer{{Stream: streamName, Group: "g", Handler: func(_ context.Context, d evtlog.Delivery) error {
+		Streams:     []runtime.StreamConfig{{Name: streamName, Archive: f.store}, {Name: "q/short", Retention: evtlog.KeepLast(10)}},
+		Consumers: []fixture.Consumer{{Stream: streamName, Group: "g", Handler: func(_ context.Context, d evtlog.Delivery) error {
 			f.handled.Store(d.ID, nil)
 			return nil
 		}}},
@@ -186,7 +186,7 @@ func TestSubscriberLearnsOfARejectedLogin(t *testing.T) {
 func TestRuntimeStartsAboveTheMemoryLimit(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
-	first, log := oneStream(t, srv, runtime.Stream{})
+	first, log := oneStream(t, srv, runtime.StreamConfig{})
 	ids := appendN(t, log, 50)
 	stop(t, first)
 	srv.Do("DEL", "{emq}:version", "{emq}:writers")
@@ -200,7 +200,7 @@ func TestRuntimeStartsAboveTheMemoryLimit(t *testing.T) {
 		t.Errorf("pause: %v", err)
 	}
 
-	_, log = oneStream(t, srv, runtime.Stream{Retention: evtlog.KeepLast(10), Archive: openVolume(t)})
+	_, log = oneStream(t, srv, runtime.StreamConfig{Retention: evtlog.KeepLast(10), Archive: openVolume(t)})
 	if err := log.Sweep(t.Context()); err != nil {
 		t.Fatal(err)
 	}

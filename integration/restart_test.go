@@ -21,8 +21,8 @@ import (
 func TestServerRestartUnderLoad(t *testing.T) {
 	srv := redistest.Start(t, "--appendonly", "yes", "--appendfsync", "always")
 	store := openVolume(t)
-	_, log := oneStream(t, srv, runtime.Stream{
-		Retention: evtlog.KeepLast(500), Durability: runtime.Window(100), Archive: store,
+	_, log := oneStream(t, srv, runtime.StreamConfig{
+		Retention: evtlog.KeepLast(500), Durability: runtime.Batch(100), Archive: store,
 	})
 	ctx, done := context.WithCancel(testContext(t))
 	got := newReceipts()
@@ -69,7 +69,7 @@ func TestServerRestartUnderLoad(t *testing.T) {
 // and the answer is the truth: committed is readable, rejected is not.
 func TestUncertainAppendsAreSettled(t *testing.T) {
 	srv := redistest.Start(t, "--appendonly", "yes", "--appendfsync", "always")
-	_, log := oneStream(t, srv, runtime.Stream{})
+	_, log := oneStream(t, srv, runtime.StreamConfig{})
 	ctx, done := context.WithCancel(testContext(t))
 	got := newReceipts()
 	var mu sync.Mutex

@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/actors/streamconsumer"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/redislog"
+	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/keyspace"
 	"github.com/evtlog/evtlog/runtime"
@@ -29,14 +29,14 @@ type failovers struct {
 
 // startLoad appends to q/s from several callers, and consumes, until the returned function is
 // called. Each append has 20 seconds, more than any failover takes.
-func startLoad(t *testing.T, url string) (*failovers, *runtime.Log, func()) {
+func startLoad(t *testing.T, url string) (*failovers, *runtime.Stream, func()) {
 	t.Helper()
 	l := &failovers{acked: map[evtid.ID]string{}, handled: map[evtid.ID]int{}}
-	rt := start(t, runtime.Config{
-		Redis:   redislog.Config{URL: url, CommandTimeout: 2 * time.Second},
-		Streams: []runtime.Stream{{Name: streamName}},
-		Consumers: []runtime.Consumer{{
-			Stream: streamName, Group: "g", Name: "m", Start: streamconsumer.FromHead, MinIdle: time.Second,
+	rt := start(t, fixture.Process{
+		Redis:   runtime.Redis{URL: url, CommandTimeout: 2 * time.Second},
+		Streams: []runtime.StreamConfig{{Name: streamName}},
+		Consumers: []fixture.Consumer{{
+			Stream: streamName, Group: "g", ConsumerConfig: runtime.ConsumerConfig{Name: "m", Start: evtlog.FromHead, MinIdle: time.Second},
 			Handler: func(_ context.Context, d evtlog.Delivery) error {
 				l.mu.Lock()
 				defer l.mu.Unlock()
@@ -73,7 +73,7 @@ func startLoad(t *testing.T, url string) (*failovers, *runtime.Log, func()) {
 	})
 }
 
-func (l *failovers) append(ctx context.Context, log *runtime.Log, value string) {
+func (l *failovers) append(ctx context.Context, log *runtime.Stream, value string) {
 	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
 	defer cancel()
 	id, err := log.Append(ctx, evtlog.F("v", value))
@@ -102,7 +102,7 @@ func (l *failovers) flowing(t *testing.T, after string) {
 // judge compares what was said with the stream: every acknowledged record is there once and
 // was handled, or is in a range that was reported as lost. Replication is asynchronous: a
 // master that is frozen or killed may have had more than its replica.
-func (l *failovers) judge(t *testing.T, log *runtime.Log) {
+func (l *failovers) judge(t *testing.T, log *runtime.Stream) {
 	t.Helper()
 	found, values := map[evtid.ID]string{}, map[string]int{}
 	for _, r := range collect(t, log, evtlog.Window{}) {
@@ -216,14 +216,14 @@ func TestCluster(t *testing.T) {
 // both are on one. Each follower is given every record of its stream, once and in order.
 func TestClusterFollowers(t *testing.T) {
 	c := redistest.StartCluster(t, 2)
-	streams := []runtime.Stream{{Name: "a/s"}, {Name: "b/s"}}
+	streams := []runtime.StreamConfig{{Name: "a/s"}, {Name: "b/s"}}
 	slot := int(keyspace.Slot(streams[0].Name.Key()))
 	away, _ := c.Owner(t, slot)
 	target, _ := c.Owner(t, int(keyspace.Slot(streams[1].Name.Key())))
 	if away == target {
 		t.Fatal("both queues are on one master")
 	}
-	rt, ctx := start(t, runtime.Config{Redis: redislog.Config{URL: c.URL()}, Streams: streams}), testContext(t)
+	rt, ctx := start(t, fixture.Process{Redis: runtime.Redis{URL: c.URL()}, Streams: streams}), testContext(t)
 	followed := map[evtlog.StreamName]chan evtid.ID{}
 	for _, s := range streams {
 		ids := make(chan evtid.ID)

@@ -16,8 +16,8 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/internal/testing/faultproxy"
+	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/runtime"
 )
@@ -63,8 +63,8 @@ func runWriter(text string) {
 	}
 	must(json.Unmarshal([]byte(text), &cfg))
 	ctx := context.Background()
-	rt, err := runtime.Start(ctx, runtime.Config{
-		Redis: redislog.Config{URL: cfg.URL}, Streams: []runtime.Stream{{Name: streamName}},
+	rt, err := fixture.Start(ctx, fixture.Process{
+		Redis: runtime.Redis{URL: cfg.URL}, Streams: []runtime.StreamConfig{{Name: streamName}},
 	})
 	must(err)
 	must(json.NewEncoder(os.Stdout).Encode("ready"))
@@ -81,7 +81,7 @@ func runWriter(text string) {
 }
 
 type writerProgram struct {
-	log    *runtime.Log
+	log    *runtime.Stream
 	end    time.Time
 	mu     sync.Mutex
 	report writerReport
@@ -185,7 +185,7 @@ func disturb(random *rand.Rand, proxy *faultproxy.Proxy, program *os.Process) {
 // checkWriters compares the stream with what the writers have reported.
 func checkWriters(t *testing.T, srv *redistest.Server, reports []writerReport) {
 	t.Helper()
-	_, log := oneStream(t, srv, runtime.Stream{})
+	_, log := oneStream(t, srv, runtime.StreamConfig{})
 	next := map[string]int{}
 	numbers := map[int]string{}
 	records := collect(t, log, evtlog.Window{})
@@ -224,7 +224,7 @@ func checkWriters(t *testing.T, srv *redistest.Server, reports []writerReport) {
 func TestRollingRestart(t *testing.T) {
 	srv := redistest.Start(t)
 	launch := func() *instance {
-		rt, err := runtime.Start(testContext(t), runtime.Config{Redis: redislog.Config{URL: srv.URL()}, Streams: []runtime.Stream{{Name: streamName}}})
+		rt, err := fixture.Start(testContext(t), fixture.Process{Redis: runtime.Redis{URL: srv.URL()}, Streams: []runtime.StreamConfig{{Name: streamName}}})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -266,7 +266,7 @@ func TestRollingRestart(t *testing.T) {
 	for i := range slots {
 		stop(t, slots[i].Load().rt)
 	}
-	_, log := oneStream(t, srv, runtime.Stream{})
+	_, log := oneStream(t, srv, runtime.StreamConfig{})
 	got.check(t, collect(t, log, evtlog.Window{}), false)
 }
 

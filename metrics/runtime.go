@@ -67,8 +67,8 @@ func (c *runtimeCollector) health(s *samples) {
 }
 
 func (c *runtimeCollector) writers(s *samples) {
-	for _, name := range c.rt.Streams() {
-		stats, stream := c.rt.Stream(name).Stats(), s.stream(name)
+	for _, log := range c.rt.Streams() {
+		stats, stream := log.Stats(), s.stream(log.Name())
 		s.add(published, float64(stats.Appended), stream)
 		s.add(publishErrors, float64(stats.Rejected), stream, "rejected")
 		s.add(publishErrors, float64(stats.Uncertain), stream, "uncertain")
@@ -80,27 +80,28 @@ func (c *runtimeCollector) writers(s *samples) {
 }
 
 func (c *runtimeCollector) consumers(s *samples) {
-	for _, stats := range c.rt.Consumers() {
-		stream := s.stream(stats.Stream)
-		s.add(acked, float64(stats.Acked), stream, stats.Group)
-		s.add(redelivered, float64(stats.Failed), stream, stats.Group, "retry")
-		s.add(redelivered, float64(stats.Drained), stream, stats.Group, "restart")
-		s.add(redelivered, float64(stats.Reclaimed), stream, stats.Group, "takeover")
-		s.add(deadLettered, float64(stats.Dead), stream, stats.Group)
-		s.add(lost, 0, stream, stats.Group)
-		s.summary(processDuration, uint64(stats.Delivered), stats.HandlerTime, stream, stats.Group)
+	for _, consumer := range c.rt.Consumers() {
+		stats, group := consumer.Stats(), consumer.Group().Name()
+		stream := s.stream(consumer.Group().Stream().Name())
+		s.add(acked, float64(stats.Acked), stream, group)
+		s.add(redelivered, float64(stats.Failed), stream, group, "retry")
+		s.add(redelivered, float64(stats.Drained), stream, group, "restart")
+		s.add(redelivered, float64(stats.Reclaimed), stream, group, "takeover")
+		s.add(deadLettered, float64(stats.Dead), stream, group)
+		s.add(lost, 0, stream, group)
+		s.summary(processDuration, uint64(stats.Delivered), stats.HandlerTime, stream, group)
 	}
-	for _, stats := range c.rt.Consumers() { // last, so that they take no label from a consumed stream
-		s.add(lost, 0, s.stream(stats.Stream.Dead()), "")
+	for _, consumer := range c.rt.Consumers() { // last, so that they take no label from a consumed stream
+		s.add(lost, 0, s.stream(consumer.Group().Stream().Name().Dead()), "")
 	}
 }
 
 // streams adds the metrics that are read from Redis and the archives. It returns the number of
 // streams for which that failed.
 func (c *runtimeCollector) streams(ctx context.Context, s *samples) (failed int) {
-	names := c.rt.Streams()
-	for _, name := range names[:min(len(names), MaxStreams)] {
-		log := c.rt.Stream(name)
+	all := c.rt.Streams()
+	for _, log := range all[:min(len(all), MaxStreams)] {
+		name := log.Name()
 		info, err := log.Info(ctx)
 		if err != nil {
 			failed++

@@ -12,8 +12,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus/testutil"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
+	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/metrics"
 	"github.com/evtlog/evtlog/runtime"
@@ -23,11 +23,11 @@ import (
 // it says.
 func scraped(t *testing.T) map[string]float64 {
 	t.Helper()
-	rt, err := runtime.Start(t.Context(), runtime.Config{
-		Redis:   redislog.Config{URL: redistest.Start(t).URL()},
-		Streams: []runtime.Stream{{Name: "cm/feed", Retention: evtlog.KeepLast(5), Archive: archivetest.NewMemory(), Durability: runtime.Commit}},
-		Consumers: []runtime.Consumer{{
-			Stream: "cm/feed", Group: "notify", Name: "m", MaxDeliveries: 2, RetryMin: time.Millisecond, RetryMax: time.Millisecond,
+	rt, err := fixture.Start(t.Context(), fixture.Process{
+		Redis:   runtime.Redis{URL: redistest.Start(t).URL()},
+		Streams: []runtime.StreamConfig{{Name: "cm/feed", Retention: evtlog.KeepLast(5), Archive: archivetest.NewMemory(), Durability: runtime.Commit}},
+		Consumers: []fixture.Consumer{{
+			Stream: "cm/feed", Group: "notify", ConsumerConfig: runtime.ConsumerConfig{Name: "m", MaxDeliveries: 2, RetryMin: time.Millisecond, RetryMax: time.Millisecond},
 			Handler: func(_ context.Context, d evtlog.Delivery) error {
 				if n, _ := d.Get("n"); n == "3" {
 					return errors.New("declined")
@@ -118,11 +118,11 @@ evtlog_redis_warnings 1
 }
 
 func TestLabelsAreBounded(t *testing.T) {
-	cfg := runtime.Config{Redis: redislog.Config{URL: redistest.Start(t).URL()}}
+	cfg := fixture.Process{Redis: runtime.Redis{URL: redistest.Start(t).URL()}}
 	for n := range 10_000 {
-		cfg.Streams = append(cfg.Streams, runtime.Stream{Name: evtlog.StreamName(fmt.Sprintf("q/s%04d", n)), ReadOnly: true})
+		cfg.Streams = append(cfg.Streams, runtime.StreamConfig{Name: evtlog.StreamName(fmt.Sprintf("q/s%04d", n)), ReadOnly: true})
 	}
-	rt, err := runtime.Start(t.Context(), cfg)
+	rt, err := fixture.Start(t.Context(), cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -141,7 +141,7 @@ func prometheusOf(rt *runtime.Runtime) *prometheus.Registry {
 
 func emptyRuntime(t *testing.T) *runtime.Runtime {
 	t.Helper()
-	rt, err := runtime.Start(t.Context(), runtime.Config{Redis: redislog.Config{URL: redistest.Start(t).URL()}})
+	rt, err := fixture.Start(t.Context(), fixture.Process{Redis: runtime.Redis{URL: redistest.Start(t).URL()}})
 	if err != nil {
 		t.Fatal(err)
 	}

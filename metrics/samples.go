@@ -7,6 +7,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/runtime"
 )
 
 // metric has the name, help and labels of some samples.
@@ -90,16 +91,15 @@ type sample struct {
 }
 
 // newSamples takes the declared streams in order.
-func newSamples(streams []evtlog.StreamName) *samples {
+func newSamples(streams []*runtime.Stream) *samples {
 	s := &samples{named: map[evtlog.StreamName]bool{}, values: map[sampleKey]*sample{}}
-	for _, name := range streams[:min(len(streams), MaxStreams)] {
-		s.named[name] = true
+	for _, log := range streams {
+		s.stream(log.Name())
 	}
 	return s
 }
 
-// stream returns the label of a stream. Streams that are only consumed take the places
-// that the declared ones leave.
+// stream returns the label of a stream. The first MaxStreams streams get their own.
 func (s *samples) stream(name evtlog.StreamName) string {
 	if !s.named[name] && len(s.named) >= MaxStreams {
 		return otherStreams
@@ -142,9 +142,9 @@ func (s *samples) send(ch chan<- prometheus.Metric) {
 }
 
 // role returns what a component does: "publisher" of "stream/cm/feed/publisher", "consumer"
-// of "consumer/cm/feed/notify/notify-1".
+// of "stream/cm/feed/group/notify/notify-1".
 func role(component string) string {
-	if strings.HasPrefix(component, "consumer/") {
+	if parts := strings.Split(component, "/"); len(parts) > 4 && parts[len(parts)-3] == "group" {
 		return "consumer"
 	}
 	return component[strings.LastIndexByte(component, '/')+1:]

@@ -14,7 +14,10 @@ func TestStreamsThatShareALabel(t *testing.T) {
 	for n := range MaxStreams {
 		names = append(names, evtlog.StreamName(fmt.Sprint("q/", n)))
 	}
-	s := newSamples(names)
+	s := newSamples(nil)
+	for _, name := range names {
+		s.stream(name)
+	}
 	for _, name := range []evtlog.StreamName{"q/x", "q/y"} {
 		s.add(groupLag, 3, s.stream(name), "g")
 		s.highest(groupAge, 3, s.stream(name), "g")

@@ -12,33 +12,36 @@ import (
 	"github.com/evtlog/evtlog/internal/supervise"
 )
 
-// flushArchives archives the records that are only in Redis, for all streams side by side. Later
-// calls return the result of the first one.
-func (rt *Runtime) flushArchives(ctx context.Context) error {
-	if rt.flushing.Swap(true) {
+// flushArchive archives the records and dead letters that are only in Redis. Later calls return the
+// result of the first one.
+func (s *Stream) flushArchive(ctx context.Context) error {
+	if !s.archives() {
+		return nil
+	}
+	if s.flushing.Swap(true) {
 		select {
-		case <-rt.flushed:
-			return rt.flushErr
+		case <-s.flushed:
+			return s.flushErr
 		case <-ctx.Done():
 			return nil // the first call reports the result
 		}
 	}
-	defer close(rt.flushed)
-	errs := make([]error, len(rt.archived))
+	defer close(s.flushed)
+	if err := sideBySide([]*Stream{s, s.Dead()}, func(s *Stream) error { return s.archiver.Flush(ctx) }); err != nil {
+		s.flushErr = fmt.Errorf("runtime: stop: the newest records of %s may be only in redis; the next start archives them: %w", s.name, err)
+	}
+	return s.flushErr
+}
+
+// sideBySide calls do for all streams at once, and joins the errors.
+func sideBySide(streams []*Stream, do func(*Stream) error) error {
+	errs := make([]error, len(streams))
 	var all sync.WaitGroup
-	for i, l := range rt.archived {
-		if l.flush == nil {
-			continue
-		}
-		all.Go(func() {
-			if err := l.flush(ctx); err != nil {
-				errs[i] = fmt.Errorf("runtime: stop: the newest records of %s may be only in redis; the next start archives them: %w", l.name, err)
-			}
-		})
+	for i, s := range streams {
+		all.Go(func() { errs[i] = do(s) })
 	}
 	all.Wait()
-	rt.flushErr = errors.Join(errs...)
-	return rt.flushErr
+	return errors.Join(errs...)
 }
 
 // prepareEvery is the time between two checks whether Redis has restarted. They send no command.
@@ -46,11 +49,11 @@ const prepareEvery = time.Second
 
 // prepareReads makes an empty read at the start and after each restart of Redis, until the runtime
 // ends. The first read after a restart needs the archive, which may be away when a caller makes it.
-func (l *Log) prepareReads() {
-	for prepared := int64(-1); l.ended.Err() == nil; _ = supervise.Wait(l.ended, prepareEvery) {
-		if restarts := l.redis.Restarts(); restarts != prepared {
+func (s *Stream) prepareReads() {
+	for prepared := int64(-1); s.ended.Err() == nil; _ = supervise.Wait(s.ended, prepareEvery) {
+		if restarts := s.redis.Restarts(); restarts != prepared {
 			prepared = restarts
-			for _, err := range l.reader.Read(l.ended, evtlog.Window{After: evtid.Max}) {
+			for _, err := range s.reader.Read(s.ended, evtlog.Window{After: evtid.Max}) {
 				if err != nil {
 					prepared = -1
 				}

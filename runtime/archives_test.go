@@ -11,7 +11,6 @@ import (
 	"github.com/evtlog/evtlog/actors/archiver"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
 )
 
@@ -34,18 +33,15 @@ func wantArchivedAtStop(t *testing.T, rt *Runtime, store archive.Archive) {
 
 func TestStopArchivesTheRest(t *testing.T) {
 	t.Parallel()
-	for name, durability := range map[string]Durability{"default": 0, "commit": Commit, "window": Window(1000)} {
+	for name, durability := range map[string]Durability{"default": 0, "commit": Commit, "window": Batch(1000)} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			s := Stream{Name: "q/s", Archive: archivetest.NewMemory(), Durability: durability}
+			s := StreamConfig{Name: "q/s", Archive: archivetest.NewMemory(), Durability: durability}
 			srv, holder, log := withStream(t, s)
 			if err := log.Sweep(t.Context()); err != nil { // takes the lease
 				t.Fatal(err)
 			}
-			standby, err := Start(t.Context(), Config{Redis: redislog.Config{URL: srv.URL()}, Streams: []Stream{s}})
-			if err != nil {
-				t.Fatal(err)
-			}
+			standby := onServer(t, srv, s)
 			wantArchivedAtStop(t, standby, s.Archive)
 			wantArchivedAtStop(t, holder, s.Archive)
 		})
@@ -55,7 +51,7 @@ func TestStopArchivesTheRest(t *testing.T) {
 func TestStopReportsRecordsThatAreNotArchived(t *testing.T) {
 	t.Parallel()
 	store := archivetest.NewMemory()
-	_, rt, log := withStream(t, Stream{Archive: store})
+	_, rt, log := withStream(t, StreamConfig{Archive: store})
 	takeAway(store)
 	id := appended(t, log)
 	var away *archiver.ArchiveError
@@ -78,18 +74,13 @@ func (a askedArchive) Watermark(ctx context.Context, stream evtlog.StreamName) (
 func TestReadsFromRedisWhileTheArchiveIsAway(t *testing.T) {
 	t.Parallel()
 	store := archivetest.NewMemory()
-	srv, writer, log := withStream(t, Stream{Archive: store, Retention: evtlog.KeepLast(15)})
+	srv, writer, log := withStream(t, StreamConfig{Archive: store, Retention: evtlog.KeepLast(15)})
 	ids := appendSized(t, log, 20, 1)
 	if err := errors.Join(log.Sweep(t.Context()), writer.Stop(t.Context())); err != nil {
 		t.Fatal(err)
 	}
 	asked := make(chan struct{})
-	rt, err := Start(t.Context(), Config{Redis: redislog.Config{URL: srv.URL()}, Streams: []Stream{
-		{Name: "q/s", ReadOnly: true, Archive: askedArchive{store, sync.OnceFunc(func() { close(asked) })}},
-	}})
-	if err != nil {
-		t.Fatal(err)
-	}
+	rt := onServer(t, srv, StreamConfig{Name: "q/s", ReadOnly: true, Archive: askedArchive{store, sync.OnceFunc(func() { close(asked) })}})
 	<-asked
 	rt.end()
 	rt.preparing.Wait()
@@ -108,16 +99,12 @@ func TestReadsFromRedisWhileTheArchiveIsAway(t *testing.T) {
 
 func TestReadWithoutTheArchiveReportsOnlyRealGaps(t *testing.T) {
 	t.Parallel()
-	srv, writer, log := withStream(t, Stream{Archive: archivetest.NewMemory()})
+	srv, writer, log := withStream(t, StreamConfig{Archive: archivetest.NewMemory()})
 	ids := appendSized(t, log, 3, 1)
 	if err := writer.Stop(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	rt, err := Start(t.Context(), Config{Redis: redislog.Config{URL: srv.URL()}, Streams: []Stream{{Name: "q/s"}}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = rt.Stop(context.Background()) })
+	rt := onServer(t, srv, StreamConfig{Name: "q/s"})
 	log = rt.Stream("q/s")
 	want := func(what string, wantErr error) {
 		for _, after := range []evtid.ID{{}, archivetest.ID(1)} {
@@ -136,8 +123,8 @@ func TestReadWithoutTheArchiveReportsOnlyRealGaps(t *testing.T) {
 	}
 	want("nothing trimmed", nil)
 	srv.Do("XTRIM", log.name.Key(), "MAXLEN", "2")
-	want("trimmed by another program", archive.ErrGap)
+	want("trimmed by another program", evtlog.ErrGap)
 	srv.Do("DEL", log.name.Key())
 	appended(t, log)
-	want("deleted", archive.ErrGap)
+	want("deleted", evtlog.ErrGap)
 }

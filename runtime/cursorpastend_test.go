@@ -10,7 +10,6 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 )
@@ -38,20 +37,29 @@ func TestBeyondEnd(t *testing.T) {
 }
 
 // withStream starts a runtime with one stream, with or without an archive.
-func withStream(t *testing.T, s Stream) (*redistest.Server, *Runtime, *Log) {
+func withStream(t *testing.T, s StreamConfig) (*redistest.Server, *Runtime, *Stream) {
 	t.Helper()
 	srv := redistest.Start(t)
-	s.Name = "q/s"
-	rt, err := Start(t.Context(), Config{Redis: redislog.Config{URL: srv.URL()}, Streams: []Stream{s}})
+	rt := onServer(t, srv, s)
+	return srv, rt, rt.Stream("q/s")
+}
+
+// onServer starts a runtime, and opens s as q/s.
+func onServer(t *testing.T, srv *redistest.Server, s StreamConfig) *Runtime {
+	t.Helper()
+	rt, err := Start(t.Context(), Config{Redis: Redis{URL: srv.URL()}})
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = rt.Stop(context.Background()) })
-	log := rt.Stream("q/s")
-	return srv, rt, log
+	s.Name = "q/s"
+	if _, err := rt.Open(t.Context(), s); err != nil {
+		t.Fatal(err)
+	}
+	return rt
 }
 
-func appended(t *testing.T, log *Log) evtid.ID {
+func appended(t *testing.T, log *Stream) evtid.ID {
 	t.Helper()
 	id, err := log.Append(t.Context(), evtlog.F("n", "1"))
 	if err != nil {
@@ -60,10 +68,10 @@ func appended(t *testing.T, log *Log) evtid.ID {
 	return id
 }
 
-// The stream was deleted. Follow from an old cursor yields one BeyondEndError, and then the
+// The stream was deleted. Follow from an old cursor yields one evtlog.BeyondEndError, and then the
 // records that are appended from now on.
 func TestFollowBeyondTheEnd(t *testing.T) {
-	srv, _, log := withStream(t, Stream{})
+	srv, _, log := withStream(t, StreamConfig{})
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
 	appended(t, log)
@@ -72,10 +80,10 @@ func TestFollowBeyondTheEnd(t *testing.T) {
 	reported, caughtUp := 0, false
 	var next evtid.ID
 	for page, err := range log.FollowPages(ctx, cursor) {
-		var beyond *BeyondEndError
+		var beyond *evtlog.BeyondEndError
 		switch {
 		case errors.As(err, &beyond):
-			if reported++; beyond.Cursor != cursor || !beyond.Last.IsZero() || !errors.Is(err, ErrBeyondEnd) || !strings.Contains(err.Error(), cursor.String()) {
+			if reported++; beyond.Cursor != cursor || !beyond.Last.IsZero() || !errors.Is(err, evtlog.ErrBeyondEnd) || !strings.Contains(err.Error(), cursor.String()) {
 				t.Errorf("got %v", err)
 			}
 			continue
@@ -98,14 +106,14 @@ func TestFollowBeyondTheEnd(t *testing.T) {
 
 // A cursor that is above the newest record is reported at once, with the end of the log.
 func TestFollowNamesTheNewEnd(t *testing.T) {
-	_, _, log := withStream(t, Stream{})
+	_, _, log := withStream(t, StreamConfig{})
 	last := appended(t, log)
 	cursor, err := evtid.Make(last.Time().Add(time.Hour).UnixMilli(), 1, 1)
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, err := range log.FollowPages(t.Context(), cursor) {
-		var beyond *BeyondEndError
+		var beyond *evtlog.BeyondEndError
 		if !errors.As(err, &beyond) || beyond.Last != last || beyond.End() != last {
 			t.Errorf("got %v", err)
 		}
@@ -115,7 +123,7 @@ func TestFollowNamesTheNewEnd(t *testing.T) {
 
 // The stream was deleted, but everything up to the cursor is archived.
 func TestFollowFromAnArchivedCursor(t *testing.T) {
-	srv, _, log := withStream(t, Stream{Durability: Commit, Archive: archivetest.NewMemory()})
+	srv, _, log := withStream(t, StreamConfig{Durability: Commit, Archive: archivetest.NewMemory()})
 	appended(t, log)
 	cursor := appended(t, log)
 	if err := log.Sweep(t.Context()); err != nil {
@@ -133,12 +141,8 @@ func TestFollowFromAnArchivedCursor(t *testing.T) {
 // The cursor of a record that another process has just appended is not beyond the
 // end, however soon it is followed.
 func TestFollowRightBehindAnAppend(t *testing.T) {
-	srv, _, log := withStream(t, Stream{})
-	other, err := Start(t.Context(), Config{Redis: redislog.Config{URL: srv.URL()}, Node: 1})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer other.Stop(context.Background())
+	srv, _, log := withStream(t, StreamConfig{})
+	other := onServer(t, srv, StreamConfig{ReadOnly: true})
 	for range 200 {
 		for page, err := range other.Stream("q/s").FollowPages(t.Context(), appended(t, log)) {
 			if err != nil || !page.UpToDate {
@@ -153,7 +157,7 @@ func TestFollowRightBehindAnAppend(t *testing.T) {
 // broken read is not yielded.
 func TestFollowEndsQuietlyWithTheRuntime(t *testing.T) {
 	store := archivetest.NewMemory()
-	_, rt, log := withStream(t, Stream{Durability: Commit, Archive: store})
+	_, rt, log := withStream(t, StreamConfig{Durability: Commit, Archive: store})
 	appended(t, log)
 	if err := log.Sweep(t.Context()); err != nil {
 		t.Fatal(err)
@@ -175,11 +179,7 @@ func TestFollowEndsQuietlyWithTheRuntime(t *testing.T) {
 // one, whose id lies between theirs. The follower gets it after an error.
 func TestFollowAfterAFailover(t *testing.T) {
 	srv := redistest.Start(t, "--enable-debug-command", "yes")
-	rt, err := Start(t.Context(), Config{Redis: redislog.Config{URL: srv.URL()}, Streams: []Stream{{Name: "q/s", ReadOnly: true}}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = rt.Stop(context.Background()) })
+	rt := onServer(t, srv, StreamConfig{Name: "q/s", ReadOnly: true})
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 	defer cancel()
 	log := rt.Stream("q/s")
@@ -202,7 +202,7 @@ func TestFollowAfterAFailover(t *testing.T) {
 	beyond := 0
 	for rec, err := range log.Follow(ctx, evtid.ID{}) {
 		switch {
-		case errors.Is(err, ErrBeyondEnd):
+		case errors.Is(err, evtlog.ErrBeyondEnd):
 			beyond++
 			continue
 		case errors.Is(err, evtlog.ErrUnavailable):

@@ -1,7 +1,6 @@
 package runtime
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"testing"
@@ -9,27 +8,16 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/actors/streamconsumer"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/redislog"
-	"github.com/evtlog/evtlog/internal/testing/redistest"
 )
-
-// deadStreams starts a runtime that writes q/s and its dead stream.
-func deadStreams(t *testing.T) *Runtime {
-	t.Helper()
-	rt, err := Start(t.Context(), Config{
-		Redis: redislog.Config{URL: redistest.Start(t).URL()}, Streams: []Stream{{Name: "q/s"}, {Name: "q/s.dead"}},
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = rt.Stop(context.Background()) })
-	return rt
-}
 
 // addLetter appends a dead letter as a consumer does, without the record's own fields.
 func addLetter(t *testing.T, rt *Runtime, origin evtid.ID) {
 	t.Helper()
-	_, err := rt.Stream("q/s.dead").Append(t.Context(),
+	dead := rt.Stream("q/s").dead()
+	if err := dead.startWriter(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	_, err := dead.append(t.Context(),
 		evtlog.F(streamconsumer.FieldReason, "too bad"), evtlog.F(streamconsumer.FieldAttempts, "3"),
 		evtlog.F(streamconsumer.FieldGroup, "g"), evtlog.F(streamconsumer.FieldOrigin, origin.String()),
 		evtlog.F(streamconsumer.FieldTruncated, "true"))
@@ -40,7 +28,7 @@ func addLetter(t *testing.T, rt *Runtime, origin evtid.ID) {
 
 func deadLetters(t *testing.T, rt *Runtime) (letters []DeadLetter) {
 	t.Helper()
-	for l, err := range rt.DeadLetters(t.Context(), "q/s") {
+	for l, err := range rt.Stream("q/s").Group("g").DeadLetters(t.Context()) {
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -52,7 +40,7 @@ func deadLetters(t *testing.T, rt *Runtime) (letters []DeadLetter) {
 // The fields of a truncated letter are read from the stream. A record that was retried before
 // has the fields of the newest retry only.
 func TestRetryOfATruncatedLetter(t *testing.T) {
-	rt := deadStreams(t)
+	_, rt, log := withStream(t, StreamConfig{})
 	origin := appended(t, rt.Stream("q/s"))
 	for range 2 {
 		addLetter(t, rt, origin)
@@ -60,7 +48,7 @@ func TestRetryOfATruncatedLetter(t *testing.T) {
 		if l.Done() || !l.Truncated || l.Group != "g" || l.Attempts != 3 || l.Origin != origin {
 			t.Fatalf("the letter is %+v", l)
 		}
-		again, err := rt.RetryDead(t.Context(), "q/s", l)
+		again, err := log.Group("g").Retry(t.Context(), l)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -74,7 +62,7 @@ func TestRetryOfATruncatedLetter(t *testing.T) {
 		if done.RetriedAs != again {
 			t.Errorf("after the retry the letter is %+v", done)
 		}
-		if _, err := rt.RetryDead(t.Context(), "q/s", done); err == nil {
+		if _, err := log.Group("g").Retry(t.Context(), done); err == nil {
 			t.Error("a letter was retried twice")
 		}
 		origin = again
@@ -83,13 +71,13 @@ func TestRetryOfATruncatedLetter(t *testing.T) {
 
 // A truncated letter whose record is gone cannot be retried, but dropped.
 func TestRetryOfALetterWithoutItsRecord(t *testing.T) {
-	rt := deadStreams(t)
+	_, rt, log := withStream(t, StreamConfig{})
 	addLetter(t, rt, appended(t, rt.Stream("q/s")).Prev())
 	l := deadLetters(t, rt)[0]
-	if _, err := rt.RetryDead(t.Context(), "q/s", l); !errors.Is(err, errNoOriginal) {
+	if _, err := log.Group("g").Retry(t.Context(), l); !errors.Is(err, errNoOriginal) {
 		t.Errorf("a retry without the record: %v", err)
 	}
-	if err := rt.DropDead(t.Context(), "q/s", l); err != nil {
+	if err := log.Group("g").Drop(t.Context(), l); err != nil {
 		t.Fatal(err)
 	}
 	if l = deadLetters(t, rt)[0]; !l.Dropped || !l.Done() {

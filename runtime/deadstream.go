@@ -2,7 +2,6 @@ package runtime
 
 import (
 	"context"
-	"slices"
 	"sync"
 	"time"
 
@@ -10,17 +9,15 @@ import (
 	"github.com/evtlog/evtlog/actors/retention"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/lossdetector"
-	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/internal/supervise"
 )
 
 // firstLetterPoll is the interval of the check whether another process has stored a letter.
 const firstLetterPoll = time.Second
 
-// deadStream is the dead stream of a stream that this runtime consumes or has the archive of.
+// deadStream holds the dead letters of a stream.
 type deadStream struct {
-	log *Log
-	// limit is nil if the dead stream is declared with a Retention.
+	log   *Stream
 	limit *retention.DeadLimit
 	// used is closed once the stream has a letter. Most never have one, so their components wait
 	// for it and send no commands.
@@ -28,75 +25,31 @@ type deadStream struct {
 	markUsed func()
 }
 
-// stream returns the declaration of a stream. An undeclared one is ReadOnly, without an archive.
-func (p plan) stream(name evtlog.StreamName) Stream {
-	if i := slices.IndexFunc(p.Streams, func(s Stream) bool { return s.Name == name }); i >= 0 {
-		return p.Streams[i]
-	}
-	return Stream{Name: name, ReadOnly: true}
-}
+// Dead returns the stream of the dead letters as plain records, to read, follow or consume. It has
+// the archive of s, and closes with s. [Stream.DeadLetters] decodes its records.
+func (s *Stream) Dead() *Stream { return s.dead().log }
 
-func (p plan) consumes(name evtlog.StreamName) bool {
-	return slices.ContainsFunc(p.consumers, func(c consumerPlan) bool { return c.Stream == name })
-}
-
-// archivesSourceOf reports whether name is the dead stream of a stream that this runtime archives.
-func (p plan) archivesSourceOf(name evtlog.StreamName) bool {
-	return slices.ContainsFunc(p.Streams, func(s Stream) bool { return s.Name.Dead() == name && s.Archive != nil && !s.ReadOnly })
-}
-
-// shareArchives gives each declared dead stream that has no archive that of its source.
-func (p *plan) shareArchives() {
-	p.Streams = slices.Clone(p.Streams)
-	for _, source := range p.Streams {
-		for i, s := range p.Streams {
-			if s.Name == source.Name.Dead() && s.Archive == nil && (s.ReadOnly || !source.ReadOnly) {
-				p.Streams[i].Archive = source.Archive
-			}
-		}
-	}
-}
-
-// deadSources returns the streams for which this runtime has a deadStream.
-func (p plan) deadSources() (names []evtlog.StreamName) {
-	for _, s := range p.Streams {
-		if s.Archive != nil {
-			names = append(names, s.Name)
-		}
-	}
-	for _, c := range p.consumers {
-		names = append(names, c.Stream)
-	}
-	slices.Sort(names)
-	return slices.Compact(names)
-}
-
-// addDeadStream adds the dead stream of source, and returns the components that it needs beside
-// those of a declaration. It is archived by the processes that archive source.
-func (rt *Runtime) addDeadStream(p plan, source Stream, number *redislog.WriterNumber) (writers, trimmers []supervise.Spec) {
-	name, consumed := source.Name.Dead(), p.consumes(source.Name)
-	d := &deadStream{log: rt.logs[name], used: make(chan struct{})}
+func (s *Stream) newDeadStream() *deadStream {
+	log := s.rt.newStream(s.ended, StreamConfig{Name: s.name.Dead(), ReadOnly: true, Archive: s.archive, Durability: Commit}, s.node)
+	log.prefix = s.prefix + "dead/"
+	d := &deadStream{log: log, used: make(chan struct{})}
+	d.limit = &retention.DeadLimit{Source: s.redis, Dead: log.redis, HasArchive: s.archive != nil, Observer: s.rt.cfg.Observer}
 	d.markUsed = sync.OnceFunc(func() { close(d.used) })
-	rt.dead[name] = d
-	if d.log == nil {
-		s := Stream{Name: name, Archive: source.Archive, ReadOnly: source.ReadOnly, Durability: Commit}
-		d.log = rt.newHandle(p, s)
-		var committed func()
-		trimmers, committed = d.log.trimmer(p, s)
-		if consumed {
-			d.log.addWriter(p, s, number, committed)
-			writers = append(writers, under("dead/"+name.String(), d.log.writer.Spec()))
-			trimmers = append(trimmers, lossdetector.Spec([]*lossdetector.Detector{d.log.losses}))
-		}
+	return d
+}
+
+// startArchiver is for the processes that archive the source.
+func (d *deadStream) startArchiver(ctx context.Context) error {
+	a := d.log.archiver
+	return d.log.start(ctx, d.onceUsed(d.limit.Spec(), true), d.onceUsed(a.Spec(), false), d.onceUsed(a.LateSpec(), false))
+}
+
+// startWriter is for the processes that store, retry or drop letters.
+func (d *deadStream) startWriter(ctx context.Context) error {
+	if err := d.log.startWriter(ctx); err != nil {
+		return err
 	}
-	if p.stream(name).Retention.All() && (consumed || !source.ReadOnly) {
-		d.limit = &retention.DeadLimit{Source: rt.client.Log(source.Name), Dead: d.log.redis, HasArchive: d.log.HasArchive(), Observer: p.Observer}
-		trimmers = append(trimmers, d.limit.Spec())
-	}
-	for i, spec := range trimmers {
-		trimmers[i] = under("dead/"+name.String(), d.onceUsed(spec, i == 0))
-	}
-	return writers, trimmers
+	return d.log.start(ctx, d.onceUsed(d.limit.Spec(), true), d.onceUsed(lossdetector.Spec([]*lossdetector.Detector{d.log.losses}), false))
 }
 
 // onceUsed delays the work of a component until the stream has a letter. One of them polls for it.
@@ -139,10 +92,8 @@ func (d *deadStream) pollForLetter(ctx context.Context) {
 // append stores a dead letter, if there is room for it.
 func (d *deadStream) append(ctx context.Context, fields ...evtlog.Field) (evtid.ID, error) {
 	d.markUsed()
-	if d.limit != nil {
-		if err := d.limit.Reserve(ctx, evtlog.Size(fields)); err != nil {
-			return evtid.ID{}, err
-		}
+	if err := d.limit.Reserve(ctx, evtlog.Size(fields)); err != nil {
+		return evtid.ID{}, err
 	}
-	return d.log.Append(ctx, fields...)
+	return d.log.writer.Append(ctx, fields...)
 }

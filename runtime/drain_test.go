@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/internal/redislog"
+	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/runtime"
 )
@@ -34,8 +34,8 @@ func (w watched) Write(b []byte) (int, error) {
 // stream that was looked at already: the drain waits for that record, too.
 func TestDrainLooksAgainAtWhatItHasSeen(t *testing.T) {
 	srv := redistest.Start(t)
-	writer := start(t, runtime.Config{
-		Redis: redislog.Config{URL: srv.URL()}, Streams: []runtime.Stream{{Name: "q/s"}, {Name: "q/made"}},
+	writer := start(t, fixture.Process{
+		Redis: runtime.Redis{URL: srv.URL()}, Streams: []runtime.StreamConfig{{Name: "q/s"}, {Name: "q/made"}},
 	})
 	work := writer.Stream("q/s")
 	made := writer.Stream("q/made")
@@ -48,8 +48,8 @@ func TestDrainLooksAgainAtWhatItHasSeen(t *testing.T) {
 	})
 	armed := false
 	var mu sync.Mutex
-	rt := start(t, runtime.Config{
-		Redis: redislog.Config{URL: srv.URL(), Dialer: func(ctx context.Context, network, addr string) (net.Conn, error) {
+	rt := start(t, fixture.Process{
+		Redis: runtime.Redis{URL: srv.URL(), Dialer: func(ctx context.Context, network, addr string) (net.Conn, error) {
 			conn, err := (&net.Dialer{}).DialContext(ctx, network, addr)
 			return watched{conn, []byte("GROUPS\r\n$16\r\nemq:{q}:stream:s\r\n"), func() {
 				mu.Lock()
@@ -60,8 +60,8 @@ func TestDrainLooksAgainAtWhatItHasSeen(t *testing.T) {
 			}}, err
 		}},
 		Node: 1,
-		Consumers: []runtime.Consumer{{
-			Stream: "q/made", Group: "made", Name: "m",
+		Consumers: []fixture.Consumer{{
+			Stream: "q/made", Group: "made", ConsumerConfig: runtime.ConsumerConfig{Name: "m"},
 			Handler: func(ctx context.Context, _ evtlog.Delivery) error {
 				select {
 				case <-accept:
@@ -71,7 +71,7 @@ func TestDrainLooksAgainAtWhatItHasSeen(t *testing.T) {
 				}
 			},
 		}, {
-			Stream: "q/s", Group: "work", Name: "m",
+			Stream: "q/s", Group: "work", ConsumerConfig: runtime.ConsumerConfig{Name: "m"},
 			Handler: func(ctx context.Context, d evtlog.Delivery) error {
 				close(running)
 				<-release

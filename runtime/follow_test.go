@@ -10,11 +10,10 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
 	"github.com/evtlog/evtlog/internal/testing/faultproxy"
+	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/runtime"
 )
@@ -23,9 +22,9 @@ import (
 // date, and reads what is appended after it while connections are cut.
 func TestFollow(t *testing.T) {
 	srv := redistest.Start(t)
-	rt := start(t, runtime.Config{
-		Redis:   redislog.Config{URL: srv.URL()},
-		Streams: []runtime.Stream{{Name: "q/s", Retention: evtlog.KeepLast(5), Durability: runtime.Commit, Archive: archivetest.NewMemory()}},
+	rt := start(t, fixture.Process{
+		Redis:   runtime.Redis{URL: srv.URL()},
+		Streams: []runtime.StreamConfig{{Name: "q/s", Retention: evtlog.KeepLast(5), Durability: runtime.Commit, Archive: archivetest.NewMemory()}},
 	})
 	ctx := bounded(t)
 	log := rt.Stream("q/s")
@@ -68,16 +67,16 @@ func TestFollow(t *testing.T) {
 }
 
 // keepsThree is a stream that keeps three records and has no archive.
-func keepsThree(t *testing.T) *runtime.Log {
+func keepsThree(t *testing.T) *runtime.Stream {
 	t.Helper()
-	rt := start(t, runtime.Config{
-		Redis:   redislog.Config{URL: redistest.Start(t).URL()},
-		Streams: []runtime.Stream{{Name: "q/s", Retention: evtlog.Keep{Last: 3, Exact: true}}},
+	rt := start(t, fixture.Process{
+		Redis:   runtime.Redis{URL: redistest.Start(t).URL()},
+		Streams: []runtime.StreamConfig{{Name: "q/s", Retention: evtlog.Keep{Last: 3, Exact: true}}},
 	})
 	return rt.Stream("q/s")
 }
 
-func appendN(t *testing.T, log *runtime.Log, n int) (ids []evtid.ID) {
+func appendN(t *testing.T, log *runtime.Stream, n int) (ids []evtid.ID) {
 	t.Helper()
 	for range n {
 		id, err := log.Append(bounded(t))
@@ -100,7 +99,7 @@ func TestFollowNamesAGap(t *testing.T) {
 	}
 	check := func(what string, err error) {
 		t.Helper()
-		var gap *archive.GapError
+		var gap *evtlog.GapError
 		if !errors.As(err, &gap) || gap.After != ids[0] || gap.To.Less(ids[6]) || !gap.To.Less(ids[7]) {
 			t.Errorf("%s after %s, trimmed through %s: %v", what, ids[0], ids[6], err)
 		}
@@ -137,7 +136,7 @@ func TestFollowNamesAGapOfASlowReceiver(t *testing.T) {
 	log := keepsThree(t)
 	ctx := bounded(t)
 	appendN(t, log, 1)
-	var gap *archive.GapError
+	var gap *evtlog.GapError
 	var last evtid.ID
 	var behind, kept []evtid.ID
 	for rec, err := range log.Follow(ctx, evtid.ID{}) {
@@ -170,11 +169,11 @@ func TestFollowNamesAGapOfASlowReceiver(t *testing.T) {
 }
 
 func TestFollowEnds(t *testing.T) {
-	rt := start(t, runtime.Config{Redis: redislog.Config{URL: redistest.Start(t).URL()}})
+	rt := start(t, fixture.Process{Redis: runtime.Redis{URL: redistest.Start(t).URL()}, Streams: []runtime.StreamConfig{{Name: "q/s", ReadOnly: true}}})
 	ctx, cancel := context.WithCancel(bounded(t))
 	defer cancel()
 	pages := 0
-	for page, err := range rt.Stream("q/absent").FollowPages(ctx, evtid.ID{}) {
+	for page, err := range rt.Stream("q/s").FollowPages(ctx, evtid.ID{}) {
 		if pages++; err != nil || !page.UpToDate || len(page.Records) > 0 {
 			t.Errorf("an empty stream yields %+v, %v", page, err)
 		}
@@ -188,7 +187,7 @@ func TestFollowEnds(t *testing.T) {
 // TestFollowOverAnOutage kills the server under a follower.
 func TestFollowOverAnOutage(t *testing.T) {
 	srv := redistest.Start(t, "--appendonly", "yes", "--appendfsync", "always")
-	rt := start(t, runtime.Config{Redis: redislog.Config{URL: srv.URL()}, Streams: []runtime.Stream{{Name: "q/s"}}})
+	rt := start(t, fixture.Process{Redis: runtime.Redis{URL: srv.URL()}, Streams: []runtime.StreamConfig{{Name: "q/s"}}})
 	log := rt.Stream("q/s")
 	want := appendN(t, log, 1)
 	outages := 0
@@ -220,11 +219,11 @@ func TestFollowOverAnOutage(t *testing.T) {
 // stream with a published watermark: nothing is missing, so no gap is reported.
 func TestFollowAcrossAnExactTrim(t *testing.T) {
 	srv := redistest.Start(t)
-	writer := start(t, runtime.Config{
-		Redis:   redislog.Config{URL: srv.URL()},
-		Streams: []runtime.Stream{{Name: "q/s", Retention: evtlog.KeepLast(1), Durability: runtime.Window(1000), Archive: archivetest.NewMemory()}},
+	writer := start(t, fixture.Process{
+		Redis:   runtime.Redis{URL: srv.URL()},
+		Streams: []runtime.StreamConfig{{Name: "q/s", Retention: evtlog.KeepLast(1), Durability: runtime.Batch(1000), Archive: archivetest.NewMemory()}},
 	})
-	reader := start(t, runtime.Config{Redis: redislog.Config{URL: srv.URL()}, Node: 1})
+	reader := start(t, fixture.Process{Redis: runtime.Redis{URL: srv.URL()}, Streams: []runtime.StreamConfig{{Name: "q/s", ReadOnly: true}}})
 	ctx := bounded(t)
 	log := writer.Stream("q/s")
 	appendN(t, log, 1)
@@ -248,8 +247,8 @@ func TestFollowAcrossAnExactTrim(t *testing.T) {
 // while the live reader waits for the others. Each is given every record.
 func TestFollowersShareAConnection(t *testing.T) {
 	srv := redistest.Start(t)
-	streams := []runtime.Stream{{Name: "q/a"}, {Name: "q/b"}, {Name: "r/c"}}
-	rt := start(t, runtime.Config{Redis: redislog.Config{URL: srv.URL()}, Streams: streams})
+	streams := []runtime.StreamConfig{{Name: "q/a"}, {Name: "q/b"}, {Name: "r/c"}}
+	rt := start(t, fixture.Process{Redis: runtime.Redis{URL: srv.URL()}, Streams: streams})
 	const followers, records = 10, 50
 	ctx := bounded(t)
 	var done sync.WaitGroup
@@ -294,7 +293,7 @@ func TestFollowersShareAConnection(t *testing.T) {
 // TestFollowDoesNotHammer cuts every connection for two seconds.
 func TestFollowDoesNotHammer(t *testing.T) {
 	proxy := faultproxy.Start(t, redistest.Start(t).Addr)
-	rt := start(t, runtime.Config{Redis: redislog.Config{URL: proxy.URL()}})
+	rt := start(t, fixture.Process{Redis: runtime.Redis{URL: proxy.URL()}, Streams: []runtime.StreamConfig{{Name: "q/s", ReadOnly: true}}})
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
 	defer cancel()
 	before := proxy.Accepted()

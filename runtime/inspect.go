@@ -1,23 +1,11 @@
 package runtime
 
 import (
-	"context"
 	"slices"
 	"sync"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/internal/redislog"
 )
-
-// Streams returns the names of the declared streams, sorted.
-func (rt *Runtime) Streams() []evtlog.StreamName {
-	names := make([]evtlog.StreamName, 0, len(rt.logs))
-	for name := range rt.logs {
-		names = append(names, name)
-	}
-	slices.Sort(names)
-	return names
-}
 
 // Done is closed once the runtime has stopped.
 func (rt *Runtime) Done() <-chan struct{} { return rt.ended.Done() }
@@ -53,12 +41,5 @@ func (s *observers) emit(e evtlog.Event) {
 	}
 }
 
-// HasArchive reports whether the stream was declared with an archive.
-func (l *Log) HasArchive() bool { return l.archive != nil }
-
-// Members lists the members of a group, those of other processes included, with
-// the time since each last asked Redis for anything. Without such a group the
-// error is evtlog.ErrNoGroup.
-func (l *Log) Members(ctx context.Context, group string) ([]redislog.MemberInfo, error) {
-	return l.redis.Members(ctx, group)
-}
+// HasArchive reports whether the stream was opened with an archive.
+func (s *Stream) HasArchive() bool { return s.archive != nil }

@@ -14,7 +14,7 @@ import (
 )
 
 // appendSized appends n records with a value of size bytes, and returns their ids.
-func appendSized(t *testing.T, log *Log, n, size int) (ids []evtid.ID) {
+func appendSized(t *testing.T, log *Stream, n, size int) (ids []evtid.ID) {
 	t.Helper()
 	receipts, err := log.AppendBatch(t.Context(), slices.Repeat([][]evtlog.Field{{evtlog.F("v", strings.Repeat("x", size))}}, n))
 	if err != nil {
@@ -27,7 +27,7 @@ func appendSized(t *testing.T, log *Log, n, size int) (ids []evtid.ID) {
 }
 
 // readIDs returns the ids of a window, and the error that ended the read.
-func readIDs(t *testing.T, log *Log, w evtlog.Window) (ids []evtid.ID, err error) {
+func readIDs(t *testing.T, log *Stream, w evtlog.Window) (ids []evtid.ID, err error) {
 	t.Helper()
 	for r, err := range log.Read(t.Context(), w) {
 		if err != nil {
@@ -47,8 +47,8 @@ func TestPageOfLargeRecordsFetchesLittle(t *testing.T) {
 	t.Parallel()
 	// After small records, Redis also sends what fits into the buffers of the dropped connection.
 	for small, limit := range map[int]int{0: 8e6, 200: 60e6} {
-		srv, rt, _ := withStream(t, Stream{})
-		log, value := rt.Stream("q/other"), "x" // not declared, so that only this test reads it
+		srv, rt, _ := withStream(t, StreamConfig{})
+		log, value := rt.newStream(t.Context(), StreamConfig{Name: "q/other"}, nil), "x" // without components, so that only this test reads it
 		for n := range small + 100 {
 			if n == small {
 				value = strings.Repeat("x", 1e6)
@@ -66,7 +66,7 @@ func TestPageOfLargeRecordsFetchesLittle(t *testing.T) {
 // A page that is full by its size is not taken for the end of the stream.
 func TestMixedSizesAreReadAndTrimmedCompletely(t *testing.T) {
 	t.Parallel()
-	for name, s := range map[string]Stream{
+	for name, s := range map[string]StreamConfig{
 		"live":     {},
 		"archived": {Archive: archivetest.NewMemory(), Retention: evtlog.KeepLast(8)},
 	} {

@@ -8,8 +8,8 @@ import (
 	"testing"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
+	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/runtime"
 )
@@ -21,13 +21,13 @@ func defaultLog(t *testing.T, handler evtlog.Handler) (string, error) {
 	var out strings.Builder
 	defer log.SetOutput(log.Writer())
 	log.SetOutput(&out)
-	rt := start(t, runtime.Config{
-		Redis:     redislog.Config{URL: redistest.Start(t, "--appendonly", "yes").URL()},
-		Streams:   []runtime.Stream{{Name: "q/s", Archive: archivetest.NewMemory()}},
-		Consumers: []runtime.Consumer{{Stream: "q/s", Group: "g", Handler: handler}},
+	rt := start(t, fixture.Process{
+		Redis:     runtime.Redis{URL: redistest.Start(t, "--appendonly", "yes").URL()},
+		Streams:   []runtime.StreamConfig{{Name: "q/s", Archive: archivetest.NewMemory()}},
+		Consumers: []fixture.Consumer{{Stream: "q/s", Group: "g", Handler: handler}},
 	})
 	_, err := rt.Stream("q/s").Append(t.Context(), evtlog.F("n", "1"))
-	await(t, "the handler has returned", func() bool { return rt.Consumers()[0].HandlerTime > 0 })
+	await(t, "the handler has returned", func() bool { return rt.Consumers()[0].Stats().HandlerTime > 0 })
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
 	drainErr := rt.Drain(ended)

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/internal/redislog"
+	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/runtime"
 )
@@ -17,20 +17,19 @@ import (
 func TestConsumersWithoutANameShareTheWork(t *testing.T) {
 	srv := redistest.Start(t)
 	var l recorder
-	consumer := runtime.Consumer{
-		Stream: "q/s", Group: "g", Handler: l.handle,
-		Block: 50 * time.Millisecond, Workers: 2,
-		Key: func(d evtlog.Delivery) string { v, _ := d.Get("n"); return v },
+	consumer := fixture.Consumer{
+		Stream: "q/s", Group: "g", ConsumerConfig: runtime.ConsumerConfig{Block: 50 * time.Millisecond, Workers: 2, Key: func(d evtlog.Delivery) string { v, _ := d.Get("n"); return v }},
+		Handler: l.handle,
 	}
-	cfg := runtime.Config{
-		Redis: redislog.Config{URL: srv.URL()}, Streams: []runtime.Stream{{Name: "q/s"}},
-		Consumers: []runtime.Consumer{consumer, consumer},
+	cfg := fixture.Process{
+		Redis: runtime.Redis{URL: srv.URL()}, Streams: []runtime.StreamConfig{{Name: "q/s"}},
+		Consumers: []fixture.Consumer{consumer, consumer},
 	}
 	for range 3 {
 		rt := start(t, cfg)
 		names := map[string]bool{}
 		for _, c := range rt.Consumers() {
-			names[c.Member] = true
+			names[c.Stats().Member] = true
 		}
 		if len(names) != 2 || !names["member-1"] || !names["member-2"] {
 			t.Errorf("names = %v", names)
@@ -61,11 +60,11 @@ func TestStopWhileAHandlerTakesItsTime(t *testing.T) {
 			srv := redistest.Start(t)
 			began := make(chan struct{}, 10)
 			var l recorder
-			cfg := runtime.Config{
-				Redis: redislog.Config{URL: srv.URL()}, Streams: []runtime.Stream{{Name: "q/s"}},
-				Consumers: []runtime.Consumer{{
-					Stream: "q/s", Group: "g", Name: "m", Workers: workers,
-					MinIdle: 600 * time.Millisecond, // shorter than the handler
+			cfg := fixture.Process{
+				Redis: runtime.Redis{URL: srv.URL()}, Streams: []runtime.StreamConfig{{Name: "q/s"}},
+				Consumers: []fixture.Consumer{{
+					Stream: "q/s", Group: "g", ConsumerConfig: runtime.ConsumerConfig{Name: "m", Workers: workers, MinIdle: 600 * time.Millisecond},
+					// shorter than the handler
 					Handler: func(ctx context.Context, d evtlog.Delivery) error {
 						began <- struct{}{}
 						<-time.After(1500 * time.Millisecond)
@@ -93,8 +92,8 @@ func TestStopWhileAHandlerTakesItsTime(t *testing.T) {
 			if err := again.Drain(bounded(t)); err != nil {
 				t.Fatal(err)
 			}
-			if s := again.Consumers()[0]; s.Delivered != 0 || s.Drained != 0 {
-				t.Errorf("after the restart: %+v", s.Stats)
+			if s := again.Consumers()[0].Stats(); s.Delivered != 0 || s.Drained != 0 {
+				t.Errorf("after the restart: %+v", s)
 			}
 		})
 	}

@@ -3,6 +3,8 @@ package runtime_test
 import (
 	"context"
 	"errors"
+	"fmt"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -11,6 +13,7 @@ import (
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
+	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/runtime"
 )
@@ -29,7 +32,7 @@ func seeking(t *testing.T, meanwhile func(rt *runtime.Runtime)) *runtime.Runtime
 		}
 		return nil
 	})
-	if _, err := rt.Seek(bounded(t), sq, "g", runtime.Position{}, false); err != nil {
+	if _, err := rt.Stream(sq).Group("g").Seek(bounded(t), evtid.ID{}); err != nil {
 		t.Fatal(err)
 	}
 	return rt
@@ -38,14 +41,14 @@ func seeking(t *testing.T, meanwhile func(rt *runtime.Runtime)) *runtime.Runtime
 // A group that was paused during a seek stays paused after it.
 func TestPauseDuringASeekOutlivesIt(t *testing.T) {
 	rt := seeking(t, func(rt *runtime.Runtime) {
-		if err := rt.Pause(bounded(t), sq, "g"); err != nil {
+		if err := rt.Stream(sq).Group("g").Pause(bounded(t)); err != nil {
 			t.Error(err)
 		}
 	})
-	if s := rt.Consumers()[0]; !s.Paused {
+	if s := rt.Consumers()[0].Stats(); !s.Paused {
 		t.Error("the seek has ended the pause")
 	}
-	if err := rt.Resume(sq, "g"); err != nil {
+	if err := rt.Stream(sq).Group("g").Resume(bounded(t)); err != nil {
 		t.Fatal(err)
 	}
 	await(t, "the member works again", func() bool { return rt.Health().OK() })
@@ -55,30 +58,30 @@ func TestPauseDuringASeekOutlivesIt(t *testing.T) {
 // ends meanwhile.
 func TestMembersStayPausedDuringASeek(t *testing.T) {
 	rt := seeking(t, func(rt *runtime.Runtime) {
-		if err := rt.Resume(sq, "g"); err != nil {
+		if err := rt.Stream(sq).Group("g").Resume(bounded(t)); err != nil {
 			t.Error(err)
 		}
-		if s := rt.Consumers()[0]; !s.Paused {
+		if s := rt.Consumers()[0].Stats(); !s.Paused {
 			t.Error("Resume has ended the pause of the seek")
 		}
-		if _, err := rt.Seek(bounded(t), sq, "g", runtime.FromInstant(time.Now()), false); err != nil {
+		if _, err := rt.Stream(sq).Group("g").Seek(bounded(t), evtid.Max); err != nil {
 			t.Error(err)
 		}
-		if s := rt.Consumers()[0]; !s.Paused {
+		if s := rt.Consumers()[0].Stats(); !s.Paused {
 			t.Error("another seek has ended the pause of the first")
 		}
 	})
-	await(t, "the member works again", func() bool { return rt.Health().OK() && !rt.Consumers()[0].Paused })
+	await(t, "the member works again", func() bool { return rt.Health().OK() && !rt.Consumers()[0].Stats().Paused })
 }
 
 // atWork starts a runtime with a member whose handler runs until the test ends.
 func atWork(t *testing.T) *runtime.Runtime {
 	t.Helper()
 	running, release := make(chan struct{}), make(chan struct{})
-	rt := start(t, runtime.Config{
-		Redis: redislog.Config{URL: redistest.Start(t).URL()}, Streams: []runtime.Stream{{Name: "q/s"}},
-		Consumers: []runtime.Consumer{{
-			Stream: "q/s", Group: "g", Name: "m",
+	rt := start(t, fixture.Process{
+		Redis: runtime.Redis{URL: redistest.Start(t).URL()}, Streams: []runtime.StreamConfig{{Name: "q/s"}},
+		Consumers: []fixture.Consumer{{
+			Stream: "q/s", Group: "g", ConsumerConfig: runtime.ConsumerConfig{Name: "m"},
 			Handler: func(context.Context, evtlog.Delivery) error {
 				close(running)
 				<-release
@@ -93,18 +96,18 @@ func atWork(t *testing.T) *runtime.Runtime {
 	return rt
 }
 
-// Pause returns ErrResumed if Resume is called before the members have paused.
+// Pause fails if Resume is called before the members have paused.
 func TestResumeEndsAPauseThatWaits(t *testing.T) {
 	rt := atWork(t)
 	paused := make(chan error, 1)
-	go func() { paused <- rt.Pause(bounded(t), sq, "g") }()
+	go func() { paused <- rt.Stream(sq).Group("g").Pause(bounded(t)) }()
 	for {
-		if err := rt.Resume(sq, "g"); err != nil {
+		if err := rt.Stream(sq).Group("g").Resume(bounded(t)); err != nil {
 			t.Fatal(err)
 		}
 		select {
 		case err := <-paused:
-			if !errors.Is(err, runtime.ErrResumed) {
+			if !strings.Contains(fmt.Sprint(err), "resumed") {
 				t.Errorf("Pause: %v", err)
 			}
 			return
@@ -113,22 +116,12 @@ func TestResumeEndsAPauseThatWaits(t *testing.T) {
 	}
 }
 
-// An instant before 1970 is refused before any member is paused.
-func TestSeekToNoPosition(t *testing.T) {
-	rt := atWork(t)
-	ctx, cancel := context.WithTimeout(bounded(t), time.Second)
-	defer cancel()
-	if _, err := rt.Seek(ctx, sq, "g", runtime.FromInstant(time.Unix(-1, 0)), false); !errors.Is(err, evtid.ErrBeforeUnixEpoch) {
-		t.Errorf("before 1970: %v", err)
-	}
-}
-
 // A pause that is set in Redis holds in every process, and ends the same way.
 func TestPauseEverywhere(t *testing.T) {
 	srv := redistest.Start(t)
-	rt := start(t, runtime.Config{
-		Redis: redislog.Config{URL: srv.URL()}, Streams: []runtime.Stream{{Name: "q/s"}},
-		Consumers: []runtime.Consumer{{Stream: "q/s", Group: "g", Handler: func(context.Context, evtlog.Delivery) error { return nil }}},
+	rt := start(t, fixture.Process{
+		Redis: runtime.Redis{URL: srv.URL()}, Streams: []runtime.StreamConfig{{Name: "q/s"}},
+		Consumers: []fixture.Consumer{{Stream: "q/s", Group: "g", Handler: func(context.Context, evtlog.Delivery) error { return nil }}},
 	})
 	client, err := redislog.Open(t.Context(), redislog.Config{URL: srv.URL()})
 	if err != nil {
@@ -139,7 +132,7 @@ func TestPauseEverywhere(t *testing.T) {
 		if err := client.Log("q/s").SetPaused(t.Context(), "g", paused); err != nil {
 			t.Fatal(err)
 		}
-		for deadline := time.Now().Add(20 * time.Second); rt.Consumers()[0].Paused != paused; {
+		for deadline := time.Now().Add(20 * time.Second); rt.Consumers()[0].Stats().Paused != paused; {
 			if time.Now().After(deadline) {
 				t.Fatalf("after 20 seconds paused is still %v", !paused)
 			}

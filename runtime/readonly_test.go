@@ -6,13 +6,11 @@ import (
 	"iter"
 	"slices"
 	"testing"
-	"time"
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/actors/publisher"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/feed"
-	"github.com/evtlog/evtlog/internal/redislog"
+	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -20,8 +18,8 @@ import (
 // first archived record on, and can neither append to it nor trim it.
 func TestReadOnlyStream(t *testing.T) {
 	srv, arch, ids := wroteAndStopped(t, 20)
-	reader := start(t, runtime.Config{
-		Redis: redislog.Config{URL: srv.URL()}, Streams: []runtime.Stream{{Name: "q/s", ReadOnly: true, Archive: arch}},
+	reader := start(t, fixture.Process{
+		Redis: runtime.Redis{URL: srv.URL()}, Streams: []runtime.StreamConfig{{Name: "q/s", ReadOnly: true, Archive: arch}},
 	})
 	ctx := bounded(t)
 	log := reader.Stream("q/s")
@@ -55,7 +53,7 @@ func TestReadOnlyStream(t *testing.T) {
 		"Append": errAppend, "AppendBatch": errBatch, "Announce": errAnnounce,
 		"Resolve": log.Resolve(ctx, ids[0]), "Sweep": log.Sweep(ctx),
 	} {
-		if !errors.Is(err, runtime.ErrReadOnlyStream) {
+		if !errors.Is(err, evtlog.ErrReadOnlyStream) {
 			t.Errorf("%s: %v", what, err)
 		}
 	}
@@ -81,10 +79,11 @@ func TestReadOnlyStream(t *testing.T) {
 func TestReadOnlyStreamLendsItsArchive(t *testing.T) {
 	srv, arch, _ := wroteAndStopped(t, 20)
 	var l recorder
-	start(t, runtime.Config{
-		Redis: redislog.Config{URL: srv.URL()}, Streams: []runtime.Stream{{Name: "q/s", ReadOnly: true, Archive: arch}},
-		Consumers: []runtime.Consumer{{
-			Stream: "q/s", Group: "g", Name: "m", Handler: l.handle,
+	start(t, fixture.Process{
+		Redis: runtime.Redis{URL: srv.URL()}, Streams: []runtime.StreamConfig{{Name: "q/s", ReadOnly: true, Archive: arch}},
+		Consumers: []fixture.Consumer{{
+			Stream: "q/s", Group: "g", ConsumerConfig: runtime.ConsumerConfig{Name: "m"},
+			Handler: l.handle,
 		}},
 	})
 	await(t, "all are handled", func() bool { return l.count() == 20 })
@@ -112,16 +111,14 @@ func TestStoppedIsSaid(t *testing.T) {
 	_, errAnnounce := log.Announce(ctx, "e")
 	_, errInfo := log.Info(ctx)
 	_, errLag := rt.Lag(ctx)
-	_, errSeek := rt.Seek(ctx, sq, "g", runtime.Position{}, true)
+	_, errSeek := rt.Stream(sq).Group("g").PlanSeek(ctx, evtid.ID{})
 	_, errSubscribe := rt.Subscribe(ctx, "q")
-	_, errPublish := rt.Publish(ctx, "q", feed.Announcement{Event: "e", Job: job})
+	_, errPublish := rt.Publish(ctx, "q", evtlog.Announcement{Event: "e", Job: job})
 	for what, err := range map[string]error{
 		"Append": errAppend, "AppendBatch": errBatch, "Announce": errAnnounce, "Info": errInfo,
 		"Lag": errLag, "Seek": errSeek, "Subscribe": errSubscribe, "Publish": errPublish,
-		"Resolve": log.Resolve(ctx, ids[0]), "Sweep": log.Sweep(ctx), "Drain": rt.Drain(ctx), "Pause": rt.Pause(ctx, sq, "g"),
+		"Resolve": log.Resolve(ctx, ids[0]), "Sweep": log.Sweep(ctx), "Drain": rt.Drain(ctx), "Pause": rt.Stream(sq).Group("g").Pause(ctx),
 		"Read":   drained(log.Read(ctx, evtlog.Window{})),
-		"Since":  drained(log.Since(ctx, time.Now().Add(-time.Hour))),
-		"Window": drained(log.Window(ctx, time.Now().Add(-time.Hour), time.Now())),
 		"Follow": drained(log.Follow(ctx, evtid.ID{})),
 	} {
 		if !errors.Is(err, evtlog.ErrStopped) {

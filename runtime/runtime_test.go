@@ -12,9 +12,9 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/feed"
 	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
+	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/runtime"
 )
@@ -29,9 +29,9 @@ func bounded(t *testing.T) context.Context {
 	return ctx
 }
 
-func start(t *testing.T, cfg runtime.Config) *runtime.Runtime {
+func start(t *testing.T, cfg fixture.Process) *runtime.Runtime {
 	t.Helper()
-	rt, err := runtime.Start(bounded(t), cfg)
+	rt, err := fixture.Start(bounded(t), cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -56,8 +56,8 @@ func await(t *testing.T, what string, done func() bool) {
 
 func TestAnnounceIsSeenLiveAndKept(t *testing.T) {
 	srv := redistest.Start(t)
-	rt := start(t, runtime.Config{
-		Redis: redislog.Config{URL: srv.URL()}, Streams: []runtime.Stream{{Name: "q/s"}},
+	rt := start(t, fixture.Process{
+		Redis: runtime.Redis{URL: srv.URL()}, Streams: []runtime.StreamConfig{{Name: "q/s"}},
 	})
 	ctx := bounded(t)
 	log := rt.Stream("q/s")
@@ -73,7 +73,7 @@ func TestAnnounceIsSeenLiveAndKept(t *testing.T) {
 		}
 		ids = append(ids, id)
 	}
-	var got []feed.Announcement
+	var got []evtlog.Announcement
 	for a, err := range events {
 		if err != nil {
 			t.Fatal(err)
@@ -83,7 +83,7 @@ func TestAnnounceIsSeenLiveAndKept(t *testing.T) {
 		}
 		if len(got) == 3 {
 			// Not earlier: a receipt does not wait for its publication.
-			if _, err := rt.Publish(ctx, "q", feed.Announcement{Event: "over", Job: job}); err != nil {
+			if _, err := rt.Publish(ctx, "q", evtlog.Announcement{Event: "over", Job: job}); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -116,8 +116,8 @@ func TestAnnounceIsSeenLiveAndKept(t *testing.T) {
 
 func TestPublishRefusesABadJob(t *testing.T) {
 	srv := redistest.Start(t)
-	rt := start(t, runtime.Config{Redis: redislog.Config{URL: srv.URL()}})
-	_, err := rt.Publish(bounded(t), "q", feed.Announcement{Event: "e", Job: "nope"})
+	rt := start(t, fixture.Process{Redis: runtime.Redis{URL: srv.URL()}})
+	_, err := rt.Publish(bounded(t), "q", evtlog.Announcement{Event: "e", Job: "nope"})
 	if !errors.Is(err, evtid.ErrMalformed) {
 		t.Errorf("error %v", err)
 	}
@@ -125,7 +125,7 @@ func TestPublishRefusesABadJob(t *testing.T) {
 
 func TestSubscriptionComesBack(t *testing.T) {
 	srv := redistest.Start(t)
-	rt := start(t, runtime.Config{Redis: redislog.Config{URL: srv.URL()}})
+	rt := start(t, fixture.Process{Redis: runtime.Redis{URL: srv.URL()}})
 	ctx := bounded(t)
 	events, err := rt.Subscribe(ctx, "q")
 	if err != nil {
@@ -141,7 +141,7 @@ func TestSubscriptionComesBack(t *testing.T) {
 			case <-stop:
 				return
 			case <-time.After(5 * time.Millisecond):
-				_, _ = rt.Publish(ctx, "q", feed.Announcement{Event: "tick", Job: job})
+				_, _ = rt.Publish(ctx, "q", evtlog.Announcement{Event: "tick", Job: job})
 			}
 		}
 	})
@@ -173,16 +173,16 @@ func TestSubscriptionComesBack(t *testing.T) {
 func TestDrainAndStop(t *testing.T) {
 	srv := redistest.Start(t)
 	store := archivetest.NewMemory()
-	var feedLog *runtime.Log
+	var feedLog *runtime.Stream
 	attached := make(chan struct{})
-	rt := start(t, runtime.Config{
-		Redis: redislog.Config{URL: srv.URL()},
-		Streams: []runtime.Stream{
+	rt := start(t, fixture.Process{
+		Redis: runtime.Redis{URL: srv.URL()},
+		Streams: []runtime.StreamConfig{
 			{Name: "q/work"},
 			{Name: "q/feed", Retention: evtlog.KeepLast(5), Durability: runtime.Commit, Archive: store},
 		},
-		Consumers: []runtime.Consumer{{
-			Stream: "q/work", Group: "g", Name: "m",
+		Consumers: []fixture.Consumer{{
+			Stream: "q/work", Group: "g", ConsumerConfig: runtime.ConsumerConfig{Name: "m"},
 			Handler: func(ctx context.Context, d evtlog.Delivery) error {
 				<-attached
 				_, err := feedLog.Append(ctx, evtlog.F("work", d.ID.String()))
@@ -228,7 +228,7 @@ func TestDrainAndStop(t *testing.T) {
 	if read != 100 {
 		t.Errorf("%d of 100 facts are readable", read)
 	}
-	if s := rt.Consumers()[0]; s.Name != "m" || s.Acked != 100 {
+	if s := rt.Consumers()[0].Stats(); s.Member != "m" || s.Acked != 100 {
 		t.Errorf("the consumer's counters are %+v", s)
 	}
 	if h := rt.Health(); !h.OK() || len(h.Components) == 0 {
@@ -244,23 +244,15 @@ func TestDrainAndStop(t *testing.T) {
 	}
 }
 
-func TestUnknownStream(t *testing.T) {
-	srv := redistest.Start(t)
-	rt := start(t, runtime.Config{Redis: redislog.Config{URL: srv.URL()}})
-	if _, err := rt.Stream("q/s").Append(t.Context()); !errors.Is(err, runtime.ErrUnknownStream) {
-		t.Errorf("error %v", err)
-	}
-}
-
 func TestCancelReachesTheHandler(t *testing.T) {
 	srv := redistest.Start(t)
 	why := errors.New("no longer wanted")
 	running := make(chan evtid.ID, 1)
 	ended := make(chan error, 1)
-	rt := start(t, runtime.Config{
-		Redis: redislog.Config{URL: srv.URL()}, Streams: []runtime.Stream{{Name: "q/s"}},
-		Consumers: []runtime.Consumer{{
-			Stream: "q/s", Group: "g", Name: "m",
+	rt := start(t, fixture.Process{
+		Redis: runtime.Redis{URL: srv.URL()}, Streams: []runtime.StreamConfig{{Name: "q/s"}},
+		Consumers: []fixture.Consumer{{
+			Stream: "q/s", Group: "g", ConsumerConfig: runtime.ConsumerConfig{Name: "m"},
 			Handler: func(ctx context.Context, d evtlog.Delivery) error {
 				running <- d.ID
 				<-ctx.Done()
@@ -274,10 +266,10 @@ func TestCancelReachesTheHandler(t *testing.T) {
 		t.Fatal(err)
 	}
 	id := <-running
-	if rt.Cancel(log.Name(), "g", evtid.Max, why) {
+	if rt.Consumers()[0].Cancel(evtid.Max, why) {
 		t.Error("a delivery that does not run was cancelled")
 	}
-	if !rt.Cancel(log.Name(), "g", id, why) {
+	if !rt.Consumers()[0].Cancel(id, why) {
 		t.Error("the running delivery was not found")
 	}
 	if cause := <-ended; !errors.Is(cause, why) {
@@ -291,10 +283,10 @@ func TestEachChangeIsReportedOnce(t *testing.T) {
 	srv := redistest.Start(t)
 	var mu sync.Mutex
 	changes := map[string][]evtlog.State{}
-	rt := start(t, runtime.Config{
-		Redis: redislog.Config{URL: srv.URL()}, Streams: []runtime.Stream{{Name: "q/s"}},
-		Consumers: []runtime.Consumer{{
-			Stream: "q/s", Group: "g", Name: "m",
+	rt := start(t, fixture.Process{
+		Redis: runtime.Redis{URL: srv.URL()}, Streams: []runtime.StreamConfig{{Name: "q/s"}},
+		Consumers: []fixture.Consumer{{
+			Stream: "q/s", Group: "g", ConsumerConfig: runtime.ConsumerConfig{Name: "m"},
 			Handler: func(context.Context, evtlog.Delivery) error { return nil },
 		}},
 		Observer: func(e evtlog.Event) {
@@ -327,8 +319,8 @@ func TestEachChangeIsReportedOnce(t *testing.T) {
 func TestTwoRuntimesInOneProcess(t *testing.T) {
 	srv := redistest.Start(t)
 	for _, name := range []string{"a", "b"} {
-		rt := start(t, runtime.Config{
-			Redis: redislog.Config{URL: srv.URL()}, Streams: []runtime.Stream{{Name: evtlog.StreamName("q" + "/" + name)}},
+		rt := start(t, fixture.Process{
+			Redis: runtime.Redis{URL: srv.URL()}, Streams: []runtime.StreamConfig{{Name: evtlog.StreamName("q" + "/" + name)}},
 		})
 		log := rt.Stream(evtlog.StreamName("q" + "/" + name))
 		if _, err := log.Append(bounded(t)); err != nil {

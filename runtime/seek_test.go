@@ -10,8 +10,8 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
+	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/keyspace"
 	"github.com/evtlog/evtlog/runtime"
@@ -44,18 +44,18 @@ func (l *recorder) count() int {
 }
 
 // archived starts a runtime whose stream keeps the last few of n records live.
-func archived(t *testing.T, n int, h evtlog.Handler) (*runtime.Runtime, *runtime.Log, []evtid.ID) {
+func archived(t *testing.T, n int, h evtlog.Handler) (*runtime.Runtime, *runtime.Stream, []evtid.ID) {
 	t.Helper()
 	srv := redistest.Start(t)
-	rt := start(t, runtime.Config{
-		Redis: redislog.Config{URL: srv.URL()},
-		Streams: []runtime.Stream{{
+	rt := start(t, fixture.Process{
+		Redis: runtime.Redis{URL: srv.URL()},
+		Streams: []runtime.StreamConfig{{
 			Name: "q/s", Archive: archivetest.NewMemory(), Durability: runtime.Commit,
 			Retention: evtlog.Keep{Last: 5, Exact: true},
 		}},
-		Consumers: []runtime.Consumer{{
-			Stream: "q/s", Group: "g", Name: "m", Handler: h,
-			Block: 50 * time.Millisecond,
+		Consumers: []fixture.Consumer{{
+			Stream: "q/s", Group: "g", ConsumerConfig: runtime.ConsumerConfig{Name: "m", Block: 50 * time.Millisecond},
+			Handler: h,
 		}},
 	})
 	log := rt.Stream("q/s")
@@ -81,26 +81,26 @@ func TestPauseSeekResume(t *testing.T) {
 	if err := log.Sweep(ctx); err != nil {
 		t.Fatal(err)
 	}
-	dry, err := rt.Seek(ctx, sq, "g", runtime.After(ids[3]), true)
+	dry, err := rt.Stream(sq).Group("g").PlanSeek(ctx, ids[3])
 	if err != nil || dry.RepeatedRecords != 16 || dry.SkippedRecords != 0 || !dry.Exact || dry.Done {
 		t.Fatalf("dry run: %+v, %v; want 16 repeated", dry, err)
 	}
-	if err := rt.Pause(ctx, sq, "g"); err != nil {
+	if err := rt.Stream(sq).Group("g").Pause(ctx); err != nil {
 		t.Fatal(err)
 	}
 	await(t, "health reports the pause", func() bool { return rt.Health().State == evtlog.Degraded })
-	done, err := rt.Seek(ctx, sq, "g", runtime.After(ids[3]), false)
+	done, err := rt.Stream(sq).Group("g").Seek(ctx, ids[3])
 	if err != nil || done.RepeatedRecords != 16 || !done.Done {
 		t.Fatalf("Seek: %+v, %v", done, err)
 	}
-	if s := rt.Consumers()[0]; !s.Paused || l.count() != 20 {
-		t.Errorf("it resumed what was paused before: %+v", s.Stats)
+	if s := rt.Consumers()[0].Stats(); !s.Paused || l.count() != 20 {
+		t.Errorf("it resumed what was paused before: %+v", s)
 	}
 	lags, err := rt.Lag(ctx)
 	if err != nil || len(lags) != 1 || !lags[0].Known || lags[0].Entries != 16 || lags[0].Oldest != ids[4] {
 		t.Errorf("lag = %+v, %v; want 16 from %v", lags, err, ids[4])
 	}
-	if err := rt.Resume(sq, "g"); err != nil {
+	if err := rt.Stream(sq).Group("g").Resume(ctx); err != nil {
 		t.Fatal(err)
 	}
 	await(t, "the rest is handled again", func() bool { return l.count() == 36 })
@@ -119,7 +119,7 @@ func TestPauseSeekResume(t *testing.T) {
 	}
 }
 
-func TestSeekToInstants(t *testing.T) {
+func TestSeekToTheEnds(t *testing.T) {
 	var l recorder
 	rt, _, ids := archived(t, 10, l.handle)
 	ctx := bounded(t)
@@ -127,27 +127,21 @@ func TestSeekToInstants(t *testing.T) {
 	if err := rt.Drain(ctx); err != nil {
 		t.Fatal(err)
 	}
-	r, err := rt.Seek(ctx, sq, "g", runtime.FromInstant(ids[0].Time()), true)
+	r, err := rt.Stream(sq).Group("g").PlanSeek(ctx, ids[0].Prev())
 	if err != nil || r.RepeatedRecords != 10 {
-		t.Errorf("to the first record's instant: %+v, %v", r, err)
+		t.Errorf("to the first record: %+v, %v", r, err)
 	}
-	if r, err = rt.Seek(ctx, sq, "g", runtime.FromInstant(time.Now().Add(time.Hour)), false); err != nil || r.Target != ids[9] {
+	if r, err = rt.Stream(sq).Group("g").Seek(ctx, evtid.Max); err != nil || r.Target != ids[9] {
 		t.Errorf("to the future: %+v, %v; want the end", r, err)
 	}
-	if r, err = rt.Seek(ctx, sq, "g", runtime.Position{}, true); err != nil || r.RepeatedRecords != 10 {
+	if r, err = rt.Stream(sq).Group("g").PlanSeek(ctx, evtid.ID{}); err != nil || r.RepeatedRecords != 10 {
 		t.Errorf("to the head: %+v, %v", r, err)
 	}
-	if _, err = rt.Seek(ctx, sq, "none", runtime.Position{}, true); !errors.Is(err, evtlog.ErrNoGroup) {
+	if _, err = rt.Stream(sq).Group("none").PlanSeek(ctx, evtid.ID{}); !errors.Is(err, evtlog.ErrNoGroup) {
 		t.Errorf("no such group: %v", err)
 	}
-	if _, err = rt.Seek(ctx, evtlog.StreamName("q/x"), "g", runtime.Position{}, true); !errors.Is(err, runtime.ErrUnknownStream) {
-		t.Errorf("no such stream: %v", err)
-	}
-	if err := rt.Pause(ctx, sq, "none"); !errors.Is(err, runtime.ErrUnknownGroup) {
-		t.Errorf("pausing a group without members here: %v", err)
-	}
-	if err := rt.Resume(sq, "none"); !errors.Is(err, runtime.ErrUnknownGroup) {
-		t.Errorf("resuming a group without members here: %v", err)
+	if err := rt.Stream(sq).Group("none").Pause(ctx); !errors.Is(err, evtlog.ErrNoGroup) {
+		t.Errorf("pausing a group that does not exist: %v", err)
 	}
 }
 
@@ -156,11 +150,11 @@ func TestSeekToInstants(t *testing.T) {
 func TestGroupDeletedAfterASeekIsCreatedThere(t *testing.T) {
 	var l recorder
 	srv := redistest.Start(t)
-	rt := start(t, runtime.Config{
-		Redis: redislog.Config{URL: srv.URL()}, Streams: []runtime.Stream{{Name: "q/s"}},
-		Consumers: []runtime.Consumer{{
-			Stream: "q/s", Group: "g", Name: "m", Handler: l.handle,
-			Block: 50 * time.Millisecond,
+	rt := start(t, fixture.Process{
+		Redis: runtime.Redis{URL: srv.URL()}, Streams: []runtime.StreamConfig{{Name: "q/s"}},
+		Consumers: []fixture.Consumer{{
+			Stream: "q/s", Group: "g", ConsumerConfig: runtime.ConsumerConfig{Name: "m", Block: 50 * time.Millisecond},
+			Handler: l.handle,
 		}},
 	})
 	log := rt.Stream("q/s")
@@ -177,17 +171,17 @@ func TestGroupDeletedAfterASeekIsCreatedThere(t *testing.T) {
 	if err := rt.Drain(ctx); err != nil {
 		t.Fatal(err)
 	}
-	if err := rt.Pause(ctx, sq, "g"); err != nil {
+	if err := rt.Stream(sq).Group("g").Pause(ctx); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := rt.Seek(ctx, sq, "g", runtime.After(ids[1]), false); err != nil {
+	if _, err := rt.Stream(sq).Group("g").Seek(ctx, ids[1]); err != nil {
 		t.Fatal(err)
 	}
 	stream := keyspace.StreamName("q/s")
 	if answer := srv.Do("XGROUP", "DESTROY", stream.Key(), "g"); answer != ":1" {
 		t.Fatal(answer)
 	}
-	if err := rt.Resume(sq, "g"); err != nil {
+	if err := rt.Stream(sq).Group("g").Resume(ctx); err != nil {
 		t.Fatal(err)
 	}
 	await(t, "what it was moved back over is handled again", func() bool { return l.count() >= 8 })

@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"time"
 
+	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/feed"
 	"github.com/evtlog/evtlog/internal/redislog"
@@ -39,9 +40,9 @@ func nextAttempt(attempt int, pause, held time.Duration) int {
 // The sequence ends without an error if ctx ends or the
 // runtime stops. Range over it once; until then it keeps a connection open.
 //
-// To miss nothing, use Log.Follow. The announcement of a record carries its id
+// To miss nothing, use Stream.Follow. The announcement of a record carries its id
 // and the id before it.
-func (rt *Runtime) Subscribe(ctx context.Context, queue string) (iter.Seq2[feed.Announcement, error], error) {
+func (rt *Runtime) Subscribe(ctx context.Context, queue string) (iter.Seq2[evtlog.Announcement, error], error) {
 	sub, err := rt.client.Subscribe(ctx, queue)
 	if err != nil {
 		return nil, err
@@ -49,7 +50,7 @@ func (rt *Runtime) Subscribe(ctx context.Context, queue string) (iter.Seq2[feed.
 	ctx, cancel := withEnd(ctx, rt.ended)
 	first := sub
 	ranged := context.AfterFunc(ctx, func() { _ = first.Close() })
-	return func(yield func(feed.Announcement, error) bool) {
+	return func(yield func(evtlog.Announcement, error) bool) {
 		defer cancel()
 		defer func() {
 			if sub != nil {
@@ -73,7 +74,7 @@ func (rt *Runtime) Subscribe(ctx context.Context, queue string) (iter.Seq2[feed.
 				return
 			}
 			sub, err = rt.client.Subscribe(ctx, queue)
-			if redislog.Classify(err) == redislog.Terminal && !yield(feed.Announcement{}, err) {
+			if redislog.Classify(err) == redislog.Terminal && !yield(evtlog.Announcement{}, err) {
 				return
 			}
 		}
@@ -82,11 +83,11 @@ func (rt *Runtime) Subscribe(ctx context.Context, queue string) (iter.Seq2[feed.
 
 // receive yields announcements until the subscription breaks. It reports
 // whether the receiver wants more.
-func receive(ctx context.Context, sub *redislog.Subscription, yield func(feed.Announcement, error) bool) bool {
+func receive(ctx context.Context, sub *redislog.Subscription, yield func(evtlog.Announcement, error) bool) bool {
 	for {
 		payload, err := sub.Receive(ctx)
 		if err != nil {
-			return ctx.Err() == nil && yield(feed.Announcement{}, err)
+			return ctx.Err() == nil && yield(evtlog.Announcement{}, err)
 		}
 		if !yield(feed.Decode(payload)) {
 			return false
@@ -98,9 +99,9 @@ func receive(ctx context.Context, sub *redislog.Subscription, yield func(feed.An
 // at-most-once. job is a branded id of any kind; a malformed one is refused
 // before anything is sent. It returns how many subscribers the server passed it
 // to.
-func (rt *Runtime) Publish(ctx context.Context, queue string, a feed.Announcement) (receivers int64, err error) {
+func (rt *Runtime) Publish(ctx context.Context, queue string, a evtlog.Announcement) (receivers int64, err error) {
 	if err := evtid.ValidBranded(a.Job); err != nil {
 		return 0, err
 	}
-	return rt.client.Publish(ctx, queue, a.AppendTo(nil))
+	return rt.client.Publish(ctx, queue, feed.AppendTo(nil, a))
 }

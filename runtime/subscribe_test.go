@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/evtlog/evtlog/internal/feed"
-	"github.com/evtlog/evtlog/internal/redislog"
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/runtime"
 )
@@ -20,7 +20,7 @@ func subscribers(srv *redistest.Server, queue string) string {
 // TestSubscriptionsEndWithTheRuntime ranges under a context that never ends.
 func TestSubscriptionsEndWithTheRuntime(t *testing.T) {
 	srv := redistest.Start(t)
-	rt := start(t, runtime.Config{Redis: redislog.Config{URL: srv.URL()}})
+	rt := start(t, fixture.Process{Redis: runtime.Redis{URL: srv.URL()}})
 	events, err := rt.Subscribe(context.Background(), "q")
 	if err != nil {
 		t.Fatal(err)
@@ -38,7 +38,7 @@ func TestSubscriptionsEndWithTheRuntime(t *testing.T) {
 		}
 		ended <- last
 	}()
-	if _, err := rt.Publish(bounded(t), "q", feed.Announcement{Event: "tick", Job: job}); err != nil {
+	if _, err := rt.Publish(bounded(t), "q", evtlog.Announcement{Event: "tick", Job: job}); err != nil {
 		t.Fatal(err)
 	}
 	if got := <-heard; got != "tick" {
@@ -61,7 +61,7 @@ func TestSubscriptionsEndWithTheRuntime(t *testing.T) {
 // A subscription without a loop over it is closed when its context ends.
 func TestSubscriptionWithoutALoopEndsWithItsContext(t *testing.T) {
 	srv := redistest.Start(t)
-	rt := start(t, runtime.Config{Redis: redislog.Config{URL: srv.URL()}})
+	rt := start(t, fixture.Process{Redis: runtime.Redis{URL: srv.URL()}})
 	ctx, cancel := context.WithCancel(bounded(t))
 	events, err := rt.Subscribe(ctx, "q")
 	if err != nil {

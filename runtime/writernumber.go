@@ -12,6 +12,21 @@ import (
 // renewEvery is the time between two renewals of the writer number, a third of its term.
 const renewEvery = 10 * time.Second
 
+// writerNumber returns the writer number of the process. The first writer takes it, so that a
+// process that only reads changes nothing in Redis.
+func (rt *Runtime) writerNumber(ctx context.Context) (number *redislog.WriterNumber, err error) {
+	rt.numbering.Lock()
+	defer rt.numbering.Unlock()
+	if rt.number != nil {
+		return rt.number, nil
+	}
+	if number, err = rt.client.TakeWriterNumber(ctx, rt.cfg.Node); err != nil {
+		return nil, err
+	}
+	rt.number = number
+	return number, rt.system.Start(ctx, numberSpec(number, rt.cfg.Logger))
+}
+
 // numberSpec renews the writer number of the process, and releases it at the end. A writer
 // that finds it expired renews it too, so a failed renewal stops nothing by itself.
 func numberSpec(number *redislog.WriterNumber, log *slog.Logger) supervise.Spec {

@@ -75,8 +75,8 @@ func (a *announcements) add(r *record, prev evtid.ID) {
 	if r.named > 1 {
 		job = r.fields[1].Value
 	}
-	announcement := feed.Announcement{Event: r.fields[0].Value, Job: job, ID: r.id, Prev: prev, Extra: r.fields[r.named:]}
-	a.buf = announcement.AppendTo(a.buf)
+	announcement := evtlog.Announcement{Event: r.fields[0].Value, Job: job, ID: r.id, Prev: prev, Extra: r.fields[r.named:]}
+	a.buf = feed.AppendTo(a.buf, announcement)
 	a.ends = append(a.ends, len(a.buf))
 }
 

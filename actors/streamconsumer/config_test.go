@@ -78,14 +78,6 @@ func TestCheckNamesTheField(t *testing.T) {
 	}
 }
 
-func TestStartString(t *testing.T) {
-	for s, want := range map[Start]string{FromHead: "from-head", FromNew: "from-new", 7: "start(7)"} {
-		if got := s.String(); got != want {
-			t.Errorf("String = %q, want %q", got, want)
-		}
-	}
-}
-
 // Before it runs, and after, a Consumer answers and does nothing.
 func TestIdleConsumer(t *testing.T) {
 	c, err := newConsumer(validConfig(), ports{dead: noDead})

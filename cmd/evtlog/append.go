@@ -11,7 +11,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/actors/publisher"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/recordjson"
 	"github.com/evtlog/evtlog/keyspace"
@@ -56,15 +55,15 @@ func (a *app) appendCommand() *cobra.Command {
 }
 
 func (a *app) appendLines(ctx context.Context, stream keyspace.StreamName, parse recordjson.Parser, timeout time.Duration) (err error) {
-	rt, err := runtime.Start(ctx, runtime.Config{
-		Redis:   a.redisConfig(),
-		Streams: []runtime.Stream{{Name: stream}},
-	})
+	rt, err := runtime.Start(ctx, runtime.Config{Redis: a.redisConfig()})
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, stopWithin(ctx, rt, timeout)) }()
-	log := rt.Stream(stream)
+	log, err := rt.Open(ctx, runtime.StreamConfig{Name: stream})
+	if err != nil {
+		return err
+	}
 	out := &itemPrinter{format: a.output, out: bufio.NewWriter(a.out)}
 	lines := readLines(ctx, a.in, parse)
 	for {
@@ -86,7 +85,7 @@ func (a *app) appendLines(ctx context.Context, stream keyspace.StreamName, parse
 }
 
 // appendOnce appends one batch and prints a receipt for each committed record.
-func (a *app) appendOnce(ctx context.Context, log *runtime.Log, batch []inputLine, timeout time.Duration, out *itemPrinter) error {
+func (a *app) appendOnce(ctx context.Context, log *runtime.Stream, batch []inputLine, timeout time.Duration, out *itemPrinter) error {
 	if len(batch) == 0 {
 		return nil
 	}
@@ -109,7 +108,7 @@ func (a *app) appendOnce(ctx context.Context, log *runtime.Log, batch []inputLin
 }
 
 // kept returns the numbers of the lines that were committed.
-func kept(batch []inputLine, receipts []publisher.Receipt) []int {
+func kept(batch []inputLine, receipts []evtlog.Receipt) []int {
 	var lines []int
 	for i, r := range receipts {
 		if r.Err == nil {

@@ -26,12 +26,12 @@ func (a *app) deadCommand() *cobra.Command {
 			"Each record is appended with its fields, then "+runtime.FieldRetryOf+" (the original id) and\n"+
 				runtime.FieldRetryGroup+". Every group of the stream gets it, not only the one that failed.",
 			func(ctx context.Context, rt *runtime.Runtime, stream evtlog.StreamName, l runtime.DeadLetter) (evtid.ID, error) {
-				return rt.RetryDead(ctx, stream, l)
+				return rt.Stream(stream).Group(l.Group).Retry(ctx, l)
 			}),
 		a.letterCommand("drop", "Mark dead letters as done without another attempt",
 			"They stay in the dead stream; \"dead ls --all\" lists them.",
 			func(ctx context.Context, rt *runtime.Runtime, stream evtlog.StreamName, l runtime.DeadLetter) (evtid.ID, error) {
-				return evtid.ID{}, rt.DropDead(ctx, stream, l)
+				return evtid.ID{}, rt.Stream(stream).Group(l.Group).Drop(ctx, l)
 			}),
 	)
 }
@@ -94,7 +94,7 @@ func (f *deadFlags) with(ctx context.Context, a *app, all bool, do func([]runtim
 	}
 	letters, err := f.read(ctx, archive.NewReader(source.Stream(), source, arch), archive.NewReader(dead.Stream(), dead, arch), all)
 	switch {
-	case arch == nil && errors.Is(err, archive.ErrGap):
+	case arch == nil && errors.Is(err, evtlog.ErrGap):
 		return errors.Join(do(letters), fmt.Errorf("older letters are in the archive only, give --archive or --nodes: %w", err))
 	case err != nil:
 		return err
@@ -235,13 +235,15 @@ func (a *app) letterCommand(use, short, long string, apply letterAction) *cobra.
 // applyAll retries or drops letters, and notes it in them.
 func (a *app) applyAll(ctx context.Context, stream evtlog.StreamName, letters []runtime.DeadLetter, apply letterAction) (err error) {
 	// This runtime only appends: it gets no archive, so it neither archives nor trims.
-	rt, err := runtime.Start(ctx, runtime.Config{
-		Redis: a.redisConfig(), Streams: []runtime.Stream{{Name: stream}, {Name: stream.Dead()}},
-	})
+	rt, err := runtime.Start(ctx, runtime.Config{Redis: a.redisConfig()})
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, stopWithin(ctx, rt, 30*time.Second)) }()
+	_, err = rt.Open(ctx, runtime.StreamConfig{Name: stream})
+	if err != nil {
+		return err
+	}
 	progress := a.progress()
 	defer progress.stop()
 	for i, l := range letters {

@@ -11,7 +11,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive/volume"
-	"github.com/evtlog/evtlog/internal/redislog"
+	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/runtime"
 )
@@ -20,11 +20,11 @@ import (
 // dropped, each once.
 func TestDeadVerbs(t *testing.T) {
 	srv := redistest.Start(t)
-	rt, err := runtime.Start(t.Context(), runtime.Config{
-		Redis:   redislog.Config{URL: srv.URL()},
-		Streams: []runtime.Stream{{Name: "q/s"}},
-		Consumers: []runtime.Consumer{{
-			Stream: "q/s", Group: "g", MaxDeliveries: 2, RetryMin: time.Millisecond, RetryMax: time.Millisecond,
+	rt, err := fixture.Start(t.Context(), fixture.Process{
+		Redis:   runtime.Redis{URL: srv.URL()},
+		Streams: []runtime.StreamConfig{{Name: "q/s"}},
+		Consumers: []fixture.Consumer{{
+			Stream: "q/s", Group: "g", ConsumerConfig: runtime.ConsumerConfig{MaxDeliveries: 2, RetryMin: time.Millisecond, RetryMax: time.Millisecond},
 			Handler: func(_ context.Context, d evtlog.Delivery) error {
 				if _, again := d.Get(runtime.FieldRetryOf); again {
 					return nil
@@ -93,9 +93,9 @@ func archivedLetters(t *testing.T, srv *redistest.Server) string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	rt, err := runtime.Start(t.Context(), runtime.Config{
-		Redis: redislog.Config{URL: srv.URL()}, Streams: []runtime.Stream{{Name: "q/s", Archive: store}},
-		Consumers: []runtime.Consumer{{Stream: "q/s", Group: "g", Handler: func(context.Context, evtlog.Delivery) error { return evtlog.Dead("declined") }}},
+	rt, err := fixture.Start(t.Context(), fixture.Process{
+		Redis: runtime.Redis{URL: srv.URL()}, Streams: []runtime.StreamConfig{{Name: "q/s", Archive: store}},
+		Consumers: []fixture.Consumer{{Stream: "q/s", Group: "g", Handler: func(context.Context, evtlog.Delivery) error { return evtlog.Dead("declined") }}},
 	})
 	if err != nil {
 		t.Fatal(err)

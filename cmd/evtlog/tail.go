@@ -52,14 +52,15 @@ func (a *app) tail(ctx context.Context, stream evtlog.StreamName, after evtid.ID
 		return err
 	}
 	defer func() { err = errors.Join(err, shut()) }()
-	rt, err := runtime.Start(ctx, runtime.Config{
-		Redis: a.redisConfig(), Streams: []runtime.Stream{{Name: stream, ReadOnly: true, Archive: arch}},
-	})
+	rt, err := runtime.Start(ctx, runtime.Config{Redis: a.redisConfig()})
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, stopWithin(ctx, rt, 5*time.Second)) }()
-	log := rt.Stream(stream)
+	log, err := rt.Open(ctx, runtime.StreamConfig{Name: stream, ReadOnly: true, Archive: arch})
+	if err != nil {
+		return err
+	}
 	if after == evtid.Max {
 		if after, err = log.End(ctx); err != nil {
 			return err

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"sync"
 	"time"
@@ -9,14 +10,13 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive/replica/client"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/runtime"
 )
 
 // game is the runtime that archives into the cluster, under load.
 type game struct {
 	rt   *runtime.Runtime
-	log  *runtime.Log
+	log  *runtime.Stream
 	load sync.WaitGroup
 	end  context.CancelFunc
 
@@ -27,18 +27,17 @@ type game struct {
 
 func startGame(ctx context.Context, url string, cluster *client.Client) (*game, error) {
 	g := &game{receipts: map[evtid.ID]bool{}}
-	rt, err := runtime.Start(ctx, runtime.Config{
-		Redis: redislog.Config{URL: url, ClientName: "evtlog-archivecluster"}, Node: 1,
-		Streams: []runtime.Stream{{
-			Name: streamName, Retention: evtlog.KeepLast(hot), Durability: runtime.Commit, Archive: cluster,
-		}},
-		Observer: g.observe,
-	})
+	rt, err := runtime.Start(ctx, runtime.Config{Redis: runtime.Redis{URL: url, ClientName: "evtlog-archivecluster"}, Node: 1, Observer: g.observe})
 	if err != nil {
 		return nil, err
 	}
+	g.log, err = rt.Open(ctx, runtime.StreamConfig{
+		Name: streamName, Retention: evtlog.KeepLast(hot), Durability: runtime.Commit, Archive: cluster,
+	})
+	if err != nil {
+		return nil, errors.Join(err, rt.Stop(ctx))
+	}
 	g.rt = rt
-	g.log = rt.Stream(streamName)
 	load, end := context.WithCancel(context.WithoutCancel(ctx))
 	g.end = end
 	for player := range 4 {

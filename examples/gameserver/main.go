@@ -25,7 +25,6 @@ import (
 	"github.com/evtlog/evtlog/console"
 	"github.com/evtlog/evtlog/examples/gameserver/game"
 	"github.com/evtlog/evtlog/internal/devredis"
-	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -72,10 +71,7 @@ func run(ctx context.Context, log *slog.Logger, args []string) (err error) {
 		opts.Archive = store
 	}
 	g := game.New(opts)
-	rt, err := runtime.Start(ctx, runtime.Config{
-		Redis: redislog.Config{URL: redis.URL}, Node: *node,
-		Streams: g.Streams(), Consumers: g.Consumers(), Logger: log,
-	})
+	rt, err := runtime.Start(ctx, runtime.Config{Redis: runtime.Redis{URL: redis.URL}, Node: *node, Logger: log})
 	if err != nil {
 		return err
 	}
@@ -84,7 +80,7 @@ func run(ctx context.Context, log *slog.Logger, args []string) (err error) {
 		defer cancel()
 		err = errors.Join(err, rt.Stop(stopCtx))
 	}()
-	if err := g.Attach(ctx, rt); err != nil {
+	if err := g.Start(ctx, rt); err != nil {
 		return err
 	}
 	pages, err := console.New(rt, console.Options{})

@@ -12,9 +12,7 @@ import (
 	"github.com/gomodule/redigo/redis"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/actors/streamconsumer"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -22,19 +20,22 @@ import (
 // then the id of each record.
 func consume(ctx context.Context, stream evtlog.StreamName, out io.Writer) error {
 	joined := sync.OnceFunc(func() { fmt.Fprintln(out, "joined") })
-	rt, err := runtime.Start(ctx, runtime.Config{
-		Redis: redislog.Config{URL: os.Getenv(urlVariable)},
-		Consumers: []runtime.Consumer{{
-			Stream: stream, Group: group, Name: "a", Start: streamconsumer.FromHead,
-			Handler: func(_ context.Context, d evtlog.Delivery) error {
-				joined() // a record can come before Start has returned
-				_, err := fmt.Fprintln(out, d.ID)
-				return err
-			},
-		}},
-	})
+	rt, err := runtime.Start(ctx, runtime.Config{Redis: runtime.Redis{URL: os.Getenv(urlVariable)}})
 	if err != nil {
 		return err
+	}
+	log, err := rt.Open(ctx, runtime.StreamConfig{Name: stream, ReadOnly: true})
+	if err != nil {
+		return errors.Join(err, rt.Stop(ctx))
+	}
+	handler := func(_ context.Context, d evtlog.Delivery) error {
+		joined() // a record can come before Start has returned
+		_, err := fmt.Fprintln(out, d.ID)
+		return err
+	}
+	_, err = log.Group(group).Consume(ctx, handler, runtime.ConsumerConfig{Name: "a", Start: evtlog.FromHead})
+	if err != nil {
+		return errors.Join(err, rt.Stop(ctx))
 	}
 	joined()
 	<-ctx.Done()

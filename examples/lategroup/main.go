@@ -32,7 +32,6 @@ import (
 	"github.com/evtlog/evtlog/archive/volume"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/devredis"
-	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -119,10 +118,7 @@ func play(ctx context.Context, plain bool) (r report, err error) {
 	stream := evtlog.StreamName("lategroup" + strconv.FormatInt(time.Now().UnixNano(), 36) + "/feed")
 	var trimmed atomic.Int64
 	rt, err := runtime.Start(ctx, runtime.Config{
-		Redis: redislog.Config{URL: redis.URL},
-		Streams: []runtime.Stream{{
-			Name: stream, Archive: store, Retention: evtlog.Keep{Last: kept, Exact: true},
-		}},
+		Redis: runtime.Redis{URL: redis.URL},
 		Observer: func(e evtlog.Event) {
 			if t, ok := e.(evtlog.Trimmed); ok {
 				trimmed.Add(t.Removed)
@@ -133,12 +129,17 @@ func play(ctx context.Context, plain bool) (r report, err error) {
 		return r, err
 	}
 	defer func() { err = errors.Join(err, rt.Stop(context.WithoutCancel(ctx))) }()
+	log, err := rt.Open(ctx, runtime.StreamConfig{
+		Name: stream, Archive: store, Retention: evtlog.Keep{Last: kept, Exact: true},
+	})
+	if err != nil {
+		return r, err
+	}
 
 	// The consumer joins its group, and goes down.
 	if _, err := consumer(ctx, redis.URL, stream, plain, 0); err != nil {
 		return r, err
 	}
-	log := rt.Stream(stream)
 	batch := make([][]evtlog.Field, records)
 	for n := range batch {
 		batch[n] = []evtlog.Field{evtlog.F("n", strconv.Itoa(n))}

@@ -28,7 +28,7 @@ type stage struct {
 	client   *redislog.Client
 	stream   evtlog.StreamName
 	rt       *runtime.Runtime
-	work     *runtime.Log
+	work     *runtime.Stream
 	progress io.Writer
 
 	appended []evtid.ID
@@ -77,14 +77,14 @@ func open(ctx context.Context, srv devredis.Server, progress io.Writer) (s *stag
 	if s.client, err = redislog.Open(ctx, redisConfig(srv.URL)); err != nil {
 		return nil, err
 	}
-	s.rt, err = runtime.Start(ctx, runtime.Config{
-		Redis: redisConfig(srv.URL), Node: 1,
-		Streams: []runtime.Stream{{Name: s.stream}},
-	})
+	s.rt, err = runtime.Start(ctx, runtime.Config{Redis: redisConfig(srv.URL), Node: 1})
 	if err != nil {
 		return nil, errors.Join(err, s.client.Close())
 	}
-	s.work = s.rt.Stream(s.stream)
+	s.work, err = s.rt.Open(ctx, runtime.StreamConfig{Name: s.stream})
+	if err != nil {
+		return nil, errors.Join(err, s.rt.Stop(ctx), s.client.Close())
+	}
 	return s, nil
 }
 

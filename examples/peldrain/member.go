@@ -66,20 +66,8 @@ func runMember(ctx context.Context, queue, name string, out io.Writer) error {
 		fmt.Fprintln(out, append([]any{what}, more...)...)
 	}
 	rt, err := runtime.Start(ctx, runtime.Config{
-		Redis: redisConfig(os.Getenv(urlVariable)), Node: nodes[name],
-		Consumers: []runtime.Consumer{{
-			Stream: evtlog.StreamName(queue + "/" + streamName), Group: groupName, Name: name,
-			Count: batch, Block: 200 * time.Millisecond, MinIdle: minIdle,
-			MaxDeliveries: attempts, RetryMin: 20 * time.Millisecond, RetryMax: 100 * time.Millisecond,
-			Handler: func(ctx context.Context, d evtlog.Delivery) error {
-				say(sayTaken, d.Attempts, d.ID)
-				if err := handle(ctx, name, d); err != nil {
-					return err
-				}
-				say(sayHandled, d.Attempts, d.ID)
-				return nil
-			},
-		}},
+		Redis: redisConfig(os.Getenv(urlVariable)),
+		Node:  nodes[name],
 		Observer: func(e evtlog.Event) {
 			switch e := e.(type) {
 			case evtlog.Drained:
@@ -91,6 +79,26 @@ func runMember(ctx context.Context, queue, name string, out io.Writer) error {
 	})
 	if err != nil {
 		return err
+	}
+	log, err := rt.Open(ctx, runtime.StreamConfig{Name: evtlog.StreamName(queue + "/" + streamName), ReadOnly: true})
+	if err != nil {
+		return errors.Join(err, rt.Stop(ctx))
+	}
+	handler := func(ctx context.Context, d evtlog.Delivery) error {
+		say(sayTaken, d.Attempts, d.ID)
+		if err := handle(ctx, name, d); err != nil {
+			return err
+		}
+		say(sayHandled, d.Attempts, d.ID)
+		return nil
+	}
+	_, err = log.Group(groupName).Consume(ctx, handler, runtime.ConsumerConfig{
+		Name:  name,
+		Count: batch, Block: 200 * time.Millisecond, MinIdle: minIdle,
+		MaxDeliveries: attempts, RetryMin: 20 * time.Millisecond, RetryMax: 100 * time.Millisecond,
+	})
+	if err != nil {
+		return errors.Join(err, rt.Stop(ctx))
 	}
 	say(sayReady)
 	<-ctx.Done()

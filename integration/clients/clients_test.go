@@ -19,9 +19,9 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/httplog"
-	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
 	"github.com/evtlog/evtlog/internal/testing/faultproxy"
+	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/runtime"
 )
@@ -61,15 +61,15 @@ func needs(t *testing.T, tool string) {
 // site is a server with the stream cm/feed. Each client has a proxy in front of it,
 // which cuts it off.
 type site struct {
-	log     *runtime.Log
+	log     *runtime.Stream
 	address string
 	proxies []*faultproxy.Proxy
 }
 
 func newSite(t *testing.T, origins ...string) *site {
 	t.Helper()
-	rt, err := runtime.Start(t.Context(), runtime.Config{
-		Redis: redislog.Config{URL: redistest.Start(t).URL()}, Streams: []runtime.Stream{{Name: "cm/feed"}},
+	rt, err := fixture.Start(t.Context(), fixture.Process{
+		Redis: runtime.Redis{URL: redistest.Start(t).URL()}, Streams: []runtime.StreamConfig{{Name: "cm/feed"}},
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -310,9 +310,9 @@ func TestCurl(t *testing.T) {
 // before it has read them.
 func TestConsumerGroup(t *testing.T) {
 	srv := redistest.Start(t)
-	rt, err := runtime.Start(t.Context(), runtime.Config{
-		Redis: redislog.Config{URL: srv.URL()},
-		Streams: []runtime.Stream{{
+	rt, err := fixture.Start(t.Context(), fixture.Process{
+		Redis: runtime.Redis{URL: srv.URL()},
+		Streams: []runtime.StreamConfig{{
 			Name: "cm/feed", Retention: evtlog.KeepLast(10), Archive: archivetest.NewMemory(), Durability: runtime.Commit,
 		}},
 	})

@@ -20,9 +20,9 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/internal/server"
 	"github.com/evtlog/evtlog/internal/testing/browser"
+	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/runtime"
 )
@@ -82,14 +82,14 @@ type deployment struct {
 	redis  *redistest.Server
 	cfg    server.Config
 	server *server.Server
-	log    *runtime.Log
+	log    *runtime.Stream
 }
 
 func deploy(t *testing.T, keep evtlog.Keep, origin string) *deployment {
 	t.Helper()
 	d := &deployment{t: t, redis: redistest.Start(t, "--appendonly", "yes")}
-	rt, err := runtime.Start(t.Context(), runtime.Config{
-		Redis: redislog.Config{URL: d.redis.URL()}, Streams: []runtime.Stream{{Name: "cm/feed", Retention: keep}},
+	rt, err := fixture.Start(t.Context(), fixture.Process{
+		Redis: runtime.Redis{URL: d.redis.URL()}, Streams: []runtime.StreamConfig{{Name: "cm/feed", Retention: keep}},
 	})
 	if err != nil {
 		t.Fatal(err)

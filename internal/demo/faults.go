@@ -158,10 +158,10 @@ func (d *demo) secondWriter(ctx context.Context, say func(string, ...any)) (stri
 
 func (d *demo) pauseGroup(ctx context.Context, say func(string, ...any)) (string, error) {
 	feed := feedOf(d.queue)
-	if err := d.rt.Pause(ctx, feed, auditGroup); err != nil {
+	if err := d.rt.Stream(feed).Group(auditGroup).Pause(ctx); err != nil {
 		return "", err
 	}
-	defer func() { _ = d.rt.Resume(feed, auditGroup) }()
+	defer func() { _ = d.rt.Stream(feed).Group(auditGroup).Resume(context.WithoutCancel(ctx)) }()
 	d.mark("audit paused", false)
 	say("audit stands still while the log grows. The line behind its marker is its lag.")
 	var missed int
@@ -172,7 +172,7 @@ func (d *demo) pauseGroup(ctx context.Context, say func(string, ...any)) (string
 	say("Redis has trimmed %s that audit has not seen. The archive has them.", records(int64(missed)))
 	d.rest(3 * time.Second)
 	late()
-	if err := d.rt.Resume(feed, auditGroup); err != nil {
+	if err := d.rt.Stream(feed).Group(auditGroup).Resume(ctx); err != nil {
 		return "", err
 	}
 	say("audit runs again. It reads the trimmed records from the archive.")

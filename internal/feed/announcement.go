@@ -1,9 +1,6 @@
 package feed
 
-import (
-	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/evtid"
-)
+import "github.com/evtlog/evtlog"
 
 // The members that tie an announcement to a record of a stream.
 const (
@@ -12,24 +9,6 @@ const (
 	// PrevName is the member with the id of the record before it.
 	PrevName = "prev"
 )
-
-// Announcement is one decoded payload.
-type Announcement struct {
-	// Event is the name of the event.
-	Event string
-	// Job is the branded id of the job or other object that the event is about.
-	Job string
-	// ID is the record that was appended together with the announcement, zero if no
-	// record was.
-	ID evtid.ID
-	// Prev is the record before ID in the stream. If the last record that a subscriber
-	// has seen is older than Prev, it has missed records, and reads them from the
-	// stream. If Prev is zero and ID is not, ID is the first record, or another program
-	// left Prev out. Then a subscriber that has seen a record reads the stream too.
-	Prev evtid.ID
-	// Extra are the other members in their order, duplicates included.
-	Extra []evtlog.Field
-}
 
 // AppendTo appends the payload to dst. It allocates only when dst has no room.
 //
@@ -43,7 +22,7 @@ type Announcement struct {
 // The members evt and prev come right after job, and both are written whenever
 // there is an ID, so that an extra of the same name cannot pass for them. The job is not
 // checked here; keyspace.JobKey is the gate in front of it.
-func (a Announcement) AppendTo(dst []byte) []byte {
+func AppendTo(dst []byte, a evtlog.Announcement) []byte {
 	dst = append(dst, `{"event":"`...)
 	dst = appendEscaped(dst, a.Event)
 	dst = append(dst, `","job":"`...)

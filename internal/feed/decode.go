@@ -45,36 +45,36 @@ func (e *DecodeError) Unwrap() error { return e.Err }
 //
 // The error is a *DecodeError. The strings of the result share one copy of the payload;
 // payload itself is not kept.
-func Decode(payload []byte) (Announcement, error) {
+func Decode(payload []byte) (evtlog.Announcement, error) {
 	p := parser{s: string(payload)}
 	a, err := p.announcement()
 	if err != nil {
 		name, _ := Scan(payload)
 		err.Payload, err.Event = p.s, string(name)
-		return Announcement{}, err
+		return evtlog.Announcement{}, err
 	}
 	return a, nil
 }
 
-func (p *parser) announcement() (a Announcement, err *DecodeError) {
+func (p *parser) announcement() (a evtlog.Announcement, err *DecodeError) {
 	members, err := p.object()
 	if err != nil {
-		return Announcement{}, err
+		return evtlog.Announcement{}, err
 	}
 	var ok bool
 	if a.Event, ok = take(&members, "event"); !ok {
-		return Announcement{}, fail(len(p.s), "the object has no member event")
+		return evtlog.Announcement{}, fail(len(p.s), "the object has no member event")
 	}
 	a.Job, _ = take(&members, "job")
-	if err := a.takeIDs(&members); err != nil {
-		return Announcement{}, err
+	if err := takeIDs(&a, &members); err != nil {
+		return evtlog.Announcement{}, err
 	}
 	a.Extra = fields(members)
 	return a, nil
 }
 
 // takeIDs moves the members evt and prev into a, when evt is an EVT id.
-func (a *Announcement) takeIDs(members *[]member) *DecodeError {
+func takeIDs(a *evtlog.Announcement, members *[]member) *DecodeError {
 	i := indexOf(*members, IDName)
 	if i < 0 {
 		return nil

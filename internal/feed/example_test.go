@@ -8,11 +8,11 @@ import (
 	"github.com/evtlog/evtlog/internal/feed"
 )
 
-func ExampleAnnouncement_AppendTo() {
+func ExampleAppendTo() {
 	id, _ := evtid.Parse("EVT0KHTOWnGLuC")
 	prev, _ := evtid.Parse("EVT0KHTOWnGLuB")
-	a := feed.Announcement{Event: "scored", Job: "JOB0KHTOWnGLuC", ID: id, Prev: prev, Extra: []evtlog.Field{evtlog.F("pct", "83")}}
-	fmt.Printf("%s\n", a.AppendTo(nil))
+	a := evtlog.Announcement{Event: "scored", Job: "JOB0KHTOWnGLuC", ID: id, Prev: prev, Extra: []evtlog.Field{evtlog.F("pct", "83")}}
+	fmt.Printf("%s\n", feed.AppendTo(nil, a))
 	// Output: {"event":"scored","job":"JOB0KHTOWnGLuC","evt":"EVT0KHTOWnGLuC","prev":"EVT0KHTOWnGLuB","pct":"83"}
 }
 

@@ -33,7 +33,7 @@ func TestEscapes(t *testing.T) {
 		"\u2028</>&": "\u2028</>&",
 		"й\x01й":     `й\u0001й`,
 	} {
-		got := string(feed.Announcement{Event: "e", Job: "j", Extra: []evtlog.Field{evtlog.F(in, in)}}.AppendTo([]byte("x")))
+		got := string(feed.AppendTo([]byte("x"), evtlog.Announcement{Event: "e", Job: "j", Extra: []evtlog.Field{evtlog.F(in, in)}}))
 		if got != `x{"event":"e","job":"j","`+want+`":"`+want+`"}` {
 			t.Errorf("%q became %s", in, got)
 		}
@@ -41,14 +41,14 @@ func TestEscapes(t *testing.T) {
 }
 
 func TestAnnouncementOfARecord(t *testing.T) {
-	a := feed.Announcement{
+	a := evtlog.Announcement{
 		Event: "scored", Job: "JOB0KHTOWnGLuC", ID: id(t, "EVT0KHTOWnGLuC"), Prev: id(t, "EVT0KHTOWnGLuB"),
 		// Extras of the reserved names stay extras: they cannot forge the ids.
 		Extra: []evtlog.Field{evtlog.F("evt", "EVT00000000000"), evtlog.F("prev", "EVT00000000000"), evtlog.F("pct", "83")},
 	}
 	for _, prev := range []evtid.ID{a.Prev, {}} {
 		a.Prev = prev
-		payload := a.AppendTo(nil)
+		payload := feed.AppendTo(nil, a)
 		got, err := feed.Decode(payload)
 		if err != nil {
 			t.Fatal(err)
@@ -58,7 +58,7 @@ func TestAnnouncementOfARecord(t *testing.T) {
 		}
 	}
 	a.ID, a.Extra = evtid.ID{}, nil
-	if got := string(a.AppendTo(nil)); got != `{"event":"scored","job":"JOB0KHTOWnGLuC"}` {
+	if got := string(feed.AppendTo(nil, a)); got != `{"event":"scored","job":"JOB0KHTOWnGLuC"}` {
 		t.Errorf("without an id: %s", got)
 	}
 }
@@ -160,11 +160,11 @@ func TestDecodeEscapes(t *testing.T) {
 }
 
 func TestAllocations(t *testing.T) {
-	a := feed.Announcement{Event: "scored", Job: "JOB0KHTOWnGLuC", ID: evtid.Max, Prev: evtid.Max, Extra: []evtlog.Field{evtlog.F("pct", "8\n3")}}
+	a := evtlog.Announcement{Event: "scored", Job: "JOB0KHTOWnGLuC", ID: evtid.Max, Prev: evtid.Max, Extra: []evtlog.Field{evtlog.F("pct", "8\n3")}}
 	buf := make([]byte, 0, 256)
-	payload := a.AppendTo(nil)
+	payload := feed.AppendTo(nil, a)
 	for name, f := range map[string]func(){
-		"AppendTo": func() { a.AppendTo(buf) },
+		"AppendTo": func() { feed.AppendTo(buf, a) },
 		"Scan":     func() { feed.Scan(payload) },
 	} {
 		if n := testing.AllocsPerRun(100, f); n != 0 {
@@ -174,11 +174,11 @@ func TestAllocations(t *testing.T) {
 }
 
 func BenchmarkAppendTo(b *testing.B) {
-	a := feed.Announcement{Event: "scored", Job: "JOB0KHTOWnGLuC", ID: evtid.Max, Prev: evtid.Max, Extra: []evtlog.Field{evtlog.F("pct", "83"), evtlog.F("game", "GAM0KHTOWnGLuC")}}
+	a := evtlog.Announcement{Event: "scored", Job: "JOB0KHTOWnGLuC", ID: evtid.Max, Prev: evtid.Max, Extra: []evtlog.Field{evtlog.F("pct", "83"), evtlog.F("game", "GAM0KHTOWnGLuC")}}
 	buf := make([]byte, 0, 256)
 	b.ReportAllocs()
 	for b.Loop() {
-		a.AppendTo(buf)
+		feed.AppendTo(buf, a)
 	}
 }
 
@@ -195,7 +195,7 @@ func BenchmarkDecode(b *testing.B) {
 // Other programs read announcements with an ordinary JSON library.
 func TestEncodingJSONReadsAnnouncements(t *testing.T) {
 	var got map[string]string
-	if err := json.Unmarshal(feed.Announcement{Event: "e\x01\"", Job: "J", Extra: []evtlog.Field{evtlog.F("k\"", "v\\")}}.AppendTo(nil), &got); err != nil {
+	if err := json.Unmarshal(feed.AppendTo(nil, evtlog.Announcement{Event: "e\x01\"", Job: "J", Extra: []evtlog.Field{evtlog.F("k\"", "v\\")}}), &got); err != nil {
 		t.Fatal(err)
 	}
 	if got["event"] != "e\x01\"" || got["job"] != "J" || got["k\""] != "v\\" {

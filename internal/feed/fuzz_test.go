@@ -34,11 +34,11 @@ func FuzzEncode(f *testing.F) {
 	}
 	f.Add("scored", "J", "evt", "EVT00000000000", uint64(9), uint64(8))
 	f.Fuzz(func(t *testing.T, event, job, name, value string, n, p uint64) {
-		a := feed.Announcement{Event: event, Job: job, Extra: []evtlog.Field{evtlog.F(name, value), evtlog.F("event", value)}}
-		plain := a.AppendTo(nil)
+		a := evtlog.Announcement{Event: event, Job: job, Extra: []evtlog.Field{evtlog.F(name, value), evtlog.F("event", value)}}
+		plain := feed.AppendTo(nil, a)
 		a.ID, _ = evtid.FromSnowflake(n & evtid.MaxSnowflake)
 		a.Prev, _ = evtid.FromSnowflake(p & evtid.MaxSnowflake)
-		payload := a.AppendTo(nil)
+		payload := feed.AppendTo(nil, a)
 		if !json.Valid(plain) || !json.Valid(payload) {
 			t.Fatalf("not valid JSON: %q", payload)
 		}
@@ -93,7 +93,7 @@ func FuzzDecode(f *testing.F) {
 		if got := membersOf(a); json.Valid(payload) && !sameMembers(got, jsonMembers(t, payload)) {
 			t.Errorf("%q: got %v, encoding/json reads %v", payload, got, jsonMembers(t, payload))
 		}
-		again, err := feed.Decode(a.AppendTo(nil))
+		again, err := feed.Decode(feed.AppendTo(nil, a))
 		if err != nil || !sameMembers(membersOf(a), membersOf(again)) || again.ID != a.ID || again.Prev != a.Prev {
 			t.Errorf("%q: %+v written and read again is %+v, %v", payload, a, again, err)
 		}
@@ -101,7 +101,7 @@ func FuzzDecode(f *testing.F) {
 }
 
 // membersOf lists what a says, and counts each.
-func membersOf(a feed.Announcement) map[evtlog.Field]int {
+func membersOf(a evtlog.Announcement) map[evtlog.Field]int {
 	m := map[evtlog.Field]int{}
 	m[evtlog.F("event", a.Event)]++
 	m[evtlog.F("job", a.Job)]++

@@ -72,7 +72,7 @@ func (v encodeVector) injected() bool { return strings.HasPrefix(v.Note, "KEY IN
 func TestEncodeVectors(t *testing.T) {
 	equal, repaired, injected := 0, 0, 0
 	for _, v := range load(t).Encode {
-		got := feed.Announcement{Event: string(v.Event), Job: v.Job, Extra: v.fields()}.AppendTo(nil)
+		got := feed.AppendTo(nil, evtlog.Announcement{Event: string(v.Event), Job: v.Job, Extra: v.fields()})
 		if !json.Valid(got) {
 			t.Errorf("%s: not valid JSON: %q", v.Note, got)
 		}

@@ -2,6 +2,7 @@ package server
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/evtlog/evtlog/httplog"
@@ -53,8 +54,13 @@ func (c Config) Check() (string, error) {
 
 // checkParts runs the checks that the runtime, the handler and the archive run at their start.
 func (c Config) checkParts() error {
-	if err := c.runtime(nil).Check(); err != nil {
-		return err
+	for i, s := range c.Streams {
+		if err := s.config(nil).Check(); err != nil {
+			return fmt.Errorf("serve: streams[%d]: %w", i, err)
+		}
+		if slices.ContainsFunc(c.Streams[:i], func(other Stream) bool { return other.Name == s.Name }) {
+			return fmt.Errorf("serve: streams[%d]: another entry declares the same stream, %s; declare it once", i, s.Name)
+		}
 	}
 	if _, err := httplog.New(nil, httplog.Options{Authorize: httplog.Public, Origins: c.HTTP.Origins, MaxLive: c.HTTP.MaxLive}); err != nil {
 		return fmt.Errorf("serve: http: %w", err)

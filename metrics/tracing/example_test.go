@@ -11,16 +11,13 @@ import (
 func Example() {
 	var tracer tracing.Tracer // uses the provider that the program has set up
 
-	consumer := runtime.Consumer{
-		Stream: "cm/feed", Group: "notify",
-		Handler: tracer.Handler(func(ctx context.Context, d evtlog.Delivery) error {
-			return nil // spans made under ctx belong to "process cm/feed"
-		}),
-	}
+	notify := tracer.Handler(func(ctx context.Context, d evtlog.Delivery) error {
+		return nil // spans made under ctx belong to "process cm/feed"
+	})
 
-	announce := func(ctx context.Context, feed *runtime.Log) error {
+	announce := func(ctx context.Context, feed *runtime.Stream) error {
 		_, err := tracer.Append(ctx, feed, evtlog.F("event", "scored"))
 		return err
 	}
-	_, _ = consumer, announce
+	_, _ = notify, announce
 }

@@ -12,8 +12,8 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
+	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/metrics/tracing"
 	"github.com/evtlog/evtlog/runtime"
@@ -25,11 +25,11 @@ func TestTraceThroughHandlerAndArchive(t *testing.T) {
 	spans := tracetest.NewSpanRecorder()
 	tracer := tracing.Tracer{Provider: sdk.NewTracerProvider(sdk.WithSpanProcessor(spans))}
 	handled := make(chan evtlog.Delivery, 1)
-	rt, err := runtime.Start(t.Context(), runtime.Config{
-		Redis:   redislog.Config{URL: redistest.Start(t).URL()},
-		Streams: []runtime.Stream{{Name: "cm/feed", Retention: evtlog.KeepLast(1), Archive: archivetest.NewMemory(), Durability: runtime.Commit}},
-		Consumers: []runtime.Consumer{{
-			Stream: "cm/feed", Group: "g", Name: "m",
+	rt, err := fixture.Start(t.Context(), fixture.Process{
+		Redis:   runtime.Redis{URL: redistest.Start(t).URL()},
+		Streams: []runtime.StreamConfig{{Name: "cm/feed", Retention: evtlog.KeepLast(1), Archive: archivetest.NewMemory(), Durability: runtime.Commit}},
+		Consumers: []fixture.Consumer{{
+			Stream: "cm/feed", Group: "g", ConsumerConfig: runtime.ConsumerConfig{Name: "m", RetryMin: time.Minute, RetryMax: time.Minute},
 			Handler: tracer.Handler(func(_ context.Context, d evtlog.Delivery) error {
 				select {
 				case handled <- d:
@@ -37,7 +37,6 @@ func TestTraceThroughHandlerAndArchive(t *testing.T) {
 				}
 				return errors.New("declined")
 			}),
-			RetryMin: time.Minute, RetryMax: time.Minute,
 		}},
 	})
 	if err != nil {

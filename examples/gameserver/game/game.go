@@ -42,16 +42,16 @@ type Options struct {
 	Hot int64
 	// Receipt is called with the id of every committed append. nil is not called.
 	Receipt func(stream string, id evtid.ID)
+	// Wrap, if not nil, wraps each handler.
+	Wrap func(evtlog.Handler) evtlog.Handler
 }
 
 // Game is one running game. Make it with New, declare its streams and consumers
-// to a runtime, then call Attach. It is safe for concurrent use.
+// to a runtime, then call Start. It is safe for concurrent use.
 type Game struct {
 	opts    Options
-	guesses *runtime.Log
-	feed    *runtime.Log
-	ready   chan struct{}
-
+	guesses *runtime.Stream
+	feed    *runtime.Stream
 	mu      sync.Mutex
 	table   *Table
 	pending map[string]evtid.ID
@@ -86,54 +86,45 @@ func New(opts Options) *Game {
 		opts.Receipt = func(string, evtid.ID) {}
 	}
 	return &Game{
-		opts: opts, ready: make(chan struct{}), table: NewTable(),
+		opts: opts, table: NewTable(),
 		pending: map[string]evtid.ID{}, notices: map[string][]Notice{}, noticed: map[evtid.ID]bool{},
 		rounds: make(chan opened, 1),
 	}
 }
 
-// Streams declares the two streams.
-func (g *Game) Streams() []runtime.Stream {
-	streams := []runtime.Stream{
-		{Name: evtlog.StreamName(g.opts.Queue + "/" + Guesses)},
-		{Name: evtlog.StreamName(g.opts.Queue + "/" + Feed)},
+// Start opens the two streams, rebuilds the table from them, and starts the consumers.
+func (g *Game) Start(ctx context.Context, rt *runtime.Runtime) (err error) {
+	if g.guesses, err = rt.Open(ctx, g.stream(Guesses)); err != nil {
+		return err
 	}
-	if g.opts.Archive != nil {
-		for i := range streams {
-			streams[i].Archive = g.opts.Archive
-			streams[i].Retention = evtlog.KeepLast(g.opts.Hot)
-		}
+	if g.feed, err = rt.Open(ctx, g.stream(Feed)); err != nil {
+		return err
 	}
-	return streams
-}
-
-// Consumers declares the score consumer and the notifier. MinIdle is short: the
-// handlers take milliseconds.
-func (g *Game) Consumers() []runtime.Consumer {
-	return []runtime.Consumer{
-		{
-			Stream: evtlog.StreamName(g.opts.Queue + "/" + Guesses), Group: ScoreGroup, Name: "score-1",
-			Handler: evtlog.Typed(g.score),
-			Block:   200 * time.Millisecond, RetryMin: 50 * time.Millisecond,
-		},
-		{
-			Stream: evtlog.StreamName(g.opts.Queue + "/" + Feed), Group: NotifyGroup, Name: "notify-1",
-			Handler: g.notify,
-			Block:   200 * time.Millisecond, RetryMin: 50 * time.Millisecond,
-		},
-	}
-}
-
-// Attach gives the game its streams and rebuilds the table from them. Handlers
-// wait for it.
-func (g *Game) Attach(ctx context.Context, rt *runtime.Runtime) error {
-	g.guesses = rt.Stream(evtlog.StreamName(g.opts.Queue + "/" + Guesses))
-	g.feed = rt.Stream(evtlog.StreamName(g.opts.Queue + "/" + Feed))
 	if err := g.rebuild(ctx); err != nil {
 		return fmt.Errorf("rebuild the table: %w", err)
 	}
-	close(g.ready)
-	return nil
+	if err := g.consume(ctx, g.guesses.Group(ScoreGroup), evtlog.Typed(g.score)); err != nil {
+		return err
+	}
+	return g.consume(ctx, g.feed.Group(NotifyGroup), g.notify)
+}
+
+func (g *Game) stream(name string) runtime.StreamConfig {
+	cfg := runtime.StreamConfig{Name: evtlog.StreamName(g.opts.Queue + "/" + name), Archive: g.opts.Archive}
+	if cfg.Archive != nil {
+		cfg.Retention = evtlog.KeepLast(g.opts.Hot)
+	}
+	return cfg
+}
+
+func (g *Game) consume(ctx context.Context, group *runtime.Group, handler evtlog.Handler) error {
+	if g.opts.Wrap != nil {
+		handler = g.opts.Wrap(handler)
+	}
+	_, err := group.Consume(ctx, handler, runtime.ConsumerConfig{
+		Name: group.Name() + "-1", Block: 200 * time.Millisecond, RetryMin: 50 * time.Millisecond,
+	})
+	return err
 }
 
 // rebuild reads both streams: the guesses have the rounds, the feed their scores and ends.
@@ -190,7 +181,7 @@ func (g *Game) submit(ctx context.Context, work Work) (evtid.ID, error) {
 }
 
 // Feed returns the handle on the feed, to read rounds back.
-func (g *Game) Feed() *runtime.Log { return g.feed }
+func (g *Game) Feed() *runtime.Stream { return g.feed }
 
 // Notices returns who has beaten a player.
 func (g *Game) Notices(player string) []Notice {
@@ -201,11 +192,6 @@ func (g *Game) Notices(player string) []Notice {
 
 // score handles the work: it decides, then announces and appends the verdict.
 func (g *Game) score(ctx context.Context, d evtlog.Delivery, work Work) error {
-	select {
-	case <-g.ready:
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	}
 	// One call runs at a time; the lock is for the readers of other goroutines.
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -17,7 +17,6 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive/volume"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/runtime"
 )
@@ -77,13 +76,11 @@ func play(t *testing.T, srv *redistest.Server, file string) played {
 		t.Fatal(err)
 	}
 	g := New(Options{Archive: store, Hot: 10})
-	rt, err := runtime.Start(ctx, runtime.Config{
-		Redis: redislog.Config{URL: srv.URL()}, Streams: g.Streams(), Consumers: g.Consumers(),
-	})
+	rt, err := runtime.Start(ctx, runtime.Config{Redis: runtime.Redis{URL: srv.URL()}})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := g.Attach(ctx, rt); err != nil {
+	if err := g.Start(ctx, rt); err != nil {
 		t.Fatal(err)
 	}
 	return played{Game: g, rt: rt, store: store}
@@ -193,7 +190,7 @@ func TestHandlersAreIdempotent(t *testing.T) {
 	}
 	p.drain(t)
 	before := len(p.replay(t, round))
-	again := func(log *runtime.Log, h evtlog.Handler) {
+	again := func(log *runtime.Stream, h evtlog.Handler) {
 		for r, err := range log.Read(ctx, evtlog.Window{}) {
 			if err != nil {
 				t.Fatal(err)

@@ -93,6 +93,7 @@ var table = []row{
 	{path: "internal/testing/archtest"},
 	{path: "internal/testing/long"},
 	{path: "internal/freeport"},
+	{path: "internal/testing/fixture", may: []string{".", "runtime"}},
 	{path: "internal/testing/redistest", may: []string{"internal/devredis", "internal/freeport", "internal/testing/wait"}},
 	{path: "internal/testing/faultproxy"},
 	{path: "internal/testing/browser", third: []string{"github.com/chromedp"}},

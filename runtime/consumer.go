@@ -1,0 +1,101 @@
+package runtime
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/actors/streamconsumer"
+	"github.com/evtlog/evtlog/internal/supervise"
+)
+
+// Consumer is one running member of a group. It is safe for concurrent use.
+type Consumer struct {
+	group   *Group
+	actor   *streamconsumer.Consumer
+	node    *supervise.Component
+	reasons pauseReasons
+}
+
+// Consume starts a member of the group, which calls handler for its share of the records, each at
+// least once. It creates the group if necessary, and returns once the member has joined. ctx limits
+// only the call: the member runs until [Consumer.Stop], or until its stream closes. An
+// [*evtlog.ConfigError] names a rejected field.
+//
+// The stream may be ReadOnly and lack its archive: a process that writes or consumes it with the
+// archive fetches trimmed records for all groups.
+func (g *Group) Consume(ctx context.Context, handler evtlog.Handler, cfg ConsumerConfig) (*Consumer, error) {
+	s := g.stream
+	actor, err := streamconsumer.New(streamconsumer.Config{
+		Stream: s.name, Group: g.name, Handler: handler, Observer: s.rt.cfg.Observer, Logger: s.rt.cfg.Logger,
+		Name: cfg.Name, Start: cfg.Start, Workers: cfg.Workers, Key: cfg.Key, Count: cfg.Count, Block: cfg.Block,
+		MinIdle: cfg.MinIdle, MaxDeliveries: cfg.MaxDeliveries, MaxWaiting: cfg.MaxWaiting,
+		RetryMin: cfg.RetryMin, RetryMax: cfg.RetryMax,
+	}, s.redis, s.dead().append)
+	if err != nil {
+		return nil, err
+	}
+	if cfg.Name == "" {
+		cfg.Name = fmt.Sprint("leased#", s.rt.unnamed.Add(1))
+	}
+	c := &Consumer{group: g, actor: actor}
+	if err := c.start(ctx, cfg.Name); err != nil {
+		return nil, fmt.Errorf("runtime: consume %s: %w", g.path(), err)
+	}
+	return c, nil
+}
+
+// start starts the member after the components that it needs, and enters it in the runtime.
+func (c *Consumer) start(ctx context.Context, name string) error {
+	s := c.group.stream
+	if err := s.dead().startWriter(ctx); err != nil {
+		return err
+	}
+	needs := []supervise.Spec{s.pausedGroupsSpec()}
+	if s.archiver != nil {
+		needs = append(needs, s.archiver.LateSpec()) // in case no writer runs
+	}
+	if err := s.start(ctx, needs...); err != nil {
+		return err
+	}
+	spec := c.actor.Spec()
+	spec.Name = s.prefix + "group/" + c.group.name + "/" + name
+	nodes, err := s.node.Start(ctx, spec)
+	if err != nil {
+		return errors.Join(err, abort(ctx, nodes...))
+	}
+	s.rt.mu.Lock()
+	defer s.rt.mu.Unlock()
+	if s.ended.Err() != nil {
+		return evtlog.ErrStopped
+	}
+	c.node, s.rt.consumers = nodes[0], append(s.rt.consumers, c)
+	return nil
+}
+
+// Group returns the group of the consumer.
+func (c *Consumer) Group() *Group { return c.group }
+
+// Cancel cancels the context of the handler call that works on a record, with the given cause, and
+// reports whether there was one. The handler has to return by itself.
+func (c *Consumer) Cancel(record evtlog.ID, cause error) bool { return c.actor.Cancel(record, cause) }
+
+// ConsumerStats are the counters of a consumer since its start, such as Delivered, Acked and Failed.
+type ConsumerStats = streamconsumer.Stats
+
+// Stats returns the counters of the consumer.
+func (c *Consumer) Stats() ConsumerStats { return c.actor.Stats() }
+
+// Stop stops reading, waits for the running handlers as [Runtime.Stop] does, and gives the other
+// records back to the group. The group keeps its position. Stop may be called twice. A handler that
+// stops its own consumer must do so in another goroutine.
+func (c *Consumer) Stop(ctx context.Context) error {
+	err := c.node.Stop(ctx)
+	rt := c.group.stream.rt
+	rt.mu.Lock()
+	defer rt.mu.Unlock()
+	rt.consumers = slices.DeleteFunc(rt.consumers, func(other *Consumer) bool { return other == c })
+	return err
+}

@@ -1,0 +1,57 @@
+package runtime
+
+import (
+	"context"
+	"slices"
+
+	"github.com/evtlog/evtlog/internal/redislog"
+)
+
+// Group is a consumer group of a stream. Its members, in any number of processes, share the
+// records. The methods act on the group in Redis, and so on all of its members. Except for Consume, Resume
+// and those for dead letters, they return [evtlog.ErrNoGroup] if the group does not exist.
+type Group struct {
+	stream *Stream
+	name   string
+}
+
+// Group returns the handle of a group. It sends no command: [Group.Consume] creates the group.
+func (s *Stream) Group(name string) *Group { return &Group{stream: s, name: name} }
+
+// Name returns the name of the group.
+func (g *Group) Name() string { return g.name }
+
+// Stream returns the stream of the group.
+func (g *Group) Stream() *Stream { return g.stream }
+
+// path names the group among those of all streams.
+func (g *Group) path() string { return string(g.stream.name) + "/" + g.name }
+
+// consumers returns the members in this runtime.
+func (g *Group) consumers() []*Consumer {
+	return slices.DeleteFunc(g.stream.rt.Consumers(), func(c *Consumer) bool { return *c.group != *g })
+}
+
+// Member is a member of a group as Redis knows it: its Name, the number of its Pending records,
+// and the Idle time since its last command.
+type Member = redislog.MemberInfo
+
+// Members returns the members of the group in all processes.
+func (g *Group) Members(ctx context.Context) ([]Member, error) {
+	return g.stream.redis.Members(ctx, g.name)
+}
+
+// Delete stops the group's consumers in this runtime, and removes the group with its position, its
+// pending records and its pause. Stop the members in other processes first, because they create
+// the group again.
+func (g *Group) Delete(ctx context.Context) error {
+	if _, err := g.Members(ctx); err != nil {
+		return err
+	}
+	for _, c := range g.consumers() {
+		if err := c.Stop(ctx); err != nil {
+			return err
+		}
+	}
+	return g.stream.redis.DeleteGroup(ctx, g.name)
+}

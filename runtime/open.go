@@ -1,0 +1,175 @@
+package runtime
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/actors/archiver"
+	"github.com/evtlog/evtlog/actors/publisher"
+	"github.com/evtlog/evtlog/actors/retention"
+	"github.com/evtlog/evtlog/archive"
+	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/lossdetector"
+	"github.com/evtlog/evtlog/internal/supervise"
+)
+
+// Open starts the components of a stream, and returns its handle once they are ready. Any number of
+// processes may open one stream, each of them once. ctx limits only the call: the stream is open
+// until [Stream.Close] or [Runtime.Stop].
+//
+// After an error nothing of the stream runs. An [*evtlog.ConfigError] names the rejected field.
+func (rt *Runtime) Open(ctx context.Context, cfg StreamConfig) (*Stream, error) {
+	if err := cfg.Check(); err != nil {
+		return nil, err
+	}
+	nodes, err := rt.system.Root().Start(context.WithoutCancel(ctx), supervise.Spec{Name: "stream/" + string(cfg.Name)})
+	if errors.Is(err, evtlog.ErrStopped) {
+		return nil, fmt.Errorf("runtime: open %s: %w", cfg.Name, err)
+	} else if err != nil {
+		return nil, bad("Name", cfg.Name, "the stream is open in this runtime; use Runtime.Stream, or close it first")
+	}
+	s := rt.newStream(rt.ended, cfg, nodes[0])
+	if err := s.open(ctx); err != nil {
+		s.end()
+		return nil, errors.Join(fmt.Errorf("runtime: open %s: %w", cfg.Name, err), abort(ctx, s.node))
+	}
+	return s, nil
+}
+
+// newStream returns a handle without components, which ends with parent at the latest.
+func (rt *Runtime) newStream(parent context.Context, cfg StreamConfig, node *supervise.Component) *Stream {
+	redis := rt.client.Log(cfg.Name)
+	s := &Stream{
+		rt: rt, cfg: cfg, node: node, name: cfg.Name, redis: redis, archive: cfg.Archive,
+		reader: archive.NewReader(cfg.Name, redis, cfg.Archive), live: rt.live,
+		losses:  lossdetector.New(cfg.Name, redis, cfg.Archive, rt.cfg.Observer),
+		started: map[string]bool{}, flushed: make(chan struct{}),
+	}
+	s.ended, s.end = context.WithCancel(parent)
+	s.dead = sync.OnceValue(s.newDeadStream)
+	if cfg.Archive != nil {
+		s.archiver = archiver.New(archiver.Config{
+			Stream: cfg.Name, Keep: cfg.Retention, Commit: cfg.Durability == Commit, Window: cfg.Durability.window(),
+			Observer: rt.cfg.Observer,
+		}, redis, cfg.Archive)
+	}
+	return s
+}
+
+// open starts the components, and enters the stream in the runtime.
+func (s *Stream) open(ctx context.Context) error {
+	specs := []supervise.Spec{lossdetector.Spec([]*lossdetector.Detector{s.losses})}
+	if !s.cfg.ReadOnly {
+		if err := s.startWriter(ctx); err != nil {
+			return err
+		}
+		specs = append(s.trimmers(), specs...)
+	}
+	if err := s.start(ctx, specs...); err != nil {
+		return err
+	}
+	if s.archives() {
+		if err := s.dead().startArchiver(ctx); err != nil {
+			return err
+		}
+	}
+	s.rt.mu.Lock()
+	defer s.rt.mu.Unlock()
+	if s.rt.stopping {
+		return evtlog.ErrStopped
+	}
+	s.rt.streams[s.name] = s
+	if s.archive != nil {
+		s.rt.preparing.Go(s.prepareReads)
+	}
+	return nil
+}
+
+// archives reports whether this process archives the stream.
+func (s *Stream) archives() bool { return s.archive != nil && !s.cfg.ReadOnly }
+
+// trimmers returns the archiver or the retention of a stream, or neither.
+func (s *Stream) trimmers() []supervise.Spec {
+	switch {
+	case s.archive != nil:
+		s.sweep = s.archiver.Sweep
+		return []supervise.Spec{s.archiver.Spec(), s.archiver.LateSpec()}
+	case !s.cfg.Retention.All():
+		r := retention.New(retention.Config{Stream: s.name, Keep: s.cfg.Retention, Observer: s.rt.cfg.Observer}, s.redis)
+		s.sweep = r.Trim
+		return []supervise.Spec{r.Spec()}
+	}
+	return nil
+}
+
+// startWriter starts the publisher, unless it runs.
+func (s *Stream) startWriter(ctx context.Context) error {
+	number, err := s.rt.writerNumber(ctx)
+	if err != nil {
+		return err
+	}
+	s.newWriter.Do(func() {
+		s.writer = publisher.New(publisher.Config{
+			Number: number, Strict: s.cfg.Strict, Replicas: s.cfg.Replicas,
+			OnCommit: s.committed, Observer: s.rt.cfg.Observer, Logger: s.rt.cfg.Logger,
+		}, s.redis, s.archive)
+	})
+	return s.start(ctx, s.writer.Spec())
+}
+
+func (s *Stream) committed(oldest, newest evtid.ID) {
+	s.losses.Committed(oldest) // a deletion can fall into a flush
+	s.losses.Committed(newest)
+	if s.archiver != nil {
+		s.archiver.Notify()
+	}
+}
+
+// start starts those of the components that the stream does not have yet: all of them, or none.
+func (s *Stream) start(ctx context.Context, specs ...supervise.Spec) error {
+	s.starting.Lock()
+	defer s.starting.Unlock()
+	var missing []supervise.Spec
+	for _, spec := range specs {
+		if spec.Name = s.prefix + spec.Name; !s.started[spec.Name] {
+			missing = append(missing, spec)
+		}
+	}
+	if children, err := s.node.Start(ctx, missing...); err != nil {
+		return errors.Join(err, abort(ctx, children...))
+	}
+	for _, spec := range missing {
+		s.started[spec.Name] = true
+	}
+	return nil
+}
+
+// abort stops components after a failed start, also if ctx has ended.
+func abort(ctx context.Context, components ...*supervise.Component) (err error) {
+	for _, c := range components {
+		err = errors.Join(err, c.Stop(context.WithoutCancel(ctx)))
+	}
+	return err
+}
+
+// Close does for one stream what [Runtime.Stop] does for all: it stops the consumers, sends the
+// accepted appends, archives the rest, and ends the followers. Records and groups stay, and the
+// stream can be opened again. Close may be called twice. It does nothing for a dead stream.
+func (s *Stream) Close(ctx context.Context) error {
+	if s.prefix != "" {
+		return nil
+	}
+	err := errors.Join(s.node.Stop(ctx), s.flushArchive(ctx))
+	s.end()
+	s.rt.mu.Lock()
+	defer s.rt.mu.Unlock()
+	if s.rt.streams[s.name] == s {
+		delete(s.rt.streams, s.name)
+	}
+	s.rt.consumers = slices.DeleteFunc(s.rt.consumers, func(c *Consumer) bool { return c.group.stream.node == s.node })
+	return err
+}

@@ -1,0 +1,157 @@
+package runtime
+
+import (
+	"context"
+	"fmt"
+	"iter"
+	"sync"
+	"sync/atomic"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/actors/archiver"
+	"github.com/evtlog/evtlog/actors/publisher"
+	"github.com/evtlog/evtlog/archive"
+	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/lossdetector"
+	"github.com/evtlog/evtlog/internal/redislog"
+	"github.com/evtlog/evtlog/internal/supervise"
+)
+
+// Stream appends to one stream, reads it and trims it. [Runtime.Open] returns it. It is safe for
+// concurrent use. After [Stream.Close], appends and Follow return [evtlog.ErrStopped]; reads work
+// until the runtime stops.
+type Stream struct {
+	rt      *Runtime
+	cfg     StreamConfig
+	name    evtlog.StreamName
+	redis   *redislog.Log
+	archive archive.Archive
+	reader  *archive.Reader
+	live    *liveReaders
+	dead    func() *deadStream
+	ended   context.Context // done once the stream is closed
+	end     context.CancelFunc
+
+	// node is the parent of the components. A dead stream shares that of its stream, and puts
+	// prefix before their names.
+	node     *supervise.Component
+	prefix   string
+	starting sync.Mutex // guards started
+	started  map[string]bool
+	pausing  sync.Mutex // keeps reads and changes of the paused groups in one order
+
+	newWriter sync.Once
+	writer    *publisher.Publisher
+	archiver  *archiver.Archiver // nil without an archive
+	losses    *lossdetector.Detector
+	sweep     func(ctx context.Context) error // nil if nothing trims the stream
+	// flushing is set by the first flushArchive, which closes flushed once flushErr is set.
+	flushing atomic.Bool
+	flushed  chan struct{}
+	flushErr error
+}
+
+// writable returns an error if this runtime does not write the stream.
+func (s *Stream) writable(what string) error {
+	if !s.cfg.ReadOnly {
+		return nil
+	}
+	return fmt.Errorf("runtime: %s: %w: append in the process that writes %s, or open it without ReadOnly", what, evtlog.ErrReadOnlyStream, s.name)
+}
+
+// Name returns the stream's name.
+func (s *Stream) Name() evtlog.StreamName { return s.name }
+
+// Append appends one record and returns its id, the receipt. The fields keep
+// their order; none may be called "id".
+//
+// A nil error means committed, and so does an *evtlog.NotReplicatedError, which
+// only StreamConfig.Replicas asks for: do not append the record again. An
+// *evtlog.UncertainError means that the outcome is not known yet: call Resolve.
+// Any other error means that nothing was written: *evtlog.RejectedError,
+// *evtlog.NonMonotonicError, *evtlog.FieldError, *evtlog.TooLargeError,
+// evtlog.ErrOverloaded, evtlog.ErrStopped, evtlog.ErrReadOnlyStream.
+//
+// evtlog.ErrOverloaded means that there was no room in the writer's queue before
+// ctx ended, or, at once, that as many callers
+// wait for room as may. Slow down, or append several records with one
+// AppendBatch.
+func (s *Stream) Append(ctx context.Context, fields ...evtlog.Field) (evtid.ID, error) {
+	if err := s.writable("append"); err != nil {
+		return evtid.ID{}, err
+	}
+	return s.writer.Append(ctx, fields...)
+}
+
+// AppendBatch appends records in their order, in as few round trips as it can.
+// It is not atomic: each record has its own receipt, in the order given, and
+// the error is non-nil when any of them was not committed. A record that Append
+// would refuse, and a batch of more than 64 MiB (*evtlog.TooLargeError), refuse
+// the whole of it before anything is sent: there are no receipts then.
+func (s *Stream) AppendBatch(ctx context.Context, records [][]evtlog.Field) ([]evtlog.Receipt, error) {
+	if err := s.writable("append"); err != nil {
+		return nil, err
+	}
+	return s.writer.AppendBatch(ctx, records)
+}
+
+// Announce appends a record with the field event and then fields, and publishes the
+// same on the queue's channel once it is committed, together with its id ("evt") and
+// the id before it ("prev"). The receipt does not wait for that, and a subscriber may
+// miss it. The field job, if there is one, is the branded id of the object that the event is
+// about. Without it, the record's own id is used. Errors are those of Append.
+func (s *Stream) Announce(ctx context.Context, event string, fields ...evtlog.Field) (evtid.ID, error) {
+	if err := s.writable("announce"); err != nil {
+		return evtid.ID{}, err
+	}
+	return s.writer.Announce(ctx, event, fields...)
+}
+
+// Resolve returns the outcome of an uncertain append: nil if the record is in
+// the log, a *evtlog.RejectedError if it is not and will not be, an
+// *evtlog.UncertainError if that is still unknown when ctx ends. The zero ID,
+// which names no append, is an *evtid.ParseError.
+func (s *Stream) Resolve(ctx context.Context, id evtid.ID) error {
+	if err := s.writable("resolve"); err != nil {
+		return err
+	}
+	return s.writer.Resolve(ctx, id)
+}
+
+// Read returns the records of w, from the archive and the live stream as one.
+// It implements evtlog.Reader.
+func (s *Stream) Read(ctx context.Context, w evtlog.Window) iter.Seq2[evtlog.Record, error] {
+	return s.reader.Read(ctx, w)
+}
+
+// Sweep applies the stream's retention now, instead of at the next regular time. If the stream
+// has an archive, Sweep archives everything first, and then trims.
+func (s *Stream) Sweep(ctx context.Context) error {
+	if err := s.writable("sweep"); err != nil {
+		return err
+	}
+	if s.sweep == nil {
+		return nil
+	}
+	return s.sweep(ctx)
+}
+
+// Watermark returns the id of the newest archived record, or the zero ID if nothing was
+// archived or the stream has no archive.
+func (s *Stream) Watermark(ctx context.Context) (w evtid.ID, err error) {
+	if s.archive != nil {
+		w, err = s.archive.Watermark(ctx, s.name)
+	}
+	return w, err
+}
+
+// Info returns length, ends and groups of the live stream.
+func (s *Stream) Info(ctx context.Context) (redislog.StreamInfo, error) { return s.redis.Info(ctx) }
+
+// Stats returns the writer's counters, all zero for a ReadOnly stream.
+func (s *Stream) Stats() publisher.Stats {
+	if s.cfg.ReadOnly {
+		return publisher.Stats{}
+	}
+	return s.writer.Stats()
+}
