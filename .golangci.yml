@@ -33,10 +33,10 @@ linters:
       rules:
         redis:
           list-mode: lax
-          files: ["!**/redislog/**", "!**/bench/**", "!**/integration/storm/**", "!**/examples/lategroup/**"]
+          files: ["!**/redislog/**", "!**/redisconn/**", "!**/bench/**", "!**/integration/storm/**", "!**/examples/lategroup/**"]
           deny:
             - pkg: github.com/gomodule/redigo
-              desc: only redislog speaks to Redis
+              desc: only redislog and redisconn speak to Redis
         raft:
           list-mode: lax
           files: ["!**/archive/replica/**", "!**/bench/**"]

@@ -4,6 +4,8 @@ import (
 	"context"
 	"time"
 
+	"github.com/gomodule/redigo/redis"
+
 	"github.com/evtlog/evtlog/evtid"
 )
 
@@ -19,7 +21,7 @@ type ClaimCursor struct {
 // ClaimIdle takes over up to count entries of the late stream, and as many of the live
 // one, that no member has touched for minIdle. It counts no delivery. deleted are entries
 // whose bodies another program removed while they were pending: they are not pending any
-// more, and only this answer names them.
+// more, and only this reply names them.
 func (l *Log) ClaimIdle(ctx context.Context, group, member string, minIdle time.Duration, cursor *ClaimCursor, count int) (claimed, deleted []PendingEntry, err error) {
 	if err := checkGroupMember(group, member); err != nil {
 		return nil, nil, err
@@ -55,17 +57,14 @@ func (l *Log) ClaimIdle(ctx context.Context, group, member string, minIdle time.
 
 // claimedOf reads "[cursor, ids, deleted ids]".
 func claimedOf(reply any, cursor *string, late bool) (claimed, deleted []PendingEntry, err error) {
-	parts, _ := reply.([]any)
-	if len(parts) != 3 {
-		return nil, nil, protocolError("a claim does not answer cursor and entries")
-	}
-	if *cursor, err = word(parts[0]); err != nil {
+	var taken, gone any
+	if err := scan(reply, cursor, &taken, &gone); err != nil {
 		return nil, nil, err
 	}
-	if claimed, err = entriesOf(parts[1], late); err != nil {
+	if claimed, err = entriesOf(taken, late); err != nil {
 		return claimed, nil, err
 	}
-	deleted, err = entriesOf(parts[2], late)
+	deleted, err = entriesOf(gone, late)
 	return claimed, deleted, err
 }
 
@@ -88,10 +87,7 @@ func entriesOf(reply any, late bool) (entries []PendingEntry, err error) {
 func (l *Log) MarkGone(ctx context.Context, group string, through, w evtid.ID) (err error) {
 	cmd := eval(markGoneScript, append(l.memberKeys(group), l.stream.Archived()), group, positionOf(through), textOf(w))
 	for again := true; again && err == nil; {
-		err = l.ask(ctx, "mark gone "+group, cmd, func(reply any) error {
-			again = intOr(reply, 0) == 1
-			return nil
-		})
+		again, err = query(ctx, l, "mark gone "+group, cmd, redis.Bool)
 	}
 	return err
 }
@@ -111,7 +107,7 @@ func (l *Log) Release(ctx context.Context, group, member string, ids []evtid.ID,
 	return err
 }
 
-func (l *Log) touch(ctx context.Context, verb, group, member string, ids []evtid.ID, idle time.Duration, uncounted int) (owned []evtid.ID, err error) {
+func (l *Log) touch(ctx context.Context, op, group, member string, ids []evtid.ID, idle time.Duration, uncounted int) (owned []evtid.ID, err error) {
 	if err := checkGroupMember(group, member); err != nil || len(ids) == 0 {
 		return nil, err
 	}
@@ -119,7 +115,7 @@ func (l *Log) touch(ctx context.Context, verb, group, member string, ids []evtid
 	for _, id := range ids {
 		cmd = append(cmd, id.Entry())
 	}
-	err = l.ask(ctx, verb+" "+group+"/"+member, cmd, func(reply any) error {
+	err = l.ask(ctx, op+" "+group+"/"+member, cmd, func(reply any) error {
 		entries, err := entriesOf(reply, false)
 		for _, e := range entries {
 			owned = append(owned, e.ID)
@@ -132,13 +128,6 @@ func (l *Log) touch(ctx context.Context, verb, group, member string, ids []evtid
 // Finish acknowledges, in the late stream, entries that were not pending in the live one. It
 // returns how many of them were pending in the late stream.
 func (l *Log) Finish(ctx context.Context, group string, entries []string) (n int64, err error) {
-	cmd := command{"XACK", l.stream.Late(group), group}
-	for _, e := range entries {
-		cmd = append(cmd, e)
-	}
-	err = l.ask(ctx, "finish "+group, cmd, func(reply any) (err error) {
-		n, err = integer(reply)
-		return err
-	})
-	return n, err
+	cmd := redis.Args{"XACK", l.stream.Late(group), group}.AddFlat(entries)
+	return query(ctx, l, "finish "+group, command(cmd), redis.Int64)
 }

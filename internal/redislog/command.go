@@ -1,138 +1,134 @@
 package redislog
 
 import (
+	"cmp"
 	"context"
 	"errors"
-	"time"
+
+	"github.com/gomodule/redigo/redis"
+
+	"github.com/evtlog/evtlog/internal/redisconn"
 )
 
-// command is a command's words: strings, byte slices and whole numbers.
+// command is the name of a command, or a [*redis.Script], followed by the arguments.
 type command []any
 
-// session is one pooled connection for the length of one operation.
-type session struct {
-	wire *wire
-	// op is the operation, as errors name it.
-	op string
-}
+// session runs commands on one connection.
+type session struct{ *redisconn.Conn }
 
-// Pauses between two attempts at a key whose server changes.
-const (
-	elsewhereMin = 25 * time.Millisecond
-	elsewhereMax = 250 * time.Millisecond
-)
-
-// with runs f on a pooled connection to the server of a key. While a cluster moves the
-// key, or during a failover, it waits for the new server, up to CommandTimeout, and runs f
-// again. That is safe, because a server that refers to another one has not run the command.
-// So f must begin with an empty result.
-func (c *Client) with(ctx context.Context, key, op string, f func(*session) error) error {
-	began := time.Now()
-	for pause := elsewhereMin; ; pause = min(2*pause, elsewhereMax) {
-		if c.closed.Load() {
-			return c.errClosed(op)
-		}
-		addr, err := c.topology.address(ctx, key)
-		if err != nil {
-			return err
-		}
-		elsewhere, err := c.attempt(ctx, addr, op, f)
-		if !elsewhere || time.Since(began) > c.cfg.CommandTimeout {
-			return err
-		}
-		select {
-		case <-ctx.Done():
-			return err
-		case <-time.After(pause):
-		}
-	}
-}
-
-// attempt runs f once, at the given server. elsewhere is true if the server refused because
-// another one has the key. A connection is closed if its answers made no sense, or if some are
-// left: the next one could be the answer to something else.
-func (c *Client) attempt(ctx context.Context, addr, op string, f func(*session) error) (elsewhere bool, err error) {
-	p := c.pool(addr)
-	w, err := c.take(ctx, p, addr, op)
-	if err != nil {
-		return false, err
-	}
-	defer p.put(w)
-	err = w.within(ctx, op, func() error { return f(&session{wire: w, op: op}) })
-	var nonsense protocolError
-	if errors.As(err, &nonsense) {
-		err = w.fail(op, nonsense)
-	}
-	err = w.endUnlessIdle(err)
-	if w.err != nil {
-		c.cfg.Logger.Debug("redislog: connection dropped", "op", op, "addr", addr, "err", w.err)
-	}
-	return w.elsewhere && err != nil, err
-}
-
-// do runs one command.
+// do runs one command. A script is sent by its hash, and again as source if the server lacks it.
 func (s *session) do(cmd command) (any, error) {
-	replies, err := s.all(cmd)
-	if err != nil {
-		return nil, err
+	if script, ok := cmd[0].(*redis.Script); ok {
+		return script.Do(s.Conn, cmd[1:]...)
 	}
-	return replies[0], nil
+	return s.Do(cmd[0].(string), cmd[1:]...)
 }
 
-// pipeline runs the commands in one round trip. Refusals are elements of the
-// result; err is about the connection only.
-func (s *session) pipeline(cmds ...command) ([]any, error) {
+// send buffers commands; Flush reports their errors. A script is sent as source, because the
+// commands behind it would run despite a NOSCRIPT.
+func (s *session) send(cmds ...command) {
 	for _, cmd := range cmds {
-		s.wire.encodeCommand(cmd)
-	}
-	if err := s.wire.flush(s.op, 0); err != nil {
-		return nil, err
-	}
-	replies := make([]any, len(cmds))
-	for i := range replies {
-		reply, err := s.wire.value(s.op)
-		var lost *ConnError
-		switch {
-		case errors.As(err, &lost):
-			return nil, err
-		case err != nil:
-			replies[i] = err
-		default:
-			replies[i] = reply
+		if script, ok := cmd[0].(*redis.Script); ok {
+			_ = script.Send(s.Conn, cmd[1:]...)
+		} else {
+			_ = s.Send(cmd[0].(string), cmd[1:]...)
 		}
 	}
-	return replies, nil
 }
 
-// all runs the commands in one round trip and fails with the first refusal.
+// pipeline runs commands in one round trip. Rejections are elements of the result; the error is
+// about the connection only.
+func (s *session) pipeline(cmds ...command) ([]any, error) {
+	s.send(cmds...)
+	return s.receive(len(cmds))
+}
+
+// receive flushes, and reads n replies like pipeline.
+func (s *session) receive(n int) ([]any, error) {
+	replies, err := make([]any, n), s.Flush()
+	for i := 0; i < n && err == nil; i++ {
+		replies[i], err = s.Receive()
+		if err != nil && !errors.As(err, new(*ConnError)) {
+			replies[i], err = err, nil
+		}
+	}
+	return replies, err
+}
+
+// all is pipeline, but fails with the first rejection.
 func (s *session) all(cmds ...command) ([]any, error) {
 	replies, err := s.pipeline(cmds...)
-	if err != nil {
-		return nil, err
-	}
-	for _, r := range replies {
-		if err := s.refusal(r); err != nil {
-			return nil, err
+	return replies, cmp.Or(err, rejection(replies...))
+}
+
+// rejection returns the first of the replies that is an error, or nil.
+func rejection(replies ...any) error {
+	for _, reply := range replies {
+		if err, ok := reply.(error); ok {
+			return err
 		}
 	}
-	return replies, nil
+	return nil
 }
 
-// refusal returns the typed error of a reply that is one.
-func (s *session) refusal(reply any) error {
-	err, _ := reply.(error)
-	return err
+// next reads a reply and converts it, as by [redis.Int64]. A mismatch closes the connection.
+func next[T any](s *session, convert func(any, error) (T, error)) (value T, err error) {
+	reply, err := s.Receive()
+	if err != nil {
+		return value, err
+	}
+	if value, err = convert(reply, nil); err != nil {
+		return value, s.Fail(malformed(err))
+	}
+	return value, nil
 }
 
-// ask runs one command on a pooled connection, and decodes its answer. If decode fails,
-// the connection is closed and does not return to the pool. A nil decode accepts any
-// answer.
-func (c *Client) ask(ctx context.Context, key, op string, cmd command, decode func(reply any) error) error {
-	return c.with(ctx, key, op, func(s *session) error {
+// with runs f by the rules of [redisconn.Client.With].
+func (c *Client) with(ctx context.Context, key, op string, f func(*session) error) error {
+	return c.conns.With(ctx, key, op, func(conn *redisconn.Conn) error { return f(&session{conn}) })
+}
+
+func (l *Log) with(ctx context.Context, op string, f func(*session) error) error {
+	if err := l.check(op); err != nil {
+		return err
+	}
+	return l.c.with(ctx, l.stream.Key(), l.op(op), f)
+}
+
+// ask runs one command on a pooled connection. A nil decode accepts any reply.
+func (l *Log) ask(ctx context.Context, op string, cmd command, decode func(reply any) error) error {
+	return l.with(ctx, op, cmd.then(decode))
+}
+
+// then returns the function that runs cmd and decodes its reply.
+func (cmd command) then(decode func(reply any) error) func(*session) error {
+	return func(s *session) error {
 		reply, err := s.do(cmd)
 		if err != nil || decode == nil {
 			return err
 		}
 		return decode(reply)
+	}
+}
+
+// query is ask with one of redigo's reply helpers, such as [redis.Bool].
+func query[T any](ctx context.Context, l *Log, op string, cmd command, convert func(any, error) (T, error)) (value T, err error) {
+	err = l.ask(ctx, op, cmd, func(reply any) (err error) {
+		value, err = convert(reply, nil)
+		return malformed(err)
 	})
+	return value, err
+}
+
+// dial makes a private connection to the server of the stream.
+func (l *Log) dial(ctx context.Context, role, op string) (*session, error) {
+	if err := l.check(op); err != nil {
+		return nil, err
+	}
+	conn, err := l.c.conns.Dial(ctx, l.stream.Key(), role)
+	if err != nil {
+		return nil, err
+	}
+	conn.Op = l.op(op)
+	return &session{conn}, nil
 }

@@ -3,6 +3,8 @@ package redislog
 import (
 	"context"
 
+	"github.com/gomodule/redigo/redis"
+
 	"github.com/evtlog/evtlog/keyspace"
 )
 
@@ -19,11 +21,7 @@ func (l *Log) Delete(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	words := command{"UNLINK", l.stream.Key()}
-	for _, k := range keys {
-		words = append(words, k)
-	}
-	return l.ask(ctx, "UNLINK", words, nil)
+	return l.ask(ctx, "UNLINK", command(redis.Args{"UNLINK", l.stream.Key()}.AddFlat(keys)), nil)
 }
 
 // DeleteGroup removes a group with its pending entries, its late stream and its pause. It does

@@ -7,10 +7,9 @@ import (
 	"log"
 	"time"
 
-	"github.com/evtlog/evtlog/internal/devredis"
-
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/devredis"
 	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/keyspace"
 )
@@ -61,7 +60,7 @@ func scored(ctx context.Context, feed *redislog.Log) []evtid.ID {
 	return ids
 }
 
-// Three appends go out in one write; each has its own answer.
+// Three appends go out in one write; each has its own reply.
 func ExampleWriter() {
 	_, feed, stop := open()
 	defer stop()

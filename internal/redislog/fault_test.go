@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"os"
 	"sync"
 	"testing"
 	"time"
@@ -13,6 +14,7 @@ import (
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/testing/faultproxy"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
+	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
 // faulty returns a log behind a proxy, and one that reaches the server directly.
@@ -24,9 +26,10 @@ func faulty(t *testing.T, cfg Config) (proxy *faultproxy.Proxy, through, direct 
 	return proxy, openAt(t, cfg).Log(feed(t)), openAt(t, Config{URL: srv.URL()}).Log(feed(t))
 }
 
-// TestWriterCutAtEachByte of the answers to a mixed pipeline: what was answered
+// TestWriterCutAtEachByte of the replies to a mixed pipeline: what has arrived
 // is exactly what the caller was told, and the rest is open.
 func TestWriterCutAtEachByte(t *testing.T) {
+	t.Parallel()
 	proxy, l, direct := faulty(t, Config{})
 	n := 0
 	for cut := 0; ; cut++ {
@@ -41,21 +44,21 @@ func TestWriterCutAtEachByte(t *testing.T) {
 		if err := w.Flush(); err != nil {
 			t.Fatal(err)
 		}
-		answered, err := 0, error(nil)
+		replied, err := 0, error(nil)
 		for i := first; i <= n && err == nil; i++ {
 			if err = w.ReceiveAppend(at(i)); err != nil {
 				break
 			}
-			answered++
+			replied++
 			var receivers int64
 			if receivers, err = w.ReceiveInt(); err == nil && receivers != 0 {
 				t.Fatalf("cut at %d: %d receivers", cut, receivers)
 			}
 		}
 		_ = w.Close()
-		// An append answers 25 bytes, an announcement 4.
-		if want := (cut + 4) / 29; answered != min(want, 3) {
-			t.Fatalf("cut at %d: %d answered, want %d", cut, answered, want)
+		// An append replies 25 bytes, an announcement 4.
+		if want := (cut + 4) / 29; replied != min(want, 3) {
+			t.Fatalf("cut at %d: %d replied, want %d", cut, replied, want)
 		}
 		if err == nil {
 			if cut < 87 {
@@ -66,8 +69,8 @@ func TestWriterCutAtEachByte(t *testing.T) {
 		if !isConnError(err) {
 			t.Fatalf("cut at %d: %v", cut, err)
 		}
-		// All were done: the look-up finds each.
-		for i := first + answered; i <= n; i++ {
+		// All were done: the lookup finds each.
+		for i := first + replied; i <= n; i++ {
 			if found, err := writerOf(t, direct).Lookup(at(i)); err != nil || found.Found[0].ID.IsZero() {
 				t.Fatalf("cut at %d: record %d: %+v, %v", cut, i, found, err)
 			}
@@ -75,12 +78,15 @@ func TestWriterCutAtEachByte(t *testing.T) {
 	}
 }
 
-// TestWriterSwallowedAnswer: the answer of a later append is never taken for the
+// TestWriterSwallowedReply: the reply of a later append is never taken for the
 // one that was lost.
-func TestWriterSwallowedAnswer(t *testing.T) {
-	proxy, l, direct := faulty(t, Config{CommandTimeout: 500 * time.Millisecond})
+func TestWriterSwallowedReply(t *testing.T) {
+	t.Parallel()
+	var h hurry
+	proxy, l, direct := faulty(t, Config{Dialer: h.dial})
 	n := 0
 	for k := range 4 {
+		h.leave(wait.Timeout)
 		w := writerOf(t, l)
 		first := n + 1
 		for range 4 {
@@ -95,6 +101,10 @@ func TestWriterSwallowedAnswer(t *testing.T) {
 			if err := w.ReceiveAppend(at(first + i)); err != nil {
 				t.Fatal(err)
 			}
+		}
+		if k == 3 { // only the timeout shows that the last one is missing
+			h.leave(0)
+			w.conn.ResetDeadline()
 		}
 		err := w.ReceiveAppend(at(first + k))
 		if !isConnError(err) {
@@ -111,6 +121,7 @@ func TestWriterSwallowedAnswer(t *testing.T) {
 
 // TestPageCutAtEachByte: a page is whole, or an error; the next one is right.
 func TestPageCutAtEachByte(t *testing.T) {
+	t.Parallel()
 	proxy, l, _ := faulty(t, Config{})
 	fill(t, l, 1, 2)
 	if ok, err := l.Publish(t.Context(), Run{}, evtid.ID{}, at(1)); err != nil || !ok {
@@ -141,6 +152,7 @@ func TestPageCutAtEachByte(t *testing.T) {
 // TestGroupReaderCutAtEachByte: nothing that was delivered is lost, and an
 // acknowledgement counts once.
 func TestGroupReaderCutAtEachByte(t *testing.T) {
+	t.Parallel()
 	proxy, l, direct := faulty(t, Config{})
 	createGroup(t, l, "g", Head())
 	n := 0
@@ -181,10 +193,12 @@ func TestGroupReaderCutAtEachByte(t *testing.T) {
 	}
 }
 
-// TestLateAnswerReachesNobody: a short command that runs into its limit takes
+// TestLateReplyReachesNobody: a short command that runs into its limit takes
 // its connection with it.
-func TestLateAnswerReachesNobody(t *testing.T) {
-	proxy, l, _ := faulty(t, Config{CommandTimeout: 400 * time.Millisecond, PoolSize: 1})
+func TestLateReplyReachesNobody(t *testing.T) {
+	t.Parallel()
+	var h hurry
+	proxy, l, _ := faulty(t, Config{Dialer: h.dial, PoolSize: 1})
 	fill(t, l, 1, 3)
 	other := l.c.Log(stream(t, "cm", "other"))
 	fill(t, other, 4, 9)
@@ -197,100 +211,41 @@ func TestLateAnswerReachesNobody(t *testing.T) {
 		}
 	}
 	check()
-	for name, try := range map[string]func() error{
-		"swallowed": func() error {
-			proxy.Swallow(0, 1)
-			_, err := l.Last(t.Context())
-			return err
-		},
-		"late": func() error {
-			proxy.Delay(600 * time.Millisecond)
-			_, err := l.Last(t.Context())
-			return err
-		},
-		"late page": func() error {
-			proxy.Delay(600 * time.Millisecond)
-			_, _, err := l.Page(t.Context(), evtid.ID{}, evtid.Max, 10)
-			return err
-		},
-		"cancelled": func() error {
-			proxy.Delay(50 * time.Millisecond)
-			_, err := l.Last(within(t, 10*time.Millisecond))
-			if !errors.Is(err, context.DeadlineExceeded) {
-				t.Errorf("cancelled: %v", err)
-			}
-			return err
-		},
-		"cancelled page": func() error {
-			proxy.Delay(50 * time.Millisecond)
-			ctx, cancel := context.WithCancel(t.Context())
-			later(t, 10*time.Millisecond, cancel)
-			_, _, err := l.Page(ctx, evtid.ID{}, evtid.Max, 10)
-			if !errors.Is(err, context.Canceled) {
-				t.Errorf("cancelled page: %v", err)
-			}
-			return err
-		},
-		"cancelled transaction": func() error {
-			proxy.Delay(20 * time.Millisecond)
-			ctx, cancel := context.WithCancel(t.Context())
-			later(t, 30*time.Millisecond, cancel)
-			_, err := l.AcquireLease(ctx, "busy", "me", time.Minute)
-			if err == nil {
-				_, err = l.AcquireLease(ctx, "busy", "me", time.Minute)
-			}
-			return err
-		},
-		"cut": func() error {
-			proxy.CutReplies(5)
-			_, err := l.Last(t.Context())
-			return err
-		},
+	for name, call := range map[string]func(context.Context) error{
+		"command": func(ctx context.Context) error { _, err := l.Last(ctx); return err },
+		"page":    func(ctx context.Context) error { _, _, err := l.Page(ctx, evtid.ID{}, evtid.Max, 10); return err },
+		"script":  func(ctx context.Context) error { return l.ReleaseLease(ctx, "busy", "me") },
 	} {
-		before := proxy.Accepted()
-		if err := try(); !isConnError(err) || Classify(err) != Transient {
-			t.Errorf("%s: %v", name, err)
+		for _, cause := range []error{os.ErrDeadlineExceeded, context.Canceled, evtlog.ErrUnavailable} {
+			before := proxy.Accepted()
+			ctx, cancel := context.WithCancel(t.Context())
+			switch {
+			case errors.Is(cause, os.ErrDeadlineExceeded): // the reply comes after the deadline
+				h.leave(0)
+			case errors.Is(cause, context.Canceled):
+				proxy.Silence(true)
+				h.sending = cancel
+			default:
+				proxy.CutReplies(2)
+			}
+			if err := call(ctx); !isConnError(err) || !errors.Is(err, cause) || Classify(err) != Transient {
+				t.Errorf("%s: got %v, want %v", name, err, cause)
+			}
+			cancel()
+			h.leave(wait.Timeout)
+			proxy.Heal()
+			if check(); proxy.Accepted() != before+1 {
+				t.Errorf("%s, %v: %d new connections, want 1", name, cause, proxy.Accepted()-before)
+			}
 		}
-		proxy.Heal()
-		check()
-		if proxy.Accepted() != before+1 {
-			t.Errorf("%s: %d new connections, want 1", name, proxy.Accepted()-before)
-		}
-	}
-}
-
-// TestPoolWaits for a connection no longer than its context.
-func TestPoolWaits(t *testing.T) {
-	proxy, l, _ := faulty(t, Config{PoolSize: 1})
-	fill(t, l, 1, 1)
-	if _, err := l.Last(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	proxy.Silence(true)
-	held := make(chan error)
-	go func() {
-		_, err := l.Last(within(t, 500*time.Millisecond))
-		held <- err
-	}()
-	soon(t, "the connection is taken", func() bool { return len(l.c.pool(l.c.ep.seeds[0]).busy) == 1 })
-	began := time.Now()
-	_, err := l.Last(within(t, 30*time.Millisecond))
-	if !isConnError(err) || !errors.Is(err, context.DeadlineExceeded) || time.Since(began) > 400*time.Millisecond {
-		t.Fatalf("got %v after %s", err, time.Since(began))
-	}
-	if err := <-held; !isConnError(err) {
-		t.Fatalf("the holder: %v", err)
-	}
-	proxy.Heal()
-	if last, err := l.Last(t.Context()); err != nil || last != at(1) {
-		t.Fatalf("%v, %v", last, err)
 	}
 }
 
 // TestManyCallersThroughFaults: whatever happens to connections, each caller
-// gets the answer to its own question or an error.
+// gets the reply to its own command or an error.
 func TestManyCallersThroughFaults(t *testing.T) {
-	proxy, l, direct := faulty(t, Config{CommandTimeout: 2 * time.Second, PoolSize: 4})
+	t.Parallel()
+	proxy, l, direct := faulty(t, Config{PoolSize: 4})
 	const callers, rounds = 8, 150
 	logs := make([]*Log, callers)
 	for i := range logs {
@@ -341,8 +296,8 @@ func TestManyCallersThroughFaults(t *testing.T) {
 	proxy.Heal()
 	for i, log := range logs {
 		// Each call finds at most one of the idle connections that were cut.
-		soon(t, "the healed network serves", func() bool {
-			last, err := log.Last(t.Context())
+		wait.For(t, "the healed network serves", func() bool {
+			last, err := log.Last(within(t, 2*time.Second))
 			if err == nil && last != at(i+1) {
 				t.Fatalf("healed: caller %d was told %v", i, last)
 			}
@@ -353,13 +308,14 @@ func TestManyCallersThroughFaults(t *testing.T) {
 
 // TestFailoverBehindTheAddress: connections to a demoted primary are not kept.
 func TestFailoverBehindTheAddress(t *testing.T) {
+	t.Parallel()
 	proxy, l, old := faulty(t, Config{})
 	next := redistest.Start(t)
 	nextLog := openAt(t, Config{URL: next.URL()}).Log(feed(t))
 	fill(t, l, 1, 1)
 	fill(t, nextLog, 1, 2)
 	host, port, _ := net.SplitHostPort(next.Addr)
-	if err := old.c.ask(t.Context(), "", "test", command{"REPLICAOF", host, port}, nil); err != nil {
+	if err := old.ask(t.Context(), "test", command{"REPLICAOF", host, port}, nil); err != nil {
 		t.Fatal(err)
 	}
 	proxy.Retarget(next.Addr)
@@ -371,16 +327,17 @@ func TestFailoverBehindTheAddress(t *testing.T) {
 	}
 }
 
-// TestSilentPeer checks that a blocked read detects a lost peer by its time-out.
+// TestSilentPeer checks that a blocked read detects a lost peer by its timeout.
 func TestSilentPeer(t *testing.T) {
-	proxy, l, _ := faulty(t, Config{CommandTimeout: 100 * time.Millisecond})
+	t.Parallel()
+	var h hurry
+	proxy, l, _ := faulty(t, Config{Dialer: h.dial})
 	createGroup(t, l, "g", Head())
 	g := readerOf(t, l, "g", "c")
 	proxy.Silence(true)
-	began := time.Now()
-	_, err := g.ReadNew(1, 50*time.Millisecond)
-	if took := time.Since(began); !isConnError(err) || took < 140*time.Millisecond || took > 3*time.Second {
-		t.Fatalf("%v after %s", err, took)
+	h.leave(0)
+	if _, err := g.ReadNew(1, 50*time.Millisecond); !isConnError(err) || !errors.Is(err, os.ErrDeadlineExceeded) {
+		t.Fatal(err)
 	}
 	if _, err := l.NewWriter(within(t, 50*time.Millisecond)); !isConnError(err) {
 		t.Fatalf("writer: %v", err)

@@ -48,9 +48,9 @@ type difference struct {
 	turn func(words []string, at int) [][]string
 }
 
-func onVerb(verb string, f func(words []string) [][]string) func([]string, int) [][]string {
+func onCommand(op string, f func(words []string) [][]string) func([]string, int) [][]string {
 	return func(words []string, _ int) [][]string {
-		if words[0] != verb {
+		if words[0] != op {
 			return [][]string{words}
 		}
 		return f(words)
@@ -62,7 +62,7 @@ func drop([]string) [][]string { return nil }
 var (
 	boundedReads = difference{
 		"a read is bounded by the range that ids can have and by a pinned top, its lower bound is exclusive, and it comes in pages",
-		onVerb("XRANGE", func(w []string) [][]string {
+		onCommand("XRANGE", func(w []string) [][]string {
 			from, to, count := w[2], w[3], "100"
 			switch {
 			case from == "-":
@@ -84,10 +84,10 @@ var (
 	}
 	readToTheEnd = difference{
 		"the archiver reads on to the end of the stream, in pages",
-		onVerb("XRANGE", func(w []string) [][]string { return [][]string{{"XRANGE", w[1], w[2], "+", "COUNT", "100"}} }),
+		onCommand("XRANGE", func(w []string) [][]string { return [][]string{{"XRANGE", w[1], w[2], "+", "COUNT", "100"}} }),
 	}
-	noAttemptQuestions = difference{"the delivery count is not asked for entry by entry", onVerb("XPENDING", drop)}
-	lookFirst          = difference{"a group that exists is seen by looking, not by a refused creation", onVerb("XGROUP", drop)}
+	noAttemptQuestions = difference{"the delivery count is not asked for entry by entry", onCommand("XPENDING", drop)}
+	lookFirst          = difference{"a group that exists is seen by looking, not by a rejected creation", onCommand("XGROUP", drop)}
 	drainByCursor      = difference{
 		"the own pending list is read by cursor, so that an entry that fails is offered once",
 		func(w []string, at int) [][]string {
@@ -99,7 +99,7 @@ var (
 	}
 	claimIDs = difference{
 		"the sweep claims ids, and then reads their bodies",
-		onVerb("XAUTOCLAIM", func(w []string) [][]string { return [][]string{append(slices.Clone(w), "JUSTID")} }),
+		onCommand("XAUTOCLAIM", func(w []string) [][]string { return [][]string{append(slices.Clone(w), "JUSTID")} }),
 	}
 	scripted = difference{
 		"what several keys must agree on is one script: to publish, to trim, to make a group",
@@ -171,6 +171,7 @@ func (r *goldenRig) must(err error) {
 }
 
 func TestGolden(t *testing.T) {
+	t.Parallel()
 	raw, err := os.ReadFile("testdata/wire.json")
 	if err != nil {
 		t.Fatal(err)
@@ -226,13 +227,13 @@ func TestGolden(t *testing.T) {
 // the groups, and own keys.
 func shared(cmds [][]string) (rest [][]string) {
 	for k, w := range cmds {
-		if w[0] == "GET" && (k > 0 && cmds[k-1][0] == "XRANGE" || k+1 < len(cmds) && cmds[k+1][0] == "EVAL") {
+		if w[0] == "GET" && (k > 0 && cmds[k-1][0] == "XRANGE" || k+1 < len(cmds) && cmds[k+1][0] == "EVALSHA") {
 			continue // the watermark, read with a page or before a group is made
 		}
 		if i := len(w) - 4; i > 0 && w[0] == "XREADGROUP" && w[i] != "STREAMS" && strings.Contains(w[i+1], ":late:") {
 			w = slices.Concat(w[:i+1], w[i+2:i+3]) // the late stream is read with the live one
 		}
-		own := slices.Contains([]string{"WATCH", "UNWATCH", "MULTI", "EXEC", "XINFO", "EVAL"}, w[0])
+		own := slices.Contains([]string{"WATCH", "UNWATCH", "MULTI", "EXEC", "XINFO", "EVAL", "EVALSHA"}, w[0])
 		if !own && (len(w) < 2 || !strings.HasSuffix(w[1], ":trimmed") && !strings.Contains(w[1], ":late:")) {
 			rest = append(rest, w)
 		}

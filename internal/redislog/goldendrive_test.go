@@ -8,6 +8,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
 // goldenDrive does what an operation of the reference does.
@@ -99,7 +100,7 @@ func pendingFor(member string, n int) func(*goldenRig) {
 		existingGroup(r)
 		groupData(n)(r)
 		r.plain.do("XREADGROUP", "GROUP", "grp", member, "STREAMS", "emq:{labwire}:stream:g", ">")
-		soon(r.t, "the entry is idle", func() bool {
+		wait.For(r.t, "the entry is idle", func() bool {
 			return r.plain.do("XPENDING", "emq:{labwire}:stream:g", "grp", "IDLE", "60", "-", "+", "1") != "[]"
 		})
 	}
@@ -255,10 +256,10 @@ func consumeGolden(r *goldenRig) {
 	}
 }
 
-// more counts the reference's commands of a verb down.
-func (r *goldenRig) more(verb string) bool {
+// more counts the reference's commands of a op down.
+func (r *goldenRig) more(op string) bool {
 	for i, words := range r.op.Commands {
-		if words[0] == verb {
+		if words[0] == op {
 			r.op.Commands = r.op.Commands[i+1:]
 			return true
 		}

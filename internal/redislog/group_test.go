@@ -7,9 +7,11 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
-func TestCreateGroupRefuses(t *testing.T) {
+func TestCreateGroupRejects(t *testing.T) {
+	t.Parallel()
 	srv, l := realLog(t)
 	if _, err := l.CreateGroup(t.Context(), "g", StartAt{}); Classify(err) != Caller {
 		t.Errorf("no start: %v", err)
@@ -29,6 +31,7 @@ func TestCreateGroupRefuses(t *testing.T) {
 }
 
 func TestLease(t *testing.T) {
+	t.Parallel()
 	srv, l := realLog(t)
 	acquire := func(owner string, want bool) {
 		t.Helper()
@@ -50,7 +53,7 @@ func TestLease(t *testing.T) {
 	acquire("b", true)
 	// It ends by itself.
 	srv.Do("PEXPIRE", l.stream.Lease("skip:g"), "1")
-	soon(t, "the lease has ended", func() bool { return srv.Do("EXISTS", l.stream.Lease("skip:g")) == ":0" })
+	wait.For(t, "the lease has ended", func() bool { return srv.Do("EXISTS", l.stream.Lease("skip:g")) == ":0" })
 	acquire("a", true)
 	for _, bad := range []func() (bool, error){
 		func() (bool, error) { return l.AcquireLease(t.Context(), "x", "", time.Second) },
@@ -64,6 +67,7 @@ func TestLease(t *testing.T) {
 
 // TestLeaseIsForOne: of many members at once, one gets it.
 func TestLeaseIsForOne(t *testing.T) {
+	t.Parallel()
 	_, l := realLog(t)
 	got := make(chan bool)
 	for n := range 8 {

@@ -1,6 +1,10 @@
 package redislog
 
-import "github.com/evtlog/evtlog/evtid"
+import (
+	"github.com/gomodule/redigo/redis"
+
+	"github.com/evtlog/evtlog/evtid"
+)
 
 // ackQueue holds acknowledgements, for each of a group's two streams.
 type ackQueue struct{ live, late ackList }
@@ -59,7 +63,7 @@ func (g *GroupReader) Acked() int64 { return g.acked.Load() }
 func (g *GroupReader) LostAcks() int64 { return g.missed.Load() }
 
 // Unconfirmed returns the acknowledgements that were queued or sent and not
-// answered. Queue them on the next reader; sending them twice does no harm.
+// confirmed. Queue them on the next reader; sending them twice does no harm.
 func (g *GroupReader) Unconfirmed() (ids []evtid.ID, raw []string) {
 	all := ackList{}
 	for _, read := range g.reads {
@@ -71,17 +75,17 @@ func (g *GroupReader) Unconfirmed() (ids []evtid.ID, raw []string) {
 	return all.ids, all.raw
 }
 
-// FlushAcks sends the queued acknowledgements and waits for the answer. No read may
+// FlushAcks sends the queued acknowledgements and waits for the reply. No read may
 // be outstanding.
 func (g *GroupReader) FlushAcks() error {
 	for g.QueuedAcks() > 0 { // what the live stream does not know goes to the late one
 		sent := g.sendAcks()
 		g.reads = append(g.reads, sentRead{acks: sent})
-		if err := g.w.flush(g.op, 0); err != nil {
+		if err := g.conn.Flush(); err != nil {
 			return err
 		}
 		if err := g.receiveAcks(sent); err != nil {
-			return g.w.fail(g.op, err) // the answer behind it was not taken
+			return g.conn.Fail(err) // the reply behind it was not taken
 		}
 		g.reads = g.reads[:0]
 		g.acks.recycle(sent)
@@ -92,33 +96,34 @@ func (g *GroupReader) FlushAcks() error {
 // sendAcks encodes the queued acknowledgements and returns them.
 func (g *GroupReader) sendAcks() (sent ackQueue) {
 	sent, g.acks = g.acks, ackQueue{}
-	g.encodeAcks(g.ackLive, sent.live)
-	g.encodeAcks(g.ackLate, sent.late)
+	g.encodeAcks(g.live, sent.live)
+	g.encodeAcks(g.late, sent.late)
 	return sent
 }
 
-func (g *GroupReader) encodeAcks(words []byte, list ackList) {
+func (g *GroupReader) encodeAcks(key string, list ackList) {
 	if list.len() == 0 {
 		return
 	}
-	var buf [24]byte
-	out := append(appendArray(g.w.out, 3+list.len()), words...)
+	cmd, text := append(g.ackCommand[:0], "XACK", key, g.group), g.ackText[:0]
 	for _, id := range list.ids {
-		out = appendBulk(out, id.AppendEntry(buf[:0]))
+		start := len(text)
+		text = id.AppendEntry(text)
+		cmd = append(cmd, text[start:])
 	}
 	for _, raw := range list.raw {
-		out = appendBulk(out, raw)
+		cmd = append(cmd, raw)
 	}
-	g.w.out = out
-	g.w.unanswered++
+	g.conn.send(cmd)
+	g.ackCommand, g.ackText = cmd, text
 }
 
-// receiveAcks takes the answers to sent acknowledgements. A trim moves pending
+// receiveAcks takes the replies to sent acknowledgements. A trim moves pending
 // entries to the late stream: if the live one counts fewer than were sent, all of
 // them are acknowledged in the late one too.
 func (g *GroupReader) receiveAcks(sent ackQueue) error {
 	if n := int64(sent.live.len()); n > 0 {
-		found, err := g.w.integer(g.op)
+		found, err := next(g.conn, redis.Int64)
 		if err != nil {
 			return err
 		}
@@ -129,7 +134,7 @@ func (g *GroupReader) receiveAcks(sent ackQueue) error {
 		}
 	}
 	if n := int64(sent.late.len()); n > 0 {
-		found, err := g.w.integer(g.op)
+		found, err := next(g.conn, redis.Int64)
 		if err != nil {
 			return err
 		}

@@ -8,9 +8,12 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/testing/redistest"
+	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
-func TestSendCarriesAcksAndAnswersLater(t *testing.T) {
+func TestSendCarriesAcksAndRepliesLater(t *testing.T) {
+	t.Parallel()
 	_, l := realLog(t)
 	fill(t, l, 1, 5)
 	createGroup(t, l, "g", Head())
@@ -22,7 +25,7 @@ func TestSendCarriesAcksAndAnswersLater(t *testing.T) {
 	if err := g.Send(2, 0); err != nil {
 		t.Fatal(err)
 	}
-	// The server works on it without anybody taking the answer.
+	// The server works on it without anybody taking the reply.
 	deadline := time.Now().Add(10 * time.Second)
 	for done := false; !done; {
 		pending, err := l.Pending(t.Context(), "g", evtid.ID{}, 10, "", 0)
@@ -58,18 +61,20 @@ func TestSendCarriesAcksAndAnswersLater(t *testing.T) {
 	}
 }
 
-// The limit for an answer counts from when it is asked for, not from when the
-// question was sent: the caller may have been busy for longer than that.
+// The limit for a reply counts from when it is asked for, not from when the
+// command was sent: the caller may have been busy for longer than that.
 func TestReceiveOutlivesTheLimitOfTheSend(t *testing.T) {
-	_, l := realLog(t)
+	t.Parallel()
+	var h hurry
+	l := openAt(t, Config{URL: redistest.Start(t).URL(), Dialer: h.dial}).Log(feed(t))
 	fill(t, l, 1, 2)
 	createGroup(t, l, "g", Head())
 	g := readerOf(t, l, "g", "c")
-	g.w.timeout = 50 * time.Millisecond
+	h.leave(0)
 	if err := g.Send(2, 0); err != nil {
 		t.Fatal(err)
 	}
-	<-time.After(120 * time.Millisecond)
+	h.leave(wait.Timeout)
 	entries, err := g.Receive()
 	if err != nil {
 		t.Fatal(err)
@@ -78,6 +83,7 @@ func TestReceiveOutlivesTheLimitOfTheSend(t *testing.T) {
 }
 
 func TestReceiveWithoutGroupOrConnection(t *testing.T) {
+	t.Parallel()
 	_, l := realLog(t)
 	fill(t, l, 1, 1)
 	g := readerOf(t, l, "g", "c")
@@ -98,8 +104,9 @@ func TestReceiveWithoutGroupOrConnection(t *testing.T) {
 	}
 }
 
-// Several reads may be outstanding, and are answered in order.
+// Several reads may be outstanding, and their replies come in order.
 func TestReceiveInOrder(t *testing.T) {
+	t.Parallel()
 	_, l := realLog(t)
 	fill(t, l, 1, 5)
 	createGroup(t, l, "g", Head())
@@ -128,6 +135,7 @@ func TestReceiveInOrder(t *testing.T) {
 
 // Acknowledgements follow an entry that a trim has moved to the late stream.
 func TestAcksFollowATrim(t *testing.T) {
+	t.Parallel()
 	_, l := realLog(t)
 	fill(t, l, 1, 4)
 	createGroup(t, l, "g", Head())
@@ -150,6 +158,7 @@ func TestAcksFollowATrim(t *testing.T) {
 
 // What a broken connection has not confirmed is handed to the next one.
 func TestUnconfirmedAcks(t *testing.T) {
+	t.Parallel()
 	_, l := realLog(t)
 	fill(t, l, 1, 3)
 	createGroup(t, l, "g", Head())

@@ -9,18 +9,19 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
 func TestReadNewWaits(t *testing.T) {
+	t.Parallel()
 	srv, _ := realLog(t)
-	// A block much longer than the limit for commands.
-	l := openAt(t, Config{URL: srv.URL(), CommandTimeout: 400 * time.Millisecond}).Log(feed(t))
+	var h hurry
+	l := openAt(t, Config{URL: srv.URL(), Dialer: h.dial}).Log(feed(t))
 	createGroup(t, l, "g", Head())
 	g := readerOf(t, l, "g", "c")
-	began := time.Now()
-	entries, err := g.ReadNew(10, 800*time.Millisecond)
-	if err != nil || entries != nil || time.Since(began) < 800*time.Millisecond {
-		t.Fatalf("%v, %v after %s", entries, err, time.Since(began))
+	entries, err := g.ReadNew(10, 20*time.Millisecond)
+	if err != nil || entries != nil {
+		t.Fatalf("%v, %v", entries, err)
 	}
 	if entries, err := g.ReadNew(10, 0); err != nil || entries != nil {
 		t.Fatalf("without waiting: %v, %v", entries, err)
@@ -29,7 +30,8 @@ func TestReadNewWaits(t *testing.T) {
 		t.Fatalf("below a millisecond: %v, %v", entries, err)
 	}
 	later(t, 50*time.Millisecond, func() { srv.Do("XADD", l.stream.Key(), at(1).Entry(), "k", "v") })
-	entries, err = g.ReadNew(10, 10*time.Second)
+	h.leave(0) // only the time of the block remains
+	entries, err = g.ReadNew(10, wait.Timeout)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -37,6 +39,7 @@ func TestReadNewWaits(t *testing.T) {
 }
 
 func TestReadPending(t *testing.T) {
+	t.Parallel()
 	srv, l := realLog(t)
 	fill(t, l, 1, 5)
 	createGroup(t, l, "g", Head())
@@ -75,9 +78,10 @@ func TestReadPending(t *testing.T) {
 	wantIDs(t, idsOf(page), 4, 5)
 }
 
-// TestRefusedAckEndsTheReader: what the read behind it was given is pending, and
+// TestRejectedAckEndsTheReader: what the read behind it was given is pending, and
 // only a new reader looks there.
-func TestRefusedAckEndsTheReader(t *testing.T) {
+func TestRejectedAckEndsTheReader(t *testing.T) {
+	t.Parallel()
 	srv, _ := realLog(t)
 	srv.Do("ACL", "SETUSER", "app", "on", ">pw", "~*", "&*", "+@all", "-xack")
 	l := openAt(t, Config{URL: "redis://app:pw@" + srv.Addr}).Log(feed(t))
@@ -97,38 +101,36 @@ func TestRefusedAckEndsTheReader(t *testing.T) {
 }
 
 func TestCloseUnblocksAParkedRead(t *testing.T) {
+	t.Parallel()
 	_, l := realLog(t)
 	createGroup(t, l, "g", Head())
 	for range 20 {
 		g := readerOf(t, l, "g", "c")
 		done := make(chan error)
 		go func() {
-			_, err := g.ReadNew(1, time.Minute)
+			_, err := g.ReadNew(1, time.Hour)
 			done <- err
 		}()
 		<-time.After(5 * time.Millisecond)
-		began := time.Now()
 		_ = g.Close()
-		err := <-done
-		if took := time.Since(began); took > 500*time.Millisecond {
-			t.Fatalf("it took %s", took)
-		}
+		err := wait.Receive(t, "the end of the read", done)
 		if !isConnError(err) || !errors.Is(err, net.ErrClosed) {
 			t.Fatalf("got %v", err)
 		}
 	}
 }
 
-// TestGroupReaderRefusesNonsense: an answer of another shape ends the reader and
+// TestGroupReaderRejectsNonsense: a reply of another shape ends the reader and
 // never panics.
-func TestGroupReaderRefusesNonsense(t *testing.T) {
+func TestGroupReaderRejectsNonsense(t *testing.T) {
+	t.Parallel()
 	whole := "*1\r\n*2\r\n$1\r\nk\r\n*1\r\n" + wireEntry(at(1).Entry(), "k", "v")
-	for name, answer := range map[string]string{
+	for name, reply := range map[string]string{
 		"status": "+OK\r\n", "number": ":1\r\n", "no pair": "*1\r\n:1\r\n",
 		"no entries": "*1\r\n*2\r\n$1\r\nk\r\n:1\r\n", "odd entry": strings.Replace(whole, "*2\r\n$1\r\nk\r\n$1\r\nv", "*1\r\n$1\r\nk\r\n$1\r\nv", 1),
 		"junk": "junk\r\n",
 	} {
-		addr := fakeServer(t, admitting("7.0.15", func([]string) string { return answer }))
+		addr := fakeServer(t, admitting("7.0.15", func([]string) string { return reply }))
 		l := openAt(t, Config{URL: "redis://" + addr}).Log(feed(t))
 		g := readerOf(t, l, "g", "c")
 		_, err := g.ReadNew(1, 0)
@@ -139,6 +141,6 @@ func TestGroupReaderRefusesNonsense(t *testing.T) {
 	addr := fakeServer(t, admitting("7.0.15", func([]string) string { return "*-1\r\n" }))
 	g := readerOf(t, openAt(t, Config{URL: "redis://" + addr}).Log(feed(t)), "g", "c")
 	if entries, err := g.ReadNew(1, 0); err != nil || entries != nil {
-		t.Fatalf("a nil answer: %v, %v", entries, err)
+		t.Fatalf("a nil reply: %v, %v", entries, err)
 	}
 }

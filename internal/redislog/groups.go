@@ -6,6 +6,7 @@ import (
 	"github.com/gomodule/redigo/redis"
 
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/redisconn"
 	"github.com/evtlog/evtlog/keyspace"
 )
 
@@ -95,7 +96,7 @@ func groupsOf(reply any) ([]GroupInfo, error) {
 	return groups, nil
 }
 
-// groupNamed returns one of the stream's groups, or evtlog.ErrNoGroup.
+// groupNamed returns one of the stream's groups, or [evtlog.ErrNoGroup].
 func (l *Log) groupNamed(ctx context.Context, group string) (GroupInfo, error) {
 	groups, err := l.Groups(ctx)
 	if err != nil {
@@ -110,11 +111,11 @@ func (l *Log) groupNamed(ctx context.Context, group string) (GroupInfo, error) {
 }
 
 func (l *Log) noGroup(group string) error {
-	return serverError(l.op("look for "+group), l.c.Addr(), "NOGROUP there is no group "+group)
+	return redisconn.Rejection(l.op("look for "+group), l.c.Addr(), "NOGROUP there is no group "+group)
 }
 
 // StartAt is where a new group begins. Make one with Head, New or AfterID; the
-// zero StartAt is refused, because no choice is right for every group.
+// zero StartAt is rejected, because no choice is right for every group.
 type StartAt struct{ position, given string }
 
 // Head starts with the first record of the log, archived ones included.
@@ -154,11 +155,7 @@ func (l *Log) CreateGroup(ctx context.Context, group string, at StartAt) (create
 		return false, err
 	}
 	cmd := eval(placeScript, l.placeKeys(group), group, at.position, "create", positionOf(archived), at.given)
-	err = l.ask(ctx, "create group "+group, cmd, func(reply any) error {
-		created = intOr(reply, 0) == 1
-		return nil
-	})
-	return created, err
+	return query(ctx, l, "create group "+group, cmd, redis.Bool)
 }
 
 // GroupState is the result of CheckGroup.
@@ -181,7 +178,7 @@ type GroupState struct {
 // newest id of its stream, as after the stream was deleted and created again, it would miss the
 // next records, and CheckGroup moves it back. last is an id up to which the group has read
 // everything. If it is the zero ID, live records may be delivered to the group again. Without
-// such a group the error is evtlog.ErrNoGroup.
+// such a group the error is [evtlog.ErrNoGroup].
 func (l *Log) CheckGroup(ctx context.Context, group string, last evtid.ID) (g GroupState, err error) {
 	if err := keyspace.CheckGroup(group); err != nil {
 		return g, err
@@ -206,7 +203,7 @@ func (l *Log) CheckGroup(ctx context.Context, group string, last evtid.ID) (g Gr
 	return g, err
 }
 
-// groupState decodes the answer of check.lua.
+// groupState decodes the reply of check.lua.
 func groupState(ids []string) (g GroupState, err error) {
 	at := make([]evtid.ID, 5)
 	for i, id := range ids {

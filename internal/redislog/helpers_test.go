@@ -2,6 +2,7 @@ package redislog
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,14 +10,17 @@ import (
 	"net"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/gomodule/redigo/redis"
 	"go.uber.org/goleak"
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
+	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/keyspace"
 )
 
@@ -25,6 +29,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 // openAt opens a client and closes it at the end of the test.
 func openAt(t testing.TB, cfg Config) *Client {
 	t.Helper()
+	cfg.DialTimeout, cfg.CommandTimeout = cmp.Or(cfg.DialTimeout, wait.Timeout), cmp.Or(cfg.CommandTimeout, wait.Timeout)
 	c, err := Open(t.Context(), cfg)
 	if err != nil {
 		t.Fatal(err)
@@ -136,107 +141,83 @@ func wantIDs(t testing.TB, got []evtid.ID, ns ...int) {
 	}
 }
 
-// plain is a connection that speaks RESP on its own, to look at the server
+// plain is a connection that inspects the server
 // without the code under test.
 type plain struct {
 	t    testing.TB
-	conn net.Conn
-	in   *bufio.Reader
+	conn redis.Conn
 }
 
 func dialPlain(t testing.TB, addr string) *plain {
 	t.Helper()
-	conn, err := net.DialTimeout("tcp", addr, 5*time.Second)
+	conn, err := redis.Dial("tcp", addr, redis.DialReadTimeout(wait.Timeout))
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = conn.Close() })
-	return &plain{t: t, conn: conn, in: bufio.NewReader(conn)}
+	return &plain{t: t, conn: conn}
 }
 
-// do runs a command and returns the answer as redis-cli would print it in one
+// do runs a command and returns the reply as redis-cli would print it in one
 // line.
 func (p *plain) do(words ...string) string {
 	p.t.Helper()
-	_ = p.conn.SetDeadline(time.Now().Add(30 * time.Second))
-	var b strings.Builder
-	fmt.Fprintf(&b, "*%d\r\n", len(words))
-	for _, w := range words {
-		fmt.Fprintf(&b, "$%d\r\n%s\r\n", len(w), w)
-	}
-	if _, err := io.WriteString(p.conn, b.String()); err != nil {
-		p.t.Fatal(err)
-	}
-	out, err := render(p.in)
-	if err != nil {
+	reply, err := p.conn.Do(words[0], redis.Args{}.AddFlat(words[1:])...)
+	if p.conn.Err() != nil {
 		p.t.Fatalf("%v: %v", words, err)
 	}
-	return out
+	return render(reply)
 }
 
-func render(in *bufio.Reader) (string, error) {
-	line, err := in.ReadString('\n')
-	if err != nil {
-		return "", err
-	}
-	line = strings.TrimRight(line, "\r\n")
-	n := 0
-	_, _ = fmt.Sscanf(line[1:], "%d", &n)
-	switch {
-	case line[0] == '$' && n >= 0:
-		body := make([]byte, n+2)
-		_, err := io.ReadFull(in, body)
-		return fmt.Sprintf("%q", body[:n]), err
-	case line[0] == '*' && n >= 0:
-		parts := make([]string, n)
+func render(reply any) string {
+	switch reply := reply.(type) {
+	case nil:
+		return "nil"
+	case []byte:
+		return fmt.Sprintf("%q", reply)
+	case []any:
+		parts := make([]string, len(reply))
 		for i := range parts {
-			if parts[i], err = render(in); err != nil {
-				return "", err
-			}
+			parts[i] = render(reply[i])
 		}
-		return "[" + strings.Join(parts, " ") + "]", nil
-	case line[0] == '$' || line[0] == '*':
-		return "nil", nil
+		return "[" + strings.Join(parts, " ") + "]"
 	}
-	return line[1:], nil
+	return fmt.Sprint(reply)
 }
 
-// fakeServer answers commands by hand. answer gets the words and returns the
+// load stores a script in the server and returns its hash.
+func (p *plain) load(script *redis.Script) string {
+	_ = script.Load(p.conn) // EVALSHA would report it
+	return script.Hash()
+}
+
+// fakeServer replies commands by hand. reply gets the words and returns the
 // bytes to send.
-func fakeServer(t testing.TB, answer func(words []string) string) string {
+func fakeServer(t testing.TB, reply func(words []string) string) string {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	var done sync.WaitGroup
-	var mu sync.Mutex
-	var open []net.Conn
 	done.Go(func() {
 		for {
 			conn, err := l.Accept()
 			if err != nil {
 				return
 			}
-			mu.Lock()
-			open = append(open, conn)
-			mu.Unlock()
-			done.Go(func() { serve(conn, answer) })
+			context.AfterFunc(t.Context(), func() { _ = conn.Close() })
+			done.Go(func() { serve(conn, reply) })
 		}
 	})
 	t.Cleanup(func() {
 		_ = l.Close()
-		mu.Lock()
-		for _, c := range open {
-			_ = c.Close()
-		}
-		mu.Unlock()
 		done.Wait()
 	})
 	return l.Addr().String()
 }
 
-func serve(conn net.Conn, answer func([]string) string) {
+func serve(conn net.Conn, reply func([]string) string) {
 	defer conn.Close()
 	in := bufio.NewReader(conn)
 	for {
@@ -244,7 +225,7 @@ func serve(conn net.Conn, answer func([]string) string) {
 		if err != nil {
 			return
 		}
-		if _, err := io.WriteString(conn, answer(words)); err != nil {
+		if _, err := io.WriteString(conn, reply(words)); err != nil {
 			return
 		}
 	}
@@ -271,7 +252,7 @@ func readCommand(in *bufio.Reader) ([]string, error) {
 	return words, nil
 }
 
-// admitting answers what Open asks, and passes the rest on.
+// admitting replies what Open asks, and passes the rest on.
 func admitting(version string, rest func(words []string) string) func([]string) string {
 	return func(words []string) string {
 		switch strings.ToUpper(words[0]) {
@@ -280,29 +261,12 @@ func admitting(version string, rest func(words []string) string) func([]string) 
 		case "INFO":
 			text := "redis_version:" + version + "\r\n"
 			return fmt.Sprintf("$%d\r\n%s\r\n", len(text), text)
-		case "CLIENT":
-			if words[1] == "ID" {
-				return ":7\r\n"
-			}
-			return "+OK\r\n"
-		case "SET":
+		case "CLIENT", "SET":
 			return "+OK\r\n"
 		case "GET":
 			return fmt.Sprintf("$%d\r\n%s\r\n", len(keyspace.VersionValue), keyspace.VersionValue)
 		}
 		return rest(words)
-	}
-}
-
-// soon waits for a condition.
-func soon(t testing.TB, what string, ok func() bool) {
-	t.Helper()
-	deadline := time.Now().Add(10 * time.Second)
-	for !ok() {
-		if time.Now().After(deadline) {
-			t.Fatalf("%s: not within 10 s", what)
-		}
-		<-time.After(time.Millisecond)
 	}
 }
 
@@ -329,10 +293,37 @@ func later(t testing.TB, d time.Duration, f func()) {
 	t.Cleanup(func() { <-done })
 }
 
-// connections counts the idle and busy connections for short commands.
-func connections(l *Log) int {
-	p := l.c.pool(l.c.ep.seeds[0])
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return len(p.idle) + len(p.busy)
+// pooled returns the connection that the next short command uses.
+func pooled(t testing.TB, l *Log) (conn *session) {
+	t.Helper()
+	if err := l.with(t.Context(), "test", func(s *session) error { conn = s; return nil }); err != nil {
+		t.Fatal(err)
+	}
+	return conn
+}
+
+// hurry is a Dialer that brings read deadlines forward, so that a timeout hits only the step under test.
+type hurry struct {
+	ahead   atomic.Int64
+	sending func() // if set, called with each new deadline
+}
+
+// leave sets how much of CommandTimeout remains.
+func (h *hurry) leave(d time.Duration) { h.ahead.Store(int64(wait.Timeout - d)) }
+
+func (h *hurry) dial(ctx context.Context, network, addr string) (net.Conn, error) {
+	conn, err := new(net.Dialer).DialContext(ctx, network, addr)
+	return hurried{conn, h}, err
+}
+
+type hurried struct {
+	net.Conn
+	*hurry
+}
+
+func (c hurried) SetReadDeadline(t time.Time) error {
+	if c.sending != nil {
+		c.sending()
+	}
+	return c.Conn.SetReadDeadline(t.Add(-time.Duration(c.ahead.Load())))
 }

@@ -3,13 +3,13 @@ package redislog
 import (
 	"context"
 	"errors"
+	"io"
 	"net"
 	"os"
 	"path/filepath"
 	"strings"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
@@ -109,7 +109,7 @@ func TestVersionIsCheckedAfterAFailover(t *testing.T) {
 	}})
 	for _, addr := range []string{old, good} {
 		target.Store(addr)
-		c.disconnect(c.Addr())
+		_ = c.with(t.Context(), "", "test", func(s *session) error { return s.Fail(io.EOF) })
 		_, err := c.Log(feed(t)).PausedGroups(t.Context())
 		var unsupported *VersionError
 		if addr == old && !errors.As(err, &unsupported) || addr == good && err != nil {
@@ -119,39 +119,9 @@ func TestVersionIsCheckedAfterAFailover(t *testing.T) {
 }
 
 func TestValkeyIsDescribedByItsOwnFields(t *testing.T) {
+	t.Parallel()
 	info := describe("redis_version:7.2.4\r\nvalkey_version:9.1.0\r\nserver_mode:cluster\r\n", "", nil)
 	if info.Version != "Valkey 9.1.0" || info.Mode != "cluster" {
 		t.Errorf("got %+v", info)
-	}
-}
-
-// patient is a configuration that waits for a silent server longer than any test runs.
-func patient(url string) Config {
-	return Config{URL: url, DialTimeout: time.Hour, CommandTimeout: time.Hour}
-}
-
-func TestSilentClusterSeedIsPassedOver(t *testing.T) {
-	t.Parallel()
-	cluster := redistest.StartCluster(t, 1)
-	cluster.Replicas[0].Pause()
-	c, err := Open(within(t, 20*time.Second), patient("redis://"+cluster.Replicas[0].Addr+","+cluster.Masters[0].Addr))
-	if err != nil {
-		t.Fatal(err)
-	}
-	_ = c.Close()
-}
-
-func TestFailoverIsNoticedDespiteASilentSentinel(t *testing.T) {
-	t.Parallel()
-	w := redistest.StartSentinels(t)
-	c := openAt(t, patient(w.URL()))
-	w.Sentinels[0].Pause()
-	soon(t, "a failover begins", func() bool { return w.Sentinels[1].Do("SENTINEL", "FAILOVER", "main") == "+OK" })
-	soon(t, "the client knows the new primary", func() bool {
-		addr, ok := c.topology.owner(0)
-		return ok && addr != w.Servers[0].Addr
-	})
-	if first := c.topology.candidates()[0]; first == w.Sentinels[0].Addr {
-		t.Error("the silent sentinel is still asked first")
 	}
 }

@@ -38,7 +38,7 @@ func (l *Log) Info(ctx context.Context) (info StreamInfo, err error) {
 		if err != nil {
 			return err
 		}
-		if err := s.refusal(details[0]); err != nil {
+		if err := rejection(details[0]); err != nil {
 			if isNoKey(err) {
 				return nil
 			}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/redisconn"
 )
 
 // A consumer group reads the live stream until a trim overtakes it: then some of the
@@ -77,7 +78,7 @@ func (l *Log) LateGroups(ctx context.Context) (late []LateGroup, err error) {
 			err = errors.Join(err, late[i].read(replies[2*i+1], replies[2*i+2]))
 		}
 		late = slices.DeleteFunc(late, func(g LateGroup) bool { return g.newest == "" })
-		return cmp.Or(s.refusal(replies[0]), err)
+		return cmp.Or(rejection(replies[0]), err)
 	})
 	if isNoKey(err) {
 		return nil, nil
@@ -85,7 +86,7 @@ func (l *Log) LateGroups(ctx context.Context) (late []LateGroup, err error) {
 	return late, err
 }
 
-// read sets the fields from the server's answers about the late stream and its group. It sets
+// read sets the fields from the server's replies about the late stream and its group. It sets
 // nothing if one of them is missing.
 func (g *LateGroup) read(groups, stream any) error {
 	list, err := groupsOf(groups)
@@ -126,47 +127,25 @@ func (l *Log) Fill(ctx context.Context, g LateGroup, records []evtlog.Record) (d
 func (l *Log) fill(ctx context.Context, g LateGroup, records []evtlog.Record) (done bool, err error) {
 	late, aside := l.stream.Late(g.Group), l.stream.Late("")
 	err = l.with(ctx, "fill "+g.Group, func(s *session) error {
-		w := s.wire
-		w.encode("MULTI")
-		w.encode("EVAL", fillScript, "4", l.stream.Key(), late, l.stream.Trimmed(), aside, g.Group, g.newest)
-		head := appendBulk(appendBulk(appendBulk(nil, "XADD"), late), "NOMKSTREAM")
+		s.send(command{"MULTI"}, eval(fillScript, append(l.groupKeys(g.Group), aside), g.Group, g.newest))
 		for _, rec := range records {
-			w.encodeRecord(3, head, rec.ID, rec.Fields)
+			s.sendRecord([]string{"XADD", late, "NOMKSTREAM"}, rec.ID, rec.Fields)
 		}
-		w.encode("RENAME", aside, late)
-		w.encode("EXEC")
-		if err := w.flush(s.op, 0); err != nil {
+		s.send(command{"RENAME", aside, late}, command{"EXEC"})
+		replies, err := s.receive(len(records) + 4)
+		if err = cmp.Or(err, rejection(replies...)); err != nil {
 			return err
 		}
-		done, err = w.filled(s.op, len(records))
-		return err
+		results, _ := replies[len(replies)-1].([]any)
+		if len(results) != len(records)+2 {
+			return protocolError("a transaction has not one result for each command")
+		}
+		if err := rejection(results[:len(results)-1]...); err != nil { // RENAME fails if nothing was moved
+			return redisconn.Rejection(s.Op, s.Addr, err.Error())
+		}
+		done = intOr(results[0], 0) == 1
+		return nil
 	})
-	return done, err
-}
-
-// filled reads the answers to the transaction of fill with n records. If the server refuses a
-// command before EXEC, it runs none.
-func (w *wire) filled(op string, n int) (done bool, err error) {
-	for range n + 3 { // up to EXEC
-		if _, refused := w.answer(op); err == nil {
-			err = refused
-		}
-	}
-	if _, refused := w.array(op); err != nil || refused != nil {
-		return false, cmp.Or(err, refused)
-	}
-	for i := range n + 2 { // the answers behind EXEC; RENAME fails if nothing was moved
-		size, readErr := w.in.whole()
-		if readErr != nil {
-			return false, w.fail(op, readErr)
-		}
-		answer := string(w.in.buffered()[:size])
-		w.in.r += size
-		if answer[0] == '-' && i <= n && err == nil {
-			err = serverError(op, w.addr, answer[1:size-2])
-		}
-		done = done || i == 0 && answer == ":1\r\n"
-	}
 	return done, err
 }
 
@@ -175,9 +154,5 @@ func (w *wire) filled(op string, n int) (done bool, err error) {
 // another process was faster.
 func (l *Log) Return(ctx context.Context, g LateGroup, through evtid.ID) (done bool, err error) {
 	cmd := eval(fillScript, l.groupKeys(g.Group), g.Group, g.newest, positionOf(through))
-	err = l.ask(ctx, "return "+g.Group, cmd, func(reply any) error {
-		done = intOr(reply, 0) == 1
-		return nil
-	})
-	return done, err
+	return query(ctx, l, "return "+g.Group, cmd, redis.Bool)
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
+	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
 // trim removes everything through a record of a stream without an archive.
@@ -35,6 +36,7 @@ func lateGroup(t *testing.T, l *Log) LateGroup {
 // A group that a trim overtakes keeps what is pending, with its owner, is given the
 // rest from its late stream, in order, and then returns to the live one.
 func TestLateGroup(t *testing.T) {
+	t.Parallel()
 	_, l := realLog(t)
 	fill(t, l, 1, 9)
 	createGroup(t, l, "g", Head())
@@ -80,6 +82,7 @@ func TestLateGroup(t *testing.T) {
 // Members that wait in a read are given the next record at once when their group returns
 // to the live stream.
 func TestReturnWakesMembers(t *testing.T) {
+	t.Parallel()
 	srv, l := realLog(t)
 	fill(t, l, 1, 3)
 	createGroup(t, l, "g", Head())
@@ -92,7 +95,7 @@ func TestReturnWakesMembers(t *testing.T) {
 		}
 		got <- entries
 	}()
-	soon(t, "it waits", func() bool { return strings.Contains(srv.Do("INFO", "clients"), "blocked_clients:1") })
+	wait.For(t, "it waits", func() bool { return strings.Contains(srv.Do("INFO", "clients"), "blocked_clients:1") })
 	if done, err := l.Return(t.Context(), lateGroup(t, l), at(2)); err != nil || !done {
 		t.Fatal(done, err)
 	}
@@ -106,6 +109,7 @@ func TestReturnWakesMembers(t *testing.T) {
 
 // More pending entries than one call moves, and more entries than one call removes.
 func TestTrimInSteps(t *testing.T) {
+	t.Parallel()
 	_, l := realLog(t)
 	fill(t, l, 1, 25_000)
 	createGroup(t, l, "g", Head())
@@ -124,6 +128,7 @@ func TestTrimInSteps(t *testing.T) {
 // A group that no member of this program ever joined has no late stream: it skips what is
 // trimmed, and the trim says so, once. When one joins, it is not skipped again.
 func TestGroupOfOtherPrograms(t *testing.T) {
+	t.Parallel()
 	srv, l := realLog(t)
 	fill(t, l, 1, 9)
 	srv.Do("XGROUP", "CREATE", l.stream.Key(), "g", "0")
@@ -148,6 +153,7 @@ func TestGroupOfOtherPrograms(t *testing.T) {
 // A fill that comes too late changes nothing: another process was faster, the group was moved
 // back, it is not late any more, or it was deleted.
 func TestFillThatComesTooLate(t *testing.T) {
+	t.Parallel()
 	for name, before := range map[string]func(t *testing.T, srv *redistest.Server, l *Log, late LateGroup){
 		"another process was faster": func(t *testing.T, _ *redistest.Server, l *Log, late LateGroup) {
 			if done, err := l.Fill(t.Context(), late, []evtlog.Record{{ID: at(1)}, {ID: at(2)}}); err != nil || !done {
@@ -190,6 +196,7 @@ func TestFillThatComesTooLate(t *testing.T) {
 // The late stream may end at a position that no id can name, and records may have more fields
 // than a script could add.
 func TestOddLateEntries(t *testing.T) {
+	t.Parallel()
 	srv, l := realLog(t)
 	fill(t, l, 1, 3)
 	odd := fmt.Sprintf("%d-9999999", baseMillis+3)
@@ -217,6 +224,7 @@ func TestOddLateEntries(t *testing.T) {
 
 // A pending entry with the most fields there can be survives the trim.
 func TestWidePendingEntryMoves(t *testing.T) {
+	t.Parallel()
 	_, l := realLog(t)
 	w := writerOf(t, l)
 	w.Append(at(1), make([]evtlog.Field, 3900))

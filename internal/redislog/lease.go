@@ -3,6 +3,8 @@ package redislog
 import (
 	"context"
 	"time"
+
+	"github.com/gomodule/redigo/redis"
 )
 
 // AcquireLease takes the lease on what for owner until ttl has passed, or extends it if
@@ -18,11 +20,7 @@ func (l *Log) AcquireLease(ctx context.Context, what, owner string, ttl time.Dur
 	if owner == "" {
 		return false, badArgument("AcquireLease", "owner", "it is empty")
 	}
-	err = l.ask(ctx, "lease "+what, eval(leaseScript, []string{l.stream.Lease(what)}, owner, millis(ttl)), func(reply any) error {
-		held = intOr(reply, 0) == 1
-		return nil
-	})
-	return held, err
+	return query(ctx, l, "lease "+what, eval(leaseScript, []string{l.stream.Lease(what)}, owner, millis(ttl)), redis.Bool)
 }
 
 // ReleaseLease ends the lease on what if owner holds it.

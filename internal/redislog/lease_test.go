@@ -8,6 +8,7 @@ import (
 )
 
 func TestLeaseAtTheMemoryLimit(t *testing.T) {
+	t.Parallel()
 	srv, l := realLog(t)
 	acquire := func(what, owner string) (bool, error) {
 		return l.AcquireLease(t.Context(), what, owner, time.Minute)
@@ -19,9 +20,9 @@ func TestLeaseAtTheMemoryLimit(t *testing.T) {
 	if ok, err := acquire("w", "a"); !ok || err != nil {
 		t.Errorf("extending it: %v, %v", ok, err)
 	}
-	answer := srv.Do("PTTL", l.stream.Lease("w"))
-	if left, err := strconv.Atoi(strings.TrimPrefix(answer, ":")); err != nil || left < 50_000 {
-		t.Errorf("it lasts %s ms more, want a minute", answer)
+	reply := srv.Do("PTTL", l.stream.Lease("w"))
+	if left, err := strconv.Atoi(strings.TrimPrefix(reply, ":")); err != nil || left < 50_000 {
+		t.Errorf("it lasts %s ms more, want a minute", reply)
 	}
 	if ok, err := acquire("w", "b"); ok || err != nil {
 		t.Errorf("taking another's: %v, %v", ok, err)

@@ -1,6 +1,7 @@
 package redislog
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,6 +10,7 @@ import (
 	"github.com/gomodule/redigo/redis"
 
 	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/internal/redisconn"
 	"github.com/evtlog/evtlog/keyspace"
 )
 
@@ -22,17 +24,14 @@ type MemberInfo struct {
 }
 
 // Members lists the members of a group. Without such a group the error is
-// evtlog.ErrNoGroup.
+// [evtlog.ErrNoGroup].
 func (l *Log) Members(ctx context.Context, group string) (members []MemberInfo, err error) {
 	if err := keyspace.CheckGroup(group); err != nil {
 		return nil, err
 	}
 	err = l.with(ctx, "XINFO CONSUMERS "+group, func(s *session) error {
 		replies, err := s.pipeline(command{"XINFO", "CONSUMERS", l.stream.Key(), group}, command{"XINFO", "CONSUMERS", l.stream.Late(group), group})
-		if err == nil {
-			err = s.refusal(replies[0])
-		}
-		if err != nil {
+		if err = cmp.Or(err, rejection(replies[0])); err != nil {
 			return err
 		}
 		if members, err = membersOf(nil, replies[0]); err == nil {
@@ -43,7 +42,7 @@ func (l *Log) Members(ctx context.Context, group string) (members []MemberInfo, 
 	return members, noGroup(err)
 }
 
-// membersOf adds the answer of XINFO CONSUMERS for one of the two streams.
+// membersOf adds the reply of XINFO CONSUMERS for one of the two streams.
 func membersOf(members []MemberInfo, reply any) ([]MemberInfo, error) {
 	list, _ := reply.([]any)
 	for _, item := range list {
@@ -74,14 +73,14 @@ func addMember(members []MemberInfo, m MemberInfo) []MemberInfo {
 	return append(members, m)
 }
 
-// noGroup turns "no such key" into evtlog.ErrNoGroup: a stream that does not exist has no
+// noGroup turns "no such key" into [evtlog.ErrNoGroup]: a stream that does not exist has no
 // groups.
 func noGroup(err error) error {
 	var server *ServerError
 	if !isNoKey(err) || !errors.As(err, &server) {
 		return err
 	}
-	return serverError(server.Op, server.Addr, "NOGROUP the stream does not exist")
+	return redisconn.Rejection(server.Op, server.Addr, "NOGROUP the stream does not exist")
 }
 
 // MemberBusyError says that a member was not removed because entries are pending for it,
@@ -103,8 +102,8 @@ func (e *MemberBusyError) Error() string {
 // It returns how many it moved, also with an error, after which it can be called
 // again.
 //
-// The error is a *MemberBusyError if entries are left, as for a member at work or without
-// a successor, and evtlog.ErrNoGroup without such a group. A member that does not exist
+// The error is a [*MemberBusyError] if entries are left, as for a member at work or without
+// a successor, and [evtlog.ErrNoGroup] without such a group. A member that does not exist
 // is no error.
 func (l *Log) RemoveMember(ctx context.Context, group, member, successor string, minIdle time.Duration) (moved int64, err error) {
 	if err := checkGroupMember(group, member); err != nil {
@@ -123,7 +122,7 @@ func (l *Log) RemoveMember(ctx context.Context, group, member, successor string,
 		err := l.ask(ctx, "remove member "+group+"/"+member, cmd, func(reply any) error {
 			parts, err := redis.Int64s(reply, nil)
 			if err != nil || len(parts) != 3 {
-				return protocolError("the script that removes a member has not answered with three numbers")
+				return protocolError("the script that removes a member has not returned three numbers")
 			}
 			moved, again = moved+parts[0], parts[1] == 1
 			if parts[2] > 0 && !again {

@@ -3,7 +3,7 @@ package redislog
 import (
 	"context"
 
-	"github.com/gomodule/redigo/redis"
+	"github.com/evtlog/evtlog/internal/redisconn"
 )
 
 // The bounds of MemoryShare.
@@ -18,9 +18,8 @@ func (l *Log) MemoryShare(ctx context.Context) (bytes int, err error) {
 		if err != nil {
 			return err
 		}
-		info, _ := redis.String(replies[0], nil) // a server may reject INFO
 		bytes = maxShare
-		if limit := number(infoField(info, "maxmemory")); limit > 0 {
+		if limit := number(redisconn.InfoOf(replies[0]).Field("maxmemory")); limit > 0 { // a server may reject INFO
 			bytes = int(min(max(limit/16, minShare), maxShare))
 		}
 		return nil

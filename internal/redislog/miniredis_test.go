@@ -7,14 +7,15 @@ import (
 	"testing"
 	"time"
 
-	"github.com/evtlog/evtlog/internal/devredis"
+	"github.com/gomodule/redigo/redis"
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/devredis"
 )
 
 // The stand-in serves demonstrations. What is tested here is that everything
-// works on it, and where it knows less the answer says so.
+// works on it, and where it knows less the reply says so.
 
 func miniLog(t *testing.T) *Log {
 	t.Helper()
@@ -27,6 +28,7 @@ func miniLog(t *testing.T) *Log {
 }
 
 func TestMiniredisStream(t *testing.T) {
+	t.Parallel()
 	l := miniLog(t)
 	if last, err := l.Last(t.Context()); err != nil || !last.IsZero() {
 		t.Fatalf("%v, %v", last, err)
@@ -71,10 +73,15 @@ func TestMiniredisStream(t *testing.T) {
 }
 
 func TestMiniredisAnnouncements(t *testing.T) {
+	t.Parallel()
 	l := miniLog(t)
 	s := subscribe(t, l.c)
-	s.every = 100 * time.Millisecond
-	if _, err := s.Receive(within(t, 350*time.Millisecond)); !errors.Is(err, context.DeadlineExceeded) {
+	pinged := redis.PubSubConn{Conn: writerOf(t, l).conn}
+	_, _, _ = pinged.Subscribe("c"), pinged.Receive(), pinged.Ping("")
+	if reply := pinged.Receive(); reply != (redis.Pong{}) {
+		t.Fatalf("the ping of a subscription: %v", reply)
+	}
+	if _, err := s.Receive(within(t, time.Millisecond)); !errors.Is(err, context.DeadlineExceeded) {
 		t.Fatalf("silence: %v", err)
 	}
 	s = subscribe(t, l.c)
@@ -99,6 +106,7 @@ func TestMiniredisAnnouncements(t *testing.T) {
 }
 
 func TestMiniredisMadeButNeverWritten(t *testing.T) {
+	t.Parallel()
 	l := miniLog(t)
 	if _, err := l.CreateGroup(t.Context(), "g", Head()); err != nil {
 		t.Fatal(err)
@@ -112,6 +120,7 @@ func TestMiniredisMadeButNeverWritten(t *testing.T) {
 }
 
 func TestMiniredisLateGroup(t *testing.T) {
+	t.Parallel()
 	l := miniLog(t)
 	createGroup(t, l, "g", Head())
 	fill(t, l, 1, 9)

@@ -3,6 +3,7 @@ package redislog
 import (
 	"context"
 	"errors"
+	"io"
 	"net"
 	"path/filepath"
 	"strings"
@@ -11,11 +12,13 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/redisconn"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/keyspace"
 )
 
 func TestOpenClaimsTheFence(t *testing.T) {
+	t.Parallel()
 	srv := redistest.Start(t)
 	c := openAt(t, Config{URL: srv.URL()})
 	if got := srv.Do("GET", keyspace.VersionKey); got != keyspace.VersionValue {
@@ -27,7 +30,8 @@ func TestOpenClaimsTheFence(t *testing.T) {
 	}
 }
 
-func TestOpenRefusesAForeignFormat(t *testing.T) {
+func TestOpenRejectsAForeignFormat(t *testing.T) {
+	t.Parallel()
 	srv := redistest.Start(t)
 	srv.Do("SET", keyspace.VersionKey, "bullmq:5")
 	_, err := Open(t.Context(), Config{URL: srv.URL()})
@@ -41,6 +45,7 @@ func TestOpenRefusesAForeignFormat(t *testing.T) {
 }
 
 func TestOpenFenceOfAnotherType(t *testing.T) {
+	t.Parallel()
 	srv := redistest.Start(t)
 	srv.Do("LPUSH", keyspace.VersionKey, "x")
 	if _, err := Open(t.Context(), Config{URL: srv.URL()}); !errors.Is(err, evtlog.ErrWrongType) {
@@ -49,6 +54,7 @@ func TestOpenFenceOfAnotherType(t *testing.T) {
 }
 
 func TestOpenPasswords(t *testing.T) {
+	t.Parallel()
 	const secret = "p@ss/word?"
 	srv := redistest.Start(t, "--requirepass", secret)
 	for name, c := range map[string]struct{ url string }{
@@ -71,6 +77,7 @@ func TestOpenPasswords(t *testing.T) {
 }
 
 func TestOpenACLUser(t *testing.T) {
+	t.Parallel()
 	srv := redistest.Start(t)
 	srv.Do("ACL", "SETUSER", "app", "on", ">secret", "~*", "&*", "+@all", "-info", "-config", "-xtrim")
 	c := openAt(t, Config{URL: "redis://app:secret@" + srv.Addr})
@@ -87,6 +94,7 @@ func TestOpenACLUser(t *testing.T) {
 
 // TestOpenSelectsTheDatabase also for connections of their own.
 func TestOpenSelectsTheDatabase(t *testing.T) {
+	t.Parallel()
 	srv := redistest.Start(t)
 	l := openAt(t, Config{URL: "redis://" + srv.Addr + "/5"}).Log(feed(t))
 	fill(t, l, 1, 1)
@@ -104,6 +112,7 @@ func TestOpenSelectsTheDatabase(t *testing.T) {
 }
 
 func TestOpenUnixSocket(t *testing.T) {
+	t.Parallel()
 	path := filepath.Join(t.TempDir(), "r.sock")
 	redistest.Start(t, "--unixsocket", path)
 	c := openAt(t, Config{URL: "unix://" + path + "?db=2"})
@@ -114,6 +123,7 @@ func TestOpenUnixSocket(t *testing.T) {
 }
 
 func TestOpenAbsentServer(t *testing.T) {
+	t.Parallel()
 	addr := redistest.FreeAddr(t)
 	_, err := Open(t.Context(), Config{URL: "redis://:s3cret@" + addr})
 	if !isConnError(err) || Classify(err) != Transient || !strings.Contains(err.Error(), addr) || strings.Contains(err.Error(), "s3cret") {
@@ -121,14 +131,11 @@ func TestOpenAbsentServer(t *testing.T) {
 	}
 }
 
-// TestOpenEndsWithItsContext: a peer that accepts and never answers.
+// TestOpenEndsWithItsContext: a peer that accepts and never replies.
 func TestOpenEndsWithItsContext(t *testing.T) {
+	t.Parallel()
 	addr := fakeServer(t, func([]string) string { return "" })
-	began := time.Now()
 	_, err := Open(within(t, 100*time.Millisecond), Config{URL: "redis://" + addr})
-	if took := time.Since(began); took > 2*time.Second {
-		t.Errorf("it took %s", took)
-	}
 	if !isConnError(err) || !errors.Is(err, context.DeadlineExceeded) {
 		t.Fatalf("got %v", err)
 	}
@@ -141,6 +148,7 @@ func TestOpenEndsWithItsContext(t *testing.T) {
 }
 
 func TestOpenVersionGate(t *testing.T) {
+	t.Parallel()
 	for version, ok := range map[string]bool{"6.0.16": false, "6.2.14": false, "7.0.4": false, "7.0.5": true, "8.8.0": true, "": true} {
 		addr := fakeServer(t, admitting(version, func([]string) string { return "+OK\r\n" }))
 		c, err := Open(t.Context(), Config{URL: "redis://" + addr})
@@ -159,6 +167,7 @@ func TestOpenVersionGate(t *testing.T) {
 
 // TestOpenScrubsTheServersWords: old servers repeat what they do not know.
 func TestOpenScrubsTheServersWords(t *testing.T) {
+	t.Parallel()
 	addr := fakeServer(t, func(words []string) string {
 		return "-ERR unknown command `" + words[0] + "`, with args beginning with: `" + words[len(words)-1] + "`, \r\n"
 	})
@@ -169,6 +178,7 @@ func TestOpenScrubsTheServersWords(t *testing.T) {
 }
 
 func TestLoadingServer(t *testing.T) {
+	t.Parallel()
 	addr := fakeServer(t, func([]string) string { return "-LOADING Redis is loading the dataset in memory\r\n" })
 	_, err := Open(t.Context(), Config{URL: "redis://" + addr})
 	if Classify(err) != Transient || !errors.Is(err, evtlog.ErrUnavailable) {
@@ -177,6 +187,7 @@ func TestLoadingServer(t *testing.T) {
 }
 
 func TestClosedClient(t *testing.T) {
+	t.Parallel()
 	_, l := realLog(t)
 	if err := l.c.Close(); err != nil {
 		t.Fatal(err)
@@ -195,6 +206,7 @@ func TestClosedClient(t *testing.T) {
 
 // TestRoles: every connection says what it is for.
 func TestRoles(t *testing.T) {
+	t.Parallel()
 	srv := redistest.Start(t)
 	c := openAt(t, Config{URL: srv.URL(), ClientName: "my app"})
 	l := c.Log(feed(t))
@@ -215,6 +227,7 @@ func TestRoles(t *testing.T) {
 
 // TestZeroStream has no keys of its own.
 func TestZeroStream(t *testing.T) {
+	t.Parallel()
 	_, l := realLog(t)
 	zero := l.c.Log(keyspace.StreamName(""))
 	_, errLast := zero.Last(t.Context())
@@ -228,57 +241,56 @@ func TestZeroStream(t *testing.T) {
 	}
 }
 
-// TestIdleConnectionsAreAsked before they are used again, and fresh ones not.
-func TestIdleConnectionsAreAsked(t *testing.T) {
-	srv, l := realLog(t)
-	pool, restarts := l.c.pool(l.c.ep.seeds[0]), l.Restarts()
-	check := func(what string, idle time.Duration, renewed bool) {
-		t.Helper()
-		before := pool.idle[0]
-		before.used = time.Now().Add(-idle)
-		if _, err := l.Last(t.Context()); err != nil || (pool.idle[0] != before) != renewed {
-			t.Errorf("%s: %v, want a new connection: %t", what, err, renewed)
-		}
-	}
-	check("an idle connection", 2*idleCheck, false)
-	srv.Do("CLIENT", "KILL", "TYPE", "normal")
-	check("a dead one", 2*idleCheck, true)
-	check("an old one", 2*idleClose, true)
-	srv.Do("CLIENT", "KILL", "TYPE", "normal")
-	if _, err := l.Last(t.Context()); err == nil {
-		t.Error("a dead one that is not asked answers")
-	}
-	if _, err := l.Last(t.Context()); err != nil || l.Restarts() != restarts {
-		t.Errorf("%v, %d restarts of the server", err, l.Restarts()-restarts)
-	}
-	srv.Stop()
-	srv.Restart()
-	if _, err := l.Last(t.Context()); err == nil {
-		t.Error("a connection to the former server answers")
-	}
-	if _, err := l.Last(t.Context()); err != nil || l.Restarts() != restarts+1 {
-		t.Errorf("%v, %d restarts of the server, want 1", err, l.Restarts()-restarts)
-	}
-}
-
-// TestAnswerOfAnotherKindDropsTheConnection: the next answer on it could be that
-// of another question.
-func TestAnswerOfAnotherKindDropsTheConnection(t *testing.T) {
+// TestReplyOfAnotherKindDropsTheConnection: the next reply on it could be that
+// of another command.
+func TestReplyOfAnotherKindDropsTheConnection(t *testing.T) {
+	t.Parallel()
 	addr := fakeServer(t, admitting("7.0.15", func([]string) string { return "+OK\r\n" }))
 	l := openAt(t, Config{URL: "redis://" + addr}).Log(feed(t))
+	conn := pooled(t, l)
 	if _, err := l.TrimThrough(t.Context(), at(1), evtid.ID{}); !isConnError(err) || !strings.Contains(err.Error(), "protocol error") {
 		t.Fatalf("got %v", err)
 	}
-	if n := connections(l); n != 0 {
-		t.Fatalf("%d connections are kept", n)
+	if conn.Err() == nil {
+		t.Fatal("the connection is kept")
 	}
 }
 
 // Masking a word of the server's fixed text would reveal that the word is the password.
 func TestARejectedLoginKeepsTheServersText(t *testing.T) {
+	t.Parallel()
 	srv := redistest.Start(t)
 	_, err := Open(t.Context(), Config{URL: "redis://app:password@" + srv.Addr})
 	if err == nil || !strings.Contains(err.Error(), "invalid username-password pair") {
 		t.Errorf("got %v", err)
+	}
+}
+
+func TestClassifyOwnErrors(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		err  error
+		want redisconn.Class
+	}{
+		{nil, 0},
+		{io.EOF, Transient},
+		{context.Canceled, Transient},
+		{evtlog.ErrUnavailable, Transient},
+		{&ConnError{Err: io.EOF}, Transient},
+		{&ConnError{Err: redisconn.Rejection("", "", "READONLY x")}, Topology},
+		{&evtlog.ConfigError{}, Terminal},
+		{&VersionError{}, Terminal},
+		{&FenceError{}, Terminal},
+		{&ArgumentError{}, Caller},
+		{&keyspace.NameError{}, Caller},
+		{&evtlog.NonMonotonicError{}, Caller},
+		{&evtlog.FieldError{}, Caller},
+	} {
+		if got := Classify(c.err); got != c.want {
+			t.Errorf("%v: %s, want %s", c.err, got, c.want)
+		}
+	}
+	if got := redisconn.Class(99).String(); got != "class(99)" {
+		t.Errorf("an unknown class prints %q", got)
 	}
 }

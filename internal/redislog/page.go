@@ -28,14 +28,14 @@ func (l *Log) Last(ctx context.Context) (evtid.ID, error) {
 	return last, err
 }
 
-// topOf reads last-generated-id out of an answer of XINFO STREAM.
+// topOf reads last-generated-id out of a reply of XINFO STREAM.
 func topOf(reply any) (evtid.ID, error) {
 	top, err := redis.String(flatMap(reply)["last-generated-id"], nil)
 	if err != nil {
 		return evtid.ID{}, protocolError("no last-generated-id")
 	}
 	if top == "" {
-		// This is the answer of miniredis for a stream that never had an entry.
+		// This is the reply of miniredis for a stream that never had an entry.
 		return evtid.ID{}, nil
 	}
 	return floorPosition(top)
@@ -53,9 +53,8 @@ func (l *Log) Page(ctx context.Context, after, to evtid.ID, n int) (page []evtlo
 	}
 	got, err := l.readRange(ctx, rangeQuery{
 		command: "XRANGE", from: lowerBound(after), to: to.Entry(), n: n,
-		then: []string{"GET", l.stream.Archived()},
-		receive: func(w *wire) error {
-			published, err := w.value(l.op("XRANGE"))
+		then: command{"GET", l.stream.Archived()},
+		receive: func(published any, err error) error {
 			watermark = publishedOf(published)
 			return err
 		},

@@ -8,9 +8,11 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
 func TestLast(t *testing.T) {
+	t.Parallel()
 	srv, l := realLog(t)
 	if last, err := l.Last(t.Context()); err != nil || !last.IsZero() {
 		t.Fatalf("no stream: %v, %v", last, err)
@@ -32,6 +34,7 @@ func TestLast(t *testing.T) {
 }
 
 func TestPage(t *testing.T) {
+	t.Parallel()
 	srv, l := realLog(t)
 	none, watermark, err := l.Page(t.Context(), evtid.ID{}, evtid.Max, 5)
 	if err != nil || len(none) != 0 || !watermark.IsZero() {
@@ -90,7 +93,8 @@ func TestPage(t *testing.T) {
 	}
 }
 
-func TestPageRefusesArguments(t *testing.T) {
+func TestPageRejectsArguments(t *testing.T) {
+	t.Parallel()
 	_, l := realLog(t)
 	_, _, err := l.Page(t.Context(), evtid.ID{}, evtid.Max, 0)
 	_, errBefore := l.PageBefore(t.Context(), evtid.ID{}, evtid.Max, -1)
@@ -105,6 +109,7 @@ func TestPageRefusesArguments(t *testing.T) {
 // Entries that no EVT id can name are passed over by readers, however many there are, and
 // given to the archiver, which reports them.
 func TestForeignEntriesArePassedOver(t *testing.T) {
+	t.Parallel()
 	srv, l := realLog(t)
 	srv.Do("XADD", l.stream.Key(), "7-7", "k", "v")
 	fill(t, l, 1, 2)
@@ -131,9 +136,11 @@ func TestForeignEntriesArePassedOver(t *testing.T) {
 	}
 }
 
-// TestWrongTypeKeepsTheConnection: both answers of the pipeline are read.
+// TestWrongTypeKeepsTheConnection: both replies of the pipeline are read.
 func TestWrongTypeKeepsTheConnection(t *testing.T) {
+	t.Parallel()
 	srv, l := realLog(t)
+	conn := pooled(t, l)
 	srv.Do("SET", l.stream.Key(), "x")
 	for range 3 {
 		if _, _, err := l.Page(t.Context(), evtid.ID{}, evtid.Max, 5); !errors.Is(err, evtlog.ErrWrongType) {
@@ -145,13 +152,14 @@ func TestWrongTypeKeepsTheConnection(t *testing.T) {
 	if _, _, err := l.Page(t.Context(), evtid.ID{}, evtid.Max, 5); !errors.Is(err, evtlog.ErrWrongType) {
 		t.Fatalf("the watermark: %v", err)
 	}
-	if n := connections(l); n != 1 {
-		t.Fatalf("%d connections", n)
+	if err := conn.Err(); err != nil {
+		t.Fatal(err)
 	}
 }
 
 // TestBigPage: a page larger than every buffer, with a value of some megabytes.
 func TestBigPage(t *testing.T) {
+	t.Parallel()
 	_, l := realLog(t)
 	w := writerOf(t, l)
 	big := make([]byte, 3<<20)
@@ -180,6 +188,7 @@ func TestBigPage(t *testing.T) {
 }
 
 func TestLookup(t *testing.T) {
+	t.Parallel()
 	srv, l := realLog(t)
 	w := writerOf(t, l)
 	if found, err := w.Lookup(at(1)); err != nil || !found.Found[0].ID.IsZero() || !found.Top.IsZero() || !found.First.IsZero() {
@@ -201,7 +210,7 @@ func TestLookup(t *testing.T) {
 	srv.Do("DEL", l.stream.Key())
 	srv.Do("SET", l.stream.Key(), "x")
 	for range 2 {
-		// All answers are read, so the connection stays usable.
+		// All replies are read, so the connection stays usable.
 		if _, err := w.Lookup(at(2), at(3)); !errors.Is(err, evtlog.ErrWrongType) || isConnError(err) {
 			t.Fatalf("another type: %v", err)
 		}
@@ -209,6 +218,7 @@ func TestLookup(t *testing.T) {
 }
 
 func TestInfo(t *testing.T) {
+	t.Parallel()
 	srv, l := realLog(t)
 	if info, err := l.Info(t.Context()); err != nil || info != (StreamInfo{}) {
 		t.Fatalf("no stream: %+v, %v", info, err)
@@ -228,6 +238,7 @@ func TestInfo(t *testing.T) {
 }
 
 func TestStreams(t *testing.T) {
+	t.Parallel()
 	srv, l := realLog(t)
 	for _, queue := range []string{"cm", "c*", "c?", "c[m]"} {
 		for n := range 30 {
@@ -258,6 +269,7 @@ func TestStreams(t *testing.T) {
 }
 
 func TestServer(t *testing.T) {
+	t.Parallel()
 	_, l := realLog(t, "--appendonly", "yes", "--maxmemory", "100mb", "--maxmemory-policy", "allkeys-lru")
 	list, err := l.c.Servers(t.Context())
 	if err != nil || len(list) != 1 {
@@ -270,13 +282,15 @@ func TestServer(t *testing.T) {
 	}
 }
 
-// TestAnswerTooMany: what a server sends beyond the answers asked for is not left
+// TestReplyTooMany: what a server sends beyond the replies asked for is not left
 // for the next command.
-func TestAnswerTooMany(t *testing.T) {
+func TestReplyTooMany(t *testing.T) {
+	t.Parallel()
 	addr := fakeServer(t, admitting("7.0.15", func([]string) string { return "*0\r\n*0\r\n" }))
 	l := openAt(t, Config{URL: "redis://" + addr}).Log(feed(t))
-	soon(t, "an answer too many is seen", func() bool {
+	wait.For(t, "a reply too many is seen", func() bool {
+		conn := pooled(t, l)
 		_, _, err := l.Page(t.Context(), evtid.ID{}, evtid.Max, 5)
-		return isConnError(err) && connections(l) == 0
+		return isConnError(err) && conn.Err() != nil
 	})
 }

@@ -3,11 +3,13 @@ package redislog
 import (
 	"context"
 
+	"github.com/gomodule/redigo/redis"
+
 	"github.com/evtlog/evtlog/keyspace"
 )
 
 // SetPaused pauses a group in every process, or ends that. Runtimes notice it within about
-// a second. Without such a group a pause is evtlog.ErrNoGroup.
+// a second. Without such a group a pause is [evtlog.ErrNoGroup].
 func (l *Log) SetPaused(ctx context.Context, group string, paused bool) error {
 	if err := keyspace.CheckGroup(group); err != nil {
 		return err
@@ -23,9 +25,5 @@ func (l *Log) SetPaused(ctx context.Context, group string, paused bool) error {
 
 // PausedGroups returns the groups that SetPaused has paused.
 func (l *Log) PausedGroups(ctx context.Context) (groups []string, err error) {
-	err = l.ask(ctx, "SMEMBERS", command{"SMEMBERS", l.stream.Paused()}, func(reply any) (err error) {
-		groups, err = words(reply)
-		return err
-	})
-	return groups, err
+	return query(ctx, l, "SMEMBERS", command{"SMEMBERS", l.stream.Paused()}, redis.Strings)
 }

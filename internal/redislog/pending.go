@@ -1,10 +1,9 @@
 package redislog
 
 import (
+	"cmp"
 	"context"
 	"time"
-
-	"github.com/gomodule/redigo/redis"
 
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/keyspace"
@@ -27,7 +26,7 @@ type PendingEntry struct {
 
 // Pending lists up to n pending entries with id > after, in the order of their
 // ids. consumer "" means all members. Entries that were delivered less than minIdle ago
-// are left out. If the group does not exist, the error is evtlog.ErrNoGroup.
+// are left out. If the group does not exist, the error is [evtlog.ErrNoGroup].
 func (l *Log) Pending(ctx context.Context, group string, after evtid.ID, n int, consumer string, minIdle time.Duration) (entries []PendingEntry, err error) {
 	cmd, err := l.pendingCommand(group, after, n, consumer, minIdle)
 	if err != nil {
@@ -44,10 +43,7 @@ func (l *Log) Pending(ctx context.Context, group string, after evtid.ID, n int, 
 func (l *Log) pending(s *session, group string, cmd command) (entries []PendingEntry, err error) {
 	late := append(command{cmd[0], l.stream.Late(group)}, cmd[2:]...)
 	replies, err := s.pipeline(late, cmd)
-	if err != nil {
-		return nil, err
-	}
-	if err := s.refusal(replies[1]); err != nil {
+	if err = cmp.Or(err, rejection(replies[1])); err != nil {
 		return nil, err
 	}
 	// A group of a foreign program has no late stream.
@@ -87,20 +83,16 @@ func pendingOf(reply any, late bool) ([]PendingEntry, error) {
 	list, _ := reply.([]any)
 	entries := make([]PendingEntry, 0, len(list))
 	for _, item := range list {
-		row, _ := item.([]any)
-		if len(row) < 4 {
-			return nil, protocolError("a row is not id, consumer, idle, count")
+		e, position := PendingEntry{Late: late}, ""
+		err := scan(item, &position, &e.Consumer, &e.Idle, &e.Attempts)
+		if err == nil {
+			e.ID, e.Raw, err = entryID(position)
 		}
-		id, raw, err := entryID(row[0])
 		if err != nil {
 			return nil, err
 		}
-		consumer, _ := redis.String(row[1], nil)
-		entries = append(entries, PendingEntry{
-			ID: id, Raw: raw, Late: late, Consumer: consumer,
-			Idle:     time.Duration(intOr(row[2], 0)) * time.Millisecond,
-			Attempts: int(intOr(row[3], 0)),
-		})
+		e.Idle *= time.Millisecond
+		entries = append(entries, e)
 	}
 	return entries, nil
 }

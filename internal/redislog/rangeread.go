@@ -5,17 +5,18 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"strconv"
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/internal/paging"
+	"github.com/evtlog/evtlog/internal/redisconn"
 )
 
 // Redis limits a range by entries only. So a page is read in steps, each with a COUNT that is
 // estimated from the sizes seen before. A stream of small records needs one step.
 const (
-	// maxCount limits the COUNT of an estimate, and maxGrowth its rise from step to step.
-	maxCount, maxGrowth = 1000, 32
+	// maxCount limits the COUNT of an estimate, and maxGrowth its rise from step to step. A reader's
+	// page, 1,000 records and one of overlap, must fit into one step.
+	maxCount, maxGrowth = 1024, 32
 	// maxPageBytes is the size at which the rest of a reply is dropped with its connection.
 	// That happens if large records follow small ones.
 	maxPageBytes = 2 * paging.Bytes
@@ -29,9 +30,9 @@ type rangeQuery struct {
 	// command is XRANGE or XREVRANGE, from and to are its bounds.
 	command, from, to string
 	n                 int
-	// then is a command that follows each step in its round trip, or nil. receive reads its reply.
-	then    []string
-	receive func(*wire) error
+	// then is a command that follows each step in its round trip, or nil. receive is given its reply.
+	then    command
+	receive func(reply any, err error) error
 }
 
 // rangePage collects the replies to the steps of a rangeQuery.
@@ -45,9 +46,9 @@ type rangePage struct {
 	last string
 }
 
-// readRange returns a page that is full by paging.Full, or has all records of the range.
+// readRange returns a page that is full by [paging.Full], or has all records of the range.
 func (l *Log) readRange(ctx context.Context, q rangeQuery) (page rangePage, err error) {
-	count := min(q.n, countFor(paging.Bytes, cmp.Or(int(l.largest.Load()), evtlog.DefaultMaxRecordBytes)))
+	count := min(q.n, maxCount, countFor(paging.Bytes, cmp.Or(int(l.largest.Load()), evtlog.DefaultMaxRecordBytes)))
 	for {
 		err = l.with(ctx, q.command, func(s *session) error {
 			page = rangePage{}
@@ -67,7 +68,7 @@ func (l *Log) readRange(ctx context.Context, q rangeQuery) (page rangePage, err 
 }
 
 // countFor returns how many entries of a size fill room bytes.
-func countFor(room, size int) int { return min(max(room, 0)/max(size, 1)+1, maxCount) }
+func countFor(room, size int) int { return max(room, 0)/max(size, 1) + 1 }
 
 func (p *rangePage) entries() int { return len(p.records) + len(p.foreign) }
 
@@ -78,67 +79,67 @@ func (p *rangePage) read(s *session, key string, q rangeQuery, count int) error 
 		if err := p.step(s, key, q, count); err != nil {
 			return err
 		}
-		if p.entries()-entries < count || paging.Full(p.records, q.n) {
+		if p.entries()-entries < count || len(p.records) >= q.n || p.bytes >= paging.Bytes && paging.Full(p.records, q.n) {
 			return nil
 		}
-		count = min(q.n-len(p.records), maxGrowth*count, countFor(paging.Bytes-p.bytes, (p.bytes-bytes)/count))
+		rest := min(q.n-len(p.records), countFor(paging.Bytes-p.bytes, (p.bytes-bytes)/count))
+		if count == maxCount { // a long page: avoid a copy at each step
+			p.records = slices.Grow(p.records, rest+1)
+		}
+		count = min(rest, maxGrowth*count, maxCount)
 	}
 }
 
 // step reads up to count more entries. It begins with the last entry of the step before: while
 // that one is in the stream, no trim has left a hole between the two steps.
 func (p *rangePage) step(s *session, key string, q rangeQuery, count int) error {
-	w := s.wire
 	if p.last != "" {
 		q.from, count = p.last, count+1
 	}
-	w.encode(q.command, key, q.from, q.to, "COUNT", strconv.Itoa(count))
+	s.send(command{q.command, key, q.from, q.to, "COUNT", count})
 	if q.then != nil {
-		w.encode(q.then...)
+		s.send(q.then)
 	}
-	if err := w.flush(s.op, 0); err != nil {
+	if err := s.Flush(); err != nil {
 		return err
 	}
-	err := p.receive(w, s.op)
-	if q.then != nil && w.err == nil {
-		err = cmp.Or(err, q.receive(w)) // also after a rejection, or it is taken for the next reply
+	err := p.receive(s)
+	if q.then != nil {
+		err = cmp.Or(err, q.receive(s.Receive())) // also after a rejection, or it is taken for the next reply
 	}
 	return err
 }
 
 // receive adds the reply to an XRANGE or XREVRANGE. The error is errReadAgain if the reply is
 // too large, or does not begin with p.last.
-func (p *rangePage) receive(w *wire, op string) error {
-	count, err := w.array(op)
-	if err != nil {
-		return err
-	}
-	p.records = slices.Grow(p.records, int(min(max(count, 0), maxCount)))
-	joined := p.last == ""
-	for i := range count {
-		if p.bytes >= maxPageBytes && len(p.records) > 1 {
-			_ = w.close() // first, so that the server is not taken for lost
-			_ = w.fail(op, errReadAgain)
-			return errReadAgain
+func (p *rangePage) receive(s *session) error {
+	joined, tooLarge := p.last == "", false
+	err := s.Scan(func(in *redisconn.Scanner) {
+		count := in.Length('*')
+		p.records = slices.Grow(p.records, min(max(count, 0), maxCount))
+		for i := 0; i < count && in.Err() == nil; i++ {
+			if tooLarge = p.bytes >= maxPageBytes && len(p.records) > 1; tooLarge {
+				_ = s.Close() // first, so that the server is not taken for lost
+				in.Fail("the page is too large")
+				return
+			}
+			e := scanEntry(in)
+			switch {
+			case e.Missing:
+				in.Fail("a range holds an entry without a body")
+			case i == 0 && !joined && cmp.Or(e.Raw, e.ID.Entry()) == p.last:
+				joined = true
+				continue
+			case i == count-1:
+				p.last = cmp.Or(e.Raw, e.ID.Entry())
+			}
+			p.add(&e)
 		}
-		e, err := w.in.entry()
-		switch {
-		case err != nil:
-			return w.fail(op, err)
-		case e.Missing:
-			return w.fail(op, protocolError("a range holds an entry without a body"))
-		case i == 0 && !joined && cmp.Or(e.Raw, e.ID.Entry()) == p.last:
-			joined = true
-			continue
-		case i == count-1:
-			p.last = cmp.Or(e.Raw, e.ID.Entry())
-		}
-		p.add(&e)
-	}
-	if !joined {
+	})
+	if tooLarge || err == nil && !joined {
 		return errReadAgain
 	}
-	return nil
+	return err
 }
 
 func (p *rangePage) add(e *Entry) {

@@ -11,10 +11,9 @@ func TestTrimBetweenTwoStepsLeavesNoHole(t *testing.T) {
 	srv, l := realLog(t)
 	fill(t, l, 1, 10)
 	page, err := l.readRange(t.Context(), rangeQuery{
-		command: "XRANGE", from: "-", to: "+", n: 100, then: []string{"PING"},
-		receive: func(w *wire) error {
+		command: "XRANGE", from: "-", to: "+", n: 100, then: command{"PING"},
+		receive: func(_ any, err error) error {
 			srv.Do("XTRIM", l.stream.Key(), "MAXLEN", "4")
-			_, err := w.value("PING")
 			return err
 		},
 	})
@@ -33,14 +32,13 @@ func TestSmallRecordsTakeOneRoundTrip(t *testing.T) {
 	}
 	steps := 0
 	page, err := l.readRange(t.Context(), rangeQuery{
-		command: "XRANGE", from: "-", to: "+", n: 1000, then: []string{"PING"},
-		receive: func(w *wire) error {
+		command: "XRANGE", from: "-", to: "+", n: 1001, then: command{"PING"},
+		receive: func(_ any, err error) error {
 			steps++
-			_, err := w.value("PING")
 			return err
 		},
 	})
-	if err != nil || len(page.records) != 1000 || steps != 1 {
+	if err != nil || len(page.records) != 1001 || steps != 1 {
 		t.Errorf("%d records in %d steps: %v", len(page.records), steps, err)
 	}
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/evtlog/evtlog/evtid"
 )
 
-// flatMap reads the name-value list of an answer to XINFO. For any other answer it returns an
+// flatMap reads the name-value list of a reply to XINFO. For any other reply it returns an
 // empty map, as if the server did not report the values.
 func flatMap(reply any) map[string]any {
 	list, _ := reply.([]any)
@@ -23,31 +23,6 @@ func flatMap(reply any) map[string]any {
 	return m
 }
 
-// word, words and integer take an answer of that one kind.
-func word(reply any) (string, error) {
-	s, err := redis.String(reply, nil)
-	if err != nil {
-		return "", protocolError("the answer is not a string")
-	}
-	return s, nil
-}
-
-func words(reply any) ([]string, error) {
-	list, err := redis.Strings(reply, nil)
-	if err != nil {
-		return nil, protocolError("the answer is not a list of strings")
-	}
-	return list, nil
-}
-
-func integer(reply any) (int64, error) {
-	n, ok := reply.(int64)
-	if !ok {
-		return 0, protocolError("the answer is not an integer")
-	}
-	return n, nil
-}
-
 // intOr returns an integer of a reply, or other when it is absent or nil.
 func intOr(reply any, other int64) int64 {
 	n, err := redis.Int64(reply, nil)
@@ -59,11 +34,7 @@ func intOr(reply any, other int64) int64 {
 
 // entryID reads an entry id. raw is set, and id zero, when no EVT id has that
 // position.
-func entryID(reply any) (id evtid.ID, raw string, err error) {
-	text, err := redis.String(reply, nil)
-	if err != nil {
-		return evtid.ID{}, "", protocolError("an entry id is missing")
-	}
+func entryID(text string) (id evtid.ID, raw string, err error) {
 	id, err = evtid.ParseEntry(text)
 	if errors.Is(err, evtid.ErrOverflow) {
 		return evtid.ID{}, text, nil
@@ -74,22 +45,16 @@ func entryID(reply any) (id evtid.ID, raw string, err error) {
 	return id, "", nil
 }
 
-// firstID reads the id of the first entry of a range's answer; found is false
+// firstID reads the id of the first entry of a range's reply; found is false
 // when the range is empty. A foreign position is rounded down.
 func firstID(reply any) (id evtid.ID, raw string, found bool, err error) {
 	entries, _ := reply.([]any)
 	if len(entries) == 0 {
 		return evtid.ID{}, "", false, nil
 	}
-	pair, _ := entries[0].([]any)
-	if len(pair) == 0 {
-		return evtid.ID{}, "", false, protocolError("an entry is not a pair of id and body")
+	if err = scan(entries[0], &raw); err == nil {
+		id, err = floorPosition(raw)
 	}
-	raw, err = redis.String(pair[0], nil)
-	if err != nil {
-		return evtid.ID{}, "", false, protocolError("an entry id is missing")
-	}
-	id, err = floorPosition(raw)
 	return id, raw, err == nil, err
 }
 
@@ -99,12 +64,22 @@ func isNoKey(err error) bool {
 	return errors.As(err, &server) && strings.Contains(server.Message, "no such key")
 }
 
-// infoField returns the value of one line of INFO.
-func infoField(info, name string) string {
-	for line := range strings.Lines(info) {
-		if value, ok := strings.CutPrefix(line, name+":"); ok {
-			return strings.TrimSpace(value)
-		}
+// malformed turns the error of a reply helper into one that closes the connection.
+func malformed(err error) error {
+	if err == nil {
+		return nil
 	}
-	return ""
+	return protocolError(err.Error())
+}
+
+// scan copies the first elements of an array to dest, by the rules of [redis.Scan].
+func scan(reply any, dest ...any) error {
+	list, _ := reply.([]any)
+	_, err := redis.Scan(list, dest...)
+	return malformed(err)
+}
+
+func words(reply any) ([]string, error) {
+	list, err := redis.Strings(reply, nil)
+	return list, malformed(err)
 }

@@ -3,13 +3,15 @@ package redislog
 import (
 	"embed"
 	"strings"
+
+	"github.com/gomodule/redigo/redis"
 )
 
 //go:embed scripts/*.lua
 var scriptFiles embed.FS
 
 // The server runs each script atomically. The head of each file describes its keys, arguments
-// and answer.
+// and reply.
 var (
 	trimScript         = script("shared", "trim")
 	rewindScript       = script("shared", "rewind")
@@ -26,10 +28,11 @@ var (
 	removeMemberScript = script("remove_member")
 	leaseScript        = script("lease")
 	pauseScript        = script("pause")
+	writerNumberScript = script("writernumber")
 )
 
 // script joins files to one script, without the lines that are comments.
-func script(names ...string) string {
+func script(names ...string) *redis.Script {
 	var b strings.Builder
 	for _, name := range names {
 		text, err := scriptFiles.ReadFile("scripts/" + name + ".lua")
@@ -42,12 +45,12 @@ func script(names ...string) string {
 			}
 		}
 	}
-	return b.String()
+	return redis.NewScript(-1, b.String())
 }
 
 // eval returns the command that runs a script on some keys.
-func eval(script string, keys []string, args ...any) command {
-	cmd := command{"EVAL", script, len(keys)}
+func eval(script *redis.Script, keys []string, args ...any) command {
+	cmd := command{script, len(keys)}
 	for _, key := range keys {
 		cmd = append(cmd, key)
 	}

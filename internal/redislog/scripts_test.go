@@ -1,10 +1,14 @@
 package redislog
 
 import (
+	"cmp"
 	"fmt"
 	"regexp"
 	"strings"
 	"testing"
+	"time"
+
+	"github.com/gomodule/redigo/redis"
 
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 )
@@ -18,11 +22,11 @@ type scriptTest struct {
 	setup string
 	// call are the arguments of the script.
 	call string
-	// answer is what it answers, after what the streams and groups are; see describeGroup.
-	answer, after string
+	// reply is what it replies, after what the streams and groups are; see describeGroup.
+	reply, after string
 }
 
-func runScripts(t *testing.T, script string, keys []string, tests []scriptTest) {
+func runScripts(t *testing.T, script *redis.Script, keys []string, tests []scriptTest) {
 	srv := redistest.Start(t)
 	p := dialPlain(t, srv.Addr)
 	for _, tt := range tests {
@@ -35,12 +39,12 @@ func runScripts(t *testing.T, script string, keys []string, tests []scriptTest) 
 				}
 				p.do("CONFIG", "SET", "maxmemory", maxMemory)
 				defer p.do("CONFIG", "SET", "maxmemory", "0")
-				words := append([]string{"EVAL", script, fmt.Sprint(len(keys))}, keys...)
+				words := append([]string{"EVALSHA", p.load(script), fmt.Sprint(len(keys))}, keys...)
 				for _, arg := range strings.Fields(tt.call) {
 					words = append(words, strings.Trim(longID(arg), `"`))
 				}
-				if got := shortIDs(p.do(words...)); got != tt.answer {
-					t.Errorf("answered %s, want %s", got, tt.answer)
+				if got := shortIDs(p.do(words...)); got != tt.reply {
+					t.Errorf("replied %s, want %s", got, tt.reply)
 				}
 				if got := describeGroup(p); got != tt.after {
 					t.Errorf("afterwards\n%s, want\n%s", got, tt.after)
@@ -60,8 +64,8 @@ func longID(word string) string {
 	return word
 }
 
-func shortIDs(answer string) string {
-	return strings.ReplaceAll(strings.ReplaceAll(answer, positionWhileLate, "end"), `-0"`, `"`)
+func shortIDs(reply string) string {
+	return strings.ReplaceAll(strings.ReplaceAll(reply, positionWhileLate, "end"), `-0"`, `"`)
 }
 
 func setUp(p *plain, words []string) {
@@ -123,6 +127,7 @@ func groupIn(p *plain, key string) string {
 }
 
 func TestTrimScript(t *testing.T) {
+	t.Parallel()
 	runScripts(t, trimScript, []string{"S", "S:trimmed", "S:archived", "S:checkpoint", "S:rewound"}, []scriptTest{
 		{"no stream", "", `3 4 S:late: ""`, `[0 0 ""]`, "S · g none"},
 		{"nothing is that old", "FILL 5 6; GROUP g 0", `3 4 S:late: ""`, `[0 0 ""]`, "S 5 6 · g at 0 · late at 0"},
@@ -141,6 +146,7 @@ func TestTrimScript(t *testing.T) {
 }
 
 func TestRewindScript(t *testing.T) {
+	t.Parallel()
 	keys := []string{"S", "S:trimmed", "S:archived", "S:rewound"}
 	runScripts(t, rewindScript, keys, []scriptTest{
 		{"the group was given what is in doubt", "FILL 1 6; GROUP g 0; READ g m 6; SET S:archived two", `two 2 W5 5 S:late:`, `[0]`,
@@ -159,6 +165,7 @@ func TestRewindScript(t *testing.T) {
 }
 
 func TestPublishScript(t *testing.T) {
+	t.Parallel()
 	runScripts(t, publishScript, []string{"S", "S:trimmed", "S:archived", "S:rewound"}, []scriptTest{
 		{"the first", "FILL 1 5", `"" 0-0 W5 "" 5-0`, "1", "S 1 2 3 4 5 · g none"},
 		{"the next", "FILL 1 5; SET S:archived W3", `W3 3-0 W5 "" 5-0`, "1", "S 1 2 3 4 5 · g none"},
@@ -171,6 +178,7 @@ func TestPublishScript(t *testing.T) {
 }
 
 func TestFillScript(t *testing.T) {
+	t.Parallel()
 	late := "FILL 5 6; GROUP g " + positionWhileLate + "; XADD S:trimmed 4-0 t 1; "
 	runScripts(t, fillScript, []string{"S", "S:late:g", "S:trimmed", "S:late:"}, []scriptTest{
 		{"records may follow", late, `g 0-0`, "1", "S 5 6 · g at end · late at 0"},
@@ -191,6 +199,7 @@ func TestFillScript(t *testing.T) {
 }
 
 func TestPlaceScript(t *testing.T) {
+	t.Parallel()
 	keys := []string{"S", "S:late:g", "S:trimmed", "S:rewound", "S:began:g"}
 	runScripts(t, placeScript, keys, []scriptTest{
 		{"new group, no stream", "", `g 0-0 create 0-0 0-0`, "1", "S · g at 0 · late at 0"},
@@ -220,6 +229,7 @@ func TestPlaceScript(t *testing.T) {
 }
 
 func TestCheckScript(t *testing.T) {
+	t.Parallel()
 	keys := []string{"S", "S:late:g", "S:trimmed", "S:rewound", "S:began:g"}
 	runScripts(t, checkScript, keys, []scriptTest{
 		{"everything is finished", "FILL 1 3; GROUP g 3", `g 0-0`, `["3" "" "" ""]`, "S 1 2 3 · g at 3 · late at 0"},
@@ -234,6 +244,7 @@ func TestCheckScript(t *testing.T) {
 }
 
 func TestTouchScript(t *testing.T) {
+	t.Parallel()
 	runScripts(t, touchScript, []string{"S", "S:late:g"}, []scriptTest{
 		{"in either stream", "FILL 2 3; GROUP g 0; XADD S:late:g 1-0 n 1; READ g m 9", `g m "0" "0" 1-0 2-0 7-0`, `["1" "2"]`, "S 2 3 · g at 3 pending 2:m 3:m · late 1 at 1 pending 1:m"},
 		{"a peer's", "FILL 1 1; GROUP g 0; READ g m 1", `g other "0" "0" 1-0`, `[]`, "S 1 · g at 1 pending 1:m · late at 0"},
@@ -242,6 +253,7 @@ func TestTouchScript(t *testing.T) {
 }
 
 func TestRemoveMemberScript(t *testing.T) {
+	t.Parallel()
 	runScripts(t, removeMemberScript, []string{"S", "S:late:g"}, []scriptTest{
 		{"nothing pending", "FILL 1 1; GROUP g 1; READ g m 1", `g m "" "0"`, `[0 0 0]`, "S 1 · g at 1 · late at 0"},
 		{"no heir", "FILL 1 1; GROUP g 0; READ g m 1", `g m "" "0"`, `[0 0 1]`, "S 1 · g at 1 pending 1:m · late at 0"},
@@ -249,4 +261,27 @@ func TestRemoveMemberScript(t *testing.T) {
 		{"at work", "FILL 1 1; GROUP g 0; READ g m 1", `g m heir "60000"`, `[0 0 1]`, "S 1 · g at 1 pending 1:m · late at 0"},
 		{"only other programs use the group", "FILL 1 1; XGROUP CREATE S g 0; XREADGROUP GROUP g m STREAMS S >", `g m heir "0"`, `[1 0 0]`, "S 1 · g at 1 pending 1:heir"},
 	})
+}
+
+func TestScriptsSurviveAFlushedCache(t *testing.T) {
+	t.Parallel()
+	srv, l := realLog(t)
+	for range 2 {
+		srv.Do("SCRIPT", "FLUSH")
+		for range 3 {
+			if held, err := l.AcquireLease(t.Context(), "x", "me", time.Hour); !held || err != nil {
+				t.Fatal(held, err)
+			}
+		}
+	}
+	if stats := srv.Do("INFO", "commandstats"); !strings.Contains(stats, "cmdstat_eval:calls=2,") {
+		t.Errorf("want the source once after each flush:\n%s", stats)
+	}
+	err := l.with(t.Context(), "test", func(s *session) error {
+		replies, err := s.all(command{"SCRIPT", "FLUSH"}, command{"MULTI"}, eval(pauseScript, []string{"p"}, "g"), command{"EXEC"})
+		return cmp.Or(err, scan(replies[3], new(any)))
+	})
+	if err != nil {
+		t.Errorf("in a transaction: %v", err)
+	}
 }

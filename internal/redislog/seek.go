@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 
+	"github.com/gomodule/redigo/redis"
+
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/keyspace"
 )
@@ -26,7 +28,7 @@ type SeekPlan struct {
 // the first one above target; the zero ID is the head of the log. archived is the archive's
 // watermark, the zero ID without one. A target above the newest record, live or archived, is
 // the newest record. A dry run changes nothing. Without such a group the error is
-// evtlog.ErrNoGroup.
+// [evtlog.ErrNoGroup].
 //
 // Members that wait in a read continue at the new position. Pause those that handle
 // entries: an acknowledgement that was sent before the move counts after it, too.
@@ -62,21 +64,14 @@ func (l *Log) SeekBack(ctx context.Context, group string, target evtid.ID) (ok b
 		return false, err
 	}
 	cmd := eval(placeScript, l.placeKeys(group), group, positionOf(target), "back")
-	err = l.ask(ctx, "seek back "+group, cmd, func(reply any) error {
-		ok = intOr(reply, 0) == 1
-		return nil
-	})
-	return ok, err
+	return query(ctx, l, "seek back "+group, cmd, redis.Bool)
 }
 
 // end returns the newest id that the stream ever had, also if the stream was deleted after
 // a trim.
 func (l *Log) end(ctx context.Context) (end evtid.ID, err error) {
 	err = l.with(ctx, "newest id", func(s *session) error {
-		replies, err := s.pipeline(command{"XINFO", "STREAM", l.stream.Key()}, command{"XREVRANGE", l.stream.Trimmed(), "+", "-", "COUNT", 1})
-		if err == nil {
-			err = errors.Join(s.refusal(replies[0]), s.refusal(replies[1]))
-		}
+		replies, err := s.all(command{"XINFO", "STREAM", l.stream.Key()}, command{"XREVRANGE", l.stream.Trimmed(), "+", "-", "COUNT", 1})
 		if err != nil {
 			return err
 		}

@@ -1,6 +1,7 @@
 package redislog
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -11,6 +12,7 @@ import (
 	"github.com/gomodule/redigo/redis"
 
 	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/internal/redisconn"
 	"github.com/evtlog/evtlog/keyspace"
 )
 
@@ -44,13 +46,13 @@ var serverSettings = []string{"appendonly", "appendfsync", "save", "maxmemory", 
 // settings that can lose or corrupt streams. What cannot be asked is left out; the error is
 // about the connection only.
 func (c *Client) Servers(ctx context.Context) (list []ServerInfo, err error) {
-	addrs, err := c.topology.all(ctx)
+	addrs, err := c.conns.Primaries(ctx)
 	if err != nil {
 		return nil, err
 	}
 	for _, addr := range addrs {
-		_, err = c.attempt(ctx, addr, "INFO", func(s *session) error {
-			info, err := s.describe()
+		err = c.conns.At(ctx, addr, "INFO", func(conn *redisconn.Conn) error {
+			info, err := (&session{conn}).describe()
 			info.Addr = addr
 			list = append(list, info)
 			return err
@@ -73,33 +75,26 @@ func (s *session) describe() (ServerInfo, error) {
 		return ServerInfo{}, err
 	}
 	settings := map[string]string{}
-	// Hosted servers often refuse CONFIG. INFO has these two settings, too.
-	memory, _ := redis.String(replies[2], nil)
+	// Hosted servers often reject CONFIG. INFO has these two settings, too.
+	memory := redisconn.InfoOf(replies[2])
 	for setting, field := range map[string]string{"maxmemory": "maxmemory", "maxmemory-policy": "maxmemory_policy"} {
-		settings[setting] = infoField(memory, field)
+		settings[setting] = memory.Field(field)
 	}
 	for i, name := range serverSettings {
 		if value, err := redis.String(flatMap(replies[3+i])[name], nil); err == nil {
 			settings[name] = value
 		}
 	}
-	server, _ := redis.String(replies[0], nil)
-	replication, _ := redis.String(replies[1], nil)
-	return describe(server, replication, settings), nil
+	return describe(redisconn.InfoOf(replies[0]), redisconn.InfoOf(replies[1]), settings), nil
 }
 
 // Clock returns how far the clock of one of the Servers is ahead of this machine's, negative
 // if it is behind; half of the round trip is the error.
 func (c *Client) Clock(ctx context.Context, addr string) (ahead time.Duration, err error) {
-	_, err = c.attempt(ctx, addr, "TIME", func(s *session) error {
+	err = c.conns.At(ctx, addr, "TIME", func(conn *redisconn.Conn) error {
 		began := time.Now()
-		reply, err := s.do(command{"TIME"})
-		if err != nil {
-			return err
-		}
-		middle := began.Add(time.Since(began) / 2)
-		now, err := timeOf(reply)
-		ahead = now.Sub(middle)
+		now, err := timeOf(conn.Do("TIME"))
+		ahead = now.Sub(began.Add(time.Since(began) / 2))
 		return err
 	})
 	return ahead, err
@@ -107,18 +102,14 @@ func (c *Client) Clock(ctx context.Context, addr string) (ahead time.Duration, e
 
 // Time returns the time of the server that has the stream.
 func (l *Log) Time(ctx context.Context) (now time.Time, err error) {
-	err = l.ask(ctx, opTime, command{"TIME"}, func(reply any) (err error) {
-		now, err = timeOf(reply)
-		return err
-	})
-	return now, err
+	return query(ctx, l, "TIME", command{"TIME"}, timeOf)
 }
 
-// describe puts the answers together.
-func describe(server, replication string, settings map[string]string) ServerInfo {
+// describe puts the replies together.
+func describe(server, replication redisconn.Info, settings map[string]string) ServerInfo {
 	info := ServerInfo{
-		Version: versionOf(server), Mode: modeOf(server),
-		Role: infoField(replication, "role"), Replicas: number(infoField(replication, "connected_slaves")),
+		Version: server.Version(), Mode: server.Mode(),
+		Role: replication.Field("role"), Replicas: number(replication.Field("connected_slaves")),
 		AppendOnly: settings["appendonly"], AppendFsync: settings["appendfsync"], Save: settings["save"],
 		MaxMemory: number(settings["maxmemory"]), MaxMemoryPolicy: settings["maxmemory-policy"],
 		NodeBytes: number(settings["stream-node-max-bytes"]), NodeEntries: number(settings["stream-node-max-entries"]),
@@ -150,7 +141,7 @@ func warnings(i ServerInfo) []string {
 		text string
 	}{
 		{i.Version == "", "the server does not report its version: it may have the known faults of old versions"},
-		{i.Role == "slave", "the server is a replica: appends are refused there, point the URL at the primary"},
+		{i.Role == "slave", "the server is a replica: appends are rejected there, point the URL at the primary"},
 		{i.AppendOnly == "no" && i.Save == "", "nothing is persisted: a restart of the server loses what is not archived; set appendonly yes"},
 		{strings.HasPrefix(i.MaxMemoryPolicy, "allkeys-") && i.MaxMemory != 0, fmt.Sprintf("maxmemory-policy %s evicts whole streams with their groups: set noeviction", i.MaxMemoryPolicy)},
 		{strings.HasPrefix(i.MaxMemoryPolicy, "volatile-") && i.MaxMemory != 0, fmt.Sprintf("maxmemory-policy %s evicts leases, and two members may then hold one name: set noeviction", i.MaxMemoryPolicy)},
@@ -168,7 +159,7 @@ func warnings(i ServerInfo) []string {
 // keys are left out, dead streams are listed. It scans whole databases without blocking
 // them; a stream made or deleted meanwhile may or may not be listed.
 func (c *Client) Streams(ctx context.Context, queue string) ([]evtlog.StreamName, error) {
-	pattern, servers := "emq:{*}:stream:*", c.topology.all
+	pattern, servers := "emq:{*}:stream:*", c.conns.Primaries
 	if queue != "" {
 		if err := keyspace.CheckQueue(queue); err != nil {
 			return nil, err
@@ -202,10 +193,10 @@ func (c *Client) Streams(ctx context.Context, queue string) ([]evtlog.StreamName
 }
 
 // locate returns the server that has a key now. SCAN needs it: a server that has handed the
-// slot over does not refuse a SCAN, it finds nothing.
+// slot over does not reject a SCAN, it finds nothing.
 func (c *Client) locate(ctx context.Context, key string) (addr string, err error) {
 	err = c.with(ctx, key, "EXISTS", func(s *session) error {
-		addr = s.wire.addr
+		addr = s.Addr
 		_, err := s.do(command{"EXISTS", key})
 		return err
 	})
@@ -216,20 +207,11 @@ func (c *Client) locate(ctx context.Context, key string) (addr string, err error
 func (c *Client) scan(ctx context.Context, addr, pattern string, filter ...any) (keys []string, err error) {
 	op := "SCAN " + pattern
 	for cursor := "0"; ; {
-		cmd := append(command{"SCAN", cursor, "MATCH", pattern, "COUNT", 1000}, filter...)
-		_, err := c.attempt(ctx, addr, op, func(s *session) error {
-			reply, err := s.do(cmd)
-			if err != nil {
-				return err
-			}
-			parts, _ := reply.([]any)
-			if len(parts) != 2 {
-				return protocolError("not a cursor and keys")
-			}
-			if cursor, err = word(parts[0]); err != nil {
-				return err
-			}
-			found, err := words(parts[1])
+		args := append([]any{cursor, "MATCH", pattern, "COUNT", 1000}, filter...)
+		err := c.conns.At(ctx, addr, op, func(conn *redisconn.Conn) error {
+			var found []string
+			reply, err := conn.Do("SCAN", args...)
+			err = cmp.Or(err, scan(reply, &cursor, &found))
 			keys = append(keys, found...)
 			return err
 		})

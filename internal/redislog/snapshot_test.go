@@ -5,7 +5,10 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/gomodule/redigo/redis"
+
 	"github.com/evtlog/evtlog/internal/testing/redistest"
+	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
 // Redis 8 cannot load a snapshot in which a node of a stream has deleted entries only. The other
@@ -14,7 +17,11 @@ import (
 func TestTrimsLeaveNoEmptyNode(t *testing.T) {
 	t.Parallel()
 	trim := "5 S S:trimmed S:archived S:checkpoint S:rewound 99-0 99-1 S:late: "
-	for name, c := range map[string]struct{ setup, script, call, key, nodes string }{
+	for name, c := range map[string]struct {
+		setup            string
+		script           *redis.Script
+		call, key, nodes string
+	}{
 		"a late stream ends with a deleted entry": {
 			"GROUP g " + positionWhileLate + "; XADD S:late:g 1-0 n 1; XADD S:late:g 2-0 x y; XDEL S:late:g 2-0; XGROUP SETID S:late:g g 2-0",
 			pruneScript, "2 S S:late:g g", "S:late:g", "0",
@@ -27,12 +34,12 @@ func TestTrimsLeaveNoEmptyNode(t *testing.T) {
 			primary := redistest.Start(t, "--appendonly", "yes", "--repl-diskless-sync-delay", "0")
 			host, port, _ := net.SplitHostPort(primary.Addr)
 			replica := redistest.Start(t, "--replicaof", host+" "+port)
-			soon(t, "the replica follows", func() bool { return strings.Contains(replica.Do("INFO", "replication"), "master_link_status:up") })
+			wait.For(t, "the replica follows", func() bool { return strings.Contains(replica.Do("INFO", "replication"), "master_link_status:up") })
 			p := dialPlain(t, primary.Addr)
 			for line := range strings.SplitSeq(c.setup, ";") {
 				setUp(p, strings.Fields(line))
 			}
-			p.do(append([]string{"EVAL", c.script}, strings.Split(c.call, " ")...)...)
+			p.do(append([]string{"EVALSHA", p.load(c.script)}, strings.Split(c.call, " ")...)...)
 			p.do("WAIT", "1", "0")
 			check := func(where string, srv *redistest.Server) {
 				if info := dialPlain(t, srv.Addr).do("XINFO", "STREAM", c.key); !strings.Contains(info, `"radix-tree-keys" `+c.nodes+" ") {

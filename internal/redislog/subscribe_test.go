@@ -1,7 +1,6 @@
 package redislog
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"net"
@@ -9,8 +8,6 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/internal/testing/faultproxy"
-	"github.com/evtlog/evtlog/internal/testing/redistest"
 )
 
 func subscribe(t *testing.T, c *Client) *Subscription {
@@ -24,6 +21,7 @@ func subscribe(t *testing.T, c *Client) *Subscription {
 }
 
 func TestPublishAndReceive(t *testing.T) {
+	t.Parallel()
 	_, l := realLog(t)
 	c := l.c
 	if n, err := c.Publish(t.Context(), "cm", []byte("no subscriber")); err != nil || n != 0 {
@@ -72,32 +70,8 @@ func TestPublishAndReceive(t *testing.T) {
 	}
 }
 
-// TestReceivePings: silence is no failure, a peer that is gone is one, within
-// two pings.
-func TestReceivePings(t *testing.T) {
-	srv := redistest.Start(t)
-	proxy := faultproxy.Start(t, srv.Addr)
-	c := openAt(t, Config{URL: proxy.URL()})
-	s := subscribe(t, c)
-	s.every = 150 * time.Millisecond
-	if _, err := s.Receive(within(t, 700*time.Millisecond)); !errors.Is(err, context.DeadlineExceeded) {
-		t.Fatalf("a silent channel: %v", err)
-	}
-	s = subscribe(t, c)
-	s.every = 150 * time.Millisecond
-	proxy.Silence(true)
-	began := time.Now()
-	_, err := s.Receive(t.Context())
-	if took := time.Since(began); !isConnError(err) || took > 20*s.every || took < s.every {
-		t.Fatalf("a silent peer: %v after %s", err, took)
-	}
-	again := time.Now()
-	if _, err2 := s.Receive(t.Context()); !errors.Is(err2, err) || time.Since(again) > time.Second {
-		t.Fatalf("after it: %v", err2)
-	}
-}
-
 func TestSubscriptionEnds(t *testing.T) {
+	t.Parallel()
 	srv, l := realLog(t)
 	s := subscribe(t, l.c)
 	later(t, 20*time.Millisecond, func() { srv.Do("CLIENT", "KILL", "TYPE", "pubsub") })
@@ -114,15 +88,16 @@ func TestSubscriptionEnds(t *testing.T) {
 	}
 }
 
-func TestSubscribeRefused(t *testing.T) {
+func TestSubscribeRejected(t *testing.T) {
+	t.Parallel()
 	srv, _ := realLog(t)
 	srv.Do("ACL", "SETUSER", "app", "on", ">pw", "~*", "resetchannels", "+@all")
 	c := openAt(t, Config{URL: "redis://app:pw@" + srv.Addr})
 	if _, err := c.Subscribe(t.Context(), "cm"); !errors.Is(err, evtlog.ErrDenied) {
 		t.Fatalf("got %v", err)
 	}
-	for name, answer := range map[string]string{"status": "+OK\r\n", "other": "*3\r\n$7\r\nmessage\r\n$1\r\nc\r\n$1\r\nx\r\n", "junk": "?\r\n", "silent": ""} {
-		addr := fakeServer(t, admitting("7.0.15", func([]string) string { return answer }))
+	for name, reply := range map[string]string{"status": "+OK\r\n", "other": "*3\r\n$7\r\nmessage\r\n$1\r\nc\r\n$1\r\nx\r\n", "junk": "?\r\n", "silent": ""} {
+		addr := fakeServer(t, admitting("7.0.15", func([]string) string { return reply }))
 		c := openAt(t, Config{URL: "redis://" + addr})
 		if _, err := c.Subscribe(within(t, 200*time.Millisecond), "cm"); !isConnError(err) {
 			t.Errorf("%s: %v", name, err)
@@ -131,6 +106,7 @@ func TestSubscribeRefused(t *testing.T) {
 }
 
 func TestReceiveNonsense(t *testing.T) {
+	t.Parallel()
 	confirm := "*3\r\n$9\r\nsubscribe\r\n$1\r\nc\r\n:1\r\n"
 	for name, more := range map[string]string{"number": ":1\r\n", "short": "*1\r\n$1\r\nx\r\n", "junk": "?\r\n"} {
 		addr := fakeServer(t, admitting("7.0.15", func([]string) string { return confirm + more }))

@@ -57,6 +57,7 @@ func selfSigned(t *testing.T) (certFile, keyFile string, roots *x509.CertPool) {
 }
 
 func TestTLS(t *testing.T) {
+	t.Parallel()
 	cert, key, roots := selfSigned(t)
 	addr := redistest.FreeAddr(t)
 	_, port, _ := net.SplitHostPort(addr)
@@ -74,7 +75,7 @@ func TestTLS(t *testing.T) {
 	if err != nil || len(page) != 100 {
 		t.Fatalf("%d records, %v", len(page), err)
 	}
-	// A parked read on an encrypted connection ends by the server's time-out, and
+	// A parked read on an encrypted connection ends by the server's timeout, and
 	// by Close.
 	if entries, err := g.ReadNew(1, 20*time.Millisecond); err != nil || entries != nil {
 		t.Fatalf("%v, %v", entries, err)

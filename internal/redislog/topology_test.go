@@ -2,118 +2,20 @@ package redislog
 
 import (
 	"context"
-	"errors"
+	"fmt"
 	"maps"
-	"reflect"
-	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
-	"time"
 
-	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/keyspace"
 )
 
-func TestParseClusterAndSentinelURLs(t *testing.T) {
-	for _, c := range []struct {
-		url  string
-		want endpoint
-	}{
-		{"redis://a,b:1", endpoint{network: "tcp", seeds: []string{"a:6379", "b:1"}, cluster: true}},
-		{"redis+cluster://a", endpoint{network: "tcp", seeds: []string{"a:6379"}, cluster: true}},
-		{"rediss+cluster://u:p%2C@a,[::1]:2", endpoint{network: "tcp", seeds: []string{"a:6379", "[::1]:2"}, cluster: true, user: "u", password: "p,", tls: true}},
-		{"redis+sentinel://s1,s2:3/main", endpoint{network: "tcp", seeds: []string{"s1:26379", "s2:3"}, primary: "main"}},
-		{"rediss+sentinel://:pw@s/main/4?sentinel_username=su&sentinel_password=sp", endpoint{
-			network: "tcp", seeds: []string{"s:26379"}, primary: "main", db: 4, password: "pw", sentinelUser: "su", sentinelPassword: "sp", tls: true,
-		}},
-	} {
-		if got, err := parseURL(c.url); err != nil || !reflect.DeepEqual(got, c.want) {
-			t.Errorf("%s: got %+v, %v", c.url, got, err)
-		}
-	}
-	for _, url := range []string{"redis+sentinel://s", "redis+sentinel://s/", "redis+sentinel://s/main?secret=x", "redis+sentinel://s/main/x", "redis://a,b?x=1"} {
-		var refused *evtlog.ConfigError
-		if _, err := parseURL(url); !errors.As(err, &refused) || strings.Contains(err.Error(), "secret") {
-			t.Errorf("%s: %v", url, err)
-		}
-	}
-}
-
-func TestParseSlots(t *testing.T) {
-	node := func(host any, port int64) []any { return []any{host, port, []byte("id")} }
-	row := func(first, last int64, node []any) []any { return []any{first, last, node} }
-	for _, c := range []struct {
-		name  string
-		reply any
-		want  []slotRange
-	}{
-		{"two masters", []any{row(0, 9, node([]byte("h1"), 1)), row(10, 16383, node([]byte("h2"), 2))}, []slotRange{{0, 9, "h1:1"}, {10, 16383, "h2:2"}}},
-		{"a nil host is the one asked", []any{row(0, 1, node(nil, 7))}, []slotRange{{0, 1, "asked:7"}}},
-		{"an empty host too", []any{row(0, 1, node([]byte(""), 7))}, []slotRange{{0, 1, "asked:7"}}},
-		{"IPv6", []any{row(0, 1, node([]byte("::1"), 7))}, []slotRange{{0, 1, "[::1]:7"}}},
-		{"an unknown host is left out", []any{row(0, 1, node([]byte("?"), 7)), row(2, 3, node([]byte("h"), 7))}, []slotRange{{2, 3, "h:7"}}},
-		{"no slot", []any{}, nil},
-		{"no list", int64(3), nil},
-		{"no server", []any{[]any{int64(0), int64(1)}}, nil},
-		{"no numbers", []any{row(0, 1, []any{[]byte("h")})}, nil},
-	} {
-		got, err := parseSlots("asked:6379", c.reply)
-		if !slices.Equal(got, c.want) || (err == nil) != (c.want != nil) {
-			t.Errorf("%s: %v, %v", c.name, got, err)
-		}
-	}
-}
-
-// One caller asks; the others wait no longer than their contexts.
-func TestSlowDiscoveryHoldsNobody(t *testing.T) {
-	top := newTopology(endpoint{seeds: []string{"a"}, cluster: true})
-	asked, answer := make(chan struct{}), make(chan struct{})
-	top.discover = func(context.Context, string) ([]slotRange, error) {
-		close(asked)
-		<-answer
-		return []slotRange{{0, keyspace.Slots - 1, "c"}}, nil
-	}
-	first := make(chan string)
-	go func() {
-		addr, _ := top.address(context.Background(), "k")
-		first <- addr
-	}()
-	<-asked
-	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
-	defer cancel()
-	if _, err := top.address(ctx, "k"); !errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("got %v", err)
-	}
-	close(answer)
-	if addr := <-first; addr != "c" {
-		t.Errorf("got %q", addr)
-	}
-}
-
-func TestInvalidateDecidesWhoIsAsked(t *testing.T) {
-	top := newTopology(endpoint{seeds: []string{"a:1", "b:1"}, cluster: true})
-	var replaced []string
-	top.onReplaced = func(addr string) { replaced = append(replaced, addr) }
-	top.learn("a:1", []slotRange{{0, 9, "a:1"}, {10, 99, "b:1"}})
-	top.invalidate("a:1", "MOVED 3 c:1")
-	if got := top.candidates(); !slices.Equal(got, []string{"c:1", "b:1", "a:1"}) {
-		t.Errorf("after MOVED: %q", got)
-	}
-	top.learn("a:1", []slotRange{{0, 9, "c:1"}, {10, 99, "b:1"}})
-	if !slices.Equal(replaced, []string{"a:1"}) {
-		t.Errorf("replaced: %q", replaced)
-	}
-	top.invalidate("a:1", "") // its last connections end late
-	if addr, ok := top.owner(3); !ok || addr != "c:1" {
-		t.Errorf("a late word about a replaced server: %q, %v", addr, ok)
-	}
-}
-
 // A single server is asked nothing that concerns clusters and sentinels.
 func TestSingleServerIsNotAsked(t *testing.T) {
+	t.Parallel()
 	srv, l := realLog(t)
 	fill(t, l, 1, 3)
 	stats := srv.Do("INFO", "commandstats")
@@ -122,12 +24,13 @@ func TestSingleServerIsNotAsked(t *testing.T) {
 			t.Errorf("%s was called", command)
 		}
 	}
-	if srv.Kill(); l.c.topology.isSingle() != true {
+	if srv.Kill(); l.c.conns.IsCluster() {
 		t.Error("a lost server became a cluster")
 	}
 }
 
 func TestOpenFindsTheCluster(t *testing.T) {
+	t.Parallel()
 	c := redistest.StartCluster(t, 2)
 	client := openAt(t, Config{URL: c.URL()})
 	for _, name := range []keyspace.StreamName{"a/s", "b/s", "c/s", "d/s"} { // on both masters
@@ -208,10 +111,14 @@ func followers(t *testing.T, url string, name keyspace.StreamName) (follow func(
 
 // An operation that is sent elsewhere halfway runs again and returns nothing twice.
 func TestSecondRunForgetsTheFirst(t *testing.T) {
-	var refused atomic.Bool
+	t.Parallel()
+	var rejected atomic.Bool
+	var port atomic.Value
 	addr := fakeServer(t, admitting("7.0.15", func(words []string) string {
 		switch {
-		case words[0] == "XREVRANGE" && !refused.Swap(true):
+		case words[0] == "CLUSTER":
+			return fmt.Sprintf("*1\r\n*3\r\n:0\r\n:16383\r\n*2\r\n$-1\r\n:%s\r\n", port.Load())
+		case words[0] == "XREVRANGE" && !rejected.Swap(true):
 			return "-ASK 1 127.0.0.1:1\r\n"
 		case words[0] == "XREVRANGE":
 			return "*0\r\n"
@@ -220,12 +127,9 @@ func TestSecondRunForgetsTheFirst(t *testing.T) {
 		}
 		return "*1\r\n*4\r\n$4\r\nname\r\n$1\r\ng\r\n$17\r\nlast-delivered-id\r\n$21\r\n" + positionWhileLate + "\r\n"
 	}))
+	port.Store(strings.TrimPrefix(addr, "127.0.0.1:"))
 	l := openAt(t, Config{URL: "redis://" + addr}).Log(feed(t))
-	l.c.topology.foundCluster()
-	l.c.topology.discover = func(context.Context, string) ([]slotRange, error) {
-		return []slotRange{{0, keyspace.Slots - 1, addr}}, nil
-	}
-	if late, err := l.LateGroups(t.Context()); err != nil || len(late) != 1 || !refused.Load() {
+	if late, err := l.LateGroups(t.Context()); err != nil || len(late) != 1 || !rejected.Load() {
 		t.Fatalf("%+v, %v", late, err)
 	}
 }

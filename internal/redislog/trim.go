@@ -50,7 +50,7 @@ func (e *WatermarkError) Error() string {
 // reads its late stream from then on.
 //
 // archived is the archive's watermark, at or above through, or the zero ID for a stream
-// without an archive. The error is a *WatermarkError if another watermark is published.
+// without an archive. The error is a [*WatermarkError] if another watermark is published.
 // TrimThrough also works at the server's memory limit.
 func (l *Log) TrimThrough(ctx context.Context, through, archived evtid.ID) (result TrimResult, err error) {
 	if through.IsZero() || !archived.IsZero() && archived.Less(through) {
@@ -70,16 +70,16 @@ func (l *Log) TrimThrough(ctx context.Context, through, archived evtid.ID) (resu
 	return result, nil
 }
 
-// add adds the answer of one call: state, number of entries removed, the newest of them, and
+// add adds the reply of one call: state, number of entries removed, the newest of them, and
 // name and position of each group that skips them.
 func (r *TrimResult) add(stream evtlog.StreamName, archived string, reply any) (again bool, err error) {
 	list, _ := reply.([]any)
 	if len(list) < 3 {
-		return false, protocolError("the trim script has not answered with a state, a number and an id")
+		return false, protocolError("the trim script has not returned a state, a number and an id")
 	}
 	texts, err := redis.Strings(list[2:], nil)
 	if err != nil {
-		return false, protocolError("the trim script has not answered with a state, a number and an id")
+		return false, protocolError("the trim script has not returned a state, a number and an id")
 	}
 	switch intOr(list[0], 0) {
 	case -1:

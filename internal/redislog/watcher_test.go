@@ -20,6 +20,7 @@ func watcherOf(t *testing.T, c *Client) *Watcher {
 }
 
 func TestWatcher(t *testing.T) {
+	t.Parallel()
 	_, a := realLog(t)
 	b, c := a.c.Log(stream(t, "cm", "b")), a.c.Log(stream(t, "other", "c"))
 	fill(t, a, 1, 3)
@@ -52,6 +53,7 @@ func TestWatcher(t *testing.T) {
 }
 
 func TestWatcherEndsWithItsContext(t *testing.T) {
+	t.Parallel()
 	_, l := realLog(t)
 	w := watcherOf(t, l.c)
 	ctx, cancel := context.WithCancel(t.Context())
@@ -66,6 +68,7 @@ func TestWatcherEndsWithItsContext(t *testing.T) {
 // TestWatcherPassesForeignEntries: an entry at a position that no id can have wakes a
 // wait once.
 func TestWatcherPassesForeignEntries(t *testing.T) {
+	t.Parallel()
 	srv, l := realLog(t)
 	w := watcherOf(t, l.c)
 	streams := []Watched{{Log: l}}

@@ -9,6 +9,7 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/paging"
+	"github.com/evtlog/evtlog/internal/redisconn"
 )
 
 // The archive's watermark is published in Redis, once the archive has the records. No trim
@@ -32,12 +33,8 @@ func (l *Log) PublishedWatermark(ctx context.Context) (watermark evtid.ID, err e
 // are in no archive.
 func (l *Log) Rewound(ctx context.Context) (id evtid.ID, err error) {
 	err = l.ask(ctx, "rewound", command{"GET", l.stream.Rewound()}, func(reply any) error {
-		if reply == nil {
-			return nil
-		}
-		position, err := word(reply)
-		if err == nil {
-			id, err = floorPosition(position)
+		if position, ok := reply.([]byte); ok {
+			id, err = floorPosition(string(position))
 		}
 		return err
 	})
@@ -117,7 +114,7 @@ func (l *Log) rewind(s *session, span Span, published string, w evtid.ID, positi
 		}
 		list, _ := reply.([]any)
 		if len(list) == 0 {
-			return nil, false, protocolError("a rewind does not answer")
+			return nil, false, protocolError("a rewind does not reply")
 		}
 		if state := intOr(list[0], 0); state != 1 {
 			skipped, err = words(list[1:])
@@ -154,28 +151,17 @@ func (l *Log) ReadRun(ctx context.Context, after evtid.ID, n int) (run Run, err 
 	}
 	got, err := l.readRange(ctx, rangeQuery{
 		command: "XRANGE", from: "(" + positionOf(after), to: "+", n: n,
-		then: []string{"INFO", "replication"},
-		receive: func(w *wire) (err error) {
-			run.server, err = w.replicationID()
+		then: command{"INFO", "replication"},
+		receive: func(info any, err error) error {
+			run.server = redisconn.InfoOf(info).Field("master_replid")
+			if errors.Is(err, evtlog.ErrServer) {
+				return nil // the embedded stand-in has no such section
+			}
 			return err
 		},
 	})
 	run.Records, run.Foreign, run.More = got.records, got.foreign, paging.Full(got.records, n)
 	return run, err
-}
-
-// replicationID reads the answer of INFO replication. A stand-in for a server that knows no
-// such section has no id.
-func (w *wire) replicationID() (string, error) {
-	info, err := w.value("INFO")
-	if errors.Is(err, evtlog.ErrServer) {
-		return "", nil
-	}
-	if err != nil {
-		return "", err
-	}
-	text, _ := redis.String(info, nil)
-	return infoField(text, "master_replid"), nil
 }
 
 // Publish replaces the published watermark prev by w. The archive must have the records of
@@ -186,9 +172,5 @@ func (l *Log) Publish(ctx context.Context, run Run, prev, w evtid.ID) (published
 		return false, badArgument("Publish", "w", "it is not above the watermark before")
 	}
 	keys := []string{l.stream.Key(), l.stream.Trimmed(), l.stream.Archived(), l.stream.Rewound()}
-	err = l.ask(ctx, "publish watermark", eval(publishScript, keys, textOf(prev), positionOf(prev), w.String(), run.server, positionOf(run.newest())), func(reply any) error {
-		published = intOr(reply, 0) == 1
-		return nil
-	})
-	return published, err
+	return query(ctx, l, "publish watermark", eval(publishScript, keys, textOf(prev), positionOf(prev), w.String(), run.server, positionOf(run.newest())), redis.Bool)
 }

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
 // publish archives and publishes everything through a record, as a keeper does.
@@ -20,9 +21,10 @@ func publish(t *testing.T, l *Log, prev evtid.ID, through int) {
 }
 
 // Redis comes back without 4 to 6, which are archived. What was read from it before is not
-// published, and the loss is found although the writer of 6, which got no answer, sent its
+// published, and the loss is found although the writer of 6, which got no reply, sent its
 // record again.
 func TestServerComesBackWithOlderData(t *testing.T) {
+	t.Parallel()
 	srv, l := realLog(t)
 	fill(t, l, 1, 3)
 	createGroup(t, l, "g", Head())
@@ -38,7 +40,7 @@ func TestServerComesBackWithOlderData(t *testing.T) {
 	}
 	srv.Kill()
 	srv.Restart()
-	soon(t, "it is back", func() bool { _, err := l.PublishedWatermark(t.Context()); return err == nil })
+	wait.For(t, "it is back", func() bool { _, err := l.PublishedWatermark(t.Context()); return err == nil })
 	fill(t, l, 6, 6)
 	if ok, err := l.Publish(t.Context(), run, at(3), at(6)); err != nil || ok {
 		t.Fatalf("published what the server does not have: %v", err)
@@ -58,6 +60,7 @@ func TestServerComesBackWithOlderData(t *testing.T) {
 // After a FLUSHALL a member creates its group again where it was. The group may read on
 // before the loss is found; then it is given what the archive has behind that place.
 func TestFlushAll(t *testing.T) {
+	t.Parallel()
 	srv, l := realLog(t)
 	fill(t, l, 1, 6)
 	publish(t, l, evtid.ID{}, 6)
@@ -77,6 +80,7 @@ func TestFlushAll(t *testing.T) {
 
 // A stream that another program archives is not trimmed by a process without its archive.
 func TestTrimNeedsTheWatermark(t *testing.T) {
+	t.Parallel()
 	_, l := realLog(t)
 	fill(t, l, 1, 9)
 	publish(t, l, evtid.ID{}, 5)

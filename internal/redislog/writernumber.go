@@ -2,15 +2,12 @@ package redislog
 
 import (
 	"context"
-	_ "embed" // the script
 	"errors"
 	"fmt"
 	"strconv"
 	"sync"
 	"sync/atomic"
 	"time"
-
-	"github.com/gomodule/redigo/redis"
 
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/keyspace"
@@ -23,9 +20,6 @@ const (
 	// if less is left of its term.
 	numberMargin = time.Second
 )
-
-//go:embed scripts/writernumber.lua
-var writerNumberScript string
 
 // ErrNoWriterNumber: all 1,024 writer numbers of the server are taken. A number is
 // free again 30 seconds after its process has ended without a word, so try again
@@ -88,28 +82,20 @@ func (n *WriterNumber) take(ctx context.Context, length time.Duration) error {
 	case held != nil:
 		number, last = strconv.Itoa(held.number), strconv.FormatInt(held.last, 10)
 	}
-	cmd := command{"EVAL", writerNumberScript, 1, keyspace.WritersKey, evtid.MaxNode + 1, length.Milliseconds(), number, last}
-	return n.c.ask(ctx, keyspace.VersionKey, "take a writer number", cmd, func(reply any) error {
+	cmd := command{writerNumberScript, 1, keyspace.WritersKey, evtid.MaxNode + 1, length.Milliseconds(), number, last}
+	return n.c.with(ctx, keyspace.VersionKey, "take a writer number", cmd.then(func(reply any) error {
 		if reply == nil {
 			return fmt.Errorf("redislog: %w at %s", ErrNoWriterNumber, n.c.Addr())
 		}
-		t, err := termOf(reply)
-		if err != nil {
+		var t term
+		if err := scan(reply, &t.number, &t.last, &t.first); err != nil {
 			return err
 		}
+		t.first++ // the reply has the last millisecond of the previous holder
 		if held != nil && held.number == t.number {
 			t.first = max(t.first, held.first)
 		}
 		n.held.Store(&t)
 		return nil
-	})
-}
-
-// termOf decodes the answer of the script.
-func termOf(reply any) (term, error) {
-	parts, err := redis.Int64s(reply, nil)
-	if err != nil || len(parts) != 3 {
-		return term{}, protocolError("the answer is not a writer number with its term")
-	}
-	return term{number: int(parts[0]), last: parts[1], first: parts[2] + 1}, nil
+	}))
 }

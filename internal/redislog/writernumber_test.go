@@ -23,6 +23,7 @@ func numberOf(t testing.TB, c *Client, fixed int) *WriterNumber {
 }
 
 func TestEachProcessHasItsOwnNumber(t *testing.T) {
+	t.Parallel()
 	srv := redistest.Start(t)
 	const processes = 40
 	taken := make([]*WriterNumber, processes)
@@ -48,6 +49,7 @@ func TestEachProcessHasItsOwnNumber(t *testing.T) {
 // A number whose process ended without a word can be taken again after its term, and
 // the next holder mints above all that the former one may have minted.
 func TestANumberIsTakenOver(t *testing.T) {
+	t.Parallel()
 	srv, l := realLog(t)
 	n := numberOf(t, l.c, 0)
 	// All other numbers are taken for long.
@@ -79,6 +81,7 @@ func TestANumberIsTakenOver(t *testing.T) {
 }
 
 func TestAReleasedNumberIsSoonFree(t *testing.T) {
+	t.Parallel()
 	srv, l := realLog(t)
 	n := numberOf(t, l.c, 0)
 	if err := n.Release(t.Context()); err != nil {
@@ -94,6 +97,7 @@ func TestAReleasedNumberIsSoonFree(t *testing.T) {
 // A number that was set by hand is taken from the process that has it, and that process takes
 // another one.
 func TestANumberSetByHand(t *testing.T) {
+	t.Parallel()
 	_, l := realLog(t)
 	// The first one that is given out, 0, cannot be set by hand.
 	numberOf(t, l.c, 0)

@@ -3,7 +3,7 @@
 --
 -- KEYS: as in place.lua
 -- ARGV: group, an id up to which it was given everything
--- Answer: nothing if there is no group. Otherwise an id up to which it has read everything, its
+-- Reply: nothing if there is no group. Otherwise an id up to which it has read everything, its
 -- oldest pending entry or '', where it began if that was '$' or '', 'late' or '', and, if the
 -- group was moved, its position before
 local live, late, trimmed = KEYS[1], KEYS[2], KEYS[3]

@@ -3,7 +3,7 @@
 --
 -- KEYS: live stream, late stream
 -- ARGV: group, member, idle time in ms, cursor, count
--- Answer: that of XAUTOCLAIM
+-- Reply: that of XAUTOCLAIM
 local live, group, from = KEYS[1], ARGV[1], ARGV[4]
 if trimmed_pending(live, KEYS[2], group) then
   local oldest = redis.call('XRANGE', live, '-', '+', 'COUNT', 1)[1]

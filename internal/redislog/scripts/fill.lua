@@ -6,7 +6,7 @@
 -- that no group uses
 -- ARGV: group, the newest id of the late stream that the records follow; to return: the id up
 -- to which there are no other records
--- Answer: 1 if the records are added or the group returned; 0 if it is too early or another
+-- Reply: 1 if the records are added or the group returned; 0 if it is too early or another
 -- process was faster
 local live, late, trimmed, aside = KEYS[1], KEYS[2], KEYS[3], KEYS[4]
 local group, newest, through = ARGV[1], ARGV[2], ARGV[3]

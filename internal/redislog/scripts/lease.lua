@@ -2,7 +2,7 @@
 --
 -- KEYS: lease
 -- ARGV: owner, ms until it ends
--- Answer: 1 if the lease is the owner's now, or was released
+-- Reply: 1 if the lease is the owner's now, or was released
 local lease, owner, ms = KEYS[1], ARGV[1], tonumber(ARGV[2])
 local holder = redis.call('GET', lease)
 if holder and holder ~= owner then return 0 end

@@ -3,7 +3,7 @@
 --
 -- KEYS: live stream, late stream, watermark
 -- ARGV: group, the newest id to move, the archive's watermark
--- Answer: 1 if it must be called again
+-- Reply: 1 if it must be called again
 local live, late, group = KEYS[1], KEYS[2], ARGV[1]
 if redis.call('GET', KEYS[3]) ~= ARGV[3] or not position_of(live, group) then return 0 end
 if not is_late_stream(late, group) or not trimmed_pending(live, late, group) then return 0 end

@@ -6,7 +6,7 @@
 -- where it is, 'move', or 'back' to move it only if it stands above the position and this
 -- forgets no entry; to create: the published watermark, and an entry that the group was
 -- given, or '0-0'
--- Answer: 1 if the group was created or moved; with 'back' also if it need not be moved
+-- Reply: 1 if the group was created or moved; with 'back' also if it need not be moved
 local live, late, trimmed = KEYS[1], KEYS[2], KEYS[3]
 local group, position, create = ARGV[1], ARGV[2], ARGV[3] == 'create'
 if create and position_of(live, group) then

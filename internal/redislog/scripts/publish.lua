@@ -5,7 +5,7 @@
 -- ARGV: the watermark before ('' for none) and its entry id, the new one, the server's
 -- replication id ('' if it does not tell), which changes with each start and each failover,
 -- and the entry id of the newest of the records
--- Answer: 1 if it was published
+-- Reply: 1 if it was published
 local live, trimmed, watermark, rewound = KEYS[1], KEYS[2], KEYS[3], KEYS[4]
 local known, archived, new, server = ARGV[1], ARGV[2], ARGV[3], ARGV[4]
 if (redis.call('GET', watermark) or '') ~= known then return 0 end

@@ -3,7 +3,7 @@
 -- KEYS: live stream, late stream
 -- ARGV: group, member, successor ('' for none), how many ms an entry must have been idle to be
 -- moved; so a member at work keeps its entries, and is not removed
--- Answer: entries moved; 1 if it must be called again; entries that are still pending
+-- Reply: entries moved; 1 if it must be called again; entries that are still pending
 local group, member, successor, idle = ARGV[1], ARGV[2], ARGV[3], ARGV[4]
 local moved, left = 0, 0
 for _, key in ipairs(KEYS) do

@@ -6,7 +6,7 @@
 -- watermark and its entry id, prefix of the names of late streams; then pairs of a group and a
 -- position up to which it has missed nothing. After a foreign trim both watermarks are the
 -- same, and the entry ids are those of the trimmed range.
--- Answer: 1 if it must be called again, 2 if a group went back after a foreign trim, or 0; then
+-- Reply: 1 if it must be called again, 2 if a group went back after a foreign trim, or 0; then
 -- the groups without a late stream, if the records are missing: they skip them
 local live, trimmed, prefix = KEYS[1], KEYS[2], ARGV[5]
 local known, archived = ARGV[2], ARGV[4]
@@ -20,12 +20,12 @@ local function before(id)
 end
 
 local positions = to_map({unpack(ARGV, 6)})
-local answer, moves, behind = {0}, MOVES, {}
+local reply, moves, behind = {0}, MOVES, {}
 local missing = newest_through(live, archived) ~= archived
 for _, g in ipairs(groups_of(live)) do
   local late, sure = prefix .. g.name, later(known, positions[g.name] or known)
   if not is_late_stream(late, g.name) then
-    if missing and less(sure, archived) then answer[#answer + 1] = g.name end
+    if missing and less(sure, archived) then reply[#reply + 1] = g.name end
   elseif g.position ~= LATE_POSITION then
     local unfinished = trimmed_pending(live, late, g.name)
     if unfinished and not less(sure, unfinished) then sure = before(unfinished) end
@@ -40,19 +40,19 @@ for _, g in ipairs(groups_of(live)) do
 end
 -- Only in the call that raises the trim mark: otherwise a group could return too early.
 for group, back in pairs(behind) do
-  if ARGV[1] == ARGV[3] then answer[1] = 2 end
+  if ARGV[1] == ARGV[3] then reply[1] = 2 end
   mark_read(prefix .. group, group, back)
   recreate_group(live, group, LATE_POSITION)
 end
 
-redis.pcall('XADD', trimmed, 'MAXLEN', 1, archived, 't', '') -- refused if it is there already
+redis.pcall('XADD', trimmed, 'MAXLEN', 1, archived, 't', '') -- rejected if it is there already
 redis.call('SET', KEYS[3], ARGV[3])
 redis.call('SET', KEYS[4], later(redis.call('GET', KEYS[4]) or archived, archived))
--- From now on the server refuses ids that the archive has passed.
-if not less(last_id(live), archived) then return answer end
+-- From now on the server rejects ids that the archive has passed.
+if not less(last_id(live), archived) then return reply end
 if redis.call('XLEN', live) == 0 then
   redis.call('XADD', live, 'MAXLEN', 0, archived, 'x', '')
 else
   redis.pcall('XSETID', live, archived)
 end
-return answer
+return reply

@@ -24,7 +24,7 @@ end
 
 local function later(a, b) return less(a, b) and b or a end
 
--- to_map turns the answer of an XINFO command into a table by name.
+-- to_map turns the reply of an XINFO command into a table by name.
 local function to_map(reply)
   local m = {}
   for i = 1, #reply, 2 do m[reply[i]] = reply[i + 1] end

@@ -2,7 +2,7 @@
 --
 -- KEYS: live stream, late stream
 -- ARGV: group, member, idle time in ms, deliveries to take back (0 or 1), ids
--- Answer: the ids that the member owns
+-- Reply: the ids that the member owns
 local owned = {}
 for i = 5, #ARGV do
   local id = ARGV[i]

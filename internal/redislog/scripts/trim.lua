@@ -4,7 +4,7 @@
 -- KEYS: live stream, trimmed mark, watermark, checkpoint, rewound mark
 -- ARGV: newest id to remove, oldest id to keep, prefix of the names of late streams, the
 -- archive's watermark ('' for none)
--- Answer: 1 if it must be called again; the number of entries removed; the newest removed id,
+-- Reply: 1 if it must be called again; the number of entries removed; the newest removed id,
 -- or ''; then name and position of each group without a late stream that had not read
 -- everything up to that id. If another watermark is published: -1, 0 and that watermark.
 local live, trimmed, through, keep, prefix = KEYS[1], KEYS[2], ARGV[1], ARGV[2], ARGV[3]
@@ -21,7 +21,7 @@ if oldest and was_removed(live, trimmed, oldest) then
   redis.call('SET', KEYS[5], newest)
 end
 
-local answer, groups, moves = {1, 0, newest}, groups_of(live), MOVES
+local reply, groups, moves = {1, 0, newest}, groups_of(live), MOVES
 local mark = newest_through(trimmed, '+')
 for _, g in ipairs(groups) do
   g.late = prefix .. g.name
@@ -39,7 +39,7 @@ for _, g in ipairs(groups) do
     end
     remove_finished(g.late, g.name)
     if g.pending > 0 then moves = moves - move_pending(live, g.late, g.name, through, moves) end
-    if moves <= 0 then return answer end
+    if moves <= 0 then return reply end
   end
 end
 
@@ -49,17 +49,17 @@ for _, g in ipairs(groups) do
       mark_read(g.late, g.name, g.position)
       redis.call('XGROUP', 'SETID', live, g.name, LATE_POSITION)
     else
-      answer[#answer + 1], answer[#answer + 2] = g.name, g.position
+      reply[#reply + 1], reply[#reply + 2] = g.name, g.position
       redis.call('XGROUP', 'SETID', live, g.name, newest)
     end
   end
 end
 
-redis.pcall('XADD', trimmed, 'MAXLEN', 1, newest, 't', '') -- refused if it is there already
-answer[2] = redis.call('XTRIM', live, 'MINID', '~', keep, 'LIMIT', 10000)
-if answer[2] > 5000 then return answer end
-answer[2] = answer[2] + trim_below(live, keep)
+redis.pcall('XADD', trimmed, 'MAXLEN', 1, newest, 't', '') -- rejected if it is there already
+reply[2] = redis.call('XTRIM', live, 'MINID', '~', keep, 'LIMIT', 10000)
+if reply[2] > 5000 then return reply end
+reply[2] = reply[2] + trim_below(live, keep)
 oldest = (redis.call('XRANGE', live, '-', '+', 'COUNT', 1)[1] or {''})[1]
 redis.call('SET', KEYS[4], (checkpoint:gsub('"oldest":"[^"]*"', '"oldest":"' .. oldest .. '"', 1)))
-answer[1] = 0
-return answer
+reply[1] = 0
+return reply

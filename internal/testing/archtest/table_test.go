@@ -55,7 +55,8 @@ var table = []row{
 	{path: "internal/recordjson", may: []string{".", "evtid", "internal/feed"}, pure: true},
 
 	// The only package that speaks to Redis.
-	{path: "internal/redislog", may: []string{".", "evtid", "internal/paging", "keyspace", "internal/feed"}, third: []string{redigo}},
+	{path: "internal/redisconn", may: []string{".", "keyspace"}, third: []string{redigo}},
+	{path: "internal/redislog", may: []string{"internal/redisconn", ".", "evtid", "internal/paging", "keyspace", "internal/feed"}, third: []string{redigo}},
 
 	// What an archive promises, then the two stores that keep the promise.
 	{path: "archive", may: []string{".", "evtid", "internal/paging"}},
@@ -124,7 +125,7 @@ func actorMay(more ...string) []string {
 // owners says which rows alone may name a module. It guards the table itself:
 // another row needs a reason here first.
 var owners = map[string][]string{
-	redigo:     {"internal/redislog", "bench/...", "integration/storm", "examples/lategroup"},
+	redigo:     {"internal/redisconn", "internal/redislog", "bench/...", "integration/storm", "examples/lategroup"},
 	raft:       {"archive/replica/...", "bench/..."},
 	raftStore:  {"archive/replica/...", "bench/..."},
 	protoactor: {"internal/supervise", "internal/testing/supervisetest", "actors/internal/...", "actors/publisher", "actors/streamconsumer", "actors/retention", "actors/archiver", "runtime"},

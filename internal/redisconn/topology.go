@@ -1,4 +1,4 @@
-package redislog
+package redisconn
 
 import (
 	"cmp"
@@ -15,7 +15,7 @@ import (
 
 // topology knows which server has a key now: always the same one, the node of a
 // cluster that owns the key's slot, or the primary that sentinels name. It asks when it
-// is first needed, and again after a refusal that sends elsewhere or a lost connection.
+// is first needed, and again after a rejection that sends elsewhere or a lost connection.
 // A single server is never asked.
 type topology struct {
 	// seeds are the servers of the URL.
@@ -39,7 +39,7 @@ type topology struct {
 	ranges []slotRange
 	// stale is true if ranges must not be used for a new connection.
 	stale bool
-	// moved is the server that a MOVED refusal named, failed the one whose connection
+	// moved is the server that a MOVED rejection named, failed the one whose connection
 	// was lost. They decide who is asked first and last.
 	moved, failed string
 	// replied is the server whose reply was used last. It is asked before the other seeds.
@@ -81,7 +81,7 @@ func (t *topology) address(ctx context.Context, key string) (string, error) {
 		return addr, nil
 	}
 	t.invalidate("", "")
-	return "", serverError(opConnect, t.seeds[0], fmt.Sprintf("CLUSTERDOWN slot %d has no server", slot))
+	return "", Rejection(opConnect, t.seeds[0], fmt.Sprintf("CLUSTERDOWN slot %d has no server", slot))
 }
 
 // all returns every server that owns a slot.
@@ -199,12 +199,12 @@ func (t *topology) learn(addr string, ranges []slotRange) {
 	}
 }
 
-// invalidate says that the connection to addr ended: after a refusal, or "" if it was
+// invalidate says that the connection to addr ended: after a rejection, or "" if it was
 // lost. The next call of address asks again.
-func (t *topology) invalidate(addr, refusal string) {
+func (t *topology) invalidate(addr, rejection string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	prefix, _, _ := strings.Cut(refusal, " ")
+	prefix, _, _ := strings.Cut(rejection, " ")
 	if prefix == "MOVED" || prefix == "ASK" || prefix == "CLUSTERDOWN" {
 		t.single = false
 	}
@@ -215,7 +215,7 @@ func (t *topology) invalidate(addr, refusal string) {
 		return // a late word about a server that was replaced
 	}
 	t.stale, t.failed = true, addr
-	if words := strings.Fields(refusal); len(words) == 3 && prefix == "MOVED" {
+	if words := strings.Fields(rejection); len(words) == 3 && prefix == "MOVED" {
 		t.moved = nodeAddr(addr, words[2])
 	}
 }
@@ -227,13 +227,11 @@ func (t *topology) isSingle() bool {
 	return t.single
 }
 
-// foundCluster says that the only seed is a node of a cluster. It reports whether the
-// topology took it for a single server until now.
-func (t *topology) foundCluster() (changed bool) {
+// foundCluster says that the only seed is a node of a cluster.
+func (t *topology) foundCluster() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	changed, t.single = t.single, false
-	return changed
+	t.single = false
 }
 
 // watch refreshes every interval until ctx ends. Sentinels need it: the old primary
@@ -253,7 +251,7 @@ func (t *topology) watch(ctx context.Context, interval time.Duration) {
 		case t.refreshing <- struct{}{}:
 		}
 		ask, cancel := context.WithTimeout(ctx, interval)
-		_ = t.refresh(ask) // without an answer the topology stays as it is
+		_ = t.refresh(ask) // without a reply the topology stays as it is
 		cancel()
 		<-t.refreshing
 	}

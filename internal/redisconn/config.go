@@ -1,6 +1,7 @@
-package redislog
+package redisconn
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"log/slog"
@@ -38,7 +39,7 @@ type Config struct {
 	//	server_name=name      the name in the certificates, if it is not the host; with ca, * accepts any
 	//	sentinel_username=…   the login at the sentinels, with sentinel_password=…
 	//
-	// Default DefaultURL.
+	// Default [DefaultURL].
 	URL string
 	// Credentials returns the login for a new connection, in place of the one in the URL: for
 	// passwords that rotate, and for short-lived tokens. It is called at each connect, also
@@ -50,18 +51,18 @@ type Config struct {
 	TLS *tls.Config
 	// ClientName begins the name that each connection gives itself (CLIENT
 	// LIST); its role follows, as in "evtlog:writer:cm/feed". What the server
-	// refuses in a name becomes '_'. If the server rejects CLIENT, connections
-	// have no names. Default DefaultClientName.
+	// rejects in a name becomes '_'. If the server rejects CLIENT, connections
+	// have no names. Default [DefaultClientName].
 	ClientName string
 	// DialTimeout limits dialling, TLS, authentication and naming of one
-	// connection together. Default DefaultDialTimeout.
+	// connection together. Default [DefaultDialTimeout].
 	DialTimeout time.Duration
 	// CommandTimeout limits each command, or flush of a pipeline, on top of any
-	// time that the command itself may block. Default DefaultCommandTimeout.
+	// time that the command itself may block. Default [DefaultCommandTimeout].
 	CommandTimeout time.Duration
 	// PoolSize is the largest number of connections for short commands. Writers,
-	// group readers, subscriptions and look-ups are not counted. Default
-	// DefaultPoolSize.
+	// group readers, watchers and subscriptions are not counted. Default
+	// [DefaultPoolSize].
 	PoolSize int
 	// Dialer makes the network connection; tests put a faulty network here. nil
 	// dials TCP or a Unix socket.
@@ -71,26 +72,11 @@ type Config struct {
 }
 
 func (c Config) withDefaults() Config {
-	if c.URL == "" {
-		c.URL = DefaultURL
-	}
-	if c.ClientName == "" {
-		c.ClientName = DefaultClientName
-	}
-	if c.DialTimeout == 0 {
-		c.DialTimeout = DefaultDialTimeout
-	}
-	if c.CommandTimeout == 0 {
-		c.CommandTimeout = DefaultCommandTimeout
-	}
-	if c.PoolSize == 0 {
-		c.PoolSize = DefaultPoolSize
-	}
+	c.URL, c.ClientName = cmp.Or(c.URL, DefaultURL), cmp.Or(c.ClientName, DefaultClientName)
+	c.DialTimeout, c.CommandTimeout = cmp.Or(c.DialTimeout, DefaultDialTimeout), cmp.Or(c.CommandTimeout, DefaultCommandTimeout)
+	c.PoolSize, c.Logger = cmp.Or(c.PoolSize, DefaultPoolSize), cmp.Or(c.Logger, slog.Default())
 	if c.Dialer == nil {
 		c.Dialer = (&net.Dialer{KeepAlive: keepAlive}).DialContext
-	}
-	if c.Logger == nil {
-		c.Logger = slog.Default()
 	}
 	return c
 }
@@ -109,7 +95,7 @@ func (c Config) Addresses() ([]string, error) {
 	return ep.seeds, err
 }
 
-// validate looks at a Config that has its defaults.
+// validate checks a Config that has its defaults.
 func (c Config) validate() (endpoint, error) {
 	switch {
 	case c.DialTimeout < time.Millisecond:
@@ -132,7 +118,7 @@ func (c Config) validate() (endpoint, error) {
 	return ep, nil
 }
 
-// roleName is the name a connection gives itself. Redis refuses spaces and
+// roleName is the name a connection gives itself. Redis rejects spaces and
 // everything outside of printable ASCII.
 func roleName(base, role string) string {
 	name := []byte(base + ":" + role)

@@ -1,18 +1,16 @@
-package redislog
+package redisconn
 
 import (
-	"context"
 	"errors"
-	"fmt"
 	"io"
 	"net"
 	"testing"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/keyspace"
 )
 
 func TestTable(t *testing.T) {
+	t.Parallel()
 	for _, c := range []struct {
 		message  string
 		class    Class
@@ -53,18 +51,16 @@ func TestTable(t *testing.T) {
 		{"ERR syntax error", Caller, evtlog.ErrServer, false},
 		{"", Caller, evtlog.ErrServer, false},
 	} {
-		err := serverError("XADD cm/feed", "h:1", c.message)
-		if Classify(err) != c.class || !errors.Is(err, c.sentinel) || lookUp(c.message).closes != c.closes {
-			t.Errorf("%q: class %s, %v, closes %v", c.message, Classify(err), err.sentinel, lookUp(c.message).closes)
-		}
-		if wrapped := fmt.Errorf("more: %w", err); Classify(wrapped) != c.class {
-			t.Errorf("%q wrapped: class %s", c.message, Classify(wrapped))
+		err := Rejection("XADD cm/feed", "h:1", c.message)
+		if err.Class != c.class || !errors.Is(err, c.sentinel) || lookUp(c.message).closes != c.closes {
+			t.Errorf("%q: class %s, %v, closes %v", c.message, err.Class, err.sentinel, lookUp(c.message).closes)
 		}
 	}
 }
 
 // TestTableRows: every row says what to do, and no row hides behind another.
 func TestTableRows(t *testing.T) {
+	t.Parallel()
 	for _, r := range rules {
 		if r.class < Transient || r.class > Caller || r.sentinel == nil || r.next == "" {
 			t.Errorf("row %q is incomplete", r.prefix)
@@ -76,51 +72,25 @@ func TestTableRows(t *testing.T) {
 }
 
 func TestServerErrorText(t *testing.T) {
-	err := serverError("XADD cm/feed", "h:1", "OOM command not allowed")
-	const want = "redislog: XADD cm/feed at h:1: OOM command not allowed; raise maxmemory, or let retention make room, and try again"
+	t.Parallel()
+	err := Rejection("XADD cm/feed", "h:1", "OOM command not allowed")
+	const want = "redis: XADD cm/feed at h:1: OOM command not allowed; raise maxmemory, or let retention make room, and try again"
 	if err.Error() != want {
 		t.Fatalf("got %q", err)
-	}
-}
-
-func TestClassifyOwnErrors(t *testing.T) {
-	for _, c := range []struct {
-		err  error
-		want Class
-	}{
-		{nil, 0},
-		{io.EOF, Transient},
-		{context.Canceled, Transient},
-		{evtlog.ErrUnavailable, Transient},
-		{&ConnError{Err: io.EOF}, Transient},
-		{&ConnError{Err: serverError("", "", "READONLY x")}, Topology},
-		{&evtlog.ConfigError{}, Terminal},
-		{&VersionError{}, Terminal},
-		{&FenceError{}, Terminal},
-		{&ArgumentError{}, Caller},
-		{&keyspace.NameError{}, Caller},
-		{&evtlog.NonMonotonicError{}, Caller},
-		{&evtlog.FieldError{}, Caller},
-	} {
-		if got := Classify(c.err); got != c.want {
-			t.Errorf("%v: %s, want %s", c.err, got, c.want)
-		}
-	}
-	if got := Class(99).String(); got != "class(99)" {
-		t.Errorf("an unknown class prints %q", got)
 	}
 }
 
 // TestConnErrorSaysWhatIsNext: only a connection that stood can have carried a
 // command.
 func TestConnErrorSaysWhatIsNext(t *testing.T) {
+	t.Parallel()
 	for _, c := range []struct {
 		err  ConnError
 		want string
 	}{
-		{ConnError{Op: "XADD q/s", Addr: "h:1", Err: io.EOF}, "redislog: XADD q/s at h:1: EOF; the connection is closed, its last commands may or may not have been done"},
-		{ConnError{Op: opConnect, Addr: "h:1", Err: io.EOF}, "redislog: connect at h:1: EOF; nothing was asked of it yet; see that Redis serves there and that the URL is right"},
-		{ConnError{Op: opConnect, Addr: "h:1", Err: net.ErrClosed}, "redislog: connect at h:1: use of closed network connection; its last commands may or may not have been done"},
+		{ConnError{Op: "XADD q/s", Addr: "h:1", Err: io.EOF}, "redis: XADD q/s at h:1: EOF; the connection is closed, its last commands may or may not have been done"},
+		{ConnError{Op: opConnect, Addr: "h:1", Err: io.EOF}, "redis: connect at h:1: EOF; nothing was asked of it yet; see that Redis serves there and that the URL is right"},
+		{ConnError{Op: opConnect, Addr: "h:1", Err: net.ErrClosed}, "redis: connect at h:1: use of closed network connection; its last commands may or may not have been done"},
 	} {
 		if got := c.err.Error(); got != c.want {
 			t.Errorf("got %q, want %q", got, c.want)
@@ -129,6 +99,7 @@ func TestConnErrorSaysWhatIsNext(t *testing.T) {
 }
 
 func TestCheckVersion(t *testing.T) {
+	t.Parallel()
 	for version, ok := range map[string]bool{
 		"": true, "unstable": true, "7.0.15": true, "7.0.5": true, "7": false, "7.2.4": true, "8.4.0-rc1": true, "255.255.255": true,
 		"5.0.7": false, "6.0.20": false, "6.2.14": false, "7.0.0": false, "7.0.4": false, "6.2": false,

@@ -1,4 +1,4 @@
-package redislog
+package redisconn
 
 import (
 	"context"
@@ -14,12 +14,12 @@ import (
 
 // askCluster asks a node of a cluster which server owns which slots.
 func (c *Client) askCluster(ctx context.Context, addr string) ([]slotRange, error) {
-	w, err := c.dialServer(ctx, addr, "topology")
+	conn, err := c.dialServer(ctx, addr, "topology")
 	if err != nil {
 		return nil, err
 	}
-	defer w.close()
-	reply, err := w.ask(ctx, "CLUSTER", "SLOTS")
+	defer conn.Close()
+	reply, err := conn.DoWithin(ctx, "CLUSTER", "SLOTS")
 	if err != nil {
 		return nil, err
 	}
@@ -30,32 +30,28 @@ func (c *Client) askCluster(ctx context.Context, addr string) ([]slotRange, erro
 	return ranges, nil
 }
 
-// parseSlots reads [[first, last, [host, port, …], replicas …], …], the answer of the
+// parseSlots reads [[first, last, [host, port, …], replicas …], …], the reply of the
 // node asked.
 func parseSlots(asked string, reply any) (ranges []slotRange, err error) {
 	rows, err := redis.Values(reply, nil)
 	if err != nil {
-		return nil, protocolError("the slots are not a list")
+		return nil, ProtocolError("the slots are not a list")
 	}
 	for _, row := range rows {
 		part, _ := row.([]any)
-		if len(part) < 3 {
-			return nil, protocolError("a range of slots has no server")
-		}
-		first, okFirst := part[0].(int64)
-		last, okLast := part[1].(int64)
-		node, _ := part[2].([]any)
-		if !okFirst || !okLast || len(node) < 2 {
-			return nil, protocolError("a range of slots is not two numbers and a server")
+		var first, last uint16
+		var node []any
+		if _, err := redis.Scan(part, &first, &last, &node); err != nil || len(node) < 2 {
+			return nil, ProtocolError("a range of slots is not two numbers and a server")
 		}
 		host, _ := redis.String(node[0], nil) // nil stands for the host that was asked
 		port, _ := node[1].(int64)
 		if addr := nodeAddr(asked, host+":"+strconv.FormatInt(port, 10)); addr != "" {
-			ranges = append(ranges, slotRange{first: uint16(first), last: uint16(last), addr: addr})
+			ranges = append(ranges, slotRange{first: first, last: last, addr: addr})
 		}
 	}
 	if len(ranges) == 0 {
-		return nil, protocolError("no slot has a server")
+		return nil, ProtocolError("no slot has a server")
 	}
 	return ranges, nil
 }
@@ -72,38 +68,38 @@ func (c *Client) askSentinel(ctx context.Context, addr string) ([]slotRange, err
 	if known, ok := c.topology.owner(0); ok && known == primary {
 		return all, nil
 	}
-	w, err := c.dialServer(ctx, primary, "topology")
+	conn, err := c.dialServer(ctx, primary, "topology")
 	if err != nil {
 		return nil, err
 	}
-	defer w.close()
-	role, err := redis.Values(w.ask(ctx, "ROLE"))
+	defer conn.Close()
+	role, err := redis.Values(conn.DoWithin(ctx, "ROLE"))
 	if err != nil {
 		return nil, err
 	}
 	if len(role) == 0 {
-		return nil, &ConnError{Op: "ROLE", Addr: primary, Err: protocolError("the role is empty")}
+		return nil, &ConnError{Op: "ROLE", Addr: primary, Err: ProtocolError("the role is empty")}
 	}
 	if name, _ := redis.String(role[0], nil); name != "master" {
-		return nil, serverError(opConnect, primary, "READONLY the sentinel at "+addr+" names a server that is not a primary")
+		return nil, Rejection(opConnect, primary, "READONLY the sentinel at "+addr+" names a server that is not a primary")
 	}
 	return all, nil
 }
 
 func (c *Client) primaryBySentinel(ctx context.Context, addr string) (string, error) {
-	w, err := c.dial(ctx, addr, c.ep.sentinelUser, c.ep.sentinelPassword, 0)
+	conn, err := c.dial(ctx, addr, c.ep.sentinelUser, c.ep.sentinelPassword, 0)
 	if err != nil {
 		return "", err
 	}
-	defer w.close()
-	at, err := redis.Strings(w.ask(ctx, "SENTINEL", "get-master-addr-by-name", c.ep.primary))
+	defer conn.Close()
+	at, err := redis.Strings(conn.DoWithin(ctx, "SENTINEL", "get-master-addr-by-name", c.ep.primary))
 	switch {
 	case errors.Is(err, redis.ErrNil):
 		return "", &evtlog.ConfigError{Field: "URL", Reason: "the sentinel at " + addr + " watches no primary called " + c.ep.primary}
 	case err != nil:
 		return "", err
 	case len(at) != 2:
-		return "", &ConnError{Op: "SENTINEL", Addr: addr, Err: protocolError("the address is not a host and a port")}
+		return "", &ConnError{Op: "SENTINEL", Addr: addr, Err: ProtocolError("the address is not a host and a port")}
 	}
 	return net.JoinHostPort(at[0], at[1]), nil
 }

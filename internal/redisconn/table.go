@@ -1,26 +1,25 @@
-package redislog
+package redisconn
 
 import (
-	"errors"
 	"strings"
 
 	"github.com/evtlog/evtlog"
 )
 
-// rule is one row: what a refusal that begins with prefix means.
+// rule is one row: what a rejection that begins with prefix means.
 type rule struct {
 	prefix   string
 	class    Class
 	sentinel error
 	// closes: the server behind the connection is not the one to talk to any
 	// more, or wants a new login. The connection is dropped once
-	// its outstanding answers are read.
+	// its outstanding replies are read.
 	closes bool
 	// next is the caller's move, the end of the message.
 	next string
 }
 
-// rules is the only place that knows the server's refusals. The first row whose
+// rules is the only place that knows the server's rejections. The first row whose
 // prefix fits decides, so longer prefixes stand before shorter ones.
 var rules = []rule{
 	{"OOM", BackPressure, evtlog.ErrOutOfMemory, false, "raise maxmemory, or let retention make room, and try again"},
@@ -60,7 +59,7 @@ var rules = []rule{
 	{"ERR The stream has exhausted", Caller, evtlog.ErrNonMonotonic, false, "the stream's top is the last id there is; a foreign writer put it there"},
 	{"BUSYGROUP", Caller, evtlog.ErrServer, false, "the group exists already"},
 	{"CROSSSLOT", Caller, evtlog.ErrServer, false, "the keys of the command are in different slots"},
-	{"EXECABORT", Caller, evtlog.ErrServer, false, "a command of the transaction was refused when it was queued"},
+	{"EXECABORT", Caller, evtlog.ErrServer, false, "a command of the transaction was rejected when it was queued"},
 	{"", Caller, evtlog.ErrServer, false, "the command does not fit this server"},
 }
 
@@ -74,20 +73,8 @@ func lookUp(message string) rule {
 	return rules[len(rules)-1]
 }
 
-// serverError makes the typed error of a refusal.
-func serverError(op, addr, message string) *ServerError {
+// Rejection makes the typed error of a rejection.
+func Rejection(op, addr, message string) *ServerError {
 	r := lookUp(message)
 	return &ServerError{Op: op, Addr: addr, Message: message, Class: r.class, sentinel: r.sentinel, next: r.next}
-}
-
-// lookUpErr returns the sentinel of a refusal, nil for anything else.
-func lookUpErr(err error) error {
-	if err == nil {
-		return nil // before anything is allocated: every reply comes this way
-	}
-	var server *ServerError
-	if errors.As(err, &server) {
-		return server.sentinel
-	}
-	return nil
 }

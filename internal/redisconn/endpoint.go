@@ -1,4 +1,4 @@
-package redislog
+package redisconn
 
 import (
 	"cmp"
@@ -37,7 +37,7 @@ type endpoint struct {
 	passwordFile string
 }
 
-// parseURL reads the URL of Config. The error is a *evtlog.ConfigError that repeats
+// parseURL reads the URL of Config. The error is a [*evtlog.ConfigError] that repeats
 // nothing of the URL: in a malformed one, any part can turn out to hold the password.
 func parseURL(raw string) (endpoint, error) {
 	if !strings.Contains(raw, "://") {
@@ -104,7 +104,7 @@ func parseServers(u *url.URL, more []string) (endpoint, error) {
 	return endpoint{network: "tcp", seeds: seeds, cluster: len(seeds) > 1, db: db, tls: strings.HasPrefix(u.Scheme, "rediss")}, nil
 }
 
-// knowParameters refuses parameters that are not in the list.
+// knowParameters rejects parameters that are not in the list.
 func knowParameters(u *url.URL, known ...string) error {
 	names := slices.Collect(maps.Keys(u.Query()))
 	if u.ForceQuery { // a lone '?'
@@ -179,7 +179,7 @@ func parseDB(s string) (int, error) {
 	return int(db), nil
 }
 
-// parseUser refuses the two forms that redigo would treat as "no password" or
+// parseUser rejects the two forms that redigo would treat as "no password" or
 // take for one: both end in a session under another user than was meant.
 func parseUser(info *url.Userinfo, hasFile bool) (user, password string, err error) {
 	if info == nil {

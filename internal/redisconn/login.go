@@ -1,4 +1,4 @@
-package redislog
+package redisconn
 
 import (
 	"context"
@@ -18,7 +18,7 @@ func (c Config) Login(ctx context.Context) (user, password string, err error) {
 		return urlLogin(c.withDefaults().URL)
 	}
 	if user, password, err = c.Credentials(ctx); err != nil {
-		return "", "", fmt.Errorf("redislog: %w: Config.Credentials has failed: %w", evtlog.ErrUnavailable, err)
+		return "", "", fmt.Errorf("redis: %w: Config.Credentials has failed: %w", evtlog.ErrUnavailable, err)
 	}
 	if user != "" && password == "" { // the connection would be one of the default user
 		return "", "", &evtlog.ConfigError{Field: "Credentials", Reason: "it has returned a user without a password"}

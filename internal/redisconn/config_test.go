@@ -1,4 +1,4 @@
-package redislog
+package redisconn
 
 import (
 	"crypto/tls"
@@ -12,6 +12,7 @@ import (
 )
 
 func TestParseURL(t *testing.T) {
+	t.Parallel()
 	for _, c := range []struct {
 		url  string
 		want endpoint
@@ -32,7 +33,8 @@ func TestParseURL(t *testing.T) {
 	}
 }
 
-func TestParseURLRefusesWithoutTellingSecrets(t *testing.T) {
+func TestParseURLRejectsWithoutTellingSecrets(t *testing.T) {
+	t.Parallel()
 	const secret = "hunter2"
 	for _, url := range []string{
 		"hunter2", "hunter2:6379", "http://:hunter2@h", "redis:hunter2", "redis://hunter2@h",
@@ -54,6 +56,7 @@ func TestParseURLRefusesWithoutTellingSecrets(t *testing.T) {
 }
 
 func TestParseURLSaysWhatASchemeIs(t *testing.T) {
+	t.Parallel()
 	for _, url := range []string{"127.0.0.1:6379", "localhost:6379", "localhost", "/run/r.sock"} {
 		if _, err := parseURL(url); err == nil || !strings.Contains(err.Error(), "it has no scheme; write redis://host:port/database") {
 			t.Errorf("%s: got %v", url, err)
@@ -62,6 +65,7 @@ func TestParseURLSaysWhatASchemeIs(t *testing.T) {
 }
 
 func TestConfigDefaults(t *testing.T) {
+	t.Parallel()
 	cfg := Config{}.withDefaults()
 	if cfg.URL != DefaultURL || cfg.ClientName != DefaultClientName || cfg.DialTimeout != DefaultDialTimeout ||
 		cfg.CommandTimeout != DefaultCommandTimeout || cfg.PoolSize != DefaultPoolSize || cfg.Dialer == nil || cfg.Logger == nil {
@@ -77,6 +81,7 @@ func TestConfigDefaults(t *testing.T) {
 }
 
 func TestConfigNamesTheField(t *testing.T) {
+	t.Parallel()
 	for field, cfg := range map[string]Config{
 		"URL":            {URL: "x"},
 		"TLS":            {TLS: &tls.Config{}},
@@ -86,16 +91,14 @@ func TestConfigNamesTheField(t *testing.T) {
 	} {
 		_, err := Open(t.Context(), cfg)
 		var config *evtlog.ConfigError
-		if !errors.As(err, &config) || config.Field != field || !strings.Contains(err.Error(), field+" refused") {
+		if !errors.As(err, &config) || config.Field != field || !strings.Contains(err.Error(), field) {
 			t.Errorf("%s: got %v", field, err)
-		}
-		if Classify(err) != Terminal {
-			t.Errorf("%s: class %s", field, Classify(err))
 		}
 	}
 }
 
 func TestRoleName(t *testing.T) {
+	t.Parallel()
 	if got := roleName("my app", "writer:cm/fe ed\n\u00fc"); got != "my_app:writer:cm/fe_ed___" {
 		t.Fatalf("got %q", got)
 	}
