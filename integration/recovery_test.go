@@ -104,7 +104,7 @@ func onServer(commands ...string) func(*fullRuntime) {
 
 func TestComponentsRecoverFromEveryRejection(t *testing.T) {
 	t.Parallel()
-	const all = "q/s/publisher archiver consumer"
+	const all = "q/s/publisher archiver group/"
 	for what, c := range map[string]struct {
 		begin, end func(*fullRuntime)
 		reason     error
