@@ -13,10 +13,9 @@ import (
 
 // Consumer is one running member of a group. It is safe for concurrent use.
 type Consumer struct {
-	group   *Group
-	actor   *streamconsumer.Consumer
-	node    *supervise.Component
-	reasons pauseReasons
+	group *Group
+	actor *streamconsumer.Consumer
+	node  *supervise.Component
 }
 
 // Consume starts a member of the group, which calls handler for its share of the records, each at
@@ -53,7 +52,7 @@ func (c *Consumer) start(ctx context.Context, name string) error {
 	if err := s.dead().startWriter(ctx); err != nil {
 		return err
 	}
-	needs := []supervise.Spec{s.pausedGroupsSpec()}
+	var needs []supervise.Spec
 	if s.archiver != nil {
 		needs = append(needs, s.archiver.LateSpec()) // in case no writer runs
 	}
@@ -81,6 +80,11 @@ func (c *Consumer) Group() *Group { return c.group }
 // Cancel cancels the context of the handler call that works on a record, with the given cause, and
 // reports whether there was one. The handler has to return by itself.
 func (c *Consumer) Cancel(record evtlog.ID, cause error) bool { return c.actor.Cancel(record, cause) }
+
+// Restart has the supervisor restart the consumer, and returns at once. The contexts of the running
+// handlers are cancelled. Once they have returned, the consumer begins again with its pending
+// records. [Runtime.Health] counts the restart.
+func (c *Consumer) Restart() { c.node.Restart(errors.New("restarted on request")) }
 
 // ConsumerStats are the counters of a consumer since its start, such as Delivered, Acked and Failed.
 type ConsumerStats = streamconsumer.Stats

@@ -38,7 +38,6 @@ type Stream struct {
 	prefix   string
 	starting sync.Mutex // guards started
 	started  map[string]bool
-	pausing  sync.Mutex // keeps reads and changes of the paused groups in one order
 
 	newWriter sync.Once
 	writer    *publisher.Publisher

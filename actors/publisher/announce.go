@@ -17,7 +17,7 @@ const (
 	jobField   = "job"
 )
 
-// Announce appends a record and announces it, as runtime.Log documents it.
+// Announce appends a record and announces it, as runtime.Stream documents it.
 //
 // The field job, if there is one, is the job that the event is about. If it is not a branded
 // id of any namespace, the error is an *evtid.ParseError. Without the field, the

@@ -336,7 +336,7 @@ func TestLeavingWhileTheServerIsStalled(t *testing.T) {
 	}
 }
 
-func receipts2errors(receipts []publisher.Receipt, err error) []error {
+func receipts2errors(receipts []evtlog.Receipt, err error) []error {
 	if receipts == nil {
 		return []error{err, err}
 	}

@@ -8,12 +8,15 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/redislog"
+	"github.com/evtlog/evtlog/internal/supervise"
+	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
-// A handler that turns slow while the next read is under way: its answer waits
+// A handler that turns slow while the next read is under way: its reply waits
 // longer than a command may take, the acknowledgements do not wait for it, and
 // no entry of it is run by two members.
 func TestHandlerTurnsSlowWhileReadingAhead(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	client := w.open(redislog.Config{URL: w.server.URL(), CommandTimeout: 400 * time.Millisecond})
 	ids := w.append(20)
@@ -24,7 +27,7 @@ func TestHandlerTurnsSlowWhileReadingAhead(t *testing.T) {
 		defer running.enter(d.ID)()
 		if d.ID == ids[7] {
 			close(slow)
-			return wait(ctx, 1200*time.Millisecond)
+			return supervise.Wait(ctx, 1200*time.Millisecond)
 		}
 		return nil
 	}
@@ -37,7 +40,7 @@ func TestHandlerTurnsSlowWhileReadingAhead(t *testing.T) {
 		t.Fatal("nothing was read ahead, so this test shows nothing")
 	}
 	w.start("b", j.handle, with(func(c *Config) { c.MinIdle = 300 * time.Millisecond }))
-	until(t, "all are handled", func() bool { return w.allDone(ids[19]) })
+	wait.For(t, "all are handled", func() bool { return w.allDone(ids[19]) })
 	if running.overlaps() {
 		t.Error("an entry was handled by two members at a time")
 	}
@@ -54,6 +57,7 @@ func TestHandlerTurnsSlowWhileReadingAhead(t *testing.T) {
 // What was read ahead and not offered when the consumer stops stays pending, and
 // what was handled is acknowledged behind it on the wire.
 func TestStopWhileReadingAhead(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	ids := w.append(20)
 	j := journal{}
@@ -72,7 +76,7 @@ func TestStopWhileReadingAhead(t *testing.T) {
 		t.Fatal("nothing was read ahead, so this test shows nothing")
 	}
 	if err := m.halt(); err != nil {
-		t.Errorf("Run = %v", err)
+		t.Errorf("got %v", err)
 	}
 	equalIDs(t, "handled", j.ids(), ids[:8])
 	var left []evtid.ID
@@ -91,6 +95,7 @@ func TestStopWhileReadingAhead(t *testing.T) {
 // After a crash, at most three batches are redelivered, also if the handler is quick: the one
 // that is being handled and two prefetched ones.
 func TestReadingAheadIsBounded(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	ids := w.append(60)
 	reached, release := make(chan struct{}), make(chan struct{})
@@ -109,10 +114,10 @@ func TestReadingAheadIsBounded(t *testing.T) {
 		t.Error("nothing was read ahead, so this test shows nothing")
 	}
 	// The server works on what was asked of it without the member.
-	until(t, "the answers are there", func() bool { return len(w.pending()) > 5 })
+	wait.For(t, "the replies are there", func() bool { return len(w.pending()) > 5 })
 	if n := len(w.pending()); n > 15 {
 		t.Errorf("%d entries are pending with batches of 5, want 15 at most", n)
 	}
 	close(release)
-	until(t, "all are handled", func() bool { return w.allDone(ids[59]) })
+	wait.For(t, "all are handled", func() bool { return w.allDone(ids[59]) })
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/redislog"
+	"github.com/evtlog/evtlog/internal/supervise"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 )
 
@@ -39,7 +40,7 @@ func consumeAll(b *testing.B, change func(*Config)) {
 	var handled atomic.Int64
 	done := make(chan struct{})
 	cfg := Config{
-		Stream: stream, Group: testGroup, Name: "a", Start: FromHead,
+		Stream: stream, Group: testGroup, Name: "a", Start: evtlog.FromHead,
 		Handler: func(context.Context, evtlog.Delivery) error {
 			if handled.Add(1) == int64(b.N) {
 				close(done)
@@ -52,16 +53,16 @@ func consumeAll(b *testing.B, change func(*Config)) {
 	if err != nil {
 		b.Fatal(err)
 	}
-	ctx, stop := context.WithCancel(b.Context())
-	ended := make(chan error)
+	system := supervise.NewSystem(supervise.Config{})
 	b.ReportAllocs()
 	b.ResetTimer()
-	go func() { ended <- newMember(c).Run(ctx, func() {}) }()
+	if err := system.Start(b.Context(), c.Spec()); err != nil {
+		b.Fatal(err)
+	}
 	<-done
 	b.StopTimer()
 	b.ReportMetric(float64(b.N)/b.Elapsed().Seconds(), "entries/s")
-	stop()
-	if err := <-ended; err != nil {
+	if err := system.Stop(b.Context()); err != nil {
 		b.Fatal(err)
 	}
 	if left, err := log.Pending(context.Background(), testGroup, evtid.ID{}, 10, "", 0); len(left) != 0 || err != nil {

@@ -15,6 +15,8 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/redislog"
+	"github.com/evtlog/evtlog/internal/supervise"
+	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
 // The child process is a member whose handler ends the process, or hangs, when
@@ -47,7 +49,7 @@ func consumeInChild(name string) error {
 	if err != nil {
 		return err
 	}
-	cfg := Config{Stream: stream, Group: testGroup, Name: name, Start: FromHead, Handler: childHandler}
+	cfg := Config{Stream: stream, Group: testGroup, Name: name, Start: evtlog.FromHead, Handler: childHandler}
 	quick(&cfg)
 	if _, err := fmt.Sscan(os.Getenv(childMaxEnv), &cfg.MaxDeliveries); err != nil {
 		return err
@@ -69,7 +71,12 @@ func consumeInChild(name string) error {
 		return err
 	}
 	// The parent kills a child that does not end by itself.
-	return newMember(c).Run(ctx, func() { fmt.Println("ready") })
+	if err := supervise.NewSystem(supervise.Config{}).Start(ctx, c.Spec()); err != nil {
+		return err
+	}
+	fmt.Println("ready")
+	<-ctx.Done()
+	return nil
 }
 
 func childHandler(_ context.Context, d evtlog.Delivery) error {
@@ -113,7 +120,7 @@ func (w *world) child(name, kill string, max int, done func(out string) bool) (k
 			return done(out.String())
 		}
 	}
-	until(w.t, "child "+name+" is done", over)
+	wait.For(w.t, "child "+name+" is done", over)
 	_ = cmd.Process.Kill()
 	<-ended
 	if text := out.String(); strings.Contains(text, "error") || !strings.Contains(text, "ready") {
@@ -148,6 +155,7 @@ func (w *world) allDone(last evtid.ID) bool {
 }
 
 func TestKilledProcessLosesNothing(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	ids := w.append(20)
 	if w.child("a", "hang11", 10, func(out string) bool { return strings.Contains(out, "delivered 11 1\n") }) {
@@ -155,7 +163,7 @@ func TestKilledProcessLosesNothing(t *testing.T) {
 	}
 	var j journal
 	m := w.start("b", j.handle)
-	until(t, "a peer has taken everything over", func() bool { return w.allDone(ids[19]) })
+	wait.For(t, "a peer has taken everything over", func() bool { return w.allDone(ids[19]) })
 	// What the child had handled may not have been acknowledged yet.
 	handled := j.ids()
 	if n := len(handled); n < 9 || n > 20 || !slices.Equal(handled, ids[20-n:]) {
@@ -177,6 +185,7 @@ func TestKilledProcessLosesNothing(t *testing.T) {
 // An entry that ends the process k times is dead-lettered by the server's count,
 // and its neighbours, read together with it every time, are handled.
 func TestDeadlyEntryIsDeadLettered(t *testing.T) {
+	t.Parallel()
 	for _, tc := range []struct {
 		name string
 		max  int
@@ -220,6 +229,7 @@ func TestDeadlyEntryIsDeadLettered(t *testing.T) {
 // The same holds for a record that a trim took out of the stream, which no
 // pending list counts.
 func TestDeadlyRecordOfARangeIsDeadLettered(t *testing.T) {
+	t.Parallel()
 	for _, max := range []int{1, 2, 4} {
 		t.Run(fmt.Sprint(max, " attempts"), func(t *testing.T) {
 			t.Parallel()

@@ -21,9 +21,10 @@ func validConfig() Config {
 func noDead(context.Context, ...evtlog.Field) (evtid.ID, error) { return evtid.ID{}, nil }
 
 func TestDefaults(t *testing.T) {
+	t.Parallel()
 	given := validConfig()
 	c := given.withDefaults()
-	if c.Start != FromHead || c.Workers != 1 || c.Count != 100 || c.Block != time.Second || c.MinIdle != 30*time.Second ||
+	if c.Start != evtlog.FromHead || c.Workers != 1 || c.Count != 100 || c.Block != time.Second || c.MinIdle != 30*time.Second ||
 		c.MaxDeliveries != 10 || c.RetryMin != time.Second || c.RetryMax != time.Minute || c.Logger == nil {
 		t.Errorf("defaults = %+v", c)
 	}
@@ -37,6 +38,7 @@ func TestDefaults(t *testing.T) {
 }
 
 func TestCheckNamesTheField(t *testing.T) {
+	t.Parallel()
 	for _, c := range []struct {
 		field  string
 		change func(*Config)
@@ -50,7 +52,7 @@ func TestCheckNamesTheField(t *testing.T) {
 		{"Start", func(c *Config) { c.Start = 9 }},
 		{"Handler", func(c *Config) { c.Handler = nil }},
 		{"Count", func(c *Config) { c.Count = -1 }},
-		{"Count", func(c *Config) { c.Count = MaxCount + 1 }},
+		{"Count", func(c *Config) { c.Count = maxCount + 1 }},
 		{"Workers", func(c *Config) { c.Workers = -1 }},
 		{"Workers", func(c *Config) { c.Workers, c.Count = 11, 10 }},
 		{"Workers", func(c *Config) { c.Workers, c.MaxDeliveries = 2, 1 }},
@@ -61,25 +63,26 @@ func TestCheckNamesTheField(t *testing.T) {
 	} {
 		cfg := validConfig()
 		c.change(&cfg)
-		var refused *evtlog.ConfigError
-		if err := cfg.Check(); !errors.As(err, &refused) || refused.Field != c.field || refused.Reason == "" {
-			t.Errorf("%v, want %s refused", err, c.field)
+		var rejected *evtlog.ConfigError
+		if err := cfg.check(); !errors.As(err, &rejected) || rejected.Field != c.field || rejected.Reason == "" {
+			t.Errorf("%v, want %s rejected", err, c.field)
 		}
 	}
 	bad := validConfig()
 	bad.Group = "a:b"
-	if err := bad.Check(); !errors.As(err, new(*keyspace.NameError)) {
+	if err := bad.check(); !errors.As(err, new(*keyspace.NameError)) {
 		t.Errorf("%v hides its cause", err)
 	}
 	good := validConfig()
 	good.Name = "member-1001"
-	if err := good.Check(); err != nil {
-		t.Errorf("a valid config is refused: %v", err)
+	if err := good.check(); err != nil {
+		t.Errorf("a valid config is rejected: %v", err)
 	}
 }
 
-// Before it runs, and after, a Consumer answers and does nothing.
+// Before it runs, and after, a Consumer replies and does nothing.
 func TestIdleConsumer(t *testing.T) {
+	t.Parallel()
 	c, err := newConsumer(validConfig(), ports{dead: noDead})
 	if err != nil {
 		t.Fatal(err)

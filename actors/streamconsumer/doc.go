@@ -9,11 +9,12 @@
 //	new entries ─────────┘    └──── finish ◀───────┘
 //	                      acknowledge, retry, or dead-letter
 //
-// One goroutine, the loop, uses the connection. It gives what it reads to the workers, and
-// acknowledges, retries or dead-letters each result. The other files are run (connections),
-// loop (what comes next), read (new entries), pending (the other two sources), workers,
-// delivery (one entry from read to finish), retry, deadletter, lease (what keeps entries and
-// name this member's), group, stalled (why no new entries come).
+// Begin with actor.go. The actor decides when to connect, to pause and to stop. One goroutine, the
+// loop, uses the connection. It gives what it reads to the workers, and acknowledges, retries or
+// dead-letters each result. The other files are connection, loop (what comes next), read (new
+// entries), pending (the other two sources), workers, delivery (one entry from read to finish),
+// retry, deadletter, lease (what keeps entries and name this member's), group, pause, idle (fewer
+// commands while nothing happens), stalled (why no new entries come).
 //
 // New entries come from the live stream and from the group's late stream, with one command:
 // what was trimmed before the group read it is put into the late stream by the process that
@@ -23,11 +24,11 @@
 //
 // At least once: an entry is acknowledged after its handler returned nil or after it was stored
 // in the dead stream, never before. Acknowledgements travel with the next read. A crash repeats
-// at most three times Config.Count entries. Handlers deduplicate on Delivery.ID.
+// at most three times [Config.Count] entries. Handlers deduplicate on Delivery.ID.
 //
 // Two members never handle one entry at the same time, as long as each reaches Redis once per
 // MinIdle. A handler may take longer than that: its entry is renewed. If another member has
-// taken it over all the same, the handler's context is cancelled with ErrNotOwner.
+// taken it over all the same, the handler's context is cancelled with evtlog.ErrNotOwner.
 //
 // A handler that hangs holds its own entry only. Entries behind it go to a free worker, or,
 // after MinIdle, to another member.
@@ -37,5 +38,5 @@
 // blamed.
 //
 // A pending entry that another program has trimmed comes again from the archive. If no archive has
-// it, or it was deleted with XDEL, it is reported as evtlog.Lost.
+// it, or it was deleted with XDEL, it is reported as [evtlog.Lost].
 package streamconsumer

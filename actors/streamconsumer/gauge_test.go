@@ -1,9 +1,7 @@
 package streamconsumer
 
 import (
-	"context"
 	"sync"
-	"time"
 
 	"github.com/evtlog/evtlog/evtid"
 )
@@ -34,14 +32,4 @@ func (g *gauge) overlaps() bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.overlap
-}
-
-// wait works for d unless ctx ends before.
-func wait(ctx context.Context, d time.Duration) error {
-	select {
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	case <-time.After(d):
-		return nil
-	}
 }

@@ -9,21 +9,23 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/redislog"
+	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
 // A group of an earlier process is recreated at its old position, also if it disappears before
 // this process has acknowledged a record, and also during an append.
 func TestGroupOfFromNewIsRecreatedAtItsPosition(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	ids := w.append(2)
 	var first journal
 	old := w.start("a", first.handle)
-	until(t, "the first run is done", func() bool { return w.finishedUpTo(ids[1]) })
+	wait.For(t, "the first run is done", func() bool { return w.finishedUpTo(ids[1]) })
 	if err := old.halt(); err != nil {
 		t.Fatal(err)
 	}
 	var j journal
-	m := w.start("a", j.handle, with(func(c *Config) { c.Start = FromNew }))
+	m := w.start("a", j.handle, with(func(c *Config) { c.Start = evtlog.FromNew }))
 	<-m.ready
 	id, err := w.minter.Mint(time.Now().UnixMilli(), 7)
 	if err != nil {
@@ -31,15 +33,16 @@ func TestGroupOfFromNewIsRecreatedAtItsPosition(t *testing.T) {
 	}
 	w.server.Do("EVAL", "redis.call('XGROUP', 'DESTROY', KEYS[1], ARGV[1]) return redis.call('XADD', KEYS[1], ARGV[2], 'id', ARGV[3], 'n', 'x')",
 		"1", w.stream.Key(), testGroup, id.Entry(), id.String())
-	until(t, "the group is there again", func() bool { return len(eventsOf[evtlog.GroupRecreated](m.events)) > 0 })
+	wait.For(t, "the group is there again", func() bool { return len(eventsOf[evtlog.GroupRecreated](m.events)) > 0 })
 	last := w.append(1)
-	until(t, "the last is handled", func() bool { return j.times(last[0]) > 0 })
+	wait.For(t, "the last is handled", func() bool { return j.times(last[0]) > 0 })
 	equalIDs(t, "handled", j.ids(), []evtid.ID{id, last[0]})
 }
 
 // An entry that waits behind another one of its key, while later ones are
 // acknowledged, is owed when the group vanishes.
 func TestGroupVanishesWhileAnEntryWaitsForItsKey(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	ids := w.append(6)
 	began, release := make(chan struct{}), make(chan struct{})
@@ -58,12 +61,12 @@ func TestGroupVanishesWhileAnEntryWaitsForItsKey(t *testing.T) {
 		return "quick"
 	}))
 	<-began
-	until(t, "four are acknowledged", func() bool { return len(w.pending()) == 2 })
+	wait.For(t, "four are acknowledged", func() bool { return len(w.pending()) == 2 })
 	w.server.Do("XGROUP", "DESTROY", w.stream.Key(), testGroup)
 	close(release)
-	until(t, "the group is there again", func() bool { return len(eventsOf[evtlog.GroupRecreated](m.events)) > 0 })
+	wait.For(t, "the group is there again", func() bool { return len(eventsOf[evtlog.GroupRecreated](m.events)) > 0 })
 	last := w.append(1)
-	until(t, "the last is handled", func() bool { return w.allDone(last[0]) })
+	wait.For(t, "the last is handled", func() bool { return w.allDone(last[0]) })
 	if j.times(ids[1]) == 0 {
 		t.Errorf("handled %v, want the second of %v among them", j.ids(), ids)
 	}
@@ -72,6 +75,7 @@ func TestGroupVanishesWhileAnEntryWaitsForItsKey(t *testing.T) {
 // An entry that another program deletes while it waits for its next attempt is reported
 // as lost.
 func TestEntryDeletedWhileItWaits(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	ids, j := w.append(3), journal{}
 	j.then = func(_ context.Context, d evtlog.Delivery) error {
@@ -83,9 +87,9 @@ func TestEntryDeletedWhileItWaits(t *testing.T) {
 	m := w.start("a", j.handle, with(func(c *Config) {
 		c.MinIdle, c.RetryMin, c.RetryMax = 150*time.Millisecond, 300*time.Millisecond, 300*time.Millisecond
 	}))
-	until(t, "two are done", func() bool { return len(w.pending()) == 1 && j.len() >= 3 })
+	wait.For(t, "two are done", func() bool { return len(w.pending()) == 1 && j.len() >= 3 })
 	w.server.Do("XDEL", w.stream.Key(), ids[1].Entry())
-	until(t, "it is finished", func() bool { return len(w.pending()) == 0 && len(eventsOf[evtlog.Lost](m.events)) == 1 })
+	wait.For(t, "it is finished", func() bool { return len(w.pending()) == 0 && len(eventsOf[evtlog.Lost](m.events)) == 1 })
 	if l := eventsOf[evtlog.Lost](m.events)[0]; l.To != ids[1] || l.After != ids[1].Prev() {
 		t.Errorf("Lost = %+v, want %s", l, ids[1])
 	}
@@ -94,6 +98,7 @@ func TestEntryDeletedWhileItWaits(t *testing.T) {
 // An entry that waits for its next attempt when the stream is deleted comes again from the
 // archive.
 func TestStreamDeletedWhileAnEntryWaits(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	ids, a, j := w.append(3), newMemory(), journal{}
 	j.then = func(_ context.Context, d evtlog.Delivery) error {
@@ -103,20 +108,21 @@ func TestStreamDeletedWhileAnEntryWaits(t *testing.T) {
 		return nil
 	}
 	w.start("a", j.handle, w.withArchive(a), with(func(c *Config) { c.RetryMin, c.RetryMax = time.Hour, time.Hour }))
-	until(t, "two are done", func() bool { return len(w.pending()) == 1 && j.len() == 3 })
+	wait.For(t, "two are done", func() bool { return len(w.pending()) == 1 && j.len() == 3 })
 	w.archiveOnly(a, ids[2])
 	if ok, err := w.log.Publish(t.Context(), redislog.Run{}, evtid.ID{}, ids[2]); err != nil || !ok {
 		t.Fatal(ok, err)
 	}
 	w.server.Do("DEL", w.stream.Key())
 	last := w.append(1)
-	until(t, "it is handled again", func() bool { return j.times(ids[1]) == 2 && w.finishedUpTo(last[0]) })
+	wait.For(t, "it is handled again", func() bool { return j.times(ids[1]) == 2 && w.finishedUpTo(last[0]) })
 }
 
 // An entry that the member had lost with its group, and was given again by the new one, is the
 // member's: the result of its handler counts. One that was skipped because it was lost is not
 // taken for handled.
 func TestEntryIsGivenAgainWhileHandled(t *testing.T) {
+	t.Parallel()
 	given, skipped := &delivery{lost: true}, &delivery{}
 	given.entry.ID, skipped.entry.ID = tid(1), tid(2)
 	p := &workers{size: 1, base: t.Context(), ready: []*delivery{given}, changed: make(chan struct{}, 1), halted: func() bool { return false }}
@@ -124,21 +130,22 @@ func TestEntryIsGivenAgainWhileHandled(t *testing.T) {
 	if given.lost {
 		t.Error("an entry that was given again is still lost")
 	}
-	p.ready, p.confirm = nil, func(context.Context) error { return ErrNameLost }
+	p.ready, p.confirm = nil, func(context.Context) error { return errNameLost }
 	p.add([]*delivery{skipped}) // it was never confirmed, so the worker asks
 	var ended []*delivery
-	until(t, "the delivery has ended", func() bool {
+	wait.For(t, "the delivery has ended", func() bool {
 		ended = p.collect(ended)
 		return len(ended) == 1
 	})
-	if !errors.Is(ended[0].err, ErrNotOwner) {
-		t.Errorf("it ended with %v, want ErrNotOwner", ended[0].err)
+	if !errors.Is(ended[0].err, evtlog.ErrNotOwner) {
+		t.Errorf("it ended with %v, want evtlog.ErrNotOwner", ended[0].err)
 	}
 }
 
-// The group is deleted, and a new member of FromNew creates it again, while another one does not
+// The group is deleted, and a new member of evtlog.FromNew creates it again, while another one does not
 // read. That one finds out by itself, and moves the group back to what was not finished.
 func TestGroupIsRecreatedBetweenReads(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	ids, j := w.append(4), journal{}
 	began, end := make(chan struct{}, 1), make(chan struct{})
@@ -159,17 +166,18 @@ func TestGroupIsRecreatedBetweenReads(t *testing.T) {
 		t.Fatal(created, err)
 	}
 	close(end)
-	until(t, "it is handled again", func() bool { return j.times(ids[1]) == 2 })
+	wait.For(t, "it is handled again", func() bool { return j.times(ids[1]) == 2 })
 }
 
 // A group is deleted while a member that is gone has an entry of it. The one that creates the
 // group again begins there.
 func TestGroupVanishesWithADeadMember(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	ids, j := w.append(3), journal{}
 	w.abandon("gone", 1)
 	w.start("a", j.handle, with(func(c *Config) { c.MinIdle = time.Hour }))
-	until(t, "the others are done", func() bool { return j.len() == 2 && len(w.pending()) == 1 })
+	wait.For(t, "the others are done", func() bool { return j.len() == 2 && len(w.pending()) == 1 })
 	w.server.Do("XGROUP", "DESTROY", w.stream.Key(), testGroup)
-	until(t, "it is handled", func() bool { return j.times(ids[0]) == 1 })
+	wait.For(t, "it is handled", func() bool { return j.times(ids[0]) == 1 })
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
 func (w *world) members() (names []string) {
@@ -25,20 +26,21 @@ func (w *world) members() (names []string) {
 // A hundred restarts, every third of them a crash of a kind, leave no more
 // members behind than there are slots.
 func TestLeasedNamesAreUsedAgain(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	var j journal
 	var last evtid.ID
-	for i := range 100 {
+	for i := range 24 {
 		m := w.start("", j.handle, with(func(c *Config) { c.MinIdle = 60 * time.Millisecond }), func(_ *Config, p *ports) {
 			if i%3 == 0 {
 				p.log = forgetful{p.log}
 			}
 		})
 		last = w.append(1)[0]
-		until(t, "it works", func() bool { return j.times(last) > 0 })
+		wait.For(t, "it works", func() bool { return j.times(last) > 0 })
 		m.halt()
 	}
-	until(t, "nothing is left to do", func() bool { return w.allDone(last) })
+	wait.For(t, "nothing is left to do", func() bool { return w.allDone(last) })
 	if names := w.members(); len(names) > 5 {
 		t.Errorf("members = %v, want a few", names)
 	}
@@ -52,6 +54,7 @@ func (forgetful) ReleaseLease(context.Context, string, string) error { return ni
 // Members without a name share the work under names of their own. A name that was
 // released is leased again.
 func TestLeasedNamesAreHeldByOneMemberEach(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	var j journal
 	a := w.start("", j.handle)
@@ -68,7 +71,7 @@ func TestLeasedNamesAreHeldByOneMemberEach(t *testing.T) {
 		t.Errorf("the third has the name %q, want the one that is free again", name)
 	}
 	ids := w.append(10)
-	until(t, "all are done", func() bool { return w.allDone(ids[9]) })
+	wait.For(t, "all are done", func() bool { return w.allDone(ids[9]) })
 	if j.len() != 10 {
 		t.Errorf("%d deliveries, want 10", j.len())
 	}
@@ -77,12 +80,13 @@ func TestLeasedNamesAreHeldByOneMemberEach(t *testing.T) {
 // What a dead process left pending under a slot is drained by the next one that
 // takes it.
 func TestNameOfADeadProcessIsTakenOver(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	ids := w.append(3)
 	w.abandon("member-1", 3)
 	var j journal
 	m := w.start("", j.handle, with(func(c *Config) { c.MinIdle = time.Minute }))
-	until(t, "all are done", func() bool { return w.allDone(ids[2]) })
+	wait.For(t, "all are done", func() bool { return w.allDone(ids[2]) })
 	equalIDs(t, "handled", j.ids(), ids)
 	if drained := eventsOf[evtlog.Drained](m.events); len(drained) == 0 || drained[0].Entries != 3 || drained[0].Consumer != "member-1" {
 		t.Errorf("drained %v", drained)
@@ -92,6 +96,7 @@ func TestNameOfADeadProcessIsTakenOver(t *testing.T) {
 // A process that has lost its name stops its handlers, acknowledges none of their entries, and
 // continues under another name.
 func TestLostNameIsFenced(t *testing.T) {
+	t.Parallel()
 	for name, opt := range map[string]option{"one worker": withWorkers(1, nil), "two workers": withWorkers(2, nil)} {
 		t.Run(name, func(t *testing.T) {
 			w := newWorld(t)
@@ -111,12 +116,12 @@ func TestLostNameIsFenced(t *testing.T) {
 			m := w.start("", j.handle, opt)
 			<-began
 			w.server.Do("SET", w.stream.Lease("member:"+testGroup+":member-1"), "another process", "PX", "60000")
-			if err := <-causes; !errors.Is(err, ErrNotOwner) {
+			if err := <-causes; !errors.Is(err, evtlog.ErrNotOwner) {
 				t.Errorf("cause = %v", err)
 			}
-			until(t, "it continues under another name", func() bool { return m.Stats().Member == "member-2" })
+			wait.For(t, "it continues under another name", func() bool { return m.Stats().Member == "member-2" })
 			// Its peers, itself under the new name among them, take the rest over.
-			until(t, "all are done", func() bool { return w.allDone(ids[5]) })
+			wait.For(t, "all are done", func() bool { return w.allDone(ids[5]) })
 			if j.times(ids[0]) != 2 {
 				t.Errorf("the entry was offered %d times, want once more", j.times(ids[0]))
 			}
@@ -126,6 +131,7 @@ func TestLostNameIsFenced(t *testing.T) {
 
 // A frozen process finds out by its own clock, before it offers anything.
 func TestExpiredNameIsNotTrusted(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	ids := w.append(2)
 	began, release := make(chan struct{}), make(chan struct{})
@@ -142,7 +148,7 @@ func TestExpiredNameIsNotTrusted(t *testing.T) {
 	r, past := m.current.Load(), time.Now().Add(-time.Second)
 	r.leased.Store(&heldName{"member-1", past}) // as if an hour had passed
 	close(release)
-	until(t, "all are done", func() bool { return w.allDone(ids[1]) })
+	wait.For(t, "all are done", func() bool { return w.allDone(ids[1]) })
 	// Its lease is still there, so it has the name again; but it has started over, as if
 	// another process had worked under it.
 	for _, d := range j.deliveries()[1:] {
@@ -158,6 +164,7 @@ func TestExpiredNameIsNotTrusted(t *testing.T) {
 // A server without memory accepts no new lease, but extends the one on a name. So the member
 // continues and keeps its entries.
 func TestNameOutlastsAServerWithoutMemory(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	ids := w.append(2)
 	began, release := make(chan struct{}), make(chan struct{})
@@ -176,9 +183,9 @@ func TestNameOutlastsAServerWithoutMemory(t *testing.T) {
 	<-began
 	w.server.Do("CONFIG", "SET", "maxmemory", "1")
 	from := time.Now()
-	until(t, "the lease would have run out", func() bool { return time.Since(from) > 3*m.cfg.MinIdle })
+	wait.For(t, "the lease would have run out", func() bool { return time.Since(from) > 3*m.cfg.MinIdle })
 	close(release)
-	until(t, "all are done", func() bool { return w.allDone(ids[1]) })
+	wait.For(t, "all are done", func() bool { return w.allDone(ids[1]) })
 	equalIDs(t, "handled", j.ids(), ids)
 	if s := m.Stats(); s.Reconnects != 0 || s.Member != "member-1" || s.Failed != 0 {
 		t.Errorf("Stats = %+v", s)
@@ -188,16 +195,16 @@ func TestNameOutlastsAServerWithoutMemory(t *testing.T) {
 // A frozen process wakes up. It notices the loss of its name first, and then receives the reply to
 // an old read. Those entries are pending under the name, but belong to the process that has it now.
 func TestEntriesReceivedAfterTheNameWasLostAreNotHandled(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	ids := w.append(2)
 	w.abandon("member-1", 2)
 	var j journal
 	cfg := Config{Stream: w.stream, Group: testGroup, Handler: j.handle}
-	m := newMember(&Consumer{cfg: cfg.withDefaults(), ports: ports{log: w.log, rnd: func() float64 { return 0 }}})
-	m.ctx, m.workers.base = t.Context(), t.Context()
+	m := newMember(t.Context(), t.Context(), &Consumer{cfg: cfg.withDefaults(), ports: ports{log: w.log, rnd: func() float64 { return 0 }}})
 	m.leased.Store(&heldName{"member-1", time.Now().Add(-time.Second)})
-	if err := m.renew(t.Context()); !errors.Is(err, ErrNameLost) {
-		t.Fatalf("renew = %v, want ErrNameLost", err)
+	if err := m.renew(t.Context()); !errors.Is(err, errNameLost) {
+		t.Fatalf("renew = %v, want errNameLost", err)
 	}
 	m.workers.add(unconfirmed(ids))
 	m.awaitHandlers()

@@ -9,6 +9,7 @@ import (
 
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/redislog"
+	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
 // breaker breaks the private connection at chosen reads of new entries, before
@@ -82,6 +83,7 @@ func (r *brokenReader) fail() error {
 // Entries whose delivery was lost on the way are pending for the member, and are
 // found before anything new.
 func TestLostDeliveryIsFoundInTheOwnPendingList(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	ids := w.append(9)
 	b := &breaker{at: func(n, _ int) string {
@@ -94,7 +96,7 @@ func TestLostDeliveryIsFoundInTheOwnPendingList(t *testing.T) {
 	w.start("a", j.handle, b.option, func(c *Config, p *ports) {
 		c.Count, c.MinIdle, p.claimEvery = 4, time.Hour, time.Hour
 	})
-	until(t, "all are handled", func() bool { return w.allDone(ids[8]) })
+	wait.For(t, "all are handled", func() bool { return w.allDone(ids[8]) })
 	equalIDs(t, "handled, in order", j.ids(), ids)
 	if b.count() != 1 {
 		t.Errorf("broken %d times", b.count())
@@ -104,6 +106,7 @@ func TestLostDeliveryIsFoundInTheOwnPendingList(t *testing.T) {
 // A read that carried acknowledgements and broke, whether the server has done it
 // or not: what was handled is not handled again.
 func TestLostAcknowledgementsAreSentAgain(t *testing.T) {
+	t.Parallel()
 	for _, when := range []string{"before", "after"} {
 		t.Run(when, func(t *testing.T) {
 			w := newWorld(t)
@@ -115,13 +118,13 @@ func TestLostAcknowledgementsAreSentAgain(t *testing.T) {
 				return ""
 			}}
 			var j journal
-			m := w.start("a", j.handle, b.option, with(func(c *Config) { c.Count = 4 }))
-			until(t, "all are handled", func() bool { return w.allDone(ids[29]) })
+			m := w.start("a", j.handle, b.option, with(func(c *Config) { c.Count = 8 }))
+			wait.For(t, "all are handled", func() bool { return w.allDone(ids[29]) })
 			equalIDs(t, "handled, each once and in order", j.ids(), ids)
 			if b.count() == 0 {
 				t.Error("no read that carried acknowledgements was broken, so this test shows nothing")
 			}
-			until(t, "all are counted", func() bool { s := m.Stats(); return s.Acked+s.NotOwned >= 30 })
+			wait.For(t, "all are counted", func() bool { s := m.Stats(); return s.Acked+s.NotOwned >= 30 })
 		})
 	}
 }
@@ -129,6 +132,7 @@ func TestLostAcknowledgementsAreSentAgain(t *testing.T) {
 // The client's half of the connection breaks while a read waits at the server. The server
 // sends the next entries to the dead half, and the member finds them after Block.
 func TestEntriesSentToAHalfOpenConnection(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	proxy := newProxy(t, w.server.Addr)
 	client := w.open(redislog.Config{URL: proxy.url()})
@@ -137,11 +141,11 @@ func TestEntriesSentToAHalfOpenConnection(t *testing.T) {
 		c.Block, c.MinIdle, p.claimEvery = time.Second, time.Hour, time.Hour
 	})
 	<-m.ready
-	until(t, "a read waits", func() bool { return w.blockedClients() == 1 })
-	until(t, "the server knows", func() bool { return w.blockedClients() == 1 })
+	wait.For(t, "a read waits", func() bool { return w.blockedClients() == 1 })
+	wait.For(t, "the server knows", func() bool { return w.blockedClients() == 1 })
 	proxy.cutClients()
-	until(t, "a read waits again", func() bool { return m.Stats().Reconnects > 0 && w.blockedClients() == 1 })
+	wait.For(t, "a read waits again", func() bool { return m.Stats().Reconnects > 0 && w.blockedClients() == 1 })
 	ids := w.append(2)
-	until(t, "they are handled", func() bool { return j.len() == 2 && w.allDone(ids[1]) })
+	wait.For(t, "they are handled", func() bool { return j.len() == 2 && w.allDone(ids[1]) })
 	equalIDs(t, "handled", j.ids(), ids)
 }

@@ -66,7 +66,7 @@ func (r *retries) firstFailed(id evtid.ID) time.Time {
 	return r.items[id].first
 }
 
-// waits reports whether the back-off of an entry is not over at a time.
+// waits reports whether the backoff of an entry is not over at a time.
 func (r *retries) waits(id evtid.ID, now time.Time) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -11,9 +11,11 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/supervise"
+	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
 func TestPoisonHoldsNothingUpAndEndsInTheDeadStream(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	ids := w.append(6)
 	cannot := errors.New("cannot do this one")
@@ -24,7 +26,7 @@ func TestPoisonHoldsNothingUpAndEndsInTheDeadStream(t *testing.T) {
 		return nil
 	}}
 	m := w.start("a", j.handle, with(func(c *Config) { c.MaxDeliveries = 4 }))
-	until(t, "the poison entry is dead", func() bool { return len(eventsOf[evtlog.DeadLettered](m.events)) == 1 })
+	wait.For(t, "the poison entry is dead", func() bool { return len(eventsOf[evtlog.DeadLettered](m.events)) == 1 })
 	equalIDs(t, "the others are handled", j.ids()[:6], ids)
 	var attempts []int
 	for _, d := range j.deliveries() {
@@ -37,7 +39,7 @@ func TestPoisonHoldsNothingUpAndEndsInTheDeadStream(t *testing.T) {
 	if len(attempts) != 4 || attempts[0] != 1 || attempts[3] != 4 {
 		t.Errorf("attempts of the poison entry = %v, want 1 to 4", attempts)
 	}
-	until(t, "nothing is pending", func() bool { return len(w.pending()) == 0 })
+	wait.For(t, "nothing is pending", func() bool { return len(w.pending()) == 0 })
 
 	failed := eventsOf[evtlog.HandlerFailed](m.events)
 	if len(failed) != 4 || !errors.Is(failed[3].Err, cannot) || failed[3].Panicked || failed[3].Attempts != 4 {
@@ -85,9 +87,10 @@ func parseTime(v string) (time.Time, bool) {
 	return at, err == nil && strings.HasSuffix(v, "Z")
 }
 
-// A failed entry is not read again before its back-off is over, also if other entries are
+// A failed entry is not read again before its backoff is over, also if other entries are
 // handled meanwhile. An entry that waits does not make the loop spin.
 func TestBackoffIsKeptWithoutSpinning(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	ids := w.append(1)
 	var at []time.Time
@@ -106,9 +109,9 @@ func TestBackoffIsKeptWithoutSpinning(t *testing.T) {
 	w.start("a", j.handle, calls.option, with(func(c *Config) {
 		c.RetryMin, c.RetryMax = 600*time.Millisecond, 10*time.Second // halved by the test's random number
 	}))
-	until(t, "first attempt", func() bool { return j.len() == 1 })
+	wait.For(t, "first attempt", func() bool { return j.len() == 1 })
 	last := w.append(3)[2]
-	until(t, "all is done", func() bool { return w.allDone(last) && j.times(ids[0]) == 3 })
+	wait.For(t, "all is done", func() bool { return w.allDone(last) && j.times(ids[0]) == 3 })
 	if d := at[1].Sub(at[0]); d < 300*time.Millisecond {
 		t.Errorf("second attempt after %s, want at least 300ms", d)
 	}
@@ -126,6 +129,7 @@ func TestBackoffIsKeptWithoutSpinning(t *testing.T) {
 }
 
 func TestPanicIsContained(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	ids := w.append(3)
 	j := journal{then: func(_ context.Context, d evtlog.Delivery) error {
@@ -135,7 +139,7 @@ func TestPanicIsContained(t *testing.T) {
 		return nil
 	}}
 	m := w.start("a", j.handle)
-	until(t, "all are handled", func() bool { return w.allDone(ids[2]) })
+	wait.For(t, "all are handled", func() bool { return w.allDone(ids[2]) })
 	failed := eventsOf[evtlog.HandlerFailed](m.events)
 	var panicked *supervise.PanicError
 	if len(failed) != 1 || !failed[0].Panicked || !errors.As(failed[0].Err, &panicked) || len(panicked.Stack) == 0 {
@@ -148,6 +152,7 @@ func TestPanicIsContained(t *testing.T) {
 
 // As long as the dead stream takes nothing, the entry stays pending.
 func TestDeadStreamDown(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	ids := w.append(2)
 	down := make(chan struct{})
@@ -157,7 +162,7 @@ func TestDeadStreamDown(t *testing.T) {
 		}
 		return nil
 	}}
-	refused := make(chan struct{}, 100)
+	rejected := make(chan struct{}, 100)
 	m := w.start("a", j.handle, with(func(c *Config) { c.MaxDeliveries = 2 }), func(_ *Config, p *ports) {
 		dead := p.dead
 		p.dead = func(ctx context.Context, fields ...evtlog.Field) (evtid.ID, error) {
@@ -165,13 +170,13 @@ func TestDeadStreamDown(t *testing.T) {
 			case <-down:
 				return dead(ctx, fields...)
 			default:
-				refused <- struct{}{}
+				rejected <- struct{}{}
 				return evtid.ID{}, evtlog.ErrOutOfMemory
 			}
 		}
 	})
-	<-refused
-	<-refused
+	<-rejected
+	<-rejected
 	if got := w.pending(); len(got) != 1 || got[0].ID != ids[0] {
 		t.Errorf("pending = %v, want the entry that no member took", got)
 	}
@@ -179,7 +184,7 @@ func TestDeadStreamDown(t *testing.T) {
 		t.Errorf("the handler was called %d times, want MaxDeliveries = 2", j.times(ids[0]))
 	}
 	close(down)
-	until(t, "nothing is pending", func() bool { return len(w.pending()) == 0 })
+	wait.For(t, "nothing is pending", func() bool { return len(w.pending()) == 0 })
 	if n := m.Stats().Dead; n != 1 {
 		t.Errorf("Stats.Dead = %d, want 1", n)
 	}
@@ -188,12 +193,13 @@ func TestDeadStreamDown(t *testing.T) {
 // A dead letter that would pass the limit for a record goes without the body;
 // an id field, which a record cannot have, is renamed.
 func TestDeadLetterFields(t *testing.T) {
+	t.Parallel()
 	d := letter{
 		id: tid(5), group: "g", reason: strings.Repeat("x", 5000), attempts: 3, last: time.Unix(9, 0),
 		fields: []evtlog.Field{evtlog.F("id", "EVT00000000000"), evtlog.F("a", "1"), evtlog.F("a", "2")},
 	}
 	full := d.compose(false)
-	if full[0] != evtlog.F(FieldStoredID, "EVT00000000000") || full[1] != evtlog.F("a", "1") || full[2] != evtlog.F("a", "2") {
+	if full[0] != evtlog.F(fieldStoredID, "EVT00000000000") || full[1] != evtlog.F("a", "1") || full[2] != evtlog.F("a", "2") {
 		t.Errorf("fields = %v", full)
 	}
 	if d.fields[0].Name != "id" {
@@ -219,11 +225,12 @@ func TestDeadLetterFields(t *testing.T) {
 }
 
 func TestTooLargeDeadLetterIsTruncated(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	w.put(w.log, tid(1), evtlog.F("v", strings.Repeat("x", evtlog.DefaultMaxRecordBytes-1)))
 	w.put(w.log, tid(2), slices.Repeat([]evtlog.Field{evtlog.F("v", "x")}, evtlog.MaxFields)...)
 	m := w.start("a", func(context.Context, evtlog.Delivery) error { return evtlog.Dead("cannot") })
-	until(t, "the entries are dead", func() bool { return m.Stats().Dead == 2 })
+	wait.For(t, "the entries are dead", func() bool { return m.Stats().Dead == 2 })
 	for i, letter := range w.records(w.deadLog()) {
 		origin, _ := letter.Get(FieldOrigin)
 		if _, truncated := letter.Get(FieldTruncated); !truncated || origin != tid(i+1).String() {
@@ -233,6 +240,7 @@ func TestTooLargeDeadLetterIsTruncated(t *testing.T) {
 }
 
 func TestUnbrandedEntriesAreHandledAndReported(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	ids := w.append(1)
 	bare, err := w.minter.Mint(time.Now().UnixMilli(), 7)
@@ -247,7 +255,7 @@ func TestUnbrandedEntriesAreHandledAndReported(t *testing.T) {
 	w.server.Do("XADD", w.stream.Key(), other.Entry(), "id", ids[0].String(), "k", "v")
 	var j journal
 	m := w.start("a", j.handle)
-	until(t, "all are handled", func() bool { return w.allDone(other) })
+	wait.For(t, "all are handled", func() bool { return w.allDone(other) })
 	equalIDs(t, "handled by position", j.ids(), []evtid.ID{ids[0], bare, other})
 	got := eventsOf[evtlog.Unbranded](m.events)
 	if len(got) != 2 || got[0].ID != bare || got[0].Stored != "" || got[1].ID != other || got[1].Stored != ids[0].String() {
@@ -258,18 +266,19 @@ func TestUnbrandedEntriesAreHandledAndReported(t *testing.T) {
 // An entry at a position that no id has cannot be delivered. It goes to the
 // dead stream with its fields and is acknowledged, new or found pending.
 func TestForeignPositionsAreReportedAndSkipped(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	w.server.Do("XADD", w.stream.Key(), "1-1", "k", "old")
 	w.server.Do("XADD", w.stream.Key(), "5-0", "k", "old")
 	ids := w.append(2)
 	tail := ids[1].Entry()[:13] + "-4194304" // behind every id of its millisecond
 	w.server.Do("XADD", w.stream.Key(), tail, "id", "x", "k", "tail")
-	until(t, "the next millisecond", func() bool { return time.Now().UnixMilli() > ids[1].UnixMilli() })
+	wait.For(t, "the next millisecond", func() bool { return time.Now().UnixMilli() > ids[1].UnixMilli() })
 	ids = append(ids, w.append(1)...)
 	w.abandon("a", 2)
 	var j journal
 	m := w.start("a", j.handle, with(func(c *Config) { c.Count = 1 }))
-	until(t, "all is done", func() bool { return w.allDone(ids[2]) })
+	wait.For(t, "all is done", func() bool { return w.allDone(ids[2]) })
 	equalIDs(t, "handled", j.ids(), ids)
 	var entries []string
 	for _, e := range eventsOf[evtlog.ForeignEntry](m.events) {
@@ -283,6 +292,7 @@ func TestForeignPositionsAreReportedAndSkipped(t *testing.T) {
 // A new connection looks through the own pending list, and still leaves alone
 // what waits: not even the server's count moves.
 func TestWaitingEntryIsNotOfferedByANewConnection(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	ids := w.append(4)
 	w.abandon("a", 3)
@@ -293,13 +303,13 @@ func TestWaitingEntryIsNotOfferedByANewConnection(t *testing.T) {
 		return nil
 	}}
 	m := w.start("a", j.handle, with(func(c *Config) { c.RetryMin, c.RetryMax = time.Hour, time.Hour }))
-	until(t, "the others are done", func() bool { return len(w.pending()) == 1 && j.times(ids[3]) == 1 })
+	wait.For(t, "the others are done", func() bool { return len(w.pending()) == 1 && j.times(ids[3]) == 1 })
 	for n := range int64(3) {
 		w.server.Do("CLIENT", "KILL", "ID", w.readerIDs()[0])
 		id := w.append(1)[0]
-		until(t, "it is back", func() bool { return m.Stats().Reconnects == n+1 && j.times(id) == 1 })
+		wait.For(t, "it is back", func() bool { return m.Stats().Reconnects == n+1 && j.times(id) == 1 })
 	}
-	until(t, "only the waiting one is pending", func() bool { return len(w.pending()) == 1 })
+	wait.For(t, "only the waiting one is pending", func() bool { return len(w.pending()) == 1 })
 	if p := w.pending()[0]; p.ID != ids[1] || p.Attempts != 2 || j.times(ids[1]) != 1 {
 		t.Errorf("pending = %+v and handled %d times, want 2 deliveries and 1", p, j.times(ids[1]))
 	}

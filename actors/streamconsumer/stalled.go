@@ -8,7 +8,6 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/internal/redislog"
-	"github.com/evtlog/evtlog/internal/supervise"
 )
 
 // unservedAfter is how long a late group waits for the process that trims its stream. Within this
@@ -23,7 +22,7 @@ func (m *member) setHealth(reason *error, err error) {
 	}
 }
 
-func (m *member) reportHealth() { supervise.Report(m.ctx, errors.Join(m.limitErr, m.lateErr)) }
+func (m *member) reportHealth() { m.self.Send(stalled{errors.Join(m.limitErr, m.lateErr)}) }
 
 // readLimit asks the server how many bytes may wait for another attempt.
 func (m *member) readLimit() (err error) {

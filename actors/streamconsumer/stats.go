@@ -42,15 +42,14 @@ type Stats struct {
 	// Member is the name under which the consumer is a member now; "" while it has
 	// none.
 	Member string
-	// LastReply is the time of the server's last answer to this member, or zero before the
+	// LastReply is the time of the server's last reply to this member, or zero before the
 	// first one. While Handling is zero, an age above three times Block means that the member
 	// is cut off.
 	LastReply time.Time
-	// Paused is true while the consumer does nothing because of Pause. LastReply
-	// grows old meanwhile. For a consumer that was not started or has failed, it
-	// is true right after Pause.
+	// Paused is true once the consumer has stopped working because its group is paused.
+	// LastReply grows old meanwhile.
 	Paused bool
-	// Waiting counts failed entries that wait for their back-off.
+	// Waiting counts failed entries that wait for their backoff.
 	Waiting int
 	// Queued counts entries that were read and whose handlers have not begun.
 	Queued int

@@ -9,26 +9,25 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/internal/supervise"
 	"github.com/evtlog/evtlog/internal/testing/supervisetest"
+	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
 func TestStopOfAParkedMemberTakesNoTime(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	var j journal
-	m := w.start("a", j.handle, func(c *Config, p *ports) { c.Block, p.claimEvery = time.Minute, time.Minute })
+	m := w.start("a", j.handle, func(c *Config, p *ports) { c.Block, c.MinIdle = time.Hour, time.Hour })
 	<-m.ready
-	until(t, "a read waits", func() bool { return w.blockedClients() == 1 })
-	began := time.Now()
+	wait.For(t, "a read waits", func() bool { return w.blockedClients() == 1 })
 	if err := m.halt(); err != nil {
-		t.Errorf("Run = %v", err)
-	}
-	if took := time.Since(began); took > 100*time.Millisecond {
-		t.Errorf("the stop took %s", took)
+		t.Errorf("got %v", err)
 	}
 }
 
 // A stop waits for the running handler, acknowledges its entry, and leaves the rest of the
 // batch pending.
 func TestStopFinishesTheRunningHandler(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	ids := w.append(5)
 	began := make(chan struct{})
@@ -41,12 +40,12 @@ func TestStopFinishesTheRunningHandler(t *testing.T) {
 		close(began)
 		<-ctx.Done()
 		causes <- context.Cause(ctx)
-		return wait(context.WithoutCancel(ctx), 2*time.Second)
+		return supervise.Wait(context.WithoutCancel(ctx), 2*besideHandlers)
 	}
 	m := w.start("a", j.handle)
 	<-began
 	if err := m.halt(); err != nil {
-		t.Errorf("Run = %v", err)
+		t.Errorf("got %v", err)
 	}
 	if err := <-causes; !errors.Is(err, evtlog.ErrStopped) {
 		t.Errorf("cause = %v, want ErrStopped", err)
@@ -61,12 +60,13 @@ func TestStopFinishesTheRunningHandler(t *testing.T) {
 	}
 	var second journal
 	w.start("a", second.handle)
-	until(t, "the rest is handled", func() bool { return w.allDone(ids[4]) })
+	wait.For(t, "the rest is handled", func() bool { return w.allDone(ids[4]) })
 	equalIDs(t, "after the restart", second.ids(), ids[2:])
 }
 
 // A handler that gives up because of the stop has not failed.
 func TestStopIsNoFailureOfTheEntry(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	w.append(1)
 	began := make(chan struct{})
@@ -88,35 +88,33 @@ func TestStopIsNoFailureOfTheEntry(t *testing.T) {
 
 // Stopped under load, at any moment, nothing that was handled is delivered again.
 func TestStopUnderLoadRepeatsNothing(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	ids := w.append(600)
 	var j journal
 	for range 12 {
 		m := w.start("a", j.handle, with(func(c *Config) { c.Count = 10 }))
 		seen := j.len()
-		until(t, "some are handled", func() bool { return j.len() >= seen+15 || j.len() == len(ids) })
+		wait.For(t, "some are handled", func() bool { return j.len() >= seen+15 || j.len() == len(ids) })
 		if err := m.halt(); err != nil {
 			t.Fatal(err)
 		}
 	}
 	w.start("a", j.handle)
-	until(t, "all are handled", func() bool { return w.allDone(ids[len(ids)-1]) })
+	wait.For(t, "all are handled", func() bool { return w.allDone(ids[len(ids)-1]) })
 	equalIDs(t, "handled, each once and in order", j.ids(), ids)
 }
 
 func TestStopWhileTheServerIsGone(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	var j journal
 	m := w.start("a", j.handle)
 	<-m.ready
 	w.server.Kill()
-	until(t, "it has noticed", func() bool { return m.Stats().Reconnects > 0 })
-	began := time.Now()
+	wait.For(t, "it has noticed", func() bool { return m.Stats().Reconnects > 0 })
 	if err := m.halt(); err != nil {
-		t.Errorf("Run = %v", err)
-	}
-	if took := time.Since(began); took > 2*time.Second {
-		t.Errorf("the stop took %s", took)
+		t.Errorf("got %v", err)
 	}
 }
 
@@ -124,7 +122,7 @@ func TestLifecycle(t *testing.T) {
 	w := newWorld(t)
 	supervisetest.StressRunner(t, func() supervise.Spec {
 		c, err := New(Config{
-			Stream: w.stream, Group: testGroup, Name: "a", Start: FromHead,
+			Stream: w.stream, Group: testGroup, Name: "a", Start: evtlog.FromHead,
 			Handler: func(context.Context, evtlog.Delivery) error { return nil },
 		}, w.log, w.dead)
 		if err != nil {

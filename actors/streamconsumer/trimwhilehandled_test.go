@@ -11,6 +11,8 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/redislog"
+	"github.com/evtlog/evtlog/internal/supervise"
+	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
 // trimmedWhileHandled starts a member whose handler of the first record takes longer
@@ -27,7 +29,7 @@ func trimmedWhileHandled(t *testing.T, w *world, a *memory, opts ...option) (ids
 			return nil
 		}
 		close(began)
-		return wait(ctx, time.Second)
+		return supervise.Wait(ctx, time.Second)
 	}
 	opts = append(opts, func(c *Config, p *ports) {
 		c.MinIdle, p.claimEvery, c.Block, c.Count = 300*time.Millisecond, 20*time.Millisecond, 20*time.Millisecond, 3
@@ -49,11 +51,12 @@ func trimmedWhileHandled(t *testing.T, w *world, a *memory, opts ...option) (ids
 // An entry that is trimmed while its handler runs stays with its member, for
 // longer than MinIdle, and is handled once. So are those behind it in the batch.
 func TestEntryTrimmedWhileHandledIsHandledOnce(t *testing.T) {
+	t.Parallel()
 	for _, workers := range []int{1, 2} {
 		w := newWorld(t)
 		a := newMemory()
 		ids, j, running, _ := trimmedWhileHandled(t, w, a, w.withArchive(a), with(func(c *Config) { c.Workers = workers }))
-		until(t, "all are handled", func() bool { return w.finishedUpTo(ids[5]) })
+		wait.For(t, "all are handled", func() bool { return w.finishedUpTo(ids[5]) })
 		if running.overlaps() {
 			t.Error("an entry was handled by two members at a time")
 		}
@@ -69,9 +72,10 @@ func TestEntryTrimmedWhileHandledIsHandledOnce(t *testing.T) {
 
 // Without an archive it is not reported as lost, and the rest is.
 func TestEntryTrimmedWhileHandledIsNotLost(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	ids, j, running, _ := trimmedWhileHandled(t, w, nil)
-	until(t, "all is finished", func() bool { return w.finishedUpTo(ids[5]) })
+	wait.For(t, "all is finished", func() bool { return w.finishedUpTo(ids[5]) })
 	if running.overlaps() {
 		t.Error("an entry was handled by two members at a time")
 	}
@@ -97,6 +101,7 @@ func TestEntryTrimmedWhileHandledIsNotLost(t *testing.T) {
 
 // If a member dies while it handles trimmed entries, another member takes them over.
 func TestHoldOfADeadMemberEnds(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	ids := w.append(3)
 	w.abandon("dead", 3)
@@ -110,7 +115,7 @@ func TestHoldOfADeadMemberEnds(t *testing.T) {
 	}
 	var j journal
 	w.start("peer", j.handle, w.withArchive(a), func(c *Config, p *ports) { c.MinIdle, p.claimEvery = 100*time.Millisecond, 20*time.Millisecond })
-	until(t, "all are handled", func() bool { return w.finishedUpTo(ids[2]) })
+	wait.For(t, "all are handled", func() bool { return w.finishedUpTo(ids[2]) })
 	// The peer may look at the last one just after the hold has ended, and so take
 	// it before the others, which were held a moment before.
 	handled := j.ids()
@@ -127,6 +132,7 @@ func TestHoldOfADeadMemberEnds(t *testing.T) {
 // acknowledged before the recorded ranges are worked on: else it would be handed
 // out once more, or reported as lost although it was handled.
 func TestEntryTakenOverAndTrimmedWhileHandledIsHandledOnce(t *testing.T) {
+	t.Parallel()
 	for name, withIt := range map[string]bool{"archive": true, "no archive": false} {
 		for _, n := range []int{1, 2} {
 			t.Run(name, func(t *testing.T) {
@@ -154,7 +160,7 @@ func TestEntryTakenOverAndTrimmedWhileHandledIsHandledOnce(t *testing.T) {
 					t.Error(err)
 				}
 				close(trimmed)
-				until(t, "all is finished", func() bool { return w.finishedUpTo(ids[0]) })
+				wait.For(t, "all is finished", func() bool { return w.finishedUpTo(ids[0]) })
 				equalIDs(t, "handled", j.ids(), ids)
 				if lost := eventsOf[evtlog.Lost](m.events); len(lost) != 0 {
 					t.Errorf("reported as lost: %v", lost)
@@ -177,6 +183,7 @@ func (r trimsBeforeRead) ReadPending(late bool, after evtid.ID, count int) ([]re
 
 // A trim moves an entry to the late stream just before it is read for its next attempt.
 func TestEntryTrimmedBeforeItsNextAttempt(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	ids, a, j := w.append(3), newMemory(), journal{}
 	j.then = func(_ context.Context, d evtlog.Delivery) error {
@@ -198,5 +205,5 @@ func TestEntryTrimmedBeforeItsNextAttempt(t *testing.T) {
 			}}, err
 		}
 	})
-	until(t, "it is handled again", func() bool { return j.times(ids[1]) == 2 })
+	wait.For(t, "it is handled again", func() bool { return j.times(ids[1]) == 2 })
 }

@@ -66,7 +66,7 @@ func drill(ctx context.Context, progress io.Writer) (r report, err error) {
 	if err := ada.stop(); err != nil {
 		return r, err
 	}
-	return r, s.reconcile(ctx, &r)
+	return r, errors.Join(s.restartActor(ctx, &r), s.reconcile(ctx, &r))
 }
 
 // open starts the writer on a queue of its own: on a shared server nothing else

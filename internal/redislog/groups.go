@@ -63,6 +63,18 @@ func (l *Log) Groups(ctx context.Context) (groups []GroupInfo, err error) {
 	return groups, err
 }
 
+// LiveGroup describes a group without its late stream, with one command. Without such a group
+// the error is [evtlog.ErrNoGroup].
+func (l *Log) LiveGroup(ctx context.Context, group string) (GroupInfo, error) {
+	groups, err := query(ctx, l, "XINFO GROUPS", command{"XINFO", "GROUPS", l.stream.Key()}, func(reply any, _ error) ([]GroupInfo, error) {
+		return groupsOf(reply)
+	})
+	if err != nil && !isNoKey(err) {
+		return GroupInfo{}, err
+	}
+	return l.findGroup(groups, group)
+}
+
 // join adds the data of the group in the late stream. If Redis came back empty, the position in
 // the live stream is 0, and only the late one shows which trimmed records the group has read.
 func (g GroupInfo) join(late GroupInfo, trimmed evtid.ID) GroupInfo {
@@ -102,6 +114,10 @@ func (l *Log) groupNamed(ctx context.Context, group string) (GroupInfo, error) {
 	if err != nil {
 		return GroupInfo{}, err
 	}
+	return l.findGroup(groups, group)
+}
+
+func (l *Log) findGroup(groups []GroupInfo, group string) (GroupInfo, error) {
 	for _, g := range groups {
 		if g.Name == group {
 			return g, nil
@@ -169,6 +185,8 @@ type GroupState struct {
 	BeganNew evtid.ID
 	// Late is true if the group reads its late stream.
 	Late bool
+	// Pending is true if the group has pending entries.
+	Pending bool
 	// If the group was moved back, From is its position before, and To the one after.
 	Moved    bool
 	From, To evtid.ID
@@ -215,7 +233,7 @@ func groupState(ids []string) (g GroupState, err error) {
 	}
 	g = GroupState{Finished: at[0], BeganNew: at[2], Late: ids[3] != "", Moved: len(ids) > 4, From: at[4], To: at[0]}
 	if ids[1] != "" {
-		g.Finished = evtid.Earlier(at[0], at[1].Prev())
+		g.Finished, g.Pending = evtid.Earlier(at[0], at[1].Prev()), true
 	}
 	return g, nil
 }

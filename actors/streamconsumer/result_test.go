@@ -8,10 +8,12 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
 // Dead moves an entry at its first attempt, also when attempts have no limit.
-func TestDeadAnswerNeedsNoFurtherAttempt(t *testing.T) {
+func TestDeadReplyNeedsNoFurtherAttempt(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	ids := w.append(3)
 	j := journal{then: func(_ context.Context, d evtlog.Delivery) error {
@@ -22,7 +24,7 @@ func TestDeadAnswerNeedsNoFurtherAttempt(t *testing.T) {
 	}}
 	began := time.Now().Add(-time.Second)
 	m := w.start("a", j.handle, with(func(c *Config) { c.MaxDeliveries = -1 }))
-	until(t, "all are done", func() bool { return w.allDone(ids[2]) })
+	wait.For(t, "all are done", func() bool { return w.allDone(ids[2]) })
 	equalIDs(t, "handled", j.ids(), ids)
 	letters := w.records(w.deadLog())
 	if len(letters) != 1 {
@@ -44,8 +46,9 @@ func TestDeadAnswerNeedsNoFurtherAttempt(t *testing.T) {
 	}
 }
 
-// The pause of a handler stands in place of the back-off, in both directions.
+// The pause of a handler stands in place of the backoff, in both directions.
 func TestAskedPauseOverridesTheBackOff(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	ids := w.append(2)
 	const long = 300 * time.Millisecond
@@ -61,7 +64,7 @@ func TestAskedPauseOverridesTheBackOff(t *testing.T) {
 	began := time.Now()
 	slow := with(func(c *Config) { c.RetryMin, c.RetryMax = time.Hour, time.Hour })
 	w.start("a", j.handle, slow)
-	until(t, "all are done", func() bool { return w.allDone(ids[1]) })
+	wait.For(t, "all are done", func() bool { return w.allDone(ids[1]) })
 	if took := time.Since(began); took < long {
 		t.Errorf("the entry was offered again after %s, asked for %s", took, long)
 	}
@@ -70,8 +73,9 @@ func TestAskedPauseOverridesTheBackOff(t *testing.T) {
 	}
 }
 
-// A record from the archive is answered for like any other.
-func TestAnswersForArchivedRecords(t *testing.T) {
+// A record from the archive is replied for like any other.
+func TestRepliesForArchivedRecords(t *testing.T) {
+	t.Parallel()
 	w, ids, arch := late(t, 4, 3)
 	j := journal{then: func(_ context.Context, d evtlog.Delivery) error {
 		switch {
@@ -83,7 +87,7 @@ func TestAnswersForArchivedRecords(t *testing.T) {
 		return nil
 	}}
 	w.start("a", j.handle, w.withArchive(arch), with(func(c *Config) { c.RetryMin, c.RetryMax = time.Hour, time.Hour }))
-	until(t, "all are done", func() bool { return w.finishedUpTo(ids[3]) })
+	wait.For(t, "all are done", func() bool { return w.finishedUpTo(ids[3]) })
 	if j.len() != 5 || j.times(ids[1]) != 2 {
 		t.Errorf("offered %v", j.ids())
 	}

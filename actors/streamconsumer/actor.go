@@ -1,0 +1,195 @@
+package streamconsumer
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/asynkron/protoactor-go/actor"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/internal/redislog"
+	"github.com/evtlog/evtlog/internal/supervise"
+)
+
+// The messages of the actor. Entries are not among them: they go from the loop to the workers.
+type (
+	// connect is sent at the end of a backoff.
+	connect struct{}
+	// connected means that the loop has a name and a connection, and has joined the group.
+	connected struct{}
+	// stalled has the reason why the loop gets no new entries, or nil.
+	stalled struct{ err error }
+	// failed means that the loop has ended with an error. The handlers continue.
+	failed struct{ err error }
+	// tick checks whether another process has paused or resumed the group.
+	tick struct{}
+	// pauseChanged means that this process has paused or resumed the group.
+	pauseChanged struct{ supervise.Request }
+	// seekBegan and seekEnded enclose a move of the group by this process.
+	seekBegan struct{}
+	seekEnded struct{}
+)
+
+// Receive decides when the loop runs and when it pauses. The loop is the one goroutine that has
+// the private, blocking connection.
+func (a *memberActor) Receive(ctx actor.Context) {
+	switch m := ctx.Message().(type) {
+	case *actor.Started:
+		a.current.Store(a.member)
+		a.startRenewal()
+		a.startLoop()
+		a.self.After(pauseInterval, tick{})
+	case connect:
+		a.startLoop()
+	case connected:
+		a.ready = true
+		a.self.Ready()
+		a.report(nil)
+	case stalled:
+		a.report(m.err)
+	case failed:
+		a.retry(m.err)
+	case tick:
+		if a.looping {
+			_ = a.followPause(a.ctx) // without a reply, the member stays as it is
+		}
+		a.self.After(pauseInterval, tick{})
+	case pauseChanged:
+		m.Reply(a.followPause(m.Context))
+	case seekBegan:
+		a.seeks++
+	case seekEnded:
+		a.seeks--
+		a.self.After(0, tick{})
+	case *actor.Restarting, *actor.Stopping:
+		a.leave()
+	}
+}
+
+const (
+	// pauseInterval is the time between two checks of the group's pause.
+	pauseInterval = time.Second
+	// reconnectMax is the longest pause between two connections, so that members are back
+	// within five seconds of the server.
+	reconnectMax = 4 * time.Second
+	// healthyAfter is how long a loop must have run for its failure to count as the first.
+	healthyAfter = time.Second
+)
+
+// memberActor is one incarnation of a [Consumer]. Its pending entries are in Redis, and the next
+// incarnation handles them first. Only Receive uses the fields beside member.
+type memberActor struct {
+	*member
+	ready       bool
+	problem     error // why it is degraded, apart from a pause
+	failures    int   // of the loop, in a row
+	looping     bool
+	loopStarted time.Time
+	loopEnded   sync.WaitGroup
+	stopRenewal context.CancelFunc
+}
+
+// Spec returns the actor for a supervisor. Its start fails on an error that no retry can
+// help, such as [evtlog.ErrWrongType] or [evtlog.ErrDenied]. After the start, an error makes
+// it [evtlog.Degraded], and it connects again with backoff.
+//
+// A stop lets the running handlers finish, and sends the last acknowledgements. It cancels
+// their contexts only when its time is nearly over; a restart cancels them at once. Entries that
+// were interrupted, or not begun, are given back to the group at once and lose no attempt.
+func (c *Consumer) Spec() supervise.Spec {
+	return supervise.Spec{
+		Name: cmp.Or(c.cfg.Name, "member"), Stage: supervise.Consumers,
+		New: func(self *supervise.Self) actor.Actor {
+			m := newMember(self.Context(), self.WorkContext(), c)
+			m.self = self
+			return &memberActor{member: m}
+		},
+		Depth: func() int { return c.Stats().Queued },
+	}
+}
+
+// startRenewal renews outside the mailbox, because that must continue while a stop or a restart
+// waits for the handlers.
+func (a *memberActor) startRenewal() {
+	var ctx context.Context
+	ctx, a.stopRenewal = context.WithCancel(context.Background())
+	a.self.Go(func(context.Context) error {
+		defer a.releaseName()
+		a.renewLoop(ctx)
+		return nil
+	})
+}
+
+// startLoop checks the pause first, so that a member of a paused group reads nothing.
+func (a *memberActor) startLoop() {
+	a.loopStarted = time.Now()
+	if err := a.followPause(a.ctx); err != nil {
+		a.retry(err)
+		return
+	}
+	a.looping = true
+	a.loopEnded.Add(1)
+	a.self.Go(func(context.Context) error {
+		defer a.loopEnded.Done()
+		a.panicked = true
+		err := a.serve()
+		a.panicked = false
+		a.self.Send(failed{err})
+		return nil
+	})
+}
+
+// retry connects again after a backoff. That is no restart, which would cancel the handlers.
+func (a *memberActor) retry(err error) {
+	a.looping = false
+	if a.stopping() {
+		return
+	}
+	if class := redislog.Classify(err); !a.ready && (class == redislog.Terminal || class == redislog.Caller) {
+		a.self.Fail(supervise.Terminal(err))
+		return
+	}
+	a.count.reconnects.Add(1)
+	a.cfg.Logger.Warn("connection of the consumer ended", "err", err)
+	a.report(err)
+	if time.Since(a.loopStarted) > healthyAfter {
+		a.failures = 0
+	}
+	a.self.After(supervise.Backoff{Max: reconnectMax}.Delay(a.failures, a.ports.rnd()), connect{})
+	a.failures++
+}
+
+// followPause pauses or resumes the member, as Redis says.
+func (a *memberActor) followPause(ctx context.Context) error {
+	groups, err := a.ports.log.PausedGroups(ctx)
+	switch paused := slices.Contains(groups, a.cfg.Group) || a.seeks > 0; {
+	case err != nil || paused == a.paused():
+		return err
+	case paused:
+		a.pause.Store(newPause())
+	default:
+		close(a.pause.Swap(nil).ended)
+	}
+	a.report(a.problem)
+	return nil
+}
+
+func (a *memberActor) report(problem error) {
+	if a.problem = problem; a.ready && a.paused() {
+		problem = evtlog.ErrPaused
+	}
+	a.self.Report(problem)
+}
+
+// leave waits for the loop and the handlers. Then it gives up the member's name.
+func (a *memberActor) leave() {
+	defer a.stopRenewal()
+	defer a.awaitHandlers()
+	a.loopEnded.Wait()
+	if a.panicked {
+		a.stopAfterPanic()
+	}
+}

@@ -1,0 +1,99 @@
+package streamconsumer
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/internal/supervise"
+	"github.com/evtlog/evtlog/internal/testing/supervisetest"
+	"github.com/evtlog/evtlog/internal/testing/wait"
+)
+
+// The panic comes while five entries are handled and not acknowledged, one is in its handler, and
+// the others are queued.
+func TestAPanicLosesAndRepeatsNothing(t *testing.T) {
+	t.Parallel()
+	for _, where := range []string{"Receive", "loop"} {
+		t.Run(where, func(t *testing.T) {
+			t.Parallel()
+			w := newWorld(t)
+			ids := w.append(20)
+			var j journal
+			var hangs, inLoop atomic.Bool
+			m := w.start("", func(ctx context.Context, d evtlog.Delivery) error {
+				if d.ID == ids[5] && !hangs.Swap(true) {
+					inLoop.Store(where == "loop")
+					<-ctx.Done()
+					return ctx.Err()
+				}
+				return j.handle(ctx, d)
+			}, func(c *Config, p *ports) {
+				c.MinIdle = time.Hour
+				dial := p.dial
+				p.dial = func(ctx context.Context, name string) (groupReader, error) {
+					r, err := dial(ctx, name)
+					return panickingReader{r, &inLoop}, err
+				}
+			})
+			wait.For(t, "the handler", hangs.Load)
+			component := m.component()
+			if where == "Receive" {
+				component.Send(supervisetest.Panic{})
+			}
+			wait.For(t, "all to be done", func() bool { return w.allDone(ids[19]) })
+			equalIDs(t, "handled", j.ids(), ids)
+			if n := component.Node(); n.Restarts != 1 || !errors.As(n.Err, new(*supervise.PanicError)) || m.Stats().Drained != 15 {
+				t.Errorf("%+v, %+v", n, m.Stats())
+			}
+		})
+	}
+}
+
+type panickingReader struct {
+	groupReader
+	armed *atomic.Bool
+}
+
+func (r panickingReader) FlushAcks() error {
+	if r.armed.Swap(false) {
+		panic("in the loop")
+	}
+	return r.groupReader.FlushAcks()
+}
+
+// With the defaults, a read waits for a second, so the reads are this test's clock.
+func TestIdleMemberIsCheapAndAwake(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	var j journal
+	calls := countingReads()
+	m := w.start("", j.handle, calls.option, with(func(c *Config) { c.Block, c.MinIdle = 0, 0 }))
+	commandsAt := func(reads int64) (n float64) {
+		wait.For(t, "reads", func() bool { return calls.newReads.Load() >= reads })
+		_, count, _ := strings.Cut(w.server.Do("INFO", "stats"), "total_commands_processed:")
+		_, _ = fmt.Sscan(count, &n)
+		return n
+	}
+	wait.For(t, "the last check", func() bool { return calls.claims.Load() >= idleAfter-1 })
+	first := calls.newReads.Load() + 2
+	before, began := commandsAt(first), time.Now()
+	rate := (commandsAt(first+6) - before - 1) / time.Since(began).Seconds()
+	if t.Log(rate); rate > 3 || m.Stats().Reconnects != 0 {
+		t.Errorf("%.2f commands a second, %+v", rate, m.Stats())
+	}
+	// A peer has released an entry, which no read of this member shows.
+	id, reads := tid(1), calls.newReads.Load()
+	w.server.Do("EVAL", `redis.call('XADD', KEYS[1], ARGV[2], 'n', 1)
+		redis.call('XGROUP', 'SETID', KEYS[1], ARGV[1], '$')
+		return #redis.call('XCLAIM', KEYS[1], ARGV[1], 'peer', 0, ARGV[2], 'IDLE', 60000, 'FORCE')`, "1", w.stream.Key(), testGroup, id.Entry())
+	wait.For(t, "the take-over", func() bool { return j.times(id) == 1 })
+	if n := calls.newReads.Load() - reads; n > maxSkips {
+		t.Errorf("taken over after %d reads", n)
+	}
+}
