@@ -1,5 +1,4 @@
-// Package archive defines what an archive is, and reads an archive and the live
-// stream in Redis as one log, with no gap and no overlap.
+// Package archive defines what an archive is.
 //
 // Package archive/volume keeps an archive in a local file, and archive/replica
 // on several nodes.
@@ -116,33 +115,3 @@ func (e *ConflictError) Error() string {
 
 // Unwrap returns ErrConflict.
 func (e *ConflictError) Unwrap() error { return ErrConflict }
-
-// ErrGap is [evtlog.ErrGap].
-var ErrGap = evtlog.ErrGap
-
-// GapError is [evtlog.GapError].
-type GapError = evtlog.GapError
-
-// CheckAppend applies the rules that every archive's Append shares: a valid
-// stream name and at least one record, ids in ascending order and above prev, and
-// each record within evtlog.CheckSize. The error wraps ErrRejected and names the
-// record.
-func CheckAppend(stream evtlog.StreamName, prev evtid.ID, records []evtlog.Record) error {
-	if err := stream.Check(); err != nil {
-		return fmt.Errorf("archive: %w: %w", ErrRejected, err)
-	}
-	if len(records) == 0 {
-		return fmt.Errorf("archive: append to %s: %w: it has no records", stream, ErrRejected)
-	}
-	last := prev
-	for i, r := range records {
-		if !last.Less(r.ID) {
-			return fmt.Errorf("archive: append to %s: %w: record %d (%s) is not above %q", stream, ErrRejected, i, r.ID, last)
-		}
-		if err := evtlog.CheckSize(r.Fields); err != nil {
-			return fmt.Errorf("archive: append to %s: %w: record %s: %w", stream, ErrRejected, r.ID, err)
-		}
-		last = r.ID
-	}
-	return nil
-}

@@ -9,8 +9,9 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
-	"github.com/evtlog/evtlog/archive/volume"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/logfile"
+	"github.com/evtlog/evtlog/internal/logreader"
 	"github.com/evtlog/evtlog/internal/redislog"
 )
 
@@ -43,7 +44,7 @@ func growArchiveTest(ctx context.Context, e *env) ([]Row, error) {
 		return nil, err
 	}
 	defer os.RemoveAll(dir)
-	store, err := volume.Open(dir + "/archive.db")
+	store, err := logfile.Open(dir + "/archive.db")
 	if err != nil {
 		return nil, err
 	}
@@ -89,7 +90,7 @@ func archiveSizes(dir string, large bool) ([]int, error) {
 }
 
 // growOnce brings an archive to a size and measures there.
-func growOnce(ctx context.Context, e *env, store *volume.Volume, stream evtlog.StreamName, have, size int) (fold, window Point, err error) {
+func growOnce(ctx context.Context, e *env, store *logfile.Volume, stream evtlog.StreamName, have, size int) (fold, window Point, err error) {
 	const last = 9_000
 	if err := foldUpTo(ctx, store, stream, have, size-last, 1000); err != nil {
 		return fold, window, err
@@ -121,7 +122,7 @@ func growOnce(ctx context.Context, e *env, store *volume.Volume, stream evtlog.S
 	return fold, window, err
 }
 
-func readArchived(ctx context.Context, store *volume.Volume, stream evtlog.StreamName, from int) error {
+func readArchived(ctx context.Context, store *logfile.Volume, stream evtlog.StreamName, from int) error {
 	n := 0
 	for _, err := range store.Read(ctx, stream, archive.Range{After: recordID(from), To: recordID(from + windowRecords)}) {
 		if err != nil {
@@ -174,7 +175,7 @@ func livePositions(ctx context.Context, e *env, records int) (window func(at int
 	if err != nil {
 		return nil, nil, err
 	}
-	reader := archive.NewReader(streamOf(name), client.Log(streamOf(name)), nil)
+	reader := logreader.New(streamOf(name), client.Log(streamOf(name)), nil)
 	ids := make([]evtid.ID, 0, records)
 	for r, err := range reader.Read(ctx, evtlog.Window{}) {
 		if err != nil {

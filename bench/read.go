@@ -14,6 +14,7 @@ import (
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/archive/volume"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/logreader"
 	"github.com/evtlog/evtlog/internal/redislog"
 )
 
@@ -81,7 +82,7 @@ type archived struct {
 	client *redislog.Client
 	store  *volume.Volume
 	bare   *bolt.DB
-	reader *archive.Reader
+	reader *logreader.Reader
 	dir    string
 }
 
@@ -118,7 +119,7 @@ func (e *env) newArchived(ctx context.Context, records int) (*archived, error) {
 	if a.bare, err = bareBolt(dir+"/bare.db", records, perFold); err != nil {
 		return nil, err
 	}
-	a.reader = archive.NewReader(stream, a.client.Log(stream), a.store)
+	a.reader = logreader.New(stream, a.client.Log(stream), a.store)
 	return a, nil
 }
 
@@ -221,7 +222,7 @@ func replays(n int) measurement {
 			return sample{}, err
 		}
 		defer client.Close()
-		reader := archive.NewReader(streamOf(name), client.Log(streamOf(name)), nil)
+		reader := logreader.New(streamOf(name), client.Log(streamOf(name)), nil)
 		return e.timed(records, func() error {
 			n, err := count(ctx, reader, evtlog.Window{})
 			return exactly(n, records, err)

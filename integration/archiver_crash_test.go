@@ -9,6 +9,7 @@ import (
 	"github.com/evtlog/evtlog/actors/archiver"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/logreader"
 	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/runtime"
@@ -27,7 +28,7 @@ func TestArchiveBeforeTrim(t *testing.T) {
 			_, log := oneStream(t, srv, runtime.StreamConfig{})
 			store := openVolume(t)
 			live := client(t, srv)
-			reader := archive.NewReader(streamName, live, store)
+			reader := logreader.New(streamName, live, store)
 			got := newReceipts()
 			for range 8 {
 				appendLoop(testContext(t), t, log, 4, 50, got, nil)

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/logreader"
 	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 )
@@ -42,7 +42,7 @@ func TestWindowEdges(t *testing.T) {
 	at(time.Second, 5, 8)
 	at(2*time.Second, 0, 0)
 
-	reader := archive.NewReader(streamName, log, store)
+	reader := logreader.New(streamName, log, store)
 	expect := func(what string, from, to time.Time, want []evtid.ID) {
 		t.Helper()
 		w, err := evtlog.Between(from, to)

@@ -11,8 +11,8 @@ import (
 	"github.com/evtlog/evtlog/actors/archiver"
 	"github.com/evtlog/evtlog/actors/publisher"
 	"github.com/evtlog/evtlog/actors/retention"
-	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/logreader"
 	"github.com/evtlog/evtlog/internal/lossdetector"
 	"github.com/evtlog/evtlog/internal/supervise"
 )
@@ -45,7 +45,7 @@ func (rt *Runtime) newStream(parent context.Context, cfg StreamConfig, node *sup
 	redis := rt.client.Log(cfg.Name)
 	s := &Stream{
 		rt: rt, cfg: cfg, node: node, name: cfg.Name, redis: redis, archive: cfg.Archive,
-		reader: archive.NewReader(cfg.Name, redis, cfg.Archive), live: rt.live,
+		reader: logreader.New(cfg.Name, redis, cfg.Archive), live: rt.live,
 		losses:  lossdetector.New(cfg.Name, redis, cfg.Archive, rt.cfg.Observer),
 		started: map[string]bool{}, flushed: make(chan struct{}),
 	}

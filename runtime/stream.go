@@ -12,6 +12,7 @@ import (
 	"github.com/evtlog/evtlog/actors/publisher"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/logreader"
 	"github.com/evtlog/evtlog/internal/lossdetector"
 	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/internal/supervise"
@@ -26,7 +27,7 @@ type Stream struct {
 	name    evtlog.StreamName
 	redis   *redislog.Log
 	archive archive.Archive
-	reader  *archive.Reader
+	reader  *logreader.Reader
 	live    *liveReaders
 	dead    func() *deadStream
 	ended   context.Context // done once the stream is closed

@@ -13,6 +13,7 @@ import (
 	"github.com/evtlog/evtlog/actors/internal/latefill"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/logreader"
 	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/internal/testing/faultproxy"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
@@ -179,10 +180,10 @@ func TestReadWithoutTheArchiveNamesAForeignTrim(t *testing.T) {
 	w.sweepOnce(Config{Keep: evtlog.KeepLast(40)}, nil)
 	w.server.Do("XTRIM", feed.Key(), "MAXLEN", "10")
 	var last error
-	for _, err := range archive.NewReader(feed, w.log, nil).Read(t.Context(), evtlog.Window{After: id(20)}) {
+	for _, err := range logreader.New(feed, w.log, nil).Read(t.Context(), evtlog.Window{After: id(20)}) {
 		last = err
 	}
-	if gap, ok := errors.AsType[*archive.GapError](last); !ok || gap.To != id(41).Prev() {
+	if gap, ok := errors.AsType[*evtlog.GapError](last); !ok || gap.To != id(41).Prev() {
 		t.Errorf("the read ended with %v; want a gap up to record 40", last)
 	}
 }

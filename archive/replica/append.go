@@ -11,9 +11,9 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/evtlog/evtlog/archive"
-	"github.com/evtlog/evtlog/archive/volume"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/commit"
+	"github.com/evtlog/evtlog/internal/logfile"
 	"github.com/evtlog/evtlog/internal/replica/api"
 )
 
@@ -90,7 +90,7 @@ func (m *member) propose(commits []commit.Commit) []raft.ApplyFuture {
 
 type appendAnswer struct {
 	// result is the result of the last commit, or of the first one that was refused.
-	result volume.Result
+	result logfile.Result
 	err    error
 	// done counts the commits that were accepted before err.
 	done int
@@ -101,7 +101,7 @@ func awaitAll(futures []raft.ApplyFuture) (a appendAnswer) {
 		if a.err = f.Error(); a.err != nil {
 			return a
 		}
-		if a.result = f.Response().(volume.Result); !a.result.Accepted {
+		if a.result = f.Response().(logfile.Result); !a.result.Accepted {
 			return a
 		}
 		a.done++

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog/archive"
-	"github.com/evtlog/evtlog/archive/volume"
+	"github.com/evtlog/evtlog/internal/logfile"
 	"github.com/evtlog/evtlog/internal/replica/api"
 )
 
@@ -25,7 +25,7 @@ func kindOf(err error) string {
 		return "corrupt"
 	case errors.Is(err, errStalled), errors.Is(err, errTransferHangs):
 		return "stalled"
-	case errors.Is(err, errSpace), errors.Is(err, volume.ErrFull):
+	case errors.Is(err, errSpace), errors.Is(err, logfile.ErrFull):
 		return "disk"
 	case errors.Is(err, errPort), errors.Is(err, errUnreachable):
 		return "port"

@@ -16,8 +16,7 @@ import (
 // embedded is the archive for the node's own process. It uses the node for everything that the
 // node can do, and a client, which finds the leader, for the rest.
 type embedded struct {
-	n *Node
-	// remote also remembers the newest watermark that this process knows of a stream.
+	n      *Node
 	remote *client.Client
 }
 
@@ -33,7 +32,7 @@ func (a *embedded) Append(ctx context.Context, stream evtlog.StreamName, prev ev
 		}
 	}
 	if err == nil {
-		a.remote.Seen(stream, w)
+		a.n.seen.Raise(stream, w)
 	}
 	return w, err
 }
@@ -57,10 +56,12 @@ func (a *embedded) appendHere(ctx context.Context, stream evtlog.StreamName, pre
 func (a *embedded) Watermark(ctx context.Context, stream evtlog.StreamName) (evtid.ID, error) {
 	if m, err := a.n.member(); err == nil {
 		if w, err := m.watermark(ctx, stream); err == nil {
-			return a.remote.Seen(stream, w), nil
+			return a.n.seen.Raise(stream, w), nil
 		}
 	}
-	return a.remote.Watermark(ctx, stream)
+	w, err := a.remote.Watermark(ctx, stream)
+	a.n.seen.Raise(stream, w)
+	return w, err
 }
 
 // Read implements archive.Archive. It reads the node's own file, once that has
@@ -68,7 +69,7 @@ func (a *embedded) Watermark(ctx context.Context, stream evtlog.StreamName) (evt
 // gives the rest.
 func (a *embedded) Read(ctx context.Context, stream evtlog.StreamName, r archive.Range) iter.Seq2[evtlog.Record, error] {
 	return func(yield func(evtlog.Record, error) bool) {
-		r.AtLeast = evtid.Later(r.AtLeast, a.remote.Seen(stream, evtid.ID{}))
+		r.AtLeast = evtid.Later(r.AtLeast, a.n.seen.Raise(stream, evtid.ID{}))
 		if m, err := a.n.member(); err == nil && !m.readInto(ctx, stream, &r, yield) {
 			return
 		}

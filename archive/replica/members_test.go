@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/archive/volume"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/commit"
+	"github.com/evtlog/evtlog/internal/logfile"
 	"github.com/evtlog/evtlog/internal/replica/api"
 	pb "github.com/evtlog/evtlog/internal/replica/replicapb"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
@@ -25,7 +25,7 @@ func TestInventedMembers(t *testing.T) {
 	for _, address := range []string{"127.0.0.1:1", leader.Address()} {
 		for _, name := range []string{"x-0123456789", "y-0123456789", "z-0123456789"} {
 			for range 3 {
-				_, err := ask(t.Context(), leader.server.client.Node(leader.Address()).Join, "", &pb.JoinRequest{Member: name, Address: address, Voter: true})
+				_, err := ask(t.Context(), leader.server.stubs.Node(leader.Address()).Join, "", &pb.JoinRequest{Member: name, Address: address, Voter: true})
 				if !errors.Is(err, api.ErrMembership) {
 					t.Fatalf("%s at %s: %v", name, address, err)
 				}
@@ -169,8 +169,8 @@ func TestWatermarkAfterLeadership(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	entry := volume.Entry{Sequence: m.vol.Last() + 1, Term: m.raft.CurrentTerm(), Time: time.Now(), Data: alone[0].Data}
-	if err := m.vol.Store([]volume.Entry{entry}); err != nil {
+	entry := logfile.Entry{Sequence: m.vol.Last() + 1, Term: m.raft.CurrentTerm(), Time: time.Now(), Data: alone[0].Data}
+	if err := m.vol.Store([]logfile.Entry{entry}); err != nil {
 		t.Fatal(err)
 	}
 	ctx := wait.Context(t)

@@ -12,8 +12,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/logreader"
 	"github.com/evtlog/evtlog/internal/recordjson"
 	"github.com/evtlog/evtlog/keyspace"
 	"github.com/evtlog/evtlog/runtime"
@@ -92,7 +92,7 @@ func (f *deadFlags) with(ctx context.Context, a *app, all bool, do func([]runtim
 	if err != nil {
 		return err
 	}
-	letters, err := f.read(ctx, archive.NewReader(source.Stream(), source, arch), archive.NewReader(dead.Stream(), dead, arch), all)
+	letters, err := f.read(ctx, logreader.New(source.Stream(), source, arch), logreader.New(dead.Stream(), dead, arch), all)
 	switch {
 	case arch == nil && errors.Is(err, evtlog.ErrGap):
 		return errors.Join(do(letters), fmt.Errorf("older letters are in the archive only, give --archive or --nodes: %w", err))

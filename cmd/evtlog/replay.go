@@ -13,6 +13,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
+	"github.com/evtlog/evtlog/internal/logreader"
 	"github.com/evtlog/evtlog/internal/recordjson"
 	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/internal/timearg"
@@ -63,7 +64,7 @@ func (a *app) replay(ctx context.Context, stream keyspace.StreamName, join *join
 	}
 	defer func() { err = errors.Join(err, shut()) }()
 	live := client.Log(stream)
-	reader := archive.NewReader(stream, live, joined)
+	reader := logreader.New(stream, live, joined)
 	out := bufio.NewWriterSize(a.out, 64<<10)
 	p := &recordPrinter{itemPrinter: itemPrinter{format: a.output, out: out}}
 	for r, err := range reader.Read(ctx, w) {

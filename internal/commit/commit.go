@@ -42,7 +42,7 @@ type Commit struct {
 // records always give the same commits, so an archive recognises a repeated
 // append. Errors wrap archive.ErrRejected.
 func Cut(stream evtlog.StreamName, prev evtid.ID, records []evtlog.Record) ([]Commit, error) {
-	if err := archive.CheckAppend(stream, prev, records); err != nil {
+	if err := CheckAppend(stream, prev, records); err != nil {
 		return nil, err
 	}
 	var commits []Commit
@@ -217,4 +217,28 @@ func Records(commits iter.Seq2[Commit, error], reverse bool) iter.Seq2[evtlog.Re
 			}
 		}
 	}
+}
+
+// CheckAppend applies the rules that every archive's Append shares: a valid
+// stream name and at least one record, ids in ascending order and above prev, and
+// each record within evtlog.CheckSize. The error wraps archive.ErrRejected and names the
+// record.
+func CheckAppend(stream evtlog.StreamName, prev evtid.ID, records []evtlog.Record) error {
+	if err := stream.Check(); err != nil {
+		return fmt.Errorf("archive: %w: %w", archive.ErrRejected, err)
+	}
+	if len(records) == 0 {
+		return fmt.Errorf("archive: append to %s: %w: it has no records", stream, archive.ErrRejected)
+	}
+	last := prev
+	for i, r := range records {
+		if !last.Less(r.ID) {
+			return fmt.Errorf("archive: append to %s: %w: record %d (%s) is not above %q", stream, archive.ErrRejected, i, r.ID, last)
+		}
+		if err := evtlog.CheckSize(r.Fields); err != nil {
+			return fmt.Errorf("archive: append to %s: %w: record %s: %w", stream, archive.ErrRejected, r.ID, err)
+		}
+		last = r.ID
+	}
+	return nil
 }

@@ -103,7 +103,7 @@ func (e *FenceError) Error() string {
 func (e *FenceError) Unwrap() error { return evtlog.ErrForeignFormat }
 
 // Log is one stream in Redis. It is safe for concurrent use. It implements
-// archive.Live.
+// logreader.Live.
 type Log struct {
 	c      *Client
 	stream keyspace.StreamName

@@ -21,7 +21,7 @@ type Config struct {
 	// Token allows to append, and the admin token also to remove members and to
 	// transfer the leadership. Empty if the cluster has none.
 	Token string
-	// TLS is used for every connection; nil means cleartext. api.TLS.Client makes
+	// TLS is used for every connection; nil means cleartext. [TLS] makes
 	// one from files.
 	TLS *tls.Config
 

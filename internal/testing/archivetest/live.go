@@ -8,8 +8,8 @@ import (
 	"sync"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/logreader"
 )
 
 // The steps of MemoryLive, one before each command to a real server. BeforePublished is
@@ -24,9 +24,9 @@ const (
 	AfterRead       Step = "after the last command of a read"
 )
 
-var _ archive.Live = (*MemoryLive)(nil)
+var _ logreader.Live = (*MemoryLive)(nil)
 
-// MemoryLive is an archive.Live in memory: one stream and its published watermark, with
+// MemoryLive is an logreader.Live in memory: one stream and its published watermark, with
 // the rules of the server. Ids only rise, a trim removes the oldest entries, the top
 // survives every trim, and the watermark never goes back. The zero value is an absent
 // stream. It is safe for concurrent use.
@@ -94,7 +94,7 @@ func (l *MemoryLive) Failover(last, published evtid.ID) {
 	l.restarts++
 }
 
-// Restarts implements archive.Live. It counts the calls of Failover.
+// Restarts implements logreader.Live. It counts the calls of Failover.
 func (l *MemoryLive) Restarts() int64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -108,7 +108,7 @@ func (l *MemoryLive) Records() []evtlog.Record {
 	return page(l.records)
 }
 
-// Last implements archive.Live.
+// Last implements logreader.Live.
 func (l *MemoryLive) Last(ctx context.Context) (evtid.ID, error) {
 	if err := l.at(ctx, BeforeInfo); err != nil {
 		return evtid.ID{}, err
@@ -118,7 +118,7 @@ func (l *MemoryLive) Last(ctx context.Context) (evtid.ID, error) {
 	return l.top, nil
 }
 
-// Removed implements archive.Live. It is exact.
+// Removed implements logreader.Live. It is exact.
 func (l *MemoryLive) Removed(ctx context.Context) (evtid.ID, error) {
 	if err := l.at(ctx, BeforeRemoved); err != nil {
 		return evtid.ID{}, err
@@ -128,7 +128,7 @@ func (l *MemoryLive) Removed(ctx context.Context) (evtid.ID, error) {
 	return l.removed, nil
 }
 
-// Page implements archive.Live.
+// Page implements logreader.Live.
 func (l *MemoryLive) Page(ctx context.Context, after, to evtid.ID, n int) ([]evtlog.Record, evtid.ID, error) {
 	if err := checkPage(n); err != nil {
 		return nil, evtid.ID{}, err
@@ -147,7 +147,7 @@ func (l *MemoryLive) Page(ctx context.Context, after, to evtid.ID, n int) ([]evt
 	return records, published, l.at(ctx, AfterRead)
 }
 
-// PageBefore implements archive.Live.
+// PageBefore implements logreader.Live.
 func (l *MemoryLive) PageBefore(ctx context.Context, after, to evtid.ID, n int) ([]evtlog.Record, error) {
 	if err := checkPage(n); err != nil {
 		return nil, err

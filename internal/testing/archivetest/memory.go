@@ -15,6 +15,7 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/commit"
 )
 
 // Step is a moment inside a method of Memory or MemoryLive at which the hook is
@@ -94,7 +95,7 @@ func NewMemory() *Memory {
 
 // Append implements archive.Archive.
 func (m *Memory) Append(ctx context.Context, stream evtlog.StreamName, prev evtid.ID, records []evtlog.Record) (evtid.ID, error) {
-	if err := archive.CheckAppend(stream, prev, records); err != nil {
+	if err := commit.CheckAppend(stream, prev, records); err != nil {
 		return evtid.ID{}, err
 	}
 	if err := m.at(ctx, BeforeAppend); err != nil {

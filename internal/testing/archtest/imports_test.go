@@ -96,7 +96,7 @@ func TestMadeUpEdges(t *testing.T) {
 		{at: "archive", imports: in(us("archive/volume")), fault: "does not allow"},
 		{at: "archive/volume", imports: in(raft), fault: "no such module"},
 		{at: "archive/replica", imports: in(raft, raftStore)},
-		{at: "archive/replica/snapstore", imports: in(raft, us("archive/volume"), us("archive/replica/manifest"))},
+		{at: "archive/replica/snapstore", imports: in(raft, us("internal/logfile"), us("archive/replica/manifest"))},
 		{at: "archive/replica/client", imports: in(raft), fault: "no such module"},
 		{at: "archive/replica/client", imports: in(us("archive/replica")), fault: "does not allow"},
 		{at: "console", imports: in(protoactor + "/actor"), fault: "no such module"},

@@ -59,15 +59,17 @@ var table = []row{
 	{path: "internal/redislog", may: []string{"internal/redisconn", ".", "evtid", "internal/paging", "keyspace", "internal/feed"}, third: []string{redigo}},
 
 	// What an archive promises, then the two stores that keep the promise.
-	{path: "archive", may: []string{".", "evtid", "internal/paging"}},
-	{path: "internal/testing/archivetest", may: []string{".", "evtid", "archive"}},
+	{path: "archive", may: []string{".", "evtid"}},
+	{path: "internal/logreader", may: []string{".", "evtid", "archive", "internal/paging"}},
+	{path: "internal/testing/archivetest", may: []string{".", "evtid", "archive", "internal/commit", "internal/logreader"}},
 	{path: "internal/commit", may: []string{".", "evtid", "archive"}, pure: true},
-	{path: "archive/volume", may: []string{".", "evtid", "archive", "internal/commit"}, third: []string{bbolt}},
+	{path: "archive/volume", may: []string{"archive", "internal/logfile"}},
+	{path: "internal/logfile", may: []string{".", "evtid", "archive", "internal/commit"}, third: []string{bbolt}},
 	// A program that embeds only the client of a cluster must not link raft.
 	{path: "internal/replica/replicapb", third: []string{connect, protobuf}},
 	{path: "internal/replica/api", may: []string{".", "evtid", "archive", "internal/replica/replicapb"}, third: []string{connect, protobuf}},
 	{path: "archive/replica/client", may: []string{".", "evtid", "archive", "internal/commit", "internal/replica/api", "internal/replica/replicapb"}, third: []string{connect, protobuf}},
-	{path: "archive/replica/...", may: []string{".", "evtid", "keyspace", "archive", "internal/commit", "archive/volume", "archive/replica/...", "internal/replica/..."},
+	{path: "archive/replica/...", may: []string{".", "evtid", "keyspace", "archive", "internal/commit", "internal/logfile", "archive/replica/...", "internal/replica/..."},
 		third: []string{raft, raftStore, bbolt, connect, protobuf, "github.com/hashicorp/go-hclog", "golang.org/x/sys"}},
 
 	// The actors. None of them knows another; runtime wires them together.
@@ -80,7 +82,7 @@ var table = []row{
 	{path: "actors/archiver", may: actorMay("archive"), third: []string{protoactor}},
 	{path: "internal/lossdetector", may: actorMay("archive", "internal/paging")},
 
-	{path: "runtime", may: []string{".", "evtid", "internal/paging", "keyspace", "internal/feed", "internal/redislog", "archive", "archive/volume",
+	{path: "runtime", may: []string{".", "evtid", "internal/paging", "keyspace", "internal/feed", "internal/redislog", "archive", "internal/logreader",
 		"internal/supervise", "actors/publisher", "actors/streamconsumer", "actors/retention", "actors/archiver", "internal/lossdetector"}, third: []string{protoactor}},
 	{path: "internal/httpio"},
 	{path: "httplog", may: []string{".", "evtid", "internal/httpio", "internal/recordjson", "internal/timearg", "archive", "runtime"}},

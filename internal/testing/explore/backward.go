@@ -3,7 +3,7 @@ package explore
 import (
 	"fmt"
 
-	"github.com/evtlog/evtlog/archive"
+	"github.com/evtlog/evtlog/internal/logreader"
 )
 
 // BackwardOrder switches the reader of the Backward model to a wrong order. The
@@ -17,8 +17,8 @@ type BackwardOrder struct {
 	NoWait bool
 	// ShortEnds ends the read at a short page.
 	ShortEnds bool
-	// Decide replaces archive.DecideBelow.
-	Decide func(archive.BelowFacts) archive.Step
+	// Decide replaces logreader.DecideBelow.
+	Decide func(logreader.BelowFacts) logreader.Step
 }
 
 // backwardState is the whole system.
@@ -70,7 +70,7 @@ func (s backwardState) fault() string {
 // read, or with a newer one of the window.
 func Backward(order BackwardOrder) Model[backwardState] {
 	if order.Decide == nil {
-		order.Decide = archive.DecideBelow
+		order.Decide = logreader.DecideBelow
 	}
 	return Model[backwardState]{
 		Init:   []backwardState{{}},
@@ -167,12 +167,12 @@ func (o BackwardOrder) page(s backwardState, step Step[backwardState]) {
 	step(s, "reader: XREVRANGE gives", page)
 }
 
-// decide calls archive.DecideBelow for the records below the stream.
+// decide calls logreader.DecideBelow for the records below the stream.
 func (o BackwardOrder) decide(s *backwardState) {
-	switch o.Decide(archive.BelowFacts{After: ids[s.after], High: ids[s.high], Proof: s.proof.real()}) {
-	case archive.AskWatermark:
+	switch o.Decide(logreader.BelowFacts{After: ids[s.after], High: ids[s.high], Proof: s.proof.real()}) {
+	case logreader.AskWatermark:
 		s.pc = askArchive
-	case archive.ReadArchive:
+	case logreader.ReadArchive:
 		s.known = max(s.known, s.proof.bound())
 		s.pc = readArchive
 	default:

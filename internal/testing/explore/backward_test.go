@@ -3,7 +3,7 @@ package explore
 import (
 	"testing"
 
-	"github.com/evtlog/evtlog/archive"
+	"github.com/evtlog/evtlog/internal/logreader"
 )
 
 func TestReadBackward(t *testing.T) { holds(t, Backward(BackwardOrder{})) }
@@ -25,7 +25,7 @@ func TestWrongBackwardReads(t *testing.T) {
 	}
 }
 
-func noneIsEnd(f archive.BelowFacts) archive.Step {
+func noneIsEnd(f logreader.BelowFacts) logreader.Step {
 	f.Proof.Asked = true
-	return archive.DecideBelow(f)
+	return logreader.DecideBelow(f)
 }

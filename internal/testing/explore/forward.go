@@ -3,7 +3,7 @@ package explore
 import (
 	"fmt"
 
-	"github.com/evtlog/evtlog/archive"
+	"github.com/evtlog/evtlog/internal/logreader"
 )
 
 // ForwardOrder switches the reader of the Forward model to a wrong order. The
@@ -23,8 +23,8 @@ type ForwardOrder struct {
 	PublishedGoesBack bool
 	// NoPin leaves an open window open while it is read.
 	NoPin bool
-	// Decide replaces archive.DecidePage.
-	Decide func(archive.PageFacts) archive.Step
+	// Decide replaces logreader.DecidePage.
+	Decide func(logreader.PageFacts) logreader.Step
 }
 
 // What the reader does next.
@@ -96,7 +96,7 @@ func (s forwardState) fault() string {
 // never does.
 func Forward(order ForwardOrder) Model[forwardState] {
 	if order.Decide == nil {
-		order.Decide = archive.DecidePage
+		order.Decide = logreader.DecidePage
 	}
 	return Model[forwardState]{
 		Init:   []forwardState{{}},
@@ -218,17 +218,17 @@ func (o ForwardOrder) page(s forwardState, step Step[forwardState]) {
 	step(next, "reader: XRANGE gives", next.page)
 }
 
-// decide calls archive.DecidePage for the page that was read.
+// decide calls logreader.DecidePage for the page that was read.
 func (o ForwardOrder) decide(s *forwardState) {
-	decision := o.Decide(archive.PageFacts{
+	decision := o.Decide(logreader.PageFacts{
 		Cursor: ids[s.cursor], To: ids[s.to],
 		Full: s.page.len() >= int(s.size), Last: ids[s.page.last],
 		Proof: s.proof.real(),
 	})
 	switch decision {
-	case archive.AskWatermark:
+	case logreader.AskWatermark:
 		s.pc = askArchive
-	case archive.ReadArchive:
+	case logreader.ReadArchive:
 		if s.discarded {
 			s.broken = spinning
 		}
@@ -241,7 +241,7 @@ func (o ForwardOrder) decide(s *forwardState) {
 			s.cursor = s.page.last
 		}
 		s.nextPass()
-		if decision == archive.YieldLast && s.pc != ended {
+		if decision == logreader.YieldLast && s.pc != ended {
 			s.end()
 		}
 	}

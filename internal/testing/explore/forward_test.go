@@ -3,7 +3,7 @@ package explore
 import (
 	"testing"
 
-	"github.com/evtlog/evtlog/archive"
+	"github.com/evtlog/evtlog/internal/logreader"
 )
 
 func TestReadForward(t *testing.T) { holds(t, Forward(ForwardOrder{})) }
@@ -31,27 +31,27 @@ func TestWrongForwardReads(t *testing.T) {
 }
 
 // trusting yields every page.
-func trusting(f archive.PageFacts) archive.Step {
-	f.Proof = archive.Proof{Asked: true}
-	return archive.DecidePage(f)
+func trusting(f logreader.PageFacts) logreader.Step {
+	f.Proof = logreader.Proof{Asked: true}
+	return logreader.DecidePage(f)
 }
 
-func emptyEnds(f archive.PageFacts) archive.Step {
+func emptyEnds(f logreader.PageFacts) logreader.Step {
 	if f.Last.IsZero() {
-		return archive.YieldLast
+		return logreader.YieldLast
 	}
-	return archive.DecidePage(f)
+	return logreader.DecidePage(f)
 }
 
-func noneIsProof(f archive.PageFacts) archive.Step {
+func noneIsProof(f logreader.PageFacts) logreader.Step {
 	f.Proof.Asked = true
-	return archive.DecidePage(f)
+	return logreader.DecidePage(f)
 }
 
 // abovePublished compares the published watermark with the page instead of the cursor.
-func abovePublished(f archive.PageFacts) archive.Step {
+func abovePublished(f logreader.PageFacts) logreader.Step {
 	if bound, _ := f.Proof.Bound(); bound.Less(f.Last) {
-		f.Proof = archive.Proof{Asked: true}
+		f.Proof = logreader.Proof{Asked: true}
 	}
-	return archive.DecidePage(f)
+	return logreader.DecidePage(f)
 }

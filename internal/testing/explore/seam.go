@@ -3,8 +3,8 @@ package explore
 import (
 	"fmt"
 
-	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/logreader"
 )
 
 // seamRecords is how many records there are in the models of reading.
@@ -78,14 +78,14 @@ func (e seam) next(step func(e seam, words ...any)) {
 	}
 }
 
-// proof is archive.Proof in record numbers.
+// proof is logreader.Proof in record numbers.
 type proof struct {
 	published, watermark uint8
 	asked                bool
 }
 
-func (p proof) real() archive.Proof {
-	return archive.Proof{Published: ids[p.published], Watermark: ids[p.watermark], Asked: p.asked}
+func (p proof) real() logreader.Proof {
+	return logreader.Proof{Published: ids[p.published], Watermark: ids[p.watermark], Asked: p.asked}
 }
 
 func (p proof) bound() uint8 {

@@ -1,0 +1,162 @@
+package logfile
+
+import (
+	"bytes"
+	"crypto/sha256"
+
+	"go.etcd.io/bbolt"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/commit"
+)
+
+// Result is the outcome of a commit.
+type Result struct {
+	// Watermark is the stream's watermark. If the commit was accepted, now or
+	// before, it is the commit's last id.
+	Watermark evtid.ID
+	// Accepted is false if Prev was not the watermark. Nothing was archived.
+	Accepted bool
+}
+
+// State returns how far the log has been applied.
+func (v *Volume) State() State {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	return v.state
+}
+
+// Apply enters stored entries in the index, in one transaction, and returns a
+// result for each. Entries at or below State().Sequence are skipped.
+func (v *Volume) Apply(entries []Entry) ([]Result, error) {
+	results := make([]Result, len(entries))
+	err := v.update(func(tx *bbolt.Tx) error {
+		a := v.newApplier(tx)
+		for i, e := range entries {
+			if e.Sequence <= a.state.Sequence {
+				continue
+			}
+			var err error
+			if results[i], _, err = a.apply(e); err != nil {
+				return err
+			}
+		}
+		return a.save()
+	})
+	return results, err
+}
+
+// Holds reports whether a commit has been accepted.
+func (v *Volume) Holds(c commit.Commit) (held bool, err error) {
+	err = v.view(func(tx *bbolt.Tx) error {
+		r, found := decodeRow(tx.Bucket(bucketIndex).Get(indexKey(c.Stream, c.Last)))
+		held = found && r.hash == sha256.Sum256(c.Data)
+		return nil
+	})
+	return held, err
+}
+
+func (v *Volume) notify() {
+	close(v.moved)
+	v.moved = make(chan struct{})
+}
+
+// Moved returns a channel that is closed when more entries have been applied, or
+// the volume is closed.
+func (v *Volume) Moved() <-chan struct{} {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	return v.moved
+}
+
+// applier applies entries within one transaction.
+type applier struct {
+	v     *Volume
+	index *bbolt.Bucket
+	tx    *bbolt.Tx
+	state State
+}
+
+func (v *Volume) newApplier(tx *bbolt.Tx) *applier {
+	a := &applier{v: v, tx: tx, index: tx.Bucket(bucketIndex), state: v.State()}
+	a.index.FillPercent = 0.95
+	return a
+}
+
+// save stores the new state. Once it is committed, the calls that wait for it are notified.
+func (a *applier) save() error {
+	a.tx.OnCommit(func() {
+		a.v.mu.Lock()
+		defer a.v.mu.Unlock()
+		a.v.state = a.state
+		a.v.notify()
+	})
+	return a.tx.Bucket(bucketState).Put(keyApplied, a.state.encode())
+}
+
+// apply applies the next entry. added is true if it holds a commit that was
+// accepted now and not before.
+func (a *applier) apply(e Entry) (res Result, added bool, err error) {
+	chains := a.tx.Bucket(bucketChains)
+	for at := (a.state.Sequence/ChainEvery + 1) * ChainEvery; at < e.Sequence; at += ChainEvery {
+		if err := chains.Put(sequenceKey(at), bytes.Clone(a.state.Chain[:])); err != nil {
+			return res, false, err
+		}
+	}
+	switch e.Type {
+	case TypeCommit:
+		res, added, err = a.commit(e)
+	case TypeMembers:
+		err = a.tx.Bucket(bucketState).Put(keyMembers, append(sequenceKey(e.Sequence), e.Data...))
+	}
+	if err != nil {
+		return res, false, err
+	}
+	a.state.Sequence, a.state.Term = e.Sequence, e.Term
+	if e.Sequence%ChainEvery == 0 {
+		err = chains.Put(sequenceKey(e.Sequence), bytes.Clone(a.state.Chain[:]))
+	}
+	return res, added, err
+}
+
+// commit compares the commit's Prev with the watermark and moves it.
+func (a *applier) commit(e Entry) (res Result, added bool, err error) {
+	c, err := commit.Parse(e.Data)
+	if err != nil {
+		return res, false, a.v.corrupt(e.Sequence, err.Error())
+	}
+	watermark, last, err := newest(a.index.Cursor(), c.Stream)
+	if err != nil {
+		return res, false, err
+	}
+	hash := sha256.Sum256(e.Data)
+	if watermark != c.Prev {
+		before, found := decodeRow(a.index.Get(indexKey(c.Stream, c.Last)))
+		if found && before.hash == hash {
+			return Result{Watermark: c.Last, Accepted: true}, false, nil
+		}
+		return Result{Watermark: watermark}, false, nil
+	}
+	next := row{sequence: e.Sequence, hash: hash, records: last.records + uint64(c.Count)}
+	a.state.Chain = nextChain(a.state.Chain, hash)
+	return Result{Watermark: c.Last, Accepted: true}, true, a.index.Put(indexKey(c.Stream, c.Last), next.encode())
+}
+
+// newest returns the last row of a stream and its id, which is the watermark.
+func newest(c *bbolt.Cursor, stream evtlog.StreamName) (evtid.ID, row, error) {
+	prefix := indexPrefix(stream)
+	behind := bytes.Clone(prefix)
+	behind[len(behind)-1] = 1
+	var b []byte
+	k, _ := c.Seek(behind)
+	if k == nil {
+		k, b = c.Last()
+	} else {
+		k, b = c.Prev()
+	}
+	if !bytes.HasPrefix(k, prefix) {
+		return evtid.ID{}, row{}, nil
+	}
+	return decodeIndex(prefix, k, b)
+}

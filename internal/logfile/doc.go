@@ -1,0 +1,14 @@
+// Package logfile implements the file of an archive, in the format of bbolt.
+//
+// The file is a log of entries, numbered from 1. An entry is one commit (package
+// commit) of any stream. An index leads from a stream and an id to the entry
+// that has the record. A node of package replica keeps raft's log in the same
+// file; an archive of a single process is the same file without raft.
+//
+// Read the package in this order: format.go has the rows, volume.go opens the
+// file and runs transactions, log.go stores entries, apply.go enters them in the
+// index, append.go does both for a local archive, read.go goes from the index to
+// the records.
+//
+// docs/formats/volume.md describes every byte.
+package logfile

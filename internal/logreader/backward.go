@@ -1,0 +1,98 @@
+package logreader
+
+import (
+	"slices"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/archive"
+	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/paging"
+)
+
+// backward reads newest first: the live stream down to its oldest record, then
+// the archive below that. The published watermark is read after the last live page,
+// and the archive is read only once it has reached that watermark. So it has every
+// record that was trimmed during the read.
+func (m *merge) backward() error {
+	high := m.to
+	if m.arch != nil && !m.known.Less(m.to) {
+		// All of the window is archived.
+		return m.backwardArchive(high)
+	}
+	for short := false; m.after.Less(high) && m.left > 0 && !short; {
+		var err error
+		if high, short, err = m.backwardPage(high); err != nil {
+			return err
+		}
+	}
+	if m.left == 0 || !m.after.Less(high) {
+		return nil
+	}
+	return m.below(high)
+}
+
+// backwardPage yields one live page below and including high. It returns the
+// new high, and whether the page was short: the archive has the rest, if there is any.
+func (m *merge) backwardPage(high evtid.ID) (next evtid.ID, short bool, err error) {
+	if err := m.stopped(high); err != nil {
+		return high, false, err
+	}
+	asked := m.pageLen()
+	page, err := m.live.PageBefore(m.ctx, m.after, high, asked)
+	if err != nil {
+		return high, false, m.wrap("live stream", high, err)
+	}
+	if err := m.renewed(); err != nil {
+		return high, false, err
+	}
+	whole := m.whole.load()
+	if i := slices.IndexFunc(page, func(r evtlog.Record) bool { return !whole.Less(r.ID) }); i >= 0 {
+		page = page[:i] // the archive has the rest
+	}
+	if err := m.emitPage(page); err != nil {
+		return high, false, err
+	}
+	if len(page) > 0 {
+		high = lastID(page).Prev()
+	}
+	return high, !paging.Full(page, asked), nil
+}
+
+// below yields the records of the window below the live stream.
+func (m *merge) below(high evtid.ID) error {
+	if err := m.stopped(high); err != nil {
+		return err
+	}
+	// Nothing of this range is live any more. The call is for the published watermark.
+	_, published, err := m.live.Page(m.ctx, m.after, high, 1)
+	if err != nil {
+		return m.wrap("published watermark", high, err)
+	}
+	if m.arch == nil {
+		return m.checkGap(liveFacts{cursor: m.after, to: high, proof: Proof{Published: published}}, nil)
+	}
+	if !published.IsZero() {
+		published = evtid.Later(published, m.whole.load())
+	}
+	facts := BelowFacts{After: m.after, High: high, Proof: Proof{Published: published}}
+	step := DecideBelow(facts)
+	if step == AskWatermark {
+		if err := m.ask(&facts.Proof); err != nil {
+			return err
+		}
+		step = DecideBelow(facts)
+	}
+	if step != ReadArchive {
+		return nil
+	}
+	bound, _ := facts.Proof.Bound()
+	m.learn(bound)
+	return m.backwardArchive(high)
+}
+
+// backwardArchive yields the archived records of the window up to and including high, once the
+// archive has reached known.
+func (m *merge) backwardArchive(high evtid.ID) error {
+	_, err := m.emitArchive(archive.Range{After: m.after, To: high, AtLeast: evtid.Earlier(m.known, high), Reverse: true})
+	return err
+}

@@ -1,0 +1,175 @@
+package logreader
+
+import (
+	"testing"
+
+	"github.com/evtlog/evtlog/archive"
+	"github.com/evtlog/evtlog/evtid"
+)
+
+// at returns the n-th id; at(0) is the zero ID.
+func at(n uint64) evtid.ID {
+	if n == 0 {
+		return evtid.ID{}
+	}
+	id, err := evtid.FromSnowflake(10 * n)
+	if err != nil {
+		panic(err)
+	}
+	return id
+}
+
+func TestDecidePage(t *testing.T) {
+	published := func(n uint64) Proof { return Proof{Published: at(n)} }
+	asked := func(n uint64) Proof { return Proof{Watermark: at(n), Asked: true} }
+	tests := map[string]struct {
+		cursor, to     uint64
+		records, asked int
+		last           uint64
+		proof          Proof
+		want           Step
+	}{
+		"full page above the watermark":            {5, 9, 2, 2, 7, published(5), YieldPage},
+		"full page far above the watermark":        {5, 9, 2, 2, 7, published(1), YieldPage},
+		"full page that reaches the end":           {5, 7, 2, 2, 7, published(5), YieldLast},
+		"short page above the watermark":           {5, 9, 1, 2, 6, published(5), YieldLast},
+		"empty page above the watermark":           {5, 9, 0, 2, 0, published(5), YieldLast},
+		"full page, watermark above the cursor":    {5, 9, 2, 2, 7, published(6), ReadArchive},
+		"watermark inside the page":                {5, 9, 3, 3, 8, published(7), ReadArchive},
+		"watermark at the end of the window":       {5, 9, 2, 2, 7, published(9), ReadArchive},
+		"watermark beyond the window":              {5, 9, 2, 2, 7, published(12), ReadArchive},
+		"short page, watermark above the cursor":   {5, 9, 1, 2, 9, published(6), ReadArchive},
+		"empty page, watermark above the cursor":   {5, 9, 0, 2, 0, published(6), ReadArchive},
+		"no watermark":                             {5, 9, 2, 2, 7, Proof{}, AskWatermark},
+		"no watermark, empty page":                 {5, 9, 0, 2, 0, Proof{}, AskWatermark},
+		"no watermark, from the first record":      {0, 9, 2, 2, 2, Proof{}, AskWatermark},
+		"no watermark, nothing archived":           {0, 9, 2, 2, 2, asked(0), YieldPage},
+		"no watermark, nothing archived, short":    {0, 9, 1, 2, 2, asked(0), YieldLast},
+		"no watermark, archived above the cursor":  {5, 9, 2, 2, 7, asked(6), ReadArchive},
+		"no watermark, archived up to the cursor":  {5, 9, 2, 2, 7, asked(5), YieldPage},
+		"from the first record, watermark":         {0, 9, 2, 2, 2, published(1), ReadArchive},
+		"the watermark counts, not the old answer": {5, 9, 2, 2, 7, Proof{Published: at(6), Watermark: at(5), Asked: true}, ReadArchive},
+		"one record asked for, one given":          {5, 9, 1, 1, 6, published(5), YieldPage},
+		"one record asked for, the last of all":    {5, 6, 1, 1, 6, published(5), YieldLast},
+	}
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			facts := PageFacts{Cursor: at(tt.cursor), To: at(tt.to), Full: tt.records >= tt.asked, Last: at(tt.last), Proof: tt.proof}
+			if got := DecidePage(facts); got != tt.want {
+				t.Errorf("DecidePage(%+v) = %s, want %s", facts, got, tt.want)
+			}
+		})
+	}
+}
+
+func TestDecideBelow(t *testing.T) {
+	tests := map[string]struct {
+		after, high uint64
+		proof       Proof
+		want        Step
+	}{
+		"nothing left of the window":              {5, 5, Proof{Published: at(9)}, End},
+		"no watermark":                            {5, 7, Proof{}, AskWatermark},
+		"nothing archived":                        {5, 7, Proof{Asked: true}, End},
+		"archived below the window":               {5, 7, Proof{Published: at(5)}, End},
+		"archived inside the window":              {5, 7, Proof{Published: at(6)}, ReadArchive},
+		"archived above the window":               {5, 7, Proof{Published: at(9)}, ReadArchive},
+		"no watermark, archived below the window": {5, 7, Proof{Watermark: at(5), Asked: true}, End},
+		"no watermark, archived":                  {0, 7, Proof{Watermark: at(1), Asked: true}, ReadArchive},
+	}
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			facts := BelowFacts{After: at(tt.after), High: at(tt.high), Proof: tt.proof}
+			if got := DecideBelow(facts); got != tt.want {
+				t.Errorf("DecideBelow(%+v) = %s, want %s", facts, got, tt.want)
+			}
+		})
+	}
+}
+
+func TestNeedsRemoved(t *testing.T) {
+	for name, tt := range map[string]struct {
+		facts liveFacts
+		want  bool
+	}{
+		"the record at the cursor is gone":  {liveFacts{cursor: at(2)}, true},
+		"the record at the cursor is there": {liveFacts{cursor: at(2), seen: true}, false},
+		"from the beginning":                {liveFacts{}, false},
+		"a watermark is published":          {liveFacts{cursor: at(2), proof: Proof{Published: at(1)}}, false},
+	} {
+		if got := needsRemoved(tt.facts); got != tt.want {
+			t.Errorf("%s: %t", name, got)
+		}
+	}
+}
+
+func TestGapBefore(t *testing.T) {
+	removed := func(n uint64) Proof { return Proof{Watermark: at(n), Asked: true} }
+	tests := map[string]struct {
+		facts liveFacts
+		to    evtid.ID
+		gone  bool
+	}{
+		"nothing is known to have left":                      {liveFacts{cursor: at(2), to: at(9), first: at(5)}, evtid.ID{}, false},
+		"removed up to the cursor":                           {liveFacts{cursor: at(2), to: at(9), first: at(5), proof: removed(2)}, evtid.ID{}, false},
+		"removed above the cursor":                           {liveFacts{cursor: at(2), to: at(9), first: at(5), proof: removed(4)}, at(4), true},
+		"page begins below the bound":                        {liveFacts{cursor: at(2), to: at(9), first: at(3), proof: removed(7)}, at(3).Prev(), true},
+		"page begins at the next id":                         {liveFacts{cursor: at(3).Prev(), to: at(9), first: at(3), proof: removed(7)}, evtid.ID{}, false},
+		"page is empty":                                      {liveFacts{cursor: at(2), to: at(9), proof: removed(4)}, at(4), true},
+		"removed beyond the window":                          {liveFacts{cursor: at(2), to: at(9), proof: removed(12)}, at(9), true},
+		"the record at the cursor is there":                  {liveFacts{cursor: at(2), to: at(9), first: at(5), seen: true}, evtid.ID{}, false},
+		"the record at the cursor is there, watermark above": {liveFacts{cursor: at(2), to: at(9), first: at(5), seen: true, proof: Proof{Published: at(8)}}, evtid.ID{}, false},
+		"from the beginning":                                 {liveFacts{to: at(9), first: at(5)}, evtid.ID{}, false},
+		"from the beginning, archived elsewhere":             {liveFacts{to: at(9), first: at(5), proof: Proof{Published: at(8), Watermark: at(4), Asked: true}}, at(4), true},
+	}
+	for name, tt := range tests {
+		t.Run(name, func(t *testing.T) {
+			to, gone := gapBefore(tt.facts)
+			if gone != tt.gone || gone && to != tt.to {
+				t.Errorf("gapBefore(%+v) = %s, %t; want %s, %t", tt.facts, to, gone, tt.to, tt.gone)
+			}
+		})
+	}
+}
+
+func TestReached(t *testing.T) {
+	tests := []struct {
+		newest, known, to uint64
+		want              bool
+	}{
+		{5, 5, 9, true},
+		{6, 5, 9, true},
+		{4, 5, 9, false},
+		{0, 5, 9, false},
+		{9, 9, 9, true},
+		{8, 9, 9, false},
+		{8, 10, 9, true},
+		{0, 10, 9, true},
+	}
+	for _, tt := range tests {
+		if got := reached(at(tt.newest), at(tt.known), at(tt.to)); got != tt.want {
+			t.Errorf("reached(newest %d, known %d, to %d) = %t, want %t", tt.newest, tt.known, tt.to, got, tt.want)
+		}
+	}
+}
+
+// Rest returns the part of a range that remains after a commit of the records in (3, 5].
+func TestRest(t *testing.T) {
+	for _, c := range []struct {
+		r, want archive.Range
+		done    bool
+	}{
+		{archive.Range{}, archive.Range{After: at(5)}, false},
+		{archive.Range{After: at(3), To: at(9)}, archive.Range{After: at(5), To: at(9)}, false},
+		{archive.Range{To: at(5)}, archive.Range{After: at(5), To: at(5)}, true},
+		{archive.Range{After: at(1), Reverse: true}, archive.Range{After: at(1), To: at(3), Reverse: true}, false},
+		{archive.Range{After: at(3), Reverse: true}, archive.Range{After: at(3), To: at(3), Reverse: true}, true},
+	} {
+		if got, done := c.r.Rest(at(3), at(5)); got != c.want || done != c.done {
+			t.Errorf("%+v leaves %+v, %t", c.r, got, done)
+		}
+	}
+	if _, done := (archive.Range{Reverse: true}).Rest(evtid.ID{}, at(5)); !done {
+		t.Error("nothing is left before the first record")
+	}
+}

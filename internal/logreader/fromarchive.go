@@ -1,0 +1,128 @@
+package logreader
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/archive"
+	"github.com/evtlog/evtlog/evtid"
+)
+
+// patience is how long a read waits for an archived record before it checks that the
+// archive has one. The published watermark may belong to another archive, or this
+// archive may be an older copy. Then the wait would never end.
+const patience = 5 * time.Second
+
+// errPatience is the cause that ends an attempt after patience.
+var errPatience = errors.New("the archive has given nothing for a while")
+
+// archiveRead yields one range of the archive, in either direction.
+type archiveRead struct {
+	*merge
+	// rest is the part of the range that was not yielded yet.
+	rest archive.Range
+	// to is the end of the whole range. archived is the highest id that the archive is
+	// known to have reached.
+	to, archived evtid.ID
+	// newest is the highest id that was yielded, zero at first.
+	newest evtid.ID
+	// gap is the error that ends the read once the rest was yielded.
+	gap error
+}
+
+// emitArchive yields the archived records of span, up to the limit, once the archive
+// has reached known. It returns the newest id yielded.
+func (m *merge) emitArchive(span archive.Range) (newest evtid.ID, err error) {
+	r := &archiveRead{merge: m, rest: span, to: span.To, archived: m.known}
+	return r.run()
+}
+
+func (r *archiveRead) run() (newest evtid.ID, err error) {
+	for r.rest.After.Less(r.rest.To) {
+		before := r.rest
+		err := r.attempt()
+		if err != nil {
+			if done, err := r.fromLive(err); done || err != nil {
+				return r.newest, cmp.Or(err, r.gap)
+			}
+		}
+		switch {
+		case err == nil && r.left == 0:
+			return r.newest, nil
+		case err == nil && !reached(r.newest, r.archived, r.to):
+			return r.newest, r.missing(r.rest.After)
+		case err == nil:
+			return r.newest, r.gap
+		case !errors.Is(err, errPatience):
+			return r.newest, err
+		case r.rest == before:
+			if err := r.checkBehind(); err != nil {
+				return r.newest, err
+			}
+		}
+	}
+	return r.newest, r.gap
+}
+
+// attempt reads the rest once. The error is errPatience if no record came in time.
+func (r *archiveRead) attempt() error {
+	ctx, cancel := context.WithCancelCause(r.ctx)
+	defer cancel(nil)
+	timer := time.AfterFunc(patience, func() { cancel(errPatience) })
+	defer timer.Stop()
+	for rec, err := range r.arch.Read(ctx, r.stream, r.rest) {
+		switch {
+		case err != nil && errors.Is(context.Cause(ctx), errPatience):
+			return errPatience
+		case err != nil:
+			return r.wrap("archive", r.position(), err)
+		case r.rest.Reverse && r.newest.IsZero() && !reached(rec.ID, r.archived, r.to):
+			return r.missing(rec.ID)
+		}
+		timer.Stop()
+		if err := r.emit(rec); err != nil {
+			return err
+		}
+		r.newest = evtid.Later(r.newest, rec.ID)
+		r.rest, _ = r.rest.Rest(rec.ID.Prev(), rec.ID)
+		if r.left == 0 {
+			return nil
+		}
+	}
+	return nil
+}
+
+// position returns the id up to which the range was read.
+func (r *archiveRead) position() evtid.ID {
+	if r.rest.Reverse {
+		return r.rest.To
+	}
+	return r.rest.After
+}
+
+func (r *archiveRead) missing(after evtid.ID) error {
+	return r.gapError(after, r.archived, "they were archived, but the archive does not return them; run evtlog archive verify")
+}
+
+// checkBehind returns nil if the archive has the rest, and only the node that was asked
+// is behind. If the archive itself lacks records, those below the gap are still read.
+func (r *archiveRead) checkBehind() error {
+	w, err := r.watermark(r.ctx)
+	if err != nil || !w.Less(r.rest.AtLeast) {
+		return err
+	}
+	r.gap = r.gapError(evtid.Later(r.rest.After, w), r.rest.AtLeast, fmt.Sprintf("the watermark published in Redis says that they were archived, but the watermark of this archive is %q: it is another archive, or an older copy", w))
+	if r.rest.Reverse || !r.rest.After.Less(w) {
+		return r.gap
+	}
+	r.rest.To, r.rest.AtLeast, r.to, r.archived = w, w, w, w
+	return nil
+}
+
+func (m *merge) gapError(after, to evtid.ID, reason string) error {
+	return &evtlog.GapError{Stream: m.stream, After: after, To: to, Reason: reason}
+}
