@@ -63,6 +63,7 @@ func (s site) post(a Action, header ...string) (status int, text string) {
 }
 
 func TestActions(t *testing.T) {
+	t.Parallel()
 	var asked []string
 	s := serve(t, Options{Authorize: func(r *http.Request, a Action) error {
 		asked = append(asked, a.Do)
@@ -104,6 +105,7 @@ func TestActions(t *testing.T) {
 }
 
 func TestReadOnlyUnlessAuthorized(t *testing.T) {
+	t.Parallel()
 	s := serve(t, Options{}, ok)
 	if status, text := s.post(Action{Do: Pause, Stream: "cm/feed", Group: "notify"}); status != http.StatusForbidden || !strings.Contains(text, "read only") {
 		t.Errorf("%d %s", status, text)

@@ -21,6 +21,7 @@ import (
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
+	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -106,7 +107,7 @@ func (s site) get(path string, into any) (status int, text string) {
 // events returns what the page is sent, by name, until stop is true.
 func (s site) events(path, lastID string, stop func(name, id, data string) bool) {
 	s.t.Helper()
-	ctx, cancel := context.WithTimeout(s.t.Context(), 20*time.Second)
+	ctx, cancel := context.WithTimeout(s.t.Context(), wait.Timeout)
 	defer cancel()
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, s.URL+"/ops/console/"+path, nil)
 	if err != nil {
@@ -138,6 +139,7 @@ func (s site) events(path, lastID string, stop func(name, id, data string) bool)
 }
 
 func TestRecords(t *testing.T) {
+	t.Parallel()
 	s := serve(t, Options{}, ok)
 	ids := s.append(100)
 	if err := s.feed.Sweep(t.Context()); err != nil {
@@ -189,6 +191,7 @@ func TestRecords(t *testing.T) {
 }
 
 func TestLiveSendsOnlyWhatIsNewAfterABreak(t *testing.T) {
+	t.Parallel()
 	s := serve(t, Options{}, ok)
 	s.append(5)
 	var last string
@@ -224,6 +227,7 @@ func TestLiveSendsOnlyWhatIsNewAfterABreak(t *testing.T) {
 }
 
 func TestUnknownLagIsNeverZero(t *testing.T) {
+	t.Parallel()
 	s := serve(t, Options{}, ok)
 	s.append(5)
 	known := false
@@ -252,6 +256,7 @@ func TestUnknownLagIsNeverZero(t *testing.T) {
 }
 
 func TestDeadLetters(t *testing.T) {
+	t.Parallel()
 	s := serve(t, Options{Authorize: func(*http.Request, Action) error { return nil }}, func(_ context.Context, d evtlog.Delivery) error {
 		if _, retried := d.Get(runtime.FieldRetryOf); retried {
 			return nil
@@ -284,6 +289,7 @@ func TestDeadLetters(t *testing.T) {
 }
 
 func TestPagesLoadNothingFromElsewhere(t *testing.T) {
+	t.Parallel()
 	s := serve(t, Options{}, ok)
 	res, err := s.Client().Get(s.URL + "/ops/console/")
 	if err != nil {

@@ -50,6 +50,7 @@ func TestMarkOf(t *testing.T) {
 }
 
 func TestAskNodes(t *testing.T) {
+	t.Parallel()
 	nodes := askNodes(t.Context(), Options{Nodes: []string{"a", "b", "c"}, NodeStatus: func(_ context.Context, address string) (api.Status, error) {
 		switch address {
 		case "a":
@@ -72,6 +73,7 @@ func TestAskNodes(t *testing.T) {
 
 // A page whose access was revoked must not keep its feed.
 func TestFeedEndsAfterAMinute(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := &console{collector: &collector{streams: map[evtlog.StreamName]*stream{"cm/feed": {name: "cm/feed"}}}}
 		ctx, cancel := context.WithTimeout(t.Context(), 61*time.Second)

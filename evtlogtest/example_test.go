@@ -28,6 +28,7 @@ func (s *shop) mail(_ context.Context, _ evtlog.Delivery, o order) error {
 
 // A handler is a function: call it.
 func TestHandlerRefusesOrdersWithoutCustomer(t *testing.T) {
+	t.Parallel()
 	var s shop
 	if err := evtlog.Typed(s.mail)(t.Context(), evtlogtest.Delivery("shop/orders", evtlog.F("data", `{"customer":"ada"}`))); err != nil {
 		t.Error(err)
@@ -40,6 +41,7 @@ func TestHandlerRefusesOrdersWithoutCustomer(t *testing.T) {
 
 // Start and Drain test the way from Append to the handler.
 func TestOrdersAreMailed(t *testing.T) {
+	t.Parallel()
 	var s shop
 	rt := evtlogtest.Start(t, runtime.Config{})
 	orders := evtlogtest.Open(t, rt, runtime.StreamConfig{Name: "shop/orders"})
@@ -55,6 +57,7 @@ func TestOrdersAreMailed(t *testing.T) {
 
 // An archive in memory shows that a program finds what Redis no longer has.
 func TestOldOrdersAreFound(t *testing.T) {
+	t.Parallel()
 	rt := evtlogtest.Start(t, runtime.Config{})
 	orders := evtlogtest.Open(t, rt, runtime.StreamConfig{Name: "shop/orders", Retention: evtlog.KeepLast(1), Archive: evtlogtest.NewArchive()})
 	for range 5 {
@@ -73,6 +76,7 @@ func TestOldOrdersAreFound(t *testing.T) {
 
 // A record whose handler always fails ends in the dead stream.
 func TestBadOrdersAreSetAside(t *testing.T) {
+	t.Parallel()
 	rt := evtlogtest.Start(t, runtime.Config{})
 	orders := evtlogtest.Open(t, rt, runtime.StreamConfig{Name: "shop/orders"})
 	handler := func(context.Context, evtlog.Delivery) error { return errors.New("the mail server is away") }

@@ -20,6 +20,7 @@ type captured struct {
 func (c *captured) Output() io.Writer { return &c.out }
 
 func TestOutputHasTheErrorOfAHandler(t *testing.T) {
+	t.Parallel()
 	test := &captured{TB: t}
 	rt := evtlogtest.Start(test, runtime.Config{})
 	orders := evtlogtest.Open(t, rt, runtime.StreamConfig{Name: "q/s"})

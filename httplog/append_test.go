@@ -11,6 +11,7 @@ import (
 )
 
 func TestAppend(t *testing.T) {
+	t.Parallel()
 	s := newSite(t, Options{MaxBody: 1000})
 	post := func(body string, headers ...string) answer {
 		return s.do(http.MethodPost, "/cm/feed", body, headers...)
@@ -38,6 +39,7 @@ func TestAppend(t *testing.T) {
 }
 
 func TestAnyJSONComesBack(t *testing.T) {
+	t.Parallel()
 	s := newSite(t, Options{})
 	for body, want := range map[string]string{
 		`{"id": "o-1", "customer": {"tier": "<gold>"}}`: `{"id":"o-1","customer":{"tier":"<gold>"}}`,
@@ -49,6 +51,7 @@ func TestAnyJSONComesBack(t *testing.T) {
 }
 
 func TestBinaryFieldsAreReadAndCopied(t *testing.T) {
+	t.Parallel()
 	s := newSite(t, Options{})
 	fields := []evtlog.Field{evtlog.F("key", "ada"), evtlog.F("b", "\xff\x00\x80"), evtlog.F("b", "2"), evtlog.F("data", "plain")}
 	id, err := s.log.Append(t.Context(), fields...)
@@ -67,6 +70,7 @@ func TestBinaryFieldsAreReadAndCopied(t *testing.T) {
 }
 
 func TestAuthorize(t *testing.T) {
+	t.Parallel()
 	s := newSite(t, Options{Authorize: func(r *http.Request, stream evtlog.StreamName, access Access) error {
 		switch {
 		case r.Header.Get("Authorization") == "":
@@ -89,6 +93,7 @@ func TestAuthorize(t *testing.T) {
 // TestOtherOrigins: a browser gives pages of other origins nothing, and does not let
 // them append, unless the options name them.
 func TestOtherOrigins(t *testing.T) {
+	t.Parallel()
 	const friend, stranger = "https://game.example.com", "https://evil.example.com"
 	s := newSite(t, Options{Origins: []string{friend}})
 	for origin, want := range map[string]struct {

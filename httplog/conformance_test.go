@@ -199,6 +199,7 @@ func array(dst []byte, records []evtlog.Record) []byte {
 //
 //	scripts/conformance.sh
 func TestConformance(t *testing.T) {
+	t.Parallel()
 	url, declared := redistest.Start(t).URL(), 0
 	declare := func() (free []*runtime.Stream) {
 		cfg := fixture.Process{Redis: runtime.Redis{URL: url}}

@@ -7,7 +7,6 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
-	"time"
 
 	"go.uber.org/goleak"
 
@@ -15,6 +14,7 @@ import (
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
+	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -73,7 +73,7 @@ func (a answer) next() string { return a.head.Get("Stream-Next-Offset") }
 // do sends a request; headers are pairs of name and value.
 func (s *site) do(method, path, body string, headers ...string) answer {
 	s.t.Helper()
-	ctx, cancel := context.WithTimeout(s.t.Context(), 30*time.Second)
+	ctx, cancel := context.WithTimeout(s.t.Context(), wait.Timeout)
 	defer cancel()
 	req, err := http.NewRequestWithContext(ctx, method, s.url+path, strings.NewReader(body))
 	if err != nil {
@@ -113,13 +113,7 @@ func (s *site) append(n int) (ids []evtid.ID) {
 
 // awaitReader returns when a live reader is served.
 func (s *site) awaitReader() {
-	for len(s.h.live) == 0 {
-		select {
-		case <-s.t.Context().Done():
-			return
-		case <-time.After(time.Millisecond):
-		}
-	}
+	wait.For(s.t, "a live reader", func() bool { return len(s.h.live) > 0 })
 }
 
 func (a answer) want(t *testing.T, what string, status int, body string) {

@@ -13,6 +13,7 @@ import (
 )
 
 func TestCatchUp(t *testing.T) {
+	t.Parallel()
 	s := newSite(t, Options{})
 	empty := s.get("/cm/feed")
 	empty.want(t, "an empty stream", 200, "[]")
@@ -55,6 +56,7 @@ func TestCatchUp(t *testing.T) {
 
 // TestPages reads more than fits into one answer. A full page may be kept by the client.
 func TestPages(t *testing.T) {
+	t.Parallel()
 	s := newSite(t, Options{})
 	body := `{"text":"` + strings.Repeat("x", 300<<10) + `"}`
 	for range 5 {
@@ -81,6 +83,7 @@ func TestPages(t *testing.T) {
 
 // TestGone checks that each way of reading reports trimmed records, and does not skip them.
 func TestGone(t *testing.T) {
+	t.Parallel()
 	s := newSite(t, Options{})
 	s.log = s.rt.Stream("cm/short")
 	ids := s.append(10)
@@ -105,6 +108,7 @@ func TestGone(t *testing.T) {
 }
 
 func TestRefusedRequests(t *testing.T) {
+	t.Parallel()
 	s := newSite(t, Options{})
 	for path, want := range map[string]string{
 		"/cm/feed?offset=x":                 "400 offset",
@@ -134,6 +138,7 @@ func TestRefusedRequests(t *testing.T) {
 }
 
 func TestLongPoll(t *testing.T) {
+	t.Parallel()
 	s := newSite(t, Options{LongPoll: 100 * time.Millisecond})
 	ids := s.append(1)
 	at := "/cm/feed?live=long-poll&offset="
@@ -157,6 +162,7 @@ func TestLongPoll(t *testing.T) {
 // TestEvents reads as an EventSource does: the response ends after a while, and the
 // client comes back with the last id.
 func TestEvents(t *testing.T) {
+	t.Parallel()
 	s := newSite(t, Options{EventStream: 200 * time.Millisecond})
 	ids := s.append(1)
 	var got []string
@@ -199,6 +205,7 @@ func TestEvents(t *testing.T) {
 
 // TestLiveReadersAreLimited: the places are given back, and Drain ends all of them.
 func TestLiveReadersAreLimited(t *testing.T) {
+	t.Parallel()
 	s := newSite(t, Options{MaxLive: 1})
 	const path = "/cm/feed?offset=now&live=long-poll"
 	got := make(chan answer)

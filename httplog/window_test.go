@@ -24,6 +24,7 @@ func idsOf(t *testing.T, a answer) (ids []evtid.ID) {
 }
 
 func TestReadByTime(t *testing.T) {
+	t.Parallel()
 	s := newSite(t, Options{})
 	s.get("/cm/feed?from=5m").want(t, "an empty stream", 200, "[]")
 	ids := s.append(3)
@@ -56,6 +57,7 @@ func TestReadByTime(t *testing.T) {
 }
 
 func TestWindowEndsOnALaterPage(t *testing.T) {
+	t.Parallel()
 	s := newSite(t, Options{})
 	var ids []evtid.ID
 	for range 3 {

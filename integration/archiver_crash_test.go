@@ -19,6 +19,7 @@ import (
 // append all the time, and starts another one. At all times, each acknowledged record can be
 // read exactly once.
 func TestArchiveBeforeTrim(t *testing.T) {
+	t.Parallel()
 	for _, step := range []string{
 		"append between read and trim", "after the pages", "after the commit",
 		"before the watermark is published", "after the watermark is published", "before the trim", "after the trim",

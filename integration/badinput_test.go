@@ -1,7 +1,6 @@
 package integration
 
 import (
-	"context"
 	"errors"
 	"strings"
 	"testing"
@@ -12,6 +11,7 @@ import (
 	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
+	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/keyspace"
 	"github.com/evtlog/evtlog/runtime"
 )
@@ -19,6 +19,7 @@ import (
 // TestRefusedInput gives a running stream input that must be refused: each gets
 // its typed error, which names the value, and nothing is written.
 func TestRefusedInput(t *testing.T) {
+	t.Parallel()
 	srv := redistest.Start(t)
 	_, log := oneStream(t, srv, runtime.StreamConfig{})
 	ctx := testContext(t)
@@ -60,6 +61,7 @@ func TestRefusedInput(t *testing.T) {
 // TestRefusedStart gives Start what it must refuse, with the field or the server
 // named.
 func TestRefusedStart(t *testing.T) {
+	t.Parallel()
 	srv := redistest.Start(t)
 	locked := redistest.Start(t, "--requirepass", "right")
 	foreign := redistest.Start(t)
@@ -89,9 +91,7 @@ func TestRefusedStart(t *testing.T) {
 		{"dial without archive", "Archive", fixture.Process{Streams: []runtime.StreamConfig{{Name: streamName, Durability: runtime.Commit}}}, nil},
 	} {
 		t.Run(c.what, func(t *testing.T) {
-			ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
-			defer cancel()
-			rt, err := fixture.Start(ctx, c.cfg)
+			rt, err := fixture.Start(wait.Context(t), c.cfg)
 			if err == nil {
 				stop(t, rt)
 				t.Fatal("it started")

@@ -13,6 +13,7 @@ import (
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
+	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -29,9 +30,7 @@ func lengthOf(srv *redistest.Server, key string) int {
 
 func drainAll(t *testing.T, rt *runtime.Runtime) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
-	if err := rt.Drain(ctx); err != nil {
+	if err := rt.Drain(wait.Context(t)); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -52,7 +51,7 @@ func deadOrigins(t *testing.T, rt *runtime.Runtime) map[evtid.ID]bool {
 // awaitDegraded waits for a Degraded component whose error contains text.
 func awaitDegraded(t *testing.T, rt *runtime.Runtime, text string) {
 	t.Helper()
-	eventually(t, 30*time.Second, "health says: "+text, func() bool {
+	wait.For(t, "health says: "+text, func() bool {
 		for _, c := range rt.Health().Components {
 			if c.State == evtlog.Degraded && strings.Contains(c.Err.Error(), text) {
 				return true
@@ -126,7 +125,7 @@ func TestLostDeadLettersAreReported(t *testing.T) {
 	consumer := startConsumer(t, srv, fixture.Consumer{Handler: alwaysDead}, lost.observe)
 	dead := consumer.Stream(streamName).Dead()
 	awaitReport := func(what string, id evtid.ID) {
-		eventually(t, 30*time.Second, what+" is reported", func() bool {
+		wait.For(t, what+" is reported", func() bool {
 			for _, l := range lost.all() {
 				if l.Stream == dead.Name() && l.After.Less(id) && !l.To.Less(id) {
 					return true
@@ -172,7 +171,7 @@ func TestWaitingRecordsDoNotFillRedis(t *testing.T) {
 			awaitDegraded(t, consumer, "reads no new records")
 			corrected.Store(true)
 			drainAll(t, consumer)
-			eventually(t, 30*time.Second, "all are handled, and the member is ready", func() bool {
+			wait.For(t, "all are handled, and the member is ready", func() bool {
 				return consumer.Health().OK() && consumer.Consumers()[0].Stats().Acked == 1000
 			})
 		})
@@ -194,7 +193,7 @@ func TestOneWaitingRecordKeepsNoOthersInRedis(t *testing.T) {
 		}
 		return nil
 	}}, nil)
-	eventually(t, 30*time.Second, "the others are handled", func() bool { return consumer.Consumers()[0].Stats().Acked == 1000 })
+	wait.For(t, "the others are handled", func() bool { return consumer.Consumers()[0].Stats().Acked == 1000 })
 }
 
 // Each trim moves pending entries to the late stream, also of a group that never becomes late.

@@ -14,6 +14,7 @@ import (
 	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
+	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -93,13 +94,14 @@ func pending(srv *redistest.Server) string { return srv.Do("XPENDING", key, "g",
 const nothingPending = "*0"
 
 func TestOwnPendingFirst(t *testing.T) {
+	t.Parallel()
 	srv := redistest.Start(t)
 	_, log := oneStream(t, srv, runtime.StreamConfig{})
 	ids := appendN(t, log, 30)
 	crashed(t, srv, "m1", 10)
 	var got deliveries
 	start(t, consumerConfig(srv, "m1", got.handle))
-	eventually(t, 10*time.Second, "all handled", func() bool { return len(got.ids()) >= 30 && pending(srv) == nothingPending })
+	wait.For(t, "all handled", func() bool { return len(got.ids()) >= 30 && pending(srv) == nothingPending })
 	if !slices.Equal(got.ids(), ids) {
 		t.Errorf("handled %v, want the ten pending ones first and then the new ones, each once", got.ids())
 	}
@@ -111,13 +113,14 @@ func TestOwnPendingFirst(t *testing.T) {
 }
 
 func TestDeadPeerIsReclaimed(t *testing.T) {
+	t.Parallel()
 	srv := redistest.Start(t)
 	_, log := oneStream(t, srv, runtime.StreamConfig{})
 	ids := appendN(t, log, 30)
 	crashed(t, srv, "dead", 10)
 	var got deliveries
 	start(t, consumerConfig(srv, "alive", got.handle))
-	eventually(t, 15*time.Second, "the dead peer's entries too", func() bool { return len(got.ids()) >= 30 && pending(srv) == nothingPending })
+	wait.For(t, "the dead peer's entries too", func() bool { return len(got.ids()) >= 30 && pending(srv) == nothingPending })
 	handled := got.ids()
 	slices.SortFunc(handled, evtid.ID.Compare)
 	if !slices.Equal(handled, ids) {
@@ -126,6 +129,7 @@ func TestDeadPeerIsReclaimed(t *testing.T) {
 }
 
 func TestPoisonDoesNotHoldOthersBack(t *testing.T) {
+	t.Parallel()
 	srv := redistest.Start(t)
 	_, log := oneStream(t, srv, runtime.StreamConfig{})
 	ids := appendN(t, log, 5)
@@ -140,9 +144,9 @@ func TestPoisonDoesNotHoldOthersBack(t *testing.T) {
 		}
 		return got.handle(ctx, d)
 	}))
-	eventually(t, 5*time.Second, "the others", func() bool { return len(got.ids()) == 3 })
+	wait.For(t, "the others", func() bool { return len(got.ids()) == 3 })
 	more := appendN(t, log, 5)
-	eventually(t, 20*time.Second, "the newer ones and both dead", func() bool {
+	wait.For(t, "the newer ones and both dead", func() bool {
 		return len(got.ids()) == 8 && srv.Do("XLEN", key+".dead") == ":2" && pending(srv) == nothingPending
 	})
 	if want := []evtid.ID{ids[0], ids[2], ids[4]}; !slices.Equal(got.ids()[:3], want) || !slices.Equal(got.ids()[3:], more) {
@@ -154,6 +158,7 @@ func TestPoisonDoesNotHoldOthersBack(t *testing.T) {
 }
 
 func TestTrimmedPendingEntryComesFromTheArchive(t *testing.T) {
+	t.Parallel()
 	srv := redistest.Start(t)
 	store := openVolume(t)
 	_, log := oneStream(t, srv, runtime.StreamConfig{
@@ -171,7 +176,7 @@ func TestTrimmedPendingEntryComesFromTheArchive(t *testing.T) {
 	var got deliveries
 	cfg := consumerConfig(srv, "m1", got.handle)
 	start(t, cfg)
-	eventually(t, 15*time.Second, "all, trimmed or not", func() bool {
+	wait.For(t, "all, trimmed or not", func() bool {
 		seen := map[evtid.ID]bool{}
 		for _, id := range got.ids() {
 			seen[id] = true

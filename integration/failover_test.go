@@ -15,6 +15,7 @@ import (
 	"github.com/evtlog/evtlog/internal/testing/faultproxy"
 	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
+	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -36,7 +37,7 @@ func newFailover(t *testing.T, s runtime.StreamConfig) *failover {
 	f := &failover{t: t, primary: redistest.Start(t), replica: redistest.Start(t), handled: map[evtid.ID]int{}}
 	host, port, _ := strings.Cut(f.primary.Addr, ":")
 	f.replica.Do("REPLICAOF", host, port)
-	eventually(t, 30*time.Second, "the replica follows", func() bool {
+	wait.For(t, "the replica follows", func() bool {
 		return strings.Contains(f.replica.Do("INFO", "replication"), "master_link_status:up")
 	})
 	f.proxy = faultproxy.Start(t, f.primary.Addr)
@@ -79,7 +80,7 @@ func (f *failover) append(n int) (ids []evtid.ID) {
 // replicated waits until the replica has everything.
 func (f *failover) replicated(last evtid.ID) {
 	f.t.Helper()
-	eventually(f.t, 30*time.Second, "the replica has caught up", func() bool {
+	wait.For(f.t, "the replica has caught up", func() bool {
 		return f.replica.Do("XRANGE", key, last.Entry(), last.Entry()) == "*1"
 	})
 }
@@ -103,6 +104,7 @@ func (f *failover) handledAll(ids []evtid.ID) bool {
 // new one never had. They are reported as lost, in one range that holds them and
 // nothing else, and what is appended next goes above them and reaches the group.
 func TestFailoverThrowsRecordsAway(t *testing.T) {
+	t.Parallel()
 	f := newFailover(t, runtime.StreamConfig{})
 	kept := f.append(50)
 	f.replicated(kept[49])
@@ -113,8 +115,8 @@ func TestFailoverThrowsRecordsAway(t *testing.T) {
 	if !thrown[19].Less(next[0]) {
 		t.Errorf("%s is not above the lost %s", next[0], thrown[19])
 	}
-	eventually(t, 30*time.Second, "the rest is handled", func() bool { return f.handledAll(kept) && f.handledAll(next) })
-	eventually(t, 30*time.Second, "the loss is reported", func() bool {
+	wait.For(t, "the rest is handled", func() bool { return f.handledAll(kept) && f.handledAll(next) })
+	wait.For(t, "the loss is reported", func() bool {
 		f.mu.Lock()
 		defer f.mu.Unlock()
 		return len(f.lost) > 0
@@ -129,6 +131,7 @@ func TestFailoverThrowsRecordsAway(t *testing.T) {
 // TestFailoverWithReplicas: a writer that waits for a replica is not told that a
 // record is committed which only the old primary has.
 func TestFailoverWithReplicas(t *testing.T) {
+	t.Parallel()
 	f := newFailover(t, runtime.StreamConfig{Replicas: 1})
 	kept := f.append(10)
 	f.part()

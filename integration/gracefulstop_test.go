@@ -9,6 +9,7 @@ import (
 	"github.com/evtlog/evtlog/internal/supervise"
 	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
+	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -44,7 +45,7 @@ func stopDuring(t *testing.T, deadline, work time.Duration) *redistest.Server {
 
 func TestStopLetsAHandlerFinish(t *testing.T) {
 	t.Parallel()
-	if got := pending(stopDuring(t, 10*time.Second, 3*time.Second)); got != nothingPending {
+	if got := pending(stopDuring(t, wait.Timeout, 3*time.Second)); got != nothingPending {
 		t.Errorf("pending: %s", got)
 	}
 }

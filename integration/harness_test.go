@@ -20,6 +20,7 @@ import (
 	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
+	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -71,9 +72,7 @@ func start(t *testing.T, cfg fixture.Process) *runtime.Runtime {
 
 func stop(t *testing.T, rt *runtime.Runtime) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
-	defer cancel()
-	if err := rt.Stop(ctx); err != nil {
+	if err := rt.Stop(wait.Context(t)); err != nil {
 		t.Errorf("stop: %v", err)
 	}
 }
@@ -127,18 +126,6 @@ func collect(t *testing.T, r evtlog.Reader, w evtlog.Window) []evtlog.Record {
 		out = append(out, rec)
 	}
 	return out
-}
-
-// eventually waits for a condition.
-func eventually(t *testing.T, limit time.Duration, what string, done func() bool) {
-	t.Helper()
-	deadline := time.Now().Add(limit)
-	for !done() {
-		if time.Now().After(deadline) {
-			t.Fatalf("not within %s: %s", limit, what)
-		}
-		<-time.After(5 * time.Millisecond)
-	}
 }
 
 // receipts is the set of ids that appends were acknowledged with.

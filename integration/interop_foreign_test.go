@@ -13,9 +13,9 @@ import (
 	"strconv"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/evtlog/evtlog/internal/testing/redistest"
+	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
 // plain is a connection that speaks RESP word by word, as another program in
@@ -246,6 +246,7 @@ func decoded(t *testing.T, s string) string {
 // TestForeignMemberIsTheReference holds the foreign member of these tests to the
 // commands that the reference implementation sent.
 func TestForeignMemberIsTheReference(t *testing.T) {
+	t.Parallel()
 	ops, _ := golden(t)
 	srv := redistest.Start(t)
 	const stream = "emq:{labwire}:stream:g"
@@ -255,7 +256,7 @@ func TestForeignMemberIsTheReference(t *testing.T) {
 		set.must(t, "XGROUP", "CREATE", stream, "grp", "0", "MKSTREAM")
 		set.must(t, "XADD", stream, entry(n), "n", strconv.Itoa(n))
 		set.must(t, "XREADGROUP", "GROUP", "grp", member, "STREAMS", stream, ">")
-		eventually(t, 5*time.Second, "the entry is idle", func() bool {
+		wait.For(t, "the entry is idle", func() bool {
 			return len(set.must(t, "XPENDING", stream, "grp", "IDLE", "60", "-", "+", "1").([]any)) == 1
 		})
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
+	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -19,6 +20,7 @@ import (
 // Everything above it is delivered again, in order and under the same ids, and
 // nothing is skipped.
 func TestRewoundGroupIsGivenEverythingAgain(t *testing.T) {
+	t.Parallel()
 	srv := redistest.Start(t)
 	_, log := oneStream(t, srv, runtime.StreamConfig{})
 	ids := appendN(t, log, 50)
@@ -26,9 +28,9 @@ func TestRewoundGroupIsGivenEverythingAgain(t *testing.T) {
 	start(t, consumerConfig(srv, "m1", got.handle))
 	finished(t, srv, "g")
 	srv.Do("XGROUP", "SETID", key, "g", ids[9].Entry())
-	eventually(t, 10*time.Second, "the rest is delivered again", func() bool { return len(got.ids()) == 90 })
+	wait.For(t, "the rest is delivered again", func() bool { return len(got.ids()) == 90 })
 	ids = append(ids, appendN(t, log, 5)...)
-	eventually(t, 10*time.Second, "and what is new", func() bool { return len(got.ids()) == 95 })
+	wait.For(t, "and what is new", func() bool { return len(got.ids()) == 95 })
 	finished(t, srv, "g")
 	want := slices.Concat(ids[:50], ids[10:50], ids[50:])
 	if !slices.Equal(got.ids(), want) {
@@ -40,11 +42,12 @@ func TestRewoundGroupIsGivenEverythingAgain(t *testing.T) {
 // trimmed to nothing, a snapshot and a rewritten append-only file are loaded
 // again, and every record, the group and the order of ids are as they were.
 func TestTrimmedStreamSurvivesReloads(t *testing.T) {
+	t.Parallel()
 	for how, reload := range map[string]func(srv *redistest.Server){
 		"snapshot": func(srv *redistest.Server) { srv.Do("DEBUG", "RELOAD") },
 		"append-only file": func(srv *redistest.Server) {
 			srv.Do("BGREWRITEAOF")
-			eventually(t, 10*time.Second, "the file is rewritten", func() bool { return !rewriting(srv) })
+			wait.For(t, "the file is rewritten", func() bool { return !rewriting(srv) })
 			srv.Kill()
 			srv.Restart()
 		},
@@ -71,7 +74,7 @@ func TestTrimmedStreamSurvivesReloads(t *testing.T) {
 						srv.Do("XGROUP", "CREATE", key, "late", "0")
 						srv.Do("XGROUP", "CREATE", key+":late:late", "late", "0", "MKSTREAM")
 					}
-					<-time.After(2 * time.Millisecond) // older than KeepFor
+					wait.For(t, "the records to be older than KeepFor", func() bool { return time.Now().UnixMilli() > more[39].UnixMilli()+1 })
 					if err := log.Sweep(testContext(t)); err != nil {
 						t.Fatal(err)
 					}

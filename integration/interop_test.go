@@ -21,6 +21,7 @@ import (
 	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
+	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -168,7 +169,7 @@ func member(t *testing.T, srv *redistest.Server, group string, arch archive.Arch
 func finished(t *testing.T, srv *redistest.Server, group string) {
 	t.Helper()
 	log := client(t, srv)
-	eventually(t, 30*time.Second, "group "+group+" has finished the stream", func() bool {
+	wait.For(t, "group "+group+" has finished the stream", func() bool {
 		done, err := runtime.CaughtUp(testContext(t), log, group)
 		if err != nil {
 			t.Fatal(err)
@@ -185,6 +186,7 @@ func finished(t *testing.T, srv *redistest.Server, group string) {
 // MinIdle now and then, and renews nothing; a third one reads and is never seen
 // again.
 func TestForeignMemberSharesAGroup(t *testing.T) {
+	t.Parallel()
 	const minIdle = 400 * time.Millisecond
 	srv := redistest.Start(t)
 	rnd := random(t)
@@ -230,6 +232,7 @@ func TestForeignMemberSharesAGroup(t *testing.T) {
 // TestForeignMemberTakesOverFromOurs and leaves alone what ours still works on,
 // although it claims from the very beginning on each beat.
 func TestForeignMemberTakesOverFromOurs(t *testing.T) {
+	t.Parallel()
 	const minIdle = 1200 * time.Millisecond // room for a busy machine
 	srv := redistest.Start(t)
 	_, log := oneStream(t, srv, runtime.StreamConfig{})
@@ -266,7 +269,7 @@ func TestForeignMemberTakesOverFromOurs(t *testing.T) {
 	<-begun
 	stop := foreign(t, srv, "g", "theirs", minIdle, func(e foreignEntry) { l.note(l.them, e.id) })
 	defer stop()
-	eventually(t, 10*time.Second, "theirs has taken over what the dead one had", func() bool {
+	wait.For(t, "theirs has taken over what the dead one had", func() bool {
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		return l.them[ids[0].Entry()] == 1 && l.them[ids[1].Entry()] == 1 && l.them[ids[2].Entry()] == 1
@@ -306,6 +309,7 @@ func withEvents(t *testing.T, srv *redistest.Server, hot int64) (*runtime.Stream
 // A group that only other programs use reads on as with the original: it skips what is trimmed
 // before it read it. That is reported once.
 func TestForeignGroupThatIsLate(t *testing.T) {
+	t.Parallel()
 	srv := redistest.Start(t)
 	log, events := withEvents(t, srv, 20)
 	dialPlain(t, srv.Addr).must(t, "XGROUP", "CREATE", key, "late", "0", "MKSTREAM")
@@ -316,7 +320,7 @@ func TestForeignGroupThatIsLate(t *testing.T) {
 	l := newRecorder()
 	stop := foreign(t, srv, "late", "theirs", time.Second, func(e foreignEntry) { l.note(l.them, e.id) })
 	defer stop()
-	eventually(t, 10*time.Second, "theirs has handled what is live", func() bool {
+	wait.For(t, "theirs has handled what is live", func() bool {
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		return len(l.them) == 20
@@ -341,6 +345,7 @@ func TestForeignGroupThatIsLate(t *testing.T) {
 // All of them are archived, trimmed, handled by both kinds of members, and read
 // back as they were written.
 func TestForeignWriter(t *testing.T) {
+	t.Parallel()
 	srv := redistest.Start(t)
 	ops, _ := golden(t)
 	binary := ops["append_id, binary-unsafe bytes"].Commands[0][5:]
@@ -436,6 +441,7 @@ func checkForeign(t *testing.T, want map[evtid.ID]written, got []evtlog.Record, 
 // An entry that no EVT id can name, because another program chose its position, is reported
 // with its fields and stops nothing.
 func TestForeignPositionIsPassedOver(t *testing.T) {
+	t.Parallel()
 	srv := redistest.Start(t)
 	dialPlain(t, srv.Addr).must(t, "XADD", key, "5-5", "k", "v")
 	log, events := withEvents(t, srv, 10)
@@ -460,6 +466,7 @@ func TestForeignPositionIsPassedOver(t *testing.T) {
 // TestForeignReaderOfTheWatermark compares the published watermark with the archive and the
 // live stream: what is below it is archived, and nothing above it was trimmed.
 func TestForeignReaderOfTheWatermark(t *testing.T) {
+	t.Parallel()
 	srv := redistest.Start(t)
 	ops, _ := golden(t)
 	log, store := hardTrimmed(t, srv, 20)
@@ -545,6 +552,7 @@ func TestForeignReaderOfTheWatermark(t *testing.T) {
 // TestAnnouncementsBothWays: what ours announces a foreign subscriber reads byte
 // for byte, and the other way round.
 func TestAnnouncementsBothWays(t *testing.T) {
+	t.Parallel()
 	srv := redistest.Start(t)
 	ops, _ := golden(t)
 	rt, log := oneStream(t, srv, runtime.StreamConfig{})
@@ -627,6 +635,7 @@ func TestAnnouncementsBothWays(t *testing.T) {
 // TestFenceIsShared sets the format key as the reference does, and lets our runtime set it:
 // both accept it.
 func TestFenceIsShared(t *testing.T) {
+	t.Parallel()
 	_, fence := golden(t)
 	srv := redistest.Start(t)
 	srv.Do("SET", fence[0], fence[1], "NX")
@@ -645,6 +654,7 @@ func TestFenceIsShared(t *testing.T) {
 // TestOurGroupIsOrdinary lets a foreign member continue with a group that ours made, where
 // ours left off.
 func TestOurGroupIsOrdinary(t *testing.T) {
+	t.Parallel()
 	srv := redistest.Start(t)
 	_, log := oneStream(t, srv, runtime.StreamConfig{})
 	ids := appendN(t, log, 10)

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"path/filepath"
+	"sync"
 	"testing"
 	"time"
 
@@ -14,6 +15,7 @@ import (
 	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
+	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -34,6 +36,7 @@ var lateGroups = []string{"g1", "g2"}
 // record all the same, nothing stays pending, and no record is handled by two
 // live members at a time.
 func TestLateGroupsReadTheArchive(t *testing.T) {
+	t.Parallel()
 	node := startNode(t)
 	d := newDrill(t, runtime.StreamConfig{
 		Retention: evtlog.KeepLast(hotWindow), Durability: runtime.Batch(100), Archive: node.Archive(),
@@ -52,6 +55,7 @@ func TestLateGroupsReadTheArchive(t *testing.T) {
 // TestLateGroupsLoseWhatTheyAreTold does the same without an archive. What a
 // group did not handle is exactly what its members and the trimmer reported.
 func TestLateGroupsLoseWhatTheyAreTold(t *testing.T) {
+	t.Parallel()
 	d := newDrill(t, runtime.StreamConfig{Retention: evtlog.Keep{Last: hotWindow, Exact: true}})
 	d.run()
 	for _, g := range lateGroups {
@@ -81,9 +85,7 @@ func startNode(t *testing.T) *replica.Node {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
-		defer cancel()
-		if err := node.Stop(ctx); err != nil {
+		if err := node.Stop(wait.Context(t)); err != nil {
 			t.Error(err)
 		}
 	})
@@ -134,25 +136,19 @@ func (d *drill) run() {
 	limit, _ := soak(d.t, 8*time.Second)
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
 	defer cancel()
-	done := make(chan struct{})
-	go func() {
-		defer close(done)
-		d.sweep(ctx)
-	}()
-	appending := make(chan struct{})
-	go func() {
-		defer close(appending)
-		d.append(ctx)
-	}()
+	var load sync.WaitGroup
+	load.Go(func() { d.sweep(ctx) })
+	load.Go(func() { d.append(ctx) })
 	began := time.Now()
 	d.killSome(ctx)
-	<-appending
-	<-done
+	load.Wait()
 	d.t.Logf("%d records appended, %.0f per second, %d kills", len(d.appended), float64(len(d.appended))/time.Since(began).Seconds(), d.kills)
 	for i := range d.members {
 		d.revive(i)
 	}
-	d.await()
+	for _, g := range lateGroups {
+		wait.For(d.t, "group "+g+" to finish", func() bool { return d.finished(g) })
+	}
 	for _, m := range d.members {
 		m.terminate()
 	}
@@ -246,28 +242,8 @@ func (d *drill) revive(i int) {
 	}
 }
 
-// await waits until each group has finished the stream. That may take long on a
-// busy machine; what it may not do is stand still.
-func (d *drill) await() {
-	d.t.Helper()
-	began := time.Now()
-	for _, g := range lateGroups {
-		handled, at := -1, time.Now()
-		for !d.finished(g) {
-			if n := d.history.handledBy(g); n != handled {
-				handled, at = n, time.Now()
-			}
-			if time.Since(at) > time.Minute {
-				d.t.Fatalf("group %s stands still at %d of %d records", g, handled, len(d.appended))
-			}
-			<-time.After(20 * time.Millisecond)
-		}
-	}
-	d.t.Logf("both groups had finished %s after the last append", time.Since(began).Round(time.Millisecond))
-}
-
 func (d *drill) finished(group string) bool {
-	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), wait.Timeout)
 	defer cancel()
 	done, err := runtime.CaughtUp(ctx, d.live, group)
 	return err == nil && done

@@ -9,6 +9,7 @@ import (
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
+	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -17,6 +18,7 @@ import (
 // itself, what it handled is acknowledged, and its successor is given the rest
 // and nothing of that.
 func TestTerminateDuringAHandler(t *testing.T) {
+	t.Parallel()
 	const records, slow = 10, 4
 	srv := redistest.Start(t)
 	_, log := oneStream(t, srv, runtime.StreamConfig{})
@@ -42,13 +44,7 @@ func TestTerminateDuringAHandler(t *testing.T) {
 			close(begun)
 		}
 	})
-	select {
-	case <-begun:
-	case <-first.ended:
-		t.Fatalf("the member ended: %v", first.err)
-	case <-time.After(60 * time.Second):
-		t.Fatal("the slow handler did not begin")
-	}
+	wait.Receive(t, "the slow handler", begun)
 	first.terminate()
 	if n := h.handledBy("g"); n != slow+1 {
 		t.Errorf("%d records were handled until the end of the process, want %d", n, slow+1)
@@ -58,7 +54,7 @@ func TestTerminateDuringAHandler(t *testing.T) {
 	}
 
 	second := startMember(t, cfg, h.hear)
-	eventually(t, 60*time.Second, "the successor to handle the rest", func() bool {
+	wait.For(t, "the successor to handle the rest", func() bool {
 		return h.handledBy("g") == records && pendingCount(t, live) == 0
 	})
 	second.terminate()

@@ -16,6 +16,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/internal/testing/fixture"
+	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -32,8 +33,6 @@ type memberConfig struct {
 	MinIdle time.Duration
 	Block   time.Duration
 	Count   int
-	// Idle makes the process measure itself for so long instead of reporting.
-	Idle time.Duration
 }
 
 // The fields that tell a member's handler what to do with a record.
@@ -58,8 +57,6 @@ const (
 	// sayAlive NANOS comes on a beat, from which the parent sees whether the
 	// process was given the processor.
 	sayAlive = "alive"
-	// sayUsed CPU WALL, in nanoseconds, is what idling took.
-	sayUsed = "used"
 )
 
 // runMember is the body of a member process.
@@ -83,12 +80,8 @@ func serveMember(text string) error {
 		return err
 	}
 	m.say(sayReady)
-	if cfg.Idle > 0 {
-		m.measure(ctx)
-	} else {
-		m.beat(ctx)
-	}
-	stopCtx, stopped := context.WithTimeout(context.Background(), 20*time.Second)
+	m.beat(ctx)
+	stopCtx, stopped := context.WithTimeout(context.Background(), wait.Timeout)
 	defer stopped()
 	return rt.Stop(stopCtx)
 }
@@ -163,27 +156,6 @@ func (m *memberProgram) beat(ctx context.Context) {
 	}
 }
 
-// measure returns the processor time that the process takes while it is idle.
-func (m *memberProgram) measure(ctx context.Context) {
-	<-time.After(time.Second) // the start is not part of idling
-	began, used := time.Now(), cpuTime()
-	select {
-	case <-ctx.Done():
-	case <-time.After(m.cfg.Idle):
-	}
-	m.say(sayUsed, int64(cpuTime()-used), int64(time.Since(began)))
-	<-ctx.Done()
-}
-
-// cpuTime is the processor time of this process so far.
-func cpuTime() time.Duration {
-	var u syscall.Rusage
-	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &u); err != nil {
-		return 0
-	}
-	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
-}
-
 // memberProcess is one run of a member process.
 type memberProcess struct {
 	t     *testing.T
@@ -243,7 +215,7 @@ func (p *memberProcess) awaitReady() {
 	case <-p.ready:
 	case <-p.ended:
 		p.t.Fatalf("member %s ended before it was ready: %v", p.cfg.Name, p.err)
-	case <-time.After(60 * time.Second):
+	case <-time.After(wait.Timeout):
 		p.t.Fatalf("member %s is not ready", p.cfg.Name)
 	}
 }
@@ -259,14 +231,9 @@ func (p *memberProcess) kill() {
 func (p *memberProcess) terminate() {
 	p.t.Helper()
 	_ = p.cmd.Process.Signal(syscall.SIGTERM)
-	select {
-	case <-p.ended:
-		if p.err != nil {
-			p.t.Errorf("member %s: %v", p.cfg.Name, p.err)
-		}
-	case <-time.After(30 * time.Second):
-		p.t.Errorf("member %s does not stop", p.cfg.Name)
-		p.kill()
+	wait.Receive(p.t, "the end of member "+p.cfg.Name, p.ended)
+	if p.err != nil {
+		p.t.Errorf("member %s: %v", p.cfg.Name, p.err)
 	}
 }
 

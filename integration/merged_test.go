@@ -12,6 +12,7 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
+	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -20,6 +21,7 @@ import (
 // upper end was appended before the read began holds exactly the records that
 // were appended into it.
 func TestMergedReadEqualsOracle(t *testing.T) {
+	t.Parallel()
 	const windows, readers = 10_000, 4
 	srv := redistest.Start(t)
 	store := openVolume(t)
@@ -55,7 +57,7 @@ func TestMergedReadEqualsOracle(t *testing.T) {
 			}
 		}
 	})
-	eventually(t, 20*time.Second, "records above and below the seam", func() bool {
+	wait.For(t, "records above and below the seam", func() bool {
 		w, err := log.Watermark(ctx)
 		return err == nil && !w.IsZero() && oracle.len() > 1000
 	})

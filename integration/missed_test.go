@@ -11,6 +11,7 @@ import (
 	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
+	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -37,7 +38,7 @@ func TestUnservedGroupSaysThatItWaitsForTheArchive(t *testing.T) {
 	consumer := startConsumer(t, srv, fixture.Consumer{}, nil)
 	awaitDegraded(t, consumer, "waits for the archived records")
 	oneStream(t, srv, runtime.StreamConfig{Archive: store, ReadOnly: true})
-	eventually(t, 30*time.Second, "all are handled, and the member is ready", func() bool {
+	wait.For(t, "all are handled, and the member is ready", func() bool {
 		return consumer.Health().OK() && consumer.Consumers()[0].Stats().Acked == 5
 	})
 }
@@ -64,7 +65,7 @@ func TestPendingEntriesOfAForeignTrimComeFromTheArchive(t *testing.T) {
 		}}, lost.observe)
 		for range 10 {
 			last := consumer.Consumers()[0].Stats().LastReply
-			eventually(t, 30*time.Second, "the member reads", func() bool { return consumer.Consumers()[0].Stats().LastReply.After(last) })
+			wait.For(t, "the member reads", func() bool { return consumer.Consumers()[0].Stats().LastReply.After(last) })
 		}
 		oneStream(t, srv, stream)
 		drainAll(t, consumer)
@@ -95,7 +96,7 @@ func TestPendingEntryThatNoArchiveHasIsReported(t *testing.T) {
 	stop(t, writer)
 	plain := start(t, fixture.Process{Redis: runtime.Redis{URL: srv.URL()}, Streams: []runtime.StreamConfig{{Name: streamName}}})
 	id := appendAndSweep(t, plain.Stream(streamName), 1, "bad")[0]
-	eventually(t, 30*time.Second, "the record fails", func() bool { return consumer.Consumers()[0].Stats().Failed > 0 })
+	wait.For(t, "the record fails", func() bool { return consumer.Consumers()[0].Stats().Failed > 0 })
 	srv.Do("XTRIM", key, "MAXLEN", "0")
 	oneStream(t, srv, stream)
 	drainAll(t, consumer)

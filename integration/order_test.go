@@ -12,6 +12,7 @@ import (
 // stream is the order of the ids, every receipt is there once, and each caller's
 // own receipts ascend.
 func TestOrderTheorem(t *testing.T) {
+	t.Parallel()
 	const callers, each = 64, 200_000 / 64
 	srv := redistest.Start(t)
 	_, log := oneStream(t, srv, runtime.StreamConfig{})

@@ -19,6 +19,7 @@ var goCode = regexp.MustCompile("(?s)```go\n(.*?)\n```")
 // TestReadmeProgram does what the README says: it saves the first program in a folder beside
 // the clone, and runs the commands below it.
 func TestReadmeProgram(t *testing.T) {
+	t.Parallel()
 	srv := redistest.Start(t)
 	text, err := os.ReadFile("../README.md")
 	if err != nil {
@@ -75,6 +76,7 @@ func main() {}
 
 // TestDocumentedCode compiles the fragments of Go in the documents.
 func TestDocumentedCode(t *testing.T) {
+	t.Parallel()
 	files, err := filepath.Glob("../docs/*.md")
 	if err != nil {
 		t.Fatal(err)

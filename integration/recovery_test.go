@@ -17,6 +17,7 @@ import (
 	"github.com/evtlog/evtlog/internal/supervise"
 	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
+	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -68,7 +69,7 @@ func startFullRuntime(t *testing.T) *fullRuntime {
 func (f *fullRuntime) works(t *testing.T) {
 	t.Helper()
 	id := appendN(t, f.Stream(streamName), 1)[0]
-	eventually(t, 30*time.Second, "the record is handled, followed and archived, and all components are ready", func() bool {
+	wait.For(t, "the record is handled, followed and archived, and all components are ready", func() bool {
 		_, handled := f.handled.Load(id)
 		_, followed := f.followed.Load(id)
 		w, _ := f.store.Watermark(t.Context(), streamName)
@@ -79,7 +80,7 @@ func (f *fullRuntime) works(t *testing.T) {
 // awaitDegraded appends until a component with the given part in its path is degraded for a reason.
 func (f *fullRuntime) awaitDegraded(t *testing.T, part string, reason error) {
 	t.Helper()
-	eventually(t, 30*time.Second, part+" is degraded: "+reason.Error(), func() bool {
+	wait.For(t, part+" is degraded: "+reason.Error(), func() bool {
 		ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 		defer cancel()
 		_, _ = f.Stream(streamName).Append(ctx, evtlog.F("v", "meanwhile"))
@@ -152,7 +153,7 @@ func TestUnreadableStreamDoesNotStopOtherFollowers(t *testing.T) {
 		}
 		for range 3 {
 			id := appendN(t, f.Stream(streamName), 1)[0]
-			eventually(t, 10*time.Second, "the other stream is followed", func() bool { _, ok := f.followed.Load(id); return ok })
+			wait.For(t, "the other stream is followed", func() bool { _, ok := f.followed.Load(id); return ok })
 		}
 		f.srv.Do("DEL", "emq:{q}:stream:short")
 		appendN(t, broken, 1)
@@ -164,9 +165,7 @@ func TestUnreadableStreamDoesNotStopOtherFollowers(t *testing.T) {
 func TestSubscriberLearnsOfARejectedLogin(t *testing.T) {
 	t.Parallel()
 	f := startFullRuntime(t)
-	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
-	defer cancel()
-	announcements, err := f.Subscribe(ctx, queue)
+	announcements, err := f.Subscribe(wait.Context(t), queue)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
+	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -19,6 +20,7 @@ import (
 // receipt that was given is readable afterwards, none is doubled, and what was
 // uncertain can be settled.
 func TestServerRestartUnderLoad(t *testing.T) {
+	t.Parallel()
 	srv := redistest.Start(t, "--appendonly", "yes", "--appendfsync", "always")
 	store := openVolume(t)
 	_, log := oneStream(t, srv, runtime.StreamConfig{
@@ -41,12 +43,12 @@ func TestServerRestartUnderLoad(t *testing.T) {
 	})
 	for range 3 {
 		before := got.len()
-		eventually(t, 30*time.Second, "a thousand more appends", func() bool { return got.len() > before+1000 })
+		wait.For(t, "a thousand more appends", func() bool { return got.len() > before+1000 })
 		srv.Kill()
 		srv.Restart()
 	}
 	before := got.len()
-	eventually(t, 30*time.Second, "appends after the last restart", func() bool { return got.len() > before+1000 })
+	wait.For(t, "appends after the last restart", func() bool { return got.len() > before+1000 })
 	done()
 	wg.Wait()
 	settleCtx := testContext(t)
@@ -68,6 +70,7 @@ func TestServerRestartUnderLoad(t *testing.T) {
 // killed and frozen under it. Whatever is uncertain then gets a final answer,
 // and the answer is the truth: committed is readable, rejected is not.
 func TestUncertainAppendsAreSettled(t *testing.T) {
+	t.Parallel()
 	srv := redistest.Start(t, "--appendonly", "yes", "--appendfsync", "always")
 	_, log := oneStream(t, srv, runtime.StreamConfig{})
 	ctx, done := context.WithCancel(testContext(t))
@@ -102,11 +105,11 @@ func TestUncertainAppendsAreSettled(t *testing.T) {
 	}
 	for i := range 6 {
 		before := got.len()
-		eventually(t, 30*time.Second, "more appends", func() bool { return got.len() > before+200 })
+		wait.For(t, "more appends", func() bool { return got.len() > before+200 })
 		fault[i%2]()
 	}
 	before := got.len()
-	eventually(t, 30*time.Second, "appends after the last fault", func() bool { return got.len() > before+200 })
+	wait.For(t, "appends after the last fault", func() bool { return got.len() > before+200 })
 	done()
 	wg.Wait()
 	if len(uncertain) == 0 {

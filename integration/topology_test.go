@@ -14,6 +14,7 @@ import (
 	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
+	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/keyspace"
 	"github.com/evtlog/evtlog/runtime"
 )
@@ -28,7 +29,7 @@ type failovers struct {
 }
 
 // startLoad appends to q/s from several callers, and consumes, until the returned function is
-// called. Each append has 20 seconds, more than any failover takes.
+// called. An append outlasts any failover.
 func startLoad(t *testing.T, url string) (*failovers, *runtime.Stream, func()) {
 	t.Helper()
 	l := &failovers{acked: map[evtid.ID]string{}, handled: map[evtid.ID]int{}}
@@ -74,7 +75,7 @@ func startLoad(t *testing.T, url string) (*failovers, *runtime.Stream, func()) {
 }
 
 func (l *failovers) append(ctx context.Context, log *runtime.Stream, value string) {
-	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
+	ctx, cancel := context.WithTimeout(ctx, wait.Timeout)
 	defer cancel()
 	id, err := log.Append(ctx, evtlog.F("v", value))
 	l.mu.Lock()
@@ -96,7 +97,7 @@ func (l *failovers) count() int {
 func (l *failovers) flowing(t *testing.T, after string) {
 	t.Helper()
 	before := l.count()
-	eventually(t, 40*time.Second, "appends succeed after "+after, func() bool { return l.count() > before+100 })
+	wait.For(t, "appends succeed after "+after, func() bool { return l.count() > before+100 })
 }
 
 // judge compares what was said with the stream: every acknowledged record is there once and
@@ -112,7 +113,7 @@ func (l *failovers) judge(t *testing.T, log *runtime.Stream) {
 			t.Errorf("%q was written twice", value)
 		}
 	}
-	eventually(t, 30*time.Second, "the group has handled everything", func() bool {
+	wait.For(t, "the group has handled everything", func() bool {
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		for id := range found {
@@ -157,6 +158,7 @@ func replicated(s *redistest.Server, field string) int {
 }
 
 func TestCluster(t *testing.T) {
+	t.Parallel()
 	c := redistest.StartCluster(t, 3) // one master of two has no majority to elect a replica
 	l, log, stopLoad := startLoad(t, c.URL())
 	defer stopLoad()
@@ -169,7 +171,7 @@ func TestCluster(t *testing.T) {
 		target = c.Masters[1]
 	}
 	c.MoveSlot(t, slot, target, func() {
-		eventually(t, 20*time.Second, "a caller gets ASK, because the stream has moved", func() bool {
+		wait.For(t, "a caller gets ASK, because the stream has moved", func() bool {
 			return strings.Contains(owner.Do("INFO", "errorstats"), "errorstat_ASK")
 		})
 	})
@@ -179,7 +181,7 @@ func TestCluster(t *testing.T) {
 	replaced := func(old *redistest.Server) {
 		t.Helper()
 		written := 0
-		eventually(t, 20*time.Second, "the old master has caught up with the new one", func() bool {
+		wait.For(t, "the old master has caught up with the new one", func() bool {
 			now, replica := c.Owner(t, slot)
 			if replica != old {
 				return false
@@ -215,6 +217,7 @@ func TestCluster(t *testing.T) {
 // TestClusterFollowers follows streams of two queues, which live on different masters, until
 // both are on one. Each follower is given every record of its stream, once and in order.
 func TestClusterFollowers(t *testing.T) {
+	t.Parallel()
 	c := redistest.StartCluster(t, 2)
 	streams := []runtime.StreamConfig{{Name: "a/s"}, {Name: "b/s"}}
 	slot := int(keyspace.Slot(streams[0].Name.Key()))
@@ -244,13 +247,8 @@ func TestClusterFollowers(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				select {
-				case got := <-followed[s.Name]:
-					if got != id {
-						t.Fatalf("the follower of %s was given %s, not %s", s.Name, got, id)
-					}
-				case <-time.After(20 * time.Second):
-					t.Fatalf("the follower of %s was not given %s", s.Name, id)
+				if got := wait.Receive(t, "the follower", followed[s.Name]); got != id {
+					t.Fatalf("the follower of %s was given %s, not %s", s.Name, got, id)
 				}
 			}
 		}
@@ -261,6 +259,7 @@ func TestClusterFollowers(t *testing.T) {
 }
 
 func TestSentinel(t *testing.T) {
+	t.Parallel()
 	w := redistest.StartSentinels(t)
 	l, log, stopLoad := startLoad(t, w.URL())
 	defer stopLoad()
@@ -268,7 +267,7 @@ func TestSentinel(t *testing.T) {
 	// replaced waits until the sentinels have another primary, which the old one follows.
 	replaced := func(old *redistest.Server) {
 		t.Helper()
-		eventually(t, 30*time.Second, "the old primary is a replica", func() bool {
+		wait.For(t, "the old primary is a replica", func() bool {
 			now := w.Primary()
 			return now != old && strings.Contains(now.Do("INFO", "replication"), "connected_slaves:2")
 		})
@@ -299,6 +298,7 @@ func TestSentinel(t *testing.T) {
 }
 
 func TestUnknownPrimaryIsRefused(t *testing.T) {
+	t.Parallel()
 	w := redistest.StartSentinels(t)
 	_, err := redislog.Open(testContext(t), redislog.Config{URL: w.URL() + "x"})
 	var refused *evtlog.ConfigError

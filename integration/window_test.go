@@ -16,6 +16,7 @@ import (
 // TestWindowEdges puts records at chosen instants, several into the same
 // millisecond, archives the older ones, and reads windows across the seam.
 func TestWindowEdges(t *testing.T) {
+	t.Parallel()
 	srv := redistest.Start(t)
 	log := client(t, srv)
 	store := openVolume(t)

@@ -3,7 +3,6 @@ package integration
 import (
 	"context"
 	"encoding/json"
-	"flag"
 	"fmt"
 	"math/rand/v2"
 	"os"
@@ -19,13 +18,9 @@ import (
 	"github.com/evtlog/evtlog/internal/testing/faultproxy"
 	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
+	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/runtime"
 )
-
-// writersFor is how long the writer processes append. The long form is
-//
-//	go test ./integration -run TestFourWriterProcesses -v -args -writers-for=30s
-var writersFor = flag.Duration("writers-for", 3*time.Second, "how long four processes append to one stream")
 
 // writerEnv holds the writerConfig of a re-executed test binary, which then is a
 // program that appends and not a test.
@@ -119,7 +114,9 @@ func (w *writerProgram) loop(caller string, size int) {
 // are lost and processes are frozen. Nothing is refused, missing or doubled, each
 // caller's records are in its order, and each process has a number of its own.
 func TestFourWriterProcesses(t *testing.T) {
+	t.Parallel()
 	const processes = 4
+	limit, _ := soak(t, 3*time.Second)
 	srv := redistest.Start(t)
 	random := random(t)
 	reports := make([]writerReport, processes)
@@ -128,7 +125,7 @@ func TestFourWriterProcesses(t *testing.T) {
 	var wg sync.WaitGroup
 	for i := range processes {
 		proxy := faultproxy.Start(t, srv.Addr)
-		text, _ := json.Marshal(writerConfig{URL: proxy.URL(), Name: strconv.Itoa(i), For: *writersFor})
+		text, _ := json.Marshal(writerConfig{URL: proxy.URL(), Name: strconv.Itoa(i), For: limit})
 		cmd := exec.Command(os.Args[0])
 		cmd.Env, cmd.Stderr = append(os.Environ(), writerEnv+"="+string(text)), os.Stderr
 		out, err := cmd.StdoutPipe()
@@ -153,7 +150,7 @@ func TestFourWriterProcesses(t *testing.T) {
 			}
 		})
 	}
-	for end := time.Now().Add(*writersFor); time.Now().Before(end); <-time.After(time.Duration(random.IntN(200)) * time.Millisecond) {
+	for end := time.Now().Add(limit); time.Now().Before(end); <-time.After(time.Duration(random.IntN(200)) * time.Millisecond) {
 		disturb(random, proxies[random.IntN(processes)], programs[random.IntN(processes)])
 	}
 	for _, p := range proxies {
@@ -222,6 +219,7 @@ func checkWriters(t *testing.T, srv *redistest.Server, reports []writerReport) {
 // TestRollingRestart replaces one of two runtimes after the other while callers append
 // through both, as a load balancer does. No append fails.
 func TestRollingRestart(t *testing.T) {
+	t.Parallel()
 	srv := redistest.Start(t)
 	launch := func() *instance {
 		rt, err := fixture.Start(testContext(t), fixture.Process{Redis: runtime.Redis{URL: srv.URL()}, Streams: []runtime.StreamConfig{{Name: streamName}}})
@@ -254,7 +252,7 @@ func TestRollingRestart(t *testing.T) {
 	}
 	for round := range 6 {
 		before := got.len()
-		eventually(t, 30*time.Second, "500 more appends succeed", func() bool { return got.len() > before+500 })
+		wait.For(t, "500 more appends succeed", func() bool { return got.len() > before+500 })
 		old := slots[round%2].Swap(launch())
 		old.requests.Lock() // all requests that it has taken are answered
 		old.gone = true

@@ -13,12 +13,14 @@ import (
 
 	"github.com/evtlog/evtlog/archive/replica"
 	"github.com/evtlog/evtlog/internal/replica/api"
+	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/metrics"
 )
 
 // Every metric that the alert rules and the dashboard name is in a scrape of a runtime or of
 // an archive node.
 func TestFilesNameRealMetrics(t *testing.T) {
+	t.Parallel()
 	exported := map[string]bool{}
 	for series := range scraped(t) {
 		name, _, _ := strings.Cut(series, "{")
@@ -29,9 +31,7 @@ func TestFilesNameRealMetrics(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer node.Stop(context.Background())
-	for deadline := time.Now().Add(20 * time.Second); node.Status().State != api.Leader && time.Now().Before(deadline); {
-		<-time.After(10 * time.Millisecond)
-	}
+	wait.For(t, "a leader", func() bool { return node.Status().State == api.Leader })
 	registry := prometheus.NewPedanticRegistry()
 	registry.MustRegister(metrics.NewArchive(func() api.Status {
 		status := node.Status()
@@ -63,6 +63,7 @@ func TestFilesNameRealMetrics(t *testing.T) {
 }
 
 func TestRulesPassPromtool(t *testing.T) {
+	t.Parallel()
 	path, err := exec.LookPath("promtool")
 	if err != nil {
 		t.Fatalf("promtool is not on PATH; run scripts/test.sh, which installs it: %v", err)

@@ -76,6 +76,7 @@ func scraped(t *testing.T) map[string]float64 {
 }
 
 func TestRuntimeMetrics(t *testing.T) {
+	t.Parallel()
 	got := scraped(t)
 	for name, want := range map[string]float64{
 		"evtlog_events_published_total{cm/feed}":          10,
@@ -107,6 +108,7 @@ func TestRuntimeMetrics(t *testing.T) {
 
 // The servers of tests persist nothing. The runtime reports that before the collector is made.
 func TestWarningsFoundAtTheStart(t *testing.T) {
+	t.Parallel()
 	want := `
 # HELP evtlog_redis_warnings Settings of Redis that endanger the log.
 # TYPE evtlog_redis_warnings gauge
@@ -118,8 +120,9 @@ evtlog_redis_warnings 1
 }
 
 func TestLabelsAreBounded(t *testing.T) {
+	t.Parallel()
 	cfg := fixture.Process{Redis: runtime.Redis{URL: redistest.Start(t).URL()}}
-	for n := range 10_000 {
+	for n := range 2 * metrics.MaxStreams {
 		cfg.Streams = append(cfg.Streams, runtime.StreamConfig{Name: evtlog.StreamName(fmt.Sprintf("q/s%04d", n)), ReadOnly: true})
 	}
 	rt, err := fixture.Start(t.Context(), cfg)

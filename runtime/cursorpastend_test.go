@@ -12,6 +12,7 @@ import (
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
+	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
 func TestBeyondEnd(t *testing.T) {
@@ -71,9 +72,9 @@ func appended(t *testing.T, log *Stream) evtid.ID {
 // The stream was deleted. Follow from an old cursor yields one evtlog.BeyondEndError, and then the
 // records that are appended from now on.
 func TestFollowBeyondTheEnd(t *testing.T) {
+	t.Parallel()
 	srv, _, log := withStream(t, StreamConfig{})
-	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
-	defer cancel()
+	ctx := wait.Context(t)
 	appended(t, log)
 	cursor := appended(t, log)
 	srv.Do("DEL", "emq:{q}:stream:s")
@@ -106,6 +107,7 @@ func TestFollowBeyondTheEnd(t *testing.T) {
 
 // A cursor that is above the newest record is reported at once, with the end of the log.
 func TestFollowNamesTheNewEnd(t *testing.T) {
+	t.Parallel()
 	_, _, log := withStream(t, StreamConfig{})
 	last := appended(t, log)
 	cursor, err := evtid.Make(last.Time().Add(time.Hour).UnixMilli(), 1, 1)
@@ -123,6 +125,7 @@ func TestFollowNamesTheNewEnd(t *testing.T) {
 
 // The stream was deleted, but everything up to the cursor is archived.
 func TestFollowFromAnArchivedCursor(t *testing.T) {
+	t.Parallel()
 	srv, _, log := withStream(t, StreamConfig{Durability: Commit, Archive: archivetest.NewMemory()})
 	appended(t, log)
 	cursor := appended(t, log)
@@ -141,6 +144,7 @@ func TestFollowFromAnArchivedCursor(t *testing.T) {
 // The cursor of a record that another process has just appended is not beyond the
 // end, however soon it is followed.
 func TestFollowRightBehindAnAppend(t *testing.T) {
+	t.Parallel()
 	srv, _, log := withStream(t, StreamConfig{})
 	other := onServer(t, srv, StreamConfig{ReadOnly: true})
 	for range 200 {
@@ -156,6 +160,7 @@ func TestFollowRightBehindAnAppend(t *testing.T) {
 // If the runtime ends while a follower reads, the sequence ends, and the error of the
 // broken read is not yielded.
 func TestFollowEndsQuietlyWithTheRuntime(t *testing.T) {
+	t.Parallel()
 	store := archivetest.NewMemory()
 	_, rt, log := withStream(t, StreamConfig{Durability: Commit, Archive: store})
 	appended(t, log)
@@ -178,9 +183,10 @@ func TestFollowEndsQuietlyWithTheRuntime(t *testing.T) {
 // TestFollowAfterAFailover: the new primary lacks the last two of five records, and has a new
 // one, whose id lies between theirs. The follower gets it after an error.
 func TestFollowAfterAFailover(t *testing.T) {
+	t.Parallel()
 	srv := redistest.Start(t, "--enable-debug-command", "yes")
 	rt := onServer(t, srv, StreamConfig{Name: "q/s", ReadOnly: true})
-	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), wait.Timeout)
 	defer cancel()
 	log := rt.Stream("q/s")
 	write := func(ids ...evtid.ID) {

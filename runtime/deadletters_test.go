@@ -40,6 +40,7 @@ func deadLetters(t *testing.T, rt *Runtime) (letters []DeadLetter) {
 // The fields of a truncated letter are read from the stream. A record that was retried before
 // has the fields of the newest retry only.
 func TestRetryOfATruncatedLetter(t *testing.T) {
+	t.Parallel()
 	_, rt, log := withStream(t, StreamConfig{})
 	origin := appended(t, rt.Stream("q/s"))
 	for range 2 {
@@ -71,6 +72,7 @@ func TestRetryOfATruncatedLetter(t *testing.T) {
 
 // A truncated letter whose record is gone cannot be retried, but dropped.
 func TestRetryOfALetterWithoutItsRecord(t *testing.T) {
+	t.Parallel()
 	_, rt, log := withStream(t, StreamConfig{})
 	addLetter(t, rt, appended(t, rt.Stream("q/s")).Prev())
 	l := deadLetters(t, rt)[0]

@@ -12,6 +12,7 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
+	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -33,6 +34,7 @@ func (w watched) Write(b []byte) (int, error) {
 // A handler that is at work while its own group is not looked at yet appends to a
 // stream that was looked at already: the drain waits for that record, too.
 func TestDrainLooksAgainAtWhatItHasSeen(t *testing.T) {
+	t.Parallel()
 	srv := redistest.Start(t)
 	writer := start(t, fixture.Process{
 		Redis: runtime.Redis{URL: srv.URL()}, Streams: []runtime.StreamConfig{{Name: "q/s"}, {Name: "q/made"}},
@@ -44,7 +46,7 @@ func TestDrainLooksAgainAtWhatItHasSeen(t *testing.T) {
 	// The group of q/s is asked for: its handler ends now, and its work is done.
 	finish := sync.OnceFunc(func() {
 		close(release)
-		await(t, "q/s is done", func() bool { done, err := runtime.CaughtUp(bounded(t), live, "work"); return done && err == nil })
+		wait.For(t, "q/s is done", func() bool { done, err := runtime.CaughtUp(bounded(t), live, "work"); return done && err == nil })
 	})
 	armed := false
 	var mu sync.Mutex

@@ -21,6 +21,7 @@ import (
 // TestFollow reads a backlog from archive and live stream, learns that it is up to
 // date, and reads what is appended after it while connections are cut.
 func TestFollow(t *testing.T) {
+	t.Parallel()
 	srv := redistest.Start(t)
 	rt := start(t, fixture.Process{
 		Redis:   runtime.Redis{URL: srv.URL()},
@@ -91,6 +92,7 @@ func appendN(t *testing.T, log *runtime.Stream, n int) (ids []evtid.ID) {
 // TestFollowNamesAGap follows from a record behind which others were trimmed. Follow,
 // ReadPage and Read say the same.
 func TestFollowNamesAGap(t *testing.T) {
+	t.Parallel()
 	log := keepsThree(t)
 	ctx := bounded(t)
 	ids := appendN(t, log, 10)
@@ -133,6 +135,7 @@ func TestFollowNamesAGap(t *testing.T) {
 // TestFollowNamesAGapOfASlowReceiver appends more than is kept in memory while the
 // receiver holds a record, and trims it. The gap begins at the record that came last.
 func TestFollowNamesAGapOfASlowReceiver(t *testing.T) {
+	t.Parallel()
 	log := keepsThree(t)
 	ctx := bounded(t)
 	appendN(t, log, 1)
@@ -169,6 +172,7 @@ func TestFollowNamesAGapOfASlowReceiver(t *testing.T) {
 }
 
 func TestFollowEnds(t *testing.T) {
+	t.Parallel()
 	rt := start(t, fixture.Process{Redis: runtime.Redis{URL: redistest.Start(t).URL()}, Streams: []runtime.StreamConfig{{Name: "q/s", ReadOnly: true}}})
 	ctx, cancel := context.WithCancel(bounded(t))
 	defer cancel()
@@ -186,6 +190,7 @@ func TestFollowEnds(t *testing.T) {
 
 // TestFollowOverAnOutage kills the server under a follower.
 func TestFollowOverAnOutage(t *testing.T) {
+	t.Parallel()
 	srv := redistest.Start(t, "--appendonly", "yes", "--appendfsync", "always")
 	rt := start(t, fixture.Process{Redis: runtime.Redis{URL: srv.URL()}, Streams: []runtime.StreamConfig{{Name: "q/s"}}})
 	log := rt.Stream("q/s")
@@ -218,6 +223,7 @@ func TestFollowOverAnOutage(t *testing.T) {
 // TestFollowAcrossAnExactTrim trims all records that the receiver has got from a
 // stream with a published watermark: nothing is missing, so no gap is reported.
 func TestFollowAcrossAnExactTrim(t *testing.T) {
+	t.Parallel()
 	srv := redistest.Start(t)
 	writer := start(t, fixture.Process{
 		Redis:   runtime.Redis{URL: srv.URL()},
@@ -246,6 +252,7 @@ func TestFollowAcrossAnExactTrim(t *testing.T) {
 // TestFollowersShareAConnection follows three streams with many followers, which join
 // while the live reader waits for the others. Each is given every record.
 func TestFollowersShareAConnection(t *testing.T) {
+	t.Parallel()
 	srv := redistest.Start(t)
 	streams := []runtime.StreamConfig{{Name: "q/a"}, {Name: "q/b"}, {Name: "r/c"}}
 	rt := start(t, fixture.Process{Redis: runtime.Redis{URL: srv.URL()}, Streams: streams})
@@ -292,6 +299,7 @@ func TestFollowersShareAConnection(t *testing.T) {
 
 // TestFollowDoesNotHammer cuts every connection for two seconds.
 func TestFollowDoesNotHammer(t *testing.T) {
+	t.Parallel()
 	proxy := faultproxy.Start(t, redistest.Start(t).Addr)
 	rt := start(t, fixture.Process{Redis: runtime.Redis{URL: proxy.URL()}, Streams: []runtime.StreamConfig{{Name: "q/s", ReadOnly: true}}})
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)

@@ -127,6 +127,7 @@ func liveReaderAtOne(t *testing.T, srv *redistest.Server) (s *followed, write fu
 // TestLiveReaderAfterADeletion: a stream is deleted that had a record which the live reader had
 // not read yet, and gets newer ones. The followers have to read the log.
 func TestLiveReaderAfterADeletion(t *testing.T) {
+	t.Parallel()
 	srv := redistest.Start(t)
 	s, write := liveReaderAtOne(t, srv)
 	write(2)
@@ -150,6 +151,7 @@ func TestLiveReaderAfterADeletion(t *testing.T) {
 // TestLiveReaderAfterAReconnect: Redis comes back without records that the live reader had
 // not read yet, and has newer ones. The followers have to read the log.
 func TestLiveReaderAfterAReconnect(t *testing.T) {
+	t.Parallel()
 	srv := redistest.Start(t, "--enable-debug-command", "yes")
 	s, write := liveReaderAtOne(t, srv)
 	write(2)

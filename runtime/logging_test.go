@@ -11,6 +11,7 @@ import (
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
 	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
+	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -27,7 +28,7 @@ func defaultLog(t *testing.T, handler evtlog.Handler) (string, error) {
 		Consumers: []fixture.Consumer{{Stream: "q/s", Group: "g", Handler: handler}},
 	})
 	_, err := rt.Stream("q/s").Append(t.Context(), evtlog.F("n", "1"))
-	await(t, "the handler has returned", func() bool { return rt.Consumers()[0].Stats().HandlerTime > 0 })
+	wait.For(t, "the handler has returned", func() bool { return rt.Consumers()[0].Stats().HandlerTime > 0 })
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
 	drainErr := rt.Drain(ended)

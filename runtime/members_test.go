@@ -15,6 +15,7 @@ import (
 // Members without a name, with several workers each, share the work; after a
 // restart they have the same names.
 func TestConsumersWithoutANameShareTheWork(t *testing.T) {
+	t.Parallel()
 	srv := redistest.Start(t)
 	var l recorder
 	consumer := fixture.Consumer{
@@ -55,6 +56,7 @@ func TestConsumersWithoutANameShareTheWork(t *testing.T) {
 // A stop, as on SIGTERM, that comes while a handler takes its time: the entry is
 // acknowledged, and not delivered again.
 func TestStopWhileAHandlerTakesItsTime(t *testing.T) {
+	t.Parallel()
 	for name, workers := range map[string]int{"one worker": 1, "three workers": 3} {
 		t.Run(name, func(t *testing.T) {
 			srv := redistest.Start(t)

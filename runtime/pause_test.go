@@ -15,6 +15,7 @@ import (
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
 	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
+	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -40,6 +41,7 @@ func seeking(t *testing.T, meanwhile func(rt *runtime.Runtime)) *runtime.Runtime
 
 // A group that was paused during a seek stays paused after it.
 func TestPauseDuringASeekOutlivesIt(t *testing.T) {
+	t.Parallel()
 	rt := seeking(t, func(rt *runtime.Runtime) {
 		if err := rt.Stream(sq).Group("g").Pause(bounded(t)); err != nil {
 			t.Error(err)
@@ -51,12 +53,13 @@ func TestPauseDuringASeekOutlivesIt(t *testing.T) {
 	if err := rt.Stream(sq).Group("g").Resume(bounded(t)); err != nil {
 		t.Fatal(err)
 	}
-	await(t, "the member works again", func() bool { return rt.Health().OK() })
+	wait.For(t, "the member works again", func() bool { return rt.Health().OK() })
 }
 
 // The members stay paused until the seek has ended, also if Resume is called or another seek
 // ends meanwhile.
 func TestMembersStayPausedDuringASeek(t *testing.T) {
+	t.Parallel()
 	rt := seeking(t, func(rt *runtime.Runtime) {
 		if err := rt.Stream(sq).Group("g").Resume(bounded(t)); err != nil {
 			t.Error(err)
@@ -71,7 +74,7 @@ func TestMembersStayPausedDuringASeek(t *testing.T) {
 			t.Error("another seek has ended the pause of the first")
 		}
 	})
-	await(t, "the member works again", func() bool { return rt.Health().OK() && !rt.Consumers()[0].Stats().Paused })
+	wait.For(t, "the member works again", func() bool { return rt.Health().OK() && !rt.Consumers()[0].Stats().Paused })
 }
 
 // atWork starts a runtime with a member whose handler runs until the test ends.
@@ -98,6 +101,7 @@ func atWork(t *testing.T) *runtime.Runtime {
 
 // Pause fails if Resume is called before the members have paused.
 func TestResumeEndsAPauseThatWaits(t *testing.T) {
+	t.Parallel()
 	rt := atWork(t)
 	paused := make(chan error, 1)
 	go func() { paused <- rt.Stream(sq).Group("g").Pause(bounded(t)) }()
@@ -118,6 +122,7 @@ func TestResumeEndsAPauseThatWaits(t *testing.T) {
 
 // A pause that is set in Redis holds in every process, and ends the same way.
 func TestPauseEverywhere(t *testing.T) {
+	t.Parallel()
 	srv := redistest.Start(t)
 	rt := start(t, fixture.Process{
 		Redis: runtime.Redis{URL: srv.URL()}, Streams: []runtime.StreamConfig{{Name: "q/s"}},
@@ -132,12 +137,7 @@ func TestPauseEverywhere(t *testing.T) {
 		if err := client.Log("q/s").SetPaused(t.Context(), "g", paused); err != nil {
 			t.Fatal(err)
 		}
-		for deadline := time.Now().Add(20 * time.Second); rt.Consumers()[0].Stats().Paused != paused; {
-			if time.Now().After(deadline) {
-				t.Fatalf("after 20 seconds paused is still %v", !paused)
-			}
-			<-time.After(10 * time.Millisecond)
-		}
+		wait.For(t, "the consumer to follow", func() bool { return rt.Consumers()[0].Stats().Paused == paused })
 	}
 	if err := client.Log("q/s").SetPaused(t.Context(), "absent", true); !errors.Is(err, evtlog.ErrNoGroup) {
 		t.Errorf("a group that is not there: %v", err)

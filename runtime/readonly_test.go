@@ -11,12 +11,14 @@ import (
 	"github.com/evtlog/evtlog/actors/publisher"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/testing/fixture"
+	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/runtime"
 )
 
 // A process that neither writes nor consumes reads and follows a stream from its
 // first archived record on, and can neither append to it nor trim it.
 func TestReadOnlyStream(t *testing.T) {
+	t.Parallel()
 	srv, arch, ids := wroteAndStopped(t, 20)
 	reader := start(t, fixture.Process{
 		Redis: runtime.Redis{URL: srv.URL()}, Streams: []runtime.StreamConfig{{Name: "q/s", ReadOnly: true, Archive: arch}},
@@ -77,6 +79,7 @@ func TestReadOnlyStream(t *testing.T) {
 // A member of a group on a stream that is only read here gets what was trimmed from
 // the stream's archive.
 func TestReadOnlyStreamLendsItsArchive(t *testing.T) {
+	t.Parallel()
 	srv, arch, _ := wroteAndStopped(t, 20)
 	var l recorder
 	start(t, fixture.Process{
@@ -86,7 +89,7 @@ func TestReadOnlyStreamLendsItsArchive(t *testing.T) {
 			Handler: l.handle,
 		}},
 	})
-	await(t, "all are handled", func() bool { return l.count() == 20 })
+	wait.For(t, "all are handled", func() bool { return l.count() == 20 })
 }
 
 // drained ranges over a sequence and returns its error.
@@ -101,6 +104,7 @@ func drained[T any](seq iter.Seq2[T, error]) (err error) {
 
 // Whatever is asked of a runtime that was stopped, the answer says so.
 func TestStoppedIsSaid(t *testing.T) {
+	t.Parallel()
 	rt, log, ids := archived(t, 3, func(context.Context, evtlog.Delivery) error { return nil })
 	ctx := bounded(t)
 	if err := rt.Stop(ctx); err != nil {
@@ -128,6 +132,7 @@ func TestStoppedIsSaid(t *testing.T) {
 }
 
 func TestResolveOfNothing(t *testing.T) {
+	t.Parallel()
 	_, log, _ := archived(t, 1, func(context.Context, evtlog.Delivery) error { return nil })
 	var refused *evtid.ParseError
 	if err := log.Resolve(bounded(t), evtid.ID{}); !errors.As(err, &refused) || !errors.Is(err, evtid.ErrMalformed) {

@@ -16,6 +16,7 @@ import (
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
 	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
+	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -23,11 +24,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 const job = "JOB0KHTOWnGLuC"
 
-func bounded(t *testing.T) context.Context {
-	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
-	t.Cleanup(cancel)
-	return ctx
-}
+var bounded = wait.Context
 
 func start(t *testing.T, cfg fixture.Process) *runtime.Runtime {
 	t.Helper()
@@ -43,18 +40,8 @@ func start(t *testing.T, cfg fixture.Process) *runtime.Runtime {
 	return rt
 }
 
-func await(t *testing.T, what string, done func() bool) {
-	t.Helper()
-	deadline := time.Now().Add(15 * time.Second)
-	for !done() {
-		if time.Now().After(deadline) {
-			t.Fatalf("not in time: %s", what)
-		}
-		<-time.After(2 * time.Millisecond)
-	}
-}
-
 func TestAnnounceIsSeenLiveAndKept(t *testing.T) {
+	t.Parallel()
 	srv := redistest.Start(t)
 	rt := start(t, fixture.Process{
 		Redis: runtime.Redis{URL: srv.URL()}, Streams: []runtime.StreamConfig{{Name: "q/s"}},
@@ -115,6 +102,7 @@ func TestAnnounceIsSeenLiveAndKept(t *testing.T) {
 }
 
 func TestPublishRefusesABadJob(t *testing.T) {
+	t.Parallel()
 	srv := redistest.Start(t)
 	rt := start(t, fixture.Process{Redis: runtime.Redis{URL: srv.URL()}})
 	_, err := rt.Publish(bounded(t), "q", evtlog.Announcement{Event: "e", Job: "nope"})
@@ -124,6 +112,7 @@ func TestPublishRefusesABadJob(t *testing.T) {
 }
 
 func TestSubscriptionComesBack(t *testing.T) {
+	t.Parallel()
 	srv := redistest.Start(t)
 	rt := start(t, fixture.Process{Redis: runtime.Redis{URL: srv.URL()}})
 	ctx := bounded(t)
@@ -171,6 +160,7 @@ func TestSubscriptionComesBack(t *testing.T) {
 // TestDrainAndStop drains a pipeline in which a handler appends to a second
 // stream, and stops it twice.
 func TestDrainAndStop(t *testing.T) {
+	t.Parallel()
 	srv := redistest.Start(t)
 	store := archivetest.NewMemory()
 	var feedLog *runtime.Stream
@@ -245,6 +235,7 @@ func TestDrainAndStop(t *testing.T) {
 }
 
 func TestCancelReachesTheHandler(t *testing.T) {
+	t.Parallel()
 	srv := redistest.Start(t)
 	why := errors.New("no longer wanted")
 	running := make(chan evtid.ID, 1)
@@ -280,6 +271,7 @@ func TestCancelReachesTheHandler(t *testing.T) {
 // TestEachChangeIsReportedOnce stops the server under an idle runtime and
 // starts it again.
 func TestEachChangeIsReportedOnce(t *testing.T) {
+	t.Parallel()
 	srv := redistest.Start(t)
 	var mu sync.Mutex
 	changes := map[string][]evtlog.State{}
@@ -300,11 +292,11 @@ func TestEachChangeIsReportedOnce(t *testing.T) {
 	state := func(want evtlog.State) func() bool {
 		return func() bool { return rt.Health().State == want }
 	}
-	await(t, "ready", state(evtlog.Ready))
+	wait.For(t, "ready", state(evtlog.Ready))
 	srv.Kill()
-	await(t, "degraded", state(evtlog.Degraded))
+	wait.For(t, "degraded", state(evtlog.Degraded))
 	srv.Restart()
-	await(t, "ready again", state(evtlog.Ready))
+	wait.For(t, "ready again", state(evtlog.Ready))
 	mu.Lock()
 	defer mu.Unlock()
 	for component, states := range changes {
@@ -317,6 +309,7 @@ func TestEachChangeIsReportedOnce(t *testing.T) {
 }
 
 func TestTwoRuntimesInOneProcess(t *testing.T) {
+	t.Parallel()
 	srv := redistest.Start(t)
 	for _, name := range []string{"a", "b"} {
 		rt := start(t, fixture.Process{

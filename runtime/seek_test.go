@@ -13,6 +13,7 @@ import (
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
 	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
+	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/keyspace"
 	"github.com/evtlog/evtlog/runtime"
 )
@@ -71,10 +72,11 @@ func archived(t *testing.T, n int, h evtlog.Handler) (*runtime.Runtime, *runtime
 }
 
 func TestPauseSeekResume(t *testing.T) {
+	t.Parallel()
 	var l recorder
 	rt, log, ids := archived(t, 20, l.handle)
 	ctx := bounded(t)
-	await(t, "all are handled", func() bool { return l.count() == 20 })
+	wait.For(t, "all are handled", func() bool { return l.count() == 20 })
 	if err := rt.Drain(ctx); err != nil {
 		t.Fatal(err)
 	}
@@ -88,7 +90,7 @@ func TestPauseSeekResume(t *testing.T) {
 	if err := rt.Stream(sq).Group("g").Pause(ctx); err != nil {
 		t.Fatal(err)
 	}
-	await(t, "health reports the pause", func() bool { return rt.Health().State == evtlog.Degraded })
+	wait.For(t, "health reports the pause", func() bool { return rt.Health().State == evtlog.Degraded })
 	done, err := rt.Stream(sq).Group("g").Seek(ctx, ids[3])
 	if err != nil || done.RepeatedRecords != 16 || !done.Done {
 		t.Fatalf("Seek: %+v, %v", done, err)
@@ -103,7 +105,7 @@ func TestPauseSeekResume(t *testing.T) {
 	if err := rt.Stream(sq).Group("g").Resume(ctx); err != nil {
 		t.Fatal(err)
 	}
-	await(t, "the rest is handled again", func() bool { return l.count() == 36 })
+	wait.For(t, "the rest is handled again", func() bool { return l.count() == 36 })
 	for i, id := range ids {
 		want := 2
 		if i < 4 {
@@ -113,17 +115,18 @@ func TestPauseSeekResume(t *testing.T) {
 			t.Errorf("record %d was handled %d times, want %d", i, l.times[id], want)
 		}
 	}
-	await(t, "it is ready again", func() bool { return rt.Health().OK() })
+	wait.For(t, "it is ready again", func() bool { return rt.Health().OK() })
 	if lags, err = rt.Lag(ctx); err != nil || !lags[0].Known || lags[0].Entries > 16 {
 		t.Errorf("lag = %+v, %v", lags, err)
 	}
 }
 
 func TestSeekToTheEnds(t *testing.T) {
+	t.Parallel()
 	var l recorder
 	rt, _, ids := archived(t, 10, l.handle)
 	ctx := bounded(t)
-	await(t, "all are handled", func() bool { return l.count() == 10 })
+	wait.For(t, "all are handled", func() bool { return l.count() == 10 })
 	if err := rt.Drain(ctx); err != nil {
 		t.Fatal(err)
 	}
@@ -148,6 +151,7 @@ func TestSeekToTheEnds(t *testing.T) {
 // A group that is deleted after a seek is created again at the position of the seek, and not
 // at the one that its members had reached before.
 func TestGroupDeletedAfterASeekIsCreatedThere(t *testing.T) {
+	t.Parallel()
 	var l recorder
 	srv := redistest.Start(t)
 	rt := start(t, fixture.Process{
@@ -167,7 +171,7 @@ func TestGroupDeletedAfterASeekIsCreatedThere(t *testing.T) {
 		}
 		ids = append(ids, id)
 	}
-	await(t, "all are handled", func() bool { return l.count() == 5 })
+	wait.For(t, "all are handled", func() bool { return l.count() == 5 })
 	if err := rt.Drain(ctx); err != nil {
 		t.Fatal(err)
 	}
@@ -184,7 +188,7 @@ func TestGroupDeletedAfterASeekIsCreatedThere(t *testing.T) {
 	if err := rt.Stream(sq).Group("g").Resume(ctx); err != nil {
 		t.Fatal(err)
 	}
-	await(t, "what it was moved back over is handled again", func() bool { return l.count() >= 8 })
+	wait.For(t, "what it was moved back over is handled again", func() bool { return l.count() >= 8 })
 	if l.times[ids[1]] != 1 || l.times[ids[2]] != 2 || l.times[ids[4]] != 2 {
 		t.Errorf("handled %v of %v", l.times, ids)
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/evtlog/evtlog/internal/supervise"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/supervisetest"
+	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
 func TestSettingsChanged(t *testing.T) {
@@ -49,6 +50,7 @@ func lookingAt(t *testing.T, srv *redistest.Server, observer evtlog.Observer) *s
 // The eviction policy is changed while everything runs: it is reported once, and
 // once more when it is set right.
 func TestEvictionPolicyIsLookedAtAgain(t *testing.T) {
+	t.Parallel()
 	srv := redistest.Start(t, "--maxmemory", "100mb")
 	events := make(chan evtlog.ServerWarning, 100)
 	s := lookingAt(t, srv, func(e evtlog.Event) {
@@ -65,7 +67,7 @@ func TestEvictionPolicyIsLookedAtAgain(t *testing.T) {
 		}
 		return servers(ctx)
 	}
-	ctx, stop := context.WithTimeout(t.Context(), 20*time.Second)
+	ctx, stop := context.WithTimeout(t.Context(), wait.Timeout)
 	defer stop()
 	ended := make(chan error, 1)
 	go func() { ended <- s.run(ctx, func() {}) }()
@@ -94,6 +96,7 @@ func TestEvictionPolicyIsLookedAtAgain(t *testing.T) {
 
 // A hosted server may refuse CONFIG. Its eviction policy is read from INFO.
 func TestPolicyWithoutConfig(t *testing.T) {
+	t.Parallel()
 	srv := redistest.Start(t, "--maxmemory", "100mb", "--maxmemory-policy", "allkeys-lru", "--rename-command", "CONFIG", "")
 	list, err := lookingAt(t, srv, nil).servers(t.Context())
 	if err != nil || len(list) != 1 || list[0].MaxMemoryPolicy != "allkeys-lru" || list[0].MaxMemory != 100<<20 {
@@ -103,6 +106,7 @@ func TestPolicyWithoutConfig(t *testing.T) {
 
 // A look that a stop breaks off is not a server that does not tell.
 func TestSettingsAreSilentOnAStop(t *testing.T) {
+	t.Parallel()
 	var text strings.Builder
 	looking := make(chan struct{})
 	s := &settings{every: time.Hour, log: slog.New(slog.NewTextHandler(&text, nil)), servers: func(ctx context.Context) ([]redislog.ServerInfo, error) {

@@ -3,11 +3,11 @@ package runtime_test
 import (
 	"context"
 	"testing"
-	"time"
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
+	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -19,6 +19,7 @@ func subscribers(srv *redistest.Server, queue string) string {
 
 // TestSubscriptionsEndWithTheRuntime ranges under a context that never ends.
 func TestSubscriptionsEndWithTheRuntime(t *testing.T) {
+	t.Parallel()
 	srv := redistest.Start(t)
 	rt := start(t, fixture.Process{Redis: runtime.Redis{URL: srv.URL()}})
 	events, err := rt.Subscribe(context.Background(), "q")
@@ -47,19 +48,15 @@ func TestSubscriptionsEndWithTheRuntime(t *testing.T) {
 	if err := rt.Stop(bounded(t)); err != nil {
 		t.Fatal(err)
 	}
-	select {
-	case err := <-ended:
-		if err != nil {
-			t.Errorf("it ended with %v", err)
-		}
-	case <-time.After(10 * time.Second):
-		t.Fatal("the subscription outlives the runtime")
+	if err := wait.Receive(t, "the end of the subscription", ended); err != nil {
+		t.Errorf("it ended with %v", err)
 	}
-	await(t, "the end of both subscriptions, with and without a loop over it", func() bool { return subscribers(srv, "q") == ":0" })
+	wait.For(t, "the end of both subscriptions, with and without a loop over it", func() bool { return subscribers(srv, "q") == ":0" })
 }
 
 // A subscription without a loop over it is closed when its context ends.
 func TestSubscriptionWithoutALoopEndsWithItsContext(t *testing.T) {
+	t.Parallel()
 	srv := redistest.Start(t)
 	rt := start(t, fixture.Process{Redis: runtime.Redis{URL: srv.URL()}})
 	ctx, cancel := context.WithCancel(bounded(t))
@@ -71,7 +68,7 @@ func TestSubscriptionWithoutALoopEndsWithItsContext(t *testing.T) {
 		t.Fatalf("%s subscribers", got)
 	}
 	cancel()
-	await(t, "the end of the subscription", func() bool { return subscribers(srv, "q") == ":0" })
+	wait.For(t, "the end of the subscription", func() bool { return subscribers(srv, "q") == ":0" })
 	for a, err := range events {
 		t.Errorf("it yielded %+v, %v", a, err)
 	}

@@ -10,13 +10,15 @@
 #
 # The tests need redis-server, chromium, npm, nginx, promtool, python3 and curl, and -race needs a
 # C compiler. Missing ones are installed with apt-get, which is the only step that needs root.
-# --servers and --long install further programs with micromamba, into ~/.cache/evtlog.
+# --servers installs its servers, and --long SeaweedFS and DuckDB, with micromamba, into ~/.cache/evtlog.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 PATH=$PATH:/usr/sbin # where Debian puts nginx
 
 # Packages of conda-forge, each with a program of its name.
 servers=(redis-server=8.8 valkey-server=9.1)
+# What the long tests need of conda-forge, as PROGRAM:PACKAGE.
+long_tools=(weed:seaweedfs=4.18 duckdb:duckdb-cli=1.5)
 
 say() { echo "test.sh: $*" >&2; }
 fail() {
@@ -106,6 +108,11 @@ has go || fail "go is not on PATH; install Go 1.26 or later from https://go.dev/
 apt_install redis-server chromium npm nginx promtool:prometheus python3 curl
 if $race; then
 	apt_install "$(go env CC):build-essential"
+fi
+if [ "$mode" = --long ]; then
+	for tool in "${long_tools[@]}"; do
+		has "${tool%:*}" || PATH=$PATH:$(conda_install "${tool#*:}")
+	done
 fi
 
 if ! $matrix; then

@@ -19,6 +19,7 @@ import (
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/feed"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
+	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -33,6 +34,7 @@ func cli(t *testing.T, stdin string, args ...string) (code int, stdout, stderr s
 }
 
 func TestAppendAndReplay(t *testing.T) {
+	t.Parallel()
 	srv := redistest.Start(t)
 	where := []string{"--redis", srv.URL(), "q/s"}
 
@@ -89,6 +91,7 @@ func TestDeadLettersArePrintedAsRecords(t *testing.T) {
 // TestManyLines sends 100,000 lines of arbitrary UTF-8 through append and back
 // through replay.
 func TestManyLines(t *testing.T) {
+	t.Parallel()
 	srv := redistest.Start(t)
 	seed := uint64(time.Now().UnixNano())
 	t.Logf("seed %d", seed)
@@ -152,6 +155,7 @@ func randomText(rnd *rand.Rand) string {
 
 // The publisher rejects a batch that is larger than its queue.
 func TestLongLinesAreSentInSmallBatches(t *testing.T) {
+	t.Parallel()
 	lines := make(chan inputLine, appendBatch)
 	long := []evtlog.Field{evtlog.F("data", strings.Repeat("1", 1_000_000))}
 	for range appendBatch {
@@ -163,6 +167,7 @@ func TestLongLinesAreSentInSmallBatches(t *testing.T) {
 }
 
 func TestAppendRefusals(t *testing.T) {
+	t.Parallel()
 	srv := redistest.Start(t)
 	where := []string{"append", "--redis", srv.URL(), "q/s"}
 	for _, c := range []struct{ name, in, want string }{
@@ -187,6 +192,7 @@ func TestAppendRefusals(t *testing.T) {
 }
 
 func TestExitCodes(t *testing.T) {
+	t.Parallel()
 	srv := redistest.Start(t)
 	srv.Do("SET", "emq:{q}:stream:string", "x")
 	closed, err := net.Listen("tcp", "127.0.0.1:0")
@@ -241,6 +247,7 @@ func TestExitCodes(t *testing.T) {
 
 // TestAppendInterrupted interrupts an append that waits for more input.
 func TestAppendInterrupted(t *testing.T) {
+	t.Parallel()
 	srv := redistest.Start(t)
 	in, typed := io.Pipe()
 	defer typed.Close()
@@ -258,13 +265,8 @@ func TestAppendInterrupted(t *testing.T) {
 		t.Fatalf("receipt %q, %v", receipt, err)
 	}
 	cancel()
-	select {
-	case got := <-code:
-		if got != exitInterrupted {
-			t.Errorf("exit %d", got)
-		}
-	case <-time.After(10 * time.Second):
-		t.Fatal("append still waits for its input")
+	if got := wait.Receive(t, "the end of append", code); got != exitInterrupted {
+		t.Errorf("exit %d", got)
 	}
 }
 
@@ -278,6 +280,7 @@ func TestHelpKeepsThePassword(t *testing.T) {
 }
 
 func TestInfo(t *testing.T) {
+	t.Parallel()
 	srv := redistest.Start(t)
 	where := []string{"--redis", srv.URL(), "q/s"}
 	if code, _, stderr := cli(t, "{\"a\":\"1\"}\n{\"a\":\"2\"}\n", append([]string{"append"}, where...)...); code != exitOK {
@@ -310,6 +313,7 @@ func TestInfo(t *testing.T) {
 }
 
 func TestReplayRefusesAMissingArchive(t *testing.T) {
+	t.Parallel()
 	srv := redistest.Start(t)
 	path := filepath.Join(t.TempDir(), "absent.db")
 	code, _, stderr := cli(t, "", "replay", "--redis", srv.URL(), "q/s", "--archive", path)

@@ -7,10 +7,10 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
@@ -19,6 +19,7 @@ import (
 	"github.com/evtlog/evtlog/internal/replica/api"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
+	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
 // servedNode is a node that "archive serve" runs in this process.
@@ -58,18 +59,12 @@ func serveNode(t *testing.T, verb []string, n servedNode, more ...string) served
 		return <-code, errOut.String()
 	})
 	t.Cleanup(func() { n.stop() })
-	deadline := time.Now().Add(30 * time.Second)
-	for !strings.Contains(out.String(), "serves at") {
-		select {
-		case c := <-code:
-			code <- c
-			t.Fatalf("node %s ended with %d: %s", n.name, c, errOut.String())
-		case <-time.After(20 * time.Millisecond):
+	wait.For(t, "node "+n.name+" to serve", func() bool {
+		if len(code) > 0 {
+			t.Fatalf("node %s ended: %s", n.name, errOut.String())
 		}
-		if time.Now().After(deadline) {
-			t.Fatalf("node %s does not serve: %s", n.name, errOut.String())
-		}
-	}
+		return strings.Contains(out.String(), "serves at")
+	})
 	return n
 }
 
@@ -92,25 +87,17 @@ func decode(t *testing.T, into any, args ...string) {
 // awaitVoters waits until the cluster has n members with a vote.
 func awaitVoters(t *testing.T, n int, nodes ...string) {
 	t.Helper()
-	var peers []peerView
-	deadline := time.Now().Add(30 * time.Second)
-	for voters := 0; voters < n; {
+	wait.For(t, "all votes", func() bool {
+		var peers []peerView
 		decode(t, &peers, append([]string{"raft", "peers"}, nodes...)...)
-		voters = 0
-		for _, p := range peers {
-			if p.Voter {
-				voters++
-			}
-		}
-		if time.Now().After(deadline) {
-			t.Fatalf("the members are %+v", peers)
-		}
-	}
+		return len(slices.DeleteFunc(peers, func(p peerView) bool { return !p.Voter })) >= n
+	})
 }
 
 // TestClusterVerbs founds a cluster, lets two nodes join, archives records, and goes
 // through every verb that looks at it or changes it.
 func TestClusterVerbs(t *testing.T) {
+	t.Parallel()
 	a := serveNode(t, []string{"archive", "serve"}, newNode(t, "a"), "--bootstrap")
 	b := serveNode(t, []string{"archive", "serve"}, newNode(t, "b"), "--peers", a.address)
 	c := serveNode(t, []string{"raft", "join"}, newNode(t, "c"), "--peers", a.address)
@@ -123,8 +110,7 @@ func TestClusterVerbs(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer cluster.Close()
-	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
-	defer cancel()
+	ctx := wait.Context(t)
 	stream := evtlog.StreamName("q/s")
 	w, err := cluster.Append(ctx, stream, evtid.ID{}, archivetest.Records(1, 50))
 	if err != nil {
@@ -296,6 +282,7 @@ func TestAuthority(t *testing.T) {
 }
 
 func TestClusterUsage(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	for _, c := range []struct {
 		want int

@@ -19,6 +19,7 @@ import (
 // Dead letters are listed, tried again beside a program that writes the stream, and
 // dropped, each once.
 func TestDeadVerbs(t *testing.T) {
+	t.Parallel()
 	srv := redistest.Start(t)
 	rt, err := fixture.Start(t.Context(), fixture.Process{
 		Redis:   runtime.Redis{URL: srv.URL()},
@@ -109,6 +110,7 @@ func archivedLetters(t *testing.T, srv *redistest.Server) string {
 }
 
 func TestDeadCommandsReadTheArchive(t *testing.T) {
+	t.Parallel()
 	srv := redistest.Start(t, "--maxmemory", "8mb")
 	path := archivedLetters(t, srv)
 	dead := func(line string) (letters []json.RawMessage, code int, stderr string) {

@@ -14,12 +14,12 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
 	"go.yaml.in/yaml/v3"
 
 	"github.com/evtlog/evtlog/internal/server"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
+	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
 // compose is what the test needs of a compose file.
@@ -112,16 +112,10 @@ func TestComposeCommands(t *testing.T) {
 		content, err := io.ReadAll(resp.Body)
 		return resp.StatusCode, string(content), err
 	}
-	deadline := time.Now().Add(time.Minute)
-	status, answer := 0, ""
-	for status != http.StatusNoContent && time.Now().Before(deadline) {
-		if status, answer, err = request(http.MethodPost, `{"event":"hello"}`); status == 0 {
-			<-time.After(50 * time.Millisecond) // it starts
-		}
-	}
-	if status != http.StatusNoContent {
-		t.Fatalf("append: %d %s %v", status, answer, err)
-	}
+	wait.For(t, "an append", func() bool {
+		status, _, _ := request(http.MethodPost, `{"event":"hello"}`)
+		return status == http.StatusNoContent
+	})
 	if _, answer, err := request(http.MethodGet, ""); err != nil || !strings.Contains(answer, `"hello"`) {
 		t.Errorf("read: %s, %v", answer, err)
 	}
@@ -155,10 +149,7 @@ func TestReadmeServer(t *testing.T) {
 		out, err := exec.CommandContext(t.Context(), "sh", "-c", command).Output()
 		return string(out), err
 	}
-	deadline := time.Now().Add(time.Minute)
-	for _, err = shell(commands[2]); err != nil && time.Now().Before(deadline); _, err = shell(commands[2]) {
-		<-time.After(50 * time.Millisecond) // it starts
-	}
+	wait.For(t, "an append", func() bool { _, err := shell(commands[2]); return err == nil })
 	if answer, err := shell(commands[3]); err != nil || !strings.Contains(answer, `"data":{"event":"hello"}`) {
 		t.Errorf("read: %q, %v", answer, err)
 	}
@@ -234,6 +225,7 @@ func manifests(t *testing.T) (all []manifest) {
 // TestManifests checks what the Kubernetes manifests say about each other, that the
 // command line takes their arguments, and that their configuration is valid.
 func TestManifests(t *testing.T) {
+	t.Parallel()
 	all := manifests(t)
 	services := map[string]manifest{}
 	workloads := 0

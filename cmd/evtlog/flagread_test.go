@@ -14,6 +14,7 @@ import (
 
 // A flag whose variable is never read would be accepted and do nothing.
 func TestEveryFlagIsRead(t *testing.T) {
+	t.Parallel()
 	source := parseSource(t)
 	for variable, flag := range source.flags {
 		if !source.read[variable] {

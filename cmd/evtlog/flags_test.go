@@ -61,6 +61,7 @@ func TestFlagsThatCannotBeObeyed(t *testing.T) {
 
 // A file or directory that is not there is a mistake in the command line.
 func TestAbsentFiles(t *testing.T) {
+	t.Parallel()
 	srv := redistest.Start(t)
 	absent := filepath.Join(t.TempDir(), "absent")
 	for _, line := range []string{
@@ -79,6 +80,7 @@ func TestAbsentFiles(t *testing.T) {
 
 // What is refused is named by its flag, not by a field of a configuration.
 func TestErrorsNameFlags(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	node := "archive serve --dir " + dir + " --name a --cluster c"
 	for line, want := range map[string]string{

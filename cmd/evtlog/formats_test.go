@@ -43,6 +43,7 @@ func TestOneSetOfFormats(t *testing.T) {
 // json prints one document, jsonl a line for each thing, and id the ids alone, whether
 // there are none, one or two.
 func TestFormats(t *testing.T) {
+	t.Parallel()
 	srv := redistest.Start(t)
 	for name, lines := range map[string]int{"none": 0, "one": 1, "two": 2} {
 		where := []string{"--redis", srv.URL(), "q/" + name}

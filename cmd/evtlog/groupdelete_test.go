@@ -9,6 +9,7 @@ import (
 )
 
 func TestGroupDeleteLeavesNoKey(t *testing.T) {
+	t.Parallel()
 	srv, stream := redistest.Start(t), evtlog.StreamName("q/s")
 	client, err := redislog.Open(t.Context(), redislog.Config{URL: srv.URL()})
 	if err != nil {

@@ -13,6 +13,7 @@ import (
 )
 
 func TestServeReadsANewPasswordOnHangup(t *testing.T) {
+	t.Parallel()
 	srv := redistest.Start(t)
 	path := filepath.Join(t.TempDir(), "serve.yaml")
 	rotate := func(password string) {
@@ -46,6 +47,7 @@ func TestServeReadsANewPasswordOnHangup(t *testing.T) {
 }
 
 func TestCommandsWorkAboveTheMemoryLimit(t *testing.T) {
+	t.Parallel()
 	srv := redistest.Start(t)
 	cli(t, "{}\n", "append", "q/s", "--redis", srv.URL())
 	srv.Do("XGROUP", "CREATE", "emq:{q}:stream:s", "g", "0")

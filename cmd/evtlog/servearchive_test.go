@@ -10,9 +10,9 @@ import (
 	"sync"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/evtlog/evtlog/internal/testing/redistest"
+	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
 // serveFeed runs a server of cm/feed as a process, with further lines of configuration. It returns
@@ -33,7 +33,7 @@ func serveFeed(t *testing.T, redis, more string) (url string, stop func()) {
 	})
 	t.Cleanup(stop)
 	url = "http://" + public + "/cm/feed"
-	pollFor(t, "the server", func() bool { return bodyOf(http.Get(url)) != "" })
+	wait.For(t, "the server", func() bool { return bodyOf(http.Get(url)) != "" })
 	return url, stop
 }
 
@@ -46,16 +46,8 @@ func bodyOf(resp *http.Response, err error) string {
 	return string(body)
 }
 
-func pollFor(t *testing.T, what string, done func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(30 * time.Second); !done(); <-time.After(10 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("waited in vain for %s", what)
-		}
-	}
-}
-
 func TestServeArchivesAQuietStreamAndTheRestAtItsStop(t *testing.T) {
+	t.Parallel()
 	srv, file := redistest.Start(t), filepath.Join(t.TempDir(), "archive.db")
 	add := func(n int) (last string) {
 		code, ids, problems := cli(t, strings.Repeat("{\"a\":\"hello\"}\n", n), "append", "--redis", srv.URL(), "cm/feed")
@@ -72,7 +64,7 @@ func TestServeArchivesAQuietStreamAndTheRestAtItsStop(t *testing.T) {
 	}
 	_, stop := serveFeed(t, srv.URL(), fmt.Sprintf("archive: {file: %q}", file))
 	last := add(50)
-	pollFor(t, "the watermark", func() bool { return strings.Contains(srv.Do("GET", "emq:{cm}:stream:feed:archived"), last) })
+	wait.For(t, "the watermark", func() bool { return strings.Contains(srv.Do("GET", "emq:{cm}:stream:feed:archived"), last) })
 	add(13)
 	stop()
 

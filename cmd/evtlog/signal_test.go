@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
+	"os/signal"
 	"path/filepath"
 	"strings"
 	"syscall"
@@ -14,9 +15,10 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog/internal/testing/redistest"
+	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
-// program starts the program as a process of its own, and kills it after a minute.
+// program starts the program as a process of its own, and kills it if it hangs.
 func program(t *testing.T, stderr io.Writer, args ...string) (cmd *exec.Cmd, in io.WriteCloser, out *bufio.Reader) {
 	t.Helper()
 	cmd = exec.Command(os.Args[0], args...)
@@ -33,7 +35,7 @@ func program(t *testing.T, stderr io.Writer, args ...string) (cmd *exec.Cmd, in 
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
-	kill := time.AfterFunc(time.Minute, func() { _ = cmd.Process.Kill() })
+	kill := time.AfterFunc(wait.Timeout, func() { _ = cmd.Process.Kill() })
 	t.Cleanup(func() { kill.Stop(); _ = cmd.Process.Kill() })
 	return cmd, in, bufio.NewReader(stdout)
 }
@@ -53,6 +55,10 @@ func brokenPipe(t *testing.T) *os.File {
 // A second Ctrl-C ends a program that cannot stop in good order, as when the server
 // does not answer.
 func TestSecondInterruptKills(t *testing.T) {
+	t.Parallel()
+	if signal.Ignored(os.Interrupt) { // as in a shell's background job; the program would inherit that
+		signal.Notify(make(chan os.Signal, 1), os.Interrupt)
+	}
 	srv := redistest.Start(t)
 	cmd, in, out := program(t, io.Discard, "append", "--redis", srv.URL(), "q/s")
 	if _, err := io.WriteString(in, "{\"a\":\"1\"}\n"); err != nil {
@@ -68,16 +74,8 @@ func TestSecondInterruptKills(t *testing.T) {
 	}
 	done := make(chan error, 1)
 	go func() { done <- cmd.Wait() }()
-	again := time.NewTicker(100 * time.Millisecond)
-	defer again.Stop()
-	for ended := false; !ended; {
-		select {
-		case <-done:
-			ended = true
-		case <-again.C:
-			_ = cmd.Process.Signal(os.Interrupt)
-		}
-	}
+	wait.For(t, "the end of the program", func() bool { _ = cmd.Process.Signal(os.Interrupt); return len(done) > 0 })
+	<-done
 	if status, ok := cmd.ProcessState.Sys().(syscall.WaitStatus); !ok || !status.Signaled() || status.Signal() != syscall.SIGINT {
 		t.Errorf("it ended with %s; the second interrupt was not obeyed", cmd.ProcessState)
 	}
@@ -85,16 +83,17 @@ func TestSecondInterruptKills(t *testing.T) {
 
 // A node keeps running, and stops in good order, after the reader of its log has ended.
 func TestNodeOutlivesItsLog(t *testing.T) {
+	t.Parallel()
 	n := newNode(t, "a")
 	cmd, _, out := program(t, brokenPipe(t), "archive", "serve", "--bootstrap", "--dir", n.dir, "--name", n.name, "--cluster", "c", "--listen", n.address)
 	if line, err := out.ReadString('\n'); err != nil || !strings.Contains(line, "serves at") {
 		t.Fatalf("%q, %v", line, err)
 	}
 	var peers []peerView
-	decode(t, &peers, "raft", "peers", "--nodes", n.address)
-	for deadline := time.Now().Add(20 * time.Second); peers[0].State != "Leader" && time.Now().Before(deadline); {
+	wait.For(t, "a leader", func() bool {
 		decode(t, &peers, "raft", "peers", "--nodes", n.address)
-	}
+		return peers[0].State == "Leader"
+	})
 	// SIGHUP, the reflex after a new certificate, does not end it.
 	_ = cmd.Process.Signal(syscall.SIGHUP)
 	decode(t, &peers, "raft", "peers", "--nodes", n.address)
@@ -120,6 +119,7 @@ func TestServeOutlivesItsLog(t *testing.T) {
 
 // The demonstration ends and reconciles after the reader of its progress has ended.
 func TestDemoOutlivesItsLog(t *testing.T) {
+	t.Parallel()
 	r, w, err := os.Pipe()
 	if err != nil {
 		t.Fatal(err)
@@ -144,12 +144,13 @@ func TestDemoOutlivesItsLog(t *testing.T) {
 
 // Ctrl-C ends the demonstration also while something is broken that only the bots' work ends.
 func TestDemoEndsDuringAFault(t *testing.T) {
+	t.Parallel()
 	r, w, err := os.Pipe()
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer r.Close()
-	cmd, _, out := program(t, w, "demo", "-o", "json") // killed after a minute
+	cmd, _, out := program(t, w, "demo", "-o", "json")
 	_ = w.Close()
 	lines := bufio.NewScanner(r)
 	url := ""

@@ -63,6 +63,7 @@ func TestColour(t *testing.T) {
 
 // A long command says at a terminal how far it is, and removes that line at its end.
 func TestProgress(t *testing.T) {
+	t.Parallel()
 	screen, shown := terminal(t)
 	a := &app{err: screen}
 	p := a.progress()

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/evtlog/evtlog/internal/testing/long"
 )
 
 // TestMain lets the test binary stand in for the program, which starts itself
@@ -20,8 +22,9 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// TestDrill runs the shortest drill as a process of its own.
-func TestDrill(t *testing.T) {
+// TestLongDrill runs the shortest drill as a process of its own.
+func TestLongDrill(t *testing.T) {
+	long.Test(t)
 	tmp := t.TempDir()
 	cmd := exec.Command(os.Args[0], "--duration", "24s", "-o", "json")
 	cmd.Env = append(os.Environ(), "TMPDIR="+tmp, "EVTLOG_REDIS_URL=")

@@ -21,6 +21,7 @@ func TestMain(m *testing.M) {
 }
 
 func TestLateGroup(t *testing.T) {
+	t.Parallel()
 	for _, args := range [][]string{{"-o", "json"}, {"-o", "json", "--plain"}} {
 		var out, progress bytes.Buffer
 		cmd := exec.Command(os.Args[0], args...)

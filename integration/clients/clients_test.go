@@ -14,7 +14,6 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
@@ -23,6 +22,7 @@ import (
 	"github.com/evtlog/evtlog/internal/testing/faultproxy"
 	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
+	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -122,8 +122,6 @@ type client struct {
 	name string
 	mu   sync.Mutex
 	ids  []string
-	// more has a token when there are more ids.
-	more chan struct{}
 	// ended is closed when the program has ended, and problems has what it said.
 	ended    chan struct{}
 	problems bytes.Buffer
@@ -132,7 +130,7 @@ type client struct {
 var idPattern = regexp.MustCompile(`EVT[0-9A-Za-z]{11}`)
 
 func newClient(name string) *client {
-	return &client{name: name, more: make(chan struct{}, 1), ended: make(chan struct{})}
+	return &client{name: name, ended: make(chan struct{})}
 }
 
 // took notes the first id of each line.
@@ -143,10 +141,6 @@ func (c *client) took(lines string) {
 		if id := idPattern.FindString(line); id != "" {
 			c.ids = append(c.ids, id)
 		}
-	}
-	select {
-	case c.more <- struct{}{}:
-	default:
 	}
 }
 
@@ -159,18 +153,16 @@ func (c *client) count() int {
 // await returns when the client has read n records.
 func (c *client) await(t *testing.T, n int) {
 	t.Helper()
-	timeout := time.After(2 * time.Minute)
-	for c.count() < n {
+	wait.For(t, fmt.Sprintf("%s to read %d records", c.name, n), func() bool {
 		select {
-		case <-c.more:
 		case <-c.ended:
 			if c.count() < n {
 				t.Fatalf("%s ended after %d of %d records: %s", c.name, c.count(), n, &c.problems)
 			}
-		case <-timeout:
-			t.Fatalf("%s has read %d of %d records", c.name, c.count(), n)
+		default:
 		}
-	}
+		return c.count() >= n
+	})
 }
 
 // run starts a program until the test ends, and reads what it prints.
@@ -198,14 +190,15 @@ func (c *client) run(t *testing.T, dir, name string, args ...string) {
 	t.Cleanup(func() { <-c.ended })
 }
 
+var npmInstall = sync.OnceValues(func() ([]byte, error) {
+	return exec.Command("sh", "-c", "npm ls || npm ci --no-audit --no-fund").CombinedOutput()
+})
+
 // modules installs what package.json names, once for all runs.
 func modules(t *testing.T) {
 	t.Helper()
 	needs(t, "npm")
-	if exec.CommandContext(t.Context(), "npm", "ls").Run() == nil { // fails if one is missing
-		return
-	}
-	if out, err := exec.CommandContext(t.Context(), "npm", "ci", "--no-audit", "--no-fund").CombinedOutput(); err != nil {
+	if out, err := npmInstall(); err != nil {
 		t.Fatalf("npm ci: %v\n%s", err, out)
 	}
 }
@@ -273,6 +266,7 @@ func (p *page) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 // 10,000 records are appended and each client is cut off three times. Each prints every
 // record, once and in order.
 func TestClientsReadEverything(t *testing.T) {
+	t.Parallel()
 	p, origin := newPage(t, "Browser")
 	s := newSite(t, origin)
 	first, err := s.log.Append(t.Context())
@@ -298,6 +292,7 @@ func TestClientsReadEverything(t *testing.T) {
 }
 
 func TestCurl(t *testing.T) {
+	t.Parallel()
 	needs(t, "curl")
 	s := newSite(t)
 	out, err := exec.CommandContext(t.Context(), "sh", "-ec", snippet(t, "curl", s.url(t))).Output()
@@ -309,6 +304,7 @@ func TestCurl(t *testing.T) {
 // The snippet for a consumer group is given everything, although records are trimmed
 // before it has read them.
 func TestConsumerGroup(t *testing.T) {
+	t.Parallel()
 	srv := redistest.Start(t)
 	rt, err := fixture.Start(t.Context(), fixture.Process{
 		Redis: runtime.Redis{URL: srv.URL()},

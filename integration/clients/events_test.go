@@ -18,6 +18,7 @@ import (
 
 	"github.com/evtlog/evtlog/internal/testing/browser"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
+	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
 // awkwardEvents are changed by a program that decodes and encodes them.
@@ -93,7 +94,7 @@ func (p program) serve() (url string, stop func()) {
 		}
 	})
 	p.t.Cleanup(stop)
-	eventually(p.t, "serve replies", func() bool {
+	wait.For(p.t, "serve replies", func() bool {
 		reply, err := http.Head("http://" + address + "/shop/orders")
 		return err == nil && reply.Body.Close() == nil
 	})
@@ -154,6 +155,7 @@ func wantEvents(t *testing.T, what, output string, events []string) {
 }
 
 func TestRealEventsComeBackTheSame(t *testing.T) {
+	t.Parallel()
 	events := append(webhooks(t), awkwardEvents...)
 	p := buildProgram(t)
 	p.run("append shop/orders", "\ufeff"+strings.Join(events, "\r\n"))

@@ -24,6 +24,7 @@ import (
 	"github.com/evtlog/evtlog/internal/testing/browser"
 	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
+	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -53,7 +54,7 @@ func startNginx(t *testing.T, streams, pages string) string {
 	}
 	nginx := newClient("nginx")
 	nginx.run(t, dir, path, "-p", dir, "-c", "conf")
-	eventually(t, "nginx listens", func() bool {
+	wait.For(t, "nginx listens", func() bool {
 		select {
 		case <-nginx.ended:
 			t.Fatalf("nginx ended: %s", &nginx.problems)
@@ -63,17 +64,6 @@ func startNginx(t *testing.T, streams, pages string) string {
 		return err == nil && conn.Close() == nil
 	})
 	return "http://" + address
-}
-
-func eventually(t *testing.T, what string, done func() bool) {
-	t.Helper()
-	for timeout := time.After(time.Minute); !done(); {
-		select {
-		case <-time.After(10 * time.Millisecond):
-		case <-timeout:
-			t.Fatalf("timeout: %s", what)
-		}
-	}
 }
 
 // deployment is "evtlog serve", its Redis, and a program that appends.
@@ -190,7 +180,7 @@ func TestClientsSurviveRestartsBehindNginx(t *testing.T) {
 	d.stop()
 	ids = append(ids, d.append(20)...)
 	for _, tab := range tabs {
-		eventually(t, "the page gets the proxy's error", func() bool { return eventStreams(tab.Faults()) > 0 })
+		wait.For(t, "the page gets the proxy's error", func() bool { return eventStreams(tab.Faults()) > 0 })
 	}
 	d.start()
 	ids = append(ids, d.append(20)...)
@@ -199,7 +189,7 @@ func TestClientsSurviveRestartsBehindNginx(t *testing.T) {
 	ids = append(ids, d.append(20)...)
 	d.redis.Stop()
 	for i, before := range []int{eventStreams(tabs[0].Requests()), eventStreams(tabs[1].Requests())} {
-		eventually(t, "the page reconnects", func() bool { return eventStreams(tabs[i].Requests()) > before })
+		wait.For(t, "the page reconnects", func() bool { return eventStreams(tabs[i].Requests()) > before })
 	}
 	d.redis.Restart()
 	ids = append(ids, d.append(20)...)

@@ -33,6 +33,7 @@ func file(t *testing.T, text string) string {
 }
 
 func TestEnvironmentWins(t *testing.T) {
+	t.Parallel()
 	path := file(t, "http: {listen: 127.0.0.1:1, max_live: 5}\nstreams: [{name: a/b}]\ndrain: 3s")
 	c, err := Load(path, environment(
 		"EVTLOG_HTTP_LISTEN", "127.0.0.1:2", "EVTLOG_STREAMS", "[{name: cm/feed, keep_for: 24h}]",
@@ -52,6 +53,7 @@ func TestEnvironmentWins(t *testing.T) {
 }
 
 func TestRefusedConfigurations(t *testing.T) {
+	t.Parallel()
 	for text, want := range map[string]string{
 		"htpp: {}": "htpp",
 		"":         "streams",
@@ -130,6 +132,7 @@ func TestCheckPrintsNoPassword(t *testing.T) {
 }
 
 func TestCheckWarnsOfTokensWithoutTLS(t *testing.T) {
+	t.Parallel()
 	for listen, want := range map[string]bool{":4437": true, "127.0.0.1:4437": false} {
 		plan, err := Config{HTTP: HTTP{Listen: listen, Tokens: file(t, reader+" read")}, Streams: []Stream{{Name: "a/b"}}}.withDefaults().Check()
 		if err != nil || strings.Contains(plan, "cleartext") != want {

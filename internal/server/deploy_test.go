@@ -15,6 +15,7 @@ import (
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/replica/api"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
+	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
 // section returns the first code block under a heading of docs/deploy.md.
@@ -37,6 +38,7 @@ func section(t *testing.T, heading string) string {
 // TestRedisUser runs the server as the Redis user of docs/deploy.md. Redis refuses it
 // nothing but the look at the settings.
 func TestRedisUser(t *testing.T) {
+	t.Parallel()
 	srv := redistest.Start(t)
 	if answer := srv.Do(strings.Fields(section(t, "Redis"))...); !strings.Contains(answer, "OK") {
 		t.Fatal(answer)
@@ -65,7 +67,7 @@ func TestRedisUser(t *testing.T) {
 		}
 		break
 	}
-	stop, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+	stop, cancel := context.WithTimeout(context.Background(), wait.Timeout)
 	defer cancel()
 	if err := s.Stop(stop); err != nil {
 		t.Error(err)
@@ -79,6 +81,7 @@ func TestRedisUser(t *testing.T) {
 
 // TestCertificates pastes the recipe into a shell.
 func TestCertificates(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	cmd := exec.CommandContext(t.Context(), "sh", "-ec", section(t, "Certificates"))
 	cmd.Dir = dir

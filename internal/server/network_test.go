@@ -14,6 +14,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
+	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
 // startLocal starts a server with the console and without tokens.
@@ -131,12 +132,7 @@ func TestFailedComponentEndsTheServer(t *testing.T) {
 	if _, err := s.rt.Stream("cm/feed").AppendBatch(t.Context(), make([][]evtlog.Field, 1000)); err != nil {
 		t.Fatal(err)
 	}
-	select {
-	case err := <-s.Failed():
-		if !strings.Contains(err.Error(), "cm/feed") {
-			t.Errorf("the error does not name the component: %v", err)
-		}
-	case <-time.After(30 * time.Second):
-		t.Errorf("the server continues, and is %s", s.rt.Health().State)
+	if err := wait.Receive(t, "the server to fail", s.Failed()); !strings.Contains(err.Error(), "cm/feed") {
+		t.Errorf("the error does not name the component: %v", err)
 	}
 }

@@ -23,6 +23,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/evtlog/evtlog/internal/testing/redistest"
+	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -60,6 +61,7 @@ const (
 // TestServe runs the server as a deployment does: with TLS, tokens, an archive, the
 // console and probes. It reloads its files, and a stop ends live readers at once.
 func TestServe(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	cert, key := certify(t, dir, 1)
 	tokens := file(t, "# who may do what\n"+reader+" read cm/feed\n"+writer+" append\n")
@@ -146,7 +148,7 @@ func TestServe(t *testing.T) {
 	if _, err := lines.ReadString('\n'); err != nil {
 		t.Fatal(err)
 	}
-	stop, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+	stop, cancel := context.WithTimeout(context.Background(), wait.Timeout)
 	defer cancel()
 	if err := s.Stop(stop); err != nil {
 		t.Error(err)
@@ -158,6 +160,7 @@ func TestServe(t *testing.T) {
 
 // TestStartFails: nothing is left running.
 func TestStartFails(t *testing.T) {
+	t.Parallel()
 	_, err := Start(t.Context(), Config{
 		Redis: Redis{URL: "redis://127.0.0.1:1"}, Streams: []Stream{{Name: "cm/feed"}},
 		HTTP: HTTP{Listen: "127.0.0.1:0"}, Health: Health{Listen: "127.0.0.1:0"}, Drain: time.Second,

@@ -18,6 +18,7 @@ import (
 	"github.com/evtlog/evtlog/archive/volume"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
+	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -33,6 +34,7 @@ func code(t *testing.T, s string) Code {
 }
 
 func TestScore(t *testing.T) {
+	t.Parallel()
 	secret := code(t, "🍎 🍋 🍇 🍉 🍒 🥝")
 	for _, c := range []struct {
 		guess string
@@ -69,8 +71,7 @@ type played struct {
 
 func play(t *testing.T, srv *redistest.Server, file string) played {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
-	defer cancel()
+	ctx := wait.Context(t)
 	store, err := volume.Open(file)
 	if err != nil {
 		t.Fatal(err)
@@ -98,9 +99,7 @@ func (p played) end(t *testing.T) {
 
 func (p played) drain(t *testing.T) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
-	defer cancel()
-	if err := p.rt.Drain(ctx); err != nil {
+	if err := p.rt.Drain(wait.Context(t)); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -124,6 +123,7 @@ func (p played) replay(t *testing.T, round string) []Fact {
 // TestRound plays a round over a restart of the server program: each fact
 // and each notice is there once, and the round is replayed from the archive.
 func TestRound(t *testing.T) {
+	t.Parallel()
 	srv := redistest.Start(t)
 	file := filepath.Join(t.TempDir(), "archive.db")
 	ctx := context.Background()
@@ -173,6 +173,7 @@ func TestRound(t *testing.T) {
 
 // TestHandlersAreIdempotent hands every delivery to the handlers twice.
 func TestHandlersAreIdempotent(t *testing.T) {
+	t.Parallel()
 	srv := redistest.Start(t)
 	p := play(t, srv, filepath.Join(t.TempDir(), "archive.db"))
 	defer p.end(t)
@@ -212,6 +213,7 @@ func TestHandlersAreIdempotent(t *testing.T) {
 }
 
 func TestHTTP(t *testing.T) {
+	t.Parallel()
 	srv := redistest.Start(t)
 	p := play(t, srv, filepath.Join(t.TempDir(), "archive.db"))
 	defer p.end(t)
@@ -244,9 +246,7 @@ func TestHTTP(t *testing.T) {
 	if request(http.MethodPost, "/rounds", "", &joined); joined != opened {
 		t.Errorf("a second player joins %+v, not %+v", joined, opened)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
-	defer cancel()
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, web.URL+"/live?round="+opened.Round, nil)
+	req, err := http.NewRequestWithContext(wait.Context(t), http.MethodGet, web.URL+"/live?round="+opened.Round, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -314,6 +314,7 @@ func TestHTTP(t *testing.T) {
 // TestVerdictsOfTheLastGuesses asks what guesses scored after their round has ended. The
 // feed has the verdict of ann between bob's guess and bob's verdict.
 func TestVerdictsOfTheLastGuesses(t *testing.T) {
+	t.Parallel()
 	p := play(t, redistest.Start(t), filepath.Join(t.TempDir(), "archive.db"))
 	defer p.end(t)
 	secret := code(t, "🍎 🍋 🍇 🍉 🍒 🥝")
@@ -345,6 +346,7 @@ func TestVerdictsOfTheLastGuesses(t *testing.T) {
 }
 
 func TestBotsCrackEveryRound(t *testing.T) {
+	t.Parallel()
 	srv := redistest.Start(t)
 	p := play(t, srv, filepath.Join(t.TempDir(), "archive.db"))
 	defer p.end(t)
