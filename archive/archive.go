@@ -14,9 +14,8 @@ import (
 	"github.com/evtlog/evtlog/evtid"
 )
 
-// Archive keeps the records of streams for good. Each stream has a watermark, the
-// id of its newest archived record: everything that was appended is at or below
-// it.
+// Archive keeps the records of streams. Each stream begins at its [Floor] and ends at its
+// watermark: the id of the newest record that was appended, or the end of the floor if that is higher.
 //
 // All methods are safe for concurrent use.
 type Archive interface {
@@ -41,7 +40,29 @@ type Archive interface {
 	// Read returns the records of r in ascending order, or newest first. The sequence ends
 	// after the first error. Records carry evtlog.Archived and belong to the receiver.
 	// Breaking out of the loop releases the resources of the read.
+	//
+	// A range whose After is zero begins at [Floor.Deleted]. Any other read that reaches deleted
+	// records, and every read that reaches [Floor.Lost], ends with a permanent GapError. A read
+	// that needs dropped records ends with a [*FloorError], unless the archive has their bucket.
 	Read(ctx context.Context, stream evtlog.StreamName, r Range) iter.Seq2[evtlog.Record, error]
+
+	// Drop raises the stream's floor, and never lowers it, so it is safe to repeat. A floor above
+	// the watermark raises the watermark, too. A node that is behind returns the records until it
+	// has caught up. Their space is reused about an hour later.
+	//
+	// A new span of to.Lost must lie at or below Dropped, or begin right after the watermark.
+	// Otherwise the error is a [*ConflictError], and the floor stays.
+	//
+	// keys are first added to the index of keys, in any order. A restore passes those of the
+	// records that only the bucket has.
+	Drop(ctx context.Context, stream evtlog.StreamName, to Floor, keys ...KeySpan) error
+
+	// Floor returns the stream's floor. It is at least as new as every Drop that returned before the call.
+	Floor(ctx context.Context, stream evtlog.StreamName) (Floor, error)
+
+	// Spans returns up to 16 ascending spans that hold all records of a key, dropped ones
+	// included. They also hold other records. atLeast is as in [Range].
+	Spans(ctx context.Context, stream evtlog.StreamName, key string, atLeast evtid.ID) ([]Span, error)
 }
 
 // Range selects archived records with After < id <= To.
@@ -55,6 +76,8 @@ type Range struct {
 	AtLeast evtid.ID
 	// Reverse reads newest first.
 	Reverse bool
+	// Key selects the records with this [evtlog.Record.Key]; "" means all.
+	Key string
 }
 
 // Rest returns the part of the range that is left once the records with prev < id <= last
@@ -70,9 +93,11 @@ func (r Range) Rest(prev, last evtid.ID) (rest Range, done bool) {
 
 // Stream describes the records of one stream in an archive.
 type Stream struct {
-	Name      evtlog.StreamName `json:"name"`
-	Records   uint64            `json:"records"`
-	Watermark evtid.ID          `json:"watermark"`
+	Name evtlog.StreamName `json:"name"`
+	// Records counts those above Floor.Dropped, and dropped ones that share a commit with them.
+	Records   uint64   `json:"records"`
+	Watermark evtid.ID `json:"watermark"`
+	Floor     Floor    `json:"floor,omitzero"`
 }
 
 // Report is the result of checking every byte of a file or node.

@@ -1,7 +1,9 @@
 package archive
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -12,69 +14,118 @@ import (
 // copyBytes is about how many bytes of records Copy appends at a time.
 const copyBytes = 2 << 20
 
+// recordBytes is about the size of a record without fields.
+const recordBytes = 64
+
 // Copy appends to dst the records of a stream that src has above dst's watermark.
 // If it is interrupted, the next one continues where it stopped. progress is called
 // after each append with the number of records copied so far and dst's watermark;
 // it may be nil.
 //
+// An empty dst also gets the [Floor] of src. Copy never removes records from dst: if dst ends
+// below that floor, deleted records become a stored gap, and dropped ones are a [*FloorError].
+//
 // The error wraps ErrConflict if dst ends with a record that src does not have:
 // the two are not copies of one stream.
 func Copy(ctx context.Context, dst, src Archive, stream evtlog.StreamName, progress func(copied int, w evtid.ID)) error {
-	w, err := dst.Watermark(ctx, stream)
-	if err != nil {
-		return err
-	}
+	w, dstErr := dst.Watermark(ctx, stream)
 	top, err := src.Watermark(ctx, stream)
-	if err != nil {
+	if err := cmp.Or(dstErr, err); err != nil {
 		return err
 	}
-	shared := evtid.Earlier(w, top)
-	if err := checkShared(ctx, dst, src, stream, shared); err != nil || shared == top {
-		return err
+	c := &copier{dst: dst, src: src, stream: stream, progress: progress, w: w, empty: w.IsZero()}
+	if c.empty {
+		var f Floor
+		if f, err = src.Floor(ctx, stream); err == nil && !f.Deleted.IsZero() {
+			c.w, err = f.Deleted, dst.Drop(ctx, stream, Floor{Deleted: f.Deleted})
+		}
+	} else {
+		err = checkShared(ctx, dst, src, stream, evtid.Earlier(w, top))
 	}
+	for err == nil && c.w.Less(top) {
+		if err = c.records(ctx, top); err == nil {
+			break
+		}
+		err = c.skip(ctx, err)
+	}
+	return err
+}
+
+// copier is one call of Copy.
+type copier struct {
+	dst, src Archive
+	stream   evtlog.StreamName
+	progress func(int, evtid.ID)
+	// w is the watermark of dst. empty is true while dst has no record.
+	w      evtid.ID
+	empty  bool
+	copied int
+}
+
+// records copies the records up to top, or up to the first error.
+func (c *copier) records(ctx context.Context, top evtid.ID) error {
 	var batch []evtlog.Record
-	copied, size := 0, 0
-	flush := func() error {
-		if w, err = dst.Append(ctx, stream, w, batch); err != nil {
-			return err
-		}
-		copied += len(batch)
-		batch, size = batch[:0], 0
-		if progress != nil {
-			progress(copied, w)
-		}
-		return nil
-	}
-	for r, err := range src.Read(ctx, stream, Range{After: w, To: top}) {
+	size := 0
+	for r, err := range c.src.Read(ctx, c.stream, Range{After: c.w, To: top}) {
 		if err != nil {
-			return err
+			return cmp.Or(c.append(ctx, batch), err)
 		}
 		batch = append(batch, r)
-		size += 64 // the record itself
-		for _, f := range r.Fields {
-			size += len(f.Name) + len(f.Value)
-		}
-		if size >= copyBytes {
-			if err := flush(); err != nil {
+		if size += recordBytes + evtlog.Size(r.Fields); size >= copyBytes {
+			if err := c.append(ctx, batch); err != nil {
 				return err
 			}
+			batch, size = batch[:0], 0
 		}
 	}
+	return c.append(ctx, batch)
+}
+
+func (c *copier) append(ctx context.Context, batch []evtlog.Record) (err error) {
 	if len(batch) == 0 {
 		return nil
 	}
-	return flush()
+	if c.w, err = c.dst.Append(ctx, c.stream, c.w, batch); err != nil {
+		return err
+	}
+	if c.copied, c.empty = c.copied+len(batch), false; c.progress != nil {
+		c.progress(c.copied, c.w)
+	}
+	return nil
+}
+
+// skip notes in dst the records that err reports as missing in src. It returns any other error.
+func (c *copier) skip(ctx context.Context, err error) error {
+	first := c.w.Next()
+	if gap, ok := errors.AsType[*evtlog.GapError](err); ok && gap.Permanent {
+		c.w = gap.To
+		return c.dst.Drop(ctx, c.stream, Floor{Lost: []Span{{first, c.w}}})
+	}
+	if e, ok := errors.AsType[*FloorError](err); ok && c.empty {
+		c.w = e.Dropped
+		e.Lost = slices.DeleteFunc(slices.Clone(e.Lost), func(s Span) bool { return e.Dropped.Less(s.First) })
+		// The keys of the dropped records are unknown, so a read of any key must ask the bucket.
+		return c.dst.Drop(ctx, c.stream, e.Floor, KeySpan{Span: Span{first, c.w}})
+	}
+	return err
 }
 
 // checkShared makes sure that both archives have the same record at id, the newest
-// that both should have.
+// that both should have, unless it is below a floor.
 func checkShared(ctx context.Context, a, b Archive, stream evtlog.StreamName, id evtid.ID) error {
 	if id.IsZero() {
 		return nil
 	}
 	var found [2]evtlog.Record
 	for i, side := range []Archive{a, b} {
+		f, err := side.Floor(ctx, stream)
+		if err != nil || !f.Dropped.Less(id) {
+			return err
+		}
 		for r, err := range side.Read(ctx, stream, Range{After: id.Prev(), To: id}) {
+			if errors.Is(err, evtlog.ErrGap) {
+				return nil
+			}
 			if err != nil {
 				return err
 			}

@@ -2,6 +2,7 @@ package archive_test
 
 import (
 	"errors"
+	"reflect"
 	"testing"
 
 	"github.com/evtlog/evtlog"
@@ -47,5 +48,29 @@ func TestCopy(t *testing.T) {
 		if err := archive.Copy(t.Context(), pair[0], pair[1], stream, nil); !errors.Is(err, archive.ErrConflict) {
 			t.Errorf("a stream that went another way: %v", err)
 		}
+	}
+}
+
+func TestCopyWithAFloor(t *testing.T) {
+	const stream = evtlog.StreamName("q/s")
+	ctx, id := t.Context(), archivetest.ID
+	src, old, empty := archivetest.NewMemory(), archivetest.NewMemory(), archivetest.NewMemory()
+	want := archive.Floor{Deleted: id(3), Dropped: id(4), Lost: []archive.Span{{First: id(6).Next(), Last: id(7)}}}
+	_, _ = old.Append(ctx, stream, evtid.ID{}, archivetest.Records(1, 2))
+	_, _ = src.Append(ctx, stream, evtid.ID{}, archivetest.Records(1, 6))
+	_ = src.Drop(ctx, stream, want)
+	_, _ = src.Append(ctx, stream, id(7), archivetest.Records(8, 9))
+
+	copied := 0
+	err := archive.Copy(ctx, empty, src, stream, func(n int, _ evtid.ID) { copied = n })
+	got, _ := empty.Floor(ctx, stream)
+	spans, _ := empty.Spans(ctx, stream, "any", evtid.ID{})
+	if err != nil || copied != 4 || !reflect.DeepEqual(got, want) || len(spans) != 1 {
+		t.Errorf("into an empty archive: %d records, floor %v, spans %v, %v", copied, got, spans, err)
+	}
+	err = archive.Copy(ctx, old, src, stream, nil)
+	got, _ = old.Floor(ctx, stream)
+	if _, dropped := errors.AsType[*archive.FloorError](err); !dropped || !got.Dropped.IsZero() || len(got.Lost) != 1 {
+		t.Errorf("into an old backup: floor %v, %v", got, err)
 	}
 }

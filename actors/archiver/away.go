@@ -9,6 +9,7 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/floor"
 )
 
 // answerTime limits the time for an answer of the archive, so that an outage is reported
@@ -47,7 +48,7 @@ func (t timedArchive) Read(ctx context.Context, stream evtlog.StreamName, r arch
 		limited, cancel := context.WithTimeout(ctx, answerTime)
 		defer cancel()
 		for rec, err := range t.Archive.Read(limited, stream, r) {
-			if err != nil {
+			if err != nil && floor.Gap(err) == nil {
 				err = t.away(ctx, stream, "read", err)
 			}
 			if !yield(rec, err) {

@@ -6,12 +6,18 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/floor"
 	"github.com/evtlog/evtlog/internal/redislog"
 )
 
 // reportBelowWatermark reports the live records of a rewound span that the archive lacks. They
 // were appended after Redis had lost the watermark, with ids below it, so they cannot be archived.
 func (a *Archiver) reportBelowWatermark(ctx context.Context, span redislog.Span) error {
+	f, err := a.arch.Floor(ctx, a.cfg.Stream)
+	if err != nil {
+		return err
+	}
+	span.After = evtid.Later(span.After, f.Dropped) // records below it may have expired or been erased
 	for !span.Empty() {
 		page, _, err := a.log.Page(ctx, span.After, span.To, maxRun)
 		if err != nil || len(page) == 0 {
@@ -19,7 +25,7 @@ func (a *Archiver) reportBelowWatermark(ctx context.Context, span redislog.Span)
 		}
 		span.After = page[len(page)-1].ID
 		var archived []evtid.ID
-		for r, err := range a.arch.Read(ctx, a.cfg.Stream, archive.Range{After: page[0].ID.Prev(), To: span.After, AtLeast: span.To}) {
+		for r, err := range floor.SkipGaps(ctx, a.arch, a.cfg.Stream, archive.Range{After: page[0].ID.Prev(), To: span.After, AtLeast: span.To}) {
 			if err != nil {
 				return err
 			}

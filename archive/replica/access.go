@@ -33,6 +33,8 @@ var needs = map[string]need{
 	pb.ArchiveServiceWatermarkProcedure: clientNeed,
 	pb.ArchiveServiceStatusProcedure:    clientNeed,
 	pb.ArchiveServiceVerifyProcedure:    clientNeed,
+	pb.ArchiveServiceSpansProcedure:     clientNeed,
+	pb.ArchiveServiceDropProcedure:      appendNeed,
 	pb.ArchiveServiceAppendProcedure:    appendNeed,
 	pb.ArchiveServiceRemoveProcedure:    adminNeed,
 	pb.ArchiveServiceTransferProcedure:  adminNeed,
@@ -66,7 +68,7 @@ func (a access) check(call string, conn *tls.ConnectionState, authorization stri
 	admin := cmp.Or(a.admin, a.token)
 	switch {
 	case n == appendNeed && a.token != "" && !carries(authorization, a.token) && !carries(authorization, admin):
-		return fmt.Errorf("replica: %w: an append needs the cluster's token", api.ErrDenied)
+		return fmt.Errorf("replica: %w: an append or a drop needs the cluster's token", api.ErrDenied)
 	case n == adminNeed && admin != "" && !carries(authorization, admin):
 		return fmt.Errorf("replica: %w: a change of members needs the cluster's admin token", api.ErrDenied)
 	}

@@ -10,9 +10,11 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/commit"
+	"github.com/evtlog/evtlog/internal/floor"
 	"github.com/evtlog/evtlog/internal/logfile"
 	"github.com/evtlog/evtlog/internal/replica/api"
 )
@@ -46,21 +48,7 @@ func (m *member) append(ctx context.Context, commits []commit.Commit) (evtid.ID,
 	if len(commits) == 0 {
 		return last.Last, nil
 	}
-	m.waiting.Add(1)
-	futures := m.propose(commits)
-	answer := make(chan appendAnswer, 1)
-	go func() {
-		defer m.waiting.Add(-1)
-		answer <- awaitAll(futures)
-	}()
-	a := appendAnswer{}
-	select {
-	case a = <-answer:
-	case <-ctx.Done():
-		a.err = ctx.Err()
-	case <-m.ctx.Done():
-		a.err = context.Cause(m.ctx)
-	}
+	a := m.replicate(ctx, first.Stream, commit.Data(commits)...)
 	switch {
 	case a.err == nil && !a.result.Accepted:
 		return evtid.ID{}, &archive.ConflictError{Stream: first.Stream, Prev: first.Prev, Watermark: a.result.Watermark}
@@ -74,16 +62,51 @@ func (m *member) append(ctx context.Context, commits []commit.Commit) (evtid.ID,
 	return evtid.ID{}, &api.UncertainError{Stream: first.Stream, Prev: first.Prev, Last: last.Last, Err: a.err}
 }
 
+// drop checks and replicates a drop. It is safe to repeat after any error.
+func (m *member) drop(ctx context.Context, data []byte) error {
+	d, err := commit.ParseDrop(data)
+	if err != nil {
+		return err
+	}
+	switch a := m.replicate(ctx, d.Stream, data); {
+	case a.err != nil:
+		return fmt.Errorf("replica: drop in %s: %w", d.Stream, a.err)
+	case !a.result.Accepted:
+		return floor.Conflict(d.Stream, d.Floor, a.result.Watermark)
+	}
+	return nil
+}
+
+// replicate proposes commits or a drop, and waits until they are applied.
+func (m *member) replicate(ctx context.Context, stream evtlog.StreamName, commands ...[]byte) appendAnswer {
+	m.waiting.Add(1)
+	futures := m.propose(stream, commands)
+	answer := make(chan appendAnswer, 1)
+	go func() {
+		defer m.waiting.Add(-1)
+		answer <- awaitAll(futures)
+	}()
+	a := appendAnswer{}
+	select {
+	case a = <-answer:
+	case <-ctx.Done():
+		a.err = ctx.Err()
+	case <-m.ctx.Done():
+		a.err = context.Cause(m.ctx)
+	}
+	return a
+}
+
 // propose hands the commits to raft. The lock of the stream keeps them together,
 // so that the commits of two appends cannot refuse each other's.
-func (m *member) propose(commits []commit.Commit) []raft.ApplyFuture {
-	l, _ := m.streams.LoadOrStore(commits[0].Stream, new(sync.Mutex))
+func (m *member) propose(stream evtlog.StreamName, commands [][]byte) []raft.ApplyFuture {
+	l, _ := m.streams.LoadOrStore(stream, new(sync.Mutex))
 	lock := l.(*sync.Mutex)
 	lock.Lock()
 	defer lock.Unlock()
-	futures := make([]raft.ApplyFuture, len(commits))
-	for i, c := range commits {
-		futures[i] = m.raft.Apply(c.Data, enqueueTimeout)
+	futures := make([]raft.ApplyFuture, len(commands))
+	for i, c := range commands {
+		futures[i] = m.raft.Apply(c, enqueueTimeout)
 	}
 	return futures
 }

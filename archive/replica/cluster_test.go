@@ -89,8 +89,10 @@ func TestConformance(t *testing.T) {
 	nodes := startCluster(t, 3)
 	t.Run("embedded", func(t *testing.T) {
 		archivetest.Conformance(t, func(*testing.T) archive.Archive { return nodes[1].Archive() })
+		archivetest.RunDropped(t, nodes[1].Archive())
 	})
 	t.Run("client", func(t *testing.T) {
 		archivetest.Conformance(t, func(t *testing.T) archive.Archive { return newTestClient(t, client.Config{}, nodes...) })
+		archivetest.RunDropped(t, newTestClient(t, client.Config{}, nodes...))
 	})
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/evtlog/evtlog/archive/replica/client"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/commit"
+	"github.com/evtlog/evtlog/internal/floor"
 	"github.com/evtlog/evtlog/internal/replica/api"
 )
 
@@ -55,13 +56,57 @@ func (a *embedded) appendHere(ctx context.Context, stream evtlog.StreamName, pre
 // Watermark implements archive.Archive; errors are those of client.Client.
 func (a *embedded) Watermark(ctx context.Context, stream evtlog.StreamName) (evtid.ID, error) {
 	if m, err := a.n.member(); err == nil {
-		if w, err := m.watermark(ctx, stream); err == nil {
-			return a.n.seen.Raise(stream, w), nil
+		if b, err := m.bounds(ctx, stream); err == nil {
+			return a.n.seen.Raise(stream, b.Watermark), nil
 		}
 	}
 	w, err := a.remote.Watermark(ctx, stream)
 	a.n.seen.Raise(stream, w)
 	return w, err
+}
+
+// Drop implements archive.Archive. Reads use the node's own file, so it waits for that, too.
+func (a *embedded) Drop(ctx context.Context, stream evtlog.StreamName, to archive.Floor, keys ...archive.KeySpan) error {
+	if err := a.remote.Drop(ctx, stream, to, keys...); err != nil {
+		return err
+	}
+	a.n.seen.Raise(stream, floor.End(to))
+	if m, err := a.n.member(); err == nil {
+		m.awaitFloor(ctx, stream, to)
+	}
+	return nil
+}
+
+// awaitFloor waits until this node's file has a floor, unless the node is far behind.
+func (m *member) awaitFloor(ctx context.Context, stream evtlog.StreamName, to archive.Floor) {
+	ctx, cancel := context.WithTimeout(ctx, transportTimeout)
+	defer cancel()
+	for {
+		moved := m.vol.Moved()
+		if f, err := m.vol.Floor(ctx, stream); err != nil || !f.Deleted.Less(to.Deleted) && !f.Dropped.Less(to.Dropped) {
+			return
+		}
+		select {
+		case <-moved:
+		case <-ctx.Done():
+		}
+	}
+}
+
+// Floor implements archive.Archive; errors are those of client.Client.
+func (a *embedded) Floor(ctx context.Context, stream evtlog.StreamName) (archive.Floor, error) {
+	return a.remote.Floor(ctx, stream)
+}
+
+// Spans implements archive.Archive; errors are those of client.Client.
+func (a *embedded) Spans(ctx context.Context, stream evtlog.StreamName, key string, atLeast evtid.ID) ([]archive.Span, error) {
+	atLeast = evtid.Later(atLeast, a.n.seen.Raise(stream, evtid.ID{}))
+	if m, err := a.n.member(); err == nil {
+		if spans, err := m.spans(ctx, stream, key, atLeast); err == nil {
+			return spans, nil
+		}
+	}
+	return a.remote.Spans(ctx, stream, key, atLeast)
 }
 
 // Read implements archive.Archive. It reads the node's own file, once that has

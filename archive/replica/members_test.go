@@ -176,7 +176,7 @@ func TestWatermarkAfterLeadership(t *testing.T) {
 	ctx := wait.Context(t)
 	answer := make(chan error, 1)
 	go func() {
-		_, err := m.watermark(ctx, feed)
+		_, err := m.bounds(ctx, feed)
 		answer <- err
 	}()
 	if !sleep(ctx, 100*time.Millisecond) {

@@ -147,7 +147,7 @@ func TestFlood(t *testing.T) {
 	layer := newRaftLayer("127.0.0.1:1", "x", "", nil)
 	defer layer.Close()
 	here, there := net.Pipe()
-	c := layer.track(here)
+	c := layer.track(here, true)
 	go func() {
 		var err error
 		for b := make([]byte, 1<<20); err == nil; {

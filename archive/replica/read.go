@@ -14,38 +14,38 @@ import (
 	"github.com/evtlog/evtlog/internal/replica/api"
 )
 
-// watermark returns a stream's watermark, at least as new as every append that was
+// bounds returns a stream's watermark and floor, at least as new as every append that was
 // answered before the call. Only the leader knows it: it makes sure that it still
 // leads, and then waits for the commits that its log holds by now.
-func (m *member) watermark(ctx context.Context, stream evtlog.StreamName) (evtid.ID, error) {
+func (m *member) bounds(ctx context.Context, stream evtlog.StreamName) (archive.Stream, error) {
 	if lead := m.notLeader(); lead != nil {
-		return evtid.ID{}, lead
+		return archive.Stream{}, lead
 	}
 	switch err := await(ctx, m.raft.VerifyLeader); {
 	case ctx.Err() != nil:
-		return evtid.ID{}, fmt.Errorf("replica: watermark of %s: %w", stream, ctx.Err())
+		return archive.Stream{}, fmt.Errorf("replica: watermark of %s: %w", stream, ctx.Err())
 	case err != nil:
-		return evtid.ID{}, &api.NotLeaderError{}
+		return archive.Stream{}, &api.NotLeaderError{}
 	}
 	last, err := m.vol.LastCommit()
 	if err != nil {
-		return evtid.ID{}, err
+		return archive.Stream{}, err
 	}
 	for {
 		moved := m.vol.Moved()
 		if m.vol.State().Sequence >= last {
-			return m.vol.Watermark(ctx, stream)
+			return m.vol.Reach(ctx, stream, evtid.ID{})
 		}
 		if lead := m.notLeader(); lead != nil {
-			return evtid.ID{}, lead
+			return archive.Stream{}, lead
 		}
 		select {
 		case <-moved:
 		case <-time.After(electionTimeout): // it may lead no more
 		case <-m.ctx.Done():
-			return evtid.ID{}, fmt.Errorf("replica: watermark of %s: %w", stream, api.ErrNotReady)
+			return archive.Stream{}, fmt.Errorf("replica: watermark of %s: %w", stream, api.ErrNotReady)
 		case <-ctx.Done():
-			return evtid.ID{}, fmt.Errorf("replica: watermark of %s: %w", stream, ctx.Err())
+			return archive.Stream{}, fmt.Errorf("replica: watermark of %s: %w", stream, ctx.Err())
 		}
 	}
 }
@@ -61,6 +61,15 @@ func (m *member) read(ctx context.Context, stream evtlog.StreamName, r archive.R
 			}
 		}
 	}
+}
+
+// spans returns the spans of a key from this node's file, if that reaches atLeast within behindLimit.
+func (m *member) spans(ctx context.Context, stream evtlog.StreamName, key string, atLeast evtid.ID) ([]archive.Span, error) {
+	ctx, cancel := context.WithTimeout(ctx, behindLimit)
+	defer cancel()
+	spans, err := m.vol.Spans(ctx, stream, key, atLeast)
+	m.endIfDamaged(err)
+	return spans, err
 }
 
 // entry returns the stored bytes of an entry, for a node whose own is damaged.

@@ -1,9 +1,11 @@
 package replica
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"time"
 
 	"connectrpc.com/connect"
@@ -85,8 +87,8 @@ func (s service) Watermark(ctx context.Context, req *connect.Request[pb.Watermar
 	if err != nil {
 		return reply[pb.WatermarkResponse](nil, err)
 	}
-	w, err := m.watermark(ctx, stream)
-	return reply(&pb.WatermarkResponse{Watermark: w.String()}, err)
+	b, err := m.bounds(ctx, stream)
+	return reply(&pb.WatermarkResponse{Watermark: b.Watermark.String(), Floor: commit.EncodeFloor(b.Floor)}, err)
 }
 
 func checkStream(name string) (evtlog.StreamName, error) {
@@ -99,6 +101,8 @@ func checkStream(name string) (evtlog.StreamName, error) {
 const (
 	// pageBytes is the size from which a part of a read is sent.
 	pageBytes = 256 << 10
+	// pageEvery is the longest silence of a read that searches for a key.
+	pageEvery = 100 * time.Millisecond
 	// behindLimit is how long a read waits for the node to have AtLeast. It is
 	// shorter than the silence that clients allow, so that they try another node.
 	behindLimit = time.Second
@@ -120,32 +124,58 @@ func (s service) Read(ctx context.Context, req *connect.Request[pb.ReadRequest],
 	if err != nil {
 		return api.ToWire(err)
 	}
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	behind := time.AfterFunc(behindLimit, func() {
-		if !rng.AtLeast.IsZero() {
-			cancel(archive.ErrBehind)
+	limited, cancel := context.WithTimeout(ctx, behindLimit)
+	defer cancel()
+	if _, err := m.vol.Reach(limited, stream, rng.AtLeast); err != nil {
+		m.endIfDamaged(err)
+		return api.ToWire(err)
+	}
+	return sendCommits(out, m.read(ctx, stream, rng))
+}
+
+// sendCommits sends the commits of a read in pages, and then returns its error. The first commit
+// is sent at once, because many callers want one record.
+func sendCommits(out *connect.ServerStream[pb.ReadResponse], commits iter.Seq2[commit.Commit, error]) (failure error) {
+	page, size, limit, sent := &pb.ReadResponse{}, 0, 1, time.Now()
+	for c, err := range commits {
+		if failure = api.ToWire(err); err != nil {
+			break
 		}
-	})
-	defer behind.Stop()
-	page, size := &pb.ReadResponse{}, 0
-	for c, err := range m.read(ctx, stream, rng) {
-		if err != nil {
-			return api.ToWire(err)
+		if c.Count > 0 {
+			page.Commits, size = append(page.Commits, c.Data), size+len(c.Data)
 		}
-		behind.Stop()
-		page.Commits = append(page.Commits, c.Data)
-		if size += len(c.Data); size >= pageBytes {
+		if size >= limit || time.Since(sent) > pageEvery {
 			if err := out.Send(page); err != nil {
 				return err
 			}
-			page, size = &pb.ReadResponse{}, 0
+			page, size, limit, sent = &pb.ReadResponse{}, 0, pageBytes, time.Now()
 		}
 	}
 	if size == 0 {
-		return nil
+		return failure
 	}
-	return out.Send(page)
+	return cmp.Or(out.Send(page), failure)
+}
+
+// Drop implements the call.
+func (s service) Drop(ctx context.Context, req *connect.Request[pb.DropRequest]) (*connect.Response[pb.DropResponse], error) {
+	m, err := s.leader()
+	if err == nil {
+		err = m.drop(ctx, req.Msg.GetDrop())
+	}
+	return reply(&pb.DropResponse{}, err)
+}
+
+// Spans implements the call.
+func (s service) Spans(ctx context.Context, req *connect.Request[pb.SpansRequest]) (*connect.Response[pb.SpansResponse], error) {
+	stream, streamErr := checkStream(req.Msg.GetStream())
+	atLeast, idErr := api.IDFromWire(req.Msg.GetAtLeast())
+	m, err := s.leader()
+	if err := cmp.Or(streamErr, idErr, err); err != nil {
+		return reply[pb.SpansResponse](nil, err)
+	}
+	spans, err := m.spans(ctx, stream, string(req.Msg.GetKey()), atLeast)
+	return reply(&pb.SpansResponse{Spans: commit.AppendSpans(nil, spans...)}, err)
 }
 
 func readRequest(msg *pb.ReadRequest) (evtlog.StreamName, archive.Range, error) {
@@ -153,7 +183,7 @@ func readRequest(msg *pb.ReadRequest) (evtlog.StreamName, archive.Range, error) 
 	after, afterErr := api.IDFromWire(msg.GetAfter())
 	to, toErr := api.IDFromWire(msg.GetTo())
 	atLeast, atLeastErr := api.IDFromWire(msg.GetAtLeast())
-	return stream, archive.Range{After: after, To: to, AtLeast: atLeast, Reverse: msg.GetReverse()}, errors.Join(streamErr, afterErr, toErr, atLeastErr)
+	return stream, archive.Range{After: after, To: to, AtLeast: atLeast, Reverse: msg.GetReverse(), Key: string(msg.GetKey())}, errors.Join(streamErr, afterErr, toErr, atLeastErr)
 }
 
 // Status implements the call.

@@ -12,6 +12,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/evtlog/evtlog/archive/replica/client"
+	"github.com/evtlog/evtlog/internal/commit"
 	"github.com/evtlog/evtlog/internal/replica/api"
 	pb "github.com/evtlog/evtlog/internal/replica/replicapb"
 )
@@ -55,7 +56,7 @@ func (n *Node) status(streams bool) *pb.StatusResponse {
 		// A file that cannot be read shows in the checks and alarms.
 		list, _ := m.vol.Streams()
 		for _, v := range list {
-			st.Streams = append(st.Streams, &pb.Stream{Name: v.Name.String(), Records: v.Records, Watermark: v.Watermark.String()})
+			st.Streams = append(st.Streams, &pb.Stream{Name: v.Name.String(), Records: v.Records, Watermark: v.Watermark.String(), Floor: commit.EncodeFloor(v.Floor)})
 		}
 	}
 	n.addRaft(st, m)

@@ -19,9 +19,14 @@ const (
 	// evtlog.MaxFields fields, with room for the lengths.
 	maxLoneBytes = evtlog.DefaultMaxRecordBytes + 64<<10
 
-	magic = "EVC\x01"
+	magic = "EVC"
+	// The bits of the byte after the magic.
+	formVersion = 1
+	formPacked  = 2 // the records are one zstd frame
+	formKeyed   = 4 // a record may have a key
+
 	// fixedHeader is the size of the header without the stream.
-	fixedHeader = len(magic) + 2 + 8 + 8 + 4
+	fixedHeader = len(magic) + 1 + 2 + 8 + 8 + 4
 	// recordHeader is the length, the id and the flags of a record.
 	recordHeader  = 4 + 8 + 1
 	flagUnbranded = 1
@@ -36,9 +41,11 @@ type Commit struct {
 	Count int
 	// Data holds the encoded commit, header included.
 	Data []byte
+
+	form byte
 }
 
-// Cut encodes records as commits of at most MaxBytes each, in order. The same
+// Cut encodes records as commits of at most MaxBytes before compression, in order. The same
 // records always give the same commits, so an archive recognises a repeated
 // append. Errors wrap archive.ErrRejected.
 func Cut(stream evtlog.StreamName, prev evtid.ID, records []evtlog.Record) ([]Commit, error) {
@@ -56,26 +63,38 @@ func Cut(stream evtlog.StreamName, prev evtid.ID, records []evtlog.Record) ([]Co
 			size += next
 			n++
 		}
-		c := encode(stream, prev, records[:n], size)
+		c := encode(stream, prev, records[:n])
 		commits = append(commits, c)
 		prev, records = c.Last, records[n:]
 	}
 	return commits, nil
 }
 
-func encode(stream evtlog.StreamName, prev evtid.ID, records []evtlog.Record, size int) Commit {
+func encode(stream evtlog.StreamName, prev evtid.ID, records []evtlog.Record) Commit {
 	c := Commit{Stream: stream, Prev: prev, Last: records[len(records)-1].ID, Count: len(records)}
-	data := c.appendHeader(make([]byte, 0, size))
-	for i := range records {
-		data = appendRecord(data, &records[i])
+	if slices.ContainsFunc(records, hasKey) {
+		c.form = formKeyed
 	}
-	c.Data = data
+	buf := buffers.Get().(*buffer)
+	defer buffers.Put(buf)
+	body := buf[:0]
+	for i := range records {
+		body = appendRecord(body, &records[i])
+	}
+	return c.pack(body)
+}
+
+func hasKey(r evtlog.Record) bool { return r.Key() != "" }
+
+// with returns the commit with new Data: its header and a copy of body.
+func (c Commit) with(body []byte) Commit {
+	c.Data = slices.Concat(c.appendHeader(nil), body)
 	return c
 }
 
 func (c Commit) appendHeader(dst []byte) []byte {
 	name := c.Stream.String()
-	dst = append(dst, magic...)
+	dst = append(append(dst, magic...), c.form|formVersion)
 	dst = binary.BigEndian.AppendUint16(dst, uint16(len(name)))
 	dst = append(dst, name...)
 	dst = binary.BigEndian.AppendUint64(dst, Word(c.Prev))
@@ -89,12 +108,15 @@ func Parse(data []byte) (Commit, error) {
 	if len(data) < fixedHeader || string(data[:len(magic)]) != magic {
 		return Commit{}, invalid("it does not begin with %q", magic)
 	}
-	rest := data[len(magic):]
+	form, rest := data[len(magic)], data[len(magic)+1:]
+	if form&^(formPacked|formKeyed) != formVersion {
+		return Commit{}, invalid("it has the form %#x of another version", form)
+	}
 	name := int(binary.BigEndian.Uint16(rest))
 	if rest = rest[2:]; len(rest) < name+8+8+4 {
 		return Commit{}, invalid("it ends within its header")
 	}
-	c := Commit{Stream: evtlog.StreamName(rest[:name]), Data: data}
+	c := Commit{Stream: evtlog.StreamName(rest[:name]), Data: data, form: form &^ formVersion}
 	rest = rest[name:]
 	var prevOK, lastOK bool
 	c.Prev, prevOK = ID(binary.BigEndian.Uint64(rest))
@@ -117,45 +139,20 @@ func (c Commit) Check() error {
 	if err := c.Stream.Check(); err != nil {
 		return fmt.Errorf("commit: %w: %w", archive.ErrRejected, err)
 	}
+	buf := buffers.Get().(*buffer)
+	defer buffers.Put(buf)
+	c, err := c.unpack(buf)
+	if err != nil {
+		return err
+	}
 	if len(c.Data) > MaxBytes && c.Count > 1 || len(c.Data) > maxLoneBytes+len(c.Stream) {
 		return fmt.Errorf("commit: %w: it has %d bytes in %d records; cut it at %d", archive.ErrRejected, len(c.Data), c.Count, MaxBytes)
 	}
-	_, err := c.Records()
+	records, err := c.Records()
+	if c.form&formKeyed == 0 && slices.ContainsFunc(records, hasKey) {
+		return invalid("its header denies the keys of its records")
+	}
 	return err
-}
-
-// Within returns the part of the commit with after < id <= to. Its Count is 0
-// if no record is in the range.
-func (c Commit) Within(after, to evtid.ID) Commit {
-	if !c.Prev.Less(after) && !to.Less(c.Last) {
-		return c
-	}
-	part := Commit{Stream: c.Stream, Prev: c.Prev}
-	if part.Prev.Less(after) {
-		part.Prev = after
-	}
-	var first, end int
-	at := c.headerSize()
-	for at+recordHeader <= len(c.Data) {
-		id, _ := ID(binary.BigEndian.Uint64(c.Data[at+4:]))
-		if to.Less(id) {
-			break
-		}
-		next := at + 4 + int(binary.BigEndian.Uint32(c.Data[at:]))
-		if after.Less(id) {
-			if part.Count == 0 {
-				first = at
-			}
-			part.Last, end = id, next
-			part.Count++
-		}
-		at = next
-	}
-	if part.Count > 0 && end <= len(c.Data) {
-		data := part.appendHeader(make([]byte, 0, fixedHeader+len(c.Stream)+end-first))
-		part.Data = append(data, c.Data[first:end]...)
-	}
-	return part
 }
 
 func (c Commit) headerSize() int { return fixedHeader + len(c.Stream) }
@@ -166,6 +163,12 @@ func (c Commit) headerSize() int { return fixedHeader + len(c.Stream) }
 func (c Commit) Records() ([]evtlog.Record, error) { return c.appendRecords(nil) }
 
 func (c Commit) appendRecords(records []evtlog.Record) ([]evtlog.Record, error) {
+	buf := buffers.Get().(*buffer)
+	defer buffers.Put(buf)
+	c, err := c.unpack(buf)
+	if err != nil {
+		return nil, err
+	}
 	if c.Count > len(c.Data)/recordHeader {
 		return nil, invalid("it has no room for %d records", c.Count)
 	}
@@ -175,7 +178,6 @@ func (c Commit) appendRecords(records []evtlog.Record) ([]evtlog.Record, error) 
 		if size == 0 {
 			return nil, invalid("record %d does not fit it", len(records))
 		}
-		var err error
 		if records, err = decodeGroup(records, string(rest[:size])); err != nil {
 			return nil, err
 		}
@@ -200,8 +202,8 @@ func Records(commits iter.Seq2[Commit, error], reverse bool) iter.Seq2[evtlog.Re
 	return func(yield func(evtlog.Record, error) bool) {
 		var records []evtlog.Record
 		for c, err := range commits {
-			if err == nil {
-				records, err = c.appendRecords(records[:0])
+			if records = records[:0]; err == nil && c.Count > 0 {
+				records, err = c.appendRecords(records)
 			}
 			if err != nil {
 				yield(evtlog.Record{}, err)
@@ -241,4 +243,12 @@ func CheckAppend(stream evtlog.StreamName, prev evtid.ID, records []evtlog.Recor
 		last = r.ID
 	}
 	return nil
+}
+
+// Data returns the bytes of each commit.
+func Data(commits []Commit) (data [][]byte) {
+	for _, c := range commits {
+		data = append(data, c.Data)
+	}
+	return data
 }

@@ -79,13 +79,13 @@ func TestCut(t *testing.T) {
 	}
 }
 
-func TestWithin(t *testing.T) {
+func TestSelect(t *testing.T) {
 	records := archivetest.Records(1, 9)
 	c := cut(t, evtid.ID{}, records)[0]
 	for after := range 11 {
 		for to := after; to < 12; to++ {
 			after, to := archivetest.ID(1+after).Prev(), archivetest.ID(1+to).Prev()
-			part := c.Within(after, to)
+			part, _ := c.Select(archive.Range{After: after, To: to})
 			var want []evtlog.Record
 			for _, r := range records {
 				if after.Less(r.ID) && !to.Less(r.ID) {
@@ -114,6 +114,7 @@ func TestCheckRefuses(t *testing.T) {
 	for name, b := range map[string][]byte{
 		"nothing":         nil,
 		"another version": bytes.Replace(two, []byte("EVC\x01"), []byte("EVC\x02"), 1),
+		"hidden keys":     bytes.Replace(cut(t, evtid.ID{}, archivetest.Keyed("k", 1, 2))[0].Data, []byte("EVC\x05"), []byte("EVC\x01"), 1),
 		"a lost end":      two[:len(two)-1],
 		"bytes behind it": append(slices.Clone(two), 0),
 		"a bad stream":    bytes.Replace(two, []byte("cm/feed"), []byte("cm feed"), 1),
@@ -153,14 +154,19 @@ func TestAnyRecords(t *testing.T) {
 		b[rapid.IntRange(0, len(b)-1).Draw(t, "at")] ^= byte(rapid.IntRange(1, 255).Draw(t, "change"))
 		if c, err := commit.Parse(b); err == nil {
 			_ = c.Check()
-			_ = c.Within(archivetest.ID(3), archivetest.ID(5))
+			_, _ = c.Select(archive.Range{After: archivetest.ID(3), To: archivetest.ID(5), Key: "k"})
+			_, _ = c.Keys()
 		}
 	})
 }
 
 func FuzzParse(f *testing.F) {
 	f.Add(cut(f, evtid.ID{}, archivetest.Records(1, 3))[0].Data)
+	f.Add(cut(f, evtid.ID{}, archivetest.Keyed("k", 1, 99))[0].Data)
+	drops, _ := commit.CutDrop(feed, archive.Floor{}, nil)
+	f.Add(drops[0])
 	f.Fuzz(func(t *testing.T, b []byte) {
+		_, _ = commit.ParseDrop(b)
 		c, err := commit.Parse(b)
 		if err != nil {
 			return
@@ -169,6 +175,21 @@ func FuzzParse(f *testing.F) {
 		if err == nil && len(records) != c.Count {
 			t.Errorf("%d records of %d", len(records), c.Count)
 		}
-		_ = c.Within(archivetest.ID(1), archivetest.ID(2))
+		_, _ = c.Select(archive.Range{After: archivetest.ID(1), To: archivetest.ID(2), Key: "k"})
+		_, _ = c.Keys()
 	})
+}
+
+func TestDecompressionIsBounded(t *testing.T) {
+	plain := cut(t, evtid.ID{}, archivetest.Records(1, 1))[0].Data
+	bomb := bytes.Replace(plain[:len(plain)-18], []byte("EVC\x01"), []byte("EVC\x03"), 1)
+	// A zstd frame without a stated size, and blocks that each repeat a byte 128 Ki times.
+	bomb = slices.Concat(bomb, []byte("\x28\xb5\x2f\xfd\x00\x38"), bytes.Repeat([]byte("\x02\x00\x10x"), 1000), []byte("\x01\x00\x00"))
+	c, err := commit.Parse(bomb)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := c.Check(); !errors.Is(err, archive.ErrCorrupt) || !strings.Contains(err.Error(), "exceeds") {
+		t.Error(err)
+	}
 }

@@ -9,12 +9,15 @@
 // A commit moves the watermark of one stream from Prev to Last. Its layout, all
 // numbers big-endian:
 //
-//	magic "EVC\x01" · stream length u16 · stream · prev u64 · last u64 · count u32 · records
+//	magic "EVC" · form u8 · stream length u16 · stream · prev u64 · last u64 · count u32 · records
 //
 // and each record:
 //
 //	length u32 · id u64 · flags u8 · number of fields · (name length · name · value length · value)…
 //
 // Numbers without a size are unsigned varints. An id is its 63-bit payload plus
-// one, so that 0 means "none". Flag 1 is evtlog.Record.Unbranded.
+// one, so that 0 means "none". Flag 1 is evtlog.Record.Unbranded. The form is 1, plus 2 if
+// the records are one zstd frame (pack.go), plus 4 if a record may have a key (select.go).
+//
+// drop.go has the archive's other command, which raises a floor.
 package commit

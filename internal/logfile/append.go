@@ -2,6 +2,7 @@ package logfile
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"sync"
 	"time"
@@ -21,36 +22,42 @@ import (
 // was written), ErrFailed and an ended context (the outcome is open), and
 // evtlog.ErrStopped.
 func (v *Volume) Append(ctx context.Context, stream evtlog.StreamName, prev evtid.ID, records []evtlog.Record) (evtid.ID, error) {
-	if err := ctx.Err(); err != nil {
-		return evtid.ID{}, fmt.Errorf("volume: append to %s: %w: nothing was written", stream, err)
-	}
 	commits, err := commit.Cut(stream, prev, records)
 	if err != nil {
 		return evtid.ID{}, err
 	}
-	r := &appendRequest{commits: commits, done: make(chan struct{})}
+	result, err := v.write(ctx, stream, commit.Data(commits)...)
+	switch {
+	case err != nil:
+		return evtid.ID{}, err
+	case !result.Accepted:
+		return evtid.ID{}, &archive.ConflictError{Stream: stream, Prev: prev, Watermark: result.Watermark}
+	}
+	return result.Watermark, nil
+}
+
+// write stores and applies commits or drops, up to the first one that is rejected.
+func (v *Volume) write(ctx context.Context, stream evtlog.StreamName, commands ...[]byte) (Result, error) {
+	if err := ctx.Err(); err != nil {
+		return Result{}, fmt.Errorf("volume: write to %s: %w: nothing was written", stream, err)
+	}
+	r := &appendRequest{commands: commands, done: make(chan struct{})}
 	v.appends.add(r)
 	go v.writeAppends(r)
 	select {
 	case <-r.done:
+		return r.result, r.err
 	case <-ctx.Done():
-		return evtid.ID{}, fmt.Errorf("volume: append to %s: %w while it was written; read the watermark, or repeat the append", stream, ctx.Err())
+		return Result{}, fmt.Errorf("volume: write to %s: %w while it was written; read the watermark, or repeat the call", stream, ctx.Err())
 	}
-	switch {
-	case r.err != nil:
-		return evtid.ID{}, r.err
-	case !r.result.Accepted:
-		return evtid.ID{}, &archive.ConflictError{Stream: stream, Prev: prev, Watermark: r.result.Watermark}
-	}
-	return r.result.Watermark, nil
 }
 
-// appendRequest is one call of Append.
+// appendRequest is one call of write.
 type appendRequest struct {
-	commits []commit.Commit
-	result  Result
-	err     error
-	done    chan struct{}
+	commands [][]byte
+	result   Result
+	err      error
+	done     chan struct{}
 }
 
 // appendQueue has the requests for the next transaction.
@@ -75,8 +82,8 @@ func (q *appendQueue) take() []*appendRequest {
 	defer q.mu.Unlock()
 	n, size := 0, 0
 	for ; n < len(q.waiting) && size < maxTransaction; n++ {
-		for _, c := range q.waiting[n].commits {
-			size += len(c.Data)
+		for _, c := range q.waiting[n].commands {
+			size += len(c)
 		}
 	}
 	taken := q.waiting[:n]
@@ -116,8 +123,8 @@ func (v *Volume) writeRequests(requests []*appendRequest) error {
 	return v.update(func(tx *bbolt.Tx) error {
 		a := v.newApplier(tx)
 		for _, r := range requests {
-			for _, c := range r.commits {
-				e := Entry{Sequence: last + 1, Type: TypeCommit, Time: now, Data: c.Data}
+			for _, c := range r.commands {
+				e := Entry{Sequence: last + 1, Type: TypeCommit, Time: now, Data: c}
 				before := a.state
 				result, added, err := a.apply(e)
 				if err != nil {
@@ -131,7 +138,7 @@ func (v *Volume) writeRequests(requests []*appendRequest) error {
 					}
 					break
 				}
-				if err := putEntry(tx, e.Sequence, e.encode()); err != nil {
+				if err := errors.Join(putEntry(tx, e.Sequence, e.encode()), a.markSpent(last, e, added)); err != nil {
 					return err
 				}
 				last++

@@ -2,13 +2,16 @@ package logfile
 
 import (
 	"bytes"
+	"cmp"
 	"crypto/sha256"
 
 	"go.etcd.io/bbolt"
 
 	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/commit"
+	"github.com/evtlog/evtlog/internal/floor"
 )
 
 // Result is the outcome of a commit.
@@ -37,10 +40,12 @@ func (v *Volume) Apply(entries []Entry) ([]Result, error) {
 			if e.Sequence <= a.state.Sequence {
 				continue
 			}
-			var err error
-			if results[i], _, err = a.apply(e); err != nil {
+			before := a.state.Sequence
+			result, added, err := a.apply(e)
+			if err := cmp.Or(err, a.markSpent(before, e, added)); err != nil {
 				return err
 			}
+			results[i] = result
 		}
 		return a.save()
 	})
@@ -95,7 +100,7 @@ func (a *applier) save() error {
 	return a.tx.Bucket(bucketState).Put(keyApplied, a.state.encode())
 }
 
-// apply applies the next entry. added is true if it holds a commit that was
+// apply applies the next entry. added is true if it holds a commit or drop that was
 // accepted now and not before.
 func (a *applier) apply(e Entry) (res Result, added bool, err error) {
 	chains := a.tx.Bucket(bucketChains)
@@ -104,10 +109,13 @@ func (a *applier) apply(e Entry) (res Result, added bool, err error) {
 			return res, false, err
 		}
 	}
-	switch e.Type {
-	case TypeCommit:
+	a.v.sweeper.owed.Add(int64(entryHeader + len(e.Data) + crcSize))
+	switch {
+	case e.isCommit():
 		res, added, err = a.commit(e)
-	case TypeMembers:
+	case e.Type == TypeCommit:
+		res, added, err = a.drop(e)
+	case e.Type == TypeMembers:
 		err = a.tx.Bucket(bucketState).Put(keyMembers, append(sequenceKey(e.Sequence), e.Data...))
 	}
 	if err != nil {
@@ -126,24 +134,48 @@ func (a *applier) commit(e Entry) (res Result, added bool, err error) {
 	if err != nil {
 		return res, false, a.v.corrupt(e.Sequence, err.Error())
 	}
-	watermark, last, err := newest(a.index.Cursor(), c.Stream)
+	s, last, err := boundsOf(a.tx, c.Stream)
 	if err != nil {
 		return res, false, err
 	}
 	hash := sha256.Sum256(e.Data)
-	if watermark != c.Prev {
+	if s.Watermark != c.Prev {
 		before, found := decodeRow(a.index.Get(indexKey(c.Stream, c.Last)))
 		if found && before.hash == hash {
 			return Result{Watermark: c.Last, Accepted: true}, false, nil
 		}
-		return Result{Watermark: watermark}, false, nil
+		return Result{Watermark: s.Watermark}, false, nil
+	}
+	keys, err := c.Keys()
+	if err := cmp.Or(err, a.addKeys(c.Stream, keys)); err != nil {
+		return res, false, err
 	}
 	next := row{sequence: e.Sequence, hash: hash, records: last.records + uint64(c.Count)}
 	a.state.Chain = nextChain(a.state.Chain, hash)
 	return Result{Watermark: c.Last, Accepted: true}, true, a.index.Put(indexKey(c.Stream, c.Last), next.encode())
 }
 
-// newest returns the last row of a stream and its id, which is the watermark.
+// markSpent notes the entries above after, up to e, that have no row in the index. raft does not
+// pass its empty entries to Apply.
+func (a *applier) markSpent(after uint64, e Entry, added bool) (err error) {
+	last := e.Sequence
+	if added && e.isCommit() {
+		last--
+	}
+	for sequence := after + 1; sequence <= last && err == nil; sequence++ {
+		err = a.tx.Bucket(bucketSpent).Put(sequenceKey(sequence), []byte{})
+	}
+	return err
+}
+
+// boundsOf returns the floor and the watermark of a stream, and its last row.
+func boundsOf(tx *bbolt.Tx, stream evtlog.StreamName) (archive.Stream, row, error) {
+	f, floorErr := floorOf(tx, stream)
+	id, last, err := newest(tx.Bucket(bucketIndex).Cursor(), stream)
+	return archive.Stream{Name: stream, Floor: f, Watermark: evtid.Later(id, floor.End(f))}, last, cmp.Or(floorErr, err)
+}
+
+// newest returns the last row of a stream and its id.
 func newest(c *bbolt.Cursor, stream evtlog.StreamName) (evtid.ID, row, error) {
 	prefix := indexPrefix(stream)
 	behind := bytes.Clone(prefix)

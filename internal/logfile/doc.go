@@ -8,7 +8,8 @@
 // Read the package in this order: format.go has the rows, volume.go opens the
 // file and runs transactions, log.go stores entries, apply.go enters them in the
 // index, append.go does both for a local archive, read.go goes from the index to
-// the records.
+// the records. floor.go has floors and the index of keys, and sweep.go deletes the entries
+// below a floor. snapshot.go copies the rows to another file: for a node, or for compact.go.
 //
 // docs/formats/volume.md describes every byte.
 package logfile

@@ -18,15 +18,22 @@ var (
 	bucketLog    = []byte("log")    // sequence, part u16 → up to partBytes of an entry
 	bucketIndex  = []byte("index")  // stream, 0, last id of a commit → row
 	bucketChains = []byte("chains") // sequence divisible by ChainEvery → chain up to it
+	bucketFloors = []byte("floors") // stream → floor, checksum
+	bucketKeys   = []byte("keys")   // stream, 0, hash of a key → spans, checksum
+	bucketSpent  = []byte("spent")  // sequence of an applied entry without a row in the index → nothing
 	bucketState  = []byte("state")  // the keys below
 
+	// buckets has them in the order of a snapshot.
+	buckets = [][]byte{bucketState, bucketFloors, bucketKeys, bucketLog, bucketSpent, bucketChains, bucketIndex}
+
+	keyCut     = []byte("cut") // the highest sequence that was swept
 	keyFormat  = []byte("format")
 	keyApplied = []byte("applied") // sequence, term, chain
 	keyMembers = []byte("members") // sequence, raft's configuration
 	keyCluster = []byte("cluster")
 	keyMember  = []byte("member")
 
-	format = []byte("EVTVOL\x00\x02")
+	format = []byte("EVTVOL\x00\x03")
 )
 
 const (
@@ -54,9 +61,11 @@ type Entry struct {
 	Sequence, Term uint64
 	Type           uint8
 	Time           time.Time
-	// Data is a commit if Type is TypeCommit.
+	// Data is a commit or a drop if Type is TypeCommit.
 	Data []byte
 }
+
+func (e Entry) isCommit() bool { return e.Type == TypeCommit && !commit.IsDrop(e.Data) }
 
 // encode returns the stored bytes of the entry, which end in their CRC32C.
 func (e Entry) encode() []byte {
@@ -77,9 +86,11 @@ func decodeEntry(sequence uint64, b []byte) (e Entry, ok bool) {
 	}
 	return Entry{
 		Sequence: sequence, Term: binary.BigEndian.Uint64(b), Type: b[8],
-		Time: time.Unix(0, int64(binary.BigEndian.Uint64(b[9:]))), Data: b[entryHeader:n],
+		Time: entryTime(b), Data: b[entryHeader:n],
 	}, true
 }
+
+func entryTime(b []byte) time.Time { return time.Unix(0, int64(binary.BigEndian.Uint64(b[9:]))) }
 
 func sequenceKey(sequence uint64) []byte { return binary.BigEndian.AppendUint64(nil, sequence) }
 
@@ -159,4 +170,18 @@ func decodeState(b []byte) (s State) {
 
 func nextChain(chain, hash [sha256.Size]byte) [sha256.Size]byte {
 	return sha256.Sum256(append(chain[:], hash[:]...))
+}
+
+// withChecksum appends the CRC32C of a row's key and value to the value.
+func withChecksum(key, value []byte) []byte {
+	return binary.BigEndian.AppendUint32(value, crc32.Update(crc32.Checksum(key, castagnoli), castagnoli, value))
+}
+
+// checked is the inverse of withChecksum. It returns nil if the checksum does not match.
+func checked(key, b []byte) []byte {
+	n := len(b) - crcSize
+	if n < 0 || crc32.Update(crc32.Checksum(key, castagnoli), castagnoli, b[:n]) != binary.BigEndian.Uint32(b[n:]) {
+		return nil
+	}
+	return b[:n]
 }

@@ -26,6 +26,9 @@ func (v *Volume) Last() uint64 {
 	return v.last
 }
 
+// Cut returns the highest sequence that was swept. Above it the log has no holes.
+func (v *Volume) Cut() uint64 { return v.cut.Load() }
+
 // Store writes entries behind the log's end, in one transaction. They are not
 // applied yet.
 func (v *Volume) Store(entries []Entry) error {
@@ -109,6 +112,9 @@ func (v *Volume) Raw(sequence uint64) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+	if len(b) == 0 && sequence <= v.Cut() {
+		return nil, ErrNoEntry
+	}
 	if _, ok := decodeEntry(sequence, b); !ok {
 		return nil, v.corrupt(sequence, badChecksum)
 	}
@@ -162,7 +168,7 @@ func (v *Volume) repair(sequence uint64) ([]byte, error) {
 		return nil, fmt.Errorf("%w; its replacement is damaged, too", damage)
 	}
 	return b, v.update(func(tx *bbolt.Tx) error {
-		if e.Type == TypeCommit {
+		if e.isCommit() {
 			c, err := commit.Parse(e.Data)
 			if err != nil {
 				return err
@@ -207,12 +213,17 @@ func (v *Volume) ChainAt(sequence uint64) (chain []byte, err error) {
 // its sequence, which is 0 if the volume has no configuration.
 func (v *Volume) Members() (sequence uint64, configuration []byte, err error) {
 	err = v.view(func(tx *bbolt.Tx) error {
-		if b := tx.Bucket(bucketState).Get(keyMembers); len(b) >= 8 {
-			sequence, configuration = binary.BigEndian.Uint64(b), bytes.Clone(b[8:])
-		}
+		sequence, configuration = membersOf(tx)
 		return nil
 	})
 	return sequence, configuration, err
+}
+
+func membersOf(tx *bbolt.Tx) (sequence uint64, configuration []byte) {
+	if b := tx.Bucket(bucketState).Get(keyMembers); len(b) >= 8 {
+		return binary.BigEndian.Uint64(b), bytes.Clone(b[8:])
+	}
+	return 0, nil
 }
 
 // Identity returns the ids of the cluster and of the member that the file belongs

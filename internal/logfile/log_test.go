@@ -119,7 +119,7 @@ func TestChains(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		all, requests = append(all, e), append(requests, &appendRequest{commits: []commit.Commit{c}})
+		all, requests = append(all, e), append(requests, &appendRequest{commands: commit.Data([]commit.Commit{c})})
 	}
 	if err := local.writeRequests(requests); err != nil {
 		t.Fatal(err)

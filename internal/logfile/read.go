@@ -2,10 +2,13 @@ package logfile
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"iter"
+	"slices"
+	"strings"
 	"sync"
 
 	"go.etcd.io/bbolt"
@@ -14,18 +17,13 @@ import (
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/commit"
+	"github.com/evtlog/evtlog/internal/floor"
 )
 
 // Watermark implements archive.Archive.
-func (v *Volume) Watermark(ctx context.Context, stream evtlog.StreamName) (w evtid.ID, err error) {
-	if err := ctx.Err(); err != nil {
-		return w, fmt.Errorf("volume: watermark of %s: %w", stream, err)
-	}
-	err = v.view(func(tx *bbolt.Tx) (err error) {
-		w, _, err = newest(tx.Bucket(bucketIndex).Cursor(), stream)
-		return err
-	})
-	return w, err
+func (v *Volume) Watermark(ctx context.Context, stream evtlog.StreamName) (evtid.ID, error) {
+	s, err := v.Reach(ctx, stream, evtid.ID{})
+	return s.Watermark, err
 }
 
 // Read implements archive.Archive. Neighbouring records share memory, at most
@@ -35,7 +33,7 @@ func (v *Volume) Read(ctx context.Context, stream evtlog.StreamName, r archive.R
 }
 
 // Commits is Read for those who pass the records on as they are stored. A commit
-// holds only records of the range. With Reverse the newest commit comes first;
+// holds only records of the range, or none. With Reverse the newest commit comes first;
 // within a commit, records are always in ascending order.
 func (v *Volume) Commits(ctx context.Context, stream evtlog.StreamName, r archive.Range) iter.Seq2[commit.Commit, error] {
 	return v.commits(ctx, stream, r, false)
@@ -45,14 +43,12 @@ func (v *Volume) Commits(ctx context.Context, stream evtlog.StreamName, r archiv
 // for.
 func (v *Volume) commits(ctx context.Context, stream evtlog.StreamName, r archive.Range, reuse bool) iter.Seq2[commit.Commit, error] {
 	return func(yield func(commit.Commit, error) bool) {
-		w, err := v.reach(ctx, stream, r.AtLeast)
+		s, err := v.Reach(ctx, stream, r.AtLeast)
 		if err != nil {
 			yield(commit.Commit{}, err)
 			return
 		}
-		if r.To.IsZero() || w.Less(r.To) {
-			r.To = w
-		}
+		r.To = evtid.Earlier(cmp.Or(r.To, s.Watermark), s.Watermark)
 		read := new(chunk)
 		if reuse {
 			read = chunks.Get().(*chunk)
@@ -62,20 +58,24 @@ func (v *Volume) commits(ctx context.Context, stream evtlog.StreamName, r archiv
 		for limit := 1; r.After.Less(r.To); limit = chunkBytes {
 			damaged, err := v.readChunk(stream, r, limit, read)
 			for _, c := range read.commits {
-				if ctx.Err() != nil {
-					err = fmt.Errorf("volume: read %s: %w", stream, ctx.Err())
+				part, failure := c.Select(read.part)
+				if failure = cmp.Or(failure, ctx.Err()); failure != nil {
+					err = fmt.Errorf("volume: read %s: %w", stream, failure)
 					break
 				}
-				if part := c.Within(r.After, r.To); part.Count > 0 && !yield(part, nil) {
+				if !yield(part, nil) {
 					return
 				}
-				r, _ = r.Rest(c.Prev, c.Last)
+				r, _ = r.Rest(evtid.Later(c.Prev, read.part.After), evtid.Earlier(c.Last, read.part.To))
 			}
 			if err == nil && damaged != 0 {
 				_, err = v.repair(damaged)
 			}
 			if err != nil {
 				yield(commit.Commit{}, err)
+				return
+			}
+			if len(read.commits) == 0 && damaged == 0 {
 				return
 			}
 			if !reuse {
@@ -85,18 +85,24 @@ func (v *Volume) commits(ctx context.Context, stream evtlog.StreamName, r archiv
 	}
 }
 
-// reach waits until the watermark of a stream is at least id, and returns it.
-func (v *Volume) reach(ctx context.Context, stream evtlog.StreamName, id evtid.ID) (evtid.ID, error) {
+// Reach waits until the watermark of a stream is at least id, and returns it and the floor.
+func (v *Volume) Reach(ctx context.Context, stream evtlog.StreamName, id evtid.ID) (s archive.Stream, err error) {
+	if err := ctx.Err(); err != nil {
+		return s, fmt.Errorf("volume: watermark of %s: %w", stream, err)
+	}
 	for {
 		moved := v.Moved()
-		w, err := v.Watermark(ctx, stream)
-		if err != nil || !w.Less(id) {
-			return w, err
+		err := v.view(func(tx *bbolt.Tx) (err error) {
+			s, _, err = boundsOf(tx, stream)
+			return err
+		})
+		if err != nil || !s.Watermark.Less(id) {
+			return s, err
 		}
 		select {
 		case <-moved:
 		case <-ctx.Done():
-			return w, fmt.Errorf("volume: read %s: %w: its watermark is %q, not %q: %w", stream, archive.ErrBehind, w, id, ctx.Err())
+			return s, fmt.Errorf("volume: read %s: %w: its watermark is %q, not %q: %w", stream, archive.ErrBehind, s.Watermark, id, ctx.Err())
 		}
 	}
 }
@@ -108,6 +114,8 @@ const chunkBytes = 256 << 10
 
 // chunk holds the commits that were read in one transaction.
 type chunk struct {
+	// part is the part of the range that the commits were read for.
+	part    archive.Range
 	commits []commit.Commit
 	memory  []byte
 }
@@ -117,70 +125,113 @@ var chunks = sync.Pool{New: func() any { return new(chunk) }}
 
 // readChunk reads the first commits that have records of the range, whole, until
 // they have limit bytes. If it meets a damaged entry it stops there and returns the
-// entry's sequence.
+// entry's sequence. It reads the floor each time, because that may rise during a read.
 func (v *Volume) readChunk(stream evtlog.StreamName, r archive.Range, limit int, into *chunk) (damaged uint64, err error) {
 	into.commits, into.memory = into.commits[:0], into.memory[:0]
-	prefix := indexPrefix(stream)
 	err = v.view(func(tx *bbolt.Tx) error {
-		index := tx.Bucket(bucketIndex).Cursor()
-		entries := entryCursor{c: tx.Bucket(bucketLog).Cursor()}
-		// at is the next id of the range; the next commit must cover it.
-		at, next := r.After.Next(), index.Next
-		if r.Reverse {
-			at, next = r.To, index.Prev
+		f, spans, err := locate(tx, stream, r.Key)
+		if err != nil {
+			return err
 		}
-		for k, b := index.Seek(indexKey(stream, at)); bytes.HasPrefix(k, prefix) && len(into.memory) < limit; k, b = next() {
-			last, row, err := decodeIndex(prefix, k, b)
-			if err != nil {
-				return err
-			}
-			start := len(into.memory)
-			into.memory = entries.read(into.memory, row.sequence)
-			e, ok := decodeEntry(row.sequence, into.memory[start:])
-			if !ok {
-				damaged = row.sequence
-				return nil
-			}
-			c, err := commit.Parse(e.Data)
-			if err != nil || c.Stream != stream || c.Last != last {
-				return errors.Join(v.corrupt(row.sequence, "the index names it for other records"), err)
-			}
-			if !c.Prev.Less(at) || c.Last.Less(at) {
-				break
-			}
-			into.commits = append(into.commits, c)
-			done := !c.Last.Less(r.To)
-			if at = c.Last.Next(); r.Reverse {
-				at, done = c.Prev, !r.After.Less(c.Prev)
-			}
-			if done {
-				return nil
-			}
+		parts, end := floor.Plan(stream, f, spans, r)
+		if len(parts) == 0 {
+			return end
 		}
-		if len(into.memory) < limit {
-			return v.corrupt(0, fmt.Sprintf("the index of %s has no commit with %q", stream, at))
-		}
-		return nil
+		into.part = parts[0]
+		damaged, err = v.readPart(tx, stream, limit, into)
+		return err
 	})
 	return damaged, err
+}
+
+// readPart is readChunk for into.part, which the index must cover.
+func (v *Volume) readPart(tx *bbolt.Tx, stream evtlog.StreamName, limit int, into *chunk) (damaged uint64, err error) {
+	r, prefix := into.part, indexPrefix(stream)
+	index := tx.Bucket(bucketIndex).Cursor()
+	entries := entryCursor{c: tx.Bucket(bucketLog).Cursor()}
+	// at is the next id of the range; the next commit must cover it.
+	at, next := r.After.Next(), index.Next
+	if r.Reverse {
+		at, next = r.To, index.Prev
+	}
+	for k, b := index.Seek(indexKey(stream, at)); bytes.HasPrefix(k, prefix) && len(into.memory) < limit; k, b = next() {
+		last, row, err := decodeIndex(prefix, k, b)
+		if err != nil {
+			return 0, err
+		}
+		start := len(into.memory)
+		into.memory = entries.read(into.memory, row.sequence)
+		e, ok := decodeEntry(row.sequence, into.memory[start:])
+		if !ok {
+			return row.sequence, nil
+		}
+		c, err := commit.Parse(e.Data)
+		if err != nil || c.Stream != stream || c.Last != last {
+			return 0, errors.Join(v.corrupt(row.sequence, "the index names it for other records"), err)
+		}
+		if !c.Prev.Less(at) || c.Last.Less(at) {
+			break
+		}
+		into.commits = append(into.commits, c)
+		done := !c.Last.Less(r.To)
+		if at = c.Last.Next(); r.Reverse {
+			at, done = c.Prev, !r.After.Less(c.Prev)
+		}
+		if done {
+			return 0, nil
+		}
+	}
+	if len(into.memory) < limit {
+		return 0, v.corrupt(0, fmt.Sprintf("the index of %s has no commit with %q", stream, at))
+	}
+	return 0, nil
 }
 
 // Streams returns all streams, ordered by name.
 func (v *Volume) Streams() (streams []archive.Stream, err error) {
 	err = v.view(func(tx *bbolt.Tx) error {
-		c := tx.Bucket(bucketIndex).Cursor()
-		for k, _ := c.First(); k != nil; {
-			name, _, _ := bytes.Cut(k, []byte{0})
-			s := archive.Stream{Name: evtlog.StreamName(name)}
-			w, last, err := newest(c, s.Name)
+		names := append(streamsIn(tx.Bucket(bucketIndex)), streamsIn(tx.Bucket(bucketFloors))...)
+		slices.Sort(names)
+		for _, name := range slices.Compact(names) {
+			s, last, err := boundsOf(tx, name)
 			if err != nil {
 				return err
 			}
-			s.Watermark, s.Records = w, last.records
+			s.Records = last.records - droppedRecords(tx, s, last)
 			streams = append(streams, s)
-			k, _ = c.Next()
 		}
 		return nil
 	})
 	return streams, err
+}
+
+// streamsIn returns the streams that have rows in a bucket.
+func streamsIn(b *bbolt.Bucket) (names []evtlog.StreamName) {
+	c := b.Cursor()
+	for k, _ := c.First(); k != nil; {
+		name, _, _ := strings.Cut(string(k), "\x00")
+		if len(names) > 0 && name <= string(names[len(names)-1]) {
+			break // the rows are damaged, and the loop would not end
+		}
+		names = append(names, evtlog.StreamName(name))
+		k, _ = c.Seek([]byte(name + "\x01"))
+	}
+	return names
+}
+
+// droppedRecords returns how many of last.records are in commits below the floor.
+func droppedRecords(tx *bbolt.Tx, s archive.Stream, last row) uint64 {
+	k, b := tx.Bucket(bucketIndex).Cursor().Seek(append(indexKey(s.Name, s.Floor.Dropped), 0))
+	first, ok := decodeRow(b)
+	if !ok || !bytes.HasPrefix(k, indexPrefix(s.Name)) {
+		return last.records
+	}
+	return first.records - uint64(headerOf(tx, first.sequence).Count)
+}
+
+// headerOf returns the header of an entry's commit, unchecked, or the zero Commit.
+func headerOf(tx *bbolt.Tx, sequence uint64) commit.Commit {
+	b := tx.Bucket(bucketLog).Get(partKey(sequence, 0))
+	c, _ := commit.Parse(b[min(entryHeader, len(b)):])
+	return c
 }

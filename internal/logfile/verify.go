@@ -2,8 +2,10 @@ package logfile
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/sha256"
+	"encoding/binary"
 	"errors"
 	"fmt"
 
@@ -14,9 +16,12 @@ import (
 )
 
 // Verify reads everything that was applied when it began and checks each
-// checksum, the index and the chain. The error wraps archive.ErrCorrupt and names
+// checksum, the indexes and, until the first sweep, the chain.
+// The error wraps archive.ErrCorrupt and names
 // the first damage that could not be repaired.
 func (v *Volume) Verify(ctx context.Context) (rep archive.Report, err error) {
+	v.sweeper.pause.RLock()
+	defer v.sweeper.pause.RUnlock()
 	state := v.State()
 	var chain [sha256.Size]byte
 	for next := uint64(1); next <= state.Sequence; {
@@ -34,10 +39,10 @@ func (v *Volume) Verify(ctx context.Context) (rep archive.Report, err error) {
 			rep.Repaired++
 		}
 	}
-	if chain != state.Chain {
+	if v.Cut() == 0 && chain != state.Chain {
 		return rep, v.corrupt(0, "the chain of the commits is not the one on record")
 	}
-	return rep, v.verifyIndex(ctx, state.Sequence, rep.Commits)
+	return rep, cmp.Or(v.verifyIndex(ctx, state.Sequence, rep.Commits), v.verifyRows(ctx, bucketFloors), v.verifyRows(ctx, bucketKeys))
 }
 
 // verifyFrom checks one chunk of entries. It returns the entry after it, and the damaged
@@ -49,6 +54,11 @@ func (v *Volume) verifyFrom(next, last uint64, rep *archive.Report, chain *[sha2
 		var b []byte
 		for size := 0; size < chunkBytes && next <= last; next++ {
 			b = entries.read(b[:0], next)
+			if len(b) == 0 && next <= v.Cut() && len(entries.key) >= 8 {
+				// It was swept. If not, verifyIndex finds its row.
+				next = max(next, min(binary.BigEndian.Uint64(entries.key)-1, v.Cut()))
+				continue
+			}
 			e, ok := decodeEntry(next, b)
 			if !ok {
 				damaged = next
@@ -56,7 +66,7 @@ func (v *Volume) verifyFrom(next, last uint64, rep *archive.Report, chain *[sha2
 			}
 			size += len(b)
 			rep.Entries++
-			if e.Type != TypeCommit {
+			if !e.isCommit() {
 				continue
 			}
 			c, err := commit.Parse(e.Data)
@@ -80,39 +90,51 @@ func (v *Volume) verifyFrom(next, last uint64, rep *archive.Report, chain *[sha2
 	return next, damaged, err
 }
 
-// rowsAtOnce is how many rows of the index are checked in one transaction.
-const rowsAtOnce = 10_000
-
 // verifyIndex checks that the index has no row without a commit, up to the entry last.
 func (v *Volume) verifyIndex(ctx context.Context, last, commits uint64) error {
 	var rows uint64
-	for next := []byte{}; next != nil; {
-		if err := ctx.Err(); err != nil {
-			return fmt.Errorf("volume: verify %s: %w", v.path, err)
+	err := v.walk(bucketIndex, func(k, b []byte) error {
+		name, _, _ := bytes.Cut(k, []byte{0})
+		_, r, err := decodeIndex(k[:len(name)+1], k, b)
+		if r.sequence <= last {
+			rows++
 		}
+		return err
+	}, ctx.Err)
+	if err == nil && rows != commits {
+		return v.corrupt(0, fmt.Sprintf("the index has %d rows for %d commits", rows, commits))
+	}
+	return err
+}
+
+// verifyRows checks a bucket whose rows have checksums.
+func (v *Volume) verifyRows(ctx context.Context, bucket []byte) error {
+	return v.walk(bucket, func(k, b []byte) error {
+		if checked(k, b) == nil {
+			return v.corrupt(0, fmt.Sprintf("a row of %q is damaged", bucket))
+		}
+		return nil
+	}, ctx.Err)
+}
+
+// walk visits the rows of a bucket in short transactions, and calls after when each has ended.
+func (v *Volume) walk(bucket []byte, visit func(k, b []byte) error, after func() error) error {
+	for next := []byte{}; next != nil; {
 		err := v.view(func(tx *bbolt.Tx) error {
-			c := tx.Bucket(bucketIndex).Cursor()
+			c := tx.Bucket(bucket).Cursor()
 			k, b := c.Seek(next)
-			for n := 0; k != nil && n < rowsAtOnce; n++ {
-				name, _, _ := bytes.Cut(k, []byte{0})
-				_, r, err := decodeIndex(k[:len(name)+1], k, b)
-				if err != nil {
+			for size := 0; k != nil && size < chunkBytes; k, b = c.Next() {
+				if err := visit(k, b); err != nil {
 					return err
 				}
-				if r.sequence <= last {
-					rows++
-				}
-				k, b = c.Next()
+				size += len(k) + len(b)
 			}
 			next = bytes.Clone(k)
 			return nil
 		})
-		if err != nil {
+		if err := cmp.Or(err, after()); err != nil {
 			return err
 		}
-	}
-	if rows != commits {
-		return v.corrupt(0, fmt.Sprintf("the index has %d rows for %d commits", rows, commits))
 	}
 	return nil
 }

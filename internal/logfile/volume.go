@@ -33,6 +33,8 @@ type Volume struct {
 	fetch func(sequence uint64) ([]byte, error)
 
 	appends appendQueue
+	sweeper sweeper
+	cut     atomic.Uint64
 
 	mu              sync.Mutex
 	cluster, member string
@@ -69,11 +71,16 @@ func Open(path string) (*Volume, error) {
 	if err := v.open(); err != nil {
 		return nil, err
 	}
+	if now, err := os.Stat(path); err == nil && info != nil && !os.SameFile(info, now) {
+		// A compaction replaced the file while this call waited for the lock.
+		_ = v.Close()
+		return Open(path)
+	}
 	return v, nil
 }
 
 func openBolt(path string) (*bbolt.DB, error) {
-	return bbolt.Open(path, 0o600, &bbolt.Options{Timeout: lockTimeout, FreelistType: bbolt.FreelistMapType, NoStatistics: true})
+	return bbolt.Open(path, 0o600, &bbolt.Options{Timeout: lockTimeout, FreelistType: bbolt.FreelistMapType})
 }
 
 func (v *Volume) open() error {
@@ -105,6 +112,9 @@ func (v *Volume) load(tx *bbolt.Tx) error {
 		return fmt.Errorf("volume: %s: %w; use the program that wrote it, or another path", v.path, ErrFormat)
 	}
 	v.state = decodeState(state.Get(keyApplied))
+	if b := state.Get(keyCut); len(b) == 8 {
+		v.cut.Store(binary.BigEndian.Uint64(b))
+	}
 	v.cluster, v.member = string(state.Get(keyCluster)), string(state.Get(keyMember))
 	if k, _ := tx.Bucket(bucketLog).Cursor().Last(); len(k) >= 8 {
 		v.last = binary.BigEndian.Uint64(k)
@@ -129,7 +139,7 @@ func create(path string) error {
 		return err
 	}
 	err = db.Update(func(tx *bbolt.Tx) error {
-		for _, name := range [][]byte{bucketLog, bucketIndex, bucketChains, bucketState} {
+		for _, name := range buckets {
 			if _, err := tx.CreateBucket(name); err != nil {
 				return err
 			}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"reflect"
 	goruntime "runtime"
 	"sync"
 	"testing"
@@ -39,7 +40,7 @@ func TestReopen(t *testing.T) {
 			{Name: feed, Records: uint64(round+1) * 100, Watermark: id((round + 1) * 100)},
 			{Name: other, Records: uint64(round + 1), Watermark: id(round + 1)},
 		}
-		if err != nil || len(streams) != 2 || streams[0] != want[0] || streams[1] != want[1] {
+		if err != nil || !reflect.DeepEqual(streams, want) {
 			t.Errorf("streams %v, %v; want %v", streams, err, want)
 		}
 		if rep := verify(t, v); rep.Records != uint64(round+1)*101 || rep.Commits != uint64(round+1)*2 {

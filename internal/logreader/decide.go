@@ -137,11 +137,3 @@ func gapBefore(f liveFacts) (to evtid.ID, gone bool) {
 	}
 	return to, !f.seen && f.cursor.Less(to)
 }
-
-// reached reports whether a read of a range that ends at to can be complete if its
-// newest record is newest and the archive's watermark is at least known. The
-// watermark is the id of a record, so newest is not below it unless the range ends
-// before it.
-func reached(newest, known, to evtid.ID) bool {
-	return to.Less(known) || !newest.Less(known)
-}

@@ -132,27 +132,6 @@ func TestGapBefore(t *testing.T) {
 	}
 }
 
-func TestReached(t *testing.T) {
-	tests := []struct {
-		newest, known, to uint64
-		want              bool
-	}{
-		{5, 5, 9, true},
-		{6, 5, 9, true},
-		{4, 5, 9, false},
-		{0, 5, 9, false},
-		{9, 9, 9, true},
-		{8, 9, 9, false},
-		{8, 10, 9, true},
-		{0, 10, 9, true},
-	}
-	for _, tt := range tests {
-		if got := reached(at(tt.newest), at(tt.known), at(tt.to)); got != tt.want {
-			t.Errorf("reached(newest %d, known %d, to %d) = %t, want %t", tt.newest, tt.known, tt.to, got, tt.want)
-		}
-	}
-}
-
 // Rest returns the part of a range that remains after a commit of the records in (3, 5].
 func TestRest(t *testing.T) {
 	for _, c := range []struct {

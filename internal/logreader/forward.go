@@ -10,8 +10,8 @@ import (
 // forward reads oldest first. Records up to m.known are read from the archive. Above
 // that come live pages, each with the published watermark that was read after it. If
 // that watermark is above the cursor, the page may lack trimmed records, and is
-// discarded. The watermark is the id of an archived record, so the archive then yields
-// at least that one: no page is discarded twice without output in between.
+// discarded. The archive is then read up to that watermark, so no page is discarded twice
+// without progress in between.
 func (m *merge) forward() error {
 	cursor, last := m.after, false
 	for cursor.Less(m.to) && m.left > 0 && !last {

@@ -10,6 +10,7 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/floor"
 )
 
 // patience is how long a read waits for an archived record before it checks that the
@@ -25,9 +26,8 @@ type archiveRead struct {
 	*merge
 	// rest is the part of the range that was not yielded yet.
 	rest archive.Range
-	// to is the end of the whole range. archived is the highest id that the archive is
-	// known to have reached.
-	to, archived evtid.ID
+	// level is true once the archive is known to have the rest. Then a read may take any time.
+	level bool
 	// newest is the highest id that was yielded, zero at first.
 	newest evtid.ID
 	// gap is the error that ends the read once the rest was yielded.
@@ -37,7 +37,8 @@ type archiveRead struct {
 // emitArchive yields the archived records of span, up to the limit, once the archive
 // has reached known. It returns the newest id yielded.
 func (m *merge) emitArchive(span archive.Range) (newest evtid.ID, err error) {
-	r := &archiveRead{merge: m, rest: span, to: span.To, archived: m.known}
+	span.Key = m.key
+	r := &archiveRead{merge: m, rest: span}
 	return r.run()
 }
 
@@ -53,8 +54,6 @@ func (r *archiveRead) run() (newest evtid.ID, err error) {
 		switch {
 		case err == nil && r.left == 0:
 			return r.newest, nil
-		case err == nil && !reached(r.newest, r.archived, r.to):
-			return r.newest, r.missing(r.rest.After)
 		case err == nil:
 			return r.newest, r.gap
 		case !errors.Is(err, errPatience):
@@ -74,14 +73,17 @@ func (r *archiveRead) attempt() error {
 	defer cancel(nil)
 	timer := time.AfterFunc(patience, func() { cancel(errPatience) })
 	defer timer.Stop()
+	if r.level {
+		timer.Stop()
+	}
 	for rec, err := range r.arch.Read(ctx, r.stream, r.rest) {
 		switch {
+		case floor.Gap(err) != nil:
+			return err
 		case err != nil && errors.Is(context.Cause(ctx), errPatience):
 			return errPatience
 		case err != nil:
 			return r.wrap("archive", r.position(), err)
-		case r.rest.Reverse && r.newest.IsZero() && !reached(rec.ID, r.archived, r.to):
-			return r.missing(rec.ID)
 		}
 		timer.Stop()
 		if err := r.emit(rec); err != nil {
@@ -104,14 +106,11 @@ func (r *archiveRead) position() evtid.ID {
 	return r.rest.After
 }
 
-func (r *archiveRead) missing(after evtid.ID) error {
-	return r.gapError(after, r.archived, "they were archived, but the archive does not return them; run evtlog archive verify")
-}
-
 // checkBehind returns nil if the archive has the rest, and only the node that was asked
 // is behind. If the archive itself lacks records, those below the gap are still read.
 func (r *archiveRead) checkBehind() error {
 	w, err := r.watermark(r.ctx)
+	r.level = true
 	if err != nil || !w.Less(r.rest.AtLeast) {
 		return err
 	}
@@ -119,7 +118,7 @@ func (r *archiveRead) checkBehind() error {
 	if r.rest.Reverse || !r.rest.After.Less(w) {
 		return r.gap
 	}
-	r.rest.To, r.rest.AtLeast, r.to, r.archived = w, w, w, w
+	r.rest.To, r.rest.AtLeast = w, w
 	return nil
 }
 

@@ -5,13 +5,14 @@ import (
 
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/floor"
 	"github.com/evtlog/evtlog/internal/paging"
 )
 
 // fromLive yields the rest of a forward range from the live stream after the archive has failed,
 // as far as Redis provably has all of it. done is false if the archive is needed after all.
 func (r *archiveRead) fromLive(failure error) (done bool, err error) {
-	if r.rest.Reverse || errors.Is(failure, errBroken) || errors.Is(failure, archive.ErrCorrupt) {
+	if r.rest.Reverse || errors.Is(failure, errBroken) || errors.Is(failure, archive.ErrCorrupt) || floor.Gap(failure) != nil {
 		return false, nil
 	}
 	for end := r.rest.AtLeast; r.left > 0 && r.rest.After.Less(end); {

@@ -141,3 +141,20 @@ func TestARecordThatComesAtTheLastMomentCounts(t *testing.T) {
 		}
 	})
 }
+
+func TestASlowArchiveIsInterruptedOnlyOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 3, 2, 2)
+		w.arch.SetHook(func(_ context.Context, step archivetest.Step) error {
+			if step == archivetest.BeforeRead {
+				<-time.After(time.Minute)
+			}
+			return nil
+		})
+		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+		defer cancel()
+		if got, err := numbers(w.reader(2).Read(ctx, evtlog.Window{})); err != nil || got != "a1 a2 l3" {
+			t.Errorf("got %q, %v", got, err)
+		}
+	})
+}

@@ -19,14 +19,15 @@ import (
 // history is a stream whose writer, archivers and trimmers act at random between
 // any two commands of a read. Record n is the n-th that was ever appended.
 type history struct {
-	t        *rapid.T
-	live     archivetest.MemoryLive
-	arch     *archivetest.Memory
-	follower *archivetest.Follower
-	top      int // newest appended
-	archived int // the archive's watermark
-	trimmed  int
-	budget   int // actions left in this read
+	archive.Archive // for the methods that a read does not call
+	t               *rapid.T
+	live            archivetest.MemoryLive
+	arch            *archivetest.Memory
+	follower        *archivetest.Follower
+	top             int // newest appended
+	archived        int // the archive's watermark
+	trimmed         int
+	budget          int // actions left in this read
 	// first and last are the top at the first and the last look at the stream.
 	first, last int
 	looked      bool

@@ -89,7 +89,7 @@ func (r *Reader) read(ctx context.Context, w evtlog.Window, yield func(evtlog.Re
 	if err != nil || !w.After.Less(to) {
 		return err
 	}
-	m := &merge{Reader: r, ctx: ctx, after: w.After, to: to, left: w.Limit, yield: yield, known: r.mark.load()}
+	m := &merge{Reader: r, ctx: ctx, after: w.After, to: to, key: w.Key, left: w.Limit, yield: yield, known: r.mark.load()}
 	if m.left == 0 {
 		m.left = math.MaxInt
 	}
@@ -133,12 +133,16 @@ type merge struct {
 	// The window is after < id <= to; left counts down its limit.
 	after, to evtid.ID
 	left      int
+	key       string
 	// known is the highest watermark that the archive is known to have reached.
 	known evtid.ID
 }
 
-// emit yields a record. It returns errBroken if the caller broke out of the loop.
+// emit yields a record, unless it has another key. It returns errBroken if the caller broke out of the loop.
 func (m *merge) emit(rec evtlog.Record) error {
+	if m.key != "" && rec.Key() != m.key {
+		return nil
+	}
 	if !m.yield(rec, nil) {
 		return errBroken
 	}
@@ -201,7 +205,12 @@ func (m *merge) ask(p *Proof) (err error) {
 }
 
 // pageLen is the length of the next page.
-func (m *merge) pageLen() int { return min(m.page, m.left) }
+func (m *merge) pageLen() int {
+	if m.key != "" {
+		return m.page
+	}
+	return min(m.page, m.left)
+}
 
 // stopped returns the context's error once it has ended, with its cause.
 func (m *merge) stopped(at evtid.ID) error {

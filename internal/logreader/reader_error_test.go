@@ -10,7 +10,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
-	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/floor"
 	"github.com/evtlog/evtlog/internal/logreader"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
 )
@@ -170,28 +170,17 @@ func TestReadWaitsForAFollowerThatIsBehind(t *testing.T) {
 	}
 }
 
-// hollow is an archive that claims its watermark but lost its newest records.
-type hollow struct{ archive.Archive }
-
-func (a hollow) Read(ctx context.Context, s evtlog.StreamName, r archive.Range) iter.Seq2[evtlog.Record, error] {
-	if number(2).Less(r.To) {
-		r.To, r.AtLeast = number(2), evtid.ID{}
+func TestDeletedRecords(t *testing.T) {
+	w := newWorld(t, 6, 4, 4)
+	if err := w.arch.Drop(t.Context(), feed, archive.Floor{Deleted: number(3)}); err != nil {
+		t.Fatal(err)
 	}
-	return a.Archive.Read(ctx, s, r)
-}
-
-func TestArchiveWithoutItsNewestRecordsIsNotPassedOver(t *testing.T) {
-	for _, reverse := range []bool{false, true} {
-		w := newWorld(t, 6, 4, 4)
-		r := logreader.New(feed, &w.live, hollow{w.arch})
-		got, err := numbers(r.Read(t.Context(), evtlog.Window{Reverse: reverse}))
-		want := "a1 a2"
-		if reverse {
-			want = "l6 l5"
-		}
-		var gap *evtlog.GapError
-		if got != want || !errors.As(err, &gap) || gap.After != number(2) || gap.To != number(4) {
-			t.Errorf("reverse %t: got %q, %v; want %q and a gap from 2 to 4", reverse, got, err, want)
+	for window, want := range map[evtlog.Window]string{
+		{}: "a4 l5 l6", {Reverse: true}: "l6 l5 a4", {Key: "other"}: "", {After: number(1)}: "", {After: number(1), Reverse: true}: "l6 l5 a4",
+	} {
+		got, err := numbers(w.reader(2).Read(t.Context(), window))
+		if gap := floor.Gap(err); got != want || (err == nil) != window.After.IsZero() || err != nil && (gap == nil || gap.To != number(3)) {
+			t.Errorf("%+v: got %q, %v; want %q", window, got, err, want)
 		}
 	}
 }

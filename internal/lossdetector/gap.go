@@ -16,6 +16,7 @@ type neighbourhood struct {
 	// ids are in the stream or the archive. They ascend.
 	ids []evtid.ID
 	// trimmed is the newest id that may have been trimmed, if this process has no archive.
+	// Otherwise it is the newest id that the archive has dropped.
 	trimmed evtid.ID
 	// watermark is the archive's, if this process has it.
 	watermark evtid.ID

@@ -11,6 +11,7 @@
 package lossdetector
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -21,6 +22,7 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/floor"
 	"github.com/evtlog/evtlog/internal/paging"
 	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/internal/supervise"
@@ -303,6 +305,9 @@ func (d *Detector) read(ctx context.Context, ids []evtid.ID) (near neighbourhood
 	}
 	if d.archive != nil {
 		err = d.addArchived(ctx, from, to, &near)
+		// The floor is read last. Below it, a missing record may have expired or been erased.
+		f, floorErr := d.archive.Floor(ctx, d.name)
+		near.trimmed, err = f.Dropped, cmp.Or(err, floorErr)
 	} else { // a later trim explains nothing: it may have passed over the hole
 		near.trimmed = d.floor
 	}
@@ -317,8 +322,12 @@ func (d *Detector) addArchived(ctx context.Context, from, to evtid.ID, near *nei
 	if err != nil || watermark.IsZero() {
 		return err
 	}
-	near.watermark = watermark
-	for r, err := range d.archive.Read(ctx, d.name, archive.Range{To: evtid.Earlier(from, watermark), AtLeast: watermark, Reverse: true}) {
+	f, err := d.archive.Floor(ctx, d.name)
+	if err != nil {
+		return err
+	}
+	near.watermark, from = watermark, evtid.Later(from, f.Dropped)
+	for r, err := range floor.SkipGaps(ctx, d.archive, d.name, archive.Range{After: f.Dropped, To: evtid.Earlier(from, watermark), AtLeast: watermark, Reverse: true}) {
 		if err != nil {
 			return err
 		}
@@ -328,7 +337,7 @@ func (d *Detector) addArchived(ctx context.Context, from, to evtid.ID, near *nei
 	if !from.Less(watermark) {
 		return nil
 	}
-	for r, err := range d.archive.Read(ctx, d.name, archive.Range{After: from, To: watermark, AtLeast: watermark}) {
+	for r, err := range floor.SkipGaps(ctx, d.archive, d.name, archive.Range{After: from, To: watermark, AtLeast: watermark}) {
 		if err != nil {
 			return err
 		}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/lossdetector"
 	"github.com/evtlog/evtlog/internal/redislog"
@@ -553,5 +554,18 @@ func TestRetentionDoesNotHideALoss(t *testing.T) {
 		if len(w.lost) != 1 || w.lost[0].After != w.records[2].ID || w.lost[0].To.Less(w.records[9].ID) || !w.lost[0].Uncertain {
 			t.Errorf("%s: reported %+v; want that records 3 to 9 may be lost", lose[0], w.lost)
 		}
+	}
+}
+
+func TestExpiredRecordsAreNoLoss(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.archived(0, 10)
+	if err := w.arch.Drop(t.Context(), feed, archive.Floor{Deleted: w.records[5].ID, Dropped: w.records[9].ID}); err != nil {
+		t.Fatal(err)
+	}
+	w.server.Do("DEL", feed.Key())
+	if w.look(); len(w.lost) > 0 {
+		t.Error(w.lost)
 	}
 }

@@ -1,10 +1,12 @@
 package latefill
 
 import (
+	"errors"
 	"testing"
 	"time"
 
 	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
@@ -103,4 +105,32 @@ func TestNextChunk(t *testing.T) {
 		t.Fatal(err)
 	}
 	expect("the group was moved back", filled(second), 2)
+}
+
+// Records expire while a late group reads: some of the rest, or all.
+func TestDeletedRecordsAreReportedOnce(t *testing.T) {
+	t.Parallel()
+	all := records(t, 3*chunkRecords)
+	for _, left := range []int{5, 0} {
+		log, arch := lateGroup(t, all)
+		member, err := log.NewGroupReader(t.Context(), "g", "m")
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { member.Close() })
+		var lost []evtlog.Lost
+		f := &Filler{Log: log, Stream: feed, Archive: arch, Lost: func(l evtlog.Lost) { lost = append(lost, l) }}
+		read, deleted := 0, all[len(all)-1-left].ID
+		for late := true; late; {
+			late, _, err = f.Pass(t.Context())
+			entries, readErr := member.ReadNew(chunkRecords, 0)
+			if err := errors.Join(err, readErr, arch.Drop(t.Context(), feed, archive.Floor{Deleted: deleted})); err != nil {
+				t.Fatal(err)
+			}
+			read += len(entries)
+		}
+		if read != chunkRecords+left || len(lost) != 1 || lost[0].After != all[chunkRecords-1].ID || lost[0].To != deleted {
+			t.Errorf("%d records left: read %d, lost %v", left, read, lost)
+		}
+	}
 }

@@ -10,6 +10,8 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/commit"
+	"github.com/evtlog/evtlog/internal/floor"
 	pb "github.com/evtlog/evtlog/internal/replica/replicapb"
 )
 
@@ -74,6 +76,13 @@ func ToWire(err error) error {
 	if errors.As(err, &notLeader) {
 		fault.LeaderId, fault.LeaderAddress = notLeader.LeaderID, notLeader.LeaderAddress
 	}
+	if e, ok := errors.AsType[*archive.FloorError](err); ok {
+		code, fault.Kind, fault.Stream, fault.Floor = connect.CodeOutOfRange, pb.Fault_KIND_FLOOR, e.Stream.String(), commit.EncodeFloor(e.Floor)
+	}
+	if e := floor.Gap(err); e != nil {
+		code, fault.Kind, fault.Stream, fault.Reason = connect.CodeOutOfRange, pb.Fault_KIND_GAP, e.Stream.String(), e.Reason
+		fault.Gap = commit.AppendSpans(nil, archive.Span{First: e.After.Next(), Last: e.To})
+	}
 	out := connect.NewError(code, errors.New(fault.Message))
 	if detail, err := connect.NewErrorDetail(fault); err == nil {
 		out.AddDetail(detail)
@@ -91,7 +100,7 @@ func (e *remoteError) Error() string { return e.text }
 func (e *remoteError) Unwrap() error { return e.class }
 
 // FromWire returns the error of a call as the node made it: its class and, for
-// conflicts and nodes that do not lead, its type. Errors of the network and of
+// conflicts, floors, gaps and nodes that do not lead, its type. Errors of the network and of
 // contexts stay what they are.
 func FromWire(err error) error {
 	var ce *connect.Error
@@ -117,6 +126,14 @@ func fromFault(f *pb.Fault, err error) error {
 			return fmt.Errorf("replica: unreadable answer: %w", err)
 		}
 		return &archive.ConflictError{Stream: evtlog.StreamName(f.GetStream()), Prev: prev, Watermark: watermark}
+	case pb.Fault_KIND_FLOOR:
+		if at, ok := commit.DecodeFloor(f.GetFloor()); ok {
+			return &archive.FloorError{Stream: evtlog.StreamName(f.GetStream()), Floor: at}
+		}
+	case pb.Fault_KIND_GAP:
+		if s, _ := commit.DecodeSpans(f.GetGap()); len(s) == 1 {
+			return &evtlog.GapError{Stream: evtlog.StreamName(f.GetStream()), After: s[0].First.Prev(), To: s[0].Last, Reason: f.GetReason(), Permanent: true}
+		}
 	case pb.Fault_KIND_NOT_LEADER:
 		return &NotLeaderError{LeaderID: f.GetLeaderId(), LeaderAddress: f.GetLeaderAddress()}
 	}

@@ -5,6 +5,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
+	"github.com/evtlog/evtlog/internal/commit"
 	pb "github.com/evtlog/evtlog/internal/replica/replicapb"
 )
 
@@ -108,7 +109,8 @@ func StatusFromWire(m *pb.StatusResponse) Status {
 	for _, s := range m.GetStreams() {
 		// An id that does not parse is shown as none.
 		w, _ := IDFromWire(s.GetWatermark())
-		st.Streams = append(st.Streams, archive.Stream{Name: evtlog.StreamName(s.GetName()), Records: s.GetRecords(), Watermark: w})
+		f, _ := commit.DecodeFloor(s.GetFloor())
+		st.Streams = append(st.Streams, archive.Stream{Name: evtlog.StreamName(s.GetName()), Records: s.GetRecords(), Watermark: w, Floor: f})
 	}
 	return st
 }

@@ -10,12 +10,11 @@
 package replicapb
 
 import (
+	connect "connectrpc.com/connect"
 	context "context"
 	errors "errors"
 	http "net/http"
 	strings "strings"
-
-	connect "connectrpc.com/connect"
 )
 
 // This is a compile-time assertion to ensure that this generated file and the connect package are
@@ -45,6 +44,10 @@ const (
 	ArchiveServiceWatermarkProcedure = "/evtlog.archive.v1.ArchiveService/Watermark"
 	// ArchiveServiceReadProcedure is the fully-qualified name of the ArchiveService's Read RPC.
 	ArchiveServiceReadProcedure = "/evtlog.archive.v1.ArchiveService/Read"
+	// ArchiveServiceDropProcedure is the fully-qualified name of the ArchiveService's Drop RPC.
+	ArchiveServiceDropProcedure = "/evtlog.archive.v1.ArchiveService/Drop"
+	// ArchiveServiceSpansProcedure is the fully-qualified name of the ArchiveService's Spans RPC.
+	ArchiveServiceSpansProcedure = "/evtlog.archive.v1.ArchiveService/Spans"
 	// ArchiveServiceStatusProcedure is the fully-qualified name of the ArchiveService's Status RPC.
 	ArchiveServiceStatusProcedure = "/evtlog.archive.v1.ArchiveService/Status"
 	// ArchiveServiceVerifyProcedure is the fully-qualified name of the ArchiveService's Verify RPC.
@@ -64,11 +67,15 @@ type ArchiveServiceClient interface {
 	// Append adds commits to a stream and moves its watermark. Only the leader
 	// answers it. Needs the token.
 	Append(context.Context, *connect.Request[AppendRequest]) (*connect.Response[AppendResponse], error)
-	// Watermark returns the id of the newest archived record. Only the leader
+	// Watermark returns where a stream ends, and its floor. Only the leader
 	// answers it, so it is linearizable.
 	Watermark(context.Context, *connect.Request[WatermarkRequest]) (*connect.Response[WatermarkResponse], error)
 	// Read streams the records of a range. Every node answers it from its own copy.
 	Read(context.Context, *connect.Request[ReadRequest]) (*connect.ServerStreamForClient[ReadResponse], error)
+	// Drop raises the floor of a stream. Only the leader answers it. Needs the token.
+	Drop(context.Context, *connect.Request[DropRequest]) (*connect.Response[DropResponse], error)
+	// Spans returns where a key has records. Only the leader answers it.
+	Spans(context.Context, *connect.Request[SpansRequest]) (*connect.Response[SpansResponse], error)
 	// Status returns what the node knows of itself and of the cluster.
 	Status(context.Context, *connect.Request[StatusRequest]) (*connect.Response[StatusResponse], error)
 	// Verify checks every byte that the node keeps. It reads the whole file. Damage
@@ -117,6 +124,18 @@ func NewArchiveServiceClient(httpClient connect.HTTPClient, baseURL string, opts
 			connect.WithSchema(archiveServiceMethods.ByName("Read")),
 			connect.WithClientOptions(opts...),
 		),
+		drop: connect.NewClient[DropRequest, DropResponse](
+			httpClient,
+			baseURL+ArchiveServiceDropProcedure,
+			connect.WithSchema(archiveServiceMethods.ByName("Drop")),
+			connect.WithClientOptions(opts...),
+		),
+		spans: connect.NewClient[SpansRequest, SpansResponse](
+			httpClient,
+			baseURL+ArchiveServiceSpansProcedure,
+			connect.WithSchema(archiveServiceMethods.ByName("Spans")),
+			connect.WithClientOptions(opts...),
+		),
 		status: connect.NewClient[StatusRequest, StatusResponse](
 			httpClient,
 			baseURL+ArchiveServiceStatusProcedure,
@@ -161,6 +180,8 @@ type archiveServiceClient struct {
 	append    *connect.Client[AppendRequest, AppendResponse]
 	watermark *connect.Client[WatermarkRequest, WatermarkResponse]
 	read      *connect.Client[ReadRequest, ReadResponse]
+	drop      *connect.Client[DropRequest, DropResponse]
+	spans     *connect.Client[SpansRequest, SpansResponse]
 	status    *connect.Client[StatusRequest, StatusResponse]
 	verify    *connect.Client[VerifyRequest, VerifyResponse]
 	remove    *connect.Client[RemoveRequest, RemoveResponse]
@@ -182,6 +203,16 @@ func (c *archiveServiceClient) Watermark(ctx context.Context, req *connect.Reque
 // Read calls evtlog.archive.v1.ArchiveService.Read.
 func (c *archiveServiceClient) Read(ctx context.Context, req *connect.Request[ReadRequest]) (*connect.ServerStreamForClient[ReadResponse], error) {
 	return c.read.CallServerStream(ctx, req)
+}
+
+// Drop calls evtlog.archive.v1.ArchiveService.Drop.
+func (c *archiveServiceClient) Drop(ctx context.Context, req *connect.Request[DropRequest]) (*connect.Response[DropResponse], error) {
+	return c.drop.CallUnary(ctx, req)
+}
+
+// Spans calls evtlog.archive.v1.ArchiveService.Spans.
+func (c *archiveServiceClient) Spans(ctx context.Context, req *connect.Request[SpansRequest]) (*connect.Response[SpansResponse], error) {
+	return c.spans.CallUnary(ctx, req)
 }
 
 // Status calls evtlog.archive.v1.ArchiveService.Status.
@@ -219,11 +250,15 @@ type ArchiveServiceHandler interface {
 	// Append adds commits to a stream and moves its watermark. Only the leader
 	// answers it. Needs the token.
 	Append(context.Context, *connect.Request[AppendRequest]) (*connect.Response[AppendResponse], error)
-	// Watermark returns the id of the newest archived record. Only the leader
+	// Watermark returns where a stream ends, and its floor. Only the leader
 	// answers it, so it is linearizable.
 	Watermark(context.Context, *connect.Request[WatermarkRequest]) (*connect.Response[WatermarkResponse], error)
 	// Read streams the records of a range. Every node answers it from its own copy.
 	Read(context.Context, *connect.Request[ReadRequest], *connect.ServerStream[ReadResponse]) error
+	// Drop raises the floor of a stream. Only the leader answers it. Needs the token.
+	Drop(context.Context, *connect.Request[DropRequest]) (*connect.Response[DropResponse], error)
+	// Spans returns where a key has records. Only the leader answers it.
+	Spans(context.Context, *connect.Request[SpansRequest]) (*connect.Response[SpansResponse], error)
 	// Status returns what the node knows of itself and of the cluster.
 	Status(context.Context, *connect.Request[StatusRequest]) (*connect.Response[StatusResponse], error)
 	// Verify checks every byte that the node keeps. It reads the whole file. Damage
@@ -266,6 +301,18 @@ func NewArchiveServiceHandler(svc ArchiveServiceHandler, opts ...connect.Handler
 		ArchiveServiceReadProcedure,
 		svc.Read,
 		connect.WithSchema(archiveServiceMethods.ByName("Read")),
+		connect.WithHandlerOptions(opts...),
+	)
+	archiveServiceDropHandler := connect.NewUnaryHandler(
+		ArchiveServiceDropProcedure,
+		svc.Drop,
+		connect.WithSchema(archiveServiceMethods.ByName("Drop")),
+		connect.WithHandlerOptions(opts...),
+	)
+	archiveServiceSpansHandler := connect.NewUnaryHandler(
+		ArchiveServiceSpansProcedure,
+		svc.Spans,
+		connect.WithSchema(archiveServiceMethods.ByName("Spans")),
 		connect.WithHandlerOptions(opts...),
 	)
 	archiveServiceStatusHandler := connect.NewUnaryHandler(
@@ -312,6 +359,10 @@ func NewArchiveServiceHandler(svc ArchiveServiceHandler, opts ...connect.Handler
 			archiveServiceWatermarkHandler.ServeHTTP(w, r)
 		case ArchiveServiceReadProcedure:
 			archiveServiceReadHandler.ServeHTTP(w, r)
+		case ArchiveServiceDropProcedure:
+			archiveServiceDropHandler.ServeHTTP(w, r)
+		case ArchiveServiceSpansProcedure:
+			archiveServiceSpansHandler.ServeHTTP(w, r)
 		case ArchiveServiceStatusProcedure:
 			archiveServiceStatusHandler.ServeHTTP(w, r)
 		case ArchiveServiceVerifyProcedure:
@@ -343,6 +394,14 @@ func (UnimplementedArchiveServiceHandler) Watermark(context.Context, *connect.Re
 
 func (UnimplementedArchiveServiceHandler) Read(context.Context, *connect.Request[ReadRequest], *connect.ServerStream[ReadResponse]) error {
 	return connect.NewError(connect.CodeUnimplemented, errors.New("evtlog.archive.v1.ArchiveService.Read is not implemented"))
+}
+
+func (UnimplementedArchiveServiceHandler) Drop(context.Context, *connect.Request[DropRequest]) (*connect.Response[DropResponse], error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("evtlog.archive.v1.ArchiveService.Drop is not implemented"))
+}
+
+func (UnimplementedArchiveServiceHandler) Spans(context.Context, *connect.Request[SpansRequest]) (*connect.Response[SpansResponse], error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("evtlog.archive.v1.ArchiveService.Spans is not implemented"))
 }
 
 func (UnimplementedArchiveServiceHandler) Status(context.Context, *connect.Request[StatusRequest]) (*connect.Response[StatusResponse], error) {

@@ -60,6 +60,9 @@ func checks() []check {
 		{"one of many concurrent appends wins", (*conform).oneWins},
 		{"concurrent appends of many streams", (*conform).manyStreams},
 		{"reading while appending", (*conform).readWhileAppending},
+		{"deleted records", (*conform).deleted},
+		{"stored gap", (*conform).storedGap},
+		{"read by key", (*conform).byKey},
 	}
 }
 
@@ -194,7 +197,7 @@ func cut(fields []evtlog.Field) string {
 }
 
 func show(r archive.Range) string {
-	return fmt.Sprintf("after %q, to %q, at least %q, reverse %t", r.After, r.To, r.AtLeast, r.Reverse)
+	return fmt.Sprintf("after %q, to %q, at least %q, reverse %t, key %q", r.After, r.To, r.AtLeast, r.Reverse, r.Key)
 }
 
 // wantConflict fails the test unless err is the conflict of prev with w.

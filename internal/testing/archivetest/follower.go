@@ -41,15 +41,13 @@ func (f *Follower) Apply(stream evtlog.StreamName, through evtid.ID) {
 
 // Read implements archive.Archive, with the state applied so far.
 func (f *Follower) Read(ctx context.Context, stream evtlog.StreamName, r archive.Range) iter.Seq2[evtlog.Record, error] {
-	return f.Memory.read(ctx, r, func() (volume, <-chan struct{}) { return f.state(stream) })
+	return f.Memory.read(ctx, stream, r, f.state)
 }
 
 func (f *Follower) state(stream evtlog.StreamName) (volume, <-chan struct{}) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.Memory.mu.Lock()
-	defer f.Memory.mu.Unlock()
-	v := f.Memory.snapshot(stream)
+	v, _ := f.Memory.state(stream)
 	v.records = v.records[:v.above(f.applied[stream])]
 	return v, f.moved
 }

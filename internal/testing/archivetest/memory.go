@@ -5,6 +5,7 @@
 package archivetest
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"iter"
@@ -16,6 +17,7 @@ import (
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/commit"
+	"github.com/evtlog/evtlog/internal/floor"
 )
 
 // Step is a moment inside a method of Memory or MemoryLive at which the hook is
@@ -29,6 +31,8 @@ const (
 	// AfterAppend: the append is done. An error hides that from the caller, as a lost
 	// reply does.
 	AfterAppend Step = "after append"
+	// BeforeDrop: nothing has changed. An error fails Drop.
+	BeforeDrop Step = "before drop"
 	// BeforeWatermark: an error fails Watermark.
 	BeforeWatermark Step = "before watermark"
 	// BeforeRead: no record was read. An error ends the sequence.
@@ -75,7 +79,7 @@ var _ archive.Archive = (*Memory)(nil)
 type Memory struct {
 	hooked
 	mu      sync.Mutex
-	volumes map[evtlog.StreamName]*volume
+	volumes map[evtlog.StreamName]volume
 	// moved is closed and replaced at each append.
 	moved chan struct{}
 }
@@ -86,11 +90,14 @@ type volume struct {
 	records []evtlog.Record
 	// appends holds how many records there were after each append.
 	appends []int
+	floor   archive.Floor
+	// keys are those that Drop was given.
+	keys []archive.KeySpan
 }
 
 // NewMemory returns an empty archive.
 func NewMemory() *Memory {
-	return &Memory{volumes: map[evtlog.StreamName]*volume{}, moved: make(chan struct{})}
+	return &Memory{volumes: map[evtlog.StreamName]volume{}, moved: make(chan struct{})}
 }
 
 // Append implements archive.Archive.
@@ -115,10 +122,6 @@ func (m *Memory) append(stream evtlog.StreamName, prev evtid.ID, records []evtlo
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	v := m.volumes[stream]
-	if v == nil {
-		v = &volume{}
-		m.volumes[stream] = v
-	}
 	last := records[len(records)-1].ID
 	switch w := v.watermark(); {
 	case v.done(prev, records):
@@ -130,9 +133,63 @@ func (m *Memory) append(stream evtlog.StreamName, prev evtid.ID, records []evtlo
 		v.records = append(v.records, clone(r))
 	}
 	v.appends = append(v.appends, len(v.records))
+	m.store(stream, v)
+	return last, nil
+}
+
+func (m *Memory) store(stream evtlog.StreamName, v volume) {
+	m.volumes[stream] = v
 	close(m.moved)
 	m.moved = make(chan struct{})
-	return last, nil
+}
+
+// Drop implements archive.Archive. It hides the records and frees no memory.
+func (m *Memory) Drop(ctx context.Context, stream evtlog.StreamName, to archive.Floor, keys ...archive.KeySpan) error {
+	_, err := commit.CutDrop(stream, to, keys)
+	if err := cmp.Or(err, m.at(ctx, BeforeDrop)); err != nil {
+		return err
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	v := m.volumes[stream]
+	raised, ok := floor.Raise(v.floor, to, v.watermark())
+	if !ok {
+		return floor.Conflict(stream, to, v.watermark())
+	}
+	v.floor, v.keys = raised, append(v.keys, keys...)
+	m.store(stream, v)
+	return nil
+}
+
+// Floor implements archive.Archive.
+func (m *Memory) Floor(ctx context.Context, stream evtlog.StreamName) (archive.Floor, error) {
+	v, _ := m.state(stream)
+	v.floor.Lost = slices.Clone(v.floor.Lost)
+	return v.floor, ctx.Err()
+}
+
+// Spans implements archive.Archive.
+func (m *Memory) Spans(ctx context.Context, stream evtlog.StreamName, key string, atLeast evtid.ID) ([]archive.Span, error) {
+	v, err := await(ctx, stream, atLeast, m.state)
+	return v.spans(key), err
+}
+
+func (v volume) spans(key string) []archive.Span {
+	if key == "" {
+		return nil
+	}
+	var spans []archive.Span
+	for _, k := range v.keys {
+		if k.Key == key || k.Key == "" {
+			spans = append(spans, k.Span)
+		}
+	}
+	for _, r := range v.records {
+		if r.Key() == key {
+			spans = append(spans, archive.Span{First: r.ID, Last: r.ID})
+		}
+	}
+	return floor.KeySpans(v.floor, nil, spans)
 }
 
 // done reports whether this very append has been done before.
@@ -142,7 +199,7 @@ func (v volume) done(prev evtid.ID, records []evtlog.Record) bool {
 	if i == len(v.appends) || v.appends[i] != from+len(records) {
 		return false
 	}
-	if from > 0 && v.records[from-1].ID != prev || from == 0 && !prev.IsZero() {
+	if prev != floor.End(v.floor) && (from > 0 && v.records[from-1].ID != prev || from == 0 && !prev.IsZero()) {
 		return false
 	}
 	return slices.EqualFunc(v.records[from:v.appends[i]], records, equal)
@@ -150,9 +207,9 @@ func (v volume) done(prev evtid.ID, records []evtlog.Record) bool {
 
 func (v volume) watermark() evtid.ID {
 	if len(v.records) == 0 {
-		return evtid.ID{}
+		return floor.End(v.floor)
 	}
-	return v.records[len(v.records)-1].ID
+	return evtid.Later(v.records[len(v.records)-1].ID, floor.End(v.floor))
 }
 
 // above returns the index of the first record above id.
@@ -167,39 +224,37 @@ func (m *Memory) Watermark(ctx context.Context, stream evtlog.StreamName) (evtid
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.snapshot(stream).watermark(), nil
+	return m.volumes[stream].watermark(), nil
 }
 
-// snapshot returns the volume as it is now. The caller holds mu.
-func (m *Memory) snapshot(stream evtlog.StreamName) volume {
-	if v := m.volumes[stream]; v != nil {
-		return *v
-	}
-	return volume{}
+// stateFunc returns a stream as it is now, and a channel that is closed when it may have changed.
+type stateFunc func(evtlog.StreamName) (volume, <-chan struct{})
+
+func (m *Memory) state(stream evtlog.StreamName) (volume, <-chan struct{}) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.volumes[stream], m.moved
 }
 
 // Read implements archive.Archive.
 func (m *Memory) Read(ctx context.Context, stream evtlog.StreamName, r archive.Range) iter.Seq2[evtlog.Record, error] {
-	return m.read(ctx, r, func() (volume, <-chan struct{}) {
-		m.mu.Lock()
-		defer m.mu.Unlock()
-		return m.snapshot(stream), m.moved
-	})
+	return m.read(ctx, stream, r, m.state)
 }
 
 // read reads from the first state that has reached r.AtLeast.
-func (h *hooked) read(ctx context.Context, r archive.Range, state func() (volume, <-chan struct{})) iter.Seq2[evtlog.Record, error] {
+func (h *hooked) read(ctx context.Context, stream evtlog.StreamName, r archive.Range, state stateFunc) iter.Seq2[evtlog.Record, error] {
 	return func(yield func(evtlog.Record, error) bool) {
 		if err := h.at(ctx, BeforeRead); err != nil {
 			yield(evtlog.Record{}, err)
 			return
 		}
-		v, err := await(ctx, r.AtLeast, state)
+		v, err := await(ctx, stream, r.AtLeast, state)
 		if err != nil {
 			yield(evtlog.Record{}, err)
 			return
 		}
-		for _, rec := range v.span(r) {
+		records, end := v.span(stream, r)
+		for _, rec := range records {
 			if err := h.at(ctx, BeforeRecord); err != nil {
 				yield(evtlog.Record{}, err)
 				return
@@ -208,12 +263,15 @@ func (h *hooked) read(ctx context.Context, r archive.Range, state func() (volume
 				return
 			}
 		}
+		if end != nil {
+			yield(evtlog.Record{}, end)
+		}
 	}
 }
 
-func await(ctx context.Context, atLeast evtid.ID, state func() (volume, <-chan struct{})) (volume, error) {
+func await(ctx context.Context, stream evtlog.StreamName, atLeast evtid.ID, state stateFunc) (volume, error) {
 	for {
-		v, moved := state()
+		v, moved := state(stream)
 		w := v.watermark()
 		if !w.Less(atLeast) {
 			return v, nil
@@ -226,19 +284,17 @@ func await(ctx context.Context, atLeast evtid.ID, state func() (volume, <-chan s
 	}
 }
 
-// span returns the records of r, in the order of r.
-func (v volume) span(r archive.Range) []evtlog.Record {
-	to := r.To
-	if to.IsZero() {
-		to = v.watermark()
+// span returns the records of r, in the order of r, and the error that follows them.
+func (v volume) span(stream evtlog.StreamName, r archive.Range) (records []evtlog.Record, end error) {
+	r.To = cmp.Or(r.To, v.watermark())
+	parts, end := floor.Plan(stream, v.floor, v.spans(r.Key), r)
+	for _, p := range parts {
+		n := len(records)
+		if records = append(records, v.records[v.above(p.After):v.above(p.To)]...); r.Reverse {
+			slices.Reverse(records[n:])
+		}
 	}
-	i := v.above(r.After)
-	span := v.records[i:max(i, v.above(to))]
-	if r.Reverse {
-		span = slices.Clone(span)
-		slices.Reverse(span)
-	}
-	return span
+	return slices.DeleteFunc(records, func(rec evtlog.Record) bool { return r.Key != "" && rec.Key() != r.Key }), end
 }
 
 // clone copies what the owner of r could change.

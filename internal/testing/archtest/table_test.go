@@ -60,22 +60,23 @@ var table = []row{
 
 	// What an archive promises, then the two stores that keep the promise.
 	{path: "archive", may: []string{".", "evtid"}},
-	{path: "internal/logreader", may: []string{".", "evtid", "archive", "internal/paging"}},
-	{path: "internal/testing/archivetest", may: []string{".", "evtid", "archive", "internal/commit", "internal/logreader"}},
-	{path: "internal/commit", may: []string{".", "evtid", "archive"}, pure: true},
+	{path: "internal/logreader", may: []string{".", "evtid", "internal/floor", "archive", "internal/paging"}},
+	{path: "internal/testing/archivetest", may: []string{".", "evtid", "internal/floor", "archive", "internal/commit", "internal/logreader"}},
+	{path: "internal/floor", may: []string{".", "evtid", "archive"}},
+	{path: "internal/commit", may: []string{".", "evtid", "archive"}, third: []string{"github.com/klauspost/compress/zstd"}, pure: true},
 	{path: "archive/volume", may: []string{"archive", "internal/logfile"}},
-	{path: "internal/logfile", may: []string{".", "evtid", "archive", "internal/commit"}, third: []string{bbolt}},
+	{path: "internal/logfile", may: []string{".", "evtid", "internal/floor", "archive", "internal/commit"}, third: []string{bbolt}},
 	// A program that embeds only the client of a cluster must not link raft.
 	{path: "internal/replica/replicapb", third: []string{connect, protobuf}},
-	{path: "internal/replica/api", may: []string{".", "evtid", "archive", "internal/replica/replicapb"}, third: []string{connect, protobuf}},
-	{path: "archive/replica/client", may: []string{".", "evtid", "archive", "internal/commit", "internal/replica/api", "internal/replica/replicapb"}, third: []string{connect, protobuf}},
-	{path: "archive/replica/...", may: []string{".", "evtid", "keyspace", "archive", "internal/commit", "internal/logfile", "archive/replica/...", "internal/replica/..."},
+	{path: "internal/replica/api", may: []string{".", "evtid", "internal/floor", "internal/commit", "archive", "internal/replica/replicapb"}, third: []string{connect, protobuf}},
+	{path: "archive/replica/client", may: []string{".", "evtid", "internal/floor", "archive", "internal/commit", "internal/replica/api", "internal/replica/replicapb"}, third: []string{connect, protobuf}},
+	{path: "archive/replica/...", may: []string{".", "evtid", "internal/floor", "keyspace", "archive", "internal/commit", "internal/logfile", "archive/replica/...", "internal/replica/..."},
 		third: []string{raft, raftStore, bbolt, connect, protobuf, "github.com/hashicorp/go-hclog", "golang.org/x/sys"}},
 
 	// The actors. None of them knows another; runtime wires them together.
 	{path: "internal/supervise", may: []string{"."}, third: []string{protoactor}},
 	{path: "internal/testing/supervisetest", may: []string{".", "internal/supervise"}, third: []string{goleak, protoactor}},
-	{path: "actors/internal/...", may: []string{".", "evtid", "actors/internal/serverclock", "internal/paging", "keyspace", "internal/redislog", "archive", "internal/supervise"}, third: []string{protoactor}},
+	{path: "actors/internal/...", may: []string{".", "evtid", "internal/floor", "actors/internal/serverclock", "internal/paging", "keyspace", "internal/redislog", "archive", "internal/supervise"}, third: []string{protoactor}},
 	{path: "actors/publisher", may: actorMay("archive", "internal/feed"), third: []string{protoactor, "golang.org/x/sync"}},
 	{path: "actors/streamconsumer", may: actorMay("archive"), third: []string{protoactor}},
 	{path: "actors/retention", may: actorMay(), third: []string{protoactor}},
@@ -121,7 +122,7 @@ var table = []row{
 
 // actorMay is what every actor may import, and more.
 func actorMay(more ...string) []string {
-	return append([]string{".", "evtid", "keyspace", "internal/redislog", "internal/supervise", "actors/internal/..."}, more...)
+	return append([]string{".", "evtid", "keyspace", "internal/redislog", "internal/supervise", "internal/floor", "actors/internal/..."}, more...)
 }
 
 // owners says which rows alone may name a module. It guards the table itself:

@@ -1,0 +1,141 @@
+package commit
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"encoding/binary"
+	"fmt"
+	"slices"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/archive"
+	"github.com/evtlog/evtlog/evtid"
+)
+
+const (
+	dropMagic   = "EVD\x01"
+	spanSize    = 16
+	keySpanSize = len(KeyHash{}) + spanSize
+	// dropKeys is how many keys one drop carries.
+	dropKeys = 8192
+)
+
+// KeyHash stands for a key in the index, so that the index does not keep an erased key.
+type KeyHash [16]byte
+
+// HashKey returns the first half of the key's SHA-256.
+func HashKey(key string) KeyHash {
+	sum := sha256.Sum256([]byte(key))
+	return KeyHash(sum[:])
+}
+
+// KeySpan says that a span has records of a key.
+type KeySpan struct {
+	Hash KeyHash
+	archive.Span
+}
+
+// Drop is the command that raises the floor of a stream and adds to its index of keys.
+type Drop struct {
+	Stream evtlog.StreamName
+	Floor  archive.Floor
+	Keys   []KeySpan
+}
+
+// CutDrop encodes the arguments of [archive.Archive.Drop] as drops. The last one has the floor.
+// Errors wrap archive.ErrRejected.
+func CutDrop(stream evtlog.StreamName, to archive.Floor, keys []archive.KeySpan) (drops [][]byte, err error) {
+	header := func(f archive.Floor) []byte {
+		return appendString(appendString([]byte(dropMagic), string(stream)), string(EncodeFloor(f)))
+	}
+	for some := range slices.Chunk(keys, dropKeys) {
+		b := header(archive.Floor{})
+		for _, k := range some {
+			hash := HashKey(k.Key)
+			b = AppendSpans(append(b, hash[:]...), k.Span)
+		}
+		drops = append(drops, b)
+	}
+	drops = append(drops, header(to))
+	for _, b := range drops {
+		if _, err := ParseDrop(b); err != nil {
+			return nil, err
+		}
+	}
+	return drops, nil
+}
+
+// IsDrop reports whether data is a drop and not a commit.
+func IsDrop(data []byte) bool { return bytes.HasPrefix(data, []byte(dropMagic)) }
+
+// ParseDrop decodes and checks a drop. Errors wrap archive.ErrRejected.
+func ParseDrop(data []byte) (Drop, error) {
+	name, rest := cutBytes(bytes.TrimPrefix(data, []byte(dropMagic)))
+	encoded, rest := cutBytes(rest)
+	f, ok := DecodeFloor(encoded)
+	d := Drop{Stream: evtlog.StreamName(name), Floor: f}
+	if err := d.Stream.Check(); err != nil {
+		return d, fmt.Errorf("archive: drop: %w: %w", archive.ErrRejected, err)
+	}
+	for ; ok && len(rest) >= keySpanSize; rest = rest[keySpanSize:] {
+		k := KeySpan{Hash: KeyHash(rest)}
+		k.Span, ok = decodeSpan(rest[len(k.Hash):])
+		d.Keys = append(d.Keys, k)
+	}
+	if !ok || len(rest) > 0 || !IsDrop(data) || len(data) > MaxBytes {
+		return d, fmt.Errorf("archive: drop in %s: %w: each span needs two ids, with First <= Last, and all must fit %d bytes", d.Stream, archive.ErrRejected, MaxBytes)
+	}
+	return d, nil
+}
+
+// EncodeFloor returns Deleted, Dropped and the lost spans.
+func EncodeFloor(f archive.Floor) []byte {
+	return AppendSpans(appendIDs(nil, f.Deleted, f.Dropped), f.Lost...)
+}
+
+// DecodeFloor is the inverse of [EncodeFloor].
+func DecodeFloor(b []byte) (f archive.Floor, ok bool) {
+	if f.Deleted, f.Dropped, ok = decodeIDs(b); ok {
+		f.Lost, ok = DecodeSpans(b[spanSize:])
+	}
+	return f, ok
+}
+
+// AppendSpans appends the two ids of each span.
+func AppendSpans(dst []byte, spans ...archive.Span) []byte {
+	for _, s := range spans {
+		dst = appendIDs(dst, s.First, s.Last)
+	}
+	return dst
+}
+
+// DecodeSpans is the inverse of [AppendSpans].
+func DecodeSpans(b []byte) (spans []archive.Span, ok bool) {
+	for ; len(b) > 0; b = b[spanSize:] {
+		s, ok := decodeSpan(b)
+		if !ok {
+			return nil, false
+		}
+		spans = append(spans, s)
+	}
+	return spans, true
+}
+
+func decodeSpan(b []byte) (s archive.Span, ok bool) {
+	s.First, s.Last, ok = decodeIDs(b)
+	return s, ok && !s.First.IsZero() && !s.Last.Less(s.First)
+}
+
+func appendIDs(dst []byte, x, y evtid.ID) []byte {
+	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(dst, Word(x)), Word(y))
+}
+
+func decodeIDs(b []byte) (x, y evtid.ID, ok bool) {
+	if len(b) < spanSize {
+		return x, y, false
+	}
+	if x, ok = ID(binary.BigEndian.Uint64(b)); ok {
+		y, ok = ID(binary.BigEndian.Uint64(b[8:]))
+	}
+	return x, y, ok
+}

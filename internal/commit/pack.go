@@ -1,0 +1,54 @@
+package commit
+
+import (
+	"sync"
+
+	"github.com/klauspost/compress/zstd"
+)
+
+// packFrom is the size from which the records of a commit are compressed.
+const packFrom = 1 << 10
+
+// buffer has room for the largest commit. Nothing is decompressed beyond it.
+type buffer [maxLoneBytes + 4<<10]byte
+
+var (
+	buffers = sync.Pool{New: func() any { return new(buffer) }}
+
+	// The constructors fail only for invalid options.
+	packer = sync.OnceValue(func() *zstd.Encoder {
+		e, _ := zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderCRC(false), zstd.WithWindowSize(MaxBytes))
+		return e
+	})
+	unpacker = sync.OnceValue(func() *zstd.Decoder {
+		d, _ := zstd.NewReader(nil, zstd.WithDecoderConcurrency(0), zstd.WithDecoderMaxMemory(uint64(len(buffer{}))), zstd.WithDecodeAllCapLimit(true))
+		return d
+	})
+)
+
+// pack returns the commit with the encoded records, compressed if that saves space.
+func (c Commit) pack(body []byte) Commit {
+	if len(body) >= packFrom {
+		buf := buffers.Get().(*buffer)
+		defer buffers.Put(buf)
+		if packed := packer().EncodeAll(body, buf[:0]); len(packed) < len(body) {
+			c.form, body = c.form|formPacked, packed
+		}
+	}
+	return c.with(body)
+}
+
+// unpack returns the commit without compression. It may share the memory of buf.
+func (c Commit) unpack(buf *buffer) (_ Commit, err error) {
+	if c.form&formPacked == 0 {
+		return c, nil
+	}
+	if len(c.Data) > MaxBytes && c.Count > 1 || len(c.Data) > len(buf) {
+		return c, invalid("it has %d bytes after compression", len(c.Data))
+	}
+	c.form &^= formPacked
+	if c.Data, err = unpacker().DecodeAll(c.Data[c.headerSize():], c.appendHeader(buf[:0])); err != nil {
+		return c, invalid("its records cannot be decompressed: %v", err)
+	}
+	return c, nil
+}
