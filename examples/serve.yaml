@@ -13,6 +13,7 @@ streams:
   - name: cm/feed
     keep_last: 100000 # newest records that stay in Redis; leave it out to keep all
     # keep_for: 24h
+    # expire: 2160h # deletes older records from Redis, archive and bucket
     # read_only: true # another program appends and trims
 
 # Where records go before they leave Redis: a file, or the nodes of an archive cluster.
@@ -23,6 +24,9 @@ streams:
 #   ca: ca.pem
 #   cert: client.pem
 #   key: client.key
+#   bucket: s3://events/prod?region=eu-west-1 # or a directory; see docs/history.md
+#   upload_every: 10m
+#   local: 24h # older records are only in the bucket
 
 http:
   listen: 127.0.0.1:4437

@@ -15,6 +15,7 @@ import (
 	"github.com/evtlog/evtlog/internal/logreader"
 	"github.com/evtlog/evtlog/internal/lossdetector"
 	"github.com/evtlog/evtlog/internal/supervise"
+	"github.com/evtlog/evtlog/internal/upkeep"
 )
 
 // Open starts the components of a stream, and returns its handle once they are ready. Any number of
@@ -67,7 +68,7 @@ func (s *Stream) open(ctx context.Context) error {
 		if err := s.startWriter(ctx); err != nil {
 			return err
 		}
-		specs = append(s.trimmers(), specs...)
+		specs = slices.Concat(s.trimmers(), upkeep.Specs(s.tiers(), s.Dead().tiers(), s.cfg.Expire), specs)
 	}
 	if err := s.start(ctx, specs...); err != nil {
 		return err

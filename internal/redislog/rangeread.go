@@ -30,6 +30,8 @@ type rangeQuery struct {
 	// command is XRANGE or XREVRANGE, from and to are its bounds.
 	command, from, to string
 	n                 int
+	// key is empty for the live stream.
+	key string
 	// then is a command that follows each step in its round trip, or nil. receive is given its reply.
 	then    command
 	receive func(reply any, err error) error
@@ -52,7 +54,7 @@ func (l *Log) readRange(ctx context.Context, q rangeQuery) (page rangePage, err 
 	for {
 		err = l.with(ctx, q.command, func(s *session) error {
 			page = rangePage{}
-			return page.read(s, l.stream.Key(), q, count)
+			return page.read(s, cmp.Or(q.key, l.stream.Key()), q, count)
 		})
 		if size := int64(page.largest); size > l.largest.Load() {
 			l.largest.Store(size)

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 
 	"github.com/evtlog/evtlog/archive"
+	"github.com/evtlog/evtlog/archive/history"
 	"github.com/evtlog/evtlog/archive/replica/client"
 	"github.com/evtlog/evtlog/archive/volume"
 	"github.com/evtlog/evtlog/internal/replica/api"
@@ -35,9 +36,24 @@ func (a Archive) open() (archive.Archive, io.Closer, error) {
 	return nil, nil, nil
 }
 
+// withBucket puts the bucket below an archive, if one is configured.
+func (a Archive) withBucket(local archive.Archive) (archive.Archive, error) {
+	if a.Bucket == "" {
+		return local, nil
+	}
+	store, err := history.New(local, history.Config{Bucket: a.Bucket, UploadEvery: a.UploadEvery, Local: a.Local})
+	if err != nil {
+		return nil, fmt.Errorf("serve: archive: %w", err)
+	}
+	return store, nil
+}
+
 // check returns the errors of open that show without a connection. It does not open a file,
 // which a running server may have locked.
 func (a Archive) check() error {
+	if _, err := a.withBucket(nil); err != nil {
+		return err
+	}
 	if a.File != "" {
 		if _, err := os.Stat(filepath.Dir(a.File)); err != nil {
 			return fmt.Errorf("serve: archive.file: %w; create the directory", err)

@@ -49,6 +49,8 @@ type Stream struct {
 	// those of the last so long. With neither, all.
 	KeepLast int64         `yaml:"keep_last"`
 	KeepFor  time.Duration `yaml:"keep_for"`
+	// Expire is the age at which records are deleted from all tiers. It needs an archive.
+	Expire time.Duration `yaml:"expire"`
 	// ReadOnly: other programs write and trim the stream.
 	ReadOnly bool `yaml:"read_only"`
 }
@@ -68,7 +70,13 @@ type Archive struct {
 	CA   string `yaml:"ca"`
 	Cert string `yaml:"cert"`
 	Key  string `yaml:"key"`
+	// Bucket, UploadEvery and Local are those of history.Config.
+	Bucket      string        `yaml:"bucket"`
+	UploadEvery time.Duration `yaml:"upload_every"`
+	Local       time.Duration `yaml:"local"`
 }
+
+func (a Archive) configured() bool { return a.File != "" || len(a.Nodes) > 0 }
 
 // HTTP is the port for clients.
 type HTTP struct {
@@ -165,6 +173,10 @@ func (c Config) validate() error {
 		return refuse("http.console", "true", "the queue console of the streams has the path of the console", "leave out http.console")
 	case c.Archive.File != "" && len(c.Archive.Nodes) > 0:
 		return refuse("archive", c.Archive.File, "it has both file and nodes", "leave one of them out")
+	case c.Archive.Bucket != "" && !c.Archive.configured():
+		return refuse("archive.bucket", "", "records reach a bucket through an archive", "set archive.file or archive.nodes")
+	case c.Archive.Bucket == "" && (c.Archive.UploadEvery != 0 || c.Archive.Local != 0):
+		return refuse("archive.bucket", "", "upload_every and local need a bucket", "set it, or leave them out")
 	case (c.HTTP.Cert == "") != (c.HTTP.Key == ""):
 		return refuse("http.cert", c.HTTP.Cert, "a certificate needs a key, and a key a certificate", "set http.cert and http.key")
 	case c.HTTP.Tokens == "" && !httpio.Loopback(c.HTTP.Listen):

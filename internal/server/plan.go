@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/httplog"
 	"github.com/evtlog/evtlog/internal/redislog"
 )
@@ -48,14 +49,24 @@ func (c Config) Check() (string, error) {
 	line("redis", "%s", redis)
 	for _, stream := range c.Streams {
 		line("stream", "%s %s", stream.Name, stream.describe(c.Archive))
+		if stream.Expire > 0 {
+			line("expire", "%s deletes its records after %s", stream.Name, stream.Expire)
+		}
+	}
+	if c.Archive.Bucket != "" {
+		line("bucket", "%s takes old records from the archive", c.Archive.Bucket)
 	}
 	return b.String(), nil
 }
 
 // checkParts runs the checks that the runtime, the handler and the archive run at their start.
 func (c Config) checkParts() error {
+	var unopened archive.Archive
+	if c.Archive.configured() {
+		unopened = struct{ archive.Archive }{}
+	}
 	for i, s := range c.Streams {
-		if err := s.config(nil).Check(); err != nil {
+		if err := s.config(unopened).Check(); err != nil {
 			return fmt.Errorf("serve: streams[%d]: %w", i, err)
 		}
 		if slices.ContainsFunc(c.Streams[:i], func(other Stream) bool { return other.Name == s.Name }) {

@@ -15,6 +15,8 @@ const (
 	prometheus = "github.com/prometheus/client_golang"
 	goleak     = "go.uber.org/goleak"
 	rapid      = "pgregory.net/rapid"
+	parquet    = "github.com/parquet-go/parquet-go"
+	minio      = "github.com/minio/minio-go/v7"
 	miniredis  = "github.com/alicebob/miniredis/v2"
 )
 
@@ -73,6 +75,13 @@ var table = []row{
 	{path: "archive/replica/...", may: []string{".", "evtid", "internal/floor", "keyspace", "archive", "internal/commit", "internal/logfile", "archive/replica/...", "internal/replica/..."},
 		third: []string{raft, raftStore, bbolt, connect, protobuf, "github.com/hashicorp/go-hclog", "golang.org/x/sys"}},
 
+	// The bucket. The runtime knows only the first of these.
+	{path: "internal/bucket", may: []string{".", "evtid"}, pure: true},
+	{path: "internal/objectstore", third: []string{minio, "github.com/gofrs/flock"}},
+	{path: "internal/segment", may: []string{".", "evtid", "archive", "internal/commit"}, third: []string{parquet}, pure: true},
+	{path: "archive/history", may: []string{".", "evtid", "archive", "internal/bucket", "internal/floor", "internal/objectstore", "internal/segment"}},
+	{path: "internal/testing/s3test", third: []string{"github.com/johannesboyne/gofakes3"}},
+
 	// The actors. None of them knows another; runtime wires them together.
 	{path: "internal/supervise", may: []string{"."}, third: []string{protoactor}},
 	{path: "internal/testing/supervisetest", may: []string{".", "internal/supervise"}, third: []string{goleak, protoactor}},
@@ -81,10 +90,11 @@ var table = []row{
 	{path: "actors/streamconsumer", may: actorMay("archive"), third: []string{protoactor}},
 	{path: "actors/retention", may: actorMay(), third: []string{protoactor}},
 	{path: "actors/archiver", may: actorMay("archive"), third: []string{protoactor}},
+	{path: "internal/upkeep", may: actorMay("archive", "internal/bucket"), third: []string{protoactor}},
 	{path: "internal/lossdetector", may: actorMay("archive", "internal/paging")},
 
 	{path: "runtime", may: []string{".", "evtid", "internal/paging", "keyspace", "internal/feed", "internal/redislog", "archive", "internal/logreader",
-		"internal/supervise", "actors/publisher", "actors/streamconsumer", "actors/retention", "actors/archiver", "internal/lossdetector"}, third: []string{protoactor}},
+		"internal/supervise", "actors/publisher", "actors/streamconsumer", "actors/retention", "actors/archiver", "internal/lossdetector", "internal/bucket", "internal/upkeep"}, third: []string{protoactor}},
 	{path: "internal/httpio"},
 	{path: "httplog", may: []string{".", "evtid", "internal/httpio", "internal/recordjson", "internal/timearg", "archive", "runtime"}},
 	{path: "console/...", third: []string{"github.com/tidwall/gjson"},
@@ -131,7 +141,7 @@ var owners = map[string][]string{
 	redigo:     {"internal/redisconn", "internal/redislog", "bench/...", "integration/storm", "examples/lategroup"},
 	raft:       {"archive/replica/...", "bench/..."},
 	raftStore:  {"archive/replica/...", "bench/..."},
-	protoactor: {"internal/supervise", "internal/testing/supervisetest", "actors/internal/...", "actors/publisher", "actors/streamconsumer", "actors/retention", "actors/archiver", "runtime"},
+	protoactor: {"internal/supervise", "internal/testing/supervisetest", "actors/internal/...", "actors/publisher", "actors/streamconsumer", "actors/retention", "actors/archiver", "internal/upkeep", "runtime"},
 }
 
 // links says what must not be reached from a package by any number of steps.
@@ -146,6 +156,10 @@ var links = []struct {
 	{"internal/feed", thirdParty, "it is a pure codec"},
 	{"archive", thirdParty, "it knows no store"},
 	{"runtime", isRaft, "a program without an archive cluster must not link raft"},
+	{"runtime", isBucket, "a program without a bucket must not link Parquet or S3"},
+	{"console", isBucket, "it asks the runtime"},
+	{"metrics", isBucket, "it asks the runtime"},
+	{"archive/replica", isBucket, "nodes know nothing of the bucket"},
 	{"archive/replica/client", isRaft, "a client of a cluster must not link raft"},
 	{"console", isRaft, "a program without an archive cluster must not link raft"},
 	{"metrics", isRaft, "a program without an archive cluster must not link raft"},
@@ -154,3 +168,5 @@ var links = []struct {
 }
 
 func isRaft(dep string) bool { return within(raft)(dep) || within(raftStore)(dep) }
+
+func isBucket(dep string) bool { return within(parquet)(dep) || within(minio)(dep) }

@@ -1,0 +1,148 @@
+package history
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/bucket"
+	"github.com/evtlog/evtlog/internal/objectstore"
+	"github.com/evtlog/evtlog/internal/segment"
+)
+
+// listed is a segment in a listing. It begins after prev.
+type listed struct {
+	objectstore.Object
+	prev evtid.ID
+}
+
+// opened is a segment whose footer was read. With an empty ETag it does not exist yet.
+type opened struct {
+	objectstore.Object
+	*segment.File
+}
+
+// list returns the newest segments that begin below an id, oldest first. It skips other objects.
+func (a *Archive) list(ctx context.Context, stream evtlog.StreamName, below evtid.ID, limit int) (list []listed, err error) {
+	for after, more := segment.Name(stream, below), true; more && len(list) < limit; {
+		objects, err := a.store.List(ctx, segment.Folder(stream), after, limit)
+		if err != nil {
+			return nil, err
+		}
+		for _, o := range objects {
+			if _, prev, ok := segment.ParseName(o.Name); ok {
+				list = append(list, listed{o, prev})
+			}
+			after = o.Name
+		}
+		more = len(objects) == limit
+	}
+	slices.Reverse(list)
+	return list, nil
+}
+
+func (a *Archive) listAll(ctx context.Context, stream evtlog.StreamName) ([]listed, error) {
+	return a.list(ctx, stream, evtid.Max, math.MaxInt)
+}
+
+func (a *Archive) open(ctx context.Context, o listed) (opened, error) {
+	f, err := segment.Open(o.Name, o.Size, func(offset, n int64) ([]byte, error) {
+		if n == 0 {
+			return nil, nil
+		}
+		return a.store.Get(ctx, o.Object, offset, n)
+	})
+	return opened{o.Object, f}, err
+}
+
+// find opens the newest segment that begins below an id. Without one, it returns a closed segment
+// that ends at the zero ID.
+func (a *Archive) find(ctx context.Context, stream evtlog.StreamName, id evtid.ID) (opened, error) {
+	list, err := a.list(ctx, stream, id, 1)
+	if err != nil || len(list) == 0 {
+		return opened{File: &segment.File{Footer: segment.Footer{Closed: true}}}, err
+	}
+	return a.open(ctx, list[0])
+}
+
+// holeEnd returns the last id before the next segment, for an id that no segment covers.
+func (a *Archive) holeEnd(ctx context.Context, stream evtlog.StreamName, id evtid.ID) (evtid.ID, error) {
+	list, err := a.listAll(ctx, stream)
+	for _, o := range list {
+		if !o.prev.Less(id) {
+			return o.prev, nil
+		}
+	}
+	return evtid.Max, err
+}
+
+// put replaces the version of a segment that was opened.
+func (a *Archive) put(ctx context.Context, s opened, records []evtlog.Record) error {
+	if !a.probed.Load() {
+		if err := objectstore.Probe(ctx, a.store); err != nil {
+			return err
+		}
+		a.probed.Store(true)
+	}
+	data, err := segment.Encode(s.Footer, records)
+	if err != nil {
+		return err
+	}
+	if err := a.store.Put(ctx, s.Object, data); err != nil {
+		return err
+	}
+	bucket.Progress(ctx, fmt.Sprintf("wrote %s, %d records", s.Name, len(records)))
+	return nil
+}
+
+// Streams returns the streams that the bucket has, sorted. It lists every object.
+func (a *Archive) Streams(ctx context.Context) (streams []evtlog.StreamName, err error) {
+	objects, err := a.store.List(ctx, "", "", math.MaxInt)
+	for _, o := range objects {
+		if stream, _, ok := segment.ParseName(o.Name); ok {
+			streams = append(streams, stream)
+		}
+	}
+	slices.Sort(streams)
+	return slices.Compact(streams), a.wrap(err)
+}
+
+// Usage describes a stream's part of the bucket: its Location, the number of Objects, their Bytes,
+// the id of the Oldest record, and the Last id that was uploaded.
+type Usage = bucket.Usage
+
+type timedUsage struct {
+	Usage
+	at time.Time
+}
+
+// Usage returns the size and the range of a stream in the bucket. It costs a listing and two small
+// requests. The result is then reused for [Config.UploadEvery], or until this process changes the stream.
+func (a *Archive) Usage(ctx context.Context, stream evtlog.StreamName) (Usage, error) {
+	if known, ok := a.usages.Load(stream); ok && time.Since(known.(timedUsage).at) < a.cfg.UploadEvery {
+		return known.(timedUsage).Usage, nil
+	}
+	list, err := a.listAll(ctx, stream)
+	u := Usage{Location: a.cfg.Bucket, Objects: len(list)}
+	if err != nil {
+		return u, a.wrap(err)
+	}
+	for i, o := range list {
+		if u.Bytes += o.Size; !u.Oldest.IsZero() && i < len(list)-1 {
+			continue
+		}
+		s, err := a.open(ctx, o)
+		if err != nil {
+			return u, a.wrap(err)
+		}
+		if u.Last = s.Last; u.Oldest.IsZero() {
+			u.Oldest = s.Oldest
+		}
+	}
+	a.usages.Store(stream, timedUsage{u, time.Now()})
+	return u, nil
+}

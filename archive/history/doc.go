@@ -1,0 +1,20 @@
+// Package history puts a bucket below an archive, so that the archive's disk stops growing. Records
+// are copied to S3 or to a directory as Parquet, which SQL engines can query, and later dropped from
+// the archive. Reads cross both tiers without a gap. docs/history.md is the guide.
+//
+// Give the result of [New] to runtime.StreamConfig.Archive, in every process that opens the stream.
+// The runtime then uploads by itself.
+//
+// # How it works
+//
+// A segment is an object with one range of one stream. Records go down in tend.go and come back in
+// read.go; erase.go and restore.go are for operators. Any number of processes may do all of this at
+// once, and crash at any point, because of four rules:
+//
+//  1. A segment is named by the id at which the one before ends, and every write is conditional. So
+//     segments never overlap, and the listing is the catalogue.
+//  2. The archive drops a record only after its segment was listed, fetched and found intact. The
+//     reply to a write proves nothing: a stalled process can create a deleted name again.
+//  3. The newest segment is never deleted, only emptied. A closed one keeps its end.
+//  4. While the bucket is away, the archive grows.
+package history

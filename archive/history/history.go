@@ -1,0 +1,105 @@
+package history
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/archive"
+	"github.com/evtlog/evtlog/internal/bucket"
+	"github.com/evtlog/evtlog/internal/objectstore"
+)
+
+// Config configures an [Archive]. Bucket must be set.
+type Config struct {
+	// Bucket is a directory, or a URL: s3://bucket/prefix?endpoint=https://host&region=eu-west-1.
+	// Prefix, endpoint and region are optional; AWS_ENDPOINT_URL and AWS_REGION are their defaults.
+	// Credentials come from the environment, the AWS profile, a web identity, the container or the
+	// instance. The server must have conditional writes. Give each archive a prefix of its own.
+	Bucket string
+	// UploadEvery is the time between two uploads of a stream. Zero means 10 minutes.
+	UploadEvery time.Duration
+	// Local is the age at which uploaded records leave the archive. Zero means 24 hours.
+	Local time.Duration
+}
+
+const (
+	// segmentBytes is the memory of the records at which a segment is closed.
+	segmentBytes = 32 << 20
+	// parallelStreams is the number of streams whose segments are written at the same time.
+	parallelStreams = 4
+	// maxRaces is how often an operation begins again because another process was faster.
+	maxRaces = 50
+)
+
+// local is the archive above the bucket.
+type local = archive.Archive
+
+// Archive is an [archive.Archive] that also reads the records in its bucket. Appends never wait for
+// the bucket. It is safe for concurrent use.
+type Archive struct {
+	local
+	cfg          Config
+	store        objectstore.Store
+	segmentBytes int
+	// writing has an element for each stream whose segments are being written.
+	writing chan struct{}
+	probed  atomic.Bool
+	cache   cache
+	// tended has the last tended of each stream, and usages the last timedUsage.
+	tended, usages sync.Map
+}
+
+var _ bucket.Archive = (*Archive)(nil)
+
+// New puts a bucket below a file or the client of a cluster, which the caller still closes. It
+// sends no request, so it succeeds while the bucket is away; see [Archive.Check].
+func New(a archive.Archive, cfg Config) (*Archive, error) {
+	if cfg.UploadEvery < 0 || cfg.Local < 0 {
+		return nil, fmt.Errorf("history: UploadEvery is %s and Local is %s; neither may be negative", cfg.UploadEvery, cfg.Local)
+	}
+	store, err := objectstore.Open(cfg.Bucket)
+	if err != nil {
+		return nil, fmt.Errorf("history: Bucket: %w", err)
+	}
+	cfg.UploadEvery, cfg.Local = cmp.Or(cfg.UploadEvery, 10*time.Minute), cmp.Or(cfg.Local, 24*time.Hour)
+	return &Archive{local: a, cfg: cfg, store: store, segmentBytes: segmentBytes, writing: make(chan struct{}, parallelStreams)}, nil
+}
+
+// UploadEvery returns the time between two calls of [Archive.Tend] by the runtime.
+func (a *Archive) UploadEvery() time.Duration { return a.cfg.UploadEvery }
+
+// Check writes and deletes a small object, to prove that the credentials work and that the server
+// has conditional writes. The first upload makes the same check.
+func (a *Archive) Check(ctx context.Context) error { return a.wrap(objectstore.Probe(ctx, a.store)) }
+
+func (a *Archive) wrap(err error) error {
+	if err == nil {
+		return nil
+	}
+	return fmt.Errorf("history: bucket %s: %w", a.cfg.Bucket, err)
+}
+
+// withFloor calls f with the stream's floor. It calls f again if another process may have caused
+// its error, by changing an object or raising the floor.
+func (a *Archive) withFloor(ctx context.Context, stream evtlog.StreamName, f func(archive.Floor) error) (failure error) {
+	var before archive.Floor
+	for range maxRaces {
+		now, err := a.Floor(ctx, stream)
+		if err != nil {
+			return cmp.Or(failure, err)
+		}
+		if failure != nil && !errors.Is(failure, objectstore.ErrChanged) && now.Deleted == before.Deleted && now.Dropped == before.Dropped {
+			break
+		}
+		if before, failure = now, f(now); failure == nil {
+			break
+		}
+	}
+	return failure
+}

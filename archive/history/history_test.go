@@ -1,0 +1,376 @@
+package history
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"math/rand/v2"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/archive"
+	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/objectstore"
+	"github.com/evtlog/evtlog/internal/testing/archivetest"
+	"github.com/evtlog/evtlog/internal/testing/s3test"
+)
+
+const stream = "shop/orders"
+
+func must[T any](v T, err error) T {
+	check(err)
+	return v
+}
+
+func check(err error) {
+	if err != nil {
+		panic(err)
+	}
+}
+
+// id is that of the n-th record. Records are a second apart, so that a key has many spans.
+func id(n int) evtid.ID { return archivetest.ID(n * 1000) }
+
+// world is an archive over gofakes3 whose segments hold about 50 records.
+type world struct {
+	*Archive
+	t    *testing.T
+	ctx  context.Context
+	s3   *s3test.Server
+	want []evtlog.Record
+}
+
+func newWorld(t *testing.T) *world {
+	t.Parallel()
+	w := &world{t: t, ctx: t.Context(), s3: s3test.Start()}
+	t.Cleanup(w.s3.Close)
+	w.Archive = w.over(archivetest.NewMemory())
+	return w
+}
+
+// over returns the archive of another process with the same bucket.
+func (w *world) over(local archive.Archive) *Archive {
+	a := must(New(local, Config{Bucket: w.s3.URL, UploadEvery: time.Hour}))
+	a.segmentBytes = 6000
+	return a
+}
+
+func event(n int) []evtlog.Field {
+	return []evtlog.Field{evtlog.F("key", fmt.Sprint("k", n%13)), evtlog.F("data", fmt.Sprintf(`{"n":%d}`, n))}
+}
+
+func (w *world) add(from, to int) {
+	var records []evtlog.Record
+	for n := from; n <= to; n++ {
+		records = append(records, evtlog.Record{ID: id(n), Fields: event(n)})
+	}
+	must(w.Append(w.ctx, stream, must(w.Watermark(w.ctx, stream)), records))
+	w.want = append(w.want, records...)
+}
+
+// move uploads everything, and drops the records through old.
+func (w *world) move(old evtid.ID) error {
+	return w.tend(w.ctx, stream, must(w.Watermark(w.ctx, stream)), old)
+}
+
+func (w *world) floor() archive.Floor { return must(w.Floor(w.ctx, stream)) }
+
+func (w *world) forget(gone func(evtlog.Record) bool) { w.want = slices.DeleteFunc(w.want, gone) }
+
+func all(records iter.Seq2[evtlog.Record, error]) (got []evtlog.Record, err error) {
+	for r, err := range records {
+		if err != nil {
+			return got, err
+		}
+		got = append(got, r)
+	}
+	return got, nil
+}
+
+func (w *world) read(r archive.Range) ([]evtlog.Record, error) { return all(w.Read(w.ctx, stream, r)) }
+
+func (w *world) compare(r archive.Range, got []evtlog.Record, err error) {
+	w.t.Helper()
+	want := slices.DeleteFunc(slices.Clone(w.want), func(rec evtlog.Record) bool {
+		return !r.After.Less(rec.ID) || !r.To.IsZero() && r.To.Less(rec.ID) || r.Key != "" && rec.Key() != r.Key
+	})
+	if r.Reverse {
+		slices.Reverse(want)
+	}
+	if err != nil || !slices.EqualFunc(got, want, func(a, b evtlog.Record) bool { return a.ID == b.ID && slices.Equal(a.Fields, b.Fields) }) {
+		w.t.Fatalf("%+v: %d records, %v; want %d", r, len(got), err, len(want))
+	}
+}
+
+// exact reads a range in both directions, whole and by key.
+func (w *world) exact(after, to evtid.ID) {
+	w.t.Helper()
+	for _, r := range []archive.Range{{}, {Reverse: true}, {Key: "k3"}, {Key: "k4", Reverse: true}} {
+		r.After, r.To = after, to
+		got, err := w.read(r)
+		w.compare(r, got, err)
+	}
+}
+
+func (w *world) whole() {
+	w.t.Helper()
+	w.exact(evtid.ID{}, evtid.ID{})
+}
+
+// restore replaces the archive by an empty one, and restores it twice.
+func (w *world) restore() {
+	w.t.Helper()
+	w.Archive = w.over(archivetest.NewMemory())
+	for range 2 {
+		if n, err := w.Restore(w.ctx, stream); err != nil || n != len(w.want) {
+			w.t.Fatalf("restored %d records, %v; want %d", n, err, len(w.want))
+		}
+	}
+}
+
+func (w *world) requests(f func()) int64 {
+	before := w.s3.Requests.Load()
+	f()
+	return w.s3.Requests.Load() - before
+}
+
+func (w *world) fails(err error, text string) {
+	w.t.Helper()
+	if err == nil || !strings.Contains(err.Error(), text) {
+		w.t.Fatalf("error %v; want one with %q", err, text)
+	}
+}
+
+// cold moves a stream to the bucket before each read.
+type cold struct{ *Archive }
+
+func (c cold) Read(ctx context.Context, s evtlog.StreamName, r archive.Range) iter.Seq2[evtlog.Record, error] {
+	if w, err := c.Watermark(ctx, s); err == nil {
+		check(c.tend(context.WithoutCancel(ctx), s, w, w))
+	}
+	return c.Archive.Read(ctx, s, r)
+}
+
+func TestConformanceFromTheBucket(t *testing.T) {
+	w := newWorld(t)
+	w.segmentBytes = 64 << 10
+	archivetest.Conformance(t, func(*testing.T) archive.Archive { return cold{w.Archive} })
+}
+
+func TestRangesCrossBucketAndArchive(t *testing.T) {
+	w := newWorld(t)
+	for n := 0; n < 300; n += 30 {
+		w.add(n+1, n+30)
+		check(w.move(id(n*2/3 + 1)))
+	}
+	if f := w.floor(); f.Dropped != id(181) {
+		t.Fatalf("floor %+v", f)
+	}
+	w.whole()
+	for range 10 {
+		from := 1 + rand.IntN(250)
+		w.exact(id(from), id(from+1+rand.IntN(100)).Prev())
+	}
+}
+
+func TestRequests(t *testing.T) {
+	w := newWorld(t)
+	w.add(1, 200)
+	check(w.Drop(w.ctx, stream, archive.Floor{Deleted: id(1).Next()}))
+	check(w.move(id(150)))
+	must(w.Usage(w.ctx, stream))
+	for _, c := range []struct {
+		name string
+		most int64
+		do   func()
+	}{
+		{"an idle stream whose records age", 0, func() {
+			check(w.Drop(w.ctx, stream, archive.Floor{Deleted: id(2).Prev()}))
+			check(w.move(id(151).Prev()))
+		}},
+		{"the usage again", 0, func() { must(w.Usage(w.ctx, stream)) }},
+		{"a new key", 0, func() { must(w.read(archive.Range{Key: "new", Reverse: true})) }},
+		{"a window", 3, func() { must(w.read(archive.Range{After: id(60), To: id(90)})) }},
+		{"its next page", 1, func() { must(w.read(archive.Range{After: id(70), To: id(90)})) }},
+	} {
+		if n := w.requests(c.do); n > c.most {
+			t.Errorf("%s: %d requests, want at most %d", c.name, n, c.most)
+		}
+	}
+}
+
+func TestProcessesRace(t *testing.T) {
+	w := newWorld(t)
+	for n := 0; n < 210; n += 70 {
+		w.add(n+1, n+70)
+		var group sync.WaitGroup
+		for range 3 {
+			group.Go(func() { check(w.over(w.local).Tend(w.ctx, stream)) })
+		}
+		must(w.Erase(w.ctx, stream, "k3"))
+		w.forget(func(r evtlog.Record) bool { return r.Key() == "k3" })
+		w.whole()
+		group.Wait()
+	}
+	w.restore()
+	w.whole()
+}
+
+// crashing applies each write, and loses its reply.
+type crashing struct{ objectstore.Store }
+
+var errCrash = errors.New("crash")
+
+func (c crashing) Put(ctx context.Context, o objectstore.Object, data []byte) error {
+	return errors.Join(errCrash, c.Store.Put(ctx, o, data))
+}
+
+func (c crashing) Delete(ctx context.Context, name string) error {
+	return errors.Join(errCrash, c.Store.Delete(ctx, name))
+}
+
+func TestACrashAfterEachWrite(t *testing.T) {
+	w := newWorld(t)
+	repeat := func(do func(*Archive) error) {
+		for crashes := 0; ; crashes++ {
+			a := w.over(w.local)
+			a.store = crashing{a.store}
+			a.probed.Store(true)
+			if err := do(a); err == nil && crashes > 1 {
+				break
+			} else if err == nil || crashes > 20 {
+				t.Fatalf("after %d crashes: %v", crashes, err)
+			}
+		}
+		w.whole()
+	}
+	w.add(1, 220)
+	repeat(func(a *Archive) error { return a.Tend(w.ctx, stream) })
+	check(w.Drop(w.ctx, stream, archive.Floor{Deleted: id(120)}))
+	w.forget(func(r evtlog.Record) bool { return !id(120).Less(r.ID) })
+	repeat(func(a *Archive) error { return a.Tend(w.ctx, stream) })
+	w.forget(func(r evtlog.Record) bool { return r.Key() == "k3" || r.Key() == "k12" }) // also the newest record
+	repeat(func(a *Archive) error { _, err := a.Erase(w.ctx, stream, "k3", "k12"); return err })
+	w.restore()
+	if f, u := w.floor(), must(w.Usage(w.ctx, stream)); f.Deleted != id(120) || len(f.Lost) > 0 || u.Objects != 3 || u.Oldest != id(121) || u.Last != id(220) {
+		t.Fatalf("floor %+v, usage %+v", f, u)
+	}
+	w.add(221, 230)
+	check(w.Tend(w.ctx, stream))
+	w.whole()
+}
+
+func TestNothingIsDroppedWhileTheBucketFails(t *testing.T) {
+	ignore := func(header string) s3test.Fault {
+		return func(_ http.ResponseWriter, r *http.Request) bool { r.Header.Del(header); return false }
+	}
+	t.Parallel()
+	for text, fault := range map[string]s3test.Fault{
+		"check the endpoint":    s3test.Away,
+		"check the credentials": s3test.Denied,
+		"ignores If-Match":      ignore("If-Match"),
+		"ignores If-None-Match": ignore("If-None-Match"),
+	} {
+		t.Run(text, func(t *testing.T) {
+			w := newWorld(t)
+			w.add(1, 20)
+			w.s3.Fail(fault)
+			w.fails(w.Tend(w.ctx, stream), text)
+			if !w.floor().Dropped.IsZero() {
+				t.Fatal("records were dropped")
+			}
+			w.whole()
+			w.s3.Fail(nil)
+			check(w.Tend(w.ctx, stream))
+			w.s3.Fail(s3test.Denied)
+			_, err := w.read(archive.Range{})
+			w.fails(err, "check the credentials")
+		})
+	}
+}
+
+// damage flips a bit in the records of the segment with an id.
+func (w *world) damage(id evtid.ID) opened {
+	s := must(w.find(w.ctx, stream, id))
+	data := must(w.store.Get(w.ctx, s.Object, 0, s.Size))
+	data[40] ^= 1
+	check(w.store.Put(w.ctx, s.Object, data))
+	return s
+}
+
+func TestADamagedObjectIsUploadedAgainOnceItIsDeleted(t *testing.T) {
+	w := newWorld(t)
+	w.add(1, 160)
+	check(w.move(evtid.ID{}))
+	s := w.damage(id(75))
+	w.fails(w.Tend(w.ctx, stream), s.Name+" is damaged")
+	if f := w.floor(); f.Dropped != s.Prev {
+		t.Fatalf("dropped through %s; the damage begins after %s", f.Dropped, s.Prev)
+	}
+	check(w.store.Delete(w.ctx, s.Name))
+	must(w.Restore(w.ctx, stream))
+	check(w.Tend(w.ctx, stream))
+	w.restore()
+	w.whole()
+}
+
+func TestALostObjectBecomesAStoredGap(t *testing.T) {
+	t.Parallel()
+	for _, n := range []int{1, 75, 160} {
+		t.Run(fmt.Sprint("record ", n), func(t *testing.T) {
+			w := newWorld(t)
+			w.add(1, 160)
+			check(w.Tend(w.ctx, stream))
+			s := w.damage(id(n))
+			if _, err := w.read(archive.Range{}); !errors.Is(err, archive.ErrCorrupt) {
+				t.Fatal(err)
+			}
+			wantGap := func(permanent bool) {
+				t.Helper()
+				for _, reverse := range []bool{false, true} {
+					_, err := w.read(archive.Range{Reverse: reverse})
+					if gap, ok := errors.AsType[*evtlog.GapError](err); !ok || gap.After != s.Prev || gap.To != s.Last || gap.Permanent != permanent {
+						t.Fatalf("%v; want a gap from %s to %s, permanent: %t", err, s.Prev, s.Last, permanent)
+					}
+				}
+			}
+			check(w.store.Delete(w.ctx, s.Name))
+			wantGap(false)
+			must(w.Restore(w.ctx, stream))
+			wantGap(true)
+			w.add(161, 170)
+			check(w.Tend(w.ctx, stream))
+			w.forget(func(r evtlog.Record) bool { return s.Prev.Less(r.ID) && !s.Last.Less(r.ID) })
+			w.restore()
+			wantGap(true)
+			w.exact(s.Last, evtid.ID{})
+		})
+	}
+}
+
+func TestAnotherArchiveDoesNotWriteIntoTheBucket(t *testing.T) {
+	w := newWorld(t)
+	w.add(1, 20)
+	check(w.Tend(w.ctx, stream))
+	other := w.over(archivetest.NewMemory())
+	must(other.Append(w.ctx, stream, evtid.ID{}, archivetest.Records(1, 5)))
+	w.fails(other.Tend(w.ctx, stream), "another prefix")
+	_, err := other.Restore(w.ctx, stream)
+	w.fails(err, "restore into an empty one")
+
+	// An empty archive that was started before its restore.
+	w.Archive = w.over(archivetest.NewMemory())
+	w.add(21, 30)
+	w.fails(w.Tend(w.ctx, stream), "archive restore")
+	must(w.Restore(w.ctx, stream))
+	check(w.Tend(w.ctx, stream))
+	w.whole()
+
+	w.fails(must(New(w.local, Config{Bucket: t.TempDir()})).Tend(w.ctx, stream), "connect the right bucket")
+}

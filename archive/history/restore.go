@@ -1,0 +1,110 @@
+package history
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/archive"
+	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/bucket"
+	"github.com/evtlog/evtlog/internal/floor"
+	"github.com/evtlog/evtlog/internal/segment"
+)
+
+// Restore makes an empty archive continue a stream where the bucket ends, and returns the number
+// of records in the bucket. They stay there: it reads each object once, to verify it and to rebuild
+// the index of keys. It is safe to repeat, also on an archive that is in use.
+//
+// The range of a missing object is stored as a gap, which reads then name; see [archive.Floor].
+// If Redis has outlived the archive, call runtime.Stream.Reconcile next.
+func (a *Archive) Restore(ctx context.Context, stream evtlog.StreamName) (records int, err error) {
+	err = a.withFloor(ctx, stream, func(f archive.Floor) error {
+		list, err := a.listAll(ctx, stream)
+		if err != nil {
+			return err
+		}
+		footers := make([]segment.Footer, len(list))
+		records = 0
+		for i, o := range list {
+			if footers[i], err = a.index(ctx, stream, o); err != nil {
+				return err
+			}
+			records += footers[i].Records
+			bucket.Progress(ctx, fmt.Sprintf("read %s (%d of %d)", o.Name, i+1, len(list)))
+		}
+		if len(footers) > 0 {
+			if f.Dropped, err = a.restoredEnd(ctx, stream, f, footers[len(footers)-1].Last); err != nil {
+				return err
+			}
+		}
+		return a.Drop(ctx, stream, restoredFloor(f, footers))
+	})
+	return records, a.wrap(err)
+}
+
+// index enters the keys of a segment into the archive's index.
+func (a *Archive) index(ctx context.Context, stream evtlog.StreamName, o listed) (segment.Footer, error) {
+	s, err := a.open(ctx, o)
+	if err != nil {
+		return segment.Footer{}, err
+	}
+	records, err := s.Read(segment.Query{To: evtid.Max})
+	if err != nil {
+		return s.Footer, err
+	}
+	byKey := map[string][]archive.Span{}
+	for _, r := range records {
+		if key := r.Key(); key != "" {
+			byKey[key] = floor.AddSpan(byKey[key], archive.Span{First: r.ID, Last: r.ID})
+		}
+	}
+	var keys []archive.KeySpan
+	for key, spans := range byKey {
+		for _, span := range spans {
+			keys = append(keys, archive.KeySpan{Key: key, Span: span})
+		}
+	}
+	return s.Footer, a.Drop(ctx, stream, archive.Floor{}, keys...)
+}
+
+// restoredEnd returns the id through which the bucket, which ends at last, stands in for the
+// archive. It never hides a record of the archive.
+func (a *Archive) restoredEnd(ctx context.Context, stream evtlog.StreamName, f archive.Floor, last evtid.ID) (evtid.ID, error) {
+	if ok, err := a.continues(ctx, stream, f, last); ok || err != nil {
+		return f.Dropped, err
+	}
+	w, err := a.Watermark(ctx, stream)
+	if err != nil {
+		return last, err
+	}
+	id, err := a.newestLocal(ctx, stream, f, evtid.Earlier(w, last))
+	if err == nil && !id.IsZero() {
+		err = fmt.Errorf("%s ends at %s there, and the archive has %s but not that record: it is an older or another archive; restore into an empty one", stream, last, id)
+	}
+	return last, err
+}
+
+// restoredFloor returns the floor of an archive that relies on these segments through f.Dropped.
+// Their gaps, and the ids that none of them covers, are lost.
+func restoredFloor(f archive.Floor, segments []segment.Footer) archive.Floor {
+	to := archive.Floor{Deleted: f.Deleted, Dropped: f.Dropped}
+	for _, s := range segments {
+		to.Deleted = evtid.Later(to.Deleted, s.Deleted)
+	}
+	lose := func(after, last evtid.ID) {
+		if after, last = evtid.Later(after, to.Deleted), evtid.Earlier(last, to.Dropped); after.Less(last) {
+			to.Lost = append(to.Lost, archive.Span{First: after.Next(), Last: last})
+		}
+	}
+	var covered evtid.ID
+	for _, s := range segments {
+		lose(covered, s.Prev)
+		for _, gap := range s.Lost {
+			lose(gap.First.Prev(), gap.Last)
+		}
+		covered = s.Last
+	}
+	lose(covered, to.Dropped)
+	return to
+}

@@ -1,0 +1,292 @@
+package history
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/archive"
+	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/testing/archivetest"
+	"github.com/evtlog/evtlog/internal/testing/redistest"
+	"github.com/evtlog/evtlog/internal/testing/s3test"
+	"github.com/evtlog/evtlog/internal/testing/wait"
+	"github.com/evtlog/evtlog/runtime"
+)
+
+// system is a world with Redis and a runtime above it.
+type system struct {
+	*world
+	redis  *redistest.Server
+	rt     *runtime.Runtime
+	orders *runtime.Stream
+}
+
+func newSystem(t *testing.T) *system {
+	s := &system{world: newWorld(t), redis: redistest.Start(t)}
+	s.ctx, s.rt = wait.Context(t), s.process()
+	return s
+}
+
+func (s *system) process() *runtime.Runtime {
+	rt := must(runtime.Start(s.t.Context(), runtime.Config{Redis: runtime.Redis{URL: s.redis.URL()}, Logger: slog.New(slog.NewTextHandler(s.t.Output(), nil))}))
+	s.t.Cleanup(func() { rt.Stop(context.Background()) })
+	return rt
+}
+
+func (s *system) openStream() {
+	s.orders = must(s.rt.Open(s.ctx, runtime.StreamConfig{Name: stream, Archive: s.Archive, Retention: evtlog.KeepLast(30)}))
+}
+
+func (s *system) append(n int) {
+	for range n {
+		fields := event(len(s.want))
+		s.want = append(s.want, evtlog.Record{ID: must(s.orders.Append(s.ctx, fields...)), Fields: fields})
+	}
+}
+
+// spread leaves 120 records in the bucket, 50 in the archive and 40 in Redis.
+func (s *system) spread() {
+	s.openStream()
+	s.append(200)
+	check(s.orders.Sweep(s.ctx))
+	check(s.move(s.want[119].ID))
+	s.append(10)
+}
+
+func (s *system) window(after, to evtid.ID) {
+	s.t.Helper()
+	for _, r := range []archive.Range{{}, {Reverse: true}, {Key: "k3"}, {Key: "k4", Reverse: true}} {
+		r.After, r.To = after, to
+		got, err := all(s.orders.Read(s.ctx, evtlog.Window{After: after, To: to, Key: r.Key, Reverse: r.Reverse}))
+		s.compare(r, got, err)
+	}
+}
+
+// consume returns the records that a group gets until it has caught up. It dead-letters some keys.
+func (s *system) consume(group string, dead ...string) (got []evtlog.Record) {
+	c := must(s.orders.Group(group).Consume(s.ctx, func(_ context.Context, d evtlog.Delivery) error {
+		if got = append(got, d.Record); slices.Contains(dead, d.Key()) {
+			return evtlog.Dead("no")
+		}
+		return nil
+	}, runtime.ConsumerConfig{}))
+	check(errors.Join(c.Drain(s.ctx), c.Stop(s.ctx)))
+	return got
+}
+
+// degraded waits until a component's error has a text.
+func (s *system) degraded(component, text string) {
+	wait.For(s.t, component+": "+text, func() bool {
+		for _, c := range s.rt.Health().Components {
+			if c.Path == "stream/"+stream+"/"+component && c.State == evtlog.Degraded && strings.Contains(c.Err.Error(), text) {
+				return true
+			}
+		}
+		return false
+	})
+}
+
+func TestReadersCrossThreeTiers(t *testing.T) {
+	s := newSystem(t)
+	s.spread()
+	s.window(evtid.ID{}, evtid.ID{})
+	edges := []int{3, 119, 120, 169, 170, 205}
+	for i, from := range edges {
+		for _, to := range edges[i+1:] {
+			s.window(s.want[from].ID, s.want[to].ID)
+		}
+	}
+	var followed []evtlog.Record
+	for r, err := range s.orders.Follow(s.ctx, evtid.ID{}) {
+		if followed = append(followed, must(r, err)); len(followed) == 210 {
+			s.append(1)
+		} else if len(followed) == 211 {
+			break
+		}
+	}
+	s.compare(archive.Range{}, followed, nil)
+	s.compare(archive.Range{}, s.consume("late"), nil)
+}
+
+func TestALateGroupWaitsForAMissingObject(t *testing.T) {
+	s := newSystem(t)
+	s.spread()
+	o := must(s.find(s.ctx, stream, s.want[70].ID)).Object
+	data := must(s.store.Get(s.ctx, o, 0, o.Size))
+	check(s.store.Delete(s.ctx, o.Name))
+	got := make(chan []evtlog.Record, 1)
+	go func() { got <- s.consume("late") }()
+	s.degraded("late", "not in the bucket")
+	o.ETag = ""
+	check(s.store.Put(s.ctx, o, data))
+	s.compare(archive.Range{}, wait.Receive(t, "the group", got), nil)
+}
+
+func TestArchivingDoesNotWaitForTheBucket(t *testing.T) {
+	s := newSystem(t)
+	s.cfg.UploadEvery, s.cfg.Local = 50*time.Millisecond, time.Nanosecond
+	hanging, release := context.WithCancel(s.ctx)
+	defer release()
+	s.s3.Fail(func(w http.ResponseWriter, r *http.Request) bool { <-hanging.Done(); return s3test.Denied(w, r) })
+	s.openStream()
+	wait.For(t, "a request that hangs", func() bool { return s.s3.Requests.Load() > 0 })
+	s.append(100)
+	check(s.orders.Sweep(s.ctx))
+	s.window(evtid.ID{}, evtid.ID{})
+	release()
+	s.degraded("history", "check the credentials")
+	s.s3.Fail(nil)
+	wait.For(t, "the upload", func() bool { return s.floor().Dropped == s.want[99].ID && s.rt.Health().OK() })
+	s.window(evtid.ID{}, evtid.ID{})
+}
+
+func TestExpire(t *testing.T) {
+	t.Parallel()
+	for _, name := range []string{"with a bucket", "without"} {
+		t.Run(name, func(t *testing.T) {
+			s := newSystem(t)
+			cfg := runtime.StreamConfig{Name: stream, Archive: s.Archive}
+			if name == "without" {
+				cfg.Archive = s.local
+			}
+			for _, name := range []evtlog.StreamName{stream, stream + ".dead"} {
+				s.redis.Do("XADD", name.Key(), id(1).Entry(), "n", "1") // in 2024
+				s.redis.Do("XADD", name.Key(), id(2).Entry(), "n", "2")
+			}
+			s.orders = must(s.rt.Open(s.ctx, cfg))
+			s.append(5)
+			check(s.orders.Close(s.ctx))
+			if name != "without" {
+				check(s.Tend(s.ctx, stream))
+			}
+			cfg.Expire = 24 * time.Hour
+			s.orders = must(s.rt.Open(s.ctx, cfg))
+			wait.For(t, "the expiry", func() bool { return must(s.Floor(s.ctx, stream+".dead")).Deleted == id(2) })
+			s.window(evtid.ID{}, evtid.ID{})
+			s.compare(archive.Range{}, s.consume("new"), nil)
+			if _, err := all(s.orders.Read(s.ctx, evtlog.Window{After: id(1)})); !errors.Is(err, evtlog.ErrGap) || must(s.orders.Info(s.ctx)).Length != 5 {
+				t.Fatalf("a read from an expired record: %v; %+v", err, must(s.orders.Info(s.ctx)))
+			}
+			if u := must(s.orders.Bucket(s.ctx)); name != "without" && u.Oldest != s.want[0].ID {
+				t.Fatalf("the bucket has %+v", u)
+			}
+		})
+	}
+}
+
+func TestEraseReachesEveryTier(t *testing.T) {
+	s := newSystem(t)
+	s.spread()
+	s.consume("mail", "k1", "k3", "k4")
+	operator := must(s.process().Open(s.ctx, runtime.StreamConfig{Name: stream, Archive: s.over(s.local), ReadOnly: true}))
+	for _, want := range []int{2 * (17 + 16), 0} {
+		if n, err := operator.Erase(s.ctx, "k1", "k3", "unknown"); n != want || err != nil { // k1 has the newest record
+			t.Fatalf("erased %d, %v; want %d", n, err, want)
+		}
+	}
+	s.forget(func(r evtlog.Record) bool { return r.Key() == "k1" || r.Key() == "k3" })
+	s.window(evtid.ID{}, evtid.ID{})
+	s.compare(archive.Range{}, s.consume("late"), nil)
+	if letters := must(all(s.orders.Dead().Read(s.ctx, evtlog.Window{}))); len(letters) != 16 || letters[0].Key() != "k4" {
+		t.Fatalf("dead letters: %#v", letters)
+	}
+	const search = `for _, k in ipairs(redis.call('KEYS', '*')) do
+		if cjson.encode(redis.pcall('XRANGE', k, '-', '+')):find('"k[13]"') then return k end end return 'none'`
+	if key := s.redis.Do("EVAL", search, "0"); !strings.Contains(key, "none") {
+		t.Fatalf("%s has an erased record", key)
+	}
+}
+
+func TestEraseNamesAGroupThatIsInItsWay(t *testing.T) {
+	s := newSystem(t)
+	s.openStream()
+	s.append(3)
+	s.redis.Do("XGROUP", "CREATE", s.orders.Name().Key(), "foreign", "0")
+	_, err := s.orders.Erase(s.ctx, "k1")
+	s.fails(err, "the group foreign")
+	s.redis.Do("XGROUP", "SETID", s.orders.Name().Key(), "foreign", "$")
+
+	entered, leave := make(chan struct{}, 3), make(chan struct{})
+	finish := sync.OnceFunc(func() { close(leave) })
+	defer finish()
+	c := must(s.orders.Group("slow").Consume(s.ctx, func(context.Context, evtlog.Delivery) error {
+		entered <- struct{}{}
+		<-leave
+		return nil
+	}, runtime.ConsumerConfig{}))
+	wait.Receive(t, "the handler", entered)
+	_, err = s.orders.Erase(s.ctx, "k0")
+	s.fails(err, "the group slow")
+	finish()
+	check(c.Drain(s.ctx))
+	must(s.orders.Erase(s.ctx, "k0"))
+}
+
+func TestDelete(t *testing.T) {
+	s := newSystem(t)
+	s.spread()
+	s.consume("mail", "k3")
+	check(s.orders.Close(s.ctx))
+	for text, a := range map[string]archive.Archive{"an archive that was not given": nil, "a bucket that was not given": s.local} {
+		s.fails(must(s.rt.Open(s.ctx, runtime.StreamConfig{Name: stream, Archive: a, ReadOnly: true})).Delete(s.ctx), text)
+	}
+	s.redis.Do("SET", s.orders.Name().Lease("archive"), "another process")
+	s.fails(s.orders.Delete(s.ctx), "another process is archiving")
+	s.redis.Do("DEL", s.orders.Name().Lease("archive"))
+	check(errors.Join(s.orders.Delete(s.ctx), s.orders.Delete(s.ctx)))
+	if keys, u := s.redis.List("KEYS", "*orders*"), must(s.Usage(s.ctx, stream)); len(keys) > 0 || u.Objects != 1 || !u.Oldest.IsZero() {
+		t.Fatalf("Redis has %q, the bucket %+v", keys, u)
+	}
+	s.want = nil
+	s.openStream()
+	s.append(5)
+	check(s.orders.Sweep(s.ctx))
+	s.window(evtid.ID{}, evtid.ID{})
+	s.compare(archive.Range{}, s.consume("mail"), nil)
+	if letters := must(all(s.orders.Dead().Read(s.ctx, evtlog.Window{}))); len(letters) > 0 {
+		t.Fatalf("%d dead letters", len(letters))
+	}
+}
+
+func TestRestoreWhileRedisSurvives(t *testing.T) {
+	t.Parallel()
+	for name, trimmed := range map[string]int{"Redis has the rest": 0, "some were trimmed": 15} {
+		t.Run(name, func(t *testing.T) {
+			s := newSystem(t)
+			s.spread()
+			s.consume("mail")
+			check(s.orders.Close(s.ctx))
+			check(s.Tend(s.ctx, stream))
+			s.orders = must(s.rt.Open(s.ctx, runtime.StreamConfig{Name: stream, Archive: s.local, Retention: evtlog.KeepLast(30)})) // no more uploads
+			s.append(30 + trimmed)
+			check(errors.Join(s.orders.Sweep(s.ctx), s.orders.Close(s.ctx)))
+
+			s.Archive = s.over(archivetest.NewMemory())
+			s.openStream()
+			s.degraded("archiver", "evtlog archive restore")
+			for range 2 {
+				must(s.Restore(s.ctx, stream))
+				check(s.orders.Reconcile(s.ctx))
+			}
+			s.append(40)
+			check(errors.Join(s.orders.Sweep(s.ctx), s.move(evtid.Max)))
+			uploaded, lost := s.want[209].ID, s.want[209+trimmed].ID
+			s.window(evtid.ID{}, uploaded)
+			s.window(lost, evtid.ID{})
+			s.compare(archive.Range{After: lost}, s.consume("mail"), nil)
+			_, err := all(s.orders.Read(s.ctx, evtlog.Window{}))
+			if gap, _ := errors.AsType[*evtlog.GapError](err); trimmed == 0 && err != nil || trimmed > 0 && (gap == nil || gap.After != uploaded || gap.To != lost) {
+				t.Fatalf("a read of everything: %v", err)
+			}
+			wait.For(t, "health", func() bool { return s.rt.Health().OK() })
+		})
+	}
+}

@@ -1,0 +1,243 @@
+package history
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"time"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/archive"
+	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/bucket"
+	"github.com/evtlog/evtlog/internal/floor"
+	"github.com/evtlog/evtlog/internal/objectstore"
+	"github.com/evtlog/evtlog/internal/segment"
+)
+
+// tended is the state in which Tend left a stream: the bucket reaches to uploaded, and has no record
+// at or below purged. It only saves requests.
+type tended struct{ uploaded, purged evtid.ID }
+
+// Tend uploads the archived records that the bucket lacks, drops those older than [Config.Local]
+// from the archive, and removes expired ones from the bucket. If none of this is due, it sends no
+// request to the bucket. The runtime calls it; call it yourself to upload at once.
+//
+// After an error, the archive has every record that is not safely in the bucket. Call it again.
+func (a *Archive) Tend(ctx context.Context, stream evtlog.StreamName) error {
+	old, _ := evtid.Through(time.Now().Add(-a.cfg.Local)) // zero before 1970
+	w, err := a.Watermark(ctx, stream)
+	if err != nil {
+		return err
+	}
+	return a.wrap(a.tend(ctx, stream, w, old))
+}
+
+// tend uploads through the watermark w, and drops through old.
+func (a *Archive) tend(ctx context.Context, stream evtlog.StreamName, w, old evtid.ID) error {
+	select {
+	case a.writing <- struct{}{}:
+		defer func() { <-a.writing }()
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+	return a.withFloor(ctx, stream, func(f archive.Floor) error {
+		due, err := a.newestLocal(ctx, stream, f, evtid.Earlier(old, w))
+		stored, _ := a.tended.Load(stream)
+		last, known := stored.(tended)
+		if err != nil || known && last.uploaded == w && due.IsZero() && !last.purged.Less(f.Deleted) {
+			return err
+		}
+		defer a.usages.Delete(stream)
+		if err := a.upload(ctx, stream, f, w); err != nil {
+			return err
+		}
+		if last.purged.Less(f.Deleted) {
+			last.purged, err = a.purge(ctx, stream, f.Deleted)
+		}
+		if err := errors.Join(err, a.drop(ctx, stream, f, due)); err != nil {
+			return err
+		}
+		a.tended.Store(stream, tended{w, last.purged})
+		return nil
+	})
+}
+
+// newestLocal returns the newest id at or below through that the archive itself has, as a record or
+// in a stored gap, or the zero ID. through is at most the watermark.
+func (a *Archive) newestLocal(ctx context.Context, stream evtlog.StreamName, f archive.Floor, through evtid.ID) (evtid.ID, error) {
+	if f.Dropped.Less(through) {
+		for r, err := range a.local.Read(ctx, stream, archive.Range{After: f.Dropped, To: through, AtLeast: through, Reverse: true}) {
+			if gap := floor.Gap(err); gap != nil {
+				return evtid.Earlier(gap.To, through), nil
+			}
+			return r.ID, err
+		}
+	}
+	return evtid.ID{}, nil
+}
+
+// continues reports whether the archive has passed through last, the end of the bucket.
+func (a *Archive) continues(ctx context.Context, stream evtlog.StreamName, f archive.Floor, last evtid.ID) (bool, error) {
+	if !f.Dropped.Less(last) {
+		return true, nil
+	}
+	w, err := a.Watermark(ctx, stream)
+	if err != nil || w.Less(last) {
+		return false, err
+	}
+	id, err := a.newestLocal(ctx, stream, f, last)
+	return id == last, err
+}
+
+// upload extends the bucket until a listing shows that it reaches w.
+func (a *Archive) upload(ctx context.Context, stream evtlog.StreamName, f archive.Floor, w evtid.ID) error {
+	for {
+		s, err := a.find(ctx, stream, evtid.Max)
+		if err != nil {
+			return err
+		}
+		switch ok, err := a.continues(ctx, stream, f, s.Last); {
+		case err != nil:
+			return err
+		case !ok:
+			return fmt.Errorf("%s ends at %s, which the archive does not have; if the archive was lost, run evtlog archive restore; if the objects are another archive's, choose another prefix", s.Name, s.Last)
+		case !s.Last.Less(w):
+			return nil
+		}
+		if err := a.extend(ctx, stream, s, f, w); err != nil {
+			return err
+		}
+	}
+}
+
+// extend writes a segment again with more records, at most through to. After a closed one it
+// creates the next.
+func (a *Archive) extend(ctx context.Context, stream evtlog.StreamName, s opened, f archive.Floor, to evtid.ID) (err error) {
+	var records []evtlog.Record
+	if s.Closed {
+		s = opened{objectstore.Object{Name: segment.Name(stream, s.Last)}, &segment.File{Footer: segment.Footer{Prev: s.Last, Last: s.Last}}}
+	} else if records, err = s.Read(segment.Query{After: f.Deleted, To: evtid.Max}); err != nil {
+		return err
+	}
+	s.Deleted = evtid.Later(s.Deleted, f.Deleted)
+	s.Last = evtid.Later(s.Last, s.Deleted)
+	old := sizeOf(records)
+	added, err := a.collect(ctx, stream, &s.Footer, to, a.segmentBytes-old)
+	if err != nil {
+		return err
+	}
+	s.Closed = closes(old, sizeOf(added), a.segmentBytes)
+	return a.put(ctx, s, append(records, added...))
+}
+
+// closes reports whether a segment is full, or too large to be written again for so few records.
+func closes(old, added, limit int) bool { return old+added >= limit || old > max(limit/32, 16*added) }
+
+func sizeOf(records []evtlog.Record) (n int) {
+	for _, r := range records {
+		n += segment.Size(r)
+	}
+	return n
+}
+
+// collect returns about room bytes of the archive's records above s.Last. It advances s over them,
+// and over stored gaps.
+func (a *Archive) collect(ctx context.Context, stream evtlog.StreamName, s *segment.Footer, to evtid.ID, room int) (records []evtlog.Record, err error) {
+	for s.Last.Less(to) {
+		reached := to
+		for r, err := range a.local.Read(ctx, stream, archive.Range{After: s.Last, To: to, AtLeast: to}) {
+			if below, ok := errors.AsType[*archive.FloorError](err); ok {
+				err = explainDropped(below, s.Last)
+			}
+			if gap := floor.Gap(err); gap != nil {
+				reached = evtid.Earlier(gap.To, to)
+				s.Lost = append(s.Lost, archive.Span{First: gap.After.Next(), Last: reached})
+				break
+			}
+			if err != nil {
+				return nil, err
+			}
+			records = append(records, r)
+			if room -= segment.Size(r); room <= 0 {
+				s.Last = r.ID
+				return records, nil
+			}
+		}
+		s.Last = reached
+	}
+	return records, nil
+}
+
+// explainDropped returns the error for ids after an id that have left the archive and are not in the
+// bucket: their stored gap, if a restore has made one.
+func explainDropped(e *archive.FloorError, after evtid.ID) error {
+	if part, gap := floor.Clip(e.Stream, archive.Floor{Lost: e.Lost}, archive.Range{After: after, To: e.Dropped}); part.To == after {
+		return gap
+	}
+	return fmt.Errorf("it lacks the records of %s above %q, which have left the archive; connect the right bucket, or accept the loss with evtlog archive restore", e.Stream, after)
+}
+
+// drop raises the archive's floor to an uploaded id, one verified segment at a time. It uploads a
+// missing segment again.
+func (a *Archive) drop(ctx context.Context, stream evtlog.StreamName, f archive.Floor, to evtid.ID) error {
+	for f.Dropped.Less(to) {
+		s, err := a.find(ctx, stream, f.Dropped.Next())
+		if err != nil {
+			return err
+		}
+		if !f.Dropped.Less(s.Last) {
+			err = a.fillHole(ctx, stream, s, f)
+		} else if err = s.Verify(segment.Query{After: f.Dropped, To: to}); err == nil {
+			f.Dropped = evtid.Earlier(s.Last, to)
+			err = a.Drop(ctx, stream, archive.Floor{Dropped: f.Dropped})
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// fillHole uploads records that are missing between s and the next segment.
+func (a *Archive) fillHole(ctx context.Context, stream evtlog.StreamName, s opened, f archive.Floor) error {
+	end, err := a.holeEnd(ctx, stream, f.Dropped.Next())
+	if err != nil {
+		return err
+	}
+	if end == evtid.Max {
+		return objectstore.ErrChanged // upload has just seen a newer segment
+	}
+	return a.extend(ctx, stream, s, f, end)
+}
+
+// purge removes the records at or below deleted, and returns an id up to which the bucket has none.
+// It first notes deleted in the segment across it, so that a restore does not miss the older ones.
+func (a *Archive) purge(ctx context.Context, stream evtlog.StreamName, deleted evtid.ID) (purged evtid.ID, err error) {
+	list, err := a.list(ctx, stream, deleted.Next(), math.MaxInt)
+	if err != nil || len(list) == 0 {
+		return deleted, err
+	}
+	s, err := a.open(ctx, list[len(list)-1])
+	if err != nil {
+		return purged, err
+	}
+	if s.Deleted.Less(deleted) && (len(list) > 1 || !deleted.Less(s.Oldest)) {
+		records, err := s.Read(segment.Query{After: deleted, To: evtid.Max})
+		if err != nil {
+			return purged, err
+		}
+		s.Deleted = deleted
+		if err := a.put(ctx, s, records); err != nil {
+			return purged, err
+		}
+	}
+	for _, o := range list[:len(list)-1] {
+		if err := a.store.Delete(ctx, o.Name); err != nil {
+			return purged, err
+		}
+		bucket.Progress(ctx, "deleted "+o.Name)
+	}
+	return evtid.Later(deleted, s.Oldest.Prev()), nil
+}

@@ -1,0 +1,44 @@
+// Package bucket is what the runtime knows of archive/history. Through it, only a program that
+// opens a bucket links Parquet and S3.
+package bucket
+
+import (
+	"context"
+	"time"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/evtid"
+)
+
+// Archive is an archive with a bucket below it. history.Archive documents the methods.
+type Archive interface {
+	UploadEvery() time.Duration
+	Tend(ctx context.Context, stream evtlog.StreamName) error
+	Erase(ctx context.Context, stream evtlog.StreamName, keys ...string) (int, error)
+	Usage(ctx context.Context, stream evtlog.StreamName) (Usage, error)
+}
+
+// Usage describes the objects of one stream.
+type Usage struct {
+	// Location is the URL of the bucket, or the directory.
+	Location string `json:"location"`
+	Objects  int    `json:"objects"`
+	Bytes    int64  `json:"bytes"`
+	// Oldest is the oldest record, and Last the id up to which records were uploaded. Either may be zero.
+	Oldest evtid.ID `json:"oldest,omitzero"`
+	Last   evtid.ID `json:"last,omitzero"`
+}
+
+type progressKey struct{}
+
+// WithProgress returns a context under which long operations call report after each object.
+func WithProgress(ctx context.Context, report func(step string)) context.Context {
+	return context.WithValue(ctx, progressKey{}, report)
+}
+
+// Progress reports a finished step to the function of [WithProgress], if there is one.
+func Progress(ctx context.Context, step string) {
+	if report, ok := ctx.Value(progressKey{}).(func(string)); ok {
+		report(step)
+	}
+}

@@ -1,0 +1,132 @@
+package objectstore
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/minio/minio-go/v7"
+	"github.com/minio/minio-go/v7/pkg/credentials"
+	"github.com/minio/minio-go/v7/pkg/s3utils"
+)
+
+// requestTimeout ends a transfer that hangs. It allows 32 MiB at 1 Mbit/s.
+const requestTimeout = 5 * time.Minute
+
+type s3 struct {
+	core *minio.Core
+	// prefix is empty or ends with a slash.
+	bucket, prefix string
+}
+
+func openS3(location string) (Store, error) {
+	u, err := url.Parse(location)
+	if err != nil || u.User != nil {
+		return nil, errors.New("write s3://bucket/prefix, and put credentials into AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")
+	}
+	if err := s3utils.CheckValidBucketName(u.Host); err != nil {
+		return nil, fmt.Errorf("%q: %w", u.Host, err)
+	}
+	query := u.Query()
+	for name := range query {
+		if name != "endpoint" && name != "region" {
+			return nil, fmt.Errorf("the parameter %q is unknown; use endpoint and region", name)
+		}
+	}
+	address := cmp.Or(query.Get("endpoint"), os.Getenv("AWS_ENDPOINT_URL_S3"), os.Getenv("AWS_ENDPOINT_URL"), "https://s3.amazonaws.com")
+	endpoint, err := url.Parse(address)
+	if err != nil || endpoint.Scheme != "http" && endpoint.Scheme != "https" || len(endpoint.Path) > 1 {
+		return nil, fmt.Errorf("the endpoint is %q; write https://host or http://host:port", address)
+	}
+	core, err := minio.NewCore(endpoint.Host, &minio.Options{
+		Creds: credentials.NewChainCredentials([]credentials.Provider{
+			&credentials.EnvAWS{}, &credentials.FileAWSCredentials{}, &credentials.IAM{Client: &http.Client{Timeout: 5 * time.Second}},
+		}),
+		Secure:     endpoint.Scheme == "https",
+		Region:     cmp.Or(query.Get("region"), os.Getenv("AWS_REGION"), os.Getenv("AWS_DEFAULT_REGION")),
+		MaxRetries: 3,
+	})
+	return &s3{core: core, bucket: u.Host, prefix: strings.TrimPrefix(strings.Trim(u.Path, "/")+"/", "/")}, err
+}
+
+// explain adds the request and the next step to an error.
+func explain(request, name string, err error) error {
+	if err == nil {
+		return nil
+	}
+	next := "check the endpoint and the network"
+	switch reply := minio.ToErrorResponse(err); {
+	case reply.Code == "PreconditionFailed", reply.Code == "ConditionalRequestConflict", reply.Code == "NoSuchKey", reply.Code == "InvalidRange":
+		return fmt.Errorf("%s %s: %w", request, name, ErrChanged)
+	case reply.Code == "NoSuchBucket":
+		next = "create the bucket, or correct its name"
+	case reply.StatusCode == http.StatusForbidden, reply.StatusCode == http.StatusUnauthorized:
+		next = "check the credentials (AWS_ACCESS_KEY_ID, AWS_PROFILE or the role), and that they may list, get, put and delete"
+	}
+	return fmt.Errorf("%s %s: %w; %s", request, name, err, next)
+}
+
+func (s *s3) List(ctx context.Context, folder, after string, limit int) (list []Object, err error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	opts := minio.ListObjectsOptions{Prefix: s.prefix + folder, MaxKeys: min(limit, 1000), Recursive: true}
+	if after != "" {
+		opts.StartAfter = s.prefix + after
+	}
+	for o := range s.core.ListObjectsIter(ctx, s.bucket, opts) {
+		if o.Err != nil {
+			return nil, explain("LIST", folder, o.Err)
+		}
+		if list = append(list, Object{Name: strings.TrimPrefix(o.Key, s.prefix), ETag: o.ETag, Size: o.Size}); len(list) == limit {
+			break
+		}
+	}
+	return list, explain("LIST", folder, ctx.Err()) // the iterator ends silently with its context
+}
+
+func (s *s3) Get(ctx context.Context, o Object, offset, n int64) ([]byte, error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	var opts minio.GetObjectOptions
+	if err := opts.SetRange(offset, offset+n-1); err != nil {
+		return nil, err
+	}
+	body, info, _, err := s.core.GetObject(ctx, s.bucket, s.prefix+o.Name, opts)
+	if err != nil {
+		return nil, explain("GET", o.Name, err)
+	}
+	defer body.Close()
+	if info.ETag != o.ETag { // not every server heeds If-Match on a GET
+		return nil, ErrChanged
+	}
+	data := make([]byte, n)
+	_, err = io.ReadFull(body, data)
+	return data, explain("GET", o.Name, err)
+}
+
+func (s *s3) Put(ctx context.Context, o Object, data []byte) error {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	opts := minio.PutObjectOptions{DisableMultipart: true, DisableContentSha256: true, SendContentMd5: true}
+	if o.ETag == "" {
+		opts.SetMatchETagExcept("*")
+	} else {
+		opts.SetMatchETag(o.ETag)
+	}
+	_, err := s.core.Client.PutObject(ctx, s.bucket, s.prefix+o.Name, bytes.NewReader(data), int64(len(data)), opts)
+	return explain("PUT", o.Name, err)
+}
+
+func (s *s3) Delete(ctx context.Context, name string) error {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	return explain("DELETE", name, s.core.RemoveObject(ctx, s.bucket, s.prefix+name, minio.RemoveObjectOptions{}))
+}

@@ -1,0 +1,72 @@
+package objectstore
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+
+	"github.com/evtlog/evtlog/internal/testing/s3test"
+)
+
+func TestOneOfManyWritesWins(t *testing.T) {
+	t.Parallel()
+	server := s3test.Start()
+	defer server.Close()
+	for _, location := range []string{server.URL, t.TempDir()} {
+		s, err := Open(location)
+		if err = errors.Join(err, Probe(t.Context(), s)); err != nil {
+			t.Fatal(err)
+		}
+		o := Object{Name: "q/s/1"}
+		for round := range 3 {
+			var all sync.WaitGroup
+			var lost atomic.Int64
+			for i := range 4 {
+				all.Go(func() {
+					if errors.Is(s.Put(t.Context(), o, fmt.Append(nil, round, i)), ErrChanged) {
+						lost.Add(1)
+					}
+				})
+			}
+			all.Wait()
+			list, err := s.List(t.Context(), "", "", 10)
+			if lost.Load() != 3 || len(list) != 1 {
+				t.Fatalf("%s: %d of 4 writes lost; %v, %v", location, lost.Load(), list, err)
+			}
+			if _, err := s.Get(t.Context(), o, 0, 1); !errors.Is(err, ErrChanged) {
+				t.Fatalf("%s: a read of the old version: %v", location, err)
+			}
+			o = list[0]
+		}
+	}
+}
+
+func TestADirectoryThatIsGoneIsNotEmpty(t *testing.T) {
+	t.Parallel()
+	root := t.TempDir()
+	s, _ := Open(root)
+	os.Remove(root)
+	if _, err := s.List(t.Context(), "q/s/", "", 1); err == nil || s.Put(t.Context(), Object{Name: "q/s/1"}, nil) == nil {
+		t.Fatal("it can be listed or written")
+	}
+}
+
+func TestWrongLocations(t *testing.T) {
+	t.Parallel()
+	for location, want := range map[string]string{
+		"":                               "empty",
+		"gs://events":                    "s3://bucket",
+		"s3://":                          "empty",
+		"s3://me:hidden@events":          "AWS_SECRET_ACCESS_KEY",
+		"s3://events?secret=hidden":      "endpoint and region",
+		"s3://events?endpoint=host:9000": "http://host:port",
+	} {
+		if _, err := Open(location); err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "hidden") {
+			t.Errorf("%q: %v; want %q", location, err, want)
+		}
+	}
+}

@@ -1,0 +1,136 @@
+// Package segment is the format of the objects in a bucket: Parquet files, each with one range of
+// one stream. docs/formats/segment.md describes them.
+//
+// Read row.go first: it turns a record into a row and back. encode.go writes a file, decode.go
+// reads parts of one, and name.go names it.
+package segment
+
+import (
+	"encoding/json"
+	"slices"
+	"unicode/utf8"
+
+	"github.com/parquet-go/parquet-go"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/evtid"
+)
+
+type columnsOfFile struct {
+	ID     string            `parquet:"id,delta"`
+	Time   int64             `parquet:"time,timestamp(millisecond),delta"`
+	Key    string            `parquet:"key,optional"`
+	Data   string            `parquet:"data,optional,json"`
+	Fields map[string]string `parquet:"fields"`
+	Raw    [][]byte          `parquet:"raw,list"`
+	Layout string            `parquet:"layout"`
+}
+
+const (
+	columnID = iota
+	columnTime
+	columnKey
+	columnData
+	columnName
+	columnValue
+	columnRaw
+	columnLayout
+	columnCount
+)
+
+// The layout has a letter for each field of a record, which names the column that holds it.
+const (
+	inKey    = 'k'
+	inData   = 'd'
+	inFields = 'f'
+	inRaw    = 'r'
+	// unbranded stands for no field, but for [evtlog.Record.Unbranded].
+	unbranded = 'u'
+)
+
+// columns has the values of each text column that are not null, of one row or of many.
+type columns [columnCount][]string
+
+func (c *columns) push(column int, value string) { c[column] = append(c[column], value) }
+
+func (c *columns) pop(column int) string {
+	value := c[column][0]
+	c[column] = c[column][1:]
+	return value
+}
+
+// set spreads one record over the columns.
+func (c *columns) set(r evtlog.Record) {
+	for i := range c {
+		c[i] = c[i][:0]
+	}
+	layout := make([]byte, 0, 32)
+	for i, f := range r.Fields {
+		repeated := slices.ContainsFunc(r.Fields[:i], func(g evtlog.Field) bool { return g.Name == f.Name })
+		switch {
+		case repeated || !utf8.ValidString(f.Name) || !utf8.ValidString(f.Value):
+			layout = append(layout, inRaw)
+			c.push(columnRaw, f.Name)
+			c.push(columnRaw, f.Value)
+		case f.Name == evtlog.KeyField && r.Key() != "":
+			layout = append(layout, inKey)
+			c.push(columnKey, f.Value)
+		case f.Name == evtlog.DataField && json.Valid([]byte(f.Value)):
+			layout = append(layout, inData)
+			c.push(columnData, f.Value)
+		default:
+			layout = append(layout, inFields)
+			c.push(columnName, f.Name)
+			c.push(columnValue, f.Value)
+		}
+	}
+	if r.Unbranded {
+		layout = append(layout, unbranded)
+	}
+	c.push(columnLayout, string(layout))
+}
+
+// appendRow appends the row of a record.
+func (c *columns) appendRow(row parquet.Row, r evtlog.Record) parquet.Row {
+	c.set(r)
+	row = append(row, parquet.ByteArrayValue(r.ID.AppendTo(nil)).Level(0, 0, columnID), parquet.Int64Value(r.ID.UnixMilli()).Level(0, 0, columnTime))
+	for column := columnKey; column < columnLayout; column++ {
+		if len(c[column]) == 0 {
+			row = append(row, parquet.NullValue().Level(0, 0, column))
+		}
+		for i, value := range c[column] {
+			row = append(row, parquet.ByteArrayValue([]byte(value)).Level(min(i, 1), 1, column))
+		}
+	}
+	return append(row, parquet.ByteArrayValue([]byte(c[columnLayout][0])).Level(0, 0, columnLayout))
+}
+
+// appendRecords empties the columns, and appends the records that match.
+func (c *columns) appendRecords(records []evtlog.Record, q Query) ([]evtlog.Record, error) {
+	fields := make([]evtlog.Field, 0, len(c[columnKey])+len(c[columnData])+len(c[columnName])+len(c[columnRaw])/2)
+	for _, layout := range c[columnLayout] {
+		id, err := evtid.Parse(c.pop(columnID))
+		if err != nil {
+			return nil, err
+		}
+		r := evtlog.Record{ID: id, Source: evtlog.Archived}
+		for _, letter := range layout {
+			switch letter {
+			case inKey:
+				fields = append(fields, evtlog.F(evtlog.KeyField, c.pop(columnKey)))
+			case inData:
+				fields = append(fields, evtlog.F(evtlog.DataField, c.pop(columnData)))
+			case inFields:
+				fields = append(fields, evtlog.F(c.pop(columnName), c.pop(columnValue)))
+			case inRaw:
+				fields = append(fields, evtlog.F(c.pop(columnRaw), c.pop(columnRaw)))
+			case unbranded:
+				r.Unbranded = true
+			}
+		}
+		if r.Fields, fields = slices.Clip(fields), fields[len(fields):]; q.Matches(r) {
+			records = append(records, r)
+		}
+	}
+	return records, nil
+}

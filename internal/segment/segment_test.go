@@ -1,0 +1,113 @@
+package segment
+
+import (
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"pgregory.net/rapid"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/archive"
+	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/testing/archivetest"
+)
+
+func read(file []byte, q Query) (records []evtlog.Record, fetched int64, err error) {
+	f, err := Open(Name("q/s", evtid.ID{}), int64(len(file)), func(at, n int64) ([]byte, error) {
+		fetched += n
+		return file[at : at+n], nil
+	})
+	if err == nil {
+		records, err = f.Read(q)
+	}
+	return records, fetched, err
+}
+
+func same(a, b evtlog.Record) bool {
+	return a.ID == b.ID && a.Unbranded == b.Unbranded && slices.Equal(a.Fields, b.Fields)
+}
+
+func TestRecordsComeBackExactly(t *testing.T) {
+	t.Parallel()
+	texts := rapid.SampledFrom([]string{"key", "key", "data", "", "a", "\xff", "\x00", `{"a": 1.0}`, "null", strings.Repeat("é", 128), strings.Repeat("k", 257)})
+	field := rapid.Custom(func(t *rapid.T) evtlog.Field { return evtlog.F(texts.Draw(t, "name"), texts.Draw(t, "value")) })
+	rapid.Check(t, func(t *rapid.T) {
+		var records []evtlog.Record
+		for i, fields := range rapid.SliceOf(rapid.SliceOf(field)).Draw(t, "records") {
+			records = append(records, evtlog.Record{ID: archivetest.ID(i + 1), Fields: fields, Unbranded: i%3 == 1})
+		}
+		file, err := Encode(Footer{}, records)
+		if err != nil {
+			t.Fatal(err)
+		}
+		queries := []Query{{To: evtid.Max}}
+		for _, r := range records {
+			if r.Key() != "" {
+				queries = append(queries, Query{To: evtid.Max, Keys: map[string]bool{r.Key(): true}})
+			}
+		}
+		for _, q := range queries {
+			want := slices.DeleteFunc(slices.Clone(records), func(r evtlog.Record) bool { return !q.Matches(r) })
+			if got, _, err := read(file, q); err != nil || !slices.EqualFunc(got, want, same) {
+				t.Fatalf("keys %v: got %#v, %v; want %#v", q.Keys, got, err, want)
+			}
+		}
+	})
+}
+
+func TestAKeyCostsOnlyItsRowGroups(t *testing.T) {
+	t.Parallel()
+	records := archivetest.Records(1, 400)
+	for i := range records {
+		noise := make([]byte, 10_000)
+		rand.Read(noise)
+		records[i].Fields = []evtlog.Field{evtlog.F("key", fmt.Sprint(i%40)), evtlog.F("noise", string(noise))}
+	}
+	file, _ := Encode(Footer{}, records)
+	got, fetched, err := read(file, Query{To: evtid.Max, Keys: map[string]bool{"22": true}})
+	if err != nil || len(got) != 10 || fetched > int64(len(file))/3 {
+		t.Fatalf("%d records for %d of %d bytes, %v", len(got), fetched, len(file), err)
+	}
+}
+
+func TestDamageIsNamedOrHarmless(t *testing.T) {
+	t.Parallel()
+	want := archivetest.Records(1, 50)
+	file, _ := Encode(Footer{}, want)
+	for i := range file {
+		flipped := slices.Clone(file)
+		flipped[i] ^= 1 << (i % 8)
+		for _, bad := range [][]byte{flipped, file[:i]} {
+			if got, _, err := read(bad, Query{To: evtid.Max}); !errors.Is(err, archive.ErrCorrupt) && !slices.EqualFunc(got, want, same) {
+				t.Fatalf("byte %d of %d: %d records, %v", i, len(bad), len(got), err)
+			}
+		}
+	}
+}
+
+func TestNames(t *testing.T) {
+	t.Parallel()
+	for stream, folder := range map[evtlog.StreamName]string{
+		"cm/feed.dead": "cm/feed.dead/",
+		"cm/Feed":      "cm/~46eed/",
+		"cm/feed/x":    "cm~2ffeed/x/",
+		"../..":        "~2e./~2e./",
+		"orders:v1":    "-/orders~3av1/",
+		"-/orders":     "~2d/orders/",
+		"{a}*~%\xff":   "-/~7ba~7d~2a~7e~25~ff/",
+	} {
+		got, prev, ok := ParseName(Name(stream, archivetest.ID(7)))
+		if Folder(stream) != folder || got != stream || prev != archivetest.ID(7) || !ok {
+			t.Errorf("%q: folder %q, parsed as %q, %s, %t", stream, Folder(stream), got, prev, ok)
+		}
+	}
+	for _, name := range []string{"", "cm/feed/", "cm/feed/notes.txt", "other/cm/feed/ffffffffffffffff.parquet"} {
+		if _, _, ok := ParseName(name); ok {
+			t.Errorf("%q counts as a segment", name)
+		}
+	}
+}

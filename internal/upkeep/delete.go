@@ -1,0 +1,51 @@
+package upkeep
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/evtlog/evtlog/archive"
+	"github.com/evtlog/evtlog/internal/bucket"
+)
+
+// Delete removes a stream and its dead stream from all tiers.
+func Delete(ctx context.Context, stream, dead Stream) error {
+	if err := cmp.Or(stream.checkTiers(ctx), dead.checkTiers(ctx)); err != nil {
+		return err
+	}
+	// The lease is deleted with the stream. The owner is fixed, so that a repeated call has it.
+	if held, err := stream.Redis.AcquireLease(ctx, "archive", "delete", time.Second); !held {
+		return cmp.Or(err, errors.New("another process is archiving it; stop the programs that have it open, and delete it again"))
+	}
+	return cmp.Or(stream.delete(ctx), dead.delete(ctx))
+}
+
+// checkTiers returns an error if the stream has records in a tier that s does not reach.
+func (s Stream) checkTiers(ctx context.Context) error {
+	_, hasBucket := s.Archive.(bucket.Archive)
+	if _, err := s.archived(ctx); err != nil || s.Archive == nil || hasBucket {
+		return err
+	}
+	f, err := s.Archive.Floor(ctx, s.name())
+	if f.Deleted.Less(f.Dropped) {
+		err = fmt.Errorf("%s has records in a bucket that was not given; give it", s.name())
+	}
+	return err
+}
+
+func (s Stream) delete(ctx context.Context) error {
+	if err := s.Redis.Delete(ctx); err != nil || s.Archive == nil {
+		return err
+	}
+	w, err := s.Archive.Watermark(ctx, s.name())
+	if err == nil && !w.IsZero() {
+		err = s.Archive.Drop(ctx, s.name(), archive.Floor{Deleted: w})
+	}
+	if err != nil {
+		return err
+	}
+	return s.tend(ctx)
+}

@@ -1,0 +1,74 @@
+package upkeep
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/bucket"
+)
+
+// Erase removes the records with these keys from all tiers, and returns their number. flush
+// archives the records that Redis has.
+func (s Stream) Erase(ctx context.Context, keys []string, flush func(context.Context) error) (int, error) {
+	b, ok := s.Archive.(bucket.Archive)
+	if !ok {
+		return 0, errors.New("it needs an archive with a bucket, which may be a directory; see docs/history.md")
+	}
+	wanted := map[string]bool{}
+	for _, key := range keys {
+		wanted[key] = true
+	}
+	matches := func(r evtlog.Record) bool { return wanted[r.Key()] }
+	if _, err := s.archived(ctx); err != nil {
+		return 0, err
+	}
+	newest, err := s.Redis.FindNewest(ctx, evtid.Max, matches)
+	if err == nil && !newest.IsZero() {
+		if err = flush(ctx); err == nil {
+			err = s.trimErased(ctx, newest, matches)
+		}
+	}
+	if err != nil {
+		return 0, err
+	}
+	n, err := b.Erase(ctx, s.name(), keys...)
+	if err != nil {
+		return n, err
+	}
+	group, id, err := s.Redis.FindCopy(ctx, matches)
+	if group != "" {
+		err = fmt.Errorf("the group %s has not finished its copy of %s; let it finish or delete the group, and erase again", group, id)
+	}
+	return n, err
+}
+
+// trimErased trims Redis through an archived record, unless a group would lose other records by it.
+func (s Stream) trimErased(ctx context.Context, through evtid.ID, matches func(evtlog.Record) bool) error {
+	groups, err := s.Redis.Groups(ctx)
+	if err != nil {
+		return err
+	}
+	for _, g := range groups {
+		if g.HasLate {
+			continue
+		}
+		pending, err := s.Redis.Pending(ctx, g.Name, evtid.ID{}, 1, "", 0)
+		if err != nil {
+			return err
+		}
+		if g.LastDelivered.Less(through) || len(pending) > 0 && !through.Less(pending[0].ID) {
+			return fmt.Errorf("the group %s of another program has not finished the records through %s, and cannot read the archive; let it catch up, and erase again", g.Name, through)
+		}
+	}
+	if _, err := s.trim(ctx, through); err != nil {
+		return err
+	}
+	left, err := s.Redis.FindNewest(ctx, through, matches)
+	if !left.IsZero() {
+		err = fmt.Errorf("redis cannot trim %s yet; run evtlog doctor, and erase again", left)
+	}
+	return err
+}

@@ -1,0 +1,124 @@
+package upkeep
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/asynkron/protoactor-go/actor"
+
+	"github.com/evtlog/evtlog/archive"
+	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/bucket"
+	"github.com/evtlog/evtlog/internal/supervise"
+)
+
+// Name is the name of the actor, and of its lease.
+const Name = "history"
+
+// maxPause limits the time between two requests for the lease, and the backoff after a failure.
+const maxPause = 30 * time.Second
+
+// keeper makes a pass at its start, and then at intervals. It is an actor of its own, so that a slow
+// bucket does not hold up the archiver. Its lease lasts for one interval: any number of processes
+// make one pass in each.
+type keeper struct {
+	self          *supervise.Self
+	streams       []Stream
+	expire, every time.Duration
+	owner         string
+	failures      int
+}
+
+type tick struct{}
+
+// Specs returns the actor that expires and uploads a stream and its dead stream. It returns none if
+// expire is zero and there is no bucket.
+func Specs(stream, dead Stream, expire time.Duration) []supervise.Spec {
+	every := expiryStep(expire)
+	if b, ok := stream.Archive.(bucket.Archive); ok && (expire == 0 || b.UploadEvery() < every) {
+		every = max(b.UploadEvery(), time.Millisecond)
+	}
+	if every == 0 {
+		return nil
+	}
+	owner := rand.Text()
+	return []supervise.Spec{{Name: Name, Stage: supervise.Archivers, New: func(self *supervise.Self) actor.Actor {
+		return &keeper{self: self, streams: []Stream{stream, dead}, expire: expire, every: every, owner: owner}
+	}}}
+}
+
+// expiryStep is the time whose records expire together. Each step rewrites an object.
+func expiryStep(expire time.Duration) time.Duration { return min(time.Hour, expire/24) }
+
+// expired returns the newest id that has expired at now.
+func expired(now time.Time, expire time.Duration) evtid.ID {
+	id, _ := evtid.Before(now.Add(-expire).Truncate(expiryStep(expire))) // zero before 1970
+	return id
+}
+
+func (k *keeper) Receive(c actor.Context) {
+	switch c.Message().(type) {
+	case *actor.Started, tick:
+		k.self.Ready()
+		pause, err := k.pass(k.self.Context())
+		if k.self.Report(err); err == nil {
+			k.failures = 0
+		} else {
+			k.release() // the bucket may reply to another process
+			pause = min(k.every, maxPause, time.Second<<min(k.failures, 5))
+			k.failures++
+		}
+		k.self.After(pause, tick{})
+	case *actor.Stopping:
+		k.release()
+	}
+}
+
+func (k *keeper) release() {
+	ctx, cancel := context.WithTimeout(k.self.WorkContext(), time.Second)
+	defer cancel()
+	_ = k.streams[0].Redis.ReleaseLease(ctx, Name, k.owner) // or it lapses
+}
+
+// pass returns the time until the next one.
+func (k *keeper) pass(ctx context.Context) (time.Duration, error) {
+	held, err := k.streams[0].Redis.AcquireLease(ctx, Name, k.owner, k.every)
+	if err != nil || !held {
+		return min(k.every, maxPause), err
+	}
+	for _, s := range k.streams {
+		failure := errors.Join(k.expireRecords(ctx, s), s.tend(ctx))
+		if failure != nil && err == nil {
+			err = fmt.Errorf("the archive of %s grows until this is solved: %w", s.name(), failure)
+		}
+	}
+	return k.every, err
+}
+
+// expireRecords removes the expired records from Redis and from the archive.
+func (k *keeper) expireRecords(ctx context.Context, s Stream) error {
+	if k.expire == 0 {
+		return nil
+	}
+	w, err := s.Archive.Watermark(ctx, s.name())
+	if err != nil {
+		return err
+	}
+	f, err := s.Archive.Floor(ctx, s.name())
+	if err != nil || !f.Deleted.Less(evtid.Earlier(w, expired(time.Now(), k.expire))) {
+		return err
+	}
+	server, err := s.Redis.Time(ctx)
+	if err != nil {
+		return err
+	}
+	// Both clocks must agree, so that one which jumps ahead deletes nothing.
+	through, err := s.trim(ctx, evtid.Earlier(expired(server, k.expire), expired(time.Now(), k.expire)))
+	if err != nil {
+		return err
+	}
+	return s.Archive.Drop(ctx, s.name(), archive.Floor{Deleted: through})
+}

@@ -1,0 +1,88 @@
+package runtime
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/internal/bucket"
+	"github.com/evtlog/evtlog/internal/upkeep"
+)
+
+func (s *Stream) tiers() upkeep.Stream {
+	return upkeep.Stream{Redis: s.redis, Archive: s.archive, Observer: s.rt.cfg.Observer}
+}
+
+// BucketUsage describes a stream's part of a bucket: its Location, the number of Objects, their
+// Bytes, the id of the Oldest record, and the Last id that was uploaded.
+type BucketUsage = bucket.Usage
+
+// Bucket returns the size and the range of the stream in the bucket of its archive, as of at most
+// one upload ago. Without a bucket it returns the zero value. Location is set also with an error.
+func (s *Stream) Bucket(ctx context.Context) (BucketUsage, error) {
+	if b, ok := s.archive.(bucket.Archive); ok {
+		return b.Usage(ctx, s.name)
+	}
+	return BucketUsage{}, nil
+}
+
+// Erase removes the records and dead letters with these keys from Redis, the archive and the bucket,
+// and returns their number. Other records keep their ids, and reads report no gap. It needs an
+// archive from package archive/history, and also works on a ReadOnly stream.
+//
+// Erase moves the stream to the bucket up to the newest of these records, and rewrites each object
+// that has one, so pass many keys at once. It fails if a group has not finished its copy of such a
+// record. After any error, call it again. docs/history.md lists where erased bytes can remain.
+func (s *Stream) Erase(ctx context.Context, keys ...string) (erased int, err error) {
+	for _, key := range keys {
+		if (evtlog.Record{Fields: []evtlog.Field{evtlog.F(evtlog.KeyField, key)}}).Key() == "" {
+			return 0, bad("keys", key, fmt.Sprintf("a key has 1 to %d bytes, and no NUL", evtlog.MaxKeyBytes))
+		}
+	}
+	for _, part := range []*Stream{s, s.Dead()} { // in the order in which a record moves
+		n, err := part.tiers().Erase(ctx, keys, part.archiveNow)
+		if erased += n; err != nil {
+			return erased, fmt.Errorf("runtime: erase in %s: %w", part.name, err)
+		}
+	}
+	return erased, nil
+}
+
+// archiveNow returns once the records in Redis are archived, by this process or another.
+func (s *Stream) archiveNow(ctx context.Context) error {
+	if s.sweep != nil && s.sweep(ctx) == nil {
+		return nil
+	}
+	return s.archiver.Flush(ctx)
+}
+
+// Delete closes the stream, and removes its records, groups and dead letters from Redis, the archive
+// and the bucket. It also works on a ReadOnly stream. After an error, call it again.
+//
+// Close the stream in all other processes first, because they create it again. Delete fails if one
+// of them is archiving, or if the stream was opened without an archive or bucket that has records.
+func (s *Stream) Delete(ctx context.Context) error {
+	err := s.Close(ctx)
+	if err == nil {
+		err = upkeep.Delete(ctx, s.tiers(), s.Dead().tiers())
+	}
+	if err != nil {
+		return fmt.Errorf("runtime: delete %s: %w", s.name, err)
+	}
+	return nil
+}
+
+// Reconcile lets the stream continue with an archive that was restored from a bucket or a backup,
+// and so ends too early. Until then nothing is archived or trimmed. It copies the missing records
+// and dead letters that Redis still has. It stores the range of the others as a gap, which reads
+// then name with an [*evtlog.GapError]. That cannot be undone. It is safe to repeat.
+func (s *Stream) Reconcile(ctx context.Context) error {
+	if s.archive == nil {
+		return bad("Archive", "nil", "open the stream with the restored archive")
+	}
+	if err := errors.Join(s.tiers().Reconcile(ctx), s.Dead().tiers().Reconcile(ctx)); err != nil {
+		return fmt.Errorf("runtime: reconcile %s: %w", s.name, err)
+	}
+	return nil
+}
