@@ -39,6 +39,7 @@ func smallTests() []test {
 		},
 	),
 		test{names: []string{"idle"}, run: idleTest},
+		test{names: []string{"idle-stream", "idle-stream-consumer", "idle-connections"}, run: idleStreamsTest},
 		test{names: []string{"memory"}, run: memoryTest},
 	)
 }

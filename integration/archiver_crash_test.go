@@ -3,7 +3,9 @@ package integration
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"testing"
+	"time"
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/actors/archiver"
@@ -11,6 +13,7 @@ import (
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/logreader"
 	"github.com/evtlog/evtlog/internal/redislog"
+	"github.com/evtlog/evtlog/internal/supervise"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/runtime"
 )
@@ -61,7 +64,13 @@ var errCrash = errors.New("crash")
 // sweepOnce runs one incarnation of an archiver that keeps 20 records.
 func sweepOnce(t *testing.T, f *faulty, mayCrash bool) {
 	t.Helper()
-	err := archiver.New(archiver.Config{Stream: streamName, Keep: evtlog.KeepLast(20)}, f, f).Sweep(testContext(t))
+	a := archiver.New(archiver.Config{Stream: streamName, Keep: evtlog.KeepLast(20), Commit: true, Every: time.Hour}, f, f)
+	system := supervise.NewSystem(supervise.Config{Logger: slog.New(slog.DiscardHandler)})
+	if err := system.Start(testContext(t), a.Spec()); err != nil {
+		t.Fatal(err)
+	}
+	defer system.Stop(testContext(t))
+	err := a.Sweep(testContext(t))
 	if err != nil && !(mayCrash && errors.Is(err, errCrash)) {
 		t.Fatal(err)
 	}
@@ -90,7 +99,6 @@ func (f *faulty) at(step string) error {
 }
 
 func (f *faulty) Append(ctx context.Context, s evtlog.StreamName, prev evtid.ID, records []evtlog.Record) (evtid.ID, error) {
-	f.dead = f.dead && f.crashAt != ""
 	if err := f.at("after the pages"); err != nil {
 		return evtid.ID{}, err
 	}
@@ -99,6 +107,13 @@ func (f *faulty) Append(ctx context.Context, s evtlog.StreamName, prev evtid.ID,
 		return evtid.ID{}, crash
 	}
 	return w, err
+}
+
+func (f *faulty) Compare(ctx context.Context, w evtid.ID) (redislog.Rewind, error) {
+	if f.dead = f.dead && f.crashAt != ""; f.dead {
+		return redislog.Rewind{}, errCrash
+	}
+	return f.Log.Compare(ctx, w)
 }
 
 func (f *faulty) Publish(ctx context.Context, run redislog.Run, prev, w evtid.ID) (bool, error) {

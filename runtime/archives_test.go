@@ -82,8 +82,7 @@ func TestReadsFromRedisWhileTheArchiveIsAway(t *testing.T) {
 	asked := make(chan struct{})
 	rt := onServer(t, srv, StreamConfig{Name: "q/s", ReadOnly: true, Archive: askedArchive{store, sync.OnceFunc(func() { close(asked) })}})
 	<-asked
-	rt.end()
-	rt.preparing.Wait()
+	_ = rt.system.Stop(t.Context()) // waits for the empty read
 	t.Cleanup(func() { _ = rt.Stop(context.Background()) })
 	takeAway(store)
 	want := func(what string, after evtid.ID, ids []evtid.ID, wantErr error) {

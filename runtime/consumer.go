@@ -59,6 +59,7 @@ func (c *Consumer) start(ctx context.Context, name string) error {
 	if err := s.start(ctx, needs...); err != nil {
 		return err
 	}
+	defer s.activity.Touch() // a new group may be late
 	spec := c.actor.Spec()
 	spec.Name = s.prefix + "group/" + c.group.name + "/" + name
 	nodes, err := s.node.Start(ctx, spec)

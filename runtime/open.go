@@ -7,11 +7,14 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/asynkron/protoactor-go/actor"
+
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/actors/archiver"
 	"github.com/evtlog/evtlog/actors/publisher"
 	"github.com/evtlog/evtlog/actors/retention"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/activity"
 	"github.com/evtlog/evtlog/internal/logreader"
 	"github.com/evtlog/evtlog/internal/lossdetector"
 	"github.com/evtlog/evtlog/internal/supervise"
@@ -47,14 +50,14 @@ func (rt *Runtime) newStream(parent context.Context, cfg StreamConfig, node *sup
 		rt: rt, cfg: cfg, node: node, name: cfg.Name, redis: redis, archive: cfg.Archive,
 		reader: logreader.New(cfg.Name, redis, cfg.Archive), live: rt.live,
 		losses:  lossdetector.New(cfg.Name, redis, cfg.Archive, rt.cfg.Observer),
-		started: map[string]bool{}, flushed: make(chan struct{}),
+		started: map[string]bool{},
 	}
 	s.ended, s.end = context.WithCancel(parent)
 	s.dead = sync.OnceValue(s.newDeadStream)
 	if cfg.Archive != nil {
 		s.archiver = archiver.New(archiver.Config{
 			Stream: cfg.Name, Keep: cfg.Retention, Commit: cfg.Durability == Commit, Window: cfg.Durability.window(),
-			Observer: rt.cfg.Observer,
+			Activity: &s.activity, Observer: rt.cfg.Observer,
 		}, redis, cfg.Archive)
 	}
 	return s
@@ -62,7 +65,12 @@ func (rt *Runtime) newStream(parent context.Context, cfg StreamConfig, node *sup
 
 // open starts the components, and enters the stream in the runtime.
 func (s *Stream) open(ctx context.Context) error {
-	specs := []supervise.Spec{lossdetector.Spec([]*lossdetector.Detector{s.losses})}
+	s.activity.Touch()
+	monitor := &activity.Monitor{Log: s.redis, Tracker: &s.activity, KeepFor: s.cfg.Retention.For}
+	specs := []supervise.Spec{monitor.Spec(), s.lossDetector()}
+	if s.archive != nil {
+		specs = append(specs, s.readPreparer())
+	}
 	if !s.cfg.ReadOnly {
 		if err := s.startWriter(ctx); err != nil {
 			return err
@@ -73,19 +81,13 @@ func (s *Stream) open(ctx context.Context) error {
 		return err
 	}
 	if s.archives() {
-		if err := s.dead().startArchiver(ctx); err != nil {
+		if err := s.dead().start(ctx, s.Dead().trimmers()...); err != nil {
 			return err
 		}
 	}
 	s.rt.mu.Lock()
 	defer s.rt.mu.Unlock()
-	if s.rt.stopping {
-		return evtlog.ErrStopped
-	}
 	s.rt.streams[s.name] = s
-	if s.archive != nil {
-		s.rt.preparing.Go(s.prepareReads)
-	}
 	return nil
 }
 
@@ -99,11 +101,39 @@ func (s *Stream) trimmers() []supervise.Spec {
 		s.sweep = s.archiver.Sweep
 		return []supervise.Spec{s.archiver.Spec(), s.archiver.LateSpec()}
 	case !s.cfg.Retention.All():
-		r := retention.New(retention.Config{Stream: s.name, Keep: s.cfg.Retention, Observer: s.rt.cfg.Observer}, s.redis)
-		s.sweep = r.Trim
+		r := retention.New(retention.Config{Stream: s.name, Keep: s.cfg.Retention, Activity: &s.activity, Observer: s.rt.cfg.Observer}, s.redis)
+		s.sweep = r.Sweep
 		return []supervise.Spec{r.Spec()}
 	}
 	return nil
+}
+
+func (s *Stream) lossDetector() supervise.Spec {
+	return s.activity.Periodic("lossdetector", func(ctx context.Context) error {
+		if err := s.losses.Check(ctx); err != nil || !s.losses.Postponed() {
+			return err
+		}
+		return activity.ErrUnfinished
+	})
+}
+
+// readPreparer returns the actor that makes an empty read at the start and after each restart of
+// Redis. The first read after a restart needs the archive, which may be away when a caller reads.
+func (s *Stream) readPreparer() supervise.Spec {
+	prepared := int64(-1)
+	spec := s.activity.Periodic("reader", func(ctx context.Context) error {
+		if restarts := s.redis.Restarts(); restarts != prepared {
+			for range s.reader.Read(ctx, evtlog.Window{After: evtid.Max}) {
+				return activity.ErrUnfinished // the read yields only errors, which other actors report
+			}
+			prepared = restarts
+		}
+		return nil
+	})
+	return supervise.Spec{Name: spec.Name, New: func(self *supervise.Self) actor.Actor {
+		self.Ready() // Open does not wait for the archive
+		return spec.New(self)
+	}}
 }
 
 // startWriter starts the publisher, unless it runs.
@@ -124,6 +154,7 @@ func (s *Stream) startWriter(ctx context.Context) error {
 func (s *Stream) committed(oldest, newest evtid.ID) {
 	s.losses.Committed(oldest) // a deletion can fall into a flush
 	s.losses.Committed(newest)
+	s.activity.Touch()
 	if s.archiver != nil {
 		s.archiver.Notify()
 	}
@@ -163,7 +194,7 @@ func (s *Stream) Close(ctx context.Context) error {
 	if s.prefix != "" {
 		return nil
 	}
-	err := errors.Join(s.node.Stop(ctx), s.flushArchive(ctx))
+	err := s.node.Stop(ctx)
 	s.end()
 	s.rt.mu.Lock()
 	defer s.rt.mu.Unlock()

@@ -30,21 +30,15 @@ type settings struct {
 }
 
 func (s *settings) spec() supervise.Spec {
-	return supervise.Spec{Name: "redis/settings", Run: s.run}
+	return supervise.Periodic("redis/settings", s.every, func(ctx context.Context) error {
+		s.check(ctx)
+		return nil
+	})
 }
 
-func (s *settings) run(ctx context.Context, ready func()) error {
-	s.look(ctx)
-	ready()
-	for supervise.Wait(ctx, s.every) == nil {
-		s.look(ctx)
-	}
-	return nil
-}
-
-// look reads the settings once. An error is only logged: the other components report a server
+// check reads the settings once. An error is only logged: the other components report a server
 // that does not answer, and a server may refuse to show its settings.
-func (s *settings) look(ctx context.Context) {
+func (s *settings) check(ctx context.Context) {
 	servers, err := s.servers(ctx)
 	if err != nil {
 		if ctx.Err() == nil {

@@ -13,7 +13,6 @@ import (
 	"github.com/evtlog/evtlog/internal/supervise"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/supervisetest"
-	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
 func TestSettingsChanged(t *testing.T) {
@@ -67,10 +66,8 @@ func TestEvictionPolicyIsLookedAtAgain(t *testing.T) {
 		}
 		return servers(ctx)
 	}
-	ctx, stop := context.WithTimeout(t.Context(), wait.Timeout)
-	defer stop()
-	ended := make(chan error, 1)
-	go func() { ended <- s.run(ctx, func() {}) }()
+	system := supervise.NewSystem(supervise.Config{})
+	go system.Start(t.Context(), s.spec())
 	<-looks
 	srv.Do("CONFIG", "SET", "maxmemory-policy", "allkeys-lru")
 	for range 5 {
@@ -80,8 +77,7 @@ func TestEvictionPolicyIsLookedAtAgain(t *testing.T) {
 	for range 5 {
 		<-looks
 	}
-	stop()
-	if err := <-ended; err != nil {
+	if err := system.Stop(t.Context()); err != nil {
 		t.Error(err)
 	}
 	close(events)
@@ -116,7 +112,7 @@ func TestSettingsAreSilentOnAStop(t *testing.T) {
 	}}
 	ctx, stop := context.WithCancelCause(t.Context())
 	ended := make(chan error, 1)
-	go func() { ended <- s.run(ctx, func() {}) }()
+	go func() { s.check(ctx); close(ended) }()
 	<-looking
 	stop(evtlog.ErrStopped)
 	if err := <-ended; err != nil || text.Len() > 0 {

@@ -5,13 +5,13 @@ import (
 	"fmt"
 	"iter"
 	"sync"
-	"sync/atomic"
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/actors/archiver"
 	"github.com/evtlog/evtlog/actors/publisher"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/activity"
 	"github.com/evtlog/evtlog/internal/logreader"
 	"github.com/evtlog/evtlog/internal/lossdetector"
 	"github.com/evtlog/evtlog/internal/redislog"
@@ -45,10 +45,7 @@ type Stream struct {
 	archiver  *archiver.Archiver // nil without an archive
 	losses    *lossdetector.Detector
 	sweep     func(ctx context.Context) error // nil if nothing trims the stream
-	// flushing is set by the first flushArchive, which closes flushed once flushErr is set.
-	flushing atomic.Bool
-	flushed  chan struct{}
-	flushErr error
+	activity  activity.Tracker
 }
 
 // writable returns an error if this runtime does not write the stream.

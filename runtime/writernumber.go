@@ -2,8 +2,9 @@ package runtime
 
 import (
 	"context"
-	"log/slog"
 	"time"
+
+	"github.com/asynkron/protoactor-go/actor"
 
 	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/internal/supervise"
@@ -24,25 +25,26 @@ func (rt *Runtime) writerNumber(ctx context.Context) (number *redislog.WriterNum
 		return nil, err
 	}
 	rt.number = number
-	return number, rt.system.Start(ctx, numberSpec(number, rt.cfg.Logger))
+	return number, rt.system.Start(ctx, numberSpec(number))
 }
 
 // numberSpec renews the writer number of the process, and releases it at the end. A writer
 // that finds it expired renews it too, so a failed renewal stops nothing by itself.
-func numberSpec(number *redislog.WriterNumber, log *slog.Logger) supervise.Spec {
-	return supervise.Spec{Name: "redis/writernumber", Run: func(ctx context.Context, ready func()) error {
-		ready()
-		for supervise.Wait(ctx, renewEvery) == nil {
-			err := number.Renew(ctx)
-			if err != nil && ctx.Err() == nil {
-				log.Warn("the writer number was not renewed", "number", number.Number(), "error", err)
+func numberSpec(number *redislog.WriterNumber) supervise.Spec {
+	type renew struct{}
+	return supervise.Spec{Name: "redis/writernumber", New: func(self *supervise.Self) actor.Actor {
+		return actor.ReceiveFunc(func(c actor.Context) {
+			switch c.Message().(type) {
+			case *actor.Started:
+				self.Ready()
+				self.After(renewEvery, renew{})
+			case renew:
+				self.Repeat(renewEvery, renew{}, number.Renew(self.Context()))
+			case *actor.Stopping: // after all writers
+				ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+				defer cancel()
+				_ = number.Release(ctx) // or it is free after its term
 			}
-			supervise.Report(ctx, err)
-		}
-		// All writers have stopped. If this fails, the number is free after its term.
-		release, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
-		defer cancel()
-		_ = number.Release(release)
-		return nil
+		})
 	}}
 }

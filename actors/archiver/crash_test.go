@@ -58,6 +58,7 @@ func (l steppedLog) Head(ctx context.Context) (redislog.StreamHead, error) {
 // At each step in turn the process dies, or the one command fails, while records are appended.
 // The next process finds everything, archives it once and trims to the policy.
 func TestFaultAtEachStep(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	for name, dies := range map[string]bool{"the process dies": true, "one command fails": false} {
 		t.Run(name, func(t *testing.T) {
@@ -78,13 +79,13 @@ func TestFaultAtEachStep(t *testing.T) {
 				w.arch.SetHook(func(context.Context, archivetest.Step) error { return step() })
 				a := w.archiver(Config{Keep: evtlog.KeepLast(20), Window: 10}, steppedLog{w.log, step})
 				for range 3 {
-					_ = a.tick(t.Context())
+					_ = a.regularPass(t.Context())
 					w.append(15)
 				}
 				w.arch.SetHook(nil)
 				w.check()
 				a.lease.Release(t.Context())
-				if err := w.archiver(Config{Keep: evtlog.KeepLast(20)}, nil).Sweep(t.Context()); err != nil {
+				if err := w.archiver(Config{Keep: evtlog.KeepLast(20)}, nil).sweep(t.Context()); err != nil {
 					t.Fatal(err)
 				}
 				w.check()

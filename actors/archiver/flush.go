@@ -3,6 +3,7 @@ package archiver
 import (
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/evtlog/evtlog/evtid"
@@ -12,22 +13,27 @@ import (
 // flushPoll is the time between two checks whether the holder of the lease has archived.
 const flushPoll = 20 * time.Millisecond
 
-// Flush returns once the records that are in the stream now are archived. It trims nothing. Call
-// it after the writer and the components have stopped.
-//
-// If another process holds the lease, Flush waits for the next pass of that process, and then
-// archives the rest itself. Errors: *ArchiveError, *SetBackError, and those of Redis.
-func (a *Archiver) Flush(ctx context.Context) error {
+// flush archives the records that only Redis has, when the actor stops. It trims nothing.
+func (a *Archiver) flush(ctx context.Context, deadline time.Time) error {
+	err := a.waitUntilArchived(ctx, deadline)
+	if err == nil {
+		return nil
+	}
+	if ctx.Err() != nil {
+		err = context.DeadlineExceeded // the time to stop is over
+	}
+	return fmt.Errorf("the newest records of %s may be only in redis; the next start archives them: %w", a.cfg.Stream, err)
+}
+
+// waitUntilArchived gives the holder of the lease the time for a pass, and then archives the
+// rest itself.
+func (a *Archiver) waitUntilArchived(ctx context.Context, deadline time.Time) error {
 	newest, err := a.log.PageBefore(ctx, evtid.ID{}, evtid.Max, 1)
 	if err != nil || len(newest) == 0 {
 		return err
 	}
-	defer a.lease.Release(ctx)
 	// Two processes that archive at once lose nothing, but groups may get a run twice.
-	wait := a.cfg.Every * 3 / 2
-	if deadline, ok := ctx.Deadline(); ok {
-		wait = min(wait, time.Until(deadline)/2)
-	}
+	wait := min(a.cfg.Every*3/2, time.Until(deadline)/2)
 	for began := time.Now(); ; {
 		published, err := a.log.PublishedWatermark(ctx)
 		if err != nil || !published.Less(newest[0].ID) {
@@ -38,7 +44,7 @@ func (a *Archiver) Flush(ctx context.Context) error {
 			return err
 		}
 		if held || time.Since(began) >= wait {
-			if err := a.locked(ctx, func() error { return a.archiveRest(ctx) }); !overtaken(err, published) {
+			if err := a.archiveRest(ctx); !archivedElsewhere(err, published) {
 				return err
 			}
 		}
@@ -61,8 +67,8 @@ func (a *Archiver) archiveRest(ctx context.Context) error {
 	return a.checkHead(ctx)
 }
 
-// overtaken reports whether err only says that another process has archived since published was read.
-func overtaken(err error, published evtid.ID) bool {
+// archivedElsewhere reports whether err only says that another process has archived since published was read.
+func archivedElsewhere(err error, published evtid.ID) bool {
 	var setBack *SetBackError
 	return errors.Is(err, errAgain) || errors.As(err, &setBack) && setBack.Published != published
 }

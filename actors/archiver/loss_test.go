@@ -69,7 +69,7 @@ func (g reading) missed() int {
 func (w *world) sweepOnce(cfg Config, log Log) {
 	w.t.Helper()
 	a := w.archiver(cfg, log)
-	w.must(a.Sweep(w.t.Context()))
+	w.must(a.sweep(w.t.Context()))
 	a.lease.Release(w.t.Context())
 }
 
@@ -228,10 +228,10 @@ func TestFailoverBeforeTheWatermarkIsPublished(t *testing.T) {
 				proxy.Retarget(replica.Addr)
 				proxy.CutAll()
 			}}
-			_ = a.Sweep(t.Context()) // it may fail with the cut connection
+			_ = a.sweep(t.Context()) // it may fail with the cut connection
 			a.arch = w.arch
 			w.append(5)
-			w.must(a.Sweep(t.Context()))
+			w.must(a.sweep(t.Context()))
 			if n := g.missed(); n > 0 || len(w.archived()) != 30 {
 				t.Errorf("the group missed %d of %d archived records", n, len(w.archived()))
 			}
@@ -240,6 +240,7 @@ func TestFailoverBeforeTheWatermarkIsPublished(t *testing.T) {
 }
 
 func TestNotArchived(t *testing.T) {
+	t.Parallel()
 	var live []evtlog.Record
 	for _, n := range []int{1, 2, 3, 4, 6, 7} {
 		live = append(live, evtlog.Record{ID: id(n)})

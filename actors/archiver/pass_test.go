@@ -17,6 +17,7 @@ import (
 var errDown = errors.New("archive is down")
 
 func TestPass(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	for _, c := range []struct {
 		name                     string
@@ -40,7 +41,7 @@ func TestPass(t *testing.T) {
 			if c.appended > 0 {
 				w.append(c.appended)
 			}
-			if err := w.archiver(c.cfg, nil).tick(t.Context()); err != nil {
+			if err := w.archiver(c.cfg, nil).regularPass(t.Context()); err != nil {
 				t.Fatal(err)
 			}
 			w.check()
@@ -68,12 +69,13 @@ func TestPass(t *testing.T) {
 // While the archive does not answer, nothing is trimmed, appends continue, and the error names
 // the oldest record that only Redis has.
 func TestArchiveAway(t *testing.T) {
+	t.Parallel()
 	for _, step := range []archivetest.Step{archivetest.BeforeWatermark, archivetest.BeforeAppend} {
 		t.Run(string(step), func(t *testing.T) {
 			w := newWorld(t)
 			w.append(200)
 			a := w.archiver(Config{Keep: evtlog.KeepLast(50)}, nil)
-			if err := a.tick(t.Context()); err != nil {
+			if err := a.regularPass(t.Context()); err != nil {
 				t.Fatal(err)
 			}
 			w.append(200)
@@ -84,14 +86,14 @@ func TestArchiveAway(t *testing.T) {
 				return nil
 			})
 			var away *ArchiveError
-			if err := a.tick(t.Context()); !errors.As(err, &away) || !errors.Is(err, errDown) || away.Oldest != id(201) || away.Age() <= 0 {
+			if err := a.regularPass(t.Context()); !errors.As(err, &away) || !errors.Is(err, errDown) || away.Oldest != id(201) || away.Age() <= 0 {
 				t.Fatalf("%v", err)
 			}
 			if got := len(w.live()); got != 250 {
 				t.Errorf("%d are left", got)
 			}
 			w.arch.SetHook(nil)
-			if err := a.tick(t.Context()); err != nil || len(w.live()) != 50 {
+			if err := a.regularPass(t.Context()); err != nil || len(w.live()) != 50 {
 				t.Fatalf("%v, %d live", err, len(w.live()))
 			}
 			w.check()
@@ -102,6 +104,7 @@ func TestArchiveAway(t *testing.T) {
 // Two processes take turns while the archive is away. Each reports the outage from its first
 // attempt on, until one of them has archived the oldest record.
 func TestArchiveAwayFromTwo(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	w.append(1)
 	w.arch.SetHook(func(context.Context, archivetest.Step) error { return errDown })
@@ -109,7 +112,7 @@ func TestArchiveAwayFromTwo(t *testing.T) {
 	first, second := w.archiver(Config{}, nil), w.archiver(Config{}, nil)
 	for range 2 {
 		for _, a := range []*Archiver{first, second} {
-			if err := a.work(t.Context(), true); !errors.As(err, &away) {
+			if err := a.regularPass(t.Context()); !errors.As(err, &away) {
 				t.Fatalf("%v, want an ArchiveError", err)
 			}
 		}
@@ -117,20 +120,21 @@ func TestArchiveAwayFromTwo(t *testing.T) {
 	if held, err := second.lease.Hold(t.Context()); err != nil || !held {
 		t.Fatal(held, err)
 	}
-	if err := first.work(t.Context(), true); !errors.As(err, &away) {
+	if err := first.regularPass(t.Context()); !errors.As(err, &away) {
 		t.Errorf("while the other one tries: %v, want an ArchiveError", err)
 	}
 	w.arch.SetHook(nil)
-	if err := second.Sweep(t.Context()); err != nil {
+	if err := second.sweep(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	if err := first.work(t.Context(), true); err != nil {
+	if err := first.regularPass(t.Context()); err != nil {
 		t.Errorf("after the other one has archived: %v", err)
 	}
 }
 
 // An archive that does not answer is reported within ten seconds.
 func TestSilentArchive(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	w.append(1)
 	w.arch.SetHook(func(ctx context.Context, _ archivetest.Step) error {
@@ -138,20 +142,21 @@ func TestSilentArchive(t *testing.T) {
 		return ctx.Err()
 	})
 	var away *ArchiveError
-	if err := w.archiver(Config{}, nil).tick(t.Context()); !errors.As(err, &away) || away.Oldest != id(1) {
+	if err := w.archiver(Config{}, nil).regularPass(t.Context()); !errors.As(err, &away) || away.Oldest != id(1) {
 		t.Fatal(err)
 	}
 }
 
 // An archive that has less than Redis says belongs to another stream or program.
 func TestArchiveSetBack(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	w.append(200)
 	if _, err := w.log.Publish(t.Context(), redislog.Run{}, evtid.ID{}, id(100)); err != nil {
 		t.Fatal(err)
 	}
 	var back *SetBackError
-	if err := w.archiver(Config{Keep: evtlog.KeepLast(10)}, nil).tick(t.Context()); !errors.As(err, &back) || back.Published != id(100) {
+	if err := w.archiver(Config{Keep: evtlog.KeepLast(10)}, nil).regularPass(t.Context()); !errors.As(err, &back) || back.Published != id(100) {
 		t.Fatal(err)
 	}
 	if len(w.live()) != 200 || len(w.archived()) != 0 {
@@ -161,12 +166,13 @@ func TestArchiveSetBack(t *testing.T) {
 
 // Entries that no id can name are reported once and stop nothing.
 func TestForeignEntries(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	w.server.Do("XADD", feed.Key(), "5-5", "made", "by hand")
 	w.append(100)
 	a := w.archiver(Config{Keep: evtlog.KeepLast(10), Commit: true}, nil)
 	for range 3 {
-		if err := a.tick(t.Context()); err != nil {
+		if err := a.regularPass(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -179,6 +185,7 @@ func TestForeignEntries(t *testing.T) {
 
 // Records that are too large for an archive are reported once and stop nothing.
 func TestTooLargeForAnArchive(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	w.append(50)
 	large := strings.Repeat("x", evtlog.DefaultMaxRecordBytes+1)
@@ -189,7 +196,7 @@ func TestTooLargeForAnArchive(t *testing.T) {
 	w.append(50)
 	a := w.archiver(Config{Keep: evtlog.KeepLast(10), Commit: true}, nil)
 	for range 3 {
-		if err := a.tick(t.Context()); err != nil {
+		if err := a.regularPass(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -205,23 +212,24 @@ func TestTooLargeForAnArchive(t *testing.T) {
 // Redis comes back without records that are archived. The group that had read them is given
 // them again, from the archive, and an event tells it.
 func TestRedisComesBackWithOlderData(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	w.append(10)
 	if _, err := w.log.CreateGroup(t.Context(), "g", redislog.Head()); err != nil {
 		t.Fatal(err)
 	}
 	a := w.archiver(Config{Commit: true}, nil)
-	if err := a.tick(t.Context()); err != nil {
+	if err := a.regularPass(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	w.server.Do("SAVE")
 	w.append(10)
-	if err := a.tick(t.Context()); err != nil {
+	if err := a.regularPass(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	w.server.Kill()
 	w.server.Restart()
-	for a.tick(t.Context()) != nil {
+	for a.regularPass(t.Context()) != nil {
 		<-time.After(time.Millisecond)
 	}
 	if got := events[evtlog.Rewound](w); len(got) != 1 || got[0].After != id(10) || got[0].To != id(20) {
@@ -235,6 +243,7 @@ func TestRedisComesBackWithOlderData(t *testing.T) {
 
 // Another process archived in between: nothing is archived twice or left out.
 func TestConflict(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	w.append(100)
 	a := w.archiver(Config{Keep: evtlog.KeepLast(10)}, nil)
@@ -250,7 +259,7 @@ func TestConflict(t *testing.T) {
 		}
 		return err
 	})
-	if err := a.Sweep(t.Context()); err != nil {
+	if err := a.sweep(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	w.check()
@@ -261,6 +270,7 @@ func TestConflict(t *testing.T) {
 
 // An append that the archive refuses for good stops archiving and trimming, not more.
 func TestRefusedForGood(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	w.append(100)
 	w.arch.SetHook(func(_ context.Context, s archivetest.Step) error {
@@ -269,7 +279,7 @@ func TestRefusedForGood(t *testing.T) {
 		}
 		return nil
 	})
-	if err := w.archiver(Config{Keep: evtlog.KeepLast(10)}, nil).tick(t.Context()); !errors.Is(err, archive.ErrRejected) || len(w.live()) != 100 {
+	if err := w.archiver(Config{Keep: evtlog.KeepLast(10)}, nil).regularPass(t.Context()); !errors.Is(err, archive.ErrRejected) || len(w.live()) != 100 {
 		t.Fatalf("%v, %d live", err, len(w.live()))
 	}
 }
@@ -281,7 +291,7 @@ func TestWindowArchivesAQuietStream(t *testing.T) {
 	for round := range 2 {
 		w.append(70)
 		for pass := 1; pass <= 9; pass++ {
-			if err := a.tick(t.Context()); err != nil {
+			if err := a.regularPass(t.Context()); err != nil {
 				t.Fatal(err)
 			}
 			if got, want := len(w.archived()), 70*(round+pass/9); got != want {

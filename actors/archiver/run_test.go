@@ -2,80 +2,68 @@ package archiver
 
 import (
 	"context"
-	"sync"
+	"errors"
 	"testing"
 	"time"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/actors/internal/lease"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/internal/supervise"
+	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
 // run runs the components of an archiver until stop is called.
 func run(t *testing.T, a *Archiver) (stop func()) {
 	t.Helper()
-	ctx, cancel := context.WithCancel(t.Context())
-	var running sync.WaitGroup
-	for _, spec := range []supervise.Spec{a.Spec(), a.LateSpec()} {
-		running.Go(func() {
-			if err := spec.Run(ctx, func() {}); err != nil {
-				t.Error(err)
-			}
-		})
+	system := supervise.NewSystem(supervise.Config{})
+	if err := system.Start(t.Context(), a.Spec(), a.LateSpec()); err != nil {
+		t.Fatal(err)
 	}
-	stop = sync.OnceFunc(func() { cancel(); running.Wait() })
+	stop = func() { _ = system.Stop(context.Background()) }
 	t.Cleanup(stop)
 	return stop
 }
 
-// within waits for a condition.
-func within(t *testing.T, limit time.Duration, what string, ok func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(limit); !ok(); <-time.After(time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("%s: not within %s", what, limit)
-		}
-	}
-}
-
 // With Commit each record is archived after its append, without waiting for the next pass.
 func TestCommit(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	a := w.archiver(Config{Commit: true, Every: time.Hour}, nil)
 	run(t, a)
 	for n := 1; n <= 20; n++ {
 		w.append(1)
 		a.Notify()
-		within(t, 10*time.Second, "archived", func() bool { return len(w.archived()) == n })
+		wait.For(t, "archived", func() bool { return len(w.archived()) == n })
 	}
 }
 
 // Only one of two processes archives a stream. If it stops, the other one takes over at once;
 // if it crashes, a few seconds later.
 func TestOneOfTwoArchives(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	cfg := Config{Commit: true, Every: 50 * time.Millisecond}
 	first, second := w.archiver(cfg, nil), w.archiver(cfg, nil)
 	stop := run(t, first)
 	w.append(10)
-	within(t, 10*time.Second, "the first one archives", func() bool { return len(w.archived()) == 10 })
+	wait.For(t, "the first one archives", func() bool { return len(w.archived()) == 10 })
 	run(t, second)
 	w.append(10)
-	within(t, 10*time.Second, "the first one still archives", func() bool { return len(w.archived()) == 20 })
-	if held, err := second.lease.Hold(t.Context()); err != nil || held {
+	wait.For(t, "the first one still archives", func() bool { return len(w.archived()) == 20 })
+	if err := supervise.Ask[sweep](t.Context(), second.component.Load()); !errors.Is(err, ErrStandby) {
 		t.Fatalf("both work: %v", err)
 	}
 	stop()
 	w.append(10)
-	within(t, 2*lease.TTL, "the second one takes over", func() bool { return len(w.archived()) == 30 })
+	wait.For(t, "the second one takes over", func() bool { return len(w.archived()) == 30 })
 	w.check()
 }
 
 // A group that was overtaken by a trim is given everything, in order, and ends in the live
 // stream.
 func TestLateGroupIsServed(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	const records = 3000
 	w.append(records)
@@ -83,7 +71,7 @@ func TestLateGroupIsServed(t *testing.T) {
 		t.Fatal(err)
 	}
 	run(t, w.archiver(Config{Keep: evtlog.KeepLast(100)}, nil))
-	within(t, 10*time.Second, "trimmed", func() bool { return len(w.live()) == 100 })
+	wait.For(t, "trimmed", func() bool { return len(w.live()) == 100 })
 	member, err := w.log.NewGroupReader(t.Context(), "g", "m")
 	if err != nil {
 		t.Fatal(err)
@@ -103,7 +91,7 @@ func TestLateGroupIsServed(t *testing.T) {
 			member.Ack(e.ID)
 		}
 	}
-	within(t, 10*time.Second, "the group returned", func() bool {
+	wait.For(t, "the group returned", func() bool {
 		late, err := w.log.LateGroups(t.Context())
 		return err == nil && len(late) == 0
 	})

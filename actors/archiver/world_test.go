@@ -14,6 +14,7 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/activity"
 	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
@@ -125,9 +126,6 @@ type atOne struct{ Log }
 
 func (atOne) Time(context.Context) (time.Time, error) { return noon.Add(time.Hour), nil }
 
-// tick is what the component does once a second.
-func (a *Archiver) tick(ctx context.Context) error { return a.work(ctx, true) }
-
 func (w *world) archived() (ids []evtid.ID) {
 	w.t.Helper()
 	for r, err := range w.arch.Read(context.Background(), feed, archive.Range{}) {
@@ -176,4 +174,12 @@ func (w *world) check() {
 	if err != nil || watermark.Less(published) || len(live) < w.appended && published.Less(id(w.appended-len(live))) {
 		w.t.Fatalf("published %q, archived %q, %d live of %d, %v", published, watermark, len(live), w.appended, err)
 	}
+}
+
+// regularPass is a tick as the supervisor sees it.
+func (a *Archiver) regularPass(ctx context.Context) error {
+	if err := a.tick(ctx); !errors.Is(err, activity.ErrUnfinished) {
+		return err
+	}
+	return nil
 }

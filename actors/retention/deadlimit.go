@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/actors/internal/poll"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/activity"
 	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/internal/supervise"
 )
@@ -48,15 +48,12 @@ type DeadLimit struct {
 
 // Spec returns the component that trims once a second, called "limit". It is evtlog.Degraded
 // while Reserve fails.
-func (d *DeadLimit) Spec() supervise.Spec {
-	return supervise.Spec{Name: "limit", Run: func(ctx context.Context, ready func()) error {
-		ready()
-		return poll.Loop{Every: DefaultEvery}.Run(ctx, func(ctx context.Context, _ bool) error {
-			d.mu.Lock()
-			defer d.mu.Unlock()
-			return d.pass(ctx)
-		})
-	}}
+func (d *DeadLimit) Spec(tracker *activity.Tracker) supervise.Spec {
+	return tracker.Periodic("limit", func(ctx context.Context) error {
+		d.mu.Lock()
+		defer d.mu.Unlock()
+		return d.pass(ctx)
+	})
 }
 
 // Reserve makes room for a letter of size bytes. It waits for the archiver if necessary. Once

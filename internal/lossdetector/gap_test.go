@@ -19,6 +19,7 @@ func at(n int) evtid.ID {
 }
 
 func TestGapAround(t *testing.T) {
+	t.Parallel()
 	for _, tt := range []struct {
 		name    string
 		ids     []int

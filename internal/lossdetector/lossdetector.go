@@ -1,13 +1,13 @@
 // Package lossdetector reports records that have disappeared from a stream: a failover
 // or a restart of Redis lost them, or the stream was deleted.
 //
-// A Detector remembers records that were in the stream, and looks for them once a second. A
+// A Detector remembers records that were in the stream, and searches for them once a second. A
 // loss reaches from the nearest record below a missing one to the nearest above it. gap.go
 // decides, lossdetector.go asks Redis and the archive.
 //
 // A Detector cannot know everything. Records that other processes appended since its last
-// look may be lost without a trace. Without the archive, it also reports records that were
-// archived or trimmed since its last look.
+// check may be lost without a trace. Without the archive, it also reports records that were
+// archived or trimmed since its last check.
 package lossdetector
 
 import (
@@ -16,14 +16,12 @@ import (
 	"fmt"
 	"slices"
 	"sync"
-	"time"
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/paging"
 	"github.com/evtlog/evtlog/internal/redislog"
-	"github.com/evtlog/evtlog/internal/supervise"
 )
 
 // Stream is what it reads. *redislog.Log implements it.
@@ -44,9 +42,7 @@ type Stream interface {
 }
 
 const (
-	// every is the time between two looks.
-	every = time.Second
-	// maxCommitted bounds the memory for commits while looks fail.
+	// maxCommitted bounds the memory for commits while checks fail.
 	maxCommitted = 200_000
 	// maxFound bounds how many losses a Detector remembers, so that it reports none twice.
 	maxFound = 100
@@ -54,54 +50,31 @@ const (
 	maxPage = 1000
 )
 
-// errPostponed ends a look that finds a loss above the archive's watermark. An archiver may have
+// errPostponed ends a check that finds a loss above the archive's watermark. An archiver may have
 // read the records before, or an append in flight may get an id among them: both get one second.
-var errPostponed = errors.New("the report is left to the next look")
+var errPostponed = errors.New("the report is left to the next check")
 
-// Spec returns the component that looks at all streams once a second. It is degraded
-// while Redis is away, so that also a process that only reads says so.
-func Spec(streams []*Detector) supervise.Spec {
-	return supervise.Spec{Name: "lossdetector", Run: func(ctx context.Context, ready func()) error {
-		for _, d := range streams {
-			_ = d.Look(ctx) // it learns the marks; the next look reports an error
-		}
-		ready()
-		for supervise.Wait(ctx, every) == nil {
-			var failed error
-			for _, d := range streams {
-				if err := d.Look(ctx); err != nil {
-					failed = err
-				}
-			}
-			if ctx.Err() == nil {
-				supervise.Report(ctx, failed)
-			}
-		}
-		return nil
-	}}
-}
-
-// Detector watches one stream. One goroutine calls Look; any may call Committed.
+// Detector watches one stream. One goroutine calls Check; any may call Committed.
 type Detector struct {
 	name     evtlog.StreamName
 	stream   Stream
 	archive  archive.Archive
 	observer evtlog.Observer
 
-	// last is the newest record of the last look.
+	// last is the newest record of the last check.
 	last evtid.ID
-	// restarts, and the number of records that there ever were, are those of the last look.
+	// restarts, and the number of records that there ever were, are those of the last check.
 	restarts, added int64
-	// postponed is true if the last look has found a loss, and left the report to the next one.
+	// postponed is true if the last check has found a loss, and left the report to the next one.
 	postponed bool
 	// found are the latest losses.
 	found []gap
-	// floor is the id up to which records were archived or trimmed at the last look, oldest the
+	// floor is the id up to which records were archived or trimmed at the last check, oldest the
 	// first record above it, and rewound the mark of the archiver then.
 	floor, oldest, rewound evtid.ID
 
 	commits sync.Mutex
-	// committed are both ends of the flushes since the last look.
+	// committed are both ends of the flushes since the last check.
 	committed []evtid.ID
 }
 
@@ -113,7 +86,7 @@ func New(name evtlog.StreamName, stream Stream, arch archive.Archive, observer e
 	}
 }
 
-// Committed remembers one end of a flush until the next look. It does not block.
+// Committed remembers one end of a flush until the next check. It does not block.
 func (d *Detector) Committed(id evtid.ID) {
 	d.commits.Lock()
 	defer d.commits.Unlock()
@@ -123,17 +96,20 @@ func (d *Detector) Committed(id evtid.ID) {
 	d.committed = append(d.committed, id)
 }
 
-// Look compares the stream with what was in it before, and emits an evtlog.Lost for the
-// records that are gone. After an error, the next look finds the same loss.
-func (d *Detector) Look(ctx context.Context) error {
-	if err := d.look(ctx); err != nil && !errors.Is(err, errPostponed) {
-		return fmt.Errorf("look for lost records in %s: %w", d.name, err)
+// Postponed reports whether the last check has left a report to the next one.
+func (d *Detector) Postponed() bool { return d.postponed }
+
+// Check compares the stream with what was in it before, and emits an evtlog.Lost for the
+// records that are gone. After an error, the next check finds the same loss.
+func (d *Detector) Check(ctx context.Context) error {
+	if err := d.check(ctx); err != nil && !errors.Is(err, errPostponed) {
+		return fmt.Errorf("check for lost records in %s: %w", d.name, err)
 	}
 	return nil
 }
 
-func (d *Detector) look(ctx context.Context) error {
-	// It is read first, so that a record is either known to the next look or still committed.
+func (d *Detector) check(ctx context.Context) error {
+	// It is read first, so that a record is either known to the next check or still committed.
 	info, err := d.stream.Info(ctx)
 	if err != nil {
 		return err
@@ -151,7 +127,7 @@ func (d *Detector) look(ctx context.Context) error {
 		}
 	}
 	if lost && len(known) > 0 {
-		if _, err := d.check(ctx, known, known[len(known)-1]); err != nil {
+		if _, err := d.reportLost(ctx, known, known[len(known)-1]); err != nil {
 			return err
 		}
 	}
@@ -166,7 +142,7 @@ func (d *Detector) look(ctx context.Context) error {
 	return nil
 }
 
-// marks reads what the next look compares with.
+// marks reads what the next check compares with.
 func (d *Detector) marks(ctx context.Context) (floor, oldest, rewound evtid.ID, err error) {
 	if floor, err = d.stream.PublishedWatermark(ctx); err == nil && floor.IsZero() {
 		floor, err = d.stream.Trimmed(ctx)
@@ -191,12 +167,12 @@ func (d *Detector) checkOldest(ctx context.Context, now evtid.ID) error {
 	}
 	lost, err := d.missesAny(ctx, []evtid.ID{d.oldest})
 	if err == nil && lost {
-		_, err = d.check(ctx, []evtid.ID{d.oldest}, evtid.Later(d.last, d.oldest))
+		_, err = d.reportLost(ctx, []evtid.ID{d.oldest}, evtid.Later(d.last, d.oldest))
 	}
 	return err
 }
 
-// known returns the records that have to be in the log, in order: the newest one of the last look,
+// known returns the records that have to be in the log, in order: the newest one of the last check,
 // and those that a writer has named since.
 func (d *Detector) known() []evtid.ID {
 	d.commits.Lock()
@@ -209,8 +185,8 @@ func (d *Detector) known() []evtid.ID {
 	return slices.Compact(known)
 }
 
-// missesAny reports whether records have disappeared without a trim. It is enough to look for the
-// oldest and newest, and for those up to the last look: they may have been lost before it.
+// missesAny reports whether records have disappeared without a trim. It is enough to check for the
+// oldest and newest, and for those up to the last check: they may have been lost before it.
 func (d *Detector) missesAny(ctx context.Context, known []evtid.ID) (bool, error) {
 	for i, id := range known {
 		if i > 0 && d.last.Less(id) && i < len(known)-1 {
@@ -234,16 +210,16 @@ func (d *Detector) missesAny(ctx context.Context, known []evtid.ID) (bool, error
 		if d.archive == nil {
 			continue
 		}
-		if lost, err := d.check(ctx, known[i:i+1], known[len(known)-1]); err != nil || lost {
+		if lost, err := d.reportLost(ctx, known[i:i+1], known[len(known)-1]); err != nil || lost {
 			return true, err
 		}
 	}
 	return false, nil
 }
 
-// check reports those of some records that are lost. They were in the stream, and they ascend.
+// reportLost reports those of some records that are lost. They were in the stream, and they ascend.
 // newest is the newest record that was there.
-func (d *Detector) check(ctx context.Context, ids []evtid.ID, newest evtid.ID) (lost bool, err error) {
+func (d *Detector) reportLost(ctx context.Context, ids []evtid.ID, newest evtid.ID) (lost bool, err error) {
 	near, err := d.read(ctx, ids)
 	if err != nil {
 		return false, err

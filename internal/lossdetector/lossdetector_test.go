@@ -59,7 +59,7 @@ func newWorld(t *testing.T) *world {
 		w.records = append(w.records, evtlog.Record{ID: id, Fields: []evtlog.Field{evtlog.F("k", "v")}})
 	}
 	w.write(0, 10)
-	w.look()
+	w.check()
 	return w
 }
 
@@ -98,11 +98,11 @@ func (w *world) publish(prev, to int) {
 	}
 }
 
-// look looks twice: the first look may postpone its report.
-func (w *world) look() {
+// check checks twice: the first check may postpone its report.
+func (w *world) check() {
 	w.t.Helper()
 	for range 2 {
-		if err := w.detector.Look(w.t.Context()); err != nil {
+		if err := w.detector.Check(w.t.Context()); err != nil {
 			w.t.Fatal(err)
 		}
 	}
@@ -123,6 +123,7 @@ func (w *world) upTo(n int) evtid.ID {
 }
 
 func TestLook(t *testing.T) {
+	t.Parallel()
 	for _, tt := range []struct {
 		name   string
 		happen func(w *world)
@@ -156,7 +157,7 @@ func TestLook(t *testing.T) {
 			w := newWorld(t)
 			tt.happen(w)
 			for range 3 {
-				w.look()
+				w.check()
 			}
 			switch {
 			case tt.to == 0 && len(w.lost) > 0:
@@ -169,34 +170,37 @@ func TestLook(t *testing.T) {
 	}
 }
 
-// A writer knows records that no look has seen.
+// A writer knows records that no check has seen.
 func TestTheWriterKnowsMore(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	w.write(10, 15)
 	w.server.Do("DEL", feed.Key())
 	w.write(0, 12)
 	w.detector.Committed(w.records[14].ID)
-	w.look()
+	w.check()
 	if len(w.lost) != 1 || w.lost[0].After != w.records[11].ID || w.lost[0].To != w.records[14].ID {
 		t.Errorf("reported %+v", w.lost)
 	}
 }
 
-// Newer records were archived before the look: the archive has a gap, and says so.
+// Newer records were archived before the check: the archive has a gap, and says so.
 func TestALossBelowTheWatermark(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	w.archived(0, 9)
 	w.server.Do("DEL", feed.Key())
 	w.write(10, 15)
 	w.archived(10, 14)
-	w.look()
+	w.check()
 	if len(w.lost) != 1 || w.lost[0].After != w.records[8].ID || w.lost[0].To != w.records[10].ID.Prev() {
 		t.Errorf("reported %+v", w.lost)
 	}
 }
 
-// The stream is deleted and written again between two looks, and the archive has newer records.
+// The stream is deleted and written again between two checks, and the archive has newer records.
 func TestALossBetweenLooks(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	w.archived(0, 10)
 	for _, r := range w.records[10:15] {
@@ -209,7 +213,7 @@ func TestALossBetweenLooks(t *testing.T) {
 	w.server.Do("XTRIM", feed.Key(), "MAXLEN", "2")
 	w.trimmed = w.records[17].ID
 	for range 3 {
-		w.look()
+		w.check()
 	}
 	if len(w.lost) != 1 || w.lost[0].After != w.records[9].ID || w.lost[0].To != w.records[15].ID.Prev() {
 		t.Errorf("reported %+v", w.lost)
@@ -219,6 +223,7 @@ func TestALossBetweenLooks(t *testing.T) {
 // The stream is deleted while another process appends: its next record has an older id than
 // the one that was lost.
 func TestALossBehindAnOlderID(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	w.write(11, 12)
 	w.detector.Committed(w.records[11].ID)
@@ -227,15 +232,16 @@ func TestALossBehindAnOlderID(t *testing.T) {
 	w.write(10, 11)
 	w.write(12, 14)
 	w.detector.Committed(w.records[13].ID)
-	w.look()
+	w.check()
 	if len(w.lost) != 1 || w.lost[0].After != w.records[10].ID || w.lost[0].To != w.records[12].ID.Prev() {
 		t.Errorf("reported %+v; want record 11", w.lost)
 	}
 }
 
-// After a failover, newer records were appended before the next look. The oldest commits since
+// After a failover, newer records were appended before the next check. The oldest commits since
 // the last one are there.
 func TestALossBetweenCommits(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	for _, r := range w.records[10:14] {
 		w.detector.Committed(r.ID)
@@ -245,19 +251,20 @@ func TestALossBetweenCommits(t *testing.T) {
 	w.write(15, 18)
 	w.detector.Committed(w.records[16].ID)
 	for range 3 {
-		_ = w.detector.Look(t.Context()) // the first finds its connection closed
+		_ = w.detector.Check(t.Context()) // the first finds its connection closed
 	}
 	if len(w.lost) != 1 || w.lost[0].After != w.records[11].ID || w.lost[0].To != w.records[15].ID.Prev() {
 		t.Errorf("reported %+v; want records 12 to 14", w.lost)
 	}
 }
 
-// One flush is lost, and many newer ones were archived and trimmed before the look.
+// One flush is lost, and many newer ones were archived and trimmed before the check.
 func TestALossAmongArchivedRecords(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	w.write(10, 31)
 	w.archived(0, 31)
-	w.look()
+	w.check()
 	w.server.Do("DEL", feed.Key()) // with record 31
 	w.write(32, 50)
 	for _, r := range w.records[31:50] {
@@ -265,7 +272,7 @@ func TestALossAmongArchivedRecords(t *testing.T) {
 	}
 	w.archived(32, 49)
 	w.server.Do("XTRIM", feed.Key(), "MAXLEN", "1")
-	w.look()
+	w.check()
 	if len(w.lost) != 1 || w.lost[0].After != w.records[30].ID || w.lost[0].To != w.records[32].ID.Prev() {
 		t.Errorf("reported %+v; want record 31", w.lost)
 	}
@@ -273,21 +280,23 @@ func TestALossAmongArchivedRecords(t *testing.T) {
 
 // An append is under way while the newest records are lost. It gets an id among theirs.
 func TestAnAppendDuringALoss(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	w.server.Do("DEL", feed.Key())
 	w.write(0, 5)
-	if err := w.detector.Look(t.Context()); err != nil {
+	if err := w.detector.Check(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	w.write(7, 8)
-	w.look()
+	w.check()
 	if len(w.lost) != 1 || w.lost[0].After != w.records[7].ID || w.lost[0].To != w.records[9].ID {
 		t.Errorf("reported %+v; want records 8 and 9", w.lost)
 	}
 }
 
-// Redis fails over before the first look.
+// Redis fails over before the first check.
 func TestALossBeforeTheFirstLook(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	d := lossdetector.New(feed, trimmed{w.log, w}, nil, w.observe)
 	d.Committed(w.records[11].ID)
@@ -295,15 +304,16 @@ func TestALossBeforeTheFirstLook(t *testing.T) {
 	w.write(12, 14)
 	d.Committed(w.records[13].ID)
 	for range 2 {
-		_ = d.Look(t.Context()) // the first finds its connection closed
+		_ = d.Check(t.Context()) // the first finds its connection closed
 	}
 	if len(w.lost) != 1 || w.lost[0].After != w.records[9].ID || w.lost[0].To != w.records[12].ID.Prev() {
 		t.Errorf("reported %+v; want records 10 and 11", w.lost)
 	}
 }
 
-// Redis loses records twice before the next look.
+// Redis loses records twice before the next check.
 func TestTwoLossesBetweenLooks(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	w.failover()
 	w.write(12, 14) // 10 and 11 are lost, and then 14 and 15
@@ -312,7 +322,7 @@ func TestTwoLossesBetweenLooks(t *testing.T) {
 		w.detector.Committed(r.ID)
 	}
 	for range 3 {
-		_ = w.detector.Look(t.Context()) // the first finds its connection closed
+		_ = w.detector.Check(t.Context()) // the first finds its connection closed
 	}
 	var found []string
 	for _, l := range w.lost {
@@ -324,23 +334,25 @@ func TestTwoLossesBetweenLooks(t *testing.T) {
 	}
 }
 
-// The writer names its last record only after the first look that follows a failover.
+// The writer names its last record only after the first check that follows a failover.
 func TestALossThatIsNamedLate(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	w.failover()
 	w.write(11, 14)
 	for range 2 {
-		_ = w.detector.Look(t.Context()) // the first finds its connection closed
+		_ = w.detector.Check(t.Context()) // the first finds its connection closed
 	}
 	w.detector.Committed(w.records[10].ID)
-	w.look()
+	w.check()
 	if len(w.lost) != 1 || w.lost[0].After != w.records[9].ID || w.lost[0].To != w.records[11].ID.Prev() {
 		t.Errorf("reported %+v; want record 10", w.lost)
 	}
 }
 
-// The first look after a failover comes late: newer records were archived and trimmed.
+// The first check after a failover comes late: newer records were archived and trimmed.
 func TestALossBeforeATrim(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	w.archived(0, 10)
 	for _, r := range w.records[10:18] {
@@ -352,7 +364,7 @@ func TestALossBeforeATrim(t *testing.T) {
 	w.server.Do("XTRIM", feed.Key(), "MAXLEN", "2")
 	w.trimmed = w.records[15].ID
 	for range 3 {
-		_ = w.detector.Look(t.Context()) // the first finds its connection closed
+		_ = w.detector.Check(t.Context()) // the first finds its connection closed
 	}
 	if len(w.lost) != 1 || w.lost[0].After != w.records[9].ID || w.lost[0].To != w.records[13].ID.Prev() {
 		t.Errorf("reported %+v; want records 10 to 12", w.lost)
@@ -360,33 +372,34 @@ func TestALossBeforeATrim(t *testing.T) {
 }
 
 // Redis comes back without its newest records, and the archiver archives newer ones at once. A
-// process without the archive reports all above the watermark of its last look.
+// process without the archive reports all above the watermark of its last check.
 func TestTheArchiverGoesOn(t *testing.T) {
+	t.Parallel()
 	for _, tt := range []struct {
 		name string
 		// back are the records that come back, from 0 on.
 		lost string
 		back int
-		// early looks also before the archiver is back, which then trims.
+		// early checks also before the archiver is back, which then trims.
 		early bool
 	}{
 		{name: "the stream was deleted", lost: "DEL " + feed.Key()},
 		{name: "redis lost everything", lost: "FLUSHALL"},
-		{name: "the stream was deleted, and the writer looks first", lost: "DEL " + feed.Key(), early: true},
+		{name: "the stream was deleted, and the writer checks first", lost: "DEL " + feed.Key(), early: true},
 		{name: "redis is as it was", lost: "FLUSHALL", back: 4},
 		{name: "redis is as it was, and the writer is back first", lost: "FLUSHALL", back: 4, early: true},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			w := newWorld(t)
 			d := lossdetector.New(feed, w.log, nil, w.observe)
-			look := func() {
+			check := func() {
 				t.Helper()
-				if err := d.Look(t.Context()); err != nil {
+				if err := d.Check(t.Context()); err != nil {
 					t.Fatal(err)
 				}
 			}
 			w.publish(-1, 2)
-			look()
+			check()
 			w.publish(2, 6)
 			w.server.Do(strings.Fields(tt.lost)...)
 			if tt.back > 0 {
@@ -395,7 +408,7 @@ func TestTheArchiverGoesOn(t *testing.T) {
 			}
 			if tt.early {
 				d.Committed(w.records[9].ID)
-				look()
+				check()
 			}
 			w.write(10, 12)
 			if _, err := w.log.Compare(t.Context(), w.records[6].ID); err != nil {
@@ -410,8 +423,8 @@ func TestTheArchiverGoesOn(t *testing.T) {
 			for _, r := range w.records[3:10] {
 				d.Committed(r.ID)
 			}
-			look()
-			look()
+			check()
+			check()
 			if len(w.lost) == 0 || w.lost[0].After != w.records[max(2, tt.back-1)].ID || w.lost[0].To.Less(w.records[9].ID) || !w.lost[0].To.Less(w.records[10].ID) {
 				t.Errorf("reported %+v; want a loss up to record 9", w.lost)
 			}
@@ -419,20 +432,21 @@ func TestTheArchiverGoesOn(t *testing.T) {
 	}
 }
 
-// All that the last look saw is archived, and newer records are lost.
+// All that the last check saw is archived, and newer records are lost.
 func TestTheNewestWereNotArchived(t *testing.T) {
+	t.Parallel()
 	for _, lose := range []string{"FLUSHALL", "DEL " + feed.Key()} {
 		w := newWorld(t)
 		w.detector = lossdetector.New(feed, w.log, nil, w.observe)
 		w.publish(-1, 2)
-		w.look()
+		w.check()
 		w.publish(2, 9)
 		w.write(10, 12)
 		w.detector.Committed(w.records[11].ID)
 		w.server.Do(strings.Fields(lose)...)
 		w.write(12, 14)
 		w.detector.Committed(w.records[13].ID)
-		w.look()
+		w.check()
 		if lose == "FLUSHALL" { // redis may lose more before the archiver archives again
 			if _, err := w.log.Compare(t.Context(), w.records[9].ID); err != nil {
 				t.Fatal(err)
@@ -440,7 +454,7 @@ func TestTheNewestWereNotArchived(t *testing.T) {
 		} else {
 			w.publish(9, 13)
 		}
-		w.look()
+		w.check()
 		if len(w.lost) != 1 || w.lost[0].After != w.records[2].ID || w.lost[0].To != w.records[12].ID.Prev() {
 			t.Errorf("%s: reported %+v; want records 3 to 11", lose, w.lost)
 		}
@@ -449,6 +463,7 @@ func TestTheNewestWereNotArchived(t *testing.T) {
 
 // Redis loses everything twice, and the second time it had fewer records than have come since.
 func TestYoungStreamIsLost(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	w.archived(0, 10)
 	w.write(10, 12)
@@ -456,26 +471,27 @@ func TestYoungStreamIsLost(t *testing.T) {
 	w.server.Do("FLUSHALL")
 	w.write(12, 30)
 	w.detector.Committed(w.records[29].ID)
-	w.look()
+	w.check()
 	if len(w.lost) != 1 || w.lost[0].After != w.records[9].ID || w.lost[0].To != w.records[12].ID.Prev() {
 		t.Errorf("reported %+v; want records 10 and 11", w.lost)
 	}
 }
 
-// A look that fails forgets nothing, although the writer has appended more by the next.
+// A check that fails forgets nothing, although the writer has appended more by the next.
 func TestAFailedLook(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	w.write(10, 15)
 	w.server.Do("DEL", feed.Key())
 	w.failover()
 	w.write(0, 12)
 	w.detector.Committed(w.records[14].ID)
-	if err := w.detector.Look(t.Context()); err == nil {
-		t.Error("a look on a closed connection found out something")
+	if err := w.detector.Check(t.Context()); err == nil {
+		t.Error("a check on a closed connection found out something")
 	}
 	w.write(16, 18)
 	w.detector.Committed(w.records[17].ID)
-	w.look()
+	w.check()
 	if len(w.lost) != 1 || w.lost[0].After != w.records[11].ID || w.lost[0].To != w.records[16].ID.Prev() {
 		t.Errorf("reported %+v", w.lost)
 	}
@@ -483,56 +499,60 @@ func TestAFailedLook(t *testing.T) {
 
 // Nothing is reported before the archive has answered.
 func TestTheArchiveIsAway(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	w.archived(0, 10)
 	w.server.Do("FLUSHALL")
 	away := errors.New("away")
 	w.arch.SetHook(func(context.Context, archivetest.Step) error { return away })
 	w.write(10, 11)
-	if err := w.detector.Look(t.Context()); !errors.Is(err, away) {
-		t.Errorf("look without the archive: %v", err)
+	if err := w.detector.Check(t.Context()); !errors.Is(err, away) {
+		t.Errorf("check without the archive: %v", err)
 	}
 	w.arch.SetHook(nil)
-	w.look()
+	w.check()
 	if len(w.lost) != 0 {
 		t.Errorf("reported %+v", w.lost)
 	}
 }
 
-// Newer records are archived and trimmed before a process without the archive looks.
+// Newer records are archived and trimmed before a process without the archive checks.
 func TestATrimPassesOverALoss(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	w.detector = lossdetector.New(feed, w.log, nil, w.observe)
 	w.publish(-1, 2)
-	w.look()
+	w.check()
 	w.server.Do("DEL", feed.Key())
 	w.write(10, 30)
 	w.publish(2, 29)
 	if _, err := w.log.TrimThrough(t.Context(), w.records[20].ID, w.records[29].ID); err != nil {
 		t.Fatal(err)
 	}
-	w.look()
+	w.check()
 	if len(w.lost) != 1 || w.lost[0].After != w.records[2].ID || w.lost[0].To.Less(w.records[9].ID) {
 		t.Errorf("reported %+v; want at least records 3 to 9", w.lost)
 	}
 }
 
-// The archiver has read records, Redis loses them, and the archive stores them after the look.
+// The archiver has read records, Redis loses them, and the archive stores them after the check.
 func TestRecordsInFlightToTheArchiveAreNotLost(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	w.server.Do("DEL", feed.Key())
 	w.write(10, 12)
-	if err := w.detector.Look(t.Context()); err != nil {
+	if err := w.detector.Check(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	w.archived(0, 10)
-	if w.look(); len(w.lost) > 0 {
+	if w.check(); len(w.lost) > 0 {
 		t.Errorf("reported %+v", w.lost)
 	}
 }
 
-// Without an archive, the retention passes over a hole before the next look.
+// Without an archive, the retention passes over a hole before the next check.
 func TestRetentionDoesNotHideALoss(t *testing.T) {
+	t.Parallel()
 	for _, lose := range [][]string{{"XTRIM", feed.Key(), "MAXLEN", "1"}, {"FLUSHALL"}} {
 		w := newWorld(t)
 		trim := func(through int) {
@@ -542,14 +562,14 @@ func TestRetentionDoesNotHideALoss(t *testing.T) {
 		}
 		w.detector = lossdetector.New(feed, w.log, nil, w.observe)
 		trim(2)
-		w.look()
+		w.check()
 		w.server.Do(lose...)
 		w.write(10, 30)
 		for _, r := range w.records[10:30] {
 			w.detector.Committed(r.ID)
 		}
 		trim(20)
-		w.look()
+		w.check()
 		if len(w.lost) != 1 || w.lost[0].After != w.records[2].ID || w.lost[0].To.Less(w.records[9].ID) || !w.lost[0].Uncertain {
 			t.Errorf("%s: reported %+v; want that records 3 to 9 may be lost", lose[0], w.lost)
 		}

@@ -15,6 +15,8 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/internal/httpio"
+
+	"github.com/evtlog/evtlog/runtime"
 )
 
 // Config is the file of "evtlog serve". Each key is also a variable of the environment,
@@ -28,6 +30,8 @@ type Config struct {
 	Health  Health   `yaml:"health"`
 	// Drain is how long a stop may take. Default 20s.
 	Drain time.Duration `yaml:"drain"`
+
+	supervision runtime.Supervision // only tests set it
 }
 
 // Redis is the server that holds the live streams.

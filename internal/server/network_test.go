@@ -15,6 +15,7 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
+	"github.com/evtlog/evtlog/runtime"
 )
 
 // startLocal starts a server with the console and without tokens.
@@ -108,12 +109,11 @@ func TestClientsLeaveTheRuntimeTimeToStop(t *testing.T) {
 	}
 }
 
-// buggyLog plants a bug in the component that trims: it panics at the report of a trim, and again
-// at the restart, which the supervisor does not survive.
+// buggyLog plants a bug in the component that trims: it panics at the report of a trim.
 type buggyLog struct{}
 
 func (buggyLog) Write(p []byte) (int, error) {
-	if line := string(p); strings.Contains(line, "msg=trimmed") || strings.Contains(line, "component degraded") && strings.Contains(line, "planted") {
+	if strings.Contains(string(p), "msg=trimmed") {
 		panic("planted")
 	}
 	return len(p), nil
@@ -123,7 +123,8 @@ func TestFailedComponentEndsTheServer(t *testing.T) {
 	t.Parallel()
 	s, err := Start(t.Context(), Config{
 		Redis: Redis{URL: redistest.Start(t).URL()}, Streams: []Stream{{Name: "cm/feed", KeepLast: 1}},
-		HTTP: HTTP{Listen: "127.0.0.1:0"}, Health: Health{Listen: "off"},
+		supervision: runtime.Supervision{MaxRestarts: -1},
+		HTTP:        HTTP{Listen: "127.0.0.1:0"}, Health: Health{Listen: "off"},
 	}.withDefaults(), slog.New(slog.NewTextHandler(buggyLog{}, &slog.HandlerOptions{Level: slog.LevelDebug})))
 	if err != nil {
 		t.Fatal(err)

@@ -32,16 +32,14 @@ type Component struct {
 	reporting         sync.Mutex // keeps changes of state and their events in one order
 
 	// System.mu guards these.
-	node     Node
-	children []*Component
-	closing  bool // true once it or an ancestor is to stop
-	stopErr  error
+	node         Node
+	children     []*Component
+	closing      bool // true once it or an ancestor is to stop
+	stopErr      error
+	workDeadline time.Time
 }
 
 func newComponent(system *System, parent *Component, spec Spec) *Component {
-	if spec.Run != nil {
-		spec.New = goroutine(spec.Run)
-	}
 	c := &Component{
 		system: system, parent: parent, spec: spec,
 		spawned: make(chan struct{}), up: make(chan struct{}), ended: make(chan struct{}), stopped: make(chan struct{}),

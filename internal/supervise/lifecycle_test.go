@@ -17,13 +17,14 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/internal/supervise"
+	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
 var errBoom = errors.New("boom")
 
 func TestAPanickingObserverDoesNotEndTheTree(t *testing.T) {
 	s := supervise.NewSystem(supervise.Config{Policy: quick, Observer: func(evtlog.Event) { panic("observer") }})
-	err := s.Start(within(t), spec("b/c", serve))
+	err := s.Start(wait.Context(t), spec("b/c", serve))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -34,7 +35,7 @@ func TestAHealthyPeriodResetsThePatience(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var j journal
 		s := supervise.NewSystem(supervise.Config{Observer: j.observe, Rand: func() float64 { return 0.999 }})
-		err := s.Start(within(t), spec("b/c", func(ctx context.Context, ready func()) error {
+		err := s.Start(wait.Context(t), spec("b/c", func(ctx context.Context, ready func()) error {
 			ready()
 			if err := supervise.Wait(ctx, 31*time.Second); err != nil {
 				return nil
@@ -62,11 +63,11 @@ func TestReportMovesBetweenReadyAndDegraded(t *testing.T) {
 	var j journal
 	s := supervise.NewSystem(supervise.Config{Observer: j.observe})
 	step := make(chan error)
-	err := s.Start(within(t), spec("b/c", func(ctx context.Context, ready func()) error {
+	err := s.Start(wait.Context(t), spec("b/c", func(ctx context.Context, ready func()) error {
 		ready()
 		ready()
 		for err := range step {
-			supervise.Report(ctx, err)
+			report(ctx, err)
 		}
 		<-ctx.Done()
 		return nil
@@ -79,8 +80,7 @@ func TestReportMovesBetweenReadyAndDegraded(t *testing.T) {
 	}
 	close(step)
 	want := []evtlog.State{evtlog.Starting, evtlog.Ready, evtlog.Degraded, evtlog.Ready, evtlog.Degraded}
-	await(t, "the reports arrived", func() bool { return slices.Equal(j.states("b/c"), want) })
-	supervise.Report(context.Background(), errBoom)
+	wait.For(t, "the reports arrived", func() bool { return slices.Equal(j.states("b/c"), want) })
 	mustStop(t, s)
 }
 
@@ -91,7 +91,7 @@ func TestNoTwoIncarnationsAtOnce(t *testing.T) {
 	defer mustStop(t, s)
 	before := 0
 	done := make(chan struct{})
-	err := s.Start(within(t), spec("b/c", func(ctx context.Context, ready func()) error {
+	err := s.Start(wait.Context(t), spec("b/c", func(ctx context.Context, ready func()) error {
 		most.Store(max(most.Load(), running.Add(1)))
 		defer running.Add(-1)
 		switch n := runs.Add(1); {
@@ -113,12 +113,12 @@ func TestNoTwoIncarnationsAtOnce(t *testing.T) {
 	if most.Load() != 1 {
 		t.Errorf("%d incarnations at once", most.Load())
 	}
-	await(t, "the goroutines are gone", func() bool { return runtime.NumGoroutine() <= before+3 })
+	wait.For(t, "the goroutines are gone", func() bool { return runtime.NumGoroutine() <= before+3 })
 }
 
 func TestStopReportsAnUncleanEnd(t *testing.T) {
 	s := supervise.NewSystem(supervise.Config{})
-	err := s.Start(within(t), spec("b/c", func(ctx context.Context, ready func()) error {
+	err := s.Start(wait.Context(t), spec("b/c", func(ctx context.Context, ready func()) error {
 		ready()
 		<-ctx.Done()
 		if !errors.Is(context.Cause(ctx), evtlog.ErrStopped) {
@@ -129,7 +129,7 @@ func TestStopReportsAnUncleanEnd(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := s.Stop(within(t)); !errors.Is(err, errBoom) || !strings.Contains(err.Error(), "b/c") {
+	if err := s.Stop(wait.Context(t)); !errors.Is(err, errBoom) || !strings.Contains(err.Error(), "b/c") {
 		t.Errorf("got %v; want the error of b/c", err)
 	}
 }
@@ -142,7 +142,7 @@ func TestStartIsBoundedByItsContext(t *testing.T) {
 		ended := make(chan struct{})
 		err := s.Start(ctx, spec("b/never", func(ctx context.Context, _ func()) error {
 			defer close(ended)
-			supervise.Report(ctx, errBoom)
+			report(ctx, errBoom)
 			<-ctx.Done()
 			return nil
 		}))
@@ -158,7 +158,7 @@ func TestTheLibrarysChatterIsLeftOut(t *testing.T) {
 	var b lockedBuilder
 	s := supervise.NewSystem(supervise.Config{Policy: quick, Logger: slog.New(slog.NewTextHandler(&b, nil))})
 	left := 2
-	if err := s.Start(within(t), spec("b/c", func(ctx context.Context, ready func()) error {
+	if err := s.Start(wait.Context(t), spec("b/c", func(ctx context.Context, ready func()) error {
 		if left--; left >= 0 {
 			return errBoom
 		}
@@ -194,10 +194,10 @@ func TestDepthAddsWhatWaits(t *testing.T) {
 	defer mustStop(t, s)
 	c := spec("c", serve)
 	c.Depth = func() int { return 42 }
-	if err := s.Start(within(t), c); err != nil {
+	if err := s.Start(wait.Context(t), c); err != nil {
 		t.Fatal(err)
 	}
-	await(t, "the queue is seen", func() bool { n, _ := find(s, "c"); return n.Depth == 42 })
+	wait.For(t, "the queue is seen", func() bool { n, _ := find(s, "c"); return n.Depth == 42 })
 }
 
 func TestErrorsSayWhatToDo(t *testing.T) {
@@ -226,7 +226,7 @@ func TestAPanicIsAFailure(t *testing.T) {
 			s := supervise.NewSystem(supervise.Config{Policy: quick, Observer: j.observe})
 			defer mustStop(t, s)
 			left := 3
-			if err := s.Start(within(t), spec("c", func(ctx context.Context, ready func()) error {
+			if err := s.Start(wait.Context(t), spec("c", func(ctx context.Context, ready func()) error {
 				if left--; left >= 0 {
 					fail(ready)
 				}
@@ -234,8 +234,8 @@ func TestAPanicIsAFailure(t *testing.T) {
 			})); err != nil {
 				t.Fatal(err)
 			}
-			await(t, "three restarts", func() bool { return len(j.restarts("c")) == 3 })
-			await(t, "it is ready", func() bool { n, _ := find(s, "c"); return n.State == evtlog.Ready })
+			wait.For(t, "three restarts", func() bool { return len(j.restarts("c")) == 3 })
+			wait.For(t, "it is ready", func() bool { n, _ := find(s, "c"); return n.State == evtlog.Ready })
 		})
 	}
 }
@@ -246,7 +246,7 @@ func TestAComponentFailsAlone(t *testing.T) {
 		var j journal
 		s := supervise.NewSystem(supervise.Config{Observer: j.observe})
 		fail := make(chan struct{})
-		if err := s.Start(within(t), spec("good", serve), spec("done", func(context.Context, func()) error { return nil }),
+		if err := s.Start(wait.Context(t), spec("good", serve), spec("done", func(context.Context, func()) error { return nil }),
 			spec("bad", func(_ context.Context, ready func()) error {
 				ready()
 				<-fail
@@ -277,7 +277,7 @@ func TestATerminalErrorFailsTheStartAtOnce(t *testing.T) {
 	var j journal
 	s := supervise.NewSystem(supervise.Config{Observer: j.observe})
 	defer mustStop(t, s)
-	err := s.Start(within(t), spec("a", serve), spec("b", func(context.Context, func()) error { return supervise.Terminal(evtlog.ErrDenied) }))
+	err := s.Start(wait.Context(t), spec("a", serve), spec("b", func(context.Context, func()) error { return supervise.Terminal(evtlog.ErrDenied) }))
 	var failed *supervise.FailedError
 	if !errors.As(err, &failed) || failed.Component != "b" || !errors.Is(err, evtlog.ErrDenied) || len(j.restarts("b")) != 0 {
 		t.Fatalf("error %v after %d restarts; want a FailedError of b at once", err, len(j.restarts("b")))
@@ -286,10 +286,10 @@ func TestATerminalErrorFailsTheStartAtOnce(t *testing.T) {
 
 func TestStopDuringAPause(t *testing.T) {
 	s := supervise.NewSystem(supervise.Config{Policy: supervise.Policy{Min: time.Hour, Max: time.Hour}, Rand: func() float64 { return 0.9 }})
-	if err := s.Start(within(t), spec("c", func(_ context.Context, ready func()) error { ready(); return errBoom })); err != nil {
+	if err := s.Start(wait.Context(t), spec("c", func(_ context.Context, ready func()) error { ready(); return errBoom })); err != nil {
 		t.Fatal(err)
 	}
-	await(t, "it pauses", func() bool { n, _ := find(s, "c"); return n.Restarts == 1 })
+	wait.For(t, "it pauses", func() bool { n, _ := find(s, "c"); return n.Restarts == 1 })
 	mustStop(t, s)
 }
 
@@ -327,7 +327,7 @@ func TestStopNamesWhatDidNotEnd(t *testing.T) {
 func TestStopWithoutTime(t *testing.T) {
 	s := supervise.NewSystem(supervise.Config{})
 	let := make(chan struct{})
-	if err := s.Start(within(t), spec("a", serve), spec("slow", func(_ context.Context, ready func()) error {
+	if err := s.Start(wait.Context(t), spec("a", serve), spec("slow", func(_ context.Context, ready func()) error {
 		ready()
 		<-let
 		return nil
@@ -360,7 +360,7 @@ func TestSubtree(t *testing.T) {
 			}
 		})
 	}}
-	s, ctx := supervise.NewSystem(supervise.Config{Policy: quick}), within(t)
+	s, ctx := supervise.NewSystem(supervise.Config{Policy: quick}), wait.Context(t)
 	defer mustStop(t, s)
 	for range 2 {
 		parent, err := s.Root().Start(ctx, supervise.Spec{Name: "parent"})

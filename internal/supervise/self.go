@@ -113,6 +113,12 @@ func (s *Self) Context() context.Context { return s.ctx }
 // over, or at once if the actor fails.
 func (s *Self) WorkContext() context.Context { return s.work }
 
+// WorkDeadline returns the time at which a stop that has begun ends [Self.WorkContext].
+func (s *Self) WorkDeadline() (deadline time.Time) {
+	s.Component.system.update(func() { deadline = s.Component.workDeadline })
+	return deadline
+}
+
 // Send sends a message to this incarnation only. It never blocks.
 func (s *Self) Send(message any) { s.Component.post(envelope{s, message}) }
 

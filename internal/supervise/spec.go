@@ -20,8 +20,6 @@ type Spec struct {
 	// under it. After them, the supervisor waits for the goroutines of [Self.Go]. An actor whose
 	// work is done stops itself, and is not restarted.
 	New func(self *Self) actor.Actor
-	// Run is an actor that is one goroutine.
-	Run func(ctx context.Context, ready func()) error
 	// Stage orders a stop.
 	Stage Stage
 	// StopTimeout is how long a stop without a deadline waits for the actor. After that the
@@ -58,41 +56,4 @@ func Periodic(name string, every time.Duration, check func(context.Context) erro
 			}
 		})
 	}}
-}
-
-type selfKey struct{}
-
-func goroutine(run func(context.Context, func()) error) func(*Self) actor.Actor {
-	type done struct{}
-	return func(self *Self) actor.Actor {
-		return actor.ReceiveFunc(func(ctx actor.Context) {
-			switch ctx.Message().(type) {
-			case *actor.Started:
-				self.Go(func(ctx context.Context) error {
-					err := run(context.WithValue(ctx, selfKey{}, self), self.Ready)
-					if err == nil {
-						self.Send(done{})
-					}
-					return err
-				})
-			case done:
-				ctx.Stop(ctx.Self())
-			}
-		})
-	}
-}
-
-// WorkContext is [Self.WorkContext] for the context of Spec.Run.
-func WorkContext(ctx context.Context) context.Context {
-	if self, ok := ctx.Value(selfKey{}).(*Self); ok {
-		return self.WorkContext()
-	}
-	return ctx
-}
-
-// Report is [Self.Report] for the context of Spec.Run.
-func Report(ctx context.Context, err error) {
-	if self, ok := ctx.Value(selfKey{}).(*Self); ok {
-		self.Report(err)
-	}
 }

@@ -72,7 +72,10 @@ func (c *Component) stopInStages(all []*Component, deadline time.Time) {
 // stopWithin stops one actor, and abandons it after limit.
 func (c *Component) stopWithin(limit time.Duration) {
 	<-c.spawned
-	c.system.update(func() { c.cancel(evtlog.ErrStopped) })
+	c.system.update(func() {
+		c.workDeadline = time.Now().Add(workShare(limit))
+		c.cancel(evtlog.ErrStopped)
+	})
 	c.system.actors.Root.Stop(c.pid)
 	defer c.interrupt(evtlog.ErrStopped)
 	defer time.AfterFunc(workShare(limit), func() { c.interrupt(evtlog.ErrStopped) }).Stop()

@@ -1,6 +1,7 @@
 package supervise
 
 import (
+	"log/slog"
 	"time"
 
 	"github.com/asynkron/protoactor-go/actor"
@@ -21,7 +22,7 @@ type strategy struct{ *System }
 func (s strategy) HandleFailure(_ *actor.ActorSystem, parent actor.Supervisor, child *actor.PID, _ *actor.RestartStatistics, reason, _ any) {
 	f, ok := reason.(failure)
 	if !ok { // of a parent: a restart would stop its children
-		s.cfg.Logger.Error("supervisor panicked", "panic", reason)
+		s.log(slog.LevelError, "supervisor panicked", "panic", reason)
 		parent.ResumeChildren(child)
 		return
 	}
@@ -39,7 +40,7 @@ func (s strategy) HandleFailure(_ *actor.ActorSystem, parent actor.Supervisor, c
 	}
 	s.update(func() { c.node.Restarts++ })
 	c.setState(c.ctx, evtlog.Degraded, err)
-	s.cfg.Logger.Warn("component restarts", "component", c.path, "reason", err, "restarts", v.next.attempts, "delay", v.delay)
+	s.log(slog.LevelWarn, "component restarts", "component", c.path, "reason", err, "restarts", v.next.attempts, "delay", v.delay)
 	s.emit(evtlog.Restarted{Component: c.path, Reason: err, Restarts: v.next.attempts, Delay: v.delay})
 	time.AfterFunc(v.delay, func() {
 		s.update(func() {

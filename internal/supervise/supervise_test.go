@@ -10,10 +10,12 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/asynkron/protoactor-go/actor"
 	"go.uber.org/goleak"
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/internal/supervise"
+	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -58,17 +60,33 @@ func (j *journal) restarts(component string) []evtlog.Restarted {
 	return out
 }
 
-// within is the deadline of everything that should take no time.
-func within(t *testing.T) context.Context {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
-	t.Cleanup(cancel)
-	return ctx
+func spec(name string, run func(ctx context.Context, ready func()) error) supervise.Spec {
+	return supervise.Spec{Name: name, New: goroutine(run)}
 }
 
-func spec(name string, run func(ctx context.Context, ready func()) error) supervise.Spec {
-	return supervise.Spec{Name: name, Run: run}
+type selfKey struct{}
+
+func goroutine(run func(context.Context, func()) error) func(*supervise.Self) actor.Actor {
+	type done struct{}
+	return func(self *supervise.Self) actor.Actor {
+		return actor.ReceiveFunc(func(ctx actor.Context) {
+			switch ctx.Message().(type) {
+			case *actor.Started:
+				self.Go(func(ctx context.Context) error {
+					err := run(context.WithValue(ctx, selfKey{}, self), self.Ready)
+					if err == nil {
+						self.Send(done{})
+					}
+					return err
+				})
+			case done:
+				ctx.Stop(ctx.Self())
+			}
+		})
+	}
 }
+
+func report(ctx context.Context, err error) { ctx.Value(selfKey{}).(*supervise.Self).Report(err) }
 
 // serve is a component that is ready at once and runs until its context ends.
 func serve(ctx context.Context, ready func()) error {
@@ -79,7 +97,7 @@ func serve(ctx context.Context, ready func()) error {
 
 func mustStop(t *testing.T, s *supervise.System) {
 	t.Helper()
-	if err := s.Stop(within(t)); err != nil {
+	if err := s.Stop(wait.Context(t)); err != nil {
 		t.Errorf("stop: %v", err)
 	}
 }
@@ -91,17 +109,6 @@ func find(s *supervise.System, path string) (supervise.Node, bool) {
 		}
 	}
 	return supervise.Node{}, false
-}
-
-// await waits until cond holds.
-func await(t *testing.T, what string, cond func() bool) {
-	t.Helper()
-	ctx := within(t)
-	for !cond() {
-		if err := supervise.Wait(ctx, time.Millisecond); err != nil {
-			t.Fatalf("waiting until %s: %v", what, err)
-		}
-	}
 }
 
 // Components of one Start run side by side. Those of a higher stage stop first.
@@ -150,7 +157,7 @@ func TestAFailingComponentIsRestartedAndRecovers(t *testing.T) {
 	s := supervise.NewSystem(supervise.Config{Policy: quick, Observer: j.observe})
 	defer mustStop(t, s)
 	fails := 3
-	if err := s.Start(within(t), spec("b/c", func(ctx context.Context, ready func()) error {
+	if err := s.Start(wait.Context(t), spec("b/c", func(ctx context.Context, ready func()) error {
 		if fails--; fails >= 0 {
 			return errBoom
 		}

@@ -84,7 +84,7 @@ func (c *Component) setState(ctx context.Context, state evtlog.State, err error)
 	if err != nil {
 		attrs = append(attrs, "error", err, StackAttr(err))
 	}
-	c.system.cfg.Logger.Log(context.Background(), levelOf(before, state), "component "+state.String(), attrs...)
+	c.system.log(levelOf(before, state), "component "+state.String(), attrs...)
 	c.system.emit(evtlog.StateChanged{Component: c.path, State: state, Err: err})
 }
 
@@ -101,12 +101,14 @@ func levelOf(before, state evtlog.State) slog.Level {
 	return slog.LevelDebug
 }
 
-// emit calls the observer. A panic of it must not end the component that reports.
+// log and emit call code of the program. Its panic must not end the supervisor.
+func (s *System) log(level slog.Level, msg string, attrs ...any) {
+	defer func() { _ = recover() }()
+	s.cfg.Logger.Log(context.Background(), level, msg, attrs...)
+}
+
 func (s *System) emit(e evtlog.Event) {
-	defer func() {
-		if v := recover(); v != nil {
-			s.cfg.Logger.Error("observer panicked", "event", e, "panic", v)
-		}
-	}()
-	s.cfg.Observer.Emit(e)
+	if err := Catch(func() error { s.cfg.Observer.Emit(e); return nil }); err != nil {
+		s.log(slog.LevelError, "observer panicked", "event", e, "error", err)
+	}
 }

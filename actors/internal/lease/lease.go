@@ -6,7 +6,6 @@ package lease
 import (
 	"context"
 	"crypto/rand"
-	"sync"
 	"time"
 )
 
@@ -20,12 +19,11 @@ type Log interface {
 	ReleaseLease(ctx context.Context, what, owner string) error
 }
 
-// Lease is the claim of one process. It is safe for concurrent use.
+// Lease is the claim of one actor.
 type Lease struct {
 	log         Log
 	what, owner string
 
-	mu    sync.Mutex
 	held  bool
 	asked time.Time // when the server was asked last
 }
@@ -36,8 +34,6 @@ func New(log Log, what string) *Lease { return &Lease{log: log, what: what, owne
 // Hold takes or renews the lease and reports whether this process holds it. It may be called
 // often: it asks the server at most once in a third of TTL.
 func (l *Lease) Hold(ctx context.Context) (held bool, err error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
 	if time.Since(l.asked) < TTL/3 {
 		return l.held, nil
 	}
@@ -52,8 +48,6 @@ func (l *Lease) Hold(ctx context.Context) (held bool, err error) {
 // Release lets another process begin at once. It works although ctx has ended. If it fails,
 // the lease ends by itself.
 func (l *Lease) Release(ctx context.Context) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
 	if !l.held {
 		return
 	}

@@ -75,6 +75,7 @@ var table = []row{
 	// The actors. None of them knows another; runtime wires them together.
 	{path: "internal/supervise", may: []string{"."}, third: []string{protoactor}},
 	{path: "internal/testing/supervisetest", may: []string{".", "internal/supervise"}, third: []string{goleak, protoactor}},
+	{path: "internal/activity", may: []string{"internal/redislog", "internal/supervise"}, third: []string{protoactor}},
 	{path: "actors/internal/...", may: []string{".", "evtid", "actors/internal/serverclock", "internal/paging", "keyspace", "internal/redislog", "archive", "internal/supervise"}, third: []string{protoactor}},
 	{path: "actors/publisher", may: actorMay("archive", "internal/feed"), third: []string{protoactor, "golang.org/x/sync"}},
 	{path: "actors/streamconsumer", may: actorMay("archive"), third: []string{protoactor}},
@@ -83,7 +84,7 @@ var table = []row{
 	{path: "internal/lossdetector", may: actorMay("archive", "internal/paging")},
 
 	{path: "runtime", may: []string{".", "evtid", "internal/paging", "keyspace", "internal/feed", "internal/redislog", "archive", "internal/logreader",
-		"internal/supervise", "actors/publisher", "actors/streamconsumer", "actors/retention", "actors/archiver", "internal/lossdetector"}, third: []string{protoactor}},
+		"internal/supervise", "internal/activity", "actors/publisher", "actors/streamconsumer", "actors/retention", "actors/archiver", "internal/lossdetector"}, third: []string{protoactor}},
 	{path: "internal/httpio"},
 	{path: "httplog", may: []string{".", "evtid", "internal/httpio", "internal/recordjson", "internal/timearg", "archive", "runtime"}},
 	{path: "console/...", third: []string{"github.com/tidwall/gjson"},
@@ -121,7 +122,7 @@ var table = []row{
 
 // actorMay is what every actor may import, and more.
 func actorMay(more ...string) []string {
-	return append([]string{".", "evtid", "keyspace", "internal/redislog", "internal/supervise", "actors/internal/..."}, more...)
+	return append([]string{".", "evtid", "keyspace", "internal/redislog", "internal/supervise", "internal/activity", "actors/internal/..."}, more...)
 }
 
 // owners says which rows alone may name a module. It guards the table itself:
@@ -130,7 +131,7 @@ var owners = map[string][]string{
 	redigo:     {"internal/redisconn", "internal/redislog", "bench/...", "integration/storm", "examples/lategroup"},
 	raft:       {"archive/replica/...", "bench/..."},
 	raftStore:  {"archive/replica/...", "bench/..."},
-	protoactor: {"internal/supervise", "internal/testing/supervisetest", "actors/internal/...", "actors/publisher", "actors/streamconsumer", "actors/retention", "actors/archiver", "runtime"},
+	protoactor: {"internal/activity", "internal/supervise", "internal/testing/supervisetest", "actors/internal/...", "actors/publisher", "actors/streamconsumer", "actors/retention", "actors/archiver", "runtime"},
 }
 
 // links says what must not be reached from a package by any number of steps.

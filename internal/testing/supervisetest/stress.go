@@ -56,10 +56,6 @@ type watched struct {
 }
 
 func (w *watched) spec(s supervise.Spec) supervise.Spec {
-	if s.New == nil {
-		w.calls.Store(-1)
-		return s
-	}
 	incarnate := s.New
 	s.New = func(self *supervise.Self) actor.Actor {
 		w.calls.Add(1)
@@ -192,7 +188,7 @@ func startAgain(t *testing.T, newSpec func() supervise.Spec) {
 		noError(t, "stop", s.Stop(bounded(t)))
 	}
 	w.check(t)
-	if n := w.calls.Load(); n >= 0 && n != rounds {
+	if n := w.calls.Load(); n != rounds {
 		t.Errorf("it was started %d times, want %d", n, rounds)
 	}
 }

@@ -1,0 +1,119 @@
+package archiver
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/asynkron/protoactor-go/actor"
+
+	"github.com/evtlog/evtlog/actors/internal/lease"
+	"github.com/evtlog/evtlog/internal/activity"
+	"github.com/evtlog/evtlog/internal/supervise"
+)
+
+// The messages of the archiver.
+type (
+	// tick runs a pass. It comes once in Config.Every, unless the stream is idle.
+	tick struct{}
+	// appended archives the new records at once. At most one is in the mailbox.
+	appended struct{}
+	// sweep runs a pass that archives everything, and replies with its error.
+	sweep struct{ supervise.Request }
+)
+
+// archiverActor is one incarnation of the archiver.
+type archiverActor struct {
+	*Archiver
+	self *supervise.Self
+}
+
+// Receive implements [actor.Actor]. The passes run in it, so there is one at a time.
+func (a archiverActor) Receive(c actor.Context) {
+	ctx := a.self.Context()
+	switch m := c.Message().(type) {
+	case *actor.Started, tick:
+		a.self.Ready()
+		if a.cfg.Activity.Run(a.self, a.cfg.Every, tick{}, func() error { return a.tick(ctx) }) {
+			a.release(ctx)
+		}
+	case appended:
+		a.notified.Store(false)
+		a.archiveNow(ctx)
+	case sweep:
+		m.Reply(a.sweep(m.Context))
+	case *actor.Restarting:
+		a.release(ctx)
+	case *actor.Stopping:
+		a.self.Fail(a.flush(a.self.WorkContext(), a.self.WorkDeadline()))
+		a.release(ctx)
+	}
+}
+
+// archiveNow archives without a whole pass. After a failure the ticks retry, with a backoff.
+func (a archiverActor) archiveNow(ctx context.Context) {
+	if !a.compared {
+		return
+	}
+	if err := a.archive(ctx, true); err != nil {
+		if errors.As(err, &a.away) {
+			a.self.Report(err)
+		}
+		a.compared = false
+		a.self.After(0, tick{})
+	}
+}
+
+// Spec returns the actor that archives and trims, called "archiver".
+func (a *Archiver) Spec() supervise.Spec {
+	return supervise.Spec{Name: "archiver", Stage: supervise.Archivers, New: func(self *supervise.Self) actor.Actor {
+		a.component.Store(self.Component)
+		return archiverActor{a, self}
+	}}
+}
+
+// Notify tells the archiver that a record was appended. It never blocks. It does nothing if
+// Config.Commit is false.
+func (a *Archiver) Notify() {
+	if c := a.component.Load(); a.cfg.Commit && c != nil && !a.notified.Swap(true) {
+		c.Send(appended{})
+	}
+}
+
+// Sweep has the running actor archive all records that are in the stream now, and trim it. If
+// another process has just ended, Sweep waits until its lease expires.
+//
+// Errors: [*ArchiveError], [*SetBackError], [ErrStandby] if another process archives the stream,
+// and those of Redis. It is safe to repeat.
+func (a *Archiver) Sweep(ctx context.Context) error {
+	for deadline := time.Now().Add(2 * lease.TTL); ; {
+		if err := supervise.Ask[sweep](ctx, a.component.Load()); !errors.Is(err, ErrStandby) {
+			return err
+		}
+		if time.Now().After(deadline) {
+			return fmt.Errorf("archiver: sweep of %s: %w; its passes archive and trim it", a.cfg.Stream, ErrStandby)
+		}
+		if err := supervise.Wait(ctx, lease.TTL/3); err != nil {
+			return err
+		}
+	}
+}
+
+func (a *Archiver) sweep(ctx context.Context) error { return a.pass(ctx, true) }
+
+// tick runs a regular pass. The actor may sleep only after a pass of its own has archived
+// everything: the holder of the lease may die.
+func (a *Archiver) tick(ctx context.Context) error {
+	err := a.pass(ctx, a.cfg.Commit)
+	if errors.Is(err, ErrStandby) {
+		return a.stillAway(ctx)
+	}
+	if a.away = nil; errors.As(err, &a.away) {
+		a.release(ctx) // another process may reach the archive
+	}
+	if err == nil && a.waited > 0 {
+		return activity.ErrUnfinished
+	}
+	return err
+}

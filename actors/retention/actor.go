@@ -1,0 +1,70 @@
+package retention
+
+import (
+	"cmp"
+	"context"
+	"time"
+
+	"github.com/asynkron/protoactor-go/actor"
+
+	"github.com/evtlog/evtlog/actors/internal/lease"
+	"github.com/evtlog/evtlog/internal/activity"
+	"github.com/evtlog/evtlog/internal/supervise"
+)
+
+// The messages of the retention actor.
+type (
+	// tick applies the policy if this process holds the lease. It comes once a second, unless
+	// the stream is idle.
+	tick struct{}
+	// sweep applies the policy at once, and replies with the error.
+	sweep struct{ supervise.Request }
+)
+
+// retentionActor is one incarnation of the actor. It is transient: the supervisor restarts it
+// after a failure, and not after a stop.
+type retentionActor struct {
+	*Retention
+	self  *supervise.Self
+	lease *lease.Lease
+}
+
+// Receive implements [actor.Actor]. The trims run in it, so there is one at a time.
+func (r retentionActor) Receive(c actor.Context) {
+	ctx := r.self.Context()
+	switch m := c.Message().(type) {
+	case *actor.Started, tick:
+		r.self.Ready()
+		if r.cfg.Activity.Run(r.self, time.Second, tick{}, func() error { return r.tick(ctx) }) {
+			r.lease.Release(ctx)
+		}
+	case sweep:
+		m.Reply(r.trim(m.Context))
+	case *actor.Restarting, *actor.Stopping:
+		r.lease.Release(ctx)
+	}
+}
+
+func (r retentionActor) tick(ctx context.Context) error {
+	if held, err := r.lease.Hold(ctx); !held {
+		return cmp.Or(err, activity.ErrUnfinished)
+	}
+	if err := r.trim(ctx); err != nil || !r.anyLate {
+		return err
+	}
+	return activity.ErrUnfinished
+}
+
+// Spec returns the actor, called "retention".
+func (r *Retention) Spec() supervise.Spec {
+	return supervise.Spec{Name: "retention", New: func(self *supervise.Self) actor.Actor {
+		r.component.Store(self.Component)
+		return retentionActor{r, self, lease.New(r.log, "trim")}
+	}}
+}
+
+// Sweep has the running actor apply the policy now. It fails if another program archives the
+// stream, or with an error of Redis.
+func (r *Retention) Sweep(ctx context.Context) error {
+	return supervise.Ask[sweep](ctx, r.component.Load())
+}

@@ -1,0 +1,136 @@
+package integration
+
+import (
+	"bufio"
+	"context"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
+	"regexp"
+	"runtime/debug"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/console"
+	"github.com/evtlog/evtlog/internal/testing/fixture"
+	"github.com/evtlog/evtlog/internal/testing/redistest"
+	"github.com/evtlog/evtlog/internal/testing/wait"
+	"github.com/evtlog/evtlog/runtime"
+)
+
+// bug is a logger and a source of credentials. It panics once, if it is called by its package.
+type bug struct {
+	slog.Handler
+	in    string
+	armed atomic.Bool
+}
+
+func (b *bug) Enabled(context.Context, slog.Level) bool {
+	if b.armed.Load() && strings.Contains(string(debug.Stack()), "actors/"+b.in) && b.armed.Swap(false) {
+		panic("a bug")
+	}
+	return false
+}
+
+func (b *bug) credentials(ctx context.Context) (user, password string, err error) {
+	b.Enabled(ctx, 0)
+	return "", "", nil
+}
+
+// A panic restarts its actor alone. Nothing is lost, and the console shows the restart.
+func TestPanicInEachActor(t *testing.T) {
+	t.Parallel()
+	for pkg, name := range map[string]string{"publisher": "publisher", "streamconsumer": "group/g/m", "retention": "retention", "archiver": "archiver"} {
+		t.Run(pkg, func(t *testing.T) {
+			t.Parallel()
+			ctx, srv, b := wait.Context(t), redistest.Start(t), &bug{Handler: slog.DiscardHandler, in: pkg}
+			cfg := runtime.StreamConfig{Name: streamName, Retention: evtlog.KeepLast(200)}
+			if pkg != "retention" {
+				cfg.Archive = openVolume(t)
+			}
+			rt := start(t, fixture.Process{Redis: runtime.Redis{URL: srv.URL(), Credentials: b.credentials}, Logger: slog.New(b), Streams: []runtime.StreamConfig{cfg}})
+			s, got, handled := rt.Stream(streamName), newReceipts(), &sync.Map{}
+			_, err := s.Group("g").Consume(ctx, func(_ context.Context, d evtlog.Delivery) error {
+				handled.Store(d.ID, true)
+				return nil
+			}, runtime.ConsumerConfig{Name: "m"})
+			if err != nil {
+				t.Fatal(err)
+			}
+			for round := range 3 {
+				if round == 1 {
+					if b.armed.Store(true); pkg == "publisher" || pkg == "streamconsumer" {
+						srv.Do("CLIENT", "KILL", "TYPE", "normal") // they ask for credentials again
+					}
+				}
+				appendLoop(ctx, t, s, 4, 50, got, nil)
+				wait.For(t, "drained and swept", func() bool { return rt.Drain(ctx) == nil && s.Sweep(ctx) == nil })
+			}
+			for id := range got.ids {
+				if _, ok := handled.Load(id); !ok {
+					t.Fatalf("%s was not handled", id)
+				}
+			}
+			if records := collect(t, s, evtlog.Window{}); cfg.Archive != nil {
+				got.check(t, records, false)
+			} else if len(records) < 200 || len(records) >= 300 {
+				t.Errorf("%d records are live, want 200 to 299", len(records))
+			}
+			path := fmt.Sprintf("stream/%s/%s", streamName, name)
+			for _, n := range rt.Health().Components {
+				if panicked := strings.Contains(fmt.Sprint(n.Err), "a bug"); panicked != (n.Path == path) {
+					t.Errorf("%+v", n)
+				}
+			}
+			consoleShows(t, rt, `"path":"`+path+`","state":"ready"[^}]*"restarts":[1-9][^}]*panic: a bug`)
+		})
+	}
+}
+
+// consoleShows reads the console's feed until a line matches.
+func consoleShows(t *testing.T, rt *runtime.Runtime, pattern string) {
+	t.Helper()
+	pages, err := console.New(rt, console.Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	web := httptest.NewServer(pages)
+	defer web.Close()
+	request, _ := http.NewRequestWithContext(wait.Context(t), http.MethodGet, web.URL+"/live", nil)
+	reply, err := web.Client().Do(request)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer reply.Body.Close()
+	for lines, want := bufio.NewScanner(reply.Body), regexp.MustCompile(pattern); !want.Match(lines.Bytes()); {
+		if !lines.Scan() {
+			t.Fatalf("the console does not show %s: %v", pattern, lines.Err())
+		}
+	}
+}
+
+// The actors of an idle stream sleep. What another program does to the stream wakes them, without
+// the pass that they make after sixty checks.
+func TestIdleStreamWakes(t *testing.T) {
+	t.Parallel()
+	ctx, srv, store := wait.Context(t), redistest.Start(t), openVolume(t)
+	oneStream(t, srv, runtime.StreamConfig{Archive: store, Retention: evtlog.KeepLast(1)})
+	leases := func() string { return srv.Do("EXISTS", key+":lease:archive", key+":lease:late") }
+	for _, change := range [][]string{{"XADD", key, "*", "n", "1"}, {"FLUSHALL"}} {
+		wait.For(t, "the actors work", func() bool { return leases() == ":2" })
+		wait.For(t, "the actors sleep", func() bool { return leases() == ":0" })
+		srv.Do("CONFIG", "RESETSTAT")
+		srv.Do(change...)
+		wait.For(t, "the watermark is published", func() bool { return srv.Do("EXISTS", key+":archived") == ":1" })
+		if w, err := store.Watermark(ctx, streamName); err != nil || w.IsZero() {
+			t.Errorf("the watermark is %q: %v", w, err)
+		}
+		if stats := srv.Do("INFO", "commandstats"); !regexp.MustCompile(`xinfo\|stream:calls=[1-3]?\d,`).MatchString(stats) {
+			t.Errorf("%v was not found by one of the next checks:\n%s", change, stats)
+		}
+	}
+}

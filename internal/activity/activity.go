@@ -1,0 +1,77 @@
+// Package activity lets the actors of an idle stream sleep, so that it costs about one command a
+// second.
+//
+// The [Monitor] reads the stream's state with that command, and calls [Tracker.Touch] if it has
+// changed. The other actors run their passes through [Tracker.Run], which schedules no further
+// tick once nothing has changed for five seconds.
+package activity
+
+import (
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/evtlog/evtlog/internal/supervise"
+)
+
+// idleAfter is how long a stream counts as active after a change.
+const idleAfter = 5 * time.Second
+
+// ErrUnfinished is the result of a pass that has not failed, and needs another tick.
+var ErrUnfinished = errors.New("the pass has left work")
+
+// Tracker knows whether one stream is idle, and which of its actors sleep. The zero value is
+// idle, and a nil Tracker never is. It is safe for concurrent use.
+type Tracker struct {
+	mu       sync.Mutex
+	touched  time.Time
+	sleepers map[*supervise.Self]any // with their ticks
+}
+
+// Touch marks the stream as active, and wakes its actors. It never blocks.
+func (t *Tracker) Touch() {
+	t.mu.Lock()
+	t.touched = time.Now()
+	t.mu.Unlock()
+	t.wake()
+}
+
+// wake sends each sleeping actor its tick.
+func (t *Tracker) wake() {
+	t.mu.Lock()
+	sleepers := t.sleepers
+	t.sleepers = nil
+	t.mu.Unlock()
+	for self, tick := range sleepers {
+		self.Send(tick)
+	}
+}
+
+// Run calls pass and schedules the next tick, as [supervise.Self.Repeat] does. If pass succeeds
+// and the stream was idle all the while, the actor sleeps instead, and Run returns true.
+func (t *Tracker) Run(self *supervise.Self, every time.Duration, tick any, pass func() error) (asleep bool) {
+	began := time.Now()
+	err := pass()
+	if err == nil && t != nil && t.sleep(self, tick, began) {
+		self.Report(nil)
+		return true
+	}
+	if errors.Is(err, ErrUnfinished) {
+		err = nil
+	}
+	self.Repeat(every, tick, err)
+	return false
+}
+
+func (t *Tracker) sleep(self *supervise.Self, tick any, began time.Time) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if began.Sub(t.touched) < idleAfter {
+		return false
+	}
+	if t.sleepers == nil {
+		t.sleepers = map[*supervise.Self]any{}
+	}
+	t.sleepers[self] = tick
+	return true
+}
