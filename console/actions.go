@@ -6,17 +6,17 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"strings"
 	"time"
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/timearg"
 	"github.com/evtlog/evtlog/runtime"
 )
 
 // The kinds of Action.
 const (
-	// Pause and Resume stop and continue the members of a group.
+	// Pause and Resume stop and continue the members of a group, in all processes.
 	Pause  = "pause"
 	Resume = "resume"
 	// Move gives a group another position.
@@ -52,8 +52,9 @@ func (c *console) act(w http.ResponseWriter, r *http.Request) {
 		refuse(w, http.StatusBadRequest, fmt.Errorf("the body is no action: %w", err))
 		return
 	}
-	if !c.collector.has(a.Stream) {
-		refuse(w, http.StatusNotFound, undeclared(a.Stream))
+	log := c.source.Stream(a.Stream)
+	if log == nil {
+		refuse(w, http.StatusNotFound, notOpen(a.Stream))
 		return
 	}
 	if err := c.authorize(r, a); err != nil {
@@ -62,7 +63,7 @@ func (c *console) act(w http.ResponseWriter, r *http.Request) {
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), actionTime)
 	defer cancel()
-	text, err := c.do(ctx, a)
+	text, err := c.do(ctx, log, a)
 	if err != nil {
 		refuse(w, http.StatusConflict, err)
 		return
@@ -79,24 +80,24 @@ func (c *console) authorize(r *http.Request, a Action) error {
 }
 
 // do carries out an action and says in words what happened, or what would.
-func (c *console) do(ctx context.Context, a Action) (text string, err error) {
+func (c *console) do(ctx context.Context, log *runtime.Stream, a Action) (text string, err error) {
 	switch a.Do {
 	case Pause:
 		if a.DryRun {
 			return "Its members finish the records that they are handling, then pause.", nil
 		}
-		return "Paused.", c.source.Stream(a.Stream).Group(a.Group).Pause(ctx)
+		return "Paused.", log.Group(a.Group).Pause(ctx)
 	case Resume:
 		if a.DryRun {
 			return "Its members continue where they stopped.", nil
 		}
-		return "Resumed.", c.source.Stream(a.Stream).Group(a.Group).Resume(ctx)
+		return "Resumed.", log.Group(a.Group).Resume(ctx)
 	case Move:
-		to, err := positionOf(a.To, time.Now())
+		to, err := timearg.Position(a.To, time.Now())
 		if err != nil {
 			return "", err
 		}
-		group := c.source.Stream(a.Stream).Group(a.Group)
+		group := log.Group(a.Group)
 		seek := group.Seek
 		if a.DryRun {
 			seek = group.PlanSeek
@@ -104,53 +105,29 @@ func (c *console) do(ctx context.Context, a Action) (text string, err error) {
 		report, err := seek(ctx, to)
 		return sayMove(report), err
 	case Retry, Drop:
-		return c.retryOrDrop(ctx, a)
+		return c.retryOrDrop(ctx, log, a)
 	}
 	return "", fmt.Errorf("there is no action %q", a.Do)
 }
 
 // retryOrDrop retries or drops a dead letter. One at a time: two clicks must not append a record
 // twice.
-func (c *console) retryOrDrop(ctx context.Context, a Action) (string, error) {
+func (c *console) retryOrDrop(ctx context.Context, log *runtime.Stream, a Action) (string, error) {
 	c.resolving.Lock()
 	defer c.resolving.Unlock()
-	letter, err := c.source.deadLetter(ctx, a.Stream, a.Letter)
+	letter, err := openLetter(ctx, log, a.Letter)
 	switch {
 	case err != nil:
 		return "", err
 	case a.Do == Drop && a.DryRun:
 		return "Takes the letter off this list. The record itself stays in the log.", nil
 	case a.Do == Drop:
-		return "Dropped.", c.source.Stream(a.Stream).Group(letter.Group).Drop(ctx, letter)
+		return "Dropped.", log.Group(letter.Group).Drop(ctx, letter)
 	case a.DryRun:
 		return "Appends the record again under a new id. All groups of the stream receive it.", nil
 	}
-	id, err := c.source.Stream(a.Stream).Group(letter.Group).Retry(ctx, letter)
+	id, err := log.Group(letter.Group).Retry(ctx, letter)
 	return fmt.Sprintf("Appended again as %s. All groups of the stream receive it.", id), err
-}
-
-// units turns "12 minutes ago" into what time.ParseDuration takes.
-var units = strings.NewReplacer(" ago", "", "seconds", "s", "second", "s", "minutes", "m", "minute", "m", "min", "m", "hours", "h", "hour", "h", " ", "")
-
-// positionOf reads where a group is to be moved.
-func positionOf(text string, now time.Time) (evtid.ID, error) {
-	text = strings.TrimSpace(text)
-	switch text {
-	case "head":
-		return evtid.ID{}, nil
-	case "end":
-		return evtid.Max, nil
-	}
-	if id, err := evtid.Parse(text); err == nil {
-		return id, nil
-	}
-	if t, err := time.Parse(time.RFC3339Nano, text); err == nil {
-		return evtid.Before(t)
-	}
-	if ago, err := time.ParseDuration(units.Replace(text)); err == nil && ago >= 0 {
-		return evtid.Before(now.Add(-ago))
-	}
-	return evtid.ID{}, fmt.Errorf("%q is no position: write head, end, 12 min ago, an instant such as %s, or an id", text, now.UTC().Format(time.RFC3339))
 }
 
 // sayMove puts a move into words.

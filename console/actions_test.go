@@ -8,33 +8,10 @@ import (
 	"net/http"
 	"strings"
 	"testing"
-	"time"
 
-	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/evtlogtest"
+	"github.com/evtlog/evtlog/runtime"
 )
-
-func TestPositionOf(t *testing.T) {
-	now := time.Date(2026, 5, 1, 12, 0, 0, 0, time.UTC)
-	id, err := evtid.Make(now.UnixMilli(), 1, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
-	for text, want := range map[string]evtid.ID{
-		"head": {}, "end": evtid.Max, id.String(): id,
-		"12 min ago": before(now.Add(-12 * time.Minute)), "90s": before(now.Add(-90 * time.Second)),
-		"5 minutes ago": before(now.Add(-5 * time.Minute)), "1 second ago": before(now.Add(-time.Second)),
-		"2 hours ago": before(now.Add(-2 * time.Hour)), " 2026-05-01T11:00:00Z ": before(now.Add(-time.Hour)),
-	} {
-		if got, err := positionOf(text, now); err != nil || got != want {
-			t.Errorf("%q is read as %v, %v", text, got, err)
-		}
-	}
-	for _, text := range []string{"", "soon", "-5m"} {
-		if _, err := positionOf(text, now); err == nil {
-			t.Errorf("%q is taken for a position", text)
-		}
-	}
-}
 
 // post sends an action and returns what the page would show.
 func (s site) post(a Action, header ...string) (status int, text string) {
@@ -115,4 +92,15 @@ func TestReadOnlyUnlessAuthorized(t *testing.T) {
 	}
 }
 
-func before(t time.Time) evtid.ID { id, _ := evtid.Before(t); return id }
+func TestStreamThatOpensLaterAndCloses(t *testing.T) {
+	t.Parallel()
+	s := serve(t, Options{}, ok)
+	later := evtlogtest.Open(t, s.rt, runtime.StreamConfig{Name: "cm/later"})
+	evtlogtest.Consume(t, later.Group("g"), ok, runtime.ConsumerConfig{})
+	s.redis.Do("SADD", later.Name().Paused(), "g") // as another process pauses it
+	s.events("live?stream=cm/later", "", func(_, _, data string) bool { return strings.Contains(data, `"paused":true`) })
+	err := later.Close(t.Context())
+	if status, text := s.get("records?stream=cm/later", nil); err != nil || status != http.StatusNotFound {
+		t.Errorf("after Close: %v, %d %s", err, status, text)
+	}
+}

@@ -3,12 +3,14 @@ package console
 import (
 	"context"
 	"iter"
+	"maps"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/redislog"
+	"github.com/evtlog/evtlog/runtime"
 )
 
 const (
@@ -37,7 +39,6 @@ type collector struct {
 	streams map[evtlog.StreamName]*stream
 	viewers int
 	server  server
-	grouped time.Time // when the groups were measured
 	nodes   []node
 	leader  string
 }
@@ -73,14 +74,7 @@ func collect(src source, opts Options) *collector {
 		nodesNow: make(chan struct{}, 1), ended: src.Done(),
 		streams: map[evtlog.StreamName]*stream{},
 	}
-	var names []evtlog.StreamName
-	for _, s := range src.Streams() {
-		names = append(names, s.Name())
-	}
-	for _, name := range names {
-		c.streams[name] = &stream{name: name, archived: src.Stream(name).HasArchive(), groups: []group{}}
-	}
-	stop := src.Observe(func(e evtlog.Event) { c.event(e, names) })
+	stop := src.Observe(c.event)
 	go func() {
 		defer stop()
 		c.look()
@@ -89,6 +83,30 @@ func collect(src source, opts Options) *collector {
 	go c.whileWatched(c.nodesNow, c.measureNodes)
 	go c.relay()
 	return c
+}
+
+// open returns the streams that are open now. It adds the new ones, and forgets the closed ones.
+func (c *collector) open() []*stream {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	maps.DeleteFunc(c.streams, func(name evtlog.StreamName, s *stream) bool { return c.source.Stream(name) != s.log })
+	for _, log := range c.source.Streams() {
+		if c.streams[log.Name()] == nil {
+			c.streams[log.Name()] = &stream{log: log, name: log.Name(), archived: log.HasArchive(), groups: []group{}}
+		}
+	}
+	return slices.Collect(maps.Values(c.streams))
+}
+
+// find returns an open stream and the watermark of its archive, or nil.
+func (c *collector) find(name evtlog.StreamName) (s *stream, edge evtid.ID) {
+	c.open()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if s = c.streams[name]; s != nil {
+		edge = s.edge
+	}
+	return s, edge
 }
 
 // relay adds the program's own marks to the time axes.
@@ -117,8 +135,8 @@ func (c *collector) mark(m Mark) {
 }
 
 // event records an event. The component that emitted it is blocked until event returns.
-func (c *collector) event(e evtlog.Event, names []evtlog.StreamName) {
-	if m, ok := markOf(e, names); ok {
+func (c *collector) event(e evtlog.Event) {
+	if m, ok := markOf(e, c.names); ok {
 		c.mark(m)
 	}
 	c.mu.Lock()
@@ -133,6 +151,13 @@ func (c *collector) event(e evtlog.Event, names []evtlog.StreamName) {
 			s.removed += e.Removed
 		}
 	}
+}
+
+// names yields the names of the streams.
+func (c *collector) names(yield func(evtlog.StreamName) bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	maps.Keys(c.streams)(yield)
 }
 
 // look samples the streams until the runtime has stopped.
@@ -162,10 +187,11 @@ func (c *collector) rest() time.Duration {
 // due returns the streams to sample now: those with viewers at each tick, the others once in
 // each rest.
 func (c *collector) due(now time.Time) (due []*stream) {
+	all := c.open()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	rest := c.rest()
-	for _, s := range c.streams {
+	for _, s := range all {
 		if s.viewers > 0 || now.Sub(s.looked) >= rest {
 			due = append(due, s)
 		}
@@ -178,12 +204,12 @@ func (c *collector) due(now time.Time) (due []*stream) {
 func (c *collector) lookAt(s *stream) error {
 	ctx, cancel := context.WithTimeout(context.Background(), answerTime)
 	defer cancel()
-	found, err := c.source.Stream(s.name).Info(ctx)
+	found, err := s.log.Info(ctx)
 	next := c.note(s, found, err)
 	if err != nil || next.Limit == 0 {
 		return err
 	}
-	records, err := collectRecords(c.source.Stream(s.name).Read(ctx, next))
+	records, err := collectRecords(s.log.Read(ctx, next))
 	if err != nil {
 		return nil // a gap or a time-out: the next look reads what is there then
 	}
@@ -198,7 +224,7 @@ func (c *collector) lookAt(s *stream) error {
 }
 
 // note stores a sample, and returns the range of records to read next.
-func (c *collector) note(s *stream, found redislog.StreamInfo, err error) evtlog.Window {
+func (c *collector) note(s *stream, found runtime.StreamInfo, err error) evtlog.Window {
 	now := time.Now()
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -225,30 +251,10 @@ func collectRecords(seq iter.Seq2[evtlog.Record, error]) (records []evtlog.Recor
 	return records, nil
 }
 
-// has reports whether the stream is declared.
-func (c *collector) has(stream evtlog.StreamName) bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.streams[stream] != nil
-}
-
-// edge returns the watermark of a stream's archive, and false if the stream is not
-// declared.
-func (c *collector) edge(stream evtlog.StreamName) (evtid.ID, bool) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	s := c.streams[stream]
-	if s == nil {
-		return evtid.ID{}, false
-	}
-	return s.edge, true
-}
-
 // fate describes in words where a record is stored, and whether each group has handled it.
-func (c *collector) fate(stream evtlog.StreamName, id evtid.ID) (kept string, groups [][2]string) {
+func (c *collector) fate(s *stream, id evtid.ID) (kept string, groups [][2]string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	s := c.streams[stream]
 	switch {
 	case !s.archived:
 		kept = "Redis only, until it is trimmed"
@@ -265,13 +271,13 @@ func (c *collector) fate(stream evtlog.StreamName, id evtid.ID) (kept string, gr
 	return kept, groups
 }
 
-// watch adds a viewer of a stream, or of the list of all streams, until leave is called.
-func (c *collector) watch(stream evtlog.StreamName) (leave func()) {
+// watch adds a viewer of a stream, or with nil of the list of all streams, until leave is called.
+func (c *collector) watch(s *stream) (leave func()) {
 	count := func(by int) {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		c.viewers += by
-		if s := c.streams[stream]; s != nil {
+		if s != nil {
 			s.viewers += by
 		}
 	}

@@ -7,7 +7,7 @@
 //	pages, err := console.New(rt, console.Options{})
 //	mux.Handle("/console/", http.StripPrefix("/console", pages))
 //
-// Everyone who reaches the handler can read every record of the declared streams. Put
+// Everyone who reaches the handler can read every record of the open streams. Put
 // your own log-in in front of it. An open page passes it again once a minute.
 //
 // A request goes from console.go to live.go, for the moving parts of the page, or to

@@ -13,7 +13,7 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/httpio"
-	"github.com/evtlog/evtlog/internal/supervise"
+	"github.com/evtlog/evtlog/runtime"
 )
 
 const (
@@ -33,19 +33,20 @@ const (
 // Last-Event-ID and gets what it missed.
 func (c *console) live(w http.ResponseWriter, r *http.Request) {
 	name := evtlog.StreamName(r.URL.Query().Get("stream"))
+	s, _ := c.collector.find(name)
 	rest := tick
 	if name == "" {
 		rest = time.Second
-	} else if !c.collector.has(name) {
-		refuse(w, http.StatusNotFound, undeclared(name))
+	} else if s == nil {
+		refuse(w, http.StatusNotFound, notOpen(name))
 		return
 	}
-	defer c.collector.watch(name)()
+	defer c.collector.watch(s)()
 	after, _ := strconv.ParseInt(r.Header.Get("Last-Event-ID"), 10, 64)
 	out, end := httpio.StartEvents(w), time.Now().Add(feedTime)
-	view := view{collector: c.collector, stream: name, after: after}
+	view := view{collector: c.collector, stream: s, after: after}
 	for out.Send(view.next()) {
-		if out.Buffered || time.Now().After(end) {
+		if out.Buffered || time.Now().After(end) || s != nil && c.source.Stream(name) != s.log {
 			out.ReconnectIn(rest)
 			out.Send([]byte("event: end\ndata:\n\n")) // the page shows no lost connection
 			return
@@ -67,9 +68,9 @@ func (c *console) live(w http.ResponseWriter, r *http.Request) {
 // view is what one open page has been sent.
 type view struct {
 	*collector
-	stream evtlog.StreamName // "" is the list of all
-	after  int64             // the time of the last frame
-	newest evtid.ID          // the newest record of the live list
+	stream *stream  // nil is the list of all
+	after  int64    // the time of the last frame
+	newest evtid.ID // the newest record of the live list
 	sent   map[string]string
 }
 
@@ -80,7 +81,7 @@ func (v *view) next() []byte {
 	v.changed(&out, "server", server)
 	v.changed(&out, "nodes", nodes)
 	switch {
-	case v.stream == "":
+	case v.stream == nil:
 		v.changed(&out, "components", componentsOf(v.source.Health().Components))
 		write(&out, "streams", v.after, frames)
 	case len(frames) > 0:
@@ -94,10 +95,10 @@ func (v *view) next() []byte {
 func (v *view) latest() (server, []node, []frame) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	if v.stream == "" {
+	if v.stream == nil {
 		return v.server, v.nodes, v.all()
 	}
-	s := v.streams[v.stream]
+	s := v.stream
 	f := s.frame(v.after, 1)
 	if f.Now <= v.after {
 		return v.server, v.nodes, nil
@@ -155,7 +156,7 @@ type component struct {
 }
 
 // componentsOf lists the components, those in trouble first.
-func componentsOf(tree []supervise.Node) []component {
+func componentsOf(tree []runtime.Component) []component {
 	list := make([]component, 0, len(tree))
 	for _, n := range tree {
 		c := component{Path: n.Path, State: n.State.String(), Since: n.Since.UnixMilli(), Restarts: n.Restarts, Queue: n.Depth}

@@ -12,8 +12,10 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/evtlogtest"
 	"github.com/evtlog/evtlog/internal/replica/api"
 	"github.com/evtlog/evtlog/internal/supervise"
+	"github.com/evtlog/evtlog/runtime"
 )
 
 // TestComponentsOf lists what is in trouble first, and leaves out no component whose path is
@@ -42,7 +44,7 @@ func TestMarkOf(t *testing.T) {
 		{evtlog.ServerWarning{Cleared: true}, Mark{}},
 		{evtlog.Drained{}, Mark{}},
 	} {
-		got, marked := markOf(c.event, streams)
+		got, marked := markOf(c.event, slices.Values(streams))
 		if marked != (c.want != Mark{}) || marked && got != c.want {
 			t.Errorf("%+v is marked as %+v, %t", c.event, got, marked)
 		}
@@ -74,8 +76,10 @@ func TestAskNodes(t *testing.T) {
 // A page whose access was revoked must not keep its feed.
 func TestFeedEndsAfterAMinute(t *testing.T) {
 	t.Parallel()
+	rt := evtlogtest.Start(t, runtime.Config{})
+	evtlogtest.Open(t, rt, runtime.StreamConfig{Name: "cm/feed"})
 	synctest.Test(t, func(t *testing.T) {
-		c := &console{collector: &collector{streams: map[evtlog.StreamName]*stream{"cm/feed": {name: "cm/feed"}}}}
+		c := &console{source: source{rt}, collector: &collector{source: source{rt}, streams: map[evtlog.StreamName]*stream{}}}
 		ctx, cancel := context.WithTimeout(t.Context(), 61*time.Second)
 		defer cancel()
 		w := httptest.NewRecorder()

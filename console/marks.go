@@ -1,6 +1,7 @@
 package console
 
 import (
+	"iter"
 	"strings"
 	"time"
 
@@ -37,7 +38,7 @@ func (m Mark) at(t time.Time) mark {
 }
 
 // markOf returns the mark of an event, and false if it gets none.
-func markOf(e evtlog.Event, streams []evtlog.StreamName) (Mark, bool) {
+func markOf(e evtlog.Event, streams iter.Seq[evtlog.StreamName]) (Mark, bool) {
 	switch e := e.(type) {
 	case evtlog.Restarted:
 		stream, who := place(e.Component, streams)
@@ -66,8 +67,8 @@ func markOf(e evtlog.Event, streams []evtlog.StreamName) (Mark, bool) {
 
 // place finds the stream in the path of a component, such as
 // "stream/cm/feed/group/notify/notify-1", and returns the last name of the path.
-func place(component string, streams []evtlog.StreamName) (stream evtlog.StreamName, who string) {
-	for _, s := range streams {
+func place(component string, streams iter.Seq[evtlog.StreamName]) (stream evtlog.StreamName, who string) {
+	for s := range streams {
 		if strings.Contains(component+"/", "/"+string(s)+"/") && len(s) > len(stream) {
 			stream = s
 		}

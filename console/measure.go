@@ -4,7 +4,6 @@ import (
 	"context"
 	"time"
 
-	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -31,56 +30,47 @@ func (c *collector) whileWatched(now <-chan struct{}, measure func(began time.Ti
 // measure measures the groups and how far the archive reaches. If that takes long, it is
 // done less often.
 func (c *collector) measure(began time.Time) (rest time.Duration) {
-	c.measureGroups(began)
+	counts := c.source.counts(began)
+	for _, s := range c.open() {
+		if err := c.measureGroups(s, counts, began); err != nil {
+			c.doubt(err)
+			break
+		}
+	}
 	c.measureArchive(began)
 	return max(measured, 3*time.Since(began))
 }
 
-func (c *collector) measureGroups(now time.Time) {
+// measureGroups measures the groups of a stream, and reads its dead letters if there are new ones.
+func (c *collector) measureGroups(s *stream, counts map[groupKey]counts, now time.Time) error {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*answerTime)
 	defer cancel()
-	lags, err := c.source.Lag(ctx)
+	lags, err := s.log.Lags(ctx)
 	if err != nil {
-		c.doubt(err)
-		return
+		return err
 	}
-	c.measureLetters(ctx)
-	counts := c.source.counts(now)
-	found := map[evtlog.StreamName][]group{}
+	if letters, last, ok := openLetters(ctx, s.log, s.deadLast); ok { // only this goroutine uses deadLast
+		c.mu.Lock()
+		s.letters, s.deadLast = letters, last
+		c.mu.Unlock()
+	}
+	found := []group{}
 	for _, lag := range lags {
-		key := groupKey{lag.Stream, lag.Group}
+		key := groupKey{s.name, lag.Group}
 		own, local := counts[key]
-		others, err := c.source.others(ctx, key)
+		others, err := otherMembers(ctx, s.log.Group(lag.Group))
 		if err != nil && !local {
 			continue // the group has just gone
 		}
 		before, ago := c.before(key, now)
 		g := groupOf(lag, own, local, others, before, ago)
 		g.Dead = len(c.deadLetters(key))
-		found[lag.Stream] = append(found[lag.Stream], g)
+		found = append(found, g)
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.grouped = now
-	for name, s := range c.streams {
-		s.groups = append([]group{}, found[name]...)
-	}
-}
-
-// measureLetters reads the dead streams that have got something new.
-func (c *collector) measureLetters(ctx context.Context) {
-	for name, s := range c.streams { // the map does not change, only what is in it
-		c.mu.Lock()
-		known := s.deadLast
-		c.mu.Unlock()
-		letters, last, ok := c.source.deadLetters(ctx, name, known)
-		if !ok {
-			continue
-		}
-		c.mu.Lock()
-		s.letters, s.deadLast = letters, last
-		c.mu.Unlock()
-	}
+	s.groups, s.grouped = found, now
+	return nil
 }
 
 // deadLetters returns the dead letters of a group.
@@ -104,7 +94,7 @@ func (c *collector) before(k groupKey, now time.Time) (group, time.Duration) {
 	if s := c.streams[k.stream]; s != nil {
 		for _, g := range s.groups {
 			if g.Name == k.group {
-				return g, now.Sub(c.grouped)
+				return g, now.Sub(s.grouped)
 			}
 		}
 	}
@@ -129,11 +119,11 @@ func (c *collector) doubt(err error) {
 func (c *collector) measureArchive(now time.Time) {
 	ctx, cancel := context.WithTimeout(context.Background(), answerTime)
 	defer cancel()
-	for name, s := range c.streams { // the map does not change, only what is in it
+	for _, s := range c.open() {
 		if !s.archived {
 			continue
 		}
-		edge, err := c.source.Stream(name).Watermark(ctx)
+		edge, err := s.log.Watermark(ctx)
 		c.mu.Lock()
 		c.server.Archive.note(err, now)
 		if err == nil {

@@ -14,6 +14,7 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/recordjson"
+	"github.com/evtlog/evtlog/internal/timearg"
 )
 
 const (
@@ -126,16 +127,16 @@ func (c *console) records(w http.ResponseWriter, r *http.Request) {
 		refuse(w, http.StatusBadRequest, err)
 		return
 	}
-	edge, ok := c.collector.edge(stream)
-	if !ok {
-		refuse(w, http.StatusNotFound, undeclared(stream))
+	s, edge := c.collector.find(stream)
+	if s == nil {
+		refuse(w, http.StatusNotFound, notOpen(stream))
 		return
 	}
 	p := page{Records: []record{}, find: query.Get("find"), edge: edge, limit: searched}
 	if query.Has("from") && !query.Has("before") {
 		p.limit, p.whole = counted, true
 	}
-	for rec, err := range c.source.Stream(stream).Read(r.Context(), window) {
+	for rec, err := range s.log.Read(r.Context(), window) {
 		if err != nil {
 			refuse(w, http.StatusBadGateway, err)
 			return
@@ -147,24 +148,14 @@ func (c *console) records(w http.ResponseWriter, r *http.Request) {
 	answerJSON(w, p)
 }
 
-func undeclared(stream evtlog.StreamName) error {
-	return fmt.Errorf("the program does not declare the stream %q", stream)
+func notOpen(stream evtlog.StreamName) error {
+	return fmt.Errorf("the program has not opened the stream %q", stream)
 }
 
 // windowOf reads the bounds of a question.
 func windowOf(query url.Values) (w evtlog.Window, err error) {
-	if query.Has("from") {
-		from, err := time.Parse(time.RFC3339Nano, query.Get("from"))
-		if err != nil {
-			return w, err
-		}
-		to, err := time.Parse(time.RFC3339Nano, query.Get("to"))
-		if err != nil {
-			return w, err
-		}
-		if w, err = evtlog.Between(from, to); err != nil {
-			return w, err
-		}
+	if w, err = timearg.Window(query.Get("from"), query.Get("to"), time.Now()); err != nil {
+		return w, err
 	}
 	if before := query.Get("before"); before != "" {
 		id, err := evtid.Parse(before)
@@ -185,16 +176,17 @@ func (c *console) record(w http.ResponseWriter, r *http.Request) {
 		refuse(w, http.StatusBadRequest, err)
 		return
 	}
-	if _, ok := c.collector.edge(stream); !ok {
-		refuse(w, http.StatusNotFound, undeclared(stream))
+	s, _ := c.collector.find(stream)
+	if s == nil {
+		refuse(w, http.StatusNotFound, notOpen(stream))
 		return
 	}
-	found, err := collectRecords(c.source.Stream(stream).Read(r.Context(), evtlog.Window{After: id.Prev(), To: id}))
+	found, err := collectRecords(s.log.Read(r.Context(), evtlog.Window{After: id.Prev(), To: id}))
 	if err != nil || len(found) == 0 {
 		refuse(w, http.StatusNotFound, errors.Join(fmt.Errorf("%s has no record %s", stream, id), err))
 		return
 	}
-	kept, groups := c.collector.fate(stream, id)
+	kept, groups := c.collector.fate(s, id)
 	answerJSON(w, struct {
 		// JSON is the printed record. It is a string because JavaScript would round its numbers.
 		JSON   string      `json:"json"`

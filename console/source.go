@@ -15,14 +15,14 @@ import (
 // source is the runtime, with the questions of the pages that it does not answer itself.
 type source struct{ *runtime.Runtime }
 
-// deadLetters returns the open dead letters, and the newest id of the dead stream. If the
+// openLetters returns the open dead letters, and the newest id of the dead stream. If the
 // stream has no newer id than known, nothing is read, and ok is false.
-func (s source) deadLetters(ctx context.Context, stream evtlog.StreamName, known evtid.ID) (letters []runtime.DeadLetter, last evtid.ID, ok bool) {
-	info, err := s.Stream(stream).Dead().Info(ctx)
+func openLetters(ctx context.Context, log *runtime.Stream, known evtid.ID) (letters []runtime.DeadLetter, last evtid.ID, ok bool) {
+	info, err := log.Dead().Info(ctx)
 	if err != nil || info.Last == known {
 		return nil, known, false
 	}
-	for l, err := range s.Stream(stream).DeadLetters(ctx) {
+	for l, err := range log.DeadLetters(ctx) {
 		if errors.Is(err, evtlog.ErrGap) {
 			break // only another process has the archive with the older letters
 		}
@@ -40,9 +40,9 @@ func (s source) deadLetters(ctx context.Context, stream evtlog.StreamName, known
 	return letters, info.Last, true
 }
 
-// deadLetter finds a letter that was neither retried nor dropped.
-func (s source) deadLetter(ctx context.Context, stream evtlog.StreamName, id evtid.ID) (runtime.DeadLetter, error) {
-	for l, err := range s.Stream(stream).DeadLetters(ctx) {
+// openLetter finds a letter that was neither retried nor dropped.
+func openLetter(ctx context.Context, log *runtime.Stream, id evtid.ID) (runtime.DeadLetter, error) {
+	for l, err := range log.DeadLetters(ctx) {
 		if err != nil {
 			return l, err
 		}
@@ -69,7 +69,6 @@ type member struct {
 type counts struct {
 	handled, retries int64
 	members          []member
-	paused           bool
 }
 
 // counts returns the counters by stream and group. A group whose members all run
@@ -78,7 +77,7 @@ func (s source) counts(now time.Time) map[groupKey]counts {
 	all := map[groupKey]counts{}
 	for _, consumer := range s.Consumers() {
 		c, key := consumer.Stats(), groupKey{consumer.Group().Stream().Name(), consumer.Group().Name()}
-		g, more := all[key]
+		g := all[key]
 		m := member{Name: c.Member, State: "working", Pending: int64(c.Queued + c.Running + c.Waiting), Reply: -1}
 		if !c.LastReply.IsZero() {
 			m.Reply = now.Sub(c.LastReply).Milliseconds()
@@ -91,16 +90,15 @@ func (s source) counts(now time.Time) map[groupKey]counts {
 		}
 		g.handled += c.Delivered
 		g.retries += c.Redelivered
-		g.paused = c.Paused && (g.paused || !more)
 		g.members = append(g.members, m)
 		all[key] = g
 	}
 	return all
 }
 
-// others returns the members that Redis knows of a group.
-func (s source) others(ctx context.Context, k groupKey) ([]member, error) {
-	infos, err := s.Stream(k.stream).Group(k.group).Members(ctx)
+// otherMembers returns the members that Redis knows of a group.
+func otherMembers(ctx context.Context, g *runtime.Group) ([]member, error) {
+	infos, err := g.Members(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -7,7 +7,6 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -16,6 +15,7 @@ const newestKept = 40
 
 // stream has the data of one stream. The collector's lock guards it.
 type stream struct {
+	log      *runtime.Stream
 	name     evtlog.StreamName
 	archived bool // the stream has an archive
 	history  history
@@ -26,6 +26,7 @@ type stream struct {
 	removed  int64    // records trimmed since the start; counts for servers that do not
 	marks    []mark
 	groups   []group
+	grouped  time.Time // when the groups were measured
 	letters  []runtime.DeadLetter
 	deadLast evtid.ID  // the newest id of the dead stream when letters were read
 	newest   []record  // for the live list, newest first
@@ -35,7 +36,7 @@ type stream struct {
 }
 
 // note stores a sample.
-func (s *stream) note(now time.Time, info redislog.StreamInfo) {
+func (s *stream) note(now time.Time, info runtime.StreamInfo) {
 	sum := info.EntriesAdded
 	if sum < 0 {
 		// Between a trim and its event the sum would fall.
@@ -182,7 +183,7 @@ type groupKey struct {
 type group struct {
 	Name string `json:"name"`
 	// Lag counts the records that the group has not finished. It means nothing if
-	// Known is false; Why says what could not be proved.
+	// Known is false; otherwise it is a lower bound if Why has a reason.
 	Lag   int64  `json:"lag"`
 	Known bool   `json:"known"`
 	Why   string `json:"why,omitempty"`
@@ -211,8 +212,8 @@ type group struct {
 // time ago.
 func groupOf(lag runtime.Lag, c counts, local bool, others []member, before group, ago time.Duration) group {
 	g := group{
-		Name: lag.Group, Lag: lag.Entries, Known: lag.Known, Why: lag.Why, Behind: lag.Behind.Milliseconds(),
-		Pending: lag.Pending, Paused: c.paused, Rate: -1, Retries: -1, Members: membersOf(c.members, others),
+		Name: lag.Group, Lag: lag.Entries, Known: lag.Exact || lag.Entries > 0, Why: lag.Why, Behind: lag.Behind.Milliseconds(),
+		Pending: lag.Pending, Paused: lag.Paused, Rate: -1, Retries: -1, Members: membersOf(c.members, others),
 		handled: c.handled, position: lag.Position, oldest: lag.Oldest,
 	}
 	if !lag.Oldest.IsZero() {

@@ -14,14 +14,14 @@ func Before(t time.Time) (ID, error) {
 	if err != nil || ms == 0 {
 		return ID{}, err
 	}
-	return AtOrBelow(ms-1, MaxTail), nil
+	return AtOrBelow(ms-1, maxTail), nil
 }
 
 // Through returns the largest id of the millisecond that t falls in, or else before it: the
 // inclusive upper bound of a window that includes t. Errors are those of Before.
 func Through(t time.Time) (ID, error) {
 	ms, err := unixMillis(t)
-	return AtOrBelow(ms, MaxTail), err
+	return AtOrBelow(ms, maxTail), err
 }
 
 // AtOrBelow returns the largest id at or below the position "<millis>-<tail>" of a stream,
@@ -33,7 +33,7 @@ func AtOrBelow(millis, tail uint64) ID {
 	case millis > uint64(MaxMillis):
 		return Max
 	}
-	return fromPayload((millis-uint64(EpochMillis))<<tailBits | min(tail, MaxTail))
+	return fromPayload((millis-uint64(EpochMillis))<<tailBits | min(tail, maxTail))
 }
 
 // unixMillis rounds toward minus infinity.

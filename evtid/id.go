@@ -17,8 +17,8 @@ const (
 	MaxNode = 1<<nodeBits - 1
 	// MaxSeq is the largest sequence number inside one millisecond of one node.
 	MaxSeq = 1<<seqBits - 1
-	// MaxTail is the largest second half of an entry id: node and sequence, all ones.
-	MaxTail = 1<<tailBits - 1
+	// maxTail is the largest second half of an entry id: node and sequence, all ones.
+	maxTail = 1<<tailBits - 1
 	// MaxMillis is the last Unix millisecond an id can name, in the year 2093.
 	MaxMillis = EpochMillis + maxMS
 

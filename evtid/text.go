@@ -28,11 +28,11 @@ type text interface{ ~string | ~[]byte }
 // namespace, base62 payload of at most 2^63-1, namespace EVT. The error is a
 // *ParseError that wraps ErrMalformed, ErrOverflow or ErrWrongKind, looked for
 // in this order.
-func Parse[T text](s T) (ID, error) { return ParseBrand(s, Brand) }
+func Parse[T text](s T) (ID, error) { return parseBrand(s, Brand) }
 
-// ParseBrand reads a branded id of another namespace (the job of an
+// parseBrand reads a branded id of another namespace (the job of an
 // announcement is a JOB id). Errors are those of Parse.
-func ParseBrand[T text](s T, brand string) (ID, error) {
+func parseBrand[T text](s T, brand string) (ID, error) {
 	v, reason, err := parse(s)
 	if err == nil && string(s[:brandLen]) != brand {
 		reason, err = "the namespace is not "+brand, ErrWrongKind
@@ -109,7 +109,7 @@ func (id ID) AppendEntry(dst []byte) []byte {
 	out := dst[n : n+entryRoom]
 	putMillis(out, uint64(id.UnixMilli()))
 	out[millisLen] = '-'
-	return dst[:n+millisLen+1+putTail(out[millisLen+1:], uint32(id.Snowflake()&MaxTail))]
+	return dst[:n+millisLen+1+putTail(out[millisLen+1:], uint32(id.Snowflake()&maxTail))]
 }
 
 // Entry returns the entry id of the record in Redis, as in XADD and XRANGE.
@@ -119,7 +119,7 @@ func (id ID) Entry() string {
 }
 
 // ParseEntry reads the entry form. "0-0" is the zero ID. An entry id that no
-// EVT id can have (before 2024, after 2093, second half above MaxTail) is
+// EVT id can have (before 2024, after 2093, second half above maxTail) is
 // ErrOverflow: the stream holds an entry that a foreign writer put there under
 // an id of its own making. Anything else that is not two decimal numbers
 // joined by '-' is ErrMalformed. Leading zeros are refused, as Redis never
@@ -131,7 +131,7 @@ func ParseEntry[T text](s T) (ID, error) {
 		return ID{}, &ParseError{Input: string(s), Reason: "an entry id is two decimal numbers joined by '-'", Err: ErrMalformed}
 	case ms == 0 && tail == 0:
 		return ID{}, nil
-	case ms < uint64(EpochMillis) || ms > uint64(MaxMillis) || tail > MaxTail:
+	case ms < uint64(EpochMillis) || ms > uint64(MaxMillis) || tail > maxTail:
 		return ID{}, &ParseError{Input: string(s), Reason: "no EVT id has this position", Err: ErrOverflow}
 	}
 	return fromPayload((ms-uint64(EpochMillis))<<tailBits | tail), nil

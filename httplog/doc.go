@@ -20,7 +20,7 @@
 //
 // If records behind the offset have been trimmed and are in no archive, the answer is
 // 410 Gone, and its Stream-Next-Offset is where the log continues. Streams are
-// declared in runtime.Config: a request cannot create or delete one.
+// opened by the program: a request cannot create or delete one.
 //
 // # Retries
 //

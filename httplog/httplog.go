@@ -31,7 +31,7 @@ const (
 var ErrUnauthenticated = errors.New("authentication required")
 
 // Public is an Options.Authorize that allows everybody everything. Use it only if
-// everyone who reaches the handler may read and append to every declared stream.
+// everyone who reaches the handler may read and append to every open stream.
 func Public(*http.Request, evtlog.StreamName, Access) error { return nil }
 
 // Options of a Handler. Only Authorize is required.
@@ -100,7 +100,7 @@ func (o Options) validate() error {
 	return nil
 }
 
-// Handler serves the declared streams of one runtime. It is safe for concurrent use.
+// Handler serves the open streams of one runtime. It is safe for concurrent use.
 type Handler struct {
 	rt   *runtime.Runtime
 	opts Options
@@ -118,7 +118,7 @@ type Handler struct {
 	drain    context.CancelFunc
 }
 
-// New returns the handler of rt's declared streams. Mount it at the root, or below a
+// New returns the handler of rt's open streams. Mount it at the root, or below a
 // prefix with http.StripPrefix. The error is an *evtlog.ConfigError.
 //
 // The handler disconnects a client that takes more than ten seconds for 64 KiB of a body or a

@@ -85,10 +85,6 @@ func TestRefusedStart(t *testing.T) {
 		{"foreign format", "echomq:9.9.9", fixture.Process{Redis: at(foreign.URL()), Streams: stream(queue, name)}, evtlog.ErrForeignFormat},
 		{"key of another type", "q/s", fixture.Process{Redis: at(wrongType.URL()), Streams: stream(queue, name)}, evtlog.ErrWrongType},
 		{"bad node", "1024", fixture.Process{Node: 1024}, nil},
-		{"bad queue", "Name", fixture.Process{Streams: stream("a{b}", name)}, nil},
-		{"bad stream", "Name", fixture.Process{Streams: stream(queue, "a:b")}, nil},
-		{"duplicate writer", "is open", fixture.Process{Streams: append(stream(queue, name), stream(queue, name)...)}, nil},
-		{"dial without archive", "Archive", fixture.Process{Streams: []runtime.StreamConfig{{Name: streamName, Durability: runtime.Commit}}}, nil},
 	} {
 		t.Run(c.what, func(t *testing.T) {
 			rt, err := fixture.Start(wait.Context(t), c.cfg)

@@ -170,7 +170,7 @@ func finished(t *testing.T, srv *redistest.Server, group string) {
 	t.Helper()
 	log := client(t, srv)
 	wait.For(t, "group "+group+" has finished the stream", func() bool {
-		done, err := runtime.CaughtUp(testContext(t), log, group)
+		done, err := fixture.CaughtUp(testContext(t), log, group)
 		if err != nil {
 			t.Fatal(err)
 		}

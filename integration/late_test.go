@@ -245,6 +245,6 @@ func (d *drill) revive(i int) {
 func (d *drill) finished(group string) bool {
 	ctx, cancel := context.WithTimeout(context.Background(), wait.Timeout)
 	defer cancel()
-	done, err := runtime.CaughtUp(ctx, d.live, group)
+	done, err := fixture.CaughtUp(ctx, d.live, group)
 	return err == nil && done
 }

@@ -37,7 +37,7 @@ func TestUnservedGroupSaysThatItWaitsForTheArchive(t *testing.T) {
 	stop(t, writer)
 	consumer := startConsumer(t, srv, fixture.Consumer{}, nil)
 	awaitDegraded(t, consumer, "waits for the archived records")
-	oneStream(t, srv, runtime.StreamConfig{Archive: store, ReadOnly: true})
+	oneStream(t, srv, runtime.StreamConfig{Archive: store})
 	wait.For(t, "all are handled, and the member is ready", func() bool {
 		return consumer.Health().OK() && consumer.Consumers()[0].Stats().Acked == 5
 	})
@@ -116,7 +116,7 @@ func TestFinishedGroupHasNoLagAfterRedisCameBackEmpty(t *testing.T) {
 	}
 	for _, appended := range []int{0, 3} {
 		appendAndSweep(t, log, appended, "x")
-		if lags, err := rt.Lag(t.Context()); err != nil || !lags[0].Known || lags[0].Entries != int64(appended) {
+		if lags, err := rt.Stream(streamName).Lags(t.Context()); err != nil || !lags[0].Exact || lags[0].Entries != int64(appended) {
 			t.Errorf("lag = %+v, %v; want %d", lags, err, appended)
 		}
 	}

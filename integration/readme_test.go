@@ -30,10 +30,17 @@ func TestReadmeProgram(t *testing.T) {
 	if program == nil || commands == nil {
 		t.Fatal("the README has no program, or does not say how to run it")
 	}
-	// The program takes the default server. Here it gets the one of the test.
+	// The program takes the default server. Here it gets the one of the test, and an archive.
 	local := strings.NewReplacer(
 		"runtime.Config{", `runtime.Config{Redis: runtime.Redis{URL: "`+srv.URL()+`"},`,
+		"import (", `import ("github.com/evtlog/evtlog/archive/volume"`,
+		"ctx := ", `store, _ := volume.Open("orders.db"); ctx := `,
+		"runtime.StreamConfig{", "runtime.StreamConfig{Archive: store,",
+		"runtime.ConsumerConfig{", "runtime.ConsumerConfig{Start: evtlog.FromNew",
 	).Replace(program[1])
+	if n := strings.Count(local, "github.com/evtlog/"); n != 3 {
+		t.Errorf("a program with a URL, a consumer and an archive imports %d of our packages, want 3", n)
+	}
 	clone, err := filepath.Abs("..")
 	if err != nil {
 		t.Fatal(err)

@@ -6,15 +6,15 @@ import (
 	"unicode/utf8"
 )
 
-// MaxName is the longest queue, stream, group or member name in bytes.
-const MaxName = 128
+// maxName is the longest queue, stream, group or member name in bytes.
+const maxName = 128
 
 // What a NameError is about.
 const (
-	KindQueue  = "queue name"
-	KindStream = "stream name"
-	KindGroup  = "group name"
-	KindMember = "consumer name"
+	kindQueue  = "queue name"
+	kindStream = "stream name"
+	kindGroup  = "group name"
+	kindMember = "consumer name"
 )
 
 // NameError has the refused name and the rule that it breaks. Nothing was sent to
@@ -35,7 +35,7 @@ func (e *NameError) Error() string {
 
 // quote quotes a refused name for a message, and shortens it: it may have any length.
 func quote(s string) string {
-	const most = 2 * MaxName
+	const most = 2 * maxName
 	if len(s) <= most {
 		return fmt.Sprintf("%q", s)
 	}
@@ -45,15 +45,15 @@ func quote(s string) string {
 // CheckQueue applies the rule for queue names: 1..128 bytes of printable UTF-8
 // without '{', '}', space or control bytes. The error is a *NameError.
 func CheckQueue(queue string) error {
-	if err := checkLength(KindQueue, queue, MaxName); err != nil {
+	if err := checkLength(kindQueue, queue, maxName); err != nil {
 		return err
 	}
 	if !utf8.ValidString(queue) {
-		return &NameError{Kind: KindQueue, Value: queue, Reason: "it is not valid UTF-8"}
+		return &NameError{Kind: kindQueue, Value: queue, Reason: "it is not valid UTF-8"}
 	}
 	for i, r := range queue {
 		if r == '{' || r == '}' || unicode.IsSpace(r) || !unicode.IsPrint(r) {
-			return &NameError{Kind: KindQueue, Value: queue, Reason: fmt.Sprintf("%q at byte %d: braces, spaces and unprintable characters are not allowed", r, i)}
+			return &NameError{Kind: kindQueue, Value: queue, Reason: fmt.Sprintf("%q at byte %d: braces, spaces and unprintable characters are not allowed", r, i)}
 		}
 	}
 	return nil
@@ -61,10 +61,10 @@ func CheckQueue(queue string) error {
 
 // CheckGroup applies the rule for group names: 1..128 of A-Z a-z 0-9 . _ -
 // The error is a *NameError.
-func CheckGroup(group string) error { return checkSimple(KindGroup, group, MaxName) }
+func CheckGroup(group string) error { return checkSimple(kindGroup, group, maxName) }
 
 // CheckMember applies the same rule to the name of a group's member.
-func CheckMember(member string) error { return checkSimple(KindMember, member, MaxName) }
+func CheckMember(member string) error { return checkSimple(kindMember, member, maxName) }
 
 func checkSimple(kind, name string, longest int) error {
 	if err := checkLength(kind, name, longest); err != nil {

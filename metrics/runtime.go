@@ -11,10 +11,10 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-// MaxStreams is how many streams have series of their own. Those that come later by name
+// maxStreams is how many streams have series of their own. Those that come later by name
 // are summed up under the stream "other", so that a program with ten thousand streams does
 // not flood its Prometheus.
-const MaxStreams = 200
+const maxStreams = 200
 
 // scrapeTimeout limits the requests of one scrape to Redis and the archives.
 const scrapeTimeout = 5 * time.Second
@@ -25,7 +25,8 @@ const scrapeTimeout = 5 * time.Second
 //
 // Most metrics are counters in memory. The length of a stream, the lag of a group and the age
 // of the oldest record that is not archived are read at each scrape, within 5 seconds. Values
-// that did not come in time are absent, and evtlog_scrape_errors counts them.
+// that did not come in time are absent, and evtlog_scrape_errors counts them. The first 200 open
+// streams by name have series of their own; the rest is summed up under the stream "other".
 func New(rt *runtime.Runtime) prometheus.Collector {
 	c := &runtimeCollector{rt: rt, events: newEventCounts()}
 	rt.Observe(c.events.count)
@@ -49,7 +50,7 @@ func (c *runtimeCollector) Collect(ch chan<- prometheus.Metric) {
 	c.health(s)
 	c.writers(s)
 	c.consumers(s)
-	failed := c.streams(ctx, s) + c.groups(ctx, s)
+	failed := c.groups(ctx, s) + c.streams(ctx, s) // in this order: a silent archive uses up the time of streams
 	s.add(scrapeErrors, float64(failed))
 	c.events.samples(s)
 	s.send(ch)
@@ -100,7 +101,7 @@ func (c *runtimeCollector) consumers(s *samples) {
 // streams for which that failed.
 func (c *runtimeCollector) streams(ctx context.Context, s *samples) (failed int) {
 	all := c.rt.Streams()
-	for _, log := range all[:min(len(all), MaxStreams)] {
+	for _, log := range all[:min(len(all), maxStreams)] {
 		name := log.Name()
 		info, err := log.Info(ctx)
 		if err != nil {
@@ -129,21 +130,19 @@ func (c *runtimeCollector) streams(ctx context.Context, s *samples) (failed int)
 }
 
 func (c *runtimeCollector) groups(ctx context.Context, s *samples) (failed int) {
-	lags, err := c.rt.Lag(ctx)
-	if err != nil {
-		return 1
-	}
-	for _, l := range lags {
-		stream := s.stream(l.Stream)
-		s.add(groupPending, float64(l.Pending), stream, l.Group)
-		if l.Known {
-			s.add(groupLag, float64(l.Entries), stream, l.Group)
+	for _, log := range c.rt.Streams() {
+		lags, err := log.Lags(ctx)
+		if err != nil {
+			failed++
 		}
-		if l.OldestKnown {
+		for _, l := range lags {
+			stream := s.stream(log.Name())
+			s.add(groupPending, float64(l.Pending), stream, l.Group)
+			s.add(groupLag, float64(l.Entries), stream, l.Group)
 			s.highest(groupAge, l.Behind.Seconds(), stream, l.Group)
 		}
 	}
-	return 0
+	return failed
 }
 
 // eventCounts counts the events that have no counter in a component.

@@ -122,7 +122,7 @@ evtlog_redis_warnings 1
 func TestLabelsAreBounded(t *testing.T) {
 	t.Parallel()
 	cfg := fixture.Process{Redis: runtime.Redis{URL: redistest.Start(t).URL()}}
-	for n := range 2 * metrics.MaxStreams {
+	for n := range 2 * 200 {
 		cfg.Streams = append(cfg.Streams, runtime.StreamConfig{Name: evtlog.StreamName(fmt.Sprintf("q/s%04d", n)), ReadOnly: true})
 	}
 	rt, err := fixture.Start(t.Context(), cfg)
@@ -131,7 +131,7 @@ func TestLabelsAreBounded(t *testing.T) {
 	}
 	defer rt.Stop(context.Background())
 	n, err := testutil.GatherAndCount(prometheusOf(rt), "evtlog_events_published_total")
-	if err != nil || n != metrics.MaxStreams+1 {
+	if err != nil || n != 200+1 {
 		t.Errorf("%d series, %v", n, err)
 	}
 }

@@ -52,7 +52,7 @@ var (
 	processDuration = runtimeMetrics.define(counter, "process_duration_seconds", "Time spent in handlers.", "stream", "group")
 
 	streamLength = runtimeMetrics.define(gauge, "stream_length", "Records in the live stream.", "stream")
-	groupLag     = runtimeMetrics.define(gauge, "group_lag", "Records that a group has not finished; absent if that cannot be proved.", "stream", "group")
+	groupLag     = runtimeMetrics.define(gauge, "group_lag", "Records that a group has not finished; a lower bound if not all could be counted.", "stream", "group")
 	groupPending = runtimeMetrics.define(gauge, "group_pending", "Records that were delivered and not acknowledged.", "stream", "group")
 	groupAge     = runtimeMetrics.define(gauge, "group_oldest_pending_age_seconds", "Age of the oldest record that a group has not finished.", "stream", "group")
 
@@ -68,7 +68,7 @@ var (
 	scrapeErrors = runtimeMetrics.define(gauge, "scrape_errors", "Streams and archives that did not answer this scrape.")
 )
 
-// otherStreams is the label of all streams after the first MaxStreams.
+// otherStreams is the label of all streams after the first maxStreams.
 const otherStreams = "other"
 
 // samples collects the values of one scrape. Those with equal labels become one.
@@ -99,9 +99,9 @@ func newSamples(streams []*runtime.Stream) *samples {
 	return s
 }
 
-// stream returns the label of a stream. The first MaxStreams streams get their own.
+// stream returns the label of a stream. The first maxStreams streams get their own.
 func (s *samples) stream(name evtlog.StreamName) string {
-	if !s.named[name] && len(s.named) >= MaxStreams {
+	if !s.named[name] && len(s.named) >= maxStreams {
 		return otherStreams
 	}
 	s.named[name] = true

@@ -7,11 +7,11 @@ import (
 	"github.com/evtlog/evtlog"
 )
 
-// The streams behind the first MaxStreams share a label: their counts are added up, and of
+// The streams behind the first maxStreams share a label: their counts are added up, and of
 // their ages the highest is exported.
 func TestStreamsThatShareALabel(t *testing.T) {
 	var names []evtlog.StreamName
-	for n := range MaxStreams {
+	for n := range maxStreams {
 		names = append(names, evtlog.StreamName(fmt.Sprint("q/", n)))
 	}
 	s := newSamples(nil)

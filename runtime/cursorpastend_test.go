@@ -84,7 +84,7 @@ func TestFollowBeyondTheEnd(t *testing.T) {
 		var beyond *evtlog.BeyondEndError
 		switch {
 		case errors.As(err, &beyond):
-			if reported++; beyond.Cursor != cursor || !beyond.Last.IsZero() || !errors.Is(err, evtlog.ErrBeyondEnd) || !strings.Contains(err.Error(), cursor.String()) {
+			if reported++; beyond.Cursor != cursor || !beyond.Last.IsZero() || !errors.As(err, new(*evtlog.BeyondEndError)) || !strings.Contains(err.Error(), cursor.String()) {
 				t.Errorf("got %v", err)
 			}
 			continue
@@ -208,7 +208,7 @@ func TestFollowAfterAFailover(t *testing.T) {
 	beyond := 0
 	for rec, err := range log.Follow(ctx, evtid.ID{}) {
 		switch {
-		case errors.Is(err, evtlog.ErrBeyondEnd):
+		case errors.As(err, new(*evtlog.BeyondEndError)):
 			beyond++
 			continue
 		case errors.Is(err, evtlog.ErrUnavailable):

@@ -46,7 +46,7 @@ func TestDrainLooksAgainAtWhatItHasSeen(t *testing.T) {
 	// The group of q/s is asked for: its handler ends now, and its work is done.
 	finish := sync.OnceFunc(func() {
 		close(release)
-		wait.For(t, "q/s is done", func() bool { done, err := runtime.CaughtUp(bounded(t), live, "work"); return done && err == nil })
+		wait.For(t, "q/s is done", func() bool { done, err := fixture.CaughtUp(bounded(t), live, "work"); return done && err == nil })
 	})
 	armed := false
 	var mu sync.Mutex

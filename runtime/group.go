@@ -3,13 +3,14 @@ package runtime
 import (
 	"context"
 	"slices"
+	"time"
 
 	"github.com/evtlog/evtlog/internal/redislog"
 )
 
 // Group is a consumer group of a stream. Its members, in any number of processes, share the
-// records. The methods act on the group in Redis, and so on all of its members. Except for Consume, Resume
-// and those for dead letters, they return [evtlog.ErrNoGroup] if the group does not exist.
+// records. The methods act on the group in Redis, and so on all of its members. Except for Consume,
+// Resume and those for dead letters, they return [evtlog.ErrNoGroup] if the group does not exist.
 type Group struct {
 	stream *Stream
 	name   string
@@ -39,6 +40,12 @@ type Member = redislog.MemberInfo
 // Members returns the members of the group in all processes.
 func (g *Group) Members(ctx context.Context) ([]Member, error) {
 	return g.stream.redis.Members(ctx, g.name)
+}
+
+// RemoveMember removes a stopped member, gives its pending records to the member successor, and
+// returns their number. It fails if the member has worked on one of them within minIdle.
+func (g *Group) RemoveMember(ctx context.Context, member, successor string, minIdle time.Duration) (int64, error) {
+	return g.stream.redis.RemoveMember(ctx, g.name, member, successor, minIdle)
 }
 
 // Delete stops the group's consumers in this runtime, and removes the group with its position, its

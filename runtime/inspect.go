@@ -1,11 +1,18 @@
 package runtime
 
 import (
+	"context"
 	"slices"
 	"sync"
 
 	"github.com/evtlog/evtlog"
 )
+
+// List returns the sorted names of the streams that Redis has in a queue, or with "" in all queues.
+// Dead streams are among them. It scans the keys of the server.
+func (rt *Runtime) List(ctx context.Context, queue string) ([]evtlog.StreamName, error) {
+	return rt.client.Streams(ctx, queue)
+}
 
 // Done is closed once the runtime has stopped.
 func (rt *Runtime) Done() <-chan struct{} { return rt.ended.Done() }

@@ -68,7 +68,7 @@ func TestReadOnlyStream(t *testing.T) {
 	if s := log.Stats(); s != (publisher.Stats{}) {
 		t.Errorf("it counts %+v", s)
 	}
-	if lags, err := reader.Lag(ctx); err != nil || len(lags) != 0 {
+	if lags, err := reader.Stream(sq).Lags(ctx); err != nil || len(lags) != 0 {
 		t.Errorf("lag %+v, %v", lags, err)
 	}
 	if !reader.Health().OK() {
@@ -114,7 +114,7 @@ func TestStoppedIsSaid(t *testing.T) {
 	_, errBatch := log.AppendBatch(ctx, [][]evtlog.Field{{}})
 	_, errAnnounce := log.Announce(ctx, "e")
 	_, errInfo := log.Info(ctx)
-	_, errLag := rt.Lag(ctx)
+	_, errLag := rt.Stream(sq).Lags(ctx)
 	_, errSeek := rt.Stream(sq).Group("g").PlanSeek(ctx, evtid.ID{})
 	_, errSubscribe := rt.Subscribe(ctx, "q")
 	_, errPublish := rt.Publish(ctx, "q", evtlog.Announcement{Event: "e", Job: job})

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"iter"
 	"sync"
+	"sync/atomic"
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/actors/archiver"
@@ -29,6 +30,7 @@ type Stream struct {
 	archive archive.Archive
 	reader  *logreader.Reader
 	live    *liveReaders
+	backlog atomic.Pointer[backlog] // the last measurement of Lags
 	dead    func() *deadStream
 	ended   context.Context // done once the stream is closed
 	end     context.CancelFunc
@@ -142,8 +144,33 @@ func (s *Stream) Watermark(ctx context.Context) (w evtid.ID, err error) {
 	return w, err
 }
 
-// Info returns length, ends and groups of the live stream.
-func (s *Stream) Info(ctx context.Context) (redislog.StreamInfo, error) { return s.redis.Info(ctx) }
+// StreamInfo describes the part of a stream that is in Redis.
+type StreamInfo struct {
+	// Exists is false if Redis has no such stream.
+	Exists bool
+	// Length counts the records in Redis, Groups the consumer groups.
+	Length, Groups int64
+	// EntriesAdded also counts the removed records. It is -1 on the embedded stand-in.
+	EntriesAdded int64
+	// First and Newest are the oldest and the newest record in Redis, zero if there is none. Last is
+	// the newest id that was ever appended.
+	First, Newest, Last evtlog.ID
+	// Archived is the watermark as published in Redis, zero if no process archives the stream.
+	Archived evtlog.ID
+}
+
+// Info describes the stream in Redis. It does not use the archive.
+func (s *Stream) Info(ctx context.Context) (StreamInfo, error) {
+	i, err := s.redis.Info(ctx)
+	if err != nil {
+		return StreamInfo{}, err
+	}
+	archived, err := s.redis.PublishedWatermark(ctx)
+	return StreamInfo{
+		Exists: i.Exists, Length: i.Length, Groups: i.Groups, EntriesAdded: i.EntriesAdded,
+		First: i.First, Newest: i.Newest, Last: i.Last, Archived: archived,
+	}, err
+}
 
 // Stats returns the writer's counters, all zero for a ReadOnly stream.
 func (s *Stream) Stats() publisher.Stats {

@@ -84,7 +84,7 @@ func (m *member) skipOrWait(g redislog.LateGroup) error {
 	}
 	missed := g.Filled.Less(g.Trimmed)
 	if missed && (!watermark.IsZero() || m.progress.Load().archived) {
-		m.setHealth(&m.lateErr, fmt.Errorf("streamconsumer: group %s waits for the archived records up to %s; run a process that declares %s with its archive, check that Redis has free memory, or seek the group past them",
+		m.setHealth(&m.lateErr, fmt.Errorf("streamconsumer: group %s waits for the archived records up to %s; run a process that writes or consumes %s with its archive, check that Redis has free memory, or seek the group past them",
 			m.cfg.Group, g.Trimmed, m.cfg.Stream))
 		return nil
 	}

@@ -5,6 +5,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/internal/replica/api"
 	pb "github.com/evtlog/evtlog/internal/replica/replicapb"
 )
@@ -20,7 +21,10 @@ func decideBeginning(cfg Config, address string, answers []*api.Status) (cluster
 		case st == nil:
 			founds = false
 		case st.Cluster != "" && !api.SameCluster(st.Cluster, cfg.Cluster):
-			return "", false, fmt.Errorf("replica: %w: the peer %s is of cluster %s, not of %s: correct Peers or Cluster", api.ErrForeignCluster, st.Address, st.Cluster, cfg.Cluster)
+			return "", false, &evtlog.ConfigError{
+				Field: "Cluster", Value: cfg.Cluster, Err: api.ErrForeignCluster,
+				Reason: fmt.Sprintf("the peer %s is of cluster %s", st.Address, st.Cluster), Hint: "correct it, or name other peers",
+			}
 		case st.Cluster != "":
 			return st.Cluster, true, nil
 		case st.State != api.Waiting, st.Bootstrap && st.Address < address:
@@ -30,7 +34,7 @@ func decideBeginning(cfg Config, address string, answers []*api.Status) (cluster
 		}
 	}
 	if !founds && len(answers) == 0 {
-		return "", false, fmt.Errorf("replica: %w: the directory is empty: name the Peers to join, or set Bootstrap to found a cluster", api.ErrBadRequest)
+		return "", false, badConfig("Bootstrap", "false", "the directory is empty", "name the Peers to join, or set Bootstrap to found a cluster")
 	}
 	return "", founds, nil
 }

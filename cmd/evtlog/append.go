@@ -13,7 +13,6 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/recordjson"
-	"github.com/evtlog/evtlog/keyspace"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -43,7 +42,9 @@ func (a *app) appendCommand() *cobra.Command {
 			if records {
 				parse = recordjson.ParseRecord
 			}
-			return a.appendLines(cmd.Context(), names.stream, parse, timeout)
+			return a.withWriter(cmd.Context(), names.stream, func(s *runtime.Stream) error {
+				return a.appendLines(cmd.Context(), s, parse, timeout)
+			})
 		},
 	}
 	a.take(cmd, &names, "STREAM")
@@ -54,16 +55,7 @@ func (a *app) appendCommand() *cobra.Command {
 	return cmd
 }
 
-func (a *app) appendLines(ctx context.Context, stream keyspace.StreamName, parse recordjson.Parser, timeout time.Duration) (err error) {
-	rt, err := runtime.Start(ctx, runtime.Config{Redis: a.redisConfig()})
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, stopWithin(ctx, rt, timeout)) }()
-	log, err := rt.Open(ctx, runtime.StreamConfig{Name: stream})
-	if err != nil {
-		return err
-	}
+func (a *app) appendLines(ctx context.Context, log *runtime.Stream, parse recordjson.Parser, timeout time.Duration) error {
 	out := &itemPrinter{format: a.output, out: bufio.NewWriter(a.out)}
 	lines := readLines(ctx, a.in, parse)
 	for {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/keyspace"
+	"github.com/evtlog/evtlog/runtime"
 )
 
 // completionTimeout is how long Redis may take to list names for the shell.
@@ -73,29 +74,27 @@ func (a *app) existing(ctx context.Context, args []string) (names []string) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, completionTimeout)
 	defer cancel()
-	client, err := a.open(ctx)
-	if err != nil {
-		return nil
-	}
-	defer client.Close()
 	var so arguments
 	switch err := so.parse(args); {
 	case err != nil:
 	case len(args) == 0:
-		streams, _ := client.Streams(ctx, "")
-		for _, s := range streams {
-			names = append(names, string(s))
-		}
+		_ = a.withRuntime(ctx, func(rt *runtime.Runtime) error {
+			streams, err := rt.List(ctx, "")
+			names = each(streams, evtlog.StreamName.String)
+			return err
+		})
 	case len(args) == 1:
-		groups, _ := client.Log(so.stream).Groups(ctx)
-		for _, g := range groups {
-			names = append(names, g.Name)
-		}
+		_ = a.withStream(ctx, so.stream, &joinFlags{}, func(s *runtime.Stream) error {
+			lags, err := s.Lags(ctx)
+			names = each(lags, func(l runtime.Lag) string { return l.Group })
+			return err
+		})
 	default:
-		members, _ := client.Log(so.stream).Members(ctx, so.group)
-		for _, m := range members {
-			names = append(names, m.Name)
-		}
+		_ = a.withGroup(ctx, so, func(g *runtime.Group) error {
+			members, err := g.Members(ctx)
+			names = each(members, func(m runtime.Member) string { return m.Name })
+			return err
+		})
 	}
 	return names
 }

@@ -185,7 +185,7 @@ func joined(t *testing.T, nodes []string, w evtid.ID) {
 	}
 	var groups []groupView
 	decode(t, &groups, append([]string{"group", "ls"}, where...)...)
-	if len(groups) != 1 || groups[0].Lag.Entries == nil || *groups[0].Lag.Entries != 50 {
+	if len(groups) != 1 || !groups[0].Lag.Exact || groups[0].Lag.Entries != 50 {
 		t.Errorf("group info through the nodes: %+v", groups)
 	}
 	if code, _, stderr := cli(t, "", append([]string{"replay", "--archive", "x"}, where...)...); code != exitUsage || !strings.Contains(stderr, "one of them") {

@@ -7,13 +7,11 @@ import (
 	"io"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/logreader"
 	"github.com/evtlog/evtlog/internal/recordjson"
 	"github.com/evtlog/evtlog/keyspace"
 	"github.com/evtlog/evtlog/runtime"
@@ -25,13 +23,13 @@ func (a *app) deadCommand() *cobra.Command {
 		a.letterCommand("retry", "Append the records of dead letters to their stream again",
 			"Each record is appended with its fields, then "+runtime.FieldRetryOf+" (the original id) and\n"+
 				runtime.FieldRetryGroup+". Every group of the stream gets it, not only the one that failed.",
-			func(ctx context.Context, rt *runtime.Runtime, stream evtlog.StreamName, l runtime.DeadLetter) (evtid.ID, error) {
-				return rt.Stream(stream).Group(l.Group).Retry(ctx, l)
+			func(ctx context.Context, g *runtime.Group, l runtime.DeadLetter) (evtid.ID, error) {
+				return g.Retry(ctx, l)
 			}),
 		a.letterCommand("drop", "Mark dead letters as done without another attempt",
 			"They stay in the dead stream; \"dead ls --all\" lists them.",
-			func(ctx context.Context, rt *runtime.Runtime, stream evtlog.StreamName, l runtime.DeadLetter) (evtid.ID, error) {
-				return evtid.ID{}, rt.Stream(stream).Group(l.Group).Drop(ctx, l)
+			func(ctx context.Context, g *runtime.Group, l runtime.DeadLetter) (evtid.ID, error) {
+				return evtid.ID{}, g.Drop(ctx, l)
 			}),
 	)
 }
@@ -76,38 +74,26 @@ func (f *deadFlags) selects(l runtime.DeadLetter) bool {
 
 // with calls do with the selected letters, the newest first. all includes letters that were
 // retried or dropped before. If older letters need the archive, do gets the others first.
-func (f *deadFlags) with(ctx context.Context, a *app, all bool, do func([]runtime.DeadLetter) error) (err error) {
-	client, err := a.open(ctx)
-	if err != nil {
-		return err
-	}
-	defer client.Close()
-	arch, shut, err := f.join.open()
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, shut()) }()
-	source, dead := client.Log(f.names.stream), client.Log(f.names.stream.Dead())
-	info, err := source.Info(ctx)
-	if err != nil {
-		return err
-	}
-	letters, err := f.read(ctx, logreader.New(source.Stream(), source, arch), logreader.New(dead.Stream(), dead, arch), all)
-	switch {
-	case arch == nil && errors.Is(err, evtlog.ErrGap):
-		return errors.Join(do(letters), fmt.Errorf("older letters are in the archive only, give --archive or --nodes: %w", err))
-	case err != nil:
-		return err
-	case len(letters) == 0 && !info.Exists:
-		return absent(f.names.stream)
-	}
-	return do(letters)
+func (f *deadFlags) with(ctx context.Context, a *app, all bool, do func([]runtime.DeadLetter) error) error {
+	return a.withStream(ctx, f.names.stream, &f.join, func(s *runtime.Stream) error {
+		letters, err := f.read(ctx, s, all)
+		if !s.HasArchive() && errors.Is(err, evtlog.ErrGap) {
+			return errors.Join(do(letters), fmt.Errorf("older letters are in the archive only, give --archive or --nodes: %w", err))
+		}
+		if err == nil && len(letters) == 0 {
+			err = checkKnown(ctx, s)
+		}
+		if err != nil {
+			return err
+		}
+		return do(letters)
+	})
 }
 
 // read returns the selected letters, also those before an error.
-func (f *deadFlags) read(ctx context.Context, source, dead evtlog.Reader, all bool) ([]runtime.DeadLetter, error) {
+func (f *deadFlags) read(ctx context.Context, source *runtime.Stream, all bool) ([]runtime.DeadLetter, error) {
 	letters := []runtime.DeadLetter{}
-	for l, err := range runtime.ReadDeadLetters(ctx, dead) {
+	for l, err := range source.DeadLetters(ctx) {
 		if err != nil || !f.window.After.Less(l.ID) {
 			return letters, err
 		}
@@ -199,7 +185,7 @@ func shortened(reason string) string {
 }
 
 // letterAction retries or drops a letter. It returns the id of the new record, or the zero ID.
-type letterAction func(context.Context, *runtime.Runtime, evtlog.StreamName, runtime.DeadLetter) (evtid.ID, error)
+type letterAction func(context.Context, *runtime.Group, runtime.DeadLetter) (evtid.ID, error)
 
 // letterCommand returns the command "dead retry" or "dead drop", which calls apply for each
 // letter.
@@ -216,12 +202,15 @@ func (a *app) letterCommand(use, short, long string, apply letterAction) *cobra.
 				return usage(fmt.Errorf("%s changes the stream: give --yes to do it, or --dry-run to see which letters that would be", use))
 			}
 			return which.with(cmd.Context(), a, false, func(letters []runtime.DeadLetter) error {
-				if yes {
-					if err := a.applyAll(cmd.Context(), which.names.stream, letters, apply); err != nil {
+				if dry {
+					return a.showLetters(letters)
+				}
+				return a.withWriter(cmd.Context(), which.names.stream, func(s *runtime.Stream) error {
+					if err := a.applyAll(cmd.Context(), s, letters, apply); err != nil {
 						return err
 					}
-				}
-				return a.showLetters(letters)
+					return a.showLetters(letters)
+				})
 			})
 		},
 	}
@@ -233,22 +222,12 @@ func (a *app) letterCommand(use, short, long string, apply letterAction) *cobra.
 }
 
 // applyAll retries or drops letters, and notes it in them.
-func (a *app) applyAll(ctx context.Context, stream evtlog.StreamName, letters []runtime.DeadLetter, apply letterAction) (err error) {
-	// This runtime only appends: it gets no archive, so it neither archives nor trims.
-	rt, err := runtime.Start(ctx, runtime.Config{Redis: a.redisConfig()})
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, stopWithin(ctx, rt, 30*time.Second)) }()
-	_, err = rt.Open(ctx, runtime.StreamConfig{Name: stream})
-	if err != nil {
-		return err
-	}
+func (a *app) applyAll(ctx context.Context, s *runtime.Stream, letters []runtime.DeadLetter, apply letterAction) error {
 	progress := a.progress()
 	defer progress.stop()
 	for i, l := range letters {
 		progress.say("%d of %d letters are done", i, len(letters))
-		as, err := apply(ctx, rt, stream, l)
+		as, err := apply(ctx, s.Group(l.Group), l)
 		if err != nil {
 			return fmt.Errorf("%d of %d letters are done, run the command again for the rest: letter %s: %w", i, len(letters), l.ID, err)
 		}

@@ -1,6 +1,8 @@
 package main
 
 import (
+	"cmp"
+	"flag"
 	"fmt"
 	"slices"
 	"time"
@@ -79,4 +81,25 @@ func parseWindow(w *evtlog.Window, from, to string) error {
 	}
 	w.After, w.To = ends.After, ends.To
 	return w.Check()
+}
+
+// acceptDays makes all duration flags of cmd and its subcommands use [timearg.ParseDuration].
+func acceptDays(cmd *cobra.Command) {
+	for _, f := range collect(cmd.Flags().VisitAll) {
+		if f.Value.Type() == "duration" {
+			f.Value = durationValue{f.Value}
+		}
+	}
+	for _, sub := range cmd.Commands() {
+		acceptDays(sub)
+	}
+}
+
+type durationValue struct{ flag.Value }
+
+func (durationValue) Type() string { return "duration" }
+
+func (v durationValue) Set(text string) error {
+	d, err := timearg.ParseDuration(text)
+	return cmp.Or(err, v.Value.Set(d.String()))
 }

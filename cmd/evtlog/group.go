@@ -4,13 +4,12 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"slices"
+	"time"
 
 	"github.com/spf13/cobra"
 
-	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/redislog"
+	"github.com/evtlog/evtlog/runtime"
 )
 
 func (a *app) groupCommand() *cobra.Command {
@@ -23,8 +22,8 @@ func (a *app) groupCommand() *cobra.Command {
 
 // lagHelp explains the columns about the lag.
 const lagHelp = "LAG counts the records that a group has not finished, and BEHIND is the age of the\n" +
-	"oldest. Both are counted from the records themselves; what cannot be proved is\n" +
-	"\"unknown\", and a line says why. If part of it was archived and trimmed, --archive or\n" +
+	"oldest. Both are counted from the records themselves; a lower bound is marked\n" +
+	"\"at least\", and a line says why. If part of it was archived and trimmed, --archive or\n" +
 	"--nodes is needed to count it."
 
 // groupShowCommand returns the command "group ls", or with a second argument "group info".
@@ -36,16 +35,9 @@ func (a *app) groupShowCommand(use, short, example string, wanted ...string) *co
 	cmd := &cobra.Command{
 		Use: use, Short: short, Long: lagHelp, Example: example,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			groups, err := a.loadGroups(cmd.Context(), names.stream, names.group, &join)
-			switch {
-			case err != nil:
-				return err
-			case names.group == "":
-				return a.showGroups(groups, groups)
-			case len(groups) == 0:
-				return fmt.Errorf("group %s of stream %s: %w; it is created by its first consumer", names.group, names.stream, errNotFound)
-			}
-			return a.showGroups(groups[0], groups)
+			return a.withStream(cmd.Context(), names.stream, &join, func(s *runtime.Stream) error {
+				return a.listGroups(cmd.Context(), s, names.group)
+			})
 		},
 	}
 	a.take(cmd, &names, wanted...)
@@ -72,62 +64,64 @@ type memberView struct {
 	IdleMS  int64  `json:"idle_ms"`
 }
 
-// loadGroups returns the groups of a stream, or the one called only.
-func (a *app) loadGroups(ctx context.Context, stream evtlog.StreamName, only string, join *joinFlags) ([]groupView, error) {
-	client, err := a.open(ctx)
-	if err != nil {
-		return nil, err
-	}
-	defer client.Close()
-	log := client.Log(stream)
-	info, err := log.Info(ctx)
-	if err != nil {
-		return nil, err
-	}
-	if !info.Exists {
-		return nil, absent(stream)
-	}
-	groups, err := log.Groups(ctx)
-	if err != nil {
-		return nil, err
-	}
-	paused, err := log.PausedGroups(ctx)
-	if err != nil {
-		return nil, err
-	}
-	lags, err := loadLags(ctx, log, join)
-	if err != nil {
-		return nil, err
-	}
-	views := []groupView{}
-	for _, g := range groups {
-		if only != "" && g.Name != only {
-			continue
-		}
-		v, err := loadGroup(ctx, log, g)
-		if err != nil {
-			return nil, err
-		}
-		v.Lag, v.Paused = lags[g.Name], slices.Contains(paused, g.Name)
-		views = append(views, v)
-	}
-	return views, nil
+// lagView is a [runtime.Lag].
+type lagView struct {
+	Entries  int64    `json:"entries"`
+	BehindMS int64    `json:"behind_ms"`
+	Oldest   evtid.ID `json:"oldest"`
+	Exact    bool     `json:"exact"`
+	Why      string   `json:"why,omitempty"`
+	Holder   string   `json:"holder,omitempty"`
 }
 
-func loadGroup(ctx context.Context, log *redislog.Log, g redislog.GroupInfo) (groupView, error) {
-	members, err := log.Members(ctx, g.Name)
-	v := groupView{Group: g.Name, Pending: g.Pending, LastDelivered: g.LastDelivered, Late: g.Late, Members: []memberView{}}
+// listGroups prints the groups of a stream, or the one called only.
+func (a *app) listGroups(ctx context.Context, s *runtime.Stream, only string) error {
+	lags, err := s.Lags(ctx)
+	if err == nil && len(lags) == 0 {
+		err = checkKnown(ctx, s)
+	}
+	if err != nil {
+		return err
+	}
+	views := []groupView{}
+	for _, l := range lags {
+		if only != "" && l.Group != only {
+			continue
+		}
+		members, err := s.Group(l.Group).Members(ctx)
+		if err != nil {
+			return err
+		}
+		views = append(views, viewGroup(l, members))
+	}
+	switch {
+	case only == "":
+		return a.showGroups(views, views)
+	case len(views) == 0:
+		return fmt.Errorf("group %s of stream %s: %w; it is created by its first consumer", only, s.Name(), errNotFound)
+	}
+	return a.showGroups(views[0], views)
+}
+
+func viewGroup(l runtime.Lag, members []runtime.Member) groupView {
+	v := groupView{
+		Group: l.Group, Pending: l.Pending, LastDelivered: l.Position, Late: l.Late, Paused: l.Paused, Members: []memberView{},
+		Lag: lagView{Entries: l.Entries, BehindMS: l.Behind.Milliseconds(), Oldest: l.Oldest, Exact: l.Exact, Why: l.Why, Holder: l.Holder},
+	}
 	for _, m := range members {
 		v.Members = append(v.Members, memberView{Name: m.Name, Pending: m.Pending, IdleMS: m.Idle.Milliseconds()})
 	}
-	return v, err
+	return v
 }
 
 // showGroups prints v as JSON, or the groups as a table.
 func (a *app) showGroups(v any, groups []groupView) error {
 	err := a.list(v, "GROUP\tLAST DELIVERED\tLAG\tBEHIND\tPENDING\tMEMBERS", func(w io.Writer) {
 		for _, g := range groups {
-			lag, behind := g.Lag.cells()
+			lag, behind := fmt.Sprint(g.Lag.Entries), time.Duration(g.Lag.BehindMS)*time.Millisecond
+			if !g.Lag.Exact {
+				lag = "at least " + lag
+			}
 			name := g.Group
 			if g.Paused {
 				name += " (paused)"
@@ -139,8 +133,8 @@ func (a *app) showGroups(v any, groups []groupView) error {
 		}
 	})
 	for _, g := range groups {
-		if g.Lag.Unknown != "" && a.output == "table" {
-			fmt.Fprintf(a.out, "lag of %s: %s\n", g.Group, g.Lag.Unknown)
+		if g.Lag.Why != "" && a.output == "table" {
+			fmt.Fprintf(a.out, "lag of %s: %s\n", g.Group, g.Lag.Why)
 		}
 	}
 	return err

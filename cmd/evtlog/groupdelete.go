@@ -1,11 +1,12 @@
 package main
 
 import (
-	"context"
 	"errors"
 	"fmt"
 
 	"github.com/spf13/cobra"
+
+	"github.com/evtlog/evtlog/runtime"
 )
 
 func (a *app) groupDeleteCommand() *cobra.Command {
@@ -23,17 +24,16 @@ func (a *app) groupDeleteCommand() *cobra.Command {
 			if dry == yes {
 				return usage(errors.New("delete removes the group: give --yes to do it, or --dry-run to see the group"))
 			}
-			groups, err := a.loadGroups(cmd.Context(), names.stream, names.group, &joinFlags{})
-			if err == nil && len(groups) == 0 {
-				err = fmt.Errorf("group %s of stream %s: %w; see \"evtlog group ls\"", names.group, names.stream, errNotFound)
-			}
-			if err == nil && yes {
-				err = a.deleteGroup(cmd.Context(), names)
-			}
-			if err != nil {
-				return err
-			}
-			return a.showGroups(groups[0], groups)
+			return a.withGroup(cmd.Context(), names, func(g *runtime.Group) error {
+				if err := a.listGroups(cmd.Context(), g.Stream(), g.Name()); err != nil || dry {
+					return err
+				}
+				if err := g.Delete(cmd.Context()); err != nil {
+					return err
+				}
+				fmt.Fprintf(a.err, "deleted group %s of %s\n", names.group, names.stream)
+				return nil
+			})
 		},
 	}
 	a.take(cmd, &names, "STREAM", "GROUP")
@@ -41,17 +41,4 @@ func (a *app) groupDeleteCommand() *cobra.Command {
 	cmd.Flags().BoolVar(&yes, "yes", false, "delete it")
 	a.outputFlag(cmd, "table")
 	return cmd
-}
-
-func (a *app) deleteGroup(ctx context.Context, names arguments) error {
-	client, err := a.open(ctx)
-	if err != nil {
-		return err
-	}
-	defer client.Close()
-	if err := client.Log(names.stream).DeleteGroup(ctx, names.group); err != nil {
-		return err
-	}
-	fmt.Fprintf(a.err, "deleted group %s of %s\n", names.group, names.stream)
-	return nil
 }

@@ -11,8 +11,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/keyspace"
+	"github.com/evtlog/evtlog/runtime"
 )
 
 func (a *app) groupRemoveMemberCommand() *cobra.Command {
@@ -35,16 +35,13 @@ func (a *app) groupRemoveMemberCommand() *cobra.Command {
 			if !yes {
 				return usage(errors.New("remove-member changes the group: give --yes to do it"))
 			}
-			client, err := a.open(cmd.Context())
-			if err != nil {
+			var moved int64
+			err := a.withGroup(cmd.Context(), names, func(g *runtime.Group) (err error) {
+				if successor, err = otherMember(cmd.Context(), g, names.member, successor); err == nil {
+					moved, err = g.RemoveMember(cmd.Context(), names.member, successor, minIdle)
+				}
 				return err
-			}
-			defer client.Close()
-			log := client.Log(names.stream)
-			if successor, err = otherMember(cmd.Context(), log, names.group, names.member, successor); err != nil {
-				return err
-			}
-			moved, err := log.RemoveMember(cmd.Context(), names.group, names.member, successor, minIdle)
+			})
 			if err != nil {
 				return err
 			}
@@ -64,12 +61,12 @@ func (a *app) groupRemoveMemberCommand() *cobra.Command {
 // otherMember returns the member that gets the pending entries of one that leaves: the one
 // asked for, or the one that was active last, or "" if no other member exists. It is an
 // error if the group lacks one of the named members, because the name may be misspelt.
-func otherMember(ctx context.Context, log *redislog.Log, group, leaving, asked string) (string, error) {
-	members, err := log.Members(ctx, group)
+func otherMember(ctx context.Context, g *runtime.Group, leaving, asked string) (string, error) {
+	members, err := g.Members(ctx)
 	if err != nil {
 		return "", err
 	}
-	slices.SortFunc(members, func(a, b redislog.MemberInfo) int { return cmp.Compare(a.Idle, b.Idle) })
+	slices.SortFunc(members, func(a, b runtime.Member) int { return cmp.Compare(a.Idle, b.Idle) })
 	var names []string
 	for _, m := range members {
 		names = append(names, m.Name)
@@ -77,7 +74,7 @@ func otherMember(ctx context.Context, log *redislog.Log, group, leaving, asked s
 	for _, name := range []string{leaving, cmp.Or(asked, leaving)} {
 		if !slices.Contains(names, name) {
 			slices.Sort(names)
-			return "", fmt.Errorf("member %s of group %s of stream %s: %w; its members are: %s", name, group, log.Stream(), errNotFound, cmp.Or(strings.Join(names, ", "), "none"))
+			return "", fmt.Errorf("member %s of group %s of stream %s: %w; its members are: %s", name, g.Name(), g.Stream().Name(), errNotFound, cmp.Or(strings.Join(names, ", "), "none"))
 		}
 	}
 	names = slices.DeleteFunc(names, func(name string) bool { return name == leaving })

@@ -4,10 +4,12 @@ import (
 	"fmt"
 
 	"github.com/spf13/cobra"
+
+	"github.com/evtlog/evtlog/runtime"
 )
 
 func (a *app) groupPauseCommand() *cobra.Command {
-	return a.pauseCommand("pause", "Let the members of a group rest, in every process", true,
+	return a.pauseCommand("pause", "Pause a group in every process", true,
 		"Members finish the records that they are handling, and take no new ones until \"group\n"+
 			"resume\". They notice it within a second. Members that other programs run do not.")
 }
@@ -21,13 +23,11 @@ func (a *app) pauseCommand(use, short string, paused bool, long string) *cobra.C
 	cmd := &cobra.Command{
 		Use: use, Short: short, Long: long, Example: "  evtlog group " + use + " cm/feed notify",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			client, err := a.open(cmd.Context())
-			if err != nil {
-				return err
+			set := (*runtime.Group).Resume
+			if paused {
+				set = (*runtime.Group).Pause
 			}
-			defer client.Close()
-			log := client.Log(names.stream)
-			if err := log.SetPaused(cmd.Context(), names.group, paused); err != nil {
+			if err := a.withGroup(cmd.Context(), names, func(g *runtime.Group) error { return set(g, cmd.Context()) }); err != nil {
 				return err
 			}
 			return a.show(map[string]any{"group": names.group, "paused": paused}, [][2]string{

@@ -12,12 +12,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/archive"
-	"github.com/evtlog/evtlog/internal/logreader"
 	"github.com/evtlog/evtlog/internal/recordjson"
-	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/internal/timearg"
-	"github.com/evtlog/evtlog/keyspace"
+	"github.com/evtlog/evtlog/runtime"
 )
 
 func (a *app) replayCommand() *cobra.Command {
@@ -39,7 +36,9 @@ func (a *app) replayCommand() *cobra.Command {
 			if err := parseWindow(&w, from, to); err != nil {
 				return usage(err)
 			}
-			return a.replay(cmd.Context(), names.stream, &join, w)
+			return a.withStream(cmd.Context(), names.stream, &join, func(s *runtime.Stream) error {
+				return a.replay(cmd.Context(), s, w)
+			})
 		},
 	}
 	a.take(cmd, &names, "STREAM")
@@ -52,22 +51,10 @@ func (a *app) replayCommand() *cobra.Command {
 	return cmd
 }
 
-func (a *app) replay(ctx context.Context, stream keyspace.StreamName, join *joinFlags, w evtlog.Window) (err error) {
-	client, err := a.open(ctx)
-	if err != nil {
-		return err
-	}
-	defer client.Close()
-	joined, shut, err := join.open()
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, shut()) }()
-	live := client.Log(stream)
-	reader := logreader.New(stream, live, joined)
+func (a *app) replay(ctx context.Context, s *runtime.Stream, w evtlog.Window) error {
 	out := bufio.NewWriterSize(a.out, 64<<10)
 	p := &recordPrinter{itemPrinter: itemPrinter{format: a.output, out: out}}
-	for r, err := range reader.Read(ctx, w) {
+	for r, err := range s.Read(ctx, w) {
 		if err == nil {
 			err = p.print(r)
 		}
@@ -76,7 +63,7 @@ func (a *app) replay(ctx context.Context, stream keyspace.StreamName, join *join
 		}
 	}
 	if p.n == 0 {
-		if err := checkKnown(ctx, live, joined, stream); err != nil {
+		if err := checkKnown(ctx, s); err != nil {
 			return err
 		}
 	}
@@ -84,18 +71,16 @@ func (a *app) replay(ctx context.Context, stream keyspace.StreamName, join *join
 }
 
 // checkKnown returns an error if the stream exists neither in Redis nor in the archive: its
-// name may be misspelt. joined may be nil.
-func checkKnown(ctx context.Context, live *redislog.Log, joined archive.Archive, name evtlog.StreamName) error {
-	info, err := live.Info(ctx)
+// name may be misspelt.
+func checkKnown(ctx context.Context, s *runtime.Stream) error {
+	info, err := s.Info(ctx)
 	if err != nil || info.Exists {
 		return err
 	}
-	if joined != nil {
-		if w, err := joined.Watermark(ctx, name); err != nil || !w.IsZero() {
-			return err
-		}
+	if w, err := s.Watermark(ctx); err != nil || !w.IsZero() {
+		return err
 	}
-	return absent(name)
+	return absent(s.Name())
 }
 
 // recordPrinter writes records in one of the output formats as they come.

@@ -10,8 +10,8 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/keyspace"
+	"github.com/evtlog/evtlog/runtime"
 )
 
 func (a *app) streamCommand() *cobra.Command {
@@ -29,7 +29,7 @@ func (a *app) streamListCommand() *cobra.Command {
 			if err := named("queue", queue, keyspace.CheckQueue); err != nil {
 				return err
 			}
-			views, err := a.loadStreams(cmd, queue)
+			views, err := a.loadStreams(cmd.Context(), queue)
 			if err != nil {
 				return err
 			}
@@ -45,27 +45,29 @@ func (a *app) streamListCommand() *cobra.Command {
 	return cmd
 }
 
-func (a *app) loadStreams(cmd *cobra.Command, queue string) ([]streamView, error) {
-	client, err := a.open(cmd.Context())
-	if err != nil {
-		return nil, err
-	}
-	defer client.Close()
-	names, err := client.Streams(cmd.Context(), queue)
-	if err != nil {
-		return nil, err
-	}
+// loadStreams describes those of the named streams that exist, or without names all of a queue.
+func (a *app) loadStreams(ctx context.Context, queue string, names ...evtlog.StreamName) ([]streamView, error) {
 	views := []streamView{}
-	for _, name := range names {
-		v, err := viewStream(cmd.Context(), client.Log(name))
-		if err != nil {
-			return nil, err
+	add := func(s *runtime.Stream) error {
+		info, err := s.Info(ctx)
+		if info.Exists {
+			views = append(views, streamView{
+				Stream: s.Name(), Length: info.Length, First: info.First, Newest: info.Newest,
+				Last: info.Last, Archived: info.Archived, Groups: info.Groups,
+			})
 		}
-		if v.exists { // else it was deleted meanwhile
-			views = append(views, v)
-		}
+		return err
 	}
-	return views, nil
+	err := a.withRuntime(ctx, func(rt *runtime.Runtime) (err error) {
+		if len(names) == 0 {
+			names, err = rt.List(ctx, queue)
+		}
+		for i := 0; i < len(names) && err == nil; i++ {
+			err = visit(ctx, rt, names[i], nil, add)
+		}
+		return err
+	})
+	return views, err
 }
 
 func (a *app) streamInfoCommand() *cobra.Command {
@@ -74,18 +76,14 @@ func (a *app) streamInfoCommand() *cobra.Command {
 		Use:   "info",
 		Short: "Length, ends and archive edge of a stream",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			client, err := a.open(cmd.Context())
+			views, err := a.loadStreams(cmd.Context(), "", names.stream)
 			if err != nil {
 				return err
 			}
-			defer client.Close()
-			v, err := viewStream(cmd.Context(), client.Log(names.stream))
-			if err != nil {
-				return err
-			}
-			if !v.exists {
+			if len(views) == 0 {
 				return absent(names.stream)
 			}
+			v := views[0]
 			return a.show(v, [][2]string{
 				{"stream", string(v.Stream)},
 				{"records", strconv.FormatInt(v.Length, 10)},
@@ -111,19 +109,6 @@ type streamView struct {
 	Last     evtid.ID          `json:"last_generated"`
 	Archived evtid.ID          `json:"archived"`
 	Groups   int64             `json:"groups"`
-	exists   bool
-}
-
-func viewStream(ctx context.Context, log *redislog.Log) (streamView, error) {
-	info, err := log.Info(ctx)
-	if err != nil {
-		return streamView{}, err
-	}
-	archived, err := log.PublishedWatermark(ctx)
-	return streamView{
-		Stream: log.Stream(), Length: info.Length, First: info.First, Newest: info.Newest,
-		Last: info.Last, Archived: archived, Groups: info.Groups, exists: info.Exists,
-	}, err
 }
 
 func absent(stream evtlog.StreamName) error {

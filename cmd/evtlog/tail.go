@@ -3,9 +3,7 @@ package main
 import (
 	"bufio"
 	"context"
-	"errors"
 	"fmt"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -35,7 +33,9 @@ func (a *app) tailCommand() *cobra.Command {
 					return usage(err)
 				}
 			}
-			return a.tail(cmd.Context(), names.stream, w.After, &join)
+			return a.withStream(cmd.Context(), names.stream, &join, func(s *runtime.Stream) error {
+				return a.tail(cmd.Context(), s, w.After)
+			})
 		},
 	}
 	a.take(cmd, &names, "STREAM")
@@ -46,21 +46,7 @@ func (a *app) tailCommand() *cobra.Command {
 }
 
 // tail prints the records after an id, or after the newest one if it is evtid.Max.
-func (a *app) tail(ctx context.Context, stream evtlog.StreamName, after evtid.ID, join *joinFlags) (err error) {
-	arch, shut, err := join.open()
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, shut()) }()
-	rt, err := runtime.Start(ctx, runtime.Config{Redis: a.redisConfig()})
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, stopWithin(ctx, rt, 5*time.Second)) }()
-	log, err := rt.Open(ctx, runtime.StreamConfig{Name: stream, ReadOnly: true, Archive: arch})
-	if err != nil {
-		return err
-	}
+func (a *app) tail(ctx context.Context, log *runtime.Stream, after evtid.ID) (err error) {
 	if after == evtid.Max {
 		if after, err = log.End(ctx); err != nil {
 			return err
@@ -82,11 +68,4 @@ func (a *app) tail(ctx context.Context, stream evtlog.StreamName, after evtid.ID
 		}
 	}
 	return p.flush(true)
-}
-
-// stopWithin stops the runtime of a command, also after ctx has ended.
-func stopWithin(ctx context.Context, rt *runtime.Runtime, timeout time.Duration) error {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), timeout)
-	defer cancel()
-	return rt.Stop(ctx)
 }

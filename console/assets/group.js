@@ -29,7 +29,7 @@ export function groupScreen(parts) {
       pause.value = g.paused ? "resume" : "pause"; put(pause, g.paused ? "Resume" : "Pause");
       const elsewhere = g.retries < 0 ? "its members run elsewhere" : "";
       figures.show([
-        [g.known ? num(g.lag) : "unknown", g.known ? g.behind ? `oldest ${span(g.behind)}` : "up to date" : g.why],
+        [g.known ? (g.why ? "≥ " : "") + num(g.lag) : "unknown", g.known ? g.behind ? `oldest ${span(g.behind)}` : "up to date" : g.why],
         [num(g.pending), "delivered, not finished"], [elsewhere ? "unknown" : `${num(g.rate)}/s`, elsewhere || "lately"],
         [elsewhere ? "unknown" : num(g.retries), elsewhere || "since the start"], [num(g.dead), g.dead ? "need a person" : "none"],
       ]);

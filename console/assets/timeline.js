@@ -266,7 +266,7 @@ export const trouble = g => !g.known ? 3 : g.down ? 2 : g.paused || g.dead || g.
 // says puts the condition of a group into words: [level, text].
 export function says(g) {
   if (!g.known) return ["unknown", `unknown: ${g.why}`];
-  const late = g.behind > 2e3 || g.lag && (g.down || g.paused) ? `${num(g.lag)} behind, ${span(g.behind)}` : "up to date";
+  const late = g.behind > 2e3 || g.lag && (g.down || g.paused) ? `${g.why ? "≥ " : ""}${num(g.lag)} behind, ${span(g.behind)}` : "up to date";
   if (g.down) return ["bad", `${g.members?.length ? "no reply" : "no member"}, ${late}`];
   if (g.paused) return ["warn", `paused, ${late}`];
   if (g.dead) return ["warn", `${late}, ${plural(g.dead, "dead letter")}`];

@@ -167,9 +167,9 @@ func (s *stage) pending(ctx context.Context, name string) ([]evtid.ID, error) {
 func (s *stage) drained(ctx context.Context, by *member) error {
 	var failure error
 	err := by.await(ctx, "to finish the stream", func() bool {
-		var done bool
-		done, failure = runtime.CaughtUp(ctx, s.client.Log(s.stream), groupName)
-		return done || failure != nil
+		var lag runtime.Lag
+		lag, failure = s.work.Group(groupName).Lag(ctx)
+		return lag.Exact && lag.Entries == 0 || failure != nil
 	})
 	return errors.Join(err, failure)
 }

@@ -25,6 +25,7 @@ import (
 	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
+	"github.com/evtlog/evtlog/internal/timearg"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -89,7 +90,7 @@ func deploy(t *testing.T, keep evtlog.Keep, origin string) *deployment {
 	d.cfg = server.Config{
 		Redis: server.Redis{URL: d.redis.URL()}, Streams: []server.Stream{{Name: "cm/feed"}},
 		HTTP: server.HTTP{Listen: redistest.FreeAddr(t), Origins: []string{origin}}, Health: server.Health{Listen: "off"},
-		Drain: 20 * time.Second,
+		Drain: timearg.Duration(20 * time.Second),
 	}
 	d.start()
 	t.Cleanup(d.stop)

@@ -9,7 +9,6 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/console"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/runtime"
 )
 
 // faultTime bounds a fault, from its button to the end of its repair.
@@ -79,7 +78,7 @@ func (d *demo) killConsumer(ctx context.Context, say func(string, ...any)) (stri
 	d.mail.killAtWork()
 	d.mark("mail killed", true)
 	pending := int64(1)
-	if lag, err := d.lag(ctx, mailGroup); err == nil {
+	if lag, err := d.feed.Group(mailGroup).Lag(ctx); err == nil {
 		pending = lag.Pending
 	}
 	say("mail was killed while it worked on %s. Redis still lists them as pending.", records(pending))
@@ -177,15 +176,15 @@ func (d *demo) pauseGroup(ctx context.Context, say func(string, ...any)) (string
 	}
 	say("audit runs again. It reads the trimmed records from the archive.")
 	err := until(ctx, "audit has caught up", func() bool {
-		lag, err := d.lag(ctx, auditGroup)
-		return err == nil && lag.Known && lag.Behind < time.Second
+		lag, err := d.feed.Group(auditGroup).Lag(ctx)
+		return err == nil && lag.Exact && lag.Behind < time.Second
 	})
 	return fmt.Sprintf("audit read %s from the archive, then the rest from Redis. It skipped none.", records(int64(missed))), err
 }
 
 // trimmedFor counts the records that were trimmed before a group had read them.
 func (d *demo) trimmedFor(ctx context.Context, group string) (n int) {
-	lag, err := d.lag(ctx, group)
+	lag, err := d.feed.Group(group).Lag(ctx)
 	if err != nil || lag.Oldest.IsZero() {
 		return 0
 	}
@@ -200,16 +199,6 @@ func (d *demo) trimmedFor(ctx context.Context, group string) (n int) {
 		n++
 	}
 	return n
-}
-
-func (d *demo) lag(ctx context.Context, group string) (runtime.Lag, error) {
-	lags, err := d.rt.Lag(ctx)
-	for _, l := range lags {
-		if l.Group == group {
-			return l, nil
-		}
-	}
-	return runtime.Lag{}, fmt.Errorf("the lag of %s is not known: %w", group, err)
 }
 
 // mark adds a mark to the page's time axis.

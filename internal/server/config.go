@@ -15,7 +15,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/internal/httpio"
-
+	"github.com/evtlog/evtlog/internal/timearg"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -29,7 +29,7 @@ type Config struct {
 	HTTP    HTTP     `yaml:"http"`
 	Health  Health   `yaml:"health"`
 	// Drain is how long a stop may take. Default 20s.
-	Drain time.Duration `yaml:"drain"`
+	Drain timearg.Duration `yaml:"drain"`
 
 	supervision runtime.Supervision // only tests set it
 }
@@ -50,14 +50,16 @@ type Stream struct {
 	// Name is queue/name, such as cm/feed.
 	Name evtlog.StreamName `yaml:"name"`
 	// KeepLast or KeepFor says which records stay in Redis: the newest so many, or
-	// those of the last so long. With neither, all.
-	KeepLast int64         `yaml:"keep_last"`
-	KeepFor  time.Duration `yaml:"keep_for"`
+	// those of the last so long, such as 7d. With neither, all.
+	KeepLast int64            `yaml:"keep_last"`
+	KeepFor  timearg.Duration `yaml:"keep_for"`
 	// ReadOnly: other programs write and trim the stream.
 	ReadOnly bool `yaml:"read_only"`
 }
 
-func (s Stream) keep() evtlog.Keep { return evtlog.Keep{Last: s.KeepLast, For: s.KeepFor} }
+func (s Stream) keep() evtlog.Keep {
+	return evtlog.Keep{Last: s.KeepLast, For: time.Duration(s.KeepFor)}
+}
 
 // Archive keeps the records that leave Redis. At most one of File and Nodes is set;
 // with neither, records that leave Redis are gone.
@@ -141,7 +143,7 @@ func (c Config) withDefaults() Config {
 	defaultTo(&c.Redis.URL, "redis://127.0.0.1:6379")
 	defaultTo(&c.HTTP.Listen, "127.0.0.1:4437")
 	defaultTo(&c.Health.Listen, "127.0.0.1:4438")
-	defaultTo(&c.Drain, 20*time.Second)
+	defaultTo(&c.Drain, timearg.Duration(20*time.Second))
 	return c
 }
 

@@ -16,6 +16,7 @@ import (
 	"github.com/evtlog/evtlog/internal/replica/api"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
+	"github.com/evtlog/evtlog/internal/timearg"
 )
 
 // section returns the first code block under a heading of docs/deploy.md.
@@ -46,7 +47,7 @@ func TestRedisUser(t *testing.T) {
 	var log bytes.Buffer
 	s, err := Start(t.Context(), Config{
 		Redis: Redis{URL: strings.Replace(srv.URL(), "redis://", "redis://evtlog:PASSWORD@", 1)}, Streams: []Stream{{Name: "cm/feed", KeepLast: 1}},
-		Archive: Archive{File: filepath.Join(t.TempDir(), "archive")}, HTTP: HTTP{Listen: "127.0.0.1:0"}, Health: Health{Listen: "off"}, Drain: 10 * time.Second,
+		Archive: Archive{File: filepath.Join(t.TempDir(), "archive")}, HTTP: HTTP{Listen: "127.0.0.1:0"}, Health: Health{Listen: "off"}, Drain: timearg.Duration(10 * time.Second),
 	}, slog.New(slog.NewTextHandler(&log, nil)))
 	if err != nil {
 		t.Fatal(err)

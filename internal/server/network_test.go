@@ -15,6 +15,7 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
+	"github.com/evtlog/evtlog/internal/timearg"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -23,7 +24,7 @@ func startLocal(t *testing.T) *Server {
 	t.Helper()
 	s, err := Start(t.Context(), Config{
 		Redis: Redis{URL: redistest.Start(t).URL()}, Streams: []Stream{{Name: "cm/feed"}},
-		HTTP: HTTP{Listen: "127.0.0.1:0", Console: true}, Health: Health{Listen: "127.0.0.1:0"}, Drain: 8 * time.Second,
+		HTTP: HTTP{Listen: "127.0.0.1:0", Console: true}, Health: Health{Listen: "127.0.0.1:0"}, Drain: timearg.Duration(8 * time.Second),
 	}, slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
@@ -99,7 +100,7 @@ func TestClientsLeaveTheRuntimeTimeToStop(t *testing.T) {
 	s := startLocal(t)
 	feed := response(t, sendHead(t, s.public.address, "GET /console/live", "Host: localhost"))
 	response(t, sendHead(t, s.public.address, "POST /cm/feed", "Host: localhost", "Content-Length: 100", "Expect: 100-continue"))
-	ctx, cancel := context.WithTimeout(t.Context(), s.cfg.Drain)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Duration(s.cfg.Drain))
 	defer cancel()
 	if err := s.Stop(ctx); err != nil {
 		t.Error(err)

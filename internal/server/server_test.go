@@ -24,6 +24,7 @@ import (
 
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
+	"github.com/evtlog/evtlog/internal/timearg"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -69,7 +70,7 @@ func TestServe(t *testing.T) {
 		Redis: Redis{URL: redistest.Start(t).URL()}, Streams: []Stream{{Name: "cm/feed"}, {Name: "cm/other"}},
 		Archive: Archive{File: filepath.Join(dir, "archive")},
 		HTTP:    HTTP{Listen: "127.0.0.1:0", Cert: cert, Key: key, Tokens: tokens, Console: true},
-		Health:  Health{Listen: "127.0.0.1:0"}, Drain: 10 * time.Second,
+		Health:  Health{Listen: "127.0.0.1:0"}, Drain: timearg.Duration(10 * time.Second),
 	}, slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
@@ -163,7 +164,7 @@ func TestStartFails(t *testing.T) {
 	t.Parallel()
 	_, err := Start(t.Context(), Config{
 		Redis: Redis{URL: "redis://127.0.0.1:1"}, Streams: []Stream{{Name: "cm/feed"}},
-		HTTP: HTTP{Listen: "127.0.0.1:0"}, Health: Health{Listen: "127.0.0.1:0"}, Drain: time.Second,
+		HTTP: HTTP{Listen: "127.0.0.1:0"}, Health: Health{Listen: "127.0.0.1:0"}, Drain: timearg.Duration(time.Second),
 	}, slog.New(slog.DiscardHandler))
 	if err == nil || !strings.Contains(err.Error(), "127.0.0.1:1") {
 		t.Errorf("got %v", err)

@@ -1,9 +1,9 @@
-// Package timearg reads the times that people write in flags and in URLs.
+// Package timearg reads the times that people write in flags, URLs, configuration files and the console.
 package timearg
 
 import (
 	"fmt"
-	"strconv"
+	"regexp"
 	"strings"
 	"time"
 
@@ -13,6 +13,55 @@ import (
 
 // Help explains the values that Window takes, for the help of flags.
 const Help = "an id, 2026-01-02T15:04:05Z, a date, now, today, yesterday, or how long ago: 90s, 5m, 2h, 7d"
+
+var (
+	units = strings.NewReplacer("seconds", "s", "second", "s", "minutes", "m", "minute", "m", "min", "m", "hours", "h", "hour", "h", "days", "d", "day", "d")
+	days  = regexp.MustCompile(`[\d.]+d`)
+	unit  = regexp.MustCompile(` ?([a-z]+) ?`)
+)
+
+// ParseDuration is [time.ParseDuration] with days of 24 hours, and with words: "1d12h", "12 min".
+func ParseDuration(s string) (time.Duration, error) {
+	text := days.ReplaceAllStringFunc(units.Replace(unit.ReplaceAllString(s, "$1")), func(n string) string {
+		return strings.Repeat(strings.TrimSuffix(n, "d")+"h", 24) // the parts add up
+	})
+	d, err := time.ParseDuration(text)
+	if err != nil {
+		return 0, fmt.Errorf("%q is not a duration: give one such as 90s, 5m, 2h or 7d", s)
+	}
+	return d, nil
+}
+
+// Duration is a duration in a configuration file.
+type Duration time.Duration
+
+// UnmarshalText calls [ParseDuration].
+func (d *Duration) UnmarshalText(text []byte) error {
+	parsed, err := ParseDuration(string(text))
+	*d = Duration(parsed)
+	return err
+}
+
+// String is [time.Duration.String].
+func (d Duration) String() string { return time.Duration(d).String() }
+
+// Position reads the place to which a group moves, and returns the id after which it continues.
+func Position(s string, now time.Time) (evtid.ID, error) {
+	switch s = strings.TrimSpace(s); s {
+	case "head":
+		return evtid.ID{}, nil
+	case "end":
+		return evtid.Max, nil
+	}
+	if id, err := evtid.Parse(s); err == nil {
+		return id, nil
+	}
+	t, err := Parse(s, now)
+	if err != nil {
+		return evtid.ID{}, fmt.Errorf("%q is no position: give head, end, %s", s, Help)
+	}
+	return evtid.Before(t)
+}
 
 // Parse reads a point in time. Dates and days begin at midnight in now's time zone.
 func Parse(s string, now time.Time) (time.Time, error) {
@@ -25,10 +74,7 @@ func Parse(s string, now time.Time) (time.Time, error) {
 	case "yesterday":
 		return midnight.AddDate(0, 0, -1), nil
 	}
-	if days, err := strconv.Atoi(strings.TrimSuffix(s, "d")); err == nil && strings.HasSuffix(s, "d") && days >= 0 {
-		return now.AddDate(0, 0, -days), nil
-	}
-	if ago, err := time.ParseDuration(s); err == nil && ago >= 0 {
+	if ago, err := ParseDuration(strings.TrimSuffix(s, " ago")); err == nil && ago >= 0 {
 		return now.Add(-ago), nil
 	}
 	if t, err := time.ParseInLocation(time.DateOnly, s, now.Location()); err == nil {

@@ -1,0 +1,5 @@
+package evtid
+
+const MaxTail = maxTail
+
+var ParseBrand = parseBrand[string]
