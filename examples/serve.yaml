@@ -13,7 +13,7 @@ streams:
   - name: cm/feed
     keep_last: 100000 # newest records that stay in Redis; leave it out to keep all
     # keep_for: 24h
-    # expire: 2160h # deletes older records from Redis, archive and bucket
+    # expire: 90d # deletes older records from Redis, archive and bucket
     # read_only: true # another program appends and trims
 
 # Where records go before they leave Redis: a file, or the nodes of an archive cluster.

@@ -5,6 +5,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"time"
 
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/archive/history"
@@ -41,7 +42,7 @@ func (a Archive) withBucket(local archive.Archive) (archive.Archive, error) {
 	if a.Bucket == "" {
 		return local, nil
 	}
-	store, err := history.New(local, history.Config{Bucket: a.Bucket, UploadEvery: a.UploadEvery, Local: a.Local})
+	store, err := history.New(local, history.Config{Bucket: a.Bucket, UploadEvery: time.Duration(a.UploadEvery), Local: time.Duration(a.Local)})
 	if err != nil {
 		return nil, fmt.Errorf("serve: archive: %w", err)
 	}

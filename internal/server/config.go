@@ -15,6 +15,8 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/internal/httpio"
+	"github.com/evtlog/evtlog/internal/timearg"
+	"github.com/evtlog/evtlog/runtime"
 )
 
 // Config is the file of "evtlog serve". Each key is also a variable of the environment,
@@ -27,7 +29,9 @@ type Config struct {
 	HTTP    HTTP     `yaml:"http"`
 	Health  Health   `yaml:"health"`
 	// Drain is how long a stop may take. Default 20s.
-	Drain time.Duration `yaml:"drain"`
+	Drain timearg.Duration `yaml:"drain"`
+
+	supervision runtime.Supervision // only tests set it
 }
 
 // Redis is the server that holds the live streams.
@@ -46,16 +50,18 @@ type Stream struct {
 	// Name is queue/name, such as cm/feed.
 	Name evtlog.StreamName `yaml:"name"`
 	// KeepLast or KeepFor says which records stay in Redis: the newest so many, or
-	// those of the last so long. With neither, all.
-	KeepLast int64         `yaml:"keep_last"`
-	KeepFor  time.Duration `yaml:"keep_for"`
+	// those of the last so long, such as 7d. With neither, all.
+	KeepLast int64            `yaml:"keep_last"`
+	KeepFor  timearg.Duration `yaml:"keep_for"`
 	// Expire is the age at which records are deleted from all tiers. It needs an archive.
-	Expire time.Duration `yaml:"expire"`
+	Expire timearg.Duration `yaml:"expire"`
 	// ReadOnly: other programs write and trim the stream.
 	ReadOnly bool `yaml:"read_only"`
 }
 
-func (s Stream) keep() evtlog.Keep { return evtlog.Keep{Last: s.KeepLast, For: s.KeepFor} }
+func (s Stream) keep() evtlog.Keep {
+	return evtlog.Keep{Last: s.KeepLast, For: time.Duration(s.KeepFor)}
+}
 
 // Archive keeps the records that leave Redis. At most one of File and Nodes is set;
 // with neither, records that leave Redis are gone.
@@ -71,9 +77,9 @@ type Archive struct {
 	Cert string `yaml:"cert"`
 	Key  string `yaml:"key"`
 	// Bucket, UploadEvery and Local are those of history.Config.
-	Bucket      string        `yaml:"bucket"`
-	UploadEvery time.Duration `yaml:"upload_every"`
-	Local       time.Duration `yaml:"local"`
+	Bucket      string           `yaml:"bucket"`
+	UploadEvery timearg.Duration `yaml:"upload_every"`
+	Local       timearg.Duration `yaml:"local"`
 }
 
 func (a Archive) configured() bool { return a.File != "" || len(a.Nodes) > 0 }
@@ -145,7 +151,7 @@ func (c Config) withDefaults() Config {
 	defaultTo(&c.Redis.URL, "redis://127.0.0.1:6379")
 	defaultTo(&c.HTTP.Listen, "127.0.0.1:4437")
 	defaultTo(&c.Health.Listen, "127.0.0.1:4438")
-	defaultTo(&c.Drain, 20*time.Second)
+	defaultTo(&c.Drain, timearg.Duration(20*time.Second))
 	return c
 }
 

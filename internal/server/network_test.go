@@ -15,6 +15,8 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
+	"github.com/evtlog/evtlog/internal/timearg"
+	"github.com/evtlog/evtlog/runtime"
 )
 
 // startLocal starts a server with the console and without tokens.
@@ -22,7 +24,7 @@ func startLocal(t *testing.T) *Server {
 	t.Helper()
 	s, err := Start(t.Context(), Config{
 		Redis: Redis{URL: redistest.Start(t).URL()}, Streams: []Stream{{Name: "cm/feed"}},
-		HTTP: HTTP{Listen: "127.0.0.1:0", Console: true}, Health: Health{Listen: "127.0.0.1:0"}, Drain: 8 * time.Second,
+		HTTP: HTTP{Listen: "127.0.0.1:0", Console: true}, Health: Health{Listen: "127.0.0.1:0"}, Drain: timearg.Duration(8 * time.Second),
 	}, slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
@@ -98,7 +100,7 @@ func TestClientsLeaveTheRuntimeTimeToStop(t *testing.T) {
 	s := startLocal(t)
 	feed := response(t, sendHead(t, s.public.address, "GET /console/live", "Host: localhost"))
 	response(t, sendHead(t, s.public.address, "POST /cm/feed", "Host: localhost", "Content-Length: 100", "Expect: 100-continue"))
-	ctx, cancel := context.WithTimeout(t.Context(), s.cfg.Drain)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Duration(s.cfg.Drain))
 	defer cancel()
 	if err := s.Stop(ctx); err != nil {
 		t.Error(err)
@@ -108,12 +110,11 @@ func TestClientsLeaveTheRuntimeTimeToStop(t *testing.T) {
 	}
 }
 
-// buggyLog plants a bug in the component that trims: it panics at the report of a trim, and again
-// at the restart, which the supervisor does not survive.
+// buggyLog plants a bug in the component that trims: it panics at the report of a trim.
 type buggyLog struct{}
 
 func (buggyLog) Write(p []byte) (int, error) {
-	if line := string(p); strings.Contains(line, "msg=trimmed") || strings.Contains(line, "component degraded") && strings.Contains(line, "planted") {
+	if strings.Contains(string(p), "msg=trimmed") {
 		panic("planted")
 	}
 	return len(p), nil
@@ -123,7 +124,8 @@ func TestFailedComponentEndsTheServer(t *testing.T) {
 	t.Parallel()
 	s, err := Start(t.Context(), Config{
 		Redis: Redis{URL: redistest.Start(t).URL()}, Streams: []Stream{{Name: "cm/feed", KeepLast: 1}},
-		HTTP: HTTP{Listen: "127.0.0.1:0"}, Health: Health{Listen: "off"},
+		supervision: runtime.Supervision{MaxRestarts: -1},
+		HTTP:        HTTP{Listen: "127.0.0.1:0"}, Health: Health{Listen: "off"},
 	}.withDefaults(), slog.New(slog.NewTextHandler(buggyLog{}, &slog.HandlerOptions{Level: slog.LevelDebug})))
 	if err != nil {
 		t.Fatal(err)

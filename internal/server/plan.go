@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/httplog"
@@ -50,7 +51,7 @@ func (c Config) Check() (string, error) {
 	for _, stream := range c.Streams {
 		line("stream", "%s %s", stream.Name, stream.describe(c.Archive))
 		if stream.Expire > 0 {
-			line("expire", "%s deletes its records after %s", stream.Name, stream.Expire)
+			line("expire", "%s deletes its records after %s", stream.Name, time.Duration(stream.Expire))
 		}
 	}
 	if c.Archive.Bucket != "" {

@@ -85,6 +85,7 @@ var table = []row{
 	// The actors. None of them knows another; runtime wires them together.
 	{path: "internal/supervise", may: []string{"."}, third: []string{protoactor}},
 	{path: "internal/testing/supervisetest", may: []string{".", "internal/supervise"}, third: []string{goleak, protoactor}},
+	{path: "internal/activity", may: []string{"internal/redislog", "internal/supervise"}, third: []string{protoactor}},
 	{path: "actors/internal/...", may: []string{".", "evtid", "internal/floor", "actors/internal/serverclock", "internal/paging", "keyspace", "internal/redislog", "archive", "internal/supervise"}, third: []string{protoactor}},
 	{path: "actors/publisher", may: actorMay("archive", "internal/feed"), third: []string{protoactor, "golang.org/x/sync"}},
 	{path: "actors/streamconsumer", may: actorMay("archive"), third: []string{protoactor}},
@@ -94,20 +95,20 @@ var table = []row{
 	{path: "internal/lossdetector", may: actorMay("archive", "internal/paging")},
 
 	{path: "runtime", may: []string{".", "evtid", "internal/paging", "keyspace", "internal/feed", "internal/redislog", "archive", "internal/logreader",
-		"internal/supervise", "actors/publisher", "actors/streamconsumer", "actors/retention", "actors/archiver", "internal/lossdetector", "internal/bucket", "internal/upkeep"}, third: []string{protoactor}},
+		"internal/supervise", "internal/activity", "actors/publisher", "actors/streamconsumer", "actors/retention", "actors/archiver", "internal/lossdetector", "internal/bucket", "internal/upkeep"}, third: []string{protoactor}},
 	{path: "internal/httpio"},
 	{path: "httplog", may: []string{".", "evtid", "internal/httpio", "internal/recordjson", "internal/timearg", "archive", "runtime"}},
 	{path: "console/...", third: []string{"github.com/tidwall/gjson"},
-		may: []string{".", "evtid", "keyspace", "internal/recordjson", "internal/redislog", "archive", "internal/replica/api", "internal/supervise", "runtime", "internal/httpio", "console/..."}},
+		may: []string{".", "evtid", "keyspace", "internal/recordjson", "internal/timearg", "archive", "internal/replica/api", "runtime", "internal/httpio", "console/..."}},
 	{path: "evtlogtest", may: []string{".", "evtid", "archive", "internal/testing/archivetest", "internal/redislog", "runtime", "internal/devredis"}},
-	{path: "metrics/...", may: []string{".", "evtid", "archive", "internal/replica/api", "internal/supervise", "runtime", "metrics/..."},
+	{path: "metrics/...", may: []string{".", "evtid", "archive", "internal/replica/api", "runtime", "metrics/..."},
 		third: []string{prometheus, "go.opentelemetry.io/otel"}},
 
 	// Programs, and what only they and tests use.
 	{path: "internal/testing/archtest"},
 	{path: "internal/testing/long"},
 	{path: "internal/freeport"},
-	{path: "internal/testing/fixture", may: []string{".", "runtime"}},
+	{path: "internal/testing/fixture", may: []string{".", "runtime", "internal/redislog"}},
 	{path: "internal/testing/redistest", may: []string{"internal/devredis", "internal/freeport", "internal/testing/wait"}},
 	{path: "internal/testing/faultproxy"},
 	{path: "internal/testing/browser", third: []string{"github.com/chromedp"}},
@@ -132,7 +133,7 @@ var table = []row{
 
 // actorMay is what every actor may import, and more.
 func actorMay(more ...string) []string {
-	return append([]string{".", "evtid", "keyspace", "internal/redislog", "internal/supervise", "internal/floor", "actors/internal/..."}, more...)
+	return append([]string{".", "evtid", "keyspace", "internal/redislog", "internal/supervise", "internal/activity", "internal/floor", "actors/internal/..."}, more...)
 }
 
 // owners says which rows alone may name a module. It guards the table itself:
@@ -141,7 +142,7 @@ var owners = map[string][]string{
 	redigo:     {"internal/redisconn", "internal/redislog", "bench/...", "integration/storm", "examples/lategroup"},
 	raft:       {"archive/replica/...", "bench/..."},
 	raftStore:  {"archive/replica/...", "bench/..."},
-	protoactor: {"internal/supervise", "internal/testing/supervisetest", "actors/internal/...", "actors/publisher", "actors/streamconsumer", "actors/retention", "actors/archiver", "internal/upkeep", "runtime"},
+	protoactor: {"internal/supervise", "internal/activity", "internal/testing/supervisetest", "actors/internal/...", "actors/publisher", "actors/streamconsumer", "actors/retention", "actors/archiver", "internal/upkeep", "runtime"},
 }
 
 // links says what must not be reached from a package by any number of steps.
