@@ -37,7 +37,7 @@ func (s *Stream) Bucket(ctx context.Context) (BucketUsage, error) {
 func (s *Stream) Erase(ctx context.Context, keys ...string) (erased int, err error) {
 	for _, key := range keys {
 		if (evtlog.Record{Fields: []evtlog.Field{evtlog.F(evtlog.KeyField, key)}}).Key() == "" {
-			return 0, bad("keys", key, fmt.Sprintf("a key has 1 to %d bytes, and no NUL", evtlog.MaxKeyBytes))
+			return 0, bad("key", key, fmt.Sprintf("a key has 1 to %d bytes, and no NUL", evtlog.MaxKeyBytes))
 		}
 	}
 	for _, part := range []*Stream{s, s.Dead()} { // in the order in which a record moves

@@ -100,7 +100,7 @@ func threeNodes(t *testing.T) func() (archive.Archive, func(), error) {
 				Dir: t.TempDir(), Name: fmt.Sprint("n", i), Cluster: "test", Listen: address, Peers: peers, Bootstrap: i == 0,
 			})))
 		}
-		wait.For(t, "three members", func() bool { return len(nodes[0].Status().Peers) == 3 })
+		wait.For(t, "three members", func() bool { return len(nodes[0].Status().Servers) == 3 })
 		c, err := client.New(client.Config{Addresses: peers})
 		return c, func() {
 			c.Close()
