@@ -585,7 +585,7 @@ func TestExpiredRecordsAreNoLoss(t *testing.T) {
 		t.Fatal(err)
 	}
 	w.server.Do("DEL", feed.Key())
-	if w.look(); len(w.lost) > 0 {
+	if w.check(); len(w.lost) > 0 {
 		t.Error(w.lost)
 	}
 }
