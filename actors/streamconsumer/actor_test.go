@@ -73,7 +73,7 @@ func TestIdleMemberIsCheapAndAwake(t *testing.T) {
 	w := newWorld(t)
 	var j journal
 	calls := countingReads()
-	m := w.start("", j.handle, calls.option, with(func(c *Config) { c.Block, c.MinIdle = 0, 0 }))
+	m := w.start("a", j.handle, calls.option, with(func(c *Config) { c.Block, c.MinIdle = 0, 0 }))
 	commandsAt := func(reads int64) (n float64) {
 		wait.For(t, "reads", func() bool { return calls.newReads.Load() >= reads })
 		_, count, _ := strings.Cut(w.server.Do("INFO", "stats"), "total_commands_processed:")
@@ -84,7 +84,8 @@ func TestIdleMemberIsCheapAndAwake(t *testing.T) {
 	first := calls.newReads.Load() + 2
 	before, began := commandsAt(first), time.Now()
 	rate := (commandsAt(first+6) - before - 1) / time.Since(began).Seconds()
-	if t.Log(rate); rate > 3 || m.Stats().Reconnects != 0 {
+	const lease = 0.3 // what a member without a name adds
+	if rate+lease > 3 || m.Stats().Reconnects != 0 {
 		t.Errorf("%.2f commands a second, %+v", rate, m.Stats())
 	}
 	// A peer has released an entry, which no read of this member shows.

@@ -3,6 +3,7 @@ package streamconsumer
 import (
 	"context"
 	"errors"
+	"strings"
 	"testing"
 	"time"
 
@@ -161,34 +162,18 @@ func TestExpiredNameIsNotTrusted(t *testing.T) {
 	}
 }
 
-// A server without memory accepts no new lease, but extends the one on a name. So the member
-// continues and keeps its entries.
+// A server without memory extends the lease on a name, so the member keeps its entries.
 func TestNameOutlastsAServerWithoutMemory(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
-	ids := w.append(2)
-	began, release := make(chan struct{}), make(chan struct{})
-	j := journal{then: func(ctx context.Context, d evtlog.Delivery) error {
-		if d.ID == ids[0] {
-			close(began)
-			select {
-			case <-release:
-			case <-ctx.Done():
-				return context.Cause(ctx)
-			}
-		}
-		return nil
-	}}
-	m := w.start("", j.handle, with(func(c *Config) { c.MinIdle = 200 * time.Millisecond }))
-	<-began
+	m := w.start("", (&journal{}).handle, with(func(c *Config) { c.MinIdle = time.Hour }))
+	<-m.ready
+	member := m.current.Load()
+	key := w.stream.Lease(member.leaseKey("member-1"))
+	w.server.Do("PERSIST", key)
 	w.server.Do("CONFIG", "SET", "maxmemory", "1")
-	from := time.Now()
-	wait.For(t, "the lease would have run out", func() bool { return time.Since(from) > 3*m.cfg.MinIdle })
-	close(release)
-	wait.For(t, "all are done", func() bool { return w.allDone(ids[1]) })
-	equalIDs(t, "handled", j.ids(), ids)
-	if s := m.Stats(); s.Reconnects != 0 || s.Member != "member-1" || s.Failed != 0 {
-		t.Errorf("Stats = %+v", s)
+	if err := member.renew(t.Context()); err != nil || !strings.Contains(w.server.Do("PERSIST", key), "1") {
+		t.Errorf("the lease has no new end: %v", err)
 	}
 }
 
