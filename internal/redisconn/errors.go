@@ -74,7 +74,7 @@ func (e *ServerError) Unwrap() error { return e.sentinel }
 const opConnect = "connect"
 
 // ConnError is a connection that could not be made, broke, ran out of time, was
-// cancelled or spoke nonsense. It has been closed. What was sent on it may or
+// cancelled or sent a malformed reply. It has been closed. What was sent on it may or
 // may not have been done: read before repeating anything that is not idempotent.
 // It wraps [evtlog.ErrUnavailable] and the cause. Make a new connection with
 // backoff.

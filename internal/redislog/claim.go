@@ -124,10 +124,3 @@ func (l *Log) touch(ctx context.Context, op, group, member string, ids []evtid.I
 	})
 	return owned, err
 }
-
-// Finish acknowledges, in the late stream, entries that were not pending in the live one. It
-// returns how many of them were pending in the late stream.
-func (l *Log) Finish(ctx context.Context, group string, entries []string) (n int64, err error) {
-	cmd := redis.Args{"XACK", l.stream.Late(group), group}.AddFlat(entries)
-	return query(ctx, l, "finish "+group, command(cmd), redis.Int64)
-}

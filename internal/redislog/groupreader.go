@@ -27,8 +27,7 @@ type GroupReader struct {
 	lateTop evtid.ID
 
 	acks          ackQueue
-	ackCommand    command // reused, like ackText
-	ackText       []byte
+	ackCommand    command // the last XACK, for its memory
 	reads         []sentRead
 	entries       []Entry // of the last reply
 	acked, missed atomic.Int64

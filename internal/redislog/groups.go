@@ -127,7 +127,7 @@ func (l *Log) findGroup(groups []GroupInfo, group string) (GroupInfo, error) {
 }
 
 func (l *Log) noGroup(group string) error {
-	return redisconn.Rejection(l.op("look for "+group), l.c.Addr(), "NOGROUP there is no group "+group)
+	return redisconn.Rejection(l.op("find group "+group), l.c.Addr(), "NOGROUP there is no group "+group)
 }
 
 // StartAt is where a new group begins. Make one with Head, New or AfterID; the
