@@ -69,7 +69,7 @@ func markOf(e evtlog.Event, streams iter.Seq[evtlog.StreamName]) (Mark, bool) {
 // "stream/cm/feed/group/notify/notify-1", and returns the last name of the path.
 func place(component string, streams iter.Seq[evtlog.StreamName]) (stream evtlog.StreamName, who string) {
 	for s := range streams {
-		if strings.Contains(component+"/", "/"+string(s)+"/") && len(s) > len(stream) {
+		if strings.HasPrefix(component+"/", "stream/"+string(s)+"/") && len(s) > len(stream) {
 			stream = s
 		}
 	}

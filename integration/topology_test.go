@@ -28,9 +28,9 @@ type failovers struct {
 	refused []error
 }
 
-// startLoad appends to q/s from several callers, and consumes, until the returned function is
+// startLoad appends to a stream from several callers, and consumes, until the returned function is
 // called. An append outlasts any failover.
-func startLoad(t *testing.T, url string) (*failovers, *runtime.Stream, func()) {
+func startLoad(t *testing.T, url string, streamName evtlog.StreamName) (*failovers, *runtime.Stream, func()) {
 	t.Helper()
 	l := &failovers{acked: map[evtid.ID]string{}, handled: map[evtid.ID]int{}}
 	rt := start(t, fixture.Process{
@@ -160,7 +160,9 @@ func replicated(s *redistest.Server, field string) int {
 func TestCluster(t *testing.T) {
 	t.Parallel()
 	c := redistest.StartCluster(t, 3) // one master of two has no majority to elect a replica
-	l, log, stopLoad := startLoad(t, c.URL())
+	l, log, stopLoad := startLoad(t, c.URL(), streamName)
+	adopted, adoptedLog, stopAdopted := startLoad(t, c.URL(), queue) // this key has the slot of the queue
+	defer stopAdopted()
 	defer stopLoad()
 	slot := int(keyspace.Slot(key))
 	l.flowing(t, "the start")
@@ -210,16 +212,19 @@ func TestCluster(t *testing.T) {
 	owner, _ = c.Owner(t, slot)
 	owner.Kill()
 	l.flowing(t, "the master was killed")
+	adopted.flowing(t, "the master was killed")
+	stopAdopted()
+	adopted.judge(t, adoptedLog)
 	stopLoad()
 	l.judge(t, log)
 }
 
-// TestClusterFollowers follows streams of two queues, which live on different masters, until
+// TestClusterFollowers follows streams of two slots, which live on different masters, until
 // both are on one. Each follower is given every record of its stream, once and in order.
 func TestClusterFollowers(t *testing.T) {
 	t.Parallel()
 	c := redistest.StartCluster(t, 2)
-	streams := []runtime.StreamConfig{{Name: "a/s"}, {Name: "b/s"}}
+	streams := []runtime.StreamConfig{{Name: "a/s"}, {Name: "b/s"}, {Name: "a"}, {Name: "{b}:s"}}
 	slot := int(keyspace.Slot(streams[0].Name.Key()))
 	away, _ := c.Owner(t, slot)
 	target, _ := c.Owner(t, int(keyspace.Slot(streams[1].Name.Key())))
@@ -261,7 +266,7 @@ func TestClusterFollowers(t *testing.T) {
 func TestSentinel(t *testing.T) {
 	t.Parallel()
 	w := redistest.StartSentinels(t)
-	l, log, stopLoad := startLoad(t, w.URL())
+	l, log, stopLoad := startLoad(t, w.URL(), streamName)
 	defer stopLoad()
 	l.flowing(t, "the start")
 	// replaced waits until the sentinels have another primary, which the old one follows.

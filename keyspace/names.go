@@ -2,6 +2,7 @@ package keyspace
 
 import (
 	"fmt"
+	"strings"
 	"unicode"
 	"unicode/utf8"
 )
@@ -45,15 +46,22 @@ func quote(s string) string {
 // CheckQueue applies the rule for queue names: 1..128 bytes of printable UTF-8
 // without '{', '}', space or control bytes. The error is a *NameError.
 func CheckQueue(queue string) error {
-	if err := checkLength(kindQueue, queue, maxName); err != nil {
+	if i := strings.IndexAny(queue, "{}"); i >= 0 {
+		return &NameError{Kind: kindQueue, Value: queue, Reason: fmt.Sprintf("%q at byte %d: braces are not allowed", queue[i], i)}
+	}
+	return checkPrintable(kindQueue, queue)
+}
+
+func checkPrintable(kind, name string) error {
+	if err := checkLength(kind, name, maxName); err != nil {
 		return err
 	}
-	if !utf8.ValidString(queue) {
-		return &NameError{Kind: kindQueue, Value: queue, Reason: "it is not valid UTF-8"}
+	if !utf8.ValidString(name) {
+		return &NameError{Kind: kind, Value: name, Reason: "it is not valid UTF-8"}
 	}
-	for i, r := range queue {
-		if r == '{' || r == '}' || unicode.IsSpace(r) || !unicode.IsPrint(r) {
-			return &NameError{Kind: kindQueue, Value: queue, Reason: fmt.Sprintf("%q at byte %d: braces, spaces and unprintable characters are not allowed", r, i)}
+	for i, r := range name {
+		if unicode.IsSpace(r) || !unicode.IsPrint(r) {
+			return &NameError{Kind: kind, Value: name, Reason: fmt.Sprintf("%q at byte %d: spaces and unprintable characters are not allowed", r, i)}
 		}
 	}
 	return nil

@@ -10,16 +10,20 @@ const Slots = 16384
 // the first '{' and the next '}', or the whole key if that text is empty. Source:
 // Redis Cluster specification, "Hash tags".
 func Slot(key string) uint16 {
-	if open := strings.IndexByte(key, '{'); open >= 0 {
-		if length := strings.IndexByte(key[open+1:], '}'); length > 0 {
-			key = key[open+1 : open+1+length]
-		}
-	}
+	key = hashTag(key)
 	var crc uint16
 	for i := range len(key) {
 		crc = crc<<8 ^ crcTable[byte(crc>>8)^key[i]]
 	}
 	return crc % Slots
+}
+
+func hashTag(key string) string {
+	_, rest, _ := strings.Cut(key, "{")
+	if tag, _, closed := strings.Cut(rest, "}"); closed && tag != "" {
+		return tag
+	}
+	return key
 }
 
 var crcTable = func() (t [256]uint16) {

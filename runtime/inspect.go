@@ -8,8 +8,8 @@ import (
 	"github.com/evtlog/evtlog"
 )
 
-// List returns the sorted names of the streams that Redis has in a queue, or with "" in all queues.
-// Dead streams are among them. It scans the keys of the server.
+// List returns the sorted names of the streams that Redis has in a queue, or with "" of all streams,
+// including those of other programs and dead streams. It scans the keys of the server.
 func (rt *Runtime) List(ctx context.Context, queue string) ([]evtlog.StreamName, error) {
 	return rt.client.Streams(ctx, queue)
 }

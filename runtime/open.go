@@ -66,6 +66,9 @@ func (rt *Runtime) newStream(parent context.Context, cfg StreamConfig, node *sup
 
 // open starts the components, and enters the stream in the runtime.
 func (s *Stream) open(ctx context.Context) error {
+	if err := s.checkAdoption(ctx); err != nil {
+		return err
+	}
 	s.activity.Touch()
 	monitor := &activity.Monitor{Log: s.redis, Tracker: &s.activity, KeepFor: s.cfg.Retention.For}
 	specs := []supervise.Spec{monitor.Spec(), s.lossDetector()}
@@ -90,6 +93,18 @@ func (s *Stream) open(ctx context.Context) error {
 	defer s.rt.mu.Unlock()
 	s.rt.streams[s.name] = s
 	return nil
+}
+
+// checkAdoption rejects an adopted stream whose oldest entries cannot be archived.
+func (s *Stream) checkAdoption(ctx context.Context) error {
+	if !s.archives() || !s.name.Adopted() {
+		return nil
+	}
+	old, err := s.redis.Unarchivable(ctx, evtid.ID{})
+	if old != nil {
+		return bad("Name", s.name, old.Error())
+	}
+	return err
 }
 
 // archives reports whether this process archives the stream.

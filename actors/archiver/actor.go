@@ -1,6 +1,7 @@
 package archiver
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -112,7 +113,7 @@ func (a *Archiver) tick(ctx context.Context) error {
 	if a.away = nil; errors.As(err, &a.away) {
 		a.release(ctx) // another process may reach the archive
 	}
-	if err == nil && a.waited > 0 {
+	if err = cmp.Or(err, a.point.Outcome()); err == nil && a.waited > 0 {
 		return activity.ErrUnfinished
 	}
 	return err

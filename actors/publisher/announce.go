@@ -26,6 +26,9 @@ const (
 // event must not be empty, and no field may be named id, event, evt or prev. Otherwise the
 // error is an *evtlog.FieldError, and nothing is written. Other errors are those of Append.
 func (p *Publisher) Announce(ctx context.Context, event string, fields ...evtlog.Field) (evtid.ID, error) {
+	if p.name.Adopted() {
+		return evtid.ID{}, &evtlog.ConfigError{Field: "Name", Value: p.name.String(), Reason: "announcements need a queue; use Append and Follow, or a name such as queue/name"}
+	}
 	if err := checkAnnouncement(event, fields); err != nil {
 		return evtid.ID{}, err
 	}

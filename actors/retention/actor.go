@@ -49,7 +49,7 @@ func (r retentionActor) tick(ctx context.Context) error {
 	if held, err := r.lease.Hold(ctx); !held {
 		return cmp.Or(err, activity.ErrUnfinished)
 	}
-	if err := r.trim(ctx); err != nil || !r.anyLate {
+	if err := cmp.Or(r.trim(ctx), r.point.Outcome()); err != nil || !r.anyLate {
 		return err
 	}
 	return activity.ErrUnfinished

@@ -221,7 +221,7 @@ func TestExitCodes(t *testing.T) {
 		{exitUsage, at("replay", "q/s", "--from", "1969-12-31T23:59:59Z"), "1969"},
 		{exitUsage, at("replay", "q/s", "--from", "2026-01-02T00:00:00Z", "--to", "2026-01-01T00:00:00Z"), "before"},
 		{exitUsage, at("append", "q/s", "--timeout", "-3s"), "-3s"},
-		{exitUsage, at("stream info", "q"), "no queue"},
+		{exitUsage, at("stream info", "emq:q"), "queue/name"},
 		{exitNotFound, at("replay", "q/absent"), "absent"},
 		{exitNotFound, at("group ls", "q/absent"), "absent"},
 		{exitNotFound, at("stream info", "q/absent"), "absent"},

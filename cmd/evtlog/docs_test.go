@@ -21,6 +21,7 @@ func TestDocumentedCommands(t *testing.T) {
 	redis.Do("XGROUP", "CREATE", "emq:{cm}:stream:feed", "notify", "0", "MKSTREAM")
 	redis.Do("XGROUP", "CREATE", "emq:{cm}:stream:feed", "mail", "0", "MKSTREAM")
 	redis.Do("XGROUP", "CREATE", "emq:{shop}:stream:orders", "mail", "0", "MKSTREAM")
+	redis.Do("XADD", "orders", "*", "n", "1")
 	files, err := filepath.Glob("../../docs/*.md")
 	if err != nil {
 		t.Fatal(err)

@@ -5,7 +5,7 @@ import { Timeline } from "./timeline.js";
 import { table } from "./table.js";
 
 export function groupScreen(parts) {
-  const group = parts.at(-1), name = parts.at(-2), queue = parts.slice(0, -2).join("/"), key = `${queue}/${name}`;
+  const group = parts.at(-1), key = parts.slice(0, -1).join("/");
   const log = new Log(key), timeline = new Timeline({ only: group }), figures = figureList(["Behind", "Pending", "Handled", "Retries", "Dead letters"]);
   const members = h("tbody"), letters = deadLetters(key, group);
   const pause = h("button", { type: "button", onclick: () => act({ do: pause.value, stream: key, group }).then(() => {}, fail) }, "Pause"), move = movePanel(key, group);
@@ -14,7 +14,7 @@ export function groupScreen(parts) {
   return {
     title: group, stream: key,
     parts: [
-      h("section.panel.card", {}, h("div.head", {}, h("h1", {}, h("a", { href: `#/s/${key}` }, `${queue} / ${name} / `), group), h("span.grow"), buttons), timeline.el),
+      h("section.panel.card", {}, h("div.head", {}, h("h1", {}, h("a", { href: `#/s/${key}` }, `${parts.slice(0, -1).join(" / ")} / `), group), h("span.grow"), buttons), timeline.el),
       said, move,
       h("section.panel.card", {}, figures.el),
       h("div.two", {},

@@ -40,8 +40,7 @@ export function recordList(log) {
     const records = stored() ? rows : log.newest, time = t => clock(Date.parse(t));
     put(title, from ? `${shown || "Records"}, ${time(from)} to ${time(to)}` : paused ? "Paused" : search.value ? "Newest that fit" : log.every > 1 ? `Live, 1 in ${num(log.every)} shown` : "Live");
     hold.hidden = Boolean(from);
-    const [queue, name] = [log.name.slice(0, log.name.lastIndexOf("/")), log.name.slice(log.name.lastIndexOf("/") + 1)];
-    put(command, `evtlog replay ${queue}/${name}` + (from ? ` --from ${from} --to ${to}` : ""));
+    put(command, `evtlog replay ${log.name}` + (from ? ` --from ${from} --to ${to}` : ""));
     // Rows that stay are the same elements: only what is new is laid out.
     const old = new Map([...list.children].map(li => [li.key, li]));
     const now = records.map(r => {

@@ -8,7 +8,7 @@ import { recordList } from "./records.js";
 const split = parts => [parts.slice(0, -1).join("/"), parts.at(-1)];
 
 export function streamScreen(parts, query) {
-  const [queue, name] = split(parts), key = `${queue}/${name}`, log = new Log(key);
+  const [queue, name] = split(parts), key = parts.join("/"), log = new Log(key);
   const timeline = new Timeline({ href: g => `#/g/${key}/${encodeURIComponent(g)}`, onselect: pick, span: 15 * 60e3 });
   const list = recordList(log);
   const spans = h("select", { "aria-label": "Length of the axis", onchange() { timeline.span = +this.value; } },
@@ -24,8 +24,8 @@ export function streamScreen(parts, query) {
     put(range, from ? "Back to now" : "Select a range");
     list.window(from && iso(from), to && iso(to));
   }
-  const drawing = h("section.panel.card", {}, h("div.head", {}, h("h1", {}, h("a", { href: "#/streams" }, `${queue} / `), name), h("span.grow"), range, spans), timeline.el);
-  const empty = nothingYet(queue, name);
+  const drawing = h("section.panel.card", {}, h("div.head", {}, h("h1", {}, h("a", { href: "#/streams" }, `${queue || "streams"} / `), name), h("span.grow"), range, spans), timeline.el);
+  const empty = nothingYet(key);
   let first = true;
   return {
     title: key, stream: key, parts: [drawing, list.el, empty],
@@ -42,7 +42,7 @@ export function streamScreen(parts, query) {
   };
 }
 
-function nothingYet(queue, name) {
-  return h("section.panel.empty", { hidden: true }, h("h1", {}, `${queue}/${name} has no records yet`), h("p.muted", {}, "This page shows the first one as soon as it is appended."),
-    h("pre", {}, `echo '{"event":"hello"}' | evtlog append ${queue}/${name}`));
+function nothingYet(key) {
+  return h("section.panel.empty", { hidden: true }, h("h1", {}, `${key} has no records yet`), h("p.muted", {}, "This page shows the first one as soon as it is appended."),
+    h("pre", {}, `echo '{"event":"hello"}' | evtlog append ${key}`));
 }

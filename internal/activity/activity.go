@@ -17,6 +17,13 @@ import (
 // idleAfter is how long a stream counts as active after a change.
 const idleAfter = 5 * time.Second
 
+// WaitingError is returned by a pass that worked, but waits for another program. The actor is
+// degraded with the reason, and its passes continue without a backoff.
+type WaitingError struct{ Reason error }
+
+// Error implements error.
+func (e WaitingError) Error() string { return e.Reason.Error() }
+
 // ErrUnfinished is the result of a pass that has not failed, and needs another tick.
 var ErrUnfinished = errors.New("the pass has left work")
 
@@ -55,6 +62,11 @@ func (t *Tracker) Run(self *supervise.Self, every time.Duration, tick any, pass 
 	if err == nil && t != nil && t.sleep(self, tick, began) {
 		self.Report(nil)
 		return true
+	}
+	if waiting, ok := errors.AsType[WaitingError](err); ok {
+		self.Report(waiting.Reason)
+		self.After(every, tick)
+		return false
 	}
 	if errors.Is(err, ErrUnfinished) {
 		err = nil

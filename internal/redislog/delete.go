@@ -17,7 +17,7 @@ func (l *Log) Delete(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	keys, err := l.c.scan(ctx, addr, escapeGlob(l.stream.Key())+":*")
+	keys, err := l.c.scan(ctx, addr, escapeGlob(l.stream.Prefix())+"*")
 	if err != nil {
 		return err
 	}

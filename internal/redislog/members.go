@@ -26,9 +26,6 @@ type MemberInfo struct {
 // Members lists the members of a group. Without such a group the error is
 // [evtlog.ErrNoGroup].
 func (l *Log) Members(ctx context.Context, group string) (members []MemberInfo, err error) {
-	if err := keyspace.CheckGroup(group); err != nil {
-		return nil, err
-	}
 	err = l.with(ctx, "XINFO CONSUMERS "+group, func(s *session) error {
 		replies, err := s.pipeline(command{"XINFO", "CONSUMERS", l.stream.Key(), group}, command{"XINFO", "CONSUMERS", l.stream.Late(group), group})
 		if err = cmp.Or(err, rejection(replies[0])); err != nil {

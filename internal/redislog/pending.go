@@ -58,9 +58,6 @@ func (l *Log) pending(s *session, group string, cmd command) (entries []PendingE
 }
 
 func (l *Log) pendingCommand(group string, after evtid.ID, n int, consumer string, minIdle time.Duration) (command, error) {
-	if err := keyspace.CheckGroup(group); err != nil {
-		return nil, err
-	}
 	if n <= 0 {
 		return nil, badArgument("Pending", "n", "it must be positive")
 	}

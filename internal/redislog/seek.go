@@ -40,6 +40,9 @@ func (l *Log) Seek(ctx context.Context, group string, target, archived evtid.ID,
 	if err != nil {
 		return SeekPlan{}, err
 	}
+	if l.stream.Adopted() && !g.HasLate { // the move would give it a late stream, and trims would stop waiting
+		return SeekPlan{}, badArgument("Seek", "group", "only other programs use "+group+"; move it with XGROUP SETID")
+	}
 	top, err := l.end(ctx)
 	if err != nil {
 		return SeekPlan{}, err

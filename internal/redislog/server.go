@@ -3,6 +3,7 @@ package redislog
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strconv"
@@ -155,11 +156,11 @@ func warnings(i ServerInfo) []string {
 	return list
 }
 
-// Streams lists the streams of a queue, or of all queues if queue is "", in order. Own helper
+// Streams lists the streams of a queue, or all streams if queue is "", in order. Own helper
 // keys are left out, dead streams are listed. It scans whole databases without blocking
 // them; a stream made or deleted meanwhile may or may not be listed.
 func (c *Client) Streams(ctx context.Context, queue string) ([]evtlog.StreamName, error) {
-	pattern, servers := "emq:{*}:stream:*", c.conns.Primaries
+	pattern, servers := "*", c.conns.Primaries
 	if queue != "" {
 		if err := keyspace.CheckQueue(queue); err != nil {
 			return nil, err
@@ -182,14 +183,19 @@ func (c *Client) Streams(ctx context.Context, queue string) ([]evtlog.StreamName
 			return nil, err
 		}
 		for _, key := range keys {
-			q, name, ok := strings.Cut(strings.TrimPrefix(key, "emq:{"), "}:stream:")
-			if s := evtlog.StreamName(q + "/" + name); ok && s.Check() == nil {
+			if s, ok := keyspace.StreamOf(key); ok && (!s.Adopted() || c.mayUse(ctx, key)) {
 				names = append(names, s)
 			}
 		}
 	}
 	slices.Sort(names)
 	return slices.Compact(names), nil
+}
+
+// mayUse reports whether the user's ACL allows a key. SCAN also lists those that it does not.
+func (c *Client) mayUse(ctx context.Context, key string) bool {
+	_, err := c.locate(ctx, key)
+	return !errors.Is(err, evtlog.ErrDenied)
 }
 
 // locate returns the server that has a key now. SCAN needs it: a server that has handed the

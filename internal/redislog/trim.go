@@ -19,6 +19,8 @@ type TrimResult struct {
 	// Skipped are the groups that skip trimmed records, because they have no late stream:
 	// only other programs use them.
 	Skipped []SkippedGroup
+	// Held is why the trim of an adopted stream ended early, or nil.
+	Held *HeldError
 }
 
 // SkippedGroup is a group that skips the records of a span.
@@ -47,7 +49,7 @@ func (e *WatermarkError) Error() string {
 
 // TrimThrough removes all entries at or below through. Groups lose nothing: their pending
 // entries move to their late streams. If a group has not read all of the removed entries, it
-// reads its late stream from then on.
+// reads its late stream from then on. On an adopted stream the trim may end early; see [HeldError].
 //
 // archived is the archive's watermark, at or above through, or the zero ID for a stream
 // without an archive. The error is a [*WatermarkError] if another watermark is published.
@@ -56,8 +58,14 @@ func (l *Log) TrimThrough(ctx context.Context, through, archived evtid.ID) (resu
 	if through.IsZero() || !archived.IsZero() && archived.Less(through) {
 		return TrimResult{}, badArgument("TrimThrough", "through", "it is the zero id, or above the archive's watermark")
 	}
+	if result.Held, err = l.held(ctx, through, !archived.IsZero()); result.Held != nil {
+		through = result.Held.Through
+	}
+	if err != nil || through.IsZero() {
+		return result, err
+	}
 	keys := []string{l.stream.Key(), l.stream.Trimmed(), l.stream.Archived(), l.stream.Checkpoint(), l.stream.Rewound()}
-	cmd := eval(trimScript, keys, through.Entry(), through.Next().Entry(), l.stream.Late(""), textOf(archived))
+	cmd := eval(trimScript, keys, through.Entry(), through.Next().Entry(), l.stream.Late(""), textOf(archived), l.stream.Adopted())
 	for again := true; again; {
 		err := l.ask(ctx, "trim", cmd, func(reply any) (err error) {
 			again, err = result.add(l.stream, textOf(archived), reply)

@@ -4,10 +4,12 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"strconv"
 	"time"
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/internal/redisconn"
+	"github.com/evtlog/evtlog/keyspace"
 )
 
 // Watcher waits for appends to any of several streams, on one connection of its
@@ -26,12 +28,12 @@ type Watched struct {
 }
 
 // WatchGroup returns the same text for streams that one Watcher can wait for: for all of
-// them on one server, and for those of one queue in a cluster.
+// them on one server, and for those of one slot in a cluster.
 func (c *Client) WatchGroup(stream evtlog.StreamName) string {
 	if !c.conns.IsCluster() {
 		return ""
 	}
-	return stream.Queue()
+	return strconv.Itoa(int(keyspace.Slot(stream.Key())))
 }
 
 // NewWatcher dials the connection for the streams of a WatchGroup, of which stream is one.

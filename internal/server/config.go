@@ -47,7 +47,7 @@ const TryRedis = "try"
 
 // Stream is one stream that is served.
 type Stream struct {
-	// Name is queue/name, such as cm/feed.
+	// Name is queue/name, such as cm/feed, or the Redis key of an existing stream.
 	Name evtlog.StreamName `yaml:"name"`
 	// KeepLast or KeepFor says which records stay in Redis: the newest so many, or
 	// those of the last so long, such as 7d. With neither, all.

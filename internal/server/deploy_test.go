@@ -3,6 +3,7 @@ package server
 import (
 	"bytes"
 	"context"
+	"errors"
 	"log/slog"
 	"net/http"
 	"os"
@@ -46,20 +47,21 @@ func TestRedisUser(t *testing.T) {
 	}
 	var log bytes.Buffer
 	s, err := Start(t.Context(), Config{
-		Redis: Redis{URL: strings.Replace(srv.URL(), "redis://", "redis://evtlog:PASSWORD@", 1)}, Streams: []Stream{{Name: "cm/feed", KeepLast: 1}},
+		Redis: Redis{URL: strings.Replace(srv.URL(), "redis://", "redis://evtlog:PASSWORD@", 1)}, Streams: []Stream{{Name: "cm/feed", KeepLast: 1}, {Name: "orders", KeepLast: 1}},
 		Archive: Archive{File: filepath.Join(t.TempDir(), "archive")}, HTTP: HTTP{Listen: "127.0.0.1:0"}, Health: Health{Listen: "off"}, Drain: timearg.Duration(10 * time.Second),
 	}, slog.New(slog.NewTextHandler(&log, nil)))
 	if err != nil {
 		t.Fatal(err)
 	}
 	for range 5 {
+		srv.Do("XADD", "orders", "*", "a", "b")
 		resp, err := http.Post(s.URL()+"/cm/feed", "application/json", strings.NewReader(`{"a":"b"}`))
 		if err != nil || resp.StatusCode != http.StatusNoContent {
 			t.Fatal(resp, err)
 		}
 		_ = resp.Body.Close()
 	}
-	if err := s.rt.Stream("cm/feed").Sweep(t.Context()); err != nil {
+	if err := errors.Join(s.rt.Stream("cm/feed").Sweep(t.Context()), s.rt.Stream("orders").Sweep(t.Context())); err != nil {
 		t.Error(err)
 	}
 	for _, err := range s.rt.Stream("cm/feed").Follow(t.Context(), evtid.ID{}) {

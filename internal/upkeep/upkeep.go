@@ -54,7 +54,7 @@ func (s Stream) archived(ctx context.Context) (evtid.ID, error) {
 }
 
 // trim removes the archived records at or below through from Redis. It returns the lower of
-// through and the published watermark.
+// through and the published watermark, or a lower id with a [*redislog.HeldError].
 func (s Stream) trim(ctx context.Context, through evtid.ID) (evtid.ID, error) {
 	for {
 		published, err := s.archived(ctx)
@@ -67,6 +67,9 @@ func (s Stream) trim(ctx context.Context, through evtid.ID) (evtid.ID, error) {
 		}
 		for _, g := range res.Skipped {
 			s.Observer.Emit(evtlog.Lost{Stream: s.name(), Group: g.Group, After: g.After, To: g.To, Reason: "they expired before the group had read them"})
+		}
+		if err == nil && res.Held != nil {
+			return res.Held.Through, res.Held
 		}
 		if _, moved := errors.AsType[*redislog.WatermarkError](err); !moved {
 			return through, err

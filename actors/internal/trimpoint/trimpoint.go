@@ -31,10 +31,7 @@ type Live interface {
 	PageBefore(ctx context.Context, after, to evtid.ID, n int) ([]evtlog.Record, error)
 }
 
-// Find returns the newest record that is due to be trimmed, or the zero ID if fewer than slack
-// records are due. more is true if newer records are due as well. The caller keeps clock
-// from call to call.
-func Find(ctx context.Context, live Live, keep evtlog.Keep, clock *serverclock.Clock, slack int64) (through evtid.ID, more bool, err error) {
+func find(ctx context.Context, live Live, keep evtlog.Keep, clock *serverclock.Clock, slack int64) (through evtid.ID, more bool, err error) {
 	if keep.Last > 0 {
 		return byCount(ctx, live, keep.Last, slack)
 	}

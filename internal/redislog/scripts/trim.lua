@@ -3,7 +3,7 @@
 --
 -- KEYS: live stream, trimmed mark, watermark, checkpoint, rewound mark
 -- ARGV: newest id to remove, oldest id to keep, prefix of the names of late streams, the
--- archive's watermark ('' for none)
+-- archive's watermark ('' for none), 1 if the stream is adopted
 -- Reply: 1 if it must be called again; the number of entries removed; the newest removed id,
 -- or ''; then name and position of each group without a late stream that had not read
 -- everything up to that id. If another watermark is published: -1, 0 and that watermark.
@@ -26,6 +26,12 @@ local mark = newest_through(trimmed, '+')
 for _, g in ipairs(groups) do
   g.late = prefix .. g.name
   g.has_late = is_late_stream(g.late, g.name)
+  if ARGV[5] == '1' and not g.has_late then
+    -- The caller has checked this, but another program may have created or moved the group since.
+    local first = redis.call('XRANGE', live, '-', '+', 'COUNT', 1)[1][1]
+    local pending = g.pending > 0 and redis.call('XPENDING', live, g.name, first, newest, 1) or {}
+    if less(g.position, newest) or #pending > 0 then return {0, 0, ''} end
+  end
   if g.has_late and g.position ~= LATE_POSITION then
     local read = last_id(g.late)
     if published ~= '' and not less(mark, read) then

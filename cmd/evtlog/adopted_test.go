@@ -1,0 +1,141 @@
+package main
+
+import (
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/gomodule/redigo/redis"
+
+	"github.com/evtlog/evtlog/internal/testing/redistest"
+	"github.com/evtlog/evtlog/internal/testing/wait"
+)
+
+// plainWorker is a member of the group mail:v1 that knows nothing of evtlog.
+type plainWorker struct {
+	redis.Conn
+	read int
+}
+
+// take reads the next n orders, then fetches each again as a retry would, and acknowledges it.
+func (w *plainWorker) take(t *testing.T, n int, meanwhile func()) {
+	t.Helper()
+	reply, err := redis.Values(w.Do("XREADGROUP", "GROUP", "mail:v1", "w:1", "COUNT", n, "STREAMS", "orders", ">"))
+	if meanwhile(); err == nil && len(reply) > 0 {
+		reply, err = redis.Values(w.Do("XREADGROUP", "GROUP", "mail:v1", "w:1", "STREAMS", "orders", "0"))
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	ack := redis.Args{"orders", "mail:v1"}
+	for _, e := range reply[0].([]any)[1].([]any) {
+		if w.read++; fmt.Sprintf("%s", e.([]any)[1]) != fmt.Sprintf("[n %d]", w.read) {
+			t.Fatalf("order %d is %s", w.read, e)
+		}
+		ack = ack.Add(e.([]any)[0])
+	}
+	if acked, err := redis.Int(w.Do("XACK", ack...)); acked != n {
+		t.Fatalf("%d of %d orders: %v", acked, n, err)
+	}
+}
+
+func TestServeAdoptsAStreamOfPlainClients(t *testing.T) {
+	t.Parallel()
+	srv, dir, health := redistest.Start(t), t.TempDir(), redistest.FreeAddr(t)
+	conn, err := redis.DialURL(srv.URL())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+	add := func(id string, n int) {
+		srv.Do("EVAL", "for i = 1, ARGV[2] do redis.call('XADD', 'orders', ARGV[1], 'n', redis.call('INCR', 'n')) end", "0", id, strconv.Itoa(n))
+	}
+	length := func(n int) {
+		t.Helper()
+		wait.For(t, fmt.Sprint(n, " entries in Redis"), func() bool { return srv.Do("XLEN", "orders") == fmt.Sprint(":", n) })
+	}
+	srv.Do("XADD", "orders", "MAXLEN", "0", "1720000000000-0", "trimmed", "long ago")
+	add("1730000000000-*", 5000) // more in one millisecond than one writer of evtlog can make
+	srv.Do("XGROUP", "CREATE", "orders", "mail:v1", "0")
+	file, path := filepath.Join(dir, "orders.db"), filepath.Join(dir, "serve.yaml")
+	config := fmt.Sprintf("{redis: {url: %q}, archive: {file: %q}, streams: [{name: orders, keep_last: 100}], health: {listen: %q}}", srv.URL(), file, health)
+	if err := os.WriteFile(path, []byte(config), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	var log strings.Builder
+	public := redistest.FreeAddr(t)
+	cmd, _, _ := program(t, &log, "serve", "--config", path, "--listen", public)
+	waits := func(text string, want bool) {
+		t.Helper()
+		wait.For(t, "a ready server that says "+text, func() bool {
+			resp, err := http.Get("http://" + health + "/readyz")
+			return strings.Contains(bodyOf(resp, err), text) == want && err == nil && resp.StatusCode == http.StatusOK
+		})
+	}
+	waits(`group "mail:v1"`, true)
+
+	worker := &plainWorker{Conn: conn}
+	add("*", 1000)
+	worker.take(t, 4200, func() {})
+	worker.take(t, 1000, func() { length(1800) })
+	add("*", 1000)
+	worker.take(t, 1800, func() { length(1800) })
+	length(100)
+	waits("mail:v1", false)
+	if body := bodyOf(http.Get("http://" + public + "/orders")); !strings.Contains(body, `{"n":"1"}`) {
+		t.Errorf("GET /orders: %.200s", body)
+	}
+	_ = cmd.Process.Signal(syscall.SIGTERM)
+	if err := cmd.Wait(); err != nil || strings.Contains(log.String(), "lost") {
+		t.Errorf("the server ended with %v:\n%s", err, &log)
+	}
+
+	code, out, problems := cli(t, "", "replay", "orders", "--redis", srv.URL(), "--archive", file)
+	n := 0
+	for line := range strings.Lines(out) {
+		if n++; !strings.Contains(line, fmt.Sprintf(`{"n":"%d"}`, n)) {
+			t.Fatalf("line %d is %s", n, line)
+		}
+	}
+	if code != exitOK || n != 7000 {
+		t.Errorf("replay: %d records, exit code %d: %s", n, code, problems)
+	}
+}
+
+func TestCommandsLeaveAnExistingStreamAlone(t *testing.T) {
+	t.Parallel()
+	srv := redistest.Start(t, "--appendonly", "yes")
+	for line := range strings.SplitSeq("XADD orders * n 1; XADD orders MAXLEN 1 * n 2; XGROUP CREATE orders mail:v1 0; XGROUP CREATE orders bill 0;"+
+		"XREADGROUP GROUP mail:v1 w STREAMS orders >; XADD old 1690000000000-0 n 1; XADD secret * n 1; ACL SETUSER u on >p ~o* ~*emq* +@all", ";") {
+		srv.Do(strings.Fields(line)...)
+	}
+	before := srv.Do("DUMP", "orders")
+	for _, c := range []struct {
+		line string
+		code int
+		want string
+	}{
+		{"stream ls", exitOK, "\norders "},
+		{"replay orders", exitOK, `{"n":"2"}`},
+		{"group ls orders", exitOK, "mail:v1"},
+		{"dead ls orders", exitOK, ""},
+		{"group seek orders bill --to 1h --yes", exitUsage, "XGROUP SETID"},
+		{"doctor orders", exitOK, "emq:@:{orders}:*"},
+		{"doctor orders", exitOK, `"mail:v1" has read and acknowledged`},
+		{"doctor orders", exitOK, "has removed 1 entries"},
+		{"doctor old", exitFailed, "before 2024"},
+	} {
+		code, out, problems := cli(t, "", append(strings.Fields(c.line), "--redis", "redis://u:p@"+srv.Addr)...)
+		if code != c.code || !strings.Contains(out+problems, c.want) {
+			t.Errorf("%s: exit code %d:\n%s%s", c.line, code, out, problems)
+		}
+	}
+	if keys := srv.List("KEYS", "emq:*"); len(keys) > 0 || srv.Do("DUMP", "orders") != before {
+		t.Errorf("the stream has changed, or there are new keys: %v", keys)
+	}
+}
