@@ -29,7 +29,7 @@ func (g *Group) Consume(ctx context.Context, handler evtlog.Handler, cfg Consume
 	s := g.stream
 	actor, err := streamconsumer.New(streamconsumer.Config{
 		Stream: s.name, Group: g.name, Handler: handler, Observer: s.rt.cfg.Observer, Logger: s.rt.cfg.Logger,
-		Name: cfg.Name, Start: cfg.Start, Workers: cfg.Workers, Key: cfg.Key, Count: cfg.Count, Block: cfg.Block,
+		Name: cfg.Name, Start: cfg.Start, Workers: cfg.Workers, Ordered: cfg.Ordered, Count: cfg.Count, Block: cfg.Block,
 		MinIdle: cfg.MinIdle, MaxDeliveries: cfg.MaxDeliveries, MaxWaiting: cfg.MaxWaiting,
 		RetryMin: cfg.RetryMin, RetryMax: cfg.RetryMax,
 	}, s.redis, s.dead().append)

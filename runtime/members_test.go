@@ -19,7 +19,7 @@ func TestConsumersWithoutANameShareTheWork(t *testing.T) {
 	srv := redistest.Start(t)
 	var l recorder
 	consumer := fixture.Consumer{
-		Stream: "q/s", Group: "g", ConsumerConfig: runtime.ConsumerConfig{Block: 50 * time.Millisecond, Workers: 2, Key: func(d evtlog.Delivery) string { v, _ := d.Get("n"); return v }},
+		Stream: "q/s", Group: "g", ConsumerConfig: runtime.ConsumerConfig{Block: 50 * time.Millisecond, Workers: 2},
 		Handler: l.handle,
 	}
 	cfg := fixture.Process{

@@ -3,6 +3,7 @@ package streamconsumer
 import (
 	"cmp"
 	"context"
+	"errors"
 	"slices"
 	"sync"
 	"time"
@@ -24,6 +25,8 @@ type (
 	stalled struct{ err error }
 	// failed means that the loop has ended with an error. The handlers continue.
 	failed struct{ err error }
+	// standbyTick checks whether the working member of an ordered group has left.
+	standbyTick struct{}
 	// tick checks whether another process has paused or resumed the group.
 	tick struct{}
 	// pauseChanged means that this process has paused or resumed the group.
@@ -52,8 +55,10 @@ func (a *memberActor) Receive(ctx actor.Context) {
 		a.report(m.err)
 	case failed:
 		a.retry(m.err)
+	case standbyTick:
+		a.checkStandby()
 	case tick:
-		if a.looping {
+		if a.looping || a.standby && a.paused() {
 			_ = a.followPause(a.ctx) // without a reply, the member stays as it is
 		}
 		a.self.After(pauseInterval, tick{})
@@ -72,6 +77,9 @@ func (a *memberActor) Receive(ctx actor.Context) {
 const (
 	// pauseInterval is the time between two checks of the group's pause.
 	pauseInterval = time.Second
+	// standbyInterval is the time between two standbyTicks. After standbyRefresh, a standby notes
+	// the progress of the group again, in case it has to create the group.
+	standbyInterval, standbyRefresh = 450 * time.Millisecond, time.Minute
 	// reconnectMax is the longest pause between two connections, so that members are back
 	// within five seconds of the server.
 	reconnectMax = 4 * time.Second
@@ -87,6 +95,7 @@ type memberActor struct {
 	problem     error // why it is degraded, apart from a pause
 	failures    int   // of the loop, in a row
 	looping     bool
+	standby     bool
 	loopStarted time.Time
 	loopEnded   sync.WaitGroup
 	stopRenewal context.CancelFunc
@@ -125,7 +134,7 @@ func (a *memberActor) startRenewal() {
 
 // startLoop checks the pause first, so that a member of a paused group reads nothing.
 func (a *memberActor) startLoop() {
-	a.loopStarted = time.Now()
+	a.loopStarted, a.standby = time.Now(), false
 	if err := a.followPause(a.ctx); err != nil {
 		a.retry(err)
 		return
@@ -148,6 +157,10 @@ func (a *memberActor) retry(err error) {
 	if a.stopping() {
 		return
 	}
+	if errors.Is(err, errStandby) {
+		a.standBy()
+		return
+	}
 	if class := redislog.Classify(err); !a.ready && (class == redislog.Terminal || class == redislog.Caller) {
 		a.self.Fail(supervise.Terminal(err))
 		return
@@ -160,6 +173,24 @@ func (a *memberActor) retry(err error) {
 	}
 	a.self.After(supervise.Backoff{Max: reconnectMax}.Delay(a.failures, a.ports.rnd()), connect{})
 	a.failures++
+}
+
+// standBy leaves the work to another member of the ordered group. A standby is healthy.
+func (a *memberActor) standBy() {
+	a.ready, a.standby, a.failures = true, true, 0
+	a.count.lastReply.Store(time.Now().UnixNano())
+	a.self.Ready()
+	a.report(nil)
+	a.self.After(standbyInterval, standbyTick{})
+}
+
+// checkStandby starts the loop if the name may be free. The loop reports errors.
+func (a *memberActor) checkStandby() {
+	if works, _ := a.orderedMemberWorks(); works && time.Since(a.loopStarted) < standbyRefresh {
+		a.standBy()
+	} else {
+		a.startLoop()
+	}
 }
 
 // followPause pauses or resumes the member, as Redis says.
@@ -180,6 +211,9 @@ func (a *memberActor) followPause(ctx context.Context) error {
 func (a *memberActor) report(problem error) {
 	if a.problem = problem; a.ready && a.paused() {
 		problem = evtlog.ErrPaused
+		if a.standby {
+			a.pause.Load().reach() // it has no work to finish
+		}
 	}
 	a.self.Report(problem)
 }

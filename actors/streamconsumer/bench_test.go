@@ -18,14 +18,8 @@ import (
 // 120 bytes. One operation is one entry.
 func BenchmarkConsume(b *testing.B) { consumeAll(b, func(*Config) {}) }
 
-// BenchmarkConsumeTogether is the same with four workers and a key of ten values:
-// what handing entries to workers costs when handlers do nothing.
-func BenchmarkConsumeTogether(b *testing.B) {
-	consumeAll(b, func(c *Config) {
-		c.Workers = 4
-		c.Key = func(d evtlog.Delivery) string { return "0123456789"[d.ID.Snowflake()%10:][:1] }
-	})
-}
+// BenchmarkConsumeTogether is the same with four workers.
+func BenchmarkConsumeTogether(b *testing.B) { consumeAll(b, func(c *Config) { c.Workers = 4 }) }
 
 func consumeAll(b *testing.B, change func(*Config)) {
 	server := redistest.Start(b)

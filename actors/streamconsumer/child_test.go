@@ -2,7 +2,9 @@ package streamconsumer
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"io"
 	"math/rand/v2"
 	"os"
 	"os/exec"
@@ -51,6 +53,12 @@ func consumeInChild(name string) error {
 	}
 	cfg := Config{Stream: stream, Group: testGroup, Name: name, Start: evtlog.FromHead, Handler: childHandler}
 	quick(&cfg)
+	if name == orderedName {
+		cfg.Name, cfg.Ordered, cfg.Workers = "", true, 8
+	}
+	if os.Getenv(childKillEnv) == drill {
+		cfg.Handler = drillHandler
+	}
 	if _, err := fmt.Sscan(os.Getenv(childMaxEnv), &cfg.MaxDeliveries); err != nil {
 		return err
 	}
@@ -91,22 +99,26 @@ func childHandler(_ context.Context, d evtlog.Delivery) error {
 	return nil
 }
 
+// drill, as the value of childKillEnv, selects drillHandler.
+const drill = "drill"
+
+// drillHandler fails 2 % of its calls. It prints the begin of each call, and each success.
+func drillHandler(ctx context.Context, d evtlog.Delivery) error {
+	n, _ := d.Get("n")
+	fmt.Println("begin", n)
+	if err := supervise.Wait(ctx, time.Millisecond); err != nil || rand.IntN(50) == 0 {
+		return errors.New("bad luck")
+	}
+	fmt.Println("done", n)
+	return nil
+}
+
 // child runs the child until its handler ends it, or until done, and kills it
 // then. killed tells which; out is what it printed.
 func (w *world) child(name, kill string, max int, done func(out string) bool) (killed bool) {
 	w.t.Helper()
-	exe, err := os.Executable()
-	if err != nil {
-		w.t.Fatal(err)
-	}
-	cmd := exec.Command(exe)
-	cmd.Env = append(os.Environ(), childEnv+"="+name, childURLEnv+"="+w.server.URL(),
-		childKillEnv+"="+kill, fmt.Sprintf("%s=%d", childMaxEnv, max))
 	out := &output{}
-	cmd.Stdout, cmd.Stderr = out, os.Stderr
-	if err := cmd.Start(); err != nil {
-		w.t.Fatal(err)
-	}
+	cmd := w.startChild(name, kill, max, out)
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
@@ -127,6 +139,18 @@ func (w *world) child(name, kill string, max int, done func(out string) bool) (k
 		w.t.Fatalf("child %s: %v\n%s", name, cmd.ProcessState, text)
 	}
 	return cmd.ProcessState.ExitCode() == childExit
+}
+
+func (w *world) startChild(name, kill string, max int, out io.Writer) *exec.Cmd {
+	w.t.Helper()
+	cmd := exec.CommandContext(w.t.Context(), os.Args[0])
+	cmd.Env = append(os.Environ(), childEnv+"="+name, childURLEnv+"="+w.server.URL(),
+		childKillEnv+"="+kill, fmt.Sprintf("%s=%d", childMaxEnv, max))
+	cmd.Stdout, cmd.Stderr = out, os.Stderr
+	if err := cmd.Start(); err != nil {
+		w.t.Fatal(err)
+	}
+	return cmd
 }
 
 // output collects what a process prints.
@@ -194,6 +218,7 @@ func TestDeadlyEntryIsDeadLettered(t *testing.T) {
 		member func(try int) string
 	}{
 		{"restarting member", 4, func(int) string { return "a" }},
+		{"ordered", 4, func(int) string { return orderedName }},
 		{"two attempts", 2, func(int) string { return "a" }},
 		{"only one attempt", 1, func(int) string { return "a" }},
 		{"members die one after the other", 4, func(try int) string { return fmt.Sprint("m", try) }},

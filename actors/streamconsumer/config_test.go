@@ -53,6 +53,8 @@ func TestCheckNamesTheField(t *testing.T) {
 		{"Handler", func(c *Config) { c.Handler = nil }},
 		{"Count", func(c *Config) { c.Count = -1 }},
 		{"Count", func(c *Config) { c.Count = maxCount + 1 }},
+		{"Name", func(c *Config) { c.Name, c.Ordered = "a", true }},
+		{"Name", func(c *Config) { c.Name = orderedName }},
 		{"Workers", func(c *Config) { c.Workers = -1 }},
 		{"Workers", func(c *Config) { c.Workers, c.Count = 11, 10 }},
 		{"Workers", func(c *Config) { c.Workers, c.MaxDeliveries = 2, 1 }},

@@ -1,7 +1,9 @@
 package streamconsumer
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"time"
 
 	"github.com/evtlog/evtlog/evtid"
@@ -19,7 +21,7 @@ func newMember(ctx, work context.Context, c *Consumer) *member {
 		base: work, handle: m.handle, confirm: m.renew,
 		named:  func(now time.Time) bool { return m.checkName(now) == nil },
 		halted: func() bool { return m.stopping() || c.paused() },
-		behind: map[string][]*delivery{},
+		keys:   newKeyQueues(),
 	}
 	return m
 }
@@ -27,7 +29,9 @@ func newMember(ctx, work context.Context, c *Consumer) *member {
 // serve works on one connection until it breaks or the consumer stops. The workers continue if
 // it breaks.
 func (m *member) serve() error {
-	if err := m.leaseName(); err != nil {
+	if err := m.leaseName(); errors.Is(err, errStandby) {
+		return cmp.Or(m.joinGroup(), err)
+	} else if err != nil {
 		return err
 	}
 	if err := m.connect(m.ctx); err != nil {

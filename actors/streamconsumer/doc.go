@@ -14,7 +14,8 @@
 // dead-letters each result. The other files are connection, loop (what comes next), read (new
 // entries), pending (the other two sources), workers, delivery (one entry from read to finish),
 // retry, deadletter, lease (what keeps entries and name this member's), group, pause, idle (fewer
-// commands while nothing happens), stalled (why no new entries come).
+// commands while nothing happens), stalled (why no new entries come), ordered and keys (the order
+// of each key).
 //
 // New entries come from the live stream and from the group's late stream, with one command:
 // what was trimmed before the group read it is put into the late stream by the process that

@@ -44,7 +44,7 @@ func TestGroupOfFromNewIsRecreatedAtItsPosition(t *testing.T) {
 func TestGroupVanishesWhileAnEntryWaitsForItsKey(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
-	ids := w.append(6)
+	ids := append(w.appendKeys(2, 1), w.append(4)...)
 	began, release := make(chan struct{}), make(chan struct{})
 	j := journal{}
 	j.then = func(_ context.Context, d evtlog.Delivery) error {
@@ -54,12 +54,7 @@ func TestGroupVanishesWhileAnEntryWaitsForItsKey(t *testing.T) {
 		}
 		return nil
 	}
-	m := w.start("a", j.handle, withWorkers(2, func(d evtlog.Delivery) string {
-		if d.ID == ids[0] || d.ID == ids[1] {
-			return "slow"
-		}
-		return "quick"
-	}))
+	m := w.start("a", j.handle, ordered(2))
 	<-began
 	wait.For(t, "four are acknowledged", func() bool { return len(w.pending()) == 2 })
 	w.server.Do("XGROUP", "DESTROY", w.stream.Key(), testGroup)

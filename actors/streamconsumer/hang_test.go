@@ -60,7 +60,7 @@ func TestHangingHandlerLeavesTheOtherWorkers(t *testing.T) {
 	w := newWorld(t)
 	ids, release := w.append(10), make(chan struct{})
 	stuck := hanging(ids[0], release)
-	w.start("a", stuck.handle, withWorkers(2, nil), with(func(c *Config) { c.MinIdle = time.Hour }))
+	w.start("a", stuck.handle, withWorkers(2), with(func(c *Config) { c.MinIdle = time.Hour }))
 	wait.For(t, "the others are handled", func() bool { return len(w.pending()) == 1 })
 	later := w.append(1)
 	wait.For(t, "a new one is handled", func() bool { return stuck.times(later[0]) == 1 })

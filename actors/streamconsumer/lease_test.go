@@ -98,7 +98,7 @@ func TestNameOfADeadProcessIsTakenOver(t *testing.T) {
 // continues under another name.
 func TestLostNameIsFenced(t *testing.T) {
 	t.Parallel()
-	for name, opt := range map[string]option{"one worker": withWorkers(1, nil), "two workers": withWorkers(2, nil)} {
+	for name, opt := range map[string]option{"one worker": withWorkers(1), "two workers": withWorkers(2)} {
 		t.Run(name, func(t *testing.T) {
 			w := newWorld(t)
 			ids := w.append(6)

@@ -16,7 +16,7 @@ import (
 // come first.
 func TestPauseAndResume(t *testing.T) {
 	t.Parallel()
-	for name, opt := range map[string]option{"one worker": withWorkers(1, nil), "two workers": withWorkers(2, byNumber(1))} {
+	for name, opt := range map[string]option{"one worker": withWorkers(1), "ordered": ordered(2)} {
 		t.Run(name, func(t *testing.T) {
 			w := newWorld(t)
 			ids := w.append(4)
@@ -88,10 +88,10 @@ func TestPauseOutlivesARestart(t *testing.T) {
 // A pause at any moment loses no entry.
 func TestPausesAtRandomMomentsForgetNothing(t *testing.T) {
 	t.Parallel()
-	for name, opt := range map[string]option{"one worker": withWorkers(1, nil), "four workers": withWorkers(4, byNumber(8))} {
+	for name, opt := range map[string]option{"one worker": withWorkers(1), "four workers": withWorkers(4), "ordered": ordered(4)} {
 		t.Run(name, func(t *testing.T) {
 			w := newWorld(t)
-			ids := w.append(500)
+			ids := w.appendKeys(500, 8)
 			var g gauge
 			var j journal
 			m := w.start("a", func(ctx context.Context, d evtlog.Delivery) error {

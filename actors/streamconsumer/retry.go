@@ -66,13 +66,15 @@ func (r *retries) firstFailed(id evtid.ID) time.Time {
 	return r.items[id].first
 }
 
-// waits reports whether the backoff of an entry is not over at a time.
-func (r *retries) waits(id evtid.ID, now time.Time) bool {
+// dueAt returns the end of an entry's backoff, the zero Time if it has not failed.
+func (r *retries) dueAt(id evtid.ID) time.Time {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	item, ok := r.items[id]
-	return ok && item.due.After(now)
+	return r.items[id].due
 }
+
+// waits reports whether the backoff of an entry is not over at a time.
+func (r *retries) waits(id evtid.ID, now time.Time) bool { return r.dueAt(id).After(now) }
 
 // next returns the earliest due time, the zero Time if nothing is scheduled.
 func (r *retries) next() time.Time {

@@ -37,19 +37,32 @@ func (m *member) atLimit() bool {
 	return entries >= m.cfg.MaxWaiting || bytes >= m.maxBytes
 }
 
-// hold takes the place of a read of new entries while the member is at its limit.
+// keysAtLimit is atLimit for the entries that wait for their keys.
+func (m *member) keysAtLimit(l load) bool {
+	return m.cfg.Ordered && (l.blocked >= maxBlocked || l.blockedBytes >= m.maxBytes)
+}
+
+// limitError describes the limit of failed entries, or returns nil below it.
+func (m *member) limitError() error {
+	if !m.atLimit() {
+		return nil
+	}
+	entries, bytes := m.retries.size()
+	return fmt.Errorf("streamconsumer: group %s reads no new records while %d failed ones of %d bytes wait for another attempt (the limits are %d and %d bytes); correct the cause of the failures",
+		m.cfg.Group, entries, bytes, m.cfg.MaxWaiting, m.maxBytes)
+}
+
+// hold takes the place of a read of new entries while the member is at a limit.
 func (m *member) hold() error {
 	m.mayScan = true
-	entries, bytes := m.retries.size()
-	m.setHealth(&m.limitErr, fmt.Errorf("streamconsumer: group %s reads no new records while %d failed ones of %d bytes wait for another attempt (the limits are %d and %d bytes); correct the cause of the failures",
-		m.cfg.Group, entries, bytes, m.cfg.MaxWaiting, m.maxBytes))
+	m.setHealth(&m.limitErr, errors.Join(m.limitError(), m.blockedKeyError()))
 	if err := m.flush(); err != nil || m.scan.due() {
 		return err
 	}
 	select {
 	case <-m.workers.changed:
 	case <-m.ctx.Done():
-	case <-time.After(blockUntil(time.Now(), m.cfg.Block, m.claimAt, m.retries.next())):
+	case <-time.After(blockUntil(time.Now(), m.cfg.Block, m.claimAt, m.retries.next(), m.unparkAt)):
 		return m.readLimit() // maxmemory may have been raised
 	}
 	return nil

@@ -40,7 +40,7 @@ type Stats struct {
 	Reconnects int64
 
 	// Member is the name under which the consumer is a member now; "" while it has
-	// none.
+	// none, as a standby of an ordered group.
 	Member string
 	// LastReply is the time of the server's last reply to this member, or zero before the
 	// first one. While Handling is zero, an age above three times Block means that the member

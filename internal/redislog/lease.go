@@ -27,3 +27,8 @@ func (l *Log) AcquireLease(ctx context.Context, what, owner string, ttl time.Dur
 func (l *Log) ReleaseLease(ctx context.Context, what, owner string) error {
 	return l.ask(ctx, "release lease "+what, eval(leaseScript, []string{l.stream.Lease(what)}, owner, 0), nil)
 }
+
+// Leased reports whether any owner holds the lease on what.
+func (l *Log) Leased(ctx context.Context, what string) (bool, error) {
+	return query(ctx, l, "check lease "+what, command{"EXISTS", l.stream.Lease(what)}, redis.Bool)
+}

@@ -24,6 +24,7 @@ var (
 	checkScript        = script("shared", "check")
 	publishScript      = script("shared", "publish")
 	checkpointScript   = script("shared", "checkpoint")
+	peekScript         = script("peek")
 	touchScript        = script("touch")
 	removeMemberScript = script("remove_member")
 	leaseScript        = script("lease")

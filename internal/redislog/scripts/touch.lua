@@ -1,7 +1,7 @@
 -- Sets the idle time of entries that a member still owns.
 --
 -- KEYS: live stream, late stream
--- ARGV: group, member, idle time in ms, deliveries to take back (0 or 1), ids
+-- ARGV: group, member, idle time in ms, deliveries to take back (-1 counts one), ids
 -- Reply: the ids that the member owns
 local owned = {}
 for i = 5, #ARGV do

@@ -1,0 +1,130 @@
+package streamconsumer
+
+import (
+	"slices"
+	"time"
+
+	"github.com/evtlog/evtlog"
+)
+
+// keyQueues has the deliveries that wait for an earlier one of their key, or for the end of a
+// backoff. A key is busy from the moment one of its deliveries is ready until advance finds no
+// further one. The lock of the workers guards it.
+type keyQueues struct {
+	queues map[string][]*delivery // by busy key
+	// parked has the busy keys whose first delivery waits for its backoff.
+	parked       map[string]*delivery
+	count, bytes int // of the deliveries in queues
+}
+
+func newKeyQueues() keyQueues {
+	return keyQueues{queues: map[string][]*delivery{}, parked: map[string]*delivery{}}
+}
+
+// admit reports whether a delivery is ready. Otherwise it waits here.
+func (k *keyQueues) admit(d *delivery) bool {
+	queue, busy := k.queues[d.key]
+	switch {
+	case busy:
+		k.insert(d, len(queue))
+	case !d.due.IsZero():
+		k.park(d)
+	default:
+		k.queues[d.key] = nil
+		return true
+	}
+	return false
+}
+
+// park puts a delivery in front of its key, which waits until the delivery is due.
+func (k *keyQueues) park(d *delivery) {
+	k.insert(d, 0)
+	k.parked[d.key] = d
+}
+
+func (k *keyQueues) insert(d *delivery, at int) {
+	k.queues[d.key] = slices.Insert(k.queues[d.key], at, d)
+	k.count++
+	k.bytes += evtlog.Size(d.entry.Fields)
+}
+
+// advance appends the next delivery of a key to ready, or frees the key.
+func (k *keyQueues) advance(ready []*delivery, key string) []*delivery {
+	queue := k.queues[key]
+	if len(queue) == 0 {
+		delete(k.queues, key)
+		return ready
+	}
+	k.queues[key] = queue[1:]
+	k.count--
+	k.bytes -= evtlog.Size(queue[0].entry.Fields)
+	return append(ready, queue[0])
+}
+
+// keepsKey reports whether the key of an ended delivery waits for the loop's decision.
+func (d *delivery) keepsKey() bool { return d.keyed && (d.err != nil || d.lost) }
+
+// park queues a copy of an ended delivery in front of its key, until due.
+func (p *workers) park(d delivery, due time.Time) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	d.due, d.uncounted, d.err = due, true, nil
+	p.keys.park(&d)
+}
+
+// unblock lets the key of an ended delivery continue without it.
+func (p *workers) unblock(d *delivery) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if d.keepsKey() {
+		p.ready = p.keys.advance(p.ready, d.key)
+		p.start()
+	}
+}
+
+// unpark starts the parked deliveries that are due. It returns when the next one is, or the zero Time.
+func (p *workers) unpark(now time.Time) (next time.Time) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for key, d := range p.keys.parked {
+		switch {
+		case d.lost || !d.due.After(now):
+			delete(p.keys.parked, key)
+			p.ready = p.keys.advance(p.ready, key)
+		case next.IsZero() || d.due.Before(next):
+			next = d.due
+		}
+	}
+	p.start()
+	return next
+}
+
+// blocker returns the key with the longest queue among those whose first delivery has failed, or
+// started before stuckSince. ok is false if no key fails or hangs.
+func (p *workers) blocker(stuckSince time.Time) (worst blockedKey, ok bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	consider := func(d *delivery, problem string, behind int) {
+		if !ok || behind > worst.behind || behind == worst.behind && d.entry.ID.Less(worst.first) {
+			worst, ok = blockedKey{d.key, problem, d.entry.ID, behind}, true
+		}
+	}
+	for key, d := range p.keys.parked {
+		consider(d, "fails", len(p.keys.queues[key])-1)
+	}
+	for _, w := range p.busy {
+		if d := w.current; d.started.Before(stuckSince) {
+			consider(d, "hangs", len(p.keys.queues[d.key]))
+		} else if !d.due.IsZero() {
+			consider(d, "fails", len(p.keys.queues[d.key]))
+		}
+	}
+	return worst, ok
+}
+
+// blockedKey describes a key whose first record holds up those behind it.
+type blockedKey struct {
+	key, problem string
+	first        evtlog.ID
+	behind       int
+}

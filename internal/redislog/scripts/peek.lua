@@ -1,0 +1,16 @@
+-- Reads the pending entries of a group from both streams at one moment, so that a trim cannot
+-- hide one. It counts no delivery, and ends after 1 MiB.
+--
+-- KEYS: live stream, late stream
+-- ARGV: group, first id, last id, count
+-- Reply: for each entry its member, its deliveries, 1 if it is in the late stream, and the entry
+local reply, bytes = {}, 0
+for i = 2, 1, -1 do
+  for _, p in ipairs(redis.call('XPENDING', KEYS[i], ARGV[1], ARGV[2], ARGV[3], ARGV[4]) or {}) do
+    local entry = redis.call('XRANGE', KEYS[i], p[1], p[1])[1] or {p[1], {'id', 'gone'}}
+    reply[#reply + 1] = {p[2], p[4], i - 1, entry}
+    for _, word in ipairs(entry[2]) do bytes = bytes + #word end
+    if #reply == tonumber(ARGV[4]) or bytes > 1048576 then return reply end
+  end
+end
+return reply
