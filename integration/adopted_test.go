@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/archive/history"
+	tiers "github.com/evtlog/evtlog/archive/history"
 	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
@@ -93,7 +93,7 @@ func TestRetentionOfAnAdoptedStreamWaitsForOtherPrograms(t *testing.T) {
 func TestAdoptedStreamInAllTiersOfACluster(t *testing.T) {
 	t.Parallel()
 	c, ctx := redistest.StartCluster(t, 2), testContext(t)
-	store, err := history.New(openVolume(t), history.Config{Bucket: t.TempDir()})
+	store, err := tiers.New(openVolume(t), tiers.Config{Bucket: t.TempDir()})
 	if err != nil {
 		t.Fatal(err)
 	}

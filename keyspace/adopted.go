@@ -23,7 +23,7 @@ func (s StreamName) base() string {
 	if hashTag(name) == name {
 		return adoptedPrefix + "{" + name + "}"
 	}
-	return adoptedPrefix + name + "/" // no name has it, so "{a}" and "{a}:b" share no key
+	return adoptedPrefix + "/" + name + "/" // the name has no slash, so "a", "{a}" and "{a}:b" share no key
 }
 
 // StreamOf is the inverse of [StreamName.Key]. ok is false if no valid name has the key.
@@ -32,7 +32,7 @@ func StreamOf(key string) (name StreamName, ok bool) {
 	if rest, found := strings.CutPrefix(key, "emq:{"); found {
 		name = StreamName(strings.Replace(rest, "}:stream:", "/", 1))
 	} else if rest, found := strings.CutPrefix(key, adoptedPrefix); found {
-		source, dead, tagged := strings.Cut(rest, "/")
+		source, dead, tagged := strings.Cut(strings.TrimPrefix(rest, "/"), "/")
 		if !tagged {
 			source, dead, _ = strings.Cut(strings.TrimPrefix(rest, "{"), "}")
 		}

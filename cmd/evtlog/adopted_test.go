@@ -124,7 +124,7 @@ func TestCommandsLeaveAnExistingStreamAlone(t *testing.T) {
 		{"replay orders", exitOK, `{"n":"2"}`},
 		{"group ls orders", exitOK, "mail:v1"},
 		{"dead ls orders", exitOK, ""},
-		{"group seek orders bill --to 1h --yes", exitUsage, "XGROUP SETID"},
+		{"group seek orders bill --to 1h --yes", exitFailed, "XGROUP SETID"},
 		{"doctor orders", exitOK, "emq:@:{orders}:*"},
 		{"doctor orders", exitOK, `"mail:v1" has read and acknowledged`},
 		{"doctor orders", exitOK, "has removed 1 entries"},

@@ -125,7 +125,7 @@ var table = []row{
 	{path: "examples/lategroup", may: []string{"..."}, third: []string{redigo}},
 	{path: "cmd/...", may: []string{"..."}, third: []string{prometheus, "go.yaml.in/yaml/v3", "github.com/spf13/cobra", "github.com/knadh/koanf",
 		"github.com/lmittmann/tint", "github.com/jedib0t/go-pretty/v6", "golang.org/x/sys", "golang.org/x/term"},
-		tests: []string{"github.com/santhosh-tekuri/jsonschema/v6"}},
+		tests: []string{"github.com/santhosh-tekuri/jsonschema/v6", redigo}},
 	// The bench stands side by side with the bare libraries and with peers.
 	{path: "bench/...", may: []string{"..."}, third: []string{redigo, raft, raftStore, bbolt,
 		"github.com/ThreeDotsLabs", "github.com/nats-io", "github.com/hibiken/asynq", "github.com/redis", "github.com/oklog/ulid"}},
