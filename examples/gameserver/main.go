@@ -23,7 +23,7 @@ import (
 
 	"github.com/evtlog/evtlog/archive/volume"
 	"github.com/evtlog/evtlog/console"
-	"github.com/evtlog/evtlog/examples/gameserver/game"
+	"github.com/evtlog/evtlog/internal/demo/game"
 	"github.com/evtlog/evtlog/internal/devredis"
 	"github.com/evtlog/evtlog/runtime"
 )

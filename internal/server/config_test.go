@@ -63,7 +63,7 @@ func TestRefusedConfigurations(t *testing.T) {
 		"streams: [{name: a/b}]\nhttp: {cert: x}":                                 "http.cert",
 		"streams: [{name: a/b}]\narchive: {file: x, nodes: [a:1]}":                "archive",
 		"streams: [{name: 'a b/c'}]":                                              "Name",
-		"streams: [{name: feed}]":                                                 "queue",
+		"streams: [{name: emq:feed}]":                                             "queue",
 		"streams: [{name: a/b}, {name: a/b}]":                                     "declare it once",
 		"streams: [{name: a/b}]\nredis: {url: 'http://nonsense'}":                 "redis.url",
 		"streams: [{name: a/b}]\nhttp: {origins: [example.com]}":                  "not an origin",

@@ -86,7 +86,7 @@ var table = []row{
 	{path: "internal/supervise", may: []string{"."}, third: []string{protoactor}},
 	{path: "internal/testing/supervisetest", may: []string{".", "internal/supervise"}, third: []string{goleak, protoactor}},
 	{path: "internal/activity", may: []string{"internal/redislog", "internal/supervise"}, third: []string{protoactor}},
-	{path: "actors/internal/...", may: []string{".", "evtid", "internal/floor", "actors/internal/serverclock", "internal/paging", "keyspace", "internal/redislog", "archive", "internal/supervise"}, third: []string{protoactor}},
+	{path: "actors/internal/...", may: []string{".", "evtid", "internal/activity", "internal/floor", "actors/internal/serverclock", "internal/paging", "keyspace", "internal/redislog", "archive", "internal/supervise"}, third: []string{protoactor}},
 	{path: "actors/publisher", may: actorMay("archive", "internal/feed"), third: []string{protoactor, "golang.org/x/sync"}},
 	{path: "actors/streamconsumer", may: actorMay("archive"), third: []string{protoactor}},
 	{path: "actors/retention", may: actorMay(), third: []string{protoactor}},
@@ -139,7 +139,7 @@ func actorMay(more ...string) []string {
 // owners says which rows alone may name a module. It guards the table itself:
 // another row needs a reason here first.
 var owners = map[string][]string{
-	redigo:     {"internal/redisconn", "internal/redislog", "bench/...", "integration/storm", "examples/lategroup"},
+	redigo:     {"internal/redisconn", "internal/redislog", "bench/...", "integration/storm", "examples/lategroup", "cmd/..."},
 	raft:       {"archive/replica/...", "bench/..."},
 	raftStore:  {"archive/replica/...", "bench/..."},
 	protoactor: {"internal/supervise", "internal/activity", "internal/testing/supervisetest", "actors/internal/...", "actors/publisher", "actors/streamconsumer", "actors/retention", "actors/archiver", "internal/upkeep", "runtime"},

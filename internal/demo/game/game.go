@@ -1,5 +1,4 @@
-// Package game is the emoji code-breaking game that the example server plays,
-// and the demonstration of the command line with it.
+// Package game is the emoji code-breaking game that the bots of "evtlog demo" play.
 //
 // A round has a secret of six different emojis. Guesses go through one stream
 // as work for the score consumer, which announces and appends what it decides
@@ -32,7 +31,7 @@ const (
 	NotifyGroup = "notify"
 )
 
-// Options tune a game. The zero value is what the example server uses.
+// Options tune a game.
 type Options struct {
 	// Queue holds the game's streams. Zero means DefaultQueue.
 	Queue string
