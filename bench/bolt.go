@@ -13,9 +13,8 @@ import (
 
 var boltBucket = []byte("records")
 
-// valueSize is the stored size of the usual record in a volume, so that bare bbolt stores as
-// many bytes.
-func valueSize() int { return encodedSize(1000) / 1000 }
+// valueSize is the size of an encoded record before compression.
+func valueSize() int { return encodedSize(2) - encodedSize(1) }
 
 // encodedSize returns the size of the first n records, encoded as one run of commits.
 func encodedSize(n int) (size int) {

@@ -138,7 +138,7 @@ const queue = "bench"
 func streamOf(name string) evtlog.StreamName { return evtlog.StreamName(queue + "/" + name) }
 func key(name string) string                 { return streamOf(name).Key() }
 
-// fields is the record of all rows: with the id field about 120 bytes.
+// fields is the record of the rows that append: with the id field about 120 bytes.
 var fields = []evtlog.Field{
 	evtlog.F("event", "scored"),
 	evtlog.F("game", "3f1d8c52-6b0e-4f6f-9c55-52a7a1c0a1de"),

@@ -12,25 +12,29 @@ import (
 // fill appends n records to a fresh stream. Limits and peers that read find the
 // same entries as the product, made by its own writer.
 func (e *env) fill(ctx context.Context, n int) (string, error) {
+	return e.fillWith(ctx, n, varied)
+}
+
+func (e *env) fillWith(ctx context.Context, n int, record func(int) []evtlog.Field) (string, error) {
 	name, err := e.fresh(ctx)
 	if err != nil {
 		return "", err
 	}
-	return name, e.fillStream(ctx, name, n)
+	return name, e.fillStream(ctx, name, n, record)
 }
 
-func (e *env) fillStream(ctx context.Context, name string, n int) error {
+func (e *env) fillStream(ctx context.Context, name string, n int, record func(int) []evtlog.Field) error {
 	rt, log, err := e.start(ctx, fixture.Process{Streams: []runtime.StreamConfig{{Name: streamOf(name)}}})
 	if err != nil {
 		return err
 	}
 	defer e.stop(ctx, rt)
 	batch := make([][]evtlog.Field, 10*perBatch)
-	for i := range batch {
-		batch[i] = fields
-	}
 	for left := n; left > 0; {
 		size := min(left, len(batch))
+		for i := range size {
+			batch[i] = record(n - left + i)
+		}
 		if _, err := log.AppendBatch(ctx, batch[:size]); err != nil {
 			return fmt.Errorf("fill a stream: %w", err)
 		}

@@ -25,8 +25,14 @@ func foldTests() []test {
 	return []test{
 		comparison{
 			name: "fold-local", against: "bare bbolt, values of the same size, 1,000 a commit, fsync", target: atLeast(0.5),
-			limit: boltLimit(foldedLocal), product: foldsLocal(foldedLocal),
+			limit: boltLimit(foldedLocal), product: foldsLocal(varied),
 		}.asTest(),
+		comparison{
+			name: "fold-keys", against: "the fold without keys", target: atLeast(0.25), note: "1,000 active keys",
+			limit: foldsLocal(varied), product: foldsLocal(variedKeyed),
+		}.asTest(),
+		onFile("archive-packed", "the JSON", atMost(0.25), fillJSON),
+		onFile("archive-plateau", "1.5 × what is kept + 100 MB", atMost(1), passThrough),
 		onCluster(comparison{
 			name: "fold-replicated", against: "embedded JetStream, file, 3 replicas, 4,096 in flight, no fsync", target: atLeast(2),
 			limit: peerOn("jetstream-async", foldedReplicated, 1),
@@ -68,7 +74,7 @@ func boltLimit(n int) measurement {
 }
 
 // foldsLocal folds a live stream into a volume.
-func foldsLocal(n int) measurement {
+func foldsLocal(record func(int) []evtlog.Field) measurement {
 	return func(ctx context.Context, e *env) (s sample, err error) {
 		dir, err := e.directory("volume")
 		if err != nil {
@@ -79,7 +85,7 @@ func foldsLocal(n int) measurement {
 			return s, err
 		}
 		defer func() { err = errors.Join(err, store.Close()) }()
-		return e.foldsAll(ctx, e.scale(n), store)
+		return e.foldsAll(ctx, e.scale(foldedLocal), record, store)
 	}
 }
 
@@ -90,13 +96,13 @@ func foldsReplicated(c *cluster) measurement {
 		if err != nil {
 			return sample{}, err
 		}
-		return e.foldsAll(ctx, e.scale(foldedReplicated), arch)
+		return e.foldsAll(ctx, e.scale(foldedReplicated), varied, arch)
 	}
 }
 
 // foldsAll lets the archiver archive an existing stream.
-func (e *env) foldsAll(ctx context.Context, records int, arch archive.Archive) (sample, error) {
-	name, err := e.fill(ctx, records)
+func (e *env) foldsAll(ctx context.Context, records int, record func(int) []evtlog.Field, arch archive.Archive) (sample, error) {
+	name, err := e.fillWith(ctx, records, record)
 	if err != nil {
 		return sample{}, err
 	}
@@ -168,7 +174,7 @@ func (e *env) foldLone(ctx context.Context, log *runtime.Stream, n int, folded <
 	latencies, alone := make([]time.Duration, n), make([]time.Duration, n)
 	s, err := e.timed(n, func() error {
 		for i := range n {
-			id, err := log.Append(ctx, fields...)
+			id, err := log.Append(ctx, varied(i)...)
 			if err != nil {
 				return err
 			}

@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"crypto/rand"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -113,10 +112,6 @@ func foldMissed(ctx context.Context, arch archive.Archive, stream evtlog.StreamN
 	prev := recordID(have)
 	for n := range commits {
 		records := recordsFrom(have+1+n*each, each)
-		for i := range records {
-			// The connection may compress the data.
-			records[i].Fields = []evtlog.Field{fields[0], evtlog.F("payload", randomText())}
-		}
 		cut, err := commit.Cut(stream, prev, records)
 		if err != nil {
 			return 0, err
@@ -131,13 +126,6 @@ func foldMissed(ctx context.Context, arch archive.Archive, stream evtlog.StreamN
 		prev = w
 	}
 	return bytes, nil
-}
-
-// randomText cannot be compressed.
-func randomText() string {
-	var b [60]byte
-	_, _ = rand.Read(b[:])
-	return string(b[:])
 }
 
 // caughtUp waits until a node has applied all entries that the leader has now.

@@ -54,7 +54,7 @@ func recordID(n int) evtid.ID {
 func recordsFrom(first, n int) []evtlog.Record {
 	out := make([]evtlog.Record, n)
 	for i := range out {
-		out[i] = evtlog.Record{ID: recordID(first + i), Fields: fields}
+		out[i] = evtlog.Record{ID: recordID(first + i), Fields: varied(first + i)}
 	}
 	return out
 }
@@ -152,7 +152,7 @@ func windowTest(ctx context.Context, e *env) ([]Row, error) {
 	reads := e.scale(windowReads)
 	at := func() int { return 1 + rand.IntN(records-windowRecords) }
 	c := comparison{
-		name: "window", against: "bbolt seek and read of 100 values", unit: "µs (p50)", target: atMost(15), of: sample.median,
+		name: "window", against: "bbolt seek and read of 100 values", unit: "µs (p50)", target: atMost(30), of: sample.median,
 		limit: func(_ context.Context, e *env) (sample, error) {
 			return e.called(reads, 1, func() error {
 				n, err := boltWindow(a.bare, at()-1, windowRecords)

@@ -19,7 +19,7 @@ import (
 func (a *app) archiveCommand() *cobra.Command {
 	return group("archive", "Run and look after a replicated archive",
 		a.serveCommand("serve", "Run a node", false),
-		a.archiveStatusCommand(), a.archiveVerifyCommand(), a.exportCommand(), a.copyCommand(),
+		a.archiveStatusCommand(), a.archiveVerifyCommand(), a.exportCommand(), a.copyCommand(), a.compactCommand(),
 	)
 }
 
@@ -46,9 +46,9 @@ func (a *app) showStatus(nodes []nodeStatus) error {
 				fmt.Fprintf(w, "\t\talarm\t\t\t\t%s\n", alarm)
 			}
 		}
-		fmt.Fprintln(w, "\nSTREAM\tRECORDS\tWATERMARK")
+		fmt.Fprintln(w, "\nSTREAM\tRECORDS\tWATERMARK\tDROPPED UP TO")
 		for _, s := range authority(nodes).Streams {
-			fmt.Fprintf(w, "%s\t%d\t%s\n", s.Name, s.Records, idAndTime(s.Watermark))
+			fmt.Fprintf(w, "%s\t%d\t%s\t%s\n", s.Name, s.Records, idAndTime(s.Watermark), idAndTime(s.Floor.Dropped))
 		}
 	})
 }

@@ -13,8 +13,8 @@ import (
 
 const (
 	// MaxBytes is the largest commit that Cut makes of several records. A larger
-	// commit holds one record.
-	MaxBytes = 512 << 10
+	// commit holds one record. A read of any record decompresses its whole commit.
+	MaxBytes = 128 << 10
 	// maxLoneBytes is the largest commit: a record of evtlog.DefaultMaxRecordBytes in
 	// evtlog.MaxFields fields, with room for the lengths.
 	maxLoneBytes = evtlog.DefaultMaxRecordBytes + 64<<10

@@ -82,8 +82,8 @@ func ParseDrop(data []byte) (Drop, error) {
 		k.Span, ok = decodeSpan(rest[len(k.Hash):])
 		d.Keys = append(d.Keys, k)
 	}
-	if !ok || len(rest) > 0 || !IsDrop(data) || len(data) > MaxBytes {
-		return d, fmt.Errorf("archive: drop in %s: %w: each span needs two ids, with First <= Last, and all must fit %d bytes", d.Stream, archive.ErrRejected, MaxBytes)
+	if !ok || len(rest) > 0 || !IsDrop(data) || len(data) > maxLoneBytes {
+		return d, fmt.Errorf("archive: drop in %s: %w: each span needs two ids, with First <= Last, and all must fit %d bytes", d.Stream, archive.ErrRejected, maxLoneBytes)
 	}
 	return d, nil
 }

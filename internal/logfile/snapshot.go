@@ -123,6 +123,7 @@ func Load(path string, snapshot io.Reader) (*Volume, error) {
 	if err != nil {
 		return nil, err
 	}
+	v.db.AllocSize = 0 // the file gets no room in reserve
 	r := bufio.NewReader(snapshot)
 	for more := true; more && err == nil; {
 		err = v.update(func(tx *bbolt.Tx) (err error) {

@@ -1,8 +1,10 @@
 package archivetest
 
 import (
+	"encoding/binary"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"slices"
 	"strconv"
 	"strings"
@@ -148,4 +150,13 @@ func (c *conform) restore() {
 	c.wantEnd(archive.Range{After: ID(2), Key: "9000"}, nil, ending("floor", 1, n))
 	c.wantEnd(archive.Range{After: ID(2), Key: "unknown"}, nil, "")
 	c.wantEnd(archive.Range{Key: "unknown"}, nil, ending("floor", 1, n))
+}
+
+// Noise returns record n with a key and size bytes that do not compress. They depend only on n.
+func Noise(key string, n, size int) evtlog.Record {
+	var seed [32]byte
+	binary.BigEndian.PutUint64(seed[:], uint64(n))
+	body := make([]byte, size)
+	_, _ = rand.NewChaCha8(seed).Read(body)
+	return evtlog.Record{ID: ID(n), Fields: []evtlog.Field{evtlog.F(evtlog.KeyField, key), evtlog.F("body", string(body))}}
 }

@@ -26,6 +26,7 @@ func TestMemoryConforms(t *testing.T) {
 func TestOneArchiveForAllChecks(t *testing.T) {
 	shared := NewMemory()
 	Conformance(t, func(*testing.T) archive.Archive { return shared })
+	RunDropped(t, shared)
 }
 
 // A follower whose leader's appends arrive at once is an archive like any other.
