@@ -19,7 +19,7 @@ var (
 	bucketIndex  = []byte("index")  // stream, 0, last id of a commit → row
 	bucketChains = []byte("chains") // sequence divisible by ChainEvery → chain up to it
 	bucketFloors = []byte("floors") // stream → floor, checksum
-	bucketKeys   = []byte("keys")   // stream, 0, hash of a key → spans, checksum
+	bucketKeys   = []byte("spans")  // stream, 0, hash of a key → spans, checksum
 	bucketSpent  = []byte("spent")  // sequence of an applied entry without a row in the index → nothing
 	bucketState  = []byte("state")  // the keys below
 

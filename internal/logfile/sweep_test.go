@@ -218,12 +218,13 @@ func TestLongSweepKeepsPaceAboveTheFreeLimit(t *testing.T) {
 	appendNoise(t, v, 1, 1500)
 	must(t, v.Sweep(t.Context(), endOfTime))
 	must(t, v.Drop(t.Context(), feed, archive.Floor{Deleted: id(1500)}))
-	for n, cut := 1500, uint64(0); n < 1800; n += 100 {
+	for n, before := 1500, 0; n < 1800; n += 100 {
 		must(t, v.Sweep(t.Context(), endOfTime))
-		if free := v.freeBytes(); free < maxFree || free > maxFree+3*sweepBytes || v.Cut() <= cut {
-			t.Fatalf("after %d records: %d bytes are free, swept up to %d", n, free, v.Cut())
+		swept := n - rows(t, v, bucketIndex)
+		if free := v.freeBytes(); free < maxFree || free > maxFree+3*sweepBytes || swept <= before {
+			t.Fatalf("after %d records: %d bytes are free, swept up to %d", n, free, swept)
 		}
-		cut = v.Cut()
+		before = swept
 		appendNoise(t, v, n+1, n+100)
 	}
 }
