@@ -18,6 +18,7 @@ import (
 	"github.com/evtlog/evtlog/evtlogtest"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
 	"github.com/evtlog/evtlog/internal/testing/fixture"
+	"github.com/evtlog/evtlog/internal/testing/long"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/runtime"
@@ -56,9 +57,16 @@ func useOnce(ctx context.Context, rt *runtime.Runtime, cfg runtime.StreamConfig,
 	return errors.Join(err, s.Close(ctx), ctx.Err())
 }
 
-// It is not parallel, because it counts the goroutines of the process.
-func TestOpenAndCloseLeakNothing(t *testing.T) {
-	const workers, rounds, pool = 25, 40, 4
+func TestOpenAndCloseLeakNothing(t *testing.T) { openAndClose(t, 100) }
+
+func TestLongThousandStreamsLeakNothing(t *testing.T) {
+	long.Test(t)
+	openAndClose(t, 1000)
+}
+
+// openAndClose must not run in parallel, because it counts the goroutines of the process.
+func openAndClose(t *testing.T, streams int) {
+	const workers, pool = 25, 4
 	srv, store := redistest.Start(t), archivetest.NewMemory()
 	rt := start(t, fixture.Process{Redis: runtime.Redis{URL: srv.URL(), PoolSize: pool}, Logger: slog.New(slog.DiscardHandler)})
 	if err := useOnce(wait.Context(t), rt, runtime.StreamConfig{Name: sq}, false); err != nil {
@@ -68,7 +76,7 @@ func TestOpenAndCloseLeakNothing(t *testing.T) {
 	var all sync.WaitGroup
 	for w := range workers {
 		all.Go(func() {
-			for i := range rounds {
+			for i := range streams / workers {
 				cfg := runtime.StreamConfig{Name: evtlog.StreamName(fmt.Sprintf("q/s%d-%d", w, i)), Retention: evtlog.KeepLast(10)}
 				if w%2 == 0 {
 					cfg.Archive = store

@@ -124,7 +124,8 @@ func (s *Stream) Read(ctx context.Context, w evtlog.Window) iter.Seq2[evtlog.Rec
 }
 
 // Sweep applies the stream's retention now, instead of at the next regular time. If the stream
-// has an archive, Sweep archives everything first, and then trims.
+// has an archive, Sweep archives everything first, and then trims. If another process does that,
+// the error is [evtlog.ErrStandby].
 func (s *Stream) Sweep(ctx context.Context) error {
 	if err := s.writable("sweep"); err != nil {
 		return err

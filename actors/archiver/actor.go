@@ -8,6 +8,7 @@ import (
 
 	"github.com/asynkron/protoactor-go/actor"
 
+	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/actors/internal/lease"
 	"github.com/evtlog/evtlog/internal/activity"
 	"github.com/evtlog/evtlog/internal/supervise"
@@ -84,15 +85,15 @@ func (a *Archiver) Notify() {
 // Sweep has the running actor archive all records that are in the stream now, and trim it. If
 // another process has just ended, Sweep waits until its lease expires.
 //
-// Errors: [*ArchiveError], [*SetBackError], [ErrStandby] if another process archives the stream,
+// Errors: [*ArchiveError], [*SetBackError], [evtlog.ErrStandby] if another process archives the stream,
 // and those of Redis. It is safe to repeat.
 func (a *Archiver) Sweep(ctx context.Context) error {
 	for deadline := time.Now().Add(2 * lease.TTL); ; {
-		if err := supervise.Ask[sweep](ctx, a.component.Load()); !errors.Is(err, ErrStandby) {
+		if err := supervise.Ask[sweep](ctx, a.component.Load()); !errors.Is(err, evtlog.ErrStandby) {
 			return err
 		}
 		if time.Now().After(deadline) {
-			return fmt.Errorf("archiver: sweep of %s: %w; its passes archive and trim it", a.cfg.Stream, ErrStandby)
+			return fmt.Errorf("archiver: sweep of %s: %w; its passes archive and trim it", a.cfg.Stream, evtlog.ErrStandby)
 		}
 		if err := supervise.Wait(ctx, lease.TTL/3); err != nil {
 			return err
@@ -106,7 +107,7 @@ func (a *Archiver) sweep(ctx context.Context) error { return a.pass(ctx, true) }
 // everything: the holder of the lease may die.
 func (a *Archiver) tick(ctx context.Context) error {
 	err := a.pass(ctx, a.cfg.Commit)
-	if errors.Is(err, ErrStandby) {
+	if errors.Is(err, evtlog.ErrStandby) {
 		return a.stillAway(ctx)
 	}
 	if a.away = nil; errors.As(err, &a.away) {

@@ -51,7 +51,7 @@ func TestOneOfTwoArchives(t *testing.T) {
 	run(t, second)
 	w.append(10)
 	wait.For(t, "the first one still archives", func() bool { return len(w.archived()) == 20 })
-	if err := supervise.Ask[sweep](t.Context(), second.component.Load()); !errors.Is(err, ErrStandby) {
+	if err := supervise.Ask[sweep](t.Context(), second.component.Load()); !errors.Is(err, evtlog.ErrStandby) {
 		t.Fatalf("both work: %v", err)
 	}
 	stop()
