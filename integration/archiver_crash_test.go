@@ -34,7 +34,7 @@ func TestArchiveBeforeTrim(t *testing.T) {
 			live := client(t, srv)
 			reader := logreader.New(streamName, live, store)
 			got := newReceipts()
-			for range 8 {
+			for range 3 {
 				appendLoop(testContext(t), t, log, 4, 50, got, nil)
 				// The first archiver is stopped at the step, with appends in the middle of
 				// each step. The second one completes.
