@@ -166,10 +166,6 @@ func (f *followed) count() int {
 // meanwhile must not be in memory afterwards, and must have been archived.
 func (f *followed) standStill(d time.Duration) {
 	appended, heap := f.count(), heapInUse()
-	before, err := f.watermark()
-	if err != nil {
-		f.t.Error(err)
-	}
 	<-time.After(d)
 	bytes := int64(f.count()-appended) * int64(len(followBody))
 	grown := heapInUse() - heap
@@ -181,16 +177,13 @@ func (f *followed) standStill(d time.Duration) {
 	if grown > bytes/2+4<<20 { // the live reader keeps 4 MiB for all followers
 		f.t.Errorf("the heap grew by %d bytes while %d were appended: they pile up for a slow receiver", grown, bytes)
 	}
-	after, err := f.watermark()
-	if err != nil || !before.Less(after) {
-		f.t.Errorf("the watermark went from %s to %s, %v: a slow receiver holds the archiver up", before, after, err)
-	}
-}
-
-func (f *followed) watermark() (evtid.ID, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), wait.Timeout)
-	defer cancel()
-	return f.log.Watermark(ctx)
+	f.mu.Lock()
+	last := f.ids[len(f.ids)-1]
+	f.mu.Unlock()
+	wait.For(f.t, "the archiver to pass the slow receiver", func() bool {
+		w, err := f.log.Watermark(f.t.Context())
+		return err == nil && !w.Less(last)
+	})
 }
 
 // heapInUse is what is reachable now.

@@ -142,6 +142,7 @@ func (d *drill) run() {
 	began := time.Now()
 	d.killSome(ctx)
 	load.Wait()
+	d.overtake()
 	d.t.Logf("%d records appended, %.0f per second, %d kills", len(d.appended), float64(len(d.appended))/time.Since(began).Seconds(), d.kills)
 	for i := range d.members {
 		d.revive(i)
@@ -167,19 +168,42 @@ func (d *drill) append(ctx context.Context) {
 	defer tick.Stop()
 	for ctx.Err() == nil {
 		owed := int(time.Since(began).Seconds()*lateRate) - len(d.appended)
-		batch := make([][]evtlog.Field, min(max(owed, 0), 500))
-		for i := range batch {
-			batch[i] = lateRecord(len(d.appended) + i)
-		}
-		receipts, err := d.log.AppendBatch(context.WithoutCancel(ctx), batch)
-		if err != nil {
-			d.t.Errorf("append: %v", err)
-			return
-		}
-		for _, r := range receipts {
-			d.appended = append(d.appended, r.ID)
-		}
+		d.appendBatch(min(max(owed, 0), 500))
 		<-tick.C
+	}
+}
+
+func (d *drill) appendBatch(n int) {
+	batch := make([][]evtlog.Field, n)
+	for i := range batch {
+		batch[i] = lateRecord(len(d.appended) + i)
+	}
+	receipts, err := d.log.AppendBatch(d.t.Context(), batch)
+	if err != nil {
+		d.t.Errorf("append: %v", err)
+	}
+	for _, r := range receipts {
+		d.appended = append(d.appended, r.ID)
+	}
+}
+
+// overtake makes both groups late, which the random kills may not have done on a slow machine.
+func (d *drill) overtake() {
+	for i := range d.members {
+		d.kill(i)
+	}
+	for range 4 {
+		d.appendBatch(hotWindow / 2)
+	}
+	if err := d.log.Sweep(d.t.Context()); err != nil {
+		d.t.Error(err)
+	}
+}
+
+func (d *drill) kill(i int) {
+	if d.members[i].killed == 0 {
+		d.members[i].kill()
+		d.kills++
 	}
 }
 
@@ -224,10 +248,7 @@ func (d *drill) killSome(ctx context.Context) {
 		}
 		for range 1 + d.rnd.IntN(3) {
 			victim := d.rnd.IntN(len(d.members))
-			if d.members[victim].killed == 0 {
-				d.members[victim].kill()
-				d.kills++
-			}
+			d.kill(victim)
 			if d.rnd.IntN(3) > 0 {
 				d.revive(victim)
 			}

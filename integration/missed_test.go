@@ -3,6 +3,7 @@ package integration
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -100,7 +101,9 @@ func TestPendingEntryThatNoArchiveHasIsReported(t *testing.T) {
 	srv.Do("XTRIM", key, "MAXLEN", "0")
 	oneStream(t, srv, stream)
 	drainAll(t, consumer)
-	if got := lost.all(); len(got) != 1 || got[0].To != id || got[0].Uncertain {
+	// The loss detector may have reported it too, for the whole stream.
+	got := slices.DeleteFunc(lost.all(), func(l evtlog.Lost) bool { return l.Group == "" })
+	if len(got) != 1 || got[0].To != id || got[0].Uncertain {
 		t.Errorf("Lost = %+v, want %s", got, id)
 	}
 }

@@ -2,6 +2,7 @@ package integration
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"testing"
 
@@ -29,7 +30,7 @@ func (r *reports[E]) observe(e evtlog.Event) {
 func (r *reports[E]) all() []E {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.list
+	return slices.Clone(r.list)
 }
 
 // startConsumer starts a runtime without an archive that has one member of the group g.

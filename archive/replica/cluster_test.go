@@ -55,6 +55,13 @@ func leaderOf(nodes []*Node) (*Node, api.Status) {
 	return nil, api.Status{}
 }
 
+// awaitLeader waits for a leader: on a busy machine an election can begin at any time.
+func awaitLeader(t testing.TB, nodes []*Node) (lead *Node) {
+	t.Helper()
+	wait.For(t, "a leader", func() bool { lead, _ = leaderOf(nodes); return lead != nil })
+	return lead
+}
+
 func awaitVoters(t testing.TB, nodes []*Node, size int) {
 	t.Helper()
 	wait.For(t, "all votes", func() bool {

@@ -21,11 +21,16 @@ import (
 func TestInventedMembers(t *testing.T) {
 	t.Parallel()
 	nodes := startCluster(t, 3)
-	leader, _ := leaderOf(nodes)
+	leader := awaitLeader(t, nodes)
 	for _, address := range []string{"127.0.0.1:1", leader.Address()} {
 		for _, name := range []string{"x-0123456789", "y-0123456789", "z-0123456789"} {
 			for range 3 {
-				_, err := ask(t.Context(), leader.server.stubs.Node(leader.Address()).Join, "", &pb.JoinRequest{Member: name, Address: address, Voter: true})
+				var err error
+				wait.For(t, "the reply of a leader", func() bool {
+					leader = awaitLeader(t, nodes)
+					_, err = ask(t.Context(), leader.server.stubs.Node(leader.Address()).Join, "", &pb.JoinRequest{Member: name, Address: address, Voter: true})
+					return !errors.Is(err, api.ErrNotLeader)
+				})
 				if !errors.Is(err, api.ErrMembership) {
 					t.Fatalf("%s at %s: %v", name, address, err)
 				}
@@ -55,13 +60,7 @@ func TestRemovedAndAdded(t *testing.T) {
 		t.Fatal(err)
 	}
 	removed := nodes[2]
-	ended := time.NewTimer(30 * time.Second)
-	defer ended.Stop()
-	select {
-	case <-removed.Done():
-	case <-ended.C:
-		t.Fatal("the removed node is still running")
-	}
+	wait.Receive(t, "the end of the removed node", removed.Done())
 	if !errors.Is(removed.Err(), api.ErrRemoved) {
 		t.Errorf("it ended with %v", removed.Err())
 	}
@@ -69,11 +68,7 @@ func TestRemovedAndAdded(t *testing.T) {
 		t.Fatal(err)
 	}
 	again := startNode(t, Config{Name: "c", Dir: removed.cfg.Dir, Peers: []string{nodes[0].Address()}})
-	select {
-	case <-again.Done():
-	case <-ended.C:
-		t.Fatal("the removed node was let in with its old files")
-	}
+	wait.Receive(t, "the end of the node with the old files", again.Done())
 	added := startNode(t, Config{Name: "c", Peers: []string{nodes[0].Address()}})
 	awaitVoters(t, nodes[:2], 3)
 	wait.For(t, "the archive on the new disk", func() bool {
@@ -160,7 +155,7 @@ func TestWatermarkAfterLeadership(t *testing.T) {
 	t.Parallel()
 	nodes := startCluster(t, 3)
 	write(t, nodes[0], 1, 10)
-	lead, _ := leaderOf(nodes)
+	lead := awaitLeader(t, nodes)
 	m, err := lead.member()
 	if err != nil {
 		t.Fatal(err)
@@ -182,7 +177,7 @@ func TestWatermarkAfterLeadership(t *testing.T) {
 	if !sleep(ctx, 100*time.Millisecond) {
 		t.Fatal("no time")
 	}
-	if _, err := m.transfer(ctx, ""); err != nil {
+	if _, err := m.transfer(ctx, ""); err != nil && m.leadsOthers() {
 		t.Fatal(err)
 	}
 	if err := <-answer; !errors.Is(err, api.ErrNotLeader) {

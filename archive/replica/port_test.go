@@ -18,6 +18,7 @@ import (
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/archive/replica/client"
 	"github.com/evtlog/evtlog/internal/replica/api"
+	"github.com/evtlog/evtlog/internal/testing/faultproxy"
 	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
@@ -221,10 +222,13 @@ func TestJoinWithForeignCertificate(t *testing.T) {
 	t.Parallel()
 	who := newCallers(t)
 	a := startNode(t, Config{Name: "a", Bootstrap: true, TLS: who.node})
-	ctx, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
-	defer cancel()
-	_, err := Start(ctx, Config{Dir: t.TempDir(), Name: "b", Cluster: "test", Listen: "127.0.0.1:0", Peers: []string{a.Address()}, TLS: who.stranger})
-	if err == nil || !strings.Contains(err.Error(), "certificate") {
+	proxy, ended := faultproxy.StartRaw(t, a.Address()), make(chan error, 1)
+	b := Config{Dir: t.TempDir(), Name: "b", Cluster: "test", Listen: "127.0.0.1:0", Peers: []string{proxy.Addr}, TLS: who.stranger}
+	ctx, cancel := context.WithCancel(t.Context())
+	go func() { _, err := Start(ctx, b); ended <- err }()
+	wait.For(t, "a second attempt", func() bool { return proxy.Accepted() > 1 })
+	cancel()
+	if err := <-ended; err == nil || !strings.Contains(err.Error(), "certificate") {
 		t.Errorf("%v", err)
 	}
 }
@@ -237,13 +241,15 @@ func TestTooManyReads(t *testing.T) {
 		n.server.reads <- struct{}{}
 	}
 	c := newTestClient(t, client.Config{Timeout: 100 * time.Millisecond}, n)
-	for _, err := range c.Read(t.Context(), "q/s", archive.Range{}) {
-		if !errors.Is(err, api.ErrNotReady) {
-			t.Errorf("%v", err)
+	wait.For(t, "the rejection", func() bool { // the client may give up before the node replies
+		for _, err := range c.Read(t.Context(), "q/s", archive.Range{}) {
+			return errors.Is(err, api.ErrNotReady)
 		}
-	}
+		t.Fatal("the read was served")
+		return false
+	})
 	<-n.server.reads
-	for _, err := range c.Read(t.Context(), "q/s", archive.Range{}) {
+	for _, err := range newTestClient(t, client.Config{}, n).Read(t.Context(), "q/s", archive.Range{}) {
 		t.Errorf("%v", err)
 	}
 }

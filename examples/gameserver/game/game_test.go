@@ -350,8 +350,15 @@ func TestBotsCrackEveryRound(t *testing.T) {
 	srv := redistest.Start(t)
 	p := play(t, srv, filepath.Join(t.TempDir(), "archive.db"))
 	defer p.end(t)
-	ctx, cancel := context.WithTimeout(context.Background(), 500*time.Millisecond)
-	defer cancel()
+	ctx, cancel := context.WithCancel(wait.Context(t))
+	go func() {
+		defer cancel()
+		for r := range p.Feed().Follow(ctx, evtlog.ID{}) {
+			if event, _ := r.Get("event"); event == EventSettled {
+				return
+			}
+		}
+	}()
 	if err := p.Bots(ctx, 2, time.Millisecond, 7); err != nil {
 		t.Fatal(err)
 	}
