@@ -111,7 +111,7 @@ func hardTrimmed(t *testing.T, srv *redistest.Server, hot int64) (*runtime.Strea
 }
 
 // sweeping archives and trims all the time, until the returned function is called.
-func sweeping(t *testing.T, log *runtime.Stream) (stop func()) {
+func sweeping(t *testing.T, log *runtime.Stream, every time.Duration) (stop func()) {
 	t.Helper()
 	var wg sync.WaitGroup
 	ending := make(chan struct{})
@@ -120,7 +120,7 @@ func sweeping(t *testing.T, log *runtime.Stream) (stop func()) {
 			select {
 			case <-ending:
 				return
-			case <-time.After(10 * time.Millisecond):
+			case <-time.After(every):
 			}
 			if err := log.Sweep(context.WithoutCancel(t.Context())); err != nil {
 				t.Errorf("sweep: %v", err)
@@ -214,7 +214,7 @@ func TestForeignMemberSharesAGroup(t *testing.T) {
 	defer stop()
 	member(t, srv, "g", store, minIdle, l, func(evtlog.Delivery) { <-time.After(time.Millisecond) })
 
-	rest := sweeping(t, log)
+	rest := sweeping(t, log, 10*time.Millisecond)
 	defer rest()
 	ids := append(first, appendSlowly(t, log, 2000)...)
 	finished(t, srv, "g")
@@ -482,7 +482,7 @@ func TestForeignReaderOfTheWatermark(t *testing.T) {
 		}
 		return id
 	}
-	rest := sweeping(t, log)
+	rest := sweeping(t, log, 10*time.Millisecond)
 	defer rest()
 	var appended []evtid.ID
 	ended := make(chan struct{})

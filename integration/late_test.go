@@ -137,11 +137,12 @@ func (d *drill) run() {
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
 	defer cancel()
 	var load sync.WaitGroup
-	load.Go(func() { d.sweep(ctx) })
+	stopSweeping := sweeping(d.t, d.log, 100*time.Millisecond)
 	load.Go(func() { d.append(ctx) })
 	began := time.Now()
 	d.killSome(ctx)
 	load.Wait()
+	stopSweeping()
 	d.overtake()
 	d.t.Logf("%d records appended, %.0f per second, %d kills", len(d.appended), float64(len(d.appended))/time.Since(began).Seconds(), d.kills)
 	for i := range d.members {
@@ -218,20 +219,6 @@ func lateRecord(n int) []evtlog.Field {
 		fields = append(fields, evtlog.F(fieldWork, "5ms"))
 	}
 	return fields
-}
-
-// sweep trims more often than the actor's tick does.
-func (d *drill) sweep(ctx context.Context) {
-	for ctx.Err() == nil {
-		if err := d.log.Sweep(ctx); err != nil && ctx.Err() == nil {
-			d.t.Errorf("sweep: %v", err)
-			return
-		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(100 * time.Millisecond):
-		}
-	}
 }
 
 // killSome kills a member every now and then. Most come back at once, some stay

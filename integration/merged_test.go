@@ -45,18 +45,7 @@ func TestMergedReadEqualsOracle(t *testing.T) {
 	})
 	// The regular pass runs once a second. Further calls of Sweep make archiving and trims
 	// more frequent, and leave some live records between two of them.
-	writer.Go(func() {
-		for ctx.Err() == nil {
-			if err := log.Sweep(ctx); err != nil && ctx.Err() == nil {
-				t.Errorf("sweep: %v", err)
-				return
-			}
-			select {
-			case <-ctx.Done():
-			case <-time.After(10 * time.Millisecond):
-			}
-		}
-	})
+	defer sweeping(t, log, 10*time.Millisecond)()
 	wait.For(t, "records above and below the seam", func() bool {
 		w, err := log.Watermark(ctx)
 		return err == nil && !w.IsZero() && oracle.len() > 1000

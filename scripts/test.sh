@@ -62,7 +62,8 @@ with_redis() { go list -test -f '{{.ImportPath}} {{.Deps}}' ./... | sed -n 's|^\
 go_test() {
 	local list=${packages:-${1:?no package has such tests}}
 	shift
-	# Everything is compiled first, so that the compiler does not starve running tests.
+	# Everything is compiled first, so that the compiler does not starve running tests. Some of them build the program.
+	[ -n "$packages" ] || go list -export ./cmd/evtlog >/dev/null || return
 	xargs go list -race=$race -export -deps -test <<<"$list" >/dev/null || return
 	# The tests mostly wait, so more of them run at a time than there are cores.
 	# shellcheck disable=SC2086

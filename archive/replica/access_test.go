@@ -78,7 +78,11 @@ func TestAccess(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			conf := dialConfig(t, who.nodes, c.files)
-			cl := newTestClient(t, client.Config{TLS: conf, Token: c.token, Timeout: 300 * time.Millisecond}, n)
+			cfg := client.Config{TLS: conf, Token: c.token}
+			if c.may&reads == 0 {
+				cfg.Timeout = 300 * time.Millisecond // a failed handshake is repeated until then
+			}
+			cl := newTestClient(t, cfg, n)
 			stream := evtlog.StreamName(fmt.Sprint("q/s", i))
 			check := func(what string, bit int, err error) {
 				if allowed := c.may&bit != 0; (err == nil) != allowed {
@@ -97,7 +101,7 @@ func TestAccess(t *testing.T) {
 			check("transfer", admin, err)
 			layer := newRaftLayer("127.0.0.1:1", "x", "", conf)
 			defer layer.Close()
-			_, err = layer.Dial(n.memberAddress(), time.Second)
+			_, err = layer.Dial(n.memberAddress(), wait.Timeout)
 			check("raft", peer, err)
 			if c.may&reads != 0 && c.may&peer == 0 && err != nil && !strings.Contains(err.Error(), "403") {
 				t.Errorf("raft refuses a client with %v", err)
@@ -106,7 +110,7 @@ func TestAccess(t *testing.T) {
 	}
 	layer := newRaftLayer("127.0.0.1:1", "x", "", dialConfig(t, who.nodes, who.node))
 	defer layer.Close()
-	if _, err := layer.Dial(raftAddress(n.Address(), "a-former"), time.Second); err == nil || !strings.Contains(err.Error(), "421") {
+	if _, err := layer.Dial(raftAddress(n.Address(), "a-former"), wait.Timeout); err == nil || !strings.Contains(err.Error(), "421") {
 		t.Errorf("a connection for a former member: %v", err)
 	}
 }
@@ -118,7 +122,7 @@ func (n *Node) memberAddress() raft.ServerAddress {
 func get(conf *tls.Config, url string) error {
 	transport := &http.Transport{TLSClientConfig: conf, ForceAttemptHTTP2: true}
 	defer transport.CloseIdleConnections()
-	res, err := (&http.Client{Transport: transport, Timeout: 3 * time.Second}).Get(url)
+	res, err := (&http.Client{Transport: transport, Timeout: wait.Timeout}).Get(url)
 	if err != nil {
 		return err
 	}

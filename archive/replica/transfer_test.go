@@ -58,7 +58,8 @@ func TestTransferRejectsASilentTarget(t *testing.T) {
 	if _, err := nodes[0].server.client.Transfer(t.Context(), "b"); !errors.Is(err, api.ErrMembership) {
 		t.Fatalf("transfer to a silent node: %v", err)
 	}
-	if id, err := nodes[0].server.client.Transfer(t.Context(), ""); err != nil || api.Name(id) != "c" {
+	before := memberID(t, awaitLeader(t, nodes))
+	if id, err := nodes[0].server.client.Transfer(t.Context(), ""); err != nil || api.Name(id) == "b" || id == before {
 		t.Errorf("%q leads, want the node that replies: %v", id, err)
 	}
 }
