@@ -7,7 +7,6 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
@@ -105,18 +104,14 @@ func TestResumeEndsAPauseThatWaits(t *testing.T) {
 	rt := atWork(t)
 	paused := make(chan error, 1)
 	go func() { paused <- rt.Stream(sq).Group("g").Pause(bounded(t)) }()
-	for {
+	wait.For(t, "Pause to return", func() bool {
 		if err := rt.Stream(sq).Group("g").Resume(bounded(t)); err != nil {
 			t.Fatal(err)
 		}
-		select {
-		case err := <-paused:
-			if !strings.Contains(fmt.Sprint(err), "resumed") {
-				t.Errorf("Pause: %v", err)
-			}
-			return
-		case <-time.After(10 * time.Millisecond):
-		}
+		return len(paused) > 0
+	})
+	if err := <-paused; !strings.Contains(fmt.Sprint(err), "resumed") {
+		t.Errorf("Pause: %v", err)
 	}
 }
 

@@ -2,12 +2,15 @@ package httpio
 
 import (
 	"context"
+	"fmt"
 	"io"
 	"net/http"
 	"net/http/httptest"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
 func TestStalledClientsAreDisconnected(t *testing.T) {
@@ -32,11 +35,7 @@ func TestStalledClientsAreDisconnected(t *testing.T) {
 					_ = resp.Body.Close()
 				}
 			}()
-			select {
-			case <-failed:
-			case <-time.After(time.Minute):
-				t.Fatalf("HTTP/2 %t: a client that %s is still served", http2, what)
-			}
+			wait.Receive(t, fmt.Sprintf("the end of a client that %s (HTTP/2 %t)", what, http2), failed)
 		}
 	}
 }
