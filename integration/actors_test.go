@@ -30,7 +30,9 @@ type bug struct {
 }
 
 func (b *bug) Enabled(context.Context, slog.Level) bool {
-	if b.armed.Load() && strings.Contains(string(debug.Stack()), "actors/"+b.in) && b.armed.Swap(false) {
+	stack := string(debug.Stack())
+	ignored := strings.Contains(stack, "supervise.(*System).log")
+	if !ignored && strings.Contains(stack, "actors/"+b.in) && b.armed.Swap(false) {
 		panic("a bug")
 	}
 	return false
