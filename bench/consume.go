@@ -45,6 +45,10 @@ func consumeTests() []test {
 			limit: peerOn("redigo-consume", consumed, 1), product: consumes(consumed, 1),
 		},
 		comparison{
+			name: "consume-ordered", against: "a group without Ordered; both with 1,000 keys", target: atLeast(0.5),
+			limit: consumesKeys(runtime.ConsumerConfig{}), product: consumesKeys(runtime.ConsumerConfig{Ordered: true}),
+		},
+		test{
 			name: "consume-allocs", unit: "allocations/record", target: atMost(8), of: sample.allocsPerRecord,
 			product: consumes(consumed, 1),
 		},
@@ -83,16 +87,38 @@ func consumes(n, members int) measurement {
 		if err != nil {
 			return sample{}, err
 		}
-		return e.consumeAll(ctx, name, records, members)
+		return e.consumeAll(ctx, name, records, namedMembers(members)...)
+	}
+}
+
+func namedMembers(n int) []runtime.ConsumerConfig {
+	members := make([]runtime.ConsumerConfig, n)
+	for i := range members {
+		members[i].Name = "c" + strconv.Itoa(i)
+	}
+	return members
+}
+
+// consumesKeys lets one member consume a stream with 1,000 keys.
+func consumesKeys(member runtime.ConsumerConfig) measurement {
+	return func(ctx context.Context, e *env) (sample, error) {
+		records := e.scale(streamConsumed)
+		name, err := e.fillWith(ctx, records, func(i int) []evtlog.Field {
+			return append([]evtlog.Field{evtlog.F(evtlog.KeyField, strconv.Itoa(i%1000))}, varied(i)...)
+		})
+		if err != nil {
+			return sample{}, err
+		}
+		return e.consumeAll(ctx, name, records, member)
 	}
 }
 
 // consumeAll counts from the start of the members' runtime until all records are acknowledged.
-func (e *env) consumeAll(ctx context.Context, name string, records, members int) (sample, error) {
+func (e *env) consumeAll(ctx context.Context, name string, records int, members ...runtime.ConsumerConfig) (sample, error) {
 	cfg := fixture.Process{Redis: e.redisConfig()}
-	for i := range members {
+	for _, member := range members {
 		cfg.Consumers = append(cfg.Consumers, fixture.Consumer{
-			Stream: streamOf(name), Group: "g", ConsumerConfig: runtime.ConsumerConfig{Name: "c" + strconv.Itoa(i), Count: 100},
+			Stream: streamOf(name), Group: "g", ConsumerConfig: member,
 			Handler: func(context.Context, evtlog.Delivery) error { return nil },
 		})
 	}

@@ -21,7 +21,7 @@ const (
 	Resume = "resume"
 	// Move gives a group another position.
 	Move = "move"
-	// Retry appends the record of a dead letter again, under a new id. Drop takes the
+	// Retry gives the record of a dead letter to its group again. Drop takes the
 	// letter off the list; the record stays in the log.
 	Retry = "retry"
 	Drop  = "drop"
@@ -110,7 +110,7 @@ func (c *console) do(ctx context.Context, log *runtime.Stream, a Action) (text s
 	return "", fmt.Errorf("there is no action %q", a.Do)
 }
 
-// retryOrDrop retries or drops a dead letter. One at a time: two clicks must not append a record
+// retryOrDrop retries or drops a dead letter. One at a time: two clicks must not deliver a record
 // twice.
 func (c *console) retryOrDrop(ctx context.Context, log *runtime.Stream, a Action) (string, error) {
 	c.resolving.Lock()
@@ -124,10 +124,9 @@ func (c *console) retryOrDrop(ctx context.Context, log *runtime.Stream, a Action
 	case a.Do == Drop:
 		return "Dropped.", log.Group(letter.Group).Drop(ctx, letter)
 	case a.DryRun:
-		return "Appends the record again under a new id. All groups of the stream receive it.", nil
+		return "Gives the record to " + letter.Group + " again, under its id. No other group receives it.", nil
 	}
-	id, err := log.Group(letter.Group).Retry(ctx, letter)
-	return fmt.Sprintf("Appended again as %s. All groups of the stream receive it.", id), err
+	return "Queued for " + letter.Group + " again.", log.Group(letter.Group).Retry(ctx, letter)
 }
 
 // sayMove puts a move into words.

@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -257,8 +258,9 @@ func TestUnknownLagIsNeverZero(t *testing.T) {
 
 func TestDeadLetters(t *testing.T) {
 	t.Parallel()
-	s := serve(t, Options{Authorize: func(*http.Request, Action) error { return nil }}, func(_ context.Context, d evtlog.Delivery) error {
-		if _, retried := d.Get(runtime.FieldRetryOf); retried {
+	var failed atomic.Bool
+	s := serve(t, Options{Authorize: func(*http.Request, Action) error { return nil }}, func(context.Context, evtlog.Delivery) error {
+		if failed.Swap(true) {
 			return nil
 		}
 		return evtlog.Dead("no address")
@@ -273,18 +275,18 @@ func TestDeadLetters(t *testing.T) {
 		t.Fatalf("the dead letters are %+v", letters)
 	}
 	retry := Action{Do: Retry, Stream: "cm/feed", Group: "notify", Letter: letters[0].ID, DryRun: true}
-	if status, text := s.post(retry); status != http.StatusOK || !strings.Contains(text, "All groups") {
+	if status, text := s.post(retry); status != http.StatusOK || !strings.Contains(text, "No other group") {
 		t.Errorf("a dry run of a retry: %d %s", status, text)
 	}
 	retry.DryRun = false
-	if status, text := s.post(retry); status != http.StatusOK || !strings.Contains(text, "Appended again as EVT") {
+	if status, text := s.post(retry); status != http.StatusOK || !strings.Contains(text, "Queued for notify") {
 		t.Errorf("a retry: %d %s", status, text)
 	}
 	if status, text := s.post(retry); status != http.StatusConflict || !strings.Contains(text, "is gone") {
 		t.Errorf("a second retry: %d %s", status, text)
 	}
 	s.events("live?stream=cm/feed", "", func(name, _, data string) bool {
-		return name == "frame" && strings.Contains(data, `"total":2`) && strings.Contains(data, `"dead":0`)
+		return name == "frame" && strings.Contains(data, `"total":1`) && strings.Contains(data, `"dead":0`)
 	})
 }
 

@@ -16,6 +16,17 @@ streams:
     # expire: 90d # deletes older records from Redis, archive and bucket
     # read_only: true # another program appends and trims
 
+# Groups whose records are POSTed to a worker; see docs/clients.md.
+# consumers:
+#   - stream: cm/feed
+#     group: mail
+#     push: http://127.0.0.1:8080/mail
+#     secret: (signs the requests; make one with "echo whsec_$(openssl rand -base64 32)")
+#     ordered: true # the records of a key go one after the other
+#     workers: 16 # requests at a time; the default is 1
+#     max_deliveries: 10 # then the record is a dead letter; -1 means never
+#     from_new: true # a new group skips the existing records
+
 # Where records go before they leave Redis: a file, or the nodes of an archive cluster.
 # archive:
 #   file: feed.archive

@@ -231,13 +231,13 @@ func TestDeadStreamIsArchivedWithItsSource(t *testing.T) {
 	}
 }
 
-func TestRetryAppendsNothingIfItCannotMarkTheLetter(t *testing.T) {
+func TestRetryFailsIfItCannotMarkTheLetter(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
 	_, log := oneStream(t, srv, runtime.StreamConfig{})
 	id := appendAndSweep(t, log, 1, "x")[0]
 	srv.Do("SET", key+".dead", "x")
-	_, err := log.Group("g").Retry(t.Context(), runtime.DeadLetter{Group: "g", ID: id, Origin: id, Fields: []evtlog.Field{evtlog.F("v", "x")}})
+	err := log.Group("g").Retry(t.Context(), runtime.DeadLetter{Group: "g", ID: id, Origin: id, Fields: []evtlog.Field{evtlog.F("v", "x")}})
 	if n := lengthOf(srv, key); !errors.Is(err, evtlog.ErrWrongType) || n != 1 {
 		t.Errorf("%d records and %v; want 1 and ErrWrongType", n, err)
 	}

@@ -66,7 +66,7 @@ func (b *backlog) addUnread(ctx context.Context, lags []Lag) {
 		if err = cmp.Or(endErr, err); err != nil {
 			lag.Why = "some records are not counted: " + err.Error()
 		}
-		lag.Entries, lag.Oldest, lag.Exact = lag.Pending+n, cmp.Or(lag.Oldest, first), lag.Why == ""
+		lag.Entries, lag.Oldest, lag.Exact = lag.Entries+lag.Pending+n, cmp.Or(lag.Oldest, first), lag.Why == ""
 		if !lag.Oldest.IsZero() {
 			lag.Behind = max(time.Since(lag.Oldest.Time()), 0)
 		}

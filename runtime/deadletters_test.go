@@ -1,13 +1,18 @@
 package runtime
 
 import (
+	"context"
 	"errors"
 	"fmt"
+	"slices"
+	"strings"
 	"testing"
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/actors/streamconsumer"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/redislog"
+	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
 // addLetter appends a dead letter as a consumer does, without the record's own fields.
@@ -37,36 +42,68 @@ func deadLetters(t *testing.T, rt *Runtime) (letters []DeadLetter) {
 	return letters
 }
 
-// The fields of a truncated letter are read from the stream. A record that was retried before
-// has the fields of the newest retry only.
-func TestRetryOfATruncatedLetter(t *testing.T) {
+// newGroup creates the group g, without a member, at the end of the stream.
+func newGroup(t *testing.T, s *Stream) *Group {
+	t.Helper()
+	if _, err := s.redis.CreateGroup(t.Context(), "g", redislog.New()); err != nil {
+		t.Fatal(err)
+	}
+	return s.Group("g")
+}
+
+// The letters are truncated, so their fields are read from the stream.
+func TestRetryIsSafeToRepeatAndCountsAsLag(t *testing.T) {
 	t.Parallel()
-	_, rt, log := withStream(t, StreamConfig{})
-	origin := appended(t, rt.Stream("q/s"))
-	for range 2 {
-		addLetter(t, rt, origin)
-		l := deadLetters(t, rt)[0]
-		if l.Done() || !l.Truncated || l.Group != "g" || l.Attempts != 3 || l.Origin != origin {
-			t.Fatalf("the letter is %+v", l)
+	srv, rt, log := withStream(t, StreamConfig{})
+	ids := []evtid.ID{appended(t, log), appended(t, log)}
+	g := newGroup(t, log)
+	addLetter(t, rt, ids[0])
+	addLetter(t, rt, ids[1])
+	open := deadLetters(t, rt)
+	if err := errors.Join(g.Retry(t.Context(), open[0]), g.Retry(t.Context(), open...)); err != nil { // as if the first mark was lost
+		t.Fatal(err)
+	}
+	if done := deadLetters(t, rt)[0]; !done.Retried || g.Retry(t.Context(), done) == nil {
+		t.Errorf("the letter %+v can be retried again", done)
+	}
+	if lag, err := g.Lag(t.Context()); lag.Entries != 2 {
+		t.Errorf("lag %+v, %v", lag, err)
+	}
+	got := make(chan evtlog.Delivery, 10)
+	c, err := g.Consume(t.Context(), func(_ context.Context, d evtlog.Delivery) error { got <- d; return nil }, ConsumerConfig{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := c.Drain(wait.Context(t)); err != nil || len(got) != 2 {
+		t.Fatalf("%d deliveries, %v", len(got), err)
+	}
+	for _, id := range ids {
+		if d := <-got; d.ID != id || d.Attempts != 1 || !slices.Equal(d.Fields, []evtlog.Field{evtlog.F("n", "1")}) {
+			t.Errorf("got %+v, want %s", d, id)
 		}
-		again, err := log.Group("g").Retry(t.Context(), l)
-		if err != nil {
-			t.Fatal(err)
-		}
-		for r, err := range rt.Stream("q/s").Read(t.Context(), evtlog.Window{After: origin}) {
-			want := []evtlog.Field{evtlog.F("n", "1"), evtlog.F(FieldRetryOf, origin.String()), evtlog.F(FieldRetryGroup, "g")}
-			if err != nil || r.ID != again || fmt.Sprint(r.Fields) != fmt.Sprint(want) {
-				t.Errorf("the retried record is %+v, %v; want %v", r, err, want)
-			}
-		}
-		done := deadLetters(t, rt)[0]
-		if done.RetriedAs != again {
-			t.Errorf("after the retry the letter is %+v", done)
-		}
-		if _, err := log.Group("g").Retry(t.Context(), done); err == nil {
-			t.Error("a letter was retried twice")
-		}
-		origin = again
+	}
+	if keys := srv.Do("EVAL", "return table.concat(redis.call('KEYS', '*'))", "0"); strings.Contains(keys, "redriv") {
+		t.Errorf("keys are left: %s", keys)
+	}
+}
+
+func TestRetriedRecordsAreBoundedAndGoWithTheirGroup(t *testing.T) {
+	t.Parallel()
+	srv, _, log := withStream(t, StreamConfig{})
+	srv.Do("CONFIG", "SET", "maxmemory", "8mb")
+	g := newGroup(t, log)
+	retry := func() error {
+		id := appended(t, log)
+		return g.Retry(t.Context(), DeadLetter{Group: "g", ID: id, Origin: id, Fields: []evtlog.Field{evtlog.F("v", strings.Repeat("x", 600<<10))}})
+	}
+	if first, second := retry(), retry(); first != nil || !strings.Contains(fmt.Sprint(second), "retry the rest") {
+		t.Errorf("below the limit: %v; above it: %v", first, second)
+	}
+	if err := g.Delete(t.Context()); err != nil || !errors.Is(retry(), evtlog.ErrNoGroup) {
+		t.Errorf("a retry finds the deleted group: %v", err)
+	}
+	if keys := srv.Do("EVAL", "return table.concat(redis.call('KEYS', '*'))", "0"); strings.Contains(keys, "redriv") {
+		t.Errorf("keys are left: %s", keys)
 	}
 }
 
@@ -76,7 +113,7 @@ func TestRetryOfALetterWithoutItsRecord(t *testing.T) {
 	_, rt, log := withStream(t, StreamConfig{})
 	addLetter(t, rt, appended(t, rt.Stream("q/s")).Prev())
 	l := deadLetters(t, rt)[0]
-	if _, err := log.Group("g").Retry(t.Context(), l); !errors.Is(err, errNoOriginal) {
+	if err := newGroup(t, log).Retry(t.Context(), l); !errors.Is(err, errNoOriginal) {
 		t.Errorf("a retry without the record: %v", err)
 	}
 	if err := log.Group("g").Drop(t.Context(), l); err != nil {

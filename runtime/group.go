@@ -10,7 +10,7 @@ import (
 
 // Group is a consumer group of a stream. Its members, in any number of processes, share the
 // records. The methods act on the group in Redis, and so on all of its members. Except for Consume,
-// Resume and those for dead letters, they return [evtlog.ErrNoGroup] if the group does not exist.
+// Resume, DeadLetters and Drop, they return [evtlog.ErrNoGroup] if the group does not exist.
 type Group struct {
 	stream *Stream
 	name   string
@@ -49,7 +49,7 @@ func (g *Group) RemoveMember(ctx context.Context, member, successor string, minI
 }
 
 // Delete stops the group's consumers in this runtime, and removes the group with its position, its
-// pending records and its pause. Stop the members in other processes first, because they create
+// pending and retried records and its pause. Stop the members in other processes first, because they create
 // the group again.
 func (g *Group) Delete(ctx context.Context) error {
 	if _, err := g.Members(ctx); err != nil {

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"slices"
 	"sync"
 	"time"
 
@@ -27,7 +26,7 @@ type (
 	failed struct{ err error }
 	// standbyTick checks whether the working member of an ordered group has left.
 	standbyTick struct{}
-	// tick checks whether another process has paused or resumed the group.
+	// tick checks whether another process has paused or resumed the group, or retried dead letters.
 	tick struct{}
 	// pauseChanged means that this process has paused or resumed the group.
 	pauseChanged struct{ supervise.Request }
@@ -127,6 +126,7 @@ func (a *memberActor) startRenewal() {
 	ctx, a.stopRenewal = context.WithCancel(context.Background())
 	a.self.Go(func(context.Context) error {
 		defer a.releaseName()
+		defer a.releaseRedrives()
 		a.renewLoop(ctx)
 		return nil
 	})
@@ -193,10 +193,11 @@ func (a *memberActor) checkStandby() {
 	}
 }
 
-// followPause pauses or resumes the member, as Redis says.
+// followPause pauses or resumes the member, as Redis says. The same command shows retried dead letters.
 func (a *memberActor) followPause(ctx context.Context) error {
-	groups, err := a.ports.log.PausedGroups(ctx)
-	switch paused := slices.Contains(groups, a.cfg.Group) || a.seeks > 0; {
+	paused, redrive, err := a.ports.log.Signals(ctx, a.cfg.Group)
+	a.redriveDue.CompareAndSwap(false, redrive)
+	switch paused = paused || a.seeks > 0; {
 	case err != nil || paused == a.paused():
 		return err
 	case paused:

@@ -15,7 +15,7 @@
 // entries), pending (the other two sources), workers, delivery (one entry from read to finish),
 // retry, deadletter, lease (what keeps entries and name this member's), group, pause, idle (fewer
 // commands while nothing happens), stalled (why no new entries come), ordered and keys (the order
-// of each key).
+// of each key), redrive (retried dead letters), uncounted (attempts that no read has counted).
 //
 // New entries come from the live stream and from the group's late stream, with one command:
 // what was trimmed before the group read it is put into the late stream by the process that

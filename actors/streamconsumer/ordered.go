@@ -1,7 +1,6 @@
 package streamconsumer
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -167,52 +166,6 @@ func entryIDs(entries []redislog.Entry) []evtid.ID {
 		ids[i] = entries[i].ID
 	}
 	return slices.DeleteFunc(ids, evtid.ID.IsZero)
-}
-
-// countAttempt counts a delivery that no read has counted. It runs on a worker, and returns why
-// the handler must not be called, or the zero value.
-func (m *member) countAttempt(ctx context.Context, d *delivery) notCalled {
-	if m.exhausted(d) {
-		return noAttemptLeft
-	}
-	owned, err := m.ports.log.CountDelivery(ctx, m.cfg.Group, orderedName, d.entry.ID)
-	switch {
-	case err != nil:
-		return notCounted
-	case !owned || m.checkName(time.Now()) != nil:
-		return notOwned
-	}
-	return ""
-}
-
-// notCalled is the result of a delivery whose handler was not called.
-type notCalled string //nolint:errname // it never leaves the package
-
-const (
-	noAttemptLeft notCalled = "no attempt is left"
-	notCounted    notCalled = "redis has not counted the attempt"
-	notOwned      notCalled = "the entry is not this member's"
-)
-
-func (n notCalled) Error() string { return string(n) }
-
-// finishNotCalled ends a delivery whose handler was not called.
-func (m *member) finishNotCalled(d *delivery, why notCalled) {
-	switch {
-	case d.lost || why == notOwned:
-		m.abandon(d)
-	case why == notCounted:
-		m.workers.park(*d, time.Now().Add(confirmPause))
-	default:
-		m.deadLetterExhausted(d)
-	}
-}
-
-// abandon ends a delivery whose entry was lost. Its key waits for the next pass.
-func (m *member) abandon(d *delivery) {
-	if d.keyed {
-		m.drainFirst()
-	}
 }
 
 // blockedKeyError names the key for which an ordered member reads nothing. It returns nil if no

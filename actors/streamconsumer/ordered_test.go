@@ -3,6 +3,7 @@ package streamconsumer
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -158,4 +159,20 @@ func TestMembersWithoutOrderedYield(t *testing.T) {
 	w.server.Do("XCLAIM", w.stream.Key(), testGroup, "a", "0", ids[0].Entry(), "IDLE", "3600000")
 	wait.For(t, "all are done", func() bool { return w.allDone(ids[2]) })
 	equalIDs(t, "handled", j.ids(), ids)
+}
+
+func TestStandbyIsCheap(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.server.Do("SET", w.stream.Lease("member:"+testGroup+":"+orderedName), "another process")
+	m := w.start("", new(journal).handle, ordered(1))
+	<-m.ready
+	w.server.Do("CONFIG", "RESETSTAT")
+	began := time.Now()
+	wait.For(t, "some checks", func() bool { return m.Stats().LastReply.Sub(began) > 3*time.Second })
+	var n float64
+	_, count, _ := strings.Cut(w.server.Do("INFO", "stats"), "total_commands_processed:")
+	if _, err := fmt.Sscan(count, &n); err != nil || (n-1)/time.Since(began).Seconds() > 3 {
+		t.Errorf("%v commands in %s, %v", n, time.Since(began), err)
+	}
 }

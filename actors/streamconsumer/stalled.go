@@ -56,7 +56,7 @@ func (m *member) limitError() error {
 func (m *member) hold() error {
 	m.mayScan = true
 	m.setHealth(&m.limitErr, errors.Join(m.limitError(), m.blockedKeyError()))
-	if err := m.flush(); err != nil || m.scan.due() {
+	if err := m.flush(); err != nil || m.scan.due() || m.redriveDue.Load() {
 		return err
 	}
 	select {

@@ -230,6 +230,23 @@ func TestEraseNamesAGroupThatIsInItsWay(t *testing.T) {
 	must(s.orders.Erase(s.ctx, "k0"))
 }
 
+func TestEraseReachesRetriedLetters(t *testing.T) {
+	s := newSystem(t)
+	s.openStream()
+	s.append(3)
+	g := s.orders.Group("mail")
+	c := must(g.Consume(s.ctx, func(context.Context, evtlog.Delivery) error { return evtlog.Dead("no") }, runtime.ConsumerConfig{}))
+	check(c.Drain(s.ctx))
+	check(c.Stop(s.ctx))
+	for l, err := range g.DeadLetters(s.ctx) {
+		check(g.Retry(s.ctx, must(l, err)))
+	}
+	must(s.orders.Erase(s.ctx, "k1"))
+	if lag := must(g.Lag(s.ctx)); lag.Entries != 2 {
+		t.Fatalf("%d retried records wait, want 2", lag.Entries)
+	}
+}
+
 func TestDelete(t *testing.T) {
 	s := newSystem(t)
 	s.spread()

@@ -20,16 +20,20 @@ import (
 func (a *app) deadCommand() *cobra.Command {
 	return group("dead", "List dead letters, and retry or drop them",
 		a.deadListCommand(),
-		a.letterCommand("retry", "Append the records of dead letters to their stream again",
-			"Each record is appended with its fields, then "+runtime.FieldRetryOf+" (the original id) and\n"+
-				runtime.FieldRetryGroup+". Every group of the stream gets it, not only the one that failed.",
-			func(ctx context.Context, g *runtime.Group, l runtime.DeadLetter) (evtid.ID, error) {
-				return g.Retry(ctx, l)
+		a.letterCommand("retry", "Give the records of dead letters to their group again",
+			"Only the group that failed gets a record, under its original id, the oldest first.\n"+
+				"The log does not change. A record that fails again gets a new letter.",
+			func(ctx context.Context, g *runtime.Group, l *runtime.DeadLetter) error {
+				err := g.Retry(ctx, *l)
+				l.Retried = err == nil
+				return err
 			}),
 		a.letterCommand("drop", "Mark dead letters as done without another attempt",
 			"They stay in the dead stream; \"dead ls --all\" lists them.",
-			func(ctx context.Context, g *runtime.Group, l runtime.DeadLetter) (evtid.ID, error) {
-				return evtid.ID{}, g.Drop(ctx, l)
+			func(ctx context.Context, g *runtime.Group, l *runtime.DeadLetter) error {
+				err := g.Drop(ctx, *l)
+				l.Dropped = err == nil
+				return err
 			}),
 	)
 }
@@ -128,8 +132,7 @@ type letterView struct {
 	Last     string   `json:"last_failed"`
 	Origin   evtid.ID `json:"origin"`
 	// State is open, retried or dropped.
-	State     string `json:"state"`
-	RetriedAs string `json:"retried_as,omitempty"`
+	State string `json:"state"`
 }
 
 func viewLetter(l runtime.DeadLetter) letterView {
@@ -141,8 +144,8 @@ func viewLetter(l runtime.DeadLetter) letterView {
 	switch {
 	case l.Dropped:
 		v.State = "dropped"
-	case l.Done():
-		v.State, v.RetriedAs = "retried", l.RetriedAs.String()
+	case l.Retried:
+		v.State = "retried"
 	}
 	return v
 }
@@ -184,8 +187,8 @@ func shortened(reason string) string {
 	return fmt.Sprintf("%q", reason)
 }
 
-// letterAction retries or drops a letter. It returns the id of the new record, or the zero ID.
-type letterAction func(context.Context, *runtime.Group, runtime.DeadLetter) (evtid.ID, error)
+// letterAction retries or drops a letter, and notes that in it.
+type letterAction func(context.Context, *runtime.Group, *runtime.DeadLetter) error
 
 // letterCommand returns the command "dead retry" or "dead drop", which calls apply for each
 // letter.
@@ -199,7 +202,7 @@ func (a *app) letterCommand(use, short, long string, apply letterAction) *cobra.
 		Example: "  evtlog dead " + use + " cm/feed --group notify --dry-run\n  evtlog dead " + use + " cm/feed --group notify --yes",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if dry == yes {
-				return usage(fmt.Errorf("%s changes the stream: give --yes to do it, or --dry-run to see which letters that would be", use))
+				return usage(fmt.Errorf("%s closes dead letters: give --yes to do it, or --dry-run to see which letters that would be", use))
 			}
 			return which.with(cmd.Context(), a, false, func(letters []runtime.DeadLetter) error {
 				if dry {
@@ -221,17 +224,16 @@ func (a *app) letterCommand(use, short, long string, apply letterAction) *cobra.
 	return cmd
 }
 
-// applyAll retries or drops letters, and notes it in them.
+// applyAll retries or drops letters in the order of their records.
 func (a *app) applyAll(ctx context.Context, s *runtime.Stream, letters []runtime.DeadLetter, apply letterAction) error {
 	progress := a.progress()
 	defer progress.stop()
+	slices.SortFunc(letters, func(a, b runtime.DeadLetter) int { return a.Origin.Compare(b.Origin) })
 	for i, l := range letters {
 		progress.say("%d of %d letters are done", i, len(letters))
-		as, err := apply(ctx, s.Group(l.Group), l)
-		if err != nil {
+		if err := apply(ctx, s.Group(l.Group), &letters[i]); err != nil {
 			return fmt.Errorf("%d of %d letters are done, run the command again for the rest: letter %s: %w", i, len(letters), l.ID, err)
 		}
-		letters[i].RetriedAs, letters[i].Dropped = as, as.IsZero()
 	}
 	return nil
 }

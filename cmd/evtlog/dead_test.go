@@ -6,6 +6,7 @@ import (
 	"errors"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -21,13 +22,14 @@ import (
 func TestDeadVerbs(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
+	var healed atomic.Bool
 	rt, err := fixture.Start(t.Context(), fixture.Process{
 		Redis:   runtime.Redis{URL: srv.URL()},
 		Streams: []runtime.StreamConfig{{Name: "q/s"}},
 		Consumers: []fixture.Consumer{{
 			Stream: "q/s", Group: "g", ConsumerConfig: runtime.ConsumerConfig{MaxDeliveries: 2, RetryMin: time.Millisecond, RetryMax: time.Millisecond},
-			Handler: func(_ context.Context, d evtlog.Delivery) error {
-				if _, again := d.Get(runtime.FieldRetryOf); again {
+			Handler: func(context.Context, evtlog.Delivery) error {
+				if healed.Load() {
 					return nil
 				}
 				return errors.New("declined")
@@ -46,6 +48,7 @@ func TestDeadVerbs(t *testing.T) {
 	if err := rt.Drain(t.Context()); err != nil {
 		t.Fatal(err)
 	}
+	healed.Store(true)
 	dead := func(line string) []letterView {
 		t.Helper()
 		code, out, stderr := cli(t, "", append(strings.Fields("dead "+line), "--redis", srv.URL(), "-o", "json")...)
@@ -80,7 +83,7 @@ func TestDeadVerbs(t *testing.T) {
 	if left := dead("ls q/s"); len(left) != 1 || left[0].ID != letters[2].ID {
 		t.Errorf("left: %+v", left)
 	}
-	if all := dead("ls q/s --all"); len(all) != 3 || all[0].RetriedAs == "" {
+	if all := dead("ls q/s --all"); len(all) != 3 || all[0].State != "retried" {
 		t.Errorf("all: %+v", all)
 	}
 }

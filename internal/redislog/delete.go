@@ -24,12 +24,12 @@ func (l *Log) Delete(ctx context.Context) error {
 	return l.ask(ctx, "UNLINK", command(redis.Args{"UNLINK", l.stream.Key()}.AddFlat(keys)), nil)
 }
 
-// DeleteGroup removes a group with its pending entries, its late stream and its pause. It does
-// nothing if the group does not exist. Stop its members first, because they create it again.
+// DeleteGroup removes a group with its pending entries, late stream, redrive queue and pause.
+// It does nothing if the group does not exist. Stop its members first, because they create it again.
 func (l *Log) DeleteGroup(ctx context.Context, group string) error {
 	if err := keyspace.CheckGroup(group); err != nil {
 		return err
 	}
 	keys := append(l.memberKeys(group), l.stream.Began(group), l.stream.Paused())
-	return l.ask(ctx, "delete group "+group, eval(deleteGroupScript, keys, group), nil)
+	return l.ask(ctx, "delete group "+group, eval(deleteGroupScript, append(keys, l.redriveKeys(group)...), group, group+redriveSuffix), nil)
 }

@@ -25,6 +25,7 @@ var (
 	publishScript      = script("shared", "publish")
 	checkpointScript   = script("shared", "checkpoint")
 	peekScript         = script("peek")
+	redriveScript      = script("redrive")
 	touchScript        = script("touch")
 	removeMemberScript = script("remove_member")
 	leaseScript        = script("lease")

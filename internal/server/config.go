@@ -23,11 +23,12 @@ import (
 // which wins over the file: http.listen is EVTLOG_HTTP_LISTEN. Lists are written in the
 // variable as in the file, such as EVTLOG_STREAMS='[{name: cm/feed, keep_last: 1000}]'.
 type Config struct {
-	Redis   Redis    `yaml:"redis"`
-	Streams []Stream `yaml:"streams"`
-	Archive Archive  `yaml:"archive"`
-	HTTP    HTTP     `yaml:"http"`
-	Health  Health   `yaml:"health"`
+	Redis     Redis      `yaml:"redis"`
+	Streams   []Stream   `yaml:"streams"`
+	Consumers []Consumer `yaml:"consumers"`
+	Archive   Archive    `yaml:"archive"`
+	HTTP      HTTP       `yaml:"http"`
+	Health    Health     `yaml:"health"`
 	// Drain is how long a stop may take. Default 20s.
 	Drain timearg.Duration `yaml:"drain"`
 
@@ -171,6 +172,9 @@ func (c Config) validate() error {
 		if err := s.keep().Check(); err != nil {
 			return &evtlog.ConfigError{Field: fmt.Sprintf("streams[%d]", i), Value: string(s.Name), Reason: err.Error(), Hint: "set keep_last or keep_for, or neither", Err: err}
 		}
+	}
+	if err := c.checkConsumers(); err != nil {
+		return err
 	}
 	switch {
 	case len(c.Streams) == 0:

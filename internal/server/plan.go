@@ -54,6 +54,9 @@ func (c Config) Check() (string, error) {
 			line("expire", "%s deletes its records after %s", stream.Name, time.Duration(stream.Expire))
 		}
 	}
+	for _, consumer := range c.Consumers {
+		line("push", "%s", consumer.describe())
+	}
 	if c.Archive.Bucket != "" {
 		line("bucket", "%s takes old records from the archive", c.Archive.Bucket)
 	}

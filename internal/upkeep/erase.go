@@ -25,6 +25,9 @@ func (s Stream) Erase(ctx context.Context, keys []string, flush func(context.Con
 	if _, err := s.archived(ctx); err != nil {
 		return 0, err
 	}
+	if err := s.Redis.EraseRedrives(ctx, matches); err != nil {
+		return 0, err
+	}
 	newest, err := s.Redis.FindNewest(ctx, evtid.Max, matches)
 	if err == nil && !newest.IsZero() {
 		if err = flush(ctx); err == nil {

@@ -97,7 +97,7 @@ var table = []row{
 	{path: "runtime", may: []string{".", "evtid", "internal/paging", "keyspace", "internal/feed", "internal/redislog", "archive", "internal/logreader",
 		"internal/supervise", "internal/activity", "actors/publisher", "actors/streamconsumer", "actors/retention", "actors/archiver", "internal/lossdetector", "internal/bucket", "internal/upkeep"}, third: []string{protoactor}},
 	{path: "internal/httpio"},
-	{path: "httplog", may: []string{".", "evtid", "internal/httpio", "internal/recordjson", "internal/timearg", "archive", "runtime"}},
+	{path: "httplog", may: []string{".", "evtid", "internal/httpio", "internal/recordjson", "internal/timearg", "archive", "runtime"}, third: []string{"github.com/standard-webhooks/standard-webhooks/libraries"}},
 	{path: "console/...", third: []string{"github.com/tidwall/gjson"},
 		may: []string{".", "evtid", "keyspace", "internal/recordjson", "internal/timearg", "archive", "internal/replica/api", "runtime", "internal/httpio", "console/..."}},
 	{path: "evtlogtest", may: []string{".", "evtid", "archive", "internal/testing/archivetest", "internal/redislog", "runtime", "internal/devredis"}},

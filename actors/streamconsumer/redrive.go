@@ -1,0 +1,95 @@
+package streamconsumer
+
+import (
+	"context"
+	"time"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/internal/redislog"
+)
+
+// The records of retried dead letters wait in the redrive queue of their group. The actor's tick
+// notices that the queue has items. One member leases it, and gives the oldest items to its workers.
+// They are no pending entries: the lease stands for their ownership, the queue counts their
+// attempts, and after a failure they wait in keyQueues.
+
+// readRedrives gives the next items to the workers, unless another member has the queue.
+func (m *member) readRedrives() error {
+	m.mayScan = false
+	m.redriveDue.Store(false)
+	held := m.workers.redrives()
+	if len(held) >= m.cfg.MaxWaiting {
+		return nil
+	}
+	if ok, err := m.leaseRedrives(m.ctx); !ok {
+		return err
+	}
+	page, err := m.ports.log.Redrives(m.ctx, m.cfg.Group, held, m.cfg.batchSize())
+	if err != nil {
+		return err
+	}
+	if len(page)+len(held) == 0 {
+		m.releaseRedrives()
+	}
+	var run []*delivery
+	for i, r := range page {
+		alone := readAlone(r.Attempts, m.cfg.MaxDeliveries)
+		if m.alone || alone && i > 0 {
+			break
+		}
+		run, m.alone = append(run, m.redriveDelivery(r)), alone
+	}
+	m.workers.add(run)
+	return nil
+}
+
+func (m *member) redriveDelivery(r redislog.Redrive) *delivery {
+	for i, f := range r.Record.Fields {
+		if f.Name == fieldStoredID {
+			r.Record.Fields[i].Name = evtlog.IDField
+		}
+	}
+	d := m.newDelivery()
+	*d = delivery{entry: redislog.Entry{Record: r.Record}, item: r.Item, attempts: r.Attempts + 1, uncounted: true, keyed: true, key: r.Item}
+	if m.cfg.Ordered {
+		d.key = r.Record.Key()
+	}
+	return d
+}
+
+// finishRedrive removes an item that was handled or dead-lettered.
+func (m *member) finishRedrive(d *delivery) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(m.ctx), closingTime)
+	defer cancel()
+	m.redriveDue.Store(true)
+	if err := m.ports.log.RemoveRedrive(ctx, m.cfg.Group, d.item); err != nil {
+		m.cfg.Logger.Warn("a retried dead letter was not acknowledged; it will be delivered again", "entry", d.entry.ID, "err", err)
+		return
+	}
+	m.count.acked.Add(1)
+	m.count.lastReply.Store(time.Now().UnixNano())
+}
+
+// leaseRedrives takes or extends the lease on the queue. It is safe for concurrent use.
+func (m *member) leaseRedrives(ctx context.Context) (bool, error) {
+	m.redriving.Store(true)
+	return m.ports.log.AcquireLease(ctx, redislog.RedriveLease(m.cfg.Group), m.token, m.cfg.MinIdle)
+}
+
+// releaseRedrives lets another member take the queue at once.
+func (m *member) releaseRedrives() {
+	if m.redriving.Swap(false) {
+		m.releaseLease(redislog.RedriveLease(m.cfg.Group))
+	}
+}
+
+// redrives is held for the items of the redrive queue.
+func (p *workers) redrives() map[string]bool {
+	items := map[string]bool{}
+	p.each(func(d *delivery) {
+		if d.item != "" {
+			items[d.item] = true
+		}
+	})
+	return items
+}

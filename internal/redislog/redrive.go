@@ -1,0 +1,162 @@
+package redislog
+
+import (
+	"context"
+	"encoding/binary"
+	"slices"
+	"strings"
+
+	"github.com/gomodule/redigo/redis"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/evtid"
+)
+
+// The redrive queue of a group has the records of its retried dead letters. It is a sorted set,
+// because a stream cannot take an older id. An item is the id of the record followed by that of
+// the letter: the oldest record comes first, and adding a letter twice adds it once.
+
+// redriveSuffix follows the name of a group that has items, so that one SUNION can tell it from a
+// paused one.
+const redriveSuffix = ":redrive"
+
+// RedriveLease names the lease of the member that handles the redrive queue of a group.
+func RedriveLease(group string) string { return "redrive:" + group }
+
+// Redrive is an item of a redrive queue.
+type Redrive struct {
+	Item   string
+	Record evtlog.Record
+	// Attempts counts the handler calls that have begun.
+	Attempts int
+}
+
+func (l *Log) redriveKeys(group string) []string {
+	prefix := l.stream.Key() + ":"
+	return []string{prefix + "redrive:" + group, prefix + "redrive-bodies:" + group, prefix + "redriving", l.stream.Lease(RedriveLease(group))}
+}
+
+func (l *Log) changeRedrive(ctx context.Context, group, item, op string, args ...any) (bool, error) {
+	cmd := append(eval(redriveScript, l.redriveKeys(group), group+redriveSuffix, item, op), args...)
+	return query(ctx, l, op+" retried letter of "+group, cmd, redis.Bool)
+}
+
+// AddRedrive queues the record of a letter. ok is false if the queue has maxBytes already.
+func (l *Log) AddRedrive(ctx context.Context, group string, letter evtid.ID, r evtlog.Record, maxBytes int) (ok bool, err error) {
+	return l.changeRedrive(ctx, group, r.ID.String()+letter.String(), "add", packRecord(r), maxBytes)
+}
+
+// CountRedrive counts an attempt. ok is false if the item is gone, or owner lacks the [RedriveLease].
+func (l *Log) CountRedrive(ctx context.Context, group, item, owner string) (ok bool, err error) {
+	return l.changeRedrive(ctx, group, item, "count", owner)
+}
+
+// RemoveRedrive removes an item. With the last one, the [RedriveLease] ends.
+func (l *Log) RemoveRedrive(ctx context.Context, group, item string) error {
+	_, err := l.changeRedrive(ctx, group, item, "remove")
+	return err
+}
+
+// Redrives returns the first n items that are not in skip.
+func (l *Log) Redrives(ctx context.Context, group string, skip map[string]bool, n int) ([]Redrive, error) {
+	items, err := l.redriveItems(ctx, group, len(skip)+n-1)
+	if err != nil {
+		return nil, err
+	}
+	return l.loadRedrives(ctx, group, slices.DeleteFunc(items, func(item string) bool { return skip[item] }))
+}
+
+// redriveItems lists the items up to an index; -1 is the last.
+func (l *Log) redriveItems(ctx context.Context, group string, last int) ([]string, error) {
+	return query(ctx, l, "list retried letters of "+group, command{"ZRANGE", l.redriveKeys(group)[0], 0, last}, redis.Strings)
+}
+
+// loadRedrives reads the items that still exist.
+func (l *Log) loadRedrives(ctx context.Context, group string, items []string) (page []Redrive, err error) {
+	if len(items) == 0 {
+		return nil, nil
+	}
+	cmd := command{"HMGET", l.redriveKeys(group)[1]}
+	for _, item := range items {
+		cmd = append(cmd, item, item+":attempts")
+	}
+	values, err := query(ctx, l, "read retried letters of "+group, cmd, redis.ByteSlices)
+	for i := 0; i < len(values)/2 && err == nil; i++ {
+		if body := values[2*i]; body != nil {
+			r := Redrive{Item: items[i], Attempts: int(intOr(values[2*i+1], 0))}
+			r.Record, err = unpackRecord(body)
+			page = append(page, r)
+		}
+	}
+	return page, err
+}
+
+// Signals reports with one command whether a group is paused, and whether its redrive queue has items.
+func (l *Log) Signals(ctx context.Context, group string) (paused, redrive bool, err error) {
+	all, err := query(ctx, l, "SUNION", command{"SUNION", l.stream.Paused(), l.redriveKeys(group)[2]}, redis.Strings)
+	return slices.Contains(all, group), slices.Contains(all, group+redriveSuffix), err
+}
+
+// RedriveCounts returns the number of items of each group that has any.
+func (l *Log) RedriveCounts(ctx context.Context) (map[string]int64, error) {
+	groups, err := query(ctx, l, "SMEMBERS", command{"SMEMBERS", l.redriveKeys("")[2]}, redis.Strings)
+	counts := map[string]int64{}
+	for i := 0; i < len(groups) && err == nil; i++ {
+		group := strings.TrimSuffix(groups[i], redriveSuffix)
+		counts[group], err = query(ctx, l, "ZCARD", command{"ZCARD", l.redriveKeys(group)[0]}, redis.Int64)
+	}
+	return counts, err
+}
+
+// EraseRedrives removes the matching records from the redrive queues of all groups.
+func (l *Log) EraseRedrives(ctx context.Context, matches func(evtlog.Record) bool) error {
+	groups, err := l.RedriveCounts(ctx)
+	if err != nil {
+		return err
+	}
+	for group := range groups {
+		items, err := l.redriveItems(ctx, group, -1)
+		if err != nil {
+			return err
+		}
+		for part := range slices.Chunk(items, 100) {
+			page, err := l.loadRedrives(ctx, group, part)
+			for _, r := range page {
+				if err == nil && matches(r.Record) {
+					err = l.RemoveRedrive(ctx, group, r.Item)
+				}
+			}
+			if err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// packRecord encodes the id, then each name and value behind its length.
+func packRecord(r evtlog.Record) []byte {
+	b := r.ID.AppendTo(nil)
+	for _, f := range r.Fields {
+		b = append(binary.AppendUvarint(b, uint64(len(f.Name))), f.Name...)
+		b = append(binary.AppendUvarint(b, uint64(len(f.Value))), f.Value...)
+	}
+	return b
+}
+
+func unpackRecord(b []byte) (r evtlog.Record, err error) {
+	if r.ID, err = evtid.Parse(string(b[:min(len(b), evtid.Len)])); err != nil {
+		return r, malformed(err)
+	}
+	var marks []int
+	for at := evtid.Len; at < len(b); {
+		size, n := binary.Uvarint(b[at:])
+		if n <= 0 || size > uint64(len(b)-at-n) {
+			return r, protocolError("the record of a retried letter is damaged")
+		}
+		marks = append(marks, at+n, at+n+int(size))
+		at += n + int(size)
+	}
+	r.Fields = makeFields(b, marks)
+	return r, nil
+}

@@ -1,0 +1,82 @@
+package server
+
+import (
+	"context"
+	"fmt"
+	"net/url"
+	"slices"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/actors/streamconsumer"
+	"github.com/evtlog/evtlog/httplog"
+	"github.com/evtlog/evtlog/runtime"
+)
+
+// Consumer is a member of a group that pushes its records to a URL.
+type Consumer struct {
+	// Stream is one of Config.Streams.
+	Stream evtlog.StreamName `yaml:"stream"`
+	Group  string            `yaml:"group"`
+	// Push and Secret are the arguments of [httplog.Push].
+	Push   string `yaml:"push"`
+	Secret string `yaml:"secret"`
+	// FromNew begins a new group with the next record, instead of the oldest.
+	FromNew bool `yaml:"from_new"`
+	// Ordered, Workers and MaxDeliveries are those of [runtime.ConsumerConfig].
+	Ordered       bool `yaml:"ordered"`
+	Workers       int  `yaml:"workers"`
+	MaxDeliveries int  `yaml:"max_deliveries"`
+}
+
+// checkConsumers finds the errors that need no Redis.
+func (c Config) checkConsumers() error {
+	for i, consumer := range c.Consumers {
+		if err := consumer.check(c.Streams); err != nil {
+			return fmt.Errorf("consumers[%d]: %w", i, err)
+		}
+	}
+	return nil
+}
+
+func (c Consumer) check(streams []Stream) error {
+	if !slices.ContainsFunc(streams, func(s Stream) bool { return s.Name == c.Stream }) {
+		return &evtlog.ConfigError{Field: "stream", Value: string(c.Stream), Reason: "it is not served", Hint: "add it to streams"}
+	}
+	push, err := httplog.Push(c.Push, c.Secret)
+	if err != nil {
+		return err
+	}
+	// New checks the settings, and starts nothing.
+	_, err = streamconsumer.New(streamconsumer.Config{Stream: c.Stream, Group: c.Group, Handler: push, Workers: c.Workers, MaxDeliveries: c.MaxDeliveries}, nil, nil)
+	return err
+}
+
+func (s *Server) startConsumers(ctx context.Context) error {
+	for i, c := range s.cfg.Consumers {
+		cfg := runtime.ConsumerConfig{Ordered: c.Ordered, Workers: c.Workers, MaxDeliveries: c.MaxDeliveries}
+		if c.FromNew {
+			cfg.Start = evtlog.FromNew
+		}
+		push, err := httplog.Push(c.Push, c.Secret)
+		if err == nil {
+			_, err = s.rt.Stream(c.Stream).Group(c.Group).Consume(ctx, push, cfg)
+		}
+		if err != nil {
+			return fmt.Errorf("serve: consumers[%d]: %w", i, err)
+		}
+	}
+	return nil
+}
+
+// describe names only the host: the rest of the URL may be a secret.
+func (c Consumer) describe() string {
+	to, _ := url.Parse(c.Push) // check has accepted it
+	text := fmt.Sprintf("%s goes to %s as the group %s", c.Stream, to.Host, c.Group)
+	if c.Ordered {
+		text += ", in the order of each key"
+	}
+	if c.Secret == "" {
+		text += ", unsigned"
+	}
+	return text
+}

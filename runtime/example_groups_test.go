@@ -1,0 +1,89 @@
+package runtime_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/internal/devredis"
+	"github.com/evtlog/evtlog/runtime"
+)
+
+// adasOrders returns a stream in memory with two records of the key "ada".
+func adasOrders(ctx context.Context) (orders *runtime.Stream, stop func()) {
+	server := orPanic(devredis.NewEmbedded())
+	rt := orPanic(runtime.Start(ctx, runtime.Config{Redis: runtime.Redis{URL: "redis://" + server.Addr()}}))
+	orders = orPanic(rt.Open(ctx, runtime.StreamConfig{Name: "shop/orders"}))
+	for _, event := range []string{"placed", "paid"} {
+		orPanic(orders.Append(ctx, evtlog.F("key", "ada"), orPanic(evtlog.Marshal(event))))
+	}
+	return orders, func() { _ = rt.Stop(ctx); server.Close() }
+}
+
+func orPanic[T any](value T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return value
+}
+
+// In an ordered group, a record waits for the failed one in front of it.
+func ExampleGroup_Consume_ordered() {
+	ctx := context.Background()
+	orders, stop := adasOrders(ctx)
+	defer stop()
+
+	bill := evtlog.Typed(func(_ context.Context, d evtlog.Delivery, event string) error {
+		fmt.Println(d.Key(), event, "attempt", d.Attempts)
+		if event == "placed" && d.Attempts == 1 {
+			return evtlog.RetryAfter(10*time.Millisecond, errors.New("the bank is busy"))
+		}
+		return nil
+	})
+	consumer := orPanic(orders.Group("billing").Consume(ctx, bill, runtime.ConsumerConfig{Ordered: true, Workers: 8}))
+	if err := consumer.Drain(ctx); err != nil {
+		panic(err)
+	}
+	// Output:
+	// ada placed attempt 1
+	// ada placed attempt 2
+	// ada paid attempt 1
+}
+
+func ExampleGroup_Retry() {
+	ctx := context.Background()
+	orders, stop := adasOrders(ctx)
+	defer stop()
+	consume := func(group string, result error) {
+		c := orPanic(orders.Group(group).Consume(ctx, evtlog.Typed(func(_ context.Context, d evtlog.Delivery, event string) error {
+			fmt.Println(group, d.Key(), event, result)
+			return result
+		}), runtime.ConsumerConfig{}))
+		if err := errors.Join(c.Drain(ctx), c.Stop(ctx)); err != nil {
+			panic(err)
+		}
+	}
+	consume("billing", nil)
+	consume("mail", evtlog.Dead("no address"))
+
+	var letters []runtime.DeadLetter
+	for l, err := range orders.Group("mail").DeadLetters(ctx) {
+		if !orPanic(l, err).Done() {
+			letters = append(letters, l)
+		}
+	}
+	if err := orders.Group("mail").Retry(ctx, letters...); err != nil {
+		panic(err)
+	}
+	consume("billing", nil) // gets nothing
+	consume("mail", nil)
+	// Output:
+	// billing ada placed <nil>
+	// billing ada paid <nil>
+	// mail ada placed no address
+	// mail ada paid no address
+	// mail ada placed <nil>
+	// mail ada paid <nil>
+}
