@@ -48,7 +48,7 @@ func consumeTests() []test {
 			name: "consume-ordered", against: "a group without Ordered; both with 1,000 keys", target: atLeast(0.5),
 			limit: consumesKeys(runtime.ConsumerConfig{}), product: consumesKeys(runtime.ConsumerConfig{Ordered: true}),
 		},
-		test{
+		comparison{
 			name: "consume-allocs", unit: "allocations/record", target: atMost(8), of: sample.allocsPerRecord,
 			product: consumes(consumed, 1),
 		},

@@ -44,7 +44,7 @@ func consumesLate(n int) measurement {
 			return s, err
 		}
 		defer func() { err = errors.Join(err, stop()) }()
-		return e.consumeAll(ctx, name, records, 1)
+		return e.consumeAll(ctx, name, records, namedMembers(1)...)
 	}
 }
 

@@ -32,7 +32,7 @@ type Redrive struct {
 }
 
 func (l *Log) redriveKeys(group string) []string {
-	prefix := l.stream.Key() + ":"
+	prefix := l.stream.Prefix()
 	return []string{prefix + "redrive:" + group, prefix + "redrive-bodies:" + group, prefix + "redriving", l.stream.Lease(RedriveLease(group))}
 }
 
