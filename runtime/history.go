@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/internal/bucket"
 	"github.com/evtlog/evtlog/internal/upkeep"
 )
@@ -36,8 +35,8 @@ func (s *Stream) Bucket(ctx context.Context) (BucketUsage, error) {
 // record. After any error, call it again. docs/history.md lists where erased bytes can remain.
 func (s *Stream) Erase(ctx context.Context, keys ...string) (erased int, err error) {
 	for _, key := range keys {
-		if (evtlog.Record{Fields: []evtlog.Field{evtlog.F(evtlog.KeyField, key)}}).Key() == "" {
-			return 0, bad("key", key, fmt.Sprintf("a key has 1 to %d bytes, and no NUL", evtlog.MaxKeyBytes))
+		if !validKey(key) {
+			return 0, bad("key", key, keyRule)
 		}
 	}
 	for _, part := range []*Stream{s, s.Dead()} { // in the order in which a record moves
@@ -63,6 +62,9 @@ func (s *Stream) archiveNow(ctx context.Context) error {
 // Close the stream in all other processes first, because they create it again. Delete fails if one
 // of them is archiving, or if the stream was opened without an archive or bucket that has records.
 func (s *Stream) Delete(ctx context.Context) error {
+	if err := s.whole("Delete"); err != nil {
+		return err
+	}
 	err := s.Close(ctx)
 	if err == nil {
 		err = upkeep.Delete(ctx, s.tiers(), s.Dead().tiers())

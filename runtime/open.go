@@ -47,12 +47,12 @@ func (rt *Runtime) Open(ctx context.Context, cfg StreamConfig) (*Stream, error) 
 // newStream returns a handle without components, which ends with parent at the latest.
 func (rt *Runtime) newStream(parent context.Context, cfg StreamConfig, node *supervise.Component) *Stream {
 	redis := rt.client.Log(cfg.Name)
-	s := &Stream{
+	s := &Stream{shared: &shared{
 		rt: rt, cfg: cfg, node: node, name: cfg.Name, redis: redis, archive: cfg.Archive,
 		reader: logreader.New(cfg.Name, redis, cfg.Archive), live: rt.live,
 		losses:  lossdetector.New(cfg.Name, redis, cfg.Archive, rt.cfg.Observer),
 		started: map[string]bool{},
-	}
+	}}
 	s.ended, s.end = context.WithCancel(parent)
 	s.dead = sync.OnceValue(s.newDeadStream)
 	if cfg.Archive != nil {
@@ -70,7 +70,7 @@ func (s *Stream) open(ctx context.Context) error {
 		return err
 	}
 	s.activity.Touch()
-	monitor := &activity.Monitor{Log: s.redis, Tracker: &s.activity, KeepFor: s.cfg.Retention.For}
+	monitor := &activity.Monitor{Log: s.redis, Tracker: &s.activity, KeepFor: s.cfg.Retention.For, Prune: !s.cfg.ReadOnly}
 	specs := []supervise.Spec{monitor.Spec(), s.lossDetector()}
 	if s.archive != nil {
 		specs = append(specs, s.readPreparer())
@@ -85,6 +85,9 @@ func (s *Stream) open(ctx context.Context) error {
 		return err
 	}
 	if s.archives() {
+		if err := s.rt.startArchiveRequests(ctx); err != nil {
+			return err
+		}
 		if err := s.dead().start(ctx, s.Dead().trimmers()...); err != nil {
 			return err
 		}
@@ -207,8 +210,8 @@ func abort(ctx context.Context, components ...*supervise.Component) (err error) 
 // accepted appends, archives the rest, and ends the followers. Records and groups stay, and the
 // stream can be opened again. Close may be called twice. It does nothing for a dead stream.
 func (s *Stream) Close(ctx context.Context) error {
-	if s.prefix != "" {
-		return nil
+	if err := s.whole("Close"); err != nil || s.prefix != "" {
+		return err
 	}
 	err := s.node.Stop(ctx)
 	s.end()

@@ -1,6 +1,7 @@
 package runtime
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"iter"
@@ -23,6 +24,14 @@ import (
 // concurrent use. After [Stream.Close], appends and Follow return [evtlog.ErrStopped]; reads work
 // until the runtime stops.
 type Stream struct {
+	*shared
+	// key is the argument of [Stream.Key], if keyed is true.
+	key   string
+	keyed bool
+}
+
+// shared is the state of an open stream, for its handle and those of its keys.
+type shared struct {
 	rt      *Runtime
 	cfg     StreamConfig
 	name    evtlog.StreamName
@@ -76,7 +85,8 @@ func (s *Stream) Name() evtlog.StreamName { return s.name }
 // wait for room as may. Slow down, or append several records with one
 // AppendBatch.
 func (s *Stream) Append(ctx context.Context, fields ...evtlog.Field) (evtid.ID, error) {
-	if err := s.writable("append"); err != nil {
+	fields, err := s.withKey(fields)
+	if err := cmp.Or(s.writable("append"), err); err != nil {
 		return evtid.ID{}, err
 	}
 	return s.writer.Append(ctx, fields...)
@@ -88,7 +98,8 @@ func (s *Stream) Append(ctx context.Context, fields ...evtlog.Field) (evtid.ID, 
 // would refuse, and a batch of more than 64 MiB (*evtlog.TooLargeError), refuse
 // the whole of it before anything is sent: there are no receipts then.
 func (s *Stream) AppendBatch(ctx context.Context, records [][]evtlog.Field) ([]evtlog.Receipt, error) {
-	if err := s.writable("append"); err != nil {
+	records, err := s.allWithKey(records)
+	if err := cmp.Or(s.writable("append"), err); err != nil {
 		return nil, err
 	}
 	return s.writer.AppendBatch(ctx, records)
@@ -100,7 +111,8 @@ func (s *Stream) AppendBatch(ctx context.Context, records [][]evtlog.Field) ([]e
 // miss it. The field job, if there is one, is the branded id of the object that the event is
 // about. Without it, the record's own id is used. Errors are those of Append.
 func (s *Stream) Announce(ctx context.Context, event string, fields ...evtlog.Field) (evtid.ID, error) {
-	if err := s.writable("announce"); err != nil {
+	fields, err := s.withKey(fields)
+	if err := cmp.Or(s.writable("announce"), err); err != nil {
 		return evtid.ID{}, err
 	}
 	return s.writer.Announce(ctx, event, fields...)
@@ -120,6 +132,10 @@ func (s *Stream) Resolve(ctx context.Context, id evtid.ID) error {
 // Read returns the records of w, from the archive and the live stream as one.
 // It implements evtlog.Reader.
 func (s *Stream) Read(ctx context.Context, w evtlog.Window) iter.Seq2[evtlog.Record, error] {
+	w, err := s.narrow(w)
+	if err != nil {
+		return func(yield func(evtlog.Record, error) bool) { yield(evtlog.Record{}, err) }
+	}
 	return s.reader.Read(ctx, w)
 }
 

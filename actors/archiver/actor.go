@@ -77,7 +77,14 @@ func (a *Archiver) Spec() supervise.Spec {
 // Notify tells the archiver that a record was appended. It never blocks. It does nothing if
 // Config.Commit is false.
 func (a *Archiver) Notify() {
-	if c := a.component.Load(); a.cfg.Commit && c != nil && !a.notified.Swap(true) {
+	if a.cfg.Commit {
+		a.Hurry()
+	}
+}
+
+// Hurry has the new records archived at once, if this process has the lease. It never blocks.
+func (a *Archiver) Hurry() {
+	if c := a.component.Load(); c != nil && !a.notified.Swap(true) {
 		c.Send(appended{})
 	}
 }

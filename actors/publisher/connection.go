@@ -13,15 +13,19 @@ import (
 // encoded, flushed together, and replied to in order.
 type conn interface {
 	Append(id evtid.ID, fields []evtlog.Field)
+	AppendAtomic(a *redislog.Atomic, floor evtid.ID)
 	Publish(payload []byte)
 	Time()
 	Wait(replicas int, timeout time.Duration)
 	Flush() error
 	Await(d time.Duration) bool
 	ReceiveAppend(id evtid.ID) error
+	ReceiveAtomic(a *redislog.Atomic) error
 	ReceiveInt() (int64, error)
 	ReceiveTime() (time.Time, error)
 	Lookup(ids ...evtid.ID) (redislog.Lookup, error)
+	Token() string
+	Void(token string) error
 	Close() error
 }
 

@@ -8,7 +8,7 @@
 // goroutine, the writer, takes records from there, mints their ids, sends them, and reads the
 // replies (writer.go); outcome.go reports the results to the callers. After a lost connection or a
 // restart, reconnect.go resolves the records in flight, by the rules in resolve.go. A lone caller
-// sends its record itself (directwrite.go).
+// sends its record itself (directwrite.go). atomic.go adds appends of all records or none.
 //
 // # Idle streams
 //

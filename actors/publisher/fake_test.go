@@ -69,6 +69,8 @@ func (f *fakeStream) now() time.Time { return time.Now().Add(time.Duration(f.ahe
 
 // fakeConn executes at Flush and replies from memory.
 type fakeConn struct {
+	conn // atomic appends are tested on a real server
+
 	f       *fakeStream
 	pending []func() (int64, error)
 	replies []error

@@ -6,6 +6,7 @@ import (
 
 	"github.com/asynkron/protoactor-go/actor"
 
+	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/internal/supervise"
 )
@@ -23,9 +24,13 @@ type Monitor struct {
 	KeepFor time.Duration
 	// Source is set for a dead stream. Its monitor sleeps with the actors of that stream.
 	Source *Tracker
+	// Prune makes the monitor prune the index of keys after each trim, by whichever program.
+	Prune bool
 
 	last   state
 	checks int
+	// pruned is the oldest entry at the last pruning.
+	pruned evtid.ID
 }
 
 // state is unchanged while a stream is idle.
@@ -53,6 +58,11 @@ func (m *Monitor) check(ctx context.Context) error {
 		m.Tracker.wake()
 	}
 	m.last = now
+	if err == nil && m.Prune && (summary.Partial || summary.First != m.pruned) {
+		if err = m.Log.PruneIndex(ctx); err == nil {
+			m.pruned = summary.First
+		}
+	}
 	return err
 }
 

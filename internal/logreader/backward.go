@@ -38,7 +38,7 @@ func (m *merge) backwardPage(high evtid.ID) (next evtid.ID, short bool, err erro
 		return high, false, err
 	}
 	asked := m.pageLen()
-	page, err := m.live.PageBefore(m.ctx, m.after, high, asked)
+	page, err := m.pageBefore(high, asked)
 	if err != nil {
 		return high, false, m.wrap("live stream", high, err)
 	}

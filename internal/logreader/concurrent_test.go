@@ -99,6 +99,10 @@ func (b bare) Page(_ context.Context, after, _ evtid.ID, n int) ([]evtlog.Record
 	return b.records[i:min(i+n, len(b.records))], number(1).Prev(), nil
 }
 
+func (b bare) KeyPage(context.Context, evtlog.Window) ([]evtlog.Record, evtid.ID, error) {
+	return nil, evtid.ID{}, nil
+}
+
 func (b bare) PageBefore(context.Context, evtid.ID, evtid.ID, int) ([]evtlog.Record, error) {
 	return nil, nil
 }

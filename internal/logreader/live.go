@@ -34,4 +34,27 @@ type Live interface {
 	// PageBefore returns up to n records with after < id <= to, newest first. It may
 	// end early like Page.
 	PageBefore(ctx context.Context, after, to evtid.ID, n int) ([]evtlog.Record, error)
+
+	// KeyPage is Page or PageBefore for the records of w.Key. w.To and w.Limit are set.
+	KeyPage(ctx context.Context, w evtlog.Window) (page []evtlog.Record, published evtid.ID, err error)
+}
+
+// keyPageSize limits a live page of one key, for which the server looks up each record.
+const keyPageSize = 250
+
+// pageAfter is [Live.Page] for the key of the read, if it has one.
+func (m *merge) pageAfter(after, to evtid.ID, n int) (page []evtlog.Record, published evtid.ID, err error) {
+	if m.key == "" {
+		return m.live.Page(m.ctx, after, to, n)
+	}
+	return m.live.KeyPage(m.ctx, evtlog.Window{Key: m.key, After: after, To: to, Limit: n})
+}
+
+// pageBefore is [Live.PageBefore] for the key of the read, if it has one.
+func (m *merge) pageBefore(to evtid.ID, n int) ([]evtlog.Record, error) {
+	if m.key == "" {
+		return m.live.PageBefore(m.ctx, m.after, to, n)
+	}
+	page, _, err := m.live.KeyPage(m.ctx, evtlog.Window{Key: m.key, After: m.after, To: to, Limit: n, Reverse: true})
+	return page, err
 }

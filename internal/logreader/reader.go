@@ -138,11 +138,8 @@ type merge struct {
 	known evtid.ID
 }
 
-// emit yields a record, unless it has another key. It returns errBroken if the caller broke out of the loop.
+// emit yields a record. It returns errBroken if the caller broke out of the loop.
 func (m *merge) emit(rec evtlog.Record) error {
-	if m.key != "" && rec.Key() != m.key {
-		return nil
-	}
 	if !m.yield(rec, nil) {
 		return errBroken
 	}
@@ -207,7 +204,7 @@ func (m *merge) ask(p *Proof) (err error) {
 // pageLen is the length of the next page.
 func (m *merge) pageLen() int {
 	if m.key != "" {
-		return m.page
+		return min(m.page, m.left, keyPageSize)
 	}
 	return min(m.page, m.left)
 }

@@ -105,7 +105,7 @@ func (c *Conn) Receive() (any, error) {
 	c.pending--
 	reply, err := c.redigo.Receive()
 	if message, ok := errors.AsType[redis.Error](err); ok {
-		return nil, c.rejected(message)
+		return nil, c.Rejected(message)
 	}
 	if err != nil {
 		return nil, c.Fail(err)
@@ -171,7 +171,8 @@ func (c *Conn) Within(ctx context.Context, f func() error) error {
 	return err
 }
 
-func (c *Conn) rejected(message redis.Error) error {
+// Rejected returns the typed error of a rejection, and notes if it ends the connection.
+func (c *Conn) Rejected(message redis.Error) error {
 	if strings.HasPrefix(string(message), "NOSCRIPT ") {
 		return message // redis.Script recognises it by this text, and sends the source
 	}

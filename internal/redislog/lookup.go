@@ -90,7 +90,10 @@ func (w *Writer) ends(found *Lookup) error {
 }
 
 // Time encodes a TIME, whose reply ReceiveTime reads.
-func (w *Writer) Time() { w.conn.send(command{"TIME"}) }
+func (w *Writer) Time() {
+	w.endAtomic()
+	w.conn.send(command{"TIME"})
+}
 
 // ReceiveTime reads the reply of the oldest outstanding command, a Time. Errors
 // are those of ReceiveAppend.

@@ -38,3 +38,24 @@ func (c *Client) Subscribe(ctx context.Context, queue string) (*Subscription, er
 	}
 	return c.conns.Subscribe(ctx, keyspace.Events(queue), "feed:"+queue)
 }
+
+// RequestArchiving asks the archivers of the stream, in all processes, to archive at once.
+func (l *Log) RequestArchiving(ctx context.Context) error {
+	return l.ask(ctx, "request archiving of", command{"PUBLISH", keyspace.ArchiveChannel, string(l.stream)}, nil)
+}
+
+// ArchiveRequests calls f for each [Log.RequestArchiving], until the connection fails or ctx ends.
+func (c *Client) ArchiveRequests(ctx context.Context, f func(keyspace.StreamName)) error {
+	sub, err := c.conns.Subscribe(ctx, keyspace.ArchiveChannel, "archiverequests")
+	if err != nil {
+		return err
+	}
+	defer sub.Close()
+	for {
+		name, err := sub.Receive(ctx)
+		if err != nil {
+			return err
+		}
+		f(keyspace.StreamName(name))
+	}
+}

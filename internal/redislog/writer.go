@@ -2,6 +2,7 @@ package redislog
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"time"
 
@@ -28,6 +29,8 @@ type Writer struct {
 	head []string
 	// channel is that of the announcements.
 	channel string
+	token   string
+	atomic  atomicCalls
 }
 
 // NewWriter dials the connection. Errors are those of any command.
@@ -36,18 +39,20 @@ func (l *Log) NewWriter(ctx context.Context) (*Writer, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Writer{conn: conn, log: l, head: []string{"XADD", l.stream.Key()}, channel: keyspace.Events(l.stream.Queue())}, nil
+	return &Writer{conn: conn, log: l, token: rand.Text(), head: []string{"XADD", l.stream.Key()}, channel: keyspace.Events(l.stream.Queue())}, nil
 }
 
 // Append encodes an append under this id, with the stored id field in front of
 // the caller's fields. It sends nothing and allocates nothing once its buffer
 // has grown. The fields are copied.
 func (w *Writer) Append(id evtid.ID, fields []evtlog.Field) {
+	w.endAtomic()
 	w.conn.sendRecord(w.head, id, fields)
 }
 
 // Publish encodes an announcement to the channel of the stream's queue.
 func (w *Writer) Publish(payload []byte) {
+	w.endAtomic()
 	w.conn.send(command{"PUBLISH", w.channel, payload})
 }
 
@@ -55,6 +60,7 @@ func (w *Writer) Publish(payload []byte) {
 // that was sent before, or after timeout, and is the number that have it. A
 // timeout below 1 ms is 1 ms; there is no unlimited one.
 func (w *Writer) Wait(replicas int, timeout time.Duration) {
+	w.endAtomic()
 	w.conn.send(command{"WAIT", replicas, millis(timeout)})
 	w.conn.Block = max(w.conn.Block, timeout)
 }
@@ -63,6 +69,7 @@ func (w *Writer) Wait(replicas int, timeout time.Duration) {
 // within CommandTimeout (and the longest Wait among them). The error is a
 // [*ConnError].
 func (w *Writer) Flush() error {
+	w.endAtomic()
 	err := w.conn.Flush()
 	w.conn.Block = 0
 	return err

@@ -31,6 +31,9 @@ func (s Stream) Erase(ctx context.Context, keys []string, flush func(context.Con
 			err = s.trimErased(ctx, newest, matches)
 		}
 	}
+	if err == nil {
+		err = s.Redis.DropIndex(ctx) // it has the keys of trimmed records, too
+	}
 	if err != nil {
 		return 0, err
 	}

@@ -161,6 +161,16 @@ func (l *MemoryLive) PageBefore(ctx context.Context, after, to evtid.ID, n int) 
 	return records, l.at(ctx, AfterRead)
 }
 
+// KeyPage implements logreader.Live.
+func (l *MemoryLive) KeyPage(ctx context.Context, w evtlog.Window) ([]evtlog.Record, evtid.ID, error) {
+	records := slices.DeleteFunc(page(l.span(w.After, w.To)), func(r evtlog.Record) bool { return r.Key() != w.Key })
+	if w.Reverse {
+		slices.Reverse(records)
+	}
+	_, published, err := l.Page(ctx, w.After, w.To, 1)
+	return records[:min(w.Limit, len(records))], published, err
+}
+
 func checkPage(n int) error {
 	if n <= 0 {
 		return fmt.Errorf("archivetest: a page of %d records was asked for; it must be positive", n)

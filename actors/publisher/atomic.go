@@ -1,0 +1,138 @@
+package publisher
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/redislog"
+	"github.com/evtlog/evtlog/internal/supervise"
+)
+
+// An attempt of an atomic append passes through the writer as one record, under the id and the
+// fields of its last one. It is never sent twice, because two copies could get different replies.
+// After a lost reply the writer voids the old connection, and then looks up the id: an attempt
+// that is absent then stays absent, and takes new ids.
+
+const (
+	// maxAtomicRecords limits the time for which one append blocks the server.
+	maxAtomicRecords = 500
+	// maxVoided is how many connections may break during an attempt before it is rejected.
+	maxVoided = 10
+	// movingPause is the time between two attempts while a cluster moves the slot.
+	movingPause = 50 * time.Millisecond
+)
+
+// AppendAtomic appends all records of a or none, as runtime.Stream documents it. a belongs to the
+// publisher from now on. last reads the newest id of a.Key from the whole log; it runs in the
+// caller's goroutine, so that other appends do not wait for the archive.
+func (p *Publisher) AppendAtomic(ctx context.Context, a *redislog.Atomic, last func(context.Context) (evtid.ID, error)) (evtid.ID, error) {
+	cost, err := p.checkAtomic(a.Records)
+	for err == nil {
+		var id evtid.ID
+		if id, err = p.attempt(ctx, a, cost); err != nil {
+			return id, err
+		}
+		switch a.Outcome {
+		case redislog.Written, redislog.Duplicate:
+			return id, nil
+		case redislog.Conflict:
+			err = &evtlog.ConflictError{Stream: p.name, Key: a.Key, Expected: *a.IfLast, Last: a.At}
+		case redislog.Verify:
+			if a.Last, err = last(ctx); err != nil {
+				err = rejected(p.name, fmt.Errorf("IfLast needs the last id, which could not be read: %w", err))
+			}
+		case redislog.Moving:
+			_ = supervise.Wait(ctx, movingPause) // the next attempt checks ctx
+		case redislog.Behind:
+		}
+	}
+	return evtid.ID{}, err
+}
+
+// checkAtomic applies the limits, and returns the bytes that the queue charges.
+func (p *Publisher) checkAtomic(records []evtlog.Record) (cost int, err error) {
+	if len(records) == 0 {
+		return 0, rejected(p.name, fmt.Errorf("%w: an atomic append needs at least one record", evtlog.ErrBadField))
+	}
+	size := 0
+	for i, r := range records {
+		if err := evtlog.CheckFields(r.Fields); err != nil {
+			return 0, fmt.Errorf("record %d of the atomic append: %w", i, err)
+		}
+		size, cost = size+evtlog.Size(r.Fields), cost+charge(r.Fields)
+	}
+	if len(records) > maxAtomicRecords || size > evtlog.DefaultMaxRecordBytes || cost > p.queue.limits.bytes {
+		return 0, rejected(p.name, fmt.Errorf("%w: %d records of %d bytes; an atomic append takes up to %d records of %d bytes together, so split it",
+			evtlog.ErrTooLarge, len(records), size, maxAtomicRecords, evtlog.DefaultMaxRecordBytes))
+	}
+	return cost, nil
+}
+
+// attempt queues a, and waits for its outcome. After an error the writer may still use a.
+func (p *Publisher) attempt(ctx context.Context, a *redislog.Atomic, cost int) (evtid.ID, error) {
+	if err := p.queue.admit(ctx, cost); err != nil {
+		return evtid.ID{}, err
+	}
+	b := p.newBatch()
+	b.records = append(b.records, record{batch: b, fields: a.Records[len(a.Records)-1].Fields, cost: cost, atomic: a})
+	b.cost, b.open = cost, 1
+	if err := p.queue.push(b); err != nil {
+		return evtid.ID{}, err
+	}
+	if left := p.wait(ctx, b); left != nil {
+		return evtid.ID{}, left[0].Err
+	}
+	defer p.reuse(b)
+	switch r := &b.records[0]; {
+	case r.err != nil && !errors.Is(r.err, evtlog.ErrNotReplicated):
+		return evtid.ID{}, r.err
+	case a.Outcome == redislog.Duplicate:
+		return a.At, r.err
+	default:
+		return r.id, r.err
+	}
+}
+
+// mintAtomic gives each record its id, and returns the last one.
+func (w *writer) mintAtomic(a *redislog.Atomic) (id evtid.ID, err error) {
+	for i := 0; i < len(a.Records) && err == nil; i++ {
+		id, err = w.minter.Mint(w.mintAt.ms, w.mintAt.number)
+		a.Records[i].ID = id
+	}
+	return id, err
+}
+
+// finishUnwritten finishes an attempt that its guard has stopped. That is no fault of the publisher.
+func (w *writer) finishUnwritten(r *record, acked int) {
+	var err error
+	if r.atomic.Outcome == redislog.Duplicate {
+		err = w.checkReplicas(r.atomic.At, acked)
+	}
+	if !r.takeBack() { // the caller has left with this id, and may ask Resolve
+		err = &evtlog.RejectedError{Stream: w.p.name, ID: r.id, Err: errGuarded}
+	}
+	w.results.freed += r.cost
+	w.p.finish(r, err)
+}
+
+// voidAttempts voids the connection of the unresolved attempts, if there are any.
+func (w *writer) voidAttempts() error {
+	if !slices.ContainsFunc(w.unresolved, func(r *record) bool { return r.atomic != nil }) {
+		return nil
+	}
+	return w.conn.Void(w.attemptsOn)
+}
+
+// requeueVoided gives new ids to an attempt that never arrived.
+func (w *writer) requeueVoided(r *record) {
+	if r.cuts++; r.cuts >= maxVoided || !r.takeBack() {
+		w.reject(r, &evtlog.RejectedError{Stream: w.p.name, ID: r.id, Err: errVoided})
+		return
+	}
+	w.requeued = append(w.requeued, r)
+}

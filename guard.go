@@ -1,0 +1,46 @@
+package evtlog
+
+import (
+	"errors"
+	"fmt"
+)
+
+// Guard has the conditions of an atomic append. Both are optional. They apply to one key if the
+// append is made through that key, and otherwise to the whole stream.
+type Guard struct {
+	// IfLast is the id that the newest record must have, or the zero ID if there must be no record.
+	// Otherwise the append fails with a [*ConflictError]. nil means no condition.
+	IfLast *ID
+	// IdempotencyKey identifies a request. For five minutes by default, a repeat writes nothing and
+	// returns the id of the first append, whatever its records and its IfLast are.
+	IdempotencyKey string
+}
+
+// ErrConflict is wrapped by every [*ConflictError].
+var ErrConflict = errors.New("the last record is not the expected one")
+
+// ConflictError is an append whose [Guard.IfLast] did not hold. Nothing was written, and nothing
+// will be. Read the records after Expected, decide again, and append with the new last id.
+type ConflictError struct {
+	Stream StreamName
+	// Key is "" if the condition was about the whole stream.
+	Key string
+	// Last is the id of the newest record. The zero ID means no record, in Expected too.
+	Expected, Last ID
+}
+
+// Error implements error.
+func (e *ConflictError) Error() string {
+	scope := string(e.Stream)
+	if e.Key != "" {
+		scope = fmt.Sprintf("the key %q of %s", e.Key, e.Stream)
+	}
+	return fmt.Sprintf("evtlog: append to %s rejected, nothing was written: its last id is %q, not %q; read the newer records and decide again", scope, e.Last, e.Expected)
+}
+
+// Unwrap returns [ErrConflict].
+func (e *ConflictError) Unwrap() error { return ErrConflict }
+
+// ErrNotArchived means that the archive has passed an id without its record. Redis has lost the
+// record before it was archived, or it was deleted since, or the id belongs to another stream.
+var ErrNotArchived = errors.New("the archive has passed the id without its record")

@@ -1,0 +1,175 @@
+package keys_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/internal/testing/archivetest"
+	"github.com/evtlog/evtlog/internal/testing/faultproxy"
+	"github.com/evtlog/evtlog/internal/testing/redistest"
+	"github.com/evtlog/evtlog/internal/testing/wait"
+	"github.com/evtlog/evtlog/keyspace"
+	"github.com/evtlog/evtlog/runtime"
+)
+
+// race has writers that compete for three keys. Each appends pairs of records that name their
+// request and the id that they expect before them.
+type race struct {
+	wins     atomic.Int64
+	requests sync.Map // the ids of the acknowledged ones
+	over     atomic.Bool
+	writers  sync.WaitGroup
+}
+
+func startRace(t *testing.T, streams ...*runtime.Stream) *race {
+	r, ctx := &race{}, wait.Context(t)
+	t.Cleanup(r.stop)
+	for i := range 6 * len(streams) {
+		r.writers.Go(func() { r.write(ctx, t, streams[i/6].Key(fmt.Sprint(i%3)), i) })
+	}
+	return r
+}
+
+func (r *race) stop() {
+	r.over.Store(true)
+	r.writers.Wait()
+}
+
+func (r *race) write(ctx context.Context, t *testing.T, key *runtime.Stream, writer int) {
+	var last evtlog.ID
+	for n := 0; !r.over.Load() && ctx.Err() == nil; n++ {
+		request, guard := fmt.Sprint(writer, "/", n), evtlog.Guard{IfLast: &last}
+		if n%2 == 0 {
+			guard.IdempotencyKey = request
+		}
+		record := []evtlog.Field{evtlog.F("request", request), evtlog.F("after", last.String())}
+		id, err := key.AppendAtomic(ctx, guard, record, record)
+		if conflict, ok := errors.AsType[*evtlog.ConflictError](err); ok {
+			last = conflict.Last
+		}
+		if id.IsZero() {
+			continue // verify checks that nothing was written
+		}
+		if again, err := key.AppendAtomic(ctx, guard, record); err == nil && again != id || n%2 == 0 && errors.Is(err, evtlog.ErrConflict) {
+			t.Errorf("the repeat of %s returns %s, %v", id, again, err)
+		}
+		r.requests.Store(request, id)
+		r.wins.Add(1)
+		last = id
+	}
+}
+
+func (r *race) progress(t *testing.T) {
+	t.Helper()
+	goal := r.wins.Load() + 15
+	wait.For(t, "more appends", func() bool { return r.wins.Load() >= goal })
+}
+
+// verify checks that the log has exactly the acknowledged pairs, and that no key has forked.
+func (r *race) verify(t *testing.T, s *runtime.Stream) {
+	t.Helper()
+	r.progress(t)
+	r.stop()
+	var all []evtlog.Record
+	for rec, err := range s.Read(wait.Context(t), evtlog.Window{}) {
+		check(t, err)
+		if rec.Key() != "" {
+			all = append(all, rec)
+		}
+	}
+	if len(all) != 2*int(r.wins.Load()) {
+		t.Fatalf("%d records for %d appends", len(all), r.wins.Load())
+	}
+	last := map[string]evtlog.ID{}
+	for pair := range slices.Chunk(all, 2) {
+		request, _ := pair[0].Get("request")
+		expected, _ := pair[0].Get("after")
+		if id, _ := r.requests.Load(request); id != pair[1].ID || expected != last[pair[0].Key()].String() {
+			t.Fatalf("%v was acknowledged as %v, and comes after %s", pair, id, last[pair[0].Key()])
+		}
+		last[pair[0].Key()] = pair[1].ID
+	}
+}
+
+func TestRacingProcessesNeverForkAKey(t *testing.T) {
+	t.Parallel()
+	onBoth(t, func(t *testing.T, url string) {
+		s := open(t, url, runtime.StreamConfig{})
+		r := startRace(t, s, open(t, url, runtime.StreamConfig{}))
+		for range 20 {
+			add(t, s, 3) // plain appends share the flushes
+		}
+		r.verify(t, s)
+	})
+}
+
+func TestRaceWithCutConnectionsAndTrims(t *testing.T) {
+	t.Parallel()
+	srv := redistest.Start(t)
+	proxy := faultproxy.Start(t, srv.Addr)
+	cfg := runtime.StreamConfig{Archive: archivetest.NewMemory(), Retention: evtlog.KeepLast(3)}
+	s := open(t, srv.URL(), cfg)
+	check(t, s.Sweep(wait.Context(t)))
+	r := startRace(t, open(t, proxy.URL(), cfg), open(t, proxy.URL(), cfg))
+	for range 5 {
+		for _, fault := range []func(){
+			func() { proxy.CutReplies(rand.N(100)) },
+			func() { proxy.CutRequests(rand.N(2000)) },
+			proxy.CutAll,
+			func() { srv.Do("DEL", name.KeyIndex()); srv.Do("SCRIPT", "FLUSH") },
+			func() { srv.Do("XADD", name.Key(), "*", "n", "1"); check(t, s.Sweep(wait.Context(t))) },
+		} {
+			r.progress(t)
+			fault()
+		}
+	}
+	r.verify(t, s)
+}
+
+func TestRaceThroughASlotMoveAndAFailover(t *testing.T) {
+	t.Parallel()
+	cluster, slot := redistest.StartCluster(t, 3), int(keyspace.Slot(name.Key()))
+	s := open(t, cluster.URL(), runtime.StreamConfig{})
+	r := startRace(t, s, open(t, cluster.URL(), runtime.StreamConfig{}))
+	r.progress(t)
+	owner, _ := cluster.Owner(t, slot)
+	cluster.MoveSlot(t, slot, cluster.Masters[(slices.Index(cluster.Masters, owner)+1)%3], func() {})
+	r.progress(t)
+	_, replica := cluster.Owner(t, slot)
+	replica.Do("CLUSTER", "FAILOVER")
+	wait.For(t, "the failover", func() bool { return replica.List("ROLE")[0] == "master" })
+	r.verify(t, s)
+}
+
+// The foreign lease keeps the archiver from marking the loss in Redis.
+func TestIfLastHoldsAfterRedisForgetsArchivedRecords(t *testing.T) {
+	t.Parallel()
+	for fault, forget := range map[string]func(*redistest.Server){
+		"snapshot": func(srv *redistest.Server) { srv.Kill(); srv.Restart() },
+		"flush":    func(srv *redistest.Server) { srv.Do("FLUSHALL") },
+	} {
+		t.Run(fault, func(t *testing.T) {
+			t.Parallel()
+			ctx, srv, cfg := wait.Context(t), redistest.Start(t), runtime.StreamConfig{Archive: archivetest.NewMemory()}
+			s := open(t, srv.URL(), cfg)
+			old := after(t, s.Key("a"), after(t, s.Key("a"), none))
+			srv.Do("SAVE")
+			last := after(t, s.Key("a"), old)
+			check(t, s.Close(ctx))
+			forget(srv)
+			srv.Do("SET", name.Lease("archive"), "another process")
+			a := open(t, srv.URL(), cfg).Key("a")
+			wantConflict(t, a, old, last)
+			wantConflict(t, a, none, last)
+			after(t, a, last)
+			srv.Do("DEL", name.Lease("archive"))
+		})
+	}
+}

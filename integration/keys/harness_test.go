@@ -1,0 +1,116 @@
+// Package keys_test tests keys and atomic appends through the public API.
+package keys_test
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"slices"
+	"testing"
+
+	"go.uber.org/goleak"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/internal/devredis"
+	"github.com/evtlog/evtlog/internal/testing/redistest"
+	"github.com/evtlog/evtlog/internal/testing/wait"
+	"github.com/evtlog/evtlog/runtime"
+)
+
+func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+
+const name evtlog.StreamName = "q/s"
+
+var (
+	event = []evtlog.Field{evtlog.F("n", "1")}
+	none  evtlog.ID
+)
+
+func check(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func wantError(t *testing.T, err, want error) {
+	t.Helper()
+	if !errors.Is(err, want) {
+		t.Errorf("got %v, want %v", err, want)
+	}
+}
+
+// open opens the stream in a runtime of its own, as another process would.
+func open(t *testing.T, url string, cfg runtime.StreamConfig) *runtime.Stream {
+	t.Helper()
+	rt, err := runtime.Start(wait.Context(t), runtime.Config{Redis: runtime.Redis{URL: url}, Logger: slog.New(slog.DiscardHandler)})
+	check(t, err)
+	t.Cleanup(func() { _ = rt.Stop(context.Background()) })
+	cfg.Name = name
+	s, err := rt.Open(wait.Context(t), cfg)
+	check(t, err)
+	return s
+}
+
+// onBoth runs a test on Redis and on the embedded stand-in.
+func onBoth(t *testing.T, test func(t *testing.T, url string)) {
+	t.Run("redis", func(t *testing.T) {
+		t.Parallel()
+		test(t, redistest.Start(t).URL())
+	})
+	t.Run("embedded", func(t *testing.T) {
+		t.Parallel()
+		m, err := devredis.NewEmbedded()
+		check(t, err)
+		t.Cleanup(m.Close)
+		test(t, "redis://"+m.Addr())
+	})
+}
+
+// add appends n plain records.
+func add(t *testing.T, s *runtime.Stream, n int) (ids []evtlog.ID) {
+	t.Helper()
+	receipts, err := s.AppendBatch(wait.Context(t), slices.Repeat([][]evtlog.Field{event}, n))
+	check(t, err)
+	for _, r := range receipts {
+		ids = append(ids, r.ID)
+	}
+	return ids
+}
+
+func read(t *testing.T, s *runtime.Stream, w evtlog.Window) (ids []evtlog.ID) {
+	t.Helper()
+	for r, err := range s.Read(wait.Context(t), w) {
+		check(t, err)
+		ids = append(ids, r.ID)
+	}
+	return ids
+}
+
+// wantRecords reads in both directions, and calls Last.
+func wantRecords(t *testing.T, s *runtime.Stream, want ...evtlog.ID) {
+	t.Helper()
+	forward, backward := read(t, s, evtlog.Window{}), read(t, s, evtlog.Window{Reverse: true})
+	last, err := s.Last(wait.Context(t))
+	if err != nil || last != append(backward, none)[0] {
+		t.Errorf("Last is %s, %v", last, err)
+	}
+	if slices.Reverse(backward); !slices.Equal(forward, want) || !slices.Equal(backward, want) {
+		t.Fatalf("forward %v\nbackward %v\nwant %v", forward, backward, want)
+	}
+}
+
+func after(t *testing.T, s *runtime.Stream, last evtlog.ID) evtlog.ID {
+	t.Helper()
+	id, err := s.AppendAtomic(wait.Context(t), evtlog.Guard{IfLast: &last}, event)
+	check(t, err)
+	return id
+}
+
+func wantConflict(t *testing.T, s *runtime.Stream, expected, last evtlog.ID) {
+	t.Helper()
+	_, err := s.AppendAtomic(wait.Context(t), evtlog.Guard{IfLast: &expected}, event, event)
+	if c, ok := errors.AsType[*evtlog.ConflictError](err); !ok || c.Last != last || c.Expected != expected {
+		t.Fatalf("got %v, want a conflict with %q", err, last)
+	}
+}

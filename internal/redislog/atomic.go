@@ -1,0 +1,185 @@
+package redislog
+
+import (
+	"strings"
+	"time"
+
+	"github.com/gomodule/redigo/redis"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/evtid"
+)
+
+// Atomic appends that follow each other in a flush share one call of scripts/atomic.lua, because
+// a call costs as much as several appends.
+
+var (
+	atomicScript = script("keyindex", "atomic")
+	voidScript   = script("void")
+)
+
+// maxCallRecords limits a call of several appends, so that it takes a few milliseconds.
+const maxCallRecords = 128
+
+// Outcome is the reply to an [Atomic]. Only Written has changed the stream.
+type Outcome string
+
+const (
+	// Written means that the stream has all records.
+	Written Outcome = "WRITTEN"
+	// Duplicate means that the idempotency key is known. At is the id of its first append.
+	Duplicate Outcome = "DUPLICATE"
+	// Conflict means that the last id is At instead of IfLast.
+	Conflict Outcome = "CONFLICT"
+	// Verify means that Redis alone cannot decide. Set Last, and send the append again.
+	Verify Outcome = "VERIFY"
+	// Behind means that the index or the script was not ready. Send the append again.
+	Behind Outcome = "BEHIND"
+	// Moving means that a cluster is moving the slot. Send the append again after a pause.
+	Moving Outcome = "TRYAGAIN"
+)
+
+// Atomic is an append of all records or none, through all its attempts.
+type Atomic struct {
+	evtlog.Guard
+	// Key is the scope of the guard, "" for the stream. Window is how long its idempotency key is kept.
+	Key    string
+	Window time.Duration
+	// Records have the ids of the current attempt.
+	Records []evtlog.Record
+
+	// Outcome and At are set by [Writer.ReceiveAtomic].
+	Outcome Outcome
+	At      evtid.ID
+	// Last is the newest id of Key in the whole log, read after the outcome Verify.
+	Last evtid.ID
+
+	// verified is the position of that reply. It counts only on the connection verifiedOn: another
+	// one may lead to a server that has lost records.
+	verified   string
+	verifiedOn *Writer
+}
+
+// atomicCalls is the state of the atomic appends of one connection.
+type atomicCalls struct {
+	// keys and args are those of the call that is not encoded yet, with so many appends and records.
+	keys             []string
+	args             []any
+	appends, records int
+	// sizes has the number of appends of each call without a reply.
+	sizes []int
+	// replies are the unread parts of the last reply.
+	replies []string
+	// rejection is set if the server has rejected that call as a whole.
+	rejection error
+	// loaded is true if the server has the script.
+	loaded bool
+}
+
+// AppendAtomic encodes an attempt. floor is the newest id that was known when the connection was
+// made: the server may lack records up to there.
+func (w *Writer) AppendAtomic(a *Atomic, floor evtid.ID) {
+	c, stream := &w.atomic, w.log.stream
+	if c.records+len(a.Records) > maxCallRecords {
+		w.endAtomic()
+	}
+	if c.appends == 0 {
+		c.keys = append(c.keys, stream.Key(), stream.KeyIndex(), stream.Trimmed(), stream.Void(w.token))
+		c.args = append(c.args, position(floor))
+	}
+	var window any = ""
+	if a.IdempotencyKey != "" {
+		c.keys, window = append(c.keys, stream.Once(a.Key, a.IdempotencyKey)), millis(a.Window)
+	}
+	c.args = append(c.args, a.Key, a.condition(w), window, len(a.Records))
+	for _, r := range a.Records {
+		c.args = append(c.args, r.Key(), 3+2*len(r.Fields), r.ID.Entry(), evtlog.IDField, r.ID.String())
+		for _, f := range r.Fields {
+			c.args = append(c.args, f.Name, f.Value)
+		}
+	}
+	c.appends, c.records = c.appends+1, c.records+len(a.Records)
+	a.Outcome = Written // also if the reply is lost, and a lookup finds the records
+}
+
+func (a *Atomic) condition(on *Writer) string {
+	switch {
+	case a.IfLast == nil:
+		return ""
+	case a.verifiedOn != on:
+		return position(*a.IfLast)
+	}
+	return position(*a.IfLast) + a.verified + position(a.Last)
+}
+
+// endAtomic encodes the call of the gathered appends, if there are any.
+func (w *Writer) endAtomic() {
+	c := &w.atomic
+	if c.appends == 0 {
+		return
+	}
+	send := atomicScript.Send
+	if c.loaded {
+		send = atomicScript.SendHash
+	}
+	_ = send(w.conn.Conn, eval(atomicScript, c.keys, c.args...)[1:]...) // Flush repeats the error
+	clear(c.args)
+	c.sizes, c.loaded = append(c.sizes, c.appends), true
+	c.keys, c.args, c.appends, c.records = c.keys[:0], c.args[:0], 0, 0
+}
+
+// ReceiveAtomic reads the reply to the oldest outstanding command, an AppendAtomic of a, and sets
+// its outcome. Errors are those of [Writer.ReceiveAppend].
+func (w *Writer) ReceiveAtomic(a *Atomic) error {
+	reply, err := w.nextAtomicReply()
+	if err != nil {
+		return err
+	}
+	word, at, _ := strings.Cut(reply, " ")
+	switch outcome := Outcome(word); outcome {
+	case Written, Behind, Moving:
+		a.Outcome = outcome
+	case Verify:
+		a.Outcome, a.verified, a.verifiedOn = outcome, at, w
+	case Duplicate, Conflict:
+		a.Outcome = outcome
+		a.At, err = floorPosition(at)
+	default:
+		err = w.conn.Rejected(redis.Error(reply))
+	}
+	return err
+}
+
+func (w *Writer) nextAtomicReply() (reply string, err error) {
+	c := &w.atomic
+	if len(c.replies) == 0 {
+		n := c.sizes[0]
+		c.sizes = c.sizes[1:]
+		if c.replies, c.rejection = next(w.conn, redis.Strings); c.rejection == nil && len(c.replies) != n {
+			c.rejection = w.conn.Fail(protocolError("the script has not replied to each append"))
+		}
+		if c.rejection != nil {
+			c.replies = make([]string, n)
+		}
+	}
+	reply, c.replies = c.replies[0], c.replies[1:]
+	switch {
+	case c.rejection == nil:
+	case isNoScript(c.rejection):
+		c.loaded = false
+		return string(Behind), nil
+	case rejectedWith(c.rejection, string(Moving)):
+		return string(Moving), nil
+	}
+	return reply, c.rejection
+}
+
+// Token identifies the connection for [Writer.Void].
+func (w *Writer) Token() string { return w.token }
+
+// Void makes the atomic appends of an earlier connection fail if they arrive within an hour. Every
+// earlier reply must have been read.
+func (w *Writer) Void(token string) error {
+	_, err := w.conn.do(eval(voidScript, []string{w.log.stream.Key(), w.log.stream.Void(token)}))
+	return err
+}

@@ -1,0 +1,75 @@
+-- The index of keys; it is put in front of each script that uses it.
+--
+-- KEYS[1] is the live stream, KEYS[2] the index: a sorted set with equal scores. Its members are
+-- "<key>\0<position>" for each record with a key, and "\0<id>", the cursor: the newest entry that
+-- was indexed. A position is an id that is padded, so that positions compare as strings.
+local live, index = KEYS[1], KEYS[2]
+
+-- STEP is how many small entries one call indexes, so that it takes about two milliseconds.
+local STEP = 300
+
+local function position(id)
+  if #id <= 21 and id:byte(14) == 45 then return id:sub(1, 14) .. ('0000000'):sub(#id - 13) .. id:sub(15) end
+  local ms, seq = id:match('(%d+)-(%d+)')
+  if #ms > 13 then ms = '9999999999999' end
+  if #seq > 7 then seq = '9999999' end
+  return ('0'):rep(13 - #ms) .. ms .. '-' .. ('0'):rep(7 - #seq) .. seq
+end
+
+-- first_position returns the position of the oldest entry of a stream, nil if it is empty.
+local function first_position(stream)
+  local entry = redis.call('XRANGE', stream, '-', '+', 'COUNT', '1')[1]
+  return entry and position(entry[1])
+end
+
+-- key_and_size returns the key of an entry by the rule of Record.Key, or nil, and its bytes.
+local function key_and_size(fields)
+  local key, size = nil, 0
+  for i = 1, #fields, 2 do
+    if not key and fields[i] == 'key' then key = fields[i + 1] end
+    size = size + #fields[i] + #fields[i + 1]
+  end
+  if key and (#key == 0 or #key > 256 or key:find('\0', 1, true)) then key = nil end
+  return key, size
+end
+
+-- advance adds pairs of score and member, and moves the cursor. call is redis.call or redis.pcall.
+local function advance(call, from, to, members)
+  if type(call('ZADD', index, '0', '\0' .. to, unpack(members))) == 'number' then call('ZREM', index, '\0' .. from) end
+end
+
+-- read_cursor returns the cursor. It drops an index whose cursor has left the stream, which was
+-- then trimmed past it or deleted, and an index that has gone without pruning for long.
+local function read_cursor()
+  local cursor = redis.call('ZRANGE', index, '0', '0')[1]
+  if not cursor then return '0-0' end
+  cursor = cursor:sub(2)
+  local bloated = redis.call('ZCARD', index) > 4 * redis.call('XLEN', live) + 10000
+  if not bloated and redis.call('XRANGE', live, cursor, cursor)[1] then return cursor end
+  redis.call('UNLINK', index)
+  return '0-0'
+end
+
+-- update indexes up to STEP new entries. It returns the cursor, and whether that is the newest entry.
+local function update()
+  local cursor, budget, count = read_cursor(), STEP, 2
+  while budget > 0 do
+    local page, members, bytes = redis.call('XRANGE', live, '(' .. cursor, '+', 'COUNT', count), {}, 0
+    for _, entry in ipairs(page) do
+      local key, size = key_and_size(entry[2])
+      local p = key and position(entry[1])
+      bytes = bytes + size + 64 * #entry[2]
+      if p and p >= '1704067200000-0000000' and p <= '3903090455551-4194303' and p:sub(15) <= '4194303' then -- an EVT id
+        members[#members + 1], members[#members + 2] = '0', key .. '\0' .. p
+      end
+    end
+    if #page > 0 then
+      advance(redis.call, cursor, page[#page][1], members)
+      cursor = page[#page][1]
+    end
+    if #page < count then return cursor, true end
+    budget = budget - math.max(count, bytes / 1024)
+    if count < 32 and bytes < 65536 then count = count * 4 end
+  end
+  return cursor, false
+end

@@ -1,0 +1,119 @@
+package runtime
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/floor"
+	"github.com/evtlog/evtlog/internal/redislog"
+)
+
+const defaultIdempotencyWindow = 5 * time.Minute
+
+// Key returns the handle of the records with one key, such as a match or an order. It sends no
+// command, and a key needs no declaration. Appends through the handle add the field
+// [evtlog.KeyField]; its reads, followers, [Stream.Last] and guards see only that key. Consume, Delete
+// and Close return an error. All other methods are about the whole stream.
+//
+// A key has 1 to 256 bytes, and no NUL. With any other key, "" included, appends return
+// [evtlog.ErrBadField] and reads [evtlog.ErrBadWindow]. docs/keys.md has the costs and limits.
+func (s *Stream) Key(key string) *Stream { return &Stream{shared: s.shared, key: key, keyed: true} }
+
+const keyRule = "a key has 1 to 256 bytes, and no NUL"
+
+func validKey(key string) bool { return key != "" && evtlog.Window{Key: key}.Check() == nil }
+
+// withKey returns the fields with the key of the handle, if it has one.
+func (s *Stream) withKey(fields []evtlog.Field) ([]evtlog.Field, error) {
+	if !s.keyed {
+		return fields, nil
+	}
+	switch i := slices.IndexFunc(fields, func(f evtlog.Field) bool { return f.Name == evtlog.KeyField }); {
+	case !validKey(s.key):
+		return nil, &evtlog.FieldError{Name: evtlog.KeyField, Reason: fmt.Sprintf("%.40q is no key: %s", s.key, keyRule)}
+	case i < 0:
+		return slices.Concat([]evtlog.Field{evtlog.F(evtlog.KeyField, s.key)}, fields), nil
+	case fields[i].Value != s.key:
+		return nil, &evtlog.FieldError{Index: i, Name: evtlog.KeyField, Reason: fmt.Sprintf("it is %.40q in an append to the key %q; remove it, or append to the stream", fields[i].Value, s.key)}
+	}
+	return fields, nil
+}
+
+// allWithKey is withKey for several records.
+func (s *Stream) allWithKey(records [][]evtlog.Field) (all [][]evtlog.Field, err error) {
+	if !s.keyed {
+		return records, nil
+	}
+	all = make([][]evtlog.Field, len(records))
+	for i, fields := range records {
+		if all[i], err = s.withKey(fields); err != nil {
+			return nil, fmt.Errorf("record %d of the batch: %w", i, err)
+		}
+	}
+	return all, nil
+}
+
+// narrow returns w with the key of the handle, if it has one.
+func (s *Stream) narrow(w evtlog.Window) (evtlog.Window, error) {
+	switch {
+	case !s.keyed:
+		return w, nil
+	case !validKey(s.key):
+		return w, &evtlog.WindowError{Field: "key", Value: fmt.Sprintf("%.40q", s.key), Reason: keyRule}
+	case w.Key != "" && w.Key != s.key:
+		return w, &evtlog.WindowError{Field: "key", Value: fmt.Sprintf("%.40q", w.Key), Reason: fmt.Sprintf("the handle reads the key %q; leave it empty", s.key)}
+	}
+	w.Key = s.key
+	return w, nil
+}
+
+// whole returns an error if the handle is that of a key.
+func (s *Stream) whole(what string) error {
+	if s.keyed {
+		return bad("Key", s.key, what+" is for a whole stream; call it without Stream.Key")
+	}
+	return nil
+}
+
+// Last returns the id of the newest record in Redis or the archive, or the zero ID if there is no
+// record. It is the id that [evtlog.Guard.IfLast] is compared with. Errors are those of Read.
+func (s *Stream) Last(ctx context.Context) (evtlog.ID, error) { return s.lastThrough(ctx, evtid.Max) }
+
+func (s *Stream) lastThrough(ctx context.Context, to evtlog.ID) (evtlog.ID, error) {
+	for r, err := range s.Read(ctx, evtlog.Window{To: to, Reverse: true, Limit: 1}) {
+		if gap := floor.Gap(err); gap == nil {
+			return r.ID, err
+		} else if !gap.After.IsZero() {
+			return s.lastThrough(ctx, gap.After)
+		}
+	}
+	return evtlog.ID{}, nil
+}
+
+// AppendAtomic appends all records or none, with no other record between them, if the guard holds.
+// It returns the id of the last one. It takes 1 to 500 records, of 1 MiB together.
+//
+// Of all appends with the same key and IfLast, from any process, at most one succeeds. The others
+// return an [*evtlog.ConflictError]. IfLast needs the archive if the key's newest record is not in
+// Redis. The other errors are those of [Stream.Append]. With an IdempotencyKey it is safe to repeat
+// the call after any error, an [*evtlog.UncertainError] included.
+func (s *Stream) AppendAtomic(ctx context.Context, guard evtlog.Guard, records ...[]evtlog.Field) (evtlog.ID, error) {
+	records, err := s.allWithKey(records)
+	if err := cmp.Or(s.writable("append"), err); err != nil {
+		return evtlog.ID{}, err
+	}
+	// The writer gets copies, because it may outlive this call.
+	if guard.IfLast != nil {
+		guard.IfLast = new(*guard.IfLast)
+	}
+	a := &redislog.Atomic{Guard: guard, Key: s.key, Window: cmp.Or(s.cfg.IdempotencyWindow, defaultIdempotencyWindow)}
+	for _, fields := range records {
+		a.Records = append(a.Records, evtlog.Record{Fields: slices.Clone(fields)})
+	}
+	return s.writer.AppendAtomic(ctx, a, s.Last)
+}

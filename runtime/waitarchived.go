@@ -1,0 +1,81 @@
+package runtime
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"time"
+
+	"github.com/asynkron/protoactor-go/actor"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/archive"
+	"github.com/evtlog/evtlog/internal/floor"
+	"github.com/evtlog/evtlog/internal/supervise"
+)
+
+// A caller that waits for the archive publishes the stream's name on one channel, to which each
+// archiving process subscribes. If that request is lost, the next regular pass archives the record.
+
+// WaitArchived returns nil once the archive has the record, which then survives the loss of Redis.
+// It asks the archiver, in whichever process, to archive at once, whatever the Durability.
+//
+// The error is [evtlog.ErrNotArchived] if the archive has passed the id without the record, and an
+// [*evtlog.ConfigError] if the stream has no archive. After any other error, call it again. Give
+// ctx a deadline: if Redis has lost the record, that shows only once a later one is archived.
+func (s *Stream) WaitArchived(ctx context.Context, id evtlog.ID) error {
+	switch {
+	case s.archive == nil:
+		return bad("Archive", "nil", "WaitArchived needs the archive of "+string(s.name))
+	case id.IsZero():
+		return bad("id", id, "the zero id names no record; pass the result of an append")
+	}
+	s.archiveSoon()
+	_ = s.redis.RequestArchiving(ctx)
+	err := evtlog.ErrNotArchived
+	for _, err = range floor.SkipGaps(ctx, s.archive, s.name, archive.Range{After: id.Prev(), To: id, AtLeast: id}) {
+		if err == nil {
+			return nil
+		}
+	}
+	return fmt.Errorf("runtime: wait for %s in the archive of %s: %w", id, s.name, err)
+}
+
+func (s *Stream) archiveSoon() {
+	if s.archives() {
+		s.activity.Touch()
+		s.archiver.Hurry()
+	}
+}
+
+// startArchiveRequests starts the actor that receives the requests, unless it runs.
+func (rt *Runtime) startArchiveRequests(ctx context.Context) (err error) {
+	rt.archiveRequests.Do(func() {
+		err = rt.system.Start(context.WithoutCancel(ctx), supervise.Spec{Name: "redis/archiverequests", New: func(self *supervise.Self) actor.Actor {
+			return actor.ReceiveFunc(func(c actor.Context) {
+				if _, ok := c.Message().(*actor.Started); ok {
+					self.Go(rt.receiveArchiveRequests)
+					self.Ready()
+				}
+			})
+		}})
+	})
+	return err
+}
+
+// receiveArchiveRequests subscribes again after each failure, which only delays the waiting callers.
+func (rt *Runtime) receiveArchiveRequests(ctx context.Context) error {
+	var pause time.Duration
+	for attempt := -1; supervise.Wait(ctx, pause) == nil; {
+		began := time.Now()
+		err := rt.client.ArchiveRequests(ctx, func(name evtlog.StreamName) {
+			if s := rt.Stream(name); s != nil {
+				s.archiveSoon()
+			}
+		})
+		rt.cfg.Logger.Debug("the subscription to requests for archiving has ended", "error", err)
+		attempt = nextAttempt(attempt, pause, time.Since(began))
+		pause = reconnect.Delay(attempt, rand.Float64())
+	}
+	return nil
+}
