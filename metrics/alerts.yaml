@@ -50,6 +50,13 @@ groups:
         annotations:
           summary: "{{ $labels.stream }} has not been archived for {{ $value | humanizeDuration }}"
           description: "Redis keeps the records meanwhile, and its memory grows. See whether the archive answers."
+      - alert: EvtlogHistoryFailing
+        expr: max by (stream) (evtlog_history_failing) > 0
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.stream }} cannot be uploaded or expired"
+          description: "The archive's disk grows meanwhile. The log and evtlog doctor with --bucket say why."
       - alert: EvtlogRedisSettings
         expr: evtlog_redis_warnings > 0
         for: 5m

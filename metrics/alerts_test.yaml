@@ -8,7 +8,16 @@ tests:
         values: 0 0 1+0x10
       - series: evtlog_group_oldest_pending_age_seconds{stream="cm/feed",group="notify"}
         values: 0+120x20
+      - series: evtlog_history_failing{instance="a",stream="cm/feed"}
+        values: 1+0x20
     alert_rule_test:
+      - eval_time: 16m
+        alertname: EvtlogHistoryFailing
+        exp_alerts:
+          - exp_labels: {severity: ticket, stream: cm/feed}
+            exp_annotations:
+              summary: "cm/feed cannot be uploaded or expired"
+              description: "The archive's disk grows meanwhile. The log and evtlog doctor with --bucket say why."
       - {eval_time: 1m, alertname: EvtlogComponentDown}
       - eval_time: 4m
         alertname: EvtlogComponentDown

@@ -2,6 +2,7 @@ package metrics
 
 import (
 	"context"
+	"strings"
 	"sync"
 	"time"
 
@@ -50,7 +51,7 @@ func (c *runtimeCollector) Collect(ch chan<- prometheus.Metric) {
 	c.health(s)
 	c.writers(s)
 	c.consumers(s)
-	failed := c.groups(ctx, s) + c.streams(ctx, s) // in this order: a silent archive uses up the time of streams
+	failed := c.groups(ctx, s) + c.streams(ctx, s) + c.buckets(ctx, s) // in this order: a silent archive uses up the time of streams
 	s.add(scrapeErrors, float64(failed))
 	c.events.samples(s)
 	s.send(ch)
@@ -63,6 +64,13 @@ func (c *runtimeCollector) health(s *samples) {
 	for _, node := range c.rt.Health().Components {
 		s.add(components, 1, node.State.String())
 		s.add(restarts, 0, role(node.Path))
+		name, ok := strings.CutSuffix(strings.TrimPrefix(node.Path, "stream/"), "/history")
+		if stream := evtlog.StreamName(name); ok && c.rt.Stream(stream) != nil {
+			s.add(historyFailing, 0, s.stream(stream))
+			if node.State == evtlog.Degraded {
+				s.add(historyFailing, 1, s.stream(stream))
+			}
+		}
 	}
 	s.add(warnings, float64(len(c.rt.ServerWarnings())))
 }
@@ -125,6 +133,20 @@ func (c *runtimeCollector) streams(ctx context.Context, s *samples) (failed int)
 			age = max(0, time.Since(info.First.Time()).Seconds())
 		}
 		s.add(watermarkAge, age, string(name))
+	}
+	return failed
+}
+
+// buckets is streams for the buckets. Their usage is cached, so most scrapes send no request.
+func (c *runtimeCollector) buckets(ctx context.Context, s *samples) (failed int) {
+	all := c.rt.Streams()
+	for _, log := range all[:min(len(all), maxStreams)] {
+		if usage, err := log.Bucket(ctx); err != nil {
+			failed++
+		} else if usage.Objects > 0 {
+			s.add(bucketBytes, float64(usage.Bytes), string(log.Name()))
+			s.add(bucketUploaded, float64(usage.Last.Time().Unix()), string(log.Name()))
+		}
 	}
 	return failed
 }

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -12,9 +14,12 @@ import (
 	"github.com/prometheus/client_golang/prometheus/testutil"
 
 	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/archive/history"
+	"github.com/evtlog/evtlog/evtlogtest"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
 	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
+	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/metrics"
 	"github.com/evtlog/evtlog/runtime"
 )
@@ -25,7 +30,7 @@ func scraped(t *testing.T) map[string]float64 {
 	t.Helper()
 	rt, err := fixture.Start(t.Context(), fixture.Process{
 		Redis:   runtime.Redis{URL: redistest.Start(t).URL()},
-		Streams: []runtime.StreamConfig{{Name: "cm/feed", Retention: evtlog.KeepLast(5), Archive: archivetest.NewMemory(), Durability: runtime.Commit}},
+		Streams: []runtime.StreamConfig{{Name: "cm/feed", Retention: evtlog.KeepLast(5), Archive: archivetest.NewMemory(), Durability: runtime.Commit, Expire: time.Hour}},
 		Consumers: []fixture.Consumer{{
 			Stream: "cm/feed", Group: "notify", ConsumerConfig: runtime.ConsumerConfig{Name: "m", MaxDeliveries: 2, RetryMin: time.Millisecond, RetryMax: time.Millisecond},
 			Handler: func(_ context.Context, d evtlog.Delivery) error {
@@ -150,4 +155,30 @@ func emptyRuntime(t *testing.T) *runtime.Runtime {
 	}
 	t.Cleanup(func() { _ = rt.Stop(context.Background()) })
 	return rt
+}
+
+func TestBucket(t *testing.T) {
+	t.Parallel()
+	dir := filepath.Join(t.TempDir(), "bucket")
+	store, _ := history.New(archivetest.NewMemory(), history.Config{Bucket: dir, UploadEvery: 50 * time.Millisecond})
+	rt := evtlogtest.Start(t, runtime.Config{})
+	feed := evtlogtest.Open(t, rt, runtime.StreamConfig{Name: "cm/feed", Archive: store, Durability: runtime.Commit})
+	registry := prometheus.NewPedanticRegistry()
+	registry.MustRegister(metrics.New(rt))
+	positive := func(name string) bool {
+		families, _ := registry.Gather()
+		for _, f := range families {
+			if f.GetName() == name {
+				return f.GetMetric()[0].GetGauge().GetValue() > 0
+			}
+		}
+		return false
+	}
+	os.Remove(dir)
+	feed.Append(t.Context(), evtlog.F("n", "1"))
+	wait.For(t, "the failure", func() bool { return positive("evtlog_history_failing") })
+	os.Mkdir(dir, 0o700)
+	wait.For(t, "the upload", func() bool {
+		return !positive("evtlog_history_failing") && positive("evtlog_bucket_bytes") && positive("evtlog_bucket_uploaded_timestamp_seconds")
+	})
 }

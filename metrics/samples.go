@@ -56,6 +56,9 @@ var (
 	groupPending = runtimeMetrics.define(gauge, "group_pending", "Records that were delivered and not acknowledged.", "stream", "group")
 	groupAge     = runtimeMetrics.define(gauge, "group_oldest_pending_age_seconds", "Age of the oldest record that a group has not finished.", "stream", "group")
 
+	historyFailing  = runtimeMetrics.define(gauge, "history_failing", "1 while uploads to the bucket or the expiry fail in this process.", "stream")
+	bucketBytes     = runtimeMetrics.define(gauge, "bucket_bytes", "Size of the stream's objects in the bucket.", "stream")
+	bucketUploaded  = runtimeMetrics.define(gauge, "bucket_uploaded_timestamp_seconds", "Time of the newest record that was uploaded.", "stream")
 	watermarkAge    = runtimeMetrics.define(gauge, "archive_watermark_age_seconds", "Age of the newest archived record if newer ones wait to be archived, else 0.", "stream")
 	archiveAppends  = runtimeMetrics.define(counter, "archive_folds_total", "Runs of records that were archived.", "stream")
 	archivedRecords = runtimeMetrics.define(counter, "archive_folded_records_total", "Records that were archived.", "stream")

@@ -1,6 +1,7 @@
 package history
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"math"
@@ -8,6 +9,7 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/bucket"
 	"github.com/evtlog/evtlog/internal/objectstore"
@@ -121,28 +123,43 @@ type timedUsage struct {
 }
 
 // Usage returns the size and the range of a stream in the bucket. It costs a listing and two small
-// requests. The result is then reused for [Config.UploadEvery], or until this process changes the stream.
+// requests. The result is reused for [Config.UploadEvery], and for as long as the stream is idle,
+// unless this process changes the bucket.
 func (a *Archive) Usage(ctx context.Context, stream evtlog.StreamName) (Usage, error) {
-	if known, ok := a.usages.Load(stream); ok && time.Since(known.(timedUsage).at) < a.cfg.UploadEvery {
-		return known.(timedUsage).Usage, nil
+	stored, ok := a.usages.Load(stream)
+	known, _ := stored.(timedUsage)
+	if time.Since(known.at) < a.cfg.UploadEvery {
+		return known.Usage, nil
 	}
+	u := Usage{Location: a.cfg.Bucket}
+	w, err := a.Watermark(ctx, stream)
+	if err != nil {
+		return u, err
+	}
+	err = a.withFloor(ctx, stream, func(f archive.Floor) (err error) {
+		if u = known.Usage; !ok || u.Last != w || !u.Oldest.IsZero() && !f.Deleted.Less(u.Oldest) {
+			u, err = a.measure(ctx, stream)
+		}
+		return err
+	})
+	if err == nil {
+		a.usages.Store(stream, timedUsage{u, time.Now()})
+	}
+	return u, a.wrap(err)
+}
+
+func (a *Archive) measure(ctx context.Context, stream evtlog.StreamName) (Usage, error) {
 	list, err := a.listAll(ctx, stream)
 	u := Usage{Location: a.cfg.Bucket, Objects: len(list)}
-	if err != nil {
-		return u, a.wrap(err)
-	}
 	for i, o := range list {
 		if u.Bytes += o.Size; !u.Oldest.IsZero() && i < len(list)-1 {
 			continue
 		}
 		s, err := a.open(ctx, o)
 		if err != nil {
-			return u, a.wrap(err)
+			return u, err
 		}
-		if u.Last = s.Last; u.Oldest.IsZero() {
-			u.Oldest = s.Oldest
-		}
+		u.Oldest, u.Last = cmp.Or(u.Oldest, s.Oldest), s.Last
 	}
-	a.usages.Store(stream, timedUsage{u, time.Now()})
-	return u, nil
+	return u, err
 }

@@ -184,6 +184,7 @@ func TestRequests(t *testing.T) {
 	w.add(1, 200)
 	check(w.Drop(w.ctx, stream, archive.Floor{Deleted: id(1).Next()}))
 	check(w.move(id(150)))
+	w.cfg.UploadEvery = time.Nanosecond
 	must(w.Usage(w.ctx, stream))
 	for _, c := range []struct {
 		name string

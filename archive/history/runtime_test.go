@@ -186,6 +186,7 @@ func TestEraseReachesEveryTier(t *testing.T) {
 	s := newSystem(t)
 	s.spread()
 	s.consume("mail", "k1", "k3", "k4")
+	check(s.orders.Sweep(s.ctx))
 	operator := must(s.process().Open(s.ctx, runtime.StreamConfig{Name: stream, Archive: s.over(s.local), ReadOnly: true}))
 	for _, want := range []int{2 * (17 + 16), 0} {
 		if n, err := operator.Erase(s.ctx, "k1", "k3", "unknown"); n != want || err != nil { // k1 has the newest record

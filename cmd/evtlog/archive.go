@@ -19,7 +19,7 @@ import (
 func (a *app) archiveCommand() *cobra.Command {
 	return group("archive", "Run and look after a replicated archive",
 		a.serveCommand("serve", "Run a node", false),
-		a.archiveStatusCommand(), a.archiveVerifyCommand(), a.exportCommand(), a.copyCommand(), a.compactCommand(),
+		a.archiveStatusCommand(), a.archiveVerifyCommand(), a.exportCommand(), a.copyCommand(), a.compactCommand(), a.archiveRestoreCommand(),
 	)
 }
 

@@ -17,7 +17,7 @@ import (
 
 // connectionFlags may also come from the environment and from a context, in this order.
 // The names are the same everywhere: --tls-ca is $EVTLOG_TLS_CA, and tls-ca in the file.
-var connectionFlags = []string{"redis", "nodes", "cluster", "archive", "tls-cert", "tls-key", "tls-ca"}
+var connectionFlags = []string{"redis", "nodes", "cluster", "archive", "bucket", "tls-cert", "tls-key", "tls-ca"}
 
 // contexts is the file of named connection settings.
 type contexts struct {

@@ -4,18 +4,21 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/evtlog/evtlog/archive"
+	"github.com/evtlog/evtlog/archive/history"
 	"github.com/evtlog/evtlog/archive/volume"
 )
 
 // joinFlags name the archive that a verb joins with the live stream: a local file,
-// or the nodes of a replicated one.
+// or the nodes of a replicated one, and the bucket below it.
 type joinFlags struct {
 	path    string
+	bucket  string
 	cluster clusterFlags
 }
 
@@ -23,12 +26,16 @@ type joinFlags struct {
 func (f *joinFlags) add(cmd *cobra.Command, what string) {
 	cmd.Flags().StringVar(&f.path, "archive", "", "local archive file to "+what)
 	f.cluster.addNodes(cmd, nil)
+	cmd.Flags().StringVar(&f.bucket, "bucket", "", "s3:// URL or directory of the bucket below the archive")
 	cmd.Flags().DurationVar(&f.cluster.timeout, "archive-timeout", 30*time.Second, "how long the archive may give nothing; the whole may take any time")
 	before(cmd, func() error { return f.check(cmd) })
 }
 
 // check refuses flags that contradict each other, and connection flags without --nodes.
 func (f *joinFlags) check(cmd *cobra.Command) error {
+	if err := idle(cmd, "without --nodes or --archive", "bucket"); err != nil && f.path == "" && len(f.cluster.nodes) == 0 {
+		return err
+	}
 	if len(f.cluster.nodes) == 0 {
 		return idle(cmd, "without --nodes", "archive-timeout", "cluster", "tls-cert", "tls-key", "tls-ca")
 	}
@@ -40,6 +47,34 @@ func (f *joinFlags) check(cmd *cobra.Command) error {
 
 // open opens the archive; it is nil if none is named. shut is never nil.
 func (f *joinFlags) open() (_ archive.Archive, shut func() error, err error) {
+	local, shut, err := f.openLocal()
+	if local == nil {
+		return nil, shut, err
+	}
+	store, err := f.withBucket(local)
+	if err != nil {
+		err = errors.Join(err, shut())
+	}
+	return store, shut, err
+}
+
+// withBucket puts the bucket below an archive, if one is named. It creates no directory.
+func (f *joinFlags) withBucket(local archive.Archive) (archive.Archive, error) {
+	if f.bucket == "" {
+		return local, nil
+	}
+	if _, err := os.Stat(f.bucket); err != nil && !strings.Contains(f.bucket, "://") {
+		return nil, fmt.Errorf("--bucket: %w", err)
+	}
+	store, err := history.New(local, history.Config{Bucket: f.bucket})
+	if err != nil {
+		return nil, usage(fmt.Errorf("--bucket: %w", errors.Unwrap(err)))
+	}
+	return store, nil
+}
+
+// openLocal is open without the bucket.
+func (f *joinFlags) openLocal() (_ archive.Archive, shut func() error, err error) {
 	shut = func() error { return nil }
 	switch {
 	case f.path != "":

@@ -15,7 +15,7 @@ import (
 )
 
 func (a *app) streamCommand() *cobra.Command {
-	return group("stream", "Look at streams", a.streamListCommand(), a.streamInfoCommand())
+	return group("stream", "Look at streams, or delete one", a.streamListCommand(), a.streamInfoCommand(), a.streamDeleteCommand())
 }
 
 func (a *app) streamListCommand() *cobra.Command {

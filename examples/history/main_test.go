@@ -97,7 +97,7 @@ func threeNodes(t *testing.T) func() (archive.Archive, func(), error) {
 		var nodes []*replica.Node
 		for i, address := range peers {
 			nodes = append(nodes, must(replica.Start(t.Context(), replica.Config{
-				Dir: t.TempDir(), Name: fmt.Sprint("n", i), Cluster: "test", Listen: address, Peers: peers, Bootstrap: i == 0,
+				Dir: t.TempDir(), Name: fmt.Sprint("n", i), Cluster: "test", Listen: address, Peers: peers[:i], Bootstrap: i == 0,
 			})))
 		}
 		wait.For(t, "three members", func() bool { return len(nodes[0].Status().Servers) == 3 })

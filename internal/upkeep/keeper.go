@@ -86,7 +86,7 @@ func (k *keeper) release() {
 // pass returns the time until the next one.
 func (k *keeper) pass(ctx context.Context) (time.Duration, error) {
 	held, err := k.streams[0].Redis.AcquireLease(ctx, Name, k.owner, k.every)
-	if err != nil || !held {
+	if err != nil || !held && k.failures == 0 { // only a pass of its own ends a failure
 		return min(k.every, maxPause), err
 	}
 	for _, s := range k.streams {

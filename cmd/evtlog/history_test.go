@@ -1,0 +1,121 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/archive/history"
+	"github.com/evtlog/evtlog/archive/volume"
+	"github.com/evtlog/evtlog/internal/testing/redistest"
+	"github.com/evtlog/evtlog/internal/testing/s3test"
+	"github.com/evtlog/evtlog/internal/testing/wait"
+	"github.com/evtlog/evtlog/runtime"
+)
+
+// operator runs commands with the same connection flags.
+type operator struct {
+	t     *testing.T
+	flags []string
+}
+
+// run checks that a command succeeds or fails, and prints a text. It returns the words of its output.
+func (o operator) run(line string, ok bool, text string) []string {
+	o.t.Helper()
+	code, out, problems := cli(o.t, "", append(strings.Fields(line), o.flags...)...)
+	if (code == exitOK) != ok || !strings.Contains(out+problems, text) {
+		o.t.Fatalf("%s: exit %d, want %q in: %s%s", line, code, text, out, problems)
+	}
+	return strings.Fields(out)
+}
+
+func (o operator) records(want int) {
+	o.t.Helper()
+	if got := o.run("replay cm/feed -o id", true, ""); len(got) != want {
+		o.t.Fatalf("%d records, want %d", len(got), want)
+	}
+}
+
+func TestServeUploadsAndCommandsEraseRestoreAndDelete(t *testing.T) {
+	t.Parallel()
+	redis, s3, file := redistest.Start(t, "--appendonly", "yes"), s3test.Start(), filepath.Join(t.TempDir(), "archive.db")
+	defer s3.Close()
+	o := operator{t, []string{"--redis", redis.URL(), "--archive", file, "--bucket", s3.URL}}
+	for n := range 1200 { // more than the archiver waits for
+		redis.Do("XADD", "emq:{cm}:stream:feed", "*", "key", fmt.Sprint("k", n%4))
+	}
+	_, stop := serveFeed(t, redis.URL(), fmt.Sprintf("archive: {file: %q, bucket: %q, upload_every: 100ms, local: 1ms}", file, s3.URL))
+	store, _ := history.New(nil, history.Config{Bucket: s3.URL})
+	wait.For(t, "the upload", func() bool { streams, _ := store.Streams(t.Context()); return len(streams) > 0 })
+	stop()
+
+	o.run("erase cm/feed k1", false, "--yes")
+	o.run("erase cm/other k1 --yes", false, "not found")
+	o.run("erase cm/feed k1 k1 --dry-run", true, "300 records")
+	o.records(1200)
+	o.run("erase cm/feed k1 --yes", true, "300 records")
+	o.records(900)
+	o.run("doctor", true, "in 1 objects")
+	s3.Fail(s3test.Denied)
+	o.run("doctor", false, "check the credentials")
+	s3.Fail(nil)
+
+	redis.Do("FLUSHALL")
+	os.Remove(file)
+	o.run("archive restore --dry-run", true, " 900 ")
+	o.run("replay cm/feed", false, "no such file")
+	o.run("archive restore --yes", true, "Redis does not know")
+	o.run("stream delete cm/feed --dry-run", true, "would delete")
+	o.records(900)
+	o.run("stream delete cm/feed --yes", true, "deleted")
+	o.records(0)
+}
+
+func TestRestoreOfAnExportStoresItsGap(t *testing.T) {
+	t.Parallel()
+	redis, file, export := redistest.Start(t, "--appendonly", "yes"), filepath.Join(t.TempDir(), "archive.db"), filepath.Join(t.TempDir(), "export.db")
+	o := operator{t, []string{"--redis", redis.URL(), "--archive", file}}
+	var ids []string
+	write := func(n int) {
+		v, fileErr := volume.Open(file)
+		rt, err := runtime.Start(t.Context(), runtime.Config{Redis: runtime.Redis{URL: redis.URL()}})
+		if err := errors.Join(fileErr, err); err != nil {
+			t.Fatal(err)
+		}
+		s, _ := rt.Open(t.Context(), runtime.StreamConfig{Name: "cm/feed", Archive: v, Retention: evtlog.KeepLast(10)})
+		for range n {
+			id, _ := s.Append(t.Context(), evtlog.F("event", "hello"))
+			ids = append(ids, id.String())
+		}
+		if err := errors.Join(s.Sweep(t.Context()), rt.Stop(context.Background()), v.Close()); err != nil {
+			t.Fatal(err)
+		}
+	}
+	write(20)
+	backup, _ := os.ReadFile(file)
+	os.WriteFile(export, backup, 0o600)
+	write(30)
+	os.Remove(file)
+
+	var planned, done []restoredView
+	decode(t, &planned, append([]string{"archive", "restore", "--from", export, "--dry-run"}, o.flags...)...)
+	decode(t, &done, append([]string{"archive", "restore", "--from", export, "--yes"}, o.flags...)...)
+	if !reflect.DeepEqual(planned, done) || done[0].Records != 20 {
+		t.Fatalf("planned %+v, done %+v", planned, done)
+	}
+	o.run("archive restore --yes --from "+export, true, "up to "+ids[39])
+	write(30)
+	older := o.run("replay cm/feed -o id", false, fmt.Sprintf("above %s up to %s are missing", ids[19], ids[39]))
+	newer := o.run("replay cm/feed -o id --from "+ids[40], true, "")
+	if !slices.Equal(older, ids[:20]) || !slices.Equal(newer, ids[40:]) {
+		t.Fatalf("%d records before the gap, %d after it", len(older), len(newer))
+	}
+	o.run("doctor", true, "a restore lacked")
+}
