@@ -100,7 +100,7 @@ func TestCatalogue(t *testing.T) {
 	}
 	for _, n := range strings.Fields(`append-1 append-64 append-1024 append-batch append-allocs announce-1024
 		append-vs-watermill append-vs-jetstream consume consume-vs-watermill consume-vs-jetstream consume-allocs
-		end-to-end fold-local fold-replicated fold-single window scan replay-live failover catch-up archive-size ids
+		end-to-end fold-local fold-replicated fold-single window scan replay-live cold-window cold-scan failover catch-up archive-size ids
 		archive-packed archive-plateau fold-keys idle memory grow-length grow-streams grow-consumers grow-record grow-archive grow-window-position`) {
 		if !seen[n] {
 			t.Errorf("there is no row %s", n)

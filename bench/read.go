@@ -37,6 +37,7 @@ func readTests() []test {
 			name: "replay-live", against: "redigo XRANGE, pages of 1,000", target: atLeast(1.2),
 			limit: replayLimit(replayed), product: replays(replayed),
 		}.asTest(),
+		{names: []string{"cold-window", "cold-scan"}, run: coldTest},
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/bucket"
 	"github.com/evtlog/evtlog/internal/floor"
 )
 
@@ -42,10 +43,30 @@ func (t timedArchive) Watermark(ctx context.Context, stream evtlog.StreamName) (
 	return w, err
 }
 
+// Floor implements archive.Archive.
+func (t timedArchive) Floor(ctx context.Context, stream evtlog.StreamName) (f archive.Floor, err error) {
+	limited, cancel := context.WithTimeout(ctx, answerTime)
+	defer cancel()
+	if f, err = t.Archive.Floor(limited, stream); err != nil {
+		err = t.away(ctx, stream, "floor", err)
+	}
+	return f, err
+}
+
+// readTimeout is longer for a range in a bucket, whose first record may need a whole object.
+func (t timedArchive) readTimeout(ctx context.Context, stream evtlog.StreamName, r archive.Range) time.Duration {
+	if _, ok := t.Archive.(bucket.Archive); ok {
+		if f, _ := t.Floor(ctx, stream); evtid.Later(r.After, f.Deleted).Less(f.Dropped) {
+			return 5 * time.Minute
+		}
+	}
+	return answerTime
+}
+
 // Read implements archive.Archive.
 func (t timedArchive) Read(ctx context.Context, stream evtlog.StreamName, r archive.Range) iter.Seq2[evtlog.Record, error] {
 	return func(yield func(evtlog.Record, error) bool) {
-		limited, cancel := context.WithTimeout(ctx, answerTime)
+		limited, cancel := context.WithTimeout(ctx, t.readTimeout(ctx, stream, r))
 		defer cancel()
 		for rec, err := range t.Archive.Read(limited, stream, r) {
 			if err != nil && floor.Gap(err) == nil {

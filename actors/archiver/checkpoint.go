@@ -20,6 +20,11 @@ func unexplained(h redislog.StreamHead, w evtid.ID) redislog.Span {
 	return span
 }
 
+// headUnchanged reports whether the oldest record of the checkpoint is still there, with no loss since.
+func headUnchanged(h redislog.StreamHead) bool {
+	return h.Checkpoint.Oldest != "" && !h.OldestRemoved() && !h.Checkpoint.Trimmed.Less(h.Rewound)
+}
+
 // trimmedPast reports whether another program has removed the record at the watermark w, and
 // perhaps newer ones.
 func trimmedPast(h redislog.StreamHead, w evtid.ID) bool {

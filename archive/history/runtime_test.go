@@ -148,6 +148,37 @@ func TestArchivingDoesNotWaitForTheBucket(t *testing.T) {
 	s.window(evtid.ID{}, evtid.ID{})
 }
 
+func TestTrimsDoNotAskTheBucket(t *testing.T) {
+	s := newSystem(t)
+	for n := 1; n <= 40; n++ {
+		s.redis.Do("XADD", evtlog.StreamName(stream).Key(), id(n).Entry(), "n", "1")
+	}
+	s.openStream()
+	check(errors.Join(s.orders.Sweep(s.ctx), s.move(evtid.Max))) // Redis has records that the archive has dropped
+	s.s3.Fail(s3test.Denied)
+	for range 3 {
+		s.append(5)
+		if err := s.orders.Sweep(s.ctx); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+func TestAStreamWithoutAQueue(t *testing.T) {
+	s := newSystem(t)
+	const name = "Orders:v1"
+	s.redis.Do("SET", name+":count", "of another program")
+	s.orders = must(s.rt.Open(s.ctx, runtime.StreamConfig{Name: name, Archive: s.Archive}))
+	s.append(20)
+	must(s.orders.Erase(s.ctx, "k3"))
+	s.forget(func(r evtlog.Record) bool { return r.Key() == "k3" })
+	s.window(evtid.ID{}, evtid.ID{})
+	check(s.orders.Delete(s.ctx))
+	if streams, keys := must(s.Streams(s.ctx)), s.redis.List("KEYS", "*Orders*"); streams[0] != name || !slices.Equal(keys, []string{name + ":count"}) {
+		t.Fatalf("the bucket has %q, Redis %q", streams, keys)
+	}
+}
+
 func TestExpire(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{"with a bucket", "without"} {

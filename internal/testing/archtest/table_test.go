@@ -90,7 +90,7 @@ var table = []row{
 	{path: "actors/publisher", may: actorMay("archive", "internal/feed"), third: []string{protoactor, "golang.org/x/sync"}},
 	{path: "actors/streamconsumer", may: actorMay("archive"), third: []string{protoactor}},
 	{path: "actors/retention", may: actorMay(), third: []string{protoactor}},
-	{path: "actors/archiver", may: actorMay("archive"), third: []string{protoactor}},
+	{path: "actors/archiver", may: actorMay("archive", "internal/bucket"), third: []string{protoactor}},
 	{path: "internal/upkeep", may: actorMay("archive", "internal/bucket"), third: []string{protoactor}},
 	{path: "internal/lossdetector", may: actorMay("archive", "internal/paging")},
 
