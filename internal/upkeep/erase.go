@@ -25,11 +25,17 @@ func (s Stream) Erase(ctx context.Context, keys []string, flush func(context.Con
 	if _, err := s.archived(ctx); err != nil {
 		return 0, err
 	}
+	if err := s.Redis.EraseRedrives(ctx, matches); err != nil {
+		return 0, err
+	}
 	newest, err := s.Redis.FindNewest(ctx, evtid.Max, matches)
 	if err == nil && !newest.IsZero() {
 		if err = flush(ctx); err == nil {
 			err = s.trimErased(ctx, newest, matches)
 		}
+	}
+	if err == nil {
+		err = s.Redis.DropIndex(ctx) // it has the keys of trimmed records, too
 	}
 	if err != nil {
 		return 0, err
