@@ -9,13 +9,14 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/runtime"
 )
 
 const (
 	// answerTime limits one request to Redis or to an archive.
 	answerTime = 2 * time.Second
+	// readTime limits one request of the page that reads the log.
+	readTime = 20 * time.Second
 	// measured is the time between two measurements of the groups. They read
 	// records, so they are made only while a page is open.
 	measured = time.Second
@@ -92,21 +93,18 @@ func (c *collector) open() []*stream {
 	maps.DeleteFunc(c.streams, func(name evtlog.StreamName, s *stream) bool { return c.source.Stream(name) != s.log })
 	for _, log := range c.source.Streams() {
 		if c.streams[log.Name()] == nil {
-			c.streams[log.Name()] = &stream{log: log, name: log.Name(), archived: log.HasArchive(), groups: []group{}}
+			c.streams[log.Name()] = &stream{log: log, name: log.Name(), archived: log.Archive() != nil}
 		}
 	}
 	return slices.Collect(maps.Values(c.streams))
 }
 
-// find returns an open stream and the watermark of its archive, or nil.
-func (c *collector) find(name evtlog.StreamName) (s *stream, edge evtid.ID) {
+// find returns an open stream, or nil.
+func (c *collector) find(name evtlog.StreamName) *stream {
 	c.open()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if s = c.streams[name]; s != nil {
-		edge = s.edge
-	}
-	return s, edge
+	return c.streams[name]
 }
 
 // relay adds the program's own marks to the time axes.
@@ -145,6 +143,10 @@ func (c *collector) event(e evtlog.Event) {
 	case evtlog.Folded:
 		if s := c.streams[e.Stream]; s != nil {
 			s.edge = e.To
+		}
+	case evtlog.Lost:
+		if s := c.streams[e.Stream]; s != nil {
+			s.counter.doubted.Store(true)
 		}
 	case evtlog.Trimmed:
 		if s := c.streams[e.Stream]; s != nil {
@@ -209,13 +211,10 @@ func (c *collector) lookAt(s *stream) error {
 	if err != nil || next.Limit == 0 {
 		return err
 	}
-	records, err := collectRecords(s.log.Read(ctx, next))
-	if err != nil {
-		return nil // a gap or a time-out: the next look reads what is there then
-	}
+	records, _ := collectRecords(s.log.Read(ctx, next)) // the records above a gap are still the newest
 	rows := make([]record, len(records))
 	for i, r := range records { // without the lock, because it parses events
-		rows[i] = recordOf(r, evtid.ID{})
+		rows[i] = recordOf(r)
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -251,34 +250,19 @@ func collectRecords(seq iter.Seq2[evtlog.Record, error]) (records []evtlog.Recor
 	return records, nil
 }
 
-// fate describes in words where a record is stored, and whether each group has handled it.
-func (c *collector) fate(s *stream, id evtid.ID) (kept string, groups [][2]string) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	switch {
-	case !s.archived:
-		kept = "Redis only, until it is trimmed"
-	case s.edge.Less(id):
-		kept = "Redis only, until the next archive write"
-	case id.Less(s.oldest) || s.length == 0:
-		kept = "the archive"
-	default:
-		kept = "Redis and the archive"
-	}
-	for _, g := range s.groups {
-		groups = append(groups, [2]string{g.Name, g.handling(id)})
-	}
-	return kept, groups
-}
-
 // watch adds a viewer of a stream, or with nil of the list of all streams, until leave is called.
 func (c *collector) watch(s *stream) (leave func()) {
 	count := func(by int) {
 		c.mu.Lock()
 		defer c.mu.Unlock()
+		if c.viewers == 0 {
+			c.dropStale()
+		}
 		c.viewers += by
 		if s != nil {
-			s.viewers += by
+			if s.viewers += by; s.viewers == 0 {
+				s.newest = nil // they may be erased or expire before the next visit
+			}
 		}
 	}
 	count(1)
@@ -286,6 +270,15 @@ func (c *collector) watch(s *stream) (leave func()) {
 	notify(c.measureNow)
 	notify(c.nodesNow)
 	return func() { count(-1) }
+}
+
+// dropStale forgets what was measured for an earlier visitor. The caller holds the lock.
+func (c *collector) dropStale() {
+	for _, s := range c.streams {
+		if time.Since(s.grouped) > 5*measured {
+			s.groups, c.nodes, c.server.Archive = nil, nil, outage{}
+		}
+	}
 }
 
 // measureSoon makes the pages show a change at once.

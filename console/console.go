@@ -10,9 +10,10 @@
 // Everyone who reaches the handler can read every record of the open streams. Put
 // your own log-in in front of it. An open page passes it again once a minute.
 //
-// A request goes from console.go to live.go, for the moving parts of the page, or to
-// records.go, for stored records. Both show data of the collector, which gets it from the
-// source.
+// The page shows what was measured, a lower bound, or "unknown"; docs/console.md has the costs.
+//
+// A request goes from console.go to live.go, which sends the samples of collector.go, or to a file
+// that measures on demand: counts.go, records.go, detail.go, tiers.go, components.go.
 package console
 
 import (
@@ -23,6 +24,7 @@ import (
 	"net/http"
 	"sync"
 
+	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/internal/httpio"
 	"github.com/evtlog/evtlog/internal/replica/api"
 	"github.com/evtlog/evtlog/runtime"
@@ -77,8 +79,11 @@ func New(rt *runtime.Runtime, opts Options) (http.Handler, error) {
 	mux.HandleFunc("GET /{$}", c.page)
 	mux.Handle("GET /assets/", http.FileServerFS(files))
 	mux.HandleFunc("GET /live", c.live)
-	mux.HandleFunc("GET /records", c.limited(c.records))
-	mux.HandleFunc("GET /record", c.limited(c.record))
+	mux.HandleFunc("GET /records", c.reading(c.records))
+	mux.HandleFunc("GET /counts", c.reading(c.counts))
+	mux.HandleFunc("GET /record", c.reading(c.record))
+	mux.HandleFunc("GET /tiers", c.limited(c.tiers))
+	mux.HandleFunc("GET /components", c.components)
 	mux.HandleFunc("GET /dead", c.dead)
 	mux.HandleFunc("POST /act", c.act)
 	return httpio.Deadlines(secure(mux), httpio.Timeout), nil
@@ -93,8 +98,22 @@ func (c *console) limited(read http.HandlerFunc) http.HandlerFunc {
 			return
 		}
 		defer leave()
-		read(w, r)
+		ctx, cancel := context.WithTimeout(r.Context(), readTime)
+		defer cancel()
+		read(w, r.WithContext(ctx))
 	}
+}
+
+// reading is limited for a request that names a stream.
+func (c *console) reading(read func(http.ResponseWriter, *http.Request, *stream)) http.HandlerFunc {
+	return c.limited(func(w http.ResponseWriter, r *http.Request) {
+		name := evtlog.StreamName(r.URL.Query().Get("stream"))
+		if s := c.collector.find(name); s != nil {
+			read(w, r, s)
+		} else {
+			refuse(w, http.StatusNotFound, notOpen(name))
+		}
+	})
 }
 
 // page serves the only page; its script shows the screens. All addresses in it are

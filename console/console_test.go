@@ -153,12 +153,12 @@ func TestRecords(t *testing.T) {
 	if status, text := s.get("records?"+span.Encode(), &first); status != http.StatusOK {
 		t.Fatalf("%d: %s", status, text)
 	}
-	if len(first.Records) != pageLen || first.Count != 110 || first.More || first.Records[0].Source != "live" || first.Records[pageLen-1].ID != ids[70] {
-		t.Errorf("the first page has %d records of %d (more: %t), and ends with %s", len(first.Records), first.Count, first.More, first.Records[len(first.Records)-1].ID)
+	if len(first.Records) != pageLen || first.Records[pageLen-1].ID != ids[70] {
+		t.Errorf("the first page has %d records, and ends with %s", len(first.Records), first.Records[len(first.Records)-1].ID)
 	}
 	span.Set("before", first.Next)
 	s.get("records?"+span.Encode(), &second)
-	if len(second.Records) != pageLen || second.Records[0].ID != ids[69] || second.Records[0].Source != "archive" {
+	if len(second.Records) != pageLen || second.Records[0].ID != ids[69] {
 		t.Errorf("the second page begins with %+v", second.Records[0])
 	}
 	span.Set("before", second.Next)
@@ -178,12 +178,13 @@ func TestRecords(t *testing.T) {
 		Kept string
 	}
 	s.get("record?stream=cm/feed&id="+ids[1].String(), &one)
-	if !strings.HasSuffix(one.JSON, `Z","fields":{"event":"scored","n":"1"}}`) || one.Kept == "" {
+	if !strings.HasSuffix(one.JSON, `Z","fields":{"event":"scored","n":"1"}}`) || one.Kept != "the archive" {
 		t.Errorf("the record is %+v", one)
 	}
 	for path, want := range map[string]int{
 		"records?stream=cm/other": 404, "records?stream=cm/feed&before=x": 400, "records?stream=cm/feed&from=x": 400,
 		"record?stream=cm/feed&id=x": 400, "record?stream=cm/feed&id=EVT0000000000A": 404, "live?stream=cm/other": 404, "nothing": 404,
+		"counts?stream=cm/feed&bars=501": 400,
 	} {
 		if status, text := s.get(path, nil); status != want {
 			t.Errorf("%s is answered with %d: %s", path, status, text)

@@ -2,18 +2,15 @@ package console
 
 import (
 	"bytes"
-	"cmp"
 	"encoding/json"
 	"fmt"
 	"net/http"
-	"slices"
 	"strconv"
 	"time"
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/httpio"
-	"github.com/evtlog/evtlog/runtime"
 )
 
 const (
@@ -26,14 +23,14 @@ const (
 
 // live serves what moves on a page, as server-sent events:
 //
-//	GET live                   server, nodes, components and a frame of each stream, every second
+//	GET live                   server, nodes and a frame of each stream, every second
 //	GET live?stream=cm/feed    server, and the frames of one stream, four a second
 //
 // The id of an event is the time of its frame. A browser that comes back sends it as
 // Last-Event-ID and gets what it missed.
 func (c *console) live(w http.ResponseWriter, r *http.Request) {
 	name := evtlog.StreamName(r.URL.Query().Get("stream"))
-	s, _ := c.collector.find(name)
+	s := c.collector.find(name)
 	rest := tick
 	if name == "" {
 		rest = time.Second
@@ -82,7 +79,6 @@ func (v *view) next() []byte {
 	v.changed(&out, "nodes", nodes)
 	switch {
 	case v.stream == nil:
-		v.changed(&out, "components", componentsOf(v.source.Health().Components))
 		write(&out, "streams", v.after, frames)
 	case len(frames) > 0:
 		write(&out, "frame", v.after, frames[0])
@@ -103,7 +99,7 @@ func (v *view) latest() (server, []node, []frame) {
 	if f.Now <= v.after {
 		return v.server, v.nodes, nil
 	}
-	f.Newest = recordsOf(s.newest, v.newest, s.edge)
+	f.Newest = recordsOf(s.newest, v.newest)
 	if len(s.newest) > 0 {
 		v.newest = s.newest[0].ID
 	}
@@ -143,31 +139,4 @@ func write(out *bytes.Buffer, name string, id int64, value any) {
 		return // the types of this package can all be written
 	}
 	fmt.Fprintf(out, "event: %s\nid: %d\ndata: %s\n\n", name, id, data)
-}
-
-// component is the state of one component of the runtime.
-type component struct {
-	Path     string `json:"path"`
-	State    string `json:"state"`
-	Since    int64  `json:"since"`
-	Restarts int    `json:"restarts"`
-	Queue    int    `json:"queue"`
-	Error    string `json:"error,omitempty"`
-}
-
-// componentsOf lists the components, those in trouble first.
-func componentsOf(tree []runtime.Component) []component {
-	list := make([]component, 0, len(tree))
-	for _, n := range tree {
-		c := component{Path: n.Path, State: n.State.String(), Since: n.Since.UnixMilli(), Restarts: n.Restarts, Queue: n.Depth}
-		if n.Err != nil {
-			c.Error = n.Err.Error()
-		}
-		list = append(list, c)
-	}
-	rank := []string{"failed", "stopped", "degraded", "starting", "ready"}
-	slices.SortStableFunc(list, func(a, b component) int {
-		return cmp.Or(cmp.Compare(slices.Index(rank, a.State), slices.Index(rank, b.State)), cmp.Compare(a.Path, b.Path))
-	})
-	return list
 }

@@ -18,16 +18,23 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-// TestComponentsOf lists what is in trouble first, and leaves out no component whose path is
-// the beginning of another one.
-func TestComponentsOf(t *testing.T) {
-	list := componentsOf([]supervise.Node{
-		{Path: "stream/cm/feed/publisher", State: evtlog.Ready},
-		{Path: "stream/cm/feed/publisher/publisher", State: evtlog.Ready},
-		{Path: "redis/settings", State: evtlog.Degraded, Err: errors.New("timeout")},
-	})
-	if len(list) != 3 || list[0].Path != "redis/settings" || list[0].Error != "timeout" {
-		t.Errorf("the components are %+v", list)
+func TestTreeOfManyStreamsIsShortAndBeginsWithTrouble(t *testing.T) {
+	all := []supervise.Node{
+		{Path: "redis/settings", State: evtlog.Ready},
+		{Path: "stream/q/s999/group/mail/mail-1", State: evtlog.Degraded, Err: errors.New("timeout")},
+	}
+	open := map[evtlog.StreamName]bool{}
+	for i := range 1000 {
+		name := fmt.Sprint("q/s", i)
+		all, open[evtlog.StreamName(name)] = append(all, supervise.Node{Path: "stream/" + name + "/publisher", State: evtlog.Ready}), true
+	}
+	isOpen := func(name evtlog.StreamName) bool { return open[name] }
+	tree := treeOf(all, "", isOpen)
+	if p := tree.Parents[0]; len(tree.Parents) != listLen || tree.Found != 1001 || p.Name != "stream/q/s999" || p.State != "degraded" || p.Children[0].Name != "group/mail/mail-1" {
+		t.Errorf("%d of %d parents, the first is %+v", len(tree.Parents), tree.Found, p)
+	}
+	if tree := treeOf(all, "s777", isOpen); tree.Found != 1 || tree.States["ready"] != 1001 {
+		t.Errorf("a search finds %+v", tree)
 	}
 }
 
@@ -92,10 +99,7 @@ func TestFeedEndsAfterAMinute(t *testing.T) {
 
 func TestListsKeepLittleOfALargeRecord(t *testing.T) {
 	large := evtlog.Record{Fields: slices.Repeat([]evtlog.Field{evtlog.F("a", strings.Repeat("x", 1000))}, 1000)}
-	live, stored := stream{}, page{limit: searched}
-	live.show([]record{recordOf(large, live.edge)}, time.Now())
-	stored.take(large)
-	if kept, sent := len(fmt.Sprint(live.newest)), len(fmt.Sprint(stored.Records)); kept > 10_000 || sent > 10_000 {
-		t.Errorf("the live list keeps %d bytes, and a page has %d", kept, sent)
+	if kept := len(fmt.Sprint(recordOf(large))); kept > 10_000 {
+		t.Errorf("a list keeps %d bytes", kept)
 	}
 }

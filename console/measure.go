@@ -49,11 +49,7 @@ func (c *collector) measureGroups(s *stream, counts map[groupKey]counts, now tim
 	if err != nil {
 		return err
 	}
-	if letters, last, ok := openLetters(ctx, s.log, s.deadLast); ok { // only this goroutine uses deadLast
-		c.mu.Lock()
-		s.letters, s.deadLast = letters, last
-		c.mu.Unlock()
-	}
+	allLetters := c.measureLetters(ctx, s)
 	found := []group{}
 	for _, lag := range lags {
 		key := groupKey{s.name, lag.Group}
@@ -64,13 +60,34 @@ func (c *collector) measureGroups(s *stream, counts map[groupKey]counts, now tim
 		}
 		before, ago := c.before(key, now)
 		g := groupOf(lag, own, local, others, before, ago)
-		g.Dead = len(c.deadLetters(key))
+		g.DeadExact = allLetters
+		if letters := c.deadLetters(key); len(letters) > 0 {
+			g.Dead, g.NewestLetter = len(letters), letters[0].ID
+		}
 		found = append(found, g)
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	s.groups, s.grouped = found, now
 	return nil
+}
+
+// measureLetters reads the dead letters if they have changed, and reports whether all are known.
+func (c *collector) measureLetters(ctx context.Context, s *stream) bool {
+	info, err := s.log.Dead().Info(ctx)
+	if err != nil {
+		return false
+	}
+	if s.deadInfo == nil || *s.deadInfo != info {
+		letters, all, err := openLetters(ctx, s.log)
+		if err != nil {
+			return false
+		}
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		s.letters, s.allLetters, s.deadInfo = letters, all, &info
+	}
+	return s.allLetters
 }
 
 // deadLetters returns the dead letters of a group.

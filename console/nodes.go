@@ -5,6 +5,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/internal/replica/api"
 )
 
@@ -23,6 +24,7 @@ type node struct {
 	Disk    uint64 `json:"disk"`
 	Term    uint64 `json:"term"`
 	applied uint64
+	streams []archive.Stream
 }
 
 // askNodes asks all nodes at once, and compares them with their leader.
@@ -56,6 +58,18 @@ func nodeOf(address string, s api.Status, err error) node {
 	}
 	return node{
 		ID: s.Node, Address: address, State: strings.ToLower(s.State), Contact: s.LastContactMS,
-		Disk: s.FileBytes, Term: s.Term, applied: s.Applied,
+		Disk: s.FileBytes, Term: s.Term, applied: s.Applied, streams: s.Streams,
 	}
+}
+
+// leadingNode returns the leader of the last measurement.
+func (c *collector) leadingNode() (leader node, ok bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, n := range c.nodes {
+		if n.State == "leader" {
+			return n, true
+		}
+	}
+	return node{}, false
 }

@@ -1,9 +1,9 @@
 package console
 
 import (
+	"context"
 	"encoding/hex"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"net/http"
 	"net/url"
@@ -13,16 +13,14 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/recordjson"
 	"github.com/evtlog/evtlog/internal/timearg"
 )
 
 const (
 	// pageLen is how many records the page shows before it is scrolled.
 	pageLen = 40
-	// searched is how many records one search reads, and counted how many one range is
-	// counted up to.
-	searched, counted = 5000, 10_000
+	// lettersScanned is how many dead letters are read at most, closed ones included.
+	lettersScanned = 10_000
 	// lettersRead is how many dead letters of a stream are counted, lettersShown how many
 	// a group lists.
 	lettersRead, lettersShown = 1000, 100
@@ -35,16 +33,11 @@ type record struct {
 	ID      evtid.ID    `json:"id"`
 	At      int64       `json:"at"`
 	Writer  int         `json:"writer"`
-	Source  string      `json:"source"` // "live" or "archive"
 	Summary [][2]string `json:"summary"`
 }
 
-func recordOf(r evtlog.Record, edge evtid.ID) record {
-	out := record{ID: r.ID, At: r.ID.Time().UnixMilli(), Writer: r.ID.Node(), Source: "live", Summary: summary(r)}
-	if r.Source == evtlog.Archived || !edge.Less(r.ID) {
-		out.Source = "archive"
-	}
-	return out
+func recordOf(r evtlog.Record) record {
+	return record{ID: r.ID, At: r.ID.UnixMilli(), Writer: r.ID.Node(), Summary: summary(r)}
 }
 
 // text returns the first bytes of s as text, in hexadecimal if they are not UTF-8.
@@ -59,11 +52,8 @@ func text(s string) string {
 }
 
 // recordsOf returns the records above an id, newest first as they stand.
-func recordsOf(newest []record, above, edge evtid.ID) (out []record) {
+func recordsOf(newest []record, above evtid.ID) (out []record) {
 	for _, r := range newest {
-		if !edge.Less(r.ID) {
-			r.Source = "archive"
-		}
 		if above.Less(r.ID) {
 			out = append(out, r)
 		}
@@ -74,76 +64,52 @@ func recordsOf(newest []record, above, edge evtid.ID) (out []record) {
 // page is one answer to a question for records, newest first.
 type page struct {
 	Records []record `json:"records"`
-	// Next is the value of before that asks for the next page; "" at the end of the list.
+	// Read counts the records that were compared with the search. Reached is the time of the oldest.
+	Read    int   `json:"read"`
+	Reached int64 `json:"reached"`
+	// Next is the value of before that continues the list; "" at its end.
 	Next string `json:"next"`
-	// Count is how many records fit. More is true if not all were read: a range is
-	// counted up to 10,000 records, a search reads 5,000 at a time.
-	Count int  `json:"count"`
-	More  bool `json:"more"`
-
-	find  string
-	edge  evtid.ID
-	limit int
-	whole bool // count beyond the first page
-	read  int
-	last  evtid.ID
+	// Gaps describe the missing records that the page has passed.
+	Gaps []string `json:"gaps,omitempty"`
 }
 
-// take takes the next record, and reports whether it wants another one.
-func (p *page) take(r evtlog.Record) bool {
-	full := len(p.Records) == pageLen
-	if full && p.Next == "" {
-		p.Next = p.last.String()
-	}
-	if p.read == p.limit {
-		p.More, p.Next = true, p.last.String()
-	}
-	if p.read == p.limit || full && !p.whole {
-		return false
-	}
-	p.read++
-	if !full {
-		p.last = r.ID
-	}
-	if matches(r, p.find) {
-		p.Count++
-		if !full {
-			p.Records = append(p.Records, recordOf(r, p.edge))
+// readPage reads until the page is full, or the scan has used its budget.
+func readPage(ctx context.Context, scan *scan, w evtlog.Window, find string) (page, error) {
+	p, last := page{Records: []record{}}, evtid.ID{}
+	for r, err := range scan.read(ctx, w) {
+		if err != nil && p.Read == 0 {
+			return p, err
+		}
+		if err != nil || len(p.Records) == pageLen { // the next request reports an error that stays
+			p.Next = last.String()
+			break
+		}
+		p.Read, p.Reached, last = p.Read+1, r.ID.UnixMilli(), r.ID
+		if matches(r, find) {
+			p.Records = append(p.Records, recordOf(r))
 		}
 	}
-	return true
+	for _, gap := range scan.gaps {
+		p.Gaps = append(p.Gaps, gap.Error())
+	}
+	return p, nil
 }
 
 // records serves stored records:
 //
-//	GET records?stream=cm/feed[&from=…&to=…][&before=EVT…][&find=player=mira]
+//	GET records?stream=cm/feed[&from=…&to=…][&key=m7][&before=EVT…][&find=player=mira]
 //
-// from and to are instants in RFC 3339, both included, as evtlog replay takes them.
-func (c *console) records(w http.ResponseWriter, r *http.Request) {
-	query := r.URL.Query()
-	stream := evtlog.StreamName(query.Get("stream"))
-	window, err := windowOf(query)
+// from and to are both included, as evtlog replay takes them.
+func (c *console) records(w http.ResponseWriter, r *http.Request, s *stream) {
+	window, err := windowOf(r.URL.Query())
 	if err != nil {
 		refuse(w, http.StatusBadRequest, err)
 		return
 	}
-	s, edge := c.collector.find(stream)
-	if s == nil {
-		refuse(w, http.StatusNotFound, notOpen(stream))
+	p, err := readPage(r.Context(), newScan(s.log), window, r.URL.Query().Get("find"))
+	if err != nil {
+		refuse(w, http.StatusBadGateway, err)
 		return
-	}
-	p := page{Records: []record{}, find: query.Get("find"), edge: edge, limit: searched}
-	if query.Has("from") && !query.Has("before") {
-		p.limit, p.whole = counted, true
-	}
-	for rec, err := range s.log.Read(r.Context(), window) {
-		if err != nil {
-			refuse(w, http.StatusBadGateway, err)
-			return
-		}
-		if !p.take(rec) {
-			break
-		}
 	}
 	answerJSON(w, p)
 }
@@ -164,35 +130,8 @@ func windowOf(query url.Values) (w evtlog.Window, err error) {
 		}
 		w.To = id.Prev()
 	}
-	w.Reverse = true
+	w.Key = query.Get("key")
 	return w, w.Check()
-}
-
-// record serves one whole record, and what each group did with it.
-func (c *console) record(w http.ResponseWriter, r *http.Request) {
-	stream := evtlog.StreamName(r.URL.Query().Get("stream"))
-	id, err := evtid.Parse(r.URL.Query().Get("id"))
-	if err != nil {
-		refuse(w, http.StatusBadRequest, err)
-		return
-	}
-	s, _ := c.collector.find(stream)
-	if s == nil {
-		refuse(w, http.StatusNotFound, notOpen(stream))
-		return
-	}
-	found, err := collectRecords(s.log.Read(r.Context(), evtlog.Window{After: id.Prev(), To: id}))
-	if err != nil || len(found) == 0 {
-		refuse(w, http.StatusNotFound, errors.Join(fmt.Errorf("%s has no record %s", stream, id), err))
-		return
-	}
-	kept, groups := c.collector.fate(s, id)
-	answerJSON(w, struct {
-		// JSON is the printed record. It is a string because JavaScript would round its numbers.
-		JSON   string      `json:"json"`
-		Kept   string      `json:"kept"`
-		Groups [][2]string `json:"groups"`
-	}{string(recordjson.Append(nil, found[0])), kept, groups})
 }
 
 // letter is a dead letter as the page gets it.

@@ -15,29 +15,24 @@ import (
 // source is the runtime, with the questions of the pages that it does not answer itself.
 type source struct{ *runtime.Runtime }
 
-// openLetters returns the open dead letters, and the newest id of the dead stream. If the
-// stream has no newer id than known, nothing is read, and ok is false.
-func openLetters(ctx context.Context, log *runtime.Stream, known evtid.ID) (letters []runtime.DeadLetter, last evtid.ID, ok bool) {
-	info, err := log.Dead().Info(ctx)
-	if err != nil || info.Last == known {
-		return nil, known, false
-	}
+func (s source) isOpen(name evtlog.StreamName) bool { return s.Stream(name) != nil }
+
+// openLetters returns the newest open dead letters. all is false if there may be more.
+func openLetters(ctx context.Context, log *runtime.Stream) (letters []runtime.DeadLetter, all bool, err error) {
+	read := 0
 	for l, err := range log.DeadLetters(ctx) {
-		if errors.Is(err, evtlog.ErrGap) {
-			break // only another process has the archive with the older letters
+		if read++; errors.Is(err, evtlog.ErrGap) || len(letters) == lettersRead || read > lettersScanned {
+			return letters, false, nil
 		}
 		if err != nil {
-			return nil, known, false
+			return nil, false, err
 		}
 		if !l.Done() {
 			// The page shows no fields, and the strings of a letter may share their memory.
 			letters = append(letters, runtime.DeadLetter{ID: l.ID, Origin: l.Origin, Attempts: l.Attempts, Group: strings.Clone(l.Group), Reason: strings.Clone(l.Reason)})
 		}
-		if len(letters) == lettersRead {
-			break
-		}
 	}
-	return letters, info.Last, true
+	return letters, true, nil
 }
 
 // openLetter finds a letter that was neither retried nor dropped.

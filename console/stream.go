@@ -15,24 +15,27 @@ const newestKept = 40
 
 // stream has the data of one stream. The collector's lock guards it.
 type stream struct {
-	log      *runtime.Stream
-	name     evtlog.StreamName
-	archived bool // the stream has an archive
-	history  history
-	length   int64
-	oldest   evtid.ID
-	last     evtid.ID
-	edge     evtid.ID // the archive's watermark
-	removed  int64    // records trimmed since the start; counts for servers that do not
-	marks    []mark
-	groups   []group
-	grouped  time.Time // when the groups were measured
-	letters  []runtime.DeadLetter
-	deadLast evtid.ID  // the newest id of the dead stream when letters were read
-	newest   []record  // for the live list, newest first
-	shown    time.Time // when newest got its last record
-	viewers  int
-	looked   time.Time
+	log        *runtime.Stream
+	name       evtlog.StreamName
+	archived   bool // the stream has an archive
+	samples    samples
+	length     int64
+	oldest     evtid.ID
+	last       evtid.ID
+	edge       evtid.ID // the archive's watermark
+	removed    int64    // records trimmed since the start; counts for servers that do not
+	marks      []mark
+	groups     []group   // nil until they are measured
+	grouped    time.Time // when the groups were measured
+	letters    []runtime.DeadLetter
+	allLetters bool
+	deadInfo   *runtime.StreamInfo // the dead stream when letters were read
+	newest     []record            // for the live list, newest first
+	shown      time.Time           // when newest got its last record
+	viewers    int
+	looked     time.Time
+	silent     bool    // the last sample has failed
+	counter    counter // has its own lock
 }
 
 // note stores a sample.
@@ -40,24 +43,29 @@ func (s *stream) note(now time.Time, info runtime.StreamInfo) {
 	sum := info.EntriesAdded
 	if sum < 0 {
 		// Between a trim and its event the sum would fall.
-		sum = max(info.Length+s.removed, s.history.at(now))
+		sum = max(info.Length+s.removed, s.samples.at(now))
 	}
+	if sum < s.samples.at(now) || s.silent {
+		s.counter.doubted.Store(true)
+	}
+	s.silent = false
 	s.looked, s.length, s.oldest, s.last = now, info.Length, info.First, info.Last
-	s.history.add(tickOf(now), sum)
+	s.samples.add(tickOf(now), sum)
 }
 
 // hold repeats the last sum because Redis has not answered. Records that were appended
 // meanwhile are drawn at the time of the next answer.
 func (s *stream) hold(now time.Time) {
-	if len(s.history.sums) > 0 {
-		s.history.add(tickOf(now), s.history.at(now))
+	s.silent = true
+	if len(s.samples.sums) > 0 {
+		s.samples.add(tickOf(now), s.samples.at(now))
 	}
 }
 
 // doubt says of each group that its lag is unknown, and why. The groups are copied, because
 // frames that were made before share them.
 func (s *stream) doubt(why string) {
-	groups := make([]group, len(s.groups))
+	groups := slices.Clone(s.groups)
 	for i, g := range s.groups {
 		g.Known, g.Why = false, why
 		groups[i] = g
@@ -72,11 +80,11 @@ func (s *stream) next(now time.Time) evtlog.Window {
 	w := evtlog.Window{Reverse: true, Limit: newestKept}
 	if len(s.newest) > 0 {
 		w.After, w.Limit = s.newest[0].ID, 1
-		if s.history.at(now)-s.history.at(now.Add(-span)) <= 2*int64(span/time.Second) {
+		if s.samples.at(now)-s.samples.at(now.Add(-span)) <= 2*int64(span/time.Second) {
 			w.Limit = newestKept
 		}
 	}
-	if s.viewers == 0 || !w.After.Less(s.last) || w.Limit == 1 && now.Sub(s.shown) < 2*tick-tick/4 {
+	if s.viewers == 0 || !w.After.Less(evtid.Later(s.last, s.edge)) || w.Limit == 1 && now.Sub(s.shown) < 2*tick-tick/4 {
 		w.Limit = 0
 	}
 	return w
@@ -121,10 +129,10 @@ type frame struct {
 }
 
 type edge struct {
-	Edge  int64 `json:"edge"`
-	Count int64 `json:"count"`
+	Edge int64 `json:"edge"`
 }
 
+// extent describes the records in Redis. Count is -1 if it is unknown.
 type extent struct {
 	From  int64 `json:"from"`
 	Count int64 `json:"count"`
@@ -135,11 +143,11 @@ type extent struct {
 func (s *stream) frame(after, every int64) frame {
 	step := tick.Milliseconds()
 	f := frame{
-		Stream: s.name, Now: s.history.last() * step, Step: step * every,
+		Stream: s.name, Now: s.samples.last() * step, Step: step * every,
 		Redis: extent{Count: s.length, From: s.oldest.Time().UnixMilli()}, Groups: s.groups, Marks: []mark{},
 	}
-	f.First, f.Sums = s.history.since(after/step, every)
-	f.Total = s.history.at(time.UnixMilli(f.Now))
+	f.First, f.Sums = s.samples.since(after/step, every)
+	f.Total = s.samples.at(time.UnixMilli(f.Now))
 	for _, m := range s.marks {
 		if m.At > after {
 			f.Marks = append(f.Marks, m)
@@ -148,8 +156,11 @@ func (s *stream) frame(after, every int64) frame {
 	if s.length == 0 {
 		f.Redis.From = f.Now
 	}
+	if s.silent || s.looked.IsZero() {
+		f.Redis.Count = -1
+	}
 	if s.archived {
-		f.Archive = &edge{Count: s.archivedCount(f.Total)}
+		f.Archive = &edge{}
 		switch {
 		case s.edge.IsZero():
 		case s.edge.Less(s.last):
@@ -159,18 +170,6 @@ func (s *stream) frame(after, every int64) frame {
 		}
 	}
 	return f
-}
-
-// archivedCount estimates how many records the archive has, to the resolution of the
-// history. What Redis has dropped is archived in any case.
-func (s *stream) archivedCount(total int64) int64 {
-	switch {
-	case s.edge.IsZero():
-		return 0
-	case s.edge.Less(s.last):
-		return min(total, max(s.history.at(s.edge.Time()), total-s.length))
-	}
-	return total
 }
 
 // groupKey names a group of a stream.
@@ -195,17 +194,18 @@ type group struct {
 	Paused  bool  `json:"paused"`
 	// Down is true if no member has spoken to Redis for a while.
 	Down bool `json:"down"`
-	// Dead counts the dead letters that were neither retried nor dropped.
-	Dead int `json:"dead"`
+	// Dead counts the dead letters that were neither retried nor dropped. It is a lower bound
+	// unless DeadExact is true.
+	Dead      int  `json:"dead"`
+	DeadExact bool `json:"deadExact"`
+	// NewestLetter changes if a retried record has failed again, while Dead stays.
+	NewestLetter evtid.ID `json:"newestLetter,omitzero"`
 	// Rate is how many records a second the members of this process handled lately,
-	// and Retries how many they were given again; -1 if they run elsewhere.
+	// and Retries how many they were given again; -1 if unknown.
 	Rate    float64  `json:"rate"`
 	Retries int64    `json:"retries"`
 	Members []member `json:"members"`
-	// handled and position let the page say who has handled a record.
-	handled  int64
-	position evtid.ID
-	oldest   evtid.ID
+	handled int64
 }
 
 // groupOf puts together what was measured of a group. before is its last state, some
@@ -214,13 +214,13 @@ func groupOf(lag runtime.Lag, c counts, local bool, others []member, before grou
 	g := group{
 		Name: lag.Group, Lag: lag.Entries, Known: lag.Exact || lag.Entries > 0, Why: lag.Why, Behind: lag.Behind.Milliseconds(),
 		Pending: lag.Pending, Paused: lag.Paused, Rate: -1, Retries: -1, Members: membersOf(c.members, others),
-		handled: c.handled, position: lag.Position, oldest: lag.Oldest,
+		handled: c.handled,
 	}
 	if !lag.Oldest.IsZero() {
 		g.Oldest = lag.Oldest.Time().UnixMilli()
 	}
 	if local {
-		g.Retries, g.Rate = c.retries, 0
+		g.Retries = c.retries
 		if ago > 0 && before.Name != "" {
 			g.Rate = float64(max(c.handled-before.handled, 0)) / ago.Seconds()
 		}
@@ -232,7 +232,7 @@ func groupOf(lag runtime.Lag, c counts, local bool, others []member, before grou
 // membersOf joins the members of this process, which know themselves best, with those
 // that only Redis knows. A member that is silent and has nothing pending has left.
 func membersOf(own, others []member) []member {
-	all := slices.Clone(own)
+	all := append([]member{}, own...)
 	for _, o := range others {
 		known := slices.IndexFunc(own, func(m member) bool { return m.Name == o.Name })
 		switch {
@@ -243,21 +243,6 @@ func membersOf(own, others []member) []member {
 		}
 	}
 	return all
-}
-
-// handling says what a group did with a record, as far as that is known.
-func (g group) handling(id evtid.ID) string {
-	switch {
-	case !g.Known:
-		return "unknown"
-	case g.position.Less(id):
-		return "not yet"
-	case g.oldest.IsZero() || id.Less(g.oldest):
-		return "handled"
-	case id == g.oldest:
-		return "pending"
-	}
-	return "delivered"
 }
 
 // worst returns the group that an operator has to look at first, if there is any group.

@@ -6,6 +6,7 @@ import (
 	"sync"
 
 	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/archive"
 )
 
 // List returns the sorted names of the streams that Redis has in a queue, or with "" of all streams,
@@ -50,3 +51,10 @@ func (s *observers) emit(e evtlog.Event) {
 
 // HasArchive reports whether the stream was opened with an archive.
 func (s *Stream) HasArchive() bool { return s.archive != nil }
+
+// Archive returns [StreamConfig.Archive], which is nil if the stream has none.
+func (s *Stream) Archive() archive.Archive { return s.archive }
+
+// MemoryUsage returns Redis's estimate of the bytes that the stream and its groups take there. It
+// fails if the stream does not exist, or if the user may not call MEMORY USAGE.
+func (s *Stream) MemoryUsage(ctx context.Context) (int64, error) { return s.redis.MemoryUsage(ctx) }

@@ -103,3 +103,6 @@ func (a *Archive) withFloor(ctx context.Context, stream evtlog.StreamName, f fun
 	}
 	return failure
 }
+
+// Unwrap returns the archive that was passed to [New].
+func (a *Archive) Unwrap() archive.Archive { return a.local }

@@ -20,7 +20,7 @@ import (
 func serveFeed(t *testing.T, redis, more string) (url string, stop func()) {
 	t.Helper()
 	public, path := redistest.FreeAddr(t), filepath.Join(t.TempDir(), "serve.yaml")
-	config := fmt.Sprintf("redis: {url: %q}\nstreams: [{name: cm/feed, keep_last: 100000}]\nhttp: {listen: %q}\nhealth: {listen: \"off\"}\n%s", redis, public, more)
+	config := fmt.Sprintf("redis: {url: %q}\nstreams: [{name: cm/feed, keep_last: 100000}]\nhttp: {listen: %q, console: true}\nhealth: {listen: \"off\"}\n%s", redis, public, more)
 	if err := os.WriteFile(path, []byte(config), 0o600); err != nil {
 		t.Fatal(err)
 	}

@@ -8,18 +8,23 @@ import { streamsScreen, archiveScreen, componentsScreen } from "./lists.js";
 
 const screens = { streams: streamsScreen, s: streamScreen, g: groupScreen, archive: archiveScreen, components: componentsScreen };
 const menu = { streams: "Streams", archive: "Archive", components: "Components" };
-let connection, lost = 0, server = {};
+let connection, lost = 0, reason, server = {};
+
+function decode(part) { try { return decodeURIComponent(part); } catch { return part; } }
 
 // route shows the screen that the hash names: #/s/cm/feed?from=…&to=…
 function route() {
-  const [path, query] = location.hash.slice(2).split("?"), [kind, ...rest] = path.split("/").map(decodeURIComponent);
+  const [path, query] = location.hash.slice(2).split("?"), [kind, ...parts] = path.split("/").map(decode);
+  const rest = kind === "s" ? parts.join("/").split("/") : parts; // a template writes cm%2ffeed
   const current = menu[kind] ? kind : "streams";
   $("#nav").replaceChildren(...Object.entries(menu).map(([to, name]) => h("a", { href: `#/${to}`, "aria-current": to === current ? "page" : null }, name)));
   connection?.close();
+  lost = 0;
+  $("#detail").close();
   const screen = (screens[kind] ?? streamsScreen)(rest, new URLSearchParams(query));
   document.title = [screen.title, "evtlog"].filter(Boolean).join(" · ");
   $("#main").replaceChildren(...screen.parts);
-  connection = connect("", screen.stream, { ...screen.on, server: s => { server = s; notices(); }, lost: since => { lost = since; notices(); } });
+  connection = connect("", screen.stream, { ...screen.on, server: s => { server = s; notices(); }, lost: (since, why) => { lost = since; reason = why; notices(); } });
 }
 
 // notices says what does not answer, and since when.
@@ -31,7 +36,9 @@ function notices() {
     if ($("#notice").textContent !== (banner[0]?.textContent ?? "")) $("#notice").replaceChildren(...banner);
   };
   $("#main").classList.toggle("old", Boolean(lost));
-  if (lost) {
+  if (lost && reason) {
+    say("warn", "Not live", h("b", {}, "This page cannot be shown: "), reason);
+  } else if (lost) {
     say("warn", "Not live", h("b", {}, "This page has lost its connection to the program. "), `It shows what was known at ${clock(lost)} and tries again every few seconds.`);
   } else if (redis.since) {
     say("bad", "Redis does not answer", h("b", {}, `Redis has not answered for ${ago(redis.since)}. `), "Appends wait, then fail with an error. Archived records can still be read; the newest are only in Redis.",
@@ -39,13 +46,14 @@ function notices() {
   } else if (archive.since && Date.now() - archive.since > 3000) { // not for one late answer
     say("warn", "The archive does not answer", h("b", {}, `The archive has not answered for ${ago(archive.since)}. `), "Appends still work. Redis keeps every record until the archive has it.",
       h("div.muted.small.mono", {}, archive.error));
-  } else say("", "Redis and archive answer");
+  } else say("", "Connected");
 }
 
 $("#theme").append(themeButton());
+$(".skip").onclick = e => { e.preventDefault(); $("#main").focus(); }; // its address names no screen
 addEventListener("hashchange", () => { route(); $("#main").focus(); });
 addEventListener("keydown", e => {
-  if (e.target.matches("input, select, button, a") || e.ctrlKey || e.metaKey || e.altKey) return;
+  if (e.target.matches("input, select, button, a, summary") || e.ctrlKey || e.metaKey || e.altKey) return;
   if (e.key === "/") { e.preventDefault(); $("input[type=search]")?.focus(); }
   if (e.key === " ") { e.preventDefault(); $("[aria-keyshortcuts=Space]")?.click(); }
 });

@@ -1,21 +1,22 @@
 // One group: its lane, five figures, its members and its dead letters.
-import { $, h, put, num, span } from "./lib.js";
+import { $, h, put, num, span, moment, counted, streamLink } from "./lib.js";
 import { Log, ask } from "./log.js";
 import { Timeline } from "./timeline.js";
 import { table } from "./table.js";
 
 export function groupScreen(parts) {
   const group = parts.at(-1), key = parts.slice(0, -1).join("/");
-  const log = new Log(key), timeline = new Timeline({ only: group }), figures = figureList(["Behind", "Pending", "Handled", "Retries", "Dead letters"]);
+  const log = new Log(key), timeline = new Timeline({ stream: key, only: group }), figures = figureList(["Behind", "Pending", "Delivered", "Retries", "Dead letters"]);
   const members = h("tbody"), letters = deadLetters(key, group);
-  const pause = h("button", { type: "button", onclick: () => act({ do: pause.value, stream: key, group }).then(() => {}, fail) }, "Pause"), move = movePanel(key, group);
+  const pause = h("button", { type: "button", value: "pause", onclick: () => act({ do: pause.value, stream: key, group }).then(() => { said.hidden = true; }, fail) }, "Pause"), move = movePanel(key, group);
   const said = h("p.banner.bad", { role: "alert", hidden: true }), fail = e => { put(said, e.message); said.hidden = false; };
-  const buttons = mayChange ? [pause, h("button", { type: "button", "aria-expanded": "false", onclick() { move.hidden = !move.hidden; this.setAttribute("aria-expanded", !move.hidden); $("input", move).focus(); } }, "Move…")] : [];
+  const absent = h("p.banner", { hidden: true }, `${key} has no group ${group}.`);
+  const buttons = mayChange ? [pause, h("button", { type: "button", "aria-expanded": "false", onclick() { move.hidden = !move.hidden; this.setAttribute("aria-expanded", !move.hidden); $("input", move).focus(); $("input", move).oninput(); } }, "Move…")] : [];
   return {
     title: group, stream: key,
     parts: [
-      h("section.panel.card", {}, h("div.head", {}, h("h1", {}, h("a", { href: `#/s/${key}` }, `${parts.slice(0, -1).join(" / ")} / `), group), h("span.grow"), buttons), timeline.el),
-      said, move,
+      h("section.panel.card", {}, h("div.head", {}, h("h1", {}, h("a", { href: streamLink(key) }, `${parts.slice(0, -1).join(" / ")} / `), group), h("span.grow"), buttons), timeline.el),
+      absent, said, move,
       h("section.panel.card", {}, figures.el),
       h("div.two", {},
         h("section.panel", {}, h("div.head", {}, h("h2", {}, "Members")), table(["Name", "State", "#Pending", "#Last reply"], members)),
@@ -23,25 +24,26 @@ export function groupScreen(parts) {
     ],
     on: { frame(f) {
       log.take(f);
-      const frame = log.frame(), g = frame.groups.find(g => g.name === group);
+      const frame = log.frame(), g = frame.groups?.find(g => g.name === group);
       timeline.update(frame);
+      absent.hidden = !frame.groups || Boolean(g);
       if (!g) return;
       pause.value = g.paused ? "resume" : "pause"; put(pause, g.paused ? "Resume" : "Pause");
       const elsewhere = g.retries < 0 ? "its members run elsewhere" : "";
       figures.show([
-        [g.known ? (g.why ? "≥ " : "") + num(g.lag) : "unknown", g.known ? g.behind ? `oldest ${span(g.behind)}` : "up to date" : g.why],
-        [num(g.pending), "delivered, not finished"], [elsewhere ? "unknown" : `${num(g.rate)}/s`, elsewhere || "lately"],
-        [elsewhere ? "unknown" : num(g.retries), elsewhere || "since the start"], [num(g.dead), g.dead ? "need a person" : "none"],
+        [g.known ? (g.why ? "≥ " : "") + num(g.lag) : "unknown", g.why ?? (g.lag ? `oldest ${span(g.behind)}` : "up to date")],
+        [g.known ? num(g.pending) : "unknown", "delivered, not finished"], [g.rate < 0 ? "unknown" : `${num(g.rate)}/s`, elsewhere || "lately, in this process"],
+        [elsewhere ? "unknown" : num(g.retries), elsewhere || "in this process"], [counted({ n: g.dead, exact: g.deadExact && g.known }), "not retried or dropped"],
       ]);
       const level = { paused: "warn", silent: "bad" };
-      const rows = g.members.map(m => [m.name, m.state === "silent" ? "no reply" : m.state, num(m.pending), m.reply < 0 ? "never" : span(m.reply), level[m.state] ?? ""]);
+      const rows = g.members.map(m => [m.name, m.state === "silent" ? "no reply" : m.state, num(m.pending), m.reply < 0 ? "unknown" : span(m.reply), level[m.state] ?? ""]);
       while (members.children.length > rows.length) members.lastChild.remove();
       rows.forEach(([name, state, pending, reply, level], i) => {
         const tr = members.children[i] ?? members.appendChild(h("tr", {}, h("td"), h("td", {}, h("span.state")), h("td.n"), h("td.n")));
         put(tr.children[0], name); put(tr.children[1].firstChild, state); put(tr.children[2], pending); put(tr.children[3], reply);
         tr.children[1].firstChild.className = `state ${level}`;
       });
-      letters.update(g.dead);
+      letters.update(g.dead, g.newestLetter);
     } },
   };
 }
@@ -60,32 +62,30 @@ function movePanel(stream, group) {
     const text = await act({ do: "move", stream, group, to: to.value, dry_run }).then(text => { if (mine === asked) go.disabled = !dry_run; return text; }, e => e.message);
     if (mine === asked) put(says, text);
   }
-  to.onfocus = () => look();
   return h("section.panel.card", { hidden: true }, h("div.row", {}, h("label", {}, "Move the group to ", to), says, go));
 }
 
 function figureList(names) {
-  const cells = names.map(() => [h("span"), h("small")]);
+  const cells = names.map(() => [h("span", {}, "unknown"), h("small")]);
   return {
     el: h("dl.figures", {}, names.map((n, i) => h("div", {}, h("dt", {}, n), h("dd", {}, cells[i])))),
     show(values) { values.forEach(([figure, note], i) => { put(cells[i][0], figure); put(cells[i][1], note); }); },
   };
 }
 
-// deadLetters lists the entries that the group gave up, again whenever their number has
-// changed.
+// deadLetters lists the entries that the group gave up, again whenever they have changed.
 function deadLetters(stream, group) {
-  const none = h("p.empty.muted", {}, "None. An entry that fails too often comes here with its reason."), body = h("tbody"), list = table(["Reason", "#Attempts", "~When", ...mayChange ? ["#"] : []], body);
+  const none = h("p.empty.muted", {}, "A record that fails too often comes here with its reason."), body = h("tbody"), list = table(["Reason", "#Attempts", "~When", ...mayChange ? ["#"] : []], body);
   const el = h("div", {}, none, list);
-  let known = 0;
+  let known = "";
   list.hidden = true;
-  return { el, async update(count) {
-    if (count === known) return;
-    known = count;
+  return { el, async update(count, newest) {
+    if (`${count} ${newest}` === known) return;
+    known = `${count} ${newest}`;
     none.hidden = count > 0; list.hidden = !count;
-    const letters = await ask(`dead?${new URLSearchParams({ stream, group })}`).catch(() => { known = -1; return []; });
+    const letters = await ask(`dead?${new URLSearchParams({ stream, group })}`).catch(() => { known = ""; return []; });
     body.replaceChildren(...letters.map(l => {
-      const row = h("tr", {}, h("td", {}, l.reason, h("div.muted.small.mono", {}, l.origin)), h("td.n", {}, l.attempts), h("td.wide", {}, `${span(Date.now() - l.at)} ago`),
+      const row = h("tr", {}, h("td", {}, l.reason, h("div.muted.small.mono", {}, l.origin)), h("td.n", {}, l.attempts), h("td.wide", {}, moment(l.at)),
         mayChange ? h("td.n", {}, ["Retry", "Drop"].map(name => h("button", { type: "button", "aria-label": `${name} ${l.origin}`, onclick: () => settle(row, l, name) }, name))) : "");
       return row;
     }));

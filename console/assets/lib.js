@@ -29,10 +29,37 @@ export function span(ms) {
   return `${Math.floor(s / 86400)} days`;
 }
 
-// clock writes the time of day where the reader is.
-export function clock(t, digits = 0) {
-  const iso = new Date(t - new Date(t).getTimezoneOffset() * 60e3).toISOString();
-  return iso.slice(11, digits ? 20 + digits : 19);
+export const MINUTE = 60e3, HOUR = 60 * MINUTE, DAY = 24 * HOUR;
+
+// day, clock and moment write a time in the reader's zone. moment leaves out the day if it is today.
+export const zone = t => -new Date(t).getTimezoneOffset() * MINUTE;
+const local = t => new Date(t + zone(t)).toISOString();
+export const day = t => local(t).slice(0, 10);
+export const clock = (t, digits = 0) => local(t).slice(11, digits ? 20 + digits : 19);
+export const moment = (t, digits) => (day(t) === day(Date.now()) ? "" : `${day(t)} `) + clock(t, digits);
+
+// counted writes a count {n, exact}, which may be missing.
+export const counted = c => c?.exact ? num(c.n) : c?.n ? `≥ ${num(c.n)}` : "unknown";
+
+export function bytes(n) {
+  const power = Math.min(4, Math.floor(Math.log2(n || 1) / 10));
+  return `${+(n / 1024 ** power).toFixed(1)} ${["bytes", "KiB", "MiB", "GiB", "TiB"][power]}`;
+}
+
+const path = stream => stream.split("/").map(encodeURIComponent).join("/");
+export const streamLink = (stream, query) => `#/s/${path(stream)}?${new URLSearchParams(query)}`.replace(/\?$/, "");
+export const groupLink = (stream, group) => `#/g/${path(stream)}/${encodeURIComponent(group)}`;
+
+// renew gives el new children, but keeps the elements whose attributes are the same: a link keeps
+// its focus. The children must have no event handlers.
+export function renew(el, children) {
+  while (el.childNodes.length > children.length) el.lastChild.remove();
+  children.forEach((child, i) => {
+    const old = el.childNodes[i];
+    if (!old) el.append(child);
+    else if (old.cloneNode().isEqualNode(child.cloneNode())) renew(old, [...child.childNodes]);
+    else old.replaceWith(child);
+  });
 }
 
 export const calm = matchMedia("(prefers-reduced-motion: reduce)");

@@ -1,11 +1,11 @@
 // What the server tells of the streams, as server-sent events.
 
-const KEEP = 16 * 60e3; // ms of history: a little more than the longest axis
+const KEEP = 16 * 60e3; // ms of history: a little more than the list of streams shows
 const SILENCE = 75e3; // ms without an event after which a connection is dead, as after a change of network
 
 // Log puts the frames of one stream together. frame() is what the drawing takes.
 export class Log {
-  constructor(name) { Object.assign(this, { name, total: 0, sums: [], first: 0, step: 0, marks: [], newest: [], seen: [] }); }
+  constructor(name) { Object.assign(this, { name, sums: [], first: 0, step: 0, marks: [], newest: [], seen: [] }); }
   // take takes a frame: everything at first, then what is new. Sums that came before are
   // written again in their place; ticks without a sum get the one before them.
   take(f) {
@@ -19,8 +19,8 @@ export class Log {
     const old = this.sums.length - KEEP / this.step;
     if (old > 200) { this.sums.splice(0, old); this.first += old; }
     const marks = (f.marks ?? []).filter(m => !this.marks.some(known => known.t === m.t && known.text === m.text));
-    if (marks.length) this.marks = [...this.marks, ...marks].filter(m => m.t > f.now - KEEP);
-    Object.assign(this, { now: f.now, total: f.total, archive: f.archive, redis: f.redis, groups: f.groups });
+    if (marks.length) this.marks = [...this.marks, ...marks].slice(-200);
+    Object.assign(this, { now: f.now, archive: f.archive, redis: f.redis, groups: f.groups });
     if (f.newest) {
       this.newest = [...f.newest, ...this.newest.filter(r => !f.newest.some(n => n.id === r.id))].slice(0, 40);
       this.seen = [...this.seen, [f.now, f.newest.length]];
@@ -33,7 +33,7 @@ export class Log {
     const sum = t => this.sums[Math.min(this.sums.length - 1, Math.max(0, Math.round(t / this.step) - this.first))] ?? 0;
     return Math.max(0, sum(to) - sum(from));
   }
-  get rate() { return this.between(this.now - 10e3, this.now) / Math.min(10, Math.max(1, this.sums.length * this.step / 1000)); }
+  get rate() { return this.sums.length < 2 || this.redis.count < 0 ? null : this.between(this.now - 10e3, this.now) / Math.min(10, (this.sums.length - 1) * this.step / 1000); }
 
   // every is n if the live list shows one record in n.
   get every() {
@@ -43,10 +43,10 @@ export class Log {
   }
 
   frame() {
-    const { now, total, step, sums, marks, archive, redis } = this;
-    return { now, total, step, sums, marks, archive, redis, start: this.first * step, groups: this.groups.map(g => {
+    const { now, step, sums, marks, archive, redis } = this;
+    return { now, step, sums, marks, archive, redis, start: this.first * step, groups: this.groups?.map(g => {
       const late = g.known && g.oldest && g.behind > 2e3; // a moment ago is the record that is being handled
-      return { ...g, at: late ? g.oldest : now, behind: late ? now - g.oldest : 0 };
+      return { ...g, at: late ? g.oldest : now, behind: late ? now - g.oldest : g.behind };
     }) };
   }
 }
@@ -55,18 +55,18 @@ export class Log {
 // function for each kind of event, and lost(since) for a connection that broke: the
 // browser connects again by itself and gets what it missed.
 export function connect(base, stream, on) {
-  let source, since = 0, timer;
-  const lost = () => { since ||= Date.now(); on.lost?.(since); };
+  let source, since = 0, reason, timer;
+  const lost = () => { since ||= Date.now(); on.lost?.(since, reason); };
   const reopenIn = ms => { clearTimeout(timer); timer = setTimeout(() => { lost(); open(); }, ms); };
   const open = () => {
     let planned = false; // the server ends each response after a minute
     source?.close();
     reopenIn(SILENCE);
     source = new EventSource(`${base}live${stream ? `?stream=${encodeURIComponent(stream)}` : ""}`);
-    for (const kind of ["frame", "streams", "server", "nodes", "components"]) {
+    for (const kind of ["frame", "streams", "server", "nodes"]) {
       source.addEventListener(kind, e => {
         reopenIn(SILENCE);
-        if (since) { since = 0; on.lost?.(0); }
+        if (since) { since = 0; reason = ""; on.lost?.(0); }
         on[kind]?.(JSON.parse(e.data));
       });
     }
@@ -74,11 +74,14 @@ export function connect(base, stream, on) {
     source.onerror = () => {
       if (!planned) lost();
       planned = false;
-      if (source.readyState === EventSource.CLOSED) reopenIn(3000);
+      if (source.readyState !== EventSource.CLOSED) return;
+      reopenIn(3000);
+      // An EventSource hides the reason, such as a stream that is not open.
+      fetch(source.url).then(async reply => { if (reply.ok) reply.body.cancel(); else { reason = await reply.text(); lost(); } }).catch(() => {});
     };
   };
   open();
-  return { close() { clearTimeout(timer); source.close(); } };
+  return { close() { on = {}; clearTimeout(timer); source.close(); } };
 }
 
 // ask fetches an answer, or throws an Error with what the server said.
@@ -86,4 +89,20 @@ export async function ask(path, options) {
   const answer = await fetch(path, options);
   if (!answer.ok) throw new Error((await answer.text()).trim() || `HTTP ${answer.status}`);
   return answer.json();
+}
+
+// poll requests path with query() while el is on a visible page, and calls show(reply, query), after
+// an error with null. It rests at least as long as the request took. It returns a function that ends the rest.
+export function poll(el, path, query, show, rest = () => 2000) {
+  let timer = setTimeout(run), running, again;
+  async function run() {
+    if (!el.isConnected || (again = running)) return;
+    clearTimeout(timer);
+    const began = performance.now(), asked = query();
+    running = true;
+    if (!document.hidden) show(await ask(`${path}?${new URLSearchParams(asked)}`).catch(() => null), asked);
+    running = false;
+    timer = setTimeout(run, again ? 0 : Math.max(rest(), performance.now() - began));
+  }
+  return run;
 }

@@ -1,107 +1,109 @@
-// The list below the drawing: what comes, what a search finds, or exactly the records
-// of a range.
-import { $, h, put, num, plural, clock } from "./lib.js";
+// The list below the drawing: the newest records, or those of a range, a key or a search.
+import { $, h, put, num, plural, counted, moment } from "./lib.js";
 import { ask } from "./log.js";
+import { detail, headline } from "./detail.js";
 
-export function recordList(log) {
-  let from, to, paused = false, rows = [], next = "", asked = 0, shown = 0, failure = "";
-  const title = h("span", { role: "status" }), list = h("ol.feed"), command = h("code");
-  const hold = h("button", { type: "button", "aria-keyshortcuts": "Space", onclick() { paused = !paused; put(hold, paused ? "Resume" : "Pause"); load(); } }, "Pause");
-  const search = h("input", { type: "search", placeholder: "customer.tier=gold", "aria-label": "Search records", oninput: () => load() });
-  const copy = h("button.quiet", { type: "button", onclick: () => navigator.clipboard?.writeText(command.textContent).then(() => { put(copy, "Copied"); setTimeout(() => put(copy, "Copy"), 1500); }) }, "Copy");
-  const end = h("div");
-  const el = h("section.panel", {}, h("div.head", {}, h("h2", {}, title), h("span.grow"), search, hold), list, end, h("div.command", {}, command, copy));
-  const eye = new IntersectionObserver(seen => { if (seen.some(e => e.isIntersecting) && next && stored()) load(next); });
+const PAGE = 40, SEARCH = 1e6; // one click searches until it has found PAGE records, or read SEARCH
 
-  const stored = () => Boolean(from || paused || search.value); // else the server sends what is new
-  const busy = () => list.matches(":hover") || list.contains(document.activeElement) || $("#detail").open;
+export function recordList(log, query, onfilter) {
+  let range = {}, paused = false, counts, due = 0, typing;
+  let result = null; // the stored records that were loaded; null while the list is live
+  const field = (name, placeholder, label, size) => h("input", { type: "search", name, placeholder, size, value: query.get(name) ?? "", "aria-label": label,
+    oninput() { clearTimeout(typing); typing = setTimeout(() => el.isConnected && restart(), 200); } });
+  const search = field("find", "customer.tier=gold", "Search records", 22), key = field("key", "Key", "History of a key", 14);
+  const title = h("span", { role: "status" }), list = h("ol.feed"), command = h("code"), progress = h("p.grow", { role: "status" });
+  const hold = h("button", { type: "button", "aria-keyshortcuts": "Space", onclick() { paused = !paused; put(hold, paused ? "Resume" : "Pause"); restart(); } }, "Pause");
+  const more = h("button", { type: "button", hidden: true, onclick: load }), end = h("div.progress", {}, progress, more);
+  const copy = h("button.quiet", { type: "button", async onclick() {
+    try { await navigator.clipboard.writeText(command.textContent); } catch { return getSelection().selectAllChildren(command); }
+    put(copy, "Copied"); setTimeout(() => put(copy, "Copy"), 1500);
+  } }, "Copy");
+  const el = h("section.panel", {}, h("div.head", {}, h("h2", {}, title), h("span.grow"), search, key, hold), list, end, h("div.command", {}, command, copy));
+  const eye = new IntersectionObserver(seen => { if (seen.some(e => e.isIntersecting) && result?.next && !result.error && !result.filter.find) load(); });
 
-  // load asks for stored records, or for those that follow the last one shown.
-  async function load(before = "") {
-    next = ""; // scrolling asks for no more until this is answered
-    if (!stored()) { rows = []; return draw(); }
-    const question = new URLSearchParams({ stream: log.name, ...from && { from, to }, ...before && { before }, ...search.value && { find: search.value } });
-    const mine = ++asked;
+  function restart() {
+    const filter = { ...range, ...key.value && { key: key.value }, ...search.value && { find: search.value } };
+    onfilter(filter);
+    result = paused || Object.keys(filter).length ? { filter, rows: [], gaps: [], read: 0, next: "" } : null;
+    if (result) load(); else draw();
+  }
+
+  // load continues the result. It stops if another one has taken its place.
+  async function load() {
+    const r = result, rows = r.rows.length + PAGE, read = r.read + SEARCH;
+    if (r.loading) return;
+    Object.assign(r, { loading: true, error: "" });
     try {
-      const page = await ask(`records?${question}`);
-      if (mine !== asked) return; // a newer question is under way
-      rows = before ? [...rows, ...page.records] : page.records;
-      next = page.next; failure = "";
-      if (!before) shown = page.more ? `more than ${num(page.count)} records` : plural(page.count, "record");
-    } catch (e) {
-      if (mine !== asked) return;
-      rows = []; next = ""; failure = e.message;
-    }
+      do {
+        draw();
+        const page = await ask(`records?${new URLSearchParams({ stream: log.name, ...r.filter, before: r.next })}`);
+        Object.assign(r, { rows: [...r.rows, ...page.records], gaps: [...new Set([...r.gaps, ...page.gaps ?? []])], read: r.read + page.read, reached: page.reached, next: page.next, done: !page.next });
+      } while (r === result && el.isConnected && r.next && r.rows.length < rows && r.read < read);
+    } catch (e) { r.error = e.message; }
+    r.loading = false;
     draw();
     eye.unobserve(end); eye.observe(end); // it may be in view still
   }
 
   function draw() {
-    const records = stored() ? rows : log.newest, time = t => clock(Date.parse(t));
-    put(title, from ? `${shown || "Records"}, ${time(from)} to ${time(to)}` : paused ? "Paused" : search.value ? "Newest that fit" : log.every > 1 ? `Live, 1 in ${num(log.every)} shown` : "Live");
-    hold.hidden = Boolean(from);
-    put(command, `evtlog replay ${log.name}` + (from ? ` --from ${from} --to ${to}` : ""));
+    const { from, to, key, find } = result?.filter ?? {};
+    put(title, from || key || find ? titleOf(result, counts) : paused ? "Paused" : log.every > 1 ? `Live, 1 in ${num(log.every)} shown` : "Live");
+    hold.hidden = Boolean(from || key || find);
+    put(command, `evtlog replay ${quote(log.name)}${key ? ` --key ${quote(key)}` : ""}${from ? ` --from ${from} --to ${to}` : ""}`);
+    put(progress, result ? [progressOf(result), ...result.gaps].join(" ") : log.newest.length ? "" : nothingYet(log.name, counts));
+    end.hidden = !progress.textContent;
+    more.hidden = !result || result.done;
+    put(more, result?.error ? "Try again" : find ? "Search on" : "Show more");
     // Rows that stay are the same elements: only what is new is laid out.
     const old = new Map([...list.children].map(li => [li.key, li]));
-    const now = records.map(r => {
-      const source = r.source === "archive" || log.archive && r.at <= log.archive.edge ? "archive" : "live";
-      return old.get(r.id + source) ?? Object.assign(row(r, source), { key: r.id + source });
-    });
-    if (!now.length) now.push(h("li.empty.muted", {}, failure || (search.value ? "No record fits the search." : from ? "No records in this range." : "Nothing yet.")));
-    for (const li of old.values()) if (!now.includes(li)) li.remove();
+    const now = (result?.rows ?? log.newest).map(r => old.get(r.id) ?? Object.assign(row(log.name, r), { key: r.id })), stay = new Set(now);
+    for (const li of old.values()) if (!stay.has(li)) li.remove();
     now.forEach((li, i) => { if (list.children[i] !== li) list.insertBefore(li, list.children[i] ?? null); });
+    drawTags();
   }
 
-  const row = (r, source) => {
-    const t = clock(r.at, 3), [event, rest] = headline(r.summary);
-    return h("li", {}, h("button", { type: "button", onclick: () => detail(log, r) },
-      h("time", {}, t.slice(0, 8), h("i", {}, t.slice(8))), h("span.what", {}, event && h("b", {}, event), rest.map(([k, v]) => [h("span", {}, k), " ", v])),
-      h("span.id", {}, r.id), h(`span.tag.${source}`, {}, h("span", {}, source === "live" ? "only in Redis" : "archived"))));
-  };
+  // The tags and the totals above the bars come from one measurement.
+  function drawTags() {
+    for (const li of list.children) {
+      const [kind, text] = counts?.edge && li.key <= counts.edge ? ["archive", "archived"] : counts?.live.exact || counts?.live.n ? ["live", "only in Redis"] : ["unknown", "unknown"];
+      $(".tag", li).className = `tag ${kind}`; put($(".tag span", li), text);
+    }
+  }
 
-  let due = 0;
+  const busy = () => list.matches(":hover") || list.contains(document.activeElement) || $("#detail").open;
   return {
-    el, window(a, b) { from = a; to = b; rows = []; shown = 0; load(); },
+    el, window(w) { range = w; restart(); },
+    counted(c) { counts = c; if (result) draw(); else drawTags(); },
     tick() { // the list stands still under the pointer
-      if (performance.now() < due || busy() && !from) return;
-      if (log.newest.length) due = performance.now() + (search.value && !from && !paused ? 2000 : 450); // the first records show at once
-      if (search.value && !from && !paused && rows.length <= 40) load(); else draw();
+      if (result || performance.now() < due || busy()) return;
+      if (log.newest.length) due = performance.now() + 450; // the first records show at once
+      draw();
     },
   };
 }
 
-// headline separates the value that names the event from the others.
-function headline(pairs) {
-  const at = ["event", "type", "action", "kind"].map(name => pairs.findIndex(([k]) => k === name)).find(i => i >= 0);
-  return [pairs[at]?.[1] ?? "", pairs.filter((_, i) => i !== at)];
+const quote = word => /^[\w./:-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`;
+
+function titleOf({ filter: { from, to, key, find }, rows, done }, counts) {
+  const whole = !key && !find && counts?.from === from && counts.to === to, c = whole ? counts.range : { n: rows.length, exact: done };
+  return (c.exact ? plural(c.n, "record") : c.n ? `${counted(c)} records` : "Records") + (key ? ` of ${key}` : "") + (find ? " found" : "")
+    + (from ? `, ${moment(Date.parse(from))} to ${moment(Date.parse(to))}` : "");
 }
 
-// indented lays out compact JSON. It does not parse it, which would round large numbers and
-// drop repeated members.
-function indented(json) {
-  let depth = 0;
-  const line = step => "\n" + "  ".repeat(Math.min(depth += step, 16));
-  return json.replace(/"[^"\\]*(?:\\.[^"\\]*)*"|\{\}|\[\]|[{}[\],:]/g, token => {
-    if (token.length > 1) return token;
-    if ("{[".includes(token)) return token + line(1);
-    if ("}]".includes(token)) return line(-1) + token;
-    return token === "," ? token + line(0) : ": ";
-  });
+// progressOf says how far the log was read. Only a read that has reached the end may say "none".
+function progressOf({ filter, rows, read, reached, done, loading, error }) {
+  if (error) return error;
+  if (!read) return done ? "No records." : "Reading…";
+  if (!filter.find) return done ? "" : `${num(rows.length)} shown, back to ${moment(reached)}.`;
+  if (done) return `Searched all ${plural(read, "record")}.${rows.length ? "" : " None matches."}`;
+  return `Searched ${plural(read, "record")}, back to ${moment(reached)}. ${loading ? "Searching…" : "Older ones are not searched yet."}`;
 }
 
-// detail says all that is known of one record, and who has handled it.
-async function detail(log, r) {
-  const box = $("#detail"), list = pairs => h("dl", {}, pairs.map(([k, v]) => [h("dt", {}, k), h("dd", {}, v)]));
-  const head = h("div.head", {}, h("h1", { id: "detail-title" }, headline(r.summary)[0] || r.id), h("span.grow"), h("button", { type: "button", onclick: () => box.close() }, "Close"));
-  const facts = [["Id", r.id], ["Appended", clock(r.at, 3)], ["Writer", `number ${r.writer}`]];
-  box.replaceChildren(head, list(facts));
-  box.showModal();
-  try {
-    const full = await ask(`record?${new URLSearchParams({ stream: log.name, id: r.id })}`);
-    box.replaceChildren(head, list([...facts, ["Kept in", full.kept]]),
-      h("h2", { hidden: !full.groups?.length }, "Groups"), h("ul", {}, (full.groups ?? []).map(([g, did]) => h("li", {}, h("span.state", {}, `${g}: ${did}`)))),
-      h("h2", {}, "Record"), h("pre", {}, indented(full.json)));
-  } catch (e) {
-    box.append(h("p.muted", {}, e.message));
-  }
+const nothingYet = (stream, c) => c?.state === "done" && !c.live.n && !c.archived.n ? `No records. Append one: echo '{"event":"hello"}' | evtlog append ${quote(stream)}` : "Reading…";
+
+function row(stream, r) {
+  const t = moment(r.at, 3), [event, rest] = headline(r.summary);
+  return h("li", {}, h("button", { type: "button", onclick: () => detail(stream, r) },
+    h("time", {}, h("i", {}, t.slice(0, -18)), t.slice(-18, -4), h("i", {}, t.slice(-4))), h("span.what", {}, event && h("b", {}, event), rest.map(([k, v]) => [h("span", {}, k), " ", v])),
+    h("span.id", {}, r.id), h("span.tag", {}, h("span"))));
 }

@@ -1,48 +1,59 @@
-// One stream: the drawing, and its records below.
-import { $, h, put } from "./lib.js";
+// One stream: the drawing, its tiers, and its records. The address has all that is selected:
+// #/s/cm/feed?from=…&to=…&key=…&find=…
+import { $, h, put, span, day, streamLink, groupLink, MINUTE, HOUR, DAY } from "./lib.js";
 import { Log } from "./log.js";
 import { Timeline } from "./timeline.js";
 import { recordList } from "./records.js";
+import { tierPanel } from "./tiers.js";
 
-// split takes "a/b/feed" apart: only the queue may contain a slash.
-const split = parts => [parts.slice(0, -1).join("/"), parts.at(-1)];
+const SPANS = { "1 min": MINUTE, "5 min": 5 * MINUTE, "15 min": 15 * MINUTE, "1 hour": HOUR, "6 hours": 6 * HOUR, "1 day": DAY, "7 days": 7 * DAY, "30 days": 30 * DAY, "1 year": 365 * DAY };
 
 export function streamScreen(parts, query) {
-  const [queue, name] = split(parts), key = parts.join("/"), log = new Log(key);
-  const timeline = new Timeline({ href: g => `#/g/${key}/${encodeURIComponent(g)}`, onselect: pick, span: 15 * 60e3 });
-  const list = recordList(log);
-  const spans = h("select", { "aria-label": "Length of the axis", onchange() { timeline.span = +this.value; } },
-    [["1 min", 60], ["5 min", 300], ["15 min", 900]].map(([t, s]) => h("option", { value: s * 1e3, selected: s === 900 }, t)));
-  const range = h("button", { type: "button", onclick() {
-    if (timeline.picked) return timeline.select(null);
-    timeline.select(timeline.end - timeline.span * .5, timeline.end - timeline.span * .35);
-    $(".range button", timeline.el).focus();
-  } }, "Select a range");
-  function pick(from, to) {
-    const iso = t => new Date(Math.round(t)).toISOString();
-    history.replaceState(null, "", `#/s/${key}${from ? `?from=${iso(from)}&to=${iso(to)}` : ""}`);
-    put(range, from ? "Back to now" : "Select a range");
-    list.window(from && iso(from), to && iso(to));
-  }
-  const drawing = h("section.panel.card", {}, h("div.head", {}, h("h1", {}, h("a", { href: "#/streams" }, `${queue || "streams"} / `), name), h("span.grow"), range, spans), timeline.el);
-  const empty = nothingYet(key);
-  let first = true;
+  const stream = parts.join("/"), log = new Log(stream), queue = parts.slice(0, -1).join("/");
+  const list = recordList(log, query, filter => history.replaceState(null, "", streamLink(stream, filter)));
+  const timeline = new Timeline({ stream, href: g => groupLink(stream, g), oncounts: list.counted, onselect() { controls.update(); list.window(timeline.window); } });
+  const controls = axisControls(timeline);
+  const drawing = h("section.panel.card", {}, h("div.head", {}, h("h1", {}, h("a", { href: "#/streams" }, `${queue || "streams"} / `), parts.at(-1)), h("span.grow"), controls.el), timeline.el);
   return {
-    title: key, stream: key, parts: [drawing, list.el, empty],
+    title: stream, stream, parts: [drawing, tierPanel(stream), list.el],
     on: { frame(f) {
+      const first = !timeline.frame, from = Date.parse(query.get("from")), to = Date.parse(query.get("to"));
       log.take(f);
-      const none = !log.total && !f.redis.count;
-      empty.hidden = !none; drawing.hidden = list.el.hidden = none;
-      if (none) return;
       timeline.update(log.frame());
-      if (first && query.has("from")) timeline.select(Date.parse(query.get("from")), Date.parse(query.get("to")));
-      first = false;
+      if (first && from <= to) timeline.show(from, to); else if (first) timeline.select(null);
       list.tick();
     } },
   };
 }
 
-function nothingYet(key) {
-  return h("section.panel.empty", { hidden: true }, h("h1", {}, `${key} has no records yet`), h("p.muted", {}, "This page shows the first one as soon as it is appended."),
-    h("pre", {}, `echo '{"event":"hello"}' | evtlog append ${key}`));
+// axisControls move the axis to any time.
+function axisControls(timeline) {
+  const button = (text, onclick, label) => h("button", { type: "button", onclick, "aria-label": label }, text);
+  const showUntil = end => end >= timeline.frame.now + timeline.span ? timeline.select(null) : timeline.show(end - timeline.span, end - 1);
+  const other = h("option", { hidden: true });
+  const spans = h("select", { "aria-label": "Length of the axis", onchange() {
+    timeline.span = +this.value;
+    if (timeline.picked) showUntil(Math.min(timeline.end, timeline.frame.now)); else timeline.select(null);
+  } }, Object.entries(SPANS).map(([text, value]) => h("option", { value }, text)), other);
+  const date = h("input", { type: "date", min: "2024-01-01", max: "2093-01-01", "aria-label": "Go to a day", onchange() {
+    if (this.value && this.validity.valid) timeline.show(Date.parse(`${this.value}T00:00`), Date.parse(`${this.value}T23:59:59.999`));
+  } });
+  const range = button("Select a range", () => {
+    if (timeline.picked) return timeline.select(null);
+    timeline.select(timeline.end - timeline.span * .5, timeline.end - timeline.span * .35);
+    $(".range button", timeline.el).focus();
+  });
+  const zoom = button("Zoom in", () => timeline.show(timeline.picked.from, timeline.picked.to));
+  const later = button("›", () => showUntil(timeline.end + timeline.span), "Later");
+  const el = h("div.row", { hidden: true }, range, zoom, spans, h("span.row", {}, button("‹", () => showUntil(timeline.end - timeline.span), "Earlier"), date, later));
+  return { el, update() {
+    const { picked } = timeline;
+    el.hidden = false;
+    put(range, picked ? "Back to now" : "Select a range");
+    zoom.hidden = !picked || timeline.whole;
+    later.disabled = !picked;
+    put(other, span(timeline.span));
+    spans.value = other.value = timeline.span;
+    if (document.activeElement !== date) date.value = day(picked?.to ?? timeline.end);
+  } };
 }

@@ -2,35 +2,43 @@
 // the archive has them. A line below says what Redis keeps. Each group has a lane,
 // and the length of its line is its lag.
 //
-//   const t = new Timeline({ span: 15 * 60e3, onselect(from, to) {}, href: group => url });
+//   const t = new Timeline({ stream, span: 15 * 60e3, onselect() {}, oncounts(counts) {}, href: group => url });
 //   parent.append(t.el);  t.update(frame);   // frame: see Log.frame in log.js
-import { h, $, put, num, plural, span, clock, calm } from "./lib.js";
+import { h, $, put, num, plural, span, clock, day, moment, zone, counted, calm, MINUTE, HOUR, DAY } from "./lib.js";
+import { poll } from "./log.js";
 
 const LANES = 6; // more groups than this: those that need a look, and one line for the rest
 const RIGHT = 10; // px that stay free right of "now", for the markers
 
 const ZONES = 400; // px that the two sums above the bars need
 
+// The widths of bars, and the distances of labels, in ms.
+const STEPS = [[1, [10, 50, 250, 500]], [1e3, [1, 2, 5, 10, 15, 30]], [MINUTE, [1, 2, 5, 10, 15, 30]], [HOUR, [1, 2, 3, 6, 12]], [DAY, [1, 2, 7, 14, 30, 61, 122, 365]]]
+  .flatMap(([unit, list]) => list.map(n => n * unit));
+const floor = (t, step) => Math.floor((t + zone(t)) / step) * step - zone(t);
+
 let inks = {};
 
 export class Timeline {
   constructor(o) {
-    Object.assign(this, { span: 15 * 60e3, height: 124, href: null, onselect: null, only: null, all: false }, o);
+    Object.assign(this, { span: 15 * 60e3, height: 124, href: null, onselect: null, only: null, all: false, base: "", more: 0 }, o);
     this.top = 1;
     this.canvas = h("canvas", { "aria-hidden": "true" });
     this.summary = h("p.sr");
     this.marks = h("ol.marks", { "aria-label": "What happened" });
     this.archived = h("span.zone.archived");
     this.alone = h("span.zone.alone");
+    this.progress = h("span.grow");
+    this.countOn = h("button", { type: "button", hidden: true, onclick: () => { this.more++; this.recount(); } }, "Count on");
     this.edge = h("div.edge", {}, h("span", {}, "archived up to here"));
     this.redis = h("div.redis", {}, h("span"));
     this.range = h("div.range", { hidden: true }, this.handle("from"), this.handle("to"));
     this.plot = h("div.plot", {}, this.canvas, this.edge, this.range);
     this.lanes = h("ol.lanes", { "aria-label": "Groups" });
-    this.el = h("div.timeline", { role: "group", "aria-label": "Time axis of the log" },
-      this.summary, this.marks, h("div.zones", {}, this.archived, this.alone), this.plot, this.redis, this.lanes);
+    this.el = h("div.timeline", { hidden: true, role: "group", "aria-label": "Time axis of the log" },
+      this.summary, this.marks, h("div.zones", {}, this.archived, this.alone), this.plot, this.redis, h("p.counting", {}, this.progress, this.countOn), this.lanes);
     if (this.onselect) this.drag();
-    new ResizeObserver(() => { this.width = 0; }).observe(this.plot);
+    new ResizeObserver(() => { this.width = Math.max(0, this.canvas.clientWidth - RIGHT); }).observe(this.plot);
   }
 
   // update takes a frame, at most four a second. The drawing runs by itself in between,
@@ -41,8 +49,27 @@ export class Timeline {
       this.arrived = performance.now();
     }
     this.frame = frame;
+    this.el.hidden = false;
     if (!this.running) { this.running = true; this.run(); }
+    this.recount ??= poll(this.el, `${this.base}counts`, () => this.query(), (reply, query) => {
+      this.counts = reply && { ...query, ...reply };
+      if (this.el.isConnected) this.draw();
+      this.oncounts?.(this.counts);
+    }, () => this.counts?.state === "counting" ? 0 : this.span <= MINUTE && !this.picked ? 400 : 1500);
   }
+
+  // query asks the server to count the bars and the range. Bars stand on multiples of their own
+  // width in time, so that they glide and the server counts each of them once.
+  query() {
+    const step = this.step(5), start = Math.max(0, floor(this.end - this.span, step));
+    return { stream: this.stream, start, step, bars: Math.ceil((this.end - start) / step) + (this.picked ? 0 : 2), more: this.more, ...this.window };
+  }
+  step(px) { return STEPS.find(s => s / this.span * this.width >= px) ?? STEPS.at(-1); }
+  get window() {
+    const iso = t => new Date(Math.round(t)).toISOString();
+    return this.picked ? { from: iso(this.picked.from), to: iso(this.picked.to) } : {};
+  }
+
   run() {
     if (!this.el.isConnected) { this.running = false; return; }
     this.moving = false;
@@ -71,37 +98,46 @@ export class Timeline {
     this.width ||= this.canvas.clientWidth - RIGHT; // read once: a read after a write costs a layout
     this.end = this.glide();
     const f = this.frame, begin = this.end - this.span, clamp = t => Math.min(this.width, Math.max(0, this.x(t)));
-    const edge = f.archive ? clamp(this.ease("edgeAt", f.archive.edge)) : 0;
-    this.bars(f, begin, edge);
+    const counts = this.counts, edgeAt = counts?.live.exact && !counts.live.n ? f.now : counts?.edgeAt ?? 0;
+    const edge = f.archive && counts?.edgeAt ? clamp(this.ease("edgeAt", edgeAt)) : 0;
+    this.bars(counts?.step === this.step(5) ? counts : null, begin, edge);
 
-    const alone = f.total - (f.archive?.count ?? f.total - f.redis.count);
-    put(this.archived, f.archive ? `Archived ${num(f.archive.count)}` : "No archive: records trimmed from Redis are gone");
+    put(this.archived, f.archive ? `Archived ${counted(counts?.archived)}` : "This program has no archive of the stream");
     this.archived.classList.toggle("none", !f.archive);
-    put(this.alone, `Only in Redis ${num(alone)}`);
-    this.edge.hidden = !f.archive?.count;
+    put(this.alone, `${f.archive ? "Only in" : "In"} Redis ${counted(counts?.live)}`);
+    put(this.progress, { counting: "Counting, newest first…", limit: "Older records are not counted yet.", failed: `Not all is counted: ${counts?.error}` }[counts?.state] ?? "");
+    this.progress.parentNode.hidden = !this.progress.textContent;
+    this.countOn.hidden = counts?.state !== "limit";
+    const past = this.picked && this.end < f.now;
+    this.edge.hidden = !f.archive || edgeAt < begin || past && edgeAt > this.end;
     this.edge.firstChild.hidden = edge < ZONES; // no room beside the two sums
     this.edge.style.translate = `${edge}px`;
     this.edge.classList.toggle("right", edge < this.width / 2);
     const from = clamp(this.ease("redisFrom", f.redis.from));
     this.redis.style.setProperty("--from", `${from}px`);
     put(this.redis.firstChild, `Redis keeps ${num(f.redis.count)}`);
+    this.redis.classList.toggle("away", Boolean(f.redis.count < 0 || past && f.redis.from > this.end));
     this.redis.classList.toggle("right", from > this.width * .6);
 
     this.drawMarks(f.marks.filter(m => m.t > begin && m.t <= this.end));
-    this.drawLanes(f, clamp);
+    if (f.groups) this.drawLanes(f, clamp);
     if (this.picked) this.drawRange();
-    this.describe(f, alone);
+    this.describe(f);
   }
 
-  // strip draws the bars alone, for a list of many streams.
+  // strip draws the bars alone, for a list of many streams. They are samples of the appends.
   strip(frame) {
     Object.assign(this, { frame, end: frame.now, small: true });
     this.width ||= this.canvas.clientWidth;
     const begin = frame.now - this.span, x = t => Math.max(0, (t - begin) / this.span * this.width);
-    this.bars(frame, begin, frame.archive ? x(frame.archive.edge) : 0);
+    const step = this.step(3), start = floor(begin, step), bars = [];
+    const sum = t => frame.sums[Math.min(frame.sums.length - 1, Math.max(0, Math.round((t - frame.start) / frame.step)))] ?? 0;
+    for (let t = start; t < this.end; t += step) bars.push(t + step <= frame.start ? -1 : Math.max(0, sum(t + step) - sum(t)));
+    this.bars({ start, step, bars }, begin, frame.archive ? x(frame.archive.edge) : 0);
   }
 
-  bars(f, begin, edge) {
+  // bars draws counts {start, step, bars}. A time that is not counted is grey.
+  bars(counts, begin, edge) {
     const { canvas, height } = this, ratio = devicePixelRatio || 1, w = this.width + (this.small ? 0 : RIGHT);
     if (canvas.width !== Math.round(w * ratio) || canvas.height !== height * ratio) {
       canvas.width = Math.round(w * ratio); canvas.height = height * ratio;
@@ -110,41 +146,38 @@ export class Timeline {
     c.setTransform(ratio, 0, 0, ratio, 0, 0);
     c.clearRect(0, 0, w, height);
 
-    // Bars stand on multiples of their own width in time, so that they glide and never flicker.
-    const wide = Math.ceil(this.span * 5 / this.width / f.step) * f.step, bars = [];
-    const sum = t => f.sums[Math.min(f.sums.length - 1, Math.max(0, Math.round((t - f.start) / f.step)))];
-    for (let t = Math.floor(begin / wide) * wide; t < this.end; t += wide) bars.push([t, Math.max(0, sum(Math.min(t + wide, this.end)) - sum(t))]);
+    const wide = counts?.step ?? this.span, all = counts?.bars.map((n, i) => [counts.start + i * wide, n]) ?? [[begin, -1]];
+    const bars = all.filter(([t, n]) => n > 0 && t < this.end);
     // A burst must not flatten all else: what is far above the usual is drawn as a cut bar.
     const full = bars.map(b => b[1]).filter(Boolean).sort((a, b) => a - b), usual = full[Math.floor(full.length * .95)] ?? 0;
     const most = Math.max(1, Math.min(usual * 1.5, Math.max(...bars.map(b => b[1]))));
-    this.top += (most - this.top) * (this.drawn === this.span ? .15 : 1);
-    this.drawn = this.span;
+    this.top += (most - this.top) * (this.drawn === wide && !calm.matches && !this.picked && most < 2 * this.top ? .15 : 1);
+    this.drawn = wide;
     const px = wide / this.span * this.width;
     const fill = (token, left, right) => {
       c.save(); c.beginPath(); c.rect(left, 0, right - left, height); c.clip();
       c.fillStyle = this.ink(token);
       for (const [t, n] of bars) {
         const tall = n && Math.max(2, Math.min(1, n / this.top) * (base - (this.small ? 1 : 8)));
-        c.fillRect(this.x(t), base - tall, px - 1, tall);
+        c.fillRect(Math.min(this.x(t), this.width - 2), base - tall, px - 1, tall);
         if (n > this.top * 1.2) c.clearRect(this.x(t), base - tall + 7, px, 3);
       }
       c.restore();
     };
+    c.fillStyle = this.ink("--sunken");
+    for (const [t, n] of all) if (n < 0 && t < this.end) c.fillRect(this.x(t), 0, px + 1, base);
     fill("--archive", 0, edge);
-    const kept = f.archive ? edge : Math.max(0, this.x(f.redis.from));
-    c.globalAlpha = .35; fill("--control", 0, f.archive ? 0 : kept); c.globalAlpha = 1; // trimmed, in no archive
-    fill("--live", kept, this.width);
+    fill("--live", edge, this.width);
 
     c.fillStyle = this.ink("--control"); c.fillRect(0, base, this.width, 1);
     if (this.small) return;
     c.fillStyle = this.ink("--muted"); c.font = `11px ${this.font ??= getComputedStyle(canvas).fontFamily}`;
-    const steps = [5, 10, 15, 30, 60, 120, 300, 600, 900, 1800, 3600].map(s => s * 1e3);
-    const step = steps.find(s => s / this.span * this.width > 84) ?? 3600e3;
-    for (let t = Math.ceil(begin / step) * step; t < this.end; t += step) {
-      const x = this.x(t), text = step < 60e3 ? clock(t) : clock(t).slice(0, 5), half = c.measureText(text).width / 2;
-      if (x > half && x < this.width - half - 34) c.fillText(text, x - half, height - 4);
+    const step = Math.max(1e3, this.step(84)), now = this.picked ? moment(this.end - 1).slice(0, -3) : "now";
+    for (let next = begin; next < this.end + step; next += step) {
+      const t = floor(next, step), time = clock(t), text = step >= DAY || time === "00:00:00" ? day(t + HOUR) : step < MINUTE ? time : time.slice(0, 5);
+      const x = this.x(t), half = c.measureText(text).width / 2;
+      if (x > half && x < this.width - half - c.measureText(now).width - 12) c.fillText(text, x - half, height - 4);
     }
-    const now = this.picked ? clock(this.end).slice(0, 5) : "now";
     c.fillStyle = this.ink("--text"); c.fillText(now, this.width - c.measureText(now).width, height - 4);
   }
 
@@ -175,7 +208,7 @@ export class Timeline {
 
   markFor({ t, text }) {
     const around = () => this.select(t - this.span / 60, Math.min(t + this.span / 60, this.end));
-    return h("li", { title: `${clock(t)} ${text}` }, this.onselect ? h("button", { type: "button", onclick: around }, text) : h("span", {}, text));
+    return h("li", { title: `${moment(t)} ${text}` }, this.onselect ? h("button", { type: "button", onclick: around }, text) : h("span", {}, text));
   }
 
   drawLanes(f, clamp) {
@@ -202,15 +235,21 @@ export class Timeline {
     });
     if (rest) {
       const others = f.groups.filter(g => !groups.includes(g)), late = others.filter(g => trouble(g)).length;
-      put(this.lanes.lastChild.firstChild, `${num(rest)} more groups, ${late ? `${late} of them behind` : "all up to date"}. Show all`);
+      put(this.lanes.lastChild.firstChild, `${num(rest)} more groups, ${late ? `${late} of them in trouble` : "none in trouble"}. Show all`);
     }
   }
 
-  describe(f, alone) {
-    if (f.now - (this.described ?? 0) < 10e3) return;
+  describe(f) {
+    if (!f.groups || !this.counts || f.now - (this.described ?? 0) < 10e3) return;
     this.described = f.now;
-    put(this.summary, `${f.archive ? `${num(f.archive.count)} records archived, ` : "No archive, "}${num(alone)} only in Redis. `
+    put(this.summary, `${this.archived.textContent}. ${this.alone.textContent}. `
       + f.groups.slice(0, LANES).map(g => `${g.name}: ${says(g)[1]}`).join("; ") + ".");
+  }
+
+  // show fits the axis to a range, both ends included, and selects it.
+  show(from, to) {
+    Object.assign(this, { span: Math.max(1e3, to + 1 - from), end: to + 1 });
+    this.select(from, to);
   }
 
   // Selecting a range, with a pointer or with the arrow keys on its two handles.
@@ -218,16 +257,18 @@ export class Timeline {
     if (from == null) { this.picked = null; this.range.hidden = true; }
     else this.picked = { from: Math.min(from, to), to: Math.max(from, to), end: this.end };
     this.draw();
-    if (done) this.onselect?.(this.picked?.from, this.picked?.to);
+    if (done) { this.onselect?.(); this.recount(); }
   }
+  get whole() { return this.picked.to - this.picked.from > this.span * .99; }
   drawRange() {
     const { from, to } = this.picked, left = this.x(from);
     this.range.hidden = false;
+    this.range.classList.toggle("whole", this.whole);
     this.range.style.translate = `${left}px`;
     this.range.style.width = `${this.x(to) - left}px`;
     for (const [i, t] of [from, to].entries()) {
       const b = this.range.children[i];
-      b.setAttribute("aria-valuenow", Math.round(t)); b.setAttribute("aria-valuetext", clock(t));
+      b.setAttribute("aria-valuenow", Math.round(t)); b.setAttribute("aria-valuetext", moment(t));
       b.setAttribute("aria-valuemin", Math.round(this.end - this.span)); b.setAttribute("aria-valuemax", Math.round(this.end));
     }
   }
@@ -254,7 +295,7 @@ export class Timeline {
       this.plot.onpointerup = this.plot.onpointercancel = u => {
         this.plot.onpointermove = this.plot.onpointerup = this.plot.onpointercancel = null;
         const tiny = Math.abs(this.x(where(u)) - this.x(first)) < 4;
-        if (grip < 0 && tiny) this.select(null); else this.select(first, where(u));
+        if (grip < 0 && tiny) this.select(p?.from, p?.to); else this.select(first, where(u));
       };
     };
   }
@@ -266,9 +307,8 @@ export const trouble = g => !g.known ? 3 : g.down ? 2 : g.paused || g.dead || g.
 // says puts the condition of a group into words: [level, text].
 export function says(g) {
   if (!g.known) return ["unknown", `unknown: ${g.why}`];
-  const late = g.behind > 2e3 || g.lag && (g.down || g.paused) ? `${g.why ? "≥ " : ""}${num(g.lag)} behind, ${span(g.behind)}` : "up to date";
-  if (g.down) return ["bad", `${g.members?.length ? "no reply" : "no member"}, ${late}`];
-  if (g.paused) return ["warn", `paused, ${late}`];
-  if (g.dead) return ["warn", `${late}, ${plural(g.dead, "dead letter")}`];
-  return [g.behind > 10e3 ? "warn" : "", late];
+  const late = g.behind > 2e3 || g.lag && (g.down || g.paused || g.why) ? `${g.why ? "≥ " : ""}${num(g.lag)} behind, ${g.oldest ? (g.why ? "≥ " : "") + span(g.behind) : "age unknown"}` : "up to date";
+  const dead = g.dead ? `, ${g.deadExact ? "" : "≥ "}${plural(g.dead, "dead letter")}` : "";
+  if (g.down) return ["bad", `${g.members.length ? "no reply" : "no active member"}, ${late}${dead}`];
+  return [trouble(g) ? "warn" : "", (g.paused ? "paused, " : "") + late + dead];
 }

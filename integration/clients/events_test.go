@@ -214,7 +214,7 @@ func findInConsole(t *testing.T, url string) {
 		`(s => { s.value = "customer.tier=gold"; return s.dispatchEvent(new Event("input")) })(document.querySelector(".panel [type=search]"))`,
 		`[...document.querySelectorAll(".feed b")].map(b => b.textContent).join() === "paid"`,
 		`(document.querySelector(".feed button").click(), true)`,
-		`document.querySelector("dialog").textContent.includes('"note": "<b>a, \\"b\\": {c}</b>"\n    },\n    "n": 18446744073709551615,\n    "none": []')`,
+		`document.querySelector("dialog .json")?.innerText.includes('note: "<b>a, \\"b\\": {c}</b>"\nn: 18446744073709551615\nnone: []')`,
 	} {
 		if _, err := page.Until(step, time.Minute); err != nil {
 			t.Fatal(err, page.Faults())

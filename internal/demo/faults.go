@@ -21,15 +21,18 @@ type fault struct {
 	Line string `json:"line"`
 	// State is "" before, "on" meanwhile and "done" afterwards.
 	State string `json:"state"`
+	// alone makes the fault wait for the others, and them for it.
+	alone bool
 	// run breaks something and repairs it. The page shows the returned line afterwards.
 	run func(ctx context.Context, say func(format string, args ...any)) (string, error)
 }
 
 // faults are the buttons, from the top down.
 type faults struct {
-	mu   sync.Mutex
-	list []fault
-	done sync.WaitGroup
+	mu      sync.Mutex
+	list    []fault
+	done    sync.WaitGroup
+	running sync.RWMutex
 }
 
 func (d *demo) breakable() *faults {
@@ -39,6 +42,7 @@ func (d *demo) breakable() *faults {
 		{Name: "Cut Redis for 3 s", Line: "Every connection of the game drops", run: d.cutRedis},
 		{Name: "Start a second writer", Line: "Another process appends to the same stream", run: d.secondWriter},
 		{Name: "Pause a group until it is late", Line: "Until Redis has trimmed what it has not seen", run: d.pauseGroup},
+		{Name: "Wipe Redis", Line: "Every record and group is deleted, once the archive has caught up", run: d.wipeRedis, alone: true},
 	}}
 }
 
@@ -51,6 +55,12 @@ func (f *faults) start(ctx context.Context, n int) {
 	}
 	f.list[n].State = "on"
 	f.done.Go(func() {
+		lock := f.running.RLocker()
+		if f.list[n].alone {
+			lock = &f.running
+		}
+		lock.Lock()
+		defer lock.Unlock()
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), faultTime)
 		defer cancel()
 		line, err := f.list[n].run(ctx, func(format string, args ...any) { f.say(n, "on", fmt.Sprintf(format, args...)) })

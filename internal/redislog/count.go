@@ -35,3 +35,8 @@ func (l *Log) Count(ctx context.Context, span Span, records, bytes int) (c Count
 	})
 	return c, err
 }
+
+// MemoryUsage returns the server's estimate of the bytes of the live stream.
+func (l *Log) MemoryUsage(ctx context.Context) (int64, error) {
+	return query(ctx, l, "MEMORY USAGE", command{"MEMORY", "USAGE", l.stream.Key()}, redis.Int64)
+}

@@ -65,7 +65,7 @@ func TestServe(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	cert, key := certify(t, dir, 1)
-	tokens := file(t, "# who may do what\n"+reader+" read cm/feed\n"+writer+" append\n")
+	tokens := file(t, "# who may do what\n"+reader+" read cm/feed\n"+writer+" append\nthe-operators-token admin\n")
 	s, err := Start(t.Context(), Config{
 		Redis: Redis{URL: redistest.Start(t).URL()}, Streams: []Stream{{Name: "cm/feed"}, {Name: "cm/other"}},
 		Archive: Archive{File: filepath.Join(dir, "archive")},
@@ -110,6 +110,8 @@ func TestServe(t *testing.T) {
 		{"GET", "/cm/feed", "", "", 401},
 		{"GET", "/console/", writer, "", 200},
 		{"GET", "/console/", reader, "", 401},
+		{"POST", "/console/act", writer, `{"do":"pause","stream":"cm/feed","dry_run":true}`, 403},
+		{"POST", "/console/act", "the-operators-token", `{"do":"pause","stream":"cm/feed","dry_run":true}`, 200},
 	} {
 		if resp := do(c.method, s.URL()+c.path, c.token, c.body); resp.StatusCode != c.want {
 			t.Errorf("%s %s with %q: %s, want %d", c.method, c.path, c.token, resp.Status, c.want)

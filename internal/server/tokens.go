@@ -17,6 +17,9 @@ import (
 // tokenCookie is where a browser keeps its token: an EventSource sends no header.
 const tokenCookie = "evtlog_token"
 
+// admin allows changes in the console, and also reading and appending.
+const admin httplog.Access = "admin"
+
 // minToken is the shortest token that is accepted.
 const minToken = 16
 
@@ -69,8 +72,8 @@ func (t Tokens) add(words []string) error {
 	if len(words) > 1 {
 		g.access = httplog.Access(words[1])
 	}
-	if g.access != httplog.Read && g.access != httplog.Append {
-		return errors.New(`the second word says what the token allows: "read" or "append"`)
+	if g.access != httplog.Read && g.access != httplog.Append && g.access != admin {
+		return errors.New(`the second word says what the token allows: "read" or "append", or "admin" for changes in the console`)
 	}
 	for _, word := range words[2:] {
 		name := evtlog.StreamName(word)

@@ -1,11 +1,11 @@
-// The demo page: the console's drawing, five ways to break the pipeline, and a count that
+// The demo page: the console's drawing, six ways to break the pipeline, and a count that
 // comes from reading the log back, not from the parts that were broken.
-import { $, h, put, num, themeButton } from "../console/assets/lib.js";
+import { $, h, put, num, counted, themeButton } from "../console/assets/lib.js";
 import { Log, connect } from "../console/assets/log.js";
 import { Timeline } from "../console/assets/timeline.js";
 
 const stream = document.body.dataset.stream, log = new Log(stream);
-const timeline = new Timeline({ span: 60e3, height: 110, href: g => `console/#/g/${stream}/${g}` });
+const timeline = new Timeline({ stream, base: "console/", span: 60e3, height: 110, href: g => `console/#/g/${stream}/${g}` });
 let nodes = [], lines = [];
 
 // Each fault has a button and a line that says what happens and why nothing is lost.
@@ -28,15 +28,15 @@ addEventListener("keydown", e => { if (!e.ctrlKey && !e.metaKey && !e.altKey) li
 
 const rows = ["Appended", "Handled", "Archived", "Handled twice"].map(k => h("div", {}, h("dt", {}, k), h("dd"), h("dd")));
 function count(c) {
-  const archived = Math.min(c.appended, log.archive?.count ?? 0), waits = c.appended - c.handled;
-  const odd = nodes.filter(n => n.state !== "follower").map(n => `${n.id} ${n.state === "leader" ? "leads" : "is down"}`);
+  const waits = c.appended - c.handled;
+  const odd = nodes.filter(n => n.state !== "follower").map(n => `${n.id} ${n.state === "leader" ? "leads" : n.state === "silent" ? "is down" : `is ${n.state}`}`);
   const cells = [
-    [c.appended, "records with a receipt"],
-    [c.handled, waits ? `by all three groups; ${num(waits)} wait` : "by all three groups"],
-    [archived, `${num(c.appended - archived)} only in Redis so far; ${odd.join(", ")}`],
-    [c.twice, "with the same id, so the handler can tell"],
+    [num(c.appended), "records with a receipt"],
+    [num(c.handled), waits ? `by all three groups; ${num(waits)} wait` : "by all three groups"],
+    [counted(timeline.counts?.archived), `${counted(timeline.counts?.live)} only in Redis so far; ${odd.join(", ")}`],
+    [num(c.twice), "with the same id, so the handler can tell"],
   ];
-  cells.forEach(([n, note], i) => { put(rows[i].children[1], num(n)); put(rows[i].children[2], note); });
+  cells.forEach(([n, note], i) => { put(rows[i].children[1], n); put(rows[i].children[2], note); });
   put($("#lost"), num(c.lost));
   $(".lost").classList.toggle("bad", c.lost > 0);
   if (c.lost) put($("#missing"), `Missing: ${c.missing.join(", ")}`);

@@ -62,6 +62,8 @@ type Game struct {
 	joining sync.Mutex
 	joined  string
 	rounds  chan opened
+
+	appending sync.RWMutex // read-locked during each append
 }
 
 // Notice tells a player that another one has taken the lead.
@@ -168,6 +170,8 @@ func (g *Game) submit(ctx context.Context, work Work) (evtid.ID, error) {
 	if err != nil {
 		return evtid.ID{}, err
 	}
+	g.appending.RLock()
+	defer g.appending.RUnlock()
 	id, err := g.guesses.Append(ctx, data)
 	var uncertain *evtlog.UncertainError
 	if errors.As(err, &uncertain) {
@@ -177,6 +181,13 @@ func (g *Game) submit(ctx context.Context, work Work) (evtid.ID, error) {
 		g.opts.Receipt(Guesses, id)
 	}
 	return id, err
+}
+
+// HoldAppends calls f while the game appends nothing.
+func (g *Game) HoldAppends(f func() error) error {
+	g.appending.Lock()
+	defer g.appending.Unlock()
+	return f()
 }
 
 // Feed returns the handle on the feed, to read rounds back.
@@ -211,7 +222,7 @@ func (g *Game) open(ctx context.Context, d evtlog.Delivery, work Work) error {
 	if g.table.Opened(work.Round) {
 		return nil
 	}
-	return g.announce(ctx, EventOpened, d.ID, evtlog.F("round", work.Round))
+	return g.announce(ctx, EventOpened, d.ID, evtlog.F(evtlog.KeyField, work.Round))
 }
 
 func (g *Game) guess(ctx context.Context, d evtlog.Delivery, work Work) error {
@@ -221,7 +232,7 @@ func (g *Game) guess(ctx context.Context, d evtlog.Delivery, work Work) error {
 	}
 	if !v.Repeat {
 		fields := []evtlog.Field{
-			evtlog.F("round", v.Round), evtlog.F("player", v.Player),
+			evtlog.F(evtlog.KeyField, v.Round), evtlog.F("player", v.Player),
 			evtlog.F("code", v.Code.String()), evtlog.F("off", offText(v.Off)), evtlog.F("score", strconv.Itoa(v.Score)),
 		}
 		if v.Beats != "" {
@@ -232,7 +243,7 @@ func (g *Game) guess(ctx context.Context, d evtlog.Delivery, work Work) error {
 		}
 	}
 	if g.table.Cracked(v.Round) {
-		return g.announce(ctx, EventSettled, d.ID, evtlog.F("round", v.Round), evtlog.F("winner", v.Player))
+		return g.announce(ctx, EventSettled, d.ID, evtlog.F(evtlog.KeyField, v.Round), evtlog.F("winner", v.Player))
 	}
 	return nil
 }
@@ -241,6 +252,8 @@ func (g *Game) guess(ctx context.Context, d evtlog.Delivery, work Work) error {
 // id, and applies it to the table. If the outcome of an append is not known, it is
 // resolved first: a second append could write the fact twice.
 func (g *Game) announce(ctx context.Context, event string, work evtid.ID, fields ...evtlog.Field) error {
+	g.appending.RLock()
+	defer g.appending.RUnlock()
 	key := event + " " + work.String()
 	id, open := g.pending[key]
 	if open {
@@ -276,7 +289,7 @@ func (g *Game) notify(_ context.Context, d evtlog.Delivery) error {
 	if !ok {
 		return nil
 	}
-	round, _ := d.Get("round")
+	round, _ := d.Get(evtlog.KeyField)
 	by, _ := d.Get("player")
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -107,7 +107,7 @@ func (t *Table) Judge(id evtid.ID, work Work) (Verdict, error) {
 // Apply takes a record of the feed: it is how the table learns what is settled,
 // from its own facts as well as when it is rebuilt after a restart.
 func (t *Table) Apply(fact evtlog.Record) {
-	name, _ := fact.Get("round")
+	name, _ := fact.Get(evtlog.KeyField)
 	r := t.rounds[name]
 	if r == nil {
 		return

@@ -119,7 +119,7 @@ func (g *Game) getGuess(w http.ResponseWriter, r *http.Request) {
 		}
 		event, _ := fact.Get("event")
 		job, _ := fact.Get("job")
-		name, _ := fact.Get("round")
+		name, _ := fact.Get(evtlog.KeyField)
 		switch {
 		case event == EventScored && job == id.String():
 			off, _ := fact.Get("off")
@@ -181,7 +181,7 @@ func (g *Game) Replay(ctx context.Context, round string) (iter.Seq2[Fact, error]
 				yield(Fact{}, err)
 				return
 			}
-			if name, _ := r.Get("round"); name == round && !yield(factOf(r), nil) {
+			if name, _ := r.Get(evtlog.KeyField); name == round && !yield(factOf(r), nil) {
 				return
 			}
 		}
@@ -223,7 +223,7 @@ func (g *Game) getReplay(w http.ResponseWriter, r *http.Request) {
 // of an event is that of the record, so a browser that was cut off continues after the
 // last one it has. What would give the secret away is left out.
 func (g *Game) live(w http.ResponseWriter, r *http.Request) {
-	round := r.URL.Query().Get("round")
+	round := r.URL.Query().Get(evtlog.KeyField)
 	after, err := evtid.Parse(r.Header.Get("Last-Event-ID"))
 	if err != nil {
 		after, err = g.opening(r.Context(), round)
@@ -239,7 +239,7 @@ func (g *Game) live(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	for fact, err := range g.feed.Follow(r.Context(), after) {
-		if name, _ := fact.Get("round"); err != nil || name != round {
+		if name, _ := fact.Get(evtlog.KeyField); err != nil || name != round {
 			continue
 		}
 		f := factOf(fact)

@@ -100,7 +100,7 @@ func take(ctx context.Context, url, dir string) error {
 		{done: "true", rest: 35 * time.Second},
 		{key: "1", done: `document.querySelectorAll("#faults .done").length === 1`, rest: 5 * time.Second},
 		{key: "2", done: `document.querySelectorAll("#faults .done").length === 2`, rest: 5 * time.Second},
-		{key: "5", done: `document.querySelector("#faults li:last-child").textContent.includes("has trimmed")`},
+		{key: "5", done: `document.querySelector("#faults li:nth-child(5)").textContent.includes("has trimmed")`},
 	} {
 		if err := demo.Press(step.key); err != nil {
 			return err
@@ -125,7 +125,7 @@ func take(ctx context.Context, url, dir string) error {
 }
 
 func takeConsole(b *browser.Browser, url, file string, dark bool) error {
-	page, err := b.Open(url+"console/#/s/cm/feed", browser.View{Width: 1280, Height: 800, Dark: dark})
+	page, err := b.Open(url+"console/#/s/cm/feed", browser.View{Width: 1280, Height: 900, Dark: dark})
 	if err != nil {
 		return err
 	}

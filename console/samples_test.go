@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-func TestHistory(t *testing.T) {
-	var h history
+func TestSamples(t *testing.T) {
+	var h samples
 	h.add(100, 10)
 	h.add(104, 18) // three ticks without a look
 	h.add(104, 30) // the same tick again
@@ -35,8 +35,8 @@ func TestHistory(t *testing.T) {
 	}
 }
 
-func TestHistoryIsBounded(t *testing.T) {
-	var h history
+func TestSamplesIsBounded(t *testing.T) {
+	var h samples
 	for i := range int64(3 * kept) {
 		h.add(1000+i, i)
 	}

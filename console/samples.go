@@ -8,14 +8,14 @@ import (
 // tick is the time between two samples of a stream that has viewers.
 const tick = 250 * time.Millisecond
 
-// kept is how many ticks a history holds: a little more than the longest axis of
+// kept is how many ticks a history holds: a little more than the list of streams on
 // the page, 15 minutes.
 const kept = int(16 * time.Minute / tick)
 
-// history is how many records a stream had been given in all, at each tick. Ticks
+// samples is how many records a stream had been given in all, at each tick. Ticks
 // are counted from 1970, so that a page that is open can use the history of a restarted
 // program. The zero history is empty.
-type history struct {
+type samples struct {
 	first int64 // the tick of sums[0]
 	sums  []int64
 }
@@ -26,7 +26,7 @@ func tickOf(t time.Time) int64 { return t.UnixMilli() / tick.Milliseconds() }
 // add notes the sum at a tick. Ticks since the last look get what lies on a straight
 // line between the two. A sum that is lower than before belongs to another stream of
 // the same name, and the history begins again.
-func (h *history) add(at, sum int64) {
+func (h *samples) add(at, sum int64) {
 	last := h.last()
 	switch {
 	case len(h.sums) == 0 || sum < h.sums[len(h.sums)-1] || at-last > int64(kept):
@@ -46,11 +46,11 @@ func (h *history) add(at, sum int64) {
 }
 
 // last returns the newest tick.
-func (h *history) last() int64 { return h.first + int64(len(h.sums)) - 1 }
+func (h *samples) last() int64 { return h.first + int64(len(h.sums)) - 1 }
 
 // since returns the sums at every n-th tick above after, and the number of the first
 // of them in units of n ticks.
-func (h *history) since(after, n int64) (first int64, sums []int64) {
+func (h *samples) since(after, n int64) (first int64, sums []int64) {
 	first, sums = (max(h.first, after+1)+n-1)/n, []int64{}
 	for t := first * n; t <= h.last(); t += n {
 		sums = append(sums, h.sums[t-h.first])
@@ -59,7 +59,7 @@ func (h *history) since(after, n int64) (first int64, sums []int64) {
 }
 
 // at returns the sum at a moment. Before the history begins it is the first sum.
-func (h *history) at(t time.Time) int64 {
+func (h *samples) at(t time.Time) int64 {
 	if len(h.sums) == 0 {
 		return 0
 	}

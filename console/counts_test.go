@@ -1,0 +1,177 @@
+package console
+
+import (
+	"errors"
+	"iter"
+	"math/rand/v2"
+	"slices"
+	"strconv"
+	"testing"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/archive"
+	"github.com/evtlog/evtlog/archive/history"
+	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/evtlogtest"
+	"github.com/evtlog/evtlog/internal/testing/archivetest"
+	"github.com/evtlog/evtlog/internal/testing/wait"
+	"github.com/evtlog/evtlog/runtime"
+)
+
+func idOf(n uint64) evtid.ID {
+	id, _ := evtid.FromSnowflake(n)
+	return id
+}
+
+// evenIDs is an endless log with a record at each even id.
+func evenIDs(budget *int) readBack {
+	return func(after, to evtid.ID) iter.Seq2[evtlog.Record, error] {
+		return func(yield func(evtlog.Record, error) bool) {
+			for n := to.Snowflake() &^ 1; n > after.Snowflake(); n -= 2 {
+				if *budget == 0 {
+					yield(evtlog.Record{}, errBudget)
+					return
+				}
+				if *budget--; !yield(evtlog.Record{ID: idOf(n)}, nil) {
+					return
+				}
+			}
+		}
+	}
+}
+
+func TestBlocksAreExactOrSaySo(t *testing.T) {
+	rnd, bs := rand.New(rand.NewPCG(1, 2)), blocks{}
+	for range 300 {
+		cuts := make([]evtid.ID, 2+rnd.IntN(6))
+		for i := range cuts {
+			cuts[i] = idOf(rnd.Uint64N(100_000))
+		}
+		slices.SortFunc(cuts, evtid.ID.Compare)
+		budget := rnd.IntN(3000)
+		err := bs.fill(evenIDs(&budget), cuts, rnd.Int64N(80_000))
+		for i, to := range cuts[1:] {
+			got, want := bs.sum(cuts[i], to), int64(to.Snowflake()/2-cuts[i].Snowflake()/2)
+			if got.N > want || got.Exact && got.N != want || err == nil && !got.Exact {
+				t.Fatalf("%+v of %d records, %v", got, want, err)
+			}
+		}
+	}
+}
+
+func TestCountOfABillionStopsAtItsLimitAndReadsNothingTwice(t *testing.T) {
+	bs, cuts, budget := blocks{}, []evtid.ID{{}, idOf(2e9)}, countLimit+1
+	for range 3 {
+		if err := bs.fill(evenIDs(&budget), cuts, countLimit); !errors.Is(err, errLimit) || bs.sum(cuts[0], cuts[1]) != (count{N: countLimit}) {
+			t.Fatalf("%+v, %v", bs.sum(cuts[0], cuts[1]), err)
+		}
+	}
+}
+
+func TestShrinkKeepsTheSum(t *testing.T) {
+	var bs blocks
+	for i := range uint64(2 * maxBlocks) {
+		bs = append(bs, block{idOf(i), idOf(i + 1), blockLen})
+	}
+	if bs.shrink(); len(bs) > maxBlocks/2 || bs.sum(idOf(0), idOf(2*maxBlocks)) != (count{2 * maxBlocks * blockLen, true}) {
+		t.Errorf("%d blocks are left", len(bs))
+	}
+}
+
+// wantCounts waits for the totals of a stream.
+func (s site) wantCounts(after, stream string, archived, live int64) {
+	s.t.Helper()
+	wait.For(s.t, "the counts after "+after, func() bool {
+		var got totals
+		s.get("counts?stream="+stream, &got)
+		return got.State == "done" && got.Archived.N == archived && got.Live == count{live, true}
+	})
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestCountsFollowExpiryAndLoss(t *testing.T) {
+	t.Parallel()
+	s := serve(t, Options{}, ok)
+	s.wantCounts("the start", "cm/feed", 0, 0)
+	ids := s.append(100)
+	must(t, s.feed.Sweep(t.Context()))
+	s.wantCounts("a sweep", "cm/feed", 100, 0)
+	must(t, s.feed.Archive().Drop(t.Context(), "cm/feed", archive.Floor{Deleted: ids[9]}))
+	s.wantCounts("an expiry", "cm/feed", 90, 0)
+	s.redis.Do("FLUSHALL")
+	s.wantCounts("a wipe", "cm/feed", 90, 0)
+	s.redis.Kill()
+	var got totals
+	if s.get("counts?stream=cm/feed", &got); got.Live.Exact || got.Archived.N != 90 || got.State != "failed" {
+		t.Errorf("without Redis: %+v", got)
+	}
+}
+
+func TestRecordsFromBeforeTheStartAreNotTakenForArchived(t *testing.T) {
+	t.Parallel()
+	s := serve(t, Options{}, ok)
+	store := s.feed.Archive()
+	s.append(50)
+	must(t, errors.Join(s.feed.Sweep(t.Context()), s.feed.Close(t.Context())))
+	s.feed = evtlogtest.Open(t, s.rt, runtime.StreamConfig{Name: "cm/feed"})
+	s.append(23)
+	must(t, s.feed.Close(t.Context()))
+	evtlogtest.Open(t, s.rt, runtime.StreamConfig{Name: "cm/feed", Archive: store, ReadOnly: true})
+	s.wantCounts("a restart", "cm/feed", 50, 23)
+}
+
+func TestCountsAndTiersFollowAnErasure(t *testing.T) {
+	t.Parallel()
+	s := serve(t, Options{}, ok)
+	store, err := history.New(archivetest.NewMemory(), history.Config{Bucket: t.TempDir()})
+	must(t, err)
+	log := evtlogtest.Open(t, s.rt, runtime.StreamConfig{Name: "orders", Archive: store})
+	for _, key := range []string{"ada", "bob", "eve", "ada"} {
+		_, err := log.Append(t.Context(), evtlog.F("key", key))
+		must(t, err)
+	}
+	s.wantCounts("the appends", "orders", 4, 0)
+	for i, key := range []string{"ada", "bob"} { // bob is only in the bucket by then
+		_, err = log.Erase(t.Context(), key)
+		must(t, err)
+		s.wantCounts("erasing "+key, "orders", int64(2-i), 0)
+	}
+	var got struct{ Streams []streamTiers }
+	_, text := s.get("tiers?stream=orders", &got)
+	if of := got.Streams[0]; of.Bucket.Bytes <= 0 || of.Redis.Bytes <= 0 || of.Archive.Bytes != -1 {
+		t.Errorf("the tiers are %s", text)
+	}
+}
+
+func TestRangeOfATrimmedStreamWithoutArchive(t *testing.T) {
+	t.Parallel()
+	s := serve(t, Options{}, ok)
+	s.feed = evtlogtest.Open(t, s.rt, runtime.StreamConfig{Name: "cm/plain"})
+	s.append(20)
+	for _, keep := range []int64{20, 5, 0} {
+		s.redis.Do("XTRIM", s.feed.Name().Key(), "MAXLEN", strconv.FormatInt(keep, 10))
+		var got totals
+		if s.get("counts?stream=cm/plain&from=1h&to=2090-01-01T00:00:00Z", &got); got.Range != (count{keep, true}) || got.Live != got.Range {
+			t.Errorf("with %d records: %+v", keep, got)
+		}
+	}
+}
+
+func TestSearchSaysHowFarItHasRead(t *testing.T) {
+	t.Parallel()
+	s := serve(t, Options{}, ok)
+	ids := s.append(30)
+	p, err := readPage(t.Context(), &scan{log: s.feed, records: 10, bytes: scanBytes}, evtlog.Window{}, "n=19")
+	if err != nil || len(p.Records) != 0 || p.Read != 10 || p.Reached != ids[20].UnixMilli() {
+		t.Fatalf("%+v, %v", p, err)
+	}
+	if s.get("records?stream=cm/feed&find=n%3D19&before="+p.Next, &p); len(p.Records) != 1 || p.Read != 20 || p.Next != "" {
+		t.Errorf("the rest is %+v", p)
+	}
+}

@@ -1,0 +1,119 @@
+package console
+
+import (
+	"cmp"
+	"context"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/archive"
+	"github.com/evtlog/evtlog/runtime"
+)
+
+// listLen is the number of streams on the screens of tiers and components. A search finds the others.
+const listLen = 25
+
+// tier is a stream's part of Redis, the archive or the bucket. A number is -1 if it is unknown.
+type tier struct {
+	// Count is the number of records, or in a bucket of objects. Over is true if it may be too high.
+	Count int64 `json:"count"`
+	Over  bool  `json:"over"`
+	// Bytes of an archive are those of its file, which all streams share.
+	Bytes int64  `json:"bytes"`
+	From  int64  `json:"from"`
+	To    int64  `json:"to"`
+	Error string `json:"error,omitempty"`
+}
+
+// streamTiers has nil for a tier that the stream lacks.
+type streamTiers struct {
+	Stream  evtlog.StreamName `json:"stream"`
+	Redis   *tier             `json:"redis"`
+	Archive *tier             `json:"archive"`
+	Bucket  *tier             `json:"bucket"`
+	// Gaps are the times of the records that a restore has given up.
+	Gaps [][2]int64 `json:"gaps,omitempty"`
+}
+
+// tiers serves GET tiers?stream=cm/feed, or GET tiers?find=feed for all names that contain the text.
+func (c *console) tiers(w http.ResponseWriter, r *http.Request) {
+	name, find := r.URL.Query().Get("stream"), r.URL.Query().Get("find")
+	logs := slices.DeleteFunc(c.source.Streams(), func(s *runtime.Stream) bool {
+		return name != "" && string(s.Name()) != name || !strings.Contains(string(s.Name()), find)
+	})
+	slices.SortFunc(logs, func(a, b *runtime.Stream) int { return cmp.Compare(a.Name(), b.Name()) })
+	list := make([]streamTiers, min(len(logs), listLen))
+	var wg sync.WaitGroup
+	for i := range list {
+		wg.Go(func() { list[i] = c.measureTiers(r.Context(), logs[i]) })
+	}
+	wg.Wait()
+	answerJSON(w, map[string]any{"streams": list, "found": len(logs)})
+}
+
+func (c *console) measureTiers(ctx context.Context, log *runtime.Stream) streamTiers {
+	e := measureExtents(ctx, log)
+	redis := tier{Count: e.redis.Length, Bytes: -1, From: millis(e.redis.First), To: millis(e.redis.Newest)}
+	if e.redis.Exists {
+		if bytes, err := log.MemoryUsage(ctx); err == nil {
+			redis.Bytes = bytes
+		}
+	}
+	t := streamTiers{Stream: log.Name(), Redis: redis.unless(e.redisErr)}
+	if e.archived {
+		local := tier{From: millis(e.floor.Dropped), To: millis(e.edge)}
+		local.Count, local.Bytes = c.archiveSize(log)
+		local.Over = local.Count > 0 && !e.floor.Dropped.IsZero()
+		t.Archive = local.unless(e.archiveErr)
+	}
+	if b := e.bucket; b.Location != "" {
+		t.Bucket = tier{Count: int64(b.Objects), Bytes: b.Bytes, From: millis(b.Oldest), To: millis(b.Last)}.unless(e.bucketErr)
+	}
+	for _, gap := range e.floor.Lost {
+		t.Gaps = append(t.Gaps, [2]int64{millis(gap.First), millis(gap.Last)})
+	}
+	return t
+}
+
+func (t tier) unless(err error) *tier {
+	if err != nil {
+		return &tier{Count: -1, Bytes: -1, Error: err.Error()}
+	}
+	return &t
+}
+
+// archiveFile is the part of a volume.Volume that the console uses.
+type archiveFile interface {
+	Streams() ([]archive.Stream, error)
+	Size() (int64, error)
+}
+
+// archiveSize returns the numbers that the file or the leader of the nodes has on record, or -1.
+func (c *console) archiveSize(log *runtime.Stream) (records, bytes int64) {
+	file, ok := localArchive(log).(archiveFile)
+	if !ok {
+		leader, ok := c.collector.leadingNode()
+		if !ok {
+			return -1, -1
+		}
+		return recordsIn(leader.streams, log.Name()), int64(leader.Disk)
+	}
+	streams, err := file.Streams()
+	if err == nil {
+		bytes, err = file.Size()
+	}
+	if err != nil {
+		return -1, -1
+	}
+	return recordsIn(streams, log.Name()), bytes
+}
+
+func recordsIn(streams []archive.Stream, name evtlog.StreamName) int64 {
+	if i := slices.IndexFunc(streams, func(s archive.Stream) bool { return s.Name == name }); i >= 0 {
+		return int64(streams[i].Records)
+	}
+	return 0
+}
