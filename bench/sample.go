@@ -14,6 +14,8 @@ type sample struct {
 	p50, p99 float64
 	// allocs and bytes are those of the whole process.
 	allocs, bytes uint64
+	// serverBytes is the memory of the redis-server, for the row that measures it.
+	serverBytes uint64
 	// client is the CPU time of the process that did the work, server that of the
 	// redis-server meanwhile.
 	client, server time.Duration

@@ -34,20 +34,22 @@ type work func(ctx context.Context, j job) (Result, error)
 
 func works() map[string]work {
 	return map[string]work{
-		"asynq-enqueue":     asynqEnqueue,
-		"asynq-process":     asynqProcess,
-		"jetstream-async":   jetstreamAsync,
-		"jetstream-consume": jetstreamConsume,
-		"jetstream-publish": jetstreamPublish,
-		"raft-single":       raftSingle,
-		"redigo-append":     redigoAppend,
-		"redigo-consume":    redigoConsume,
-		"redigo-endtoend":   redigoEndToEnd,
-		"redigo-lone":       redigoLone,
-		"redigo-replay":     redigoReplay,
-		"ulid":              ulidStrings,
-		"watermill-consume": watermillConsume,
-		"watermill-publish": watermillPublish,
+		"asynq-enqueue":        asynqEnqueue,
+		"asynq-process":        asynqProcess,
+		"jetstream-async":      jetstreamAsync,
+		"jetstream-consume":    jetstreamConsume,
+		"jetstream-idempotent": jetstreamIdempotent,
+		"jetstream-iflast":     jetstreamIfLast,
+		"jetstream-publish":    jetstreamPublish,
+		"raft-single":          raftSingle,
+		"redigo-append":        redigoAppend,
+		"redigo-consume":       redigoConsume,
+		"redigo-endtoend":      redigoEndToEnd,
+		"redigo-lone":          redigoLone,
+		"redigo-replay":        redigoReplay,
+		"ulid":                 ulidStrings,
+		"watermill-consume":    watermillConsume,
+		"watermill-publish":    watermillPublish,
 	}
 }
 

@@ -1,0 +1,154 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/internal/testing/fixture"
+	"github.com/evtlog/evtlog/runtime"
+)
+
+const (
+	guardedAppends = 240_000
+	guardedCallers = 64
+	// recordsOfKey is the length of a key's history among liveKeyed records.
+	recordsOfKey, liveKeyed = 100, 300_000
+	// keptKeys of passingKeys stay live.
+	keptKeys, passingKeys = 100_000, 1_000_000
+)
+
+func keyTests() []test {
+	return asTests(
+		comparison{
+			name: "append-idempotent", against: "JetStream with a message id, file, loopback, 64 goroutines", target: atLeast(1),
+			limit: peerOn("jetstream-idempotent", guardedAppends, guardedCallers), product: idempotentAppends,
+		},
+		comparison{
+			name: "append-iflast", against: "JetStream with the subject's expected sequence, file, loopback, 64 goroutines", target: atLeast(0.5),
+			limit: peerOn("jetstream-iflast", guardedAppends, guardedCallers), product: conditionalAppends,
+		},
+		comparison{
+			name: "key-read", against: "a scan of the live stream", target: atLeast(100),
+			limit: keyReads(evtlog.Window{}, 1), product: keyReads(evtlog.Window{Key: matchKey(0)}, 200),
+		},
+		comparison{
+			name: "key-memory", unit: "MB in Redis", target: atMost(40), product: keyMemory,
+			of: func(s sample) float64 { return float64(s.serverBytes) / 1e6 },
+		},
+	)
+}
+
+func matchKey(n int) string { return "match-" + strconv.Itoa(n) }
+
+func ofMatch(n int) []evtlog.Field {
+	return append([]evtlog.Field{evtlog.F(evtlog.KeyField, matchKey(n))}, fields...)
+}
+
+func idempotentAppends(ctx context.Context, e *env) (sample, error) {
+	var n atomic.Int64
+	return e.onStream(ctx, func(log *runtime.Stream) (sample, error) {
+		return e.called(e.scale(guardedAppends), guardedCallers, func() error {
+			_, err := log.AppendAtomic(ctx, evtlog.Guard{IdempotencyKey: strconv.FormatInt(n.Add(1), 10)}, fields)
+			return err
+		})
+	})
+}
+
+// conditionalAppends appends to a key for each caller, with IfLast.
+func conditionalAppends(ctx context.Context, e *env) (sample, error) {
+	type match struct {
+		key  string
+		last evtlog.ID
+	}
+	free := make(chan match, guardedCallers)
+	for i := range guardedCallers {
+		free <- match{key: matchKey(i)}
+	}
+	return e.onStream(ctx, func(log *runtime.Stream) (sample, error) {
+		return e.called(e.scale(guardedAppends), guardedCallers, func() error {
+			m := <-free
+			id, err := log.Key(m.key).AppendAtomic(ctx, evtlog.Guard{IfLast: &m.last}, fields)
+			free <- match{m.key, id}
+			return err
+		})
+	})
+}
+
+// keyReads finds the records of one key in a window, after one read that builds the index. The
+// ratio depends on the length of the stream, so a quick run does not shorten it.
+func keyReads(w evtlog.Window, reads int) measurement {
+	return func(ctx context.Context, e *env) (sample, error) {
+		name, err := e.fillWith(ctx, liveKeyed, func(n int) []evtlog.Field { return ofMatch(n % (liveKeyed / recordsOfKey)) })
+		if err != nil {
+			return sample{}, err
+		}
+		rt, log, err := e.start(ctx, fixture.Process{Streams: []runtime.StreamConfig{{Name: streamOf(name)}}})
+		if err != nil {
+			return sample{}, err
+		}
+		defer e.stop(ctx, rt)
+		read := func() error { return findMatch(ctx, log, w) }
+		first, err := e.timed(1, read)
+		if err != nil {
+			return sample{}, err
+		}
+		s, err := e.called(reads, 1, read)
+		s.records *= recordsOfKey
+		s.note = fmt.Sprintf("%d records among %d; the first read builds the index in %.1f s", recordsOfKey, liveKeyed, first.took.Seconds())
+		return s, err
+	}
+}
+
+func findMatch(ctx context.Context, log *runtime.Stream, w evtlog.Window) error {
+	found, key := 0, matchKey(0)
+	for r, err := range log.Read(ctx, w) {
+		if err != nil {
+			return err
+		}
+		if r.Key() == key {
+			found++
+		}
+	}
+	if found != recordsOfKey {
+		return fmt.Errorf("the key has %d records, not %d", found, recordsOfKey)
+	}
+	return nil
+}
+
+// keyMemory passes keys through a stream and its index, and measures Redis after the last trim.
+func keyMemory(ctx context.Context, e *env) (sample, error) {
+	name, err := e.fresh(ctx)
+	if err != nil {
+		return sample{}, err
+	}
+	rt, log, err := e.start(ctx, fixture.Process{Streams: []runtime.StreamConfig{{Name: streamOf(name), Retention: evtlog.KeepLast(keptKeys)}}})
+	if err != nil {
+		return sample{}, err
+	}
+	defer e.stop(ctx, rt)
+	keys, batch := e.pick(passingKeys, 2*keptKeys), make([][]evtlog.Field, 1000)
+	for n := 0; n < keys && err == nil; n += len(batch) {
+		for i := range batch {
+			batch[i] = ofMatch(n + i)
+		}
+		if _, err = log.AppendBatch(ctx, batch); err == nil {
+			_, err = log.Key(matchKey(n)).Last(ctx)
+		}
+	}
+	if err := cmp.Or(err, log.Sweep(ctx)); err != nil {
+		return sample{}, err
+	}
+	time.Sleep(3 * time.Second) // the index is pruned within a second or two of a trim
+	info, err := e.cli(ctx, "INFO", "memory")
+	s := sample{records: keys, note: fmt.Sprintf("%d keys through KeepLast(%d); used_memory, 3 s after the last append", keys, keptKeys)}
+	if _, used, _ := strings.Cut(info, "used_memory:"); err == nil {
+		_, err = fmt.Sscan(used, &s.serverBytes)
+	}
+	return s, err
+}
