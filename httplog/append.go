@@ -1,8 +1,8 @@
 package httplog
 
 import (
+	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"mime"
@@ -21,7 +21,9 @@ const appendTimeout = 30 * time.Second
 
 // append answers POST: 204 with the offset behind the records.
 func (h *Handler) append(w http.ResponseWriter, r *http.Request, log *runtime.Stream) error {
-	if err := checkHeaders(r.Header); err != nil {
+	guard, guardErr := parseGuard(r)
+	wait, waitErr := parseWait(log, r)
+	if err := cmp.Or(checkHeaders(r.Header), guardErr, waitErr); err != nil {
 		return err
 	}
 	body, release, err := h.readBody(w, r)
@@ -39,16 +41,27 @@ func (h *Handler) append(w http.ResponseWriter, r *http.Request, log *runtime.St
 	// A client that goes away does not make the outcome uncertain.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), appendTimeout)
 	defer cancel()
-	if len(batch) > 1 {
-		return appendMany(ctx, w, log, batch)
-	}
-	id, err := log.Append(ctx, batch[0]...)
+	id, err := appendAll(ctx, log, guard, batch)
 	if err != nil && !errors.Is(err, evtlog.ErrNotReplicated) {
 		return err
 	}
 	w.Header().Set("Stream-Next-Offset", id.String())
+	if wait {
+		if err := log.WaitArchived(ctx, id); err != nil {
+			h.logFailure(r, err)
+			return &refusal{http.StatusGatewayTimeout, fmt.Errorf("%s was appended, but the archive has not confirmed it; repeat the request only if it has an Idempotency-Key", id)}
+		}
+	}
 	w.WriteHeader(http.StatusNoContent)
 	return nil
+}
+
+// appendAll appends all records or none. One record without a guard needs no script.
+func appendAll(ctx context.Context, log *runtime.Stream, guard evtlog.Guard, batch [][]evtlog.Field) (evtlog.ID, error) {
+	if len(batch) == 1 && guard == (evtlog.Guard{}) {
+		return log.Append(ctx, batch[0]...)
+	}
+	return log.AppendAtomic(ctx, guard, batch...)
 }
 
 // parseBody reads events, or with the parameter "records" the form that a GET returns.
@@ -78,49 +91,4 @@ func checkHeaders(head http.Header) error {
 		}
 	}
 	return nil
-}
-
-// receipt is the outcome of one record of an array.
-type receipt struct {
-	ID    string `json:"id,omitempty"`
-	Error string `json:"error,omitempty"`
-}
-
-// appendMany appends an array. It is not atomic: if some records were written and
-// others were not, the answer is 409 with a receipt for each, because the client must
-// not repeat the request.
-func appendMany(ctx context.Context, w http.ResponseWriter, log *runtime.Stream, batch [][]evtlog.Field) error {
-	receipts, err := log.AppendBatch(ctx, batch)
-	if len(receipts) == 0 {
-		return err
-	}
-	answer := make([]receipt, len(receipts))
-	written := 0
-	for i, r := range receipts {
-		if r.Err == nil || errors.Is(r.Err, evtlog.ErrNotReplicated) {
-			answer[i].ID = r.ID.String()
-			written++
-			continue
-		}
-		answer[i].Error = publicText(r.Err)
-		if isUncertain(r.Err) && !isUncertain(err) {
-			err = r.Err // 503 would say that nothing was appended
-		}
-	}
-	switch written {
-	case 0:
-		return err
-	case len(batch):
-		w.Header().Set("Stream-Next-Offset", answer[len(answer)-1].ID)
-		w.WriteHeader(http.StatusNoContent)
-		return nil
-	}
-	w.Header().Set("Content-Type", "application/json")
-	w.WriteHeader(http.StatusConflict)
-	return json.NewEncoder(w).Encode(answer)
-}
-
-func isUncertain(err error) bool {
-	var uncertain *evtlog.UncertainError
-	return errors.As(err, &uncertain)
 }

@@ -10,8 +10,11 @@
 //	GET  /cm/feed?offset=X&live=sse         server-sent events
 //	GET  /cm/feed?from=2h&to=1h             a stretch of time, in pages
 //	HEAD /cm/feed                           the offset of the end
-//	POST /cm/feed                           appends any JSON value; an array is a batch
+//	POST /cm/feed                           appends any JSON value; an array is an atomic batch
 //	POST /cm/feed?records                   appends records in the form that GET returns
+//	GET  /cm/feed?key=K                     only the records of one key; also for HEAD and POST
+//	POST /cm/feed?key=K&if-last=X           412 unless X is the key's last id; -1 means no record
+//	POST /cm/feed?wait=archive              replies once the archive has the records
 //
 // Records come as a JSON array of {"id":"EVT…","at":"2026-12-17T10:00:00.000Z",
 // "data":EVENT}. A record may also have "key", "fields" or "fields_base64": see
@@ -26,6 +29,6 @@
 //
 // An append whose answer was lost may have been written. The clients of the protocol
 // repeat a request after a network error, 429 and 5xx, so a record can then be in the
-// log twice. Give records a field that names them, and let readers ignore a second
-// one. The headers of idempotent producers are refused, not ignored.
+// log twice. Send the header Idempotency-Key: a repeat then appends nothing, and gets the
+// offset of the first request. The protocol's headers for idempotent producers are refused, not ignored.
 package httplog

@@ -33,7 +33,11 @@ type site struct {
 
 func newSite(t *testing.T, opts Options) *site {
 	t.Helper()
-	redis := redistest.Start(t)
+	return newSiteOn(t, redistest.Start(t), opts)
+}
+
+func newSiteOn(t *testing.T, redis *redistest.Server, opts Options) *site {
+	t.Helper()
 	rt, err := fixture.Start(t.Context(), fixture.Process{
 		Redis: runtime.Redis{URL: redis.URL()},
 		Streams: []runtime.StreamConfig{

@@ -39,6 +39,7 @@ type Options struct {
 	// Authorize decides about each request. If it returns nil, the request is served;
 	// an error refuses it with 403, or with 401 if it is ErrUnauthenticated. The
 	// client gets the text of the error. It also runs for streams that do not exist.
+	// A request with r.URL.Query().Get("key") reaches only the records of that key.
 	//
 	// An EventSource cannot send an Authorization header: let browsers use a cookie
 	// with SameSite=Lax or Strict. A token in the URL ends up in access logs.
@@ -191,6 +192,10 @@ func (h *Handler) serve(w http.ResponseWriter, r *http.Request) error {
 	log := h.rt.Stream(name)
 	if log == nil {
 		return &refusal{http.StatusNotFound, fmt.Errorf("there is no stream %s; the server's configuration declares streams", name)}
+	}
+	log, err := selectKey(log, r)
+	if err != nil {
+		return err
 	}
 	if access == Append {
 		return h.append(w, r, log)

@@ -215,8 +215,8 @@ func TestStalledClientsHoldLimitedMemory(t *testing.T) {
 func TestLongArraysAreRejected(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, Options{})
-	s.do("POST", "/cm/feed", "[{}"+strings.Repeat(",{}", 10_000)+"]").want(t, "one too many", 413, "in parts")
-	s.do("POST", "/cm/feed", "[{}"+strings.Repeat(",{}", 9_999)+"]").want(t, "the limit", 204, "")
+	s.do("POST", "/cm/feed", "[{}"+strings.Repeat(",{}", 500)+"]").want(t, "one too many", 413, "in parts")
+	s.do("POST", "/cm/feed", "[{}"+strings.Repeat(",{}", 499)+"]").want(t, "the limit", 204, "")
 }
 
 func TestShortLiveResponsesHaveTheStoredRecords(t *testing.T) {

@@ -47,11 +47,15 @@ func (h *Handler) read(w http.ResponseWriter, r *http.Request, log *runtime.Stre
 		return err
 	}
 	w.Header().Set("Content-Type", c.mediaType)
+	end := log.End
 	if r.Method == http.MethodHead {
 		req.from.end = true
+		if query.Has("key") {
+			end = log.Last // the id for if-last
+		}
 	}
 	if req.from.end {
-		if req.from.after, err = log.End(r.Context()); err != nil {
+		if req.from.after, err = end(r.Context()); err != nil {
 			return err
 		}
 	}

@@ -54,7 +54,7 @@ func (h *Handler) refuse(w http.ResponseWriter, r *http.Request, err error) {
 		head.Set("Allow", allowed)
 	case http.StatusServiceUnavailable:
 		head.Set("Retry-After", "1")
-	case http.StatusGone:
+	case http.StatusGone, http.StatusPreconditionFailed:
 		head.Set("Stream-Next-Offset", formatOffset(next))
 	}
 	http.Error(w, publicText(err), status)
@@ -76,7 +76,7 @@ func publicText(err error) string {
 	case errors.As(err, &refused), status < statusClientGone:
 		return err.Error()
 	case errors.As(err, &uncertain):
-		return fmt.Sprintf("the append of %s is uncertain; look for this id in the stream before you repeat the request", uncertain.ID)
+		return fmt.Sprintf("the append of %s is uncertain; look for this id in the stream before you repeat a request without an Idempotency-Key", uncertain.ID)
 	}
 	return "the stream is unavailable, and the server's log says why; repeat the request later"
 }
@@ -84,15 +84,18 @@ func publicText(err error) string {
 // statusClientGone is nginx's status for a request that the client has cancelled.
 const statusClientGone = 499
 
-// statusOf returns the status for an error, and where to continue behind a gap.
+// statusOf returns the status for an error, and where to continue after a gap or a conflict.
 func statusOf(err error) (status int, next evtid.ID) {
 	var refused *refusal
+	var conflict *evtlog.ConflictError
 	var gap *evtlog.GapError
 	var beyond *evtlog.BeyondEndError
 	var uncertain *evtlog.UncertainError
 	switch {
 	case errors.As(err, &refused):
 		return refused.status, next
+	case errors.As(err, &conflict):
+		return http.StatusPreconditionFailed, conflict.Last
 	case errors.As(err, &gap):
 		return http.StatusGone, gap.To
 	case errors.As(err, &beyond):

@@ -24,9 +24,10 @@ const (
 
 func (a *app) appendCommand() *cobra.Command {
 	var (
-		names   arguments
-		records bool
-		timeout time.Duration
+		names        arguments
+		records      bool
+		key, keyFrom string
+		timeout      time.Duration
 	)
 	cmd := &cobra.Command{
 		Use:   "append",
@@ -36,18 +37,23 @@ func (a *app) appendCommand() *cobra.Command {
 			"that is rejected ends the command with its number; the lines before it are kept.\n\n" +
 			"With --records each line is a record as replay prints it. That copies a stream,\n" +
 			"under new ids, and writes flat fields: {\"fields\":{\"name\":\"value\"}}.",
-		Example: "  evtlog append shop/orders < events.jsonl\n  evtlog replay shop/orders | evtlog append shop/copy --records",
+		Example: "  evtlog append shop/orders --key-from customer.id < events.jsonl\n  evtlog replay shop/orders | evtlog append shop/copy --records",
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			if key != "" && keyFrom != "" {
+				return usage(errors.New("--key and --key-from exclude each other; give one of them"))
+			}
 			parse := recordjson.ParseEvent
 			if records {
 				parse = recordjson.ParseRecord
 			}
 			return a.withWriter(cmd.Context(), names.stream, func(s *runtime.Stream) error {
-				return a.appendLines(cmd.Context(), s, parse, timeout)
+				return a.appendLines(cmd.Context(), s, withKey(parse, key, keyFrom), timeout)
 			})
 		},
 	}
 	a.take(cmd, &names, "STREAM")
+	keyFlag(cmd, &key, "give each record this key")
+	cmd.Flags().StringVar(&keyFrom, "key-from", "", "take the key from this `path` in each event, such as customer.id")
 	cmd.Flags().BoolVar(&records, "records", false, "the lines are records as replay prints them, not events")
 	cmd.Flags().DurationVar(&timeout, "timeout", 30*time.Second, "how long one append may take")
 	before(cmd, func() error { return positive("timeout", timeout) })

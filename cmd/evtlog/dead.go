@@ -43,6 +43,7 @@ type deadFlags struct {
 	names           arguments
 	join            joinFlags
 	group, from, to string
+	key             string
 	ids             []string
 	limit           int
 	window          evtlog.Window
@@ -52,6 +53,7 @@ func (f *deadFlags) add(a *app, cmd *cobra.Command) {
 	a.take(cmd, &f.names, "STREAM")
 	f.join.add(cmd, "read older letters from")
 	cmd.Flags().StringVar(&f.group, "group", "", "only the letters of this group")
+	keyFlag(cmd, &f.key, "only the letters of this key")
 	cmd.Flags().StringSliceVar(&f.ids, "id", nil, "only these letters")
 	cmd.Flags().StringVar(&f.from, "from", "", "dead-lettered at or after this time, or a letter's id")
 	cmd.Flags().StringVar(&f.to, "to", "", "dead-lettered at or before this time, or a letter's id")
@@ -73,6 +75,7 @@ func (f *deadFlags) add(a *app, cmd *cobra.Command) {
 // selects reports whether the flags other than --from and --limit select a letter.
 func (f *deadFlags) selects(l runtime.DeadLetter) bool {
 	return (f.group == "" || f.group == l.Group) && (f.window.To.IsZero() || !f.window.To.Less(l.ID)) &&
+		(f.key == "" || f.key == evtlog.Record{Fields: l.Fields}.Key()) &&
 		(len(f.ids) == 0 || slices.Contains(f.ids, l.ID.String()))
 }
 

@@ -52,7 +52,7 @@ func TestDocumentedCommands(t *testing.T) {
 			if cmd.Flags().NArg() == 0 || cmd.Flags().Changed("nodes") || cmd.Name() == "tail" {
 				continue
 			}
-			if code, _, stderr := cli(t, `{"event":"hello"}`, strings.Fields(line)...); code != exitOK {
+			if code, _, stderr := cli(t, `{"event":"hello","customer":{"id":"ada"}}`, strings.Fields(line)...); code != exitOK {
 				t.Errorf("%s: evtlog %s: exit %d: %s", filepath.Base(file), line, code, stderr)
 			}
 			ran++

@@ -46,6 +46,7 @@ func (a *app) replayCommand() *cobra.Command {
 	cmd.Flags().StringVar(&to, "to", "", "last time or id (default: the newest record)")
 	cmd.Flags().IntVar(&w.Limit, "limit", 0, "largest number of records (0: all)")
 	cmd.Flags().BoolVar(&w.Reverse, "reverse", false, "newest first")
+	keyFlag(cmd, &w.Key, "only the records of this key")
 	join.add(cmd, "join")
 	a.outputFlag(cmd, "jsonl", "id")
 	return cmd

@@ -15,9 +15,9 @@ import (
 
 func (a *app) tailCommand() *cobra.Command {
 	var (
-		names arguments
-		from  string
-		join  joinFlags
+		names     arguments
+		from, key string
+		join      joinFlags
 	)
 	cmd := &cobra.Command{
 		Use:   "tail",
@@ -34,12 +34,16 @@ func (a *app) tailCommand() *cobra.Command {
 				}
 			}
 			return a.withStream(cmd.Context(), names.stream, &join, func(s *runtime.Stream) error {
+				if key != "" {
+					s = s.Key(key)
+				}
 				return a.tail(cmd.Context(), s, w.After)
 			})
 		},
 	}
 	a.take(cmd, &names, "STREAM")
 	cmd.Flags().StringVar(&from, "from", "", "begin at "+timearg.Help)
+	keyFlag(cmd, &key, "only the records of this key")
 	join.add(cmd, "join")
 	a.outputFlag(cmd, "table", "id")
 	return cmd

@@ -34,8 +34,10 @@ func ParseRecord(text []byte) ([]evtlog.Field, error) {
 	err = eachMember(object, func(name string, value []byte) (err error) {
 		switch name {
 		case "id", "at":
-		case keyField:
-			key, err = appendText(key, name, value)
+		case evtlog.KeyField:
+			if key, err = appendText(key, name, value); err == nil {
+				err = CheckKey(key[0].Value)
+			}
 		case evtlog.DataField:
 			data = append(data, evtlog.F(name, string(value)))
 		case "fields":
@@ -82,8 +84,8 @@ func ParseBatch(text []byte, parse Parser) ([][]evtlog.Field, error) {
 	return batch, nil
 }
 
-// maxBatch limits an array, because an element of one byte takes hundreds as a record.
-const maxBatch = 10_000
+// maxBatch limits an array to the records of one atomic append.
+const maxBatch = 500
 
 // ErrLongBatch is returned by ParseBatch for an array with too many elements.
 var ErrLongBatch = fmt.Errorf("the array has more than %d elements; send it in parts", maxBatch)

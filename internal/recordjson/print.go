@@ -7,6 +7,7 @@ package recordjson
 import (
 	"bytes"
 	"encoding/json"
+	"fmt"
 	"slices"
 	"unicode/utf8"
 
@@ -15,15 +16,20 @@ import (
 	"github.com/evtlog/evtlog/internal/feed"
 )
 
-// keyField is the name of the field that holds the record's key.
-const keyField = "key"
+// CheckKey returns an error if [evtlog.Record.Key] would not return this value.
+func CheckKey(key string) error {
+	if key == "" || (evtlog.Window{Key: key}).Check() != nil {
+		return fmt.Errorf("%.40q is no key: a key has 1 to %d bytes, and no NUL", key, evtlog.MaxKeyBytes)
+	}
+	return nil
+}
 
 // Record is a record as it is printed. Embed it to add members, and encode it without
 // escaping HTML, which would change Data.
 type Record struct {
 	ID evtid.ID `json:"id"`
 	At string   `json:"at"`
-	// Key is the first field "key", if it is text.
+	// Key is [evtlog.Record.Key], if it is text.
 	Key string `json:"key,omitempty"`
 	// Data is the first field "data", if it is JSON.
 	Data json.RawMessage `json:"data,omitempty"`
@@ -35,7 +41,7 @@ type Record struct {
 
 // Of returns the printed form of r. It does not modify r's fields.
 func Of(r evtlog.Record) Record {
-	key, rest := cut(r.Fields, keyField, func(s string) bool { return s != "" && utf8.ValidString(s) })
+	key, rest := cut(r.Fields, evtlog.KeyField, func(s string) bool { return CheckKey(s) == nil && utf8.ValidString(s) })
 	data, rest := CutEvent(rest)
 	out := Record{ID: r.ID, At: r.ID.Time().Format("2006-01-02T15:04:05.000Z07:00"), Key: key, Data: []byte(data)}
 	switch {

@@ -1,0 +1,56 @@
+package publisher
+
+import (
+	"context"
+	"io"
+	"testing"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/redislog"
+	"github.com/evtlog/evtlog/internal/testing/redistest"
+	"github.com/evtlog/evtlog/internal/testing/wait"
+)
+
+// delayedConn seems to break, while its flush stays in the network.
+type delayedConn struct{ conn }
+
+func (delayedConn) Flush() error { return io.ErrUnexpectedEOF }
+func (delayedConn) Close() error { return nil }
+
+// nextConn lets that flush arrive at the worst moment: after the lookup has not found it.
+type nextConn struct {
+	conn
+	delayed conn
+}
+
+func (c nextConn) AppendAtomic(a *redislog.Atomic, floor evtid.ID) {
+	_ = c.delayed.Flush()
+	_ = c.delayed.ReceiveAtomic(&redislog.Atomic{})
+	c.conn.AppendAtomic(a, floor)
+}
+
+func TestAnAttemptThatArrivesAfterItsLookupIsVoid(t *testing.T) {
+	t.Parallel()
+	ctx := wait.Context(t)
+	client, err := redislog.Open(ctx, redislog.Config{URL: redistest.Start(t).URL()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = client.Close() })
+	log := client.Log("q/s")
+	var first conn
+	p := newPublisher(Config{Strict: true}, log.Stream(), func(ctx context.Context) (conn, error) {
+		c, err := dialLog(log)(ctx)
+		if first != nil {
+			return nextConn{c, first}, err
+		}
+		first = c
+		return delayedConn{c}, err
+	}, nil)
+	run(t, p)
+	id, err := p.AppendAtomic(ctx, &redislog.Atomic{Records: make([]evtlog.Record, 2)}, nil)
+	if info, _ := log.Info(ctx); err != nil || info.Length != 2 || info.Newest != id || p.Stats().Reconnects != 1 {
+		t.Errorf("%s, %v; the stream is %+v, the publisher %+v", id, err, info, p.Stats())
+	}
+}

@@ -1,0 +1,67 @@
+package httplog
+
+import (
+	"net/http"
+	"net/url"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/runtime"
+)
+
+// single returns the value of a parameter or header, or "" if the request lacks it. A client that
+// sends an empty value, or two, must not get less than it has asked for.
+func single(name string, values []string) (string, error) {
+	switch {
+	case len(values) == 0:
+		return "", nil
+	case len(values) > 1 || values[0] == "":
+		return "", badRequest("%s is empty or repeated; send one value, or leave it out", name)
+	}
+	return values[0], nil
+}
+
+// selectKey applies the parameter key.
+func selectKey(log *runtime.Stream, r *http.Request) (*runtime.Stream, error) {
+	query, err := url.ParseQuery(r.URL.RawQuery) // URL.Query would drop a malformed parameter
+	if err != nil {
+		return nil, badRequest("%w; escape the values of the query", err)
+	}
+	key, err := single("key", query["key"])
+	if key == "" {
+		return log, err
+	}
+	if err := (evtlog.Window{Key: key}).Check(); err != nil {
+		return nil, badRequest("%w", err)
+	}
+	return log.Key(key), nil
+}
+
+// parseGuard reads the header Idempotency-Key and the parameter if-last.
+func parseGuard(r *http.Request) (guard evtlog.Guard, err error) {
+	if guard.IdempotencyKey, err = single("Idempotency-Key", r.Header.Values("Idempotency-Key")); err != nil {
+		return guard, err
+	}
+	text, err := single("if-last", r.URL.Query()["if-last"])
+	if text == "" {
+		return guard, err
+	}
+	last, err := parseOffset(text)
+	if err != nil || last.end {
+		return guard, badRequest("if-last=%.40s: send the id of the last record, or -1 if there must be no record", text)
+	}
+	guard.IfLast = &last.after
+	return guard, nil
+}
+
+// parseWait reports whether the reply has to wait for the archive.
+func parseWait(log *runtime.Stream, r *http.Request) (bool, error) {
+	switch value, err := single("wait", r.URL.Query()["wait"]); {
+	case value == "":
+		return false, err
+	case value != "archive":
+		return false, badRequest("wait=%.40s: write wait=archive, or leave it out", value)
+	case !log.HasArchive():
+		return false, badRequest("wait=archive: %s has no archive; configure one, or leave it out", log.Name())
+	}
+	return true, nil
+}

@@ -1,0 +1,97 @@
+package httplog
+
+import (
+	"context"
+	"errors"
+	"iter"
+	"sync"
+	"testing"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/archive"
+	"github.com/evtlog/evtlog/internal/testing/archivetest"
+	"github.com/evtlog/evtlog/runtime"
+)
+
+func (s *site) wantLength(n int64) {
+	s.t.Helper()
+	if info, err := s.log.Info(s.t.Context()); err != nil || info.Length != n {
+		s.t.Errorf("%d records, want %d; %v", info.Length, n, err)
+	}
+}
+
+func TestFiftyPostsWithOneIdempotencyKeyToTwoServersAppendOnce(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, Options{})
+	sites := []*site{s, newSiteOn(t, s.redis, Options{})}
+	replies := make([]answer, 50)
+	var posts sync.WaitGroup
+	for i := range replies {
+		posts.Go(func() { replies[i] = sites[i%2].do("POST", "/cm/feed", `{"total":12}`, "Idempotency-Key", "4f1c") })
+	}
+	posts.Wait()
+	s.wantLength(1)
+	id := s.get("/cm/feed").next()
+	for _, a := range replies {
+		if a.status != 204 || a.next() != id {
+			t.Errorf("%d %s %s, want 204 %s", a.status, a.next(), a.body, id)
+		}
+	}
+}
+
+func TestKeysAndIfLast(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, Options{})
+	const ada = "/cm/feed?key=a%20da"
+	last := s.do("POST", ada+"&if-last=-1", `[1,2]`).next()
+	s.do("POST", "/cm/feed?key=bob", `3`).want(t, "another key", 204, "")
+	conflict, page := s.do("POST", ada+"&if-last=-1", `[4,5]`), s.get(ada)
+	conflict.want(t, "a conflict", 412, "nothing was written")
+	page.want(t, "the key", 200, `"key":"a da","data":2}]`)
+	for _, a := range []answer{conflict, page, s.do("HEAD", ada, "")} {
+		if a.next() != last {
+			t.Errorf("%d has the offset %s, want %s", a.status, a.next(), last)
+		}
+	}
+	polled := make(chan answer, 1)
+	go func() { polled <- s.get(ada + "&live=long-poll&offset=" + last) }()
+	s.awaitReader()
+	s.do("POST", "/cm/feed?key=new&if-last="+s.get("/cm/feed?key=new").next(), `6`).want(t, "a new key", 204, "")
+	id := s.do("POST", ada+"&if-last="+last, `7`).next()
+	(<-polled).want(t, "the follower", 200, `[{"id":"`+id)
+	s.wantLength(5)
+}
+
+func TestBadKeysAndGuardsAppendNothing(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, Options{})
+	for _, query := range []string{"key=", "key=a&key=b", "key=%00", "key=a;b", "if-last=", "if-last=now", "if-last=%zz", "wait=1", "wait=archive", "key=a&records"} {
+		s.do("POST", "/cm/feed?"+query, `[{"key":"a"},{"key":"b"}]`).want(t, query, 400, "")
+	}
+	s.get("/cm/feed?key=").want(t, "a read", 400, "key is empty")
+	s.do("POST", "/cm/feed", `1`, "Idempotency-Key", "").want(t, "the header", 400, "Idempotency-Key")
+	s.wantLength(0)
+}
+
+// unreadable is an archive that only takes records.
+type unreadable struct{ archive.Archive }
+
+func (unreadable) Read(context.Context, evtlog.StreamName, archive.Range) iter.Seq2[evtlog.Record, error] {
+	return func(yield func(evtlog.Record, error) bool) { yield(evtlog.Record{}, errors.New("away")) }
+}
+
+func TestWaitForTheArchive(t *testing.T) {
+	t.Parallel()
+	s, store := newSite(t, Options{}), archivetest.NewMemory()
+	for name, a := range map[evtlog.StreamName]archive.Archive{"cm/kept": store, "cm/away": unreadable{store}} {
+		if _, err := s.rt.Open(t.Context(), runtime.StreamConfig{Name: name, Archive: a, Durability: runtime.Batch(100)}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	a := s.do("POST", "/cm/kept?wait=archive", `[1,2]`)
+	if w, _ := store.Watermark(t.Context(), "cm/kept"); a.status != 204 || w.String() != a.next() {
+		t.Errorf("%d %s, and the archive ends at %s", a.status, a.next(), w)
+	}
+	a = s.do("POST", "/cm/away?wait=archive", `1`)
+	a.want(t, "no confirmation", 504, a.next()+" was appended")
+}

@@ -1,0 +1,88 @@
+package runtime_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/internal/devredis"
+	"github.com/evtlog/evtlog/internal/testing/archivetest"
+	"github.com/evtlog/evtlog/runtime"
+)
+
+// openOrders opens a stream on stand-ins for Redis and the archive.
+func openOrders(ctx context.Context) (orders *runtime.Stream, stop func()) {
+	server, err := devredis.NewEmbedded()
+	if err != nil {
+		panic(err)
+	}
+	rt, err := runtime.Start(ctx, runtime.Config{Redis: runtime.Redis{URL: "redis://" + server.Addr()}})
+	if err != nil {
+		panic(err)
+	}
+	orders, err = rt.Open(ctx, runtime.StreamConfig{Name: "shop/orders", Archive: archivetest.NewMemory()})
+	if err != nil {
+		panic(err)
+	}
+	return orders, func() { _ = rt.Stop(ctx); server.Close() }
+}
+
+func ExampleStream_Key() {
+	ctx := context.Background()
+	orders, stop := openOrders(ctx)
+	defer stop()
+
+	for i, customer := range []string{"ada", "bob", "ada"} {
+		if _, err := orders.Key(customer).Append(ctx, evtlog.F("order", fmt.Sprint(i))); err != nil {
+			panic(err)
+		}
+	}
+	for rec, err := range orders.Key("ada").Read(ctx, evtlog.Window{}) {
+		fmt.Println(rec.Fields, err)
+	}
+	// Output:
+	// [{key ada} {order 0}] <nil>
+	// [{key ada} {order 2}] <nil>
+}
+
+func ExampleStream_AppendAtomic() {
+	ctx := context.Background()
+	orders, stop := openOrders(ctx)
+	defer stop()
+
+	order := orders.Key("order-7")
+	last, err := order.Last(ctx)
+	if err != nil {
+		panic(err)
+	}
+	placed, paid := []evtlog.Field{evtlog.F("event", "placed")}, []evtlog.Field{evtlog.F("event", "paid")}
+	guard := evtlog.Guard{IfLast: &last, IdempotencyKey: "request-1"}
+	id, err := order.AppendAtomic(ctx, guard, placed, paid)
+	fmt.Println("first:", err)
+
+	again, err := order.AppendAtomic(ctx, guard, placed, paid)
+	fmt.Println("a repeat has the same id:", again == id, err)
+
+	_, err = order.AppendAtomic(ctx, evtlog.Guard{IfLast: &last}, placed)
+	fmt.Println("another request conflicts:", errors.Is(err, evtlog.ErrConflict))
+	// Output:
+	// first: <nil>
+	// a repeat has the same id: true <nil>
+	// another request conflicts: true
+}
+
+func ExampleStream_WaitArchived() {
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	defer cancel()
+	orders, stop := openOrders(ctx)
+	defer stop()
+
+	id, err := orders.Append(ctx, evtlog.F("event", "paid"))
+	if err == nil {
+		err = orders.WaitArchived(ctx, id)
+	}
+	fmt.Println("archived:", err == nil)
+	// Output: archived: true
+}
