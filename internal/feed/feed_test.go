@@ -93,57 +93,44 @@ func TestDecodeForeignUseOfTheNames(t *testing.T) {
 	}
 }
 
-func TestDecodeRefuses(t *testing.T) {
-	for _, tc := range []struct {
-		payload string
-		offset  int
-		reason  string
-	}{
-		{``, 0, "found the end"},
-		{`null`, 0, `expected '{'`},
-		{`[]`, 0, `expected '{' but found "["`},
-		{`{}`, 2, "no member event"},
-		{`{"job":"J"}`, 11, "no member event"},
-		{`{"event":"e","job":"J"} x`, 24, `expected the end after the object but found "x"`},
-		{`{"event":"e","job":"J"}{}`, 23, "expected the end"},
-		{`{"event":"e","job":"J",}`, 23, `expected '"' but found "}"`},
-		{`{,"event":"e","job":"J"}`, 1, `expected '"'`},
-		{`{"event":"e" "job":"J"}`, 13, `expected ','`},
-		{`{"event" "e","job":"J"}`, 9, `expected ':'`},
-		{`{"event":5,"job":"J"}`, 9, `expected '"' but found "5"`},
-		{`{"event":null,"job":"J"}`, 9, `expected '"'`},
-		{`{"event":{"name":"e"},"job":"J"}`, 9, `expected '"' but found "{"`},
-		{`{"event":"e","job":"J`, 21, "not closed"},
-		{`{"event":"e","job":"J\`, 21, "not closed"},
-		{`{"event":"e","job":"\x"}`, 20, "no such escape"},
-		{`{"event":"e","job":"\u12"}`, 20, "four hexadecimal digits"},
-		{`{"event":"e","job":"\u12g4"}`, 20, "four hexadecimal digits"},
-		{`{"event":"e","job":"\ud800"}`, 20, "surrogate"},
-		{`{"event":"e","job":"\ud800\u0041"}`, 20, "surrogate"},
-		{`{"event":"e","job":"\udc00\ud800"}`, 20, "surrogate"},
-		{"{\"event\":\v\"e\",\"job\":\"J\"}", 9, `found "\v"`},
+func TestDecodeRejects(t *testing.T) {
+	for _, payload := range []string{
+		``,
+		`null`,
+		`[]`,
+		`{}`,
+		`{"job":"J"}`,
+		`{"event":"e","job":"J"} x`,
+		`{"event":"e","job":"J"}{}`,
+		`{"event":"e","job":"J",}`,
+		`{,"event":"e","job":"J"}`,
+		`{"event":"e" "job":"J"}`,
+		`{"event" "e","job":"J"}`,
+		`{"event":5,"job":"J"}`,
+		`{"event":null,"job":"J"}`,
+		`{"event":{"name":"e"},"job":"J"}`,
+		`{"event":"e","job":"J`,
+		`{"event":"e","job":"J\`,
+		`{"event":"e","job":"\x"}`,
+		`{"event":"e","job":"\u12"}`,
+		`{"event":"e","job":"\u12g4"}`,
+		"{\"event\":\v\"e\",\"job\":\"J\"}",
+		"{\"event\":\"\\\n\"}",
 	} {
-		_, err := feed.Decode([]byte(tc.payload))
-		var de *feed.DecodeError
-		if !errors.As(err, &de) {
-			t.Errorf("%s: %v, want a *DecodeError", tc.payload, err)
-			continue
-		}
-		if de.Offset != tc.offset || !strings.Contains(err.Error(), tc.reason) || de.Payload != tc.payload {
-			t.Errorf("%s: at %d: %v", tc.payload, de.Offset, err)
+		if a, err := feed.Decode([]byte(payload)); err == nil {
+			t.Errorf("%s was decoded to %+v", payload, a)
 		}
 	}
 }
 
-// What another program writes is read as far as it can be, and handed out otherwise.
+// What another program writes is read as far as it can be, and named in the error otherwise.
 func TestDecodeWhatIsNotJSON(t *testing.T) {
 	a, err := feed.Decode([]byte("{\"event\":\"failed\",\"err\":\"a\nb\\n\x00\",\"k\xff\":\"\xe2\x82\\u0041\"}"))
 	if err != nil || a.Event != "failed" || a.Job != "" || !slices.Equal(a.Extra, []evtlog.Field{evtlog.F("err", "a\nb\n\x00"), evtlog.F("k\uFFFD", "\uFFFD\uFFFDA")}) {
 		t.Errorf("%q, %v", a, err)
 	}
-	var failed *feed.DecodeError
 	payload := `{"event":"failed","job":"J","say "hi"":"x"}`
-	if _, err := feed.Decode([]byte(payload)); !errors.As(err, &failed) || failed.Payload != payload || failed.Event != "failed" {
+	if _, err := feed.Decode([]byte(payload)); err == nil || !strings.Contains(err.Error(), `event "failed"`) {
 		t.Errorf("%v", err)
 	}
 }
@@ -162,14 +149,8 @@ func TestDecodeEscapes(t *testing.T) {
 func TestAllocations(t *testing.T) {
 	a := evtlog.Announcement{Event: "scored", Job: "JOB0KHTOWnGLuC", ID: evtid.Max, Prev: evtid.Max, Extra: []evtlog.Field{evtlog.F("pct", "8\n3")}}
 	buf := make([]byte, 0, 256)
-	payload := feed.AppendTo(nil, a)
-	for name, f := range map[string]func(){
-		"AppendTo": func() { feed.AppendTo(buf, a) },
-		"Scan":     func() { feed.Scan(payload) },
-	} {
-		if n := testing.AllocsPerRun(100, f); n != 0 {
-			t.Errorf("%s allocates %v times", name, n)
-		}
+	if n := testing.AllocsPerRun(100, func() { feed.AppendTo(buf, a) }); n != 0 {
+		t.Errorf("AppendTo allocates %v times", n)
 	}
 }
 

@@ -1,6 +1,7 @@
 package supervise
 
 import (
+	"cmp"
 	"context"
 	"time"
 )
@@ -21,7 +22,7 @@ func (b Backoff) Delay(attempt int, rnd float64) time.Duration {
 }
 
 func (b Backoff) ceiling(attempt int) time.Duration {
-	c, limit := orDefault(b.Min, DefaultMin), orDefault(b.Max, DefaultMax)
+	c, limit := cmp.Or(b.Min, DefaultMin), cmp.Or(b.Max, DefaultMax)
 	for ; attempt > 0 && c < limit; attempt-- {
 		c *= 2
 	}
@@ -36,10 +37,8 @@ func Wait(ctx context.Context, d time.Duration) error {
 	if d <= 0 {
 		return nil
 	}
-	timer := time.NewTimer(d)
-	defer timer.Stop()
 	select {
-	case <-timer.C:
+	case <-time.After(d):
 		return nil
 	case <-ctx.Done():
 		return context.Cause(ctx)

@@ -12,7 +12,7 @@
 // which ties its context, goroutines and timers to it.
 //
 // A panic or [Self.Fail] reaches the parent's supervisor strategy (strategy.go), whose rules are
-// in decide.go:
+// in restartrule.go:
 //
 //   - The pause before a restart is random between 0 and a limit that doubles from
 //     Policy.Min to Policy.Max. An actor that was ready for Policy.Healthy begins at Min again.

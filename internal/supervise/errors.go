@@ -20,19 +20,12 @@ func Terminal(err error) error {
 	return &terminalError{err}
 }
 
-type terminalError struct{ err error }
+type terminalError struct{ error }
 
-func (e *terminalError) Error() string  { return e.err.Error() }
-func (e *terminalError) Unwrap() error  { return e.err }
-func (e *terminalError) Terminal() bool { return true }
+func (e *terminalError) Unwrap() error { return e.error }
 
-// IsTerminal reports whether err, or an error it wraps, has a method Terminal
-// that returns true. Terminal makes such errors; other packages may declare
-// their own.
-func IsTerminal(err error) bool {
-	var t interface{ Terminal() bool }
-	return errors.As(err, &t) && t.Terminal()
-}
+// IsTerminal reports whether err has the mark of [Terminal].
+func IsTerminal(err error) bool { return errors.As(err, new(*terminalError)) }
 
 // PanicError is a panic of an actor, turned into an error.
 type PanicError struct {

@@ -1,20 +1,20 @@
 package supervise
 
 import (
+	"cmp"
 	"fmt"
 	"time"
 
 	"github.com/evtlog/evtlog"
 )
 
-// Defaults of Policy and Spec.
+// Defaults of Policy.
 const (
 	DefaultMin         = 100 * time.Millisecond
 	DefaultMax         = 10 * time.Second
 	DefaultMaxRestarts = 10
 	DefaultWithin      = time.Minute
 	DefaultHealthy     = 30 * time.Second
-	DefaultStopTimeout = 10 * time.Second
 )
 
 // Policy is the restart policy of a supervisor. Zero fields have the documented defaults.
@@ -35,17 +35,15 @@ type Policy struct {
 }
 
 func (p Policy) withDefaults() Policy {
-	p.Min = orDefault(p.Min, DefaultMin)
-	p.Max = orDefault(p.Max, max(DefaultMax, p.Min))
-	p.Within = orDefault(p.Within, DefaultWithin)
-	p.Healthy = orDefault(p.Healthy, DefaultHealthy)
-	if p.MaxRestarts == 0 {
-		p.MaxRestarts = DefaultMaxRestarts
-	}
+	p.Min = cmp.Or(p.Min, DefaultMin)
+	p.Max = cmp.Or(p.Max, max(DefaultMax, p.Min))
+	p.Within = cmp.Or(p.Within, DefaultWithin)
+	p.Healthy = cmp.Or(p.Healthy, DefaultHealthy)
+	p.MaxRestarts = cmp.Or(p.MaxRestarts, DefaultMaxRestarts)
 	return p
 }
 
-// Check returns an *evtlog.ConfigError that names the first refused field, or nil.
+// Check returns an *evtlog.ConfigError that names the first rejected field, or nil.
 func (p Policy) Check() error {
 	p = p.withDefaults()
 	for _, f := range []struct {
@@ -60,11 +58,4 @@ func (p Policy) Check() error {
 		return &evtlog.ConfigError{Field: "Max", Value: p.Max.String(), Reason: fmt.Sprintf("it is below Min (%s)", p.Min)}
 	}
 	return nil
-}
-
-func orDefault(d, def time.Duration) time.Duration {
-	if d == 0 {
-		return def
-	}
-	return d
 }

@@ -22,9 +22,6 @@ type Spec struct {
 	New func(self *Self) actor.Actor
 	// Stage orders a stop.
 	Stage Stage
-	// StopTimeout is how long a stop without a deadline waits for the actor. After that the
-	// stop continues without it, and its error names the actor. Zero means 10 s.
-	StopTimeout time.Duration
 	// Depth returns the length of the actor's queue, for [System.Tree]. It may be called at any
 	// time, from any goroutine. nil means that the actor has no queue.
 	Depth func() int

@@ -1,6 +1,7 @@
 package supervise
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,6 +11,9 @@ import (
 
 	"github.com/evtlog/evtlog"
 )
+
+// stopTimeout is how long a stop without a deadline waits for an actor.
+const stopTimeout = 10 * time.Second
 
 // stopGrace is the time that an actor has to stop after the deadline has passed. The
 // caller does not wait for it, but the actor can still flush its data.
@@ -50,8 +54,7 @@ func (c *Component) stopInStages(all []*Component, deadline time.Time) {
 		var stops sync.WaitGroup
 		for _, each := range all {
 			if each.spec.New != nil && each.spec.Stage == stage {
-				timeout := orDefault(each.spec.StopTimeout, DefaultStopTimeout)
-				stops.Go(func() { each.stopWithin(stopShare(timeout, deadline, time.Now())) })
+				stops.Go(func() { each.stopWithin(stopShare(deadline, time.Now())) })
 			}
 		}
 		stops.Wait()
@@ -97,9 +100,9 @@ func (c *Component) recordStopError(err error) {
 }
 
 // stopShare returns how long to wait for an actor. A zero deadline is none.
-func stopShare(timeout time.Duration, deadline, now time.Time) time.Duration {
+func stopShare(deadline, now time.Time) time.Duration {
 	if deadline.IsZero() {
-		return timeout
+		return stopTimeout
 	}
 	left := deadline.Sub(now)
 	return max(stopGrace, left-min(left/5, maxReserve))
@@ -122,11 +125,8 @@ func (s *System) stopError(all []*Component, cause error) error {
 			errs = append(errs, fmt.Errorf("supervise: %s ended with an error while stopping: %w", c.path, c.stopErr))
 		}
 	}
-	if cause == nil {
-		cause = errAbandoned
-	}
 	if len(late) > 0 {
-		errs = append(errs, &StopError{Components: late, Err: cause})
+		errs = append(errs, &StopError{Components: late, Err: cmp.Or(cause, errAbandoned)})
 	}
 	return errors.Join(errs...)
 }

@@ -1,6 +1,7 @@
 package supervise
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"math/rand/v2"
@@ -27,9 +28,7 @@ type Config struct {
 
 func (c Config) withDefaults() Config {
 	c.Policy = c.Policy.withDefaults()
-	if c.Logger == nil {
-		c.Logger = slog.Default()
-	}
+	c.Logger = cmp.Or(c.Logger, slog.Default())
 	if c.Rand == nil {
 		c.Rand = rand.Float64
 	}

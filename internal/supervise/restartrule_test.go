@@ -125,7 +125,7 @@ func TestStopShare(t *testing.T) {
 		{"a near one", now.Add(10 * time.Second), 8 * time.Second},
 		{"passed", now.Add(-time.Second), stopGrace},
 	} {
-		if got := stopShare(10*time.Second, tc.deadline, now); got != tc.want {
+		if got := stopShare(tc.deadline, now); got != tc.want {
 			t.Errorf("%s: %s, want %s", tc.name, got, tc.want)
 		}
 	}

@@ -2,6 +2,7 @@ package supervise
 
 import (
 	"errors"
+	"slices"
 	"time"
 )
 
@@ -62,11 +63,5 @@ func isBug(err error) bool {
 
 // since returns a copy of the times after from.
 func since(times []time.Time, from time.Time) []time.Time {
-	var out []time.Time
-	for _, t := range times {
-		if t.After(from) {
-			out = append(out, t)
-		}
-	}
-	return out
+	return slices.DeleteFunc(slices.Clone(times), func(t time.Time) bool { return !t.After(from) })
 }
