@@ -11,7 +11,9 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive/replica/client"
+	"github.com/evtlog/evtlog/internal/child"
 	"github.com/evtlog/evtlog/internal/freeport"
+	"github.com/evtlog/evtlog/internal/supervise"
 )
 
 // What a full run does.
@@ -38,7 +40,7 @@ func (e *env) newProcesses(ctx context.Context) (*processes, error) {
 	}
 	p := &processes{stream: streamOf("failover")}
 	for i := range 3 {
-		m := &member{name: "n" + strconv.Itoa(i), dir: filepath.Join(dir, strconv.Itoa(i)), bootstrap: i == 0}
+		m := &member{name: "n" + strconv.Itoa(i), dir: filepath.Join(dir, strconv.Itoa(i))}
 		if m.address, err = freeport.Address(); err != nil {
 			return nil, err
 		}
@@ -62,7 +64,7 @@ func (e *env) newProcesses(ctx context.Context) (*processes, error) {
 
 func (p *processes) close() {
 	for _, m := range p.members {
-		m.kill()
+		m.Kill()
 	}
 	_ = p.client.Close()
 }
@@ -97,7 +99,7 @@ func (p *processes) healthy(ctx context.Context) error {
 			st, err := p.client.Status(ctx, m.address)
 			if err != nil {
 				// It is still starting.
-				return false, pause(ctx, 20*time.Millisecond)
+				return false, supervise.Wait(ctx, 20*time.Millisecond)
 			}
 			switch {
 			case st.State == "Leader" && voters(st) == len(p.members):
@@ -137,7 +139,7 @@ func (p *processes) killLeader(ctx context.Context) (time.Duration, error) {
 		return 0, err
 	}
 	start := time.Now()
-	lead.kill()
+	lead.Kill()
 	if err := p.fold(ctx, 1); err != nil {
 		return 0, err
 	}
@@ -221,11 +223,11 @@ func (p *processes) failover(ctx context.Context, kills int) ([]Row, error) {
 // hogged is elections with processes that use all cores.
 func (p *processes) hogged(ctx context.Context) (int, error) {
 	for range hogs {
-		h, err := startProcess("hog")
+		h, err := child.Start(child.Self("hog"), nil)
 		if err != nil {
 			return 0, err
 		}
-		defer h.kill()
+		defer h.Kill()
 	}
 	return p.elections(ctx, hogLoad)
 }

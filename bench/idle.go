@@ -10,6 +10,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive/volume"
+	"github.com/evtlog/evtlog/internal/supervise"
 	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/runtime"
 )
@@ -62,7 +63,7 @@ func idleStreams(ctx context.Context, e *env, n int, consume bool) (commands, co
 		}
 	}
 	after := func(seconds int, field string) float64 {
-		_ = pause(ctx, time.Duration(seconds)*time.Second)
+		_ = supervise.Wait(ctx, time.Duration(seconds)*time.Second)
 		info, failed := e.cli(ctx, "INFO")
 		_, info, _ = strings.Cut(info, field+":")
 		info, _, _ = strings.Cut(info, "\r")

@@ -14,6 +14,7 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/actors/publisher"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/supervise"
 	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/runtime"
 )
@@ -87,10 +88,10 @@ func idleTest(ctx context.Context, e *env) ([]Row, error) {
 	if e.quick {
 		d = 2 * time.Second
 	}
-	if err := pause(ctx, time.Second); err != nil {
+	if err := supervise.Wait(ctx, time.Second); err != nil {
 		return nil, err
 	}
-	s, err := e.timed(1, func() error { return pause(ctx, d) })
+	s, err := e.timed(1, func() error { return supervise.Wait(ctx, d) })
 	if err != nil {
 		return nil, err
 	}
@@ -152,11 +153,11 @@ func (e *env) stall(ctx context.Context, log *runtime.Stream, callers int) (floa
 	var settled int64
 	err := until(ctx, "all callers wait", func() (bool, error) {
 		if begun.Load() < int64(callers) {
-			return false, pause(ctx, 10*time.Millisecond)
+			return false, supervise.Wait(ctx, 10*time.Millisecond)
 		}
 		last, s := settled, log.Stats()
 		settled = int64(s.QueuedBytes) + int64(s.Waiting) + refused.Load()
-		return settled == last && s.QueuedBytes > 0, pause(ctx, 200*time.Millisecond)
+		return settled == last && s.QueuedBytes > 0, supervise.Wait(ctx, 200*time.Millisecond)
 	})
 	growth, stats := heap()-before, log.Stats()
 	cancel()

@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"time"
+
+	"github.com/evtlog/evtlog/internal/supervise"
 )
 
 // patience is how long a measurement waits for a condition.
@@ -21,18 +23,8 @@ func until(ctx context.Context, what string, so func() (bool, error)) error {
 		if ok {
 			return nil
 		}
-		if err := pause(ctx, 500*time.Microsecond); err != nil {
+		if err := supervise.Wait(ctx, 500*time.Microsecond); err != nil {
 			return fmt.Errorf("waiting until %s: %w", what, err)
 		}
-	}
-}
-
-// pause waits for d, or less when ctx ends.
-func pause(ctx context.Context, d time.Duration) error {
-	select {
-	case <-time.After(d):
-		return nil
-	case <-ctx.Done():
-		return context.Cause(ctx)
 	}
 }

@@ -126,8 +126,8 @@ func (c *cluster) peers(of *member) (out []string) {
 func (c *cluster) stop() {
 	var wg sync.WaitGroup
 	for _, m := range c.members {
-		if m.cmd != nil {
-			wg.Go(m.stop)
+		if m.Process != nil {
+			wg.Go(func() { _ = m.Stop() })
 		}
 	}
 	wg.Wait()
@@ -137,7 +137,7 @@ func (c *cluster) stop() {
 // leader returns the leader, and its status.
 func (c *cluster) leader(ctx context.Context) (*member, api.Status) {
 	for _, m := range c.members {
-		if m.cmd == nil {
+		if m.Process == nil {
 			continue
 		}
 		if st, err := c.status(ctx, m); err == nil && st.State == "Leader" {
@@ -219,7 +219,7 @@ func (c *cluster) killLeader(ctx context.Context, g *game, r *report) error {
 		return err
 	}
 	at := time.Now()
-	leader.kill()
+	leader.Kill()
 	r.LeaderKills++
 	if err := until(ctx, "a fold after the kill", func() bool { return g.foldedSince(at) }); err != nil {
 		return err
@@ -280,7 +280,7 @@ func (c *cluster) removeFollower(ctx context.Context) error {
 		if err := c.client.Remove(ctx, m.name, false); err != nil {
 			return fmt.Errorf("remove %s: %w", m.name, err)
 		}
-		m.stop()
+		_ = m.Stop()
 		c.members = append(c.members[:i:i], c.members[i+1:]...)
 		fmt.Fprintf(c.progress, "node %s was removed\n", m.name)
 		return nil

@@ -3,17 +3,12 @@ package main
 import (
 	"context"
 	"errors"
-	"flag"
-	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
-	"strings"
-	"syscall"
 	"time"
 
 	"github.com/evtlog/evtlog/archive/replica"
-	"github.com/evtlog/evtlog/internal/devredis"
+	"github.com/evtlog/evtlog/internal/child"
 	"github.com/evtlog/evtlog/internal/freeport"
 )
 
@@ -23,21 +18,11 @@ const nodeVerb = "node"
 // clusterID names the cluster of the example.
 const clusterID = "example"
 
-// runNode is the body of a node process.
+// runNode is the body of a node process. args are its directory, name, address and peers.
 func runNode(ctx context.Context, args []string) error {
-	var cfg replica.Config
-	flags := flag.NewFlagSet(nodeVerb, flag.ContinueOnError)
-	flags.StringVar(&cfg.Dir, "dir", "", "directory")
-	flags.StringVar(&cfg.Name, "name", "", "name")
-	flags.StringVar(&cfg.Listen, "listen", "", "address")
-	flags.BoolVar(&cfg.Bootstrap, "bootstrap", false, "first node")
-	peers := flags.String("peers", "", "addresses of other nodes")
-	if err := flags.Parse(args); err != nil {
-		return err
-	}
-	cfg.Cluster = clusterID
-	cfg.Peers = strings.FieldsFunc(*peers, func(r rune) bool { return r == ',' })
-	node, err := replica.Start(ctx, cfg)
+	node, err := replica.Start(ctx, replica.Config{
+		Cluster: clusterID, Dir: args[0], Name: args[1], Listen: args[2], Peers: args[3:], Bootstrap: args[1] == "a",
+	})
 	if err != nil {
 		return err
 	}
@@ -53,9 +38,7 @@ func runNode(ctx context.Context, args []string) error {
 // member is one node process, running or not.
 type member struct {
 	name, dir, address string
-	bootstrap          bool
-	cmd                *exec.Cmd
-	ended              chan struct{}
+	*child.Process     // nil before the first start
 }
 
 // newMember picks an address and a directory for a node.
@@ -64,45 +47,12 @@ func newMember(dir, name string) (*member, error) {
 	if err != nil {
 		return nil, err
 	}
-	m := &member{name: name, dir: filepath.Join(dir, name), address: address, bootstrap: name == "a"}
+	m := &member{name: name, dir: filepath.Join(dir, name), address: address}
 	return m, os.MkdirAll(m.dir, 0o700)
 }
 
 // start starts the process. peers are the addresses of other nodes.
-func (m *member) start(peers []string) error {
-	self, err := os.Executable()
-	if err != nil {
-		return err
-	}
-	args := []string{nodeVerb, "-dir", m.dir, "-name", m.name, "-listen", m.address, "-peers", strings.Join(peers, ",")}
-	if m.bootstrap {
-		args = append(args, "-bootstrap")
-	}
-	m.cmd = exec.Command(self, args...)
-	m.cmd.Stderr = os.Stderr
-	m.cmd.SysProcAttr = devredis.DiesWithParent()
-	if err := m.cmd.Start(); err != nil {
-		return fmt.Errorf("start node %s: %w", m.name, err)
-	}
-	m.ended = make(chan struct{})
-	go func(cmd *exec.Cmd, ended chan struct{}) {
-		_ = cmd.Wait()
-		close(ended)
-	}(m.cmd, m.ended)
-	return nil
-}
-
-func (m *member) kill() {
-	_ = m.cmd.Process.Kill()
-	<-m.ended
-}
-
-// stop asks the process to end, and kills it when it does not.
-func (m *member) stop() {
-	_ = m.cmd.Process.Signal(syscall.SIGTERM)
-	select {
-	case <-m.ended:
-	case <-time.After(15 * time.Second):
-		m.kill()
-	}
+func (m *member) start(peers []string) (err error) {
+	m.Process, err = child.Start(child.Self(append([]string{nodeVerb, m.dir, m.name, m.address}, peers...)...), nil)
+	return err
 }

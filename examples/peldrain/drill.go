@@ -63,7 +63,7 @@ func drill(ctx context.Context, progress io.Writer) (r report, err error) {
 	if err := s.killForGood(ctx, ada, &r); err != nil {
 		return r, err
 	}
-	if err := ada.stop(); err != nil {
+	if err := ada.Stop(); err != nil {
 		return r, err
 	}
 	return r, errors.Join(s.restartActor(ctx, &r), s.reconcile(ctx, &r))
@@ -92,7 +92,7 @@ func open(ctx context.Context, srv devredis.Server, progress io.Writer) (s *stag
 // example's own. It works although the program was interrupted.
 func (s *stage) close() error {
 	for _, m := range s.members {
-		m.kill()
+		m.Kill()
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), stopTime)
 	defer cancel()
@@ -189,7 +189,7 @@ func (s *stage) killAndComeBack(ctx context.Context, r *report) (*member, error)
 	if err := ada.await(ctx, "to hang", func() bool { return ada.holds(ids[batch/2]) }); err != nil {
 		return nil, err
 	}
-	ada.kill()
+	ada.Kill()
 	left, err := s.pending(ctx, "ada")
 	if err != nil {
 		return nil, err
@@ -246,7 +246,7 @@ func (s *stage) killForGood(ctx context.Context, ada *member, r *report) error {
 			return err
 		}
 	}
-	bob.kill()
+	bob.Kill()
 	left, err := s.pending(ctx, "bob")
 	if err != nil {
 		return err

@@ -1,20 +1,15 @@
 package main
 
 import (
-	"bufio"
 	"context"
-	"errors"
 	"fmt"
-	"io"
 	"os"
-	"os/exec"
 	"strings"
 	"sync"
-	"syscall"
 	"time"
 
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/devredis"
+	"github.com/evtlog/evtlog/internal/child"
 )
 
 const (
@@ -26,10 +21,8 @@ const (
 
 // member is one process of a member, and what it said.
 type member struct {
-	name  string
-	cmd   *exec.Cmd
-	ended chan struct{}
-	err   error // why it ended
+	*child.Process
+	name string
 
 	mu   sync.Mutex
 	said []saying
@@ -45,45 +38,29 @@ type saying struct {
 // startMember starts a process and waits until it serves. Each line is passed to
 // tell.
 func startMember(ctx context.Context, url, queue, name string, tell func(m *member, s saying)) (*member, error) {
-	self, err := os.Executable()
-	if err != nil {
-		return nil, fmt.Errorf("cannot find this program to start a member: %w", err)
-	}
-	m := &member{name: name, cmd: exec.Command(self, memberVerb, queue, name), ended: make(chan struct{})}
-	m.cmd.Env = append(os.Environ(), urlVariable+"="+url)
-	m.cmd.Stderr = os.Stderr
-	m.cmd.SysProcAttr = devredis.DiesWithParent()
-	lines, err := m.cmd.StdoutPipe()
-	if err != nil {
+	m, cmd := &member{name: name}, child.Self(memberVerb, queue, name)
+	cmd.Env = append(os.Environ(), urlVariable+"="+url)
+	var err error
+	if m.Process, err = child.Start(cmd, func(line string) { tell(m, m.note(line)) }); err != nil {
 		return nil, err
 	}
-	if err := m.cmd.Start(); err != nil {
-		return nil, fmt.Errorf("start member %s: %w", name, err)
-	}
-	go func() {
-		defer close(m.ended)
-		m.listen(lines, tell)
-		m.err = m.cmd.Wait()
-	}()
 	if err := m.await(ctx, "to be ready", func() bool { return m.has(sayReady) > 0 }); err != nil {
-		m.kill()
+		m.Kill()
 		return nil, err
 	}
 	return m, nil
 }
 
-// listen reads what the member says until its end.
-func (m *member) listen(lines io.Reader, tell func(*member, saying)) {
-	for scan := bufio.NewScanner(lines); scan.Scan(); {
-		words := strings.Fields(scan.Text() + " 0 -")
-		s := saying{what: words[0]}
-		_, _ = fmt.Sscan(words[1], &s.count)
-		s.id, _ = evtid.Parse(words[2])
-		m.mu.Lock()
-		m.said = append(m.said, s)
-		m.mu.Unlock()
-		tell(m, s)
-	}
+// note parses and keeps a line of the member.
+func (m *member) note(line string) saying {
+	words := strings.Fields(line + " 0 -")
+	s := saying{what: words[0]}
+	_, _ = fmt.Sscan(words[1], &s.count)
+	s.id, _ = evtid.Parse(words[2])
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.said = append(m.said, s)
+	return s
 }
 
 // saidSoFar returns everything of one kind, in order.
@@ -120,30 +97,12 @@ func (m *member) holds(id evtid.ID) bool {
 func (m *member) await(ctx context.Context, what string, done func() bool) error {
 	return until(ctx, "member "+m.name+" "+what, func() (bool, error) {
 		select {
-		case <-m.ended:
-			return false, fmt.Errorf("member %s ended by itself: %w", m.name, m.err)
+		case <-m.Ended:
+			return false, fmt.Errorf("member %s ended by itself: %w", m.name, m.Err)
 		default:
 			return done(), nil
 		}
 	})
-}
-
-// kill ends the process with SIGKILL.
-func (m *member) kill() {
-	_ = m.cmd.Process.Kill()
-	<-m.ended
-}
-
-// stop asks the process to end, and kills it when it does not.
-func (m *member) stop() error {
-	_ = m.cmd.Process.Signal(syscall.SIGTERM)
-	select {
-	case <-m.ended:
-		return m.err
-	case <-time.After(2 * stopTime):
-		m.kill()
-		return errors.New("member " + m.name + " did not stop when asked to")
-	}
 }
 
 // until waits for a condition.

@@ -107,7 +107,7 @@ func (c *cluster) stop() error {
 	errs := make([]error, len(c.nodes)+1)
 	var wg sync.WaitGroup
 	for i, n := range c.nodes {
-		wg.Go(func() { errs[i] = n.stop() })
+		wg.Go(func() { errs[i] = n.Stop() })
 	}
 	wg.Wait()
 	if c.Client != nil {

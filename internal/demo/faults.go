@@ -105,7 +105,7 @@ func (d *demo) killLeader(ctx context.Context, say func(string, ...any)) (string
 		return "", err
 	}
 	began := time.Now()
-	old.kill()
+	old.Kill()
 	d.mark(old.id+" killed", true)
 	say("The other two nodes have every archived record. Redis keeps the newer ones until a new leader takes them.")
 	err = until(ctx, "another node leads", func() bool { next = d.store.leader(ctx); return next != nil && next != old })
@@ -151,7 +151,7 @@ func (d *demo) secondWriter(ctx context.Context, say func(string, ...any)) (stri
 	d.mark("second writer", false)
 	say("Redis accepts only ids above the newest one. If the two writers collide, one of them takes a new id.")
 	d.rest(4 * time.Second)
-	err = p.stop()
+	err = p.Stop()
 	return fmt.Sprintf("It appended %s between those of the first. All have one order, and none was overwritten.", records(int64(n))), err
 }
 

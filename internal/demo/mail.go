@@ -81,10 +81,10 @@ func (m *mail) killAtWork() {
 	}
 	select {
 	case <-m.taken:
-	case <-p.ended:
+	case <-p.Ended:
 	case <-time.After(time.Second):
 	}
-	p.kill()
+	p.Kill()
 }
 
 // killOften kills and starts the process every so often until ctx ends.
@@ -117,5 +117,5 @@ func (m *mail) stop() error {
 	if m.process == nil {
 		return nil
 	}
-	return m.process.stop()
+	return m.process.Stop()
 }

@@ -23,12 +23,6 @@ type ClaimCursor struct {
 // whose bodies another program removed while they were pending: they are not pending any
 // more, and only this reply names them.
 func (l *Log) ClaimIdle(ctx context.Context, group, member string, minIdle time.Duration, cursor *ClaimCursor, count int) (claimed, deleted []PendingEntry, err error) {
-	if err := checkGroupMember(group, member); err != nil {
-		return nil, nil, err
-	}
-	if count <= 0 {
-		return nil, nil, badArgument("ClaimIdle", "count", "it must be positive")
-	}
 	claim := func(key, from string) command {
 		if from == "" || from == "0-0" {
 			from = "0"
@@ -108,8 +102,8 @@ func (l *Log) Release(ctx context.Context, group, member string, ids []evtid.ID,
 }
 
 func (l *Log) touch(ctx context.Context, op, group, member string, ids []evtid.ID, idle time.Duration, uncounted int) (owned []evtid.ID, err error) {
-	if err := checkGroupMember(group, member); err != nil || len(ids) == 0 {
-		return nil, err
+	if len(ids) == 0 {
+		return nil, nil
 	}
 	cmd := eval(touchScript, l.memberKeys(group), group, member, idle.Milliseconds(), uncounted)
 	for _, id := range ids {

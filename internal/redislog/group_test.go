@@ -55,14 +55,6 @@ func TestLease(t *testing.T) {
 	srv.Do("PEXPIRE", l.stream.Lease("skip:g"), "1")
 	wait.For(t, "the lease has ended", func() bool { return srv.Do("EXISTS", l.stream.Lease("skip:g")) == ":0" })
 	acquire("a", true)
-	for _, bad := range []func() (bool, error){
-		func() (bool, error) { return l.AcquireLease(t.Context(), "x", "", time.Second) },
-		func() (bool, error) { return l.AcquireLease(t.Context(), "x", "a", 0) },
-	} {
-		if got, err := bad(); got || Classify(err) != Caller {
-			t.Errorf("%v, %v", got, err)
-		}
-	}
 }
 
 // TestLeaseIsForOne: of many members at once, one gets it.

@@ -56,9 +56,6 @@ func TestSendCarriesAcksAndRepliesLater(t *testing.T) {
 	if entries, err = g.Receive(); entries != nil || err != nil {
 		t.Errorf("of nothing: %v, %v", entries, err)
 	}
-	if err := g.Send(0, 0); Classify(err) != Caller {
-		t.Errorf("count 0: %v", err)
-	}
 }
 
 // The limit for a reply counts from when it is asked for, not from when the

@@ -74,9 +74,6 @@ func (g *GroupReader) Send(count int, block time.Duration) error {
 
 // send sends the queued acknowledgements and a read. streams are its keys and their positions.
 func (g *GroupReader) send(count int, block time.Duration, streams ...any) error {
-	if count <= 0 {
-		return badArgument(g.conn.Op, "count", "it must be positive")
-	}
 	g.reads = append(g.reads, sentRead{acks: g.sendAcks(), block: block})
 	cmd := append(make(command, 0, 13), "XREADGROUP", "GROUP", g.group, g.consumer)
 	if block >= time.Millisecond {

@@ -198,9 +198,6 @@ type GroupState struct {
 // everything. If it is the zero ID, live records may be delivered to the group again. Without
 // such a group the error is [evtlog.ErrNoGroup].
 func (l *Log) CheckGroup(ctx context.Context, group string, last evtid.ID) (g GroupState, err error) {
-	if err := keyspace.CheckGroup(group); err != nil {
-		return g, err
-	}
 	archived, err := l.PublishedWatermark(ctx) // first, because it rises
 	if err != nil {
 		return g, err

@@ -14,12 +14,6 @@ import (
 // A lease keeps two processes from doing the same work at once. It does not make the work
 // safe to be done twice: its holder can be slower than ttl.
 func (l *Log) AcquireLease(ctx context.Context, what, owner string, ttl time.Duration) (held bool, err error) {
-	if ttl < time.Millisecond {
-		return false, badArgument("AcquireLease", "ttl", ttl.String()+" is below 1ms")
-	}
-	if owner == "" {
-		return false, badArgument("AcquireLease", "owner", "it is empty")
-	}
 	return query(ctx, l, "lease "+what, eval(leaseScript, []string{l.stream.Lease(what)}, owner, millis(ttl)), redis.Bool)
 }
 

@@ -74,7 +74,7 @@ var table = []row{
 
 	// The actors. None of them knows another; runtime wires them together.
 	{path: "internal/supervise", may: []string{"."}, third: []string{protoactor}},
-	{path: "internal/testing/supervisetest", may: []string{".", "internal/supervise"}, third: []string{goleak, protoactor}},
+	{path: "internal/testing/supervisetest", may: []string{".", "internal/supervise", "internal/testing/wait"}, third: []string{goleak, protoactor}},
 	{path: "internal/activity", may: []string{"internal/redislog", "internal/supervise"}, third: []string{protoactor}},
 	{path: "actors/internal/...", may: []string{".", "evtid", "actors/internal/serverclock", "internal/paging", "keyspace", "internal/redislog", "archive", "internal/supervise"}, third: []string{protoactor}},
 	{path: "actors/publisher", may: actorMay("archive", "internal/feed"), third: []string{protoactor, "golang.org/x/sync"}},
@@ -96,6 +96,7 @@ var table = []row{
 	// Programs, and what only they and tests use.
 	{path: "internal/testing/archtest"},
 	{path: "internal/testing/long"},
+	{path: "internal/child", may: []string{"internal/devredis"}},
 	{path: "internal/freeport"},
 	{path: "internal/testing/fixture", may: []string{".", "runtime", "internal/redislog"}},
 	{path: "internal/testing/redistest", may: []string{"internal/devredis", "internal/freeport", "internal/testing/wait"}},

@@ -8,9 +8,10 @@ package faultproxy
 
 import (
 	"bufio"
-	"bytes"
 	"fmt"
+	"maps"
 	"net"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -40,13 +41,10 @@ type Proxy struct {
 	requestsLeft, repliesLeft int
 	// The next skip answers pass, and the swallow answers after them are dropped.
 	skip, swallow int
-	// drop selects further answers to be dropped.
-	drop     func(answer []byte) bool
-	dropped  int
-	delay    time.Duration
-	trickle  bool
-	silent   bool
-	refusing bool
+	delay         time.Duration
+	trickle       bool
+	silent        bool
+	refusing      bool
 }
 
 // Start listens in front of target, "host:port", until the test ends.
@@ -71,8 +69,7 @@ func Listen(target string) (*Proxy, error) {
 		conns: map[*pipe]bool{}, requestsLeft: noLimit, repliesLeft: noLimit,
 	}
 	p.changed = sync.NewCond(&p.mu)
-	p.done.Add(1)
-	go p.accept()
+	p.done.Go(p.accept)
 	return p, nil
 }
 
@@ -109,10 +106,7 @@ func (p *Proxy) Open() int {
 // CutAll closes every open connection.
 func (p *Proxy) CutAll() {
 	p.mu.Lock()
-	open := make([]*pipe, 0, len(p.conns))
-	for c := range p.conns {
-		open = append(open, c)
-	}
+	open := slices.Collect(maps.Keys(p.conns))
 	p.mu.Unlock()
 	for _, c := range open {
 		c.close()
@@ -138,24 +132,6 @@ func (p *Proxy) Swallowing() int {
 	return p.swallow
 }
 
-// Drop asks f about each answer from now on, one at a time, and drops those it
-// picks. The connection stays open. f gets the bytes of one whole answer and
-// must not keep them.
-func (p *Proxy) Drop(f func(answer []byte) bool) { p.set(func() { p.drop = f }) }
-
-// Dropped returns how many answers Drop has dropped.
-func (p *Proxy) Dropped() int {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.dropped
-}
-
-// IsMessage reports whether an answer is one that a subscriber gets for a
-// PUBLISH, for use with Drop.
-func IsMessage(answer []byte) bool {
-	return bytes.HasPrefix(answer, []byte("*3\r\n$7\r\nmessage\r\n"))
-}
-
 // Delay holds every answer back for d from now on.
 func (p *Proxy) Delay(d time.Duration) { p.set(func() { p.delay = d }) }
 
@@ -177,7 +153,7 @@ func (p *Proxy) Retarget(target string) { p.set(func() { p.target = target }) }
 func (p *Proxy) Heal() {
 	p.set(func() {
 		p.requestsLeft, p.repliesLeft = noLimit, noLimit
-		p.skip, p.swallow, p.delay, p.drop = 0, 0, 0, nil
+		p.skip, p.swallow, p.delay = 0, 0, 0
 		p.silent, p.refusing, p.trickle = false, false, false
 	})
 }
@@ -198,7 +174,6 @@ func (p *Proxy) Close() {
 }
 
 func (p *Proxy) accept() {
-	defer p.done.Done()
 	for {
 		client, err := p.listener.Accept()
 		if err != nil {
@@ -229,9 +204,8 @@ func (p *Proxy) start(c *pipe) {
 		return
 	}
 	p.conns[c] = true
-	p.done.Add(2)
-	go c.requests()
-	go c.replies()
+	p.done.Go(c.requests)
+	p.done.Go(c.replies)
 }
 
 // pipe is one connection through the proxy.
@@ -251,7 +225,6 @@ func (c *pipe) close() {
 }
 
 func (c *pipe) requests() {
-	defer c.p.done.Done()
 	defer c.close()
 	buf := make([]byte, 64<<10)
 	for {
@@ -263,7 +236,6 @@ func (c *pipe) requests() {
 }
 
 func (c *pipe) replies() {
-	defer c.p.done.Done()
 	defer c.close()
 	next := c.nextReply()
 	for {
@@ -271,7 +243,7 @@ func (c *pipe) replies() {
 		if err != nil {
 			return
 		}
-		if c.p.swallows(reply) {
+		if c.p.swallows() {
 			continue
 		}
 		if !c.hold() || !c.forward(c.client, reply, &c.p.repliesLeft) {
@@ -302,13 +274,9 @@ func (c *pipe) nextReply() func() ([]byte, error) {
 }
 
 // swallows reports whether the answer that just came is to be dropped.
-func (p *Proxy) swallows(answer []byte) bool {
+func (p *Proxy) swallows() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.drop != nil && p.drop(answer) {
-		p.dropped++
-		return true
-	}
 	switch {
 	case p.swallow == 0:
 		return false
