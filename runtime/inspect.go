@@ -20,7 +20,9 @@ func (rt *Runtime) Done() <-chan struct{} { return rt.ended.Done() }
 // Observe calls o with every event from now on, beside Config.Observer and under the same
 // rules, until stop is called. An event that is being emitted when stop returns may still
 // reach o.
-func (rt *Runtime) Observe(o evtlog.Observer) (stop func()) { return rt.observers.add(o) }
+func (rt *Runtime) Observe(o evtlog.Observer) (stop func()) {
+	return rt.observers.add(guarded(rt.cfg.Logger, o))
+}
 
 // observers passes each event to all observers.
 type observers struct {

@@ -50,7 +50,7 @@ func (rt *Runtime) newStream(parent context.Context, cfg StreamConfig, node *sup
 		rt: rt, cfg: cfg, node: node, name: cfg.Name, redis: redis, archive: cfg.Archive,
 		reader: logreader.New(cfg.Name, redis, cfg.Archive), live: rt.live,
 		losses:  lossdetector.New(cfg.Name, redis, cfg.Archive, rt.cfg.Observer),
-		started: map[string]bool{},
+		started: map[string]bool{}, starting: make(chan struct{}, 1),
 	}
 	s.ended, s.end = context.WithCancel(parent)
 	s.dead = sync.OnceValue(s.newDeadStream)
@@ -162,8 +162,12 @@ func (s *Stream) committed(oldest, newest evtid.ID) {
 
 // start starts those of the components that the stream does not have yet: all of them, or none.
 func (s *Stream) start(ctx context.Context, specs ...supervise.Spec) error {
-	s.starting.Lock()
-	defer s.starting.Unlock()
+	select {
+	case s.starting <- struct{}{}:
+		defer func() { <-s.starting }()
+	case <-ctx.Done(): // another call may wait for Redis without end
+		return context.Cause(ctx)
+	}
 	var missing []supervise.Spec
 	for _, spec := range specs {
 		if spec.Name = s.prefix + spec.Name; !s.started[spec.Name] {

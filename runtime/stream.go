@@ -39,7 +39,7 @@ type Stream struct {
 	// prefix before their names.
 	node     *supervise.Component
 	prefix   string
-	starting sync.Mutex // guards started
+	starting chan struct{} // the lock of started
 	started  map[string]bool
 
 	newWriter sync.Once

@@ -9,8 +9,7 @@ import (
 )
 
 // logged returns an observer that writes each event as a log line and passes it to next.
-// The components log three kinds of events themselves; those are only passed on. A panic
-// of next is logged: it would end the component that reports the event.
+// The components log three kinds of events themselves; those are only passed on.
 func logged(log *slog.Logger, next evtlog.Observer) evtlog.Observer {
 	return func(e evtlog.Event) {
 		switch e.(type) {
@@ -19,6 +18,14 @@ func logged(log *slog.Logger, next evtlog.Observer) evtlog.Observer {
 			level, msg, attrs := line(e)
 			log.Log(context.Background(), level, msg, attrs...)
 		}
+		next.Emit(e)
+	}
+}
+
+// guarded logs a panic of next, which would end the component that reports the event, and hide the
+// event from the other observers.
+func guarded(log *slog.Logger, next evtlog.Observer) evtlog.Observer {
+	return func(e evtlog.Event) {
 		defer func() {
 			if v := recover(); v != nil {
 				log.Error("observer panicked", "event", e, "panic", v)

@@ -45,6 +45,10 @@ func (l *lateActor) serve(ctx context.Context) error {
 	if held, err := l.lease.Hold(ctx); !held {
 		return cmp.Or(err, activity.ErrUnfinished)
 	}
+	if late, _, err := l.filler.Pass(ctx); err != nil || !late {
+		return err
+	}
+	l.self.Report(nil) // Serve does not return while a late group has no member
 	return l.filler.Serve(ctx)
 }
 
