@@ -11,8 +11,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive/replica/client"
-	"github.com/evtlog/evtlog/internal/devredis"
-	"github.com/evtlog/evtlog/internal/replica/api"
+	"github.com/evtlog/evtlog/evtlogtest"
 )
 
 const (
@@ -45,19 +44,20 @@ func drill(ctx context.Context, duration time.Duration, progress io.Writer) (r r
 		return r, err
 	}
 	defer os.RemoveAll(dir)
-	srv, err := devredis.Start(ctx, os.Getenv("EVTLOG_REDIS_URL"), dir)
-	if err != nil {
-		return r, err
+	url := os.Getenv("EVTLOG_REDIS_URL")
+	if url == "" {
+		var stop func()
+		if url, stop, err = evtlogtest.StartRedis(ctx); err != nil {
+			return r, err
+		}
+		defer stop()
 	}
-	defer srv.Stop()
-	fmt.Fprintf(progress, "redis: %s (%s)\n", srv.Kind, srv.Meaning())
-	r.Redis = srv.Kind
 	c, err := startCluster(ctx, dir, progress)
 	if err != nil {
 		return r, err
 	}
 	defer c.stop()
-	g, err := startGame(ctx, srv.URL, c.client)
+	g, err := startGame(ctx, url, c.client)
 	if err != nil {
 		return r, err
 	}
@@ -135,7 +135,7 @@ func (c *cluster) stop() {
 }
 
 // leader returns the leader, and its status.
-func (c *cluster) leader(ctx context.Context) (*member, api.Status) {
+func (c *cluster) leader(ctx context.Context) (*member, client.Status) {
 	for _, m := range c.members {
 		if m.cmd == nil {
 			continue
@@ -144,10 +144,10 @@ func (c *cluster) leader(ctx context.Context) (*member, api.Status) {
 			return m, st
 		}
 	}
-	return nil, api.Status{}
+	return nil, client.Status{}
 }
 
-func (c *cluster) status(ctx context.Context, m *member) (api.Status, error) {
+func (c *cluster) status(ctx context.Context, m *member) (client.Status, error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	return c.client.Status(ctx, m.address)
@@ -213,7 +213,7 @@ func (c *cluster) disturb(ctx context.Context, duration time.Duration, g *game, 
 func (c *cluster) killLeader(ctx context.Context, g *game, r *report) error {
 	var (
 		leader *member
-		before api.Status
+		before client.Status
 	)
 	if err := until(ctx, "a leader", func() bool { leader, before = c.leader(ctx); return leader != nil }); err != nil {
 		return err
@@ -240,7 +240,7 @@ func (c *cluster) killLeader(ctx context.Context, g *game, r *report) error {
 // awaitCaughtUp waits until a node that was started is within a second of the leader, and
 // counts the bytes that it received. had is the newest entry that the node had.
 func (c *cluster) awaitCaughtUp(ctx context.Context, m *member, had uint64) error {
-	var st api.Status
+	var st client.Status
 	err := until(ctx, "node "+m.name+" to catch up", func() bool {
 		_, lead := c.leader(ctx)
 		var err error
@@ -292,13 +292,13 @@ func (c *cluster) removeFollower(ctx context.Context) error {
 // chains.
 func (c *cluster) compare(ctx context.Context, r *report) error {
 	r.RestoredByDelta, r.ReceivedBytes, r.Nodes = c.delta, c.received, len(c.members)
-	var lead api.Status
+	var lead client.Status
 	if err := until(ctx, "a leader", func() bool { _, lead = c.leader(ctx); return lead.State != "" }); err != nil {
 		return err
 	}
 	r.ChainsEqual = true
 	for _, m := range c.members {
-		var st api.Status
+		var st client.Status
 		err := until(ctx, "node "+m.name+" to hold everything", func() bool {
 			var err error
 			st, err = c.status(ctx, m)

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"math/rand/v2"
+	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -13,8 +15,6 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog/archive/replica"
-	"github.com/evtlog/evtlog/internal/devredis"
-	"github.com/evtlog/evtlog/internal/freeport"
 )
 
 // nodeVerb as first argument makes this program a node.
@@ -60,12 +60,24 @@ type member struct {
 
 // newMember picks an address and a directory for a node.
 func newMember(dir, name string) (*member, error) {
-	address, err := freeport.Address()
+	address, err := freeAddress(int(name[0] - 'a'))
 	if err != nil {
 		return nil, err
 	}
 	m := &member{name: name, dir: filepath.Join(dir, name), address: address, bootstrap: name == "a"}
 	return m, os.MkdirAll(m.dir, 0o700)
+}
+
+// freeAddress picks a port below those of outgoing connections, so it stays free while a node is down.
+func freeAddress(node int) (address string, err error) {
+	for range 20 {
+		address = fmt.Sprint("127.0.0.1:", 30_000+500*node+rand.IntN(500))
+		var l net.Listener
+		if l, err = net.Listen("tcp", address); err == nil {
+			return address, l.Close()
+		}
+	}
+	return "", err
 }
 
 // start starts the process. peers are the addresses of other nodes.
@@ -80,7 +92,9 @@ func (m *member) start(peers []string) error {
 	}
 	m.cmd = exec.Command(self, args...)
 	m.cmd.Stderr = os.Stderr
-	m.cmd.SysProcAttr = devredis.DiesWithParent()
+	if _, err := m.cmd.StdinPipe(); err != nil { // see exitWithParent
+		return err
+	}
 	if err := m.cmd.Start(); err != nil {
 		return fmt.Errorf("start node %s: %w", m.name, err)
 	}

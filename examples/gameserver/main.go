@@ -1,123 +1,87 @@
-// Command gameserver is a small game that embeds the evtlog runtime: guesses go
-// through one stream as work, what they score is announced live and appended to
-// a feed, and any round can be replayed from the feed, archived or not.
+// Command gameserver is a match server that embeds evtlog. Players guess a secret row of emojis.
 //
 //	go run ./examples/gameserver
 //
-// Then open http://127.0.0.1:8080/. Without -redis it starts a redis-server of its own,
-// or an embedded stand-in if none is installed.
+// Open http://127.0.0.1:8080/ in two windows, kill the server, start it again, and play on.
+//
+// Read matches.go first: it keeps each match under a key, and rebuilds it from there. rules.go is
+// the game, and web.go has the routes. docs/match-server.md explains the design.
 package main
 
 import (
 	"context"
 	"errors"
 	"flag"
-	"log/slog"
+	"fmt"
+	"log"
 	"net"
 	"net/http"
 	"os"
 	"os/signal"
-	"sync"
 	"syscall"
 	"time"
 
 	"github.com/evtlog/evtlog/archive/volume"
-	"github.com/evtlog/evtlog/console"
-	"github.com/evtlog/evtlog/internal/demo/game"
-	"github.com/evtlog/evtlog/internal/devredis"
+	"github.com/evtlog/evtlog/evtlogtest"
 	"github.com/evtlog/evtlog/runtime"
 )
 
 func main() {
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	log := slog.New(slog.NewTextHandler(os.Stderr, nil))
-	err := run(ctx, log, os.Args[1:])
-	stop()
-	if err != nil {
-		log.Error("gameserver ended", "err", err)
-		os.Exit(1)
+	url := flag.String("redis", os.Getenv("EVTLOG_REDIS_URL"), "URL of Redis; without one, a throwaway Redis is started")
+	addr := flag.String("addr", "127.0.0.1:8080", "address to serve HTTP on")
+	file := flag.String("archive", "matches.db", "file of the archive")
+	flag.Parse()
+	if err := run(*url, *addr, *file); err != nil {
+		log.Fatal(err)
 	}
 }
 
-func run(ctx context.Context, log *slog.Logger, args []string) (err error) {
-	flags := flag.NewFlagSet("gameserver", flag.ContinueOnError)
-	redisURL := flags.String("redis", "", "URL of the Redis server (none: one is started)")
-	addr := flags.String("addr", "127.0.0.1:8080", "address to serve HTTP on")
-	path := flags.String("archive", "", "file of the archive (none: nothing is trimmed)")
-	node := flags.Int("node", 1, "node number of this process, 0..1023")
-	alone := flags.Bool("alone", false, "play without the three bots")
-	if err := flags.Parse(args); err != nil {
-		return err
-	}
-
-	dir, err := os.MkdirTemp("", "gameserver-")
-	if err != nil {
-		return err
-	}
-	defer os.RemoveAll(dir)
-	redis, err := devredis.Start(ctx, *redisURL, dir)
-	if err != nil {
-		return err
-	}
-	defer redis.Stop()
-
-	var opts game.Options
-	if *path != "" {
-		store, err := volume.Open(*path)
-		if err != nil {
+func run(url, addr, file string) (err error) {
+	ctx := context.Background()
+	if url == "" {
+		var stop func()
+		if url, stop, err = evtlogtest.StartRedis(ctx); err != nil {
 			return err
 		}
-		defer func() { err = errors.Join(err, store.Close()) }()
-		opts.Archive = store
+		defer stop()
 	}
-	g := game.New(opts)
-	rt, err := runtime.Start(ctx, runtime.Config{Redis: runtime.Redis{URL: redis.URL}, Node: *node, Logger: log})
+	store, err := volume.Open(file)
+	if err != nil {
+		return err
+	}
+	defer store.Close()
+	rt, err := runtime.Start(ctx, runtime.Config{Redis: runtime.Redis{URL: url}})
 	if err != nil {
 		return err
 	}
 	defer func() {
-		stopCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
+		ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 		defer cancel()
-		err = errors.Join(err, rt.Stop(stopCtx))
+		err = errors.Join(err, rt.Stop(ctx))
 	}()
-	if err := g.Start(ctx, rt); err != nil {
-		return err
-	}
-	pages, err := console.New(rt, console.Options{})
+	game, err := openMatches(ctx, rt, store)
 	if err != nil {
 		return err
 	}
-	return serve(ctx, log, *addr, !*alone, g, g.Handler(pages))
+	handler, err := routes(rt, game)
+	if err != nil {
+		return err
+	}
+	return serve(ctx, addr, handler)
 }
 
-// serve runs the HTTP server and the bots until ctx ends.
-func serve(ctx context.Context, log *slog.Logger, addr string, rivals bool, g *game.Game, pages http.Handler) error {
+// serve serves HTTP until Ctrl-C or SIGTERM.
+func serve(ctx context.Context, addr string, handler http.Handler) error {
+	ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
+	defer stop()
 	listener, err := net.Listen("tcp", addr)
 	if err != nil {
 		return err
 	}
-	log.Info("serving", "url", "http://"+listener.Addr().String()+"/")
-	// Live streams end with ctx, so that the shutdown has nothing to wait for.
-	server := &http.Server{
-		Handler: pages, ReadHeaderTimeout: 5 * time.Second,
-		BaseContext: func(net.Listener) context.Context { return ctx },
-	}
-	var wg sync.WaitGroup
-	defer wg.Wait()
-	if rivals {
-		wg.Go(func() {
-			if err := g.PlayRivals(ctx); err != nil {
-				log.Error("bots gave up", "err", err)
-			}
-		})
-	}
-	wg.Go(func() {
-		<-ctx.Done()
-		shutdownCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
-		defer cancel()
-		_ = server.Shutdown(shutdownCtx)
-	})
-	if err := server.Serve(listener); !errors.Is(err, http.ErrServerClosed) {
+	fmt.Printf("serving http://%s\n", listener.Addr())
+	server := &http.Server{Handler: http.MaxBytesHandler(handler, 4<<10), ReadHeaderTimeout: 5 * time.Second}
+	context.AfterFunc(ctx, func() { _ = server.Close() })
+	if err := server.Serve(listener); ctx.Err() == nil {
 		return err
 	}
 	return nil

@@ -7,7 +7,7 @@
 //	go run ./examples/lategroup -o json --plain
 //
 // With --plain the consumer uses no evtlog at all, only the commands that any Redis client
-// has. Redis is $EVTLOG_REDIS_URL, else a private redis-server, else embedded.
+// has. Redis is $EVTLOG_REDIS_URL, else a throwaway one.
 package main
 
 import (
@@ -31,7 +31,7 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive/volume"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/devredis"
+	"github.com/evtlog/evtlog/evtlogtest"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -61,9 +61,11 @@ func main() {
 
 func run(ctx context.Context, args []string, out io.Writer) error {
 	if len(args) == 2 && args[0] == "consume" {
+		go exitWithParent()
 		return consume(ctx, evtlog.StreamName(args[1]), out)
 	}
 	if len(args) == 2 && args[0] == "consume-plain" {
+		go exitWithParent()
 		return consumePlain(ctx, evtlog.StreamName(args[1]), out)
 	}
 	flags := flag.NewFlagSet("lategroup", flag.ContinueOnError)
@@ -104,11 +106,14 @@ func play(ctx context.Context, plain bool) (r report, err error) {
 		return r, err
 	}
 	defer os.RemoveAll(dir)
-	redis, err := devredis.Start(ctx, os.Getenv(urlVariable), dir)
-	if err != nil {
-		return r, err
+	url := os.Getenv(urlVariable)
+	if url == "" {
+		var stop func()
+		if url, stop, err = evtlogtest.StartRedis(ctx); err != nil {
+			return r, err
+		}
+		defer stop()
 	}
-	defer redis.Stop()
 	store, err := volume.Open(filepath.Join(dir, "archive.db"))
 	if err != nil {
 		return r, err
@@ -118,7 +123,7 @@ func play(ctx context.Context, plain bool) (r report, err error) {
 	stream := evtlog.StreamName("lategroup" + strconv.FormatInt(time.Now().UnixNano(), 36) + "/feed")
 	var trimmed atomic.Int64
 	rt, err := runtime.Start(ctx, runtime.Config{
-		Redis: runtime.Redis{URL: redis.URL},
+		Redis: runtime.Redis{URL: url},
 		Observer: func(e evtlog.Event) {
 			if t, ok := e.(evtlog.Trimmed); ok {
 				trimmed.Add(t.Removed)
@@ -137,7 +142,7 @@ func play(ctx context.Context, plain bool) (r report, err error) {
 	}
 
 	// The consumer joins its group, and goes down.
-	if _, err := consumer(ctx, redis.URL, stream, plain, 0); err != nil {
+	if _, err := consumer(ctx, url, stream, plain, 0); err != nil {
 		return r, err
 	}
 	batch := make([][]evtlog.Field, records)
@@ -151,7 +156,7 @@ func play(ctx context.Context, plain bool) (r report, err error) {
 	if err := log.Sweep(ctx); err != nil {
 		return r, err
 	}
-	handled, err := consumer(ctx, redis.URL, stream, plain, records)
+	handled, err := consumer(ctx, url, stream, plain, records)
 	if err != nil {
 		return r, err
 	}
@@ -175,7 +180,10 @@ func consumer(ctx context.Context, url string, stream evtlog.StreamName, plain b
 		verb = "consume-plain"
 	}
 	cmd := exec.CommandContext(ctx, self, verb, stream.String())
-	cmd.Env, cmd.Stderr, cmd.SysProcAttr = append(os.Environ(), urlVariable+"="+url), os.Stderr, devredis.DiesWithParent()
+	cmd.Env, cmd.Stderr = append(os.Environ(), urlVariable+"="+url), os.Stderr
+	if _, err := cmd.StdinPipe(); err != nil { // see exitWithParent
+		return nil, err
+	}
 	lines, err := cmd.StdoutPipe()
 	if err != nil {
 		return nil, err
@@ -199,4 +207,10 @@ func consumer(ctx context.Context, url string, stream evtlog.StreamName, plain b
 		handled = append(handled, id)
 	}
 	return handled, scan.Err()
+}
+
+// exitWithParent ends a child process at the end of its input, which its parent holds open.
+func exitWithParent() {
+	_, _ = io.Copy(io.Discard, os.Stdin)
+	os.Exit(1)
 }

@@ -11,21 +11,14 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/actors/streamconsumer"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/devredis"
-	"github.com/evtlog/evtlog/internal/redislog"
+	"github.com/evtlog/evtlog/evtlogtest"
 	"github.com/evtlog/evtlog/runtime"
 )
 
-// standIn is a note about the differences of the embedded stand-in.
-const standIn = "the embedded stand-in counts a take-over as a delivery of its own, redis-server does not; " +
-	"all else is as on redis-server while nothing is trimmed"
-
 // stage has the server and the stream of the scenario.
 type stage struct {
-	srv      devredis.Server
-	client   *redislog.Client
+	url      string
 	stream   evtlog.StreamName
 	rt       *runtime.Runtime
 	work     *runtime.Stream
@@ -37,21 +30,15 @@ type stage struct {
 
 // drill plays the whole scenario and reconciles it.
 func drill(ctx context.Context, progress io.Writer) (r report, err error) {
-	dir, err := os.MkdirTemp("", "evtlog-peldrain-")
-	if err != nil {
-		return r, err
+	url := os.Getenv(urlVariable)
+	if url == "" {
+		var stop func()
+		if url, stop, err = evtlogtest.StartRedis(ctx); err != nil {
+			return r, err
+		}
+		defer stop()
 	}
-	defer os.RemoveAll(dir)
-	srv, err := devredis.Start(ctx, os.Getenv(urlVariable), dir)
-	if err != nil {
-		return r, err
-	}
-	defer srv.Stop()
-	fmt.Fprintf(progress, "redis: %s (%s)\n", srv.Kind, srv.Meaning())
-	if r.Redis = srv.Kind; srv.Kind == devredis.Embedded {
-		r.Note = standIn
-	}
-	s, err := open(ctx, srv, progress)
+	s, err := open(ctx, url, progress)
 	if err != nil {
 		return r, err
 	}
@@ -71,43 +58,36 @@ func drill(ctx context.Context, progress io.Writer) (r report, err error) {
 
 // open starts the writer on a queue of its own: on a shared server nothing else
 // is touched.
-func open(ctx context.Context, srv devredis.Server, progress io.Writer) (s *stage, err error) {
+func open(ctx context.Context, url string, progress io.Writer) (s *stage, err error) {
 	queue := "evtlog-peldrain-" + strconv.FormatInt(time.Now().UnixNano(), 36)
-	s = &stage{srv: srv, progress: progress, stream: evtlog.StreamName(queue + "/" + streamName)}
-	if s.client, err = redislog.Open(ctx, redisConfig(srv.URL)); err != nil {
-		return nil, err
-	}
-	s.rt, err = runtime.Start(ctx, runtime.Config{Redis: redisConfig(srv.URL), Node: 1})
+	s = &stage{url: url, progress: progress, stream: evtlog.StreamName(queue + "/" + streamName)}
+	s.rt, err = runtime.Start(ctx, runtime.Config{Redis: redisConfig(url), Node: 1})
 	if err != nil {
-		return nil, errors.Join(err, s.client.Close())
+		return nil, err
 	}
 	s.work, err = s.rt.Open(ctx, runtime.StreamConfig{Name: s.stream})
 	if err != nil {
-		return nil, errors.Join(err, s.rt.Stop(ctx), s.client.Close())
+		return nil, errors.Join(err, s.rt.Stop(ctx))
 	}
 	return s, nil
 }
 
-// close ends what is left, and removes the keys from a server that is not the
-// example's own. It works although the program was interrupted.
+// close ends what is left, and deletes the stream.
+// It works although the program was interrupted.
 func (s *stage) close() error {
 	for _, m := range s.members {
 		m.kill()
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), stopTime)
 	defer cancel()
-	errs := []error{s.rt.Stop(ctx)}
-	if s.srv.Kind == devredis.Given {
-		errs = append(errs, s.client.Log(s.stream).Delete(ctx), s.client.Log(s.stream.Dead()).Delete(ctx))
-	}
-	return errors.Join(append(errs, s.client.Close())...)
+	return errors.Join(s.work.Delete(ctx), s.rt.Stop(ctx))
 }
 
 // say prints a line for the people who watch.
 func (s *stage) say(format string, args ...any) { fmt.Fprintf(s.progress, format+"\n", args...) }
 
 func (s *stage) start(ctx context.Context, name string) (*member, error) {
-	m, err := startMember(ctx, s.srv.URL, s.stream.Queue(), name, s.tell)
+	m, err := startMember(ctx, s.url, s.stream.Queue(), name, s.tell)
 	if err == nil {
 		s.members = append(s.members, m)
 	}
@@ -152,14 +132,15 @@ func (s *stage) append(ctx context.Context, n int, kinds map[int]string) ([]evti
 	return ids, nil
 }
 
-// pending lists what is pending for a member, in order.
-func (s *stage) pending(ctx context.Context, name string) ([]evtid.ID, error) {
-	entries, err := s.client.Log(s.stream).Pending(ctx, groupName, evtid.ID{}, 10*batch, name, 0)
-	ids := make([]evtid.ID, len(entries))
-	for i, e := range entries {
-		ids[i] = e.ID
+// pending counts the pending entries of a member.
+func (s *stage) pending(ctx context.Context, name string) (int, error) {
+	members, err := s.work.Group(groupName).Members(ctx)
+	for _, m := range members {
+		if m.Name == name {
+			return int(m.Pending), nil
+		}
 	}
-	return ids, err
+	return 0, err
 }
 
 // drained waits until every record was handled or dead-lettered, and
@@ -197,7 +178,7 @@ func (s *stage) killAndComeBack(ctx context.Context, r *report) (*member, error)
 	if _, err := s.append(ctx, 2*batch, nil); err != nil {
 		return nil, err
 	}
-	s.say("%d entries are pending under her name, %d more were appended; she comes back", len(left), 2*batch)
+	s.say("%d entries are pending under her name, %d more were appended; she comes back", left, 2*batch)
 	if ada, err = s.start(ctx, "ada"); err != nil {
 		return nil, err
 	}
@@ -211,14 +192,16 @@ func (s *stage) killAndComeBack(ctx context.Context, r *report) (*member, error)
 
 // drainedFirst reports whether a member began with what was pending under its
 // name, all of it and in order.
-func drainedFirst(pending []evtid.ID, taken []saying) bool {
-	if len(pending) == 0 || len(taken) < len(pending) {
+func drainedFirst(pending int, taken []saying) bool {
+	if pending == 0 || len(taken) < pending {
 		return false
 	}
-	for i, id := range pending {
-		if taken[i].id != id {
+	var last evtid.ID
+	for _, s := range taken[:pending] {
+		if s.count == 1 || !last.Less(s.id) {
 			return false
 		}
+		last = s.id
 	}
 	return true
 }
@@ -251,7 +234,7 @@ func (s *stage) killForGood(ctx context.Context, ada *member, r *report) error {
 	if err != nil {
 		return err
 	}
-	s.say("%d entries are pending under his name; after %s of silence ada may take them", len(left), minIdle)
+	s.say("%d entries are pending under his name; after %s of silence ada may take them", left, minIdle)
 	if err := s.drained(ctx, ada); err != nil {
 		return err
 	}
@@ -272,24 +255,22 @@ func (s *stage) reconcile(ctx context.Context, r *report) error {
 			handled[l.id]++
 		}
 	}
-	letters, _, err := s.client.Log(s.stream.Dead()).Page(ctx, evtid.ID{}, evtid.Max, 10*batch)
-	if err != nil {
-		return err
+	dead := map[evtid.ID]bool{}
+	for letter, err := range s.work.DeadLetters(ctx) {
+		if err != nil {
+			return err
+		}
+		s.say("in the dead stream: %s, because %q", letter.Origin, letter.Reason)
+		dead[letter.Origin] = true
+		r.Dead++
 	}
-	dead := map[string]bool{}
-	for _, letter := range letters {
-		origin, _ := letter.Get(streamconsumer.FieldOrigin)
-		reason, _ := letter.Get(streamconsumer.FieldReason)
-		s.say("in the dead stream: %s, because %q", origin, reason)
-		dead[origin] = true
-	}
-	r.Appended, r.Dead = len(s.appended), len(letters)
+	r.Appended = len(s.appended)
 	for _, id := range s.appended {
 		switch n := handled[id]; {
 		case n > 0:
 			r.Handled++
 			r.Duplicates += n - 1
-		case !dead[id.String()]:
+		case !dead[id]:
 			r.Missing++
 		}
 	}

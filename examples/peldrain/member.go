@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -125,6 +124,6 @@ func handle(ctx context.Context, name string, d evtlog.Delivery) error {
 	}
 }
 
-func redisConfig(url string) redislog.Config {
-	return redislog.Config{URL: url, ClientName: "evtlog-peldrain"}
+func redisConfig(url string) runtime.Redis {
+	return runtime.Redis{URL: url, ClientName: "evtlog-peldrain"}
 }

@@ -14,7 +14,6 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/devredis"
 )
 
 const (
@@ -52,7 +51,9 @@ func startMember(ctx context.Context, url, queue, name string, tell func(m *memb
 	m := &member{name: name, cmd: exec.Command(self, memberVerb, queue, name), ended: make(chan struct{})}
 	m.cmd.Env = append(os.Environ(), urlVariable+"="+url)
 	m.cmd.Stderr = os.Stderr
-	m.cmd.SysProcAttr = devredis.DiesWithParent()
+	if _, err := m.cmd.StdinPipe(); err != nil { // see exitWithParent
+		return nil, err
+	}
 	lines, err := m.cmd.StdoutPipe()
 	if err != nil {
 		return nil, err

@@ -120,6 +120,8 @@ var table = []row{
 	{path: "integration/...", may: []string{"..."}},
 	// The storm judges Redis by plain commands, not by the code that it judges.
 	{path: "integration/storm", may: []string{"..."}, third: []string{redigo}},
+	{path: "internal/testing/exampletest", may: []string{"internal/devredis", "internal/testing/wait"}},
+	{path: "examples/orders", may: []string{"..."}, third: []string{"github.com/ncruces/go-sqlite3"}},
 	{path: "examples/...", may: []string{"..."}},
 	// It shows that a member needs no more than a Redis client.
 	{path: "examples/lategroup", may: []string{"..."}, third: []string{redigo}},

@@ -1,0 +1,131 @@
+package main
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/archive"
+	"github.com/evtlog/evtlog/runtime"
+)
+
+var errNoMatch = errors.New("there is no such match; start a new one")
+
+// matches has all matches in two streams, with the name of the match as the key. Spectators may
+// read only the first one.
+type matches struct {
+	events, secrets *runtime.Stream
+	running         sync.Map // name → match; only a cache
+}
+
+// match is the state after the record last.
+type match struct {
+	state
+	last evtlog.ID
+}
+
+func openMatches(ctx context.Context, rt *runtime.Runtime, store archive.Archive) (ms *matches, err error) {
+	ms = &matches{}
+	cfg := runtime.StreamConfig{Name: "game/matches", Archive: store, Durability: runtime.Commit, Retention: evtlog.KeepFor(time.Hour)}
+	if ms.events, err = rt.Open(ctx, cfg); err != nil {
+		return nil, err
+	}
+	cfg.Name = "game/secrets"
+	if ms.secrets, err = rt.Open(ctx, cfg); err != nil {
+		return nil, err
+	}
+	_, err = ms.events.Group("prizes").Consume(ctx, evtlog.Typed(givePrize), runtime.ConsumerConfig{})
+	return ms, err
+}
+
+// givePrize stands for work that players do not wait for. It may get an event twice, with the same d.ID.
+func givePrize(ctx context.Context, d evtlog.Delivery, e event) error {
+	if e.Type == "won" {
+		slog.InfoContext(ctx, "prize", "player", e.Player, "match", d.Key(), "id", d.ID)
+	}
+	return nil
+}
+
+// start begins a match, and returns its name.
+func (ms *matches) start(ctx context.Context) (string, error) {
+	name := rand.Text()
+	id, err := ms.secrets.Key(name).Append(ctx, evtlog.F("secret", newSecret()))
+	if err != nil {
+		return "", err
+	}
+	return name, ms.secrets.WaitArchived(ctx, id)
+}
+
+// guess plays one turn, and returns its events once they are on disk. It needs no lock: of two
+// guesses at the same turn, one gets a conflict and is decided again.
+func (ms *matches) guess(ctx context.Context, name, player, code string) ([]event, error) {
+	for {
+		m, err := ms.load(ctx, name)
+		if err != nil {
+			return nil, err
+		}
+		events, err := m.decide(player, code)
+		if err != nil {
+			return nil, err
+		}
+		if err := ms.save(ctx, name, m, events); !errors.Is(err, evtlog.ErrConflict) {
+			return events, err
+		}
+		ms.running.Delete(name)
+	}
+}
+
+// save appends all events or none, if m is still the newest state of the match.
+func (ms *matches) save(ctx context.Context, name string, m match, events []event) (err error) {
+	var records [][]evtlog.Field
+	for _, e := range events {
+		data, err := evtlog.Marshal(e)
+		if err != nil {
+			return err
+		}
+		records = append(records, []evtlog.Field{data})
+		m.apply(e)
+	}
+	if m.last, err = ms.events.Key(name).AppendAtomic(ctx, evtlog.Guard{IfLast: &m.last}, records...); err != nil {
+		return err
+	}
+	if err := ms.events.WaitArchived(ctx, m.last); err != nil {
+		return err
+	}
+	if _, cached := ms.running.Swap(name, m); !cached {
+		time.AfterFunc(10*time.Minute, func() { ms.running.Delete(name) })
+	}
+	return nil
+}
+
+// load returns a match from memory, or rebuilds it. That reads only the records of its key.
+func (ms *matches) load(ctx context.Context, name string) (m match, err error) {
+	if cached, ok := ms.running.Load(name); ok {
+		return cached.(match), nil
+	}
+	for rec, err := range ms.secrets.Key(name).Read(ctx, evtlog.Window{}) {
+		if err != nil {
+			return m, err
+		}
+		m.secret, _ = rec.Get("secret")
+	}
+	if m.secret == "" {
+		return m, errNoMatch
+	}
+	for rec, err := range ms.events.Key(name).Read(ctx, evtlog.Window{}) {
+		if err != nil {
+			return m, err
+		}
+		var e event
+		if err := rec.Unmarshal(&e); err != nil {
+			return m, err
+		}
+		m.apply(e)
+		m.last = rec.ID
+	}
+	return m, nil
+}

@@ -1,0 +1,70 @@
+package main
+
+import (
+	"context"
+	"database/sql"
+	"encoding/json"
+
+	_ "github.com/ncruces/go-sqlite3/driver" // SQLite without cgo
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/runtime"
+)
+
+const (
+	schema = `CREATE TABLE IF NOT EXISTS orders (id TEXT PRIMARY KEY, version TEXT, status TEXT, customer TEXT, cents INTEGER)`
+
+	// An event may come twice. Ids sort as text, so the comparison of versions skips the repeat.
+	upsert = `INSERT INTO orders VALUES (?, ?, ?, ?, ?)
+		ON CONFLICT (id) DO UPDATE SET version = excluded.version, status = excluded.status
+		WHERE excluded.version > version`
+
+	totals = `SELECT json_group_object(status, json_object('orders', n, 'cents', cents))
+		FROM (SELECT status, count(*) AS n, sum(cents) AS cents FROM orders GROUP BY status ORDER BY status)`
+)
+
+// projection is a table with one row for each order. It is a moment behind the log.
+type projection struct{ db *sql.DB }
+
+func openProjection(file string) (projection, error) {
+	db, err := sql.Open("sqlite3", file)
+	return projection{db}, err
+}
+
+// follow starts the consumer. It is ordered, because only an order's first event has all columns.
+func (p projection) follow(ctx context.Context, orders *runtime.Stream) error {
+	if _, err := p.db.ExecContext(ctx, schema); err != nil {
+		return err
+	}
+	_, err := orders.Group("sqlite").Consume(ctx, evtlog.Batched(p.apply), runtime.ConsumerConfig{
+		Ordered: true, Workers: 500, // the largest batch
+		MaxDeliveries: -1, // an outage of the database must not skip events
+	})
+	return err
+}
+
+// apply writes a batch in one transaction. The records are acknowledged after it.
+func (p projection) apply(ctx context.Context, batch []evtlog.Delivery) error {
+	tx, err := p.db.BeginTx(ctx, nil)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = tx.Rollback() }()
+	for _, d := range batch {
+		var e event
+		if err := d.Unmarshal(&e); err != nil {
+			return evtlog.Dead(err.Error())
+		}
+		if _, err := tx.ExecContext(ctx, upsert, d.Key(), d.ID.String(), e.Status, e.Customer, e.Cents); err != nil {
+			return err
+		}
+	}
+	return tx.Commit()
+}
+
+// totals returns the number and the value of the orders of each status.
+func (p projection) totals(ctx context.Context) (json.RawMessage, error) {
+	var result []byte
+	err := p.db.QueryRowContext(ctx, totals).Scan(&result)
+	return result, err
+}

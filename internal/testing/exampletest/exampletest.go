@@ -1,0 +1,78 @@
+// Package exampletest runs an example server as a process, so that its test can kill it.
+package exampletest
+
+import (
+	"bufio"
+	"io"
+	"net/http"
+	"os"
+	"os/exec"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/evtlog/evtlog/internal/devredis"
+	"github.com/evtlog/evtlog/internal/testing/wait"
+)
+
+const asProgram = "EVTLOG_TEST_RUNS_MAIN"
+
+// Main is the body of TestMain. It calls main in a process that [Start] has started.
+func Main(m *testing.M, main func()) {
+	if os.Getenv(asProgram) == "" {
+		m.Run()
+	} else {
+		main()
+	}
+}
+
+// Server is a running example.
+type Server struct {
+	URL string
+	// Kill sends SIGKILL, and waits for the end of the process.
+	Kill func()
+	t    *testing.T
+}
+
+// Start runs the example in dir, and waits until it prints "serving" and its URL.
+func Start(t *testing.T, dir string, args ...string) Server {
+	t.Helper()
+	cmd := exec.Command(os.Args[0], args...)
+	cmd.Dir, cmd.Stderr, cmd.SysProcAttr = dir, t.Output(), devredis.DiesWithParent()
+	cmd.Env = append(os.Environ(), asProgram+"=1", "TMPDIR="+t.TempDir(), "EVTLOG_REDIS_URL=", "GORACE=halt_on_error=1",
+		"PATH=", "EVTLOG_REDIS_SERVER=") // a throwaway Redis is embedded, and so dies with the process
+	out, err := cmd.StdoutPipe()
+	if err == nil {
+		err = cmd.Start()
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	kill := sync.OnceFunc(func() { _, _ = cmd.Process.Kill(), cmd.Wait() })
+	t.Cleanup(kill)
+	line, err := bufio.NewReader(out).ReadString('\n')
+	if err != nil {
+		t.Fatalf("the example has not started: %v", err)
+	}
+	return Server{URL: strings.Fields(line)[1], Kill: kill, t: t}
+}
+
+// Do sends a request such as "GET /", and returns the reply. header has names and values. The
+// status is 0 if there is no reply.
+func (s Server) Do(request, body string, header ...string) (status int, reply string) {
+	method, path, _ := strings.Cut(request, " ")
+	req, err := http.NewRequestWithContext(wait.Context(s.t), method, s.URL+path, strings.NewReader(body))
+	if err != nil {
+		return 0, err.Error()
+	}
+	for i := 0; i+1 < len(header); i += 2 {
+		req.Header.Set(header[i], header[i+1])
+	}
+	resp, err := http.DefaultClient.Do(req)
+	if err != nil {
+		return 0, err.Error()
+	}
+	defer resp.Body.Close()
+	text, _ := io.ReadAll(resp.Body)
+	return resp.StatusCode, string(text)
+}
