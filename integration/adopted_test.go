@@ -9,6 +9,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	tiers "github.com/evtlog/evtlog/archive/history"
+	"github.com/evtlog/evtlog/internal/devredis"
 	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
@@ -87,6 +88,29 @@ func TestRetentionOfAnAdoptedStreamWaitsForOtherPrograms(t *testing.T) {
 	srv.Do("XGROUP", "DESTROY", "orders", "mail")
 	sweepTo(t, orders, 1)
 	wait.For(t, "health", func() bool { return rt.Health().OK() })
+
+	srv.Do("SET", "orders:count", "6")
+	if err := orders.Delete(t.Context()); err != nil || fmt.Sprint(srv.List("KEYS", "*orders*")) != "[orders:count]" {
+		t.Errorf("Delete has left the keys %v: %v", srv.List("KEYS", "*orders*"), err)
+	}
+}
+
+func TestAdoptedStreamOnTheStandIn(t *testing.T) {
+	t.Parallel()
+	srv, err := devredis.NewEmbedded()
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(srv.Close)
+	for range 3 {
+		_, _ = srv.XAdd("orders", "*", []string{"key", "ada"})
+	}
+	cfg := runtime.StreamConfig{Name: "orders", Archive: openVolume(t), Retention: evtlog.KeepLast(1)}
+	orders := start(t, fixture.Process{Redis: runtime.Redis{URL: "redis://" + srv.Addr()}, Streams: []runtime.StreamConfig{cfg}}).Stream("orders")
+	sweepTo(t, orders, 1)
+	if got := collect(t, orders.Key("ada"), evtlog.Window{}); len(got) != 3 {
+		t.Errorf("the key has %d records", len(got))
+	}
 }
 
 // The cluster rejects every command whose keys lie in two slots.
@@ -108,7 +132,7 @@ func TestAdoptedStreamInAllTiersOfACluster(t *testing.T) {
 		s, err := rt.Open(ctx, runtime.StreamConfig{Name: name, Archive: store, Retention: evtlog.KeepLast(1)})
 		must(s, err)
 		for _, key := range []string{"ada", "bob", "cy"} {
-			must(s.Append(ctx, evtlog.F("key", key)))
+			must(s.Key(key).AppendAtomic(ctx, evtlog.Guard{IfLast: &evtlog.ID{}, IdempotencyKey: "once"}, []evtlog.Field{evtlog.F("v", "")}))
 		}
 		sweepTo(t, s, 1)
 		fail := func(context.Context, evtlog.Delivery) error { return errors.New("no") }

@@ -11,12 +11,19 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/ncruces/go-sqlite3"
+	"github.com/tetratelabs/wazero"
+
 	"github.com/evtlog/evtlog/internal/testing/exampletest"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
-func TestMain(m *testing.M) { exampletest.Main(m, main) }
+func TestMain(m *testing.M) {
+	// The driver compiles SQLite at each start, which takes long under the race detector.
+	sqlite3.RuntimeConfig = wazero.NewRuntimeConfigInterpreter().WithMemoryLimitPages(512)
+	exampletest.Main(m, main)
+}
 
 func place(t *testing.T, s exampletest.Server, request int) (o order) {
 	status, reply := s.Do("POST /orders", `{"customer":"ada","cents":100}`, "Idempotency-Key", fmt.Sprint(request))

@@ -4,8 +4,10 @@ import (
 	"context"
 	"database/sql"
 	"encoding/json"
+	"time"
 
 	_ "github.com/ncruces/go-sqlite3/driver" // SQLite without cgo
+	_ "github.com/ncruces/go-sqlite3/embed"  // its code
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/runtime"
@@ -38,7 +40,8 @@ func (p projection) follow(ctx context.Context, orders *runtime.Stream) error {
 	}
 	_, err := orders.Group("sqlite").Consume(ctx, evtlog.Batched(p.apply), runtime.ConsumerConfig{
 		Ordered: true, Workers: 500, // the largest batch
-		MaxDeliveries: -1, // an outage of the database must not skip events
+		MaxDeliveries: -1,              // an outage of the database must not skip events
+		MinIdle:       5 * time.Second, // after a crash, the next process continues this soon
 	})
 	return err
 }

@@ -121,7 +121,7 @@ var table = []row{
 	// The storm judges Redis by plain commands, not by the code that it judges.
 	{path: "integration/storm", may: []string{"..."}, third: []string{redigo}},
 	{path: "internal/testing/exampletest", may: []string{"internal/devredis", "internal/testing/wait"}},
-	{path: "examples/orders", may: []string{"..."}, third: []string{"github.com/ncruces/go-sqlite3"}},
+	{path: "examples/orders", may: []string{"..."}, third: []string{"github.com/ncruces/go-sqlite3"}, tests: []string{"github.com/tetratelabs/wazero"}},
 	{path: "examples/...", may: []string{"..."}},
 	// It shows that a member needs no more than a Redis client.
 	{path: "examples/lategroup", may: []string{"..."}, third: []string{redigo}},
