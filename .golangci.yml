@@ -33,7 +33,7 @@ linters:
       rules:
         redis:
           list-mode: lax
-          files: ["!**/redislog/**", "!**/redisconn/**", "!**/bench/**", "!**/integration/storm/**", "!**/examples/lategroup/**"]
+          files: ["!**/redislog/**", "!**/redisconn/**", "!**/bench/**", "!**/integration/storm/**", "!**/examples/lategroup/**", "!**/cmd/evtlog/adopted_test.go"]
           deny:
             - pkg: github.com/gomodule/redigo
               desc: only redislog and redisconn speak to Redis
@@ -47,7 +47,7 @@ linters:
               desc: only archive/replica knows raft, so that programs without a cluster do not link it
         actors:
           list-mode: lax
-          files: ["!**/supervise*/**", "!**/activity/**", "!**/actors/**", "!**/runtime/**"]
+          files: ["!**/supervise*/**", "!**/activity/**", "!**/actors/**", "!**/runtime/**", "!**/upkeep/**"]
           deny:
             - pkg: github.com/asynkron/protoactor-go
               desc: only the actors and their supervisor know the actor library

@@ -13,7 +13,19 @@ streams:
   - name: cm/feed
     keep_last: 100000 # newest records that stay in Redis; leave it out to keep all
     # keep_for: 24h
+    # expire: 90d # deletes older records from Redis, archive and bucket
     # read_only: true # another program appends and trims
+
+# Groups whose records are POSTed to a worker; see docs/clients.md.
+# consumers:
+#   - stream: cm/feed
+#     group: mail
+#     push: http://127.0.0.1:8080/mail
+#     secret: (signs the requests; make one with "echo whsec_$(openssl rand -base64 32)")
+#     ordered: true # the records of a key go one after the other
+#     workers: 16 # requests at a time; the default is 1
+#     max_deliveries: 10 # then the record is a dead letter; -1 means never
+#     from_new: true # a new group skips the existing records
 
 # Where records go before they leave Redis: a file, or the nodes of an archive cluster.
 # archive:
@@ -23,6 +35,9 @@ streams:
 #   ca: ca.pem
 #   cert: client.pem
 #   key: client.key
+#   bucket: s3://events/prod?region=eu-west-1 # or a directory; see docs/history.md
+#   upload_every: 10m
+#   local: 24h # older records are only in the bucket
 
 http:
   listen: 127.0.0.1:4437

@@ -1,6 +1,7 @@
 package archiver
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -77,7 +78,14 @@ func (a *Archiver) Spec() supervise.Spec {
 // Notify tells the archiver that a record was appended. It never blocks. It does nothing if
 // Config.Commit is false.
 func (a *Archiver) Notify() {
-	if c := a.component.Load(); a.cfg.Commit && c != nil && !a.notified.Swap(true) {
+	if a.cfg.Commit {
+		a.Hurry()
+	}
+}
+
+// Hurry has the new records archived at once, if this process has the lease. It never blocks.
+func (a *Archiver) Hurry() {
+	if c := a.component.Load(); c != nil && !a.notified.Swap(true) {
 		c.Send(appended{})
 	}
 }
@@ -113,7 +121,7 @@ func (a *Archiver) tick(ctx context.Context) error {
 	if a.away = nil; errors.As(err, &a.away) {
 		a.release(ctx) // another process may reach the archive
 	}
-	if err == nil && a.waited > 0 {
+	if err = cmp.Or(err, a.point.Outcome()); err == nil && a.waited > 0 {
 		return activity.ErrUnfinished
 	}
 	return err

@@ -13,9 +13,18 @@ import (
 // flushPoll is the time between two checks whether the holder of the lease has archived.
 const flushPoll = 20 * time.Millisecond
 
+// Flush returns once the records that Redis has now are archived. It needs no running actor.
+// If one holds the lease, Flush gives it the time in which it archives any record.
+func (a *Archiver) Flush(ctx context.Context) error {
+	own := New(a.cfg, a.log, a.arch) // the state of a belongs to its actor
+	own.arch = a.arch                // it has its timeouts
+	defer own.lease.Release(ctx)
+	return own.waitUntilArchived(ctx, 12*a.cfg.Every)
+}
+
 // flush archives the records that only Redis has, when the actor stops. It trims nothing.
 func (a *Archiver) flush(ctx context.Context, deadline time.Time) error {
-	err := a.waitUntilArchived(ctx, deadline)
+	err := a.waitUntilArchived(ctx, min(a.cfg.Every*3/2, time.Until(deadline)/2))
 	if err == nil {
 		return nil
 	}
@@ -25,15 +34,14 @@ func (a *Archiver) flush(ctx context.Context, deadline time.Time) error {
 	return fmt.Errorf("the newest records of %s may be only in redis; the next start archives them: %w", a.cfg.Stream, err)
 }
 
-// waitUntilArchived gives the holder of the lease the time for a pass, and then archives the
+// waitUntilArchived gives the holder of the lease some time, and then archives the
 // rest itself.
-func (a *Archiver) waitUntilArchived(ctx context.Context, deadline time.Time) error {
+func (a *Archiver) waitUntilArchived(ctx context.Context, wait time.Duration) error {
 	newest, err := a.log.PageBefore(ctx, evtid.ID{}, evtid.Max, 1)
 	if err != nil || len(newest) == 0 {
 		return err
 	}
 	// Two processes that archive at once lose nothing, but groups may get a run twice.
-	wait := min(a.cfg.Every*3/2, time.Until(deadline)/2)
 	for began := time.Now(); ; {
 		published, err := a.log.PublishedWatermark(ctx)
 		if err != nil || !published.Less(newest[0].ID) {

@@ -3,7 +3,7 @@ package streamconsumer
 import (
 	"cmp"
 	"context"
-	"slices"
+	"errors"
 	"sync"
 	"time"
 
@@ -24,7 +24,9 @@ type (
 	stalled struct{ err error }
 	// failed means that the loop has ended with an error. The handlers continue.
 	failed struct{ err error }
-	// tick checks whether another process has paused or resumed the group.
+	// standbyTick checks whether the working member of an ordered group has left.
+	standbyTick struct{}
+	// tick checks whether another process has paused or resumed the group, or retried dead letters.
 	tick struct{}
 	// pauseChanged means that this process has paused or resumed the group.
 	pauseChanged struct{ supervise.Request }
@@ -52,8 +54,10 @@ func (a *memberActor) Receive(ctx actor.Context) {
 		a.report(m.err)
 	case failed:
 		a.retry(m.err)
+	case standbyTick:
+		a.checkStandby()
 	case tick:
-		if a.looping {
+		if a.looping || a.standby && a.paused() {
 			_ = a.followPause(a.ctx) // without a reply, the member stays as it is
 		}
 		a.self.After(pauseInterval, tick{})
@@ -72,6 +76,9 @@ func (a *memberActor) Receive(ctx actor.Context) {
 const (
 	// pauseInterval is the time between two checks of the group's pause.
 	pauseInterval = time.Second
+	// standbyInterval is the time between two standbyTicks. After standbyRefresh, a standby notes
+	// the progress of the group again, in case it has to create the group.
+	standbyInterval, standbyRefresh = 450 * time.Millisecond, time.Minute
 	// reconnectMax is the longest pause between two connections, so that members are back
 	// within five seconds of the server.
 	reconnectMax = 4 * time.Second
@@ -87,6 +94,7 @@ type memberActor struct {
 	problem     error // why it is degraded, apart from a pause
 	failures    int   // of the loop, in a row
 	looping     bool
+	standby     bool
 	loopStarted time.Time
 	loopEnded   sync.WaitGroup
 	stopRenewal context.CancelFunc
@@ -118,6 +126,7 @@ func (a *memberActor) startRenewal() {
 	ctx, a.stopRenewal = context.WithCancel(context.Background())
 	a.self.Go(func(context.Context) error {
 		defer a.releaseName()
+		defer a.releaseRedrives()
 		a.renewLoop(ctx)
 		return nil
 	})
@@ -125,7 +134,7 @@ func (a *memberActor) startRenewal() {
 
 // startLoop checks the pause first, so that a member of a paused group reads nothing.
 func (a *memberActor) startLoop() {
-	a.loopStarted = time.Now()
+	a.loopStarted, a.standby = time.Now(), false
 	if err := a.followPause(a.ctx); err != nil {
 		a.retry(err)
 		return
@@ -148,6 +157,10 @@ func (a *memberActor) retry(err error) {
 	if a.stopping() {
 		return
 	}
+	if errors.Is(err, errStandby) {
+		a.standBy()
+		return
+	}
 	if class := redislog.Classify(err); !a.ready && (class == redislog.Terminal || class == redislog.Caller) {
 		a.self.Fail(supervise.Terminal(err))
 		return
@@ -162,10 +175,29 @@ func (a *memberActor) retry(err error) {
 	a.failures++
 }
 
-// followPause pauses or resumes the member, as Redis says.
+// standBy leaves the work to another member of the ordered group. A standby is healthy.
+func (a *memberActor) standBy() {
+	a.ready, a.standby, a.failures = true, true, 0
+	a.count.lastReply.Store(time.Now().UnixNano())
+	a.self.Ready()
+	a.report(nil)
+	a.self.After(standbyInterval, standbyTick{})
+}
+
+// checkStandby starts the loop if the name may be free. The loop reports errors.
+func (a *memberActor) checkStandby() {
+	if works, _ := a.orderedMemberWorks(); works && time.Since(a.loopStarted) < standbyRefresh {
+		a.standBy()
+	} else {
+		a.startLoop()
+	}
+}
+
+// followPause pauses or resumes the member, as Redis says. The same command shows retried dead letters.
 func (a *memberActor) followPause(ctx context.Context) error {
-	groups, err := a.ports.log.PausedGroups(ctx)
-	switch paused := slices.Contains(groups, a.cfg.Group) || a.seeks > 0; {
+	paused, redrive, err := a.ports.log.Signals(ctx, a.cfg.Group)
+	a.redriveDue.CompareAndSwap(false, redrive)
+	switch paused = paused || a.seeks > 0; {
 	case err != nil || paused == a.paused():
 		return err
 	case paused:
@@ -180,6 +212,9 @@ func (a *memberActor) followPause(ctx context.Context) error {
 func (a *memberActor) report(problem error) {
 	if a.problem = problem; a.ready && a.paused() {
 		problem = evtlog.ErrPaused
+		if a.standby {
+			a.pause.Load().reach() // it has no work to finish
+		}
 	}
 	a.self.Report(problem)
 }

@@ -21,6 +21,7 @@ func TestDocumentedCommands(t *testing.T) {
 	redis.Do("XGROUP", "CREATE", "emq:{cm}:stream:feed", "notify", "0", "MKSTREAM")
 	redis.Do("XGROUP", "CREATE", "emq:{cm}:stream:feed", "mail", "0", "MKSTREAM")
 	redis.Do("XGROUP", "CREATE", "emq:{shop}:stream:orders", "mail", "0", "MKSTREAM")
+	redis.Do("XADD", "orders", "*", "n", "1")
 	files, err := filepath.Glob("../../docs/*.md")
 	if err != nil {
 		t.Fatal(err)
@@ -51,7 +52,7 @@ func TestDocumentedCommands(t *testing.T) {
 			if cmd.Flags().NArg() == 0 || cmd.Flags().Changed("nodes") || cmd.Name() == "tail" {
 				continue
 			}
-			if code, _, stderr := cli(t, `{"event":"hello"}`, strings.Fields(line)...); code != exitOK {
+			if code, _, stderr := cli(t, `{"event":"hello","customer":{"id":"ada"}}`, strings.Fields(line)...); code != exitOK {
 				t.Errorf("%s: evtlog %s: exit %d: %s", filepath.Base(file), line, code, stderr)
 			}
 			ran++

@@ -1,4 +1,4 @@
-// Package child runs the processes that demonstrations, measurements and tests start and kill.
+// Package child runs the processes that demonstrations and measurements start and kill.
 package child
 
 import (

@@ -24,6 +24,8 @@ var (
 	checkScript        = script("shared", "check")
 	publishScript      = script("shared", "publish")
 	checkpointScript   = script("shared", "checkpoint")
+	peekScript         = script("peek")
+	redriveScript      = script("redrive")
 	touchScript        = script("touch")
 	removeMemberScript = script("remove_member")
 	leaseScript        = script("lease")

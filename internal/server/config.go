@@ -23,11 +23,12 @@ import (
 // which wins over the file: http.listen is EVTLOG_HTTP_LISTEN. Lists are written in the
 // variable as in the file, such as EVTLOG_STREAMS='[{name: cm/feed, keep_last: 1000}]'.
 type Config struct {
-	Redis   Redis    `yaml:"redis"`
-	Streams []Stream `yaml:"streams"`
-	Archive Archive  `yaml:"archive"`
-	HTTP    HTTP     `yaml:"http"`
-	Health  Health   `yaml:"health"`
+	Redis     Redis      `yaml:"redis"`
+	Streams   []Stream   `yaml:"streams"`
+	Consumers []Consumer `yaml:"consumers"`
+	Archive   Archive    `yaml:"archive"`
+	HTTP      HTTP       `yaml:"http"`
+	Health    Health     `yaml:"health"`
 	// Drain is how long a stop may take. Default 20s.
 	Drain timearg.Duration `yaml:"drain"`
 
@@ -47,12 +48,14 @@ const TryRedis = "try"
 
 // Stream is one stream that is served.
 type Stream struct {
-	// Name is queue/name, such as cm/feed.
+	// Name is queue/name, such as cm/feed, or the Redis key of an existing stream.
 	Name evtlog.StreamName `yaml:"name"`
 	// KeepLast or KeepFor says which records stay in Redis: the newest so many, or
 	// those of the last so long, such as 7d. With neither, all.
 	KeepLast int64            `yaml:"keep_last"`
 	KeepFor  timearg.Duration `yaml:"keep_for"`
+	// Expire is the age at which records are deleted from all tiers. It needs an archive.
+	Expire timearg.Duration `yaml:"expire"`
 	// ReadOnly: other programs write and trim the stream.
 	ReadOnly bool `yaml:"read_only"`
 }
@@ -74,7 +77,13 @@ type Archive struct {
 	CA   string `yaml:"ca"`
 	Cert string `yaml:"cert"`
 	Key  string `yaml:"key"`
+	// Bucket, UploadEvery and Local are those of history.Config.
+	Bucket      string           `yaml:"bucket"`
+	UploadEvery timearg.Duration `yaml:"upload_every"`
+	Local       timearg.Duration `yaml:"local"`
 }
+
+func (a Archive) configured() bool { return a.File != "" || len(a.Nodes) > 0 }
 
 // HTTP is the port for clients.
 type HTTP struct {
@@ -164,6 +173,9 @@ func (c Config) validate() error {
 			return &evtlog.ConfigError{Field: fmt.Sprintf("streams[%d]", i), Value: string(s.Name), Reason: err.Error(), Hint: "set keep_last or keep_for, or neither", Err: err}
 		}
 	}
+	if err := c.checkConsumers(); err != nil {
+		return err
+	}
 	switch {
 	case len(c.Streams) == 0:
 		return refuse("streams", "", "the list is empty", "declare the streams to serve, such as streams: [{name: cm/feed}]")
@@ -171,6 +183,10 @@ func (c Config) validate() error {
 		return refuse("http.console", "true", "the queue console of the streams has the path of the console", "leave out http.console")
 	case c.Archive.File != "" && len(c.Archive.Nodes) > 0:
 		return refuse("archive", c.Archive.File, "it has both file and nodes", "leave one of them out")
+	case c.Archive.Bucket != "" && !c.Archive.configured():
+		return refuse("archive.bucket", "", "records reach a bucket through an archive", "set archive.file or archive.nodes")
+	case c.Archive.Bucket == "" && (c.Archive.UploadEvery != 0 || c.Archive.Local != 0):
+		return refuse("archive.bucket", "", "upload_every and local need a bucket", "set it, or leave them out")
 	case (c.HTTP.Cert == "") != (c.HTTP.Key == ""):
 		return refuse("http.cert", c.HTTP.Cert, "a certificate needs a key, and a key a certificate", "set http.cert and http.key")
 	case c.HTTP.Tokens == "" && !httpio.Loopback(c.HTTP.Listen):

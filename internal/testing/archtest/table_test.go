@@ -15,6 +15,8 @@ const (
 	prometheus = "github.com/prometheus/client_golang"
 	goleak     = "go.uber.org/goleak"
 	rapid      = "pgregory.net/rapid"
+	parquet    = "github.com/parquet-go/parquet-go"
+	minio      = "github.com/minio/minio-go/v7"
 	miniredis  = "github.com/alicebob/miniredis/v2"
 )
 
@@ -60,33 +62,42 @@ var table = []row{
 
 	// What an archive promises, then the two stores that keep the promise.
 	{path: "archive", may: []string{".", "evtid"}},
-	{path: "internal/logreader", may: []string{".", "evtid", "archive", "internal/paging"}},
-	{path: "internal/testing/archivetest", may: []string{".", "evtid", "archive", "internal/commit", "internal/logreader"}},
-	{path: "internal/commit", may: []string{".", "evtid", "archive"}, pure: true},
+	{path: "internal/logreader", may: []string{".", "evtid", "internal/floor", "archive", "internal/paging"}},
+	{path: "internal/testing/archivetest", may: []string{".", "evtid", "internal/floor", "archive", "internal/commit", "internal/logreader"}},
+	{path: "internal/floor", may: []string{".", "evtid", "archive"}},
+	{path: "internal/commit", may: []string{".", "evtid", "archive"}, third: []string{"github.com/klauspost/compress/zstd"}, pure: true},
 	{path: "archive/volume", may: []string{"archive", "internal/logfile"}},
-	{path: "internal/logfile", may: []string{".", "evtid", "archive", "internal/commit"}, third: []string{bbolt}},
+	{path: "internal/logfile", may: []string{".", "evtid", "internal/floor", "archive", "internal/commit"}, third: []string{bbolt}},
 	// A program that embeds only the client of a cluster must not link raft.
 	{path: "internal/replica/replicapb", third: []string{connect, protobuf}},
-	{path: "internal/replica/api", may: []string{".", "evtid", "archive", "internal/replica/replicapb"}, third: []string{connect, protobuf}},
-	{path: "archive/replica/client", may: []string{".", "evtid", "archive", "internal/commit", "internal/replica/api", "internal/replica/replicapb"}, third: []string{connect, protobuf}},
-	{path: "archive/replica/...", may: []string{".", "evtid", "keyspace", "archive", "internal/commit", "internal/logfile", "archive/replica/...", "internal/replica/..."},
+	{path: "internal/replica/api", may: []string{".", "evtid", "internal/floor", "internal/commit", "archive", "internal/replica/replicapb"}, third: []string{connect, protobuf}},
+	{path: "archive/replica/client", may: []string{".", "evtid", "internal/floor", "archive", "internal/commit", "internal/replica/api", "internal/replica/replicapb"}, third: []string{connect, protobuf}},
+	{path: "archive/replica/...", may: []string{".", "evtid", "internal/floor", "keyspace", "archive", "internal/commit", "internal/logfile", "archive/replica/...", "internal/replica/..."},
 		third: []string{raft, raftStore, bbolt, connect, protobuf, "github.com/hashicorp/go-hclog", "golang.org/x/sys"}},
+
+	// The bucket. The runtime knows only the first of these.
+	{path: "internal/bucket", may: []string{".", "evtid"}, pure: true},
+	{path: "internal/objectstore", third: []string{minio, "github.com/gofrs/flock"}},
+	{path: "internal/segment", may: []string{".", "evtid", "archive", "internal/commit"}, third: []string{parquet}, pure: true},
+	{path: "archive/history", may: []string{".", "evtid", "archive", "internal/bucket", "internal/floor", "internal/objectstore", "internal/segment"}},
+	{path: "internal/testing/s3test", third: []string{"github.com/johannesboyne/gofakes3"}},
 
 	// The actors. None of them knows another; runtime wires them together.
 	{path: "internal/supervise", may: []string{"."}, third: []string{protoactor}},
 	{path: "internal/testing/supervisetest", may: []string{".", "internal/supervise", "internal/testing/wait"}, third: []string{goleak, protoactor}},
 	{path: "internal/activity", may: []string{"internal/redislog", "internal/supervise"}, third: []string{protoactor}},
-	{path: "actors/internal/...", may: []string{".", "evtid", "actors/internal/serverclock", "internal/paging", "keyspace", "internal/redislog", "archive", "internal/supervise"}, third: []string{protoactor}},
+	{path: "actors/internal/...", may: []string{".", "evtid", "internal/activity", "internal/floor", "actors/internal/serverclock", "internal/paging", "keyspace", "internal/redislog", "archive", "internal/supervise"}, third: []string{protoactor}},
 	{path: "actors/publisher", may: actorMay("archive", "internal/feed"), third: []string{protoactor, "golang.org/x/sync"}},
 	{path: "actors/streamconsumer", may: actorMay("archive"), third: []string{protoactor}},
 	{path: "actors/retention", may: actorMay(), third: []string{protoactor}},
-	{path: "actors/archiver", may: actorMay("archive"), third: []string{protoactor}},
+	{path: "actors/archiver", may: actorMay("archive", "internal/bucket"), third: []string{protoactor}},
+	{path: "internal/upkeep", may: actorMay("archive", "internal/bucket"), third: []string{protoactor}},
 	{path: "internal/lossdetector", may: actorMay("archive", "internal/paging")},
 
 	{path: "runtime", may: []string{".", "evtid", "internal/paging", "keyspace", "internal/feed", "internal/redislog", "archive", "internal/logreader",
-		"internal/supervise", "internal/activity", "actors/publisher", "actors/streamconsumer", "actors/retention", "actors/archiver", "internal/lossdetector"}, third: []string{protoactor}},
+		"internal/supervise", "internal/activity", "actors/publisher", "actors/streamconsumer", "actors/retention", "actors/archiver", "internal/lossdetector", "internal/bucket", "internal/upkeep"}, third: []string{protoactor}},
 	{path: "internal/httpio"},
-	{path: "httplog", may: []string{".", "evtid", "internal/httpio", "internal/recordjson", "internal/timearg", "archive", "runtime"}},
+	{path: "httplog", may: []string{".", "evtid", "internal/httpio", "internal/recordjson", "internal/timearg", "archive", "runtime"}, third: []string{"github.com/standard-webhooks/standard-webhooks/libraries"}},
 	{path: "console/...", third: []string{"github.com/tidwall/gjson"},
 		may: []string{".", "evtid", "keyspace", "internal/recordjson", "internal/timearg", "archive", "internal/replica/api", "runtime", "internal/httpio", "console/..."}},
 	{path: "evtlogtest", may: []string{".", "evtid", "archive", "internal/testing/archivetest", "internal/redislog", "runtime", "internal/devredis"}},
@@ -110,12 +121,14 @@ var table = []row{
 	{path: "integration/...", may: []string{"..."}},
 	// The storm judges Redis by plain commands, not by the code that it judges.
 	{path: "integration/storm", may: []string{"..."}, third: []string{redigo}},
+	{path: "internal/testing/exampletest", may: []string{"internal/devredis", "internal/testing/wait"}},
+	{path: "examples/orders", may: []string{"..."}, third: []string{"github.com/ncruces/go-sqlite3"}, tests: []string{"github.com/tetratelabs/wazero"}},
 	{path: "examples/...", may: []string{"..."}},
 	// It shows that a member needs no more than a Redis client.
 	{path: "examples/lategroup", may: []string{"..."}, third: []string{redigo}},
 	{path: "cmd/...", may: []string{"..."}, third: []string{prometheus, "go.yaml.in/yaml/v3", "github.com/spf13/cobra", "github.com/knadh/koanf",
 		"github.com/lmittmann/tint", "github.com/jedib0t/go-pretty/v6", "golang.org/x/sys", "golang.org/x/term"},
-		tests: []string{"github.com/santhosh-tekuri/jsonschema/v6"}},
+		tests: []string{"github.com/santhosh-tekuri/jsonschema/v6", redigo}},
 	// The bench stands side by side with the bare libraries and with peers.
 	{path: "bench/...", may: []string{"..."}, third: []string{redigo, raft, raftStore, bbolt,
 		"github.com/ThreeDotsLabs", "github.com/nats-io", "github.com/hibiken/asynq", "github.com/redis", "github.com/oklog/ulid"}},
@@ -123,16 +136,16 @@ var table = []row{
 
 // actorMay is what every actor may import, and more.
 func actorMay(more ...string) []string {
-	return append([]string{".", "evtid", "keyspace", "internal/redislog", "internal/supervise", "internal/activity", "actors/internal/..."}, more...)
+	return append([]string{".", "evtid", "keyspace", "internal/redislog", "internal/supervise", "internal/activity", "internal/floor", "actors/internal/..."}, more...)
 }
 
 // owners says which rows alone may name a module. It guards the table itself:
 // another row needs a reason here first.
 var owners = map[string][]string{
-	redigo:     {"internal/redisconn", "internal/redislog", "bench/...", "integration/storm", "examples/lategroup"},
+	redigo:     {"internal/redisconn", "internal/redislog", "bench/...", "integration/storm", "examples/lategroup", "cmd/..."},
 	raft:       {"archive/replica/...", "bench/..."},
 	raftStore:  {"archive/replica/...", "bench/..."},
-	protoactor: {"internal/activity", "internal/supervise", "internal/testing/supervisetest", "actors/internal/...", "actors/publisher", "actors/streamconsumer", "actors/retention", "actors/archiver", "runtime"},
+	protoactor: {"internal/supervise", "internal/activity", "internal/testing/supervisetest", "actors/internal/...", "actors/publisher", "actors/streamconsumer", "actors/retention", "actors/archiver", "internal/upkeep", "runtime"},
 }
 
 // links says what must not be reached from a package by any number of steps.
@@ -147,6 +160,10 @@ var links = []struct {
 	{"internal/feed", thirdParty, "it is a pure codec"},
 	{"archive", thirdParty, "it knows no store"},
 	{"runtime", isRaft, "a program without an archive cluster must not link raft"},
+	{"runtime", isBucket, "a program without a bucket must not link Parquet or S3"},
+	{"console", isBucket, "it asks the runtime"},
+	{"metrics", isBucket, "it asks the runtime"},
+	{"archive/replica", isBucket, "nodes know nothing of the bucket"},
 	{"archive/replica/client", isRaft, "a client of a cluster must not link raft"},
 	{"console", isRaft, "a program without an archive cluster must not link raft"},
 	{"metrics", isRaft, "a program without an archive cluster must not link raft"},
@@ -155,3 +172,5 @@ var links = []struct {
 }
 
 func isRaft(dep string) bool { return within(raft)(dep) || within(raftStore)(dep) }
+
+func isBucket(dep string) bool { return within(parquet)(dep) || within(minio)(dep) }
