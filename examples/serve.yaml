@@ -3,20 +3,21 @@
 # Each key is also a variable of the environment, which wins: http.listen is
 # EVTLOG_HTTP_LISTEN. "--check" prints what a file does.
 
-redis:
-  # "try" starts a Redis for a first look, and loses all records at the end.
-  # For more than that name a server: redis://127.0.0.1:6379 or rediss://user:password@host
-  # The login is read again on SIGHUP; rediss://user@host?password_file=/path at each connect.
-  url: try
+# A directory for the archive, the history and, without redis.url, a private Redis.
+data: events
+
+# redis:
+#   # The login is read again on SIGHUP; rediss://user@host?password_file=/path at each connect.
+#   url: redis://127.0.0.1:6379
 
 streams:
   - name: cm/feed
-    keep_last: 100000 # newest records that stay in Redis; leave it out to keep all
+    keep_last: 100000 # newest records that stay in Redis; default: all, or 10000 in a private Redis
     # keep_for: 24h
     # expire: 90d # deletes older records from Redis, archive and bucket
     # read_only: true # another program appends and trims
 
-# Where records go before they leave Redis: a file, or the nodes of an archive cluster.
+# Where records go before they leave Redis. In place of data: a file, or the nodes of an archive cluster.
 # archive:
 #   file: feed.archive
 #   nodes: [archive-0:7461, archive-1:7461, archive-2:7461]

@@ -36,6 +36,8 @@ func New(rt *runtime.Runtime) prometheus.Collector {
 type runtimeCollector struct {
 	rt     *runtime.Runtime
 	events *eventCounts
+	// letters has the letterCount of each stream at the last scrape.
+	letters atomic.Value
 }
 
 // Describe implements prometheus.Collector.
@@ -50,7 +52,7 @@ func (c *runtimeCollector) Collect(ch chan<- prometheus.Metric) {
 	c.health(s)
 	c.writers(s)
 	c.consumers(s)
-	failed := c.groups(ctx, s) + c.streams(ctx, s) // in this order: a silent archive uses up the time of streams
+	failed := c.groups(ctx, s) + c.streams(ctx, s) + c.deadLetters(ctx, s) // in this order: a silent archive uses up the time of streams
 	s.add(scrapeErrors, float64(failed))
 	c.events.samples(s)
 	s.send(ch)

@@ -43,7 +43,33 @@ func (g *Group) Consume(ctx context.Context, handler evtlog.Handler, cfg Consume
 	if err := c.start(ctx, cfg.Name); err != nil {
 		return nil, fmt.Errorf("runtime: consume %s: %w", g.path(), err)
 	}
+	g.logIfEmpty(ctx)
 	return c, nil
+}
+
+// logIfEmpty points at a misspelt name, whose consumer would be healthy and idle for ever. It is a
+// warning only on a ReadOnly stream, because a process that writes may be about to append.
+func (g *Group) logIfEmpty(ctx context.Context) {
+	s, level := g.stream, slog.LevelInfo
+	if s.cfg.ReadOnly {
+		level = slog.LevelWarn
+	}
+	if s.prefix != "" || !s.rt.cfg.Logger.Enabled(ctx, level) {
+		return
+	}
+	if info, err := s.Info(ctx); err == nil && info.Last.IsZero() && info.Archived.IsZero() {
+		s.rt.cfg.Logger.Log(ctx, level, "the stream has no record yet; if it should, check its name", "stream", s.name, "group", g.name)
+	}
+}
+
+// ServeLateGroups makes this process fetch trimmed records from the archive for all groups of the
+// stream, until it closes. A process that writes or consumes the stream does that anyway: call it on a
+// ReadOnly stream whose groups must catch up while no such process runs. Without an archive it does nothing.
+func (s *Stream) ServeLateGroups(ctx context.Context) error {
+	if s.archiver == nil {
+		return nil
+	}
+	return s.start(ctx, s.archiver.LateSpec())
 }
 
 // start starts the member after the components that it needs, and enters it in the runtime.
@@ -52,11 +78,7 @@ func (c *Consumer) start(ctx context.Context, name string) error {
 	if err := s.dead().startWriter(ctx); err != nil {
 		return err
 	}
-	var needs []supervise.Spec
-	if s.archiver != nil {
-		needs = append(needs, s.archiver.LateSpec()) // in case no writer runs
-	}
-	if err := s.start(ctx, needs...); err != nil {
+	if err := s.ServeLateGroups(ctx); err != nil { // in case no writer runs
 		return err
 	}
 	defer s.activity.Touch() // a new group may be late

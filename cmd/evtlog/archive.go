@@ -18,7 +18,7 @@ import (
 
 func (a *app) archiveCommand() *cobra.Command {
 	return group("archive", "Run and look after a replicated archive",
-		a.serveCommand("serve", "Run a node", false),
+		a.serveCommand(), a.peersCommand(), a.removeCommand(), a.transferCommand(), a.recoverCommand(),
 		a.archiveStatusCommand(), a.archiveVerifyCommand(), a.exportCommand(), a.copyCommand(), a.compactCommand(),
 	)
 }

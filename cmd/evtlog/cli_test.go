@@ -231,7 +231,7 @@ func TestExitCodes(t *testing.T) {
 		{exitUnavailable, []string{"append", "--redis", "redis://" + unused, "q/s"}, unused},
 		{exitUnavailable, []string{"archive", "status", "--nodes", unused}, unused},
 		{exitUnavailable, []string{"archive", "status", "--nodes", srv.Addr}, srv.Addr}, // something else answers
-		{exitUnavailable, []string{"raft", "peers", "--nodes", srv.Addr}, srv.Addr},
+		{exitUnavailable, []string{"archive", "peers", "--nodes", srv.Addr}, srv.Addr},
 		{exitUsage, []string{"replay", "--redis", "redis://stranger:secret@" + srv.Addr, "q/s"}, "password"},
 		{exitUsage, []string{"replay", "--redis", "http://:secret@x", "q/s"}, "URL"},
 	} {

@@ -89,7 +89,7 @@ func awaitVoters(t *testing.T, n int, nodes ...string) {
 	t.Helper()
 	wait.For(t, "all votes", func() bool {
 		var peers []peerView
-		decode(t, &peers, append([]string{"raft", "peers"}, nodes...)...)
+		decode(t, &peers, append([]string{"archive", "peers"}, nodes...)...)
 		return len(slices.DeleteFunc(peers, func(p peerView) bool { return !p.Voter })) >= n
 	})
 }
@@ -100,7 +100,7 @@ func TestClusterVerbs(t *testing.T) {
 	t.Parallel()
 	a := serveNode(t, []string{"archive", "serve"}, newNode(t, "a"), "--bootstrap")
 	b := serveNode(t, []string{"archive", "serve"}, newNode(t, "b"), "--peers", a.address)
-	c := serveNode(t, []string{"raft", "join"}, newNode(t, "c"), "--peers", a.address)
+	c := serveNode(t, []string{"archive", "serve"}, newNode(t, "c"), "--peers", a.address)
 	nodes := []string{"--nodes", strings.Join([]string{a.address, b.address, c.address}, ",")}
 	with := func(words ...string) []string { return append(words, nodes...) }
 
@@ -131,15 +131,15 @@ func TestClusterVerbs(t *testing.T) {
 		t.Errorf("archived streams: %+v", got)
 	}
 	joined(t, nodes, w)
-	for _, verb := range [][]string{{"archive", "status"}, {"archive", "verify"}, {"raft", "peers"}} {
+	for _, verb := range [][]string{{"archive", "status"}, {"archive", "verify"}, {"archive", "peers"}} {
 		if code, out, stderr := cli(t, "", with(verb...)...); code != exitOK || !strings.Contains(out, "\n") {
 			t.Errorf("%v as a table: exit %d: %s%s", verb, code, out, stderr)
 		}
 	}
 	var moved map[string]string
-	decode(t, &moved, with("raft", "transfer", "--to", "b")...)
+	decode(t, &moved, with("archive", "transfer", "--to", "b")...)
 	if moved["leader"] != "b" {
-		t.Errorf("raft transfer: %v", moved)
+		t.Errorf("archive transfer: %v", moved)
 	}
 	file := filepath.Join(t.TempDir(), "all.db")
 	var copied []copiedView
@@ -157,13 +157,13 @@ func TestClusterVerbs(t *testing.T) {
 	if len(copied) != 1 || copied[0].Records != 10 {
 		t.Errorf("archive copy: %+v", copied)
 	}
-	if code, _, stderr := cli(t, "", with("raft", "remove", "--node", "c")...); code != exitUsage || !strings.Contains(stderr, "--yes") {
+	if code, _, stderr := cli(t, "", with("archive", "remove", "--node", "c")...); code != exitUsage || !strings.Contains(stderr, "--yes") {
 		t.Errorf("remove without --yes: exit %d: %s", code, stderr)
 	}
-	if code, _, stderr := cli(t, "", with("raft", "remove", "--node", "c", "--yes")...); code == exitOK {
+	if code, _, stderr := cli(t, "", with("archive", "remove", "--node", "c", "--yes")...); code == exitOK {
 		t.Errorf("a removal that leaves two voters was done: %s", stderr)
 	}
-	decode(t, &moved, with("raft", "remove", "--node", "c", "--yes", "--force")...)
+	decode(t, &moved, with("archive", "remove", "--node", "c", "--yes", "--force")...)
 
 	t.Run("offline", func(t *testing.T) { offline(t, a, b, file) })
 }
@@ -220,7 +220,7 @@ func offline(t *testing.T, a, b servedNode, file string) {
 	if code, out, stderr := cli(t, "", "archive", "verify", "--file", a.dir); code != exitOK {
 		t.Errorf("verify: exit %d: %s%s", code, out, stderr)
 	}
-	recovery := []string{"raft", "recover", "--dir", a.dir, "--name", "a", "--cluster", "c", "--advertise", a.address}
+	recovery := []string{"archive", "recover", "--dir", a.dir, "--name", "a", "--cluster", "c", "--advertise", a.address}
 	if code, out, _ := cli(t, "", append(recovery, "--dry-run")...); code != exitOK || !strings.Contains(out, "nothing was changed") {
 		t.Errorf("recover --dry-run: exit %d: %s", code, out)
 	}
@@ -288,14 +288,13 @@ func TestClusterUsage(t *testing.T) {
 		want int
 		args []string
 	}{
-		{exitUsage, []string{"raft", "join", "--dir", dir, "--name", "a", "--cluster", "c"}},
 		{exitUsage, []string{"archive", "serve", "--dir", dir, "--name", "a b", "--cluster", "c", "--bootstrap"}},
 		{exitUsage, []string{"archive", "serve", "--dir", dir, "--name", "a", "--cluster", "c", "--listen", "0.0.0.0:0", "--bootstrap"}},
 		{exitUsage, []string{"archive", "status", "--tls-cert", "x"}},
 		{exitUsage, []string{"archive", "export"}},
 		{exitUsage, []string{"archive", "copy", "--from", filepath.Join(dir, "absent")}},
 		{exitUsage, []string{"archive", "copy"}},
-		{exitUsage, []string{"raft", "remove", "--yes"}},
+		{exitUsage, []string{"archive", "remove", "--yes"}},
 	} {
 		if code, _, stderr := cli(t, "", c.args...); code != c.want {
 			t.Errorf("%v: exit %d, want %d: %s", c.args, code, c.want, stderr)

@@ -48,7 +48,7 @@ func TestDocumentedCommands(t *testing.T) {
 				continue
 			}
 			checked++
-			if cmd.Flags().NArg() == 0 || cmd.Flags().Changed("nodes") || cmd.Name() == "tail" {
+			if cmd.Flags().NArg() == 0 || cmd.Flags().Changed("nodes") || cmd.Flags().Changed("server") || cmd.Flags().Changed("data") || cmd.Name() == "serve" || cmd.Name() == "tail" {
 				continue
 			}
 			if code, _, stderr := cli(t, `{"event":"hello"}`, strings.Fields(line)...); code != exitOK {

@@ -49,7 +49,7 @@ func TestFlagsThatCannotBeObeyed(t *testing.T) {
 		"group remove-member --successor a/b --yes" + where + " g m":         "--successor",
 		"group info" + where + " a/b":                                        "group name",
 		"dead ls --group a/b" + where:                                        "--group",
-		"raft recover --yes":                                                 "--dir, --name and --cluster",
+		"archive recover --yes":                                                 "--dir, --name and --cluster",
 		"help nonsense":                                                      "nonsense",
 		"help stream nonsense":                                               "nonsense",
 	} {
@@ -70,7 +70,7 @@ func TestAbsentFiles(t *testing.T) {
 		"archive compact --dir " + absent,
 		"archive compact --dir " + t.TempDir(),
 		"archive status --tls-cert " + absent + " --tls-key k --tls-ca a",
-		"raft recover --dry-run --name a --cluster c --dir " + absent,
+		"archive recover --dry-run --name a --cluster c --dir " + absent,
 	} {
 		if code, _, stderr := cli(t, "", strings.Fields(line)...); code != exitUsage || strings.HasPrefix(stderr, "evtlog: evtlog") {
 			t.Errorf("%s: exit %d: %s", line, code, stderr)
@@ -94,7 +94,7 @@ func TestErrorsNameFlags(t *testing.T) {
 		node + " --bootstrap --listen 0.0.0.0:7461":                  "--allow-insecure-network",
 		node + " --bootstrap --peers nowhere":                        "--peers",
 		node + " --bootstrap --advertise nowhere":                    "--advertise",
-		"raft recover --dry-run --name a/b --cluster c --dir " + dir: "--name",
+		"archive recover --dry-run --name a/b --cluster c --dir " + dir: "--name",
 	} {
 		code, out, stderr := cli(t, "", strings.Fields(line)...)
 		if code != exitUsage || !strings.Contains(stderr, want) {

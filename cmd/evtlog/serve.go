@@ -13,6 +13,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
+	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/spf13/cobra"
 
 	"github.com/evtlog/evtlog/archive/replica"
@@ -23,16 +24,15 @@ import (
 // handOver limits the time for the stop of a node, in which it transfers the leadership.
 const handOver = 15 * time.Second
 
-// serveCommand returns the command that runs a node until a signal stops it. "raft join" is
-// the same command, but needs peers and never founds a cluster.
-func (a *app) serveCommand(use, short string, joins bool) *cobra.Command {
+// serveCommand returns the command that runs a node until a signal stops it.
+func (a *app) serveCommand() *cobra.Command {
 	var (
 		cfg    replica.Config
 		secure tlsFlags
 	)
 	cmd := &cobra.Command{
-		Use:   use,
-		Short: short,
+		Use:   "serve",
+		Short: "Run a node",
 		Long: "Runs one node of a replicated archive until SIGINT or SIGTERM; it then hands over\n" +
 			"the leadership. A second signal ends it at once.\n\n" +
 			"The first node of a new cluster is given --bootstrap; the others are given --peers,\n" +
@@ -41,9 +41,6 @@ func (a *app) serveCommand(use, short string, joins bool) *cobra.Command {
 			"Clients need $" + tokenVariable + " to append and $" + adminVariable + "\nto change the members, if the node has them. Without TLS a node listens on this host only.",
 		Args: noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if joins && len(cfg.Peers) == 0 {
-				return usage(errors.New("--peers is needed: the address of a node of the cluster to join"))
-			}
 			if cfg.Bootstrap && cfg.NonVoter {
 				return usage(errors.New("--bootstrap and --non-voter contradict each other: the first node of a cluster has a vote"))
 			}
@@ -64,9 +61,7 @@ func (a *app) serveCommand(use, short string, joins bool) *cobra.Command {
 	f.StringSliceVar(&cfg.Peers, "peers", nil, "addresses of other nodes, comma separated")
 	f.BoolVar(&cfg.NonVoter, "non-voter", false, "hold a copy and serve reads without a vote")
 	f.BoolVar(&cfg.AllowInsecureNetwork, "allow-insecure-network", false, "listen beyond this host without TLS")
-	if !joins {
 		f.BoolVar(&cfg.Bootstrap, "bootstrap", false, "found the cluster if no peer knows it")
-	}
 	secure.add(cmd)
 	f.StringVar(&secure.ClientCA, "tls-client-ca", "", "file of the authority that signs the clients' certificates (default: --tls-ca)")
 	return cmd
@@ -79,6 +74,7 @@ func (a *app) serve(ctx context.Context, cfg replica.Config) error {
 	signal.Ignore(syscall.SIGHUP)
 	cfg.Logger = slog.New(slog.NewTextHandler(a.err, nil))
 	registry := prometheus.NewRegistry()
+	registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	cfg.Handlers = map[string]http.Handler{"/metrics": promhttp.HandlerFor(registry, promhttp.HandlerOpts{})}
 	node, err := replica.Start(ctx, cfg)
 	if err != nil {

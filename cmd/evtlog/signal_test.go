@@ -91,12 +91,12 @@ func TestNodeOutlivesItsLog(t *testing.T) {
 	}
 	var peers []peerView
 	wait.For(t, "a leader", func() bool {
-		decode(t, &peers, "raft", "peers", "--nodes", n.address)
+		decode(t, &peers, "archive", "peers", "--nodes", n.address)
 		return peers[0].State == "Leader"
 	})
 	// SIGHUP, the reflex after a new certificate, does not end it.
 	_ = cmd.Process.Signal(syscall.SIGHUP)
-	decode(t, &peers, "raft", "peers", "--nodes", n.address)
+	decode(t, &peers, "archive", "peers", "--nodes", n.address)
 	_ = cmd.Process.Signal(syscall.SIGTERM)
 	if err := cmd.Wait(); err != nil {
 		t.Errorf("it ended with %v", err)
@@ -107,7 +107,7 @@ func TestNodeOutlivesItsLog(t *testing.T) {
 func TestServeOutlivesItsLog(t *testing.T) {
 	t.Setenv("EVTLOG_STREAMS", "[{name: q/s}]")
 	t.Setenv("EVTLOG_HEALTH_LISTEN", "off")
-	cmd, _, out := program(t, brokenPipe(t), "serve", "--redis", "try", "--listen", "127.0.0.1:0") // "try" logs a warning
+	cmd, _, out := program(t, brokenPipe(t), "serve", "--redis", redistest.Start(t).URL(), "--listen", "127.0.0.1:0") // it warns that nothing is persisted
 	if line, err := out.ReadString('\n'); err != nil || !strings.HasPrefix(line, "serving http") {
 		t.Fatalf("%q, %v", line, err)
 	}

@@ -23,6 +23,9 @@ import (
 // which wins over the file: http.listen is EVTLOG_HTTP_LISTEN. Lists are written in the
 // variable as in the file, such as EVTLOG_STREAMS='[{name: cm/feed, keep_last: 1000}]'.
 type Config struct {
+	// Data is a directory for the archive file and, by default, the bucket and a private Redis.
+	// It turns the console on.
+	Data datadir.Dir `yaml:"data"`
 	Redis   Redis    `yaml:"redis"`
 	Streams []Stream `yaml:"streams"`
 	Archive Archive  `yaml:"archive"`
@@ -36,21 +39,17 @@ type Config struct {
 
 // Redis is the server that holds the live streams.
 type Redis struct {
-	// URL is a redis://, rediss:// or unix:// URL. Default redis://127.0.0.1:6379.
-	// TryRedis is for a first look.
+	// URL is a redis://, rediss:// or unix:// URL. Default redis://127.0.0.1:6379, or with
+	// Config.Data a private server.
 	URL string `yaml:"url"`
 }
-
-// TryRedis is a Redis.URL that starts a private redis-server, or an embedded stand-in if
-// none is installed. All records are lost at the end.
-const TryRedis = "try"
 
 // Stream is one stream that is served.
 type Stream struct {
 	// Name is queue/name, such as cm/feed.
 	Name evtlog.StreamName `yaml:"name"`
 	// KeepLast or KeepFor says which records stay in Redis: the newest so many, or
-	// those of the last so long, such as 7d. With neither, all.
+	// those of the last so long, such as 7d. With neither, all; in a private Redis, 10,000.
 	KeepLast int64            `yaml:"keep_last"`
 	KeepFor  timearg.Duration `yaml:"keep_for"`
 	// Expire is the age at which records are deleted from all tiers. It needs an archive.
@@ -148,7 +147,9 @@ func decode(text []byte, into any) error {
 }
 
 func (c Config) withDefaults() Config {
-	defaultTo(&c.Redis.URL, "redis://127.0.0.1:6379")
+	if c.Data == "" {
+defaultTo(&c.Redis.URL, "redis://127.0.0.1:6379")
+}
 	defaultTo(&c.HTTP.Listen, "127.0.0.1:4437")
 	defaultTo(&c.Health.Listen, "127.0.0.1:4438")
 	defaultTo(&c.Drain, timearg.Duration(20*time.Second))
@@ -168,13 +169,18 @@ func (c Config) validate() error {
 		return &evtlog.ConfigError{Field: field, Value: value, Reason: reason, Hint: hint}
 	}
 	for i, s := range c.Streams {
+		if c.hidden(s) {
+			return refuse(fmt.Sprintf("streams[%d]", i), string(s.Name), "the server uses this path itself", "choose another name")
+		}
 		if err := s.keep().Check(); err != nil {
 			return &evtlog.ConfigError{Field: fmt.Sprintf("streams[%d]", i), Value: string(s.Name), Reason: err.Error(), Hint: "set keep_last or keep_for, or neither", Err: err}
 		}
 	}
 	switch {
 	case len(c.Streams) == 0:
-		return refuse("streams", "", "the list is empty", "declare the streams to serve, such as streams: [{name: cm/feed}]")
+		return refuse("streams", "", "the list is empty", "name the streams to serve, as in: evtlog serve --data DIR shop/orders")
+	case c.Data != "" && (c.Archive.File != c.Data.Archive() || len(c.Archive.Nodes) > 0):
+		return refuse("data", string(c.Data), "it has an archive of its own", "leave out archive.file and archive.nodes, or data")
 	case c.HTTP.Console && slices.ContainsFunc(c.Streams, func(s Stream) bool { return strings.HasPrefix(string(s.Name), "console/") }):
 		return refuse("http.console", "true", "the queue console of the streams has the path of the console", "leave out http.console")
 	case c.Archive.File != "" && len(c.Archive.Nodes) > 0:

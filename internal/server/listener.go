@@ -72,14 +72,14 @@ func (l *listener) stop(ctx context.Context, log *slog.Logger) {
 type probes struct {
 	// rt is nil while the server starts or stops.
 	rt atomic.Pointer[runtime.Runtime]
+	registry *prometheus.Registry
 	// metrics is set before rt.
 	metrics http.Handler
 }
 
 func (p *probes) serve(rt *runtime.Runtime) {
-	registry := prometheus.NewRegistry()
-	registry.MustRegister(metrics.New(rt))
-	p.metrics = promhttp.HandlerFor(registry, promhttp.HandlerOpts{})
+	p.registry.MustRegister(metrics.New(rt))
+	p.metrics = promhttp.HandlerFor(p.registry, promhttp.HandlerOpts{})
 	p.rt.Store(rt)
 }
 

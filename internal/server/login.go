@@ -10,6 +10,9 @@ import (
 // SetLogin makes new connections to Redis use the login of r. If r is wrong, or names other
 // hosts than the server started with, nothing changes.
 func (s *Server) SetLogin(r Redis) error {
+	if s.private != nil {
+return nil
+}
 	hosts, err := r.describe()
 	if err != nil {
 		return err
@@ -23,9 +26,5 @@ func (s *Server) SetLogin(r Redis) error {
 
 // credentials is a redislog.Config.Credentials.
 func (s *Server) credentials(ctx context.Context) (user, password string, err error) {
-	url := s.login.Load().URL
-	if url == TryRedis {
-		return "", "", nil
-	}
-	return redislog.Config{URL: url}.Login(ctx)
+	return redislog.Config{URL: s.login.Load().URL}.Login(ctx)
 }

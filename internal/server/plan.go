@@ -14,6 +14,7 @@ import (
 // Check validates the configuration and describes in words what Start will do. It
 // reads the files that are named, and connects to nothing.
 func (c Config) Check() (string, error) {
+	c = c.withData()
 	if err := c.validate(); err != nil {
 		return "", err
 	}
@@ -28,36 +29,40 @@ func (c Config) Check() (string, error) {
 	if err := c.checkParts(); err != nil {
 		return "", err
 	}
-	var b strings.Builder
-	line := func(what, format string, args ...any) {
-		fmt.Fprintf(&b, "%-8s %s\n", what, fmt.Sprintf(format, args...))
-	}
+	var b lines
 	address := c.HTTP.scheme() + "://" + c.HTTP.Listen
 	who := "for everybody on this host"
 	if tokens := s.tokens.Load(); tokens != nil {
 		who = fmt.Sprintf("for the bearers of %d tokens", len(*tokens))
 	}
-	line("http", "%s %s", address, who)
+	b.add("http", "%s %s", address, who)
 	if c.HTTP.cleartextTokens() {
-		line("warning", cleartextWarning)
+		b.add("warning", cleartextWarning)
 	}
 	if c.HTTP.Console {
-		line("console", "%s%s", address, consolePath)
+		b.add("console", "%s%s", address, consolePath)
 	}
 	if c.Health.Listen != "off" {
-		line("health", "http://%s/readyz", c.Health.Listen)
+		b.add("health", "http://%s/readyz", c.Health.Listen)
 	}
-	line("redis", "%s", redis)
+	if c.private() {
+		redis = "a private redis-server, or else the embedded one, at " + redis
+	}
+	b.add("redis", "%s", redis)
+	c.describeStreams(&b)
+	return b.String(), nil
+}
+
+func (c Config) describeStreams(b *lines) {
 	for _, stream := range c.Streams {
-		line("stream", "%s %s", stream.Name, stream.describe(c.Archive))
+		b.add("stream", "%s %s", stream.Name, stream.describe(c.Archive))
 		if stream.Expire > 0 {
-			line("expire", "%s deletes its records after %s", stream.Name, time.Duration(stream.Expire))
+			b.add("expire", "%s deletes its records after %s", stream.Name, time.Duration(stream.Expire))
 		}
 	}
 	if c.Archive.Bucket != "" {
-		line("bucket", "%s takes old records from the archive", c.Archive.Bucket)
+		b.add("bucket", "%s takes old records from the archive", c.Archive.Bucket)
 	}
-	return b.String(), nil
 }
 
 // checkParts runs the checks that the runtime, the handler and the archive run at their start.
@@ -77,14 +82,14 @@ func (c Config) checkParts() error {
 	if _, err := httplog.New(nil, httplog.Options{Authorize: httplog.Public, Origins: c.HTTP.Origins, MaxLive: c.HTTP.MaxLive}); err != nil {
 		return fmt.Errorf("serve: http: %w", err)
 	}
+	if c.Data != "" {
+return nil // Start creates the directories
+}
 	return c.Archive.check()
 }
 
 // describe returns only the hosts: any other part of the URL may hold a password.
 func (r Redis) describe() (string, error) {
-	if r.URL == TryRedis {
-		return "a private server; all records are lost at the end", nil
-	}
 	addresses, err := redislog.Config{URL: r.URL}.Addresses()
 	if err != nil {
 		return "", fmt.Errorf("serve: redis.url: %w", err)

@@ -16,13 +16,6 @@ import (
 	"github.com/evtlog/evtlog/keyspace"
 )
 
-func (a *app) raftCommand() *cobra.Command {
-	return group("raft", "The members of a replicated archive",
-		a.peersCommand(), a.serveCommand("join", "Run a node that joins an existing cluster", true),
-		a.removeCommand(), a.transferCommand(), a.recoverCommand(),
-	)
-}
-
 // adminTimeout limits the verbs that change members.
 const adminTimeout = 10 * time.Second
 

@@ -1,0 +1,113 @@
+package server
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+
+	"github.com/evtlog/evtlog/internal/datadir"
+)
+
+// privateKeep is the number of a stream's records that stay in a private Redis by default.
+const privateKeep = 10_000
+
+// withData fills in the keys that Data stands for.
+func (c Config) withData() Config {
+	if c.Data == "" {
+		return c
+	}
+	defaultTo(&c.Archive.File, c.Data.Archive())
+	defaultTo(&c.Archive.Bucket, c.Data.History())
+	defaultTo(&c.Redis.URL, c.Data.RedisURL())
+	c.HTTP.Console = true
+	c.Streams = slices.Clone(c.Streams)
+	for i, s := range c.Streams {
+		if c.private() && s.keep().All() {
+			c.Streams[i].KeepLast = privateKeep
+		}
+	}
+	return c
+}
+
+// private reports whether the server runs a Redis of its own. The URL may also come from a
+// variable that was exported for the other commands.
+func (c Config) private() bool { return c.Data != "" && c.Redis.URL == c.Data.RedisURL() }
+
+func (s *Server) embedded() bool { return s.private != nil && s.private.Program == "" }
+
+// redis returns the URL of Redis. It starts a private one.
+func (s *Server) redis(ctx context.Context) (url string, err error) {
+	switch {
+	case s.cfg.Data == "":
+		return s.cfg.Redis.URL, nil
+	case !s.cfg.private():
+		return s.cfg.Redis.URL, s.cfg.Data.CheckNoRedisFiles()
+	}
+	if s.private, err = s.cfg.Data.StartRedis(ctx, s.log); err != nil {
+		return "", err
+	}
+	return s.private.URL, nil
+}
+
+// waitForArchive makes every append wait until its records are archived.
+func waitForArchive(streams http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if query := r.URL.Query(); r.Method == http.MethodPost && query.Get("wait") == "" {
+			query.Set("wait", "archive")
+			r = r.Clone(r.Context())
+			r.URL.RawQuery = query.Encode()
+		}
+		streams.ServeHTTP(w, r)
+	})
+}
+
+// Describe says what the server runs on, what survives a crash, and how clients reach it.
+func (s *Server) Describe() string {
+	var b lines
+	fmt.Fprintf(&b, "serving %s\n\n", s.URL())
+	s.describeRedis(&b)
+	s.cfg.describeStreams(&b)
+	b.WriteString("\n")
+	if s.cfg.HTTP.Console {
+		b.add("console", "%s%s", s.URL(), consolePath)
+	}
+	first := s.cfg.Streams[0]
+	if !first.ReadOnly {
+		b.add("append", `curl -d '{"hello":"world"}' %s/%s`, s.URL(), first.Name)
+	}
+	b.add("read", "evtlog replay %s --server %s", first.Name, s.URL())
+	if s.private != nil {
+		b.add("groups", "EVTLOG_REDIS_URL=%s (this user only)", s.private.URL)
+	}
+	if s.health != nil {
+		b.add("metrics", "http://%s/metrics", s.health.address)
+	}
+	return b.String()
+}
+
+func (s *Server) describeRedis(b *lines) {
+	switch {
+	case s.embedded():
+		b.add("redis", "embedded, because no redis-server 7.0.5 or later is installed")
+		b.add("crash", "every record acknowledged over HTTP survives: the reply waits for the archive")
+		b.add("", "groups and idempotency keys end with this process; install redis-server to keep them")
+	case s.private != nil:
+		b.add("redis", "a private %s, with its append-only file in %s", s.private.Program, s.cfg.Data)
+		b.add("crash", "every acknowledged record survives, and so do the groups: each write is synced")
+	case s.cfg.Archive.configured():
+		b.add("redis", "%s", s.redisHosts)
+		b.add("crash", "archived records survive; newer ones and the groups are as durable as that Redis")
+	default:
+		b.add("redis", "%s", s.redisHosts)
+		b.add("crash", "records and groups are as durable as that Redis; there is no archive")
+	}
+}
+
+// lines is text in two columns.
+type lines struct{ strings.Builder }
+
+func (b *lines) add(label, format string, args ...any) {
+	fmt.Fprintf(b, "%-8s %s\n", label, fmt.Sprintf(format, args...))
+}

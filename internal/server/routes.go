@@ -1,0 +1,100 @@
+package server
+
+import (
+	"context"
+	_ "embed"
+	"fmt"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/evtlog/evtlog/archive/volume"
+	"github.com/evtlog/evtlog/internal/backup"
+	"github.com/evtlog/evtlog/internal/httpio"
+	"github.com/evtlog/evtlog/internal/logfile"
+)
+
+const (
+	openAPIPath = "/openapi.yaml"
+	backupPath  = "/backup.tar"
+	// flushTimeout limits the wait of a backup for the newest records.
+	flushTimeout = 30 * time.Second
+)
+
+//go:embed openapi.yaml
+var openAPI []byte
+
+// routes returns all routes of the public port but the console.
+func (s *Server) routes() *http.ServeMux {
+	streams := http.Handler(s.streams)
+	if s.embedded() {
+		streams = waitForArchive(streams)
+	}
+	mux := http.NewServeMux()
+	mux.Handle("/", s.instrument(streams))
+	mux.HandleFunc("GET /{$}", s.home)
+	mux.Handle("GET "+backupPath, s.secrets.guard(httpio.Deadlines(http.HandlerFunc(s.backup), time.Minute)))
+	mux.HandleFunc("GET "+openAPIPath, func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Content-Type", "application/yaml")
+		_, _ = w.Write(openAPI)
+	})
+	return mux
+}
+
+// hidden reports whether another route has the path of a stream.
+func (c Config) hidden(s Stream) bool {
+	path := "/" + string(s.Name)
+	return path == openAPIPath || path == backupPath || c.HTTP.Console && path+"/" == consolePath
+}
+
+// home leads to the console. It needs no token, so it names no stream.
+func (s *Server) home(w http.ResponseWriter, _ *http.Request) {
+	if s.cfg.HTTP.Console {
+		w.Header().Set("Location", "."+consolePath) // relative, because a proxy may add a prefix
+		w.WriteHeader(http.StatusTemporaryRedirect)
+	}
+	fmt.Fprintf(w, "evtlog: GET or POST /STREAM; see %s. With http.console, the console is at %s.\n", openAPIPath, consolePath)
+}
+
+// backup sends a backup with every record that was acknowledged before the request.
+func (s *Server) backup(w http.ResponseWriter, r *http.Request) {
+	var file *logfile.Volume
+	if v, ok := s.archive.(*volume.Volume); ok {
+		file, _ = v.Archive.(*logfile.Volume)
+	}
+	if file == nil {
+		http.Error(w, `this server has no archive file; back up archive nodes with "evtlog archive export"`, http.StatusNotFound)
+		return
+	}
+	if err := s.flush(r.Context()); err != nil {
+		// A backup is most needed while something is broken. The client prints where each stream ends.
+		s.log.Warn("the backup may lack the newest records", "err", err)
+	}
+	bucket := s.cfg.Archive.Bucket
+	if strings.Contains(bucket, "://") {
+		bucket = ""
+	}
+	w.Header().Set("Content-Type", "application/x-tar")
+	w.Header().Set("Cache-Control", "no-store")
+	if err := backup.Write(w, file, bucket); err != nil {
+		s.log.Error("the backup failed", "err", err)
+		panic(http.ErrAbortHandler) // or the reply would look complete
+	}
+}
+
+// flush waits until the present records of all streams are archived.
+func (s *Server) flush(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, flushTimeout)
+	defer cancel()
+	for _, cfg := range s.cfg.Streams {
+		stream := s.rt.Stream(cfg.Name)
+		info, err := stream.Info(ctx)
+		if err == nil && !cfg.ReadOnly && !info.Newest.IsZero() {
+			err = stream.WaitArchived(ctx, info.Newest)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
