@@ -1,0 +1,41 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"iter"
+	"os"
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/internal/httpclient"
+	"github.com/evtlog/evtlog/runtime"
+)
+
+// eventLog is a stream in Redis and an archive, or behind --server.
+type eventLog interface {
+	evtlog.Reader
+	End(ctx context.Context) (evtlog.ID, error)
+	FollowPages(ctx context.Context, after evtlog.ID) iter.Seq2[runtime.Page, error]
+	AppendBatch(ctx context.Context, records [][]evtlog.Field) ([]evtlog.Receipt, error)
+	AppendAtomic(ctx context.Context, guard evtlog.Guard, records ...[]evtlog.Field) (evtlog.ID, error)
+}
+
+// serverFlag declares --server. A flag that names Redis or an archive hides a server that comes
+// from the environment or a context.
+func (a *app) serverFlag(cmd *cobra.Command) {
+	var server string
+	direct := []string{"redis", "archive", "nodes", "bucket", "data"}
+	cmd.Flags().StringVar(&server, "server", "", `URL of a running "evtlog serve", such as http://127.0.0.1:4437; its token is $EVTLOG_TOKEN`)
+	before(cmd, func() (err error) {
+		if server == "" || !cmd.Flags().Changed("server") && slices.ContainsFunc(direct, cmd.Flags().Changed) {
+			return nil
+		}
+		if a.server, err = httpclient.New(server, os.Getenv("EVTLOG_TOKEN")); err != nil {
+			return usage(fmt.Errorf("--server: %w", err))
+		}
+		return idle(cmd, "with a server", append(direct, "reverse")...)
+	})
+}

@@ -1,0 +1,215 @@
+package main
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/evtlog/evtlog/internal/testing/wait"
+)
+
+// nothingInstalled is an environment without a redis-server.
+var nothingInstalled = []string{"PATH=", "EVTLOG_REDIS_SERVER="}
+
+// dataServer is a process of "serve --data DIR shop/orders".
+type dataServer struct {
+	*exec.Cmd
+	url, banner string
+}
+
+func dataCommand(t *testing.T, dir string, env []string, args ...string) *exec.Cmd {
+	t.Helper()
+	cmd := exec.CommandContext(wait.Context(t), os.Args[0], append([]string{"serve", "--data", dir, "shop/orders", "--listen", "127.0.0.1:0", "--health", "off"}, args...)...)
+	cmd.Env = slices.Concat(os.Environ(), []string{"EVTLOG_REDIS_URL="}, env)
+	return cmd
+}
+
+func serveData(t *testing.T, dir string, env []string, args ...string) dataServer {
+	t.Helper()
+	s := dataServer{Cmd: dataCommand(t, dir, env, args...)}
+	s.Stderr = t.Output()
+	out, err := s.StdoutPipe()
+	if err == nil {
+		err = s.Start()
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = s.end(syscall.SIGTERM) })
+	for lines := bufio.NewScanner(out); !strings.Contains(s.banner, "EVTLOG_REDIS_URL=unix://"); s.banner += lines.Text() + "\n" {
+		if !lines.Scan() {
+			t.Fatalf("serve ended after %q", s.banner)
+		}
+	}
+	s.url = strings.Fields(s.banner)[1]
+	return s
+}
+
+func (s dataServer) end(signal os.Signal) error {
+	_ = s.Process.Signal(signal)
+	return s.Wait()
+}
+
+// post appends the numbers from first to below end, each with a request of its own.
+func (s dataServer) post(t *testing.T, first, end int) {
+	t.Helper()
+	for n := first; n < end; n++ {
+		res, err := http.Post(s.url+"/shop/orders", "application/json", strings.NewReader(fmt.Sprint(n)))
+		if err != nil {
+			t.Fatal(err)
+		}
+		text, _ := io.ReadAll(res.Body)
+		if _ = res.Body.Close(); res.StatusCode != http.StatusNoContent {
+			t.Fatalf("POST %d: %s: %s", n, res.Status, text)
+		}
+	}
+}
+
+// wantNumbers checks that the stream has exactly the numbers below end, in order.
+func wantNumbers(t *testing.T, end int, where ...string) {
+	t.Helper()
+	var records []struct{ Data int }
+	decode(t, &records, append([]string{"replay", "shop/orders"}, where...)...)
+	for i, r := range records {
+		if r.Data != i {
+			t.Fatalf("record %d is %d", i, r.Data)
+		}
+	}
+	if len(records) != end {
+		t.Fatalf("%d records, want %d", len(records), end)
+	}
+}
+
+func TestDataSurvivesKill(t *testing.T) {
+	t.Parallel()
+	for kind, env := range map[string][]string{"embedded": nothingInstalled, "a private": nil} {
+		t.Run(kind, func(t *testing.T) {
+			t.Parallel()
+			dir := filepath.Join(t.TempDir(), "new")
+			s := serveData(t, dir, env)
+			if !strings.Contains(s.banner, "redis    "+kind) || !strings.Contains(s.banner, "keeps the last 10000") {
+				t.Errorf("it printed:\n%s", s.banner)
+			}
+			if out, err := dataCommand(t, dir, env).CombinedOutput(); err == nil || !bytes.Contains(out, []byte("is in use")) {
+				t.Errorf("a second server: %v: %s", err, out)
+			}
+			s.post(t, 0, 200)
+			_ = s.end(syscall.SIGKILL)
+
+			s = serveData(t, dir, env)
+			wantNumbers(t, 200, "--server", s.url)
+			s.post(t, 200, 201)
+			wantNumbers(t, 201, "--server", s.url)
+			if err := s.end(syscall.SIGTERM); err != nil {
+				t.Errorf("the stop: %v", err)
+			}
+		})
+	}
+}
+
+func TestDataChangesItsRedis(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	for i, env := range [][]string{nothingInstalled, nil} {
+		s := serveData(t, dir, env)
+		s.post(t, 5*i, 5*i+5)
+		_ = s.end(syscall.SIGTERM)
+	}
+	wantNumbers(t, 10, "--data", dir)
+	for _, env := range [][]string{nothingInstalled, {"EVTLOG_REDIS_URL=redis://127.0.0.1:1"}} {
+		if out, err := dataCommand(t, dir, env).CombinedOutput(); err == nil || !bytes.Contains(out, []byte("remove that directory")) {
+			t.Errorf("%s, with the files of a redis-server: %v: %s", env, err, out)
+		}
+	}
+	if err := os.RemoveAll(filepath.Join(dir, "redis")); err != nil {
+		t.Fatal(err)
+	}
+	wantNumbers(t, 10, "--server", serveData(t, dir, nothingInstalled).url)
+}
+
+// The erasure leaves the first records only in the history, and the last ones are only in Redis.
+func TestBackupRestores(t *testing.T) {
+	t.Parallel()
+	dir, copied := t.TempDir(), filepath.Join(t.TempDir(), "backup")
+	s := serveData(t, dir, nil)
+	s.post(t, 0, 10)
+	wantExit(t, exitOK, "", "99", "append", "shop/orders", "--key", "ada", "--server", s.url)
+	wantExit(t, exitUnavailable, "--server", "", "replay", "shop/orders", "--archive", filepath.Join(dir, "archive.db"))
+	_ = s.end(syscall.SIGTERM)
+	wantExit(t, exitOK, `"archive_records": 11`, "", "stream", "info", "shop/orders", "--data", dir, "-o", "json")
+	wantExit(t, exitOK, "", "", "erase", "shop/orders", "ada", "--data", dir, "--yes")
+
+	s = serveData(t, dir, nil)
+	s.post(t, 10, 20)
+	wantExit(t, exitOK, "20 records", "", "backup", "--server", s.url, "--to", copied)
+	restored := serveData(t, copied, nothingInstalled)
+	restored.post(t, 20, 21)
+	wantNumbers(t, 21, "--server", restored.url)
+
+	if err := os.RemoveAll(filepath.Join(dir, "history", "shop")); err != nil {
+		t.Fatal(err)
+	}
+	wantExit(t, exitFailed, "fails its check", "", "backup", "--server", s.url, "--to", copied+"2")
+	if left, _ := filepath.Glob(copied + "2*"); len(left) > 0 {
+		t.Errorf("a failed backup left %s", left)
+	}
+}
+
+// wantExit checks the exit code of a command, and that it prints text. It returns the standard output.
+func wantExit(t *testing.T, want int, text, stdin string, args ...string) string {
+	t.Helper()
+	code, out, stderr := cli(t, stdin, args...)
+	if code != want || !strings.Contains(out+stderr, text) {
+		t.Fatalf("%v: exit %d, want %d and %q: %.300s%s", args, code, want, text, out, stderr)
+	}
+	return out
+}
+
+func TestCommandsThroughServer(t *testing.T) {
+	const token = "0123456789abcdef"
+	dir := t.TempDir()
+	s := serveData(t, dir, []string{"EVTLOG_HTTP_TOKENS=" + writeFile(t, "tokens", token+" append shop/orders")})
+	t.Setenv("EVTLOG_SERVER", s.url)
+	wantExit(t, exitUsage, "EVTLOG_TOKEN", "", "tail", "shop/orders", "--from", "1h")
+	t.Setenv("EVTLOG_TOKEN", token)
+	wantExit(t, exitUsage, "all streams", "", "backup", "--to", filepath.Join(dir, "backup"))
+	wantExit(t, exitUsage, "--reverse", "", "replay", "shop/orders", "--reverse")
+
+	large := strings.Repeat(`"`+strings.Repeat("x", 10_000)+"\"\n", 120) // more than a request, and than a page
+	ids := wantExit(t, exitOK, "", large, "append", "shop/orders")
+	ids += wantExit(t, exitOK, "", `{"b":1.50,"a":"<é>"}`, "append", "shop/orders", "--key", "a&b", "--if-last", "none")
+	if code, _, _ := cli(t, "1", "append", "shop/orders", "--key", "a&b", "--if-last", "none"); code == exitOK {
+		t.Error("a condition that does not hold was accepted")
+	}
+	ids += wantExit(t, exitOK, "", `{"fields":{"flat":"1"}}`, "append", "shop/orders", "--records")
+	wantExit(t, exitOK, ids, "", "replay", "shop/orders", "-o", "id")
+	id := strings.Fields(ids)
+	_, redis, _ := strings.Cut(s.banner, "EVTLOG_REDIS_URL=")
+	for _, flags := range []string{"--from " + id[120], "--key a&b", "--key other", "--limit 2", "--from 1h --to " + id[1], "--from 2099-01-01", "--to 2000-01-01"} {
+		args := strings.Fields("replay shop/orders " + flags)
+		if got, want := wantExit(t, exitOK, "", "", args...), wantExit(t, exitOK, "", "", append(args, "--redis", strings.Fields(redis)[0])...); got != want {
+			t.Errorf("%s: %.200q, and from Redis %.200q", flags, got, want)
+		}
+	}
+
+	ctx, interrupt := context.WithCancel(wait.Context(t))
+	defer interrupt()
+	want, out := id[120]+"\n", &watchedBuffer{}
+	out.then = func() {
+		want += wantExit(t, exitOK, "", "2", "append", "shop/orders", "--key", "a&b")
+		out.then = interrupt
+	}
+	if code := run(ctx, strings.Fields("tail shop/orders --key a&b --from 1h -o id"), nil, out, t.Output()); code != exitOK || out.String() != want {
+		t.Errorf("tail: exit %d, %q, want %q", code, out, want)
+	}
+}
