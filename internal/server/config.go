@@ -46,7 +46,7 @@ type Redis struct {
 
 // Stream is one stream that is served.
 type Stream struct {
-	// Name is queue/name, such as cm/feed.
+	// Name is queue/name, such as cm/feed, or the Redis key of an existing stream.
 	Name evtlog.StreamName `yaml:"name"`
 	// KeepLast or KeepFor says which records stay in Redis: the newest so many, or
 	// those of the last so long, such as 7d. With neither, all; in a private Redis, 10,000.
