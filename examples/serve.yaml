@@ -12,7 +12,7 @@ data: events
 
 streams:
   - name: cm/feed
-    keep_last: 100000 # newest records that stay in Redis; default: all, or 10000 in a private Redis
+    keep_last: 100000 # newest records that stay in Redis; default: all, or 1000 in a private Redis
     # keep_for: 24h
     # expire: 90d # deletes older records from Redis, archive and bucket
     # read_only: true # another program appends and trims

@@ -52,7 +52,7 @@ var (
 	processDuration = runtimeMetrics.define(counter, "process_duration_seconds", "Time spent in handlers.", "stream", "group")
 
 	streamLength = runtimeMetrics.define(gauge, "stream_length", "Records in the live stream.", "stream")
-	openLetters = runtimeMetrics.define(gauge, "dead_letters_open", "Dead letters that were neither retried nor dropped, among the newest 10,000.", "stream")
+	openLetters  = runtimeMetrics.define(gauge, "dead_letters_open", "Dead letters that were neither retried nor dropped, among the newest 10,000.", "stream")
 	groupLag     = runtimeMetrics.define(gauge, "group_lag", "Records that a group has not finished; a lower bound if not all could be counted.", "stream", "group")
 	groupPending = runtimeMetrics.define(gauge, "group_pending", "Records that were delivered and not acknowledged.", "stream", "group")
 	groupAge     = runtimeMetrics.define(gauge, "group_oldest_pending_age_seconds", "Age of the oldest record that a group has not finished.", "stream", "group")

@@ -11,6 +11,7 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/httpclient"
 	"github.com/evtlog/evtlog/internal/replica/api"
 )
 
@@ -77,7 +78,7 @@ func exitCode(ctx context.Context, err error) int {
 		return exitUsage
 	case ctx.Err() != nil && !errors.As(err, new(stopError)):
 		return exitInterrupted
-	case is(errNotFound, evtlog.ErrNoGroup):
+	case is(errNotFound, httpclient.ErrNotFound, evtlog.ErrNoGroup):
 		return exitNotFound
 	case is(evtlog.ErrNonMonotonic, evtid.ErrOverflow):
 		return exitNotWriter

@@ -49,7 +49,7 @@ func TestFlagsThatCannotBeObeyed(t *testing.T) {
 		"group remove-member --successor a/b --yes" + where + " g m":         "--successor",
 		"group info" + where + " a/b":                                        "group name",
 		"dead ls --group a/b" + where:                                        "--group",
-		"archive recover --yes":                                                 "--dir, --name and --cluster",
+		"archive recover --yes":                                              "--dir, --name and --cluster",
 		"help nonsense":                                                      "nonsense",
 		"help stream nonsense":                                               "nonsense",
 	} {
@@ -91,9 +91,9 @@ func TestErrorsNameFlags(t *testing.T) {
 		"archive serve --dir " + dir:               "--name",
 		"archive serve --dir " + dir + " --name a": "--cluster",
 		node: "name the --peers to join, or give --bootstrap",
-		node + " --bootstrap --listen 0.0.0.0:7461":                  "--allow-insecure-network",
-		node + " --bootstrap --peers nowhere":                        "--peers",
-		node + " --bootstrap --advertise nowhere":                    "--advertise",
+		node + " --bootstrap --listen 0.0.0.0:7461":                     "--allow-insecure-network",
+		node + " --bootstrap --peers nowhere":                           "--peers",
+		node + " --bootstrap --advertise nowhere":                       "--advertise",
 		"archive recover --dry-run --name a/b --cluster c --dir " + dir: "--name",
 	} {
 		code, out, stderr := cli(t, "", strings.Fields(line)...)

@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
-	"github.com/prometheus/client_golang/prometheus/promhttp"
 	"github.com/prometheus/client_golang/prometheus/collectors"
+	"github.com/prometheus/client_golang/prometheus/promhttp"
 	"github.com/spf13/cobra"
 
 	"github.com/evtlog/evtlog/archive/replica"
@@ -61,7 +61,7 @@ func (a *app) serveCommand() *cobra.Command {
 	f.StringSliceVar(&cfg.Peers, "peers", nil, "addresses of other nodes, comma separated")
 	f.BoolVar(&cfg.NonVoter, "non-voter", false, "hold a copy and serve reads without a vote")
 	f.BoolVar(&cfg.AllowInsecureNetwork, "allow-insecure-network", false, "listen beyond this host without TLS")
-		f.BoolVar(&cfg.Bootstrap, "bootstrap", false, "found the cluster if no peer knows it")
+	f.BoolVar(&cfg.Bootstrap, "bootstrap", false, "found the cluster if no peer knows it")
 	secure.add(cmd)
 	f.StringVar(&secure.ClientCA, "tls-client-ca", "", "file of the authority that signs the clients' certificates (default: --tls-ca)")
 	return cmd

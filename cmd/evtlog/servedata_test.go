@@ -97,7 +97,7 @@ func TestDataSurvivesKill(t *testing.T) {
 			t.Parallel()
 			dir := filepath.Join(t.TempDir(), "new")
 			s := serveData(t, dir, env)
-			if !strings.Contains(s.banner, "redis    "+kind) || !strings.Contains(s.banner, "keeps the last 10000") {
+			if !strings.Contains(s.banner, "redis    "+kind) || !strings.Contains(s.banner, "keeps the last 1000 ") {
 				t.Errorf("it printed:\n%s", s.banner)
 			}
 			if out, err := dataCommand(t, dir, env).CombinedOutput(); err == nil || !bytes.Contains(out, []byte("is in use")) {

@@ -33,11 +33,6 @@ func (r *Redis) startEmbedded(socket string) error {
 			m.Server().ServeConn(client{conn, context.AfterFunc(ctx, func() { _ = conn.Close() })})
 		}
 	})
-	loops.Go(func() { // keys expire only if the stand-in's clock is advanced
-		for ; ctx.Err() == nil; pause(ctx, time.Second) {
-			m.FastForward(time.Second)
-		}
-	})
 	r.stop = func() {
 		cancel()
 		_ = listener.Close()

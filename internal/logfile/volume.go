@@ -90,7 +90,7 @@ func (v *Volume) open() error {
 	})
 	switch {
 	case errors.Is(err, berrors.ErrTimeout):
-		return fmt.Errorf("volume: %s: %w; stop the other process, or use another file", v.path, archive.ErrLocked)
+		return fmt.Errorf("volume: %s: %w; stop that process, or if it is evtlog serve, give --server URL to append, tail, replay or backup", v.path, archive.ErrLocked)
 	case IsDamage(err):
 		return v.corrupt(0, err.Error())
 	case err != nil:

@@ -14,6 +14,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/internal/datadir"
 	"github.com/evtlog/evtlog/internal/httpio"
 	"github.com/evtlog/evtlog/internal/timearg"
 	"github.com/evtlog/evtlog/runtime"
@@ -25,12 +26,12 @@ import (
 type Config struct {
 	// Data is a directory for the archive file and, by default, the bucket and a private Redis.
 	// It turns the console on.
-	Data datadir.Dir `yaml:"data"`
-	Redis   Redis    `yaml:"redis"`
-	Streams []Stream `yaml:"streams"`
-	Archive Archive  `yaml:"archive"`
-	HTTP    HTTP     `yaml:"http"`
-	Health  Health   `yaml:"health"`
+	Data    datadir.Dir `yaml:"data"`
+	Redis   Redis       `yaml:"redis"`
+	Streams []Stream    `yaml:"streams"`
+	Archive Archive     `yaml:"archive"`
+	HTTP    HTTP        `yaml:"http"`
+	Health  Health      `yaml:"health"`
 	// Drain is how long a stop may take. Default 20s.
 	Drain timearg.Duration `yaml:"drain"`
 
@@ -49,7 +50,7 @@ type Stream struct {
 	// Name is queue/name, such as cm/feed, or the Redis key of an existing stream.
 	Name evtlog.StreamName `yaml:"name"`
 	// KeepLast or KeepFor says which records stay in Redis: the newest so many, or
-	// those of the last so long, such as 7d. With neither, all; in a private Redis, 10,000.
+	// those of the last so long, such as 7d. With neither, all; in a private Redis, 1,000.
 	KeepLast int64            `yaml:"keep_last"`
 	KeepFor  timearg.Duration `yaml:"keep_for"`
 	// Expire is the age at which records are deleted from all tiers. It needs an archive.
@@ -148,8 +149,8 @@ func decode(text []byte, into any) error {
 
 func (c Config) withDefaults() Config {
 	if c.Data == "" {
-defaultTo(&c.Redis.URL, "redis://127.0.0.1:6379")
-}
+		defaultTo(&c.Redis.URL, "redis://127.0.0.1:6379")
+	}
 	defaultTo(&c.HTTP.Listen, "127.0.0.1:4437")
 	defaultTo(&c.Health.Listen, "127.0.0.1:4438")
 	defaultTo(&c.Drain, timearg.Duration(20*time.Second))

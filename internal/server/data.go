@@ -6,12 +6,11 @@ import (
 	"net/http"
 	"slices"
 	"strings"
-
-	"github.com/evtlog/evtlog/internal/datadir"
 )
 
-// privateKeep is the number of a stream's records that stay in a private Redis by default.
-const privateKeep = 10_000
+// privateKeep is the number of a stream's records that stay in a private Redis by default. It is
+// small because a record may have 1 MiB, and because the embedded Redis slows down as it fills.
+const privateKeep = 1000
 
 // withData fills in the keys that Data stands for.
 func (c Config) withData() Config {

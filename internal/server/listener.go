@@ -71,7 +71,7 @@ func (l *listener) stop(ctx context.Context, log *slog.Logger) {
 // would not do better. /metrics is for Prometheus.
 type probes struct {
 	// rt is nil while the server starts or stops.
-	rt atomic.Pointer[runtime.Runtime]
+	rt       atomic.Pointer[runtime.Runtime]
 	registry *prometheus.Registry
 	// metrics is set before rt.
 	metrics http.Handler

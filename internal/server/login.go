@@ -11,8 +11,8 @@ import (
 // hosts than the server started with, nothing changes.
 func (s *Server) SetLogin(r Redis) error {
 	if s.private != nil {
-return nil
-}
+		return nil
+	}
 	hosts, err := r.describe()
 	if err != nil {
 		return err

@@ -83,8 +83,8 @@ func (c Config) checkParts() error {
 		return fmt.Errorf("serve: http: %w", err)
 	}
 	if c.Data != "" {
-return nil // Start creates the directories
-}
+		return nil // Start creates the directories
+	}
 	return c.Archive.check()
 }
 
