@@ -20,7 +20,6 @@ type eventLog interface {
 	End(ctx context.Context) (evtlog.ID, error)
 	FollowPages(ctx context.Context, after evtlog.ID) iter.Seq2[runtime.Page, error]
 	AppendBatch(ctx context.Context, records [][]evtlog.Field) ([]evtlog.Receipt, error)
-	AppendAtomic(ctx context.Context, guard evtlog.Guard, records ...[]evtlog.Field) (evtlog.ID, error)
 }
 
 // serverFlag declares --server. A flag that names Redis or an archive hides a server that comes

@@ -187,10 +187,7 @@ func TestCommandsThroughServer(t *testing.T) {
 
 	large := strings.Repeat(`"`+strings.Repeat("x", 10_000)+"\"\n", 120) // more than a request, and than a page
 	ids := wantExit(t, exitOK, "", large, "append", "shop/orders")
-	ids += wantExit(t, exitOK, "", `{"b":1.50,"a":"<é>"}`, "append", "shop/orders", "--key", "a&b", "--if-last", "none")
-	if code, _, _ := cli(t, "1", "append", "shop/orders", "--key", "a&b", "--if-last", "none"); code == exitOK {
-		t.Error("a condition that does not hold was accepted")
-	}
+	ids += wantExit(t, exitOK, "", `{"b":1.50,"a":"<é>"}`, "append", "shop/orders", "--key", "a&b")
 	ids += wantExit(t, exitOK, "", `{"fields":{"flat":"1"}}`, "append", "shop/orders", "--records")
 	wantExit(t, exitOK, ids, "", "replay", "shop/orders", "-o", "id")
 	id := strings.Fields(ids)

@@ -22,21 +22,21 @@ func (r *Redis) startEmbedded(socket string) error {
 		return err
 	}
 	ctx, cancel := context.WithCancel(context.Background())
-	var loops sync.WaitGroup
-	loops.Go(func() {
+	var loop sync.WaitGroup
+	loop.Go(func() {
 		for ctx.Err() == nil {
 			conn, err := listener.Accept()
 			if err != nil { // the listener is closed, or the process has too many files
 				pause(ctx, time.Second)
 				continue
 			}
-			m.Server().ServeConn(client{conn, context.AfterFunc(ctx, func() { _ = conn.Close() })})
+			m.Server().ServeConn(&client{conn, context.AfterFunc(ctx, func() { _ = conn.Close() })})
 		}
 	})
 	r.stop = func() {
 		cancel()
 		_ = listener.Close()
-		loops.Wait()
+		loop.Wait()
 		m.Close()
 	}
 	return nil
@@ -49,7 +49,7 @@ type client struct {
 }
 
 // Close implements net.Conn.
-func (c client) Close() error {
+func (c *client) Close() error {
 	c.unregister()
 	return c.Conn.Close()
 }

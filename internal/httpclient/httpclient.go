@@ -54,9 +54,9 @@ func (c *Client) Backup(ctx context.Context) (io.ReadCloser, error) {
 }
 
 type request struct {
-	method, path, idempotencyKey string
-	query                        url.Values
-	body                         []byte
+	method, path string
+	query        url.Values
+	body         []byte
 }
 
 // do sends a request. Any status but 2xx is a *statusError.
@@ -71,10 +71,7 @@ func (c *Client) do(ctx context.Context, r request) (*http.Response, error) {
 	if c.token != "" {
 		req.Header.Set("Authorization", "Bearer "+c.token)
 	}
-	if r.idempotencyKey != "" {
-		req.Header.Set("Idempotency-Key", r.idempotencyKey)
-	}
-	// A redirect would turn an append into a read, whose reply looks like receipts.
+	// A redirect would turn an append into a read, whose reply looks like success.
 	direct := http.Client{CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
 	res, err := direct.Do(req)
 	if err != nil || res.StatusCode < http.StatusMultipleChoices {
@@ -137,7 +134,7 @@ func (e *statusError) Error() string {
 func (e *statusError) Unwrap() error {
 	return map[int]error{
 		http.StatusUnauthorized: evtlog.ErrDenied, http.StatusForbidden: evtlog.ErrDenied, http.StatusNotFound: ErrNotFound,
-		http.StatusGone: evtlog.ErrGap, http.StatusPreconditionFailed: evtlog.ErrConflict,
+		http.StatusGone:       evtlog.ErrGap,
 		http.StatusBadGateway: evtlog.ErrUnavailable, http.StatusServiceUnavailable: evtlog.ErrUnavailable,
 	}[e.status]
 }

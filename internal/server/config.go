@@ -26,12 +26,13 @@ import (
 type Config struct {
 	// Data is a directory for the archive file and, by default, the bucket and a private Redis.
 	// It turns the console on.
-	Data    datadir.Dir `yaml:"data"`
-	Redis   Redis       `yaml:"redis"`
-	Streams []Stream    `yaml:"streams"`
-	Archive Archive     `yaml:"archive"`
-	HTTP    HTTP        `yaml:"http"`
-	Health  Health      `yaml:"health"`
+	Data      datadir.Dir `yaml:"data"`
+	Redis     Redis       `yaml:"redis"`
+	Streams   []Stream    `yaml:"streams"`
+	Consumers []Consumer  `yaml:"consumers"`
+	Archive   Archive     `yaml:"archive"`
+	HTTP      HTTP        `yaml:"http"`
+	Health    Health      `yaml:"health"`
 	// Drain is how long a stop may take. Default 20s.
 	Drain timearg.Duration `yaml:"drain"`
 
@@ -176,6 +177,9 @@ func (c Config) validate() error {
 		if err := s.keep().Check(); err != nil {
 			return &evtlog.ConfigError{Field: fmt.Sprintf("streams[%d]", i), Value: string(s.Name), Reason: err.Error(), Hint: "set keep_last or keep_for, or neither", Err: err}
 		}
+	}
+	if err := c.checkConsumers(); err != nil {
+		return err
 	}
 	switch {
 	case len(c.Streams) == 0:

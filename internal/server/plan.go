@@ -60,6 +60,9 @@ func (c Config) describeStreams(b *lines) {
 			b.add("expire", "%s deletes its records after %s", stream.Name, time.Duration(stream.Expire))
 		}
 	}
+	for _, consumer := range c.Consumers {
+		line("push", "%s", consumer.describe())
+	}
 	if c.Archive.Bucket != "" {
 		b.add("bucket", "%s takes old records from the archive", c.Archive.Bucket)
 	}
