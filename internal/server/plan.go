@@ -61,7 +61,7 @@ func (c Config) describeStreams(b *lines) {
 		}
 	}
 	for _, consumer := range c.Consumers {
-		line("push", "%s", consumer.describe())
+		b.add("push", "%s", consumer.describe())
 	}
 	if c.Archive.Bucket != "" {
 		b.add("bucket", "%s takes old records from the archive", c.Archive.Bucket)
