@@ -55,6 +55,14 @@ func (d Dir) CheckNoRedisFiles() error {
 	return nil
 }
 
+// CheckPrivate returns an error unless a private Redis has run in the directory.
+func (d Dir) CheckPrivate() error {
+	if _, err := os.Stat(d.redis()); err != nil {
+		return fmt.Errorf("no private Redis has run in %s: %w; give the URL of the Redis that its server uses", d, err)
+	}
+	return nil
+}
+
 // Redis is a running private Redis.
 type Redis struct {
 	URL string

@@ -16,58 +16,45 @@ import (
 	"github.com/evtlog/evtlog/internal/recordjson"
 )
 
-// maxBody is the server's limit of a POST.
-const maxBody = 1 << 20
+// maxBody is half of the server's limit, which also counts some bytes for each field.
+const maxBody = 512 << 10
 
-// AppendBatch appends records in their order. It sends no request after a failed one, so after an
-// error there may be fewer receipts than records.
-func (s *Stream) AppendBatch(ctx context.Context, records [][]evtlog.Field) (receipts []evtlog.Receipt, failure error) {
-	for len(receipts) < len(records) && failure == nil {
-		body, n := encode(records[len(receipts):], maxBody)
-		r, err := s.call(ctx, request{method: http.MethodPost, query: url.Values{"records": {""}, "receipts": {""}}, body: body})
-		if partly, ok := errors.AsType[*statusError](err); ok && partly.status == http.StatusConflict {
-			r = partly.reply
-		}
-		var results []struct {
-			ID    evtid.ID
-			Error string
-		}
-		if json.Unmarshal(r.body, &results) != nil || len(results) != n {
-			err = explain(cmp.Or(err, errors.New("the reply has no receipts")), n)
+// AppendBatch appends up to 500 records in their order. After an error, the last receipt is that of
+// the first record of the failed request.
+func (s *Stream) AppendBatch(ctx context.Context, records [][]evtlog.Field) (receipts []evtlog.Receipt, _ error) {
+	for len(receipts) < len(records) {
+		body, n := encode(records[len(receipts):])
+		r, err := s.call(ctx, request{method: http.MethodPost, query: url.Values{"records": {""}}, body: body})
+		last, missing := r.next()
+		if err = cmp.Or(err, missing); err != nil {
+			err = explain(err, n)
 			return append(receipts, evtlog.Receipt{Err: err}), err
 		}
-		for _, result := range results {
-			receipt := evtlog.Receipt{ID: result.ID}
-			if result.Error != "" {
-				receipt.Err = errors.New(result.Error)
-			}
-			receipts, failure = append(receipts, receipt), cmp.Or(failure, receipt.Err)
+		receipts = append(receipts, receiptsThrough(last, n)...)
+	}
+	return receipts, nil
+}
+
+// receiptsThrough returns the receipts of an atomic append, whose ids one writer mints in a row.
+func receiptsThrough(last evtid.ID, n int) []evtlog.Receipt {
+	receipts := make([]evtlog.Receipt, n)
+	for i := n - 1; i >= 0; i-- {
+		if receipts[i].ID = last; last.Seq() > 0 {
+			last = last.Prev()
+		} else {
+			last, _ = evtid.Make(last.UnixMilli()-1, last.Node(), evtid.MaxSeq)
 		}
 	}
-	return receipts, failure
+	return receipts
 }
 
-// AppendAtomic appends all records or none, and returns the last id. guard must have a condition.
-func (s *Stream) AppendAtomic(ctx context.Context, guard evtlog.Guard, records ...[]evtlog.Field) (evtid.ID, error) {
-	query := url.Values{"records": {""}}
-	if guard.IfLast != nil {
-		query.Set("if-last", offset(*guard.IfLast))
-	}
-	body, n := encode(records, math.MaxInt)
-	r, err := s.call(ctx, request{method: http.MethodPost, query: query, idempotencyKey: guard.IdempotencyKey, body: body})
-	if err != nil {
-		return evtid.ID{}, explain(err, n)
-	}
-	return r.next()
-}
-
-// encode returns an array of the first n records: as many as fit the limit, and at least one.
-func encode(records [][]evtlog.Field, limit int) (array []byte, n int) {
+// encode returns an array of the first n records: as many as fit maxBody, and at least one.
+func encode(records [][]evtlog.Field) (array []byte, n int) {
 	array = []byte{'['}
 	for ; n < len(records); n++ {
 		text := recordjson.Append(nil, evtlog.Record{Fields: records[n]})
 		if n > 0 {
-			if len(array)+len(text)+len(",]") > limit {
+			if len(array)+len(text) > maxBody {
 				break
 			}
 			array = append(array, ',')

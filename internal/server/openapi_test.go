@@ -100,6 +100,7 @@ func (e exchange) check(ctx context.Context, doc *openapi3.T, url string) error 
 	}
 	item := cmp.Or(doc.Paths.Value(req.URL.Path), doc.Paths.Value("/{stream}"))
 	in := &openapi3filter.RequestValidationInput{
+		Options: &openapi3filter.Options{AuthenticationFunc: openapi3filter.NoopAuthenticationFunc},
 		Request: req, PathParams: map[string]string{"stream": req.URL.Path[1:]},
 		Route: &routers.Route{Spec: doc, PathItem: item, Method: method, Operation: item.GetOperation(method)},
 	}
