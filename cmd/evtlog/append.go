@@ -46,8 +46,12 @@ func (a *app) appendCommand() *cobra.Command {
 			if records {
 				parse = recordjson.ParseRecord
 			}
+			parse = withKey(parse, key, keyFrom)
+			if a.server != nil {
+				return a.appendLines(cmd.Context(), a.server.Stream(names.stream, ""), parse, timeout)
+			}
 			return a.withWriter(cmd.Context(), names.stream, func(s *runtime.Stream) error {
-				return a.appendLines(cmd.Context(), s, withKey(parse, key, keyFrom), timeout)
+				return a.appendLines(cmd.Context(), s, parse, timeout)
 			})
 		},
 	}
@@ -57,11 +61,12 @@ func (a *app) appendCommand() *cobra.Command {
 	cmd.Flags().BoolVar(&records, "records", false, "the lines are records as replay prints them, not events")
 	cmd.Flags().DurationVar(&timeout, "timeout", 30*time.Second, "how long one append may take")
 	before(cmd, func() error { return positive("timeout", timeout) })
+	a.serverFlag(cmd)
 	a.outputFlag(cmd, "id", "id")
 	return cmd
 }
 
-func (a *app) appendLines(ctx context.Context, log *runtime.Stream, parse recordjson.Parser, timeout time.Duration) error {
+func (a *app) appendLines(ctx context.Context, log eventLog, parse recordjson.Parser, timeout time.Duration) error {
 	out := &itemPrinter{format: a.output, out: bufio.NewWriter(a.out)}
 	lines := readLines(ctx, a.in, parse)
 	for {
@@ -83,7 +88,7 @@ func (a *app) appendLines(ctx context.Context, log *runtime.Stream, parse record
 }
 
 // appendOnce appends one batch and prints a receipt for each committed record.
-func (a *app) appendOnce(ctx context.Context, log *runtime.Stream, batch []inputLine, timeout time.Duration, out *itemPrinter) error {
+func (a *app) appendOnce(ctx context.Context, log eventLog, batch []inputLine, timeout time.Duration, out *itemPrinter) error {
 	if len(batch) == 0 {
 		return nil
 	}

@@ -50,8 +50,8 @@ func (a *app) withStream(ctx context.Context, name evtlog.StreamName, join *join
 		return err
 	}
 	return errors.Join(a.withPrivateRedis(ctx, join.private, func() error {
-return a.withRuntime(ctx, func(rt *runtime.Runtime) error { return visit(ctx, rt, name, arch, do) })
-}), shut())
+		return a.withRuntime(ctx, func(rt *runtime.Runtime) error { return visit(ctx, rt, name, arch, do) })
+	}), shut())
 }
 
 // withGroup calls do with the group that the arguments name, without an archive.

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -11,7 +12,9 @@ import (
 
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/archive/history"
+	"github.com/evtlog/evtlog/archive/replica/client"
 	"github.com/evtlog/evtlog/archive/volume"
+	"github.com/evtlog/evtlog/internal/datadir"
 )
 
 // joinFlags name the archive that a verb joins with the live stream: a local file,

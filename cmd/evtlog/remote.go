@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"iter"
 	"os"
@@ -35,6 +36,9 @@ func (a *app) serverFlag(cmd *cobra.Command) {
 		if a.server, err = httpclient.New(server, os.Getenv("EVTLOG_TOKEN")); err != nil {
 			return usage(fmt.Errorf("--server: %w", err))
 		}
-		return idle(cmd, "with a server", append(direct, "reverse")...)
+		if cmd.Flags().Changed("reverse") {
+			return usage(errors.New("a server does not read in --reverse; give --from to get the newest records"))
+		}
+		return idle(cmd, "with --server", direct...)
 	})
 }

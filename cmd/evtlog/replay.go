@@ -36,6 +36,9 @@ func (a *app) replayCommand() *cobra.Command {
 			if err := parseWindow(&w, from, to); err != nil {
 				return usage(err)
 			}
+			if a.server != nil {
+				return a.replay(cmd.Context(), a.server.Stream(names.stream, w.Key), w)
+			}
 			return a.withStream(cmd.Context(), names.stream, &join, func(s *runtime.Stream) error {
 				return a.replay(cmd.Context(), s, w)
 			})
@@ -47,14 +50,15 @@ func (a *app) replayCommand() *cobra.Command {
 	cmd.Flags().IntVar(&w.Limit, "limit", 0, "largest number of records (0: all)")
 	cmd.Flags().BoolVar(&w.Reverse, "reverse", false, "newest first")
 	keyFlag(cmd, &w.Key, "only the records of this key")
-	join.add(cmd, "join")
+	join.addWithData(cmd, "join")
+	a.serverFlag(cmd)
 	a.outputFlag(cmd, "jsonl", "id")
 	return cmd
 }
 
-func (a *app) replay(ctx context.Context, s *runtime.Stream, w evtlog.Window) error {
+func (a *app) replay(ctx context.Context, s eventLog, w evtlog.Window) error {
 	out := bufio.NewWriterSize(a.out, 64<<10)
-	p := &recordPrinter{itemPrinter: itemPrinter{format: a.output, out: out}}
+	p := &recordPrinter{itemPrinter: itemPrinter{format: a.output, out: out}, remote: a.server != nil}
 	for r, err := range s.Read(ctx, w) {
 		if err == nil {
 			err = p.print(r)
@@ -63,7 +67,7 @@ func (a *app) replay(ctx context.Context, s *runtime.Stream, w evtlog.Window) er
 			return errors.Join(err, out.Flush())
 		}
 	}
-	if p.n == 0 {
+	if s, direct := s.(*runtime.Stream); direct && p.n == 0 { // a server rejects an unknown name
 		if err := checkKnown(ctx, s); err != nil {
 			return err
 		}
@@ -87,7 +91,9 @@ func checkKnown(ctx context.Context, s *runtime.Stream) error {
 // recordPrinter writes records in one of the output formats as they come.
 type recordPrinter struct {
 	itemPrinter
-	buf []byte
+	// remote is true for the records of a server, which does not say in which tier they are.
+	remote bool
+	buf    []byte
 }
 
 func (p *recordPrinter) print(r evtlog.Record) error {
@@ -96,7 +102,11 @@ func (p *recordPrinter) print(r evtlog.Record) error {
 	case "id":
 		p.buf = r.ID.AppendTo(p.buf)
 	case "table":
-		p.buf = fmt.Appendf(p.buf, "%s  %s  %-7s  %s", r.ID, r.ID.Time().Format("2006-01-02 15:04:05.000"), r.Source, fieldsText(r.Fields))
+		source := r.Source.String()
+		if p.remote {
+			source = "server"
+		}
+		p.buf = fmt.Appendf(p.buf, "%s  %s  %-7s  %s", r.ID, r.ID.Time().Format("2006-01-02 15:04:05.000"), source, fieldsText(r.Fields))
 	default:
 		p.buf = recordjson.Append(p.buf, r)
 	}

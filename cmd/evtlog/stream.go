@@ -1,14 +1,17 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
+	"slices"
 	"strconv"
 
 	"github.com/spf13/cobra"
 
 	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/keyspace"
 	"github.com/evtlog/evtlog/runtime"
@@ -56,7 +59,7 @@ func (a *app) loadStreams(ctx context.Context, queue string) ([]streamView, erro
 		return err
 	}
 	err := a.withRuntime(ctx, func(rt *runtime.Runtime) error {
-names, err := rt.List(ctx, queue)
+		names, err := rt.List(ctx, queue)
 		for i := 0; i < len(names) && err == nil; i++ {
 			err = visit(ctx, rt, names[i], nil, add)
 		}
@@ -68,7 +71,7 @@ names, err := rt.List(ctx, queue)
 func (a *app) streamInfoCommand() *cobra.Command {
 	var (
 		names arguments
-		join joinFlags
+		join  joinFlags
 	)
 	cmd := &cobra.Command{
 		Use:   "info",
@@ -126,7 +129,7 @@ type streamView struct {
 	Archived evtid.ID          `json:"archived"`
 	Groups   int64             `json:"groups"`
 
-ArchiveRecords uint64 `json:"archive_records,omitempty"`
+	ArchiveRecords uint64 `json:"archive_records,omitempty"`
 }
 
 func absent(stream evtlog.StreamName) error {

@@ -33,6 +33,14 @@ func (a *app) tailCommand() *cobra.Command {
 					return usage(err)
 				}
 			}
+			if a.server != nil {
+				s := a.server.Stream(names.stream, key)
+				end, err := s.End(cmd.Context()) // a server rejects an offset beyond it
+				if err != nil {
+					return err
+				}
+				return a.tail(cmd.Context(), s, evtid.Earlier(w.After, end))
+			}
 			return a.withStream(cmd.Context(), names.stream, &join, func(s *runtime.Stream) error {
 				if key != "" {
 					s = s.Key(key)
@@ -45,18 +53,19 @@ func (a *app) tailCommand() *cobra.Command {
 	cmd.Flags().StringVar(&from, "from", "", "begin at "+timearg.Help)
 	keyFlag(cmd, &key, "only the records of this key")
 	join.add(cmd, "join")
+	a.serverFlag(cmd)
 	a.outputFlag(cmd, "table", "id")
 	return cmd
 }
 
 // tail prints the records after an id, or after the newest one if it is evtid.Max.
-func (a *app) tail(ctx context.Context, log *runtime.Stream, after evtid.ID) (err error) {
+func (a *app) tail(ctx context.Context, log eventLog, after evtid.ID) (err error) {
 	if after == evtid.Max {
 		if after, err = log.End(ctx); err != nil {
 			return err
 		}
 	}
-	p := &recordPrinter{itemPrinter: itemPrinter{format: a.output, out: bufio.NewWriterSize(a.out, 64<<10)}}
+	p := &recordPrinter{itemPrinter: itemPrinter{format: a.output, out: bufio.NewWriterSize(a.out, 64<<10)}, remote: a.server != nil}
 	for page, err := range log.FollowPages(ctx, after) {
 		if err != nil {
 			fmt.Fprintln(a.err, "evtlog:", err)
