@@ -15,6 +15,7 @@ streams:
     keep_last: 100000 # newest records that stay in Redis; default: all, or 1000 in a private Redis
     # keep_for: 24h
     # expire: 90d # deletes older records from Redis, archive and bucket
+    # idempotency_window: 5m # how long an Idempotency-Key is remembered
     # read_only: true # another program appends and trims
 
 # Groups whose records are POSTed to a worker; see docs/clients.md.

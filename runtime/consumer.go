@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"slices"
 
 	"github.com/evtlog/evtlog"
@@ -47,22 +46,19 @@ func (g *Group) Consume(ctx context.Context, handler evtlog.Handler, cfg Consume
 	if err := c.start(ctx, cfg.Name); err != nil {
 		return nil, fmt.Errorf("runtime: consume %s: %w", g.path(), err)
 	}
-	g.logIfEmpty(ctx)
+	g.warnIfEmpty(ctx)
 	return c, nil
 }
 
-// logIfEmpty points at a misspelt name, whose consumer would be healthy and idle for ever. It is a
-// warning only on a ReadOnly stream, because a process that writes may be about to append.
-func (g *Group) logIfEmpty(ctx context.Context) {
-	s, level := g.stream, slog.LevelInfo
-	if s.cfg.ReadOnly {
-		level = slog.LevelWarn
-	}
-	if s.prefix != "" || !s.rt.cfg.Logger.Enabled(ctx, level) {
+// warnIfEmpty points at a misspelt name, whose consumer would be healthy and idle for ever. A
+// process that writes the stream gets no warning, because it may be about to append.
+func (g *Group) warnIfEmpty(ctx context.Context) {
+	s := g.stream
+	if !s.cfg.ReadOnly || s.prefix != "" {
 		return
 	}
 	if info, err := s.Info(ctx); err == nil && info.Last.IsZero() && info.Archived.IsZero() {
-		s.rt.cfg.Logger.Log(ctx, level, "the stream has no record yet; if it should, check its name", "stream", s.name, "group", g.name)
+		s.rt.cfg.Logger.WarnContext(ctx, "the stream has no record yet; if it should, check its name", "stream", s.name, "group", g.name)
 	}
 }
 

@@ -141,7 +141,7 @@ func warnings(i ServerInfo) []string {
 		bad  bool
 		text string
 	}{
-		{i.Version == "", "the server does not report its version: it may have the known faults of old versions"},
+		{i.Version == "", "the server does not report its version: unless it is the embedded one, it may have the known faults of old versions"},
 		{i.Role == "slave", "the server is a replica: appends are rejected there, point the URL at the primary"},
 		{i.AppendOnly == "no" && i.Save == "", "nothing is persisted: a restart of the server loses what is not archived; set appendonly yes"},
 		{strings.HasPrefix(i.MaxMemoryPolicy, "allkeys-") && i.MaxMemory != 0, fmt.Sprintf("maxmemory-policy %s evicts whole streams with their groups: set noeviction", i.MaxMemoryPolicy)},

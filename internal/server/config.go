@@ -56,6 +56,8 @@ type Stream struct {
 	KeepFor  timearg.Duration `yaml:"keep_for"`
 	// Expire is the age at which records are deleted from all tiers. It needs an archive.
 	Expire timearg.Duration `yaml:"expire"`
+	// IdempotencyWindow is how long an Idempotency-Key is remembered. Default 5m.
+	IdempotencyWindow timearg.Duration `yaml:"idempotency_window"`
 	// ReadOnly: other programs write and trim the stream.
 	ReadOnly bool `yaml:"read_only"`
 }

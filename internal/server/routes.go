@@ -56,7 +56,7 @@ func (s *Server) home(w http.ResponseWriter, _ *http.Request) {
 	fmt.Fprintf(w, "evtlog: GET or POST /STREAM; see %s. With http.console, the console is at %s.\n", openAPIPath, consolePath)
 }
 
-// backup sends a backup with every record that was acknowledged before the request.
+// backup sends a backup, once the records that were acknowledged before the request are archived.
 func (s *Server) backup(w http.ResponseWriter, r *http.Request) {
 	var file *logfile.Volume
 	if v, ok := s.archive.(*volume.Volume); ok {
