@@ -48,7 +48,7 @@ type shared struct {
 	// prefix before their names.
 	node     *supervise.Component
 	prefix   string
-	starting sync.Mutex // guards started
+	starting chan struct{} // the lock of started
 	started  map[string]bool
 
 	newWriter sync.Once
