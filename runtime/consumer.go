@@ -46,7 +46,30 @@ func (g *Group) Consume(ctx context.Context, handler evtlog.Handler, cfg Consume
 	if err := c.start(ctx, cfg.Name); err != nil {
 		return nil, fmt.Errorf("runtime: consume %s: %w", g.path(), err)
 	}
+	g.warnIfEmpty(ctx)
 	return c, nil
+}
+
+// warnIfEmpty points at a misspelt name, whose consumer would be healthy and idle for ever. A
+// process that writes the stream gets no warning, because it may be about to append.
+func (g *Group) warnIfEmpty(ctx context.Context) {
+	s := g.stream
+	if !s.cfg.ReadOnly || s.prefix != "" {
+		return
+	}
+	if info, err := s.Info(ctx); err == nil && info.Last.IsZero() && info.Archived.IsZero() {
+		s.rt.cfg.Logger.WarnContext(ctx, "the stream has no record yet; if it should, check its name", "stream", s.name, "group", g.name)
+	}
+}
+
+// ServeLateGroups makes this process fetch trimmed records from the archive for all groups of the
+// stream, until it closes. A process that writes or consumes the stream does that anyway: call it on a
+// ReadOnly stream whose groups must catch up while no such process runs. Without an archive it does nothing.
+func (s *Stream) ServeLateGroups(ctx context.Context) error {
+	if s.archiver == nil {
+		return nil
+	}
+	return s.start(ctx, s.archiver.LateSpec())
 }
 
 // start starts the member after the components that it needs, and enters it in the runtime.
@@ -55,11 +78,7 @@ func (c *Consumer) start(ctx context.Context, name string) error {
 	if err := s.dead().startWriter(ctx); err != nil {
 		return err
 	}
-	var needs []supervise.Spec
-	if s.archiver != nil {
-		needs = append(needs, s.archiver.LateSpec()) // in case no writer runs
-	}
-	if err := s.start(ctx, needs...); err != nil {
+	if err := s.ServeLateGroups(ctx); err != nil { // in case no writer runs
 		return err
 	}
 	defer s.activity.Touch() // a new group may be late

@@ -98,7 +98,8 @@ func (p *Publisher) attempt(ctx context.Context, a *redislog.Atomic, cost int) (
 	}
 }
 
-// mintAtomic gives each record its id, and returns the last one.
+// mintAtomic gives each record its id, and returns the last one. The ids are minted in a row, so
+// that package httpclient can derive the others.
 func (w *writer) mintAtomic(a *redislog.Atomic) (id evtid.ID, err error) {
 	for i := 0; i < len(a.Records) && err == nil; i++ {
 		id, err = w.minter.Mint(w.mintAt.ms, w.mintAt.number)

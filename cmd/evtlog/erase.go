@@ -72,7 +72,7 @@ func (a *app) eraseCommand() *cobra.Command {
 			})
 		},
 	}
-	join.add(cmd, "erase in")
+	join.addWithData(cmd, "erase in")
 	confirm(cmd, &yes)
 	a.outputFlag(cmd, "table")
 	return cmd
@@ -173,7 +173,7 @@ func (a *app) streamDeleteCommand() *cobra.Command {
 		},
 	}
 	a.take(cmd, &names, "STREAM")
-	join.add(cmd, "delete from")
+	join.addWithData(cmd, "delete from")
 	confirm(cmd, &yes)
 	a.outputFlag(cmd, "table")
 	return cmd
