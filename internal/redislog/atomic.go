@@ -1,6 +1,7 @@
 package redislog
 
 import (
+	"strconv"
 	"strings"
 	"time"
 
@@ -14,7 +15,8 @@ import (
 // a call costs as much as several appends.
 
 var (
-	atomicScript = script("keyindex", "atomic")
+	atomicSource = source("keyindex", "atomic")
+	atomicHash   = redis.NewScript(-1, atomicSource).Hash()
 	voidScript   = script("void")
 )
 
@@ -62,9 +64,8 @@ type Atomic struct {
 
 // atomicCalls is the state of the atomic appends of one connection.
 type atomicCalls struct {
-	// keys and args are those of the call that is not encoded yet, with so many appends and records.
-	keys             []string
-	args             []any
+	// keys and args are those of the call that is not complete yet, with so many appends and records.
+	keys, args       encoded
 	appends, records int
 	// sizes has the number of appends of each call without a reply.
 	sizes []int
@@ -84,19 +85,19 @@ func (w *Writer) AppendAtomic(a *Atomic, floor evtid.ID) {
 		w.endAtomic()
 	}
 	if c.appends == 0 {
-		c.keys = append(c.keys, stream.Key(), stream.KeyIndex(), stream.Trimmed(), stream.Void(w.token))
-		c.args = append(c.args, position(floor))
+		c.keys.add(stream.Key(), stream.KeyIndex(), stream.Trimmed(), stream.Void(w.token))
+		c.args.add(position(floor))
 	}
-	var window any = ""
+	window := ""
 	if a.IdempotencyKey != "" {
-		c.keys, window = append(c.keys, stream.Once(a.Key, a.IdempotencyKey)), millis(a.Window)
+		c.keys.add(stream.Once(a.Key, a.IdempotencyKey))
+		window = strconv.FormatInt(millis(a.Window), 10)
 	}
-	c.args = append(c.args, a.Key, a.condition(w), window, len(a.Records))
+	c.args.add(a.Key, a.condition(w), window, strconv.Itoa(len(a.Records)))
 	for _, r := range a.Records {
-		c.args = append(c.args, r.Key(), 3+2*len(r.Fields), r.ID.Entry(), evtlog.IDField, r.ID.String())
-		for _, f := range r.Fields {
-			c.args = append(c.args, f.Name, f.Value)
-		}
+		n := 3 + 2*len(r.Fields)
+		c.args.add(r.Key(), strconv.Itoa(n))
+		c.args = encoded{appendEntry(c.args.bytes, r.ID, r.Fields), c.args.words + n}
 	}
 	c.appends, c.records = c.appends+1, c.records+len(a.Records)
 	a.Outcome = Written // also if the reply is lost, and a lookup finds the records
@@ -118,14 +119,17 @@ func (w *Writer) endAtomic() {
 	if c.appends == 0 {
 		return
 	}
-	send := atomicScript.Send
+	name, script := "EVAL", atomicSource
 	if c.loaded {
-		send = atomicScript.SendHash
+		name, script = "EVALSHA", atomicHash
 	}
-	_ = send(w.conn.Conn, eval(atomicScript, c.keys, c.args...)[1:]...) // Flush repeats the error
-	clear(c.args)
+	w.conn.SendEncoded(func(out []byte) []byte {
+		head := encoded{bytes: appendLength(out, '*', 3+c.keys.words+c.args.words)}
+		head.add(name, script, strconv.Itoa(c.keys.words))
+		return append(append(head.bytes, c.keys.bytes...), c.args.bytes...)
+	})
 	c.sizes, c.loaded = append(c.sizes, c.appends), true
-	c.keys, c.args, c.appends, c.records = c.keys[:0], c.args[:0], 0, 0
+	c.keys, c.args, c.appends, c.records = encoded{bytes: c.keys.bytes[:0]}, encoded{bytes: c.args.bytes[:0]}, 0, 0
 }
 
 // ReceiveAtomic reads the reply to the oldest outstanding command, an AppendAtomic of a, and sets

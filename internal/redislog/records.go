@@ -23,6 +23,11 @@ func appendRecord(out []byte, head []string, id evtid.ID, fields []evtlog.Field)
 	for _, word := range head {
 		out = appendBulk(out, word)
 	}
+	return appendEntry(out, id, fields)
+}
+
+// appendEntry appends the words of an XADD from the id on.
+func appendEntry(out []byte, id evtid.ID, fields []evtlog.Field) []byte {
 	var buf [24]byte
 	out = appendBulk(out, id.AppendEntry(buf[:0]))
 	out = appendBulk(append(out, "$2\r\n"+evtlog.IDField+"\r\n"...), id.AppendTo(buf[:0]))
@@ -30,6 +35,19 @@ func appendRecord(out []byte, head []string, id evtid.ID, fields []evtlog.Field)
 		out = appendBulk(appendBulk(out, f.Name), f.Value)
 	}
 	return out
+}
+
+// encoded is a part of a command.
+type encoded struct {
+	bytes []byte
+	words int
+}
+
+func (e *encoded) add(words ...string) {
+	for _, word := range words {
+		e.bytes = appendBulk(e.bytes, word)
+	}
+	e.words += len(words)
 }
 
 func appendBulk[T string | []byte](out []byte, word T) []byte {

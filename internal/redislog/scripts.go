@@ -33,8 +33,10 @@ var (
 	writerNumberScript = script("writernumber")
 )
 
-// script joins files to one script, without the lines that are comments.
-func script(names ...string) *redis.Script {
+func script(names ...string) *redis.Script { return redis.NewScript(-1, source(names...)) }
+
+// source joins files to one script, without the lines that are comments.
+func source(names ...string) string {
 	var b strings.Builder
 	for _, name := range names {
 		text, err := scriptFiles.ReadFile("scripts/" + name + ".lua")
@@ -47,7 +49,7 @@ func script(names ...string) *redis.Script {
 			}
 		}
 	}
-	return redis.NewScript(-1, b.String())
+	return b.String()
 }
 
 // eval returns the command that runs a script on some keys.
