@@ -77,7 +77,13 @@ func startLoad(t *testing.T, url string, streamName evtlog.StreamName) (*failove
 func (l *failovers) append(ctx context.Context, log *runtime.Stream, value string) {
 	ctx, cancel := context.WithTimeout(ctx, wait.Timeout)
 	defer cancel()
-	id, err := log.Append(ctx, evtlog.F("v", value))
+	write := log.Append
+	if value[0]%2 == 1 { // every second caller
+		write = func(ctx context.Context, fields ...evtlog.Field) (evtid.ID, error) {
+			return log.AppendAtomic(ctx, evtlog.Guard{IdempotencyKey: value}, fields)
+		}
+	}
+	id, err := write(ctx, evtlog.F("v", value))
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if err != nil {

@@ -39,7 +39,7 @@ func (rt *Runtime) Open(ctx context.Context, cfg StreamConfig) (*Stream, error) 
 	s := rt.newStream(rt.ended, cfg, nodes[0])
 	if err := s.open(ctx); err != nil {
 		s.end()
-		return nil, errors.Join(fmt.Errorf("runtime: open %s: %w", cfg.Name, err), abort(ctx, s.node))
+		return nil, errors.Join(fmt.Errorf("runtime: open %s: %w", cfg.Name, err), abort(ctx, s.node), rt.archiveRequests.leave(ctx, s))
 	}
 	return s, nil
 }
@@ -85,7 +85,7 @@ func (s *Stream) open(ctx context.Context) error {
 		return err
 	}
 	if s.archives() {
-		if err := s.rt.startArchiveRequests(ctx); err != nil {
+		if err := s.rt.archiveRequests.join(ctx, s); err != nil {
 			return err
 		}
 		if err := s.dead().start(ctx, s.Dead().trimmers()...); err != nil {
@@ -217,7 +217,7 @@ func (s *Stream) Close(ctx context.Context) error {
 	if err := s.whole("Close"); err != nil || s.prefix != "" {
 		return err
 	}
-	err := s.node.Stop(ctx)
+	err := errors.Join(s.node.Stop(ctx), s.rt.archiveRequests.leave(ctx, s))
 	s.end()
 	s.rt.mu.Lock()
 	defer s.rt.mu.Unlock()

@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
+	"slices"
+	"sync"
 	"time"
 
 	"github.com/asynkron/protoactor-go/actor"
@@ -48,19 +50,42 @@ func (s *Stream) archiveSoon() {
 	}
 }
 
-// startArchiveRequests starts the actor that receives the requests, unless it runs.
-func (rt *Runtime) startArchiveRequests(ctx context.Context) (err error) {
-	rt.archiveRequests.Do(func() {
-		err = rt.system.Start(context.WithoutCancel(ctx), supervise.Spec{Name: "redis/archiverequests", New: func(self *supervise.Self) actor.Actor {
-			return actor.ReceiveFunc(func(c actor.Context) {
-				if _, ok := c.Message().(*actor.Started); ok {
-					self.Go(rt.receiveArchiveRequests)
-					self.Ready()
-				}
-			})
-		}})
-	})
+// archiveRequests has the actor that receives the requests, while this process archives a stream.
+type archiveRequests struct {
+	mu      sync.Mutex
+	streams []*Stream
+	actors  []*supervise.Component // none or one
+}
+
+func (r *archiveRequests) join(ctx context.Context, s *Stream) (err error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.streams = append(r.streams, s); len(r.actors) == 0 {
+		r.actors, err = s.rt.system.Root().Start(context.WithoutCancel(ctx), s.rt.archiveRequestsSpec())
+	}
 	return err
+}
+
+// leave may be called twice, and without join.
+func (r *archiveRequests) leave(ctx context.Context, s *Stream) (err error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.streams = slices.DeleteFunc(r.streams, func(other *Stream) bool { return other == s }); len(r.streams) == 0 {
+		err = abort(ctx, r.actors...)
+		r.actors = nil
+	}
+	return err
+}
+
+func (rt *Runtime) archiveRequestsSpec() supervise.Spec {
+	return supervise.Spec{Name: "redis/archiverequests", New: func(self *supervise.Self) actor.Actor {
+		return actor.ReceiveFunc(func(c actor.Context) {
+			if _, ok := c.Message().(*actor.Started); ok {
+				self.Go(rt.receiveArchiveRequests)
+				self.Ready()
+			}
+		})
+	}}
 }
 
 // receiveArchiveRequests subscribes again after each failure, which only delays the waiting callers.

@@ -20,7 +20,7 @@ func TestGuards(t *testing.T) {
 	t.Parallel()
 	onBoth(t, func(t *testing.T, url string) {
 		ctx := wait.Context(t)
-		s := open(t, url, runtime.StreamConfig{Archive: archivetest.NewMemory(), Retention: evtlog.KeepLast(1)})
+		s := open(t, url, runtime.StreamConfig{Archive: archivetest.NewMemory(), Retention: evtlog.Keep{Last: 1, Exact: true}})
 		once := func(s *runtime.Stream) evtlog.ID {
 			id, err := s.AppendAtomic(ctx, evtlog.Guard{IfLast: &none, IdempotencyKey: "x"}, event)
 			check(t, err)
@@ -119,18 +119,24 @@ func TestAnOvertakenAppendGetsNewIDsUnlessItIsStrict(t *testing.T) {
 	wantRecords(t, s.Key("a"), id.Prev(), id)
 }
 
+// WAIT covers only the writes of its own connection, and the repeat comes on another one.
 func TestARepeatWaitsForReplicasLikeTheFirstAppend(t *testing.T) {
 	t.Parallel()
 	ctx, srv := wait.Context(t), redistest.Start(t)
-	s, guard := open(t, srv.URL(), runtime.StreamConfig{Replicas: 1}), evtlog.Guard{IdempotencyKey: "x"}
+	host, port, _ := strings.Cut(srv.Addr, ":")
+	replica := redistest.Start(t, "--replicaof", host, port)
+	wait.For(t, "the replica", func() bool { return strings.Contains(replica.Do("INFO", "replication"), "master_link_status:up") })
+	replica.Pause()
+	var s *runtime.Stream
+	guard := evtlog.Guard{IdempotencyKey: "x"}
 	for range 2 {
+		s = open(t, srv.URL(), runtime.StreamConfig{Replicas: 1})
 		id, err := s.AppendAtomic(ctx, guard, event)
 		wantError(t, err, evtlog.ErrNotReplicated)
 		wantRecords(t, s, id)
 	}
-	host, port, _ := strings.Cut(srv.Addr, ":")
-	replica := redistest.Start(t, "--replicaof", host, port)
-	wait.For(t, "the replica", func() bool { _, err := s.AppendAtomic(ctx, guard, event); return err == nil })
+	replica.Resume()
+	wait.For(t, "the confirmation", func() bool { _, err := s.AppendAtomic(ctx, guard, event); return err == nil })
 	if n := replica.Do("XLEN", name.Key()); n != ":1" {
 		t.Errorf("the replica has %s records", n)
 	}

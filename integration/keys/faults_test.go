@@ -114,7 +114,7 @@ func TestRaceWithCutConnectionsAndTrims(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
 	proxy := faultproxy.Start(t, srv.Addr)
-	cfg := runtime.StreamConfig{Archive: archivetest.NewMemory(), Retention: evtlog.KeepLast(3)}
+	cfg := runtime.StreamConfig{Archive: archivetest.NewMemory(), Retention: evtlog.Keep{Last: 3, Exact: true}}
 	s := open(t, srv.URL(), cfg)
 	check(t, s.Sweep(wait.Context(t)))
 	r := startRace(t, open(t, proxy.URL(), cfg), open(t, proxy.URL(), cfg))
@@ -172,4 +172,16 @@ func TestIfLastHoldsAfterRedisForgetsArchivedRecords(t *testing.T) {
 			srv.Do("DEL", name.Lease("archive"))
 		})
 	}
+}
+
+func TestIfLastDoesNotGuessWithoutTheArchive(t *testing.T) {
+	t.Parallel()
+	ctx, url := wait.Context(t), redistest.Start(t).URL()
+	s := open(t, url, runtime.StreamConfig{Archive: archivetest.NewMemory(), Retention: evtlog.Keep{Last: 1, Exact: true}})
+	trimmed, live := after(t, s.Key("a"), none), after(t, s.Key("b"), none)
+	check(t, s.Sweep(ctx))
+	without := open(t, url, runtime.StreamConfig{})
+	_, err := without.Key("a").AppendAtomic(ctx, evtlog.Guard{IfLast: &none}, event)
+	wantError(t, err, evtlog.ErrGap)
+	wantRecords(t, s, trimmed, live, after(t, without.Key("b"), live))
 }

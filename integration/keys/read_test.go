@@ -20,7 +20,7 @@ import (
 func TestAKeyIsReadFromRedisAndTheArchive(t *testing.T) {
 	t.Parallel()
 	onBoth(t, func(t *testing.T, url string) {
-		s := open(t, url, runtime.StreamConfig{Archive: archivetest.NewMemory(), Retention: evtlog.KeepLast(400), Durability: runtime.Batch(5000)})
+		s := open(t, url, runtime.StreamConfig{Archive: archivetest.NewMemory(), Retention: evtlog.Keep{Last: 400, Exact: true}, Durability: runtime.Batch(5000)})
 		wantRecords(t, s.Key("a"))
 		a, ab := add(t, s.Key("a"), 260), add(t, s.Key("ab"), 3)
 		add(t, s, 100)

@@ -85,7 +85,7 @@ var table = []row{
 	// The actors. None of them knows another; runtime wires them together.
 	{path: "internal/supervise", may: []string{"."}, third: []string{protoactor}},
 	{path: "internal/testing/supervisetest", may: []string{".", "internal/supervise", "internal/testing/wait"}, third: []string{goleak, protoactor}},
-	{path: "internal/activity", may: []string{"internal/redislog", "internal/supervise"}, third: []string{protoactor}},
+	{path: "internal/activity", may: []string{"evtid", "internal/redislog", "internal/supervise"}, third: []string{protoactor}},
 	{path: "actors/internal/...", may: []string{".", "evtid", "internal/activity", "internal/floor", "actors/internal/serverclock", "internal/paging", "keyspace", "internal/redislog", "archive", "internal/supervise"}, third: []string{protoactor}},
 	{path: "actors/publisher", may: actorMay("archive", "internal/feed"), third: []string{protoactor, "golang.org/x/sync"}},
 	{path: "actors/streamconsumer", may: actorMay("archive"), third: []string{protoactor}},
@@ -94,7 +94,7 @@ var table = []row{
 	{path: "internal/upkeep", may: actorMay("archive", "internal/bucket"), third: []string{protoactor}},
 	{path: "internal/lossdetector", may: actorMay("archive", "internal/paging")},
 
-	{path: "runtime", may: []string{".", "evtid", "internal/paging", "keyspace", "internal/feed", "internal/redislog", "archive", "internal/logreader",
+	{path: "runtime", may: []string{".", "evtid", "internal/floor", "internal/paging", "keyspace", "internal/feed", "internal/redislog", "archive", "internal/logreader",
 		"internal/supervise", "internal/activity", "actors/publisher", "actors/streamconsumer", "actors/retention", "actors/archiver", "internal/lossdetector", "internal/bucket", "internal/upkeep"}, third: []string{protoactor}},
 	{path: "internal/httpio"},
 	{path: "httplog", may: []string{".", "evtid", "internal/httpio", "internal/recordjson", "internal/timearg", "archive", "runtime"}, third: []string{"github.com/standard-webhooks/standard-webhooks/libraries"}},
@@ -129,7 +129,7 @@ var table = []row{
 	{path: "examples/...", may: []string{"..."}},
 	// It shows that a member needs no more than a Redis client.
 	{path: "examples/lategroup", may: []string{"..."}, third: []string{redigo}},
-	{path: "cmd/...", may: []string{"..."}, third: []string{prometheus, "go.yaml.in/yaml/v3", "github.com/spf13/cobra", "github.com/knadh/koanf",
+	{path: "cmd/...", may: []string{"..."}, third: []string{"github.com/tidwall/gjson", prometheus, "go.yaml.in/yaml/v3", "github.com/spf13/cobra", "github.com/knadh/koanf",
 		"github.com/lmittmann/tint", "github.com/jedib0t/go-pretty/v6", "golang.org/x/sys", "golang.org/x/term"},
 		tests: []string{"github.com/santhosh-tekuri/jsonschema/v6", redigo}},
 	// The bench stands side by side with the bare libraries and with peers.
