@@ -39,7 +39,7 @@ func (rt *Runtime) Open(ctx context.Context, cfg StreamConfig) (*Stream, error) 
 	s := rt.newStream(rt.ended, cfg, nodes[0])
 	if err := s.open(ctx); err != nil {
 		s.end()
-		return nil, errors.Join(fmt.Errorf("runtime: open %s: %w", cfg.Name, err), abort(ctx, s.node))
+		return nil, errors.Join(fmt.Errorf("runtime: open %s: %w", cfg.Name, err), abort(ctx, s.node), rt.archiveRequests.leave(ctx, s))
 	}
 	return s, nil
 }
@@ -51,7 +51,7 @@ func (rt *Runtime) newStream(parent context.Context, cfg StreamConfig, node *sup
 		rt: rt, cfg: cfg, node: node, name: cfg.Name, redis: redis, archive: cfg.Archive,
 		reader: logreader.New(cfg.Name, redis, cfg.Archive), live: rt.live,
 		losses:  lossdetector.New(cfg.Name, redis, cfg.Archive, rt.cfg.Observer),
-		started: map[string]bool{},
+		started: map[string]bool{}, starting: make(chan struct{}, 1),
 	}}
 	s.ended, s.end = context.WithCancel(parent)
 	s.dead = sync.OnceValue(s.newDeadStream)
@@ -85,7 +85,7 @@ func (s *Stream) open(ctx context.Context) error {
 		return err
 	}
 	if s.archives() {
-		if err := s.rt.startArchiveRequests(ctx); err != nil {
+		if err := s.rt.archiveRequests.join(ctx, s); err != nil {
 			return err
 		}
 		if err := s.dead().start(ctx, s.Dead().trimmers()...); err != nil {
@@ -181,8 +181,12 @@ func (s *Stream) committed(oldest, newest evtid.ID) {
 
 // start starts those of the components that the stream does not have yet: all of them, or none.
 func (s *Stream) start(ctx context.Context, specs ...supervise.Spec) error {
-	s.starting.Lock()
-	defer s.starting.Unlock()
+	select {
+	case s.starting <- struct{}{}:
+		defer func() { <-s.starting }()
+	case <-ctx.Done(): // another call may wait for Redis without end
+		return context.Cause(ctx)
+	}
 	var missing []supervise.Spec
 	for _, spec := range specs {
 		if spec.Name = s.prefix + spec.Name; !s.started[spec.Name] {
@@ -213,7 +217,7 @@ func (s *Stream) Close(ctx context.Context) error {
 	if err := s.whole("Close"); err != nil || s.prefix != "" {
 		return err
 	}
-	err := s.node.Stop(ctx)
+	err := errors.Join(s.node.Stop(ctx), s.rt.archiveRequests.leave(ctx, s))
 	s.end()
 	s.rt.mu.Lock()
 	defer s.rt.mu.Unlock()

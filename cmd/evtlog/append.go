@@ -24,9 +24,10 @@ const (
 
 func (a *app) appendCommand() *cobra.Command {
 	var (
-		names   arguments
-		records bool
-		timeout time.Duration
+		names        arguments
+		records      bool
+		key, keyFrom string
+		timeout      time.Duration
 	)
 	cmd := &cobra.Command{
 		Use:   "append",
@@ -36,11 +37,18 @@ func (a *app) appendCommand() *cobra.Command {
 			"that is rejected ends the command with its number; the lines before it are kept.\n\n" +
 			"With --records each line is a record as replay prints it. That copies a stream,\n" +
 			"under new ids, and writes flat fields: {\"fields\":{\"name\":\"value\"}}.",
-		Example: "  evtlog append shop/orders < events.jsonl\n  evtlog replay shop/orders | evtlog append shop/copy --records",
+		Example: "  evtlog append shop/orders --key-from customer.id < events.jsonl\n  evtlog replay shop/orders | evtlog append shop/copy --records",
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			if key != "" && keyFrom != "" {
+				return usage(errors.New("--key and --key-from exclude each other; give one of them"))
+			}
 			parse := recordjson.ParseEvent
 			if records {
 				parse = recordjson.ParseRecord
+			}
+			parse = withKey(parse, key, keyFrom)
+			if a.server != nil {
+				return a.appendLines(cmd.Context(), a.server.Stream(names.stream, ""), parse, timeout)
 			}
 			return a.withWriter(cmd.Context(), names.stream, func(s *runtime.Stream) error {
 				return a.appendLines(cmd.Context(), s, parse, timeout)
@@ -48,14 +56,17 @@ func (a *app) appendCommand() *cobra.Command {
 		},
 	}
 	a.take(cmd, &names, "STREAM")
+	keyFlag(cmd, &key, "give each record this key")
+	cmd.Flags().StringVar(&keyFrom, "key-from", "", "take the key from this `path` in each event, such as customer.id")
 	cmd.Flags().BoolVar(&records, "records", false, "the lines are records as replay prints them, not events")
 	cmd.Flags().DurationVar(&timeout, "timeout", 30*time.Second, "how long one append may take")
 	before(cmd, func() error { return positive("timeout", timeout) })
+	a.serverFlag(cmd)
 	a.outputFlag(cmd, "id", "id")
 	return cmd
 }
 
-func (a *app) appendLines(ctx context.Context, log *runtime.Stream, parse recordjson.Parser, timeout time.Duration) error {
+func (a *app) appendLines(ctx context.Context, log eventLog, parse recordjson.Parser, timeout time.Duration) error {
 	out := &itemPrinter{format: a.output, out: bufio.NewWriter(a.out)}
 	lines := readLines(ctx, a.in, parse)
 	for {
@@ -77,7 +88,7 @@ func (a *app) appendLines(ctx context.Context, log *runtime.Stream, parse record
 }
 
 // appendOnce appends one batch and prints a receipt for each committed record.
-func (a *app) appendOnce(ctx context.Context, log *runtime.Stream, batch []inputLine, timeout time.Duration, out *itemPrinter) error {
+func (a *app) appendOnce(ctx context.Context, log eventLog, batch []inputLine, timeout time.Duration, out *itemPrinter) error {
 	if len(batch) == 0 {
 		return nil
 	}

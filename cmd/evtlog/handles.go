@@ -49,7 +49,9 @@ func (a *app) withStream(ctx context.Context, name evtlog.StreamName, join *join
 	if err != nil {
 		return err
 	}
-	return errors.Join(a.withRuntime(ctx, func(rt *runtime.Runtime) error { return visit(ctx, rt, name, arch, do) }), shut())
+	return errors.Join(a.withPrivateRedis(ctx, join.private, func() error {
+		return a.withRuntime(ctx, func(rt *runtime.Runtime) error { return visit(ctx, rt, name, arch, do) })
+	}), shut())
 }
 
 // withGroup calls do with the group that the arguments name, without an archive.

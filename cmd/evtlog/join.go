@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -11,7 +12,9 @@ import (
 
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/archive/history"
+	"github.com/evtlog/evtlog/archive/replica/client"
 	"github.com/evtlog/evtlog/archive/volume"
+	"github.com/evtlog/evtlog/internal/datadir"
 )
 
 // joinFlags name the archive that a verb joins with the live stream: a local file,
@@ -20,6 +23,10 @@ type joinFlags struct {
 	path    string
 	bucket  string
 	cluster clusterFlags
+	// private is the directory whose Redis the command has to run, or "".
+	private datadir.Dir
+	// local is the archive without its bucket, once it is open.
+	local archive.Archive
 }
 
 // add declares the flags. what is the purpose of the archive, for the help text.
@@ -51,6 +58,7 @@ func (f *joinFlags) open() (_ archive.Archive, shut func() error, err error) {
 	if local == nil {
 		return nil, shut, err
 	}
+	f.local = local
 	store, err := f.withBucket(local)
 	if err != nil {
 		err = errors.Join(err, shut())
@@ -99,4 +107,16 @@ func openVolume(path string) (*volume.Volume, error) {
 		return nil, err
 	}
 	return volume.Open(path)
+}
+
+// streams lists the streams of the open archive.
+func (f *joinFlags) streams(ctx context.Context) ([]archive.Stream, error) {
+	switch local := f.local.(type) {
+	case *volume.Volume:
+		return local.Streams()
+	case *client.Client:
+		nodes, err := f.cluster.ask(ctx, local)
+		return authority(nodes).Streams, err
+	}
+	return nil, nil
 }

@@ -1,14 +1,17 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
+	"slices"
 	"strconv"
 
 	"github.com/spf13/cobra"
 
 	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/keyspace"
 	"github.com/evtlog/evtlog/runtime"
@@ -33,7 +36,7 @@ func (a *app) streamListCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.list(views, "STREAM\tRECORDS\tNEWEST\tGROUPS", func(w io.Writer) {
+			return a.list(views, "STREAM\tIN REDIS\tNEWEST\tGROUPS", func(w io.Writer) {
 				for _, v := range views {
 					fmt.Fprintf(w, "%s\t%d\t%s\t%d\n", v.Stream, v.Length, idAndTime(v.Newest), v.Groups)
 				}
@@ -45,23 +48,18 @@ func (a *app) streamListCommand() *cobra.Command {
 	return cmd
 }
 
-// loadStreams describes those of the named streams that exist, or without names all of a queue.
-func (a *app) loadStreams(ctx context.Context, queue string, names ...evtlog.StreamName) ([]streamView, error) {
+// loadStreams describes the streams of a queue, or with "" all.
+func (a *app) loadStreams(ctx context.Context, queue string) ([]streamView, error) {
 	views := []streamView{}
 	add := func(s *runtime.Stream) error {
 		info, err := s.Info(ctx)
 		if info.Exists {
-			views = append(views, streamView{
-				Stream: s.Name(), Length: info.Length, First: info.First, Newest: info.Newest,
-				Last: info.Last, Archived: info.Archived, Groups: info.Groups,
-			})
+			views = append(views, viewOfStream(s.Name(), info))
 		}
 		return err
 	}
-	err := a.withRuntime(ctx, func(rt *runtime.Runtime) (err error) {
-		if len(names) == 0 {
-			names, err = rt.List(ctx, queue)
-		}
+	err := a.withRuntime(ctx, func(rt *runtime.Runtime) error {
+		names, err := rt.List(ctx, queue)
 		for i := 0; i < len(names) && err == nil; i++ {
 			err = visit(ctx, rt, names[i], nil, add)
 		}
@@ -71,33 +69,54 @@ func (a *app) loadStreams(ctx context.Context, queue string, names ...evtlog.Str
 }
 
 func (a *app) streamInfoCommand() *cobra.Command {
-	var names arguments
+	var (
+		names arguments
+		join  joinFlags
+	)
 	cmd := &cobra.Command{
 		Use:   "info",
-		Short: "Length, ends and archive edge of a stream",
+		Short: "Count the records of a stream in Redis and in the archive, and show its ends",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			views, err := a.loadStreams(cmd.Context(), "", names.stream)
-			if err != nil {
-				return err
-			}
-			if len(views) == 0 {
-				return absent(names.stream)
-			}
-			v := views[0]
-			return a.show(v, [][2]string{
-				{"stream", string(v.Stream)},
-				{"records", strconv.FormatInt(v.Length, 10)},
-				{"oldest", idAndTime(v.First)},
-				{"newest", idAndTime(v.Newest)},
-				{"last id", idAndTime(v.Last)},
-				{"archived up to", idAndTime(v.Archived)},
-				{"groups", strconv.FormatInt(v.Groups, 10)},
+			return a.withStream(cmd.Context(), names.stream, &join, func(s *runtime.Stream) error {
+				return a.streamInfo(cmd.Context(), s, &join)
 			})
 		},
 	}
 	a.take(cmd, &names, "STREAM")
+	join.addWithData(cmd, "count in")
 	a.outputFlag(cmd, "table")
 	return cmd
+}
+
+func (a *app) streamInfo(ctx context.Context, s *runtime.Stream, join *joinFlags) error {
+	info, infoErr := s.Info(ctx)
+	all, err := join.streams(ctx)
+	if err := cmp.Or(infoErr, err, checkKnown(ctx, s)); err != nil {
+		return err
+	}
+	v, inArchive := viewOfStream(s.Name(), info), "0"
+	if i := slices.IndexFunc(all, func(in archive.Stream) bool { return in.Name == s.Name() }); i >= 0 {
+		v.Archived, v.ArchiveRecords, inArchive = all[i].Watermark, all[i].Records, fmt.Sprint(all[i].Records)
+		if floor := all[i].Floor; floor.Deleted.Less(floor.Dropped) {
+			inArchive += ", and older ones in the bucket"
+		}
+	} else if !s.HasArchive() && !info.Archived.IsZero() {
+		inArchive = "unknown; give --archive or --nodes, or see the console"
+	}
+	return a.show(v, [][2]string{
+		{"stream", string(v.Stream)},
+		{"records in Redis", strconv.FormatInt(v.Length, 10)},
+		{"records in the archive", inArchive},
+		{"oldest in Redis", idAndTime(v.First)},
+		{"newest in Redis", idAndTime(v.Newest)},
+		{"last id", idAndTime(v.Last)},
+		{"archived up to", idAndTime(v.Archived)},
+		{"groups", strconv.FormatInt(v.Groups, 10)},
+	})
+}
+
+func viewOfStream(name evtlog.StreamName, i runtime.StreamInfo) streamView {
+	return streamView{Stream: name, Length: i.Length, First: i.First, Newest: i.Newest, Last: i.Last, Archived: i.Archived, Groups: i.Groups}
 }
 
 // streamView is a stream as "stream ls" and "stream info" show it. Absent ids are "".
@@ -109,6 +128,8 @@ type streamView struct {
 	Last     evtid.ID          `json:"last_generated"`
 	Archived evtid.ID          `json:"archived"`
 	Groups   int64             `json:"groups"`
+
+	ArchiveRecords uint64 `json:"archive_records,omitempty"`
 }
 
 func absent(stream evtlog.StreamName) error {

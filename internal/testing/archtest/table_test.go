@@ -84,8 +84,8 @@ var table = []row{
 
 	// The actors. None of them knows another; runtime wires them together.
 	{path: "internal/supervise", may: []string{"."}, third: []string{protoactor}},
-	{path: "internal/testing/supervisetest", may: []string{".", "internal/supervise"}, third: []string{goleak, protoactor}},
-	{path: "internal/activity", may: []string{"internal/redislog", "internal/supervise"}, third: []string{protoactor}},
+	{path: "internal/testing/supervisetest", may: []string{".", "internal/supervise", "internal/testing/wait"}, third: []string{goleak, protoactor}},
+	{path: "internal/activity", may: []string{"evtid", "internal/redislog", "internal/supervise"}, third: []string{protoactor}},
 	{path: "actors/internal/...", may: []string{".", "evtid", "internal/activity", "internal/floor", "actors/internal/serverclock", "internal/paging", "keyspace", "internal/redislog", "archive", "internal/supervise"}, third: []string{protoactor}},
 	{path: "actors/publisher", may: actorMay("archive", "internal/feed"), third: []string{protoactor, "golang.org/x/sync"}},
 	{path: "actors/streamconsumer", may: actorMay("archive"), third: []string{protoactor}},
@@ -94,7 +94,7 @@ var table = []row{
 	{path: "internal/upkeep", may: actorMay("archive", "internal/bucket"), third: []string{protoactor}},
 	{path: "internal/lossdetector", may: actorMay("archive", "internal/paging")},
 
-	{path: "runtime", may: []string{".", "evtid", "internal/paging", "keyspace", "internal/feed", "internal/redislog", "archive", "internal/logreader",
+	{path: "runtime", may: []string{".", "evtid", "internal/floor", "internal/paging", "keyspace", "internal/feed", "internal/redislog", "archive", "internal/logreader",
 		"internal/supervise", "internal/activity", "actors/publisher", "actors/streamconsumer", "actors/retention", "actors/archiver", "internal/lossdetector", "internal/bucket", "internal/upkeep"}, third: []string{protoactor}},
 	{path: "internal/httpio"},
 	{path: "httplog", may: []string{".", "evtid", "internal/httpio", "internal/recordjson", "internal/timearg", "archive", "runtime"}, third: []string{"github.com/standard-webhooks/standard-webhooks/libraries"}},
@@ -107,23 +107,29 @@ var table = []row{
 	// Programs, and what only they and tests use.
 	{path: "internal/testing/archtest"},
 	{path: "internal/testing/long"},
+	{path: "internal/child", may: []string{"internal/devredis"}},
 	{path: "internal/freeport"},
 	{path: "internal/testing/fixture", may: []string{".", "runtime", "internal/redislog"}},
 	{path: "internal/testing/redistest", may: []string{"internal/devredis", "internal/freeport", "internal/testing/wait"}},
 	{path: "internal/testing/faultproxy"},
 	{path: "internal/testing/browser", third: []string{"github.com/chromedp"}},
 	{path: "internal/testing/screenshots", may: []string{"internal/testing/browser"}},
-	{path: "internal/server", may: []string{"..."}, third: []string{"go.yaml.in/yaml/v3", prometheus}},
+	{path: "internal/server", may: []string{"..."}, third: []string{"go.yaml.in/yaml/v3", prometheus}, tests: []string{"github.com/getkin/kin-openapi"}},
+	{path: "internal/datadir", may: []string{"internal/devredis"}},
+	{path: "internal/backup", may: []string{"archive", "archive/history", "internal/datadir", "internal/floor", "internal/logfile"}},
+	{path: "internal/httpclient", may: []string{".", "evtid", "internal/recordjson", "runtime"}},
 	{path: "internal/devredis", third: []string{miniredis}},
 	{path: "internal/testing/explore/...", may: []string{"..."}},
 	{path: "internal/demo/...", may: []string{"..."}, third: []string{miniredis}},
 	{path: "integration/...", may: []string{"..."}},
 	// The storm judges Redis by plain commands, not by the code that it judges.
 	{path: "integration/storm", may: []string{"..."}, third: []string{redigo}},
+	{path: "internal/testing/exampletest", may: []string{"internal/devredis", "internal/testing/wait"}},
+	{path: "examples/orders", may: []string{"..."}, third: []string{"github.com/ncruces/go-sqlite3"}, tests: []string{"github.com/tetratelabs/wazero"}},
 	{path: "examples/...", may: []string{"..."}},
 	// It shows that a member needs no more than a Redis client.
 	{path: "examples/lategroup", may: []string{"..."}, third: []string{redigo}},
-	{path: "cmd/...", may: []string{"..."}, third: []string{prometheus, "go.yaml.in/yaml/v3", "github.com/spf13/cobra", "github.com/knadh/koanf",
+	{path: "cmd/...", may: []string{"..."}, third: []string{"github.com/tidwall/gjson", prometheus, "go.yaml.in/yaml/v3", "github.com/spf13/cobra", "github.com/knadh/koanf",
 		"github.com/lmittmann/tint", "github.com/jedib0t/go-pretty/v6", "golang.org/x/sys", "golang.org/x/term"},
 		tests: []string{"github.com/santhosh-tekuri/jsonschema/v6", redigo}},
 	// The bench stands side by side with the bare libraries and with peers.
