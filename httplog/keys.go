@@ -60,7 +60,7 @@ func parseWait(log *runtime.Stream, r *http.Request) (bool, error) {
 		return false, err
 	case value != "archive":
 		return false, badRequest("wait=%.40s: write wait=archive, or leave it out", value)
-	case !log.HasArchive():
+	case log.Archive() == nil:
 		return false, badRequest("wait=archive: %s has no archive; configure one, or leave it out", log.Name())
 	}
 	return true, nil

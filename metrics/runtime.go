@@ -120,7 +120,7 @@ func (c *runtimeCollector) streams(ctx context.Context, s *samples) (failed int)
 			continue
 		}
 		s.add(streamLength, float64(info.Length), string(name))
-		if !log.HasArchive() {
+		if log.Archive() == nil {
 			continue
 		}
 		watermark, err := log.Watermark(ctx)

@@ -51,9 +51,6 @@ func (s *observers) emit(e evtlog.Event) {
 	}
 }
 
-// HasArchive reports whether the stream was opened with an archive.
-func (s *Stream) HasArchive() bool { return s.archive != nil }
-
 // Archive returns [StreamConfig.Archive], which is nil if the stream has none.
 func (s *Stream) Archive() archive.Archive { return s.archive }
 

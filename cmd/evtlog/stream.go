@@ -100,7 +100,7 @@ func (a *app) streamInfo(ctx context.Context, s *runtime.Stream, join *joinFlags
 		if floor := all[i].Floor; floor.Deleted.Less(floor.Dropped) {
 			inArchive += ", and older ones in the bucket"
 		}
-	} else if !s.HasArchive() && !info.Archived.IsZero() {
+	} else if s.Archive() == nil && !info.Archived.IsZero() {
 		inArchive = "unknown; give --archive or --nodes, or see the console"
 	}
 	return a.show(v, [][2]string{
