@@ -127,4 +127,9 @@ func compareWithReplay(t *testing.T, n int) {
 	if sum := eval[int](t, p, fmt.Sprintf(`fetch(%q).then(r => r.json()).then(c => c.bars.reduce((a, b) => a + b))`, bars[len(bars)-1])); sum != ofDay {
 		t.Errorf("the bars of the day have %d records, and replay prints %d", sum, ofDay)
 	}
+
+	for _, step := range []string{".lanes a", "[aria-label^=Retry]", "td .primary"} {
+		click(t, p, step)
+	}
+	shows(t, p, ".figures", "Dead letters0")
 }

@@ -2,6 +2,7 @@ package demo
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"sync"
 	"time"
@@ -166,11 +167,11 @@ func (d *demo) secondWriter(ctx context.Context, say func(string, ...any)) (stri
 }
 
 func (d *demo) pauseGroup(ctx context.Context, say func(string, ...any)) (string, error) {
-	feed := feedOf(d.queue)
-	if err := d.rt.Stream(feed).Group(auditGroup).Pause(ctx); err != nil {
+	audit := d.feed.Group(auditGroup)
+	if err := retry(ctx, "audit is paused", audit.Pause); err != nil {
 		return "", err
 	}
-	defer func() { _ = d.rt.Stream(feed).Group(auditGroup).Resume(context.WithoutCancel(ctx)) }()
+	defer func() { _ = audit.Resume(context.WithoutCancel(ctx)) }()
 	d.mark("audit paused", false)
 	say("audit stands still while the log grows. The line behind its marker is its lag.")
 	var missed int
@@ -181,7 +182,7 @@ func (d *demo) pauseGroup(ctx context.Context, say func(string, ...any)) (string
 	say("Redis has trimmed %s that audit has not seen. The archive has them.", records(int64(missed)))
 	d.rest(3 * time.Second)
 	late()
-	if err := d.rt.Stream(feed).Group(auditGroup).Resume(ctx); err != nil {
+	if err := retry(ctx, "audit runs", audit.Resume); err != nil {
 		return "", err
 	}
 	say("audit runs again. It reads the trimmed records from the archive.")
@@ -224,6 +225,12 @@ func records(n int64) string {
 		return "1 record"
 	}
 	return fmt.Sprintf("%d records", n)
+}
+
+// retry repeats a step until it succeeds, because another fault may be in its way.
+func retry(ctx context.Context, what string, step func(context.Context) error) (last error) {
+	err := until(ctx, what, func() bool { last = step(ctx); return last == nil })
+	return errors.Join(err, last)
 }
 
 // rest waits, so that people can read the page. It ends with the game.

@@ -2,7 +2,6 @@ package demo
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"time"
 
@@ -16,9 +15,8 @@ func (d *demo) wipeRedis(ctx context.Context, say func(string, ...any)) (string,
 	n := int64(0)
 	err := d.game.HoldAppends(func() error {
 		for _, s := range d.rt.Streams() {
-			var last error
-			if err := until(ctx, "all is archived", func() bool { last = s.Sweep(ctx); return last == nil }); err != nil {
-				return errors.Join(err, last)
+			if err := retry(ctx, "all is archived", s.Sweep); err != nil {
+				return err
 			}
 		}
 		if err := d.deleteStreams(ctx); err != nil {

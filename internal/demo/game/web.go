@@ -223,7 +223,7 @@ func (g *Game) getReplay(w http.ResponseWriter, r *http.Request) {
 // of an event is that of the record, so a browser that was cut off continues after the
 // last one it has. What would give the secret away is left out.
 func (g *Game) live(w http.ResponseWriter, r *http.Request) {
-	round := r.URL.Query().Get(evtlog.KeyField)
+	round := r.URL.Query().Get("round")
 	after, err := evtid.Parse(r.Header.Get("Last-Event-ID"))
 	if err != nil {
 		after, err = g.opening(r.Context(), round)
