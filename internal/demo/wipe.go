@@ -29,6 +29,9 @@ func (d *demo) wipeRedis(ctx context.Context, say func(string, ...any)) (string,
 			}
 			n++
 		}
+		if receipts := int64(d.checker.count().Appended); n < receipts {
+			return fmt.Errorf("a replay returns %d of %s", n, records(receipts))
+		}
 		say("Redis has no record now. A replay still returns %s, from the archive.", records(n))
 		d.rest(2 * time.Second)
 		return nil
