@@ -60,16 +60,16 @@ func (bs *blocks) keep(after, to evtid.ID) {
 	*bs = slices.DeleteFunc(*bs, func(b block) bool { return b.after.Less(after) || to.Less(b.to) })
 }
 
-// fill makes the sums between ascending cuts exact, newest first. It reads no further back than
-// limit records. After an error, the next call continues.
-func (bs *blocks) fill(read readBack, cuts []evtid.ID, limit int64) error {
+// fill counts the records with after < id <= to, newest first, and no further back than limit
+// records. cuts ascend, and include after and to; no block spans one. After an error, the next call continues.
+func (bs *blocks) fill(read readBack, cuts []evtid.ID, after, to evtid.ID, limit int64) error {
 	for _, cut := range cuts {
 		if i := bs.above(cut); i < len(*bs) && (*bs)[i].after.Less(cut) {
 			*bs = slices.Delete(*bs, i, i+1)
 		}
 	}
-	for high := cuts[len(cuts)-1]; cuts[0].Less(high); {
-		i, hole := bs.above(high), block{after: cuts[0], to: high}
+	for high := to; after.Less(high); {
+		i, hole := bs.above(high), block{after: after, to: high}
 		if i > 0 {
 			hole.after = evtid.Later(hole.after, (*bs)[i-1].to)
 		}

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
+	"slices"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -100,8 +101,10 @@ func (c *counter) count(ctx context.Context, log *runtime.Stream, q countQuery) 
 		wanted = [][]evtid.ID{{e.edge, e.end()}, q.cuts, window, {e.begin(), e.edge}}
 	}
 	scan, errs := newScan(log), []error{e.redisErr, e.archiveErr}
-	for _, cuts := range wanted {
-		errs = append(errs, c.blocks.fill(scan.between(ctx), cuts, q.limit))
+	cuts := slices.Concat(wanted...) // all at once, or one part would cut the blocks of another
+	slices.SortFunc(cuts, evtid.ID.Compare)
+	for _, part := range wanted {
+		errs = append(errs, c.blocks.fill(scan.between(ctx), cuts, part[0], part[len(part)-1], q.limit))
 	}
 	t := c.totals(e, q.cuts, window)
 	t.State, t.Error = stateOf(errs)

@@ -49,7 +49,7 @@ func TestBlocksAreExactOrSaySo(t *testing.T) {
 		}
 		slices.SortFunc(cuts, evtid.ID.Compare)
 		budget := rnd.IntN(3000)
-		err := bs.fill(evenIDs(&budget), cuts, rnd.Int64N(80_000))
+		err := bs.fill(evenIDs(&budget), cuts, cuts[0], cuts[len(cuts)-1], rnd.Int64N(80_000))
 		for i, to := range cuts[1:] {
 			got, want := bs.sum(cuts[i], to), int64(to.Snowflake()/2-cuts[i].Snowflake()/2)
 			if got.N > want || got.Exact && got.N != want || err == nil && !got.Exact {
@@ -62,7 +62,7 @@ func TestBlocksAreExactOrSaySo(t *testing.T) {
 func TestCountOfABillionStopsAtItsLimitAndReadsNothingTwice(t *testing.T) {
 	bs, cuts, budget := blocks{}, []evtid.ID{{}, idOf(2e9)}, countLimit+1
 	for range 3 {
-		if err := bs.fill(evenIDs(&budget), cuts, countLimit); !errors.Is(err, errLimit) || bs.sum(cuts[0], cuts[1]) != (count{N: countLimit}) {
+		if err := bs.fill(evenIDs(&budget), cuts, cuts[0], cuts[1], countLimit); !errors.Is(err, errLimit) || bs.sum(cuts[0], cuts[1]) != (count{N: countLimit}) {
 			t.Fatalf("%+v, %v", bs.sum(cuts[0], cuts[1]), err)
 		}
 	}
@@ -173,5 +173,15 @@ func TestSearchSaysHowFarItHasRead(t *testing.T) {
 	}
 	if s.get("records?stream=cm/feed&find=n%3D19&before="+p.Next, &p); len(p.Records) != 1 || p.Read != 20 || p.Next != "" {
 		t.Errorf("the rest is %+v", p)
+	}
+}
+
+func TestRangeWithinABarLeavesTheBarCounted(t *testing.T) {
+	t.Parallel()
+	s := serve(t, Options{}, ok)
+	ids := s.append(20)
+	q := countQuery{cuts: []evtid.ID{{}, evtid.Max}, window: evtlog.Window{After: ids[4], To: ids[9]}, limit: countLimit}
+	if got := new(counter).count(t.Context(), s.feed, q); got.Bars[0] != 20 || got.Range != (count{5, true}) || !got.Live.Exact {
+		t.Errorf("%+v", got)
 	}
 }
