@@ -112,23 +112,26 @@ func TestRacingProcessesNeverForkAKey(t *testing.T) {
 
 func TestRaceWithCutConnectionsAndTrims(t *testing.T) {
 	t.Parallel()
-	srv := redistest.Start(t)
+	ctx, srv := wait.Context(t), redistest.Start(t)
 	proxy := faultproxy.Start(t, srv.Addr)
 	cfg := runtime.StreamConfig{Archive: archivetest.NewMemory(), Retention: evtlog.Keep{Last: 3, Exact: true}}
 	s := open(t, srv.URL(), cfg)
-	check(t, s.Sweep(wait.Context(t)))
 	r := startRace(t, open(t, proxy.URL(), cfg), open(t, proxy.URL(), cfg))
-	for range 5 {
+	// The archiver, of whichever process, trims once a second.
+	for firsts := map[evtlog.ID]bool{}; len(firsts) < 3; {
 		for _, fault := range []func(){
 			func() { proxy.CutReplies(rand.N(100)) },
 			func() { proxy.CutRequests(rand.N(2000)) },
 			proxy.CutAll,
 			func() { srv.Do("DEL", name.KeyIndex()); srv.Do("SCRIPT", "FLUSH") },
-			func() { srv.Do("XADD", name.Key(), "*", "n", "1"); check(t, s.Sweep(wait.Context(t))) },
+			func() { srv.Do("XADD", name.Key(), "*", "n", "1") },
 		} {
 			r.progress(t)
 			fault()
 		}
+		info, err := s.Info(ctx)
+		check(t, err)
+		firsts[info.First] = true
 	}
 	r.verify(t, s)
 }
