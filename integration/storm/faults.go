@@ -40,18 +40,20 @@ var faults = []fault{
 	{killingRedis, nil, killRedis},
 	{"Redis returns as it was", keepsFiles, returnOlder},
 	{"fail over to a replica that lags", nil, failOver},
-	{"delete the stream", nil, deleteStream},
+	{deleting, nil, deleteStream},
 	{"FLUSHALL", nil, flushAll},
 	{"Redis at its memory limit", nil, memoryLimit},
 	{restarting, nil, restartWhileFull},
 	{"logins are refused", nil, refuseLogins},
-	{"another program trims", nil, foreignTrim},
+	{trimming, nil, foreignTrim},
+	{"delete the index of keys and the scripts", nil, dropDerived},
 	{"cut off an archive node", hasNodes, isolateNode},
 	{"damage an archive node's files", hasNodes, damageNode},
 	{"a full disk under the archive", func(s *storm) bool { return s.disk != "" }, fillDisk},
 	{"the clock of Redis leaps", hasClock, leapClock},
 	{"Redis is away for long", firstOutage, redisAway},
 	{"the archive is away for long", func(s *storm) bool { return hasNodes(s) && firstOutage(s) }, archiveAway},
+	{"the bucket is away for long", firstOutage, bucketAwayForLong},
 }
 
 // An entry has one of these marks if its fault lasts so long that health has to report it.
@@ -60,8 +62,10 @@ const (
 	oneKnow = "one knows"
 )
 
-// The names of the faults that kill a process. The judge looks for them.
+// The names of the faults that the judge looks for.
 const (
+	deleting     = "delete the stream"
+	trimming     = "another program trims"
 	killing      = "kill a process"
 	killingRedis = "kill Redis"
 	restarting   = "restart a process while Redis is full"
@@ -187,6 +191,14 @@ func (s *storm) returned(ctx context.Context, e *entry, up func(context.Context)
 
 // returnOlder restarts Redis with older files: a snapshot, or a truncated append-only file.
 func returnOlder(ctx context.Context, s *storm, e *entry) error {
+	if err := s.setBack(e, func() { pause(ctx, s.moment(200*time.Millisecond, 3*time.Second)) }); err != nil {
+		return err
+	}
+	return s.returned(ctx, e, s.redis.up)
+}
+
+// setBack lets Redis run during a call, kills it, and restores the files from before.
+func (s *storm) setBack(e *entry, meanwhile func()) error {
 	e.Since = now()
 	saved := s.redis.data + ".saved"
 	if err := errors.Join(os.RemoveAll(saved), os.CopyFS(saved, os.DirFS(s.redis.data))); err != nil {
@@ -195,12 +207,9 @@ func returnOlder(ctx context.Context, s *storm, e *entry) error {
 	if s.plan.persistence == "snapshot" {
 		e.Since = survives["snapshot"](s)
 	}
-	pause(ctx, s.moment(200*time.Millisecond, 3*time.Second))
+	meanwhile()
 	s.redis.kill()
-	if err := errors.Join(os.RemoveAll(s.redis.data), os.Rename(saved, s.redis.data)); err != nil {
-		return err
-	}
-	return s.returned(ctx, e, s.redis.up)
+	return errors.Join(os.RemoveAll(s.redis.data), os.Rename(saved, s.redis.data))
 }
 
 // failOver promotes a replica that lacks the newest records.
@@ -231,7 +240,7 @@ func failOver(ctx context.Context, s *storm, e *entry) error {
 
 func deleteStream(ctx context.Context, s *storm, e *entry) error {
 	e.Since = everything
-	_, err := redisDo(ctx, s.redis.url(), "DEL", streamKey, keyOf(plainStream))
+	_, err := redisDo(ctx, s.redis.url(), "DEL", streamKey, keyOf(plainStream), keyOf(keyedStream), keyOf(briefStream))
 	return err
 }
 
@@ -241,12 +250,12 @@ func flushAll(ctx context.Context, s *storm, e *entry) error {
 	return err
 }
 
-// foreignTrim cuts both streams at a moment of the last three seconds.
+// foreignTrim cuts the streams at a moment of the last three seconds.
 func foreignTrim(ctx context.Context, s *storm, e *entry) error {
 	at := time.Now().Add(-s.moment(0, 3*time.Second))
 	e.Since = everything
 	e.To, _ = bounds(at, at)
-	for _, key := range []string{streamKey, keyOf(plainStream)} {
+	for _, key := range []string{streamKey, keyOf(plainStream), keyOf(keyedStream), keyOf(briefStream)} {
 		if _, err := redisDo(ctx, s.redis.url(), "XTRIM", key, "MINID", e.To.Next().Entry()); err != nil {
 			return err
 		}

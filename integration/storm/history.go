@@ -14,6 +14,9 @@ import (
 // The topics of the entries.
 const (
 	appended     = "append"    // a writer's call and its answer
+	requested    = "request"   // an atomic append is about to be sent
+	accepted     = "accept"    // an idempotent append has returned its id, or that of an earlier one
+	failed       = "fail"      // the handler of the ordered group has failed
 	handled      = "handle"    // a handler has finished a record
 	followed     = "follow"    // a follower was given a record
 	windowed     = "window"    // a reader was given the records of a window
@@ -31,19 +34,26 @@ const (
 	stalled      = "stall"     // the machine did not run the storm itself in time
 	quiet        = "quiet"     // a process appends no more, and knows all answers
 	living       = "living"    // what Redis holds, at the end
-	archived     = "archived"  // what the archive holds, at the end
+	archived     = "archived"  // what the archive holds, at the end; the range is only in the bucket
+	uploaded     = "uploaded"  // what the bucket holds, at the end
 )
 
-// The streams beside the archived one.
+// The streams beside the main one.
 const (
 	plainStream = "plain"    // has retention, and no archive
-	deadStream  = "log.dead" // the dead letters of the archived stream
+	deadStream  = "log.dead" // the dead letters of the main stream
+	keyedStream = "keyed"    // has keys, atomic appends and the ordered group
+	briefStream = "brief"    // expires, and is idle most of the time
 )
+
+// archivedStreams have an archive and a bucket. The main stream is the last one.
+var archivedStreams = []string{briefStream, keyedStream, ""}
 
 // The groups with a role of their own. Group "a" has none.
 const (
-	deadGroup = "b" // dead-letters some records
-	newGroup  = "n" // starts with FromNew
+	deadGroup    = "b" // dead-letters some records
+	newGroup     = "n" // starts with FromNew
+	orderedGroup = "o" // consumes keyedStream
 )
 
 var groups = []string{"a", deadGroup, newGroup}
@@ -64,7 +74,7 @@ type entry struct {
 	// By is the process and how often it was started, such as "writer.3".
 	By   string `json:"by"`
 	What string `json:"what"`
-	// Stream is plainStream or deadStream, or "" for the archived stream.
+	// Stream is "" for the main stream.
 	Stream string `json:"stream,omitempty"`
 	// Body is the text that only one record has.
 	Body   string `json:"body,omitempty"`
@@ -74,6 +84,13 @@ type entry struct {
 	// After and To are a range of ids, After < id <= To.
 	After id `json:"after,omitzero"`
 	To    id `json:"to,omitzero"`
+	// Key is the key of a read or of an atomic append. The append has Count records, the idempotency
+	// key Once, and if Guarded the condition that After is the last id.
+	Key      string `json:"key,omitempty"`
+	Count    int    `json:"count,omitempty"`
+	Once     string `json:"once,omitempty"`
+	Guarded  bool   `json:"guarded,omitempty"`
+	Conflict bool   `json:"conflict,omitempty"`
 	// Uncertain is true if the range was reported as one that may be lost.
 	Uncertain bool `json:"uncertain,omitempty"`
 	// Records are the content of a window or of the archive.
@@ -87,6 +104,7 @@ type entry struct {
 type record struct {
 	ID   id     `json:"id"`
 	Body string `json:"body"`
+	Key  string `json:"key,omitempty"`
 }
 
 func now() int64 { return time.Now().UnixMicro() }
@@ -95,7 +113,7 @@ func now() int64 { return time.Now().UnixMicro() }
 func (e entry) String() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s %-10s %-9s", time.UnixMicro(e.Ended).Format("15:04:05.000"), e.By, e.What)
-	for _, part := range []string{e.Stream, e.Group, e.Body, entryID(e.ID), e.Answer, span(e.After, e.To), e.Text} {
+	for _, part := range []string{e.Stream, e.Group, e.Key, e.Once, e.Body, entryID(e.ID), e.Answer, span(e.After, e.To), e.Text} {
 		if part != "" {
 			b.WriteString(" " + part)
 		}
@@ -148,6 +166,9 @@ func (h *history) add(e entry) {
 	defer h.mu.Unlock()
 	_ = h.file.Encode(e)
 	h.entries = append(h.entries, e)
+	if e.Stream == keyedStream || e.Stream == briefStream {
+		return // their progress must not hide that the main stream is stuck
+	}
 	h.newest[topic{owner(e.By), e.What, e.Answer}] = e
 	if e.What == appended && e.Answer == ok {
 		if h.lastOK != 0 {

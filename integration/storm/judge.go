@@ -19,6 +19,7 @@ type violation struct {
 
 // facts are a whole history, sorted for the rules.
 type facts struct {
+	stream  string
 	entries []entry
 	// log is what archive and Redis hold in the end, in order; at are the places of each
 	// record, and in says which ids there are.
@@ -39,8 +40,10 @@ type facts struct {
 	given map[string]map[id][]entry
 	// letters are the dead letters in the end.
 	letters []record
-	// plain and dead are the facts of the other streams.
-	plain, dead *facts
+	// requests are the last entries about each append, by body.
+	requests map[string]entry
+	// These are the facts of the other streams.
+	plain, dead, keyed, brief *facts
 }
 
 // figures are the numbers of one seed, or of all.
@@ -53,6 +56,9 @@ type figures struct {
 	Repeats      int   `json:"repeats"`
 	Violations   int   `json:"violations"`
 	LongestPause int64 `json:"longest_pause_ms"`
+	// Broken counts the violations of each rule.
+	Broken   map[string]int `json:"broken,omitempty"`
+	Coverage coverage       `json:"coverage"`
 }
 
 func (sum *figures) add(n figures) {
@@ -64,6 +70,12 @@ func (sum *figures) add(n figures) {
 	sum.Repeats += n.Repeats
 	sum.Violations += n.Violations
 	sum.LongestPause = max(sum.LongestPause, n.LongestPause)
+	for name, count := range n.Broken {
+		sum.Broken[name] += count
+	}
+	for name, count := range n.Coverage {
+		sum.Coverage[name] += count
+	}
 }
 
 // verdict is what the judge says of one seed.
@@ -79,7 +91,8 @@ func (s *storm) judge() verdict {
 	f := sortOut(s.history.all())
 	v := verdict{figures: figures{Seeds: 1, Faults: len(f.faults), Repeats: f.repeats("a") + f.repeats(deadGroup) + f.repeats(newGroup)}}
 	v.Acknowledged, v.LongestPause = s.history.pace()
-	of := map[string]int{}
+	v.Broken, v.Coverage = map[string]int{}, coverageOf(f)
+	v.Coverage["snapshots"] = s.snapshots()
 	for _, r := range rules {
 		if !r.early && !f.complete {
 			continue
@@ -87,10 +100,10 @@ func (s *storm) judge() verdict {
 		for _, broken := range r.broken(f) {
 			broken.rule = r.name
 			v.violations = append(v.violations, broken)
-			of[r.name]++
+			v.Broken[r.name]++
 		}
 	}
-	v.Violations, v.Missing, v.Doubled = len(v.violations), of[present], of[single]
+	v.Violations, v.Missing, v.Doubled = len(v.violations), v.Broken[present], v.Broken[single]
 	if v.Violations > 0 {
 		v.story = f.story(v.violations[0])
 	}
@@ -100,13 +113,15 @@ func (s *storm) judge() verdict {
 func sortOut(entries []entry) *facts {
 	f := factsOf("", entries)
 	f.plain, f.dead = factsOf(plainStream, entries), factsOf(deadStream, entries)
+	f.keyed, f.brief = factsOf(keyedStream, entries), factsOf(briefStream, entries)
 	return f
 }
 
 // factsOf sorts the entries about one stream, and those about the whole system.
 func factsOf(stream string, entries []entry) *facts {
-	f := &facts{entries: entries, at: map[string][]id{}, in: map[id]string{}, given: map[string]map[id][]entry{}, health: map[string]entry{}}
-	answers := map[string]entry{}
+	f := &facts{stream: stream, entries: entries, at: map[string][]id{}, in: map[id]string{}, given: map[string]map[id][]entry{}, health: map[string]entry{}}
+	f.requests = map[string]entry{}
+	keys := map[id]string{}
 	for _, e := range entries {
 		if e.Stream != stream && e.What != faulted && e.What != condition {
 			continue
@@ -114,8 +129,8 @@ func factsOf(stream string, entries []entry) *facts {
 		switch e.What {
 		case letters:
 			f.letters = e.Records
-		case appended:
-			answers[e.Body] = e
+		case requested, appended, accepted:
+			f.requests[e.Body] = e
 		case faulted:
 			f.faults = append(f.faults, e)
 		case lost:
@@ -134,20 +149,45 @@ func factsOf(stream string, entries []entry) *facts {
 				maps.DeleteFunc(f.in, func(at id, _ string) bool { return at.Less(e.Records[n-1].ID) })
 			}
 			for _, r := range e.Records {
-				f.in[r.ID] = r.Body
+				f.in[r.ID], keys[r.ID] = r.Body, r.Key
 			}
 		}
 	}
-	for _, e := range answers {
-		f.answers = append(f.answers, e)
+	for _, e := range f.requests {
+		if e.What == appended {
+			f.answers = append(f.answers, e)
+		} else if e.What == requested {
+			e.Ended = f.killedAt(e)
+			f.requests[e.Body] = e
+		}
 	}
 	slices.SortFunc(f.answers, func(a, b entry) int { return cmp.Compare(a.Ended, b.Ended) })
 	for at, body := range f.in {
-		f.log = append(f.log, record{at, body})
+		f.log = append(f.log, record{at, body, keys[at]})
 		f.at[body] = append(f.at[body], at)
 	}
 	slices.SortFunc(f.log, func(a, b record) int { return a.ID.Compare(b.ID) })
 	return f
+}
+
+// killedAt returns the end of a call without a reply: that of the fault that killed its process.
+func (f *facts) killedAt(call entry) int64 {
+	for _, fault := range f.faults {
+		if fault.kills() && fault.Body == owner(call.By) && call.Began < fault.Ended {
+			return fault.Ended
+		}
+	}
+	return f.end()
+}
+
+// all returns the entries of this stream about some topics.
+func (f *facts) all(topics ...string) (found []entry) {
+	for i := range f.entries {
+		if e := &f.entries[i]; e.Stream == f.stream && slices.Contains(topics, e.What) {
+			found = append(found, *e)
+		}
+	}
+	return found
 }
 
 func (f *facts) give(to string, e entry) {
@@ -202,7 +242,7 @@ func (f *facts) story(v violation) []entry {
 	const margin = 2_000_000 // two seconds
 	for _, e := range f.entries {
 		inTime := e.Ended >= first-margin && cmp.Or(e.Began, e.Ended) <= v.at+margin
-		if about(e) || inTime && (e.What == faulted || e.What == lost || e.What == died) {
+		if about(e) || inTime && (e.What == faulted || e.What == lost || e.What == rewound || e.What == died) {
 			e.Records = nil
 			told = append(told, e)
 		}

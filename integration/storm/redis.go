@@ -66,6 +66,9 @@ func entries(ctx context.Context, url, command string, args ...any) ([]record, e
 		if at := slices.Index(fields, "body"); at >= 0 {
 			records[i].Body = fields[at+1]
 		}
+		if at := slices.Index(fields, "key"); at >= 0 {
+			records[i].Key = fields[at+1]
+		}
 		if records[i].ID, err = parseID(entry); err != nil {
 			return nil, err
 		}

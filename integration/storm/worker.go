@@ -22,10 +22,11 @@ const batch = 50
 type job struct {
 	By    string // how it names itself in the history
 	Redis string
-	// Stream is plainStream, or "" for the archived stream.
+	// Stream is plainStream, or "" for the archived streams.
 	Stream string
 	// Archive is "file:PATH", the addresses of the nodes, or "" for none.
 	Archive string
+	Bucket  string
 	// Writers is how many goroutines append. With Keep the worker trims to the newest Keep
 	// records, and with Fold it archives once Fold records have gathered.
 	Writers int
@@ -124,12 +125,20 @@ func (w *worker) open(ctx context.Context) (io.Closer, error) {
 func (w *worker) start(ctx, write context.Context) {
 	for n := range w.Writers {
 		w.writing.Go(func() { w.write(write, n) })
+		if w.Stream == "" {
+			w.writing.Go(func() { w.race(write, w.Writers+n) })
+		}
+	}
+	if w.Stream == "" && w.Writers > 0 {
+		w.writing.Go(func() { w.writeBursts(write) })
 	}
 	if w.Follow {
 		go w.follow(ctx)
 	}
 	if w.Read {
 		go w.readWindows(ctx)
+		go w.readKeys(ctx)
+		go w.watchArchive(ctx)
 	}
 	if w.Archive != "" {
 		go w.watchMark(ctx)
@@ -155,7 +164,7 @@ func (w *worker) write(ctx context.Context, caller int) {
 	for n := 0; ctx.Err() == nil; n++ {
 		body := fmt.Sprintf("%s/%d/%d", w.By, caller, n)
 		if n%16 != 15 {
-			w.append(calls, body)
+			w.append(calls, w.Stream, body)
 		} else {
 			w.appendAll(calls, body)
 		}
@@ -163,12 +172,13 @@ func (w *worker) write(ctx context.Context, caller int) {
 	}
 }
 
-func (w *worker) append(ctx context.Context, body string) {
+func (w *worker) append(ctx context.Context, stream, body string) (answer string) {
 	began := now()
 	call, cancel := context.WithTimeout(ctx, 3*time.Second)
-	answer, at, err := w.sys.append(call, body)
+	answer, at, err := w.sys.append(call, stream, body)
 	cancel()
-	w.answered(ctx, began, body, answer, at, err)
+	w.answered(ctx, entry{Stream: stream, Began: began, Body: body, Answer: answer, ID: at, Text: text(err)})
+	return answer
 }
 
 func (w *worker) appendAll(ctx context.Context, body string) {
@@ -180,29 +190,35 @@ func (w *worker) appendAll(ctx context.Context, body string) {
 	call, cancel := context.WithTimeout(ctx, 3*time.Second)
 	defer cancel()
 	w.sys.appendAll(call, bodies, func(body, answer string, at id, err error) {
-		w.answered(ctx, began, body, answer, at, err)
+		w.answered(ctx, entry{Stream: w.Stream, Began: began, Body: body, Answer: answer, ID: at, Text: text(err)})
 	})
 }
 
 // answered records an answer. It resolves an uncertain one at once.
-func (w *worker) answered(ctx context.Context, began int64, body, answer string, at id, err error) {
-	e := entry{What: appended, Began: began, Body: body, Answer: answer, ID: at, Text: text(err)}
+func (w *worker) answered(ctx context.Context, e entry) {
+	e.What = appended
 	w.say(e)
-	if answer != uncertain {
-		return
+	if e.Answer == uncertain && !w.plantRetry(ctx, e) {
+		w.say(w.resolved(ctx, e))
 	}
-	if w.plantRetry(ctx, body) {
-		return
+}
+
+// resolved returns an append with its outcome, if that was uncertain.
+func (w *worker) resolved(ctx context.Context, e entry) entry {
+	if e.Answer == uncertain {
+		call, cancel := context.WithTimeout(ctx, 30*time.Second)
+		defer cancel()
+		answer, err := w.sys.resolve(call, e.Stream, e.ID)
+		e.Answer, e.Text = answer, "resolved: "+text(err)
 	}
-	call, cancel := context.WithTimeout(ctx, 30*time.Second)
-	defer cancel()
-	e.Answer, err = w.sys.resolve(call, at)
-	e.Text = "resolved: " + text(err)
-	w.say(e)
+	return e
 }
 
 // handle handles a record of a group. For some records it fails at first.
-func (w *worker) handle(ctx context.Context, group string, r record, attempts int) error {
+func (w *worker) handle(ctx context.Context, stream, group string, r record, attempts int) error {
+	if group == orderedGroup {
+		return w.handleInOrder(ctx, r, attempts)
+	}
 	began := now()
 	if attempts == 1 {
 		switch crc32.ChecksumIEEE([]byte(r.Body)) % 1000 {
@@ -215,7 +231,7 @@ func (w *worker) handle(ctx context.Context, group string, r record, attempts in
 			return errors.New("this handler hangs at first")
 		}
 	}
-	w.say(entry{What: handled, Began: began, Group: group, ID: r.ID, Body: r.Body})
+	w.say(entry{What: handled, Stream: stream, Began: began, Group: group, ID: r.ID, Body: r.Body})
 	if group == deadGroup && isPoison(r.Body) {
 		return errPoison
 	}
@@ -235,10 +251,13 @@ func (w *worker) follow(ctx context.Context) {
 	}
 }
 
-// readWindows reads a part of the last 20 seconds, again and again.
+// readWindows reads a part of the last 20 seconds, again and again, and now and then an older one.
 func (w *worker) readWindows(ctx context.Context) {
 	for ; ctx.Err() == nil; pause(ctx, 300*time.Millisecond) {
 		from := time.Now().Add(-time.Duration(rand.Int64N(int64(20 * time.Second))))
+		if rand.IntN(6) == 0 {
+			from = from.Add(-25 * time.Second) // around the end of the records that only the bucket has
+		}
 		w.readWindow(ctx, from, from.Add(2*time.Second))
 	}
 }
@@ -284,8 +303,11 @@ func (w *worker) watchHealth(ctx context.Context) {
 func (w *worker) sayArchived(ctx context.Context) {
 	call, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
-	records, err := w.sys.archived(call, "")
-	w.say(entry{What: archived, Records: records, Text: text(err)})
+	for _, stream := range archivedStreams {
+		records, err := w.sys.archived(call, stream)
+		deleted, dropped, errFloor := w.sys.floor(call, stream)
+		w.say(entry{What: archived, Stream: stream, Records: records, After: deleted, To: dropped, Text: text(errors.Join(err, errFloor))})
+	}
 }
 
 // sayLetters reports the dead letters. It reads Redis first: a letter that is trimmed meanwhile is

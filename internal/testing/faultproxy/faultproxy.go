@@ -45,6 +45,7 @@ type Proxy struct {
 	trickle       bool
 	silent        bool
 	refusing      bool
+	postponed     *postponement
 }
 
 // Start listens in front of target, "host:port", until the test ends.
@@ -153,7 +154,7 @@ func (p *Proxy) Retarget(target string) { p.set(func() { p.target = target }) }
 func (p *Proxy) Heal() {
 	p.set(func() {
 		p.requestsLeft, p.repliesLeft = noLimit, noLimit
-		p.skip, p.swallow, p.delay = 0, 0, 0
+		p.skip, p.swallow, p.delay, p.postponed = 0, 0, 0, nil
 		p.silent, p.refusing, p.trickle = false, false, false
 	})
 }
@@ -225,11 +226,12 @@ func (c *pipe) close() {
 }
 
 func (c *pipe) requests() {
-	defer c.close()
 	buf := make([]byte, 64<<10)
-	for {
+	for late := false; !late; { // after a postponed request, its reply ends the connection
 		n, err := c.client.Read(buf)
+		late = err == nil && c.awaitTurn(buf[:n])
 		if err != nil || !c.forward(c.server, buf[:n], &c.p.requestsLeft) {
+			c.close()
 			return
 		}
 	}
@@ -293,14 +295,19 @@ func (c *pipe) hold() bool {
 	c.p.mu.Lock()
 	defer c.p.mu.Unlock()
 	if c.p.delay > 0 {
-		until := time.Now().Add(c.p.delay)
-		timer := time.AfterFunc(c.p.delay, func() { c.p.set(func() {}) })
-		defer timer.Stop()
-		for !c.gone && time.Now().Before(until) {
-			c.p.changed.Wait()
-		}
+		c.pause(c.p.delay)
 	}
 	return !c.gone
+}
+
+// pause waits for d, or until the connection is closed. The caller holds the proxy's mutex.
+func (c *pipe) pause(d time.Duration) {
+	until := time.Now().Add(d)
+	timer := time.AfterFunc(d, func() { c.p.set(func() {}) })
+	defer timer.Stop()
+	for !c.gone && time.Now().Before(until) {
+		c.p.changed.Wait()
+	}
 }
 
 // forward forwards bytes, up to the cut. It returns false if the connection must be closed.

@@ -92,6 +92,19 @@ func TestCutRepliesAtEachByte(t *testing.T) {
 	}
 }
 
+func TestPostpone(t *testing.T) {
+	p, m := start(t)
+	old, next := dial(t, p), dial(t, p)
+	p.Postpone(func(request []byte) bool { return strings.Contains(string(request), "SET") })
+	old.send("SET", "late", "v")
+	old.expectEnd()
+	next.send("EXISTS", "late")
+	next.expect(":0\r\n")
+	next.send("SET", "k", "v")
+	next.expect("+OK\r\n")
+	wait.For(t, "the late request", func() bool { return m.Exists("late") && p.Open() == 1 })
+}
+
 func TestCutRequests(t *testing.T) {
 	p, m := start(t)
 	s := dial(t, p)

@@ -1,0 +1,75 @@
+package main
+
+import (
+	"bytes"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+)
+
+// coverage counts how often the things happened that the rules are about.
+type coverage map[string]int
+
+func coverageOf(f *facts) coverage {
+	c, firsts := coverage{}, map[id]bool{}
+	count := func(name string, happened bool) {
+		n := c[name]
+		if happened {
+			n++
+		}
+		c[name] = n // a zero is shown too
+	}
+	for _, e := range f.keyed.all(appended, accepted, windowed, handled, failed) {
+		count("if_last_won", e.Guarded && e.Answer == ok)
+		count("conflicts", e.Conflict)
+		count("idempotent_repeats", e.What == accepted && firsts[e.ID])
+		count("key_reads", e.What == windowed && e.Answer == ok)
+		count("ordered_handled", e.What == handled)
+		count("ordered_failures", e.What == failed)
+		firsts[e.ID] = firsts[e.ID] || e.What == accepted
+	}
+	for _, fault := range f.faults {
+		count("wiped_nodes", fault.Answer == wiping)
+		count("bucket_outages", fault.Body == theBucket)
+		count("faults_while_idle", f.brief.idleAt(fault.Began))
+	}
+	for _, stream := range []*facts{f, f.keyed, f.brief} {
+		for _, e := range stream.all(uploaded) {
+			c["uploaded"] += len(e.Records)
+		}
+		for _, e := range stream.all(archived) {
+			c["only_in_bucket"] += len(stream.between(e.After, e.To))
+			for _, a := range stream.answers {
+				count("expired", a.Answer == ok && !e.After.Less(a.ID))
+			}
+		}
+	}
+	return c
+}
+
+// idleAt reports whether the last append before a moment was so long ago that the actors sleep.
+func (f *facts) idleAt(moment int64) bool {
+	i := slices.IndexFunc(f.answers, func(e entry) bool { return e.Ended > moment })
+	return i > 0 && time.Duration(moment-f.answers[i-1].Ended)*time.Microsecond > idleAfter
+}
+
+func (c coverage) String() string {
+	var parts []string
+	for _, name := range slices.Sorted(maps.Keys(c)) {
+		parts = append(parts, fmt.Sprintf("%s=%d", name, c[name]))
+	}
+	return strings.Join(parts, " ")
+}
+
+// snapshots counts the snapshots that the nodes have received.
+func (s *storm) snapshots() (count int) {
+	for _, n := range s.nodes {
+		log, _ := os.ReadFile(filepath.Join(s.dir, n.name+".log"))
+		count += bytes.Count(log, []byte(snapshotLine))
+	}
+	return count
+}

@@ -1,0 +1,183 @@
+package main
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+)
+
+// These rules judge keyedStream. Each exception is a limit in docs/keys.md or docs/consumers.md.
+
+// bodies returns the records of an atomic append. The last one has the body of the request.
+func (e entry) bodies() (all []string) {
+	for i := 1; i < e.Count; i++ {
+		all = append(all, fmt.Sprintf("%s+%d", e.Body, i))
+	}
+	return append(all, e.Body)
+}
+
+// ifLast returns the condition of an atomic append, or nil.
+func (e entry) ifLast() *id {
+	if !e.Guarded {
+		return nil
+	}
+	return &e.After
+}
+
+// requestOf returns the atomic append that wrote a record.
+func (f *facts) requestOf(body string) entry {
+	body, _, _ = strings.Cut(body, "+")
+	return f.requests[body]
+}
+
+// batchesAreWhole asks that the records of a request stand together. Redis may lose the part of a
+// batch that is not archived.
+func batchesAreWhole(f *facts) (found []violation) {
+	for rest := f.log; len(rest) > 0; {
+		e := f.requestOf(rest[0].Body)
+		var there []string
+		for ; len(rest) > 0 && f.requestOf(rest[0].Body).Body == e.Body; rest = rest[1:] {
+			there, e.ID = append(there, rest[0].Body), rest[0].ID
+		}
+		if there[len(there)-1] != e.Body {
+			e.ID = e.ID.Next() // the first one that is missing
+		}
+		_, mayBeLost := f.mayBeLost(e)
+		elsewhere := slices.ContainsFunc(e.bodies(), func(body string) bool { return len(f.at[body]) > 0 && !slices.Contains(there, body) })
+		if !slices.Equal(there, e.bodies()) && (!mayBeLost || elsewhere || e.Conflict) {
+			found = append(found, violation{id: e.ID, body: e.Body, at: e.Ended, text: fmt.Sprintf("it has %d records, and the log has %q", e.Count, there)})
+		}
+	}
+	return found
+}
+
+// conditionsHold asks that an append with IfLast follows that record in its key. So no two appends
+// in the log have the same condition.
+func conditionsHold(f *facts) (found []violation) {
+	keys := map[string][]record{}
+	for _, r := range f.log {
+		e, before := f.requestOf(r.Body), keys[r.Key]
+		keys[r.Key] = append(before, r)
+		if !e.Guarded || r.Body != e.bodies()[0] {
+			continue
+		}
+		v := violation{id: r.ID, body: e.Body, at: e.Ended}
+		switch i := slices.IndexFunc(before, func(p record) bool { return e.After.Less(p.ID) }); {
+		case i >= 0 && !f.onItsWay(before[i], e):
+			v.text = fmt.Sprintf("it was to follow %q in %s, and %s is between them", entryID(e.After), r.Key, before[i].ID.Entry())
+		case !e.After.IsZero() && f.in[e.After] == "" && !f.lossBetween(e.Began, f.end()):
+			v.text = fmt.Sprintf("it was to follow %s, which was not in the log", e.After.Entry())
+		default:
+			continue
+		}
+		found = append(found, v)
+	}
+	return found
+}
+
+// onItsWay reports whether Redis lost a record before a request ended, while the archive was not
+// known to have it yet.
+func (f *facts) onItsWay(r record, request entry) bool {
+	return slices.ContainsFunc(f.faults, func(fault entry) bool {
+		return fault.forgets(f.requestOf(r.Body), request.Ended) && !f.archivedBefore(r.ID, fault.Ended)
+	})
+}
+
+// forgets reports whether a fault before a moment may have undone a call in Redis.
+func (e entry) forgets(call entry, moment int64) bool {
+	return e.Since != 0 && e.Since <= call.Ended && call.Began < e.Ended && e.Began < moment
+}
+
+// repeatsWriteNothing asks that the requests with one idempotency key have one id, in their replies
+// and in the log, unless Redis forgot the key between them.
+func repeatsWriteNothing(f *facts) (found []violation) {
+	results, began := map[string][]entry{}, map[string]int64{}
+	for _, e := range f.requests {
+		if e.Once == "" {
+			continue
+		}
+		began[e.Once] = min(e.Began, cmp.Or(began[e.Once], e.Began))
+		if e.What == accepted {
+			results[e.Once] = append(results[e.Once], e)
+		}
+		for _, e.ID = range f.at[e.Body] {
+			results[e.Once] = append(results[e.Once], e)
+		}
+	}
+	for once, all := range results {
+		for _, e := range all {
+			v := violation{id: e.ID, body: e.Body, at: e.Ended}
+			_, mayBeLost := f.mayBeLost(entry{ID: e.ID, Began: began[once], Ended: e.Ended})
+			switch i := slices.IndexFunc(all, func(other entry) bool { return other.ID != e.ID && !f.keyForgotten(e, other) }); {
+			case i >= 0:
+				v.text = fmt.Sprintf("%s has the same idempotency key, and the id %s", all[i].Body, all[i].ID.Entry())
+			case f.requests[f.in[e.ID]].Once != once && (f.in[e.ID] != "" || !mayBeLost):
+				v.text = fmt.Sprintf("it was acknowledged, and there is %q", f.in[e.ID])
+			default:
+				continue
+			}
+			found = append(found, v)
+		}
+	}
+	return found
+}
+
+// keyForgotten reports whether Redis may have lost an idempotency key between two requests.
+func (f *facts) keyForgotten(a, b entry) bool {
+	return slices.ContainsFunc(f.faults, func(fault entry) bool {
+		return fault.Answer != deleting && fault.Answer != trimming && (fault.forgets(a, b.Ended) || fault.forgets(b, a.Ended))
+	})
+}
+
+// keysAreInOrder asks that orderedGroup handles each record, and before it begins a later one of
+// that key.
+func keysAreInOrder(f *facts) (found []violation) {
+	begun, finished := map[id]entry{}, map[id]int64{}
+	for _, e := range f.all(handled, failed) {
+		if first, known := begun[e.ID]; !known || e.Began < first.Began {
+			begun[e.ID] = e
+		}
+		if e.What == handled && e.Body == f.in[e.ID] {
+			finished[e.ID] = min(e.Ended, cmp.Or(finished[e.ID], e.Ended))
+		}
+	}
+	next := map[string]entry{} // the first call for any later record of a key
+	for _, r := range slices.Backward(f.log) {
+		later, known := next[r.Key]
+		if finished[r.ID] == 0 {
+			found = append(found, violation{id: r.ID, body: r.Body, at: f.end(), text: "the ordered group has not handled it"})
+			continue
+		}
+		if known && later.Began < finished[r.ID] && !f.passedHole(r, later) {
+			found = append(found, violation{id: r.ID, body: r.Body, at: finished[r.ID], text: fmt.Sprintf("a later record of %s began first: %s", r.Key, later)})
+		}
+		if !known || begun[r.ID].Began < later.Began {
+			next[r.Key] = begun[r.ID]
+		}
+	}
+	slices.Reverse(found)
+	return found
+}
+
+// passedHole reports whether Redis had forgotten a record when a later one began, and a rewind
+// reports that.
+func (f *facts) passedHole(r record, later entry) bool {
+	return slices.ContainsFunc(f.faults, func(fault entry) bool {
+		return fault.forgets(f.requestOf(r.Body), later.Began) &&
+			slices.ContainsFunc(f.rewinds, func(e entry) bool { return fault.Began < e.Ended && e.holds(r.ID) })
+	})
+}
+
+// readsAddNothing asks that a read of a key returns only records of that key in the log, or ones
+// that Redis lost after the read began.
+func readsAddNothing(f *facts) (found []violation) {
+	for _, e := range f.all(windowed) {
+		for _, r := range e.Records {
+			if f.requestOf(r.Body).Key != e.Key || f.in[r.ID] != r.Body && !f.lossBetween(e.Began, f.end()) {
+				found = append(found, violation{id: r.ID, body: r.Body, at: e.Ended, text: fmt.Sprintf("%s read it in %s, where the log does not have it", e.By, e.Key)})
+			}
+		}
+	}
+	return found
+}

@@ -1,0 +1,98 @@
+package main
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+)
+
+// scene builds the history of one stream, one entry each millisecond.
+type scene struct {
+	stream  string
+	entries []entry
+	log     []record
+	clock   time.Time
+}
+
+func (s *scene) add(e entry) entry {
+	s.clock = s.clock.Add(time.Millisecond)
+	e.Stream, e.Began, e.Ended = s.stream, s.clock.UnixMicro(), s.clock.UnixMicro()+1
+	s.entries = append(s.entries, e)
+	return e
+}
+
+// write adds an acknowledged append, and its last record.
+func (s *scene) write(e entry) record {
+	e.What, e.Answer, e.Key, e.Body = appended, ok, "k", s.clock.Format(time.StampMilli)
+	if _, e.ID = bounds(s.clock, s.clock); e.Once != "" {
+		e.What = accepted
+	}
+	s.log = append(s.log, record{s.add(e).ID, e.Body, e.Key})
+	return s.log[len(s.log)-1]
+}
+
+// play adds the entries of steps. Steps about the first and second record end with 1 and 2.
+func (s *scene) play(steps string) {
+	about := func(what string, n int) func() {
+		return func() { s.add(entry{What: what, Group: "a", ID: s.log[n].ID, To: s.log[n].ID, Body: s.log[n].Body}) }
+	}
+	read := func(what, key string, times int) func() {
+		return func() {
+			s.add(entry{What: what, Key: key, Answer: ok, To: s.log[len(s.log)-1].ID, Records: slices.Repeat(s.log, times)})
+		}
+	}
+	for step := range strings.FieldsSeq(steps) {
+		map[string]func(){
+			"append":  func() { s.write(entry{}) },
+			"if-none": func() { s.write(entry{Guarded: true}) },
+			"if1":     func() { s.write(entry{Guarded: true, After: s.log[0].ID}) },
+			"once":    func() { s.write(entry{Once: "x"}) },
+			"repeat1": func() { s.add(entry{What: accepted, Once: "x", Body: "repeat", ID: s.log[0].ID}) },
+			"half":    func() { s.write(entry{Count: 2}) },
+			"flush":   func() { s.add(entry{What: faulted, Since: everything}) },
+			"delete":  func() { s.add(entry{What: faulted, Answer: deleting, Since: everything}) },
+			"wait":    func() { s.clock = s.clock.Add(expiry) },
+			"gone1":   func() { s.log = s.log[1:] },
+
+			"archive1": about(marked, 0), "rewind1": about(rewound, 0), "lost1": about(lost, 0),
+			"handle1": about(handled, 0), "handle2": about(handled, 1), "fail1": about(failed, 0), "fail2": about(failed, 1),
+			"read": read(windowed, "k", 1), "read-none": read(windowed, "k", 0), "read-other": read(windowed, "other", 1),
+			"bucket": read(uploaded, "", 1), "bucket-empty": read(uploaded, "", 0), "bucket-twice": read(uploaded, "", 2),
+		}[step]()
+	}
+	s.add(entry{What: archived, Records: s.log})
+}
+
+func TestRulesOfKeysAndBucket(t *testing.T) {
+	t.Parallel()
+	for _, test := range []struct{ rule, stream, sound, broken string }{
+		{noForks, keyedStream, "if-none if1", "if-none if1 if1"},
+		{noForks, keyedStream, "if-none flush if-none", "if-none archive1 flush if-none"},
+		{noForks, keyedStream, "if-none if1 flush gone1", "if-none flush if1 gone1"},
+		{oneID, keyedStream, "once repeat1", "once once"},
+		{oneID, keyedStream, "once flush once", "once delete once"},
+		{oneID, keyedStream, "once flush gone1", "once gone1"},
+		{wholeBatches, keyedStream, "half flush", "flush half"},
+		{keyOrder, keyedStream, "append append fail1 handle1 handle2 handle1", "append append fail1 fail2 handle1 handle2"},
+		{keyOrder, keyedStream, "append flush append handle2 rewind1 handle1", "append flush append handle2 handle1"},
+		{keyOrder, keyedStream, "append handle1", "append fail1"},
+		{wholeWindows, keyedStream, "append read", "append read-none"},
+		{onlyTheKey, keyedStream, "append read", "append read-other"},
+		{exactBucket, keyedStream, "append bucket", "append bucket-twice"},
+		{exactBucket, "", "append bucket", "append bucket-empty"},
+		{exactRest, briefStream, "append wait read-none", "append read-none"},
+		{exactRest, briefStream, "append bucket", "append bucket-twice"},
+		{handledRest, briefStream, "append wait lost1", "append lost1"},
+		{noneOverdue, briefStream, "append wait bucket-empty gone1", "append wait bucket gone1"},
+	} {
+		r := rules[slices.IndexFunc(rules, func(r rule) bool { return r.name == test.rule })]
+		for _, steps := range []string{test.sound, test.broken} {
+			s := scene{stream: test.stream, clock: time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)}
+			s.play(steps)
+			if found := r.broken(sortOut(s.entries)); len(found) > 0 != (steps == test.broken) {
+				t.Errorf("%s: %s: %+v", r.name, steps, found)
+			}
+		}
+	}
+}

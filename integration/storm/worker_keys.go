@@ -1,0 +1,137 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"math/rand/v2"
+	"time"
+)
+
+// This file is the work on keyedStream and briefStream. All processes go by the wall clock, so
+// they race for the same key at the same moment, and fall idle together.
+
+const (
+	// round is the time between two races.
+	round = 150 * time.Millisecond
+	// briefStream gets appends for a burst in each cycle. Its actors sleep after idleAfter.
+	cycle, burst, idleAfter = 14 * time.Second, 2 * time.Second, 6 * time.Second
+)
+
+// nextRound waits for the next round, and returns its number.
+func nextRound(ctx context.Context) int64 {
+	n := time.Now().UnixNano()/int64(round) + 1
+	pause(ctx, time.Until(time.Unix(0, n*int64(round))))
+	return n
+}
+
+// keyOfRound returns one of three current keys, and now and then one that only the bucket has.
+func keyOfRound(n int64) string {
+	random := rand.New(rand.NewPCG(uint64(n), 0))
+	key := n/80 - random.Int64N(3)
+	if random.IntN(10) == 0 {
+		key -= random.Int64N(6)
+	}
+	return fmt.Sprint("key-", key%1000)
+}
+
+// race sends atomic appends until ctx ends, and then until one more is acknowledged.
+func (w *worker) race(ctx context.Context, caller int) {
+	calls, last := context.WithoutCancel(ctx), map[string]id{}
+	for done := false; !done; {
+		n := nextRound(calls)
+		e := entry{Stream: keyedStream, Key: keyOfRound(n), Body: fmt.Sprintf("%s/%d/%d", w.By, caller, n%1e6), Count: 1 + rand.IntN(3)}
+		switch {
+		case n%4 == 0: // the same request from all, or the repeat of one of the last seconds
+			n -= 4 * rand.Int64N(2) * rand.Int64N(10)
+			e.Key, e.Once = "free-"+keyOfRound(n), fmt.Sprint("once-", n)
+		case n%4 == 2:
+			e.Key = "free-" + e.Key
+		case w.Archive != "":
+			e.Guarded, e.After = true, last[e.Key]
+		case rand.IntN(20) > 0: // or else an append without a guard joins the race
+			continue
+		}
+		reply := w.request(calls, e)
+		if reply.Conflict {
+			e.Body, e.After, last[e.Key] = e.Body+"/2", reply.To, reply.To
+			reply = w.request(calls, e)
+		}
+		if reply.Answer == ok {
+			last[e.Key], done = reply.ID, ctx.Err() != nil
+		}
+	}
+}
+
+// request sends an atomic append. It is recorded first, because the process may not see the reply.
+func (w *worker) request(ctx context.Context, e entry) entry {
+	e.What, e.Began = requested, now()
+	w.say(e)
+	call, cancel := context.WithTimeout(ctx, 3*time.Second)
+	defer cancel()
+	e = w.resolved(ctx, w.sys.appendAtomic(call, e))
+	if e.What = appended; e.Once != "" && e.Answer == ok {
+		e.What = accepted
+	}
+	w.say(e)
+	return e
+}
+
+// handleInOrder is the handler of orderedGroup. It fails for 3 % of the records, for some twice.
+func (w *worker) handleInOrder(ctx context.Context, r record, attempts int) (err error) {
+	e := entry{What: handled, Stream: keyedStream, Group: orderedGroup, Began: now(), ID: r.ID, Body: r.Body}
+	pause(ctx, rand.N(3*time.Millisecond))
+	if n := int(crc32.ChecksumIEEE([]byte(r.Body)) % 100); n < 3 && attempts <= max(n, 1) {
+		e.What, err = failed, errors.New("this handler fails at first")
+	} else if isPoison(r.Body) {
+		err = errPoison
+	}
+	w.say(e)
+	return err
+}
+
+// writeBursts takes part in half of the bursts, so that the appends of other processes have to wake
+// its archiver. After ctx has ended, it appends until one more record is acknowledged.
+func (w *worker) writeBursts(ctx context.Context) {
+	calls, joins := context.WithoutCancel(ctx), true
+	for done := false; !done; {
+		n := nextRound(calls)
+		if time.Duration(n)*round%cycle > burst && ctx.Err() == nil {
+			joins = rand.IntN(2) == 0
+		} else if joins || ctx.Err() != nil {
+			done = w.append(calls, briefStream, fmt.Sprintf("%s/brief/%d", w.By, n%1e6)) == ok && ctx.Err() != nil
+		}
+	}
+}
+
+// readKeys reads keys and briefStream, again and again.
+func (w *worker) readKeys(ctx context.Context) {
+	for ctx.Err() == nil {
+		n := nextRound(ctx)
+		call, cancel := context.WithTimeout(ctx, 10*time.Second)
+		switch n % 8 {
+		case 0:
+			w.say(w.sys.readAll(call, briefStream, ""))
+		case 2:
+			w.say(w.sys.readAll(call, keyedStream, "free-"+keyOfRound(n)))
+		case 5:
+			w.say(w.sys.readAll(call, keyedStream, keyOfRound(n-rand.Int64N(200))))
+		}
+		cancel()
+	}
+}
+
+// watchArchive reports the watermarks of both streams. It needs no Redis, and wakes no actor.
+func (w *worker) watchArchive(ctx context.Context) {
+	for ; ctx.Err() == nil; pause(ctx, 250*time.Millisecond) {
+		for _, stream := range []string{keyedStream, briefStream} {
+			began := now()
+			call, cancel := context.WithTimeout(ctx, 3*time.Second)
+			if mark, err := w.sys.store.Watermark(call, nameOf(stream)); err == nil {
+				w.say(entry{What: marked, Stream: stream, Began: began, ID: mark})
+			}
+			cancel()
+		}
+	}
+}
