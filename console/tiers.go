@@ -64,9 +64,11 @@ func (c *console) measureTiers(ctx context.Context, log *runtime.Stream) streamT
 	}
 	t := streamTiers{Stream: log.Name(), Redis: redis.unless(e.redisErr)}
 	if e.archived {
-		local := tier{From: millis(e.floor.Dropped), To: millis(e.edge)}
-		local.Count, local.Bytes = c.archiveSize(log)
-		local.Over = local.Count > 0 && !e.floor.Dropped.IsZero()
+		local := tier{Count: -1, Bytes: -1, From: millis(e.floor.Dropped), To: millis(e.edge)}
+		if listed, bytes, ok := c.listing(log); ok {
+			local.Count, local.Bytes, local.To = int64(listed.Records), bytes, millis(listed.Watermark)
+			local.Over = local.Count > 0 && !e.floor.Dropped.IsZero()
+		}
 		t.Archive = local.unless(e.archiveErr)
 	}
 	if b := e.bucket; b.Location != "" {
@@ -91,29 +93,19 @@ type archiveFile interface {
 	Size() (int64, error)
 }
 
-// archiveSize returns the numbers that the file or the leader of the nodes has on record, or -1.
-func (c *console) archiveSize(log *runtime.Stream) (records, bytes int64) {
-	file, ok := localArchive(log).(archiveFile)
-	if !ok {
-		leader, ok := c.collector.leadingNode()
-		if !ok {
-			return -1, -1
+// listing returns what the file or the leader of the nodes has on record. ok is false if that is unknown.
+func (c *console) listing(log *runtime.Stream) (listed archive.Stream, bytes int64, ok bool) {
+	leader, ok := c.collector.leadingNode()
+	streams, bytes := leader.streams, int64(leader.Disk)
+	if file, isFile := localArchive(log).(archiveFile); isFile {
+		var err error
+		if streams, err = file.Streams(); err == nil {
+			bytes, err = file.Size()
 		}
-		return recordsIn(leader.streams, log.Name()), int64(leader.Disk)
+		ok = err == nil
 	}
-	streams, err := file.Streams()
-	if err == nil {
-		bytes, err = file.Size()
+	if i := slices.IndexFunc(streams, func(s archive.Stream) bool { return s.Name == log.Name() }); i >= 0 {
+		listed = streams[i]
 	}
-	if err != nil {
-		return -1, -1
-	}
-	return recordsIn(streams, log.Name()), bytes
-}
-
-func recordsIn(streams []archive.Stream, name evtlog.StreamName) int64 {
-	if i := slices.IndexFunc(streams, func(s archive.Stream) bool { return s.Name == name }); i >= 0 {
-		return int64(streams[i].Records)
-	}
-	return 0
+	return listed, bytes, ok
 }

@@ -104,7 +104,6 @@ func compareWithReplay(t *testing.T, n int) {
 		click(t, p, ".counting button")
 	}
 	shows(t, p, ".zones", "^Archived %dOnly in Redis 0$", all)
-	shows(t, p, ".tiers", "^Redis23 records.*Archive%d records", all)
 	shows(t, p, ".lanes", ", 1 dead letter$")
 	click(t, p, ".feed button")
 	shows(t, p, "dialog", "maildead letter: no address.*id: 18446744073709551615")
@@ -132,4 +131,6 @@ func compareWithReplay(t *testing.T, n int) {
 		click(t, p, step)
 	}
 	shows(t, p, ".figures", "Dead letters0")
+	click(t, p, `[href="#/archive"]`)
+	shows(t, p, ".tiers", "(bytes|iB)23 records.*iB for all streams%d records", all)
 }

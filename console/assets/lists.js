@@ -64,7 +64,7 @@ export function archiveScreen() {
   return {
     title: "Archive",
     parts: [cluster, searched("Tiers", "tiers", table(["Stream", ...TIERS], held), ({ streams, found }) => {
-      renew(held, streams.map(s => h("tr", {}, h("td", {}, h("a", { href: streamLink(s.stream) }, s.stream)), tierCells(s).map(cell => h("td", {}, cell)))));
+      renew(held, streams.map(s => h("tr", {}, h("td", {}, h("a", { href: streamLink(s.stream) }, s.stream)), tierCells(s, true).map(cell => h("td", {}, cell)))));
       return plural(found, "stream") + part(streams, found);
     })],
     on: {

@@ -4,15 +4,16 @@ import { poll } from "./log.js";
 
 export const TIERS = ["Redis", "Archive", "Bucket"];
 
-// tierCells returns the content of one cell for each of TIERS.
-export function tierCells({ redis, archive, bucket, gaps = [] }) {
+// tierCells returns the content of one cell for each of TIERS. The page of a stream leaves out the
+// counts, because its drawing has newer ones.
+export function tierCells({ redis, archive, bucket, gaps = [] }, withCounts) {
   const cell = (t, unit, size, ...notes) => !t ? [h("span.muted", {}, "none")] : [
-    h("b", {}, t.count < 0 ? "unknown" : (t.over ? "≤ " : "") + plural(t.count, unit)),
-    [t.error, t.bytes >= 0 ? size(bytes(t.bytes)) : t.count > 0 && "size unknown", t.count && t.to && `${t.from ? moment(t.from) : "up"} to ${moment(t.to)}`, ...notes].filter(Boolean).map(note => h("small", {}, note)),
+    h("b", {}, t.bytes >= 0 ? size(bytes(t.bytes)) : t.count ? "size unknown" : "empty"),
+    [t.error, withCounts && (t.count < 0 ? "count unknown" : (t.over ? "≤ " : "") + plural(t.count, unit)), t.count && t.to && `${t.from ? moment(t.from) : "up"} to ${moment(t.to)}`, ...notes].filter(Boolean).map(note => h("small", {}, note)),
   ];
   return [
     cell(redis, "record", size => `about ${size}`),
-    cell(archive, "record", size => `${size} file for all streams`, ...gaps.map(([from, to]) => h("span.state.bad", {}, `lost: ${moment(from)} to ${moment(to)}`))),
+    cell(archive, "record", size => `${size} for all streams`, ...gaps.map(([from, to]) => h("span.state.bad", {}, `lost: ${moment(from)} to ${moment(to)}`))),
     cell(bucket, "object", size => size),
   ];
 }
