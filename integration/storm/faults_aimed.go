@@ -49,20 +49,24 @@ func (s *storm) nextFault(n int) (fault, error) {
 // lateCommands lets atomic appends, and then reads of the ordered group, reach Redis just before
 // the client repeats them on a new connection.
 func lateCommands(ctx context.Context, s *storm, _ *entry) error {
-	for _, words := range [][2]string{{":void:", "body"}, {"XREADGROUP", "member-ordered"}} {
-		for range 4 {
-			for _, w := range s.workers {
-				w.proxy.Postpone(func(request []byte) bool {
-					return bytes.Contains(request, []byte(words[0])) && bytes.Contains(request, []byte(words[1]))
-				})
-			}
-			pause(ctx, 3*round)
-		}
-		for _, w := range s.workers {
-			w.proxy.Heal()
-		}
-	}
+	s.postpone(ctx, 3*round, ":void:", "body")
+	s.postpone(ctx, 6*round, "XREADGROUP", "member-ordered") // until a later record of the same key has come
 	return nil
+}
+
+// postpone delays the next request with both words, of each worker, four times at an interval.
+func (s *storm) postpone(ctx context.Context, interval time.Duration, word, other string) {
+	for range 4 {
+		for _, w := range s.workers {
+			w.proxy.Postpone(func(request []byte) bool {
+				return bytes.Contains(request, []byte(word)) && bytes.Contains(request, []byte(other))
+			})
+		}
+		pause(ctx, interval)
+	}
+	for _, w := range s.workers {
+		w.proxy.Heal()
+	}
 }
 
 // forgetArchived restarts Redis with older files, in which a dead process has the archiver's lease of
@@ -95,6 +99,7 @@ func dropDerived(ctx context.Context, s *storm, _ *entry) error {
 func wipeNode(ctx context.Context, s *storm, e *entry) error {
 	n := s.nodes[1+s.random.IntN(2)]
 	e.Body = n.name
+	pause(ctx, time.Until(time.UnixMicro(s.history.all()[0].Ended).Add(2*sweepAge))) // the first sweep
 	if err := s.awaitVoters(ctx); err != nil {
 		return err
 	}

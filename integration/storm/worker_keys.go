@@ -36,6 +36,9 @@ func keyOfRound(n int64) string {
 	return fmt.Sprint("key-", key%1000)
 }
 
+// freeKey returns the key of the appends without IfLast.
+func freeKey(n int64) string { return fmt.Sprint("free-", n/40%1000) }
+
 // race sends atomic appends until ctx ends, and then until one more is acknowledged.
 func (w *worker) race(ctx context.Context, caller int) {
 	calls, last := context.WithoutCancel(ctx), map[string]id{}
@@ -45,9 +48,9 @@ func (w *worker) race(ctx context.Context, caller int) {
 		switch {
 		case n%4 == 0: // the same request from all, or the repeat of one of the last seconds
 			n -= 4 * rand.Int64N(2) * rand.Int64N(10)
-			e.Key, e.Once = "free-"+keyOfRound(n), fmt.Sprint("once-", n)
+			e.Key, e.Once = freeKey(n), fmt.Sprint("once-", n)
 		case n%4 == 2:
-			e.Key = "free-" + e.Key
+			e.Key = freeKey(n)
 		case w.Archive != "":
 			e.Guarded, e.After = true, last[e.Key]
 		case rand.IntN(20) > 0: // or else an append without a guard joins the race
@@ -114,7 +117,7 @@ func (w *worker) readKeys(ctx context.Context) {
 		case 0:
 			w.say(w.sys.readAll(call, briefStream, ""))
 		case 2:
-			w.say(w.sys.readAll(call, keyedStream, "free-"+keyOfRound(n)))
+			w.say(w.sys.readAll(call, keyedStream, freeKey(n)))
 		case 5:
 			w.say(w.sys.readAll(call, keyedStream, keyOfRound(n-rand.Int64N(200))))
 		}
