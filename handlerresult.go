@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// RetryError is a handler's answer that the entry is to be delivered again after
-// the given pause. Make one with RetryAfter.
+// RetryError is a handler's result that the entry is to be delivered again after
+// the given pause. Make one with [RetryAfter].
 type RetryError struct {
 	// After is the pause, counted from the return of the handler. It is never
 	// negative.
@@ -15,7 +15,7 @@ type RetryError struct {
 	Err error
 }
 
-// RetryAfter makes a handler's answer: the entry stays pending and is delivered again
+// RetryAfter makes a handler's result: the entry stays pending and is delivered again
 // d from now, instead of after the consumer's back-off. Return it, wrapped or not, if the
 // handler knows when another attempt makes sense, such as after a "too many requests".
 // A d below zero means at once.
@@ -38,14 +38,14 @@ func (e *RetryError) Error() string {
 // Unwrap returns the reason.
 func (e *RetryError) Unwrap() error { return e.Err }
 
-// DeadError is a handler's answer that no further attempt can help. Make one
-// with Dead.
+// DeadError is a handler's result that no further attempt can help. Make one
+// with [Dead].
 type DeadError struct {
 	// Reason is stored with the dead letter.
 	Reason string
 }
 
-// Dead makes a handler's answer: the entry is moved to the dead stream at once, with
+// Dead makes a handler's result: the entry is moved to the dead stream at once, with
 // this reason, also before the consumer's MaxDeliveries is reached. Return it, wrapped or
 // not, for an entry that can never be handled, such as one that does not parse. If it is
 // wrapped, the whole text of the returned error is stored as the reason.

@@ -6,8 +6,8 @@ import (
 )
 
 // Keep is the retention policy of a stream: which records stay live in Redis. Older
-// ones may be trimmed; with an archive they are archived first. Make one with KeepLast,
-// KeepFor or KeepSince. The zero Keep keeps everything.
+// ones may be trimmed; with an archive they are archived first. Make one with [KeepLast],
+// [KeepFor] or [KeepSince]. The zero Keep keeps everything.
 type Keep struct {
 	// Last keeps the newest so many records.
 	Last int64
@@ -37,25 +37,25 @@ func (k Keep) All() bool { return k.Last == 0 && k.For == 0 && k.Since.IsZero() 
 
 // Check reports whether the policy can be applied: at most one of Last, For and
 // Since, none negative, and Since not before 1970, where no record has a
-// position. The error is a *ConfigError.
+// position. The error is a [*ConfigError].
 func (k Keep) Check() error {
-	refuse := func(field string, value any, reason string) error {
+	reject := func(field string, value any, reason string) error {
 		return &ConfigError{Field: field, Value: fmt.Sprint(value), Reason: reason}
 	}
 	since := k.Since.Format(time.RFC3339)
 	switch {
 	case k.Last < 0:
-		return refuse("Last", k.Last, "give the number of records to keep, or 0 to keep all")
+		return reject("Last", k.Last, "give the number of records to keep, or 0 to keep all")
 	case k.For < 0:
-		return refuse("For", k.For, "give a positive duration, or 0 to keep all")
+		return reject("For", k.For, "give a positive duration, or 0 to keep all")
 	case k.For != 0 && k.Last != 0:
-		return refuse("For", k.For, "Last is set too; give one of them")
+		return reject("For", k.For, "Last is set too; give one of them")
 	case k.Since.IsZero():
 		return nil
 	case k.Since.Unix() < 0:
-		return refuse("Since", since, "give an instant from 1970 on")
+		return reject("Since", since, "give an instant from 1970 on")
 	case k.Last != 0 || k.For != 0:
-		return refuse("Since", since, "Last or For is set too; give one of them")
+		return reject("Since", since, "Last or For is set too; give one of them")
 	}
 	return nil
 }

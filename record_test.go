@@ -33,7 +33,7 @@ func TestCheckFields(t *testing.T) {
 		{name: "any bytes", fields: []evtlog.Field{evtlog.F("\x00\xff", "a\r\nb")}},
 		{name: "only the exact name is reserved", fields: []evtlog.Field{evtlog.F("ID", "1"), evtlog.F("id ", "2"), evtlog.F("x", "id")}},
 		{name: "reserved", fields: []evtlog.Field{evtlog.F("a", "1"), evtlog.F("id", "EVT00000000000")}, want: evtlog.ErrBadField,
-			text: `evtlog: field 1 "id" refused: the name is reserved for the event id; choose another`},
+			text: `evtlog: field 1 "id" rejected: the name is reserved for the event id; choose another`},
 		{name: "at the default", fields: []evtlog.Field{evtlog.F("", big)}},
 		{name: "above the default", fields: []evtlog.Field{evtlog.F("a", big)}, want: evtlog.ErrTooLarge, text: "limit is 1048576"},
 		{name: "the most fields", fields: make([]evtlog.Field, evtlog.MaxFields)},

@@ -88,7 +88,7 @@ func TestBetweenAndSinceRefuse(t *testing.T) {
 	}
 	_, err := evtlog.Between(date(2025, 1, 2), date(2025, 1, 1))
 	var we *evtlog.WindowError
-	if !errors.As(err, &we) || we.Field != "to" || err.Error() != "evtlog: window to 2025-01-01T00:00:00Z refused: it is before from, 2025-01-02T00:00:00Z" {
+	if !errors.As(err, &we) || we.Field != "to" || err.Error() != "evtlog: window to 2025-01-01T00:00:00Z rejected: it is before from, 2025-01-02T00:00:00Z" {
 		t.Errorf("inverted: %v", err)
 	}
 }
@@ -106,8 +106,8 @@ func TestCheckWindow(t *testing.T) {
 		{w: evtlog.Window{To: a}},
 		{w: evtlog.Window{After: a, To: b, Limit: math.MaxInt, Reverse: true}},
 		{w: evtlog.Window{After: a, To: a}},
-		{w: evtlog.Window{After: b, To: a}, text: "evtlog: window to EVT0KHTOWnGLuB refused: it is before the lower bound EVT0KHTOWnGLuC"},
-		{w: evtlog.Window{Limit: -1}, text: "evtlog: window limit -1 refused: it must not be negative; 0 means all"},
+		{w: evtlog.Window{After: b, To: a}, text: "evtlog: window to EVT0KHTOWnGLuB rejected: it is before the lower bound EVT0KHTOWnGLuC"},
+		{w: evtlog.Window{Limit: -1}, text: "evtlog: window limit -1 rejected: it must not be negative; 0 means all"},
 	} {
 		err := tc.w.Check()
 		switch {
@@ -133,11 +133,11 @@ func TestKeep(t *testing.T) {
 		{keep: evtlog.KeepFor(time.Hour)},
 		{keep: evtlog.KeepSince(now)},
 		{keep: evtlog.KeepSince(date(2000, 1, 1))},
-		{keep: evtlog.KeepLast(-1), text: "evtlog: Last = \"-1\" refused: give the number of records to keep, or 0 to keep all"},
-		{keep: evtlog.KeepFor(-time.Second), text: "evtlog: For = \"-1s\" refused: give a positive duration, or 0 to keep all"},
-		{keep: evtlog.KeepSince(date(1969, 1, 1)), text: "evtlog: Since = \"1969-01-01T00:00:00Z\" refused: give an instant from 1970 on"},
-		{keep: evtlog.Keep{Last: 1, Since: now}, text: "evtlog: Since = \"2025-06-11T00:00:00Z\" refused: Last or For is set too; give one of them"},
-		{keep: evtlog.Keep{Last: 1, For: 1, Since: now}, text: "evtlog: For = \"1ns\" refused: Last is set too; give one of them"},
+		{keep: evtlog.KeepLast(-1), text: "evtlog: Last = \"-1\" rejected: give the number of records to keep, or 0 to keep all"},
+		{keep: evtlog.KeepFor(-time.Second), text: "evtlog: For = \"-1s\" rejected: give a positive duration, or 0 to keep all"},
+		{keep: evtlog.KeepSince(date(1969, 1, 1)), text: "evtlog: Since = \"1969-01-01T00:00:00Z\" rejected: give an instant from 1970 on"},
+		{keep: evtlog.Keep{Last: 1, Since: now}, text: "evtlog: Since = \"2025-06-11T00:00:00Z\" rejected: Last or For is set too; give one of them"},
+		{keep: evtlog.Keep{Last: 1, For: 1, Since: now}, text: "evtlog: For = \"1ns\" rejected: Last is set too; give one of them"},
 	} {
 		err := tc.keep.Check()
 		var ke *evtlog.ConfigError

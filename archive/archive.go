@@ -135,8 +135,8 @@ type ConflictError struct {
 
 // Error implements error.
 func (e *ConflictError) Error() string {
-	return fmt.Sprintf("archive: append to %s refused: expected watermark %q but it is %q; append what lies above it", e.Stream, e.Prev, e.Watermark)
+	return fmt.Sprintf("archive: append to %s rejected: expected watermark %q but it is %q; append what lies above it", e.Stream, e.Prev, e.Watermark)
 }
 
-// Unwrap returns ErrConflict.
+// Unwrap returns [ErrConflict].
 func (e *ConflictError) Unwrap() error { return ErrConflict }

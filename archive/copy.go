@@ -25,7 +25,7 @@ const recordBytes = 64
 // An empty dst also gets the [Floor] of src. Copy never removes records from dst: if dst ends
 // below that floor, deleted records become a stored gap, and dropped ones are a [*FloorError].
 //
-// The error wraps ErrConflict if dst ends with a record that src does not have:
+// The error wraps [ErrConflict] if dst ends with a record that src does not have:
 // the two are not copies of one stream.
 func Copy(ctx context.Context, dst, src Archive, stream evtlog.StreamName, progress func(copied int, w evtid.ID)) error {
 	w, dstErr := dst.Watermark(ctx, stream)

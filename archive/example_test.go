@@ -13,7 +13,7 @@ import (
 )
 
 // Without the archive that the older records went to, a read names what it
-// cannot have; the caller may go on behind it.
+// cannot have; the caller may continue after it.
 func Example_gap() {
 	ctx := context.Background()
 	live := new(archivetest.MemoryLive)

@@ -10,9 +10,9 @@ import (
 	"github.com/evtlog/evtlog/internal/child"
 )
 
-// verbs as first argument make this program a part of a measurement, in a
+// commands as first argument make this program a part of a measurement, in a
 // process of its own that can be killed.
-func verbs() map[string]func(ctx context.Context, args []string, out io.Writer) error {
+func commands() map[string]func(ctx context.Context, args []string, out io.Writer) error {
 	return map[string]func(ctx context.Context, args []string, out io.Writer) error{
 		"node": runNode,
 		"hog":  runHog,

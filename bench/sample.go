@@ -87,7 +87,7 @@ func inParallel(callers int, f func(caller int) error) error {
 }
 
 // called lets callers make calls, records in all, and measures each. The end of a
-// call is the start of the next: one look at the clock for each.
+// call is the start of the next: one reading of the clock for each.
 func (e *env) called(records, callers int, call func() error) (sample, error) {
 	each := records / callers
 	latencies := make([]time.Duration, each*callers)

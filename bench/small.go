@@ -102,9 +102,9 @@ func idleTest(ctx context.Context, e *env) ([]Row, error) {
 	return []Row{row.judge(row.Product, atMost(2))}, nil
 }
 
-// memoryTest lets very many callers append while Redis does not answer. It measures the memory
+// memoryTest lets very many callers append while Redis does not reply. It measures the memory
 // of the runtime for them: records, and callers that wait for space. Callers for whom there is
-// not even room to wait are refused, and stay until the end so that their goroutines are the
+// not even room to wait are rejected, and stay until the end so that their goroutines are the
 // same before and after.
 func memoryTest(ctx context.Context, e *env) ([]Row, error) {
 	name, err := e.fresh(ctx)
@@ -119,31 +119,31 @@ func memoryTest(ctx context.Context, e *env) ([]Row, error) {
 	if err := e.redis.Process.Signal(syscall.SIGSTOP); err != nil {
 		return nil, errors.Join(err, rt.Stop(ctx))
 	}
-	growth, refused, stats, err := e.stall(ctx, log, callers)
+	growth, rejected, stats, err := e.stall(ctx, log, callers)
 	err = errors.Join(err, e.redis.Process.Signal(syscall.SIGCONT), rt.Stop(context.WithoutCancel(ctx)))
 	if err != nil {
 		return nil, err
 	}
 	row := Row{
 		Name: "memory", Against: "the stated bound, MaxQueuedBytes", Unit: "bytes of heap", Product: growth, Limit: publisher.DefaultMaxQueuedBytes,
-		Note: fmt.Sprintf("%d callers, each a goroutine whose stack is not counted; %d records queued, charged %d bytes; %d callers wait for room, %d were refused", callers, stats.Queued, stats.QueuedBytes, stats.Waiting, refused),
+		Note: fmt.Sprintf("%d callers, each a goroutine whose stack is not counted; %d records queued, charged %d bytes; %d callers wait for room, %d were rejected", callers, stats.Queued, stats.QueuedBytes, stats.Waiting, rejected),
 	}
 	return []Row{row.judge(ratio(row.Product, row.Limit), atMost(1))}, nil
 }
 
 // stall lets callers append and returns by how much the heap has grown when all
-// of them wait or were refused, and how many were. The callers end with it.
+// of them wait or were rejected, and how many were. The callers end with it.
 func (e *env) stall(ctx context.Context, log *runtime.Stream, callers int) (float64, int64, publisher.Stats, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	gate := make(chan struct{})
-	var begun, refused atomic.Int64
+	var begun, rejected atomic.Int64
 	var done sync.WaitGroup
 	for range callers {
 		done.Go(func() {
 			<-gate
 			begun.Add(1)
 			if _, err := log.Append(ctx, fields...); errors.Is(err, evtlog.ErrOverloaded) && ctx.Err() == nil {
-				refused.Add(1)
+				rejected.Add(1)
 				<-ctx.Done()
 			}
 		})
@@ -156,13 +156,13 @@ func (e *env) stall(ctx context.Context, log *runtime.Stream, callers int) (floa
 			return false, supervise.Wait(ctx, 10*time.Millisecond)
 		}
 		last, s := settled, log.Stats()
-		settled = int64(s.QueuedBytes) + int64(s.Waiting) + refused.Load()
+		settled = int64(s.QueuedBytes) + int64(s.Waiting) + rejected.Load()
 		return settled == last && s.QueuedBytes > 0, supervise.Wait(ctx, 200*time.Millisecond)
 	})
 	growth, stats := heap()-before, log.Stats()
 	cancel()
 	done.Wait()
-	return growth, refused.Load(), stats, err
+	return growth, rejected.Load(), stats, err
 }
 
 // heap returns the live heap after two collections, because the first one does not empty

@@ -8,12 +8,12 @@ import (
 	"github.com/evtlog/evtlog/internal/supervise"
 )
 
-// patience is how long a measurement waits for a condition.
-const patience = 2 * time.Minute
+// timeout is how long a measurement waits for a condition.
+const timeout = 2 * time.Minute
 
 // until polls a condition until it holds. The error names the condition.
 func until(ctx context.Context, what string, so func() (bool, error)) error {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	for {
 		ok, err := so()

@@ -44,32 +44,32 @@ type Action struct {
 // actionTime bounds one action. A pause waits for the handlers that run.
 const actionTime = 30 * time.Second
 
-// act carries out an action: POST act with an Action as JSON. It answers {"text"}, what
+// act carries out an action: POST act with an Action as JSON. It replies with {"text"}, what
 // happened in words for the page.
 func (c *console) act(w http.ResponseWriter, r *http.Request) {
 	var a Action
 	if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, 4<<10)).Decode(&a); err != nil {
-		refuse(w, http.StatusBadRequest, fmt.Errorf("the body is no action: %w", err))
+		reject(w, http.StatusBadRequest, fmt.Errorf("the body is no action: %w", err))
 		return
 	}
 	log := c.source.Stream(a.Stream)
 	if log == nil {
-		refuse(w, http.StatusNotFound, notOpen(a.Stream))
+		reject(w, http.StatusNotFound, notOpen(a.Stream))
 		return
 	}
 	if err := c.authorize(r, a); err != nil {
-		refuse(w, http.StatusForbidden, err)
+		reject(w, http.StatusForbidden, err)
 		return
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), actionTime)
 	defer cancel()
 	text, err := c.do(ctx, log, a)
 	if err != nil {
-		refuse(w, http.StatusConflict, err)
+		reject(w, http.StatusConflict, err)
 		return
 	}
 	c.collector.measureSoon()
-	answerJSON(w, map[string]string{"text": text})
+	replyJSON(w, map[string]string{"text": text})
 }
 
 func (c *console) authorize(r *http.Request, a Action) error {

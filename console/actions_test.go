@@ -32,11 +32,11 @@ func (s site) post(a Action, header ...string) (status int, text string) {
 		s.t.Fatal(err)
 	}
 	defer res.Body.Close()
-	answer, err := io.ReadAll(res.Body)
+	reply, err := io.ReadAll(res.Body)
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	return res.StatusCode, string(answer)
+	return res.StatusCode, string(reply)
 }
 
 func TestActions(t *testing.T) {

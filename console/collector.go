@@ -13,8 +13,8 @@ import (
 )
 
 const (
-	// answerTime limits one request to Redis or to an archive.
-	answerTime = 2 * time.Second
+	// replyTimeout limits one request to Redis or to an archive.
+	replyTimeout = 2 * time.Second
 	// readTime limits one request of the page that reads the log.
 	readTime = 20 * time.Second
 	// measured is the time between two measurements of the groups. They read
@@ -22,8 +22,8 @@ const (
 	measured = time.Second
 	// silent is the time without a command after which the page shows a member as silent.
 	silent = 3 * time.Second
-	// silentRedis is the reason why a lag is unknown while Redis does not answer.
-	silentRedis = "Redis does not answer"
+	// silentRedis is the reason why a lag is unknown while Redis does not reply.
+	silentRedis = "Redis does not reply"
 )
 
 // collector samples the streams regularly, and keeps the data that the pages show. All viewers
@@ -31,7 +31,7 @@ const (
 type collector struct {
 	source     source
 	opts       Options
-	lookNow    chan struct{}   // ends the pause between two looks
+	checkNow   chan struct{}   // ends the pause between two checks
 	measureNow chan struct{}   // ends the pause between two measurements
 	nodesNow   chan struct{}   // ends the pause between two questions to the nodes
 	ended      <-chan struct{} // closed once the runtime has stopped
@@ -44,14 +44,14 @@ type collector struct {
 	leader  string
 }
 
-// server says whether Redis and the archive answer.
+// server says whether Redis and the archive reply.
 type server struct {
 	Redis   outage `json:"redis"`
 	Archive outage `json:"archive"`
 }
 
-// outage is the last error of a server that does not answer, and the time of the first one. It
-// is zero while the server answers.
+// outage is the last error of a server that does not reply, and the time of the first one. It
+// is zero while the server replies.
 type outage struct {
 	Since int64  `json:"since,omitempty"`
 	Error string `json:"error,omitempty"`
@@ -71,14 +71,14 @@ func (o *outage) note(err error, now time.Time) {
 // collect starts the loops. They end by themselves when the runtime has stopped.
 func collect(src source, opts Options) *collector {
 	c := &collector{
-		source: src, opts: opts, lookNow: make(chan struct{}, 1), measureNow: make(chan struct{}, 1),
+		source: src, opts: opts, checkNow: make(chan struct{}, 1), measureNow: make(chan struct{}, 1),
 		nodesNow: make(chan struct{}, 1), ended: src.Done(),
 		streams: map[evtlog.StreamName]*stream{},
 	}
 	stop := src.Observe(c.event)
 	go func() {
 		defer stop()
-		c.look()
+		c.check()
 	}()
 	go c.whileWatched(c.measureNow, c.measure)
 	go c.whileWatched(c.nodesNow, c.measureNodes)
@@ -162,19 +162,19 @@ func (c *collector) names(yield func(evtlog.StreamName) bool) {
 	maps.Keys(c.streams)(yield)
 }
 
-// look samples the streams until the runtime has stopped.
-func (c *collector) look() {
+// check samples the streams until the runtime has stopped.
+func (c *collector) check() {
 	ticker := time.NewTicker(tick)
 	defer ticker.Stop()
 	for {
 		for _, s := range c.due(time.Now()) {
-			if c.lookAt(s) != nil {
+			if c.checkAt(s) != nil {
 				break // the others are on the same server
 			}
 		}
 		select {
 		case <-ticker.C:
-		case <-c.lookNow:
+		case <-c.checkNow:
 		case <-c.ended:
 			return
 		}
@@ -194,17 +194,17 @@ func (c *collector) due(now time.Time) (due []*stream) {
 	defer c.mu.Unlock()
 	rest := c.rest()
 	for _, s := range all {
-		if s.viewers > 0 || now.Sub(s.looked) >= rest {
+		if s.viewers > 0 || now.Sub(s.checked) >= rest {
 			due = append(due, s)
 		}
 	}
 	return due
 }
 
-// lookAt samples a stream. If it has viewers, it also reads the next records for the live
+// checkAt samples a stream. If it has viewers, it also reads the next records for the live
 // list.
-func (c *collector) lookAt(s *stream) error {
-	ctx, cancel := context.WithTimeout(context.Background(), answerTime)
+func (c *collector) checkAt(s *stream) error {
+	ctx, cancel := context.WithTimeout(context.Background(), replyTimeout)
 	defer cancel()
 	found, err := s.log.Info(ctx)
 	next := c.note(s, found, err)
@@ -266,7 +266,7 @@ func (c *collector) watch(s *stream) (leave func()) {
 		}
 	}
 	count(1)
-	notify(c.lookNow)
+	notify(c.checkNow)
 	notify(c.measureNow)
 	notify(c.nodesNow)
 	return func() { count(-1) }

@@ -34,7 +34,7 @@ func (a *actor) severity() int {
 
 // components serves GET components[?find=feed].
 func (c *console) components(w http.ResponseWriter, r *http.Request) {
-	answerJSON(w, treeOf(c.source.Health().Components, r.URL.Query().Get("find"), c.source.isOpen))
+	replyJSON(w, treeOf(c.source.Health().Components, r.URL.Query().Get("find"), c.source.isOpen))
 }
 
 func treeOf(components []runtime.Component, find string, isOpen func(evtlog.StreamName) bool) actorTree {

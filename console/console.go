@@ -38,8 +38,8 @@ var files embed.FS
 type Options struct {
 	// Authorize decides about each change that is requested on the page: a group that is
 	// paused, resumed or moved, a dead letter that is retried or dropped. The error is
-	// shown to that person. nil refuses all, and the page does not offer them. Cross-site
-	// requests are refused before.
+	// shown to that person. nil rejects all, and the page does not offer them. Cross-site
+	// requests are rejected before.
 	Authorize func(r *http.Request, a Action) error
 	// Nodes are the addresses of the archive's nodes, and NodeStatus asks one of them:
 	// it is the method Status of the archive's client. Without them the page has no
@@ -94,7 +94,7 @@ func (c *console) limited(read http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		leave, err := c.reads.Enter(r.Context())
 		if err != nil {
-			refuse(w, http.StatusServiceUnavailable, err)
+			reject(w, http.StatusServiceUnavailable, err)
 			return
 		}
 		defer leave()
@@ -111,7 +111,7 @@ func (c *console) reading(read func(http.ResponseWriter, *http.Request, *stream)
 		if s := c.collector.find(name); s != nil {
 			read(w, r, s)
 		} else {
-			refuse(w, http.StatusNotFound, notOpen(name))
+			reject(w, http.StatusNotFound, notOpen(name))
 		}
 	})
 }
@@ -127,7 +127,7 @@ func (c *console) page(w http.ResponseWriter, _ *http.Request) {
 // policy lets a page load and call only what comes from its own server.
 const policy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
 
-// secure refuses requests that another site makes a browser send, and forbids the
+// secure rejects requests that another site makes a browser send, and forbids the
 // browser to load anything from elsewhere.
 func secure(h http.Handler) http.Handler {
 	h = http.NewCrossOriginProtection().Handler(h)

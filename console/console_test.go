@@ -187,7 +187,7 @@ func TestRecords(t *testing.T) {
 		"counts?stream=cm/feed&bars=501": 400,
 	} {
 		if status, text := s.get(path, nil); status != want {
-			t.Errorf("%s is answered with %d: %s", path, status, text)
+			t.Errorf("%s gets %d: %s", path, status, text)
 		}
 	}
 }

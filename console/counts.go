@@ -54,10 +54,10 @@ type totals struct {
 func (c *console) counts(w http.ResponseWriter, r *http.Request, s *stream) {
 	q, err := parseCountQuery(r.URL.Query())
 	if err != nil {
-		refuse(w, http.StatusBadRequest, err)
+		reject(w, http.StatusBadRequest, err)
 		return
 	}
-	answerJSON(w, s.counter.count(r.Context(), s.log, q))
+	replyJSON(w, s.counter.count(r.Context(), s.log, q))
 }
 
 func parseCountQuery(query url.Values) (q countQuery, err error) {

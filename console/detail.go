@@ -27,15 +27,15 @@ func (c *console) record(w http.ResponseWriter, r *http.Request, s *stream) {
 	ctx := r.Context()
 	id, err := evtid.Parse(r.URL.Query().Get("id"))
 	if err != nil {
-		refuse(w, http.StatusBadRequest, err)
+		reject(w, http.StatusBadRequest, err)
 		return
 	}
 	found, err := collectRecords(s.log.Read(ctx, evtlog.Window{After: id.Prev(), To: id, Reverse: true, Limit: 1}))
 	if len(found) == 0 {
-		refuse(w, http.StatusNotFound, errors.Join(fmt.Errorf("the record %s of %s was not found", id, s.name), err))
+		reject(w, http.StatusNotFound, errors.Join(fmt.Errorf("the record %s of %s was not found", id, s.name), err))
 		return
 	}
-	answerJSON(w, detail{
+	replyJSON(w, detail{
 		JSON: string(recordjson.Append(nil, found[0])), Key: found[0].Key(),
 		Kept: measureExtents(ctx, s.log).keptIn(id), Groups: outcomes(ctx, s.log, id),
 	})

@@ -37,9 +37,9 @@ func Example() {
 	mux := http.NewServeMux()
 	mux.Handle("/console/", http.StripPrefix("/console", pages))
 
-	answer := httptest.NewRecorder()
-	mux.ServeHTTP(answer, httptest.NewRequest(http.MethodGet, "/console/", nil))
-	fmt.Println(answer.Code, answer.Header().Get("Content-Type"))
+	reply := httptest.NewRecorder()
+	mux.ServeHTTP(reply, httptest.NewRequest(http.MethodGet, "/console/", nil))
+	fmt.Println(reply.Code, reply.Header().Get("Content-Type"))
 	// Output: 200 text/html; charset=utf-8
 }
 

@@ -23,7 +23,7 @@ type extents struct {
 
 // measureExtents asks the tiers at the same time, so that a silent one does not hide the others.
 func measureExtents(ctx context.Context, log *runtime.Stream) (e extents) {
-	ctx, cancel := context.WithTimeout(ctx, answerTime)
+	ctx, cancel := context.WithTimeout(ctx, replyTimeout)
 	defer cancel()
 	var wg sync.WaitGroup
 	wg.Go(func() { e.redis, e.redisErr = log.Info(ctx) })

@@ -35,7 +35,7 @@ func (c *console) live(w http.ResponseWriter, r *http.Request) {
 	if name == "" {
 		rest = time.Second
 	} else if s == nil {
-		refuse(w, http.StatusNotFound, notOpen(name))
+		reject(w, http.StatusNotFound, notOpen(name))
 		return
 	}
 	defer c.collector.watch(s)()
@@ -107,7 +107,7 @@ func (v *view) latest() (server, []node, []frame) {
 	return v.server, v.nodes, []frame{f}
 }
 
-// all returns a short frame of each stream. The streams are not looked at all at one
+// all returns a short frame of each stream. The streams are not checked all at one
 // time, so the sums overlap with those that were sent; the page puts each in its place.
 func (v *view) all() []frame {
 	frames := make([]frame, 0, len(v.streams))

@@ -76,7 +76,7 @@ func TestAskNodes(t *testing.T) {
 		t.Errorf("the follower is %+v", n)
 	}
 	if n := nodes[2]; n.State != "silent" || n.Error != "refused" || n.Behind != 0 {
-		t.Errorf("the node that does not answer is %+v", n)
+		t.Errorf("the node that does not reply is %+v", n)
 	}
 }
 

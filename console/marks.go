@@ -9,7 +9,7 @@ import (
 )
 
 // Mark is a moment on the time axis with a word: a restart, an election, or a
-// moment that the program sends on Options.Marks.
+// moment that the program sends on [Options.Marks].
 type Mark struct {
 	// Stream is the stream whose axis gets the mark; "" is all of them.
 	Stream evtlog.StreamName

@@ -43,7 +43,7 @@ func (c *collector) measure(began time.Time) (rest time.Duration) {
 
 // measureGroups measures the groups of a stream, and reads its dead letters if there are new ones.
 func (c *collector) measureGroups(s *stream, counts map[groupKey]counts, now time.Time) error {
-	ctx, cancel := context.WithTimeout(context.Background(), 5*answerTime)
+	ctx, cancel := context.WithTimeout(context.Background(), 5*replyTimeout)
 	defer cancel()
 	lags, err := s.log.Lags(ctx)
 	if err != nil {
@@ -134,7 +134,7 @@ func (c *collector) doubt(err error) {
 
 // measureArchive asks the archive how far it reaches.
 func (c *collector) measureArchive(now time.Time) {
-	ctx, cancel := context.WithTimeout(context.Background(), answerTime)
+	ctx, cancel := context.WithTimeout(context.Background(), replyTimeout)
 	defer cancel()
 	for _, s := range c.open() {
 		if !s.archived {
@@ -156,7 +156,7 @@ func (c *collector) measureArchive(now time.Time) {
 // measureNodes asks each node of the archive for its state. It does so apart from measure,
 // which waits for a leader, so that a page shows an election soon after it.
 func (c *collector) measureNodes(time.Time) (rest time.Duration) {
-	ctx, cancel := context.WithTimeout(context.Background(), answerTime)
+	ctx, cancel := context.WithTimeout(context.Background(), replyTimeout)
 	defer cancel()
 	nodes := askNodes(ctx, c.opts)
 	c.mu.Lock()

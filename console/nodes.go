@@ -14,7 +14,7 @@ type node struct {
 	ID      string `json:"id"`
 	Address string `json:"address"`
 	// State is "leader", "follower", "candidate", "starting", or "silent" if the node
-	// did not answer; Error then says why.
+	// did not reply; Error then says why.
 	State string `json:"state"`
 	Error string `json:"error,omitempty"`
 	// Behind is how many entries the node has applied less than the leader.

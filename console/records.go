@@ -61,7 +61,7 @@ func recordsOf(newest []record, above evtid.ID) (out []record) {
 	return out
 }
 
-// page is one answer to a question for records, newest first.
+// page is one reply to a question for records, newest first.
 type page struct {
 	Records []record `json:"records"`
 	// Read counts the records that were compared with the search. Reached is the time of the oldest.
@@ -103,15 +103,15 @@ func readPage(ctx context.Context, scan *scan, w evtlog.Window, find string) (pa
 func (c *console) records(w http.ResponseWriter, r *http.Request, s *stream) {
 	window, err := windowOf(r.URL.Query())
 	if err != nil {
-		refuse(w, http.StatusBadRequest, err)
+		reject(w, http.StatusBadRequest, err)
 		return
 	}
 	p, err := readPage(r.Context(), newScan(s.log), window, r.URL.Query().Get("find"))
 	if err != nil {
-		refuse(w, http.StatusBadGateway, err)
+		reject(w, http.StatusBadGateway, err)
 		return
 	}
-	answerJSON(w, p)
+	replyJSON(w, p)
 }
 
 func notOpen(stream evtlog.StreamName) error {
@@ -152,13 +152,13 @@ func (c *console) dead(w http.ResponseWriter, r *http.Request) {
 			letters = append(letters, letter{l.ID, l.Origin.String(), text(l.Reason), l.Attempts, l.ID.Time().UnixMilli()})
 		}
 	}
-	answerJSON(w, letters)
+	replyJSON(w, letters)
 }
 
-func answerJSON(w http.ResponseWriter, v any) {
+func replyJSON(w http.ResponseWriter, v any) {
 	w.Header().Set("Content-Type", "application/json")
 	w.Header().Set("Cache-Control", "no-store")
 	_ = json.NewEncoder(w).Encode(v)
 }
 
-func refuse(w http.ResponseWriter, status int, err error) { http.Error(w, err.Error(), status) }
+func reject(w http.ResponseWriter, status int, err error) { http.Error(w, err.Error(), status) }

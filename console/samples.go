@@ -23,7 +23,7 @@ type samples struct {
 // tickOf returns the newest tick that is not after t.
 func tickOf(t time.Time) int64 { return t.UnixMilli() / tick.Milliseconds() }
 
-// add notes the sum at a tick. Ticks since the last look get what lies on a straight
+// add notes the sum at a tick. Ticks since the last check get what lies on a straight
 // line between the two. A sum that is lower than before belongs to another stream of
 // the same name, and the history begins again.
 func (h *samples) add(at, sum int64) {

@@ -9,7 +9,7 @@ import (
 func TestSamples(t *testing.T) {
 	var h samples
 	h.add(100, 10)
-	h.add(104, 18) // three ticks without a look
+	h.add(104, 18) // three ticks without a check
 	h.add(104, 30) // the same tick again
 	h.add(105, 18)
 	if first, sums := h.since(0, 1); first != 100 || !slices.Equal(sums, []int64{10, 12, 14, 16, 18, 18}) {

@@ -18,7 +18,7 @@ var errBudget = errors.New("the request has read its share of the log")
 // scan reads a log backward for one request.
 type scan struct {
 	log            *runtime.Stream
-	records, bytes int // what is left of the budget
+	records, bytes int // the remaining budget
 	gaps           []*evtlog.GapError
 }
 

@@ -12,7 +12,7 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-// source is the runtime, with the questions of the pages that it does not answer itself.
+// source is the runtime, with the questions of the pages that it does not serve itself.
 type source struct{ *runtime.Runtime }
 
 func (s source) isOpen(name evtlog.StreamName) bool { return s.Stream(name) != nil }

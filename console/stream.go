@@ -33,7 +33,7 @@ type stream struct {
 	newest     []record            // for the live list, newest first
 	shown      time.Time           // when newest got its last record
 	viewers    int
-	looked     time.Time
+	checked    time.Time
 	silent     bool    // the last sample has failed
 	counter    counter // has its own lock
 }
@@ -49,12 +49,12 @@ func (s *stream) note(now time.Time, info runtime.StreamInfo) {
 		s.counter.doubted.Store(true)
 	}
 	s.silent = false
-	s.looked, s.length, s.oldest, s.last = now, info.Length, info.First, info.Last
+	s.checked, s.length, s.oldest, s.last = now, info.Length, info.First, info.Last
 	s.samples.add(tickOf(now), sum)
 }
 
-// hold repeats the last sum because Redis has not answered. Records that were appended
-// meanwhile are drawn at the time of the next answer.
+// hold repeats the last sum because Redis has not replied. Records that were appended
+// meanwhile are drawn at the time of the next reply.
 func (s *stream) hold(now time.Time) {
 	s.silent = true
 	if len(s.samples.sums) > 0 {
@@ -156,7 +156,7 @@ func (s *stream) frame(after, every int64) frame {
 	if s.length == 0 {
 		f.Redis.From = f.Now
 	}
-	if s.silent || s.looked.IsZero() {
+	if s.silent || s.checked.IsZero() {
 		f.Redis.Count = -1
 	}
 	if s.archived {
@@ -245,7 +245,7 @@ func membersOf(own, others []member) []member {
 	return all
 }
 
-// worst returns the group that an operator has to look at first, if there is any group.
+// worst returns the group that an operator has to check first, if there is any group.
 func worst(groups []group) []group {
 	if len(groups) == 0 {
 		return groups

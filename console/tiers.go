@@ -51,7 +51,7 @@ func (c *console) tiers(w http.ResponseWriter, r *http.Request) {
 		wg.Go(func() { list[i] = c.measureTiers(r.Context(), logs[i]) })
 	}
 	wg.Wait()
-	answerJSON(w, map[string]any{"streams": list, "found": len(logs)})
+	replyJSON(w, map[string]any{"streams": list, "found": len(logs)})
 }
 
 func (c *console) measureTiers(ctx context.Context, log *runtime.Stream) streamTiers {

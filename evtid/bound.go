@@ -8,7 +8,7 @@ import (
 
 // Before returns the largest id before the millisecond that t falls in: the exclusive
 // lower bound of a window that includes t. It is the zero ID up to the beginning of 2024,
-// and Max after 2093. An instant before 1970 is ErrBeforeUnixEpoch.
+// and [Max] after 2093. An instant before 1970 is [ErrBeforeUnixEpoch].
 func Before(t time.Time) (ID, error) {
 	ms, err := unixMillis(t)
 	if err != nil || ms == 0 {
@@ -18,7 +18,7 @@ func Before(t time.Time) (ID, error) {
 }
 
 // Through returns the largest id of the millisecond that t falls in, or else before it: the
-// inclusive upper bound of a window that includes t. Errors are those of Before.
+// inclusive upper bound of a window that includes t. Errors are those of [Before].
 func Through(t time.Time) (ID, error) {
 	ms, err := unixMillis(t)
 	return AtOrBelow(ms, maxTail), err

@@ -8,8 +8,8 @@ import (
 	"github.com/evtlog/evtlog/evtid"
 )
 
-// refused reports whether err is of the one shape that parsers answer with.
-func refused(err error, input []byte) bool {
+// rejected reports whether err is of the one shape that parsers reply with.
+func rejected(err error, input []byte) bool {
 	var pe *evtid.ParseError
 	return errors.As(err, &pe) && pe.Input == string(input) &&
 		(errors.Is(err, evtid.ErrMalformed) || errors.Is(err, evtid.ErrOverflow) || errors.Is(err, evtid.ErrWrongKind))
@@ -30,7 +30,7 @@ func FuzzParse(f *testing.F) {
 			t.Errorf("%q: bytes and string differ: %s %s", in, id, fromString)
 		}
 		if err != nil {
-			if !id.IsZero() || !refused(err, in) {
+			if !id.IsZero() || !rejected(err, in) {
 				t.Errorf("%q: %s, %v", in, id, err)
 			}
 			return
@@ -55,7 +55,7 @@ func FuzzParseEntry(f *testing.F) {
 	f.Fuzz(func(t *testing.T, in []byte) {
 		id, err := evtid.ParseEntry(in)
 		if err != nil {
-			if !id.IsZero() || !refused(err, in) {
+			if !id.IsZero() || !rejected(err, in) {
 				t.Errorf("%q: %s, %v", in, id, err)
 			}
 			return

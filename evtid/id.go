@@ -55,7 +55,7 @@ func pack(ms, node, seq uint64) ID { return fromPayload(ms<<tailBits | node<<seq
 var Max = ID{MaxSnowflake + 1}
 
 // FromSnowflake returns the id with the 63-bit payload v.
-// A larger v is ErrOverflow.
+// A larger v is [ErrOverflow].
 func FromSnowflake(v uint64) (ID, error) {
 	if v > MaxSnowflake {
 		return ID{}, &ParseError{Input: strconv.FormatUint(v, 10), Reason: "the payload is larger than 2^63-1", Err: ErrOverflow}
@@ -65,7 +65,7 @@ func FromSnowflake(v uint64) (ID, error) {
 
 // Make returns the id of the given Unix millisecond, node and sequence.
 // A millisecond outside EpochMillis..MaxMillis, a node outside 0..MaxNode or a
-// sequence outside 0..MaxSeq is ErrOverflow.
+// sequence outside 0..MaxSeq is [ErrOverflow].
 func Make(unixMilli int64, node, seq int) (ID, error) {
 	if unixMilli < EpochMillis || unixMilli > MaxMillis || node < 0 || node > MaxNode || seq < 0 || seq > MaxSeq {
 		in := strconv.FormatInt(unixMilli, 10) + "/" + strconv.Itoa(node) + "/" + strconv.Itoa(seq)
@@ -90,7 +90,7 @@ func Later(a, b ID) ID { return ID{max(a.n, b.n)} }
 func Earlier(a, b ID) ID { return ID{min(a.n, b.n)} }
 
 // Next returns the smallest id above id. Next of the zero ID is the first real
-// id; Next of Max is Max.
+// id; Next of [Max] is [Max].
 func (id ID) Next() ID { return ID{min(id.n+1, Max.n)} }
 
 // Prev returns the largest id below id. Prev of the first real id, and of the
@@ -102,8 +102,8 @@ func (id ID) Prev() ID { return ID{max(id.n, 1) - 1} }
 // the first real id.
 func (id ID) Snowflake() uint64 { return max(id.n, 1) - 1 }
 
-// UnixMilli returns the Unix millisecond the id was minted in. It, Time, Node
-// and Seq answer for the zero ID as for the first real one.
+// UnixMilli returns the Unix millisecond the id was minted in. It, [ID.Time], [ID.Node]
+// and [ID.Seq] treat the zero ID as the first real one.
 func (id ID) UnixMilli() int64 { return int64(id.Snowflake()>>tailBits) + EpochMillis }
 
 // Time returns the instant the id was minted at, in UTC, to the millisecond.

@@ -112,7 +112,7 @@ func TestNeighbours(t *testing.T) {
 	})
 }
 
-// No id above the answer is at or below the position, in Redis' order of positions.
+// No id above the reply is at or below the position, in Redis' order of positions.
 func TestAtOrBelow(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		near := rapid.SampledFrom([]int64{2, evtid.EpochMillis, evtid.MaxMillis, 1 << 60}).Draw(t, "near")

@@ -26,7 +26,7 @@ type text interface{ ~string | ~[]byte }
 
 // Parse reads a branded EVT id. It is strict: exactly 14 bytes, upper-case
 // namespace, base62 payload of at most 2^63-1, namespace EVT. The error is a
-// *ParseError that wraps ErrMalformed, ErrOverflow or ErrWrongKind, looked for
+// [*ParseError] that wraps [ErrMalformed], [ErrOverflow] or [ErrWrongKind], looked for
 // in this order.
 func Parse[T text](s T) (ID, error) { return parseBrand(s, Brand) }
 
@@ -43,7 +43,7 @@ func parseBrand[T text](s T, brand string) (ID, error) {
 	return fromPayload(v), nil
 }
 
-// ValidBranded reports, as Parse does, whether s is a well-formed branded id of
+// ValidBranded reports, as [Parse] does, whether s is a well-formed branded id of
 // any namespace.
 func ValidBranded[T text](s T) error {
 	if _, reason, err := parse(s); err != nil {
@@ -120,9 +120,9 @@ func (id ID) Entry() string {
 
 // ParseEntry reads the entry form. "0-0" is the zero ID. An entry id that no
 // EVT id can have (before 2024, after 2093, second half above maxTail) is
-// ErrOverflow: the stream holds an entry that a foreign writer put there under
+// [ErrOverflow]: the stream holds an entry that a foreign writer put there under
 // an id of its own making. Anything else that is not two decimal numbers
-// joined by '-' is ErrMalformed. Leading zeros are refused, as Redis never
+// joined by '-' is [ErrMalformed]. Leading zeros are rejected, as Redis never
 // writes them.
 func ParseEntry[T text](s T) (ID, error) {
 	ms, tail, ok := cutEntry(s)
@@ -171,7 +171,7 @@ func (id ID) AppendText(dst []byte) ([]byte, error) { return id.AppendTo(dst), n
 func (id ID) MarshalText() ([]byte, error) { return id.AppendTo(nil), nil }
 
 // UnmarshalText implements encoding.TextUnmarshaler. The empty text is the
-// zero ID; everything else is read as Parse does.
+// zero ID; everything else is read as [Parse] does.
 func (id *ID) UnmarshalText(b []byte) error {
 	if len(b) == 0 {
 		*id = ID{}

@@ -1,8 +1,8 @@
 // Package evtlogtest helps to test programs that use evtlog: with a runtime on a log in
 // memory, without a Redis, and without sleeping.
 //
-// To test a handler alone, call it with a Delivery. To test the whole way from Append to the
-// handlers, start a runtime with Start, and wait with Drain.
+// To test a handler alone, call it with a [Delivery]. To test the whole way from Append to the
+// handlers, start a runtime with [Start], and wait with [Drain].
 package evtlogtest
 
 import (
@@ -114,7 +114,7 @@ func Delivery(stream evtlog.StreamName, fields ...evtlog.Field) evtlog.Delivery 
 	}
 }
 
-// NewArchive returns an empty archive in memory, for runtime.StreamConfig.Archive.
+// NewArchive returns an empty archive in memory, for [runtime.StreamConfig.Archive].
 func NewArchive() archive.Archive { return archivetest.NewMemory() }
 
 // ids makes the ids of deliveries. It is shared so that no two of them are equal.

@@ -19,7 +19,7 @@ import (
 // appendTimeout is how long an append may take before its outcome is called uncertain.
 const appendTimeout = 30 * time.Second
 
-// append answers POST: 204 with the offset behind the records.
+// append serves POST: 204 with the offset behind the records.
 func (h *Handler) append(w http.ResponseWriter, r *http.Request, log *runtime.Stream) error {
 	guard, guardErr := parseGuard(r)
 	wait, waitErr := parseWait(log, r)
@@ -33,7 +33,7 @@ func (h *Handler) append(w http.ResponseWriter, r *http.Request, log *runtime.St
 	defer release()
 	batch, err := parseBody(body, r.URL.Query())
 	if errors.Is(err, recordjson.ErrLongBatch) {
-		return &refusal{http.StatusRequestEntityTooLarge, err}
+		return &rejection{http.StatusRequestEntityTooLarge, err}
 	}
 	if err != nil {
 		return badRequest("%w", err)
@@ -49,7 +49,7 @@ func (h *Handler) append(w http.ResponseWriter, r *http.Request, log *runtime.St
 	if wait {
 		if err := log.WaitArchived(ctx, id); err != nil {
 			h.logFailure(r, err)
-			return &refusal{http.StatusGatewayTimeout, fmt.Errorf("%s was appended, but the archive has not confirmed it; repeat the request only if it has an Idempotency-Key", id)}
+			return &rejection{http.StatusGatewayTimeout, fmt.Errorf("%s was appended, but the archive has not confirmed it; repeat the request only if it has an Idempotency-Key", id)}
 		}
 	}
 	w.WriteHeader(http.StatusNoContent)
@@ -77,17 +77,17 @@ func parseBody(body []byte, query url.Values) ([][]evtlog.Field, error) {
 	return recordjson.ParseBatch(body, recordjson.ParseRecord)
 }
 
-// checkHeaders refuses what this server would otherwise ignore. curl -d says that it
+// checkHeaders rejects what this server would otherwise ignore. curl -d says that it
 // sends a form.
 func checkHeaders(head http.Header) error {
 	switch media, _, _ := mime.ParseMediaType(head.Get("Content-Type")); {
 	case media == "", media == "application/json", strings.HasSuffix(media, "+json"), media == "application/x-www-form-urlencoded":
 	default:
-		return &refusal{http.StatusConflict, fmt.Errorf("the content type is %s; the stream takes application/json, or a type that ends in +json", media)}
+		return &rejection{http.StatusConflict, fmt.Errorf("the content type is %s; the stream takes application/json, or a type that ends in +json", media)}
 	}
 	for _, name := range []string{"Producer-Id", "Producer-Epoch", "Producer-Seq", "Stream-Seq", "Stream-Closed"} {
 		if len(head.Values(name)) > 0 {
-			return &refusal{http.StatusNotImplemented, fmt.Errorf("the header %s is not supported; send the request without it", name)}
+			return &rejection{http.StatusNotImplemented, fmt.Errorf("the header %s is not supported; send the request without it", name)}
 		}
 	}
 	return nil

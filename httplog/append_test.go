@@ -13,7 +13,7 @@ import (
 func TestAppend(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, Options{MaxBody: 1000})
-	post := func(body string, headers ...string) answer {
+	post := func(body string, headers ...string) reply {
 		return s.do(http.MethodPost, "/cm/feed", body, headers...)
 	}
 	one := post(`{"event":"hello","a":"1"}`, "Content-Type", "application/x-www-form-urlencoded") // as curl -d does
@@ -34,7 +34,7 @@ func TestAppend(t *testing.T) {
 	post(`{"a":"b"}`, "Producer-Id", "p").want(t, "a producer", 501, "Producer-Id")
 	s.do(http.MethodPost, "/cm/mirror", `{"a":"b"}`).want(t, "a read-only stream", 405, "read-only")
 	if got := s.get("/cm/feed"); got.body != all.body {
-		t.Errorf("a refused request has appended: %s", got.body)
+		t.Errorf("a rejected request has appended: %s", got.body)
 	}
 }
 
@@ -118,8 +118,8 @@ func TestOptions(t *testing.T) {
 		"Options.Origins[0]": {Authorize: Public, Origins: []string{"https://a.example.com/"}},
 	} {
 		_, err := New(nil, o)
-		var refused *evtlog.ConfigError
-		if !errors.As(err, &refused) || refused.Field != name {
+		var rejected *evtlog.ConfigError
+		if !errors.As(err, &rejected) || rejected.Field != name {
 			t.Errorf("%s: %v", name, err)
 		}
 	}

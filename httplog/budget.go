@@ -21,7 +21,7 @@ const (
 	framingBytes = 512
 )
 
-var errBusy = &refusal{http.StatusServiceUnavailable, errors.New("too many large transfers at once; repeat the request later")}
+var errBusy = &rejection{http.StatusServiceUnavailable, errors.New("too many large transfers at once; repeat the request later")}
 
 // budget limits the bytes of the bodies that are in memory while clients send or accept them.
 type budget struct{ used atomic.Int64 }
@@ -74,16 +74,16 @@ func (h *Handler) readBody(w http.ResponseWriter, r *http.Request) (body []byte,
 	return append(body, rest...), release, nil
 }
 
-// bodyError returns the refusal for an error of reading a body, and nil for nil.
+// bodyError returns the rejection for an error of reading a body, and nil for nil.
 func bodyError(err error) error {
 	var tooLarge *http.MaxBytesError
 	switch {
 	case err == nil:
 		return nil
 	case errors.As(err, &tooLarge):
-		return &refusal{http.StatusRequestEntityTooLarge, fmt.Errorf("the body is too large; send at most %d bytes", tooLarge.Limit)}
+		return &rejection{http.StatusRequestEntityTooLarge, fmt.Errorf("the body is too large; send at most %d bytes", tooLarge.Limit)}
 	case errors.Is(err, os.ErrDeadlineExceeded):
-		return &refusal{http.StatusRequestTimeout, errors.New("the body came too slowly, and nothing was appended; repeat the request")}
+		return &rejection{http.StatusRequestTimeout, errors.New("the body came too slowly, and nothing was appended; repeat the request")}
 	}
 	return badRequest("the body is incomplete, and nothing was appended; repeat the request")
 }

@@ -70,7 +70,7 @@ func (c *creator) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case r.Method == http.MethodPut:
 		err = c.put(w, r, s)
 	case s == nil:
-		err = &refusal{http.StatusNotFound, fmt.Errorf("no stream")}
+		err = &rejection{http.StatusNotFound, fmt.Errorf("no stream")}
 	case r.Method == http.MethodPost:
 		err = s.post(w, r)
 	case r.Method == http.MethodDelete:
@@ -82,7 +82,7 @@ func (c *creator) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		err = c.h.read(w, r, s.log, s.content)
 	}
 	if err != nil {
-		c.h.refuse(w, r, err)
+		c.h.reject(w, r, err)
 	}
 }
 
@@ -106,7 +106,7 @@ func (c *creator) put(w http.ResponseWriter, r *http.Request, s *created) error 
 		w.Header().Set("Location", "http://"+r.Host+r.URL.Path)
 	}
 	if s.mediaType != ctype {
-		return &refusal{http.StatusConflict, fmt.Errorf("another content type")}
+		return &rejection{http.StatusConflict, fmt.Errorf("another content type")}
 	}
 	body, err := io.ReadAll(r.Body)
 	if err != nil {
@@ -117,7 +117,7 @@ func (c *creator) put(w http.ResponseWriter, r *http.Request, s *created) error 
 			return err
 		}
 	}
-	return s.answer(w, r, status)
+	return s.reply(w, r, status)
 }
 
 func (s *created) post(w http.ResponseWriter, r *http.Request) error {
@@ -128,12 +128,12 @@ func (s *created) post(w http.ResponseWriter, r *http.Request) error {
 	case len(body) == 0 || media(r) == "":
 		return badRequest("a body and a content type are needed")
 	case media(r) != s.mediaType:
-		return &refusal{http.StatusConflict, fmt.Errorf("another content type")}
+		return &rejection{http.StatusConflict, fmt.Errorf("another content type")}
 	}
 	if err := s.append(r.Context(), body, false); err != nil {
 		return err
 	}
-	return s.answer(w, r, http.StatusNoContent)
+	return s.reply(w, r, http.StatusNoContent)
 }
 
 // append writes a request as one record, so that its messages stay together.
@@ -166,7 +166,7 @@ func (s *created) append(ctx context.Context, body []byte, emptyOK bool) error {
 	return err
 }
 
-func (s *created) answer(w http.ResponseWriter, r *http.Request, status int) error {
+func (s *created) reply(w http.ResponseWriter, r *http.Request, status int) error {
 	end, err := s.log.End(r.Context())
 	if err != nil {
 		return err
@@ -256,7 +256,7 @@ func command(t *testing.T, dir, name string, args ...string) *exec.Cmd {
 var unserved = []string{
 	"Closure", "close", "Fork", "Producer", "TTL", "Expir", "seq", "sequence", // kept for each stream or writer
 	"CRLF", "newlines", "base64", "binary", "Binary", // streams that are not JSON, as server-sent events
-	"preflight", // answered by Handler.ServeHTTP; see TestOtherOrigins
+	"preflight", // handled by Handler.ServeHTTP; see TestOtherOrigins
 }
 
 // judge counts the results by group.

@@ -21,14 +21,14 @@
 // docs/formats/json.md. The offset of a record is its id. The header
 // Stream-Next-Offset says which offset to ask for next.
 //
-// If records behind the offset have been trimmed and are in no archive, the answer is
+// If records behind the offset have been trimmed and are in no archive, the reply is
 // 410 Gone, and its Stream-Next-Offset is where the log continues. Streams are
 // opened by the program: a request cannot create or delete one.
 //
 // # Retries
 //
-// An append whose answer was lost may have been written. The clients of the protocol
+// An append whose reply was lost may have been written. The clients of the protocol
 // repeat a request after a network error, 429 and 5xx, so a record can then be in the
 // log twice. Send the header Idempotency-Key: a repeat then appends nothing, and gets the
-// offset of the first request. The protocol's headers for idempotent producers are refused, not ignored.
+// offset of the first request. The protocol's headers for idempotent producers are rejected, not ignored.
 package httplog

@@ -65,17 +65,17 @@ func newSiteOn(t *testing.T, redis *redistest.Server, opts Options) *site {
 	return &site{t: t, rt: rt, log: rt.Stream("cm/feed"), h: h, url: srv.URL, redis: redis}
 }
 
-// answer is a response that was read.
-type answer struct {
+// reply is a response that was read.
+type reply struct {
 	status int
 	head   http.Header
 	body   string
 }
 
-func (a answer) next() string { return a.head.Get("Stream-Next-Offset") }
+func (a reply) next() string { return a.head.Get("Stream-Next-Offset") }
 
 // do sends a request; headers are pairs of name and value.
-func (s *site) do(method, path, body string, headers ...string) answer {
+func (s *site) do(method, path, body string, headers ...string) reply {
 	s.t.Helper()
 	ctx, cancel := context.WithTimeout(s.t.Context(), wait.Timeout)
 	defer cancel()
@@ -95,10 +95,10 @@ func (s *site) do(method, path, body string, headers ...string) answer {
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	return answer{resp.StatusCode, resp.Header, string(text)}
+	return reply{resp.StatusCode, resp.Header, string(text)}
 }
 
-func (s *site) get(path string, headers ...string) answer {
+func (s *site) get(path string, headers ...string) reply {
 	s.t.Helper()
 	return s.do(http.MethodGet, path, "", headers...)
 }
@@ -120,7 +120,7 @@ func (s *site) awaitReader() {
 	wait.For(s.t, "a live reader", func() bool { return len(s.h.live) > 0 })
 }
 
-func (a answer) want(t *testing.T, what string, status int, body string) {
+func (a reply) want(t *testing.T, what string, status int, body string) {
 	t.Helper()
 	if a.status != status || !strings.Contains(a.body, body) {
 		t.Errorf("%s: %d %q, want %d %q", what, a.status, a.body, status, body)

@@ -26,18 +26,18 @@ const (
 	Append Access = "append"
 )
 
-// ErrUnauthenticated is for Options.Authorize: the request does not say who sends it,
-// or not convincingly. The answer is 401.
+// ErrUnauthenticated is for [Options.Authorize]: the request does not say who sends it,
+// or not convincingly. The reply is 401.
 var ErrUnauthenticated = errors.New("authentication required")
 
-// Public is an Options.Authorize that allows everybody everything. Use it only if
+// Public is an [Options.Authorize] that allows everybody everything. Use it only if
 // everyone who reaches the handler may read and append to every open stream.
 func Public(*http.Request, evtlog.StreamName, Access) error { return nil }
 
-// Options of a Handler. Only Authorize is required.
+// Options of a [Handler]. Only Authorize is required.
 type Options struct {
 	// Authorize decides about each request. If it returns nil, the request is served;
-	// an error refuses it with 403, or with 401 if it is ErrUnauthenticated. The
+	// an error rejects it with 403, or with 401 if it is ErrUnauthenticated. The
 	// client gets the text of the error. It also runs for streams that do not exist.
 	// A request with r.URL.Query().Get("key") reaches only the records of that key.
 	//
@@ -48,7 +48,7 @@ type Options struct {
 	// cookies, such as "https://game.example.com". None by default.
 	Origins []string
 	// MaxLive is how many live readers (long-poll and server-sent events) are served
-	// at once; the next one is answered 503. 0 means 10,000. One takes about 40 KiB.
+	// at once; the next one gets 503. 0 means 10,000. One takes about 40 KiB.
 	MaxLive int
 	// MaxBody is the largest body of a POST in bytes. 0 means 1 MiB.
 	MaxBody int64
@@ -105,7 +105,7 @@ func (o Options) validate() error {
 type Handler struct {
 	rt   *runtime.Runtime
 	opts Options
-	// crossOrigin refuses appends that a page of another origin makes a browser send.
+	// crossOrigin rejects appends that a page of another origin makes a browser send.
 	crossOrigin *http.CrossOriginProtection
 	// live has room for each live reader.
 	live  chan struct{}
@@ -120,14 +120,14 @@ type Handler struct {
 }
 
 // New returns the handler of rt's open streams. Mount it at the root, or below a
-// prefix with http.StripPrefix. The error is an *evtlog.ConfigError.
+// prefix with http.StripPrefix. The error is an [*evtlog.ConfigError].
 //
 // The handler disconnects a client that takes more than ten seconds for 64 KiB of a body or a
 // response. This replaces the server's ReadTimeout and WriteTimeout; set ReadHeaderTimeout.
 //
 // Middleware that wraps the http.ResponseWriter should have an Unwrap method, and a Flush method
 // if it compresses. Without Unwrap only the server's timeouts apply: keep WriteTimeout above
-// Options.EventStream. Without both, a response of server-sent events ends after its first
+// [Options.EventStream]. Without both, a response of server-sent events ends after its first
 // records, and the client reconnects for the next ones.
 func New(rt *runtime.Runtime, opts Options) (*Handler, error) {
 	if err := opts.validate(); err != nil {
@@ -145,7 +145,7 @@ func New(rt *runtime.Runtime, opts Options) (*Handler, error) {
 }
 
 // Drain ends all live responses cleanly, so that their clients continue at another
-// server, and refuses new ones. Call it before http.Server.Shutdown, which waits
+// server, and rejects new ones. Call it before http.Server.Shutdown, which waits
 // for them: server.RegisterOnShutdown(handler.Drain).
 func (h *Handler) Drain() { h.drain() }
 
@@ -164,7 +164,7 @@ func (h *Handler) reply(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	if err := h.serve(w, r); err != nil {
-		h.refuse(w, r, err)
+		h.reject(w, r, err)
 	}
 }
 
@@ -180,18 +180,18 @@ func (h *Handler) serve(w http.ResponseWriter, r *http.Request) error {
 		return errMethod
 	}
 	if err := h.crossOrigin.Check(r); err != nil {
-		return &refusal{http.StatusForbidden, fmt.Errorf("%w; add the page's origin to the server's origins (http.origins, Options.Origins)", err)}
+		return &rejection{http.StatusForbidden, fmt.Errorf("%w; add the page's origin to the server's origins (http.origins, Options.Origins)", err)}
 	}
 	name := evtlog.StreamName(strings.TrimPrefix(r.URL.Path, "/"))
 	if err := name.Check(); err != nil {
-		return &refusal{http.StatusNotFound, err}
+		return &rejection{http.StatusNotFound, err}
 	}
 	if err := h.opts.Authorize(r, name, access); err != nil {
 		return denied(err)
 	}
 	log := h.rt.Stream(name)
 	if log == nil {
-		return &refusal{http.StatusNotFound, fmt.Errorf("there is no stream %s; the server's configuration declares streams", name)}
+		return &rejection{http.StatusNotFound, fmt.Errorf("there is no stream %s; the server's configuration declares streams", name)}
 	}
 	log, err := selectKey(log, r)
 	if err != nil {
@@ -203,7 +203,7 @@ func (h *Handler) serve(w http.ResponseWriter, r *http.Request) error {
 	return h.read(w, r, log, records)
 }
 
-// allowOrigin lets the pages of Options.Origins use the answer.
+// allowOrigin lets the pages of Options.Origins use the reply.
 func (h *Handler) allowOrigin(w http.ResponseWriter, r *http.Request) {
 	if len(h.opts.Origins) == 0 {
 		return

@@ -24,7 +24,7 @@ func TestFiftyPostsWithOneIdempotencyKeyToTwoServersAppendOnce(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, Options{})
 	sites := []*site{s, newSiteOn(t, s.redis, Options{})}
-	replies := make([]answer, 50)
+	replies := make([]reply, 50)
 	var posts sync.WaitGroup
 	for i := range replies {
 		posts.Go(func() { replies[i] = sites[i%2].do("POST", "/cm/feed", `{"total":12}`, "Idempotency-Key", "4f1c") })
@@ -48,12 +48,12 @@ func TestKeysAndIfLast(t *testing.T) {
 	conflict, page := s.do("POST", ada+"&if-last=-1", `[4,5]`), s.get(ada)
 	conflict.want(t, "a conflict", 412, "nothing was written")
 	page.want(t, "the key", 200, `"key":"a da","data":2}]`)
-	for _, a := range []answer{conflict, page, s.do("HEAD", ada, "")} {
+	for _, a := range []reply{conflict, page, s.do("HEAD", ada, "")} {
 		if a.next() != last {
 			t.Errorf("%d has the offset %s, want %s", a.status, a.next(), last)
 		}
 	}
-	polled := make(chan answer, 1)
+	polled := make(chan reply, 1)
 	go func() { polled <- s.get(ada + "&live=long-poll&offset=" + last) }()
 	s.awaitReader()
 	s.do("POST", "/cm/feed?key=new&if-last="+s.get("/cm/feed?key=new").next(), `6`).want(t, "a new key", 204, "")

@@ -79,7 +79,7 @@ func TestClientsWaitWhileRedisIsAway(t *testing.T) {
 func TestUncertainAppendShowsOnlyItsID(t *testing.T) {
 	w := httptest.NewRecorder()
 	h := &Handler{opts: Options{}.withDefaults()}
-	h.refuse(w, httptest.NewRequest("POST", "/cm/feed", nil), &evtlog.UncertainError{ID: evtid.Max, Err: errors.New("dial 10.0.0.7")})
+	h.reject(w, httptest.NewRequest("POST", "/cm/feed", nil), &evtlog.UncertainError{ID: evtid.Max, Err: errors.New("dial 10.0.0.7")})
 	if text := w.Body.String(); w.Code != 504 || !strings.Contains(text, evtid.Max.String()) || strings.Contains(text, "10.0.0.7") {
 		t.Errorf("%d %s", w.Code, text)
 	}
@@ -199,7 +199,7 @@ func TestStalledClientsHoldLimitedMemory(t *testing.T) {
 		}
 	}
 	medium := `{"text":"` + strings.Repeat("x", 100_000) + `"}`
-	for want, got := range map[string]answer{"page": s.get("/cm/feed"), "long-poll": s.get("/cm/feed?offset=-1&live=long-poll"), "append": s.do("POST", "/cm/feed", medium)} {
+	for want, got := range map[string]reply{"page": s.get("/cm/feed"), "long-poll": s.get("/cm/feed?offset=-1&live=long-poll"), "append": s.do("POST", "/cm/feed", medium)} {
 		if got.status != 503 {
 			t.Errorf("a large %s: %d, want 503", want, got.status)
 		}

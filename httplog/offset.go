@@ -45,7 +45,7 @@ const cursorInterval = 20 * time.Second
 var cursorEpoch = time.Date(2024, time.October, 9, 0, 0, 0, 0, time.UTC)
 
 // nextCursor returns the number of the current interval, and always a higher one than
-// the client sent: a cache between the two then does not repeat an old answer forever.
+// the client sent: a cache between the two then does not repeat an old reply forever.
 func nextCursor(now time.Time, sent string) string {
 	current := int64(now.Sub(cursorEpoch) / cursorInterval)
 	if n, err := strconv.ParseInt(sent, 10, 64); err == nil && n >= current && n < 1<<53 {

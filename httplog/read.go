@@ -29,12 +29,12 @@ type request struct {
 }
 
 var (
-	errDraining = &refusal{http.StatusServiceUnavailable, errors.New("the server is stopping; repeat the request")}
-	errSlow     = &refusal{http.StatusServiceUnavailable, errors.New("the stream could not be read in time; repeat the request later")}
-	errFull     = &refusal{http.StatusServiceUnavailable, errors.New("too many live readers; repeat the request later")}
+	errDraining = &rejection{http.StatusServiceUnavailable, errors.New("the server is stopping; repeat the request")}
+	errSlow     = &rejection{http.StatusServiceUnavailable, errors.New("the stream could not be read in time; repeat the request later")}
+	errFull     = &rejection{http.StatusServiceUnavailable, errors.New("too many live readers; repeat the request later")}
 )
 
-// read answers GET and HEAD.
+// read serves GET and HEAD.
 func (h *Handler) read(w http.ResponseWriter, r *http.Request, log *runtime.Stream, c content) error {
 	query := r.URL.Query()
 	live := query.Get("live")

@@ -54,7 +54,7 @@ func TestCatchUp(t *testing.T) {
 	}
 }
 
-// TestPages reads more than fits into one answer. A full page may be kept by the client.
+// TestPages reads more than fits into one reply. A full page may be kept by the client.
 func TestPages(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, Options{})
@@ -151,7 +151,7 @@ func TestLongPoll(t *testing.T) {
 
 	s.h.opts.LongPoll = time.Minute
 	for _, offset := range []string{ids[0].String(), "now"} {
-		got := make(chan answer)
+		got := make(chan reply)
 		go func() { got <- s.get(at + offset) }()
 		s.awaitReader()
 		id := s.append(1)[0]
@@ -208,7 +208,7 @@ func TestLiveReadersAreLimited(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, Options{MaxLive: 1})
 	const path = "/cm/feed?offset=now&live=long-poll"
-	got := make(chan answer)
+	got := make(chan reply)
 	go func() { got <- s.get(path) }()
 	s.awaitReader()
 	full := s.get(path)

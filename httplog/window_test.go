@@ -11,7 +11,7 @@ import (
 	"github.com/evtlog/evtlog/evtid"
 )
 
-func idsOf(t *testing.T, a answer) (ids []evtid.ID) {
+func idsOf(t *testing.T, a reply) (ids []evtid.ID) {
 	t.Helper()
 	var records []struct{ ID evtid.ID }
 	if err := json.Unmarshal([]byte(a.body), &records); err != nil {

@@ -16,7 +16,7 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-// TestRefusedInput gives a running stream input that must be refused: each gets
+// TestRefusedInput gives a running stream input that must be rejected: each gets
 // its typed error, which names the value, and nothing is written.
 func TestRefusedInput(t *testing.T) {
 	t.Parallel()
@@ -54,11 +54,11 @@ func TestRefusedInput(t *testing.T) {
 		}
 	}
 	if got := srv.Do("EXISTS", key); got != ":0" {
-		t.Errorf("something was written: EXISTS answers %s", got)
+		t.Errorf("something was written: EXISTS replies %s", got)
 	}
 }
 
-// TestRefusedStart gives Start what it must refuse, with the field or the server
+// TestRefusedStart gives Start what it must reject, with the field or the server
 // named.
 func TestRefusedStart(t *testing.T) {
 	t.Parallel()
@@ -95,8 +95,8 @@ func TestRefusedStart(t *testing.T) {
 			if c.is != nil && !errors.Is(err, c.is) || !strings.Contains(err.Error(), c.names) {
 				t.Errorf("error %v; want %v, naming %s", err, c.is, c.names)
 			}
-			var refused *evtlog.ConfigError
-			if c.is == nil && !errors.As(err, &refused) {
+			var rejected *evtlog.ConfigError
+			if c.is == nil && !errors.As(err, &rejected) {
 				t.Errorf("error %v is not a *evtlog.ConfigError", err)
 			}
 			if strings.Contains(err.Error(), "wrong@") {

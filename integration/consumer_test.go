@@ -90,7 +90,7 @@ func crashed(t *testing.T, srv *redistest.Server, member string, n int) {
 
 func pending(srv *redistest.Server) string { return srv.Do("XPENDING", key, "g", "-", "+", "1") }
 
-// nothingPending is the first line of an empty XPENDING answer.
+// nothingPending is the first line of an empty XPENDING reply.
 const nothingPending = "*0"
 
 func TestOwnPendingFirst(t *testing.T) {

@@ -85,7 +85,7 @@ func (f *failover) replicated(last evtid.ID) {
 	})
 }
 
-// part ends the replication. The primary still answers its clients.
+// part ends the replication. The primary still replies to its clients.
 func (f *failover) part() { f.replica.Do("REPLICAOF", "NO", "ONE") }
 
 // promote lets clients find the replica where the primary was.

@@ -118,7 +118,7 @@ func newFollowed(t *testing.T) *followed {
 func (f *followed) append(ctx context.Context) {
 	tick := time.NewTicker(time.Second / followRate)
 	defer tick.Stop()
-	patience, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Minute)
+	bounded, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Minute)
 	defer cancel()
 	for n, last := 0, false; !last; n++ {
 		fields := []evtlog.Field{evtlog.F("v", fmt.Sprint(n)), evtlog.F("body", followBody)}
@@ -128,9 +128,9 @@ func (f *followed) append(ctx context.Context) {
 		var id evtid.ID
 		var err error
 		if n%10 == 9 {
-			id, err = f.log.Append(patience, fields...)
+			id, err = f.log.Append(bounded, fields...)
 		} else {
-			id, err = f.log.Announce(patience, "e", fields...)
+			id, err = f.log.Announce(bounded, "e", fields...)
 		}
 		if err != nil {
 			f.t.Errorf("append %d: %v", n, err)

@@ -185,7 +185,7 @@ func (r *receipts) check(t *testing.T, records []evtlog.Record, extraAllowed boo
 }
 
 // appendLoop appends from several callers until ctx ends or each has made n
-// appends (0: no limit), and keeps the receipts. Appends that were refused or
+// appends (0: no limit), and keeps the receipts. Appends that were rejected or
 // are uncertain are passed to failed, which may be nil: then they fail the test.
 func appendLoop(ctx context.Context, t *testing.T, log *runtime.Stream, callers, n int, got *receipts, failed func(err error)) {
 	var wg sync.WaitGroup

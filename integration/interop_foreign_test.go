@@ -36,12 +36,12 @@ func dialPlain(t *testing.T, addr string) *plain {
 	return &plain{conn: conn, r: bufio.NewReader(conn)}
 }
 
-// refusal is an error answer.
-type refusal string
+// rejection is an error reply.
+type rejection string
 
-func (e refusal) Error() string { return string(e) }
+func (e rejection) Error() string { return string(e) }
 
-// do sends a command and returns the answer: string, int64, []any, or nil.
+// do sends a command and returns the reply: string, int64, []any, or nil.
 func (p *plain) do(words ...string) (any, error) {
 	p.sent = append(p.sent, words)
 	var b strings.Builder
@@ -76,7 +76,7 @@ func (p *plain) read() (any, error) {
 	case '+':
 		return rest, nil
 	case '-':
-		return nil, refusal(rest)
+		return nil, rejection(rest)
 	}
 	n, err := strconv.ParseInt(rest, 10, 64)
 	switch {
@@ -122,7 +122,7 @@ func entriesOf(reply any) (out []foreignEntry) {
 	return out
 }
 
-// ofOneStream unwraps the answer of XREADGROUP.
+// ofOneStream unwraps the reply of XREADGROUP.
 func ofOneStream(reply any) []foreignEntry {
 	streams, _ := reply.([]any)
 	if len(streams) == 0 {
@@ -146,7 +146,7 @@ type foreignMember struct {
 // begin creates the group and drains the own pending list.
 func (m *foreignMember) begin() error {
 	_, err := m.do("XGROUP", "CREATE", m.key, m.group, m.start, "MKSTREAM")
-	var no refusal
+	var no rejection
 	if err != nil && !(errors.As(err, &no) && strings.HasPrefix(string(no), "BUSYGROUP")) {
 		return err
 	}

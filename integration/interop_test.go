@@ -647,7 +647,7 @@ func TestFenceIsShared(t *testing.T) {
 	}
 	fresh.Do("SET", fence[0], "echomq:4")
 	if _, err := fixture.Start(testContext(t), fixture.Process{Redis: runtime.Redis{URL: fresh.URL()}}); !errors.Is(err, evtlog.ErrForeignFormat) {
-		t.Errorf("another format is answered with %v", err)
+		t.Errorf("another format gets %v", err)
 	}
 }
 

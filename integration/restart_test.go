@@ -67,8 +67,8 @@ func TestServerRestartUnderLoad(t *testing.T) {
 }
 
 // TestUncertainAppendsAreSettled gives each append 30 ms while the server is
-// killed and frozen under it. Whatever is uncertain then gets a final answer,
-// and the answer is the truth: committed is readable, rejected is not.
+// killed and frozen under it. Whatever is uncertain then gets a final reply,
+// and the reply is the truth: committed is readable, rejected is not.
 func TestUncertainAppendsAreSettled(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t, "--appendonly", "yes", "--appendfsync", "always")

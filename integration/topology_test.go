@@ -21,11 +21,11 @@ import (
 
 // failovers is what callers, a group and the runtime's events say about one stream.
 type failovers struct {
-	mu      sync.Mutex
-	acked   map[evtid.ID]string
-	handled map[evtid.ID]int
-	lost    []evtlog.Lost
-	refused []error
+	mu       sync.Mutex
+	acked    map[evtid.ID]string
+	handled  map[evtid.ID]int
+	lost     []evtlog.Lost
+	rejected []error
 }
 
 // startLoad appends to a stream from several callers, and consumes, until the returned function is
@@ -87,7 +87,7 @@ func (l *failovers) append(ctx context.Context, log *runtime.Stream, value strin
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if err != nil {
-		l.refused = append(l.refused, err)
+		l.rejected = append(l.rejected, err)
 		return
 	}
 	l.acked[id] = value
@@ -131,8 +131,8 @@ func (l *failovers) judge(t *testing.T, log *runtime.Stream) {
 	})
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for _, err := range l.refused {
-		t.Errorf("a caller was refused: %v", err)
+	for _, err := range l.rejected {
+		t.Errorf("a caller was rejected: %v", err)
 	}
 	gone := 0
 	for id, value := range l.acked {
@@ -201,8 +201,8 @@ func TestCluster(t *testing.T) {
 		})
 	}
 	owner, replica := c.Owner(t, slot)
-	if answer := replica.Do("CLUSTER", "FAILOVER"); answer != "+OK" {
-		t.Fatal(answer)
+	if reply := replica.Do("CLUSTER", "FAILOVER"); reply != "+OK" {
+		t.Fatal(reply)
 	}
 	l.flowing(t, "a planned failover")
 	replaced(owner)
@@ -285,8 +285,8 @@ func TestSentinel(t *testing.T) {
 	}
 
 	old := w.Primary()
-	if answer := w.Sentinels[0].Do("SENTINEL", "FAILOVER", "main"); answer != "+OK" {
-		t.Fatal(answer)
+	if reply := w.Sentinels[0].Do("SENTINEL", "FAILOVER", "main"); reply != "+OK" {
+		t.Fatal(reply)
 	}
 	replaced(old)
 	l.flowing(t, "a planned failover")
@@ -312,8 +312,8 @@ func TestUnknownPrimaryIsRefused(t *testing.T) {
 	t.Parallel()
 	w := redistest.StartSentinels(t)
 	_, err := redislog.Open(testContext(t), redislog.Config{URL: w.URL() + "x"})
-	var refused *evtlog.ConfigError
-	if !errors.As(err, &refused) || refused.Field != "URL" {
+	var rejected *evtlog.ConfigError
+	if !errors.As(err, &rejected) || rejected.Field != "URL" {
 		t.Errorf("got %v", err)
 	}
 }

@@ -110,8 +110,8 @@ func (w *writerProgram) loop(caller string, size int) {
 	w.report.Appended[caller] = n
 }
 
-// TestFourWriterProcesses append to one stream while their connections are cut, answers
-// are lost and processes are frozen. Nothing is refused, missing or doubled, each
+// TestFourWriterProcesses append to one stream while their connections are cut, replies
+// are lost and processes are frozen. Nothing is rejected, missing or doubled, each
 // caller's records are in its order, and each process has a number of its own.
 func TestFourWriterProcesses(t *testing.T) {
 	t.Parallel()
@@ -254,7 +254,7 @@ func TestRollingRestart(t *testing.T) {
 		before := got.len()
 		wait.For(t, "500 more appends succeed", func() bool { return got.len() > before+500 })
 		old := slots[round%2].Swap(launch())
-		old.requests.Lock() // all requests that it has taken are answered
+		old.requests.Lock() // all requests that it has taken get replies
 		old.gone = true
 		old.requests.Unlock()
 		stop(t, old.rt)

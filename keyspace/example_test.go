@@ -13,12 +13,12 @@ func ExampleStreamName() {
 	fmt.Println(keyspace.Slot(feed.Key()) == keyspace.Slot(keyspace.Events("cm")))
 
 	err := keyspace.StreamName("cm/feed:archived").Check()
-	var refused *keyspace.NameError
-	fmt.Println(errors.As(err, &refused), err)
+	var rejected *keyspace.NameError
+	fmt.Println(errors.As(err, &rejected), err)
 	// Output:
 	// cm/feed emq:{cm}:stream:feed emq:{cm}:stream:feed.dead
 	// true
-	// true keyspace: stream name "feed:archived" refused: byte 4 (":"): only A-Z a-z 0-9 . _ - are allowed
+	// true keyspace: stream name "feed:archived" rejected: byte 4 (":"): only A-Z a-z 0-9 . _ - are allowed
 }
 
 func ExampleJobKey() {

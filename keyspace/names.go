@@ -18,12 +18,12 @@ const (
 	kindMember = "consumer name"
 )
 
-// NameError has the refused name and the rule that it breaks. Nothing was sent to
+// NameError has the rejected name and the rule that it breaks. Nothing was sent to
 // Redis. Choose another name.
 type NameError struct {
 	// Kind is one of the Kind constants.
 	Kind string
-	// Value is the refused name.
+	// Value is the rejected name.
 	Value string
 	// Reason is the rule it breaks.
 	Reason string
@@ -31,10 +31,10 @@ type NameError struct {
 
 // Error implements error.
 func (e *NameError) Error() string {
-	return fmt.Sprintf("keyspace: %s %s refused: %s", e.Kind, quote(e.Value), e.Reason)
+	return fmt.Sprintf("keyspace: %s %s rejected: %s", e.Kind, quote(e.Value), e.Reason)
 }
 
-// quote quotes a refused name for a message, and shortens it: it may have any length.
+// quote quotes a rejected name for a message, and shortens it: it may have any length.
 func quote(s string) string {
 	const most = 2 * maxName
 	if len(s) <= most {
@@ -44,7 +44,7 @@ func quote(s string) string {
 }
 
 // CheckQueue applies the rule for queue names: 1..128 bytes of printable UTF-8
-// without '{', '}', space or control bytes. The error is a *NameError.
+// without '{', '}', space or control bytes. The error is a [*NameError].
 func CheckQueue(queue string) error {
 	if i := strings.IndexAny(queue, "{}"); i >= 0 {
 		return &NameError{Kind: kindQueue, Value: queue, Reason: fmt.Sprintf("%q at byte %d: braces are not allowed", queue[i], i)}
@@ -68,7 +68,7 @@ func checkPrintable(kind, name string) error {
 }
 
 // CheckGroup applies the rule for group names: 1..128 of A-Z a-z 0-9 . _ -
-// The error is a *NameError.
+// The error is a [*NameError].
 func CheckGroup(group string) error { return checkSimple(kindGroup, group, maxName) }
 
 // CheckMember applies the same rule to the name of a group's member.

@@ -18,7 +18,7 @@ var (
 	lastContact   = archiveMetrics.define(gauge, "raft_last_contact_seconds", "Time since the leader was heard; absent if never, or if this node leads.")
 	leaderChanges = archiveMetrics.define(counter, "raft_leader_changes_total", "Changes of leadership since the node started.")
 	members       = archiveMetrics.define(gauge, "raft_members", "Members of the cluster as this node knows them.", "kind")
-	peerUp        = archiveMetrics.define(gauge, "raft_peer_up", "0 if a member does not answer the leader; only the leader has it.", "member")
+	peerUp        = archiveMetrics.define(gauge, "raft_peer_up", "0 if a member does not reply to the leader; only the leader has it.", "member")
 	fileBytes     = archiveMetrics.define(gauge, "archive_file_bytes", "Size of archive.db.")
 	received      = archiveMetrics.define(counter, "raft_received_bytes_total", "Bytes that the other members have sent.")
 	certificate   = archiveMetrics.define(gauge, "archive_certificate_expiry_timestamp_seconds", "When the node's certificate expires, Unix time; absent without TLS.")

@@ -44,7 +44,7 @@ var (
 	publishErrors  = runtimeMetrics.define(counter, "publish_errors_total", "Appends that were not confirmed: rejected (nothing was written) or uncertain.", "stream", "reason")
 	overtaken      = runtimeMetrics.define(counter, "appends_overtaken_total", "Records that got a new id because another process appended first.", "stream")
 	queuedBytes    = runtimeMetrics.define(gauge, "append_queue_bytes", "Bytes of the records that wait to be written or are in flight.", "stream")
-	appendDuration = runtimeMetrics.define(counter, "append_duration_seconds", "Time from a write to its answer; one write carries many records.", "stream")
+	appendDuration = runtimeMetrics.define(counter, "append_duration_seconds", "Time from a write to its reply; one write carries many records.", "stream")
 
 	acked           = runtimeMetrics.define(counter, "acked_total", "Records that a consumer has finished.", "stream", "group")
 	redelivered     = runtimeMetrics.define(counter, "redelivered_total", "Records that come again: after a failed handler (retry), an own restart (restart), or from a dead member (takeover).", "stream", "group", "cause")
@@ -69,7 +69,7 @@ var (
 	components   = runtimeMetrics.define(gauge, "components", "Components of the runtime by state.", "state")
 	restarts     = runtimeMetrics.define(counter, "actor_restarts_total", "Restarts of components by role.", "actor")
 	warnings     = runtimeMetrics.define(gauge, "redis_warnings", "Settings of Redis that endanger the log.")
-	scrapeErrors = runtimeMetrics.define(gauge, "scrape_errors", "Streams and archives that did not answer this scrape.")
+	scrapeErrors = runtimeMetrics.define(gauge, "scrape_errors", "Streams and archives that did not reply to this scrape.")
 )
 
 // otherStreams is the label of all streams after the first maxStreams.

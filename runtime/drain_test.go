@@ -31,8 +31,8 @@ func (w watched) Write(b []byte) (int, error) {
 	return w.Conn.Write(b)
 }
 
-// A handler that is at work while its own group is not looked at yet appends to a
-// stream that was looked at already: the drain waits for that record, too.
+// A handler that is at work while its own group is not checked yet appends to a
+// stream that was checked already: the drain waits for that record, too.
 func TestDrainLooksAgainAtWhatItHasSeen(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)

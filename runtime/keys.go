@@ -17,8 +17,8 @@ const defaultIdempotencyWindow = 5 * time.Minute
 
 // Key returns the handle of the records with one key, such as a match or an order. It sends no
 // command, and a key needs no declaration. Appends through the handle add the field
-// [evtlog.KeyField]; its reads, followers, [Stream.Last] and guards see only that key. Consume, Delete
-// and Close return an error. All other methods are about the whole stream.
+// [evtlog.KeyField]; its reads, followers, [Stream.Last] and guards see only that key. Consume, [Stream.Delete]
+// and [Stream.Close] return an error. All other methods are about the whole stream.
 //
 // A key has 1 to 256 bytes, and no NUL. With any other key, "" included, appends return
 // [evtlog.ErrBadField] and reads [evtlog.ErrBadWindow]. docs/keys.md has the costs and limits.
@@ -81,7 +81,7 @@ func (s *Stream) whole(what string) error {
 }
 
 // Last returns the id of the newest record in Redis or the archive, or the zero ID if there is no
-// record. It is the id that [evtlog.Guard.IfLast] is compared with. Errors are those of Read.
+// record. It is the id that [evtlog.Guard.IfLast] is compared with. Errors are those of [Stream.Read].
 func (s *Stream) Last(ctx context.Context) (evtlog.ID, error) { return s.lastThrough(ctx, evtid.Max) }
 
 func (s *Stream) lastThrough(ctx context.Context, to evtlog.ID) (evtlog.ID, error) {

@@ -102,7 +102,7 @@ func drained[T any](seq iter.Seq2[T, error]) (err error) {
 	return err
 }
 
-// Whatever is asked of a runtime that was stopped, the answer says so.
+// Whatever is asked of a runtime that was stopped, the reply says so.
 func TestStoppedIsSaid(t *testing.T) {
 	t.Parallel()
 	rt, log, ids := archived(t, 3, func(context.Context, evtlog.Delivery) error { return nil })
@@ -134,8 +134,8 @@ func TestStoppedIsSaid(t *testing.T) {
 func TestResolveOfNothing(t *testing.T) {
 	t.Parallel()
 	_, log, _ := archived(t, 1, func(context.Context, evtlog.Delivery) error { return nil })
-	var refused *evtid.ParseError
-	if err := log.Resolve(bounded(t), evtid.ID{}); !errors.As(err, &refused) || !errors.Is(err, evtid.ErrMalformed) {
+	var rejected *evtid.ParseError
+	if err := log.Resolve(bounded(t), evtid.ID{}); !errors.As(err, &rejected) || !errors.Is(err, evtid.ErrMalformed) {
 		t.Errorf("Resolve of the zero id: %v", err)
 	}
 }

@@ -182,8 +182,8 @@ func TestGroupDeletedAfterASeekIsCreatedThere(t *testing.T) {
 		t.Fatal(err)
 	}
 	stream := keyspace.StreamName("q/s")
-	if answer := srv.Do("XGROUP", "DESTROY", stream.Key(), "g"); answer != ":1" {
-		t.Fatal(answer)
+	if reply := srv.Do("XGROUP", "DESTROY", stream.Key(), "g"); reply != ":1" {
+		t.Fatal(reply)
 	}
 	if err := rt.Stream(sq).Group("g").Resume(ctx); err != nil {
 		t.Fatal(err)

@@ -37,7 +37,7 @@ func (s *settings) spec() supervise.Spec {
 }
 
 // check reads the settings once. An error is only logged: the other components report a server
-// that does not answer, and a server may refuse to show its settings.
+// that does not reply, and a server may hide its settings.
 func (s *settings) check(ctx context.Context) {
 	servers, err := s.servers(ctx)
 	if err != nil {
@@ -65,7 +65,7 @@ func (s *settings) check(ctx context.Context) {
 }
 
 // ServerWarnings returns the settings of Redis that can lose records now, as the events
-// evtlog.ServerWarning have reported them.
+// [evtlog.ServerWarning] have reported them.
 func (rt *Runtime) ServerWarnings() []string {
 	rt.settings.mu.Lock()
 	defer rt.settings.mu.Unlock()

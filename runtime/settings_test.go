@@ -35,8 +35,8 @@ func TestSettingsChanged(t *testing.T) {
 	}
 }
 
-// lookingAt is the component at a fast pace.
-func lookingAt(t *testing.T, srv *redistest.Server, observer evtlog.Observer) *settings {
+// fastSettings is the component at a fast pace.
+func fastSettings(t *testing.T, srv *redistest.Server, observer evtlog.Observer) *settings {
 	t.Helper()
 	client, err := redislog.Open(t.Context(), redislog.Config{URL: srv.URL()})
 	if err != nil {
@@ -52,7 +52,7 @@ func TestEvictionPolicyIsLookedAtAgain(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t, "--maxmemory", "100mb")
 	events := make(chan evtlog.ServerWarning, 100)
-	s := lookingAt(t, srv, func(e evtlog.Event) {
+	s := fastSettings(t, srv, func(e evtlog.Event) {
 		if w, ok := e.(evtlog.ServerWarning); ok && strings.Contains(w.Warning, "maxmemory-policy") {
 			events <- w
 		}
@@ -90,17 +90,17 @@ func TestEvictionPolicyIsLookedAtAgain(t *testing.T) {
 	}
 }
 
-// A hosted server may refuse CONFIG. Its eviction policy is read from INFO.
+// A hosted server may reject CONFIG. Its eviction policy is read from INFO.
 func TestPolicyWithoutConfig(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t, "--maxmemory", "100mb", "--maxmemory-policy", "allkeys-lru", "--rename-command", "CONFIG", "")
-	list, err := lookingAt(t, srv, nil).servers(t.Context())
+	list, err := fastSettings(t, srv, nil).servers(t.Context())
 	if err != nil || len(list) != 1 || list[0].MaxMemoryPolicy != "allkeys-lru" || list[0].MaxMemory != 100<<20 {
 		t.Errorf("%+v, %v", list, err)
 	}
 }
 
-// A look that a stop breaks off is not a server that does not tell.
+// A check that a stop breaks off is not a server that does not tell.
 func TestSettingsAreSilentOnAStop(t *testing.T) {
 	t.Parallel()
 	var text strings.Builder
@@ -122,5 +122,5 @@ func TestSettingsAreSilentOnAStop(t *testing.T) {
 
 func TestSettingsLife(t *testing.T) {
 	srv := redistest.Start(t)
-	supervisetest.StressRunner(t, func() supervise.Spec { return lookingAt(t, srv, nil).spec() })
+	supervisetest.StressRunner(t, func() supervise.Spec { return fastSettings(t, srv, nil).spec() })
 }

@@ -73,17 +73,17 @@ func (s *Stream) Name() evtlog.StreamName { return s.name }
 // Append appends one record and returns its id, the receipt. The fields keep
 // their order; none may be called "id".
 //
-// A nil error means committed, and so does an *evtlog.NotReplicatedError, which
-// only StreamConfig.Replicas asks for: do not append the record again. An
-// *evtlog.UncertainError means that the outcome is not known yet: call Resolve.
-// Any other error means that nothing was written: *evtlog.RejectedError,
-// *evtlog.NonMonotonicError, *evtlog.FieldError, *evtlog.TooLargeError,
-// evtlog.ErrOverloaded, evtlog.ErrStopped, evtlog.ErrReadOnlyStream.
+// A nil error means committed, and so does an [*evtlog.NotReplicatedError], which
+// only [StreamConfig.Replicas] asks for: do not append the record again. An
+// [*evtlog.UncertainError] means that the outcome is not known yet: call [Stream.Resolve].
+// Any other error means that nothing was written: [*evtlog.RejectedError],
+// [*evtlog.NonMonotonicError], [*evtlog.FieldError], [*evtlog.TooLargeError],
+// [evtlog.ErrOverloaded], [evtlog.ErrStopped], [evtlog.ErrReadOnlyStream].
 //
-// evtlog.ErrOverloaded means that there was no room in the writer's queue before
+// [evtlog.ErrOverloaded] means that there was no room in the writer's queue before
 // ctx ended, or, at once, that as many callers
 // wait for room as may. Slow down, or append several records with one
-// AppendBatch.
+// [Stream.AppendBatch].
 func (s *Stream) Append(ctx context.Context, fields ...evtlog.Field) (evtid.ID, error) {
 	fields, err := s.withKey(fields)
 	if err := cmp.Or(s.writable("append"), err); err != nil {
@@ -94,8 +94,8 @@ func (s *Stream) Append(ctx context.Context, fields ...evtlog.Field) (evtid.ID, 
 
 // AppendBatch appends records in their order, in as few round trips as it can.
 // It is not atomic: each record has its own receipt, in the order given, and
-// the error is non-nil when any of them was not committed. A record that Append
-// would refuse, and a batch of more than 64 MiB (*evtlog.TooLargeError), refuse
+// the error is non-nil when any of them was not committed. A record that [Stream.Append]
+// would reject, and a batch of more than 64 MiB ([*evtlog.TooLargeError]), reject
 // the whole of it before anything is sent: there are no receipts then.
 func (s *Stream) AppendBatch(ctx context.Context, records [][]evtlog.Field) ([]evtlog.Receipt, error) {
 	records, err := s.allWithKey(records)
@@ -109,7 +109,7 @@ func (s *Stream) AppendBatch(ctx context.Context, records [][]evtlog.Field) ([]e
 // same on the queue's channel once it is committed, together with its id ("evt") and
 // the id before it ("prev"). The receipt does not wait for that, and a subscriber may
 // miss it. The field job, if there is one, is the branded id of the object that the event is
-// about. Without it, the record's own id is used. Errors are those of Append.
+// about. Without it, the record's own id is used. Errors are those of [Stream.Append].
 func (s *Stream) Announce(ctx context.Context, event string, fields ...evtlog.Field) (evtid.ID, error) {
 	fields, err := s.withKey(fields)
 	if err := cmp.Or(s.writable("announce"), err); err != nil {
@@ -119,9 +119,9 @@ func (s *Stream) Announce(ctx context.Context, event string, fields ...evtlog.Fi
 }
 
 // Resolve returns the outcome of an uncertain append: nil if the record is in
-// the log, a *evtlog.RejectedError if it is not and will not be, an
-// *evtlog.UncertainError if that is still unknown when ctx ends. The zero ID,
-// which names no append, is an *evtid.ParseError.
+// the log, a [*evtlog.RejectedError] if it is not and will not be, an
+// [*evtlog.UncertainError] if that is still unknown when ctx ends. The zero ID,
+// which names no append, is an [*evtid.ParseError].
 func (s *Stream) Resolve(ctx context.Context, id evtid.ID) error {
 	if err := s.writable("resolve"); err != nil {
 		return err
@@ -130,7 +130,7 @@ func (s *Stream) Resolve(ctx context.Context, id evtid.ID) error {
 }
 
 // Read returns the records of w, from the archive and the live stream as one.
-// It implements evtlog.Reader.
+// It implements [evtlog.Reader].
 func (s *Stream) Read(ctx context.Context, w evtlog.Window) iter.Seq2[evtlog.Record, error] {
 	w, err := s.narrow(w)
 	if err != nil {
@@ -169,7 +169,7 @@ type StreamInfo struct {
 	Length, Groups int64
 	// EntriesAdded also counts the removed records. It is -1 on the embedded stand-in.
 	EntriesAdded int64
-	// First and Newest are the oldest and the newest record in Redis, zero if there is none. Last is
+	// First and Newest are the oldest and the newest record in Redis, zero if none exists. Last is
 	// the newest id that was ever appended.
 	First, Newest, Last evtlog.ID
 	// Archived is the watermark as published in Redis, zero if no process archives the stream.
@@ -196,3 +196,10 @@ func (s *Stream) Stats() publisher.Stats {
 	}
 	return s.writer.Stats()
 }
+
+// Archive returns [StreamConfig.Archive], which is nil if the stream has none.
+func (s *Stream) Archive() archive.Archive { return s.archive }
+
+// MemoryUsage returns Redis's estimate of the bytes that the stream and its groups take there. It
+// fails if the stream does not exist, or if the user may not call MEMORY USAGE.
+func (s *Stream) MemoryUsage(ctx context.Context) (int64, error) { return s.redis.MemoryUsage(ctx) }

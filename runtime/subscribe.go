@@ -40,7 +40,7 @@ func nextAttempt(attempt int, pause, held time.Duration) int {
 // The sequence ends without an error if ctx ends or the
 // runtime stops. Range over it once; until then it keeps a connection open.
 //
-// To miss nothing, use Stream.Follow. The announcement of a record carries its id
+// To miss nothing, use [Stream.Follow]. The announcement of a record carries its id
 // and the id before it.
 func (rt *Runtime) Subscribe(ctx context.Context, queue string) (iter.Seq2[evtlog.Announcement, error], error) {
 	sub, err := rt.client.Subscribe(ctx, queue)
@@ -96,7 +96,7 @@ func receive(ctx context.Context, sub *redislog.Subscription, yield func(evtlog.
 }
 
 // Publish announces something that is not a record of a stream, live and
-// at-most-once. job is a branded id of any kind; a malformed one is refused
+// at-most-once. job is a branded id of any kind; a malformed one is rejected
 // before anything is sent. It returns how many subscribers the server passed it
 // to.
 func (rt *Runtime) Publish(ctx context.Context, queue string, a evtlog.Announcement) (receivers int64, err error) {

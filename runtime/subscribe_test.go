@@ -11,7 +11,7 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-// subscribers is the server's answer to how many connections subscribe to the
+// subscribers is the server's reply to how many connections subscribe to the
 // queue's channel, in its own form.
 func subscribers(srv *redistest.Server, queue string) string {
 	return srv.Do("PUBLISH", "emq:{"+queue+"}:events", "x")

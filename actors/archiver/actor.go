@@ -76,7 +76,7 @@ func (a *Archiver) Spec() supervise.Spec {
 }
 
 // Notify tells the archiver that a record was appended. It never blocks. It does nothing if
-// Config.Commit is false.
+// [Config.Commit] is false.
 func (a *Archiver) Notify() {
 	if a.cfg.Commit {
 		a.Hurry()

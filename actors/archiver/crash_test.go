@@ -11,7 +11,7 @@ import (
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
 )
 
-// errCrash is what every command answers from the moment of a crash on.
+// errCrash is what every command replies from the moment of a crash on.
 var errCrash = errors.New("crashed")
 
 // steppedLog calls step before and after each command that changes or reads the stream. An
@@ -21,14 +21,14 @@ type steppedLog struct {
 	step func() error
 }
 
-func stepped[T any](l steppedLog, f func() (T, error)) (answer T, err error) {
+func stepped[T any](l steppedLog, f func() (T, error)) (reply T, err error) {
 	if err = l.step(); err != nil {
-		return answer, err
+		return reply, err
 	}
-	if answer, err = f(); err == nil {
+	if reply, err = f(); err == nil {
 		err = l.step()
 	}
-	return answer, err
+	return reply, err
 }
 
 func (l steppedLog) Compare(ctx context.Context, w evtid.ID) (redislog.Rewind, error) {

@@ -66,7 +66,7 @@ func TestPass(t *testing.T) {
 	}
 }
 
-// While the archive does not answer, nothing is trimmed, appends continue, and the error names
+// While the archive does not reply, nothing is trimmed, appends continue, and the error names
 // the oldest record that only Redis has.
 func TestArchiveAway(t *testing.T) {
 	t.Parallel()
@@ -132,7 +132,7 @@ func TestArchiveAwayFromTwo(t *testing.T) {
 	}
 }
 
-// An archive that does not answer is reported within ten seconds.
+// An archive that does not reply is reported within ten seconds.
 func TestSilentArchive(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
@@ -268,7 +268,7 @@ func TestConflict(t *testing.T) {
 	}
 }
 
-// An append that the archive refuses for good stops archiving and trimming, not more.
+// An append that the archive rejects for good stops archiving and trimming, not more.
 func TestRefusedForGood(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)

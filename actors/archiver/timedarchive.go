@@ -13,11 +13,11 @@ import (
 	"github.com/evtlog/evtlog/internal/floor"
 )
 
-// answerTime limits the time for an answer of the archive, so that an outage is reported
+// replyTimeout limits the time for a reply of the archive, so that an outage is reported
 // within ten seconds.
-const answerTime = 6 * time.Second
+const replyTimeout = 6 * time.Second
 
-// timedArchive is an archive that answers in time, or fails with an *ArchiveError.
+// timedArchive is an archive that replies in time, or fails with an *ArchiveError.
 type timedArchive struct {
 	archive.Archive
 	log Log
@@ -25,7 +25,7 @@ type timedArchive struct {
 
 // Append implements archive.Archive.
 func (t timedArchive) Append(ctx context.Context, stream evtlog.StreamName, prev evtid.ID, records []evtlog.Record) (w evtid.ID, err error) {
-	limited, cancel := context.WithTimeout(ctx, answerTime)
+	limited, cancel := context.WithTimeout(ctx, replyTimeout)
 	defer cancel()
 	if w, err = t.Archive.Append(limited, stream, prev, records); err != nil && !errors.Is(err, archive.ErrConflict) {
 		err = t.away(ctx, stream, "append", err)
@@ -35,7 +35,7 @@ func (t timedArchive) Append(ctx context.Context, stream evtlog.StreamName, prev
 
 // Watermark implements archive.Archive.
 func (t timedArchive) Watermark(ctx context.Context, stream evtlog.StreamName) (w evtid.ID, err error) {
-	limited, cancel := context.WithTimeout(ctx, answerTime)
+	limited, cancel := context.WithTimeout(ctx, replyTimeout)
 	defer cancel()
 	if w, err = t.Archive.Watermark(limited, stream); err != nil {
 		err = t.away(ctx, stream, "watermark", err)
@@ -45,7 +45,7 @@ func (t timedArchive) Watermark(ctx context.Context, stream evtlog.StreamName) (
 
 // Floor implements archive.Archive.
 func (t timedArchive) Floor(ctx context.Context, stream evtlog.StreamName) (f archive.Floor, err error) {
-	limited, cancel := context.WithTimeout(ctx, answerTime)
+	limited, cancel := context.WithTimeout(ctx, replyTimeout)
 	defer cancel()
 	if f, err = t.Archive.Floor(limited, stream); err != nil {
 		err = t.away(ctx, stream, "floor", err)
@@ -60,7 +60,7 @@ func (t timedArchive) readTimeout(ctx context.Context, stream evtlog.StreamName,
 			return 5 * time.Minute
 		}
 	}
-	return answerTime
+	return replyTimeout
 }
 
 // Read implements archive.Archive.
@@ -79,7 +79,7 @@ func (t timedArchive) Read(ctx context.Context, stream evtlog.StreamName, r arch
 	}
 }
 
-// away returns the error of an archive that does not answer, with the oldest record that only
+// away returns the error of an archive that does not reply, with the oldest record that only
 // Redis has.
 func (t timedArchive) away(ctx context.Context, stream evtlog.StreamName, op string, err error) error {
 	e := &ArchiveError{Stream: stream, Op: op, Err: err}

@@ -20,11 +20,11 @@ const (
 // Announce appends a record and announces it, as runtime.Stream documents it.
 //
 // The field job, if there is one, is the job that the event is about. If it is not a branded
-// id of any namespace, the error is an *evtid.ParseError. Without the field, the
+// id of any namespace, the error is an [*evtid.ParseError]. Without the field, the
 // announcement has the record's own id as its job.
 //
 // event must not be empty, and no field may be named id, event, evt or prev. Otherwise the
-// error is an *evtlog.FieldError, and nothing is written. Other errors are those of Append.
+// error is an [*evtlog.FieldError], and nothing is written. Other errors are those of [Publisher.Append].
 func (p *Publisher) Announce(ctx context.Context, event string, fields ...evtlog.Field) (evtid.ID, error) {
 	if p.name.Adopted() {
 		return evtid.ID{}, &evtlog.ConfigError{Field: "Name", Value: p.name.String(), Reason: "announcements need a queue; use Append and Follow, or a name such as queue/name"}

@@ -48,7 +48,7 @@ type world struct {
 	told [exploredRecords + 1]byte
 	// evidence is what is known about at; looked is true after the lookup.
 	evidence evidence
-	looked   bool
+	checked  bool
 }
 
 const (
@@ -159,7 +159,7 @@ func (w world) writer(r rules) []world {
 func (w world) send() world {
 	w.conns[w.nConns].next, w.conns[w.nConns].last = w.at, exploredRecords
 	w.nConns++
-	w.lost, w.looked, w.evidence = false, false, evidence{}
+	w.lost, w.checked, w.evidence = false, false, evidence{}
 	w.replies = [exploredRecords + 1]byte{}
 	return w
 }
@@ -184,7 +184,7 @@ func (w world) read(r rules) []world {
 func (w world) tell(what byte) world {
 	w.told[w.at] = what
 	w.at++
-	w.evidence, w.looked = evidence{}, false
+	w.evidence, w.checked = evidence{}, false
 	return w
 }
 
@@ -193,8 +193,8 @@ func (w world) resolve(r rules) []world {
 	if r.archiveFirst && w.evidence.Archive == notAsked {
 		return []world{w.askArchive()}
 	}
-	if !w.looked {
-		w.looked = true
+	if !w.checked {
+		w.checked = true
 		w.evidence.Found, w.evidence.Same, w.evidence.Passed = w.live[w.at], w.live[w.at], w.top >= w.at
 		w.evidence.Trimmed = !w.olderLive(w.at)
 		if r.absentIsFinal {

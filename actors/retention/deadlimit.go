@@ -28,7 +28,7 @@ var errNoRoom = errors.New("its letters are not archived yet, so failed records 
 
 // DeadLimit keeps a dead stream within redislog.Log.MemoryShare, by trimming its oldest letters.
 // If any process archives the source stream, only archived letters are trimmed. Otherwise trimmed
-// letters are reported as evtlog.Lost. It is safe for concurrent use, also in several processes.
+// letters are reported as [evtlog.Lost]. It is safe for concurrent use, also in several processes.
 type DeadLimit struct {
 	// Source is the consumed stream, Dead its dead stream.
 	Source, Dead *redislog.Log
@@ -46,8 +46,8 @@ type DeadLimit struct {
 	fullSince time.Time
 }
 
-// Spec returns the component that trims once a second, called "limit". It is evtlog.Degraded
-// while Reserve fails.
+// Spec returns the component that trims once a second, called "limit". It is [evtlog.Degraded]
+// while [DeadLimit.Reserve] fails.
 func (d *DeadLimit) Spec(tracker *activity.Tracker) supervise.Spec {
 	return tracker.Periodic("limit", func(ctx context.Context) error {
 		d.mu.Lock()

@@ -29,7 +29,7 @@
 //
 // Two members never handle one entry at the same time, as long as each reaches Redis once per
 // MinIdle. A handler may take longer than that: its entry is renewed. If another member has
-// taken it over all the same, the handler's context is cancelled with evtlog.ErrNotOwner.
+// taken it over all the same, the handler's context is cancelled with [evtlog.ErrNotOwner].
 //
 // A handler that hangs holds its own entry only. Entries behind it go to a free worker, or,
 // after MinIdle, to another member.

@@ -7,7 +7,7 @@ import (
 	"github.com/evtlog/evtlog/evtid"
 )
 
-// Stats are the counters of a Consumer since New, over all its restarts.
+// Stats are the counters of a [Consumer] since [New], over all its restarts.
 type Stats struct {
 	// Delivered counts calls of the handler.
 	Delivered int64

@@ -116,7 +116,7 @@ func TestHoldOfADeadMemberEnds(t *testing.T) {
 	var j journal
 	w.start("peer", j.handle, w.withArchive(a), func(c *Config, p *ports) { c.MinIdle, p.claimEvery = 100*time.Millisecond, 20*time.Millisecond })
 	wait.For(t, "all are handled", func() bool { return w.finishedUpTo(ids[2]) })
-	// The peer may look at the last one just after the hold has ended, and so take
+	// The peer may check the last one just after the hold has ended, and so take
 	// it before the others, which were held a moment before.
 	handled := j.ids()
 	slices.SortFunc(handled, evtid.ID.Compare)

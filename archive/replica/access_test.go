@@ -104,7 +104,7 @@ func TestAccess(t *testing.T) {
 			_, err = layer.Dial(n.memberAddress(), wait.Timeout)
 			check("raft", peer, err)
 			if c.may&reads != 0 && c.may&peer == 0 && err != nil && !strings.Contains(err.Error(), "403") {
-				t.Errorf("raft refuses a client with %v", err)
+				t.Errorf("raft rejects a client with %v", err)
 			}
 		})
 	}
@@ -133,7 +133,7 @@ func get(conf *tls.Config, url string) error {
 	return nil
 }
 
-// A call that is not in the table is refused.
+// A call that is not in the table is rejected.
 func TestUnknownCall(t *testing.T) {
 	if err := (access{}).check("/evtlog.archive.v1.ArchiveService/New", nil, ""); !errors.Is(err, api.ErrDenied) {
 		t.Error(err)

@@ -78,17 +78,17 @@ func (m *member) drop(ctx context.Context, data []byte) error {
 }
 
 // replicate proposes commits or a drop, and waits until they are applied.
-func (m *member) replicate(ctx context.Context, stream evtlog.StreamName, commands ...[]byte) appendAnswer {
+func (m *member) replicate(ctx context.Context, stream evtlog.StreamName, commands ...[]byte) appendReply {
 	m.waiting.Add(1)
 	futures := m.propose(stream, commands)
-	answer := make(chan appendAnswer, 1)
+	reply := make(chan appendReply, 1)
 	go func() {
 		defer m.waiting.Add(-1)
-		answer <- awaitAll(futures)
+		reply <- awaitAll(futures)
 	}()
-	a := appendAnswer{}
+	a := appendReply{}
 	select {
-	case a = <-answer:
+	case a = <-reply:
 	case <-ctx.Done():
 		a.err = ctx.Err()
 	case <-m.ctx.Done():
@@ -98,7 +98,7 @@ func (m *member) replicate(ctx context.Context, stream evtlog.StreamName, comman
 }
 
 // propose hands the commits to raft. The lock of the stream keeps them together,
-// so that the commits of two appends cannot refuse each other's.
+// so that the commits of two appends cannot reject each other's.
 func (m *member) propose(stream evtlog.StreamName, commands [][]byte) []raft.ApplyFuture {
 	l, _ := m.streams.LoadOrStore(stream, new(sync.Mutex))
 	lock := l.(*sync.Mutex)
@@ -111,15 +111,15 @@ func (m *member) propose(stream evtlog.StreamName, commands [][]byte) []raft.App
 	return futures
 }
 
-type appendAnswer struct {
-	// result is the result of the last commit, or of the first one that was refused.
+type appendReply struct {
+	// result is the result of the last commit, or of the first one that was rejected.
 	result logfile.Result
 	err    error
 	// done counts the commits that were accepted before err.
 	done int
 }
 
-func awaitAll(futures []raft.ApplyFuture) (a appendAnswer) {
+func awaitAll(futures []raft.ApplyFuture) (a appendReply) {
 	for _, f := range futures {
 		if a.err = f.Error(); a.err != nil {
 			return a

@@ -4,5 +4,5 @@ package replica
 
 import "math"
 
-// freeSpace is not known on this system; the disk then simply refuses to write.
+// freeSpace is not known on this system; the disk then simply rejects writes.
 func freeSpace(string) (uint64, error) { return math.MaxUint64, nil }

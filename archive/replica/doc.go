@@ -1,7 +1,7 @@
 // Package replica keeps an archive on several nodes, so that it outlives any one of
 // them. Raft's log is the archive: each node keeps it in a file of package volume.
 //
-// A node runs inside the program that calls Start. Programs that only append to a
+// A node runs inside the program that calls [Start]. Programs that only append to a
 // cluster and read from it use package client, which does not link raft.
 //
 //	node, err := replica.Start(ctx, replica.Config{

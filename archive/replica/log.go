@@ -45,7 +45,7 @@ func (h *sparseHandler) Handle(ctx context.Context, r slog.Record) error {
 	return h.Handler.Handle(ctx, r)
 }
 
-// peerWatch records which peers do not answer the leader, and counts elections. It logs one
+// peerWatch records which peers do not reply to the leader, and counts elections. It logs one
 // line for each change.
 type peerWatch struct {
 	silent    sync.Map // the member ids
@@ -73,7 +73,7 @@ func (s *server) watchPeers(m *member) {
 func (w *peerWatch) see(event any, log *slog.Logger) {
 	switch e := event.(type) {
 	case raft.LeaderObservation:
-		// Only the leader knows which nodes do not answer.
+		// Only the leader knows which nodes do not reply.
 		w.silent.Clear()
 		if e.LeaderID != "" {
 			w.elections.Add(1)
@@ -81,11 +81,11 @@ func (w *peerWatch) see(event any, log *slog.Logger) {
 		}
 	case raft.FailedHeartbeatObservation:
 		if _, known := w.silent.LoadOrStore(e.PeerID, true); !known {
-			log.Warn("a member does not answer", "member", e.PeerID, "last_contact", e.LastContact)
+			log.Warn("a member does not reply", "member", e.PeerID, "last_contact", e.LastContact)
 		}
 	case raft.ResumedHeartbeatObservation:
 		if _, was := w.silent.LoadAndDelete(e.PeerID); was {
-			log.Info("a member answers again", "member", e.PeerID)
+			log.Info("a member replies again", "member", e.PeerID)
 		}
 	}
 }

@@ -78,7 +78,7 @@ func TestRemovedAndAdded(t *testing.T) {
 }
 
 // Each of two removals at the same time would leave three voters. Together they would leave two, so
-// one is refused.
+// one is rejected.
 func TestTwoRemovals(t *testing.T) {
 	t.Parallel()
 	nodes := startCluster(t, 4)
@@ -89,11 +89,11 @@ func TestTwoRemovals(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	answers := make(chan error, 2)
+	replies := make(chan error, 2)
 	for _, name := range []string{"c", "d"} {
-		go func() { answers <- m.remove(t.Context(), name, false) }()
+		go func() { replies <- m.remove(t.Context(), name, false) }()
 	}
-	first, second := <-answers, <-answers
+	first, second := <-replies, <-replies
 	if (first == nil) == (second == nil) || !errors.Is(errors.Join(first, second), api.ErrMembership) {
 		t.Errorf("%v and %v", first, second)
 	}
@@ -115,13 +115,13 @@ func TestRemoveLeader(t *testing.T) {
 	}
 }
 
-// A second node with the name of a running one is refused, and says why.
+// A second node with the name of a running one is rejected, and says why.
 func TestNameInUse(t *testing.T) {
 	t.Parallel()
 	var log lines
 	a := startNode(t, Config{Name: "a", Bootstrap: true})
 	startNode(t, Config{Name: "a", Peers: []string{a.Address()}, Logger: slogTo(&log)})
-	wait.For(t, "the refusal", func() bool { return log.count("give each node its own") == 1 })
+	wait.For(t, "the rejection", func() bool { return log.count("give each node its own") == 1 })
 	if got := len(a.Status().Servers); got != 1 {
 		t.Errorf("%d members", got)
 	}
@@ -169,10 +169,10 @@ func TestWatermarkAfterLeadership(t *testing.T) {
 		t.Fatal(err)
 	}
 	ctx := wait.Context(t)
-	answer := make(chan error, 1)
+	reply := make(chan error, 1)
 	go func() {
 		_, err := m.bounds(ctx, feed)
-		answer <- err
+		reply <- err
 	}()
 	if !sleep(ctx, 100*time.Millisecond) {
 		t.Fatal("no time")
@@ -180,7 +180,7 @@ func TestWatermarkAfterLeadership(t *testing.T) {
 	if _, err := m.transfer(ctx, ""); err != nil && m.leadsOthers() {
 		t.Fatal(err)
 	}
-	if err := <-answer; !errors.Is(err, api.ErrNotLeader) {
+	if err := <-reply; !errors.Is(err, api.ErrNotLeader) {
 		t.Error(err)
 	}
 }

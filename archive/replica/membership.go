@@ -10,13 +10,13 @@ import (
 	pb "github.com/evtlog/evtlog/internal/replica/replicapb"
 )
 
-// decideBeginning says how an empty node begins. answers are those of its peers;
-// a peer that did not answer is nil. cluster is the id of the cluster to join, "" if the
+// decideBeginning says how an empty node begins. replies are those of its peers;
+// a peer that did not reply is nil. cluster is the id of the cluster to join, "" if the
 // node founds one. decided is false if the peers have to be asked again. The error wraps
 // api.ErrForeignCluster or api.ErrBadRequest.
-func decideBeginning(cfg Config, address string, answers []*api.Status) (cluster string, decided bool, err error) {
+func decideBeginning(cfg Config, address string, replies []*api.Status) (cluster string, decided bool, err error) {
 	founds := cfg.Bootstrap
-	for _, st := range answers {
+	for _, st := range replies {
 		switch {
 		case st == nil:
 			founds = false
@@ -33,7 +33,7 @@ func decideBeginning(cfg Config, address string, answers []*api.Status) (cluster
 			founds = false
 		}
 	}
-	if !founds && len(answers) == 0 {
+	if !founds && len(replies) == 0 {
 		return "", false, badConfig("Bootstrap", "false", "the directory is empty", "name the Peers to join, or set Bootstrap to found a cluster")
 	}
 	return "", founds, nil

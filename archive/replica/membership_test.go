@@ -85,10 +85,10 @@ func TestCheckRemove(t *testing.T) {
 	a, b, c, d := testMember("a", raft.Voter), testMember("b", raft.Voter), testMember("c", raft.Voter), testMember("d", raft.Voter)
 	reader := testMember("r", raft.Nonvoter)
 	for _, row := range []struct {
-		servers []raft.Server
-		leaving raft.Server
-		force   bool
-		refusal string
+		servers   []raft.Server
+		leaving   raft.Server
+		force     bool
+		rejection string
 	}{
 		{[]raft.Server{a, b, c, d}, d, false, ""},
 		{[]raft.Server{a, b, c}, c, false, "only 2 voters remain"},
@@ -97,7 +97,7 @@ func TestCheckRemove(t *testing.T) {
 		{[]raft.Server{a, reader}, a, true, "last voter"},
 	} {
 		err := checkRemove(row.servers, row.leaving, row.force)
-		if (err == nil) != (row.refusal == "") || err != nil && (!errors.Is(err, api.ErrMembership) || !strings.Contains(err.Error(), row.refusal)) {
+		if (err == nil) != (row.rejection == "") || err != nil && (!errors.Is(err, api.ErrMembership) || !strings.Contains(err.Error(), row.rejection)) {
 			t.Errorf("%+v: %v", row, err)
 		}
 	}

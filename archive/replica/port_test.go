@@ -132,7 +132,7 @@ func TestNewCertificate(t *testing.T) {
 	}
 }
 
-// A certificate that fits half of what a node does is refused at the start.
+// A certificate that fits half of what a node does is rejected at the start.
 func TestCertificateForOneUse(t *testing.T) {
 	t.Parallel()
 	who := newCallers(t)
@@ -143,7 +143,7 @@ func TestCertificateForOneUse(t *testing.T) {
 }
 
 // A member that sends without end is cut off before it costs memory. One that waits
-// for its answers may send any amount.
+// for its replies may send any amount.
 func TestFlood(t *testing.T) {
 	layer := newRaftLayer("127.0.0.1:1", "x", "", nil)
 	defer layer.Close()
@@ -165,14 +165,14 @@ func TestFlood(t *testing.T) {
 		return n, err
 	}
 	for range 3 {
-		if _, err := read(maxUnanswered / 2); err != nil {
+		if _, err := read(maxInFlight / 2); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := c.Write([]byte("answer")); err != nil {
+		if _, err := c.Write([]byte("reply")); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if n, err := read(2 * maxUnanswered); !errors.Is(err, errFlood) || n > maxUnanswered {
+	if n, err := read(2 * maxInFlight); !errors.Is(err, errFlood) || n > maxInFlight {
 		t.Errorf("after %d bytes: %v", n, err)
 	}
 }
@@ -201,11 +201,11 @@ func TestSilentMember(t *testing.T) {
 	if !sleep(t.Context(), 2*time.Second) {
 		t.Fatal("no time")
 	}
-	if got := log.count(""); log.count("a member does not answer") != 1 || got > 12 {
+	if got := log.count(""); log.count("a member does not reply") != 1 || got > 12 {
 		t.Errorf("%d lines in all:\n%s", got, &log.buf)
 	}
 	startNode(t, b)
-	wait.For(t, "the leader to notice the return", func() bool { return !silent() && log.count("a member answers again") == 1 })
+	wait.For(t, "the leader to notice the return", func() bool { return !silent() && log.count("a member replies again") == 1 })
 }
 
 // Without TLS a node listens on its own host only.
@@ -233,7 +233,7 @@ func TestJoinWithForeignCertificate(t *testing.T) {
 	}
 }
 
-// A node refuses reads beyond its limit, so that they cannot use up its memory.
+// A node rejects reads beyond its limit, so that they cannot use up its memory.
 func TestTooManyReads(t *testing.T) {
 	t.Parallel()
 	n := startNode(t, Config{Name: "a", Bootstrap: true})

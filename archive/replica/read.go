@@ -15,7 +15,7 @@ import (
 )
 
 // bounds returns a stream's watermark and floor, at least as new as every append that was
-// answered before the call. Only the leader knows it: it makes sure that it still
+// replied before the call. Only the leader knows it: it makes sure that it still
 // leads, and then waits for the commits that its log holds by now.
 func (m *member) bounds(ctx context.Context, stream evtlog.StreamName) (archive.Stream, error) {
 	if lead := m.notLeader(); lead != nil {

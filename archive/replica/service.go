@@ -17,11 +17,11 @@ import (
 	pb "github.com/evtlog/evtlog/internal/replica/replicapb"
 )
 
-// service answers the calls of archive.proto. Each method checks the request and
+// service replies to the calls of archive.proto. Each method checks the request and
 // leaves the work to the node and its member.
 type service struct{ *server }
 
-// reply returns an answer, or the error in the form that callers can read.
+// reply returns a reply, or the error in the form that callers can read.
 func reply[T any](msg *T, err error) (*connect.Response[T], error) {
 	if err != nil {
 		return nil, api.ToWire(err)

@@ -104,7 +104,7 @@ func TestBadSnapshotsAreRejected(t *testing.T) {
 	wantLevel(t, []*Node{n}, 2)
 }
 
-// keptRecords of noiseBytes each make a snapshot that is larger than maxUnanswered.
+// keptRecords of noiseBytes each make a snapshot that is larger than maxInFlight.
 const keptRecords, noiseBytes = 200, 128 << 10
 
 func noise(n int) evtlog.Record { return archivetest.Noise(strconv.Itoa(n%3), n, noiseBytes) }
@@ -152,7 +152,7 @@ func TestLongKilledDuringSweepAndCopy(t *testing.T) {
 		wait.For(t, file, func() bool {
 			_, err := os.Stat(filepath.Join(p.path(i), file))
 			info, _ := os.Stat(filepath.Join(p.path(i), archiveFile))
-			return err == nil || info != nil && info.Size() > maxUnanswered
+			return err == nil || info != nil && info.Size() > maxInFlight
 		})
 		sleep(t.Context(), rand.N(100*time.Millisecond))
 		left, _ := os.ReadDir(p.path(i))

@@ -138,7 +138,7 @@ func probe(checks []*pb.Check) (lines string, ok bool) {
 	return b.String(), ok
 }
 
-// writeProbe answers a probe. If strict, a required check that fails makes it a
+// writeProbe replies to a probe. If strict, a required check that fails makes it a
 // 503.
 func writeProbe(w http.ResponseWriter, checks []*pb.Check, strict bool) {
 	lines, ok := probe(checks)

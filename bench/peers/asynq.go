@@ -16,7 +16,7 @@ func (quiet) Warn(...any)  {}
 func (quiet) Error(...any) {}
 func (quiet) Fatal(...any) {}
 
-// asynqEnqueue enqueues tasks from many goroutines, each waiting for its answer.
+// asynqEnqueue enqueues tasks from many goroutines, each waiting for its reply.
 func asynqEnqueue(_ context.Context, j job) (Result, error) {
 	client := asynq.NewClient(asynq.RedisClientOpt{Addr: j.redis, PoolSize: max(10, j.callers)})
 	defer client.Close()

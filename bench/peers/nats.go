@@ -106,7 +106,7 @@ func (e *embedded) makeStream(ctx context.Context, replicas int) error {
 		return err
 	}
 	for {
-		// The cluster does not answer before it has a leader.
+		// The cluster does not reply before it has a leader.
 		try, cancel := context.WithTimeout(ctx, time.Second)
 		stream, err := e.js.CreateStream(try, cfg)
 		cancel()

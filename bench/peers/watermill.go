@@ -15,7 +15,7 @@ func goRedis(j job) *redis.Client {
 	return redis.NewClient(&redis.Options{Addr: j.redis, PoolSize: max(10, j.callers)})
 }
 
-// watermillPublish publishes from many goroutines, each waiting for its answer.
+// watermillPublish publishes from many goroutines, each waiting for its reply.
 func watermillPublish(ctx context.Context, j job) (Result, error) {
 	client := goRedis(j)
 	defer client.Close()

@@ -17,7 +17,7 @@ import (
 )
 
 func (a *app) archiveCommand() *cobra.Command {
-	return group("archive", "Run and look after a replicated archive",
+	return group("archive", "Run and manage a replicated archive",
 		a.serveCommand(), a.peersCommand(), a.removeCommand(), a.transferCommand(), a.recoverCommand(),
 		a.archiveStatusCommand(), a.archiveVerifyCommand(), a.exportCommand(), a.copyCommand(), a.compactCommand(), a.archiveRestoreCommand(),
 	)
@@ -37,7 +37,7 @@ func (a *app) showStatus(nodes []nodeStatus) error {
 	return a.list(each(nodes, nodeStatus.view), "NODE\tADDRESS\tSTATE\tTERM\tAPPLIED\tFILE\tCHECKS", func(w io.Writer) {
 		for _, n := range nodes {
 			if n.err != nil {
-				fmt.Fprintf(w, "-\t%s\tno answer\t\t\t\t%v\n", n.address, n.err)
+				fmt.Fprintf(w, "-\t%s\tno reply\t\t\t\t%v\n", n.address, n.err)
 				continue
 			}
 			st := n.status

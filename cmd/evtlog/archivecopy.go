@@ -54,7 +54,7 @@ func (a *app) copyCommand() *cobra.Command {
 	var from, to string
 	cmd := a.nodesCommand("copy --from FILE | --to FILE", "Copy what is missing from a file into a cluster, or back",
 		"Copies the records that the other side lacks. It may be interrupted and repeated. It\n"+
-			"refuses a stream in which the two sides have different records.",
+			"rejects a stream in which the two sides have different records.",
 		copyTimeout, func(ctx context.Context, where *clusterFlags, c *client.Client) error {
 			if (from == "") == (to == "") {
 				return usage(errors.New("give either --from or --to: the file to copy from, or the one to copy to"))

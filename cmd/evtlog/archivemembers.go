@@ -16,7 +16,7 @@ import (
 	"github.com/evtlog/evtlog/keyspace"
 )
 
-// adminTimeout limits the verbs that change members.
+// adminTimeout limits the commands that change members.
 const adminTimeout = 10 * time.Second
 
 // peerView is one member of the cluster.
@@ -50,12 +50,12 @@ func (a *app) peersCommand() *cobra.Command {
 func peerViews(ctx context.Context, c *client.Client, nodes []nodeStatus) ([]peerView, error) {
 	members := authority(nodes).Servers
 	if len(members) == 0 {
-		return nil, fmt.Errorf("%w: none of the nodes that answered knows the members", api.ErrNoLeader)
+		return nil, fmt.Errorf("%w: none of the nodes that replied knows the members", api.ErrNoLeader)
 	}
 	var newest uint64
 	views := make([]peerView, len(members))
 	for i, m := range members {
-		views[i] = peerView{ID: m.ID, Node: api.Name(m.ID), Address: m.Address, Voter: m.Voter, State: "no answer", BehindLeader: -1}
+		views[i] = peerView{ID: m.ID, Node: api.Name(m.ID), Address: m.Address, Voter: m.Voter, State: "no reply", BehindLeader: -1}
 		st, err := c.Status(ctx, m.Address)
 		if err != nil || st.Member != m.ID {
 			continue
@@ -66,7 +66,7 @@ func peerViews(ctx context.Context, c *client.Client, nodes []nodeStatus) ([]pee
 		}
 	}
 	for i, v := range views {
-		if v.State != "no answer" && newest > 0 {
+		if v.State != "no reply" && newest > 0 {
 			views[i].BehindLeader = max(0, int64(newest)-int64(v.Applied))
 		}
 	}

@@ -15,14 +15,14 @@ import (
 // completionTimeout is how long Redis may take to list names for the shell.
 const completionTimeout = 2 * time.Second
 
-// arguments are the positional arguments of a verb: a stream, for some verbs a group, and for
+// arguments are the positional arguments of a command: a stream, for some commands a group, and for
 // some a member of the group.
 type arguments struct {
 	stream        evtlog.StreamName
 	group, member string
 }
 
-// take declares the positional arguments of a verb, such as "STREAM GROUP", and completes them
+// take declares the positional arguments of a command, such as "STREAM GROUP", and completes them
 // with existing names.
 func (a *app) take(cmd *cobra.Command, names *arguments, wanted ...string) {
 	for _, name := range wanted {
@@ -67,7 +67,7 @@ func (n *arguments) parse(args []string) error {
 }
 
 // existing lists the streams, or the groups or members that fit the arguments so far. It
-// returns nothing if Redis does not answer soon, because the shell waits.
+// returns nothing if Redis does not reply soon, because the shell waits.
 func (a *app) existing(ctx context.Context, args []string) (names []string) {
 	if ctx == nil {
 		ctx = context.Background()

@@ -6,9 +6,9 @@ import (
 	"syscall"
 )
 
-// ignoreBrokenPipe keeps a verb running if the reader of its output ends, so that it can
+// ignoreBrokenPipe keeps a command running if the reader of its output ends, so that it can
 // still stop in good order: Ctrl-C in "evtlog serve 2>&1 | tee log" may end tee first.
-// Verbs that do not call it are ended by SIGPIPE at their next write, as "| head" expects.
+// Commands that do not call it are ended by SIGPIPE at their next write, as "| head" expects.
 func ignoreBrokenPipe() { signal.Ignore(syscall.SIGPIPE) }
 
 // errorWriter writes to Writer, and calls failed if a write fails.

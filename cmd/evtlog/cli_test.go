@@ -201,8 +201,8 @@ func TestExitCodes(t *testing.T) {
 	}
 	unused := closed.Addr().String()
 	_ = closed.Close()
-	at := func(verb string, args ...string) []string {
-		return append(append(strings.Fields(verb), "--redis", srv.URL()), args...)
+	at := func(command string, args ...string) []string {
+		return append(append(strings.Fields(command), "--redis", srv.URL()), args...)
 	}
 	for _, c := range []struct {
 		want int
@@ -230,7 +230,7 @@ func TestExitCodes(t *testing.T) {
 		{exitUnavailable, []string{"replay", "--redis", "redis://" + unused, "q/s"}, unused},
 		{exitUnavailable, []string{"append", "--redis", "redis://" + unused, "q/s"}, unused},
 		{exitUnavailable, []string{"archive", "status", "--nodes", unused}, unused},
-		{exitUnavailable, []string{"archive", "status", "--nodes", srv.Addr}, srv.Addr}, // something else answers
+		{exitUnavailable, []string{"archive", "status", "--nodes", srv.Addr}, srv.Addr}, // something else replies
 		{exitUnavailable, []string{"archive", "peers", "--nodes", srv.Addr}, srv.Addr},
 		{exitUsage, []string{"replay", "--redis", "redis://stranger:secret@" + srv.Addr, "q/s"}, "password"},
 		{exitUsage, []string{"replay", "--redis", "http://:secret@x", "q/s"}, "URL"},
@@ -305,9 +305,9 @@ func TestInfo(t *testing.T) {
 	if len(groups) != 1 || groups[0].Pending != 1 || groups[0].LastDelivered != stream.First || len(groups[0].Members) != 1 {
 		t.Errorf("group info: %s", out)
 	}
-	for _, verb := range [][]string{{"stream", "info"}, {"group", "ls"}} {
-		if code, out, _ := cli(t, "", append(verb, where...)...); code != exitOK || !strings.Contains(out, stream.First.String()) {
-			t.Errorf("%v as a table: exit %d: %s", verb, code, out)
+	for _, command := range [][]string{{"stream", "info"}, {"group", "ls"}} {
+		if code, out, _ := cli(t, "", append(command, where...)...); code != exitOK || !strings.Contains(out, stream.First.String()) {
+			t.Errorf("%v as a table: exit %d: %s", command, code, out)
 		}
 	}
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/evtlog/evtlog/internal/replica/api"
 )
 
-// clusterFlags are the flags with which a verb reaches a replicated archive.
+// clusterFlags are the flags with which a command reaches a replicated archive.
 type clusterFlags struct {
 	nodes   []string
 	cluster string
@@ -23,8 +23,8 @@ type clusterFlags struct {
 	tls     tlsFlags
 }
 
-// add declares the flags of a verb about the nodes. --timeout is the longest time without
-// progress, so a verb that copies much data may take longer.
+// add declares the flags of a command about the nodes. --timeout is the longest time without
+// progress, so a command that copies much data may take longer.
 func (f *clusterFlags) add(cmd *cobra.Command, timeout time.Duration) {
 	cmd.Flags().DurationVar(&f.timeout, "timeout", timeout, "how long the archive may give nothing")
 	f.addNodes(cmd, []string{"127.0.0.1:7461"})
@@ -47,7 +47,7 @@ func (f *clusterFlags) check(timeoutFlag string) error {
 	return positive(timeoutFlag, f.timeout)
 }
 
-// nodesCommand returns a verb that calls do with a client of the nodes.
+// nodesCommand returns a command that calls do with a client of the nodes.
 func (a *app) nodesCommand(use, short, long string, timeout time.Duration, do func(ctx context.Context, where *clusterFlags, c *client.Client) error) *cobra.Command {
 	var where clusterFlags
 	cmd := &cobra.Command{
@@ -109,7 +109,7 @@ func (f *tlsFlags) files() (api.TLS, error) {
 	return f.TLS, nil
 }
 
-// nodeStatus is the answer of one address.
+// nodeStatus is the reply of one address.
 type nodeStatus struct {
 	address string
 	status  api.Status
@@ -130,17 +130,17 @@ func (n nodeStatus) view() statusView {
 	return statusView{Address: n.address, Status: &n.status}
 }
 
-// unansweredError names an address without a valid answer. Another program may listen there.
-type unansweredError struct {
+// noReplyError names an address without a valid reply. Another program may listen there.
+type noReplyError struct {
 	address string
 	err     error
 }
 
-func (e *unansweredError) Error() string { return e.address + ": " + e.err.Error() }
+func (e *noReplyError) Error() string { return e.address + ": " + e.err.Error() }
 
-func (e *unansweredError) Unwrap() error { return e.err }
+func (e *noReplyError) Unwrap() error { return e.err }
 
-// ask asks every node that was named. The error is nil if at least one of them answered.
+// ask asks every node that was named. The error is nil if at least one of them replied.
 func (f *clusterFlags) ask(ctx context.Context, c *client.Client) ([]nodeStatus, error) {
 	out := make([]nodeStatus, len(f.nodes))
 	var errs []error
@@ -148,7 +148,7 @@ func (f *clusterFlags) ask(ctx context.Context, c *client.Client) ([]nodeStatus,
 		st, err := c.Status(ctx, address)
 		out[i] = nodeStatus{address: address, status: st, err: err}
 		if err != nil {
-			errs = append(errs, &unansweredError{address, err})
+			errs = append(errs, &noReplyError{address, err})
 		}
 	}
 	if len(errs) == len(f.nodes) {

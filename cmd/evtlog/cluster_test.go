@@ -47,12 +47,12 @@ func (l *lockedBuffer) String() string {
 }
 
 // serveNode starts a node and waits until it says that it serves.
-func serveNode(t *testing.T, verb []string, n servedNode, more ...string) servedNode {
+func serveNode(t *testing.T, command []string, n servedNode, more ...string) servedNode {
 	t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
 	var out, errOut lockedBuffer
 	code := make(chan int, 1)
-	args := append(append([]string{}, verb...), "--dir", n.dir, "--name", n.name, "--cluster", "c", "--listen", n.address)
+	args := append(append([]string{}, command...), "--dir", n.dir, "--name", n.name, "--cluster", "c", "--listen", n.address)
 	go func() { code <- run(ctx, append(args, more...), strings.NewReader(""), &out, &errOut) }()
 	n.stop = sync.OnceValues(func() (int, string) {
 		cancel()
@@ -72,7 +72,7 @@ func newNode(t *testing.T, name string) servedNode {
 	return servedNode{name: name, dir: t.TempDir(), address: redistest.FreeAddr(t)}
 }
 
-// decode runs a command line with -o json and decodes its answer.
+// decode runs a command line with -o json and decodes its reply.
 func decode(t *testing.T, into any, args ...string) {
 	t.Helper()
 	code, out, stderr := cli(t, "", append(args, "-o", "json")...)
@@ -95,7 +95,7 @@ func awaitVoters(t *testing.T, n int, nodes ...string) {
 }
 
 // TestClusterVerbs founds a cluster, lets two nodes join, archives records, and goes
-// through every verb that looks at it or changes it.
+// through every command that checks it or changes it.
 func TestClusterVerbs(t *testing.T) {
 	t.Parallel()
 	a := serveNode(t, []string{"archive", "serve"}, newNode(t, "a"), "--bootstrap")
@@ -131,9 +131,9 @@ func TestClusterVerbs(t *testing.T) {
 		t.Errorf("archived streams: %+v", got)
 	}
 	joined(t, nodes, w)
-	for _, verb := range [][]string{{"archive", "status"}, {"archive", "verify"}, {"archive", "peers"}} {
-		if code, out, stderr := cli(t, "", with(verb...)...); code != exitOK || !strings.Contains(out, "\n") {
-			t.Errorf("%v as a table: exit %d: %s%s", verb, code, out, stderr)
+	for _, command := range [][]string{{"archive", "status"}, {"archive", "verify"}, {"archive", "peers"}} {
+		if code, out, stderr := cli(t, "", with(command...)...); code != exitOK || !strings.Contains(out, "\n") {
+			t.Errorf("%v as a table: exit %d: %s%s", command, code, out, stderr)
 		}
 	}
 	var moved map[string]string
@@ -169,7 +169,7 @@ func TestClusterVerbs(t *testing.T) {
 }
 
 // joined reads the archived records of a stream that is not in Redis through the
-// nodes, and looks at and moves a group of it.
+// nodes, and checks and moves a group of it.
 func joined(t *testing.T, nodes []string, w evtid.ID) {
 	srv := redistest.Start(t)
 	where := append([]string{"--redis", srv.URL(), "q/s"}, nodes...)

@@ -73,7 +73,7 @@ func (c contexts) settings(name string) (map[string]string, error) {
 	return settings, nil
 }
 
-// connect fills in the connection flags of a verb that were not given.
+// connect fills in the connection flags of a command that were not given.
 func (a *app) connect(cmd *cobra.Command) error {
 	all, err := readContexts()
 	if err != nil {

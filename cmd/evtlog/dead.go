@@ -124,7 +124,7 @@ func withFields(ctx context.Context, source evtlog.Reader, l runtime.DeadLetter)
 	return l
 }
 
-// letterView is a dead letter as the verbs print it.
+// letterView is a dead letter as the commands print it.
 type letterView struct {
 	// Record has the id and time of the letter, and the fields of the original record.
 	recordjson.Record

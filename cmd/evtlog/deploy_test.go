@@ -98,7 +98,7 @@ func TestComposeCommands(t *testing.T) {
 			}
 		})
 	}
-	request := func(method, body string) (status int, answer string, err error) {
+	request := func(method, body string) (status int, reply string, err error) {
 		req, err := http.NewRequestWithContext(t.Context(), method, "http://"+public+"/cm/feed", strings.NewReader(body))
 		if err != nil {
 			t.Fatal(err)
@@ -116,8 +116,8 @@ func TestComposeCommands(t *testing.T) {
 		status, _, _ := request(http.MethodPost, `{"event":"hello"}`)
 		return status == http.StatusNoContent
 	})
-	if _, answer, err := request(http.MethodGet, ""); err != nil || !strings.Contains(answer, `"hello"`) {
-		t.Errorf("read: %s, %v", answer, err)
+	if _, reply, err := request(http.MethodGet, ""); err != nil || !strings.Contains(reply, `"hello"`) {
+		t.Errorf("read: %s, %v", reply, err)
 	}
 }
 
@@ -150,8 +150,8 @@ func TestReadmeServer(t *testing.T) {
 		return string(out), err
 	}
 	wait.For(t, "an append", func() bool { _, err := shell(commands[2]); return err == nil })
-	if answer, err := shell(commands[3]); err != nil || !strings.Contains(answer, `"data":{"event":"hello"}`) {
-		t.Errorf("read: %q, %v", answer, err)
+	if reply, err := shell(commands[3]); err != nil || !strings.Contains(reply, `"data":{"event":"hello"}`) {
+		t.Errorf("read: %q, %v", reply, err)
 	}
 }
 

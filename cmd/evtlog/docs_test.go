@@ -13,8 +13,8 @@ import (
 // command finds a command line of evtlog in a document: in a block or between backquotes.
 var command = regexp.MustCompile("(?m)(?:^|`)(?:go run \\./cmd/)?evtlog ([a-z][^`\n#|<>]*)")
 
-// Every command line in the documentation names a verb, arguments and flags that exist. Those
-// about a stream are run; other tests run the servers and the verbs about archive nodes.
+// Every command line in the documentation names a command, arguments and flags that exist. Those
+// about a stream are run; other tests run the servers and the commands about archive nodes.
 func TestDocumentedCommands(t *testing.T) {
 	redis := redistest.Start(t, "--appendonly", "yes")
 	t.Setenv("EVTLOG_REDIS_URL", redis.URL())
@@ -35,7 +35,7 @@ func TestDocumentedCommands(t *testing.T) {
 		for _, m := range command.FindAllStringSubmatch(strings.ReplaceAll(string(text), "\\\n", " "), -1) {
 			line := strings.TrimSpace(m[1])
 			if strings.ContainsAny(line, "…") || strings.HasPrefix(line, "help ") || strings.HasSuffix(line, "--help") {
-				continue // shortened on purpose, or no verb of ours
+				continue // shortened on purpose, or no command of ours
 			}
 			cmd, rest, err := (&app{}).command().Find(strings.Fields(line))
 			if err == nil {

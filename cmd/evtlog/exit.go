@@ -51,7 +51,7 @@ func atStop(errs ...error) error {
 	return nil
 }
 
-// exitCode maps the error of a verb to the code of the process.
+// exitCode maps the error of a command to the code of the process.
 func exitCode(ctx context.Context, err error) int {
 	var (
 		badUsage  usageError
@@ -59,7 +59,7 @@ func exitCode(ctx context.Context, err error) int {
 		badID     *evtid.ParseError
 		network   *net.OpError
 		file      *fs.PathError
-		silent    *unansweredError
+		silent    *noReplyError
 	)
 	is := func(targets ...error) bool {
 		for _, t := range targets {
@@ -101,14 +101,14 @@ func exitCodesHelp() *cobra.Command {
 		Long: `evtlog ends with one of these codes:
 
   0    ok
-  1    failed: bad input, a refused record, any error not listed here
+  1    failed: bad input, a rejected record, any error not listed here
   2    usage or configuration: the command line must be changed, a file or
        directory that it names is not there, or cluster, token, user or password is wrong
   3    not found: the stream, group, member or letter does not exist
   4    unavailable: Redis or the archive cannot be reached or is locked
   5    not appended: the stream already has a later id than any record can get
   6    integrity: stored bytes do not match their checksums
-  7    time-out
+  7    timeout
   130  interrupted. A running server that gets a signal ends with 0, or with the code
        of the error of its stop`,
 	}

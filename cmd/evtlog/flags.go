@@ -13,7 +13,7 @@ import (
 	"github.com/evtlog/evtlog/internal/timearg"
 )
 
-// before adds a check that runs before a verb does anything.
+// before adds a check that runs before a command does anything.
 func before(cmd *cobra.Command, check func() error) {
 	earlier := cmd.PreRunE
 	cmd.PreRunE = func(cmd *cobra.Command, args []string) error {
@@ -26,9 +26,9 @@ func before(cmd *cobra.Command, check func() error) {
 	}
 }
 
-// refuseEmpty refuses a flag that was given without a value, such as --id=$ID in a script
-// where ID is not set: the verb would do more than was meant, such as retry all letters.
-func refuseEmpty(cmd *cobra.Command, _ []string) error {
+// rejectEmpty rejects a flag that was given without a value, such as --id=$ID in a script
+// where ID is not set: the command would do more than was meant, such as retry all letters.
+func rejectEmpty(cmd *cobra.Command, _ []string) error {
 	for _, f := range collect(cmd.Flags().Visit) {
 		list, isList := f.Value.(interface{ GetSlice() []string })
 		if f.Value.String() == "" || isList && (len(list.GetSlice()) == 0 || slices.Contains(list.GetSlice(), "")) {
@@ -44,7 +44,7 @@ func collect[F any](visit func(func(F))) (all []F) {
 	return all
 }
 
-// idle refuses flags that have no effect in this combination. why names the flag that is
+// idle rejects flags that have no effect in this combination. why names the flag that is
 // missing or excludes them.
 func idle(cmd *cobra.Command, why string, names ...string) error {
 	for _, name := range names {

@@ -12,13 +12,13 @@ import (
 // fieldName finds what speaks of a field of a Go configuration.
 var fieldName = regexp.MustCompile(`\b(?:[A-Z][a-z]+){2,}\b|\b(?:Config|Addresses|Peers|Bootstrap|Rejoin|Dir)\b|\b(?:ID|Cluster|Node) ["=]`)
 
-// Flags that cannot be obeyed are refused before anything is dialled: nothing
+// Flags that cannot be obeyed are rejected before anything is dialled: nothing
 // listens on port 1.
 func TestFlagsThatCannotBeObeyed(t *testing.T) {
 	t.Setenv("EVTLOG_REDIS_URL", "redis://127.0.0.1:1")
 	const where = " q/s"
 	for line, want := range map[string]string{
-		// A variable of a script that is not set must not widen what a verb does.
+		// A variable of a script that is not set must not widen what a command does.
 		"replay --redis=" + where:                                            "--redis",
 		"replay --archive=" + where:                                          "--archive",
 		"replay --nodes=" + where:                                            "--nodes",
@@ -78,7 +78,7 @@ func TestAbsentFiles(t *testing.T) {
 	}
 }
 
-// What is refused is named by its flag, not by a field of a configuration.
+// What is rejected is named by its flag, not by a field of a configuration.
 func TestErrorsNameFlags(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()

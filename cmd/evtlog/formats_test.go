@@ -11,10 +11,10 @@ import (
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 )
 
-// verbs returns every verb that has -o.
-func verbs(root *cobra.Command) (list []*cobra.Command) {
+// commands returns every command that has -o.
+func commands(root *cobra.Command) (list []*cobra.Command) {
 	for _, cmd := range root.Commands() {
-		list = append(list, verbs(cmd)...)
+		list = append(list, commands(cmd)...)
 		if cmd.Flags().Lookup("output") != nil {
 			list = append(list, cmd)
 		}
@@ -22,12 +22,12 @@ func verbs(root *cobra.Command) (list []*cobra.Command) {
 	return list
 }
 
-// The three formats are known to every verb, and id to those whose lines are records.
+// The three formats are known to every command, and id to those whose lines are records.
 func TestOneSetOfFormats(t *testing.T) {
 	records := []string{"evtlog append", "evtlog replay", "evtlog tail"}
-	list := verbs((&app{}).command())
+	list := commands((&app{}).command())
 	if len(list) < 20 {
-		t.Fatalf("only %d verbs have -o", len(list))
+		t.Fatalf("only %d commands have -o", len(list))
 	}
 	for _, cmd := range list {
 		want := "output format: table|json|jsonl"
@@ -47,35 +47,35 @@ func TestFormats(t *testing.T) {
 	srv := redistest.Start(t)
 	for name, lines := range map[string]int{"none": 0, "one": 1, "two": 2} {
 		where := []string{"--redis", srv.URL(), "q/" + name}
-		verb := func(line string) []string { return append(strings.Fields(line), where...) }
+		command := func(line string) []string { return append(strings.Fields(line), where...) }
 		for _, format := range []string{"json", "jsonl", "table", "id"} {
 			in := strings.Repeat("{\"n\":\"1\"}\n", lines)
-			code, out, stderr := cli(t, in, verb("append -o "+format)...)
+			code, out, stderr := cli(t, in, command("append -o "+format)...)
 			checkFormat(t, "append", format, code, out, stderr, lines)
 			srv.Do("DEL", "emq:{q}:stream:"+name)
 		}
-		cli(t, `{"n":"1"}`+"\n", verb("append")...)
+		cli(t, `{"n":"1"}`+"\n", command("append")...)
 		for i := range lines {
 			srv.Do("XGROUP", "CREATE", "emq:{q}:stream:"+name, "g"+string(rune('a'+i)), "0")
 			srv.Do("XADD", "emq:{q}:stream:"+name, "9999999999999-"+string(rune('1'+i))+"000000000", "n", "1")
 		}
 		for _, line := range []string{"group ls"} {
 			for _, format := range []string{"json", "jsonl"} {
-				code, out, stderr := cli(t, "", verb(line+" -o "+format)...)
+				code, out, stderr := cli(t, "", command(line+" -o "+format)...)
 				checkFormat(t, line, format, code, out, stderr, lines)
 			}
 		}
 		for _, line := range []string{"stream info"} {
-			code, out, stderr := cli(t, "", verb(line+" -o json")...)
+			code, out, stderr := cli(t, "", command(line+" -o json")...)
 			checkFormat(t, line, "json", code, out, stderr, -1)
 		}
-		code, out, stderr := cli(t, "", verb("stream info -o jsonl")...)
+		code, out, stderr := cli(t, "", command("stream info -o jsonl")...)
 		checkFormat(t, "stream info", "jsonl", code, out, stderr, 1)
 	}
 }
 
-// checkFormat looks at n things that were printed, or at one object when n is below 0.
-func checkFormat(t *testing.T, verb, format string, code int, out, stderr string, n int) {
+// checkFormat checks n things that were printed, or at one object when n is below 0.
+func checkFormat(t *testing.T, command, format string, code int, out, stderr string, n int) {
 	t.Helper()
 	var list []any
 	ok := code == exitOK && strings.Count(out, "\n") == n
@@ -90,6 +90,6 @@ func checkFormat(t *testing.T, verb, format string, code int, out, stderr string
 		}
 	}
 	if !ok {
-		t.Errorf("%s -o %s: exit %d, printed %q for %d; stderr: %s", verb, format, code, out, n, stderr)
+		t.Errorf("%s -o %s: exit %d, printed %q for %d; stderr: %s", command, format, code, out, n, stderr)
 	}
 }

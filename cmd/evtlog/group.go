@@ -13,7 +13,7 @@ import (
 )
 
 func (a *app) groupCommand() *cobra.Command {
-	return group("group", "Look at consumer groups, move and delete them",
+	return group("group", "Inspect consumer groups, move and delete them",
 		a.groupShowCommand("ls", "List the groups of a stream with position, lag and pending entries", "  evtlog group ls cm/feed", "STREAM"),
 		a.groupShowCommand("info", "Position, lag and members of a group", "  evtlog group info cm/feed notify", "STREAM", "GROUP"),
 		a.groupPauseCommand(), a.groupResumeCommand(),

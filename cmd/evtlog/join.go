@@ -17,7 +17,7 @@ import (
 	"github.com/evtlog/evtlog/internal/datadir"
 )
 
-// joinFlags name the archive that a verb joins with the live stream: a local file,
+// joinFlags name the archive that a command joins with the live stream: a local file,
 // or the nodes of a replicated one, and the bucket below it.
 type joinFlags struct {
 	path    string
@@ -38,7 +38,7 @@ func (f *joinFlags) add(cmd *cobra.Command, what string) {
 	before(cmd, func() error { return f.check(cmd) })
 }
 
-// check refuses flags that contradict each other, and connection flags without --nodes.
+// check rejects flags that contradict each other, and connection flags without --nodes.
 func (f *joinFlags) check(cmd *cobra.Command) error {
 	if err := idle(cmd, "without --nodes or --archive", "bucket"); err != nil && f.path == "" && len(f.cluster.nodes) == 0 {
 		return err

@@ -8,7 +8,7 @@ import (
 	"github.com/evtlog/evtlog"
 )
 
-// lineError names the input line that was refused. All lines before it were appended, and
+// lineError names the input line that was rejected. All lines before it were appended, and
 // so were the lines in behind: they follow it, and were sent in the same batch.
 type lineError struct {
 	line   int

@@ -13,8 +13,8 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// outputFlag declares -o. Every verb knows table, json (one document) and jsonl (a line for
-// each element of what json prints as a list); verbs whose lines are records also know id,
+// outputFlag declares -o. Every command knows table, json (one document) and jsonl (a line for
+// each element of what json prints as a list); commands whose lines are records also know id,
 // which they pass as more.
 func (a *app) outputFlag(cmd *cobra.Command, preset string, more ...string) {
 	formats := append([]string{"table", "json", "jsonl"}, more...)

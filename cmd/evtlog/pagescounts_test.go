@@ -83,7 +83,7 @@ func TestConsoleCountsEqualReplay(t *testing.T) {
 	compareWithReplay(t, 2000)
 }
 
-// The count and the search stop at their limits, and go on at a click.
+// The count and the search stop at their limits, and continue at a click.
 func TestLongConsoleCountsEqualReplayOfMillions(t *testing.T) {
 	t.Parallel()
 	long.Test(t)

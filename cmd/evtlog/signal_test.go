@@ -53,7 +53,7 @@ func brokenPipe(t *testing.T) *os.File {
 }
 
 // A second Ctrl-C ends a program that cannot stop in good order, as when the server
-// does not answer.
+// does not reply.
 func TestSecondInterruptKills(t *testing.T) {
 	t.Parallel()
 	if signal.Ignored(os.Interrupt) { // as in a shell's background job; the program would inherit that
@@ -158,11 +158,11 @@ func TestDemoEndsDuringAFault(t *testing.T) {
 		_, url, _ = strings.Cut(lines.Text(), "Open ")
 	}
 	go func() { _, _ = io.Copy(io.Discard, r) }()
-	answer, err := http.Post(strings.TrimSpace(url)+"break/4", "", nil)
-	if err != nil || answer.StatusCode != http.StatusAccepted {
-		t.Fatal(answer, err)
+	reply, err := http.Post(strings.TrimSpace(url)+"break/4", "", nil)
+	if err != nil || reply.StatusCode != http.StatusAccepted {
+		t.Fatal(reply, err)
 	}
-	_ = answer.Body.Close()
+	_ = reply.Body.Close()
 	_ = cmd.Process.Signal(os.Interrupt)
 	var report map[string]any
 	if err := json.NewDecoder(out).Decode(&report); err != nil || report["lost"] != 0.0 {

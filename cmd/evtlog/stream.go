@@ -18,7 +18,7 @@ import (
 )
 
 func (a *app) streamCommand() *cobra.Command {
-	return group("stream", "Look at streams, or delete one", a.streamListCommand(), a.streamInfoCommand(), a.streamDeleteCommand())
+	return group("stream", "Inspect streams, or delete one", a.streamListCommand(), a.streamInfoCommand(), a.streamDeleteCommand())
 }
 
 func (a *app) streamListCommand() *cobra.Command {

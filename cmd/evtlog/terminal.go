@@ -53,7 +53,7 @@ var (
 	heads  = regexp.MustCompile(`(?m)^[A-Z]+  [A-Z ]+$`)
 	good   = regexp.MustCompile(`  ok\b`)
 	unsure = regexp.MustCompile(`  (warning|unknown)\b`)
-	bad    = regexp.MustCompile(`  (failed|no answer)\b`)
+	bad    = regexp.MustCompile(`  (failed|no reply)\b`)
 )
 
 func coloured(text []byte) []byte {

@@ -36,7 +36,7 @@ func terminal(t *testing.T) (screen *os.File, shown *bufio.Reader) {
 // Only a terminal gets colours, and none with NO_COLOR.
 func TestColour(t *testing.T) {
 	table := func(a *app) error {
-		return a.list(nil, "CHECK\tSTATE\tDETAIL", func(w io.Writer) { fmt.Fprint(w, "redis\tok\tanswers\nrole\tfailed\treplica\n") })
+		return a.list(nil, "CHECK\tSTATE\tDETAIL", func(w io.Writer) { fmt.Fprint(w, "redis\tok\treplies\nrole\tfailed\treplica\n") })
 	}
 	for _, noColour := range []string{"", "1"} {
 		t.Setenv("NO_COLOR", noColour)
@@ -45,7 +45,7 @@ func TestColour(t *testing.T) {
 		if err := table(a); err != nil {
 			t.Fatal(err)
 		}
-		for _, want := range []string{"\x1b[1mCHECK  STATE   DETAIL\x1b[0m", "redis\x1b[32m  ok\x1b[0m      answers", "role \x1b[31m  failed\x1b[0m  replica"} {
+		for _, want := range []string{"\x1b[1mCHECK  STATE   DETAIL\x1b[0m", "redis\x1b[32m  ok\x1b[0m      replies", "role \x1b[31m  failed\x1b[0m  replica"} {
 			if noColour != "" {
 				want = strings.NewReplacer("\x1b[0m", "", "\x1b[1m", "", "\x1b[31m", "", "\x1b[32m", "").Replace(want)
 			}

@@ -27,7 +27,7 @@ function route() {
   connection = connect("", screen.stream, { ...screen.on, server: s => { server = s; notices(); }, lost: (since, why) => { lost = since; reason = why; notices(); } });
 }
 
-// notices says what does not answer, and since when.
+// notices says what does not reply, and since when.
 function notices() {
   const s = $("#server"), { redis = {}, archive = {} } = server, ago = t => span(Date.now() - t);
   const say = (level, text, ...words) => {
@@ -41,10 +41,10 @@ function notices() {
   } else if (lost) {
     say("warn", "Not live", h("b", {}, "This page has lost its connection to the program. "), `It shows what was known at ${clock(lost)} and tries again every few seconds.`);
   } else if (redis.since) {
-    say("bad", "Redis does not answer", h("b", {}, `Redis has not answered for ${ago(redis.since)}. `), "Appends wait, then fail with an error. Archived records can still be read; the newest are only in Redis.",
+    say("bad", "Redis does not reply", h("b", {}, `Redis has not replied for ${ago(redis.since)}. `), "Appends wait, then fail with an error. Archived records can still be read; the newest are only in Redis.",
       h("div.muted.small.mono", {}, redis.error));
-  } else if (archive.since && Date.now() - archive.since > 3000) { // not for one late answer
-    say("warn", "The archive does not answer", h("b", {}, `The archive has not answered for ${ago(archive.since)}. `), "Appends still work. Redis keeps every record until the archive has it.",
+  } else if (archive.since && Date.now() - archive.since > 3000) { // not for one late reply
+    say("warn", "The archive does not reply", h("b", {}, `The archive has not replied for ${ago(archive.since)}. `), "Appends still work. Redis keeps every record until the archive has it.",
       h("div.muted.small.mono", {}, archive.error));
   } else say("", "Connected");
 }

@@ -72,11 +72,11 @@ export function archiveScreen() {
         cluster.hidden = !nodes?.length;
         if (!nodes?.length) return;
         const up = nodes.filter(n => n.state !== "silent"), leader = nodes.find(n => n.state === "leader");
-        put(title, `${leader ? `term ${leader.term}` : "no leader"}, ${up.length} of ${nodes.length} nodes answer`);
+        put(title, `${leader ? `term ${leader.term}` : "no leader"}, ${up.length} of ${nodes.length} nodes reply`);
         body.replaceChildren(...nodes.map(n => {
           const far = h("div.distance", {}, h("i")), leads = n.state === "leader", down = n.state === "silent";
           far.firstChild.style.setProperty("--far", `${Math.min(90, n.behind)}%`);
-          return h("tr", {}, h("td", {}, h("b", {}, n.id), h("div.muted.small.mono", {}, n.error || n.address)), h("td", {}, h(`span.state.${leads ? "leads" : down ? "bad" : "ok"}`, {}, down ? "no answer" : n.state)),
+          return h("tr", {}, h("td", {}, h("b", {}, n.id), h("div.muted.small.mono", {}, n.error || n.address)), h("td", {}, h(`span.state.${leads ? "leads" : down ? "bad" : "ok"}`, {}, down ? "no reply" : n.state)),
             h("td.wide", {}, down || !leader ? "" : far), h("td.n", {}, leads ? "" : down || !leader ? "unknown" : num(n.behind)), h("td.n.wide", {}, leads || down ? "" : n.contact < 0 ? "never" : `${n.contact} ms`), h("td.n.wide", {}, down ? "" : bytes(n.disk)));
         }));
       },

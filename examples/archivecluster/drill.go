@@ -20,8 +20,8 @@ const (
 	hot = 200
 	// killEvery is the time between two kills of the leader.
 	killEvery = 3 * time.Second
-	// patience bounds each wait for the cluster.
-	patience = 30 * time.Second
+	// timeout bounds each wait for the cluster.
+	timeout = 30 * time.Second
 )
 
 // cluster is the set of node processes.
@@ -74,7 +74,7 @@ func drill(ctx context.Context, duration time.Duration, progress io.Writer) (r r
 		return r, err
 	}
 	g.quiesce()
-	after, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*patience)
+	after, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*timeout)
 	defer cancel()
 	if err := g.reconcile(after, &r); err != nil {
 		return r, err
@@ -155,7 +155,7 @@ func (c *cluster) status(ctx context.Context, m *member) (client.Status, error) 
 
 // until waits for a condition.
 func until(ctx context.Context, what string, done func() bool) error {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	for !done() {
 		select {

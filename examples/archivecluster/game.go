@@ -49,7 +49,7 @@ func startGame(ctx context.Context, url string, cluster *client.Client) (*game, 
 // play appends until the load ends. Each append has time of its own to finish.
 func (g *game) play(load context.Context, player int) {
 	for n := 0; load.Err() == nil; n++ {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(load), patience)
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(load), timeout)
 		id, err := g.log.Append(ctx, evtlog.F("player", fmt.Sprint(player)), evtlog.F("move", fmt.Sprint(n)))
 		cancel()
 		if err == nil {
@@ -93,7 +93,7 @@ func (g *game) quiesce() {
 
 func (g *game) stop() error {
 	g.quiesce()
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	return g.rt.Stop(ctx)
 }

@@ -15,7 +15,7 @@ import (
 // TestMain lets the test binary stand in for the program, which starts itself
 // as the nodes.
 func TestMain(m *testing.M) {
-	if len(os.Args) > 1 && (os.Args[1] == nodeVerb || os.Args[1] == "--duration") {
+	if len(os.Args) > 1 && (os.Args[1] == nodeCommand || os.Args[1] == "--duration") {
 		main()
 		os.Exit(0)
 	}

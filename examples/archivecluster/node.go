@@ -17,8 +17,8 @@ import (
 	"github.com/evtlog/evtlog/archive/replica"
 )
 
-// nodeVerb as first argument makes this program a node.
-const nodeVerb = "node"
+// nodeCommand as first argument makes this program a node.
+const nodeCommand = "node"
 
 // clusterID names the cluster of the example.
 const clusterID = "example"
@@ -26,7 +26,7 @@ const clusterID = "example"
 // runNode is the body of a node process.
 func runNode(ctx context.Context, args []string) error {
 	var cfg replica.Config
-	flags := flag.NewFlagSet(nodeVerb, flag.ContinueOnError)
+	flags := flag.NewFlagSet(nodeCommand, flag.ContinueOnError)
 	flags.StringVar(&cfg.Dir, "dir", "", "directory")
 	flags.StringVar(&cfg.Name, "name", "", "name")
 	flags.StringVar(&cfg.Listen, "listen", "", "address")
@@ -86,7 +86,7 @@ func (m *member) start(peers []string) error {
 	if err != nil {
 		return err
 	}
-	args := []string{nodeVerb, "-dir", m.dir, "-name", m.name, "-listen", m.address, "-peers", strings.Join(peers, ",")}
+	args := []string{nodeCommand, "-dir", m.dir, "-name", m.name, "-listen", m.address, "-peers", strings.Join(peers, ",")}
 	if m.bootstrap {
 		args = append(args, "-bootstrap")
 	}

@@ -52,8 +52,8 @@ func consumePlain(ctx context.Context, stream evtlog.StreamName, out io.Writer) 
 	defer conn.Close()
 	live, late := stream.Key(), stream.Late(group)
 	for _, key := range []string{live, late} {
-		// A group that exists is refused with BUSYGROUP.
-		if _, err := conn.Do("XGROUP", "CREATE", key, group, "0", "MKSTREAM"); err != nil && !isRefusal(err) {
+		// A group that exists is rejected with BUSYGROUP.
+		if _, err := conn.Do("XGROUP", "CREATE", key, group, "0", "MKSTREAM"); err != nil && !isRejection(err) {
 			return err
 		}
 	}
@@ -115,7 +115,7 @@ func handlePart(conn redis.Conn, part any, out io.Writer) error {
 	return nil
 }
 
-func isRefusal(err error) bool {
-	var refused redis.Error
-	return errors.As(err, &refused)
+func isRejection(err error) bool {
+	var rejected redis.Error
+	return errors.As(err, &rejected)
 }

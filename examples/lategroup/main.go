@@ -40,8 +40,8 @@ const (
 	// kept is how many records stay in Redis.
 	kept  = 100
 	group = "notify"
-	// patience bounds the whole example.
-	patience = time.Minute
+	// timeout bounds the whole example.
+	timeout = time.Minute
 	// urlVariable names the server to the consumer: a URL may hold a password, and
 	// everyone on the machine can read the arguments of a process.
 	urlVariable = "EVTLOG_REDIS_URL"
@@ -74,7 +74,7 @@ func run(ctx context.Context, args []string, out io.Writer) error {
 	if err := flags.Parse(args); err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	r, err := play(ctx, *plain)
 	if err != nil {
@@ -175,11 +175,11 @@ func consumer(ctx context.Context, url string, stream evtlog.StreamName, plain b
 	if err != nil {
 		return nil, err
 	}
-	verb := "consume"
+	command := "consume"
 	if plain {
-		verb = "consume-plain"
+		command = "consume-plain"
 	}
-	cmd := exec.CommandContext(ctx, self, verb, stream.String())
+	cmd := exec.CommandContext(ctx, self, command, stream.String())
 	cmd.Env, cmd.Stderr = append(os.Environ(), urlVariable+"="+url), os.Stderr
 	if _, err := cmd.StdinPipe(); err != nil { // see exitWithParent
 		return nil, err

@@ -13,9 +13,9 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-// memberVerb as first argument makes this program a member; the queue and the
+// memberCommand as first argument makes this program a member; the queue and the
 // member's name follow.
-const memberVerb = "member"
+const memberCommand = "member"
 
 const (
 	streamName = "work"

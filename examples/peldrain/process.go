@@ -17,8 +17,8 @@ import (
 )
 
 const (
-	// patience bounds each wait for something to happen.
-	patience = 15 * time.Second
+	// timeout bounds each wait for something to happen.
+	timeout = 15 * time.Second
 	// stopTime is the time that a member has to stop.
 	stopTime = 5 * time.Second
 )
@@ -48,7 +48,7 @@ func startMember(ctx context.Context, url, queue, name string, tell func(m *memb
 	if err != nil {
 		return nil, fmt.Errorf("cannot find this program to start a member: %w", err)
 	}
-	m := &member{name: name, cmd: exec.Command(self, memberVerb, queue, name), ended: make(chan struct{})}
+	m := &member{name: name, cmd: exec.Command(self, memberCommand, queue, name), ended: make(chan struct{})}
 	m.cmd.Env = append(os.Environ(), urlVariable+"="+url)
 	m.cmd.Stderr = os.Stderr
 	if _, err := m.cmd.StdinPipe(); err != nil { // see exitWithParent
@@ -149,7 +149,7 @@ func (m *member) stop() error {
 
 // until waits for a condition.
 func until(ctx context.Context, what string, done func() (bool, error)) error {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	for {
 		ok, err := done()

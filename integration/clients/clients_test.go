@@ -94,7 +94,7 @@ func (s *site) url(t *testing.T) string {
 }
 
 // appendAll appends the records, and cuts each client off three times meanwhile, in the
-// middle of an answer.
+// middle of a reply.
 func (s *site) appendAll(t *testing.T) (ids []evtid.ID) {
 	t.Helper()
 	for n := 0; n < records; n += batch {

@@ -42,7 +42,7 @@ func (s *system) appendAtomic(ctx context.Context, e entry) entry {
 		records = append(records, fieldsOf(body))
 	}
 	at, err := s.stream(keyedStream).Key(e.Key).AppendAtomic(ctx, evtlog.Guard{IfLast: e.ifLast(), IdempotencyKey: e.Once}, records...)
-	e.Answer, e.ID = answerOf(err, at)
+	e.Reply, e.ID = replyOf(err, at)
 	e.Text = text(err)
 	if conflict, is := errors.AsType[*evtlog.ConflictError](err); is {
 		e.Conflict, e.To = true, conflict.Last
@@ -52,10 +52,10 @@ func (s *system) appendAtomic(ctx context.Context, e entry) entry {
 
 // readAll reads a whole stream, or one key of it.
 func (s *system) readAll(ctx context.Context, stream, key string) entry {
-	e := entry{What: windowed, Stream: stream, Key: key, Began: now(), To: evtid.Max, Answer: ok}
+	e := entry{What: windowed, Stream: stream, Key: key, Began: now(), To: evtid.Max, Reply: ok}
 	var err error
 	if e.Records, err = gather(s.stream(stream).Read(ctx, evtlog.Window{Key: key})); err != nil {
-		e.Answer, e.Text = refused, err.Error()
+		e.Reply, e.Text = rejected, err.Error()
 	}
 	return e
 }

@@ -24,16 +24,16 @@ func coverageOf(f *facts) coverage {
 		c[name] = n // a zero is shown too
 	}
 	for _, e := range f.keyed.all(appended, accepted, windowed, handled, failed) {
-		count("if_last_won", e.Guarded && e.Answer == ok)
+		count("if_last_won", e.Guarded && e.Reply == ok)
 		count("conflicts", e.Conflict)
 		count("idempotent_repeats", e.What == accepted && firsts[e.ID])
-		count("key_reads", e.What == windowed && e.Answer == ok)
+		count("key_reads", e.What == windowed && e.Reply == ok)
 		count("ordered_handled", e.What == handled)
 		count("ordered_failures", e.What == failed)
 		firsts[e.ID] = firsts[e.ID] || e.What == accepted
 	}
 	for _, fault := range f.faults {
-		count("wiped_nodes", fault.Answer == wiping)
+		count("wiped_nodes", fault.Reply == wiping)
 		count("bucket_outages", fault.Body == theBucket)
 		count("faults_while_idle", f.brief.idleAt(fault.Began))
 	}
@@ -43,8 +43,8 @@ func coverageOf(f *facts) coverage {
 		}
 		for _, e := range stream.all(archived) {
 			c["only_in_bucket"] += len(stream.between(e.After, e.To))
-			for _, a := range stream.answers {
-				count("expired", a.Answer == ok && !e.After.Less(a.ID))
+			for _, a := range stream.replies {
+				count("expired", a.Reply == ok && !e.After.Less(a.ID))
 			}
 		}
 	}
@@ -53,8 +53,8 @@ func coverageOf(f *facts) coverage {
 
 // idleAt reports whether the last append before a moment was so long ago that the actors sleep.
 func (f *facts) idleAt(moment int64) bool {
-	i := slices.IndexFunc(f.answers, func(e entry) bool { return e.Ended > moment })
-	return i > 0 && time.Duration(moment-f.answers[i-1].Ended)*time.Microsecond > idleAfter
+	i := slices.IndexFunc(f.replies, func(e entry) bool { return e.Ended > moment })
+	return i > 0 && time.Duration(moment-f.replies[i-1].Ended)*time.Microsecond > idleAfter
 }
 
 func (c coverage) String() string {

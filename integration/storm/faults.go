@@ -31,8 +31,8 @@ var faults = []fault{
 	{"freeze a process", nil, freezeProcess},
 	{"cut connections", nil, network(time.Second, cutConnections)},
 	{"cut in the middle of a command", nil, network(time.Second, cutInCommand)},
-	{"cut in the middle of an answer", nil, network(time.Second, cutInAnswer)},
-	{"swallow answers", nil, network(time.Second, swallowAnswers)},
+	{"cut in the middle of a reply", nil, network(time.Second, cutInReply)},
+	{"swallow replies", nil, network(time.Second, swallowReplies)},
 	{"half-open connections", nil, network(5*time.Second, silence)},
 	{"connections that pass on a few bytes at a time", nil, network(3*time.Second, trickle)},
 	{"slow connections", nil, network(3*time.Second, delay)},
@@ -44,7 +44,7 @@ var faults = []fault{
 	{"FLUSHALL", nil, flushAll},
 	{"Redis at its memory limit", nil, memoryLimit},
 	{restarting, nil, restartWhileFull},
-	{"logins are refused", nil, refuseLogins},
+	{"logins are rejected", nil, rejectLogins},
 	{trimming, nil, foreignTrim},
 	{"delete the index of keys and the scripts", nil, dropDerived},
 	{"cut off an archive node", hasNodes, isolateNode},
@@ -129,8 +129,8 @@ func network(most time.Duration, harm func(*faultproxy.Proxy, *rand.Rand)) func(
 
 func cutConnections(p *faultproxy.Proxy, _ *rand.Rand) { p.CutAll() }
 func cutInCommand(p *faultproxy.Proxy, r *rand.Rand)   { p.CutRequests(r.IntN(20_000)) }
-func cutInAnswer(p *faultproxy.Proxy, r *rand.Rand)    { p.CutReplies(r.IntN(5_000)) }
-func swallowAnswers(p *faultproxy.Proxy, r *rand.Rand) { p.Swallow(r.IntN(50), 1+r.IntN(3)) }
+func cutInReply(p *faultproxy.Proxy, r *rand.Rand)     { p.CutReplies(r.IntN(5_000)) }
+func swallowReplies(p *faultproxy.Proxy, r *rand.Rand) { p.Swallow(r.IntN(50), 1+r.IntN(3)) }
 func silence(p *faultproxy.Proxy, _ *rand.Rand)        { p.Silence(true) }
 func trickle(p *faultproxy.Proxy, _ *rand.Rand)        { p.Trickle(true) }
 func delay(p *faultproxy.Proxy, r *rand.Rand) {
@@ -263,7 +263,7 @@ func foreignTrim(ctx context.Context, s *storm, e *entry) error {
 	return nil
 }
 
-func refuseLogins(ctx context.Context, s *storm, _ *entry) error {
+func rejectLogins(ctx context.Context, s *storm, _ *entry) error {
 	_, errOff := redisDo(ctx, s.redis.url(), "ACL", "SETUSER", user, "off")
 	_, errKill := redisDo(ctx, s.redis.url(), "CLIENT", "KILL", "USER", user)
 	pause(ctx, s.moment(time.Second, 5*time.Second))

@@ -13,7 +13,7 @@ import (
 
 // The topics of the entries.
 const (
-	appended     = "append"    // a writer's call and its answer
+	appended     = "append"    // a writer's call and its reply
 	requested    = "request"   // an atomic append is about to be sent
 	accepted     = "accept"    // an idempotent append has returned its id, or that of an earlier one
 	failed       = "fail"      // the handler of the ordered group has failed
@@ -32,7 +32,7 @@ const (
 	died         = "died"      // a process has ended by itself
 	stuck        = "stuck"     // nothing happens any more
 	stalled      = "stall"     // the machine did not run the storm itself in time
-	quiet        = "quiet"     // a process appends no more, and knows all answers
+	quiet        = "quiet"     // a process appends no more, and knows all replies
 	living       = "living"    // what Redis holds, at the end
 	archived     = "archived"  // what the archive holds, at the end; the range is only in the bucket
 	uploaded     = "uploaded"  // what the bucket holds, at the end
@@ -58,14 +58,14 @@ const (
 
 var groups = []string{"a", deadGroup, newGroup}
 
-// Answers to an append.
+// Replies to an append.
 const (
 	ok        = "ok"
-	refused   = "refused"
+	rejected  = "refused"
 	uncertain = "uncertain"
 )
 
-// entry is one line of the history: a call and its answer, or something that a
+// entry is one line of the history: a call and its reply, or something that a
 // process has received. Fields that do not apply are zero.
 type entry struct {
 	// Began and Ended are Unix microseconds. All processes are on one machine.
@@ -77,10 +77,10 @@ type entry struct {
 	// Stream is "" for the main stream.
 	Stream string `json:"stream,omitempty"`
 	// Body is the text that only one record has.
-	Body   string `json:"body,omitempty"`
-	ID     id     `json:"id,omitzero"`
-	Answer string `json:"answer,omitempty"`
-	Group  string `json:"group,omitempty"`
+	Body  string `json:"body,omitempty"`
+	ID    id     `json:"id,omitzero"`
+	Reply string `json:"answer,omitempty"`
+	Group string `json:"group,omitempty"`
 	// After and To are a range of ids, After < id <= To.
 	After id `json:"after,omitzero"`
 	To    id `json:"to,omitzero"`
@@ -113,7 +113,7 @@ func now() int64 { return time.Now().UnixMicro() }
 func (e entry) String() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s %-10s %-9s", time.UnixMicro(e.Ended).Format("15:04:05.000"), e.By, e.What)
-	for _, part := range []string{e.Stream, e.Group, e.Key, e.Once, e.Body, entryID(e.ID), e.Answer, span(e.After, e.To), e.Text} {
+	for _, part := range []string{e.Stream, e.Group, e.Key, e.Once, e.Body, entryID(e.ID), e.Reply, span(e.After, e.To), e.Text} {
 		if part != "" {
 			b.WriteString(" " + part)
 		}
@@ -159,7 +159,7 @@ func newHistory(path string) (*history, io.Closer, error) {
 }
 
 // topic selects the entries of a process about one topic, from all its incarnations.
-type topic struct{ owner, what, answer string }
+type topic struct{ owner, what, reply string }
 
 func (h *history) add(e entry) {
 	h.mu.Lock()
@@ -169,8 +169,8 @@ func (h *history) add(e entry) {
 	if e.Stream == keyedStream || e.Stream == briefStream {
 		return // their progress must not hide that the main stream is stuck
 	}
-	h.newest[topic{owner(e.By), e.What, e.Answer}] = e
-	if e.What == appended && e.Answer == ok {
+	h.newest[topic{owner(e.By), e.What, e.Reply}] = e
+	if e.What == appended && e.Reply == ok {
 		if h.lastOK != 0 {
 			h.longest = max(h.longest, e.Ended-h.lastOK)
 		}
@@ -207,10 +207,10 @@ func (h *history) all() []entry {
 }
 
 // last returns the newest entry of a process about a topic, or the zero entry.
-func (h *history) last(owner, what, answer string) entry {
+func (h *history) last(owner, what, reply string) entry {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return h.newest[topic{owner, what, answer}]
+	return h.newest[topic{owner, what, reply}]
 }
 
 // owner is the process of an incarnation.

@@ -28,8 +28,8 @@ type facts struct {
 	complete bool
 	at       map[string][]id
 	in       map[id]string
-	// answers are the last answers to each append, in the order of their answers.
-	answers []entry
+	// replies are the last replies to each append, in the order of their replies.
+	replies []entry
 	faults  []entry
 	losses  []entry
 	rewinds []entry
@@ -155,13 +155,13 @@ func factsOf(stream string, entries []entry) *facts {
 	}
 	for _, e := range f.requests {
 		if e.What == appended {
-			f.answers = append(f.answers, e)
+			f.replies = append(f.replies, e)
 		} else if e.What == requested {
 			e.Ended = f.killedAt(e)
 			f.requests[e.Body] = e
 		}
 	}
-	slices.SortFunc(f.answers, func(a, b entry) int { return cmp.Compare(a.Ended, b.Ended) })
+	slices.SortFunc(f.replies, func(a, b entry) int { return cmp.Compare(a.Ended, b.Ended) })
 	for at, body := range f.in {
 		f.log = append(f.log, record{at, body, keys[at]})
 		f.at[body] = append(f.at[body], at)

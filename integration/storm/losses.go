@@ -9,9 +9,9 @@ import (
 // lossesReported asks that each acknowledged record that is gone is in a reported range. A certain
 // report holds lost records, and no others. An uncertain one needs a fault that explains the doubt.
 func lossesReported(f *facts) (found []violation) {
-	gone := slices.DeleteFunc(slices.Clone(f.answers), func(e entry) bool { return e.ID.IsZero() || f.in[e.ID] != "" })
+	gone := slices.DeleteFunc(slices.Clone(f.replies), func(e entry) bool { return e.ID.IsZero() || f.in[e.ID] != "" })
 	for _, e := range gone {
-		if e.Answer == ok && !f.reported("", e.ID) {
+		if e.Reply == ok && !f.reported("", e.ID) {
 			found = append(found, violation{id: e.ID, body: e.Body, at: e.Ended, text: silentLoss})
 		}
 	}
@@ -39,14 +39,14 @@ func plainIsHandled(all *facts) (found []violation) {
 	for at, entries := range f.given["a"] {
 		given[entries[0].Body] = append(given[entries[0].Body], at)
 	}
-	for _, e := range f.answers {
+	for _, e := range f.replies {
 		_, mayBeLost := f.mayBeLost(e)
 		v := violation{id: e.ID, body: e.Body, at: e.Ended}
 		switch n := len(given[e.Body]); {
-		case n == 0 && e.Answer == ok && !f.reported("a", e.ID) && !(mayBeLost && f.reported("", e.ID)) && !f.killedBeforeCheck(e):
+		case n == 0 && e.Reply == ok && !f.reported("a", e.ID) && !(mayBeLost && f.reported("", e.ID)) && !f.killedBeforeCheck(e):
 			v.text = "it was not handled, and no event reports the loss"
-		case (n > 1 || n == 1 && e.Answer == refused) && !f.lossBetween(e.Began, e.Ended): // or else Redis lost the first copy
-			v.text = fmt.Sprintf("its append was %s, and the group got it under %d ids", e.Answer, n)
+		case (n > 1 || n == 1 && e.Reply == rejected) && !f.lossBetween(e.Began, e.Ended): // or else Redis lost the first copy
+			v.text = fmt.Sprintf("its append was %s, and the group got it under %d ids", e.Reply, n)
 		default:
 			continue
 		}
@@ -87,7 +87,7 @@ func lettersAreKept(f *facts) (found []violation) {
 func (e entry) holds(at id) bool { return e.After.Less(at) && !e.To.Less(at) }
 
 // kills reports whether the entry is a fault that kills a process.
-func (e entry) kills() bool { return e.Answer == killing || e.Answer == restarting }
+func (e entry) kills() bool { return e.Reply == killing || e.Reply == restarting }
 
 // reported reports whether an event names a record as lost for a group, or with "" for all readers.
 func (f *facts) reported(group string, at id) bool {
@@ -103,7 +103,7 @@ func (f *facts) lossBetween(from, to int64) bool {
 // a report. A process without the archive cannot know that a restart was harmless.
 func (f *facts) inDoubt(l entry) bool {
 	return slices.ContainsFunc(f.faults, func(fault entry) bool {
-		return (fault.Since != 0 || fault.Answer == killingRedis) && fault.Began < l.Ended && l.Ended < fault.Ended+30*time.Second.Microseconds()
+		return (fault.Since != 0 || fault.Reply == killingRedis) && fault.Began < l.Ended && l.Ended < fault.Ended+30*time.Second.Microseconds()
 	})
 }
 

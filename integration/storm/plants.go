@@ -14,7 +14,7 @@ import (
 var plants = map[string]string{
 	"trim-by-count": "trims by a count of the records to keep that was taken earlier",
 	"ack-first":     "acknowledges a record, and handles it afterwards",
-	"new-id":        "appends a record again, with a new id, if the answer was lost",
+	"new-id":        "appends a record again, with a new id, if the reply was lost",
 	"early-mark":    "says that records are archived before they are",
 	"skip-page":     "leaves out a page of a window if a trim runs meanwhile",
 	"no-void":       "does not void the atomic appends of a lost connection",
@@ -45,7 +45,7 @@ type (
 	reader  = func(ctx context.Context, from, to time.Time) ([]record, error)
 )
 
-// plantHandler answers at once and does the work a moment later.
+// plantHandler replies at once and does the work a moment later.
 func (w *worker) plantHandler(handle handler) handler {
 	if w.Plant != "ack-first" {
 		return handle

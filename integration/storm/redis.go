@@ -52,14 +52,14 @@ func ends(ctx context.Context, url string) (first, last id, err error) {
 	return oldest[0].ID, newest[0].ID, nil
 }
 
-// entries returns the records in the answer of a command.
+// entries returns the records in the reply of a command.
 func entries(ctx context.Context, url, command string, args ...any) ([]record, error) {
-	answer, err := redis.Values(redisDo(ctx, url, command, args...))
-	records := make([]record, len(answer))
-	for i, e := range answer {
+	reply, err := redis.Values(redisDo(ctx, url, command, args...))
+	records := make([]record, len(reply))
+	for i, e := range reply {
 		parts, _ := redis.Values(e, nil)
 		if len(parts) != 2 {
-			return nil, fmt.Errorf("%s answered %v", command, e)
+			return nil, fmt.Errorf("%s replied %v", command, e)
 		}
 		entry, _ := redis.String(parts[0], nil)
 		fields, _ := redis.Strings(parts[1], nil)

@@ -28,9 +28,9 @@ func expiredAt(at id, moment int64) bool { return at.UnixMilli()*1000+expiry.Mic
 
 // kept returns the acknowledged appends that no fault may have taken.
 func (f *facts) kept() []entry {
-	return slices.DeleteFunc(slices.Clone(f.answers), func(e entry) bool {
+	return slices.DeleteFunc(slices.Clone(f.replies), func(e entry) bool {
 		_, mayBeLost := f.mayBeLost(e)
-		return e.Answer != ok || mayBeLost
+		return e.Reply != ok || mayBeLost
 	})
 }
 
@@ -41,13 +41,13 @@ func unexpiredIsExact(f *facts) (found []violation) {
 		there := map[string]id{}
 		for i, r := range read.Records {
 			reply := f.requests[r.Body]
-			if !there[r.Body].IsZero() || i > 0 && !read.Records[i-1].ID.Less(r.ID) || reply.Answer == refused || reply.Answer == ok && reply.ID != r.ID {
+			if !there[r.Body].IsZero() || i > 0 && !read.Records[i-1].ID.Less(r.ID) || reply.Reply == rejected || reply.Reply == ok && reply.ID != r.ID {
 				found = append(found, violation{id: r.ID, body: r.Body, at: read.Ended, text: read.By + " read it twice, out of order, or against the reply to its append"})
 			}
 			there[r.Body] = r.ID
 		}
 		for _, e := range kept {
-			if read.Answer == ok && e.Ended < read.Began && there[e.Body] != e.ID && !expiredAt(e.ID, read.Ended) {
+			if read.Reply == ok && e.Ended < read.Began && there[e.Body] != e.ID && !expiredAt(e.ID, read.Ended) {
 				found = append(found, violation{id: e.ID, body: e.Body, at: read.Ended, text: fmt.Sprintf("it has not expired, and is missing in: %s", read)})
 			}
 		}

@@ -126,7 +126,7 @@ func repeatsWriteNothing(f *facts) (found []violation) {
 // keyForgotten reports whether Redis may have lost an idempotency key between two requests.
 func (f *facts) keyForgotten(a, b entry) bool {
 	return slices.ContainsFunc(f.faults, func(fault entry) bool {
-		return fault.Answer != deleting && fault.Answer != trimming && (fault.forgets(a, b.Ended) || fault.forgets(b, a.Ended))
+		return fault.Reply != deleting && fault.Reply != trimming && (fault.forgets(a, b.Ended) || fault.forgets(b, a.Ended))
 	})
 }
 

@@ -24,7 +24,7 @@ func (s *scene) add(e entry) entry {
 
 // write adds an acknowledged append, and its last record.
 func (s *scene) write(e entry) record {
-	e.What, e.Answer, e.Key, e.Body = appended, ok, "k", s.clock.Format(time.StampMilli)
+	e.What, e.Reply, e.Key, e.Body = appended, ok, "k", s.clock.Format(time.StampMilli)
 	if _, e.ID = bounds(s.clock, s.clock); e.Once != "" {
 		e.What = accepted
 	}
@@ -39,7 +39,7 @@ func (s *scene) play(steps string) {
 	}
 	read := func(what, key string, times int) func() {
 		return func() {
-			s.add(entry{What: what, Key: key, Answer: ok, To: s.log[len(s.log)-1].ID, Records: slices.Repeat(s.log, times)})
+			s.add(entry{What: what, Key: key, Reply: ok, To: s.log[len(s.log)-1].ID, Records: slices.Repeat(s.log, times)})
 		}
 	}
 	for step := range strings.FieldsSeq(steps) {
@@ -51,7 +51,7 @@ func (s *scene) play(steps string) {
 			"repeat1": func() { s.add(entry{What: accepted, Once: "x", Body: "repeat", ID: s.log[0].ID}) },
 			"half":    func() { s.write(entry{Count: 2}) },
 			"flush":   func() { s.add(entry{What: faulted, Since: everything}) },
-			"delete":  func() { s.add(entry{What: faulted, Answer: deleting, Since: everything}) },
+			"delete":  func() { s.add(entry{What: faulted, Reply: deleting, Since: everything}) },
 			"wait":    func() { s.clock = s.clock.Add(expiry) },
 			"gone1":   func() { s.log = s.log[1:] },
 

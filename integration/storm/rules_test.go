@@ -21,7 +21,7 @@ func sound() []entry {
 		t := at.UnixMicro()
 		records = append(records, r)
 		h = append(h,
-			entry{What: appended, By: "writer.1", Began: t, Ended: t + 10, Answer: ok, ID: r.ID, Body: r.Body},
+			entry{What: appended, By: "writer.1", Began: t, Ended: t + 10, Reply: ok, ID: r.ID, Body: r.Body},
 			entry{What: handled, By: "member.1", Ended: t + 20, Group: "a", ID: r.ID, Body: r.Body},
 			entry{What: handled, By: "member.1", Ended: t + 20, Group: "b", ID: r.ID, Body: r.Body},
 			entry{What: followed, By: "reader.1", Ended: t + 20, ID: r.ID, Body: r.Body})
@@ -32,9 +32,9 @@ func sound() []entry {
 	end := h[len(h)-1].Ended + 10
 	return append(h,
 		entry{What: marked, Began: end, Ended: end + 1, ID: records[2].ID, To: records[2].ID},
-		entry{What: windowed, By: "reader.1", Began: end, Ended: end + 1, Answer: ok, To: records[4].ID, Records: records},
+		entry{What: windowed, By: "reader.1", Began: end, Ended: end + 1, Reply: ok, To: records[4].ID, Records: records},
 		entry{What: living, Ended: end, Records: records[2:]}, entry{What: archived, Ended: end, Records: records[:3]},
-		entry{What: condition, By: "writer.1", Ended: end, Answer: ok})
+		entry{What: condition, By: "writer.1", Ended: end, Reply: ok})
 }
 
 // first returns the first entry of a kind.
@@ -56,9 +56,9 @@ func inPlain(e entry) entry {
 }
 
 func TestRules(t *testing.T) {
-	rejected := entry{What: handled, By: "member.1", Group: deadGroup}
-	for !isPoison(rejected.Body) {
-		rejected.Body += "x"
+	poison := entry{What: handled, By: "member.1", Group: deadGroup}
+	for !isPoison(poison.Body) {
+		poison.Body += "x"
 	}
 	second := time.Second.Microseconds()
 	for _, test := range []struct {
@@ -70,7 +70,7 @@ func TestRules(t *testing.T) {
 		{"nothing", func(h []entry) []entry { return h }, ""},
 		{"a process ended", func(h []entry) []entry { return append(h, entry{What: died}) }, "no process ends or hangs because of a fault"},
 		{"a record is gone", func(h []entry) []entry {
-			return append(h, entry{What: appended, By: "writer.1", Answer: ok, Began: h[0].Ended + 1, Ended: h[0].Ended + 2, ID: h[0].ID.Next(), Body: "gone"},
+			return append(h, entry{What: appended, By: "writer.1", Reply: ok, Began: h[0].Ended + 1, Ended: h[0].Ended + 2, ID: h[0].ID.Next(), Body: "gone"},
 				entry{What: lost, After: h[0].ID, To: h[0].ID.Next()})
 		}, present},
 		{"a record is in Redis only, below the end of the archive", func(h []entry) []entry {
@@ -79,21 +79,21 @@ func TestRules(t *testing.T) {
 			return append(h, entry{What: lost, To: h[0].ID})
 		}, present},
 		{"a record is gone with FLUSHALL", func(h []entry) []entry {
-			return append(h, entry{What: appended, By: "writer.1", Answer: ok, Began: h[0].Ended + 1, Ended: h[0].Ended + 2, ID: h[0].ID.Next(), Body: "gone"},
+			return append(h, entry{What: appended, By: "writer.1", Reply: ok, Began: h[0].Ended + 1, Ended: h[0].Ended + 2, ID: h[0].ID.Next(), Body: "gone"},
 				entry{What: lost, After: h[0].ID, To: h[0].ID.Next()}, entry{What: faulted, Since: everything, Began: h[0].Ended + 3, Ended: h[0].Ended + 4})
 		}, ""},
 		{"a loss is not reported", func(h []entry) []entry {
-			return append(h, entry{What: appended, By: "writer.1", Answer: ok, Began: h[0].Ended + 1, Ended: h[0].Ended + 2, ID: h[0].ID.Next(), Body: "gone"},
+			return append(h, entry{What: appended, By: "writer.1", Reply: ok, Began: h[0].Ended + 1, Ended: h[0].Ended + 2, ID: h[0].ID.Next(), Body: "gone"},
 				entry{What: faulted, Since: everything, Began: h[0].Ended + 3, Ended: h[0].Ended + 4})
 		}, exactLosses},
 		{"a loss is reported of what is there", func(h []entry) []entry { return append(h, entry{What: lost, To: h[0].ID}) }, exactLosses},
 		{"a process without the archive reports too much", func(h []entry) []entry {
-			return append(h, entry{What: appended, By: "writer.1", Answer: ok, Began: h[0].Ended + 1, Ended: h[0].Ended + 2, ID: h[0].ID.Next(), Body: "gone"},
+			return append(h, entry{What: appended, By: "writer.1", Reply: ok, Began: h[0].Ended + 1, Ended: h[0].Ended + 2, ID: h[0].ID.Next(), Body: "gone"},
 				entry{What: lost, To: h[0].ID.Next(), Uncertain: true}, entry{What: faulted, Since: everything, Began: h[0].Ended + 3, Ended: h[0].Ended + 4})
 		}, ""},
 		{"a process without the archive reports what is there", func(h []entry) []entry { return append(h, entry{What: lost, To: h[0].ID, Uncertain: true}) }, exactLosses},
 		{"a loss is reported of nothing", func(h []entry) []entry { return append(h, entry{What: lost, After: h[0].ID, To: h[0].ID.Next()}) }, exactLosses},
-		{"a refused record is there", func(h []entry) []entry { first(h, appended).Answer = refused; return h }, "a refused record is not in the log"},
+		{"a rejected record is there", func(h []entry) []entry { first(h, appended).Reply = rejected; return h }, "a rejected record is not in the log"},
 		{"a record is there twice", func(h []entry) []entry {
 			l := first(h, living)
 			r := record{ID: l.Records[2].ID.Next(), Body: h[0].Body}
@@ -105,9 +105,9 @@ func TestRules(t *testing.T) {
 		{"a group lacks a record", func(h []entry) []entry { return slices.Delete(h, 1, 2) }, everyGroup},
 		{"a new group skips more than it said", func(h []entry) []entry { first(h, startedAtEnd).To = h[0].ID; return h }, everyGroup},
 		{"a dead letter is kept", func(h []entry) []entry {
-			return append(h, rejected, entry{What: letters, Records: []record{{Body: rejected.Body}}})
+			return append(h, poison, entry{What: letters, Records: []record{{Body: poison.Body}}})
 		}, ""},
-		{"a dead letter is gone", func(h []entry) []entry { return append(h, rejected) }, everyLetter},
+		{"a dead letter is gone", func(h []entry) []entry { return append(h, poison) }, everyLetter},
 		{"a good record is a dead letter", func(h []entry) []entry { return append(h, entry{What: letters, Records: []record{{Body: h[0].Body}}}) }, everyLetter},
 		{"without an archive, a record is handled", func(h []entry) []entry { return append(h, inPlain(h[0]), inPlain(h[1])) }, ""},
 		{"without an archive, a record is skipped", func(h []entry) []entry { return append(h, inPlain(h[0])) }, withoutArchive},
@@ -137,14 +137,14 @@ func TestRules(t *testing.T) {
 		{"Redis promises too much", func(h []entry) []entry { first(h, marked).To = first(h, living).Records[2].ID; return h }, "the watermark never moves back, and Redis never promises more"},
 		{"health is silent about an outage", func(h []entry) []entry {
 			e := first(h, condition).Ended
-			return append(h, entry{What: faulted, Group: allKnow, Began: e, Ended: e + 20*second}, entry{What: condition, By: "writer.1", Answer: ok, Ended: e + 15*second})
+			return append(h, entry{What: faulted, Group: allKnow, Began: e, Ended: e + 20*second}, entry{What: condition, By: "writer.1", Reply: ok, Ended: e + 15*second})
 		}, trueHealth},
 		{"one process knows of an outage", func(h []entry) []entry {
 			e := first(h, condition).Ended
-			return append(h, entry{What: faulted, Group: oneKnow, Began: e, Ended: e + 20*second}, entry{What: condition, By: "writer.1", Answer: ok, Ended: e + 15*second},
-				entry{What: condition, By: "keeper.1", Answer: "degraded", Ended: e + 15*second}, entry{What: condition, By: "keeper.1", Answer: ok, Ended: e + 21*second})
+			return append(h, entry{What: faulted, Group: oneKnow, Began: e, Ended: e + 20*second}, entry{What: condition, By: "writer.1", Reply: ok, Ended: e + 15*second},
+				entry{What: condition, By: "keeper.1", Reply: "degraded", Ended: e + 15*second}, entry{What: condition, By: "keeper.1", Reply: ok, Ended: e + 21*second})
 		}, ""},
-		{"health stays bad", func(h []entry) []entry { first(h, condition).Answer = "degraded"; return h }, trueHealth},
+		{"health stays bad", func(h []entry) []entry { first(h, condition).Reply = "degraded"; return h }, trueHealth},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			f := sortOut(test.change(sound()))

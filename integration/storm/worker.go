@@ -45,7 +45,7 @@ type job struct {
 // workerEnv holds the job of a process that the storm has started from its own binary.
 const workerEnv = "EVTLOG_STORM_JOB"
 
-// worker is a process that uses evtlog as any program would, and reports each answer.
+// worker is a process that uses evtlog as any program would, and reports each reply.
 type worker struct {
 	job
 	sys     *system
@@ -100,7 +100,7 @@ func runWorker(text string) error {
 	}
 }
 
-// open tries to start evtlog until that succeeds: a part of the system may not answer yet.
+// open tries to start evtlog until that succeeds: a part of the system may not reply yet.
 func (w *worker) open(ctx context.Context) (io.Closer, error) {
 	store, closer, err := openArchive(w.Archive)
 	if err != nil {
@@ -116,7 +116,7 @@ func (w *worker) open(ctx context.Context) (io.Closer, error) {
 		if err == nil || ctx.Err() != nil {
 			return closer, err
 		}
-		w.say(entry{What: condition, Answer: "starting", Text: err.Error()})
+		w.say(entry{What: condition, Reply: "starting", Text: err.Error()})
 		pause(ctx, 100*time.Millisecond)
 	}
 }
@@ -172,13 +172,13 @@ func (w *worker) write(ctx context.Context, caller int) {
 	}
 }
 
-func (w *worker) append(ctx context.Context, stream, body string) (answer string) {
+func (w *worker) append(ctx context.Context, stream, body string) (reply string) {
 	began := now()
 	call, cancel := context.WithTimeout(ctx, 3*time.Second)
-	answer, at, err := w.sys.append(call, stream, body)
+	reply, at, err := w.sys.append(call, stream, body)
 	cancel()
-	w.answered(ctx, entry{Stream: stream, Began: began, Body: body, Answer: answer, ID: at, Text: text(err)})
-	return answer
+	w.replied(ctx, entry{Stream: stream, Began: began, Body: body, Reply: reply, ID: at, Text: text(err)})
+	return reply
 }
 
 func (w *worker) appendAll(ctx context.Context, body string) {
@@ -189,27 +189,27 @@ func (w *worker) appendAll(ctx context.Context, body string) {
 	began := now()
 	call, cancel := context.WithTimeout(ctx, 3*time.Second)
 	defer cancel()
-	w.sys.appendAll(call, bodies, func(body, answer string, at id, err error) {
-		w.answered(ctx, entry{Stream: w.Stream, Began: began, Body: body, Answer: answer, ID: at, Text: text(err)})
+	w.sys.appendAll(call, bodies, func(body, reply string, at id, err error) {
+		w.replied(ctx, entry{Stream: w.Stream, Began: began, Body: body, Reply: reply, ID: at, Text: text(err)})
 	})
 }
 
-// answered records an answer. It resolves an uncertain one at once.
-func (w *worker) answered(ctx context.Context, e entry) {
+// replied records a reply. It resolves an uncertain one at once.
+func (w *worker) replied(ctx context.Context, e entry) {
 	e.What = appended
 	w.say(e)
-	if e.Answer == uncertain && !w.plantRetry(ctx, e) {
+	if e.Reply == uncertain && !w.plantRetry(ctx, e) {
 		w.say(w.resolved(ctx, e))
 	}
 }
 
 // resolved returns an append with its outcome, if that was uncertain.
 func (w *worker) resolved(ctx context.Context, e entry) entry {
-	if e.Answer == uncertain {
+	if e.Reply == uncertain {
 		call, cancel := context.WithTimeout(ctx, 30*time.Second)
 		defer cancel()
-		answer, err := w.sys.resolve(call, e.Stream, e.ID)
-		e.Answer, e.Text = answer, "resolved: "+text(err)
+		reply, err := w.sys.resolve(call, e.Stream, e.ID)
+		e.Reply, e.Text = reply, "resolved: "+text(err)
 	}
 	return e
 }
@@ -269,8 +269,8 @@ func (w *worker) readWindow(ctx context.Context, from, to time.Time) {
 	records, err := w.plantReader(w.sys.window)(call, from, to)
 	e.Records = records
 	e.After, e.To = bounds(from, to)
-	if e.Answer = ok; err != nil {
-		e.Answer, e.Text = refused, err.Error()
+	if e.Reply = ok; err != nil {
+		e.Reply, e.Text = rejected, err.Error()
 	}
 	w.say(e)
 }
@@ -293,9 +293,9 @@ func (w *worker) watchMark(ctx context.Context) {
 func (w *worker) watchHealth(ctx context.Context) {
 	var last string
 	for said := (time.Time{}); ctx.Err() == nil; pause(ctx, 100*time.Millisecond) {
-		if answer, why := w.sys.health(); answer != last || time.Since(said) > time.Second {
-			w.say(entry{What: condition, Answer: answer, Text: why})
-			last, said = answer, time.Now()
+		if reply, why := w.sys.health(); reply != last || time.Since(said) > time.Second {
+			w.say(entry{What: condition, Reply: reply, Text: why})
+			last, said = reply, time.Now()
 		}
 	}
 }

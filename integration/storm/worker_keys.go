@@ -61,7 +61,7 @@ func (w *worker) race(ctx context.Context, caller int) {
 			e.Body, e.After, last[e.Key] = e.Body+"/2", reply.To, reply.To
 			reply = w.request(calls, e)
 		}
-		if reply.Answer == ok {
+		if reply.Reply == ok {
 			last[e.Key], done = reply.ID, ctx.Err() != nil
 		}
 	}
@@ -74,7 +74,7 @@ func (w *worker) request(ctx context.Context, e entry) entry {
 	call, cancel := context.WithTimeout(ctx, 3*time.Second)
 	defer cancel()
 	e = w.resolved(ctx, w.sys.appendAtomic(call, e))
-	if e.What = appended; e.Once != "" && e.Answer == ok {
+	if e.What = appended; e.Once != "" && e.Reply == ok {
 		e.What = accepted
 	}
 	w.say(e)

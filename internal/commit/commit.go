@@ -103,7 +103,7 @@ func (c Commit) appendHeader(dst []byte) []byte {
 }
 
 // Parse reads the header of a commit. The Commit shares the memory of data. It
-// does not look at the records: bytes from another program need Check, too.
+// does not inspect the records: bytes from another program need Check, too.
 func Parse(data []byte) (Commit, error) {
 	if len(data) < fixedHeader || string(data[:len(magic)]) != magic {
 		return Commit{}, invalid("it does not begin with %q", magic)

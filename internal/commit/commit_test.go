@@ -130,7 +130,7 @@ func TestCheckRefuses(t *testing.T) {
 	}
 }
 
-// Any records come back as they were, and any change of the bytes is either refused
+// Any records come back as they were, and any change of the bytes is either rejected
 // or gives other records, but never a panic.
 func TestAnyRecords(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {

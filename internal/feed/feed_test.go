@@ -68,18 +68,18 @@ func TestDecodeForeignUseOfTheNames(t *testing.T) {
 		payload  string
 		id, prev string
 		extra    []evtlog.Field
-		refused  bool
+		rejected bool
 	}{
 		{payload: `{"job":"J","x":"1","evt":"EVT0KHTOWnGLuC","event":"e"}`, id: "EVT0KHTOWnGLuC", extra: []evtlog.Field{evtlog.F("x", "1")}},
 		{payload: `{"event":"e","job":"J","prev":"EVT0KHTOWnGLuB","evt":"EVT0KHTOWnGLuC"}`, id: "EVT0KHTOWnGLuC", prev: "EVT0KHTOWnGLuB"},
 		{payload: `{"event":"e","job":"J","evt":"hello","prev":"7"}`, extra: []evtlog.Field{evtlog.F("evt", "hello"), evtlog.F("prev", "7")}},
 		{payload: `{"event":"e","job":"J","evt":"","evt":"EVT0KHTOWnGLuC"}`, extra: []evtlog.Field{evtlog.F("evt", ""), evtlog.F("evt", "EVT0KHTOWnGLuC")}},
 		{payload: `{"event":"e","job":"J","prev":"EVT0KHTOWnGLuB"}`, extra: []evtlog.Field{evtlog.F("prev", "EVT0KHTOWnGLuB")}},
-		{payload: `{"event":"e","job":"J","evt":"EVT0KHTOWnGLuC","prev":"7"}`, refused: true},
-		{payload: `{"event":"e","job":"J","evt":"EVT0KHTOWnGLuC","prev":"JOB0KHTOWnGLuC"}`, refused: true},
+		{payload: `{"event":"e","job":"J","evt":"EVT0KHTOWnGLuC","prev":"7"}`, rejected: true},
+		{payload: `{"event":"e","job":"J","evt":"EVT0KHTOWnGLuC","prev":"JOB0KHTOWnGLuC"}`, rejected: true},
 	} {
 		got, err := feed.Decode([]byte(tc.payload))
-		if (err != nil) != tc.refused {
+		if (err != nil) != tc.rejected {
 			t.Errorf("%s: %v", tc.payload, err)
 			continue
 		}
@@ -89,7 +89,7 @@ func TestDecodeForeignUseOfTheNames(t *testing.T) {
 	}
 	_, err := feed.Decode([]byte(`{"event":"e","job":"J","evt":"EVT0KHTOWnGLuC","prev":"JOB0KHTOWnGLuC"}`))
 	if !errors.Is(err, evtid.ErrWrongKind) {
-		t.Errorf("the refusal of prev does not wrap the reason: %v", err)
+		t.Errorf("the rejection of prev does not wrap the reason: %v", err)
 	}
 }
 

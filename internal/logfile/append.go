@@ -132,7 +132,7 @@ func (v *Volume) writeRequests(requests []*appendRequest) error {
 				}
 				r.result = result
 				if !added {
-					// The commit was refused, or is in the log already, so it gets no entry.
+					// The commit was rejected, or is in the log already, so it gets no entry.
 					if a.state = before; result.Accepted {
 						continue
 					}

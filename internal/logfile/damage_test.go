@@ -94,7 +94,7 @@ func TestDamagedBytes(t *testing.T) {
 	}
 }
 
-// One of bbolt's meta pages is the newest commit: without it bbolt would go on with
+// One of bbolt's meta pages is the newest commit: without it bbolt would continue with
 // the one before.
 func TestDamagedMetaPage(t *testing.T) {
 	t.Parallel()
@@ -150,15 +150,15 @@ func TestRepair(t *testing.T) {
 	_, err = v.Verify(t.Context())
 	wantError(t, "verify", err, archive.ErrCorrupt)
 
-	var answer []byte
-	v.RepairWith(func(uint64) ([]byte, error) { return answer, nil })
+	var reply []byte
+	v.RepairWith(func(uint64) ([]byte, error) { return reply, nil })
 	for name, b := range map[string][]byte{"nothing": nil, "damaged bytes": good[1:], "other records": Entry{Data: forged[0].Data}.encode()} {
-		answer = b
+		reply = b
 		if _, err := read(v, feed, archive.Range{}); !errors.Is(err, archive.ErrCorrupt) {
 			t.Errorf("repaired with %s: %v", name, err)
 		}
 	}
-	answer = good
+	reply = good
 	_, err = v.Raw(5)
 	wantError(t, "an entry for another node", err, archive.ErrCorrupt)
 	wantHolds(t, v, feed, 100)

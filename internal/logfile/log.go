@@ -65,7 +65,7 @@ func putEntry(tx *bbolt.Tx, sequence uint64, b []byte) error {
 	return nil
 }
 
-// Truncate deletes the entries from sequence on. It refuses to delete an entry
+// Truncate deletes the entries from sequence on. It does not delete an entry
 // that was applied.
 func (v *Volume) Truncate(sequence uint64) error {
 	if applied := v.State().Sequence; sequence <= applied {
@@ -234,7 +234,7 @@ func (v *Volume) Identity() (cluster, member string) {
 	return v.cluster, v.member
 }
 
-// SetIdentity makes the file one of a cluster's member. Append refuses it then.
+// SetIdentity makes the file one of a cluster's member. Append rejects it then.
 func (v *Volume) SetIdentity(cluster, member string) error {
 	return v.update(func(tx *bbolt.Tx) error {
 		tx.OnCommit(func() {

@@ -73,7 +73,7 @@ func (v *Volume) verifyFrom(next, last uint64, rep *archive.Report, chain *[sha2
 			if err != nil {
 				return v.corrupt(next, err.Error())
 			}
-			// A commit that was refused has no row of its own.
+			// A commit that was rejected has no row of its own.
 			r, ok := decodeRow(index.Get(indexKey(c.Stream, c.Last)))
 			if !ok || r.sequence != next {
 				continue

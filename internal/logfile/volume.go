@@ -167,7 +167,7 @@ func syncDir(dir string) error {
 	return errors.Join(d.Sync(), d.Close())
 }
 
-// IsDamage reports whether bbolt refused a file for its content, and not because
+// IsDamage reports whether bbolt rejected a file for its content, and not because
 // the system could not open or read it.
 func IsDamage(err error) bool {
 	return errors.Is(err, archive.ErrCorrupt) || errors.Is(err, berrors.ErrInvalid) ||

@@ -93,7 +93,7 @@ func TestAppendsShareATransaction(t *testing.T) {
 	}
 }
 
-// A refused append leaves nothing in the file, also if it is the last one.
+// A rejected append leaves nothing in the file, also if it is the last one.
 func TestRefusedAppend(t *testing.T) {
 	t.Parallel()
 	v := open(t)

@@ -13,13 +13,13 @@ import (
 	"github.com/evtlog/evtlog/internal/floor"
 )
 
-// patience is how long a read waits for an archived record before it checks that the
+// timeout is how long a read waits for an archived record before it checks that the
 // archive has one. The published watermark may belong to another archive, or this
 // archive may be an older copy. Then the wait would never end.
-const patience = 5 * time.Second
+const timeout = 5 * time.Second
 
-// errPatience is the cause that ends an attempt after patience.
-var errPatience = errors.New("the archive has given nothing for a while")
+// errTimeout is the cause that ends an attempt after the timeout.
+var errTimeout = errors.New("the archive has given nothing for a while")
 
 // archiveRead yields one range of the archive, in either direction.
 type archiveRead struct {
@@ -56,7 +56,7 @@ func (r *archiveRead) run() (newest evtid.ID, err error) {
 			return r.newest, nil
 		case err == nil:
 			return r.newest, r.gap
-		case !errors.Is(err, errPatience):
+		case !errors.Is(err, errTimeout):
 			return r.newest, err
 		case r.rest == before:
 			if err := r.checkBehind(); err != nil {
@@ -67,11 +67,11 @@ func (r *archiveRead) run() (newest evtid.ID, err error) {
 	return r.newest, r.gap
 }
 
-// attempt reads the rest once. The error is errPatience if no record came in time.
+// attempt reads the rest once. The error is errTimeout if no record came in time.
 func (r *archiveRead) attempt() error {
 	ctx, cancel := context.WithCancelCause(r.ctx)
 	defer cancel(nil)
-	timer := time.AfterFunc(patience, func() { cancel(errPatience) })
+	timer := time.AfterFunc(timeout, func() { cancel(errTimeout) })
 	defer timer.Stop()
 	if r.level {
 		timer.Stop()
@@ -80,8 +80,8 @@ func (r *archiveRead) attempt() error {
 		switch {
 		case floor.Gap(err) != nil:
 			return err
-		case err != nil && errors.Is(context.Cause(ctx), errPatience):
-			return errPatience
+		case err != nil && errors.Is(context.Cause(ctx), errTimeout):
+			return errTimeout
 		case err != nil:
 			return r.wrap("archive", r.position(), err)
 		}

@@ -148,7 +148,7 @@ func TestLiveOnlyAccountsForEveryRecord(t *testing.T) {
 			live.SetHook(nil)
 			act()
 			r.SetPageSize(rapid.IntRange(1, 4).Draw(t, "page size"))
-			kept, pinned, gone := 0, 0, 0 // gone: what was trimmed when the stream was looked at last
+			kept, pinned, gone := 0, 0, 0 // gone: what was trimmed when the stream was checked last
 			live.SetHook(func(_ context.Context, step archivetest.Step) error {
 				act()
 				if step == archivetest.BeforeInfo {

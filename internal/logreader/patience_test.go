@@ -93,7 +93,7 @@ func TestANodeThatIsFarBehindIsWaitedFor(t *testing.T) {
 	})
 }
 
-// tardy gives its first record in the moment in which the reader loses patience.
+// tardy gives its first record in the moment in which the reader times out.
 type tardy struct {
 	archive.Archive
 	late bool

@@ -28,11 +28,11 @@ type history struct {
 	archived        int // the archive's watermark
 	trimmed         int
 	budget          int // actions left in this read
-	// first and last are the top at the first and the last look at the stream.
+	// first and last are the top at the first and the last check of the stream.
 	first, last int
-	looked      bool
+	checked     bool
 	pinned      int // the top when an open window was pinned
-	// pageLast says that the stream was looked at after the archive was.
+	// pageLast says that the stream was checked after the archive was.
 	pageLast bool
 }
 
@@ -45,7 +45,7 @@ func newHistory(t *rapid.T) *history {
 		case archivetest.BeforeInfo:
 			h.pinned = h.top
 		case archivetest.BeforeRange, archivetest.BeforeReverse:
-			h.look()
+			h.noteTop()
 		}
 		return nil
 	})
@@ -58,10 +58,10 @@ func newHistory(t *rapid.T) *history {
 	return h
 }
 
-// look notes what a command that is about to run will see.
-func (h *history) look() {
-	if !h.looked {
-		h.first, h.looked = h.top, true
+// noteTop notes what a command that is about to run will see.
+func (h *history) noteTop() {
+	if !h.checked {
+		h.first, h.checked = h.top, true
 	}
 	h.last, h.pageLast = h.top, true
 }
@@ -208,7 +208,7 @@ func TestMergedReadIsTheLog(t *testing.T) {
 }
 
 func (h *history) readOnce(r *logreader.Reader, w evtlog.Window) {
-	h.first, h.last, h.looked, h.pageLast = 0, 0, false, false
+	h.first, h.last, h.checked, h.pageLast = 0, 0, false, false
 	var got []int
 	var from []evtlog.Source
 	for rec, err := range r.Read(context.Background(), w) {
@@ -228,10 +228,10 @@ func (h *history) readOnce(r *logreader.Reader, w evtlog.Window) {
 // moment returns the top at the moment whose records the read must have given.
 func (h *history) moment(w evtlog.Window, got []int, from []evtlog.Source) int {
 	switch {
-	case w.Reverse && h.looked && len(from) > 0 && from[0] == evtlog.Archived:
+	case w.Reverse && h.checked && len(from) > 0 && from[0] == evtlog.Archived:
 		// The live stream had nothing to show: any moment from then on.
 		return max(h.first, got[0])
-	case w.Reverse && h.looked:
+	case w.Reverse && h.checked:
 		return h.first
 	case !w.Reverse && h.pageLast:
 		return h.last

@@ -140,15 +140,15 @@ func TestReadWaitsForAFollowerThatIsBehind(t *testing.T) {
 		follower := archivetest.NewFollower(w.arch)
 		follower.Apply(feed, number(2))
 		r := logreader.New(feed, &w.live, follower)
-		type answer struct {
+		type reply struct {
 			got string
 			err error
 		}
-		reading, done := make(chan struct{}), make(chan answer, 1)
+		reading, done := make(chan struct{}), make(chan reply, 1)
 		w.arch.SetHook(during(archivetest.BeforeRead, 1, func() { close(reading) }))
 		go func() {
 			got, err := numbers(r.Read(t.Context(), evtlog.Window{Reverse: reverse}))
-			done <- answer{got, err}
+			done <- reply{got, err}
 		}()
 		<-reading
 		follower.Apply(feed, number(3))

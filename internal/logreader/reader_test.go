@@ -105,7 +105,7 @@ func TestReadAfterFailover(t *testing.T) {
 }
 
 // Two reads are under way after a failover. The first asks the archive, and the second has to
-// know the answer too.
+// know the reply too.
 func TestTwoReadsAfterFailover(t *testing.T) {
 	w := newWorld(t, 8, 8, 0)
 	w.live.Failover(number(5), number(4))

@@ -498,7 +498,7 @@ func TestAFailedLook(t *testing.T) {
 	}
 }
 
-// Nothing is reported before the archive has answered.
+// Nothing is reported before the archive has replied.
 func TestTheArchiveIsAway(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)

@@ -87,7 +87,7 @@ var (
 		onCommand("XRANGE", func(w []string) [][]string { return [][]string{{"XRANGE", w[1], w[2], "+", "COUNT", "100"}} }),
 	}
 	noAttemptQuestions = difference{"the delivery count is not asked for entry by entry", onCommand("XPENDING", drop)}
-	lookFirst          = difference{"a group that exists is seen by looking, not by a rejected creation", onCommand("XGROUP", drop)}
+	checkFirst         = difference{"a group that exists is seen by looking, not by a rejected creation", onCommand("XGROUP", drop)}
 	drainByCursor      = difference{
 		"the own pending list is read by cursor, so that an entry that fails is offered once",
 		func(w []string, at int) [][]string {
@@ -223,7 +223,7 @@ func TestGolden(t *testing.T) {
 	}
 }
 
-// shared leaves out what the reference does not know: scripts, transactions, looks at
+// shared leaves out what the reference does not know: scripts, transactions, checks
 // the groups, and own keys.
 func shared(cmds [][]string) (rest [][]string) {
 	for k, w := range cmds {

@@ -55,10 +55,10 @@ var goldenDrives = map[string]goldenDrive{
 	}},
 
 	"consumer: fresh start :head, 3 entries, handler :ok":                        {setup: groupData(0, 1, 2), run: consumeGolden, differences: []difference{scripted, noAttemptQuestions, claimIDs}},
-	"consumer: restart, group exists (BUSYGROUP swallowed), nothing to do":       {setup: existingGroup, run: consumeGolden, differences: []difference{lookFirst, claimIDs}},
-	"consumer: restart with the same name, PEL drain read, handler :ok":          {setup: pendingFor("c1", 10), run: consumeGolden, differences: []difference{lookFirst, noAttemptQuestions, drainByCursor, claimIDs}},
-	"consumer: reclaim from a dead peer (XAUTOCLAIM), count 10, min_idle 50":     {setup: pendingFor("c1", 11), run: consumeGolden, differences: []difference{lookFirst, noAttemptQuestions, readClaimed("1746090000011-0")}},
-	"consumer: XAUTOCLAIM over a trimmed pending entry (third element lists it)": {setup: trimmedPending, run: consumeGolden, differences: []difference{lookFirst, claimIDs}},
+	"consumer: restart, group exists (BUSYGROUP swallowed), nothing to do":       {setup: existingGroup, run: consumeGolden, differences: []difference{checkFirst, claimIDs}},
+	"consumer: restart with the same name, PEL drain read, handler :ok":          {setup: pendingFor("c1", 10), run: consumeGolden, differences: []difference{checkFirst, noAttemptQuestions, drainByCursor, claimIDs}},
+	"consumer: reclaim from a dead peer (XAUTOCLAIM), count 10, min_idle 50":     {setup: pendingFor("c1", 11), run: consumeGolden, differences: []difference{checkFirst, noAttemptQuestions, readClaimed("1746090000011-0")}},
+	"consumer: XAUTOCLAIM over a trimmed pending entry (third element lists it)": {setup: trimmedPending, run: consumeGolden, differences: []difference{checkFirst, claimIDs}},
 
 	"archive cycle maxlen 3 exact again (frontier set, empty slice, SET and XTRIM still sent)": {setup: archiveData, run: cycleGolden, differences: []difference{readToTheEnd, scripted}},
 	"archive cycle minid exact": {setup: archiveData, run: cycleGolden, differences: []difference{readToTheEnd, scripted}},

@@ -12,7 +12,7 @@ import (
 	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
-// TestWriterDuplex keeps two flushes on their way, as the publisher does.
+// TestWriterDuplex keeps two flushes in flight, as the publisher does.
 func TestWriterDuplex(t *testing.T) {
 	t.Parallel()
 	srv, l := realLog(t)

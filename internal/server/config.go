@@ -140,7 +140,7 @@ func Load(path string, environ func(string) (string, bool)) (Config, error) {
 	return c.withDefaults(), nil
 }
 
-// decode refuses keys that it does not know.
+// decode rejects keys that it does not know.
 func decode(text []byte, into any) error {
 	d := yaml.NewDecoder(bytes.NewReader(text))
 	d.KnownFields(true)
@@ -169,12 +169,12 @@ func defaultTo[T comparable](v *T, value T) {
 
 // validate checks the rules that runtime and httplog do not check.
 func (c Config) validate() error {
-	refuse := func(field, value, reason, hint string) error {
+	reject := func(field, value, reason, hint string) error {
 		return &evtlog.ConfigError{Field: field, Value: value, Reason: reason, Hint: hint}
 	}
 	for i, s := range c.Streams {
 		if c.hidden(s) {
-			return refuse(fmt.Sprintf("streams[%d]", i), string(s.Name), "the server uses this path itself", "choose another name")
+			return reject(fmt.Sprintf("streams[%d]", i), string(s.Name), "the server uses this path itself", "choose another name")
 		}
 		if err := s.keep().Check(); err != nil {
 			return &evtlog.ConfigError{Field: fmt.Sprintf("streams[%d]", i), Value: string(s.Name), Reason: err.Error(), Hint: "set keep_last or keep_for, or neither", Err: err}
@@ -185,25 +185,25 @@ func (c Config) validate() error {
 	}
 	switch {
 	case len(c.Streams) == 0:
-		return refuse("streams", "", "the list is empty", "name the streams to serve, as in: evtlog serve --data DIR shop/orders")
+		return reject("streams", "", "the list is empty", "name the streams to serve, as in: evtlog serve --data DIR shop/orders")
 	case c.Data != "" && (c.Archive.File != c.Data.Archive() || len(c.Archive.Nodes) > 0):
-		return refuse("data", string(c.Data), "it has an archive of its own", "leave out archive.file and archive.nodes, or data")
+		return reject("data", string(c.Data), "it has an archive of its own", "leave out archive.file and archive.nodes, or data")
 	case c.HTTP.Console && slices.ContainsFunc(c.Streams, func(s Stream) bool { return strings.HasPrefix(string(s.Name), "console/") }):
-		return refuse("http.console", "true", "the queue console of the streams has the path of the console", "leave out http.console")
+		return reject("http.console", "true", "the queue console of the streams has the path of the console", "leave out http.console")
 	case c.Archive.File != "" && len(c.Archive.Nodes) > 0:
-		return refuse("archive", c.Archive.File, "it has both file and nodes", "leave one of them out")
+		return reject("archive", c.Archive.File, "it has both file and nodes", "leave one of them out")
 	case c.Archive.Bucket != "" && !c.Archive.configured():
-		return refuse("archive.bucket", "", "records reach a bucket through an archive", "set archive.file or archive.nodes")
+		return reject("archive.bucket", "", "records reach a bucket through an archive", "set archive.file or archive.nodes")
 	case c.Archive.Bucket == "" && (c.Archive.UploadEvery != 0 || c.Archive.Local != 0):
-		return refuse("archive.bucket", "", "upload_every and local need a bucket", "set it, or leave them out")
+		return reject("archive.bucket", "", "upload_every and local need a bucket", "set it, or leave them out")
 	case (c.HTTP.Cert == "") != (c.HTTP.Key == ""):
-		return refuse("http.cert", c.HTTP.Cert, "a certificate needs a key, and a key a certificate", "set http.cert and http.key")
+		return reject("http.cert", c.HTTP.Cert, "a certificate needs a key, and a key a certificate", "set http.cert and http.key")
 	case c.HTTP.Tokens == "" && !httpio.Loopback(c.HTTP.Listen):
-		return refuse("http.listen", c.HTTP.Listen, "everybody who reaches this address could read and append", "set http.tokens, or listen on 127.0.0.1")
+		return reject("http.listen", c.HTTP.Listen, "everybody who reaches this address could read and append", "set http.tokens, or listen on 127.0.0.1")
 	case c.Drain < 0:
-		return refuse("drain", c.Drain.String(), "it is negative", "leave it out for the default")
+		return reject("drain", c.Drain.String(), "it is negative", "leave it out for the default")
 	case c.Health.Listen == c.HTTP.Listen && !strings.HasSuffix(c.HTTP.Listen, ":0"):
-		return refuse("health.listen", c.Health.Listen, "http.listen is the same address", `choose another port, or "off"`)
+		return reject("health.listen", c.Health.Listen, "http.listen is the same address", `choose another port, or "off"`)
 	case c.Health.Listen == "off":
 		return checkListen("http.listen", c.HTTP.Listen)
 	}

@@ -86,8 +86,8 @@ func TestRefusedConfigurations(t *testing.T) {
 		}
 	}
 	_, err := Load("", environment("EVTLOG_HTTP_MAX_LIVE", "many"))
-	var refused *evtlog.ConfigError
-	if !errors.As(err, &refused) || refused.Field != "$EVTLOG_HTTP_MAX_LIVE" {
+	var rejected *evtlog.ConfigError
+	if !errors.As(err, &rejected) || rejected.Field != "$EVTLOG_HTTP_MAX_LIVE" {
 		t.Errorf("got %v", err)
 	}
 }

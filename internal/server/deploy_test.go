@@ -37,13 +37,13 @@ func section(t *testing.T, heading string) string {
 	return code
 }
 
-// TestRedisUser runs the server as the Redis user of docs/deploy.md. Redis refuses it
-// nothing but the look at the settings.
+// TestRedisUser runs the server as the Redis user of docs/deploy.md. Redis rejects it
+// nothing but the check of the settings.
 func TestRedisUser(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
-	if answer := srv.Do(strings.Fields(section(t, "Redis"))...); !strings.Contains(answer, "OK") {
-		t.Fatal(answer)
+	if reply := srv.Do(strings.Fields(section(t, "Redis"))...); !strings.Contains(reply, "OK") {
+		t.Fatal(reply)
 	}
 	var log bytes.Buffer
 	s, err := Start(t.Context(), Config{

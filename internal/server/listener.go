@@ -66,7 +66,7 @@ func (l *listener) stop(ctx context.Context, log *slog.Logger) {
 	<-l.ended
 }
 
-// probes answers the health port: /livez while the process runs, /readyz while clients
+// probes serves the health port: /livez while the process runs, /readyz while clients
 // are served. A component that is degraded does not make it unready: another process
 // would not do better. /metrics is for Prometheus.
 type probes struct {

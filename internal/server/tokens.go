@@ -24,7 +24,7 @@ const admin httplog.Access = "admin"
 const minToken = 16
 
 // Tokens says what the bearer of a token may do. The keys are SHA-256 sums, so that the time
-// of a look-up reveals nothing about a token.
+// of a check-up reveals nothing about a token.
 type Tokens map[[sha256.Size]byte]grant
 
 type grant struct {

@@ -8,7 +8,7 @@ import (
 	"strings"
 )
 
-var errAbandoned = errors.New("still running after its stop time-out")
+var errAbandoned = errors.New("still running after its stop timeout")
 
 // Terminal marks an error that fails the start of a component: wrong credentials, a foreign
 // format, a bad configuration. Once the component has been ready, the mark has no effect.

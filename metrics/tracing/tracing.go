@@ -80,18 +80,18 @@ func Link(r evtlog.Record) trace.Link {
 	return trace.LinkFromContext(ctx, attribute.String("messaging.message.id", r.ID.String()))
 }
 
-func (t Tracer) start(ctx context.Context, verb, operation string, stream evtlog.StreamName, options ...trace.SpanStartOption) (context.Context, trace.Span) {
+func (t Tracer) start(ctx context.Context, name, operation string, stream evtlog.StreamName, options ...trace.SpanStartOption) (context.Context, trace.Span) {
 	provider := t.Provider
 	if provider == nil {
 		provider = otel.GetTracerProvider()
 	}
 	options = append(options, trace.WithAttributes(
 		attribute.String("messaging.system", "redis"),
-		attribute.String("messaging.operation.name", verb),
+		attribute.String("messaging.operation.name", name),
 		attribute.String("messaging.operation.type", operation),
 		attribute.String("messaging.destination.name", string(stream)),
 	))
-	return provider.Tracer("github.com/evtlog/evtlog").Start(ctx, verb+" "+string(stream), options...)
+	return provider.Tracer("github.com/evtlog/evtlog").Start(ctx, name+" "+string(stream), options...)
 }
 
 func fail(span trace.Span, err error) {

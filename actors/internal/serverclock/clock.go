@@ -12,8 +12,8 @@ import "time"
 const (
 	// leap is the difference to the expected time from which a reading is a leap.
 	leap = time.Second
-	// patience is how long a leap must last before the new time is used.
-	patience = 10 * time.Second
+	// timeout is how long a leap must last before the new time is used.
+	timeout = 10 * time.Second
 	// drift is the greatest expected drift between two clocks, as a share of the time that
 	// has passed.
 	drift = 1.0 / 2000
@@ -52,7 +52,7 @@ func (c *Clock) Observe(server, sent, received time.Time) (ignored bool) {
 			if c.leapt.IsZero() {
 				c.leapt = read
 			}
-			if read.Sub(c.leapt) < patience {
+			if read.Sub(c.leapt) < timeout {
 				return true
 			}
 		} else if c.leapt = (time.Time{}); doubt > c.doubt+time.Duration(float64(read.Sub(c.read))*drift) {

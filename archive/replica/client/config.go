@@ -10,13 +10,13 @@ import (
 	"github.com/evtlog/evtlog/internal/replica/api"
 )
 
-// Config configures a Client. Only Addresses is required.
+// Config configures a [Client]. Only Addresses is required.
 type Config struct {
 	// Addresses are the nodes, as "host:port". Hosts may be DNS names. Give all of
 	// them, so that the client works while some are down.
 	Addresses []string
 	// Cluster is the name or the id of the cluster that the nodes must belong to.
-	// Empty accepts any, and then keeps to the first one that answers.
+	// Empty accepts any, and then keeps to the first one that replies.
 	Cluster string
 	// Token allows to append, and the admin token also to remove members and to
 	// transfer the leadership. Empty if the cluster has none.

@@ -14,8 +14,8 @@ import (
 type outcome uint8
 
 const (
-	// refused: no node answers differently.
-	refused outcome = iota
+	// rejected: no node replies differently.
+	rejected outcome = iota
 	// notDone: nothing was done; another node may do it.
 	notDone
 	// unknown: it may have been done. Making the same call again resolves it.
@@ -28,14 +28,14 @@ func judge(err error) outcome {
 	switch {
 	case errors.Is(err, api.ErrNotLeader), errors.Is(err, api.ErrNotReady), errors.As(err, &op) && op.Op == "dial":
 		return notDone
-	case isRefusal(err), errors.Is(err, archive.ErrConflict), errors.Is(err, archive.ErrCorrupt), errors.Is(err, api.ErrMembership):
-		return refused
+	case isRejection(err), errors.Is(err, archive.ErrConflict), errors.Is(err, archive.ErrCorrupt), errors.Is(err, api.ErrMembership):
+		return rejected
 	}
 	return unknown
 }
 
-// isRefusal reports whether the request itself is at fault, for every node.
-func isRefusal(err error) bool {
+// isRejection reports whether the request itself is at fault, for every node.
+func isRejection(err error) bool {
 	for _, class := range []error{archive.ErrRejected, api.ErrDenied, api.ErrForeignCluster, api.ErrBadRequest} {
 		if errors.Is(err, class) {
 			return true

@@ -13,7 +13,7 @@ import (
 	pb "github.com/evtlog/evtlog/internal/replica/replicapb"
 )
 
-// Drop implements archive.Archive. It needs the token. After [ErrNoLeader], repeat it.
+// Drop implements [archive.Archive]. It needs the token. After [ErrNoLeader], repeat it.
 func (c *Client) Drop(ctx context.Context, stream evtlog.StreamName, to archive.Floor, keys ...archive.KeySpan) error {
 	drops, err := commit.CutDrop(stream, to, keys)
 	for ; len(drops) > 0 && err == nil; drops = drops[1:] {
@@ -25,7 +25,7 @@ func (c *Client) Drop(ctx context.Context, stream evtlog.StreamName, to archive.
 	return err
 }
 
-// Floor implements archive.Archive. Its errors are those of [Client.Watermark].
+// Floor implements [archive.Archive]. Its errors are those of [Client.Watermark].
 func (c *Client) Floor(ctx context.Context, stream evtlog.StreamName) (archive.Floor, error) {
 	res, _, err := onLeader(ctx, c, pb.ArchiveServiceClient.Watermark, &pb.WatermarkRequest{Stream: stream.String()})
 	f, ok := commit.DecodeFloor(res.GetFloor())
@@ -35,7 +35,7 @@ func (c *Client) Floor(ctx context.Context, stream evtlog.StreamName) (archive.F
 	return f, err
 }
 
-// Spans implements archive.Archive. Its errors are those of [Client.Watermark].
+// Spans implements [archive.Archive]. Its errors are those of [Client.Watermark].
 func (c *Client) Spans(ctx context.Context, stream evtlog.StreamName, key string, atLeast evtid.ID) ([]archive.Span, error) {
 	atLeast = evtid.Later(atLeast, c.seen.Raise(stream, evtid.ID{}))
 	res, _, err := onLeader(ctx, c, pb.ArchiveServiceClient.Spans, &pb.SpansRequest{Stream: stream.String(), Key: []byte(key), AtLeast: atLeast.String()})

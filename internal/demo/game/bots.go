@@ -32,7 +32,7 @@ func (g *Game) Bots(ctx context.Context, n int, pause time.Duration, seed uint64
 }
 
 // unhurried gives an append its own time: the end of the game between the write and its
-// answer would leave the outcome open. What was not written is tried again for a while.
+// reply would leave the outcome open. What was not written is tried again for a while.
 func unhurried(ctx context.Context, f func(ctx context.Context) error) (err error) {
 	own, cancel := context.WithTimeout(context.WithoutCancel(ctx), 20*time.Second)
 	defer cancel()

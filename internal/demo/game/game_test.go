@@ -273,17 +273,17 @@ func TestHTTP(t *testing.T) {
 	}
 	guess("🍎 🍋 🍇 🍉 🍒 🥝")
 	if status := request(http.MethodGet, "/rounds/"+opened.Round+"/replay", "", nil); status != http.StatusConflict {
-		t.Errorf("the replay of a round that is still played is answered with %d", status)
+		t.Errorf("the replay of a round that is still played gets %d", status)
 	}
 	for path, bad := range map[string]string{
 		"/rounds/x/guesses": `{"player":"ann","code":"🍎"}`, "/rounds/y/guesses": `{"code":"🍎 🍋 🍇 🍉 🍒 🥝"}`, "/rounds/z/guesses": `no`,
 	} {
 		if status := request(http.MethodPost, path, bad, nil); status != http.StatusBadRequest {
-			t.Errorf("%s is answered with %d", bad, status)
+			t.Errorf("%s gets %d", bad, status)
 		}
 	}
 	if status := request(http.MethodGet, "/rounds/unknown/replay", "", nil); status != http.StatusNotFound {
-		t.Errorf("an unknown round is answered with %d", status)
+		t.Errorf("an unknown round gets %d", status)
 	}
 	p.mu.Lock()
 	secret := p.table.rounds[opened.Round].secret
@@ -337,10 +337,10 @@ func TestVerdictsOfTheLastGuesses(t *testing.T) {
 	late := guess("ann", secret)
 	pages := p.Handler(http.NotFoundHandler())
 	for path, want := range map[string]string{ann: `"score":100`, bob: `"score":600`, late: `"late":true`} {
-		answer := httptest.NewRecorder()
-		pages.ServeHTTP(answer, httptest.NewRequest(http.MethodGet, path, nil))
-		if !strings.Contains(answer.Body.String(), want) {
-			t.Errorf("the verdict is %s, want %s", answer.Body, want)
+		reply := httptest.NewRecorder()
+		pages.ServeHTTP(reply, httptest.NewRequest(http.MethodGet, path, nil))
+		if !strings.Contains(reply.Body.String(), want) {
+			t.Errorf("the verdict is %s, want %s", reply.Body, want)
 		}
 	}
 }

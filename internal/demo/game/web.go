@@ -91,7 +91,7 @@ func (g *Game) postGuess(w http.ResponseWriter, r *http.Request) {
 // guessTime is how long a player waits for a verdict.
 const guessTime = 10 * time.Second
 
-// getGuess answers what a guess scored. Only the player knows its id until the round is
+// getGuess replies with what a guess scored. Only the player knows its id until the round is
 // over. The feed has the verdict between the guess and the end of the round; a guess without
 // one came too late.
 func (g *Game) getGuess(w http.ResponseWriter, r *http.Request) {
@@ -115,7 +115,7 @@ func (g *Game) getGuess(w http.ResponseWriter, r *http.Request) {
 	defer cancel()
 	for fact, err := range g.feed.Follow(ctx, after) {
 		if err != nil {
-			continue // Redis does not answer; the next record follows once it does
+			continue // Redis does not reply; the next record follows once it does
 		}
 		event, _ := fact.Get("event")
 		job, _ := fact.Get("job")
@@ -278,7 +278,7 @@ func writeJSON(w http.ResponseWriter, status int, v any) {
 	_ = json.NewEncoder(w).Encode(v)
 }
 
-// writeError answers a failed append. An uncertain one is not an error of the
+// writeError replies to a failed append. An uncertain one is not an error of the
 // client's: it must not be sent again under a new id.
 func writeError(w http.ResponseWriter, err error) {
 	var uncertain *evtlog.UncertainError

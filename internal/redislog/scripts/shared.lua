@@ -1,7 +1,7 @@
 -- Functions that the scripts about groups share; they are put in front of each script.
 -- KEYS[1] is always the live stream.
 
--- This changes nothing. But a script that has written once may go on writing when the
+-- This changes nothing. But a script that has written once may continue writing when the
 -- server is at its memory limit.
 redis.pcall('XTRIM', KEYS[1], 'MINID', '0-1')
 

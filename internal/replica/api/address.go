@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// HeaderCluster names the cluster that a caller or an answering node belongs to.
+// HeaderCluster names the cluster that a caller or a node that replies belongs to.
 const HeaderCluster = "Evtlog-Cluster"
 
 // randomLen is the length of the random end of a cluster or member id.

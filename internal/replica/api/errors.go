@@ -12,7 +12,7 @@ import (
 var (
 	// ErrNotLeader is wrapped by every *NotLeaderError.
 	ErrNotLeader = errors.New("node is not the leader")
-	// ErrNoLeader means that no node answered as leader in time. Look at the
+	// ErrNoLeader means that no node replied as leader in time. Check the
 	// status of the nodes.
 	ErrNoLeader = errors.New("archive cluster has no leader")
 	// ErrNotReady means that the node is starting, healing, out of disk space, or
@@ -20,7 +20,7 @@ var (
 	ErrNotReady = errors.New("archive node is not ready")
 )
 
-// The call was refused. Making it again gives the same answer.
+// The call was rejected. Making it again gives the same reply.
 var (
 	// ErrForeignCluster means that the two sides belong to different clusters.
 	// Correct the address, or the directory of the node.
@@ -33,15 +33,15 @@ var (
 	// ErrRemoved means that the node was removed from the cluster. To add it
 	// again, delete its directory and start it.
 	ErrRemoved = errors.New("node was removed from the cluster")
-	// ErrMembership means that a change of the members or of the leader was refused. The
+	// ErrMembership means that a change of the members or of the leader was rejected. The
 	// message says why, and what to do instead.
-	ErrMembership = errors.New("membership change refused")
+	ErrMembership = errors.New("membership change rejected")
 )
 
 // ErrUncertain is wrapped by every *UncertainError.
 var ErrUncertain = errors.New("outcome of the append is unknown")
 
-// NotLeaderError is the answer of a node that does not lead. Nothing was done.
+// NotLeaderError is the reply of a node that does not lead. Nothing was done.
 type NotLeaderError struct {
 	// LeaderID is the member id of the leader, and LeaderAddress its "host:port".
 	// Both are empty if the node knows no leader.
@@ -59,14 +59,14 @@ func (e *NotLeaderError) Error() string {
 // Unwrap returns ErrNotLeader.
 func (e *NotLeaderError) Unwrap() error { return ErrNotLeader }
 
-// UncertainError is returned by an append whose answer was lost: the records may
+// UncertainError is returned by an append whose reply was lost: the records may
 // be archived, now or a moment later. Append the same records with the same prev
 // again. The archive recognises a repetition, so nothing is archived twice.
 type UncertainError struct {
 	Stream evtlog.StreamName
 	// The append had the records in (Prev, Last].
 	Prev, Last evtid.ID
-	// Err says how the answer was lost.
+	// Err says how the reply was lost.
 	Err error
 }
 

@@ -123,7 +123,7 @@ func fromFault(f *pb.Fault, err error) error {
 		prev, prevErr := IDFromWire(f.GetPrev())
 		watermark, wErr := IDFromWire(f.GetWatermark())
 		if err := errors.Join(prevErr, wErr); err != nil {
-			return fmt.Errorf("replica: unreadable answer: %w", err)
+			return fmt.Errorf("replica: unreadable reply: %w", err)
 		}
 		return &archive.ConflictError{Stream: evtlog.StreamName(f.GetStream()), Prev: prev, Watermark: watermark}
 	case pb.Fault_KIND_FLOOR:

@@ -72,7 +72,7 @@ type Server struct {
 	ID      string `json:"id"`
 	Address string `json:"address"`
 	Voter   bool   `json:"voter"`
-	// Silent is true if the leader gets no answer from the member. Other nodes do
+	// Silent is true if the leader gets no reply from the member. Other nodes do
 	// not know and say false.
 	Silent bool `json:"silent"`
 }

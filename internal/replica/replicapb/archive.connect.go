@@ -1,4 +1,4 @@
-// The calls of a replicated archive. Every node answers them on its one port,
+// The calls of a replicated archive. Every node serves them on its one port,
 // as Connect, gRPC and JSON.
 //
 // Regenerate with `go generate ./internal/replica/replicapb`.
@@ -65,30 +65,30 @@ const (
 // ArchiveServiceClient is a client for the evtlog.archive.v1.ArchiveService service.
 type ArchiveServiceClient interface {
 	// Append adds commits to a stream and moves its watermark. Only the leader
-	// answers it. Needs the token.
+	// serves it. Needs the token.
 	Append(context.Context, *connect.Request[AppendRequest]) (*connect.Response[AppendResponse], error)
 	// Watermark returns where a stream ends, and its floor. Only the leader
-	// answers it, so it is linearizable.
+	// serves it, so it is linearizable.
 	Watermark(context.Context, *connect.Request[WatermarkRequest]) (*connect.Response[WatermarkResponse], error)
-	// Read streams the records of a range. Every node answers it from its own copy.
+	// Read streams the records of a range. Every node serves it from its own copy.
 	Read(context.Context, *connect.Request[ReadRequest]) (*connect.ServerStreamForClient[ReadResponse], error)
-	// Drop raises the floor of a stream. Only the leader answers it. Needs the token.
+	// Drop raises the floor of a stream. Only the leader serves it. Needs the token.
 	Drop(context.Context, *connect.Request[DropRequest]) (*connect.Response[DropResponse], error)
-	// Spans returns where a key has records. Only the leader answers it.
+	// Spans returns where a key has records. Only the leader serves it.
 	Spans(context.Context, *connect.Request[SpansRequest]) (*connect.Response[SpansResponse], error)
 	// Status returns what the node knows of itself and of the cluster.
 	Status(context.Context, *connect.Request[StatusRequest]) (*connect.Response[StatusResponse], error)
 	// Verify checks every byte that the node keeps. It reads the whole file. Damage
 	// that cannot be repaired is the error CORRUPT.
 	Verify(context.Context, *connect.Request[VerifyRequest]) (*connect.Response[VerifyResponse], error)
-	// Remove takes a member out of the cluster. Only the leader answers it. Needs
+	// Remove takes a member out of the cluster. Only the leader serves it. Needs
 	// the admin token.
 	Remove(context.Context, *connect.Request[RemoveRequest]) (*connect.Response[RemoveResponse], error)
-	// Transfer hands the leadership over. Only the leader answers it. Needs the
+	// Transfer hands the leadership over. Only the leader serves it. Needs the
 	// admin token.
 	Transfer(context.Context, *connect.Request[TransferRequest]) (*connect.Response[TransferResponse], error)
 	// Join makes a node a member, in steps: the node repeats the call until it is
-	// what it asked to be. Only the leader answers it. For nodes.
+	// what it asked to be. Only the leader serves it. For nodes.
 	Join(context.Context, *connect.Request[JoinRequest]) (*connect.Response[JoinResponse], error)
 	// Entry returns one entry of the log as stored, so that a peer can replace a
 	// damaged one. For nodes.
@@ -248,30 +248,30 @@ func (c *archiveServiceClient) Entry(ctx context.Context, req *connect.Request[E
 // ArchiveServiceHandler is an implementation of the evtlog.archive.v1.ArchiveService service.
 type ArchiveServiceHandler interface {
 	// Append adds commits to a stream and moves its watermark. Only the leader
-	// answers it. Needs the token.
+	// serves it. Needs the token.
 	Append(context.Context, *connect.Request[AppendRequest]) (*connect.Response[AppendResponse], error)
 	// Watermark returns where a stream ends, and its floor. Only the leader
-	// answers it, so it is linearizable.
+	// serves it, so it is linearizable.
 	Watermark(context.Context, *connect.Request[WatermarkRequest]) (*connect.Response[WatermarkResponse], error)
-	// Read streams the records of a range. Every node answers it from its own copy.
+	// Read streams the records of a range. Every node serves it from its own copy.
 	Read(context.Context, *connect.Request[ReadRequest], *connect.ServerStream[ReadResponse]) error
-	// Drop raises the floor of a stream. Only the leader answers it. Needs the token.
+	// Drop raises the floor of a stream. Only the leader serves it. Needs the token.
 	Drop(context.Context, *connect.Request[DropRequest]) (*connect.Response[DropResponse], error)
-	// Spans returns where a key has records. Only the leader answers it.
+	// Spans returns where a key has records. Only the leader serves it.
 	Spans(context.Context, *connect.Request[SpansRequest]) (*connect.Response[SpansResponse], error)
 	// Status returns what the node knows of itself and of the cluster.
 	Status(context.Context, *connect.Request[StatusRequest]) (*connect.Response[StatusResponse], error)
 	// Verify checks every byte that the node keeps. It reads the whole file. Damage
 	// that cannot be repaired is the error CORRUPT.
 	Verify(context.Context, *connect.Request[VerifyRequest]) (*connect.Response[VerifyResponse], error)
-	// Remove takes a member out of the cluster. Only the leader answers it. Needs
+	// Remove takes a member out of the cluster. Only the leader serves it. Needs
 	// the admin token.
 	Remove(context.Context, *connect.Request[RemoveRequest]) (*connect.Response[RemoveResponse], error)
-	// Transfer hands the leadership over. Only the leader answers it. Needs the
+	// Transfer hands the leadership over. Only the leader serves it. Needs the
 	// admin token.
 	Transfer(context.Context, *connect.Request[TransferRequest]) (*connect.Response[TransferResponse], error)
 	// Join makes a node a member, in steps: the node repeats the call until it is
-	// what it asked to be. Only the leader answers it. For nodes.
+	// what it asked to be. Only the leader serves it. For nodes.
 	Join(context.Context, *connect.Request[JoinRequest]) (*connect.Response[JoinResponse], error)
 	// Entry returns one entry of the log as stored, so that a peer can replace a
 	// damaged one. For nodes.

@@ -1,4 +1,4 @@
-// The calls of a replicated archive. Every node answers them on its one port,
+// The calls of a replicated archive. Every node serves them on its one port,
 // as Connect, gRPC and JSON.
 //
 // Regenerate with `go generate ./internal/replica/replicapb`.
@@ -487,7 +487,7 @@ type ReadRequest struct {
 	// Records with after < id <= to are wanted. An empty to means the watermark.
 	After string `protobuf:"bytes,2,opt,name=after,proto3" json:"after,omitempty"`
 	To    string `protobuf:"bytes,3,opt,name=to,proto3" json:"to,omitempty"`
-	// The node waits a moment until it has this record, else it answers BEHIND.
+	// The node waits a moment until it has this record, else it replies with BEHIND.
 	AtLeast string `protobuf:"bytes,4,opt,name=at_least,json=atLeast,proto3" json:"at_least,omitempty"`
 	// True returns the newest commit first. Inside a commit the ids ascend.
 	Reverse bool `protobuf:"varint,5,opt,name=reverse,proto3" json:"reverse,omitempty"`
@@ -947,7 +947,7 @@ type Server struct {
 	Id      string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	Address string                 `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"`
 	Voter   bool                   `protobuf:"varint,3,opt,name=voter,proto3" json:"voter,omitempty"`
-	// True if the leader gets no answer from the member. Only the leader knows.
+	// True if the leader gets no reply from the member. Only the leader knows.
 	Silent        bool `protobuf:"varint,4,opt,name=silent,proto3" json:"silent,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

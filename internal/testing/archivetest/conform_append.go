@@ -33,7 +33,7 @@ func (c *conform) repeatedAppend() {
 	c.wantRecords(Records(1, 3))
 	c.append(ID(3), Records(4, 5))
 	c.append(ID(3), Records(4, 5))
-	// An answer may be lost for long: others have archived meanwhile.
+	// A reply may be lost for long: others have archived meanwhile.
 	c.append(evtid.ID{}, Records(1, 3))
 	c.append(ID(5), Records(6, 6))
 	c.append(ID(3), Records(4, 5))
@@ -69,7 +69,7 @@ func (c *conform) differentAppend() {
 	} {
 		w, err := c.a.Append(c.ctx, c.stream, evtid.ID{}, records)
 		if err == nil {
-			c.Fatalf("an append with %s on a watermark that has moved was answered with %q; want a *ConflictError", name, w)
+			c.Fatalf("an append with %s on a watermark that has moved got %q; want a *ConflictError", name, w)
 		}
 		c.wantConflict(err, evtid.ID{}, ID(3))
 	}

@@ -106,14 +106,14 @@ func (c *conform) atLeastReached() {
 
 func (c *conform) atLeastWaits() {
 	w := c.append(evtid.ID{}, Records(1, 3))
-	type answer struct {
+	type reply struct {
 		got []evtlog.Record
 		err error
 	}
-	done := make(chan answer, 1)
+	done := make(chan reply, 1)
 	go func() {
 		got, err := c.read(c.ctx, c.stream, archive.Range{After: ID(2), To: ID(5), AtLeast: ID(5)})
-		done <- answer{got, err}
+		done <- reply{got, err}
 	}()
 	// One that does not reach it, one that does.
 	w = c.append(w, Records(4, 4))

@@ -15,9 +15,9 @@ import (
 	"github.com/evtlog/evtlog/evtid"
 )
 
-// patience limits one check, and every wait in it. It is long, so that no check fails because
+// timeout limits one check, and every wait in it. It is long, so that no check fails because
 // of a slow machine or network. No check takes that long if the archive works.
-const patience = 60 * time.Second
+const timeout = 60 * time.Second
 
 // Conformance runs the contract of archive.Archive. open is called for each check;
 // it may return the same archive each time, as every check works on streams of
@@ -25,7 +25,7 @@ const patience = 60 * time.Second
 // not fail, while a check runs.
 func Conformance(t *testing.T, open func(t *testing.T) archive.Archive) {
 	for _, check := range checks() {
-		t.Run(check.name, func(t *testing.T) { check.on(t, open(t), patience) })
+		t.Run(check.name, func(t *testing.T) { check.on(t, open(t), timeout) })
 	}
 }
 
@@ -39,7 +39,7 @@ func checks() []check {
 	return []check{
 		{"empty archive", (*conform).emptyArchive},
 		{"append moves the watermark", (*conform).appendMoves},
-		{"repeated append answers as it did", (*conform).repeatedAppend},
+		{"repeated append replies as it did", (*conform).repeatedAppend},
 		{"another append on the same watermark conflicts", (*conform).differentAppend},
 		{"wrong watermark conflicts", (*conform).conflict},
 		{"order of an append", (*conform).order},
@@ -74,8 +74,8 @@ type testT interface {
 	Fatalf(format string, args ...any)
 }
 
-func (c check) on(t testT, a archive.Archive, patience time.Duration) {
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+func (c check) on(t testT, a archive.Archive, timeout time.Duration) {
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	suffix := strconv.FormatUint(rand.Uint64(), 36)
 	c.run(&conform{testT: t, ctx: ctx, a: a, suffix: suffix, stream: evtlog.StreamName("conform/s-" + suffix)})

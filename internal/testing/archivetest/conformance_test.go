@@ -138,7 +138,7 @@ func TestConformanceFindsFaults(t *testing.T) {
 				return r[len(r)-1].ID, nil
 			}
 		}},
-		"a repeated append is refused": {"repeated append answers as it did", func(f *faulty) {
+		"a repeated append is rejected": {"repeated append replies as it did", func(f *faulty) {
 			f.append = func(ctx context.Context, s evtlog.StreamName, prev evtid.ID, r []evtlog.Record) (evtid.ID, error) {
 				if w, _ := f.Memory.Watermark(ctx, s); w != prev {
 					return w, &archive.ConflictError{Stream: s, Prev: prev, Watermark: w}
@@ -318,7 +318,7 @@ func TestConformanceFindsCarelessReads(t *testing.T) {
 		"context is ignored": {"ended context", func(ctx context.Context, s evtlog.StreamName, r archive.Range) iter.Seq2[evtlog.Record, error] {
 			return m.Read(context.WithoutCancel(ctx), s, r)
 		}},
-		"context is looked at once": {"context ends while reading", func(ctx context.Context, s evtlog.StreamName, r archive.Range) iter.Seq2[evtlog.Record, error] {
+		"context is checked once": {"context ends while reading", func(ctx context.Context, s evtlog.StreamName, r archive.Range) iter.Seq2[evtlog.Record, error] {
 			return m.Read(context.WithoutCancel(ctx), s, r)
 		}},
 		"an open end runs on": {"open end is pinned", func(ctx context.Context, s evtlog.StreamName, r archive.Range) iter.Seq2[evtlog.Record, error] {

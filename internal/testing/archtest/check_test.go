@@ -73,20 +73,20 @@ func checkImports(rows []row, p pkg) (faults []string) {
 		return []string{at + " has no row in the import table: add one that says what it may import"}
 	}
 	for _, dep := range p.Imports {
-		if why := refuse(r, at, dep); why != "" {
+		if why := reject(r, at, dep); why != "" {
 			faults = append(faults, fmt.Sprintf("%s imports %s: %s", at, dep, why))
 		}
 	}
 	for _, dep := range slices.Concat(p.TestImports, p.XTestImports) {
-		if why := refuseInTest(r, at, dep); why != "" {
+		if why := rejectInTest(r, at, dep); why != "" {
 			faults = append(faults, fmt.Sprintf("a test of %s imports %s: %s", at, dep, why))
 		}
 	}
 	return faults
 }
 
-// refuse says why a package with row r may not import dep, or "".
-func refuse(r row, at, dep string) string {
+// reject says why a package with row r may not import dep, or "".
+func reject(r row, at, dep string) string {
 	target, ours := local(dep)
 	switch {
 	case ours && siblings(at, target):
@@ -101,8 +101,8 @@ func refuse(r row, at, dep string) string {
 	return ""
 }
 
-// refuseInTest says why a test may not import dep, or "".
-func refuseInTest(r row, at, dep string) string {
+// rejectInTest says why a test may not import dep, or "".
+func rejectInTest(r row, at, dep string) string {
 	if target, ours := local(dep); ours {
 		if siblings(at, target) {
 			return "actors do not know each other, in tests neither"

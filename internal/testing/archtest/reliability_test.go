@@ -214,6 +214,6 @@ func TestOnlyTheActorPackageIsUsed(t *testing.T) {
 		}
 	}
 	if found == 0 {
-		t.Error("nothing imports the library: the check looks at the wrong name")
+		t.Error("nothing imports the library: the check inspects the wrong name")
 	}
 }

@@ -51,7 +51,7 @@ func Start(ctx context.Context) (*Browser, error) {
 // Close ends the browser with all its pages.
 func (b *Browser) Close() { b.stop() }
 
-// View is how a page is looked at. Nothing moves by itself, so that targets hold still.
+// View is how a page is displayed. Nothing moves by itself, so that targets hold still.
 type View struct {
 	Width, Height int64
 	Dark          bool
@@ -71,7 +71,7 @@ type Page struct {
 func (b *Browser) Open(url string, v View) (*Page, error) {
 	p := &Page{}
 	p.ctx, p.close = chromedp.NewContext(b.ctx, chromedp.WithListener(p.hear))
-	err := p.Look(v)
+	err := p.SetView(v)
 	if err == nil {
 		err = chromedp.Do(p.ctx, chromedp.Navigate(url))
 	}
@@ -82,8 +82,8 @@ func (b *Browser) Open(url string, v View) (*Page, error) {
 	return p, nil
 }
 
-// Look changes how the page is looked at.
-func (p *Page) Look(v View) error {
+// SetView changes how the page is displayed.
+func (p *Page) SetView(v View) error {
 	scheme := "light"
 	if v.Dark {
 		scheme = "dark"
@@ -124,7 +124,7 @@ func (p *Page) Requests() []string {
 	return slices.Clone(p.requests)
 }
 
-// Faults returns what the browser has reported as an error: exceptions, refusals by the
+// Faults returns what the browser has reported as an error: exceptions, rejections by the
 // page's policy, failed requests.
 func (p *Page) Faults() []string {
 	p.mu.Lock()

@@ -33,9 +33,9 @@ type backwardState struct {
 	proof       proof
 	// held is the archive's watermark when ArchiveFirst read it.
 	held uint8
-	// looked is true once the stream was read. seen was its top at that moment.
-	looked bool
-	seen   uint8
+	// checked is true once the stream was read. seen was its top at that moment.
+	checked bool
+	seen    uint8
 	// begun is true once a record was yielded. next is the record that must come next.
 	begun  bool
 	next   uint8
@@ -97,7 +97,7 @@ func (o BackwardOrder) step(s backwardState, step Step[backwardState]) {
 		o.page(s, step)
 	case readPublished:
 		next.proof.published = s.published
-		if o.PublishedFirst && !s.looked {
+		if o.PublishedFirst && !s.checked {
 			next.pc = beforePage
 		} else {
 			o.decide(&next)
@@ -143,8 +143,8 @@ func (o BackwardOrder) begin(s backwardState, step Step[backwardState]) {
 
 // page reads a page of the stream, downwards from high.
 func (o BackwardOrder) page(s backwardState, step Step[backwardState]) {
-	if !s.looked {
-		s.looked, s.seen = true, s.top
+	if !s.checked {
+		s.checked, s.seen = true, s.top
 	}
 	var page run
 	if low, high := max(s.after, s.trimmed)+1, min(s.high, s.top); low <= high {
@@ -184,7 +184,7 @@ func (o BackwardOrder) decide(s *backwardState) {
 // the reader knows.
 func (o BackwardOrder) archive(s backwardState, step Step[backwardState]) {
 	reaches := s.applied
-	if o.ArchiveFirst && s.looked {
+	if o.ArchiveFirst && s.checked {
 		reaches = s.held
 	} else if s.applied < min(s.known, s.high) && !o.NoWait {
 		return

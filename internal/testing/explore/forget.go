@@ -67,7 +67,7 @@ type forgetState struct {
 	forgot uint8
 	// minted is the newest id that was ever minted.
 	minted uint8
-	// resent is true if a writer got no answer and has sent its record again.
+	// resent is true if a writer got no reply and has sent its record again.
 	resent bool
 
 	archived  set
@@ -137,7 +137,7 @@ func (o ForgetOrder) writer(s forgetState, step Step[forgetState]) {
 		next = s
 		next.now.stream |= 1 << s.minted
 		next.now.top, next.resent = s.minted, true
-		step(next, "writer: send again what was not answered,", s.minted)
+		step(next, "writer: send again what got no reply,", s.minted)
 	}
 }
 

@@ -51,7 +51,7 @@ type forwardState struct {
 	pinned uint8
 	page   run
 	proof  proof
-	// seen is the top at the last look at the stream.
+	// seen is the top at the last check of the stream.
 	seen uint8
 	// discarded is true if a page was discarded and nothing was yielded since.
 	discarded bool

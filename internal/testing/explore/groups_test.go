@@ -22,10 +22,10 @@ func TestWrongLateOrders(t *testing.T) {
 		"XTRIM alone": {LateOrder{BareTrim: true}, "skipped"},
 		"pending entries stay where they are trimmed":                             {LateOrder{LeavePending: true}, "skipped"},
 		"pending entries are moved for any member to take":                        {LateOrder{DropOwner: true}, "mixed"},
-		"look at the group, then trim: acknowledged in between":                   {LateOrder{LookThenTrim: true}, "parallel"},
+		"check the group, then trim: acknowledged in between":                     {LateOrder{CheckThenTrim: true}, "parallel"},
 		"a late group keeps its position: a foreign member reads on":              {LateOrder{OneForeign: true, KeepPosition: true}, "parallel"},
-		"fill without a look at the late stream":                                  {LateOrder{BlindFill: true, ThreeRecords: true}, "mixed"},
-		"see that the rest is live, then return: trimmed in between":              {LateOrder{LookThenReturn: true}, "skipped"},
+		"fill without a check of the late stream":                                 {LateOrder{BlindFill: true, ThreeRecords: true}, "mixed"},
+		"see that the rest is live, then return: trimmed in between":              {LateOrder{CheckThenReturn: true}, "skipped"},
 		"return before everything is read":                                        {LateOrder{ReturnUnread: true}, "mixed"},
 		"look for an entry in the late stream first: it is moved in the meantime": {LateOrder{LateFirst: true}, "disowned"},
 	}

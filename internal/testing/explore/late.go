@@ -20,8 +20,8 @@ type LateOrder struct {
 	LeavePending bool
 	// DropOwner moves pending entries without their owner.
 	DropOwner bool
-	// LookThenTrim looks at the group one step before the trim.
-	LookThenTrim bool
+	// CheckThenTrim checks the group one step before the trim.
+	CheckThenTrim bool
 	// KeepPosition leaves a late group at its position in the live stream.
 	KeepPosition bool
 
@@ -29,8 +29,8 @@ type LateOrder struct {
 
 	// BlindFill adds records without checking what the late stream has now.
 	BlindFill bool
-	// LookThenReturn checks that the group may return, and lets it return one step later.
-	LookThenReturn bool
+	// CheckThenReturn checks that the group may return, and lets it return one step later.
+	CheckThenReturn bool
 	// ReturnUnread lets it return although records of its late stream are unread.
 	ReturnUnread bool
 
@@ -113,7 +113,7 @@ type lateState struct {
 
 	members [2]lateMember
 	filler  struct{ doing, after, to uint8 }
-	// seen is the group as LookThenTrim saw it, one step before the trim.
+	// seen is the group as CheckThenTrim saw it, one step before the trim.
 	seen struct {
 		taken, isLate bool
 		position      uint8
@@ -196,10 +196,10 @@ func (o LateOrder) next(s lateState, step Step[lateState]) {
 }
 
 func (o LateOrder) trims(s lateState, step Step[lateState]) {
-	if o.LookThenTrim && !s.seen.taken {
+	if o.CheckThenTrim && !s.seen.taken {
 		next := s
 		next.seen.taken, next.seen.isLate, next.seen.position, next.seen.pending = true, s.isLate, s.position, s.pending[live]
-		step(next, "trimmer: look at the group")
+		step(next, "trimmer: check the group")
 		return
 	}
 	for through := s.trimmed + 1; through <= s.top; through++ {
@@ -218,7 +218,7 @@ func (o LateOrder) trim(s lateState, through uint8) lateState {
 		return s
 	}
 	isLate, position, pending := s.isLate, s.position, s.pending[live]
-	if o.LookThenTrim {
+	if o.CheckThenTrim {
 		isLate, position, pending = s.seen.isLate, s.seen.position, s.seen.pending
 		s.seen = lateState{}.seen
 	}
@@ -280,7 +280,7 @@ func (o LateOrder) fills(s lateState, step Step[lateState]) {
 			next.filler.doing, next.filler.after, next.filler.to = filling, s.filled, to
 			step(next, "archiver: read", span(s.filled, to), "from the archive")
 		}
-		if o.LookThenReturn && s.isLate && s.trimmed <= s.filled && s.unread == 0 {
+		if o.CheckThenReturn && s.isLate && s.trimmed <= s.filled && s.unread == 0 {
 			next.filler.doing, next.filler.after = returning, s.filled
 			step(next, "archiver: see that everything behind", s.filled, "is live")
 		}

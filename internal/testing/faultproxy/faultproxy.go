@@ -1,5 +1,5 @@
 // Package faultproxy puts a faulty network between a test and a Redis server: it
-// cuts connections at a byte, swallows answers, delays, goes silent, and counts
+// cuts connections at a byte, swallows replies, delays, goes silent, and counts
 // connections.
 //
 // Faults are armed while the proxy runs and count from that moment, over all
@@ -39,7 +39,7 @@ type Proxy struct {
 
 	// requestsLeft and repliesLeft are the bytes until a cut.
 	requestsLeft, repliesLeft int
-	// The next skip answers pass, and the swallow answers after them are dropped.
+	// The next skip replies pass, and the swallow replies after them are dropped.
 	skip, swallow int
 	delay         time.Duration
 	trickle       bool
@@ -74,7 +74,7 @@ func Listen(target string) (*Proxy, error) {
 	return p, nil
 }
 
-// StartRaw is Start in front of a server of another protocol. An answer is then
+// StartRaw is Start in front of a server of another protocol. A reply is then
 // whatever arrives at once, which is what Swallow counts.
 func StartRaw(t testing.TB, target string) *Proxy {
 	t.Helper()
@@ -83,7 +83,7 @@ func StartRaw(t testing.TB, target string) *Proxy {
 	return p
 }
 
-// Raw makes new connections carry any protocol: an answer is then whatever arrives
+// Raw makes new connections carry any protocol: a reply is then whatever arrives
 // at once.
 func (p *Proxy) Raw() { p.set(func() { p.raw = true }) }
 
@@ -118,22 +118,22 @@ func (p *Proxy) CutAll() {
 // that wants to send the next one. The server has then got exactly n bytes.
 func (p *Proxy) CutRequests(n int) { p.set(func() { p.requestsLeft = n }) }
 
-// CutReplies lets n more bytes of answers through, and cuts the connection that
+// CutReplies lets n more bytes of replies through, and cuts the connection that
 // has the next one. The server has done what it was asked.
 func (p *Proxy) CutReplies(n int) { p.set(func() { p.repliesLeft = n }) }
 
-// Swallow lets skip more answers through and drops the n after them. The
+// Swallow lets skip more replies through and drops the n after them. The
 // connection stays open.
 func (p *Proxy) Swallow(skip, n int) { p.set(func() { p.skip, p.swallow = skip, n }) }
 
-// Swallowing reports how many answers are still to be dropped.
+// Swallowing reports how many replies are still to be dropped.
 func (p *Proxy) Swallowing() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.swallow
 }
 
-// Delay holds every answer back for d from now on.
+// Delay holds every reply back for d from now on.
 func (p *Proxy) Delay(d time.Duration) { p.set(func() { p.delay = d }) }
 
 // Trickle passes everything on in pieces of a few bytes from now on.
@@ -182,9 +182,9 @@ func (p *Proxy) accept() {
 		}
 		p.mu.Lock()
 		p.accepted++
-		target, refused := p.target, p.refusing || p.closed
+		target, rejected := p.target, p.refusing || p.closed
 		p.mu.Unlock()
-		if refused {
+		if rejected {
 			_ = client.Close()
 			continue
 		}
@@ -254,7 +254,7 @@ func (c *pipe) replies() {
 	}
 }
 
-// nextReply returns a function that reads the next answer. An answer is valid until the next
+// nextReply returns a function that reads the next reply. A reply is valid until the next
 // call.
 func (c *pipe) nextReply() func() ([]byte, error) {
 	c.p.mu.Lock()
@@ -275,7 +275,7 @@ func (c *pipe) nextReply() func() ([]byte, error) {
 	}
 }
 
-// swallows reports whether the answer that just came is to be dropped.
+// swallows reports whether the reply that just came is to be dropped.
 func (p *Proxy) swallows() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -137,7 +137,7 @@ func TestDelay(t *testing.T) {
 	s.send("PING")
 	s.expect("+PONG\r\n")
 	if took := time.Since(began); took < 30*time.Millisecond {
-		t.Fatalf("answered after %s", took)
+		t.Fatalf("replied after %s", took)
 	}
 }
 
@@ -170,7 +170,7 @@ func TestRefuseAndRetarget(t *testing.T) {
 	s.expect("$1\r\nb\r\n")
 }
 
-// In front of another protocol an answer is what arrives at once.
+// In front of another protocol a reply is what arrives at once.
 func TestRawAnswers(t *testing.T) {
 	server, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

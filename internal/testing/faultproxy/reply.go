@@ -6,8 +6,8 @@ import (
 	"strconv"
 )
 
-// readReply appends one whole answer of the server, nested parts included, to
-// dst. A line that is no answer counts as one.
+// readReply appends one whole reply of the server, nested parts included, to
+// dst. A line that is no reply counts as one.
 func readReply(in *bufio.Reader, dst []byte) ([]byte, error) {
 	for missing := 1; missing > 0; missing-- {
 		line, err := in.ReadSlice('\n')

@@ -17,7 +17,7 @@ type Cluster struct {
 }
 
 // StartCluster starts a cluster of n masters, each with a replica. A master that does not
-// answer for a second is replaced.
+// reply for a second is replaced.
 func StartCluster(t testing.TB, n int, args ...string) *Cluster {
 	t.Helper()
 	c := &Cluster{}
@@ -117,15 +117,15 @@ func (c *Cluster) MoveSlot(t testing.TB, slot int, to *Server, between func()) {
 	host, port, _ := net.SplitHostPort(to.Addr)
 	for from.Do("CLUSTER", "COUNTKEYSINSLOT", s) != ":0" {
 		for _, key := range from.List("CLUSTER", "GETKEYSINSLOT", s, "100") {
-			if answer := from.Do("MIGRATE", host, port, key, "0", "10000"); answer != "+OK" && answer != "+NOKEY" {
-				t.Fatalf("redistest: MIGRATE %s: %s", key, answer)
+			if reply := from.Do("MIGRATE", host, port, key, "0", "10000"); reply != "+OK" && reply != "+NOKEY" {
+				t.Fatalf("redistest: MIGRATE %s: %s", key, reply)
 			}
 		}
 	}
 	between()
 	for _, s2 := range []*Server{to, from} {
-		if answer := s2.Do("CLUSTER", "SETSLOT", s, "NODE", toID); answer != "+OK" {
-			t.Fatalf("redistest: SETSLOT: %s", answer)
+		if reply := s2.Do("CLUSTER", "SETSLOT", s, "NODE", toID); reply != "+OK" {
+			t.Fatalf("redistest: SETSLOT: %s", reply)
 		}
 	}
 }
@@ -135,7 +135,7 @@ type Watched struct {
 	Servers, Sentinels []*Server
 }
 
-// StartSentinels starts them. A primary that does not answer for a second is replaced.
+// StartSentinels starts them. A primary that does not reply for a second is replaced.
 func StartSentinels(t testing.TB) *Watched {
 	t.Helper()
 	w := &Watched{Servers: []*Server{Start(t)}}

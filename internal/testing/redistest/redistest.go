@@ -133,19 +133,19 @@ func (s *Server) Running() bool {
 	return s.proc != nil
 }
 
-// Do sends one command over a connection of its own and returns the answer: the text of a
+// Do sends one command over a connection of its own and returns the reply: the text of a
 // bulk string, or the first line, which is "*3" for a list of three. It is for set-up and faults, where using the library under
 // test would prove nothing.
 func (s *Server) Do(words ...string) string {
 	s.t.Helper()
-	answer, _, err := s.send(words)
+	reply, _, err := s.send(words)
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	return answer
+	return reply
 }
 
-// List is Do for an answer that is a list. Lists inside it come as "".
+// List is Do for a reply that is a list. Lists inside it come as "".
 func (s *Server) List(words ...string) []string {
 	s.t.Helper()
 	_, list, err := s.send(words)
@@ -156,7 +156,7 @@ func (s *Server) List(words ...string) []string {
 }
 
 // send runs commands on a new connection, and returns the reply to the last one.
-func (s *Server) send(commands ...[]string) (answer string, list []string, err error) {
+func (s *Server) send(commands ...[]string) (reply string, list []string, err error) {
 	conn, err := net.DialTimeout("tcp", s.Addr, wait.Timeout)
 	if err != nil {
 		return "", nil, fmt.Errorf("redistest: %w", err)
@@ -171,16 +171,16 @@ func (s *Server) send(commands ...[]string) (answer string, list []string, err e
 			fmt.Fprintf(&b, "$%d\r\n%s\r\n", len(w), w)
 		}
 		if _, err = io.WriteString(conn, b.String()); err == nil {
-			answer, list, err = readAnswer(replies)
+			reply, list, err = readReply(replies)
 		}
 		if err != nil {
 			return "", nil, fmt.Errorf("redistest: %s at %s: %w", words[0], s.Addr, err)
 		}
 	}
-	return answer, list, nil
+	return reply, list, nil
 }
 
-func readAnswer(r *bufio.Reader) (answer string, list []string, err error) {
+func readReply(r *bufio.Reader) (reply string, list []string, err error) {
 	line, err := r.ReadString('\n')
 	if err != nil {
 		return "", nil, err
@@ -194,7 +194,7 @@ func readAnswer(r *bufio.Reader) (answer string, list []string, err error) {
 		return string(body[:n]), nil, err
 	case line[0] == '*':
 		for range n {
-			element, _, err := readAnswer(r)
+			element, _, err := readReply(r)
 			if err != nil {
 				return "", nil, err
 			}
@@ -208,7 +208,7 @@ func readAnswer(r *bufio.Reader) (answer string, list []string, err error) {
 func (s *Server) logFile() string { return filepath.Join(s.Dir, "redis.log") }
 
 // run starts the process, and waits until its log says that it is ready. It does not
-// connect: another process could have taken the port, and would answer too.
+// connect: another process could have taken the port, and would reply too.
 func (s *Server) run() error {
 	_ = os.Remove(s.logFile())
 	cmd := exec.Command(s.args[0], s.args[1:]...)

@@ -12,30 +12,30 @@ import (
 	"github.com/evtlog/evtlog/internal/httpio"
 )
 
-// refusal is an error with the status that the client is given.
-type refusal struct {
+// rejection is an error with the status that the client is given.
+type rejection struct {
 	status int
 	err    error
 }
 
-func (e *refusal) Error() string { return e.err.Error() }
-func (e *refusal) Unwrap() error { return e.err }
+func (e *rejection) Error() string { return e.err.Error() }
+func (e *rejection) Unwrap() error { return e.err }
 
-var errMethod = &refusal{http.StatusMethodNotAllowed, errors.New("only GET, HEAD and POST: streams are declared in the server's configuration, not created or deleted over HTTP")}
+var errMethod = &rejection{http.StatusMethodNotAllowed, errors.New("only GET, HEAD and POST: streams are declared in the server's configuration, not created or deleted over HTTP")}
 
 func badRequest(format string, args ...any) error {
-	return &refusal{http.StatusBadRequest, fmt.Errorf(format, args...)}
+	return &rejection{http.StatusBadRequest, fmt.Errorf(format, args...)}
 }
 
 func denied(err error) error {
 	if errors.Is(err, ErrUnauthenticated) {
-		return &refusal{http.StatusUnauthorized, err}
+		return &rejection{http.StatusUnauthorized, err}
 	}
-	return &refusal{http.StatusForbidden, err}
+	return &rejection{http.StatusForbidden, err}
 }
 
-// refuse answers with an error as plain text.
-func (h *Handler) refuse(w http.ResponseWriter, r *http.Request, err error) {
+// reject replies with an error as plain text.
+func (h *Handler) reject(w http.ResponseWriter, r *http.Request, err error) {
 	status, next := statusOf(err)
 	head := w.Header()
 	head.Del("ETag")
@@ -70,10 +70,10 @@ func (h *Handler) logFailure(r *http.Request, err error) {
 // publicText returns the text of an error for the client. The errors of Redis and of the archive
 // name addresses, users and files, so only the log gets them.
 func publicText(err error) string {
-	var refused *refusal
+	var rejected *rejection
 	var uncertain *evtlog.UncertainError
 	switch status, _ := statusOf(err); {
-	case errors.As(err, &refused), status < statusClientGone:
+	case errors.As(err, &rejected), status < statusClientGone:
 		return err.Error()
 	case errors.As(err, &uncertain):
 		return fmt.Sprintf("the append of %s is uncertain; look for this id in the stream before you repeat a request without an Idempotency-Key", uncertain.ID)
@@ -86,14 +86,14 @@ const statusClientGone = 499
 
 // statusOf returns the status for an error, and where to continue after a gap or a conflict.
 func statusOf(err error) (status int, next evtid.ID) {
-	var refused *refusal
+	var rejected *rejection
 	var conflict *evtlog.ConflictError
 	var gap *evtlog.GapError
 	var beyond *evtlog.BeyondEndError
 	var uncertain *evtlog.UncertainError
 	switch {
-	case errors.As(err, &refused):
-		return refused.status, next
+	case errors.As(err, &rejected):
+		return rejected.status, next
 	case errors.As(err, &conflict):
 		return http.StatusPreconditionFailed, conflict.Last
 	case errors.As(err, &gap):
