@@ -95,6 +95,16 @@ func TestRetentionOfAnAdoptedStreamWaitsForOtherPrograms(t *testing.T) {
 	}
 }
 
+func TestDeleteLeavesAKeyThatIsNoStream(t *testing.T) {
+	t.Parallel()
+	srv := redistest.Start(t)
+	srv.Do("HSET", "users", "ada", "1")
+	rt := start(t, fixture.Process{Redis: runtime.Redis{URL: srv.URL()}, Streams: []runtime.StreamConfig{{Name: "users", ReadOnly: true}}})
+	if err := rt.Stream("users").Delete(t.Context()); err == nil || len(srv.List("KEYS", "users")) != 1 {
+		t.Errorf("Delete has left the keys %v: %v", srv.List("KEYS", "users"), err)
+	}
+}
+
 func TestAdoptedStreamOnTheStandIn(t *testing.T) {
 	t.Parallel()
 	srv, err := devredis.NewEmbedded()

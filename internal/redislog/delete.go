@@ -13,6 +13,11 @@ import (
 // it to trim: records that are not archived are lost. Stop the stream's writers
 // and consumers first, because they create the keys again.
 func (l *Log) Delete(ctx context.Context) error {
+	if l.stream.Adopted() { // UNLINK would also remove another program's key that is no stream
+		if err := l.ask(ctx, "XLEN", command{"XLEN", l.stream.Key()}, nil); err != nil {
+			return err
+		}
+	}
 	addr, err := l.c.locate(ctx, l.stream.Key())
 	if err != nil {
 		return err
