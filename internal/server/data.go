@@ -53,10 +53,9 @@ func (s *Server) redis(ctx context.Context) (url string, err error) {
 // waitForArchive makes every append wait until its records are archived.
 func waitForArchive(streams http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if query := r.URL.Query(); r.Method == http.MethodPost && query.Get("wait") == "" {
-			query.Set("wait", "archive")
+		if r.Method == http.MethodPost && !r.URL.Query().Has("wait") {
 			r = r.Clone(r.Context())
-			r.URL.RawQuery = query.Encode()
+			r.URL.RawQuery += "&wait=archive" // encoding it again would drop a malformed parameter
 		}
 		streams.ServeHTTP(w, r)
 	})
