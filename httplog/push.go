@@ -3,6 +3,7 @@ package httplog
 import (
 	"bytes"
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io"
@@ -32,7 +33,8 @@ const (
 // A status of 2xx acknowledges the record, and 422 dead-letters it. Anything else is a failed
 // attempt, also a redirect, or no response within 30 seconds. Retry-After sets the pause, up to an hour.
 //
-// The headers Webhook-Id and Idempotency-Key have the record's id; Evtlog-Stream, Evtlog-Group and
+// The headers Webhook-Id and Idempotency-Key have the record's id with a suffix for its stream and
+// group, so only a repeat has the same value: deduplicate on it. Evtlog-Stream, Evtlog-Group and
 // Evtlog-Attempts describe the delivery. secret signs the request as [Standard Webhooks] specifies:
 // it is "whsec_" and at least 24 random bytes in base64. With "" the request is not signed. The
 // error is an [*evtlog.ConfigError].
@@ -89,7 +91,7 @@ func (p *pusher) push(ctx context.Context, d evtlog.Delivery) error {
 }
 
 func (p *pusher) request(ctx context.Context, d evtlog.Delivery) (*http.Request, error) {
-	body, id, now := recordjson.Append(nil, d.Record), d.ID.String(), time.Now()
+	body, id, now := recordjson.Append(nil, d.Record), pushID(d), time.Now()
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, p.endpoint, bytes.NewReader(body))
 	if err != nil {
 		return nil, err
@@ -105,6 +107,13 @@ func (p *pusher) request(ctx context.Context, d evtlog.Delivery) (*http.Request,
 	signature, err := p.signer.Sign(id, now, body)
 	req.Header.Set("Webhook-Signature", signature)
 	return req, err
+}
+
+// pushID identifies a push at a worker that serves several streams or groups. A record's id is
+// unique only in its stream. The names are hashed, because a Webhook-Id must have no full stop.
+func pushID(d evtlog.Delivery) string {
+	sum := sha256.Sum256([]byte(d.Stream.String() + " " + d.Group))
+	return fmt.Sprintf("%s_%x", d.ID, sum[:8])
 }
 
 // retryAfterOf reads seconds or a date. It returns 0 for anything else.

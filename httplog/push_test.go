@@ -69,3 +69,23 @@ func TestPushFollowsTheStatus(t *testing.T) {
 		worker.Close()
 	}
 }
+
+func TestPushesShareAnIDOnlyIfOneRepeatsTheOther(t *testing.T) {
+	t.Parallel()
+	ids := make(chan string, 1)
+	worker := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { ids <- r.Header.Get("Webhook-Id") }))
+	defer worker.Close()
+	push, _ := httplog.Push(worker.URL, "")
+	d := evtlogtest.Delivery("orders")
+	idOf := func(stream evtlog.StreamName, group string) string {
+		d.Stream, d.Group, d.Attempts = stream, group, d.Attempts+1
+		if err := push(t.Context(), d); err != nil {
+			t.Fatal(err)
+		}
+		return <-ids
+	}
+	first, repeat, stream, group := idOf("orders", "mail"), idOf("orders", "mail"), idOf("payments", "mail"), idOf("orders", "bill")
+	if repeat != first || stream == first || group == first {
+		t.Errorf("first %s, repeated %s, in another stream %s, for another group %s", first, repeat, stream, group)
+	}
+}
