@@ -1,6 +1,7 @@
 package evtlog
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 )
@@ -35,7 +36,8 @@ func (e *ConflictError) Error() string {
 	if e.Key != "" {
 		scope = fmt.Sprintf("the key %q of %s", e.Key, e.Stream)
 	}
-	return fmt.Sprintf("evtlog: append to %s rejected, nothing was written: its last id is %q, not %q; read the newer records and decide again", scope, e.Last, e.Expected)
+	return fmt.Sprintf("evtlog: append to %s rejected, nothing was written: its last id is %s, but %s was expected; read the newer records and decide again",
+		scope, cmp.Or(e.Last.String(), "none"), cmp.Or(e.Expected.String(), "none"))
 }
 
 // Unwrap returns [ErrConflict].

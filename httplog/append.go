@@ -23,7 +23,7 @@ const appendTimeout = 30 * time.Second
 func (h *Handler) append(w http.ResponseWriter, r *http.Request, log *runtime.Stream) error {
 	guard, guardErr := parseGuard(r)
 	wait, waitErr := parseWait(log, r)
-	if err := cmp.Or(checkHeaders(r.Header), guardErr, waitErr); err != nil {
+	if err := cmp.Or(checkHeaders(r.Header), checkSpelling(r), guardErr, waitErr); err != nil {
 		return err
 	}
 	body, release, err := h.readBody(w, r)

@@ -3,6 +3,7 @@ package httplog
 import (
 	"net/http"
 	"net/url"
+	"strings"
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/runtime"
@@ -34,6 +35,29 @@ func selectKey(log *runtime.Stream, r *http.Request) (*runtime.Stream, error) {
 		return nil, badRequest("%w", err)
 	}
 	return log.Key(key), nil
+}
+
+var withoutSeparators = strings.NewReplacer("-", "", "_", "")
+
+// checkSpelling rejects an append that would silently lose its key or a guard. Other unknown
+// parameters pass, because Authorize or middleware may read them.
+func checkSpelling(r *http.Request) error {
+	for name := range r.URL.Query() {
+		switch plain := withoutSeparators.Replace(strings.ToLower(name)); {
+		case plain == "key" && name != "key":
+			return badRequest("the parameter %.40s is unknown; send the parameter key", name)
+		case plain == "iflast" && name != "if-last":
+			return badRequest("the parameter %.40s is unknown; send the parameter if-last", name)
+		case plain == "idempotencykey":
+			return badRequest("the parameter %.40s is unknown; send the header Idempotency-Key", name)
+		}
+	}
+	for _, name := range []string{"If-Last", "If-Match"} {
+		if r.Header.Get(name) != "" {
+			return badRequest("the header %s is not supported; send the parameter if-last", name)
+		}
+	}
+	return nil
 }
 
 // parseGuard reads the header Idempotency-Key and the parameter if-last.

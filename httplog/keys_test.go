@@ -46,7 +46,7 @@ func TestKeysAndIfLast(t *testing.T) {
 	last := s.do("POST", ada+"&if-last=-1", `[1,2]`).next()
 	s.do("POST", "/cm/feed?key=bob", `3`).want(t, "another key", 204, "")
 	conflict, page := s.do("POST", ada+"&if-last=-1", `[4,5]`), s.get(ada)
-	conflict.want(t, "a conflict", 412, "nothing was written")
+	conflict.want(t, "a conflict", 412, "nothing was written: its last id is "+last+", but none was expected")
 	page.want(t, "the key", 200, `"key":"a da","data":2}]`)
 	for _, a := range []reply{conflict, page, s.do("HEAD", ada, "")} {
 		if a.next() != last {
@@ -71,6 +71,19 @@ func TestBadKeysAndGuardsAppendNothing(t *testing.T) {
 	s.get("/cm/feed?key=").want(t, "a read", 400, "key is empty")
 	s.do("POST", "/cm/feed", `1`, "Idempotency-Key", "").want(t, "the header", 400, "Idempotency-Key")
 	s.wantLength(0)
+}
+
+func TestMisspeltGuardsAppendNothing(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, Options{})
+	for query, hint := range map[string]string{"if_last=-1": "if-last", "IfLast=-1": "if-last", "Key=a": "parameter key", "idempotency-key=1": "header Idempotency-Key"} {
+		s.do("POST", "/cm/feed?"+query, `1`).want(t, query, 400, hint)
+	}
+	for _, header := range []string{"If-Last", "If-Match"} {
+		s.do("POST", "/cm/feed", `1`, header, "-1").want(t, header, 400, "parameter if-last")
+	}
+	s.wantLength(0)
+	s.do("POST", "/cm/feed?api_key=1", `1`).want(t, "a parameter for Authorize", 204, "")
 }
 
 // unreadable is an archive that only takes records.
