@@ -34,6 +34,9 @@ func (s *Stream) Bucket(ctx context.Context) (BucketUsage, error) {
 // that has one, so pass many keys at once. It fails if a group has not finished its copy of such a
 // record. After any error, call it again. docs/history.md lists where erased bytes can remain.
 func (s *Stream) Erase(ctx context.Context, keys ...string) (erased int, err error) {
+	if s.keyed && len(keys) == 0 {
+		return 0, bad("Key", s.key, "Erase does not use the key of the handle; pass the key as its argument")
+	}
 	for _, key := range keys {
 		if !validKey(key) {
 			return 0, bad("key", key, keyRule)

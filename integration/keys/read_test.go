@@ -160,3 +160,14 @@ func TestWaitArchivedHurriesTheArchiverOfAnotherProcess(t *testing.T) {
 		wantError(t, waiter.WaitArchived(ctx, archivetest.ID(1)), evtlog.ErrNotArchived)
 	})
 }
+
+func TestEraseOnAKeysHandleNeedsTheKey(t *testing.T) {
+	t.Parallel()
+	store, err := history.New(archivetest.NewMemory(), history.Config{Bucket: t.TempDir()})
+	check(t, err)
+	ada := open(t, redistest.Start(t).URL(), runtime.StreamConfig{Archive: store}).Key("ada")
+	after(t, ada, none)
+	if n, err := ada.Erase(wait.Context(t)); !strings.Contains(fmt.Sprint(err), "pass the key") {
+		t.Errorf("erased %d: %v", n, err)
+	}
+}
