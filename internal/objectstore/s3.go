@@ -42,6 +42,9 @@ func openS3(location string) (Store, error) {
 		}
 	}
 	address := cmp.Or(query.Get("endpoint"), os.Getenv("AWS_ENDPOINT_URL_S3"), os.Getenv("AWS_ENDPOINT_URL"), "https://s3.amazonaws.com")
+	if strings.Contains(address, "@") { // errors and the console show the location
+		return nil, errors.New("the endpoint has credentials; put them into AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")
+	}
 	endpoint, err := url.Parse(address)
 	if err != nil || endpoint.Scheme != "http" && endpoint.Scheme != "https" || len(endpoint.Path) > 1 {
 		return nil, fmt.Errorf("the endpoint is %q; write https://host or http://host:port", address)

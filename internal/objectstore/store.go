@@ -37,6 +37,8 @@ func Open(location string) (Store, error) {
 	switch scheme, _, isURL := strings.Cut(location, "://"); {
 	case isURL && scheme == "s3":
 		return openS3(location)
+	case strings.HasPrefix(location, "s3:"): // as a directory, it would keep the records on this machine
+		return nil, errors.New("a slash is missing; write s3://bucket/prefix")
 	case isURL:
 		return nil, fmt.Errorf("the scheme %q is unknown; write s3://bucket/prefix?endpoint=https://host, or a directory", scheme)
 	case location == "":

@@ -58,7 +58,9 @@ func TestADirectoryThatIsGoneIsNotEmpty(t *testing.T) {
 func TestWrongLocations(t *testing.T) {
 	t.Parallel()
 	for location, want := range map[string]string{
-		"":                               "empty",
+		"":           "empty",
+		"s3:/events": "s3://bucket",
+		"s3://events?endpoint=https://me:hidden@host": "AWS_SECRET_ACCESS_KEY",
 		"gs://events":                    "s3://bucket",
 		"s3://":                          "empty",
 		"s3://me:hidden@events":          "AWS_SECRET_ACCESS_KEY",
