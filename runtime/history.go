@@ -30,9 +30,11 @@ func (s *Stream) Bucket(ctx context.Context) (BucketUsage, error) {
 // and returns their number. Other records keep their ids, and reads report no gap. It needs an
 // archive from package archive/history, and also works on a ReadOnly stream.
 //
-// Erase moves the stream to the bucket up to the newest of these records, and rewrites each object
-// that has one, so pass many keys at once. It fails if a group has not finished its copy of such a
-// record. After any error, call it again. docs/history.md lists where erased bytes can remain.
+// Erase trims Redis through the newest of these records, moves all archived records to the bucket,
+// and rewrites each object that has a key, so pass many keys at once. It fails if a group has not
+// finished its copy of such a record.
+//
+// After any error, call it again. docs/history.md lists where erased bytes can remain.
 func (s *Stream) Erase(ctx context.Context, keys ...string) (erased int, err error) {
 	if s.keyed && len(keys) == 0 {
 		return 0, bad("Key", s.key, "Erase does not use the key of the handle; pass the key as its argument")
@@ -63,7 +65,8 @@ func (s *Stream) archiveNow(ctx context.Context) error {
 // and the bucket. It also works on a ReadOnly stream. After an error, call it again.
 //
 // Close the stream in all other processes first, because they create it again. Delete fails if one
-// of them is archiving, or if the stream was opened without an archive or bucket that has records.
+// of them is archiving, or if the stream was opened without its archive. Open it with its bucket
+// too: Delete notices that the bucket is missing only if records have left the archive for it.
 func (s *Stream) Delete(ctx context.Context) error {
 	if err := s.whole("Delete"); err != nil {
 		return err

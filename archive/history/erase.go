@@ -10,9 +10,9 @@ import (
 	"github.com/evtlog/evtlog/internal/segment"
 )
 
-// Erase removes the archived records with these keys, and returns their number. It moves the
-// stream to the bucket, up to the newest of them, and rewrites the objects that have one. After an
-// error, call it again.
+// Erase removes the archived records with these keys, and returns their number. It moves all
+// archived records to the bucket, and rewrites the objects that have a key. Without keys it only
+// uploads, and drops nothing. After an error, call it again.
 //
 // It does not reach Redis. Use runtime.Stream.Erase, which does, and which calls this.
 func (a *Archive) Erase(ctx context.Context, stream evtlog.StreamName, keys ...string) (erased int, err error) {
@@ -27,8 +27,9 @@ func (a *Archive) Erase(ctx context.Context, stream evtlog.StreamName, keys ...s
 		if err != nil {
 			return 0, err
 		}
-		for _, s := range found {
-			q.Keys[key], q.To, spans = true, evtid.Later(q.To, evtid.Earlier(s.Last, w)), append(spans, s)
+		if len(found) > 0 {
+			// A file frees only whole commits, and only w is known to be the end of one.
+			q.Keys[key], q.To, spans = true, w, append(spans, found...)
 		}
 	}
 	// Also without spans: expired records have none, and may still be in the bucket.

@@ -305,6 +305,35 @@ func TestDelete(t *testing.T) {
 	}
 }
 
+func TestDeleteRejectsTheWrongBucket(t *testing.T) {
+	s := newSystem(t)
+	other := &world{t: t, ctx: s.ctx, Archive: must(New(archivetest.NewMemory(), Config{Bucket: t.TempDir()}))}
+	other.add(1, 20)
+	check(other.Tend(s.ctx, stream))
+	deleteWith := func(bucket string) error {
+		check(s.orders.Close(s.ctx))
+		store := must(New(s.local, Config{Bucket: bucket}))
+		return must(s.rt.Open(s.ctx, runtime.StreamConfig{Name: stream, Archive: store, ReadOnly: true})).Delete(s.ctx)
+	}
+	s.openStream()
+	s.append(5)
+	s.fails(deleteWith(other.cfg.Bucket), "another archive's")
+	check(s.move(evtid.Max))
+	s.fails(deleteWith(other.cfg.Bucket), "connect the right bucket")
+	s.fails(deleteWith(t.TempDir()), "connect the right bucket")
+	other.whole()
+	s.whole()
+}
+
+func TestDeleteLeavesAKeyThatIsNoStream(t *testing.T) {
+	s := newSystem(t)
+	s.redis.Do("HSET", "users", "ada", "1")
+	s.fails(must(s.rt.Open(s.ctx, runtime.StreamConfig{Name: "users", ReadOnly: true})).Delete(s.ctx), "another type")
+	if keys := s.redis.List("KEYS", "*users*"); !slices.Equal(keys, []string{"users"}) {
+		t.Fatalf("Redis has %q", keys)
+	}
+}
+
 func TestRestoreWhileRedisSurvives(t *testing.T) {
 	t.Parallel()
 	for name, trimmed := range map[string]int{"Redis has the rest": 0, "some were trimmed": 15} {

@@ -152,11 +152,11 @@ func (r *restore) streams(ctx context.Context, args []string) (names []evtlog.St
 
 func (r *restore) stream(ctx context.Context, rt *runtime.Runtime, name evtlog.StreamName) error {
 	return visit(ctx, rt, name, r.target, func(s *runtime.Stream) error {
-		records, err := r.load(ctx, name)
+		records, err := r.load(ctx, s)
 		if err != nil {
 			return err
 		}
-		letters, err := r.load(ctx, name.Dead())
+		letters, err := r.load(ctx, s.Dead())
 		if err != nil {
 			return err
 		}
@@ -164,29 +164,39 @@ func (r *restore) stream(ctx context.Context, rt *runtime.Runtime, name evtlog.S
 	})
 }
 
-// load restores one stream from the bucket and the export.
-func (r *restore) load(ctx context.Context, name evtlog.StreamName) (records int, err error) {
+// load restores one stream from the bucket and the export, and begins its view.
+func (r *restore) load(ctx context.Context, s *runtime.Stream) (restoredView, error) {
+	name := s.Name()
+	w, err := r.target.Watermark(ctx, name)
+	before, floorErr := r.target.Floor(ctx, name)
+	if err := cmp.Or(err, floorErr); err != nil {
+		return restoredView{}, err
+	}
+	var records, copied int
 	if store, ok := r.target.(*history.Archive); ok {
 		records, err = store.Restore(ctx, name)
 	}
-	copied := 0
 	if err == nil && r.export != nil {
 		err = archive.Copy(ctx, r.target, r.export, name, func(n int, _ evtid.ID) {
 			copied = n
 			bucket.Progress(ctx, fmt.Sprintf("%s: %d records copied", name, n))
 		})
 	}
-	return records + copied, err
+	after, floorErr := r.target.Floor(ctx, name)
+	info, infoErr := s.Info(ctx)
+	// If the programs were started before the restore, Redis knows only the end of the new archive.
+	beganAgain := !w.IsZero() && before.Dropped.Less(after.Dropped)
+	known := !info.Archived.IsZero() && !info.Archived.Less(after.Dropped) && !beganAgain
+	return restoredView{Stream: name, Records: records + copied, EndKnown: known}, cmp.Or(err, floorErr, infoErr)
 }
 
-func (r *restore) addView(ctx context.Context, s *runtime.Stream, records int) error {
-	info, infoErr := s.Info(ctx)
+func (r *restore) addView(ctx context.Context, s *runtime.Stream, v restoredView) error {
 	f, floorErr := r.target.Floor(ctx, s.Name())
 	w, err := s.Watermark(ctx)
-	if !w.IsZero() {
-		r.views = append(r.views, restoredView{s.Name(), records, w, append([]archive.Span{}, f.Lost...), !info.Archived.IsZero()})
+	if v.Watermark, v.Lost = w, append([]archive.Span{}, f.Lost...); !w.IsZero() {
+		r.views = append(r.views, v)
 	}
-	return cmp.Or(infoErr, floorErr, err)
+	return cmp.Or(floorErr, err)
 }
 
 func (a *app) showRestored(views []restoredView) error {
@@ -200,9 +210,9 @@ func (a *app) showRestored(views []restoredView) error {
 		for _, v := range views {
 			lost := each(v.Lost, describeGap)
 			if !v.EndKnown {
-				lost = append(lost, "any records after that end: Redis does not know the stream")
+				lost = append(lost, "any records after the last upload or export: Redis does not know where the lost archive ended")
 			}
-			fmt.Fprintf(w, "%s\t%d\t%s\t%s\n", v.Stream, v.Records, idAndTime(v.Watermark), cmp.Or(strings.Join(lost, "; "), "nothing"))
+			fmt.Fprintf(w, "%s\t%d\t%s\t%s\n", v.Stream, v.Records, idAndTime(v.Watermark), cmp.Or(strings.Join(lost, "; "), "nothing known"))
 		}
 	})
 }

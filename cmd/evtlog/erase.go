@@ -165,6 +165,9 @@ func (a *app) streamDeleteCommand() *cobra.Command {
 				if err != nil {
 					return err
 				}
+				if join.bucket == "" && !v.Archived.IsZero() {
+					fmt.Fprintln(a.err, "no --bucket was given; if the archive has one, its records stay there until you repeat this with it")
+				}
 				return a.show(v, [][2]string{
 					{label, string(v.Stream)}, {"records in Redis", fmt.Sprint(v.Length)}, {"groups", fmt.Sprint(v.Groups)},
 					{"archived up to", idAndTime(v.Archived)}, {"objects in the bucket", strconv.Itoa(v.Objects)},

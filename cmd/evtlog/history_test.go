@@ -78,6 +78,25 @@ func TestServeUploadsAndCommandsEraseRestoreAndDelete(t *testing.T) {
 	o.records(0)
 }
 
+func TestRestoreDoesNotTrustARedisThatBeganAgain(t *testing.T) {
+	t.Parallel()
+	redis, file := redistest.Start(t, "--appendonly", "yes"), filepath.Join(t.TempDir(), "archive.db")
+	o := operator{t, []string{"--redis", redis.URL(), "--archive", file, "--bucket", t.TempDir()}}
+	beginAgain := func() {
+		redis.Do("FLUSHALL")
+		os.Remove(file)
+		redis.Do("XADD", "emq:{cm}:stream:feed", "*", "key", "k")
+		_, stop := serveFeed(t, redis.URL(), fmt.Sprintf("archive: {file: %q}", file))
+		stop()
+	}
+	beginAgain()
+	o.run("erase cm/feed other --yes", true, "0 records") // it uploads
+	beginAgain()
+	o.run("archive restore --yes", true, "Redis does not know")
+	o.records(2)
+	operator{t, o.flags[:4]}.run("stream delete cm/feed --dry-run", true, "no --bucket")
+}
+
 func TestRestoreOfAnExportStoresItsGap(t *testing.T) {
 	t.Parallel()
 	redis, file, export := redistest.Start(t, "--appendonly", "yes"), filepath.Join(t.TempDir(), "archive.db"), filepath.Join(t.TempDir(), "export.db")

@@ -20,11 +20,18 @@ func Delete(ctx context.Context, stream, dead Stream) error {
 	if held, err := stream.Redis.AcquireLease(ctx, "archive", "delete", time.Second); !held {
 		return cmp.Or(err, errors.New("another process is archiving it; stop the programs that have it open, and delete it again"))
 	}
+	if err := cmp.Or(stream.checkBucket(ctx), dead.checkBucket(ctx)); err != nil {
+		return err
+	}
 	return cmp.Or(stream.delete(ctx), dead.delete(ctx))
 }
 
-// checkTiers returns an error if the stream has records in a tier that s does not reach.
+// checkTiers returns an error if the stream has records in a tier that s does not reach, or if
+// its key in Redis is not a stream.
 func (s Stream) checkTiers(ctx context.Context) error {
+	if _, err := s.Redis.Info(ctx); err != nil {
+		return err
+	}
 	_, hasBucket := s.Archive.(bucket.Archive)
 	if _, err := s.archived(ctx); err != nil || s.Archive == nil || hasBucket {
 		return err
@@ -32,6 +39,15 @@ func (s Stream) checkTiers(ctx context.Context) error {
 	f, err := s.Archive.Floor(ctx, s.name())
 	if f.Deleted.Less(f.Dropped) {
 		err = fmt.Errorf("%s has records in a bucket that was not given; give it", s.name())
+	}
+	return err
+}
+
+// checkBucket uploads, which fails unless the archive continues the bucket. Once its records are
+// deleted, the archive continues any bucket, and would empty that of another archive.
+func (s Stream) checkBucket(ctx context.Context) (err error) {
+	if b, ok := s.Archive.(bucket.Archive); ok {
+		_, err = b.Erase(ctx, s.name()) // unlike Tend, it drops nothing
 	}
 	return err
 }
