@@ -1,0 +1,81 @@
+# Each change runs .ci/run and govulncheck. Each night adds a long storm on each server, and fuzzing.
+name: CI
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  checks:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v5
+        with: {persist-credentials: false}
+      - uses: actions/setup-go@v6
+        with: {go-version: "1.26", check-latest: true}
+      - uses: mamba-org/setup-micromamba@v2
+      - name: Lint, and test on Redis 7.0, Redis 8 and Valkey
+        run: bash .ci/run
+
+  govulncheck:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    steps:
+      - uses: actions/checkout@v5
+        with: {persist-credentials: false}
+      - uses: actions/setup-go@v6
+        with: {go-version: "1.26", check-latest: true}
+      - run: go run golang.org/x/vuln/cmd/govulncheck@v1.11.0 ./...
+
+  storm:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    strategy:
+      fail-fast: false
+      matrix:
+        server: [ubuntu, redis-server=8.8, valkey-server=9.1] # Ubuntu has Redis 7.0
+    env:
+      SERVER: ${{ matrix.server }}
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v5
+        with: {persist-credentials: false}
+      - uses: actions/setup-go@v6
+        with: {go-version: "1.26", check-latest: true}
+      - uses: mamba-org/setup-micromamba@v2
+      - if: matrix.server == 'ubuntu'
+        run: sudo apt-get update && sudo apt-get install -y redis-server
+      - if: matrix.server != 'ubuntu'
+        run: |
+          micromamba create --yes --prefix "$RUNNER_TEMP/server" --override-channels --channel conda-forge "$SERVER"
+          echo "EVTLOG_REDIS_SERVER=$RUNNER_TEMP/server/bin/${SERVER%=*}" >>"$GITHUB_ENV"
+      - run: go run ./integration/storm --for 2m --seeds 20
+      - if: failure()
+        uses: actions/upload-artifact@v4
+        with:
+          name: storm-${{ matrix.server }}
+          path: /tmp/evtlog-storm-*
+
+  fuzz:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v5
+        with: {persist-credentials: false}
+      - uses: actions/setup-go@v6
+        with: {go-version: "1.26", check-latest: true}
+      - run: scripts/test.sh --fuzz -fuzztime 2m
+      - if: failure()
+        uses: actions/upload-artifact@v4
+        with:
+          name: fuzz-inputs
+          path: "**/testdata/fuzz"
