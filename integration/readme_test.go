@@ -69,13 +69,33 @@ const surroundings = `package main
 
 import (
 	"context"
+	"log"
+	"os"
 	"testing"
 	"time"
 
 	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/archive/history"
+	"github.com/evtlog/evtlog/archive/replica/client"
 	"github.com/evtlog/evtlog/archive/volume"
 	"github.com/evtlog/evtlog/evtlogtest"
 	"github.com/evtlog/evtlog/runtime"
+)
+
+type Paid struct { Customer string; Total float64 }
+
+var (
+	k *runtime.Stream
+	s struct{ orders *runtime.Stream }
+	o struct{ ID string; Version evtlog.ID }
+	last evtlog.ID
+	request, requestID string
+	addresses []string
+	data evtlog.Field
+	placed, paid []evtlog.Field
+	bill evtlog.Handler
+	insertAll func(context.Context, []evtlog.Delivery) error
+	fileOrNodes *client.Client
 )
 
 func main() {}
@@ -122,8 +142,8 @@ func statements(fragment string) string {
 	if regexp.MustCompile(`^\w+: `).MatchString(fragment) {
 		return "_ = runtime.ConsumerConfig{\n" + fragment + "\n}"
 	}
-	if strings.HasPrefix(fragment, "err :=") {
-		fragment += "\n_ = err"
+	for _, declared := range regexp.MustCompile(`(?m)^(\w+(?:, \w+)*) :=`).FindAllStringSubmatch(fragment, -1) {
+		fragment += "\n_ = []any{" + declared[1] + "}"
 	}
 	return fragment
 }

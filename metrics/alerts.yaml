@@ -29,7 +29,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "Records of {{ $labels.stream }} are lost"
-          description: "The log names the range and the reason; docs/operations.md says which setting prevents it."
+          description: "The log names the range and the reason; docs/guarantees.md says which setting prevents it."
       - alert: EvtlogGroupBehind
         expr: evtlog_group_oldest_pending_age_seconds > 600
         for: 5m

@@ -21,7 +21,7 @@ const defaultIdempotencyWindow = 5 * time.Minute
 // and [Stream.Close] return an error. All other methods are about the whole stream.
 //
 // A key has 1 to 256 bytes, and no NUL. With any other key, "" included, appends return
-// [evtlog.ErrBadField] and reads [evtlog.ErrBadWindow]. docs/keys.md has the costs and limits.
+// [evtlog.ErrBadField] and reads [evtlog.ErrBadWindow]. docs/keys.md has the costs.
 func (s *Stream) Key(key string) *Stream { return &Stream{shared: s.shared, key: key, keyed: true} }
 
 const keyRule = "a key has 1 to 256 bytes, and no NUL"

@@ -129,11 +129,11 @@ func TestReadmeServer(t *testing.T) {
 	}
 	public := redistest.FreeAddr(t)
 	here := strings.ReplaceAll(string(text), "127.0.0.1:4437", public)
-	commands := regexp.MustCompile(`(?m)^go run \./cmd/evtlog (serve .*)\n(curl .*)\n(curl .*)$`).FindStringSubmatch(here)
+	commands := regexp.MustCompile(`(?m)^evtlog (serve .*)\n(?s:.*?)^(curl .*)\n(curl .*)$`).FindStringSubmatch(here)
 	if commands == nil {
 		t.Fatal("the README does not serve, append and read")
 	}
-	t.Chdir("../..")
+	t.Chdir(t.TempDir())
 	t.Setenv("EVTLOG_HEALTH_LISTEN", redistest.FreeAddr(t))
 	ctx, stop := context.WithCancel(context.Background())
 	var running sync.WaitGroup
@@ -141,7 +141,7 @@ func TestReadmeServer(t *testing.T) {
 	defer stop()
 	running.Go(func() {
 		var problems bytes.Buffer
-		if code := run(ctx, strings.Fields(commands[1]), nil, io.Discard, &problems); code != exitOK && code != exitInterrupted {
+		if code := run(ctx, append(strings.Fields(commands[1]), "--listen", public), nil, io.Discard, &problems); code != exitOK && code != exitInterrupted {
 			t.Errorf("the server ended with %d: %s", code, &problems)
 		}
 	})
@@ -150,8 +150,8 @@ func TestReadmeServer(t *testing.T) {
 		return string(out), err
 	}
 	wait.For(t, "an append", func() bool { _, err := shell(commands[2]); return err == nil })
-	if reply, err := shell(commands[3]); err != nil || !strings.Contains(reply, `"data":{"event":"hello"}`) {
-		t.Errorf("read: %q, %v", reply, err)
+	if reply, err := shell(commands[2] + " && " + commands[3]); err != nil || strings.Count(reply, `"key":"ada","data":{"total":12.5}`) != 1 {
+		t.Errorf("read after a repeated append: %q, %v", reply, err)
 	}
 }
 

@@ -18,8 +18,6 @@ var command = regexp.MustCompile("(?m)(?:^|`)(?:go run \\./cmd/)?evtlog ([a-z][^
 func TestDocumentedCommands(t *testing.T) {
 	redis := redistest.Start(t, "--appendonly", "yes")
 	t.Setenv("EVTLOG_REDIS_URL", redis.URL())
-	redis.Do("XGROUP", "CREATE", "emq:{cm}:stream:feed", "notify", "0", "MKSTREAM")
-	redis.Do("XGROUP", "CREATE", "emq:{cm}:stream:feed", "mail", "0", "MKSTREAM")
 	redis.Do("XGROUP", "CREATE", "emq:{shop}:stream:orders", "mail", "0", "MKSTREAM")
 	redis.Do("XADD", "orders", "*", "n", "1")
 	files, err := filepath.Glob("../../docs/*.md")
@@ -56,6 +54,9 @@ func TestDocumentedCommands(t *testing.T) {
 				t.Errorf("%s: evtlog %s: exit %d: %s", filepath.Base(file), line, code, stderr)
 			}
 			ran++
+			if cmd.Name() == "delete" { // later commands need the group
+				redis.Do("XGROUP", "CREATE", "emq:{shop}:stream:orders", "mail", "0", "MKSTREAM")
+			}
 		}
 	}
 	if checked < 20 || ran < 10 {

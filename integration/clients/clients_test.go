@@ -59,7 +59,7 @@ func needs(t *testing.T, tool string) {
 	}
 }
 
-// site is a server with the stream cm/feed. Each client has a proxy in front of it,
+// site is a server with the stream shop/orders. Each client has a proxy in front of it,
 // which cuts it off.
 type site struct {
 	log     *runtime.Stream
@@ -70,7 +70,7 @@ type site struct {
 func newSite(t *testing.T, origins ...string) *site {
 	t.Helper()
 	rt, err := fixture.Start(t.Context(), fixture.Process{
-		Redis: runtime.Redis{URL: redistest.Start(t).URL()}, Streams: []runtime.StreamConfig{{Name: "cm/feed"}},
+		Redis: runtime.Redis{URL: redistest.Start(t).URL()}, Streams: []runtime.StreamConfig{{Name: "shop/orders"}},
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -83,7 +83,7 @@ func newSite(t *testing.T, origins ...string) *site {
 	srv := httptest.NewServer(handler)
 	t.Cleanup(srv.Close)
 	t.Cleanup(handler.Drain)
-	return &site{log: rt.Stream("cm/feed"), address: srv.Listener.Addr().String()}
+	return &site{log: rt.Stream("shop/orders"), address: srv.Listener.Addr().String()}
 }
 
 // url returns the address of the server for one client.
@@ -310,7 +310,7 @@ func TestConsumerGroup(t *testing.T) {
 	rt, err := fixture.Start(t.Context(), fixture.Process{
 		Redis: runtime.Redis{URL: srv.URL()},
 		Streams: []runtime.StreamConfig{{
-			Name: "cm/feed", Retention: evtlog.KeepLast(10), Archive: archivetest.NewMemory(), Durability: runtime.Commit,
+			Name: "shop/orders", Retention: evtlog.KeepLast(10), Archive: archivetest.NewMemory(), Durability: runtime.Commit,
 		}},
 	})
 	if err != nil {
@@ -320,7 +320,7 @@ func TestConsumerGroup(t *testing.T) {
 	var want []string
 	appendSome := func(n int) {
 		for range n {
-			id, err := rt.Stream("cm/feed").Append(t.Context())
+			id, err := rt.Stream("shop/orders").Append(t.Context())
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -333,7 +333,7 @@ func TestConsumerGroup(t *testing.T) {
 	appendSome(200)
 	member.await(t, len(want))
 	appendSome(200)
-	if err := rt.Stream("cm/feed").Sweep(t.Context()); err != nil {
+	if err := rt.Stream("shop/orders").Sweep(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	appendSome(200)

@@ -80,15 +80,15 @@ func deploy(t *testing.T, keep evtlog.Keep, origin string) *deployment {
 	t.Helper()
 	d := &deployment{t: t, redis: redistest.Start(t, "--appendonly", "yes")}
 	rt, err := fixture.Start(t.Context(), fixture.Process{
-		Redis: runtime.Redis{URL: d.redis.URL()}, Streams: []runtime.StreamConfig{{Name: "cm/feed", Retention: keep}},
+		Redis: runtime.Redis{URL: d.redis.URL()}, Streams: []runtime.StreamConfig{{Name: "shop/orders", Retention: keep}},
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = rt.Stop(context.Background()) })
-	d.log = rt.Stream("cm/feed")
+	d.log = rt.Stream("shop/orders")
 	d.cfg = server.Config{
-		Redis: server.Redis{URL: d.redis.URL()}, Streams: []server.Stream{{Name: "cm/feed"}},
+		Redis: server.Redis{URL: d.redis.URL()}, Streams: []server.Stream{{Name: "shop/orders"}},
 		HTTP: server.HTTP{Listen: redistest.FreeAddr(t), Origins: []string{origin}}, Health: server.Health{Listen: "off"},
 		Drain: timearg.Duration(20 * time.Second),
 	}

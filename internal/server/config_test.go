@@ -92,7 +92,7 @@ func TestRefusedConfigurations(t *testing.T) {
 	}
 }
 
-// TestExample: the file that the README names is valid, and knows every key.
+// TestExample: the file that the manual names is valid, and knows every key.
 func TestExample(t *testing.T) {
 	const path = "../../examples/serve.yaml"
 	c, err := Load(path, environment())

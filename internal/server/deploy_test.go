@@ -47,7 +47,7 @@ func TestRedisUser(t *testing.T) {
 	}
 	var log bytes.Buffer
 	s, err := Start(t.Context(), Config{
-		Redis: Redis{URL: strings.Replace(srv.URL(), "redis://", "redis://evtlog:PASSWORD@", 1)}, Streams: []Stream{{Name: "cm/feed", KeepLast: 1}, {Name: "orders", KeepLast: 1}},
+		Redis: Redis{URL: strings.Replace(srv.URL(), "redis://", "redis://evtlog:PASSWORD@", 1)}, Streams: []Stream{{Name: "shop/orders", KeepLast: 1}, {Name: "orders", KeepLast: 1}},
 		Archive: Archive{File: filepath.Join(t.TempDir(), "archive")}, HTTP: HTTP{Listen: "127.0.0.1:0"}, Health: Health{Listen: "off"}, Drain: timearg.Duration(10 * time.Second),
 	}, slog.New(slog.NewTextHandler(&log, nil)))
 	if err != nil {
@@ -55,16 +55,16 @@ func TestRedisUser(t *testing.T) {
 	}
 	for range 5 {
 		srv.Do("XADD", "orders", "*", "a", "b")
-		resp, err := http.Post(s.URL()+"/cm/feed", "application/json", strings.NewReader(`{"a":"b"}`))
+		resp, err := http.Post(s.URL()+"/shop/orders", "application/json", strings.NewReader(`{"a":"b"}`))
 		if err != nil || resp.StatusCode != http.StatusNoContent {
 			t.Fatal(resp, err)
 		}
 		_ = resp.Body.Close()
 	}
-	if err := errors.Join(s.rt.Stream("cm/feed").Sweep(t.Context()), s.rt.Stream("orders").Sweep(t.Context())); err != nil {
+	if err := errors.Join(s.rt.Stream("shop/orders").Sweep(t.Context()), s.rt.Stream("orders").Sweep(t.Context())); err != nil {
 		t.Error(err)
 	}
-	for _, err := range s.rt.Stream("cm/feed").Follow(t.Context(), evtid.ID{}) {
+	for _, err := range s.rt.Stream("shop/orders").Follow(t.Context(), evtid.ID{}) {
 		if err != nil {
 			t.Error(err)
 		}
@@ -86,22 +86,28 @@ func TestRedisUser(t *testing.T) {
 func TestCertificates(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	cmd := exec.CommandContext(t.Context(), "sh", "-ec", section(t, "Certificates"))
+	page, err := os.ReadFile("../../docs/operations-archive.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, recipe, _ := strings.Cut(string(page), "```sh\n")
+	functions, _, _ := strings.Cut(recipe, "authority nodes-ca")
+	cmd := exec.CommandContext(t.Context(), "sh", "-ec", functions+section(t, "Certificates"))
 	cmd.Dir = dir
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
 	in := func(name string) string { return filepath.Join(dir, name) }
-	if _, err := (api.TLS{Cert: in("tls.crt"), Key: in("tls.key"), CA: in("ca.crt")}).Client(); err != nil {
+	if _, err := (api.TLS{Cert: in("node.pem"), Key: in("node.key"), CA: in("ca.pem")}).Client(); err != nil {
 		t.Error(err)
 	}
 	for purpose, allowed := range map[string]bool{"sslclient": true, "sslserver": false} {
-		out, err := exec.CommandContext(t.Context(), "openssl", "verify", "-CAfile", in("ca.crt"), "-purpose", purpose, in("client.crt")).CombinedOutput()
+		out, err := exec.CommandContext(t.Context(), "openssl", "verify", "-CAfile", in("ca.pem"), "-purpose", purpose, in("client.pem")).CombinedOutput()
 		if (err == nil) != allowed {
 			t.Errorf("the client's certificate as %s: %v\n%s", purpose, err, out)
 		}
 	}
-	if out, err := exec.CommandContext(t.Context(), "openssl", "verify", "-CAfile", in("ca.crt"), "-verify_hostname", "evtlog-archive-1.evtlog-archive", in("tls.crt")).CombinedOutput(); err != nil {
+	if out, err := exec.CommandContext(t.Context(), "openssl", "verify", "-CAfile", in("ca.pem"), "-verify_hostname", "evtlog-archive-1.evtlog-archive", in("node.pem")).CombinedOutput(); err != nil {
 		t.Errorf("%v\n%s", err, out)
 	}
 }

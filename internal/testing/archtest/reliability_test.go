@@ -16,7 +16,7 @@ import (
 )
 
 // reliability is the document whose tables name tests.
-const reliability = "docs/reliability.md"
+const reliability = "docs/contributing/faults.md"
 
 var (
 	faultID   = regexp.MustCompile(`^[A-Z]\d\d$`)
