@@ -53,7 +53,10 @@ func (w *Writer) Append(id evtid.ID, fields []evtlog.Field) {
 // Publish encodes an announcement to the channel of the stream's queue.
 func (w *Writer) Publish(payload []byte) {
 	w.endAtomic()
-	w.conn.send(command{"PUBLISH", w.channel, payload})
+	w.conn.SendEncoded(func(out []byte) []byte {
+		out = appendBulk(appendLength(out, '*', 3), "PUBLISH")
+		return appendBulk(appendBulk(out, w.channel), payload)
+	})
 }
 
 // Wait encodes a WAIT: its reply comes when so many replicas have everything
