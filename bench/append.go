@@ -56,6 +56,10 @@ func appendTests() []test {
 			limit: peerOn("jetstream-publish", peerAppends, 64), product: appends(manyAppends, 64),
 		},
 		comparison{
+			name: "batch-vs-jetstream", against: "JetStream's fast batch publishing, file, loopback, 4,096 in flight", target: atLeast(2),
+			limit: peerOn("jetstream-batch", manyAppends/2, 1), product: batches(limitAppends),
+		},
+		comparison{
 			name: "append-vs-asynq", against: "asynq enqueue, 64 goroutines", informative: true,
 			limit: peerOn("asynq-enqueue", asynqAppends, 64), product: appends(manyAppends, 64),
 		},

@@ -15,11 +15,11 @@ import (
 
 // Numbers of records of a full run.
 const (
-	consumed       = 800_000
+	consumed       = 500_000
 	peerConsumed   = 60_000
 	streamConsumed = 200_000
 	asynqProcessed = 20_000
-	loneEntries    = 4_000
+	loneEntries    = 2_000
 )
 
 func consumeTests() []test {

@@ -18,7 +18,7 @@ import (
 const (
 	foldedLocal      = 1_000_000
 	foldedReplicated = 400_000
-	foldedSingle     = 2_000
+	foldedSingle     = 1_000
 )
 
 func foldTests() []test {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/evtlog/evtlog"
@@ -18,11 +19,18 @@ import (
 // idleStreamsTest measures streams with archive and retention that were used and are idle now.
 func idleStreamsTest(ctx context.Context, e *env) ([]Row, error) {
 	const many, few = 1000, 20
-	commands, connections, err := idleStreams(ctx, e, many, false)
+	// Both measurements mostly wait, so they run at the same time, each on its own server.
+	second, err := newEnv(ctx, e.options, e.progress)
 	if err != nil {
 		return nil, err
 	}
-	consumed, _, err := idleStreams(ctx, e, few, true)
+	defer second.close()
+	var commands, connections, consumed float64
+	var both sync.WaitGroup
+	var manyErr, fewErr error
+	both.Go(func() { commands, connections, manyErr = idleStreams(ctx, e, many, false) })
+	both.Go(func() { consumed, _, fewErr = idleStreams(ctx, second, few, true) })
+	both.Wait()
 	row := func(name, unit string, streams int, value, most float64) Row {
 		return Row{Name: name, Unit: unit, Product: value, Note: fmt.Sprintf("%d streams with archive and retention", streams)}.judge(value, atMost(most))
 	}
@@ -30,7 +38,7 @@ func idleStreamsTest(ctx context.Context, e *env) ([]Row, error) {
 		row("idle-stream", "commands/s", many, commands, 2),
 		row("idle-stream-consumer", "commands/s", few, consumed, 5),
 		row("idle-connections", "connections", many, connections, 20),
-	}, err
+	}, errors.Join(manyErr, fewErr)
 }
 
 // idleStreams returns the commands a second for each of n streams, and the connections of all.

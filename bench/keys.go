@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	guardedAppends = 240_000
+	guardedAppends = 120_000
 	guardedCallers = 64
 	// recordsOfKey is the length of a key's history among liveKeyed records.
 	recordsOfKey, liveKeyed = 100, 300_000

@@ -34,7 +34,7 @@ const farthest = 2.0
 
 // chart draws a report: bars to the target, or a panel for each growth series.
 func chart(r Report) []byte {
-	if slices.ContainsFunc(r.Rows, func(row Row) bool { return len(row.Points) > 0 }) {
+	if r.isGrowth() {
 		return panels(r)
 	}
 	return bars(r)

@@ -37,6 +37,7 @@ func works() map[string]work {
 		"asynq-enqueue":        asynqEnqueue,
 		"asynq-process":        asynqProcess,
 		"jetstream-async":      jetstreamAsync,
+		"jetstream-batch":      jetstreamBatch,
 		"jetstream-consume":    jetstreamConsume,
 		"jetstream-idempotent": jetstreamIdempotent,
 		"jetstream-iflast":     jetstreamIfLast,
@@ -100,7 +101,7 @@ func versions(out io.Writer) error {
 		case "github.com/ThreeDotsLabs/watermill", "github.com/ThreeDotsLabs/watermill-redisstream",
 			"github.com/gomodule/redigo", "github.com/hashicorp/raft", "github.com/hashicorp/raft-boltdb/v2",
 			"github.com/hibiken/asynq", "github.com/nats-io/nats-server/v2", "github.com/nats-io/nats.go",
-			"github.com/oklog/ulid/v2", "github.com/redis/go-redis/v9", "go.etcd.io/bbolt":
+			"github.com/oklog/ulid/v2", "github.com/redis/go-redis/v9", "github.com/synadia-io/orbit.go/jetstreamext", "go.etcd.io/bbolt":
 			found[m.Path] = m.Version
 		}
 	}

@@ -101,7 +101,10 @@ func freePorts(n int) (ports []int, err error) {
 // makeStream makes the stream as soon as the cluster has a leader, and connects
 // to the server that leads it.
 func (e *embedded) makeStream(ctx context.Context, replicas int) error {
-	cfg := jetstream.StreamConfig{Name: "BENCH", Subjects: []string{subject, subject + ".*"}, Storage: jetstream.FileStorage, Replicas: replicas}
+	cfg := jetstream.StreamConfig{
+		Name: "BENCH", Subjects: []string{subject, subject + ".*"}, Storage: jetstream.FileStorage, Replicas: replicas,
+		AllowBatchPublish: replicas == 1,
+	}
 	if err := e.connect(e.servers[0]); err != nil {
 		return err
 	}

@@ -9,8 +9,8 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// jetstreamGuarded measures publish on one file replica. It connects over loopback, as evtlog does.
-func jetstreamGuarded(ctx context.Context, j job, publish func(jetstream.JetStream) error) (Result, error) {
+// overLoopback runs measure on one file replica. It connects over loopback, as evtlog does.
+func overLoopback(ctx context.Context, j job, measure func(jetstream.JetStream) (Result, error)) (Result, error) {
 	e, err := startJetStream(ctx, j.dir, 1)
 	if err != nil {
 		return Result{}, err
@@ -25,11 +25,18 @@ func jetstreamGuarded(ctx context.Context, j job, publish func(jetstream.JetStre
 	if err != nil {
 		return Result{}, err
 	}
-	result, err := called(j.records, j.callers, func() error { return publish(js) })
+	result, err := measure(js)
 	if err != nil {
 		return result, err
 	}
 	return result, e.check(ctx, result.Records)
+}
+
+// jetstreamGuarded measures each call of publish.
+func jetstreamGuarded(ctx context.Context, j job, publish func(jetstream.JetStream) error) (Result, error) {
+	return overLoopback(ctx, j, func(js jetstream.JetStream) (Result, error) {
+		return called(j.records, j.callers, func() error { return publish(js) })
+	})
 }
 
 // jetstreamIdempotent publishes each message with an id of its own.
