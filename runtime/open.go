@@ -142,8 +142,10 @@ func (s *Stream) readPreparer() supervise.Spec {
 	prepared := int64(-1)
 	spec := s.activity.Periodic("reader", func(ctx context.Context) error {
 		if restarts := s.redis.Restarts(); restarts != prepared {
-			for range s.reader.Read(ctx, evtlog.Window{After: evtid.Max}) {
-				return activity.ErrUnfinished // the read yields only errors, which other actors report
+			for _, err := range s.reader.Read(ctx, evtlog.Window{After: evtid.Max}) {
+				if err != nil {
+					return activity.ErrUnfinished // other actors report the error
+				}
 			}
 			prepared = restarts
 		}

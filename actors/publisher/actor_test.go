@@ -23,7 +23,7 @@ func TestAnIdleWriterHasNoConnection(t *testing.T) {
 	server := redistest.Start(t)
 	b := newBench(t, server.URL(), publisher.Config{}, nil)
 	b.run(t, b.IdleAfter(100*time.Microsecond).Spec())
-	idle := func() bool { return !strings.Contains(fmt.Sprintf("%s", server.Do("CLIENT", "LIST")), "writer:") }
+	idle := func() bool { return !strings.Contains(server.Do("CLIENT", "LIST"), "writer:") }
 	var l results
 	for i := range 200 {
 		if i%10 == 0 {

@@ -32,7 +32,7 @@ func TestHandlerTurnsSlowWhileReadingAhead(t *testing.T) {
 		return nil
 	}
 	calls := countingReads()
-	m := w.startOn(client.Log(w.stream), "a", j.handle, calls.option, func(c *Config, p *ports) {
+	m := w.startOn(client.Log(w.stream), "a", j.handle, calls.option, alwaysQuick, func(c *Config, p *ports) {
 		c.Count, c.MinIdle, p.claimEvery = 5, 300*time.Millisecond, time.Hour
 	})
 	<-slow
@@ -70,7 +70,7 @@ func TestStopWhileReadingAhead(t *testing.T) {
 		return nil
 	}
 	calls := countingReads()
-	m := w.start("a", j.handle, calls.option, func(c *Config, p *ports) { c.Count, p.claimEvery = 5, time.Hour })
+	m := w.start("a", j.handle, calls.option, alwaysQuick, func(c *Config, p *ports) { c.Count, p.claimEvery = 5, time.Hour })
 	<-reached
 	if calls.ahead.Load() == 0 {
 		t.Fatal("nothing was read ahead, so this test shows nothing")
@@ -108,7 +108,7 @@ func TestReadingAheadIsBounded(t *testing.T) {
 		return nil
 	}
 	calls := countingReads()
-	w.start("a", j.handle, calls.option, func(c *Config, p *ports) { c.Count, p.claimEvery, c.MinIdle = 5, time.Hour, time.Hour })
+	w.start("a", j.handle, calls.option, alwaysQuick, func(c *Config, p *ports) { c.Count, p.claimEvery, c.MinIdle = 5, time.Hour, time.Hour })
 	<-reached
 	if calls.ahead.Load() == 0 {
 		t.Error("nothing was read ahead, so this test shows nothing")
@@ -121,3 +121,6 @@ func TestReadingAheadIsBounded(t *testing.T) {
 	close(release)
 	wait.For(t, "all are handled", func() bool { return w.allDone(ids[59]) })
 }
+
+// alwaysQuick makes a member read ahead however busy the machine is.
+func alwaysQuick(_ *Config, p *ports) { p.quickBelow = time.Hour }

@@ -147,11 +147,11 @@ func (w *world) fails(err error, text string) {
 	}
 }
 
-// cold moves a stream to the bucket before each read.
+// cold moves a stream to the bucket before each read that can begin.
 type cold struct{ *Archive }
 
 func (c cold) Read(ctx context.Context, s evtlog.StreamName, r archive.Range) iter.Seq2[evtlog.Record, error] {
-	if w, err := c.Watermark(ctx, s); err == nil {
+	if w, err := c.Watermark(ctx, s); err == nil && !w.Less(r.AtLeast) {
 		check(c.tend(context.WithoutCancel(ctx), s, w, w))
 	}
 	return c.Archive.Read(ctx, s, r)

@@ -13,7 +13,6 @@ import (
 	"errors"
 	"flag"
 	"fmt"
-	"log"
 	"net"
 	"net/http"
 	"os"
@@ -32,7 +31,8 @@ func main() {
 	file := flag.String("archive", "matches.db", "file of the archive")
 	flag.Parse()
 	if err := run(*url, *addr, *file); err != nil {
-		log.Fatal(err)
+		fmt.Fprintln(os.Stderr, err)
+		os.Exit(1)
 	}
 }
 

@@ -12,7 +12,6 @@ import (
 	"errors"
 	"flag"
 	"fmt"
-	"log"
 	"net"
 	"net/http"
 	"os"
@@ -33,7 +32,8 @@ func main() {
 	database := flag.String("sqlite", "orders.sqlite", "file of the projection")
 	flag.Parse()
 	if err := run(*url, *addr, *file, *database); err != nil {
-		log.Fatal(err)
+		fmt.Fprintln(os.Stderr, err)
+		os.Exit(1)
 	}
 }
 

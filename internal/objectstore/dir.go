@@ -83,7 +83,9 @@ func (d dir) List(ctx context.Context, folder, after string, limit int) (list []
 
 func (d dir) Get(_ context.Context, o Object, offset, n int64) ([]byte, error) {
 	f, found, err := d.open(o.Name)
-	defer f.Close()
+	if f != nil {
+		defer f.Close()
+	}
 	if err != nil {
 		return nil, err
 	}

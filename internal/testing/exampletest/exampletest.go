@@ -68,7 +68,7 @@ func (s Server) Do(request, body string, header ...string) (status int, reply st
 	for i := 0; i+1 < len(header); i += 2 {
 		req.Header.Set(header[i], header[i+1])
 	}
-	resp, err := http.DefaultClient.Do(req)
+	resp, err := new(http.Client).Do(req)
 	if err != nil {
 		return 0, err.Error()
 	}
