@@ -16,7 +16,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "A component of evtlog works around a fault"
-          description: "{{ $labels.instance }}: Redis or the archive has not answered for 5 minutes, or a group is paused."
+          description: "{{ $labels.instance }}: Redis or the archive has not replied for 5 minutes, or a group is paused."
       - alert: EvtlogAppendsFail
         expr: rate(evtlog_publish_errors_total[5m]) > 0
         for: 2m
@@ -49,7 +49,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "{{ $labels.stream }} has not been archived for {{ $value | humanizeDuration }}"
-          description: "Redis keeps the records meanwhile, and its memory grows. See whether the archive answers."
+          description: "Redis keeps the records meanwhile, and its memory grows. See whether the archive replies."
       - alert: EvtlogHistoryFailing
         expr: max by (stream) (evtlog_history_failing) > 0
         for: 15m
@@ -78,7 +78,7 @@ groups:
         for: 5m
         labels: {severity: ticket}
         annotations:
-          summary: "Archive node {{ $labels.member }} does not answer"
+          summary: "Archive node {{ $labels.member }} does not reply"
           description: "The archive works on, but the next loss stops it."
       - alert: EvtlogArchiveCertificateExpires
         expr: evtlog_archive_certificate_expiry_timestamp_seconds - time() < 14 * 86400

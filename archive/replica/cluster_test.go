@@ -92,7 +92,7 @@ func newTestClient(t testing.TB, cfg client.Config, nodes ...*Node) *client.Clie
 // The cluster keeps the promises of an archive, from inside a node and over the
 // network.
 func TestConformance(t *testing.T) {
-	t.Parallel()
+	// Not parallel: it would take the processors from the heartbeats of other tests.
 	nodes := startCluster(t, 3)
 	t.Run("embedded", func(t *testing.T) {
 		archivetest.Conformance(t, func(*testing.T) archive.Archive { return nodes[1].Archive() })

@@ -24,7 +24,7 @@ import (
 
 // Connections that say nothing do not keep the other nodes out, however many.
 func TestSilentConnections(t *testing.T) {
-	t.Parallel()
+	// Not parallel: it would take the processors from the heartbeats of other tests.
 	who := newCallers(t)
 	var log lines
 	n := startNode(t, Config{Name: "a", Bootstrap: true, TLS: who.node, Logger: slogTo(&log)})

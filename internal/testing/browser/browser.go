@@ -40,7 +40,7 @@ func Start(ctx context.Context) (*Browser, error) {
 	if path == "" {
 		return nil, errors.New("no chromium is on PATH; run scripts/test.sh, which installs it")
 	}
-	ctx, stop := chromedp.NewContext(ctx, chromedp.WithAllocatorOptions(chromedp.ExecPath(path), chromedp.Flag("enable-precise-memory-info", true)))
+	ctx, stop := chromedp.NewContext(ctx, chromedp.WithAllocatorOptions(chromedp.ExecPath(path), chromedp.ModifyCmdFunc(prepare), chromedp.Flag("enable-precise-memory-info", true)))
 	if err := chromedp.Do(ctx); err != nil {
 		stop()
 		return nil, fmt.Errorf("start %s: %w", path, err)
