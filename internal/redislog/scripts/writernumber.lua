@@ -27,8 +27,13 @@ if ARGV[3] ~= '' then
 end
 
 if redis.call('ZCARD', set) < count then
-  for n = 0, count - 1 do
-    redis.call('ZADD', set, 'NX', 0, n)
+  for first = 0, count - 1, 128 do
+    local members = {}
+    for n = first, math.min(first + 128, count) - 1 do
+      table.insert(members, 0)
+      table.insert(members, n)
+    end
+    redis.call('ZADD', set, 'NX', unpack(members))
   end
 end
 local free = redis.call('ZRANGE', set, 0, 0, 'WITHSCORES')
