@@ -35,7 +35,8 @@ func program(t *testing.T, stderr io.Writer, args ...string) (cmd *exec.Cmd, in 
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
-	kill := time.AfterFunc(wait.Timeout, func() { _ = cmd.Process.Kill() })
+	// A server has to outlive several waits of its test.
+	kill := time.AfterFunc(4*wait.Timeout, func() { _ = cmd.Process.Kill() })
 	t.Cleanup(func() { kill.Stop(); _ = cmd.Process.Kill() })
 	return cmd, in, bufio.NewReader(stdout)
 }

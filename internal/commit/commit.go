@@ -75,8 +75,8 @@ func encode(stream evtlog.StreamName, prev evtid.ID, records []evtlog.Record) Co
 	if slices.ContainsFunc(records, hasKey) {
 		c.form = formKeyed
 	}
-	buf := buffers.Get().(*buffer)
-	defer buffers.Put(buf)
+	buf := getBuffer()
+	defer buf.release()
 	body := buf[:0]
 	for i := range records {
 		body = appendRecord(body, &records[i])
@@ -139,8 +139,8 @@ func (c Commit) Check() error {
 	if err := c.Stream.Check(); err != nil {
 		return fmt.Errorf("commit: %w: %w", archive.ErrRejected, err)
 	}
-	buf := buffers.Get().(*buffer)
-	defer buffers.Put(buf)
+	buf := getBuffer()
+	defer buf.release()
 	c, err := c.unpack(buf)
 	if err != nil {
 		return err
@@ -163,8 +163,8 @@ func (c Commit) headerSize() int { return fixedHeader + len(c.Stream) }
 func (c Commit) Records() ([]evtlog.Record, error) { return c.appendRecords(nil) }
 
 func (c Commit) appendRecords(records []evtlog.Record) ([]evtlog.Record, error) {
-	buf := buffers.Get().(*buffer)
-	defer buffers.Put(buf)
+	buf := getBuffer()
+	defer buf.release()
 	c, err := c.unpack(buf)
 	if err != nil {
 		return nil, err

@@ -12,9 +12,31 @@ const packFrom = 1 << 10
 // buffer has room for the largest commit. Nothing is decompressed beyond it.
 type buffer [maxLoneBytes + 4<<10]byte
 
+// spare keeps a few buffers that overflow would drop: a sync.Pool loses them at garbage collections,
+// and under the race detector at random.
 var (
-	buffers = sync.Pool{New: func() any { return new(buffer) }}
+	spare    = make(chan *buffer, 8)
+	overflow = sync.Pool{New: func() any { return new(buffer) }}
+)
 
+func getBuffer() *buffer {
+	select {
+	case b := <-spare:
+		return b
+	default:
+		return overflow.Get().(*buffer)
+	}
+}
+
+func (b *buffer) release() {
+	select {
+	case spare <- b:
+	default:
+		overflow.Put(b)
+	}
+}
+
+var (
 	// The constructors fail only for invalid options.
 	packer = sync.OnceValue(func() *zstd.Encoder {
 		e, _ := zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderCRC(false), zstd.WithWindowSize(MaxBytes))
@@ -29,8 +51,8 @@ var (
 // pack returns the commit with the encoded records, compressed if that saves space.
 func (c Commit) pack(body []byte) Commit {
 	if len(body) >= packFrom {
-		buf := buffers.Get().(*buffer)
-		defer buffers.Put(buf)
+		buf := getBuffer()
+		defer buf.release()
 		if packed := packer().EncodeAll(body, buf[:0]); len(packed) < len(body) {
 			c.form, body = c.form|formPacked, packed
 		}

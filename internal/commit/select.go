@@ -15,8 +15,8 @@ func (c Commit) Select(r archive.Range) (Commit, error) {
 	if r.Key == "" && !c.Prev.Less(r.After) && !r.To.Less(c.Last) {
 		return c, nil
 	}
-	buf := buffers.Get().(*buffer)
-	defer buffers.Put(buf)
+	buf := getBuffer()
+	defer buf.release()
 	part, body := Commit{Stream: c.Stream, Prev: evtid.Later(c.Prev, r.After), form: c.form & formKeyed}, buf[:0]
 	err := c.scan(func(id evtid.ID, record []byte) bool {
 		if r.After.Less(id) && !r.To.Less(id) && (r.Key == "" || string(keyOf(record)) == r.Key) {
@@ -48,8 +48,8 @@ func (c Commit) Keys() (keys []KeySpan, err error) {
 
 // scan calls visit with each encoded record until it returns false. The bytes are valid during the call.
 func (c Commit) scan(visit func(id evtid.ID, record []byte) bool) error {
-	buf := buffers.Get().(*buffer)
-	defer buffers.Put(buf)
+	buf := getBuffer()
+	defer buf.release()
 	c, err := c.unpack(buf)
 	if err != nil {
 		return err
