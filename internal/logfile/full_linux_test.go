@@ -55,7 +55,7 @@ func appendUnderALimit(path string) error {
 		return err
 	}
 	lower := limit
-	lower.Cur = 3 << 20
+	lower.Cur = 512 << 10
 	if err := syscall.Setrlimit(syscall.RLIMIT_FSIZE, &lower); err != nil {
 		return err
 	}
@@ -77,7 +77,7 @@ func TestFileSizeLimit(t *testing.T) {
 func TestFullDisk(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	if err := syscall.Mount("tmpfs", dir, "tmpfs", 0, "size=2m"); err != nil {
+	if err := syscall.Mount("tmpfs", dir, "tmpfs", 0, "size=1280k"); err != nil {
 		// TestFileSizeLimit goes the same way with another error of the system.
 		t.Logf("no right to mount a small disk (%v)", err)
 		return

@@ -129,6 +129,9 @@ type entryCursor struct {
 	parts     [][]byte
 }
 
+// maxEntryBytes is far above the size of any entry.
+const maxEntryBytes = 16 << 20
+
 // read appends the stored bytes of an entry to dst, none if it is missing.
 func (e *entryCursor) read(dst []byte, sequence uint64) []byte {
 	want := sequenceKey(sequence)
@@ -140,6 +143,9 @@ func (e *entryCursor) read(dst []byte, sequence uint64) []byte {
 	for ; bytes.HasPrefix(e.key, want); e.key, e.part = e.c.Next() {
 		e.parts = append(e.parts, e.part)
 		size += len(e.part)
+	}
+	if size > maxEntryBytes {
+		return append(dst, 0) // a damaged length; this fails the checksum
 	}
 	dst = slices.Grow(dst, size)
 	for _, part := range e.parts {
