@@ -1,7 +1,6 @@
 package integration
 
 import (
-	"bufio"
 	"context"
 	"fmt"
 	"log/slog"
@@ -88,31 +87,23 @@ func TestPanicInEachActor(t *testing.T) {
 					t.Errorf("%+v", n)
 				}
 			}
-			consoleShows(t, rt, `"path":"`+path+`","state":"ready"[^}]*"restarts":[1-9][^}]*panic: a bug`)
+			consoleShows(t, rt, `"name":"`+name+`","state":"ready"[^}]*"restarts":[1-9][^}]*panic: a bug`)
 		})
 	}
 }
 
-// consoleShows reads the console's feed until a line matches.
+// consoleShows waits until the console's tree of actors matches.
 func consoleShows(t *testing.T, rt *runtime.Runtime, pattern string) {
 	t.Helper()
 	pages, err := console.New(rt, console.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	web := httptest.NewServer(pages)
-	defer web.Close()
-	request, _ := http.NewRequestWithContext(wait.Context(t), http.MethodGet, web.URL+"/live", nil)
-	reply, err := web.Client().Do(request)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer reply.Body.Close()
-	for lines, want := bufio.NewScanner(reply.Body), regexp.MustCompile(pattern); !want.Match(lines.Bytes()); {
-		if !lines.Scan() {
-			t.Fatalf("the console does not show %s: %v", pattern, lines.Err())
-		}
-	}
+	wait.For(t, pattern, func() bool {
+		reply := httptest.NewRecorder()
+		pages.ServeHTTP(reply, httptest.NewRequest(http.MethodGet, "http://localhost/components", nil))
+		return regexp.MustCompile(pattern).Match(reply.Body.Bytes())
+	})
 }
 
 // The actors of an idle stream sleep. What another program does to the stream wakes them, without

@@ -66,8 +66,11 @@ go_test() {
 	[ -n "$packages" ] || go list -export ./cmd/evtlog >/dev/null || return
 	xargs go list -race=$race -export -deps -test <<<"$list" >/dev/null || return
 	# The tests mostly wait, so more of them run at a time than there are cores.
+	# With the race detector they mostly compute.
+	local parallel=8
+	! $race || parallel=4
 	# shellcheck disable=SC2086
-	go test -vet=off -p 3 -parallel 8 -timeout 15m $list "$@"
+	go test -vet=off -p 3 -parallel $parallel -timeout 15m $list "$@"
 }
 
 fuzz() {
