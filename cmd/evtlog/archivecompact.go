@@ -51,7 +51,7 @@ func (a *app) compactCommand() *cobra.Command {
 		},
 	}
 	f := cmd.Flags()
-	f.StringVar(&view.File, "file", "", "local archive file")
+	f.StringVar(&view.File, "file", "", "local archive file; that of serve --data is DIR/archive.db")
 	f.StringVar(&dir, "dir", "", "directory of a stopped node")
 	f.BoolVar(&view.DryRun, "dry-run", false, "only estimate the new size")
 	f.BoolVar(&yes, "yes", false, "do it")

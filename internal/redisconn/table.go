@@ -41,7 +41,7 @@ var rules = []rule{
 	{"UNBLOCKED the stream key no longer exists", Topology, evtlog.ErrNoGroup, false, "the stream was deleted, its groups with it; create the group again"},
 	{"UNBLOCKED", Topology, evtlog.ErrUnavailable, true, "the blocked read was ended from outside; connect again"},
 
-	{"WRONGTYPE", Terminal, evtlog.ErrWrongType, false, "the key holds another type; remove it, or choose another stream name"},
+	{"WRONGTYPE", Terminal, evtlog.ErrWrongType, false, "the key holds another type; choose another stream name"},
 	{"NOAUTH", Terminal, evtlog.ErrDenied, true, "the server wants a password; put it into the URL"},
 	{"WRONGPASS", Terminal, evtlog.ErrDenied, false, "correct user and password in the URL"},
 	{"NOPERM", Terminal, evtlog.ErrDenied, false, "let the ACL user run this command on this key"},
