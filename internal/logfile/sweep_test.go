@@ -228,3 +228,14 @@ func TestLongSweepKeepsPaceAboveTheFreeLimit(t *testing.T) {
 		appendNoise(t, v, n+1, n+100)
 	}
 }
+
+// A node replaces a file that is damaged. With such a cut, raft would fail to start instead.
+func TestACutBeyondTheLogIsDamage(t *testing.T) {
+	t.Parallel()
+	v := openAt(t, filepath.Join(t.TempDir(), "archive.db"))
+	appendTo(t, v, feed, 1, 5)
+	must(t, v.update(func(tx *bbolt.Tx) error { return tx.Bucket(bucketState).Put(keyCut, sequenceKey(1<<48)) }))
+	must(t, v.Close())
+	_, err := Open(v.path)
+	wantError(t, "open", err, archive.ErrCorrupt)
+}

@@ -119,6 +119,9 @@ func (v *Volume) load(tx *bbolt.Tx) error {
 	if k, _ := tx.Bucket(bucketLog).Cursor().Last(); len(k) >= 8 {
 		v.last = binary.BigEndian.Uint64(k)
 	}
+	if cut := v.Cut(); cut > 0 && cut >= v.last {
+		return v.corrupt(v.last, "it is marked as swept, but the last entry never is")
+	}
 	return nil
 }
 
