@@ -17,6 +17,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
@@ -39,6 +40,9 @@ type Stream interface {
 	Trimmed(ctx context.Context) (evtid.ID, error)
 	// Info tells the newest record, and how many there ever were.
 	Info(ctx context.Context) (redislog.StreamInfo, error)
+	// Groups lists the groups, Pending the unacknowledged entries of one.
+	Groups(ctx context.Context) ([]redislog.GroupInfo, error)
+	Pending(ctx context.Context, group string, after evtid.ID, n int, consumer string, minIdle time.Duration) ([]redislog.PendingEntry, error)
 	// Restarts returns a number that changes with each start and failover of the server.
 	Restarts() int64
 }
@@ -74,6 +78,8 @@ type Detector struct {
 	// floor is the id up to which records were archived or trimmed at the last check, oldest the
 	// first record above it, and rewound the mark of the archiver then.
 	floor, oldest, rewound evtid.ID
+	// released is the result of releasedUpTo for floor.
+	released evtid.ID
 
 	commits sync.Mutex
 	// committed are both ends of the flushes since the last check.
@@ -122,6 +128,10 @@ func (d *Detector) check(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	released, err := d.releasedUpTo(ctx, floor)
+	if err != nil {
+		return err
+	}
 	lost := restarts != d.restarts || rewound != d.rewound || beganAgain(d.added, info.EntriesAdded, gap{d.last, info.Newest}, known)
 	if !lost {
 		if lost, err = d.missesAny(ctx, known); err != nil {
@@ -137,7 +147,7 @@ func (d *Detector) check(ctx context.Context) error {
 		return err
 	}
 	d.floor, d.oldest, d.rewound, d.postponed = floor, oldest, rewound, false
-	d.last, d.restarts, d.added = info.Newest, restarts, info.EntriesAdded
+	d.last, d.restarts, d.added, d.released = info.Newest, restarts, info.EntriesAdded, released
 	d.commits.Lock()
 	defer d.commits.Unlock()
 	d.committed = slices.DeleteFunc(d.committed, func(id evtid.ID) bool { return !info.Newest.Less(id) })
@@ -235,6 +245,9 @@ func (d *Detector) reportLost(ctx context.Context, ids []evtid.ID, newest evtid.
 			if d.archive != nil && near.watermark.Less(g.to) && !d.postponed {
 				d.postponed = true
 				return true, errPostponed
+			}
+			if g.after == d.floor { // the pending records below it may be gone, too
+				g.after = d.released
 			}
 			lost = true
 			d.report(g)

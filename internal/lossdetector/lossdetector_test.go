@@ -589,3 +589,24 @@ func TestExpiredRecordsAreNoLoss(t *testing.T) {
 		t.Error(w.lost)
 	}
 }
+
+// A group keeps its pending records through a trim. Without an archive that is their only copy.
+func TestLossIncludesTrimmedPendingRecords(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.detector = lossdetector.New(feed, w.log, nil, w.observe)
+	if _, err := w.log.CreateGroup(t.Context(), "g", redislog.Head()); err != nil {
+		t.Fatal(err)
+	}
+	w.server.List("XREADGROUP", "GROUP", "g", "m", "STREAMS", feed.Key(), ">")
+	w.server.Do("XACK", feed.Key(), "g", w.records[0].ID.Entry(), w.records[1].ID.Entry())
+	if _, err := w.log.TrimThrough(t.Context(), w.records[5].ID, evtid.ID{}); err != nil {
+		t.Fatal(err)
+	}
+	w.check()
+	w.server.Do("FLUSHALL")
+	w.check()
+	if len(w.lost) != 1 || w.lost[0].After != w.records[2].ID.Prev() || w.lost[0].To != w.records[9].ID {
+		t.Errorf("%+v, want records 2 to 9", w.lost)
+	}
+}
