@@ -162,8 +162,8 @@ func TestFollowRightBehindAnAppend(t *testing.T) {
 func TestFollowEndsQuietlyWithTheRuntime(t *testing.T) {
 	t.Parallel()
 	store := archivetest.NewMemory()
-	_, rt, log := withStream(t, StreamConfig{Durability: Commit, Archive: store})
-	appended(t, log)
+	_, rt, log := withStream(t, StreamConfig{Retention: evtlog.KeepLast(1), Archive: store})
+	appendSized(t, log, 2, 1) // only the archive has the first one
 	if err := log.Sweep(t.Context()); err != nil {
 		t.Fatal(err)
 	}

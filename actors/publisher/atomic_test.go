@@ -13,10 +13,13 @@ import (
 )
 
 // delayedConn seems to break, while its flush stays in the network.
-type delayedConn struct{ conn }
+type delayedConn struct {
+	conn
+	flushed *conn // the connection of the start may close without a flush
+}
 
-func (delayedConn) Flush() error { return io.ErrUnexpectedEOF }
-func (delayedConn) Close() error { return nil }
+func (c delayedConn) Flush() error { *c.flushed = c.conn; return io.ErrUnexpectedEOF }
+func (delayedConn) Close() error   { return nil }
 
 // nextConn lets that flush arrive at the worst moment: after the lookup has not found it.
 type nextConn struct {
@@ -45,8 +48,7 @@ func TestAnAttemptThatArrivesAfterItsLookupIsVoid(t *testing.T) {
 		if first != nil {
 			return nextConn{c, first}, err
 		}
-		first = c
-		return delayedConn{c}, err
+		return delayedConn{c, &first}, err
 	}, nil)
 	run(t, p)
 	id, err := p.AppendAtomic(ctx, &redislog.Atomic{Records: make([]evtlog.Record, 2)}, nil)

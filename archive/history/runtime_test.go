@@ -359,7 +359,9 @@ func TestRestoreWhileRedisSurvives(t *testing.T) {
 			uploaded, lost := s.want[209].ID, s.want[209+trimmed].ID
 			s.window(evtid.ID{}, uploaded)
 			s.window(lost, evtid.ID{})
-			s.compare(archive.Range{After: lost}, s.consume("mail"), nil)
+			// Its late stream may have been filled with the lost records before the archive was lost.
+			mailed := slices.DeleteFunc(s.consume("mail"), func(r evtlog.Record) bool { return uploaded.Less(r.ID) && !lost.Less(r.ID) })
+			s.compare(archive.Range{After: lost}, mailed, nil)
 			_, err := all(s.orders.Read(s.ctx, evtlog.Window{}))
 			if gap, _ := errors.AsType[*evtlog.GapError](err); trimmed == 0 && err != nil || trimmed > 0 && (gap == nil || gap.After != uploaded || gap.To != lost) {
 				t.Fatalf("a read of everything: %v", err)
