@@ -82,9 +82,10 @@ func TestRetryIsSafeToRepeatAndCountsAsLag(t *testing.T) {
 			t.Errorf("got %+v, want %s", d, id)
 		}
 	}
-	if keys := srv.Do("EVAL", "return table.concat(redis.call('KEYS', '*'))", "0"); strings.Contains(keys, "redriv") {
-		t.Errorf("keys are left: %s", keys)
-	}
+	// After the last item, the member takes the lease once more, and finds the queue empty.
+	wait.For(t, "no key of the queue is left", func() bool {
+		return !strings.Contains(srv.Do("EVAL", "return table.concat(redis.call('KEYS', '*'))", "0"), "redriv")
+	})
 }
 
 func TestRetriedRecordsAreBoundedAndGoWithTheirGroup(t *testing.T) {

@@ -263,11 +263,15 @@ func TestLeavingAlone(t *testing.T) {
 		t.Fatal(err)
 	}
 	server.Pause()
-	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Millisecond)
+	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	_, err := b.Append(ctx, evtlog.F("k", "1"))
+	result := make(chan error, 1)
+	go func() { _, err := b.Append(ctx, evtlog.F("k", "1")); result <- err }()
+	wait.For(t, "the record is sent", func() bool { return b.Stats().Flushes == 2 })
+	cancel()
+	err := wait.Receive(t, "the caller leaves", result)
 	var doubt *evtlog.UncertainError
-	if !errors.As(err, &doubt) || !errors.Is(err, context.DeadlineExceeded) {
+	if !errors.As(err, &doubt) || !errors.Is(err, context.Canceled) {
 		t.Fatalf("the caller got %v", err)
 	}
 	server.Resume()
