@@ -38,7 +38,9 @@ func (b *bug) Enabled(context.Context, slog.Level) bool {
 }
 
 func (b *bug) credentials(ctx context.Context) (user, password string, err error) {
-	b.Enabled(ctx, 0)
+	if b.in != "archiver" { // the late filler and the dead stream's archiver, of the same package, may dial too
+		b.Enabled(ctx, 0)
+	}
 	return "", "", nil
 }
 
