@@ -55,7 +55,7 @@ func TestAnIdempotencyKeyEndsWithItsWindow(t *testing.T) {
 		wait.For(t, "a second record", func() bool {
 			_, err := s.AppendAtomic(wait.Context(t), evtlog.Guard{IdempotencyKey: "x"}, event)
 			check(t, err)
-			return s.Stats().Appended == 2
+			return s.Stats().Appended >= 2 // it may lag behind the reply, and then skip 2
 		})
 	})
 }
