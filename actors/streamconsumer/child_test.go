@@ -82,7 +82,6 @@ func consumeInChild(name string) error {
 	if err := supervise.NewSystem(supervise.Config{}).Start(ctx, c.Spec()); err != nil {
 		return err
 	}
-	fmt.Println("ready")
 	<-ctx.Done()
 	return nil
 }
@@ -135,8 +134,8 @@ func (w *world) child(name, kill string, max int, done func(out string) bool) (k
 	wait.For(w.t, "child "+name+" is done", over)
 	_ = cmd.Process.Kill()
 	<-ended
-	if text := out.String(); strings.Contains(text, "error") || !strings.Contains(text, "ready") {
-		w.t.Fatalf("child %s: %v\n%s", name, cmd.ProcessState, text)
+	if state := cmd.ProcessState; strings.Contains(out.String(), "error") || state.Exited() && state.ExitCode() != childExit {
+		w.t.Fatalf("child %s: %v\n%s", name, state, out)
 	}
 	return cmd.ProcessState.ExitCode() == childExit
 }
