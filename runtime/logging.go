@@ -57,7 +57,7 @@ func line(e evtlog.Event) (level slog.Level, msg string, attrs []any) {
 	case evtlog.HandlerFailed:
 		return slog.LevelWarn, "handler failed", []any{"stream", e.Stream, "group", e.Group, "id", e.ID, "attempts", e.Attempts, "err", e.Err, supervise.StackAttr(e.Err)}
 	case evtlog.DeadLettered:
-		return slog.LevelError, "entry moved to the dead stream", []any{"stream", e.Stream, "group", e.Group, "entry", e.Entry, "attempts", e.Attempts, "reason", e.Reason}
+		return slog.LevelError, "entry moved to the dead stream", []any{"stream", e.Stream, "group", e.Group, "id", e.ID, "entry", e.Entry, "attempts", e.Attempts, "reason", e.Reason}
 	case evtlog.GroupStartedAtEnd:
 		return slog.LevelWarn, "group was created at the end of the log; if it existed before, move it back with a seek", []any{"stream", e.Stream, "group", e.Group, "after", e.After}
 	case evtlog.GroupRecreated:

@@ -12,6 +12,9 @@ import (
 	"github.com/evtlog/evtlog/keyspace"
 )
 
+// errNoSlots means that a node is in cluster mode, but not yet part of a cluster.
+var errNoSlots = errors.New("no slot has a server")
+
 // askCluster asks a node of a cluster which server owns which slots.
 func (c *Client) askCluster(ctx context.Context, addr string) ([]slotRange, error) {
 	conn, err := c.dialServer(ctx, addr, "topology")
@@ -51,7 +54,7 @@ func parseSlots(asked string, reply any) (ranges []slotRange, err error) {
 		}
 	}
 	if len(ranges) == 0 {
-		return nil, ProtocolError("no slot has a server")
+		return nil, errNoSlots
 	}
 	return ranges, nil
 }

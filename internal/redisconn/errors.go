@@ -93,6 +93,8 @@ func (e *ConnError) Error() string {
 		next = "its last commands may or may not have been done"
 	case errors.As(e.Err, new(x509.HostnameError)):
 		next = "if this is the right server, add server_name to the URL: the name in its certificate, or * with ca"
+	case errors.Is(e.Err, errNoSlots):
+		next = "join the nodes with redis-cli --cluster create, or name a node of a running cluster"
 	case e.Op == opConnect:
 		next = "nothing was asked of it yet; see that Redis serves there and that the URL is right"
 	}

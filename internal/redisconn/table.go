@@ -38,7 +38,7 @@ var rules = []rule{
 	{"MOVED", Topology, evtlog.ErrServer, true, "another node of the cluster has the slot; connect again, to that one"},
 	{"ASK ", Topology, evtlog.ErrServer, true, "the slot is being moved to another node; try again when that is done"},
 	{"NOGROUP", Topology, evtlog.ErrNoGroup, false, "name an existing group, or start a consumer, which creates it"},
-	{"UNBLOCKED the stream key no longer exists", Topology, evtlog.ErrNoGroup, false, "the stream was deleted, its groups with it; create the group again"},
+	{"UNBLOCKED the stream key no longer exists", Topology, evtlog.ErrNoGroup, false, "the stream was moved to another node, or deleted with its groups; a consumer continues by itself"},
 	{"UNBLOCKED", Topology, evtlog.ErrUnavailable, true, "the blocked read was ended from outside; connect again"},
 
 	{"WRONGTYPE", Terminal, evtlog.ErrWrongType, false, "the key holds another type; choose another stream name"},
