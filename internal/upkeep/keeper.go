@@ -18,8 +18,9 @@ import (
 // Name is the name of the actor, and of its lease.
 const Name = "history"
 
-// maxPause limits the time between two requests for the lease, and the backoff after a failure.
-const maxPause = 30 * time.Second
+// maxPause limits the time between two requests for the lease, and the backoff after a failed pass,
+// which may cost an upload. maxLeasePause limits the backoff while Redis is away.
+const maxPause, maxLeasePause = 30 * time.Second, 4 * time.Second
 
 // keeper makes a pass at its start, and then at intervals. It is an actor of its own, so that a slow
 // bucket does not hold up the archiver. Its lease lasts for one interval: any number of processes
@@ -64,12 +65,8 @@ func (k *keeper) Receive(c actor.Context) {
 	case *actor.Started, tick:
 		k.self.Ready()
 		pause, err := k.pass(k.self.Context())
-		if k.self.Report(err); err == nil {
-			k.failures = 0
-		} else {
+		if k.self.Report(err); err != nil {
 			k.release() // the bucket may reply to another process
-			pause = min(k.every, maxPause, time.Second<<min(k.failures, 5))
-			k.failures++
 		}
 		k.self.After(pause, tick{})
 	case *actor.Stopping:
@@ -86,8 +83,11 @@ func (k *keeper) release() {
 // pass returns the time until the next one.
 func (k *keeper) pass(ctx context.Context) (time.Duration, error) {
 	held, err := k.streams[0].Redis.AcquireLease(ctx, Name, k.owner, k.every)
-	if err != nil || !held && k.failures == 0 { // only a pass of its own ends a failure
-		return min(k.every, maxPause), err
+	if err != nil {
+		return k.backOff(maxLeasePause), err
+	}
+	if !held && k.failures == 0 { // only a pass of its own ends a failure
+		return min(k.every, maxPause), nil
 	}
 	for _, s := range k.streams {
 		failure := errors.Join(k.expireRecords(ctx, s), s.tend(ctx))
@@ -95,7 +95,17 @@ func (k *keeper) pass(ctx context.Context) (time.Duration, error) {
 			err = fmt.Errorf("the archive of %s grows until this is solved: %w", s.name(), failure)
 		}
 	}
-	return k.every, err
+	if err != nil {
+		return k.backOff(maxPause), err
+	}
+	k.failures = 0
+	return k.every, nil
+}
+
+// backOff counts a failure, and returns the time until the next pass.
+func (k *keeper) backOff(limit time.Duration) time.Duration {
+	k.failures++
+	return min(k.every, limit, time.Second<<min(k.failures-1, 5))
 }
 
 // expireRecords removes the expired records from Redis and from the archive.
