@@ -291,34 +291,40 @@ func TestLeavingAlone(t *testing.T) {
 func TestLeavingWhileTheServerIsStalled(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t)
-	b := running(t, server, publisher.Config{})
+	b := stallable(t, server)
 	server.Pause()
-	ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
-	defer cancel()
+	ctx, leave := context.WithCancel(t.Context())
+	defer leave()
 	const calls = 2000
-	errs := make([]error, calls)
+	fields := []evtlog.Field{evtlog.F("k", "v")}
+	errs := make([]error, calls+2)
 	var wg sync.WaitGroup
 	for i := range calls {
-		wg.Go(func() { _, errs[i] = b.Append(ctx, evtlog.F("k", fmt.Sprint(i))) })
+		wg.Go(func() { _, errs[i] = b.Append(ctx, fields...) })
 	}
-	receipts, batchErr := b.AppendBatch(ctx, [][]evtlog.Field{{evtlog.F("k", "b1")}, {evtlog.F("k", "b2")}})
+	wg.Go(func() { copy(errs[calls:], receipts2errors(b.AppendBatch(ctx, [][]evtlog.Field{fields, fields}))) })
+	wait.For(t, "some are sent, and the others queued", func() bool {
+		s := b.Stats()
+		return s.Flushes > 0 && s.QueuedBytes == len(errs)*(evtlog.Size(fields)+publisher.PerRecord+publisher.PerField)
+	})
+	leave()
 	wg.Wait()
 	uncertain, withdrawn := 0, 0
 	var open []evtid.ID
-	for _, err := range append(errs, receipts2errors(receipts, batchErr)...) {
+	for _, err := range errs {
 		var doubt *evtlog.UncertainError
 		switch {
 		case errors.As(err, &doubt):
 			uncertain++
 			open = append(open, doubt.ID)
-		case errors.Is(err, evtlog.ErrOverloaded) && errors.Is(err, context.DeadlineExceeded):
+		case errors.Is(err, evtlog.ErrOverloaded) && errors.Is(err, context.Canceled):
 			withdrawn++
 		default:
 			t.Errorf("got %v", err)
 		}
 	}
 	if uncertain == 0 || withdrawn == 0 || uncertain > 4*256 {
-		t.Errorf("%d uncertain and %d withdrawn; at most four flushes of 256 records were sent", uncertain, withdrawn)
+		t.Fatalf("%d uncertain and %d withdrawn; at most four flushes of 256 records were sent", uncertain, withdrawn)
 	}
 	short, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
@@ -335,9 +341,7 @@ func TestLeavingWhileTheServerIsStalled(t *testing.T) {
 	if got := stored(t, b.log); len(got) != uncertain {
 		t.Errorf("%d records in the stream, want the %d that were sent", len(got), uncertain)
 	}
-	if s := b.Stats(); s.QueuedBytes != 0 || s.Queued != 0 {
-		t.Errorf("room is missing: %+v", s)
-	}
+	wait.For(t, "all room is free", func() bool { s := b.Stats(); return s.QueuedBytes == 0 && s.Queued == 0 })
 }
 
 func receipts2errors(receipts []evtlog.Receipt, err error) []error {

@@ -25,7 +25,12 @@ func feedStream(testing.TB) evtlog.StreamName { return "cm/feed" }
 // client opens a client that is closed at the end of the test.
 func client(t testing.TB, url string) *redislog.Client {
 	t.Helper()
-	c, err := redislog.Open(wait.Context(t), redislog.Config{URL: url, CommandTimeout: time.Second})
+	return clientWithTimeout(t, url, time.Second)
+}
+
+func clientWithTimeout(t testing.TB, url string, timeout time.Duration) *redislog.Client {
+	t.Helper()
+	c, err := redislog.Open(wait.Context(t), redislog.Config{URL: url, CommandTimeout: timeout})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -57,9 +62,22 @@ func start(t testing.TB, url string, cfg publisher.Config, arch archive.Archive)
 
 func newBench(t testing.TB, url string, cfg publisher.Config, arch archive.Archive) *bench {
 	t.Helper()
+	return benchOn(t, client(t, url), cfg, arch)
+}
+
+// stallable runs a publisher that keeps its connection, however long the test pauses the server.
+func stallable(t testing.TB, s *redistest.Server) *bench {
+	t.Helper()
+	b := benchOn(t, clientWithTimeout(t, s.URL(), wait.Timeout), publisher.Config{}, nil)
+	b.run(t, b.Spec())
+	return b
+}
+
+func benchOn(t testing.TB, c *redislog.Client, cfg publisher.Config, arch archive.Archive) *bench {
+	t.Helper()
 	b := &bench{}
 	cfg.Observer = b.observe
-	b.log = client(t, url).Log(feedStream(t))
+	b.log = c.Log(feedStream(t))
 	b.Publisher = publisher.New(cfg, b.log, arch).IdleAfter(publisher.Never)
 	b.system = supervise.NewSystem(supervise.Config{Observer: b.observe})
 	return b

@@ -110,8 +110,8 @@ func TestStopFlushes(t *testing.T) {
 	t.Parallel()
 	const calls = 2000
 	server := redistest.Start(t)
-	b := running(t, server, publisher.Config{})
-	sub, err := client(t, server.URL()).Subscribe(wait.Context(t), "cm")
+	b := stallable(t, server)
+	sub, err := clientWithTimeout(t, server.URL(), wait.Timeout).Subscribe(wait.Context(t), "cm")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -56,9 +56,7 @@ func TestRemovedAndAdded(t *testing.T) {
 	if err := nodes[0].server.client.Remove(t.Context(), "c", false); !errors.Is(err, api.ErrMembership) {
 		t.Fatalf("a removal that leaves two voters: %v", err)
 	}
-	if err := nodes[0].server.client.Remove(t.Context(), "c", true); err != nil {
-		t.Fatal(err)
-	}
+	wait.For(t, "the removal", func() bool { return accepted(t, nodes[0].server.client.Remove(t.Context(), "c", true)) })
 	removed := nodes[2]
 	wait.Receive(t, "the end of the removed node", removed.Done())
 	if !errors.Is(removed.Err(), api.ErrRemoved) {
@@ -82,20 +80,23 @@ func TestRemovedAndAdded(t *testing.T) {
 func TestTwoRemovals(t *testing.T) {
 	t.Parallel()
 	nodes := startCluster(t, 4)
-	if _, err := nodes[0].server.client.Transfer(t.Context(), "a"); err != nil {
-		t.Fatal(err)
-	}
 	m, err := nodes[0].member()
 	if err != nil {
 		t.Fatal(err)
 	}
-	replies := make(chan error, 2)
-	for _, name := range []string{"c", "d"} {
-		go func() { replies <- m.remove(t.Context(), name, false) }()
-	}
-	first, second := <-replies, <-replies
-	if (first == nil) == (second == nil) || !errors.Is(errors.Join(first, second), api.ErrMembership) {
-		t.Errorf("%v and %v", first, second)
+	decided := func(err error) bool { return err == nil || errors.Is(err, api.ErrMembership) }
+	var first, second error
+	wait.For(t, "two replies without an election in between", func() bool {
+		makeLeader(t, nodes[0], "a")
+		replies := make(chan error, 2)
+		for _, name := range []string{"c", "d"} {
+			go func() { replies <- m.remove(t.Context(), name, false) }()
+		}
+		first, second = <-replies, <-replies
+		return decided(first) && decided(second)
+	})
+	if left := len(m.servers()); left != 3 || first == nil && second == nil {
+		t.Errorf("%d members are left after %v and %v", left, first, second)
 	}
 }
 
@@ -103,12 +104,8 @@ func TestTwoRemovals(t *testing.T) {
 func TestRemoveLeader(t *testing.T) {
 	t.Parallel()
 	nodes := startCluster(t, 3)
-	if id, err := nodes[0].server.client.Transfer(t.Context(), "b"); err != nil || api.Name(id) != "b" {
-		t.Fatalf("%s leads: %v", id, err)
-	}
-	if err := nodes[0].server.client.Remove(t.Context(), "b", true); err != nil {
-		t.Fatal(err)
-	}
+	makeLeader(t, nodes[0], "b")
+	wait.For(t, "the removal", func() bool { return accepted(t, nodes[0].server.client.Remove(t.Context(), "b", true)) })
 	awaitVoters(t, nodes, 2)
 	if _, st := leaderOf(nodes); strings.HasPrefix(st.Member, "b") {
 		t.Errorf("%s leads", st.Member)

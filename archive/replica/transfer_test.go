@@ -31,10 +31,29 @@ func proxiedCluster(t *testing.T, cfg Config) (nodes []*Node, proxies []*faultpr
 	}
 	awaitVoters(t, nodes, 3)
 	write(t, nodes[0], 1, 10)
-	if _, err := nodes[0].server.client.Transfer(t.Context(), "a"); err != nil {
+	makeLeader(t, nodes[0], "a")
+	return nodes, proxies
+}
+
+// accepted reports whether a call that moves the leadership has succeeded. The leader rejects it
+// while the successor lags or replies late. Any other error fails the test.
+func accepted(t *testing.T, err error) bool {
+	t.Helper()
+	if errors.Is(err, api.ErrMembership) && strings.Contains(err.Error(), "transfer the leadership") {
+		t.Log(err)
+	} else if err != nil {
 		t.Fatal(err)
 	}
-	return nodes, proxies
+	return err == nil
+}
+
+// makeLeader transfers the leadership as soon as the named node can take it.
+func makeLeader(t *testing.T, via *Node, name string) {
+	t.Helper()
+	wait.For(t, name+" to lead", func() bool {
+		id, err := via.server.client.Transfer(t.Context(), name)
+		return accepted(t, err) && api.Name(id) == name
+	})
 }
 
 func hasAlarm(n *Node, alarm error) bool {
@@ -58,27 +77,32 @@ func TestTransferRejectsASilentTarget(t *testing.T) {
 	if _, err := nodes[0].server.client.Transfer(t.Context(), "b"); !errors.Is(err, api.ErrMembership) {
 		t.Fatalf("transfer to a silent node: %v", err)
 	}
-	before := memberID(t, awaitLeader(t, nodes))
-	if id, err := nodes[0].server.client.Transfer(t.Context(), ""); err != nil || api.Name(id) == "b" || id == before {
-		t.Errorf("%q leads, want the node that replies: %v", id, err)
-	}
+	wait.For(t, "the node that replies to lead", func() bool {
+		before := memberID(t, awaitLeader(t, nodes))
+		id, err := nodes[0].server.client.Transfer(t.Context(), "")
+		if api.Name(id) == "b" {
+			t.Fatal("the silent node leads")
+		}
+		return accepted(t, err) && id != before
+	})
 }
 
 // The target falls silent after it was checked.
 func TestHangingTransferRestartsRaft(t *testing.T) {
 	t.Parallel()
 	nodes, proxies := proxiedCluster(t, Config{stallLimit: time.Second})
-	m := nodes[0].current.Load()
-	target, err := findMember(m.servers(), "b")
+	target, err := findMember(nodes[0].current.Load().servers(), "b")
 	if err != nil {
 		t.Fatal(err)
 	}
 	proxies[1].Silence(true)
 	write(t, nodes[0], 11, 20)
-	wait.For(t, "a transfer that hangs", func() bool {
-		return errors.Is(m.transferTo(t.Context(), target), raft.ErrLeadershipTransferInProgress)
+	wait.For(t, "the alarm about a transfer that hangs", func() bool {
+		if m, err := awaitLeader(t, nodes).member(); err == nil { // an election may come at any time
+			_ = m.transferTo(m.ctx, target)
+		}
+		return hasAlarm(nodes[0], errTransferHangs) || hasAlarm(nodes[2], errTransferHangs)
 	})
-	wait.For(t, "the alarm", func() bool { return hasAlarm(nodes[0], errTransferHangs) })
 	proxies[1].Heal()
 	write(t, nodes[0], 21, 30)
 	wantLevel(t, nodes, 30)

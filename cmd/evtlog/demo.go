@@ -21,6 +21,7 @@ func (a *app) demoCommand() *cobra.Command {
 	var (
 		duration time.Duration
 		headless bool
+		shown    bool
 		listen   string
 	)
 	cmd := &cobra.Command{
@@ -43,12 +44,14 @@ func (a *app) demoCommand() *cobra.Command {
 			if headless {
 				listen = ""
 			}
-			return a.demo(cmd, demo.Config{Duration: duration, Listen: listen}, headless)
+			return a.demo(cmd, demo.Config{Duration: duration, UntilShown: shown, Listen: listen}, headless)
 		},
 	}
 	cmd.Flags().DurationVar(&duration, "duration", 0, "how long to play (0: until Ctrl-C)")
 	cmd.Flags().BoolVar(&headless, "headless", false, "open no page, print nothing while playing, and kill a consumer every few seconds")
 	cmd.Flags().StringVar(&listen, "listen", "127.0.0.1:0", "loopback address of the page; port 0 takes a free one")
+	cmd.Flags().BoolVar(&shown, "until-shown", false, "end once the archive was read and a killed consumer has recovered")
+	_ = cmd.Flags().MarkHidden("until-shown") // for tests
 	a.outputFlag(cmd, "table")
 	cmd.AddCommand(a.demoChild("mail", demo.Mail), a.demoChild("writer", demo.Writer), a.demoNodeCommand())
 	return cmd
