@@ -8,8 +8,10 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
+	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -76,5 +78,46 @@ func TestGroupThatSkipsArchivedRecordsIsReported(t *testing.T) {
 	want := evtlog.GroupStartedAtEnd{Stream: streamName, Group: "g", After: ids[19]}
 	if got := started.all(); len(got) != 1 || got[0] != want {
 		t.Errorf("events = %+v, want %+v", got, want)
+	}
+}
+
+func TestGroupOfFromNewOnAnEmptyRedisSkipsTheArchive(t *testing.T) {
+	t.Parallel()
+	srv, store := redistest.Start(t), openVolume(t)
+	writer, log := oneStream(t, srv, runtime.StreamConfig{Archive: store})
+	old := appendAndSweep(t, log, 5, "old")
+	stop(t, writer)
+	srv.Do("FLUSHALL")
+
+	reader, log := oneStream(t, srv, runtime.StreamConfig{Archive: store, ReadOnly: true})
+	consume := func(log *runtime.Stream, group string) <-chan evtid.ID {
+		got := make(chan evtid.ID, 100)
+		handler := func(_ context.Context, d evtlog.Delivery) error { got <- d.ID; return nil }
+		if _, err := log.Group(group).Consume(t.Context(), handler, runtime.ConsumerConfig{Start: evtlog.FromNew}); err != nil {
+			t.Fatal(err)
+		}
+		return got
+	}
+	consume(log, "new")
+	consume(log, "movedback")
+	stop(t, reader)
+	// A member that has outlived the loss does one of these, as it comes before or after a new member.
+	redis := client(t, srv)
+	if _, err := redis.CreateGroup(t.Context(), "recreated", redislog.AfterID(old[1], old[1])); err != nil {
+		t.Fatal(err)
+	}
+	if g, err := redis.CheckGroup(t.Context(), "movedback", old[1]); err != nil || g.BeganNew != old[4] {
+		t.Errorf("the group began after %s, want %s: %v", g.BeganNew, old[4], err)
+	}
+	if _, err := redis.SeekBack(t.Context(), "movedback", old[1]); err != nil {
+		t.Fatal(err)
+	}
+
+	_, log = oneStream(t, srv, runtime.StreamConfig{Archive: store})
+	next := appendAndSweep(t, log, 1, "new")[0]
+	for group, want := range map[string]evtid.ID{"new": next, "recreated": old[2], "movedback": old[2]} {
+		if got := wait.Receive(t, "the first record", consume(log, group)); got != want {
+			t.Errorf("group %s begins with %s, want %s", group, got, want)
+		}
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/actors/streamconsumer"
@@ -34,7 +35,7 @@ func (g *Group) Consume(ctx context.Context, handler evtlog.Handler, cfg Consume
 		Stream: s.name, Group: g.name, Handler: handler, Observer: s.rt.cfg.Observer, Logger: s.rt.cfg.Logger,
 		Name: cfg.Name, Start: cfg.Start, Workers: cfg.Workers, Ordered: cfg.Ordered, Count: cfg.Count, Block: cfg.Block,
 		MinIdle: cfg.MinIdle, MaxDeliveries: cfg.MaxDeliveries, MaxWaiting: cfg.MaxWaiting,
-		RetryMin: cfg.RetryMin, RetryMax: cfg.RetryMax,
+		RetryMin: cfg.RetryMin, RetryMax: cfg.RetryMax, Archived: g.archivedBefore(ctx, cfg.Start),
 	}, s.redis, s.dead().append)
 	if err != nil {
 		return nil, err
@@ -48,6 +49,29 @@ func (g *Group) Consume(ctx context.Context, handler evtlog.Handler, cfg Consume
 	}
 	g.warnIfEmpty(ctx)
 	return c, nil
+}
+
+// startWatermarkTimeout is how long an archive that is away delays a new group of [evtlog.FromNew].
+const startWatermarkTimeout = 6 * time.Second
+
+// archivedBefore returns the newest archived record if the group is about to be created at the end
+// of the log: an empty Redis does not know that end before the archiver's first pass. If the archive
+// does not reply, it returns the zero ID, and the group may get old records too.
+func (g *Group) archivedBefore(ctx context.Context, start evtlog.Start) evtlog.ID {
+	s := g.stream
+	if start != evtlog.FromNew || s.archive == nil {
+		return evtlog.ID{}
+	}
+	ctx, cancel := context.WithTimeout(ctx, startWatermarkTimeout)
+	defer cancel()
+	if _, err := s.redis.LiveGroup(ctx, g.name); err == nil {
+		return evtlog.ID{}
+	}
+	w, err := s.archive.Watermark(ctx, s.name)
+	if err != nil {
+		return evtlog.ID{}
+	}
+	return w
 }
 
 // warnIfEmpty points at a misspelt name, whose consumer would be healthy and idle for ever. A

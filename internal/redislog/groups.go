@@ -138,7 +138,10 @@ type StartAt struct{ position, given string }
 func Head() StartAt { return StartAt{"0-0", "0-0"} }
 
 // New starts after the newest record at the moment of the creation.
-func New() StartAt { return StartAt{"$", "0-0"} }
+func New() StartAt { return NewAbove(evtid.ID{}) }
+
+// NewAbove is [New] for a log whose archive ends at archived, which Redis may not know yet.
+func NewAbove(archived evtid.ID) StartAt { return StartAt{"$", positionOf(archived)} }
 
 // AfterID starts with the first record above id. It is for a group that was deleted
 // and had finished everything up to id. given is a record that the group was given, or the

@@ -5,7 +5,7 @@
 -- ARGV: group, position ('$' for the newest id), 'create' to leave a group that exists
 -- where it is, 'move', or 'back' to move it only if it stands above the position and this
 -- forgets no entry; to create: the published watermark, and an entry that the group was
--- given, or '0-0'
+-- given (with '$': the archive's watermark), or '0-0'
 -- Reply: 1 if the group was created or moved; with 'back' also if it need not be moved
 local live, late, trimmed = KEYS[1], KEYS[2], KEYS[3]
 local group, position, create = ARGV[1], ARGV[2], ARGV[3] == 'create'
@@ -35,8 +35,8 @@ end
 if create then mark_lost(live, trimmed, KEYS[4], ARGV[4]) end
 local top = later(last_id(live), newest_through(trimmed, '+'))
 if position == '$' then
-  position = top
-  redis.call('SET', KEYS[5], top)
+  position = later(top, ARGV[5] or top)
+  redis.call('SET', KEYS[5], position)
 else
   redis.call('DEL', KEYS[5])
 end
@@ -54,7 +54,7 @@ end
 mark_read(late, group, position)
 if has_above(trimmed, position) then
   position = LATE_POSITION
-elseif create and (less(top, position) or newest_through(live, ARGV[5]) ~= ARGV[5]) then
+elseif create and ARGV[2] ~= '$' and (less(top, position) or newest_through(live, ARGV[5]) ~= ARGV[5]) then
   position = '0-0' -- The stream was deleted: what is there now is new to the group.
 else
   position = less(position, top) and position or top
