@@ -137,10 +137,13 @@ func TestClusterVerbs(t *testing.T) {
 		}
 	}
 	var moved map[string]string
-	decode(t, &moved, with("archive", "transfer", "--to", "b")...)
-	if moved["leader"] != "b" {
-		t.Errorf("archive transfer: %v", moved)
-	}
+	wait.For(t, "b to lead", func() bool {
+		code, out, stderr := cli(t, "", with("archive", "transfer", "--to", "b", "-o", "json")...)
+		if code != exitOK && !strings.Contains(stderr, "transfer the leadership") { // rejected while b lags
+			t.Fatalf("archive transfer: exit %d: %s", code, stderr)
+		}
+		return json.Unmarshal([]byte(out), &moved) == nil && moved["leader"] == "b"
+	})
 	file := filepath.Join(t.TempDir(), "all.db")
 	var copied []copiedView
 	decode(t, &copied, with("archive", "export", "--to", file)...)
