@@ -26,6 +26,9 @@ type Consumer struct {
 //
 // The stream may be ReadOnly and lack its archive: a process that writes or consumes it with the
 // archive fetches trimmed records for all groups.
+//
+// If the stream has never had a record, its name may be misspelt, and a warning is logged: at once
+// for a ReadOnly stream, else after 30 seconds.
 func (g *Group) Consume(ctx context.Context, handler evtlog.Handler, cfg ConsumerConfig) (*Consumer, error) {
 	s := g.stream
 	if err := s.whole("Consume"); err != nil {
@@ -47,7 +50,11 @@ func (g *Group) Consume(ctx context.Context, handler evtlog.Handler, cfg Consume
 	if err := c.start(ctx, cfg.Name); err != nil {
 		return nil, fmt.Errorf("runtime: consume %s: %w", g.path(), err)
 	}
-	g.warnIfEmpty(ctx)
+	if s.cfg.ReadOnly {
+		g.warnIfEmpty(ctx)
+	} else {
+		g.warnIfEmptyAfter(s.rt.firstRecordTimeout)
+	}
 	return c, nil
 }
 
@@ -74,11 +81,26 @@ func (g *Group) archivedBefore(ctx context.Context, start evtlog.Start) evtlog.I
 	return w
 }
 
-// warnIfEmpty points at a misspelt name, whose consumer would be healthy and idle for ever. A
-// process that writes the stream gets no warning, because it may be about to append.
+// firstRecordTimeout is how long a process that can write a stream has for the first append,
+// before its consumers warn.
+const firstRecordTimeout = 30 * time.Second
+
+// warnIfEmptyAfter calls warnIfEmpty after a delay, unless the stream closes first.
+func (g *Group) warnIfEmptyAfter(delay time.Duration) {
+	open := g.stream.ended
+	due, cancel := context.WithTimeout(open, delay)
+	context.AfterFunc(due, func() {
+		cancel()
+		if open.Err() == nil {
+			g.warnIfEmpty(open)
+		}
+	})
+}
+
+// warnIfEmpty points at a misspelt name, whose consumer would be healthy and idle for ever.
 func (g *Group) warnIfEmpty(ctx context.Context) {
 	s := g.stream
-	if !s.cfg.ReadOnly || s.prefix != "" {
+	if s.prefix != "" || s.Stats().Appended > 0 {
 		return
 	}
 	if info, err := s.Info(ctx); err == nil && info.Last.IsZero() && info.Archived.IsZero() {
