@@ -22,15 +22,22 @@ import (
 // timeout is how long Drain and the end of a test wait.
 const timeout = 10 * time.Second
 
+// synctestYear is the year in which the clock of testing/synctest begins.
+const synctestYear = 2000
+
 // Start starts a runtime on a log of its own in memory, and stops it at the end of the test.
 // cfg.Redis is ignored. The test fails if the runtime does not start, or does not stop
 // within 10 seconds. Without a cfg.Logger, logs such as the errors of handlers go to the output
 // of the test.
 //
 // For a program, the log behaves like one in Redis, except for durability and speed. Use a
-// real server for measurements and for tests of failures.
+// real server for measurements and for tests of failures. Inside [testing/synctest.Test], Start
+// fails the test.
 func Start(t testing.TB, cfg runtime.Config) *runtime.Runtime {
 	t.Helper()
+	if time.Now().Year() == synctestYear {
+		t.Fatal("evtlogtest: a runtime waits on sockets, so it would hang in testing/synctest; call Start outside synctest.Test")
+	}
 	server, err := devredis.NewEmbedded()
 	if err != nil {
 		t.Fatalf("evtlogtest: %v", err)
