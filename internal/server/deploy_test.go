@@ -64,6 +64,9 @@ func TestRedisUser(t *testing.T) {
 	if err := errors.Join(s.rt.Stream("shop/orders").Sweep(t.Context()), s.rt.Stream("orders").Sweep(t.Context())); err != nil {
 		t.Error(err)
 	}
+	if _, err := s.rt.Stream("shop/orders").MemoryUsage(t.Context()); err != nil {
+		t.Error(err)
+	}
 	for _, err := range s.rt.Stream("shop/orders").Follow(t.Context(), evtid.ID{}) {
 		if err != nil {
 			t.Error(err)
