@@ -67,6 +67,9 @@ func (a *app) archiveRestoreCommand() *cobra.Command {
 			}); err != nil {
 				return err
 			}
+			if r.yes && len(r.views) > 0 && len(r.join.cluster.nodes) > 0 {
+				defer fmt.Fprintln(a.err, "if all nodes are new, restart the programs that used the old ones; until then they archive nothing")
+			}
 			return a.showRestored(r.views)
 		},
 	}
