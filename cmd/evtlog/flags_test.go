@@ -105,3 +105,11 @@ func TestErrorsNameFlags(t *testing.T) {
 		}
 	}
 }
+
+func TestUnknownFlagNamesTheNextStep(t *testing.T) {
+	t.Parallel()
+	o := operator{t: t}
+	o.run("group pause shop/orders mail --yes", false, "needs no confirmation")
+	o.run("group pause shop/orders mail --dry-run", false, `see "evtlog group pause --help"`)
+	o.run("group rm shop/orders mail --yes", false, `see "evtlog group --help"`)
+}
