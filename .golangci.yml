@@ -13,7 +13,7 @@ linters:
     - bodyclose        # an unread response leaks its connection
     - copyloopvar      # a copy that Go 1.22 made needless
     - depguard         # who may import whom, see below
-    - errcheck         # an error nobody looks at
+    - errcheck         # an unchecked error
     - errorlint        # == and type switches miss wrapped errors
     - forbidigo        # calls a library must not make, see below
     - gochecknoinits   # work before main cannot be configured or tested

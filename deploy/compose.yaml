@@ -2,7 +2,7 @@
 #
 #   TOKEN=$(openssl rand -hex 16); echo "$TOKEN append" > deploy/tokens.txt
 #   docker compose -f deploy/compose.yaml up --build --detach
-#   curl -H "Authorization: Bearer $TOKEN" -d '{"event":"hello"}' http://127.0.0.1:4437/cm/feed
+#   curl -H "Authorization: Bearer $TOKEN" -d '{"event":"hello"}' http://127.0.0.1:4437/shop/orders
 #
 # The nodes talk in cleartext, so every container of this file can act as a node.
 # In production use certificates: see docs/deploy.md.
@@ -45,7 +45,7 @@ services:
     command: [serve]
     environment:
       EVTLOG_REDIS_URL: redis://redis:6379
-      EVTLOG_STREAMS: "[{name: cm/feed, keep_last: 1000}]"
+      EVTLOG_STREAMS: "[{name: shop/orders, keep_last: 1000}]"
       EVTLOG_ARCHIVE_NODES: "[archive-a:7461, archive-b:7461, archive-c:7461]"
       EVTLOG_ARCHIVE_TOKEN: change-this-archive-token
       EVTLOG_HTTP_LISTEN: 0.0.0.0:4437

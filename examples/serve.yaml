@@ -11,7 +11,7 @@ data: events
 #   url: redis://127.0.0.1:6379
 
 streams:
-  - name: cm/feed
+  - name: shop/orders
     keep_last: 100000 # newest records that stay in Redis; default: all, or 1000 in a private Redis
     # keep_for: 24h
     # expire: 90d # deletes older records from Redis, archive and bucket
@@ -20,7 +20,7 @@ streams:
 
 # Groups whose records are POSTed to a worker; see docs/clients.md.
 # consumers:
-#   - stream: cm/feed
+#   - stream: shop/orders
 #     group: mail
 #     push: http://127.0.0.1:8080/mail
 #     secret: (signs the requests; make one with "echo whsec_$(openssl rand -base64 32)")

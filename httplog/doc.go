@@ -1,20 +1,20 @@
 // Package httplog serves the streams of a runtime over HTTP, for browsers and for
 // programs in other languages.
 //
-// A stream cm/feed is read and appended to at the path /cm/feed, in the Durable
+// A stream shop/orders is read and appended to at the path /shop/orders, in the Durable
 // Streams protocol (https://github.com/durable-streams/durable-streams), so that its
 // public clients can read and append, as can curl and the EventSource of a browser:
 //
-//	GET  /cm/feed?offset=-1                 all records from the beginning, in pages
-//	GET  /cm/feed?offset=X&live=long-poll   waits for a record after X
-//	GET  /cm/feed?offset=X&live=sse         server-sent events
-//	GET  /cm/feed?from=2h&to=1h             a stretch of time, in pages
-//	HEAD /cm/feed                           the offset of the end
-//	POST /cm/feed                           appends any JSON value; an array is an atomic batch
-//	POST /cm/feed?records                   appends records in the form that GET returns
-//	GET  /cm/feed?key=K                     only the records of one key; also for HEAD and POST
-//	POST /cm/feed?key=K&if-last=X           412 unless X is the key's last id; -1 means no record
-//	POST /cm/feed?wait=archive              replies once the archive has the records
+//	GET  /shop/orders?offset=-1                 all records from the beginning, in pages
+//	GET  /shop/orders?offset=X&live=long-poll   waits for a record after X
+//	GET  /shop/orders?offset=X&live=sse         server-sent events
+//	GET  /shop/orders?from=2h&to=1h             a stretch of time, in pages
+//	HEAD /shop/orders                           the offset of the end
+//	POST /shop/orders                           appends any JSON value; an array is an atomic batch
+//	POST /shop/orders?records                   appends records in the form that GET returns
+//	GET  /shop/orders?key=K                     only the records of one key; also for HEAD and POST
+//	POST /shop/orders?key=K&if-last=X           412 unless X is the key's last id; -1 means no record
+//	POST /shop/orders?wait=archive              replies once the archive has the records
 //
 // Records come as a JSON array of {"id":"EVT…","at":"2026-12-17T10:00:00.000Z",
 // "data":EVENT}. A record may also have "key", "fields" or "fields_base64": see

@@ -168,8 +168,8 @@ type memberProcess struct {
 	killed int64
 }
 
-// startMember starts a member process and passes each of its lines to tell,
-// called from one goroutine. It does not wait for it to be ready.
+// startMember starts a member process and calls tell with each of its lines,
+// from one goroutine. It does not wait for it to be ready.
 func startMember(t *testing.T, cfg memberConfig, tell func(p *memberProcess, words []string)) *memberProcess {
 	t.Helper()
 	text, err := json.Marshal(cfg)

@@ -45,7 +45,7 @@ func StreamOf(key string) (name StreamName, ok bool) {
 func checkKey(key string) error {
 	switch {
 	case strings.HasPrefix(key, "emq:"):
-		return &NameError{Kind: kindStream, Value: key, Reason: "keys that begin with emq: are evtlog's own; write queue/name, as in cm/feed"}
+		return &NameError{Kind: kindStream, Value: key, Reason: "keys that begin with emq: are evtlog's own; write queue/name, as in shop/orders"}
 	case hashTag(key) == key && strings.ContainsAny(key, "{}"):
 		return &NameError{Kind: kindStream, Value: key, Reason: "braces are allowed only in a key with a hash tag, as in {shop}:orders"}
 	}

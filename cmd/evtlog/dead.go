@@ -161,7 +161,7 @@ func (a *app) deadListCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "ls",
 		Short:   "List the dead letters of a stream, the newest first",
-		Example: "  evtlog dead ls cm/feed --from yesterday --group notify",
+		Example: "  evtlog dead ls shop/orders --from yesterday --group mail",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return which.with(cmd.Context(), a, all, a.showLetters)
 		},
@@ -202,7 +202,7 @@ func (a *app) letterCommand(use, short, long string, apply letterAction) *cobra.
 	)
 	cmd := &cobra.Command{
 		Use: use, Short: short, Long: long,
-		Example: "  evtlog dead " + use + " cm/feed --group notify --dry-run\n  evtlog dead " + use + " cm/feed --group notify --yes",
+		Example: "  evtlog dead " + use + " shop/orders --group mail --dry-run\n  evtlog dead " + use + " shop/orders --group mail --yes",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if dry == yes {
 				return usage(fmt.Errorf("%s closes dead letters: give --yes to do it, or --dry-run to see which letters that would be", use))

@@ -99,7 +99,7 @@ func TestComposeCommands(t *testing.T) {
 		})
 	}
 	request := func(method, body string) (status int, reply string, err error) {
-		req, err := http.NewRequestWithContext(t.Context(), method, "http://"+public+"/cm/feed", strings.NewReader(body))
+		req, err := http.NewRequestWithContext(t.Context(), method, "http://"+public+"/shop/orders", strings.NewReader(body))
 		if err != nil {
 			t.Fatal(err)
 		}

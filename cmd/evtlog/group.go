@@ -14,8 +14,8 @@ import (
 
 func (a *app) groupCommand() *cobra.Command {
 	return group("group", "Inspect consumer groups, move and delete them",
-		a.groupShowCommand("ls", "List the groups of a stream with position, lag and pending entries", "  evtlog group ls cm/feed", "STREAM"),
-		a.groupShowCommand("info", "Position, lag and members of a group", "  evtlog group info cm/feed notify", "STREAM", "GROUP"),
+		a.groupShowCommand("ls", "List the groups of a stream with position, lag and pending entries", "  evtlog group ls shop/orders", "STREAM"),
+		a.groupShowCommand("info", "Position, lag and members of a group", "  evtlog group info shop/orders mail", "STREAM", "GROUP"),
 		a.groupPauseCommand(), a.groupResumeCommand(),
 		a.groupSeekCommand(), a.groupRemoveMemberCommand(), a.groupDeleteCommand())
 }

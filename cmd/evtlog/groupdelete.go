@@ -19,7 +19,7 @@ func (a *app) groupDeleteCommand() *cobra.Command {
 		Short: "Delete a group with its position and its pending entries",
 		Long: "Prints the group as it was. Records and dead letters stay. Stop the members first:\n" +
 			"a running one creates the group again.",
-		Example: "  evtlog group delete cm/feed notify --dry-run\n  evtlog group delete cm/feed notify --yes",
+		Example: "  evtlog group delete shop/orders mail --dry-run\n  evtlog group delete shop/orders mail --yes",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if dry == yes {
 				return usage(errors.New("delete removes the group: give --yes to do it, or --dry-run to see the group"))

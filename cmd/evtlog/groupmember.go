@@ -27,7 +27,7 @@ func (a *app) groupRemoveMemberCommand() *cobra.Command {
 		Short: "Remove a member from a group without losing what is pending for it",
 		Long: "Its pending entries go to another member. A member that has worked on an entry\n" +
 			"within --min-idle is not removed: stop it first.",
-		Example: "  evtlog group remove-member cm/feed notify notify-3 --yes",
+		Example: "  evtlog group remove-member shop/orders mail mail-3 --yes",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := errors.Join(named("successor", successor, keyspace.CheckMember), positive("min-idle", minIdle)); err != nil {
 				return err

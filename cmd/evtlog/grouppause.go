@@ -21,7 +21,7 @@ func (a *app) groupResumeCommand() *cobra.Command {
 func (a *app) pauseCommand(use, short string, paused bool, long string) *cobra.Command {
 	var names arguments
 	cmd := &cobra.Command{
-		Use: use, Short: short, Long: long, Example: "  evtlog group " + use + " cm/feed notify",
+		Use: use, Short: short, Long: long, Example: "  evtlog group " + use + " shop/orders mail",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			set := (*runtime.Group).Resume
 			if paused {

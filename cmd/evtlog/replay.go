@@ -31,7 +31,7 @@ func (a *app) replayCommand() *cobra.Command {
 			"joins a local archive file with the live stream, --nodes a replicated archive. It\n" +
 			"may take any time; an archive that gives nothing for --archive-timeout ends it.\n\n" +
 			"--from and --to take " + timearg.Help + ".",
-		Example: "  evtlog replay cm/feed --from 5m\n  evtlog replay cm/feed --from yesterday --to today --nodes archive-1:7461",
+		Example: "  evtlog replay shop/orders --from 5m\n  evtlog replay shop/orders --from yesterday --to today --nodes archive-1:7461",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := parseWindow(&w, from, to); err != nil {
 				return usage(err)

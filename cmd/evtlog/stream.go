@@ -26,7 +26,7 @@ func (a *app) streamListCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "ls",
 		Short:   "List the streams with their length, newest record and groups",
-		Example: "  evtlog stream ls\n  evtlog stream ls --queue cm -o json",
+		Example: "  evtlog stream ls\n  evtlog stream ls --queue shop -o json",
 		Args:    noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := named("queue", queue, keyspace.CheckQueue); err != nil {

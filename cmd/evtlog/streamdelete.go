@@ -44,7 +44,7 @@ func (a *app) streamDeleteCommand() *cobra.Command {
 		Short: "Delete a stream with its groups and dead letters from Redis, archive and bucket",
 		Long: "Prints the stream as it was. Stop the programs that use it first: they create it again.\n" +
 			"Name its archive and its bucket, if it has them. It may be interrupted and repeated.",
-		Example: "  evtlog stream delete cm/feed --nodes archive-1:7461 --bucket s3://events/prod --dry-run",
+		Example: "  evtlog stream delete shop/orders --nodes archive-1:7461 --bucket s3://events/prod --dry-run",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return a.withStream(cmd.Context(), names.stream, &join, func(s *runtime.Stream) error {
 				v, err := viewTiers(cmd.Context(), s)

@@ -25,7 +25,7 @@ func (a *app) tailCommand() *cobra.Command {
 		Long: "Prints what is appended from now on, or from --from on, until it is interrupted. It\n" +
 			"reconnects by itself. Records that were trimmed before they could be read are named\n" +
 			"on standard error; with --archive or --nodes they are read from the archive.",
-		Example: "  evtlog tail cm/feed\n  evtlog tail cm/feed --from 5m -o jsonl | jq .data",
+		Example: "  evtlog tail shop/orders\n  evtlog tail shop/orders --from 5m -o jsonl | jq .data",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			w := evtlog.Window{After: evtid.Max}
 			if from != "" {

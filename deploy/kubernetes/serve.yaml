@@ -9,7 +9,7 @@ metadata:
 data:
   serve.yaml: |
     streams:
-      - name: cm/feed
+      - name: shop/orders
         keep_last: 100000
     archive:
       nodes: [evtlog-archive-0.evtlog-archive:7461, evtlog-archive-1.evtlog-archive:7461, evtlog-archive-2.evtlog-archive:7461]

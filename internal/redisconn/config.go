@@ -50,7 +50,7 @@ type Config struct {
 	// and the URL's host name.
 	TLS *tls.Config
 	// ClientName begins the name that each connection gives itself (CLIENT
-	// LIST); its role follows, as in "evtlog:writer:cm/feed". What the server
+	// LIST); its role follows, as in "evtlog:writer:shop/orders". What the server
 	// rejects in a name becomes '_'. If the server rejects CLIENT, connections
 	// have no names. Default [DefaultClientName].
 	ClientName string

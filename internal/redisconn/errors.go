@@ -42,7 +42,7 @@ func (c Class) String() string {
 // not done. It wraps the evtlog sentinel of its row in the table (ErrOutOfMemory,
 // ErrDenied, ErrNoGroup, …); branch with errors.Is, or on Class.
 type ServerError struct {
-	// Op is the command and its subject, such as "XADD cm/feed".
+	// Op is the command and its subject, such as "XADD shop/orders".
 	Op string
 	// Addr is the server's address, without credentials.
 	Addr string

@@ -22,7 +22,7 @@ import (
 
 // Config is the file of "evtlog serve". Each key is also a variable of the environment,
 // which wins over the file: http.listen is EVTLOG_HTTP_LISTEN. Lists are written in the
-// variable as in the file, such as EVTLOG_STREAMS='[{name: cm/feed, keep_last: 1000}]'.
+// variable as in the file, such as EVTLOG_STREAMS='[{name: shop/orders, keep_last: 1000}]'.
 type Config struct {
 	// Data is a directory for the archive file and, by default, the bucket and a private Redis.
 	// It turns the console on.
@@ -48,7 +48,7 @@ type Redis struct {
 
 // Stream is one stream that is served.
 type Stream struct {
-	// Name is queue/name, such as cm/feed, or the Redis key of an existing stream.
+	// Name is queue/name, such as shop/orders, or the Redis key of an existing stream.
 	Name evtlog.StreamName `yaml:"name"`
 	// KeepLast or KeepFor says which records stay in Redis: the newest so many, or
 	// those of the last so long, such as 7d. With neither, all; in a private Redis, 1,000.

@@ -37,14 +37,14 @@ func TestEnvironmentWins(t *testing.T) {
 	t.Parallel()
 	path := file(t, "http: {listen: 127.0.0.1:1, max_live: 5}\nstreams: [{name: a/b}]\ndrain: 3s")
 	c, err := Load(path, environment(
-		"EVTLOG_HTTP_LISTEN", "127.0.0.1:2", "EVTLOG_STREAMS", "[{name: cm/feed, keep_for: 1d}]",
+		"EVTLOG_HTTP_LISTEN", "127.0.0.1:2", "EVTLOG_STREAMS", "[{name: shop/orders, keep_for: 1d}]",
 		"EVTLOG_HTTP_CONSOLE", "true", "EVTLOG_DRAIN", "", "EVTLOG_ARCHIVE_NODES", "[a:1, b:1]",
 	))
 	if err != nil {
 		t.Fatal(err)
 	}
 	want := Config{
-		Redis: Redis{URL: "redis://127.0.0.1:6379"}, Streams: []Stream{{Name: "cm/feed", KeepFor: timearg.Duration(24 * time.Hour)}},
+		Redis: Redis{URL: "redis://127.0.0.1:6379"}, Streams: []Stream{{Name: "shop/orders", KeepFor: timearg.Duration(24 * time.Hour)}},
 		Archive: Archive{Nodes: []string{"a:1", "b:1"}}, HTTP: HTTP{Listen: "127.0.0.1:2", MaxLive: 5, Console: true},
 		Health: Health{Listen: "127.0.0.1:4438"}, Drain: timearg.Duration(3 * time.Second),
 	}
@@ -100,7 +100,7 @@ func TestExample(t *testing.T) {
 		t.Fatal(err)
 	}
 	plan, err := c.Check()
-	if err != nil || !strings.Contains(plan, "cm/feed keeps the last 100000 records") {
+	if err != nil || !strings.Contains(plan, "shop/orders keeps the last 100000 records") {
 		t.Errorf("%s, %v", plan, err)
 	}
 	text, err := os.ReadFile(path)

@@ -36,7 +36,7 @@ type grant struct {
 // ReadTokens reads a file with a line for each token: the token, what it allows, and
 // the streams that it is for, or nothing for all:
 //
-//	5nQ0b1Yk3m…  append  cm/feed cm/chat
+//	5nQ0b1Yk3m…  append  shop/orders shop/carts
 //	Zr81pWc0aJ…  read
 //
 // Who may append may also read. Lines that begin with # are comments.

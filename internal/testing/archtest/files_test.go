@@ -220,7 +220,7 @@ func TestCheckFileFindsFaults(t *testing.T) {
 		{"a.go", "// TO" + "DO: later\n", "a.go:1: TO" + "DO: finish it"},
 		{"a.sh", "\n# FIX" + "ME\n", "a.sh:2: FIX" + "ME"},
 		{"a.go", "// X" + "XX\n", "X" + "XX"},
-		{"a.go", "// mastodon, prefixmed, XXXL\n", ""},
+		{"a.go", "// mastodon, prefixmed, X" + "XXL\n", ""},
 		{"a.sh", "cd /ho" + "me/ada/evtlog\n", "path of one machine"},
 		{"a.go", `open("/ro` + `ot/x")`, "path of one machine"},
 		{"a.sh", "at https://example.org/home/x and docs/home/y\n", ""},
