@@ -91,7 +91,7 @@ func (a *app) archiveVerifyCommand() *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use: "verify", Short: "Check every byte of an archive", Args: noArgs,
-		Long: "Reads everything and recomputes each checksum and the chain: of a file with --file (an\n" +
+		Long: "Reads everything and recomputes each checksum and the chain: of a file with --data or --file (an\n" +
 			"export, a local archive, or the directory of a node that is not running), else of each\n" +
 			"node in --nodes. A node repairs what is damaged. Exit code 6 means that something is.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -110,6 +110,7 @@ func (a *app) archiveVerifyCommand() *cobra.Command {
 	where.add(cmd, time.Hour)
 	cmd.Flags().Lookup("timeout").Usage = "how long each node may take"
 	cmd.Flags().StringVar(&path, "file", "", "archive file, or directory of a node that is not running")
+	addDataFile(cmd, &path)
 	a.outputFlag(cmd, "table")
 	return cmd
 }

@@ -28,13 +28,13 @@ func (a *app) compactCommand() *cobra.Command {
 		yes  bool
 	)
 	cmd := &cobra.Command{
-		Use: "compact --file FILE | --dir DIR", Short: "Shrink an archive file, and remove the bytes of dropped records", Args: noArgs,
+		Use: "compact --data DIR | --file FILE | --dir DIR", Short: "Shrink an archive file, and remove the bytes of dropped records", Args: noArgs,
 		Long: "Offline: stop the program or node that has the file, and run this as the same user. It\n" +
 			"writes a new file beside the old one, verifies it, and replaces the old one. It may be\n" +
 			"interrupted and repeated. In a cluster, compact one node at a time.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if (view.File == "") == (dir == "") {
-				return usage(errors.New("give either --file or --dir: a local archive, or the directory of a node"))
+				return usage(errors.New("give one of --data, --file or --dir: the directory of serve, a local archive, or the directory of a node"))
 			}
 			view.File = cmp.Or(view.File, filepath.Join(dir, logfile.NodeFile))
 			if err := confirmed(cmd, yes || view.DryRun, "rewrite "+view.File+" without its dropped records"); err != nil {
@@ -51,7 +51,8 @@ func (a *app) compactCommand() *cobra.Command {
 		},
 	}
 	f := cmd.Flags()
-	f.StringVar(&view.File, "file", "", "local archive file; that of serve --data is DIR/archive.db")
+	f.StringVar(&view.File, "file", "", "local archive file")
+	addDataFile(cmd, &view.File)
 	f.StringVar(&dir, "dir", "", "directory of a stopped node")
 	f.BoolVar(&view.DryRun, "dry-run", false, "only estimate the new size")
 	f.BoolVar(&yes, "yes", false, "do it")

@@ -60,11 +60,9 @@ func (a *app) archiveRestoreCommand() *cobra.Command {
 			"  evtlog archive restore --archive new.db --from /backup/prod.db --yes",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if r.join.path == "" && len(r.join.cluster.nodes) == 0 {
-				return usage(errors.New("give --nodes or --archive: the archive to restore into"))
+				return usage(errors.New("give --data, --nodes or --archive: the archive to restore into"))
 			}
-			if err := a.withRuntime(cmd.Context(), func(rt *runtime.Runtime) error {
-				return a.withProgress(cmd.Context(), func(ctx context.Context) error { return r.run(ctx, rt, args) })
-			}); err != nil {
+			if err := a.restore(cmd.Context(), &r, args); err != nil {
 				return err
 			}
 			if r.yes && len(r.views) > 0 && len(r.join.cluster.nodes) > 0 {
@@ -73,19 +71,28 @@ func (a *app) archiveRestoreCommand() *cobra.Command {
 			return a.showRestored(r.views)
 		},
 	}
-	r.join.add(cmd, "restore into; it is made if it does not exist")
+	r.join.addWithData(cmd, "restore into; it is made if it does not exist")
 	cmd.Flags().StringVar(&r.from, "from", "", "file of \"archive export\"")
 	confirm(cmd, &r.yes)
 	a.outputFlag(cmd, "table")
 	return cmd
 }
 
-func (r *restore) run(ctx context.Context, rt *runtime.Runtime, args []string) error {
+// restore opens the target first, because its lock keeps a second private Redis out.
+func (a *app) restore(ctx context.Context, r *restore, args []string) error {
 	local, shut, err := r.openTarget()
 	if err != nil {
 		return err
 	}
 	defer func() { _ = shut() }() // each write was durable
+	return a.withPrivateRedis(ctx, r.join.private, func() error {
+		return a.withRuntime(ctx, func(rt *runtime.Runtime) error {
+			return a.withProgress(ctx, func(ctx context.Context) error { return r.run(ctx, rt, local, args) })
+		})
+	})
+}
+
+func (r *restore) run(ctx context.Context, rt *runtime.Runtime, local archive.Archive, args []string) (err error) {
 	if !r.yes {
 		local = &dryArchive{Archive: local}
 	}

@@ -12,11 +12,26 @@ import (
 	"github.com/evtlog/evtlog/internal/datadir"
 )
 
+const dataUsage = `directory of "serve --data", while that is stopped`
+
+// addDataFile declares --data for a command that needs only the archive file, which it stores in file.
+func addDataFile(cmd *cobra.Command, file *string) {
+	var path string
+	cmd.Flags().StringVar(&path, "data", "", dataUsage)
+	before(cmd, func() error {
+		if path == "" {
+			return nil
+		}
+		*file = datadir.Dir(path).Archive()
+		return idle(cmd, "with --data", "file", "dir", "nodes")
+	})
+}
+
 // addWithData is add with --data, which stands for the archive, the bucket and the private Redis
 // of a stopped server. As for serve, the current context does not replace them.
 func (f *joinFlags) addWithData(cmd *cobra.Command, what string) {
 	var path string
-	cmd.Flags().StringVar(&path, "data", "", `directory of "serve --data", while that is stopped`)
+	cmd.Flags().StringVar(&path, "data", "", dataUsage)
 	before(cmd, func() error {
 		dir := datadir.Dir(path)
 		if dir == "" {

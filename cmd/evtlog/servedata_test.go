@@ -165,6 +165,26 @@ func TestBackupRestores(t *testing.T) {
 	}
 }
 
+func TestArchiveCommandsTakeTheDataDirectory(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	s := serveData(t, dir, nil)
+	wantExit(t, exitUnavailable, "locked", "", "archive", "compact", "--data", dir, "--yes")
+	wantExit(t, exitUnavailable, "locked", "", "archive", "restore", "--data", dir, "--yes")
+	s.post(t, 0, 5)
+	wantExit(t, exitOK, "", "99", "append", "shop/orders", "--key", "ada", "--server", s.url)
+	_ = s.end(syscall.SIGTERM)
+	wantExit(t, exitOK, "6 records", "", "archive", "verify", "--data", dir)
+	wantExit(t, exitOK, "", "", "erase", "shop/orders", "ada", "--data", dir, "--yes")
+	wantExit(t, exitUsage, "--file", "", "archive", "compact", "--data", dir, "--file", "other.db", "--yes")
+	wantExit(t, exitOK, "compacted", "", "archive", "compact", "--data", dir, "--yes")
+	if err := os.Remove(filepath.Join(dir, "archive.db")); err != nil {
+		t.Fatal(err)
+	}
+	wantExit(t, exitOK, "nothing known", "", "archive", "restore", "--data", dir, "--yes")
+	wantNumbers(t, 5, "--data", dir)
+}
+
 // wantExit checks the exit code of a command, and that it prints text. It returns the standard output.
 func wantExit(t *testing.T, want int, text, stdin string, args ...string) string {
 	t.Helper()
