@@ -279,6 +279,32 @@ func TestEraseReachesRetriedLetters(t *testing.T) {
 	}
 }
 
+func TestRetryRejectsALetterThatWasErasedMeanwhile(t *testing.T) {
+	s := newSystem(t)
+	s.openStream()
+	s.append(3)
+	s.consume("mail", "k0", "k1", "k2")
+	g, letters := s.orders.Group("mail"), map[evtid.ID]runtime.DeadLetter{}
+	for l, err := range g.DeadLetters(s.ctx) {
+		letters[l.Origin] = must(l, err)
+	}
+	must(s.orders.Erase(s.ctx, "k1"))
+	s.fails(g.Retry(s.ctx, letters[s.want[1].ID]), "was erased")
+	withoutArchive := must(s.process().Open(s.ctx, runtime.StreamConfig{Name: stream, ReadOnly: true}))
+	s.fails(withoutArchive.Group("mail").Retry(s.ctx, letters[s.want[1].ID]), "archive")
+	check(g.Retry(s.ctx, letters[s.want[0].ID], letters[s.want[2].ID])) // from the bucket, and from Redis
+	s.forget(func(r evtlog.Record) bool { return r.Key() == "k1" })
+	s.compare(archive.Range{}, s.consume("mail"), nil)
+}
+
+func TestAStartUploadsDespiteTheLeaseOfAKilledProcess(t *testing.T) {
+	s := newSystem(t)
+	s.add(1, 5)
+	s.redis.Do("SET", evtlog.StreamName(stream).Lease("history"), "a killed process")
+	s.openStream()
+	wait.For(t, "the upload", func() bool { return s.floor().Dropped == id(5) })
+}
+
 func TestDelete(t *testing.T) {
 	s := newSystem(t)
 	s.spread()

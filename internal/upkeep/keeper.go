@@ -24,13 +24,15 @@ const maxPause, maxLeasePause = 30 * time.Second, 4 * time.Second
 
 // keeper makes a pass at its start, and then at intervals. It is an actor of its own, so that a slow
 // bucket does not hold up the archiver. Its lease lasts for one interval: any number of processes
-// make one pass in each.
+// make one pass in each. The first pass needs no lease, because a killed process may have left it.
 type keeper struct {
 	self          *supervise.Self
 	streams       []Stream
 	expire, every time.Duration
 	owner         string
 	failures      int
+	// passed is true if its last pass has succeeded.
+	passed bool
 }
 
 type tick struct{}
@@ -65,6 +67,7 @@ func (k *keeper) Receive(c actor.Context) {
 	case *actor.Started, tick:
 		k.self.Ready()
 		pause, err := k.pass(k.self.Context())
+		k.passed = err == nil
 		if k.self.Report(err); err != nil {
 			k.release() // the bucket may reply to another process
 		}
@@ -86,7 +89,7 @@ func (k *keeper) pass(ctx context.Context) (time.Duration, error) {
 	if err != nil {
 		return k.backOff(maxLeasePause), err
 	}
-	if !held && k.failures == 0 { // only a pass of its own ends a failure
+	if !held && k.passed { // only a pass of its own ends a failure
 		return min(k.every, maxPause), nil
 	}
 	for _, s := range k.streams {
