@@ -29,18 +29,19 @@ const recordBytes = 64
 // the two are not copies of one stream.
 func Copy(ctx context.Context, dst, src Archive, stream evtlog.StreamName, progress func(copied int, w evtid.ID)) error {
 	w, dstErr := dst.Watermark(ctx, stream)
+	f, floorErr := src.Floor(ctx, stream)
 	top, err := src.Watermark(ctx, stream)
-	if err := cmp.Or(dstErr, err); err != nil {
+	if err := cmp.Or(dstErr, floorErr, err); err != nil {
 		return err
 	}
 	c := &copier{dst: dst, src: src, stream: stream, progress: progress, w: w, empty: w.IsZero()}
-	if c.empty {
-		var f Floor
-		if f, err = src.Floor(ctx, stream); err == nil && !f.Deleted.IsZero() {
-			c.w, err = f.Deleted, dst.Drop(ctx, stream, Floor{Deleted: f.Deleted})
-		}
-	} else {
+	if !c.empty {
 		err = checkShared(ctx, dst, src, stream, evtid.Earlier(w, top))
+	} else if !f.Deleted.IsZero() {
+		c.w, err = f.Deleted, dst.Drop(ctx, stream, Floor{Deleted: f.Deleted})
+	}
+	if err == nil && f.Owner != 0 { // so that dst can continue the bucket of src
+		err = dst.Drop(ctx, stream, Floor{Owner: f.Owner})
 	}
 	for err == nil && c.w.Less(top) {
 		if err = c.records(ctx, top); err == nil {

@@ -16,6 +16,9 @@ type Floor struct {
 	Dropped evtid.ID `json:"dropped,omitzero"`
 	// Lost has the gaps that restores have left, in ascending order.
 	Lost []Span `json:"lost,omitempty"`
+	// Owner is a random number that marks the stream's objects in a bucket as this archive's. It is
+	// zero before the first upload or restore. Once it is set, [Archive.Drop] keeps it.
+	Owner uint64 `json:"-"`
 }
 
 // Span is the ids from First to Last, both included.

@@ -9,7 +9,7 @@
 //
 // A segment is an object with one range of one stream. Records go down in tend.go and come back in
 // read.go; erase.go and restore.go are for operators. Any number of processes may do all of this at
-// once, and crash at any point, because of four rules:
+// once, and crash at any point, because of five rules:
 //
 //  1. A segment is named by the id at which the one before ends, and every write is conditional. So
 //     segments never overlap, and the listing is the catalogue.
@@ -17,4 +17,5 @@
 //     reply to a write proves nothing: a stalled process can create a deleted name again.
 //  3. The newest segment is never deleted, only emptied. A closed one keeps its end.
 //  4. While the bucket is away, the archive grows.
+//  5. An archive changes no segment of a stream unless the newest one is its own (owner.go).
 package history

@@ -94,7 +94,7 @@ func (a *Archive) withFloor(ctx context.Context, stream evtlog.StreamName, f fun
 		if err != nil {
 			return cmp.Or(failure, err)
 		}
-		if failure != nil && !errors.Is(failure, objectstore.ErrChanged) && now.Deleted == before.Deleted && now.Dropped == before.Dropped {
+		if failure != nil && !errors.Is(failure, objectstore.ErrChanged) && now.Deleted == before.Deleted && now.Dropped == before.Dropped && now.Owner == before.Owner {
 			break
 		}
 		if before, failure = now, f(now); failure == nil {

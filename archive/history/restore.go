@@ -1,6 +1,7 @@
 package history
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 
@@ -14,7 +15,8 @@ import (
 
 // Restore makes an empty archive continue a stream where the bucket ends, and returns the number
 // of records in the bucket. They stay there: it reads each object once, to verify it and to rebuild
-// the index of keys. It is safe to repeat, also on an archive that is in use.
+// the index of keys. It is safe to repeat, also on an archive that is in use. The archive then owns the
+// objects, and expires them: do not restore from the bucket of an archive that still runs.
 //
 // The range of a missing object is stored as a gap, which reads then name; see [archive.Floor].
 // If Redis has outlived the archive, call runtime.Stream.Reconcile next.
@@ -27,10 +29,18 @@ func (a *Archive) Restore(ctx context.Context, stream evtlog.StreamName) (record
 		footers := make([]segment.Footer, len(list))
 		records = 0
 		for i, o := range list {
-			if footers[i], err = a.index(ctx, stream, o); err != nil {
+			s, err := a.open(ctx, o)
+			if err != nil {
 				return err
 			}
-			records += footers[i].Records
+			f.Owner = cmp.Or(f.Owner, s.Owner)
+			if err := checkOwner(s, f); err != nil {
+				return err
+			}
+			if err := a.index(ctx, stream, s); err != nil {
+				return err
+			}
+			footers[i], records = s.Footer, records+s.Records
 			bucket.Progress(ctx, fmt.Sprintf("read %s (%d of %d)", o.Name, i+1, len(list)))
 		}
 		if len(footers) > 0 {
@@ -44,14 +54,10 @@ func (a *Archive) Restore(ctx context.Context, stream evtlog.StreamName) (record
 }
 
 // index enters the keys of a segment into the archive's index.
-func (a *Archive) index(ctx context.Context, stream evtlog.StreamName, o listed) (segment.Footer, error) {
-	s, err := a.open(ctx, o)
-	if err != nil {
-		return segment.Footer{}, err
-	}
+func (a *Archive) index(ctx context.Context, stream evtlog.StreamName, s opened) error {
 	records, err := s.Read(segment.Query{To: evtid.Max})
 	if err != nil {
-		return s.Footer, err
+		return err
 	}
 	byKey := map[string][]archive.Span{}
 	for _, r := range records {
@@ -65,7 +71,7 @@ func (a *Archive) index(ctx context.Context, stream evtlog.StreamName, o listed)
 			keys = append(keys, archive.KeySpan{Key: key, Span: span})
 		}
 	}
-	return s.Footer, a.Drop(ctx, stream, archive.Floor{}, keys...)
+	return a.Drop(ctx, stream, archive.Floor{}, keys...)
 }
 
 // restoredEnd returns the id through which the bucket, which ends at last, stands in for the
@@ -88,7 +94,7 @@ func (a *Archive) restoredEnd(ctx context.Context, stream evtlog.StreamName, f a
 // restoredFloor returns the floor of an archive that relies on these segments through f.Dropped.
 // Their gaps, and the ids that none of them covers, are lost.
 func restoredFloor(f archive.Floor, segments []segment.Footer) archive.Floor {
-	to := archive.Floor{Deleted: f.Deleted, Dropped: f.Dropped}
+	to := archive.Floor{Deleted: f.Deleted, Dropped: f.Dropped, Owner: f.Owner}
 	for _, s := range segments {
 		to.Deleted = evtid.Later(to.Deleted, s.Deleted)
 	}

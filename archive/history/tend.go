@@ -98,13 +98,18 @@ func (a *Archive) upload(ctx context.Context, stream evtlog.StreamName, f archiv
 		if err != nil {
 			return err
 		}
+		if err := checkOwner(s, f); err != nil {
+			return err
+		}
 		switch ok, err := a.continues(ctx, stream, f, s.Last); {
 		case err != nil:
 			return err
 		case !ok:
-			return fmt.Errorf("%s ends at %s, which the archive does not have; if the archive was lost, run evtlog archive restore; if the objects are another archive's, choose another prefix", s.Name, s.Last)
+			return fmt.Errorf("%s ends at %s, which the archive does not have; if it is an older copy, run evtlog archive restore into an empty one; if two copies are in use, stop one", s.Name, s.Last)
 		case !s.Last.Less(w):
 			return nil
+		case f.Owner == 0:
+			return a.chooseOwner(ctx, stream)
 		}
 		if err := a.extend(ctx, stream, s, f, w); err != nil {
 			return err
@@ -117,7 +122,7 @@ func (a *Archive) upload(ctx context.Context, stream evtlog.StreamName, f archiv
 func (a *Archive) extend(ctx context.Context, stream evtlog.StreamName, s opened, f archive.Floor, to evtid.ID) (err error) {
 	var records []evtlog.Record
 	if s.Closed {
-		s = opened{objectstore.Object{Name: segment.Name(stream, s.Last)}, &segment.File{Footer: segment.Footer{Prev: s.Last, Last: s.Last}}}
+		s = opened{objectstore.Object{Name: segment.Name(stream, s.Last)}, &segment.File{Footer: segment.Footer{Prev: s.Last, Last: s.Last, Owner: f.Owner}}}
 	} else if records, err = s.Read(segment.Query{After: f.Deleted, To: evtid.Max}); err != nil {
 		return err
 	}

@@ -15,6 +15,7 @@ import (
 const (
 	dropMagic   = "EVD\x01"
 	spanSize    = 16
+	ownerSize   = 8
 	keySpanSize = len(KeyHash{}) + spanSize
 	// dropKeys is how many keys one drop carries.
 	dropKeys = 8192
@@ -88,16 +89,18 @@ func ParseDrop(data []byte) (Drop, error) {
 	return d, nil
 }
 
-// EncodeFloor returns Deleted, Dropped and the lost spans.
+// EncodeFloor returns Deleted, Dropped, Owner and the lost spans.
 func EncodeFloor(f archive.Floor) []byte {
-	return AppendSpans(appendIDs(nil, f.Deleted, f.Dropped), f.Lost...)
+	return AppendSpans(binary.BigEndian.AppendUint64(appendIDs(nil, f.Deleted, f.Dropped), f.Owner), f.Lost...)
 }
 
 // DecodeFloor is the inverse of [EncodeFloor].
 func DecodeFloor(b []byte) (f archive.Floor, ok bool) {
-	if f.Deleted, f.Dropped, ok = decodeIDs(b); ok {
-		f.Lost, ok = DecodeSpans(b[spanSize:])
+	if f.Deleted, f.Dropped, ok = decodeIDs(b); !ok || len(b) < spanSize+ownerSize {
+		return f, false
 	}
+	f.Owner = binary.BigEndian.Uint64(b[spanSize:])
+	f.Lost, ok = DecodeSpans(b[spanSize+ownerSize:])
 	return f, ok
 }
 

@@ -4,6 +4,7 @@
 package floor
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/evtlog/evtlog"
@@ -22,6 +23,7 @@ func End(f archive.Floor) evtid.ID {
 // Raise returns f raised to another floor. ok is false if a lost span would hide archived
 // records, or leave ids after the watermark unexplained.
 func Raise(f, to archive.Floor, watermark evtid.ID) (_ archive.Floor, ok bool) {
+	f.Owner = cmp.Or(f.Owner, to.Owner)
 	f.Deleted = evtid.Later(f.Deleted, to.Deleted)
 	f.Dropped = evtid.Later(f.Deleted, evtid.Later(f.Dropped, to.Dropped))
 	for _, s := range to.Lost {

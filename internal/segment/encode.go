@@ -31,6 +31,8 @@ type Footer struct {
 	Last evtid.ID       `json:"last"`
 	// Deleted is the stream's [archive.Floor.Deleted]. The segment has no record at or below it.
 	Deleted evtid.ID `json:"deleted,omitzero"`
+	// Owner is the [archive.Floor.Owner] of the archive that has written it.
+	Owner uint64 `json:"owner,string"`
 	// Closed is true once Last never changes.
 	Closed bool `json:"closed"`
 	// Oldest and Records are set by [Encode].

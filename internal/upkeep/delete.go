@@ -43,8 +43,8 @@ func (s Stream) checkTiers(ctx context.Context) error {
 	return err
 }
 
-// checkBucket uploads, which fails unless the archive continues the bucket. Once its records are
-// deleted, the archive continues any bucket, and would empty that of another archive.
+// checkBucket uploads, which fails unless the archive continues the bucket. So a wrong bucket
+// is noticed before anything is deleted.
 func (s Stream) checkBucket(ctx context.Context) (err error) {
 	if b, ok := s.Archive.(bucket.Archive); ok {
 		_, err = b.Erase(ctx, s.name()) // unlike Tend, it drops nothing

@@ -63,10 +63,10 @@ func ending(kind string, after, to int) string { return fmt.Sprint(kind+" ", ID(
 
 func (c *conform) deleted() {
 	c.append(c.append(evtid.ID{}, Records(1, 3)), Records(4, 9))
-	c.drop(archive.Floor{Deleted: ID(5)})
-	c.drop(archive.Floor{Deleted: ID(2)})
-	if f, err := c.a.Floor(c.ctx, c.stream); err != nil || f.Deleted != ID(5) || f.Dropped.Less(f.Deleted) {
-		c.Fatalf("Floor = %+v, %v; want it deleted up to %s", f, err, ID(5))
+	c.drop(archive.Floor{Deleted: ID(5), Owner: 7})
+	c.drop(archive.Floor{Deleted: ID(2), Owner: 8})
+	if f, err := c.a.Floor(c.ctx, c.stream); err != nil || f.Deleted != ID(5) || f.Dropped.Less(f.Deleted) || f.Owner != 7 {
+		c.Fatalf("Floor = %+v, %v; want it deleted up to %s, with its first owner", f, err, ID(5))
 	}
 	c.wantEnd(archive.Range{}, Records(6, 9), "")
 	c.wantEnd(archive.Range{Reverse: true}, Records(6, 9), "")
