@@ -25,6 +25,8 @@ type (
 	idleTick struct{}
 	// disconnected means that the writer has closed its idle connection, and has ended.
 	disconnected struct{}
+	// probeTick connects a degraded publisher that is idle, to find out whether the fault is gone.
+	probeTick struct{}
 	// failed means that the writer has ended with an error. attempts counts its connections since
 	// the last reply.
 	failed struct {
@@ -53,6 +55,11 @@ func (a *publisherActor) Receive(ctx actor.Context) {
 	case disconnected:
 		a.online = false
 		a.queue.onNextRecord(func() { a.self.Send(connect{}) })
+		if a.writer.reported != nil {
+			a.self.After(probeInterval, probeTick{})
+		}
+	case probeTick:
+		a.queue.wakeEarly()
 	case failed:
 		a.online = false
 		a.retry(m)
@@ -64,6 +71,8 @@ func (a *publisherActor) Receive(ctx actor.Context) {
 const (
 	// idleTimeout is how long the connection stays open after the last append.
 	idleTimeout = 5 * time.Second
+	// probeInterval is the time between two probeTicks.
+	probeInterval = time.Second
 	// drainTimeout limits the writing during a stop, and lastTimeout the one further connection.
 	// Together they are below the supervisor's timeout, so that every append gets a typed error.
 	drainTimeout = 5 * time.Second

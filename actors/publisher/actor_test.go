@@ -74,3 +74,22 @@ func TestAPanicLosesNoAppend(t *testing.T) {
 	load.Wait()
 	l.check(t, stored(t, b.log))
 }
+
+// A load balancer sends nothing to a process that is degraded. So no append may be needed to end that.
+func TestAnIdlePublisherIsDegradedForAsLongAsAppendsWouldFail(t *testing.T) {
+	t.Parallel()
+	server := redistest.Start(t)
+	b := newBench(t, server.URL(), publisher.Config{}, nil)
+	component := b.run(t, b.IdleAfter(10*time.Millisecond).Spec())
+	server.Do("CONFIG", "SET", "maxmemory", "1")
+	if _, err := b.Append(wait.Context(t), evtlog.F("k", "v")); !errors.Is(err, evtlog.ErrOutOfMemory) {
+		t.Fatalf("append at the memory limit: %v", err)
+	}
+	wait.For(t, "a probe to be rejected", func() bool { return !strings.Contains(server.Do("INFO", "errorstats"), "OOM:count=1\r") })
+	wait.For(t, "the reason", func() bool { return errors.Is(component.Node().Err, evtlog.ErrOutOfMemory) })
+	server.Do("CONFIG", "SET", "maxmemory", "0")
+	wait.For(t, "it is ready again", func() bool { return component.Node().State == evtlog.Ready })
+	if records := stored(t, b.log); len(records) > 0 {
+		t.Errorf("a probe has written %v", records)
+	}
+}

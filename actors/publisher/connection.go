@@ -24,6 +24,7 @@ type conn interface {
 	ReceiveInt() (int64, error)
 	ReceiveTime() (time.Time, error)
 	Lookup(ids ...evtid.ID) (redislog.Lookup, error)
+	Probe() error
 	Token() string
 	Void(token string) error
 	Close() error

@@ -173,6 +173,8 @@ func (c *fakeConn) Lookup(ids ...evtid.ID) (redislog.Lookup, error) {
 	return lookup, c.broken
 }
 
+func (*fakeConn) Probe() error { return nil }
+
 func (c *fakeConn) Close() error { return nil }
 
 var feedName = evtlog.StreamName("cm/feed")

@@ -101,5 +101,15 @@ func (w *Writer) ReceiveAppend(id evtid.ID) error {
 // Wait. Errors are those of ReceiveAppend.
 func (w *Writer) ReceiveInt() (int64, error) { return next(w.conn, redis.Int64) }
 
+// Probe returns the error that an append would get now, such as [evtlog.ErrOutOfMemory], and writes
+// nothing: the server rejects the id 0-0, after its other checks. No reply may be outstanding.
+func (w *Writer) Probe() error {
+	_, err := w.conn.Do("XADD", w.log.stream.Key(), "NOMKSTREAM", "0-0", evtlog.IDField, "")
+	if errors.Is(err, evtlog.ErrNonMonotonic) {
+		return nil
+	}
+	return err
+}
+
 // Close closes the connection. It may be called twice, and by any goroutine.
 func (w *Writer) Close() error { return w.conn.Close() }
