@@ -201,7 +201,7 @@ func returnOlder(ctx context.Context, s *storm, e *entry) error {
 func (s *storm) setBack(e *entry, meanwhile func()) error {
 	e.Since = now()
 	saved := s.redis.data + ".saved"
-	if err := errors.Join(os.RemoveAll(saved), os.CopyFS(saved, os.DirFS(s.redis.data))); err != nil {
+	if err := copyFiles(saved, s.redis.data); err != nil {
 		return fmt.Errorf("copy the files of Redis: %w", err)
 	}
 	if s.plan.persistence == "snapshot" {
