@@ -1,0 +1,103 @@
+package replica
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"runtime/debug"
+	"time"
+
+	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
+	"go.etcd.io/bbolt"
+
+	"github.com/evtlog/evtlog/archive"
+	"github.com/evtlog/evtlog/internal/logfile"
+)
+
+// maxStableValue is more than the bytes of any term, address or id in raft.db.
+const maxStableValue = 1024
+
+// openStable opens raft.db. A damaged one may make bbolt panic, or read beyond the mapped file.
+func openStable(path string) (stable *raftboltdb.BoltStore, err error) {
+	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
+	defer func() {
+		if p := recover(); p != nil {
+			stable, err = nil, fmt.Errorf("replica: %s: %w: %v", path, archive.ErrCorrupt, p)
+		}
+	}()
+	options := &bbolt.Options{Timeout: time.Second}
+	if err = checkStable(path, options); err == nil {
+		stable, err = raftboltdb.New(raftboltdb.Options{Path: path, BoltOptions: options})
+	}
+	switch {
+	case logfile.IsDamage(err):
+		return nil, fmt.Errorf("replica: %s: %w: %w", path, archive.ErrCorrupt, err)
+	case err != nil:
+		return nil, fmt.Errorf("replica: open %s: %w", path, err)
+	}
+	// Without its last transaction the member may have forgotten a vote.
+	if err := logfile.CheckMetaPages(path); err != nil {
+		return nil, errors.Join(err, stable.Close())
+	}
+	return stable, nil
+}
+
+// checkStable finds damage in raft.db now. On a goroutine of raft it would end the process.
+func checkStable(path string, options *bbolt.Options) error {
+	db, err := bbolt.Open(path, 0o600, options)
+	if err != nil {
+		return err
+	}
+	defer db.Close()
+	// In this order: each check relies on those before it.
+	for _, check := range []func(*bbolt.Tx) error{checkPageSizes, checkBuckets, checkFreeList} {
+		if err := db.View(check); err != nil {
+			return fmt.Errorf("%w: %w", archive.ErrCorrupt, err)
+		}
+	}
+	return nil
+}
+
+// checkPageSizes rejects a page that claims to continue in the next ones. Nothing in raft.db is that large.
+func checkPageSizes(tx *bbolt.Tx) error {
+	for id := 0; ; id++ {
+		page, err := tx.Page(id)
+		if page == nil {
+			return err
+		}
+		if page.Type != "free" && page.OverflowCount > 0 {
+			return fmt.Errorf("page %d continues in %d more", id, page.OverflowCount)
+		}
+	}
+}
+
+// checkBuckets finds a length that bbolt would allocate, and a bucket in which it would descend for ever.
+func checkBuckets(tx *bbolt.Tx) error {
+	return tx.ForEach(func(name []byte, b *bbolt.Bucket) error {
+		if len(name) > maxStableValue || !isOneLeaf(b) {
+			return errors.New("the header of a bucket is damaged")
+		}
+		return b.ForEach(func(key, value []byte) error {
+			if value == nil || len(key)+len(value) > maxStableValue {
+				return fmt.Errorf("an entry has a key of %d bytes and a value of %d", len(key), len(value))
+			}
+			return nil
+		})
+	})
+}
+
+func isOneLeaf(b *bbolt.Bucket) bool {
+	if b.Root() == 0 { // it is stored inside its parent
+		return b.Stats().InlineBucketInuse > 0
+	}
+	page, _ := b.Tx().Page(int(b.Root()))
+	return page != nil && page.Type == "leaf"
+}
+
+// checkFreeList checks that each page is either in use or free.
+func checkFreeList(tx *bbolt.Tx) (first error) {
+	for err := range tx.Check() {
+		first = cmp.Or(first, err)
+	}
+	return first
+}
