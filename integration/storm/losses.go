@@ -6,12 +6,13 @@ import (
 	"time"
 )
 
-// lossesReported asks that each acknowledged record that is gone is in a reported range. A certain
-// report holds lost records, and no others. An uncertain one needs a fault that explains the doubt.
+// lossesReported asks that each acknowledged record that is gone is in a reported range, unless its
+// process was killed before its check. A certain report holds lost records, and no others.
+// An uncertain one needs a fault that explains the doubt.
 func lossesReported(f *facts) (found []violation) {
 	gone := slices.DeleteFunc(slices.Clone(f.replies), func(e entry) bool { return e.ID.IsZero() || f.in[e.ID] != "" })
 	for _, e := range gone {
-		if e.Reply == ok && !f.reported("", e.ID) {
+		if e.Reply == ok && !f.reported("", e.ID) && !f.killedBeforeCheck(e) {
 			found = append(found, violation{id: e.ID, body: e.Body, at: e.Ended, text: silentLoss})
 		}
 	}

@@ -86,6 +86,8 @@ func TestRules(t *testing.T) {
 			return append(h, entry{What: appended, By: "writer.1", Reply: ok, Began: h[0].Ended + 1, Ended: h[0].Ended + 2, ID: h[0].ID.Next(), Body: "gone"},
 				entry{What: faulted, Since: everything, Began: h[0].Ended + 3, Ended: h[0].Ended + 4})
 		}, exactLosses},
+		{"its writer is killed before the check", lostThenKilled("writer"), ""},
+		{"another process is killed before the check", lostThenKilled("reader"), exactLosses},
 		{"a loss is reported of what is there", func(h []entry) []entry { return append(h, entry{What: lost, To: h[0].ID}) }, exactLosses},
 		{"a process without the archive reports too much", func(h []entry) []entry {
 			return append(h, entry{What: appended, By: "writer.1", Reply: ok, Began: h[0].Ended + 1, Ended: h[0].Ended + 2, ID: h[0].ID.Next(), Body: "gone"},
@@ -154,5 +156,15 @@ func TestRules(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+// lostThenKilled adds a record of the writer that is lost without a report, and the kill of a process.
+func lostThenKilled(process string) func([]entry) []entry {
+	return func(h []entry) []entry {
+		at := h[0].Ended
+		return append(h, entry{What: appended, By: "writer.1", Reply: ok, Began: at + 1, Ended: at + 2, ID: h[0].ID.Next(), Body: "gone"},
+			entry{What: faulted, Since: everything, Began: at + 3, Ended: at + 4},
+			entry{What: faulted, Reply: "kill a process", Body: process, Began: at + 5, Ended: at + 6})
 	}
 }
