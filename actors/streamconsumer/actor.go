@@ -43,7 +43,7 @@ func (a *memberActor) Receive(ctx actor.Context) {
 		a.current.Store(a.member)
 		a.startRenewal()
 		a.startLoop()
-		a.self.After(pauseInterval, tick{})
+		a.self.After(untilTick(time.Now()), tick{})
 	case connect:
 		a.startLoop()
 	case connected:
@@ -60,7 +60,7 @@ func (a *memberActor) Receive(ctx actor.Context) {
 		if a.looping || a.standby && a.paused() {
 			_ = a.followPause(a.ctx) // without a reply, the member stays as it is
 		}
-		a.self.After(pauseInterval, tick{})
+		a.self.After(untilTick(time.Now()), tick{})
 	case pauseChanged:
 		m.Reply(a.followPause(m.Context))
 	case seekBegan:
@@ -85,6 +85,12 @@ const (
 	// healthyAfter is how long a loop must have run for its failure to count as the first.
 	healthyAfter = time.Second
 )
+
+// untilTick returns the time until the next tick. All consumers of a process tick together, because
+// waking an idle process costs more than the check.
+func untilTick(now time.Time) time.Duration {
+	return pauseInterval - now.Sub(now.Truncate(pauseInterval))
+}
 
 // memberActor is one incarnation of a [Consumer]. Its pending entries are in Redis, and the next
 // incarnation handles them first. Only Receive uses the fields beside member.
