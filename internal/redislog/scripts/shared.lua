@@ -14,12 +14,12 @@ local MOVES = 50
 
 -- less compares two ids. "5" is short for "5-0".
 local function less(a, b)
-  local x, y = {(a .. '-0'):match('(%d+)-(%d+)')}, {(b .. '-0'):match('(%d+)-(%d+)')}
-  for i = 1, 2 do
-    if #x[i] ~= #y[i] then return #x[i] < #y[i] end
-    if x[i] ~= y[i] then return x[i] < y[i] end
-  end
-  return false
+  if a == b then return false end
+  local i, j = a:find('-', 1, true), b:find('-', 1, true)
+  if not (i and j) then return less(i and a or a .. '-0', j and b or b .. '-0') end
+  if i ~= j then return i < j end
+  if #a ~= #b and a:sub(1, i) == b:sub(1, j) then return #a < #b end
+  return a < b
 end
 
 local function later(a, b) return less(a, b) and b or a end
@@ -48,18 +48,23 @@ local function position_of(key, group)
   end
 end
 
+-- pending_of returns the summary of XPENDING, or false if the key is no stream with that group.
+local function pending_of(key, group)
+  local pending = redis.pcall('XPENDING', key, group)
+  return type(pending) == 'table' and not pending.err and pending
+end
+
 -- is_late_stream reports whether a key is a stream with that group. If an operator has deleted
 -- or replaced it, the group counts as one of another program, and other groups are not affected.
-local function is_late_stream(key, group)
-  local pending = redis.pcall('XPENDING', key, group)
-  return type(pending) == 'table' and not pending.err
-end
+local function is_late_stream(key, group) return pending_of(key, group) ~= false end
 
 -- last_id returns the newest id that a stream ever had.
 local function last_id(key)
-  if redis.call('EXISTS', key) == 0 then return '0-0' end
-  local id = to_map(redis.call('XINFO', 'STREAM', key))['last-generated-id']
-  return id ~= '' and id or '0-0'
+  local info = redis.call('EXISTS', key) == 1 and redis.call('XINFO', 'STREAM', key) or {}
+  for i = 1, #info, 2 do
+    if info[i] == 'last-generated-id' and info[i + 1] ~= '' then return info[i + 1] end
+  end
+  return '0-0'
 end
 
 -- newest_through returns the newest id at or below an id that is in the stream, or 0-0.
@@ -104,11 +109,12 @@ end
 
 -- mark_read notes in the late stream that the group has read everything up to an id.
 local function mark_read(late, group, id)
-  if less(last_id(late), id) then
-    redis.call('XADD', late, id, 'x', '')
+  local last = last_id(late)
+  if less(last, id) then
+    last = redis.call('XADD', late, id, 'x', '')
     redis.call('XDEL', late, id)
   end
-  redis.call('XGROUP', 'SETID', late, group, last_id(late))
+  redis.call('XGROUP', 'SETID', late, group, last)
 end
 
 -- trimmed_pending returns the oldest pending entry of a group in the live stream, if another
@@ -121,9 +127,9 @@ end
 -- remove_finished removes from a late stream the entries that its group has acknowledged. One
 -- old pending entry must not keep all behind it.
 local function remove_finished(late, group)
+  local pending = pending_of(late, group)
+  if not pending or redis.call('XLEN', late) == pending[1] then return end
   local read = position_of(late, group)
-  if not read then return end
-  local pending = redis.call('XPENDING', late, group)
   trim_below(late, pending[2] or read)
   if pending[1] == 0 then return redis.call('XDEL', late, read) end
   if redis.call('XLEN', late) == pending[1] then return end
