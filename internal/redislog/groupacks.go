@@ -1,8 +1,6 @@
 package redislog
 
 import (
-	"slices"
-
 	"github.com/gomodule/redigo/redis"
 
 	"github.com/evtlog/evtlog/evtid"
@@ -104,26 +102,9 @@ func (g *GroupReader) sendAcks() (sent ackQueue) {
 }
 
 func (g *GroupReader) encodeAcks(key string, list ackList) {
-	if list.len() == 0 {
-		return
+	if list.len() > 0 {
+		g.conn.SendEncoded(func(out []byte) []byte { return appendAck(out, key, g.group, list) })
 	}
-	cmd := append(g.ackCommand[:0], "XACK", key, g.group)
-	cmd = slices.Grow(cmd, len(list.ids))[:3+len(list.ids)]
-	var buf [24]byte
-	for i, id := range list.ids {
-		// Overwriting an argument of the previous XACK saves the allocation of an interface value.
-		text := id.AppendEntry(buf[:0])
-		if old, _ := cmd[3+i].([]byte); len(old) == len(text) {
-			copy(old, text)
-		} else {
-			cmd[3+i] = append([]byte(nil), text...)
-		}
-	}
-	for _, raw := range list.raw {
-		cmd = append(cmd, raw)
-	}
-	g.conn.send(cmd)
-	g.ackCommand = cmd
 }
 
 // receiveAcks takes the replies to sent acknowledgements. A trim moves pending

@@ -27,7 +27,6 @@ type GroupReader struct {
 	lateTop evtid.ID
 
 	acks          ackQueue
-	ackCommand    command // the last XACK, for its memory
 	reads         []sentRead
 	entries       []Entry // of the last reply
 	acked, missed atomic.Int64

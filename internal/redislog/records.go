@@ -37,6 +37,20 @@ func appendEntry(out []byte, id evtid.ID, fields []evtlog.Field) []byte {
 	return out
 }
 
+// appendAck appends the XACK of entries.
+func appendAck(out []byte, key, group string, entries ackList) []byte {
+	out = appendBulk(appendLength(out, '*', 3+entries.len()), "XACK")
+	out = appendBulk(appendBulk(out, key), group)
+	var buf [24]byte
+	for _, id := range entries.ids {
+		out = appendBulk(out, id.AppendEntry(buf[:0]))
+	}
+	for _, raw := range entries.raw {
+		out = appendBulk(out, raw)
+	}
+	return out
+}
+
 // encoded is a part of a command.
 type encoded struct {
 	bytes []byte
