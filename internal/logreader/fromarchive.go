@@ -76,6 +76,7 @@ func (r *archiveRead) attempt() error {
 	if r.level {
 		timer.Stop()
 	}
+	first := true
 	for rec, err := range r.arch.Read(ctx, r.stream, r.rest) {
 		switch {
 		case floor.Gap(err) != nil:
@@ -84,8 +85,10 @@ func (r *archiveRead) attempt() error {
 			return errTimeout
 		case err != nil:
 			return r.wrap("archive", r.position(), err)
+		case first:
+			first = false
+			timer.Stop()
 		}
-		timer.Stop()
 		if err := r.emit(rec); err != nil {
 			return err
 		}
