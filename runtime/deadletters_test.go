@@ -45,7 +45,7 @@ func deadLetters(t *testing.T, rt *Runtime) (letters []DeadLetter) {
 // newGroup creates the group g, without a member, at the end of the stream.
 func newGroup(t *testing.T, s *Stream) *Group {
 	t.Helper()
-	if _, err := s.redis.CreateGroup(t.Context(), "g", redislog.New()); err != nil {
+	if _, err := s.redis.CreateGroup(t.Context(), "g", redislog.NewAbove(evtid.ID{})); err != nil {
 		t.Fatal(err)
 	}
 	return s.Group("g")

@@ -157,7 +157,7 @@ func TestGroupIsRecreatedBetweenReads(t *testing.T) {
 	})
 	<-began // the only worker is busy, so the member does not read
 	w.server.Do("XGROUP", "DESTROY", w.stream.Key(), testGroup)
-	if created, err := w.log.CreateGroup(t.Context(), testGroup, redislog.New()); err != nil || !created {
+	if created, err := w.log.CreateGroup(t.Context(), testGroup, redislog.NewAbove(evtid.ID{})); err != nil || !created {
 		t.Fatal(created, err)
 	}
 	close(end)

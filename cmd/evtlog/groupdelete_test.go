@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 )
@@ -17,7 +18,7 @@ func TestGroupDeleteLeavesNoKey(t *testing.T) {
 	}
 	defer client.Close()
 	for _, group := range []string{"g", "broken"} {
-		if _, err := client.Log(stream).CreateGroup(t.Context(), group, redislog.New()); err != nil {
+		if _, err := client.Log(stream).CreateGroup(t.Context(), group, redislog.NewAbove(evtid.ID{})); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -224,7 +224,7 @@ func consumeGolden(r *goldenRig) {
 	l := r.log(in.Stream)
 	start := Head()
 	if in.GroupStart == "new" {
-		start = New()
+		start = NewAbove(evtid.ID{})
 	}
 	_, err := l.CreateGroup(r.t.Context(), in.Group, start)
 	r.must(err)

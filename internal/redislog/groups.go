@@ -137,10 +137,8 @@ type StartAt struct{ position, given string }
 // Head starts with the first record of the log, archived ones included.
 func Head() StartAt { return StartAt{"0-0", "0-0"} }
 
-// New starts after the newest record at the moment of the creation.
-func New() StartAt { return NewAbove(evtid.ID{}) }
-
-// NewAbove is [New] for a log whose archive ends at archived, which Redis may not know yet.
+// NewAbove starts after the newest record at the moment of the creation. archived is the archive's
+// watermark, which Redis may not know yet, or the zero ID.
 func NewAbove(archived evtid.ID) StartAt { return StartAt{"$", positionOf(archived)} }
 
 // AfterID starts with the first record above id. It is for a group that was deleted
