@@ -14,6 +14,8 @@
 //
 // Before its first append, and five seconds after its last one, a publisher has no connection, no
 // goroutine and no timer. The next append connects, and reads the stream's top and the clock.
+// The exception is a degraded one: it connects each second, and probes with an XADD that writes
+// nothing, so that it recovers without an append.
 //
 // # Order
 //
