@@ -89,6 +89,23 @@ func appendN(t *testing.T, log *runtime.Stream, n int) (ids []evtid.ID) {
 	return ids
 }
 
+func TestIfLastWithoutTheArchiveNamesTheNextStep(t *testing.T) {
+	t.Parallel()
+	redis := runtime.Redis{URL: redistest.Start(t).URL()}
+	open := func(cfg runtime.StreamConfig) *runtime.Stream {
+		return start(t, fixture.Process{Redis: redis, Streams: []runtime.StreamConfig{cfg}}).Stream(cfg.Name)
+	}
+	log := open(runtime.StreamConfig{Name: "q/s", Retention: evtlog.Keep{Last: 1, Exact: true}, Durability: runtime.Commit, Archive: archivetest.NewMemory()})
+	appendN(t, log, 3)
+	if err := log.Sweep(bounded(t)); err != nil {
+		t.Fatal(err)
+	}
+	_, err := open(runtime.StreamConfig{Name: "q/s"}).Key("new").AppendAtomic(bounded(t), evtlog.Guard{IfLast: &evtlog.ID{}}, nil)
+	if !errors.Is(err, evtlog.ErrGap) || !strings.Contains(err.Error(), "set StreamConfig.Archive") {
+		t.Errorf("got %v", err)
+	}
+}
+
 // TestFollowNamesAGap follows from a record behind which others were trimmed. Follow,
 // ReadPage and Read say the same.
 func TestFollowNamesAGap(t *testing.T) {

@@ -3,6 +3,7 @@ package runtime
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -115,5 +116,15 @@ func (s *Stream) AppendAtomic(ctx context.Context, guard evtlog.Guard, records .
 	for _, fields := range records {
 		a.Records = append(a.Records, evtlog.Record{Fields: slices.Clone(fields)})
 	}
-	return s.writer.AppendAtomic(ctx, a, s.Last)
+	return s.writer.AppendAtomic(ctx, a, s.lastForGuard)
+}
+
+// lastForGuard is Last with the next step for a writer, which cannot continue after a gap.
+func (s *Stream) lastForGuard(ctx context.Context) (evtlog.ID, error) {
+	id, err := s.Last(ctx)
+	if gap, ok := errors.AsType[*evtlog.GapError](err); ok && s.archive == nil {
+		err = &evtlog.GapError{Stream: gap.Stream, After: gap.After, To: gap.To,
+			Reason: "they have left Redis, and this process lacks their archive; set StreamConfig.Archive (for serve: archive), or append through a process that has it"}
+	}
+	return id, err
 }

@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"strings"
 	"time"
@@ -24,12 +25,20 @@ func (a *app) redisConfig() runtime.Redis {
 func (a *app) withRuntime(ctx context.Context, do func(*runtime.Runtime) error) error {
 	rt, err := runtime.Start(ctx, runtime.Config{Redis: a.redisConfig(), Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
-		return err
+		return a.explainDefaultRedis(err)
 	}
 	err = do(rt)
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), stopTimeout)
 	defer cancel()
 	return errors.Join(err, rt.Stop(ctx))
+}
+
+// explainDefaultRedis adds the next step if no Redis was named, and none is at the default address.
+func (a *app) explainDefaultRedis(err error) error {
+	if a.redisURL != "" || !errors.Is(err, evtlog.ErrUnavailable) {
+		return err
+	}
+	return fmt.Errorf(`%w; that is the default address: give --redis, or export the EVTLOG_REDIS_URL that "evtlog serve --data" prints`, err)
 }
 
 // withWriter calls do with a stream to append to. It neither archives nor trims.

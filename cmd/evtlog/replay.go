@@ -40,7 +40,11 @@ func (a *app) replayCommand() *cobra.Command {
 				return a.replay(cmd.Context(), a.server.Stream(names.stream, w.Key), w)
 			}
 			return a.withStream(cmd.Context(), names.stream, &join, func(s *runtime.Stream) error {
-				return a.replay(cmd.Context(), s, w)
+				err := a.replay(cmd.Context(), s, w)
+				if s.Archive() == nil && errors.Is(err, evtlog.ErrGap) {
+					return fmt.Errorf("%w; name an archive with --server, --data, --archive or --nodes, or begin later with --from", err)
+				}
+				return err
 			})
 		},
 	}

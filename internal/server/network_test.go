@@ -78,6 +78,21 @@ func TestConsoleRedirectKeepsThePrefixOfAProxy(t *testing.T) {
 	}
 }
 
+func TestConsoleThatIsOffNamesItsSettingAndHidesNoStream(t *testing.T) {
+	t.Parallel()
+	cfg := Config{Streams: []Stream{{Name: "console"}, {Name: "console/a"}}}
+	cfg.Redis.URL = redistest.Start(t).URL()
+	s := start(t, cfg)
+	if text := get(t, s.URL()+consolePath); !strings.Contains(text, "http.console") {
+		t.Errorf("the reply is %q", text)
+	}
+	for _, request := range []string{"GET /console", "GET /console/a"} {
+		if resp := response(t, sendHead(t, s.public.address, request, "Host: localhost")); resp.StatusCode != http.StatusOK {
+			t.Errorf("%s: %s", request, resp.Status)
+		}
+	}
+}
+
 func TestUnfinishedBodiesAreDisconnected(t *testing.T) {
 	t.Parallel()
 	s := startLocal(t)

@@ -30,8 +30,13 @@ func (s *Server) routes() *http.ServeMux {
 	if s.embedded() {
 		streams = waitForArchive(streams)
 	}
+	streams = s.instrument(streams)
 	mux := http.NewServeMux()
-	mux.Handle("/", s.instrument(streams))
+	mux.Handle("/", streams)
+	if !s.cfg.HTTP.Console {
+		mux.HandleFunc("GET "+consolePath+"{$}", consoleIsOff)
+		mux.Handle(strings.TrimSuffix(consolePath, "/"), streams) // no redirect: a stream may have this name
+	}
 	mux.HandleFunc("GET /{$}", s.home)
 	mux.Handle("GET "+backupPath, s.secrets.guard(httpio.Deadlines(http.HandlerFunc(s.backup), time.Minute)))
 	mux.HandleFunc("GET "+openAPIPath, func(w http.ResponseWriter, _ *http.Request) {
@@ -54,6 +59,10 @@ func (s *Server) home(w http.ResponseWriter, _ *http.Request) {
 		w.WriteHeader(http.StatusTemporaryRedirect)
 	}
 	fmt.Fprintf(w, "evtlog: GET or POST /STREAM; see %s. With http.console, the console is at %s.\n", openAPIPath, consolePath)
+}
+
+func consoleIsOff(w http.ResponseWriter, _ *http.Request) {
+	http.Error(w, "the console is off; start the server with http.console: true, or with EVTLOG_HTTP_CONSOLE=true", http.StatusNotFound)
 }
 
 // backup sends a backup, once the records that were acknowledged before the request are archived.
