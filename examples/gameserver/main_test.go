@@ -96,6 +96,8 @@ func TestPageContinuesAfterAKill(t *testing.T) {
 		for _, step := range []string{
 			`!!document.querySelector("button")`, `[1, 2, 3, 4].every(() => !document.querySelector("button").click())`,
 			`[...document.querySelectorAll("li")].map(li => li.value).join() === "` + turns + `"`,
+			// The page can show a turn before it is archived. Only the reply says that it survives a kill.
+			`performance.getEntriesByType("resource").some(r => r.name.includes("/matches/") && r.responseStatus === 200)`,
 		} {
 			if _, err := p.Until(step, wait.Timeout); err != nil {
 				t.Fatal(err, p.Faults())
