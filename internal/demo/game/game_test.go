@@ -5,6 +5,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"fmt"
 	"net/http"
 	"net/http/httptest"
 	"path/filepath"
@@ -312,16 +313,19 @@ func TestHTTP(t *testing.T) {
 }
 
 // TestVerdictsOfTheLastGuesses asks what guesses scored after their round has ended. The
-// feed has the verdict of ann between bob's guess and bob's verdict.
+// feed has the verdict of ann between bob's guess and bob's verdict. Two streams have no common
+// order: here the ids of the guesses are above those of their verdicts.
 func TestVerdictsOfTheLastGuesses(t *testing.T) {
 	t.Parallel()
-	p := play(t, redistest.Start(t), filepath.Join(t.TempDir(), "archive.db"))
+	srv := redistest.Start(t)
+	p := play(t, srv, filepath.Join(t.TempDir(), "archive.db"))
 	defer p.end(t)
 	secret := code(t, "🍎 🍋 🍇 🍉 🍒 🥝")
 	round, err := p.Open(t.Context(), secret)
 	if err != nil {
 		t.Fatal(err)
 	}
+	srv.Do("XSETID", p.guesses.Name().Key(), fmt.Sprintf("%d-0", time.Now().Add(time.Hour).UnixMilli()))
 	guess := func(player string, c Code) (path string) {
 		id, err := p.Guess(t.Context(), round, player, c)
 		if err != nil {

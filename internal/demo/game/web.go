@@ -92,41 +92,31 @@ func (g *Game) postGuess(w http.ResponseWriter, r *http.Request) {
 const guessTime = 10 * time.Second
 
 // getGuess replies with what a guess scored. Only the player knows its id until the round is
-// over. The feed has the verdict between the guess and the end of the round; a guess without
-// one came too late.
+// over. A guess without a verdict at the end of the round came too late.
+//
+// getGuess reads the whole round, because the ids of two streams have no common order: a verdict
+// can have a lower id than its guess.
 func (g *Game) getGuess(w http.ResponseWriter, r *http.Request) {
 	id, err := evtid.Parse(r.PathValue("id"))
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
-	// The verdict may have been written in the same millisecond, under a lower id.
-	after, err := evtid.Before(id.Time())
-	if err != nil {
-		http.Error(w, err.Error(), http.StatusBadRequest)
-		return
-	}
-	round, late := r.PathValue("round"), map[string]any{"late": true}
-	if facts, _ := g.window(round); !facts.To.IsZero() && !after.Less(facts.To) {
-		writeJSON(w, http.StatusOK, late)
-		return
-	}
 	ctx, cancel := context.WithTimeout(r.Context(), guessTime)
 	defer cancel()
-	for fact, err := range g.feed.Follow(ctx, after) {
+	for fact, err := range g.feed.Key(r.PathValue("round")).Follow(ctx, evtid.ID{}) {
 		if err != nil {
 			continue // Redis does not reply; the next record follows once it does
 		}
 		event, _ := fact.Get("event")
 		job, _ := fact.Get("job")
-		name, _ := fact.Get(evtlog.KeyField)
 		switch {
 		case event == EventScored && job == id.String():
 			off, _ := fact.Get("off")
 			writeJSON(w, http.StatusOK, map[string]any{"score": scoreOf(fact), "off": numbers(off)})
 			return
-		case event == EventSettled && name == round:
-			writeJSON(w, http.StatusOK, late)
+		case event == EventSettled:
+			writeJSON(w, http.StatusOK, map[string]any{"late": true})
 			return
 		}
 	}
