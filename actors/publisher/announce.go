@@ -72,8 +72,11 @@ type announcements struct {
 	ends []int
 }
 
-// add encodes the announcement of a committed record. prev is the id before it.
+// add encodes the announcement of a committed record. prev is the newest record known before.
 func (a *announcements) add(r *record, prev evtid.ID) {
+	if !prev.Less(r.id) {
+		prev = evtid.ID{} // r was found after a lost reply: the record before it is unknown
+	}
 	job := r.id.String()
 	if r.named > 1 {
 		job = r.fields[1].Value
