@@ -50,8 +50,8 @@ func (n *Node) status(streams bool) *pb.StatusResponse {
 		return st
 	}
 	st.Cluster, st.Member = m.cluster, m.id
-	chain := m.vol.State().Chain
-	st.Applied, st.Chain, st.Chains = m.applied(), chain[:], m.chains()
+	st.Applied, st.Chain = m.applied()
+	st.Chains = m.chains()
 	if streams {
 		// A file that cannot be read shows in the checks and alarms.
 		list, _ := m.vol.Streams()
@@ -80,15 +80,16 @@ func (n *Node) addRaft(st *pb.StatusResponse, m *member) {
 	}
 }
 
-// applied returns the newest entry up to which all commits are applied. That is not
-// always the volume's, since the first entry of each new leader has nothing to apply.
-func (m *member) applied() uint64 {
+// applied returns the newest entry up to which all commits are applied, and the chain there. That
+// is not always the volume's entry, since the first entry of each new leader has nothing to apply.
+func (m *member) applied() (index uint64, chain []byte) {
 	committed := m.raft.CommitIndex()
 	newest, err := m.vol.LastCommit()
-	if state := m.vol.State().Sequence; err != nil || state < newest {
-		return state
+	state := m.vol.State()
+	if err != nil || state.Sequence < newest {
+		return state.Sequence, state.Chain[:]
 	}
-	return max(newest, committed)
+	return max(state.Sequence, committed), state.Chain[:]
 }
 
 // checks returns the lines of the probes.
@@ -113,7 +114,8 @@ func (n *Node) checks() []*pb.Check {
 	if _, id := m.raft.LeaderWithID(); id == "" {
 		leader = errors.New("no leader is known")
 	}
-	if applied, committed := m.applied(), m.raft.CommitIndex(); applied == 0 || applied+maxBehind < committed {
+	applied, _ := m.applied()
+	if committed := m.raft.CommitIndex(); applied == 0 || applied+maxBehind < committed {
 		level = fmt.Errorf("%d of %d entries are applied", applied, committed)
 	}
 	if me, err := findMember(m.servers(), m.id); err != nil || me.Suffrage != raft.Voter && !n.cfg.NonVoter {
