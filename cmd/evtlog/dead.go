@@ -88,13 +88,23 @@ func (f *deadFlags) with(ctx context.Context, a *app, all bool, do func([]runtim
 			return errors.Join(do(letters), fmt.Errorf("older letters are in the archive only, give --archive or --nodes: %w", err))
 		}
 		if err == nil && len(letters) == 0 {
-			err = checkKnown(ctx, s)
+			err = f.checkNames(ctx, s)
 		}
 		if err != nil {
 			return err
 		}
 		return do(letters)
 	})
+}
+
+// checkNames returns an error if the stream or the group does not exist. A misspelt name must not
+// pass for one without dead letters.
+func (f *deadFlags) checkNames(ctx context.Context, s *runtime.Stream) error {
+	if err := checkKnown(ctx, s); err != nil || f.group == "" {
+		return err
+	}
+	_, err := s.Group(f.group).Members(ctx)
+	return err
 }
 
 // read returns the selected letters, also those before an error.
