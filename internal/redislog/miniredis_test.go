@@ -61,7 +61,7 @@ func TestMiniredisStream(t *testing.T) {
 	if err := appendOne(w, 9); !errors.Is(err, evtlog.ErrNonMonotonic) {
 		t.Fatalf("again: %v", err)
 	}
-	if list, err := l.c.Servers(t.Context()); err != nil || len(list) != 1 || list[0].Version != "" || len(list[0].Warnings) != 1 {
+	if list, err := l.c.Servers(t.Context()); err != nil || len(list) != 1 || list[0].Version != "" || len(list[0].Warnings) != 0 {
 		t.Fatalf("%+v, %v", list, err)
 	}
 	if names, err := l.c.Streams(t.Context(), "cm"); err != nil || fmt.Sprint(names) != "[cm/feed]" {
