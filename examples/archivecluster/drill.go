@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"sync"
 	"time"
 
@@ -181,11 +182,11 @@ func (c *cluster) awaitVoters(ctx context.Context, n int) error {
 }
 
 // disturb kills leaders, adds the fourth node after a third of the time, and removes a
-// follower after two thirds.
+// follower after two thirds. On a slow machine it takes longer, so that no step is left out.
 func (c *cluster) disturb(ctx context.Context, duration time.Duration, g *game, r *report) error {
 	begin := time.Now()
 	joined, removed := false, false
-	for ctx.Err() == nil && time.Since(begin) < duration-killEvery {
+	for ctx.Err() == nil && (time.Since(begin) < duration-killEvery || !removed || r.LeaderKills < 2) {
 		select {
 		case <-ctx.Done():
 			return nil
@@ -272,20 +273,19 @@ func (c *cluster) join(ctx context.Context) error {
 
 // removeFollower removes a follower from the cluster.
 func (c *cluster) removeFollower(ctx context.Context) error {
-	leader, _ := c.leader(ctx)
-	for i, m := range c.members {
-		if m == leader || leader == nil {
-			continue
-		}
-		if err := c.client.Remove(ctx, m.name, false); err != nil {
-			return fmt.Errorf("remove %s: %w", m.name, err)
-		}
-		m.stop()
-		c.members = append(c.members[:i:i], c.members[i+1:]...)
-		fmt.Fprintf(c.progress, "node %s was removed\n", m.name)
-		return nil
+	var leader *member
+	if err := until(ctx, "a leader", func() bool { leader, _ = c.leader(ctx); return leader != nil }); err != nil {
+		return err
 	}
-	return errors.New("there is no leader to ask for a removal")
+	i := slices.IndexFunc(c.members, func(m *member) bool { return m != leader })
+	m := c.members[i]
+	if err := c.client.Remove(ctx, m.name, false); err != nil {
+		return fmt.Errorf("remove %s: %w", m.name, err)
+	}
+	m.stop()
+	c.members = slices.Concat(c.members[:i], c.members[i+1:])
+	fmt.Fprintf(c.progress, "node %s was removed\n", m.name)
+	return nil
 }
 
 // compare waits until all members have applied the same, and compares their

@@ -86,8 +86,8 @@ func (s *stage) close() error {
 // say prints a line for the people who watch.
 func (s *stage) say(format string, args ...any) { fmt.Fprintf(s.progress, format+"\n", args...) }
 
-func (s *stage) start(ctx context.Context, name string) (*member, error) {
-	m, err := startMember(ctx, s.url, s.stream.Queue(), name, s.tell)
+func (s *stage) start(ctx context.Context, name string, block time.Duration) (*member, error) {
+	m, err := startMember(ctx, s.url, s.stream.Queue(), name, block, s.tell)
 	if err == nil {
 		s.members = append(s.members, m)
 	}
@@ -163,7 +163,7 @@ func (s *stage) killAndComeBack(ctx context.Context, r *report) (*member, error)
 		return nil, err
 	}
 	s.say("ada works on %d entries, and is killed in the middle of her first batch", len(ids))
-	ada, err := s.start(ctx, "ada")
+	ada, err := s.start(ctx, "ada", patient)
 	if err != nil {
 		return nil, err
 	}
@@ -179,7 +179,7 @@ func (s *stage) killAndComeBack(ctx context.Context, r *report) (*member, error)
 		return nil, err
 	}
 	s.say("%d entries are pending under her name, %d more were appended; she comes back", left, 2*batch)
-	if ada, err = s.start(ctx, "ada"); err != nil {
+	if ada, err = s.start(ctx, "ada", quick); err != nil {
 		return nil, err
 	}
 	if err := s.drained(ctx, ada); err != nil {
@@ -209,7 +209,7 @@ func drainedFirst(pending int, taken []saying) bool {
 // killForGood kills a second member in the middle of a batch, and does not start it again.
 func (s *stage) killForGood(ctx context.Context, ada *member, r *report) error {
 	s.say("bob joins, and is killed for good in the middle of a batch")
-	bob, err := s.start(ctx, "bob")
+	bob, err := s.start(ctx, "bob", quick)
 	if err != nil {
 		return err
 	}

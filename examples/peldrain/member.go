@@ -27,6 +27,9 @@ const (
 	handling = 5 * time.Millisecond
 	// minIdle is how long a silent member keeps its entries.
 	minIdle = time.Second
+	// quick and patient are values of Block. Beside a handler that hangs, a member acknowledges
+	// the entries before it after that time.
+	quick, patient = 200 * time.Millisecond, time.Minute
 	// attempts is how often an entry is tried before it is dead-lettered.
 	attempts = 5
 
@@ -57,7 +60,7 @@ var nodes = map[string]int{"ada": 2, "bob": 3}
 const urlVariable = "EVTLOG_REDIS_URL"
 
 // runMember is the body of a member process.
-func runMember(ctx context.Context, queue, name string, out io.Writer) error {
+func runMember(ctx context.Context, queue, name string, block time.Duration, out io.Writer) error {
 	var mu sync.Mutex
 	say := func(what string, more ...any) {
 		mu.Lock()
@@ -93,7 +96,7 @@ func runMember(ctx context.Context, queue, name string, out io.Writer) error {
 	}
 	_, err = log.Group(groupName).Consume(ctx, handler, runtime.ConsumerConfig{
 		Name:  name,
-		Count: batch, Block: 200 * time.Millisecond, MinIdle: minIdle,
+		Count: batch, Block: block, MinIdle: minIdle,
 		MaxDeliveries: attempts, RetryMin: 20 * time.Millisecond, RetryMax: 100 * time.Millisecond,
 	})
 	if err != nil {

@@ -43,12 +43,12 @@ type saying struct {
 
 // startMember starts a process and waits until it serves. Each line is passed to
 // tell.
-func startMember(ctx context.Context, url, queue, name string, tell func(m *member, s saying)) (*member, error) {
+func startMember(ctx context.Context, url, queue, name string, block time.Duration, tell func(m *member, s saying)) (*member, error) {
 	self, err := os.Executable()
 	if err != nil {
 		return nil, fmt.Errorf("cannot find this program to start a member: %w", err)
 	}
-	m := &member{name: name, cmd: exec.Command(self, memberCommand, queue, name), ended: make(chan struct{})}
+	m := &member{name: name, cmd: exec.Command(self, memberCommand, queue, name, block.String()), ended: make(chan struct{})}
 	m.cmd.Env = append(os.Environ(), urlVariable+"="+url)
 	m.cmd.Stderr = os.Stderr
 	if _, err := m.cmd.StdinPipe(); err != nil { // see exitWithParent
