@@ -19,7 +19,7 @@ func checkAdoption(ctx context.Context, log *redislog.Log) []diagnosis {
 	}
 	name := log.Stream()
 	list := []diagnosis{
-		{Check: "adds", State: stateOK, Detail: fmt.Sprintf("the keys %s* and %s*; producers, entries and groups stay as they are", name.Prefix(), name.Dead().Key())},
+		{Check: "adds", State: stateOK, Detail: fmt.Sprintf("the keys %s*, %s* and {emq}:*; producers, entries and groups stay as they are", name.Prefix(), name.Dead().Key())},
 		{Check: "trims", State: stateOK, Detail: "only with a retention or an expiry, or to erase; other programs cannot read trimmed entries from Redis"},
 	}
 	for _, g := range groups {

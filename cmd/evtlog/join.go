@@ -88,7 +88,7 @@ func (f *joinFlags) openLocal() (_ archive.Archive, shut func() error, err error
 	case f.path != "":
 		file, err := openVolume(f.path)
 		if err != nil {
-			return nil, shut, fmt.Errorf("--archive: %w", err)
+			return nil, shut, fmt.Errorf("open the archive: %w", err)
 		}
 		return file, file.Close, nil
 	case len(f.cluster.nodes) == 0:
