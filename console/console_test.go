@@ -146,8 +146,8 @@ func TestRecords(t *testing.T) {
 	if err := s.feed.Sweep(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	s.append(10) // only in Redis
-	span := url.Values{"stream": {"cm/feed"}, "from": {ids[0].Time().Format(time.RFC3339Nano)}, "to": {time.Now().UTC().Format(time.RFC3339Nano)}}
+	ids = append(ids, s.append(10)...) // only in Redis
+	span := url.Values{"stream": {"cm/feed"}, "from": {ids[0].Time().Format(time.RFC3339Nano)}, "to": {ids[109].Time().Format(time.RFC3339Nano)}}
 
 	var first, second page
 	if status, text := s.get("records?"+span.Encode(), &first); status != http.StatusOK {

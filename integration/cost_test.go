@@ -124,9 +124,21 @@ func (w *stateWatch) reset() {
 	w.changes = nil
 }
 
+func (w *stateWatch) allReady() bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, states := range w.changes {
+		if states[len(states)-1] != evtlog.Ready {
+			return false
+		}
+	}
+	return true
+}
+
 // check expects one outage: degraded and ready again, each once.
 func (w *stateWatch) check(t *testing.T) {
 	t.Helper()
+	wait.For(t, "the events, which follow the change of health", w.allReady)
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for component, states := range w.changes {

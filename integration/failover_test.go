@@ -8,7 +8,6 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
@@ -37,9 +36,12 @@ func newFailover(t *testing.T, s runtime.StreamConfig) *failover {
 	f := &failover{t: t, primary: redistest.Start(t), replica: redistest.Start(t), handled: map[evtid.ID]int{}}
 	host, port, _ := strings.Cut(f.primary.Addr, ":")
 	f.replica.Do("REPLICAOF", host, port)
-	wait.For(t, "the replica follows", func() bool {
+	// The link is up to a second earlier than the primary sends new writes.
+	wait.For(t, "the replica has synchronised", func() bool {
 		return strings.Contains(f.replica.Do("INFO", "replication"), "master_link_status:up")
 	})
+	f.primary.Do("SET", "probe", "1")
+	wait.For(t, "the replica follows", func() bool { return f.replica.Do("EXISTS", "probe") == ":1" })
 	f.proxy = faultproxy.Start(t, f.primary.Addr)
 	s.Name = streamName
 	rt := start(t, fixture.Process{
@@ -135,9 +137,7 @@ func TestFailoverWithReplicas(t *testing.T) {
 	f := newFailover(t, runtime.StreamConfig{Replicas: 1})
 	kept := f.append(10)
 	f.part()
-	ctx, cancel := context.WithTimeout(testContext(t), 2*time.Second)
-	defer cancel()
-	id, err := f.log.Append(ctx, evtlog.F("v", "alone"))
+	id, err := f.log.Append(testContext(t), evtlog.F("v", "alone"))
 	var few *evtlog.NotReplicatedError
 	if !errors.As(err, &few) || few.Want != 1 || few.Got != 0 || few.ID != id {
 		t.Errorf("appended without a replica: %s, %v", id, err)

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -485,10 +486,13 @@ func TestForeignReaderOfTheWatermark(t *testing.T) {
 	rest := sweeping(t, log, 10*time.Millisecond)
 	defer rest()
 	var appended []evtid.ID
+	var states atomic.Int64
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
-		appended = appendSlowly(t, log, 1000)
+		for ctx := testContext(t); ctx.Err() == nil && !t.Failed() && states.Load() < 10; {
+			appended = append(appended, appendSlowly(t, log, 1000)...)
+		}
 	}()
 	type sample struct{ oldest, then evtid.ID }
 	var samples []sample
@@ -507,21 +511,22 @@ func TestForeignReaderOfTheWatermark(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+			if len(samples) == 0 || samples[len(samples)-1].oldest != oldest {
+				states.Add(1)
+			}
 			samples = append(samples, sample{oldest, watermark()})
 		}
 	}
 	rest()
-	trims := map[evtid.ID]bool{}
 	for _, s := range samples {
-		trims[s.oldest] = true
 		for _, id := range appended {
 			if id.Less(s.oldest) && s.then.Less(id) {
 				t.Fatalf("%s was trimmed, and the published watermark was %s", id, s.then)
 			}
 		}
 	}
-	if len(trims) < 10 {
-		t.Errorf("only %d states of the stream were seen", len(trims))
+	if n := states.Load(); n < 10 {
+		t.Errorf("only %d states of the stream were seen", n)
 	}
 	if err := log.Sweep(testContext(t)); err != nil {
 		t.Fatal(err)

@@ -230,6 +230,7 @@ func (p *memberProcess) kill() {
 // terminate sends SIGTERM and waits for the end, which must be a clean one.
 func (p *memberProcess) terminate() {
 	p.t.Helper()
+	p.awaitReady() // a signal during the start ends it with an error
 	_ = p.cmd.Process.Signal(syscall.SIGTERM)
 	wait.Receive(p.t, "the end of member "+p.cfg.Name, p.ended)
 	if p.err != nil {

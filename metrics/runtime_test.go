@@ -59,6 +59,7 @@ func scraped(t *testing.T) map[string]float64 {
 	if err := errors.Join(rt.Drain(t.Context()), rt.Stream("cm/feed").Sweep(t.Context())); err != nil {
 		t.Fatal(err)
 	}
+	wait.For(t, "the consumer to count its acknowledgements", func() bool { return rt.Consumers()[0].Stats().Acked >= 10 })
 	if problems, err := testutil.GatherAndLint(registry); err != nil || len(problems) > 0 {
 		t.Errorf("lint: %v, %v", problems, err)
 	}

@@ -291,7 +291,7 @@ func TestLeavingAlone(t *testing.T) {
 func TestLeavingWhileTheServerIsStalled(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t)
-	b := stallable(t, server)
+	b := running(t, server, publisher.Config{})
 	server.Pause()
 	ctx, leave := context.WithCancel(t.Context())
 	defer leave()

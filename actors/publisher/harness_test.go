@@ -25,7 +25,7 @@ func feedStream(testing.TB) evtlog.StreamName { return "cm/feed" }
 // client opens a client that is closed at the end of the test.
 func client(t testing.TB, url string) *redislog.Client {
 	t.Helper()
-	return clientWithTimeout(t, url, time.Second)
+	return clientWithTimeout(t, url, wait.Timeout)
 }
 
 func clientWithTimeout(t testing.TB, url string, timeout time.Duration) *redislog.Client {
@@ -60,17 +60,10 @@ func start(t testing.TB, url string, cfg publisher.Config, arch archive.Archive)
 	return b
 }
 
+// newBench returns a publisher that takes a reply for lost after a second.
 func newBench(t testing.TB, url string, cfg publisher.Config, arch archive.Archive) *bench {
 	t.Helper()
-	return benchOn(t, client(t, url), cfg, arch)
-}
-
-// stallable runs a publisher that keeps its connection, however long the test pauses the server.
-func stallable(t testing.TB, s *redistest.Server) *bench {
-	t.Helper()
-	b := benchOn(t, clientWithTimeout(t, s.URL(), wait.Timeout), publisher.Config{}, nil)
-	b.run(t, b.Spec())
-	return b
+	return benchOn(t, clientWithTimeout(t, url, time.Second), cfg, arch)
 }
 
 func benchOn(t testing.TB, c *redislog.Client, cfg publisher.Config, arch archive.Archive) *bench {
@@ -93,9 +86,12 @@ func (b *bench) run(t testing.TB, spec supervise.Spec) *supervise.Component {
 	return started[0]
 }
 
+// running runs a publisher that keeps its connection, however long the server pauses.
 func running(t testing.TB, s *redistest.Server, cfg publisher.Config) *bench {
 	t.Helper()
-	return start(t, s.URL(), cfg, nil)
+	b := benchOn(t, client(t, s.URL()), cfg, nil)
+	b.run(t, b.Spec())
+	return b
 }
 
 func (b *bench) stop(t testing.TB) {

@@ -110,7 +110,7 @@ func TestStopFlushes(t *testing.T) {
 	t.Parallel()
 	const calls = 2000
 	server := redistest.Start(t)
-	b := stallable(t, server)
+	b := running(t, server, publisher.Config{})
 	sub, err := clientWithTimeout(t, server.URL(), wait.Timeout).Subscribe(wait.Context(t), "cm")
 	if err != nil {
 		t.Fatal(err)
@@ -179,7 +179,7 @@ func TestStopFlushes(t *testing.T) {
 func TestStopWithoutServer(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t)
-	b := running(t, server, publisher.Config{})
+	b := start(t, server.URL(), publisher.Config{}, nil)
 	server.Pause()
 	const calls = 6
 	errs := make([]error, calls)

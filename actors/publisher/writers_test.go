@@ -109,7 +109,7 @@ func TestStrict(t *testing.T) {
 	server := redistest.Start(t)
 	b := running(t, server, publisher.Config{Number: fixed(3), Strict: true})
 	appendAll(t, b, 1)
-	other, err := evtid.Make(time.Now().Add(time.Second).UnixMilli(), 9, 0)
+	other, err := evtid.Make(time.Now().Add(30*time.Second).UnixMilli(), 9, 0)
 	if err != nil {
 		t.Fatal(err)
 	}

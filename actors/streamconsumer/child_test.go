@@ -56,6 +56,9 @@ func consumeInChild(name string) error {
 	if name == orderedName {
 		cfg.Name, cfg.Ordered, cfg.Workers = "", true, 8
 	}
+	if strings.HasPrefix(os.Getenv(childKillEnv), "hang") {
+		cfg.MinIdle = time.Hour // it keeps the entries behind the handler until it is killed
+	}
 	if os.Getenv(childKillEnv) == drill {
 		cfg.Handler = drillHandler
 	}

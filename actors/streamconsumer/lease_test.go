@@ -58,15 +58,15 @@ func TestLeasedNamesAreHeldByOneMemberEach(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	var j journal
-	a := w.start("", j.handle)
+	a := w.start("", j.handle, noTakeover)
 	<-a.ready
-	b := w.start("", j.handle)
+	b := w.start("", j.handle, noTakeover)
 	<-b.ready
 	if a.Stats().Member != "member-1" || b.Stats().Member != "member-2" {
 		t.Errorf("names %q and %q", a.Stats().Member, b.Stats().Member)
 	}
 	a.halt()
-	c := w.start("", j.handle)
+	c := w.start("", j.handle, noTakeover)
 	<-c.ready
 	if name := c.Stats().Member; name != "member-1" {
 		t.Errorf("the third has the name %q, want the one that is free again", name)

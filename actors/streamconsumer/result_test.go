@@ -41,6 +41,7 @@ func TestDeadReplyNeedsNoFurtherAttempt(t *testing.T) {
 			t.Errorf("letter has %s = %q", name, v)
 		}
 	}
+	wait.For(t, "the acknowledgements are counted", func() bool { return m.Stats().Acked >= 3 })
 	if s := m.Stats(); s.Dead != 1 || s.Failed != 1 || s.Acked != 3 {
 		t.Errorf("Stats = %+v", s)
 	}

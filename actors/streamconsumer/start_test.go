@@ -109,7 +109,7 @@ func TestDrainEndsAndIsPaged(t *testing.T) {
 		c.Count = 10
 		c.RetryMin, c.RetryMax = time.Hour, time.Hour
 	}))
-	wait.For(t, "the pass is over", func() bool { return len(eventsOf[evtlog.Drained](m.events)) == 1 })
+	wait.For(t, "the pass is over", func() bool { return len(eventsOf[evtlog.Drained](m.events)) == 1 && m.Stats().Waiting >= 95 })
 	if got := j.len(); got != 95 {
 		t.Errorf("the pass offered %d entries, want each of 95 once", got)
 	}

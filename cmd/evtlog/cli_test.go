@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io"
 	"math/rand/v2"
-	"net"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -195,12 +194,7 @@ func TestExitCodes(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
 	srv.Do("SET", "emq:{q}:stream:string", "x")
-	closed, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	unused := closed.Addr().String()
-	_ = closed.Close()
+	unused := redistest.FreeAddr(t)
 	at := func(command string, args ...string) []string {
 		return append(append(strings.Fields(command), "--redis", srv.URL()), args...)
 	}

@@ -116,6 +116,12 @@ func TestClusterVerbs(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	for _, n := range []servedNode{a, b, c} { // a follower applies a commit after the reply
+		wait.For(t, "the node to have the records", func() bool {
+			got := streams(t, n.address)
+			return len(got) == 1 && got[0].Watermark == w
+		})
+	}
 
 	var verified []verifyView
 	decode(t, &verified, with("archive", "verify")...)

@@ -7,6 +7,8 @@ import (
 	"os"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -66,12 +68,16 @@ func TestProgress(t *testing.T) {
 	t.Parallel()
 	screen, shown := terminal(t)
 	a := &app{err: screen}
-	p := a.progress()
-	p.say("%d of %d letters are done", 3, 8)
+	synctest.Test(t, func(*testing.T) {
+		p := a.progress()
+		p.say("%d of %d letters are done", 3, 8)
+		time.Sleep(progressEvery)
+		synctest.Wait()
+		p.stop()
+	})
 	if line, err := shown.ReadString(')'); err != nil || line != "\r\x1b[K3 of 8 letters are done (1s)" {
 		t.Errorf("%q, %v", line, err)
 	}
-	p.stop()
 	fmt.Fprintln(screen, "ready")
 	if line, err := shown.ReadString('\n'); err != nil || line != "\r\x1b[Kready\r\n" {
 		t.Errorf("%q, %v", line, err)
