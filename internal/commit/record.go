@@ -100,7 +100,9 @@ func decodeGroup(dst []evtlog.Record, s string) ([]evtlog.Record, error) {
 			// Room for the other records of the group, if they are like this one.
 			fields = make([]evtlog.Field, max(int(n), min(int(n)*(1+len(s)/size), 1024)))
 		}
-		r := evtlog.Record{ID: id, Source: evtlog.Archived, Unbranded: flags == flagUnbranded}
+		dst = append(dst, evtlog.Record{})
+		r := &dst[len(dst)-1]
+		r.ID, r.Source, r.Unbranded = id, evtlog.Archived, flags == flagUnbranded
 		if n > 0 {
 			r.Fields, fields = fields[:n:n], fields[n:]
 		}
@@ -115,7 +117,6 @@ func decodeGroup(dst []evtlog.Record, s string) ([]evtlog.Record, error) {
 		if len(body) > 0 {
 			return nil, invalid("bytes follow the last field of record %s", id)
 		}
-		dst = append(dst, r)
 	}
 	return dst, nil
 }

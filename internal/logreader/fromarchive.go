@@ -76,29 +76,31 @@ func (r *archiveRead) attempt() error {
 	if r.level {
 		timer.Stop()
 	}
-	first := true
+	var first, last evtid.ID
+	var failure error
 	for rec, err := range r.arch.Read(ctx, r.stream, r.rest) {
-		switch {
-		case floor.Gap(err) != nil:
-			return err
-		case err != nil && errors.Is(context.Cause(ctx), errTimeout):
-			return errTimeout
-		case err != nil:
-			return r.wrap("archive", r.position(), err)
-		case first:
-			first = false
+		if failure = err; err != nil {
+			break
+		}
+		if last = rec.ID; first.IsZero() {
+			first = last
 			timer.Stop()
 		}
-		if err := r.emit(rec); err != nil {
-			return err
-		}
-		r.newest = evtid.Later(r.newest, rec.ID)
-		r.rest, _ = r.rest.Rest(rec.ID.Prev(), rec.ID)
-		if r.left == 0 {
-			return nil
+		if failure = r.emit(rec); failure != nil || r.left == 0 {
+			break
 		}
 	}
-	return nil
+	if !last.IsZero() {
+		r.newest = evtid.Later(r.newest, evtid.Later(first, last))
+		r.rest, _ = r.rest.Rest(last.Prev(), last)
+	}
+	switch {
+	case failure == nil || errors.Is(failure, errBroken) || floor.Gap(failure) != nil:
+		return failure
+	case errors.Is(context.Cause(ctx), errTimeout):
+		return errTimeout
+	}
+	return r.wrap("archive", r.position(), failure)
 }
 
 // position returns the id up to which the range was read.
