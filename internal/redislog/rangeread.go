@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/paging"
 	"github.com/evtlog/evtlog/internal/redisconn"
 )
@@ -76,6 +77,13 @@ func (p *rangePage) entries() int { return len(p.records) + len(p.foreign) }
 
 // read takes steps until the page is full or the range ends. count is that of the first step.
 func (p *rangePage) read(s *session, key string, q rangeQuery, count int) error {
+	if q.command == "XREVRANGE" && q.from != evtid.Max.Entry() {
+		// If it began below the oldest entry, it would visit the whole stream and block the server.
+		reply, err := s.do(command{"XRANGE", key, q.to, q.from, "COUNT", 1})
+		if oldest, isList := reply.([]any); err != nil || isList && len(oldest) == 0 {
+			return err
+		}
+	}
 	for {
 		entries, bytes := p.entries(), p.bytes
 		if err := p.step(s, key, q, count); err != nil {

@@ -5,7 +5,7 @@
 -- Reply: the count, the first and the last id, and 1 if one of the two numbers was reached. The count
 -- is 0 if a trim may have removed the beginning of the range.
 local n, bytes, first, last = 0, 0, nil, ARGV[1]
-local more = #redis.call('XREVRANGE', KEYS[1], last, '-', 'COUNT', 1) > 0
+local more = #redis.call('XRANGE', KEYS[1], '-', last, 'COUNT', 1) > 0
 while more and n < tonumber(ARGV[3]) and bytes < tonumber(ARGV[4]) do
   -- Few at a time: each may have a megabyte.
   local entries = redis.call('XRANGE', KEYS[1], '(' .. last, ARGV[2], 'COUNT', 20)

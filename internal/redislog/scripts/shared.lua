@@ -68,7 +68,9 @@ local function last_id(key)
 end
 
 -- newest_through returns the newest id at or below an id that is in the stream, or 0-0.
+-- It looks forward first: an XREVRANGE that begins below the oldest entry visits the whole stream.
 local function newest_through(key, id)
+  if id ~= '+' and #redis.call('XRANGE', key, '-', id, 'COUNT', 1) == 0 then return '0-0' end
   return (redis.call('XREVRANGE', key, id, '-', 'COUNT', 1)[1] or {'0-0'})[1]
 end
 
