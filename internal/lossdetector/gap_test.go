@@ -43,9 +43,9 @@ func TestGapAround(t *testing.T) {
 			for _, id := range tt.ids {
 				n.ids = append(n.ids, at(id))
 			}
-			var found []gap
+			var found []loss
 			if tt.found != (gap{}) {
-				found = []gap{tt.found}
+				found = []loss{{gap: tt.found}}
 			}
 			got, lost := n.gapAround(at(5), at(9), found)
 			if got != tt.want || lost != tt.lost {

@@ -74,12 +74,12 @@ type Detector struct {
 	// postponed is true if the last check has found a loss, and left the report to the next one.
 	postponed bool
 	// found are the latest losses.
-	found []gap
+	found []loss
 	// floor is the id up to which records were archived or trimmed at the last check, oldest the
 	// first record above it, and rewound the mark of the archiver then.
 	floor, oldest, rewound evtid.ID
-	// released is the result of releasedUpTo for floor.
-	released evtid.ID
+	// released is the result of releasedUpTo for floor. topFloor is the highest floor so far.
+	released, topFloor evtid.ID
 
 	commits sync.Mutex
 	// committed are both ends of the flushes since the last check.
@@ -146,6 +146,8 @@ func (d *Detector) check(ctx context.Context) error {
 	if err := d.checkOldest(ctx, oldest); err != nil {
 		return err
 	}
+	noteNext(d.found, known)
+	d.topFloor = evtid.Later(d.topFloor, floor)
 	d.floor, d.oldest, d.rewound, d.postponed = floor, oldest, rewound, false
 	d.last, d.restarts, d.added, d.released = info.Newest, restarts, info.EntriesAdded, released
 	d.commits.Lock()
@@ -237,27 +239,42 @@ func (d *Detector) reportLost(ctx context.Context, ids []evtid.ID, newest evtid.
 		return false, err
 	}
 	for _, id := range slices.Backward(ids) {
-		if slices.ContainsFunc(d.found, func(g gap) bool { return g.has(id) }) {
+		if isFound(d.found, id) {
 			lost = true
 			continue
 		}
-		if g, gone := near.gapAround(id, newest, d.found); gone {
-			if d.archive != nil && near.watermark.Less(g.to) && !d.postponed {
-				d.postponed = true
-				return true, errPostponed
-			}
-			if g.after == d.floor { // the pending records below it may be gone, too
-				g.after = d.released
-			}
-			lost = true
-			d.report(g)
+		g, gone := near.gapAround(id, newest, d.found)
+		if !gone {
+			continue
 		}
+		if d.archive != nil && near.watermark.Less(g.to) && !d.postponed {
+			d.postponed = true
+			return true, errPostponed
+		}
+		lost = true
+		d.report(g)
+		d.reportOtherParts(near, id, newest)
 	}
 	return lost, nil
 }
 
+// reportOtherParts reports the rest of the gap around a record, which earlier losses have cut off.
+func (d *Detector) reportOtherParts(near neighbourhood, id, newest evtid.ID) {
+	whole, _ := near.gapAround(id, newest, nil)
+	whole.after = evtid.Later(whole.after, d.topFloor)
+	for _, id := range besideLosses(d.found, whole) {
+		if !isFound(d.found, id) {
+			part, _ := near.gapAround(id, newest, d.found)
+			d.report(part)
+		}
+	}
+}
+
 func (d *Detector) report(g gap) {
-	if d.found = append(d.found, g); len(d.found) > maxFound {
+	if g.after == d.floor { // the pending records below it may be gone, too
+		g.after = d.released
+	}
+	if d.found = append(d.found, loss{gap: g}); len(d.found) > maxFound {
 		d.found = slices.Delete(d.found, 0, 1)
 	}
 	d.observer.Emit(evtlog.Lost{

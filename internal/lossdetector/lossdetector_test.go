@@ -610,3 +610,52 @@ func TestLossIncludesTrimmedPendingRecords(t *testing.T) {
 		t.Errorf("%+v, want records 2 to 9", w.lost)
 	}
 }
+
+// A second loss encloses the first one. No record that the last check has seen is in its other part.
+func TestALossAroundAnEarlierLoss(t *testing.T) {
+	t.Parallel()
+	deleted := func(w *world) { w.server.Do("DEL", feed.Key()) }
+	for _, tt := range []struct {
+		name   string
+		noArch bool
+		happen func(w *world)
+		// want are the losses after the first, as in TestLook.
+		want [][2]int
+	}{
+		{name: "a trim, then a deletion", noArch: true, want: [][2]int{{9, 19}, {-1, 6}}, happen: func(w *world) {
+			if _, err := w.log.TrimThrough(t.Context(), w.records[2].ID, evtid.ID{}); err != nil {
+				t.Fatal(err)
+			}
+			deleted(w)
+		}},
+		{name: "a fold, then a deletion", want: [][2]int{{9, 19}, {2, 6}}, happen: func(w *world) { w.archived(0, 3); deleted(w) }},
+		{name: "all before it was archived", want: [][2]int{{9, 19}}, happen: func(w *world) { w.archived(0, 7); deleted(w) }},
+		{name: "a foreign trim", want: [][2]int{{9, -15}, {-1, 6}}, happen: func(w *world) { w.server.Do("XTRIM", feed.Key(), "MAXLEN", "5") }},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			w := newWorld(t)
+			if tt.noArch {
+				w.detector = lossdetector.New(feed, w.log, nil, w.observe)
+				w.check()
+			}
+			deleted(w)
+			w.write(0, 7) // 7 to 9 are lost
+			w.check()
+			w.write(10, 20)
+			w.detector.Committed(w.records[10].ID)
+			w.check()
+			tt.happen(w)
+			w.check()
+			var got, want []string
+			for _, l := range w.lost {
+				got = append(got, fmt.Sprint(l.After, l.To))
+			}
+			for _, loss := range append(tt.want, [2]int{6, 9}) {
+				want = append(want, fmt.Sprint(w.idOr0(loss[0]), w.upTo(loss[1])))
+			}
+			if slices.Sort(got); !slices.Equal(got, slices.Sorted(slices.Values(want))) {
+				t.Errorf("reported %v, want %v", got, want)
+			}
+		})
+	}
+}
