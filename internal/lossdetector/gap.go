@@ -11,37 +11,6 @@ type gap struct{ after, to evtid.ID }
 
 func (g gap) has(id evtid.ID) bool { return g.after.Less(id) && !g.to.Less(id) }
 
-// loss is a gap that was reported. next is the first known record above it, or the zero ID.
-type loss struct {
-	gap
-	next evtid.ID
-}
-
-// isFound reports whether a record is part of a loss.
-func isFound(found []loss, id evtid.ID) bool {
-	return slices.ContainsFunc(found, func(f loss) bool { return f.has(id) })
-}
-
-// besideLosses returns the records in g that were next to a loss. Losses cut g into parts, and
-// these records prove that their parts are lost, too.
-func besideLosses(found []loss, g gap) (ids []evtid.ID) {
-	for _, f := range found {
-		ids = append(ids, f.after, f.next)
-	}
-	return slices.DeleteFunc(ids, func(id evtid.ID) bool { return !g.has(id) })
-}
-
-// noteNext sets next where it is missing. known are records, in order.
-func noteNext(found []loss, known []evtid.ID) {
-	for i := range found {
-		if f := &found[i]; f.next.IsZero() {
-			if j := slices.IndexFunc(known, f.to.Less); j >= 0 {
-				f.next = known[j]
-			}
-		}
-	}
-}
-
 // neighbourhood is a part of the log, with the nearest records on both sides.
 type neighbourhood struct {
 	// ids are in the stream or the archive. They ascend.
@@ -56,7 +25,7 @@ type neighbourhood struct {
 // gapAround returns the loss that a record is part of. lost is false if the record is there or
 // was trimmed. newest is the newest record that was in the stream, found are earlier losses. The
 // record is in none of them.
-func (n neighbourhood) gapAround(id, newest evtid.ID, found []loss) (g gap, lost bool) {
+func (n neighbourhood) gapAround(id, newest evtid.ID, found []gap) (g gap, lost bool) {
 	i, there := slices.BinarySearchFunc(n.ids, id, evtid.ID.Compare)
 	if there || !n.trimmed.Less(id) {
 		return gap{}, false

@@ -43,14 +43,40 @@ func TestGapAround(t *testing.T) {
 			for _, id := range tt.ids {
 				n.ids = append(n.ids, at(id))
 			}
-			var found []loss
+			var found []gap
 			if tt.found != (gap{}) {
-				found = []loss{{gap: tt.found}}
+				found = []gap{tt.found}
 			}
 			got, lost := n.gapAround(at(5), at(9), found)
 			if got != tt.want || lost != tt.lost {
 				t.Errorf("%+v, %t; want %+v, %t", got, lost, tt.want, tt.lost)
 			}
 		})
+	}
+}
+
+// A stream keeps an hour, and gets a hundred flushes a second.
+func TestSampleIsBoundedAndCoversTheOldestRecords(t *testing.T) {
+	t.Parallel()
+	const hour = 3_600_000
+	idAt := func(ms int64) evtid.ID {
+		id, err := evtid.Make(evtid.EpochMillis+hour+ms, 1, 0)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return id
+	}
+	var s sample
+	for now := int64(10_000); now <= 2*hour; now += 10_000 {
+		var ids []evtid.ID
+		for ms := now - 9_990; ms <= now; ms += 10 {
+			ids = append(ids, idAt(ms))
+		}
+		if s = s.with(ids, gap{idAt(now - hour), idAt(now)}); len(s) > maxSample {
+			t.Fatalf("it has %d records", len(s))
+		}
+		if _, ok := s.first(gap{idAt(now - hour), idAt(now - hour + 4_000)}); !ok && now > hour {
+			t.Fatalf("at %d ms it has no record of the oldest four seconds", now)
+		}
 	}
 }

@@ -3,7 +3,7 @@
 //
 // A Detector remembers records that were in the stream, and searches for them once a second. A
 // loss reaches from the nearest record below a missing one to the nearest above it. gap.go
-// decides, lossdetector.go asks Redis and the archive.
+// and sample.go decide, lossdetector.go asks Redis and the archive.
 //
 // A Detector cannot know everything. Records that other processes appended since its last
 // check may be lost without a trace. Without the archive, it also reports records that were
@@ -74,12 +74,14 @@ type Detector struct {
 	// postponed is true if the last check has found a loss, and left the report to the next one.
 	postponed bool
 	// found are the latest losses.
-	found []loss
+	found []gap
+	// earlier are records of earlier checks.
+	earlier sample
 	// floor is the id up to which records were archived or trimmed at the last check, oldest the
 	// first record above it, and rewound the mark of the archiver then.
 	floor, oldest, rewound evtid.ID
-	// released is the result of releasedUpTo for floor. topFloor is the highest floor so far.
-	released, topFloor evtid.ID
+	// released is the result of releasedUpTo for floor.
+	released evtid.ID
 
 	commits sync.Mutex
 	// committed are both ends of the flushes since the last check.
@@ -143,11 +145,10 @@ func (d *Detector) check(ctx context.Context) error {
 			return err
 		}
 	}
-	if err := d.checkOldest(ctx, oldest); err != nil {
+	if err := d.checkOldest(ctx, floor, oldest); err != nil {
 		return err
 	}
-	noteNext(d.found, known)
-	d.topFloor = evtid.Later(d.topFloor, floor)
+	d.earlier = d.earlier.with(slices.DeleteFunc(known, d.isFound), gap{floor, info.Newest})
 	d.floor, d.oldest, d.rewound, d.postponed = floor, oldest, rewound, false
 	d.last, d.restarts, d.added, d.released = info.Newest, restarts, info.EntriesAdded, released
 	d.commits.Lock()
@@ -174,14 +175,24 @@ func (d *Detector) marks(ctx context.Context) (floor, oldest, rewound evtid.ID, 
 	return floor, oldest, rewound, err
 }
 
-// checkOldest reports what a foreign trim has removed. now is the first record above the floor.
-func (d *Detector) checkOldest(ctx context.Context, now evtid.ID) error {
-	if d.oldest.IsZero() || d.oldest == now {
-		return nil
+// checkOldest reports what a foreign trim has removed. now is the first record above floor.
+func (d *Detector) checkOldest(ctx context.Context, floor, now evtid.ID) error {
+	if !d.oldest.IsZero() && d.oldest != now {
+		if err := d.reportIfMissing(ctx, d.oldest); err != nil {
+			return err
+		}
 	}
-	lost, err := d.missesAny(ctx, []evtid.ID{d.oldest})
+	// The floor may have passed d.oldest before that trim.
+	if id, ok := d.earlier.first(gap{floor, cmp.Or(now, evtid.Max).Prev()}); ok {
+		return d.reportIfMissing(ctx, id)
+	}
+	return nil
+}
+
+func (d *Detector) reportIfMissing(ctx context.Context, id evtid.ID) error {
+	lost, err := d.missesAny(ctx, []evtid.ID{id})
 	if err == nil && lost {
-		_, err = d.reportLost(ctx, []evtid.ID{d.oldest}, evtid.Later(d.last, d.oldest))
+		_, err = d.reportLost(ctx, []evtid.ID{id}, evtid.Later(d.last, id))
 	}
 	return err
 }
@@ -239,7 +250,7 @@ func (d *Detector) reportLost(ctx context.Context, ids []evtid.ID, newest evtid.
 		return false, err
 	}
 	for _, id := range slices.Backward(ids) {
-		if isFound(d.found, id) {
+		if d.isFound(id) {
 			lost = true
 			continue
 		}
@@ -258,23 +269,27 @@ func (d *Detector) reportLost(ctx context.Context, ids []evtid.ID, newest evtid.
 	return lost, nil
 }
 
-// reportOtherParts reports the rest of the gap around a record, which earlier losses have cut off.
+func (d *Detector) isFound(id evtid.ID) bool {
+	return slices.ContainsFunc(d.found, func(g gap) bool { return g.has(id) })
+}
+
+// reportOtherParts reports the parts of the gap around a record that earlier losses have cut off,
+// if it knows that they had a record.
 func (d *Detector) reportOtherParts(near neighbourhood, id, newest evtid.ID) {
 	whole, _ := near.gapAround(id, newest, nil)
-	whole.after = evtid.Later(whole.after, d.topFloor)
-	for _, id := range besideLosses(d.found, whole) {
-		if !isFound(d.found, id) {
-			part, _ := near.gapAround(id, newest, d.found)
-			d.report(part)
-		}
+	for id, ok := d.earlier.first(whole); ok; id, ok = d.earlier.first(whole) {
+		part, _ := near.gapAround(id, newest, d.found)
+		d.report(part)
+		whole.after = id
 	}
 }
 
 func (d *Detector) report(g gap) {
+	d.earlier = slices.DeleteFunc(d.earlier, g.has)
 	if g.after == d.floor { // the pending records below it may be gone, too
 		g.after = d.released
 	}
-	if d.found = append(d.found, loss{gap: g}); len(d.found) > maxFound {
+	if d.found = append(d.found, g); len(d.found) > maxFound {
 		d.found = slices.Delete(d.found, 0, 1)
 	}
 	d.observer.Emit(evtlog.Lost{

@@ -659,3 +659,31 @@ func TestALossAroundAnEarlierLoss(t *testing.T) {
 		})
 	}
 }
+
+// Between two checks the floor rises past the oldest record, and then another program trims further.
+func TestAForeignTrimAfterTheFloorHasRisen(t *testing.T) {
+	t.Parallel()
+	for _, archived := range []bool{true, false} {
+		w := newWorld(t)
+		if !archived {
+			w.detector = lossdetector.New(feed, w.log, nil, w.observe)
+		}
+		for _, r := range w.records[:10] {
+			w.detector.Committed(r.ID)
+		}
+		w.check()
+		after := evtid.ID{}
+		if archived {
+			w.archived(0, 3)
+			w.publish(-1, 2)
+			after = w.records[2].ID
+		} else if _, err := w.log.TrimThrough(t.Context(), w.records[2].ID, evtid.ID{}); err != nil {
+			t.Fatal(err)
+		}
+		w.server.Do("XTRIM", feed.Key(), "MAXLEN", "2")
+		w.check()
+		if len(w.lost) != 1 || w.lost[0].After != after || w.lost[0].To != w.upTo(-8) || w.lost[0].Uncertain == archived {
+			t.Errorf("archived %t: reported %+v; want records 3 to 7", archived, w.lost)
+		}
+	}
+}
