@@ -102,9 +102,15 @@ func (g *Game) getGuess(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
+	round := r.PathValue("round")
+	after, err := g.opening(r.Context(), round) // older records may need the archive
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusNotFound)
+		return
+	}
 	ctx, cancel := context.WithTimeout(r.Context(), guessTime)
 	defer cancel()
-	for fact, err := range g.feed.Key(r.PathValue("round")).Follow(ctx, evtid.ID{}) {
+	for fact, err := range g.feed.Key(round).Follow(ctx, after) {
 		if err != nil {
 			continue // Redis does not reply; the next record follows once it does
 		}
