@@ -87,9 +87,6 @@ func (f *deadFlags) with(ctx context.Context, a *app, all bool, do func([]runtim
 		if s.Archive() == nil && errors.Is(err, evtlog.ErrGap) {
 			return errors.Join(do(letters), fmt.Errorf("older letters are in the archive only, give --archive or --nodes: %w", err))
 		}
-		if err == nil && len(letters) == 0 {
-			err = f.checkNames(ctx, s)
-		}
 		if err != nil {
 			return err
 		}
@@ -97,31 +94,44 @@ func (f *deadFlags) with(ctx context.Context, a *app, all bool, do func([]runtim
 	})
 }
 
-// checkNames returns an error if the stream or the group does not exist. A misspelt name must not
-// pass for one without dead letters.
+// read returns the selected letters, also those before an error. A misspelt stream, group or id is
+// an error, so that it does not pass for one without open letters.
+func (f *deadFlags) read(ctx context.Context, source *runtime.Stream, all bool) ([]runtime.DeadLetter, error) {
+	letters, unseen, matched := []runtime.DeadLetter{}, slices.Clone(f.ids), false
+	for l, err := range source.DeadLetters(ctx) {
+		if err != nil {
+			return letters, err
+		}
+		if !f.window.After.Less(l.ID) {
+			break
+		}
+		if !f.selects(l) {
+			continue
+		}
+		matched, unseen = true, slices.DeleteFunc(unseen, func(id string) bool { return id == l.ID.String() })
+		if all || !l.Done() {
+			letters = append(letters, withFields(ctx, source, l))
+		}
+		if f.limit > 0 && len(letters) == f.limit || len(f.ids) > 0 && len(unseen) == 0 {
+			return letters, nil
+		}
+	}
+	switch {
+	case len(unseen) > 0:
+		return letters, fmt.Errorf(`--id %s: %w among the selected letters; "dead ls --all" lists their ids`, unseen[0], errNotFound)
+	case matched:
+		return letters, nil
+	}
+	return letters, f.checkNames(ctx, source)
+}
+
+// checkNames returns an error if the stream or the group does not exist.
 func (f *deadFlags) checkNames(ctx context.Context, s *runtime.Stream) error {
 	if err := checkKnown(ctx, s); err != nil || f.group == "" {
 		return err
 	}
 	_, err := s.Group(f.group).Members(ctx)
 	return err
-}
-
-// read returns the selected letters, also those before an error.
-func (f *deadFlags) read(ctx context.Context, source *runtime.Stream, all bool) ([]runtime.DeadLetter, error) {
-	letters := []runtime.DeadLetter{}
-	for l, err := range source.DeadLetters(ctx) {
-		if err != nil || !f.window.After.Less(l.ID) {
-			return letters, err
-		}
-		if !f.selects(l) || l.Done() && !all {
-			continue
-		}
-		if letters = append(letters, withFields(ctx, source, l)); len(letters) == f.limit || len(letters) == len(f.ids) {
-			break
-		}
-	}
-	return letters, nil
 }
 
 // withFields completes a truncated letter, if its record can be read.

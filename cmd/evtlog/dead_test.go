@@ -86,6 +86,18 @@ func TestDeadVerbs(t *testing.T) {
 	if all := dead("ls q/s --all"); len(all) != 3 || all[0].State != "retried" {
 		t.Errorf("all: %+v", all)
 	}
+	if again := dead("retry q/s --yes --id " + letters[0].ID.String()); len(again) != 0 {
+		t.Errorf("retried again: %+v", again)
+	}
+	wantExit(t, exitNotFound, "nonsense", "", "dead", "drop", "q/s", "--yes", "--redis", srv.URL(), "--id", letters[2].ID.String()+",nonsense")
+	if err := rt.Stream("q/s").Group("g").Delete(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	for _, want := range []int{1, 0} {
+		if got := dead("drop q/s --yes --group g"); len(got) != want {
+			t.Errorf("dropped of a deleted group: %+v", got)
+		}
+	}
 }
 
 // archivedLetters stores four letters of 200 KB, of which the oldest leave Redis. It returns the
