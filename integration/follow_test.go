@@ -23,13 +23,16 @@ import (
 
 const (
 	followRate = 500
+	// stallBytes are appended while the receiver stands still, at least. That is far more than the
+	// buffers of the archive and of the live reader, which may fill in the same time.
+	stallBytes = 32 << 20
 	followJob  = "JOB00000000001"
 	// fieldLast marks the last record there will be.
 	fieldLast = "last"
 )
 
 // followBody makes a record large enough for a buffer of them to be seen.
-var followBody = strings.Repeat("x", 4<<10)
+var followBody = strings.Repeat("x", 16<<10)
 
 // TestFollowEqualsTheLog follows a stream whose connections are all cut every second
 // or so, with a receiver that stands still for long in the middle. What it is given is
@@ -42,15 +45,14 @@ func TestFollowEqualsTheLog(t *testing.T) {
 		stall = 90 * time.Second
 	}
 	f := newFollowed(t)
-	ctx, cancel := context.WithTimeout(context.Background(), limit+stall)
-	defer cancel()
+	ctx, cancel := context.WithCancel(context.Background())
 	var work sync.WaitGroup
 	work.Go(func() { f.append(ctx) })
 	work.Go(func() { f.cut(ctx) })
 	defer work.Wait()
 	defer cancel()
 
-	follow, stop := context.WithTimeout(context.Background(), limit+stall+time.Minute)
+	follow, stop := context.WithTimeout(context.Background(), limit+stall+2*wait.Timeout)
 	defer stop()
 	var got []evtid.ID
 	outages := 0
@@ -70,6 +72,7 @@ func TestFollowEqualsTheLog(t *testing.T) {
 		if !stallAt.IsZero() && time.Now().After(stallAt) {
 			stallAt = time.Time{}
 			f.standStill(stall)
+			time.AfterFunc(limit*2/3, cancel)
 		}
 		if _, last := rec.Get(fieldLast); last {
 			break
@@ -167,13 +170,14 @@ func (f *followed) count() int {
 func (f *followed) standStill(d time.Duration) {
 	appended, heap := f.count(), heapInUse()
 	<-time.After(d)
+	wait.For(f.t, "enough appends", func() bool { return (f.count()-appended)*len(followBody) >= stallBytes })
 	bytes := int64(f.count()-appended) * int64(len(followBody))
 	grown := heapInUse() - heap
 	for range 10 { // what the archiver reads comes and goes
 		<-time.After(20 * time.Millisecond)
 		grown = min(grown, heapInUse()-heap)
 	}
-	f.t.Logf("stood still for %s: %d MiB appended, heap grew by %d KiB", d, bytes>>20, grown>>10)
+	f.t.Logf("stood still for %s or more: %d MiB appended, heap grew by %d KiB", d, bytes>>20, grown>>10)
 	if grown > bytes/2+4<<20 { // the live reader keeps 4 MiB for all followers
 		f.t.Errorf("the heap grew by %d bytes while %d were appended: they pile up for a slow receiver", grown, bytes)
 	}
