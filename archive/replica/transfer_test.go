@@ -73,6 +73,14 @@ func TestReplicationIsNotPipelined(t *testing.T) {
 func TestTransferRejectsASilentTarget(t *testing.T) {
 	t.Parallel()
 	nodes, proxies := proxiedCluster(t, Config{})
+	// The proxy stops only the calls to b. With its own calls, b could win an election.
+	target := nodes[1].current.Load().raft
+	patient := target.ReloadableConfig()
+	patient.HeartbeatTimeout, patient.ElectionTimeout = time.Hour, time.Hour
+	if err := target.ReloadConfig(patient); err != nil {
+		t.Fatal(err)
+	}
+	makeLeader(t, nodes[0], "a")
 	proxies[1].Silence(true)
 	if _, err := nodes[0].server.client.Transfer(t.Context(), "b"); !errors.Is(err, api.ErrMembership) {
 		t.Fatalf("transfer to a silent node: %v", err)
@@ -111,12 +119,16 @@ func TestHangingTransferRestartsRaft(t *testing.T) {
 func TestUnreachableLeaderStepsDown(t *testing.T) {
 	t.Parallel()
 	nodes, proxies := proxiedCluster(t, Config{unreachableLimit: 2 * confirmEvery})
-	proxies[0].Refuse(true)
-	proxies[0].CutAll()
-	write(t, nodes[1], 11, 20)
-	if !hasAlarm(nodes[0], errUnreachable) {
-		t.Errorf("alarms: %q", nodes[0].alarms())
-	}
+	last := 10
+	wait.For(t, "the alarm of the unreachable leader", func() bool {
+		proxies[0].Refuse(false)
+		makeLeader(t, nodes[0], "a") // an ordinary election may have replaced it before it noticed
+		proxies[0].Refuse(true)
+		proxies[0].CutAll()
+		last++
+		write(t, nodes[1], last, last)
+		return hasAlarm(nodes[0], errUnreachable)
+	})
 }
 
 func TestCheckSuccessor(t *testing.T) {
