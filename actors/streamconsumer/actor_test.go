@@ -3,8 +3,6 @@ package streamconsumer
 import (
 	"context"
 	"errors"
-	"fmt"
-	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -67,6 +65,25 @@ func (r panickingReader) FlushAcks() error {
 	return r.groupReader.FlushAcks()
 }
 
+// sendsOnly fails if the server gets other commands than those of every, or gets one more often
+// than once per its interval, from now until done. A timer can be late but never early, so the limit
+// holds on a busy machine too.
+func (w *world) sendsOnly(every map[string]time.Duration, done func() bool) {
+	w.t.Helper()
+	began := time.Now()
+	w.server.Do("CONFIG", "RESETSTAT")
+	wait.For(w.t, "the end of the count", done)
+	calls := w.server.Calls()
+	window := time.Since(began)
+	delete(calls, "config|resetstat")
+	const edges = 2 // one was due before the window, and the next can follow at once
+	for command, n := range calls {
+		if interval, ok := every[command]; !ok || n > int(window/interval)+edges {
+			w.t.Errorf("%s was sent %d times in %s; all commands: %v", command, n, window, calls)
+		}
+	}
+}
+
 // With the defaults, a read waits for a second, so the reads are this test's clock.
 func TestIdleMemberIsCheapAndAwake(t *testing.T) {
 	t.Parallel()
@@ -74,19 +91,16 @@ func TestIdleMemberIsCheapAndAwake(t *testing.T) {
 	var j journal
 	calls := countingReads()
 	m := w.start("a", j.handle, calls.option, with(func(c *Config) { c.Block, c.MinIdle = 0, 0 }))
-	commandsAt := func(reads int64) (n float64) {
-		wait.For(t, "reads", func() bool { return calls.newReads.Load() >= reads })
-		_, count, _ := strings.Cut(w.server.Do("INFO", "stats"), "total_commands_processed:")
-		_, _ = fmt.Sscan(count, &n)
-		return n
-	}
-	wait.For(t, "the last check", func() bool { return calls.claims.Load() >= idleAfter-1 })
-	first := calls.newReads.Load() + 2
-	before, began := commandsAt(first), time.Now()
-	rate := (commandsAt(first+6) - before - 1) / time.Since(began).Seconds()
-	const lease = 0.3 // what a member without a name adds
-	if rate+lease > 3 || m.Stats().Reconnects != 0 {
-		t.Errorf("%.2f commands a second, %+v", rate, m.Stats())
+	wait.For(t, "the first skipped check", func() bool { return calls.idleChecks.Load() >= 2 })
+	last := calls.newReads.Load() + 6
+	// This is 2.7 commands a second. A member without a name adds 0.3 for its lease.
+	w.sendsOnly(map[string]time.Duration{
+		"xreadgroup":   750 * time.Millisecond, // each check can cut one read short
+		"sunion":       time.Second,
+		"xinfo|groups": 3 * time.Second,
+	}, func() bool { return calls.newReads.Load() >= last })
+	if s := m.Stats(); s.Reconnects != 0 {
+		t.Errorf("Stats = %+v", s)
 	}
 	// A peer has released an entry, which no read of this member shows.
 	id, reads := tid(1), calls.newReads.Load()

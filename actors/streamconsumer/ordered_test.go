@@ -3,7 +3,6 @@ package streamconsumer
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -167,12 +166,8 @@ func TestStandbyIsCheap(t *testing.T) {
 	w.server.Do("SET", w.stream.Lease("member:"+testGroup+":"+orderedName), "another process")
 	m := w.start("", new(journal).handle, ordered(1))
 	<-m.ready
-	w.server.Do("CONFIG", "RESETSTAT")
 	began := time.Now()
-	wait.For(t, "some checks", func() bool { return m.Stats().LastReply.Sub(began) > 3*time.Second })
-	var n float64
-	_, count, _ := strings.Cut(w.server.Do("INFO", "stats"), "total_commands_processed:")
-	if _, err := fmt.Sscan(count, &n); err != nil || (n-1)/time.Since(began).Seconds() > 3 {
-		t.Errorf("%v commands in %s, %v", n, time.Since(began), err)
-	}
+	w.sendsOnly(map[string]time.Duration{"exists": 450 * time.Millisecond}, func() bool {
+		return m.Stats().LastReply.Sub(began) > 3*time.Second
+	})
 }

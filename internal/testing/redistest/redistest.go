@@ -11,6 +11,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strconv"
 	"strings"
 	"sync"
@@ -154,6 +155,19 @@ func (s *Server) List(words ...string) []string {
 	}
 	return list
 }
+
+// Calls returns how often each command has run since the start or CONFIG RESETSTAT, also inside
+// scripts. The names are those of INFO commandstats: "get", "xinfo|groups".
+func (s *Server) Calls() map[string]int {
+	s.t.Helper()
+	calls := map[string]int{}
+	for _, m := range commandStat.FindAllStringSubmatch(s.Do("INFO", "commandstats"), -1) {
+		calls[m[1]], _ = strconv.Atoi(m[2])
+	}
+	return calls
+}
+
+var commandStat = regexp.MustCompile(`cmdstat_([^:]+):calls=(\d+)`)
 
 // send runs commands on a new connection, and returns the reply to the last one.
 func (s *Server) send(commands ...[]string) (reply string, list []string, err error) {
