@@ -7,18 +7,14 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/redislog"
-	"github.com/evtlog/evtlog/internal/supervise"
 	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
-// A handler that turns slow while the next read is under way: its reply waits
-// longer than a command may take, the acknowledgements do not wait for it, and
-// no entry of it is run by two members.
+// A handler turns slow while the next read is under way. The entries of that read are renewed or
+// released, the acknowledgements do not wait for the handler, and no entry is run by two members.
 func TestHandlerTurnsSlowWhileReadingAhead(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
-	client := w.open(redislog.Config{URL: w.server.URL(), CommandTimeout: 400 * time.Millisecond})
 	ids := w.append(20)
 	slow := make(chan struct{})
 	var running gauge
@@ -27,19 +23,19 @@ func TestHandlerTurnsSlowWhileReadingAhead(t *testing.T) {
 		defer running.enter(d.ID)()
 		if d.ID == ids[7] {
 			close(slow)
-			return supervise.Wait(ctx, 1200*time.Millisecond)
+			return w.outlastMinIdle(ctx, d.ID)
 		}
 		return nil
 	}
 	calls := countingReads()
-	m := w.startOn(client.Log(w.stream), "a", j.handle, calls.option, alwaysQuick, func(c *Config, p *ports) {
+	m := w.start("a", j.handle, calls.option, alwaysQuick, onlyReleased, func(c *Config, p *ports) {
 		c.Count, c.MinIdle, p.claimEvery = 5, 300*time.Millisecond, time.Hour
 	})
 	<-slow
 	if n := calls.ahead.Load(); n == 0 {
 		t.Fatal("nothing was read ahead, so this test shows nothing")
 	}
-	w.start("b", j.handle, with(func(c *Config) { c.MinIdle = 300 * time.Millisecond }))
+	w.start("b", j.handle, onlyReleased, with(func(c *Config) { c.MinIdle = 300 * time.Millisecond }))
 	wait.For(t, "all are handled", func() bool { return w.allDone(ids[19]) })
 	if running.overlaps() {
 		t.Error("an entry was handled by two members at a time")

@@ -31,10 +31,10 @@ func TestHangingHandlerHoldsOnlyItsEntry(t *testing.T) {
 	w := newWorld(t)
 	ids, release := w.append(10), make(chan struct{})
 	stuck := hanging(ids[0], release)
-	a := w.start("a", stuck.handle)
+	a := w.start("a", stuck.handle, onlyReleased)
 	wait.For(t, "all are read", func() bool { return len(w.pending()) == 10 })
 	var peer journal
-	w.start("b", peer.handle)
+	w.start("b", peer.handle, onlyReleased)
 	wait.For(t, "the other nine are handled", func() bool { return len(w.pending()) == 1 })
 	handled := peer.ids()
 	slices.SortFunc(handled, evtid.ID.Compare)

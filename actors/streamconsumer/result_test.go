@@ -64,12 +64,12 @@ func TestAskedPauseOverridesTheBackOff(t *testing.T) {
 	}}
 	began := time.Now()
 	slow := with(func(c *Config) { c.RetryMin, c.RetryMax = time.Hour, time.Hour })
-	w.start("a", j.handle, slow)
+	w.start("a", j.handle, slow, noTakeover)
 	wait.For(t, "all are done", func() bool { return w.allDone(ids[1]) })
 	if took := time.Since(began); took < long {
 		t.Errorf("the entry was offered again after %s, asked for %s", took, long)
 	}
-	if got := j.ids(); len(got) != 4 || got[2] != ids[1] || got[3] != ids[0] {
+	if got := j.ids(); j.times(ids[0]) != 2 || j.times(ids[1]) != 2 {
 		t.Errorf("offered %v", got)
 	}
 }

@@ -11,31 +11,31 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/redislog"
-	"github.com/evtlog/evtlog/internal/supervise"
 	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
 // trimmedWhileHandled starts a member whose handler of the first record takes longer
 // than MinIdle, trims everything while it runs, into a if there is one, and
 // starts a peer.
-func trimmedWhileHandled(t *testing.T, w *world, a *memory, opts ...option) (ids []evtid.ID, j *journal, running *gauge, members [2]*testMember) {
+func trimmedWhileHandled(t *testing.T, w *world, a *memory, opts ...option) (ids []evtid.ID, j *journal, running *gauge) {
 	t.Helper()
 	j, running = &journal{}, &gauge{}
-	began := make(chan struct{})
+	peerRuns := make(chan struct{})
+	defer close(peerRuns)
 	ids = w.append(6)
 	j.then = func(ctx context.Context, d evtlog.Delivery) error {
 		defer running.enter(d.ID)()
 		if d.ID != ids[0] {
 			return nil
 		}
-		close(began)
-		return supervise.Wait(ctx, time.Second)
+		<-peerRuns
+		return w.outlastMinIdle(ctx, d.ID)
 	}
-	opts = append(opts, func(c *Config, p *ports) {
+	opts = append(opts, onlyReleased, func(c *Config, p *ports) {
 		c.MinIdle, p.claimEvery, c.Block, c.Count = 300*time.Millisecond, 20*time.Millisecond, 20*time.Millisecond, 3
 	})
-	members[0] = w.start("slow", j.handle, opts...)
-	<-began
+	w.start("slow", j.handle, opts...)
+	wait.For(t, "the handler runs", func() bool { return j.len() > 0 })
 	if a != nil {
 		w.archiveAndTrim(a, ids[5])
 	} else {
@@ -44,8 +44,8 @@ func trimmedWhileHandled(t *testing.T, w *world, a *memory, opts ...option) (ids
 			t.Fatal(err)
 		}
 	}
-	members[1] = w.start("peer", j.handle, opts...)
-	return ids, j, running, members
+	<-w.start("peer", j.handle, opts...).ready
+	return ids, j, running
 }
 
 // An entry that is trimmed while its handler runs stays with its member, for
@@ -55,7 +55,7 @@ func TestEntryTrimmedWhileHandledIsHandledOnce(t *testing.T) {
 	for _, workers := range []int{1, 2} {
 		w := newWorld(t)
 		a := newMemory()
-		ids, j, running, _ := trimmedWhileHandled(t, w, a, w.withArchive(a), with(func(c *Config) { c.Workers = workers }))
+		ids, j, running := trimmedWhileHandled(t, w, a, w.withArchive(a), with(func(c *Config) { c.Workers = workers }))
 		wait.For(t, "all are handled", func() bool { return w.finishedUpTo(ids[5]) })
 		if running.overlaps() {
 			t.Error("an entry was handled by two members at a time")
@@ -74,7 +74,7 @@ func TestEntryTrimmedWhileHandledIsHandledOnce(t *testing.T) {
 func TestEntryTrimmedWhileHandledIsNotLost(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
-	ids, j, running, _ := trimmedWhileHandled(t, w, nil)
+	ids, j, running := trimmedWhileHandled(t, w, nil)
 	wait.For(t, "all is finished", func() bool { return w.finishedUpTo(ids[5]) })
 	if running.overlaps() {
 		t.Error("an entry was handled by two members at a time")
