@@ -76,6 +76,9 @@ func (w *world) sendsOnly(every map[string]time.Duration, done func() bool) {
 	calls := w.server.Calls()
 	window := time.Since(began)
 	delete(calls, "config|resetstat")
+	// The pool opens a second connection when two commands overlap for the first time.
+	every["client|setname"] = time.Hour
+	delete(calls, "info")
 	const edges = 2 // one was due before the window, and the next can follow at once
 	for command, n := range calls {
 		if interval, ok := every[command]; !ok || n > int(window/interval)+edges {
