@@ -2,6 +2,8 @@ package publisher_test
 
 import (
 	"context"
+	"errors"
+	"os"
 	"sync"
 	"testing"
 	"time"
@@ -30,7 +32,12 @@ func client(t testing.TB, url string) *redislog.Client {
 
 func clientWithTimeout(t testing.TB, url string, timeout time.Duration) *redislog.Client {
 	t.Helper()
-	c, err := redislog.Open(wait.Context(t), redislog.Config{URL: url, CommandTimeout: timeout})
+	var c *redislog.Client
+	var err error
+	wait.For(t, "a reply within the timeout, which can be short", func() bool {
+		c, err = redislog.Open(wait.Context(t), redislog.Config{URL: url, CommandTimeout: timeout})
+		return !errors.Is(err, os.ErrDeadlineExceeded)
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
