@@ -29,6 +29,8 @@ type site struct {
 	h     *Handler
 	url   string
 	redis *redistest.Server
+	// client is not the default one, whose connections any test server closes at its end.
+	client *http.Client
 }
 
 func newSite(t *testing.T, opts Options) *site {
@@ -62,7 +64,7 @@ func newSiteOn(t *testing.T, redis *redistest.Server, opts Options) *site {
 		h.Drain()
 		srv.Close()
 	})
-	return &site{t: t, rt: rt, log: rt.Stream("cm/feed"), h: h, url: srv.URL, redis: redis}
+	return &site{t: t, rt: rt, log: rt.Stream("cm/feed"), h: h, url: srv.URL, redis: redis, client: srv.Client()}
 }
 
 // reply is a response that was read.
@@ -86,7 +88,7 @@ func (s *site) do(method, path, body string, headers ...string) reply {
 	for i := 0; i < len(headers); i += 2 {
 		req.Header.Set(headers[i], headers[i+1])
 	}
-	resp, err := http.DefaultClient.Do(req)
+	resp, err := s.client.Do(req)
 	if err != nil {
 		s.t.Fatal(err)
 	}

@@ -58,7 +58,7 @@ func TestClientsWaitWhileRedisIsAway(t *testing.T) {
 			t.Errorf("%s: %q, want a retry of seconds", what, events)
 		}
 	}
-	first, rest := follow(t, http.DefaultClient, s.url)
+	first, rest := follow(t, s.client, s.url)
 	s.redis.Kill()
 	last, err := io.ReadAll(rest)
 	if err != nil {
@@ -126,10 +126,10 @@ func TestRecordsPassMiddlewareThatCompresses(t *testing.T) {
 			s.h.ServeHTTP(wrap(opaqueWriter{w, zip}), r)
 		}))
 		t.Cleanup(srv.Close)
-		if first, _ := follow(t, &http.Client{Timeout: time.Minute}, srv.URL); !strings.Contains(first, id) {
+		if first, _ := follow(t, &http.Client{Transport: srv.Client().Transport, Timeout: time.Minute}, srv.URL); !strings.Contains(first, id) {
 			t.Errorf("%s: %q", name, first)
 		}
-		s.url = srv.URL
+		s.url, s.client = srv.URL, srv.Client()
 		s.get("/cm/feed").want(t, name, 200, id)
 	}
 }
