@@ -15,6 +15,7 @@ import (
 	"github.com/evtlog/evtlog/internal/testing/faultproxy"
 	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
+	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -309,7 +310,12 @@ func TestFollowersShareAConnection(t *testing.T) {
 		}()
 	}
 	done.Wait()
-	if n := strings.Count(srv.Do("CLIENT", "LIST"), "watcher"); n != 1 {
+	n := 0
+	wait.For(t, "a watcher", func() bool { // it connects again for each new stream
+		n = strings.Count(srv.Do("CLIENT", "LIST"), "watcher")
+		return n > 0
+	})
+	if n != 1 {
 		t.Errorf("%d connections watch the streams, want 1", n)
 	}
 }

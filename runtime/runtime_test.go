@@ -218,6 +218,7 @@ func TestDrainAndStop(t *testing.T) {
 	if read != 100 {
 		t.Errorf("%d of 100 facts are readable", read)
 	}
+	wait.For(t, "the consumer to count its acknowledgements", func() bool { return rt.Consumers()[0].Stats().Acked >= 100 })
 	if s := rt.Consumers()[0].Stats(); s.Member != "m" || s.Acked != 100 {
 		t.Errorf("the consumer's counters are %+v", s)
 	}

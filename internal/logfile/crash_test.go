@@ -94,7 +94,8 @@ func TestKilledWriter(t *testing.T) {
 		}
 		var kill *time.Timer
 		for lines := bufio.NewScanner(stdout); lines.Scan(); {
-			if kill == nil {
+			// A slow disk may acknowledge nothing in that time, so the last round waits for an append.
+			if kill == nil && (round < kills-1 || lines.Text() != "open") {
 				kill = time.AfterFunc(rand.N(60*time.Millisecond), func() { _ = cmd.Process.Kill() })
 			}
 			var stream, n int

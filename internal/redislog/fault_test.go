@@ -83,11 +83,12 @@ func TestWriterCutAtEachByte(t *testing.T) {
 func TestWriterSwallowedReply(t *testing.T) {
 	t.Parallel()
 	var h hurry
-	proxy, l, direct := faulty(t, Config{Dialer: h.dial})
+	srv, direct := realLog(t)
 	n := 0
 	for k := range 4 {
 		h.leave(wait.Timeout)
-		w := writerOf(t, l)
+		proxy := faultproxy.Start(t, srv.Addr) // a new one, or it could count the last replies of the round before
+		w := writerOf(t, openAt(t, Config{URL: proxy.URL(), Dialer: h.dial}).Log(feed(t)))
 		first := n + 1
 		for range 4 {
 			n++
@@ -237,6 +238,8 @@ func TestLateReplyReachesNobody(t *testing.T) {
 			if check(); proxy.Accepted() != before+1 {
 				t.Errorf("%s, %v: %d new connections, want 1", name, cause, proxy.Accepted()-before)
 			}
+			// Its late reply could use up the next fault.
+			wait.For(t, "the end of the old connection", func() bool { return proxy.Open() == 1 })
 		}
 	}
 }
