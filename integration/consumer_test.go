@@ -23,7 +23,7 @@ func consumerConfig(srv *redistest.Server, member string, h evtlog.Handler) fixt
 	return fixture.Process{
 		Redis: runtime.Redis{URL: srv.URL()}, Node: 2,
 		Consumers: []fixture.Consumer{{
-			Stream: streamName, Group: "g", ConsumerConfig: runtime.ConsumerConfig{Name: member, Block: 100 * time.Millisecond, MinIdle: 300 * time.Millisecond, RetryMin: 20 * time.Millisecond, RetryMax: 50 * time.Millisecond, MaxDeliveries: 4},
+			Stream: streamName, Group: "g", ConsumerConfig: runtime.ConsumerConfig{Name: member, Block: 100 * time.Millisecond, RetryMin: 20 * time.Millisecond, RetryMax: 50 * time.Millisecond, MaxDeliveries: 4},
 			Handler: h,
 		}},
 	}
@@ -119,7 +119,9 @@ func TestDeadPeerIsReclaimed(t *testing.T) {
 	ids := appendN(t, log, 30)
 	crashed(t, srv, "dead", 10)
 	var got deliveries
-	start(t, consumerConfig(srv, "alive", got.handle))
+	cfg := consumerConfig(srv, "alive", got.handle)
+	cfg.Consumers[0].MinIdle = 300 * time.Millisecond
+	start(t, cfg)
 	wait.For(t, "the dead peer's entries too", func() bool { return len(got.ids()) >= 30 && pending(srv) == nothingPending })
 	handled := got.ids()
 	slices.SortFunc(handled, evtid.ID.Compare)
@@ -175,6 +177,7 @@ func TestTrimmedPendingEntryComesFromTheArchive(t *testing.T) {
 	}
 	var got deliveries
 	cfg := consumerConfig(srv, "m1", got.handle)
+	cfg.Consumers[0].MinIdle = 300 * time.Millisecond
 	start(t, cfg)
 	wait.For(t, "all, trimmed or not", func() bool {
 		seen := map[evtid.ID]bool{}

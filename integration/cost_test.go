@@ -112,6 +112,9 @@ func (w *stateWatch) observe(e evtlog.Event) {
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	if c.State == evtlog.Ready && len(w.changes[c.Component]) == 0 {
+		return // its start, which may be told after the reset
+	}
 	if w.changes == nil {
 		w.changes = map[string][]evtlog.State{}
 	}

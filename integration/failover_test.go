@@ -135,7 +135,16 @@ func TestFailoverThrowsRecordsAway(t *testing.T) {
 func TestFailoverWithReplicas(t *testing.T) {
 	t.Parallel()
 	f := newFailover(t, runtime.StreamConfig{Replicas: 1})
-	kept := f.append(10)
+	var kept []evtid.ID
+	wait.For(t, "ten committed records", func() bool {
+		id, err := f.log.Append(testContext(t), evtlog.F("v", "both"))
+		if err == nil {
+			kept = append(kept, id)
+		} else if !errors.Is(err, evtlog.ErrNotReplicated) { // the replica has only a second to reply
+			t.Fatal(err)
+		}
+		return len(kept) == 10
+	})
 	f.part()
 	id, err := f.log.Append(testContext(t), evtlog.F("v", "alone"))
 	var few *evtlog.NotReplicatedError

@@ -52,7 +52,8 @@ func TestStopLetsAHandlerFinish(t *testing.T) {
 
 func TestInterruptedRecordIsReleasedAndLosesNoAttempt(t *testing.T) {
 	t.Parallel()
-	srv := stopDuring(t, 8*time.Second, time.Hour)
+	// From this deadline on, an interrupted handler has a whole second to return.
+	srv := stopDuring(t, 12500*time.Millisecond, time.Hour)
 	drainAll(t, startConsumer(t, srv, fixture.Consumer{ConsumerConfig: runtime.ConsumerConfig{Name: "second", MinIdle: time.Hour}, Handler: func(_ context.Context, d evtlog.Delivery) error {
 		if d.Attempts != 1 {
 			t.Errorf("%v comes as attempt %d", d.Fields, d.Attempts)

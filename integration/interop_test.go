@@ -231,10 +231,11 @@ func TestForeignMemberSharesAGroup(t *testing.T) {
 }
 
 // TestForeignMemberTakesOverFromOurs and leaves alone what ours still works on,
-// although it claims from the very beginning on each beat.
+// although it claims from the very beginning on each beat. Theirs claims only
+// what the test has made an hour old, so a stall is no reason for a takeover.
 func TestForeignMemberTakesOverFromOurs(t *testing.T) {
 	t.Parallel()
-	const minIdle = 1200 * time.Millisecond // room for a busy machine
+	const minIdle = 300 * time.Millisecond
 	srv := redistest.Start(t)
 	_, log := oneStream(t, srv, runtime.StreamConfig{})
 	ids := appendN(t, log, 5)
@@ -267,16 +268,38 @@ func TestForeignMemberTakesOverFromOurs(t *testing.T) {
 	})
 	cfg.Consumers[0].MinIdle, cfg.Consumers[0].Count = minIdle, 1
 	start(t, cfg)
-	<-begun
-	stop := foreign(t, srv, "g", "theirs", minIdle, func(e foreignEntry) { l.note(l.them, e.id) })
+	finish := sync.OnceFunc(func() { close(release) })
+	defer finish()
+	wait.Receive(t, "the slow handler", begun)
+	hour := fmt.Sprint(time.Hour.Milliseconds())
+	age := func(owner string, id evtid.ID) {
+		srv.Do("XCLAIM", key, "g", owner, "0", id.Entry(), "IDLE", hour, "JUSTID")
+	}
+	var aged time.Time
+	inTime := 0
+	wait.For(t, "six renewals that each come within MinIdle", func() bool {
+		if srv.Do("XPENDING", key, "g", "IDLE", hour, "-", "+", "1", "ours") != nothingPending {
+			return false
+		}
+		if time.Since(aged) < minIdle {
+			inTime++
+		}
+		if aged = time.Now(); inTime < 6 {
+			age("ours", ids[3])
+		}
+		return inTime == 6
+	})
+	for _, id := range ids[:3] {
+		age("dies", id)
+	}
+	stop := foreign(t, srv, "g", "theirs", time.Hour, func(e foreignEntry) { l.note(l.them, e.id) })
 	defer stop()
 	wait.For(t, "theirs has taken over what the dead one had", func() bool {
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		return l.them[ids[0].Entry()] == 1 && l.them[ids[1].Entry()] == 1 && l.them[ids[2].Entry()] == 1
 	})
-	<-time.After(2 * minIdle) // time in which a claim would have hit
-	close(release)
+	finish()
 	finished(t, srv, "g")
 	stop()
 	l.check(t, ids)

@@ -44,7 +44,7 @@ type run struct {
 // span selects after < id <= to.
 type span struct{ after, to evtid.ID }
 
-// pause is a time in which a process did not run.
+// pause is a time in which a process or Redis did not run.
 type pause struct{ from, to int64 }
 
 func newHistory(minIdle time.Duration, groups ...string) *history {
@@ -114,7 +114,7 @@ func (g *groupHistory) find(id evtid.ID, p *memberProcess, begin int64) *run {
 	return r
 }
 
-// noteAlive sees that a process was not given the processor for so long that it
+// noteAlive sees that a process had no reply from Redis for so long that it
 // cannot be said to have renewed what it holds.
 func (h *history) noteAlive(p *memberProcess, text string) error {
 	at, err := strconv.ParseInt(text, 10, 64)
@@ -235,7 +235,11 @@ func (r *run) until() int64 {
 // wasFrozen reports whether a process stood still in the time in which it should
 // have renewed what it held at the given moment.
 func (h *history) wasFrozen(p *memberProcess, at int64) bool {
-	return slices.ContainsFunc(h.frozen[p], func(x pause) bool {
+	pauses := h.frozen[p]
+	if last := h.pulse[p]; time.Duration(p.killed-last) > h.minIdle/3 { // no beat ends this pause
+		pauses = append(slices.Clip(pauses), pause{last, p.killed})
+	}
+	return slices.ContainsFunc(pauses, func(x pause) bool {
 		return x.from < at && x.to > at-int64(h.minIdle)
 	})
 }

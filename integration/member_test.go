@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/runtime"
@@ -55,7 +56,7 @@ const (
 	// sayLost GROUP AFTER TO, an evtlog.Lost.
 	sayLost = "lost"
 	// sayAlive NANOS comes on a beat, from which the parent sees whether the
-	// process was given the processor.
+	// process could reach Redis.
 	sayAlive = "alive"
 )
 
@@ -74,13 +75,19 @@ func serveMember(text string) error {
 	}
 	ctx, cancel := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 	defer cancel()
+	probe, err := redislog.Open(ctx, redislog.Config{URL: cfg.URL})
+	if err != nil {
+		return err
+	}
+	defer probe.Close()
 	m := &memberProgram{cfg: cfg}
+	m.say(sayAlive, time.Now().UnixNano()) // handlers run before Start returns
 	rt, err := fixture.Start(ctx, m.runtimeConfig())
 	if err != nil {
 		return err
 	}
 	m.say(sayReady)
-	m.beat(ctx)
+	m.beat(ctx, probe.Log(streamName))
 	stopCtx, stopped := context.WithTimeout(context.Background(), wait.Timeout)
 	defer stopped()
 	return rt.Stop(stopCtx)
@@ -142,8 +149,8 @@ func (m *memberProgram) handle(ctx context.Context, d evtlog.Delivery) error {
 	return nil
 }
 
-// beat says at each tick that the process lives, until ctx ends.
-func (m *memberProgram) beat(ctx context.Context) {
+// beat says at each tick that Redis has replied to the process, until ctx ends.
+func (m *memberProgram) beat(ctx context.Context, probe *redislog.Log) {
 	tick := time.NewTicker(m.cfg.MinIdle / 20)
 	defer tick.Stop()
 	for {
@@ -151,7 +158,9 @@ func (m *memberProgram) beat(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-tick.C:
-			m.say(sayAlive, time.Now().UnixNano())
+			if _, err := probe.Last(ctx); err == nil {
+				m.say(sayAlive, time.Now().UnixNano())
+			}
 		}
 	}
 }

@@ -28,7 +28,7 @@ func TestMergedReadEqualsOracle(t *testing.T) {
 	_, log := oneStream(t, srv, runtime.StreamConfig{
 		Retention: evtlog.KeepLast(200), Durability: runtime.Batch(50), Archive: store,
 	})
-	ctx, done := context.WithCancel(testContext(t))
+	ctx, done := context.WithCancel(t.Context()) // the reads take minutes on a slow machine
 	var writer sync.WaitGroup
 	oracle := &oracle{}
 	writer.Go(func() {

@@ -3,6 +3,7 @@ package integration
 import (
 	"context"
 	"errors"
+	"fmt"
 	"strconv"
 	"strings"
 	"sync"
@@ -53,7 +54,7 @@ func startLoad(t *testing.T, url string, streamName evtlog.StreamName) (*failove
 			}
 		},
 	})
-	log, ctx := rt.Stream(streamName), testContext(t)
+	log, ctx := rt.Stream(streamName), t.Context()
 	stopping := make(chan struct{})
 	var callers sync.WaitGroup
 	for caller := range 8 {
@@ -108,7 +109,7 @@ func (l *failovers) flowing(t *testing.T, after string) {
 
 // judge compares what was said with the stream: every acknowledged record is there once and
 // was handled, or is in a range that was reported as lost. Replication is asynchronous: a
-// master that is frozen or killed may have had more than its replica.
+// master that is frozen or killed may have had more than its replica. The callers must have ended.
 func (l *failovers) judge(t *testing.T, log *runtime.Stream) {
 	t.Helper()
 	found, values := map[evtid.ID]string{}, map[string]int{}
@@ -129,24 +130,23 @@ func (l *failovers) judge(t *testing.T, log *runtime.Stream) {
 		}
 		return true
 	})
-	l.mu.Lock()
-	defer l.mu.Unlock()
 	for _, err := range l.rejected {
 		t.Errorf("a caller was rejected: %v", err)
 	}
 	gone := 0
 	for id, value := range l.acked {
-		if found[id] == value {
-			continue
-		}
-		if gone++; !l.reported(id) {
-			t.Errorf("%s (%q) was acknowledged, is missing, and is in no Lost event: %+v", id, value, l.lost)
+		if found[id] != value {
+			gone++
+			// Losses are looked for once a second.
+			wait.For(t, fmt.Sprintf("a Lost event for %s (%q), which was acknowledged and is missing", id, value), func() bool { return l.reported(id) })
 		}
 	}
-	t.Logf("%d acknowledged, %d lost and reported in %d ranges", len(l.acked), gone, len(l.lost))
+	t.Logf("%d acknowledged, %d lost and reported", len(l.acked), gone)
 }
 
 func (l *failovers) reported(id evtid.ID) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
 	for _, lost := range l.lost {
 		if lost.Group == "" && lost.After.Less(id) && !lost.To.Less(id) {
 			return true
@@ -285,7 +285,12 @@ func TestSentinel(t *testing.T) {
 	}
 
 	old := w.Primary()
-	if reply := w.Sentinels[0].Do("SENTINEL", "FAILOVER", "main"); reply != "+OK" {
+	var reply string
+	wait.For(t, "the sentinel has heard from a replica", func() bool {
+		reply = w.Sentinels[0].Do("SENTINEL", "FAILOVER", "main")
+		return !strings.HasPrefix(reply, "-NOGOODSLAVE")
+	})
+	if reply != "+OK" {
 		t.Fatal(reply)
 	}
 	replaced(old)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"io"
 	"math/rand/v2"
 	"os"
 	"os/exec"
@@ -63,6 +64,8 @@ func runWriter(text string) {
 	})
 	must(err)
 	must(json.NewEncoder(os.Stdout).Encode("ready"))
+	_, err = io.ReadAll(os.Stdin) // it is closed when all writers are ready
+	must(err)
 	w := &writerProgram{log: rt.Stream(streamName), end: time.Now().Add(cfg.For), report: writerReport{Appended: map[string]int{}}}
 	var wg sync.WaitGroup
 	for c := range singleCallers {
@@ -123,11 +126,17 @@ func TestFourWriterProcesses(t *testing.T) {
 	var proxies []*faultproxy.Proxy
 	var programs []*os.Process
 	var wg sync.WaitGroup
+	// All begin together: one that has ended would pass its number on to one that starts late.
+	gate, begin, err := os.Pipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer gate.Close()
 	for i := range processes {
 		proxy := faultproxy.Start(t, srv.Addr)
 		text, _ := json.Marshal(writerConfig{URL: proxy.URL(), Name: strconv.Itoa(i), For: limit})
 		cmd := exec.Command(os.Args[0])
-		cmd.Env, cmd.Stderr = append(os.Environ(), writerEnv+"="+string(text)), os.Stderr
+		cmd.Env, cmd.Stdin, cmd.Stderr = append(os.Environ(), writerEnv+"="+string(text)), gate, os.Stderr
 		out, err := cmd.StdoutPipe()
 		if err == nil {
 			err = cmd.Start()
@@ -150,6 +159,7 @@ func TestFourWriterProcesses(t *testing.T) {
 			}
 		})
 	}
+	_ = begin.Close()
 	for end := time.Now().Add(limit); time.Now().Before(end); <-time.After(time.Duration(random.IntN(200)) * time.Millisecond) {
 		disturb(random, proxies[random.IntN(processes)], programs[random.IntN(processes)])
 	}

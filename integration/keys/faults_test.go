@@ -138,14 +138,16 @@ func TestRaceWithCutConnectionsAndTrims(t *testing.T) {
 
 func TestRaceThroughASlotMoveAndAFailover(t *testing.T) {
 	t.Parallel()
-	cluster, slot := redistest.StartCluster(t, 3), int(keyspace.Slot(name.Key()))
+	// Only the planned failover is allowed: any other may lose records.
+	cluster, slot := redistest.StartCluster(t, 3, "--cluster-replica-no-failover", "yes"), int(keyspace.Slot(name.Key()))
 	s := open(t, cluster.URL(), runtime.StreamConfig{})
 	r := startRace(t, s, open(t, cluster.URL(), runtime.StreamConfig{}))
 	r.progress(t)
 	owner, _ := cluster.Owner(t, slot)
-	cluster.MoveSlot(t, slot, cluster.Masters[(slices.Index(cluster.Masters, owner)+1)%3], func() {})
+	next := (slices.Index(cluster.Masters, owner) + 1) % 3
+	cluster.MoveSlot(t, slot, cluster.Masters[next], func() {})
 	r.progress(t)
-	_, replica := cluster.Owner(t, slot)
+	replica := cluster.Replicas[next]
 	replica.Do("CLUSTER", "FAILOVER")
 	wait.For(t, "the failover", func() bool { return replica.List("ROLE")[0] == "master" })
 	r.verify(t, s)
