@@ -1,13 +1,13 @@
 package replica
 
 import (
-	"cmp"
 	"log/slog"
 	"os"
 	"testing"
 
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/archive/replica/client"
+	"github.com/evtlog/evtlog/internal/freeport"
 	"github.com/evtlog/evtlog/internal/replica/api"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
@@ -17,7 +17,12 @@ import (
 func startNode(t testing.TB, cfg Config) *Node {
 	t.Helper()
 	cfg.Cluster = "test"
-	cfg.Listen = cmp.Or(cfg.Listen, "127.0.0.1:0")
+	if cfg.Listen == "" { // with port 0, another test could take the port while the node restarts
+		var err error
+		if cfg.Listen, err = freeport.Address(); err != nil {
+			t.Fatal(err)
+		}
+	}
 	if cfg.Dir == "" {
 		cfg.Dir = t.TempDir()
 	}

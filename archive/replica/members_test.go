@@ -136,7 +136,7 @@ func TestReadyAfterElections(t *testing.T) {
 		t.Fatal(err)
 	}
 	for range 2 * maxBehind {
-		if err := m.raft.Barrier(time.Second).Error(); err != nil {
+		if err := m.raft.Barrier(wait.Timeout).Error(); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -174,9 +174,10 @@ func TestWatermarkAfterLeadership(t *testing.T) {
 	if !sleep(ctx, 100*time.Millisecond) {
 		t.Fatal("no time")
 	}
-	if _, err := m.transfer(ctx, ""); err != nil && m.leadsOthers() {
-		t.Fatal(err)
-	}
+	wait.For(t, "the end of the question", func() bool {
+		m.handOver(ctx) // it may be rejected, or an election may give the leadership back
+		return len(reply) > 0
+	})
 	if err := <-reply; !errors.Is(err, api.ErrNotLeader) {
 		t.Error(err)
 	}

@@ -27,6 +27,7 @@ func TestSilentConnections(t *testing.T) {
 	// Not parallel: it would take the processors from the heartbeats of other tests.
 	who := newCallers(t)
 	var log lines
+	began := time.Now()
 	n := startNode(t, Config{Name: "a", Bootstrap: true, TLS: who.node, Logger: slogTo(&log)})
 	ctx, end := context.WithCancel(t.Context())
 	var flood sync.WaitGroup
@@ -65,8 +66,8 @@ func TestSilentConnections(t *testing.T) {
 		_ = c.Close()
 	}
 	wait.For(t, "the end of the first silent connections", func() bool { return len(opened) > 0 })
-	if got := log.count("TLS handshake"); got > 2 {
-		t.Errorf("%d lines about failed handshakes", got)
+	if got := log.count("TLS handshake"); got > 1+int(time.Since(began)/(10*time.Second)) { // one line in 10 s
+		t.Errorf("%d lines about failed handshakes in %s", got, time.Since(began))
 	}
 }
 

@@ -240,9 +240,10 @@ func offline(t *testing.T, a, b servedNode, file string) {
 		t.Errorf("recover: exit %d: %s", code, stderr)
 	}
 	alone := serveNode(t, []string{"archive", "serve"}, a)
-	if got := streams(t, alone.address); len(got) != 1 || got[0].Records != 60 {
-		t.Errorf("after the recovery: %+v", got)
-	}
+	wait.For(t, "60 records after the recovery", func() bool { // it applies the end of its log once it leads
+		got := streams(t, alone.address)
+		return len(got) == 1 && got[0].Records == 60
+	})
 
 	other := serveNode(t, []string{"archive", "serve"}, newNode(t, "x"), "--bootstrap")
 	var copied []copiedView
