@@ -3,6 +3,7 @@ package streamconsumer
 import (
 	"context"
 	"slices"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -19,26 +20,57 @@ import (
 func TestRenewalComesThreeTimesInMinIdle(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		log := &renewedLog{}
-		cfg := Config{Name: "a"}.withDefaults()
-		m := newMember(t.Context(), t.Context(), &Consumer{cfg: cfg, ports: ports{log: log, rnd: func() float64 { return 0 }}})
-		m.workers.ready = unconfirmed(tids(1))
-		ctx, cancel := context.WithTimeout(t.Context(), cfg.MinIdle+time.Second)
+		log := &touchLog{}
+		ctx, cancel := context.WithTimeout(t.Context(), defaultMinIdle+time.Second)
 		defer cancel()
-		m.renewLoop(ctx)
-		equalIDs(t, "renewed", log.ids, tids(1, 1, 1))
+		if holdingOne(t, log).renewLoop(ctx); len(log.commands) != 3 {
+			t.Errorf("the server got %v", log.commands)
+		}
 	})
 }
 
-// renewedLog notes the entries that are renewed.
-type renewedLog struct {
-	groupLog
-	ids []evtid.ID
+// A renewal that is under way must not reach the server after the release of its entries. Other
+// members would then wait MinIdle for them.
+func TestReleaseFollowsARunningRenewal(t *testing.T) {
+	t.Parallel()
+	log := &touchLog{}
+	m := holdingOne(t, log)
+	var release sync.WaitGroup
+	log.delay = func() {
+		release.Go(func() { m.releaseAtStop(m.workers.takeQueued()...) })
+		_ = supervise.Wait(t.Context(), 100*time.Millisecond)
+	}
+	err := m.renew(t.Context())
+	if release.Wait(); err != nil || !slices.Equal(log.commands, []string{"renew", "release"}) {
+		t.Errorf("the server got %v, %v", log.commands, err)
+	}
 }
 
-func (l *renewedLog) Renew(_ context.Context, _, _ string, ids []evtid.ID) ([]evtid.ID, error) {
-	l.ids = append(l.ids, ids...)
+// touchLog notes the renewals and releases. A renewal takes delay to reach it.
+type touchLog struct {
+	groupLog
+	delay    func()
+	commands []string
+}
+
+func (l *touchLog) Renew(_ context.Context, _, _ string, ids []evtid.ID) ([]evtid.ID, error) {
+	if l.delay != nil {
+		l.delay()
+	}
+	l.commands = append(l.commands, "renew")
 	return ids, nil
+}
+
+func (l *touchLog) Release(context.Context, string, string, []evtid.ID, time.Duration) error {
+	l.commands = append(l.commands, "release")
+	return nil
+}
+
+// holdingOne returns a member with one queued entry. It does not run.
+func holdingOne(t *testing.T, log groupLog) *member {
+	m := newMember(t.Context(), t.Context(), &Consumer{cfg: Config{Name: "a"}.withDefaults(), ports: ports{log: log, rnd: func() float64 { return 0 }}})
+	m.workers.ready = unconfirmed(tids(1))
+	return m
 }
 
 // onlyReleased makes a member take over the entries that were released, and no others. The member
