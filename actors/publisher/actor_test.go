@@ -21,7 +21,7 @@ import (
 func TestAnIdleWriterHasNoConnection(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t)
-	b := newBench(t, server.URL(), publisher.Config{}, nil)
+	b := benchOn(t, client(t, server.URL()), publisher.Config{}, nil)
 	b.run(t, b.IdleAfter(100*time.Microsecond).Spec())
 	idle := func() bool { return !strings.Contains(server.Do("CLIENT", "LIST"), "writer:") }
 	var l results
@@ -45,7 +45,7 @@ func TestAnIdleWriterHasNoConnection(t *testing.T) {
 func TestAPanicLosesNoAppend(t *testing.T) {
 	t.Parallel()
 	var inWriter atomic.Bool
-	b := newBench(t, redistest.Start(t).URL(), publisher.Config{OnCommit: func(_, _ evtid.ID) {
+	b := benchOn(t, client(t, redistest.Start(t).URL()), publisher.Config{OnCommit: func(_, _ evtid.ID) {
 		if inWriter.Swap(false) {
 			panic("in the writer")
 		}
@@ -79,7 +79,7 @@ func TestAPanicLosesNoAppend(t *testing.T) {
 func TestAnIdlePublisherIsDegradedForAsLongAsAppendsWouldFail(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t)
-	b := newBench(t, server.URL(), publisher.Config{}, nil)
+	b := benchOn(t, client(t, server.URL()), publisher.Config{}, nil)
 	component := b.run(t, b.IdleAfter(10*time.Millisecond).Spec())
 	server.Do("CONFIG", "SET", "maxmemory", "1")
 	if _, err := b.Append(wait.Context(t), evtlog.F("k", "v")); !errors.Is(err, evtlog.ErrOutOfMemory) {

@@ -128,7 +128,8 @@ func TestResolveOfAnArchivedIDWithoutAStream(t *testing.T) {
 	t.Parallel()
 	arch := archivetest.NewMemory()
 	server := redistest.Start(t)
-	b := start(t, server.URL(), publisher.Config{}, arch)
+	b := benchOn(t, client(t, server.URL()), publisher.Config{}, arch)
+	b.run(t, b.Spec())
 	ids := appendAll(t, b, 2)
 	archiveAll(t, arch, b)
 	server.Do("DEL", feedStream(t).Key())
@@ -156,7 +157,8 @@ func TestTheFirstIDIsAboveTheArchive(t *testing.T) {
 	if _, err := arch.Append(wait.Context(t), name, evtid.ID{}, []evtlog.Record{{ID: later}}); err != nil {
 		t.Fatal(err)
 	}
-	b := start(t, server.URL(), publisher.Config{}, arch)
+	b := benchOn(t, client(t, server.URL()), publisher.Config{}, arch)
+	b.run(t, b.Spec())
 	if id := appendAll(t, b, 1)[0]; !later.Less(id) {
 		t.Errorf("%s is not above the archived %s", id, later)
 	}

@@ -59,18 +59,12 @@ type bench struct {
 	journal
 }
 
-// start runs a publisher on url and stops it at the end of the test.
+// start runs a publisher that takes a reply for lost after a second, until the end of the test.
 func start(t testing.TB, url string, cfg publisher.Config, arch archive.Archive) *bench {
 	t.Helper()
-	b := newBench(t, url, cfg, arch)
+	b := benchOn(t, clientWithTimeout(t, url, time.Second), cfg, arch)
 	b.run(t, b.Spec())
 	return b
-}
-
-// newBench returns a publisher that takes a reply for lost after a second.
-func newBench(t testing.TB, url string, cfg publisher.Config, arch archive.Archive) *bench {
-	t.Helper()
-	return benchOn(t, clientWithTimeout(t, url, time.Second), cfg, arch)
 }
 
 func benchOn(t testing.TB, c *redislog.Client, cfg publisher.Config, arch archive.Archive) *bench {

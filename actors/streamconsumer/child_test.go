@@ -187,8 +187,11 @@ func TestKilledProcessLosesNothing(t *testing.T) {
 	if w.child("a", "hang11", 10, func(out string) bool { return strings.Contains(out, "delivered 11 1\n") }) {
 		t.Fatal("the child's handler ended it")
 	}
+	for _, e := range w.pending() {
+		w.age(e.Consumer, e.ID)
+	}
 	var j journal
-	m := w.start("b", j.handle)
+	m := w.start("b", j.handle, noTakeover)
 	wait.For(t, "a peer has taken everything over", func() bool { return w.allDone(ids[19]) })
 	// What the child had handled may not have been acknowledged yet.
 	handled := j.ids()

@@ -108,6 +108,7 @@ func fetch(t *testing.T, method, url, body string) (http.Header, []byte) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	request.Close = true // the end of any test server closes the idle connections of this client
 	reply, err := http.DefaultClient.Do(request)
 	if err != nil {
 		t.Fatal(err)

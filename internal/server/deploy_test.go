@@ -53,9 +53,11 @@ func TestRedisUser(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	// The end of any test server closes the connections of the default client.
+	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
 	for range 5 {
 		srv.Do("XADD", "orders", "*", "a", "b")
-		resp, err := http.Post(s.URL()+"/shop/orders", "application/json", strings.NewReader(`{"a":"b"}`))
+		resp, err := client.Post(s.URL()+"/shop/orders", "application/json", strings.NewReader(`{"a":"b"}`))
 		if err != nil || resp.StatusCode != http.StatusNoContent {
 			t.Fatal(resp, err)
 		}
