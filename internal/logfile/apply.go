@@ -116,7 +116,7 @@ func (a *applier) apply(e Entry) (res Result, added bool, err error) {
 	case e.Type == TypeCommit:
 		res, added, err = a.drop(e)
 	case e.Type == TypeMembers:
-		err = a.tx.Bucket(bucketState).Put(keyMembers, append(sequenceKey(e.Sequence), e.Data...))
+		err = a.tx.Bucket(bucketState).Put(keyMembers, withChecksum(keyMembers, append(sequenceKey(e.Sequence), e.Data...)))
 	}
 	if err != nil {
 		return res, false, err

@@ -29,11 +29,11 @@ var (
 	keyCut     = []byte("cut") // the highest sequence that was swept
 	keyFormat  = []byte("format")
 	keyApplied = []byte("applied") // sequence, term, chain
-	keyMembers = []byte("members") // sequence, raft's configuration
-	keyCluster = []byte("cluster")
-	keyMember  = []byte("member")
+	keyMembers = []byte("members") // sequence, raft's configuration, checksum
+	keyCluster = []byte("cluster") // id, checksum
+	keyMember  = []byte("member")  // id, checksum
 
-	format = []byte("EVTVOL\x00\x03")
+	format = []byte("EVTVOL\x00\x04")
 )
 
 const (

@@ -218,18 +218,29 @@ func (v *Volume) ChainAt(sequence uint64) (chain []byte, err error) {
 // Members returns the newest configuration of the cluster that was applied, and
 // its sequence, which is 0 if the volume has no configuration.
 func (v *Volume) Members() (sequence uint64, configuration []byte, err error) {
-	err = v.view(func(tx *bbolt.Tx) error {
-		sequence, configuration = membersOf(tx)
-		return nil
+	err = v.view(func(tx *bbolt.Tx) (err error) {
+		sequence, configuration, err = v.membersOf(tx)
+		return err
 	})
 	return sequence, configuration, err
 }
 
-func membersOf(tx *bbolt.Tx) (sequence uint64, configuration []byte) {
-	if b := tx.Bucket(bucketState).Get(keyMembers); len(b) >= 8 {
-		return binary.BigEndian.Uint64(b), bytes.Clone(b[8:])
+func (v *Volume) membersOf(tx *bbolt.Tx) (sequence uint64, configuration []byte, err error) {
+	b, err := v.checkedState(tx, keyMembers)
+	if len(b) < 8 {
+		return 0, nil, err
 	}
-	return 0, nil
+	return binary.BigEndian.Uint64(b), bytes.Clone(b[8:]), nil
+}
+
+// checkedState returns a row of the state that has a checksum, or nil if there is no such row.
+func (v *Volume) checkedState(tx *bbolt.Tx, key []byte) ([]byte, error) {
+	row := tx.Bucket(bucketState).Get(key)
+	value := checked(key, row)
+	if row != nil && value == nil {
+		return nil, v.corrupt(0, fmt.Sprintf("the row %q fails its checksum", key))
+	}
+	return value, nil
 }
 
 // Identity returns the ids of the cluster and of the member that the file belongs
@@ -249,6 +260,6 @@ func (v *Volume) SetIdentity(cluster, member string) error {
 			v.cluster, v.member = cluster, member
 		})
 		state := tx.Bucket(bucketState)
-		return errors.Join(state.Put(keyCluster, []byte(cluster)), state.Put(keyMember, []byte(member)))
+		return errors.Join(state.Put(keyCluster, withChecksum(keyCluster, []byte(cluster))), state.Put(keyMember, withChecksum(keyMember, []byte(member))))
 	})
 }

@@ -44,9 +44,11 @@ func (v *Volume) Snapshot() (*Snapshot, error) {
 	r, w := io.Pipe()
 	s := &Snapshot{ReadCloser: r}
 	var rows []byte
-	err := v.view(func(tx *bbolt.Tx) error {
+	err := v.view(func(tx *bbolt.Tx) (err error) {
 		s.Size, s.State = tx.Size(), decodeState(tx.Bucket(bucketState).Get(keyApplied))
-		s.MembersAt, s.Members = membersOf(tx)
+		if s.MembersAt, s.Members, err = v.membersOf(tx); err != nil {
+			return err
+		}
 		for i, name := range buckets[:momentBuckets] {
 			c := tx.Bucket(name).Cursor()
 			for k, b := c.First(); k != nil; k, b = c.Next() {

@@ -115,7 +115,13 @@ func (v *Volume) load(tx *bbolt.Tx) error {
 	if b := state.Get(keyCut); len(b) == 8 {
 		v.cut.Store(binary.BigEndian.Uint64(b))
 	}
-	v.cluster, v.member = string(state.Get(keyCluster)), string(state.Get(keyMember))
+	cluster, clusterErr := v.checkedState(tx, keyCluster)
+	member, memberErr := v.checkedState(tx, keyMember)
+	_, _, membersErr := v.membersOf(tx)
+	if err := errors.Join(clusterErr, memberErr, membersErr); err != nil {
+		return err
+	}
+	v.cluster, v.member = string(cluster), string(member)
 	if k, _ := tx.Bucket(bucketLog).Cursor().Last(); len(k) >= 8 {
 		v.last = binary.BigEndian.Uint64(k)
 	}
