@@ -29,12 +29,13 @@ func (m *member) bounds(ctx context.Context, stream evtlog.StreamName) (archive.
 	}
 	last, err := m.vol.LastCommit()
 	if err != nil {
-		return archive.Stream{}, err
+		return archive.Stream{}, m.elsewhere(err)
 	}
 	for {
 		moved := m.vol.Moved()
 		if m.vol.State().Sequence >= last {
-			return m.vol.Reach(ctx, stream, evtid.ID{})
+			b, err := m.vol.Reach(ctx, stream, evtid.ID{})
+			return b, m.elsewhere(err)
 		}
 		if lead := m.notLeader(); lead != nil {
 			return archive.Stream{}, lead
@@ -68,8 +69,7 @@ func (m *member) spans(ctx context.Context, stream evtlog.StreamName, key string
 	ctx, cancel := context.WithTimeout(ctx, behindLimit)
 	defer cancel()
 	spans, err := m.vol.Spans(ctx, stream, key, atLeast)
-	m.endIfDamaged(err)
-	return spans, err
+	return spans, m.elsewhere(err)
 }
 
 // entry returns the stored bytes of an entry, for a node whose own is damaged.
@@ -93,4 +93,13 @@ func (m *member) endIfDamaged(err error) {
 	if errors.Is(err, archive.ErrCorrupt) && len(m.servers()) > 1 {
 		m.end(err)
 	}
+}
+
+// elsewhere is endIfDamaged for a call that the next leader can reply to. If the member has ended,
+// the result wraps only api.ErrNotReady, because a client takes damage for final.
+func (m *member) elsewhere(err error) error {
+	if m.endIfDamaged(err); err != nil && m.ctx.Err() != nil {
+		return fmt.Errorf("replica: %w: %s", api.ErrNotReady, err.Error())
+	}
+	return err
 }

@@ -50,12 +50,26 @@ func (s raftFiles) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	}
 	rows, err := s.m.vol.Snapshot()
 	if err != nil {
+		s.m.endIfDamaged(err)
 		return nil, nil, err
 	}
 	return &raft.SnapshotMeta{
 		Version: 1, ID: id, Index: rows.State.Sequence, Term: rows.State.Term, Size: rows.Size,
 		Configuration: raft.DecodeConfiguration(rows.Members), ConfigurationIndex: rows.MembersAt,
-	}, rows, nil
+	}, watchedRows{rows, s.m}, nil
+}
+
+// watchedRows ends the member if its snapshot meets damage.
+type watchedRows struct {
+	io.ReadCloser
+	m *member
+}
+
+// Read implements io.Reader.
+func (r watchedRows) Read(b []byte) (int, error) {
+	n, err := r.ReadCloser.Read(b)
+	r.m.endIfDamaged(err)
+	return n, err
 }
 
 // Create implements raft.SnapshotStore.
