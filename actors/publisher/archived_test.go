@@ -3,6 +3,7 @@ package publisher_test
 import (
 	"context"
 	"errors"
+	"os"
 	"testing"
 	"time"
 
@@ -189,7 +190,11 @@ func TestTheArchiveIsAway(t *testing.T) {
 		t.Errorf("append without the archive: %v", err)
 	}
 	arch.SetHook(nil)
-	if err := b.Resolve(wait.Context(t), uncertain.ID); err != nil {
+	wait.For(t, "a reply of Redis within the short timeout", func() bool {
+		err = b.Resolve(wait.Context(t), uncertain.ID)
+		return !errors.Is(err, os.ErrDeadlineExceeded)
+	})
+	if err != nil {
 		t.Errorf("resolve once the archive is back: %v", err)
 	}
 	if err := system.Stop(wait.Context(t)); err != nil {

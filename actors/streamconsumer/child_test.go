@@ -56,11 +56,10 @@ func consumeInChild(name string) error {
 	if name == orderedName {
 		cfg.Name, cfg.Ordered, cfg.Workers = "", true, 8
 	}
-	if strings.HasPrefix(os.Getenv(childKillEnv), "hang") {
-		cfg.MinIdle = time.Hour // it keeps the entries behind the handler until it is killed
-	}
 	if os.Getenv(childKillEnv) == drill {
 		cfg.Handler = drillHandler
+	} else {
+		cfg.MinIdle = time.Hour // it keeps its name and its entries until the parent ends them
 	}
 	if _, err := fmt.Sscan(os.Getenv(childMaxEnv), &cfg.MaxDeliveries); err != nil {
 		return err
@@ -116,7 +115,8 @@ func drillHandler(ctx context.Context, d evtlog.Delivery) error {
 }
 
 // child runs the child until its handler ends it, or until done, and kills it
-// then. killed tells which; out is what it printed.
+// then. killed tells which; out is what it printed. Afterwards its leases have run out, and its
+// entries are idle.
 func (w *world) child(name, kill string, max int, done func(out string) bool) (killed bool) {
 	w.t.Helper()
 	out := &output{}
@@ -139,6 +139,12 @@ func (w *world) child(name, kill string, max int, done func(out string) bool) (k
 	<-ended
 	if state := cmd.ProcessState; strings.Contains(out.String(), "error") || state.Exited() && state.ExitCode() != childExit {
 		w.t.Fatalf("child %s: %v\n%s", name, state, out)
+	}
+	for _, lease := range w.server.List("KEYS", w.stream.Lease("*")) {
+		w.server.Do("DEL", lease)
+	}
+	for _, e := range w.pending() {
+		w.age(e.Consumer, e.ID)
 	}
 	return cmd.ProcessState.ExitCode() == childExit
 }
@@ -186,9 +192,6 @@ func TestKilledProcessLosesNothing(t *testing.T) {
 	ids := w.append(20)
 	if w.child("a", "hang11", 10, func(out string) bool { return strings.Contains(out, "delivered 11 1\n") }) {
 		t.Fatal("the child's handler ended it")
-	}
-	for _, e := range w.pending() {
-		w.age(e.Consumer, e.ID)
 	}
 	var j journal
 	m := w.start("b", j.handle, noTakeover)
