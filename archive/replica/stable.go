@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"runtime/debug"
+	"slices"
 	"time"
 
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
@@ -16,6 +17,9 @@ import (
 
 // maxStableValue is more than the bytes of any term, address or id in raft.db.
 const maxStableValue = 1024
+
+// stableKeys are all keys of raft.db: those of raft 1.7.3, and keyMemberID.
+var stableKeys = []string{"CurrentTerm", "LastVoteTerm", "LastVoteCand", string(keyMemberID)}
 
 // openStable opens raft.db. A damaged one may make bbolt panic, or read beyond the mapped file.
 func openStable(path string) (stable *raftboltdb.BoltStore, err error) {
@@ -71,7 +75,8 @@ func checkPageSizes(tx *bbolt.Tx) error {
 	}
 }
 
-// checkBuckets finds a length that bbolt would allocate, and a bucket in which it would descend for ever.
+// checkBuckets finds a length that bbolt would allocate, a bucket in which it would descend for ever,
+// and a damaged key or offset, which would hide a vote or point to other memory.
 func checkBuckets(tx *bbolt.Tx) error {
 	return tx.ForEach(func(name []byte, b *bbolt.Bucket) error {
 		if len(name) > maxStableValue || !isOneLeaf(b) {
@@ -80,6 +85,9 @@ func checkBuckets(tx *bbolt.Tx) error {
 		return b.ForEach(func(key, value []byte) error {
 			if value == nil || len(key)+len(value) > maxStableValue {
 				return fmt.Errorf("an entry has a key of %d bytes and a value of %d", len(key), len(value))
+			}
+			if !slices.Contains(stableKeys, string(key)) {
+				return errors.New("an entry has an unknown key")
 			}
 			return nil
 		})

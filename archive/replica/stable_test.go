@@ -36,3 +36,15 @@ func TestDamagedLengthOfAVote(t *testing.T) {
 		t.Errorf("error %v, want ErrCorrupt", err)
 	}
 }
+
+// A vote under a damaged key would be forgotten.
+func TestDamagedKeyOfRaftDB(t *testing.T) {
+	t.Parallel()
+	path := filepath.Join(t.TempDir(), raftFile)
+	stable, err := openStable(path)
+	must(t, err)
+	must(t, errors.Join(stable.SetUint64([]byte("LastVoteTerl"), 7), stable.Close()))
+	if _, err := openStable(path); !errors.Is(err, archive.ErrCorrupt) {
+		t.Errorf("error %v, want ErrCorrupt", err)
+	}
+}
