@@ -208,6 +208,7 @@ func TestCluster(t *testing.T) {
 	replaced(owner)
 
 	// A frozen master is replaced, and comes back when it is no longer wanted.
+	c.SetNodeTimeout(time.Second)
 	owner, _ = c.Owner(t, slot)
 	owner.Pause()
 	l.flowing(t, "the master froze")

@@ -2,9 +2,11 @@ package redistest
 
 import (
 	"net"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/evtlog/evtlog/internal/testing/wait"
 )
@@ -16,8 +18,8 @@ type Cluster struct {
 	Masters, Replicas []*Server
 }
 
-// StartCluster starts a cluster of n masters, each with a replica. A master that does not
-// reply for a second is replaced.
+// StartCluster starts a cluster of n masters, each with a replica. A stall of the machine
+// causes no failover; see [Cluster.SetNodeTimeout].
 func StartCluster(t testing.TB, n int, args ...string) *Cluster {
 	t.Helper()
 	c := &Cluster{}
@@ -45,7 +47,7 @@ func StartCluster(t testing.TB, n int, args ...string) *Cluster {
 		id := c.Masters[i].Do("CLUSTER", "MYID")
 		wait.For(t, "a replica to follow its master", func() bool { return replica.Do("CLUSTER", "REPLICATE", id) == "+OK" })
 	}
-	wait.For(t, "a complete cluster", func() bool {
+	complete := func() bool {
 		for i, s := range all {
 			info := s.Do("CLUSTER", "INFO")
 			if !strings.Contains(info, "cluster_state:ok") || !strings.Contains(info, "cluster_known_nodes:"+strconv.Itoa(2*n)) {
@@ -56,8 +58,18 @@ func StartCluster(t testing.TB, n int, args ...string) *Cluster {
 			}
 		}
 		return true
-	})
+	}
+	wait.For(t, "a complete cluster", complete) // with a short timeout, the nodes gossip quickly
+	c.SetNodeTimeout(15 * time.Second)
+	wait.For(t, "a complete cluster", complete)
 	return c
+}
+
+// SetNodeTimeout sets how long a master may be silent before it is replaced. All servers must run.
+func (c *Cluster) SetNodeTimeout(d time.Duration) {
+	for _, s := range slices.Concat(c.Masters, c.Replicas) {
+		s.Do("CONFIG", "SET", "cluster-node-timeout", strconv.FormatInt(d.Milliseconds(), 10))
+	}
 }
 
 // URL names one node; the others are found from there.
@@ -66,27 +78,22 @@ func (c *Cluster) URL() string { return "redis://" + c.Masters[0].Addr }
 // Owner returns the server that has a slot now, and a replica of it, or nil if it has none.
 func (c *Cluster) Owner(t testing.TB, slot int) (owner, replica *Server) {
 	t.Helper()
-	all := append(append([]*Server{}, c.Masters...), c.Replicas...)
-	for _, asked := range all {
-		if !asked.Running() || !strings.Contains(asked.Do("CLUSTER", "INFO"), "cluster_state:ok") {
-			continue
+	running := slices.DeleteFunc(slices.Concat(c.Masters, c.Replicas), func(s *Server) bool { return !s.Running() })
+	asked := -1
+	wait.For(t, "a node of the cluster that is in order", func() bool {
+		asked = slices.IndexFunc(running, func(s *Server) bool { return strings.Contains(s.Do("CLUSTER", "INFO"), "cluster_state:ok") })
+		return asked >= 0
+	})
+	id := slotOwner(running[asked].Do("CLUSTER", "NODES"), slot)
+	for _, s := range running {
+		switch nodes := s.Do("CLUSTER", "NODES"); {
+		case s.Do("CLUSTER", "MYID") == id:
+			owner = s
+		case strings.Contains(nodes, "myself,slave "+id):
+			replica = s
 		}
-		id := slotOwner(asked.Do("CLUSTER", "NODES"), slot)
-		for _, s := range all {
-			if !s.Running() {
-				continue
-			}
-			switch nodes := s.Do("CLUSTER", "NODES"); {
-			case s.Do("CLUSTER", "MYID") == id:
-				owner = s
-			case strings.Contains(nodes, "myself,slave "+id):
-				replica = s
-			}
-		}
-		return owner, replica
 	}
-	t.Fatal("no node of the cluster is in order")
-	return nil, nil
+	return owner, replica
 }
 
 // slotOwner reads the id of a slot's owner out of CLUSTER NODES.
