@@ -38,7 +38,7 @@ func (m *member) append(ctx context.Context, commits []commit.Commit) (evtid.ID,
 	for len(commits) > 0 {
 		held, err := m.vol.Holds(commits[0])
 		if err != nil {
-			return evtid.ID{}, m.elsewhere(fmt.Errorf("replica: append to %s: %w: %w", first.Stream, api.ErrNotReady, err))
+			return evtid.ID{}, m.failOver(fmt.Errorf("replica: append to %s: %w: %w", first.Stream, api.ErrNotReady, err))
 		}
 		if !held {
 			break
@@ -70,7 +70,7 @@ func (m *member) drop(ctx context.Context, data []byte) error {
 	}
 	switch a := m.replicate(ctx, d.Stream, data); {
 	case a.err != nil:
-		return m.elsewhere(fmt.Errorf("replica: drop in %s: %w", d.Stream, a.err))
+		return m.failOver(fmt.Errorf("replica: drop in %s: %w", d.Stream, a.err))
 	case !a.result.Accepted:
 		return floor.Conflict(d.Stream, d.Floor, a.result.Watermark)
 	}

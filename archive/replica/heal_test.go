@@ -94,6 +94,11 @@ func wantKeptFiles(t *testing.T, n *Node, last int) {
 		started <- err
 	}()
 	wait.For(t, "the node's decision", func() bool { return len(started) > 0 || log.count("keeps its damaged files") > 0 })
+	if len(started) == 0 {
+		if _, err := newTestClient(t, client.Config{}, n).Verify(ctx, n.Address()); !errors.Is(err, archive.ErrCorrupt) {
+			t.Errorf("Verify of the waiting node returned %v", err)
+		}
+	}
 	cancel()
 	if err := <-started; !errors.Is(err, archive.ErrCorrupt) {
 		t.Errorf("the start returned %v", err)
@@ -119,6 +124,19 @@ func TestDamagedFilesAreKeptWhileNoOtherNodeLeads(t *testing.T) {
 	wantKeptFiles(t, nodes[0], 200)
 }
 
+func TestDamagedFilesAreKeptBesideANewClusterOfTheSameName(t *testing.T) {
+	t.Parallel()
+	old, other := startCluster(t, 1)[0], startCluster(t, 1)[0]
+	write(t, old, 1, 100)
+	stopNode(t, old)
+	must(t, os.Remove(old.path(raftFile)))
+	old.cfg.Peers = []string{other.Address()}
+	wantKeptFiles(t, old, 100)
+	if old.anotherLeads(t.Context(), old.storedCluster()) || !old.anotherLeads(t.Context(), other.clusterID()) {
+		t.Errorf("%s is taken for the leader of %s, or not of its own cluster", other.clusterID(), old.storedCluster())
+	}
+}
+
 func TestArchiveThatNamesNoClusterIsKept(t *testing.T) {
 	t.Parallel()
 	nodes := startCluster(t, 1)
@@ -128,10 +146,12 @@ func TestArchiveThatNamesNoClusterIsKept(t *testing.T) {
 	wantKeptFiles(t, nodes[0], 100)
 }
 
-// With a node down, a damaged one must stay a member: the others need its vote.
+// With a node down, a damaged one must stay a member: the others need its vote. The reply of
+// a node without a vote does not count.
 func TestDamagedNodeStaysWithoutAMajority(t *testing.T) {
 	t.Parallel()
 	nodes := filledCluster(t)
+	wantLevel(t, []*Node{startNode(t, Config{Name: "d", NonVoter: true, Peers: []string{nodes[0].Address()}})}, 100)
 	makeLeader(t, nodes[0], "a")
 	stopNode(t, nodes[2])
 	former := nodes[1].current.Load()

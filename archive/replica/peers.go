@@ -30,6 +30,8 @@ func (n *Node) loadPeers() error {
 
 // rememberPeers stores the addresses of the other members, if there are any and they have changed.
 func (n *Node) rememberPeers(addresses []string) error {
+	// A node that reads the log again meets its own former member.
+	addresses = slices.DeleteFunc(addresses, func(a string) bool { return a == n.address })
 	if known := n.remembered.Load(); len(addresses) == 0 || known != nil && slices.Equal(*known, addresses) {
 		return nil
 	}

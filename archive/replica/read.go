@@ -29,13 +29,13 @@ func (m *member) bounds(ctx context.Context, stream evtlog.StreamName) (archive.
 	}
 	last, err := m.vol.LastCommit()
 	if err != nil {
-		return archive.Stream{}, m.elsewhere(err)
+		return archive.Stream{}, m.failOver(err)
 	}
 	for {
 		moved := m.vol.Moved()
 		if m.vol.State().Sequence >= last {
 			b, err := m.vol.Reach(ctx, stream, evtid.ID{})
-			return b, m.elsewhere(err)
+			return b, m.failOver(err)
 		}
 		if lead := m.notLeader(); lead != nil {
 			return archive.Stream{}, lead
@@ -69,7 +69,7 @@ func (m *member) spans(ctx context.Context, stream evtlog.StreamName, key string
 	ctx, cancel := context.WithTimeout(ctx, behindLimit)
 	defer cancel()
 	spans, err := m.vol.Spans(ctx, stream, key, atLeast)
-	return spans, m.elsewhere(err)
+	return spans, m.failOver(err)
 }
 
 // entry returns the stored bytes of an entry, for a node whose own is damaged.
@@ -95,9 +95,9 @@ func (m *member) endIfDamaged(err error) {
 	}
 }
 
-// elsewhere is endIfDamaged for a call that the next leader can reply to. If the member has ended,
+// failOver is endIfDamaged for a call that the next leader can reply to. If the member has ended,
 // the result wraps only api.ErrNotReady, because a client takes damage for final.
-func (m *member) elsewhere(err error) error {
+func (m *member) failOver(err error) error {
 	if m.endIfDamaged(err); err != nil && m.ctx.Err() != nil {
 		return fmt.Errorf("replica: %w: %s", api.ErrNotReady, err.Error())
 	}

@@ -194,6 +194,9 @@ func (s service) Status(_ context.Context, req *connect.Request[pb.StatusRequest
 // Verify implements the call.
 func (s service) Verify(ctx context.Context, _ *connect.Request[pb.VerifyRequest]) (*connect.Response[pb.VerifyResponse], error) {
 	m, err := s.node.member()
+	if fault := *s.node.fault.Load(); err != nil && errors.Is(fault, archive.ErrCorrupt) {
+		err = fault
+	}
 	if err != nil {
 		return reply[pb.VerifyResponse](nil, err)
 	}
