@@ -81,10 +81,6 @@ func TestMiniredisAnnouncements(t *testing.T) {
 	if reply := pinged.Receive(); reply != (redis.Pong{}) {
 		t.Fatalf("the ping of a subscription: %v", reply)
 	}
-	if _, err := s.Receive(within(t, time.Millisecond)); !errors.Is(err, context.DeadlineExceeded) {
-		t.Fatalf("silence: %v", err)
-	}
-	s = subscribe(t, l.c)
 	w := writerOf(t, l)
 	w.Append(at(1), nil)
 	w.Publish([]byte("hello"))
@@ -102,6 +98,10 @@ func TestMiniredisAnnouncements(t *testing.T) {
 	}
 	if got, err := s.Receive(t.Context()); err != nil || string(got) != "hello" {
 		t.Fatalf("%q, %v", got, err)
+	}
+	// This comes last: it closes the subscription, which the server counts until it notices.
+	if _, err := s.Receive(within(t, time.Millisecond)); !errors.Is(err, context.DeadlineExceeded) {
+		t.Fatalf("silence: %v", err)
 	}
 }
 
