@@ -110,7 +110,7 @@ linters:
       - std-error-handling # Close, Flush and printing to stdout and stderr
     rules:
       # Programs own the process.
-      - path: ^(cmd|examples|bench|integration/storm|internal/testing/screenshots)/
+      - path: ^(cmd|examples|bench|integration/storm|internal/testing/screenshots|internal/testing/stall)/
         linters: [forbidigo]
       # Errors and values that need no verb are documented as "ErrX: when it occurs".
       - linters: [revive]

@@ -8,6 +8,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/internal/testing/browser"
+	"github.com/evtlog/evtlog/internal/testing/tools"
 	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
@@ -18,6 +19,7 @@ const perSecond = 5000
 // page must show only a few of them, and must not keep what it has shown.
 func TestPageUnderLoad(t *testing.T) {
 	t.Parallel()
+	tools.Test(t)
 	s := serve(t, Options{}, ok)
 	ctx, cancel := context.WithCancel(t.Context())
 	var flood sync.WaitGroup

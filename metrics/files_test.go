@@ -13,6 +13,7 @@ import (
 
 	"github.com/evtlog/evtlog/archive/replica"
 	"github.com/evtlog/evtlog/internal/replica/api"
+	"github.com/evtlog/evtlog/internal/testing/tools"
 	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/metrics"
 )
@@ -64,9 +65,10 @@ func TestFilesNameRealMetrics(t *testing.T) {
 
 func TestRulesPassPromtool(t *testing.T) {
 	t.Parallel()
+	tools.Test(t)
 	path, err := exec.LookPath("promtool")
 	if err != nil {
-		t.Fatalf("promtool is not on PATH; run scripts/test.sh, which installs it: %v", err)
+		t.Fatalf("promtool is not on PATH; run scripts/test.sh --tools, which installs it: %v", err)
 	}
 	for _, args := range [][]string{{"check", "rules", "alerts.yaml"}, {"test", "rules", "alerts_test.yaml"}} {
 		if out, err := exec.Command(path, args...).CombinedOutput(); err != nil {

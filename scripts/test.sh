@@ -1,15 +1,17 @@
 #!/usr/bin/env bash
-# Runs the tests, on a real redis-server and in a real browser.
+# Runs the tests, on a real redis-server.
 #
-#   scripts/test.sh                              all but the long tests
+#   scripts/test.sh                              the tests that need only Go and redis-server
 #   scripts/test.sh -race -run TestMint ./evtid  other arguments go to go test
+#   scripts/test.sh --tools                      also the tests that need a browser or other programs
+#   scripts/test.sh --stall                      freezes the tests at random, for up to a second
 #   scripts/test.sh --long                       the long tests
 #   scripts/test.sh --storm                      three seeds of the storm
 #   scripts/test.sh --fuzz                       each fuzz test for 10 s, or for -fuzztime
 #   scripts/test.sh --servers [--long|--storm]   the tests that use Redis, on Redis 8 and on Valkey
 #
-# The tests need redis-server, chromium, npm, nginx, promtool, python3 and curl, and -race needs a
-# C compiler. Missing ones are installed with apt-get, which is the only step that needs root.
+# --tools and --long need chromium, npm, nginx, promtool, python3, curl and openssl, --stall needs ps, and
+# -race a C compiler. Missing ones, and redis-server, are installed with apt-get, which is the only step that needs root.
 # --servers installs its servers, and --long SeaweedFS and DuckDB, with micromamba, into ~/.cache/evtlog.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
@@ -92,7 +94,7 @@ run() {
 	esac
 }
 
-mode='' matrix=false race=false packages='' all=./...
+mode='' matrix=false tools=false stall=false race=false packages='' all=./...
 for arg in "$@"; do
 	shift
 	case $arg in
@@ -102,6 +104,8 @@ for arg in "$@"; do
 		mode=$arg
 		;;
 	--servers) matrix=true ;;
+	--tools) tools=true ;;
+	--stall) stall=true ;;
 	. | ./* | github.com/*) packages+=" $arg" ;;
 	*) set -- "$@" "$arg" ;;
 	esac
@@ -109,7 +113,18 @@ for arg in "$@"; do
 done
 
 has go || fail "go is not on PATH; install Go 1.26 or later from https://go.dev/dl"
-apt_install redis-server chromium npm nginx promtool:prometheus python3 curl
+apt_install redis-server
+if $tools || [ "$mode" = --long ]; then
+	apt_install chromium npm nginx promtool:prometheus python3 curl openssl
+	export EVTLOG_TOOLS=1
+fi
+if $stall; then
+	apt_install ps:procps
+	stall_dir=$(mktemp -d)
+	trap 'rm -r "$stall_dir"' EXIT
+	go build -o "$stall_dir" ./internal/testing/stall
+	set -- -exec "$stall_dir/stall" "$@" # go test caches no result of such a run
+fi
 if $race; then
 	apt_install "$(go env CC):build-essential"
 fi

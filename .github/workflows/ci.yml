@@ -1,4 +1,4 @@
-# Each change runs .ci/run and govulncheck. Each night adds a long storm on each server, and fuzzing.
+# Each change runs .ci/run and govulncheck. Each night adds a long storm on each server, the tests under stalls, and fuzzing.
 name: CI
 
 on:
@@ -63,6 +63,17 @@ jobs:
         with:
           name: storm-${{ matrix.server }}
           path: /tmp/evtlog-storm-*
+
+  stall:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v5
+        with: {persist-credentials: false}
+      - uses: actions/setup-go@v6
+        with: {go-version: "1.26", check-latest: true}
+      - run: scripts/test.sh --stall --tools -count 3
 
   fuzz:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'

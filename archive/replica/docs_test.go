@@ -12,12 +12,14 @@ import (
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/replica/api"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
+	"github.com/evtlog/evtlog/internal/testing/tools"
 )
 
 // The certificates that docs/operations-archive.md has people make are those that
 // three nodes and a client need.
 func TestCertificateRecipe(t *testing.T) {
 	t.Parallel()
+	tools.Test(t)
 	page, err := os.ReadFile("../../docs/operations-archive.md")
 	if err != nil {
 		t.Fatal(err)

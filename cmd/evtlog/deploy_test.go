@@ -19,6 +19,7 @@ import (
 
 	"github.com/evtlog/evtlog/internal/server"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
+	"github.com/evtlog/evtlog/internal/testing/tools"
 	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
@@ -123,13 +124,14 @@ func TestComposeCommands(t *testing.T) {
 
 // TestReadmeServer serves, appends and reads with the commands of the README.
 func TestReadmeServer(t *testing.T) {
+	tools.Test(t)
 	text, err := os.ReadFile("../../README.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	public := redistest.FreeAddr(t)
 	here := strings.ReplaceAll(string(text), "127.0.0.1:4437", public)
-	commands := regexp.MustCompile(`(?m)^evtlog (serve .*)\n(?s:.*?)^(curl .*)\n(curl .*)$`).FindStringSubmatch(here)
+	commands := regexp.MustCompile(`(?m)^go run \./cmd/evtlog (serve .*)\n(?s:.*?)^(curl .*)\n(curl .*)$`).FindStringSubmatch(here)
 	if commands == nil {
 		t.Fatal("the README does not serve, append and read")
 	}

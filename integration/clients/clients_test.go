@@ -22,6 +22,7 @@ import (
 	"github.com/evtlog/evtlog/internal/testing/faultproxy"
 	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
+	"github.com/evtlog/evtlog/internal/testing/tools"
 	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/runtime"
 )
@@ -55,7 +56,7 @@ func snippet(t *testing.T, heading, url string) string {
 func needs(t *testing.T, tool string) {
 	t.Helper()
 	if _, err := exec.LookPath(tool); err != nil {
-		t.Fatalf("%s is not installed; scripts/test.sh installs it", tool)
+		t.Fatalf("%s is not installed; scripts/test.sh --tools installs it", tool)
 	}
 }
 
@@ -268,6 +269,7 @@ func (p *page) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 // record, once and in order.
 func TestClientsReadEverything(t *testing.T) {
 	t.Parallel()
+	tools.Test(t)
 	p, origin := newPage(t, "Browser")
 	s := newSite(t, origin)
 	first, err := s.log.Append(t.Context())
@@ -294,6 +296,7 @@ func TestClientsReadEverything(t *testing.T) {
 
 func TestCurl(t *testing.T) {
 	t.Parallel()
+	tools.Test(t)
 	needs(t, "curl")
 	s := newSite(t)
 	out, err := exec.CommandContext(t.Context(), "sh", "-ec", snippet(t, "curl", s.url(t))).Output()
@@ -306,6 +309,7 @@ func TestCurl(t *testing.T) {
 // before it has read them.
 func TestConsumerGroup(t *testing.T) {
 	t.Parallel()
+	tools.Test(t)
 	srv := redistest.Start(t)
 	rt, err := fixture.Start(t.Context(), fixture.Process{
 		Redis: runtime.Redis{URL: srv.URL()},

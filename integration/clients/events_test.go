@@ -18,6 +18,7 @@ import (
 
 	"github.com/evtlog/evtlog/internal/testing/browser"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
+	"github.com/evtlog/evtlog/internal/testing/tools"
 	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
@@ -157,6 +158,7 @@ func wantEvents(t *testing.T, what, output string, events []string) {
 
 func TestRealEventsComeBackTheSame(t *testing.T) {
 	t.Parallel()
+	tools.Test(t)
 	events := append(webhooks(t), awkwardEvents...)
 	p := buildProgram(t)
 	p.run("append shop/orders", "\ufeff"+strings.Join(events, "\r\n"))

@@ -16,6 +16,7 @@ import (
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/replica/api"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
+	"github.com/evtlog/evtlog/internal/testing/tools"
 	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/internal/timearg"
 )
@@ -90,6 +91,7 @@ func TestRedisUser(t *testing.T) {
 // TestCertificates pastes the recipe into a shell.
 func TestCertificates(t *testing.T) {
 	t.Parallel()
+	tools.Test(t)
 	dir := t.TempDir()
 	page, err := os.ReadFile("../../docs/operations-archive.md")
 	if err != nil {

@@ -107,6 +107,8 @@ var table = []row{
 	// Programs, and what only they and tests use.
 	{path: "internal/testing/archtest"},
 	{path: "internal/testing/long"},
+	{path: "internal/testing/tools"},
+	{path: "internal/testing/stall"},
 	{path: "internal/child", may: []string{"internal/devredis"}},
 	{path: "internal/freeport"},
 	{path: "internal/testing/fixture", may: []string{".", "runtime", "internal/redislog"}},

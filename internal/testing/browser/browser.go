@@ -28,7 +28,7 @@ type Browser struct {
 	stop context.CancelFunc
 }
 
-// Start starts the Chromium that is on PATH. Without one it fails: scripts/test.sh
+// Start starts the Chromium that is on PATH. Without one it fails: scripts/test.sh --tools
 // installs it.
 func Start(ctx context.Context) (*Browser, error) {
 	path := ""
@@ -38,7 +38,7 @@ func Start(ctx context.Context) (*Browser, error) {
 		}
 	}
 	if path == "" {
-		return nil, errors.New("no chromium is on PATH; run scripts/test.sh, which installs it")
+		return nil, errors.New("no chromium is on PATH; run scripts/test.sh --tools, which installs it")
 	}
 	ctx, stop := chromedp.NewContext(ctx, chromedp.WithAllocatorOptions(chromedp.ExecPath(path), chromedp.ModifyCmdFunc(prepare), chromedp.Flag("enable-precise-memory-info", true)))
 	if err := chromedp.Do(ctx); err != nil {
