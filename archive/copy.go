@@ -9,6 +9,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/atomicids"
 )
 
 // copyBytes is about how many bytes of records Copy appends at a time.
@@ -72,11 +73,13 @@ func (c *copier) records(ctx context.Context, top evtid.ID) error {
 			return cmp.Or(c.append(ctx, batch), err)
 		}
 		batch = append(batch, r)
-		if size += recordBytes + evtlog.Size(r.Fields); size >= copyBytes {
-			if err := c.append(ctx, batch); err != nil {
+		size += recordBytes + evtlog.Size(r.Fields)
+		if size >= copyBytes {
+			n := atomicids.Whole(c.w, batch)
+			if err := c.append(ctx, batch[:n]); err != nil {
 				return err
 			}
-			batch, size = batch[:0], 0
+			batch, size = slices.Delete(batch, 0, n), 0
 		}
 	}
 	return c.append(ctx, batch)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/atomicids"
 	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/internal/supervise"
 )
@@ -19,8 +20,6 @@ import (
 // that is absent then stays absent, and takes new ids.
 
 const (
-	// maxAtomicRecords limits the time for which one append blocks the server.
-	maxAtomicRecords = 500
 	// maxVoided is how many connections may break during an attempt before it is rejected.
 	maxVoided = 10
 	// movingPause is the time between two attempts while a cluster moves the slot.
@@ -66,9 +65,9 @@ func (p *Publisher) checkAtomic(records []evtlog.Record) (cost int, err error) {
 		}
 		size, cost = size+evtlog.Size(r.Fields), cost+charge(r.Fields)
 	}
-	if len(records) > maxAtomicRecords || size > evtlog.DefaultMaxRecordBytes || cost > p.queue.limits.bytes {
+	if len(records) > atomicids.MaxRecords || size > atomicids.MaxBytes || cost > p.queue.limits.bytes {
 		return 0, rejected(p.name, fmt.Errorf("%w: %d records of %d bytes; an atomic append takes up to %d records of %d bytes together, so split it",
-			evtlog.ErrTooLarge, len(records), size, maxAtomicRecords, evtlog.DefaultMaxRecordBytes))
+			evtlog.ErrTooLarge, len(records), size, atomicids.MaxRecords, atomicids.MaxBytes))
 	}
 	return cost, nil
 }
@@ -100,12 +99,11 @@ func (p *Publisher) attempt(ctx context.Context, a *redislog.Atomic, cost int) (
 
 // mintAtomic gives each record its id, and returns the last one. The ids are minted in a row, so
 // that package httpclient can derive the others.
-func (w *writer) mintAtomic(a *redislog.Atomic) (id evtid.ID, err error) {
-	for i := 0; i < len(a.Records) && err == nil; i++ {
-		id, err = w.minter.Mint(w.mintAt.ms, w.mintAt.number)
-		a.Records[i].ID = id
+func (w *writer) mintAtomic(a *redislog.Atomic) (evtid.ID, error) {
+	if err := atomicids.Mint(&w.minter, w.mintAt.ms, w.mintAt.number, a.Records); err != nil {
+		return evtid.ID{}, err
 	}
-	return id, err
+	return a.Records[len(a.Records)-1].ID, nil
 }
 
 // finishUnwritten finishes an attempt that its guard has stopped. That is no fault of the publisher.

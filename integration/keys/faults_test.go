@@ -6,11 +6,14 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
 
 	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/archive"
+	"github.com/evtlog/evtlog/internal/commit"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
 	"github.com/evtlog/evtlog/internal/testing/faultproxy"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
@@ -189,4 +192,59 @@ func TestIfLastDoesNotGuessWithoutTheArchive(t *testing.T) {
 	_, err := without.Key("a").AppendAtomic(ctx, evtlog.Guard{IfLast: &none}, event)
 	wantError(t, err, evtlog.ErrGap)
 	wantRecords(t, s, trimmed, live, after(t, without.Key("b"), live))
+}
+
+// notingEnds is an archive that notes where each commit ends. A backup, an export or a crash can
+// find an archive at any of these ids.
+type notingEnds struct {
+	archive.Archive
+	ends sync.Map
+}
+
+func (a *notingEnds) Append(ctx context.Context, stream evtlog.StreamName, prev evtlog.ID, records []evtlog.Record) (evtlog.ID, error) {
+	commits, err := commit.Cut(stream, prev, records)
+	if err != nil {
+		return none, err
+	}
+	for _, c := range commits {
+		if err := c.Check(); err != nil {
+			return none, err
+		}
+		a.ends.Store(c.Last, true)
+	}
+	return a.Archive.Append(ctx, stream, prev, records)
+}
+
+func TestAnArchiveNeverEndsInsideAnAtomicAppend(t *testing.T) {
+	t.Parallel()
+	onBoth(t, func(t *testing.T, url string) {
+		ctx, writer := wait.Context(t), open(t, url, runtime.StreamConfig{})
+		array := slices.Repeat([][]evtlog.Field{{evtlog.F("data", strings.Repeat("x", 1500))}}, 300)
+		var whole sync.Map
+		var clients sync.WaitGroup
+		for range 6 { // more than one run of the archiver
+			clients.Go(func() {
+				id, err := writer.AppendAtomic(ctx, evtlog.Guard{}, array...)
+				wantError(t, err, nil)
+				whole.Store(id, true)
+			})
+		}
+		clients.Wait()
+		last, err := writer.Last(ctx)
+		check(t, err)
+
+		original, copied := &notingEnds{Archive: archivetest.NewMemory()}, &notingEnds{Archive: archivetest.NewMemory()}
+		check(t, open(t, url, runtime.StreamConfig{Archive: original}).WaitArchived(ctx, last))
+		check(t, archive.Copy(ctx, copied, original, name, nil))
+		for which, a := range map[string]*notingEnds{"archive": original, "copy": copied} {
+			if _, ok := a.ends.Load(last); !ok {
+				t.Errorf("the %s does not reach %s", which, last)
+			}
+			for end := range a.ends.Range {
+				if _, ok := whole.Load(end); !ok {
+					t.Errorf("the %s has ended at %s, inside an atomic append", which, end)
+				}
+			}
+		}
+	})
 }

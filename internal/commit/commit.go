@@ -9,11 +9,12 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/atomicids"
 )
 
 const (
-	// MaxBytes is the largest commit that Cut makes of several records. A larger
-	// commit holds one record. A read of any record decompresses its whole commit.
+	// MaxBytes is the largest commit that Cut makes of several appends. A larger commit holds
+	// one record or one atomic append. A read of any record decompresses its whole commit.
 	MaxBytes = 128 << 10
 	// maxLoneBytes is the largest commit: a record of evtlog.DefaultMaxRecordBytes in
 	// evtlog.MaxFields fields, with room for the lengths.
@@ -45,9 +46,9 @@ type Commit struct {
 	form byte
 }
 
-// Cut encodes records as commits of at most MaxBytes before compression, in order. The same
-// records always give the same commits, so an archive recognises a repeated
-// append. Errors wrap archive.ErrRejected.
+// Cut encodes records as commits of at most MaxBytes before compression, in order. It does not
+// cut an atomic append. The same records always give the same commits, so an archive recognises a
+// repeated append. Errors wrap archive.ErrRejected.
 func Cut(stream evtlog.StreamName, prev evtid.ID, records []evtlog.Record) ([]Commit, error) {
 	if err := CheckAppend(stream, prev, records); err != nil {
 		return nil, err
@@ -55,19 +56,31 @@ func Cut(stream evtlog.StreamName, prev evtid.ID, records []evtlog.Record) ([]Co
 	var commits []Commit
 	for len(records) > 0 {
 		n, size := 0, fixedHeader+len(stream.String())
-		for n < len(records) {
-			next := recordSize(&records[n])
-			if n > 0 && size+next > MaxBytes {
+		for last := prev; n < len(records); last = records[n-1].ID {
+			count, bytes := nextAppend(last, records[n:])
+			if n > 0 && size+bytes > MaxBytes {
 				break
 			}
-			size += next
-			n++
+			n, size = n+count, size+bytes
 		}
 		c := encode(stream, prev, records[:n])
 		commits = append(commits, c)
 		prev, records = c.Last, records[n:]
 	}
 	return commits, nil
+}
+
+// nextAppend returns the number and the encoded size of the first records that stay in one commit.
+// The lengths of very many fields can make an atomic append too large for that.
+func nextAppend(prev evtid.ID, records []evtlog.Record) (count, bytes int) {
+	count = atomicids.Len(prev, records)
+	for i := range count {
+		bytes += recordSize(&records[i])
+	}
+	if fixedHeader+bytes > maxLoneBytes {
+		return 1, recordSize(&records[0])
+	}
+	return count, bytes
 }
 
 func encode(stream evtlog.StreamName, prev evtid.ID, records []evtlog.Record) Commit {
@@ -145,14 +158,17 @@ func (c Commit) Check() error {
 	if err != nil {
 		return err
 	}
-	if len(c.Data) > MaxBytes && c.Count > 1 || len(c.Data) > maxLoneBytes+len(c.Stream) {
+	records, err := c.Records()
+	if err != nil {
+		return err
+	}
+	if len(c.Data) > MaxBytes && c.Count > atomicids.Len(c.Prev, records) || len(c.Data) > maxLoneBytes+len(c.Stream) {
 		return fmt.Errorf("commit: %w: it has %d bytes in %d records; cut it at %d", archive.ErrRejected, len(c.Data), c.Count, MaxBytes)
 	}
-	records, err := c.Records()
 	if c.form&formKeyed == 0 && slices.ContainsFunc(records, hasKey) {
 		return invalid("its header denies the keys of its records")
 	}
-	return err
+	return nil
 }
 
 func (c Commit) headerSize() int { return fixedHeader + len(c.Stream) }

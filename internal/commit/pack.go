@@ -4,6 +4,8 @@ import (
 	"sync"
 
 	"github.com/klauspost/compress/zstd"
+
+	"github.com/evtlog/evtlog/internal/atomicids"
 )
 
 // packFrom is the size from which the records of a commit are compressed.
@@ -65,7 +67,7 @@ func (c Commit) unpack(buf *buffer) (_ Commit, err error) {
 	if c.form&formPacked == 0 {
 		return c, nil
 	}
-	if len(c.Data) > MaxBytes && c.Count > 1 || len(c.Data) > len(buf) {
+	if len(c.Data) > MaxBytes && c.Count > atomicids.MaxRecords || len(c.Data) > len(buf) {
 		return c, invalid("it has %d bytes after compression", len(c.Data))
 	}
 	c.form &^= formPacked

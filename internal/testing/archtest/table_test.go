@@ -52,6 +52,7 @@ var table = []row{
 	{path: "keyspace", may: []string{"evtid"}, pure: true},
 	{path: ".", may: []string{"evtid", "keyspace"}, pure: true},
 	{path: "internal/paging", may: []string{"."}, pure: true},
+	{path: "internal/atomicids", may: []string{".", "evtid"}, pure: true},
 	{path: "internal/feed", may: []string{".", "evtid"}, pure: true},
 	{path: "internal/timearg", may: []string{".", "evtid"}, pure: true},
 	{path: "internal/recordjson", may: []string{".", "evtid", "internal/feed"}, pure: true},
@@ -61,11 +62,11 @@ var table = []row{
 	{path: "internal/redislog", may: []string{"internal/redisconn", ".", "evtid", "internal/paging", "keyspace", "internal/feed"}, third: []string{redigo}},
 
 	// What an archive promises, then the two stores that keep the promise.
-	{path: "archive", may: []string{".", "evtid"}},
+	{path: "archive", may: []string{".", "evtid", "internal/atomicids"}},
 	{path: "internal/logreader", may: []string{".", "evtid", "internal/floor", "archive", "internal/paging"}},
 	{path: "internal/testing/archivetest", may: []string{".", "evtid", "internal/floor", "archive", "internal/commit", "internal/logreader"}},
 	{path: "internal/floor", may: []string{".", "evtid", "archive"}},
-	{path: "internal/commit", may: []string{".", "evtid", "archive"}, third: []string{"github.com/klauspost/compress/zstd"}, pure: true},
+	{path: "internal/commit", may: []string{".", "evtid", "internal/atomicids", "archive"}, third: []string{"github.com/klauspost/compress/zstd"}, pure: true},
 	{path: "archive/volume", may: []string{"archive", "internal/logfile"}},
 	{path: "internal/logfile", may: []string{".", "evtid", "internal/floor", "archive", "internal/commit"}, third: []string{bbolt}},
 	// A program that embeds only the client of a cluster must not link raft.
@@ -87,10 +88,10 @@ var table = []row{
 	{path: "internal/testing/supervisetest", may: []string{".", "internal/supervise", "internal/testing/wait"}, third: []string{goleak, protoactor}},
 	{path: "internal/activity", may: []string{"evtid", "internal/redislog", "internal/supervise"}, third: []string{protoactor}},
 	{path: "actors/internal/...", may: []string{".", "evtid", "internal/activity", "internal/floor", "actors/internal/serverclock", "internal/paging", "keyspace", "internal/redislog", "archive", "internal/supervise"}, third: []string{protoactor}},
-	{path: "actors/publisher", may: actorMay("archive", "internal/feed"), third: []string{protoactor, "golang.org/x/sync"}},
+	{path: "actors/publisher", may: actorMay("archive", "internal/atomicids", "internal/feed"), third: []string{protoactor, "golang.org/x/sync"}},
 	{path: "actors/streamconsumer", may: actorMay("archive"), third: []string{protoactor}},
 	{path: "actors/retention", may: actorMay(), third: []string{protoactor}},
-	{path: "actors/archiver", may: actorMay("archive", "internal/bucket"), third: []string{protoactor}},
+	{path: "actors/archiver", may: actorMay("archive", "internal/atomicids", "internal/bucket"), third: []string{protoactor}},
 	{path: "internal/upkeep", may: actorMay("archive", "internal/bucket"), third: []string{protoactor}},
 	{path: "internal/lossdetector", may: actorMay("archive", "internal/paging")},
 
