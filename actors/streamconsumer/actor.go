@@ -103,6 +103,7 @@ type memberActor struct {
 	standby     bool
 	loopStarted time.Time
 	loopEnded   sync.WaitGroup
+	panicked    bool // the loop has not returned; Receive reads it after loopEnded
 	stopRenewal context.CancelFunc
 }
 
@@ -131,8 +132,8 @@ func (a *memberActor) startRenewal() {
 	var ctx context.Context
 	ctx, a.stopRenewal = context.WithCancel(context.Background())
 	a.self.Go(func(context.Context) error {
-		defer a.releaseName()
-		defer a.releaseRedrives()
+		defer a.lease.release()
+		defer a.redrives.release()
 		a.renewLoop(ctx)
 		return nil
 	})
@@ -202,8 +203,11 @@ func (a *memberActor) checkStandby() {
 // followPause pauses or resumes the member, as Redis says. The same command shows retried dead letters.
 func (a *memberActor) followPause(ctx context.Context) error {
 	paused, redrive, err := a.ports.log.Signals(ctx, a.cfg.Group)
-	a.redriveDue.CompareAndSwap(false, redrive)
-	switch paused = paused || a.seeks > 0; {
+	if redrive {
+		a.redrives.markDue()
+	}
+	paused = paused || a.seeks > 0
+	switch {
 	case err != nil || paused == a.paused():
 		return err
 	case paused:
@@ -216,7 +220,8 @@ func (a *memberActor) followPause(ctx context.Context) error {
 }
 
 func (a *memberActor) report(problem error) {
-	if a.problem = problem; a.ready && a.paused() {
+	a.problem = problem
+	if a.ready && a.paused() {
 		problem = evtlog.ErrPaused
 		if a.standby {
 			a.pause.Load().reach() // it has no work to finish

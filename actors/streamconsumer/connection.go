@@ -1,7 +1,6 @@
 package streamconsumer
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -12,40 +11,107 @@ import (
 // closingTime bounds each command that is sent after the context has ended.
 const closingTime = 5 * time.Second
 
-// newMember returns a member that reads until ctx ends. work is the context of its handlers.
-func newMember(ctx, work context.Context, c *Consumer) *member {
-	m := &member{Consumer: c, ctx: ctx, token: newToken(c.ports.rnd)}
-	m.leased.Store(&heldName{})
-	m.workers = &workers{
-		size: c.cfg.Workers, fresh: c.cfg.MinIdle / 3 * 2, changed: make(chan struct{}, 1),
-		base: work, handle: m.handle, confirm: m.renew,
-		named:  func(now time.Time) bool { return m.checkName(now) == nil },
-		halted: func() bool { return m.stopping() || c.paused() },
-		keys:   newKeyQueues(),
+// connection is the member's private connection, and what one connection leaves to the next.
+type connection struct {
+	count  *counters
+	reader groupReader // the last one, also after its end
+	// maxBytes is the server's limit for the entries that wait for another attempt.
+	maxBytes int
+
+	handled       []evtid.ID // to be acknowledged, of the deliveries that ended last
+	repliedAt     time.Time
+	formerEnds    time.Time // until then a read of the former connection may take entries
+	acked, missed int64     // what reader has counted so far
+}
+
+// replace continues on a new reader, which takes over the unconfirmed acknowledgements. A read of
+// the former one waits for up to block.
+func (c *connection) replace(reader groupReader, block time.Duration) {
+	if c.reader != nil {
+		c.formerEnds = time.Now().Add(block)
+		c.countAcks()
+		ids, raw := c.reader.Unconfirmed()
+		reader.Ack(ids...)
+		reader.AckRaw(raw...)
 	}
-	return m
+	c.reader = reader
+	c.acked, c.missed = 0, 0
+}
+
+// forget drops the ended connection with its unconfirmed acknowledgements.
+func (c *connection) forget() { c.reader = nil }
+
+// afterFormerRead calls do once, when no read of the former connection can take entries any more.
+func (c *connection) afterFormerRead(now time.Time, do func()) {
+	if !c.formerEnds.IsZero() && now.After(c.formerEnds) {
+		c.formerEnds = time.Time{}
+		do()
+	}
+}
+
+// readLimit asks the server how many bytes may wait for another attempt.
+func (c *connection) readLimit(ctx context.Context, log groupLog) (err error) {
+	c.maxBytes, err = log.MemoryShare(ctx)
+	return err
+}
+
+// markHandled notes an entry for queueHandled.
+func (c *connection) markHandled(id evtid.ID) { c.handled = append(c.handled, id) }
+
+// queueHandled queues the acknowledgements of the handled entries for the next command.
+func (c *connection) queueHandled() {
+	c.reader.Ack(c.handled...)
+	c.handled = c.handled[:0]
+}
+
+// flush sends the acknowledgements that wait for the next command.
+func (c *connection) flush() error {
+	if err := c.reader.FlushAcks(); err != nil {
+		return err
+	}
+	c.replied()
+	return nil
+}
+
+// replied records the time of a reply.
+func (c *connection) replied() {
+	c.repliedAt = time.Now()
+	c.count.lastReply.Store(c.repliedAt.UnixNano())
+	c.countAcks()
+}
+
+// countAcks adds to Stats the acknowledgements that the reader has counted since the last call.
+func (c *connection) countAcks() {
+	acked, missed := c.reader.Acked(), c.reader.LostAcks()
+	c.count.acked.Add(acked - c.acked)
+	c.count.notOwned.Add(missed - c.missed)
+	c.acked, c.missed = acked, missed
 }
 
 // serve works on one connection until it breaks or the consumer stops. The workers continue if
 // it breaks.
 func (m *member) serve() error {
-	if err := m.leaseName(); errors.Is(err, errStandby) {
-		return cmp.Or(m.joinGroup(), err)
-	} else if err != nil {
+	err := m.leaseName()
+	if errors.Is(err, errStandby) {
+		if err := m.joinGroup(); err != nil {
+			return err
+		}
+	}
+	if err != nil {
 		return err
 	}
 	if err := m.connect(m.ctx); err != nil {
 		return err
 	}
-	defer m.reader.Close()
+	defer m.conn.reader.Close()
 	if err := m.joinGroup(); err != nil {
 		return err
 	}
-	if err := m.readLimit(); err != nil {
+	if err := m.conn.readLimit(m.ctx, m.ports.log); err != nil {
 		return err
 	}
 	m.self.Send(connected{})
-	m.reportHealth()
+	m.health.send()
 	if err := m.loop(); !m.stopping() {
 		return err
 	}
@@ -58,18 +124,11 @@ func (m *member) connect(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if m.reader != nil {
-		m.formerEnds = time.Now().Add(m.cfg.Block)
-		m.countAcks()
-		ids, raw := m.reader.Unconfirmed()
-		reader.Ack(ids...)
-		reader.AckRaw(raw...)
-	}
-	m.reader = reader
-	m.acked, m.missed, m.sentAt = 0, 0, nil
-	m.drainFirst()
-	m.endIdleness()
-	m.mayScan = true
+	m.conn.replace(reader, m.cfg.Block)
+	m.reads.forgetSent()
+	m.scan.restart()
+	m.scan.newEntriesAsked()
+	m.claims.endIdleness()
 	return nil
 }
 
@@ -81,8 +140,8 @@ func (m *member) stop() error {
 	for {
 		running := m.workers.load(time.Time{}).running // before their results are collected
 		m.finishEnded()
-		if err := m.flush(); err != nil {
-			m.cfg.Logger.Warn("the last acknowledgements were not sent; their entries will be delivered again", "entries", m.reader.QueuedAcks(), "err", err)
+		if err := m.conn.flush(); err != nil {
+			m.cfg.Logger.Warn("the last acknowledgements were not sent; their entries will be delivered again", "entries", m.conn.reader.QueuedAcks(), "err", err)
 			return err
 		}
 		if running == 0 {
@@ -97,7 +156,7 @@ func (m *member) stopAfterPanic() {
 	ctx, cancel := context.WithTimeout(context.Background(), closingTime)
 	defer cancel()
 	if m.connect(ctx) == nil {
-		defer m.reader.Close()
+		defer m.conn.reader.Close()
 		_ = m.stop() // it has logged the error
 	}
 }

@@ -12,9 +12,9 @@
 // Begin with actor.go. The actor decides when to connect, to pause and to stop. One goroutine, the
 // loop, uses the connection. It gives what it reads to the workers, and acknowledges, retries or
 // dead-letters each result. The other files are connection, loop (what comes next), read (new
-// entries), pending (the other two sources), workers, delivery (one entry from read to finish),
-// retry, deadletter, lease (what keeps entries and name this member's), group, pause, idle (fewer
-// commands while nothing happens), stalled (why no new entries come), ordered and keys (the order
+// entries), pending (own pending entries), workers, delivery (one entry from read to finish),
+// retry, deadletter, lease (what keeps entries and name this member's), group, pause, claim (the
+// entries of dead members), stalled (why no new entries come), ordered and keys (the order
 // of each key), redrive (retried dead letters), uncounted (attempts that no read has counted).
 //
 // New entries come from the live stream and from the group's late stream, with one command:

@@ -14,7 +14,8 @@ type keyQueues struct {
 	queues map[string][]*delivery // by busy key
 	// parked has the busy keys whose first delivery waits for its backoff.
 	parked       map[string]*delivery
-	count, bytes int // of the deliveries in queues
+	count, bytes int       // of the deliveries in queues
+	unparkAt     time.Time // the next parked delivery was due then, at the last unpark
 }
 
 func newKeyQueues() keyQueues {
@@ -82,10 +83,11 @@ func (p *workers) unblock(d *delivery) {
 	}
 }
 
-// unpark starts the parked deliveries that are due. It returns when the next one is, or the zero Time.
-func (p *workers) unpark(now time.Time) (next time.Time) {
+// unpark starts the parked deliveries that are due, and notes when the next one is.
+func (p *workers) unpark(now time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	var next time.Time
 	for key, d := range p.keys.parked {
 		switch {
 		case d.lost || !d.due.After(now):
@@ -95,8 +97,8 @@ func (p *workers) unpark(now time.Time) (next time.Time) {
 			next = d.due
 		}
 	}
+	p.keys.unparkAt = next
 	p.start()
-	return next
 }
 
 // blocker returns the key with the longest queue among those whose first delivery has failed, or

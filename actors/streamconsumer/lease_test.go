@@ -147,7 +147,7 @@ func TestExpiredNameIsNotTrusted(t *testing.T) {
 	m := w.start("", j.handle, with(func(c *Config) { c.MinIdle = time.Hour }))
 	<-began
 	r, past := m.current.Load(), time.Now().Add(-time.Second)
-	r.leased.Store(&heldName{"member-1", past}) // as if an hour had passed
+	r.lease.held.Store(&heldName{"member-1", past}) // as if an hour had passed
 	close(release)
 	wait.For(t, "all are done", func() bool { return w.allDone(ids[1]) })
 	// Its lease is still there, so it has the name again; but it has started over, as if
@@ -169,7 +169,7 @@ func TestNameOutlastsAServerWithoutMemory(t *testing.T) {
 	m := w.start("", (&journal{}).handle, with(func(c *Config) { c.MinIdle = time.Hour }))
 	<-m.ready
 	member := m.current.Load()
-	key := w.stream.Lease(member.leaseKey("member-1"))
+	key := w.stream.Lease(nameKey(testGroup, "member-1"))
 	w.server.Do("PERSIST", key)
 	w.server.Do("CONFIG", "SET", "maxmemory", "1")
 	if err := member.renew(t.Context()); err != nil || !strings.Contains(w.server.Do("PERSIST", key), "1") {
@@ -187,7 +187,7 @@ func TestEntriesReceivedAfterTheNameWasLostAreNotHandled(t *testing.T) {
 	var j journal
 	cfg := Config{Stream: w.stream, Group: testGroup, Handler: j.handle}
 	m := newMember(t.Context(), t.Context(), &Consumer{cfg: cfg.withDefaults(), ports: ports{log: w.log, rnd: func() float64 { return 0 }}})
-	m.leased.Store(&heldName{"member-1", time.Now().Add(-time.Second)})
+	m.lease.held.Store(&heldName{"member-1", time.Now().Add(-time.Second)})
 	if err := m.renew(t.Context()); !errors.Is(err, errNameLost) {
 		t.Fatalf("renew = %v, want errNameLost", err)
 	}

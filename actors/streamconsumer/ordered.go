@@ -40,7 +40,7 @@ var (
 
 // orderedMemberWorks reports whether a process has the name of the ordered member.
 func (m *member) orderedMemberWorks() (bool, error) {
-	return m.ports.log.Leased(m.ctx, m.leaseKey(orderedName))
+	return m.ports.log.Leased(m.ctx, nameKey(m.cfg.Group, orderedName))
 }
 
 // checkAgreement lets a member without Ordered yield to an ordered one.
@@ -57,16 +57,52 @@ func (m *member) checkAgreement() error {
 	return errGroupOrdered
 }
 
+// restartInOrder begins a pass of an ordered member at the first pending entry.
+func (s *pendingScan) restartInOrder() {
+	s.pass = pass{left: everything, whole: true}
+	s.offered = evtid.ID{}
+}
+
+// nextPeek returns the span in which the next page of an ordered member lies.
+func (s *pendingScan) nextPeek() redislog.Span {
+	s.began = time.Now()
+	return redislog.Span{After: s.offered, To: evtid.Max}
+}
+
+// peekedAll notes that no further entry is pending.
+func (s *pendingScan) peekedAll() { s.left = redislog.Span{} }
+
+// addPeeked moves past an entry. Unless the workers hold it already, takePeeked returns it.
+func (s *pendingScan) addPeeked(e redislog.PeekedEntry, held bool) {
+	s.markOffered(e.ID)
+	if !held {
+		s.peeked = append(s.peeked, e)
+	}
+}
+
+func (s *pendingScan) markOffered(id evtid.ID) { s.offered = evtid.Later(s.offered, id) }
+
+// takePeeked returns the first n entries of the page, and their deliveries with the coming one.
+func (s *pendingScan) takePeeked(n int) (entries []redislog.Entry, attempts []int) {
+	for _, e := range s.peeked[:n] {
+		entries = append(entries, e.Entry)
+		attempts = append(attempts, e.Attempts+1)
+	}
+	s.peeked = s.peeked[n:]
+	s.found += n
+	return entries, attempts
+}
+
 // restartOrder drops the deliveries that wait, and begins a pass over all pending entries.
 func (m *member) restartOrder() error {
 	err := m.giveBack(m.workers.takeQueued())
-	m.scan, m.offered = pendingScan{left: everything, whole: true}, evtid.ID{}
+	m.scan.restartInOrder()
 	return err
 }
 
 // readInOrder does the next step of the pass: it reads a page, or offers a part of it.
 func (m *member) readInOrder() error {
-	if err := m.flush(); err != nil {
+	if err := m.conn.flush(); err != nil {
 		return err
 	}
 	s := &m.scan
@@ -77,14 +113,11 @@ func (m *member) readInOrder() error {
 		return m.peekPage()
 	}
 	n := slices.IndexFunc(s.peeked, m.mayCrash)
-	if m.alone = n == 0; n < 0 {
+	m.alone = n == 0
+	if n < 0 {
 		n = len(s.peeked)
 	}
-	entries, attempts := make([]redislog.Entry, max(n, 1)), make([]int, max(n, 1))
-	for i := range entries {
-		entries[i], attempts[i] = s.peeked[i].Entry, s.peeked[i].Attempts+1
-	}
-	s.peeked, s.found = s.peeked[len(entries):], s.found+len(entries)
+	entries, attempts := s.takePeeked(max(n, 1))
 	m.offer(entries, attempts, s.began)
 	return nil
 }
@@ -96,14 +129,12 @@ func (m *member) mayCrash(e redislog.PeekedEntry) bool {
 
 // peekPage reads the next pending entries, up to the first one that cannot be handled yet.
 func (m *member) peekPage() error {
-	s := &m.scan
-	s.began = time.Now()
-	page, err := m.ports.log.PeekPending(m.ctx, m.cfg.Group, redislog.Span{After: m.offered, To: evtid.Max}, m.cfg.Count)
+	page, err := m.ports.log.PeekPending(m.ctx, m.cfg.Group, m.scan.nextPeek(), m.cfg.Count)
 	if err != nil {
 		return err
 	}
 	if len(page) == 0 {
-		s.left = redislog.Span{}
+		m.scan.peekedAll()
 		m.endScan()
 	}
 	held := m.workers.held()
@@ -113,9 +144,7 @@ func (m *member) peekPage() error {
 		} else if obstacle != nil {
 			break
 		}
-		if m.offered = evtid.Later(m.offered, e.ID); !held[e.ID] {
-			s.peeked = append(s.peeked, e)
-		}
+		m.scan.addPeeked(e, held[e.ID])
 	}
 	return nil
 }
@@ -126,7 +155,7 @@ func (m *member) obstacle(e redislog.PeekedEntry) error {
 	case e.Member != orderedName:
 		return fmt.Errorf("streamconsumer: ordered group %s waits for record %s, which member %s has read without Ordered; stop that member, and its records are taken over after %s",
 			m.cfg.Group, e.ID, e.Member, m.cfg.MinIdle)
-	case e.Missing && e.Source == evtlog.Live && m.claims.KeepTrimmed:
+	case e.Missing && e.Source == evtlog.Live && m.claims.keepsTrimmed():
 		return fmt.Errorf("streamconsumer: ordered group %s waits for record %s, which another program has trimmed; run a process that writes %s with its archive",
 			m.cfg.Group, e.ID, m.cfg.Stream)
 	}
@@ -135,8 +164,8 @@ func (m *member) obstacle(e redislog.PeekedEntry) error {
 
 // awaitClaim reports an obstacle, and waits for the next claim, which may remove it.
 func (m *member) awaitClaim(obstacle error) error {
-	m.setHealth(&m.limitErr, obstacle)
-	if err := supervise.Wait(m.ctx, time.Until(m.claimAt)); err != nil {
+	m.health.set(causeLimit, obstacle)
+	if err := supervise.Wait(m.ctx, time.Until(m.claims.at)); err != nil {
 		return err
 	}
 	return m.claimIdle()
@@ -144,19 +173,19 @@ func (m *member) awaitClaim(obstacle error) error {
 
 // offerInOrder offers new entries, or leaves them to a pass. read is the span of their read.
 func (m *member) offerInOrder(entries []redislog.Entry, read redislog.Span, at time.Time) error {
-	if read.Empty() || !m.scan.due() && !read.After.Less(m.offered) && m.followsOn(read) {
-		m.offered = evtid.Later(m.offered, read.To)
+	if read.Empty() || !m.scan.due() && !read.After.Less(m.scan.offered) && m.followsOn(read) {
+		m.scan.markOffered(read.To)
 		m.offer(entries, nil, at)
 		return nil
 	}
-	m.drainFirst()
+	m.scan.restart()
 	return m.giveBack(entryIDs(entries))
 }
 
 // followsOn reports whether nothing is pending between the offered entries and a read. A late read
 // of a former connection or process can have taken entries under the same name.
 func (m *member) followsOn(read redislog.Span) bool {
-	skipped, err := m.ports.log.PeekPending(m.ctx, m.cfg.Group, redislog.Span{After: m.offered, To: read.After}, 1)
+	skipped, err := m.ports.log.PeekPending(m.ctx, m.cfg.Group, redislog.Span{After: m.scan.offered, To: read.After}, 1)
 	return err == nil && len(skipped) == 0
 }
 

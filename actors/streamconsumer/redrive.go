@@ -2,6 +2,7 @@ package streamconsumer
 
 import (
 	"context"
+	"sync/atomic"
 	"time"
 
 	"github.com/evtlog/evtlog"
@@ -13,15 +14,49 @@ import (
 // They are no pending entries: the lease stands for their ownership, the queue counts their
 // attempts, and after a failure they wait in keyQueues.
 
+// redriveQueue is the member's view of the redrive queue. It is safe for concurrent use.
+type redriveQueue struct {
+	owner    leaseOwner
+	hasItems atomic.Bool // it may have some
+	leased   atomic.Bool // this member may have its lease
+}
+
+// due reports whether the queue may have items that were not read.
+func (q *redriveQueue) due() bool { return q.hasItems.Load() }
+
+func (q *redriveQueue) markDue() { q.hasItems.Store(true) }
+
+func (q *redriveQueue) markRead() { q.hasItems.Store(false) }
+
+func (q *redriveQueue) mayBeLeased() bool { return q.leased.Load() }
+
+// lease takes or extends the lease on the queue. ok is false if another member has it.
+func (q *redriveQueue) lease(ctx context.Context) (ok bool, err error) {
+	q.leased.Store(true)
+	return q.owner.acquire(ctx, redislog.RedriveLease(q.owner.cfg.Group))
+}
+
+// release lets another member take the queue at once.
+func (q *redriveQueue) release() {
+	if q.leased.Swap(false) {
+		q.owner.release(redislog.RedriveLease(q.owner.cfg.Group))
+	}
+}
+
+// countAttempt counts a delivery of an item, and reports whether the item is still this member's.
+func (q *redriveQueue) countAttempt(ctx context.Context, item string) (owned bool, err error) {
+	return q.owner.log.CountRedrive(ctx, q.owner.cfg.Group, item, q.owner.token)
+}
+
 // readRedrives gives the next items to the workers, unless another member has the queue.
 func (m *member) readRedrives() error {
-	m.mayScan = false
-	m.redriveDue.Store(false)
+	m.scan.tookTurn()
+	m.redrives.markRead()
 	held := m.workers.redrives()
 	if len(held) >= m.cfg.MaxWaiting {
 		return nil
 	}
-	if ok, err := m.leaseRedrives(m.ctx); !ok {
+	if ok, err := m.redrives.lease(m.ctx); !ok {
 		return err
 	}
 	page, err := m.ports.log.Redrives(m.ctx, m.cfg.Group, held, m.cfg.batchSize())
@@ -29,7 +64,7 @@ func (m *member) readRedrives() error {
 		return err
 	}
 	if len(page)+len(held) == 0 {
-		m.releaseRedrives()
+		m.redrives.release()
 	}
 	var run []*delivery
 	for i, r := range page {
@@ -49,7 +84,7 @@ func (m *member) redriveDelivery(r redislog.Redrive) *delivery {
 			r.Record.Fields[i].Name = evtlog.IDField
 		}
 	}
-	d := m.newDelivery()
+	d := m.pool.get()
 	*d = delivery{entry: redislog.Entry{Record: r.Record}, item: r.Item, attempts: r.Attempts + 1, uncounted: true, keyed: true, key: r.Item}
 	if m.cfg.Ordered {
 		d.key = r.Record.Key()
@@ -61,26 +96,13 @@ func (m *member) redriveDelivery(r redislog.Redrive) *delivery {
 func (m *member) finishRedrive(d *delivery) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(m.ctx), closingTime)
 	defer cancel()
-	m.redriveDue.Store(true)
+	m.redrives.markDue()
 	if err := m.ports.log.RemoveRedrive(ctx, m.cfg.Group, d.item); err != nil {
 		m.cfg.Logger.Warn("a retried dead letter was not acknowledged; it will be delivered again", "entry", d.entry.ID, "err", err)
 		return
 	}
 	m.count.acked.Add(1)
 	m.count.lastReply.Store(time.Now().UnixNano())
-}
-
-// leaseRedrives takes or extends the lease on the queue. It is safe for concurrent use.
-func (m *member) leaseRedrives(ctx context.Context) (bool, error) {
-	m.redriving.Store(true)
-	return m.ports.log.AcquireLease(ctx, redislog.RedriveLease(m.cfg.Group), m.token, m.cfg.MinIdle)
-}
-
-// releaseRedrives lets another member take the queue at once.
-func (m *member) releaseRedrives() {
-	if m.redriving.Swap(false) {
-		m.releaseLease(redislog.RedriveLease(m.cfg.Group))
-	}
 }
 
 // redrives is held for the items of the redrive queue.

@@ -14,32 +14,42 @@ import (
 // time, another such process has taken over from one that died.
 const unservedAfter = 5 * time.Second
 
-// setHealth sets one of the reasons for which a connected member gets no new entries.
-func (m *member) setHealth(reason *error, err error) {
-	if *reason != nil || err != nil {
-		*reason = err
-		m.reportHealth()
+// cause is a kind of reason for which a connected member is Degraded.
+type cause uint8
+
+const (
+	causeLimit cause = iota // failed entries, or the order, keep it from reading new ones
+	causeLate               // no process fills its late stream
+	causes
+)
+
+// health has the reasons for which a connected member is Degraded.
+type health struct {
+	report  func(error) // to the actor
+	reasons [causes]error
+}
+
+// set sets the reason of one kind, or clears it if err is nil.
+func (h *health) set(c cause, err error) {
+	if h.reasons[c] != nil || err != nil {
+		h.reasons[c] = err
+		h.send()
 	}
 }
 
-func (m *member) reportHealth() { m.self.Send(stalled{errors.Join(m.limitErr, m.lateErr)}) }
-
-// readLimit asks the server how many bytes may wait for another attempt.
-func (m *member) readLimit() (err error) {
-	m.maxBytes, err = m.ports.log.MemoryShare(m.ctx)
-	return err
-}
+// send reports all reasons.
+func (h *health) send() { h.report(errors.Join(h.reasons[:]...)) }
 
 // atLimit reports whether so many failed entries wait that no new ones may be read. No trim
 // removes a pending entry, so they would fill Redis.
 func (m *member) atLimit() bool {
 	entries, bytes := m.retries.size()
-	return entries >= m.cfg.MaxWaiting || bytes >= m.maxBytes
+	return entries >= m.cfg.MaxWaiting || bytes >= m.conn.maxBytes
 }
 
 // keysAtLimit is atLimit for the entries that wait for their keys.
 func (m *member) keysAtLimit(l load) bool {
-	return m.cfg.Ordered && (l.blocked >= maxBlocked || l.blockedBytes >= m.maxBytes)
+	return m.cfg.Ordered && (l.blocked >= maxBlocked || l.blockedBytes >= m.conn.maxBytes)
 }
 
 // limitError describes the limit of failed entries, or returns nil below it.
@@ -49,21 +59,21 @@ func (m *member) limitError() error {
 	}
 	entries, bytes := m.retries.size()
 	return fmt.Errorf("streamconsumer: group %s reads no new records while %d failed ones of %d bytes wait for another attempt (the limits are %d and %d bytes); correct the cause of the failures",
-		m.cfg.Group, entries, bytes, m.cfg.MaxWaiting, m.maxBytes)
+		m.cfg.Group, entries, bytes, m.cfg.MaxWaiting, m.conn.maxBytes)
 }
 
 // hold takes the place of a read of new entries while the member is at a limit.
 func (m *member) hold() error {
-	m.mayScan = true
-	m.setHealth(&m.limitErr, errors.Join(m.limitError(), m.blockedKeyError()))
-	if err := m.flush(); err != nil || m.scan.due() || m.redriveDue.Load() {
+	m.scan.newEntriesAsked()
+	m.health.set(causeLimit, errors.Join(m.limitError(), m.blockedKeyError()))
+	if err := m.conn.flush(); err != nil || m.scan.due() || m.redrives.due() {
 		return err
 	}
 	select {
 	case <-m.workers.changed:
 	case <-m.ctx.Done():
-	case <-time.After(blockUntil(time.Now(), m.cfg.Block, m.claimAt, m.retries.next(), m.unparkAt)):
-		return m.readLimit() // maxmemory may have been raised
+	case <-time.After(blockUntil(time.Now(), m.cfg.Block, m.claims.at, m.retries.next(), m.workers.load(time.Time{}).unparkAt)):
+		return m.conn.readLimit(m.ctx, m.ports.log) // maxmemory may have been raised
 	}
 	return nil
 }
@@ -72,20 +82,18 @@ func (m *member) hold() error {
 func (m *member) checkLate(late bool) (err error) {
 	var groups []redislog.LateGroup
 	if late {
-		if groups, err = m.ports.log.LateGroups(m.ctx); err != nil {
+		groups, err = m.ports.log.LateGroups(m.ctx)
+		if err != nil {
 			return err
 		}
 	}
 	i := slices.IndexFunc(groups, func(g redislog.LateGroup) bool { return g.Group == m.cfg.Group && !g.Read.Less(g.Filled) })
-	switch {
-	case i < 0:
-		m.unservedSince = time.Time{}
-	case m.unservedSince.IsZero() || m.unservedAt != groups[i].Filled:
-		m.unservedSince, m.unservedAt = time.Now(), groups[i].Filled
-	case time.Since(m.unservedSince) >= unservedAfter:
+	if i < 0 {
+		m.group.served()
+	} else if m.group.unserved(groups[i].Filled, time.Now()) >= unservedAfter {
 		return m.skipOrWait(groups[i])
 	}
-	m.setHealth(&m.lateErr, nil)
+	m.health.set(causeLate, nil)
 	return nil
 }
 
@@ -97,7 +105,7 @@ func (m *member) skipOrWait(g redislog.LateGroup) error {
 	}
 	missed := g.Filled.Less(g.Trimmed)
 	if missed && (!watermark.IsZero() || m.progress.Load().archived) {
-		m.setHealth(&m.lateErr, fmt.Errorf("streamconsumer: group %s waits for the archived records up to %s; run a process that writes or consumes %s with its archive, check that Redis has free memory, or seek the group past them",
+		m.health.set(causeLate, fmt.Errorf("streamconsumer: group %s waits for the archived records up to %s; run a process that writes or consumes %s with its archive, check that Redis has free memory, or seek the group past them",
 			m.cfg.Group, g.Trimmed, m.cfg.Stream))
 		return nil
 	}

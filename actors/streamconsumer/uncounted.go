@@ -18,7 +18,7 @@ func (m *member) countAttempt(ctx context.Context, d *delivery) notCalled {
 	switch {
 	case err != nil:
 		return notCounted
-	case !owned || m.checkName(time.Now()) != nil:
+	case !owned || m.lease.check(time.Now()) != nil:
 		return notOwned
 	}
 	return ""
@@ -26,7 +26,7 @@ func (m *member) countAttempt(ctx context.Context, d *delivery) notCalled {
 
 func (m *member) countAtServer(ctx context.Context, d *delivery) (owned bool, err error) {
 	if d.item != "" {
-		return m.ports.log.CountRedrive(ctx, m.cfg.Group, d.item, m.token)
+		return m.redrives.countAttempt(ctx, d.item)
 	}
 	return m.ports.log.CountDelivery(ctx, m.cfg.Group, orderedName, d.entry.ID)
 }
@@ -57,7 +57,7 @@ func (m *member) finishNotCalled(d *delivery, why notCalled) {
 // abandon ends a delivery whose entry was lost. In an ordered group its key waits for the next pass.
 func (m *member) abandon(d *delivery) {
 	if m.cfg.Ordered {
-		m.drainFirst()
+		m.scan.restart()
 	} else {
 		m.workers.unblock(d)
 	}
