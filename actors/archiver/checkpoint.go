@@ -25,18 +25,14 @@ func headUnchanged(h redislog.StreamHead) bool {
 	return h.Checkpoint.Oldest != "" && !h.OldestRemoved() && !h.Checkpoint.Trimmed.Less(h.Rewound)
 }
 
-// trimmedPast reports whether another program has removed the record at the watermark w, and
-// perhaps newer ones.
-func trimmedPast(h redislog.StreamHead, w evtid.ID) bool {
-	return w.Less(h.Oldest) && (h.Trimmed.Less(w) || h.OldestRemoved())
-}
-
 // nextCheckpoint returns the checkpoint after a check. groups were read before h. The check has
 // raised the trim mark to adopted, unless that is the zero ID.
 func nextCheckpoint(h redislog.StreamHead, groups []redislog.GroupInfo, adopted, w evtid.ID) redislog.Checkpoint {
 	next := redislog.Checkpoint{Trimmed: evtid.Later(h.Trimmed, adopted), Groups: map[string]evtid.ID{}}
 	if !h.Oldest.IsZero() {
 		next.Oldest = h.Oldest.Entry()
+	} else {
+		next.NextEntry = h.Removed + 1
 	}
 	for _, g := range groups {
 		if !g.Late && !g.LastDelivered.IsZero() { // a late group has its position in its late stream
@@ -47,5 +43,5 @@ func nextCheckpoint(h redislog.StreamHead, groups []redislog.GroupInfo, adopted,
 }
 
 func sameCheckpoint(a, b redislog.Checkpoint) bool {
-	return a.Trimmed == b.Trimmed && a.Oldest == b.Oldest && maps.Equal(a.Groups, b.Groups)
+	return a.Trimmed == b.Trimmed && a.Oldest == b.Oldest && a.NextEntry == b.NextEntry && maps.Equal(a.Groups, b.Groups)
 }

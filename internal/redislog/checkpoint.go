@@ -18,6 +18,9 @@ type Checkpoint struct {
 	// Oldest is the entry id of the oldest live record, "" for an empty stream.
 	// Each trim by evtlog renews it, so its absence shows a trim by another program.
 	Oldest string `json:"oldest"`
+	// NextEntry is set for an empty stream: 1 plus the number of entries that it ever had. It is 0
+	// on the embedded stand-in, which does not count them.
+	NextEntry int64 `json:"next_entry,omitzero"`
 	// Groups has, by name, a position up to which the group has missed nothing. For other groups
 	// that position is Trimmed.
 	Groups map[string]evtid.ID `json:"groups,omitempty"`
@@ -27,6 +30,14 @@ type Checkpoint struct {
 type StreamHead struct {
 	// Oldest is the oldest live record, the zero ID for an empty stream.
 	Oldest evtid.ID
+	// OldestUnbranded is true if another program has appended it.
+	OldestUnbranded bool
+	// Empty, Last, Deleted and Removed are read together, after Oldest. Empty is true if the stream
+	// has no entry. Last and Deleted are those of [StreamInfo].
+	Empty         bool
+	Last, Deleted evtid.ID
+	// Removed counts the entries that have left the stream. It is -1 on the embedded stand-in.
+	Removed int64
 	// Trimmed and Rewound are the results of [Log.Trimmed] and [Log.Rewound].
 	Trimmed, Rewound evtid.ID
 	// Checkpoint is the last one that was saved, or the zero value.
@@ -39,6 +50,11 @@ func (h StreamHead) OldestRemoved() bool {
 	return err == nil && (h.Oldest.IsZero() || kept.Less(h.Oldest))
 }
 
+// RemovedSinceEmpty reports whether the stream was empty at the checkpoint, and has lost a newer entry.
+func (h StreamHead) RemovedSinceEmpty() bool {
+	return h.Checkpoint.NextEntry > 0 && h.Removed >= h.Checkpoint.NextEntry
+}
+
 // Head reads the old end of the stream. The marks are read after the oldest record, so they cover
 // each trim by evtlog that Oldest shows.
 func (l *Log) Head(ctx context.Context) (h StreamHead, err error) {
@@ -47,8 +63,14 @@ func (l *Log) Head(ctx context.Context) (h StreamHead, err error) {
 		return h, err
 	}
 	if len(oldest) > 0 {
-		h.Oldest = oldest[0].ID
+		h.Oldest, h.OldestUnbranded = oldest[0].ID, oldest[0].Unbranded
 	}
+	info, err := l.counters(ctx)
+	if err != nil {
+		return h, err
+	}
+	h.Empty, h.Last, h.Deleted = info.Length == 0, info.Last, info.Deleted
+	h.Removed = max(info.EntriesAdded-info.Length, -1)
 	if h.Checkpoint, err = l.checkpoint(ctx); err != nil {
 		return h, err
 	}

@@ -3,6 +3,8 @@ package redislog
 import (
 	"context"
 
+	"github.com/gomodule/redigo/redis"
+
 	"github.com/evtlog/evtlog/evtid"
 )
 
@@ -16,6 +18,8 @@ type StreamInfo struct {
 	// empty. Last is the last-generated-id, which stays when its entry is trimmed. A
 	// position that no EVT id can have is rounded down.
 	First, Newest, Last evtid.ID
+	// Deleted is the newest id that XDEL, XDELEX or XACKDEL has removed. Trims do not count.
+	Deleted evtid.ID
 	// Groups is the number of consumer groups.
 	Groups int64
 	// EntriesAdded counts all entries that were ever added, also removed ones. It is -1
@@ -51,14 +55,11 @@ func (l *Log) Info(ctx context.Context) (info StreamInfo, err error) {
 }
 
 func infoOf(ends, details []any) (info StreamInfo, err error) {
-	info.Exists = true
-	stream := flatMap(details[0])
-	info.Length, info.EntriesAdded = intOr(stream["length"], 0), intOr(stream["entries-added"], -1)
-	groups, _ := details[1].([]any)
-	info.Groups = int64(len(groups))
-	if info.Last, err = topOf(details[0]); err != nil {
+	if info, err = countersOf(details[0]); err != nil {
 		return info, err
 	}
+	groups, _ := details[1].([]any)
+	info.Groups = int64(len(groups))
 	if info.First, _, _, err = firstID(ends[0]); err != nil {
 		return info, err
 	}
@@ -66,4 +67,29 @@ func infoOf(ends, details []any) (info StreamInfo, err error) {
 		return info, err
 	}
 	return info, nil
+}
+
+// counters is [Log.Info] without First, Newest and Groups. It takes one command.
+func (l *Log) counters(ctx context.Context) (info StreamInfo, err error) {
+	err = l.ask(ctx, "XINFO STREAM", command{"XINFO", "STREAM", l.stream.Key()}, func(reply any) (err error) {
+		info, err = countersOf(reply)
+		return err
+	})
+	if isNoKey(err) {
+		return StreamInfo{}, nil
+	}
+	return info, err
+}
+
+// countersOf decodes the reply of XINFO STREAM.
+func countersOf(reply any) (info StreamInfo, err error) {
+	stream := flatMap(reply)
+	info = StreamInfo{Exists: true, Length: intOr(stream["length"], 0), EntriesAdded: intOr(stream["entries-added"], -1)}
+	if info.Last, err = topOf(reply); err != nil {
+		return info, err
+	}
+	if deleted, _ := redis.String(stream["max-deleted-entry-id"], nil); deleted != "" {
+		info.Deleted, err = floorPosition(deleted)
+	}
+	return info, err
 }

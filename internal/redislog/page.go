@@ -17,15 +17,8 @@ const firstEntry = "1704067200000-0"
 // appended, trimmed or not. It is the zero ID when the stream does not exist. A
 // top that no EVT id can have is rounded down to the largest id below it.
 func (l *Log) Last(ctx context.Context) (evtid.ID, error) {
-	var last evtid.ID
-	err := l.ask(ctx, "XINFO STREAM", command{"XINFO", "STREAM", l.stream.Key()}, func(reply any) (err error) {
-		last, err = topOf(reply)
-		return err
-	})
-	if isNoKey(err) {
-		return evtid.ID{}, nil
-	}
-	return last, err
+	info, err := l.counters(ctx)
+	return info.Last, err
 }
 
 // topOf reads last-generated-id out of a reply of XINFO STREAM.
@@ -53,11 +46,10 @@ func (l *Log) Page(ctx context.Context, after, to evtid.ID, n int) (page []evtlo
 	}
 	got, err := l.readRange(ctx, rangeQuery{
 		command: "XRANGE", from: lowerBound(after), to: to.Entry(), n: n,
-		then: command{"GET", l.stream.Archived()},
-		receive: func(published any, err error) error {
+		then: []followUp{{command{"GET", l.stream.Archived()}, func(published any, err error) error {
 			watermark = publishedOf(published)
 			return err
-		},
+		}}},
 	})
 	return got.records, watermark, err
 }

@@ -33,8 +33,13 @@ type rangeQuery struct {
 	n                 int
 	// key is empty for the live stream.
 	key string
-	// then is a command that follows each step in its round trip, or nil. receive is given its reply.
-	then    command
+	// then follow each step in its round trip.
+	then []followUp
+}
+
+// followUp is a command, and the function that is given its reply.
+type followUp struct {
+	command command
 	receive func(reply any, err error) error
 }
 
@@ -107,15 +112,18 @@ func (p *rangePage) step(s *session, key string, q rangeQuery, count int) error 
 		q.from, count = p.last, count+1
 	}
 	s.send(command{q.command, key, q.from, q.to, "COUNT", count})
-	if q.then != nil {
-		s.send(q.then)
+	for _, f := range q.then {
+		s.send(f.command)
 	}
 	if err := s.Flush(); err != nil {
 		return err
 	}
 	err := p.receive(s)
-	if q.then != nil {
-		err = cmp.Or(err, q.receive(s.Receive())) // also after a rejection, or it is taken for the next reply
+	for _, f := range q.then {
+		failed := f.receive(s.Receive()) // also after a rejection, or it is taken for the next reply
+		if err == nil {
+			err = failed
+		}
 	}
 	return err
 }

@@ -11,11 +11,11 @@ func TestTrimBetweenTwoStepsLeavesNoHole(t *testing.T) {
 	srv, l := realLog(t)
 	fill(t, l, 1, 10)
 	page, err := l.readRange(t.Context(), rangeQuery{
-		command: "XRANGE", from: "-", to: "+", n: 100, then: command{"PING"},
-		receive: func(_ any, err error) error {
+		command: "XRANGE", from: "-", to: "+", n: 100,
+		then: []followUp{{command{"PING"}, func(_ any, err error) error {
 			srv.Do("XTRIM", l.stream.Key(), "MAXLEN", "4")
 			return err
-		},
+		}}},
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -32,11 +32,11 @@ func TestSmallRecordsTakeOneRoundTrip(t *testing.T) {
 	}
 	steps := 0
 	page, err := l.readRange(t.Context(), rangeQuery{
-		command: "XRANGE", from: "-", to: "+", n: 1001, then: command{"PING"},
-		receive: func(_ any, err error) error {
+		command: "XRANGE", from: "-", to: "+", n: 1001,
+		then: []followUp{{command{"PING"}, func(_ any, err error) error {
 			steps++
 			return err
-		},
+		}}},
 	})
 	if err != nil || len(page.records) != 1001 || steps != 1 {
 		t.Errorf("%d records in %d steps: %v", len(page.records), steps, err)

@@ -131,16 +131,38 @@ type Run struct {
 	Foreign []Entry
 	// More is true if there may be more records behind them.
 	More bool
+	// Deleted is that of [StreamInfo], read after the records.
+	Deleted evtid.ID
 	// server is the replication id of the server, which changes with each start and each
 	// failover. It is "" if the server does not report one.
 	server string
 }
 
-func (r Run) newest() evtid.ID {
+func (r *Run) newest() evtid.ID {
 	if len(r.Records) == 0 {
 		return evtid.ID{}
 	}
 	return r.Records[len(r.Records)-1].ID
+}
+
+func (r *Run) readDeleted(reply any, err error) error {
+	if isNoKey(err) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	info, err := countersOf(reply)
+	r.Deleted = info.Deleted
+	return err
+}
+
+func (r *Run) readServer(info any, err error) error {
+	r.server = redisconn.InfoOf(info).Field("master_replid")
+	if errors.Is(err, evtlog.ErrServer) {
+		return nil // the embedded stand-in has no such section
+	}
+	return err
 }
 
 // ReadRun returns up to n records above after, oldest first, to be archived. Their size is
@@ -151,13 +173,9 @@ func (l *Log) ReadRun(ctx context.Context, after evtid.ID, n int) (run Run, err 
 	}
 	got, err := l.readRange(ctx, rangeQuery{
 		command: "XRANGE", from: "(" + positionOf(after), to: "+", n: n,
-		then: command{"INFO", "replication"},
-		receive: func(info any, err error) error {
-			run.server = redisconn.InfoOf(info).Field("master_replid")
-			if errors.Is(err, evtlog.ErrServer) {
-				return nil // the embedded stand-in has no such section
-			}
-			return err
+		then: []followUp{
+			{command{"XINFO", "STREAM", l.stream.Key()}, run.readDeleted},
+			{command{"INFO", "replication"}, run.readServer},
 		},
 	})
 	run.Records, run.Foreign, run.More = got.records, got.foreign, paging.Full(got.records, n)

@@ -66,6 +66,10 @@ reply[2] = redis.call('XTRIM', live, 'MINID', '~', keep, 'LIMIT', 10000)
 if reply[2] > 5000 then return reply end
 reply[2] = reply[2] + trim_below(live, keep)
 oldest = (redis.call('XRANGE', live, '-', '+', 'COUNT', 1)[1] or {''})[1]
-redis.call('SET', KEYS[4], (checkpoint:gsub('"oldest":"[^"]*"', '"oldest":"' .. oldest .. '"', 1)))
+local renewed = '"oldest":"' .. oldest .. '"'
+local added = oldest == '' and to_map(redis.call('XINFO', 'STREAM', live))['entries-added']
+if added then renewed = string.format('%s,"next_entry":%.0f', renewed, added + 1) end
+checkpoint = checkpoint:gsub(',"next_entry":%d+', '')
+redis.call('SET', KEYS[4], (checkpoint:gsub('"oldest":"[^"]*"', renewed, 1)))
 reply[1] = 0
 return reply
