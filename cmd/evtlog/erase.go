@@ -95,7 +95,7 @@ func (a *app) erase(ctx context.Context, s *runtime.Stream, keys []string, yes b
 		return err
 	}
 	if yes {
-		fmt.Fprintln(a.err, `the bytes can remain in backups, in Redis's files, and in the archive's until "evtlog archive compact"; see docs/history.md`)
+		fmt.Fprintln(a.err, `the bytes can remain in older backups, in Redis's files, and in the archive's until "evtlog archive compact"; see docs/history.md`)
 	}
 	return a.show(view, [][2]string{{"stream", string(view.Stream)}, {label, fmt.Sprintf("%d records and dead letters", view.Records)}})
 }

@@ -2,69 +2,119 @@
 // makes a tar stream of them, and [Unpack] makes a data directory of that.
 //
 // The bucket comes first, because an archive cannot continue a bucket that is ahead of it. The
-// archive could meanwhile drop records that the copied bucket lacks, so Unpack reads every record.
+// archive follows, without the records that were erased, deleted or only in the bucket when the
+// backup began. docs/formats/volume.md describes the entries.
 package backup
 
 import (
 	"archive/tar"
-	"cmp"
+	"bytes"
+	"encoding/binary"
 	"errors"
+	"hash/crc32"
 	"io"
 	"io/fs"
 	"os"
-	"path"
-	"strings"
 
 	"github.com/evtlog/evtlog/internal/logfile"
+	"github.com/evtlog/evtlog/internal/segment"
 )
 
-// The entries of the tar stream. The snapshot is the last.
+// The entries of the tar stream, in their order. The segments lie in bucketEntry, and commandsEntry repeats.
 const (
-	historyEntry  = "history"
-	snapshotEntry = "archive.snapshot"
+	bucketEntry   = "history/"
+	commandsEntry = "commands"
+	endEntry      = "end"
 )
+
+const (
+	// commandsBytes is the size at which an entry of commands is full.
+	commandsBytes = 4 << 20
+	// commandHeader is the length and the CRC32C of a command.
+	commandHeader = 4 + 4
+)
+
+var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 // Write writes a backup. bucket is a directory, or "" for none.
 func Write(w io.Writer, file *logfile.Volume, bucket string) error {
+	export, err := file.Export()
+	if err != nil {
+		return err
+	}
+	defer export.Close()
 	out := tar.NewWriter(w)
 	if bucket != "" {
 		if err := writeBucket(out, os.DirFS(bucket)); err != nil {
 			return err
 		}
 	}
-	snapshot, err := file.Snapshot()
+	if err := writeArchive(out, export); err != nil {
+		return err
+	}
+	if err := out.WriteHeader(&tar.Header{Name: endEntry, Mode: 0o600}); err != nil {
+		return err
+	}
+	return out.Close()
+}
+
+// writeBucket writes the segments. The directory can have other files, and they can be secret.
+func writeBucket(out *tar.Writer, bucket fs.FS) error {
+	if err := out.WriteHeader(&tar.Header{Typeflag: tar.TypeDir, Name: bucketEntry, Mode: 0o700}); err != nil {
+		return err
+	}
+	return fs.WalkDir(bucket, ".", func(name string, e fs.DirEntry, err error) error {
+		if name == "lost+found" {
+			return fs.SkipDir
+		}
+		if err != nil || e.IsDir() || !isSegment(name) {
+			return err
+		}
+		return writeSegment(out, bucket, name)
+	})
+}
+
+func isSegment(name string) bool {
+	_, _, ok := segment.ParseName(name)
+	return ok
+}
+
+func writeSegment(out *tar.Writer, bucket fs.FS, name string) error {
+	f, err := bucket.Open(name) // an upload replaces the name, and leaves the open file as it is
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil // expired
+	}
 	if err != nil {
 		return err
 	}
-	defer snapshot.Close()
-	return cmp.Or(writeEntry(out, snapshotEntry, snapshot.Size, snapshot), out.Close())
+	defer f.Close()
+	info, err := f.Stat()
+	if err != nil {
+		return err
+	}
+	return writeEntry(out, bucketEntry+name, info.Size(), f)
 }
 
-func writeBucket(out *tar.Writer, bucket fs.FS) error {
-	return fs.WalkDir(bucket, ".", func(name string, e fs.DirEntry, err error) error {
-		switch {
-		case name == "lost+found":
-			return fs.SkipDir
-		case err != nil:
-			return err
-		case e.IsDir():
-			return out.WriteHeader(&tar.Header{Typeflag: tar.TypeDir, Name: path.Join(historyEntry, name), Mode: 0o700})
-		case strings.HasPrefix(e.Name(), "."):
+func writeArchive(out *tar.Writer, export *logfile.Export) error {
+	var commands []byte
+	flush := func() error {
+		err := writeEntry(out, commandsEntry, int64(len(commands)), bytes.NewReader(commands))
+		commands = commands[:0]
+		return err
+	}
+	err := export.Send(func(command []byte) error {
+		commands = binary.BigEndian.AppendUint32(commands, uint32(len(command)))
+		commands = binary.BigEndian.AppendUint32(commands, crc32.Checksum(command, castagnoli))
+		commands = append(commands, command...)
+		if len(commands) < commandsBytes {
 			return nil
 		}
-		f, err := bucket.Open(name) // an upload replaces the name, and leaves the open file as it is
-		if errors.Is(err, fs.ErrNotExist) {
-			return nil // expired
-		} else if err != nil {
-			return err
-		}
-		defer f.Close()
-		info, err := f.Stat()
-		if err != nil {
-			return err
-		}
-		return writeEntry(out, path.Join(historyEntry, name), info.Size(), f)
+		return flush()
 	})
+	if err != nil || len(commands) == 0 {
+		return err
+	}
+	return flush()
 }
 
 func writeEntry(out *tar.Writer, name string, size int64, content io.Reader) error {

@@ -2,13 +2,16 @@ package backup
 
 import (
 	"archive/tar"
-	"cmp"
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"io"
 	"os"
+	"path"
 	"path/filepath"
+	"strings"
 
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/archive/history"
@@ -26,45 +29,100 @@ func Unpack(ctx context.Context, backup io.Reader, dir string) ([]archive.Stream
 		return nil, err
 	}
 	defer func() { _ = os.RemoveAll(part) }()
-	file, err := extract(tar.NewReader(backup), part)
+	streams, err := fill(ctx, datadir.Dir(part), tar.NewReader(backup))
 	if err != nil {
-		return nil, fmt.Errorf("the backup is incomplete: %w; see the server's log, and repeat it", err)
-	}
-	streams, err := verify(ctx, file, datadir.Dir(part).History())
-	if err := cmp.Or(err, file.Close()); err != nil {
-		return nil, fmt.Errorf("the backup fails its check: %w; repeat it", err)
+		return nil, err
 	}
 	return streams, logfile.Rename(part, dir)
 }
 
-func extract(in *tar.Reader, dir string) (*logfile.Volume, error) {
-	root, err := os.OpenRoot(dir) // no entry can name a file outside
+// fill extracts a backup into an empty directory, and verifies it.
+func fill(ctx context.Context, dir datadir.Dir, in *tar.Reader) (streams []archive.Stream, err error) {
+	file, err := logfile.Open(dir.Archive())
 	if err != nil {
 		return nil, err
 	}
-	defer root.Close()
-	for err == nil {
-		var entry *tar.Header
-		switch entry, err = in.Next(); {
-		case err != nil:
-		case entry.Name == snapshotEntry:
-			return logfile.Load(datadir.Dir(dir).Archive(), in)
-		case entry.Typeflag == tar.TypeDir:
-			err = root.Mkdir(entry.Name, 0o700)
-		default:
-			err = writeFile(root, entry.Name, in)
-		}
+	defer func() { err = errors.Join(err, file.Close()) }()
+	if err := extract(ctx, in, file, dir.History()); err != nil {
+		return nil, fmt.Errorf("the backup is incomplete: %w; see the server's log, and repeat it", err)
 	}
-	return nil, err
+	streams, err = verify(ctx, file, dir.History())
+	if err != nil {
+		return nil, fmt.Errorf("the backup fails its check: %w; repeat it", err)
+	}
+	return streams, nil
 }
 
-func writeFile(root *os.Root, name string, content io.Reader) error {
+func extract(ctx context.Context, in *tar.Reader, file *logfile.Volume, bucket string) error {
+	for {
+		entry, err := in.Next()
+		if err != nil {
+			return err
+		}
+		object, inBucket := strings.CutPrefix(entry.Name, bucketEntry)
+		switch {
+		case entry.Name == endEntry:
+			return nil
+		case entry.Name == bucketEntry:
+			err = os.Mkdir(bucket, 0o700)
+		case inBucket && isSegment(object):
+			err = extractSegment(bucket, object, in)
+		case entry.Name == commandsEntry && entry.Size <= 2*commandsBytes:
+			err = extractCommands(ctx, file, in)
+		default:
+			err = fmt.Errorf("it has the unknown entry %q of %d bytes", entry.Name, entry.Size)
+		}
+		if err != nil {
+			return err
+		}
+	}
+}
+
+func extractSegment(bucket, name string, content io.Reader) error {
+	root, err := os.OpenRoot(bucket) // no entry can name a file outside
+	if err != nil {
+		return err
+	}
+	defer root.Close()
+	if err := root.MkdirAll(path.Dir(name), 0o700); err != nil {
+		return err
+	}
 	f, err := root.Create(name)
 	if err != nil {
 		return err
 	}
 	_, err = io.Copy(f, content)
 	return errors.Join(err, f.Sync(), f.Close())
+}
+
+func extractCommands(ctx context.Context, file *logfile.Volume, entry io.Reader) error {
+	rest, err := io.ReadAll(entry)
+	if err != nil {
+		return err
+	}
+	var commands [][]byte
+	for len(rest) > 0 {
+		command, ok := firstCommand(rest)
+		if !ok {
+			return fmt.Errorf("%w: a command of the archive fails its checksum", archive.ErrCorrupt)
+		}
+		commands = append(commands, command)
+		rest = rest[commandHeader+len(command):]
+	}
+	return file.Import(ctx, commands)
+}
+
+// firstCommand returns the command at the start of b. ok is false if it is damaged.
+func firstCommand(b []byte) (command []byte, ok bool) {
+	if len(b) < commandHeader {
+		return nil, false
+	}
+	size, sum := binary.BigEndian.Uint32(b), binary.BigEndian.Uint32(b[4:])
+	if int64(size) > int64(len(b)-commandHeader) {
+		return nil, false
+	}
+	command = b[commandHeader:][:size]
+	return command, crc32.Checksum(command, castagnoli) == sum
 }
 
 func verify(ctx context.Context, file *logfile.Volume, bucket string) ([]archive.Stream, error) {

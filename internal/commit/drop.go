@@ -43,21 +43,27 @@ type Drop struct {
 	Keys   []KeySpan
 }
 
+// Encode is the inverse of [ParseDrop].
+func (d Drop) Encode() []byte {
+	b := appendString([]byte(dropMagic), string(d.Stream))
+	b = appendString(b, string(EncodeFloor(d.Floor)))
+	for _, k := range d.Keys {
+		b = AppendSpans(append(b, k.Hash[:]...), k.Span)
+	}
+	return b
+}
+
 // CutDrop encodes the arguments of [archive.Archive.Drop] as drops. The last one has the floor.
 // Errors wrap archive.ErrRejected.
 func CutDrop(stream evtlog.StreamName, to archive.Floor, keys []archive.KeySpan) (drops [][]byte, err error) {
-	header := func(f archive.Floor) []byte {
-		return appendString(appendString([]byte(dropMagic), string(stream)), string(EncodeFloor(f)))
-	}
 	for some := range slices.Chunk(keys, dropKeys) {
-		b := header(archive.Floor{})
+		d := Drop{Stream: stream}
 		for _, k := range some {
-			hash := HashKey(k.Key)
-			b = AppendSpans(append(b, hash[:]...), k.Span)
+			d.Keys = append(d.Keys, KeySpan{HashKey(k.Key), k.Span})
 		}
-		drops = append(drops, b)
+		drops = append(drops, d.Encode())
 	}
-	drops = append(drops, header(to))
+	drops = append(drops, Drop{Stream: stream, Floor: to}.Encode())
 	for _, b := range drops {
 		if _, err := ParseDrop(b); err != nil {
 			return nil, err

@@ -10,6 +10,7 @@
 // index, append.go does both for a local archive, read.go goes from the index to
 // the records. floor.go has floors and the index of keys, and sweep.go deletes the entries
 // below a floor. snapshot.go copies the rows to another file: for a node, or for compact.go.
+// export.go copies only the records above the floors, for a backup.
 //
 // docs/formats/volume.md describes every byte.
 package logfile

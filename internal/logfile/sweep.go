@@ -38,7 +38,7 @@ func SetSweepAge(d time.Duration) { sweepAge.Store(int64(d)) }
 
 // sweeper is the state of the sweep between two steps.
 type sweeper struct {
-	// pause is locked by a step, and read-locked by Verify and by each Snapshot.
+	// pause is locked by a step, and read-locked by Verify and by each Snapshot and Export.
 	pause sync.RWMutex
 	// copied is the Unix time in nanoseconds when a snapshot was last read to its end.
 	copied atomic.Int64

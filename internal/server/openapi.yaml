@@ -152,12 +152,13 @@ paths:
   /backup.tar:
     get:
       operationId: backup
-      summary: Get the input of `evtlog backup`; needs a token for all streams
+      summary: Get the input of `evtlog backup`; needs an admin token for all streams
       responses:
         "200":
-          description: The files of the history, then a snapshot of the archive.
+          description: The files of the history, then the records of the archive.
           content: {application/x-tar: {schema: {type: string, format: binary}}}
         "401": {$ref: "#/components/responses/Unauthorized"}
+        "403": {description: The token is not an admin token., content: {text/plain: {schema: {type: string}}}}
         "404": {description: The server has no archive file., content: {text/plain: {schema: {type: string}}}}
 components:
   securitySchemes:

@@ -1,0 +1,158 @@
+package logfile
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"slices"
+
+	"go.etcd.io/bbolt"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/archive"
+	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/commit"
+	"github.com/evtlog/evtlog/internal/floor"
+)
+
+// Export turns a file into the commits and drops that [Volume.Import] builds another file of. Unlike
+// a [Snapshot], it has no byte of a record below a floor. Nothing is swept until it is closed.
+type Export struct {
+	v *Volume
+	// dropped has the Floor.Dropped of each stream when the export began.
+	dropped map[evtlog.StreamName]evtid.ID
+}
+
+// Export begins an export. It will have the records that move to a bucket from now on, so a copy of
+// the bucket that begins later lacks none of the others. Close it.
+func (v *Volume) Export() (*Export, error) {
+	v.sweeper.pause.RLock()
+	e := &Export{v: v, dropped: map[evtlog.StreamName]evtid.ID{}}
+	streams, err := v.Streams()
+	if err != nil {
+		e.Close()
+		return nil, err
+	}
+	for _, s := range streams {
+		e.dropped[s.Name] = s.Floor.Dropped
+	}
+	return e, nil
+}
+
+// Close lets the sweep continue. Call it once.
+func (e *Export) Close() { e.v.sweeper.pause.RUnlock() }
+
+// Send calls send with each commit and drop, up to the watermarks that the streams have now. The
+// bytes are valid during the call.
+func (e *Export) Send(send func(command []byte) error) error {
+	streams, err := e.v.Streams()
+	if err != nil {
+		return err
+	}
+	inBucket := map[evtlog.StreamName]archive.Range{}
+	for _, s := range streams {
+		s.Floor.Dropped = evtid.Later(s.Floor.Deleted, e.dropped[s.Name])
+		if err := e.sendStream(s, send); err != nil {
+			return err
+		}
+		inBucket[s.Name] = archive.Range{After: s.Floor.Deleted, To: s.Floor.Dropped}
+	}
+	return e.sendKeys(inBucket, send)
+}
+
+// sendStream sends the floor of a stream, and then its commits and stored gaps in order.
+func (e *Export) sendStream(s archive.Stream, send func([]byte) error) error {
+	below := s.Floor
+	below.Lost = slices.DeleteFunc(slices.Clone(below.Lost), func(gap archive.Span) bool { return below.Dropped.Less(gap.First) })
+	if err := send(commit.Drop{Stream: s.Name, Floor: below}.Encode()); err != nil {
+		return err
+	}
+	for r := (archive.Range{After: s.Floor.Dropped, To: s.Watermark}); r.After.Less(r.To); {
+		part, end := floor.Clip(s.Name, s.Floor, r)
+		if err := e.sendCommits(s.Name, part, send); err != nil {
+			return err
+		}
+		gap := floor.Gap(end)
+		if gap == nil {
+			return end
+		}
+		lost := archive.Floor{Lost: []archive.Span{{First: gap.After.Next(), Last: gap.To}}}
+		if err := send(commit.Drop{Stream: s.Name, Floor: lost}.Encode()); err != nil {
+			return err
+		}
+		r.After = gap.To
+	}
+	return nil
+}
+
+// sendCommits sends the records of a range, also if the floor has passed them meanwhile.
+func (e *Export) sendCommits(stream evtlog.StreamName, r archive.Range, send func([]byte) error) error {
+	read := &chunk{part: r}
+	for read.part.After.Less(r.To) {
+		read.commits, read.memory = read.commits[:0], read.memory[:0]
+		err := e.v.view(func(tx *bbolt.Tx) error {
+			damaged, err := e.v.readPart(tx, stream, chunkBytes, read)
+			if damaged != 0 {
+				return e.v.corrupt(damaged, badChecksum)
+			}
+			if err == nil && len(read.commits) == 0 {
+				return errIndex
+			}
+			return err
+		})
+		if err != nil {
+			return err
+		}
+		for _, c := range read.commits {
+			part, err := c.Select(r)
+			if err != nil {
+				return err
+			}
+			if err := send(part.Data); err != nil {
+				return err
+			}
+			read.part.After = c.Last
+		}
+	}
+	return nil
+}
+
+// sendKeys sends the spans of keys within the range of their stream. The commits bring the other spans.
+func (e *Export) sendKeys(ranges map[evtlog.StreamName]archive.Range, send func([]byte) error) error {
+	keys := map[evtlog.StreamName][]commit.KeySpan{}
+	collect := func(k, b []byte) error {
+		spans, err := decodeSpans(k, b)
+		if err != nil {
+			return err
+		}
+		name, hash, _ := bytes.Cut(k, []byte{0})
+		stream := evtlog.StreamName(name)
+		for _, part := range floor.Narrow(ranges[stream], spans) {
+			span := archive.Span{First: part.After.Next(), Last: part.To}
+			keys[stream] = append(keys[stream], commit.KeySpan{Hash: commit.KeyHash(hash), Span: span})
+		}
+		return nil
+	}
+	flush := func() error {
+		for stream, spans := range keys {
+			if err := send(commit.Drop{Stream: stream, Keys: spans}.Encode()); err != nil {
+				return err
+			}
+		}
+		clear(keys)
+		return nil
+	}
+	return e.v.walk(bucketKeys, collect, flush)
+}
+
+// Import applies the next commands of an [Export]. Verify the volume before you trust it.
+func (v *Volume) Import(ctx context.Context, commands [][]byte) error {
+	result, err := v.write(ctx, "the imported streams", commands...)
+	if err != nil {
+		return err
+	}
+	if !result.Accepted {
+		return fmt.Errorf("volume: import into %s: %w: a command does not continue its stream at %q", v.path, archive.ErrCorrupt, result.Watermark)
+	}
+	return nil
+}
