@@ -16,12 +16,10 @@ func (s *Server) consoleOptions() console.Options {
 	return opts
 }
 
-// authorizeAction allows changes in the console. Without tokens, only this host reaches the port.
+// authorizeAction allows changes in the console.
 func (s *secrets) authorizeAction(r *http.Request, _ console.Action) error {
-	if tokens := s.tokens.Load(); tokens != nil {
-		if g, _ := tokens.find(r); g.access != admin {
-			return errors.New(`this token may not change groups: log in with one that has "admin" in the file of tokens`)
-		}
+	if !s.isAdmin(r) {
+		return errors.New(`this token may not change groups: log in with one that has "admin" in the file of tokens`)
 	}
 	return nil
 }

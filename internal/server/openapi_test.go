@@ -30,7 +30,7 @@ func TestOpenAPIDescribesTheHandler(t *testing.T) {
 	t.Parallel()
 	s := start(t, Config{
 		Data: datadir.Dir(t.TempDir()), Streams: []Stream{{Name: "a/b"}, {Name: "theirs", ReadOnly: true}},
-		HTTP: HTTP{Tokens: file(t, reader+" read theirs\n"+writer+" append")},
+		HTTP: HTTP{Tokens: file(t, reader+" read theirs\n"+writer+" append\n"+operator+" admin")},
 	})
 	doc, err := openapi3.NewLoader().LoadFromData([]byte(get(t, s.URL()+openAPIPath)))
 	if err == nil {
@@ -71,7 +71,8 @@ func TestOpenAPIDescribesTheHandler(t *testing.T) {
 		{403, "GET /a/b", "", limited},
 		{404, "GET /other", "", ""},
 		{410, "GET /a/b?offset=EVT90000000000", "", ""},
-		{200, "GET /backup.tar", "", ""},
+		{200, "GET /backup.tar", "", "Authorization: Bearer " + operator},
+		{403, "GET /backup.tar", "", ""},
 		{401, "GET /backup.tar", "", limited},
 	}...)
 	s.streams.Drain()

@@ -67,6 +67,10 @@ func consoleIsOff(w http.ResponseWriter, _ *http.Request) {
 
 // backup sends a backup, once the records that were acknowledged before the request are archived.
 func (s *Server) backup(w http.ResponseWriter, r *http.Request) {
+	if !s.secrets.isAdmin(r) {
+		http.Error(w, `this token may not fetch a backup: use one that has "admin" in the file of tokens`, http.StatusForbidden)
+		return
+	}
 	var file *logfile.Volume
 	if v, ok := s.archive.(*volume.Volume); ok {
 		file, _ = v.Archive.(*logfile.Volume)

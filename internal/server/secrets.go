@@ -2,8 +2,10 @@ package server
 
 import (
 	"crypto/tls"
+	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 	"sync/atomic"
 
 	"github.com/evtlog/evtlog"
@@ -74,3 +76,54 @@ func (s *secrets) guard(page http.Handler) http.Handler {
 		page.ServeHTTP(w, r)
 	})
 }
+
+// isAdmin reports whether the sender of a request is an admin. Without tokens, only this host reaches the port.
+func (s *secrets) isAdmin(r *http.Request) bool {
+	tokens := s.tokens.Load()
+	if tokens == nil {
+		return true
+	}
+	g, _ := tokens.find(r)
+	return g.access == admin
+}
+
+var errTokenChanged = errors.New("the token of the request was removed or changed; send the request again with a valid one")
+
+// untilTokenChanges aborts the response to a GET at its first write after its token was removed or
+// changed. A slow client could otherwise keep a download for any time.
+func (s *secrets) untilTokenChanges(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		first, known := s.tokens.Load().find(r)
+		if !known || r.Method != http.MethodGet {
+			next.ServeHTTP(w, r)
+			return
+		}
+		out := &guardedWriter{ResponseWriter: w, allowed: func() bool {
+			now, _ := s.tokens.Load().find(r)
+			return now.access == first.access && slices.Equal(now.streams, first.streams)
+		}}
+		next.ServeHTTP(out, r)
+		if out.denied {
+			panic(http.ErrAbortHandler) // or the response would look complete
+		}
+	})
+}
+
+// guardedWriter fails from the first write that is not allowed.
+type guardedWriter struct {
+	http.ResponseWriter
+	allowed func() bool
+	denied  bool
+}
+
+// Write implements io.Writer.
+func (w *guardedWriter) Write(p []byte) (int, error) {
+	w.denied = w.denied || !w.allowed()
+	if w.denied {
+		return 0, errTokenChanged
+	}
+	return w.ResponseWriter.Write(p)
+}
+
+// Unwrap is called by http.ResponseController.
+func (w *guardedWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }

@@ -17,7 +17,7 @@ import (
 // tokenCookie is where a browser keeps its token: an EventSource sends no header.
 const tokenCookie = "evtlog_token"
 
-// admin allows changes in the console, and also reading and appending.
+// admin allows backups and changes in the console, and also reading and appending.
 const admin httplog.Access = "admin"
 
 // minToken is the shortest token that is accepted.

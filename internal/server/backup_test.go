@@ -1,0 +1,87 @@
+package server
+
+import (
+	"bytes"
+	"errors"
+	"io"
+	"net/http"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/internal/datadir"
+	"github.com/evtlog/evtlog/internal/segment"
+	"github.com/evtlog/evtlog/internal/testing/wait"
+)
+
+const operator = "0123456789abcdef-operator"
+
+// request returns the response to a GET once its head has arrived.
+func request(t *testing.T, url, token string) *http.Response {
+	t.Helper()
+	req, err := http.NewRequestWithContext(wait.Context(t), http.MethodGet, url, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	req.Header.Set("Authorization", "Bearer "+token)
+	res, err := http.DefaultClient.Do(req)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = res.Body.Close() })
+	return res
+}
+
+func TestABackupNeedsAnAdminTokenForAllStreams(t *testing.T) {
+	t.Parallel()
+	const limited = operator + "-of-one"
+	tokens := file(t, reader+" read\n"+writer+" append\n"+operator+" admin\n"+limited+" admin a/b")
+	s := start(t, Config{Data: datadir.Dir(t.TempDir()), Streams: []Stream{{Name: "a/b"}}, HTTP: HTTP{Tokens: tokens}})
+	for token, want := range map[string]int{"unknown": 401, limited: 401, reader: 403, writer: 403, operator: 200} {
+		if got := request(t, s.URL()+backupPath, token).StatusCode; got != want {
+			t.Errorf("%s gets %d, want %d", token, got, want)
+		}
+	}
+}
+
+func TestARemovedTokenLosesItsOpenResponses(t *testing.T) {
+	t.Parallel()
+	const size = 128 << 20 // more than the buffers of a connection hold
+	dir, tokens := datadir.Dir(t.TempDir()), file(t, reader+" read\n"+writer+" append\n"+operator+" admin")
+	s := start(t, Config{Data: dir, Streams: []Stream{{Name: "a/b"}}, HTTP: HTTP{Tokens: tokens}})
+	large := filepath.Join(dir.History(), segment.Name("other/stream", evtlog.ID{}))
+	if err := errors.Join(os.MkdirAll(filepath.Dir(large), 0o700), os.WriteFile(large, nil, 0o600), os.Truncate(large, size)); err != nil {
+		t.Fatal(err)
+	}
+	download := request(t, s.URL()+backupPath, operator)
+	removed := request(t, s.URL()+"/a/b?offset=-1&live=sse", reader)
+	kept := request(t, s.URL()+"/a/b?offset=-1&live=sse", writer)
+
+	if err := errors.Join(os.WriteFile(tokens, []byte(writer+" append\n"+operator+" read"), 0o600), s.Reload()); err != nil {
+		t.Fatal(err)
+	}
+	if n, err := io.Copy(io.Discard, download.Body); err == nil || n >= size {
+		t.Errorf("the backup ends after %d bytes with %v", n, err)
+	}
+	if _, err := s.rt.Stream("a/b").Append(t.Context(), evtlog.F("n", "secret")); err != nil {
+		t.Fatal(err)
+	}
+	if receives(removed.Body, "secret") {
+		t.Error("a removed token has received a new record")
+	}
+	if !receives(kept.Body, "secret") {
+		t.Error("an unchanged token has lost its response")
+	}
+}
+
+// receives reads until it has found a text, or the body ends.
+func receives(body io.Reader, text string) bool {
+	var got bytes.Buffer
+	for !bytes.Contains(got.Bytes(), []byte(text)) {
+		if _, err := io.CopyN(&got, body, 1); err != nil {
+			return false
+		}
+	}
+	return true
+}
