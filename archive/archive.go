@@ -42,8 +42,9 @@ type Archive interface {
 	// Breaking out of the loop releases the resources of the read.
 	//
 	// A range whose After is zero begins at [Floor.Deleted]. Any other read that reaches deleted
-	// records, and every read that reaches [Floor.Lost], ends with a permanent GapError. A read
-	// that needs dropped records ends with a [*FloorError], unless the archive has their bucket.
+	// records, and every read that reaches [Floor.Lost], ends with a GapError, and no other
+	// read does. A read that needs dropped records ends with a [*FloorError], unless the archive
+	// has their bucket.
 	Read(ctx context.Context, stream evtlog.StreamName, r Range) iter.Seq2[evtlog.Record, error]
 
 	// Drop raises the stream's floor, and never lowers it, so it is safe to repeat. A floor above

@@ -101,7 +101,7 @@ func (c *copier) append(ctx context.Context, batch []evtlog.Record) (err error) 
 // skip notes in dst the records that err reports as missing in src. It returns any other error.
 func (c *copier) skip(ctx context.Context, err error) error {
 	first := c.w.Next()
-	if gap, ok := errors.AsType[*evtlog.GapError](err); ok && gap.Permanent {
+	if gap, ok := errors.AsType[*evtlog.GapError](err); ok {
 		c.w = gap.To
 		return c.dst.Drop(ctx, c.stream, Floor{Lost: []Span{{first, c.w}}})
 	}

@@ -12,17 +12,16 @@ import (
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
 )
 
-// Without the archive that the older records went to, a read names what it
-// cannot have; the caller may continue after it.
+// Without an archive, a read names the records that were trimmed before it
+// reached them; the caller may continue after them.
 func Example_gap() {
 	ctx := context.Background()
 	live := new(archivetest.MemoryLive)
 	_ = live.Append(archivetest.Records(1, 5)...)
-	live.Publish(archivetest.ID(3))
 	live.TrimThrough(archivetest.ID(3))
 	reader := logreader.New(evtlog.StreamName("cm/feed"), live, nil)
 
-	window := evtlog.Window{}
+	window := evtlog.Window{After: archivetest.ID(1)}
 	for range 2 {
 		for rec, err := range reader.Read(ctx, window) {
 			var gap *evtlog.GapError

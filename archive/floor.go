@@ -33,8 +33,8 @@ type KeySpan struct {
 	Span
 }
 
-// FloorError ends a read that has reached records which were moved to a bucket. Read with the
-// bucket, or continue after Dropped.
+// FloorError ends a read that has reached records which were moved to a bucket. Read with that
+// bucket.
 type FloorError struct {
 	Stream evtlog.StreamName
 	Floor
@@ -44,3 +44,6 @@ type FloorError struct {
 func (e *FloorError) Error() string {
 	return fmt.Sprintf("archive: %s: the records up to %s were moved to a bucket; read with that bucket, or begin after them", e.Stream, e.Dropped)
 }
+
+// Unwrap returns [evtlog.ErrUnreachable].
+func (e *FloorError) Unwrap() error { return evtlog.ErrUnreachable }

@@ -89,9 +89,7 @@ func readPage(ctx context.Context, scan *scan, w evtlog.Window, find string) (pa
 			p.Records = append(p.Records, recordOf(r))
 		}
 	}
-	for _, gap := range scan.gaps {
-		p.Gaps = append(p.Gaps, gap.Error())
-	}
+	p.Gaps = scan.gaps
 	return p, nil
 }
 

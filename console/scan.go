@@ -19,24 +19,23 @@ var errBudget = errors.New("the request has read its share of the log")
 type scan struct {
 	log            *runtime.Stream
 	records, bytes int // the remaining budget
-	gaps           []*evtlog.GapError
+	gaps           []string
 }
 
 func newScan(log *runtime.Stream) *scan {
 	return &scan{log: log, records: scanRecords, bytes: scanBytes}
 }
 
-// read yields the records of w, newest first, or ends with errBudget. It notes and skips the gaps
-// that another attempt would not close.
+// read yields the records of w, newest first, or ends with errBudget. It notes and skips the
+// records that another attempt would not return.
 func (s *scan) read(ctx context.Context, w evtlog.Window) iter.Seq2[evtlog.Record, error] {
 	w.Reverse = true
 	return func(yield func(evtlog.Record, error) bool) {
 		for r, err := range s.log.Read(ctx, w) {
-			var gap *evtlog.GapError
-			if errors.As(err, &gap) && (gap.Permanent || s.log.Archive() == nil) {
-				s.gaps = append(s.gaps, gap)
-				if w.After.Less(gap.After) && gap.After != w.To {
-					w.To = gap.After
+			if below, note := s.skippable(err); note != "" {
+				s.gaps = append(s.gaps, note)
+				if w.After.Less(below) && below != w.To {
+					w.To = below
 					s.read(ctx, w)(yield)
 				}
 				return
@@ -49,6 +48,18 @@ func (s *scan) read(ctx context.Context, w evtlog.Window) iter.Seq2[evtlog.Recor
 			}
 		}
 	}
+}
+
+// skippable returns the id below the records that err names, and a note for the page. The note is
+// empty unless the records are gone, or the stream was opened without its archive.
+func (s *scan) skippable(err error) (below evtid.ID, note string) {
+	if gap, ok := errors.AsType[*evtlog.GapError](err); ok {
+		return gap.After, gap.Error()
+	}
+	if e, ok := errors.AsType[*evtlog.UnreachableError](err); ok && s.log.Archive() == nil {
+		return e.After, e.Error()
+	}
+	return below, ""
 }
 
 func (s *scan) spend(r evtlog.Record) error {

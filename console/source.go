@@ -21,7 +21,8 @@ func (s source) isOpen(name evtlog.StreamName) bool { return s.Stream(name) != n
 func openLetters(ctx context.Context, log *runtime.Stream) (letters []runtime.DeadLetter, all bool, err error) {
 	read := 0
 	for l, err := range log.DeadLetters(ctx) {
-		if read++; errors.Is(err, evtlog.ErrGap) || len(letters) == lettersRead || read > lettersScanned {
+		read++
+		if errors.Is(err, evtlog.ErrGap) || errors.Is(err, evtlog.ErrUnreachable) || len(letters) == lettersRead || read > lettersScanned {
 			return letters, false, nil
 		}
 		if err != nil {

@@ -21,8 +21,9 @@
 // docs/formats/json.md. The offset of a record is its id. The header
 // Stream-Next-Offset says which offset to ask for next.
 //
-// If records behind the offset have been trimmed and are in no archive, the reply is
-// 410 Gone, and its Stream-Next-Offset is where the log continues. Streams are
+// If records behind the offset are gone for good, the reply is 410 Gone, and its
+// Stream-Next-Offset is where the log continues. If they are in an archive or a
+// bucket that the server cannot see, the reply is 503. Streams are
 // opened by the program: a request cannot create or delete one.
 //
 // # Retries

@@ -50,7 +50,7 @@ func countOpen(ctx context.Context, log *runtime.Stream) (open int, _ error) {
 	read := 0
 	for letter, err := range log.DeadLetters(ctx) {
 		switch read++; {
-		case read > maxLetters, errors.Is(err, evtlog.ErrGap):
+		case read > maxLetters, errors.Is(err, evtlog.ErrGap), log.Archive() == nil && errors.Is(err, evtlog.ErrUnreachable):
 			return open, nil
 		case err != nil:
 			return 0, err

@@ -122,8 +122,8 @@ func TestReadWithoutTheArchiveReportsOnlyRealGaps(t *testing.T) {
 	}
 	want("nothing trimmed", nil)
 	srv.Do("XTRIM", log.name.Key(), "MAXLEN", "2")
-	want("trimmed by another program", evtlog.ErrGap)
+	want("trimmed by another program", evtlog.ErrUnreachable)
 	srv.Do("DEL", log.name.Key())
 	appended(t, log)
-	want("deleted", evtlog.ErrGap)
+	want("deleted", evtlog.ErrUnreachable)
 }

@@ -119,11 +119,11 @@ func (s *Stream) AppendAtomic(ctx context.Context, guard evtlog.Guard, records .
 	return s.writer.AppendAtomic(ctx, a, s.lastForGuard)
 }
 
-// lastForGuard is Last with the next step for a writer, which cannot continue after a gap.
+// lastForGuard is Last with the next step for a writer that lacks the archive.
 func (s *Stream) lastForGuard(ctx context.Context) (evtlog.ID, error) {
 	id, err := s.Last(ctx)
-	if gap, ok := errors.AsType[*evtlog.GapError](err); ok && s.archive == nil {
-		err = &evtlog.GapError{Stream: gap.Stream, After: gap.After, To: gap.To,
+	if e, ok := errors.AsType[*evtlog.UnreachableError](err); ok && s.archive == nil {
+		err = &evtlog.UnreachableError{Stream: e.Stream, After: e.After, To: e.To,
 			Reason: "they have left Redis, and this process lacks their archive; set StreamConfig.Archive (for serve: archive), or append through a process that has it"}
 	}
 	return id, err

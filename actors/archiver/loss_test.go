@@ -183,8 +183,8 @@ func TestReadWithoutTheArchiveNamesAForeignTrim(t *testing.T) {
 	for _, err := range logreader.New(feed, w.log, nil).Read(t.Context(), evtlog.Window{After: id(20)}) {
 		last = err
 	}
-	if gap, ok := errors.AsType[*evtlog.GapError](last); !ok || gap.To != id(41).Prev() {
-		t.Errorf("the read ended with %v; want a gap up to record 40", last)
+	if e, ok := errors.AsType[*evtlog.UnreachableError](last); !ok || e.To != id(41).Prev() {
+		t.Errorf("the read ended with %v; want the records up to 40 out of reach", last)
 	}
 }
 

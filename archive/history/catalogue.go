@@ -51,7 +51,18 @@ func (a *Archive) listAll(ctx context.Context, stream evtlog.StreamName) ([]list
 	return a.list(ctx, stream, evtid.Max, math.MaxInt)
 }
 
-func (a *Archive) open(ctx context.Context, o listed) (opened, error) {
+// open reads the footer of a segment. The error wraps [evtlog.ErrUnreachable] if the segment
+// does not belong to the archive with this floor.
+func (a *Archive) open(ctx context.Context, f archive.Floor, o listed) (opened, error) {
+	s, err := a.openAny(ctx, o)
+	if err != nil {
+		return s, err
+	}
+	return s, checkOwner(s, f)
+}
+
+// openAny is open for a segment of any archive. Only a restore may accept one.
+func (a *Archive) openAny(ctx context.Context, o listed) (opened, error) {
 	f, err := segment.Open(o.Name, o.Size, func(offset, n int64) ([]byte, error) {
 		if n == 0 {
 			return nil, nil
@@ -63,12 +74,12 @@ func (a *Archive) open(ctx context.Context, o listed) (opened, error) {
 
 // find opens the newest segment that begins below an id. Without one, it returns a closed segment
 // that ends at the zero ID.
-func (a *Archive) find(ctx context.Context, stream evtlog.StreamName, id evtid.ID) (opened, error) {
+func (a *Archive) find(ctx context.Context, stream evtlog.StreamName, f archive.Floor, id evtid.ID) (opened, error) {
 	list, err := a.list(ctx, stream, id, 1)
 	if err != nil || len(list) == 0 {
 		return opened{File: &segment.File{Footer: segment.Footer{Closed: true}}}, err
 	}
-	return a.open(ctx, list[0])
+	return a.open(ctx, f, list[0])
 }
 
 // holeEnd returns the last id before the next segment, for an id that no segment covers.
@@ -80,6 +91,12 @@ func (a *Archive) holeEnd(ctx context.Context, stream evtlog.StreamName, id evti
 		}
 	}
 	return evtid.Max, err
+}
+
+// absent returns the error for dropped records with after < id <= to that no segment has.
+func absent(stream evtlog.StreamName, after, to evtid.ID) error {
+	return &evtlog.UnreachableError{Stream: stream, After: after, To: to,
+		Reason: "their object is not in the bucket; connect the right bucket, put the object back, or accept the loss with evtlog archive restore"}
 }
 
 // put replaces the version of a segment that was opened.
@@ -138,7 +155,7 @@ func (a *Archive) Usage(ctx context.Context, stream evtlog.StreamName) (Usage, e
 	}
 	err = a.withFloor(ctx, stream, func(f archive.Floor) (err error) {
 		if u = known.Usage; !ok || u.Last != w || !u.Oldest.IsZero() && !f.Deleted.Less(u.Oldest) {
-			u, err = a.measure(ctx, stream)
+			u, err = a.measure(ctx, stream, f)
 		}
 		return err
 	})
@@ -148,14 +165,14 @@ func (a *Archive) Usage(ctx context.Context, stream evtlog.StreamName) (Usage, e
 	return u, a.wrap(err)
 }
 
-func (a *Archive) measure(ctx context.Context, stream evtlog.StreamName) (Usage, error) {
+func (a *Archive) measure(ctx context.Context, stream evtlog.StreamName, f archive.Floor) (Usage, error) {
 	list, err := a.listAll(ctx, stream)
 	u := Usage{Location: a.cfg.Bucket, Objects: len(list)}
 	for i, o := range list {
 		if u.Bytes += o.Size; !u.Oldest.IsZero() && i < len(list)-1 {
 			continue
 		}
-		s, err := a.open(ctx, o)
+		s, err := a.open(ctx, f, o)
 		if err != nil {
 			return u, err
 		}

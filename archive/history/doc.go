@@ -17,5 +17,6 @@
 //     reply to a write proves nothing: a stalled process can create a deleted name again.
 //  3. The newest segment is never deleted, only emptied. A closed one keeps its end.
 //  4. While the bucket is away, the archive grows.
-//  5. An archive changes no segment of a stream unless the newest one is its own (owner.go).
+//  5. An archive reads and changes only its own segments (owner.go). A segment that is absent or
+//     another archive's is an error. Only a restore turns it into a gap.
 package history

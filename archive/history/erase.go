@@ -7,12 +7,14 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/floor"
 	"github.com/evtlog/evtlog/internal/segment"
 )
 
 // Erase removes the archived records with these keys, and returns their number. It moves all
 // archived records to the bucket, and rewrites the objects that have a key. Without keys it only
-// uploads, and drops nothing. After an error, call it again.
+// uploads, and drops nothing. It fails if an object that may have a key is absent. After an error,
+// call it again.
 //
 // It does not reach Redis. Use runtime.Stream.Erase, which does, and which calls this.
 func (a *Archive) Erase(ctx context.Context, stream evtlog.StreamName, keys ...string) (erased int, err error) {
@@ -37,39 +39,59 @@ func (a *Archive) Erase(ctx context.Context, stream evtlog.StreamName, keys ...s
 		return 0, a.wrap(err)
 	}
 	defer a.usages.Delete(stream)
-	err = a.withFloor(ctx, stream, func(archive.Floor) error {
-		list, err := a.listAll(ctx, stream)
-		for _, o := range overlapping(list, spans) {
-			n, err := a.remove(ctx, o, q)
-			if err != nil {
-				return err
-			}
-			erased += n
-		}
+	err = a.withFloor(ctx, stream, func(f archive.Floor) error {
+		n, err := a.removeAll(ctx, stream, f, spans, q)
+		erased += n
 		return err
 	})
 	return erased, a.wrap(err)
 }
 
-// overlapping returns the segments that may have ids of the spans, newest first: an upload may soon
-// replace the newest one.
-func overlapping(list []listed, spans []archive.Span) (found []listed) {
-	end := evtid.Max
-	for _, o := range slices.Backward(list) {
-		if slices.ContainsFunc(spans, func(s archive.Span) bool { return o.prev.Less(s.Last) && !end.Less(s.First) }) {
-			found = append(found, o)
-		}
-		end = o.prev
-	}
-	return found
-}
-
-// remove rewrites a segment without the records of a query, if it has any, and returns their number.
-func (a *Archive) remove(ctx context.Context, o listed, q segment.Query) (int, error) {
-	s, err := a.open(ctx, o)
+// removeAll removes the records of a query from the segments that may have ids of the spans. It
+// begins with the newest one, which an upload may soon replace.
+func (a *Archive) removeAll(ctx context.Context, stream evtlog.StreamName, f archive.Floor, spans []archive.Span, q segment.Query) (erased int, err error) {
+	list, err := a.listAll(ctx, stream)
 	if err != nil {
 		return 0, err
 	}
+	end := evtid.Max
+	for _, o := range slices.Backward(list) {
+		ids := archive.Range{After: o.prev, To: end}
+		end = o.prev
+		if len(floor.Narrow(ids, spans)) == 0 {
+			continue
+		}
+		s, err := a.open(ctx, f, o)
+		if err != nil {
+			return erased, err
+		}
+		if err := checkHole(stream, f, spans, s.Last, ids.To); err != nil {
+			return erased, err
+		}
+		n, err := a.remove(ctx, s, q)
+		if err != nil {
+			return erased, err
+		}
+		erased += n
+	}
+	return erased, checkHole(stream, f, spans, evtid.ID{}, end)
+}
+
+// checkHole is for the ids with after < id <= to, which no segment covers. It returns an error if
+// the spans have one that should be in the bucket: its object could return with the record.
+func checkHole(stream evtlog.StreamName, f archive.Floor, spans []archive.Span, after, to evtid.ID) error {
+	hole := archive.Range{After: evtid.Later(after, f.Deleted), To: evtid.Earlier(to, f.Dropped)}
+	for _, part := range floor.Narrow(hole, spans) {
+		lost := floor.Narrow(part, f.Lost)
+		if len(lost) != 1 || lost[0] != part {
+			return absent(stream, hole.After, hole.To)
+		}
+	}
+	return nil
+}
+
+// remove rewrites a segment without the records of a query, if it has any, and returns their number.
+func (a *Archive) remove(ctx context.Context, s opened, q segment.Query) (int, error) {
 	found, err := s.Read(q)
 	if err != nil || len(found) == 0 {
 		return 0, err

@@ -298,7 +298,7 @@ func TestNothingIsDroppedWhileTheBucketFails(t *testing.T) {
 
 // damage flips a bit in the records of the segment with an id.
 func (w *world) damage(id evtid.ID) opened {
-	s := must(w.find(w.ctx, stream, id))
+	s := must(w.find(w.ctx, stream, w.floor(), id))
 	data := must(w.store.Get(w.ctx, s.Object, 0, s.Size))
 	data[40] ^= 1
 	check(w.store.Put(w.ctx, s.Object, data))
@@ -332,24 +332,29 @@ func TestALostObjectBecomesAStoredGap(t *testing.T) {
 			if _, err := w.read(archive.Range{}); !errors.Is(err, archive.ErrCorrupt) {
 				t.Fatal(err)
 			}
-			wantGap := func(permanent bool) {
+			wantGap := func() {
 				t.Helper()
 				for _, reverse := range []bool{false, true} {
 					_, err := w.read(archive.Range{Reverse: reverse})
-					if gap, ok := errors.AsType[*evtlog.GapError](err); !ok || gap.After != s.Prev || gap.To != s.Last || gap.Permanent != permanent {
-						t.Fatalf("%v; want a gap from %s to %s, permanent: %t", err, s.Prev, s.Last, permanent)
+					if gap, ok := errors.AsType[*evtlog.GapError](err); !ok || gap.After != s.Prev || gap.To != s.Last {
+						t.Fatalf("%v; want a gap from %s to %s", err, s.Prev, s.Last)
 					}
 				}
 			}
 			check(w.store.Delete(w.ctx, s.Name))
-			wantGap(false)
+			for _, reverse := range []bool{false, true} {
+				_, err := w.read(archive.Range{Reverse: reverse})
+				if e, ok := errors.AsType[*evtlog.UnreachableError](err); !ok || e.After != s.Prev || e.To != s.Last {
+					t.Fatalf("%v; want the records from %s to %s out of reach", err, s.Prev, s.Last)
+				}
+			}
 			must(w.Restore(w.ctx, stream))
-			wantGap(true)
+			wantGap()
 			w.add(161, 170)
 			check(w.Tend(w.ctx, stream))
 			w.forget(func(r evtlog.Record) bool { return s.Prev.Less(r.ID) && !s.Last.Less(r.ID) })
 			w.restore()
-			wantGap(true)
+			wantGap()
 			w.exact(s.Last, evtid.ID{})
 		})
 	}

@@ -3,7 +3,6 @@ package history
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"math/rand/v2"
 
 	"github.com/evtlog/evtlog"
@@ -20,13 +19,21 @@ func (a *Archive) chooseOwner(ctx context.Context, stream evtlog.StreamName) err
 	return cmp.Or(a.Drop(ctx, stream, archive.Floor{Owner: rand.Uint64()}), objectstore.ErrChanged)
 }
 
-// checkOwner returns an error if a segment exists, and another archive has written it.
+// checkOwner returns an error if another archive has written a segment.
 func checkOwner(s opened, f archive.Floor) error {
-	switch {
-	case s.ETag == "" || s.Owner == f.Owner:
+	if s.Owner == f.Owner {
 		return nil
-	case f.Owner == 0:
-		return fmt.Errorf("%s is another archive's; choose another prefix; only if that archive is lost and this one replaces it, run evtlog archive restore", s.Name)
 	}
-	return fmt.Errorf("%s is another archive's; connect the right bucket, or choose another prefix; to replace that archive, restore into an empty one", s.Name)
+	next := "connect the right bucket, or choose another prefix; to replace that archive, restore into an empty one"
+	if f.Owner == 0 {
+		next = "choose another prefix; only if that archive is lost and this one replaces it, run evtlog archive restore"
+	}
+	return &foreignError{name: s.Name, next: next}
 }
+
+// foreignError names a segment of another archive, and the next step.
+type foreignError struct{ name, next string }
+
+func (e *foreignError) Error() string { return e.name + " is another archive's; " + e.next }
+
+func (e *foreignError) Unwrap() error { return evtlog.ErrUnreachable }

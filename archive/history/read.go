@@ -17,8 +17,8 @@ import (
 )
 
 // Read implements [archive.Archive]. It asks the archive, and the bucket for the records that the
-// archive has dropped. A damaged object ends it with [archive.ErrCorrupt], and a missing one with a
-// gap that is not permanent.
+// archive has dropped. A damaged object ends it with [archive.ErrCorrupt]. One that is absent or
+// another archive's ends it with [evtlog.ErrUnreachable].
 func (a *Archive) Read(ctx context.Context, stream evtlog.StreamName, r archive.Range) iter.Seq2[evtlog.Record, error] {
 	return func(yield func(evtlog.Record, error) bool) {
 		read := reading{Archive: a, stream: stream, rest: r, yield: yield}
@@ -110,12 +110,12 @@ func (r *reading) nextChunk(ctx context.Context, cold archive.Range, f archive.F
 	if cold.Reverse {
 		at = first.To
 	}
-	c, err := r.readSegment(ctx, at, q)
+	c, err := r.readSegment(ctx, f, at, q)
 	return c, r.wrap(err)
 }
 
 // readSegment returns the part of a query that lies in the segment with the id at.
-func (r *reading) readSegment(ctx context.Context, at evtid.ID, q segment.Query) (chunk, error) {
+func (r *reading) readSegment(ctx context.Context, f archive.Floor, at evtid.ID, q segment.Query) (chunk, error) {
 	list, err := r.list(ctx, r.stream, at, 1)
 	if err != nil {
 		return chunk{}, err
@@ -126,7 +126,7 @@ func (r *reading) readSegment(ctx context.Context, at evtid.ID, q segment.Query)
 	if c, ok := r.cache.get(list[0].Object, at); ok && q.Keys == nil {
 		return c.within(q), nil
 	}
-	s, err := r.open(ctx, list[0])
+	s, err := r.open(ctx, f, list[0])
 	if err != nil {
 		return chunk{}, err
 	}
@@ -146,8 +146,7 @@ func (r *reading) missing(ctx context.Context, at evtid.ID, q segment.Query) err
 	if err != nil {
 		return err
 	}
-	return &evtlog.GapError{Stream: r.stream, After: q.After, To: evtid.Earlier(q.To, end),
-		Reason: "their object is not in the bucket; put it back, or accept the loss with evtlog archive restore"}
+	return absent(r.stream, q.After, evtid.Earlier(q.To, end))
 }
 
 // chunk has the selected records with after < id <= to, ascending, from one version of a segment.

@@ -29,7 +29,7 @@ func (a *Archive) Restore(ctx context.Context, stream evtlog.StreamName) (record
 		footers := make([]segment.Footer, len(list))
 		records = 0
 		for i, o := range list {
-			s, err := a.open(ctx, o)
+			s, err := a.openAny(ctx, o)
 			if err != nil {
 				return err
 			}

@@ -119,7 +119,7 @@ func TestReadersCrossThreeTiers(t *testing.T) {
 func TestALateGroupWaitsForAMissingObject(t *testing.T) {
 	s := newSystem(t)
 	s.spread()
-	o := must(s.find(s.ctx, stream, s.want[70].ID)).Object
+	o := must(s.find(s.ctx, stream, s.floor(), s.want[70].ID)).Object
 	data := must(s.store.Get(s.ctx, o, 0, o.Size))
 	check(s.store.Delete(s.ctx, o.Name))
 	got := make(chan []evtlog.Record, 1)

@@ -54,7 +54,7 @@ func (a *Archive) tend(ctx context.Context, stream evtlog.StreamName, w, old evt
 			return err
 		}
 		if last.purged.Less(f.Deleted) {
-			last.purged, err = a.purge(ctx, stream, f.Deleted)
+			last.purged, err = a.purge(ctx, stream, f)
 		}
 		if err := errors.Join(err, a.drop(ctx, stream, f, due)); err != nil {
 			return err
@@ -94,11 +94,8 @@ func (a *Archive) continues(ctx context.Context, stream evtlog.StreamName, f arc
 // upload extends the bucket until a listing shows that it reaches w.
 func (a *Archive) upload(ctx context.Context, stream evtlog.StreamName, f archive.Floor, w evtid.ID) error {
 	for {
-		s, err := a.find(ctx, stream, evtid.Max)
+		s, err := a.find(ctx, stream, f, evtid.Max)
 		if err != nil {
-			return err
-		}
-		if err := checkOwner(s, f); err != nil {
 			return err
 		}
 		switch ok, err := a.continues(ctx, stream, f, s.Last); {
@@ -181,14 +178,14 @@ func explainDropped(e *archive.FloorError, after evtid.ID) error {
 	if part, gap := floor.Clip(e.Stream, archive.Floor{Lost: e.Lost}, archive.Range{After: after, To: e.Dropped}); part.To == after {
 		return gap
 	}
-	return fmt.Errorf("it lacks the records of %s above %q, which have left the archive; connect the right bucket, or accept the loss with evtlog archive restore", e.Stream, after)
+	return absent(e.Stream, after, e.Dropped)
 }
 
 // drop raises the archive's floor to an uploaded id, one verified segment at a time. It uploads a
 // missing segment again.
 func (a *Archive) drop(ctx context.Context, stream evtlog.StreamName, f archive.Floor, to evtid.ID) error {
 	for f.Dropped.Less(to) {
-		s, err := a.find(ctx, stream, f.Dropped.Next())
+		s, err := a.find(ctx, stream, f, f.Dropped.Next())
 		if err != nil {
 			return err
 		}
@@ -217,14 +214,15 @@ func (a *Archive) fillHole(ctx context.Context, stream evtlog.StreamName, s open
 	return a.extend(ctx, stream, s, f, end)
 }
 
-// purge removes the records at or below deleted, and returns an id up to which the bucket has none.
-// It first notes deleted in the segment across it, so that a restore does not miss the older ones.
-func (a *Archive) purge(ctx context.Context, stream evtlog.StreamName, deleted evtid.ID) (purged evtid.ID, err error) {
+// purge removes the records at or below f.Deleted, and returns an id up to which the bucket has none.
+// It first notes f.Deleted in the segment across it, so that a restore does not miss the older ones.
+func (a *Archive) purge(ctx context.Context, stream evtlog.StreamName, f archive.Floor) (purged evtid.ID, err error) {
+	deleted := f.Deleted
 	list, err := a.list(ctx, stream, deleted.Next(), math.MaxInt)
 	if err != nil || len(list) == 0 {
 		return deleted, err
 	}
-	s, err := a.open(ctx, list[len(list)-1])
+	s, err := a.open(ctx, f, list[len(list)-1])
 	if err != nil {
 		return purged, err
 	}

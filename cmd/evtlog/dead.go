@@ -84,7 +84,7 @@ func (f *deadFlags) selects(l runtime.DeadLetter) bool {
 func (f *deadFlags) with(ctx context.Context, a *app, all bool, do func([]runtime.DeadLetter) error) error {
 	return a.withStream(ctx, f.names.stream, &f.join, func(s *runtime.Stream) error {
 		letters, err := f.read(ctx, s, all)
-		if s.Archive() == nil && errors.Is(err, evtlog.ErrGap) {
+		if s.Archive() == nil && errors.Is(err, evtlog.ErrUnreachable) {
 			return errors.Join(do(letters), fmt.Errorf("older letters are in the archive only, give --archive or --nodes: %w", err))
 		}
 		if err != nil {

@@ -41,7 +41,7 @@ func (a *app) replayCommand() *cobra.Command {
 			}
 			return a.withStream(cmd.Context(), names.stream, &join, func(s *runtime.Stream) error {
 				err := a.replay(cmd.Context(), s, w)
-				if s.Archive() == nil && errors.Is(err, evtlog.ErrGap) {
+				if s.Archive() == nil && errors.Is(err, evtlog.ErrUnreachable) {
 					return fmt.Errorf("%w; name an archive with --server, --data, --archive or --nodes, or begin later with --from", err)
 				}
 				return err

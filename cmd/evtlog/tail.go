@@ -3,6 +3,7 @@ package main
 import (
 	"bufio"
 	"context"
+	"errors"
 	"fmt"
 
 	"github.com/spf13/cobra"
@@ -23,8 +24,8 @@ func (a *app) tailCommand() *cobra.Command {
 		Use:   "tail",
 		Short: "Print records as they are appended",
 		Long: "Prints what is appended from now on, or from --from on, until it is interrupted. It\n" +
-			"reconnects by itself. Records that were trimmed before they could be read are named\n" +
-			"on standard error; with --archive or --nodes they are read from the archive.",
+			"reconnects by itself. Records that are gone before they could be read are named on\n" +
+			"standard error. Those that only an archive has need --archive or --nodes, or tail ends.",
 		Example: "  evtlog tail shop/orders\n  evtlog tail shop/orders --from 5m -o jsonl | jq .data",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			w := evtlog.Window{After: evtid.Max}
@@ -67,6 +68,9 @@ func (a *app) tail(ctx context.Context, log eventLog, after evtid.ID) (err error
 	}
 	p := &recordPrinter{itemPrinter: itemPrinter{format: a.output, out: bufio.NewWriterSize(a.out, 64<<10)}, remote: a.server != nil}
 	for page, err := range log.FollowPages(ctx, after) {
+		if s, direct := log.(*runtime.Stream); direct && s.Archive() == nil && errors.Is(err, evtlog.ErrUnreachable) {
+			return errors.Join(fmt.Errorf("%w; name it with --server, --archive or --nodes, or begin later with --from", err), p.flush(true))
+		}
 		if err != nil {
 			fmt.Fprintln(a.err, "evtlog:", err)
 			continue

@@ -190,7 +190,7 @@ func TestIfLastDoesNotGuessWithoutTheArchive(t *testing.T) {
 	check(t, s.Sweep(ctx))
 	without := open(t, url, runtime.StreamConfig{})
 	_, err := without.Key("a").AppendAtomic(ctx, evtlog.Guard{IfLast: &none}, event)
-	wantError(t, err, evtlog.ErrGap)
+	wantError(t, err, evtlog.ErrUnreachable)
 	wantRecords(t, s, trimmed, live, after(t, without.Key("b"), live))
 }
 

@@ -50,7 +50,7 @@ func Clip(stream evtlog.StreamName, f archive.Floor, r archive.Range) (part arch
 	} else if gap.After.Less(f.Dropped) {
 		return r, &archive.FloorError{Stream: stream, Floor: f}
 	}
-	return r, &evtlog.GapError{Stream: stream, After: gap.After, To: gap.To, Reason: reason, Permanent: true}
+	return r, &evtlog.GapError{Stream: stream, After: gap.After, To: gap.To, Reason: reason}
 }
 
 // Narrow returns the parts of r within ascending spans, in the direction of r. r.To must be set.
@@ -79,15 +79,13 @@ func within(r archive.Range, s archive.Span) archive.Range {
 	return r
 }
 
-// Gap returns the permanent gap that err reports, or nil.
+// Gap returns the gap that err reports, or nil.
 func Gap(err error) *evtlog.GapError {
-	if gap, ok := errors.AsType[*evtlog.GapError](err); ok && gap.Permanent {
-		return gap
-	}
-	return nil
+	gap, _ := errors.AsType[*evtlog.GapError](err)
+	return gap
 }
 
-// SkipGaps is a.Read, continued after each permanent gap.
+// SkipGaps is a.Read, continued after each gap.
 func SkipGaps(ctx context.Context, a archive.Archive, stream evtlog.StreamName, r archive.Range) iter.Seq2[evtlog.Record, error] {
 	return func(yield func(evtlog.Record, error) bool) {
 		for done := false; !done; {

@@ -77,7 +77,7 @@ func lastID(page []evtlog.Record) evtid.ID {
 }
 
 const (
-	reasonElsewhere = "they were archived elsewhere and have left redis; read with that archive, or continue after them"
+	reasonElsewhere = "they were archived elsewhere and have left redis; read with that archive"
 	reasonTrimmed   = "they may have been trimmed, and there is no archive to read them from; continue after them"
 )
 
@@ -119,12 +119,8 @@ func (m *merge) checkGap(f liveFacts, page []evtlog.Record) error {
 	if !gone {
 		return nil
 	}
-	return m.gapError(f.cursor, to, reason(f.proof))
-}
-
-func reason(p Proof) string {
-	if p.Published.IsZero() {
-		return reasonTrimmed
+	if !f.proof.Published.IsZero() {
+		return &evtlog.UnreachableError{Stream: m.stream, After: f.cursor, To: to, Reason: reasonElsewhere}
 	}
-	return reasonElsewhere
+	return &evtlog.GapError{Stream: m.stream, After: f.cursor, To: to, Reason: reasonTrimmed}
 }

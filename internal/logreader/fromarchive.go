@@ -1,7 +1,6 @@
 package logreader
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -30,8 +29,8 @@ type archiveRead struct {
 	level bool
 	// newest is the highest id that was yielded, zero at first.
 	newest evtid.ID
-	// gap is the error that ends the read once the rest was yielded.
-	gap error
+	// unreachable is the error that ends the read once the rest was yielded.
+	unreachable error
 }
 
 // emitArchive yields the archived records of span, up to the limit, once the archive
@@ -47,15 +46,19 @@ func (r *archiveRead) run() (newest evtid.ID, err error) {
 		before := r.rest
 		err := r.attempt()
 		if err != nil {
-			if done, err := r.fromLive(err); done || err != nil {
-				return r.newest, cmp.Or(err, r.gap)
+			done, err := r.fromLive(err)
+			if err != nil {
+				return r.newest, err
+			}
+			if done {
+				return r.newest, r.unreachable
 			}
 		}
 		switch {
 		case err == nil && r.left == 0:
 			return r.newest, nil
 		case err == nil:
-			return r.newest, r.gap
+			return r.newest, r.unreachable
 		case !errors.Is(err, errTimeout):
 			return r.newest, err
 		case r.rest == before:
@@ -64,7 +67,7 @@ func (r *archiveRead) run() (newest evtid.ID, err error) {
 			}
 		}
 	}
-	return r.newest, r.gap
+	return r.newest, r.unreachable
 }
 
 // attempt reads the rest once. The error is errTimeout if no record came in time.
@@ -112,21 +115,18 @@ func (r *archiveRead) position() evtid.ID {
 }
 
 // checkBehind returns nil if the archive has the rest, and only the node that was asked
-// is behind. If the archive itself lacks records, those below the gap are still read.
+// is behind. If the archive itself lacks records, those below them are still read.
 func (r *archiveRead) checkBehind() error {
 	w, err := r.watermark(r.ctx)
 	r.level = true
 	if err != nil || !w.Less(r.rest.AtLeast) {
 		return err
 	}
-	r.gap = r.gapError(evtid.Later(r.rest.After, w), r.rest.AtLeast, fmt.Sprintf("the watermark published in Redis says that they were archived, but the watermark of this archive is %q: it is another archive, or an older copy", w))
+	r.unreachable = &evtlog.UnreachableError{Stream: r.stream, After: evtid.Later(r.rest.After, w), To: r.rest.AtLeast,
+		Reason: fmt.Sprintf("the watermark published in Redis says that they were archived, but the watermark of this archive is %q: it is another archive, or an older copy; connect the right one, or run evtlog archive restore", w)}
 	if r.rest.Reverse || !r.rest.After.Less(w) {
-		return r.gap
+		return r.unreachable
 	}
 	r.rest.To, r.rest.AtLeast = w, w
 	return nil
-}
-
-func (m *merge) gapError(after, to evtid.ID, reason string) error {
-	return &evtlog.GapError{Stream: m.stream, After: after, To: to, Reason: reason}
 }

@@ -59,7 +59,11 @@ func TestLiveOnly(t *testing.T) {
 				if got != tt.want {
 					t.Errorf("page size %d: got %q; want %q", page, got, tt.want)
 				}
-				wantGap(t, err, tt.gapAfter, tt.gapTo)
+				if tt.archived > 0 {
+					wantUnreachable(t, err, tt.gapAfter, tt.gapTo)
+				} else {
+					wantGap(t, err, tt.gapAfter, tt.gapTo)
+				}
 			}
 		})
 	}
@@ -78,9 +82,22 @@ func wantGap(t *testing.T, err error, after, to evtid.ID) {
 	}
 }
 
+// wantUnreachable is wantGap for records that are in an archive which the reader lacks.
+func wantUnreachable(t *testing.T, err error, after, to evtid.ID) {
+	t.Helper()
+	e, ok := errors.AsType[*evtlog.UnreachableError](err)
+	switch {
+	case to.IsZero() && err != nil:
+		t.Errorf("error %v, want none", err)
+	case to.IsZero():
+	case !ok || errors.Is(err, evtlog.ErrGap) || e.After != after || e.To != to || e.Stream != feed:
+		t.Errorf("error %v, want the records of %s above %q up to %q out of reach", err, feed, after, to)
+	}
+}
+
 func TestLiveOnlyGoesOnBehindAGap(t *testing.T) {
-	w := newWorld(t, 6, 4, 2)
-	window, got := evtlog.Window{}, ""
+	w := newWorld(t, 6, 0, 2)
+	window, got := evtlog.Window{After: number(1)}, ""
 	for range 2 {
 		part, err := numbers(w.liveReader(2).Read(t.Context(), window))
 		got += part

@@ -42,7 +42,7 @@ func TestAnOlderCopyOfTheArchiveIsNotWaitedFor(t *testing.T) {
 				if got != tt.want || time.Since(start) > time.Minute {
 					t.Errorf("got %q after %s; want %q", got, time.Since(start), tt.want)
 				}
-				wantGap(t, err, number(tt.gap), number(tt.to))
+				wantUnreachable(t, err, number(tt.gap), number(tt.to))
 			})
 		})
 	}

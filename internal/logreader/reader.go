@@ -55,9 +55,9 @@ type Reader struct {
 // New returns a reader of stream. live must not be nil.
 //
 // With a nil arch only the live stream is read. Such a read begins at the first
-// record that is still there; if older records of the window were archived
-// elsewhere and trimmed, or if records are trimmed while they are being read, the read ends
-// with a *evtlog.GapError that names the range.
+// record that is still there. If records of the window were archived elsewhere and trimmed, it
+// ends with an *evtlog.UnreachableError. If they were trimmed without an archive, it ends with
+// a *evtlog.GapError. Both name the range.
 func New(stream evtlog.StreamName, live Live, arch archive.Archive) *Reader {
 	return &Reader{stream: stream, live: live, arch: arch, page: pageSize}
 }
@@ -67,9 +67,9 @@ func New(stream evtlog.StreamName, live Live, arch archive.Archive) *Reader {
 //
 // The errors that end a sequence: *evtlog.WindowError, before anything was read; an error of
 // the live stream or of the archive, wrapped with the position that was reached, after which
-// the caller may continue; *evtlog.GapError; one that wraps the context's. If a node of the archive
-// is behind, the read waits for it until the context ends, unless the archive as a whole lacks
-// the records. Each loop over the sequence begins again.
+// the caller may continue; *evtlog.GapError; one that wraps evtlog.ErrUnreachable or the context's
+// error. If a node of the archive is behind, the read waits for it until the context ends, unless
+// the archive as a whole lacks the records. Each loop over the sequence begins again.
 func (r *Reader) Read(ctx context.Context, w evtlog.Window) iter.Seq2[evtlog.Record, error] {
 	return func(yield func(evtlog.Record, error) bool) {
 		if err := r.read(ctx, w, yield); err != nil && !errors.Is(err, errBroken) {

@@ -132,7 +132,7 @@ func fromFault(f *pb.Fault, err error) error {
 		}
 	case pb.Fault_KIND_GAP:
 		if s, _ := commit.DecodeSpans(f.GetGap()); len(s) == 1 {
-			return &evtlog.GapError{Stream: evtlog.StreamName(f.GetStream()), After: s[0].First.Prev(), To: s[0].Last, Reason: f.GetReason(), Permanent: true}
+			return &evtlog.GapError{Stream: evtlog.StreamName(f.GetStream()), After: s[0].First.Prev(), To: s[0].Last, Reason: f.GetReason()}
 		}
 	case pb.Fault_KIND_NOT_LEADER:
 		return &NotLeaderError{LeaderID: f.GetLeaderId(), LeaderAddress: f.GetLeaderAddress()}

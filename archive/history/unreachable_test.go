@@ -1,0 +1,156 @@
+package history
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/archive"
+	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/httplog"
+	"github.com/evtlog/evtlog/internal/testing/archivetest"
+	"github.com/evtlog/evtlog/runtime"
+)
+
+// coldKeys leaves 160 records in the bucket, and only the last one in Redis. Each has its own key.
+func (s *system) coldKeys() {
+	for n := 1; n <= 160; n++ {
+		s.redis.Do("XADD", evtlog.StreamName(stream).Key(), id(n).Entry(), "key", fmt.Sprint("k", n), "data", "{}")
+	}
+	writer := must(s.rt.Open(s.ctx, runtime.StreamConfig{Name: stream, Archive: s.local, Retention: evtlog.Keep{Last: 1, Exact: true}}))
+	check(writer.Sweep(s.ctx))
+	check(writer.Close(s.ctx))
+	check(s.move(evtid.Max))
+}
+
+// withoutObject deletes the object that has a record.
+func (s *system) withoutObject(n int) archive.Archive {
+	check(s.store.Delete(s.ctx, must(s.list(s.ctx, stream, id(n), 1))[0].Name))
+	return s.over(s.local)
+}
+
+// A record that a process cannot see is an error on every path: no gap, no offset to continue at,
+// no new key, and not the record of another archive.
+func TestARecordOutOfReachIsNeverSkipped(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		record int
+		open   func(*system) archive.Archive
+	}{
+		"the first object is absent": {2, func(s *system) archive.Archive { return s.withoutObject(2) }},
+		"a middle object is absent":  {75, func(s *system) archive.Archive { return s.withoutObject(75) }},
+		"the last object is absent":  {159, func(s *system) archive.Archive { return s.withoutObject(159) }},
+		"no bucket":                  {75, func(s *system) archive.Archive { return s.local }},
+		"no archive":                 {75, func(*system) archive.Archive { return nil }},
+		"an empty prefix": {75, func(s *system) archive.Archive {
+			return must(New(s.local, Config{Bucket: strings.Replace(s.s3.URL, "?", "/wrong?", 1)}))
+		}},
+		"another archive's bucket": {75, func(s *system) archive.Archive {
+			other := &world{t: s.t, ctx: s.ctx, Archive: must(New(archivetest.NewMemory(), Config{Bucket: s.t.TempDir()}))}
+			other.add(1, 170)
+			check(other.Tend(s.ctx, stream))
+			return must(New(s.local, Config{Bucket: other.cfg.Bucket}))
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newSystem(t)
+			s.coldKeys()
+			s.orders = must(s.rt.Open(s.ctx, runtime.StreamConfig{Name: stream, Archive: c.open(s)}))
+			key, before := fmt.Sprint("k", c.record), id(c.record-1)
+			s.unreachableInGo(key, before)
+			s.unreachableOverHTTP(key, before)
+			if _, err := s.orders.Erase(s.ctx, key); err == nil {
+				t.Error("Erase reports success")
+			}
+			if f := s.floor(); len(f.Lost) > 0 {
+				t.Errorf("a gap was stored: %+v", f)
+			}
+		})
+	}
+}
+
+func (s *system) unreachableInGo(key string, before evtid.ID) {
+	want := func(what string, err error) {
+		if !errors.Is(err, evtlog.ErrUnreachable) || errors.Is(err, evtlog.ErrGap) {
+			s.t.Errorf("%s: %v; want ErrUnreachable", what, err)
+		}
+	}
+	for _, w := range []evtlog.Window{{}, {After: before}, {Reverse: true}, {Key: key}, {Key: key, Reverse: true}} {
+		_, err := all(s.orders.Read(s.ctx, w))
+		want(fmt.Sprintf("Read %+v", w), err)
+	}
+	_, err := s.orders.Key(key).Last(s.ctx)
+	want("Last", err)
+	_, err = s.orders.Key(key).AppendAtomic(s.ctx, evtlog.Guard{IfLast: &evtid.ID{}}, nil)
+	want("IfLast", err)
+	attempts := 0
+	for _, err := range s.orders.Follow(s.ctx, before) {
+		want("Follow", err)
+		attempts++
+		if attempts == 2 {
+			break
+		}
+	}
+}
+
+func (s *system) unreachableOverHTTP(key string, before evtid.ID) {
+	h := must(httplog.New(s.rt, httplog.Options{Authorize: func(*http.Request, evtlog.StreamName, httplog.Access) error { return nil }}))
+	from := "GET offset=" + before.String()
+	for _, request := range []string{from, from + "&live=long-poll", from + "&live=sse", "GET key=" + key, "HEAD key=" + key, "POST if-last=-1&key=" + key} {
+		method, query, _ := strings.Cut(request, " ")
+		ctx, cancel := context.WithCancel(s.ctx)
+		r, reply := httptest.NewRequestWithContext(ctx, method, "/"+stream+"?"+query, strings.NewReader("{}")), httptest.NewRecorder()
+		r.Header.Set("Content-Type", "application/json")
+		h.ServeHTTP(endOnFlush{reply, cancel}, r)
+		cancel()
+		body := reply.Body.String()
+		if reply.Code != http.StatusServiceUnavailable || reply.Header().Get("Stream-Next-Offset") != "" || strings.ContainsAny(body, `/\`) {
+			s.t.Errorf("%s: %d %q, next %q; want 503 without an offset or a location", request, reply.Code, body, reply.Header().Get("Stream-Next-Offset"))
+		}
+	}
+}
+
+// endOnFlush ends an event stream once it has begun.
+type endOnFlush struct {
+	http.ResponseWriter
+	end func()
+}
+
+func (e endOnFlush) Flush() { e.end() }
+
+func TestALateGroupWaitsForItsOwnBucket(t *testing.T) {
+	s := newSystem(t)
+	s.coldKeys()
+	other := &world{t: t, ctx: s.ctx, Archive: must(New(archivetest.NewMemory(), Config{Bucket: t.TempDir()}))}
+	other.add(1, 170)
+	check(other.Tend(s.ctx, stream))
+	s.orders = must(s.rt.Open(s.ctx, runtime.StreamConfig{Name: stream, Archive: must(New(s.local, Config{Bucket: other.cfg.Bucket}))}))
+	c := must(s.orders.Group("late").Consume(s.ctx, func(_ context.Context, d evtlog.Delivery) error {
+		t.Errorf("the group got %v", d.Record)
+		return nil
+	}, runtime.ConsumerConfig{}))
+	s.degraded("late", "another archive's")
+	check(c.Stop(s.ctx))
+	check(s.orders.Close(s.ctx))
+	s.openStream()
+	if got := s.consume("late"); len(got) != 160 {
+		t.Fatalf("with its own bucket, the group got %d records", len(got))
+	}
+}
+
+func TestEraseAcceptsAStoredGap(t *testing.T) {
+	w := newWorld(t)
+	w.add(1, 160)
+	check(w.Tend(w.ctx, stream))
+	check(w.store.Delete(w.ctx, must(w.list(w.ctx, stream, id(75), 1))[0].Name))
+	if _, err := w.Erase(w.ctx, stream, "k3"); !errors.Is(err, evtlog.ErrUnreachable) {
+		t.Fatalf("without an object: %v", err)
+	}
+	must(w.Restore(w.ctx, stream))
+	must(w.Erase(w.ctx, stream, "k3"))
+}
