@@ -27,6 +27,10 @@ services:
     volumes: [redis:/data]
     restart: unless-stopped
 
+  # A node with damaged files keeps them and exits with code 6. If the other two have a leader, it joins again after:
+  #   docker compose stop archive-a
+  #   docker run --rm --volumes-from "$(docker compose ps -aq archive-a)" busybox mv /data/archive /data/archive.damaged
+  #   docker compose start archive-a
   archive-a:
     <<: *archive
     command: [archive, serve, --name=a, --cluster=main, --dir=/data/archive, --listen=0.0.0.0:7461, --advertise=archive-a:7461, "--peers=archive-a:7461,archive-b:7461,archive-c:7461", --bootstrap, --allow-insecure-network]

@@ -20,8 +20,8 @@
 //
 // node.go begins and replaces the node's member, which is one identity in raft with
 // its files (member.go). An append goes through service.go, append.go and raftlog.go.
-// members.go lets nodes join, by the decisions in membership.go. heal.go replaces
-// damaged entries and files. snapshot.go fills a member that needs swept entries.
+// members.go lets nodes join, by the decisions in membership.go. damage.go repairs
+// entries and compares the nodes. snapshot.go fills a member that needs swept entries.
 // server.go is the node's port: access.go says who may do
 // what there, transport.go carries raft over it.
 package replica

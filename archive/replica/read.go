@@ -87,8 +87,8 @@ func (m *member) verify(ctx context.Context) (archive.Report, error) {
 	return found, err
 }
 
-// endIfDamaged ends the member if err reports damage, and other members could replace its
-// files. The only member of a cluster continues with the undamaged entries.
+// endIfDamaged ends the member if err reports damage, and other members can serve in its
+// place. The only member of a cluster continues with the undamaged entries.
 func (m *member) endIfDamaged(err error) {
 	if errors.Is(err, archive.ErrCorrupt) && len(m.servers()) > 1 {
 		m.end(err)

@@ -93,7 +93,7 @@ func (a *app) archiveVerifyCommand() *cobra.Command {
 		Use: "verify", Short: "Check every byte of an archive", Args: noArgs,
 		Long: "Reads everything and recomputes each checksum and the chain: of a file with --data or --file (an\n" +
 			"export, a local archive, or the directory of a node that is not running), else of each\n" +
-			"node in --nodes. A node repairs what is damaged. Exit code 6 means that something is.",
+			"node in --nodes. A node repairs single entries; other damage stops it. Exit code 6 means damage.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if path != "" {
 				if err := idle(cmd, "with --file", "nodes", "timeout", "cluster", "tls-cert", "tls-key", "tls-ca"); err != nil {

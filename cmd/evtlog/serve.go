@@ -38,6 +38,8 @@ func (a *app) serveCommand() *cobra.Command {
 			"The first node of a new cluster is given --bootstrap; the others are given --peers,\n" +
 			"through which they join: first without a vote, then with one once they have caught\n" +
 			"up. A changed certificate is used without a restart.\n\n" +
+			"A node whose files are damaged keeps them, ends with exit code 6, and prints the\n" +
+			"commands that bring it back.\n\n" +
 			"Clients need $" + tokenVariable + " to append and $" + adminVariable + "\nto change the members, if the node has them. Without TLS a node listens on this host only.",
 		Args: noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {

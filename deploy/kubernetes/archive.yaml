@@ -47,6 +47,9 @@ spec:
                 labelSelector:
                   matchLabels: {app: evtlog-archive}
       containers:
+        # A node with damaged files keeps them and exits with code 6. If the other two have a leader, it joins again after:
+        #   kubectl debug evtlog-archive-0 --copy-to=repair --same-node --container=archive --image=busybox -- mv /data/archive /data/archive.damaged
+        #   kubectl delete pod repair    # once it has ended
         - name: archive
           image: evtlog
           args:

@@ -310,10 +310,13 @@ func isolateNode(ctx context.Context, s *storm, e *entry) error {
 }
 
 // damageNode changes a few bytes in a file of a node. It is always the same node, so that the
-// others have an undamaged copy.
+// others have an undamaged copy. The node may meet the damage at any later time.
 func damageNode(ctx context.Context, s *storm, e *entry) error {
 	n := s.nodes[2]
 	n.kill()
+	n.mu.Lock()
+	n.repair = n.moveDamagedFiles
+	n.mu.Unlock()
 	defer func() { pause(ctx, time.Second) }()
 	files, err := filepath.Glob(filepath.Join(n.dir, "*.db"))
 	if err != nil || len(files) == 0 {
@@ -328,6 +331,17 @@ func damageNode(ctx context.Context, s *storm, e *entry) error {
 		data[s.random.IntN(len(data))]++
 	}
 	return errors.Join(os.WriteFile(e.Body, data, 0o600), n.start())
+}
+
+// moveDamagedFiles does what a node asks for when it ends with damaged files.
+func (n *node) moveDamagedFiles(exitCode int) bool {
+	const damaged = 6
+	if exitCode != damaged {
+		return false
+	}
+	n.repair = nil // new files must not be damaged
+	n.storm.history.add(entry{Ended: now(), By: "storm", What: noted, Text: n.name + " has ended with damaged files, and joins again"})
+	return os.Rename(n.dir, fmt.Sprintf("%s.damaged-%d", n.dir, n.n)) == nil
 }
 
 // smallDisk mounts a small disk for a directory, which only root can do.

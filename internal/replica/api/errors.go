@@ -15,7 +15,7 @@ var (
 	// ErrNoLeader means that no node replied as leader in time. Check the
 	// status of the nodes.
 	ErrNoLeader = errors.New("archive cluster has no leader")
-	// ErrNotReady means that the node is starting, healing, out of disk space, or
+	// ErrNotReady means that the node is starting, damaged, out of disk space, or
 	// stopping.
 	ErrNotReady = errors.New("archive node is not ready")
 )

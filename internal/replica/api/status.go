@@ -14,7 +14,7 @@ import (
 const (
 	// Waiting: the directory is empty, and the node looks for its cluster.
 	Waiting = "Waiting"
-	// Starting: the node opens its file, heals, or waits for disk space.
+	// Starting: the node opens its file, waits for disk space, or has ended.
 	Starting = "Starting"
 	Leader   = "Leader"
 )

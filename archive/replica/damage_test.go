@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -32,13 +33,12 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// filledCluster starts three nodes with 100 records, and waits until the founder knows the others.
+// filledCluster starts three nodes with 100 records.
 func filledCluster(t *testing.T) []*Node {
 	t.Helper()
 	nodes := startCluster(t, 3)
 	write(t, nodes[0], 1, 100)
 	wantLevel(t, nodes, 100)
-	wait.For(t, "the founder to remember its peers", func() bool { return len(nodes[0].joinConfig().Peers) == 2 })
 	return nodes
 }
 
@@ -52,113 +52,6 @@ func flipBit(t *testing.T, n *Node, text string) {
 	flipped := []byte(text)
 	flipped[len(flipped)-1] ^= 1
 	must(t, os.WriteFile(n.path(archiveFile), bytes.ReplaceAll(file, []byte(text), flipped), 0o600))
-}
-
-func TestFounderWithDamagedFilesJoinsItsCluster(t *testing.T) {
-	t.Parallel()
-	for name, harm := range map[string]func(t *testing.T, n *Node, cluster string){
-		"a crash after it deleted them": func(t *testing.T, n *Node, _ string) { must(t, n.deleteFiles()) },
-		"raft.db":                       func(t *testing.T, n *Node, _ string) { must(t, os.Remove(n.path(raftFile))) },
-		"the id of the cluster":         func(t *testing.T, n *Node, cluster string) { flipBit(t, n, "cluster"+cluster) },
-		"the members":                   func(t *testing.T, n *Node, _ string) { flipBit(t, n, "\x81\xa7Servers") },
-	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			nodes := filledCluster(t)
-			cluster, former := nodes[0].clusterID(), memberID(t, nodes[0])
-			stopNode(t, nodes[0])
-			harm(t, nodes[0], cluster)
-			if nodes[0] = startNode(t, nodes[0].cfg); nodes[0].clusterID() != cluster || memberID(t, nodes[0]) == former {
-				t.Fatalf("%s of %s follows %s of %s", memberID(t, nodes[0]), nodes[0].clusterID(), former, cluster)
-			}
-			wantLevel(t, nodes, 100)
-			awaitVoters(t, nodes, 3)
-		})
-	}
-}
-
-// wantKeptFiles starts a stopped node with damaged files. It must neither run nor delete its archive.
-func wantKeptFiles(t *testing.T, n *Node, last int) {
-	t.Helper()
-	var log lines
-	cfg := n.cfg
-	cfg.Logger = slogTo(&log)
-	ctx, cancel := context.WithCancel(t.Context())
-	defer cancel()
-	started := make(chan error, 1)
-	go func() {
-		n, err := Start(ctx, cfg)
-		if err == nil {
-			err = n.Stop(ctx)
-		}
-		started <- err
-	}()
-	wait.For(t, "the node's decision", func() bool { return len(started) > 0 || log.count("keeps its damaged files") > 0 })
-	if len(started) == 0 {
-		if _, err := newTestClient(t, client.Config{}, n).Verify(ctx, n.Address()); !errors.Is(err, archive.ErrCorrupt) {
-			t.Errorf("Verify of the waiting node returned %v", err)
-		}
-	}
-	cancel()
-	if err := <-started; !errors.Is(err, archive.ErrCorrupt) {
-		t.Errorf("the start returned %v", err)
-	}
-	vol, err := logfile.OpenNode(cfg.Dir)
-	must(t, err)
-	defer vol.Close()
-	if w, err := vol.Watermark(t.Context(), feed); w != archivetest.ID(last) {
-		t.Errorf("the archive ends with %q: %v", w, err)
-	}
-}
-
-func TestDamagedFilesAreKeptWhileNoOtherNodeLeads(t *testing.T) {
-	t.Parallel()
-	nodes := filledCluster(t)
-	stopNode(t, nodes[2])
-	write(t, nodes[0], 101, 200)
-	wantLevel(t, nodes[:2], 200)
-	stopNode(t, nodes[1])
-	stopNode(t, nodes[0])
-	restart(t, nodes, 2, nil) // it replies, but lacks records
-	must(t, os.Remove(nodes[0].path(raftFile)))
-	wantKeptFiles(t, nodes[0], 200)
-}
-
-func TestDamagedFilesAreKeptBesideANewClusterOfTheSameName(t *testing.T) {
-	t.Parallel()
-	old, other := startCluster(t, 1)[0], startCluster(t, 1)[0]
-	write(t, old, 1, 100)
-	stopNode(t, old)
-	must(t, os.Remove(old.path(raftFile)))
-	old.cfg.Peers = []string{other.Address()}
-	wantKeptFiles(t, old, 100)
-	if old.anotherLeads(t.Context(), old.storedCluster()) || !old.anotherLeads(t.Context(), other.clusterID()) {
-		t.Errorf("%s is taken for the leader of %s, or not of its own cluster", other.clusterID(), old.storedCluster())
-	}
-}
-
-func TestArchiveThatNamesNoClusterIsKept(t *testing.T) {
-	t.Parallel()
-	nodes := startCluster(t, 1)
-	write(t, nodes[0], 1, 100)
-	stopNode(t, nodes[0])
-	flipBit(t, nodes[0], "cluster")
-	wantKeptFiles(t, nodes[0], 100)
-}
-
-// With a node down, a damaged one must stay a member: the others need its vote. The reply of
-// a node without a vote does not count.
-func TestDamagedNodeStaysWithoutAMajority(t *testing.T) {
-	t.Parallel()
-	nodes := filledCluster(t)
-	wantLevel(t, []*Node{startNode(t, Config{Name: "d", NonVoter: true, Peers: []string{nodes[0].Address()}})}, 100)
-	makeLeader(t, nodes[0], "a")
-	stopNode(t, nodes[2])
-	former := nodes[1].current.Load()
-	former.end(errHurt)
-	wait.For(t, "its next start", func() bool { m := nodes[1].current.Load(); return m != nil && m != former })
-	write(t, nodes[0], 101, 110)
-	wantLevel(t, nodes[:2], 110)
 }
 
 // wreckBucket overwrites the root page of a bucket under the running node.
@@ -258,4 +151,103 @@ func TestCopyFromADamagedLeaderEndsIt(t *testing.T) {
 	wreckBucket(t, lead, "spans")
 	d := startNode(t, Config{Name: "d", Peers: []string{nodes[0].Address(), nodes[1].Address()}})
 	wait.For(t, "the new node has both streams", func() bool { return len(d.Status().Streams) == 2 })
+}
+
+// A damaged node stops, keeps its files, and names the commands that bring it back.
+func TestDamagedNodeStopsAndRejoins(t *testing.T) {
+	t.Parallel()
+	nodes := filledCluster(t)
+	makeLeader(t, nodes[0], "a")
+	founder, cluster, former := nodes[0], nodes[0].clusterID(), memberID(t, nodes[0])
+	founder.current.Load().end(errHurt)
+	wait.Receive(t, "the end of the node", founder.Done())
+	wantNextStep(t, founder, founder.Err())
+	peers := []string{nodes[1].Address(), nodes[2].Address()}
+	for _, address := range peers {
+		if !strings.Contains(founder.Err().Error(), address) {
+			t.Errorf("the error does not name the peer %s: %v", address, founder.Err())
+		}
+	}
+	if _, err := newTestClient(t, client.Config{}, founder).Verify(t.Context(), founder.Address()); !errors.Is(err, archive.ErrCorrupt) {
+		t.Errorf("Verify of the ended node returned %v", err)
+	}
+	stopNode(t, founder)
+	write(t, awaitLeader(t, nodes[1:]), 101, 200)
+
+	moved := filepath.Join(t.TempDir(), "damaged")
+	must(t, os.Rename(founder.cfg.Dir, moved))
+	restart(t, nodes, 0, func(c *Config) { c.Peers = peers })
+	wantLevel(t, nodes, 200)
+	awaitVoters(t, nodes, 3)
+	if nodes[0].clusterID() != cluster || memberID(t, nodes[0]) == former {
+		t.Errorf("%s of %s follows %s of %s", memberID(t, nodes[0]), nodes[0].clusterID(), former, cluster)
+	}
+	kept, err := logfile.OpenNode(moved)
+	must(t, err)
+	defer kept.Close()
+	if w, err := kept.Watermark(t.Context(), feed); w != archivetest.ID(100) {
+		t.Errorf("the kept archive ends with %q: %v", w, err)
+	}
+}
+
+// The other nodes have a leader and all records, and the damaged node still changes no byte.
+func TestDamagedNodeDoesNotStart(t *testing.T) {
+	t.Parallel()
+	nodes := filledCluster(t)
+	cluster := nodes[0].clusterID()
+	stopNode(t, nodes[0])
+	awaitLeader(t, nodes[1:])
+	change := func(t *testing.T, path string, harm func([]byte)) {
+		b, err := os.ReadFile(path)
+		must(t, err)
+		harm(b)
+		must(t, os.WriteFile(path, b, 0o600))
+	}
+	for name, harm := range map[string]func(t *testing.T, n *Node){
+		"no raft.db":            func(t *testing.T, n *Node) { must(t, os.Remove(n.path(raftFile))) },
+		"no archive.db":         func(t *testing.T, n *Node) { must(t, os.Remove(n.path(archiveFile))) },
+		"the id of the cluster": func(t *testing.T, n *Node) { flipBit(t, n, "cluster"+cluster) },
+		"the key of that id":    func(t *testing.T, n *Node) { flipBit(t, n, "cluster") },
+		"the members":           func(t *testing.T, n *Node) { flipBit(t, n, "\x81\xa7Servers") },
+		"the end of the log":    func(t *testing.T, n *Node) { damageEntry(t, n.cfg.Dir, storeAlone(t, n.cfg.Dir)) },
+		"a meta page":           func(t *testing.T, n *Node) { change(t, n.path(archiveFile), func(b []byte) { b[40] ^= 1 }) },
+		"everything": func(t *testing.T, n *Node) {
+			change(t, n.path(archiveFile), func(b []byte) { clear(b[2*os.Getpagesize():]) })
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			n := &Node{cfg: nodes[0].cfg}
+			n.cfg.Dir = t.TempDir()
+			n.cfg.Peers = []string{nodes[1].Address(), nodes[2].Address()}
+			must(t, os.CopyFS(n.cfg.Dir, os.DirFS(nodes[0].cfg.Dir)))
+			harm(t, n)
+			before, _ := os.ReadFile(n.path(archiveFile)) // nil if it is missing
+			started, err := Start(t.Context(), n.cfg)
+			if err == nil {
+				stopNode(t, started)
+			}
+			wantNextStep(t, n, err)
+			if after, _ := os.ReadFile(n.path(archiveFile)); !bytes.Equal(before, after) {
+				t.Errorf("the start has changed %s", archiveFile)
+			}
+		})
+	}
+}
+
+// A node that restarts its raft after another fault may find the damage only then.
+func TestDamageFoundAtARestartEndsTheNode(t *testing.T) {
+	t.Parallel()
+	n := startCluster(t, 1)[0]
+	write(t, n, 1, 100)
+	must(t, os.Remove(n.path(raftFile)))
+	n.current.Load().end(errStalled)
+	wait.Receive(t, "the end of the node", n.Done())
+	wantNextStep(t, n, n.Err())
+}
+
+func wantNextStep(t *testing.T, n *Node, err error) {
+	t.Helper()
+	if !errors.Is(err, archive.ErrCorrupt) || !strings.Contains(err.Error(), "mv "+n.cfg.Dir+" ") || !strings.Contains(err.Error(), "--peers") {
+		t.Fatalf("the node has ended with %v", err)
+	}
 }

@@ -6,8 +6,8 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
-	"slices"
-	"time"
+	"path/filepath"
+	"strings"
 
 	"github.com/hashicorp/raft"
 
@@ -16,6 +16,22 @@ import (
 	"github.com/evtlog/evtlog/internal/replica/api"
 	pb "github.com/evtlog/evtlog/internal/replica/replicapb"
 )
+
+// withNextStep adds the way back into the cluster to an error that reports damage. It returns
+// other errors unchanged. peers are the addresses of the other members, as far as they are known.
+//
+// The node does not take this step by itself: its files may have the only copy of a record.
+func (n *Node) withNextStep(err error, peers []string) error {
+	if !errors.Is(err, archive.ErrCorrupt) {
+		return err
+	}
+	dir := filepath.Clean(n.cfg.Dir)
+	others := cmp.Or(strings.Join(peers, ","), "OTHER-NODES")
+	return fmt.Errorf("%w. Node %s has stopped and keeps its files. If `evtlog archive status --nodes %s` shows a leader, "+
+		"run `mv %s %s.damaged` and start the node with `--peers %s`: it then copies the archive. "+
+		"If not, start the other nodes first, or see \"A damaged file\" in docs/operations-archive.md",
+		err, n.cfg.Name, others, dir, dir, others)
+}
 
 // fetchEntry gets an entry from the other members, for a damaged one.
 func (m *member) fetchEntry(peers []string, sequence uint64) ([]byte, error) {
@@ -36,7 +52,7 @@ func (m *member) fetchEntry(peers []string, sequence uint64) ([]byte, error) {
 // peers returns the addresses of the other members.
 func (m *member) peers() []string {
 	if m.raft == nil {
-		return m.n.joinConfig().Peers
+		return m.n.cfg.Peers
 	}
 	return m.othersIn(m.servers())
 }
@@ -48,79 +64,6 @@ func (m *member) othersIn(servers []raft.Server) (addresses []string) {
 		}
 	}
 	return addresses
-}
-
-const (
-	// healTimeout limits the attempt to leave the cluster.
-	healTimeout = 30 * time.Second
-	// healEvery is how often a node may replace its files. If new ones are found
-	// damaged at once, a third copy would not help.
-	healEvery = 10 * time.Minute
-)
-
-// heal replaces a damaged member: the leader removes it from the cluster, and the node
-// begins again with empty files. If the other members have no majority, the node keeps
-// its files.
-func (n *Node) heal(m *member) {
-	ctx, cancel := context.WithTimeout(n.ctx, healTimeout)
-	defer cancel()
-	err := fmt.Errorf("its files are new since %s", n.healed.Format(time.TimeOnly))
-	if time.Since(n.healed) > healEvery {
-		err = n.rememberPeers(m.peers())
-	}
-	if err == nil {
-		err = n.leave(ctx, m)
-	}
-	if err == nil {
-		err = n.deleteFiles()
-	}
-	if err == nil {
-		n.healed = time.Now()
-		n.cfg.Logger.Warn("the node's damaged files were deleted; it joins again", "node", n.cfg.Name)
-		return
-	}
-	n.alarm(fmt.Errorf("replica: node %s: %w, and its files cannot be replaced now: %w", n.cfg.Name, archive.ErrCorrupt, err))
-}
-
-// replaceFiles makes new files for a node that cannot start with its own, as soon as another
-// node leads its cluster. Until then, the old files may have the only copy of a record. The leader
-// removes the former member.
-func (n *Node) replaceFiles(ctx context.Context, damage error) (*member, error) {
-	n.alarm(damage)
-	if len(n.joinConfig().Peers) == 0 {
-		return nil, damage
-	}
-	n.fault.Store(&damage)
-	cluster := cmp.Or(n.storedCluster(), n.cfg.Cluster)
-	n.cfg.Logger.Warn("the node keeps its damaged files until another node leads", "node", n.cfg.Name, "cluster", cluster)
-	for !n.anotherLeads(ctx, cluster) {
-		if !sleep(ctx, askEvery) {
-			return nil, fmt.Errorf("%w; the files are kept, because no other node leads %s: start the others, or recover the cluster", damage, cluster)
-		}
-	}
-	return n.newMember()
-}
-
-// storedCluster returns the id of the cluster in the node's archive, or "" if that cannot be read.
-func (n *Node) storedCluster() string {
-	vol, err := logfile.OpenNode(n.cfg.Dir)
-	if err != nil {
-		return ""
-	}
-	defer vol.Close()
-	cluster, _ := vol.Identity()
-	return cluster
-}
-
-// anotherLeads reports whether the peers know a node that says that it leads cluster, a name or an id.
-func (n *Node) anotherLeads(ctx context.Context, cluster string) bool {
-	return slices.ContainsFunc(n.joinConfig().Peers, func(address string) bool {
-		st, err := n.server.status(ctx, address)
-		if err == nil && st.LeaderAddress != "" {
-			st, err = n.server.status(ctx, st.LeaderAddress)
-		}
-		return err == nil && st.State == api.Leader && api.SameCluster(st.Cluster, cluster)
-	})
 }
 
 // compare regularly checks whether the other nodes have the same content.
