@@ -44,7 +44,7 @@ func serve(t *testing.T, opts Options, handler evtlog.Handler) site {
 	if err != nil {
 		t.Fatal(err)
 	}
-	rt, err := fixture.Start(t.Context(), fixture.Process{
+	rt, err := fixture.StartForTest(t.Context(), fixture.Process{
 		Redis:     runtime.Redis{URL: srv.URL()},
 		Streams:   []runtime.StreamConfig{{Name: "cm/feed", Archive: store, Durability: runtime.Batch(1000), Retention: evtlog.KeepLast(30)}},
 		Consumers: []fixture.Consumer{{Stream: "cm/feed", Group: "notify", ConsumerConfig: runtime.ConsumerConfig{Name: "notify-1", Start: evtlog.FromHead, MaxDeliveries: 1}, Handler: handler}},

@@ -207,7 +207,7 @@ func TestConformance(t *testing.T) {
 			declared++
 			cfg.Streams = append(cfg.Streams, runtime.StreamConfig{Name: evtlog.StreamName(fmt.Sprintf("ds/s%d", declared))})
 		}
-		rt, err := fixture.Start(t.Context(), cfg)
+		rt, err := fixture.StartForTest(t.Context(), cfg)
 		if err != nil {
 			panic(err)
 		}

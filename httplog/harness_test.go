@@ -40,7 +40,7 @@ func newSite(t *testing.T, opts Options) *site {
 
 func newSiteOn(t *testing.T, redis *redistest.Server, opts Options) *site {
 	t.Helper()
-	rt, err := fixture.Start(t.Context(), fixture.Process{
+	rt, err := fixture.StartForTest(t.Context(), fixture.Process{
 		Redis: runtime.Redis{URL: redis.URL()},
 		Streams: []runtime.StreamConfig{
 			{Name: "cm/feed"},

@@ -91,9 +91,11 @@ func TestFrozenRedisIsNotUpToDate(t *testing.T) {
 	s.append(1)
 	s.redis.Pause()
 	defer s.redis.Resume()
+	var clients sync.WaitGroup
 	for _, live := range []string{"long-poll", "sse"} {
-		s.get("/cm/feed?offset=-1&live="+live).want(t, live, 503, "repeat the request")
+		clients.Go(func() { s.get("/cm/feed?offset=-1&live="+live).want(t, live, 503, "repeat the request") })
 	}
+	clients.Wait()
 }
 
 // opaqueWriter is middleware without Unwrap and Flush, and flushingWriter has Flush.

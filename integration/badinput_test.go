@@ -87,7 +87,7 @@ func TestRefusedStart(t *testing.T) {
 		{"bad node", "1024", fixture.Process{Node: 1024}, nil},
 	} {
 		t.Run(c.what, func(t *testing.T) {
-			rt, err := fixture.Start(wait.Context(t), c.cfg)
+			rt, err := fixture.StartForTest(wait.Context(t), c.cfg)
 			if err == nil {
 				stop(t, rt)
 				t.Fatal("it started")

@@ -88,6 +88,13 @@ func crashed(t *testing.T, srv *redistest.Server, member string, n int) {
 	srv.Do("XREADGROUP", "GROUP", "g", member, "COUNT", fmt.Sprint(n), "STREAMS", key, ">")
 }
 
+// agePending makes pending entries of a member two hours idle, so that other members take them over.
+func agePending(srv *redistest.Server, member string, ids []evtid.ID) {
+	for _, id := range ids {
+		srv.Do("XCLAIM", key, "g", member, "0", id.Entry(), "IDLE", fmt.Sprint(2*time.Hour.Milliseconds()), "JUSTID")
+	}
+}
+
 func pending(srv *redistest.Server) string { return srv.Do("XPENDING", key, "g", "-", "+", "1") }
 
 // nothingPending is the first line of an empty XPENDING reply.
@@ -119,9 +126,8 @@ func TestDeadPeerIsReclaimed(t *testing.T) {
 	ids := appendN(t, log, 30)
 	crashed(t, srv, "dead", 10)
 	var got deliveries
-	cfg := consumerConfig(srv, "alive", got.handle)
-	cfg.Consumers[0].MinIdle = 300 * time.Millisecond
-	start(t, cfg)
+	agePending(srv, "dead", ids[:10])
+	start(t, consumerConfig(srv, "alive", got.handle))
 	wait.For(t, "the dead peer's entries too", func() bool { return len(got.ids()) >= 30 && pending(srv) == nothingPending })
 	handled := got.ids()
 	slices.SortFunc(handled, evtid.ID.Compare)
@@ -169,6 +175,7 @@ func TestTrimmedPendingEntryComesFromTheArchive(t *testing.T) {
 	ids := appendN(t, log, 20)
 	crashed(t, srv, "m1", 5)
 	crashed(t, srv, "dead", 5)
+	agePending(srv, "dead", ids[5:10])
 	if err := log.Sweep(testContext(t)); err != nil {
 		t.Fatal(err)
 	}
@@ -176,9 +183,7 @@ func TestTrimmedPendingEntryComesFromTheArchive(t *testing.T) {
 		t.Fatalf("%s entries are live", n)
 	}
 	var got deliveries
-	cfg := consumerConfig(srv, "m1", got.handle)
-	cfg.Consumers[0].MinIdle = 300 * time.Millisecond
-	start(t, cfg)
+	start(t, consumerConfig(srv, "m1", got.handle))
 	wait.For(t, "all, trimmed or not", func() bool {
 		seen := map[evtid.ID]bool{}
 		for _, id := range got.ids() {

@@ -66,7 +66,7 @@ func TestOutageCostsLittle(t *testing.T) {
 		_, err := log.Append(testContext(t), evtlog.F("v", "1"))
 		appended <- err
 	}()
-	<-time.After(down)
+	wait.Pace(down)
 	rate := float64(dials.Load()) / time.Since(began).Seconds() / float64(components)
 	grown := heapInUse() - heap
 	t.Logf("down for %s: %.2f dials per second and component (%d components), heap grew by %d KiB", down, rate, components, grown>>10)

@@ -169,12 +169,12 @@ func (f *followed) count() int {
 // meanwhile must not be in memory afterwards, and must have been archived.
 func (f *followed) standStill(d time.Duration) {
 	appended, heap := f.count(), heapInUse()
-	<-time.After(d)
+	wait.Pace(d)
 	wait.For(f.t, "enough appends", func() bool { return (f.count()-appended)*len(followBody) >= stallBytes })
 	bytes := int64(f.count()-appended) * int64(len(followBody))
 	grown := heapInUse() - heap
 	for range 10 { // what the archiver reads comes and goes
-		<-time.After(20 * time.Millisecond)
+		wait.Pace(20 * time.Millisecond)
 		grown = min(grown, heapInUse()-heap)
 	}
 	f.t.Logf("stood still for %s or more: %d MiB appended, heap grew by %d KiB", d, bytes>>20, grown>>10)

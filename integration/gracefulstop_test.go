@@ -13,14 +13,19 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-// stopDuring stops a runtime while its handler does work, and then appends a record. It returns the
-// server, and checks that the stop has archived both records.
-func stopDuring(t *testing.T, deadline, work time.Duration) *redistest.Server {
+// stopDuring stops a runtime while its handler runs. The handler appends a record after the stop has begun.
+// If interrupt is true, the handler's context is cancelled first. stopDuring returns the server,
+// and checks that the stop has archived both records.
+func stopDuring(t *testing.T, interrupt bool) *redistest.Server {
 	t.Helper()
 	srv, store, began := redistest.Start(t), openVolume(t), make(chan *runtime.Stream)
+	work := 3 * time.Second
+	if interrupt {
+		work = time.Hour
+	}
 	rt := start(t, fixture.Process{
 		Redis: runtime.Redis{URL: srv.URL()}, Streams: []runtime.StreamConfig{{Name: streamName, Archive: store}},
-		Consumers: []fixture.Consumer{{Stream: streamName, Group: "g", ConsumerConfig: runtime.ConsumerConfig{Name: "first", MinIdle: time.Hour}, Handler: func(ctx context.Context, _ evtlog.Delivery) error {
+		Consumers: []fixture.Consumer{{Stream: streamName, Group: "g", ConsumerConfig: runtime.ConsumerConfig{Name: "first"}, Handler: func(ctx context.Context, _ evtlog.Delivery) error {
 			log := <-began
 			interrupted := supervise.Wait(ctx, work)
 			if _, err := log.Append(t.Context(), evtlog.F("v", "second")); err != nil {
@@ -31,11 +36,13 @@ func stopDuring(t *testing.T, deadline, work time.Duration) *redistest.Server {
 	})
 	appendAndSweep(t, rt.Stream(streamName), 1, "first")
 	began <- rt.Stream(streamName)
-	ctx, cancel := context.WithTimeout(t.Context(), deadline)
-	defer cancel()
-	if err := rt.Stop(ctx); err != nil {
-		t.Fatal(err)
+	if interrupt {
+		// A cancelled stop interrupts the handler as the end of its time does, and continues until its deadline.
+		ctx, cancel := context.WithCancel(wait.Context(t))
+		cancel()
+		_ = rt.Consumers()[0].Stop(ctx)
 	}
+	stop(t, rt)
 	last, _ := client(t, srv).Last(t.Context())
 	if w, err := store.Watermark(t.Context(), streamName); err != nil || w != last {
 		t.Errorf("archived up to %s, %v; want %s", w, err, last)
@@ -45,15 +52,14 @@ func stopDuring(t *testing.T, deadline, work time.Duration) *redistest.Server {
 
 func TestStopLetsAHandlerFinish(t *testing.T) {
 	t.Parallel()
-	if got := pending(stopDuring(t, wait.Timeout, 3*time.Second)); got != nothingPending {
+	if got := pending(stopDuring(t, false)); got != nothingPending {
 		t.Errorf("pending: %s", got)
 	}
 }
 
 func TestInterruptedRecordIsReleasedAndLosesNoAttempt(t *testing.T) {
 	t.Parallel()
-	// From this deadline on, an interrupted handler has a whole second to return.
-	srv := stopDuring(t, 12500*time.Millisecond, time.Hour)
+	srv := stopDuring(t, true)
 	drainAll(t, startConsumer(t, srv, fixture.Consumer{ConsumerConfig: runtime.ConsumerConfig{Name: "second", MinIdle: time.Hour}, Handler: func(_ context.Context, d evtlog.Delivery) error {
 		if d.Attempts != 1 {
 			t.Errorf("%v comes as attempt %d", d.Fields, d.Attempts)

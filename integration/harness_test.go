@@ -62,7 +62,7 @@ func random(t *testing.T) *rand.Rand {
 // it does not stop cleanly.
 func start(t *testing.T, cfg fixture.Process) *runtime.Runtime {
 	t.Helper()
-	rt, err := fixture.Start(testContext(t), cfg)
+	rt, err := fixture.StartForTest(testContext(t), cfg)
 	if err != nil {
 		t.Fatal(err)
 	}

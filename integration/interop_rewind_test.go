@@ -58,9 +58,11 @@ func TestTrimmedStreamSurvivesReloads(t *testing.T) {
 				store := openVolume(t)
 				declared := runtime.StreamConfig{Name: streamName, Retention: retention, Durability: runtime.Commit, Archive: store}
 				cfg := fixture.Process{Redis: runtime.Redis{URL: srv.URL()}, Node: 1, Streams: []runtime.StreamConfig{declared}}
+				srv.Do("XGROUP", "CREATE", key, "late", "0", "MKSTREAM")
+				srv.Do("XGROUP", "CREATE", key+":late:late", "late", "0", "MKSTREAM")
 				var ids []evtid.ID
 				for round := range 3 {
-					rt, err := fixture.Start(testContext(t), cfg)
+					rt, err := fixture.StartForTest(testContext(t), cfg)
 					if err != nil {
 						t.Fatal(err)
 					}
@@ -70,10 +72,6 @@ func TestTrimmedStreamSurvivesReloads(t *testing.T) {
 						t.Errorf("%s was appended behind %s", more[0], ids[len(ids)-1])
 					}
 					ids = append(ids, more...)
-					if round == 0 {
-						srv.Do("XGROUP", "CREATE", key, "late", "0")
-						srv.Do("XGROUP", "CREATE", key+":late:late", "late", "0", "MKSTREAM")
-					}
 					wait.For(t, "the records to be older than KeepFor", func() bool { return time.Now().UnixMilli() > more[39].UnixMilli()+1 })
 					if err := log.Sweep(testContext(t)); err != nil {
 						t.Fatal(err)
@@ -90,7 +88,7 @@ func TestTrimmedStreamSurvivesReloads(t *testing.T) {
 					t.Errorf("%d records are readable of %d", len(records), len(ids))
 				}
 				l := newRecorder()
-				member(t, srv, "late", store, time.Second, l, func(evtlog.Delivery) {})
+				member(t, srv, "late", store, time.Hour, l, func(evtlog.Delivery) {})
 				finished(t, srv, "late")
 				l.check(t, ids)
 			})

@@ -144,7 +144,7 @@ func appendSlowly(t *testing.T, log *runtime.Stream, n int) (ids []evtid.ID) {
 			return ids
 		}
 		if ids = append(ids, id); len(ids)%(n/100) == 0 {
-			<-time.After(15 * time.Millisecond)
+			wait.Pace(15 * time.Millisecond)
 		}
 	}
 	return ids
@@ -209,11 +209,11 @@ func TestForeignMemberSharesAGroup(t *testing.T) {
 		if handled++; handled == slow {
 			pause = 2 * minIdle
 		}
-		<-time.After(pause)
+		wait.Pace(pause)
 		l.note(l.them, e.id)
 	})
 	defer stop()
-	member(t, srv, "g", store, minIdle, l, func(evtlog.Delivery) { <-time.After(time.Millisecond) })
+	member(t, srv, "g", store, minIdle, l, func(evtlog.Delivery) { wait.Pace(time.Millisecond) })
 
 	rest := sweeping(t, log, 10*time.Millisecond)
 	defer rest()
@@ -378,7 +378,7 @@ func TestForeignWriter(t *testing.T) {
 	l, theirs := newRecorder(), newRecorder()
 	var mu sync.Mutex
 	delivered := map[evtid.ID]evtlog.Record{}
-	member(t, srv, "g", store, time.Second, l, func(d evtlog.Delivery) {
+	member(t, srv, "g", store, time.Hour, l, func(d evtlog.Delivery) {
 		mu.Lock()
 		defer mu.Unlock()
 		delivered[d.ID] = d.Record
@@ -674,7 +674,7 @@ func TestFenceIsShared(t *testing.T) {
 		t.Errorf("the fence is %q, the reference looks for %q", got, fence[1])
 	}
 	fresh.Do("SET", fence[0], "echomq:4")
-	if _, err := fixture.Start(testContext(t), fixture.Process{Redis: runtime.Redis{URL: fresh.URL()}}); !errors.Is(err, evtlog.ErrForeignFormat) {
+	if _, err := fixture.StartForTest(testContext(t), fixture.Process{Redis: runtime.Redis{URL: fresh.URL()}}); !errors.Is(err, evtlog.ErrForeignFormat) {
 		t.Errorf("another format gets %v", err)
 	}
 }

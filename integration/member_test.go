@@ -82,7 +82,7 @@ func serveMember(text string) error {
 	defer probe.Close()
 	m := &memberProgram{cfg: cfg}
 	m.say(sayAlive, time.Now().UnixNano()) // handlers run before Start returns
-	rt, err := fixture.Start(ctx, m.runtimeConfig())
+	rt, err := fixture.StartForTest(ctx, m.runtimeConfig())
 	if err != nil {
 		return err
 	}

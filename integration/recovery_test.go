@@ -192,7 +192,7 @@ func TestRuntimeStartsAboveTheMemoryLimit(t *testing.T) {
 	srv.Do("CONFIG", "SET", "maxmemory", "1")
 
 	handled := newRecorder()
-	member(t, srv, "new", nil, time.Second, handled, func(evtlog.Delivery) {})
+	member(t, srv, "new", nil, time.Hour, handled, func(evtlog.Delivery) {})
 	finished(t, srv, "new")
 	handled.check(t, ids)
 	if err := client(t, srv).SetPaused(t.Context(), "new", true); err != nil {

@@ -101,7 +101,7 @@ func TestUncertainAppendsAreSettled(t *testing.T) {
 	}
 	fault := []func(){
 		func() { srv.Kill(); srv.Restart() },
-		func() { srv.Pause(); <-time.After(200 * time.Millisecond); srv.Resume() },
+		func() { srv.Pause(); wait.Pace(200 * time.Millisecond); srv.Resume() },
 	}
 	for i := range 6 {
 		before := got.len()

@@ -59,7 +59,7 @@ func runWriter(text string) {
 	}
 	must(json.Unmarshal([]byte(text), &cfg))
 	ctx := context.Background()
-	rt, err := fixture.Start(ctx, fixture.Process{
+	rt, err := fixture.Start(ctx, fixture.Process{ // a swallowed reply needs the usual timeout
 		Redis: runtime.Redis{URL: cfg.URL}, Streams: []runtime.StreamConfig{{Name: streamName}},
 	})
 	must(err)
@@ -160,8 +160,9 @@ func TestFourWriterProcesses(t *testing.T) {
 		})
 	}
 	_ = begin.Close()
-	for end := time.Now().Add(limit); time.Now().Before(end); <-time.After(time.Duration(random.IntN(200)) * time.Millisecond) {
+	for end := time.Now().Add(limit); time.Now().Before(end); {
 		disturb(random, proxies[random.IntN(processes)], programs[random.IntN(processes)])
+		wait.Pace(time.Duration(random.IntN(200)) * time.Millisecond)
 	}
 	for _, p := range proxies {
 		p.Heal()
@@ -184,7 +185,7 @@ func disturb(random *rand.Rand, proxy *faultproxy.Proxy, program *os.Process) {
 		proxy.CutAll()
 	default:
 		_ = program.Signal(syscall.SIGSTOP)
-		<-time.After(time.Duration(random.IntN(500)) * time.Millisecond)
+		wait.Pace(time.Duration(random.IntN(500)) * time.Millisecond)
 		_ = program.Signal(syscall.SIGCONT)
 	}
 }
@@ -232,7 +233,7 @@ func TestRollingRestart(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
 	launch := func() *instance {
-		rt, err := fixture.Start(testContext(t), fixture.Process{Redis: runtime.Redis{URL: srv.URL()}, Streams: []runtime.StreamConfig{{Name: streamName}}})
+		rt, err := fixture.StartForTest(testContext(t), fixture.Process{Redis: runtime.Redis{URL: srv.URL()}, Streams: []runtime.StreamConfig{{Name: streamName}}})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -28,7 +28,7 @@ import (
 // it says.
 func scraped(t *testing.T) map[string]float64 {
 	t.Helper()
-	rt, err := fixture.Start(t.Context(), fixture.Process{
+	rt, err := fixture.StartForTest(t.Context(), fixture.Process{
 		Redis:   runtime.Redis{URL: redistest.Start(t).URL()},
 		Streams: []runtime.StreamConfig{{Name: "cm/feed", Retention: evtlog.KeepLast(5), Archive: archivetest.NewMemory(), Durability: runtime.Commit, Expire: time.Hour}},
 		Consumers: []fixture.Consumer{{
@@ -131,7 +131,7 @@ func TestLabelsAreBounded(t *testing.T) {
 	for n := range 2 * 200 {
 		cfg.Streams = append(cfg.Streams, runtime.StreamConfig{Name: evtlog.StreamName(fmt.Sprintf("q/s%04d", n)), ReadOnly: true})
 	}
-	rt, err := fixture.Start(t.Context(), cfg)
+	rt, err := fixture.StartForTest(t.Context(), cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -150,7 +150,7 @@ func prometheusOf(rt *runtime.Runtime) *prometheus.Registry {
 
 func emptyRuntime(t *testing.T) *runtime.Runtime {
 	t.Helper()
-	rt, err := fixture.Start(t.Context(), fixture.Process{Redis: runtime.Redis{URL: redistest.Start(t).URL()}})
+	rt, err := fixture.StartForTest(t.Context(), fixture.Process{Redis: runtime.Redis{URL: redistest.Start(t).URL()}})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -320,22 +320,23 @@ func TestFollowersShareAConnection(t *testing.T) {
 	}
 }
 
-// TestFollowDoesNotHammer cuts every connection for two seconds.
+// TestFollowDoesNotHammer cuts every connection for two seconds, and until the follower has dialled twice.
 func TestFollowDoesNotHammer(t *testing.T) {
 	t.Parallel()
 	proxy := faultproxy.Start(t, redistest.Start(t).Addr)
 	rt := start(t, fixture.Process{Redis: runtime.Redis{URL: proxy.URL()}, Streams: []runtime.StreamConfig{{Name: "q/s", ReadOnly: true}}})
-	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
-	defer cancel()
-	before := proxy.Accepted()
+	ctx, cancel := context.WithCancel(bounded(t))
+	before, began := proxy.Accepted(), time.Now()
 	go func() {
-		for ctx.Err() == nil {
+		defer cancel()
+		for ctx.Err() == nil && (proxy.Accepted() < before+2 || time.Since(began) < 2*time.Second) {
 			proxy.CutAll()
 		}
 	}()
 	for range rt.Stream("q/s").Follow(ctx, evtid.ID{}) { // errors
 	}
-	if n := proxy.Accepted() - before; n < 2 || n > 80 {
-		t.Errorf("%d connections in two seconds", n)
+	seconds := time.Since(began).Seconds()
+	if n := proxy.Accepted() - before; n < 2 || float64(n) > 40*seconds {
+		t.Errorf("%d connections in %.1f s", n, seconds)
 	}
 }

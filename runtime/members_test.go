@@ -9,6 +9,7 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
+	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -69,7 +70,7 @@ func TestStopWhileAHandlerTakesItsTime(t *testing.T) {
 					// shorter than the handler
 					Handler: func(ctx context.Context, d evtlog.Delivery) error {
 						began <- struct{}{}
-						<-time.After(1500 * time.Millisecond)
+						wait.Pace(1500 * time.Millisecond)
 						return l.handle(ctx, d)
 					},
 				}},

@@ -28,7 +28,7 @@ var bounded = wait.Context
 
 func start(t *testing.T, cfg fixture.Process) *runtime.Runtime {
 	t.Helper()
-	rt, err := fixture.Start(bounded(t), cfg)
+	rt, err := fixture.StartForTest(bounded(t), cfg)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
+	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
 var errDown = errors.New("archive is down")
@@ -229,9 +230,7 @@ func TestRedisComesBackWithOlderData(t *testing.T) {
 	}
 	w.server.Kill()
 	w.server.Restart()
-	for a.regularPass(t.Context()) != nil {
-		<-time.After(time.Millisecond)
-	}
+	wait.For(t, "a pass on the restarted server", func() bool { return a.regularPass(t.Context()) == nil })
 	if got := events[evtlog.Rewound](w); len(got) != 1 || got[0].After != id(10) || got[0].To != id(20) {
 		t.Fatalf("%+v", got)
 	}

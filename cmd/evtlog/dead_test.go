@@ -23,7 +23,7 @@ func TestDeadVerbs(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
 	var healed atomic.Bool
-	rt, err := fixture.Start(t.Context(), fixture.Process{
+	rt, err := fixture.StartForTest(t.Context(), fixture.Process{
 		Redis:   runtime.Redis{URL: srv.URL()},
 		Streams: []runtime.StreamConfig{{Name: "q/s"}},
 		Consumers: []fixture.Consumer{{
@@ -109,7 +109,7 @@ func archivedLetters(t *testing.T, srv *redistest.Server) string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	rt, err := fixture.Start(t.Context(), fixture.Process{
+	rt, err := fixture.StartForTest(t.Context(), fixture.Process{
 		Redis: runtime.Redis{URL: srv.URL()}, Streams: []runtime.StreamConfig{{Name: "q/s", Archive: store}},
 		Consumers: []fixture.Consumer{{Stream: "q/s", Group: "g", Handler: func(context.Context, evtlog.Delivery) error { return evtlog.Dead("declined") }}},
 	})

@@ -70,7 +70,7 @@ type site struct {
 
 func newSite(t *testing.T, origins ...string) *site {
 	t.Helper()
-	rt, err := fixture.Start(t.Context(), fixture.Process{
+	rt, err := fixture.StartForTest(t.Context(), fixture.Process{
 		Redis: runtime.Redis{URL: redistest.Start(t).URL()}, Streams: []runtime.StreamConfig{{Name: "shop/orders"}},
 	})
 	if err != nil {
@@ -311,7 +311,7 @@ func TestConsumerGroup(t *testing.T) {
 	t.Parallel()
 	tools.Test(t)
 	srv := redistest.Start(t)
-	rt, err := fixture.Start(t.Context(), fixture.Process{
+	rt, err := fixture.StartForTest(t.Context(), fixture.Process{
 		Redis: runtime.Redis{URL: srv.URL()},
 		Streams: []runtime.StreamConfig{{
 			Name: "shop/orders", Retention: evtlog.KeepLast(10), Archive: archivetest.NewMemory(), Durability: runtime.Commit,

@@ -80,7 +80,7 @@ type deployment struct {
 func deploy(t *testing.T, keep evtlog.Keep, origin string) *deployment {
 	t.Helper()
 	d := &deployment{t: t, redis: redistest.Start(t, "--appendonly", "yes")}
-	rt, err := fixture.Start(t.Context(), fixture.Process{
+	rt, err := fixture.StartForTest(t.Context(), fixture.Process{
 		Redis: runtime.Redis{URL: d.redis.URL()}, Streams: []runtime.StreamConfig{{Name: "shop/orders", Retention: keep}},
 	})
 	if err != nil {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/internal/devredis"
+	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/runtime"
@@ -43,7 +44,7 @@ func wantError(t *testing.T, err, want error) {
 // open opens the stream in a runtime of its own, as another process would.
 func open(t *testing.T, url string, cfg runtime.StreamConfig) *runtime.Stream {
 	t.Helper()
-	rt, err := runtime.Start(wait.Context(t), runtime.Config{Redis: runtime.Redis{URL: url}, Logger: slog.New(slog.DiscardHandler)})
+	rt, err := fixture.StartForTest(wait.Context(t), fixture.Process{Redis: runtime.Redis{URL: url}, Logger: slog.New(slog.DiscardHandler)})
 	check(t, err)
 	t.Cleanup(func() { _ = rt.Stop(context.Background()) })
 	cfg.Name = name

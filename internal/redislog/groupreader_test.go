@@ -111,7 +111,7 @@ func TestCloseUnblocksAParkedRead(t *testing.T) {
 			_, err := g.ReadNew(1, time.Hour)
 			done <- err
 		}()
-		<-time.After(5 * time.Millisecond)
+		wait.Pace(5 * time.Millisecond)
 		_ = g.Close()
 		err := wait.Receive(t, "the end of the read", done)
 		if !isConnError(err) || !errors.Is(err, net.ErrClosed) {

@@ -52,12 +52,12 @@ func TestANumberIsTakenOver(t *testing.T) {
 	t.Parallel()
 	srv, l := realLog(t)
 	n := numberOf(t, l.c, 0)
-	// All other numbers are taken for long.
+	// All numbers are taken for long.
+	takeAll := []string{"ZADD", keyspace.WritersKey}
 	for i := range evtid.MaxNode + 1 {
-		if i != n.Number() {
-			srv.Do("ZADD", keyspace.WritersKey, "9000000000000000", fmt.Sprint(i))
-		}
+		takeAll = append(takeAll, "9000000000000000", fmt.Sprint(i))
 	}
+	srv.Do(takeAll...)
 	if _, err := l.c.TakeWriterNumber(t.Context(), 0); !errors.Is(err, ErrNoWriterNumber) {
 		t.Fatalf("no number is free: %v", err)
 	}

@@ -323,6 +323,29 @@ func TestStopNamesWhatDidNotEnd(t *testing.T) {
 	})
 }
 
+// A stop cancels the work of a component only when its time is nearly over.
+func TestStopInterruptsWorkLate(t *testing.T) {
+	for limit, want := range map[time.Duration]time.Duration{10 * time.Second: 7200 * time.Millisecond, 30 * time.Second: 24 * time.Second} {
+		synctest.Test(t, func(t *testing.T) {
+			s := supervise.NewSystem(supervise.Config{})
+			if err := s.Start(t.Context(), spec("worker", func(ctx context.Context, ready func()) error {
+				ready()
+				<-ctx.Value(selfKey{}).(*supervise.Self).WorkContext().Done()
+				return nil
+			})); err != nil {
+				t.Fatal(err)
+			}
+			ctx, cancel := context.WithTimeout(t.Context(), limit)
+			defer cancel()
+			begin := time.Now()
+			err := s.Stop(ctx)
+			if took := time.Since(begin); err != nil || took != want {
+				t.Errorf("a stop within %s took %s, %v; want %s", limit, took, err, want)
+			}
+		})
+	}
+}
+
 // A stop whose context has ended returns at once, and names what still runs.
 func TestStopWithoutTime(t *testing.T) {
 	s := supervise.NewSystem(supervise.Config{})

@@ -25,7 +25,7 @@ func TestTraceThroughHandlerAndArchive(t *testing.T) {
 	spans := tracetest.NewSpanRecorder()
 	tracer := tracing.Tracer{Provider: sdk.NewTracerProvider(sdk.WithSpanProcessor(spans))}
 	handled := make(chan evtlog.Delivery, 1)
-	rt, err := fixture.Start(t.Context(), fixture.Process{
+	rt, err := fixture.StartForTest(t.Context(), fixture.Process{
 		Redis:   runtime.Redis{URL: redistest.Start(t).URL()},
 		Streams: []runtime.StreamConfig{{Name: "cm/feed", Retention: evtlog.KeepLast(1), Archive: archivetest.NewMemory(), Durability: runtime.Commit}},
 		Consumers: []fixture.Consumer{{

@@ -35,6 +35,10 @@ func Receive[T any](t testing.TB, what string, c <-chan T) (value T) {
 	return value
 }
 
+// Pace lets d pass. It sets the pace of a load, or the length of a fault or of a handler's work.
+// It is never a way to wait for a result: the test has to be right for any d.
+func Pace(d time.Duration) { time.Sleep(d) }
+
 // Context returns a context for a call that blocks. It ends after [Timeout].
 // Unlike [testing.T.Context], it can be made and used in a cleanup function.
 func Context(t testing.TB) context.Context {
