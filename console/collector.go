@@ -2,6 +2,7 @@ package console
 
 import (
 	"context"
+	"errors"
 	"iter"
 	"maps"
 	"slices"
@@ -208,8 +209,12 @@ func (c *collector) checkAt(s *stream) error {
 	defer cancel()
 	found, err := s.log.Info(ctx)
 	next := c.note(s, found, err)
-	if err != nil || next.Limit == 0 {
+	if err != nil {
 		return err
+	}
+	c.verifyList(ctx, s)
+	if next.Limit == 0 {
+		return nil
 	}
 	records, _ := collectRecords(s.log.Read(ctx, next)) // the records above a gap are still the newest
 	rows := make([]record, len(records))
@@ -220,6 +225,49 @@ func (c *collector) checkAt(s *stream) error {
 	defer c.mu.Unlock()
 	s.show(rows, time.Now())
 	return nil
+}
+
+// verifyList removes the records that have left the log from a live list that is stale. After an error
+// the list stays stale, and no page gets it.
+func (c *collector) verifyList(ctx context.Context, s *stream) {
+	c.mu.Lock()
+	rows, due := s.newest, s.viewers > 0 && !s.newestStamp.Fresh()
+	c.mu.Unlock()
+	if !due {
+		return
+	}
+	stamp := s.copies.Stamp()
+	kept, err := stillInLog(ctx, s.log, rows)
+	if err != nil {
+		return
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	s.newest, s.newestStamp = kept, stamp.Arrived()
+}
+
+// stillInLog returns the rows whose records the log has. It needs one read for rows that follow each
+// other in the log, and one for each row that was sampled from a fast stream.
+func stillInLog(ctx context.Context, log *runtime.Stream, rows []record) (kept []record, err error) {
+	for limit := len(rows); len(rows) > 0; limit = 1 {
+		window := evtlog.Window{After: rows[len(rows)-1].ID.Prev(), To: rows[0].ID, Reverse: true, Limit: limit}
+		found, err := collectRecords(log.Read(ctx, window))
+		if err != nil && !errors.Is(err, evtlog.ErrGap) && !errors.Is(err, evtlog.ErrUnreachable) {
+			return nil, err
+		}
+		for _, r := range found {
+			for len(rows) > 0 && !rows[0].ID.Less(r.ID) {
+				if rows[0].ID == r.ID {
+					kept = append(kept, rows[0])
+				}
+				rows = rows[1:]
+			}
+		}
+		if len(found) < limit {
+			break
+		}
+	}
+	return kept, nil
 }
 
 // note stores a sample, and returns the range of records to read next.
@@ -260,10 +308,14 @@ func (c *collector) watch(s *stream) (leave func()) {
 		}
 		c.viewers += by
 		if s != nil {
-			if s.viewers += by; s.viewers == 0 {
-				s.newest = nil // they may be erased or expire before the next visit
+			s.viewers += by
+			if s.viewers == 0 {
+				s.newest = nil
 			}
 		}
+	}
+	if s != nil {
+		s.copies.Invalidate()
 	}
 	count(1)
 	notify(c.checkNow)

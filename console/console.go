@@ -84,7 +84,7 @@ func New(rt *runtime.Runtime, opts Options) (http.Handler, error) {
 	mux.HandleFunc("GET /record", c.reading(c.record))
 	mux.HandleFunc("GET /tiers", c.limited(c.tiers))
 	mux.HandleFunc("GET /components", c.components)
-	mux.HandleFunc("GET /dead", c.dead)
+	mux.HandleFunc("GET /dead", c.reading(c.dead))
 	mux.HandleFunc("POST /act", c.act)
 	return httpio.Deadlines(secure(mux), httpio.Timeout), nil
 }

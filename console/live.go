@@ -10,6 +10,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/fresh"
 	"github.com/evtlog/evtlog/internal/httpio"
 )
 
@@ -65,9 +66,10 @@ func (c *console) live(w http.ResponseWriter, r *http.Request) {
 // view is what one open page has been sent.
 type view struct {
 	*collector
-	stream *stream  // nil is the list of all
-	after  int64    // the time of the last frame
-	newest evtid.ID // the newest record of the live list
+	stream *stream     // nil is the list of all
+	after  int64       // the time of the last frame
+	newest evtid.ID    // the newest record of the live list
+	kept   fresh.Stamp // that of the live list when its ids were last sent
 	sent   map[string]string
 }
 
@@ -99,12 +101,28 @@ func (v *view) latest() (server, []node, []frame) {
 	if f.Now <= v.after {
 		return v.server, v.nodes, nil
 	}
+	if s.newestStamp.Fresh() {
+		v.addList(&f)
+	}
+	v.after = f.Now
+	return v.server, v.nodes, []frame{f}
+}
+
+// addList adds the changes of the live list to a frame.
+func (v *view) addList(f *frame) {
+	s := v.stream
 	f.Newest = recordsOf(s.newest, v.newest)
 	if len(s.newest) > 0 {
 		v.newest = s.newest[0].ID
 	}
-	v.after = f.Now
-	return v.server, v.nodes, []frame{f}
+	if v.kept == s.newestStamp {
+		return
+	}
+	v.kept = s.newestStamp
+	f.Kept = make([]evtid.ID, len(s.newest))
+	for i, r := range s.newest {
+		f.Kept[i] = r.ID
+	}
 }
 
 // all returns a short frame of each stream. The streams are not checked all at one

@@ -72,13 +72,17 @@ func (c *collector) measureGroups(s *stream, counts map[groupKey]counts, now tim
 	return nil
 }
 
-// measureLetters reads the dead letters if they have changed, and reports whether all are known.
+// measureLetters reads the dead letters if they may have changed, and reports whether all are known.
 func (c *collector) measureLetters(ctx context.Context, s *stream) bool {
 	info, err := s.log.Dead().Info(ctx)
 	if err != nil {
 		return false
 	}
-	if s.deadInfo == nil || *s.deadInfo != info {
+	c.mu.Lock()
+	stale := s.viewers > 0 && len(s.letters) > 0 && !s.lettersStamp.Fresh() // an erasure need not change info
+	c.mu.Unlock()
+	if stale || s.deadInfo == nil || *s.deadInfo != info {
+		stamp := s.copies.Stamp()
 		letters, all, err := openLetters(ctx, s.log)
 		if err != nil {
 			return false
@@ -86,6 +90,7 @@ func (c *collector) measureLetters(ctx context.Context, s *stream) bool {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		s.letters, s.allLetters, s.deadInfo = letters, all, &info
+		s.lettersStamp = stamp.Arrived()
 	}
 	return s.allLetters
 }

@@ -142,11 +142,15 @@ type letter struct {
 }
 
 // dead serves the newest dead letters of a group: GET dead?stream=cm/feed&group=notify
-func (c *console) dead(w http.ResponseWriter, r *http.Request) {
-	query := r.URL.Query()
-	letters := []letter{}
-	for _, l := range c.collector.deadLetters(groupKey{evtlog.StreamName(query.Get("stream")), query.Get("group")}) {
-		if len(letters) < lettersShown {
+func (c *console) dead(w http.ResponseWriter, r *http.Request, s *stream) {
+	open, _, err := openLetters(r.Context(), s.log)
+	if err != nil {
+		reject(w, http.StatusBadGateway, err)
+		return
+	}
+	group, letters := r.URL.Query().Get("group"), []letter{}
+	for _, l := range open {
+		if l.Group == group && len(letters) < lettersShown {
 			letters = append(letters, letter{l.ID, l.Origin.String(), text(l.Reason), l.Attempts, l.ID.Time().UnixMilli()})
 		}
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/fresh"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -32,10 +33,14 @@ type stream struct {
 	deadInfo   *runtime.StreamInfo // the dead stream when letters were read
 	newest     []record            // for the live list, newest first
 	shown      time.Time           // when newest got its last record
-	viewers    int
-	checked    time.Time
-	silent     bool    // the last sample has failed
-	counter    counter // has its own lock
+	// copies is invalidated for each page that opens, because records may just have been erased. The
+	// stamps say when the log last had newest and letters.
+	copies                    fresh.Source
+	newestStamp, lettersStamp fresh.Stamp
+	viewers                   int
+	checked                   time.Time
+	silent                    bool    // the last sample has failed
+	counter                   counter // has its own lock
 }
 
 // note stores a sample.
@@ -126,6 +131,8 @@ type frame struct {
 	Groups  []group `json:"groups"`
 	// Newest are records that were not sent yet, newest first.
 	Newest []record `json:"newest,omitempty"`
+	// Kept, unless it is nil, has all ids of the live list. The page removes its other rows.
+	Kept []evtid.ID `json:"kept,omitzero"`
 }
 
 type edge struct {

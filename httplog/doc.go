@@ -9,7 +9,7 @@
 //	GET  /shop/orders?offset=X&live=long-poll   waits for a record after X
 //	GET  /shop/orders?offset=X&live=sse         server-sent events
 //	GET  /shop/orders?from=2h&to=1h             a stretch of time, in pages
-//	HEAD /shop/orders                           the offset of the end
+//	HEAD /shop/orders                           the id of the last record, for if-last
 //	POST /shop/orders                           appends any JSON value; an array is an atomic batch
 //	POST /shop/orders?records                   appends records in the form that GET returns
 //	GET  /shop/orders?key=K                     only the records of one key; also for HEAD and POST

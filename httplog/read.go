@@ -3,13 +3,16 @@ package httplog
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net/http"
 	"net/url"
 	"strconv"
 	"strings"
 	"time"
 
+	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/fresh"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -47,23 +50,20 @@ func (h *Handler) read(w http.ResponseWriter, r *http.Request, log *runtime.Stre
 		return err
 	}
 	w.Header().Set("Content-Type", c.mediaType)
-	end := log.End
 	if r.Method == http.MethodHead {
-		req.from.end = true
-		if query.Has("key") {
-			end = log.Last // the id for if-last
+		last, err := headOffset(r.Context(), log, query.Has("key"))
+		if err != nil {
+			return err
 		}
+		w.Header().Set("Stream-Next-Offset", formatOffset(last))
+		return nil
 	}
 	if req.from.end {
-		if req.from.after, err = end(r.Context()); err != nil {
+		if req.from.after, err = log.End(r.Context()); err != nil {
 			return err
 		}
 	}
-	switch {
-	case r.Method == http.MethodHead:
-		w.Header().Set("Stream-Next-Offset", formatOffset(req.from.after))
-		return nil
-	case live == "":
+	if live == "" {
 		return h.catchUp(req)
 	}
 	leave, err := h.enter()
@@ -75,6 +75,26 @@ func (h *Handler) read(w http.ResponseWriter, r *http.Request, log *runtime.Stre
 		return h.events(req)
 	}
 	return h.longPoll(req)
+}
+
+// headOffset returns the id for if-last: that of the newest record that exists.
+func headOffset(ctx context.Context, log *runtime.Stream, keyed bool) (evtid.ID, error) {
+	if keyed {
+		return log.Last(ctx)
+	}
+	end, err := log.End(ctx)
+	if err != nil {
+		return end, err
+	}
+	info, err := log.Info(ctx)
+	if err != nil || !info.Newest.Less(end) {
+		return info.Newest, err // this needs no archive
+	}
+	last, err := log.Last(ctx)
+	if errors.Is(err, evtlog.ErrUnreachable) && log.Archive() == nil {
+		return end, nil // the record is in an archive that this server lacks
+	}
+	return last, err
 }
 
 // begin returns where a GET begins. An EventSource that comes back repeats its first
@@ -126,7 +146,8 @@ func (h *Handler) catchUp(q *request) error {
 	}
 	page = h.sending.fit(through(page, q.to), q.content)
 	next := nextOffset(q.from.after, page)
-	tag := `"` + formatOffset(q.from.after) + ":" + formatOffset(next) + `"`
+	// An erasure changes only the number of records between two offsets.
+	tag := fmt.Sprintf(`"%s:%s:%d"`, formatOffset(q.from.after), formatOffset(next), len(page.Records))
 	q.w.Header().Set("ETag", tag)
 	// A cache may send a list, and a proxy that compresses puts W/ before the tag.
 	if strings.Contains(q.r.Header.Get("If-None-Match"), tag) {
@@ -205,15 +226,15 @@ func (h *Handler) liveContext(ctx context.Context, d time.Duration) (context.Con
 	return ctx, func() { stop(); cancel() }
 }
 
-// describe sets the headers that say where a page ends. A full page never changes, so
-// the client may keep it for a while.
+// describe sets the headers that say where a page ends. The client may keep a full page for as
+// long as any other copy, because only the removal of records changes it.
 func (q *request) describe(page runtime.Page) {
 	head := q.w.Header()
 	head.Set("Stream-Next-Offset", formatOffset(nextOffset(q.from.after, page)))
 	if page.UpToDate {
 		head.Set("Stream-Up-To-Date", "true")
 	} else {
-		head.Set("Cache-Control", "private, max-age=60")
+		head.Set("Cache-Control", fmt.Sprintf("private, max-age=%d", fresh.MaxAge/time.Second))
 		head.Add("Vary", "Authorization, Cookie")
 	}
 }

@@ -34,6 +34,9 @@ func (s *Stream) Bucket(ctx context.Context) (BucketUsage, error) {
 // and rewrites each object that has a key, so pass many keys at once. It fails if a group has not
 // finished its copy of such a record.
 //
+// Once Erase has returned, no new read and no follower of this runtime returns the records. In other
+// processes that holds three seconds later.
+//
 // After any error, call it again. docs/history.md lists where erased bytes can remain.
 func (s *Stream) Erase(ctx context.Context, keys ...string) (erased int, err error) {
 	if s.keyed && len(keys) == 0 {
@@ -44,6 +47,7 @@ func (s *Stream) Erase(ctx context.Context, keys ...string) (erased int, err err
 			return 0, bad("key", key, keyRule)
 		}
 	}
+	defer s.rt.copies.Invalidate()
 	for _, part := range []*Stream{s, s.Dead()} { // in the order in which a record moves
 		n, err := part.tiers().Erase(ctx, keys, part.archiveNow)
 		if erased += n; err != nil {
@@ -71,6 +75,7 @@ func (s *Stream) Delete(ctx context.Context) error {
 	if err := s.whole("Delete"); err != nil {
 		return err
 	}
+	defer s.rt.copies.Invalidate()
 	err := s.Close(ctx)
 	if err == nil {
 		err = upkeep.Delete(ctx, s.tiers(), s.Dead().tiers())

@@ -11,6 +11,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/fresh"
 	"github.com/evtlog/evtlog/internal/paging"
 	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/internal/supervise"
@@ -34,6 +35,7 @@ const (
 // liveStreams. It runs while there are followers.
 type liveReader struct {
 	client *redislog.Client
+	copies *fresh.Source
 	// ctx ends with the runtime.
 	ctx  context.Context
 	done sync.WaitGroup
@@ -48,7 +50,8 @@ type liveReader struct {
 // followed is a stream that has followers, or had some within liveLinger.
 type followed struct {
 	*liveStream
-	redis *redislog.Log
+	redis  *redislog.Log
+	copies *fresh.Source
 	// seen is the entry id after which the live reader waits. It is above top if the
 	// newest entry is one that no EVT id can name.
 	seen string
@@ -66,6 +69,7 @@ type followed struct {
 // Cluster, where the queues live on different servers.
 type liveReaders struct {
 	client *redislog.Client
+	copies *fresh.Source
 	// ctx ends with the runtime.
 	ctx context.Context
 
@@ -73,8 +77,8 @@ type liveReaders struct {
 	byGroup map[string]*liveReader
 }
 
-func newLiveReaders(ctx context.Context, client *redislog.Client) *liveReaders {
-	return &liveReaders{client: client, ctx: ctx, byGroup: map[string]*liveReader{}}
+func newLiveReaders(ctx context.Context, client *redislog.Client, copies *fresh.Source) *liveReaders {
+	return &liveReaders{client: client, copies: copies, ctx: ctx, byGroup: map[string]*liveReader{}}
 }
 
 // join adds a follower of a stream. The caller runs leave when it is done.
@@ -84,7 +88,7 @@ func (r *liveReaders) join(name evtlog.StreamName, redis *redislog.Log) (s *live
 	group := r.client.WatchGroup(name)
 	reader := r.byGroup[group]
 	if reader == nil {
-		reader = &liveReader{client: r.client, ctx: r.ctx, streams: map[evtlog.StreamName]*followed{}, interrupt: func() {}}
+		reader = &liveReader{client: r.client, copies: r.copies, ctx: r.ctx, streams: map[evtlog.StreamName]*followed{}, interrupt: func() {}}
 		r.byGroup[group] = reader
 	}
 	return reader.join(name, redis)
@@ -105,7 +109,7 @@ func (r *liveReader) join(name evtlog.StreamName, redis *redislog.Log) (s *liveS
 	defer r.mu.Unlock()
 	f := r.streams[name]
 	if f == nil {
-		f = &followed{liveStream: newLiveStream(), redis: redis}
+		f = &followed{liveStream: newLiveStream(), redis: redis, copies: r.copies}
 		r.streams[name] = f
 		r.interrupt()
 	}
@@ -252,7 +256,7 @@ func (r *liveReader) fail(err error) {
 // then lack records. If the end is below what was read, the stream was deleted. In both cases the
 // live reader begins at the end, and followers read the log.
 func (s *followed) check(ctx context.Context) error {
-	if s.running && !s.restarted() && s.err == nil && time.Since(s.checked) < liveBlock {
+	if !s.restarted() && s.err == nil && time.Since(s.checked) < liveBlock {
 		return nil
 	}
 	restarts := s.redis.Restarts()
@@ -260,8 +264,9 @@ func (s *followed) check(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	first := s.checked.IsZero()
 	s.checked = time.Now()
-	if !s.running || s.restarted() || last.Less(s.top) {
+	if first || s.restarted() || last.Less(s.top) {
 		s.restarts = restarts
 		s.begin(last)
 		s.seen = last.Entry()
@@ -277,6 +282,7 @@ func (s *followed) restarted() bool { return s.redis.Restarts() != s.restarts }
 func (s *followed) read(ctx context.Context, entry string) error {
 	s.seen = entry
 	for more := true; more; {
+		stamp := s.copies.Stamp()
 		// While the record at top is there, nothing above it was trimmed or deleted.
 		page, published, err := s.redis.Page(ctx, s.top.Prev(), evtid.Max, livePage)
 		if err != nil {
@@ -289,7 +295,7 @@ func (s *followed) read(ctx context.Context, entry string) error {
 		switch {
 		case len(page) > 0 && page[0].ID == s.top:
 			page = page[1:]
-		case published != s.top: // or else top was the last record that was archived and trimmed
+		case published != s.top || s.top.IsZero(): // or else top was the last record that was archived and trimmed
 			last, err := s.redis.Last(ctx)
 			if err != nil {
 				return err
@@ -301,7 +307,7 @@ func (s *followed) read(ctx context.Context, entry string) error {
 			return nil
 		}
 		if len(page) > 0 {
-			s.add(page)
+			s.add(page, stamp)
 			s.seen = s.top.Entry()
 		}
 	}

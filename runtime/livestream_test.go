@@ -4,8 +4,10 @@ import (
 	"errors"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/internal/fresh"
 	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 )
@@ -27,13 +29,15 @@ func changed(v liveView) bool {
 }
 
 // TestLiveStreamCovers begins at 5 and reads 6 to 9.
-func TestLiveStreamCovers(t *testing.T) {
+func TestLiveStreamCovers(t *testing.T) { synctest.Test(t, liveStreamCovers) }
+
+func liveStreamCovers(t *testing.T) {
 	s := newLiveStream()
 	if v := s.above(at(5)); v.running || v.covered {
 		t.Errorf("before it began: %+v", v)
 	}
 	s.begin(at(5))
-	s.add(liveRecordsOf(6, 9, "x"))
+	s.add(liveRecordsOf(6, 9, "x"), new(fresh.Source).Stamp())
 	for _, c := range []struct {
 		cursor  uint64
 		covered bool
@@ -56,7 +60,7 @@ func TestLiveStreamNotifies(t *testing.T) {
 	s := newLiveStream()
 	for what, change := range map[string]func(){
 		"begin": func() { s.begin(at(1)) },
-		"add":   func() { s.add(liveRecordsOf(2, 2, "x")) },
+		"add":   func() { s.add(liveRecordsOf(2, 2, "x"), new(fresh.Source).Stamp()) },
 		"fail":  func() { s.fail(errors.New("away")) },
 	} {
 		v := s.above(at(1))
@@ -77,14 +81,16 @@ func TestLiveStreamNotifies(t *testing.T) {
 
 // TestLiveStreamForgets fills it by number and by size. Followers that hold records
 // keep them, and one that falls behind is sent to the log.
-func TestLiveStreamForgets(t *testing.T) {
+func TestLiveStreamForgets(t *testing.T) { synctest.Test(t, liveStreamForgets) }
+
+func liveStreamForgets(t *testing.T) {
 	for what, value := range map[string]string{"many": "x", "large": strings.Repeat("x", 64<<10)} {
 		s := newLiveStream()
 		s.begin(at(0))
 		held := s.above(at(0))
 		const records = liveRecords + 1
 		for n := uint64(1); n <= records; n++ {
-			s.add(liveRecordsOf(n, n, value))
+			s.add(liveRecordsOf(n, n, value), new(fresh.Source).Stamp())
 			if n == 3 {
 				held = s.above(at(0))
 			}
@@ -113,7 +119,7 @@ func liveReaderAtOne(t *testing.T, srv *redistest.Server) (s *followed, write fu
 	}
 	t.Cleanup(func() { _ = client.Close() })
 	log := client.Log("cm/feed")
-	s = &followed{liveStream: newLiveStream(), redis: log}
+	s = &followed{liveStream: newLiveStream(), redis: log, copies: new(fresh.Source)}
 	write = func(n uint64) { srv.Do("XADD", log.Stream().Key(), at(n).Entry(), "id", at(n).String()) }
 	write(1)
 	for range 2 { // the first command makes a connection

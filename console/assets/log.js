@@ -21,6 +21,7 @@ export class Log {
     const marks = (f.marks ?? []).filter(m => !this.marks.some(known => known.t === m.t && known.text === m.text));
     if (marks.length) this.marks = [...this.marks, ...marks].slice(-200);
     Object.assign(this, { now: f.now, archive: f.archive, redis: f.redis, groups: f.groups });
+    if (f.kept) this.newest = this.newest.filter(r => f.kept.includes(r.id)); // the others have left the log
     if (f.newest) {
       this.newest = [...f.newest, ...this.newest.filter(r => !f.newest.some(n => n.id === r.id))].slice(0, 40);
       this.seen = [...this.seen, [f.now, f.newest.length]];

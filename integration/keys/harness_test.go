@@ -41,14 +41,19 @@ func wantError(t *testing.T, err, want error) {
 	}
 }
 
-// open opens the stream in a runtime of its own, as another process would.
-func open(t *testing.T, url string, cfg runtime.StreamConfig) *runtime.Stream {
+func start(t *testing.T, url string) *runtime.Runtime {
 	t.Helper()
 	rt, err := fixture.StartForTest(wait.Context(t), fixture.Process{Redis: runtime.Redis{URL: url}, Logger: slog.New(slog.DiscardHandler)})
 	check(t, err)
 	t.Cleanup(func() { _ = rt.Stop(context.Background()) })
+	return rt
+}
+
+// open opens the stream in a runtime of its own, as another process would.
+func open(t *testing.T, url string, cfg runtime.StreamConfig) *runtime.Stream {
+	t.Helper()
 	cfg.Name = name
-	s, err := rt.Open(wait.Context(t), cfg)
+	s, err := start(t, url).Open(wait.Context(t), cfg)
 	check(t, err)
 	return s
 }

@@ -99,12 +99,24 @@ func (r *Reader) read(ctx context.Context, w evtlog.Window, yield func(evtlog.Re
 	return m.forward()
 }
 
-// pin returns the inclusive end of the window. If the live stream does not exist, or Redis has
-// restarted, the archive may have newer records, and only the archive knows the end.
+// pin returns the inclusive end of the window.
 func (r *Reader) pin(ctx context.Context, to evtid.ID) (evtid.ID, error) {
 	if !to.IsZero() {
 		return to, nil
 	}
+	return r.End(ctx)
+}
+
+// WholeAbove returns the id above which the live stream has lost no archived record at a restart.
+// It asks the archive once after each restart of Redis, and otherwise sends no request.
+func (r *Reader) WholeAbove(ctx context.Context) (evtid.ID, error) {
+	_, err := r.askAfterRestart(ctx)
+	return r.whole.load(), err
+}
+
+// End returns the id of the newest record that was ever appended. If the live stream does not exist,
+// or Redis has restarted, the archive may have newer records, and only the archive knows the end.
+func (r *Reader) End(ctx context.Context) (evtid.ID, error) {
 	last, err := r.live.Last(ctx)
 	if err != nil {
 		return evtid.ID{}, fmt.Errorf("archive: read %s: newest id: %w", r.stream, err)

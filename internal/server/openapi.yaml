@@ -92,7 +92,7 @@ paths:
         "503": {$ref: "#/components/responses/Unavailable"}
     head:
       operationId: last
-      summary: Get the end of the stream, or the last id of a key
+      summary: Get the id of the last record of the stream, or of a key
       responses:
         "200":
           description: The header has the id.

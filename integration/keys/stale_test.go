@@ -1,0 +1,377 @@
+package keys_test
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"iter"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/archive"
+	"github.com/evtlog/evtlog/archive/history"
+	"github.com/evtlog/evtlog/console"
+	"github.com/evtlog/evtlog/httplog"
+	"github.com/evtlog/evtlog/internal/testing/archivetest"
+	"github.com/evtlog/evtlog/internal/testing/redistest"
+	"github.com/evtlog/evtlog/internal/testing/wait"
+	"github.com/evtlog/evtlog/runtime"
+)
+
+// process has the stream open, and serves it over HTTP and in a console.
+type process struct {
+	*runtime.Stream
+	t            *testing.T
+	rt           *runtime.Runtime
+	url, console string
+}
+
+func serve(t *testing.T, url string, cfg runtime.StreamConfig) process {
+	t.Helper()
+	rt := start(t, url)
+	cfg.Name = name
+	s, err := rt.Open(wait.Context(t), cfg)
+	check(t, err)
+	api, err := httplog.New(rt, httplog.Options{Authorize: httplog.Public, LongPoll: 10 * time.Millisecond})
+	check(t, err)
+	pages, err := console.New(rt, console.Options{})
+	check(t, err)
+	listen := func(h http.Handler) string {
+		server := httptest.NewServer(h)
+		t.Cleanup(server.Close)
+		return server.URL
+	}
+	return process{Stream: s, t: t, rt: rt, url: listen(api) + "/" + string(name), console: listen(pages)}
+}
+
+func withBucket(t *testing.T) archive.Archive {
+	t.Helper()
+	store, err := history.New(archivetest.NewMemory(), history.Config{Bucket: t.TempDir()})
+	check(t, err)
+	return store
+}
+
+func (p process) request(method, url string, head http.Header) *http.Response {
+	p.t.Helper()
+	body := ""
+	if method == http.MethodPost {
+		body = "1"
+	}
+	r, err := http.NewRequestWithContext(wait.Context(p.t), method, url, strings.NewReader(body))
+	check(p.t, err)
+	r.Header, r.Close = head, true
+	reply, err := http.DefaultClient.Do(r)
+	check(p.t, err)
+	return reply
+}
+
+// head returns the status and the headers of a reply.
+func (p process) head(method, url string, head http.Header) (int, http.Header) {
+	reply := p.request(method, url, head)
+	defer reply.Body.Close()
+	return reply.StatusCode, reply.Header
+}
+
+func (p process) get(url string) string {
+	p.t.Helper()
+	reply := p.request(http.MethodGet, url, nil)
+	defer reply.Body.Close()
+	body, err := io.ReadAll(reply.Body)
+	check(p.t, err)
+	return string(body)
+}
+
+// events returns an event stream through the first line that has the text last.
+func (p process) events(url, last string) string {
+	p.t.Helper()
+	reply := p.request(http.MethodGet, url, nil)
+	defer reply.Body.Close()
+	return strings.Join(linesThrough(p.t, bufio.NewReader(reply.Body), last), "")
+}
+
+func linesThrough(t *testing.T, r *bufio.Reader, last string) (lines []string) {
+	t.Helper()
+	for {
+		line, err := r.ReadString('\n')
+		check(t, err)
+		lines = append(lines, line)
+		if strings.Contains(line, last) {
+			return lines
+		}
+	}
+}
+
+// printed returns the values of a sequence as text, through the first one that ends it.
+func printed[T any](t *testing.T, seq iter.Seq2[T, error], ends func(T) bool) (text string) {
+	t.Helper()
+	for value, err := range seq {
+		check(t, err)
+		text += fmt.Sprint(value)
+		if ends != nil && ends(value) {
+			break
+		}
+	}
+	return text
+}
+
+func upToDate(page runtime.Page) bool { return page.UpToDate }
+
+func put(t *testing.T, s *runtime.Stream, key string) evtlog.ID {
+	t.Helper()
+	id, err := s.Key(key).Append(wait.Context(t), event...)
+	check(t, err)
+	return id
+}
+
+// follow starts a follower that lasts as long as the test. The function that it returns waits until
+// the follower has got an id, so the process then has the new records in memory.
+func (p process) follow() (reached func(evtlog.ID)) {
+	next, stop := iter.Pull2(p.Follow(wait.Context(p.t), none))
+	p.t.Cleanup(stop)
+	return func(id evtlog.ID) {
+		p.t.Helper()
+		for rec, _, ok := next(); rec.ID != id; rec, _, ok = next() {
+			if !ok {
+				p.t.Fatalf("the follower has not got %s", id)
+			}
+		}
+	}
+}
+
+// buffer starts a follower, and returns once the process reads each new record into memory.
+func (p process) buffer(srv *redistest.Server, writer *runtime.Stream) (reached func(evtlog.ID), last evtlog.ID) {
+	reached = p.follow()
+	watchers := func() (n int) {
+		for client := range strings.Lines(srv.Do("CLIENT", "LIST")) {
+			if strings.Contains(client, "watcher") && strings.Contains(client, "flags=b") {
+				n++
+			}
+		}
+		return n
+	}
+	before := watchers()
+	last = put(p.t, writer, "bob")
+	reached(last)
+	wait.For(p.t, "the live reader", func() bool { return watchers() > before })
+	return reached, last
+}
+
+// ways returns each way of reading the records after an id through last, as text. id is a record of
+// the key ada.
+func (p process) ways(after, id, last evtlog.ID) map[string]func() string {
+	t, ctx, ada := p.t, wait.Context(p.t), p.Key("ada")
+	from, query := p.url+"?offset="+after.String(), "?stream="+string(name)
+	return map[string]func() string{
+		"Read":     func() string { return printed(t, p.Read(ctx, evtlog.Window{}), nil) },
+		"reverse":  func() string { return printed(t, p.Read(ctx, evtlog.Window{Reverse: true}), nil) },
+		"by key":   func() string { return printed(t, ada.Read(ctx, evtlog.Window{}), nil) },
+		"Last":     func() string { return fmt.Sprint(ada.Last(ctx)) },
+		"ReadPage": func() string { return fmt.Sprint(p.ReadPage(ctx, after)) },
+		"Follow": func() string {
+			return printed(t, p.Follow(ctx, after), func(r evtlog.Record) bool { return r.ID == last })
+		},
+		"FollowPages":        func() string { return printed(t, p.FollowPages(ctx, after), upToDate) },
+		"FollowPages by key": func() string { return printed(t, ada.FollowPages(ctx, after), upToDate) },
+		"DeadLetters":        func() string { return printed(t, p.DeadLetters(ctx), nil) },
+		"the dead stream":    func() string { return printed(t, p.Dead().FollowPages(ctx, none), upToDate) },
+		"GET":                func() string { return p.get(from) },
+		"HEAD":               func() string { return fmt.Sprint(p.head(http.MethodHead, p.url+"?key=ada", nil)) },
+		"long-poll":          func() string { return p.get(from + "&live=long-poll") },
+		"long-poll by key":   func() string { return p.get(from + "&live=long-poll&key=ada") },
+		"SSE":                func() string { return p.events(from+"&live=sse", "upToDate") },
+		"console, live":      func() string { return p.events(p.console+"/live"+query, `"newest":`) },
+		"console, records":   func() string { return p.get(p.console + "/records" + query) },
+		"console, letters":   func() string { return p.get(p.console + "/dead" + query + "&group=failing") },
+		"console, record": func() string {
+			return strings.TrimPrefix(p.get(p.console+"/record"+query+"&id="+id.String()), "the record "+id.String())
+		},
+	}
+}
+
+// consume returns the records that a group gets until it has caught up. Those of ada become dead letters.
+func (p process) consume(group string) (got string) {
+	ctx := wait.Context(p.t)
+	consumer, err := p.Group(group).Consume(ctx, func(_ context.Context, d evtlog.Delivery) error {
+		got += d.ID.String()
+		if d.Key() == "ada" {
+			return errors.New("no")
+		}
+		return nil
+	}, runtime.ConsumerConfig{MaxDeliveries: 1, Ordered: true})
+	check(p.t, err)
+	check(p.t, consumer.Drain(ctx))
+	check(p.t, consumer.Stop(ctx))
+	return got
+}
+
+func TestNoWayOfReadingReturnsAnErasedRecord(t *testing.T) {
+	t.Parallel()
+	ctx, srv, store := wait.Context(t), redistest.Start(t), withBucket(t)
+	here := serve(t, srv.URL(), runtime.StreamConfig{Archive: store, Durability: runtime.Commit})
+	there := serve(t, srv.URL(), runtime.StreamConfig{Archive: store, ReadOnly: true})
+	reachedHere, _ := here.buffer(srv, here.Stream)
+	reachedThere, after := there.buffer(srv, here.Stream)
+	before, id, last := put(t, here.Stream, "bob"), put(t, here.Stream, "ada"), put(t, here.Stream, "bob")
+	reachedHere(last)
+	reachedThere(last)
+	has := func(read func() string) bool { return strings.Contains(read(), id.String()) }
+
+	here.consume("failing")
+	here.consume("retrying")
+	for letter, err := range here.Group("retrying").DeadLetters(ctx) {
+		check(t, err)
+		check(t, here.Group("retrying").Retry(ctx, letter))
+	}
+	var pages []*bufio.Reader
+	for _, p := range []process{here, there} {
+		page := p.request(http.MethodGet, p.console+"/live?stream="+string(name), nil)
+		defer page.Body.Close()
+		pages = append(pages, bufio.NewReader(page.Body))
+		linesThrough(t, pages[len(pages)-1], id.String())
+		for way, read := range p.ways(after, id, last) {
+			wait.For(t, way+" returns the record", func() bool { return has(read) })
+		}
+	}
+	_, cached := here.head(http.MethodGet, here.url, nil)
+	slow, stop := iter.Pull2(here.Follow(ctx, after))
+	defer stop()
+	if rec, err, _ := slow(); rec.ID != before {
+		t.Fatalf("the slow follower got %v, %v", rec, err)
+	}
+
+	_, err := here.Erase(ctx, "ada")
+	check(t, err)
+
+	if rec, err, _ := slow(); rec.ID != last {
+		t.Errorf("the slow follower got %v, %v, want %s", rec, err, last)
+	}
+	for way, read := range here.ways(after, id, last) {
+		if has(read) {
+			t.Errorf("%s returns the erased record", way)
+		}
+	}
+	if status, _ := here.head(http.MethodGet, here.url, http.Header{"If-None-Match": {cached.Get("ETag")}}); status != http.StatusOK {
+		t.Errorf("a client that has the old page gets %d", status)
+	}
+	for _, group := range []string{"new", "retrying"} {
+		if strings.Contains(here.consume(group), id.String()) {
+			t.Errorf("the group %s gets the erased record", group)
+		}
+	}
+	for way, read := range there.ways(after, id, last) {
+		wait.For(t, way+" in another process loses the record", func() bool { return !has(read) })
+	}
+	for _, page := range pages { // they were open all the time, and remove the row
+		linesThrough(t, page, fmt.Sprintf(`"kept":["%s","%s"`, last, before))
+	}
+}
+
+func TestFollowersDoNotReturnExpiredRecords(t *testing.T) {
+	t.Parallel()
+	ctx, srv, store := wait.Context(t), redistest.Start(t), archivetest.NewMemory()
+	p := serve(t, srv.URL(), runtime.StreamConfig{Archive: store})
+	reached, after := p.buffer(srv, p.Stream)
+	reached(put(t, p.Stream, "ada"))
+	open(t, srv.URL(), runtime.StreamConfig{Archive: store, Expire: time.Second})
+	wait.For(t, "a follower gets a gap", func() bool {
+		for _, err := range p.FollowPages(ctx, after) {
+			return errors.Is(err, evtlog.ErrGap)
+		}
+		return false
+	})
+}
+
+func TestFollowersDoNotReturnTheRecordsOfADeletedStream(t *testing.T) {
+	t.Parallel()
+	ctx, srv := wait.Context(t), redistest.Start(t)
+	p := serve(t, srv.URL(), runtime.StreamConfig{})
+	reached, after := p.buffer(srv, p.Stream)
+	reached(put(t, p.Stream, "ada"))
+	check(t, p.Delete(ctx))
+	again, err := p.rt.Open(ctx, runtime.StreamConfig{Name: name})
+	check(t, err)
+	for page, err := range again.FollowPages(ctx, after) {
+		if len(page.Records) > 0 {
+			t.Errorf("got %v, %v", page, err)
+		}
+		break
+	}
+}
+
+// Nothing archives after the loss, so Redis stays behind the archive.
+func TestLiveReadsReturnArchivedRecordsThatRedisHasLost(t *testing.T) {
+	t.Parallel()
+	for loss, snapshot := range map[string]bool{"an old snapshot": true, "an empty Redis": false} {
+		t.Run(loss, func(t *testing.T) {
+			t.Parallel()
+			ctx, srv, store := wait.Context(t), redistest.Start(t), archivetest.NewMemory()
+			writer := open(t, srv.URL(), runtime.StreamConfig{Archive: store})
+			p := serve(t, srv.URL(), runtime.StreamConfig{Archive: store, ReadOnly: true})
+			reached, first := p.buffer(srv, writer)
+			if snapshot {
+				srv.Do("SAVE")
+			}
+			want := add(t, writer, 3)
+			reached(want[2])
+			check(t, writer.Close(ctx))
+			srv.Kill()
+			srv.Restart()
+			wait.For(t, "the live reader", func() bool { return strings.Contains(srv.Do("CLIENT", "LIST"), "flags=b") })
+
+			followed := func(s *runtime.Stream, after evtlog.ID) (ids []evtlog.ID) {
+				for page, err := range s.FollowPages(ctx, after) {
+					if errors.Is(err, evtlog.ErrUnavailable) {
+						continue // a connection to the old server
+					}
+					check(t, err)
+					for _, r := range page.Records {
+						ids = append(ids, r.ID)
+					}
+					if page.UpToDate {
+						break
+					}
+				}
+				return ids
+			}
+			verify := func() {
+				t.Helper()
+				if got := followed(p.Stream, none); !slices.Equal(got, append([]evtlog.ID{first}, want...)) {
+					t.Errorf("from the beginning: got %v, want %s and %v", got, first, want)
+				}
+				if got := followed(p.Stream, first); !slices.Equal(got, want) {
+					t.Errorf("after the first record: got %v, want %v", got, want)
+				}
+				if end, err := p.End(ctx); end != want[len(want)-1] {
+					t.Errorf("the end is %s, %v", end, err)
+				}
+			}
+			verify()
+			want = append(want, add(t, open(t, srv.URL(), runtime.StreamConfig{}), 1)...)
+			reached(want[3])
+			verify()
+		})
+	}
+}
+
+func TestHeadReturnsTheIDForIfLastAfterAnErasure(t *testing.T) {
+	t.Parallel()
+	p := serve(t, redistest.Start(t).URL(), runtime.StreamConfig{Archive: withBucket(t), Durability: runtime.Commit})
+	for _, keys := range [][]string{{"ada"}, {"bob", "ada"}} {
+		for _, key := range keys {
+			put(t, p.Stream, key)
+		}
+		_, err := p.Erase(wait.Context(t), "ada")
+		check(t, err)
+		_, head := p.head(http.MethodHead, p.url, nil)
+		if status, _ := p.head(http.MethodPost, p.url+"?if-last="+head.Get("Stream-Next-Offset"), nil); status != http.StatusNoContent {
+			t.Errorf("after %v the append gets %d", keys, status)
+		}
+	}
+}
