@@ -40,7 +40,7 @@ func openStable(path string) (stable *raftboltdb.BoltStore, err error) {
 		return nil, fmt.Errorf("replica: open %s: %w", path, err)
 	}
 	// Without its last transaction the member may have forgotten a vote.
-	if err := logfile.CheckMetaPages(path); err != nil {
+	if err := logfile.CheckPages(path); err != nil {
 		return nil, errors.Join(err, stable.Close())
 	}
 	return stable, nil

@@ -55,7 +55,7 @@ func (v *Volume) Apply(entries []Entry) ([]Result, error) {
 // Holds reports whether a commit has been accepted.
 func (v *Volume) Holds(c commit.Commit) (held bool, err error) {
 	err = v.view(func(tx *bbolt.Tx) error {
-		r, found := decodeRow(tx.Bucket(bucketIndex).Get(indexKey(c.Stream, c.Last)))
+		r, found := decodeRow(tableOf(tx, bucketIndex).Get(indexKey(c.Stream, c.Last)))
 		held = found && r.hash == sha256.Sum256(c.Data)
 		return nil
 	})
@@ -78,14 +78,14 @@ func (v *Volume) Moved() <-chan struct{} {
 // applier applies entries within one transaction.
 type applier struct {
 	v     *Volume
-	index *bbolt.Bucket
+	index table
 	tx    *bbolt.Tx
 	state State
 }
 
 func (v *Volume) newApplier(tx *bbolt.Tx) *applier {
-	a := &applier{v: v, tx: tx, index: tx.Bucket(bucketIndex), state: v.State()}
-	a.index.FillPercent = 0.95
+	a := &applier{v: v, tx: tx, index: tableOf(tx, bucketIndex), state: v.State()}
+	a.index.fillPages()
 	return a
 }
 
@@ -97,13 +97,13 @@ func (a *applier) save() error {
 		a.v.state = a.state
 		a.v.notify()
 	})
-	return a.tx.Bucket(bucketState).Put(keyApplied, a.state.encode())
+	return tableOf(a.tx, bucketState).Put(keyApplied, a.state.encode())
 }
 
 // apply applies the next entry. added is true if it holds a commit or drop that was
 // accepted now and not before.
 func (a *applier) apply(e Entry) (res Result, added bool, err error) {
-	chains := a.tx.Bucket(bucketChains)
+	chains := tableOf(a.tx, bucketChains)
 	for at := (a.state.Sequence/ChainEvery + 1) * ChainEvery; at < e.Sequence; at += ChainEvery {
 		if err := chains.Put(sequenceKey(at), bytes.Clone(a.state.Chain[:])); err != nil {
 			return res, false, err
@@ -116,7 +116,7 @@ func (a *applier) apply(e Entry) (res Result, added bool, err error) {
 	case e.Type == TypeCommit:
 		res, added, err = a.drop(e)
 	case e.Type == TypeMembers:
-		err = a.tx.Bucket(bucketState).Put(keyMembers, withChecksum(keyMembers, append(sequenceKey(e.Sequence), e.Data...)))
+		err = tableOf(a.tx, bucketState).Put(keyMembers, withChecksum(keyMembers, append(sequenceKey(e.Sequence), e.Data...)))
 	}
 	if err != nil {
 		return res, false, err
@@ -150,7 +150,7 @@ func (a *applier) commit(e Entry) (res Result, added bool, err error) {
 	if err := cmp.Or(err, a.addKeys(c.Stream, keys)); err != nil {
 		return res, false, err
 	}
-	next := row{sequence: e.Sequence, hash: hash, records: last.records + uint64(c.Count)}
+	next := row{sequence: e.Sequence, hash: hash, records: last.records + uint64(c.Count), count: uint32(c.Count)}
 	a.state.Chain = nextChain(a.state.Chain, hash)
 	return Result{Watermark: c.Last, Accepted: true}, true, a.index.Put(indexKey(c.Stream, c.Last), next.encode())
 }
@@ -163,7 +163,7 @@ func (a *applier) markSpent(after uint64, e Entry, added bool) (err error) {
 		last--
 	}
 	for sequence := after + 1; sequence <= last && err == nil; sequence++ {
-		err = a.tx.Bucket(bucketSpent).Put(sequenceKey(sequence), []byte{})
+		err = tableOf(a.tx, bucketSpent).Put(sequenceKey(sequence), []byte{})
 	}
 	return err
 }
@@ -171,22 +171,16 @@ func (a *applier) markSpent(after uint64, e Entry, added bool) (err error) {
 // boundsOf returns the floor and the watermark of a stream, and its last row.
 func boundsOf(tx *bbolt.Tx, stream evtlog.StreamName) (archive.Stream, row, error) {
 	f, floorErr := floorOf(tx, stream)
-	id, last, err := newest(tx.Bucket(bucketIndex).Cursor(), stream)
+	id, last, err := newest(tableOf(tx, bucketIndex).Cursor(), stream)
 	return archive.Stream{Name: stream, Floor: f, Watermark: evtid.Later(id, floor.End(f))}, last, cmp.Or(floorErr, err)
 }
 
 // newest returns the last row of a stream and its id.
-func newest(c *bbolt.Cursor, stream evtlog.StreamName) (evtid.ID, row, error) {
+func newest(c *cursor, stream evtlog.StreamName) (evtid.ID, row, error) {
 	prefix := indexPrefix(stream)
 	behind := bytes.Clone(prefix)
 	behind[len(behind)-1] = 1
-	var b []byte
-	k, _ := c.Seek(behind)
-	if k == nil {
-		k, b = c.Last()
-	} else {
-		k, b = c.Prev()
-	}
+	k, b := c.Below(behind)
 	if !bytes.HasPrefix(k, prefix) {
 		return evtid.ID{}, row{}, nil
 	}

@@ -46,8 +46,6 @@ func TestDamagedBytes(t *testing.T) {
 	t.Parallel()
 	whole := sound(t)
 	const page = 4096
-	// The seed is fixed: by bad luck a branch page leads back to itself, and bbolt
-	// follows it for ever.
 	rnd := rand.New(rand.NewPCG(1, 2))
 	harm := map[string]func(b []byte) []byte{
 		"a flipped bit":    func(b []byte) []byte { b[rnd.IntN(len(b))] ^= 1 << rnd.IntN(8); return b },
@@ -82,7 +80,7 @@ func TestDamagedBytes(t *testing.T) {
 						t.Fatalf("%s: record %d of %s is %#v", name, i+1, stream, rec)
 					}
 				}
-				if err == nil && len(got) != last && len(got) != 0 {
+				if err == nil && len(got) != last {
 					t.Errorf("%s: %s has %d records and no error", name, stream, len(got))
 				}
 			}

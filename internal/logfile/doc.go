@@ -5,7 +5,8 @@
 // that has the record. A node of package replica keeps raft's log in the same
 // file; an archive of a single process is the same file without raft.
 //
-// Read the package in this order: format.go has the rows, volume.go opens the
+// Read the package in this order: format.go has the rows, table.go links them so that
+// none can vanish, pages.go checks bbolt's structure, volume.go opens the
 // file and runs transactions, log.go stores entries, apply.go enters them in the
 // index, append.go does both for a local archive, read.go goes from the index to
 // the records. floor.go has floors and the index of keys, and sweep.go deletes the entries

@@ -46,6 +46,12 @@ func (e *CorruptError) Error() string {
 // Unwrap returns archive.ErrCorrupt.
 func (e *CorruptError) Unwrap() error { return archive.ErrCorrupt }
 
+// damageError is damage that was found where the path of the file is not known.
+type damageError string
+
+func (e damageError) Error() string { return fmt.Sprintf("%v: %s", archive.ErrCorrupt, string(e)) }
+func (e damageError) Unwrap() error { return archive.ErrCorrupt }
+
 func (v *Volume) corrupt(sequence uint64, reason string) error {
 	return &CorruptError{Path: v.path, Sequence: sequence, Reason: reason}
 }

@@ -95,9 +95,6 @@ func (e *Export) sendCommits(stream evtlog.StreamName, r archive.Range, send fun
 			if damaged != 0 {
 				return e.v.corrupt(damaged, badChecksum)
 			}
-			if err == nil && len(read.commits) == 0 {
-				return errIndex
-			}
 			return err
 		})
 		if err != nil {

@@ -59,14 +59,14 @@ func locate(tx *bbolt.Tx, stream evtlog.StreamName, key string) (archive.Floor, 
 	if err != nil || key == "" {
 		return f, nil, err
 	}
-	rows, ownKey, everyKey := tx.Bucket(bucketKeys), spansKey(stream, commit.HashKey(key)), spansKey(stream, commit.HashKey(""))
+	rows, ownKey, everyKey := tableOf(tx, bucketKeys), spansKey(stream, commit.HashKey(key)), spansKey(stream, commit.HashKey(""))
 	own, ownErr := decodeSpans(ownKey, rows.Get(ownKey))
 	every, err := decodeSpans(everyKey, rows.Get(everyKey))
 	return f, floor.KeySpans(f, own, every), cmp.Or(ownErr, err)
 }
 
 func floorOf(tx *bbolt.Tx, stream evtlog.StreamName) (archive.Floor, error) {
-	b := tx.Bucket(bucketFloors).Get([]byte(stream))
+	b := tableOf(tx, bucketFloors).Get([]byte(stream))
 	f, ok := commit.DecodeFloor(checked([]byte(stream), b))
 	if b != nil && !ok {
 		return f, fmt.Errorf("%w: the floor of %s is damaged", archive.ErrCorrupt, stream)
@@ -102,14 +102,14 @@ func (a *applier) drop(e Entry) (res Result, changed bool, err error) {
 	if !ok || len(d.Keys) == 0 && bytes.Equal(value, commit.EncodeFloor(s.Floor)) {
 		return res, false, nil
 	}
-	return res, true, errors.Join(a.addKeys(d.Stream, d.Keys), a.tx.Bucket(bucketFloors).Put(name, withChecksum(name, value)))
+	return res, true, errors.Join(a.addKeys(d.Stream, d.Keys), tableOf(a.tx, bucketFloors).Put(name, withChecksum(name, value)))
 }
 
 // addKeys adds spans to the index of keys.
 func (a *applier) addKeys(stream evtlog.StreamName, keys []commit.KeySpan) error {
 	// bbolt splits pages only when it commits, so it inserts many rows fastest in order.
 	slices.SortFunc(keys, func(a, b commit.KeySpan) int { return bytes.Compare(a.Hash[:], b.Hash[:]) })
-	rows := a.tx.Bucket(bucketKeys)
+	rows := tableOf(a.tx, bucketKeys)
 	for _, key := range keys {
 		k := spansKey(stream, key.Hash)
 		spans, err := decodeSpans(k, rows.Get(k))

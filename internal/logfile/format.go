@@ -13,7 +13,7 @@ import (
 	"github.com/evtlog/evtlog/internal/commit"
 )
 
-// The buckets of a file. All numbers are big-endian.
+// The buckets of a file. Each is a table, which adds a link to the values. All numbers are big-endian.
 var (
 	bucketLog    = []byte("log")    // sequence, part u16 → up to partBytes of an entry
 	bucketIndex  = []byte("index")  // stream, 0, last id of a commit → row
@@ -33,7 +33,7 @@ var (
 	keyCluster = []byte("cluster") // id, checksum
 	keyMember  = []byte("member")  // id, checksum
 
-	format = []byte("EVTVOL\x00\x04")
+	format = []byte("EVTVOL\x00\x05")
 )
 
 const (
@@ -45,7 +45,7 @@ const (
 	// entryHeader is term, type and time.
 	entryHeader = 8 + 1 + 8
 	crcSize     = 4
-	rowSize     = 8 + sha256.Size + 8
+	rowSize     = 8 + sha256.Size + 8 + 4
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -112,12 +112,15 @@ type row struct {
 	hash     [sha256.Size]byte
 	// records counts the records of the stream up to and including the commit.
 	records uint64
+	// count is the number of records in the commit.
+	count uint32
 }
 
 func (r row) encode() []byte {
 	b := binary.BigEndian.AppendUint64(make([]byte, 0, rowSize), r.sequence)
 	b = append(b, r.hash[:]...)
-	return binary.BigEndian.AppendUint64(b, r.records)
+	b = binary.BigEndian.AppendUint64(b, r.records)
+	return binary.BigEndian.AppendUint32(b, r.count)
 }
 
 func decodeRow(b []byte) (r row, ok bool) {
@@ -127,6 +130,7 @@ func decodeRow(b []byte) (r row, ok bool) {
 	r.sequence = binary.BigEndian.Uint64(b)
 	copy(r.hash[:], b[8:])
 	r.records = binary.BigEndian.Uint64(b[8+sha256.Size:])
+	r.count = binary.BigEndian.Uint32(b[16+sha256.Size:])
 	return r, true
 }
 

@@ -53,8 +53,8 @@ func (v *Volume) endAt(tx *bbolt.Tx, last uint64) {
 }
 
 func putEntry(tx *bbolt.Tx, sequence uint64, b []byte) error {
-	log := tx.Bucket(bucketLog)
-	log.FillPercent = 0.95
+	log := tableOf(tx, bucketLog)
+	log.fillPages()
 	for part := 0; len(b) > 0; part++ {
 		n := min(len(b), partBytes)
 		if err := log.Put(partKey(sequence, part), b[:n]); err != nil {
@@ -73,9 +73,10 @@ func (v *Volume) Truncate(sequence uint64) error {
 	}
 	return v.update(func(tx *bbolt.Tx) error {
 		v.endAt(tx, min(v.Last(), sequence-1))
-		c := tx.Bucket(bucketLog).Cursor()
+		log := tableOf(tx, bucketLog)
+		c := log.Cursor()
 		for k, _ := c.Seek(sequenceKey(sequence)); k != nil; k, _ = c.Seek(sequenceKey(sequence)) {
-			if err := c.Delete(); err != nil {
+			if err := log.Delete(k); err != nil {
 				return err
 			}
 		}
@@ -106,7 +107,7 @@ func (v *Volume) Raw(sequence uint64) ([]byte, error) {
 	}
 	var b []byte
 	err := v.view(func(tx *bbolt.Tx) error {
-		b = (&entryCursor{c: tx.Bucket(bucketLog).Cursor()}).read(nil, sequence)
+		b = (&entryCursor{c: tableOf(tx, bucketLog).Cursor()}).read(nil, sequence)
 		return nil
 	})
 	if err != nil {
@@ -123,7 +124,7 @@ func (v *Volume) Raw(sequence uint64) ([]byte, error) {
 
 // entryCursor reads entries, cheaply if they are neighbours.
 type entryCursor struct {
-	c *bbolt.Cursor
+	c *cursor
 	// key and part are the key and value at the position of c.
 	key, part []byte
 	parts     [][]byte
@@ -179,7 +180,7 @@ func (v *Volume) repair(sequence uint64) ([]byte, error) {
 			if err != nil {
 				return err
 			}
-			r, ok := decodeRow(tx.Bucket(bucketIndex).Get(indexKey(c.Stream, c.Last)))
+			r, ok := decodeRow(tableOf(tx, bucketIndex).Get(indexKey(c.Stream, c.Last)))
 			if ok && r.sequence == sequence && r.hash != sha256.Sum256(e.Data) {
 				return v.corrupt(sequence, "another node has other records in it")
 			}
@@ -194,7 +195,7 @@ func (v *Volume) LastCommit() (sequence uint64, err error) {
 	sequence = v.Last()
 	applied := v.State().Sequence
 	err = v.view(func(tx *bbolt.Tx) error {
-		log := tx.Bucket(bucketLog)
+		log := tableOf(tx, bucketLog)
 		for ; sequence > applied; sequence-- {
 			if b := log.Get(partKey(sequence, 0)); len(b) >= entryHeader && b[8] == TypeCommit {
 				break
@@ -209,7 +210,7 @@ func (v *Volume) LastCommit() (sequence uint64, err error) {
 // not been applied.
 func (v *Volume) ChainAt(sequence uint64) (chain []byte, err error) {
 	err = v.view(func(tx *bbolt.Tx) error {
-		chain = bytes.Clone(tx.Bucket(bucketChains).Get(sequenceKey(sequence)))
+		chain = bytes.Clone(tableOf(tx, bucketChains).Get(sequenceKey(sequence)))
 		return nil
 	})
 	return chain, err
@@ -235,7 +236,7 @@ func (v *Volume) membersOf(tx *bbolt.Tx) (sequence uint64, configuration []byte,
 
 // checkedState returns a row of the state that has a checksum, or nil if there is no such row.
 func (v *Volume) checkedState(tx *bbolt.Tx, key []byte) ([]byte, error) {
-	row := tx.Bucket(bucketState).Get(key)
+	row := tableOf(tx, bucketState).Get(key)
 	value := checked(key, row)
 	if row != nil && value == nil {
 		return nil, v.corrupt(0, fmt.Sprintf("the row %q fails its checksum", key))
@@ -259,7 +260,7 @@ func (v *Volume) SetIdentity(cluster, member string) error {
 			defer v.mu.Unlock()
 			v.cluster, v.member = cluster, member
 		})
-		state := tx.Bucket(bucketState)
+		state := tableOf(tx, bucketState)
 		return errors.Join(state.Put(keyCluster, withChecksum(keyCluster, []byte(cluster))), state.Put(keyMember, withChecksum(keyMember, []byte(member))))
 	})
 }

@@ -147,14 +147,14 @@ func (v *Volume) readChunk(stream evtlog.StreamName, r archive.Range, limit int,
 // readPart is readChunk for into.part, which the index must cover.
 func (v *Volume) readPart(tx *bbolt.Tx, stream evtlog.StreamName, limit int, into *chunk) (damaged uint64, err error) {
 	r, prefix := into.part, indexPrefix(stream)
-	index := tx.Bucket(bucketIndex).Cursor()
-	entries := entryCursor{c: tx.Bucket(bucketLog).Cursor()}
+	index := tableOf(tx, bucketIndex).Cursor()
+	entries := entryCursor{c: tableOf(tx, bucketLog).Cursor()}
 	// at is the next id of the range; the next commit must cover it.
-	at, next := r.After.Next(), index.Next
+	at, next := r.After.Next(), func([]byte) (k, b []byte) { return index.Next() }
 	if r.Reverse {
-		at, next = r.To, index.Prev
+		at, next = r.To, index.Below
 	}
-	for k, b := index.Seek(indexKey(stream, at)); bytes.HasPrefix(k, prefix) && len(into.memory) < limit; k, b = next() {
+	for k, b := index.Seek(indexKey(stream, at)); bytes.HasPrefix(k, prefix); k, b = next(k) {
 		last, row, err := decodeIndex(prefix, k, b)
 		if err != nil {
 			return 0, err
@@ -177,20 +177,17 @@ func (v *Volume) readPart(tx *bbolt.Tx, stream evtlog.StreamName, limit int, int
 		if at = c.Last.Next(); r.Reverse {
 			at, done = c.Prev, !r.After.Less(c.Prev)
 		}
-		if done {
+		if done || len(into.memory) >= limit {
 			return 0, nil
 		}
 	}
-	if len(into.memory) < limit {
-		return 0, v.corrupt(0, fmt.Sprintf("the index of %s has no commit with %q", stream, at))
-	}
-	return 0, nil
+	return 0, v.corrupt(0, fmt.Sprintf("the index of %s has no commit with %q", stream, at))
 }
 
 // Streams returns all streams, ordered by name.
 func (v *Volume) Streams() (streams []archive.Stream, err error) {
 	err = v.view(func(tx *bbolt.Tx) error {
-		names := append(streamsIn(tx.Bucket(bucketIndex)), streamsIn(tx.Bucket(bucketFloors))...)
+		names := append(streamsIn(tableOf(tx, bucketIndex)), streamsIn(tableOf(tx, bucketFloors))...)
 		slices.Sort(names)
 		for _, name := range slices.Compact(names) {
 			s, last, err := boundsOf(tx, name)
@@ -206,13 +203,10 @@ func (v *Volume) Streams() (streams []archive.Stream, err error) {
 }
 
 // streamsIn returns the streams that have rows in a bucket.
-func streamsIn(b *bbolt.Bucket) (names []evtlog.StreamName) {
+func streamsIn(b table) (names []evtlog.StreamName) {
 	c := b.Cursor()
 	for k, _ := c.First(); k != nil; {
 		name, _, _ := strings.Cut(string(k), "\x00")
-		if len(names) > 0 && name <= string(names[len(names)-1]) {
-			break // the rows are damaged, and the loop would not end
-		}
 		names = append(names, evtlog.StreamName(name))
 		k, _ = c.Seek([]byte(name + "\x01"))
 	}
@@ -221,17 +215,17 @@ func streamsIn(b *bbolt.Bucket) (names []evtlog.StreamName) {
 
 // droppedRecords returns how many of last.records are in commits below the floor.
 func droppedRecords(tx *bbolt.Tx, s archive.Stream, last row) uint64 {
-	k, b := tx.Bucket(bucketIndex).Cursor().Seek(append(indexKey(s.Name, s.Floor.Dropped), 0))
+	k, b := tableOf(tx, bucketIndex).Cursor().Seek(append(indexKey(s.Name, s.Floor.Dropped), 0))
 	first, ok := decodeRow(b)
 	if !ok || !bytes.HasPrefix(k, indexPrefix(s.Name)) {
 		return last.records
 	}
-	return first.records - uint64(headerOf(tx, first.sequence).Count)
+	return first.records - uint64(first.count)
 }
 
 // headerOf returns the header of an entry's commit, unchecked, or the zero Commit.
 func headerOf(tx *bbolt.Tx, sequence uint64) commit.Commit {
-	b := tx.Bucket(bucketLog).Get(partKey(sequence, 0))
+	b := tableOf(tx, bucketLog).Get(partKey(sequence, 0))
 	c, _ := commit.Parse(b[min(entryHeader, len(b)):])
 	return c
 }

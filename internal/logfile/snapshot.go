@@ -45,12 +45,12 @@ func (v *Volume) Snapshot() (*Snapshot, error) {
 	s := &Snapshot{ReadCloser: r}
 	var rows []byte
 	err := v.view(func(tx *bbolt.Tx) (err error) {
-		s.Size, s.State = tx.Size(), decodeState(tx.Bucket(bucketState).Get(keyApplied))
+		s.Size, s.State = tx.Size(), decodeState(tableOf(tx, bucketState).Get(keyApplied))
 		if s.MembersAt, s.Members, err = v.membersOf(tx); err != nil {
 			return err
 		}
 		for i, name := range buckets[:momentBuckets] {
-			c := tx.Bucket(name).Cursor()
+			c := tableOf(tx, name).Cursor()
 			for k, b := c.First(); k != nil; k, b = c.Next() {
 				rows = appendRow(rows, i, k, b)
 			}
@@ -153,8 +153,8 @@ func loadRows(tx *bbolt.Tx, r io.Reader) (more bool, err error) {
 		if _, err := io.ReadFull(r, row); err != nil {
 			return false, err
 		}
-		b := tx.Bucket(buckets[h[0]-1])
-		b.FillPercent = 0.95
+		b := tableOf(tx, buckets[h[0]-1])
+		b.fillPages()
 		if err := b.Put(row[:key], row[key:]); err != nil {
 			return false, err
 		}

@@ -102,11 +102,11 @@ func (v *Volume) sweepStep(ctx context.Context, before time.Time) (more bool, er
 
 func (v *Volume) deleteRows(tx *bbolt.Tx, rows []uselessRow) error {
 	for _, r := range rows {
-		if b := tx.Bucket(r.bucket); r.ifValue == nil || bytes.Equal(b.Get(r.key), r.ifValue) {
+		if b := tableOf(tx, r.bucket); r.ifValue == nil || bytes.Equal(b.Get(r.key), r.ifValue) {
 			if err := b.Delete(r.key); err != nil {
 				return err
 			}
 		}
 	}
-	return tx.Bucket(bucketState).Put(keyCut, sequenceKey(v.Cut()))
+	return tableOf(tx, bucketState).Put(keyCut, sequenceKey(v.Cut()))
 }

@@ -118,7 +118,7 @@ func TestSweepStopsAtDamage(t *testing.T) {
 		appendNoise(t, v, 1, 3)
 		must(t, v.Drop(t.Context(), feed, archive.Floor{Deleted: id(1)}))
 		must(t, v.update(func(tx *bbolt.Tx) error {
-			k, b := tx.Bucket([]byte(name)).Cursor().First()
+			k, b := tx.Bucket([]byte(name)).Cursor().Seek([]byte(feed))
 			b = bytes.Clone(b)
 			b[at] ^= 2
 			return tx.Bucket([]byte(name)).Put(k, b)
@@ -229,12 +229,12 @@ func TestLongSweepKeepsPaceAboveTheFreeLimit(t *testing.T) {
 	}
 }
 
-// A node replaces a file that is damaged. With such a cut, raft would fail to start instead.
+// A node reports a file that is damaged. With such a cut, raft would fail to start instead.
 func TestACutBeyondTheLogIsDamage(t *testing.T) {
 	t.Parallel()
 	v := openAt(t, filepath.Join(t.TempDir(), "archive.db"))
 	appendTo(t, v, feed, 1, 5)
-	must(t, v.update(func(tx *bbolt.Tx) error { return tx.Bucket(bucketState).Put(keyCut, sequenceKey(1<<48)) }))
+	must(t, v.update(func(tx *bbolt.Tx) error { return tableOf(tx, bucketState).Put(keyCut, sequenceKey(1<<48)) }))
 	must(t, v.Close())
 	_, err := Open(v.path)
 	wantError(t, "open", err, archive.ErrCorrupt)

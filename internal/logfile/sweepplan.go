@@ -52,19 +52,19 @@ type sweepPlan struct {
 }
 
 func (p *sweepPlan) choose(tx *bbolt.Tx) error {
-	chains := tx.Bucket(bucketChains).Cursor()
+	chains := tableOf(tx, bucketChains).Cursor()
 	for k, b := chains.First(); k != nil && p.budget > 0 && binary.BigEndian.Uint64(k)+keptChains*ChainEvery <= p.applied; k, b = chains.Next() {
 		p.add(bucketChains, k, b)
 	}
-	streams := streamsIn(tx.Bucket(bucketFloors))
+	streams := streamsIn(tableOf(tx, bucketFloors))
 	if len(streams) == 0 {
 		return nil // the log stays whole, so that Verify can check its chain
 	}
-	spent := tx.Bucket(bucketSpent).Cursor()
+	spent := tableOf(tx, bucketSpent).Cursor()
 	for k, _ := spent.First(); k != nil && p.due(tx, binary.BigEndian.Uint64(k)); k, _ = spent.Next() {
 		sequence := binary.BigEndian.Uint64(k)
 		c := headerOf(tx, sequence)
-		if r, _ := decodeRow(tx.Bucket(bucketIndex).Get(indexKey(c.Stream, c.Last))); r.sequence == sequence {
+		if r, _ := decodeRow(tableOf(tx, bucketIndex).Get(indexKey(c.Stream, c.Last))); r.sequence == sequence {
 			return errIndex
 		}
 		p.addEntry(tx, sequence, bucketSpent, k)
@@ -83,12 +83,12 @@ func (p *sweepPlan) choose(tx *bbolt.Tx) error {
 // due reports whether this step may delete an entry. The age is that of the next entry, because
 // raft needs an entry to send its successor.
 func (p *sweepPlan) due(tx *bbolt.Tx, sequence uint64) bool {
-	_, next := tx.Bucket(bucketLog).Cursor().Seek(sequenceKey(sequence + 1))
+	_, next := tableOf(tx, bucketLog).Cursor().Seek(sequenceKey(sequence + 1))
 	return p.budget > 0 && sequence < p.applied && len(next) >= entryHeader && entryTime(next).Before(p.before)
 }
 
 func (p *sweepPlan) chooseCommits(tx *bbolt.Tx, stream evtlog.StreamName, dropped evtid.ID) error {
-	index, prefix := tx.Bucket(bucketIndex).Cursor(), indexPrefix(stream)
+	index, prefix := tableOf(tx, bucketIndex).Cursor(), indexPrefix(stream)
 	for k, b := index.Seek(prefix); bytes.HasPrefix(k, prefix); k, b = index.Next() {
 		last, r, err := decodeIndex(prefix, k, b)
 		if err != nil || dropped.Less(last) || !p.due(tx, r.sequence) {
@@ -110,7 +110,7 @@ func (p *sweepPlan) chooseKeys(tx *bbolt.Tx, stream evtlog.StreamName, deleted e
 		}
 		scan = keyScan{deleted: deleted, next: prefix}
 	}
-	c := tx.Bucket(bucketKeys).Cursor()
+	c := tableOf(tx, bucketKeys).Cursor()
 	k, b := c.Seek(scan.next)
 	for ; bytes.HasPrefix(k, prefix) && p.budget > 0; k, b = c.Next() {
 		spans, err := decodeSpans(k, b)
@@ -133,7 +133,7 @@ func (p *sweepPlan) chooseKeys(tx *bbolt.Tx, stream evtlog.StreamName, deleted e
 
 // addEntry adds the parts of an entry, and the row that names it.
 func (p *sweepPlan) addEntry(tx *bbolt.Tx, sequence uint64, bucket, key []byte) {
-	log, prefix := tx.Bucket(bucketLog).Cursor(), sequenceKey(sequence)
+	log, prefix := tableOf(tx, bucketLog).Cursor(), sequenceKey(sequence)
 	for k, b := log.Seek(prefix); bytes.HasPrefix(k, prefix); k, b = log.Next() {
 		p.add(bucketLog, k, b)
 	}

@@ -42,15 +42,23 @@ func (v *Volume) Verify(ctx context.Context) (rep archive.Report, err error) {
 	if v.Cut() == 0 && chain != state.Chain {
 		return rep, v.corrupt(0, "the chain of the commits is not the one on record")
 	}
-	return rep, cmp.Or(v.verifyIndex(ctx, state.Sequence, rep.Commits), v.verifyRows(ctx, bucketFloors), v.verifyRows(ctx, bucketKeys))
+	if err := v.verifyIndex(ctx, state.Sequence, rep.Commits); err != nil {
+		return rep, err
+	}
+	for _, bucket := range [][]byte{bucketState, bucketFloors, bucketKeys, bucketSpent, bucketChains} {
+		if err := v.verifyRows(ctx, bucket); err != nil {
+			return rep, err
+		}
+	}
+	return rep, nil
 }
 
 // verifyFrom checks one chunk of entries. It returns the entry after it, and the damaged
 // entry at which it stopped, if any.
 func (v *Volume) verifyFrom(next, last uint64, rep *archive.Report, chain *[sha256.Size]byte) (_, damaged uint64, err error) {
 	err = v.view(func(tx *bbolt.Tx) error {
-		entries := entryCursor{c: tx.Bucket(bucketLog).Cursor()}
-		index := tx.Bucket(bucketIndex)
+		entries := entryCursor{c: tableOf(tx, bucketLog).Cursor()}
+		index := tableOf(tx, bucketIndex)
 		var b []byte
 		for size := 0; size < chunkBytes && next <= last; next++ {
 			b = entries.read(b[:0], next)
@@ -107,10 +115,12 @@ func (v *Volume) verifyIndex(ctx context.Context, last, commits uint64) error {
 	return err
 }
 
-// verifyRows checks a bucket whose rows have checksums.
+// verifyRows checks the links of a bucket. Floors and spans also have checksums of their own, which
+// protect them in a snapshot.
 func (v *Volume) verifyRows(ctx context.Context, bucket []byte) error {
+	hasChecksums := bytes.Equal(bucket, bucketFloors) || bytes.Equal(bucket, bucketKeys)
 	return v.walk(bucket, func(k, b []byte) error {
-		if checked(k, b) == nil {
+		if hasChecksums && checked(k, b) == nil {
 			return v.corrupt(0, fmt.Sprintf("a row of %q is damaged", bucket))
 		}
 		return nil
@@ -121,7 +131,7 @@ func (v *Volume) verifyRows(ctx context.Context, bucket []byte) error {
 func (v *Volume) walk(bucket []byte, visit func(k, b []byte) error, after func() error) error {
 	for next := []byte{}; next != nil; {
 		err := v.view(func(tx *bbolt.Tx) error {
-			c := tx.Bucket(bucket).Cursor()
+			c := tableOf(tx, bucket).Cursor()
 			k, b := c.Seek(next)
 			for size := 0; k != nil && size < chunkBytes; k, b = c.Next() {
 				if err := visit(k, b); err != nil {

@@ -1,11 +1,12 @@
 package logfile
 
 import (
+	"bytes"
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"hash/fnv"
 	"io/fs"
+	"math"
 	"os"
 	"path/filepath"
 	"runtime"
@@ -30,7 +31,9 @@ type Volume struct {
 	failure atomic.Pointer[error]
 	// stuck is true if bbolt could not undo a transaction and keeps its locks.
 	stuck atomic.Bool
-	fetch func(sequence uint64) ([]byte, error)
+	// committed is the id of a transaction that no later one may be older than.
+	committed atomic.Int64
+	fetch     func(sequence uint64) ([]byte, error)
 
 	appends appendQueue
 	sweeper sweeper
@@ -83,23 +86,35 @@ func openBolt(path string) (*bbolt.DB, error) {
 	return bbolt.Open(path, 0o600, &bbolt.Options{Timeout: lockTimeout, FreelistType: bbolt.FreelistMapType})
 }
 
+// checkFile calls CheckPages while it has the lock of a reader. bbolt reads only the meta pages for that.
+func checkFile(path string) error {
+	db, err := bbolt.Open(path, 0o600, &bbolt.Options{Timeout: lockTimeout, ReadOnly: true})
+	if err != nil {
+		return err
+	}
+	defer db.Close()
+	return CheckPages(path)
+}
+
 func (v *Volume) open() error {
 	err := guard(func() (err error) {
+		if err := checkFile(v.path); err != nil {
+			return err
+		}
 		v.db, err = openBolt(v.path)
 		return err
 	})
 	switch {
 	case errors.Is(err, berrors.ErrTimeout):
 		return fmt.Errorf("volume: %s: %w; stop that process, or if it is evtlog serve, give --server URL to append, tail, replay or backup", v.path, archive.ErrLocked)
+	case errors.As(err, new(*CorruptError)):
+		return err
 	case IsDamage(err):
 		return v.corrupt(0, err.Error())
 	case err != nil:
 		return fmt.Errorf("volume: open %s: %w", v.path, err)
 	}
-	if err = CheckMetaPages(v.path); err == nil {
-		err = v.view(v.load)
-	}
-	if err != nil {
+	if err := v.view(v.load); err != nil {
 		return errors.Join(err, guard(v.db.Close))
 	}
 	return nil
@@ -107,10 +122,12 @@ func (v *Volume) open() error {
 
 // load reads the state of the file into memory.
 func (v *Volume) load(tx *bbolt.Tx) error {
-	state := tx.Bucket(bucketState)
-	if state == nil || string(state.Get(keyFormat)) != string(format) {
+	// Another version may have no links.
+	if raw := tx.Bucket(bucketState); raw == nil || !bytes.HasPrefix(raw.Get(keyFormat), format) {
 		return fmt.Errorf("volume: %s: %w; use the program that wrote it, or another path", v.path, ErrFormat)
 	}
+	v.committed.Store(int64(tx.ID()))
+	state := tableOf(tx, bucketState)
 	v.state = decodeState(state.Get(keyApplied))
 	if b := state.Get(keyCut); len(b) == 8 {
 		v.cut.Store(binary.BigEndian.Uint64(b))
@@ -122,7 +139,7 @@ func (v *Volume) load(tx *bbolt.Tx) error {
 		return err
 	}
 	v.cluster, v.member = string(cluster), string(member)
-	if k, _ := tx.Bucket(bucketLog).Cursor().Last(); len(k) >= 8 {
+	if k, _ := tableOf(tx, bucketLog).Cursor().Below(sequenceKey(math.MaxUint64)); len(k) >= 8 {
 		v.last = binary.BigEndian.Uint64(k)
 	}
 	if cut := v.Cut(); cut > 0 && cut >= v.last {
@@ -147,21 +164,22 @@ func create(path string) error {
 	if err != nil {
 		return err
 	}
-	err = db.Update(func(tx *bbolt.Tx) error {
-		for _, name := range buckets {
-			if _, err := tx.CreateBucket(name); err != nil {
-				return err
-			}
-		}
-		return tx.Bucket(bucketState).Put(keyFormat, format)
-	})
-	if err := errors.Join(err, db.Close()); err != nil {
+	if err := errors.Join(db.Update(createTables), db.Close()); err != nil {
 		return err
 	}
 	if err := os.Link(tmp.Name(), path); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
 	}
 	return syncDir(filepath.Clean(dir))
+}
+
+func createTables(tx *bbolt.Tx) error {
+	for _, name := range buckets {
+		if err := createTable(tx, name); err != nil {
+			return err
+		}
+	}
+	return tableOf(tx, bucketState).Put(keyFormat, format)
 }
 
 func syncDir(dir string) error {
@@ -181,31 +199,6 @@ func syncDir(dir string) error {
 func IsDamage(err error) bool {
 	return errors.Is(err, archive.ErrCorrupt) || errors.Is(err, berrors.ErrInvalid) ||
 		errors.Is(err, berrors.ErrVersionMismatch) || errors.Is(err, berrors.ErrChecksum)
-}
-
-// CheckMetaPages checks the first two pages of an open file of bbolt. bbolt is
-// content with one of them, and then silently forgets its last transaction. The
-// error wraps archive.ErrCorrupt.
-func CheckMetaPages(path string) error {
-	f, err := os.Open(path)
-	if err != nil {
-		return fmt.Errorf("volume: %w", err)
-	}
-	defer f.Close()
-	pageSize := int64(0)
-	for i := range int64(2) {
-		var page [80]byte
-		if _, err := f.ReadAt(page[:], i*pageSize); err != nil {
-			return fmt.Errorf("volume: read %s: %w", path, err)
-		}
-		meta, sum := page[16:], fnv.New64a()
-		_, _ = sum.Write(meta[:56])
-		if binary.NativeEndian.Uint64(meta[56:]) != sum.Sum64() {
-			return &CorruptError{Path: path, Reason: fmt.Sprintf("meta page %d is damaged, so the last commit may be missing", i)}
-		}
-		pageSize = int64(binary.NativeEndian.Uint32(meta[8:]))
-	}
-	return nil
 }
 
 // Path returns the path given to Open.
@@ -231,8 +224,12 @@ func guard(fn func() error) (err error) {
 	old := debug.SetPanicOnFault(true)
 	defer func() {
 		debug.SetPanicOnFault(old)
-		if p := recover(); p != nil {
-			err = fmt.Errorf("%w: reading the file panicked: %v", archive.ErrCorrupt, p)
+		switch p := recover().(type) {
+		case nil:
+		case damageError:
+			err = p
+		default:
+			err = damageError(fmt.Sprint("reading the file panicked: ", p))
 		}
 	}()
 	return fn()
@@ -244,7 +241,28 @@ func (v *Volume) view(fn func(tx *bbolt.Tx) error) error {
 	if f := v.failure.Load(); f != nil {
 		return *f
 	}
-	return guard(func() error { return v.db.View(fn) })
+	committed := v.committed.Load()
+	err := guard(func() error {
+		return v.db.View(func(tx *bbolt.Tx) error {
+			if int64(tx.ID()) < committed {
+				return v.corrupt(0, lostTransaction)
+			}
+			return fn(tx)
+		})
+	})
+	return v.withPath(err)
+}
+
+// lostTransaction is the damage if a transaction begins with an older state than the one before.
+const lostTransaction = "the newest meta page is damaged, so the last commit is missing"
+
+// withPath names the file in an error that a table or bbolt has raised for damage.
+func (v *Volume) withPath(err error) error {
+	var raised damageError
+	if errors.As(err, &raised) {
+		return v.corrupt(0, string(raised))
+	}
+	return err
 }
 
 // update calls fn with a write transaction and commits it with one fsync. An
@@ -254,21 +272,26 @@ func (v *Volume) update(fn func(tx *bbolt.Tx) error) error {
 	if f := v.failure.Load(); f != nil {
 		return *f
 	}
+	committed := v.committed.Load()
 	tx, err := v.db.Begin(true)
 	if err != nil {
 		return fmt.Errorf("volume: %s: %w", v.path, err)
 	}
 	id := tx.ID()
+	if int64(id) <= committed {
+		return errors.Join(v.corrupt(0, lostTransaction), tx.Rollback())
+	}
 	if err := guard(func() error { return fn(tx) }); err != nil {
 		if undo := guard(tx.Rollback); undo != nil {
 			v.stuck.Store(true)
 			return v.fail(errors.Join(err, undo))
 		}
-		return err
+		return v.withPath(err)
 	}
 	err = guard(tx.Commit)
 	switch {
 	case err == nil:
+		v.committed.Store(int64(id))
 		return nil
 	case errors.Is(err, archive.ErrCorrupt):
 		v.stuck.Store(guard(tx.Rollback) != nil)

@@ -1,0 +1,227 @@
+package logfile
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+
+	"go.etcd.io/bbolt"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/archive"
+	"github.com/evtlog/evtlog/internal/testing/archivetest"
+	"github.com/evtlog/evtlog/internal/testing/long"
+)
+
+// smallPage is the page size of smallFile. With it, a few rows need branch pages.
+const smallPage = 1024
+
+// smallStreams are the streams of smallFile with their newest records. The last one does not exist.
+var smallStreams = []struct {
+	name evtlog.StreamName
+	last int
+}{{"cm/a", 12}, {"cm/b", 12}, {"cm/c", 2}, {"cm/dropped", 5}, {"cm/none", 0}}
+
+func keyed(from, to int) (records []evtlog.Record) {
+	for n := from; n <= to; n++ {
+		records = append(records, archivetest.Noise(fmt.Sprint("k", n%10), n, 4))
+	}
+	return records
+}
+
+// smallFile returns a file with streams, keys, floors, swept entries, free pages, and branch pages.
+func smallFile(t *testing.T) []byte {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), "archive.db")
+	db, err := bbolt.Open(path, 0o600, &bbolt.Options{PageSize: smallPage})
+	must(t, err)
+	must(t, errors.Join(db.Update(createTables), db.Close()))
+	v := openAt(t, path)
+	for n := 1; n <= 12; n += 2 {
+		for _, s := range smallStreams[:3] {
+			if n < s.last {
+				_, err := v.Append(t.Context(), s.name, id(n-1), keyed(n, n+1))
+				must(t, err)
+			}
+		}
+	}
+	must(t, v.Drop(t.Context(), "cm/a", archive.Floor{Deleted: id(2)}))
+	must(t, v.Drop(t.Context(), "cm/b", archive.Floor{Deleted: id(1)}))
+	must(t, v.Drop(t.Context(), "cm/dropped", archive.Floor{Dropped: id(5)}))
+	must(t, v.Sweep(t.Context(), endOfTime))
+	var size int64
+	must(t, v.view(func(tx *bbolt.Tx) error {
+		size = tx.Size()
+		for _, name := range [][]byte{bucketLog, bucketIndex, bucketKeys} {
+			if tx.Bucket(name).Stats().BranchPageN == 0 {
+				t.Errorf("%s has no branch page", name)
+			}
+		}
+		return nil
+	}))
+	must(t, v.Close())
+	file, err := os.ReadFile(path)
+	must(t, err)
+	return file[:size]
+}
+
+// replies has the reply to each question, except those that have failed with archive.ErrCorrupt.
+type replies map[string]string
+
+func (r replies) note(question string, value any, err error) {
+	if !errors.Is(err, archive.ErrCorrupt) {
+		r[question] = fmt.Sprint(value, err)
+	}
+}
+
+// askAll asks a volume everything about smallStreams.
+func (r replies) askAll(v *Volume, when string) {
+	ctx := context.Background()
+	streams, err := v.Streams()
+	r.note(when+"streams", streams, err)
+	r.note(when+"end of the log", []any{v.Last(), v.Cut(), v.State()}, nil)
+	for _, s := range smallStreams {
+		name := when + string(s.name)
+		watermark, err := v.Watermark(ctx, s.name)
+		r.note(name+" watermark", watermark, err)
+		floor, err := v.Floor(ctx, s.name)
+		r.note(name+" floor", floor, err)
+		for kind, rng := range map[string]archive.Range{
+			"forward": {}, "reverse": {Reverse: true}, "window": {After: id(4), To: id(7)},
+			"by key": {Key: "k1"}, "by key in reverse": {Key: "k2", Reverse: true},
+		} {
+			records, err := read(v, s.name, rng)
+			var text []byte
+			for _, rec := range records {
+				text = append(text, rec.ID.String()...)
+				for _, f := range rec.Fields {
+					text = append(append(text, f.Name...), f.Value...)
+				}
+			}
+			r.note(name+" read "+kind, string(text), err)
+		}
+		for n := range min(s.last+1, 11) { // k10 has no records
+			key := fmt.Sprint("k", n)
+			spans, err := v.Spans(ctx, s.name, key, id(0))
+			r.note(name+" spans of "+key, spans, err)
+		}
+	}
+}
+
+// appendAll appends to each stream after wrong records, and then after the right one. It reports
+// whether the latter has worked for all.
+func (r replies) appendAll(v *Volume) (written bool) {
+	ctx := context.Background()
+	written = true
+	for _, s := range smallStreams {
+		for _, prev := range slices.Compact([]int{0, max(s.last-2, 0), s.last}) {
+			watermark, err := v.Append(ctx, s.name, id(prev), keyed(21, 21))
+			r.note(fmt.Sprint(s.name, " append after ", prev), watermark, err)
+			if errors.Is(err, archive.ErrCorrupt) {
+				written = false
+			}
+		}
+	}
+	return written
+}
+
+// examine opens a file and returns its replies, before and after appends.
+func examine(t *testing.T, path string, file []byte) replies {
+	t.Helper()
+	must(t, os.WriteFile(path, file, 0o600))
+	v, err := Open(path)
+	if errors.Is(err, archive.ErrCorrupt) || errors.Is(err, ErrFormat) {
+		return nil
+	}
+	must(t, err)
+	defer v.Close()
+	v.db.NoSync, v.db.NoGrowSync = true, true
+	r := replies{}
+	r.askAll(v, "")
+	if r.appendAll(v) {
+		r.askAll(v, "after the appends: ")
+	}
+	return r
+}
+
+// wantRight fails unless each reply is that of the sound file.
+func wantRight(t *testing.T, damage string, got, want replies) {
+	t.Helper()
+	for question, reply := range got {
+		if reply != want[question] {
+			t.Fatalf("%s: %s: %q, want %q or ErrCorrupt", damage, question, reply, want[question])
+		}
+	}
+}
+
+// flipBits damages one bit at a time: those for which choose is true.
+func flipBits(t *testing.T, choose func(at, bit int) bool) {
+	file, path := smallFile(t), filepath.Join(t.TempDir(), "archive.db")
+	want := examine(t, path, file)
+	flipped, noticed := 0, 0
+	for at := range file {
+		for bit := range 8 {
+			if !choose(at, bit) {
+				continue
+			}
+			file[at] ^= 1 << bit
+			got := examine(t, path, file)
+			file[at] ^= 1 << bit
+			wantRight(t, fmt.Sprintf("bit %d of byte %d of page %d", bit, at%smallPage, at/smallPage), got, want)
+			flipped++
+			if len(got) < len(want) {
+				noticed++
+			}
+		}
+	}
+	t.Logf("%d bytes, %d questions; %d of %d flipped bits caused an error", len(file), len(want), noticed, flipped)
+	if noticed == 0 || noticed == flipped {
+		t.Error("some flipped bits must cause an error, and those in unused bytes must not")
+	}
+}
+
+// After one flipped bit, each read, watermark, floor, listing and append is right, or an error.
+func TestFlippedBits(t *testing.T) {
+	t.Parallel()
+	const countOfPage = 10
+	flipBits(t, func(at, bit int) bool { return at%101 == 0 && bit == at%8 || at%smallPage == countOfPage && bit == 0 })
+}
+
+// This flips a bit of each byte, and each bit of the headers and first elements of the pages.
+func TestLongEveryFlippedByte(t *testing.T) {
+	long.Test(t)
+	t.Parallel()
+	flipBits(t, func(at, bit int) bool { return bit == at%8 || at%smallPage < pageHeader+2*elementSize })
+}
+
+// Open cannot see the damage that a file gets later.
+func TestFlippedBitsInAnOpenFile(t *testing.T) {
+	t.Parallel()
+	file, path := smallFile(t), filepath.Join(t.TempDir(), "archive.db")
+	must(t, os.WriteFile(path, file, 0o600))
+	v, want := openAt(t, path), replies{}
+	want.askAll(v, "")
+	f, err := os.OpenFile(path, os.O_WRONLY, 0)
+	must(t, err)
+	defer f.Close()
+	for at := range file {
+		inMeta := at < 2*smallPage && at%smallPage == 40
+		inCount := at%smallPage == 10
+		inName := bytes.HasSuffix(file[:at], []byte("cm/"))
+		if !inMeta && !inCount && !inName {
+			continue
+		}
+		_, err := f.WriteAt([]byte{file[at] ^ 1}, int64(at))
+		must(t, err)
+		got := replies{}
+		got.askAll(v, "")
+		wantRight(t, fmt.Sprintf("byte %d of page %d", at%smallPage, at/smallPage), got, want)
+		_, err = f.WriteAt(file[at:at+1], int64(at))
+		must(t, err)
+	}
+}
