@@ -1,9 +1,14 @@
 package replica
 
 import (
+	"cmp"
 	"log/slog"
 	"os"
+	"slices"
 	"testing"
+	"time"
+
+	"github.com/hashicorp/raft"
 
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/archive/replica/client"
@@ -13,10 +18,17 @@ import (
 	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
-// startNode starts a node on a free port. The zero values of cfg are filled in.
+// electing is the Config of a test that is about elections: a silent leader is replaced in time.
+var electing = Config{electionTimeout: defaultElectionTimeout}
+
+// startNode starts a node on a free port. The zero values of cfg are filled in. Its timers take an
+// hour, so the leader changes only by a transfer or by elect. The only voter is elected at once.
 func startNode(t testing.TB, cfg Config) *Node {
 	t.Helper()
 	cfg.Cluster = "test"
+	for _, timer := range []*time.Duration{&cfg.electionTimeout, &cfg.stallLimit, &cfg.unreachableLimit, &cfg.compareEvery} {
+		*timer = cmp.Or(*timer, time.Hour)
+	}
 	if cfg.Listen == "" { // with port 0, another test could take the port while the node restarts
 		var err error
 		if cfg.Listen, err = freeport.Address(); err != nil {
@@ -34,17 +46,48 @@ func startNode(t testing.TB, cfg Config) *Node {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
+		n.cancel() // a transfer would wait for nodes that have stopped
+		<-n.Done()
 		_ = n.Stop(wait.Context(t))
 	})
+	if m, err := n.member(); err == nil && cfg.electionTimeout == time.Hour && isOnlyVoter(m) {
+		elect(t, n)
+	}
 	return n
 }
 
-// startCluster starts nodes a, b, c… and waits until all of them vote.
+func isOnlyVoter(m *member) bool {
+	voters := slices.DeleteFunc(m.servers(), func(s raft.Server) bool { return s.Suffrage != raft.Voter })
+	return len(voters) == 1 && string(voters[0].ID) == m.id
+}
+
+// elect ends the election timeout of a node, and waits until it leads. A majority must run, and have
+// no entry that the node lacks.
+func elect(t testing.TB, n *Node) {
+	t.Helper()
+	m, err := n.member()
+	if err != nil {
+		t.Fatal(err)
+	}
+	request := &raft.TimeoutNowRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax}}
+	if err := m.trans.TimeoutNow(raft.ServerID(m.id), n.memberAddress(), request, new(raft.TimeoutNowResponse)); err != nil {
+		t.Fatal(err)
+	}
+	wait.For(t, "the election of "+m.id, func() bool { return m.notLeader() == nil })
+}
+
+// startCluster starts nodes a, b, c… and waits until all of them vote. Node a leads.
 func startCluster(t testing.TB, size int) []*Node {
 	t.Helper()
-	nodes := []*Node{startNode(t, Config{Name: "a", Bootstrap: true})}
-	for i := 1; i < size; i++ {
-		nodes = append(nodes, startNode(t, Config{Name: string(rune('a' + i)), Peers: []string{nodes[0].Address()}}))
+	return startClusterWith(t, size, Config{})
+}
+
+func startClusterWith(t testing.TB, size int, cfg Config) (nodes []*Node) {
+	t.Helper()
+	for i := range size {
+		cfg.Name, cfg.Bootstrap = string(rune('a'+i)), i == 0
+		nodes = append(nodes, startNode(t, cfg))
+		cfg.Peers = []string{nodes[0].Address()}
 	}
 	awaitVoters(t, nodes, size)
 	return nodes
@@ -60,7 +103,7 @@ func leaderOf(nodes []*Node) (*Node, api.Status) {
 	return nil, api.Status{}
 }
 
-// awaitLeader waits for a leader: on a busy machine an election can begin at any time.
+// awaitLeader waits until one of the nodes leads.
 func awaitLeader(t testing.TB, nodes []*Node) (lead *Node) {
 	t.Helper()
 	wait.For(t, "a leader", func() bool { lead, _ = leaderOf(nodes); return lead != nil })
@@ -83,6 +126,7 @@ func awaitVoters(t testing.TB, nodes []*Node, size int) {
 
 func newTestClient(t testing.TB, cfg client.Config, nodes ...*Node) *client.Client {
 	t.Helper()
+	cfg.Timeout = cmp.Or(cfg.Timeout, wait.Timeout)
 	for _, n := range nodes {
 		cfg.Addresses = append(cfg.Addresses, n.Address())
 	}
@@ -97,7 +141,7 @@ func newTestClient(t testing.TB, cfg client.Config, nodes ...*Node) *client.Clie
 // The cluster keeps the promises of an archive, from inside a node and over the
 // network.
 func TestConformance(t *testing.T) {
-	// Not parallel: it would take the processors from the heartbeats of other tests.
+	// Not parallel: it would take the processors from the tests of elections.
 	nodes := startCluster(t, 3)
 	t.Run("embedded", func(t *testing.T) {
 		archivetest.Conformance(t, func(*testing.T) archive.Archive { return nodes[1].Archive() })

@@ -22,8 +22,6 @@ import (
 	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
-// These tests damage the leader, or the founder, which has no Peers.
-
 var errHurt = fmt.Errorf("hurt by the test: %w", archive.ErrCorrupt)
 
 func must(t *testing.T, err error) {
@@ -80,8 +78,8 @@ func wreckBucket(t *testing.T, n *Node, bucket string) {
 // the buckets of keys and of the index have pages of their own.
 func withKeys(t *testing.T) ([]*Node, *client.Client) {
 	t.Helper()
-	nodes := startCluster(t, 3)
-	c := newTestClient(t, client.Config{Timeout: wait.Timeout}, nodes...)
+	nodes := startClusterWith(t, 3, electing)
+	c := newTestClient(t, client.Config{}, nodes...)
 	records := archivetest.Records(1, 200)
 	for i := range records {
 		records[i] = archivetest.Noise(fmt.Sprint("k", i), i+1, 8)
@@ -123,19 +121,18 @@ func TestCallOnADamagedLeaderGoesToTheNextOne(t *testing.T) {
 func TestDropOnADamagedLeaderGoesToTheNextOne(t *testing.T) {
 	t.Parallel()
 	var fail atomic.Bool
-	a := startNode(t, Config{Name: "a", Bootstrap: true, store: func(v *logfile.Volume, entries []logfile.Entry) error {
-		if fail.Swap(false) {
+	cfg := electing
+	cfg.store = func(v *logfile.Volume, entries []logfile.Entry) error {
+		if fail.Swap(false) { // the leader stores an entry first
 			return errHurt
 		}
 		return v.Store(entries)
-	}})
-	nodes := []*Node{a, startNode(t, Config{Name: "b", Peers: []string{a.Address()}}), startNode(t, Config{Name: "c", Peers: []string{a.Address()}})}
-	awaitVoters(t, nodes, 3)
-	write(t, a, 1, 100)
-	makeLeader(t, a, "a")
+	}
+	nodes := startClusterWith(t, 3, cfg)
+	write(t, nodes[0], 1, 100)
 	wantLevel(t, nodes, 100)
 	fail.Store(true)
-	must(t, newTestClient(t, client.Config{Timeout: wait.Timeout}, nodes...).Drop(t.Context(), feed, archive.Floor{Deleted: archivetest.ID(10)}))
+	must(t, newTestClient(t, client.Config{}, nodes...).Drop(t.Context(), feed, archive.Floor{Deleted: archivetest.ID(10)}))
 }
 
 // The leader has a damaged page that only a copy of its file reads.
@@ -149,7 +146,7 @@ func TestCopyFromADamagedLeaderEndsIt(t *testing.T) {
 	m := lead.current.Load()
 	wait.For(t, "the sweep", func() bool { return m.vol.Sweep(t.Context(), time.Now()) == nil && m.vol.Cut() > 0 })
 	wreckBucket(t, lead, "spans")
-	d := startNode(t, Config{Name: "d", Peers: []string{nodes[0].Address(), nodes[1].Address()}})
+	d := startNode(t, Config{Name: "d", Peers: []string{nodes[0].Address(), nodes[1].Address()}, electionTimeout: defaultElectionTimeout})
 	wait.For(t, "the new node has both streams", func() bool { return len(d.Status().Streams) == 2 })
 }
 
@@ -157,7 +154,6 @@ func TestCopyFromADamagedLeaderEndsIt(t *testing.T) {
 func TestDamagedNodeStopsAndRejoins(t *testing.T) {
 	t.Parallel()
 	nodes := filledCluster(t)
-	makeLeader(t, nodes[0], "a")
 	founder, cluster, former := nodes[0], nodes[0].clusterID(), memberID(t, nodes[0])
 	founder.current.Load().end(errHurt)
 	wait.Receive(t, "the end of the node", founder.Done())
@@ -172,7 +168,8 @@ func TestDamagedNodeStopsAndRejoins(t *testing.T) {
 		t.Errorf("Verify of the ended node returned %v", err)
 	}
 	stopNode(t, founder)
-	write(t, awaitLeader(t, nodes[1:]), 101, 200)
+	elect(t, nodes[1])
+	write(t, nodes[1], 101, 200)
 
 	moved := filepath.Join(t.TempDir(), "damaged")
 	must(t, os.Rename(founder.cfg.Dir, moved))

@@ -25,12 +25,7 @@ func TestInventedMembers(t *testing.T) {
 	for _, address := range []string{"127.0.0.1:1", leader.Address()} {
 		for _, name := range []string{"x-0123456789", "y-0123456789", "z-0123456789"} {
 			for range 3 {
-				var err error
-				wait.For(t, "the reply of a leader", func() bool {
-					leader = awaitLeader(t, nodes)
-					_, err = ask(t.Context(), leader.server.stubs.Node(leader.Address()).Join, "", &pb.JoinRequest{Member: name, Address: address, Voter: true})
-					return !errors.Is(err, api.ErrNotLeader)
-				})
+				_, err := ask(t.Context(), leader.server.stubs.Node(leader.Address()).Join, "", &pb.JoinRequest{Member: name, Address: address, Voter: true})
 				if !errors.Is(err, api.ErrMembership) {
 					t.Fatalf("%s at %s: %v", name, address, err)
 				}
@@ -84,18 +79,12 @@ func TestTwoRemovals(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	decided := func(err error) bool { return err == nil || errors.Is(err, api.ErrMembership) }
-	var first, second error
-	wait.For(t, "two replies without an election in between", func() bool {
-		makeLeader(t, nodes[0], "a")
-		replies := make(chan error, 2)
-		for _, name := range []string{"c", "d"} {
-			go func() { replies <- m.remove(t.Context(), name, false) }()
-		}
-		first, second = <-replies, <-replies
-		return decided(first) && decided(second)
-	})
-	if left := len(m.servers()); left != 3 || first == nil && second == nil {
+	replies := make(chan error, 2)
+	for _, name := range []string{"c", "d"} {
+		go func() { replies <- m.remove(t.Context(), name, false) }()
+	}
+	first, second := <-replies, <-replies
+	if left := len(m.servers()); left != 3 || !errors.Is(errors.Join(first, second), api.ErrMembership) {
 		t.Errorf("%d members are left after %v and %v", left, first, second)
 	}
 }
@@ -152,6 +141,7 @@ func TestWatermarkAfterLeadership(t *testing.T) {
 	t.Parallel()
 	nodes := startCluster(t, 3)
 	write(t, nodes[0], 1, 10)
+	wantLevel(t, nodes, 10)
 	lead := awaitLeader(t, nodes)
 	m, err := lead.member()
 	if err != nil {
@@ -174,10 +164,7 @@ func TestWatermarkAfterLeadership(t *testing.T) {
 	if !sleep(ctx, 100*time.Millisecond) {
 		t.Fatal("no time")
 	}
-	wait.For(t, "the end of the question", func() bool {
-		m.handOver(ctx) // it may be rejected, or an election may give the leadership back
-		return len(reply) > 0
-	})
+	m.handOver(ctx)
 	if err := <-reply; !errors.Is(err, api.ErrNotLeader) {
 		t.Error(err)
 	}

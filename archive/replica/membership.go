@@ -2,6 +2,7 @@ package replica
 
 import (
 	"fmt"
+	"time"
 
 	"github.com/hashicorp/raft"
 
@@ -156,7 +157,7 @@ func successors(servers []raft.Server, leader, id string) (voters []raft.Server,
 
 // checkSuccessor returns an error if the status of a voter shows that it cannot take over the
 // leadership at once.
-func checkSuccessor(s raft.Server, st api.Status, committed uint64) error {
+func checkSuccessor(s raft.Server, st api.Status, committed uint64, electionTimeout time.Duration) error {
 	switch {
 	case st.Member != string(s.ID):
 		return fmt.Errorf("%s does not run at %s", s.ID, hostOf(s.Address))

@@ -182,7 +182,7 @@ func TestFlood(t *testing.T) {
 func TestSilentMember(t *testing.T) {
 	t.Parallel()
 	var log lines
-	a := startNode(t, Config{Name: "a", Bootstrap: true, Logger: slogTo(&log)})
+	a := startNode(t, Config{Name: "a", Bootstrap: true, Logger: slogTo(&log), electionTimeout: defaultElectionTimeout}) // for its heartbeats
 	b := Config{Name: "b", Dir: t.TempDir(), Peers: []string{a.Address()}, NonVoter: true}
 	follower := startNode(t, b)
 	b.Listen = follower.Address()

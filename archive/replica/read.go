@@ -42,7 +42,7 @@ func (m *member) bounds(ctx context.Context, stream evtlog.StreamName) (archive.
 		}
 		select {
 		case <-moved:
-		case <-time.After(electionTimeout): // it may lead no more
+		case <-time.After(watchEvery): // it may lead no more
 		case <-m.ctx.Done():
 			return archive.Stream{}, fmt.Errorf("replica: watermark of %s: %w", stream, api.ErrNotReady)
 		case <-ctx.Done():

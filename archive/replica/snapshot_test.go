@@ -35,7 +35,7 @@ import (
 func TestJoinAfterTheSweep(t *testing.T) {
 	t.Parallel()
 	nodes := startCluster(t, 3)
-	c := newTestClient(t, client.Config{Timeout: wait.Timeout}, nodes...)
+	c := newTestClient(t, client.Config{}, nodes...)
 	for round, wipe := range []bool{true, false} {
 		i, n := followerOf(nodes), 20*round
 		stopNode(t, nodes[i])

@@ -47,7 +47,7 @@ func (m *member) transfer(ctx context.Context, id string) (string, error) {
 
 // firstReady asks all candidates for their status, and returns the first that can take over.
 func (m *member) firstReady(ctx context.Context, candidates []raft.Server) (_ raft.Server, err error) {
-	ctx, cancel := context.WithTimeout(ctx, 2*electionTimeout)
+	ctx, cancel := context.WithTimeout(ctx, 2*m.n.cfg.electionTimeout)
 	defer cancel()
 	committed := m.raft.CommitIndex()
 	ready, failed := make(chan raft.Server, len(candidates)), make(chan error, len(candidates))
@@ -55,7 +55,7 @@ func (m *member) firstReady(ctx context.Context, candidates []raft.Server) (_ ra
 		go func() {
 			st, err := m.n.server.status(ctx, hostOf(s.Address))
 			if err == nil {
-				err = checkSuccessor(s, st, committed)
+				err = checkSuccessor(s, st, committed, m.n.cfg.electionTimeout)
 			}
 			if err != nil {
 				failed <- err
@@ -86,7 +86,7 @@ func (m *member) handOver(ctx context.Context) {
 	if !m.leadsOthers() {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, 2*electionTimeout)
+	ctx, cancel := context.WithTimeout(ctx, 2*m.n.cfg.electionTimeout)
 	defer cancel()
 	if _, err := m.transfer(ctx, ""); err != nil && m.leadsOthers() {
 		m.n.cfg.Logger.Warn("the leadership could not be handed over", "node", m.n.cfg.Name, "error", err)

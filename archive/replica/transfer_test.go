@@ -73,32 +73,20 @@ func TestReplicationIsNotPipelined(t *testing.T) {
 func TestTransferRejectsASilentTarget(t *testing.T) {
 	t.Parallel()
 	nodes, proxies := proxiedCluster(t, Config{})
-	// The proxy stops only the calls to b. With its own calls, b could win an election.
-	target := nodes[1].current.Load().raft
-	patient := target.ReloadableConfig()
-	patient.HeartbeatTimeout, patient.ElectionTimeout = time.Hour, time.Hour
-	if err := target.ReloadConfig(patient); err != nil {
-		t.Fatal(err)
-	}
-	makeLeader(t, nodes[0], "a")
+	wantLevel(t, nodes, 10)
 	proxies[1].Silence(true)
 	if _, err := nodes[0].server.client.Transfer(t.Context(), "b"); !errors.Is(err, api.ErrMembership) {
 		t.Fatalf("transfer to a silent node: %v", err)
 	}
-	wait.For(t, "the node that replies to lead", func() bool {
-		before := memberID(t, awaitLeader(t, nodes))
-		id, err := nodes[0].server.client.Transfer(t.Context(), "")
-		if api.Name(id) == "b" {
-			t.Fatal("the silent node leads")
-		}
-		return accepted(t, err) && id != before
-	})
+	if id, err := nodes[0].server.client.Transfer(t.Context(), ""); api.Name(id) != "c" {
+		t.Errorf("%q leads, not the node that replies: %v", id, err)
+	}
 }
 
 // The target falls silent after it was checked.
 func TestHangingTransferRestartsRaft(t *testing.T) {
 	t.Parallel()
-	nodes, proxies := proxiedCluster(t, Config{stallLimit: time.Second})
+	nodes, proxies := proxiedCluster(t, Config{electionTimeout: defaultElectionTimeout, stallLimit: time.Second})
 	target, err := findMember(nodes[0].current.Load().servers(), "b")
 	if err != nil {
 		t.Fatal(err)
@@ -119,16 +107,13 @@ func TestHangingTransferRestartsRaft(t *testing.T) {
 func TestUnreachableLeaderStepsDown(t *testing.T) {
 	t.Parallel()
 	nodes, proxies := proxiedCluster(t, Config{unreachableLimit: 2 * confirmEvery})
-	last := 10
-	wait.For(t, "the alarm of the unreachable leader", func() bool {
-		proxies[0].Refuse(false)
-		makeLeader(t, nodes[0], "a") // an ordinary election may have replaced it before it noticed
-		proxies[0].Refuse(true)
-		proxies[0].CutAll()
-		last++
-		write(t, nodes[1], last, last)
-		return hasAlarm(nodes[0], errUnreachable)
-	})
+	proxies[0].Refuse(true)
+	proxies[0].CutAll()
+	awaitLeader(t, nodes[1:])
+	if !hasAlarm(nodes[0], errUnreachable) {
+		t.Errorf("the alarms of the unreachable leader: %q", nodes[0].alarms())
+	}
+	write(t, nodes[1], 11, 11)
 }
 
 func TestCheckSuccessor(t *testing.T) {
@@ -142,7 +127,7 @@ func TestCheckSuccessor(t *testing.T) {
 		"raft has fallen quiet": {api.Status{Member: "b-1", Applied: 990, LastContactMS: 1000}, false},
 		"raft has never come":   {api.Status{Member: "b-1", Applied: 990, LastContactMS: -1}, false},
 	} {
-		if err := checkSuccessor(raft.Server{ID: "b-1"}, c.status, 1000); (err == nil) != c.ok {
+		if err := checkSuccessor(raft.Server{ID: "b-1"}, c.status, 1000, defaultElectionTimeout); (err == nil) != c.ok {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
