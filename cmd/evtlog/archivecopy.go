@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"time"
 
@@ -32,13 +33,16 @@ func (a *app) exportCommand() *cobra.Command {
 	cmd := a.nodesCommand("export --to FILE", "Write everything archived to one new file",
 		"The file appears under its name once it is complete and on disk. It is a local archive:\n"+
 			"programs open it, and verify and copy take it. If the export is interrupted, the next\n"+
-			"one continues with the part that is there.",
+			"one continues with the part that is there, unless records have left the nodes since.",
 		copyTimeout, func(ctx context.Context, where *clusterFlags, c *client.Client) error {
 			if path == "" {
 				return usage(errors.New("--to is needed: the file to write"))
 			}
 			if _, err := os.Stat(path); err == nil {
 				return usage(fmt.Errorf("--to %s exists; \"archive copy\" brings it up to date", path))
+			}
+			if err := removeIfStale(ctx, c, path+".part"); err != nil {
+				return err
 			}
 			copied, err := a.copyOut(ctx, c, where, path+".part")
 			if err == nil {
@@ -48,6 +52,32 @@ func (a *app) exportCommand() *cobra.Command {
 		})
 	cmd.Flags().StringVar(&path, "to", "", "file to write")
 	return cmd
+}
+
+// removeIfStale removes the part of an interrupted export if it can have records that were erased or
+// deleted since.
+func removeIfStale(ctx context.Context, c *client.Client, path string) error {
+	part, err := openVolume(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	streams, err := part.Streams()
+	if err := errors.Join(err, part.Close()); err != nil {
+		return err
+	}
+	for _, s := range streams {
+		now, err := c.Floor(ctx, s.Name)
+		if err != nil {
+			return err
+		}
+		if s.Floor.Dropped.Less(now.Dropped) {
+			return os.Remove(path)
+		}
+	}
+	return nil
 }
 
 func (a *app) copyCommand() *cobra.Command {

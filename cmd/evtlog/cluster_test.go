@@ -15,6 +15,7 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/archive/replica/client"
+	"github.com/evtlog/evtlog/archive/volume"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/replica/api"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
@@ -175,6 +176,44 @@ func TestClusterVerbs(t *testing.T) {
 	decode(t, &moved, with("archive", "remove", "--node", "c", "--yes", "--force")...)
 
 	t.Run("offline", func(t *testing.T) { offline(t, a, b, file) })
+}
+
+func TestAnExportDoesNotContinueAPartWithDroppedRecords(t *testing.T) {
+	t.Parallel()
+	const stream = "q/s"
+	ctx, node := wait.Context(t), serveNode(t, []string{"archive", "serve"}, newNode(t, "a"), "--bootstrap")
+	awaitVoters(t, 1, "--nodes", node.address)
+	cluster, err := client.New(client.Config{Addresses: []string{node.address}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer cluster.Close()
+	records := []evtlog.Record{archivetest.Noise("ada", 1, 100), archivetest.Noise("bob", 2, 100)}
+	if _, err := cluster.Append(ctx, stream, evtid.ID{}, records); err != nil {
+		t.Fatal(err)
+	}
+	file := filepath.Join(t.TempDir(), "all.db")
+	part, err := volume.Open(file + ".part")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := errors.Join(archive.Copy(ctx, part, cluster, stream, nil), part.Close()); err != nil {
+		t.Fatal(err)
+	}
+	if err := cluster.Drop(ctx, stream, archive.Floor{Dropped: records[0].ID}); err != nil { // as an erasure does
+		t.Fatal(err)
+	}
+
+	wantExit(t, exitOK, "", "", "archive", "export", "--to", file, "--nodes", node.address)
+	exported, err := os.ReadFile(file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for i, want := range []bool{false, true} {
+		if has := bytes.Contains(exported, []byte(records[i].Fields[1].Value)); has != want {
+			t.Errorf("the export has the record of %s: %t, want %t", records[i].Key(), has, want)
+		}
+	}
 }
 
 // joined reads the archived records of a stream that is not in Redis through the

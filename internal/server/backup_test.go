@@ -2,17 +2,21 @@ package server
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"io"
 	"net/http"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/internal/datadir"
 	"github.com/evtlog/evtlog/internal/segment"
+	"github.com/evtlog/evtlog/internal/testing/archivetest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
+	"github.com/evtlog/evtlog/runtime"
 )
 
 const operator = "0123456789abcdef-operator"
@@ -31,6 +35,27 @@ func request(t *testing.T, url, token string) *http.Response {
 	}
 	t.Cleanup(func() { _ = res.Body.Close() })
 	return res
+}
+
+func TestABackupAfterAnErasureHasNeitherTheRecordNorItsDeadLetter(t *testing.T) {
+	t.Parallel()
+	ctx, s := wait.Context(t), start(t, Config{Data: datadir.Dir(t.TempDir()), Streams: []Stream{{Name: "a/b"}}})
+	stream := s.rt.Stream("a/b")
+	fields := archivetest.Noise("ada@example.com", 1, 100).Fields // too small to be compressed in a commit
+	copies := func() int { return strings.Count(get(t, s.URL()+backupPath), fields[1].Value) }
+	_, appendErr := stream.Key(fields[0].Value).Append(ctx, fields[1])
+	_, err := stream.Group("g").Consume(ctx, func(context.Context, evtlog.Delivery) error { return io.EOF }, runtime.ConsumerConfig{MaxDeliveries: 1})
+	if err := errors.Join(appendErr, err); err != nil {
+		t.Fatal(err)
+	}
+	wait.For(t, "a backup with the record and its dead letter", func() bool { return copies() >= 2 })
+
+	if n, err := stream.Erase(ctx, fields[0].Value); n != 2 || err != nil {
+		t.Fatalf("%d erased: %v", n, err)
+	}
+	if n := copies(); n > 0 {
+		t.Errorf("the backup has %d copies of the erased record", n)
+	}
 }
 
 func TestABackupNeedsAnAdminTokenForAllStreams(t *testing.T) {
