@@ -15,7 +15,9 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"path/filepath"
 
+	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/logfile"
 	"github.com/evtlog/evtlog/internal/segment"
 )
@@ -45,7 +47,7 @@ func Write(w io.Writer, file *logfile.Volume, bucket string) error {
 	defer export.Close()
 	out := tar.NewWriter(w)
 	if bucket != "" {
-		if err := writeBucket(out, os.DirFS(bucket)); err != nil {
+		if err := writeBucket(out, bucket, export); err != nil {
 			return err
 		}
 	}
@@ -59,28 +61,26 @@ func Write(w io.Writer, file *logfile.Volume, bucket string) error {
 }
 
 // writeBucket writes the segments. The directory can have other files, and they can be secret.
-func writeBucket(out *tar.Writer, bucket fs.FS) error {
+func writeBucket(out *tar.Writer, bucket string, export *logfile.Export) error {
 	if err := out.WriteHeader(&tar.Header{Typeflag: tar.TypeDir, Name: bucketEntry, Mode: 0o700}); err != nil {
 		return err
 	}
-	return fs.WalkDir(bucket, ".", func(name string, e fs.DirEntry, err error) error {
+	return fs.WalkDir(os.DirFS(bucket), ".", func(name string, e fs.DirEntry, err error) error {
 		if name == "lost+found" {
 			return fs.SkipDir
 		}
-		if err != nil || e.IsDir() || !isSegment(name) {
+		stream, _, isSegment := segment.ParseName(name)
+		if err != nil || e.IsDir() || !isSegment {
 			return err
 		}
-		return writeSegment(out, bucket, name)
+		return writeSegment(out, bucket, name, export.Deleted(stream))
 	})
 }
 
-func isSegment(name string) bool {
-	_, _, ok := segment.ParseName(name)
-	return ok
-}
-
-func writeSegment(out *tar.Writer, bucket fs.FS, name string) error {
-	f, err := bucket.Open(name) // an upload replaces the name, and leaves the open file as it is
+// writeSegment writes a segment without the records through deleted. The bucket loses them later
+// than the archive.
+func writeSegment(out *tar.Writer, bucket, name string, deleted evtid.ID) error {
+	f, err := os.Open(filepath.Join(bucket, name)) // an upload replaces the name, and leaves the open file as it is
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil // expired
 	}
@@ -92,7 +92,37 @@ func writeSegment(out *tar.Writer, bucket fs.FS, name string) error {
 	if err != nil {
 		return err
 	}
-	return writeEntry(out, bucketEntry+name, info.Size(), f)
+	content := io.NewSectionReader(f, 0, info.Size())
+	if !deleted.IsZero() {
+		content, err = withoutDeleted(name, content, deleted)
+		if err != nil {
+			return err
+		}
+	}
+	return writeEntry(out, bucketEntry+name, content.Size(), content)
+}
+
+// withoutDeleted encodes a segment again if it has records at or below deleted.
+func withoutDeleted(name string, content *io.SectionReader, deleted evtid.ID) (*io.SectionReader, error) {
+	s, err := segment.Open(name, content.Size(), func(offset, n int64) ([]byte, error) {
+		return io.ReadAll(io.NewSectionReader(content, offset, n))
+	})
+	if err != nil {
+		return nil, err
+	}
+	if s.Oldest.IsZero() || deleted.Less(s.Oldest) {
+		return content, nil
+	}
+	records, err := s.Read(segment.Query{After: deleted, To: evtid.Max})
+	if err != nil {
+		return nil, err
+	}
+	s.Deleted = deleted
+	data, err := segment.Encode(s.Footer, records)
+	if err != nil {
+		return nil, err
+	}
+	return io.NewSectionReader(bytes.NewReader(data), 0, int64(len(data))), nil
 }
 
 func writeArchive(out *tar.Writer, export *logfile.Export) error {

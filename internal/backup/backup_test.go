@@ -140,9 +140,8 @@ func wantSame(t *testing.T, got, want data, keys ...string) {
 func TestABackupHasNoBytesOfRemovedRecords(t *testing.T) {
 	t.Parallel()
 	expire := func(through int) func(data) {
-		return func(d data) {
+		return func(d data) { // the bucket still has them until its next upload
 			check(d.t, d.Drop(d.t.Context(), orders, archive.Floor{Deleted: id(through)}))
-			check(d.t, d.Tend(d.t.Context(), orders))
 		}
 	}
 	for name, c := range map[string]struct {
@@ -176,6 +175,9 @@ func TestABackupHasNoBytesOfRemovedRecords(t *testing.T) {
 					t.Errorf("%s has the name of the removed key", where)
 				}
 			}
+			restored.erase("bob") // it uploads to the restored bucket, and then reads from that
+			d.erase("bob")
+			wantSame(t, restored, d)
 		})
 	}
 }
@@ -234,8 +236,8 @@ func TestABackupDoesNotDelayTheSweep(t *testing.T) {
 
 // interrupted is a download that calls do before the header of the entry with the number at.
 type interrupted struct {
-	to         io.Writer
-	do         func()
+	to          io.Writer
+	do          func()
 	at, entries int
 }
 

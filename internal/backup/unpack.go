@@ -18,6 +18,7 @@ import (
 	"github.com/evtlog/evtlog/internal/datadir"
 	"github.com/evtlog/evtlog/internal/floor"
 	"github.com/evtlog/evtlog/internal/logfile"
+	"github.com/evtlog/evtlog/internal/segment"
 )
 
 // Unpack creates the data directory dir, which appears once it is complete and verified. It returns
@@ -76,6 +77,11 @@ func extract(ctx context.Context, in *tar.Reader, file *logfile.Volume, bucket s
 			return err
 		}
 	}
+}
+
+func isSegment(name string) bool {
+	_, _, ok := segment.ParseName(name)
+	return ok
 }
 
 func extractSegment(bucket, name string, content io.Reader) error {

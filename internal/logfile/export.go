@@ -19,25 +19,28 @@ import (
 // a [Snapshot], it has no byte of a record below a floor. Nothing is swept until it is closed.
 type Export struct {
 	v *Volume
-	// dropped has the Floor.Dropped of each stream when the export began.
-	dropped map[evtlog.StreamName]evtid.ID
+	// floors has the floor of each stream when the export began.
+	floors map[evtlog.StreamName]archive.Floor
 }
 
 // Export begins an export. It will have the records that move to a bucket from now on, so a copy of
 // the bucket that begins later lacks none of the others. Close it.
 func (v *Volume) Export() (*Export, error) {
 	v.sweeper.pause.RLock()
-	e := &Export{v: v, dropped: map[evtlog.StreamName]evtid.ID{}}
+	e := &Export{v: v, floors: map[evtlog.StreamName]archive.Floor{}}
 	streams, err := v.Streams()
 	if err != nil {
 		e.Close()
 		return nil, err
 	}
 	for _, s := range streams {
-		e.dropped[s.Name] = s.Floor.Dropped
+		e.floors[s.Name] = s.Floor
 	}
 	return e, nil
 }
+
+// Deleted returns the id through which the records of a stream were deleted when the export began.
+func (e *Export) Deleted(stream evtlog.StreamName) evtid.ID { return e.floors[stream].Deleted }
 
 // Close lets the sweep continue. Call it once.
 func (e *Export) Close() { e.v.sweeper.pause.RUnlock() }
@@ -51,7 +54,7 @@ func (e *Export) Send(send func(command []byte) error) error {
 	}
 	inBucket := map[evtlog.StreamName]archive.Range{}
 	for _, s := range streams {
-		s.Floor.Dropped = evtid.Later(s.Floor.Deleted, e.dropped[s.Name])
+		s.Floor.Dropped = evtid.Later(s.Floor.Deleted, e.floors[s.Name].Dropped)
 		if err := e.sendStream(s, send); err != nil {
 			return err
 		}

@@ -120,7 +120,7 @@ var table = []row{
 	{path: "internal/testing/screenshots", may: []string{"internal/testing/browser"}},
 	{path: "internal/server", may: []string{"..."}, third: []string{"go.yaml.in/yaml/v3", prometheus}, tests: []string{"github.com/getkin/kin-openapi"}},
 	{path: "internal/datadir", may: []string{"internal/devredis"}},
-	{path: "internal/backup", may: []string{"archive", "archive/history", "internal/datadir", "internal/floor", "internal/logfile", "internal/segment"}},
+	{path: "internal/backup", may: []string{"evtid", "archive", "archive/history", "internal/datadir", "internal/floor", "internal/logfile", "internal/segment"}},
 	{path: "internal/httpclient", may: []string{".", "evtid", "internal/recordjson", "runtime"}},
 	{path: "internal/devredis", third: []string{miniredis}},
 	{path: "internal/testing/explore/...", may: []string{"..."}},
