@@ -8,7 +8,7 @@ const adoptedPrefix = "emq:@:"
 // Adopted reports whether the name is the Redis key itself. That is so if it has no '/', except
 // for a dead stream.
 func (s StreamName) Adopted() bool {
-	return !strings.Contains(string(s), "/") && !strings.HasSuffix(string(s), deadSuffix)
+	return !strings.Contains(string(s), "/") && !s.IsDead()
 }
 
 // base returns the beginning of all keys that evtlog makes for the stream. It has the slot of Key.

@@ -124,3 +124,39 @@ func TestRetryOfALetterWithoutItsRecord(t *testing.T) {
 		t.Errorf("after the drop the letter is %+v", l)
 	}
 }
+
+// Another program may write fields that an append rejects, and fields with the names of a letter's own.
+func TestRetriedRecordKeepsItsFields(t *testing.T) {
+	t.Parallel()
+	srv, rt, log := withStream(t, StreamConfig{})
+	var want []evtlog.Field
+	xadd := []string{"XADD", "emq:{q}:stream:s", "*"}
+	for i, name := range []string{"dead_id", "id", "dead_dead_id", "dead_reason", "data", "data", "key", "key"} {
+		want = append(want, evtlog.F(name, fmt.Sprint(i)))
+		xadd = append(xadd, name, fmt.Sprint(i))
+	}
+	srv.Do(xadd...)
+	g, got := log.Group("g"), make(chan []evtlog.Field, 10)
+	c, err := g.Consume(t.Context(), func(_ context.Context, d evtlog.Delivery) error {
+		got <- d.Fields
+		return evtlog.Dead("no")
+	}, ConsumerConfig{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := c.Drain(wait.Context(t)); err != nil {
+		t.Fatal(err)
+	}
+	letter := deadLetters(t, rt)[0]
+	if !slices.Equal(letter.Fields, want) {
+		t.Errorf("the letter has %q, want %q", letter.Fields, want)
+	}
+	if err := g.Retry(t.Context(), letter); err != nil {
+		t.Fatal(err)
+	}
+	for _, delivery := range []string{"the first delivery", "the retry"} {
+		if fields := wait.Receive(t, delivery, got); !slices.Equal(fields, want) {
+			t.Errorf("%s has %q, want %q", delivery, fields, want)
+		}
+	}
+}

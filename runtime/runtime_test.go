@@ -322,3 +322,30 @@ func TestTwoRuntimesInOneProcess(t *testing.T) {
 		}
 	}
 }
+
+func TestNoAppendTakesASecondEventOrKey(t *testing.T) {
+	t.Parallel()
+	rt := start(t, fixture.Process{
+		Redis: runtime.Redis{URL: redistest.Start(t).URL()}, Streams: []runtime.StreamConfig{{Name: "q/s"}},
+	})
+	ctx, log := bounded(t), rt.Stream("q/s")
+	for _, fields := range [][]evtlog.Field{
+		{evtlog.F("data", "1"), evtlog.F("data", "2")},
+		{evtlog.F("key", "ada"), evtlog.F("key", "bob")},
+	} {
+		errs := map[string]error{}
+		_, errs["Append"] = log.Append(ctx, fields...)
+		_, errs["Append to a key"] = log.Key("ada").Append(ctx, fields...)
+		_, errs["AppendBatch"] = log.AppendBatch(ctx, [][]evtlog.Field{nil, fields})
+		_, errs["AppendAtomic"] = log.AppendAtomic(ctx, evtlog.Guard{}, nil, fields)
+		_, errs["Announce"] = log.Announce(ctx, "paid", fields...)
+		for method, err := range errs {
+			if !errors.Is(err, evtlog.ErrBadField) {
+				t.Errorf("%s of %q: %v", method, fields, err)
+			}
+		}
+	}
+	if info, err := log.Info(ctx); err != nil || info.Length != 0 {
+		t.Errorf("%d records were written, %v", info.Length, err)
+	}
+}

@@ -71,7 +71,7 @@ func (s *Stream) writable(what string) error {
 func (s *Stream) Name() evtlog.StreamName { return s.name }
 
 // Append appends one record and returns its id, the receipt. The fields keep
-// their order; none may be called "id".
+// their order. None may be called "id", and at most one "data" or "key": see [evtlog.CheckFields].
 //
 // A nil error means committed, and so does an [*evtlog.NotReplicatedError], which
 // only [StreamConfig.Replicas] asks for: do not append the record again. An

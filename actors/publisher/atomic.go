@@ -60,7 +60,7 @@ func (p *Publisher) checkAtomic(records []evtlog.Record) (cost int, err error) {
 	}
 	size := 0
 	for i, r := range records {
-		if err := evtlog.CheckFields(r.Fields); err != nil {
+		if err := p.checkFields(r.Fields); err != nil {
 			return 0, fmt.Errorf("record %d of the atomic append: %w", i, err)
 		}
 		size, cost = size+evtlog.Size(r.Fields), cost+charge(r.Fields)

@@ -5,7 +5,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/internal/redislog"
 )
 
@@ -79,11 +78,6 @@ func (m *member) readRedrives() error {
 }
 
 func (m *member) redriveDelivery(r redislog.Redrive) *delivery {
-	for i, f := range r.Record.Fields {
-		if f.Name == fieldStoredID {
-			r.Record.Fields[i].Name = evtlog.IDField
-		}
-	}
 	d := m.pool.get()
 	*d = delivery{entry: redislog.Entry{Record: r.Record}, item: r.Item, attempts: r.Attempts + 1, uncounted: true, keyed: true, key: r.Item}
 	if m.cfg.Ordered {

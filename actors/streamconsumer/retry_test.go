@@ -199,7 +199,7 @@ func TestDeadLetterFields(t *testing.T) {
 		fields: []evtlog.Field{evtlog.F("id", "EVT00000000000"), evtlog.F("a", "1"), evtlog.F("a", "2")},
 	}
 	full := d.compose(false)
-	if full[0] != evtlog.F(fieldStoredID, "EVT00000000000") || full[1] != evtlog.F("a", "1") || full[2] != evtlog.F("a", "2") {
+	if full[0] != evtlog.F("dead_id", "EVT00000000000") || full[1] != evtlog.F("a", "1") || full[2] != evtlog.F("a", "2") {
 		t.Errorf("fields = %v", full)
 	}
 	if d.fields[0].Name != "id" {
