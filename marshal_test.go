@@ -136,6 +136,47 @@ func TestTypedDeadLettersOnlyWhatDoesNotDecode(t *testing.T) {
 	}
 }
 
+// decodes reports whether a typed handler gets the record. If not, it must be dead-lettered.
+func decodes[T any](t *testing.T, fields ...evtlog.Field) bool {
+	t.Helper()
+	handler := evtlog.Typed(func(context.Context, evtlog.Delivery, T) error { return nil })
+	err := handler(t.Context(), evtlog.Delivery{Record: recordOf(fields...)})
+	if _, dead := errors.AsType[*evtlog.DeadError](err); err != nil && !dead {
+		t.Errorf("%q: %v; want a dead letter", fields, err)
+	}
+	return err == nil
+}
+
+// anyObject decodes itself, so it has no members that could be missed.
+type anyObject struct{ size int }
+
+func (o *anyObject) UnmarshalJSON(text []byte) error {
+	o.size = len(text)
+	return nil
+}
+
+func TestTypedDeadLettersARecordWhoseEventWouldBeLost(t *testing.T) {
+	type count struct {
+		N int `json:"n,string"`
+	}
+	payload := evtlog.F("payload", `{"n":9}`)
+	for name, c := range map[string]struct{ got, want bool }{
+		"no field fits":           {decodes[count](t, payload, evtlog.F("key", "ada")), false},
+		"no field fits a pointer": {decodes[*count](t, payload), false},
+		"no fields":               {decodes[count](t), false},
+		"two events":              {decodes[int](t, evtlog.F("data", "1"), evtlog.F("data", "2")), false},
+		"a field fits":            {decodes[count](t, payload, evtlog.F("N", "0")), true},
+		"an embedded member fits": {decodes[struct{ count }](t, evtlog.F("n", "9")), true},
+		"a map":                   {decodes[map[string]string](t, payload), true},
+		"a method decodes":        {decodes[*anyObject](t, payload), true},
+		"nothing is wanted":       {decodes[struct{}](t, payload), true},
+	} {
+		if c.got != c.want {
+			t.Errorf("%s: handled is %t, want %t", name, c.got, c.want)
+		}
+	}
+}
+
 func ExampleMarshal() {
 	type Paid struct {
 		Customer string  `json:"customer"`
