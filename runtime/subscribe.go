@@ -34,7 +34,8 @@ func nextAttempt(attempt int, pause, held time.Duration) int {
 // The subscription is confirmed by the server before Subscribe returns.
 //
 // Errors do not end the sequence: continue the loop. A payload that is not a
-// flat JSON object of strings is yielded as an error. If the connection is
+// flat JSON object of strings is yielded as an error, together with an announcement
+// that has only its Event, if a scan of the text finds one. If the connection is
 // lost, the error is a *redislog.ConnError, and announcements are missed until
 // the next one is made. If Redis rejects that one, the error says why.
 // The sequence ends without an error if ctx ends or the
@@ -97,11 +98,14 @@ func receive(ctx context.Context, sub *redislog.Subscription, yield func(evtlog.
 
 // Publish announces something that is not a record of a stream, live and
 // at-most-once. job is a branded id of any kind; a malformed one is rejected
-// before anything is sent. It returns how many subscribers the server passed it
-// to.
+// before anything is sent, and so is a Prev without an ID. It returns how many
+// subscribers the server passed it to.
 func (rt *Runtime) Publish(ctx context.Context, queue string, a evtlog.Announcement) (receivers int64, err error) {
 	if err := evtid.ValidBranded(a.Job); err != nil {
 		return 0, err
+	}
+	if a.ID.IsZero() && !a.Prev.IsZero() {
+		return 0, &evtlog.FieldError{Name: feed.PrevName, Reason: "it is sent only with an ID; set ID, or leave Prev zero"}
 	}
 	return rt.client.Publish(ctx, queue, feed.AppendTo(nil, a))
 }

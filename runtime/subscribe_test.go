@@ -2,9 +2,12 @@ package runtime_test
 
 import (
 	"context"
+	"errors"
+	"iter"
 	"testing"
 
 	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
@@ -71,5 +74,39 @@ func TestSubscriptionWithoutALoopEndsWithItsContext(t *testing.T) {
 	wait.For(t, "the end of the subscription", func() bool { return subscribers(srv, "q") == ":0" })
 	for a, err := range events {
 		t.Errorf("it yielded %+v, %v", a, err)
+	}
+}
+
+func TestAnnouncementThatDoesNotParseHasItsName(t *testing.T) {
+	t.Parallel()
+	srv := redistest.Start(t)
+	rt := start(t, fixture.Process{Redis: runtime.Redis{URL: srv.URL()}})
+	events, err := rt.Subscribe(bounded(t), "q")
+	if err != nil {
+		t.Fatal(err)
+	}
+	next, stop := iter.Pull2(events)
+	defer stop()
+	for payload, want := range map[string]string{
+		`{"event":"progress","progress":50}`:                    "progress",
+		`{"event":"failed","say "hi"":"x"}`:                     "failed",
+		`{"event":"scored","evt":"EVT0KHTOWnGLuC","prev":"41"}`: "scored",
+		`{"event":"a\/b","n":1}`:                                "a/b",
+		`{"event":"a\x"}`:                                       `a\x`,
+		`no name`:                                               "",
+	} {
+		srv.Do("PUBLISH", "emq:{q}:events", payload)
+		if a, err, _ := next(); err == nil || a.Event != want {
+			t.Errorf("%s: %+v, %v; want the name %q and an error", payload, a, err, want)
+		}
+	}
+}
+
+func TestPublishRejectsPrevWithoutID(t *testing.T) {
+	t.Parallel()
+	rt := start(t, fixture.Process{Redis: runtime.Redis{URL: redistest.Start(t).URL()}})
+	_, err := rt.Publish(bounded(t), "q", evtlog.Announcement{Event: "tick", Job: job, Prev: evtid.Max})
+	if !errors.Is(err, evtlog.ErrBadField) {
+		t.Errorf("got %v", err)
 	}
 }

@@ -40,13 +40,24 @@ func Scan(payload []byte) (name []byte, ok bool) {
 // An evt member that is no EVT id is an ordinary extra, and so is prev without evt,
 // since other programs may use these names as they like. A prev that is no EVT id
 // beside an evt that is one is rejected: it would hide a gap.
+//
+// With an error, the announcement has only the Event that [Scan] finds.
 func Decode(payload []byte) (evtlog.Announcement, error) {
 	a, err := announcement(members(string(payload)))
 	if err != nil {
-		name, _ := Scan(payload)
-		return evtlog.Announcement{}, fmt.Errorf("feed: the payload of event %.64q is not an announcement: %w; correct the program that has published it", name, err)
+		name := scanEvent(payload)
+		return evtlog.Announcement{Event: name}, fmt.Errorf("feed: the payload of event %.64q is not an announcement: %w; correct the program that has published it", name, err)
 	}
 	return a, nil
+}
+
+// scanEvent returns the name that Scan finds, or "". It resolves the escapes if they are valid.
+func scanEvent(payload []byte) string {
+	scanned, _ := Scan(payload)
+	if name, ok := unquote(`"` + string(scanned) + `"`); ok {
+		return name
+	}
+	return string(scanned)
 }
 
 func announcement(rest []evtlog.Field) (a evtlog.Announcement, err error) {
