@@ -23,7 +23,7 @@ const appendTimeout = 30 * time.Second
 func (h *Handler) append(w http.ResponseWriter, r *http.Request, log *runtime.Stream) error {
 	guard, guardErr := parseGuard(r)
 	wait, waitErr := parseWait(log, r)
-	if err := cmp.Or(checkHeaders(r.Header), checkSpelling(r), guardErr, waitErr); err != nil {
+	if err := cmp.Or(checkHeaders(r.Header), guardErr, waitErr); err != nil {
 		return err
 	}
 	body, release, err := h.readBody(w, r)
@@ -84,6 +84,11 @@ func checkHeaders(head http.Header) error {
 	case media == "", media == "application/json", strings.HasSuffix(media, "+json"), media == "application/x-www-form-urlencoded":
 	default:
 		return &rejection{http.StatusConflict, fmt.Errorf("the content type is %s; the stream takes application/json, or a type that ends in +json", media)}
+	}
+	for _, name := range []string{"If-Last", "If-Match"} {
+		if head.Get(name) != "" {
+			return badRequest("the header %s is not supported; send the parameter if-last", name)
+		}
 	}
 	for _, name := range []string{"Producer-Id", "Producer-Epoch", "Producer-Seq", "Stream-Seq", "Stream-Closed"} {
 		if len(head.Values(name)) > 0 {

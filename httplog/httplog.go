@@ -193,6 +193,9 @@ func (h *Handler) serve(w http.ResponseWriter, r *http.Request) error {
 	if log == nil {
 		return &rejection{http.StatusNotFound, fmt.Errorf("there is no stream %s; the server's configuration declares streams", name)}
 	}
+	if err := checkParameters(r.URL.Query(), access); err != nil {
+		return err
+	}
 	log, err := selectKey(log, r)
 	if err != nil {
 		return err

@@ -3,6 +3,7 @@ package httplog
 import (
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 
 	"github.com/evtlog/evtlog"
@@ -37,27 +38,50 @@ func selectKey(log *runtime.Stream, r *http.Request) (*runtime.Stream, error) {
 	return log.Key(key), nil
 }
 
-var withoutSeparators = strings.NewReplacer("-", "", "_", "")
+// parameters are the names in a query that the handler reads, for each kind of access.
+var parameters = map[Access][]string{
+	Read:   {"key", "offset", "from", "to", "live", "cursor"},
+	Append: {"key", "if-last", "wait", "records"},
+}
 
-// checkSpelling rejects an append that would silently lose its key or a guard. Other unknown
-// parameters pass, because Authorize or middleware may read them.
-func checkSpelling(r *http.Request) error {
-	for name := range r.URL.Query() {
-		switch plain := withoutSeparators.Replace(strings.ToLower(name)); {
-		case plain == "key" && name != "key":
-			return badRequest("the parameter %.40s is unknown; send the parameter key", name)
-		case plain == "iflast" && name != "if-last":
-			return badRequest("the parameter %.40s is unknown; send the parameter if-last", name)
-		case plain == "idempotencykey":
-			return badRequest("the parameter %.40s is unknown; send the header Idempotency-Key", name)
+// checkParameters rejects a parameter that is meant for the handler, and would be ignored. Other
+// unknown parameters pass, because Authorize or middleware may read them.
+func checkParameters(query url.Values, access Access) error {
+	for name := range query {
+		if slices.Contains(parameters[access], name) {
+			continue
 		}
-	}
-	for _, name := range []string{"If-Last", "If-Match"} {
-		if r.Header.Get(name) != "" {
-			return badRequest("the header %s is not supported; send the parameter if-last", name)
+		if advice := adviceFor(name, access); advice != "" {
+			return badRequest("the parameter %.40s would be ignored; %s", name, advice)
 		}
 	}
 	return nil
+}
+
+// adviceFor says what to send in place of an unknown parameter, or "" if it resembles no known one.
+func adviceFor(name string, access Access) string {
+	resembles := func(known string) bool { return plainName(known) == plainName(name) }
+	if i := slices.IndexFunc(parameters[access], resembles); i >= 0 {
+		return "send the parameter " + parameters[access][i]
+	}
+	switch {
+	case slices.ContainsFunc(parameters[Read], resembles):
+		return "send it only with a GET"
+	case slices.ContainsFunc(parameters[Append], resembles):
+		return "send it only with a POST"
+	case resembles("idempotency-key"):
+		return "send the header Idempotency-Key"
+	case resembles("limit"), resembles("reverse"):
+		return "narrow a read with from and to"
+	}
+	return ""
+}
+
+var withoutSeparators = strings.NewReplacer("-", "", "_", "")
+
+// plainName removes the case, the separators and the plural from a name.
+func plainName(name string) string {
+	return strings.TrimSuffix(withoutSeparators.Replace(strings.ToLower(name)), "s")
 }
 
 // parseGuard reads the header Idempotency-Key and the parameter if-last.

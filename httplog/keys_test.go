@@ -86,6 +86,31 @@ func TestMisspeltGuardsAppendNothing(t *testing.T) {
 	s.do("POST", "/cm/feed?api_key=1", `1`).want(t, "a parameter for Authorize", 204, "")
 }
 
+func TestASecondEventOrKeyAppendsNothing(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, Options{})
+	for _, record := range []string{`{"data":1,"data":2}`, `{"data":1,"fields":{"data":"2"}}`, `{"key":"a","fields":{"key":"b"}}`} {
+		s.do("POST", "/cm/feed?records&key=a", record).want(t, record, 400, "second")
+	}
+	s.wantLength(0)
+}
+
+func TestParametersThatWouldBeIgnoredAreRejected(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, Options{})
+	for query, hint := range map[string]string{
+		"Key=ada": "parameter key", "OFFSET=now": "parameter offset", "limit=1": "limit", "reverse": "reverse", "if-last=-1": "POST",
+		"from=": "from is empty", "to=1h&to=2h": "to is empty or repeated", "offset=now&live=sse&live=long-poll": "live is empty or repeated",
+	} {
+		s.get("/cm/feed?"+query).want(t, query, 400, hint)
+	}
+	for query, hint := range map[string]string{"Wait=archive": "parameter wait", "record": "parameter records", "offset=-1": "GET"} {
+		s.do("POST", "/cm/feed?"+query, `1`).want(t, query, 400, hint)
+	}
+	s.wantLength(0)
+	s.get("/cm/feed?api_key=1").want(t, "a parameter for Authorize", 200, "")
+}
+
 // unreadable is an archive that only takes records.
 type unreadable struct{ archive.Archive }
 

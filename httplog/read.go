@@ -40,6 +40,11 @@ var (
 // read serves GET and HEAD.
 func (h *Handler) read(w http.ResponseWriter, r *http.Request, log *runtime.Stream, c content) error {
 	query := r.URL.Query()
+	for _, name := range []string{"live", "from", "to"} {
+		if _, err := single(name, query[name]); err != nil {
+			return err
+		}
+	}
 	live := query.Get("live")
 	from, err := begin(query, r.Header.Get("Last-Event-ID"))
 	if err != nil {

@@ -35,10 +35,16 @@ func openS3(location string) (Store, error) {
 	if err := s3utils.CheckValidBucketName(u.Host); err != nil {
 		return nil, fmt.Errorf("%q: %w", u.Host, err)
 	}
-	query := u.Query()
-	for name := range query {
+	query, err := url.ParseQuery(u.RawQuery) // URL.Query would drop a malformed endpoint, and the records would go to AWS
+	if err != nil {
+		return nil, errors.New("the parameters cannot be parsed; join them with &, and percent-encode special characters")
+	}
+	for name, values := range query {
 		if name != "endpoint" && name != "region" {
 			return nil, fmt.Errorf("the parameter %q is unknown; use endpoint and region", name)
+		}
+		if len(values) > 1 || values[0] == "" {
+			return nil, fmt.Errorf("the parameter %s is empty or repeated; give one value, or leave it out", name)
 		}
 	}
 	address := cmp.Or(query.Get("endpoint"), os.Getenv("AWS_ENDPOINT_URL_S3"), os.Getenv("AWS_ENDPOINT_URL"), "https://s3.amazonaws.com")

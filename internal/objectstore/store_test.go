@@ -60,12 +60,15 @@ func TestWrongLocations(t *testing.T) {
 	for location, want := range map[string]string{
 		"":           "empty",
 		"s3:/events": "s3://bucket",
-		"s3://events?endpoint=https://me:hidden@host": "AWS_SECRET_ACCESS_KEY",
-		"gs://events":                    "s3://bucket",
-		"s3://":                          "empty",
-		"s3://me:hidden@events":          "AWS_SECRET_ACCESS_KEY",
-		"s3://events?secret=hidden":      "endpoint and region",
-		"s3://events?endpoint=host:9000": "http://host:port",
+		"s3://events?endpoint=https://me:hidden@host":    "AWS_SECRET_ACCESS_KEY",
+		"s3://events?endpoint=http://host;region=hidden": "with &",
+		"s3://events?endpoint=":                          "one value",
+		"s3://events?region=a&region=b":                  "one value",
+		"gs://events":                                    "s3://bucket",
+		"s3://":                                          "empty",
+		"s3://me:hidden@events":                          "AWS_SECRET_ACCESS_KEY",
+		"s3://events?secret=hidden":                      "endpoint and region",
+		"s3://events?endpoint=host:9000":                 "http://host:port",
 	} {
 		if _, err := Open(location); err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "hidden") {
 			t.Errorf("%q: %v; want %q", location, err, want)

@@ -42,6 +42,7 @@ func TestParseURLRejectsWithoutTellingSecrets(t *testing.T) {
 		"redis://h/hunter2", "redis://h/-1", "redis://h/99999999999", "redis://h?hunter2=1", "redis://h?",
 		"redis://u/hunter2@h", "redis://:hunter2 @h", "redis://:hunter2%zz@h", "redis://h:hunter2",
 		"unix://hunter2/r.sock", "unix://", "unix:///r.sock?hunter2=1", "unix:///r.sock?db=hunter2", "unix:///r.sock#hunter2",
+		"redis+sentinel://h/m?sentinel_password=hunter2%zz", "rediss://h?ca=/a;hunter2", "unix:///r.sock?db=1&db=2", "redis://h?password_file=",
 	} {
 		_, err := parseURL(url)
 		var config *evtlog.ConfigError

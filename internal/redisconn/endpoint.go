@@ -2,7 +2,6 @@ package redisconn
 
 import (
 	"cmp"
-	"maps"
 	"net"
 	"net/url"
 	"slices"
@@ -106,16 +105,18 @@ func parseServers(u *url.URL, more []string) (endpoint, error) {
 
 // knowParameters rejects parameters that are not in the list.
 func knowParameters(u *url.URL, known ...string) error {
-	names := slices.Collect(maps.Keys(u.Query()))
-	if u.ForceQuery { // a lone '?'
-		names = append(names, "")
+	query, err := url.ParseQuery(u.RawQuery) // URL.Query would drop a malformed parameter
+	if err != nil || u.ForceQuery {
+		return badURL("its parameters cannot be parsed; join them with &, and percent-encode special characters in a password")
 	}
-	for _, name := range names {
+	for name, values := range query {
 		if !slices.Contains(known, name) {
 			return badURL("its only parameters may be " + strings.Join(known, ", ") + "; percent-encode '?' in the password")
 		}
+		if len(values) > 1 || values[0] == "" {
+			return badURL("its parameter " + name + " is empty or repeated; give one value, or leave it out")
+		}
 	}
-	query := u.Query()
 	if (query.Has("ca") || query.Has("server_name")) && !strings.HasPrefix(u.Scheme, "rediss") {
 		return badURL("it has ca or server_name and does not encrypt; write rediss")
 	}
