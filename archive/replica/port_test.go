@@ -131,6 +131,9 @@ func TestNewCertificate(t *testing.T) {
 			t.Error("the check does not show the broken file")
 		}
 	}
+	if lines, _ := probe(n.checks()); !strings.Contains(lines, "[-]certificate failed\n") {
+		t.Errorf("a probe needs no token, so it must name the check and no reason:\n%s", lines)
+	}
 }
 
 // A certificate that fits half of what a node does is rejected at the start.

@@ -124,8 +124,8 @@ func (n *Node) checks() []*pb.Check {
 	return append(checks, check("leader", true, leader), check("caught-up", true, level), check("member", false, vote))
 }
 
-// probe writes checks as "[+]name ok" or "[-]name reason" lines. ok is false if a
-// required one fails.
+// probe writes checks as "[+]name ok" or "[-]name failed" lines. ok is false if a
+// required one fails. A probe needs no token, so only the status has the reasons.
 func probe(checks []*pb.Check) (lines string, ok bool) {
 	var b strings.Builder
 	ok = true
@@ -134,7 +134,7 @@ func probe(checks []*pb.Check) (lines string, ok bool) {
 			fmt.Fprintf(&b, "[+]%s ok\n", c.GetName())
 			continue
 		}
-		fmt.Fprintf(&b, "[-]%s %s\n", c.GetName(), c.GetDetail())
+		fmt.Fprintf(&b, "[-]%s failed\n", c.GetName())
 		ok = ok && !c.GetRequired()
 	}
 	return b.String(), ok

@@ -77,7 +77,7 @@ func TestServeAdoptsAStreamOfPlainClients(t *testing.T) {
 			return strings.Contains(bodyOf(resp, err), text) == want && err == nil && resp.StatusCode == http.StatusOK
 		})
 	}
-	waits(`group "mail:v1"`, true)
+	waits("archiver degraded", true)
 
 	worker := &plainWorker{Conn: conn}
 	add("*", 1000)
@@ -86,12 +86,12 @@ func TestServeAdoptsAStreamOfPlainClients(t *testing.T) {
 	add("*", 1000)
 	worker.take(t, 1800, func() { length(1800) })
 	length(100)
-	waits("mail:v1", false)
+	waits("archiver degraded", false)
 	if body := bodyOf(http.Get("http://" + public + "/orders")); !strings.Contains(body, `{"n":"1"}`) {
 		t.Errorf("GET /orders: %.200s", body)
 	}
 	_ = cmd.Process.Signal(syscall.SIGTERM)
-	if err := cmd.Wait(); err != nil || strings.Contains(log.String(), "lost") {
+	if err := cmd.Wait(); err != nil || strings.Contains(log.String(), "lost") || !strings.Contains(log.String(), "mail:v1") {
 		t.Errorf("the server ended with %v:\n%s", err, &log)
 	}
 

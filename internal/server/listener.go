@@ -102,6 +102,8 @@ func (p *probes) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
+// ready names the components that are not ready. The port needs no token, so their errors are left
+// out: they may have the keys of records, addresses and paths.
 func ready(w http.ResponseWriter, rt *runtime.Runtime) {
 	health := rt.Health()
 	if health.State != evtlog.Ready && health.State != evtlog.Degraded {
@@ -110,7 +112,7 @@ func ready(w http.ResponseWriter, rt *runtime.Runtime) {
 	fmt.Fprintln(w, health.State)
 	for _, c := range health.Components {
 		if c.State != evtlog.Ready {
-			fmt.Fprintln(w, c.Path, c.State, c.Err)
+			fmt.Fprintln(w, c.Path, c.State)
 		}
 	}
 }
