@@ -12,7 +12,8 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
-	"go.yaml.in/yaml/v3"
+
+	"github.com/evtlog/evtlog/internal/strictyaml"
 )
 
 // connectionFlags may also come from the environment and from a context, in this order.
@@ -35,18 +36,18 @@ func contextsFile() (string, error) {
 	return filepath.Join(dir, "evtlog", "contexts.yaml"), err
 }
 
-// readContexts returns the file's content. There need not be a file.
+// readContexts returns the file's content. The file may be missing, unless $EVTLOG_CONTEXTS names it.
 func readContexts() (c contexts, err error) {
 	path, err := contextsFile()
 	if err != nil {
 		return c, nil //nolint:nilerr // without a home there is no file
 	}
 	text, err := os.ReadFile(path)
-	if errors.Is(err, fs.ErrNotExist) {
+	if errors.Is(err, fs.ErrNotExist) && os.Getenv("EVTLOG_CONTEXTS") == "" {
 		return c, nil
 	}
 	if err == nil {
-		err = yaml.Unmarshal(text, &c)
+		err = strictyaml.Decode(text, &c)
 	}
 	if err != nil {
 		return c, usage(fmt.Errorf("contexts: %s: %w", path, err))
@@ -54,7 +55,7 @@ func readContexts() (c contexts, err error) {
 	for name, settings := range c.Contexts {
 		for key := range settings {
 			if !slices.Contains(connectionFlags, key) {
-				return c, usage(fmt.Errorf("contexts: %s: %s of %s is not known; use %s", path, key, name, strings.Join(connectionFlags, ", ")))
+				return c, usage(fmt.Errorf("contexts: %s: in the context %s, %s is unknown; use %s", path, name, strictyaml.Key(key), strings.Join(connectionFlags, ", ")))
 			}
 		}
 	}

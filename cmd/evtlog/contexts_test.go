@@ -75,6 +75,23 @@ func TestContextCommand(t *testing.T) {
 	}
 }
 
+func TestMistakesInTheContextsAreRejectedWithoutTheirSecrets(t *testing.T) {
+	for text, want := range map[string]string{
+		"curent: prod": "curent",
+		"contexts: {a: {redis:redis://:hidden@host}}": "space after each colon",
+		"contexts: {a: hidden}":                       "line 1",
+	} {
+		t.Setenv("EVTLOG_CONTEXTS", writeFile(t, "contexts.yaml", text))
+		if code, _, stderr := cli(t, "", "context"); code != exitUsage || !strings.Contains(stderr, want) || strings.Contains(stderr, "hidden") {
+			t.Errorf("%s: exit %d: %s", text, code, stderr)
+		}
+	}
+	t.Setenv("EVTLOG_CONTEXTS", "/no/such/contexts.yaml")
+	if code, _, stderr := cli(t, "", "context"); code != exitUsage || !strings.Contains(stderr, "/no/such") {
+		t.Errorf("a file that is named and missing: exit %d: %s", code, stderr)
+	}
+}
+
 // The file of "evtlog serve" wins over the current context, a flag over the file.
 func TestServeRedis(t *testing.T) {
 	t.Setenv("EVTLOG_CONTEXTS", writeFile(t, "contexts.yaml", testContexts))

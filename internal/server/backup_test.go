@@ -61,7 +61,7 @@ func TestABackupAfterAnErasureHasNeitherTheRecordNorItsDeadLetter(t *testing.T) 
 func TestABackupNeedsAnAdminTokenForAllStreams(t *testing.T) {
 	t.Parallel()
 	const limited = operator + "-of-one"
-	tokens := file(t, reader+" read\n"+writer+" append\n"+operator+" admin\n"+limited+" admin a/b")
+	tokens := file(t, reader+" read\n"+writer+" append\n"+operator+" admin\n"+limited+" append a/b")
 	s := start(t, Config{Data: datadir.Dir(t.TempDir()), Streams: []Stream{{Name: "a/b"}}, HTTP: HTTP{Tokens: tokens}})
 	for token, want := range map[string]int{"unknown": 401, limited: 401, reader: 403, writer: 403, operator: 200} {
 		if got := request(t, s.URL()+backupPath, token).StatusCode; got != want {

@@ -1,21 +1,19 @@
 package server
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
-	"io"
 	"net"
 	"os"
 	"slices"
 	"strings"
 	"time"
 
-	"go.yaml.in/yaml/v3"
-
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/internal/datadir"
 	"github.com/evtlog/evtlog/internal/httpio"
+	"github.com/evtlog/evtlog/internal/replica/api"
+	"github.com/evtlog/evtlog/internal/strictyaml"
 	"github.com/evtlog/evtlog/internal/timearg"
 	"github.com/evtlog/evtlog/runtime"
 )
@@ -130,7 +128,7 @@ func Load(path string, environ func(string) (string, bool)) (Config, error) {
 		if err != nil {
 			return c, fmt.Errorf("serve: read the configuration: %w", err)
 		}
-		if err := decode(text, &c); err != nil {
+		if err := strictyaml.Decode(text, &c); err != nil {
 			return c, &evtlog.ConfigError{Field: path, Reason: err.Error(), Hint: "see examples/serve.yaml for all keys", Err: err}
 		}
 	}
@@ -138,16 +136,6 @@ func Load(path string, environ func(string) (string, bool)) (Config, error) {
 		return c, err
 	}
 	return c.withDefaults(), nil
-}
-
-// decode rejects keys that it does not know.
-func decode(text []byte, into any) error {
-	d := yaml.NewDecoder(bytes.NewReader(text))
-	d.KnownFields(true)
-	if err := d.Decode(into); !errors.Is(err, io.EOF) {
-		return err
-	}
-	return nil
 }
 
 func (c Config) withDefaults() Config {
@@ -183,6 +171,9 @@ func (c Config) validate() error {
 	if err := c.checkConsumers(); err != nil {
 		return err
 	}
+	if err := api.CheckPaths(c.HTTP.Cert, c.HTTP.Key); err != nil {
+		return reject("http.cert or http.key", "", err.Error(), "")
+	}
 	switch {
 	case len(c.Streams) == 0:
 		return reject("streams", "", "the list is empty", "name the streams to serve, as in: evtlog serve --data DIR shop/orders")
@@ -192,6 +183,8 @@ func (c Config) validate() error {
 		return reject("http.console", "true", "the queue console of the streams has the path of the console", "leave out http.console")
 	case c.Archive.File != "" && len(c.Archive.Nodes) > 0:
 		return reject("archive", c.Archive.File, "it has both file and nodes", "leave one of them out")
+	case len(c.Archive.Nodes) == 0 && c.Archive.CA+c.Archive.Cert+c.Archive.Key != "":
+		return reject("archive.nodes", "", "ca, cert and key are for TLS to the nodes", "set it, or leave them out")
 	case c.Archive.Bucket != "" && !c.Archive.configured():
 		return reject("archive.bucket", "", "records reach a bucket through an archive", "set archive.file or archive.nodes")
 	case c.Archive.Bucket == "" && (c.Archive.UploadEvery != 0 || c.Archive.Local != 0):

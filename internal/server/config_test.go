@@ -62,6 +62,10 @@ func TestRefusedConfigurations(t *testing.T) {
 		"streams: [{name: a/b}]\nhttp: {listen: ':4437'}":                         "http.listen",
 		"streams: [{name: a/b}]\nhttp: {cert: x}":                                 "http.cert",
 		"streams: [{name: a/b}]\narchive: {file: x, nodes: [a:1]}":                "archive",
+		"streams: [{name: a/b}]\n---\nhttp: {tokens: x}":                          "second document",
+		"streams: [{name: a/b, read_only: true, keep_last: 1}]":                   "ReadOnly",
+		"streams: [{name: a/b, read_only: true, idempotency_window: 1h}]":         "ReadOnly",
+		"streams: [{name: a/b}]\narchive: {file: x, ca: ca.pem}":                  "archive.nodes",
 		"streams: [{name: 'a b/c'}]":                                              "Name",
 		"streams: [{name: emq:feed}]":                                             "queue",
 		"streams: [{name: a/b}, {name: a/b}]":                                     "declare it once",
@@ -138,6 +142,61 @@ func TestCheckWarnsOfTokensWithoutTLS(t *testing.T) {
 		plan, err := Config{HTTP: HTTP{Listen: listen, Tokens: file(t, reader+" read")}, Streams: []Stream{{Name: "a/b"}}}.withDefaults().Check()
 		if err != nil || strings.Contains(plan, "cleartext") != want {
 			t.Errorf("%s: %q, %v", listen, plan, err)
+		}
+	}
+}
+
+func TestErrorsOfTheConfigurationShowNoSecret(t *testing.T) {
+	t.Parallel()
+	const pem = "-----BEGIN PRIVATE KEY-----\nhidden\n-----END PRIVATE KEY-----"
+	cert, _ := certify(t, t.TempDir(), 1)
+	check := func(text, want string, variables ...string) {
+		t.Helper()
+		c, err := Load(file(t, text), environment(variables...))
+		if err == nil {
+			c.Streams = []Stream{{Name: "a/b"}}
+			_, err = c.Check()
+		}
+		if err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "hidden") {
+			t.Errorf("%q %q: %v; want %q and no secret", text, variables, err, want)
+		}
+	}
+	for consumers, want := range map[string]string{
+		`[{strem: a/b, secret: whsec_hidden}]`: "strem",
+		`[{secret:whsec_hidden}]`:              "space after each colon",
+		`[{push:http://w/hidden}]`:             "space after each colon",
+		`[{a:hidden, a:hidden}]`:               "twice",
+		`[{secret: *hidden}]`:                  "quotes",
+		`[{secret: !!int hidden}]`:             "quotes",
+		`[{workers: hidden}]`:                  "line 1",
+		`[{workers: !hidden x}]`:               "line 1",
+		`[hidden]`:                             "line 1",
+		`[{secret: "hidden}]`:                  "end of stream",
+	} {
+		check("consumers: "+consumers, want)
+		check("", want, "EVTLOG_CONSUMERS", consumers)
+	}
+	// The content of a file is given in place of its path.
+	check("", "http.tokens", "EVTLOG_HTTP_TOKENS", "0123456789hidden append")
+	check("http: {cert: "+cert+"}", "path", "EVTLOG_HTTP_KEY", pem)
+	check("http: {key: k}", "path", "EVTLOG_HTTP_CERT", pem)
+	check("", "path", "EVTLOG_HTTP_CERT", pem)
+	check("archive: {nodes: [a:1], ca: "+cert+", cert: "+cert+"}", "path", "EVTLOG_ARCHIVE_KEY", pem)
+}
+
+func TestTokensThatWouldGrantOtherRightsAreRejected(t *testing.T) {
+	t.Parallel()
+	for text, want := range map[string]string{
+		writer + " append shop/orders # not payments":    "line of its own",
+		writer + " append orders# not payments":          "line of its own",
+		writer + " append # shop/orders":                 "line of its own",
+		writer + " read a/b\n" + writer + " append":      "earlier line",
+		writer + " admin shop/orders":                    "all streams",
+		writer + " read a/b " + reader + "/hidden+ read": "word 4",
+	} {
+		_, err := ReadTokens(file(t, text))
+		if err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "0123") {
+			t.Errorf("%q: %v; want %q and no token", text, err, want)
 		}
 	}
 }

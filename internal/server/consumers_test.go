@@ -1,21 +1,26 @@
 package server
 
 import (
+	"context"
+	"errors"
 	"io"
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/internal/strictyaml"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
+	"github.com/evtlog/evtlog/runtime"
 )
 
 func withConsumer(t *testing.T, consumer string) (c Config) {
 	t.Helper()
-	if err := decode([]byte(`{streams: [{name: q/s}], http: {listen: "127.0.0.1:0"}, health: {listen: off}, consumers: [{`+consumer+`}]}`), &c); err != nil {
+	if err := strictyaml.Decode([]byte(`{streams: [{name: q/s}], http: {listen: "127.0.0.1:0"}, health: {listen: off}, consumers: [{`+consumer+`}]}`), &c); err != nil {
 		t.Fatal(err)
 	}
 	return c.withDefaults()
@@ -56,5 +61,44 @@ func TestServerPushes(t *testing.T) {
 	}
 	if body := wait.Receive(t, "the push", bodies); !strings.HasSuffix(body, `"key":"ada","data":[1]}`) {
 		t.Errorf("the body is %s", body)
+	}
+}
+
+func TestHealthPortShowsNoKeyAndNoError(t *testing.T) {
+	t.Parallel()
+	s, err := Start(t.Context(), Config{
+		Redis: Redis{URL: redistest.Start(t).URL()}, Streams: []Stream{{Name: "q/s"}},
+		HTTP: HTTP{Listen: "127.0.0.1:0"}, Health: Health{Listen: "127.0.0.1:0"},
+	}.withDefaults(), slog.New(slog.DiscardHandler))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer s.Stop(wait.Context(t))
+	// With room for one failed record, the first failure blocks the group.
+	fail := func(context.Context, evtlog.Delivery) error {
+		return evtlog.RetryAfter(time.Hour, errors.New("hidden"))
+	}
+	log := s.rt.Stream("q/s")
+	if _, err := log.Group("g").Consume(t.Context(), fail, runtime.ConsumerConfig{Ordered: true, MaxWaiting: 1}); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := log.Key("hidden@example.com").Append(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	var blocked runtime.Component
+	wait.For(t, "a blocked group", func() bool {
+		for _, c := range s.rt.Health().Components {
+			if c.State == evtlog.Degraded && strings.Contains(c.Path, "/group/g/") {
+				blocked = c
+			}
+		}
+		return blocked.Err != nil
+	})
+	for path, want := range map[string]string{"/readyz": blocked.Path + " degraded\n", "/metrics": `group="g"`, "/livez": "ok"} {
+		reply := httptest.NewRecorder()
+		s.health.server.Handler.ServeHTTP(reply, httptest.NewRequest(http.MethodGet, path, nil))
+		if text := reply.Body.String(); !strings.Contains(text, want) || strings.Contains(text, "hidden") || strings.Contains(text, blocked.Err.Error()) {
+			t.Errorf("%s must have %q, and no key or error:\n%s", path, want, text)
+		}
 	}
 }

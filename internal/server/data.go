@@ -23,7 +23,7 @@ func (c Config) withData() Config {
 	c.HTTP.Console = true
 	c.Streams = slices.Clone(c.Streams)
 	for i, s := range c.Streams {
-		if c.private() && s.keep().All() {
+		if c.private() && !s.ReadOnly && s.keep().All() {
 			c.Streams[i].KeepLast = privateKeep
 		}
 	}

@@ -6,10 +6,11 @@ import (
 	"strings"
 
 	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/internal/strictyaml"
 )
 
 // fromEnvironment sets the keys that have a variable. An empty variable is one that is
-// not set.
+// not set. An error does not show the value, which may have a secret.
 func fromEnvironment(c *Config, environ func(string) (string, bool)) error {
 	for _, k := range keys(reflect.ValueOf(c).Elem(), "") {
 		text, ok := environ(k.variable())
@@ -21,8 +22,8 @@ func fromEnvironment(c *Config, environ func(string) (string, bool)) error {
 			continue
 		}
 		k.value.SetZero()
-		if err := decode([]byte(text), k.value.Addr().Interface()); err != nil {
-			return &evtlog.ConfigError{Field: "$" + k.variable(), Value: text, Reason: err.Error(), Hint: fmt.Sprintf("write it as the value of %s in the file", k.path), Err: err}
+		if err := strictyaml.Decode([]byte(text), k.value.Addr().Interface()); err != nil {
+			return &evtlog.ConfigError{Field: "$" + k.variable(), Reason: err.Error(), Hint: fmt.Sprintf("write it as the value of %s in the file", k.path), Err: err}
 		}
 	}
 	return nil

@@ -39,11 +39,13 @@ type grant struct {
 //	5nQ0b1Yk3m…  append  shop/orders shop/carts
 //	Zr81pWc0aJ…  read
 //
-// Who may append may also read. Lines that begin with # are comments.
+// Who may append may also read. Lines that begin with # are comments. A # elsewhere is an error:
+// ignoring the rest of the line would make "append # shop/orders" a token for all streams.
 func ReadTokens(path string) (Tokens, error) {
 	file, err := os.Open(path)
 	if err != nil {
-		return nil, fmt.Errorf("serve: read the tokens: %w", err)
+		// The path is left out, because a token may stand in its place.
+		return nil, fmt.Errorf("serve: http.tokens: %w; give the path of a file of tokens", errors.Unwrap(err))
 	}
 	defer file.Close()
 	tokens := Tokens{}
@@ -75,14 +77,24 @@ func (t Tokens) add(words []string) error {
 	if g.access != httplog.Read && g.access != httplog.Append && g.access != admin {
 		return errors.New(`the second word says what the token allows: "read" or "append", or "admin" for changes in the console`)
 	}
-	for _, word := range words[2:] {
+	for i, word := range words[2:] {
 		name := evtlog.StreamName(word)
-		if err := name.Check(); err != nil {
-			return err
+		if strings.Contains(word, "#") {
+			return errors.New("a remark follows the token; put it on a line of its own")
+		}
+		if name.Check() != nil {
+			return fmt.Errorf("word %d is not the name of a stream; write one such as shop/orders", i+3)
 		}
 		g.streams = append(g.streams, name)
 	}
-	t[sha256.Sum256([]byte(words[0]))] = g
+	if g.access == admin && len(g.streams) > 0 {
+		return errors.New(`"admin" is for the console and backups, which have all streams; leave out the streams, or write "append"`)
+	}
+	sum := sha256.Sum256([]byte(words[0]))
+	if _, repeated := t[sum]; repeated {
+		return errors.New("an earlier line has the same token; keep one of them")
+	}
+	t[sum] = g
 	return nil
 }
 

@@ -3,8 +3,10 @@ package api
 import (
 	"crypto/tls"
 	"crypto/x509"
+	"errors"
 	"fmt"
 	"os"
+	"strings"
 	"sync"
 	"time"
 )
@@ -44,8 +46,22 @@ func (t TLS) Client() (*tls.Config, error) {
 	return conf, nil
 }
 
+// CheckPaths rejects the content of a PEM file in place of its path. The error of opening such a
+// path would print the private key.
+func CheckPaths(paths ...string) error {
+	for _, path := range paths {
+		if strings.Contains(path, "-----BEGIN") {
+			return errors.New("a certificate or key is given as PEM text; write it to a file, and give the path")
+		}
+	}
+	return nil
+}
+
 // ReadPool reads the certificates of PEM files. The error wraps ErrBadRequest.
 func ReadPool(files ...string) (*x509.CertPool, error) {
+	if err := CheckPaths(files...); err != nil {
+		return nil, fmt.Errorf("replica: %w: CA file: %w", ErrBadRequest, err)
+	}
 	pool := x509.NewCertPool()
 	for _, file := range files {
 		pem, err := os.ReadFile(file)
@@ -71,6 +87,9 @@ type Certificate struct {
 
 // OpenCertificate reads a certificate and its key. The error wraps ErrBadRequest.
 func OpenCertificate(certFile, keyFile string) (*Certificate, error) {
+	if err := CheckPaths(certFile, keyFile); err != nil {
+		return nil, fmt.Errorf("replica: %w: %w", ErrBadRequest, err)
+	}
 	c := &Certificate{cert: certFile, key: keyFile}
 	c.Current()
 	if c.current == nil {

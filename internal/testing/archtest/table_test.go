@@ -56,6 +56,7 @@ var table = []row{
 	{path: "internal/atomicids", may: []string{".", "evtid"}, pure: true},
 	{path: "internal/feed", may: []string{".", "evtid"}, pure: true},
 	{path: "internal/timearg", may: []string{".", "evtid"}, pure: true},
+	{path: "internal/strictyaml", third: []string{"go.yaml.in/yaml/v3"}},
 	{path: "internal/recordjson", may: []string{".", "evtid", "internal/feed"}, pure: true},
 
 	// The only package that speaks to Redis.
@@ -118,7 +119,7 @@ var table = []row{
 	{path: "internal/testing/faultproxy"},
 	{path: "internal/testing/browser", third: []string{"github.com/chromedp"}},
 	{path: "internal/testing/screenshots", may: []string{"internal/testing/browser"}},
-	{path: "internal/server", may: []string{"..."}, third: []string{"go.yaml.in/yaml/v3", prometheus}, tests: []string{"github.com/getkin/kin-openapi"}},
+	{path: "internal/server", may: []string{"..."}, third: []string{prometheus}, tests: []string{"github.com/getkin/kin-openapi"}},
 	{path: "internal/datadir", may: []string{"internal/devredis"}},
 	{path: "internal/backup", may: []string{"evtid", "archive", "archive/history", "internal/datadir", "internal/floor", "internal/logfile", "internal/segment"}},
 	{path: "internal/httpclient", may: []string{".", "evtid", "internal/recordjson", "runtime"}},
