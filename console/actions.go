@@ -48,7 +48,9 @@ const actionTime = 30 * time.Second
 // happened in words for the page.
 func (c *console) act(w http.ResponseWriter, r *http.Request) {
 	var a Action
-	if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, 4<<10)).Decode(&a); err != nil {
+	body := json.NewDecoder(http.MaxBytesReader(w, r.Body, 4<<10))
+	body.DisallowUnknownFields() // with a misspelt dry_run, the action would be carried out
+	if err := body.Decode(&a); err != nil {
 		reject(w, http.StatusBadRequest, fmt.Errorf("the body is no action: %w", err))
 		return
 	}

@@ -104,3 +104,17 @@ func TestStreamThatOpensLaterAndCloses(t *testing.T) {
 		t.Errorf("after Close: %v, %d %s", err, status, text)
 	}
 }
+
+func TestMisspeltDryRunChangesNothing(t *testing.T) {
+	t.Parallel()
+	s := serve(t, Options{Authorize: func(*http.Request, Action) error { return nil }}, ok)
+	body := `{"do":"pause","stream":"cm/feed","group":"notify","dryrun":true}`
+	res, err := s.Client().Post(s.URL+"/ops/console/act", "application/json", strings.NewReader(body))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer res.Body.Close()
+	if res.StatusCode != http.StatusBadRequest {
+		t.Errorf("the reply is %s", res.Status)
+	}
+}
