@@ -380,3 +380,20 @@ func TestAnotherArchiveDoesNotWriteIntoTheBucket(t *testing.T) {
 
 	w.fails(must(New(w.local, Config{Bucket: t.TempDir()})).Tend(w.ctx, stream), "connect the right bucket")
 }
+
+func TestALongNameFitsADirectory(t *testing.T) {
+	t.Parallel()
+	name := evtlog.StreamName(strings.Repeat("я", 64) + "/" + strings.Repeat("A", 100))
+	ctx, dir := t.Context(), t.TempDir()
+	check(name.Check())
+	a := must(New(archivetest.NewMemory(), Config{Bucket: dir}))
+	must(a.Append(ctx, name, evtid.ID{}, []evtlog.Record{{ID: id(1), Fields: event(1)}, {ID: id(2), Fields: event(2)}}))
+	if n, err := a.Erase(ctx, name, "k1"); n != 1 || err != nil {
+		t.Fatalf("erased %d, %v", n, err)
+	}
+	a = must(New(archivetest.NewMemory(), Config{Bucket: dir}))
+	must(a.Restore(ctx, must(a.Streams(ctx))[0]))
+	if got := must(all(a.Read(ctx, name, archive.Range{}))); len(got) != 1 || got[0].ID != id(2) {
+		t.Fatalf("restored %v", got)
+	}
+}

@@ -125,24 +125,17 @@ func (a *Archive) extend(ctx context.Context, stream evtlog.StreamName, s opened
 	}
 	s.Deleted = evtid.Later(s.Deleted, f.Deleted)
 	s.Last = evtid.Later(s.Last, s.Deleted)
-	old := sizeOf(records)
+	old := segment.SizeOfAll(records)
 	added, err := a.collect(ctx, stream, &s.Footer, to, a.segmentBytes-old)
 	if err != nil {
 		return err
 	}
-	s.Closed = closes(old, sizeOf(added), a.segmentBytes)
+	s.Closed = closes(old, segment.SizeOfAll(added), a.segmentBytes)
 	return a.put(ctx, s, append(records, added...))
 }
 
 // closes reports whether a segment is full, or too large to be written again for so few records.
 func closes(old, added, limit int) bool { return old+added >= limit || old > max(limit/32, 16*added) }
-
-func sizeOf(records []evtlog.Record) (n int) {
-	for _, r := range records {
-		n += segment.Size(r)
-	}
-	return n
-}
 
 // collect returns about room bytes of the archive's records above s.Last. It advances s over them,
 // and over stored gaps.

@@ -3,14 +3,11 @@ package segment
 import (
 	"encoding/binary"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"hash/crc32"
-	"io"
 	"slices"
 	"unicode/utf8"
 
-	"github.com/parquet-go/parquet-go"
 	"github.com/parquet-go/parquet-go/format"
 
 	"github.com/evtlog/evtlog"
@@ -23,6 +20,8 @@ const (
 	tailBytes = 64 << 10
 	// sumsBytes holds the checksums of 255 row groups. A full segment has about 32.
 	sumsBytes = 1024
+	// maxFooterBytes leaves room for more than 10,000 stored gaps.
+	maxFooterBytes = 1 << 20
 )
 
 // Query selects the records with After < id <= To that have one of the Keys, if there are any.
@@ -54,10 +53,10 @@ func (q Query) mayMatch(g format.RowGroup) bool {
 // wrap [archive.ErrCorrupt].
 type File struct {
 	Footer
-	name    string
-	parquet *parquet.File
-	sums    []byte
-	window  window
+	name   string
+	groups []format.RowGroup
+	sums   []byte
+	window window
 }
 
 // window holds the bytes of the last request.
@@ -78,38 +77,76 @@ func (w *window) fetch(from, to int64) ([]byte, error) {
 	return w.bytes[from-w.from : to-w.from], nil
 }
 
-func (w *window) ReadAt(p []byte, at int64) (int, error) {
-	bytes, err := w.fetch(at, at+int64(len(p)))
-	return copy(p, bytes), err
-}
-
 // Open reads the footer of a file. get returns n of its bytes.
 func Open(name string, size int64, get func(offset, n int64) ([]byte, error)) (*File, error) {
 	f := &File{name: name, window: window{get: get}}
+	if size < 16 || size > maxBytes {
+		return nil, f.damaged(fmt.Sprintf("it has %d bytes", size))
+	}
 	tail, err := f.window.fetch(max(0, size-tailBytes), size)
 	if err != nil {
 		return nil, err
 	}
-	if size < 16 || footerSize(tail) > size-8 {
+	n := footerSize(tail)
+	if n > min(size-8, maxFooterBytes) {
 		return nil, f.damaged("it has no footer")
 	}
-	n := footerSize(tail)
-	if tail, err = f.window.fetch(max(0, size-n-sumsBytes), size); err != nil {
+	tail, err = f.window.fetch(max(0, size-n-sumsBytes), size)
+	if err != nil {
 		return nil, err
 	}
-	if f.sums = tail[:len(tail)-int(n)]; !f.intact(0, tail[len(f.sums):]) {
+	footer := tail[len(tail)-int(n):]
+	f.sums = tail[:len(tail)-int(n)]
+	if !f.intact(0, footer) {
 		return nil, f.damaged("its footer does not match its checksum")
 	}
-	if f.parquet, err = parquet.OpenFile(&f.window, size, parquet.SkipMagicBytes(true), parquet.SkipPageIndex(true), parquet.SkipBloomFilters(true)); err != nil {
-		return nil, f.damaged(err.Error())
-	}
-	if footer, _ := f.parquet.Lookup(footerKey); json.Unmarshal([]byte(footer), &f.Footer) != nil {
-		return nil, fmt.Errorf("the object %s has an unknown format; use a newer evtlog", name)
-	}
-	if _, prev, _ := ParseName(name); prev != f.Prev {
-		return nil, f.damaged("it was written under another name")
+	if err := f.decodeFooter(footer, size-n); err != nil {
+		return nil, err
 	}
 	return f, nil
+}
+
+// decodeFooter decodes Parquet's footer, which begins at an offset, and ours within it.
+func (f *File) decodeFooter(footer []byte, offset int64) error {
+	var meta format.FileMetaData
+	if _, err := decodeThrift(footer, &meta); err != nil {
+		return f.damaged(err.Error())
+	}
+	ours := slices.IndexFunc(meta.KeyValueMetadata, func(kv format.KeyValue) bool { return kv.Key == footerKey })
+	if ours < 0 || json.Unmarshal([]byte(meta.KeyValueMetadata[ours].Value), &f.Footer) != nil {
+		return fmt.Errorf("the object %s has an unknown format; use a newer evtlog", f.name)
+	}
+	if _, prev, _ := ParseName(f.name); prev != f.Prev {
+		return f.damaged("it was written under another name")
+	}
+	if f.Records < 0 || f.Records > maxRecordsSize/recordBytes {
+		return f.damaged(fmt.Sprintf("it claims %d records", f.Records))
+	}
+	if !inOrder(meta.RowGroups, offset) {
+		return f.damaged("its footer has impossible offsets")
+	}
+	f.groups = meta.RowGroups
+	return nil
+}
+
+// inOrder reports whether the row groups follow each other below end, and contain their columns.
+func inOrder(groups []format.RowGroup, end int64) bool {
+	within := func(offset, size, from, to int64) bool {
+		return from <= offset && offset <= to && 0 <= size && size <= to-offset
+	}
+	var at int64
+	for _, g := range groups {
+		if len(g.Columns) != columnCount || !within(g.FileOffset, g.TotalCompressedSize, at, end) {
+			return false
+		}
+		at = g.FileOffset + g.TotalCompressedSize
+		for _, c := range g.Columns {
+			if !within(c.MetaData.DataPageOffset, c.MetaData.TotalCompressedSize, g.FileOffset, at) {
+				return false
+			}
+		}
+	}
+	return true
 }
 
 func (f *File) damaged(why string) error {
@@ -124,13 +161,12 @@ func (f *File) intact(sum int, bytes []byte) bool {
 
 // Verify fetches the row groups of a query with one request, and compares their checksums.
 func (f *File) Verify(q Query) error {
-	groups := f.parquet.Metadata().RowGroups
 	var end int64
-	for i, g := range slices.Backward(groups) {
+	for i, g := range slices.Backward(f.groups) {
 		if !q.mayMatch(g) {
 			continue
 		}
-		from := groups[slices.IndexFunc(groups, q.mayMatch)].FileOffset
+		from := f.groups[slices.IndexFunc(f.groups, q.mayMatch)].FileOffset
 		end = max(end, g.FileOffset+g.TotalCompressedSize)
 		bytes, err := f.window.fetch(from, end)
 		if err != nil {
@@ -152,15 +188,21 @@ func (f *File) Read(q Query) (records []evtlog.Record, err error) {
 		records = make([]evtlog.Record, 0, f.Records)
 	}
 	var buffers columns
-	for i, g := range f.parquet.Metadata().RowGroups {
+	pages := pageReader{memory: maxBytes}
+	for _, g := range f.groups {
 		if !q.mayMatch(g) {
 			continue
 		}
-		for column, chunk := range f.parquet.RowGroups()[i].ColumnChunks() {
+		for column, c := range g.Columns {
 			if column == columnTime {
 				continue
 			}
-			if buffers[column], err = appendValues(buffers[column][:0], chunk); err != nil {
+			chunk, err := f.window.fetch(c.MetaData.DataPageOffset, c.MetaData.DataPageOffset+c.MetaData.TotalCompressedSize)
+			if err != nil {
+				return nil, err
+			}
+			buffers[column], err = pages.appendValues(buffers[column][:0], chunk)
+			if err != nil {
 				return nil, f.damaged(err.Error())
 			}
 		}
@@ -171,26 +213,4 @@ func (f *File) Read(q Query) (records []evtlog.Record, err error) {
 	}
 	slices.SortFunc(records, func(a, b evtlog.Record) int { return a.ID.Compare(b.ID) })
 	return records, nil
-}
-
-// appendValues appends the values of a text column that are not null. Those of a page share memory.
-func appendValues(values []string, chunk parquet.ColumnChunk) ([]string, error) {
-	pages := chunk.Pages()
-	defer pages.Close()
-	for {
-		page, err := pages.ReadPage()
-		if errors.Is(err, io.EOF) {
-			return values, nil
-		}
-		if err != nil {
-			return nil, err
-		}
-		data := page.Data()
-		bytes, offsets := data.ByteArray()
-		text := string(bytes)
-		for i := range page.NumValues() - page.NumNulls() {
-			values = append(values, text[offsets[i]:offsets[i+1]])
-		}
-		parquet.Release(page)
-	}
 }

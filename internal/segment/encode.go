@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"encoding/binary"
 	"encoding/json"
+	"fmt"
 	"hash/crc32"
 	"slices"
 	"strings"
@@ -19,6 +20,11 @@ import (
 const (
 	// groupBytes is the [Size] of the records of a row group, the smallest part that is read.
 	groupBytes = 1 << 20
+	// recordBytes is the [Size] of a record without fields.
+	recordBytes = 40
+	// maxRecordsSize limits the [Size] of a segment's records. Decoding them takes at most twice
+	// as much, which is below maxBytes.
+	maxRecordsSize = 48 << 20
 	// footerKey names the Footer in Parquet's metadata. A new format gets a new key.
 	footerKey = "evtlog.v1"
 )
@@ -41,10 +47,21 @@ type Footer struct {
 }
 
 // Size is about the memory of a decoded record.
-func Size(r evtlog.Record) int { return 40 + 32*len(r.Fields) + evtlog.Size(r.Fields) }
+func Size(r evtlog.Record) int { return recordBytes + 32*len(r.Fields) + evtlog.Size(r.Fields) }
+
+// SizeOfAll is the sum of [Size].
+func SizeOfAll(records []evtlog.Record) (n int) {
+	for _, r := range records {
+		n += Size(r)
+	}
+	return n
+}
 
 // Encode returns the file for records, which ascend.
 func Encode(f Footer, records []evtlog.Record) ([]byte, error) {
+	if size := SizeOfAll(records); size > maxRecordsSize {
+		return nil, fmt.Errorf("a segment of %d bytes could not be read again; the limit is %d", size, maxRecordsSize)
+	}
 	if f.Oldest, f.Records = (evtid.ID{}), len(records); len(records) > 0 {
 		f.Oldest = records[0].ID
 	}
@@ -86,8 +103,7 @@ func orderByKey(records []evtlog.Record) []int {
 }
 
 // addChecksums inserts before Parquet's footer a CRC of each row group, last group first, and one of
-// the footer. Other readers skip them. parquet-go must never see damaged bytes: one flipped bit
-// can make it allocate gigabytes.
+// the footer. Other readers skip them.
 func addChecksums(file []byte) ([]byte, error) {
 	f, err := parquet.OpenFile(bytes.NewReader(file), int64(len(file)), parquet.SkipPageIndex(true))
 	if err != nil {

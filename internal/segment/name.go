@@ -11,8 +11,13 @@ import (
 	"github.com/evtlog/evtlog/internal/commit"
 )
 
-// noQueue is the folder of the streams whose names have no slash.
-const noQueue = "-/"
+const (
+	// noQueue is the folder of the streams whose names have no slash.
+	noQueue = "-/"
+	// A name that has reached longName bytes is continued in a folder below, because file systems
+	// allow 255.
+	longName, continued = 240, "~/"
+)
 
 // Folder returns the folder of a stream's segments, "queue/name/". No other stream's lies in it.
 func Folder(stream evtlog.StreamName) string {
@@ -24,11 +29,16 @@ func Folder(stream evtlog.StreamName) string {
 }
 
 // escape writes a byte as ~ and two hex digits unless it means the same in a URL, in a pattern of
-// SQL and in a file system that ignores case.
+// SQL and in a file system that ignores case. It cuts a long result into several folders.
 func escape(s string) string {
 	var out []byte
-	for i, c := range []byte(s) {
-		if 'a' <= c && c <= 'z' || '0' <= c && c <= '9' || i > 0 && (c == '.' || c == '_' || c == '-') {
+	start := 0 // of the last folder
+	for _, c := range []byte(s) {
+		if len(out)-start >= longName {
+			out = append(out, continued...)
+			start = len(out)
+		}
+		if 'a' <= c && c <= 'z' || '0' <= c && c <= '9' || len(out) > start && (c == '.' || c == '_' || c == '-') {
 			out = append(out, c)
 		} else {
 			out = fmt.Appendf(out, "~%02x", c)
@@ -48,7 +58,8 @@ func ParseName(name string) (stream evtlog.StreamName, prev evtid.ID, ok bool) {
 	slash := strings.LastIndexByte(name, '/')
 	word, _ := strconv.ParseUint(strings.TrimSuffix(name[slash+1:], ".parquet"), 16, 64)
 	prev, _ = commit.ID(^word)
-	text, _ := url.PathUnescape(strings.ReplaceAll(strings.TrimPrefix(name[:max(slash, 0)], noQueue), "~", "%"))
+	folder := strings.ReplaceAll(strings.TrimPrefix(name[:max(slash, 0)], noQueue), continued, "")
+	text, _ := url.PathUnescape(strings.ReplaceAll(folder, "~", "%"))
 	stream = evtlog.StreamName(text)
 	return stream, prev, Name(stream, prev) == name
 }

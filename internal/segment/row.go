@@ -2,12 +2,17 @@
 // one stream. docs/formats/segment.md describes them.
 //
 // Read row.go first: it turns a record into a row and back. encode.go writes a file, decode.go
-// reads parts of one, and name.go names it.
+// reads parts of one, page.go decodes its pages, and name.go names it.
 package segment
 
 import (
 	"encoding/json"
+	"errors"
+	"fmt"
 	"slices"
+	"strconv"
+	"strings"
+	"unicode/utf16"
 	"unicode/utf8"
 
 	"github.com/parquet-go/parquet-go"
@@ -44,6 +49,8 @@ const (
 	inData   = 'd'
 	inFields = 'f'
 	inRaw    = 'r'
+	// repaired is an event with a lone surrogate. It is in raw, and data has a copy without that.
+	repaired = 's'
 	// unbranded stands for no field, but for [evtlog.Record.Unbranded].
 	unbranded = 'u'
 )
@@ -76,8 +83,7 @@ func (c *columns) set(r evtlog.Record) {
 			layout = append(layout, inKey)
 			c.push(columnKey, f.Value)
 		case f.Name == evtlog.DataField && json.Valid([]byte(f.Value)):
-			layout = append(layout, inData)
-			c.push(columnData, f.Value)
+			layout = append(layout, c.pushEvent(f.Value))
 		default:
 			layout = append(layout, inFields)
 			c.push(columnName, f.Name)
@@ -88,6 +94,56 @@ func (c *columns) set(r evtlog.Record) {
 		layout = append(layout, unbranded)
 	}
 	c.push(columnLayout, string(layout))
+}
+
+// pushEvent adds a JSON event, and returns its letter.
+func (c *columns) pushEvent(event string) byte {
+	strict := withoutLoneSurrogates(event)
+	c.push(columnData, strict)
+	if strict == event {
+		return inData
+	}
+	c.push(columnRaw, evtlog.DataField)
+	c.push(columnRaw, event)
+	return repaired
+}
+
+// withoutLoneSurrogates replaces each escape of half a character in valid JSON by that of U+FFFD.
+// Go accepts such an escape, but DuckDB rejects the whole file for it.
+func withoutLoneSurrogates(event string) string {
+	const size = len(`\ufffd`)
+	var out []byte
+	for at := 0; ; {
+		next := strings.IndexByte(event[at:], '\\')
+		if next < 0 {
+			break
+		}
+		at += next
+		switch r := escaped(event[at:]); {
+		case !utf16.IsSurrogate(r):
+			at += 2
+		case utf16.DecodeRune(r, escaped(event[at+size:])) != utf8.RuneError:
+			at += 2 * size
+		default:
+			if out == nil {
+				out = []byte(event)
+			}
+			at += copy(out[at:], `\ufffd`)
+		}
+	}
+	if out == nil {
+		return event
+	}
+	return string(out)
+}
+
+// escaped returns the number of the escape \uXXXX with which a part of valid JSON begins, or 0.
+func escaped(text string) rune {
+	if !strings.HasPrefix(text, `\u`) {
+		return 0
+	}
+	n, _ := strconv.ParseUint(text[2:6], 16, 16)
+	return rune(n)
 }
 
 // appendRow appends the row of a record.
@@ -105,13 +161,33 @@ func (c *columns) appendRow(row parquet.Row, r evtlog.Record) parquet.Row {
 	return append(row, parquet.ByteArrayValue([]byte(c[columnLayout][0])).Level(0, 0, columnLayout))
 }
 
+// fitLayouts reports whether each column has as many values as the layouts name.
+func (c *columns) fitLayouts() bool {
+	var letters [256]int
+	for _, layout := range c[columnLayout] {
+		for _, letter := range []byte(layout) {
+			letters[letter]++
+		}
+	}
+	return len(c[columnID]) == len(c[columnLayout]) &&
+		len(c[columnKey]) == letters[inKey] &&
+		len(c[columnData]) == letters[inData]+letters[repaired] &&
+		len(c[columnName]) == letters[inFields] &&
+		len(c[columnValue]) == letters[inFields] &&
+		len(c[columnRaw]) == 2*(letters[inRaw]+letters[repaired])
+}
+
 // appendRecords empties the columns, and appends the records that match.
 func (c *columns) appendRecords(records []evtlog.Record, q Query) ([]evtlog.Record, error) {
+	if !c.fitLayouts() {
+		return nil, errors.New("its columns do not fit each other")
+	}
 	fields := make([]evtlog.Field, 0, len(c[columnKey])+len(c[columnData])+len(c[columnName])+len(c[columnRaw])/2)
 	for _, layout := range c[columnLayout] {
-		id, err := evtid.Parse(c.pop(columnID))
+		text := c.pop(columnID)
+		id, err := evtid.Parse(text)
 		if err != nil {
-			return nil, err
+			return nil, fmt.Errorf("%.20q is no id", text)
 		}
 		r := evtlog.Record{ID: id, Source: evtlog.Archived}
 		for _, letter := range layout {
@@ -123,6 +199,9 @@ func (c *columns) appendRecords(records []evtlog.Record, q Query) ([]evtlog.Reco
 			case inFields:
 				fields = append(fields, evtlog.F(c.pop(columnName), c.pop(columnValue)))
 			case inRaw:
+				fields = append(fields, evtlog.F(c.pop(columnRaw), c.pop(columnRaw)))
+			case repaired:
+				c.pop(columnData)
 				fields = append(fields, evtlog.F(c.pop(columnRaw), c.pop(columnRaw)))
 			case unbranded:
 				r.Unbranded = true

@@ -1,6 +1,7 @@
 package segment
 
 import (
+	"bytes"
 	"crypto/rand"
 	"errors"
 	"fmt"
@@ -8,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/parquet-go/parquet-go"
 	"pgregory.net/rapid"
 
 	"github.com/evtlog/evtlog"
@@ -33,7 +35,7 @@ func same(a, b evtlog.Record) bool {
 
 func TestRecordsComeBackExactly(t *testing.T) {
 	t.Parallel()
-	texts := rapid.SampledFrom([]string{"key", "key", "data", "", "a", "\xff", "\x00", `{"a": 1.0}`, "null", strings.Repeat("é", 128), strings.Repeat("k", 257)})
+	texts := rapid.SampledFrom([]string{"key", "key", "data", "", "a", "\xff", "\x00", `{"a": 1.0}`, `"\ud83d"`, "null", strings.Repeat("é", 128), strings.Repeat("k", 257)})
 	field := rapid.Custom(func(t *rapid.T) evtlog.Field { return evtlog.F(texts.Draw(t, "name"), texts.Draw(t, "value")) })
 	rapid.Check(t, func(t *rapid.T) {
 		var records []evtlog.Record
@@ -57,6 +59,17 @@ func TestRecordsComeBackExactly(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestAFullSegmentComesBack(t *testing.T) {
+	t.Parallel()
+	want := archivetest.Records(1, 3000)
+	for i := range want {
+		want[i].Fields = []evtlog.Field{evtlog.F("key", fmt.Sprint(i*i%997)), evtlog.F("text", strings.Repeat("x", i*i%20_011))}
+	}
+	if got, _, err := read(must(Encode(Footer{}, want)), Query{To: evtid.Max}); err != nil || !slices.EqualFunc(got, want, same) {
+		t.Fatalf("%d records, %v", len(got), err)
+	}
 }
 
 func TestAKeyCostsOnlyItsRowGroups(t *testing.T) {
@@ -89,6 +102,29 @@ func TestDamageIsNamedOrHarmless(t *testing.T) {
 	}
 }
 
+func TestTheColumnDataHasOnlyStrictJSON(t *testing.T) {
+	t.Parallel()
+	for event, want := range map[string]string{
+		`{"note":"hi \ud83d"}`:   `{"note":"hi \ufffd"}`,
+		`{"\uDE00":"\uD83D\n"}`:  `{"\ufffd":"\ufffd\n"}`,
+		`"\ude00\ud83d"`:         `"\ufffd\ufffd"`,
+		`"\ud83d\ud83d\ude00"`:   `"\ufffd\ud83d\ude00"`,
+		`["\ud83d","\ude00"]`:    `["\ufffd","\ufffd"]`,
+		`"\\\ud83d\\ude00"`:      `"\\\ufffd\\ude00"`,
+		`"\ud83d\ude00 \\ud83d"`: `"\ud83d\ude00 \\ud83d"`,
+	} {
+		record := evtlog.Record{ID: archivetest.ID(1), Fields: []evtlog.Field{evtlog.F("data", event)}}
+		file := must(Encode(Footer{}, []evtlog.Record{record}))
+		rows := must(parquet.Read[struct {
+			Data string `parquet:"data,optional"`
+		}](bytes.NewReader(file), int64(len(file))))
+		got, _, err := read(file, Query{To: evtid.Max})
+		if rows[0].Data != want || err != nil || !same(got[0], record) {
+			t.Errorf("%s: the column has %s, want %s; read back %v, %v", event, rows[0].Data, want, got, err)
+		}
+	}
+}
+
 func TestNames(t *testing.T) {
 	t.Parallel()
 	for stream, folder := range map[evtlog.StreamName]string{
@@ -99,6 +135,9 @@ func TestNames(t *testing.T) {
 		"orders:v1":    "-/orders~3av1/",
 		"-/orders":     "~2d/orders/",
 		"{a}*~%\xff":   "-/~7ba~7d~2a~7e~25~ff/",
+
+		evtlog.StreamName(strings.Repeat("я", 50) + "/s"):        strings.Repeat("~d1~8f", 40) + "~/" + strings.Repeat("~d1~8f", 10) + "/s/",
+		evtlog.StreamName("q/" + strings.Repeat("A", 80) + ".."): "q/" + strings.Repeat("~41", 80) + "~/~2e./",
 	} {
 		got, prev, ok := ParseName(Name(stream, archivetest.ID(7)))
 		if Folder(stream) != folder || got != stream || prev != archivetest.ID(7) || !ok {

@@ -81,7 +81,7 @@ var table = []row{
 	// The bucket. The runtime knows only the first of these.
 	{path: "internal/bucket", may: []string{".", "evtid"}, pure: true},
 	{path: "internal/objectstore", third: []string{minio, "github.com/gofrs/flock"}},
-	{path: "internal/segment", may: []string{".", "evtid", "archive", "internal/commit"}, third: []string{parquet}, pure: true},
+	{path: "internal/segment", may: []string{".", "evtid", "archive", "internal/commit"}, third: []string{parquet, "github.com/klauspost/compress/zstd"}, pure: true},
 	{path: "archive/history", may: []string{".", "evtid", "archive", "internal/bucket", "internal/floor", "internal/objectstore", "internal/segment"}},
 	{path: "internal/testing/s3test", third: []string{"github.com/johannesboyne/gofakes3"}},
 
