@@ -150,7 +150,9 @@ func (r *restore) streams(ctx context.Context, args []string) (names []evtlog.St
 		}
 	}
 	if len(names) == 0 && (len(args) == 0 || r.from+r.join.bucket != "") {
-		return nil, usage(errors.New("found no stream to restore; check --bucket with its prefix, and --from"))
+		if err := r.checkLostBucket(ctx, args); err != nil {
+			return nil, err
+		}
 	}
 	if len(args) == 0 {
 		args = each(names, evtlog.StreamName.String)
@@ -158,6 +160,25 @@ func (r *restore) streams(ctx context.Context, args []string) (names []evtlog.St
 	names = each(args, func(name string) evtlog.StreamName { return evtlog.StreamName(strings.TrimSuffix(name, ".dead")) })
 	slices.Sort(names)
 	return slices.Compact(names), nil
+}
+
+// checkLostBucket decides about a restore that has found nothing. That is a wrong flag, unless each
+// named stream has left records in a bucket: then the operator gives these up.
+func (r *restore) checkLostBucket(ctx context.Context, args []string) error {
+	nothing := usage(errors.New("found no stream to restore; check --bucket with its prefix, and --from; only if the archive's bucket is lost for good, name the streams"))
+	if len(args) == 0 || r.from != "" {
+		return nothing
+	}
+	for _, name := range args {
+		f, err := r.target.Floor(ctx, evtlog.StreamName(name))
+		if err != nil {
+			return err
+		}
+		if !f.Deleted.Less(f.Dropped) {
+			return nothing
+		}
+	}
+	return nil
 }
 
 func (r *restore) stream(ctx context.Context, rt *runtime.Runtime, name evtlog.StreamName) error {

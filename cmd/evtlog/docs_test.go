@@ -7,11 +7,38 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/spf13/cobra"
+
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 )
 
 // command finds a command line of evtlog in a document: in a block or between backquotes.
 var command = regexp.MustCompile("(?m)(?:^|`)(?:go run \\./cmd/)?evtlog ([a-z][^`\n#|<>]*)")
+
+// example finds a command line in the help.
+var example = regexp.MustCompile("(?:^|\\s)evtlog ([a-z][^\n#|<>]*)")
+
+// leftOut finds a flag whose value is left out on purpose.
+var leftOut = regexp.MustCompile(`(--[a-z-]+) …`)
+
+// parseDocumented returns the command of a line, or the error with which it rejects the line
+// before it connects.
+func parseDocumented(line string) (*cobra.Command, error) {
+	cmd, rest, err := (&app{}).command().Find(strings.Fields(line))
+	if err == nil {
+		err = cmd.ParseFlags(rest)
+	}
+	if err != nil || cmd.Flags().NArg()+cmd.Flags().NFlag() == 0 {
+		return cmd, err // the text only names it
+	}
+	if cmd.Flags().NArg() > 0 && cmd.Args != nil {
+		err = cmd.Args(cmd, cmd.Flags().Args())
+	}
+	if err == nil && cmd.PreRunE != nil {
+		err = cmd.PreRunE(cmd, cmd.Flags().Args())
+	}
+	return cmd, err
+}
 
 // Every command line in the documentation names a command, arguments and flags that exist. Those
 // about a stream are run; other tests run the servers and the commands about archive nodes.
@@ -31,17 +58,11 @@ func TestDocumentedCommands(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, m := range command.FindAllStringSubmatch(strings.ReplaceAll(string(text), "\\\n", " "), -1) {
-			line := strings.TrimSpace(m[1])
+			line := leftOut.ReplaceAllString(strings.TrimSpace(m[1]), "$1 x:1")
 			if strings.ContainsAny(line, "…") || strings.HasPrefix(line, "help ") || strings.HasSuffix(line, "--help") {
 				continue // shortened on purpose, or no command of ours
 			}
-			cmd, rest, err := (&app{}).command().Find(strings.Fields(line))
-			if err == nil {
-				err = cmd.ParseFlags(rest)
-			}
-			if err == nil && cmd.Flags().NArg() > 0 && cmd.Args != nil {
-				err = cmd.Args(cmd, cmd.Flags().Args())
-			}
+			cmd, err := parseDocumented(line)
 			if err != nil {
 				t.Errorf("%s: evtlog %s: %v", filepath.Base(file), line, err)
 				continue
@@ -61,5 +82,15 @@ func TestDocumentedCommands(t *testing.T) {
 	}
 	if checked < 20 || ran < 10 {
 		t.Errorf("only %d commands were found, and %d run", checked, ran)
+	}
+}
+
+func TestTheExamplesOfTheHelpAreAccepted(t *testing.T) {
+	for queue := []*cobra.Command{(&app{}).command()}; len(queue) > 0; queue = append(queue[1:], queue[0].Commands()...) {
+		for _, m := range example.FindAllStringSubmatch(strings.ReplaceAll(queue[0].Example, "\\\n", " "), -1) {
+			if _, err := parseDocumented(m[1]); err != nil {
+				t.Errorf("evtlog %s: %v", m[1], err)
+			}
+		}
 	}
 }

@@ -13,8 +13,9 @@ import (
 )
 
 // checkBucket probes the bucket. If it works, it returns the archive with the bucket below it.
+// local may be nil, and then so is the result.
 func (f *doctorFlags) checkBucket(ctx context.Context, local archive.Archive) ([]diagnosis, archive.Archive) {
-	if f.join.bucket == "" || local == nil {
+	if f.join.bucket == "" {
 		return nil, local
 	}
 	store, err := f.join.withBucket(local)
@@ -24,7 +25,11 @@ func (f *doctorFlags) checkBucket(ctx context.Context, local archive.Archive) ([
 	if err != nil {
 		return []diagnosis{{Check: "bucket", State: stateFailed, Detail: err.Error(), err: err}}, local
 	}
-	return []diagnosis{{Check: "bucket", State: stateOK, Detail: f.join.bucket + " can be written, and has conditional writes"}}, store
+	works := []diagnosis{{Check: "bucket", State: stateOK, Detail: f.join.bucket + " can be written, and has conditional writes"}}
+	if local == nil {
+		return works, nil
+	}
+	return works, store
 }
 
 // checkHistory compares the floor of a stream with its bucket.

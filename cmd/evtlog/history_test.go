@@ -138,3 +138,50 @@ func TestRestoreOfAnExportStoresItsGap(t *testing.T) {
 	}
 	o.run("doctor", true, "a restore lacked")
 }
+
+func TestDoctorChecksABucketWithoutAnArchive(t *testing.T) {
+	t.Parallel()
+	redis, s3 := redistest.Start(t, "--appendonly", "yes"), s3test.Start()
+	defer s3.Close()
+	redis.Do("XADD", "emq:{cm}:stream:feed", "*", "key", "k")
+	o := operator{t, []string{"--redis", redis.URL(), "--bucket", s3.URL}}
+	o.run("doctor", true, "has conditional writes")
+	o.run("replay cm/feed", false, "no effect")
+	s3.Fail(s3test.Denied)
+	o.run("doctor", false, "check the credentials")
+}
+
+func TestCommandsWithTheWrongBucket(t *testing.T) {
+	t.Parallel()
+	redis := redistest.Start(t, "--appendonly", "yes")
+	with := func(flags ...string) operator { return operator{t, append(flags, "--redis", redis.URL())} }
+	fill := func() (file, bucket string) {
+		file, bucket = filepath.Join(t.TempDir(), "archive.db"), t.TempDir()
+		redis.Do("FLUSHALL")
+		redis.Do("XADD", "emq:{cm}:stream:feed", "*", "key", "ada")
+		redis.Do("XADD", "emq:{cm}:stream:feed", "*", "key", "bob")
+		v, err := volume.Open(file)
+		if err := errors.Join(err, v.Close()); err != nil {
+			t.Fatal(err)
+		}
+		with("--archive", file, "--bucket", bucket).run("erase cm/feed bob --yes", true, "1 records") // it moves ada to the bucket
+		return file, bucket
+	}
+	_, staging := fill()
+	file, bucket := fill()
+	with("--archive", file, "--bucket", bucket).records(1)
+	for _, line := range []string{"replay cm/feed", "erase cm/feed ada --dry-run", "stream delete cm/feed --yes", "doctor"} {
+		with("--archive", file, "--bucket", staging).run(line, false, "another archive's")
+	}
+	with("--archive", file).run("replay cm/feed", false, "moved to a bucket")
+	with().run("replay cm/feed", false, "--archive")
+	with().run("tail cm/feed --from 1h", false, "--archive")
+
+	empty := with("--archive", file, "--bucket", t.TempDir())
+	empty.run("replay cm/feed", false, "not in the bucket")
+	empty.run("erase cm/feed ada --yes", false, "not in the bucket")
+	empty.run("archive restore --yes", false, "name the streams")
+	empty.run("archive restore cm/other --yes", false, "check --bucket")
+	empty.run("archive restore cm/feed --yes", true, "up to")
+	empty.run("replay cm/feed", false, "missing when the archive was restored")
+}

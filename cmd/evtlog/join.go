@@ -23,6 +23,8 @@ type joinFlags struct {
 	path    string
 	bucket  string
 	cluster clusterFlags
+	// bucketAlone is true if the command has a use for a bucket without an archive.
+	bucketAlone bool
 	// private is the directory whose Redis the command has to run, or "".
 	private datadir.Dir
 	// local is the archive without its bucket, once it is open.
@@ -40,7 +42,7 @@ func (f *joinFlags) add(cmd *cobra.Command, what string) {
 
 // check rejects flags that contradict each other, and connection flags without --nodes.
 func (f *joinFlags) check(cmd *cobra.Command) error {
-	if err := idle(cmd, "without --nodes or --archive", "bucket"); err != nil && f.path == "" && len(f.cluster.nodes) == 0 {
+	if err := idle(cmd, "without --nodes or --archive", "bucket"); err != nil && !f.bucketAlone && f.path == "" && len(f.cluster.nodes) == 0 {
 		return err
 	}
 	if len(f.cluster.nodes) == 0 {
