@@ -130,8 +130,9 @@ func (r replies) appendAll(v *Volume) (written bool) {
 	return written
 }
 
-// examine opens a file and returns its replies, before and after appends.
-func examine(t *testing.T, path string, file []byte) replies {
+// examine opens a file and returns its replies, before and after appends. Once it is open, its
+// content becomes later, unless that is nil.
+func examine(t *testing.T, path string, file, later []byte) replies {
 	t.Helper()
 	must(t, os.WriteFile(path, file, 0o600))
 	v, err := Open(path)
@@ -141,6 +142,12 @@ func examine(t *testing.T, path string, file []byte) replies {
 	must(t, err)
 	defer v.Close()
 	v.db.NoSync, v.db.NoGrowSync = true, true
+	if later != nil {
+		f, err := os.OpenFile(path, os.O_WRONLY, 0)
+		must(t, err)
+		_, err = f.Write(later)
+		must(t, errors.Join(err, f.Close()))
+	}
 	r := replies{}
 	r.askAll(v, "")
 	if r.appendAll(v) {
@@ -162,7 +169,7 @@ func wantRight(t *testing.T, damage string, got, want replies) {
 // flipBits damages one bit at a time: those for which choose is true.
 func flipBits(t *testing.T, choose func(at, bit int) bool) {
 	file, path := smallFile(t), filepath.Join(t.TempDir(), "archive.db")
-	want := examine(t, path, file)
+	want := examine(t, path, file, nil)
 	flipped, noticed := 0, 0
 	for at := range file {
 		for bit := range 8 {
@@ -170,7 +177,7 @@ func flipBits(t *testing.T, choose func(at, bit int) bool) {
 				continue
 			}
 			file[at] ^= 1 << bit
-			got := examine(t, path, file)
+			got := examine(t, path, file, nil)
 			file[at] ^= 1 << bit
 			wantRight(t, fmt.Sprintf("bit %d of byte %d of page %d", bit, at%smallPage, at/smallPage), got, want)
 			flipped++
@@ -203,25 +210,15 @@ func TestLongEveryFlippedByte(t *testing.T) {
 func TestFlippedBitsInAnOpenFile(t *testing.T) {
 	t.Parallel()
 	file, path := smallFile(t), filepath.Join(t.TempDir(), "archive.db")
-	must(t, os.WriteFile(path, file, 0o600))
-	v, want := openAt(t, path), replies{}
-	want.askAll(v, "")
-	f, err := os.OpenFile(path, os.O_WRONLY, 0)
-	must(t, err)
-	defer f.Close()
+	want := examine(t, path, file, nil)
 	for at := range file {
 		inMeta := at < 2*smallPage && at%smallPage == 40
 		inCount := at%smallPage == 10
 		inName := bytes.HasSuffix(file[:at], []byte("cm/"))
-		if !inMeta && !inCount && !inName {
-			continue
+		if inMeta || inCount || inName {
+			damaged := bytes.Clone(file)
+			damaged[at] ^= 1
+			wantRight(t, fmt.Sprintf("byte %d of page %d", at%smallPage, at/smallPage), examine(t, path, file, damaged), want)
 		}
-		_, err := f.WriteAt([]byte{file[at] ^ 1}, int64(at))
-		must(t, err)
-		got := replies{}
-		got.askAll(v, "")
-		wantRight(t, fmt.Sprintf("byte %d of page %d", at%smallPage, at/smallPage), got, want)
-		_, err = f.WriteAt(file[at:at+1], int64(at))
-		must(t, err)
 	}
 }

@@ -8,12 +8,13 @@ import (
 	"hash/fnv"
 	"math"
 	"os"
+	"slices"
 )
 
 // This file reads bbolt's own pages, before bbolt relies on them. It finds the damage that the
 // links of a table cannot: a pointer to an older copy of a page, whose rows have good checksums;
-// a cycle, in which bbolt would overflow the stack; and a size or a free list that would make a
-// write destroy other pages.
+// a cycle, in which bbolt would overflow the stack; and a size, an order of keys or a free list
+// that would make a write destroy other pages.
 
 // The layout of bbolt's pages. Its numbers have the byte order of the machine.
 const (
@@ -86,7 +87,7 @@ func CheckPages(path string) error {
 	if err := c.checkFreeList(); err != nil {
 		return err
 	}
-	_, err = c.checkTree(m.root, nil, false)
+	_, err = c.checkTree(m.root, keyRange{}, false)
 	return err
 }
 
@@ -161,9 +162,29 @@ func (c *pageChecker) checkFreeList() error {
 	return nil
 }
 
-// checkTree checks a page and those below it. first is the key that its parent has for it, or nil
-// for a root. With skipLeaves, only the last leaf of each branch is read.
-func (c *pageChecker) checkTree(id uint64, first []byte, skipLeaves bool) (isLeaf bool, err error) {
+// keyRange is what the parent of a page says about its keys. It is empty for a root.
+type keyRange struct {
+	// first is the first key. All keys are below limit, unless that is nil.
+	first, limit []byte
+}
+
+// holds reports whether the keys of a page are in order and fit the range.
+func (r keyRange) holds(elements []element) bool {
+	if r.first != nil && (len(elements) == 0 || !bytes.Equal(elements[0].key, r.first)) {
+		return false
+	}
+	limit := r.limit
+	for _, e := range slices.Backward(elements) {
+		if limit != nil && bytes.Compare(e.key, limit) >= 0 {
+			return false
+		}
+		limit = e.key
+	}
+	return true
+}
+
+// checkTree checks a page and those below it. With skipLeaves, only the last leaf of each branch is read.
+func (c *pageChecker) checkTree(id uint64, keys keyRange, skipLeaves bool) (isLeaf bool, err error) {
 	page, err := c.read(id)
 	if err != nil {
 		return false, err
@@ -174,25 +195,25 @@ func (c *pageChecker) checkTree(id uint64, first []byte, skipLeaves bool) (isLea
 		return false, c.damaged(id, err.Error())
 	case size+c.pageSize <= uint64(len(page)):
 		return false, c.damaged(id, "continues in more pages than it needs")
-	case first != nil && (len(elements) == 0 || !bytes.Equal(elements[0].key, first)):
-		return false, c.damaged(id, "does not begin with the key that its parent has")
+	case !keys.holds(elements):
+		return false, c.damaged(id, "has a key out of order")
 	case typeOf(page) == leafPage:
 		return true, c.checkBuckets(id, elements)
 	}
-	return false, c.checkChildren(elements, skipLeaves)
+	return false, c.checkChildren(elements, keys.limit, skipLeaves)
 }
 
-func (c *pageChecker) checkChildren(children []element, skipLeaves bool) error {
+func (c *pageChecker) checkChildren(children []element, limit []byte, skipLeaves bool) error {
 	last := children[len(children)-1]
-	areLeaves, err := c.checkTree(last.child, last.key, skipLeaves)
+	areLeaves, err := c.checkTree(last.child, keyRange{first: last.key, limit: limit}, skipLeaves)
 	if err != nil {
 		return err
 	}
-	for _, e := range children[:len(children)-1] {
+	for i, e := range children[:len(children)-1] {
 		if areLeaves && skipLeaves {
 			err = c.claim(e.child)
 		} else {
-			_, err = c.checkTree(e.child, e.key, skipLeaves)
+			_, err = c.checkTree(e.child, keyRange{first: e.key, limit: children[i+1].key}, skipLeaves)
 		}
 		if err != nil {
 			return err
@@ -212,7 +233,7 @@ func (c *pageChecker) checkBuckets(id uint64, elements []element) error {
 		}
 		root, inline := native.Uint64(e.value), e.value[bucketHeader:]
 		if root != 0 && len(inline) == 0 {
-			if _, err := c.checkTree(root, nil, bytes.Equal(e.key, bucketLog)); err != nil {
+			if _, err := c.checkTree(root, keyRange{}, bytes.Equal(e.key, bucketLog)); err != nil {
 				return err
 			}
 			continue

@@ -80,7 +80,11 @@ func (t table) Put(key, value []byte) error {
 	below, belowValue := c.Below(key)
 	if bytes.Equal(c.nextKey, key) {
 		c.Next()
-	} else if err := t.store(below, belowValue, key); err != nil {
+		c.checkSearch()
+		return t.store(key, value, c.nextKey)
+	}
+	c.checkSearch()
+	if err := t.store(below, belowValue, key); err != nil {
 		return err
 	}
 	return t.store(key, value, c.nextKey)
@@ -93,7 +97,9 @@ func (t table) Delete(key []byte) error {
 	if !bytes.Equal(c.nextKey, key) {
 		return nil
 	}
+	c.checkSearch()
 	c.Next()
+	c.checkSearch()
 	if err := t.store(below, belowValue, c.nextKey); err != nil {
 		return err
 	}
@@ -104,7 +110,9 @@ func (t table) Delete(key []byte) error {
 // the transaction, or nil after the last row. After a change of the table, only Seek and Below work.
 type cursor struct {
 	t table
-	// ahead is at the row after the current one, whose key and stored bytes follow.
+	// key and stored are the current row, with its link.
+	key, stored []byte
+	// ahead is at the next row, which is nextKey and nextStored.
 	ahead               *bbolt.Cursor
 	nextKey, nextStored []byte
 }
@@ -159,8 +167,17 @@ func (c *cursor) Below(limit []byte) (key, value []byte) {
 	return key, value
 }
 
+// checkSearch checks that bbolt's search finds the current row, before that is changed. A damaged key
+// elsewhere can mislead it. bbolt would then add a second row, and leave the old one with a good link.
+func (c *cursor) checkSearch() {
+	if !bytes.Equal(c.t.bucket.Get(c.key), c.stored) {
+		c.t.fail(c.key)
+	}
+}
+
 // enter makes the row at c.ahead the current one, and checks its link.
 func (c *cursor) enter(key, stored []byte) (_, value []byte) {
+	c.key, c.stored = key, stored
 	c.nextKey, c.nextStored = c.ahead.Next()
 	size := len(stored) - crcSize
 	if size < 0 || max(size, len(key), len(c.nextKey)) > maxEntryBytes {
