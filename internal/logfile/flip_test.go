@@ -21,6 +21,9 @@ import (
 // smallPage is the page size of smallFile. With it, a few rows need branch pages.
 const smallPage = 1024
 
+// countOfPage is where a page has the number of its elements.
+const countOfPage = 10
+
 // smallStreams are the streams of smallFile with their newest records. The last one does not exist.
 var smallStreams = []struct {
 	name evtlog.StreamName
@@ -195,7 +198,6 @@ func flipBits(t *testing.T, choose func(at, bit int) bool) {
 // After one flipped bit, each read, watermark, floor, listing and append is right, or an error.
 func TestFlippedBits(t *testing.T) {
 	t.Parallel()
-	const countOfPage = 10
 	flipBits(t, func(at, bit int) bool { return at%101 == 0 && bit == at%8 || at%smallPage == countOfPage && bit == 0 })
 }
 
@@ -213,7 +215,7 @@ func TestFlippedBitsInAnOpenFile(t *testing.T) {
 	want := examine(t, path, file, nil)
 	for at := range file {
 		inMeta := at < 2*smallPage && at%smallPage == 40
-		inCount := at%smallPage == 10
+		inCount := at%smallPage == countOfPage && file[at]%2 == 1 // the last row vanishes
 		inName := bytes.HasSuffix(file[:at], []byte("cm/"))
 		if inMeta || inCount || inName {
 			damaged := bytes.Clone(file)
