@@ -146,3 +146,52 @@ func TestMiniredisLateGroup(t *testing.T) {
 	}
 	wantIDs(t, idsOf(entries), 7, 8, 9)
 }
+
+// The stand-in counts deliveries as Redis does. Otherwise records become dead letters too early.
+func TestMiniredisCountsDeliveries(t *testing.T) {
+	t.Parallel()
+	l := miniLog(t)
+	createGroup(t, l, "g", Head())
+	fill(t, l, 1, 4)
+	m := readerOf(t, l, "g", "m")
+	if _, err := m.ReadNew(10, 0); err != nil {
+		t.Fatal(err)
+	}
+	wantCounts := func(after, want string) {
+		t.Helper()
+		pending, err := l.Pending(t.Context(), "g", evtid.ID{}, 10, "", 0)
+		got := ""
+		for _, e := range pending {
+			got += fmt.Sprint(e.Consumer, e.Attempts, " ")
+		}
+		if err != nil || got != want {
+			t.Errorf("after %s: %q, %v; want %q", after, got, err, want)
+		}
+	}
+	entries, err := m.ReadPending(false, at(1), 2)
+	if err != nil {
+		t.Fatal(err)
+	}
+	wantIDs(t, idsOf(entries), 2, 3)
+	wantCounts("a read of two pending entries", "m1 m2 m2 m1 ")
+	if entries, err := m.ReadPending(false, at(4), 2); err != nil || len(entries) != 0 {
+		t.Errorf("behind the last one: %v, %v", entries, err)
+	}
+	for i, cursor := range []*ClaimCursor{{}, {KeepTrimmed: true}} {
+		id := at(1)
+		if i == 1 {
+			id = at(4)
+		}
+		if err := l.Release(t.Context(), "g", "m", []evtid.ID{id}, 2*time.Hour); err != nil {
+			t.Fatal(err)
+		}
+		claimed, _, err := l.ClaimIdle(t.Context(), "g", "peer", time.Hour, cursor, 10)
+		if err != nil || len(claimed) != 1 || claimed[0].ID != id {
+			t.Fatalf("claimed %v, %v; want %s", claimed, err, id)
+		}
+	}
+	wantCounts("two releases and claims", "peer0 m2 m2 peer0 ")
+	if _, err := readerOf(t, l, "other", "m").ReadPending(false, evtid.ID{}, 1); !errors.Is(err, evtlog.ErrNoGroup) {
+		t.Errorf("without a group: %v", err)
+	}
+}
