@@ -32,6 +32,9 @@ const (
 
 const childExit = 42
 
+// manyWorkers is the name of a child with eight workers.
+const manyWorkers = "many"
+
 func runChild(name string) {
 	if err := consumeInChild(name); err != nil {
 		fmt.Println("error", err)
@@ -55,6 +58,9 @@ func consumeInChild(name string) error {
 	quick(&cfg)
 	if name == orderedName {
 		cfg.Name, cfg.Ordered, cfg.Workers = "", true, 8
+	}
+	if name == manyWorkers {
+		cfg.Workers = 8
 	}
 	if os.Getenv(childKillEnv) == drill {
 		cfg.Handler = drillHandler
@@ -114,10 +120,24 @@ func drillHandler(ctx context.Context, d evtlog.Delivery) error {
 	return nil
 }
 
-// child runs the child until its handler ends it, or until done, and kills it
-// then. killed tells which; out is what it printed. Afterwards its leases have run out, and its
-// entries are idle.
+// child is runChild. Afterwards the child's leases have run out, and its entries are idle.
 func (w *world) child(name, kill string, max int, done func(out string) bool) (killed bool) {
+	w.t.Helper()
+	killed = w.runChild(name, kill, max, done)
+	w.expireLeases()
+	w.ageAll()
+	return killed
+}
+
+func (w *world) expireLeases() {
+	for _, lease := range w.server.List("KEYS", w.stream.Lease("*")) {
+		w.server.Do("DEL", lease)
+	}
+}
+
+// runChild runs the child until its handler ends it, or until done, and kills it
+// then. killed tells which; out is what it printed.
+func (w *world) runChild(name, kill string, max int, done func(out string) bool) (killed bool) {
 	w.t.Helper()
 	out := &output{}
 	cmd := w.startChild(name, kill, max, out)
@@ -139,12 +159,6 @@ func (w *world) child(name, kill string, max int, done func(out string) bool) (k
 	<-ended
 	if state := cmd.ProcessState; strings.Contains(out.String(), "error") || state.Exited() && state.ExitCode() != childExit {
 		w.t.Fatalf("child %s: %v\n%s", name, state, out)
-	}
-	for _, lease := range w.server.List("KEYS", w.stream.Lease("*")) {
-		w.server.Do("DEL", lease)
-	}
-	for _, e := range w.pending() {
-		w.age(e.Consumer, e.ID)
 	}
 	return cmd.ProcessState.ExitCode() == childExit
 }
@@ -226,6 +240,8 @@ func TestDeadlyEntryIsDeadLettered(t *testing.T) {
 		member func(try int) string
 	}{
 		{"restarting member", 4, func(int) string { return "a" }},
+		{"eight workers", 4, func(int) string { return manyWorkers }},
+		{"eight workers, two attempts", 2, func(int) string { return manyWorkers }},
 		{"ordered", 4, func(int) string { return orderedName }},
 		{"two attempts", 2, func(int) string { return "a" }},
 		{"only one attempt", 1, func(int) string { return "a" }},
@@ -255,6 +271,31 @@ func TestDeadlyEntryIsDeadLettered(t *testing.T) {
 			if n, _ := letters[0].Get(FieldAttempts); n != fmt.Sprint(tc.max) {
 				t.Errorf("dead letter after %s attempts, want %d", n, tc.max)
 			}
+		})
+	}
+}
+
+// Redis 7.0 does not write to its append-only file that a member has read its pending entries again.
+func TestDeadlyEntryIsDeadLetteredIfRedisDiesToo(t *testing.T) {
+	t.Parallel()
+	const attempts = 4
+	for _, name := range []string{"a", orderedName} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			w := newWorld(t, "--appendonly", "yes", "--appendfsync", "always")
+			ids, kills := w.append(4), 0
+			for kills < attempts+2 && w.runChild(name, "1", attempts, func(string) bool { return w.allDone(ids[3]) }) {
+				kills++
+				w.server.Kill()
+				w.server.Restart()
+				w.client = w.open(redislog.Config{URL: w.server.URL()})
+				w.log = w.client.Log(w.stream)
+				w.expireLeases() // and no XCLAIM, which would store the counts
+			}
+			if kills != attempts {
+				t.Errorf("the deadly entry ended the process %d times, want %d", kills, attempts)
+			}
+			w.wantOneLetter(ids[1])
 		})
 	}
 }

@@ -15,7 +15,8 @@
 // entries), pending (own pending entries), workers, delivery (one entry from read to finish),
 // retry, deadletter, lease (what keeps entries and name this member's), group, pause, claim (the
 // entries of dead members), stalled (why no new entries come), ordered and keys (the order
-// of each key), redrive (retried dead letters), uncounted (attempts that no read has counted).
+// of each key), redrive (retried dead letters), uncounted (attempts that no read has counted),
+// suspects (entries that may have crashed a process).
 //
 // New entries come from the live stream and from the group's late stream, with one command:
 // what was trimmed before the group read it is put into the late stream by the process that
@@ -34,9 +35,9 @@
 // A handler that hangs holds its own entry only. Entries behind it go to a free worker, or,
 // after MinIdle, to another member.
 //
-// An entry that ends the process counts as failed. The server counts deliveries, and an entry
-// that may have ended a process is read and handled alone, so that its neighbours are not
-// blamed.
+// An entry that ends the process counts as failed, because the server counts deliveries. So do the
+// entries beside it. After two crashes they are suspects: the member runs fewer of them at a time
+// and is [evtlog.Degraded]. A suspect's last attempt runs alone, so only the deadly one is dead-lettered.
 //
 // A pending entry that another program has trimmed comes again from the archive. If no archive has
 // it, or it was deleted with XDEL, it is reported as [evtlog.Lost].

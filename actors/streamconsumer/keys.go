@@ -49,17 +49,24 @@ func (k *keyQueues) insert(d *delivery, at int) {
 	k.bytes += evtlog.Size(d.entry.Fields)
 }
 
-// advance appends the next delivery of a key to ready, or frees the key.
-func (k *keyQueues) advance(ready []*delivery, key string) []*delivery {
+// advance returns the next delivery of a key. If none waits, it frees the key and returns nil.
+func (k *keyQueues) advance(key string) *delivery {
 	queue := k.queues[key]
 	if len(queue) == 0 {
 		delete(k.queues, key)
-		return ready
+		return nil
 	}
 	k.queues[key] = queue[1:]
 	k.count--
 	k.bytes -= evtlog.Size(queue[0].entry.Fields)
-	return append(ready, queue[0])
+	return queue[0]
+}
+
+// advanceKey queues the next delivery of a key. The caller locks.
+func (p *workers) advanceKey(key string) {
+	if d := p.keys.advance(key); d != nil {
+		p.enqueue(d)
+	}
 }
 
 // keepsKey reports whether the key of an ended delivery waits for the loop's decision.
@@ -69,6 +76,7 @@ func (d *delivery) keepsKey() bool { return d.keyed && (d.err != nil || d.lost) 
 func (p *workers) park(d delivery, due time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	d.suspect = d.suspect && !d.handlerCalled()
 	d.due, d.uncounted, d.err = due, true, nil
 	p.keys.park(&d)
 }
@@ -78,7 +86,7 @@ func (p *workers) unblock(d *delivery) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if d.keepsKey() {
-		p.ready = p.keys.advance(p.ready, d.key)
+		p.advanceKey(d.key)
 		p.start()
 	}
 }
@@ -92,7 +100,7 @@ func (p *workers) unpark(now time.Time) {
 		switch {
 		case d.lost || !d.due.After(now):
 			delete(p.keys.parked, key)
-			p.ready = p.keys.advance(p.ready, key)
+			p.advanceKey(key)
 		case next.IsZero() || d.due.Before(next):
 			next = d.due
 		}

@@ -82,15 +82,15 @@ func (s *pendingScan) addPeeked(e redislog.PeekedEntry, held bool) {
 
 func (s *pendingScan) markOffered(id evtid.ID) { s.offered = evtid.Later(s.offered, id) }
 
-// takePeeked returns the first n entries of the page, and their deliveries with the coming one.
-func (s *pendingScan) takePeeked(n int) (entries []redislog.Entry, attempts []int) {
-	for _, e := range s.peeked[:n] {
-		entries = append(entries, e.Entry)
-		attempts = append(attempts, e.Attempts+1)
+// takePeeked returns the entries of the page up to the first suspect, or else that one.
+func (s *pendingScan) takePeeked(suspect func(redislog.PeekedEntry) bool) (part []redislog.PeekedEntry) {
+	n := len(s.peeked)
+	if i := slices.IndexFunc(s.peeked, suspect); i >= 0 {
+		n = max(i, 1)
 	}
-	s.peeked = s.peeked[n:]
+	part, s.peeked = s.peeked[:n], s.peeked[n:]
 	s.found += n
-	return entries, attempts
+	return part
 }
 
 // restartOrder drops the deliveries that wait, and begins a pass over all pending entries.
@@ -112,19 +112,9 @@ func (m *member) readInOrder() error {
 	case len(s.peeked) == 0:
 		return m.peekPage()
 	}
-	n := slices.IndexFunc(s.peeked, m.mayCrash)
-	m.alone = n == 0
-	if n < 0 {
-		n = len(s.peeked)
-	}
-	entries, attempts := s.takePeeked(max(n, 1))
-	m.offer(entries, attempts, s.began)
+	part := s.takePeeked(func(e redislog.PeekedEntry) bool { return m.isSuspect(e.ID, e.Attempts) })
+	m.offerPeeked(part, s.began)
 	return nil
-}
-
-// mayCrash reports whether an entry may have ended a process.
-func (m *member) mayCrash(e redislog.PeekedEntry) bool {
-	return readAlone(e.Attempts, m.cfg.MaxDeliveries) && m.retries.firstFailed(e.ID).IsZero()
 }
 
 // peekPage reads the next pending entries, up to the first one that cannot be handled yet.

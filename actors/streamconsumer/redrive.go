@@ -66,12 +66,8 @@ func (m *member) readRedrives() error {
 		m.redrives.release()
 	}
 	var run []*delivery
-	for i, r := range page {
-		alone := readAlone(r.Attempts, m.cfg.MaxDeliveries)
-		if m.alone || alone && i > 0 {
-			break
-		}
-		run, m.alone = append(run, m.redriveDelivery(r)), alone
+	for _, r := range page {
+		run = append(run, m.redriveDelivery(r))
 	}
 	m.workers.add(run)
 	return nil
@@ -80,6 +76,7 @@ func (m *member) readRedrives() error {
 func (m *member) redriveDelivery(r redislog.Redrive) *delivery {
 	d := m.pool.get()
 	*d = delivery{entry: redislog.Entry{Record: r.Record}, item: r.Item, attempts: r.Attempts + 1, uncounted: true, keyed: true, key: r.Item}
+	d.suspect = readAlone(r.Attempts, m.cfg.MaxDeliveries) && !m.exhausted(d)
 	if m.cfg.Ordered {
 		d.key = r.Record.Key()
 	}

@@ -18,8 +18,9 @@ const unservedAfter = 5 * time.Second
 type cause uint8
 
 const (
-	causeLimit cause = iota // failed entries, or the order, keep it from reading new ones
-	causeLate               // no process fills its late stream
+	causeLimit    cause = iota // failed entries, or the order, keep it from reading new ones
+	causeLate                  // no process fills its late stream
+	causeSuspects              // it holds back entries that may have crashed a process
 	causes
 )
 
@@ -36,6 +37,8 @@ func (h *health) set(c cause, err error) {
 		h.send()
 	}
 }
+
+func (h *health) has(c cause) bool { return h.reasons[c] != nil }
 
 // send reports all reasons.
 func (h *health) send() { h.report(errors.Join(h.reasons[:]...)) }
@@ -65,14 +68,16 @@ func (m *member) limitError() error {
 // hold takes the place of a read of new entries while the member is at a limit.
 func (m *member) hold() error {
 	m.scan.newEntriesAsked()
+	m.workers.othersHadTurn()
 	m.health.set(causeLimit, errors.Join(m.limitError(), m.blockedKeyError()))
-	if err := m.conn.flush(); err != nil || m.scan.due() || m.redrives.due() {
+	load := m.workers.load(time.Now().Add(-m.cfg.MinIdle))
+	if err := m.conn.flush(); err != nil || m.scan.due() || m.redrives.due() || load.turn == turnSuspects {
 		return err
 	}
 	select {
 	case <-m.workers.changed:
 	case <-m.ctx.Done():
-	case <-time.After(blockUntil(time.Now(), m.cfg.Block, m.claims.at, m.retries.next(), m.workers.load(time.Time{}).unparkAt)):
+	case <-time.After(blockUntil(time.Now(), m.cfg.Block, m.claims.at, m.retries.next(), load.unparkAt)):
 		return m.conn.readLimit(m.ctx, m.ports.log) // maxmemory may have been raised
 	}
 	return nil

@@ -2,11 +2,15 @@ package streamconsumer
 
 import (
 	"context"
+	"errors"
 	"time"
+
+	"github.com/evtlog/evtlog/evtid"
 )
 
-// A read counts the delivery of a new entry. The pending entries of an ordered group and the items
-// of a redrive queue can wait long, so their delivery is counted when the handler begins.
+// A read counts the delivery of a new entry. The pending entries of an ordered group, the items of
+// a redrive queue, suspects and last attempts can wait long, so their delivery is counted when the
+// handler begins.
 
 // countAttempt counts a delivery that no read has counted. It runs on a worker, and returns why
 // the handler must not be called, or the zero value.
@@ -28,7 +32,7 @@ func (m *member) countAtServer(ctx context.Context, d *delivery) (owned bool, er
 	if d.item != "" {
 		return m.redrives.countAttempt(ctx, d.item)
 	}
-	return m.ports.log.CountDelivery(ctx, m.cfg.Group, orderedName, d.entry.ID)
+	return m.ports.log.CountDelivery(ctx, m.cfg.Group, m.name(), d.entry.ID)
 }
 
 // notCalled is the result of a delivery whose handler was not called.
@@ -42,11 +46,19 @@ const (
 
 func (n notCalled) Error() string { return string(n) }
 
+// handlerCalled reports whether the attempt of an ended delivery has taken place.
+func (d *delivery) handlerCalled() bool {
+	_, skipped := errors.AsType[notCalled](d.err)
+	return !skipped
+}
+
 // finishNotCalled ends a delivery whose handler was not called.
 func (m *member) finishNotCalled(d *delivery, why notCalled) {
 	switch {
 	case d.lost || why == notOwned:
 		m.abandon(d)
+	case why == notCounted && !d.keyed:
+		m.scan.want(spanOf([]evtid.ID{d.entry.ID}))
 	case why == notCounted:
 		m.workers.park(*d, time.Now().Add(confirmPause))
 	default:
