@@ -32,7 +32,6 @@ func TestAPanicLosesAndRepeatsNothing(t *testing.T) {
 				}
 				return j.handle(ctx, d)
 			}, func(c *Config, p *ports) {
-				c.MinIdle = time.Hour
 				dial := p.dial
 				p.dial = func(ctx context.Context, name string) (groupReader, error) {
 					r, err := dial(ctx, name)
@@ -44,7 +43,7 @@ func TestAPanicLosesAndRepeatsNothing(t *testing.T) {
 			if where == "Receive" {
 				component.Send(supervisetest.Panic{})
 			}
-			wait.For(t, "all to be done", func() bool { return w.allDone(ids[19]) })
+			w.settle()
 			equalIDs(t, "handled", j.ids(), ids)
 			if n := component.Node(); n.Restarts != 1 || !errors.As(n.Err, new(*supervise.PanicError)) || m.Stats().Drained != 15 {
 				t.Errorf("%+v, %+v", n, m.Stats())

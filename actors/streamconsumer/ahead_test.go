@@ -10,33 +10,36 @@ import (
 	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
-// A handler turns slow while the next read is under way. The entries of that read are renewed or
-// released, the acknowledgements do not wait for the handler, and no entry is run by two members.
+// A handler turns slow while the next read is under way. The entries of that read are renewed,
+// the acknowledgements do not wait for the handler, and no entry is run by two members.
 func TestHandlerTurnsSlowWhileReadingAhead(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	ids := w.append(20)
-	slow := make(chan struct{})
+	release := make(chan struct{})
 	var running gauge
-	j := journal{}
-	j.then = func(ctx context.Context, d evtlog.Delivery) error {
+	j := journal{then: func(_ context.Context, d evtlog.Delivery) error {
 		defer running.enter(d.ID)()
 		if d.ID == ids[7] {
-			close(slow)
-			return w.outlastMinIdle(ctx, d.ID)
+			<-release
 		}
 		return nil
-	}
+	}}
 	calls := countingReads()
-	m := w.start("a", j.handle, calls.option, alwaysQuick, onlyReleased, func(c *Config, p *ports) {
-		c.Count, c.MinIdle, p.claimEvery = 5, 300*time.Millisecond, time.Hour
+	m := w.start("a", j.handle, calls.option, alwaysQuick, func(c *Config, p *ports) { c.Count, p.claimEvery = 5, never })
+	var held []evtid.ID
+	wait.For(t, "seven are acknowledged, and it has received what it has read ahead", func() bool {
+		s := m.Stats()
+		held = pendingIDs(w.pending())
+		return s.Acked == 7 && s.Running == 1 && s.Queued >= 4 && len(held) == 1+s.Queued
 	})
-	<-slow
-	if n := calls.ahead.Load(); n == 0 {
-		t.Fatal("nothing was read ahead, so this test shows nothing")
+	if calls.ahead.Load() == 0 {
+		t.Error("nothing was read ahead, so this test shows nothing")
 	}
-	w.start("b", j.handle, onlyReleased, with(func(c *Config) { c.MinIdle = 300 * time.Millisecond }))
-	wait.For(t, "all are handled", func() bool { return w.allDone(ids[19]) })
+	m.wantRenewed(held...)
+	w.startPeer(j.handle)
+	close(release)
+	w.settle()
 	if running.overlaps() {
 		t.Error("an entry was handled by two members at a time")
 	}
@@ -104,7 +107,7 @@ func TestReadingAheadIsBounded(t *testing.T) {
 		return nil
 	}
 	calls := countingReads()
-	w.start("a", j.handle, calls.option, alwaysQuick, func(c *Config, p *ports) { c.Count, p.claimEvery, c.MinIdle = 5, time.Hour, time.Hour })
+	w.start("a", j.handle, calls.option, alwaysQuick, func(c *Config, p *ports) { c.Count, p.claimEvery = 5, time.Hour })
 	<-reached
 	if calls.ahead.Load() == 0 {
 		t.Error("nothing was read ahead, so this test shows nothing")
@@ -115,7 +118,7 @@ func TestReadingAheadIsBounded(t *testing.T) {
 		t.Errorf("%d entries are pending with batches of 5, want 15 at most", n)
 	}
 	close(release)
-	wait.For(t, "all are handled", func() bool { return w.allDone(ids[59]) })
+	w.settle()
 }
 
 // alwaysQuick makes a member read ahead however busy the machine is.

@@ -9,7 +9,6 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/supervise"
-	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
 func TestBatchesAreLargeAndBlameOneRecord(t *testing.T) {
@@ -37,7 +36,7 @@ func TestBatchesAreLargeAndBlameOneRecord(t *testing.T) {
 		batches++
 		return supervise.Wait(ctx, 5*time.Millisecond)
 	}), ordered(200))
-	wait.For(t, "all are done", func() bool { return w.allDone(ids[2999]) })
+	w.settle()
 	m.halt()
 	w.wantOneLetter(ids[2950])
 	if t.Logf("%d records in %d batches", handled, batches); handled != 2999 || batches > 300 {

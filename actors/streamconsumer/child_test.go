@@ -44,7 +44,7 @@ func runChild(name string) {
 
 func consumeInChild(name string) error {
 	ctx := context.Background()
-	client, err := redislog.Open(ctx, redislog.Config{URL: os.Getenv(childURLEnv)})
+	client, err := redislog.Open(ctx, redislog.Config{URL: os.Getenv(childURLEnv), CommandTimeout: never, DialTimeout: never})
 	if err != nil {
 		return err
 	}
@@ -55,7 +55,7 @@ func consumeInChild(name string) error {
 		return err
 	}
 	cfg := Config{Stream: stream, Group: testGroup, Name: name, Start: evtlog.FromHead, Handler: childHandler}
-	quick(&cfg)
+	forTests(&cfg)
 	if name == orderedName {
 		cfg.Name, cfg.Ordered, cfg.Workers = "", true, 8
 	}
@@ -64,8 +64,7 @@ func consumeInChild(name string) error {
 	}
 	if os.Getenv(childKillEnv) == drill {
 		cfg.Handler = drillHandler
-	} else {
-		cfg.MinIdle = time.Hour // it keeps its name and its entries until the parent ends them
+		cfg.MinIdle = 400 * time.Millisecond // the drill is about leases that run out during a freeze
 	}
 	if _, err := fmt.Sscan(os.Getenv(childMaxEnv), &cfg.MaxDeliveries); err != nil {
 		return err
@@ -127,12 +126,6 @@ func (w *world) child(name, kill string, max int, done func(out string) bool) (k
 	w.expireLeases()
 	w.ageAll()
 	return killed
-}
-
-func (w *world) expireLeases() {
-	for _, lease := range w.server.List("KEYS", w.stream.Lease("*")) {
-		w.server.Do("DEL", lease)
-	}
 }
 
 // runChild runs the child until its handler ends it, or until done, and kills it
@@ -208,8 +201,8 @@ func TestKilledProcessLosesNothing(t *testing.T) {
 		t.Fatal("the child's handler ended it")
 	}
 	var j journal
-	m := w.start("b", j.handle, noTakeover)
-	wait.For(t, "a peer has taken everything over", func() bool { return w.allDone(ids[19]) })
+	m := w.start("b", j.handle)
+	w.settle()
 	// What the child had handled may not have been acknowledged yet.
 	handled := j.ids()
 	if n := len(handled); n < 9 || n > 20 || !slices.Equal(handled, ids[20-n:]) {

@@ -17,10 +17,10 @@ import (
 func TestGroupOfFromNewIsRecreatedAtItsPosition(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
-	ids := w.append(2)
+	w.append(2)
 	var first journal
 	old := w.start("a", first.handle)
-	wait.For(t, "the first run is done", func() bool { return w.finishedUpTo(ids[1]) })
+	w.settle()
 	if err := old.halt(); err != nil {
 		t.Fatal(err)
 	}
@@ -60,8 +60,8 @@ func TestGroupVanishesWhileAnEntryWaitsForItsKey(t *testing.T) {
 	w.server.Do("XGROUP", "DESTROY", w.stream.Key(), testGroup)
 	close(release)
 	wait.For(t, "the group is there again", func() bool { return len(eventsOf[evtlog.GroupRecreated](m.events)) > 0 })
-	last := w.append(1)
-	wait.For(t, "the last is handled", func() bool { return w.allDone(last[0]) })
+	w.append(1)
+	w.settle()
 	if j.times(ids[1]) == 0 {
 		t.Errorf("handled %v, want the second of %v among them", j.ids(), ids)
 	}
@@ -79,13 +79,11 @@ func TestEntryDeletedWhileItWaits(t *testing.T) {
 		}
 		return nil
 	}
-	m := w.start("a", j.handle, with(func(c *Config) {
-		c.MinIdle, c.RetryMin, c.RetryMax = 150*time.Millisecond, 300*time.Millisecond, 300*time.Millisecond
-	}))
+	m := w.start("a", j.handle, forever)
 	wait.For(t, "two are done", func() bool { return len(w.pending()) == 1 && j.len() >= 3 })
 	w.server.Do("XDEL", w.stream.Key(), ids[1].Entry())
-	wait.For(t, "it is finished", func() bool { return len(w.pending()) == 0 && len(eventsOf[evtlog.Lost](m.events)) == 1 })
-	if l := eventsOf[evtlog.Lost](m.events)[0]; l.To != ids[1] || l.After != ids[1].Prev() {
+	w.settle()
+	if l := eventsOf[evtlog.Lost](m.events); len(l) != 1 || l[0].To != ids[1] || l[0].After != ids[1].Prev() {
 		t.Errorf("Lost = %+v, want %s", l, ids[1])
 	}
 }
@@ -152,9 +150,7 @@ func TestGroupIsRecreatedBetweenReads(t *testing.T) {
 		<-end
 		return errors.New("not now")
 	}
-	w.start("a", j.handle, func(c *Config, p *ports) {
-		c.MinIdle, c.RetryMin, c.RetryMax, p.claimEvery = 300*time.Millisecond, 10*time.Millisecond, 10*time.Millisecond, 50*time.Millisecond
-	})
+	w.start("a", j.handle)
 	<-began // the only worker is busy, so the member does not read
 	w.server.Do("XGROUP", "DESTROY", w.stream.Key(), testGroup)
 	if created, err := w.log.CreateGroup(t.Context(), testGroup, redislog.NewAbove(evtid.ID{})); err != nil || !created {
@@ -171,7 +167,7 @@ func TestGroupVanishesWithADeadMember(t *testing.T) {
 	w := newWorld(t)
 	ids, j := w.append(3), journal{}
 	w.abandon("gone", 1)
-	w.start("a", j.handle, with(func(c *Config) { c.MinIdle = time.Hour }))
+	w.start("a", j.handle)
 	wait.For(t, "the others are done", func() bool { return j.len() == 2 && len(w.pending()) == 1 })
 	w.server.Do("XGROUP", "DESTROY", w.stream.Key(), testGroup)
 	wait.For(t, "it is handled", func() bool { return j.times(ids[0]) == 1 })

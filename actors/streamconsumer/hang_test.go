@@ -6,11 +6,9 @@ import (
 	"slices"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/supervise"
 	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
@@ -31,10 +29,11 @@ func TestHangingHandlerHoldsOnlyItsEntry(t *testing.T) {
 	w := newWorld(t)
 	ids, release := w.append(10), make(chan struct{})
 	stuck := hanging(ids[0], release)
-	a := w.start("a", stuck.handle, onlyReleased)
-	wait.For(t, "all are read", func() bool { return len(w.pending()) == 10 })
+	a := w.start("a", stuck.handle)
+	a.awaitHeld(1, 9)
+	a.hang()
 	var peer journal
-	w.start("b", peer.handle, onlyReleased)
+	w.start("b", peer.handle)
 	wait.For(t, "the other nine are handled", func() bool { return len(w.pending()) == 1 })
 	handled := peer.ids()
 	slices.SortFunc(handled, evtid.ID.Compare)
@@ -50,7 +49,7 @@ func TestHangingHandlerHoldsOnlyItsEntry(t *testing.T) {
 	later := w.append(3)
 	wait.For(t, "new entries are handled too", func() bool { return peer.times(later[2]) == 1 })
 	close(release)
-	wait.For(t, "all are done", func() bool { return w.allDone(later[2]) })
+	w.settle()
 	equalIDs(t, "handled where it hung", stuck.ids()[:1], ids[:1])
 }
 
@@ -60,12 +59,12 @@ func TestHangingHandlerLeavesTheOtherWorkers(t *testing.T) {
 	w := newWorld(t)
 	ids, release := w.append(10), make(chan struct{})
 	stuck := hanging(ids[0], release)
-	w.start("a", stuck.handle, withWorkers(2), with(func(c *Config) { c.MinIdle = time.Hour }))
+	w.start("a", stuck.handle, withWorkers(2))
 	wait.For(t, "the others are handled", func() bool { return len(w.pending()) == 1 })
 	later := w.append(1)
 	wait.For(t, "a new one is handled", func() bool { return stuck.times(later[0]) == 1 })
 	close(release)
-	wait.For(t, "all are done", func() bool { return w.allDone(later[0]) })
+	w.settle()
 }
 
 // Alone in its group, a member with a handler slower than MinIdle gets through all the same,
@@ -74,9 +73,16 @@ func TestSlowHandlerAloneInItsGroup(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	ids := w.append(6)
-	j := journal{then: func(ctx context.Context, _ evtlog.Delivery) error { return supervise.Wait(ctx, 150*time.Millisecond) }}
-	w.start("a", j.handle, with(func(c *Config) { c.MinIdle, c.MaxDeliveries = 90*time.Millisecond, 2 }))
-	wait.For(t, "all are done", func() bool { return w.allDone(ids[5]) })
+	var calls turnstile
+	j := journal{then: calls.handle}
+	m := w.start("a", j.handle, with(func(c *Config) { c.MaxDeliveries = 2 }))
+	for _, id := range ids {
+		calls.await(t, "the next entry", id)
+		m.hang()
+		m.awaitHeld(1, 0)
+		calls.end(nil, id)
+	}
+	w.settle()
 	equalIDs(t, "handled, in order", j.ids(), ids)
 	for _, d := range j.deliveries() {
 		if d.Attempts != 1 {
@@ -93,10 +99,12 @@ func TestOrderIsKeptAfterAHandlerSlowerThanMinIdle(t *testing.T) {
 	ids, release := w.append(3), make(chan struct{})
 	j := hanging(ids[0], release)
 	m := w.start("a", j.handle)
-	wait.For(t, "two are released", func() bool { s := m.Stats(); return s.Running == 1 && s.Queued == 0 })
+	m.awaitHeld(1, 2)
+	m.hang()
+	m.awaitHeld(1, 0)
 	ids = append(ids, w.append(3)...)
 	close(release)
-	wait.For(t, "all are done", func() bool { return w.allDone(ids[5]) })
+	w.settle()
 	equalIDs(t, "handled", j.ids(), ids)
 }
 

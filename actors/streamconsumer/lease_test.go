@@ -32,7 +32,7 @@ func TestLeasedNamesAreUsedAgain(t *testing.T) {
 	var j journal
 	var last evtid.ID
 	for i := range 24 {
-		m := w.start("", j.handle, with(func(c *Config) { c.MinIdle = 60 * time.Millisecond }), func(_ *Config, p *ports) {
+		m := w.start("", j.handle, func(_ *Config, p *ports) {
 			if i%3 == 0 {
 				p.log = forgetful{p.log}
 			}
@@ -40,10 +40,13 @@ func TestLeasedNamesAreUsedAgain(t *testing.T) {
 		last = w.append(1)[0]
 		wait.For(t, "it works", func() bool { return j.times(last) > 0 })
 		m.halt()
+		if i%3 == 1 {
+			w.expireLeases()
+		}
 	}
 	wait.For(t, "nothing is left to do", func() bool { return w.allDone(last) })
-	if names := w.members(); len(names) > 5 {
-		t.Errorf("members = %v, want a few", names)
+	if names := w.members(); len(names) > 2 {
+		t.Errorf("members = %v, want two", names)
 	}
 }
 
@@ -58,21 +61,21 @@ func TestLeasedNamesAreHeldByOneMemberEach(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	var j journal
-	a := w.start("", j.handle, noTakeover)
+	a := w.start("", j.handle)
 	<-a.ready
-	b := w.start("", j.handle, noTakeover)
+	b := w.start("", j.handle)
 	<-b.ready
 	if a.Stats().Member != "member-1" || b.Stats().Member != "member-2" {
 		t.Errorf("names %q and %q", a.Stats().Member, b.Stats().Member)
 	}
 	a.halt()
-	c := w.start("", j.handle, noTakeover)
+	c := w.start("", j.handle)
 	<-c.ready
 	if name := c.Stats().Member; name != "member-1" {
 		t.Errorf("the third has the name %q, want the one that is free again", name)
 	}
-	ids := w.append(10)
-	wait.For(t, "all are done", func() bool { return w.allDone(ids[9]) })
+	w.append(10)
+	w.settle()
 	if j.len() != 10 {
 		t.Errorf("%d deliveries, want 10", j.len())
 	}
@@ -86,8 +89,8 @@ func TestNameOfADeadProcessIsTakenOver(t *testing.T) {
 	ids := w.append(3)
 	w.abandon("member-1", 3)
 	var j journal
-	m := w.start("", j.handle, with(func(c *Config) { c.MinIdle = time.Minute }))
-	wait.For(t, "all are done", func() bool { return w.allDone(ids[2]) })
+	m := w.start("", j.handle)
+	w.settle()
 	equalIDs(t, "handled", j.ids(), ids)
 	if drained := eventsOf[evtlog.Drained](m.events); len(drained) == 0 || drained[0].Entries != 3 || drained[0].Consumer != "member-1" {
 		t.Errorf("drained %v", drained)
@@ -116,13 +119,17 @@ func TestLostNameIsFenced(t *testing.T) {
 			}
 			m := w.start("", j.handle, opt)
 			<-began
-			w.server.Do("SET", w.stream.Lease("member:"+testGroup+":member-1"), "another process", "PX", "60000")
+			w.server.Do("SET", w.stream.Lease("member:"+testGroup+":member-1"), "another process", "PX", "3600000")
+			if err := m.renew(); !errors.Is(err, errNameLost) {
+				t.Errorf("renew = %v, want errNameLost", err)
+			}
 			if err := <-causes; !errors.Is(err, evtlog.ErrNotOwner) {
 				t.Errorf("cause = %v", err)
 			}
 			wait.For(t, "it continues under another name", func() bool { return m.Stats().Member == "member-2" })
 			// Its peers, itself under the new name among them, take the rest over.
-			wait.For(t, "all are done", func() bool { return w.allDone(ids[5]) })
+			w.ageAll()
+			w.settle()
 			if j.times(ids[0]) != 2 {
 				t.Errorf("the entry was offered %d times, want once more", j.times(ids[0]))
 			}
@@ -144,12 +151,12 @@ func TestExpiredNameIsNotTrusted(t *testing.T) {
 		}
 		return nil
 	}
-	m := w.start("", j.handle, with(func(c *Config) { c.MinIdle = time.Hour }))
+	m := w.start("", j.handle)
 	<-began
 	r, past := m.current.Load(), time.Now().Add(-time.Second)
 	r.lease.held.Store(&heldName{"member-1", past}) // as if an hour had passed
 	close(release)
-	wait.For(t, "all are done", func() bool { return w.allDone(ids[1]) })
+	w.settle()
 	// Its lease is still there, so it has the name again; but it has started over, as if
 	// another process had worked under it.
 	for _, d := range j.deliveries()[1:] {
@@ -166,7 +173,7 @@ func TestExpiredNameIsNotTrusted(t *testing.T) {
 func TestNameOutlastsAServerWithoutMemory(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
-	m := w.start("", (&journal{}).handle, with(func(c *Config) { c.MinIdle = time.Hour }))
+	m := w.start("", (&journal{}).handle)
 	<-m.ready
 	member := m.current.Load()
 	key := w.stream.Lease(nameKey(testGroup, "member-1"))

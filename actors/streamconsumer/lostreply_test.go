@@ -94,9 +94,9 @@ func TestLostDeliveryIsFoundInTheOwnPendingList(t *testing.T) {
 	}}
 	var j journal
 	w.start("a", j.handle, b.option, func(c *Config, p *ports) {
-		c.Count, c.MinIdle, p.claimEvery = 4, time.Hour, time.Hour
+		c.Count, p.claimEvery = 4, time.Hour
 	})
-	wait.For(t, "all are handled", func() bool { return w.allDone(ids[8]) })
+	w.settle()
 	equalIDs(t, "handled, in order", j.ids(), ids)
 	if b.count() != 1 {
 		t.Errorf("broken %d times", b.count())
@@ -119,12 +119,14 @@ func TestLostAcknowledgementsAreSentAgain(t *testing.T) {
 			}}
 			var j journal
 			m := w.start("a", j.handle, b.option, with(func(c *Config) { c.Count = 8 }))
-			wait.For(t, "all are handled", func() bool { return w.allDone(ids[29]) })
+			w.settle()
 			equalIDs(t, "handled, each once and in order", j.ids(), ids)
 			if b.count() == 0 {
 				t.Error("no read that carried acknowledgements was broken, so this test shows nothing")
 			}
-			wait.For(t, "all are counted", func() bool { s := m.Stats(); return s.Acked+s.NotOwned >= 30 })
+			if s := m.Stats(); s.Acked+s.NotOwned < 30 {
+				t.Errorf("Stats = %+v, want 30 counted", s)
+			}
 		})
 	}
 }
@@ -138,7 +140,7 @@ func TestEntriesSentToAHalfOpenConnection(t *testing.T) {
 	client := w.open(redislog.Config{URL: proxy.url()})
 	var j journal
 	m := w.startOn(client.Log(w.stream), "a", j.handle, func(c *Config, p *ports) {
-		c.Block, c.MinIdle, p.claimEvery = time.Second, time.Hour, time.Hour
+		c.Block, p.claimEvery = time.Second, time.Hour
 	})
 	<-m.ready
 	wait.For(t, "a read waits", func() bool { return w.blockedClients() == 1 })

@@ -14,9 +14,9 @@ import (
 	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
-// ordered makes an ordered member that keeps its name on a busy machine.
+// ordered makes an ordered member.
 func ordered(workers int) option {
-	return with(func(c *Config) { c.Name, c.Ordered, c.Workers, c.MinIdle = "", true, workers, time.Minute })
+	return with(func(c *Config) { c.Name, c.Ordered, c.Workers = "", true, workers })
 }
 
 // awaitProblem waits until the health of the member has a text.
@@ -47,7 +47,7 @@ func TestKeyContinuesAfterItsDeadLetter(t *testing.T) {
 	ids := w.append(2)
 	j, _ := failing(ids[0])
 	w.start("", j.handle, ordered(4), with(func(c *Config) { c.MaxDeliveries = 3 }))
-	wait.For(t, "all are done", func() bool { return w.allDone(ids[1]) })
+	w.settle()
 	equalIDs(t, "handled", j.ids(), []evtid.ID{ids[0], ids[0], ids[0], ids[1]})
 }
 
@@ -76,7 +76,7 @@ func TestFailingKeyKeepsItsOrderOverTrimPauseAndTakeover(t *testing.T) {
 	first.halt()
 	wait.For(t, "the standby takes over", func() bool { return standby.Stats().Failed > 1 })
 	healed.Store(true)
-	wait.For(t, "all are done", func() bool { return w.allDone(ids[5]) })
+	w.settle()
 	equalIDs(t, "handled last", j.ids()[j.len()-3:], []evtid.ID{ids[0], ids[2], ids[4]})
 	if last := j.deliveries()[j.len()-1]; last.Attempts != 1 {
 		t.Errorf("a record that only waited has Attempts %d", last.Attempts)
@@ -104,8 +104,9 @@ func TestHealthNamesTheKeyIfAllWorkersHang(t *testing.T) {
 	w := newWorld(t)
 	ids, release := w.appendKeys(2, 2), make(chan struct{})
 	defer close(release)
-	m := w.start("", hanging(ids[0], release).handle, ordered(1), with(quick))
-	<-m.ready
+	m := w.start("", hanging(ids[0], release).handle, ordered(1))
+	m.awaitHeld(1, 1)
+	m.hang()
 	m.awaitProblem(`key "0" hangs`)
 }
 
@@ -134,7 +135,7 @@ func TestSeekPastAFailingRecordFreesItsKey(t *testing.T) {
 	if _, err := w.log.Seek(t.Context(), testGroup, ids[1], evtid.ID{}, false); err != nil {
 		t.Fatal(err)
 	}
-	wait.For(t, "all are done", func() bool { return w.allDone(ids[3]) })
+	w.settle()
 	equalIDs(t, "handled", slices.Compact(j.ids()), []evtid.ID{ids[0], ids[2], ids[3]})
 }
 
@@ -155,8 +156,10 @@ func TestMembersWithoutOrderedYield(t *testing.T) {
 		t.Errorf("the start without Ordered returned %v", late.startErr)
 	}
 	ids = append(ids, w.append(2)...)
-	w.server.Do("XCLAIM", w.stream.Key(), testGroup, "a", "0", ids[0].Entry(), "IDLE", "3600000")
-	wait.For(t, "all are done", func() bool { return w.allDone(ids[2]) })
+	plain.halt()
+	late.halt()
+	w.age(ids[0])
+	w.settle()
 	equalIDs(t, "handled", j.ids(), ids)
 }
 

@@ -45,7 +45,7 @@ func TestPauseAndResume(t *testing.T) {
 				t.Errorf("Stats = %+v", s)
 			}
 			m.setPaused(false)
-			wait.For(t, "all are done", func() bool { return w.allDone(late[0]) })
+			w.settle()
 			equalIDs(t, "handled", j.ids(), append(ids, late...))
 			if m.Stats().Paused {
 				t.Error("still at rest")
@@ -72,7 +72,8 @@ func TestPauseOutlivesARestart(t *testing.T) {
 	<-a.ready
 	w.server.Do("SADD", w.stream.Paused(), testGroup)
 	wait.For(t, "it rests", func() bool { return a.Stats().Paused })
-	ids, before := w.append(1), a.current.Load()
+	w.append(1)
+	before := a.current.Load()
 	before.self.Component.Restart(errors.New("by the test"))
 	b := w.start("b", j.handle)
 	wait.For(t, "both rest", func() bool {
@@ -82,7 +83,7 @@ func TestPauseOutlivesARestart(t *testing.T) {
 		t.Errorf("handled %v, %v", j.ids(), err)
 	}
 	w.server.Do("DEL", w.stream.Paused())
-	wait.For(t, "it continues", func() bool { return w.allDone(ids[0]) })
+	w.settle()
 }
 
 // A pause at any moment loses no entry.

@@ -4,11 +4,9 @@ import (
 	"fmt"
 	"slices"
 	"testing"
-	"time"
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
 // redrive queues n records as retried dead letters.
@@ -34,10 +32,10 @@ func TestRedrivesAreHandledOnceOldestFirst(t *testing.T) {
 	w := newWorld(t)
 	var j journal
 	for _, name := range []string{"a", "b"} {
-		<-w.start(name, j.handle, with(func(c *Config) { c.Count, c.MinIdle = 7, time.Minute })).ready
+		<-w.start(name, j.handle, with(func(c *Config) { c.Count = 7 })).ready
 	}
 	ids := w.redrive(50)
-	wait.For(t, "the queue is empty", w.redriven)
+	w.settle()
 	equalIDs(t, "handled", j.ids(), ids)
 }
 
@@ -47,7 +45,7 @@ func TestRedriveThatFailsIsALetterAgain(t *testing.T) {
 	ids := w.redrive(2)
 	j, _ := failing(ids[0])
 	w.start("", j.handle, ordered(4), with(func(c *Config) { c.MaxDeliveries = 3 }))
-	wait.For(t, "the queue is empty", w.redriven)
+	w.settle()
 	equalIDs(t, "handled", j.ids(), []evtid.ID{ids[0], ids[0], ids[0], ids[1]})
 	w.wantOneLetter(ids[0])
 }

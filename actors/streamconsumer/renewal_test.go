@@ -2,15 +2,17 @@ package streamconsumer
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/internal/supervise"
+	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
 // A member that stalls for MinIdle loses its entries, and rightly so. A busy machine can do that to
@@ -73,42 +75,25 @@ func holdingOne(t *testing.T, log groupLog) *member {
 	return m
 }
 
-// onlyReleased makes a member take over the entries that were released, and no others. The member
-// renews and releases by its own MinIdle.
-func onlyReleased(_ *Config, p *ports) { p.log = patientLog{p.log} }
-
-type patientLog struct{ groupLog }
-
-// released is the idle time of an entry that a patientLog has released.
-const released = time.Hour
-
-func (l patientLog) ClaimIdle(ctx context.Context, group, member string, _ time.Duration, cursor *redislog.ClaimCursor, count int) (claimed, deleted []redislog.PendingEntry, err error) {
-	return l.groupLog.ClaimIdle(ctx, group, member, released, cursor, count)
-}
-
-func (l patientLog) Release(ctx context.Context, group, member string, ids []evtid.ID, _ time.Duration) error {
-	return l.groupLog.Release(ctx, group, member, ids, released)
-}
-
-// outlastMinIdle returns when the member that has id has renewed all its entries four times, which
-// takes longer than MinIdle. If the member leaves an entry out, it returns only when ctx ends.
-func (w *world) outlastMinIdle(ctx context.Context, id evtid.ID) error {
-	for since, renewals := time.Now(), 0; renewals < 4; {
-		if err := supervise.Wait(ctx, 10*time.Millisecond); err != nil {
-			return err
+// This is the one test in which the timer of a running member causes the renewal.
+func TestRunningMemberRenewsByItself(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	ids := w.append(1)
+	began, cause := make(chan struct{}), make(chan error, 1)
+	first := true
+	w.start("a", func(ctx context.Context, _ evtlog.Delivery) error {
+		if first {
+			first = false
+			close(began)
+			<-ctx.Done()
+			cause <- context.Cause(ctx)
 		}
-		age := time.Since(since)
-		page, err := w.log.Pending(ctx, testGroup, evtid.ID{}, 100, "", 0)
-		if err != nil {
-			return err
-		}
-		own := slices.IndexFunc(page, func(e redislog.PendingEntry) bool { return e.ID == id })
-		stale := func(e redislog.PendingEntry) bool {
-			return e.Consumer == page[own].Consumer && age <= e.Idle && e.Idle < released
-		}
-		if own >= 0 && !slices.ContainsFunc(page, stale) {
-			since, renewals = time.Now(), renewals+1
-		}
+		return nil
+	}, with(func(c *Config) { c.MinIdle = 30 * time.Millisecond }))
+	wait.Receive(t, "the handler", began)
+	w.server.Do("XCLAIM", w.stream.Key(), testGroup, "thief", "0", ids[0].Entry())
+	if err := wait.Receive(t, "a renewal", cause); !errors.Is(err, evtlog.ErrNotOwner) {
+		t.Errorf("cause = %v, want evtlog.ErrNotOwner", err)
 	}
-	return nil
 }

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
 // Dead moves an entry at its first attempt, also when attempts have no limit.
@@ -24,7 +23,7 @@ func TestDeadReplyNeedsNoFurtherAttempt(t *testing.T) {
 	}}
 	began := time.Now().Add(-time.Second)
 	m := w.start("a", j.handle, with(func(c *Config) { c.MaxDeliveries = -1 }))
-	wait.For(t, "all are done", func() bool { return w.allDone(ids[2]) })
+	w.settle()
 	equalIDs(t, "handled", j.ids(), ids)
 	letters := w.records(w.deadLog())
 	if len(letters) != 1 {
@@ -41,7 +40,6 @@ func TestDeadReplyNeedsNoFurtherAttempt(t *testing.T) {
 			t.Errorf("letter has %s = %q", name, v)
 		}
 	}
-	wait.For(t, "the acknowledgements are counted", func() bool { return m.Stats().Acked >= 3 })
 	if s := m.Stats(); s.Dead != 1 || s.Failed != 1 || s.Acked != 3 {
 		t.Errorf("Stats = %+v", s)
 	}
@@ -64,8 +62,8 @@ func TestAskedPauseOverridesTheBackOff(t *testing.T) {
 	}}
 	began := time.Now()
 	slow := with(func(c *Config) { c.RetryMin, c.RetryMax = time.Hour, time.Hour })
-	w.start("a", j.handle, slow, noTakeover)
-	wait.For(t, "all are done", func() bool { return w.allDone(ids[1]) })
+	w.start("a", j.handle, slow)
+	w.settle()
 	if took := time.Since(began); took < long {
 		t.Errorf("the entry was offered again after %s, asked for %s", took, long)
 	}
@@ -88,7 +86,7 @@ func TestRepliesForArchivedRecords(t *testing.T) {
 		return nil
 	}}
 	w.start("a", j.handle, w.withArchive(arch), with(func(c *Config) { c.RetryMin, c.RetryMax = time.Hour, time.Hour }))
-	wait.For(t, "all are done", func() bool { return w.finishedUpTo(ids[3]) })
+	w.settle()
 	if j.len() != 5 || j.times(ids[1]) != 2 {
 		t.Errorf("offered %v", j.ids())
 	}

@@ -26,7 +26,7 @@ func TestPoisonHoldsNothingUpAndEndsInTheDeadStream(t *testing.T) {
 		return nil
 	}}
 	m := w.start("a", j.handle, with(func(c *Config) { c.MaxDeliveries = 4 }))
-	wait.For(t, "the poison entry is dead", func() bool { return len(eventsOf[evtlog.DeadLettered](m.events)) == 1 })
+	w.settle()
 	equalIDs(t, "the others are handled", j.ids()[:6], ids)
 	var attempts []int
 	for _, d := range j.deliveries() {
@@ -39,7 +39,6 @@ func TestPoisonHoldsNothingUpAndEndsInTheDeadStream(t *testing.T) {
 	if len(attempts) != 4 || attempts[0] != 1 || attempts[3] != 4 {
 		t.Errorf("attempts of the poison entry = %v, want 1 to 4", attempts)
 	}
-	wait.For(t, "nothing is pending", func() bool { return len(w.pending()) == 0 })
 
 	failed := eventsOf[evtlog.HandlerFailed](m.events)
 	if len(failed) != 4 || !errors.Is(failed[3].Err, cannot) || failed[3].Panicked || failed[3].Attempts != 4 {
@@ -139,7 +138,7 @@ func TestPanicIsContained(t *testing.T) {
 		return nil
 	}}
 	m := w.start("a", j.handle)
-	wait.For(t, "all are handled", func() bool { return w.allDone(ids[2]) })
+	w.settle()
 	failed := eventsOf[evtlog.HandlerFailed](m.events)
 	var panicked *supervise.PanicError
 	if len(failed) != 1 || !failed[0].Panicked || !errors.As(failed[0].Err, &panicked) || len(panicked.Stack) == 0 {
@@ -184,7 +183,7 @@ func TestDeadStreamDown(t *testing.T) {
 		t.Errorf("the handler was called %d times, want MaxDeliveries = 2", j.times(ids[0]))
 	}
 	close(down)
-	wait.For(t, "nothing is pending", func() bool { return len(w.pending()) == 0 })
+	w.settle()
 	if n := m.Stats().Dead; n != 1 {
 		t.Errorf("Stats.Dead = %d, want 1", n)
 	}
@@ -230,7 +229,10 @@ func TestTooLargeDeadLetterIsTruncated(t *testing.T) {
 	w.put(w.log, tid(1), evtlog.F("v", strings.Repeat("x", evtlog.DefaultMaxRecordBytes-1)))
 	w.put(w.log, tid(2), slices.Repeat([]evtlog.Field{evtlog.F("v", "x")}, evtlog.MaxFields)...)
 	m := w.start("a", func(context.Context, evtlog.Delivery) error { return evtlog.Dead("cannot") })
-	wait.For(t, "the entries are dead", func() bool { return m.Stats().Dead == 2 })
+	w.settle()
+	if n := m.Stats().Dead; n != 2 {
+		t.Errorf("%d dead letters, want 2", n)
+	}
 	for i, letter := range w.records(w.deadLog()) {
 		origin, _ := letter.Get(FieldOrigin)
 		if _, truncated := letter.Get(FieldTruncated); !truncated || origin != tid(i+1).String() {
@@ -255,7 +257,7 @@ func TestUnbrandedEntriesAreHandledAndReported(t *testing.T) {
 	w.server.Do("XADD", w.stream.Key(), other.Entry(), "id", ids[0].String(), "k", "v")
 	var j journal
 	m := w.start("a", j.handle)
-	wait.For(t, "all are handled", func() bool { return w.allDone(other) })
+	w.settle()
 	equalIDs(t, "handled by position", j.ids(), []evtid.ID{ids[0], bare, other})
 	got := eventsOf[evtlog.Unbranded](m.events)
 	if len(got) != 2 || got[0].ID != bare || got[0].Stored != "" || got[1].ID != other || got[1].Stored != ids[0].String() {
@@ -278,7 +280,7 @@ func TestForeignPositionsAreReportedAndSkipped(t *testing.T) {
 	w.abandon("a", 2)
 	var j journal
 	m := w.start("a", j.handle, with(func(c *Config) { c.Count = 1 }))
-	wait.For(t, "all is done", func() bool { return w.allDone(ids[2]) })
+	w.settle()
 	equalIDs(t, "handled", j.ids(), ids)
 	var entries []string
 	for _, e := range eventsOf[evtlog.ForeignEntry](m.events) {
@@ -303,13 +305,13 @@ func TestWaitingEntryIsNotOfferedByANewConnection(t *testing.T) {
 		return nil
 	}}
 	m := w.start("a", j.handle, with(func(c *Config) { c.RetryMin, c.RetryMax = time.Hour, time.Hour }))
-	wait.For(t, "the others are done", func() bool { return len(w.pending()) == 1 && j.times(ids[3]) == 1 })
+	w.settle(ids[1])
 	for n := range int64(3) {
 		w.server.Do("CLIENT", "KILL", "ID", w.readerIDs()[0])
 		id := w.append(1)[0]
 		wait.For(t, "it is back", func() bool { return m.Stats().Reconnects == n+1 && j.times(id) == 1 })
 	}
-	wait.For(t, "only the waiting one is pending", func() bool { return len(w.pending()) == 1 })
+	w.settle(ids[1])
 	if p := w.pending()[0]; p.ID != ids[1] || p.Attempts != 2 || j.times(ids[1]) != 1 {
 		t.Errorf("pending = %+v and handled %d times, want 2 deliveries and 1", p, j.times(ids[1]))
 	}

@@ -17,9 +17,9 @@ func TestFromHeadDeliversWhatIsThere(t *testing.T) {
 	ids := w.append(250)
 	var j journal
 	m := w.start("a", j.handle)
-	wait.For(t, "all entries are handled", func() bool { return j.len() == 250 })
+	w.settle()
 	ids = append(ids, w.append(3)...)
-	wait.For(t, "later entries are handled", func() bool { return j.len() == 253 })
+	w.settle()
 	equalIDs(t, "order", j.ids(), ids)
 	for _, d := range j.deliveries() {
 		if d.Attempts != 1 || d.Group != testGroup || d.Stream.String() != "cm/feed" || d.Source != evtlog.Live {
@@ -48,7 +48,7 @@ func TestFromNewLeavesOutWhatIsThere(t *testing.T) {
 	m := w.start("a", j.handle, with(func(c *Config) { c.Start = evtlog.FromNew }))
 	<-m.ready
 	ids := w.append(3)
-	wait.For(t, "new entries are handled", func() bool { return j.len() >= 3 })
+	w.settle()
 	equalIDs(t, "handled", j.ids(), ids)
 }
 
@@ -58,12 +58,12 @@ func TestAnExistingGroupGoesOnWhereItWas(t *testing.T) {
 	ids := w.append(4)
 	var first, second journal
 	m := w.start("a", first.handle)
-	wait.For(t, "handled", func() bool { return first.len() == 4 })
+	w.settle()
 	m.halt()
 	ids = append(ids, w.append(2)...)
 	// Start says where a group is made, not where a member begins.
 	w.start("b", second.handle, with(func(c *Config) { c.Start = evtlog.FromNew }))
-	wait.For(t, "the rest is handled", func() bool { return second.len() == 2 })
+	w.settle()
 	equalIDs(t, "second member", second.ids(), ids[4:])
 }
 
@@ -76,7 +76,7 @@ func TestRestartDrainsOwnPendingFirst(t *testing.T) {
 	w.abandon("a", 7)
 	var j journal
 	m := w.start("a", j.handle, with(func(c *Config) { c.Count = 3 }))
-	wait.For(t, "all are handled", func() bool { return j.len() == 10 })
+	w.settle()
 	equalIDs(t, "order", j.ids(), ids)
 	var attempts []int
 	for _, d := range j.deliveries() {
@@ -88,14 +88,13 @@ func TestRestartDrainsOwnPendingFirst(t *testing.T) {
 	if got := eventsOf[evtlog.Drained](m.events); len(got) != 1 || got[0].Entries != 7 || got[0].Consumer != "a" {
 		t.Errorf("Drained = %+v, want one with 7 entries", got)
 	}
-	wait.For(t, "nothing is pending", func() bool { return len(w.pending()) == 0 })
 }
 
 // The pass over the own pending list takes one read per page and ends.
 func TestDrainEndsAndIsPaged(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
-	w.append(95)
+	old := w.append(95)
 	w.abandon("a", 95)
 	failing := errors.New("not now")
 	j := journal{then: func(_ context.Context, d evtlog.Delivery) error {
@@ -109,7 +108,7 @@ func TestDrainEndsAndIsPaged(t *testing.T) {
 		c.Count = 10
 		c.RetryMin, c.RetryMax = time.Hour, time.Hour
 	}))
-	wait.For(t, "the pass is over", func() bool { return len(eventsOf[evtlog.Drained](m.events)) == 1 && m.Stats().Waiting >= 95 })
+	w.settle(old...)
 	if got := j.len(); got != 95 {
 		t.Errorf("the pass offered %d entries, want each of 95 once", got)
 	}
@@ -118,9 +117,9 @@ func TestDrainEndsAndIsPaged(t *testing.T) {
 	}
 	// Waiting for their backoff, they do not keep new ones away.
 	ids := w.append(1)
-	wait.For(t, "the new entry is handled", func() bool { return j.times(ids[0]) == 1 })
-	if s := m.Stats(); s.Waiting != 95 {
-		t.Errorf("Stats.Waiting = %d, want 95", s.Waiting)
+	w.settle(old...)
+	if s := m.Stats(); s.Waiting != 95 || j.times(ids[0]) != 1 {
+		t.Errorf("Stats = %+v, want 95 waiting and the new entry handled", s)
 	}
 }
 
@@ -128,7 +127,7 @@ func TestEntryAppendedAfterReadyArrives(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	var j journal
-	m := w.start("a", j.handle, with(func(c *Config) { c.Start, c.Block, c.MinIdle = evtlog.FromNew, time.Hour, time.Hour }))
+	m := w.start("a", j.handle, with(func(c *Config) { c.Start, c.Block = evtlog.FromNew, time.Hour }))
 	<-m.ready
 	ids := w.append(1)
 	wait.For(t, "it arrives", func() bool { return j.len() == 1 })

@@ -16,7 +16,7 @@ func TestStopOfAParkedMemberTakesNoTime(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	var j journal
-	m := w.start("a", j.handle, func(c *Config, p *ports) { c.Block, c.MinIdle = time.Hour, time.Hour })
+	m := w.start("a", j.handle, func(c *Config, p *ports) { c.Block = time.Hour })
 	<-m.ready
 	wait.For(t, "a read waits", func() bool { return w.blockedClients() == 1 })
 	if err := m.halt(); err != nil {
@@ -60,7 +60,7 @@ func TestStopFinishesTheRunningHandler(t *testing.T) {
 	}
 	var second journal
 	w.start("a", second.handle)
-	wait.For(t, "the rest is handled", func() bool { return w.allDone(ids[4]) })
+	w.settle()
 	equalIDs(t, "after the restart", second.ids(), ids[2:])
 }
 
@@ -101,7 +101,7 @@ func TestStopUnderLoadRepeatsNothing(t *testing.T) {
 		}
 	}
 	w.start("a", j.handle)
-	wait.For(t, "all are handled", func() bool { return w.allDone(ids[len(ids)-1]) })
+	w.settle()
 	equalIDs(t, "handled, each once and in order", j.ids(), ids)
 }
 

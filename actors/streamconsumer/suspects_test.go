@@ -96,7 +96,7 @@ func TestWorkersRecoverAfterTwoCrashes(t *testing.T) {
 			w.ageAll()
 			var calls turnstile
 			var log output
-			m := w.start(c.name, calls.handle, c.option, noTakeover, with(func(c *Config) { c.Logger = slog.New(slog.NewTextHandler(&log, nil)) }))
+			m := w.start(c.name, calls.handle, c.option, with(func(c *Config) { c.Logger = slog.New(slog.NewTextHandler(&log, nil)) }))
 			calls.await(t, "the first suspect", ids[0])
 			m.awaitProblem("may have crashed a process")
 
@@ -133,7 +133,7 @@ func TestLastAttemptOfASuspectRunsAlone(t *testing.T) {
 			w.crashed(c.crashed, ids, 2)
 			w.ageAll()
 			var calls turnstile
-			m := w.start(c.name, calls.handle, c.option, noTakeover, with(func(c *Config) { c.MaxDeliveries = 3 }))
+			m := w.start(c.name, calls.handle, c.option, with(func(c *Config) { c.MaxDeliveries = 3 }))
 			calls.await(t, "the first suspect", ids[0])
 			fresh := w.appendKey("x")
 			calls.end(nil, ids[0])
@@ -162,7 +162,7 @@ func TestLastAttemptWaitsForASuspect(t *testing.T) {
 			w.crashed(c.crashed, []evtid.ID{suspect}, 2)
 			w.ageAll()
 			var calls turnstile
-			m := w.start(c.name, calls.handle, c.option, noTakeover, with(func(c *Config) { c.MaxDeliveries = 4 }))
+			m := w.start(c.name, calls.handle, c.option, with(func(c *Config) { c.MaxDeliveries = 4 }))
 			calls.await(t, "the suspect", suspect)
 			failing := w.appendKey("x")
 			for range 3 {
@@ -204,7 +204,7 @@ func TestOneWorkerHandlesSuspectsInOrder(t *testing.T) {
 			w.crashed(name, ids[5:7], defaultMaxDeliveries-1)
 			var j journal
 			w.start(name, j.handle, opt)
-			wait.For(t, "all are done", func() bool { return w.allDone(ids[8]) })
+			w.settle()
 			equalIDs(t, "handled", j.ids(), ids)
 		})
 	}
@@ -216,7 +216,7 @@ func TestPauseKeepsTheWaitingSuspects(t *testing.T) {
 	ids := w.append(3)
 	w.crashed("a", ids, 2)
 	var calls turnstile
-	m := w.start("a", calls.handle, withWorkers(4), noTakeover)
+	m := w.start("a", calls.handle, withWorkers(4))
 	calls.await(t, "the first suspect", ids[0])
 	wait.For(t, "the others wait", func() bool { return m.Stats().Queued == 2 })
 	m.setPaused(true)

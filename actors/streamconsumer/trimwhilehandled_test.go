@@ -3,7 +3,6 @@ package streamconsumer
 import (
 	"context"
 	"errors"
-	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -14,8 +13,8 @@ import (
 	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
-// trimmedWhileHandled starts a member whose handler of the first record takes longer
-// than MinIdle, trims everything while it runs, into a if there is one, and
+// trimmedWhileHandled starts a member whose handlers of the first three records take longer
+// than MinIdle, trims everything while they run, into a if there is one, and
 // starts a peer.
 func trimmedWhileHandled(t *testing.T, w *world, a *memory, opts ...option) (ids []evtid.ID, j *journal, running *gauge) {
 	t.Helper()
@@ -23,19 +22,16 @@ func trimmedWhileHandled(t *testing.T, w *world, a *memory, opts ...option) (ids
 	peerRuns := make(chan struct{})
 	defer close(peerRuns)
 	ids = w.append(6)
-	j.then = func(ctx context.Context, d evtlog.Delivery) error {
+	j.then = func(_ context.Context, d evtlog.Delivery) error {
 		defer running.enter(d.ID)()
-		if d.ID != ids[0] {
-			return nil
+		if d.ID.Less(ids[3]) {
+			<-peerRuns
 		}
-		<-peerRuns
-		return w.outlastMinIdle(ctx, d.ID)
+		return nil
 	}
-	opts = append(opts, onlyReleased, func(c *Config, p *ports) {
-		c.MinIdle, p.claimEvery, c.Block, c.Count = 300*time.Millisecond, 20*time.Millisecond, 20*time.Millisecond, 3
-	})
-	w.start("slow", j.handle, opts...)
-	wait.For(t, "the handler runs", func() bool { return j.len() > 0 })
+	opts = append(opts, with(func(c *Config) { c.Count = 3 }))
+	slow := w.start("slow", j.handle, opts...)
+	slow.awaitHeld(slow.cfg.Workers, 3-slow.cfg.Workers)
 	if a != nil {
 		w.archiveAndTrim(a, ids[5])
 	} else {
@@ -44,7 +40,8 @@ func trimmedWhileHandled(t *testing.T, w *world, a *memory, opts ...option) (ids
 			t.Fatal(err)
 		}
 	}
-	<-w.start("peer", j.handle, opts...).ready
+	slow.wantRenewed(ids[:3]...)
+	w.startPeer(j.handle, opts...)
 	return ids, j, running
 }
 
@@ -56,14 +53,12 @@ func TestEntryTrimmedWhileHandledIsHandledOnce(t *testing.T) {
 		w := newWorld(t)
 		a := newMemory()
 		ids, j, running := trimmedWhileHandled(t, w, a, w.withArchive(a), with(func(c *Config) { c.Workers = workers }))
-		wait.For(t, "all are handled", func() bool { return w.finishedUpTo(ids[5]) })
+		w.settle()
 		if running.overlaps() {
 			t.Error("an entry was handled by two members at a time")
 		}
 		for i, id := range ids {
-			// What several workers have just finished when the trim comes may be
-			// recorded all the same, and come once more.
-			if n := j.times(id); n != 1 && (workers == 1 || i < 3) {
+			if n := j.times(id); n != 1 {
 				t.Errorf("%d workers: entry %d was handled %d times", workers, i, n)
 			}
 		}
@@ -75,7 +70,7 @@ func TestEntryTrimmedWhileHandledIsNotLost(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	ids, j, running := trimmedWhileHandled(t, w, nil)
-	wait.For(t, "all is finished", func() bool { return w.finishedUpTo(ids[5]) })
+	w.settle()
 	if running.overlaps() {
 		t.Error("an entry was handled by two members at a time")
 	}
@@ -113,14 +108,11 @@ func TestHoldOfADeadMemberEnds(t *testing.T) {
 	if _, err := w.log.Renew(t.Context(), testGroup, "dead", ids); err != nil {
 		t.Fatal(err)
 	}
+	w.ageAll()
 	var j journal
-	w.start("peer", j.handle, w.withArchive(a), func(c *Config, p *ports) { c.MinIdle, p.claimEvery = 100*time.Millisecond, 20*time.Millisecond })
-	wait.For(t, "all are handled", func() bool { return w.finishedUpTo(ids[2]) })
-	// The peer may check the last one just after the hold has ended, and so take
-	// it before the others, which were held a moment before.
-	handled := j.ids()
-	slices.SortFunc(handled, evtid.ID.Compare)
-	equalIDs(t, "handled", handled, ids)
+	w.start("peer", j.handle, w.withArchive(a))
+	w.settle()
+	equalIDs(t, "handled", j.ids(), ids)
 	for _, d := range j.deliveries() {
 		if d.Attempts != 2 {
 			t.Errorf("Attempts of %s = %d, want 2", d.ID, d.Attempts)
@@ -139,6 +131,7 @@ func TestEntryTakenOverAndTrimmedWhileHandledIsHandledOnce(t *testing.T) {
 				w := newWorld(t)
 				ids := w.append(1)
 				w.abandon("dead", 1)
+				w.ageAll()
 				a, began, trimmed := newMemory(), make(chan struct{}), make(chan struct{})
 				j := journal{}
 				j.then = func(context.Context, evtlog.Delivery) error {
@@ -148,7 +141,7 @@ func TestEntryTakenOverAndTrimmedWhileHandledIsHandledOnce(t *testing.T) {
 					}
 					return nil
 				}
-				opts := []option{with(func(c *Config) { c.MinIdle, c.Workers = 100*time.Millisecond, n })}
+				opts := []option{withWorkers(n)}
 				if withIt {
 					opts = append(opts, w.withArchive(a))
 				}
@@ -160,7 +153,7 @@ func TestEntryTakenOverAndTrimmedWhileHandledIsHandledOnce(t *testing.T) {
 					t.Error(err)
 				}
 				close(trimmed)
-				wait.For(t, "all is finished", func() bool { return w.finishedUpTo(ids[0]) })
+				w.settle()
 				equalIDs(t, "handled", j.ids(), ids)
 				if lost := eventsOf[evtlog.Lost](m.events); len(lost) != 0 {
 					t.Errorf("reported as lost: %v", lost)
@@ -194,7 +187,7 @@ func TestEntryTrimmedBeforeItsNextAttempt(t *testing.T) {
 	}
 	var once sync.Once
 	w.start("a", j.handle, func(c *Config, p *ports) {
-		c.RetryMin, c.RetryMax, c.MinIdle = 50*time.Millisecond, 50*time.Millisecond, time.Hour
+		c.RetryMin, c.RetryMax = 50*time.Millisecond, 50*time.Millisecond
 		dial := p.dial
 		p.dial = func(ctx context.Context, name string) (groupReader, error) {
 			reader, err := dial(ctx, name)
