@@ -10,6 +10,8 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/devredis"
+	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/internal/supervise"
 	"github.com/evtlog/evtlog/internal/testing/wait"
 )
@@ -146,6 +148,35 @@ func TestPanicIsContained(t *testing.T) {
 	}
 	if j.times(ids[1]) != 2 {
 		t.Errorf("the entry was handled %d times, want 2", j.times(ids[1]))
+	}
+}
+
+// A short outage of the handler uses up one attempt for each call, on the stand-in too.
+func TestAttemptsOnTheStandIn(t *testing.T) {
+	t.Parallel()
+	server, err := devredis.NewEmbedded()
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(server.Close)
+	w := &world{t: t, stream: "cm/feed", minter: &evtid.Minter{}}
+	w.client = w.open(redislog.Config{URL: "redis://" + server.Addr()})
+	w.log = w.client.Log(w.stream)
+	ids := w.append(20)
+	var j journal
+	j.then = func(_ context.Context, d evtlog.Delivery) error {
+		if calls := j.times(d.ID); d.Attempts != calls {
+			t.Errorf("call %d for %s has Attempts %d", calls, d.ID, d.Attempts)
+		}
+		if d.Attempts < 4 {
+			return errors.New("not yet")
+		}
+		return nil
+	}
+	m := w.start("a", j.handle, with(func(c *Config) { c.MaxDeliveries = 4 }))
+	w.settle()
+	if s := m.Stats(); s.Dead != 0 || s.Delivered != int64(4*len(ids)) {
+		t.Errorf("Stats = %+v, want four calls for each record, and no dead letter", s)
 	}
 }
 
