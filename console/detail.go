@@ -88,6 +88,8 @@ func outcome(id evtid.ID, lag runtime.Lag, letter *runtime.DeadLetter, allLetter
 		return "unknown: " + lag.Why
 	case lag.Position.Less(id):
 		return "not read yet"
+	case lag.MissedAfter.Less(id) && !lag.MissedTo.Less(id):
+		return "may have been missed: it left Redis while only other programs used the group"
 	case id == lag.Oldest:
 		return "pending"
 	case lag.Pending > 0 && lag.Oldest.Less(id):

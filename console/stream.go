@@ -199,6 +199,8 @@ type group struct {
 	Oldest  int64 `json:"oldest"`
 	Pending int64 `json:"pending"`
 	Paused  bool  `json:"paused"`
+	// Missed is true if the group has skipped records since its last seek; see [runtime.Lag].
+	Missed bool `json:"missed,omitzero"`
 	// Down is true if no member has spoken to Redis for a while.
 	Down bool `json:"down"`
 	// Dead counts the dead letters that were neither retried nor dropped. It is a lower bound
@@ -221,7 +223,7 @@ func groupOf(lag runtime.Lag, c counts, local bool, others []member, before grou
 	g := group{
 		Name: lag.Group, Lag: lag.Entries, Known: lag.Exact || lag.Entries > 0, Why: lag.Why, Behind: lag.Behind.Milliseconds(),
 		Pending: lag.Pending, Paused: lag.Paused, Rate: -1, Retries: -1, Members: membersOf(c.members, others),
-		handled: c.handled,
+		Missed: !lag.MissedTo.IsZero(), handled: c.handled,
 	}
 	if !lag.Oldest.IsZero() {
 		g.Oldest = lag.Oldest.Time().UnixMilli()

@@ -363,6 +363,45 @@ func TestForeignGroupThatIsLate(t *testing.T) {
 	}
 }
 
+// A plain member gives up on an entry with XNACK FATAL. Older servers get that count from XCLAIM.
+func TestAFatalEntryBecomesADeadLetter(t *testing.T) {
+	t.Parallel()
+	for name, keep := range map[string]int64{"live": 3, "trimmed": 2} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			srv, ctx := redistest.Start(t), testContext(t)
+			rt, log := oneStream(t, srv, runtime.StreamConfig{Retention: evtlog.Keep{Last: keep, Exact: true}})
+			if _, err := client(t, srv).CreateGroup(ctx, "g", redislog.Head()); err != nil {
+				t.Fatal(err)
+			}
+			fatal := appendN(t, log, 1)[0]
+			srv.Do("XREADGROUP", "GROUP", "g", "theirs", "STREAMS", key, ">")
+			if reply := srv.Do("XNACK", key, "g", "FATAL", "IDS", "1", fatal.Entry()); strings.Contains(reply, "unknown command") {
+				srv.Do("XCLAIM", key, "g", "theirs", "0", fatal.Entry(), "TIME", "1", "RETRYCOUNT", "9223372036854775807", "JUSTID")
+			}
+			appendN(t, log, 2)
+			if err := log.Sweep(ctx); err != nil {
+				t.Fatal(err)
+			}
+			consumer, err := log.Group("g").Consume(ctx, func(_ context.Context, d evtlog.Delivery) error {
+				if d.ID == fatal {
+					t.Errorf("the handler got the entry, with %d attempts", d.Attempts)
+				}
+				return nil
+			}, runtime.ConsumerConfig{})
+			if err == nil {
+				err = consumer.Drain(ctx)
+			}
+			if err != nil {
+				t.Fatal(err)
+			}
+			if origins := deadOrigins(t, rt); len(origins) != 1 || !origins[fatal] {
+				t.Errorf("dead letters of %v, want one of %s", origins, fatal)
+			}
+		})
+	}
+}
+
 // TestForeignWriter writes entries as the reference does, and in ways that it
 // does not: without an id, with a wrong one, with one that stands elsewhere, with
 // bytes that are no text, and at the first and last position of a millisecond.

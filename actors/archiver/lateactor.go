@@ -3,14 +3,20 @@ package archiver
 import (
 	"cmp"
 	"context"
+	"errors"
+	"time"
 
 	"github.com/asynkron/protoactor-go/actor"
 
 	"github.com/evtlog/evtlog/actors/internal/latefill"
 	"github.com/evtlog/evtlog/actors/internal/lease"
 	"github.com/evtlog/evtlog/internal/activity"
+	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/internal/supervise"
 )
+
+// unattendedChecks is how many checks, one in Config.Every, a member has to begin reading a late stream.
+const unattendedChecks = 10
 
 // overtaken tells the late actor that a trim or a rewind may have made a group late. At most one
 // is in the mailbox.
@@ -22,6 +28,10 @@ type lateActor struct {
 	self     *supervise.Self
 	lease    *lease.Lease
 	filler   latefill.Filler
+	// checked is the time of the last checkMembers. unattended has the time since which a group has
+	// had no member in each check.
+	checked    time.Time
+	unattended map[string]time.Time
 }
 
 // Receive implements [actor.Actor].
@@ -49,7 +59,39 @@ func (l *lateActor) serve(ctx context.Context) error {
 		return err
 	}
 	l.self.Report(nil) // Serve does not return while a late group has no member
+	l.unattended = nil
 	return l.filler.Serve(ctx)
+}
+
+// checkMembers makes the actor degraded while a late group has no member that reads its late stream.
+func (l *lateActor) checkMembers(ctx context.Context) error {
+	log, cfg := l.archiver.log, &l.archiver.cfg
+	if time.Since(l.checked) < cfg.Every {
+		return nil
+	}
+	l.checked = time.Now()
+	groups, err := log.LateGroups(ctx)
+	if err != nil {
+		return err
+	}
+	var reasons []error
+	since := map[string]time.Time{}
+	for _, g := range groups {
+		unattended, err := log.Unattended(ctx, g, redislog.UnattendedAfter)
+		if err != nil {
+			return err
+		}
+		if !unattended {
+			continue
+		}
+		since[g.Group] = cmp.Or(l.unattended[g.Group], l.checked)
+		if l.checked.Sub(since[g.Group]) >= unattendedChecks*cfg.Every {
+			reasons = append(reasons, &redislog.UnattendedError{Stream: cfg.Stream, Group: g.Group})
+		}
+	}
+	l.unattended = since
+	l.self.Report(errors.Join(reasons...))
+	return nil
 }
 
 // LateSpec returns the actor that serves late groups, called "late". It is an actor of its own, so
@@ -57,10 +99,9 @@ func (l *lateActor) serve(ctx context.Context) error {
 func (a *Archiver) LateSpec() supervise.Spec {
 	return supervise.Spec{Name: "late", Stage: supervise.Archivers, New: func(self *supervise.Self) actor.Actor {
 		a.late.Store(self.Component)
-		return &lateActor{
-			archiver: a, self: self, lease: lease.New(a.log, "late"),
-			filler: latefill.Filler{Log: a.log, Stream: a.cfg.Stream, Archive: a.arch, Lost: a.lost},
-		}
+		l := &lateActor{archiver: a, self: self, lease: lease.New(a.log, "late")}
+		l.filler = latefill.Filler{Log: a.log, Stream: a.cfg.Stream, Archive: a.arch, Lost: a.lost, Idle: l.checkMembers}
+		return l
 	}}
 }
 

@@ -3,6 +3,7 @@ package archiver
 import (
 	"context"
 	"errors"
+	"slices"
 	"testing"
 	"time"
 
@@ -98,4 +99,27 @@ func TestLateGroupIsServed(t *testing.T) {
 	if got := events[evtlog.Lost](w); len(got) != 0 {
 		t.Fatalf("%+v", got)
 	}
+}
+
+// A member of evtlog has visited a group and left. The plain members do not know its late stream.
+func TestALateGroupWithoutAMemberIsDegraded(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	g := w.newReading("g")
+	w.append(10)
+	a := w.archiver(Config{Keep: evtlog.KeepLast(3), Every: 10 * time.Millisecond}, nil)
+	system := supervise.NewSystem(supervise.Config{})
+	w.must(system.Start(t.Context(), a.Spec(), a.LateSpec()))
+	defer func() { _ = system.Stop(context.Background()) }()
+	degraded := func() bool {
+		return slices.ContainsFunc(system.Tree(), func(n supervise.Node) bool {
+			unattended, ok := errors.AsType[*redislog.UnattendedError](n.Err)
+			return ok && unattended.Group == "g" && n.State == evtlog.Degraded
+		})
+	}
+	wait.For(t, "a component that names the group", degraded)
+	if g.read(1) != 1 {
+		t.Fatal("the late stream has no record")
+	}
+	wait.For(t, "its recovery", func() bool { return !degraded() })
 }

@@ -110,7 +110,7 @@ func (m *member) skipOrWait(g redislog.LateGroup) error {
 	}
 	missed := g.Filled.Less(g.Trimmed)
 	if missed && (!watermark.IsZero() || m.progress.Load().archived) {
-		m.health.set(causeLate, fmt.Errorf("streamconsumer: group %s waits for the archived records up to %s; run a process that writes or consumes %s with its archive, check that Redis has free memory, or seek the group past them",
+		m.health.set(causeLate, fmt.Errorf("streamconsumer: group %s waits for the archived records up to %s; run a process that writes or consumes %s with its archive, and check that Redis has free memory; if only another program has that archive, seek the group past them",
 			m.cfg.Group, g.Trimmed, m.cfg.Stream))
 		return nil
 	}

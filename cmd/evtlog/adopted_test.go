@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"fmt"
 	"net/http"
 	"os"
@@ -12,8 +13,12 @@ import (
 
 	"github.com/gomodule/redigo/redis"
 
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/internal/testing/archivetest"
+	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
+	"github.com/evtlog/evtlog/runtime"
 )
 
 // plainWorker is a member of the group mail:v1 that knows nothing of evtlog.
@@ -138,4 +143,84 @@ func TestCommandsLeaveAnExistingStreamAlone(t *testing.T) {
 	if keys := srv.List("KEYS", "emq:*"); len(keys) > 0 || srv.Do("DUMP", "orders") != before {
 		t.Errorf("the stream has changed, or there are new keys: %v", keys)
 	}
+}
+
+// foreignWorld is a stream that evtlog archives, and that plain clients write and read.
+type foreignWorld struct {
+	*redistest.Server
+	t    *testing.T
+	name evtlog.StreamName
+	log  *runtime.Stream
+}
+
+func newForeignWorld(t *testing.T, name evtlog.StreamName, keep evtlog.Keep) foreignWorld {
+	t.Helper()
+	srv := redistest.Start(t, "--appendonly", "yes")
+	rt, err := fixture.Start(t.Context(), fixture.Process{
+		Redis:   runtime.Redis{URL: srv.URL()},
+		Streams: []runtime.StreamConfig{{Name: name, Archive: archivetest.NewMemory(), Retention: keep}},
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = rt.Stop(context.Background()) })
+	return foreignWorld{srv, t, name, rt.Stream(name)}
+}
+
+// add appends n records, runs a Lua script at the same moment, and has the stream archived and trimmed.
+func (w foreignWorld) add(n int, then string) {
+	w.t.Helper()
+	script := "local id; for i = 1, ARGV[1] do id = redis.call('XADD', KEYS[1], '*', 'n', i) end " + then + " return 'done'"
+	if reply := w.Do("EVAL", script, "1", w.name.Key(), strconv.Itoa(n)); reply != "done" {
+		w.t.Fatal(reply)
+	}
+	if err := w.log.Sweep(w.t.Context()); err != nil {
+		w.t.Fatal(err)
+	}
+}
+
+// says runs a command, and checks its exit code and whether it prints a text.
+func (w foreignWorld) says(line string, code int, text string, want bool) {
+	w.t.Helper()
+	got, out, problems := cli(w.t, "", append(strings.Fields(line), "--redis", w.URL())...)
+	if got != code || strings.Contains(out, text) != want {
+		w.t.Errorf("%s: exit code %d, want %d; want %q: %v\n%s%s", line, got, code, text, want, out, problems)
+	}
+}
+
+func TestWhatAForeignGroupHasMissedIsShownUntilASeek(t *testing.T) {
+	t.Parallel()
+	w := newForeignWorld(t, "q/s", evtlog.Keep{Last: 5, Exact: true})
+	w.Do("XGROUP", "CREATE", w.name.Key(), "g", "0", "MKSTREAM")
+	w.add(20, "redis.call('XREADGROUP', 'GROUP', 'g', 'dies', 'COUNT', 3, 'STREAMS', KEYS[1], '>')")
+	w.says("doctor q/s", exitFailed, "has missed records", true)
+	w.says("group info q/s g", exitOK, "has missed records", true)
+	lag, err := w.log.Group("g").Lag(t.Context())
+	if err != nil || lag.Pending != 0 {
+		t.Fatalf("%+v, %v; want no pending entry without a body", lag, err)
+	}
+	w.says("group info q/s g -o json", exitOK, lag.MissedAfter.String(), true)
+	w.says("group seek q/s g --to end --yes", exitOK, "", true)
+	w.says("doctor q/s", exitOK, "has missed records", false)
+
+	plan, err := w.log.Group("g").Seek(t.Context(), lag.MissedAfter)
+	if err != nil || plan.RepeatedRecords != 20 {
+		t.Fatalf("%+v, %v; want that the note includes the pending records", plan, err)
+	}
+	wait.For(t, "records in the late stream", func() bool { return w.Do("XLEN", w.name.Late("g")) == ":15" })
+	w.says("doctor q/s", exitOK, "no member reads its late stream", true)
+	w.says("group info q/s g", exitOK, "no member reads its late stream", true)
+	w.says("group pause q/s g", exitOK, "", true)
+	w.says("doctor q/s", exitOK, "no member reads its late stream", false)
+}
+
+func TestDoctorFindsRecordsThatAWorkerDeletesUnarchived(t *testing.T) {
+	t.Parallel()
+	w := newForeignWorld(t, "orders", evtlog.Keep{})
+	w.Do("XGROUP", "CREATE", "orders", "w", "0", "MKSTREAM")
+	w.add(2, "")
+	w.says("doctor orders", exitOK, "XACKDEL", false)
+	w.add(1, `redis.call('XREADGROUP', 'GROUP', 'w', 'm', 'STREAMS', KEYS[1], '>')
+		if redis.pcall('XACKDEL', KEYS[1], 'w', 'ACKED', 'IDS', 1, id).err then redis.call('XDEL', KEYS[1], id) end`)
+	w.says("doctor orders", exitFailed, "removed before they were archived", true)
 }

@@ -29,7 +29,7 @@ func checkAdoption(ctx context.Context, log *redislog.Log) []diagnosis {
 	}
 	if removed := info.EntriesAdded - info.Length; removed > 0 && trimmed.IsZero() {
 		list = append(list, diagnosis{
-			Check: "trims", State: stateWarning, Next: "use a retention in place of MAXLEN, XTRIM and XDEL",
+			Check: "trims", State: stateWarning, Next: useRetention,
 			Detail: fmt.Sprintf("another program has removed %d entries, and may remove new ones before they are archived", removed),
 		})
 	}

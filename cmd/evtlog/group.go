@@ -52,10 +52,19 @@ type groupView struct {
 	Pending       int64    `json:"pending"`
 	LastDelivered evtid.ID `json:"last_delivered"`
 	// Late is true if the next records of the group have left the live stream.
-	Late    bool         `json:"late"`
-	Paused  bool         `json:"paused"`
-	Lag     lagView      `json:"lag"`
-	Members []memberView `json:"members"`
+	Late bool `json:"late"`
+	// Unattended and Missed are described at [runtime.Lag].
+	Unattended bool         `json:"unattended,omitzero"`
+	Missed     missedView   `json:"missed,omitzero"`
+	Paused     bool         `json:"paused"`
+	Lag        lagView      `json:"lag"`
+	Members    []memberView `json:"members"`
+}
+
+// missedView is the range of the records that a group has skipped.
+type missedView struct {
+	After evtid.ID `json:"after"`
+	To    evtid.ID `json:"to"`
 }
 
 type memberView struct {
@@ -96,16 +105,17 @@ func (a *app) listGroups(ctx context.Context, s *runtime.Stream, only string) er
 	}
 	switch {
 	case only == "":
-		return a.showGroups(views, views)
+		return a.showGroups(s.Name().String(), views, views)
 	case len(views) == 0:
 		return fmt.Errorf("group %s of stream %s: %w; it is created by its first consumer", only, s.Name(), errNotFound)
 	}
-	return a.showGroups(views[0], views)
+	return a.showGroups(s.Name().String(), views[0], views)
 }
 
 func viewGroup(l runtime.Lag, members []runtime.Member) groupView {
 	v := groupView{
 		Group: l.Group, Pending: l.Pending, LastDelivered: l.Position, Late: l.Late, Paused: l.Paused, Members: []memberView{},
+		Unattended: l.Unattended, Missed: missedView{After: l.MissedAfter, To: l.MissedTo},
 		Lag: lagView{Entries: l.Entries, BehindMS: l.Behind.Milliseconds(), Oldest: l.Oldest, Exact: l.Exact, Why: l.Why, Holder: l.Holder},
 	}
 	for _, m := range members {
@@ -115,7 +125,7 @@ func viewGroup(l runtime.Lag, members []runtime.Member) groupView {
 }
 
 // showGroups prints v as JSON, or the groups as a table.
-func (a *app) showGroups(v any, groups []groupView) error {
+func (a *app) showGroups(stream string, v any, groups []groupView) error {
 	err := a.list(v, "GROUP\tLAST DELIVERED\tLAG\tBEHIND\tPENDING\tMEMBERS", func(w io.Writer) {
 		for _, g := range groups {
 			lag, behind := fmt.Sprint(g.Lag.Entries), time.Duration(g.Lag.BehindMS)*time.Millisecond
@@ -132,9 +142,18 @@ func (a *app) showGroups(v any, groups []groupView) error {
 			}
 		}
 	})
+	if a.output != "table" {
+		return err
+	}
 	for _, g := range groups {
-		if g.Lag.Why != "" && a.output == "table" {
+		if g.Lag.Why != "" {
 			fmt.Fprintf(a.out, "lag of %s: %s\n", g.Group, g.Lag.Why)
+		}
+		if !g.Missed.To.IsZero() {
+			fmt.Fprintf(a.out, "%s: %s\n", g.Group, missedText(stream, g.Group, g.Missed))
+		}
+		if g.Unattended {
+			fmt.Fprintln(a.out, unattendedText(stream, g.Group))
 		}
 	}
 	return err

@@ -302,13 +302,14 @@ export class Timeline {
 }
 
 // trouble ranks what an operator has to look at first.
-export const trouble = g => !g.known ? 3 : g.down ? 2 : g.paused || g.dead || g.behind > 10e3 ? 1 : 0;
+export const trouble = g => !g.known ? 3 : g.down ? 2 : g.paused || g.dead || g.missed || g.behind > 10e3 ? 1 : 0;
 
 // says puts the condition of a group into words: [level, text].
 export function says(g) {
   if (!g.known) return ["unknown", `unknown: ${g.why}`];
   const late = g.behind > 2e3 || g.lag && (g.down || g.paused || g.why) ? `${g.why ? "≥ " : ""}${num(g.lag)} behind, ${g.oldest ? (g.why ? "≥ " : "") + span(g.behind) : "age unknown"}` : "up to date";
   const dead = g.dead ? `, ${g.deadExact ? "" : "≥ "}${plural(g.dead, "dead letter")}` : "";
-  if (g.down) return ["bad", `${g.members.length ? "no reply" : "no active member"}, ${late}${dead}`];
-  return [trouble(g) ? "warn" : "", (g.paused ? "paused, " : "") + late + dead];
+  const missed = g.missed ? ", has missed records" : "";
+  if (g.down) return ["bad", `${g.members.length ? "no reply" : "no active member"}, ${late}${dead}${missed}`];
+  return [trouble(g) ? "warn" : "", (g.paused ? "paused, " : "") + late + dead + missed];
 }

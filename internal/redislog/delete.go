@@ -36,5 +36,7 @@ func (l *Log) DeleteGroup(ctx context.Context, group string) error {
 		return err
 	}
 	keys := append(l.memberKeys(group), l.stream.Began(group), l.stream.Paused())
-	return l.ask(ctx, "delete group "+group, eval(deleteGroupScript, append(keys, l.redriveKeys(group)...), group, group+redriveSuffix), nil)
+	keys = append(keys, l.redriveKeys(group)...)
+	keys = append(keys, l.stream.Missed(group))
+	return l.ask(ctx, "delete group "+group, eval(deleteGroupScript, keys, group, group+redriveSuffix), nil)
 }

@@ -133,7 +133,7 @@ func TestGroupOfOtherPrograms(t *testing.T) {
 	fill(t, l, 1, 9)
 	srv.Do("XGROUP", "CREATE", l.stream.Key(), "g", "0")
 	srv.Do("XREADGROUP", "GROUP", "g", "elixir", "COUNT", "2", "STREAMS", l.stream.Key(), ">")
-	if got := trim(t, l, 4).Skipped; len(got) != 1 || got[0] != (SkippedGroup{Group: "g", Span: Span{After: at(2), To: at(4)}}) {
+	if got := trim(t, l, 4).Skipped; len(got) != 1 || got[0] != (SkippedGroup{Group: "g", Span: Span{After: at(1).Prev(), To: at(4)}, Pending: 2}) {
 		t.Fatalf("%+v", got)
 	}
 	if got := trim(t, l, 4).Skipped; len(got) != 0 {
@@ -148,6 +148,92 @@ func TestGroupOfOtherPrograms(t *testing.T) {
 	if late := lateGroup(t, l); late.Filled != at(4) || late.Trimmed != at(6) {
 		t.Fatalf("%+v", late)
 	}
+}
+
+// The pending entries of such a group are lost with the trim. What it has missed is noted until a seek.
+func TestMissedRecordsStayNoted(t *testing.T) {
+	t.Parallel()
+	srv, l := realLog(t)
+	fill(t, l, 1, 2600)
+	srv.Do("XGROUP", "CREATE", l.stream.Key(), "g", at(1).Entry())
+	srv.Do("XREADGROUP", "GROUP", "g", "plain", "COUNT", "2500", "STREAMS", l.stream.Key(), ">")
+	want := SkippedGroup{Group: "g", Span: Span{After: at(2).Prev(), To: at(2400)}, Pending: 2399}
+	if got := trim(t, l, 2400).Skipped; len(got) != 1 || got[0] != want {
+		t.Fatalf("%+v, want %+v", got, want)
+	}
+	if g, err := l.groupNamed(t.Context(), "g"); err != nil || g.Pending != 101 || g.LastDelivered != at(2501) {
+		t.Errorf("%+v, %v; want only the entries pending that have a body", g, err)
+	}
+	trim(t, l, 2550)
+	wantMissed := func(want Span) {
+		t.Helper()
+		if got, err := l.Missed(t.Context(), "g"); err != nil || got != want {
+			t.Errorf("missed %+v, %v; want %+v", got, err, want)
+		}
+	}
+	wantMissed(Span{After: at(2).Prev(), To: at(2550)})
+
+	if _, err := l.Seek(t.Context(), "g", at(2550), evtid.ID{}, false); err != nil {
+		t.Fatal(err)
+	}
+	wantMissed(Span{})
+	if g, err := l.groupNamed(t.Context(), "g"); err != nil || g.HasLate {
+		t.Errorf("%+v, %v; with a late stream, the next trim would stop its members", g, err)
+	}
+
+	srv.Do("XTRIM", l.stream.Key(), "MAXLEN", "0")
+	if _, err := l.Compare(t.Context(), at(2600)); err != nil {
+		t.Fatal(err)
+	}
+	wantMissed(Span{To: at(2600)})
+	if _, err := l.CreateGroup(t.Context(), "g", Head()); err != nil { // a member of evtlog joins
+		t.Fatal(err)
+	}
+	wantMissed(Span{To: at(2600)})
+	if err := l.DeleteGroup(t.Context(), "g"); err != nil {
+		t.Fatal(err)
+	}
+	wantMissed(Span{})
+}
+
+// XNACK FATAL sets the highest delivery count. Older servers get it from XCLAIM.
+func TestHighestDeliveryCount(t *testing.T) {
+	t.Parallel()
+	srv, l := realLog(t)
+	fill(t, l, 1, 4)
+	createGroup(t, l, "g", Head())
+	key := l.stream.Key()
+	srv.Do("XREADGROUP", "GROUP", "g", "plain", "COUNT", "3", "STREAMS", key, ">")
+	for _, id := range ats(1, 2, 3) {
+		if reply := srv.Do("XNACK", key, "g", "FATAL", "IDS", "1", id.Entry()); strings.Contains(reply, "unknown command") {
+			srv.Do("XCLAIM", key, "g", "plain", "0", id.Entry(), "RETRYCOUNT", "9223372036854775807", "JUSTID")
+		}
+	}
+	wantExhausted := func() {
+		t.Helper()
+		pending, err := l.Pending(t.Context(), "g", evtid.ID{}, 10, "", 0)
+		if err != nil || len(pending) != 3 {
+			t.Fatalf("%+v, %v", pending, err)
+		}
+		peeked, err := l.PeekPending(t.Context(), "g", Span{To: evtid.Max}, 10)
+		if err != nil || len(peeked) != 3 {
+			t.Fatalf("%+v, %v", peeked, err)
+		}
+		for i := range pending {
+			if pending[i].Attempts != maxAttempts || peeked[i].Attempts != maxAttempts {
+				t.Errorf("%+v, %+v; want %d attempts", pending[i], peeked[i], maxAttempts)
+			}
+		}
+	}
+	wantExhausted()
+	srv.Do("XCLAIM", key, "g", "m", "0", at(2).Entry()) // one more delivery
+	srv.Do("XCLAIM", key, "g", "m", "0", at(3).Entry(), "JUSTID")
+	if owned, err := l.Renew(t.Context(), "g", "m", ats(3)); err != nil || len(owned) != 1 {
+		t.Errorf("renewed %v, %v", owned, err)
+	}
+	wantExhausted()
+	trim(t, l, 3)
+	wantExhausted()
 }
 
 // A fill that comes too late changes nothing: another process was faster, the group was moved

@@ -9,6 +9,10 @@ import (
 	"github.com/evtlog/evtlog/keyspace"
 )
 
+// maxAttempts limits the delivery count of an entry, as scripts/deliveries.lua does. XNACK FATAL sets
+// the count to 2^63-1, and one more delivery makes it negative.
+const maxAttempts = 100_000_000
+
 // PendingEntry is one entry that was delivered and not acknowledged.
 type PendingEntry struct {
 	ID evtid.ID
@@ -81,7 +85,8 @@ func pendingOf(reply any, late bool) ([]PendingEntry, error) {
 	entries := make([]PendingEntry, 0, len(list))
 	for _, item := range list {
 		e, position := PendingEntry{Late: late}, ""
-		err := scan(item, &position, &e.Consumer, &e.Idle, &e.Attempts)
+		var attempts int64
+		err := scan(item, &position, &e.Consumer, &e.Idle, &attempts)
 		if err == nil {
 			e.ID, e.Raw, err = entryID(position)
 		}
@@ -89,6 +94,7 @@ func pendingOf(reply any, late bool) ([]PendingEntry, error) {
 			return nil, err
 		}
 		e.Idle *= time.Millisecond
+		e.Attempts = int(min(uint64(attempts), maxAttempts))
 		entries = append(entries, e)
 	}
 	return entries, nil

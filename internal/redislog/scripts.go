@@ -13,20 +13,20 @@ var scriptFiles embed.FS
 // The server runs each script atomically. The head of each file describes its keys, arguments
 // and reply.
 var (
-	trimScript         = script("shared", "trim")
-	rewindScript       = script("shared", "rewind")
-	fillScript         = script("shared", "fill")
-	pruneScript        = script("shared", "prune")
-	claimScript        = script("shared", "claim")
-	markGoneScript     = script("shared", "mark_gone")
+	trimScript         = groupScript("trim")
+	rewindScript       = groupScript("rewind")
+	fillScript         = groupScript("fill")
+	pruneScript        = groupScript("prune")
+	claimScript        = groupScript("claim")
+	markGoneScript     = groupScript("mark_gone")
 	deleteGroupScript  = script("delete_group")
-	placeScript        = script("shared", "place")
-	checkScript        = script("shared", "check")
-	publishScript      = script("shared", "publish")
-	checkpointScript   = script("shared", "checkpoint")
-	peekScript         = script("peek")
+	placeScript        = groupScript("place")
+	checkScript        = groupScript("check")
+	publishScript      = groupScript("publish")
+	checkpointScript   = groupScript("checkpoint")
+	peekScript         = script("deliveries", "peek")
 	redriveScript      = script("redrive")
-	touchScript        = script("touch")
+	touchScript        = script("deliveries", "touch")
 	removeMemberScript = script("remove_member")
 	leaseScript        = script("lease")
 	pauseScript        = script("pause")
@@ -34,6 +34,9 @@ var (
 )
 
 func script(names ...string) *redis.Script { return redis.NewScript(-1, source(names...)) }
+
+// groupScript returns a script that may call the functions of shared.lua.
+func groupScript(name string) *redis.Script { return script("deliveries", "shared", name) }
 
 // source joins files to one script, without the lines that are comments.
 func source(names ...string) string {
@@ -67,7 +70,7 @@ func (l *Log) groupKeys(group string) []string {
 }
 
 func (l *Log) placeKeys(group string) []string {
-	return append(l.groupKeys(group), l.stream.Rewound(), l.stream.Began(group))
+	return append(l.groupKeys(group), l.stream.Rewound(), l.stream.Began(group), l.stream.Missed(group))
 }
 
 // memberKeys are the two streams that a member reads.

@@ -129,18 +129,20 @@ func groupIn(p *plain, key string) string {
 func TestTrimScript(t *testing.T) {
 	t.Parallel()
 	runScripts(t, trimScript, []string{"S", "S:trimmed", "S:archived", "S:checkpoint", "S:rewound"}, []scriptTest{
-		{"no stream", "", `3 4 S:late: ""`, `[0 0 ""]`, "S · g none"},
-		{"nothing is that old", "FILL 5 6; GROUP g 0", `3 4 S:late: ""`, `[0 0 ""]`, "S 5 6 · g at 0 · late at 0"},
-		{"the group has read it", "FILL 1 6; GROUP g 4", `3 4 S:late: ""`, `[0 3 "3"]`, "S 4 5 6 · g at 4 · late at 0"},
-		{"pending entries move, with their owner", "FILL 1 6; GROUP g 0; READ g m 5", `3 4 S:late: ""`, `[0 3 "3"]`,
+		{"no stream", "", `3 4 S:late: "" "0" S:missed:`, `[0 0 ""]`, "S · g none"},
+		{"nothing is that old", "FILL 5 6; GROUP g 0", `3 4 S:late: "" "0" S:missed:`, `[0 0 ""]`, "S 5 6 · g at 0 · late at 0"},
+		{"the group has read it", "FILL 1 6; GROUP g 4", `3 4 S:late: "" "0" S:missed:`, `[0 3 "3"]`, "S 4 5 6 · g at 4 · late at 0"},
+		{"pending entries move, with their owner", "FILL 1 6; GROUP g 0; READ g m 5", `3 4 S:late: "" "0" S:missed:`, `[0 3 "3"]`,
 			"S 4 5 6 · g at 5 pending 4:m 5:m · late 1 2 3 at 3 pending 1:m 2:m 3:m"},
-		{"the group is overtaken", "FILL 1 6; GROUP g 0; READ g m 2", `4 5 S:late: ""`, `[0 4 "4"]`,
+		{"the group is overtaken", "FILL 1 6; GROUP g 0; READ g m 2", `4 5 S:late: "" "0" S:missed:`, `[0 4 "4"]`,
 			"S 5 6 · g at end · late 1 2 at 2 pending 1:m 2:m"},
-		{"overtaken before it read anything", "FILL 1 6; GROUP g 0", `4 5 S:late: ""`, `[0 4 "4"]`, "S 5 6 · g at end · late at 0"},
-		{"overtaken again", "FILL 1 6; GROUP g " + positionWhileLate, `4 5 S:late: ""`, `[0 4 "4"]`, "S 5 6 · g at end · late at 0"},
-		{"only other programs use the group: it skips", "FILL 1 6; XGROUP CREATE S g 1-0", `4 5 S:late: ""`, `[0 4 "4" "g" "1"]`, "S 5 6 · g at 4"},
-		{"another watermark", "FILL 1 6; GROUP g 0; SET S:archived x", `4 5 S:late: ""`, `[-1 0 "x"]`, "S 1 2 3 4 5 6 · g at 0 · late at 0"},
-		{"the stream began again at lower ids", "FILL 1 6; GROUP g 3; XADD S:late:g 9-0 x y; XDEL S:late:g 9-0", `4 5 S:late: ""`, `[0 4 "4"]`,
+		{"overtaken before it read anything", "FILL 1 6; GROUP g 0", `4 5 S:late: "" "0" S:missed:`, `[0 4 "4"]`, "S 5 6 · g at end · late at 0"},
+		{"overtaken again", "FILL 1 6; GROUP g " + positionWhileLate, `4 5 S:late: "" "0" S:missed:`, `[0 4 "4"]`, "S 5 6 · g at end · late at 0"},
+		{"only other programs use the group: it skips", "FILL 1 6; XGROUP CREATE S g 1-0", `4 5 S:late: "" "0" S:missed:`, `[0 4 "4" "g" "1" "0"]`, "S 5 6 · g at 4"},
+		{"it skips its pending entries too", "FILL 1 6; XGROUP CREATE S g 1-0; XREADGROUP GROUP g m COUNT 4 STREAMS S >", `4 5 S:late: "" "0" S:missed:`,
+			`[0 4 "4" "g" "1-4194303" "3"]`, "S 5 6 · g at 5 pending 5:m"},
+		{"another watermark", "FILL 1 6; GROUP g 0; SET S:archived x", `4 5 S:late: "" "0" S:missed:`, `[-1 0 "x"]`, "S 1 2 3 4 5 6 · g at 0 · late at 0"},
+		{"the stream began again at lower ids", "FILL 1 6; GROUP g 3; XADD S:late:g 9-0 x y; XDEL S:late:g 9-0", `4 5 S:late: "" "0" S:missed:`, `[0 4 "4"]`,
 			"S 5 6 · g at end · late at 3"},
 	})
 }
@@ -149,18 +151,18 @@ func TestRewindScript(t *testing.T) {
 	t.Parallel()
 	keys := []string{"S", "S:trimmed", "S:archived", "S:rewound"}
 	runScripts(t, rewindScript, keys, []scriptTest{
-		{"the group was given what is in doubt", "FILL 1 6; GROUP g 0; READ g m 6; SET S:archived two", `two 2 W5 5 S:late:`, `[0]`,
+		{"the group was given what is in doubt", "FILL 1 6; GROUP g 0; READ g m 6; SET S:archived two", `two 2 W5 5 S:late: S:missed:`, `[0]`,
 			"S 1 2 3 4 5 6 · g at end · late 1 2 at 2 pending 1:m 2:m"},
-		{"it was not given it yet", "FILL 1 6; GROUP g 1; SET S:archived two", `two 2 W5 5 S:late:`, `[0]`, "S 1 2 3 4 5 6 · g at end · late at 1"},
-		{"redis lacks 3 to 5, and the group went past them", "FILL 1 2; FILL 6 6; GROUP g 0; READ g m 9; SET S:archived two", `two 2 W5 5 S:late:`, `[0]`,
+		{"it was not given it yet", "FILL 1 6; GROUP g 1; SET S:archived two", `two 2 W5 5 S:late: S:missed:`, `[0]`, "S 1 2 3 4 5 6 · g at end · late at 1"},
+		{"redis lacks 3 to 5, and the group went past them", "FILL 1 2; FILL 6 6; GROUP g 0; READ g m 9; SET S:archived two", `two 2 W5 5 S:late: S:missed:`, `[0]`,
 			"S 1 2 6 · g at end · late 1 2 at 2 pending 1:m 2:m"},
-		{"what it got from its late stream stays read", "FILL 6 6; GROUP g 0; XADD S:late:g 4-0 x y; XDEL S:late:g 4-0; SET S:archived two", `two 2 W5 5 S:late:`, `[0]`,
+		{"what it got from its late stream stays read", "FILL 6 6; GROUP g 0; XADD S:late:g 4-0 x y; XDEL S:late:g 4-0; SET S:archived two", `two 2 W5 5 S:late: S:missed:`, `[0]`,
 			"S 6 · g at end · late at 4"},
-		{"it is late anyhow", "FILL 6 6; GROUP g " + positionWhileLate + "; SET S:archived two", `two 2 W5 5 S:late:`, `[0]`, "S 6 · g at end · late at 0"},
-		{"another keeper was faster", "FILL 1 6; GROUP g 3; SET S:archived W5", `two 2 W5 5 S:late:`, `[0]`, "S 1 2 3 4 5 6 · g at 3 · late at 0"},
-		{"no watermark: all was forgotten", "FILL 7 7; GROUP g 7", `"" 0 W5 5 S:late:`, `[0]`, "S 7 · g at end · late at 0"},
-		{"other programs' group skips the hole", "FILL 6 6; XGROUP CREATE S g 0", `"" 0 W5 5 S:late:`, `[0 "g"]`, "S 6 · g at 0"},
-		{"other programs' group, and nothing is missing", "FILL 1 6; XGROUP CREATE S g 0", `"" 0 W5 5 S:late:`, `[0]`, "S 1 2 3 4 5 6 · g at 0"},
+		{"it is late anyhow", "FILL 6 6; GROUP g " + positionWhileLate + "; SET S:archived two", `two 2 W5 5 S:late: S:missed:`, `[0]`, "S 6 · g at end · late at 0"},
+		{"another keeper was faster", "FILL 1 6; GROUP g 3; SET S:archived W5", `two 2 W5 5 S:late: S:missed:`, `[0]`, "S 1 2 3 4 5 6 · g at 3 · late at 0"},
+		{"no watermark: all was forgotten", "FILL 7 7; GROUP g 7", `"" 0 W5 5 S:late: S:missed:`, `[0]`, "S 7 · g at end · late at 0"},
+		{"other programs' group skips the hole", "FILL 6 6; XGROUP CREATE S g 0", `"" 0 W5 5 S:late: S:missed:`, `[0 "g"]`, "S 6 · g at 0"},
+		{"other programs' group, and nothing is missing", "FILL 1 6; XGROUP CREATE S g 0", `"" 0 W5 5 S:late: S:missed:`, `[0]`, "S 1 2 3 4 5 6 · g at 0"},
 	})
 }
 
@@ -200,7 +202,7 @@ func TestFillScript(t *testing.T) {
 
 func TestPlaceScript(t *testing.T) {
 	t.Parallel()
-	keys := []string{"S", "S:late:g", "S:trimmed", "S:rewound", "S:began:g"}
+	keys := []string{"S", "S:late:g", "S:trimmed", "S:rewound", "S:began:g", "S:missed:g"}
 	runScripts(t, placeScript, keys, []scriptTest{
 		{"new group, no stream", "", `g 0-0 create 0-0 0-0`, "1", "S · g at 0 · late at 0"},
 		{"new group at the head", "FILL 1 3", `g 0-0 create 0-0 0-0`, "1", "S 1 2 3 · g at 0 · late at 0"},
@@ -217,6 +219,8 @@ func TestPlaceScript(t *testing.T) {
 			"S 8 9 · g at end · late at 2"},
 		{"moved back", "FILL 1 3; GROUP g 0; READ g m 3", `g 1-0 move`, "1", "S 1 2 3 · g at 1 · late at 1"},
 		{"moved to before the trim", "FILL 4 5; GROUP g 5; XADD S:trimmed 3-0 t 1", `g 0-0 move`, "1", "S 4 5 · g at end · late at 0"},
+		{"moved, and only other programs use it", "FILL 1 3; XGROUP CREATE S g 3-0", `g 1-0 move`, "1", "S 1 2 3 · g at 1"},
+		{"such a group is moved to before the trim", "FILL 4 5; XGROUP CREATE S g 5-0; XADD S:trimmed 3-0 t 1", `g 0-0 move`, "1", "S 4 5 · g at end · late at 0"},
 		{"moved behind the end", "FILL 1 3; GROUP g 0", `g 9-0 move`, "1", "S 1 2 3 · g at 3 · late at 9"},
 		{"back, and it stands above", "FILL 1 3; GROUP g 0; READ g m 3; XACK S g 1-0", `g 1-0 back`, "1", "S 1 2 3 · g at 1 · late at 0"},
 		{"back, and it stands below", "FILL 1 3; GROUP g 0; READ g m 1", `g 2-0 back`, "1", "S 1 2 3 · g at 1 pending 1:m · late at 0"},

@@ -3,6 +3,9 @@ package redislog
 import (
 	"context"
 	"fmt"
+	"slices"
+	"strconv"
+	"strings"
 
 	"github.com/gomodule/redigo/redis"
 
@@ -27,6 +30,40 @@ type TrimResult struct {
 type SkippedGroup struct {
 	Group string
 	Span
+	// Pending counts the pending entries among them. Between those, the group may have finished records.
+	Pending int
+}
+
+// Lost returns the event that reports the skip.
+func (s SkippedGroup) Lost(stream evtlog.StreamName, reason string) evtlog.Lost {
+	return evtlog.Lost{Stream: stream, Group: s.Group, After: s.After, To: s.To, Uncertain: s.Pending > 0, Reason: reason}
+}
+
+// Missed returns a span with all records that a group has skipped since its last seek, because it had
+// no late stream. The span may also have records that the group has finished. It is always empty on
+// an adopted stream.
+func (l *Log) Missed(ctx context.Context, group string) (span Span, err error) {
+	err = l.ask(ctx, "missed records of "+group, command{"GET", l.stream.Missed(group)}, func(reply any) (err error) {
+		text, _ := redis.String(reply, nil)
+		after, to, found := strings.Cut(text, " ")
+		if !found {
+			return nil
+		}
+		if span.After, err = floorPosition(after); err != nil {
+			return err
+		}
+		span.To, err = floorPosition(to)
+		return err
+	})
+	return span, err
+}
+
+// missedPrefix is the argument for note_missed in shared.lua.
+func (l *Log) missedPrefix() string {
+	if l.stream.Adopted() {
+		return ""
+	}
+	return l.stream.Missed("")
 }
 
 // WatermarkError is returned if the published watermark is not the caller's. Nothing was
@@ -47,9 +84,10 @@ func (e *WatermarkError) Error() string {
 	return fmt.Sprintf("redislog: %s was archived through %s, but redis says %q: another process archives it, or redis came back with older data; compare them and try again", e.Stream, e.Expected, e.Published)
 }
 
-// TrimThrough removes all entries at or below through. Groups lose nothing: their pending
-// entries move to their late streams. If a group has not read all of the removed entries, it
-// reads its late stream from then on. On an adopted stream the trim may end early; see [HeldError].
+// TrimThrough removes all entries at or below through. The pending entries of a group move to
+// its late stream. If it has not read all of the removed entries, it reads its late stream from then
+// on. A group without a late stream skips them; see [Log.Missed]. On an adopted stream the trim waits
+// for such a group, and may end early; see [HeldError].
 //
 // archived is the archive's watermark, at or above through, or the zero ID for a stream
 // without an archive. The error is a [*WatermarkError] if another watermark is published.
@@ -65,7 +103,7 @@ func (l *Log) TrimThrough(ctx context.Context, through, archived evtid.ID) (resu
 		return result, err
 	}
 	keys := []string{l.stream.Key(), l.stream.Trimmed(), l.stream.Archived(), l.stream.Checkpoint(), l.stream.Rewound()}
-	cmd := eval(trimScript, keys, through.Entry(), through.Next().Entry(), l.stream.Late(""), textOf(archived), l.stream.Adopted())
+	cmd := eval(trimScript, keys, through.Entry(), through.Next().Entry(), l.stream.Late(""), textOf(archived), l.stream.Adopted(), l.missedPrefix())
 	for again := true; again; {
 		err := l.ask(ctx, "trim", cmd, func(reply any) (err error) {
 			again, err = result.add(l.stream, textOf(archived), reply)
@@ -79,7 +117,7 @@ func (l *Log) TrimThrough(ctx context.Context, through, archived evtid.ID) (resu
 }
 
 // add adds the reply of one call: state, number of entries removed, the newest of them, and
-// name and position of each group that skips them.
+// name, position and lost pending entries of each group that skips them.
 func (r *TrimResult) add(stream evtlog.StreamName, archived string, reply any) (again bool, err error) {
 	list, _ := reply.([]any)
 	if len(list) < 3 {
@@ -104,14 +142,29 @@ func (r *TrimResult) add(stream evtlog.StreamName, archived string, reply any) (
 	}
 	r.Removed += intOr(list[1], 0)
 	r.Through = evtid.Later(r.Through, through)
-	for i := 1; i+1 < len(texts); i += 2 {
+	for i := 1; i+2 < len(texts); i += 3 {
 		at, err := floorPosition(texts[i+1])
 		if err != nil {
 			return false, err
 		}
-		r.Skipped = append(r.Skipped, SkippedGroup{Group: texts[i], Span: Span{After: at, To: through}})
+		pending, err := strconv.Atoi(texts[i+2])
+		if err != nil {
+			return false, malformed(err)
+		}
+		r.skip(SkippedGroup{Group: texts[i], Span: Span{After: at, To: through}, Pending: pending})
 	}
 	return again, nil
+}
+
+// skip adds a skip, or extends the one that an earlier call has returned for the group.
+func (r *TrimResult) skip(s SkippedGroup) {
+	i := slices.IndexFunc(r.Skipped, func(old SkippedGroup) bool { return old.Group == s.Group })
+	if i < 0 {
+		r.Skipped = append(r.Skipped, s)
+		return
+	}
+	r.Skipped[i].To = s.To
+	r.Skipped[i].Pending += s.Pending
 }
 
 // textOf returns an id as it is stored in the watermark's key, "" for the zero ID.

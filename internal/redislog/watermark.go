@@ -103,7 +103,7 @@ func (l *Log) Compare(ctx context.Context, w evtid.ID) (r Rewind, err error) {
 // rewind lets the groups read a span from the archive. The results are those of [Log.AdoptTrim].
 func (l *Log) rewind(s *session, span Span, published string, w evtid.ID, positions map[string]evtid.ID) (skipped []string, moved bool, err error) {
 	keys := []string{l.stream.Key(), l.stream.Trimmed(), l.stream.Archived(), l.stream.Rewound()}
-	cmd := eval(rewindScript, keys, published, positionOf(span.After), w.String(), span.To.Entry(), l.stream.Late(""))
+	cmd := eval(rewindScript, keys, published, positionOf(span.After), w.String(), span.To.Entry(), l.stream.Late(""), l.missedPrefix())
 	for group, position := range positions {
 		cmd = append(cmd, group, positionOf(position))
 	}

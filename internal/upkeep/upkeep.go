@@ -66,7 +66,7 @@ func (s Stream) trim(ctx context.Context, through evtid.ID) (evtid.ID, error) {
 			s.Observer.Emit(evtlog.Trimmed{Stream: s.name(), Through: res.Through, Removed: res.Removed})
 		}
 		for _, g := range res.Skipped {
-			s.Observer.Emit(evtlog.Lost{Stream: s.name(), Group: g.Group, After: g.After, To: g.To, Reason: "they expired before the group had read them"})
+			s.Observer.Emit(g.Lost(s.name(), "they expired before the group had finished them"))
 		}
 		if err == nil && res.Held != nil {
 			return res.Held.Through, res.Held

@@ -134,3 +134,15 @@ func TestDeletedRecordsAreReportedOnce(t *testing.T) {
 		}
 	}
 }
+
+// Another program archives the stream. A process without that archive must not let a group skip records.
+func TestGroupsWaitForTheArchiveThatHasTheirRecords(t *testing.T) {
+	t.Parallel()
+	log, _ := lateGroup(t, records(t, 3))
+	for name, arch := range map[string]archive.Archive{"an empty archive": archivetest.NewMemory(), "no archive": nil} {
+		f := Filler{Log: log, Stream: feed, Archive: arch, Lost: func(l evtlog.Lost) { t.Errorf("%s: reported %+v", name, l) }}
+		if late, progress, err := f.Pass(t.Context()); !late || progress || err != nil {
+			t.Errorf("%s: late %v, progress %v, %v; want that the group waits", name, late, progress, err)
+		}
+	}
+}

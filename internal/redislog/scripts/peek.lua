@@ -8,7 +8,7 @@ local reply, bytes = {}, 0
 for i = 2, 1, -1 do
   for _, p in ipairs(redis.call('XPENDING', KEYS[i], ARGV[1], ARGV[2], ARGV[3], ARGV[4]) or {}) do
     local entry = redis.call('XRANGE', KEYS[i], p[1], p[1])[1] or {p[1], {'id', 'gone'}}
-    reply[#reply + 1] = {p[2], p[4], i - 1, entry}
+    reply[#reply + 1] = {p[2], deliveries_of(p), i - 1, entry}
     for _, word in ipairs(entry[2]) do bytes = bytes + #word end
     if #reply == tonumber(ARGV[4]) or bytes > 1048576 then return reply end
   end

@@ -1,7 +1,7 @@
 -- Creates a group at a position, or moves one there. Nothing is pending afterwards.
 --
--- KEYS: live stream, late stream, trimmed mark, rewound mark, and where the group began if
--- that was '$'
+-- KEYS: live stream, late stream, trimmed mark, rewound mark, where the group began if
+-- that was '$', and what it has missed
 -- ARGV: group, position ('$' for the newest id), 'create' to leave a group that exists
 -- where it is, 'move', or 'back' to move it only if it stands above the position and this
 -- forgets no entry; to create: the published watermark, and an entry that the group was
@@ -32,6 +32,7 @@ if ARGV[3] == 'back' then
   end
 end
 
+if ARGV[3] ~= 'back' then redis.call('DEL', KEYS[6]) end
 if create then mark_lost(live, trimmed, KEYS[4], ARGV[4]) end
 local top = later(last_id(live), newest_through(trimmed, '+'))
 if position == '$' then
@@ -39,6 +40,11 @@ if position == '$' then
   redis.call('SET', KEYS[5], position)
 else
   redis.call('DEL', KEYS[5])
+end
+if ARGV[3] == 'move' and not is_late_stream(late, group) and not has_above(trimmed, position) then
+  -- Only other programs use the group. With a late stream, a trim could stop them.
+  recreate_group(live, group, earlier(position, top))
+  return 1
 end
 local late_at = create and position_of(late, group)
 if late_at and not less(position, late_at) then
@@ -57,7 +63,7 @@ if has_above(trimmed, position) then
 elseif create and ARGV[2] ~= '$' and (less(top, position) or newest_through(live, ARGV[5]) ~= ARGV[5]) then
   position = '0-0' -- The stream was deleted: what is there now is new to the group.
 else
-  position = less(position, top) and position or top
+  position = earlier(position, top)
 end
 recreate_group(live, group, position)
 return 1

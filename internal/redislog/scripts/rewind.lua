@@ -3,34 +3,30 @@
 --
 -- KEYS: live stream, trimmed mark, watermark, rewound mark
 -- ARGV: the watermark that Redis knows ('' for none) and its entry id, the archive's
--- watermark and its entry id, prefix of the names of late streams; then pairs of a group and a
--- position up to which it has missed nothing. After a foreign trim both watermarks are the
--- same, and the entry ids are those of the trimmed range.
+-- watermark and its entry id, prefix of the names of late streams, prefix for note_missed; then
+-- pairs of a group and a position up to which it has missed nothing. After a foreign trim both
+-- watermarks are the same, and the entry ids are those of the trimmed range.
 -- Reply: 1 if it must be called again, 2 if a group went back after a foreign trim, or 0; then
 -- the groups without a late stream, if the records are missing: they skip them
 local live, trimmed, prefix = KEYS[1], KEYS[2], ARGV[5]
 local known, archived = ARGV[2], ARGV[4]
 if (redis.call('GET', KEYS[3]) or '') ~= ARGV[1] then return {0} end
 
--- before returns the newest record id below an entry id.
-local function before(id)
-  local ms, seq = id:match('(%d+)-(%d+)')
-  if seq == '0' then return string.format('%.0f-4194303', ms - 1) end
-  return string.format('%s-%.0f', ms, math.min(seq - 1, 4194303))
-end
-
-local positions = to_map({unpack(ARGV, 6)})
+local positions = to_map({unpack(ARGV, 7)})
 local reply, moves, behind = {0}, MOVES, {}
 local missing = newest_through(live, archived) ~= archived
 for _, g in ipairs(groups_of(live)) do
   local late, sure = prefix .. g.name, later(known, positions[g.name] or known)
   if not is_late_stream(late, g.name) then
-    if missing and less(sure, archived) then reply[#reply + 1] = g.name end
+    if missing and less(sure, archived) then
+      reply[#reply + 1] = g.name
+      note_missed(ARGV[6], g.name, sure, archived)
+    end
   elseif g.position ~= LATE_POSITION then
     local unfinished = trimmed_pending(live, late, g.name)
     if unfinished and not less(sure, unfinished) then sure = before(unfinished) end
     -- Up to the newest id of its late stream the group has read everything.
-    local back = later(less(sure, g.position) and sure or g.position, last_id(late))
+    local back = later(earlier(sure, g.position), last_id(late))
     if less(back, archived) then
       moves = moves - move_pending(live, late, g.name, back, moves)
       if moves <= 0 then return {1} end

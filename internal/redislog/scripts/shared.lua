@@ -24,6 +24,15 @@ end
 
 local function later(a, b) return less(a, b) and b or a end
 
+local function earlier(a, b) return less(a, b) and a or b end
+
+-- before returns the newest record id below an entry id.
+local function before(id)
+  local ms, seq = id:match('(%d+)-(%d+)')
+  if seq == '0' then return string.format('%.0f-4194303', ms - 1) end
+  return string.format('%s-%.0f', ms, math.min(seq - 1, 4194303))
+end
+
 -- to_map turns the reply of an XINFO command into a table by name.
 local function to_map(reply)
   local m = {}
@@ -102,6 +111,14 @@ local function mark_lost(live, trimmed, rewound, archived)
   end
 end
 
+-- note_missed widens the range of records that a group without a late stream has skipped. The
+-- prefix of its key is '' on an adopted stream, where no seek could clear it.
+local function note_missed(prefix, group, after, to)
+  if prefix == '' then return end
+  local old_after, old_to = (redis.call('GET', prefix .. group) or ''):match('^(%d+%-%d+) (%d+%-%d+)$')
+  redis.call('SET', prefix .. group, earlier(after, old_after or after) .. ' ' .. later(to, old_to or to))
+end
+
 -- recreate_group gives the group a new position and forgets what was pending. Unlike
 -- XGROUP SETID it wakes members that wait in a read.
 local function recreate_group(key, group, position)
@@ -149,12 +166,13 @@ end
 local function move_pending(live, late, group, through, n)
   local moved = 0
   for _, p in ipairs(redis.call('XPENDING', live, group, '-', through, n)) do
-    local id, owner, idle, deliveries = unpack(p)
+    local id, owner, idle = unpack(p)
+    if idle < 0 then idle = 1000000000000 end -- XNACK has released it: any member may take it at once
     local entry = redis.call('XRANGE', live, id, id)[1]
     -- A body that is gone, or has too many words for one call, is replaced by a mark.
     local body = entry and #entry[2] < 7900 and entry[2] or {'id', 'gone'}
     if type(redis.pcall('XADD', late, id, unpack(body))) == 'string' then
-      redis.call('XCLAIM', late, group, owner, 0, id, 'IDLE', idle, 'RETRYCOUNT', deliveries, 'FORCE', 'JUSTID')
+      redis.call('XCLAIM', late, group, owner, 0, id, 'IDLE', idle, 'RETRYCOUNT', deliveries_of(p), 'FORCE', 'JUSTID')
       redis.call('XACK', live, group, id)
       redis.call('XGROUP', 'SETID', late, group, id)
       moved = moved + 1

@@ -10,7 +10,7 @@ for i = 5, #ARGV do
     local p = redis.call('XPENDING', key, ARGV[1], id, id, 1, ARGV[2])[1]
     if p then
       if #redis.call('XRANGE', key, id, id) > 0 then -- XCLAIM drops an entry without a body
-        redis.call('XCLAIM', key, ARGV[1], ARGV[2], 0, id, 'IDLE', ARGV[3], 'RETRYCOUNT', math.max(p[4] - ARGV[4], 0), 'JUSTID')
+        redis.call('XCLAIM', key, ARGV[1], ARGV[2], 0, id, 'IDLE', ARGV[3], 'RETRYCOUNT', math.max(deliveries_of(p) - ARGV[4], 0), 'JUSTID')
       end
       owned[#owned + 1] = id
       break

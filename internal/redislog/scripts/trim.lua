@@ -1,12 +1,13 @@
--- Trims the live stream. Groups lose nothing: their pending entries move to their late streams,
--- and records that they have not read are added there from the archive.
+-- Trims the live stream. A group with a late stream loses nothing: its pending entries move
+-- there, and records that it has not read are added from the archive.
 --
 -- KEYS: live stream, trimmed mark, watermark, checkpoint, rewound mark
 -- ARGV: newest id to remove, oldest id to keep, prefix of the names of late streams, the
--- archive's watermark ('' for none), 1 if the stream is adopted
+-- archive's watermark ('' for none), 1 if the stream is adopted, prefix for note_missed
 -- Reply: 1 if it must be called again; the number of entries removed; the newest removed id,
--- or ''; then name and position of each group without a late stream that had not read
--- everything up to that id. If another watermark is published: -1, 0 and that watermark.
+-- or ''; then, for each group without a late stream that had not finished everything up to
+-- that id: its name, the id up to which it had, and how many pending entries it has lost.
+-- If another watermark is published: -1, 0 and that watermark.
 local live, trimmed, through, keep, prefix = KEYS[1], KEYS[2], ARGV[1], ARGV[2], ARGV[3]
 local published = redis.call('GET', KEYS[3]) or ''
 if published ~= ARGV[4] then return {-1, 0, published} end
@@ -49,15 +50,26 @@ for _, g in ipairs(groups) do
   end
 end
 
+-- A group without a late stream skips what it has not finished. Its pending entries are
+-- acknowledged: without their bodies, a member would ask for them without end.
+local ACKS = 1000
 for _, g in ipairs(groups) do
-  if g.position ~= LATE_POSITION and less(g.position, newest) then
-    if g.has_late then
-      mark_read(g.late, g.name, g.position)
-      redis.call('XGROUP', 'SETID', live, g.name, LATE_POSITION)
-    else
-      reply[#reply + 1], reply[#reply + 2] = g.name, g.position
-      redis.call('XGROUP', 'SETID', live, g.name, newest)
-    end
+  local may_lose = not g.has_late and ARGV[5] ~= '1'
+  local pending = may_lose and g.pending > 0 and redis.call('XPENDING', live, g.name, '-', newest, ACKS) or {}
+  local finished = pending[1] and earlier(before(pending[1][1]), g.position) or g.position
+  if may_lose and less(finished, newest) then
+    for _, p in ipairs(pending) do redis.call('XACK', live, g.name, p[1]) end
+    if less(g.position, newest) then redis.call('XGROUP', 'SETID', live, g.name, newest) end
+    note_missed(ARGV[6], g.name, finished, newest)
+    for _, word in ipairs({g.name, finished, tostring(#pending)}) do reply[#reply + 1] = word end
+    if #pending == ACKS then return reply end
+  end
+end
+
+for _, g in ipairs(groups) do
+  if g.has_late and g.position ~= LATE_POSITION and less(g.position, newest) then
+    mark_read(g.late, g.name, g.position)
+    redis.call('XGROUP', 'SETID', live, g.name, LATE_POSITION)
   end
 end
 
