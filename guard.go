@@ -45,4 +45,5 @@ func (e *ConflictError) Unwrap() error { return ErrConflict }
 
 // ErrNotArchived means that the archive has passed an id without its record. Redis has lost the
 // record before it was archived, or it was deleted since, or the id belongs to another stream.
+// The repeat of an append with an idempotency key also returns it, if the log lacks its record.
 var ErrNotArchived = errors.New("the archive has passed the id without its record")

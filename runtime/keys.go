@@ -86,14 +86,15 @@ func (s *Stream) whole(what string) error {
 func (s *Stream) Last(ctx context.Context) (evtlog.ID, error) { return s.lastThrough(ctx, evtid.Max) }
 
 func (s *Stream) lastThrough(ctx context.Context, to evtlog.ID) (evtlog.ID, error) {
-	for r, err := range s.Read(ctx, evtlog.Window{To: to, Reverse: true, Limit: 1}) {
-		if gap := floor.Gap(err); gap == nil {
-			return r.ID, err
-		} else if !gap.After.IsZero() {
-			return s.lastThrough(ctx, gap.After)
-		}
+	id, err := s.first(ctx, evtlog.Window{To: to, Reverse: true})
+	gap := floor.Gap(err)
+	switch {
+	case gap == nil:
+		return id, err
+	case gap.After.IsZero():
+		return evtlog.ID{}, nil
 	}
-	return evtlog.ID{}, nil
+	return s.lastThrough(ctx, gap.After)
 }
 
 // AppendAtomic appends all records or none, with no other record between them, if the guard holds.
@@ -102,7 +103,8 @@ func (s *Stream) lastThrough(ctx context.Context, to evtlog.ID) (evtlog.ID, erro
 // Of all appends with the same key and IfLast, from any process, at most one succeeds. The others
 // return an [*evtlog.ConflictError]. IfLast needs the archive if the key's newest record is not in
 // Redis. The other errors are those of [Stream.Append]. With an IdempotencyKey it is safe to repeat
-// the call after any error, an [*evtlog.UncertainError] included.
+// the call after any error, an [*evtlog.UncertainError] included. The repeat of an append that was
+// lost or erased since returns [evtlog.ErrNotArchived]: to write it again, use a new IdempotencyKey.
 func (s *Stream) AppendAtomic(ctx context.Context, guard evtlog.Guard, records ...[]evtlog.Field) (evtlog.ID, error) {
 	records, err := s.allWithKey(records)
 	if err := cmp.Or(s.writable("append"), err); err != nil {
@@ -116,15 +118,52 @@ func (s *Stream) AppendAtomic(ctx context.Context, guard evtlog.Guard, records .
 	for _, fields := range records {
 		a.Records = append(a.Records, evtlog.Record{Fields: slices.Clone(fields)})
 	}
-	return s.writer.AppendAtomic(ctx, a, s.lastForGuard)
+	return s.writer.AppendAtomic(ctx, a, guardLog{s})
 }
 
-// lastForGuard is Last with the next step for a writer that lacks the archive.
-func (s *Stream) lastForGuard(ctx context.Context) (evtlog.ID, error) {
+// guardLog implements [publisher.Log].
+type guardLog struct{ stream *Stream }
+
+// Last reads only the records above since, if it can: the older ones may be in a slow bucket.
+func (g guardLog) Last(ctx context.Context, since, known evtid.ID) (evtid.ID, error) {
+	s := g.stream
+	if !since.IsZero() && !since.Less(known) {
+		id, err := s.first(ctx, evtlog.Window{After: since, To: evtid.Max, Reverse: true})
+		if err == nil {
+			return evtid.Later(id, known), nil
+		}
+	}
 	id, err := s.Last(ctx)
 	if e, ok := errors.AsType[*evtlog.UnreachableError](err); ok && s.archive == nil {
 		err = &evtlog.UnreachableError{Stream: e.Stream, After: e.After, To: e.To,
 			Reason: "they have left Redis, and this process lacks their archive; set StreamConfig.Archive (for serve: archive), or append through a process that has it"}
 	}
 	return id, err
+}
+
+// Lost needs the archive only for a record that has left Redis. Retention and expiry are no loss.
+func (g guardLog) Lost(ctx context.Context, id evtid.ID) (bool, error) {
+	s := g.stream
+	live, published, err := s.redis.Page(ctx, id.Prev(), id, 1)
+	if err != nil || len(live) > 0 {
+		return false, err
+	}
+	if s.archive == nil {
+		return !published.IsZero() && published.Less(id), nil
+	}
+	found, err := s.first(ctx, evtlog.Window{After: id.Prev(), To: id})
+	if floor.Gap(err) == nil {
+		return found.IsZero(), err
+	}
+	f, err := s.archive.Floor(ctx, s.name)
+	return f.Deleted.Less(id), err
+}
+
+// first returns the id of the first record that a read yields, or the zero ID.
+func (s *Stream) first(ctx context.Context, w evtlog.Window) (evtid.ID, error) {
+	w.Limit = 1
+	for r, err := range s.Read(ctx, w) {
+		return r.ID, err
+	}
+	return evtid.ID{}, nil
 }

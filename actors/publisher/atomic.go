@@ -24,33 +24,83 @@ const (
 	maxVoided = 10
 	// movingPause is the time between two attempts while a cluster moves the slot.
 	movingPause = 50 * time.Millisecond
+	// IfLast fails once trims have overtaken maxOvertaken reads of the last id, for overtakenTimeout.
+	maxOvertaken     = 3
+	overtakenTimeout = 3 * time.Second
 )
 
+// Log is the whole log of a stream, in Redis and the archive, for the guards that Redis cannot decide
+// alone. Its methods run in the caller's goroutine, so that other appends do not wait for the archive.
+type Log interface {
+	// Last returns the newest id of the key. Unless since is zero, known is that id for the log up to since.
+	Last(ctx context.Context, since, known evtid.ID) (evtid.ID, error)
+	// Lost reports whether an acknowledged record is known to be missing from the log.
+	Lost(ctx context.Context, id evtid.ID) (bool, error)
+}
+
 // AppendAtomic appends all records of a or none, as runtime.Stream documents it. a belongs to the
-// publisher from now on. last reads the newest id of a.Key from the whole log; it runs in the
-// caller's goroutine, so that other appends do not wait for the archive.
-func (p *Publisher) AppendAtomic(ctx context.Context, a *redislog.Atomic, last func(context.Context) (evtid.ID, error)) (evtid.ID, error) {
+// publisher from now on.
+func (p *Publisher) AppendAtomic(ctx context.Context, a *redislog.Atomic, log Log) (evtid.ID, error) {
 	cost, err := p.checkAtomic(a.Records)
+	var overtaken overtakenReads
 	for err == nil {
 		var id evtid.ID
 		if id, err = p.attempt(ctx, a, cost); err != nil {
 			return id, err
 		}
 		switch a.Outcome {
-		case redislog.Written, redislog.Duplicate:
+		case redislog.Written:
 			return id, nil
+		case redislog.Duplicate:
+			return p.confirmFirst(ctx, log, id)
 		case redislog.Conflict:
 			err = &evtlog.ConflictError{Stream: p.name, Key: a.Key, Expected: *a.IfLast, Last: a.At}
 		case redislog.Verify:
-			if a.Last, err = last(ctx); err != nil {
-				err = rejected(p.name, fmt.Errorf("IfLast needs the last id, which could not be read: %w", err))
-			}
+			err = p.readLast(ctx, log, a, &overtaken)
 		case redislog.Moving:
 			_ = supervise.Wait(ctx, movingPause) // the next attempt checks ctx
 		case redislog.Behind:
 		}
 	}
 	return evtid.ID{}, err
+}
+
+// confirmFirst returns the id that Redis remembers for an idempotency key, unless its record is lost.
+// The record is not written again, because an erased one looks the same.
+func (p *Publisher) confirmFirst(ctx context.Context, log Log, id evtid.ID) (evtid.ID, error) {
+	lost, err := log.Lost(ctx, id)
+	if err != nil {
+		return evtid.ID{}, fmt.Errorf("publisher: append to %s: its idempotency key was used for %s, which could not be read; repeat it with the same key: %w", p.name, id, err)
+	}
+	if lost {
+		return evtid.ID{}, rejected(p.name, fmt.Errorf("%w: its idempotency key was used for %s, which was lost or erased since; to write it again, use a new key", evtlog.ErrNotArchived, id))
+	}
+	return id, nil
+}
+
+// overtakenReads counts the reads of a last id that were in vain, because a trim meanwhile removed
+// records that were appended after the read had begun.
+type overtakenReads struct {
+	count int
+	first time.Time
+}
+
+// readLast sets a.Last after the outcome Verify.
+func (p *Publisher) readLast(ctx context.Context, log Log, a *redislog.Atomic, overtaken *overtakenReads) (err error) {
+	if !a.Since.IsZero() {
+		if overtaken.count == 0 {
+			overtaken.first = time.Now()
+		}
+		overtaken.count++
+	}
+	if overtaken.count >= maxOvertaken && time.Since(overtaken.first) > overtakenTimeout {
+		return rejected(p.name, fmt.Errorf("%w: IfLast has read the last id %d times, and each read took longer than records stay in Redis; keep them there for longer, or check the archive", evtlog.ErrUnavailable, overtaken.count))
+	}
+	a.Last, err = log.Last(ctx, a.Since, a.Last)
+	if err != nil {
+		return rejected(p.name, fmt.Errorf("IfLast needs the last id, which could not be read: %w", err))
+	}
+	return nil
 }
 
 // checkAtomic applies the limits, and returns the bytes that the queue charges.

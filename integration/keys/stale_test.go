@@ -11,6 +11,8 @@ import (
 	"net/http/httptest"
 	"slices"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -373,5 +375,191 @@ func TestHeadReturnsTheIDForIfLastAfterAnErasure(t *testing.T) {
 		if status, _ := p.head(http.MethodPost, p.url+"?if-last="+head.Get("Stream-Next-Offset"), nil); status != http.StatusNoContent {
 			t.Errorf("after %v the append gets %d", keys, status)
 		}
+	}
+}
+
+// The late stream is filled with records that were read before the erasure, and arrive after it.
+func TestALateGroupDoesNotGetARecordThatWasErasedDuringItsFill(t *testing.T) {
+	t.Parallel()
+	ctx, store := wait.Context(t), &pausedRead{Archive: withBucket(t), reached: make(chan struct{}), resume: make(chan struct{})}
+	url := redistest.Start(t).URL()
+	p := serve(t, url, runtime.StreamConfig{Archive: store, Retention: evtlog.Keep{Last: 1, Exact: true}})
+	p.consume("late")
+	id := put(t, p.Stream, "ada")
+	store.after.Store(&id)
+	put(t, p.Stream, "bob")
+	check(t, p.Sweep(ctx))
+	wait.Receive(t, "the read for the late stream", store.reached)
+	_, err := open(t, url, runtime.StreamConfig{Archive: store.Archive, ReadOnly: true}).Erase(ctx, "ada")
+	close(store.resume)
+	check(t, err)
+	if strings.Contains(p.consume("late"), id.String()) {
+		t.Error("the group gets the erased record")
+	}
+}
+
+// pausedRead pauses the first read from the beginning that yields a record, after that record.
+type pausedRead struct {
+	archive.Archive
+	after           atomic.Pointer[evtlog.ID]
+	once            sync.Once
+	reached, resume chan struct{}
+}
+
+func (p *pausedRead) Read(ctx context.Context, stream evtlog.StreamName, r archive.Range) iter.Seq2[evtlog.Record, error] {
+	return func(yield func(evtlog.Record, error) bool) {
+		for rec, err := range p.Archive.Read(ctx, stream, r) {
+			if id := p.after.Load(); id != nil && rec.ID == *id && r.After.IsZero() {
+				p.once.Do(func() {
+					close(p.reached)
+					<-p.resume
+				})
+			}
+			if !yield(rec, err) {
+				return
+			}
+		}
+	}
+}
+
+// The retry may fail, and would then store the record as a new dead letter.
+func TestEraseFailsWhileARetryOfTheRecordRuns(t *testing.T) {
+	t.Parallel()
+	onBoth(t, func(t *testing.T, url string) {
+		ctx, p := wait.Context(t), serve(t, url, runtime.StreamConfig{Archive: withBucket(t), Durability: runtime.Commit})
+		p.consume("g")
+		put(t, p.Stream, "ada")
+		p.consume("g")
+		for letter, err := range p.DeadLetters(ctx) {
+			check(t, err)
+			check(t, p.Group("g").Retry(ctx, letter))
+		}
+		running, fail := make(chan struct{}, 1), make(chan struct{})
+		consumer, err := p.Group("g").Consume(ctx, func(context.Context, evtlog.Delivery) error {
+			running <- struct{}{}
+			<-fail
+			return errors.New("no")
+		}, runtime.ConsumerConfig{MaxDeliveries: 1, Ordered: true, MinIdle: time.Hour})
+		check(t, err)
+		wait.Receive(t, "the retry", running)
+		if _, err := p.Erase(ctx, "ada"); err == nil || !strings.Contains(err.Error(), "the group g") {
+			t.Errorf("during the retry: %v", err)
+		}
+		close(fail)
+		check(t, consumer.Drain(ctx))
+		_, err = p.Erase(ctx, "ada")
+		check(t, err)
+		if letters := printed(t, p.DeadLetters(ctx), nil); letters != "" {
+			t.Errorf("left: %s", letters)
+		}
+	})
+}
+
+func TestTheRepeatOfALostAppendIsAnError(t *testing.T) {
+	t.Parallel()
+	ctx, srv, store := wait.Context(t), redistest.Start(t), archivetest.NewMemory()
+	p := serve(t, srv.URL(), runtime.StreamConfig{Archive: store, Retention: evtlog.Keep{Last: 1, Exact: true}})
+	without := open(t, srv.URL(), runtime.StreamConfig{})
+	once := func(s *runtime.Stream, request string) (evtlog.ID, error) {
+		return s.Key("ada").AppendAtomic(ctx, evtlog.Guard{IdempotencyKey: request}, event)
+	}
+	kept, err := once(p.Stream, "kept")
+	check(t, err)
+	check(t, p.Sweep(ctx))
+	store.SetHook(func(_ context.Context, step archivetest.Step) error {
+		if step == archivetest.BeforeWatermark {
+			return errors.New("the archive is away")
+		}
+		return nil
+	})
+	wait.For(t, "the archiver fails", func() bool { return p.Sweep(ctx) != nil })
+	lost, err := once(p.Stream, "lost")
+	check(t, err)
+	if id, err := once(p.Stream, "lost"); id != lost || err != nil {
+		t.Errorf("while Redis has the record: %s, %v", id, err)
+	}
+	srv.Do("XTRIM", name.Key(), "MAXLEN", "0")
+	_, err = once(without, "lost")
+	wantError(t, err, evtlog.ErrNotArchived)
+	store.SetHook(nil)
+	put(t, p.Stream, "bob")
+	wantError(t, p.WaitArchived(ctx, lost), evtlog.ErrNotArchived)
+
+	_, err = once(p.Stream, "lost")
+	wantError(t, err, evtlog.ErrNotArchived)
+	if status, _ := p.head(http.MethodPost, p.url+"?key=ada", http.Header{"Idempotency-Key": {"lost"}}); status != http.StatusConflict {
+		t.Errorf("over HTTP the repeat gets %d", status)
+	}
+	for _, s := range []*runtime.Stream{p.Stream, without} {
+		if id, err := once(s, "kept"); id != kept || err != nil {
+			t.Errorf("the repeat of an archived append: %s, %v", id, err)
+		}
+	}
+	check(t, store.Drop(ctx, name, archive.Floor{Deleted: kept}))
+	if id, err := once(p.Stream, "kept"); id != kept || err != nil {
+		t.Errorf("the repeat of an expired append: %s, %v", id, err)
+	}
+}
+
+// slowByKey calls during in each read by key, as if that took a long time.
+type slowByKey struct {
+	archive.Archive
+	during func(archive.Range)
+}
+
+func (s *slowByKey) Read(ctx context.Context, stream evtlog.StreamName, r archive.Range) iter.Seq2[evtlog.Record, error] {
+	if r.Key != "" {
+		s.during(r)
+	}
+	return s.Archive.Read(ctx, stream, r)
+}
+
+// coldKey returns a key whose last record has left Redis, and a function that appends other records
+// and trims all that Redis had before.
+func coldKey(t *testing.T, store *slowByKey) (key *runtime.Stream, last evtlog.ID, overtake func()) {
+	s := open(t, redistest.Start(t).URL(), runtime.StreamConfig{Archive: store, Retention: evtlog.Keep{Last: 1, Exact: true}})
+	overtake = func() {
+		add(t, s, 3)
+		check(t, s.Sweep(wait.Context(t)))
+	}
+	last = put(t, s, "ada")
+	overtake()
+	return s.Key("ada"), last, overtake
+}
+
+func TestIfLastReadsOldRecordsOnlyOnce(t *testing.T) {
+	t.Parallel()
+	store := &slowByKey{Archive: archivetest.NewMemory()}
+	key, last, overtake := coldKey(t, store)
+	var meanwhile func()
+	store.during = func(r archive.Range) {
+		if r.After.IsZero() {
+			meanwhile()
+		}
+	}
+	meanwhile = overtake
+	last = after(t, key, last)
+
+	overtake()
+	var newer evtlog.ID
+	meanwhile = func() {
+		newer = put(t, key, "ada")
+		overtake()
+		meanwhile = overtake
+	}
+	_, err := key.AppendAtomic(wait.Context(t), evtlog.Guard{IfLast: &last}, event)
+	if c, ok := errors.AsType[*evtlog.ConflictError](err); !ok || c.Last != newer {
+		t.Errorf("got %v, want a conflict with %s", err, newer)
+	}
+}
+
+func TestIfLastEndsIfTrimsOvertakeEveryRead(t *testing.T) {
+	t.Parallel()
+	store := &slowByKey{Archive: archivetest.NewMemory()}
+	key, last, overtake := coldKey(t, store)
+	store.during = func(archive.Range) { overtake() }
+	_, err := key.AppendAtomic(wait.Context(t), evtlog.Guard{IfLast: &last}, event)
+	if !errors.Is(err, evtlog.ErrUnavailable) || !strings.Contains(err.Error(), "keep them there for longer") {
+		t.Errorf("got %v", err)
 	}
 }

@@ -55,6 +55,9 @@ type Atomic struct {
 	At      evtid.ID
 	// Last is the newest id of Key in the whole log, read after the outcome Verify.
 	Last evtid.ID
+	// Since is set with the outcome Verify. Unless it is zero, Last is still right for the log up to
+	// this id, so only newer records have to be read.
+	Since evtid.ID
 
 	// verified is the position of that reply. It counts only on the connection verifiedOn: another
 	// one may lead to a server that has lost records.
@@ -144,6 +147,10 @@ func (w *Writer) ReceiveAtomic(a *Atomic) error {
 	case Written, Behind, Moving:
 		a.Outcome = outcome
 	case Verify:
+		a.Since = evtid.ID{}
+		if a.verifiedOn == w {
+			a.Since, err = floorPosition(a.verified)
+		}
 		a.Outcome, a.verified, a.verifiedOn = outcome, at, w
 	case Duplicate, Conflict:
 		a.Outcome = outcome

@@ -7,6 +7,16 @@ import (
 	"github.com/evtlog/evtlog/evtid"
 )
 
+// RejectRunningFills makes [Log.Fill] reject the records that were read from the archive until now. Call it
+// after an erasure in the archive.
+func (l *Log) RejectRunningFills(ctx context.Context) error {
+	late, err := l.LateGroups(ctx)
+	if err != nil || len(late) == 0 {
+		return err
+	}
+	return l.ask(ctx, "count an erasure of", command{"INCR", l.stream.Erasures()}, nil)
+}
+
 // FindCopy removes the copies of records that groups have finished. It then returns a group that
 // still has a copy of a matching record, with that record's id, or "".
 func (l *Log) FindCopy(ctx context.Context, matches func(evtlog.Record) bool) (group string, id evtid.ID, err error) {

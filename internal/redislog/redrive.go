@@ -3,6 +3,7 @@ package redislog
 import (
 	"context"
 	"encoding/binary"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -108,7 +109,8 @@ func (l *Log) RedriveCounts(ctx context.Context) (map[string]int64, error) {
 	return counts, err
 }
 
-// EraseRedrives removes the matching records from the redrive queues of all groups.
+// EraseRedrives removes the matching records from the redrive queues of all groups. It fails if a member
+// is handling one, because that record may become a dead letter again.
 func (l *Log) EraseRedrives(ctx context.Context, matches func(evtlog.Record) bool) error {
 	groups, err := l.RedriveCounts(ctx)
 	if err != nil {
@@ -123,7 +125,7 @@ func (l *Log) EraseRedrives(ctx context.Context, matches func(evtlog.Record) boo
 			page, err := l.loadRedrives(ctx, group, part)
 			for _, r := range page {
 				if err == nil && matches(r.Record) {
-					err = l.RemoveRedrive(ctx, group, r.Item)
+					err = l.eraseRedrive(ctx, group, r)
 				}
 			}
 			if err != nil {
@@ -132,6 +134,14 @@ func (l *Log) EraseRedrives(ctx context.Context, matches func(evtlog.Record) boo
 		}
 	}
 	return nil
+}
+
+func (l *Log) eraseRedrive(ctx context.Context, group string, r Redrive) error {
+	removed, err := l.changeRedrive(ctx, group, r.Item, "erase")
+	if err != nil || removed {
+		return err
+	}
+	return fmt.Errorf("the group %s has not finished its retry of %s; let it finish or stop its members, and erase again", group, r.Record.ID)
 }
 
 // packRecord encodes the id, then each name and value behind its length.

@@ -182,10 +182,11 @@ func TestPublishScript(t *testing.T) {
 func TestFillScript(t *testing.T) {
 	t.Parallel()
 	late := "FILL 5 6; GROUP g " + positionWhileLate + "; XADD S:trimmed 4-0 t 1; "
-	runScripts(t, fillScript, []string{"S", "S:late:g", "S:trimmed", "S:late:"}, []scriptTest{
-		{"records may follow", late, `g 0-0`, "1", "S 5 6 · g at end · late at 0"},
-		{"another process was faster", late + "XADD S:late:g 1-0 n 1", `g 0-0`, "0", "S 5 6 · g at end"},
-		{"the group is not late any more", "FILL 1 6; GROUP g 0", `g 0-0`, "0", "S 1 2 3 4 5 6 · g at 0"},
+	runScripts(t, fillScript, []string{"S", "S:late:g", "S:trimmed", "S:late:", "S:erasures"}, []scriptTest{
+		{"records may follow", late, `g 0-0 ""`, "1", "S 5 6 · g at end · late at 0"},
+		{"another process was faster", late + "XADD S:late:g 1-0 n 1", `g 0-0 ""`, "0", "S 5 6 · g at end"},
+		{"the group is not late any more", "FILL 1 6; GROUP g 0", `g 0-0 ""`, "0", "S 1 2 3 4 5 6 · g at 0"},
+		{"records were erased meanwhile", late + "SET S:erasures 2", `g 0-0 1`, "0", "S 5 6 · g at end"},
 	})
 	runScripts(t, pruneScript, []string{"S", "S:late:g"}, []scriptTest{
 		{"only pending and unread entries stay", late + "XADD S:late:g 1-0 n 1; XADD S:late:g 2-0 n 2; XADD S:late:g 3-0 n 3; READ g m 2; XACK S:late:g g 2-0", `g`, "1",
