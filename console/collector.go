@@ -2,7 +2,6 @@ package console
 
 import (
 	"context"
-	"errors"
 	"iter"
 	"maps"
 	"slices"
@@ -10,6 +9,7 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/internal/fresh"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -207,12 +207,13 @@ func (c *collector) due(now time.Time) (due []*stream) {
 func (c *collector) checkAt(s *stream) error {
 	ctx, cancel := context.WithTimeout(context.Background(), replyTimeout)
 	defer cancel()
+	stamp := s.copies.Stamp()
 	found, err := s.log.Info(ctx)
 	next := c.note(s, found, err)
 	if err != nil {
 		return err
 	}
-	c.verifyList(ctx, s)
+	c.verifyList(ctx, s, found, stamp)
 	if next.Limit == 0 {
 		return nil
 	}
@@ -227,34 +228,31 @@ func (c *collector) checkAt(s *stream) error {
 	return nil
 }
 
-// verifyList removes the records that have left the log from a live list that is stale. After an error
-// the list stays stale, and no page gets it.
-func (c *collector) verifyList(ctx context.Context, s *stream) {
+// verifyList removes the records that have left the log from a live list that is stale. stamp is older
+// than info. Rows that are still in Redis need no read, so the list works while the archive is away.
+func (c *collector) verifyList(ctx context.Context, s *stream, info runtime.StreamInfo, stamp fresh.Stamp) {
 	c.mu.Lock()
 	rows, due := s.newest, s.viewers > 0 && !s.newestStamp.Fresh()
 	c.mu.Unlock()
 	if !due {
 		return
 	}
-	stamp := s.copies.Stamp()
-	kept, err := stillInLog(ctx, s.log, rows)
-	if err != nil {
-		return
+	var kept []record
+	for len(rows) > 0 && !rows[0].ID.Less(info.First) && !info.Newest.Less(rows[0].ID) {
+		kept, rows = append(kept, rows[0]), rows[1:]
 	}
+	kept = append(kept, stillInLog(ctx, s.log, rows)...)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	s.newest, s.newestStamp = kept, stamp.Arrived()
+	s.newest, s.newestStamp = kept, stamp
 }
 
-// stillInLog returns the rows whose records the log has. It needs one read for rows that follow each
-// other in the log, and one for each row that was sampled from a fast stream.
-func stillInLog(ctx context.Context, log *runtime.Stream, rows []record) (kept []record, err error) {
+// stillInLog returns the rows whose records can still be read. It needs one read for rows that follow
+// each other in the log, and one for each row that was sampled from a fast stream.
+func stillInLog(ctx context.Context, log *runtime.Stream, rows []record) (kept []record) {
 	for limit := len(rows); len(rows) > 0; limit = 1 {
 		window := evtlog.Window{After: rows[len(rows)-1].ID.Prev(), To: rows[0].ID, Reverse: true, Limit: limit}
-		found, err := collectRecords(log.Read(ctx, window))
-		if err != nil && !errors.Is(err, evtlog.ErrGap) && !errors.Is(err, evtlog.ErrUnreachable) {
-			return nil, err
-		}
+		found, _ := collectRecords(log.Read(ctx, window)) // an error ends the list
 		for _, r := range found {
 			for len(rows) > 0 && !rows[0].ID.Less(r.ID) {
 				if rows[0].ID == r.ID {
@@ -267,7 +265,7 @@ func stillInLog(ctx context.Context, log *runtime.Stream, rows []record) (kept [
 			break
 		}
 	}
-	return kept, nil
+	return kept
 }
 
 // note stores a sample, and returns the range of records to read next.

@@ -112,6 +112,7 @@ func (v *view) latest() (server, []node, []frame) {
 func (v *view) addList(f *frame) {
 	s := v.stream
 	f.Newest = recordsOf(s.newest, v.newest)
+	v.newest = evtid.ID{} // an empty list is read again, and the page needs all of it
 	if len(s.newest) > 0 {
 		v.newest = s.newest[0].ID
 	}

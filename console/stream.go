@@ -52,6 +52,7 @@ func (s *stream) note(now time.Time, info runtime.StreamInfo) {
 	}
 	if sum < s.samples.at(now) || s.silent {
 		s.counter.doubted.Store(true)
+		s.newest, s.newestStamp = nil, fresh.Stamp{}
 	}
 	s.silent = false
 	s.checked, s.length, s.oldest, s.last = now, info.Length, info.First, info.Last
