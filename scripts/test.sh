@@ -6,7 +6,7 @@
 #   scripts/test.sh --tools                      also the tests that need a browser or other programs
 #   scripts/test.sh --stall                      freezes the tests at random, for up to a second
 #   scripts/test.sh --long                       the long tests
-#   scripts/test.sh --storm                      three seeds of the storm
+#   scripts/test.sh --storm                      the storm, with every kind of fault
 #   scripts/test.sh --fuzz                       each fuzz test for 10 s, or for -fuzztime
 #   scripts/test.sh --servers [--long|--storm]   the tests that use Redis, on Redis 8 and on Valkey
 #

@@ -1,4 +1,4 @@
-# Each change runs .ci/run and govulncheck. Each night adds a long storm on each server, the tests under stalls, and fuzzing.
+# Each change runs .ci/run and govulncheck. Each night adds a long storm with new seeds on each server, the tests under stalls, and fuzzing.
 name: CI
 
 on:
@@ -57,7 +57,11 @@ jobs:
         run: |
           micromamba create --yes --prefix "$RUNNER_TEMP/server" --override-channels --channel conda-forge "$SERVER"
           echo "EVTLOG_REDIS_SERVER=$RUNNER_TEMP/server/bin/${SERVER%=*}" >>"$GITHUB_ENV"
-      - run: go run ./integration/storm --for 2m --seeds 20
+      - name: Twenty seeds that no earlier run had
+        run: |
+          first=$((GITHUB_RUN_NUMBER * 20))
+          echo "Seeds $first to $((first + 19))" | tee -a "$GITHUB_STEP_SUMMARY"
+          go run ./integration/storm --for 2m --seed "$first" --seeds 20
       - if: failure()
         uses: actions/upload-artifact@v4
         with:

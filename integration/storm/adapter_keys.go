@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"math"
@@ -11,12 +12,16 @@ import (
 	"github.com/evtlog/evtlog/archive"
 	tier "github.com/evtlog/evtlog/archive/history"
 	"github.com/evtlog/evtlog/archive/replica/client"
+	"github.com/evtlog/evtlog/archive/volume"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/backup"
+	"github.com/evtlog/evtlog/internal/datadir"
+	"github.com/evtlog/evtlog/internal/logfile"
 	"github.com/evtlog/evtlog/internal/objectstore"
 	"github.com/evtlog/evtlog/internal/segment"
 )
 
-// This file has the calls of evtlog for keys, the bucket and the nodes.
+// This file has the calls of evtlog for keys, the bucket, backups and the nodes.
 
 const (
 	// expiry is the age at which the records of briefStream expire.
@@ -29,8 +34,11 @@ const (
 // left the archive, so the main stream stays there for longer than any outage.
 func withBucket(store archive.Archive, bucket, stream string) (archive.Archive, error) {
 	cfg := tier.Config{Bucket: bucket, UploadEvery: 2 * time.Second, Local: 3 * time.Second}
-	if stream == "" {
+	switch stream {
+	case "":
 		cfg.Local = 30 * time.Second
+	case keyedStream:
+		cfg.Local = 8 * time.Second
 	}
 	return tier.New(store, cfg)
 }
@@ -50,14 +58,46 @@ func (s *system) appendAtomic(ctx context.Context, e entry) entry {
 	return e
 }
 
-// readAll reads a whole stream, or one key of it.
-func (s *system) readAll(ctx context.Context, stream, key string) entry {
-	e := entry{What: windowed, Stream: stream, Key: key, Began: now(), To: evtid.Max, Reply: ok}
-	var err error
-	if e.Records, err = gather(s.stream(stream).Read(ctx, evtlog.Window{Key: key})); err != nil {
-		e.Reply, e.Text = rejected, err.Error()
+// mark returns the range of a stream that the archive itself has. It needs no Redis, and wakes no actor.
+func (s *system) mark(ctx context.Context, stream string) (entry, error) {
+	e := entry{What: marked, Stream: stream, Began: now()}
+	var errMark, errFloor error
+	e.ID, errMark = s.store.Watermark(ctx, nameOf(stream))
+	_, e.After, errFloor = s.floor(ctx, stream)
+	return e, errors.Join(errMark, errFloor)
+}
+
+func (s *system) erase(ctx context.Context, key string) error {
+	_, err := s.stream(privateStream).Erase(ctx, key)
+	return err
+}
+
+func (s *system) waitArchived(ctx context.Context, stream string, at id) error {
+	return s.stream(stream).WaitArchived(ctx, at)
+}
+
+// backUp returns a backup of an archive file. It lacks the bucket, which is no directory.
+func backUp(store archive.Archive) ([]byte, error) {
+	var tar bytes.Buffer
+	err := backup.Write(&tar, store.(*volume.Volume).Archive.(*logfile.Volume), "")
+	return tar.Bytes(), err
+}
+
+// unpack restores a backup in dir, and returns what it holds of keyedStream: the records in (After, To].
+func unpack(ctx context.Context, tar []byte, dir string) (e entry, err error) {
+	if _, err := backup.Unpack(ctx, bytes.NewReader(tar), dir); err != nil {
+		return e, err
 	}
-	return e
+	file, err := volume.Open(datadir.Dir(dir).Archive())
+	if err != nil {
+		return e, err
+	}
+	defer file.Close()
+	name := nameOf(keyedStream)
+	f, errFloor := file.Floor(ctx, name)
+	mark, errMark := file.Watermark(ctx, name)
+	records, errRead := gather(file.Read(ctx, name, archive.Range{After: f.Dropped}))
+	return entry{After: f.Dropped, To: mark, Records: records}, errors.Join(errFloor, errMark, errRead)
 }
 
 // floor returns the ids up to which a stream has expired, and has left the archive.

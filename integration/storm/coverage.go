@@ -27,17 +27,27 @@ func coverageOf(f *facts) coverage {
 		count("if_last_won", e.Guarded && e.Reply == ok)
 		count("conflicts", e.Conflict)
 		count("idempotent_repeats", e.What == accepted && firsts[e.ID])
-		count("key_reads", e.What == windowed && e.Reply == ok)
+		count("key_reads", e.What == windowed && e.Reply == ok && e.Key != "")
 		count("ordered_handled", e.What == handled)
 		count("ordered_failures", e.What == failed)
 		firsts[e.ID] = firsts[e.ID] || e.What == accepted
 	}
+	for _, e := range f.private.all(erased, backedUp) {
+		count("erasures", e.What == erased)
+		count("backups", e.What == backedUp && e.Reply == ok)
+		count("backups_with_known_bytes", e.What == backedUp && len(e.Records) > 0)
+	}
+	c["followed_over_http"] = len(f.given[browser])
 	for _, fault := range f.faults {
 		count("wiped_nodes", fault.Reply == wiping)
 		count("bucket_outages", fault.Body == theBucket)
 		count("faults_while_idle", f.brief.idleAt(fault.Began))
 	}
 	for _, stream := range []*facts{f, f.keyed, f.brief} {
+		for _, e := range stream.gone() {
+			count("lost", e.Reply == ok && f.complete)
+			count("lost_and_reported", e.Reply == ok && f.complete && stream.reportedByWriter(e))
+		}
 		for _, e := range stream.all(uploaded) {
 			c["uploaded"] += len(e.Records)
 		}

@@ -19,7 +19,7 @@ import (
 type fault struct {
 	name string
 	// needs reports whether the system can have this fault. nil means that any system can.
-	needs func(*storm) bool
+	needs func(setup) bool
 	// do causes the fault, and adds its target to the entry. If Redis may lose records, do
 	// sets Since: the records that were acknowledged after it, and are not archived, may be
 	// lost. With To, only those up to that id.
@@ -27,7 +27,7 @@ type fault struct {
 }
 
 var faults = []fault{
-	{killing, nil, killProcess},
+	{"kill a process", nil, killProcess},
 	{"freeze a process", nil, freezeProcess},
 	{"cut connections", nil, network(time.Second, cutConnections)},
 	{"cut in the middle of a command", nil, network(time.Second, cutInCommand)},
@@ -43,18 +43,26 @@ var faults = []fault{
 	{deleting, nil, deleteStream},
 	{"FLUSHALL", nil, flushAll},
 	{"Redis at its memory limit", nil, memoryLimit},
-	{restarting, nil, restartWhileFull},
+	{"restart a process while Redis is full", nil, restartWhileFull},
 	{"logins are rejected", nil, rejectLogins},
 	{trimming, nil, foreignTrim},
 	{"delete the index of keys and the scripts", nil, dropDerived},
 	{"cut off an archive node", hasNodes, isolateNode},
 	{"damage an archive node's files", hasNodes, damageNode},
-	{"a full disk under the archive", func(s *storm) bool { return s.disk != "" }, fillDisk},
+	{"a full disk under the archive", hasDisk, fillDisk},
 	{"the clock of Redis leaps", hasClock, leapClock},
-	{"Redis is away for long", firstOutage, redisAway},
-	{"the archive is away for long", func(s *storm) bool { return hasNodes(s) && firstOutage(s) }, archiveAway},
-	{"the bucket is away for long", firstOutage, bucketAwayForLong},
 }
+
+// outages last until health reports them. A run has at most one of its own choice, because it takes
+// as long as five other faults.
+var outages = []fault{
+	{"Redis is away for long", nil, redisAway},
+	{"the archive is away for long", hasNodes, archiveAway},
+	{"the bucket is away for long", nil, bucketAwayForLong},
+}
+
+// theArchive is the target of the faults of nodes, disk and bucket. They reach each process with the archive.
+const theArchive = "archive"
 
 // An entry has one of these marks if its fault lasts so long that health has to report it.
 const (
@@ -66,17 +74,21 @@ const (
 const (
 	deleting     = "delete the stream"
 	trimming     = "another program trims"
-	killing      = "kill a process"
 	killingRedis = "kill Redis"
-	restarting   = "restart a process while Redis is full"
+	stopping     = "stop a process cleanly"
 )
 
-// firstOutage allows one outage in a long run, because it takes as long as five other faults.
-func firstOutage(s *storm) bool { return s.long && !s.hadOutage }
+// setup is what decides which faults are possible: the plan of a seed, and what the machine allows.
+type setup struct {
+	plan
+	// mounts is true if this user can mount a small disk, and movesClock if the clock of Redis can be moved.
+	mounts, movesClock bool
+}
 
-func hasNodes(s *storm) bool   { return len(s.nodes) > 0 }
-func hasClock(s *storm) bool   { _, err := os.Stat(s.binary + "-clock.so"); return err == nil }
-func keepsFiles(s *storm) bool { return s.plan.persistence != "memory" }
+func hasNodes(s setup) bool   { return s.cluster }
+func hasDisk(s setup) bool    { return s.mounts }
+func hasClock(s setup) bool   { return s.movesClock }
+func keepsFiles(s setup) bool { return s.persistence != "memory" }
 
 // moment returns a time between the two.
 func (s *storm) moment(least, most time.Duration) time.Duration {
@@ -85,27 +97,30 @@ func (s *storm) moment(least, most time.Duration) time.Duration {
 
 func (s *storm) anyWorker(e *entry) *member {
 	w := s.workers[s.random.IntN(len(s.workers))]
-	e.Body = w.name
+	e.Body, e.Hits = w.name, w.name
 	return w
 }
 
 func (s *storm) anyNode(e *entry) *node {
 	n := s.nodes[s.random.IntN(len(s.nodes))]
-	e.Body = n.name
+	e.Body, e.Hits = n.name, theArchive
 	return n
 }
 
 // anyProcess is a worker or a node of the archive.
 func (s *storm) anyProcess(e *entry) *process {
 	if n := s.random.IntN(len(s.workers) + len(s.nodes)); n < len(s.nodes) {
-		e.Body = s.nodes[n].name
+		e.Body, e.Hits = s.nodes[n].name, theArchive
 		return s.nodes[n].process
 	}
 	return s.anyWorker(e).process
 }
 
 func killProcess(ctx context.Context, s *storm, e *entry) error {
-	p := s.anyProcess(e)
+	return s.killAndStart(ctx, s.anyProcess(e))
+}
+
+func (s *storm) killAndStart(ctx context.Context, p *process) error {
 	p.kill()
 	pause(ctx, s.moment(0, 2*time.Second))
 	return p.start()
@@ -146,7 +161,7 @@ func killRedis(ctx context.Context, s *storm, e *entry) error {
 	s.redis.kill()
 	e.Since = survives[s.plan.persistence](s)
 	pause(ctx, s.moment(0, time.Second))
-	return s.returned(ctx, e, s.redis.up)
+	return s.returned(ctx, s.redis.up)
 }
 
 // survives returns a moment: Redis still has the records that were acknowledged before it,
@@ -169,8 +184,8 @@ var survives = map[string]func(*storm) int64{
 // everything is the value of Since if Redis has lost all records.
 const everything = 1
 
-// returned starts Redis with up, and records its newest entry before any worker can connect.
-func (s *storm) returned(ctx context.Context, e *entry, up func(context.Context) error) error {
+// returned starts Redis with up, and records its watermarks before any worker can connect.
+func (s *storm) returned(ctx context.Context, up func(context.Context) error) error {
 	for _, w := range s.workers {
 		w.proxy.Refuse(true)
 		w.proxy.CutAll()
@@ -184,9 +199,14 @@ func (s *storm) returned(ctx context.Context, e *entry, up func(context.Context)
 	if err := up(ctx); err != nil {
 		return err
 	}
-	_, last, err := ends(ctx, s.redis.url())
-	e.After = last
-	return err
+	for _, stream := range archivedStreams {
+		published, err := publishedMark(ctx, s.redis.url(), stream)
+		if err != nil {
+			return err
+		}
+		s.history.add(entry{Ended: now(), By: "storm", What: restored, Stream: stream, To: published})
+	}
+	return nil
 }
 
 // returnOlder restarts Redis with older files: a snapshot, or a truncated append-only file.
@@ -194,7 +214,7 @@ func returnOlder(ctx context.Context, s *storm, e *entry) error {
 	if err := s.setBack(e, func() { pause(ctx, s.moment(200*time.Millisecond, 3*time.Second)) }); err != nil {
 		return err
 	}
-	return s.returned(ctx, e, s.redis.up)
+	return s.returned(ctx, s.redis.up)
 }
 
 // setBack lets Redis run during a call, kills it, and restores the files from before.
@@ -231,7 +251,7 @@ func failOver(ctx context.Context, s *storm, e *entry) error {
 	e.Since = now() - time.Second.Microseconds() // the replica may lag a little even before
 	replica.freeze(ctx, s.moment(0, 2*time.Second))
 	s.redis.kill()
-	return s.returned(ctx, e, func(ctx context.Context) error {
+	return s.returned(ctx, func(ctx context.Context) error {
 		s.redis = replica
 		_, err := redisDo(ctx, replica.url(), "REPLICAOF", "NO", "ONE")
 		return err
@@ -240,7 +260,11 @@ func failOver(ctx context.Context, s *storm, e *entry) error {
 
 func deleteStream(ctx context.Context, s *storm, e *entry) error {
 	e.Since = everything
-	_, err := redisDo(ctx, s.redis.url(), "DEL", streamKey, keyOf(plainStream), keyOf(keyedStream), keyOf(briefStream))
+	var keys []any
+	for _, stream := range allStreams {
+		keys = append(keys, keyOf(stream))
+	}
+	_, err := redisDo(ctx, s.redis.url(), "DEL", keys...)
 	return err
 }
 
@@ -255,8 +279,8 @@ func foreignTrim(ctx context.Context, s *storm, e *entry) error {
 	at := time.Now().Add(-s.moment(0, 3*time.Second))
 	e.Since = everything
 	e.To, _ = bounds(at, at)
-	for _, key := range []string{streamKey, keyOf(plainStream), keyOf(keyedStream), keyOf(briefStream)} {
-		if _, err := redisDo(ctx, s.redis.url(), "XTRIM", key, "MINID", e.To.Next().Entry()); err != nil {
+	for _, stream := range allStreams {
+		if _, err := redisDo(ctx, s.redis.url(), "XTRIM", keyOf(stream), "MINID", e.To.Next().Entry()); err != nil {
 			return err
 		}
 	}
@@ -279,6 +303,7 @@ func memoryLimit(ctx context.Context, s *storm, _ *entry) error {
 func restartWhileFull(ctx context.Context, s *storm, e *entry) error {
 	return s.whileFull(ctx, func() error {
 		w := s.anyWorker(e)
+		e.Hits = ""
 		w.kill()
 		if err := w.start(); err != nil {
 			return err
@@ -313,6 +338,7 @@ func isolateNode(ctx context.Context, s *storm, e *entry) error {
 // others have an undamaged copy. The node may meet the damage at any later time.
 func damageNode(ctx context.Context, s *storm, e *entry) error {
 	n := s.nodes[2]
+	e.Hits = theArchive
 	n.kill()
 	n.mu.Lock()
 	n.repair = n.moveDamagedFiles
@@ -340,25 +366,34 @@ func (n *node) moveDamagedFiles(exitCode int) bool {
 		return false
 	}
 	n.repair = nil // new files must not be damaged
-	n.storm.history.add(entry{Ended: now(), By: "storm", What: noted, Text: n.name + " has ended with damaged files, and joins again"})
+	n.storm.history.add(entry{Ended: now(), By: "storm", What: noted, Hits: theArchive, Text: n.name + " has ended with damaged files, and joins again"})
 	return os.Rename(n.dir, fmt.Sprintf("%s.damaged-%d", n.dir, n.n)) == nil
 }
 
-// smallDisk mounts a small disk for a directory, which only root can do.
+// smallDisk mounts a small disk for a directory, if this user can.
 func (s *storm) smallDisk(dir string) error {
-	if err := os.MkdirAll(dir, 0o700); err != nil {
+	if err := os.MkdirAll(dir, 0o700); err != nil || !s.mounts {
 		return err
 	}
-	if out, err := exec.Command("mount", "-t", "tmpfs", "-o", "size=160m", "tmpfs", dir).CombinedOutput(); err != nil {
-		s.history.add(entry{Ended: now(), By: "storm", What: noted, Text: "no disk is filled: " + string(out)})
-		return nil
+	unmount, err := mount(dir)
+	if err != nil {
+		return err
 	}
 	s.disk = dir
-	s.cleanup = append(s.cleanup, func() { _ = exec.Command("umount", "-l", dir).Run() })
+	s.cleanup = append(s.cleanup, unmount)
 	return nil
 }
 
+// mount mounts a small disk, which only root can do.
+func mount(dir string) (unmount func(), err error) {
+	if out, err := exec.Command("mount", "-t", "tmpfs", "-o", "size=160m", "tmpfs", dir).CombinedOutput(); err != nil {
+		return nil, fmt.Errorf("mount a small disk at %s: %w: %s", dir, err, out)
+	}
+	return func() { _ = exec.Command("umount", "-l", dir).Run() }, nil
+}
+
 func fillDisk(ctx context.Context, s *storm, e *entry) error {
+	e.Hits = theArchive
 	filler, err := os.Create(filepath.Join(s.disk, "filler"))
 	if err != nil {
 		return err
@@ -392,20 +427,37 @@ func (s *storm) setClock(offset time.Duration) error {
 }
 
 func redisAway(ctx context.Context, s *storm, e *entry) error {
-	e.Group, s.hadOutage = allKnow, true
-	s.redis.freeze(ctx, 15*time.Second)
+	e.Group = allKnow
+	s.redis.freezeDuring(func() { s.awaitNotice(ctx, e) })
 	return nil
 }
 
 func archiveAway(ctx context.Context, s *storm, e *entry) error {
-	e.Group, s.hadOutage = oneKnow, true
+	e.Group, e.Hits = oneKnow, theArchive
 	for _, n := range s.nodes {
 		n.kill()
 	}
-	pause(ctx, 15*time.Second)
+	s.awaitNotice(ctx, e)
 	var errs []error
 	for _, n := range s.nodes {
 		errs = append(errs, n.start())
 	}
 	return errors.Join(errs...)
+}
+
+// awaitNotice lets an outage last until health reports it, or for half a minute. In a long run it lasts
+// at least 15 seconds.
+func (s *storm) awaitNotice(ctx context.Context, e *entry) {
+	if s.long {
+		pause(ctx, 15*time.Second)
+	}
+	_ = until(ctx, 30*time.Second, "health reports the outage", func() bool { // healthIsTrue judges it
+		aware := 0
+		for _, w := range s.workers {
+			if s.history.last(w.name, condition, unwell).Ended > e.Began+second {
+				aware++
+			}
+		}
+		return aware == len(s.workers) || aware > 0 && e.Group == oneKnow
+	})
 }

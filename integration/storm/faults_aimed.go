@@ -2,48 +2,65 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"os"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/evtlog/evtlog/internal/testing/s3test"
 )
 
-// aimed are the faults that no run may leave to chance. They take turns as every fourth fault.
+// aimed are the faults that no run may leave to chance. They take turns as every third fault.
 var aimed = []fault{
 	{arrivingLate, nil, lateCommands},
+	{killingMember, nil, killMember},
 	{wiping, hasNodes, wipeNode},
+	{stopping, nil, stopWorker},
 	{forgetting, keepsFiles, forgetArchived},
-	{"the bucket is away", nil, bucketAway},
+	{"kill the process that archives", nil, killArchiver},
+	{"the bucket is away briefly", nil, bucketAway},
 }
 
 const (
-	arrivingLate = "commands of closed connections arrive late"
-	wiping       = "wipe an archive node"
-	forgetting   = "Redis forgets archived records, and the archiver is late"
-	theBucket    = "bucket"
+	arrivingLate  = "commands of closed connections arrive late"
+	killingMember = "kill a member of the groups"
+	wiping        = "wipe an archive node"
+	forgetting    = "Redis forgets archived records, and the archiver is late"
+	theBucket     = "bucket"
 )
 
-// nextFault chooses the nth fault of the run.
-func (s *storm) nextFault(n int) (fault, error) {
-	possible := func(list []fault) []fault {
-		return slices.DeleteFunc(slices.Clone(list), func(f fault) bool {
-			return f.needs != nil && !f.needs(s) || !strings.Contains(f.name, s.only)
-		})
+// killMember kills a process whose groups have another member, which takes over its pending records.
+func killMember(ctx context.Context, s *storm, e *entry) error {
+	return s.killAndStart(ctx, s.oneOf(e, job.consumesLog).process)
+}
+
+// killArchiver kills the process that has archived last.
+func killArchiver(ctx context.Context, s *storm, e *entry) error {
+	w := slices.MaxFunc(s.workers, func(a, b *member) int {
+		return cmp.Compare(s.history.last(a.name, folded, "").Ended, s.history.last(b.name, folded, "").Ended)
+	})
+	e.Body, e.Hits = w.name, w.name
+	return s.killAndStart(ctx, w.process)
+}
+
+// stopWorker stops a process that archives or a member of the groups, in the middle of its work.
+func stopWorker(ctx context.Context, s *storm, e *entry) error {
+	w := s.oneOf(e, func(j job) bool { return j.Fold > 0 || j.consumesLog() })
+	if err := w.stop(ctx); err != nil {
+		return err
 	}
-	random, inTurn := possible(faults), possible(aimed)
-	switch {
-	case len(inTurn) > 0 && (n%4 == 1 || len(random) == 0):
-		s.turn++
-		return inTurn[s.turn%len(inTurn)], nil
-	case len(random) == 0:
-		return fault{}, fmt.Errorf("--fault %q names no fault that is possible now (%s); see faults.go, or use another seed", s.only, s.plan)
+	return w.start()
+}
+
+// oneOf chooses among the workers with a certain job.
+func (s *storm) oneOf(e *entry, fits func(job) bool) *member {
+	for {
+		if w := s.anyWorker(e); fits(w.job) {
+			return w
+		}
 	}
-	return random[s.random.IntN(len(random))], nil
 }
 
 // lateCommands lets atomic appends, and then reads of the ordered group, reach Redis just before
@@ -82,7 +99,7 @@ func forgetArchived(ctx context.Context, s *storm, e *entry) error {
 		errLease = takeLease(ctx)
 		pause(ctx, 1200*time.Millisecond) // an archiver checks its lease once a second
 	})
-	return errors.Join(err, errLease, s.returned(ctx, e, func(ctx context.Context) error {
+	return errors.Join(err, errLease, s.returned(ctx, func(ctx context.Context) error {
 		return errors.Join(s.redis.up(ctx), takeLease(ctx))
 	}))
 }
@@ -98,7 +115,7 @@ func dropDerived(ctx context.Context, s *storm, _ *entry) error {
 // node has joined again it is asked to lead, so that reads and uploads depend on its copy.
 func wipeNode(ctx context.Context, s *storm, e *entry) error {
 	n := s.nodes[1+s.random.IntN(2)]
-	e.Body = n.name
+	e.Body, e.Hits = n.name, theArchive
 	pause(ctx, time.Until(time.UnixMicro(s.history.all()[0].Ended).Add(2*sweepAge))) // the first sweep
 	if err := s.awaitVoters(ctx); err != nil {
 		return err
@@ -107,14 +124,14 @@ func wipeNode(ctx context.Context, s *storm, e *entry) error {
 	if err := errors.Join(os.RemoveAll(n.dir), n.start(), s.awaitVoters(ctx)); err != nil {
 		return err
 	}
-	e.Text = text(s.cluster.promote(ctx, n))
+	e.Text = text(s.operator.promote(ctx, n))
 	return nil
 }
 
 // awaitVoters waits until each node votes. One that does not is stuck.
 func (s *storm) awaitVoters(ctx context.Context) error {
 	for _, n := range s.nodes {
-		if err := until(ctx, time.Minute, "it is one of three voters", func() bool { return s.cluster.votes(ctx, n) }); err != nil {
+		if err := until(ctx, time.Minute, "it is one of three voters", func() bool { return s.operator.votes(ctx, n) }); err != nil {
 			return s.broken(n.name, stuck, err)
 		}
 	}
@@ -122,19 +139,19 @@ func (s *storm) awaitVoters(ctx context.Context) error {
 }
 
 func bucketAway(ctx context.Context, s *storm, e *entry) error {
-	s.withoutBucket(ctx, e, s.moment(3*time.Second, 6*time.Second))
+	s.withoutBucket(e, func() { pause(ctx, s.moment(3*time.Second, 6*time.Second)) })
 	return nil
 }
 
 func bucketAwayForLong(ctx context.Context, s *storm, e *entry) error {
-	e.Group, s.hadOutage = oneKnow, true
-	s.withoutBucket(ctx, e, 15*time.Second)
+	e.Group = oneKnow
+	s.withoutBucket(e, func() { s.awaitNotice(ctx, e) })
 	return nil
 }
 
-func (s *storm) withoutBucket(ctx context.Context, e *entry, d time.Duration) {
-	e.Body = theBucket
+func (s *storm) withoutBucket(e *entry, meanwhile func()) {
+	e.Body, e.Hits = theBucket, theArchive
 	s.bucket.Fail(s3test.Away)
-	pause(ctx, d)
+	meanwhile()
 	s.bucket.Fail(nil)
 }

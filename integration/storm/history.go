@@ -1,10 +1,12 @@
 package main
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"io"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -13,6 +15,7 @@ import (
 
 // The topics of the entries.
 const (
+	assigned     = "job"       // the storm has given a worker its job
 	appended     = "append"    // a writer's call and its reply
 	requested    = "request"   // an atomic append is about to be sent
 	accepted     = "accept"    // an idempotent append has returned its id, or that of an earlier one
@@ -20,10 +23,18 @@ const (
 	handled      = "handle"    // a handler has finished a record
 	followed     = "follow"    // a follower was given a record
 	windowed     = "window"    // a reader was given the records of a window
-	marked       = "watermark" // how far the archive reaches, and what Redis says about it
+	marked       = "watermark" // the archive has the records in (After, ID]; To is what Redis says about ID
 	lost         = "lost"      // an event: records are gone
 	startedAtEnd = "at end"    // an event: a group was created after the record To
 	rewound      = "rewound"   // an event: the groups get the records above After again
+	folded       = "fold"      // an event: this process has archived records
+	erasing      = "erasing"   // a key is about to be erased
+	erased       = "erased"    // Erase has returned without an error
+	backedUp     = "backup"    // what a backup holds of one stream
+	restored     = "restored"  // Redis is back, and To is the watermark that it remembers
+	stopped      = "stop"      // Stop has returned
+	exited       = "exit"      // a process has ended, for any reason
+	reread       = "reread"    // a reader has made its last reads
 	noted        = "note"      // any other event, or an error that a reader was given
 	condition    = "health"    // a process says how it is
 	faulted      = "fault"     // the storm has broken something, and repaired it
@@ -31,7 +42,7 @@ const (
 	letters      = "letters"   // what the dead stream holds, at the end
 	died         = "died"      // a process has ended by itself
 	stuck        = "stuck"     // nothing happens any more
-	stalled      = "stall"     // the machine did not run the storm itself in time
+	stalled      = "stall"     // the machine did not run a process in time
 	quiet        = "quiet"     // a process appends no more, and knows all replies
 	living       = "living"    // what Redis holds, at the end
 	archived     = "archived"  // what the archive holds, at the end; the range is only in the bucket
@@ -40,14 +51,34 @@ const (
 
 // The streams beside the main one.
 const (
-	plainStream = "plain"    // has retention, and no archive
-	deadStream  = "log.dead" // the dead letters of the main stream
-	keyedStream = "keyed"    // has keys, atomic appends and the ordered group
-	briefStream = "brief"    // expires, and is idle most of the time
+	plainStream   = "plain"   // has retention, and no archive
+	keyedStream   = "keyed"   // has keys, atomic appends and the ordered group
+	briefStream   = "brief"   // expires, and is idle most of the time
+	privateStream = "private" // has keys that are erased; only processes with the archive open it
 )
 
+// deadOf returns the stream that has the dead letters of another one.
+func deadOf(stream string) string { return cmp.Or(stream, "log") + ".dead" }
+
 // archivedStreams have an archive and a bucket. The main stream is the last one.
-var archivedStreams = []string{briefStream, keyedStream, ""}
+var archivedStreams = []string{privateStream, briefStream, keyedStream, ""}
+
+// allStreams are the streams that workers append to.
+var allStreams = append([]string{plainStream}, archivedStreams...)
+
+// The ways to read. The last two return only the first page.
+const (
+	byRead     = "Read"
+	byReverse  = "reverse"
+	byGet      = "GET"
+	byFollow   = "Follow"
+	byLongPoll = "long-poll"
+)
+
+var ways = []string{byRead, byReverse, byGet, byFollow, byLongPoll}
+
+// browser is the follower over HTTP. It runs in the storm, so it outlives its server.
+const browser = "browser"
 
 // The groups with a role of their own. Group "a" has none.
 const (
@@ -64,6 +95,9 @@ const (
 	rejected  = "refused"
 	uncertain = "uncertain"
 )
+
+// unwell is the reply of a process whose health is not ok.
+const unwell = "unwell"
 
 // entry is one line of the history: a call and its reply, or something that a
 // process has received. Fields that do not apply are zero.
@@ -95,6 +129,14 @@ type entry struct {
 	Uncertain bool `json:"uncertain,omitempty"`
 	// Records are the content of a window or of the archive.
 	Records []record `json:"records,omitempty"`
+	// Way is how a window was read. Final is true for a read after the last repair.
+	Way   string `json:"way,omitempty"`
+	Final bool   `json:"final,omitempty"`
+	// Altered is that of the record that a handler or follower was given.
+	Altered string `json:"altered,omitempty"`
+	Job     *job   `json:"job,omitempty"`
+	// Hits is the part that a fault breaks: a worker, theArchive, or "" for Redis.
+	Hits string `json:"hits,omitempty"`
 	// Since is set if Redis has lost records: the moment to which its data went back.
 	Since int64  `json:"since,omitempty"`
 	Text  string `json:"text,omitempty"`
@@ -105,7 +147,12 @@ type record struct {
 	ID   id     `json:"id"`
 	Body string `json:"body"`
 	Key  string `json:"key,omitempty"`
+	// Altered has the fields as text, if they are not those that were appended with this body.
+	Altered string `json:"altered,omitempty"`
 }
+
+// second is a second in the unit of the history.
+const second = int64(time.Second / time.Microsecond)
 
 func now() int64 { return time.Now().UnixMicro() }
 
@@ -113,7 +160,7 @@ func now() int64 { return time.Now().UnixMicro() }
 func (e entry) String() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s %-10s %-9s", time.UnixMicro(e.Ended).Format("15:04:05.000"), e.By, e.What)
-	for _, part := range []string{e.Stream, e.Group, e.Key, e.Once, e.Body, entryID(e.ID), e.Reply, span(e.After, e.To), e.Text} {
+	for _, part := range []string{e.Stream, e.Way, e.Group, e.Key, e.Once, e.Body, entryID(e.ID), e.Reply, span(e.After, e.To), e.Text} {
 		if part != "" {
 			b.WriteString(" " + part)
 		}
@@ -144,14 +191,12 @@ type history struct {
 	file    *json.Encoder
 	entries []entry
 	newest  map[topic]entry
-	// lastOK is when an append was acknowledged last, and longest the longest time
-	// between two of them.
-	lastOK, longest int64
-	acknowledged    int
 }
 
-func newHistory(path string) (*history, io.Closer, error) {
-	f, err := os.Create(path)
+const historyFile = "history.jsonl"
+
+func newHistory(dir string) (*history, io.Closer, error) {
+	f, err := os.Create(filepath.Join(dir, historyFile))
 	if err != nil {
 		return nil, nil, err
 	}
@@ -166,17 +211,10 @@ func (h *history) add(e entry) {
 	defer h.mu.Unlock()
 	_ = h.file.Encode(e)
 	h.entries = append(h.entries, e)
-	if e.Stream == keyedStream || e.Stream == briefStream {
+	if e.Stream != "" && e.Stream != plainStream {
 		return // their progress must not hide that the main stream is stuck
 	}
 	h.newest[topic{owner(e.By), e.What, e.Reply}] = e
-	if e.What == appended && e.Reply == ok {
-		if h.lastOK != 0 {
-			h.longest = max(h.longest, e.Ended-h.lastOK)
-		}
-		h.lastOK = max(h.lastOK, e.Ended)
-		h.acknowledged++
-	}
 }
 
 // collect adds the lines of one process until they end. A process that is killed
@@ -192,11 +230,22 @@ func (h *history) collect(lines io.Reader) {
 	}
 }
 
-// pace returns how many appends were acknowledged, and the longest time without one, in ms.
-func (h *history) pace() (int, int64) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	return h.acknowledged, h.longest / 1000
+// readHistory reads the history that a run has left in its directory.
+func readHistory(dir string) ([]entry, error) {
+	file, err := os.Open(filepath.Join(dir, historyFile))
+	if err != nil {
+		return nil, err
+	}
+	defer file.Close()
+	var all []entry
+	for in := json.NewDecoder(file); in.More(); {
+		var e entry
+		if err := in.Decode(&e); err != nil {
+			return nil, fmt.Errorf("read entry %d of %s: %w", len(all)+1, file.Name(), err)
+		}
+		all = append(all, e)
+	}
+	return all, nil
 }
 
 // all returns the entries so far.

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"maps"
 	"slices"
+	"sort"
+	"strings"
 )
 
 // violation is something that must not be.
@@ -19,8 +21,11 @@ type violation struct {
 
 // facts are a whole history, sorted for the rules.
 type facts struct {
+	*timeline
 	stream  string
 	entries []entry
+	// own are the entries about this stream.
+	own []*entry
 	// log is what archive and Redis hold in the end, in order; at are the places of each
 	// record, and in says which ids there are.
 	log []record
@@ -28,6 +33,8 @@ type facts struct {
 	complete bool
 	at       map[string][]id
 	in       map[id]string
+	// expired is the id up to which records have expired in the end.
+	expired id
 	// replies are the last replies to each append, in the order of their replies.
 	replies []entry
 	faults  []entry
@@ -43,7 +50,7 @@ type facts struct {
 	// requests are the last entries about each append, by body.
 	requests map[string]entry
 	// These are the facts of the other streams.
-	plain, dead, keyed, brief *facts
+	plain, dead, keyed, brief, private *facts
 }
 
 // figures are the numbers of one seed, or of all.
@@ -59,6 +66,8 @@ type figures struct {
 	// Broken counts the violations of each rule.
 	Broken   map[string]int `json:"broken,omitempty"`
 	Coverage coverage       `json:"coverage"`
+	// Kinds counts the faults of each kind.
+	Kinds map[string]int `json:"kinds"`
 }
 
 func (sum *figures) add(n figures) {
@@ -73,6 +82,9 @@ func (sum *figures) add(n figures) {
 	for name, count := range n.Broken {
 		sum.Broken[name] += count
 	}
+	for name, count := range n.Kinds {
+		sum.Kinds[name] += count
+	}
 	for name, count := range n.Coverage {
 		sum.Coverage[name] += count
 	}
@@ -86,13 +98,15 @@ type verdict struct {
 	story []entry
 }
 
-// judge applies every rule to the history so far.
-func (s *storm) judge() verdict {
-	f := sortOut(s.history.all())
+// judge applies every rule to a history.
+func judge(entries []entry) verdict {
+	f := sortOut(entries)
 	v := verdict{figures: figures{Seeds: 1, Faults: len(f.faults), Repeats: f.repeats("a") + f.repeats(deadGroup) + f.repeats(newGroup)}}
-	v.Acknowledged, v.LongestPause = s.history.pace()
-	v.Broken, v.Coverage = map[string]int{}, coverageOf(f)
-	v.Coverage["snapshots"] = s.snapshots()
+	v.Acknowledged, v.LongestPause = f.pace()
+	v.Broken, v.Kinds, v.Coverage = map[string]int{}, map[string]int{}, coverageOf(f)
+	for _, fault := range f.faults {
+		v.Kinds[fault.Reply]++
+	}
 	for _, r := range rules {
 		if !r.early && !f.complete {
 			continue
@@ -110,22 +124,39 @@ func (s *storm) judge() verdict {
 	return v
 }
 
+// pace returns how many appends to the main stream were acknowledged, and the longest time without one, in ms.
+func (f *facts) pace() (acknowledged int, longest int64) {
+	var last int64
+	for _, e := range f.replies {
+		if e.Reply == ok {
+			acknowledged++
+			longest, last = max(longest, e.Ended-cmp.Or(last, e.Ended)), e.Ended
+		}
+	}
+	return acknowledged, longest / 1000
+}
+
 func sortOut(entries []entry) *facts {
-	f := factsOf("", entries)
-	f.plain, f.dead = factsOf(plainStream, entries), factsOf(deadStream, entries)
-	f.keyed, f.brief = factsOf(keyedStream, entries), factsOf(briefStream, entries)
+	t := timelineOf(entries)
+	of := func(stream string) *facts { return factsOf(stream, entries, t) }
+	f := of("")
+	f.plain, f.keyed, f.brief, f.private = of(plainStream), of(keyedStream), of(briefStream), of(privateStream)
+	f.dead, f.keyed.dead = of(deadOf("")), of(deadOf(keyedStream))
 	return f
 }
 
 // factsOf sorts the entries about one stream, and those about the whole system.
-func factsOf(stream string, entries []entry) *facts {
-	f := &facts{stream: stream, entries: entries, at: map[string][]id{}, in: map[id]string{}, given: map[string]map[id][]entry{}, health: map[string]entry{}}
+func factsOf(stream string, entries []entry, t *timeline) *facts {
+	f := &facts{timeline: t, stream: stream, entries: entries, at: map[string][]id{}, in: map[id]string{}, given: map[string]map[id][]entry{}, health: map[string]entry{}}
 	f.requests = map[string]entry{}
 	keys := map[id]string{}
-	for _, e := range entries {
-		if e.Stream != stream && e.What != faulted && e.What != condition {
+	for i := range entries {
+		if entries[i].Stream == stream {
+			f.own = append(f.own, &entries[i])
+		} else if entries[i].What != faulted && entries[i].What != condition {
 			continue
 		}
+		e := entries[i]
 		switch e.What {
 		case letters:
 			f.letters = e.Records
@@ -145,6 +176,7 @@ func factsOf(stream string, entries []entry) *facts {
 			f.give(cmp.Or(e.Group, owner(e.By)), e)
 		case living, archived:
 			f.complete = f.complete || e.What == archived
+			f.expired = later(f.expired, e.After)
 			if n := len(e.Records); n > 0 && e.What == archived { // up to its end, readers get only what the archive has
 				maps.DeleteFunc(f.in, func(at id, _ string) bool { return at.Less(e.Records[n-1].ID) })
 			}
@@ -157,33 +189,23 @@ func factsOf(stream string, entries []entry) *facts {
 		if e.What == appended {
 			f.replies = append(f.replies, e)
 		} else if e.What == requested {
-			e.Ended = f.killedAt(e)
+			e.Ended = cmp.Or(f.exits[e.By], f.end())
 			f.requests[e.Body] = e
 		}
 	}
 	slices.SortFunc(f.replies, func(a, b entry) int { return cmp.Compare(a.Ended, b.Ended) })
 	for at, body := range f.in {
-		f.log = append(f.log, record{at, body, keys[at]})
+		f.log = append(f.log, record{ID: at, Body: body, Key: keys[at]})
 		f.at[body] = append(f.at[body], at)
 	}
 	slices.SortFunc(f.log, func(a, b record) int { return a.ID.Compare(b.ID) })
 	return f
 }
 
-// killedAt returns the end of a call without a reply: that of the fault that killed its process.
-func (f *facts) killedAt(call entry) int64 {
-	for _, fault := range f.faults {
-		if fault.kills() && fault.Body == owner(call.By) && call.Began < fault.Ended {
-			return fault.Ended
-		}
-	}
-	return f.end()
-}
-
 // all returns the entries of this stream about some topics.
 func (f *facts) all(topics ...string) (found []entry) {
-	for i := range f.entries {
-		if e := &f.entries[i]; e.Stream == f.stream && slices.Contains(topics, e.What) {
+	for _, e := range f.own {
+		if slices.Contains(topics, e.What) {
 			found = append(found, *e)
 		}
 	}
@@ -200,25 +222,41 @@ func (f *facts) give(to string, e entry) {
 // between returns the records of the log with after < id <= to.
 func (f *facts) between(after, to id) []record {
 	search := func(at id) int {
-		i, _ := slices.BinarySearchFunc(f.log, at.Next(), func(r record, at id) int { return r.ID.Compare(at) })
-		return i
+		return sort.Search(len(f.log), func(i int) bool { return at.Less(f.log[i].ID) })
 	}
 	from := search(after)
 	return f.log[from:max(from, search(to))]
 }
 
-// mayBeLost returns the fault that may have taken a record that was acknowledged, and
-// that was not archived by then.
-func (f *facts) mayBeLost(e entry) (entry, bool) {
-	for _, fault := range f.faults {
-		if fault.Since == 0 || e.Ended < fault.Since || e.Began > fault.Ended || !fault.To.IsZero() && fault.To.Less(e.ID) {
-			continue
-		}
-		if !f.archivedBefore(e.ID, fault.Began) {
-			return fault, true
-		}
+// mayBeLost reports whether any fault may have taken the record of an append.
+func (f *facts) mayBeLost(e entry) bool {
+	return slices.ContainsFunc(f.faults, func(fault entry) bool { return f.mayTake(fault, e) })
+}
+
+// mayTake reports whether a fault may have undone an append in Redis while its record was not archived.
+func (f *facts) mayTake(fault, e entry) bool {
+	return fault.forgets(e, e.ID, f.end()) && !f.archivedBefore(e.ID, fault.Began)
+}
+
+// forgets reports whether a fault that began by a moment may have undone a call in Redis, which wrote the record at.
+func (e entry) forgets(call entry, at id, moment int64) bool {
+	return e.Since != 0 && e.Since <= call.Ended && call.Began < e.Ended && e.Began <= moment && (e.To.IsZero() || !e.To.Less(at))
+}
+
+// appendOf returns the append of a record, with the id of that record. If its writer has ended before it
+// could record the append, it returns the last seconds of that process. ok is false if nothing has appended it.
+func (f *facts) appendOf(r record) (e entry, ok bool) {
+	e, ok = f.requests[r.Body]
+	if f.stream == keyedStream {
+		e = f.requestOf(r.Body)
+		ok = e.What != ""
 	}
-	return entry{}, false
+	if writer, _, _ := strings.Cut(r.Body, "/"); !ok && f.stream != keyedStream {
+		e.Ended, ok = f.exits[writer]
+		e.Began = e.Ended - 10*second
+	}
+	e.ID = r.ID
+	return e, ok
 }
 
 // archivedBefore reports whether the archive was seen to reach an id by a moment.
@@ -239,10 +277,10 @@ func (f *facts) story(v violation) []entry {
 			first = min(first, cmp.Or(e.Began, e.Ended))
 		}
 	}
-	const margin = 2_000_000 // two seconds
+	const margin = 2 * second
 	for _, e := range f.entries {
 		inTime := e.Ended >= first-margin && cmp.Or(e.Began, e.Ended) <= v.at+margin
-		if about(e) || inTime && (e.What == faulted || e.What == lost || e.What == rewound || e.What == died) {
+		if about(e) || inTime && (e.What == faulted || e.What == lost || e.What == rewound || e.What == died || e.What == exited) {
 			e.Records = nil
 			told = append(told, e)
 		}

@@ -6,46 +6,125 @@ import (
 	"time"
 )
 
-// lossesReported asks that each acknowledged record that is gone is in a reported range, unless its
-// process was killed before its check. A certain report holds lost records, and no others.
-// An uncertain one needs a fault that explains the doubt.
+const (
+	// twoChecks is how long a process needs to report a loss: two checks, and the time until the first.
+	twoChecks = 3 * second
+	// fewTrimmed is how many records a trim by another program may remove without a report.
+	fewTrimmed = 10
+)
+
+// lossesReported asks that the process that appended a lost record reports it. If that process has the
+// archive, the report is certain.
 func lossesReported(f *facts) (found []violation) {
-	gone := slices.DeleteFunc(slices.Clone(f.replies), func(e entry) bool { return e.ID.IsZero() || f.in[e.ID] != "" })
+	gone := f.gone()
 	for _, e := range gone {
-		if e.Reply == ok && !f.reported("", e.ID) && !f.killedBeforeCheck(e) {
-			found = append(found, violation{id: e.ID, body: e.Body, at: e.Ended, text: silentLoss})
+		if e.Reply == ok && !f.reportedByWriter(e) && !f.noTimeToReport(e) && !f.trimmedUnseen(e, gone) {
+			found = append(found, violation{id: e.ID, body: e.Body, at: e.Ended, text: "it is gone, and " + e.By + " does not report the loss"})
 		}
 	}
+	return found
+}
+
+// gone returns the appends with an id that the log does not have, and that has not expired.
+func (f *facts) gone() []entry {
+	return slices.DeleteFunc(slices.Clone(f.replies), func(e entry) bool { return !f.expired.Less(e.ID) || f.in[e.ID] != "" })
+}
+
+func (f *facts) reportedByWriter(e entry) bool {
+	return slices.ContainsFunc(f.losses, func(l entry) bool {
+		return l.By == e.By && l.Group == "" && l.holds(e.ID) && !(l.Uncertain && f.hasArchive(l.By))
+	})
+}
+
+// noTimeToReport reports whether a writer could not make two checks after a fault that may have taken its
+// record. It has ended, or the place of the record has left the archive.
+func (f *facts) noTimeToReport(e entry) bool {
+	deadline, limited := f.exits[e.By]
+	if at, left := f.leftArchive(e.ID); left && f.hasArchive(e.By) && (!limited || at < deadline) {
+		deadline, limited = at, true
+	}
+	return limited && slices.ContainsFunc(f.faults, func(fault entry) bool {
+		return f.mayTake(fault, e) && !f.hadTime(e.By, twoChecks, fault.Ended, deadline)
+	})
+}
+
+// leftArchive reports whether the archive has dropped the records up to an id, and when it was last seen
+// not to have.
+func (f *facts) leftArchive(at id) (moment int64, left bool) {
+	for _, m := range f.marks {
+		if m.After.Less(at) {
+			moment = max(moment, m.Began)
+		} else {
+			left = true
+		}
+	}
+	return moment, left
+}
+
+// trimmedUnseen reports whether another program may have trimmed a record, and only a few with it.
+func (f *facts) trimmedUnseen(e entry, gone []entry) bool {
+	return slices.ContainsFunc(f.faults, func(fault entry) bool {
+		if fault.Reply != trimming || !f.mayTake(fault, e) {
+			return false
+		}
+		return len(slices.DeleteFunc(slices.Clone(gone), func(e entry) bool { return e.Reply != ok || !f.mayTake(fault, e) })) <= fewTrimmed
+	})
+}
+
+// reportsAreTrue asks that a certain report holds no record of the log, and that a fault explains each report.
+func reportsAreTrue(f *facts) (found []violation) {
+	gone := f.gone()
 	for _, l := range f.losses {
-		there := f.between(l.After, l.To)
-		switch {
-		case len(there) > 0 && !l.Uncertain:
+		if l.Group != "" && f.stream == briefStream && expiredAt(l.To, l.Ended) {
+			continue
+		}
+		there := slices.DeleteFunc(slices.Clone(f.between(l.After, l.To)), func(r record) bool { return l.Uncertain || f.storedLate(r, l) })
+		if len(there) > 0 {
 			found = append(found, violation{id: there[0].ID, body: there[0].Body, at: l.Ended, text: fmt.Sprintf("%s reports a loss of %s, and %d of its records are there", l.By, span(l.After, l.To), len(there))})
-		case slices.ContainsFunc(gone, func(e entry) bool { return l.holds(e.ID) }):
-		case l.Uncertain && !f.inDoubt(l), !l.Uncertain && !f.killedWithin(l):
+		} else if !f.hasCause(l, gone) {
 			found = append(found, withoutCause(l))
 		}
 	}
 	return found
 }
 
+// storedLate reports whether Redis lost a record that an archiver had read, and stored a second later or more.
+func (f *facts) storedLate(r record, report entry) bool {
+	return f.onItsWay(r, report) && !f.archivedBefore(r.ID, report.Ended-second/2)
+}
+
+// hasCause reports whether a fault explains a report. The history has the id of each record of the main stream,
+// so there a certain report also needs a record that is gone, or a writer that ended before its reply.
+func (f *facts) hasCause(l entry, gone []entry) bool {
+	switch {
+	case l.Uncertain && f.inDoubt(l):
+		return true
+	case !f.lossBetween(0, l.Ended):
+		return false
+	case slices.ContainsFunc(gone, func(e entry) bool { return l.holds(e.ID) }):
+		return true
+	case l.Uncertain:
+		return false
+	}
+	return f.stream != "" || len(f.between(l.After, l.To)) > 0 || f.endedWithin(l)
+}
+
 func withoutCause(l entry) violation {
-	return violation{id: l.To, at: l.Ended, text: fmt.Sprintf("%s reports a loss of %s without a cause", l.By, span(l.After, l.To))}
+	return violation{id: l.To, at: l.Ended, text: fmt.Sprintf("%s reports a loss of %s without a cause: %s", l.By, span(l.After, l.To), l.Text)}
 }
 
 // plainIsHandled judges the stream without an archive by what its group was given.
-func plainIsHandled(all *facts) (found []violation) {
-	f := all.plain
+func plainIsHandled(f *facts) (found []violation) {
 	given := map[string][]id{}
 	for at, entries := range f.given["a"] {
 		given[entries[0].Body] = append(given[entries[0].Body], at)
 	}
+	skips := slices.DeleteFunc(slices.Clone(f.losses), func(l entry) bool { return l.Group == "" || !f.maySkip(l) })
 	for _, e := range f.replies {
-		_, mayBeLost := f.mayBeLost(e)
 		v := violation{id: e.ID, body: e.Body, at: e.Ended}
 		switch n := len(given[e.Body]); {
-		case n == 0 && e.Reply == ok && !f.reported("a", e.ID) && !(mayBeLost && f.reported("", e.ID)) && !f.killedBeforeCheck(e):
-			v.text = "it was not handled, and no event reports the loss"
+		case n == 0 && e.Reply == ok && !f.skipped(e, skips) && !f.lostInPlain(e):
+			v.text = "it was not handled, and no event with a cause reports the loss"
 		case (n > 1 || n == 1 && e.Reply == rejected) && !f.lossBetween(e.Began, e.Ended): // or else Redis lost the first copy
 			v.text = fmt.Sprintf("its append was %s, and the group got it under %d ids", e.Reply, n)
 		default:
@@ -54,11 +133,36 @@ func plainIsHandled(all *facts) (found []violation) {
 		found = append(found, v)
 	}
 	for _, l := range f.losses {
-		if l.Group == "" && !f.inDoubt(l) {
+		if l.Group == "" && !f.inDoubt(l) || l.Group != "" && !f.maySkip(l) {
 			found = append(found, withoutCause(l))
 		}
 	}
 	return found
+}
+
+func (f *facts) lostInPlain(e entry) bool {
+	return f.mayBeLost(e) && (f.reportedByWriter(e) || f.noTimeToReport(e))
+}
+
+// maySkip reports whether the records of a report for a group can have left plainStream: its retention
+// keeps only newer ones, or a fault has taken them.
+func (f *facts) maySkip(l entry) bool {
+	var newer int64
+	for _, e := range f.replies {
+		if e.Began < l.Ended && l.To.Less(e.ID) {
+			newer++
+		}
+	}
+	const unanswered = 20 // the largest batch, whose writer may be killed before its reply
+	return newer > 0 && newer+unanswered >= f.jobs[owner(l.By)].Keep || f.inDoubt(l)
+}
+
+// skipped reports whether a report for the group names a record. It does not count if it comes long after
+// the retention could have trimmed the record: then the group has had time to handle it.
+func (f *facts) skipped(e entry, reports []entry) bool {
+	return slices.ContainsFunc(reports, func(l entry) bool {
+		return l.holds(e.ID) && e.Began < l.Ended && !f.hadTime(l.By, 8*second, e.Ended, l.Ended)
+	})
 }
 
 // lettersAreKept compares the dead stream with the records that the handler has rejected. A letter
@@ -66,62 +170,75 @@ func plainIsHandled(all *facts) (found []violation) {
 func lettersAreKept(f *facts) (found []violation) {
 	kept := map[string]bool{}
 	for _, l := range f.letters {
-		if kept[l.Body] = true; !isPoison(l.Body) {
+		kept[l.Body] = true
+		if !isPoison(l.Body) {
 			found = append(found, violation{id: l.ID, body: l.Body, at: f.end(), text: "it is a dead letter, and no handler rejected it"})
 		}
 	}
-	for _, given := range f.given[deadGroup] {
-		e := given[len(given)-1]
-		if !isPoison(e.Body) || kept[e.Body] || f.in[e.ID] == "" && f.reported("", e.ID) || f.killedBeforeCheck(e) {
-			continue
-		}
-		// The id of the letter is unknown. It is above its record, and within seconds of the rejection.
-		latest, _ := bounds(time.UnixMicro(e.Ended).Add(10*time.Second), time.Now())
-		if !slices.ContainsFunc(f.dead.losses, func(l entry) bool { return l.After.Less(latest) && e.ID.Less(l.To) && f.lossBetween(e.Began, l.Ended) }) {
-			found = append(found, violation{id: e.ID, body: e.Body, at: e.Ended, text: "its dead letter is gone, and no event reports the loss"})
+	for _, group := range []string{deadGroup, orderedGroup} {
+		for _, given := range f.given[group] {
+			e := given[len(given)-1]
+			if isPoison(e.Body) && !kept[e.Body] && f.in[e.ID] != "" && !f.letterLost(e) {
+				found = append(found, violation{id: e.ID, body: e.Body, at: e.Ended, text: "its dead letter is gone, and no event reports the loss"})
+			}
 		}
 	}
 	return found
 }
 
+// letterLost reports whether a fault may have taken the letter of a rejection, and the process has reported
+// that or had no time to. The id of the letter is unknown. It is above its record, and within seconds of the rejection.
+func (f *facts) letterLost(e entry) bool {
+	e.Ended += 10 * second
+	latest, _ := bounds(time.UnixMicro(e.Ended), time.Now())
+	latest = later(latest, f.newestBy(e.Ended))
+	return slices.ContainsFunc(f.faults, func(fault entry) bool {
+		if !fault.forgets(e, e.ID, f.end()) {
+			return false
+		}
+		exit, ended := f.exits[e.By]
+		if ended && !f.hadTime(e.By, twoChecks, fault.Ended, exit) {
+			return true
+		}
+		return slices.ContainsFunc(f.dead.losses, func(l entry) bool { return l.After.Less(latest) && e.ID.Less(l.To) && fault.Began < l.Ended })
+	})
+}
+
+// newestBy returns the newest id that a writer was given by a moment. It is ahead of the time after a leap of the clock.
+func (f *facts) newestBy(moment int64) (newest id) {
+	for _, e := range f.replies {
+		if e.Ended < moment {
+			newest = later(newest, e.ID)
+		}
+	}
+	return newest
+}
+
 // holds reports whether an id is in the range of the entry.
 func (e entry) holds(at id) bool { return e.After.Less(at) && !e.To.Less(at) }
-
-// kills reports whether the entry is a fault that kills a process.
-func (e entry) kills() bool { return e.Reply == killing || e.Reply == restarting }
-
-// reported reports whether an event names a record as lost for a group, or with "" for all readers.
-func (f *facts) reported(group string, at id) bool {
-	return slices.ContainsFunc(f.losses, func(l entry) bool { return l.Group == group && l.holds(at) })
-}
 
 // lossBetween reports whether Redis may have lost records between two moments.
 func (f *facts) lossBetween(from, to int64) bool {
 	return slices.ContainsFunc(f.faults, func(fault entry) bool { return fault.Since != 0 && fault.Began < to && from < fault.Ended })
 }
 
-// inDoubt reports whether Redis has restarted, or may have lost records, in the half minute before
-// a report. A process without the archive cannot know that a restart was harmless.
+// inDoubt reports whether Redis has restarted, or may have lost records, before a report, and the process has had
+// little time since. A process without the archive cannot know that a restart was harmless.
 func (f *facts) inDoubt(l entry) bool {
+	within := 10 * second
+	if f.stream == briefStream {
+		within += cycle.Microseconds() // its actors sleep until the next burst
+	}
 	return slices.ContainsFunc(f.faults, func(fault entry) bool {
-		return (fault.Since != 0 || fault.Reply == killingRedis) && fault.Began < l.Ended && l.Ended < fault.Ended+30*time.Second.Microseconds()
+		return (fault.Since != 0 || fault.Reply == killingRedis) && fault.Began < l.Ended && !f.hadTime(l.By, within, fault.Ended, l.Ended)
 	})
 }
 
-// killedWithin reports whether a process was killed in the time of a range: then there may
-// be records whose writer had no reply.
-func (f *facts) killedWithin(l entry) bool {
-	return slices.ContainsFunc(f.faults, func(fault entry) bool {
-		return fault.kills() && fault.Ended > l.After.UnixMilli()*1000 && fault.Began < (l.To.UnixMilli()+1000)*1000
-	})
-}
-
-// killedBeforeCheck reports whether Redis lost data within seconds of an entry, and the next fault
-// killed the only process that knew of it. A process that ends before its check reports nothing.
-func (f *facts) killedBeforeCheck(e entry) bool {
-	for i := 1; i < len(f.faults); i++ {
-		loss, kill := f.faults[i-1], f.faults[i]
-		if loss.Since != 0 && e.Began < loss.Ended && loss.Began < e.Ended+5*time.Second.Microseconds() && kill.kills() && kill.Body == owner(e.By) {
+// endedWithin reports whether a process has ended in the time of a range: then there may be records whose
+// writer had no reply.
+func (f *facts) endedWithin(l entry) bool {
+	for by, at := range f.exits {
+		if f.jobs[owner(by)].Writers > 0 && at < l.Ended && !f.newestBy(at+second).Less(l.After) {
 			return true
 		}
 	}

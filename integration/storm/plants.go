@@ -3,51 +3,154 @@ package main
 import (
 	"context"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 )
 
-// plants are deliberate faults that test the storm itself: it has to find each. They are in
-// the workers, around the calls of evtlog, or they are removals.
-var plants = map[string]string{
-	"trim-by-count": "trims by a count of the records to keep that was taken earlier",
-	"ack-first":     "acknowledges a record, and handles it afterwards",
-	"new-id":        "appends a record again, with a new id, if the reply was lost",
-	"early-mark":    "says that records are archived before they are",
-	"skip-page":     "leaves out a page of a window if a trim runs meanwhile",
-	"no-void":       "does not void the atomic appends of a lost connection",
-	"no-floor":      "trusts the index of keys of a Redis that has forgotten records",
-	"no-gap-check":  "lets an ordered group pass the entries that a late read has taken",
+// Plants are deliberate faults that test the storm itself: it has to find each.
+
+// plantEnv holds the names of the plants of a worker, separated by commas.
+const plantEnv = "EVTLOG_STORM_PLANTS"
+
+// outerPlants are in the workers, around the calls of evtlog.
+var outerPlants = []string{
+	"trim-by-count", // trims by a count of the records to keep that was taken earlier
+	"ack-first",     // acknowledges a record, and handles it afterwards
+	"new-id",        // appends a record again, with a new id, if the reply was lost
+	"early-mark",    // says that records are archived before they are
+	"skip-page",     // leaves out a page of a window if a trim runs meanwhile
 }
 
-// removal takes a safeguard out of the source from which the workers are built.
-type removal struct{ file, text, instead string }
-
-var removals = map[string]removal{
-	"no-void":      {"actors/publisher/atomic.go", "w.conn.Void(w.attemptsOn)", "nil"},
-	"no-floor":     {"actors/publisher/reconnect.go", "w.floor = w.newest", ""},
-	"no-gap-check": {"actors/streamconsumer/ordered.go", "m.followsOn(read)", "true"},
+// sourcePlant changes the source from which the workers are built; the repository does not change.
+type sourcePlant struct {
+	// rule is the rule that has to find it.
+	rule string
+	// file has text once, and code takes its place. In code, TEXT stands for text, and ON is true if the plant
+	// is switched on.
+	file, text, code string
 }
 
-// apply returns the changed source. root is the directory of the module.
-func (r removal) apply(root string) (string, error) {
-	source, err := os.ReadFile(filepath.Join(root, r.file))
-	if n := strings.Count(string(source), r.text); err == nil && n != 1 {
-		err = fmt.Errorf("%s has %q %d times instead of once; update the removals in integration/storm/plants.go", r.file, r.text, n)
+var sourcePlants = map[string]sourcePlant{
+	// The atomic appends of a lost connection are not voided.
+	"no-void": {single, "actors/publisher/atomic.go", "w.conn.Void(w.attemptsOn)", `func() error {
+		if ON {
+			return nil
+		}
+		return TEXT
+	}()`},
+	// The index of keys of a Redis that has forgotten records is trusted.
+	"no-floor": {noForks, "actors/publisher/reconnect.go", "w.floor = w.newest", "if !ON { TEXT }"},
+	// An ordered group passes the entries that a late read has taken.
+	"no-gap-check": {keyOrder, "actors/streamconsumer/ordered.go", "m.followsOn(read)", "(ON || TEXT)"},
+	// One trim in ten goes one record past the watermark.
+	"long-trim": {present, "internal/redislog/trim.go", "cmd := eval(trimScript,", `if ON && !archived.IsZero() && archived.UnixMilli()%10 == 0 {
+		if page, _, _ := l.Page(ctx, archived, evtid.Max, 1); len(page) > 0 {
+			through = page[0].ID
+		}
 	}
-	return strings.Replace(string(source), r.text, r.instead, 1), err
+	TEXT`},
+	// The first idempotency key after a reconnect is ignored.
+	"no-key": {oneID, "actors/publisher/writer.go", "w.conn.AppendAtomic(r.atomic, w.floor)", `if n := w.p.stats.reconnects.Load(); ON && n > 0 && r.atomic.IdempotencyKey != "" && plantedFirst([2]any{w, n}) {
+		r.atomic.IdempotencyKey = ""
+	}
+	TEXT`},
+	// A read with a lower bound skips one record between the bucket and the archive.
+	"skip-at-floor": {wholeWindows, "archive/history/read.go", "err = read.fromBucket(ctx, below.Dropped)", `TEXT
+	if ON && err == nil && !read.done && !r.After.IsZero() && !r.Reverse {
+		for next, err := range a.local.Read(ctx, stream, read.rest) {
+			if err == nil {
+				read.rest, read.done = read.rest.Rest(next.ID.Prev(), next.ID)
+			}
+			break
+		}
+	}`},
+	// A record from the bucket loses a byte of its last field.
+	"short-field": {sameFields, "archive/history/read.go", "rec.Fields = slices.Clone(rec.Fields)", `TEXT
+	if last := len(rec.Fields) - 1; ON && rec.Fields[last].Name == "pad" && len(rec.Fields[last].Value) > 1 {
+		rec.Fields[last].Value = rec.Fields[last].Value[1:]
+	}`},
+	// A record that was taken over is acknowledged before its handler runs.
+	"ack-taken": {everyGroup, "actors/streamconsumer/delivery.go", "mayHandle(d *delivery) bool {", `TEXT
+	if ON && d.attempts > 1 && !m.cfg.Ordered && m.retries.firstFailed(d.entry.ID).IsZero() {
+		m.conn.reader.Ack(d.entry.ID)
+	}`},
+	// Every tenth record is handled twice.
+	"twice": {fewRepeats, "actors/streamconsumer/delivery.go", "defer recoverTo(&err)", `TEXT
+	if ON && !m.cfg.Ordered && m.count.delivered.Load()%10 == 0 {
+		if err := m.cfg.Handler(ctx, m.describe(d)); err != nil {
+			return err
+		}
+	}`},
+	// A process with the archive reports no loss.
+	"no-report": {everyLoss, "internal/lossdetector/lossdetector.go", "d.observer.Emit(evtlog.Lost{", `if ON && d.archive != nil {
+		return
+	}
+	TEXT`},
+	// Resolve always says that the outcome is uncertain.
+	"no-outcome": {knownOutcome, "runtime/stream.go", "return s.writer.Resolve(ctx, id)", `if ON {
+		return &evtlog.UncertainError{Stream: s.name, ID: id, Err: context.DeadlineExceeded}
+	}
+	TEXT`},
+}
+
+// plantSwitch is added to each package with a plant. So one build has all plants.
+const plantSwitch = `package %s
+
+import ("os"; "slices"; "strings"; "sync")
+
+var plantedNames, plantedSeen = strings.Split(os.Getenv(%q), ","), new(sync.Map)
+
+func planted(name string) bool { return slices.Contains(plantedNames, name) }
+
+func plantedFirst(key any) bool {
+	_, seen := plantedSeen.LoadOrStore(key, true)
+	return !seen
+}
+`
+
+func plantNames() []string {
+	return slices.Concat(outerPlants, slices.Sorted(maps.Keys(sourcePlants)))
+}
+
+// planted reports whether this worker has a plant.
+func planted(name string) bool { return slices.Contains(strings.Split(os.Getenv(plantEnv), ","), name) }
+
+// plantedSources returns the files that differ with all sourcePlants, by their paths. root is the directory of the module.
+func plantedSources(root string) (map[string]string, error) {
+	sources := map[string]string{}
+	for _, name := range slices.Sorted(maps.Keys(sourcePlants)) {
+		p := sourcePlants[name]
+		path := filepath.Join(root, p.file)
+		if sources[path] == "" {
+			source, err := os.ReadFile(path)
+			if err != nil {
+				return nil, fmt.Errorf("plant %s: %w; update it in integration/storm/plants.go", name, err)
+			}
+			sources[path] = string(source)
+		}
+		if n := strings.Count(sources[path], p.text); n != 1 {
+			return nil, fmt.Errorf("plant %s: %s has %q %d times instead of once; update it in integration/storm/plants.go", name, p.file, p.text, n)
+		}
+		code := strings.NewReplacer("TEXT", p.text, "ON", fmt.Sprintf("planted(%q)", name)).Replace(p.code)
+		sources[path] = strings.Replace(sources[path], p.text, code, 1)
+		dir := filepath.Dir(path)
+		sources[filepath.Join(dir, "planted.go")] = fmt.Sprintf(plantSwitch, filepath.Base(dir), plantEnv)
+	}
+	return sources, nil
 }
 
 type (
 	handler = func(ctx context.Context, stream, group string, r record, attempts int) error
-	reader  = func(ctx context.Context, from, to time.Time) ([]record, error)
+	reader  = func(ctx context.Context, e entry) ([]record, error)
 )
 
 // plantHandler replies at once and does the work a moment later.
 func (w *worker) plantHandler(handle handler) handler {
-	if w.Plant != "ack-first" {
+	if !planted("ack-first") {
 		return handle
 	}
 	return func(ctx context.Context, stream, group string, r record, _ int) error {
@@ -58,21 +161,21 @@ func (w *worker) plantHandler(handle handler) handler {
 
 // plantRetry appends an uncertain record again. It reports whether it did.
 func (w *worker) plantRetry(ctx context.Context, e entry) bool {
-	if w.Plant != "new-id" {
+	if !planted("new-id") {
 		return false
 	}
-	w.append(ctx, e.Stream, e.Body)
+	w.append(ctx, e.Stream, e.Key, e.Body)
 	return true
 }
 
 // plantReader leaves 20 records out if the oldest record in Redis was trimmed meanwhile.
 func (w *worker) plantReader(read reader) reader {
-	if w.Plant != "skip-page" {
+	if !planted("skip-page") {
 		return read
 	}
-	return func(ctx context.Context, from, to time.Time) ([]record, error) {
+	return func(ctx context.Context, e entry) ([]record, error) {
 		before, _, _ := ends(ctx, w.Redis)
-		records, err := read(ctx, from, to)
+		records, err := read(ctx, e)
 		after, _, _ := ends(ctx, w.Redis)
 		if before == after || len(records) < 60 {
 			return records, err
@@ -83,7 +186,7 @@ func (w *worker) plantReader(read reader) reader {
 
 // plantTrim trims in a loop by a count that is a moment old.
 func (w *worker) plantTrim(ctx context.Context) {
-	if w.Plant != "trim-by-count" || w.Writers == 0 || w.Archive == "" {
+	if !planted("trim-by-count") || w.Writers == 0 || w.Archive == "" {
 		return
 	}
 	for ; ctx.Err() == nil; pause(ctx, time.Second) {

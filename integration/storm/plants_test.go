@@ -4,21 +4,43 @@ package main
 
 import (
 	"io"
+	"slices"
+	"strings"
 	"testing"
 	"time"
 )
 
-// TestRemovalsAreFound takes minutes, so it has a build tag.
-func TestRemovalsAreFound(t *testing.T) {
+// TestPlantsAreFound takes minutes, so it has a build tag. Plants share a storm if none of them can break
+// the rule of another. Some act only by chance, so a plant that is not found gets further seeds.
+func TestPlantsAreFound(t *testing.T) {
 	t.Setenv("TMPDIR", t.TempDir()) // a storm with violations keeps its logs
-	for _, test := range []struct{ plant, fault, rule string }{
-		{"no-void", arrivingLate, single}, {"no-floor", forgetting, noForks}, {"no-gap-check", arrivingLate, keyOrder},
+	tried := 0
+	for _, test := range []struct {
+		name, faults string
+		plants       []string
+	}{
+		{"kills", killingMember + ",cut connections", []string{"ack-taken", "twice", "no-key", "no-outcome", "short-field", "skip-at-floor"}},
+		{"late", arrivingLate, []string{"no-void", "no-gap-check", "long-trim"}},
+		{"losses", forgetting, []string{"no-floor", "no-report"}},
 	} {
-		t.Run(test.plant, func(t *testing.T) {
-			o := options{duration: 15 * time.Second, seed: 5, plant: test.plant, fault: test.fault, print: t.Output(), progress: io.Discard}
-			if sum, err := o.run(t.Context()); err != nil || sum.Broken[test.rule] == 0 {
-				t.Errorf("%q is not among the broken rules %v; error: %v", test.rule, sum.Broken, err)
+		tried += len(test.plants)
+		t.Run(test.name, func(t *testing.T) {
+			hidden := test.plants
+			for _, seed := range []uint64{5, 13, 21, 29} { // all have an archive file, which needs the least CPU
+				o := options{duration: 15 * time.Second, seed: seed, seeds: 1, plant: strings.Join(hidden, ","), fault: test.faults, print: t.Output(), progress: io.Discard}
+				sum, err := o.run(t.Context())
+				if err != nil {
+					t.Fatal(err)
+				}
+				hidden = slices.DeleteFunc(hidden, func(name string) bool { return sum.Broken[sourcePlants[name].rule] > 0 })
+				if len(hidden) == 0 {
+					return
+				}
 			}
+			t.Errorf("the storm has not found %v", hidden)
 		})
+	}
+	if tried != len(sourcePlants) {
+		t.Errorf("the storms have %d plants of %d; add the others", tried, len(sourcePlants))
 	}
 }

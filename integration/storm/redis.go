@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
@@ -22,8 +21,8 @@ func redisDo(ctx context.Context, url string, command string, args ...any) (any,
 }
 
 // publishedMark returns the published watermark.
-func publishedMark(ctx context.Context, url string) (at id, err error) {
-	text, err := redis.String(redisDo(ctx, url, "GET", publishedKey))
+func publishedMark(ctx context.Context, url, stream string) (at id, err error) {
+	text, err := redis.String(redisDo(ctx, url, "GET", keyOf(stream)+publishedSuffix))
 	if errors.Is(err, redis.ErrNil) || err == nil && text == "" {
 		return at, nil
 	}
@@ -63,15 +62,11 @@ func entries(ctx context.Context, url, command string, args ...any) ([]record, e
 		}
 		entry, _ := redis.String(parts[0], nil)
 		fields, _ := redis.Strings(parts[1], nil)
-		if at := slices.Index(fields, "body"); at >= 0 {
-			records[i].Body = fields[at+1]
-		}
-		if at := slices.Index(fields, "key"); at >= 0 {
-			records[i].Key = fields[at+1]
-		}
-		if records[i].ID, err = parseID(entry); err != nil {
+		at, err := parseID(entry)
+		if err != nil {
 			return nil, err
 		}
+		records[i] = fromRedis(at, fields)
 	}
 	return records, err
 }

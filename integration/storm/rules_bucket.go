@@ -10,7 +10,9 @@ func bucketIsExact(f *facts) (found []violation) {
 	for _, e := range f.all(uploaded) {
 		rows := map[record]int{}
 		for _, r := range e.Records {
-			if rows[r]++; f.in[r.ID] != r.Body {
+			r.Altered = "" // fieldsAreKept judges it
+			rows[r]++
+			if f.in[r.ID] != r.Body {
 				found = append(found, violation{id: r.ID, body: r.Body, at: e.Ended, text: "it is in the bucket, and not in the log"})
 			}
 		}
@@ -29,13 +31,18 @@ func expiredAt(at id, moment int64) bool { return at.UnixMilli()*1000+expiry.Mic
 // kept returns the acknowledged appends that no fault may have taken.
 func (f *facts) kept() []entry {
 	return slices.DeleteFunc(slices.Clone(f.replies), func(e entry) bool {
-		_, mayBeLost := f.mayBeLost(e)
-		return e.Reply != ok || mayBeLost
+		return e.Reply != ok || f.mayBeLost(e)
 	})
 }
 
 // unexpiredIsExact compares each read of briefStream, and its bucket, with the replies to the appends.
-func unexpiredIsExact(f *facts) (found []violation) {
+func unexpiredIsExact(f *facts) []violation {
+	return f.readsAreExact(func(e entry, moment int64) bool { return expiredAt(e.ID, moment) })
+}
+
+// readsAreExact compares each read of a stream, and its bucket, with the replies to the appends. removed reports
+// whether the record of an append may have been removed on purpose by a moment.
+func (f *facts) readsAreExact(removed func(e entry, moment int64) bool) (found []violation) {
 	kept := f.kept()
 	for _, read := range append(f.all(windowed), f.all(uploaded)...) {
 		there := map[string]id{}
@@ -47,8 +54,9 @@ func unexpiredIsExact(f *facts) (found []violation) {
 			there[r.Body] = r.ID
 		}
 		for _, e := range kept {
-			if read.Reply == ok && e.Ended < read.Began && there[e.Body] != e.ID && !expiredAt(e.ID, read.Ended) {
-				found = append(found, violation{id: e.ID, body: e.Body, at: read.Ended, text: fmt.Sprintf("it has not expired, and is missing in: %s", read)})
+			asked := read.What == uploaded || read.asksFor(e.ID, e.Key)
+			if asked && read.Reply == ok && e.Ended < read.Began && there[e.Body] != e.ID && !removed(e, read.Ended) {
+				found = append(found, violation{id: e.ID, body: e.Body, at: read.Ended, text: fmt.Sprintf("it is missing in: %s", read)})
 			}
 		}
 	}

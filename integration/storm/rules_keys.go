@@ -31,22 +31,24 @@ func (f *facts) requestOf(body string) entry {
 	return f.requests[body]
 }
 
-// batchesAreWhole asks that the records of a request stand together. Redis may lose the part of a
-// batch that is not archived.
+// batchesAreWhole asks that the records of a request stand together. Only a trim by another program can
+// take the first of them.
 func batchesAreWhole(f *facts) (found []violation) {
 	for rest := f.log; len(rest) > 0; {
-		e := f.requestOf(rest[0].Body)
+		head := rest[0]
+		e := f.requestOf(head.Body)
 		var there []string
 		for ; len(rest) > 0 && f.requestOf(rest[0].Body).Body == e.Body; rest = rest[1:] {
-			there, e.ID = append(there, rest[0].Body), rest[0].ID
+			there = append(there, rest[0].Body)
 		}
-		if there[len(there)-1] != e.Body {
-			e.ID = e.ID.Next() // the first one that is missing
+		want := e.bodies()
+		if len(there) < len(want) && slices.ContainsFunc(f.faults, func(fault entry) bool {
+			return fault.Reply == trimming && fault.To.UnixMilli() == head.ID.UnixMilli()-1
+		}) {
+			want = want[len(want)-len(there):]
 		}
-		_, mayBeLost := f.mayBeLost(e)
-		elsewhere := slices.ContainsFunc(e.bodies(), func(body string) bool { return len(f.at[body]) > 0 && !slices.Contains(there, body) })
-		if !slices.Equal(there, e.bodies()) && (!mayBeLost || elsewhere || e.Conflict) {
-			found = append(found, violation{id: e.ID, body: e.Body, at: e.Ended, text: fmt.Sprintf("it has %d records, and the log has %q", e.Count, there)})
+		if !slices.Equal(there, want) {
+			found = append(found, violation{id: head.ID, body: e.Body, at: e.Ended, text: fmt.Sprintf("it has %d records, and the log has %q", e.Count, there)})
 		}
 	}
 	return found
@@ -66,7 +68,7 @@ func conditionsHold(f *facts) (found []violation) {
 		switch i := slices.IndexFunc(before, func(p record) bool { return e.After.Less(p.ID) }); {
 		case i >= 0 && !f.onItsWay(before[i], e):
 			v.text = fmt.Sprintf("it was to follow %q in %s, and %s is between them", entryID(e.After), r.Key, before[i].ID.Entry())
-		case !e.After.IsZero() && f.in[e.After] == "" && !f.lossBetween(e.Began, f.end()):
+		case !e.After.IsZero() && f.in[e.After] == "" && !f.mayBeLost(entry{ID: e.After, Began: e.Began, Ended: e.Ended}):
 			v.text = fmt.Sprintf("it was to follow %s, which was not in the log", e.After.Entry())
 		default:
 			continue
@@ -76,17 +78,13 @@ func conditionsHold(f *facts) (found []violation) {
 	return found
 }
 
-// onItsWay reports whether Redis lost a record before a request ended, while the archive was not
+// onItsWay reports whether Redis lost a record before a call ended, while the archive was not
 // known to have it yet.
-func (f *facts) onItsWay(r record, request entry) bool {
+func (f *facts) onItsWay(r record, call entry) bool {
+	e, _ := f.appendOf(r)
 	return slices.ContainsFunc(f.faults, func(fault entry) bool {
-		return fault.forgets(f.requestOf(r.Body), request.Ended) && !f.archivedBefore(r.ID, fault.Ended)
+		return fault.forgets(e, r.ID, call.Ended) && !f.archivedBefore(r.ID, fault.Ended)
 	})
-}
-
-// forgets reports whether a fault before a moment may have undone a call in Redis.
-func (e entry) forgets(call entry, moment int64) bool {
-	return e.Since != 0 && e.Since <= call.Ended && call.Began < e.Ended && e.Began < moment
 }
 
 // repeatsWriteNothing asks that the requests with one idempotency key have one id, in their replies
@@ -108,7 +106,7 @@ func repeatsWriteNothing(f *facts) (found []violation) {
 	for once, all := range results {
 		for _, e := range all {
 			v := violation{id: e.ID, body: e.Body, at: e.Ended}
-			_, mayBeLost := f.mayBeLost(entry{ID: e.ID, Began: began[once], Ended: e.Ended})
+			mayBeLost := f.mayBeLost(entry{ID: e.ID, Began: began[once], Ended: e.Ended})
 			switch i := slices.IndexFunc(all, func(other entry) bool { return other.ID != e.ID && !f.keyForgotten(e, other) }); {
 			case i >= 0:
 				v.text = fmt.Sprintf("%s has the same idempotency key, and the id %s", all[i].Body, all[i].ID.Entry())
@@ -126,7 +124,7 @@ func repeatsWriteNothing(f *facts) (found []violation) {
 // keyForgotten reports whether Redis may have lost an idempotency key between two requests.
 func (f *facts) keyForgotten(a, b entry) bool {
 	return slices.ContainsFunc(f.faults, func(fault entry) bool {
-		return fault.Reply != deleting && fault.Reply != trimming && (fault.forgets(a, b.Ended) || fault.forgets(b, a.Ended))
+		return fault.Reply != deleting && fault.Reply != trimming && (fault.forgets(a, a.ID, b.Ended) || fault.forgets(b, b.ID, a.Ended))
 	})
 }
 
@@ -164,20 +162,7 @@ func keysAreInOrder(f *facts) (found []violation) {
 // reports that.
 func (f *facts) passedHole(r record, later entry) bool {
 	return slices.ContainsFunc(f.faults, func(fault entry) bool {
-		return fault.forgets(f.requestOf(r.Body), later.Began) &&
+		return fault.forgets(f.requestOf(r.Body), r.ID, later.Began) &&
 			slices.ContainsFunc(f.rewinds, func(e entry) bool { return fault.Began < e.Ended && e.holds(r.ID) })
 	})
-}
-
-// readsAddNothing asks that a read of a key returns only records of that key in the log, or ones
-// that Redis lost after the read began.
-func readsAddNothing(f *facts) (found []violation) {
-	for _, e := range f.all(windowed) {
-		for _, r := range e.Records {
-			if f.requestOf(r.Body).Key != e.Key || f.in[r.ID] != r.Body && !f.lossBetween(e.Began, f.end()) {
-				found = append(found, violation{id: r.ID, body: r.Body, at: e.Ended, text: fmt.Sprintf("%s read it in %s, where the log does not have it", e.By, e.Key)})
-			}
-		}
-	}
-	return found
 }

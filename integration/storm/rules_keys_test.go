@@ -25,10 +25,14 @@ func (s *scene) add(e entry) entry {
 // write adds an acknowledged append, and its last record.
 func (s *scene) write(e entry) record {
 	e.What, e.Reply, e.Key, e.Body = appended, ok, "k", s.clock.Format(time.StampMilli)
-	if _, e.ID = bounds(s.clock, s.clock); e.Once != "" {
+	for e.Text == "poison" && !isPoison(e.Body) {
+		e.Body += "x"
+	}
+	_, e.ID = bounds(s.clock, s.clock)
+	if e.Once != "" {
 		e.What = accepted
 	}
-	s.log = append(s.log, record{s.add(e).ID, e.Body, e.Key})
+	s.log = append(s.log, record{ID: s.add(e).ID, Body: e.Body, Key: e.Key})
 	return s.log[len(s.log)-1]
 }
 
@@ -42,6 +46,13 @@ func (s *scene) play(steps string) {
 			s.add(entry{What: what, Key: key, Reply: ok, To: s.log[len(s.log)-1].ID, Records: slices.Repeat(s.log, times)})
 		}
 	}
+	trim := func(n int) func() { // up to that record
+		return func() {
+			at := time.UnixMilli(s.log[n].ID.UnixMilli())
+			to, _ := bounds(at, at)
+			s.add(entry{What: faulted, Reply: trimming, Since: everything, To: to})
+		}
+	}
 	for step := range strings.FieldsSeq(steps) {
 		map[string]func(){
 			"append":  func() { s.write(entry{}) },
@@ -50,14 +61,23 @@ func (s *scene) play(steps string) {
 			"once":    func() { s.write(entry{Once: "x"}) },
 			"repeat1": func() { s.add(entry{What: accepted, Once: "x", Body: "repeat", ID: s.log[0].ID}) },
 			"half":    func() { s.write(entry{Count: 2}) },
+			"poison":  func() { s.write(entry{Text: "poison"}) },
+			"reject1": func() { s.add(entry{What: handled, Group: orderedGroup, ID: s.log[0].ID, Body: s.log[0].Body}) },
+			"pair": func() {
+				head := s.write(entry{Count: 2})
+				s.log = []record{{ID: head.ID.Prev(), Body: head.Body + "+1", Key: head.Key}, head}
+			},
+			"backup1": func() { s.add(entry{What: backedUp, Reply: ok, To: s.log[0].ID, Records: s.log[:1]}) },
 			"flush":   func() { s.add(entry{What: faulted, Since: everything}) },
 			"delete":  func() { s.add(entry{What: faulted, Reply: deleting, Since: everything}) },
-			"wait":    func() { s.clock = s.clock.Add(expiry) },
-			"gone1":   func() { s.log = s.log[1:] },
+			"trim1":   trim(0), "trim2": trim(1),
+			"wait":  func() { s.clock = s.clock.Add(expiry) },
+			"gone1": func() { s.log = s.log[1:] },
 
-			"archive1": about(marked, 0), "rewind1": about(rewound, 0), "lost1": about(lost, 0),
+			"archive1": about(marked, 0), "archive2": about(marked, 1), "rewind1": about(rewound, 0), "lost1": about(lost, 0),
 			"handle1": about(handled, 0), "handle2": about(handled, 1), "fail1": about(failed, 0), "fail2": about(failed, 1),
 			"read": read(windowed, "k", 1), "read-none": read(windowed, "k", 0), "read-other": read(windowed, "other", 1),
+			"letters": read(letters, "", 1), "backup": read(backedUp, "", 1), "backup-empty": read(backedUp, "", 0),
 			"bucket": read(uploaded, "", 1), "bucket-empty": read(uploaded, "", 0), "bucket-twice": read(uploaded, "", 2),
 		}[step]()
 	}
@@ -73,12 +93,18 @@ func TestRulesOfKeysAndBucket(t *testing.T) {
 		{oneID, keyedStream, "once repeat1", "once once"},
 		{oneID, keyedStream, "once flush once", "once delete once"},
 		{oneID, keyedStream, "once flush gone1", "once gone1"},
-		{wholeBatches, keyedStream, "half flush", "flush half"},
+		{wholeBatches, keyedStream, "pair flush", "half flush"},
+		{wholeBatches, keyedStream, "half trim1", "half append trim2"},
 		{keyOrder, keyedStream, "append append fail1 handle1 handle2 handle1", "append append fail1 fail2 handle1 handle2"},
 		{keyOrder, keyedStream, "append flush append handle2 rewind1 handle1", "append flush append handle2 handle1"},
 		{keyOrder, keyedStream, "append handle1", "append fail1"},
 		{wholeWindows, keyedStream, "append read", "append read-none"},
-		{onlyTheKey, keyedStream, "append read", "append read-other"},
+		{nothingAdded, keyedStream, "append read", "append read-other"},
+		{nothingAdded, keyedStream, "append read flush gone1", "append archive1 read flush gone1"},
+		{everyLetter, keyedStream, "poison reject1 letters", "poison reject1"},
+		{wholeBackup, keyedStream, "pair backup", "pair backup1"},
+		{wholeBackup, keyedStream, "append backup", "append backup-empty"},
+		{wholeBackup, keyedStream, "append append backup1 archive2", "append append archive2 backup1"},
 		{exactBucket, keyedStream, "append bucket", "append bucket-twice"},
 		{exactBucket, "", "append bucket", "append bucket-empty"},
 		{exactRest, briefStream, "append wait read-none", "append read-none"},

@@ -11,8 +11,12 @@ import (
 	"io"
 	"math/rand/v2"
 	"os"
+	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
+
+	"github.com/evtlog/evtlog/archive"
 )
 
 // batch is the most records that a group member reads at once.
@@ -34,12 +38,36 @@ type job struct {
 	Fold    int
 	// Groups are the consumer groups it is a member of.
 	Groups []string
-	// Follow makes it follow the log behind After, and Read read windows.
-	Follow bool
-	After  id
-	Read   bool
-	// Plant names the deliberately broken behaviour.
-	Plant string
+	// Read makes it follow the log behind After, and read windows.
+	Read  bool
+	After id `json:",omitzero"`
+	// HTTP is the address at which it serves its streams, if it has the archive.
+	HTTP string
+	// Erase makes it erase keys. With Backup it also backs up, and restores into that directory.
+	Erase  bool
+	Backup string
+}
+
+// consumesLog reports whether the worker is a member of the groups of the archived streams.
+func (j job) consumesLog() bool { return j.Stream == "" && len(j.Groups) > 0 }
+
+// streams returns the streams that the worker opens.
+func (j job) streams() []string {
+	switch {
+	case j.Stream != "":
+		return []string{j.Stream}
+	case j.Archive == "":
+		return []string{briefStream, keyedStream, ""}
+	}
+	return archivedStreams
+}
+
+// keep returns the retention of a stream, in records.
+func (j job) keep(stream string) int64 {
+	if stream == keyedStream {
+		return 100 // two seconds: the index decides for some keys, and the archive for others
+	}
+	return j.Keep
 }
 
 // workerEnv holds the job of a process that the storm has started from its own binary.
@@ -49,13 +77,18 @@ const workerEnv = "EVTLOG_STORM_JOB"
 type worker struct {
 	job
 	sys     *system
+	store   archive.Archive
 	writing sync.WaitGroup
+	// private is the id behind which recent records of privateStream begin.
+	private atomic.Pointer[id]
 
 	mu  sync.Mutex
 	out *json.Encoder
+	// unresolved are the appends that were still uncertain after Resolve.
+	unresolved []entry
 }
 
-// runWorker runs a worker until its standard input ends.
+// runWorker runs a worker until it is asked to stop, or its standard input ends.
 func runWorker(text string) error {
 	w := &worker{out: json.NewEncoder(os.Stdout)}
 	if err := json.Unmarshal([]byte(text), &w.job); err != nil {
@@ -77,27 +110,58 @@ func runWorker(text string) error {
 		return err
 	}
 	defer closer.Close()
+	if w.HTTP != "" {
+		if err := w.sys.serve(); err != nil {
+			return err
+		}
+	}
 	w.say(entry{What: started})
 	w.start(ctx, write)
 	for {
 		select {
 		case <-ctx.Done():
-			stop, cancel := context.WithTimeout(context.Background(), 10*time.Second)
-			defer cancel()
-			return w.sys.stop(stop)
+			return nil
 		case command := <-commands:
 			switch command {
 			case quiet:
 				stopWriting()
 				w.writing.Wait()
+				w.resolveAgain(ctx)
 				w.say(entry{What: quiet})
-			case archived:
+			case stopped:
+				w.stop(ctx)
+				return nil
+			case reread:
+				w.readLast(ctx)
+				w.sayLetters(ctx)
 				w.sayArchived(ctx)
+				w.say(entry{What: reread})
 			case letters:
 				w.sayLetters(ctx)
 			}
 		}
 	}
+}
+
+// stop stops the runtime while appends and handlers run, and reports how far the archive then reaches.
+func (w *worker) stop(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
+	defer cancel()
+	began := now()
+	err := w.sys.stop(ctx)
+	w.say(outcome(entry{What: stopped, Began: began}, err))
+	if w.Archive != "" {
+		w.sayMarks(ctx)
+	}
+}
+
+// outcome returns an entry with the result of its call.
+func outcome(e entry, err error) entry {
+	e.Reply, e.Text = ok, text(err)
+	if err != nil {
+		e.Reply = rejected
+	}
+	return e
 }
 
 // open tries to start evtlog until that succeeds: a part of the system may not reply yet.
@@ -106,17 +170,18 @@ func (w *worker) open(ctx context.Context) (io.Closer, error) {
 	if err != nil {
 		return nil, err
 	}
-	if w.Plant == "early-mark" && store != nil {
+	w.store = store
+	if planted("early-mark") && store != nil {
 		store = &earlyArchive{Archive: store}
 	}
 	for {
-		start, cancel := context.WithTimeout(ctx, 10*time.Second)
+		start, cancel := context.WithTimeout(ctx, time.Minute)
 		w.sys, err = openSystem(start, w.job, store, w.plantHandler(w.handle), w.say)
 		cancel()
 		if err == nil || ctx.Err() != nil {
 			return closer, err
 		}
-		w.say(entry{What: condition, Reply: "starting", Text: err.Error()})
+		w.say(entry{What: condition, Reply: unwell, Text: "starting: " + err.Error()})
 		pause(ctx, 100*time.Millisecond)
 	}
 }
@@ -132,18 +197,25 @@ func (w *worker) start(ctx, write context.Context) {
 	if w.Stream == "" && w.Writers > 0 {
 		w.writing.Go(func() { w.writeBursts(write) })
 	}
-	if w.Follow {
-		go w.follow(ctx)
+	if w.Erase {
+		w.writing.Go(func() { w.eraseKeys(write) })
+	}
+	if w.Erase || w.Read {
+		go w.followPrivate(ctx)
 	}
 	if w.Read {
-		go w.readWindows(ctx)
-		go w.readKeys(ctx)
+		go w.follow(ctx)
+		go w.readFloor(write)
+		go w.readPrivate(write)
+		go w.readWindows(write)
+		go w.readKeys(write)
 		go w.watchArchive(ctx)
 	}
 	if w.Archive != "" {
 		go w.watchMark(ctx)
 	}
 	go w.watchHealth(ctx)
+	go watchStalls(ctx, w.say)
 	go w.plantTrim(ctx)
 }
 
@@ -164,7 +236,7 @@ func (w *worker) write(ctx context.Context, caller int) {
 	for n := 0; ctx.Err() == nil; n++ {
 		body := fmt.Sprintf("%s/%d/%d", w.By, caller, n)
 		if n%16 != 15 {
-			w.append(calls, w.Stream, body)
+			w.append(calls, w.Stream, "", body)
 		} else {
 			w.appendAll(calls, body)
 		}
@@ -172,13 +244,17 @@ func (w *worker) write(ctx context.Context, caller int) {
 	}
 }
 
-func (w *worker) append(ctx context.Context, stream, body string) (reply string) {
+// append returns the outcome of one append. Now and then the caller gives up before the reply has come.
+func (w *worker) append(ctx context.Context, stream, key, body string) entry {
+	patience := 3 * time.Second
+	if rand.IntN(50) == 0 {
+		patience = rand.N(2 * time.Millisecond)
+	}
 	began := now()
-	call, cancel := context.WithTimeout(ctx, 3*time.Second)
-	reply, at, err := w.sys.append(call, stream, body)
+	call, cancel := context.WithTimeout(ctx, patience)
+	reply, at, err := w.sys.append(call, stream, key, body)
 	cancel()
-	w.replied(ctx, entry{Stream: stream, Began: began, Body: body, Reply: reply, ID: at, Text: text(err)})
-	return reply
+	return w.replied(ctx, entry{Stream: stream, Key: key, Began: began, Body: body, Reply: reply, ID: at, Text: text(err)})
 }
 
 func (w *worker) appendAll(ctx context.Context, body string) {
@@ -194,12 +270,35 @@ func (w *worker) appendAll(ctx context.Context, body string) {
 	})
 }
 
-// replied records a reply. It resolves an uncertain one at once.
-func (w *worker) replied(ctx context.Context, e entry) {
+// replied records a reply, and returns the outcome. It resolves an uncertain one at once.
+func (w *worker) replied(ctx context.Context, e entry) entry {
 	e.What = appended
 	w.say(e)
 	if e.Reply == uncertain && !w.plantRetry(ctx, e) {
-		w.say(w.resolved(ctx, e))
+		e = w.resolved(ctx, e)
+		w.sayOutcome(e)
+	}
+	return e
+}
+
+// sayOutcome records the outcome of an append, and remembers one that is still uncertain.
+func (w *worker) sayOutcome(e entry) {
+	e.What = appended
+	if e.Once != "" && e.Reply == ok {
+		e.What = accepted
+	}
+	w.say(e)
+	if e.Reply == uncertain && w.Archive != "" {
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		w.unresolved = append(w.unresolved, e)
+	}
+}
+
+// resolveAgain asks once more for the uncertain appends, after the last repair and the last append.
+func (w *worker) resolveAgain(ctx context.Context) {
+	for _, e := range slices.Clone(w.unresolved) {
+		w.sayOutcome(w.resolved(ctx, e))
 	}
 }
 
@@ -214,24 +313,24 @@ func (w *worker) resolved(ctx context.Context, e entry) entry {
 	return e
 }
 
-// handle handles a record of a group. For some records it fails at first.
+// handle handles a record of a group. For some records it fails at first, and it may fail at any later attempt.
 func (w *worker) handle(ctx context.Context, stream, group string, r record, attempts int) error {
 	if group == orderedGroup {
 		return w.handleInOrder(ctx, r, attempts)
 	}
 	began := now()
-	if attempts == 1 {
-		switch crc32.ChecksumIEEE([]byte(r.Body)) % 1000 {
-		case 1, 2, 3, 4, 5, 6:
-			return errors.New("this handler fails at first")
-		case 7, 8:
-			panic("this handler panics at first")
-		case 9:
-			pause(ctx, 3*time.Second)
-			return errors.New("this handler hangs at first")
-		}
+	switch n := crc32.ChecksumIEEE([]byte(r.Body)) % 1000; {
+	case attempts == 1 && n < 6:
+		return errors.New("this handler fails at first")
+	case attempts == 1 && n < 8:
+		panic("this handler panics at first")
+	case attempts == 1 && n == 8:
+		pause(ctx, 3*time.Second)
+		return errors.New("this handler hangs at first")
+	case attempts == 2 && n == 8, attempts > 1 && rand.IntN(3) == 0:
+		return errors.New("this handler fails again")
 	}
-	w.say(entry{What: handled, Stream: stream, Began: began, Group: group, ID: r.ID, Body: r.Body})
+	w.say(entry{What: handled, Stream: stream, Began: began, Group: group, ID: r.ID, Body: r.Body, Altered: r.Altered})
 	if group == deadGroup && isPoison(r.Body) {
 		return errPoison
 	}
@@ -242,13 +341,16 @@ func (w *worker) handle(ctx context.Context, stream, group string, r record, att
 func isPoison(body string) bool { return crc32.ChecksumIEEE([]byte(body))%100 == 50 }
 
 func (w *worker) follow(ctx context.Context) {
-	for r, err := range w.sys.follow(ctx, w.After) {
-		if err != nil {
-			w.say(entry{What: noted, Text: "follow: " + err.Error()})
-			continue
-		}
-		w.say(entry{What: followed, ID: r.ID, Body: r.Body})
+	for r, err := range w.sys.follow(ctx, "", w.After) {
+		w.say(followEntry(r, err))
 	}
+}
+
+func followEntry(r record, err error) entry {
+	if err != nil {
+		return entry{What: noted, Text: "follow: " + err.Error()}
+	}
+	return entry{What: followed, ID: r.ID, Body: r.Body, Altered: r.Altered}
 }
 
 // readWindows reads a part of the last 20 seconds, again and again, and now and then an older one.
@@ -258,21 +360,80 @@ func (w *worker) readWindows(ctx context.Context) {
 		if rand.IntN(6) == 0 {
 			from = from.Add(-25 * time.Second) // around the end of the records that only the bucket has
 		}
-		w.readWindow(ctx, from, from.Add(2*time.Second))
+		after, to := bounds(from, from.Add(2*time.Second))
+		w.read(ctx, entry{Way: anyWholeWay(), After: after, To: to})
 	}
 }
 
-func (w *worker) readWindow(ctx context.Context, from, to time.Time) {
-	e := entry{What: windowed, Began: now()}
-	call, cancel := context.WithTimeout(ctx, 10*time.Second)
-	defer cancel()
-	records, err := w.plantReader(w.sys.window)(call, from, to)
-	e.Records = records
-	e.After, e.To = bounds(from, to)
-	if e.Reply = ok; err != nil {
-		e.Reply, e.Text = rejected, err.Error()
+// anyWholeWay returns one of the ways that read a whole window.
+func anyWholeWay() string { return []string{byRead, byRead, byReverse, byGet}[rand.IntN(4)] }
+
+// readFloor reads across the place where the bucket ends and the archive begins.
+func (w *worker) readFloor(ctx context.Context) {
+	for ; ctx.Err() == nil; pause(ctx, 500*time.Millisecond) {
+		stream := []string{"", keyedStream}[rand.IntN(2)]
+		_, dropped, err := w.sys.floor(ctx, stream)
+		if err != nil || dropped.IsZero() {
+			continue
+		}
+		at := time.UnixMilli(dropped.UnixMilli())
+		after, to := bounds(at.Add(-rand.N(time.Second)), at.Add(rand.N(time.Second)))
+		w.read(ctx, entry{Stream: stream, Way: anyWholeWay(), After: after, To: to})
 	}
-	w.say(e)
+}
+
+// read makes the read that an entry describes, records it, and reports whether it has succeeded. A read
+// that has begun is finished, also if ctx ends.
+func (w *worker) read(ctx context.Context, e entry) bool {
+	paged, patience := e.Way == byFollow || e.Way == byLongPoll, 30*time.Second
+	if paged && !e.Final {
+		patience = time.Second // it waits if no record follows
+	}
+	call, cancel := context.WithTimeout(context.WithoutCancel(ctx), patience)
+	defer cancel()
+	e.What, e.Began = windowed, now()
+	records, err := w.plantReader(w.sys.read)(call, e)
+	e.Records, e.ID = records, gapEnd(err)
+	if paged {
+		e.To = e.After
+		if len(records) > 0 {
+			e.To = records[len(records)-1].ID
+		}
+		if call.Err() != nil && !e.Final {
+			err = nil
+		}
+	}
+	w.say(outcome(e, err))
+	return err == nil
+}
+
+// lastReads returns the reads that have to succeed after the last repair.
+func lastReads() []entry {
+	reads := []entry{
+		{Way: byRead},
+		{Stream: briefStream, Way: byRead},
+		{Stream: keyedStream, Way: byReverse},
+		{Stream: keyedStream, Way: byGet},
+		{Stream: privateStream, Way: byRead, Key: keptKey},
+	}
+	for _, way := range ways {
+		reads = append(reads, entry{Stream: privateStream, Way: way})
+	}
+	for i := range reads {
+		reads[i].To, reads[i].Final = lastID, true
+	}
+	return reads
+}
+
+// readLast makes the last reads. Together they get half a minute for repeats, while the last repair takes effect.
+func (w *worker) readLast(ctx context.Context) {
+	repeats, cancel := context.WithTimeout(ctx, 30*time.Second)
+	defer cancel()
+	for _, e := range lastReads() {
+		for !w.read(ctx, e) && repeats.Err() == nil {
+			pause(repeats, 500*time.Millisecond)
+		}
+	}
 }
 
 // watchMark reports the archive's watermark, and the published one from just before.
@@ -280,11 +441,12 @@ func (w *worker) watchMark(ctx context.Context) {
 	for ; ctx.Err() == nil; pause(ctx, 250*time.Millisecond) {
 		began := now()
 		call, cancel := context.WithTimeout(ctx, 3*time.Second)
-		published, errRedis := publishedMark(call, w.Redis)
-		mark, err := w.sys.watermark(call)
+		published, errRedis := publishedMark(call, w.Redis, "")
+		mark, err := w.sys.mark(call, "")
 		cancel()
 		if errRedis == nil && err == nil {
-			w.say(entry{What: marked, Began: began, ID: mark, To: published})
+			mark.Began, mark.To = began, published
+			w.say(mark)
 		}
 	}
 }
@@ -304,9 +466,10 @@ func (w *worker) sayArchived(ctx context.Context) {
 	call, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
 	for _, stream := range archivedStreams {
+		began := now()
 		records, err := w.sys.archived(call, stream)
 		deleted, dropped, errFloor := w.sys.floor(call, stream)
-		w.say(entry{What: archived, Stream: stream, Records: records, After: deleted, To: dropped, Text: text(errors.Join(err, errFloor))})
+		w.say(outcome(entry{What: archived, Began: began, Stream: stream, Records: records, After: deleted, To: dropped}, errors.Join(err, errFloor)))
 	}
 }
 
@@ -315,9 +478,11 @@ func (w *worker) sayArchived(ctx context.Context) {
 func (w *worker) sayLetters(ctx context.Context) {
 	call, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
-	live, errLive := entries(call, w.Redis, "XRANGE", keyOf(deadStream), "-", "+")
-	stored, err := w.sys.archived(call, deadStream)
-	w.say(entry{What: letters, Records: append(stored, live...), Text: text(errors.Join(errLive, err))})
+	for _, stream := range []string{keyedStream, ""} {
+		live, errLive := entries(call, w.Redis, "XRANGE", keyOf(deadOf(stream)), "-", "+")
+		stored, err := w.sys.archived(call, deadOf(stream))
+		w.say(outcome(entry{What: letters, Stream: stream, Records: append(stored, live...)}, errors.Join(errLive, err)))
+	}
 }
 
 func text(err error) string {

@@ -74,16 +74,13 @@ func (w *worker) request(ctx context.Context, e entry) entry {
 	call, cancel := context.WithTimeout(ctx, 3*time.Second)
 	defer cancel()
 	e = w.resolved(ctx, w.sys.appendAtomic(call, e))
-	if e.What = appended; e.Once != "" && e.Reply == ok {
-		e.What = accepted
-	}
-	w.say(e)
+	w.sayOutcome(e)
 	return e
 }
 
 // handleInOrder is the handler of orderedGroup. It fails for 3 % of the records, for some twice.
 func (w *worker) handleInOrder(ctx context.Context, r record, attempts int) (err error) {
-	e := entry{What: handled, Stream: keyedStream, Group: orderedGroup, Began: now(), ID: r.ID, Body: r.Body}
+	e := entry{What: handled, Stream: keyedStream, Group: orderedGroup, Began: now(), ID: r.ID, Body: r.Body, Altered: r.Altered}
 	pause(ctx, rand.N(3*time.Millisecond))
 	if n := int(crc32.ChecksumIEEE([]byte(r.Body)) % 100); n < 3 && attempts <= max(n, 1) {
 		e.What, err = failed, errors.New("this handler fails at first")
@@ -103,7 +100,7 @@ func (w *worker) writeBursts(ctx context.Context) {
 		if time.Duration(n)*round%cycle > burst && ctx.Err() == nil {
 			joins = rand.IntN(2) == 0
 		} else if joins || ctx.Err() != nil {
-			done = w.append(calls, briefStream, fmt.Sprintf("%s/brief/%d", w.By, n%1e6)) == ok && ctx.Err() != nil
+			done = w.append(calls, briefStream, "", fmt.Sprintf("%s/brief/%d", w.By, n%1e6)).Reply == ok && ctx.Err() != nil
 		}
 	}
 }
@@ -112,29 +109,30 @@ func (w *worker) writeBursts(ctx context.Context) {
 func (w *worker) readKeys(ctx context.Context) {
 	for ctx.Err() == nil {
 		n := nextRound(ctx)
-		call, cancel := context.WithTimeout(ctx, 10*time.Second)
 		switch n % 8 {
 		case 0:
-			w.say(w.sys.readAll(call, briefStream, ""))
+			w.read(ctx, entry{Stream: briefStream, Way: byRead, To: lastID})
 		case 2:
-			w.say(w.sys.readAll(call, keyedStream, freeKey(n)))
+			w.read(ctx, entry{Stream: keyedStream, Way: anyWholeWay(), Key: freeKey(n), To: lastID})
 		case 5:
-			w.say(w.sys.readAll(call, keyedStream, keyOfRound(n-rand.Int64N(200))))
+			w.read(ctx, entry{Stream: keyedStream, Way: anyWholeWay(), Key: keyOfRound(n - rand.Int64N(200)), To: lastID})
 		}
+	}
+}
+
+// watchArchive reports the watermarks of all streams, also while Redis is away.
+func (w *worker) watchArchive(ctx context.Context) {
+	for ; ctx.Err() == nil; pause(ctx, 250*time.Millisecond) {
+		call, cancel := context.WithTimeout(ctx, 3*time.Second)
+		w.sayMarks(call)
 		cancel()
 	}
 }
 
-// watchArchive reports the watermarks of both streams. It needs no Redis, and wakes no actor.
-func (w *worker) watchArchive(ctx context.Context) {
-	for ; ctx.Err() == nil; pause(ctx, 250*time.Millisecond) {
-		for _, stream := range []string{keyedStream, briefStream} {
-			began := now()
-			call, cancel := context.WithTimeout(ctx, 3*time.Second)
-			if mark, err := w.sys.store.Watermark(call, nameOf(stream)); err == nil {
-				w.say(entry{What: marked, Stream: stream, Began: began, ID: mark})
-			}
-			cancel()
+func (w *worker) sayMarks(ctx context.Context) {
+	for _, stream := range archivedStreams {
+		if mark, err := w.sys.mark(ctx, stream); err == nil {
+			w.say(mark)
 		}
 	}
 }
