@@ -77,7 +77,7 @@ func TestContextCommand(t *testing.T) {
 
 func TestMistakesInTheContextsAreRejectedWithoutTheirSecrets(t *testing.T) {
 	for text, want := range map[string]string{
-		"curent: prod": "curent",
+		"active: prod": "active",
 		"contexts: {a: {redis:redis://:hidden@host}}": "space after each colon",
 		"contexts: {a: hidden}":                       "line 1",
 	} {
