@@ -134,7 +134,7 @@ func (d *Detector) check(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	lost := restarts != d.restarts || rewound != d.rewound || beganAgain(d.added, info.EntriesAdded, gap{d.last, info.Newest}, known)
+	lost := restarts != d.restarts || rewound != d.rewound || d.markMayRepeat() || beganAgain(d.added, info.EntriesAdded, gap{d.last, info.Newest}, known)
 	if !lost {
 		if lost, err = d.missesAny(ctx, known); err != nil {
 			return err
@@ -155,6 +155,12 @@ func (d *Detector) check(ctx context.Context) error {
 	defer d.commits.Unlock()
 	d.committed = slices.DeleteFunc(d.committed, func(id evtid.ID) bool { return !info.Newest.Less(id) })
 	return nil
+}
+
+// markMayRepeat reports whether nothing was archived between the last rewind and the last check. Another
+// loss then leaves the same mark, and a process without the archive could take it for a trim.
+func (d *Detector) markMayRepeat() bool {
+	return d.archive == nil && !d.rewound.IsZero() && !d.rewound.Less(d.floor)
 }
 
 // marks reads what the next check compares with.

@@ -433,6 +433,47 @@ func TestTheArchiverGoesOn(t *testing.T) {
 	}
 }
 
+// Nothing is archived between the losses, so the archiver leaves the same mark twice. The second stream is
+// soon longer than the first, and a trim passes the hole before the writer's next check.
+func TestASecondLossAtTheSameWatermark(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	d := lossdetector.New(feed, w.log, nil, w.observe)
+	check := func() {
+		t.Helper()
+		if err := d.Check(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+	}
+	loseAll := func() {
+		t.Helper()
+		w.server.Do("FLUSHALL")
+		if _, err := w.log.Compare(t.Context(), w.records[9].ID); err != nil {
+			t.Fatal(err)
+		}
+	}
+	w.publish(-1, 9)
+	check()
+	loseAll()
+	w.write(10, 12)
+	d.Committed(w.records[11].ID)
+	check()
+	if len(w.lost) > 0 {
+		t.Fatalf("reported %+v, and only archived records are gone", w.lost)
+	}
+
+	loseAll()
+	w.write(12, 20)
+	w.publish(9, 19)
+	if _, err := w.log.TrimThrough(t.Context(), w.records[15].ID, w.records[19].ID); err != nil {
+		t.Fatal(err)
+	}
+	check()
+	if len(w.lost) != 1 || w.lost[0].After != w.records[9].ID || w.lost[0].To.Less(w.records[11].ID) || !w.lost[0].Uncertain {
+		t.Errorf("reported %+v; want one uncertain loss of records 10 and 11", w.lost)
+	}
+}
+
 // All that the last check saw is archived, and newer records are lost.
 func TestTheNewestWereNotArchived(t *testing.T) {
 	t.Parallel()
