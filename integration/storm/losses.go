@@ -223,7 +223,7 @@ func (f *facts) lossBetween(from, to int64) bool {
 }
 
 // inDoubt reports whether Redis has restarted, or may have lost records, before a report, and the process has had
-// little time since. A process without the archive cannot know that a restart was harmless.
+// little time since. A process without the archive cannot know that a restart, or a rewind, was harmless.
 func (f *facts) inDoubt(l entry) bool {
 	within := 10 * second
 	if f.stream == briefStream {
@@ -231,6 +231,8 @@ func (f *facts) inDoubt(l entry) bool {
 	}
 	return slices.ContainsFunc(f.faults, func(fault entry) bool {
 		return (fault.Since != 0 || fault.Reply == killingRedis) && fault.Began < l.Ended && !f.hadTime(l.By, within, fault.Ended, l.Ended)
+	}) || slices.ContainsFunc(f.rewinds, func(r entry) bool {
+		return r.Ended < l.Ended+afterEffects && !f.hadTime(l.By, within, r.Ended, l.Ended) && f.explainsRewind(r)
 	})
 }
 
