@@ -71,6 +71,8 @@ type Detector struct {
 	last evtid.ID
 	// restarts, and the number of records that there ever were, are those of the last check.
 	restarts, added int64
+	// counted is the newest id that added includes. It can be above last, which is read earlier.
+	counted evtid.ID
 	// postponed is true if the last check has found a loss, and left the report to the next one.
 	postponed bool
 	// found are the latest losses.
@@ -134,7 +136,7 @@ func (d *Detector) check(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	lost := restarts != d.restarts || rewound != d.rewound || d.markMayRepeat() || beganAgain(d.added, info.EntriesAdded, gap{d.last, info.Newest}, known)
+	lost := restarts != d.restarts || rewound != d.rewound || d.markMayRepeat() || beganAgain(d.added, info.EntriesAdded, gap{d.counted, info.Last}, known)
 	if !lost {
 		if lost, err = d.missesAny(ctx, known); err != nil {
 			return err
@@ -150,7 +152,8 @@ func (d *Detector) check(ctx context.Context) error {
 	}
 	d.earlier = d.earlier.with(slices.DeleteFunc(known, d.isFound), gap{floor, info.Newest})
 	d.floor, d.oldest, d.rewound, d.postponed = floor, oldest, rewound, false
-	d.last, d.restarts, d.added, d.released = info.Newest, restarts, info.EntriesAdded, released
+	d.last, d.restarts, d.released = info.Newest, restarts, released
+	d.added, d.counted = info.EntriesAdded, info.Last
 	d.commits.Lock()
 	defer d.commits.Unlock()
 	d.committed = slices.DeleteFunc(d.committed, func(id evtid.ID) bool { return !info.Newest.Less(id) })

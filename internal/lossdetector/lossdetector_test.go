@@ -474,6 +474,46 @@ func TestASecondLossAtTheSameWatermark(t *testing.T) {
 	}
 }
 
+// overtaken appends between the two round trips of Info, once: the counts are newer than Newest.
+type overtaken struct {
+	*redislog.Log
+	append func()
+}
+
+func (s *overtaken) Info(ctx context.Context) (redislog.StreamInfo, error) {
+	before, err := s.Log.Info(ctx)
+	if err != nil || s.append == nil {
+		return before, err
+	}
+	s.append()
+	s.append = nil
+	info, err := s.Log.Info(ctx)
+	info.Newest = before.Newest
+	return info, err
+}
+
+func TestAnAppendDuringACheckIsNoLoss(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	stream := &overtaken{Log: w.log}
+	d := lossdetector.New(feed, stream, nil, w.observe)
+	write := func(n int) {
+		w.write(n, n+1)
+		d.Committed(w.records[n].ID)
+	}
+	stream.append = func() { write(10) }
+	if err := d.Check(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	write(11)
+	if _, err := w.log.TrimThrough(t.Context(), w.records[10].ID, evtid.ID{}); err != nil {
+		t.Fatal(err)
+	}
+	if err := d.Check(t.Context()); err != nil || len(w.lost) > 0 {
+		t.Errorf("reported %+v after a trim; error: %v", w.lost, err)
+	}
+}
+
 // All that the last check saw is archived, and newer records are lost.
 func TestTheNewestWereNotArchived(t *testing.T) {
 	t.Parallel()
