@@ -18,6 +18,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/archive/volume"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/testing/fixture"
@@ -312,5 +313,34 @@ func TestPagesLoadNothingFromElsewhere(t *testing.T) {
 func TestNewRefuses(t *testing.T) {
 	if _, err := New(nil, Options{}); err == nil {
 		t.Error("a console without a runtime was made")
+	}
+}
+
+func TestARecordThatCannotBeReadIsNotCalledAbsent(t *testing.T) {
+	t.Parallel()
+	s := serve(t, Options{}, ok)
+	path := "record?stream=cm/feed&id=" + s.append(1)[0].String()
+	if err := s.feed.Sweep(wait.Context(t)); err != nil {
+		t.Fatal(err)
+	}
+	id, err := s.feed.Watermark(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, c := range []struct {
+		what  string
+		floor archive.Floor
+		want  int
+	}{
+		{"in a bucket that the program lacks", archive.Floor{Dropped: id}, http.StatusBadGateway},
+		{"expired", archive.Floor{Deleted: id}, http.StatusNotFound},
+	} {
+		if err := s.feed.Archive().Drop(t.Context(), "cm/feed", c.floor); err != nil {
+			t.Fatal(err)
+		}
+		s.redis.Do("XTRIM", s.feed.Name().Key(), "MAXLEN", "0")
+		if status, text := s.get(path, nil); status != c.want {
+			t.Errorf("a record that is %s: %d, want %d: %s", c.what, status, c.want, text)
+		}
 	}
 }

@@ -31,6 +31,10 @@ func (c *console) record(w http.ResponseWriter, r *http.Request, s *stream) {
 		return
 	}
 	found, err := collectRecords(s.log.Read(ctx, evtlog.Window{After: id.Prev(), To: id, Reverse: true, Limit: 1}))
+	if err != nil && !errors.Is(err, evtlog.ErrGap) {
+		reject(w, http.StatusBadGateway, err)
+		return
+	}
 	if len(found) == 0 {
 		reject(w, http.StatusNotFound, errors.Join(fmt.Errorf("the record %s of %s was not found", id, s.name), err))
 		return
