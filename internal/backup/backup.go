@@ -11,6 +11,7 @@ import (
 	"bytes"
 	"encoding/binary"
 	"errors"
+	"fmt"
 	"hash/crc32"
 	"io"
 	"io/fs"
@@ -48,7 +49,7 @@ func Write(w io.Writer, file *logfile.Volume, bucket string) error {
 	out := tar.NewWriter(w)
 	if bucket != "" {
 		if err := writeBucket(out, bucket, export); err != nil {
-			return err
+			return fmt.Errorf("copy the bucket %s: %w", bucket, err)
 		}
 	}
 	if err := writeArchive(out, export); err != nil {

@@ -12,6 +12,8 @@ import (
 	"testing"
 
 	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/archive"
+	"github.com/evtlog/evtlog/internal/backup"
 	"github.com/evtlog/evtlog/internal/datadir"
 	"github.com/evtlog/evtlog/internal/segment"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
@@ -55,6 +57,41 @@ func TestABackupAfterAnErasureHasNeitherTheRecordNorItsDeadLetter(t *testing.T) 
 	}
 	if n := copies(); n > 0 {
 		t.Errorf("the backup has %d copies of the erased record", n)
+	}
+}
+
+func TestABackupWaitsForAStreamAlthoughAnotherOneFails(t *testing.T) {
+	t.Parallel()
+	ctx, s := wait.Context(t), start(t, Config{Data: datadir.Dir(t.TempDir()), Streams: []Stream{{Name: "a/failing"}, {Name: "a/b"}}})
+	failing := s.rt.Stream("a/failing")
+	id, err := failing.Append(ctx, evtlog.F("n", "1"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := failing.WaitArchived(ctx, id); err != nil {
+		t.Fatal(err)
+	}
+	if err := failing.Archive().Drop(ctx, "a/failing", archive.Floor{Deleted: id}); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := s.rt.Stream("a/b").Append(ctx, evtlog.F("n", "acknowledged")); err != nil {
+		t.Fatal(err)
+	}
+	if !strings.Contains(get(t, s.URL()+backupPath), "acknowledged") {
+		t.Error("the backup lacks an acknowledged record")
+	}
+}
+
+func TestABackupThatFailsAtOnceNamesTheNextStep(t *testing.T) {
+	t.Parallel()
+	dir := datadir.Dir(t.TempDir())
+	s := start(t, Config{Data: dir, Streams: []Stream{{Name: "a/b"}}})
+	if err := os.Rename(dir.History(), dir.History()+".away"); err != nil {
+		t.Fatal(err)
+	}
+	_, err := backup.Unpack(t.Context(), request(t, s.URL()+backupPath, "").Body, filepath.Join(t.TempDir(), "copy"))
+	if err == nil || !strings.Contains(err.Error(), "see the server's log") {
+		t.Errorf("the backup ends with %v", err)
 	}
 }
 

@@ -3,6 +3,7 @@ package server
 import (
 	"context"
 	_ "embed"
+	"errors"
 	"fmt"
 	"net/http"
 	"strings"
@@ -89,25 +90,26 @@ func (s *Server) backup(w http.ResponseWriter, r *http.Request) {
 	}
 	w.Header().Set("Content-Type", "application/x-tar")
 	w.Header().Set("Cache-Control", "no-store")
+	_ = http.NewResponseController(w).Flush() // or an early failure would look like a lost connection
 	if err := backup.Write(w, file, bucket); err != nil {
 		s.log.Error("the backup failed", "err", err)
 		panic(http.ErrAbortHandler) // or the reply would look complete
 	}
 }
 
-// flush waits until the present records of all streams are archived.
+// flush waits until the present records of all streams are archived. A stream that fails does not
+// end the wait for the others.
 func (s *Server) flush(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, flushTimeout)
 	defer cancel()
+	var errs []error
 	for _, cfg := range s.cfg.Streams {
 		stream := s.rt.Stream(cfg.Name)
 		info, err := stream.Info(ctx)
 		if err == nil && !cfg.ReadOnly && !info.Newest.IsZero() {
 			err = stream.WaitArchived(ctx, info.Newest)
 		}
-		if err != nil {
-			return err
-		}
+		errs = append(errs, err)
 	}
-	return nil
+	return errors.Join(errs...)
 }
