@@ -97,6 +97,25 @@ func TestRestoreDoesNotTrustARedisThatBeganAgain(t *testing.T) {
 	operator{t, o.flags[:4]}.run("stream delete cm/feed --dry-run", true, "no --bucket")
 }
 
+func TestDoctorChecksTheStreamsThatOnlyTheArchiveHas(t *testing.T) {
+	t.Parallel()
+	redis, file := redistest.Start(t, "--appendonly", "yes"), filepath.Join(t.TempDir(), "archive.db")
+	withBucket := func(bucket string) operator {
+		return operator{t, []string{"--redis", redis.URL(), "--archive", file, "--bucket", bucket}}
+	}
+	right, wrong := withBucket(t.TempDir()), withBucket(t.TempDir())
+	redis.Do("XADD", "emq:{cm}:stream:feed", "*", "key", "ada")
+	_, stop := serveFeed(t, redis.URL(), fmt.Sprintf("archive: {file: %q}", file))
+	stop()
+	right.run("erase cm/feed ada --yes", true, "1 records") // it moves the stream to the bucket
+	redis.Do("FLUSHALL")
+
+	wrong.run("doctor", false, "name the right bucket")
+	right.run("doctor", true, "in 1 objects")
+	right.run("stream delete cm/feed --yes", true, "deleted")
+	right.run("doctor", true, "no streams")
+}
+
 func TestRestoreOfAnExportStoresItsGap(t *testing.T) {
 	t.Parallel()
 	redis, file, export := redistest.Start(t, "--appendonly", "yes"), filepath.Join(t.TempDir(), "archive.db"), filepath.Join(t.TempDir(), "export.db")
