@@ -148,8 +148,12 @@ func (g guardLog) Lost(ctx context.Context, id evtid.ID) (bool, error) {
 	if err != nil || len(live) > 0 {
 		return false, err
 	}
+	if s.archive == nil && published.IsZero() {
+		last, err := s.redis.Last(ctx) // a trim leaves it as it is
+		return last.Less(id), err
+	}
 	if s.archive == nil {
-		return !published.IsZero() && published.Less(id), nil
+		return published.Less(id), nil
 	}
 	found, err := s.first(ctx, evtlog.Window{After: id.Prev(), To: id})
 	if floor.Gap(err) == nil {

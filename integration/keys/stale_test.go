@@ -501,6 +501,21 @@ func TestTheRepeatOfALostAppendIsAnError(t *testing.T) {
 	}
 }
 
+func TestTheRepeatOfAnAppendToADeletedKeyOfRedisIsAnError(t *testing.T) {
+	t.Parallel()
+	ctx, srv := wait.Context(t), redistest.Start(t)
+	s, guard := open(t, srv.URL(), runtime.StreamConfig{}), evtlog.Guard{IdempotencyKey: "request"}
+	first, err := s.AppendAtomic(ctx, guard, event)
+	check(t, err)
+	srv.Do("XTRIM", name.Key(), "MAXLEN", "0")
+	if id, err := s.AppendAtomic(ctx, guard, event); id != first || err != nil {
+		t.Errorf("after a trim, which may be retention: %s, %v", id, err)
+	}
+	srv.Do("DEL", name.Key())
+	_, err = s.AppendAtomic(ctx, guard, event)
+	wantError(t, err, evtlog.ErrNotArchived)
+}
+
 // slowByKey calls during in each read by key, as if that took a long time.
 type slowByKey struct {
 	archive.Archive
