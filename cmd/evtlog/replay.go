@@ -41,7 +41,8 @@ func (a *app) replayCommand() *cobra.Command {
 			}
 			return a.withStream(cmd.Context(), names.stream, &join, func(s *runtime.Stream) error {
 				err := a.replay(cmd.Context(), s, w)
-				if s.Archive() == nil && errors.Is(err, evtlog.ErrUnreachable) {
+				missing := errors.Is(err, evtlog.ErrUnreachable) || errors.Is(err, evtlog.ErrGap)
+				if s.Archive() == nil && missing {
 					return fmt.Errorf("%w; name an archive with --server, --data, --archive or --nodes, or begin later with --from", err)
 				}
 				return err
