@@ -56,6 +56,26 @@ func liveStreamCovers(t *testing.T) {
 	}
 }
 
+func TestLiveStreamKnowsWhereAKeyHasNoRecords(t *testing.T) {
+	s := newLiveStream()
+	s.begin(at(5))
+	child, leave := s.joinKey("ada")
+	defer leave()
+	s.add(liveRecordsOf(6, 8, "x"), fresh.Stamp{})
+	s.add([]evtlog.Record{{ID: at(9), Fields: []evtlog.Field{evtlog.F(evtlog.KeyField, "ada")}}}, fresh.Stamp{})
+	if v := child.above(at(5)); v.covered || v.quietTo != at(9).Prev() {
+		t.Errorf("below a stale record: %+v", v)
+	}
+	s.add(liveRecordsOf(10, 12, "x"), fresh.Stamp{})
+	s.begin(at(20))
+	if v := child.above(at(9)); v.quietTo != at(12) {
+		t.Errorf("after the key's last record: %+v", v)
+	}
+	if v := child.above(at(5)); !v.quietTo.IsZero() {
+		t.Errorf("before the key's last record: %+v", v)
+	}
+}
+
 func TestLiveStreamNotifies(t *testing.T) {
 	s := newLiveStream()
 	for what, change := range map[string]func(){
