@@ -283,7 +283,6 @@ func (s *followed) read(ctx context.Context, entry string) error {
 	s.seen = entry
 	for more := true; more; {
 		stamp := s.copies.Stamp()
-		// While the record at top is there, nothing above it was trimmed or deleted.
 		page, published, err := s.redis.Page(ctx, s.top.Prev(), evtid.Max, livePage)
 		if err != nil {
 			return err
@@ -292,10 +291,11 @@ func (s *followed) read(ctx context.Context, entry string) error {
 			return nil // check begins at the end
 		}
 		more = paging.Full(page, livePage)
-		switch {
-		case len(page) > 0 && page[0].ID == s.top:
-			page = page[1:]
-		case published != s.top || s.top.IsZero(): // or else top was the last record that was archived and trimmed
+		whole, err := s.continues(ctx, page, published)
+		if err != nil {
+			return err
+		}
+		if !whole {
 			last, err := s.redis.Last(ctx)
 			if err != nil {
 				return err
@@ -306,10 +306,26 @@ func (s *followed) read(ctx context.Context, entry string) error {
 			}
 			return nil
 		}
+		if len(page) > 0 && page[0].ID == s.top {
+			page = page[1:]
+		}
 		if len(page) > 0 {
 			s.add(page, stamp)
 			s.seen = s.top.Entry()
 		}
 	}
 	return nil
+}
+
+// continues reports whether a page that was read from top on lacks no record above top.
+func (s *followed) continues(ctx context.Context, page []evtlog.Record, published evtid.ID) (bool, error) {
+	if len(page) == 0 || page[0].ID != s.top {
+		return published == s.top && !s.top.IsZero(), nil // top was the last record that was archived and trimmed
+	}
+	// While the record at top is there, nothing above it was trimmed or deleted. But it may be lost.
+	if !s.top.Less(published) {
+		return true, nil
+	}
+	hole, err := s.redis.Hole(ctx)
+	return !s.top.Less(hole), err
 }

@@ -22,6 +22,7 @@ import (
 	"github.com/evtlog/evtlog/console"
 	"github.com/evtlog/evtlog/httplog"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
+	"github.com/evtlog/evtlog/internal/testing/faultproxy"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/runtime"
@@ -325,7 +326,7 @@ func TestLiveReadsReturnArchivedRecordsThatRedisHasLost(t *testing.T) {
 			check(t, writer.Close(ctx))
 			srv.Kill()
 			srv.Restart()
-			wait.For(t, "the live reader", func() bool { return strings.Contains(srv.Do("CLIENT", "LIST"), "flags=b") })
+			waitForLiveReader(t, srv)
 
 			followed := func(s *runtime.Stream, after evtlog.ID) (ids []evtlog.ID) {
 				for page, err := range s.FollowPages(ctx, after) {
@@ -577,4 +578,144 @@ func TestIfLastEndsIfTrimsOvertakeEveryRead(t *testing.T) {
 	if !errors.Is(err, evtlog.ErrUnavailable) || !strings.Contains(err.Error(), "keep them there for longer") {
 		t.Errorf("got %v", err)
 	}
+}
+
+// following is a loop over Follow that moves only when the test asks for a record.
+type following struct {
+	t    *testing.T
+	pull func() (evtlog.Record, error, bool)
+}
+
+func startFollowing(t *testing.T, s *runtime.Stream) following {
+	pull, stop := iter.Pull2(s.Follow(wait.Context(t), none))
+	t.Cleanup(stop)
+	return following{t: t, pull: pull}
+}
+
+// want fails unless id is the next record. It allows only the errors of a broken connection.
+func (f following) want(id evtlog.ID) {
+	f.t.Helper()
+	rec, err, _ := f.pull()
+	for errors.Is(err, evtlog.ErrUnavailable) {
+		rec, err, _ = f.pull()
+	}
+	if rec.ID != id {
+		f.t.Fatalf("the follower got %q, %v, want %s", rec.ID, err, id)
+	}
+}
+
+func waitForLiveReader(t *testing.T, srv *redistest.Server) {
+	t.Helper()
+	wait.For(t, "the live reader", func() bool { return strings.Contains(srv.Do("CLIENT", "LIST"), "flags=b") })
+}
+
+// restartWhole restarts Redis without a loss, and waits until a runtime that follows has noticed it.
+func restartWhole(t *testing.T, srv *redistest.Server) {
+	t.Helper()
+	srv.Do("SAVE")
+	srv.Kill()
+	srv.Restart()
+	waitForLiveReader(t, srv)
+}
+
+func TestAProcessWithoutTheArchiveDoesNotReadPastWhatRedisHasLost(t *testing.T) {
+	t.Parallel()
+	ctx, srv := wait.Context(t), redistest.Start(t)
+	cfg := runtime.StreamConfig{Archive: archivetest.NewMemory()}
+	writer := open(t, srv.URL(), cfg)
+	kept := put(t, writer, "ada")
+	check(t, writer.Sweep(ctx))
+	srv.Do("SAVE")
+	lost := put(t, writer, "ada")
+	check(t, writer.Close(ctx))
+	srv.Kill()
+	srv.Restart()
+
+	blind := open(t, srv.URL(), runtime.StreamConfig{})
+	next, stop := iter.Pull2(blind.FollowPages(ctx, kept))
+	defer stop()
+	_, err, _ := next()
+	check(t, err)
+	waitForLiveReader(t, srv)
+	writer = open(t, srv.URL(), cfg)
+	check(t, writer.Sweep(ctx))
+	newest := put(t, writer, "bob")
+
+	_, err = blind.ReadPage(ctx, kept)
+	wantError(t, err, evtlog.ErrUnreachable)
+	_, err = blind.Key("ada").Last(ctx)
+	wantError(t, err, evtlog.ErrUnreachable)
+	_, err = blind.Key("ada").AppendAtomic(ctx, evtlog.Guard{IfLast: &kept}, event)
+	wantError(t, err, evtlog.ErrUnreachable)
+	_, err, _ = next()
+	wantError(t, err, evtlog.ErrUnreachable)
+	if got := read(t, blind, evtlog.Window{After: lost}); !slices.Equal(got, []evtlog.ID{newest}) {
+		t.Errorf("above the lost record: %v", got)
+	}
+}
+
+func TestAFollowerDoesNotTakeAnErasureForALoss(t *testing.T) {
+	t.Parallel()
+	srv, store := redistest.Start(t), withBucket(t)
+	s := open(t, srv.URL(), runtime.StreamConfig{Archive: store})
+	f := startFollowing(t, s)
+	f.want(put(t, s, "bob"))
+	f.want(put(t, s, "ada"))
+	_, err := s.Erase(wait.Context(t), "ada")
+	check(t, err)
+	restartWhole(t, srv)
+	f.want(put(t, open(t, srv.URL(), runtime.StreamConfig{Archive: store}), "bob"))
+}
+
+// The records of other keys leave Redis after the follower's process has seen them.
+func TestAFollowerOfAKeyDoesNotNeedTheRecordsOfOtherKeys(t *testing.T) {
+	t.Parallel()
+	ctx, srv := wait.Context(t), redistest.Start(t)
+	cfg := runtime.StreamConfig{Archive: archivetest.NewMemory()}
+	writer := open(t, srv.URL(), cfg)
+	p := serve(t, srv.URL(), runtime.StreamConfig{ReadOnly: true})
+	reached, _ := p.buffer(srv, writer)
+	f := startFollowing(t, p.Key("ada"))
+	f.want(put(t, writer, "ada"))
+	reached(add(t, writer, 5)[4])
+	check(t, writer.Close(ctx))
+	cfg.Retention = evtlog.Keep{Last: 1, Exact: true}
+	writer = open(t, srv.URL(), cfg)
+	check(t, writer.Sweep(ctx))
+	restartWhole(t, srv)
+	f.want(put(t, open(t, srv.URL(), cfg), "ada"))
+}
+
+// A read needs the archive after a restart of Redis, but not after a new connection.
+func TestANewConnectionIsNotTakenForARestart(t *testing.T) {
+	t.Parallel()
+	onBoth(t, func(t *testing.T, url string) {
+		ctx := wait.Context(t)
+		addr, _, _ := strings.Cut(strings.TrimPrefix(url, "redis://"), "/")
+		proxy := faultproxy.Start(t, addr)
+		store := &countingWatermarks{Archive: archivetest.NewMemory()}
+		put(t, open(t, url, runtime.StreamConfig{}), "ada")
+		s := open(t, proxy.URL(), runtime.StreamConfig{Archive: store, ReadOnly: true})
+		_, err := s.End(ctx)
+		check(t, err)
+		before := store.calls.Load()
+		proxy.CutAll()
+		wait.For(t, "a new connection", func() bool {
+			_, err := s.End(ctx)
+			return err == nil
+		})
+		if store.calls.Load() != before {
+			t.Error("the archive was asked again")
+		}
+	})
+}
+
+type countingWatermarks struct {
+	archive.Archive
+	calls atomic.Int64
+}
+
+func (c *countingWatermarks) Watermark(ctx context.Context, stream evtlog.StreamName) (evtlog.ID, error) {
+	c.calls.Add(1)
+	return c.Archive.Watermark(ctx, stream)
 }

@@ -42,10 +42,10 @@ func (m *merge) backwardPage(high evtid.ID) (next evtid.ID, short bool, err erro
 	if err != nil {
 		return high, false, m.wrap("live stream", high, err)
 	}
-	if err := m.renewed(); err != nil {
+	whole, err := m.liveWholeAbove(high)
+	if err != nil {
 		return high, false, err
 	}
-	whole := m.whole.load()
 	if i := slices.IndexFunc(page, func(r evtlog.Record) bool { return !whole.Less(r.ID) }); i >= 0 {
 		page = page[:i] // the archive has the rest
 	}
@@ -56,6 +56,19 @@ func (m *merge) backwardPage(high evtid.ID) (next evtid.ID, short bool, err erro
 		high = lastID(page).Prev()
 	}
 	return high, !paging.Full(page, asked), nil
+}
+
+// liveWholeAbove returns the id above which a live page that was just read lacks no archived record.
+func (m *merge) liveWholeAbove(at evtid.ID) (evtid.ID, error) {
+	if m.arch != nil {
+		err := m.renewed()
+		return m.whole.load(), err
+	}
+	hole, err := m.live.Hole(m.ctx)
+	if err != nil {
+		return evtid.ID{}, m.wrap("what the live stream has lost", at, err)
+	}
+	return hole, nil
 }
 
 // below yields the records of the window below the live stream.

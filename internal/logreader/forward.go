@@ -92,6 +92,9 @@ func (m *merge) forwardLive(cursor evtid.ID) (next evtid.ID, last bool, err erro
 	if err != nil {
 		return cursor, false, m.wrap("live stream", cursor, err)
 	}
+	if err := m.checkHole(cursor, published); err != nil {
+		return cursor, false, err
+	}
 	last = !paging.Full(page, asked)
 	facts := liveFacts{cursor: cursor, to: m.to, proof: Proof{Published: published}}
 	if len(page) > 0 && page[0].ID == cursor {
@@ -104,6 +107,21 @@ func (m *merge) forwardLive(cursor evtid.ID) (next evtid.ID, last bool, err erro
 		return cursor, false, err
 	}
 	return evtid.Later(cursor, lastID(page)), last, nil
+}
+
+// checkHole returns an error if Redis has lost archived records above the cursor, and kept older ones.
+func (m *merge) checkHole(cursor, published evtid.ID) error {
+	if !cursor.Less(published) {
+		return nil
+	}
+	hole, err := m.live.Hole(m.ctx)
+	if err != nil {
+		return m.wrap("what the live stream has lost", cursor, err)
+	}
+	if !cursor.Less(hole) {
+		return nil
+	}
+	return &evtlog.UnreachableError{Stream: m.stream, After: cursor, To: evtid.Earlier(hole, m.to), Reason: reasonElsewhere}
 }
 
 func (m *merge) checkGap(f liveFacts, page []evtlog.Record) error {

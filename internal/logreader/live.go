@@ -24,6 +24,10 @@ type Live interface {
 	// if none ever has. It may be higher than the newest record that was removed.
 	Removed(ctx context.Context) (evtid.ID, error)
 
+	// Hole returns the newest archived record that the stream has lost while it kept older ones,
+	// or the zero ID. Below it, a record that is there proves nothing about the next one.
+	Hole(ctx context.Context) (evtid.ID, error)
+
 	// Page returns up to n records with after < id <= to in mint order. published is
 	// the archive's watermark as published in Redis, or the zero ID if none is. It is
 	// read after the records in the same pipeline, never before. A page of two or more

@@ -30,6 +30,20 @@ func (l *Log) Removed(ctx context.Context) (removed evtid.ID, err error) {
 	return removedOf(info, mark, published), err
 }
 
+// Hole returns the newest archived record that Redis has lost while it kept older ones, as after a
+// start from an old snapshot. It returns the zero ID if the archiver has found no such loss.
+func (l *Log) Hole(ctx context.Context) (evtid.ID, error) {
+	rewound, err := l.Rewound(ctx)
+	if err != nil || rewound.IsZero() {
+		return evtid.ID{}, err
+	}
+	newest, err := l.PageBefore(ctx, evtid.ID{}, rewound, 1)
+	if err != nil || len(newest) == 0 || newest[0].ID == rewound {
+		return evtid.ID{}, err
+	}
+	return rewound, nil
+}
+
 func removedOf(info StreamInfo, mark, published evtid.ID) evtid.ID {
 	removed := mark
 	if mark.IsZero() && info.EntriesAdded > info.Length {

@@ -199,3 +199,6 @@ func page(records []evtlog.Record) []evtlog.Record {
 	}
 	return out
 }
+
+// Hole returns the zero ID: no archiver marks the losses of this stream.
+func (l *MemoryLive) Hole(context.Context) (evtid.ID, error) { return evtid.ID{}, nil }
