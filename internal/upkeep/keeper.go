@@ -9,6 +9,7 @@ import (
 
 	"github.com/asynkron/protoactor-go/actor"
 
+	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/bucket"
@@ -133,5 +134,30 @@ func (k *keeper) expireRecords(ctx context.Context, s Stream) error {
 	if err != nil {
 		return err
 	}
-	return s.Archive.Drop(ctx, s.name(), archive.Floor{Deleted: through})
+	// The floor stays at or below the trim mark. The ids in between have no records, and would look
+	// like records that another program has trimmed, and that groups have missed.
+	mark, err := s.Redis.Trimmed(ctx)
+	if err != nil {
+		return err
+	}
+	through = evtid.Earlier(through, mark)
+	if !f.Deleted.Less(through) {
+		return nil
+	}
+	late, err := s.Redis.LateGroups(ctx)
+	if err != nil {
+		return err
+	}
+	if err := s.Archive.Drop(ctx, s.name(), archive.Floor{Deleted: through}); err != nil {
+		return err
+	}
+	for _, g := range late {
+		if g.Filled.IsZero() { // it reads from the oldest record that is left, and so meets no gap
+			s.Observer.Emit(evtlog.Lost{
+				Stream: s.name(), Group: g.Group, After: f.Deleted, To: through, Uncertain: true,
+				Reason: "they expired before the group had read its first record",
+			})
+		}
+	}
+	return nil
 }
