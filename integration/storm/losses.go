@@ -18,7 +18,7 @@ const (
 func lossesReported(f *facts) (found []violation) {
 	gone := f.gone()
 	for _, e := range gone {
-		if e.Reply == ok && !f.reportedByWriter(e) && !f.noTimeToReport(e) && !f.trimmedUnseen(e, gone) {
+		if e.Reply == ok && !f.reportedByWriter(e) && !f.noTimeToReport(e) && !f.trimmedUnseen(e, gone) && !f.leftToArchiver(e) {
 			found = append(found, violation{id: e.ID, body: e.Body, at: e.Ended, text: "it is gone, and " + e.By + " does not report the loss"})
 		}
 	}
@@ -46,6 +46,27 @@ func (f *facts) noTimeToReport(e entry) bool {
 	return limited && slices.ContainsFunc(f.faults, func(fault entry) bool {
 		return f.mayTake(fault, e) && !f.hadTime(e.By, twoChecks, fault.Ended, deadline)
 	})
+}
+
+// leftToArchiver reports whether Redis lost a record, and came back with older data before the writer's check. The
+// writer then finds its record, but the archive has passed it. So the archiver has to report it, unless it ends first.
+func (f *facts) leftToArchiver(e entry) bool {
+	for _, back := range f.faults {
+		if back.Since <= everything || !slices.ContainsFunc(f.faults, func(loss entry) bool {
+			return back.Since < loss.Ended && loss.Ended <= back.Began && f.mayTake(loss, e) && !f.hadTime(e.By, twoChecks, loss.Ended, back.Began)
+		}) {
+			continue
+		}
+		for by, exit := range f.exits {
+			if f.hasArchive(by) && back.Began < exit && !f.hadTime(by, twoChecks, back.Ended, exit) {
+				return true
+			}
+		}
+		if slices.ContainsFunc(f.losses, func(l entry) bool { return l.Group == "" && !l.Uncertain && l.holds(e.ID) }) {
+			return true
+		}
+	}
+	return false
 }
 
 // leftArchive reports whether the archive has dropped the records up to an id, and when it was last seen

@@ -215,6 +215,8 @@ func TestRules(t *testing.T) {
 		{"its writer ends after the check", then(gone("writer.1"), flush, exit("writer.1", 9*second)), everyLoss},
 		{"its writer is frozen until it ends", then(gone("writer.1"), flush, entry{What: faulted, Hits: "writer", Ended: 8 * second}, exit("writer.1", 9*second)), ""},
 		{"another process ends before the check", then(gone("writer.1"), flush, exit("keeper.1", 0)), everyLoss},
+		{"Redis comes back with it, and the archiver reports it", then(gone("writer.1"), flush, entry{What: faulted, Since: one.Began}, report("keeper.1")), ""},
+		{"Redis comes back with it, and no process reports it", then(gone("writer.1"), flush, entry{What: faulted, Since: one.Began}), everyLoss},
 		{"a loss is reported of what is there", then(entry{What: lost, To: one.ID}), trueLosses},
 		{"a doubt has no cause", then(doubt("writer.1")), trueLosses},
 		{"a loss is reported of nothing", then(flush, report("keeper.1")), trueLosses},
