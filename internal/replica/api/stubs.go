@@ -29,8 +29,9 @@ type Stubs struct {
 // NewStubs returns Stubs that connect within timeout. A nil conf means cleartext.
 func NewStubs(conf *tls.Config, timeout time.Duration) *Stubs {
 	t := &http.Transport{
-		DialContext:     (&net.Dialer{Timeout: min(timeout, time.Second)}).DialContext,
-		TLSClientConfig: conf, TLSHandshakeTimeout: timeout, ForceAttemptHTTP2: conf != nil,
+		DialContext: (&net.Dialer{Timeout: min(timeout, time.Second)}).DialContext,
+		// The transport changes its configuration at the first request, while raft uses the same one.
+		TLSClientConfig: conf.Clone(), TLSHandshakeTimeout: timeout, ForceAttemptHTTP2: conf != nil,
 		MaxIdleConnsPerHost: 16, IdleConnTimeout: 30 * time.Second, // nodes close them after 60 s
 	}
 	if conf == nil {
