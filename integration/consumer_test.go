@@ -169,13 +169,13 @@ func TestTrimmedPendingEntryComesFromTheArchive(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
 	store := openVolume(t)
-	_, log := oneStream(t, srv, runtime.StreamConfig{
-		Retention: evtlog.KeepLast(3), Durability: runtime.Commit, Archive: store,
-	})
+	writer, log := oneStream(t, srv, runtime.StreamConfig{}) // it trims nothing before the members have read
 	ids := appendN(t, log, 20)
+	stop(t, writer)
 	crashed(t, srv, "m1", 5)
 	crashed(t, srv, "dead", 5)
 	agePending(srv, "dead", ids[5:10])
+	_, log = oneStream(t, srv, runtime.StreamConfig{Retention: evtlog.KeepLast(3), Archive: store})
 	if err := log.Sweep(testContext(t)); err != nil {
 		t.Fatal(err)
 	}

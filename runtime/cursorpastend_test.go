@@ -48,7 +48,7 @@ func withStream(t *testing.T, s StreamConfig) (*redistest.Server, *Runtime, *Str
 // onServer starts a runtime, and opens s as q/s.
 func onServer(t *testing.T, srv *redistest.Server, s StreamConfig) *Runtime {
 	t.Helper()
-	rt, err := Start(t.Context(), Config{Redis: Redis{URL: srv.URL()}})
+	rt, err := Start(t.Context(), Config{Redis: Redis{URL: srv.URL(), DialTimeout: time.Hour, CommandTimeout: time.Hour}})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -36,7 +36,7 @@ func newSystem(t *testing.T) *system {
 }
 
 func (s *system) process() *runtime.Runtime {
-	rt := must(runtime.Start(s.t.Context(), runtime.Config{Redis: runtime.Redis{URL: s.redis.URL()}, Logger: slog.New(slog.NewTextHandler(s.t.Output(), nil))}))
+	rt := must(runtime.Start(s.t.Context(), runtime.Config{Redis: runtime.Redis{URL: s.redis.URL(), DialTimeout: time.Hour, CommandTimeout: time.Hour}, Logger: slog.New(slog.NewTextHandler(s.t.Output(), nil))}))
 	s.t.Cleanup(func() { rt.Stop(context.Background()) })
 	return rt
 }

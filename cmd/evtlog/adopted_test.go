@@ -156,7 +156,7 @@ type foreignWorld struct {
 func newForeignWorld(t *testing.T, name evtlog.StreamName, keep evtlog.Keep) foreignWorld {
 	t.Helper()
 	srv := redistest.Start(t, "--appendonly", "yes")
-	rt, err := fixture.Start(t.Context(), fixture.Process{
+	rt, err := fixture.StartForTest(t.Context(), fixture.Process{
 		Redis:   runtime.Redis{URL: srv.URL()},
 		Streams: []runtime.StreamConfig{{Name: name, Archive: archivetest.NewMemory(), Retention: keep}},
 	})
