@@ -44,7 +44,7 @@ func (w *world) allRead() bool {
 		return false
 	}
 	group, err := w.log.LiveGroup(w.t.Context(), testGroup)
-	return err == nil && !group.LastDelivered.Less(last) && !w.late() && w.redriven()
+	return err == nil && !group.Late && !group.LastDelivered.Less(last) && w.redriven()
 }
 
 // idleReader counts the reads of new entries that a member sends while it has nothing else to do.

@@ -28,7 +28,7 @@ func StartCluster(t testing.TB, n int, args ...string) *Cluster {
 		_, bus, _ := net.SplitHostPort(FreeAddr(t))
 		s := Start(t, append([]string{
 			"--cluster-enabled", "yes", "--cluster-port", bus, "--cluster-node-timeout", "1000",
-			"--cluster-replica-validity-factor", "0",
+			"--cluster-replica-validity-factor", "0", "--cluster-replica-no-failover", "yes",
 		}, args...)...)
 		buses[s] = bus
 		return s
@@ -40,8 +40,8 @@ func StartCluster(t testing.TB, n int, args ...string) *Cluster {
 	}
 	all := append(append([]*Server{}, c.Masters...), c.Replicas...)
 	for _, s := range all[1:] {
-		host, port, _ := net.SplitHostPort(s.Addr)
-		all[0].Do("CLUSTER", "MEET", host, port, buses[s])
+		meet(t, all[0], s, buses[s])
+		meet(t, s, all[0], buses[all[0]])
 	}
 	for i, replica := range c.Replicas {
 		id := c.Masters[i].Do("CLUSTER", "MYID")
@@ -62,7 +62,24 @@ func StartCluster(t testing.TB, n int, args ...string) *Cluster {
 	wait.For(t, "a complete cluster", complete) // with a short timeout, the nodes gossip quickly
 	c.SetNodeTimeout(15 * time.Second)
 	wait.For(t, "a complete cluster", complete)
+	for _, s := range all {
+		s.Do("CONFIG", "SET", "cluster-replica-no-failover", "no")
+	}
 	return c
+}
+
+// meet returns when one node knows another. A node forgets a handshake that takes longer than the node timeout.
+func meet(t testing.TB, node, other *Server, bus string) {
+	t.Helper()
+	id := other.Do("CLUSTER", "MYID")
+	host, port, _ := net.SplitHostPort(other.Addr)
+	wait.For(t, "two nodes to meet", func() bool {
+		known := node.Do("CLUSTER", "NODES")
+		if !strings.Contains(known, other.Addr+"@") {
+			node.Do("CLUSTER", "MEET", host, port, bus)
+		}
+		return strings.Contains(known, id)
+	})
 }
 
 // SetNodeTimeout sets how long a master may be silent before it is replaced. All servers must run.
