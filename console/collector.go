@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/internal/fresh"
+	"github.com/evtlog/evtlog/internal/staleness"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -230,7 +230,7 @@ func (c *collector) checkAt(s *stream) error {
 
 // verifyList removes the records that have left the log from a live list that is stale. stamp is older
 // than info. Rows that are still in Redis need no read, so the list works while the archive is away.
-func (c *collector) verifyList(ctx context.Context, s *stream, info runtime.StreamInfo, stamp fresh.Stamp) {
+func (c *collector) verifyList(ctx context.Context, s *stream, info runtime.StreamInfo, stamp staleness.Stamp) {
 	c.mu.Lock()
 	rows, due := s.newest, s.viewers > 0 && !s.newestStamp.Fresh()
 	c.mu.Unlock()

@@ -10,8 +10,8 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/fresh"
 	"github.com/evtlog/evtlog/internal/httpio"
+	"github.com/evtlog/evtlog/internal/staleness"
 )
 
 const (
@@ -66,10 +66,10 @@ func (c *console) live(w http.ResponseWriter, r *http.Request) {
 // view is what one open page has been sent.
 type view struct {
 	*collector
-	stream *stream     // nil is the list of all
-	after  int64       // the time of the last frame
-	newest evtid.ID    // the newest record of the live list
-	kept   fresh.Stamp // that of the live list when its ids were last sent
+	stream *stream         // nil is the list of all
+	after  int64           // the time of the last frame
+	newest evtid.ID        // the newest record of the live list
+	kept   staleness.Stamp // that of the live list when its ids were last sent
 	sent   map[string]string
 }
 

@@ -7,7 +7,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/fresh"
+	"github.com/evtlog/evtlog/internal/staleness"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -35,8 +35,8 @@ type stream struct {
 	shown      time.Time           // when newest got its last record
 	// copies is invalidated for each page that opens, because records may just have been erased. The
 	// stamps say when the log last had newest and letters.
-	copies                    fresh.Source
-	newestStamp, lettersStamp fresh.Stamp
+	copies                    staleness.Source
+	newestStamp, lettersStamp staleness.Stamp
 	viewers                   int
 	checked                   time.Time
 	silent                    bool    // the last sample has failed
@@ -52,7 +52,7 @@ func (s *stream) note(now time.Time, info runtime.StreamInfo) {
 	}
 	if sum < s.samples.at(now) || s.silent {
 		s.counter.doubted.Store(true)
-		s.newest, s.newestStamp = nil, fresh.Stamp{}
+		s.newest, s.newestStamp = nil, staleness.Stamp{}
 	}
 	s.silent = false
 	s.checked, s.length, s.oldest, s.last = now, info.Length, info.First, info.Last

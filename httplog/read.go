@@ -12,7 +12,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/fresh"
+	"github.com/evtlog/evtlog/internal/staleness"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -239,7 +239,7 @@ func (q *request) describe(page runtime.Page) {
 	if page.UpToDate {
 		head.Set("Stream-Up-To-Date", "true")
 	} else {
-		head.Set("Cache-Control", fmt.Sprintf("private, max-age=%d", fresh.MaxAge/time.Second))
+		head.Set("Cache-Control", fmt.Sprintf("private, max-age=%d", staleness.MaxAge/time.Second))
 		head.Add("Vary", "Authorization, Cookie")
 	}
 }

@@ -11,9 +11,9 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/fresh"
 	"github.com/evtlog/evtlog/internal/paging"
 	"github.com/evtlog/evtlog/internal/redislog"
+	"github.com/evtlog/evtlog/internal/staleness"
 	"github.com/evtlog/evtlog/internal/supervise"
 )
 
@@ -35,7 +35,7 @@ const (
 // liveStreams. It runs while there are followers.
 type liveReader struct {
 	client *redislog.Client
-	copies *fresh.Source
+	copies *staleness.Source
 	// ctx ends with the runtime.
 	ctx  context.Context
 	done sync.WaitGroup
@@ -51,7 +51,7 @@ type liveReader struct {
 type followed struct {
 	*liveStream
 	redis  *redislog.Log
-	copies *fresh.Source
+	copies *staleness.Source
 	// seen is the entry id after which the live reader waits. It is above top if the
 	// newest entry is one that no EVT id can name.
 	seen string
@@ -69,7 +69,7 @@ type followed struct {
 // Cluster, where the queues live on different servers.
 type liveReaders struct {
 	client *redislog.Client
-	copies *fresh.Source
+	copies *staleness.Source
 	// ctx ends with the runtime.
 	ctx context.Context
 
@@ -77,7 +77,7 @@ type liveReaders struct {
 	byGroup map[string]*liveReader
 }
 
-func newLiveReaders(ctx context.Context, client *redislog.Client, copies *fresh.Source) *liveReaders {
+func newLiveReaders(ctx context.Context, client *redislog.Client, copies *staleness.Source) *liveReaders {
 	return &liveReaders{client: client, copies: copies, ctx: ctx, byGroup: map[string]*liveReader{}}
 }
 

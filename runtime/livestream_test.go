@@ -7,8 +7,8 @@ import (
 	"testing/synctest"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/internal/fresh"
 	"github.com/evtlog/evtlog/internal/redislog"
+	"github.com/evtlog/evtlog/internal/staleness"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 )
 
@@ -37,7 +37,7 @@ func liveStreamCovers(t *testing.T) {
 		t.Errorf("before it began: %+v", v)
 	}
 	s.begin(at(5))
-	s.add(liveRecordsOf(6, 9, "x"), new(fresh.Source).Stamp())
+	s.add(liveRecordsOf(6, 9, "x"), new(staleness.Source).Stamp())
 	for _, c := range []struct {
 		cursor  uint64
 		covered bool
@@ -61,12 +61,12 @@ func TestLiveStreamKnowsWhereAKeyHasNoRecords(t *testing.T) {
 	s.begin(at(5))
 	child, leave := s.joinKey("ada")
 	defer leave()
-	s.add(liveRecordsOf(6, 8, "x"), fresh.Stamp{})
-	s.add([]evtlog.Record{{ID: at(9), Fields: []evtlog.Field{evtlog.F(evtlog.KeyField, "ada")}}}, fresh.Stamp{})
+	s.add(liveRecordsOf(6, 8, "x"), staleness.Stamp{})
+	s.add([]evtlog.Record{{ID: at(9), Fields: []evtlog.Field{evtlog.F(evtlog.KeyField, "ada")}}}, staleness.Stamp{})
 	if v := child.above(at(5)); v.covered || v.quietTo != at(9).Prev() {
 		t.Errorf("below a stale record: %+v", v)
 	}
-	s.add(liveRecordsOf(10, 12, "x"), fresh.Stamp{})
+	s.add(liveRecordsOf(10, 12, "x"), staleness.Stamp{})
 	s.begin(at(20))
 	if v := child.above(at(9)); v.quietTo != at(12) {
 		t.Errorf("after the key's last record: %+v", v)
@@ -80,7 +80,7 @@ func TestLiveStreamNotifies(t *testing.T) {
 	s := newLiveStream()
 	for what, change := range map[string]func(){
 		"begin": func() { s.begin(at(1)) },
-		"add":   func() { s.add(liveRecordsOf(2, 2, "x"), new(fresh.Source).Stamp()) },
+		"add":   func() { s.add(liveRecordsOf(2, 2, "x"), new(staleness.Source).Stamp()) },
 		"fail":  func() { s.fail(errors.New("away")) },
 	} {
 		v := s.above(at(1))
@@ -110,7 +110,7 @@ func liveStreamForgets(t *testing.T) {
 		held := s.above(at(0))
 		const records = liveRecords + 1
 		for n := uint64(1); n <= records; n++ {
-			s.add(liveRecordsOf(n, n, value), new(fresh.Source).Stamp())
+			s.add(liveRecordsOf(n, n, value), new(staleness.Source).Stamp())
 			if n == 3 {
 				held = s.above(at(0))
 			}
@@ -139,7 +139,7 @@ func liveReaderAtOne(t *testing.T, srv *redistest.Server) (s *followed, write fu
 	}
 	t.Cleanup(func() { _ = client.Close() })
 	log := client.Log("cm/feed")
-	s = &followed{liveStream: newLiveStream(), redis: log, copies: new(fresh.Source)}
+	s = &followed{liveStream: newLiveStream(), redis: log, copies: new(staleness.Source)}
 	write = func(n uint64) { srv.Do("XADD", log.Stream().Key(), at(n).Entry(), "id", at(n).String()) }
 	write(1)
 	for range 2 { // the first command makes a connection

@@ -1,4 +1,4 @@
-package fresh
+package staleness
 
 import (
 	"testing"

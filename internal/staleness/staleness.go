@@ -1,9 +1,9 @@
-// Package fresh decides whether records in memory may still be passed to a reader.
+// Package staleness decides whether records in memory may still be passed to a reader.
 //
 // Records leave the log by erasure, expiry, deletion and loss, and often through another process.
 // No message can reach every copy of them. So each copy has a [Stamp], and is stale after [MaxAge],
 // or at once if this process removes records. The holder of a stale copy reads the log again.
-package fresh
+package staleness
 
 import (
 	"sync/atomic"
