@@ -121,6 +121,8 @@ func TestFourWriterProcesses(t *testing.T) {
 	const processes = 4
 	limit, _ := soak(t, 3*time.Second)
 	srv := redistest.Start(t)
+	// An unanswered append below a stream's oldest entry stays uncertain: it may have been trimmed.
+	srv.Do("XADD", key, "1750000000000-0", "caller", "none")
 	random := random(t)
 	reports := make([]writerReport, processes)
 	var proxies []*faultproxy.Proxy
@@ -196,7 +198,12 @@ func checkWriters(t *testing.T, srv *redistest.Server, reports []writerReport) {
 	_, log := oneStream(t, srv, runtime.StreamConfig{})
 	next := map[string]int{}
 	numbers := map[int]string{}
-	records := collect(t, log, evtlog.Window{})
+	for _, report := range reports {
+		for _, err := range report.Errors {
+			t.Error(err)
+		}
+	}
+	records := collect(t, log, evtlog.Window{})[1:] // without the test's own entry
 	for i, r := range records {
 		if i > 0 && !records[i-1].ID.Less(r.ID) {
 			t.Fatalf("%s follows %s", r.ID, records[i-1].ID)
@@ -213,9 +220,6 @@ func checkWriters(t *testing.T, srv *redistest.Server, reports []writerReport) {
 	}
 	overtaken, longest := uint64(0), time.Duration(0)
 	for _, report := range reports {
-		for _, err := range report.Errors {
-			t.Error(err)
-		}
 		for caller, n := range report.Appended {
 			if next[caller] != n {
 				t.Errorf("%s appended %d records, %d are in the stream", caller, n, next[caller])
