@@ -92,7 +92,7 @@ func (s service) Watermark(ctx context.Context, req *connect.Request[pb.Watermar
 }
 
 func checkStream(name string) (evtlog.StreamName, error) {
-	if err := evtlog.StreamName(name).Check(); err != nil {
+	if err := evtlog.StreamName(name).CheckInArchive(); err != nil {
 		return "", fmt.Errorf("replica: %w: %w", api.ErrBadRequest, err)
 	}
 	return evtlog.StreamName(name), nil

@@ -149,7 +149,7 @@ func invalid(format string, args ...any) error {
 // for commits that another program sends. The error wraps archive.ErrCorrupt or
 // archive.ErrRejected.
 func (c Commit) Check() error {
-	if err := c.Stream.Check(); err != nil {
+	if err := c.Stream.CheckInArchive(); err != nil {
 		return fmt.Errorf("commit: %w: %w", archive.ErrRejected, err)
 	}
 	buf := getBuffer()
@@ -242,7 +242,7 @@ func Records(commits iter.Seq2[Commit, error], reverse bool) iter.Seq2[evtlog.Re
 // each record within evtlog.CheckSize. The error wraps archive.ErrRejected and names the
 // record.
 func CheckAppend(stream evtlog.StreamName, prev evtid.ID, records []evtlog.Record) error {
-	if err := stream.Check(); err != nil {
+	if err := stream.CheckInArchive(); err != nil {
 		return fmt.Errorf("archive: %w: %w", archive.ErrRejected, err)
 	}
 	if len(records) == 0 {

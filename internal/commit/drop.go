@@ -81,7 +81,7 @@ func ParseDrop(data []byte) (Drop, error) {
 	encoded, rest := cutBytes(rest)
 	f, ok := DecodeFloor(encoded)
 	d := Drop{Stream: evtlog.StreamName(name), Floor: f}
-	if err := d.Stream.Check(); err != nil {
+	if err := d.Stream.CheckInArchive(); err != nil {
 		return d, fmt.Errorf("archive: drop: %w: %w", archive.ErrRejected, err)
 	}
 	for ; ok && len(rest) >= keySpanSize; rest = rest[keySpanSize:] {
