@@ -17,6 +17,10 @@ type Guard struct {
 	IdempotencyKey string
 }
 
+// ErrIdempotencyMismatch means that the [Guard.IdempotencyKey] of an append was used for other
+// records. Nothing was written. Use a new key for each request.
+var ErrIdempotencyMismatch = errors.New("the idempotency key was used for other records")
+
 // ErrConflict is wrapped by every [*ConflictError].
 var ErrConflict = errors.New("the last record is not the expected one")
 

@@ -54,7 +54,7 @@ func idempotentAppends(ctx context.Context, e *env) (sample, error) {
 	var n atomic.Int64
 	return e.onStream(ctx, func(log *runtime.Stream) (sample, error) {
 		return e.called(e.scale(guardedAppends), guardedCallers, func() error {
-			_, err := log.AppendAtomic(ctx, evtlog.Guard{IdempotencyKey: strconv.FormatInt(n.Add(1), 10)}, fields)
+			_, _, err := log.AppendAtomic(ctx, evtlog.Guard{IdempotencyKey: strconv.FormatInt(n.Add(1), 10)}, fields)
 			return err
 		})
 	})
@@ -73,7 +73,7 @@ func conditionalAppends(ctx context.Context, e *env) (sample, error) {
 	return e.onStream(ctx, func(log *runtime.Stream) (sample, error) {
 		return e.called(e.scale(guardedAppends), guardedCallers, func() error {
 			m := <-free
-			id, err := log.Key(m.key).AppendAtomic(ctx, evtlog.Guard{IfLast: &m.last}, fields)
+			id, _, err := log.Key(m.key).AppendAtomic(ctx, evtlog.Guard{IfLast: &m.last}, fields)
 			free <- match{m.key, id}
 			return err
 		})

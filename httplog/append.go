@@ -41,11 +41,14 @@ func (h *Handler) append(w http.ResponseWriter, r *http.Request, log *runtime.St
 	// A client that goes away does not make the outcome uncertain.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), appendTimeout)
 	defer cancel()
-	id, err := appendAll(ctx, log, guard, batch)
+	id, repeated, err := appendAll(ctx, log, guard, batch)
 	if err != nil && !errors.Is(err, evtlog.ErrNotReplicated) {
 		return err
 	}
 	w.Header().Set("Stream-Next-Offset", id.String())
+	if repeated {
+		w.Header().Set("Idempotent-Replayed", "true")
+	}
 	if wait {
 		if err := log.WaitArchived(ctx, id); err != nil {
 			h.logFailure(r, err)
@@ -57,9 +60,10 @@ func (h *Handler) append(w http.ResponseWriter, r *http.Request, log *runtime.St
 }
 
 // appendAll appends all records or none. One record without a guard needs no script.
-func appendAll(ctx context.Context, log *runtime.Stream, guard evtlog.Guard, batch [][]evtlog.Field) (evtlog.ID, error) {
+func appendAll(ctx context.Context, log *runtime.Stream, guard evtlog.Guard, batch [][]evtlog.Field) (id evtlog.ID, repeated bool, err error) {
 	if len(batch) == 1 && guard == (evtlog.Guard{}) {
-		return log.Append(ctx, batch[0]...)
+		id, err = log.Append(ctx, batch[0]...)
+		return id, false, err
 	}
 	return log.AppendAtomic(ctx, guard, batch...)
 }

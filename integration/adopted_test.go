@@ -142,7 +142,8 @@ func TestAdoptedStreamInAllTiersOfACluster(t *testing.T) {
 		s, err := rt.Open(ctx, runtime.StreamConfig{Name: name, Archive: store, Retention: evtlog.KeepLast(1)})
 		must(s, err)
 		for _, key := range []string{"ada", "bob", "cy"} {
-			must(s.Key(key).AppendAtomic(ctx, evtlog.Guard{IfLast: &evtlog.ID{}, IdempotencyKey: "once"}, []evtlog.Field{evtlog.F("v", "")}))
+			id, _, err := s.Key(key).AppendAtomic(ctx, evtlog.Guard{IfLast: &evtlog.ID{}, IdempotencyKey: "once"}, []evtlog.Field{evtlog.F("v", "")})
+			must(id, err)
 		}
 		sweepTo(t, s, 1)
 		fail := func(context.Context, evtlog.Delivery) error { return errors.New("no") }

@@ -81,7 +81,8 @@ func (l *failovers) append(ctx context.Context, log *runtime.Stream, value strin
 	write := log.Append
 	if value[0]%2 == 1 { // every second caller
 		write = func(ctx context.Context, fields ...evtlog.Field) (evtid.ID, error) {
-			return log.AppendAtomic(ctx, evtlog.Guard{IdempotencyKey: value}, fields)
+			id, _, err := log.AppendAtomic(ctx, evtlog.Guard{IdempotencyKey: value}, fields)
+			return id, err
 		}
 	}
 	id, err := write(ctx, evtlog.F("v", value))

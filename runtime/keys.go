@@ -98,17 +98,18 @@ func (s *Stream) lastThrough(ctx context.Context, to evtlog.ID) (evtlog.ID, erro
 }
 
 // AppendAtomic appends all records or none, with no other record between them, if the guard holds.
-// It returns the id of the last one. It takes 1 to 500 records, of 1 MiB together.
+// It returns the id of the last one. It takes 1 to 500 records, of 1 MiB together. repeated is true
+// if an earlier append with the same IdempotencyKey has written the records, and this one nothing.
 //
 // Of all appends with the same key and IfLast, from any process, at most one succeeds. The others
 // return an [*evtlog.ConflictError]. IfLast needs the archive if the key's newest record is not in
 // Redis. The other errors are those of [Stream.Append]. With an IdempotencyKey it is safe to repeat
 // the call after any error, an [*evtlog.UncertainError] included. The repeat of an append that was
 // lost or erased since returns [evtlog.ErrNotArchived]: to write it again, use a new IdempotencyKey.
-func (s *Stream) AppendAtomic(ctx context.Context, guard evtlog.Guard, records ...[]evtlog.Field) (evtlog.ID, error) {
-	records, err := s.allWithKey(records)
+func (s *Stream) AppendAtomic(ctx context.Context, guard evtlog.Guard, records ...[]evtlog.Field) (id evtlog.ID, repeated bool, err error) {
+	records, err = s.allWithKey(records)
 	if err := cmp.Or(s.writable("append"), err); err != nil {
-		return evtlog.ID{}, err
+		return evtlog.ID{}, false, err
 	}
 	// The writer gets copies, because it may outlive this call.
 	if guard.IfLast != nil {

@@ -59,17 +59,17 @@ func ExampleStream_AppendAtomic() {
 	}
 	placed, paid := []evtlog.Field{evtlog.F("event", "placed")}, []evtlog.Field{evtlog.F("event", "paid")}
 	guard := evtlog.Guard{IfLast: &last, IdempotencyKey: "request-1"}
-	id, err := order.AppendAtomic(ctx, guard, placed, paid)
+	id, _, err := order.AppendAtomic(ctx, guard, placed, paid)
 	fmt.Println("first:", err)
 
-	again, err := order.AppendAtomic(ctx, guard, placed, paid)
-	fmt.Println("a repeat has the same id:", again == id, err)
+	again, repeated, err := order.AppendAtomic(ctx, guard, placed, paid)
+	fmt.Println("repeated:", repeated, "same id:", again == id, err)
 
-	_, err = order.AppendAtomic(ctx, evtlog.Guard{IfLast: &last}, placed)
+	_, _, err = order.AppendAtomic(ctx, evtlog.Guard{IfLast: &last}, placed)
 	fmt.Println("another request conflicts:", errors.Is(err, evtlog.ErrConflict))
 	// Output:
 	// first: <nil>
-	// a repeat has the same id: true <nil>
+	// repeated: true same id: true <nil>
 	// another request conflicts: true
 }
 

@@ -40,19 +40,20 @@ type Log interface {
 
 // AppendAtomic appends all records of a or none, as runtime.Stream documents it. a belongs to the
 // publisher from now on.
-func (p *Publisher) AppendAtomic(ctx context.Context, a *redislog.Atomic, log Log) (evtid.ID, error) {
+func (p *Publisher) AppendAtomic(ctx context.Context, a *redislog.Atomic, log Log) (id evtid.ID, repeated bool, err error) {
 	cost, err := p.checkAtomic(a.Records)
 	var overtaken overtakenReads
 	for err == nil {
-		var id evtid.ID
-		if id, err = p.attempt(ctx, a, cost); err != nil {
-			return id, err
+		id, err = p.attempt(ctx, a, cost)
+		if err != nil {
+			return id, !id.IsZero() && a.Outcome == redislog.Duplicate, err
 		}
 		switch a.Outcome {
 		case redislog.Written:
-			return id, nil
+			return id, false, nil
 		case redislog.Duplicate:
-			return p.confirmFirst(ctx, log, id)
+			id, err = p.confirmFirst(ctx, log, id)
+			return id, err == nil, err
 		case redislog.Conflict:
 			err = &evtlog.ConflictError{Stream: p.name, Key: a.Key, Expected: *a.IfLast, Last: a.At}
 		case redislog.Verify:
@@ -62,7 +63,7 @@ func (p *Publisher) AppendAtomic(ctx context.Context, a *redislog.Atomic, log Lo
 		case redislog.Behind:
 		}
 	}
-	return evtid.ID{}, err
+	return evtid.ID{}, false, err
 }
 
 // confirmFirst returns the id that Redis remembers for an idempotency key, unless its record is lost.

@@ -51,7 +51,7 @@ func TestAnAttemptThatArrivesAfterItsLookupIsVoid(t *testing.T) {
 		return delayedConn{c, &first}, err
 	}, nil)
 	run(t, p)
-	id, err := p.AppendAtomic(ctx, &redislog.Atomic{Records: make([]evtlog.Record, 2)}, nil)
+	id, _, err := p.AppendAtomic(ctx, &redislog.Atomic{Records: make([]evtlog.Record, 2)}, nil)
 	if info, _ := log.Info(ctx); err != nil || info.Length != 2 || info.Newest != id || p.Stats().Reconnects != 1 {
 		t.Errorf("%s, %v; the stream is %+v, the publisher %+v", id, err, info, p.Stats())
 	}

@@ -90,7 +90,7 @@ func (ms *matches) save(ctx context.Context, name string, m match, events []even
 		records = append(records, []evtlog.Field{data})
 		m.apply(e)
 	}
-	if m.last, err = ms.events.Key(name).AppendAtomic(ctx, evtlog.Guard{IfLast: &m.last}, records...); err != nil {
+	if m.last, _, err = ms.events.Key(name).AppendAtomic(ctx, evtlog.Guard{IfLast: &m.last}, records...); err != nil {
 		return err
 	}
 	if err := ms.events.WaitArchived(ctx, m.last); err != nil {

@@ -71,7 +71,7 @@ func (s service) save(ctx context.Context, request string, o order, e event) (or
 		return o, err
 	}
 	guard := evtlog.Guard{IfLast: &o.Version, IdempotencyKey: request}
-	version, err := s.orders.Key(o.ID).AppendAtomic(ctx, guard, []evtlog.Field{data})
+	version, _, err := s.orders.Key(o.ID).AppendAtomic(ctx, guard, []evtlog.Field{data})
 	if err != nil {
 		return o, err
 	}

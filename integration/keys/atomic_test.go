@@ -22,7 +22,7 @@ func TestGuards(t *testing.T) {
 		ctx := wait.Context(t)
 		s := open(t, url, runtime.StreamConfig{Archive: archivetest.NewMemory(), Retention: evtlog.Keep{Last: 1, Exact: true}})
 		once := func(s *runtime.Stream) evtlog.ID {
-			id, err := s.AppendAtomic(ctx, evtlog.Guard{IfLast: &none, IdempotencyKey: "x"}, event)
+			id, _, err := s.AppendAtomic(ctx, evtlog.Guard{IfLast: &none, IdempotencyKey: "x"}, event)
 			check(t, err)
 			return id
 		}
@@ -39,7 +39,7 @@ func TestGuards(t *testing.T) {
 		d := after(t, s.Key("a"), a)
 		wantRecords(t, s, a, b, c, d)
 
-		last, err := s.Key("a").AppendAtomic(ctx, evtlog.Guard{IfLast: &d}, slices.Repeat([][]evtlog.Field{event}, 500)...)
+		last, _, err := s.Key("a").AppendAtomic(ctx, evtlog.Guard{IfLast: &d}, slices.Repeat([][]evtlog.Field{event}, 500)...)
 		check(t, err)
 		wantConflict(t, s.Key("a"), d, last)
 		if stats := s.Stats(); stats.Appended != 504 || stats.Rejected != 0 {
@@ -53,7 +53,7 @@ func TestAnIdempotencyKeyEndsWithItsWindow(t *testing.T) {
 	onBoth(t, func(t *testing.T, url string) {
 		s := open(t, url, runtime.StreamConfig{IdempotencyWindow: 20 * time.Millisecond})
 		wait.For(t, "a second record", func() bool {
-			_, err := s.AppendAtomic(wait.Context(t), evtlog.Guard{IdempotencyKey: "x"}, event)
+			_, _, err := s.AppendAtomic(wait.Context(t), evtlog.Guard{IdempotencyKey: "x"}, event)
 			check(t, err)
 			return s.Stats().Appended >= 2 // it may lag behind the reply, and then skip 2
 		})
@@ -65,7 +65,7 @@ func TestBadArgumentsChangeNothing(t *testing.T) {
 	ctx, s := wait.Context(t), open(t, redistest.Start(t).URL(), runtime.StreamConfig{})
 	id := add(t, s, 1)[0]
 	try := func(s *runtime.Stream, records ...[]evtlog.Field) error {
-		_, err := s.AppendAtomic(ctx, evtlog.Guard{}, records...)
+		_, _, err := s.AppendAtomic(ctx, evtlog.Guard{}, records...)
 		return err
 	}
 	half := []evtlog.Field{evtlog.F("v", strings.Repeat("x", 1<<19))}
@@ -98,7 +98,7 @@ func TestAtTheMemoryLimitKeysAreReadAndAppendsRejected(t *testing.T) {
 	ids := add(t, a, 3)
 	srv.Do("CONFIG", "SET", "maxmemory", "1")
 	for _, guard := range []evtlog.Guard{{IfLast: &ids[2]}, {IfLast: &ids[2]}, {IdempotencyKey: "x"}} {
-		_, err := a.AppendAtomic(wait.Context(t), guard, event, event)
+		_, _, err := a.AppendAtomic(wait.Context(t), guard, event, event)
 		wantError(t, err, evtlog.ErrOutOfMemory)
 		wantRecords(t, a, ids...)
 	}
@@ -112,9 +112,9 @@ func TestAnOvertakenAppendGetsNewIDsUnlessItIsStrict(t *testing.T) {
 	add(t, strict, 1)
 	add(t, s, 1)
 	srv.Do("XADD", name.Key(), fmt.Sprint(time.Now().Add(time.Hour).UnixMilli()), "n", "1")
-	_, err := strict.Key("a").AppendAtomic(wait.Context(t), guard, event, event)
+	_, _, err := strict.Key("a").AppendAtomic(wait.Context(t), guard, event, event)
 	wantError(t, err, evtlog.ErrNonMonotonic)
-	id, err := s.Key("a").AppendAtomic(wait.Context(t), guard, event, event)
+	id, _, err := s.Key("a").AppendAtomic(wait.Context(t), guard, event, event)
 	check(t, err)
 	wantRecords(t, s.Key("a"), id.Prev(), id)
 }
@@ -131,12 +131,12 @@ func TestARepeatWaitsForReplicasLikeTheFirstAppend(t *testing.T) {
 	guard := evtlog.Guard{IdempotencyKey: "x"}
 	for range 2 {
 		s = open(t, srv.URL(), runtime.StreamConfig{Replicas: 1})
-		id, err := s.AppendAtomic(ctx, guard, event)
+		id, _, err := s.AppendAtomic(ctx, guard, event)
 		wantError(t, err, evtlog.ErrNotReplicated)
 		wantRecords(t, s, id)
 	}
 	replica.Resume()
-	wait.For(t, "the confirmation", func() bool { _, err := s.AppendAtomic(ctx, guard, event); return err == nil })
+	wait.For(t, "the confirmation", func() bool { _, _, err := s.AppendAtomic(ctx, guard, event); return err == nil })
 	if n := replica.Do("XLEN", name.Key()); n != ":1" {
 		t.Errorf("the replica has %s records", n)
 	}

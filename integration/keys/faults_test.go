@@ -53,14 +53,14 @@ func (r *race) write(ctx context.Context, t *testing.T, key *runtime.Stream, wri
 			guard.IdempotencyKey = request
 		}
 		record := []evtlog.Field{evtlog.F("request", request), evtlog.F("after", last.String())}
-		id, err := key.AppendAtomic(ctx, guard, record, record)
+		id, _, err := key.AppendAtomic(ctx, guard, record, record)
 		if conflict, ok := errors.AsType[*evtlog.ConflictError](err); ok {
 			last = conflict.Last
 		}
 		if id.IsZero() {
 			continue // verify checks that nothing was written
 		}
-		if again, err := key.AppendAtomic(ctx, guard, record); err == nil && again != id || n%2 == 0 && errors.Is(err, evtlog.ErrConflict) {
+		if again, _, err := key.AppendAtomic(ctx, guard, record); err == nil && again != id || n%2 == 0 && errors.Is(err, evtlog.ErrConflict) {
 			t.Errorf("the repeat of %s returns %s, %v", id, again, err)
 		}
 		r.requests.Store(request, id)
@@ -189,7 +189,7 @@ func TestIfLastDoesNotGuessWithoutTheArchive(t *testing.T) {
 	trimmed, live := after(t, s.Key("a"), none), after(t, s.Key("b"), none)
 	check(t, s.Sweep(ctx))
 	without := open(t, url, runtime.StreamConfig{})
-	_, err := without.Key("a").AppendAtomic(ctx, evtlog.Guard{IfLast: &none}, event)
+	_, _, err := without.Key("a").AppendAtomic(ctx, evtlog.Guard{IfLast: &none}, event)
 	wantError(t, err, evtlog.ErrUnreachable)
 	wantRecords(t, s, trimmed, live, after(t, without.Key("b"), live))
 }
@@ -224,7 +224,7 @@ func TestAnArchiveNeverEndsInsideAnAtomicAppend(t *testing.T) {
 		var clients sync.WaitGroup
 		for range 6 { // more than one run of the archiver
 			clients.Go(func() {
-				id, err := writer.AppendAtomic(ctx, evtlog.Guard{}, array...)
+				id, _, err := writer.AppendAtomic(ctx, evtlog.Guard{}, array...)
 				wantError(t, err, nil)
 				whole.Store(id, true)
 			})

@@ -108,14 +108,14 @@ func wantRecords(t *testing.T, s *runtime.Stream, want ...evtlog.ID) {
 
 func after(t *testing.T, s *runtime.Stream, last evtlog.ID) evtlog.ID {
 	t.Helper()
-	id, err := s.AppendAtomic(wait.Context(t), evtlog.Guard{IfLast: &last}, event)
+	id, _, err := s.AppendAtomic(wait.Context(t), evtlog.Guard{IfLast: &last}, event)
 	check(t, err)
 	return id
 }
 
 func wantConflict(t *testing.T, s *runtime.Stream, expected, last evtlog.ID) {
 	t.Helper()
-	_, err := s.AppendAtomic(wait.Context(t), evtlog.Guard{IfLast: &expected}, event, event)
+	_, _, err := s.AppendAtomic(wait.Context(t), evtlog.Guard{IfLast: &expected}, event, event)
 	if c, ok := errors.AsType[*evtlog.ConflictError](err); !ok || c.Last != last || c.Expected != expected {
 		t.Fatalf("got %v, want a conflict with %q", err, last)
 	}

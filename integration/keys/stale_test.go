@@ -462,7 +462,8 @@ func TestTheRepeatOfALostAppendIsAnError(t *testing.T) {
 	p := serve(t, srv.URL(), runtime.StreamConfig{Archive: store, Retention: evtlog.Keep{Last: 1, Exact: true}})
 	without := open(t, srv.URL(), runtime.StreamConfig{})
 	once := func(s *runtime.Stream, request string) (evtlog.ID, error) {
-		return s.Key("ada").AppendAtomic(ctx, evtlog.Guard{IdempotencyKey: request}, event)
+		id, _, err := s.Key("ada").AppendAtomic(ctx, evtlog.Guard{IdempotencyKey: request}, event)
+		return id, err
 	}
 	kept, err := once(p.Stream, "kept")
 	check(t, err)
@@ -506,14 +507,14 @@ func TestTheRepeatOfAnAppendToADeletedKeyOfRedisIsAnError(t *testing.T) {
 	t.Parallel()
 	ctx, srv := wait.Context(t), redistest.Start(t)
 	s, guard := open(t, srv.URL(), runtime.StreamConfig{}), evtlog.Guard{IdempotencyKey: "request"}
-	first, err := s.AppendAtomic(ctx, guard, event)
+	first, _, err := s.AppendAtomic(ctx, guard, event)
 	check(t, err)
 	srv.Do("XTRIM", name.Key(), "MAXLEN", "0")
-	if id, err := s.AppendAtomic(ctx, guard, event); id != first || err != nil {
+	if id, _, err := s.AppendAtomic(ctx, guard, event); id != first || err != nil {
 		t.Errorf("after a trim, which may be retention: %s, %v", id, err)
 	}
 	srv.Do("DEL", name.Key())
-	_, err = s.AppendAtomic(ctx, guard, event)
+	_, _, err = s.AppendAtomic(ctx, guard, event)
 	wantError(t, err, evtlog.ErrNotArchived)
 }
 
@@ -563,7 +564,7 @@ func TestIfLastReadsOldRecordsOnlyOnce(t *testing.T) {
 		overtake()
 		meanwhile = overtake
 	}
-	_, err := key.AppendAtomic(wait.Context(t), evtlog.Guard{IfLast: &last}, event)
+	_, _, err := key.AppendAtomic(wait.Context(t), evtlog.Guard{IfLast: &last}, event)
 	if c, ok := errors.AsType[*evtlog.ConflictError](err); !ok || c.Last != newer {
 		t.Errorf("got %v, want a conflict with %s", err, newer)
 	}
@@ -574,7 +575,7 @@ func TestIfLastEndsIfTrimsOvertakeEveryRead(t *testing.T) {
 	store := &slowByKey{Archive: archivetest.NewMemory()}
 	key, last, overtake := coldKey(t, store)
 	store.during = func(archive.Range) { overtake() }
-	_, err := key.AppendAtomic(wait.Context(t), evtlog.Guard{IfLast: &last}, event)
+	_, _, err := key.AppendAtomic(wait.Context(t), evtlog.Guard{IfLast: &last}, event)
 	if !errors.Is(err, evtlog.ErrUnavailable) || !strings.Contains(err.Error(), "keep them there for longer") {
 		t.Errorf("got %v", err)
 	}
@@ -645,7 +646,7 @@ func TestAProcessWithoutTheArchiveDoesNotReadPastWhatRedisHasLost(t *testing.T) 
 	wantError(t, err, evtlog.ErrUnreachable)
 	_, err = blind.Key("ada").Last(ctx)
 	wantError(t, err, evtlog.ErrUnreachable)
-	_, err = blind.Key("ada").AppendAtomic(ctx, evtlog.Guard{IfLast: &kept}, event)
+	_, _, err = blind.Key("ada").AppendAtomic(ctx, evtlog.Guard{IfLast: &kept}, event)
 	wantError(t, err, evtlog.ErrUnreachable)
 	_, err, _ = next()
 	wantError(t, err, evtlog.ErrUnreachable)

@@ -49,7 +49,7 @@ func (s *system) appendAtomic(ctx context.Context, e entry) entry {
 	for _, body := range e.bodies() {
 		records = append(records, fieldsOf(body))
 	}
-	at, err := s.stream(keyedStream).Key(e.Key).AppendAtomic(ctx, evtlog.Guard{IfLast: e.ifLast(), IdempotencyKey: e.Once}, records...)
+	at, _, err := s.stream(keyedStream).Key(e.Key).AppendAtomic(ctx, evtlog.Guard{IfLast: e.ifLast(), IdempotencyKey: e.Once}, records...)
 	e.Reply, e.ID = replyOf(err, at)
 	e.Text = text(err)
 	if conflict, is := errors.AsType[*evtlog.ConflictError](err); is {
