@@ -6,6 +6,8 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+
+	"github.com/evtlog/evtlog/internal/privateredis"
 )
 
 // privateKeep is the number of a stream's records that stay in a private Redis by default. It is
@@ -44,7 +46,7 @@ func (s *Server) redis(ctx context.Context) (url string, err error) {
 	case !s.cfg.private():
 		return s.cfg.Redis.URL, s.cfg.Data.CheckNoRedisFiles()
 	}
-	if s.private, err = s.cfg.Data.StartRedis(ctx, s.log); err != nil {
+	if s.private, err = privateredis.Start(ctx, privateredis.Config{Dir: s.cfg.Data.Redis(), Logger: s.log}); err != nil {
 		return "", err
 	}
 	return s.private.URL, nil

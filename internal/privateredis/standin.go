@@ -1,4 +1,4 @@
-package datadir
+package privateredis
 
 import (
 	"context"
@@ -9,8 +9,8 @@ import (
 	"github.com/evtlog/evtlog/internal/devredis"
 )
 
-// startEmbedded serves the stand-in on the socket.
-func (r *Redis) startEmbedded(socket string) error {
+// startStandIn serves the stand-in on the socket.
+func (r *Redis) startStandIn(socket string) error {
 	m, err := devredis.NewEmbedded()
 	if err != nil {
 		return err

@@ -1,4 +1,4 @@
-package datadir
+package privateredis
 
 import (
 	"log/slog"
@@ -15,9 +15,9 @@ import (
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 // start returns a function that sends a command to the directory's Redis.
-func start(t *testing.T, d Dir) func(command string) string {
+func start(t *testing.T, d string) func(command string) string {
 	t.Helper()
-	r, err := d.StartRedis(wait.Context(t), slog.New(slog.DiscardHandler))
+	r, err := Start(wait.Context(t), Config{Dir: d, Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -30,12 +30,12 @@ func start(t *testing.T, d Dir) func(command string) string {
 
 func TestServerIsPrivateAndComesBack(t *testing.T) {
 	t.Parallel()
-	d := Dir(filepath.Join(t.TempDir(), strings.Repeat("too long ", 15)))
-	if err := os.MkdirAll(d.redis(), 0o755); err != nil {
+	d := filepath.Join(t.TempDir(), strings.Repeat("too long ", 15))
+	if err := os.MkdirAll(d, 0o755); err != nil {
 		t.Fatal(err)
 	}
 	do := start(t, d)
-	if info, err := os.Stat(d.redis()); err != nil || info.Mode().Perm() != 0o700 {
+	if info, err := os.Stat(d); err != nil || info.Mode().Perm() != 0o700 {
 		t.Errorf("the directory: %v, %v", info, err)
 	}
 	if port := do(`EVAL "return tonumber(redis.call('INFO'):match('tcp_port:(%d+)'))" 0`); port != ":0" {
@@ -48,8 +48,8 @@ func TestServerIsPrivateAndComesBack(t *testing.T) {
 
 func TestOrphanIsReplaced(t *testing.T) {
 	t.Parallel()
-	d, orphan := Dir(t.TempDir()), &Redis{}
-	socket, err := orphan.prepare(d.redis())
+	d, orphan := t.TempDir(), &Redis{}
+	socket, err := orphan.prepare(d)
 	if err == nil {
 		orphan.Program, err = findProgram(t.Context())
 	}
@@ -57,7 +57,7 @@ func TestOrphanIsReplaced(t *testing.T) {
 		t.Fatal(err)
 	}
 	ended := make(chan error, 1)
-	go func() { ended <- orphan.run(t.Context(), d.redis()) }()
+	go func() { ended <- orphan.run(t.Context(), d) }()
 	wait.For(t, "the orphan", func() bool { reply, _ := send(socket, "SET k v"); return reply == "+OK\r\n" })
 	if reply := start(t, d)("EXISTS k"); reply != ":1" {
 		t.Errorf("the orphan's key: %s", reply)
@@ -71,7 +71,7 @@ func TestOldServerGivesWayToEmbedded(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Setenv("EVTLOG_REDIS_SERVER", old)
-	do := start(t, Dir(t.TempDir()))
+	do := start(t, t.TempDir())
 	if reply := do("*1\r\n$4\r\nPING"); reply != "+PONG" {
 		t.Fatal(reply)
 	}
