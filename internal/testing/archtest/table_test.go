@@ -133,8 +133,6 @@ var table = []row{
 	{path: "internal/testing/exampletest", may: []string{"internal/devredis", "internal/testing/wait"}},
 	{path: "examples/orders", may: []string{"..."}, third: []string{"github.com/ncruces/go-sqlite3"}, tests: []string{"github.com/tetratelabs/wazero"}},
 	{path: "examples/...", may: []string{"..."}},
-	// It shows that a member needs no more than a Redis client.
-	{path: "examples/lategroup", may: []string{"..."}, third: []string{redigo}},
 	{path: "cmd/...", may: []string{"..."}, third: []string{"github.com/tidwall/gjson", prometheus, "go.yaml.in/yaml/v3", "github.com/spf13/cobra", "github.com/knadh/koanf",
 		"github.com/lmittmann/tint", "github.com/jedib0t/go-pretty/v6", "golang.org/x/sys", "golang.org/x/term"},
 		tests: []string{"github.com/santhosh-tekuri/jsonschema/v6", redigo}},
@@ -151,7 +149,7 @@ func actorMay(more ...string) []string {
 // owners says which rows alone may name a module. It guards the table itself:
 // another row needs a reason here first.
 var owners = map[string][]string{
-	redigo:     {"internal/redisconn", "internal/redislog", "bench/...", "integration/storm", "examples/lategroup", "cmd/..."},
+	redigo:     {"internal/redisconn", "internal/redislog", "bench/...", "integration/storm", "cmd/..."},
 	raft:       {"archive/replica/...", "bench/..."},
 	raftStore:  {"archive/replica/...", "bench/..."},
 	protoactor: {"internal/supervise", "internal/activity", "internal/testing/supervisetest", "actors/internal/...", "actors/publisher", "actors/streamconsumer", "actors/retention", "actors/archiver", "internal/upkeep", "runtime"},
