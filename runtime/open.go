@@ -27,8 +27,14 @@ import (
 //
 // After an error nothing of the stream runs. An [*evtlog.ConfigError] names the rejected field.
 func (rt *Runtime) Open(ctx context.Context, cfg StreamConfig) (*Stream, error) {
+	if cfg.Archive == nil {
+		cfg.Archive = rt.cfg.Archive
+	}
 	if err := cfg.Check(); err != nil {
 		return nil, err
+	}
+	if rt.cfg.Host != nil {
+		cfg = rt.cfg.Host.Configure(cfg)
 	}
 	nodes, err := rt.system.Root().Start(context.WithoutCancel(ctx), supervise.Spec{Name: "stream/" + string(cfg.Name)})
 	if errors.Is(err, evtlog.ErrStopped) {

@@ -42,11 +42,15 @@ func (a Archive) withBucket(local archive.Archive) (archive.Archive, error) {
 	if a.Bucket == "" {
 		return local, nil
 	}
-	store, err := history.New(local, history.Config{Bucket: a.Bucket, UploadEvery: time.Duration(a.UploadEvery), Local: time.Duration(a.Local)})
+	store, err := history.New(local, a.history())
 	if err != nil {
 		return nil, fmt.Errorf("serve: archive: %w", err)
 	}
 	return store, nil
+}
+
+func (a Archive) history() history.Config {
+	return history.Config{Bucket: a.Bucket, UploadEvery: time.Duration(a.UploadEvery), Local: time.Duration(a.Local)}
 }
 
 // check returns the errors of open that show without a connection. It does not open a file,

@@ -1,18 +1,12 @@
 package server
 
 import (
-	"context"
 	"fmt"
 	"net/http"
-	"slices"
 	"strings"
 
 	"github.com/evtlog/evtlog/internal/privateredis"
 )
-
-// privateKeep is the number of a stream's records that stay in a private Redis by default. It is
-// small because a record may have 1 MiB, and because the embedded Redis slows down as it fills.
-const privateKeep = 1000
 
 // withData fills in the keys that Data stands for.
 func (c Config) withData() Config {
@@ -21,36 +15,23 @@ func (c Config) withData() Config {
 	}
 	defaultTo(&c.Archive.File, c.Data.Archive())
 	defaultTo(&c.Archive.Bucket, c.Data.History())
-	defaultTo(&c.Redis.URL, c.Data.RedisURL())
 	c.HTTP.Console = true
-	c.Streams = slices.Clone(c.Streams)
-	for i, s := range c.Streams {
-		if c.private() && !s.ReadOnly && s.keep().All() {
-			c.Streams[i].KeepLast = privateKeep
-		}
-	}
 	return c
 }
 
 // private reports whether the server runs a Redis of its own. The URL may also come from a
 // variable that was exported for the other commands.
-func (c Config) private() bool { return c.Data != "" && c.Redis.URL == c.Data.RedisURL() }
+func (c Config) private() bool { return c.Data != "" && c.Data.IsPrivate(c.Redis.URL) }
 
-func (s *Server) embedded() bool { return s.private != nil && s.private.Program == "" }
-
-// redis returns the URL of Redis. It starts a private one.
-func (s *Server) redis(ctx context.Context) (url string, err error) {
-	switch {
-	case s.cfg.Data == "":
-		return s.cfg.Redis.URL, nil
-	case !s.cfg.private():
-		return s.cfg.Redis.URL, s.cfg.Data.CheckNoRedisFiles()
+// private returns the server's own Redis, or nil.
+func (s *Server) private() *privateredis.Redis {
+	if s.directory == nil {
+		return nil
 	}
-	if s.private, err = privateredis.Start(ctx, privateredis.Config{Dir: s.cfg.Data.Redis(), Logger: s.log}); err != nil {
-		return "", err
-	}
-	return s.private.URL, nil
+	return s.directory.Private()
 }
+
+func (s *Server) embedded() bool { return s.private() != nil && s.private().Program == "" }
 
 // waitForArchive makes every append wait until its records are archived.
 func waitForArchive(streams http.Handler) http.Handler {
@@ -68,7 +49,7 @@ func (s *Server) Describe() string {
 	var b lines
 	fmt.Fprintf(&b, "serving %s\n\n", s.URL())
 	s.describeRedis(&b)
-	s.cfg.describeStreams(&b)
+	s.cfg.describeStreams(&b, s.embedded())
 	b.WriteString("\n")
 	if s.cfg.HTTP.Console {
 		b.add("console", "%s%s", s.URL(), consolePath)
@@ -78,8 +59,8 @@ func (s *Server) Describe() string {
 		b.add("append", `curl -d '{"hello":"world"}' %s/%s`, s.URL(), first.Name)
 	}
 	b.add("read", "evtlog replay %s --server %s", first.Name, s.URL())
-	if s.private != nil {
-		b.add("groups", "EVTLOG_REDIS_URL=%s (this user only)", s.private.URL)
+	if s.private() != nil {
+		b.add("groups", "EVTLOG_REDIS_URL=%s (this user only)", s.private().URL)
 	}
 	if s.health != nil {
 		b.add("metrics", "http://%s/metrics", s.health.address)
@@ -93,8 +74,8 @@ func (s *Server) describeRedis(b *lines) {
 		b.add("redis", "embedded, because no redis-server 7.0.5 or later is installed")
 		b.add("crash", "every record acknowledged over HTTP survives: the reply waits for the archive")
 		b.add("", "groups and idempotency keys end with this process; install redis-server to keep them")
-	case s.private != nil:
-		b.add("redis", "a private %s, with its append-only file in %s", s.private.Program, s.cfg.Data)
+	case s.private() != nil:
+		b.add("redis", "a private %s, with its append-only file in %s", s.private().Program, s.cfg.Data)
 		b.add("crash", "every acknowledged record survives, and so do the groups: each write is synced")
 	case s.cfg.Archive.configured():
 		b.add("redis", "%s", s.redisHosts)

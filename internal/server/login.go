@@ -10,7 +10,7 @@ import (
 // SetLogin makes new connections to Redis use the login of r. If r is wrong, or names other
 // hosts than the server started with, nothing changes.
 func (s *Server) SetLogin(r Redis) error {
-	if s.private != nil {
+	if s.private() != nil {
 		return nil
 	}
 	hosts, err := r.describe()

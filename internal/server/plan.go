@@ -8,7 +8,9 @@ import (
 
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/httplog"
+	"github.com/evtlog/evtlog/internal/datadir"
 	"github.com/evtlog/evtlog/internal/redislog"
+	"github.com/evtlog/evtlog/internal/timearg"
 )
 
 // Check validates the configuration and describes in words what Start will do. It
@@ -22,7 +24,7 @@ func (c Config) Check() (string, error) {
 	if err := s.load(); err != nil {
 		return "", err
 	}
-	redis, err := c.Redis.describe()
+	redis, err := c.describeRedis()
 	if err != nil {
 		return "", err
 	}
@@ -45,16 +47,27 @@ func (c Config) Check() (string, error) {
 	if c.Health.Listen != "off" {
 		b.add("health", "http://%s/readyz", c.Health.Listen)
 	}
-	if c.private() {
-		redis = "a private redis-server, or else the embedded one, at " + redis
-	}
 	b.add("redis", "%s", redis)
-	c.describeStreams(&b)
+	c.describeStreams(&b, c.Redis.URL == datadir.StandIn)
 	return b.String(), nil
 }
 
-func (c Config) describeStreams(b *lines) {
+func (c Config) describeRedis() (string, error) {
+	switch {
+	case !c.private():
+		return c.Redis.describe()
+	case c.Redis.URL == datadir.StandIn:
+		return "the stand-in, inside the server's process", nil
+	}
+	return "a private redis-server, or the stand-in if none is installed", nil
+}
+
+func (c Config) describeStreams(b *lines, standIn bool) {
 	for _, stream := range c.Streams {
+		if c.private() {
+			keep := datadir.PrivateDefaults(stream.config(nil), standIn).Retention
+			stream.KeepLast, stream.KeepFor = keep.Last, timearg.Duration(keep.For)
+		}
 		b.add("stream", "%s %s", stream.Name, stream.describe(c.Archive))
 		if stream.Expire > 0 {
 			b.add("expire", "%s deletes its records after %s", stream.Name, time.Duration(stream.Expire))
