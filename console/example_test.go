@@ -7,19 +7,18 @@ import (
 	"net/http"
 	"net/http/httptest"
 
-	"github.com/alicebob/miniredis/v2"
-
 	"github.com/evtlog/evtlog/console"
+	"github.com/evtlog/evtlog/internal/standin"
 	"github.com/evtlog/evtlog/runtime"
 )
 
 // A program mounts the console beside its own pages, and says who may change something.
 func Example() {
-	server, err := miniredis.Run() // your Redis
+	server, err := standin.Start() // your Redis
 	must(err)
 	defer server.Close()
 	ctx := context.Background()
-	rt, err := runtime.Start(ctx, runtime.Config{Redis: runtime.Redis{URL: "redis://" + server.Addr()}})
+	rt, err := runtime.Start(ctx, runtime.Config{Redis: runtime.Redis{URL: server.URL()}})
 	must(err)
 	defer func() { must(rt.Stop(ctx)) }()
 	_, err = rt.Open(ctx, runtime.StreamConfig{Name: "shop/orders"})

@@ -14,7 +14,7 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/devredis"
+	"github.com/evtlog/evtlog/internal/standin"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
 	"github.com/evtlog/evtlog/runtime"
 )
@@ -38,12 +38,12 @@ func Start(t testing.TB, cfg runtime.Config) *runtime.Runtime {
 	if time.Now().Year() == synctestYear {
 		t.Fatal("evtlogtest: a runtime waits on sockets, so it would hang in testing/synctest; call Start outside synctest.Test")
 	}
-	server, err := devredis.NewEmbedded()
+	server, err := standin.Start()
 	if err != nil {
 		t.Fatalf("evtlogtest: %v", err)
 	}
 	t.Cleanup(server.Close)
-	cfg.Redis = runtime.Redis{URL: "redis://" + server.Addr()}
+	cfg.Redis = runtime.Redis{URL: server.URL()}
 	var level slog.LevelVar
 	level.Set(slog.LevelError) // the start warns about the settings of the log in memory
 	defer level.Set(slog.LevelInfo)

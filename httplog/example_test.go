@@ -8,22 +8,21 @@ import (
 	"net/http/httptest"
 	"strings"
 
-	"github.com/alicebob/miniredis/v2"
-
 	"github.com/evtlog/evtlog/httplog"
+	"github.com/evtlog/evtlog/internal/standin"
 	"github.com/evtlog/evtlog/runtime"
 )
 
 // A program mounts the handler beside its own pages.
 func ExampleNew() {
-	server := miniredis.NewMiniRedis() // stands in for a Redis server here
-	if err := server.Start(); err != nil {
+	server, err := standin.Start() // stands in for a Redis server here
+	if err != nil {
 		panic(err)
 	}
 	defer server.Close()
 
 	ctx := context.Background()
-	rt, err := runtime.Start(ctx, runtime.Config{Redis: runtime.Redis{URL: "redis://" + server.Addr()}})
+	rt, err := runtime.Start(ctx, runtime.Config{Redis: runtime.Redis{URL: server.URL()}})
 	if err != nil {
 		panic(err)
 	}

@@ -9,7 +9,6 @@ import (
 
 	"github.com/evtlog/evtlog"
 	tiers "github.com/evtlog/evtlog/archive/history"
-	"github.com/evtlog/evtlog/internal/devredis"
 	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
@@ -105,18 +104,14 @@ func TestDeleteLeavesAKeyThatIsNoStream(t *testing.T) {
 	}
 }
 
-func TestAdoptedStreamOnTheStandIn(t *testing.T) {
+func TestAdoptedStreamIsReadByKey(t *testing.T) {
 	t.Parallel()
-	srv, err := devredis.NewEmbedded()
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(srv.Close)
+	srv := redistest.Start(t)
 	for range 3 {
-		_, _ = srv.XAdd("orders", "*", []string{"key", "ada"})
+		srv.Do("XADD", "orders", "*", "key", "ada")
 	}
 	cfg := runtime.StreamConfig{Name: "orders", Archive: openVolume(t), Retention: evtlog.KeepLast(1)}
-	orders := start(t, fixture.Process{Redis: runtime.Redis{URL: "redis://" + srv.Addr()}, Streams: []runtime.StreamConfig{cfg}}).Stream("orders")
+	orders := start(t, fixture.Process{Redis: runtime.Redis{URL: srv.URL()}, Streams: []runtime.StreamConfig{cfg}}).Stream("orders")
 	sweepTo(t, orders, 1)
 	if got := collect(t, orders.Key("ada"), evtlog.Window{}); len(got) != 3 {
 		t.Errorf("the key has %d records", len(got))

@@ -7,14 +7,14 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/internal/devredis"
+	"github.com/evtlog/evtlog/internal/standin"
 	"github.com/evtlog/evtlog/runtime"
 )
 
 // adasOrders returns a stream in memory with two records of the key "ada".
 func adasOrders(ctx context.Context) (orders *runtime.Stream, stop func()) {
-	server := orPanic(devredis.NewEmbedded())
-	rt := orPanic(runtime.Start(ctx, runtime.Config{Redis: runtime.Redis{URL: "redis://" + server.Addr()}}))
+	server := orPanic(standin.Start())
+	rt := orPanic(runtime.Start(ctx, runtime.Config{Redis: runtime.Redis{URL: server.URL()}}))
 	orders = orPanic(rt.Open(ctx, runtime.StreamConfig{Name: "shop/orders"}))
 	for _, event := range []string{"placed", "paid"} {
 		orPanic(orders.Append(ctx, evtlog.F("key", "ada"), orPanic(evtlog.Marshal(event))))

@@ -7,18 +7,18 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/internal/devredis"
+	"github.com/evtlog/evtlog/internal/standin"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
 	"github.com/evtlog/evtlog/runtime"
 )
 
 // openOrders opens a stream on stand-ins for Redis and the archive.
 func openOrders(ctx context.Context) (orders *runtime.Stream, stop func()) {
-	server, err := devredis.NewEmbedded()
+	server, err := standin.Start()
 	if err != nil {
 		panic(err)
 	}
-	rt, err := runtime.Start(ctx, runtime.Config{Redis: runtime.Redis{URL: "redis://" + server.Addr()}})
+	rt, err := runtime.Start(ctx, runtime.Config{Redis: runtime.Redis{URL: server.URL()}})
 	if err != nil {
 		panic(err)
 	}

@@ -10,8 +10,8 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/devredis"
 	"github.com/evtlog/evtlog/internal/redislog"
+	"github.com/evtlog/evtlog/internal/standin"
 	"github.com/evtlog/evtlog/internal/supervise"
 	"github.com/evtlog/evtlog/internal/testing/wait"
 )
@@ -154,13 +154,13 @@ func TestPanicIsContained(t *testing.T) {
 // A short outage of the handler uses up one attempt for each call, on the stand-in too.
 func TestAttemptsOnTheStandIn(t *testing.T) {
 	t.Parallel()
-	server, err := devredis.NewEmbedded()
+	server, err := standin.Start()
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(server.Close)
 	w := &world{t: t, stream: "cm/feed", minter: &evtid.Minter{}}
-	w.client = w.open(redislog.Config{URL: "redis://" + server.Addr()})
+	w.client = w.open(redislog.Config{URL: server.URL()})
 	w.log = w.client.Log(w.stream)
 	ids := w.append(20)
 	var j journal

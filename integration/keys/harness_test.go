@@ -11,7 +11,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/internal/devredis"
+	"github.com/evtlog/evtlog/internal/standin"
 	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
@@ -66,10 +66,10 @@ func onBoth(t *testing.T, test func(t *testing.T, url string)) {
 	})
 	t.Run("embedded", func(t *testing.T) {
 		t.Parallel()
-		m, err := devredis.NewEmbedded()
+		m, err := standin.Start()
 		check(t, err)
 		t.Cleanup(m.Close)
-		test(t, "redis://"+m.Addr())
+		test(t, m.URL())
 	})
 }
 

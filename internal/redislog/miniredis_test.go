@@ -11,7 +11,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/devredis"
+	"github.com/evtlog/evtlog/internal/standin"
 )
 
 // The stand-in serves demonstrations. What is tested here is that everything
@@ -19,12 +19,12 @@ import (
 
 func miniLog(t *testing.T) *Log {
 	t.Helper()
-	m, err := devredis.NewEmbedded()
+	m, err := standin.Start()
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(m.Close)
-	return openAt(t, Config{URL: "redis://" + m.Addr()}).Log(feed(t))
+	return openAt(t, Config{URL: m.URL()}).Log(feed(t))
 }
 
 func TestMiniredisStream(t *testing.T) {

@@ -25,8 +25,8 @@ type ServerInfo struct {
 	// Version is such as "7.0.15" or "Valkey 9.1.0", Mode "standalone" or "cluster",
 	// Role "master" or "slave".
 	Version, Mode, Role string
-	// Embedded is true for the stand-in, which has no version.
-	Embedded bool
+	// StandIn is true for the stand-in, which has no version.
+	StandIn bool
 	// Replicas is the number of connected replicas.
 	Replicas int64
 	// AppendOnly and AppendFsync are the settings of the append-only file, Save
@@ -111,7 +111,7 @@ func (l *Log) Time(ctx context.Context) (now time.Time, err error) {
 // describe puts the replies together.
 func describe(server, replication redisconn.Info, settings map[string]string) ServerInfo {
 	info := ServerInfo{
-		Version: server.Version(), Mode: server.Mode(), Embedded: server.Field("server_name") == "embedded",
+		Version: server.Version(), Mode: server.Mode(), StandIn: server.Field("server_name") == "stand-in",
 		Role: replication.Field("role"), Replicas: number(replication.Field("connected_slaves")),
 		AppendOnly: settings["appendonly"], AppendFsync: settings["appendfsync"], Save: settings["save"],
 		MaxMemory: number(settings["maxmemory"]), MaxMemoryPolicy: settings["maxmemory-policy"],
@@ -143,7 +143,7 @@ func warnings(i ServerInfo) []string {
 		bad  bool
 		text string
 	}{
-		{i.Version == "" && !i.Embedded, "the server does not report its version: check that it is Redis 7.0.5 or later, or Valkey"},
+		{i.Version == "" && !i.StandIn, "the server does not report its version: check that it is Redis 7.0.5 or later, or Valkey"},
 		{i.Role == "slave", "the server is a replica: appends are rejected there, point the URL at the primary"},
 		{i.AppendOnly == "no" && i.Save == "", "nothing is persisted: a restart of the server loses what is not archived; set appendonly yes"},
 		{strings.HasPrefix(i.MaxMemoryPolicy, "allkeys-") && i.MaxMemory != 0, fmt.Sprintf("maxmemory-policy %s evicts whole streams with their groups: set noeviction", i.MaxMemoryPolicy)},

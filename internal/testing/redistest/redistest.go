@@ -1,6 +1,6 @@
 // Package redistest starts a real redis-server for a test: on a free port, with
 // its own directory, killed and removed at the end. The variable EVTLOG_REDIS_SERVER
-// chooses another program, such as valkey-server.
+// chooses another program, such as valkey-server, or with the value "stand-in" the stand-in.
 package redistest
 
 import (
@@ -19,7 +19,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/evtlog/evtlog/internal/devredis"
 	"github.com/evtlog/evtlog/internal/freeport"
 	"github.com/evtlog/evtlog/internal/testing/wait"
 )
@@ -74,8 +73,7 @@ func startSentinel(t testing.TB) *Server {
 
 func start(t testing.TB, args func(s *Server, port string) []string) *Server {
 	t.Helper()
-	path, err := exec.LookPath(devredis.Binary())
-	if err != nil {
+	if err := Command().Err; err != nil {
 		t.Fatalf("redistest: %v; scripts/test.sh installs redis-server, and EVTLOG_REDIS_SERVER chooses another program", err)
 	}
 	dir, err := os.MkdirTemp("", "evtlog-redis-")
@@ -91,7 +89,7 @@ func start(t testing.TB, args func(s *Server, port string) []string) *Server {
 	for try := 0; ; try++ {
 		s.Addr = FreeAddr(t)
 		_, port, _ := net.SplitHostPort(s.Addr)
-		s.args = append([]string{path}, args(s, port)...)
+		s.args = args(s, port)
 		err := s.run()
 		if err == nil {
 			return s
@@ -225,7 +223,7 @@ func (s *Server) logFile() string { return filepath.Join(s.Dir, "redis.log") }
 // connect: another process could have taken the port, and would reply too.
 func (s *Server) run() error {
 	_ = os.Remove(s.logFile())
-	cmd := exec.Command(s.args[0], s.args[1:]...)
+	cmd := Command(s.args...)
 	// The server dies with the test process, even when that is killed.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	if err := cmd.Start(); err != nil {

@@ -1,0 +1,69 @@
+package redistest
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"os/signal"
+	"slices"
+	"syscall"
+
+	"github.com/evtlog/evtlog/internal/devredis"
+	"github.com/evtlog/evtlog/internal/standin"
+)
+
+// OnStandIn reports whether EVTLOG_REDIS_SERVER chooses the stand-in.
+func OnStandIn() bool { return devredis.Binary() == devredis.StandIn }
+
+// Command returns the command that runs the chosen server with the arguments of redis-server.
+// For the stand-in it runs this program again, as a process that can be killed and paused. That process
+// uses --port and --logfile, and ignores the other arguments: it has no files, no users and no replicas.
+func Command(args ...string) *exec.Cmd {
+	if !OnStandIn() {
+		return exec.Command(devredis.Binary(), args...)
+	}
+	path, err := os.Executable()
+	return &exec.Cmd{Path: path, Args: append([]string{devredis.StandIn}, args...), Err: err}
+}
+
+// init turns the process into the stand-in if Command has started it. So a test needs no TestMain.
+func init() {
+	if os.Args[0] != devredis.StandIn {
+		return
+	}
+	if err := serveStandIn(os.Args[1:]); err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		os.Exit(1)
+	}
+	os.Exit(0)
+}
+
+// serveStandIn serves until SIGTERM.
+func serveStandIn(args []string) error {
+	stop := make(chan os.Signal, 1)
+	signal.Notify(stop, syscall.SIGTERM)
+	if name := argument(args, "--logfile"); name != "" {
+		log, err := os.Create(name)
+		if err != nil {
+			return err
+		}
+		os.Stderr = log
+	}
+	server, err := standin.Listen("tcp", "127.0.0.1:"+argument(args, "--port"))
+	if err != nil {
+		return err
+	}
+	fmt.Fprintln(os.Stderr, "Ready to accept connections")
+	<-stop
+	server.Close()
+	return nil
+}
+
+// argument returns the word after name, or "".
+func argument(args []string, name string) string {
+	i := slices.Index(args, name)
+	if i < 0 || i+1 == len(args) {
+		return ""
+	}
+	return args[i+1]
+}
