@@ -63,7 +63,7 @@ func (rt *Runtime) newStream(parent context.Context, cfg StreamConfig, node *sup
 	s.dead = sync.OnceValue(s.newDeadStream)
 	if cfg.Archive != nil {
 		s.archiver = archiver.New(archiver.Config{
-			Stream: cfg.Name, Keep: cfg.Retention, Commit: cfg.Durability == Commit, Window: cfg.Durability.window(),
+			Stream: cfg.Name, Keep: cfg.Retention, Batch: cfg.Durability.batch(),
 			Activity: &s.activity, Observer: rt.cfg.Observer,
 		}, redis, cfg.Archive)
 	}
@@ -178,12 +178,12 @@ func (s *Stream) startWriter(ctx context.Context) error {
 	return s.start(ctx, s.writer.Spec())
 }
 
-func (s *Stream) committed(oldest, newest evtid.ID) {
+func (s *Stream) committed(oldest, newest evtid.ID, n int) {
 	s.losses.Committed(oldest) // a deletion can fall into a flush
 	s.losses.Committed(newest)
 	s.activity.Touch()
 	if s.archiver != nil {
-		s.archiver.Notify()
+		s.archiver.Notify(n)
 	}
 }
 

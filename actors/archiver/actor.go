@@ -75,10 +75,15 @@ func (a *Archiver) Spec() supervise.Spec {
 	}}
 }
 
-// Notify tells the archiver that a record was appended. It never blocks. It does nothing if
-// [Config.Commit] is false.
-func (a *Archiver) Notify() {
-	if a.cfg.Commit {
+// Notify counts n appended records, and has them archived once [Config.Batch] have gathered. It
+// never blocks.
+func (a *Archiver) Notify(n int) {
+	if a.cfg.Batch == 0 {
+		return
+	}
+	gathered := a.gathered.Add(int64(n))
+	if gathered >= int64(a.cfg.Batch) {
+		a.gathered.Store(0)
 		a.Hurry()
 	}
 }
@@ -89,6 +94,9 @@ func (a *Archiver) Hurry() {
 		c.Send(appended{})
 	}
 }
+
+// Active reports whether this process had the lease at its last check.
+func (a *Archiver) Active() bool { return a.active.Load() }
 
 // Sweep has the running actor archive all records that are in the stream now, and trim it. If
 // another process has just ended, Sweep waits until its lease expires.
@@ -114,7 +122,7 @@ func (a *Archiver) sweep(ctx context.Context) error { return a.pass(ctx, true) }
 // tick runs a regular pass. The actor may sleep only after a pass of its own has archived
 // everything: the holder of the lease may die.
 func (a *Archiver) tick(ctx context.Context) error {
-	err := a.pass(ctx, a.cfg.Commit)
+	err := a.pass(ctx, false)
 	if errors.Is(err, evtlog.ErrStandby) {
 		return a.stillAway(ctx)
 	}

@@ -77,7 +77,7 @@ func TestFaultAtEachStep(t *testing.T) {
 					return errCrash
 				}
 				w.arch.SetHook(func(context.Context, archivetest.Step) error { return step() })
-				a := w.archiver(Config{Keep: evtlog.KeepLast(20), Window: 10}, steppedLog{w.log, step})
+				a := w.archiver(Config{Keep: evtlog.KeepLast(20), Batch: 10}, steppedLog{w.log, step})
 				for range 3 {
 					_ = a.regularPass(t.Context())
 					w.append(15)

@@ -25,15 +25,15 @@ func TestPass(t *testing.T) {
 		cfg                      Config
 		appended, archived, left int
 	}{
-		{"less than a window", Config{Keep: evtlog.KeepLast(100), Window: 50}, 49, 0, 49},
-		{"a window", Config{Keep: evtlog.KeepLast(100), Window: 50}, 50, 50, 50},
-		{"less than a window, but some are to be trimmed", Config{Keep: evtlog.KeepLast(100), Window: 500}, 150, 150, 100},
-		{"commit", Config{Keep: evtlog.KeepLast(100), Commit: true}, 1, 1, 1},
-		{"keep everything", Config{Window: 50}, 1000, 1000, 1000},
+		{"less than a window", Config{Keep: evtlog.KeepLast(100), Batch: 50}, 49, 0, 49},
+		{"a window", Config{Keep: evtlog.KeepLast(100), Batch: 50}, 50, 50, 50},
+		{"less than a window, but some are to be trimmed", Config{Keep: evtlog.KeepLast(100), Batch: 500}, 150, 150, 100},
+		{"commit", Config{Keep: evtlog.KeepLast(100), Batch: 1}, 1, 1, 1},
+		{"keep everything", Config{Batch: 50}, 1000, 1000, 1000},
 		{"keep since", Config{Keep: evtlog.KeepSince(id(31).Time())}, 900, 900, 870},
 		{"keep for", Config{Keep: evtlog.KeepFor(time.Minute)}, 900, 900, 0},
 		{"keep for, by the clock of redis", Config{Keep: evtlog.KeepFor(time.Hour - 31*time.Millisecond)}, 900, 900, 870},
-		{"no stream", Config{Keep: evtlog.KeepLast(100), Commit: true}, 0, 0, 0},
+		{"no stream", Config{Keep: evtlog.KeepLast(100), Batch: 1}, 0, 0, 0},
 		{"a long backlog", Config{Keep: evtlog.KeepLast(10)}, 70_000, 70_000, 10},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -171,7 +171,7 @@ func TestForeignEntries(t *testing.T) {
 	w := newWorld(t)
 	w.server.Do("XADD", feed.Key(), "5-5", "made", "by hand")
 	w.append(100)
-	a := w.archiver(Config{Keep: evtlog.KeepLast(10), Commit: true}, nil)
+	a := w.archiver(Config{Keep: evtlog.KeepLast(10), Batch: 1}, nil)
 	for range 3 {
 		if err := a.regularPass(t.Context()); err != nil {
 			t.Fatal(err)
@@ -195,7 +195,7 @@ func TestTooLargeForAnArchive(t *testing.T) {
 	}
 	w.appended += 3
 	w.append(50)
-	a := w.archiver(Config{Keep: evtlog.KeepLast(10), Commit: true}, nil)
+	a := w.archiver(Config{Keep: evtlog.KeepLast(10), Batch: 1}, nil)
 	for range 3 {
 		if err := a.regularPass(t.Context()); err != nil {
 			t.Fatal(err)
@@ -219,7 +219,7 @@ func TestRedisComesBackWithOlderData(t *testing.T) {
 	if _, err := w.log.CreateGroup(t.Context(), "g", redislog.Head()); err != nil {
 		t.Fatal(err)
 	}
-	a := w.archiver(Config{Commit: true}, nil)
+	a := w.archiver(Config{Batch: 1}, nil)
 	if err := a.regularPass(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -286,7 +286,7 @@ func TestRefusedForGood(t *testing.T) {
 func TestWindowArchivesAQuietStream(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
-	a := w.archiver(Config{Window: 100}, nil)
+	a := w.archiver(Config{Batch: 100}, nil)
 	for round := range 2 {
 		w.append(70)
 		for pass := 1; pass <= 9; pass++ {

@@ -30,11 +30,11 @@ func run(t *testing.T, a *Archiver) (stop func()) {
 func TestCommit(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
-	a := w.archiver(Config{Commit: true, Every: time.Hour}, nil)
+	a := w.archiver(Config{Batch: 1, Every: time.Hour}, nil)
 	run(t, a)
 	for n := 1; n <= 20; n++ {
 		w.append(1)
-		a.Notify()
+		a.Notify(1)
 		wait.For(t, "archived", func() bool { return len(w.archived()) == n })
 	}
 }
@@ -44,7 +44,7 @@ func TestCommit(t *testing.T) {
 func TestOneOfTwoArchives(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
-	cfg := Config{Commit: true, Every: 50 * time.Millisecond}
+	cfg := Config{Batch: 1, Every: 50 * time.Millisecond}
 	first, second := w.archiver(cfg, nil), w.archiver(cfg, nil)
 	stop := run(t, first)
 	w.append(10)

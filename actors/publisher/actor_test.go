@@ -45,7 +45,7 @@ func TestAnIdleWriterHasNoConnection(t *testing.T) {
 func TestAPanicLosesNoAppend(t *testing.T) {
 	t.Parallel()
 	var inWriter atomic.Bool
-	b := benchOn(t, client(t, redistest.Start(t).URL()), publisher.Config{OnCommit: func(_, _ evtid.ID) {
+	b := benchOn(t, client(t, redistest.Start(t).URL()), publisher.Config{OnCommit: func(_, _ evtid.ID, _ int) {
 		if inWriter.Swap(false) {
 			panic("in the writer")
 		}
