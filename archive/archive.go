@@ -69,7 +69,7 @@ type Archive interface {
 // Range selects archived records with After < id <= To.
 type Range struct {
 	After evtid.ID
-	// To is the inclusive upper bound; zero means the watermark at the start.
+	// To is the inclusive upper bound; zero means the watermark once AtLeast is reached.
 	To evtid.ID
 	// AtLeast is the watermark that the archive must have reached before it is read. A node
 	// that is behind waits for it until the context ends, and then fails with ErrBehind.

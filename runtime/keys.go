@@ -119,7 +119,12 @@ func (s *Stream) AppendAtomic(ctx context.Context, guard evtlog.Guard, records .
 	for _, fields := range records {
 		a.Records = append(a.Records, evtlog.Record{Fields: slices.Clone(fields)})
 	}
-	return s.writer.AppendAtomic(ctx, a, guardLog{s})
+	id, repeated, err = s.writer.AppendAtomic(ctx, a, guardLog{s})
+	err = s.confirm(ctx, id, err)
+	if repeated && errors.Is(err, errRemoved) { // the publisher has ruled out a loss, so the record has expired
+		return id, true, nil
+	}
+	return id, repeated, err
 }
 
 // guardLog implements [publisher.Log].

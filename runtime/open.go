@@ -15,6 +15,7 @@ import (
 	"github.com/evtlog/evtlog/actors/retention"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/activity"
+	"github.com/evtlog/evtlog/internal/archivewait"
 	"github.com/evtlog/evtlog/internal/logreader"
 	"github.com/evtlog/evtlog/internal/lossdetector"
 	"github.com/evtlog/evtlog/internal/supervise"
@@ -66,6 +67,7 @@ func (rt *Runtime) newStream(parent context.Context, cfg StreamConfig, node *sup
 			Stream: cfg.Name, Keep: cfg.Retention, Batch: cfg.Durability.batch(),
 			Activity: &s.activity, Observer: rt.cfg.Observer,
 		}, redis, cfg.Archive)
+		s.waiters = &archivewait.Waiters{Archive: cfg.Archive, Stream: cfg.Name, Request: s.requestArchiving}
 	}
 	return s
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/activity"
+	"github.com/evtlog/evtlog/internal/archivewait"
 	"github.com/evtlog/evtlog/internal/logreader"
 	"github.com/evtlog/evtlog/internal/lossdetector"
 	"github.com/evtlog/evtlog/internal/redislog"
@@ -53,7 +54,8 @@ type shared struct {
 
 	newWriter sync.Once
 	writer    *publisher.Publisher
-	archiver  *archiver.Archiver // nil without an archive
+	archiver  *archiver.Archiver   // nil without an archive
+	waiters   *archivewait.Waiters // nil without an archive
 	losses    *lossdetector.Detector
 	sweep     func(ctx context.Context) error // nil if nothing trims the stream
 	activity  activity.Tracker
@@ -73,7 +75,8 @@ func (s *Stream) Name() evtlog.StreamName { return s.name }
 // Append appends one record and returns its id, the receipt. The fields keep
 // their order. None may be called "id", and at most one "data" or "key": see [evtlog.CheckFields].
 //
-// A nil error means committed, and so does an [*evtlog.NotReplicatedError], which
+// A nil error means committed: Redis has the record, and with [Commit] the archive has it, too.
+// So does an [*evtlog.NotReplicatedError], which
 // only [StreamConfig.Replicas] asks for: do not append the record again. An
 // [*evtlog.UncertainError] means that the outcome is not known yet: call [Stream.Resolve].
 // Any other error means that nothing was written: [*evtlog.RejectedError],
@@ -89,7 +92,8 @@ func (s *Stream) Append(ctx context.Context, fields ...evtlog.Field) (evtid.ID, 
 	if err := cmp.Or(s.writable("append"), err); err != nil {
 		return evtid.ID{}, err
 	}
-	return s.writer.Append(ctx, fields...)
+	id, err := s.writer.Append(ctx, fields...)
+	return id, s.confirm(ctx, id, err)
 }
 
 // AppendBatch appends records in their order, in as few round trips as it can.
@@ -102,7 +106,8 @@ func (s *Stream) AppendBatch(ctx context.Context, records [][]evtlog.Field) ([]e
 	if err := cmp.Or(s.writable("append"), err); err != nil {
 		return nil, err
 	}
-	return s.writer.AppendBatch(ctx, records)
+	receipts, err := s.writer.AppendBatch(ctx, records)
+	return receipts, s.confirmBatch(ctx, receipts, err)
 }
 
 // Announce appends a record with the field event and then fields, and publishes the
@@ -115,7 +120,8 @@ func (s *Stream) Announce(ctx context.Context, event string, fields ...evtlog.Fi
 	if err := cmp.Or(s.writable("announce"), err); err != nil {
 		return evtid.ID{}, err
 	}
-	return s.writer.Announce(ctx, event, fields...)
+	id, err := s.writer.Announce(ctx, event, fields...)
+	return id, s.confirm(ctx, id, err)
 }
 
 // Resolve returns the outcome of an uncertain append: nil if the record is in
@@ -126,7 +132,7 @@ func (s *Stream) Resolve(ctx context.Context, id evtid.ID) error {
 	if err := s.writable("resolve"); err != nil {
 		return err
 	}
-	return s.writer.Resolve(ctx, id)
+	return s.confirm(ctx, id, s.writer.Resolve(ctx, id))
 }
 
 // Read returns the records of w, from the archive and the live stream as one.

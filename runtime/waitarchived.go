@@ -2,29 +2,37 @@ package runtime
 
 import (
 	"context"
+	"errors"
 	"fmt"
-	"math/rand/v2"
 	"slices"
-	"sync"
 	"time"
 
-	"github.com/asynkron/protoactor-go/actor"
-
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/archive"
-	"github.com/evtlog/evtlog/internal/floor"
-	"github.com/evtlog/evtlog/internal/supervise"
+	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/archivewait"
 )
 
-// A caller that waits for the archive publishes the stream's name on one channel, to which each
-// archiving process subscribes. If that request is lost, the next regular pass archives the record.
+const (
+	// firstWaitCheck is the time after which a waiting caller checks that its record can still
+	// arrive. The time doubles after each check, up to lastWaitCheck.
+	firstWaitCheck = time.Second
+	lastWaitCheck  = 8 * time.Second
+	// stoppedWaitTimeout limits the last question to the archive after a stop.
+	stoppedWaitTimeout = time.Second
+)
+
+var (
+	errInNeither = errors.New("redis does not have the record, and the archive has not reached it")
+	errLost      = fmt.Errorf("%w: it has lost the record before it was archived; append it again", evtlog.ErrUnavailable)
+	errRemoved   = errors.New("the archive lacks the record, which redis has lost or which was erased or has expired since")
+)
 
 // WaitArchived returns nil once the archive has the record, which then survives the loss of Redis.
-// It asks the archiver, in whichever process, to archive at once, whatever the Durability.
+// It asks the archiver, in whichever process, to archive at once. With [Commit], each append does this.
 //
 // The error is [evtlog.ErrNotArchived] if the archive has passed the id without the record, and an
 // [*evtlog.ConfigError] if the stream has no archive. After any other error, call it again. Give
-// ctx a deadline: if Redis has lost the record, that shows only once a later one is archived.
+// ctx a deadline: WaitArchived waits for an archive that is away.
 func (s *Stream) WaitArchived(ctx context.Context, id evtlog.ID) error {
 	switch {
 	case s.archive == nil:
@@ -32,75 +40,130 @@ func (s *Stream) WaitArchived(ctx context.Context, id evtlog.ID) error {
 	case id.IsZero():
 		return bad("id", id, "the zero id names no record; pass the result of an append")
 	}
-	s.archiveSoon()
-	_ = s.redis.RequestArchiving(ctx)
-	err := evtlog.ErrNotArchived
-	for _, err = range floor.SkipGaps(ctx, s.archive, s.name, archive.Range{After: id.Prev(), To: id, AtLeast: id}) {
-		if err == nil {
-			return nil
-		}
-	}
-	return fmt.Errorf("runtime: wait for %s in the archive of %s: %w", id, s.name, err)
-}
-
-func (s *Stream) archiveSoon() {
-	if s.archives() {
-		s.activity.Touch()
-		s.archiver.Hurry()
-	}
-}
-
-// archiveRequests has the actor that receives the requests, while this process archives a stream.
-type archiveRequests struct {
-	mu      sync.Mutex
-	streams []*Stream
-	actors  []*supervise.Component // none or one
-}
-
-func (r *archiveRequests) join(ctx context.Context, s *Stream) (err error) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.streams = append(r.streams, s); len(r.actors) == 0 {
-		r.actors, err = s.rt.system.Root().Start(context.WithoutCancel(ctx), s.rt.archiveRequestsSpec())
-	}
-	return err
-}
-
-// leave may be called twice, and without join.
-func (r *archiveRequests) leave(ctx context.Context, s *Stream) (err error) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.streams = slices.DeleteFunc(r.streams, func(other *Stream) bool { return other == s }); len(r.streams) == 0 {
-		err = abort(ctx, r.actors...)
-		r.actors = nil
-	}
-	return err
-}
-
-func (rt *Runtime) archiveRequestsSpec() supervise.Spec {
-	return supervise.Spec{Name: "redis/archiverequests", New: func(self *supervise.Self) actor.Actor {
-		return actor.ReceiveFunc(func(c actor.Context) {
-			if _, ok := c.Message().(*actor.Started); ok {
-				self.Go(rt.receiveArchiveRequests)
-				self.Ready()
-			}
-		})
-	}}
-}
-
-// receiveArchiveRequests subscribes again after each failure, which only delays the waiting callers.
-func (rt *Runtime) receiveArchiveRequests(ctx context.Context) error {
-	var pause time.Duration
-	for attempt := -1; supervise.Wait(ctx, pause) == nil; {
-		began := time.Now()
-		err := rt.client.ArchiveRequests(ctx, func(name evtlog.StreamName) {
-			if s := rt.Stream(name); s != nil {
-				s.archiveSoon()
-			}
-		})
-		rt.cfg.Logger.Debug("the subscription to requests for archiving has ended", "error", err)
-		attempt = nextAttempt(attempt, pause, time.Since(began))
-		pause = reconnect.Delay(attempt, rand.Float64())
+	if err := s.awaitArchive(ctx, id)[0]; err != nil {
+		return fmt.Errorf("runtime: wait for %s in the archive of %s: %w", id, s.name, err)
 	}
 	return nil
+}
+
+// awaitArchive returns the result of an [archivewait.Ticket] for each id, or the reason why the wait has ended.
+func (s *Stream) awaitArchive(ctx context.Context, ids ...evtid.ID) []error {
+	tickets := make([]*archivewait.Ticket, len(ids))
+	for i, id := range ids {
+		tickets[i] = s.waiters.Add(id)
+	}
+	results := make([]error, 0, len(ids))
+	for i, t := range tickets {
+		if err := s.awaitTicket(ctx, t); err != nil {
+			s.waiters.Cancel(tickets[i:]...)
+			return append(results, slices.Repeat([]error{err}, len(ids)-i)...)
+		}
+		results = append(results, t.Err())
+	}
+	return results
+}
+
+// awaitTicket returns nil once t has its result, and otherwise the reason to give up.
+func (s *Stream) awaitTicket(ctx context.Context, t *archivewait.Ticket) error {
+	pause := firstWaitCheck
+	check := time.NewTimer(pause)
+	defer check.Stop()
+	stopped := s.ended.Done()
+	for {
+		select {
+		case <-t.Done():
+			return nil
+		case <-ctx.Done():
+			return s.withArchiverError(context.Cause(ctx))
+		case <-stopped:
+			if !s.archivedBeforeStop(ctx, t.ID) {
+				return s.withArchiverError(evtlog.ErrStopped)
+			}
+			stopped = nil
+		case <-check.C:
+			if s.inNeither(ctx, t.ID) {
+				return errInNeither
+			}
+			s.requestArchiving(ctx)
+			pause = min(2*pause, lastWaitCheck)
+			check.Reset(pause)
+		}
+	}
+}
+
+// withArchiverError adds the reason why this process fails to archive, if it does.
+func (s *Stream) withArchiverError(err error) error {
+	if cause := s.archiver.Err(); cause != nil {
+		return fmt.Errorf("%w: %w", err, cause)
+	}
+	return err
+}
+
+func (s *Stream) archivedBeforeStop(ctx context.Context, id evtid.ID) bool {
+	ctx, cancel := context.WithTimeout(ctx, stoppedWaitTimeout)
+	defer cancel()
+	w, err := s.archive.Watermark(ctx, s.name)
+	return err == nil && !w.Less(id)
+}
+
+// inNeither reports whether Redis has lost a record that the archive has not reached. On an idle
+// stream the archive would never pass it. Redis is asked first, because a trim follows the archiving.
+func (s *Stream) inNeither(ctx context.Context, id evtid.ID) bool {
+	live, _, err := s.redis.Page(ctx, id.Prev(), id, 1)
+	if err != nil || len(live) > 0 {
+		return false
+	}
+	w, err := s.archive.Watermark(ctx, s.name)
+	return err == nil && w.Less(id)
+}
+
+// inRedis reports whether the error of an append says that Redis has the record.
+func inRedis(err error) bool { return err == nil || errors.Is(err, evtlog.ErrNotReplicated) }
+
+// confirm returns the outcome of an append, given that of the publisher. With [Commit] it waits for the archive.
+func (s *Stream) confirm(ctx context.Context, id evtid.ID, err error) error {
+	if s.cfg.Durability != Commit || !inRedis(err) {
+		return err
+	}
+	if result := s.awaitArchive(ctx, id)[0]; result != nil {
+		return s.unconfirmed(ctx, id, result)
+	}
+	return err
+}
+
+// confirmBatch is confirm for the results of AppendBatch. It changes the receipts.
+func (s *Stream) confirmBatch(ctx context.Context, receipts []evtlog.Receipt, err error) error {
+	if s.cfg.Durability != Commit {
+		return err
+	}
+	var written []*evtlog.Receipt
+	var ids []evtid.ID
+	for i, r := range receipts {
+		if inRedis(r.Err) {
+			written = append(written, &receipts[i])
+			ids = append(ids, r.ID)
+		}
+	}
+	for i, result := range s.awaitArchive(ctx, ids...) {
+		if result == nil {
+			continue
+		}
+		written[i].Err = s.unconfirmed(ctx, ids[i], result)
+		if inRedis(err) {
+			err = fmt.Errorf("runtime: not all of %d records for %s are archived, see the receipts; the first: %w", len(receipts), s.name, written[i].Err)
+		}
+	}
+	return err
+}
+
+// unconfirmed returns the error of an append whose wait for the archive has failed with result.
+func (s *Stream) unconfirmed(ctx context.Context, id evtid.ID, result error) error {
+	if errors.Is(result, evtlog.ErrNotArchived) {
+		f, err := s.archive.Floor(ctx, s.name)
+		if err == nil && f.Dropped.Less(id) {
+			return &evtlog.RejectedError{Stream: s.name, ID: id, Err: errLost}
+		}
+		result = errRemoved
+	}
+	return &evtlog.UncertainError{Stream: s.name, ID: id, Err: fmt.Errorf("redis has accepted it, but the archive has not confirmed it: %w", result)}
 }

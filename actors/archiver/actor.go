@@ -98,6 +98,18 @@ func (a *Archiver) Hurry() {
 // Active reports whether this process had the lease at its last check.
 func (a *Archiver) Active() bool { return a.active.Load() }
 
+// Err returns the reason why the running actor fails to archive, or nil.
+func (a *Archiver) Err() error {
+	c := a.component.Load()
+	if c == nil {
+		return nil
+	}
+	if node := c.Node(); node.State == evtlog.Degraded {
+		return node.Err
+	}
+	return nil
+}
+
 // Sweep has the running actor archive all records that are in the stream now, and trim it. If
 // another process has just ended, Sweep waits until its lease expires.
 //

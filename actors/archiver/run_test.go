@@ -26,7 +26,7 @@ func run(t *testing.T, a *Archiver) (stop func()) {
 	return stop
 }
 
-// With Commit each record is archived after its append, without waiting for the next pass.
+// With a batch of one, each record is archived after its append, without waiting for the next pass.
 func TestCommit(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
@@ -36,6 +36,27 @@ func TestCommit(t *testing.T) {
 		w.append(1)
 		a.Notify(1)
 		wait.For(t, "archived", func() bool { return len(w.archived()) == n })
+	}
+}
+
+// The append that completes a batch has it archived, without waiting for the next pass.
+func TestBatchCounts(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	a := w.archiver(Config{Batch: 50, Every: time.Hour}, nil)
+	run(t, a)
+	if err := a.Sweep(t.Context()); err != nil { // the first pass has ended
+		t.Fatal(err)
+	}
+	for batches := range 3 {
+		w.append(49)
+		a.Notify(49)
+		if a.notified.Load() || len(w.archived()) != 50*batches {
+			t.Fatalf("batch %d is archived before it is complete", batches)
+		}
+		w.append(1)
+		a.Notify(1)
+		wait.For(t, "the batch", func() bool { return len(w.archived()) == 50*(batches+1) })
 	}
 }
 

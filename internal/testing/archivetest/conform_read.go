@@ -112,7 +112,7 @@ func (c *conform) atLeastWaits() {
 	}
 	done := make(chan reply, 1)
 	go func() {
-		got, err := c.read(c.ctx, c.stream, archive.Range{After: ID(2), To: ID(5), AtLeast: ID(5)})
+		got, err := c.read(c.ctx, c.stream, archive.Range{After: ID(2), AtLeast: ID(5)})
 		done <- reply{got, err}
 	}()
 	// One that does not reach it, one that does.
@@ -123,7 +123,7 @@ func (c *conform) atLeastWaits() {
 		if a.err != nil {
 			c.Fatalf("Read failed although the watermark was reached: %v", a.err)
 		}
-		if why := differ(a.got, Records(3, 5)); why != "" {
+		if why := differ(a.got, Records(3, 6)); why != "" {
 			c.Fatalf("Read that had to wait for the watermark: %s", why)
 		}
 	case <-c.ctx.Done():

@@ -67,6 +67,7 @@ var table = []row{
 	{path: "archive", may: []string{".", "evtid", "internal/atomicids"}},
 	{path: "internal/logreader", may: []string{".", "evtid", "internal/floor", "archive", "internal/paging"}},
 	{path: "internal/testing/archivetest", may: []string{".", "evtid", "internal/floor", "archive", "internal/commit", "internal/logreader"}},
+	{path: "internal/archivewait", may: []string{".", "evtid", "archive", "internal/floor"}},
 	{path: "internal/floor", may: []string{".", "evtid", "archive"}},
 	{path: "internal/commit", may: []string{".", "evtid", "internal/atomicids", "archive"}, third: []string{"github.com/klauspost/compress/zstd"}, pure: true},
 	{path: "archive/volume", may: []string{"archive", "internal/logfile"}},
@@ -97,7 +98,7 @@ var table = []row{
 	{path: "internal/upkeep", may: actorMay("archive", "internal/bucket"), third: []string{protoactor}},
 	{path: "internal/lossdetector", may: actorMay("archive", "internal/paging")},
 
-	{path: "runtime", may: []string{".", "evtid", "internal/floor", "internal/staleness", "internal/paging", "keyspace", "internal/feed", "internal/redislog", "archive", "internal/logreader",
+	{path: "runtime", may: []string{".", "evtid", "internal/archivewait", "internal/floor", "internal/staleness", "internal/paging", "keyspace", "internal/feed", "internal/redislog", "archive", "internal/logreader",
 		"internal/supervise", "internal/activity", "actors/publisher", "actors/streamconsumer", "actors/retention", "actors/archiver", "internal/lossdetector", "internal/bucket", "internal/upkeep"}, third: []string{protoactor}},
 	{path: "internal/httpio"},
 	{path: "httplog", may: []string{".", "evtid", "internal/staleness", "internal/httpio", "internal/recordjson", "internal/timearg", "archive", "runtime"}, third: []string{"github.com/standard-webhooks/standard-webhooks/libraries"}},

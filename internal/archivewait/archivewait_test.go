@@ -1,0 +1,155 @@
+package archivewait
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/archive"
+	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/testing/archivetest"
+)
+
+const stream = "q/s"
+
+// world runs in a bubble, which fails the test if a reader outlives its tickets.
+type world struct {
+	*Waiters
+	t     *testing.T
+	store *archivetest.Memory
+	reads atomic.Int64
+}
+
+func inWorld(t *testing.T, test func(w *world)) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w := &world{t: t, store: archivetest.NewMemory()}
+		w.Waiters = &Waiters{Archive: w.store, Stream: stream, Request: func(context.Context) { w.reads.Add(1) }}
+		test(w)
+	})
+}
+
+// id returns the id of a millisecond.
+func id(ms int) evtid.ID {
+	id, _ := evtid.Before(time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC).Add(time.Duration(ms) * time.Millisecond))
+	return id
+}
+
+func (w *world) add(ms ...int) (tickets []*Ticket) {
+	for _, n := range ms {
+		tickets = append(tickets, w.Add(id(n)))
+		synctest.Wait()
+	}
+	return tickets
+}
+
+func (w *world) archive(ms ...int) {
+	w.t.Helper()
+	var records []evtlog.Record
+	for _, n := range ms {
+		records = append(records, evtlog.Record{ID: id(n)})
+	}
+	prev, _ := w.store.Watermark(w.t.Context(), stream)
+	if _, err := w.store.Append(w.t.Context(), stream, prev, records); err != nil {
+		w.t.Fatal(err)
+	}
+	synctest.Wait()
+}
+
+var errWaiting = errors.New("still waiting")
+
+func (w *world) want(tickets []*Ticket, results ...error) {
+	w.t.Helper()
+	for i, t := range tickets {
+		got := errWaiting
+		select {
+		case <-t.Done():
+			got = t.Err()
+		default:
+		}
+		if !errors.Is(got, results[i]) {
+			w.t.Errorf("ticket %d: %v, want %v", i, got, results[i])
+		}
+	}
+}
+
+func TestWaitersOfOneCommitShareOneRead(t *testing.T) {
+	inWorld(t, func(w *world) {
+		tickets := w.add(1, 4, 2, 2, 7, 6)
+		w.archive(1, 2, 3, 4)
+		w.want(tickets, nil, nil, nil, nil, errWaiting, errWaiting)
+		w.archive(5, 6, 7)
+		w.want(tickets[4:], nil, nil)
+		if n := w.reads.Load(); n != 2 {
+			t.Errorf("%d reads for two commits", n)
+		}
+	})
+}
+
+func TestTheWatermarkIsNoProof(t *testing.T) {
+	inWorld(t, func(w *world) {
+		tickets := w.add(1, 2, 3, 4, 5, 6)
+		w.archive(2, 4)
+		w.want(tickets[:4], evtlog.ErrNotArchived, nil, evtlog.ErrNotArchived, nil)
+		if err := w.store.Drop(t.Context(), stream, archive.Floor{Deleted: id(9)}); err != nil {
+			t.Fatal(err)
+		}
+		synctest.Wait()
+		w.want(tickets[4:], evtlog.ErrNotArchived, evtlog.ErrNotArchived)
+	})
+}
+
+func TestARecordThatNeverComesDelaysNoOlderOne(t *testing.T) {
+	inWorld(t, func(w *world) {
+		tickets := w.add(9, 2)
+		w.archive(1, 2)
+		w.want(tickets, errWaiting, nil)
+		w.Cancel(tickets...)
+	})
+}
+
+func TestACancelledTicketLeavesItsReaderToTheOthers(t *testing.T) {
+	inWorld(t, func(w *world) {
+		tickets := w.add(1, 2)
+		w.Cancel(tickets[0])
+		w.archive(1, 2)
+		w.want(tickets, errWaiting, nil)
+	})
+}
+
+func TestAReaderDoesNotScanToADistantRecord(t *testing.T) {
+	inWorld(t, func(w *world) {
+		var read atomic.Int64
+		w.store.SetHook(func(_ context.Context, step archivetest.Step) error {
+			if step == archivetest.BeforeRecord {
+				read.Add(1)
+			}
+			return nil
+		})
+		tickets := w.add(1, 5000)
+		w.archive(1, 2, 3, 4, 5000)
+		w.want(tickets, nil, nil)
+		if n := read.Load(); n != 2 {
+			t.Errorf("%d records were read for two tickets", n)
+		}
+	})
+}
+
+func TestAFailedReadIsNoAbsence(t *testing.T) {
+	inWorld(t, func(w *world) {
+		tickets := w.add(1, 2)
+		away := errors.New("away")
+		w.store.SetHook(func(_ context.Context, step archivetest.Step) error {
+			if step == archivetest.BeforeRecord {
+				return away
+			}
+			return nil
+		})
+		w.archive(1, 2)
+		w.want(tickets, away, away)
+	})
+}

@@ -1,0 +1,151 @@
+package runtime
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"testing"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/archive"
+	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/testing/archivetest"
+	"github.com/evtlog/evtlog/internal/testing/wait"
+)
+
+// waysToAppend return the id of the newest record that they append.
+var waysToAppend = map[string]func(context.Context, *Stream) (evtid.ID, error){
+	"Append":   func(ctx context.Context, s *Stream) (evtid.ID, error) { return s.Append(ctx, evtlog.F("n", "1")) },
+	"Announce": func(ctx context.Context, s *Stream) (evtid.ID, error) { return s.Announce(ctx, "paid") },
+	"AppendAtomic": func(ctx context.Context, s *Stream) (evtid.ID, error) {
+		id, _, err := s.Key("ada").AppendAtomic(ctx, evtlog.Guard{}, nil, nil)
+		return id, err
+	},
+	"AppendBatch": func(ctx context.Context, s *Stream) (evtid.ID, error) {
+		receipts, err := s.AppendBatch(ctx, make([][]evtlog.Field, 3))
+		if len(receipts) == 0 || (err == nil) != (receipts[2].Err == nil) {
+			return evtid.ID{}, errors.New("the receipts do not agree with the error")
+		}
+		return receipts[2].ID, err
+	},
+}
+
+func wantInArchive(t *testing.T, store archive.Archive, what string, id evtid.ID, err error) {
+	t.Helper()
+	if err != nil {
+		t.Errorf("%s: %v", what, err)
+		return
+	}
+	for range store.Read(t.Context(), "q/s", archive.Range{After: id.Prev(), To: id}) {
+		return
+	}
+	t.Errorf("%s has returned %s, which the archive lacks", what, id)
+}
+
+func TestCommitReturnsOnceTheArchiveHasTheRecord(t *testing.T) {
+	t.Parallel()
+	cfg := StreamConfig{Archive: archivetest.NewMemory(), Durability: Commit}
+	srv, _, first := withStream(t, cfg)
+	second := onServer(t, srv, cfg).Stream("q/s") // only one of the two archives
+	ctx := wait.Context(t)
+	var callers sync.WaitGroup
+	for _, s := range []*Stream{first, second} {
+		for name, appendTo := range waysToAppend {
+			callers.Go(func() {
+				for range 15 {
+					id, err := appendTo(ctx, s)
+					wantInArchive(t, cfg.Archive, name, id, err)
+				}
+			})
+		}
+	}
+	callers.Wait()
+}
+
+// beginAppend returns once the first append to s waits for the archive.
+func beginAppend(ctx context.Context, t *testing.T, s *Stream, way string) (outcome <-chan error) {
+	t.Helper()
+	waiting := make(chan struct{})
+	signal := sync.OnceFunc(func() { close(waiting) })
+	s.waiters.Request = func(context.Context) { signal() }
+	done := make(chan error, 1)
+	go func() {
+		_, err := waysToAppend[way](ctx, s)
+		done <- err
+	}()
+	wait.Receive(t, "the wait for the archive", waiting)
+	return done
+}
+
+// rejectAppends makes the archive fail like one on a full disk.
+func rejectAppends(store *archivetest.Memory) {
+	store.SetHook(func(_ context.Context, step archivetest.Step) error {
+		if step == archivetest.BeforeAppend {
+			return errArchiveAway
+		}
+		return nil
+	})
+}
+
+func wantUncertain(t *testing.T, outcome <-chan error) *evtlog.UncertainError {
+	t.Helper()
+	err := wait.Receive(t, "the outcome", outcome)
+	uncertain, ok := errors.AsType[*evtlog.UncertainError](err)
+	if !ok {
+		t.Fatalf("the outcome is %v, want an uncertain one", err)
+	}
+	return uncertain
+}
+
+func TestCommitIsUncertainWhileTheArchiveIsAway(t *testing.T) {
+	t.Parallel()
+	for way := range waysToAppend {
+		t.Run(way, func(t *testing.T) {
+			t.Parallel()
+			store := archivetest.NewMemory()
+			_, _, s := withStream(t, StreamConfig{Archive: store, Durability: Commit})
+			rejectAppends(store)
+			ctx, cancel := context.WithCancel(t.Context())
+			outcome := beginAppend(ctx, t, s, way)
+			wait.For(t, "the archiver to fail", func() bool { return s.archiver.Err() != nil })
+			cancel()
+			uncertain := wantUncertain(t, outcome)
+			if !errors.Is(uncertain, errArchiveAway) {
+				t.Errorf("the error does not name the archive's: %v", uncertain)
+			}
+			if _, ok := errors.AsType[*evtlog.UncertainError](s.Resolve(ctx, uncertain.ID)); !ok {
+				t.Error("Resolve has an outcome, and the archive lacks the record")
+			}
+			store.SetHook(nil)
+			wantInArchive(t, store, "Resolve", uncertain.ID, s.Resolve(wait.Context(t), uncertain.ID))
+		})
+	}
+}
+
+// The context has no deadline, and no later record makes the archive pass the lost one.
+func TestCommitDoesNotHangIfRedisLosesTheRecord(t *testing.T) {
+	t.Parallel()
+	store := archivetest.NewMemory()
+	srv, _, s := withStream(t, StreamConfig{Archive: store, Durability: Commit})
+	rejectAppends(store)
+	outcome := beginAppend(t.Context(), t, s, "Append")
+	srv.Do("FLUSHALL")
+	lost := wantUncertain(t, outcome).ID
+	store.SetHook(nil)
+	appended(t, s)
+	if _, ok := errors.AsType[*evtlog.RejectedError](s.Resolve(wait.Context(t), lost)); !ok {
+		t.Error("the lost record is not rejected after the archive has passed it")
+	}
+}
+
+func TestStopEndsTheWaitOfCommit(t *testing.T) {
+	t.Parallel()
+	store := archivetest.NewMemory()
+	_, rt, s := withStream(t, StreamConfig{Archive: store, Durability: Commit})
+	rejectAppends(store)
+	outcome := beginAppend(t.Context(), t, s, "Append")
+	_ = rt.Stop(t.Context())
+	if err := wantUncertain(t, outcome); !errors.Is(err, evtlog.ErrStopped) {
+		t.Errorf("the error does not name the stop: %v", err)
+	}
+}
