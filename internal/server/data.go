@@ -2,7 +2,6 @@ package server
 
 import (
 	"fmt"
-	"net/http"
 	"strings"
 
 	"github.com/evtlog/evtlog/internal/privateredis"
@@ -32,17 +31,6 @@ func (s *Server) private() *privateredis.Redis {
 }
 
 func (s *Server) embedded() bool { return s.private() != nil && s.private().Program == "" }
-
-// waitForArchive makes every append wait until its records are archived.
-func waitForArchive(streams http.Handler) http.Handler {
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.Method == http.MethodPost && !r.URL.Query().Has("wait") {
-			r = r.Clone(r.Context())
-			r.URL.RawQuery += "&wait=archive" // encoding it again would drop a malformed parameter
-		}
-		streams.ServeHTTP(w, r)
-	})
-}
 
 // Describe says what the server runs on, what survives a crash, and how clients reach it.
 func (s *Server) Describe() string {

@@ -6,7 +6,6 @@ import (
 	"io"
 	"log/slog"
 	"net/http"
-	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"slices"
@@ -110,17 +109,5 @@ func TestConsumerOfMisspeltStreamIsWarned(t *testing.T) {
 	}
 	if text, _ := os.ReadFile(log.Name()); err != nil || !strings.Contains(string(text), "check its name") {
 		t.Errorf("%v: %s", err, text)
-	}
-}
-
-// Without its malformed parameter, the request would append without a key or a condition.
-func TestWaitForArchiveKeepsMalformedParameters(t *testing.T) {
-	t.Parallel()
-	for _, query := range []string{"", "key=100%", "key=a;b", "if-last=%zz"} {
-		waitForArchive(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
-			if !strings.Contains(r.URL.RawQuery, query) || r.URL.Query().Get("wait") != "archive" {
-				t.Errorf("%q has become %q", query, r.URL.RawQuery)
-			}
-		})).ServeHTTP(httptest.NewRecorder(), httptest.NewRequest(http.MethodPost, "/a/b?"+query, nil))
 	}
 }

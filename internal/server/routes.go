@@ -27,11 +27,7 @@ var openAPI []byte
 
 // routes returns all routes of the public port but the console.
 func (s *Server) routes() *http.ServeMux {
-	streams := http.Handler(s.streams)
-	if s.embedded() {
-		streams = waitForArchive(streams)
-	}
-	streams = s.instrument(streams)
+	streams := s.instrument(s.streams)
 	mux := http.NewServeMux()
 	mux.Handle("/", streams)
 	if !s.cfg.HTTP.Console {
