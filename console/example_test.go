@@ -6,19 +6,20 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"os"
 
 	"github.com/evtlog/evtlog/console"
-	"github.com/evtlog/evtlog/internal/standin"
 	"github.com/evtlog/evtlog/runtime"
+	"github.com/evtlog/evtlog/runtime/embedded"
 )
 
 // A program mounts the console beside its own pages, and says who may change something.
 func Example() {
-	server, err := standin.Start() // your Redis
+	dir, err := os.MkdirTemp("", "events")
 	must(err)
-	defer server.Close()
+	defer os.RemoveAll(dir)
 	ctx := context.Background()
-	rt, err := runtime.Start(ctx, runtime.Config{Redis: runtime.Redis{URL: server.URL()}})
+	rt, err := embedded.Start(ctx, dir, runtime.Config{})
 	must(err)
 	defer func() { must(rt.Stop(ctx)) }()
 	_, err = rt.Open(ctx, runtime.StreamConfig{Name: "shop/orders"})

@@ -6,23 +6,24 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"os"
 	"strings"
 
 	"github.com/evtlog/evtlog/httplog"
-	"github.com/evtlog/evtlog/internal/standin"
 	"github.com/evtlog/evtlog/runtime"
+	"github.com/evtlog/evtlog/runtime/embedded"
 )
 
 // A program mounts the handler beside its own pages.
 func ExampleNew() {
-	server, err := standin.Start() // stands in for a Redis server here
+	dir, err := os.MkdirTemp("", "events")
 	if err != nil {
 		panic(err)
 	}
-	defer server.Close()
+	defer os.RemoveAll(dir)
 
 	ctx := context.Background()
-	rt, err := runtime.Start(ctx, runtime.Config{Redis: runtime.Redis{URL: server.URL()}})
+	rt, err := embedded.Start(ctx, dir, runtime.Config{})
 	if err != nil {
 		panic(err)
 	}

@@ -4,22 +4,32 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"time"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/internal/standin"
 	"github.com/evtlog/evtlog/runtime"
+	"github.com/evtlog/evtlog/runtime/embedded"
 )
 
-// adasOrders returns a stream in memory with two records of the key "ada".
+// startInNewDirectory starts a runtime. stop ends it, and deletes its files.
+func startInNewDirectory(ctx context.Context) (rt *runtime.Runtime, stop func()) {
+	dir := orPanic(os.MkdirTemp("", "events"))
+	rt = orPanic(embedded.Start(ctx, dir, runtime.Config{}))
+	return rt, func() {
+		_ = rt.Stop(context.WithoutCancel(ctx))
+		_ = os.RemoveAll(dir)
+	}
+}
+
+// adasOrders returns a stream with two records of the key "ada".
 func adasOrders(ctx context.Context) (orders *runtime.Stream, stop func()) {
-	server := orPanic(standin.Start())
-	rt := orPanic(runtime.Start(ctx, runtime.Config{Redis: runtime.Redis{URL: server.URL()}}))
+	rt, stop := startInNewDirectory(ctx)
 	orders = orPanic(rt.Open(ctx, runtime.StreamConfig{Name: "shop/orders"}))
 	for _, event := range []string{"placed", "paid"} {
 		orPanic(orders.Append(ctx, evtlog.F("key", "ada"), orPanic(evtlog.Marshal(event))))
 	}
-	return orders, func() { _ = rt.Stop(ctx); server.Close() }
+	return orders, stop
 }
 
 func orPanic[T any](value T, err error) T {

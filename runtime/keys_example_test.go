@@ -7,26 +7,13 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/internal/standin"
-	"github.com/evtlog/evtlog/internal/testing/archivetest"
 	"github.com/evtlog/evtlog/runtime"
 )
 
-// openOrders opens a stream on stand-ins for Redis and the archive.
+// openOrders opens an empty stream with an archive.
 func openOrders(ctx context.Context) (orders *runtime.Stream, stop func()) {
-	server, err := standin.Start()
-	if err != nil {
-		panic(err)
-	}
-	rt, err := runtime.Start(ctx, runtime.Config{Redis: runtime.Redis{URL: server.URL()}})
-	if err != nil {
-		panic(err)
-	}
-	orders, err = rt.Open(ctx, runtime.StreamConfig{Name: "shop/orders", Archive: archivetest.NewMemory()})
-	if err != nil {
-		panic(err)
-	}
-	return orders, func() { _ = rt.Stop(ctx); server.Close() }
+	rt, stop := startInNewDirectory(ctx)
+	return orPanic(rt.Open(ctx, runtime.StreamConfig{Name: "shop/orders"})), stop
 }
 
 func ExampleStream_Key() {
