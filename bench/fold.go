@@ -109,7 +109,7 @@ func (e *env) foldsAll(ctx context.Context, records int, record func(int) []evtl
 	stream := streamOf(name)
 	s, err := e.timed(records, func() error {
 		rt, log, err := e.start(ctx, fixture.Process{Streams: []runtime.StreamConfig{
-			{Name: streamOf(name), Durability: runtime.Commit, Archive: arch},
+			{Name: streamOf(name), Durability: runtime.Batch(1), Archive: arch},
 		}})
 		if err != nil {
 			return err
@@ -148,7 +148,7 @@ func foldsSingle(c *cluster) measurement {
 		}
 		folded := make(chan foldedAt, 1024)
 		rt, log, err := e.start(ctx, fixture.Process{
-			Streams: []runtime.StreamConfig{{Name: streamOf(name), Durability: runtime.Commit, Archive: arch}},
+			Streams: []runtime.StreamConfig{{Name: streamOf(name), Durability: runtime.Batch(1), Archive: arch}},
 			Observer: func(ev evtlog.Event) {
 				if f, ok := ev.(evtlog.Folded); ok {
 					folded <- foldedAt{f.To, time.Now(), f.Took}

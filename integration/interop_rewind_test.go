@@ -56,7 +56,7 @@ func TestTrimmedStreamSurvivesReloads(t *testing.T) {
 			t.Run(how+", kept "+kept, func(t *testing.T) {
 				srv := redistest.Start(t, "--appendonly", "yes", "--appendfsync", "always")
 				store := openVolume(t)
-				declared := runtime.StreamConfig{Name: streamName, Retention: retention, Durability: runtime.Commit, Archive: store}
+				declared := runtime.StreamConfig{Name: streamName, Retention: retention, Durability: runtime.Batch(1), Archive: store}
 				cfg := fixture.Process{Redis: runtime.Redis{URL: srv.URL()}, Node: 1, Streams: []runtime.StreamConfig{declared}}
 				srv.Do("XGROUP", "CREATE", key, "late", "0", "MKSTREAM")
 				srv.Do("XGROUP", "CREATE", key+":late:late", "late", "0", "MKSTREAM")

@@ -107,7 +107,7 @@ func foreign(t *testing.T, srv *redistest.Server, group, name string, minIdle ti
 func hardTrimmed(t *testing.T, srv *redistest.Server, hot int64) (*runtime.Stream, archive.Archive) {
 	t.Helper()
 	store := openVolume(t)
-	_, log := oneStream(t, srv, runtime.StreamConfig{Retention: evtlog.KeepLast(hot), Durability: runtime.Commit, Archive: store})
+	_, log := oneStream(t, srv, runtime.StreamConfig{Retention: evtlog.KeepLast(hot), Durability: runtime.Batch(1), Archive: store})
 	return log, store
 }
 
@@ -316,7 +316,7 @@ func withEvents(t *testing.T, srv *redistest.Server, hot int64) (*runtime.Stream
 	var events []evtlog.Event
 	rt := start(t, fixture.Process{
 		Redis:   runtime.Redis{URL: srv.URL()},
-		Streams: []runtime.StreamConfig{{Name: streamName, Retention: evtlog.KeepLast(hot), Durability: runtime.Commit, Archive: openVolume(t)}},
+		Streams: []runtime.StreamConfig{{Name: streamName, Retention: evtlog.KeepLast(hot), Durability: runtime.Batch(1), Archive: openVolume(t)}},
 		Observer: func(e evtlog.Event) {
 			mu.Lock()
 			defer mu.Unlock()
