@@ -133,7 +133,7 @@ func (e *env) foldsAll(ctx context.Context, records int, record func(int) []evtl
 	return s, nil
 }
 
-// foldsSingle appends lone records with the dial at Commit and measures from the receipt to
+// foldsSingle appends lone records with the dial at Batch(1) and measures from the receipt to
 // the moment at which the record is in the replicated archive. The note has the time of the
 // fold alone.
 func foldsSingle(c *cluster) measurement {

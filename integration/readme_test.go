@@ -6,6 +6,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -143,7 +144,8 @@ func statements(fragment string) string {
 		return "_ = runtime.ConsumerConfig{\n" + fragment + "\n}"
 	}
 	for _, declared := range regexp.MustCompile(`(?m)^(\w+(?:, \w+)*) :=`).FindAllStringSubmatch(fragment, -1) {
-		fragment += "\n_ = []any{" + declared[1] + "}"
+		names := slices.DeleteFunc(strings.Split(declared[1], ", "), func(name string) bool { return name == "_" })
+		fragment += "\n_ = []any{" + strings.Join(names, ", ") + "}"
 	}
 	return fragment
 }
