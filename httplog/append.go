@@ -52,7 +52,7 @@ func (h *Handler) append(w http.ResponseWriter, r *http.Request, log *runtime.St
 	if wait {
 		if err := log.WaitArchived(ctx, id); err != nil {
 			h.logFailure(r, err)
-			return &rejection{http.StatusGatewayTimeout, fmt.Errorf("%s was appended, but the archive has not confirmed it; repeat the request only if it has an Idempotency-Key", id)}
+			return &rejection{http.StatusGatewayTimeout, fmt.Errorf("%s was appended, but the archive has not confirmed it (%s); repeat the request only if it has an Idempotency-Key", id, publicReason(err))}
 		}
 	}
 	w.WriteHeader(http.StatusNoContent)

@@ -76,9 +76,17 @@ func publicText(err error) string {
 	case errors.As(err, &rejected), status < statusClientGone:
 		return err.Error()
 	case errors.As(err, &uncertain):
-		return fmt.Sprintf("the append of %s is uncertain; look for this id in the stream before you repeat a request without an Idempotency-Key", uncertain.ID)
+		return fmt.Sprintf("the append of %s is uncertain (%s); look for this id in the stream before you repeat a request without an Idempotency-Key", uncertain.ID, publicReason(err))
 	}
-	return "the stream is unavailable, and the server's log says why; repeat the request later"
+	return "the stream is unavailable, and " + publicReason(err) + "; repeat the request later"
+}
+
+// publicReason names a full disk, and no other cause.
+func publicReason(err error) string {
+	if errors.Is(err, evtlog.ErrNoSpace) {
+		return "the server has no space left on its disk"
+	}
+	return "the server's log says why"
 }
 
 // statusClientGone is nginx's status for a request that the client has cancelled.

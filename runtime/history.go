@@ -35,7 +35,7 @@ func (s *Stream) Bucket(ctx context.Context) (BucketUsage, error) {
 // finished its copy of such a record.
 //
 // Once Erase has returned, no new read and no follower of this runtime returns the records. In other
-// processes that holds three seconds later.
+// processes that holds three seconds later. The files of a private Redis no longer have their bytes.
 //
 // After any error, call it again. docs/history.md lists where erased bytes can remain.
 func (s *Stream) Erase(ctx context.Context, keys ...string) (erased int, err error) {
@@ -54,7 +54,18 @@ func (s *Stream) Erase(ctx context.Context, keys ...string) (erased int, err err
 			return erased, fmt.Errorf("runtime: erase in %s: %w", part.name, err)
 		}
 	}
+	if err := s.rt.purgeHost(ctx); err != nil {
+		return erased, fmt.Errorf("runtime: erase in %s: %w", s.name, err)
+	}
 	return erased, nil
+}
+
+// purgeHost removes the bytes of removed records from the files of a private Redis.
+func (rt *Runtime) purgeHost(ctx context.Context) error {
+	if rt.cfg.Host == nil {
+		return nil
+	}
+	return rt.cfg.Host.Purge(ctx)
 }
 
 // archiveNow returns once the records in Redis are archived, by this process or another.
@@ -79,6 +90,9 @@ func (s *Stream) Delete(ctx context.Context) error {
 	err := s.Close(ctx)
 	if err == nil {
 		err = upkeep.Delete(ctx, s.tiers(), s.Dead().tiers())
+	}
+	if err == nil {
+		err = s.rt.purgeHost(ctx)
 	}
 	if err != nil {
 		return fmt.Errorf("runtime: delete %s: %w", s.name, err)

@@ -85,7 +85,7 @@ func (a *app) restore(ctx context.Context, r *restore, args []string) error {
 		return err
 	}
 	defer func() { _ = shut() }() // each write was durable
-	return a.withPrivateRedis(ctx, r.join.private, func() error {
+	return a.withPrivateRedis(ctx, r.join.private, local, func() error {
 		return a.withRuntime(ctx, func(rt *runtime.Runtime) error {
 			return a.withProgress(ctx, func(ctx context.Context) error { return r.run(ctx, rt, local, args) })
 		})

@@ -58,7 +58,7 @@ func (a *app) withStream(ctx context.Context, name evtlog.StreamName, join *join
 	if err != nil {
 		return err
 	}
-	return errors.Join(a.withPrivateRedis(ctx, join.private, func() error {
+	return errors.Join(a.withPrivateRedis(ctx, join.private, arch, func() error {
 		return a.withRuntime(ctx, func(rt *runtime.Runtime) error { return visit(ctx, rt, name, arch, do) })
 	}), shut())
 }

@@ -120,21 +120,13 @@ func TestDataSurvivesKill(t *testing.T) {
 func TestDataChangesItsRedis(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	for i, env := range [][]string{nothingInstalled, nil} {
+	for i, env := range [][]string{nothingInstalled, nil, nothingInstalled, nil} {
 		s := serveData(t, dir, env)
 		s.post(t, 5*i, 5*i+5)
+		wantNumbers(t, 5*i+5, "--server", s.url)
 		_ = s.end(syscall.SIGTERM)
 	}
-	wantNumbers(t, 10, "--data", dir)
-	for _, env := range [][]string{nothingInstalled, {"EVTLOG_REDIS_URL=redis://127.0.0.1:1"}} {
-		if out, err := dataCommand(t, dir, env).CombinedOutput(); err == nil || !bytes.Contains(out, []byte("remove that directory")) {
-			t.Errorf("%s, with the files of a redis-server: %v: %s", env, err, out)
-		}
-	}
-	if err := os.RemoveAll(filepath.Join(dir, "redis")); err != nil {
-		t.Fatal(err)
-	}
-	wantNumbers(t, 10, "--server", serveData(t, dir, nothingInstalled).url)
+	wantNumbers(t, 20, "--data", dir)
 }
 
 // The erasure leaves the first records only in the history, and the last ones are only in Redis.

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"syscall"
 
+	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
 )
 
@@ -18,7 +19,7 @@ var (
 	ErrMember = errors.New("the file belongs to a node of an archive cluster")
 	// ErrFull is returned if the disk has no room. Nothing was written. Make room
 	// and repeat the call.
-	ErrFull = errors.New("no space left for the archive")
+	ErrFull = fmt.Errorf("%w for the archive", evtlog.ErrNoSpace)
 	// ErrFailed is returned after a write has failed in a way that leaves its
 	// outcome open. The volume serves nothing more. Check the disk, then restart
 	// the program.

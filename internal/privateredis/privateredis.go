@@ -1,16 +1,24 @@
 // Package privateredis runs the private Redis of a data directory: a redis-server as a child
 // process (process.go), or the stand-in (standin.go). Both listen on the same socket, and on no port.
+//
+// The package also looks after the files of the server. It reads them before each start (aof.go,
+// manifest.go), cuts off an unfinished write, and removes files that are of no use if the archive has
+// all their records (files.go). It has them rewritten, so that removed records leave them (rewrite.go).
 package privateredis
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"log/slog"
+	"net"
 	"net/url"
 	"os"
 	"path/filepath"
+	"sync"
+
+	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/keyspace"
 )
 
 const (
@@ -25,6 +33,8 @@ type Config struct {
 	Dir string
 	// StandIn chooses the stand-in even if a redis-server is installed.
 	StandIn bool
+	// Watermark returns the newest id of a stream that the directory's archive has. It must not be nil.
+	Watermark func(context.Context, keyspace.StreamName) (evtid.ID, error)
 	// Logger must not be nil.
 	Logger *slog.Logger
 }
@@ -34,14 +44,21 @@ func URL(dir string) string { return socketURL(filepath.Join(dir, socketName)) }
 
 func socketURL(path string) string { return (&url.URL{Scheme: "unix", Path: path}).String() }
 
-// CheckNoFiles returns an error if a redis-server has left its data in dir. Another Redis would
-// continue the archive without the records that only these files have.
-func CheckNoFiles(dir string) error {
-	if _, err := os.Stat(filepath.Join(dir, "appendonlydir")); err == nil {
-		return fmt.Errorf("%s has the files of a private redis-server; install redis-server 7 or later and give no Redis URL, "+
-			"or remove that directory, which loses the groups and, after a crash, the records that were not archived", dir)
+// Retire removes the files of a private Redis before the user's Redis serves the directory. It
+// returns an error instead if the archive lacks some of their records. Hold the archive's lock.
+func Retire(ctx context.Context, cfg Config) error {
+	if _, err := os.Stat(cfg.Dir); errors.Is(err, os.ErrNotExist) {
+		return nil
 	}
-	return nil
+	r := &Redis{stop: func() {}}
+	_, err := r.prepare(ctx, cfg.Dir)
+	if err == nil {
+		err = files{cfg}.retire(ctx)
+	}
+	if err != nil {
+		err = fmt.Errorf("private Redis: %w", err)
+	}
+	return errors.Join(err, r.Stop())
 }
 
 // Redis is a running private Redis.
@@ -50,7 +67,9 @@ type Redis struct {
 	// Program is the path of the server, or "" for the stand-in, which stores nothing.
 	Program string
 
-	stop func()
+	// server is nil for the stand-in.
+	server *server
+	stop   func()
 	// alias is a temporary directory with a link to that of the socket, if its path is too long.
 	alias string
 }
@@ -66,7 +85,7 @@ func Start(ctx context.Context, cfg Config) (*Redis, error) {
 }
 
 func (r *Redis) start(ctx context.Context, cfg Config) error {
-	socket, err := r.prepare(cfg.Dir)
+	socket, err := r.prepare(ctx, cfg.Dir)
 	if err != nil {
 		return err
 	}
@@ -77,31 +96,56 @@ func (r *Redis) start(ctx context.Context, cfg Config) error {
 			return err
 		}
 	}
-	if err := stopOrphan(socket); err != nil {
+	if r.Program == "" {
+		if err := (files{cfg}).retire(ctx); err != nil {
+			return err
+		}
+		return r.startStandIn(socket)
+	}
+	r.server, err = startServer(ctx, r.Program, socket, files{cfg})
+	if err != nil {
 		return err
 	}
-	if r.Program != "" {
-		return r.startProcess(ctx, cfg.Dir, socket, cfg.Logger)
-	}
-	if err := CheckNoFiles(cfg.Dir); err != nil {
-		return err
-	}
-	return r.startStandIn(socket)
+	r.stop = sync.OnceFunc(r.server.stop)
+	return nil
 }
 
-// prepare closes dir to other users, and returns a path of its socket that is short enough.
-func (r *Redis) prepare(dir string) (socket string, err error) {
-	if err := cmp.Or(os.MkdirAll(dir, 0o700), os.Chmod(dir, 0o700)); err != nil {
+// prepare closes dir to other users, ends an orphan in it, and returns the path for the socket.
+func (r *Redis) prepare(ctx context.Context, dir string) (socket string, err error) {
+	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return "", err
 	}
-	if socket = filepath.Join(dir, socketName); len(socket) <= maxSocketPath {
+	if err := os.Chmod(dir, 0o700); err != nil {
+		return "", err
+	}
+	socket, err = r.shortSocketPath(dir)
+	if err != nil {
+		return "", err
+	}
+	return socket, stopOrphan(ctx, socket)
+}
+
+// shortSocketPath returns a path of the socket in dir that is short enough.
+func (r *Redis) shortSocketPath(dir string) (socket string, err error) {
+	socket = filepath.Join(dir, socketName)
+	if len(socket) <= maxSocketPath {
 		return socket, nil
 	}
-	if r.alias, err = os.MkdirTemp("", "evtlog"); err != nil {
+	r.alias, err = os.MkdirTemp("", "evtlog")
+	if err != nil {
 		return "", err
 	}
 	link := filepath.Join(r.alias, "d")
 	return filepath.Join(link, socketName), os.Symlink(dir, link)
+}
+
+// Dial connects to the socket. While the server is down, the error says why, as for a full disk.
+func (r *Redis) Dial(ctx context.Context, network, addr string) (net.Conn, error) {
+	conn, err := new(net.Dialer).DialContext(ctx, network, addr)
+	if err != nil && r.server != nil {
+		return nil, r.server.explain(err)
+	}
+	return conn, err
 }
 
 // Stop returns once the Redis has ended.

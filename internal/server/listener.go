@@ -103,7 +103,7 @@ func (p *probes) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 // ready names the components that are not ready. The port needs no token, so their errors are left
-// out: they may have the keys of records, addresses and paths.
+// out: they may have the keys of records, addresses and paths. Only a full disk is named.
 func ready(w http.ResponseWriter, rt *runtime.Runtime) {
 	health := rt.Health()
 	if health.State != evtlog.Ready && health.State != evtlog.Degraded {
@@ -111,7 +111,11 @@ func ready(w http.ResponseWriter, rt *runtime.Runtime) {
 	}
 	fmt.Fprintln(w, health.State)
 	for _, c := range health.Components {
-		if c.State != evtlog.Ready {
+		switch {
+		case c.State == evtlog.Ready:
+		case errors.Is(c.Err, evtlog.ErrNoSpace):
+			fmt.Fprintf(w, "%s %s: no space left on the disk\n", c.Path, c.State)
+		default:
 			fmt.Fprintln(w, c.Path, c.State)
 		}
 	}
