@@ -26,7 +26,9 @@ import (
 // processes may open one stream, each of them once. ctx limits only the call: the stream is open
 // until [Stream.Close] or [Runtime.Stop].
 //
-// After an error nothing of the stream runs. An [*evtlog.ConfigError] names the rejected field.
+// After an error nothing of the stream runs. An [*evtlog.ConfigError] names the rejected field. The
+// error wraps [evtlog.ErrUnreachable] if the stream is not ReadOnly, has older records in a bucket, and
+// its archive was not given that bucket. An outage of the archive or the bucket is no error.
 func (rt *Runtime) Open(ctx context.Context, cfg StreamConfig) (*Stream, error) {
 	if cfg.Archive == nil {
 		cfg.Archive = rt.cfg.Archive
@@ -76,6 +78,11 @@ func (rt *Runtime) newStream(parent context.Context, cfg StreamConfig, node *sup
 func (s *Stream) open(ctx context.Context) error {
 	if err := s.checkAdoption(ctx); err != nil {
 		return err
+	}
+	if s.archives() {
+		if err := s.rt.bucketCheck.Run(ctx, s.archive, s.name); err != nil {
+			return err
+		}
 	}
 	s.activity.Touch()
 	monitor := &activity.Monitor{Log: s.redis, Tracker: &s.activity, KeepFor: s.cfg.Retention.For, Prune: !s.cfg.ReadOnly}

@@ -96,7 +96,7 @@ func (a *Archive) holeEnd(ctx context.Context, stream evtlog.StreamName, id evti
 // absent returns the error for dropped records with after < id <= to that no segment has.
 func absent(stream evtlog.StreamName, after, to evtid.ID) error {
 	return &evtlog.UnreachableError{Stream: stream, After: after, To: to,
-		Reason: "their object is not in the bucket; connect the right bucket, put the object back, or accept the loss with evtlog archive restore"}
+		Reason: "their object is not in the bucket; connect the right bucket, put the object back, or accept the loss with evtlog restore"}
 }
 
 // put replaces the version of a segment that was opened.
@@ -128,6 +128,19 @@ func (a *Archive) Streams(ctx context.Context) (streams []evtlog.StreamName, err
 	}
 	slices.Sort(streams)
 	return slices.Compact(streams), a.wrap(err)
+}
+
+// Uploaded returns the id up to which the bucket has a stream now, or the zero ID. The error wraps
+// [evtlog.ErrUnreachable] if the newest object is another archive's.
+func (a *Archive) Uploaded(ctx context.Context, stream evtlog.StreamName) (last evtid.ID, err error) {
+	err = a.withFloor(ctx, stream, func(f archive.Floor) error {
+		s, err := a.find(ctx, stream, f, evtid.Max)
+		if err == nil {
+			last = s.Last
+		}
+		return err
+	})
+	return last, a.wrap(err)
 }
 
 // Usage describes a stream's part of the bucket: its Location, the number of Objects, their Bytes,

@@ -82,8 +82,7 @@ func (a *Archive) removeAll(ctx context.Context, stream evtlog.StreamName, f arc
 func checkHole(stream evtlog.StreamName, f archive.Floor, spans []archive.Span, after, to evtid.ID) error {
 	hole := archive.Range{After: evtid.Later(after, f.Deleted), To: evtid.Earlier(to, f.Dropped)}
 	for _, part := range floor.Narrow(hole, spans) {
-		lost := floor.Narrow(part, f.Lost)
-		if len(lost) != 1 || lost[0] != part {
+		if !floor.Covers(f.Lost, part) {
 			return absent(stream, hole.After, hole.To)
 		}
 	}

@@ -74,6 +74,9 @@ func New(a archive.Archive, cfg Config) (*Archive, error) {
 // UploadEvery returns the time between two calls of [Archive.Tend] by the runtime.
 func (a *Archive) UploadEvery() time.Duration { return a.cfg.UploadEvery }
 
+// Location returns [Config.Bucket].
+func (a *Archive) Location() string { return a.cfg.Bucket }
+
 // Check writes and deletes a small object, to prove that the credentials work and that the server
 // has conditional writes. The first upload makes the same check.
 func (a *Archive) Check(ctx context.Context) error { return a.wrap(objectstore.Probe(ctx, a.store)) }

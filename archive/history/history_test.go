@@ -373,7 +373,7 @@ func TestAnotherArchiveDoesNotWriteIntoTheBucket(t *testing.T) {
 	// An empty archive that was started before its restore.
 	w.Archive = w.over(archivetest.NewMemory())
 	w.add(21, 30)
-	w.fails(w.Tend(w.ctx, stream), "archive restore")
+	w.fails(w.Tend(w.ctx, stream), "evtlog restore")
 	must(w.Restore(w.ctx, stream))
 	check(w.Tend(w.ctx, stream))
 	w.whole()

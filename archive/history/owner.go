@@ -26,7 +26,7 @@ func checkOwner(s opened, f archive.Floor) error {
 	}
 	next := "connect the right bucket, or choose another prefix; to replace that archive, restore into an empty one"
 	if f.Owner == 0 {
-		next = "choose another prefix; only if that archive is lost and this one replaces it, run evtlog archive restore"
+		next = "choose another prefix; only if that archive is lost and this one replaces it, run evtlog restore"
 	}
 	return &foreignError{name: s.Name, next: next}
 }

@@ -41,15 +41,3 @@ func TestASecondArchiveChangesNoObject(t *testing.T) {
 		})
 	}
 }
-
-func TestACopyOfTheArchiveContinuesTheBucket(t *testing.T) {
-	w, copied := newWorld(t), archivetest.NewMemory()
-	w.add(1, 20)
-	check(archive.Copy(w.ctx, copied, w.local, stream, nil))
-	check(w.move(evtid.ID{}))
-	check(archive.Copy(w.ctx, copied, w.local, stream, nil))
-	w.Archive = w.over(copied)
-	w.add(21, 30)
-	check(w.Tend(w.ctx, stream))
-	w.whole()
-}

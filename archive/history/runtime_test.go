@@ -375,7 +375,7 @@ func TestRestoreWhileRedisSurvives(t *testing.T) {
 
 			s.Archive = s.over(archivetest.NewMemory())
 			s.openStream()
-			s.degraded("archiver", "evtlog archive restore")
+			s.degraded("archiver", "evtlog restore")
 			for range 2 {
 				must(s.Restore(s.ctx, stream))
 				check(s.orders.Reconcile(s.ctx))

@@ -102,7 +102,7 @@ func (a *Archive) upload(ctx context.Context, stream evtlog.StreamName, f archiv
 		case err != nil:
 			return err
 		case !ok:
-			return fmt.Errorf("%s ends at %s, which the archive does not have; if it is an older copy, run evtlog archive restore into an empty one; if two copies are in use, stop one", s.Name, s.Last)
+			return fmt.Errorf("%s ends at %s, which the archive does not have; if it is an older copy, run evtlog restore into an empty one; if two copies are in use, stop one", s.Name, s.Last)
 		case !s.Last.Less(w):
 			return nil
 		case f.Owner == 0:

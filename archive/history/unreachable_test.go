@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/evtlog/evtlog"
@@ -32,6 +33,25 @@ func (s *system) coldKeys() {
 func (s *system) withoutObject(n int) archive.Archive {
 	check(s.store.Delete(s.ctx, must(s.list(s.ctx, stream, id(n), 1))[0].Name))
 	return s.over(s.local)
+}
+
+// awayAtOpen is an archive that cannot report its floor to [runtime.Runtime.Open].
+type awayAtOpen struct {
+	archive.Archive
+	asked atomic.Bool
+}
+
+func (a *awayAtOpen) Floor(ctx context.Context, name evtlog.StreamName) (archive.Floor, error) {
+	if !a.asked.Swap(true) {
+		return archive.Floor{}, evtlog.ErrUnavailable
+	}
+	return a.Archive.Floor(ctx, name)
+}
+
+// openUnchecked opens the stream although its bucket may be wrong: an outage makes the runtime skip its check.
+func (s *system) openUnchecked(a archive.Archive) {
+	check(must(s.rt.Open(s.ctx, runtime.StreamConfig{Name: "other/stream", Archive: &awayAtOpen{Archive: archivetest.NewMemory()}})).Close(s.ctx))
+	s.orders = must(s.rt.Open(s.ctx, runtime.StreamConfig{Name: stream, Archive: a}))
 }
 
 // A record that a process cannot see is an error on every path: no gap, no offset to continue at,
@@ -60,7 +80,7 @@ func TestARecordOutOfReachIsNeverSkipped(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			s := newSystem(t)
 			s.coldKeys()
-			s.orders = must(s.rt.Open(s.ctx, runtime.StreamConfig{Name: stream, Archive: c.open(s)}))
+			s.openUnchecked(c.open(s))
 			key, before := fmt.Sprint("k", c.record), id(c.record-1)
 			s.unreachableInGo(key, before)
 			s.unreachableOverHTTP(key, before)
@@ -129,7 +149,7 @@ func TestALateGroupWaitsForItsOwnBucket(t *testing.T) {
 	other := &world{t: t, ctx: s.ctx, Archive: must(New(archivetest.NewMemory(), Config{Bucket: t.TempDir()}))}
 	other.add(1, 170)
 	check(other.Tend(s.ctx, stream))
-	s.orders = must(s.rt.Open(s.ctx, runtime.StreamConfig{Name: stream, Archive: must(New(s.local, Config{Bucket: other.cfg.Bucket}))}))
+	s.openUnchecked(must(New(s.local, Config{Bucket: other.cfg.Bucket})))
 	c := must(s.orders.Group("late").Consume(s.ctx, func(_ context.Context, d evtlog.Delivery) error {
 		t.Errorf("the group got %v", d.Record)
 		return nil

@@ -19,7 +19,7 @@ import (
 func (a *app) archiveCommand() *cobra.Command {
 	return group("archive", "Run and manage a replicated archive",
 		a.serveCommand(), a.peersCommand(), a.removeCommand(), a.transferCommand(), a.recoverCommand(),
-		a.archiveStatusCommand(), a.archiveVerifyCommand(), a.exportCommand(), a.copyCommand(), a.compactCommand(), a.archiveRestoreCommand(),
+		a.archiveStatusCommand(), a.archiveVerifyCommand(), a.compactCommand(),
 	)
 }
 
@@ -91,8 +91,8 @@ func (a *app) archiveVerifyCommand() *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use: "verify", Short: "Check every byte of an archive", Args: noArgs,
-		Long: "Reads everything and recomputes each checksum and the chain: of a file with --data or --file (an\n" +
-			"export, a local archive, or the directory of a node that is not running), else of each\n" +
+		Long: "Reads everything and recomputes each checksum and the chain: of a file with --data or --file (a\n" +
+			"backup, a local archive, or the directory of a node that is not running), else of each\n" +
 			"node in --nodes. A node repairs single entries; other damage stops it. Exit code 6 means damage.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if path != "" {

@@ -15,7 +15,6 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/archive/replica/client"
-	"github.com/evtlog/evtlog/archive/volume"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/replica/api"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
@@ -151,21 +150,17 @@ func TestClusterVerbs(t *testing.T) {
 		}
 		return json.Unmarshal([]byte(out), &moved) == nil && moved["leader"] == "b"
 	})
-	file := filepath.Join(t.TempDir(), "all.db")
-	var copied []copiedView
-	decode(t, &copied, with("archive", "export", "--to", file)...)
-	if len(copied) != 1 || copied[0].Records != 50 || copied[0].Watermark != w {
-		t.Errorf("archive export: %+v", copied)
-	}
-	if code, _, stderr := cli(t, "", with("archive", "export", "--to", file)...); code != exitUsage {
-		t.Errorf("an export over another file: exit %d: %s", code, stderr)
-	}
 	if _, err := cluster.Append(ctx, stream, w, archivetest.Records(51, 60)); err != nil {
 		t.Fatal(err)
 	}
-	decode(t, &copied, with("archive", "copy", "--to", file)...)
-	if len(copied) != 1 || copied[0].Records != 10 {
-		t.Errorf("archive copy: %+v", copied)
+	backup := filepath.Join(t.TempDir(), "backup")
+	var copied []backupView
+	decode(t, &copied, "backup", "--to", backup, "--nodes", c.address) // it finds the leader
+	if len(copied) != 1 || copied[0].Records != 60 {
+		t.Errorf("backup: %+v", copied)
+	}
+	if code, _, stderr := cli(t, "", with("backup", "--to", backup)...); code != exitUsage {
+		t.Errorf("a backup over another one: exit %d: %s", code, stderr)
 	}
 	if code, _, stderr := cli(t, "", with("archive", "remove", "--node", "c")...); code != exitUsage || !strings.Contains(stderr, "--yes") {
 		t.Errorf("remove without --yes: exit %d: %s", code, stderr)
@@ -175,45 +170,7 @@ func TestClusterVerbs(t *testing.T) {
 	}
 	decode(t, &moved, with("archive", "remove", "--node", "c", "--yes", "--force")...)
 
-	t.Run("offline", func(t *testing.T) { offline(t, a, b, file) })
-}
-
-func TestAnExportDoesNotContinueAPartWithDroppedRecords(t *testing.T) {
-	t.Parallel()
-	const stream = "q/s"
-	ctx, node := wait.Context(t), serveNode(t, []string{"archive", "serve"}, newNode(t, "a"), "--bootstrap")
-	awaitVoters(t, 1, "--nodes", node.address)
-	cluster, err := client.New(client.Config{Addresses: []string{node.address}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer cluster.Close()
-	records := []evtlog.Record{archivetest.Noise("ada", 1, 100), archivetest.Noise("bob", 2, 100)}
-	if _, err := cluster.Append(ctx, stream, evtid.ID{}, records); err != nil {
-		t.Fatal(err)
-	}
-	file := filepath.Join(t.TempDir(), "all.db")
-	part, err := volume.Open(file + ".part")
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := errors.Join(archive.Copy(ctx, part, cluster, stream, nil), part.Close()); err != nil {
-		t.Fatal(err)
-	}
-	if err := cluster.Drop(ctx, stream, archive.Floor{Dropped: records[0].ID}); err != nil { // as an erasure does
-		t.Fatal(err)
-	}
-
-	wantExit(t, exitOK, "", "", "archive", "export", "--to", file, "--nodes", node.address)
-	exported, err := os.ReadFile(file)
-	if err != nil {
-		t.Fatal(err)
-	}
-	for i, want := range []bool{false, true} {
-		if has := bytes.Contains(exported, []byte(records[i].Fields[1].Value)); has != want {
-			t.Errorf("the export has the record of %s: %t, want %t", records[i].Key(), has, want)
-		}
-	}
+	t.Run("offline", func(t *testing.T) { offline(t, a, b, filepath.Join(backup, "archive.db")) })
 }
 
 // joined reads the archived records of a stream that is not in Redis through the
@@ -285,17 +242,17 @@ func offline(t *testing.T, a, b servedNode, file string) {
 	})
 
 	other := serveNode(t, []string{"archive", "serve"}, newNode(t, "x"), "--bootstrap")
-	var copied []copiedView
-	decode(t, &copied, "archive", "copy", "--from", file, "--nodes", other.address)
+	var copied []restoredView
+	decode(t, &copied, "restore", "--from", file, "--nodes", other.address, "--redis", redistest.Start(t).URL(), "--yes")
 	if got := streams(t, other.address); len(copied) != 1 || copied[0].Records != 60 || len(got) != 1 || got[0].Records != 60 {
 		t.Errorf("after the copy: %+v, %+v", copied, got)
 	}
 	if code, out, stderr := cli(t, "", "archive", "verify", "--file", file); code != exitOK {
-		t.Errorf("verify of the export: exit %d: %s%s", code, out, stderr)
+		t.Errorf("verify of the backup: exit %d: %s%s", code, out, stderr)
 	}
 	damage(t, file)
 	if code, _, stderr := cli(t, "", "archive", "verify", "--file", file); code != exitIntegrity {
-		t.Errorf("a damaged export: exit %d: %s", code, stderr)
+		t.Errorf("a damaged backup: exit %d: %s", code, stderr)
 	}
 }
 
@@ -340,9 +297,10 @@ func TestClusterUsage(t *testing.T) {
 		{exitUsage, []string{"archive", "serve", "--dir", dir, "--name", "a b", "--cluster", "c", "--bootstrap"}},
 		{exitUsage, []string{"archive", "serve", "--dir", dir, "--name", "a", "--cluster", "c", "--listen", "0.0.0.0:0", "--bootstrap"}},
 		{exitUsage, []string{"archive", "status", "--tls-cert", "x"}},
-		{exitUsage, []string{"archive", "export"}},
-		{exitUsage, []string{"archive", "copy", "--from", filepath.Join(dir, "absent")}},
-		{exitUsage, []string{"archive", "copy"}},
+		{exitUsage, []string{"backup", "--nodes", "127.0.0.1:1"}},
+		{exitUsage, []string{"backup", "--to", filepath.Join(dir, "backup")}},
+		{exitUsage, []string{"restore", "--from", filepath.Join(dir, "absent"), "--nodes", "127.0.0.1:1", "--yes"}},
+		{exitUsage, []string{"restore", "--from", dir, "--yes"}},
 		{exitUsage, []string{"archive", "remove", "--yes"}},
 	} {
 		if code, _, stderr := cli(t, "", c.args...); code != c.want {

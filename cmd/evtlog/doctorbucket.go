@@ -57,7 +57,7 @@ func judgeHistory(check string, f archive.Floor, u runtime.BucketUsage, w evtlog
 	case dropped && u.Last.Less(f.Dropped):
 		return append(list, failed(check, fmt.Sprintf("the bucket ends at %q, but the archive has dropped the records up to %s", u.Last, f.Dropped), "name the right bucket"))
 	case w.Less(u.Last):
-		return append(list, failed(check, fmt.Sprintf("the archive ends at %q, and the bucket at %s", w, u.Last), "run evtlog archive restore"))
+		return append(list, failed(check, fmt.Sprintf("the archive ends at %q, and the bucket at %s", w, u.Last), "run evtlog restore"))
 	case u.Objects > 0:
 		return append(list, diagnosis{Check: check, State: stateOK, Detail: fmt.Sprintf("%d bytes in %d objects, up to %s, %s behind the archive", u.Bytes, u.Objects, idAndTime(u.Last), w.Time().Sub(u.Last.Time()))})
 	case u.Location != "" && !w.IsZero():

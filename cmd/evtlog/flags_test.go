@@ -38,7 +38,7 @@ func TestFlagsThatCannotBeObeyed(t *testing.T) {
 		"replay --nodes h" + where:                                           `--nodes "h"`,
 		"archive status --nodes http://h:1":                                  `--nodes "http://h:1"`,
 		"archive status --timeout 0":                                         "--timeout 0s",
-		"archive export --to f --timeout -1s":                                "--timeout -1s",
+		"archive status --timeout -1s":                                       "--timeout -1s",
 		"archive verify --file d --nodes h:1":                                "--nodes",
 		"archive verify --file d --timeout 1s":                               "--timeout",
 		"archive serve --dir d --name a --cluster c --bootstrap --non-voter": "--non-voter",

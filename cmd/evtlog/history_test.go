@@ -69,9 +69,9 @@ func TestServeUploadsAndCommandsEraseRestoreAndDelete(t *testing.T) {
 
 	redis.Do("FLUSHALL")
 	os.Remove(file)
-	o.run("archive restore --dry-run", true, " 900 ")
+	o.run("restore --dry-run", true, " 900 ")
 	o.run("replay cm/feed", false, "no such file")
-	o.run("archive restore --yes", true, "Redis does not know")
+	o.run("restore --yes", true, "Redis does not know")
 	o.run("stream delete cm/feed --dry-run", true, "would delete")
 	o.records(900)
 	o.run("stream delete cm/feed --yes", true, "deleted")
@@ -92,7 +92,7 @@ func TestRestoreDoesNotTrustARedisThatBeganAgain(t *testing.T) {
 	beginAgain()
 	o.run("erase cm/feed other --yes", true, "0 records") // it uploads
 	beginAgain()
-	o.run("archive restore --yes", true, "Redis does not know")
+	o.run("restore --yes", true, "Redis does not know")
 	o.records(2)
 	operator{t, o.flags[:4]}.run("stream delete cm/feed --dry-run", true, "no --bucket")
 }
@@ -116,9 +116,9 @@ func TestDoctorChecksTheStreamsThatOnlyTheArchiveHas(t *testing.T) {
 	right.run("doctor", true, "no streams")
 }
 
-func TestRestoreOfAnExportStoresItsGap(t *testing.T) {
+func TestRestoreOfABackupStoresItsGap(t *testing.T) {
 	t.Parallel()
-	redis, file, export := redistest.Start(t, "--appendonly", "yes"), filepath.Join(t.TempDir(), "archive.db"), filepath.Join(t.TempDir(), "export.db")
+	redis, file, backup := redistest.Start(t, "--appendonly", "yes"), filepath.Join(t.TempDir(), "archive.db"), filepath.Join(t.TempDir(), "backup")
 	o := operator{t, []string{"--redis", redis.URL(), "--archive", file}}
 	var ids []string
 	write := func(n int) {
@@ -137,18 +137,17 @@ func TestRestoreOfAnExportStoresItsGap(t *testing.T) {
 		}
 	}
 	write(20)
-	backup, _ := os.ReadFile(file)
-	os.WriteFile(export, backup, 0o600)
+	o.run("backup --to "+backup, true, "20 records")
 	write(30)
 	os.Remove(file)
 
 	var planned, done []restoredView
-	decode(t, &planned, append([]string{"archive", "restore", "--from", export, "--dry-run"}, o.flags...)...)
-	decode(t, &done, append([]string{"archive", "restore", "--from", export, "--yes"}, o.flags...)...)
+	decode(t, &planned, append([]string{"restore", "--from", backup, "--dry-run"}, o.flags...)...)
+	decode(t, &done, append([]string{"restore", "--from", backup, "--yes"}, o.flags...)...)
 	if !reflect.DeepEqual(planned, done) || done[0].Records != 20 {
 		t.Fatalf("planned %+v, done %+v", planned, done)
 	}
-	o.run("archive restore --yes --from "+export, true, "up to "+ids[39])
+	o.run("restore --yes --from "+backup, true, "up to "+ids[39])
 	write(30)
 	older := o.run("replay cm/feed -o id", false, fmt.Sprintf("above %s up to %s are missing", ids[19], ids[39]))
 	newer := o.run("replay cm/feed -o id --from "+ids[40], true, "")
@@ -199,8 +198,8 @@ func TestCommandsWithTheWrongBucket(t *testing.T) {
 	empty := with("--archive", file, "--bucket", t.TempDir())
 	empty.run("replay cm/feed", false, "not in the bucket")
 	empty.run("erase cm/feed ada --yes", false, "not in the bucket")
-	empty.run("archive restore --yes", false, "name the streams")
-	empty.run("archive restore cm/other --yes", false, "check --bucket")
-	empty.run("archive restore cm/feed --yes", true, "up to")
+	empty.run("restore --yes", false, "name the streams")
+	empty.run("restore cm/other --yes", false, "check --bucket")
+	empty.run("restore cm/feed --yes", true, "up to")
 	empty.run("replay cm/feed", false, "missing when the archive was restored")
 }

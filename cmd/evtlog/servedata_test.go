@@ -162,7 +162,7 @@ func TestArchiveCommandsTakeTheDataDirectory(t *testing.T) {
 	dir := t.TempDir()
 	s := serveData(t, dir, nil)
 	wantExit(t, exitUnavailable, "locked", "", "archive", "compact", "--data", dir, "--yes")
-	wantExit(t, exitUnavailable, "locked", "", "archive", "restore", "--data", dir, "--yes")
+	wantExit(t, exitUnavailable, "locked", "", "restore", "--data", dir, "--yes")
 	s.post(t, 0, 5)
 	wantExit(t, exitOK, "", "99", "append", "shop/orders", "--key", "ada", "--server", s.url)
 	_ = s.end(syscall.SIGTERM)
@@ -173,7 +173,7 @@ func TestArchiveCommandsTakeTheDataDirectory(t *testing.T) {
 	if err := os.Remove(filepath.Join(dir, "archive.db")); err != nil {
 		t.Fatal(err)
 	}
-	wantExit(t, exitOK, "nothing known", "", "archive", "restore", "--data", dir, "--yes")
+	wantExit(t, exitOK, "nothing known", "", "restore", "--data", dir, "--yes")
 	wantNumbers(t, 5, "--data", dir)
 }
 

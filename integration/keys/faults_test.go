@@ -13,6 +13,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
+	"github.com/evtlog/evtlog/internal/backup"
 	"github.com/evtlog/evtlog/internal/commit"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
 	"github.com/evtlog/evtlog/internal/testing/faultproxy"
@@ -194,7 +195,7 @@ func TestIfLastDoesNotGuessWithoutTheArchive(t *testing.T) {
 	wantRecords(t, s, trimmed, live, after(t, without.Key("b"), live))
 }
 
-// notingEnds is an archive that notes where each commit ends. A backup, an export or a crash can
+// notingEnds is an archive that notes where each commit ends. A backup or a crash can
 // find an archive at any of these ids.
 type notingEnds struct {
 	archive.Archive
@@ -235,7 +236,10 @@ func TestAnArchiveNeverEndsInsideAnAtomicAppend(t *testing.T) {
 
 		original, copied := &notingEnds{Archive: archivetest.NewMemory()}, &notingEnds{Archive: archivetest.NewMemory()}
 		check(t, open(t, url, runtime.StreamConfig{Archive: original}).WaitArchived(ctx, last))
-		check(t, archive.Copy(ctx, copied, original, name, nil))
+		plan, err := backup.Plan(ctx, backup.Store{Archive: copied}, backup.Store{Archive: original}, name)
+		check(t, err)
+		_, _, err = plan.Run(ctx)
+		check(t, err)
 		for which, a := range map[string]*notingEnds{"archive": original, "copy": copied} {
 			if _, ok := a.ends.Load(last); !ok {
 				t.Errorf("the %s does not reach %s", which, last)

@@ -76,10 +76,10 @@ func (s *system) waitArchived(ctx context.Context, stream string, at id) error {
 	return s.stream(stream).WaitArchived(ctx, at)
 }
 
-// backUp returns a backup of an archive file. It lacks the bucket, which is no directory.
+// backUp returns a backup of an archive file. It leaves out the bucket, which other rules check.
 func backUp(store archive.Archive) ([]byte, error) {
 	var tar bytes.Buffer
-	err := backup.Write(&tar, store.(*volume.Volume).Archive.(*logfile.Volume), "")
+	err := backup.Write(context.Background(), &tar, store.(*volume.Volume).Archive.(*logfile.Volume), "")
 	return tar.Bytes(), err
 }
 

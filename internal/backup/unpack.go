@@ -10,48 +10,21 @@ import (
 	"io"
 	"os"
 	"path"
-	"path/filepath"
 	"strings"
 
 	"github.com/evtlog/evtlog/archive"
-	"github.com/evtlog/evtlog/archive/history"
-	"github.com/evtlog/evtlog/internal/datadir"
-	"github.com/evtlog/evtlog/internal/floor"
 	"github.com/evtlog/evtlog/internal/logfile"
-	"github.com/evtlog/evtlog/internal/segment"
 )
 
 // Unpack creates the data directory dir, which appears once it is complete and verified. It returns
 // the streams; their Records include those in the copied bucket.
 func Unpack(ctx context.Context, backup io.Reader, dir string) ([]archive.Stream, error) {
-	dir = filepath.Clean(dir)
-	part, err := os.MkdirTemp(filepath.Dir(dir), filepath.Base(dir)+".part")
-	if err != nil {
-		return nil, err
-	}
-	defer func() { _ = os.RemoveAll(part) }()
-	streams, err := fill(ctx, datadir.Dir(part), tar.NewReader(backup))
-	if err != nil {
-		return nil, err
-	}
-	return streams, logfile.Rename(part, dir)
-}
-
-// fill extracts a backup into an empty directory, and verifies it.
-func fill(ctx context.Context, dir datadir.Dir, in *tar.Reader) (streams []archive.Stream, err error) {
-	file, err := logfile.Open(dir.Archive())
-	if err != nil {
-		return nil, err
-	}
-	defer func() { err = errors.Join(err, file.Close()) }()
-	if err := extract(ctx, in, file, dir.History()); err != nil {
-		return nil, fmt.Errorf("the backup is incomplete: %w; see the server's log, and repeat it", err)
-	}
-	streams, err = verify(ctx, file, dir.History())
-	if err != nil {
-		return nil, fmt.Errorf("the backup fails its check: %w; repeat it", err)
-	}
-	return streams, nil
+	return create(ctx, dir, func(file *logfile.Volume, bucket string) error {
+		if err := extract(ctx, tar.NewReader(backup), file, bucket); err != nil {
+			return fmt.Errorf("the backup is incomplete: %w; see the server's log, and repeat it", err)
+		}
+		return nil
+	})
 }
 
 func extract(ctx context.Context, in *tar.Reader, file *logfile.Volume, bucket string) error {
@@ -77,11 +50,6 @@ func extract(ctx context.Context, in *tar.Reader, file *logfile.Volume, bucket s
 			return err
 		}
 	}
-}
-
-func isSegment(name string) bool {
-	_, _, ok := segment.ParseName(name)
-	return ok
 }
 
 func extractSegment(bucket, name string, content io.Reader) error {
@@ -129,28 +97,4 @@ func firstCommand(b []byte) (command []byte, ok bool) {
 	}
 	command = b[commandHeader:][:size]
 	return command, crc32.Checksum(command, castagnoli) == sum
-}
-
-func verify(ctx context.Context, file *logfile.Volume, bucket string) ([]archive.Stream, error) {
-	if _, err := file.Verify(ctx); err != nil {
-		return nil, err
-	}
-	streams, err := file.Streams()
-	if _, absent := os.Stat(bucket); err != nil || absent != nil {
-		return streams, err
-	}
-	both, err := history.New(file, history.Config{Bucket: bucket})
-	if err != nil {
-		return nil, err
-	}
-	for i, s := range streams {
-		streams[i].Records = 0
-		for _, err := range floor.SkipGaps(ctx, both, s.Name, archive.Range{To: s.Watermark}) {
-			if err != nil {
-				return nil, err
-			}
-			streams[i].Records++
-		}
-	}
-	return streams, nil
 }

@@ -13,6 +13,8 @@ import (
 // Archive is an archive with a bucket below it. history.Archive documents the methods.
 type Archive interface {
 	UploadEvery() time.Duration
+	Location() string
+	Uploaded(ctx context.Context, stream evtlog.StreamName) (evtid.ID, error)
 	Tend(ctx context.Context, stream evtlog.StreamName) error
 	Erase(ctx context.Context, stream evtlog.StreamName, keys ...string) (int, error)
 	Usage(ctx context.Context, stream evtlog.StreamName) (Usage, error)

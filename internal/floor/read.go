@@ -66,6 +66,12 @@ func Narrow(r archive.Range, spans []archive.Span) (parts []archive.Range) {
 	return parts
 }
 
+// Covers reports whether one of the ascending spans has all ids of r, which must not be empty.
+func Covers(spans []archive.Span, r archive.Range) bool {
+	parts := Narrow(r, spans)
+	return len(parts) == 1 && parts[0] == r
+}
+
 // between returns the span of after < id <= to, or the zero Span if it is empty.
 func between(after, to evtid.ID) archive.Span {
 	if !after.Less(to) {

@@ -123,7 +123,7 @@ func (r *archiveRead) checkBehind() error {
 		return err
 	}
 	r.unreachable = &evtlog.UnreachableError{Stream: r.stream, After: evtid.Later(r.rest.After, w), To: r.rest.AtLeast,
-		Reason: fmt.Sprintf("the watermark published in Redis says that they were archived, but the watermark of this archive is %q: it is another archive, or an older copy; connect the right one, or run evtlog archive restore", w)}
+		Reason: fmt.Sprintf("the watermark published in Redis says that they were archived, but the watermark of this archive is %q: it is another archive, or an older copy; connect the right one, or run evtlog restore", w)}
 	if r.rest.Reverse || !r.rest.After.Less(w) {
 		return r.unreachable
 	}

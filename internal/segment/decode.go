@@ -150,7 +150,7 @@ func inOrder(groups []format.RowGroup, end int64) bool {
 }
 
 func (f *File) damaged(why string) error {
-	return fmt.Errorf("%w: the object %s is damaged: %s; put back a good copy, or delete it and run evtlog archive restore", archive.ErrCorrupt, f.name, why)
+	return fmt.Errorf("%w: the object %s is damaged: %s; put back a good copy, or delete it and run evtlog restore", archive.ErrCorrupt, f.name, why)
 }
 
 // intact compares bytes with a checksum: 0 is that of the footer, 1 that of the first row group.

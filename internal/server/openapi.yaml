@@ -160,6 +160,7 @@ paths:
         "401": {$ref: "#/components/responses/Unauthorized"}
         "403": {description: The token is not an admin token., content: {text/plain: {schema: {type: string}}}}
         "404": {description: The server has no archive file., content: {text/plain: {schema: {type: string}}}}
+        "409": {description: Records are in a bucket that the server was not given., content: {text/plain: {schema: {type: string}}}}
 components:
   securitySchemes:
     bearer: {type: http, scheme: bearer}

@@ -73,24 +73,39 @@ func (s *Server) backup(w http.ResponseWriter, r *http.Request) {
 		file, _ = v.Archive.(*logfile.Volume)
 	}
 	if file == nil {
-		http.Error(w, `this server has no archive file; back up archive nodes with "evtlog archive export"`, http.StatusNotFound)
+		http.Error(w, `this server has no archive file; back up archive nodes with "evtlog backup --nodes"`, http.StatusNotFound)
+		return
+	}
+	if err := s.checkBucketOfBackup(file); err != nil {
+		http.Error(w, err.Error(), http.StatusConflict)
 		return
 	}
 	if err := s.flush(r.Context()); err != nil {
 		// A backup is most needed while something is broken. The client prints where each stream ends.
 		s.log.Warn("the backup may lack the newest records", "err", err)
 	}
-	bucket := s.cfg.Archive.Bucket
-	if strings.Contains(bucket, "://") {
-		bucket = ""
-	}
 	w.Header().Set("Content-Type", "application/x-tar")
 	w.Header().Set("Cache-Control", "no-store")
 	_ = http.NewResponseController(w).Flush() // or an early failure would look like a lost connection
-	if err := backup.Write(w, file, bucket); err != nil {
+	if err := backup.Write(r.Context(), w, file, s.cfg.Archive.Bucket); err != nil {
 		s.log.Error("the backup failed", "err", err)
 		panic(http.ErrAbortHandler) // or the reply would look complete
 	}
+}
+
+// checkBucketOfBackup returns an error if a backup would lack records. The start of the server has
+// checked only the streams that it serves.
+func (s *Server) checkBucketOfBackup(file *logfile.Volume) error {
+	if s.cfg.Archive.Bucket != "" {
+		return nil
+	}
+	streams, err := file.Streams()
+	for _, stream := range streams {
+		if stream.Floor.Deleted.Less(stream.Floor.Dropped) {
+			return fmt.Errorf("the records of %s up to %s are in a bucket; set archive.bucket, so that the backup has them", stream.Name, stream.Floor.Dropped)
+		}
+	}
+	return err
 }
 
 // flush waits until the present records of all streams are archived. A stream that fails does not

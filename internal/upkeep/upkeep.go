@@ -48,7 +48,7 @@ func (s Stream) watermarks(ctx context.Context) (published, w evtid.ID, err erro
 func (s Stream) archived(ctx context.Context) (evtid.ID, error) {
 	published, w, err := s.watermarks(ctx)
 	if err == nil && w.Less(published) {
-		err = fmt.Errorf("%s is archived through %s in an archive that was not given; give that one, or run evtlog archive restore", s.name(), published)
+		err = fmt.Errorf("%s is archived through %s in an archive that was not given; give that one, or run evtlog restore", s.name(), published)
 	}
 	return published, err
 }

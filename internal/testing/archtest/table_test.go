@@ -64,7 +64,7 @@ var table = []row{
 	{path: "internal/redislog", may: []string{"internal/redisconn", ".", "evtid", "internal/paging", "keyspace", "internal/feed"}, third: []string{redigo}},
 
 	// What an archive promises, then the two stores that keep the promise.
-	{path: "archive", may: []string{".", "evtid", "internal/atomicids"}},
+	{path: "archive", may: []string{".", "evtid"}},
 	{path: "internal/logreader", may: []string{".", "evtid", "internal/floor", "archive", "internal/paging"}},
 	{path: "internal/testing/archivetest", may: []string{".", "evtid", "internal/floor", "archive", "internal/commit", "internal/logreader"}},
 	{path: "internal/archivewait", may: []string{".", "evtid", "archive", "internal/floor"}},
@@ -124,7 +124,7 @@ var table = []row{
 	{path: "internal/privateredis", may: []string{".", "evtid", "keyspace", "internal/devredis", "internal/standin"}},
 	{path: "internal/datadir", may: []string{".", "archive", "archive/history", "archive/volume", "internal/privateredis", "runtime"}},
 	{path: "runtime/embedded", may: []string{".", "internal/datadir", "runtime"}},
-	{path: "internal/backup", may: []string{"evtid", "archive", "archive/history", "internal/datadir", "internal/floor", "internal/logfile", "internal/segment"}},
+	{path: "internal/backup", may: []string{".", "evtid", "internal/atomicids", "internal/bucket", "internal/objectstore", "archive", "archive/history", "internal/datadir", "internal/floor", "internal/logfile", "internal/segment"}},
 	{path: "internal/httpclient", may: []string{".", "evtid", "internal/recordjson", "runtime"}},
 	{path: "internal/devredis", may: []string{"internal/standin"}},
 	{path: "internal/standin", third: []string{miniredis}},

@@ -1,0 +1,258 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/archive"
+	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/atomicids"
+	"github.com/evtlog/evtlog/internal/bucket"
+	"github.com/evtlog/evtlog/internal/floor"
+	"github.com/evtlog/evtlog/internal/objectstore"
+)
+
+const (
+	// batchBytes is about how many bytes of records a copy appends at a time.
+	batchBytes = 2 << 20
+	// recordBytes is about the size of a record without fields.
+	recordBytes = 64
+)
+
+// Copy is the plan for the copy of one stream, with its dead letters and the positions of its groups.
+type Copy struct {
+	records, letters *streamCopy
+	positions        positionsCopy
+}
+
+// Plan compares a stream in two stores, and writes nothing. stream is not a dead stream. The source
+// may be in use. The target may be empty, or have a beginning of the stream, or be ahead of the source.
+// Otherwise the error wraps [ErrOtherData]. It wraps [ErrBucketNeeded] if a record could not be copied.
+func Plan(ctx context.Context, dst, src Store, stream evtlog.StreamName) (*Copy, error) {
+	// First, so that no position is above the records and dead letters that are copied.
+	positions, err := planPositions(ctx, dst, src, stream)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", stream, err)
+	}
+	records, err := planStream(ctx, dst, src, stream)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", stream, err)
+	}
+	letters, err := planStream(ctx, dst, src, stream.Dead())
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", stream.Dead(), err)
+	}
+	return &Copy{records: records, letters: letters, positions: positions}, nil
+}
+
+// Run copies what the target lacks, and replaces no record and no object. It returns the number of
+// records and of dead letters that the source and the target's bucket have together. After an error,
+// plan and run it again.
+//
+// If the source does not have the stream, Run restores it from the target's bucket alone. The range
+// of a missing object then becomes a stored gap.
+func (c *Copy) Run(ctx context.Context) (records, letters int, err error) {
+	if records, err = c.records.run(ctx); err != nil {
+		return 0, 0, fmt.Errorf("%s: %w", c.records.stream, err)
+	}
+	if letters, err = c.letters.run(ctx); err != nil {
+		return 0, 0, fmt.Errorf("%s: %w", c.letters.stream, err)
+	}
+	// Last, so that no group of an interrupted copy is ahead of the records.
+	if err := c.positions.run(ctx); err != nil {
+		return 0, 0, fmt.Errorf("%s: the positions of groups: %w", c.records.stream, err)
+	}
+	return records, letters, nil
+}
+
+// run copies the objects, lets the archive continue them, and appends the newer records. So the
+// bucket wins where both have an id: it may have outlived the source, and have seen an erasure since.
+func (c *streamCopy) run(ctx context.Context) (int, error) {
+	if err := c.copyObjects(ctx); err != nil {
+		return 0, err
+	}
+	if !c.source.Deleted.IsZero() || c.source.Owner != 0 {
+		if err := c.dst.Archive.Drop(ctx, c.stream, archive.Floor{Deleted: c.source.Deleted, Owner: c.source.Owner}); err != nil {
+			return 0, err
+		}
+	}
+	inBucket, err := c.restoreBucket(ctx)
+	if err != nil {
+		return 0, err
+	}
+	newer, err := c.copyRecords(ctx)
+	return inBucket + newer, err
+}
+
+// copyObjects creates the missing objects, oldest first. So an interrupted copy leaves no hole.
+func (c *streamCopy) copyObjects(ctx context.Context) error {
+	if len(c.missing) == 0 || c.dst.dryRun {
+		return nil
+	}
+	from, err := openBucket(c.src.Bucket)
+	if err != nil {
+		return err
+	}
+	to, err := openBucket(c.dst.Bucket)
+	if err != nil {
+		return err
+	}
+	if err := objectstore.Probe(ctx, to); err != nil {
+		return fmt.Errorf("bucket %s: %w", c.dst.Bucket, err)
+	}
+	for i, s := range c.missing {
+		data, err := from.fetch(ctx, s.Object, c.source.Deleted)
+		if errors.Is(err, errExpired) {
+			continue
+		}
+		if err != nil {
+			return fmt.Errorf("bucket %s: %w", c.src.Bucket, err)
+		}
+		if err := to.Put(ctx, objectstore.Object{Name: s.Name}, data); err != nil {
+			return fmt.Errorf("bucket %s: %w", c.dst.Bucket, err)
+		}
+		bucket.Progress(ctx, fmt.Sprintf("copied %s (%d of %d)", s.Name, i+1, len(c.missing)))
+	}
+	return c.checkCopiedObjects(ctx)
+}
+
+// checkCopiedObjects checks the target's bucket, because a restore would store a hole in it as a gap.
+func (c *streamCopy) checkCopiedObjects(ctx context.Context) error {
+	now, err := c.src.bounds(ctx, c.stream) // an object may have expired meanwhile
+	if err != nil {
+		return err
+	}
+	c.source.Deleted = now.Deleted
+	c.source.watermark = now.watermark // an upload may have passed the old one, and may end inside an atomic append
+	c.missing = nil
+	if c.present, err = c.dst.segments(ctx, c.stream); err != nil {
+		return err
+	}
+	return c.checkSegments(c.present)
+}
+
+// restoreBucket lets the target's archive continue its bucket, and returns the records in the bucket.
+func (c *streamCopy) restoreBucket(ctx context.Context) (int, error) {
+	target := c.dst
+	if len(c.missing) > 0 { // a dry run has not copied them
+		target.Bucket = c.src.Bucket
+	}
+	if target.Bucket == "" {
+		return 0, nil
+	}
+	both, err := target.history()
+	if err != nil {
+		return 0, err
+	}
+	return both.Restore(ctx, c.stream)
+}
+
+// copyRecords appends the source's records above the target's watermark. It returns the number of
+// those above the bucket, so that a repeated copy counts the same.
+func (c *streamCopy) copyRecords(ctx context.Context) (int, error) {
+	after := c.source.Deleted
+	for _, s := range slices.Concat(c.present, c.missing) {
+		after = evtid.Later(after, s.Last)
+	}
+	if !after.Less(c.source.watermark) {
+		return 0, nil
+	}
+	src, err := c.src.Joined() // records may move to its bucket meanwhile
+	if err != nil {
+		return 0, err
+	}
+	out := &appender{dst: c.dst.Archive, stream: c.stream}
+	if out.watermark, err = out.dst.Watermark(ctx, c.stream); err != nil {
+		return 0, err
+	}
+	for after.Less(c.source.watermark) {
+		err := out.addAll(ctx, src, archive.Range{After: after, To: c.source.watermark, AtLeast: c.source.watermark})
+		gap := floor.Gap(err)
+		if gap == nil && err != nil {
+			return 0, err
+		}
+		if gap == nil {
+			break
+		}
+		if err := c.copyGap(ctx, out, gap); err != nil {
+			return 0, err
+		}
+		after = gap.To
+	}
+	if out.watermark.Less(c.source.watermark) {
+		return 0, fmt.Errorf("the copy ends at %q, and the source at %s: records were erased meanwhile; repeat it", out.watermark, c.source.watermark)
+	}
+	return out.seen, nil
+}
+
+// copyGap stores a gap of the source in the target: records that were lost, or have expired meanwhile.
+func (c *streamCopy) copyGap(ctx context.Context, out *appender, gap *evtlog.GapError) error {
+	if !out.watermark.Less(gap.To) {
+		return nil
+	}
+	now, err := c.src.bounds(ctx, c.stream)
+	if err != nil {
+		return err
+	}
+	to := archive.Floor{Lost: []archive.Span{{First: out.watermark.Next(), Last: gap.To}}}
+	if !now.Deleted.Less(gap.To) {
+		to = archive.Floor{Deleted: gap.To}
+	}
+	out.watermark = gap.To
+	return out.dst.Drop(ctx, c.stream, to)
+}
+
+// appender appends records to an archive in batches, which never end inside an atomic append.
+type appender struct {
+	dst       archive.Archive
+	stream    evtlog.StreamName
+	watermark evtid.ID
+	// seen also counts the records that the archive already had.
+	seen int
+}
+
+// addAll appends the records of a range that are above the watermark, up to the first error.
+func (a *appender) addAll(ctx context.Context, src archive.Archive, r archive.Range) error {
+	var batch []evtlog.Record
+	size := 0
+	for record, readErr := range src.Read(ctx, a.stream, r) {
+		if floor.Gap(readErr) != nil {
+			if err := a.add(ctx, batch); err != nil {
+				return err
+			}
+		}
+		if readErr != nil {
+			return readErr
+		}
+		a.seen++
+		if !a.watermark.Less(record.ID) {
+			continue
+		}
+		batch = append(batch, record)
+		size += recordBytes + evtlog.Size(record.Fields)
+		if size >= batchBytes {
+			n := atomicids.Whole(a.watermark, batch)
+			if err := a.add(ctx, batch[:n]); err != nil {
+				return err
+			}
+			batch, size = slices.Delete(batch, 0, n), 0
+		}
+	}
+	return a.add(ctx, batch)
+}
+
+func (a *appender) add(ctx context.Context, batch []evtlog.Record) error {
+	if len(batch) == 0 {
+		return nil
+	}
+	w, err := a.dst.Append(ctx, a.stream, a.watermark, batch)
+	if err != nil {
+		return err
+	}
+	a.watermark = w
+	bucket.Progress(ctx, fmt.Sprintf("%s: %d records copied", a.stream, a.seen))
+	return nil
+}
