@@ -369,7 +369,8 @@ func TestRestoreWhileRedisSurvives(t *testing.T) {
 			s.consume("mail")
 			check(s.orders.Close(s.ctx))
 			check(s.Tend(s.ctx, stream))
-			s.orders = must(s.rt.Open(s.ctx, runtime.StreamConfig{Name: stream, Archive: s.local, Retention: evtlog.KeepLast(30)})) // no more uploads
+			s.skipBucketCheck() // without its bucket it uploads no more
+			s.orders = must(s.rt.Open(s.ctx, runtime.StreamConfig{Name: stream, Archive: s.local, Retention: evtlog.KeepLast(30)}))
 			s.append(30 + trimmed)
 			check(errors.Join(s.orders.Sweep(s.ctx), s.orders.Close(s.ctx)))
 

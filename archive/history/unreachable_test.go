@@ -48,9 +48,14 @@ func (a *awayAtOpen) Floor(ctx context.Context, name evtlog.StreamName) (archive
 	return a.Archive.Floor(ctx, name)
 }
 
-// openUnchecked opens the stream although its bucket may be wrong: an outage makes the runtime skip its check.
+// skipBucketCheck lets streams open although their bucket is wrong, as they do during an outage.
+func (s *system) skipBucketCheck() {
+	away := &awayAtOpen{Archive: archivetest.NewMemory()}
+	check(must(s.rt.Open(s.ctx, runtime.StreamConfig{Name: "other/stream", Archive: away})).Close(s.ctx))
+}
+
 func (s *system) openUnchecked(a archive.Archive) {
-	check(must(s.rt.Open(s.ctx, runtime.StreamConfig{Name: "other/stream", Archive: &awayAtOpen{Archive: archivetest.NewMemory()}})).Close(s.ctx))
+	s.skipBucketCheck()
 	s.orders = must(s.rt.Open(s.ctx, runtime.StreamConfig{Name: stream, Archive: a}))
 }
 

@@ -256,14 +256,14 @@ func offline(t *testing.T, a, b servedNode, file string) {
 	}
 }
 
-// damage flips a bit in every commit of an archive file.
+// damage flips a bit in every compressed commit of an archive file.
 func damage(t *testing.T, path string) {
 	t.Helper()
 	b, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)
 	}
-	damaged := bytes.ReplaceAll(b, []byte("EVC\x01"), []byte("EVB\x01"))
+	damaged := bytes.ReplaceAll(b, []byte("EVC\x03"), []byte("EVB\x03"))
 	if bytes.Equal(damaged, b) {
 		t.Fatalf("%s has no commits", path)
 	}
