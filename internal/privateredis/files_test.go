@@ -191,8 +191,12 @@ func TestFilesOfANewerServer(t *testing.T) {
 	t.Parallel()
 	d := withRecords(t)
 	d.stop()
-	d.extend(baseFile, command("XFUTURE", orders))
-	wantError(t, d.tryStart(), "Unknown command 'XFUTURE'")
+	d.extend(baseFile, command("XFUTURE", "secret"))
+	err := d.tryStart()
+	wantError(t, err, "command 'XFUTURE'")
+	if strings.Contains(err.Error(), "secret") {
+		t.Errorf("the error has a value: %v", err)
+	}
 	d.archive(5)
 	d.start()
 	d.wantLength(":0")

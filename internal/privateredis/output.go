@@ -11,7 +11,8 @@ import (
 const keptLines = 3
 
 var (
-	linePrefix = regexp.MustCompile(`^[0-9]+:[A-Z] [^#]*# `)
+	// omitted matches the time before a line, and the values of a command that Valkey quotes.
+	omitted = regexp.MustCompile(`^[0-9]+:[A-Z] [^#]*# |, with args beginning with.*`)
 	// unloadable matches the last words of a server that cannot load its files.
 	unloadable = regexp.MustCompile(`reading the append only file|AOF MANIFEST`)
 )
@@ -34,7 +35,7 @@ func (o *output) Write(p []byte) (int, error) {
 	lines := strings.Split(o.partial+string(p), "\n")
 	o.partial = lines[len(lines)-1]
 	for _, line := range lines[:len(lines)-1] {
-		o.add(linePrefix.ReplaceAllString(line, ""))
+		o.add(omitted.ReplaceAllString(line, ""))
 	}
 	return len(p), nil
 }
@@ -47,6 +48,9 @@ func (o *output) add(line string) {
 		o.log.Warn("the private Redis has skipped a command of its append-only file", "line", line)
 	} else {
 		o.log.Debug("the private Redis says", "line", line)
+	}
+	if strings.HasPrefix(line, "WARNING") { // advice, which explains no failure
+		return
 	}
 	o.lines = append(o.lines, line)
 	o.lines = o.lines[max(0, len(o.lines)-keptLines):]
