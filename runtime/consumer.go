@@ -38,7 +38,7 @@ func (g *Group) Consume(ctx context.Context, handler evtlog.Handler, cfg Consume
 		Stream: s.name, Group: g.name, Handler: handler, Observer: s.rt.cfg.Observer, Logger: s.rt.cfg.Logger,
 		Name: cfg.Name, Start: cfg.Start, Workers: cfg.Workers, Ordered: cfg.Ordered, Count: cfg.Count, Block: cfg.Block,
 		MinIdle: cfg.MinIdle, MaxDeliveries: cfg.MaxDeliveries, MaxWaiting: cfg.MaxWaiting,
-		RetryMin: cfg.RetryMin, RetryMax: cfg.RetryMax, Archived: g.archivedBefore(ctx, cfg.Start),
+		RetryMin: cfg.RetryMin, RetryMax: cfg.RetryMax, Archived: g.archivedBefore(ctx, cfg.Start), Positions: s.memberPositions(),
 	}, s.redis, s.dead().append)
 	if err != nil {
 		return nil, err
@@ -115,7 +115,7 @@ func (s *Stream) ServeLateGroups(ctx context.Context) error {
 	if s.archiver == nil {
 		return nil
 	}
-	return s.start(ctx, s.archiver.LateSpec())
+	return s.start(ctx, s.archiver.LateSpec(), s.positions.Spec())
 }
 
 // start starts the member after the components that it needs, and enters it in the runtime.

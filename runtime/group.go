@@ -39,6 +39,9 @@ type Member = redislog.MemberInfo
 
 // Members returns the members of the group in all processes.
 func (g *Group) Members(ctx context.Context) ([]Member, error) {
+	if err := g.restore(ctx); err != nil {
+		return nil, err
+	}
 	return g.stream.redis.Members(ctx, g.name)
 }
 
@@ -60,5 +63,5 @@ func (g *Group) Delete(ctx context.Context) error {
 			return err
 		}
 	}
-	return g.stream.redis.DeleteGroup(ctx, g.name)
+	return g.change(ctx, func() error { return g.stream.redis.DeleteGroup(ctx, g.name) })
 }

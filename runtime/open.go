@@ -67,9 +67,10 @@ func (rt *Runtime) newStream(parent context.Context, cfg StreamConfig, node *sup
 	if cfg.Archive != nil {
 		s.archiver = archiver.New(archiver.Config{
 			Stream: cfg.Name, Keep: cfg.Retention, Batch: cfg.Durability.batch(),
-			Activity: &s.activity, Observer: rt.cfg.Observer,
+			Activity: &s.activity, Observer: rt.cfg.Observer, OnPublish: func() { s.positions.Notify() },
 		}, redis, cfg.Archive)
 		s.waiters = &archivewait.Waiters{Archive: cfg.Archive, Stream: cfg.Name, Request: s.requestArchiving}
+		s.positions = s.newPositions()
 	}
 	return s
 }
@@ -133,7 +134,7 @@ func (s *Stream) trimmers() []supervise.Spec {
 	switch {
 	case s.archive != nil:
 		s.sweep = s.archiver.Sweep
-		return []supervise.Spec{s.archiver.Spec(), s.archiver.LateSpec()}
+		return []supervise.Spec{s.archiver.Spec(), s.archiver.LateSpec(), s.positions.Spec()}
 	case !s.cfg.Retention.All():
 		r := retention.New(retention.Config{Stream: s.name, Keep: s.cfg.Retention, Activity: &s.activity, Observer: s.rt.cfg.Observer}, s.redis)
 		s.sweep = r.Sweep

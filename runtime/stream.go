@@ -17,6 +17,7 @@ import (
 	"github.com/evtlog/evtlog/internal/archivewait"
 	"github.com/evtlog/evtlog/internal/logreader"
 	"github.com/evtlog/evtlog/internal/lossdetector"
+	"github.com/evtlog/evtlog/internal/positions"
 	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/internal/supervise"
 )
@@ -56,6 +57,7 @@ type shared struct {
 	writer    *publisher.Publisher
 	archiver  *archiver.Archiver   // nil without an archive
 	waiters   *archivewait.Waiters // nil without an archive
+	positions *positions.Keeper    // nil without an archive
 	losses    *lossdetector.Detector
 	sweep     func(ctx context.Context) error // nil if nothing trims the stream
 	activity  activity.Tracker
@@ -146,8 +148,8 @@ func (s *Stream) Read(ctx context.Context, w evtlog.Window) iter.Seq2[evtlog.Rec
 }
 
 // Sweep applies the stream's retention now, instead of at the next regular time. If the stream
-// has an archive, Sweep archives everything first, and then trims. If another process does that,
-// the error is [evtlog.ErrStandby].
+// has an archive, Sweep archives everything, trims, and stores the positions of the groups. If
+// another process archives, the error is [evtlog.ErrStandby].
 func (s *Stream) Sweep(ctx context.Context) error {
 	if err := s.writable("sweep"); err != nil {
 		return err
@@ -155,7 +157,10 @@ func (s *Stream) Sweep(ctx context.Context) error {
 	if s.sweep == nil {
 		return nil
 	}
-	return s.sweep(ctx)
+	if err := s.sweep(ctx); err != nil || s.positions == nil {
+		return err
+	}
+	return s.positions.Store(ctx)
 }
 
 // Watermark returns the id of the newest archived record, or the zero ID if nothing was

@@ -16,8 +16,7 @@ const flushPoll = 20 * time.Millisecond
 // Flush returns once the records that Redis has now are archived. It needs no running actor.
 // If one holds the lease, Flush gives it the time in which it archives any record.
 func (a *Archiver) Flush(ctx context.Context) error {
-	own := New(a.cfg, a.log, a.arch) // the state of a belongs to its actor
-	own.arch = a.arch                // it has its timeouts
+	own := a.withOwnState()
 	defer own.lease.Release(ctx)
 	return own.waitUntilArchived(ctx, 12*a.cfg.Every)
 }

@@ -19,6 +19,9 @@ func (m *member) countAttempt(ctx context.Context, d *delivery) notCalled {
 		return noAttemptLeft
 	}
 	owned, err := m.countAtServer(ctx, d)
+	if owned {
+		m.cfg.Positions.StoreAttempts(ctx)
+	}
 	switch {
 	case err != nil:
 		return notCounted

@@ -108,7 +108,9 @@ func (l *Log) SaveCheckpoint(ctx context.Context, c Checkpoint, w evtid.ID) erro
 // unless w is the published watermark.
 func (l *Log) AdoptTrim(ctx context.Context, span Span, w evtid.ID, c Checkpoint) (skipped []string, moved bool, err error) {
 	err = l.with(ctx, "adopt trim", func(s *session) (err error) {
-		skipped, moved, err = l.rewind(s, span, w.String(), w, c.Groups)
+		var state rewindState
+		state, skipped, err = l.rewind(s, span, w.String(), w, c.Groups)
+		moved = state == rewindAdopted
 		return err
 	})
 	return skipped, moved, err

@@ -31,6 +31,11 @@ var (
 	leaseScript        = script("lease")
 	pauseScript        = script("pause")
 	writerNumberScript = script("writernumber")
+
+	checkStampScript       = script("stamp", "check_stamp")
+	swapStampScript        = script("stamp", "swap_stamp")
+	readPositionsScript    = script("deliveries", "shared", "stamp", "read_positions")
+	restorePositionsScript = script("deliveries", "shared", "stamp", "restore_positions")
 )
 
 func script(names ...string) *redis.Script { return redis.NewScript(-1, source(names...)) }

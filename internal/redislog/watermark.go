@@ -64,7 +64,8 @@ type Rewind struct {
 	// Published is the published watermark before the call.
 	Published evtid.ID
 	// Span are the records that Redis may have lost. They are delivered to all groups again,
-	// from the archive. Span is empty if the archive has nothing above Published.
+	// from the archive. Span is empty if the archive has nothing above Published, or if another
+	// caller was faster.
 	Span
 	// Skipped are the groups that do not get them, because only other programs use them.
 	Skipped []string
@@ -94,14 +95,28 @@ func (l *Log) Compare(ctx context.Context, w evtid.ID) (r Rewind, err error) {
 		r.After, positions = c.Trimmed, c.Groups
 	}
 	err = l.with(ctx, "rewind", func(s *session) (err error) {
-		r.Skipped, _, err = l.rewind(s, r.Span, text, w, positions)
+		var state rewindState
+		state, r.Skipped, err = l.rewind(s, r.Span, text, w, positions)
+		if state == rewindOvertaken {
+			r.Span = Span{}
+		}
 		return err
 	})
 	return r, err
 }
 
-// rewind lets the groups read a span from the archive. The results are those of [Log.AdoptTrim].
-func (l *Log) rewind(s *session, span Span, published string, w evtid.ID, positions map[string]evtid.ID) (skipped []string, moved bool, err error) {
+// rewindState is the first word in the reply of rewind.lua.
+type rewindState int64
+
+const (
+	rewindDone       rewindState = iota
+	rewindUnfinished             // it must be called again
+	rewindAdopted                // a group went back after a foreign trim
+	rewindOvertaken              // another watermark is published, and nothing has changed
+)
+
+// rewind lets the groups read a span from the archive. skipped is that of [Log.AdoptTrim].
+func (l *Log) rewind(s *session, span Span, published string, w evtid.ID, positions map[string]evtid.ID) (state rewindState, skipped []string, err error) {
 	keys := []string{l.stream.Key(), l.stream.Trimmed(), l.stream.Archived(), l.stream.Rewound()}
 	cmd := eval(rewindScript, keys, published, positionOf(span.After), w.String(), span.To.Entry(), l.stream.Late(""), l.missedPrefix())
 	for group, position := range positions {
@@ -110,15 +125,15 @@ func (l *Log) rewind(s *session, span Span, published string, w evtid.ID, positi
 	for {
 		reply, err := s.do(cmd)
 		if err != nil {
-			return nil, false, err
+			return rewindDone, nil, err
 		}
 		list, _ := reply.([]any)
 		if len(list) == 0 {
-			return nil, false, protocolError("a rewind does not reply")
+			return rewindDone, nil, protocolError("a rewind does not reply")
 		}
-		if state := intOr(list[0], 0); state != 1 {
+		if state := rewindState(intOr(list[0], 0)); state != rewindUnfinished {
 			skipped, err = words(list[1:])
-			return skipped, state == 2, err
+			return state, skipped, err
 		}
 	}
 }

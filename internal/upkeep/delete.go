@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/internal/bucket"
 )
@@ -56,12 +57,19 @@ func (s Stream) delete(ctx context.Context) error {
 	if err := s.Redis.Delete(ctx); err != nil || s.Archive == nil {
 		return err
 	}
-	w, err := s.Archive.Watermark(ctx, s.name())
-	if err == nil && !w.IsZero() {
-		err = s.Archive.Drop(ctx, s.name(), archive.Floor{Deleted: w})
+	if err := s.dropAll(ctx, s.name()); err != nil {
+		return err
 	}
-	if err != nil {
+	if err := s.dropAll(ctx, s.name().Positions()); err != nil {
 		return err
 	}
 	return s.tend(ctx)
+}
+
+func (s Stream) dropAll(ctx context.Context, name evtlog.StreamName) error {
+	w, err := s.Archive.Watermark(ctx, name)
+	if err != nil || w.IsZero() {
+		return err
+	}
+	return s.Archive.Drop(ctx, name, archive.Floor{Deleted: w})
 }

@@ -6,11 +6,11 @@
 -- watermark and its entry id, prefix of the names of late streams, prefix for note_missed; then
 -- pairs of a group and a position up to which it has missed nothing. After a foreign trim both
 -- watermarks are the same, and the entry ids are those of the trimmed range.
--- Reply: 1 if it must be called again, 2 if a group went back after a foreign trim, or 0; then
--- the groups without a late stream, if the records are missing: they skip them
+-- Reply: 1 if it must be called again, 2 if a group went back after a foreign trim, 3 if
+-- another watermark is published, or 0; then the groups without a late stream, if the records are missing: they skip them
 local live, trimmed, prefix = KEYS[1], KEYS[2], ARGV[5]
 local known, archived = ARGV[2], ARGV[4]
-if (redis.call('GET', KEYS[3]) or '') ~= ARGV[1] then return {0} end
+if (redis.call('GET', KEYS[3]) or '') ~= ARGV[1] then return {3} end
 
 local positions = to_map({unpack(ARGV, 7)})
 local reply, moves, behind = {0}, MOVES, {}

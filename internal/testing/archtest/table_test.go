@@ -96,10 +96,11 @@ var table = []row{
 	{path: "actors/retention", may: actorMay(), third: []string{protoactor}},
 	{path: "actors/archiver", may: actorMay("archive", "internal/atomicids", "internal/bucket"), third: []string{protoactor}},
 	{path: "internal/upkeep", may: actorMay("archive", "internal/bucket"), third: []string{protoactor}},
+	{path: "internal/positions", may: actorMay("archive", "internal/paging"), third: []string{protoactor}},
 	{path: "internal/lossdetector", may: actorMay("archive", "internal/paging")},
 
 	{path: "runtime", may: []string{".", "evtid", "internal/archivewait", "internal/floor", "internal/staleness", "internal/paging", "keyspace", "internal/feed", "internal/redislog", "archive", "internal/logreader",
-		"internal/supervise", "internal/activity", "actors/publisher", "actors/streamconsumer", "actors/retention", "actors/archiver", "internal/lossdetector", "internal/bucket", "internal/upkeep"}, third: []string{protoactor}},
+		"internal/supervise", "internal/activity", "actors/publisher", "actors/streamconsumer", "actors/retention", "actors/archiver", "internal/lossdetector", "internal/positions", "internal/bucket", "internal/upkeep"}, third: []string{protoactor}},
 	{path: "internal/httpio"},
 	{path: "httplog", may: []string{".", "evtid", "internal/staleness", "internal/httpio", "internal/recordjson", "internal/timearg", "archive", "runtime"}, third: []string{"github.com/standard-webhooks/standard-webhooks/libraries"}},
 	{path: "console/...", third: []string{"github.com/tidwall/gjson"},

@@ -1,0 +1,83 @@
+package positions
+
+import (
+	"context"
+	"time"
+
+	"github.com/asynkron/protoactor-go/actor"
+
+	"github.com/evtlog/evtlog/internal/activity"
+	"github.com/evtlog/evtlog/internal/supervise"
+)
+
+// The messages of the actor.
+type (
+	// tick runs a pass. It comes once a second, unless the stream is idle.
+	tick struct{}
+	// notification runs a pass at once. At most one is in the mailbox.
+	notification struct{}
+)
+
+// Spec returns the actor, called "positions". It stops after the consumers and the archivers, and
+// then stores the positions a last time.
+func (k *Keeper) Spec() supervise.Spec {
+	return supervise.Spec{Name: "positions", Stage: supervise.Services, New: func(self *supervise.Self) actor.Actor {
+		k.component.Store(self.Component)
+		return actor.ReceiveFunc(func(c actor.Context) {
+			switch c.Message().(type) {
+			case *actor.Started, tick:
+				self.Ready()
+				k.pass(self, unlessOthersDo)
+			case notification:
+				k.notified.Store(false)
+				k.pass(self, always)
+			case *actor.Stopping:
+				k.storeAtStop(self)
+			}
+		})
+	}}
+}
+
+func (k *Keeper) pass(self *supervise.Self, when mode) {
+	k.cfg.Activity.Run(self, time.Second, tick{}, func() error {
+		got, err := k.store(self.Context(), when)
+		if err == nil && got.busy {
+			return activity.ErrUnfinished
+		}
+		return err
+	})
+}
+
+// storeAtStop does not fail the stop, because older positions cost only repeats after a loss of Redis.
+func (k *Keeper) storeAtStop(self *supervise.Self) {
+	if err := k.Store(self.WorkContext()); err != nil {
+		k.cfg.Logger.Warn("the last positions of the groups were not stored; if redis is lost, they get some records again", "stream", k.cfg.Stream, "err", err)
+	}
+}
+
+// Notify has the actor run a pass now. It never blocks.
+func (k *Keeper) Notify() {
+	if c := k.component.Load(); c != nil && !k.notified.Swap(true) {
+		c.Send(notification{})
+	}
+}
+
+// Touch keeps the passes running after a change that the live stream does not show. It never blocks.
+func (k *Keeper) Touch() { k.cfg.Activity.Touch() }
+
+// countAttemptsFor is the time after a restore in which [Keeper.StoreAttempts] stores. A record that
+// ends the process comes again within it, because the passes have stored the progress up to that record.
+const countAttemptsFor = 5 * time.Second
+
+// StoreAttempts is called before handlers get records whose delivery Redis has counted. Soon after a
+// restore it stores the positions. So a record that ends both the process and its Redis uses up its
+// attempts, although no pass runs in between.
+func (k *Keeper) StoreAttempts(ctx context.Context) {
+	at := k.restoredAt.Load()
+	if at == nil || time.Since(*at) > countAttemptsFor {
+		return
+	}
+	if k.Store(ctx) != nil { // the actor reports it, and the next handlers need not wait for the archive
+		k.restoredAt.CompareAndSwap(at, nil)
+	}
+}

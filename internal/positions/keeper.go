@@ -1,0 +1,293 @@
+package positions
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/archive"
+	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/activity"
+	"github.com/evtlog/evtlog/internal/redislog"
+	"github.com/evtlog/evtlog/internal/supervise"
+)
+
+// replyTimeout limits the time for a reply of the archive, as that of the archiver does.
+const replyTimeout = 6 * time.Second
+
+// errAgain is returned if another process has stored or restored meanwhile, or Redis has lost writes.
+var errAgain = errors.New("the positions have changed meanwhile")
+
+// Config configures a [Keeper]. All fields but Observer must be set.
+type Config struct {
+	Stream  evtlog.StreamName
+	Archive archive.Archive
+	// Log is the live stream, Dead that of its dead letters.
+	Log, Dead *redislog.Log
+	// ParseLetter returns the group and the record of a dead letter. ok is false for other records.
+	ParseLetter func(evtlog.Record) (group string, record redislog.Unfinished, ok bool)
+	// Rewind publishes the archive's watermark w in a Redis that has lost it.
+	Rewind func(ctx context.Context, w evtid.ID) error
+	// Activity lets the actor sleep while the stream is idle.
+	Activity *activity.Tracker
+	// Observer receives evtlog.GroupRestored and Lost.
+	Observer evtlog.Observer
+	Logger   *slog.Logger
+}
+
+// Keeper stores and restores the positions of one stream. Its methods are safe for concurrent use,
+// and need no running actor.
+type Keeper struct {
+	cfg       Config
+	component atomic.Pointer[supervise.Component]
+	notified  atomic.Bool // a notification is in the mailbox
+	// restoredAt is the time of the last restore by this keeper.
+	restoredAt atomic.Pointer[time.Time]
+
+	// lock has an element while the fields below are in use.
+	lock chan struct{}
+	// newest is the last snapshot that was read or stored.
+	newest  snapshot
+	letters unarchivedLetters
+}
+
+// New returns the keeper of cfg.Stream. It sends no command.
+func New(cfg Config) *Keeper {
+	return &Keeper{cfg: cfg, lock: make(chan struct{}, 1), letters: unarchivedLetters{log: cfg.Dead, parse: cfg.ParseLetter}}
+}
+
+// Restore puts the groups back if Redis may have lost them. It needs the archive only after a wipe, a
+// restart or a failover of Redis, or if the given group has disappeared. After an error the groups in
+// Redis must not be used.
+func (k *Keeper) Restore(ctx context.Context, group string) error {
+	_, err := k.epoch(ctx, group)
+	return err
+}
+
+// epoch is Restore, and returns the epoch of the stamp.
+func (k *Keeper) epoch(ctx context.Context, group string) (string, error) {
+	stamp, err := k.cfg.Log.Stamp(ctx, group)
+	if err != nil || stamp.Epoch != "" {
+		return stamp.Epoch, err
+	}
+	got, err := k.sync(ctx, restoreOnly)
+	if err != nil {
+		return "", fmt.Errorf("positions: redis may have lost the groups of %s, and they are not restored from the archive yet: %w", k.cfg.Stream, err)
+	}
+	return got.epoch, nil
+}
+
+// Store returns once the archive has the positions that Redis has now. If Redis has lost them, Store
+// restores them instead.
+func (k *Keeper) Store(ctx context.Context) error {
+	_, err := k.store(ctx, always)
+	return err
+}
+
+func (k *Keeper) store(ctx context.Context, when mode) (result, error) {
+	got, err := k.sync(ctx, when)
+	if err != nil {
+		return got, fmt.Errorf("positions: the positions of the groups of %s are not stored in the archive yet: %w", k.cfg.Stream, err)
+	}
+	return got, nil
+}
+
+// Change calls change, which alters a group in Redis, and returns once the archive has the result.
+// It calls change again if Redis may have lost that call.
+func (k *Keeper) Change(ctx context.Context, group string, change func() error) error {
+	for {
+		epoch, err := k.epoch(ctx, group)
+		if err != nil {
+			return err
+		}
+		if err := change(); err != nil {
+			return err
+		}
+		got, err := k.store(ctx, always)
+		if err != nil {
+			return fmt.Errorf("the group %s has changed in redis only, so a loss of redis would undo that until the archive is back: %w", group, err)
+		}
+		if got.epoch == epoch {
+			return nil
+		}
+	}
+}
+
+// mode says in which case sync stores changed positions.
+type mode uint8
+
+const (
+	restoreOnly mode = iota
+	// unlessOthersDo leaves it to a process that has stored since the last call.
+	unlessOthersDo
+	always
+)
+
+// result describes a call of sync.
+type result struct {
+	epoch string
+	// busy is true if positions may change although the live stream does not.
+	busy bool
+}
+
+// sync compares Redis with the archive, and brings the one that is behind up to date.
+func (k *Keeper) sync(ctx context.Context, when mode) (result, error) {
+	select {
+	case k.lock <- struct{}{}:
+		defer func() { <-k.lock }()
+	case <-ctx.Done():
+		return result{}, context.Cause(ctx)
+	}
+	for {
+		got, err := k.trySync(ctx, when)
+		if !errors.Is(err, errAgain) {
+			return got, err
+		}
+	}
+}
+
+func (k *Keeper) trySync(ctx context.Context, when mode) (result, error) {
+	known := k.newest.id
+	if err := k.readNewest(ctx); err != nil { // first, because the stamp is never behind it without a loss
+		return result{}, err
+	}
+	now, err := k.cfg.Log.Positions(ctx, slices.Collect(maps.Keys(k.newest.Groups)))
+	if err != nil {
+		return result{}, err
+	}
+	switch {
+	case now.Stamp.ID.Less(k.newest.id) || len(now.Lost) > 0:
+		return result{}, again(k.restore(ctx, now))
+	case now.Stamp.Epoch == "":
+		_, err := k.cfg.Log.SwapStamp(ctx, now.Stamp, redislog.Stamp{ID: now.Stamp.ID, Epoch: rand.Text()})
+		return result{}, again(err)
+	case when == restoreOnly:
+		return result{epoch: now.Stamp.Epoch}, nil
+	case when == unlessOthersDo && !known.IsZero() && known != k.newest.id:
+		return result{epoch: now.Stamp.Epoch, busy: true}, nil
+	}
+	stored, err := k.storeIfChanged(ctx, now)
+	return result{epoch: now.Stamp.Epoch, busy: stored || now.Late}, err
+}
+
+// again returns errAgain after a step that has succeeded.
+func again(err error) error {
+	if err == nil {
+		return errAgain
+	}
+	return err
+}
+
+// readNewest renews k.newest.
+func (k *Keeper) readNewest(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, replyTimeout)
+	defer cancel()
+	name := k.cfg.Stream.Positions()
+	id, err := k.cfg.Archive.Watermark(ctx, name)
+	if err != nil {
+		return err
+	}
+	if id.IsZero() {
+		k.newest = snapshot{}
+		return nil
+	}
+	for r, err := range k.cfg.Archive.Read(ctx, name, archive.Range{After: id.Prev(), To: id, AtLeast: id}) {
+		if errors.Is(err, evtlog.ErrGap) {
+			return k.readDropped(ctx, id)
+		}
+		if err != nil {
+			return err
+		}
+		s, err := decodeSnapshot(r)
+		if err == nil {
+			k.newest = s
+		}
+		return err
+	}
+	return fmt.Errorf("%s ends at %s, but lacks that record; run evtlog archive verify", name, id)
+}
+
+// readDropped is readNewest after the snapshot id was dropped. Either a newer one exists by now, or
+// the stream was deleted.
+func (k *Keeper) readDropped(ctx context.Context, id evtid.ID) error {
+	newest, err := k.cfg.Archive.Watermark(ctx, k.cfg.Stream.Positions())
+	if err != nil || newest != id {
+		return again(err)
+	}
+	k.newest = snapshot{id: id}
+	return nil
+}
+
+// storeIfChanged appends a snapshot, unless the newest one has the same positions.
+func (k *Keeper) storeIfChanged(ctx context.Context, now redislog.GroupPositions) (stored bool, err error) {
+	if err := k.letters.addTo(ctx, now); err != nil {
+		return false, err
+	}
+	id, err := evtid.Before(time.Now())
+	if err != nil {
+		return false, err
+	}
+	prev := k.newest
+	next := prev.next(evtid.Later(id, now.Stamp.ID.Next()), now.Groups, now.Deleted)
+	record, err := next.encode()
+	if err != nil {
+		return false, err
+	}
+	// After a higher stamp, a snapshot with other positions may still reach the archive.
+	if next.sameGroups(prev) && now.Stamp.ID == prev.id {
+		return false, nil
+	}
+	if err := k.checkArchive(ctx, now.Published); err != nil {
+		return false, err
+	}
+	swapped, err := k.cfg.Log.SwapStamp(ctx, now.Stamp, redislog.Stamp{ID: next.id, Epoch: now.Stamp.Epoch})
+	if err != nil || !swapped {
+		return false, again(err)
+	}
+	if err := k.append(ctx, prev.id, record); err != nil {
+		return false, err
+	}
+	k.newest = next
+	return true, nil
+}
+
+// checkArchive rejects an archive that is not the one in which the stream's records are.
+func (k *Keeper) checkArchive(ctx context.Context, published evtid.ID) error {
+	w, err := k.watermark(ctx)
+	if err == nil && w.Less(published) {
+		return fmt.Errorf("the archive ends at %q, but records through %s were archived; connect the right archive", w, published)
+	}
+	return err
+}
+
+func (k *Keeper) watermark(ctx context.Context) (evtid.ID, error) {
+	ctx, cancel := context.WithTimeout(ctx, replyTimeout)
+	defer cancel()
+	return k.cfg.Archive.Watermark(ctx, k.cfg.Stream)
+}
+
+// append appends a snapshot. The first one of a minute drops the older ones.
+func (k *Keeper) append(ctx context.Context, prev evtid.ID, record evtlog.Record) error {
+	ctx, cancel := context.WithTimeout(ctx, replyTimeout)
+	defer cancel()
+	name := k.cfg.Stream.Positions()
+	_, err := k.cfg.Archive.Append(ctx, name, prev, []evtlog.Record{record})
+	if errors.Is(err, archive.ErrConflict) {
+		return errAgain
+	}
+	if err != nil || prev.IsZero() || sameMinute(prev, record.ID) {
+		return err
+	}
+	return k.cfg.Archive.Drop(ctx, name, archive.Floor{Deleted: prev})
+}
+
+func sameMinute(a, b evtid.ID) bool {
+	return a.Time().Truncate(time.Minute).Equal(b.Time().Truncate(time.Minute))
+}

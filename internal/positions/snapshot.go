@@ -1,0 +1,105 @@
+package positions
+
+import (
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/redislog"
+)
+
+const (
+	// snapshotField is the only field of a stored snapshot.
+	snapshotField = "data"
+	// maxSnapshotBytes keeps a snapshot within the size of a record.
+	maxSnapshotBytes = evtlog.DefaultMaxRecordBytes - len(snapshotField)
+	// maxDeleted is how many deleted groups a snapshot remembers.
+	maxDeleted = 100
+)
+
+// snapshot is one record of the positions stream. The zero value is that of an archive without any.
+type snapshot struct {
+	id     evtid.ID
+	Groups map[string]redislog.Position `json:"groups,omitempty"`
+	// Deleted has, for the groups that were deleted last, the first snapshot without them. An old
+	// copy of Redis still has these groups.
+	Deleted map[string]evtid.ID `json:"deleted,omitempty"`
+}
+
+// next returns the snapshot that follows s.
+func (s snapshot) next(id evtid.ID, groups map[string]redislog.Position, deleted []string) snapshot {
+	next := snapshot{id: id, Groups: groups, Deleted: map[string]evtid.ID{}}
+	maps.Copy(next.Deleted, s.Deleted)
+	for _, group := range deleted {
+		next.Deleted[group] = id
+	}
+	for group := range groups {
+		delete(next.Deleted, group)
+	}
+	oldestFirst := slices.SortedFunc(maps.Keys(next.Deleted), func(a, b string) int { return next.Deleted[a].Compare(next.Deleted[b]) })
+	for _, group := range oldestFirst[:max(len(oldestFirst)-maxDeleted, 0)] {
+		delete(next.Deleted, group)
+	}
+	return next
+}
+
+// sameGroups reports whether two snapshots have the same positions.
+func (s snapshot) sameGroups(other snapshot) bool {
+	return maps.EqualFunc(s.Groups, other.Groups, func(a, b redislog.Position) bool {
+		return a.Read == b.Read && a.Paused == b.Paused && slices.Equal(a.Unfinished, b.Unfinished)
+	})
+}
+
+// deletedSince returns the groups that a Redis with this stamp may still have. A Redis without a
+// stamp was wiped, so its groups are new.
+func (s snapshot) deletedSince(stamp evtid.ID) (groups []string) {
+	for group, at := range s.Deleted {
+		if !stamp.IsZero() && stamp.Less(at) {
+			groups = append(groups, group)
+		}
+	}
+	return groups
+}
+
+// encode returns the record of the snapshot. If that would be too large, it moves the groups with the
+// most unfinished records back, in s.Groups.
+func (s snapshot) encode() (evtlog.Record, error) {
+	for {
+		text, err := json.Marshal(s)
+		if err != nil {
+			return evtlog.Record{}, err
+		}
+		if len(text) <= maxSnapshotBytes {
+			return evtlog.Record{ID: s.id, Fields: []evtlog.Field{evtlog.F(snapshotField, string(text))}}, nil
+		}
+		if !halveLongestLists(s.Groups) {
+			return evtlog.Record{}, fmt.Errorf("the positions of %d groups have %d bytes, and a record has room for %d; delete unused groups", len(s.Groups), len(text), maxSnapshotBytes)
+		}
+	}
+}
+
+// halveLongestLists reports whether any group had unfinished records.
+func halveLongestLists(groups map[string]redislog.Position) bool {
+	longest := 0
+	for _, at := range groups {
+		longest = max(longest, len(at.Unfinished))
+	}
+	for group, at := range groups {
+		if len(at.Unfinished) > longest/2 {
+			groups[group] = at.Before(at.Unfinished[longest/2].ID)
+		}
+	}
+	return longest > 0
+}
+
+func decodeSnapshot(r evtlog.Record) (snapshot, error) {
+	s := snapshot{id: r.ID}
+	text, _ := r.Get(snapshotField)
+	if err := json.Unmarshal([]byte(text), &s); err != nil {
+		return s, fmt.Errorf("record %s is no snapshot of positions: %w", r.ID, err)
+	}
+	return s, nil
+}

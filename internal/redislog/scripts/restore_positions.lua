@@ -1,0 +1,70 @@
+-- Puts groups where the archive has them, whether they exist or not. Their unfinished records
+-- become pending entries of their late streams.
+--
+-- KEYS: live stream, stamp, watermark, set of paused groups, trimmed mark, rewound mark, count of
+-- erasures, set of the groups that have retried letters
+-- ARGV: the stamp's id and epoch before, and afterwards; a watermark that must have been published
+-- ('' for none), and its entry id; the count of erasures before the records were read; the prefixes
+-- of the names of late streams, of where a group began, of redrive queues and of their bodies; the
+-- suffix of a group in the last key; the number of groups to delete, and their names.
+-- Then, for each group: name, position, 1 if it is paused, the number of its unfinished records,
+-- and for each of them: entry id, member, deliveries, the number of its words, and these words.
+-- Reply: 0 if another process was faster, or Redis has lost writes again
+local live, paused, trimmed = KEYS[1], KEYS[4], KEYS[5]
+local taken = 0
+local function take()
+  taken = taken + 1
+  return ARGV[taken]
+end
+local old_id, old_epoch, new_id, new_epoch = take(), take(), take(), take()
+local watermark, watermark_entry, erasures = take(), take(), take()
+local late_prefix, began_prefix, redrive_prefix, bodies_prefix, redrive_suffix = take(), take(), take(), take(), take()
+
+-- text_less compares two record ids byte by byte. The operator < would follow the server's locale.
+local function text_less(a, b)
+  for i = 1, #b do
+    if a:byte(i) ~= b:byte(i) then return (a:byte(i) or 0) < b:byte(i) end
+  end
+  return false
+end
+
+local id, epoch = read_stamp()
+if id ~= old_id or epoch ~= old_epoch then return 0 end
+if text_less(redis.call('GET', KEYS[3]) or '', watermark) then return 0 end
+if (redis.call('GET', KEYS[7]) or '') ~= erasures then return 0 end
+
+for _ = 1, tonumber(take()) do
+  local group = take()
+  if is_late_stream(late_prefix .. group, group) then
+    redis.pcall('XGROUP', 'DESTROY', live, group)
+    redis.call('DEL', late_prefix .. group, began_prefix .. group, redrive_prefix .. group, bodies_prefix .. group)
+    redis.call('SREM', KEYS[8], group .. redrive_suffix)
+    redis.call('SREM', paused, group)
+  end
+end
+
+mark_lost(live, trimmed, KEYS[6], watermark_entry)
+local newest = last_id(live)
+local top = later(newest, newest_through(trimmed, '+'))
+while taken < #ARGV do
+  local group, position, is_paused = take(), earlier(take(), top), take() == '1'
+  local late = late_prefix .. group
+  redis.call('DEL', late, began_prefix .. group)
+  recreate_group(late, group, 0)
+  for _ = 1, tonumber(take()) do
+    local entry, member, deliveries, words = take(), take(), take(), tonumber(take())
+    redis.call('XADD', late, entry, unpack(ARGV, taken + 1, taken + words))
+    taken = taken + words
+    -- The member may be gone, so any other one may take the entry at once.
+    redis.call('XCLAIM', late, group, member, 0, entry, 'IDLE', 1000000000000, 'RETRYCOUNT', deliveries, 'FORCE', 'JUSTID')
+  end
+  mark_read(late, group, position)
+  recreate_group(live, group, has_above(trimmed, position) and LATE_POSITION or earlier(position, newest))
+  if is_paused then
+    redis.call('SADD', paused, group)
+  elseif old_id ~= '0-0' and old_id ~= new_id then
+    redis.call('SREM', paused, group) -- Only an old copy of Redis has a pause that is older than the archive's.
+  end
+end
+write_stamp(new_id, new_epoch)
+return 1

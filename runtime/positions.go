@@ -1,0 +1,50 @@
+package runtime
+
+import (
+	"context"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/actors/streamconsumer"
+	"github.com/evtlog/evtlog/internal/positions"
+	"github.com/evtlog/evtlog/internal/redislog"
+)
+
+// newPositions returns the keeper of the positions of a stream with an archive.
+func (s *Stream) newPositions() *positions.Keeper {
+	return positions.New(positions.Config{
+		Stream: s.name, Archive: s.archive, Log: s.redis, Dead: s.rt.client.Log(s.name.Dead()),
+		ParseLetter: recordOfLetter, Rewind: s.archiver.Rewind,
+		Activity: &s.activity, Observer: s.rt.cfg.Observer, Logger: s.rt.cfg.Logger,
+	})
+}
+
+// recordOfLetter leaves the record its last attempt, so that a new letter gets the handler's reason.
+func recordOfLetter(r evtlog.Record) (group string, record redislog.Unfinished, ok bool) {
+	l, ok := parseDeadLetter(r)
+	return l.Group, redislog.Unfinished{ID: l.Origin, Attempts: max(l.Attempts-1, 0)}, ok
+}
+
+// memberPositions returns nil if the stream has no archive.
+func (s *Stream) memberPositions() streamconsumer.Positions {
+	if s.positions == nil {
+		return nil
+	}
+	return s.positions
+}
+
+// restore puts the group back if Redis has lost it.
+func (g *Group) restore(ctx context.Context) error {
+	if g.stream.positions == nil {
+		return nil
+	}
+	return g.stream.positions.Restore(ctx, g.name)
+}
+
+// change calls apply, which alters the group in Redis and is safe to repeat. With an archive, it
+// returns once the archive has the result.
+func (g *Group) change(ctx context.Context, apply func() error) error {
+	if g.stream.positions == nil {
+		return apply()
+	}
+	return g.stream.positions.Change(ctx, g.name, apply)
+}
