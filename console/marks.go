@@ -57,6 +57,8 @@ func markOf(e evtlog.Event, streams iter.Seq[evtlog.StreamName]) (Mark, bool) {
 		return Mark{e.Stream, e.Group + " started at the end", false}, true
 	case evtlog.GroupRecreated:
 		return Mark{e.Stream, e.Group + " made again", true}, true
+	case evtlog.GroupRestored:
+		return Mark{e.Stream, e.Group + " restored", false}, true
 	case evtlog.DeadLettered:
 		return Mark{e.Stream, e.Group + ": dead letter", false}, true
 	case evtlog.ServerWarning:

@@ -67,6 +67,9 @@ func (c archiveCollector) Collect(ch chan<- prometheus.Metric) {
 		s.add(checkOK, truth(check.OK), check.Name)
 	}
 	for _, stream := range st.Streams {
+		if stream.Name.IsPositions() {
+			continue
+		}
 		s.add(recordCount, float64(stream.Records), stream.Name.String())
 		if !stream.Watermark.IsZero() {
 			s.add(watermarkTime, float64(stream.Watermark.UnixMilli())/1000, stream.Name.String())

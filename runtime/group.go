@@ -2,9 +2,11 @@ package runtime
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"time"
 
+	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/internal/redislog"
 )
 
@@ -39,6 +41,10 @@ type Member = redislog.MemberInfo
 
 // Members returns the members of the group in all processes.
 func (g *Group) Members(ctx context.Context) ([]Member, error) {
+	members, err := g.stream.redis.Members(ctx, g.name)
+	if !errors.Is(err, evtlog.ErrNoGroup) {
+		return members, err
+	}
 	if err := g.restore(ctx); err != nil {
 		return nil, err
 	}

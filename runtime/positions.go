@@ -32,6 +32,18 @@ func (s *Stream) memberPositions() streamconsumer.Positions {
 	return s.positions
 }
 
+// groups lists the groups. If Redis has none, they may be in the archive.
+func (s *Stream) groups(ctx context.Context) ([]redislog.GroupInfo, error) {
+	groups, err := s.redis.Groups(ctx)
+	if err != nil || len(groups) > 0 || s.positions == nil {
+		return groups, err
+	}
+	if err := s.positions.Restore(ctx, ""); err != nil {
+		return nil, err
+	}
+	return s.redis.Groups(ctx)
+}
+
 // restore puts the group back if Redis has lost it.
 func (g *Group) restore(ctx context.Context) error {
 	if g.stream.positions == nil {

@@ -1,0 +1,283 @@
+package positions_test
+
+import (
+	"errors"
+	"slices"
+	"testing"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/archive"
+	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/testing/wait"
+	"github.com/evtlog/evtlog/runtime"
+)
+
+var plain runtime.ConsumerConfig
+
+// threeRestarts stops a process as soon as its handler has had 50 records, so only the stop can store
+// the last position.
+func threeRestarts(w *world, cfg runtime.ConsumerConfig, deadLetters bool, start func() *process, wipe func()) {
+	p := start()
+	if cfg.Start == evtlog.FromNew {
+		p.add(5)
+	}
+	must(w.t, p.consume(&handler{}, cfg).Stop(w.ctx))
+	ids := p.add(50)
+	h := &handler{}
+	if deadLetters {
+		h.errs = map[evtid.ID]error{ids[7]: evtlog.Dead("bad"), ids[49]: evtlog.Dead("bad")}
+	}
+	p.consume(h, cfg)
+	wait.For(w.t, "50 deliveries", func() bool { return len(h.got()) >= 50 })
+	for range 3 {
+		p.stop()
+		wipe()
+		p = start()
+		p.consume(h, cfg)
+		p.sweep()
+		must(w.t, p.rt.Drain(w.ctx))
+		if rewound, restored := eventsOf[evtlog.Rewound](p), eventsOf[evtlog.GroupRestored](p); rewoundOf(rewound) != 1 || len(restored) != 1 {
+			w.t.Errorf("want one event of each kind: %+v, %+v", rewound, restored)
+		}
+	}
+	h.expect(w.t, append(ids, p.catchUp(h)))
+	if got := letters(p); len(got) != len(h.errs) {
+		w.t.Errorf("the dead letters are %+v", got)
+	}
+}
+
+func rewoundOf(events []evtlog.Rewound) int {
+	return len(slices.DeleteFunc(events, func(e evtlog.Rewound) bool { return e.Stream != name }))
+}
+
+func letters(p *process) (all []runtime.DeadLetter) {
+	for l, err := range p.stream.DeadLetters(p.ctx) {
+		must(p.t, err)
+		all = append(all, l)
+	}
+	return all
+}
+
+func TestNothingComesAgainAfterACleanStop(t *testing.T) {
+	t.Parallel()
+	for kind, cfg := range map[string]runtime.ConsumerConfig{
+		"plain": plain, "ordered": {Ordered: true, Workers: 4}, "from new": {Start: evtlog.FromNew}, "dead letters": plain,
+	} {
+		t.Run(kind, func(t *testing.T) {
+			w := newWorld(t)
+			threeRestarts(w, cfg, kind == "dead letters", w.start, w.wipe)
+		})
+	}
+}
+
+// finished returns a process whose group has finished n records, and has no member.
+func finished(w *world, n int) (*process, []evtid.ID) {
+	p := w.start()
+	ids := p.add(n)
+	c := p.consume(&handler{}, plain)
+	must(w.t, c.Drain(w.ctx))
+	must(w.t, c.Stop(w.ctx))
+	p.sweep()
+	return p, ids
+}
+
+// afterEachLoss runs a test with a wipe, and with a snapshot from before the change. The process
+// crashes right after the change.
+func afterEachLoss(t *testing.T, change, check func(p *process, ids []evtid.ID)) {
+	t.Parallel()
+	for kind, lose := range map[string]func(*world){"wipe": (*world).wipe, "old snapshot": (*world).comeBack} {
+		t.Run(kind, func(t *testing.T) {
+			w := newWorld(t)
+			p, ids := finished(w, 20)
+			w.save()
+			change(p, ids)
+			p.crash()
+			lose(w)
+			check(w.start(), ids)
+		})
+	}
+}
+
+func seek(p *process, after evtid.ID) {
+	_, err := p.group().Seek(p.ctx, after)
+	must(p.t, err)
+}
+
+func TestADeletedGroupStaysDeleted(t *testing.T) {
+	afterEachLoss(t, func(p *process, _ []evtid.ID) { must(p.t, p.group().Delete(p.ctx)) }, func(p *process, ids []evtid.ID) {
+		p.sweep()
+		if _, err := p.group().Lag(p.ctx); !errors.Is(err, evtlog.ErrNoGroup) {
+			p.t.Fatalf("the group is back: %v", err)
+		}
+		p.expect(plain, ids...)
+	})
+}
+
+func TestABackwardSeekStays(t *testing.T) {
+	afterEachLoss(t, func(p *process, ids []evtid.ID) { seek(p, ids[9]) }, func(p *process, ids []evtid.ID) { p.expect(plain, ids[10:]...) })
+}
+
+func TestAForwardSeekStays(t *testing.T) {
+	afterEachLoss(t, func(p *process, _ []evtid.ID) {
+		last := p.add(10)[9]
+		seek(p, last)
+		must(p.t, p.stream.WaitArchived(p.ctx, last))
+	}, func(p *process, _ []evtid.ID) { p.expect(plain) })
+}
+
+func TestAPauseStays(t *testing.T) {
+	afterEachLoss(t, func(p *process, _ []evtid.ID) { must(p.t, p.group().Pause(p.ctx)) }, func(p *process, _ []evtid.ID) {
+		h, ids := &handler{}, p.add(3)
+		c := p.consume(h, plain)
+		wait.For(p.t, "the member to pause", func() bool { return c.Stats().Paused })
+		h.expect(p.t, nil)
+		must(p.t, p.group().Resume(p.ctx))
+		h.expect(p.t, append(ids, p.catchUp(h)))
+	})
+}
+
+func TestAResumeStays(t *testing.T) {
+	afterEachLoss(t, func(p *process, _ []evtid.ID) {
+		must(p.t, p.group().Pause(p.ctx))
+		p.save()
+		must(p.t, p.group().Resume(p.ctx))
+	}, func(p *process, _ []evtid.ID) { p.expect(plain) })
+}
+
+// failing moves the group to the head, and lets a member handle all records, with err for the second.
+func failing(p *process, ids []evtid.ID, err error) {
+	seek(p, evtid.ID{})
+	h := &handler{errs: map[evtid.ID]error{ids[1]: err}}
+	c := p.consume(h, plain)
+	wait.For(p.t, "all deliveries", func() bool { return len(h.got()) == len(ids) })
+	must(p.t, c.Stop(p.ctx))
+}
+
+func TestOnlyThePendingRecordComesAgain(t *testing.T) {
+	afterEachLoss(t, func(p *process, ids []evtid.ID) {
+		failing(p, ids, errFails)
+		p.sweep()
+	}, func(p *process, ids []evtid.ID) {
+		d := p.expect(plain, ids[1]).all()[0]
+		if n, _ := d.Get("n"); d.Attempts != 2 || n != "1" {
+			p.t.Errorf("the delivery is %+v", d)
+		}
+	})
+}
+
+func TestARetriedLetterThatWaitsComesAgain(t *testing.T) {
+	afterEachLoss(t, func(p *process, ids []evtid.ID) {
+		failing(p, ids, evtlog.Dead("bad"))
+		must(p.t, p.stream.Dead().WaitArchived(p.ctx, letters(p)[0].ID))
+		must(p.t, p.group().Retry(p.ctx, letters(p)...))
+	}, func(p *process, ids []evtid.ID) { p.expect(plain, ids[1]) })
+}
+
+func TestTheRecordOfALostLetterComesAgain(t *testing.T) {
+	w := newWorld(t)
+	p := w.startWith(&faultyArchive{Archive: w.store, rejects: name.Dead()}, false)
+	ids := p.add(20)
+	must(t, p.consume(&handler{}, plain).Stop(w.ctx))
+	failing(p, ids, evtlog.Dead("bad"))
+	p.sweep()
+	p.crash()
+	w.wipe()
+	w.start().expect(plain, ids[1])
+}
+
+func TestTheRecordsBehindAFailedOneKeepTheirOrder(t *testing.T) {
+	w := newWorld(t)
+	p, ordered := w.start(), runtime.ConsumerConfig{Ordered: true}
+	ids := p.add(30)
+	h := &handler{errs: map[evtid.ID]error{ids[1]: errFails}}
+	p.consume(h, ordered)
+	wait.For(t, "the other keys", func() bool { return len(h.got()) == 28 })
+	p.stop()
+	w.wipe()
+	want := []evtid.ID{ids[1], ids[11], ids[21]}
+	got := slices.DeleteFunc(w.start().expect(ordered, want...).got(), func(id evtid.ID) bool { return ids[29].Less(id) })
+	if !slices.Equal(got, want) {
+		t.Errorf("the order is %v, want %v", got, want)
+	}
+}
+
+// A position lists 2,000 pending records. The others come again as new ones.
+func TestMorePendingRecordsThanAPositionLists(t *testing.T) {
+	w := newWorld(t)
+	p := w.start()
+	ids := p.add(2100)
+	h := &handler{errs: map[evtid.ID]error{}}
+	for _, id := range ids[10:] {
+		h.errs[id] = errFails
+	}
+	p.consume(h, runtime.ConsumerConfig{MaxWaiting: 5000})
+	wait.For(t, "all deliveries", func() bool { return len(h.got()) == len(ids) })
+	p.stop()
+	w.wipe()
+	w.start().expect(plain, ids[10:]...)
+}
+
+func TestANewGroupKeepsItsStart(t *testing.T) {
+	w := newWorld(t)
+	p, fromNew := w.start(), runtime.ConsumerConfig{Start: evtlog.FromNew}
+	must(t, p.stream.WaitArchived(w.ctx, p.add(5)[4]))
+	must(t, p.consume(&handler{}, fromNew).Stop(w.ctx))
+	ids := p.add(5)
+	must(t, p.stream.WaitArchived(w.ctx, ids[4]))
+	p.crash()
+	w.wipe()
+	w.start().expect(fromNew, ids...)
+}
+
+func TestAGroupWithoutAMemberComesBack(t *testing.T) {
+	w := newWorld(t)
+	p, ids := finished(w, 20)
+	p.add(3)
+	p.stop()
+	for range 2 {
+		w.wipe()
+		p = w.start()
+		if lag := p.lag(); lag.Position != ids[19] {
+			t.Fatalf("the lag is %+v", lag)
+		}
+		p.stop()
+	}
+}
+
+func TestADeletedStreamHasNoGroups(t *testing.T) {
+	w := newWorld(t)
+	p, _ := finished(w, 20)
+	must(t, p.group().Pause(w.ctx))
+	must(t, p.stream.Delete(w.ctx))
+	p.stop()
+	p = w.start()
+	if lags, err := p.stream.Lags(w.ctx); len(lags) > 0 || err != nil {
+		t.Fatalf("the lags are %+v, %v", lags, err)
+	}
+	p.expect(runtime.ConsumerConfig{Start: evtlog.FromNew})
+}
+
+func TestDELOfTheLiveStreamDeletesNoGroup(t *testing.T) {
+	w := newWorld(t)
+	p, _ := finished(w, 20)
+	ids := p.add(3)
+	p.sweep()
+	w.redis.Do("DEL", name.Key())
+	p.sweep()
+	p.stop()
+	w.start().expect(plain, ids...)
+}
+
+func TestAnExpiredPendingRecordIsReported(t *testing.T) {
+	w := newWorld(t)
+	p, ids := finished(w, 20)
+	failing(p, ids, errFails)
+	p.stop()
+	w.wipe()
+	must(t, w.store.Drop(w.ctx, name, archive.Floor{Deleted: ids[5]}))
+	p = w.start()
+	p.expect(plain)
+	if lost := eventsOf[evtlog.Lost](p); len(lost) != 1 || lost[0].To != ids[1] || lost[0].Group != "g" {
+		t.Errorf("the reports are %+v", lost)
+	}
+}

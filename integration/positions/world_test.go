@@ -1,0 +1,276 @@
+// Package positions_test takes Redis away from groups, and checks what they get afterwards.
+package positions_test
+
+import (
+	"context"
+	"errors"
+	"iter"
+	"log/slog"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/archive"
+	"github.com/evtlog/evtlog/archive/volume"
+	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/testing/fixture"
+	"github.com/evtlog/evtlog/internal/testing/redistest"
+	"github.com/evtlog/evtlog/internal/testing/wait"
+	"github.com/evtlog/evtlog/runtime"
+)
+
+const name evtlog.StreamName = "shop/orders"
+
+// world is a Redis and an archive, which outlive the processes of a test.
+type world struct {
+	t     *testing.T
+	ctx   context.Context
+	redis *redistest.Server
+	url   string
+	store archive.Archive
+}
+
+func newWorld(t *testing.T) *world {
+	t.Parallel()
+	redis := redistest.Start(t)
+	return &world{t: t, ctx: wait.Context(t), redis: redis, url: redis.URL(), store: openFile(t)}
+}
+
+func openFile(t *testing.T) *volume.Volume {
+	file, err := volume.Open(filepath.Join(t.TempDir(), "archive.db"))
+	must(t, err)
+	t.Cleanup(func() { must(t, file.Close()) })
+	return file
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func (w *world) wipe() { w.redis.Do("FLUSHALL") }
+
+// save makes the snapshot with which comeBack restarts Redis.
+func (w *world) save() { w.redis.Do("SAVE") }
+
+func (w *world) comeBack() {
+	w.redis.Kill()
+	w.redis.Restart()
+}
+
+// process is one runtime with the stream.
+type process struct {
+	*world
+	rt      *runtime.Runtime
+	stream  *runtime.Stream
+	archive *faultyArchive
+
+	mu     sync.Mutex
+	events []evtlog.Event
+}
+
+func (w *world) start() *process { return w.startWith(&faultyArchive{Archive: w.store}, false) }
+
+func (w *world) startWithoutArchive() *process { return w.startWith(nil, true) }
+
+func (w *world) startWith(a *faultyArchive, readOnly bool) *process {
+	cfg := runtime.StreamConfig{Name: name, ReadOnly: readOnly}
+	if a != nil {
+		cfg.Archive = a
+	}
+	p := w.open(cfg)
+	p.archive = a
+	return p
+}
+
+func (w *world) open(cfg runtime.StreamConfig) *process {
+	p := &process{world: w}
+	rt, err := fixture.StartForTest(w.ctx, fixture.Process{
+		Redis: runtime.Redis{URL: w.url}, Streams: []runtime.StreamConfig{cfg}, Observer: p.observe, Logger: slog.New(slog.DiscardHandler),
+	})
+	must(w.t, err)
+	w.t.Cleanup(func() { _ = rt.Stop(context.Background()) })
+	p.rt, p.stream = rt, rt.Stream(name)
+	return p
+}
+
+func (p *process) observe(e evtlog.Event) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.events = append(p.events, e)
+}
+
+func eventsOf[E evtlog.Event](p *process) (found []E) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, e := range p.events {
+		if e, ok := e.(E); ok {
+			found = append(found, e)
+		}
+	}
+	return found
+}
+
+func (p *process) stop() { must(p.t, p.rt.Stop(p.ctx)) }
+
+// crash ends the process, and lets nothing more reach the archive. The caller takes Redis away.
+func (p *process) crash() {
+	p.archive.away.Store(true)
+	_ = p.rt.Stop(p.ctx) // it fails if records are not archived
+}
+
+// add appends n records with ten keys.
+func (p *process) add(n int) (ids []evtid.ID) {
+	records := make([][]evtlog.Field, n)
+	for i := range records {
+		records[i] = []evtlog.Field{evtlog.F(evtlog.KeyField, strconv.Itoa(i%10)), evtlog.F("n", strconv.Itoa(i))}
+	}
+	receipts, err := p.stream.AppendBatch(p.ctx, records)
+	must(p.t, err)
+	for _, r := range receipts {
+		ids = append(ids, r.ID)
+	}
+	return ids
+}
+
+// sweep archives the records, and stores the positions.
+func (p *process) sweep() { must(p.t, p.stream.Sweep(p.ctx)) }
+
+func (p *process) group() *runtime.Group { return p.stream.Group("g") }
+
+func (p *process) lag() runtime.Lag {
+	lag, err := p.group().Lag(p.ctx)
+	must(p.t, err)
+	return lag
+}
+
+func (p *process) consume(h *handler, cfg runtime.ConsumerConfig) *runtime.Consumer {
+	c, err := p.group().Consume(p.ctx, h.handle, withTimers(cfg))
+	must(p.t, err)
+	return c
+}
+
+// withTimers lets a failed record wait for the next process, and a pause begin soon.
+func withTimers(cfg runtime.ConsumerConfig) runtime.ConsumerConfig {
+	cfg.MinIdle, cfg.RetryMin, cfg.Block = time.Hour, time.Hour, 100*time.Millisecond
+	return cfg
+}
+
+// catchUp returns once the group has finished all records, also those that only the archive has.
+func (p *process) catchUp(h *handler) (last evtid.ID) {
+	p.sweep()
+	last = p.add(1)[0]
+	wait.For(p.t, "the group to get the newest record", func() bool { return slices.Contains(h.got(), last) })
+	must(p.t, p.rt.Drain(p.ctx))
+	return last
+}
+
+// expect starts a member, and checks that it gets exactly these records.
+func (p *process) expect(cfg runtime.ConsumerConfig, want ...evtid.ID) *handler {
+	p.t.Helper()
+	h := &handler{}
+	p.consume(h, cfg)
+	last := p.catchUp(h)
+	h.expect(p.t, append(slices.Clone(want), last))
+	return h
+}
+
+// handler notes its deliveries. It returns the error that errs has for a record.
+type handler struct {
+	errs map[evtid.ID]error
+
+	mu         sync.Mutex
+	deliveries []evtlog.Delivery
+}
+
+func (h *handler) handle(_ context.Context, d evtlog.Delivery) error {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.deliveries = append(h.deliveries, d)
+	return h.errs[d.ID]
+}
+
+func (h *handler) all() []evtlog.Delivery {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return slices.Clone(h.deliveries)
+}
+
+func (h *handler) got() (ids []evtid.ID) {
+	for _, d := range h.all() {
+		ids = append(ids, d.ID)
+	}
+	return ids
+}
+
+func (h *handler) expect(t *testing.T, want []evtid.ID) {
+	t.Helper()
+	got := slices.SortedFunc(slices.Values(h.got()), evtid.ID.Compare)
+	if !slices.Equal(got, want) {
+		t.Fatalf("the group got %d records, want %d:\n got %v\nwant %v", len(got), len(want), got, want)
+	}
+}
+
+var (
+	errFails = errors.New("the handler fails")
+	errAway  = errors.New("the archive is away")
+)
+
+// faultyArchive is an archive that one process can lose.
+type faultyArchive struct {
+	archive.Archive
+	away atomic.Bool
+	// rejects is a stream whose appends fail.
+	rejects evtlog.StreamName
+	// writes counts appends and drops.
+	writes atomic.Int64
+	// beforeCall runs once, before the next call.
+	beforeCall atomic.Pointer[func()]
+}
+
+func (a *faultyArchive) check() error {
+	if f := a.beforeCall.Swap(nil); f != nil {
+		(*f)()
+	}
+	if a.away.Load() {
+		return errAway
+	}
+	return nil
+}
+
+func (a *faultyArchive) Append(ctx context.Context, stream evtlog.StreamName, prev evtid.ID, records []evtlog.Record) (evtid.ID, error) {
+	if a.check() != nil || stream == a.rejects {
+		return evtid.ID{}, errAway
+	}
+	a.writes.Add(1)
+	return a.Archive.Append(ctx, stream, prev, records)
+}
+
+func (a *faultyArchive) Drop(ctx context.Context, stream evtlog.StreamName, to archive.Floor, keys ...archive.KeySpan) error {
+	if err := a.check(); err != nil {
+		return err
+	}
+	a.writes.Add(1)
+	return a.Archive.Drop(ctx, stream, to, keys...)
+}
+
+func (a *faultyArchive) Watermark(ctx context.Context, stream evtlog.StreamName) (evtid.ID, error) {
+	if err := a.check(); err != nil {
+		return evtid.ID{}, err
+	}
+	return a.Archive.Watermark(ctx, stream)
+}
+
+func (a *faultyArchive) Read(ctx context.Context, stream evtlog.StreamName, r archive.Range) iter.Seq2[evtlog.Record, error] {
+	if err := a.check(); err != nil {
+		return func(yield func(evtlog.Record, error) bool) { yield(evtlog.Record{}, err) }
+	}
+	return a.Archive.Read(ctx, stream, r)
+}
