@@ -52,11 +52,17 @@ func (g *Group) restore(ctx context.Context) error {
 	return g.stream.positions.Restore(ctx, g.name)
 }
 
-// change calls apply, which alters the group in Redis and is safe to repeat. With an archive, it
-// returns once the archive has the result.
+// change calls apply, which alters the group in Redis and is safe to repeat. If the stream is
+// archived, it returns once the archive has the result.
 func (g *Group) change(ctx context.Context, apply func() error) error {
-	if g.stream.positions == nil {
-		return apply()
+	s := g.stream
+	if s.positions != nil {
+		return s.positions.Change(ctx, g.name, apply)
 	}
-	return g.stream.positions.Change(ctx, g.name, apply)
+	unconfirmed, err := positions.ChangeWithoutArchive(ctx, s.redis, g.name, apply)
+	if unconfirmed && err == nil {
+		s.rt.cfg.Logger.WarnContext(ctx, "the group has changed in redis only; a loss of redis undoes that until a process with the stream's archive has run",
+			"stream", s.name, "group", g.name)
+	}
+	return err
 }

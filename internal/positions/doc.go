@@ -21,5 +21,6 @@
 // members need no archive to join. After a wipe, a restart or a failover they wait for it.
 //
 // keeper.go decides between storing and restoring, snapshot.go has the stored form, restore.go the way
-// back, deadletters.go the letters that only Redis has, and actor.go the regular passes.
+// back, deadletters.go the letters that only Redis has, actor.go the regular passes, and request.go
+// the changes by processes without the archive.
 package positions

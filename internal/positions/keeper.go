@@ -185,19 +185,24 @@ func again(err error) error {
 	return err
 }
 
-// readNewest renews k.newest.
+// readNewest renews k.newest, if the archive has another snapshot.
 func (k *Keeper) readNewest(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, replyTimeout)
-	defer cancel()
-	name := k.cfg.Stream.Positions()
-	id, err := k.cfg.Archive.Watermark(ctx, name)
-	if err != nil {
+	id, err := k.watermark(ctx, k.cfg.Stream.Positions())
+	if err != nil || id == k.newest.id {
 		return err
 	}
+	return k.read(ctx, id)
+}
+
+// read sets k.newest to the snapshot id.
+func (k *Keeper) read(ctx context.Context, id evtid.ID) error {
 	if id.IsZero() {
 		k.newest = snapshot{}
 		return nil
 	}
+	ctx, cancel := context.WithTimeout(ctx, replyTimeout)
+	defer cancel()
+	name := k.cfg.Stream.Positions()
 	for r, err := range k.cfg.Archive.Read(ctx, name, archive.Range{After: id.Prev(), To: id, AtLeast: id}) {
 		if errors.Is(err, evtlog.ErrGap) {
 			return k.readDropped(ctx, id)
@@ -214,10 +219,10 @@ func (k *Keeper) readNewest(ctx context.Context) error {
 	return fmt.Errorf("%s ends at %s, but lacks that record; run evtlog archive verify", name, id)
 }
 
-// readDropped is readNewest after the snapshot id was dropped. Either a newer one exists by now, or
+// readDropped is read after the snapshot id was dropped. Either a newer one exists by now, or
 // the stream was deleted.
 func (k *Keeper) readDropped(ctx context.Context, id evtid.ID) error {
-	newest, err := k.cfg.Archive.Watermark(ctx, k.cfg.Stream.Positions())
+	newest, err := k.watermark(ctx, k.cfg.Stream.Positions())
 	if err != nil || newest != id {
 		return again(err)
 	}
@@ -240,14 +245,15 @@ func (k *Keeper) storeIfChanged(ctx context.Context, now redislog.GroupPositions
 	if err != nil {
 		return false, err
 	}
-	// After a higher stamp, a snapshot with other positions may still reach the archive.
+	// A higher stamp is a request, or a snapshot with other positions that may still reach the archive.
 	if next.sameGroups(prev) && now.Stamp.ID == prev.id {
 		return false, nil
 	}
 	if err := k.checkArchive(ctx, now.Published); err != nil {
 		return false, err
 	}
-	swapped, err := k.cfg.Log.SwapStamp(ctx, now.Stamp, redislog.Stamp{ID: next.id, Epoch: now.Stamp.Epoch})
+	stamp := redislog.Stamp{ID: next.id, Epoch: now.Stamp.Epoch}
+	swapped, err := k.cfg.Log.SwapStamp(ctx, now.Stamp, stamp)
 	if err != nil || !swapped {
 		return false, again(err)
 	}
@@ -255,22 +261,25 @@ func (k *Keeper) storeIfChanged(ctx context.Context, now redislog.GroupPositions
 		return false, err
 	}
 	k.newest = next
+	if now.Stamp.ID != prev.id {
+		_ = k.cfg.Log.ConfirmSnapshot(ctx, stamp) // without it, ChangeWithoutArchive only warns
+	}
 	return true, nil
 }
 
 // checkArchive rejects an archive that is not the one in which the stream's records are.
 func (k *Keeper) checkArchive(ctx context.Context, published evtid.ID) error {
-	w, err := k.watermark(ctx)
+	w, err := k.watermark(ctx, k.cfg.Stream)
 	if err == nil && w.Less(published) {
 		return fmt.Errorf("the archive ends at %q, but records through %s were archived; connect the right archive", w, published)
 	}
 	return err
 }
 
-func (k *Keeper) watermark(ctx context.Context) (evtid.ID, error) {
+func (k *Keeper) watermark(ctx context.Context, stream evtlog.StreamName) (evtid.ID, error) {
 	ctx, cancel := context.WithTimeout(ctx, replyTimeout)
 	defer cancel()
-	return k.cfg.Archive.Watermark(ctx, k.cfg.Stream)
+	return k.cfg.Archive.Watermark(ctx, stream)
 }
 
 // append appends a snapshot. The first one of a minute drops the older ones.

@@ -25,9 +25,12 @@ const (
 
 // restore puts back the groups that Redis has lost. It does nothing if Redis changes meanwhile.
 func (k *Keeper) restore(ctx context.Context, now redislog.GroupPositions) (err error) {
+	if err := k.read(ctx, k.newest.id); err != nil { // the stream may have been deleted since it was read
+		return err
+	}
 	r := planRestore(k.newest, now)
 	r.Next.Epoch = rand.Text()
-	w, err := k.watermark(ctx)
+	w, err := k.watermark(ctx, k.cfg.Stream)
 	if err != nil {
 		return err
 	}

@@ -3,6 +3,7 @@ package redislog
 import (
 	"context"
 	"slices"
+	"strings"
 
 	"github.com/gomodule/redigo/redis"
 
@@ -76,8 +77,9 @@ const maxListed = 2000
 
 // Positions reads the positions of the groups. stored names the groups that the archive has.
 func (l *Log) Positions(ctx context.Context, stored []string) (p GroupPositions, err error) {
-	keys := []string{l.stream.Key(), l.stream.Stamp(), l.stream.Archived(), l.stream.Paused()}
-	cmd := eval(readPositionsScript, keys, l.stream.Late(""), l.redriveKeys("")[0], maxListed)
+	redrive := l.redriveKeys("")
+	keys := []string{l.stream.Key(), l.stream.Stamp(), l.stream.Archived(), l.stream.Paused(), redrive[2]}
+	cmd := eval(readPositionsScript, keys, l.stream.Late(""), redrive[0], redriveSuffix, maxListed)
 	for _, group := range stored {
 		cmd = append(cmd, group)
 	}
@@ -200,6 +202,21 @@ func (l *Log) SwapStamp(ctx context.Context, prev, next Stamp) (ok bool, err err
 	keys := []string{l.stream.Key(), l.stream.Stamp()}
 	cmd := eval(swapStampScript, keys, positionOf(prev.ID), prev.Epoch, positionOf(next.ID), next.Epoch)
 	return query(ctx, l, "swap stamp", cmd, redis.Bool)
+}
+
+// ConfirmSnapshot notes that the archive has the positions of a stamp.
+func (l *Log) ConfirmSnapshot(ctx context.Context, s Stamp) error {
+	return l.ask(ctx, "confirm positions", command{"HSET", l.stream.Stamp(), "stored", s.ID.String() + s.Epoch}, nil)
+}
+
+// ConfirmedSnapshot returns the id of the last [Log.ConfirmSnapshot], or the zero ID if that had another epoch.
+func (l *Log) ConfirmedSnapshot(ctx context.Context, epoch string) (id evtid.ID, err error) {
+	err = l.ask(ctx, "confirmed positions", command{"HGET", l.stream.Stamp(), "stored"}, func(reply any) error {
+		text, _ := redis.String(reply, nil)
+		id, _ = evtid.Parse(strings.TrimSuffix(text, epoch))
+		return nil
+	})
+	return id, err
 }
 
 // Erasures returns the count of erasures for [Restore], as Redis writes it.
