@@ -68,7 +68,8 @@ func TestGroupThatSkipsArchivedRecordsIsReported(t *testing.T) {
 	join := func() {
 		stop(t, startConsumer(t, srv, fixture.Consumer{ConsumerConfig: runtime.ConsumerConfig{Start: evtlog.FromNew}}, started.observe))
 	}
-	join() // the log is empty
+	join()             // the log is empty
+	srv.Do("FLUSHALL") // before an archive has the group
 	_, log := oneStream(t, srv, runtime.StreamConfig{Archive: openVolume(t)})
 	ids := appendAndSweep(t, log, 20, "x")
 	srv.Do("FLUSHALL")

@@ -47,7 +47,7 @@ func (a *app) showStatus(nodes []nodeStatus) error {
 			}
 		}
 		fmt.Fprintln(w, "\nSTREAM\tRECORDS\tWATERMARK\tDROPPED UP TO")
-		for _, s := range authority(nodes).Streams {
+		for _, s := range withoutPositions(authority(nodes).Streams) {
 			fmt.Fprintf(w, "%s\t%d\t%s\t%s\n", s.Name, s.Records, idAndTime(s.Watermark), idAndTime(s.Floor.Dropped))
 		}
 	})

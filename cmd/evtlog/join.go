@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 	"time"
 
@@ -115,10 +116,16 @@ func openVolume(path string) (*volume.Volume, error) {
 func (f *joinFlags) streams(ctx context.Context) ([]archive.Stream, error) {
 	switch local := f.local.(type) {
 	case *volume.Volume:
-		return local.Streams()
+		streams, err := local.Streams()
+		return withoutPositions(streams), err
 	case *client.Client:
 		nodes, err := f.cluster.ask(ctx, local)
-		return authority(nodes).Streams, err
+		return withoutPositions(authority(nodes).Streams), err
 	}
 	return nil, nil
+}
+
+// withoutPositions leaves out the streams in which an archive keeps the positions of groups.
+func withoutPositions(streams []archive.Stream) []archive.Stream {
+	return slices.DeleteFunc(slices.Clone(streams), func(s archive.Stream) bool { return s.Name.IsPositions() })
 }
