@@ -178,7 +178,7 @@ type StreamInfo struct {
 	Exists bool
 	// Length counts the records in Redis, Groups the consumer groups.
 	Length, Groups int64
-	// EntriesAdded also counts the removed records. It is -1 on the embedded stand-in.
+	// EntriesAdded also counts the removed records.
 	EntriesAdded int64
 	// First and Newest are the oldest and the newest record in Redis, zero if none exists. Last is
 	// the newest id that was ever appended.

@@ -8,7 +8,7 @@
 #   scripts/test.sh --long                       the long tests
 #   scripts/test.sh --storm                      the storm, with every kind of fault
 #   scripts/test.sh --fuzz                       each fuzz test for 10 s, or for -fuzztime
-#   scripts/test.sh --servers [--long|--storm]   the tests that use Redis, on Redis 8 and on Valkey
+#   scripts/test.sh --servers [--long|--storm]   the tests that use Redis, on Redis 8, Valkey and the stand-in
 #
 # --tools and --long need chromium, npm, nginx, promtool, python3, curl and openssl, --stall needs ps, and
 # -race a C compiler. Missing ones, and redis-server, are installed with apt-get, which is the only step that needs root.
@@ -19,6 +19,8 @@ PATH=$PATH:/usr/sbin # where Debian puts nginx
 
 # Packages of conda-forge, each with a program of its name.
 servers=(redis-server=8.8 valkey-server=9.1)
+# The packages that --servers also tests on the stand-in.
+on_stand_in='./actors/... ./httplog ./integration/keys ./internal/redislog ./runtime'
 # What the long tests need of conda-forge, as PROGRAM:PACKAGE.
 long_tools=(weed:seaweedfs=4.18 duckdb:duckdb-cli=1.5)
 
@@ -144,4 +146,8 @@ for server in "${servers[@]}"; do
 	say "on $server"
 	EVTLOG_REDIS_SERVER=$bin/${server%=*} run -count 1 "$@" || status=1
 done
+if [ "$mode" != --long ]; then
+	say "on the stand-in"
+	all=$on_stand_in EVTLOG_REDIS_SERVER=stand-in run -count 1 "$@" || status=1
+fi
 exit $status

@@ -63,7 +63,7 @@ func (w *world) reset() {
 	w.server.Do("FLUSHALL")
 	w.arch, w.appended, w.events = archivetest.NewMemory(), 0, nil
 	if w.log == nil {
-		client, err := redislog.Open(w.t.Context(), redislog.Config{URL: w.server.URL()})
+		client, err := redislog.Open(w.t.Context(), redislog.Config{URL: w.server.URL(), CommandTimeout: time.Hour})
 		if err != nil {
 			w.t.Fatal(err)
 		}

@@ -58,13 +58,13 @@ func open(t *testing.T, url string, cfg runtime.StreamConfig) *runtime.Stream {
 	return s
 }
 
-// onBoth runs a test on Redis and on the embedded stand-in.
+// onBoth runs a test on Redis and on the stand-in.
 func onBoth(t *testing.T, test func(t *testing.T, url string)) {
 	t.Run("redis", func(t *testing.T) {
 		t.Parallel()
 		test(t, redistest.Start(t).URL())
 	})
-	t.Run("embedded", func(t *testing.T) {
+	t.Run("stand-in", func(t *testing.T) {
 		t.Parallel()
 		m, err := standin.Start()
 		check(t, err)

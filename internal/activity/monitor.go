@@ -52,13 +52,14 @@ func (m *Monitor) check(ctx context.Context) error {
 	if m.KeepFor > 0 {
 		now.firstDue, now.lastDue = time.Since(summary.First.Time()) > m.KeepFor, time.Since(summary.Last.Time()) > m.KeepFor
 	}
-	if m.checks++; err != nil || summary.Partial || now != m.last {
+	m.checks++
+	if err != nil || now != m.last {
 		m.Tracker.Touch()
 	} else if m.checks%checksPerPass == 0 {
 		m.Tracker.wake()
 	}
 	m.last = now
-	if err == nil && m.Prune && (summary.Partial || summary.First != m.pruned) {
+	if err == nil && m.Prune && summary.First != m.pruned {
 		if err = m.Log.PruneIndex(ctx); err == nil {
 			m.pruned = summary.First
 		}

@@ -54,7 +54,7 @@ func wasTrimmed(id, trimmed, rewound evtid.ID) bool {
 }
 
 // beganAgain reports whether the server's count of added entries has grown too little, from before
-// to now, for the known records that were appended meanwhile. A stand-in for Redis has no count.
+// to now, for the known records that were appended meanwhile.
 func beganAgain(before, now int64, meanwhile gap, known []evtid.ID) bool {
 	for _, id := range known {
 		if now > 0 && meanwhile.has(id) {

@@ -18,8 +18,7 @@ type Checkpoint struct {
 	// Oldest is the entry id of the oldest live record, "" for an empty stream.
 	// Each trim by evtlog renews it, so its absence shows a trim by another program.
 	Oldest string `json:"oldest"`
-	// NextEntry is set for an empty stream: 1 plus the number of entries that it ever had. It is 0
-	// on the embedded stand-in, which does not count them.
+	// NextEntry is set for an empty stream: 1 plus the number of entries that it ever had.
 	NextEntry int64 `json:"next_entry,omitzero"`
 	// Groups has, by name, a position up to which the group has missed nothing. For other groups
 	// that position is Trimmed.
@@ -36,7 +35,7 @@ type StreamHead struct {
 	// has no entry. Last and Deleted are those of [StreamInfo].
 	Empty         bool
 	Last, Deleted evtid.ID
-	// Removed counts the entries that have left the stream. It is -1 on the embedded stand-in.
+	// Removed counts the entries that have left the stream.
 	Removed int64
 	// Trimmed and Rewound are the results of [Log.Trimmed] and [Log.Rewound].
 	Trimmed, Rewound evtid.ID
@@ -70,7 +69,7 @@ func (l *Log) Head(ctx context.Context) (h StreamHead, err error) {
 		return h, err
 	}
 	h.Empty, h.Last, h.Deleted = info.Length == 0, info.Last, info.Deleted
-	h.Removed = max(info.EntriesAdded-info.Length, -1)
+	h.Removed = info.EntriesAdded - info.Length
 	if h.Checkpoint, err = l.checkpoint(ctx); err != nil {
 		return h, err
 	}

@@ -13,5 +13,5 @@
 // commands may or may not have run. [Classify] says how to react to any error.
 //
 // All keys of a queue carry one hash tag, so a queue lives on one node of a cluster. The package
-// also works with miniredis, which reports no version and no lag.
+// also works with the stand-in, which has only the commands that it sends: add a new one to internal/standin.
 package redislog

@@ -312,6 +312,7 @@ func TestManyCallersThroughFaults(t *testing.T) {
 // TestFailoverBehindTheAddress: connections to a demoted primary are not kept.
 func TestFailoverBehindTheAddress(t *testing.T) {
 	t.Parallel()
+	redistest.Needs(t, redistest.Replication)
 	proxy, l, old := faulty(t, Config{})
 	next := redistest.Start(t)
 	nextLog := openAt(t, Config{URL: next.URL()}).Log(feed(t))

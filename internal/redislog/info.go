@@ -22,8 +22,7 @@ type StreamInfo struct {
 	Deleted evtid.ID
 	// Groups is the number of consumer groups.
 	Groups int64
-	// EntriesAdded counts all entries that were ever added, also removed ones. It is -1
-	// on the embedded stand-in, which does not count them.
+	// EntriesAdded counts all entries that were ever added, also removed ones.
 	EntriesAdded int64
 }
 
@@ -84,7 +83,7 @@ func (l *Log) counters(ctx context.Context) (info StreamInfo, err error) {
 // countersOf decodes the reply of XINFO STREAM.
 func countersOf(reply any) (info StreamInfo, err error) {
 	stream := flatMap(reply)
-	info = StreamInfo{Exists: true, Length: intOr(stream["length"], 0), EntriesAdded: intOr(stream["entries-added"], -1)}
+	info = StreamInfo{Exists: true, Length: intOr(stream["length"], 0), EntriesAdded: intOr(stream["entries-added"], 0)}
 	if info.Last, err = topOf(reply); err != nil {
 		return info, err
 	}

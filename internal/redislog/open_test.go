@@ -47,7 +47,7 @@ func TestOpenRejectsAForeignFormat(t *testing.T) {
 func TestOpenFenceOfAnotherType(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
-	srv.Do("LPUSH", keyspace.VersionKey, "x")
+	srv.Do("SADD", keyspace.VersionKey, "x")
 	if _, err := Open(t.Context(), Config{URL: srv.URL()}); !errors.Is(err, evtlog.ErrWrongType) {
 		t.Fatalf("got %v", err)
 	}
@@ -95,6 +95,7 @@ func TestOpenACLUser(t *testing.T) {
 // TestOpenSelectsTheDatabase also for connections of their own.
 func TestOpenSelectsTheDatabase(t *testing.T) {
 	t.Parallel()
+	redistest.Needs(t, redistest.Administration)
 	srv := redistest.Start(t)
 	l := openAt(t, Config{URL: "redis://" + srv.Addr + "/5"}).Log(feed(t))
 	fill(t, l, 1, 1)
@@ -259,6 +260,7 @@ func TestReplyOfAnotherKindDropsTheConnection(t *testing.T) {
 // Masking a word of the server's fixed text would reveal that the word is the password.
 func TestARejectedLoginKeepsTheServersText(t *testing.T) {
 	t.Parallel()
+	redistest.Needs(t, redistest.Users)
 	srv := redistest.Start(t)
 	_, err := Open(t.Context(), Config{URL: "redis://app:password@" + srv.Addr})
 	if err == nil || !strings.Contains(err.Error(), "invalid username-password pair") {

@@ -27,10 +27,6 @@ func topOf(reply any) (evtid.ID, error) {
 	if err != nil {
 		return evtid.ID{}, protocolError("no last-generated-id")
 	}
-	if top == "" {
-		// This is the reply of miniredis for a stream that never had an entry.
-		return evtid.ID{}, nil
-	}
 	return floorPosition(top)
 }
 

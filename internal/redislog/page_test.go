@@ -148,7 +148,7 @@ func TestWrongTypeKeepsTheConnection(t *testing.T) {
 		}
 	}
 	srv.Do("DEL", l.stream.Key())
-	srv.Do("RPUSH", l.stream.Archived(), "x")
+	srv.Do("SADD", l.stream.Archived(), "x")
 	if _, _, err := l.Page(t.Context(), evtid.ID{}, evtid.Max, 5); !errors.Is(err, evtlog.ErrWrongType) {
 		t.Fatalf("the watermark: %v", err)
 	}

@@ -32,6 +32,9 @@ func runScripts(t *testing.T, script *redis.Script, keys []string, tests []scrip
 	for _, tt := range tests {
 		for _, maxMemory := range []string{"0", "1"} {
 			t.Run(tt.name+", maxmemory "+maxMemory, func(t *testing.T) {
+				if maxMemory != "0" {
+					redistest.Needs(t, redistest.MemoryLimit)
+				}
 				p.t = t
 				p.do("FLUSHALL")
 				for line := range strings.SplitSeq(tt.setup, ";") {

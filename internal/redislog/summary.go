@@ -12,20 +12,16 @@ import (
 type Summary struct {
 	// First is the oldest live entry, Last the last-generated-id.
 	First, Last evtid.ID
-	// Partial is true on the embedded stand-in, whose reply misses some changes.
-	Partial bool
-	length  int64
-	groups  string
+	length      int64
+	groups      string
 }
 
 // Summary reads the summary of the stream with one command.
 func (l *Log) Summary(ctx context.Context) (s Summary, err error) {
 	err = l.ask(ctx, "XINFO STREAM", command{"XINFO", "STREAM", l.stream.Key(), "FULL", "COUNT", 1}, func(reply any) (err error) {
 		stream := flatMap(reply)
-		groups, full := stream["groups"].([]any)
-		if s = (Summary{Partial: !full, length: intOr(stream["length"], 0)}); !full {
-			return nil
-		}
+		groups, _ := stream["groups"].([]any)
+		s = Summary{length: intOr(stream["length"], 0)}
 		for _, group := range groups {
 			g := flatMap(group)
 			s.groups += fmt.Sprintf("%s %s %d\n", g["name"], g["last-delivered-id"], g["pel-count"])

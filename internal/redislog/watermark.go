@@ -175,7 +175,7 @@ func (r *Run) readDeleted(reply any, err error) error {
 func (r *Run) readServer(info any, err error) error {
 	r.server = redisconn.InfoOf(info).Field("master_replid")
 	if errors.Is(err, evtlog.ErrServer) {
-		return nil // the embedded stand-in has no such section
+		return nil // a hosted server may reject INFO
 	}
 	return err
 }

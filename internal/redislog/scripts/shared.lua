@@ -71,7 +71,7 @@ local function is_late_stream(key, group) return pending_of(key, group) ~= false
 local function last_id(key)
   local info = redis.call('EXISTS', key) == 1 and redis.call('XINFO', 'STREAM', key) or {}
   for i = 1, #info, 2 do
-    if info[i] == 'last-generated-id' and info[i + 1] ~= '' then return info[i + 1] end
+    if info[i] == 'last-generated-id' then return info[i + 1] end
   end
   return '0-0'
 end

@@ -17,7 +17,7 @@ const (
 	rapid      = "pgregory.net/rapid"
 	parquet    = "github.com/parquet-go/parquet-go"
 	minio      = "github.com/minio/minio-go/v7"
-	miniredis  = "github.com/alicebob/miniredis/v2"
+	gopherLua  = "github.com/yuin/gopher-lua"
 )
 
 // row says what one package may import. Whatever it does not say is forbidden.
@@ -38,7 +38,7 @@ type row struct {
 }
 
 // testLibraries may be imported by every test.
-var testLibraries = []string{rapid, goleak, miniredis}
+var testLibraries = []string{rapid, goleak}
 
 // impure are standard packages that reach outside the process.
 var impure = []string{"log", "log/slog", "net", "net/http", "os", "os/exec", "os/signal", "syscall"}
@@ -128,9 +128,9 @@ var table = []row{
 	{path: "internal/backup", may: []string{".", "evtid", "internal/atomicids", "internal/bucket", "internal/objectstore", "archive", "archive/history", "internal/datadir", "internal/floor", "internal/logfile", "internal/segment"}},
 	{path: "internal/httpclient", may: []string{".", "evtid", "internal/recordjson", "runtime"}},
 	{path: "internal/devredis", may: []string{"internal/standin"}},
-	{path: "internal/standin", third: []string{miniredis}},
+	{path: "internal/standin", third: []string{gopherLua, "github.com/tidwall/btree", "github.com/tidwall/match"}, tests: []string{redigo}},
 	{path: "internal/testing/explore/...", may: []string{"..."}},
-	{path: "internal/demo/...", may: []string{"..."}, third: []string{miniredis}},
+	{path: "internal/demo/...", may: []string{"..."}},
 	{path: "integration/...", may: []string{"..."}},
 	// The storm judges Redis by plain commands, not by the code that it judges.
 	{path: "integration/storm", may: []string{"..."}, third: []string{redigo}},
@@ -153,7 +153,7 @@ func actorMay(more ...string) []string {
 // owners says which rows alone may name a module. It guards the table itself:
 // another row needs a reason here first.
 var owners = map[string][]string{
-	redigo:     {"internal/redisconn", "internal/redislog", "bench/...", "integration/storm", "cmd/..."},
+	redigo:     {"internal/redisconn", "internal/redislog", "bench/...", "integration/storm", "cmd/...", "internal/standin"},
 	raft:       {"archive/replica/...", "bench/..."},
 	raftStore:  {"archive/replica/...", "bench/..."},
 	protoactor: {"internal/supervise", "internal/positions", "internal/activity", "internal/testing/supervisetest", "actors/internal/...", "actors/publisher", "actors/streamconsumer", "actors/retention", "actors/archiver", "internal/upkeep", "runtime"},
@@ -172,7 +172,7 @@ var links = []struct {
 	{"archive", thirdParty, "it knows no store"},
 	{"runtime", isRaft, "a program without an archive cluster must not link raft"},
 	{"runtime", isBucket, "a program without a bucket must not link Parquet or S3"},
-	{"runtime", within(miniredis), "only a program that imports runtime/embedded links the stand-in"},
+	{"runtime", within(gopherLua), "only a program that imports runtime/embedded links the stand-in"},
 	{"runtime/embedded", isRaft, "a directory has a file as its archive"},
 	{"console", isBucket, "it asks the runtime"},
 	{"metrics", isBucket, "it asks the runtime"},

@@ -8,8 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/alicebob/miniredis/v2"
-
+	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
@@ -58,9 +57,9 @@ func (s *session) expectEnd() {
 	}
 }
 
-func start(t *testing.T) (*Proxy, *miniredis.Miniredis) {
-	m := miniredis.RunT(t)
-	return Start(t, m.Addr()), m
+func start(t *testing.T) (*Proxy, *redistest.Server) {
+	m := redistest.Start(t)
+	return Start(t, m.Addr), m
 }
 
 func TestPassesAndCounts(t *testing.T) {
@@ -70,7 +69,7 @@ func TestPassesAndCounts(t *testing.T) {
 	a.expect("+OK\r\n")
 	b.send("GET", "k")
 	b.expect("$1\r\nv\r\n")
-	if v, _ := m.Get("k"); v != "v" || p.Accepted() != 2 || p.Open() != 2 {
+	if v := m.Do("GET", "k"); v != "v" || p.Accepted() != 2 || p.Open() != 2 {
 		t.Fatalf("k = %q, accepted %d, open %d", v, p.Accepted(), p.Open())
 	}
 	p.CutAll()
@@ -102,7 +101,7 @@ func TestPostpone(t *testing.T) {
 	next.expect(":0\r\n")
 	next.send("SET", "k", "v")
 	next.expect("+OK\r\n")
-	wait.For(t, "the late request", func() bool { return m.Exists("late") && p.Open() == 1 })
+	wait.For(t, "the late request", func() bool { return m.Do("EXISTS", "late") == ":1" && p.Open() == 1 })
 }
 
 func TestCutRequests(t *testing.T) {
@@ -111,7 +110,7 @@ func TestCutRequests(t *testing.T) {
 	p.CutRequests(len("*3\r\n$3\r\nSET\r\n"))
 	s.send("SET", "k", "v")
 	s.expectEnd()
-	if m.Exists("k") {
+	if m.Do("EXISTS", "k") == ":1" {
 		t.Fatal("the server got the whole command")
 	}
 }
@@ -124,7 +123,7 @@ func TestSwallow(t *testing.T) {
 	s.send("SET", "k", "2")
 	s.send("GET", "k")
 	s.expect("+OK\r\n$1\r\n2\r\n")
-	if v, _ := m.Get("k"); v != "2" || p.Swallowing() != 0 {
+	if v := m.Do("GET", "k"); v != "2" || p.Swallowing() != 0 {
 		t.Fatalf("k = %q, swallowing %d", v, p.Swallowing())
 	}
 }
@@ -160,11 +159,9 @@ func TestRefuseAndRetarget(t *testing.T) {
 	p.Refuse(true)
 	dial(t, p).expectEnd()
 	p.Refuse(false)
-	other := miniredis.RunT(t)
-	if err := other.Set("who", "b"); err != nil {
-		t.Fatal(err)
-	}
-	p.Retarget(other.Addr())
+	other := redistest.Start(t)
+	other.Do("SET", "who", "b")
+	p.Retarget(other.Addr)
 	s := dial(t, p)
 	s.send("GET", "who")
 	s.expect("$1\r\nb\r\n")
@@ -208,9 +205,9 @@ func TestTrickle(t *testing.T) {
 	p, _ := start(t)
 	p.Trickle(true)
 	s := dial(t, p)
-	s.send("ECHO", "nine byte")
+	s.send("PING", "nine byte")
 	s.expect("$9\r\nnine byte\r\n")
 	p.Heal()
-	s.send("ECHO", "nine byte")
+	s.send("PING", "nine byte")
 	s.expect("$9\r\nnine byte\r\n")
 }

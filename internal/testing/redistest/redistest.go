@@ -12,6 +12,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -48,6 +49,9 @@ type process struct {
 // would look like a passed one. It also fails if the server cannot load its own snapshot at the end.
 func Start(t testing.TB, args ...string) *Server {
 	t.Helper()
+	for _, arg := range args {
+		needsFor(t, arg)
+	}
 	s := start(t, func(s *Server, port string) []string {
 		return append([]string{
 			"--port", port, "--bind", "127.0.0.1", "--dir", s.Dir,
@@ -62,6 +66,7 @@ func Start(t testing.TB, args ...string) *Server {
 // startSentinel starts a sentinel that watches nothing yet.
 func startSentinel(t testing.TB) *Server {
 	t.Helper()
+	Needs(t, Replication)
 	return start(t, func(s *Server, port string) []string {
 		file := filepath.Join(s.Dir, "sentinel.conf") // the sentinel writes what it learns there
 		if err := os.WriteFile(file, []byte("port "+port+"\nbind 127.0.0.1\nlogfile "+s.logFile()+"\n"), 0o600); err != nil {
@@ -110,8 +115,31 @@ func (s *Server) Kill() { s.signal(syscall.SIGKILL) }
 // process to end.
 func (s *Server) Stop() { s.signal(syscall.SIGTERM) }
 
-// Pause stops the process without ending it, as a frozen machine would.
-func (s *Server) Pause() { s.raw(syscall.SIGSTOP) }
+// Pause stops the process without ending it, as a frozen machine would. It returns once all
+// threads have stopped: until then the others can still reply.
+func (s *Server) Pause() {
+	s.t.Helper()
+	wait.For(s.t, "the server to stop", func() bool {
+		s.raw(syscall.SIGSTOP)
+		return !s.hasRunningThread()
+	})
+}
+
+// haltedThread matches the status of a thread that is stopped or has ended.
+var haltedThread = regexp.MustCompile(`State:\s+[TtZX]`)
+
+func (s *Server) hasRunningThread() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.proc == nil {
+		return false
+	}
+	threads, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/status", s.proc.cmd.Process.Pid))
+	return slices.ContainsFunc(threads, func(path string) bool {
+		status, err := os.ReadFile(path)
+		return err == nil && !haltedThread.Match(status)
+	})
+}
 
 // Resume continues a paused process.
 func (s *Server) Resume() { s.raw(syscall.SIGCONT) }
@@ -137,6 +165,7 @@ func (s *Server) Running() bool {
 // test would prove nothing.
 func (s *Server) Do(words ...string) string {
 	s.t.Helper()
+	needsFor(s.t, strings.Join(words, " "))
 	reply, _, err := s.send(words)
 	if err != nil {
 		s.t.Fatal(err)
@@ -147,6 +176,7 @@ func (s *Server) Do(words ...string) string {
 // List is Do for a reply that is a list. Lists inside it come as "".
 func (s *Server) List(words ...string) []string {
 	s.t.Helper()
+	needsFor(s.t, strings.Join(words, " "))
 	_, list, err := s.send(words)
 	if err != nil {
 		s.t.Fatal(err)

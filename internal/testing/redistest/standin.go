@@ -27,6 +27,8 @@ func Command(args ...string) *exec.Cmd {
 }
 
 // init turns the process into the stand-in if Command has started it. So a test needs no TestMain.
+//
+//nolint:gochecknoinits,forbidigo // this is the main function of that process
 func init() {
 	if os.Args[0] != devredis.StandIn {
 		return
@@ -41,7 +43,7 @@ func init() {
 // serveStandIn serves until SIGTERM.
 func serveStandIn(args []string) error {
 	stop := make(chan os.Signal, 1)
-	signal.Notify(stop, syscall.SIGTERM)
+	signal.Notify(stop, syscall.SIGTERM) //nolint:forbidigo // the process is ours
 	if name := argument(args, "--logfile"); name != "" {
 		log, err := os.Create(name)
 		if err != nil {

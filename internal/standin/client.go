@@ -1,0 +1,164 @@
+package standin
+
+import (
+	"bufio"
+	"log/slog"
+	"net"
+	"runtime/debug"
+	"sync"
+)
+
+// client is one connection. The server's mutex covers the fields below out.
+type client struct {
+	server *Server
+	id     int64
+	conn   net.Conn
+	out    *output
+
+	name   string
+	closed bool
+	// queue has the commands that have arrived and not run. They wait while read is set.
+	queue [][]string
+	read  *blockedRead
+	// transaction is set from MULTI to EXEC.
+	transaction *transaction
+	channels    []string
+}
+
+// readLoop runs the client's commands until the connection ends. It never waits for the client to
+// take a reply, because a client may write a whole pipeline before it reads. It also reads while
+// the client is blocked, so that a closed connection is given no entry.
+func (c *client) readLoop() {
+	commands := bufio.NewReaderSize(c, 16<<10)
+	for {
+		words, err := readCommand(commands)
+		if err != nil || !c.submit(words) {
+			break
+		}
+	}
+	c.server.mu.Lock()
+	defer c.server.mu.Unlock()
+	c.disconnect()
+}
+
+// Read implements io.Reader. It flushes first, so the replies to a pipeline share a write.
+func (c *client) Read(p []byte) (int, error) {
+	c.out.flush()
+	return c.conn.Read(p)
+}
+
+// submit runs a command, or queues it behind a blocked read. It reports whether the client is still connected.
+func (c *client) submit(words []string) bool {
+	c.server.mu.Lock()
+	defer c.server.mu.Unlock()
+	defer c.disconnectAfterPanic()
+	c.queue = append(c.queue, words)
+	c.runQueue()
+	return !c.closed
+}
+
+// runQueue runs the queued commands until one of them blocks.
+func (c *client) runQueue() {
+	for len(c.queue) > 0 && c.read == nil && !c.closed {
+		words := c.queue[0]
+		c.queue[0] = nil
+		c.queue = c.queue[1:]
+		c.server.db.advanceClock()
+		reply := c.run(words)
+		if read, ok := reply.(*blockedRead); ok {
+			c.block(read)
+		} else {
+			c.out.add(reply)
+		}
+		c.server.serveBlocked()
+	}
+}
+
+// disconnectAfterPanic keeps a bug in the stand-in from ending the user's program. The client gets
+// no error reply, which would mean that nothing was written.
+func (c *client) disconnectAfterPanic() {
+	if cause := recover(); cause != nil {
+		slog.Error("the stand-in has closed a connection after a panic; please report this", "panic", cause, "stack", string(debug.Stack()))
+		c.disconnect()
+	}
+}
+
+// disconnect closes the connection. Commands that have not run are dropped.
+func (c *client) disconnect() {
+	if c.closed {
+		return
+	}
+	c.closed = true
+	c.unblock()
+	c.unsubscribe()
+	delete(c.server.clients, c.id)
+	close(c.out.closed)
+	_ = c.conn.Close()
+}
+
+// writeLoop writes the replies until the connection ends.
+func (c *client) writeLoop() {
+	var written []byte
+	for {
+		select {
+		case <-c.out.closed:
+			return
+		case <-c.out.flushed:
+		}
+		written = c.out.swap(written)
+		if _, err := c.conn.Write(written); err != nil {
+			_ = c.conn.Close() // ends readLoop
+			return
+		}
+		if cap(written) > maxIdleBuffer {
+			written = nil
+		}
+	}
+}
+
+// output has the replies that are not yet written.
+type output struct {
+	flushed, closed chan struct{}
+
+	mu      sync.Mutex
+	replies []byte
+}
+
+// maxIdleBuffer is the size up to which a connection reuses a buffer.
+const maxIdleBuffer = 256 << 10
+
+func newOutput() *output {
+	return &output{flushed: make(chan struct{}, 1), closed: make(chan struct{})}
+}
+
+func (o *output) add(reply any) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.replies = appendReply(o.replies, reply)
+}
+
+func (o *output) size() int {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return len(o.replies)
+}
+
+// flush notifies writeLoop if there are replies.
+func (o *output) flush() {
+	if o.size() == 0 {
+		return
+	}
+	select {
+	case o.flushed <- struct{}{}:
+	default:
+	}
+}
+
+// swap returns the replies, and takes over a buffer that was written.
+func (o *output) swap(written []byte) []byte {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	replies := o.replies
+	o.replies = written[:0]
+	return replies
+}

@@ -1,0 +1,14 @@
+// Package standin is the stand-in: a server in this process that takes the place of Redis. It
+// keeps its data in memory only. The archive makes the records durable.
+//
+// It has the commands that evtlog and its tests send, and no others: commands.go lists them. Each one replies as
+// in Redis, which a test checks by sending the same random commands to both. XINFO and INFO have
+// fewer fields, and a trim with ~ is exact. It has no files, replicas, cluster, users or memory limit.
+//
+// One mutex covers all data, and a command, script or transaction runs to its end under it. No I/O
+// happens under that mutex: each connection has a goroutine that reads and one that writes. Entries,
+// pending lists, sorted sets and deadlines are B-trees, so the cost of a range is that of its reply.
+//
+// miniredis cannot do this job. It accepts an id below the last one once a stream is trimmed empty,
+// hides pending entries that were trimmed, and reads a whole stream or sorted set for each range.
+package standin

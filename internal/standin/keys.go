@@ -1,0 +1,243 @@
+package standin
+
+import (
+	"math"
+	"strconv"
+
+	"github.com/tidwall/match"
+)
+
+// This file has the commands for keys of any type, and those for strings.
+
+func dbSize(c *client, a *arguments) (any, error) { return len(c.server.db.values), a.end() }
+
+func del(c *client, a *arguments) (any, error) {
+	deleted := 0
+	for _, key := range a.rest() {
+		deleted += boolReply(c.server.db.delete(key))
+	}
+	return deleted, a.end()
+}
+
+func exists(c *client, a *arguments) (any, error) {
+	found := 0
+	for _, key := range a.rest() {
+		found += boolReply(c.server.db.values[key] != nil)
+	}
+	return found, a.end()
+}
+
+func flushAll(c *client, a *arguments) (any, error) {
+	if err := a.end(); err != nil {
+		return nil, err
+	}
+	for key := range c.server.db.values {
+		c.server.db.delete(key)
+	}
+	return statusOK, nil
+}
+
+func keys(c *client, a *arguments) (any, error) {
+	pattern := a.word()
+	return c.server.db.matching(pattern, ""), a.end()
+}
+
+// scan replies with all keys at once, as Redis may: COUNT is only a hint.
+func scan(c *client, a *arguments) (any, error) {
+	a.integer() // the cursor
+	pattern, kind := "*", ""
+	for a.more() {
+		switch a.keyword() {
+		case "MATCH":
+			pattern = a.word()
+		case "TYPE":
+			kind = a.word()
+		case "COUNT":
+			a.integer()
+		default:
+			a.fail(errSyntax)
+		}
+	}
+	return []any{"0", c.server.db.matching(pattern, kind)}, a.end()
+}
+
+// matching returns the keys that match a pattern with *, ? and \. kind is a type, or "" for all.
+func (d *database) matching(pattern, kind string) (found []string) {
+	for key, value := range d.values {
+		if (kind == "" || kind == typeOf(value)) && match.Match(key, pattern) {
+			found = append(found, key)
+		}
+	}
+	return found
+}
+
+func keyType(c *client, a *arguments) (any, error) {
+	key := a.word()
+	return status(typeOf(c.server.db.values[key])), a.end()
+}
+
+func typeOf(value any) string {
+	switch value.(type) {
+	case string:
+		return "string"
+	case hash:
+		return "hash"
+	case set:
+		return "set"
+	case *sortedSet:
+		return "zset"
+	case *stream:
+		return "stream"
+	}
+	return "none"
+}
+
+func persist(c *client, a *arguments) (any, error) {
+	key := a.word()
+	if err := a.end(); err != nil {
+		return nil, err
+	}
+	return boolReply(c.server.db.persist(key)), nil
+}
+
+func pExpire(c *client, a *arguments) (any, error) {
+	db, key, ms := c.server.db, a.word(), a.integer()
+	value, err := lookup[any](c, a, key)
+	switch {
+	case err != nil || value == nil:
+		return 0, err
+	case ms <= 0:
+		db.delete(key)
+	default:
+		db.expireAt(key, db.now+ms)
+	}
+	return 1, nil
+}
+
+func pTTL(c *client, a *arguments) (any, error) {
+	db, key := c.server.db, a.word()
+	value, err := lookup[any](c, a, key)
+	if err != nil || value == nil {
+		return -2, err
+	}
+	if at, expires := db.deadlines[key]; expires {
+		return at - db.now, nil
+	}
+	return -1, nil
+}
+
+func rename(c *client, a *arguments) (any, error) {
+	db, from, to := c.server.db, a.word(), a.word()
+	value, err := lookup[any](c, a, from)
+	if err != nil {
+		return nil, err
+	}
+	if value == nil {
+		return nil, errNoKey
+	}
+	at, expires := db.deadlines[from]
+	db.delete(from)
+	db.delete(to)
+	db.values[to] = value
+	db.markChanged(to)
+	if expires {
+		db.expireAt(to, at)
+	}
+	return statusOK, nil
+}
+
+func get(c *client, a *arguments) (any, error) {
+	key := a.word()
+	_, err := lookup[string](c, a, key)
+	return c.server.db.values[key], err
+}
+
+func mGet(c *client, a *arguments) (any, error) {
+	names := a.rest()
+	values := make([]any, len(names))
+	for i, key := range names {
+		if value, ok := c.server.db.values[key].(string); ok {
+			values[i] = value
+		}
+	}
+	return values, a.end()
+}
+
+func incr(c *client, a *arguments) (any, error) {
+	db, key := c.server.db, a.word()
+	value, err := lookup[string](c, a, key)
+	if err != nil {
+		return nil, err
+	}
+	if db.values[key] == nil {
+		value = "0"
+	}
+	sum, err := increment(value, 1)
+	if err != nil {
+		return nil, err
+	}
+	db.values[key] = strconv.FormatInt(sum, 10)
+	return sum, nil
+}
+
+// increment adds to the integer in a string.
+func increment(value string, by int64) (int64, error) {
+	n, err := strconv.ParseInt(value, 10, 64)
+	if err != nil || by > 0 && n > math.MaxInt64-by || by < 0 && n < math.MinInt64-by {
+		return 0, errNotInteger
+	}
+	return n + by, nil
+}
+
+// setOptions are the options of SET.
+type setOptions struct {
+	ifMissing, ifExists, keepDeadline bool
+	// lifetime is in milliseconds, 0 for none.
+	lifetime int64
+}
+
+func (a *arguments) setOptions() (o setOptions) {
+	for a.more() {
+		switch a.keyword() {
+		case "NX":
+			o.ifMissing = true
+		case "XX":
+			o.ifExists = true
+		case "KEEPTTL":
+			o.keepDeadline = true
+		case "PX":
+			o.lifetime = a.lifetime()
+		case "EX":
+			o.lifetime = a.lifetime() * 1000
+		default:
+			a.fail(errSyntax)
+		}
+	}
+	return o
+}
+
+func (a *arguments) lifetime() int64 {
+	n := a.integer()
+	if n <= 0 {
+		a.fail(rejection("ERR invalid expire time in 'set' command"))
+	}
+	return n
+}
+
+func setString(c *client, a *arguments) (any, error) {
+	db, key, value, o := c.server.db, a.word(), a.word(), a.setOptions()
+	old, err := lookup[any](c, a, key)
+	if err != nil || o.ifMissing && old != nil || o.ifExists && old == nil {
+		return nil, err
+	}
+	at, expires := db.deadlines[key]
+	db.delete(key)
+	db.values[key] = value
+	switch {
+	case o.lifetime > 0:
+		db.expireAt(key, db.now+o.lifetime)
+	case o.keepDeadline && expires:
+		db.expireAt(key, at)
+	}
+	return statusOK, nil
+}
