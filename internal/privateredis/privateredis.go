@@ -100,7 +100,7 @@ func (r *Redis) start(ctx context.Context, cfg Config) error {
 		if err := (files{cfg}).retire(ctx); err != nil {
 			return err
 		}
-		return r.startStandIn(socket)
+		return r.startStandIn(socket, cfg.Logger)
 	}
 	r.server, err = startServer(ctx, r.Program, socket, files{cfg})
 	if err != nil {

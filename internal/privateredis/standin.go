@@ -1,10 +1,14 @@
 package privateredis
 
-import "github.com/evtlog/evtlog/internal/standin"
+import (
+	"log/slog"
+
+	"github.com/evtlog/evtlog/internal/standin"
+)
 
 // startStandIn serves the stand-in on the socket.
-func (r *Redis) startStandIn(socket string) error {
-	server, err := standin.Listen("unix", socket)
+func (r *Redis) startStandIn(socket string, log *slog.Logger) error {
+	server, err := standin.Listen("unix", socket, log)
 	if err != nil {
 		return err
 	}

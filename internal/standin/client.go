@@ -2,7 +2,6 @@ package standin
 
 import (
 	"bufio"
-	"log/slog"
 	"net"
 	"runtime/debug"
 	"sync"
@@ -78,7 +77,7 @@ func (c *client) runQueue() {
 // no error reply, which would mean that nothing was written.
 func (c *client) disconnectAfterPanic() {
 	if cause := recover(); cause != nil {
-		slog.Error("the stand-in has closed a connection after a panic; please report this", "panic", cause, "stack", string(debug.Stack()))
+		c.server.log.Error("the stand-in has closed a connection after a panic; please report this", "panic", cause, "stack", string(debug.Stack()))
 		c.disconnect()
 	}
 }

@@ -16,7 +16,7 @@ import (
 // templates are the forms of the random commands. A word in capitals after % is replaced by one of its choices.
 var templates = []string{
 	"XADD %S %NEXT f %V", "XADD %S %NEXT f %V g %V", "XADD %S %NEXT f %V", "XADD %S %NEXT f %V", "XADD %S %ID f v", "XADD %S 3-* f v",
-	"XADD %S NOMKSTREAM %NEXT f v", "XADD %S MAXLEN %N %NEXT f v", "XADD %S 0-0 f v", "XADD %S %NEXT f",
+	"XADD %S NOMKSTREAM %NEXT f v", "XADD %S MAXLEN %N %NEXT f v", "XADD %S MINID %ID %NEXT f v", "XADD %S 0-0 f v", "XADD %S %NEXT f",
 	"XTRIM %S MAXLEN %N", "XTRIM %S MINID %ID", "XDEL %S %ID %ID", "XSETID %S %NEXT", "XLEN %S",
 	"XRANGE %S %BOUND %BOUND", "XRANGE %S %BOUND + COUNT %N", "XREVRANGE %S %BOUND %BOUND", "XREVRANGE %S %BOUND - COUNT %N",
 	"XREAD COUNT %N STREAMS %S %S %ID %ID", "XINFO STREAM %S", "XINFO STREAM %S FULL COUNT 1", "XINFO GROUPS %S", "XINFO CONSUMERS %S %G",
@@ -30,7 +30,7 @@ var templates = []string{
 	"XAUTOCLAIM %S %G %M %MINIDLE %BOUND COUNT %N JUSTID", "XAUTOCLAIM %S %G %M %MINIDLE 0 COUNT %N",
 
 	"SET %K %V", "SET %K %V NX", "SET %K %V XX KEEPTTL", "SET %K %V PX 7200000", "SET %K %V EX 7200", "GET %K", "MGET %K %K z", "INCR %K",
-	"PEXPIRE %K 7200000", "PEXPIRE %K 0", "PERSIST %K", "DEL %K %K", "UNLINK %K", "EXISTS %ANY %ANY", "TYPE %ANY", "RENAME %K %K", "DBSIZE",
+	"PEXPIRE %K 7200000", "PEXPIRE %K 0", "PEXPIRE %K 3600000 GT", "PERSIST %K", "DEL %K %K", "UNLINK %K", "EXISTS %ANY %ANY", "TYPE %ANY", "RENAME %K %K", "DBSIZE",
 	"KEYS %PATTERN", "SCAN 0 MATCH %PATTERN COUNT 1000 TYPE stream",
 
 	"HSET h %V %V", "HGET h %V", "HMGET h %V %V", "HDEL h %V %V", "HEXISTS h %V", "HSTRLEN h %V", "HINCRBY h %V -3",
@@ -221,6 +221,8 @@ func TestScriptsAndTransactionsReplyAsInRedis(t *testing.T) {
 		script(`return redis.call('XADD', 'wide', '1-1', unpack(ARGV))`, slices.Repeat([]string{"f"}, 7900)...),
 		script(`return #redis.call('XRANGE', 'wide', '-', '+')[1][2]`),
 		{"EVALSHA", strings.Repeat("0", 40), "0"},
+
+		{"SET", "due", "v", "PX", "3600000"}, {"PEXPIRE", "due", "7200000", "GT"}, {"PEXPIRE", "due", "3600000", "GT"},
 
 		{"MULTI"}, {"XADD", "s", "1-1", "f", "v"}, {"XLEN", "k"}, {"XGROUP", "CREATE", "s", "g", "$"}, {"XGROUP", "SETID", "s", "g", "0"},
 		script(`return redis.call('XLEN', 's')`), {"XREAD", "BLOCK", "0", "STREAMS", "s", "1-1"}, {"EXEC"},

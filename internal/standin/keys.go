@@ -101,11 +101,14 @@ func persist(c *client, a *arguments) (any, error) {
 }
 
 func pExpire(c *client, a *arguments) (any, error) {
-	db, key, ms := c.server.db, a.word(), a.integer()
+	db, key, ms, onlyLater := c.server.db, a.word(), a.integer(), a.option("GT")
 	value, err := lookup[any](c, a, key)
+	at, expires := db.deadlines[key]
 	switch {
 	case err != nil || value == nil:
 		return 0, err
+	case onlyLater && (!expires || db.now+ms <= at):
+		return 0, nil
 	case ms <= 0:
 		db.delete(key)
 	default:

@@ -3,6 +3,7 @@ package standin_test
 import (
 	"errors"
 	"fmt"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"strings"
@@ -25,7 +26,7 @@ func start(t *testing.T) *standin.Server {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = os.RemoveAll(dir) })
-	server, err := standin.Listen("unix", filepath.Join(dir, "socket"))
+	server, err := standin.Listen("unix", filepath.Join(dir, "socket"), slog.Default())
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -2,6 +2,7 @@ package redistest
 
 import (
 	"fmt"
+	"log/slog"
 	"os"
 	"os/exec"
 	"os/signal"
@@ -51,7 +52,7 @@ func serveStandIn(args []string) error {
 		}
 		os.Stderr = log
 	}
-	server, err := standin.Listen("tcp", "127.0.0.1:"+argument(args, "--port"))
+	server, err := standin.Listen("tcp", "127.0.0.1:"+argument(args, "--port"), slog.New(slog.NewTextHandler(os.Stderr, nil)))
 	if err != nil {
 		return err
 	}
