@@ -13,7 +13,9 @@ type Guard struct {
 	// Otherwise the append fails with a [*ConflictError]. nil means no condition.
 	IfLast *ID
 	// IdempotencyKey identifies a request. For five minutes by default, a repeat writes nothing and
-	// returns the id of the first append, whatever its records and its IfLast are.
+	// returns the id of the first append, whatever its IfLast is. It must have the same records, byte
+	// for byte: otherwise the error is [ErrIdempotencyMismatch]. If the stream has an archive, the
+	// keys of archived records survive a loss of Redis.
 	IdempotencyKey string
 }
 

@@ -112,6 +112,8 @@ func statusOf(err error) (status int, next evtid.ID) {
 		return http.StatusGatewayTimeout, next // the text names the id
 	case errors.Is(err, evtlog.ErrNotArchived):
 		return http.StatusConflict, next // the text asks for a new idempotency key
+	case errors.Is(err, evtlog.ErrIdempotencyMismatch):
+		return http.StatusUnprocessableEntity, next
 	case errors.Is(err, evtlog.ErrTooLarge):
 		return http.StatusRequestEntityTooLarge, next
 	case errors.Is(err, evtlog.ErrBadField):

@@ -6,15 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"time"
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/floor"
 	"github.com/evtlog/evtlog/internal/redislog"
 )
-
-const defaultIdempotencyWindow = 5 * time.Minute
 
 // Key returns the handle of the records with one key, such as a match or an order. It sends no
 // command, and a key needs no declaration. Appends through the handle add the field
@@ -106,6 +103,8 @@ func (s *Stream) lastThrough(ctx context.Context, to evtlog.ID) (evtlog.ID, erro
 // Redis. The other errors are those of [Stream.Append]. With an IdempotencyKey it is safe to repeat
 // the call after any error, an [*evtlog.UncertainError] included. The repeat of an append that was
 // lost or erased since returns [evtlog.ErrNotArchived]: to write it again, use a new IdempotencyKey.
+// A repeat with other records returns [evtlog.ErrIdempotencyMismatch]. After a restart, a failover or a
+// wipe of Redis, an append with an IdempotencyKey waits until the keys are restored from the archive.
 func (s *Stream) AppendAtomic(ctx context.Context, guard evtlog.Guard, records ...[]evtlog.Field) (id evtlog.ID, repeated bool, err error) {
 	records, err = s.allWithKey(records)
 	if err := cmp.Or(s.writable("append"), err); err != nil {
@@ -115,7 +114,7 @@ func (s *Stream) AppendAtomic(ctx context.Context, guard evtlog.Guard, records .
 	if guard.IfLast != nil {
 		guard.IfLast = new(*guard.IfLast)
 	}
-	a := &redislog.Atomic{Guard: guard, Key: s.key, Window: cmp.Or(s.cfg.IdempotencyWindow, defaultIdempotencyWindow)}
+	a := &redislog.Atomic{Guard: guard, Key: s.key, Window: s.idempotencyWindow()}
 	for _, fields := range records {
 		a.Records = append(a.Records, evtlog.Record{Fields: slices.Clone(fields)})
 	}
@@ -145,28 +144,6 @@ func (g guardLog) Last(ctx context.Context, since, known evtid.ID) (evtid.ID, er
 			Reason: "they have left Redis, and this process lacks their archive; set StreamConfig.Archive (for serve: archive), or append through a process that has it"}
 	}
 	return id, err
-}
-
-// Lost needs the archive only for a record that has left Redis. Retention and expiry are no loss.
-func (g guardLog) Lost(ctx context.Context, id evtid.ID) (bool, error) {
-	s := g.stream
-	live, published, err := s.redis.Page(ctx, id.Prev(), id, 1)
-	if err != nil || len(live) > 0 {
-		return false, err
-	}
-	if s.archive == nil && published.IsZero() {
-		last, err := s.redis.Last(ctx) // a trim leaves it as it is
-		return last.Less(id), err
-	}
-	if s.archive == nil {
-		return published.Less(id), nil
-	}
-	found, err := s.first(ctx, evtlog.Window{After: id.Prev(), To: id})
-	if floor.Gap(err) == nil {
-		return found.IsZero(), err
-	}
-	f, err := s.archive.Floor(ctx, s.name)
-	return f.Deleted.Less(id), err
 }
 
 // first returns the id of the first record that a read yields, or the zero ID.

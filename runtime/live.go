@@ -13,6 +13,7 @@ import (
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/paging"
 	"github.com/evtlog/evtlog/internal/redislog"
+	"github.com/evtlog/evtlog/internal/reserved"
 	"github.com/evtlog/evtlog/internal/staleness"
 	"github.com/evtlog/evtlog/internal/supervise"
 )
@@ -308,6 +309,9 @@ func (s *followed) read(ctx context.Context, entry string) error {
 		}
 		if len(page) > 0 && page[0].ID == s.top {
 			page = page[1:]
+		}
+		for i := range page {
+			page[i].Fields = reserved.Hide(page[i].Fields)
 		}
 		if len(page) > 0 {
 			s.add(page, stamp)

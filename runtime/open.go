@@ -7,8 +7,6 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/asynkron/protoactor-go/actor"
-
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/actors/archiver"
 	"github.com/evtlog/evtlog/actors/publisher"
@@ -61,6 +59,7 @@ func (rt *Runtime) newStream(parent context.Context, cfg StreamConfig, node *sup
 		reader: logreader.New(cfg.Name, redis, cfg.Archive), live: rt.live,
 		losses:  lossdetector.New(cfg.Name, redis, cfg.Archive, rt.cfg.Observer),
 		started: map[string]bool{}, starting: make(chan struct{}, 1),
+		restores: keyRestores{running: make(chan struct{}, 1)},
 	}}
 	s.ended, s.end = context.WithCancel(parent)
 	s.dead = sync.OnceValue(s.newDeadStream)
@@ -96,6 +95,9 @@ func (s *Stream) open(ctx context.Context) error {
 			return err
 		}
 		specs = slices.Concat(s.trimmers(), upkeep.Specs(s.tiers(), s.Dead().tiers(), s.cfg.Expire), specs)
+	}
+	if s.archives() {
+		specs = append(specs, s.keyRestorer())
 	}
 	if err := s.start(ctx, specs...); err != nil {
 		return err
@@ -167,10 +169,7 @@ func (s *Stream) readPreparer() supervise.Spec {
 		}
 		return nil
 	})
-	return supervise.Spec{Name: spec.Name, New: func(self *supervise.Self) actor.Actor {
-		self.Ready() // Open does not wait for the archive
-		return spec.New(self)
-	}}
+	return inBackground(spec)
 }
 
 // startWriter starts the publisher, unless it runs.

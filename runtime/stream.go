@@ -61,6 +61,7 @@ type shared struct {
 	losses    *lossdetector.Detector
 	sweep     func(ctx context.Context) error // nil if nothing trims the stream
 	activity  activity.Tracker
+	restores  keyRestores
 }
 
 // writable returns an error if this runtime does not write the stream.

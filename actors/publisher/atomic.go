@@ -11,6 +11,7 @@ import (
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/atomicids"
 	"github.com/evtlog/evtlog/internal/redislog"
+	"github.com/evtlog/evtlog/internal/reserved"
 	"github.com/evtlog/evtlog/internal/supervise"
 )
 
@@ -27,6 +28,8 @@ const (
 	// IfLast fails once trims have overtaken maxOvertaken reads of the last id, for overtakenTimeout.
 	maxOvertaken     = 3
 	overtakenTimeout = 3 * time.Second
+	// maxRestores is how often one append has the idempotency keys restored before it is rejected.
+	maxRestores = 5
 )
 
 // Log is the whole log of a stream, in Redis and the archive, for the guards that Redis cannot decide
@@ -34,49 +37,54 @@ const (
 type Log interface {
 	// Last returns the newest id of the key. Unless since is zero, known is that id for the log up to since.
 	Last(ctx context.Context, since, known evtid.ID) (evtid.ID, error)
-	// Lost reports whether an acknowledged record is known to be missing from the log.
-	Lost(ctx context.Context, id evtid.ID) (bool, error)
+	// Lost reports whether the record of an append is known to be missing from the log.
+	Lost(ctx context.Context, first redislog.FirstAppend) (bool, error)
+	// KeySource says where the idempotency keys come from after a loss of Redis.
+	KeySource() redislog.KeySource
+	// RestoreKeys gives Redis the idempotency keys that it has lost. connection is [redislog.Atomic.Connection].
+	RestoreKeys(ctx context.Context, connection string) error
 }
 
 // AppendAtomic appends all records of a or none, as runtime.Stream documents it. a belongs to the
 // publisher from now on.
 func (p *Publisher) AppendAtomic(ctx context.Context, a *redislog.Atomic, log Log) (id evtid.ID, repeated bool, err error) {
 	cost, err := p.checkAtomic(a.Records)
+	if err == nil && a.IdempotencyKey != "" {
+		addOnce(a)
+		cost += reserved.OnceBytes
+		a.Source = log.KeySource()
+	}
 	var overtaken overtakenReads
-	for err == nil {
+	for restores := 0; err == nil; {
 		id, err = p.attempt(ctx, a, cost)
 		if err != nil {
-			return id, !id.IsZero() && a.Outcome == redislog.Duplicate, err
+			return id, !id.IsZero() && isRepeat(a), err
 		}
 		switch a.Outcome {
 		case redislog.Written:
 			return id, false, nil
 		case redislog.Duplicate:
-			id, err = p.confirmFirst(ctx, log, id)
-			return id, err == nil, err
+			if err := p.confirmFirst(ctx, log, a.First); err != nil {
+				return evtid.ID{}, false, err
+			}
+			return id, isRepeat(a), nil
+		case redislog.Mismatch:
+			err = rejected(p.name, fmt.Errorf("%w: the first append with the key %.100q is %s; repeat that one exactly, or use a new key", evtlog.ErrIdempotencyMismatch, a.IdempotencyKey, a.First.ID))
+		case redislog.Restore:
+			restores++
+			err = p.restoreKeys(ctx, log, a, restores)
 		case redislog.Conflict:
 			err = &evtlog.ConflictError{Stream: p.name, Key: a.Key, Expected: *a.IfLast, Last: a.At}
 		case redislog.Verify:
 			err = p.readLast(ctx, log, a, &overtaken)
+		case redislog.Partial:
+			err = &evtlog.UncertainError{Stream: p.name, ID: id, Err: errPartial}
 		case redislog.Moving:
 			_ = supervise.Wait(ctx, movingPause) // the next attempt checks ctx
 		case redislog.Behind:
 		}
 	}
 	return evtid.ID{}, false, err
-}
-
-// confirmFirst returns the id that Redis remembers for an idempotency key, unless its record is lost.
-// The record is not written again, because an erased one looks the same.
-func (p *Publisher) confirmFirst(ctx context.Context, log Log, id evtid.ID) (evtid.ID, error) {
-	lost, err := log.Lost(ctx, id)
-	if err != nil {
-		return evtid.ID{}, fmt.Errorf("publisher: append to %s: its idempotency key was used for %s, which could not be read; repeat it with the same key: %w", p.name, id, err)
-	}
-	if lost {
-		return evtid.ID{}, rejected(p.name, fmt.Errorf("%w: its idempotency key was used for %s, which was lost or erased since; to write it again, use a new key", evtlog.ErrNotArchived, id))
-	}
-	return id, nil
 }
 
 // overtakenReads counts the reads of a last id that were in vain, because a trim meanwhile removed
@@ -116,9 +124,9 @@ func (p *Publisher) checkAtomic(records []evtlog.Record) (cost int, err error) {
 		}
 		size, cost = size+evtlog.Size(r.Fields), cost+charge(r.Fields)
 	}
-	if len(records) > atomicids.MaxRecords || size > atomicids.MaxBytes || cost > p.queue.limits.bytes {
+	if len(records) > atomicids.MaxRecords || size > evtlog.DefaultMaxRecordBytes || cost+reserved.OnceBytes > p.queue.limits.bytes {
 		return 0, rejected(p.name, fmt.Errorf("%w: %d records of %d bytes; an atomic append takes up to %d records of %d bytes together, so split it",
-			evtlog.ErrTooLarge, len(records), size, atomicids.MaxRecords, atomicids.MaxBytes))
+			evtlog.ErrTooLarge, len(records), size, atomicids.MaxRecords, evtlog.DefaultMaxRecordBytes))
 	}
 	return cost, nil
 }
@@ -142,7 +150,7 @@ func (p *Publisher) attempt(ctx context.Context, a *redislog.Atomic, cost int) (
 	case r.err != nil && !errors.Is(r.err, evtlog.ErrNotReplicated):
 		return evtid.ID{}, r.err
 	case a.Outcome == redislog.Duplicate:
-		return a.At, r.err
+		return a.First.ID, r.err
 	default:
 		return r.id, r.err
 	}
@@ -161,7 +169,7 @@ func (w *writer) mintAtomic(a *redislog.Atomic) (evtid.ID, error) {
 func (w *writer) finishUnwritten(r *record, acked int) {
 	var err error
 	if r.atomic.Outcome == redislog.Duplicate {
-		err = w.checkReplicas(r.atomic.At, acked)
+		err = w.checkReplicas(r.atomic.First.ID, acked)
 	}
 	if !r.takeBack() { // the caller has left with this id, and may ask Resolve
 		err = &evtlog.RejectedError{Stream: w.p.name, ID: r.id, Err: errGuarded}
@@ -180,7 +188,9 @@ func (w *writer) voidAttempts() error {
 
 // requeueVoided gives new ids to an attempt that never arrived.
 func (w *writer) requeueVoided(r *record) {
-	if r.cuts++; r.cuts >= maxVoided || !r.takeBack() {
+	r.atomic.Voided = append(r.atomic.Voided, r.id)
+	r.cuts++
+	if r.cuts >= maxVoided || !r.takeBack() {
 		w.reject(r, &evtlog.RejectedError{Stream: w.p.name, ID: r.id, Err: errVoided})
 		return
 	}

@@ -10,12 +10,14 @@ package atomicids
 import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/reserved"
 )
 
 // The limits of an atomic append. MaxRecords limits the time for which it blocks the server.
+// MaxBytes includes the field of an idempotency key.
 const (
 	MaxRecords = 500
-	MaxBytes   = evtlog.DefaultMaxRecordBytes
+	MaxBytes   = evtlog.DefaultMaxRecordBytes + reserved.OnceBytes
 )
 
 // Mint sets the ids of the records of an atomic append. Its other arguments and its errors are those

@@ -14,6 +14,7 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/reserved"
 )
 
 var _ evtlog.Reader = (*Reader)(nil)
@@ -150,8 +151,9 @@ type merge struct {
 	known evtid.ID
 }
 
-// emit yields a record. It returns errBroken if the caller broke out of the loop.
+// emit yields a record without its reserved fields. It returns errBroken if the caller broke out of the loop.
 func (m *merge) emit(rec evtlog.Record) error {
+	rec.Fields = reserved.Hide(rec.Fields)
 	if !m.yield(rec, nil) {
 		return errBroken
 	}

@@ -67,6 +67,9 @@ func (e *ServerError) Error() string {
 // one leads to the right server.
 func (e *ServerError) Elsewhere() bool { return e.elsewhere }
 
+// Known reports whether the table of rejections has a row for the message.
+func (e *ServerError) Known() bool { return lookUp(e.Message).prefix != "" }
+
 // Unwrap returns the evtlog sentinel.
 func (e *ServerError) Unwrap() error { return e.sentinel }
 

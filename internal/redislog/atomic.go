@@ -1,6 +1,7 @@
 package redislog
 
 import (
+	"errors"
 	"strconv"
 	"strings"
 	"time"
@@ -9,13 +10,14 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/reserved"
 )
 
 // Atomic appends that follow each other in a flush share one call of scripts/atomic.lua, because
 // a call costs as much as several appends.
 
 var (
-	atomicSource = source("keyindex", "atomic")
+	atomicSource = source("keyindex", "once", "atomic")
 	atomicHash   = redis.NewScript(-1, atomicSource).Hash()
 	voidScript   = script("void")
 )
@@ -23,14 +25,20 @@ var (
 // maxCallRecords limits a call of several appends, so that it takes a few milliseconds.
 const maxCallRecords = 128
 
-// Outcome is the reply to an [Atomic]. Only Written has changed the stream.
+// Outcome is the reply to an [Atomic]. Only Written and Partial have changed the stream.
 type Outcome string
 
 const (
 	// Written means that the stream has all records.
 	Written Outcome = "WRITTEN"
-	// Duplicate means that the idempotency key is known. At is the id of its first append.
+	// Duplicate means that the idempotency key is known, from the append First.
 	Duplicate Outcome = "DUPLICATE"
+	// Mismatch is Duplicate if the first append had other records.
+	Mismatch Outcome = "MISMATCH"
+	// Restore means that Redis may have lost the idempotency key. Restore the keys, and send the append again.
+	Restore Outcome = "RESTORE"
+	// Partial means that the append has failed, and that the script could not remove its records.
+	Partial Outcome = "PARTIAL"
 	// Conflict means that the last id is At instead of IfLast.
 	Conflict Outcome = "CONFLICT"
 	// Verify means that Redis alone cannot decide. Set Last, and send the append again.
@@ -47,12 +55,20 @@ type Atomic struct {
 	// Key is the scope of the guard, "" for the stream. Window is how long its idempotency key is kept.
 	Key    string
 	Window time.Duration
+	// Once and Source are set if the guard has an idempotency key.
+	Once   reserved.Once
+	Source KeySource
 	// Records have the ids of the current attempt.
 	Records []evtlog.Record
+	// Voided has the last id of each attempt whose reply was lost, and which the log did not have then.
+	Voided []evtid.ID
 
-	// Outcome and At are set by [Writer.ReceiveAtomic].
+	// Outcome, At and First are set by [Writer.ReceiveAtomic].
 	Outcome Outcome
 	At      evtid.ID
+	First   FirstAppend
+	// Connection is the token of the connection that got the outcome Restore.
+	Connection string
 	// Last is the newest id of Key in the whole log, read after the outcome Verify.
 	Last evtid.ID
 	// Since is set with the outcome Verify. Unless it is zero, Last is still right for the log up to
@@ -88,15 +104,15 @@ func (w *Writer) AppendAtomic(a *Atomic, floor evtid.ID) {
 		w.endAtomic()
 	}
 	if c.appends == 0 {
-		c.keys.add(stream.Key(), stream.KeyIndex(), stream.Trimmed(), stream.Void(w.token))
-		c.args.add(position(floor))
+		c.keys.add(stream.Key(), stream.KeyIndex(), stream.Trimmed(), stream.OnceRestored(), stream.Void(w.token))
+		c.args.add(position(floor), w.token)
 	}
-	window := ""
+	digest, window := "", ""
 	if a.IdempotencyKey != "" {
-		c.keys.add(stream.Once(a.Key, a.IdempotencyKey))
-		window = strconv.FormatInt(millis(a.Window), 10)
+		c.keys.add(stream.Once(a.Once.Hash))
+		digest, window = a.Once.Digest, strconv.FormatInt(millis(a.Window), 10)
 	}
-	c.args.add(a.Key, a.condition(w), window, strconv.Itoa(len(a.Records)))
+	c.args.add(a.Key, a.condition(w), digest, window, string(a.Source), strconv.Itoa(len(a.Records)))
 	for _, r := range a.Records {
 		n := 3 + 2*len(r.Fields)
 		c.args.add(r.Key(), strconv.Itoa(n))
@@ -144,15 +160,23 @@ func (w *Writer) ReceiveAtomic(a *Atomic) error {
 	}
 	word, at, _ := strings.Cut(reply, " ")
 	switch outcome := Outcome(word); outcome {
-	case Written, Behind, Moving:
+	case Written, Behind, Moving, Partial:
 		a.Outcome = outcome
+	case Restore:
+		a.Outcome, a.Connection = outcome, w.token
+	case Duplicate:
+		a.Outcome = outcome
+		a.First, err = parseFirstAppend(at)
+		if a.First.digest != a.Once.Digest {
+			a.Outcome = Mismatch
+		}
 	case Verify:
 		a.Since = evtid.ID{}
 		if a.verifiedOn == w {
 			a.Since, err = floorPosition(a.verified)
 		}
 		a.Outcome, a.verified, a.verifiedOn = outcome, at, w
-	case Duplicate, Conflict:
+	case Conflict:
 		a.Outcome = outcome
 		a.At, err = floorPosition(at)
 	default:
@@ -166,9 +190,7 @@ func (w *Writer) nextAtomicReply() (reply string, err error) {
 	if len(c.replies) == 0 {
 		n := c.sizes[0]
 		c.sizes = c.sizes[1:]
-		if c.replies, c.rejection = next(w.conn, redis.Strings); c.rejection == nil && len(c.replies) != n {
-			c.rejection = w.conn.Fail(protocolError("the script has not replied to each append"))
-		}
+		c.replies, c.rejection = w.receiveCall(n)
 		if c.rejection != nil {
 			c.replies = make([]string, n)
 		}
@@ -183,6 +205,20 @@ func (w *Writer) nextAtomicReply() (reply string, err error) {
 		return string(Moving), nil
 	}
 	return reply, c.rejection
+}
+
+// receiveCall reads the reply to a call of n appends. The script raises no error after its first
+// write, so the known rejections prove that nothing was written. Any other error may come from the
+// interpreter or from a proxy. It ends the connection, so that the writer looks up each append.
+func (w *Writer) receiveCall(n int) ([]string, error) {
+	replies, err := next(w.conn, redis.Strings)
+	if err == nil && len(replies) != n {
+		return nil, w.conn.Fail(protocolError("the script has not replied to each append"))
+	}
+	if rejection, ok := errors.AsType[*ServerError](err); ok && !rejection.Known() {
+		return nil, w.conn.Fail(protocolError("the script has failed, perhaps after a write: " + rejection.Message))
+	}
+	return replies, err
 }
 
 // Token identifies the connection for [Writer.Void].

@@ -117,7 +117,7 @@ const (
 
 // rewind lets the groups read a span from the archive. skipped is that of [Log.AdoptTrim].
 func (l *Log) rewind(s *session, span Span, published string, w evtid.ID, positions map[string]evtid.ID) (state rewindState, skipped []string, err error) {
-	keys := []string{l.stream.Key(), l.stream.Trimmed(), l.stream.Archived(), l.stream.Rewound()}
+	keys := []string{l.stream.Key(), l.stream.Trimmed(), l.stream.Archived(), l.stream.Rewound(), l.stream.OnceRestored()}
 	cmd := eval(rewindScript, keys, published, positionOf(span.After), w.String(), span.To.Entry(), l.stream.Late(""), l.missedPrefix())
 	for group, position := range positions {
 		cmd = append(cmd, group, positionOf(position))
@@ -204,6 +204,7 @@ func (l *Log) Publish(ctx context.Context, run Run, prev, w evtid.ID) (published
 	if !prev.Less(w) {
 		return false, badArgument("Publish", "w", "it is not above the watermark before")
 	}
-	keys := []string{l.stream.Key(), l.stream.Trimmed(), l.stream.Archived(), l.stream.Rewound()}
-	return query(ctx, l, "publish watermark", eval(publishScript, keys, textOf(prev), positionOf(prev), w.String(), run.server, positionOf(run.newest())), redis.Bool)
+	keys := []string{l.stream.Key(), l.stream.Trimmed(), l.stream.Archived(), l.stream.Rewound(), l.stream.OnceRestored(), l.stream.OnceArchived()}
+	cmd := eval(publishScript, keys, textOf(prev), positionOf(prev), w.String(), run.server, positionOf(run.newest()), idsWithOnce(run.Records))
+	return query(ctx, l, "publish watermark", cmd, redis.Bool)
 }

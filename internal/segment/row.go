@@ -19,6 +19,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/reserved"
 )
 
 type columnsOfFile struct {
@@ -75,7 +76,7 @@ func (c *columns) set(r evtlog.Record) {
 	for i, f := range r.Fields {
 		repeated := slices.ContainsFunc(r.Fields[:i], func(g evtlog.Field) bool { return g.Name == f.Name })
 		switch {
-		case repeated || !utf8.ValidString(f.Name) || !utf8.ValidString(f.Value):
+		case repeated || reserved.Is(f) || !utf8.ValidString(f.Name) || !utf8.ValidString(f.Value):
 			layout = append(layout, inRaw)
 			c.push(columnRaw, f.Name)
 			c.push(columnRaw, f.Value)

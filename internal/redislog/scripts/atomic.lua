@@ -1,21 +1,22 @@
 -- Runs several atomic appends. Each of them writes all of its records or none.
 --
--- KEYS: live stream, index, trimmed mark, void mark of this connection, the idempotency keys in order
--- ARGV: position of the newest id when the connection was made; then for each append:
---   its key ('' for the stream), its condition, ms to keep its idempotency key ('' if it has none),
---   the number of its records; then for each record: its key, the number of words, the words of XADD.
+-- KEYS: live stream, index, trimmed mark, once:restored, void mark of this connection, the idempotency keys in order
+-- ARGV: position of the newest id when the connection was made, token of the connection; then for each append:
+--   its key ('' for the stream), its condition, the digest of its records ('' without an idempotency key),
+--   ms to keep its idempotency key, its KeySource, the number of its records;
+--   then for each record: its key, the number of words, the words of XADD.
 --   A condition is '', or the expected position. After VERIFY two more follow: that of the reply,
 --   and the last one of the key, as read from the whole log since.
--- Reply: for each append 'WRITTEN', 'DUPLICATE id', 'CONFLICT id', 'VERIFY id', 'BEHIND', or an
--- error of the server, as a string
+-- Reply: for each append 'WRITTEN', 'DUPLICATE value', 'CONFLICT id', 'VERIFY id', 'RESTORE', 'BEHIND',
+-- 'PARTIAL', or an error as a string, which proves that the append has written nothing
 local call, pcall_redis, ARGV = redis.call, redis.pcall, ARGV
-local marks = call('MGET', unpack(KEYS, 4))
+local marks = call('MGET', unpack(KEYS, 5))
 if marks[1] then return {err = 'VOID the connection was given up'} end
 
 -- Above floor, Redis has every record of the log, and top is the newest position. The first
 -- condition reads both. cursor and complete are the results of update.
 local floor, top, cursor, complete
--- What this call has written: the newest id, members for the index, ids by key and by idempotency key.
+-- What this call has written: the newest id, members for the index, ids by key, values of idempotency keys.
 local newest, members, by_key, by_once = nil, {}, {}, {}
 
 local function later(a, b) return b and a < b and b or a end
@@ -50,47 +51,81 @@ local function check(key, condition)
   if last ~= condition:sub(1, 21) then return 'CONFLICT ' .. last end
 end
 
--- append writes the record at ARGV[i], or returns the error.
-local function append(i, last_word)
-  local id = pcall_redis('XADD', live, unpack(ARGV, i + 2, last_word))
-  if type(id) ~= 'string' then return id.err end
-  local key = ARGV[i]
-  if complete and key ~= '' then
-    by_key[key] = position(id)
-    members[#members + 1], members[#members + 2] = '0', key .. '\0' .. by_key[key]
-  end
-  newest = id
+-- has_all_keys reports whether an idempotency key that Redis lacks is new.
+local function has_all_keys(source, window)
+  if source == 'archive' then return restore_state(KEYS[4], server_id(ARGV[2]), window) end
+  if source == 'peer' then return restore_state(KEYS[4], server_id(''), 0) end
+  return call('EXISTS', KEYS[4]) == 0
 end
 
--- No error may end the loop: it would hide the appends that are written.
-local replies, i, n_once = {}, 2, 0
-while ARGV[i] do
-  local key, condition, window, records = unpack(ARGV, i, i + 3)
-  local once, reply
-  if window ~= '' then
-    n_once = n_once + 1
-    once = KEYS[4 + n_once]
-    local first = marks[1 + n_once] or by_once[once]
-    if first then
-      pcall_redis('SET', once, first, 'XX', 'KEEPTTL') -- a write, so that a WAIT covers the first append
-      reply = 'DUPLICATE ' .. first
-    end
+-- check_once returns nil if an idempotency key is new, and otherwise the reply. known is its value
+-- before this call. trusted has the results of has_all_keys.
+local trusted = {}
+local function check_once(once, known, source, window)
+  local first = known or by_once[once]
+  if first then
+    pcall_redis('SET', once, first, 'XX', 'KEEPTTL') -- a write, so that a WAIT covers the first append
+    return 'DUPLICATE ' .. first
   end
-  if not reply and condition ~= '' then
-    local _, result = pcall(check, key, condition)
-    reply = type(result) == 'table' and result.err or result
-  end
-  i = i + 4
-  for _ = 1, tonumber(records) do
+  trusted[source] = trusted[source] or has_all_keys(source, window)
+  if not trusted[source] then return 'RESTORE' end
+end
+
+-- write adds the records that begin at ARGV[i], and the idempotency key. It adds each id to ids, and
+-- returns nil or the error.
+local function write(ids, i, records, once, digest, window)
+  for n = 1, records do
     local last_word = i + 1 + ARGV[i + 1]
-    reply = reply or append(i, last_word) -- only the first one can fail
-    i = last_word + 1
+    local id = pcall_redis('XADD', live, unpack(ARGV, i + 2, last_word))
+    if type(id) ~= 'string' then return id.err end
+    ids[n], i = id, last_word + 1
   end
-  if once and not reply then
-    by_once[once] = newest
-    pcall_redis('SET', once, newest, 'PX', window)
+  if not once then return end
+  local value = ids[records] .. ' ' .. digest
+  local reply = pcall_redis('SET', once, value, 'PX', window)
+  if reply.err then return reply.err end
+  by_once[once] = value
+end
+
+-- try returns the reply of a step: its result, or its error. No error may end the script after its
+-- first write: that would hide the appends that are written.
+local function try(step, ...)
+  local _, result = pcall(step, ...)
+  return type(result) == 'table' and result.err or result
+end
+
+-- take_back removes the records of a failed append, which no reader has seen yet.
+local function take_back(ids, failure)
+  if #ids > 0 and pcall_redis('XDEL', live, unpack(ids)) ~= #ids then return 'PARTIAL' end
+  return failure
+end
+
+local replies, i, n_once = {}, 3, 0
+while ARGV[i] do
+  local key, condition, digest, window, source, records = unpack(ARGV, i, i + 5)
+  local ids, once, reply = {}, nil, nil
+  i, records = i + 6, tonumber(records)
+  if digest ~= '' then
+    n_once = n_once + 1
+    once = KEYS[5 + n_once]
+    reply = try(check_once, once, marks[1 + n_once], source, window)
+  end
+  if not reply and condition ~= '' then reply = try(check, key, condition) end
+  if not reply then reply = try(write, ids, i, records, once, digest, window) end
+  if reply then
+    reply = take_back(ids, reply)
+  else
+    newest = ids[records]
+  end
+  for n = 1, records do
+    local record_key = ARGV[i]
+    if not reply and complete and record_key ~= '' then
+      by_key[record_key] = position(ids[n])
+      members[#members + 1], members[#members + 2] = '0', record_key .. '\0' .. by_key[record_key]
+    end
+    i = i + 2 + ARGV[i + 1]
   end
   replies[#replies + 1] = reply or 'WRITTEN'
 end
-if complete and newest and newest ~= cursor then advance(pcall_redis, cursor, newest, members) end
+if complete and newest and newest ~= cursor then try(advance, pcall_redis, cursor, newest, members) end
 return replies

@@ -1,10 +1,10 @@
 -- Publishes the archive's new watermark, if no other process has published one meanwhile
 -- and the server is still the one that the archived records were read from.
 --
--- KEYS: live stream, trimmed mark, watermark, rewound mark
+-- KEYS: live stream, trimmed mark, watermark, rewound mark, once:restored, once:archived
 -- ARGV: the watermark before ('' for none) and its entry id, the new one, the server's
 -- replication id ('' if it does not tell), which changes with each start and each failover,
--- and the entry id of the newest of the records
+-- the entry id of the newest of the records, and the ids of those with an idempotency key
 -- Reply: 1 if it was published
 local live, trimmed, watermark, rewound = KEYS[1], KEYS[2], KEYS[3], KEYS[4]
 local known, archived, new, server = ARGV[1], ARGV[2], ARGV[3], ARGV[4]
@@ -18,4 +18,10 @@ elseif newest_through(live, ARGV[5]) ~= ARGV[5] then
 end
 mark_lost(live, trimmed, rewound, archived)
 redis.call('SET', watermark, new)
+local window = ARGV[6] ~= '' and redis.call('HGET', KEYS[5], 'window')
+if window then -- a failure only means that a repeat needs the archive
+  local oldest = math.max(0, ARGV[5]:match('%d+') - window)
+  redis.pcall('XADD', KEYS[6], 'MINID', '~', string.format('%.0f', oldest), ARGV[5], 'ids', ARGV[6])
+  redis.pcall('PEXPIRE', KEYS[6], window)
+end
 return 1

@@ -1,7 +1,7 @@
 -- Sends groups back to the watermark that Redis knows, if the archive's is higher: Redis
 -- may have forgotten the records in between. The groups get them from the archive.
 --
--- KEYS: live stream, trimmed mark, watermark, rewound mark
+-- KEYS: live stream, trimmed mark, watermark, rewound mark, once:restored
 -- ARGV: the watermark that Redis knows ('' for none) and its entry id, the archive's
 -- watermark and its entry id, prefix of the names of late streams, prefix for note_missed; then
 -- pairs of a group and a position up to which it has missed nothing. After a foreign trim both
@@ -43,6 +43,7 @@ end
 
 redis.pcall('XADD', trimmed, 'MAXLEN', 1, archived, 't', '') -- rejected if it is there already
 redis.call('SET', KEYS[3], ARGV[3])
+if ARGV[1] ~= ARGV[3] then redis.call('HSET', KEYS[5], 'skipped', archived) end -- see once.lua
 redis.call('SET', KEYS[4], later(redis.call('GET', KEYS[4]) or archived, archived))
 -- From now on the server rejects ids that the archive has passed.
 if not less(last_id(live), archived) then return reply end

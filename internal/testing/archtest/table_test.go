@@ -53,7 +53,8 @@ var table = []row{
 	{path: ".", may: []string{"evtid", "keyspace"}, pure: true},
 	{path: "internal/staleness"},
 	{path: "internal/paging", may: []string{"."}, pure: true},
-	{path: "internal/atomicids", may: []string{".", "evtid"}, pure: true},
+	{path: "internal/reserved", may: []string{"."}, pure: true},
+	{path: "internal/atomicids", may: []string{".", "evtid", "internal/reserved"}, pure: true},
 	{path: "internal/feed", may: []string{".", "evtid"}, pure: true},
 	{path: "internal/timearg", may: []string{".", "evtid"}, pure: true},
 	{path: "internal/strictyaml", third: []string{"go.yaml.in/yaml/v3"}},
@@ -61,11 +62,11 @@ var table = []row{
 
 	// The only package that speaks to Redis.
 	{path: "internal/redisconn", may: []string{".", "keyspace"}, third: []string{redigo}},
-	{path: "internal/redislog", may: []string{"internal/redisconn", ".", "evtid", "internal/paging", "keyspace", "internal/feed"}, third: []string{redigo}},
+	{path: "internal/redislog", may: []string{"internal/redisconn", ".", "evtid", "internal/paging", "keyspace", "internal/feed", "internal/reserved"}, third: []string{redigo}},
 
 	// What an archive promises, then the two stores that keep the promise.
 	{path: "archive", may: []string{".", "evtid"}},
-	{path: "internal/logreader", may: []string{".", "evtid", "internal/floor", "archive", "internal/paging"}},
+	{path: "internal/logreader", may: []string{".", "evtid", "internal/floor", "archive", "internal/paging", "internal/reserved"}},
 	{path: "internal/testing/archivetest", may: []string{".", "evtid", "internal/floor", "archive", "internal/commit", "internal/logreader"}},
 	{path: "internal/archivewait", may: []string{".", "evtid", "archive", "internal/floor"}},
 	{path: "internal/floor", may: []string{".", "evtid", "archive"}},
@@ -82,7 +83,7 @@ var table = []row{
 	// The bucket. The runtime knows only the first of these.
 	{path: "internal/bucket", may: []string{".", "evtid"}, pure: true},
 	{path: "internal/objectstore", third: []string{minio, "github.com/gofrs/flock"}},
-	{path: "internal/segment", may: []string{".", "evtid", "archive", "internal/commit"}, third: []string{parquet, "github.com/klauspost/compress/zstd"}, pure: true},
+	{path: "internal/segment", may: []string{".", "evtid", "archive", "internal/commit", "internal/reserved"}, third: []string{parquet, "github.com/klauspost/compress/zstd"}, pure: true},
 	{path: "archive/history", may: []string{".", "evtid", "archive", "internal/bucket", "internal/floor", "internal/objectstore", "internal/segment"}},
 	{path: "internal/testing/s3test", third: []string{"github.com/johannesboyne/gofakes3"}},
 
@@ -91,15 +92,15 @@ var table = []row{
 	{path: "internal/testing/supervisetest", may: []string{".", "internal/supervise", "internal/testing/wait"}, third: []string{goleak, protoactor}},
 	{path: "internal/activity", may: []string{"evtid", "internal/redislog", "internal/supervise"}, third: []string{protoactor}},
 	{path: "actors/internal/...", may: []string{".", "evtid", "internal/activity", "internal/floor", "actors/internal/serverclock", "internal/paging", "keyspace", "internal/redislog", "archive", "internal/supervise"}, third: []string{protoactor}},
-	{path: "actors/publisher", may: actorMay("archive", "internal/atomicids", "internal/feed"), third: []string{protoactor, "golang.org/x/sync"}},
-	{path: "actors/streamconsumer", may: actorMay("archive"), third: []string{protoactor}},
+	{path: "actors/publisher", may: actorMay("archive", "internal/atomicids", "internal/feed", "internal/reserved"), third: []string{protoactor, "golang.org/x/sync"}},
+	{path: "actors/streamconsumer", may: actorMay("archive", "internal/reserved"), third: []string{protoactor}},
 	{path: "actors/retention", may: actorMay(), third: []string{protoactor}},
 	{path: "actors/archiver", may: actorMay("archive", "internal/atomicids", "internal/bucket"), third: []string{protoactor}},
 	{path: "internal/upkeep", may: actorMay("archive", "internal/bucket"), third: []string{protoactor}},
 	{path: "internal/positions", may: actorMay("archive", "internal/paging"), third: []string{protoactor}},
 	{path: "internal/lossdetector", may: actorMay("archive", "internal/paging")},
 
-	{path: "runtime", may: []string{".", "evtid", "internal/archivewait", "internal/floor", "internal/staleness", "internal/paging", "keyspace", "internal/feed", "internal/redislog", "archive", "internal/logreader",
+	{path: "runtime", may: []string{".", "evtid", "internal/archivewait", "internal/floor", "internal/staleness", "internal/paging", "keyspace", "internal/feed", "internal/redislog", "archive", "internal/logreader", "internal/reserved",
 		"internal/supervise", "internal/activity", "actors/publisher", "actors/streamconsumer", "actors/retention", "actors/archiver", "internal/lossdetector", "internal/positions", "internal/bucket", "internal/upkeep"}, third: []string{protoactor}},
 	{path: "internal/httpio"},
 	{path: "httplog", may: []string{".", "evtid", "internal/staleness", "internal/httpio", "internal/recordjson", "internal/timearg", "archive", "runtime"}, third: []string{"github.com/standard-webhooks/standard-webhooks/libraries"}},

@@ -1,0 +1,82 @@
+// Package reserved has the field that evtlog adds to a record, and hides it from readers.
+//
+// Redis, the archive and the bucket store such a field like any other, so copies keep it. Records
+// reach a user through logreader, the buffers of followers, or a consumer. Those three call [Hide].
+package reserved
+
+import (
+	"crypto/sha256"
+	"encoding/base64"
+	"encoding/binary"
+	"slices"
+	"strings"
+
+	"github.com/evtlog/evtlog"
+)
+
+// Is reports whether the name of a field is reserved.
+func Is(f evtlog.Field) bool { return strings.HasPrefix(f.Name, evtlog.ReservedPrefix) }
+
+// Hide returns the fields that readers show. It does not modify fields.
+func Hide(fields []evtlog.Field) []evtlog.Field {
+	switch i := slices.IndexFunc(fields, Is); {
+	case i < 0:
+		return fields
+	case i < len(fields)-1:
+		return slices.DeleteFunc(slices.Clone(fields), Is)
+	case i == 0:
+		return nil
+	default:
+		return fields[:i:i]
+	}
+}
+
+const (
+	onceField = evtlog.ReservedPrefix + "once"
+	// hashLen and digestLen count the characters of base64.
+	hashLen, digestLen = 24, 16
+
+	// OnceBytes is the size of [Once.Field].
+	OnceBytes = len(onceField) + hashLen + 1 + digestLen
+)
+
+// Once identifies an append with an idempotency key. Its last record has it as the last field.
+type Once struct {
+	// Hash stands for the idempotency key, and Digest for the records.
+	Hash, Digest string
+}
+
+// NewOnce returns the Once of an append. key is the scope of the idempotency key, "" for the stream.
+func NewOnce(key, idempotencyKey string, records []evtlog.Record) Once {
+	text := []byte(key + "\x00" + idempotencyKey)
+	hash := shortSum(text, hashLen)
+	for _, r := range records {
+		text = binary.AppendUvarint(text, uint64(len(r.Fields)))
+		for _, f := range r.Fields {
+			text = appendCounted(appendCounted(text, f.Name), f.Value)
+		}
+	}
+	return Once{Hash: hash, Digest: shortSum(text, digestLen)}
+}
+
+func appendCounted(dst []byte, s string) []byte {
+	return append(binary.AppendUvarint(dst, uint64(len(s))), s...)
+}
+
+// shortSum returns the first n characters of the SHA-256 of text, in base64url.
+func shortSum(text []byte, n int) string {
+	sum := sha256.Sum256(text)
+	return base64.RawURLEncoding.EncodeToString(sum[:n/4*3])
+}
+
+// Field returns the field that stores o.
+func (o Once) Field() evtlog.Field { return evtlog.F(onceField, o.Hash+"."+o.Digest) }
+
+// OnceOf returns the Once of a stored record. ok is false if the record has no valid one.
+func OnceOf(r evtlog.Record) (o Once, ok bool) {
+	if len(r.Fields) == 0 || r.Fields[len(r.Fields)-1].Name != onceField {
+		return Once{}, false
+	}
+	o.Hash, o.Digest, _ = strings.Cut(r.Fields[len(r.Fields)-1].Value, ".")
+	return o, len(o.Hash) == hashLen && len(o.Digest) == digestLen
+}
