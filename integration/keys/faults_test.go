@@ -61,7 +61,7 @@ func (r *race) write(ctx context.Context, t *testing.T, key *runtime.Stream, wri
 		if id.IsZero() {
 			continue // verify checks that nothing was written
 		}
-		if again, _, err := key.AppendAtomic(ctx, guard, record); err == nil && again != id || n%2 == 0 && errors.Is(err, evtlog.ErrConflict) {
+		if again, _, err := key.AppendAtomic(ctx, guard, record, record); err == nil && again != id || n%2 == 0 && errors.Is(err, evtlog.ErrConflict) {
 			t.Errorf("the repeat of %s returns %s, %v", id, again, err)
 		}
 		r.requests.Store(request, id)

@@ -462,7 +462,7 @@ func TestTheRepeatOfALostAppendIsAnError(t *testing.T) {
 	p := serve(t, srv.URL(), runtime.StreamConfig{Archive: store, Retention: evtlog.Keep{Last: 1, Exact: true}})
 	without := open(t, srv.URL(), runtime.StreamConfig{})
 	once := func(s *runtime.Stream, request string) (evtlog.ID, error) {
-		id, _, err := s.Key("ada").AppendAtomic(ctx, evtlog.Guard{IdempotencyKey: request}, event)
+		id, _, err := s.Key("ada").AppendAtomic(ctx, evtlog.Guard{IdempotencyKey: request}, []evtlog.Field{evtlog.F("data", "1")})
 		return id, err
 	}
 	kept, err := once(p.Stream, "kept")

@@ -1,0 +1,577 @@
+package keys_test
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/archive"
+	"github.com/evtlog/evtlog/archive/history"
+	"github.com/evtlog/evtlog/archive/replica"
+	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/backup"
+	"github.com/evtlog/evtlog/internal/datadir"
+	"github.com/evtlog/evtlog/internal/logfile"
+	"github.com/evtlog/evtlog/internal/reserved"
+	"github.com/evtlog/evtlog/internal/standin"
+	"github.com/evtlog/evtlog/internal/testing/archivetest"
+	"github.com/evtlog/evtlog/internal/testing/faultproxy"
+	"github.com/evtlog/evtlog/internal/testing/redistest"
+	"github.com/evtlog/evtlog/internal/testing/wait"
+	"github.com/evtlog/evtlog/runtime"
+)
+
+// The keys of these tests last for an hour, so that no freeze ends them.
+func archivedIn(store archive.Archive) runtime.StreamConfig {
+	return runtime.StreamConfig{Archive: store, IdempotencyWindow: time.Hour}
+}
+
+// send appends two records for a request. Each request has a key of its own, which must be new.
+func send(ctx context.Context, s *runtime.Stream, request string) (id evtlog.ID, repeated bool, err error) {
+	return s.Key(request).AppendAtomic(ctx, evtlog.Guard{IdempotencyKey: request, IfLast: &none}, event, event)
+}
+
+// sendOnce is send without IfLast, which needs the archive for itself.
+func sendOnce(ctx context.Context, s *runtime.Stream, request string) (id evtlog.ID, repeated bool, err error) {
+	return s.AppendAtomic(ctx, evtlog.Guard{IdempotencyKey: request}, event)
+}
+
+type sender func(context.Context, *runtime.Stream, string) (evtlog.ID, bool, error)
+
+func (send sender) first(t *testing.T, s *runtime.Stream, request string) evtlog.ID {
+	t.Helper()
+	id, repeated, err := send(wait.Context(t), s, request)
+	if err != nil || repeated {
+		t.Fatalf("the first append of %s: repeated is %v; %v", request, repeated, err)
+	}
+	return id
+}
+
+func (send sender) wantRepeat(t *testing.T, s *runtime.Stream, request string, first evtlog.ID) {
+	t.Helper()
+	if id, repeated, err := send(wait.Context(t), s, request); id != first || !repeated || err != nil {
+		t.Errorf("the repeat of %s: %s, %v, %v; want %s", request, id, repeated, err, first)
+	}
+}
+
+var withIfLast, plain sender = send, sendOnce
+
+// post returns the status, the offset and the header Idempotent-Replayed.
+func (p process) post(request, body string) string {
+	p.t.Helper()
+	r, err := http.NewRequestWithContext(wait.Context(p.t), http.MethodPost, p.url, strings.NewReader(body))
+	check(p.t, err)
+	r.Header, r.Close = http.Header{"Idempotency-Key": {request}}, true
+	reply, err := http.DefaultClient.Do(r)
+	check(p.t, err)
+	defer reply.Body.Close()
+	return strings.TrimSpace(fmt.Sprint(reply.StatusCode, " ", reply.Header.Get("Stream-Next-Offset"), " ", reply.Header.Get("Idempotent-Replayed")))
+}
+
+// archiveAll waits until the archive has the stream, and Redis has published that.
+func archiveAll(t *testing.T, s *runtime.Stream) {
+	t.Helper()
+	check(t, s.Sweep(wait.Context(t)))
+}
+
+// reconnect waits until the process reads from Redis again. The first command after a loss can fail.
+func reconnect(t *testing.T, s *runtime.Stream) {
+	t.Helper()
+	wait.For(t, "the connection", func() bool { _, err := s.Info(wait.Context(t)); return err == nil })
+}
+
+var errAway = errors.New("the archive is away")
+
+func away(context.Context, archivetest.Step) error { return errAway }
+
+// lossyRedis is a Redis that can lose writes. keep sets the point to which lose takes it back.
+type lossyRedis struct {
+	url        string
+	keep, lose func()
+}
+
+var losses = map[string]func(t *testing.T) lossyRedis{
+	"a restart of the stand-in": func(t *testing.T) lossyRedis {
+		first, second := startStandIn(t), startStandIn(t)
+		proxy := faultproxy.Start(t, addrOf(first.URL()))
+		return lossyRedis{url: proxy.URL(), keep: func() {}, lose: func() {
+			proxy.Retarget(addrOf(second.URL()))
+			proxy.CutAll()
+		}}
+	},
+	"FLUSHALL": func(t *testing.T) lossyRedis {
+		srv := redistest.Start(t)
+		return lossyRedis{url: srv.URL(), keep: func() {}, lose: func() { srv.Do("FLUSHALL") }}
+	},
+	"an old snapshot": func(t *testing.T) lossyRedis { return withSnapshot(redistest.Start(t)) },
+	"an old snapshot without INFO": func(t *testing.T) lossyRedis {
+		srv := redistest.Start(t, strings.Fields("--user app on >pw ~* &* +@all -info")...)
+		s := withSnapshot(srv)
+		s.url = "redis://app:pw@" + srv.Addr
+		return s
+	},
+	"an old replica": func(t *testing.T) lossyRedis {
+		primary := redistest.Start(t, "--repl-diskless-sync-delay", "0")
+		host, port, _ := strings.Cut(primary.Addr, ":")
+		follower, proxy := redistest.Start(t, "--replicaof", host, port), faultproxy.Start(t, primary.Addr)
+		return lossyRedis{url: proxy.URL(), keep: func() {
+			primary.Do("SET", "copied", "yes")
+			wait.For(t, "the replica", func() bool { return follower.Do("EXISTS", "copied") == ":1" })
+			follower.Do("REPLICAOF", "NO", "ONE")
+			follower.Do("DEL", name.Lease("archive")) // saves the wait for its expiry
+		}, lose: func() {
+			proxy.Retarget(follower.Addr)
+			primary.Kill()
+		}}
+	},
+}
+
+func startStandIn(t *testing.T) *standin.Server {
+	s, err := standin.Start()
+	check(t, err)
+	t.Cleanup(s.Close)
+	return s
+}
+
+func addrOf(url string) string { return strings.TrimSuffix(strings.TrimPrefix(url, "redis://"), "/0") }
+
+func withSnapshot(srv *redistest.Server) lossyRedis {
+	return lossyRedis{url: srv.URL(), keep: func() { srv.Do("SAVE") }, lose: func() {
+		srv.Kill()
+		srv.Restart()
+		srv.Do("DEL", name.Lease("archive")) // saves the wait for its expiry
+	}}
+}
+
+func TestARepeatAppendsNothingAfterALossOfRedis(t *testing.T) {
+	t.Parallel()
+	for loss, startServer := range losses {
+		for _, newProcess := range []bool{false, true} {
+			t.Run(fmt.Sprint(loss, " ", newProcess), func(t *testing.T) {
+				t.Parallel()
+				ctx, srv, store := wait.Context(t), startServer(t), archivetest.NewMemory()
+				p := serve(t, srv.url, archivedIn(store))
+				older := withIfLast.first(t, p.Stream, "older")
+				archiveAll(t, p.Stream)
+				srv.keep()
+				newer, posted := withIfLast.first(t, p.Stream, "newer"), p.post("posted", "[1,2]")
+				archiveAll(t, p.Stream)
+				want := read(t, p.Stream, evtlog.Window{})
+				if newProcess {
+					check(t, p.Close(ctx))
+				}
+
+				store.SetHook(away)
+				srv.lose()
+				if newProcess {
+					p = serve(t, srv.url, archivedIn(store))
+				}
+				reconnect(t, p.Stream)
+				_, _, err := send(ctx, p.Stream, "newer")
+				wantError(t, err, errAway)
+				if got := p.post("posted", "[1,2]"); got != "503" {
+					t.Errorf("while the archive is away: %s", got)
+				}
+
+				store.SetHook(nil)
+				withIfLast.wantRepeat(t, p.Stream, "newer", newer)
+				withIfLast.wantRepeat(t, p.Stream, "older", older)
+				if got := p.post("posted", "[1,2]"); got != posted+" true" {
+					t.Errorf("the repeat gets %q, the first request got %q", got, posted)
+				}
+				_, _, err = p.Key("newer").AppendAtomic(ctx, evtlog.Guard{IdempotencyKey: "newer"}, event)
+				wantError(t, err, evtlog.ErrIdempotencyMismatch)
+				if got := p.post("posted", "[0,2]"); got != "422" {
+					t.Errorf("other records get %s", got)
+				}
+				wantRecords(t, p.Stream, want...)
+				plain.first(t, p.Stream, "another")
+			})
+		}
+	}
+}
+
+func TestKeysComeBackFromEachKindOfArchive(t *testing.T) {
+	t.Parallel()
+	// Each function returns an archive, and a function that returns the archive after the loss.
+	for kind, prepare := range map[string]func(t *testing.T) (archive.Archive, func() archive.Archive){
+		"file": func(t *testing.T) (archive.Archive, func() archive.Archive) {
+			path := filepath.Join(t.TempDir(), "archive.db")
+			file := openFile(t, path)
+			return file, func() archive.Archive {
+				check(t, file.Close())
+				return openFile(t, path)
+			}
+		},
+		"node": func(t *testing.T) (archive.Archive, func() archive.Archive) {
+			node, err := replica.Start(wait.Context(t), replica.Config{
+				Dir: t.TempDir(), Name: "a", Cluster: "test", Bootstrap: true, Listen: "127.0.0.1:0", Logger: slog.New(slog.DiscardHandler),
+			})
+			check(t, err)
+			t.Cleanup(func() { _ = node.Stop(context.Background()) })
+			return node.Archive(), func() archive.Archive { return node.Archive() }
+		},
+		"backup": func(t *testing.T) (archive.Archive, func() archive.Archive) {
+			file := openFile(t, filepath.Join(t.TempDir(), "archive.db"))
+			return file, func() archive.Archive {
+				var tar bytes.Buffer
+				dir := filepath.Join(t.TempDir(), "copy")
+				check(t, backup.Write(&tar, file, ""))
+				_, err := backup.Unpack(wait.Context(t), &tar, dir)
+				check(t, err)
+				return openFile(t, datadir.Dir(dir).Archive())
+			}
+		},
+		"bucket": func(t *testing.T) (archive.Archive, func() archive.Archive) {
+			hot := archivetest.NewMemory()
+			store, err := history.New(hot, history.Config{Bucket: t.TempDir()})
+			check(t, err)
+			return store, func() archive.Archive {
+				_, err := store.Erase(wait.Context(t), name) // uploads
+				check(t, err)
+				w, err := hot.Watermark(wait.Context(t), name)
+				check(t, err)
+				check(t, hot.Drop(wait.Context(t), name, archive.Floor{Dropped: w}))
+				return store
+			}
+		},
+	} {
+		t.Run(kind, func(t *testing.T) {
+			t.Parallel()
+			srv := redistest.Start(t)
+			before, afterLoss := prepare(t)
+			s := open(t, srv.URL(), archivedIn(before))
+			id := withIfLast.first(t, s, "request")
+			largest := largestRecord()
+			guard := evtlog.Guard{IdempotencyKey: "largest"}
+			last, _, err := s.AppendAtomic(wait.Context(t), guard, largest)
+			check(t, err)
+			check(t, s.WaitArchived(wait.Context(t), last))
+			check(t, s.Close(wait.Context(t)))
+			srv.Do("FLUSHALL")
+
+			s = open(t, srv.URL(), archivedIn(afterLoss()))
+			withIfLast.wantRepeat(t, s, "request", id)
+			if again, repeated, err := s.AppendAtomic(wait.Context(t), guard, largest); again != last || !repeated {
+				t.Errorf("the repeat of the largest record: %s, %v, %v", again, repeated, err)
+			}
+			page, err := s.ReadPage(wait.Context(t), id)
+			if err != nil || len(page.Records) != 1 || !slices.Equal(page.Records[0].Fields, largest) {
+				t.Errorf("the largest record has not come back as it was: %v", err)
+			}
+		})
+	}
+}
+
+func openFile(t *testing.T, path string) *logfile.Volume {
+	t.Helper()
+	file, err := logfile.Open(path)
+	check(t, err)
+	t.Cleanup(func() { _ = file.Close() })
+	return file
+}
+
+// largestRecord has the most fields and the most bytes that an append may have.
+func largestRecord() []evtlog.Field {
+	fields := slices.Repeat(event, evtlog.MaxFields)
+	fields[0].Value += strings.Repeat("x", evtlog.DefaultMaxRecordBytes-evtlog.Size(fields))
+	return fields
+}
+
+func TestAnOutageOfTheArchiveAloneRejectsNoAppendWithAKey(t *testing.T) {
+	t.Parallel()
+	onBoth(t, func(t *testing.T, url string) {
+		ctx, store := wait.Context(t), archivetest.NewMemory()
+		proxy := faultproxy.Start(t, addrOf(url))
+		// The first key is restored from the archive of an earlier Redis.
+		earlier := open(t, redistest.Start(t).URL(), archivedIn(store))
+		restored := plain.first(t, earlier, "restored")
+		check(t, earlier.Close(ctx))
+		cfg := archivedIn(store)
+		cfg.Retention = evtlog.Keep{Last: 1, Exact: true}
+		s := open(t, proxy.URL(), cfg)
+		trimmed := plain.first(t, s, "trimmed")
+		add(t, s, 1)
+		archiveAll(t, s)
+
+		store.SetHook(away)
+		defer store.SetHook(nil)
+		proxy.CutAll()
+		reconnect(t, s)
+		for i, s := range []*runtime.Stream{s, open(t, url, cfg), open(t, url, runtime.StreamConfig{})} {
+			request := strconv.Itoa(i)
+			id := plain.first(t, s, request)
+			for request, first := range map[string]evtlog.ID{request: id, "trimmed": trimmed, "restored": restored} {
+				plain.wantRepeat(t, s, request, first)
+			}
+		}
+	})
+}
+
+// The watermark has passed the record, and so says nothing about it.
+func TestTheRepeatOfALostAppendDoesNotSucceedWhileTheArchiveIsAway(t *testing.T) {
+	t.Parallel()
+	ctx, srv, store := wait.Context(t), redistest.Start(t), archivetest.NewMemory()
+	s := open(t, srv.URL(), archivedIn(store))
+	plain.first(t, s, "kept")
+	check(t, s.Close(ctx))
+	plain.first(t, open(t, srv.URL(), runtime.StreamConfig{IdempotencyWindow: time.Hour}), "lost")
+	srv.Do("XTRIM", name.Key(), "MAXLEN", "0")
+	s = open(t, srv.URL(), archivedIn(store))
+	plain.first(t, s, "later")
+	archiveAll(t, s)
+
+	store.SetHook(away)
+	_, _, err := sendOnce(ctx, s, "lost")
+	wantError(t, err, errAway)
+	store.SetHook(nil)
+	_, _, err = sendOnce(ctx, s, "lost")
+	wantError(t, err, evtlog.ErrNotArchived)
+}
+
+func TestAWriterWithoutTheArchiveDoublesNothing(t *testing.T) {
+	t.Parallel()
+	for _, loss := range []string{"FLUSHALL", "an old snapshot"} {
+		t.Run(loss, func(t *testing.T) {
+			t.Parallel()
+			ctx, srv, store := wait.Context(t), losses[loss](t), archivetest.NewMemory()
+			archiving, writer := open(t, srv.url, archivedIn(store)), open(t, srv.url, runtime.StreamConfig{})
+			plain.first(t, archiving, "older")
+			srv.keep()
+			id := plain.first(t, writer, "request")
+			check(t, archiving.Close(ctx))
+			srv.lose()
+			reconnect(t, writer)
+
+			brief, cancel := context.WithTimeout(ctx, 200*time.Millisecond)
+			defer cancel()
+			if id, _, err := sendOnce(brief, writer, "request"); err == nil {
+				t.Errorf("the repeat has got %s while no process has the archive", id)
+			}
+			archiving = open(t, srv.url, archivedIn(store))
+			wait.For(t, "the restore", func() bool { _, _, err := sendOnce(ctx, writer, "another"); return err == nil })
+			plain.wantRepeat(t, writer, "request", id)
+			if ids := read(t, archiving, evtlog.Window{}); len(ids) != 3 {
+				t.Errorf("the log has %v", ids)
+			}
+		})
+	}
+}
+
+// gate holds the first append to an archive until open is called.
+func gate(t *testing.T, store *archivetest.Memory) (reached <-chan struct{}, open func()) {
+	entered, opened := make(chan struct{}), make(chan struct{})
+	enter := sync.OnceFunc(func() { close(entered) })
+	open = sync.OnceFunc(func() { close(opened) })
+	t.Cleanup(open)
+	store.SetHook(func(_ context.Context, step archivetest.Step) error {
+		if step == archivetest.BeforeAppend {
+			enter()
+			<-opened
+		}
+		return nil
+	})
+	return entered, open
+}
+
+// patient is an archive whose appends outlast the archiver's timeout, so that a freeze does not end them.
+type patient struct{ *archivetest.Memory }
+
+func (p patient) Append(ctx context.Context, stream evtlog.StreamName, prev evtid.ID, records []evtlog.Record) (evtid.ID, error) {
+	return p.Memory.Append(context.WithoutCancel(ctx), stream, prev, records)
+}
+
+func TestARecordThatIsBeingArchivedDuringTheLossIsNotDoubled(t *testing.T) {
+	t.Parallel()
+	ctx, srv, store := wait.Context(t), redistest.Start(t), archivetest.NewMemory()
+	s := open(t, srv.URL(), archivedIn(patient{store}))
+	older := plain.first(t, s, "older")
+	archiveAll(t, s)
+	reached, release := gate(t, store)
+	id := plain.first(t, s, "request")
+	<-reached
+	srv.Do("FLUSHALL")
+
+	brief, cancel := context.WithTimeout(ctx, 200*time.Millisecond)
+	defer cancel()
+	if again, _, err := sendOnce(brief, s, "request"); err == nil {
+		t.Errorf("the repeat has got %s while %s was being archived", again, id)
+	}
+	release()
+	plain.wantRepeat(t, s, "request", id)
+	wantRecords(t, s, older, id)
+}
+
+// A process cannot wait for the archiver of another one. It learns of the record by the rewind.
+func TestKeysOfRecordsThatReachTheArchiveAfterARestoreComeBackToo(t *testing.T) {
+	t.Parallel()
+	ctx, srv, store := wait.Context(t), redistest.Start(t), archivetest.NewMemory()
+	first := open(t, srv.URL(), archivedIn(patient{store}))
+	plain.first(t, first, "older")
+	archiveAll(t, first)
+	reached, release := gate(t, store)
+	id := plain.first(t, first, "request")
+	<-reached
+	srv.Do("FLUSHALL")
+	srv.Do("SET", name.Lease("archive"), "another process")
+	second := open(t, srv.URL(), archivedIn(store))
+	plain.first(t, second, "restores the keys")
+	release()
+	check(t, second.WaitArchived(ctx, id))
+	srv.Do("DEL", name.Lease("archive"))
+	wait.For(t, "the rewind", func() bool {
+		info, err := second.Info(ctx)
+		return err == nil && !info.Archived.Less(id)
+	})
+	plain.wantRepeat(t, second, "request", id)
+}
+
+// stored returns the record of sendOnce for a time.
+func stored(t *testing.T, request string, at time.Time) evtlog.Record {
+	t.Helper()
+	id, err := evtid.Make(at.UnixMilli(), 0, 0)
+	check(t, err)
+	once := reserved.NewOnce("", request, []evtlog.Record{{Fields: event}})
+	return evtlog.Record{ID: id, Fields: append(slices.Clone(event), once.Field())}
+}
+
+func TestARestoredKeyLastsForTheRestOfItsWindow(t *testing.T) {
+	t.Parallel()
+	ctx, srv, store, now := wait.Context(t), redistest.Start(t), archivetest.NewMemory(), time.Now()
+	records := []evtlog.Record{
+		stored(t, "expired", now.Add(-61*time.Minute)),
+		stored(t, "old", now.Add(-20*time.Minute)),
+		stored(t, "before the clock was set back", now.Add(24*time.Hour)),
+	}
+	_, err := store.Append(ctx, name, none, records)
+	check(t, err)
+	// A process with a shorter window restores first.
+	plain.first(t, open(t, srv.URL(), runtime.StreamConfig{Archive: store}), "another")
+	s := open(t, srv.URL(), archivedIn(store))
+	plain.wantRepeat(t, s, "old", records[1].ID)
+	plain.wantRepeat(t, s, "before the clock was set back", records[2].ID)
+	plain.first(t, s, "expired")
+	for i, most := range map[int]time.Duration{1: 40 * time.Minute, 2: time.Hour} {
+		once, _ := reserved.OnceOf(records[i])
+		seconds, err := strconv.Atoi(strings.TrimPrefix(srv.Do("TTL", name.Once(once.Hash)), ":"))
+		if left := time.Duration(seconds) * time.Second; err != nil || left > most || left < most/2 {
+			t.Errorf("the key of record %d lasts for %s, want %s; %v", i, left, most, err)
+		}
+	}
+}
+
+func TestCallersShareOneRestore(t *testing.T) {
+	t.Parallel()
+	ctx, srv, store := wait.Context(t), redistest.Start(t), archivetest.NewMemory()
+	var records []evtlog.Record
+	for i, began := 0, time.Now().Add(-time.Minute); i < 1200; i++ { // several calls of the script
+		records = append(records, stored(t, strconv.Itoa(i), began.Add(time.Duration(i)*time.Millisecond)))
+	}
+	_, err := store.Append(ctx, name, none, records)
+	check(t, err)
+	store.SetHook(away)
+	s := open(t, srv.URL(), archivedIn(store))
+	store.SetHook(nil)
+	var callers sync.WaitGroup
+	for i := 0; i < len(records); i += 25 {
+		callers.Go(func() { plain.wantRepeat(t, s, strconv.Itoa(i), records[i].ID) })
+	}
+	callers.Wait()
+	plain.first(t, s, "another")
+	if restores := srv.List("HMGET", name.OnceRestored(), "restores"); restores[0] != "1" {
+		t.Errorf("%s restores", restores)
+	}
+}
+
+func TestAWipeDuringARestoreIsNoticed(t *testing.T) {
+	t.Parallel()
+	ctx, srv, store := wait.Context(t), redistest.Start(t), archivetest.NewMemory()
+	var records []evtlog.Record
+	for i, began := 0, time.Now().Add(-time.Minute); i < 600; i++ {
+		records = append(records, stored(t, strconv.Itoa(i), began.Add(time.Duration(i)*time.Millisecond)))
+	}
+	_, err := store.Append(ctx, name, none, records)
+	check(t, err)
+	once, _ := reserved.OnceOf(records[0])
+	var wiped atomic.Bool
+	store.SetHook(func(_ context.Context, step archivetest.Step) error {
+		if step == archivetest.BeforeRecord && !wiped.Load() && srv.Do("EXISTS", name.Once(once.Hash)) == ":1" {
+			srv.Do("FLUSHALL")
+			wiped.Store(true)
+		}
+		return nil
+	})
+	s := open(t, srv.URL(), archivedIn(store))
+	wait.For(t, "the wipe", wiped.Load)
+	plain.wantRepeat(t, s, "599", records[599].ID)
+	plain.wantRepeat(t, s, "0", records[0].ID)
+}
+
+func TestNoWayOfReadingShowsAReservedField(t *testing.T) {
+	t.Parallel()
+	ctx, srv, store := wait.Context(t), redistest.Start(t), withBucket(t)
+	p := serve(t, srv.URL(), archivedIn(store))
+	reached, after := p.buffer(srv, p.Stream)
+	id, _, err := p.Key("ada").AppendAtomic(ctx, evtlog.Guard{IdempotencyKey: "request"}, event)
+	check(t, err)
+	reached(id)
+	want := []evtlog.Field{evtlog.F("key", "ada"), event[0]}
+	fail := func(group string) {
+		consumer, err := p.Group(group).Consume(ctx, func(_ context.Context, d evtlog.Delivery) error {
+			if d.ID == id && !slices.Equal(d.Fields, want) {
+				t.Errorf("the group %s gets %v", group, d.Fields)
+			}
+			return errors.New("no")
+		}, runtime.ConsumerConfig{MaxDeliveries: 1})
+		check(t, err)
+		check(t, consumer.Drain(ctx))
+		check(t, consumer.Stop(ctx))
+	}
+	fail("failing")
+	for letter, err := range p.Group("failing").DeadLetters(ctx) {
+		check(t, err)
+		check(t, p.Group("failing").Retry(ctx, letter))
+	}
+	fail("failing")
+	hidden := func(where string) {
+		for way, read := range p.ways(after, id, id) {
+			if text := read(); strings.Contains(text, evtlog.ReservedPrefix) {
+				t.Errorf("%s, %s shows %s", where, way, text)
+			}
+		}
+	}
+	hidden("in Redis")
+	check(t, p.Close(ctx))
+	srv.Do("FLUSHALL")
+	p = serve(t, srv.URL(), archivedIn(store))
+	archiveAll(t, p.Stream)
+	fail("late")
+	hidden("in the archive")
+}
+
+func TestAnAppendWithAReservedFieldIsRejected(t *testing.T) {
+	t.Parallel()
+	ctx, p := wait.Context(t), serve(t, redistest.Start(t).URL(), runtime.StreamConfig{})
+	fields := []evtlog.Field{evtlog.F(evtlog.ReservedPrefix+"once", "x")}
+	_, err := p.Append(ctx, fields...)
+	wantError(t, err, evtlog.ErrBadField)
+	_, _, err = p.AppendAtomic(ctx, evtlog.Guard{IdempotencyKey: "request"}, fields)
+	wantError(t, err, evtlog.ErrBadField)
+	p.url += "?records"
+	if got := p.post("request", `{"fields":{"evtlog_once":"x"}}`); got != "400" {
+		t.Errorf("over HTTP: %s", got)
+	}
+	wantRecords(t, p.Stream)
+}
