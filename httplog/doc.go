@@ -31,5 +31,6 @@
 // An append whose reply was lost may have been written. The clients of the protocol
 // repeat a request after a network error, 429 and 5xx, so a record can then be in the
 // log twice. Send the header Idempotency-Key: a repeat then appends nothing, and gets the
-// offset of the first request. The protocol's headers for idempotent producers are rejected, not ignored.
+// offset of the first request with the header Idempotent-Replayed: true. The same key with
+// other records gets 422. The protocol's headers for idempotent producers are rejected, not ignored.
 package httplog

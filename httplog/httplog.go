@@ -219,7 +219,7 @@ func (h *Handler) allowOrigin(w http.ResponseWriter, r *http.Request) {
 	}
 	head.Set("Access-Control-Allow-Origin", origin)
 	head.Set("Access-Control-Allow-Credentials", "true")
-	head.Set("Access-Control-Expose-Headers", "Stream-Next-Offset, Stream-Cursor, Stream-Up-To-Date, ETag, Retry-After")
+	head.Set("Access-Control-Expose-Headers", "Stream-Next-Offset, Stream-Cursor, Stream-Up-To-Date, ETag, Retry-After, Idempotent-Replayed")
 	if r.Method == http.MethodOptions {
 		head.Set("Access-Control-Allow-Methods", allowed)
 		// The origin is trusted, and Authorize or middleware may read any header.

@@ -117,10 +117,7 @@ var losses = map[string]func(t *testing.T) lossyRedis{
 	},
 	"an old snapshot": func(t *testing.T) lossyRedis { return withSnapshot(redistest.Start(t)) },
 	"an old snapshot without INFO": func(t *testing.T) lossyRedis {
-		srv := redistest.Start(t, strings.Fields("--user app on >pw ~* &* +@all -info")...)
-		s := withSnapshot(srv)
-		s.url = "redis://app:pw@" + srv.Addr
-		return s
+		return withSnapshot(redistest.Start(t, "--rename-command", "INFO", ""))
 	},
 	"an old replica": func(t *testing.T) lossyRedis {
 		primary := redistest.Start(t, "--repl-diskless-sync-delay", "0")

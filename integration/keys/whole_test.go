@@ -73,8 +73,10 @@ func TestAnAtomicAppendThatFailsHalfwayLeavesNothing(t *testing.T) {
 		})
 	}
 	callers.Wait()
+	_, _, err := s.AppendAtomic(ctx, guard, event, slices.Repeat(event, evtlog.MaxFields)) // overflows the stack of this server's Lua
+	wantRejected(t, err)
 	denied.Store("SET")
-	_, _, err := s.AppendAtomic(ctx, guard, event, event)
+	_, _, err = s.AppendAtomic(ctx, guard, event, event)
 	wantRejected(t, err)
 	slices.SortFunc(written, evtlog.ID.Compare)
 	wantRecords(t, s, written...)

@@ -61,7 +61,7 @@ func (s *Server) describeRedis(b *lines) {
 	case s.embedded():
 		b.add("redis", "embedded, because no redis-server 7.0.5 or later is installed")
 		b.add("crash", "every record acknowledged over HTTP survives: the reply waits for the archive")
-		b.add("", "groups and idempotency keys end with this process; install redis-server to keep them")
+		b.add("", "groups end with this process; install redis-server to keep them")
 	case s.private() != nil:
 		b.add("redis", "a private %s, with its append-only file in %s", s.private().Program, s.cfg.Data)
 		b.add("crash", "every acknowledged record survives, and so do the groups: each write is synced")

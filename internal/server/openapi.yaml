@@ -117,7 +117,7 @@ paths:
           schema: {type: boolean, enum: [true]}
         - name: Idempotency-Key
           in: header
-          description: For five minutes by default, a request with the same value writes nothing and gets the first id.
+          description: For five minutes by default, a request with the same value writes nothing and gets the first id. It must have the same records.
           schema: {type: string, minLength: 1}
       requestBody:
         required: true
@@ -131,6 +131,9 @@ paths:
           description: The records were appended. The header has the id of the last one.
           headers:
             Stream-Next-Offset: {$ref: "#/components/headers/NextOffset"}
+            Idempotent-Replayed:
+              description: Present if an earlier request with this `Idempotency-Key` has appended the records, and this one nothing.
+              schema: {type: string, enum: ["true"]}
         "400": {$ref: "#/components/responses/BadRequest"}
         "401": {$ref: "#/components/responses/Unauthorized"}
         "403": {$ref: "#/components/responses/Forbidden"}
@@ -144,6 +147,7 @@ paths:
             Stream-Next-Offset: {$ref: "#/components/headers/NextOffset"}
           content: {text/plain: {schema: {type: string}}}
         "413": {description: The body or the array is too large., content: {text/plain: {schema: {type: string}}}}
+        "422": {description: "Nothing was appended, because this `Idempotency-Key` was used for other records.", content: {text/plain: {schema: {type: string}}}}
         "501": {description: A header of the Durable Streams protocol is not supported., content: {text/plain: {schema: {type: string}}}}
         "503": {$ref: "#/components/responses/Unavailable"}
         "504":
