@@ -209,7 +209,8 @@ func (s *Stream) Stats() publisher.Stats {
 	return s.writer.Stats()
 }
 
-// Archive returns [StreamConfig.Archive], which is nil if the stream has none.
+// Archive returns [StreamConfig.Archive], which is nil if the stream has none. Its reads return the
+// records as they are stored, with the fields of [evtlog.ReservedPrefix].
 func (s *Stream) Archive() archive.Archive { return s.archive }
 
 // MemoryUsage returns Redis's estimate of the bytes that the stream and its groups take there. It

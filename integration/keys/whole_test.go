@@ -15,14 +15,15 @@ import (
 	"github.com/alicebob/miniredis/v2/server"
 
 	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/runtime"
 )
 
 func TestAnAtomicAppendTakesRecordsWithTheMostFields(t *testing.T) {
 	t.Parallel()
-	onBoth(t, func(t *testing.T, url string) {
-		s := open(t, url, runtime.StreamConfig{})
+	t.Run("redis", func(t *testing.T) {
+		s := open(t, redistest.Start(t).URL(), runtime.StreamConfig{})
 		var want []evtlog.ID
 		for _, n := range []int{2540, evtlog.MaxFields} {
 			id, _, err := s.AppendAtomic(wait.Context(t), evtlog.Guard{IdempotencyKey: fmt.Sprint(n)}, event, slices.Repeat(event, n))

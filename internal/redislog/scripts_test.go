@@ -152,7 +152,7 @@ func TestTrimScript(t *testing.T) {
 
 func TestRewindScript(t *testing.T) {
 	t.Parallel()
-	keys := []string{"S", "S:trimmed", "S:archived", "S:rewound"}
+	keys := []string{"S", "S:trimmed", "S:archived", "S:rewound", "S:once:restored"}
 	runScripts(t, rewindScript, keys, []scriptTest{
 		{"the group was given what is in doubt", "FILL 1 6; GROUP g 0; READ g m 6; SET S:archived two", `two 2 W5 5 S:late: S:missed:`, `[0]`,
 			"S 1 2 3 4 5 6 · g at end · late 1 2 at 2 pending 1:m 2:m"},
@@ -171,14 +171,14 @@ func TestRewindScript(t *testing.T) {
 
 func TestPublishScript(t *testing.T) {
 	t.Parallel()
-	runScripts(t, publishScript, []string{"S", "S:trimmed", "S:archived", "S:rewound"}, []scriptTest{
-		{"the first", "FILL 1 5", `"" 0-0 W5 "" 5-0`, "1", "S 1 2 3 4 5 · g none"},
-		{"the next", "FILL 1 5; SET S:archived W3", `W3 3-0 W5 "" 5-0`, "1", "S 1 2 3 4 5 · g none"},
-		{"the stream was deleted and written again", "FILL 5 6; SET S:archived W3", `W3 3-0 W5 "" 5-0`, "1", "S 5 6 · g none"},
-		{"another keeper was faster", "SET S:archived W4", `W3 3-0 W5 "" 5-0`, "0", "S · g none"},
-		{"redis forgot it", "", `W3 3-0 W5 "" 5-0`, "0", "S · g none"},
-		{"another server", "SET S:archived W3", `W3 3-0 W5 0123456789 5-0`, "0", "S · g none"},
-		{"no INFO, and the newest record is gone", "FILL 1 4; SET S:archived W3", `W3 3-0 W5 "" 5-0`, "0", "S 1 2 3 4 · g none"},
+	runScripts(t, publishScript, []string{"S", "S:trimmed", "S:archived", "S:rewound", "S:once:restored", "S:once:archived"}, []scriptTest{
+		{"the first", "FILL 1 5", `"" 0-0 W5 "" 5-0 ""`, "1", "S 1 2 3 4 5 · g none"},
+		{"the next", "FILL 1 5; SET S:archived W3", `W3 3-0 W5 "" 5-0 ""`, "1", "S 1 2 3 4 5 · g none"},
+		{"the stream was deleted and written again", "FILL 5 6; SET S:archived W3", `W3 3-0 W5 "" 5-0 ""`, "1", "S 5 6 · g none"},
+		{"another keeper was faster", "SET S:archived W4", `W3 3-0 W5 "" 5-0 ""`, "0", "S · g none"},
+		{"redis forgot it", "", `W3 3-0 W5 "" 5-0 ""`, "0", "S · g none"},
+		{"another server", "SET S:archived W3", `W3 3-0 W5 0123456789 5-0 ""`, "0", "S · g none"},
+		{"no INFO, and the newest record is gone", "FILL 1 4; SET S:archived W3", `W3 3-0 W5 "" 5-0 ""`, "0", "S 1 2 3 4 · g none"},
 	})
 }
 
