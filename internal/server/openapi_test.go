@@ -52,6 +52,8 @@ func TestOpenAPIDescribesTheHandler(t *testing.T) {
 	check([]exchange{
 		{304, "GET /a/b", "", `If-None-Match: "EVT00000000000:EVT00000000000:0"`},
 		{204, "POST /a%2Fb?key=ada&if-last=-1&wait=archive", `[{"n":1},null]`, "Idempotency-Key: 1"},
+		{204, "POST /a/b?key=ada", `[{"n":1},null]`, "Idempotency-Key: 1"},
+		{422, "POST /a/b?key=ada", "1", "Idempotency-Key: 1"},
 		{204, "POST /a/b?records=true", `[{"fields":{"a":"b"}},{"fields_base64":[["YQ==","/w=="]]}]`, ""},
 		{400, "POST /a/b?wait=long", "1", ""},
 		{401, "POST /a/b", "1", stranger},
