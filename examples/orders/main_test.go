@@ -85,8 +85,8 @@ func TestOrdersSurviveAKillAndTheLossOfRedisAndTable(t *testing.T) {
 		s.Kill()
 		_ = os.Remove(filepath.Join(dir, lost))
 		s = exampletest.Start(t, dir, "-addr", "127.0.0.1:0")
-		if o := place(t, s, 0); o.Status != "paid" {
-			t.Errorf("a late repeat got %+v", o)
+		if o := place(t, s, 0); o.Status != "placed" {
+			t.Errorf("a repeat got %+v, not the first reply", o)
 		}
 		place(t, s, 10+i)
 		awaitTotals(t, s, fmt.Sprintf(`{"paid":{"orders":10,"cents":1000},"placed":{"orders":%d,"cents":%[1]d00}}`, i+1))
