@@ -70,7 +70,7 @@ func (p *Publisher) AppendAtomic(ctx context.Context, a *redislog.Atomic, log Lo
 			return id, isRepeat(a), nil
 		case redislog.Mismatch:
 			err = rejected(p.name, fmt.Errorf("%w: the first append with the key %.100q is %s; repeat that one exactly, or use a new key", evtlog.ErrIdempotencyMismatch, a.IdempotencyKey, a.First.ID))
-		case redislog.Restore:
+		case redislog.Unrestored:
 			restores++
 			err = p.restoreKeys(ctx, log, a, restores)
 		case redislog.Conflict:

@@ -37,7 +37,7 @@ func (p *Publisher) confirmFirst(ctx context.Context, log Log, first redislog.Fi
 	return nil
 }
 
-// restoreKeys prepares the next attempt after the outcome Restore. count includes this outcome.
+// restoreKeys prepares the next attempt after the outcome Unrestored. count includes this outcome.
 func (p *Publisher) restoreKeys(ctx context.Context, log Log, a *redislog.Atomic, count int) error {
 	if count > maxRestores {
 		return rejected(p.name, fmt.Errorf("%w: Redis still lacks idempotency keys after %d restores; check that it is stable and that the archive is the right one, and repeat the append", evtlog.ErrUnavailable, maxRestores))

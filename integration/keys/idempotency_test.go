@@ -411,6 +411,29 @@ func TestARecordThatIsBeingArchivedDuringTheLossIsNotDoubled(t *testing.T) {
 	wantRecords(t, s, older, id)
 }
 
+// The writer finds its attempt neither in Redis nor in the archive, and sends it again.
+func TestAnAppendIsNoRepeatOfItsOwnAttempt(t *testing.T) {
+	t.Parallel()
+	srv, store := redistest.Start(t), archivetest.NewMemory()
+	proxy := faultproxy.Start(t, srv.Addr)
+	s := open(t, proxy.URL(), archivedIn(patient{store}))
+	older := plain.first(t, s, "older")
+	archiveAll(t, s)
+	reached, release := gate(t, store)
+	failAfterWriting(t, proxy, func() {
+		<-reached
+		srv.Do("FLUSHALL")
+		proxy.Rewrite(func(reply []byte) []byte {
+			if bytes.Contains(reply, []byte("UNRESTORED")) {
+				release()
+			}
+			return reply
+		})
+	})
+	id := plain.first(t, s, "request")
+	wantRecords(t, s, older, id)
+}
+
 // A process cannot wait for the archiver of another one. It learns of the record by the rewind.
 func TestKeysOfRecordsThatReachTheArchiveAfterARestoreComeBackToo(t *testing.T) {
 	t.Parallel()

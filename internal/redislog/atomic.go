@@ -17,7 +17,7 @@ import (
 // a call costs as much as several appends.
 
 var (
-	atomicSource = source("keyindex", "once", "atomic")
+	atomicSource = source("keyindex", "server_id", "once", "atomic")
 	atomicHash   = redis.NewScript(-1, atomicSource).Hash()
 	voidScript   = script("void")
 )
@@ -35,8 +35,8 @@ const (
 	Duplicate Outcome = "DUPLICATE"
 	// Mismatch is Duplicate if the first append had other records.
 	Mismatch Outcome = "MISMATCH"
-	// Restore means that Redis may have lost the idempotency key. Restore the keys, and send the append again.
-	Restore Outcome = "RESTORE"
+	// Unrestored means that Redis may have lost the idempotency key. Restore the keys, and send the append again.
+	Unrestored Outcome = "UNRESTORED"
 	// Partial means that the append has failed, and that the script could not remove its records.
 	Partial Outcome = "PARTIAL"
 	// Conflict means that the last id is At instead of IfLast.
@@ -67,7 +67,7 @@ type Atomic struct {
 	Outcome Outcome
 	At      evtid.ID
 	First   FirstAppend
-	// Connection is the token of the connection that got the outcome Restore.
+	// Connection is the token of the connection that got the outcome Unrestored.
 	Connection string
 	// Last is the newest id of Key in the whole log, read after the outcome Verify.
 	Last evtid.ID
@@ -162,7 +162,7 @@ func (w *Writer) ReceiveAtomic(a *Atomic) error {
 	switch outcome := Outcome(word); outcome {
 	case Written, Behind, Moving, Partial:
 		a.Outcome = outcome
-	case Restore:
+	case Unrestored:
 		a.Outcome, a.Connection = outcome, w.token
 	case Duplicate:
 		a.Outcome = outcome

@@ -18,9 +18,9 @@ import (
 // keys of the archive. scripts/once.lua describes the hash that says so.
 
 var (
-	onceCheckScript  = script("once", "once_check")
-	onceBeginScript  = script("once", "once_begin")
-	onceFinishScript = script("once", "once_finish")
+	onceCheckScript  = script("server_id", "once", "once_check")
+	onceBeginScript  = script("server_id", "once", "once_begin")
+	onceFinishScript = script("server_id", "once", "once_finish")
 	onceAddScript    = script("once_add")
 )
 

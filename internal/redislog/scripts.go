@@ -32,10 +32,10 @@ var (
 	pauseScript        = script("pause")
 	writerNumberScript = script("writernumber")
 
-	checkStampScript       = script("stamp", "check_stamp")
-	swapStampScript        = script("stamp", "swap_stamp")
-	readPositionsScript    = script("deliveries", "shared", "stamp", "read_positions")
-	restorePositionsScript = script("deliveries", "shared", "stamp", "restore_positions")
+	checkStampScript       = script("server_id", "stamp", "check_stamp")
+	swapStampScript        = script("server_id", "stamp", "swap_stamp")
+	readPositionsScript    = script("deliveries", "shared", "server_id", "stamp", "read_positions")
+	restorePositionsScript = script("deliveries", "shared", "server_id", "stamp", "restore_positions")
 )
 
 func script(names ...string) *redis.Script { return redis.NewScript(-1, source(names...)) }

@@ -7,7 +7,7 @@
 --   then for each record: its key, the number of words, the words of XADD.
 --   A condition is '', or the expected position. After VERIFY two more follow: that of the reply,
 --   and the last one of the key, as read from the whole log since.
--- Reply: for each append 'WRITTEN', 'DUPLICATE value', 'CONFLICT id', 'VERIFY id', 'RESTORE', 'BEHIND',
+-- Reply: for each append 'WRITTEN', 'DUPLICATE value', 'CONFLICT id', 'VERIFY id', 'UNRESTORED', 'BEHIND',
 -- 'PARTIAL', or an error as a string, which proves that the append has written nothing
 local call, pcall_redis, ARGV = redis.call, redis.pcall, ARGV
 local marks = call('MGET', unpack(KEYS, 5))
@@ -68,7 +68,7 @@ local function check_once(once, known, source, window)
     return 'DUPLICATE ' .. first
   end
   trusted[source] = trusted[source] or has_all_keys(source, window)
-  if not trusted[source] then return 'RESTORE' end
+  if not trusted[source] then return 'UNRESTORED' end
 end
 
 -- write adds the records that begin at ARGV[i], and the idempotency key. It adds each id to ids, and

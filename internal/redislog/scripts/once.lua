@@ -7,17 +7,6 @@
 --   skipped      the last watermark that a rewind has published, an entry id: Redis may lack records up to it
 --   server:<id>  exists for each server that had a restore; restores counts them
 
--- server_id returns the replication id, which changes with each start and each failover. It returns
--- the fallback if the server hides that id. The stand-in has it in the second section.
-local function server_id(fallback)
-  for _, section in ipairs({'replication', 'server'}) do
-    local info = redis.pcall('INFO', section)
-    local id = type(info) == 'string' and info:match('master_replid:(%w+)')
-    if id then return id end
-  end
-  return fallback
-end
-
 local function entry_below(a, b)
   local a_ms, a_seq = a:match('(%d+)%-(%d+)')
   local b_ms, b_seq = b:match('(%d+)%-(%d+)')

@@ -46,6 +46,7 @@ type Proxy struct {
 	silent        bool
 	refusing      bool
 	postponed     *postponement
+	rewrite       func(reply []byte) []byte
 }
 
 // Start listens in front of target, "host:port", until the test ends.
@@ -125,6 +126,20 @@ func (p *Proxy) CutReplies(n int) { p.set(func() { p.repliesLeft = n }) }
 // Swallow lets skip more replies through and drops the n after them. The
 // connection stays open.
 func (p *Proxy) Swallow(skip, n int) { p.set(func() { p.skip, p.swallow = skip, n }) }
+
+// Rewrite passes each reply through f, which returns what the client gets. f may block that
+// connection, and is called for several connections at once.
+func (p *Proxy) Rewrite(f func(reply []byte) []byte) { p.set(func() { p.rewrite = f }) }
+
+func (p *Proxy) rewritten(reply []byte) []byte {
+	p.mu.Lock()
+	rewrite := p.rewrite
+	p.mu.Unlock()
+	if rewrite == nil {
+		return reply
+	}
+	return rewrite(reply)
+}
 
 // Swallowing reports how many replies are still to be dropped.
 func (p *Proxy) Swallowing() int {
@@ -248,6 +263,7 @@ func (c *pipe) replies() {
 		if c.p.swallows() {
 			continue
 		}
+		reply = c.p.rewritten(reply)
 		if !c.hold() || !c.forward(c.client, reply, &c.p.repliesLeft) {
 			return
 		}

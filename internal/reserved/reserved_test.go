@@ -1,0 +1,36 @@
+package reserved
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/evtlog/evtlog"
+)
+
+func TestHideRemovesReservedFieldsAndKeepsItsInput(t *testing.T) {
+	a, b, hidden := evtlog.F("a", "1"), evtlog.F("evtlog", "2"), evtlog.F("evtlog_x", "3")
+	for _, c := range []struct{ stored, want []evtlog.Field }{
+		{[]evtlog.Field{a, b}, []evtlog.Field{a, b}},
+		{[]evtlog.Field{a, hidden}, []evtlog.Field{a}},
+		{[]evtlog.Field{hidden, a, hidden, b}, []evtlog.Field{a, b}},
+		{[]evtlog.Field{hidden}, nil},
+	} {
+		input := slices.Clone(c.stored)
+		got := Hide(input)
+		if !slices.Equal(got, c.want) || !slices.Equal(input, c.stored) {
+			t.Errorf("%v: got %v, and the input is now %v", c.stored, got, input)
+		}
+	}
+}
+
+// The value was computed with Python's hashlib, from docs/formats/wire.md.
+func TestOnceHasTheDocumentedFormat(t *testing.T) {
+	once := NewOnce("ada", "cart-1", []evtlog.Record{{Fields: []evtlog.Field{evtlog.F("key", "ada"), evtlog.F("data", "1")}}, {}})
+	field := once.Field()
+	if field != evtlog.F("evtlog_once", "XtE-wa12i3rP1ps3CChNNyWL.PqgdfUj5TY5-9_nB") || evtlog.Size([]evtlog.Field{field}) != OnceBytes {
+		t.Errorf("got %v", field)
+	}
+	if got, ok := OnceOf(evtlog.Record{Fields: []evtlog.Field{{}, field}}); got != once || !ok {
+		t.Errorf("it reads as %v, %v", got, ok)
+	}
+}
