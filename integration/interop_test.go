@@ -366,6 +366,7 @@ func TestForeignGroupThatIsLate(t *testing.T) {
 // A plain member gives up on an entry with XNACK FATAL. Older servers get that count from XCLAIM.
 func TestAFatalEntryBecomesADeadLetter(t *testing.T) {
 	t.Parallel()
+	redistest.Needs(t, redistest.Administration)
 	for name, keep := range map[string]int64{"live": 3, "trimmed": 2} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
