@@ -4,6 +4,7 @@
 # EVTLOG_HTTP_LISTEN. "--check" prints what a file does.
 
 # A directory for the archive, the history and, without redis.url, a private Redis.
+# It remembers its Redis and its bucket, and turns the console on unless http.console is false.
 data: events
 
 # redis:

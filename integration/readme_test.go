@@ -10,18 +10,16 @@ import (
 	"strings"
 	"testing"
 	"time"
-
-	"github.com/evtlog/evtlog/internal/testing/redistest"
 )
 
 // goCode finds the blocks of Go in a document.
 var goCode = regexp.MustCompile("(?s)```go\n(.*?)\n```")
 
 // TestReadmeProgram does what the README says: it saves the first program in a folder beside
-// the clone, and runs the commands below it.
+// the clone, and runs the commands below it. The program runs twice, with an empty PATH. Only the
+// compiler keeps its PATH: without a C compiler it would build most packages a second time.
 func TestReadmeProgram(t *testing.T) {
 	t.Parallel()
-	srv := redistest.Start(t)
 	text, err := os.ReadFile("../README.md")
 	if err != nil {
 		t.Fatal(err)
@@ -31,36 +29,33 @@ func TestReadmeProgram(t *testing.T) {
 	if program == nil || commands == nil {
 		t.Fatal("the README has no program, or does not say how to run it")
 	}
-	// The program takes the default server. Here it gets the one of the test, and an archive.
-	local := strings.NewReplacer(
-		"runtime.Config{", `runtime.Config{Redis: runtime.Redis{URL: "`+srv.URL()+`"},`,
-		"import (", `import ("github.com/evtlog/evtlog/archive/volume"`,
-		"ctx := ", `store, _ := volume.Open("orders.db"); ctx := `,
-		"runtime.StreamConfig{", "runtime.StreamConfig{Archive: store,",
-		"runtime.ConsumerConfig{", "runtime.ConsumerConfig{Start: evtlog.FromNew",
-	).Replace(program[1])
-	if n := strings.Count(local, "github.com/evtlog/"); n != 3 {
-		t.Errorf("a program with a URL, a consumer and an archive imports %d of our packages, want 3", n)
+	if n := strings.Count(program[1], "github.com/evtlog/"); n != 3 {
+		t.Errorf("a program with a consumer and an archive imports %d of our packages, want 3", n)
+	}
+	withoutPath := filepath.Join(t.TempDir(), "without-path")
+	if err := os.WriteFile(withoutPath, []byte("PATH= EVTLOG_REDIS_SERVER= exec \"$@\"\n"), 0o600); err != nil {
+		t.Fatal(err)
 	}
 	clone, err := filepath.Abs("..")
 	if err != nil {
 		t.Fatal(err)
 	}
 	dir := t.TempDir()
-	if err := os.WriteFile(filepath.Join(dir, "main.go"), []byte(local), 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(dir, "main.go"), []byte(program[1]), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Minute)
+	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Minute)
 	defer cancel()
-	shell := exec.CommandContext(ctx, "sh", "-e", "-c", strings.Replace(commands[1], "../evtlog", clone, 1))
+	shell := exec.CommandContext(ctx, "sh", "-e", "-c", strings.Replace(commands[1], "../evtlog", clone, 1)+"go run .")
 	shell.Dir = dir
+	shell.Env = append(os.Environ(), "GOFLAGS="+os.Getenv("GOFLAGS")+" '-exec=sh "+withoutPath+"'")
 	out, err := shell.CombinedOutput()
 	if err != nil {
 		t.Fatalf("%v:\n%s", err, out)
 	}
-	for _, word := range []string{"appended EVT", "mail for EVT", "ada 12.5", "drained <nil>"} {
-		if !strings.Contains(string(out), word) {
-			t.Errorf("the output lacks %q:\n%s", word, out)
+	for _, word := range []string{"runs on the stand-in", "appended EVT", "mail for EVT", "ada 12.5", "drained <nil>"} {
+		if n := strings.Count(string(out), word); n != 2 {
+			t.Errorf("two runs have printed %q %d times:\n%s", word, n, out)
 		}
 	}
 }
@@ -78,9 +73,9 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive/history"
 	"github.com/evtlog/evtlog/archive/replica/client"
-	"github.com/evtlog/evtlog/archive/volume"
 	"github.com/evtlog/evtlog/evtlogtest"
 	"github.com/evtlog/evtlog/runtime"
+	"github.com/evtlog/evtlog/runtime/embedded"
 )
 
 type Paid struct { Customer string; Total float64 }
@@ -96,7 +91,8 @@ var (
 	placed, paid []evtlog.Field
 	bill evtlog.Handler
 	insertAll func(context.Context, []evtlog.Delivery) error
-	fileOrNodes *client.Client
+	fileOrNodes, nodes *client.Client
+	redis runtime.Redis
 )
 
 func main() {}

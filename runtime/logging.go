@@ -10,12 +10,15 @@ import (
 
 // logged returns an observer that writes each event as a log line and passes it to next.
 // The components log three kinds of events themselves; those are only passed on.
-func logged(log *slog.Logger, next evtlog.Observer) evtlog.Observer {
+func logged(log *slog.Logger, host Host, next evtlog.Observer) evtlog.Observer {
 	return func(e evtlog.Event) {
 		switch e.(type) {
 		case evtlog.SecondWriter, evtlog.StateChanged, evtlog.Restarted:
 		default:
 			level, msg, attrs := line(e)
+			if _, rewound := e.(evtlog.Rewound); rewound && host != nil && host.StoresNothing() {
+				level = slog.LevelDebug // it is part of each start
+			}
 			log.Log(context.Background(), level, msg, attrs...)
 		}
 		next.Emit(e)

@@ -2,6 +2,7 @@ package history
 
 import (
 	"context"
+	"fmt"
 	"slices"
 
 	"github.com/evtlog/evtlog"
@@ -13,14 +14,17 @@ import (
 
 // Erase removes the archived records with these keys, and returns their number. It moves all
 // archived records to the bucket, and rewrites the objects that have a key. Without keys it only
-// uploads, and drops nothing. It fails if an object that may have a key is absent. After an error,
-// call it again.
+// uploads, and drops nothing. It fails if an object that may have a key is absent, or if the
+// archive has uploaded before and the bucket is empty. After an error, call it again.
 //
 // It does not reach Redis. Use runtime.Stream.Erase, which does, and which calls this.
 func (a *Archive) Erase(ctx context.Context, stream evtlog.StreamName, keys ...string) (erased int, err error) {
 	w, err := a.Watermark(ctx, stream)
 	if err != nil {
 		return 0, err
+	}
+	if err := a.checkNotEmpty(ctx, stream); err != nil {
+		return 0, a.wrap(err)
 	}
 	q := segment.Query{Keys: map[string]bool{}}
 	var spans []archive.Span
@@ -45,6 +49,26 @@ func (a *Archive) Erase(ctx context.Context, stream evtlog.StreamName, keys ...s
 		return err
 	})
 	return erased, a.wrap(err)
+}
+
+// checkNotEmpty returns an error if the bucket may be the wrong one: an erasure would fill it, and leave
+// the records in the right one. The bucket of an owner always has an object, once the first upload is done.
+func (a *Archive) checkNotEmpty(ctx context.Context, stream evtlog.StreamName) error {
+	f, err := a.Floor(ctx, stream)
+	if err != nil {
+		return err
+	}
+	_, chosenHere := a.chosen.Load(stream)
+	hasDropped := f.Deleted.Less(f.Dropped) // the upload then misses these records by itself
+	if f.Owner == 0 || chosenHere || hasDropped {
+		return nil
+	}
+	list, err := a.list(ctx, stream, evtid.Max, 1)
+	if err != nil || len(list) > 0 {
+		return err
+	}
+	return fmt.Errorf("%w: the archive has uploaded %s before, and this bucket has no object of it; "+
+		"give the bucket that your programs use, or if this is the one, let one of them upload first", evtlog.ErrUnreachable, stream)
 }
 
 // removeAll removes the records of a query from the segments that may have ids of the spans. It

@@ -53,6 +53,8 @@ type Archive struct {
 	cache   cache
 	// tended has the last tended of each stream, and usages the last timedUsage.
 	tended, usages sync.Map
+	// chosen has the streams whose first upload has begun here.
+	chosen sync.Map
 }
 
 var _ bucket.Archive = (*Archive)(nil)

@@ -16,6 +16,7 @@ import (
 // chooseOwner stores a random owner before the first upload. Another process may be faster, so it
 // returns the error that makes withFloor read the floor again.
 func (a *Archive) chooseOwner(ctx context.Context, stream evtlog.StreamName) error {
+	a.chosen.Store(stream, true)
 	return cmp.Or(a.Drop(ctx, stream, archive.Floor{Owner: rand.Uint64()}), objectstore.ErrChanged)
 }
 

@@ -41,3 +41,24 @@ func TestASecondArchiveChangesNoObject(t *testing.T) {
 		})
 	}
 }
+
+// The archive has dropped nothing yet, so it could fill the wrong bucket.
+func TestErasureRejectsAWrongEmptyBucket(t *testing.T) {
+	w := newWorld(t)
+	w.add(1, 120)
+	check(w.tend(w.ctx, stream, id(120), evtid.ID{}))
+	wrong := must(New(w.local, Config{Bucket: t.TempDir()}))
+	for _, keys := range [][]string{{"k3"}, nil} { // a deletion checks its bucket without keys
+		_, err := wrong.Erase(w.ctx, stream, keys...)
+		w.fails(err, "give the bucket that your programs use")
+	}
+	if len(must(wrong.listAll(w.ctx, stream))) > 0 || !w.floor().Dropped.IsZero() {
+		t.Fatal("records have moved to the wrong bucket")
+	}
+	w.whole()
+
+	check(wrong.Tend(w.ctx, stream)) // the programs have changed to it
+	if must(wrong.Erase(w.ctx, stream, "k3")) == 0 {
+		t.Error("nothing was erased")
+	}
+}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/archive/replica/client"
+	"github.com/evtlog/evtlog/internal/datadir"
 	"github.com/evtlog/evtlog/internal/replica/api"
 )
 
@@ -110,7 +111,7 @@ func (a *app) archiveVerifyCommand() *cobra.Command {
 	where.add(cmd, time.Hour)
 	cmd.Flags().Lookup("timeout").Usage = "how long each node may take"
 	cmd.Flags().StringVar(&path, "file", "", "archive file, or directory of a node that is not running")
-	addDataFile(cmd, &path)
+	addDataFile(cmd, &path, datadir.Read)
 	a.outputFlag(cmd, "table")
 	return cmd
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/evtlog/evtlog/internal/datadir"
 	"github.com/evtlog/evtlog/internal/logfile"
 )
 
@@ -52,7 +53,7 @@ func (a *app) compactCommand() *cobra.Command {
 	}
 	f := cmd.Flags()
 	f.StringVar(&view.File, "file", "", "local archive file")
-	addDataFile(cmd, &view.File)
+	addDataFile(cmd, &view.File, datadir.Command)
 	f.StringVar(&dir, "dir", "", "directory of a stopped node")
 	f.BoolVar(&view.DryRun, "dry-run", false, "only estimate the new size")
 	f.BoolVar(&yes, "yes", false, "do it")

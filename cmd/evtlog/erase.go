@@ -10,6 +10,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/internal/bucket"
+	"github.com/evtlog/evtlog/internal/datadir"
 	"github.com/evtlog/evtlog/internal/floor"
 	"github.com/evtlog/evtlog/runtime"
 )
@@ -62,26 +63,26 @@ func (a *app) eraseCommand() *cobra.Command {
 			return names.parse(args[:1])
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if join.bucket == "" {
-				return usage(errors.New("erase needs --bucket, with --nodes or --archive"))
+			if join.bucket == "" && join.data.dir == "" {
+				return usage(errors.New("erase needs --data, or --bucket with --nodes or --archive"))
 			}
 			return a.withStream(cmd.Context(), names.stream, &join, func(s *runtime.Stream) error {
-				return a.erase(cmd.Context(), s, slices.Compact(slices.Sorted(slices.Values(args[1:]))), yes)
+				return a.erase(cmd.Context(), s, &join, slices.Compact(slices.Sorted(slices.Values(args[1:]))), yes)
 			})
 		},
 	}
-	join.addWithData(cmd, "erase in")
+	join.addWithData(cmd, "erase in", datadir.Command)
 	confirm(cmd, &yes)
 	a.outputFlag(cmd, "table")
 	return cmd
 }
 
-func (a *app) erase(ctx context.Context, s *runtime.Stream, keys []string, yes bool) error {
+func (a *app) erase(ctx context.Context, s *runtime.Stream, join *joinFlags, keys []string, yes bool) error {
 	tiers, err := viewTiers(ctx, s)
 	if err != nil {
 		return err
 	}
-	if tiers.Objects == 0 {
+	if tiers.Objects == 0 && join.data.dir == "" {
 		fmt.Fprintf(a.err, "the bucket has no object of %s yet; erase moves records there, so your programs must use the same one\n", s.Name())
 	}
 	view, label, do := erasedView{Stream: s.Name(), DryRun: !yes}, "erased", s.Erase

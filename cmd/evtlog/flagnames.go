@@ -14,6 +14,8 @@ import (
 var fieldFlags = map[string]struct{ flag, hint string }{
 	"Redis.URL": {flag: "--redis or $EVTLOG_REDIS_URL"},
 	"URL":       {flag: "--redis or $EVTLOG_REDIS_URL"},
+	"data":      {flag: "--data"},
+	"bucket":    {flag: "--bucket or archive.bucket"},
 	"Dir":       {flag: "--dir"},
 	"Name":      {flag: "--name"},
 	"Cluster":   {flag: "--cluster"},

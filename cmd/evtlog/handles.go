@@ -21,11 +21,21 @@ func (a *app) redisConfig() runtime.Redis {
 	return runtime.Redis{URL: a.redisURL, ClientName: "evtlog-cli"}
 }
 
-// withRuntime calls do with a runtime. It logs nothing: commands print their own errors.
+// withRuntime calls do with a runtime on the Redis of --redis.
 func (a *app) withRuntime(ctx context.Context, do func(*runtime.Runtime) error) error {
-	rt, err := runtime.Start(ctx, runtime.Config{Redis: a.redisConfig(), Logger: slog.New(slog.DiscardHandler)})
+	return a.withJoinedRuntime(ctx, &joinFlags{}, do)
+}
+
+// withJoinedRuntime is withRuntime, but on the Redis of the directory if join has opened one. The
+// runtime logs nothing: commands print their own errors.
+func (a *app) withJoinedRuntime(ctx context.Context, join *joinFlags, do func(*runtime.Runtime) error) error {
+	start := a.startRuntime
+	if join.data.open != nil {
+		start = join.data.open.Start
+	}
+	rt, err := start(ctx, runtime.Config{Redis: a.redisConfig(), Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
-		return a.explainDefaultRedis(err)
+		return err
 	}
 	err = do(rt)
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), stopTimeout)
@@ -33,7 +43,12 @@ func (a *app) withRuntime(ctx context.Context, do func(*runtime.Runtime) error) 
 	return errors.Join(err, rt.Stop(ctx))
 }
 
-// explainDefaultRedis adds the next step if no Redis was named, and none is at the default address.
+// startRuntime adds the next step if no Redis was named, and none is at the default address.
+func (a *app) startRuntime(ctx context.Context, cfg runtime.Config) (*runtime.Runtime, error) {
+	rt, err := runtime.Start(ctx, cfg)
+	return rt, a.explainDefaultRedis(err)
+}
+
 func (a *app) explainDefaultRedis(err error) error {
 	if a.redisURL != "" || !errors.Is(err, evtlog.ErrUnavailable) {
 		return err
@@ -54,13 +69,12 @@ func (a *app) withWriter(ctx context.Context, name evtlog.StreamName, do func(*r
 
 // withStream calls do with a read-only stream, which has the archive that join names.
 func (a *app) withStream(ctx context.Context, name evtlog.StreamName, join *joinFlags, do func(*runtime.Stream) error) error {
-	arch, shut, err := join.open()
+	arch, shut, err := join.open(ctx)
 	if err != nil {
 		return err
 	}
-	return errors.Join(a.withPrivateRedis(ctx, join.private, arch, func() error {
-		return a.withRuntime(ctx, func(rt *runtime.Runtime) error { return visit(ctx, rt, name, arch, do) })
-	}), shut())
+	err = a.withJoinedRuntime(ctx, join, func(rt *runtime.Runtime) error { return visit(ctx, rt, name, arch, do) })
+	return errors.Join(err, shut())
 }
 
 // withGroup calls do with the group that the arguments name, without an archive.

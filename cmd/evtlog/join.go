@@ -15,7 +15,6 @@ import (
 	"github.com/evtlog/evtlog/archive/history"
 	"github.com/evtlog/evtlog/archive/replica/client"
 	"github.com/evtlog/evtlog/archive/volume"
-	"github.com/evtlog/evtlog/internal/datadir"
 )
 
 // joinFlags name the archive that a command joins with the live stream: a local file,
@@ -26,8 +25,7 @@ type joinFlags struct {
 	cluster clusterFlags
 	// bucketAlone is true if the command has a use for a bucket without an archive.
 	bucketAlone bool
-	// private is the directory whose Redis the command has to run, or "".
-	private datadir.Dir
+	data        dataFlags
 	// local is the archive without its bucket, once it is open.
 	local archive.Archive
 }
@@ -55,8 +53,11 @@ func (f *joinFlags) check(cmd *cobra.Command) error {
 	return f.cluster.check("archive-timeout")
 }
 
-// open opens the archive; it is nil if none is named. shut is never nil.
-func (f *joinFlags) open() (_ archive.Archive, shut func() error, err error) {
+// open opens the archive; it is nil if none is named. Call shut unless the error is set.
+func (f *joinFlags) open(ctx context.Context) (_ archive.Archive, shut func() error, err error) {
+	if f.data.dir != "" {
+		return f.openDirectory(ctx)
+	}
 	local, shut, err := f.openLocal()
 	if local == nil {
 		return nil, shut, err

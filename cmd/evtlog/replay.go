@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/internal/datadir"
 	"github.com/evtlog/evtlog/internal/recordjson"
 	"github.com/evtlog/evtlog/internal/timearg"
 	"github.com/evtlog/evtlog/runtime"
@@ -55,7 +56,7 @@ func (a *app) replayCommand() *cobra.Command {
 	cmd.Flags().IntVar(&w.Limit, "limit", 0, "largest number of records (0: all)")
 	cmd.Flags().BoolVar(&w.Reverse, "reverse", false, "newest first")
 	keyFlag(cmd, &w.Key, "only the records of this key")
-	join.addWithData(cmd, "join")
+	join.addWithData(cmd, "join", datadir.Command)
 	a.serverFlag(cmd)
 	a.outputFlag(cmd, "jsonl", "id")
 	return cmd

@@ -46,13 +46,28 @@ func serveData(t *testing.T, dir string, env []string, args ...string) dataServe
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = s.end(syscall.SIGTERM) })
-	for lines := bufio.NewScanner(out); !strings.Contains(s.banner, "EVTLOG_REDIS_URL=unix://"); s.banner += lines.Text() + "\n" {
+	for lines := bufio.NewScanner(out); !isWholeBanner(s.banner); s.banner += lines.Text() + "\n" {
 		if !lines.Scan() {
 			t.Fatalf("serve ended after %q", s.banner)
 		}
 	}
 	s.url = strings.Fields(s.banner)[1]
 	return s
+}
+
+// isWholeBanner reports whether the last line has come. It is the URL of a private Redis.
+func isWholeBanner(text string) bool {
+	if strings.Contains(text, "redis    127.0.0.1:") {
+		return strings.Contains(text, "evtlog replay")
+	}
+	return strings.Contains(text, "EVTLOG_REDIS_URL=unix://")
+}
+
+// redisURL returns the URL of the private Redis, or "".
+func (s dataServer) redisURL() string {
+	_, rest, _ := strings.Cut(s.banner, "EVTLOG_REDIS_URL=")
+	url, _, _ := strings.Cut(rest, " ")
+	return url
 }
 
 func (s dataServer) end(signal os.Signal) error {
@@ -75,6 +90,23 @@ func (s dataServer) post(t *testing.T, first, end int) {
 	}
 }
 
+// send makes one POST, with an idempotency key unless that is "". The status is 0 without a reply.
+func (s dataServer) send(query, idempotencyKey, body string) (status int, header http.Header) {
+	req, err := http.NewRequest(http.MethodPost, s.url+"/shop/orders"+query, strings.NewReader(body))
+	if err != nil {
+		return 0, nil
+	}
+	if idempotencyKey != "" {
+		req.Header.Set("Idempotency-Key", idempotencyKey)
+	}
+	res, err := http.DefaultClient.Do(req)
+	if err != nil {
+		return 0, nil
+	}
+	_ = res.Body.Close()
+	return res.StatusCode, res.Header
+}
+
 // wantNumbers checks that the stream has exactly the numbers below end, in order.
 func wantNumbers(t *testing.T, end int, where ...string) {
 	t.Helper()
@@ -92,7 +124,7 @@ func wantNumbers(t *testing.T, end int, where ...string) {
 
 func TestDataSurvivesKill(t *testing.T) {
 	t.Parallel()
-	for kind, env := range map[string][]string{"embedded": nothingInstalled, "a private": nil} {
+	for kind, env := range map[string][]string{"the stand-in": nothingInstalled, "a private": nil} {
 		t.Run(kind, func(t *testing.T) {
 			t.Parallel()
 			dir := filepath.Join(t.TempDir(), "new")
@@ -203,10 +235,9 @@ func TestCommandsThroughServer(t *testing.T) {
 	ids += wantExit(t, exitOK, "", `{"fields":{"flat":"1"}}`, "append", "shop/orders", "--records")
 	wantExit(t, exitOK, ids, "", "replay", "shop/orders", "-o", "id")
 	id := strings.Fields(ids)
-	_, redis, _ := strings.Cut(s.banner, "EVTLOG_REDIS_URL=")
 	for _, flags := range []string{"--from " + id[120], "--key a&b", "--key other", "--limit 2", "--from 1h --to " + id[1], "--from 2099-01-01", "--to 2000-01-01"} {
 		args := strings.Fields("replay shop/orders " + flags)
-		if got, want := wantExit(t, exitOK, "", "", args...), wantExit(t, exitOK, "", "", append(args, "--redis", strings.Fields(redis)[0])...); got != want {
+		if got, want := wantExit(t, exitOK, "", "", args...), wantExit(t, exitOK, "", "", append(args, "--redis", s.redisURL())...); got != want {
 			t.Errorf("%s: %.200q, and from Redis %.200q", flags, got, want)
 		}
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/datadir"
 	"github.com/evtlog/evtlog/keyspace"
 	"github.com/evtlog/evtlog/runtime"
 )
@@ -83,7 +84,7 @@ func (a *app) streamInfoCommand() *cobra.Command {
 		},
 	}
 	a.take(cmd, &names, "STREAM")
-	join.addWithData(cmd, "count in")
+	join.addWithData(cmd, "count in", datadir.Command)
 	a.outputFlag(cmd, "table")
 	return cmd
 }

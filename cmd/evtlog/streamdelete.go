@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/internal/datadir"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -66,7 +67,7 @@ func (a *app) streamDeleteCommand() *cobra.Command {
 		},
 	}
 	a.take(cmd, &names, "STREAM")
-	join.addWithData(cmd, "delete from")
+	join.addWithData(cmd, "delete from", datadir.Command)
 	confirm(cmd, &yes)
 	a.outputFlag(cmd, "table")
 	return cmd

@@ -32,6 +32,7 @@ var (
 	keyMembers = []byte("members") // sequence, raft's configuration, checksum
 	keyCluster = []byte("cluster") // id, checksum
 	keyMember  = []byte("member")  // id, checksum
+	keyLabel   = []byte("label")   // text, checksum
 
 	format = []byte("EVTVOL\x00\x05")
 )

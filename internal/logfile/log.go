@@ -252,6 +252,23 @@ func (v *Volume) Identity() (cluster, member string) {
 	return v.cluster, v.member
 }
 
+// Label returns the text that SetLabel has stored, or "". A compaction keeps it, and a backup does not.
+func (v *Volume) Label() (label string, err error) {
+	err = v.view(func(tx *bbolt.Tx) error {
+		row, err := v.checkedState(tx, keyLabel)
+		label = string(row)
+		return err
+	})
+	return label, err
+}
+
+// SetLabel stores the text by which a data directory recognises its file.
+func (v *Volume) SetLabel(label string) error {
+	return v.update(func(tx *bbolt.Tx) error {
+		return tableOf(tx, bucketState).Put(keyLabel, withChecksum(keyLabel, []byte(label)))
+	})
+}
+
 // SetIdentity makes the file one of a cluster's member. Append rejects it then.
 func (v *Volume) SetIdentity(cluster, member string) error {
 	return v.update(func(tx *bbolt.Tx) error {

@@ -61,6 +61,23 @@ func Retire(ctx context.Context, cfg Config) error {
 	return errors.Join(err, r.Stop())
 }
 
+// CheckArchived returns an error if the files of a stopped server may have records that the archive
+// lacks. It changes nothing.
+func CheckArchived(ctx context.Context, cfg Config) error {
+	c, err := files{cfg}.inspect()
+	if err != nil {
+		return err
+	}
+	unarchived, err := files{cfg}.unarchived(ctx, c.heads)
+	if err != nil {
+		return err
+	}
+	if len(unarchived) > 0 || c.damage != "" && c.heads == nil {
+		return fmt.Errorf("%s may have records that are not archived; serve the directory once more with all its streams, and stop with SIGTERM", cfg.Dir)
+	}
+	return nil
+}
+
 // Redis is a running private Redis.
 type Redis struct {
 	URL string

@@ -85,9 +85,13 @@ func send(ctx context.Context, socket, command string) (reply string, err error)
 // stopOrphan ends a server that has outlived a killed parent, as it does on systems other than
 // Linux. The server hangs up when it exits.
 func stopOrphan(ctx context.Context, socket string) error {
-	ctx, cancel := context.WithTimeout(ctx, shutdownTimeout)
+	limited, cancel := context.WithTimeout(ctx, shutdownTimeout)
 	defer cancel()
-	if reply, _ := send(ctx, socket, "SHUTDOWN"); reply != "" || ctx.Err() != nil {
+	reply, _ := send(limited, socket, "SHUTDOWN")
+	if ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+	if reply != "" || limited.Err() != nil {
 		return fmt.Errorf("an earlier server at %s does not shut down (%q); end its process", socket, reply)
 	}
 	return os.RemoveAll(socket)

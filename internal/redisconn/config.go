@@ -4,9 +4,12 @@ import (
 	"cmp"
 	"context"
 	"crypto/tls"
+	"fmt"
 	"log/slog"
 	"net"
+	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/evtlog/evtlog"
@@ -93,6 +96,23 @@ func (c Config) Addresses() ([]string, error) {
 		_, _, err = urlLogin(c.URL)
 	}
 	return ep.seeds, err
+}
+
+// Location returns the URL without its login, its encryption and its other parameters. It is safe to
+// store, and the same for two spellings of a URL. The error is that of a malformed URL.
+func (c Config) Location() (string, error) {
+	ep, err := parseURL(c.withDefaults().URL)
+	if err != nil {
+		return "", err
+	}
+	hosts := strings.Join(slices.Sorted(slices.Values(ep.seeds)), ",")
+	switch {
+	case ep.network == "unix":
+		return fmt.Sprintf("unix://%s?db=%d", hosts, ep.db), nil
+	case ep.primary != "":
+		return fmt.Sprintf("redis+sentinel://%s/%s/%d", hosts, ep.primary, ep.db), nil
+	}
+	return fmt.Sprintf("redis://%s/%d", hosts, ep.db), nil
 }
 
 // validate checks a Config that has its defaults.

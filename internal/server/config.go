@@ -23,7 +23,7 @@ import (
 // variable as in the file, such as EVTLOG_STREAMS='[{name: shop/orders, keep_last: 1000}]'.
 type Config struct {
 	// Data is a directory for the archive file and, by default, the bucket and a private Redis.
-	// It turns the console on.
+	// It remembers its Redis and its bucket.
 	Data      datadir.Dir `yaml:"data"`
 	Redis     Redis       `yaml:"redis"`
 	Streams   []Stream    `yaml:"streams"`
@@ -40,7 +40,7 @@ type Config struct {
 // Redis is the server that holds the live streams.
 type Redis struct {
 	// URL is a redis://, rediss:// or unix:// URL. Default redis://127.0.0.1:6379, or with
-	// Config.Data a private server.
+	// Config.Data a private server. With Config.Data, "stand-in" starts no child process.
 	URL string `yaml:"url"`
 }
 
@@ -97,11 +97,13 @@ type HTTP struct {
 	// Origins are web pages of other origins that may use the port.
 	Origins []string `yaml:"origins"`
 	// Console serves the web console at /console/. With Tokens, log in there with any
-	// user name and, as password, a token for all streams.
-	Console bool `yaml:"console"`
+	// user name and, as password, a token for all streams. Default false, or with Config.Data true.
+	Console *bool `yaml:"console"`
 	// MaxLive is how many live readers are served at once. Default 10000.
 	MaxLive int `yaml:"max_live"`
 }
+
+func (h HTTP) hasConsole() bool { return h.Console != nil && *h.Console }
 
 func (h HTTP) scheme() string {
 	if h.Cert != "" {
@@ -179,15 +181,15 @@ func (c Config) validate() error {
 		return reject("streams", "", "the list is empty", "name the streams to serve, as in: evtlog serve --data DIR shop/orders")
 	case c.Data != "" && (c.Archive.File != c.Data.Archive() || len(c.Archive.Nodes) > 0):
 		return reject("data", string(c.Data), "it has an archive of its own", "leave out archive.file and archive.nodes, or data")
-	case c.HTTP.Console && slices.ContainsFunc(c.Streams, func(s Stream) bool { return strings.HasPrefix(string(s.Name), "console/") }):
-		return reject("http.console", "true", "the queue console of the streams has the path of the console", "leave out http.console")
+	case c.HTTP.hasConsole() && slices.ContainsFunc(c.Streams, func(s Stream) bool { return strings.HasPrefix(string(s.Name), "console/") }):
+		return reject("http.console", "true", "the queue console of the streams has the path of the console", "set it to false")
 	case c.Archive.File != "" && len(c.Archive.Nodes) > 0:
 		return reject("archive", c.Archive.File, "it has both file and nodes", "leave one of them out")
 	case len(c.Archive.Nodes) == 0 && c.Archive.CA+c.Archive.Cert+c.Archive.Key != "":
 		return reject("archive.nodes", "", "ca, cert and key are for TLS to the nodes", "set it, or leave them out")
 	case c.Archive.Bucket != "" && !c.Archive.configured():
 		return reject("archive.bucket", "", "records reach a bucket through an archive", "set archive.file or archive.nodes")
-	case c.Archive.Bucket == "" && (c.Archive.UploadEvery != 0 || c.Archive.Local != 0):
+	case c.Archive.Bucket == "" && c.Data == "" && (c.Archive.UploadEvery != 0 || c.Archive.Local != 0):
 		return reject("archive.bucket", "", "upload_every and local need a bucket", "set it, or leave them out")
 	case (c.HTTP.Cert == "") != (c.HTTP.Key == ""):
 		return reject("http.cert", c.HTTP.Cert, "a certificate needs a key, and a key a certificate", "set http.cert and http.key")

@@ -45,7 +45,7 @@ func TestEnvironmentWins(t *testing.T) {
 	}
 	want := Config{
 		Redis: Redis{URL: "redis://127.0.0.1:6379"}, Streams: []Stream{{Name: "shop/orders", KeepFor: timearg.Duration(24 * time.Hour)}},
-		Archive: Archive{Nodes: []string{"a:1", "b:1"}}, HTTP: HTTP{Listen: "127.0.0.1:2", MaxLive: 5, Console: true},
+		Archive: Archive{Nodes: []string{"a:1", "b:1"}}, HTTP: HTTP{Listen: "127.0.0.1:2", MaxLive: 5, Console: new(true)},
 		Health: Health{Listen: "127.0.0.1:4438"}, Drain: timearg.Duration(3 * time.Second),
 	}
 	if !reflect.DeepEqual(c, want) {

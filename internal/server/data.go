@@ -1,9 +1,11 @@
 package server
 
 import (
+	"context"
 	"fmt"
 	"strings"
 
+	"github.com/evtlog/evtlog/internal/datadir"
 	"github.com/evtlog/evtlog/internal/privateredis"
 )
 
@@ -13,9 +15,25 @@ func (c Config) withData() Config {
 		return c
 	}
 	defaultTo(&c.Archive.File, c.Data.Archive())
-	defaultTo(&c.Archive.Bucket, c.Data.History())
-	c.HTTP.Console = true
+	defaultTo(&c.HTTP.Console, new(true))
 	return c
+}
+
+func (c Config) dataOptions() datadir.Options {
+	return datadir.Options{Purpose: datadir.Serve, Redis: c.Redis.URL, History: c.Archive.history()}
+}
+
+// openDirectory locks the data directory. The configuration gets the bucket that it remembers.
+func (s *Server) openDirectory(ctx context.Context) (err error) {
+	opts := s.cfg.dataOptions()
+	opts.Logger = s.log
+	s.directory, err = datadir.Open(ctx, s.cfg.Data, opts)
+	if err != nil {
+		return fmt.Errorf("serve: %w", err)
+	}
+	s.archive = s.directory.File()
+	s.cfg.Archive.Bucket = s.directory.Bucket()
+	return nil
 }
 
 // private reports whether the server runs a Redis of its own. The URL may also come from a
@@ -30,16 +48,16 @@ func (s *Server) private() *privateredis.Redis {
 	return s.directory.Private()
 }
 
-func (s *Server) embedded() bool { return s.private() != nil && s.private().Program == "" }
+func (s *Server) onStandIn() bool { return s.directory != nil && s.directory.StoresNothing() }
 
 // Describe says what the server runs on, what survives a crash, and how clients reach it.
 func (s *Server) Describe() string {
 	var b lines
 	fmt.Fprintf(&b, "serving %s\n\n", s.URL())
 	s.describeRedis(&b)
-	s.cfg.describeStreams(&b, s.embedded())
+	s.cfg.describeStreams(&b, s.onStandIn())
 	b.WriteString("\n")
-	if s.cfg.HTTP.Console {
+	if s.cfg.HTTP.hasConsole() {
 		b.add("console", "%s%s", s.URL(), consolePath)
 	}
 	first := s.cfg.Streams[0]
@@ -58,16 +76,16 @@ func (s *Server) Describe() string {
 
 func (s *Server) describeRedis(b *lines) {
 	switch {
-	case s.embedded():
-		b.add("redis", "embedded, because no redis-server 7.0.5 or later is installed")
-		b.add("crash", "every record acknowledged over HTTP survives: the reply waits for the archive")
-		b.add("", "groups end with this process; install redis-server to keep them")
+	case s.onStandIn():
+		b.add("redis", "%s", s.directory.DescribeRedis())
+		b.add("crash", "every acknowledged record survives: the reply waits for the archive")
+		b.add("", "groups and idempotency keys come back from it; the last records may be delivered again")
 	case s.private() != nil:
-		b.add("redis", "a private %s, with its append-only file in %s", s.private().Program, s.cfg.Data)
+		b.add("redis", "%s, with its append-only file in %s", s.directory.DescribeRedis(), s.cfg.Data)
 		b.add("crash", "every acknowledged record survives, and so do the groups: each write is synced")
 	case s.cfg.Archive.configured():
 		b.add("redis", "%s", s.redisHosts)
-		b.add("crash", "archived records survive; newer ones and the groups are as durable as that Redis")
+		b.add("crash", "archived records, groups and idempotency keys survive; newer records are as durable as that Redis")
 	default:
 		b.add("redis", "%s", s.redisHosts)
 		b.add("crash", "records and groups are as durable as that Redis; there is no archive")

@@ -24,7 +24,7 @@ func startLocal(t *testing.T) *Server {
 	t.Helper()
 	s, err := Start(t.Context(), Config{
 		Redis: Redis{URL: redistest.Start(t).URL()}, Streams: []Stream{{Name: "cm/feed"}},
-		HTTP: HTTP{Listen: "127.0.0.1:0", Console: true}, Health: Health{Listen: "127.0.0.1:0"}, Drain: timearg.Duration(8 * time.Second),
+		HTTP: HTTP{Listen: "127.0.0.1:0", Console: new(true)}, Health: Health{Listen: "127.0.0.1:0"}, Drain: timearg.Duration(8 * time.Second),
 	}, slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)

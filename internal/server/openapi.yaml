@@ -109,7 +109,7 @@ paths:
           schema: {type: string, minLength: 1}
         - name: wait
           in: query
-          description: Replies only once the records are archived. On the embedded Redis, every append does that.
+          description: Replies only once the records are archived. On the stand-in, every append does that.
           schema: {type: string, enum: [archive]}
         - name: records
           in: query

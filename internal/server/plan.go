@@ -31,6 +31,12 @@ func (c Config) Check() (string, error) {
 	if err := c.checkParts(); err != nil {
 		return "", err
 	}
+	if c.Data != "" {
+		c.Archive.Bucket, err = datadir.Check(c.Data, c.dataOptions())
+		if err != nil {
+			return "", err
+		}
+	}
 	var b lines
 	address := c.HTTP.scheme() + "://" + c.HTTP.Listen
 	who := "for everybody on this host"
@@ -41,7 +47,7 @@ func (c Config) Check() (string, error) {
 	if c.HTTP.cleartextTokens() {
 		b.add("warning", cleartextWarning)
 	}
-	if c.HTTP.Console {
+	if c.HTTP.hasConsole() {
 		b.add("console", "%s%s", address, consolePath)
 	}
 	if c.Health.Listen != "off" {

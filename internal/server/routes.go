@@ -30,7 +30,7 @@ func (s *Server) routes() *http.ServeMux {
 	streams := s.instrument(s.streams)
 	mux := http.NewServeMux()
 	mux.Handle("/", streams)
-	if !s.cfg.HTTP.Console {
+	if !s.cfg.HTTP.hasConsole() {
 		mux.HandleFunc("GET "+consolePath+"{$}", consoleIsOff)
 		mux.Handle(strings.TrimSuffix(consolePath, "/"), streams) // no redirect: a stream may have this name
 	}
@@ -46,12 +46,12 @@ func (s *Server) routes() *http.ServeMux {
 // hidden reports whether another route has the path of a stream.
 func (c Config) hidden(s Stream) bool {
 	path := "/" + string(s.Name)
-	return path == openAPIPath || path == backupPath || c.HTTP.Console && path+"/" == consolePath
+	return path == openAPIPath || path == backupPath || c.HTTP.hasConsole() && path+"/" == consolePath
 }
 
 // home leads to the console. It needs no token, so it names no stream.
 func (s *Server) home(w http.ResponseWriter, _ *http.Request) {
-	if s.cfg.HTTP.Console {
+	if s.cfg.HTTP.hasConsole() {
 		w.Header().Set("Location", "."+consolePath) // relative, because a proxy may add a prefix
 		w.WriteHeader(http.StatusTemporaryRedirect)
 	}

@@ -69,7 +69,7 @@ func TestServe(t *testing.T) {
 	s, err := Start(t.Context(), Config{
 		Redis: Redis{URL: redistest.Start(t).URL()}, Streams: []Stream{{Name: "cm/feed"}, {Name: "cm/other"}},
 		Archive: Archive{File: filepath.Join(dir, "archive")},
-		HTTP:    HTTP{Listen: "127.0.0.1:0", Cert: cert, Key: key, Tokens: tokens, Console: true},
+		HTTP:    HTTP{Listen: "127.0.0.1:0", Cert: cert, Key: key, Tokens: tokens, Console: new(true)},
 		Health:  Health{Listen: "127.0.0.1:0"}, Drain: timearg.Duration(10 * time.Second),
 	}, slog.New(slog.DiscardHandler))
 	if err != nil {

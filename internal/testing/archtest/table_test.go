@@ -124,7 +124,7 @@ var table = []row{
 	{path: "internal/testing/screenshots", may: []string{"internal/testing/browser"}},
 	{path: "internal/server", may: []string{"..."}, third: []string{prometheus}, tests: []string{"github.com/getkin/kin-openapi", "golang.org/x/sys"}},
 	{path: "internal/privateredis", may: []string{".", "evtid", "keyspace", "internal/devredis", "internal/standin"}},
-	{path: "internal/datadir", may: []string{".", "archive", "archive/history", "archive/volume", "internal/privateredis", "runtime"}},
+	{path: "internal/datadir", may: []string{".", "archive", "archive/history", "archive/volume", "internal/logfile", "internal/privateredis", "internal/redislog", "runtime"}},
 	{path: "runtime/embedded", may: []string{".", "internal/datadir", "runtime"}},
 	{path: "internal/backup", may: []string{".", "evtid", "internal/atomicids", "internal/bucket", "internal/objectstore", "archive", "archive/history", "internal/datadir", "internal/floor", "internal/logfile", "internal/segment"}},
 	{path: "internal/httpclient", may: []string{".", "evtid", "internal/recordjson", "runtime"}},

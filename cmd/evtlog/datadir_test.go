@@ -1,0 +1,214 @@
+package main
+
+import (
+	"cmp"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/archive/history"
+	"github.com/evtlog/evtlog/archive/volume"
+	"github.com/evtlog/evtlog/internal/datadir"
+	"github.com/evtlog/evtlog/internal/testing/redistest"
+	"github.com/evtlog/evtlog/internal/testing/wait"
+	"github.com/evtlog/evtlog/runtime"
+	"github.com/evtlog/evtlog/runtime/embedded"
+)
+
+func noError(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// wantRefusal checks that "serve --data" does not start, and prints text.
+func wantRefusal(t *testing.T, text, dir string, env []string, args ...string) {
+	t.Helper()
+	if out, err := dataCommand(t, dir, env, args...).CombinedOutput(); err == nil || !strings.Contains(string(out), text) {
+		t.Fatalf("serve: %v, want %q: %s", err, text, out)
+	}
+}
+
+// appendAndUpload is a Go program on the stand-in. It appends numbers, each with a key of its own, and
+// uploads them.
+func appendAndUpload(t *testing.T, dir string, first, end int) {
+	t.Helper()
+	ctx := wait.Context(t)
+	rt, err := embedded.Start(ctx, dir, runtime.Config{Redis: runtime.Redis{URL: embedded.StandIn}, Logger: slog.New(slog.DiscardHandler)})
+	noError(t, err)
+	s, err := rt.Open(ctx, runtime.StreamConfig{Name: "shop/orders"})
+	noError(t, err)
+	for n := first; n < end; n++ {
+		_, err := s.Key(fmt.Sprint("order-", n)).Append(ctx, evtlog.F(evtlog.DataField, fmt.Sprint(n)))
+		noError(t, err)
+	}
+	noError(t, s.Archive().(*history.Archive).Tend(ctx, s.Name()))
+	noError(t, rt.Stop(ctx))
+}
+
+func copyFile(t *testing.T, to, from string) {
+	t.Helper()
+	content, err := os.ReadFile(from)
+	noError(t, err)
+	noError(t, os.WriteFile(to, content, 0o600))
+}
+
+func TestCommandsUseTheRememberedBucket(t *testing.T) {
+	dir, bucket := t.TempDir(), filepath.Join(t.TempDir(), "bucket")
+	stale := datadir.Dir(dir).History()
+	appendAndUpload(t, dir, 0, 3)
+	noError(t, os.CopyFS(bucket, os.DirFS(stale)))
+	noError(t, serveData(t, dir, []string{"EVTLOG_ARCHIVE_BUCKET=" + bucket}).end(syscall.SIGTERM))
+
+	t.Setenv("EVTLOG_BUCKET", t.TempDir())
+	wantExit(t, exitUsage, "is served with the bucket "+bucket, "", "erase", "shop/orders", "order-2", "--data", dir, "--bucket", stale, "--yes")
+	wantExit(t, exitOK, "no erasure reaches", "", "erase", "shop/orders", "order-2", "--data", dir, "--yes")
+	noError(t, os.RemoveAll(stale))
+	wantExit(t, exitOK, bucket, "", "serve", "--data", dir, "shop/orders", "--check")
+	wantNumbers(t, 2, "--server", serveData(t, dir, nil).url)
+}
+
+func TestCommandsNeedTheRememberedRedis(t *testing.T) {
+	dir, redis := t.TempDir(), redistest.Start(t)
+	s := serveData(t, dir, nil, "--redis", redis.URL())
+	s.post(t, 0, 3)
+	noError(t, s.end(syscall.SIGTERM))
+	t.Setenv("EVTLOG_REDIS_URL", "")
+	wantRefusal(t, "is served with "+redis.URL(), dir, nil)
+	wantExit(t, exitUsage, "is served with "+redis.URL(), "", "replay", "shop/orders", "--data", dir)
+	wantExit(t, exitUsage, "and not with", "", "stream", "delete", "shop/orders", "--data", dir, "--redis", "redis://"+redis.Addr+"/1", "--yes")
+	wantExit(t, exitOK, "3 records", "", "backup", "--data", dir, "--to", filepath.Join(t.TempDir(), "backup"))
+	t.Setenv("EVTLOG_REDIS_URL", redis.URL())
+	wantNumbers(t, 3, "--data", dir)
+}
+
+func TestBackupStaysApartFromItsOriginal(t *testing.T) {
+	for kind, text := range map[string]string{"private": "must not join", "the user's": "has the stream shop/orders already"} {
+		t.Run(kind, func(t *testing.T) {
+			dir, bucket, copied := t.TempDir(), t.TempDir(), filepath.Join(t.TempDir(), "backup")
+			env := []string{"EVTLOG_ARCHIVE_BUCKET=" + bucket}
+			url := ""
+			if kind != "private" {
+				url = redistest.Start(t).URL()
+				env = append(env, "EVTLOG_REDIS_URL="+url)
+			}
+			s := serveData(t, dir, env)
+			s.post(t, 0, 3)
+			wantExit(t, exitOK, "", "3", "append", "shop/orders", "--key", "ada", "--server", s.url)
+			noError(t, s.end(syscall.SIGTERM))
+			s = serveData(t, dir, env)
+			url = cmp.Or(url, s.redisURL())
+			wait.For(t, "the upload", func() bool {
+				objects, _ := filepath.Glob(filepath.Join(bucket, "shop", "orders", "*.parquet"))
+				return len(objects) > 0
+			})
+			wantExit(t, exitOK, "4 records", "", "backup", "--server", s.url, "--to", copied)
+			wantRefusal(t, text, copied, []string{"EVTLOG_REDIS_URL=" + url})
+			wantRefusal(t, "the bucket of its original", copied, env[:1])
+
+			t.Setenv("EVTLOG_REDIS_URL", url)
+			t.Setenv("EVTLOG_BUCKET", bucket)
+			wantNumbers(t, 4, "--data", copied)
+			wantExit(t, exitOK, "archived up to", "", "stream", "info", "shop/orders", "--data", copied)
+			wantExit(t, exitOK, "1 records", "", "erase", "shop/orders", "ada", "--data", copied, "--yes")
+			restored := serveData(t, copied, nil)
+			restored.post(t, 3, 6)
+			wantNumbers(t, 6, "--server", restored.url)
+			noError(t, s.end(syscall.SIGTERM))
+			wantNumbers(t, 4, "--data", dir)
+		})
+	}
+}
+
+func TestDirectoryWithoutItsArchiveNamesTheRestore(t *testing.T) {
+	t.Parallel()
+	for reason, damage := range map[string]func(t *testing.T, dir datadir.Dir, older string){
+		"it has the history of shop/orders": func(t *testing.T, dir datadir.Dir, _ string) {
+			for _, path := range []string{dir.Archive(), dir.Settings(), dir.Redis()} {
+				noError(t, os.RemoveAll(path))
+			}
+		},
+		"archive.db is missing":     func(t *testing.T, dir datadir.Dir, _ string) { noError(t, os.Remove(dir.Archive())) },
+		"archive.db is empty":       func(t *testing.T, dir datadir.Dir, _ string) { noError(t, os.Truncate(dir.Archive(), 0)) },
+		"archive.db is older":       func(t *testing.T, dir datadir.Dir, older string) { copyFile(t, dir.Archive(), older) },
+		"directory.json is missing": func(t *testing.T, dir datadir.Dir, _ string) { noError(t, os.Remove(dir.Settings())) },
+		"archive.db was replaced": func(t *testing.T, dir datadir.Dir, _ string) {
+			noError(t, os.Remove(dir.Archive()))
+			blank, err := volume.Open(dir.Archive())
+			noError(t, err)
+			noError(t, blank.Close())
+		},
+		"replaced by another file": func(t *testing.T, dir datadir.Dir, _ string) {
+			other := t.TempDir()
+			appendAndUpload(t, other, 7, 8)
+			copyFile(t, dir.Archive(), datadir.Dir(other).Archive())
+		},
+	} {
+		t.Run(reason, func(t *testing.T) {
+			t.Parallel()
+			dir, older := t.TempDir(), filepath.Join(t.TempDir(), "older.db")
+			appendAndUpload(t, dir, 0, 1)
+			copyFile(t, older, datadir.Dir(dir).Archive())
+			appendAndUpload(t, dir, 1, 3)
+			damage(t, datadir.Dir(dir), older)
+
+			wantExit(t, exitOK, "shop/orders", "", "restore", "--data", dir, "--dry-run")
+			wantRefusal(t, reason, dir, nothingInstalled)
+			wantExit(t, exitFailed, `run "evtlog restore --data `+dir+` --yes"`, "", "replay", "shop/orders", "--data", dir)
+			wantExit(t, exitOK, "shop/orders", "", "restore", "--data", dir, "--yes")
+			s := serveData(t, dir, nothingInstalled)
+			wantNumbers(t, 3, "--server", s.url)
+			if status, _ := s.send("?key=order-0&if-last=-1", "", "0"); status != http.StatusPreconditionFailed {
+				t.Errorf("a second first record of a key: %d", status)
+			}
+		})
+	}
+}
+
+// Before the first upload, only a redis-server has a second copy of the records.
+func TestRestoreWithoutHistory(t *testing.T) {
+	t.Parallel()
+	for records, env := range map[int][]string{0: nothingInstalled, 3: nil} {
+		dir := t.TempDir()
+		s := serveData(t, dir, env)
+		s.post(t, 0, 3)
+		noError(t, s.end(syscall.SIGTERM))
+		noError(t, os.Remove(datadir.Dir(dir).Archive()))
+		noError(t, os.RemoveAll(datadir.Dir(dir).History()))
+		wantRefusal(t, "evtlog restore", dir, env)
+		wantExit(t, exitOK, "", "", "restore", "--data", dir, "--yes")
+		s = serveData(t, dir, env)
+		s.post(t, records, 4)
+		wantNumbers(t, 4, "--server", s.url)
+	}
+}
+
+func TestCopyNeedsTheRecordsOfThePrivateRedis(t *testing.T) {
+	t.Parallel()
+	dir, copied := t.TempDir(), filepath.Join(t.TempDir(), "backup")
+	s := serveData(t, dir, nil)
+	wantExit(t, exitOK, "", "0", "append", "shop/unserved", "--redis", s.redisURL())
+	_ = s.end(syscall.SIGKILL)
+	wantExit(t, exitFailed, "not archived", "", "backup", "--data", dir, "--to", copied)
+	wantExit(t, exitFailed, "not archived", "", "restore", "--from", dir, "--data", copied, "--yes")
+	noError(t, serveData(t, dir, nil, "shop/unserved").end(syscall.SIGTERM))
+	wantExit(t, exitOK, "shop/unserved", "", "restore", "--from", dir, "--data", copied, "--yes")
+	wantExit(t, exitOK, `"data":0`, "", "replay", "shop/unserved", "--data", copied)
+}
+
+func TestConsoleCanBeTurnedOffBesideData(t *testing.T) {
+	t.Parallel()
+	for text, want := range map[string]bool{"": true, "http: {console: false}": false} {
+		file := writeFile(t, "serve.yaml", "data: "+t.TempDir()+"\n"+text)
+		if plan := wantExit(t, exitOK, "", "", "serve", "--config", file, "shop/orders", "--check"); strings.Contains(plan, "/console/") != want {
+			t.Errorf("with %q it prints:\n%s", text, plan)
+		}
+	}
+}

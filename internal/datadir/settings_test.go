@@ -1,0 +1,134 @@
+package datadir
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/archive/history"
+	"github.com/evtlog/evtlog/internal/privateredis"
+	"github.com/evtlog/evtlog/runtime"
+)
+
+// servedDir returns a directory with a settings file, and a link to the folder of its Redis.
+func servedDir(t *testing.T) (dir Dir, link string) {
+	t.Helper()
+	dir, link = Dir(t.TempDir()), filepath.Join(t.TempDir(), "link")
+	check(t, dir.writeSettings(settings{}.orDefault()))
+	check(t, os.Mkdir(dir.Redis(), 0o700))
+	check(t, os.Symlink(dir.Redis(), link))
+	return dir, link
+}
+
+func TestChooseRedis(t *testing.T) {
+	t.Parallel()
+	dir, link := servedDir(t)
+	other, otherLink := servedDir(t)
+	const mine, url, elsewhere = "redis://db:6379/2", "rediss://ada:secret@db/2", "redis://other:6379/0"
+	for _, c := range []struct {
+		remembered string
+		opts       Options
+		// want is the setting, or a part of the error.
+		want string
+	}{
+		{privateRedis, Options{}, privateRedis},
+		{privateRedis, Options{Redis: StandIn}, privateRedis},
+		{privateRedis, Options{Redis: privateredis.URL(dir.Redis())}, privateRedis},
+		{privateRedis, Options{Redis: privateredis.URL(link)}, privateRedis},
+		{privateRedis, Options{Redis: privateredis.URL(other.Redis())}, "must not join"},
+		{privateRedis, Options{Redis: privateredis.URL(otherLink), Purpose: Restore}, "must not join"},
+		{privateRedis, Options{Redis: url}, mine},
+		{privateRedis, Options{Redis: "redis+sentinel://:secret@b,a/main?sentinel_password=secret"}, "redis+sentinel://a:26379,b:26379/main/0"},
+		{privateRedis, Options{Redis: "unix://:secret@/run/redis/redis.sock?db=1"}, "unix:///run/redis/redis.sock?db=1"},
+		{privateRedis, Options{Redis: url, Purpose: Command}, "has a private Redis"},
+		{privateRedis, Options{DefaultRedis: url, Purpose: Command}, privateRedis},
+		{privateRedis, Options{DefaultRedis: url, Purpose: Restore}, privateRedis},
+		{mine, Options{Redis: url}, mine},
+		{mine, Options{Redis: elsewhere}, elsewhere},
+		{mine, Options{}, "is served with " + mine},
+		{mine, Options{Redis: StandIn}, "is served with " + mine},
+		{mine, Options{Purpose: Command}, "is served with " + mine},
+		{mine, Options{DefaultRedis: url, Purpose: Command}, mine},
+		{mine, Options{Redis: "redis://db/3", Purpose: Command}, "and not with"},
+		{mine, Options{DefaultRedis: elsewhere, Purpose: Restore}, "and not with"},
+		{mine, Options{Redis: elsewhere, Purpose: Restore}, elsewhere},
+	} {
+		got, _, err := dir.chooseRedis(settings{Redis: c.remembered}, c.opts)
+		if err != nil {
+			got = err.Error()
+		}
+		wantsError := strings.Contains(c.want, " ")
+		if wantsError && !strings.Contains(got, c.want) || !wantsError && got != c.want || strings.Contains(got, "secret") {
+			t.Errorf("served with %s, %+v: %q, want %q", c.remembered, c.opts, got, c.want)
+		}
+	}
+}
+
+func TestChooseBucket(t *testing.T) {
+	t.Parallel()
+	dir := Dir(t.TempDir())
+	own := settings{Bucket: ownBucket}
+	s3 := settings{Bucket: "s3://events/prod", Path: realPath(string(dir))}
+	copied := settings{Bucket: s3.Bucket, Path: "/srv/original"}
+	for _, c := range []struct {
+		remembered settings
+		purpose    Purpose
+		asked      string
+		// want is the setting, or a part of the error.
+		want string
+	}{
+		{own, Command, "", ownBucket},
+		{own, Command, dir.History() + "/", ownBucket},
+		{own, Command, s3.Bucket, "is served with the bucket"},
+		{own, Serve, s3.Bucket, s3.Bucket},
+		{s3, Serve, "", s3.Bucket},
+		{s3, Serve, dir.History(), ownBucket},
+		{s3, Command, "", s3.Bucket},
+		{s3, Read, dir.History(), "is served with the bucket"},
+		{copied, Serve, "", "moved or copied"},
+		{copied, Command, "", "moved or copied"},
+		{copied, Serve, s3.Bucket, s3.Bucket},
+	} {
+		got, err := dir.chooseBucket(c.remembered, Options{Purpose: c.purpose, History: history.Config{Bucket: c.asked}})
+		if err != nil && strings.Contains(err.Error(), c.want) && strings.Contains(c.want, " ") {
+			continue
+		}
+		if got != c.want {
+			t.Errorf("%+v: %q, %v", c, got, err)
+		}
+	}
+}
+
+func TestUnreadableSettingsAreRejected(t *testing.T) {
+	t.Parallel()
+	for text, want := range map[string]string{
+		``:                           "is damaged",
+		`{"format":1,"archive":"A"}`: "is missing",
+		`{"format":2,"redis":{}}`:    "has the format 2",
+	} {
+		dir := Dir(t.TempDir())
+		check(t, os.WriteFile(dir.Settings(), []byte(text), 0o600))
+		_, err := Check(dir, Options{})
+		wantError(t, err, want)
+	}
+}
+
+func TestPrivateDefaults(t *testing.T) {
+	t.Parallel()
+	type stream = runtime.StreamConfig
+	last1000, hour := evtlog.KeepLast(1000), evtlog.KeepFor(time.Hour)
+	for _, c := range []struct{ given, server, standIn stream }{
+		{stream{}, stream{Retention: last1000}, stream{Retention: last1000, Durability: runtime.Commit}},
+		{stream{ReadOnly: true}, stream{ReadOnly: true}, stream{ReadOnly: true}},
+		{stream{Retention: hour}, stream{Retention: hour}, stream{Retention: last1000, Durability: runtime.Commit}},
+		{stream{Retention: evtlog.KeepLast(1001)}, stream{Retention: evtlog.KeepLast(1001)}, stream{Retention: last1000, Durability: runtime.Commit}},
+		{stream{Retention: evtlog.KeepLast(5), Durability: 9}, stream{Retention: evtlog.KeepLast(5), Durability: 9}, stream{Retention: evtlog.KeepLast(5), Durability: 9}},
+	} {
+		if server, standIn := PrivateDefaults(c.given, false), PrivateDefaults(c.given, true); server != c.server || standIn != c.standIn {
+			t.Errorf("%+v has become %+v, and on the stand-in %+v", c.given, server, standIn)
+		}
+	}
+}
