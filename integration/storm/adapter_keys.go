@@ -3,6 +3,7 @@ package main
 import (
 	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
 	"math"
 	"slices"
@@ -21,7 +22,7 @@ import (
 	"github.com/evtlog/evtlog/internal/segment"
 )
 
-// This file has the calls of evtlog for keys, the bucket, backups and the nodes.
+// This file has the calls of evtlog for keys, groups, the bucket, backups and the nodes.
 
 const (
 	// expiry is the age at which the records of briefStream expire.
@@ -49,9 +50,9 @@ func (s *system) appendAtomic(ctx context.Context, e entry) entry {
 	for _, body := range e.bodies() {
 		records = append(records, fieldsOf(body))
 	}
-	at, _, err := s.stream(keyedStream).Key(e.Key).AppendAtomic(ctx, evtlog.Guard{IfLast: e.ifLast(), IdempotencyKey: e.Once}, records...)
+	at, repeated, err := s.stream(keyedStream).Key(e.Key).AppendAtomic(ctx, evtlog.Guard{IfLast: e.ifLast(), IdempotencyKey: e.Once}, records...)
 	e.Reply, e.ID = replyOf(err, at)
-	e.Text = text(err)
+	e.Repeated, e.Mismatch, e.Text = repeated, errors.Is(err, evtlog.ErrIdempotencyMismatch), text(err)
 	if conflict, is := errors.AsType[*evtlog.ConflictError](err); is {
 		e.Conflict, e.To = true, conflict.Last
 	}
@@ -65,6 +66,46 @@ func (s *system) mark(ctx context.Context, stream string) (entry, error) {
 	e.ID, errMark = s.store.Watermark(ctx, nameOf(stream))
 	_, e.After, errFloor = s.floor(ctx, stream)
 	return e, errors.Join(errMark, errFloor)
+}
+
+// positions returns an entry for each group in the newest record of a positions stream.
+func (s *system) positions(ctx context.Context, stream string) (found []entry, err error) {
+	began, name := now(), nameOf(stream).Positions()
+	newest, err := s.store.Watermark(ctx, name)
+	if err != nil || newest.IsZero() {
+		return nil, err
+	}
+	var stored struct {
+		Groups map[string]struct {
+			Read       id
+			Unfinished []struct{ ID id }
+		}
+	}
+	for r, err := range s.store.Read(ctx, name, archive.Range{After: newest.Prev(), To: newest, AtLeast: newest}) {
+		if err != nil {
+			return nil, err
+		}
+		data, _ := r.Get("data")
+		if err := json.Unmarshal([]byte(data), &stored); err != nil {
+			return nil, err
+		}
+	}
+	for group, at := range stored.Groups {
+		e := entry{What: positioned, Stream: stream, Began: began, Group: group, ID: at.Read}
+		for _, u := range at.Unfinished {
+			e.Unfinished = append(e.Unfinished, u.ID)
+		}
+		found = append(found, e)
+	}
+	return found, nil
+}
+
+func (s *system) pause(ctx context.Context) error {
+	return s.stream(keyedStream).Group(pausedGroup).Pause(ctx)
+}
+
+func (s *system) resume(ctx context.Context) error {
+	return s.stream(keyedStream).Group(pausedGroup).Resume(ctx)
 }
 
 func (s *system) erase(ctx context.Context, key string) error {
@@ -96,7 +137,7 @@ func unpack(ctx context.Context, tar []byte, dir string) (e entry, err error) {
 	name := nameOf(keyedStream)
 	f, errFloor := file.Floor(ctx, name)
 	mark, errMark := file.Watermark(ctx, name)
-	records, errRead := gather(file.Read(ctx, name, archive.Range{After: f.Dropped}))
+	records, errRead := gather(file.Read(ctx, name, archive.Range{After: f.Dropped}), fromTier)
 	return entry{After: f.Dropped, To: mark, Records: records}, errors.Join(errFloor, errMark, errRead)
 }
 
@@ -123,7 +164,7 @@ func bucketRecords(ctx context.Context, bucket, stream string) (all []record, er
 			return nil, err
 		}
 		for _, r := range rows {
-			all = append(all, toRecord(r))
+			all = append(all, fromTier(r))
 		}
 	}
 	return all, err

@@ -15,7 +15,7 @@ import (
 type coverage map[string]int
 
 func coverageOf(f *facts) coverage {
-	c, firsts := coverage{}, map[id]bool{}
+	c := coverage{}
 	count := func(name string, happened bool) {
 		n := c[name]
 		if happened {
@@ -26,12 +26,14 @@ func coverageOf(f *facts) coverage {
 	for _, e := range f.keyed.all(appended, accepted, windowed, handled, failed) {
 		count("if_last_won", e.Guarded && e.Reply == ok)
 		count("conflicts", e.Conflict)
-		count("idempotent_repeats", e.What == accepted && firsts[e.ID])
+		count("idempotent_repeats", e.What == accepted && e.Repeated)
+		count("mismatches", e.Mismatch)
+		count("idempotent_in_pages", (e.Way == byFollow || e.Way == byLongPoll) && slices.ContainsFunc(e.Records, f.keyed.isIdempotent))
 		count("key_reads", e.What == windowed && e.Reply == ok && e.Key != "")
-		count("ordered_handled", e.What == handled)
+		count("ordered_handled", e.What == handled && e.Group == orderedGroup)
 		count("ordered_failures", e.What == failed)
-		firsts[e.ID] = firsts[e.ID] || e.What == accepted
 	}
+	c["repeats_across_wipes"] = f.keyed.repeatsAcrossWipes()
 	for _, e := range f.private.all(erased, backedUp) {
 		count("erasures", e.What == erased)
 		count("backups", e.What == backedUp && e.Reply == ok)
@@ -41,12 +43,17 @@ func coverageOf(f *facts) coverage {
 	for _, fault := range f.faults {
 		count("wiped_nodes", fault.Reply == wiping)
 		count("bucket_outages", fault.Body == theBucket)
+		position, _ := f.positionBefore(newGroup, fault.Began)
+		count("wipes_with_positions", fault.wipes() && !position.ID.IsZero())
 		count("faults_while_idle", f.brief.idleAt(fault.Began))
 	}
 	for _, stream := range []*facts{f, f.keyed, f.brief} {
 		for _, e := range stream.gone() {
 			count("lost", e.Reply == ok && f.complete)
 			count("lost_and_reported", e.Reply == ok && f.complete && stream.reportedByWriter(e))
+		}
+		for _, e := range stream.replies {
+			count("committed", stream.committed(e))
 		}
 		for _, e := range stream.all(uploaded) {
 			c["uploaded"] += len(e.Records)
@@ -59,6 +66,20 @@ func coverageOf(f *facts) coverage {
 		}
 	}
 	return c
+}
+
+// repeatsAcrossWipes counts the repeats that only the archive can have known: the first reply came before a wipe.
+func (f *facts) repeatsAcrossWipes() (n int) {
+	for _, calls := range f.idempotentCalls() {
+		for _, e := range calls {
+			loss, _ := f.lastLoss(e.Began)
+			before := func(first entry) bool { return first.What == accepted && first.ID == e.ID && first.Ended < loss.Began }
+			if e.What == accepted && loss.wipes() && loss.Ended < e.Began && slices.ContainsFunc(calls, before) {
+				n++
+			}
+		}
+	}
+	return n
 }
 
 // idleAt reports whether the last append before a moment was so long ago that the actors sleep.

@@ -36,15 +36,15 @@ var faults = []fault{
 	{"half-open connections", nil, network(5*time.Second, silence)},
 	{"connections that pass on a few bytes at a time", nil, network(3*time.Second, trickle)},
 	{"slow connections", nil, network(3*time.Second, delay)},
-	{"freeze Redis", nil, freezeRedis},
-	{killingRedis, nil, killRedis},
+	{"freeze Redis", hasServer, freezeRedis},
+	{killingRedis, hasServer, killRedis},
 	{"Redis returns as it was", keepsFiles, returnOlder},
-	{"fail over to a replica that lags", nil, failOver},
+	{"fail over to a replica that lags", hasServer, failOver},
 	{deleting, nil, deleteStream},
 	{"FLUSHALL", nil, flushAll},
-	{"Redis at its memory limit", nil, memoryLimit},
-	{"restart a process while Redis is full", nil, restartWhileFull},
-	{"logins are rejected", nil, rejectLogins},
+	{"Redis at its memory limit", hasServer, memoryLimit},
+	{"restart a process while Redis is full", hasServer, restartWhileFull},
+	{"logins are rejected", hasServer, rejectLogins},
 	{trimming, nil, foreignTrim},
 	{"delete the index of keys and the scripts", nil, dropDerived},
 	{"cut off an archive node", hasNodes, isolateNode},
@@ -56,7 +56,7 @@ var faults = []fault{
 // outages last until health reports them. A run has at most one of its own choice, because it takes
 // as long as five other faults.
 var outages = []fault{
-	{"Redis is away for long", nil, redisAway},
+	{"Redis is away for long", hasServer, redisAway},
 	{"the archive is away for long", hasNodes, archiveAway},
 	{"the bucket is away for long", nil, bucketAwayForLong},
 }
@@ -87,8 +87,8 @@ type setup struct {
 
 func hasNodes(s setup) bool   { return s.cluster }
 func hasDisk(s setup) bool    { return s.mounts }
-func hasClock(s setup) bool   { return s.movesClock }
-func keepsFiles(s setup) bool { return s.persistence != "memory" }
+func hasClock(s setup) bool   { return s.movesClock && hasServer(s) }
+func keepsFiles(s setup) bool { return s.persistence != "memory" && hasServer(s) }
 
 // moment returns a time between the two.
 func (s *storm) moment(least, most time.Duration) time.Duration {
@@ -134,7 +134,7 @@ func freezeProcess(ctx context.Context, s *storm, e *entry) error {
 // network is a fault between one worker and Redis.
 func network(most time.Duration, harm func(*faultproxy.Proxy, *rand.Rand)) func(context.Context, *storm, *entry) error {
 	return func(ctx context.Context, s *storm, e *entry) error {
-		p := s.anyWorker(e).proxy
+		p := s.oneOf(e, func(j job) bool { return j.Dir == "" }).proxy
 		harm(p, s.random)
 		pause(ctx, s.moment(most/5, most))
 		p.Heal()

@@ -19,16 +19,21 @@ var aimed = []fault{
 	{wiping, hasNodes, wipeNode},
 	{stopping, nil, stopWorker},
 	{forgetting, keepsFiles, forgetArchived},
-	{"kill the process that archives", nil, killArchiver},
+	{killingArchiver, nil, killArchiver},
+	{losingAll, nil, loseWithAll},
+	{losingUnseen, hasServer, loseWithoutArchive},
 	{"the bucket is away briefly", nil, bucketAway},
 }
 
 const (
-	arrivingLate  = "commands of closed connections arrive late"
-	killingMember = "kill a member of the groups"
-	wiping        = "wipe an archive node"
-	forgetting    = "Redis forgets archived records, and the archiver is late"
-	theBucket     = "bucket"
+	arrivingLate    = "commands of closed connections arrive late"
+	killingMember   = "kill a member of the groups"
+	wiping          = "wipe an archive node"
+	forgetting      = "Redis forgets archived records, and the archiver is late"
+	killingArchiver = "kill the process that archives"
+	losingAll       = "Redis is lost with all workers"
+	losingUnseen    = "Redis is lost while the archive is away"
+	theBucket       = "bucket"
 )
 
 // killMember kills a process whose groups have another member, which takes over its pending records.
@@ -102,6 +107,68 @@ func forgetArchived(ctx context.Context, s *storm, e *entry) error {
 	return errors.Join(err, errLease, s.returned(ctx, func(ctx context.Context) error {
 		return errors.Join(s.redis.up(ctx), takeLease(ctx))
 	}))
+}
+
+// loseWithAll kills all workers, and Redis loses its data meanwhile. The workers start again in any order, so a member
+// may meet an empty Redis. First the archive gets positions: then the groups have something to lose.
+func loseWithAll(ctx context.Context, s *storm, e *entry) error {
+	if err := s.awaitPositions(ctx); err != nil {
+		return err
+	}
+	e.Began = now()
+	for _, w := range s.workers {
+		w.kill()
+	}
+	if hasServer(s.setup) {
+		if err := flushAll(ctx, s, e); err != nil {
+			return err
+		}
+	}
+	for _, i := range s.random.Perm(len(s.workers)) {
+		if err := s.workers[i].start(); err != nil {
+			return err
+		}
+		pause(ctx, s.moment(0, time.Second))
+	}
+	return nil
+}
+
+// awaitPositions waits until the archive says of each group of the main stream that it has finished the records
+// that are archived now.
+func (s *storm) awaitPositions(ctx context.Context) error {
+	mark := s.history.last(s.reader().name, marked, "").ID
+	for _, group := range groups {
+		if err := until(ctx, 2*time.Minute, "the archive has the position of group "+group, func() bool {
+			position := s.history.find(func(e entry) bool { return e.What == positioned && e.Stream == "" && e.Group == group })
+			return mark.Less(position.ID)
+		}); err != nil {
+			return s.broken("storm", stuck, err)
+		}
+	}
+	return nil
+}
+
+// loseWithoutArchive kills the nodes, or the process with the archive file. Meanwhile Redis loses all data or the
+// newest, and the other processes continue.
+func loseWithoutArchive(ctx context.Context, s *storm, e *entry) error {
+	away := []*process{s.workers[0].process}
+	if s.cluster {
+		away = []*process{s.nodes[0].process, s.nodes[1].process, s.nodes[2].process}
+	}
+	for _, p := range away {
+		p.kill()
+	}
+	pause(ctx, s.moment(0, time.Second))
+	lose := flushAll
+	if s.random.IntN(3) == 0 {
+		lose = failOver
+	}
+	errs := []error{lose(ctx, s, e)}
+	pause(ctx, s.moment(time.Second, 4*time.Second))
+	for _, p := range away {
+		errs = append(errs, p.start())
+	}
+	return errors.Join(errs...)
 }
 
 // dropDerived deletes the index of keys and the cached scripts, which is always safe.

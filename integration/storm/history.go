@@ -27,6 +27,9 @@ const (
 	lost         = "lost"      // an event: records are gone
 	startedAtEnd = "at end"    // an event: a group was created after the record To
 	rewound      = "rewound"   // an event: the groups get the records above After again
+	positioned   = "position"  // the archive says that a group has finished all records up to ID, except for Unfinished
+	paused       = "paused"    // Pause has returned without an error
+	resuming     = "resuming"  // the pause is about to end
 	folded       = "fold"      // an event: this process has archived records
 	erasing      = "erasing"   // a key is about to be erased
 	erased       = "erased"    // Erase has returned without an error
@@ -85,9 +88,14 @@ const (
 	deadGroup    = "b" // dead-letters some records
 	newGroup     = "n" // starts with FromNew
 	orderedGroup = "o" // consumes keyedStream
+	pausedGroup  = "p" // consumes keyedStream, and is paused from the start until the last repair
 )
 
+// groups are those of the main stream.
 var groups = []string{"a", deadGroup, newGroup}
+
+// groupsOf are the groups of each stream.
+var groupsOf = map[string][]string{"": groups, keyedStream: {orderedGroup, pausedGroup}, briefStream: {"a"}, plainStream: {"a"}}
 
 // Replies to an append.
 const (
@@ -125,6 +133,15 @@ type entry struct {
 	Once     string `json:"once,omitempty"`
 	Guarded  bool   `json:"guarded,omitempty"`
 	Conflict bool   `json:"conflict,omitempty"`
+	// Payload takes the place of Body in the records of an append with Once: its repeats send the same records.
+	// Repeated and Mismatch are replies to such an append.
+	Payload  string `json:"payload,omitempty"`
+	Repeated bool   `json:"repeated,omitempty"`
+	Mismatch bool   `json:"mismatch,omitempty"`
+	// Resolved is true if the reply is that of Resolve.
+	Resolved bool `json:"resolved,omitempty"`
+	// Unfinished are the exceptions of a position.
+	Unfinished []id `json:"unfinished,omitempty"`
 	// Uncertain is true if the range was reported as one that may be lost.
 	Uncertain bool `json:"uncertain,omitempty"`
 	// Records are the content of a window or of the archive.
@@ -160,7 +177,7 @@ func now() int64 { return time.Now().UnixMicro() }
 func (e entry) String() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s %-10s %-9s", time.UnixMicro(e.Ended).Format("15:04:05.000"), e.By, e.What)
-	for _, part := range []string{e.Stream, e.Way, e.Group, e.Key, e.Once, e.Body, entryID(e.ID), e.Reply, span(e.After, e.To), e.Text} {
+	for _, part := range []string{e.Stream, e.Way, e.Group, e.Key, cmp.Or(e.Payload, e.Once), e.Body, entryID(e.ID), e.Reply, span(e.After, e.To), e.Text} {
 		if part != "" {
 			b.WriteString(" " + part)
 		}
@@ -260,6 +277,16 @@ func (h *history) last(owner, what, reply string) entry {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.newest[topic{owner, what, reply}]
+}
+
+// find returns the newest entry that fits, or the zero entry.
+func (h *history) find(fits func(entry) bool) entry {
+	for _, e := range slices.Backward(h.all()) {
+		if fits(e) {
+			return e
+		}
+	}
+	return entry{}
 }
 
 // owner is the process of an incarnation.

@@ -41,6 +41,8 @@ type facts struct {
 	losses  []entry
 	rewinds []entry
 	marks   []entry
+	// positions are what the archive was seen to have of each group, in order.
+	positions map[string][]entry
 	// health is what each process said last.
 	health map[string]entry
 	// given are the handled records by group, follower and id.
@@ -49,8 +51,10 @@ type facts struct {
 	letters []record
 	// requests are the last entries about each append, by body.
 	requests map[string]entry
+	// payloads have one request for all calls that may have written a payload, from the first call to the last.
+	payloads map[string]entry
 	// These are the facts of the other streams.
-	plain, dead, keyed, brief, private *facts
+	plain, keyed, brief, private *facts
 }
 
 // figures are the numbers of one seed, or of all.
@@ -141,14 +145,13 @@ func sortOut(entries []entry) *facts {
 	of := func(stream string) *facts { return factsOf(stream, entries, t) }
 	f := of("")
 	f.plain, f.keyed, f.brief, f.private = of(plainStream), of(keyedStream), of(briefStream), of(privateStream)
-	f.dead, f.keyed.dead = of(deadOf("")), of(deadOf(keyedStream))
 	return f
 }
 
 // factsOf sorts the entries about one stream, and those about the whole system.
 func factsOf(stream string, entries []entry, t *timeline) *facts {
 	f := &facts{timeline: t, stream: stream, entries: entries, at: map[string][]id{}, in: map[id]string{}, given: map[string]map[id][]entry{}, health: map[string]entry{}}
-	f.requests = map[string]entry{}
+	f.requests, f.positions = map[string]entry{}, map[string][]entry{}
 	keys := map[id]string{}
 	for i := range entries {
 		if entries[i].Stream == stream {
@@ -170,6 +173,8 @@ func factsOf(stream string, entries []entry, t *timeline) *facts {
 			f.rewinds = append(f.rewinds, e)
 		case marked:
 			f.marks = append(f.marks, e)
+		case positioned:
+			f.positions[e.Group] = append(f.positions[e.Group], e)
 		case condition:
 			f.health[owner(e.By)] = e
 		case handled, followed:
@@ -193,6 +198,7 @@ func factsOf(stream string, entries []entry, t *timeline) *facts {
 			f.requests[e.Body] = e
 		}
 	}
+	f.payloads = payloadsOf(f.requests)
 	slices.SortFunc(f.replies, func(a, b entry) int { return cmp.Compare(a.Ended, b.Ended) })
 	for at, body := range f.in {
 		f.log = append(f.log, record{ID: at, Body: body, Key: keys[at]})
@@ -268,7 +274,7 @@ func (f *facts) archivedBefore(at id, moment int64) bool {
 // faults in that time, and the processes that died.
 func (f *facts) story(v violation) []entry {
 	about := func(e entry) bool {
-		return v.body != "" && e.Body == v.body || !v.id.IsZero() && e.ID == v.id && e.What != marked
+		return v.body != "" && (e.Body == v.body || e.Once == v.body) || !v.id.IsZero() && e.ID == v.id && e.What != marked && e.What != positioned
 	}
 	var told []entry
 	first := v.at

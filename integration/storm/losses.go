@@ -3,7 +3,6 @@ package main
 import (
 	"fmt"
 	"slices"
-	"time"
 )
 
 const (
@@ -186,8 +185,8 @@ func (f *facts) skipped(e entry, reports []entry) bool {
 	})
 }
 
-// lettersAreKept compares the dead stream with the records that the handler has rejected. A letter
-// may be gone only with a fault of Redis. That needs a report, about the letter or its record.
+// lettersAreKept compares the dead stream with the records that the handler has rejected. If Redis loses
+// a letter, the group gets its record again: a position does not cover it until the letter is archived.
 func lettersAreKept(f *facts) (found []violation) {
 	kept := map[string]bool{}
 	for _, l := range f.letters {
@@ -207,21 +206,12 @@ func lettersAreKept(f *facts) (found []violation) {
 	return found
 }
 
-// letterLost reports whether a fault may have taken the letter of a rejection, and the process has reported
-// that or had no time to. The id of the letter is unknown. It is above its record, and within seconds of the rejection.
+// letterLost reports whether a fault may have taken the letter of a rejection before the archive had a position of its group.
 func (f *facts) letterLost(e entry) bool {
-	e.Ended += 10 * second
-	latest, _ := bounds(time.UnixMicro(e.Ended), time.Now())
-	latest = later(latest, f.newestBy(e.Ended))
+	e.Ended += 10 * second // the letter follows the rejection
 	return slices.ContainsFunc(f.faults, func(fault entry) bool {
-		if !fault.forgets(e, e.ID, f.end()) {
-			return false
-		}
-		exit, ended := f.exits[e.By]
-		if ended && !f.hadTime(e.By, twoChecks, fault.Ended, exit) {
-			return true
-		}
-		return slices.ContainsFunc(f.dead.losses, func(l entry) bool { return l.After.Less(latest) && e.ID.Less(l.To) && fault.Began < l.Ended })
+		_, stored := f.positionBefore(e.Group, fault.Began)
+		return !stored && fault.forgets(e, e.ID, f.end())
 	})
 }
 

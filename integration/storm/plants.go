@@ -91,10 +91,41 @@ var sourcePlants = map[string]sourcePlant{
 	}
 	TEXT`},
 	// Resolve always says that the outcome is uncertain.
-	"no-outcome": {knownOutcome, "runtime/stream.go", "return s.writer.Resolve(ctx, id)", `if ON {
+	"no-outcome": {knownOutcome, "runtime/stream.go", "return s.confirm(ctx, id, s.writer.Resolve(ctx, id))", `if ON {
 		return &evtlog.UncertainError{Stream: s.name, ID: id, Err: context.DeadlineExceeded}
 	}
 	TEXT`},
+	// An append with Commit does not wait for the archive.
+	"no-wait": {keptCommits, "runtime/waitarchived.go", "s.cfg.Durability != Commit || !inRedis(err)", "ON || TEXT"},
+	// A restore puts the group "a" at the head of the log.
+	"no-position": {keptPositions, "internal/positions/restore.go", "r.Records = records.fields", `TEXT
+	if _, has := r.Groups["a"]; ON && has {
+		r.Groups["a"] = redislog.Position{}
+	}`},
+	// A restore leaves out the group of FromNew.
+	"no-new-group": {everyGroup, "internal/positions/restore.go", "r.Next.Epoch = rand.Text()", `TEXT
+	if ON && len(now.Lost) == 0 {
+		delete(r.Groups, "n")
+	}`},
+	// A restore ends a pause.
+	"no-pause": {keptPause, "internal/positions/restore.go", "at.Unfinished = nil", `TEXT
+	at.Paused = at.Paused && !ON`},
+	// A position covers the pending records.
+	"no-pending": {truePositions, "internal/positions/keeper.go", "prev := k.newest", `TEXT
+	for group, at := range now.Groups {
+		if ON {
+			at.Unfinished = nil
+		}
+		now.Groups[group] = at
+	}`},
+	// A restore of idempotency keys adds none.
+	"no-key-restore": {oneID, "runtime/idempotency.go", "restore.After.Less(w)", "!ON && TEXT"},
+	// A repeat says that it has written the records.
+	"no-repeat": {trueRepeats, "actors/publisher/idempotency.go", "a.Outcome == redislog.Duplicate", "!ON && TEXT"},
+	// A repeat with other records is acknowledged.
+	"no-mismatch": {samePayload, "internal/redislog/atomic.go", "a.Outcome = Mismatch", "if !ON { TEXT }"},
+	// Handlers see the reserved field.
+	"reserved-field": {sameFields, "actors/streamconsumer/delivery.go", "r.Fields = reserved.Hide(r.Fields)", "if !ON { TEXT }"},
 }
 
 // plantSwitch is added to each package with a plant. So one build has all plants.

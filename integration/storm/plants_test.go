@@ -22,6 +22,8 @@ func TestPlantsAreFound(t *testing.T) {
 		{"kills", killingMember + ",cut connections", []string{"ack-taken", "twice", "no-key", "no-outcome", "short-field", "skip-at-floor"}},
 		{"late", arrivingLate, []string{"no-void", "no-gap-check", "long-trim"}},
 		{"losses", forgetting, []string{"no-floor", "no-report"}},
+		{"wipes", losingAll, []string{"no-position", "no-new-group", "no-pause", "no-key-restore", "no-mismatch", "no-wait", "reserved-field"}},
+		{"claims", "cut connections", []string{"no-pending", "no-repeat"}},
 	} {
 		tried += len(test.plants)
 		t.Run(test.name, func(t *testing.T) {

@@ -12,12 +12,20 @@ import (
 
 // redisDo sends one command over a connection of its own.
 func redisDo(ctx context.Context, url string, command string, args ...any) (any, error) {
-	conn, err := redis.DialURLContext(ctx, url, redis.DialConnectTimeout(2*time.Second), redis.DialReadTimeout(10*time.Second), redis.DialWriteTimeout(2*time.Second))
+	conn, err := dial(ctx, url)
 	if err != nil {
 		return nil, err
 	}
 	defer conn.Close()
 	return redis.DoContext(conn, ctx, command, args...)
+}
+
+func dial(ctx context.Context, url string) (redis.Conn, error) {
+	timeouts := []redis.DialOption{redis.DialConnectTimeout(2 * time.Second), redis.DialReadTimeout(10 * time.Second), redis.DialWriteTimeout(2 * time.Second)}
+	if socket, is := strings.CutPrefix(url, "unix://"); is {
+		return redis.DialContext(ctx, "unix", socket, timeouts...)
+	}
+	return redis.DialURLContext(ctx, url, timeouts...)
 }
 
 // publishedMark returns the published watermark.

@@ -82,7 +82,7 @@ func backupIsWhole(f *facts) (found []violation) {
 			continue
 		case !slices.Equal(backup.Records, want):
 			v.text = fmt.Sprintf("it has %d records, and they are not the %d of the log: %s", len(backup.Records), len(want), backup)
-		case len(rest) > 0 && f.requestOf(rest[0].Body).Body == f.requestOf(f.in[backup.To]).Body:
+		case len(rest) > 0 && f.requestOf(rest[0].Body).Body == f.requestOf(f.in[backup.To]).Body && f.requestOf(rest[0].Body).Body != f.in[backup.To]:
 			v.text = fmt.Sprintf("it ends inside the atomic append of %s: %s", rest[0].Body, backup)
 		case next >= 0 && f.archivedBefore(rest[next].ID, backup.Began):
 			v.text = fmt.Sprintf("it lacks %s, which was archived before: %s", rest[next].Body, backup)

@@ -9,12 +9,13 @@ import (
 
 // These rules judge keyedStream. Each exception is a limit in docs/guarantees.md or docs/consumers.md.
 
-// bodies returns the records of an atomic append. The last one has the body of the request.
+// bodies returns the records of an atomic append. The last one has the payload or the body of the request.
 func (e entry) bodies() (all []string) {
+	last := cmp.Or(e.Payload, e.Body)
 	for i := 1; i < e.Count; i++ {
-		all = append(all, fmt.Sprintf("%s+%d", e.Body, i))
+		all = append(all, fmt.Sprintf("%s+%d", last, i))
 	}
-	return append(all, e.Body)
+	return append(all, last)
 }
 
 // ifLast returns the condition of an atomic append, or nil.
@@ -28,6 +29,9 @@ func (e entry) ifLast() *id {
 // requestOf returns the atomic append that wrote a record.
 func (f *facts) requestOf(body string) entry {
 	body, _, _ = strings.Cut(body, "+")
+	if e, ok := f.payloads[body]; ok {
+		return e
+	}
 	return f.requests[body]
 }
 
@@ -38,7 +42,7 @@ func batchesAreWhole(f *facts) (found []violation) {
 		head := rest[0]
 		e := f.requestOf(head.Body)
 		var there []string
-		for ; len(rest) > 0 && f.requestOf(rest[0].Body).Body == e.Body; rest = rest[1:] {
+		for ; len(rest) > 0 && f.requestOf(rest[0].Body).Body == e.Body && !slices.Contains(there, e.Body); rest = rest[1:] {
 			there = append(there, rest[0].Body)
 		}
 		want := e.bodies()
@@ -87,52 +91,14 @@ func (f *facts) onItsWay(r record, call entry) bool {
 	})
 }
 
-// repeatsWriteNothing asks that the requests with one idempotency key have one id, in their replies
-// and in the log, unless Redis forgot the key between them.
-func repeatsWriteNothing(f *facts) (found []violation) {
-	results, began := map[string][]entry{}, map[string]int64{}
-	for _, e := range f.requests {
-		if e.Once == "" {
-			continue
-		}
-		began[e.Once] = min(e.Began, cmp.Or(began[e.Once], e.Began))
-		if e.What == accepted {
-			results[e.Once] = append(results[e.Once], e)
-		}
-		for _, e.ID = range f.at[e.Body] {
-			results[e.Once] = append(results[e.Once], e)
-		}
-	}
-	for once, all := range results {
-		for _, e := range all {
-			v := violation{id: e.ID, body: e.Body, at: e.Ended}
-			mayBeLost := f.mayBeLost(entry{ID: e.ID, Began: began[once], Ended: e.Ended})
-			switch i := slices.IndexFunc(all, func(other entry) bool { return other.ID != e.ID && !f.keyForgotten(e, other) }); {
-			case i >= 0:
-				v.text = fmt.Sprintf("%s has the same idempotency key, and the id %s", all[i].Body, all[i].ID.Entry())
-			case f.requests[f.in[e.ID]].Once != once && (f.in[e.ID] != "" || !mayBeLost):
-				v.text = fmt.Sprintf("it was acknowledged, and there is %q", f.in[e.ID])
-			default:
-				continue
-			}
-			found = append(found, v)
-		}
-	}
-	return found
-}
-
-// keyForgotten reports whether Redis may have lost an idempotency key between two requests.
-func (f *facts) keyForgotten(a, b entry) bool {
-	return slices.ContainsFunc(f.faults, func(fault entry) bool {
-		return fault.Reply != deleting && fault.Reply != trimming && (fault.forgets(a, a.ID, b.Ended) || fault.forgets(b, b.ID, a.Ended))
-	})
-}
-
 // keysAreInOrder asks that orderedGroup handles each record, and before it begins a later one of
 // that key.
 func keysAreInOrder(f *facts) (found []violation) {
 	begun, finished := map[id]entry{}, map[id]int64{}
 	for _, e := range f.all(handled, failed) {
+		if e.Group == pausedGroup {
+			continue
+		}
 		if first, known := begun[e.ID]; !known || e.Began < first.Began {
 			begun[e.ID] = e
 		}

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 	"testing"
@@ -18,6 +19,7 @@ type scene struct {
 func (s *scene) add(e entry) entry {
 	s.clock = s.clock.Add(time.Millisecond)
 	e.Stream, e.Began, e.Ended = s.stream, s.clock.UnixMicro(), s.clock.UnixMicro()+1
+	e.By = cmp.Or(e.By, "keeper.1")
 	s.entries = append(s.entries, e)
 	return e
 }
@@ -30,9 +32,9 @@ func (s *scene) write(e entry) record {
 	}
 	_, e.ID = bounds(s.clock, s.clock)
 	if e.Once != "" {
-		e.What = accepted
+		e.What, e.Payload = accepted, "payload-"+e.Once
 	}
-	s.log = append(s.log, record{ID: s.add(e).ID, Body: e.Body, Key: e.Key})
+	s.log = append(s.log, record{ID: s.add(e).ID, Body: cmp.Or(e.Payload, e.Body), Key: e.Key})
 	return s.log[len(s.log)-1]
 }
 
@@ -53,13 +55,50 @@ func (s *scene) play(steps string) {
 			s.add(entry{What: faulted, Reply: trimming, Since: everything, To: to})
 		}
 	}
+	// repeat is another call with the idempotency key of the first record.
+	repeat := func(e entry) func() {
+		return func() {
+			e.What, e.Once, e.Body, e.Payload = cmp.Or(e.What, accepted), "x", s.clock.String(), cmp.Or(e.Payload, "payload-x")
+			if !e.Mismatch {
+				e.ID = s.log[0].ID
+			}
+			s.add(e)
+		}
+	}
+	byGroup := func(what, group, by string) func() {
+		return func() { s.add(entry{What: what, Group: group, By: by, ID: s.log[0].ID, Body: s.log[0].Body}) }
+	}
+	for _, j := range []job{{By: "keeper", Archive: "file", Fold: 20}, {By: "committer", Archive: "file", Commit: true}, {By: "member"}} {
+		s.add(entry{What: assigned, By: j.By, Job: &j})
+	}
 	for step := range strings.FieldsSeq(steps) {
 		map[string]func(){
-			"append":  func() { s.write(entry{}) },
-			"if-none": func() { s.write(entry{Guarded: true}) },
-			"if1":     func() { s.write(entry{Guarded: true, After: s.log[0].ID}) },
-			"once":    func() { s.write(entry{Once: "x"}) },
-			"repeat1": func() { s.add(entry{What: accepted, Once: "x", Body: "repeat", ID: s.log[0].ID}) },
+			"append":                  func() { s.write(entry{}) },
+			"if-none":                 func() { s.write(entry{Guarded: true}) },
+			"if1":                     func() { s.write(entry{Guarded: true, After: s.log[0].ID}) },
+			"once":                    func() { s.write(entry{Once: "x"}) },
+			"once-without-archive":    func() { s.write(entry{Once: "x", By: "member.1"}) },
+			"learn":                   func() { s.write(entry{Once: "y", By: "member.1"}) },
+			"two-archivers":           func() { s.add(entry{What: assigned, By: "other", Job: &job{Archive: "nodes", Fold: 20}}) },
+			"commit":                  func() { s.write(entry{By: "committer.1"}) },
+			"repeat1":                 repeat(entry{Repeated: true}),
+			"repeat1-as-first":        repeat(entry{}),
+			"other-accepted":          repeat(entry{Repeated: true, Payload: "other"}),
+			"other-rejected":          repeat(entry{What: appended, Mismatch: true, Payload: "other"}),
+			"same-rejected":           repeat(entry{What: appended, Mismatch: true}),
+			"all-repeats":             func() { s.entries[len(s.entries)-1].Repeated = true },
+			"older":                   func() { s.add(entry{What: faulted, Since: s.clock.Add(-2 * time.Second).UnixMicro()}) },
+			"rewind":                  func() { s.add(entry{What: rewound}) },
+			"pause":                   func() { s.add(entry{What: paused}) },
+			"resume":                  func() { s.add(entry{What: resuming}) },
+			"paused1":                 byGroup(handled, pausedGroup, "keeper.1"),
+			"paused1-without-archive": byGroup(handled, pausedGroup, "member.1"),
+			"position1":               about(positioned, 0),
+			"positions1": func() {
+				for _, group := range groupsOf[s.stream] {
+					byGroup(positioned, group, "")()
+				}
+			},
 			"half":    func() { s.write(entry{Count: 2}) },
 			"poison":  func() { s.write(entry{Text: "poison"}) },
 			"reject1": func() { s.add(entry{What: handled, Group: orderedGroup, ID: s.log[0].ID, Body: s.log[0].Body}) },
@@ -91,7 +130,25 @@ func TestRulesOfKeysAndBucket(t *testing.T) {
 		{noForks, keyedStream, "if-none flush if-none", "if-none archive1 flush if-none"},
 		{noForks, keyedStream, "if-none if1 flush gone1", "if-none flush if1 gone1"},
 		{oneID, keyedStream, "once repeat1", "once once"},
-		{oneID, keyedStream, "once flush once", "once delete once"},
+		{oneID, keyedStream, "once flush gone1 once", "once delete gone1 once"},
+		{oneID, keyedStream, "once archive1 flush repeat1", "once archive1 flush once"},
+		{oneID, keyedStream, "once archive1 flush once-without-archive", "once-without-archive archive1 flush once"},
+		{oneID, keyedStream, "once archive1 flush once-without-archive", "once archive1 wait learn flush once-without-archive"},
+		{oneID, keyedStream, "two-archivers once flush once", "once flush once"},
+		{trueRepeats, keyedStream, "once repeat1", "once repeat1-as-first"},
+		{trueRepeats, keyedStream, "once", "once all-repeats"},
+		{samePayload, keyedStream, "once other-rejected", "once other-accepted"},
+		{samePayload, keyedStream, "once repeat1", "once same-rejected"},
+		{keptCommits, "", "append flush gone1", "commit flush gone1"},
+		{keptCommits, "", "append commit archive2", "append commit archive1"},
+		{keptPositions, "", "append handle1 wait flush handle1", "append handle1 position1 wait flush handle1"},
+		{keptPositions, "", "append append handle2 position1 wait flush handle2", "append handle1 position1 wait flush rewind handle1"},
+		{keptPositions, "", "append wait handle1 position1 older handle1", "append handle1 position1 wait older handle1"},
+		{truePositions, "", "append handle1 positions1", "append positions1 handle1"},
+		{truePositions, keyedStream, "append positions1", "append append positions1"},
+		{keptPause, keyedStream, "append pause flush resume paused1", "append pause flush paused1 resume"},
+		{keptPause, keyedStream, "append pause wait flush paused1-without-archive", "append pause flush wait paused1-without-archive"},
+		{everyLetter, keyedStream, "poison reject1 flush", "poison positions1 reject1 flush"},
 		{oneID, keyedStream, "once flush gone1", "once gone1"},
 		{wholeBatches, keyedStream, "pair flush", "half flush"},
 		{wholeBatches, keyedStream, "half trim1", "half append trim2"},

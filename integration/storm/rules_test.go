@@ -9,7 +9,7 @@ import (
 )
 
 // sound is a history in which everything is as it should be. The main stream has five records, one a
-// second, and three of them are archived. Each other stream has one record.
+// second, and three of them are archived. Each other stream has one record, and keyedStream an idempotent one too.
 func sound() []entry {
 	var (
 		h       []entry
@@ -39,7 +39,7 @@ func sound() []entry {
 	for _, j := range []job{
 		{By: "writer", Writers: 1},
 		{By: "member", Groups: groups},
-		{By: "keeper", Archive: "file", Read: true, Writers: 1, Keep: 20},
+		{By: "keeper", Archive: "file", Read: true, Writers: 1, Keep: 20, Fold: 20},
 		{By: "plain", Stream: plainStream, Keep: 20},
 	} {
 		add(entry{What: assigned, By: j.By, Job: &j})
@@ -49,16 +49,29 @@ func sound() []entry {
 	add(entry{What: marked, By: "keeper.1", ID: records[2].ID, To: records[2].ID})
 	add(entry{What: living, Records: records[2:]})
 	add(entry{What: archived, Reply: ok, Records: records[:3]})
-	for stream, group := range map[string]string{plainStream: "a", briefStream: "a", keyedStream: orderedGroup, privateStream: ""} {
+	for _, stream := range []string{plainStream, briefStream, keyedStream, privateStream} {
 		r := record{ID: last.ID, Body: "other", Key: keptKey}
 		logs[stream] = []record{r}
-		add(entry{What: appended, Stream: stream, By: "writer.1", Reply: ok, ID: r.ID, Body: r.Body, Key: r.Key})
-		add(entry{What: handled, Stream: stream, By: "member.1", Group: group, ID: r.ID, Body: r.Body})
+		add(entry{What: appended, Stream: stream, By: "keeper.1", Reply: ok, ID: r.ID, Body: r.Body, Key: r.Key})
+		if stream == keyedStream {
+			r = record{ID: r.ID.Next(), Body: "payload", Key: "idempotent"}
+			logs[stream] = append(logs[stream], r)
+			for _, call := range []string{"first", "repeat"} {
+				add(entry{What: accepted, Stream: stream, By: "keeper.1", Reply: ok, ID: r.ID, Body: call, Key: r.Key, Once: "x", Payload: r.Body, Repeated: call == "repeat"})
+			}
+		}
+		for _, group := range groupsOf[stream] {
+			for _, r := range logs[stream] {
+				add(entry{What: handled, Stream: stream, By: "member.1", Group: group, ID: r.ID, Body: r.Body})
+			}
+		}
 		add(entry{What: marked, Stream: stream, ID: r.ID})
 		add(entry{What: living, Stream: stream})
 		add(entry{What: archived, Stream: stream, Reply: ok, Records: logs[stream]})
 	}
 	add(entry{What: erased, Stream: privateStream, Key: "nothing"})
+	add(entry{What: paused, Stream: keyedStream})
+	add(entry{What: resuming, Stream: keyedStream})
 	for _, read := range lastReads() {
 		read.What, read.By, read.Reply, read.Records = windowed, "keeper.1", ok, logs[read.Stream]
 		add(read)
@@ -66,6 +79,9 @@ func sound() []entry {
 	for _, stream := range archivedStreams {
 		add(entry{What: uploaded, Stream: stream, Reply: ok, Records: logs[stream]})
 		add(entry{What: letters, Stream: stream, Reply: ok})
+		for _, group := range groupsOf[stream] {
+			add(entry{What: positioned, Stream: stream, Group: group, ID: logs[stream][len(logs[stream])-1].ID})
+		}
 	}
 	return h
 }
@@ -132,6 +148,14 @@ var hollow = []struct {
 		h = slices.DeleteFunc(h, func(e entry) bool { return e.What == handled && e.Group == newGroup })
 		return slices.Insert(h, 1, entry{What: startedAtEnd, By: "member-1.9", Group: newGroup, To: lastID, Ended: h[0].Ended})
 	}, everyGroup},
+	{"the positions never advance", func(h []entry) []entry {
+		for i := range h {
+			if h[i].What == positioned {
+				h[i].ID = id{}
+			}
+		}
+		return h
+	}, truePositions},
 }
 
 // rejectsHollow checks that the rules reject each hollow edit of a clean history.
@@ -148,7 +172,7 @@ func rejectsHollow(t *testing.T, clean []entry) {
 func TestNoRulePassesWithoutEvidence(t *testing.T) {
 	t.Parallel()
 	rejectsHollow(t, sound())
-	for _, what := range []string{assigned, marked, living, uploaded, letters, erased, condition} {
+	for _, what := range []string{assigned, marked, living, uploaded, letters, erased, condition, positioned, paused, resuming, accepted} {
 		if judge(without(func(e entry) bool { return e.What == what })(sound())).Broken[evidence] == 0 {
 			t.Errorf("a history without any entry %q passes", what)
 		}
@@ -199,7 +223,7 @@ func TestRules(t *testing.T) {
 		{"a rejected record is there", change(appended, func(e *entry) { e.Reply = rejected }), "a rejected record is not in the log"},
 		{"a record is there twice", change(living, func(e *entry) {
 			e.Records = append(slices.Clone(e.Records), record{ID: e.Records[2].ID.Next(), Body: one.Body})
-		}), single + everyGroup + everyFollower + exactBucket},
+		}), single + everyGroup + truePositions + everyFollower + exactBucket},
 		{"ids go back", change(appended, func(e *entry) { e.Began, e.Ended = e.Began+second+20, e.Ended+second+20 }), "a later append has a higher id"},
 		{"an append stays uncertain without the archive", change(appended, func(e *entry) { e.Reply = uncertain }), ""},
 		{"an append stays uncertain with the archive", change(appended, func(e *entry) { e.Reply, e.By = uncertain, "keeper.1" }), knownOutcome},
@@ -228,6 +252,9 @@ func TestRules(t *testing.T) {
 			first(h, startedAtEnd).By = "member.2"
 			return then(flush)(h)
 		}, ""},
+		{"a new group begins again although the archive had its position", func(h []entry) []entry {
+			return slices.Insert(then(flush)(h), 1, entry{What: positioned, Group: newGroup, Ended: one.Ended})
+		}, everyGroup},
 		{"a good record is a dead letter", then(entry{What: letters, Reply: ok, Records: []record{{Body: one.Body}}}), everyLetter},
 		{"without an archive, a record is skipped", then(in(plainStream, gone("plain.1"))), withoutArchive},
 		{"without an archive, a skip is reported", then(in(plainStream, gone("plain.1")), entry{What: lost, Stream: plainStream, By: "plain.1", Group: "a", To: hole, Began: 5 * second}), ""},

@@ -40,7 +40,7 @@ func shuffled(list []fault, random *rand.Rand) []fault {
 // scheduleOf returns the schedule of a seed. machine has no plan.
 func (o options) scheduleOf(seed uint64, machine setup) (*schedule, error) {
 	random := rand.New(rand.NewPCG(seed, 1))
-	machine.plan = planOf(seed)
+	machine.plan = o.planOf(seed)
 	s := &schedule{
 		common: deck{all: o.possible(faults, machine), random: random},
 		aimed:  deck{all: o.possible(aimed, machine), random: random},
@@ -89,7 +89,7 @@ func (o options) deal(machine setup) map[uint64][]fault {
 	for _, f := range allKinds() {
 		var able []uint64
 		for seed := o.seed; seed < o.seed+o.seeds; seed++ {
-			machine.plan = planOf(seed)
+			machine.plan = o.planOf(seed)
 			if len(o.possible([]fault{f}, machine)) > 0 {
 				able = append(able, seed)
 			}

@@ -31,11 +31,14 @@ type job struct {
 	// Archive is "file:PATH", the addresses of the nodes, or "" for none.
 	Archive string
 	Bucket  string
+	// Dir is set for the worker in which the stand-in lives. It is the directory for embedded.Start.
+	Dir string
 	// Writers is how many goroutines append. With Keep the worker trims to the newest Keep
-	// records, and with Fold it archives once Fold records have gathered.
+	// records, and with Fold it archives once Fold records have gathered. With Commit it archives at once.
 	Writers int
 	Keep    int64
 	Fold    int
+	Commit  bool
 	// Groups are the consumer groups it is a member of.
 	Groups []string
 	// Read makes it follow the log behind After, and read windows.
@@ -43,13 +46,16 @@ type job struct {
 	After id `json:",omitzero"`
 	// HTTP is the address at which it serves its streams, if it has the archive.
 	HTTP string
-	// Erase makes it erase keys. With Backup it also backs up, and restores into that directory.
+	// Erase makes it erase keys, and pause pausedGroup. With Backup it also backs up, and restores into that directory.
 	Erase  bool
 	Backup string
 }
 
 // consumesLog reports whether the worker is a member of the groups of the archived streams.
 func (j job) consumesLog() bool { return j.Stream == "" && len(j.Groups) > 0 }
+
+// commits reports whether the worker's appends to a stream wait for the archive.
+func (j job) commits(stream string) bool { return j.Commit || j.Fold > 0 && stream == briefStream }
 
 // streams returns the streams that the worker opens.
 func (j job) streams() []string {
@@ -127,6 +133,7 @@ func runWorker(text string) error {
 				stopWriting()
 				w.writing.Wait()
 				w.resolveAgain(ctx)
+				w.resumeGroup(ctx)
 				w.say(entry{What: quiet})
 			case stopped:
 				w.stop(ctx)
@@ -199,6 +206,7 @@ func (w *worker) start(ctx, write context.Context) {
 	}
 	if w.Erase {
 		w.writing.Go(func() { w.eraseKeys(write) })
+		go w.pauseGroup(ctx)
 	}
 	if w.Erase || w.Read {
 		go w.followPrivate(ctx)
@@ -308,7 +316,7 @@ func (w *worker) resolved(ctx context.Context, e entry) entry {
 		call, cancel := context.WithTimeout(ctx, 30*time.Second)
 		defer cancel()
 		reply, err := w.sys.resolve(call, e.Stream, e.ID)
-		e.Reply, e.Text = reply, "resolved: "+text(err)
+		e.Reply, e.Resolved, e.Text = reply, true, "resolved: "+text(err)
 	}
 	return e
 }
@@ -412,6 +420,7 @@ func lastReads() []entry {
 	reads := []entry{
 		{Way: byRead},
 		{Stream: briefStream, Way: byRead},
+		{Stream: keyedStream, Way: byRead},
 		{Stream: keyedStream, Way: byReverse},
 		{Stream: keyedStream, Way: byGet},
 		{Stream: privateStream, Way: byRead, Key: keptKey},

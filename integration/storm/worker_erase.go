@@ -57,17 +57,12 @@ func (w *worker) eraseKeys(ctx context.Context) {
 // erase repeats the erasure of a key until it succeeds, as the manual says.
 func (w *worker) erase(ctx context.Context, key string) {
 	w.say(entry{What: erasing, Stream: privateStream, Key: key})
-	for ; ; pause(ctx, 300*time.Millisecond) {
-		began := now()
-		call, cancel := context.WithTimeout(ctx, 20*time.Second)
-		err := w.sys.erase(call, key)
-		cancel()
-		if err == nil {
-			w.say(entry{What: erased, Stream: privateStream, Key: key, Began: began})
-			return
-		}
-		w.say(entry{What: noted, Text: "erase: " + err.Error()})
-	}
+	var began int64
+	w.repeat(ctx, "erase", func(ctx context.Context) error {
+		began = now()
+		return w.sys.erase(ctx, key)
+	})
+	w.say(entry{What: erased, Stream: privateStream, Key: key, Began: began})
 }
 
 // backUp makes a backup. It reports the records of keyedStream in it, and the written records whose

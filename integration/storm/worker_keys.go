@@ -46,9 +46,8 @@ func (w *worker) race(ctx context.Context, caller int) {
 		n := nextRound(calls)
 		e := entry{Stream: keyedStream, Key: keyOfRound(n), Body: fmt.Sprintf("%s/%d/%d", w.By, caller, n%1e6), Count: 1 + rand.IntN(3)}
 		switch {
-		case n%4 == 0: // the same request from all, or the repeat of one of the last seconds
-			n -= 4 * rand.Int64N(2) * rand.Int64N(10)
-			e.Key, e.Once = freeKey(n), fmt.Sprint("once-", n)
+		case n%4 == 0:
+			e = idempotent(e, n)
 		case n%4 == 2:
 			e.Key = freeKey(n)
 		case w.Archive != "":
@@ -65,6 +64,20 @@ func (w *worker) race(ctx context.Context, caller int) {
 			last[e.Key], done = reply.ID, ctx.Err() != nil
 		}
 	}
+}
+
+// idempotent returns a request with the idempotency key of round n, which all processes send. Or it repeats one of
+// the last 6 seconds, or of the last 30. One repeat in five has other records.
+func idempotent(e entry, n int64) entry {
+	back := []int64{0, 0, 1 + rand.Int64N(10), 1 + rand.Int64N(50)}[rand.IntN(4)]
+	n -= 4 * back
+	e.Key, e.Count = freeKey(n), 1+int(n%3)
+	e.Once = fmt.Sprint("once-", n)
+	e.Payload = e.Once
+	if back > 0 && rand.IntN(5) == 0 {
+		e.Payload += "-other"
+	}
+	return e
 }
 
 // request sends an atomic append. It is recorded first, because the process may not see the reply.
@@ -116,15 +129,20 @@ func (w *worker) readKeys(ctx context.Context) {
 			w.read(ctx, entry{Stream: keyedStream, Way: anyWholeWay(), Key: freeKey(n), To: lastID})
 		case 5:
 			w.read(ctx, entry{Stream: keyedStream, Way: anyWholeWay(), Key: keyOfRound(n - rand.Int64N(200)), To: lastID})
+		case 7: // the next round has idempotency keys
+			if mark, err := w.sys.mark(ctx, keyedStream); err == nil {
+				w.read(ctx, entry{Stream: keyedStream, Way: []string{byFollow, byLongPoll}[rand.IntN(2)], After: mark.ID})
+			}
 		}
 	}
 }
 
-// watchArchive reports the watermarks of all streams, also while Redis is away.
+// watchArchive reports the watermarks and the positions of all streams, also while Redis is away.
 func (w *worker) watchArchive(ctx context.Context) {
 	for ; ctx.Err() == nil; pause(ctx, 250*time.Millisecond) {
 		call, cancel := context.WithTimeout(ctx, 3*time.Second)
 		w.sayMarks(call)
+		w.sayPositions(call)
 		cancel()
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"fmt"
 	"maps"
 	"net"
+	"path/filepath"
 	"slices"
 	"sync"
 	"testing"
@@ -203,13 +204,21 @@ func (p *Proxy) accept() {
 			_ = client.Close()
 			continue
 		}
-		server, err := net.Dial("tcp", target)
+		server, err := dial(target)
 		if err != nil {
 			_ = client.Close()
 			continue
 		}
 		p.start(&pipe{p: p, client: client, server: server})
 	}
+}
+
+// dial connects to a target, which is "HOST:PORT" or the absolute path of a Unix socket.
+func dial(target string) (net.Conn, error) {
+	if filepath.IsAbs(target) {
+		return net.Dial("unix", target)
+	}
+	return net.Dial("tcp", target)
 }
 
 func (p *Proxy) start(c *pipe) {

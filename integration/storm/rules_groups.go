@@ -1,0 +1,257 @@
+package main
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"sort"
+)
+
+// These rules judge the groups: what they get, what they get again, and what the archive keeps of them.
+
+// restoreTime is how long the processes may need to bring the groups back after a loss.
+const restoreTime = 6 * second
+
+// groupsGetAll asks that each group gets the whole log. newGroup may skip what precedes its creation.
+func groupsGetAll(f *facts) (found []violation) {
+	starts := f.all(startedAtEnd)
+	for _, group := range groupsOf[f.stream] {
+		for _, r := range f.log {
+			if given := f.given[group][r.ID]; len(given) > 0 && given[0].Body == r.Body {
+				continue
+			}
+			if group != newGroup || !f.precedesStart(starts, r) {
+				found = append(found, violation{id: r.ID, body: r.Body, at: f.end(), text: "group " + group + " was not given it"})
+			}
+		}
+	}
+	return found
+}
+
+func (f *facts) precedesStart(starts []entry, r record) bool {
+	return slices.ContainsFunc(starts, func(start entry) bool { return f.startSkips(start, r) })
+}
+
+// startSkips reports whether the creation of newGroup explains that it lacks a record. The group is created when its
+// member starts for the first time, or after Redis has lost it before the archive had its position.
+func (f *facts) startSkips(start entry, r record) bool {
+	e, _ := f.appendOf(r)
+	if start.To.Less(r.ID) || start.Ended < e.Began {
+		return false
+	}
+	const backlog = 10 * second
+	loss, lost := f.lastLoss(start.Ended)
+	if !lost {
+		return start.By == owner(start.By)+".1" && !f.hadTime(start.By, backlog, f.entries[0].Ended, start.Ended)
+	}
+	_, stored := f.positionBefore(newGroup, loss.Began)
+	return !stored && !f.hadTime(start.By, backlog, loss.Ended, start.Ended) && !f.hadTime(start.By, backlog, e.Ended, loss.Began)
+}
+
+// lastLoss returns the last fault that began before a moment, and in which Redis may have lost data.
+func (f *facts) lastLoss(moment int64) (loss entry, ok bool) {
+	for _, fault := range slices.Backward(f.faults) {
+		if fault.Since != 0 && fault.Began < moment {
+			return fault, true
+		}
+	}
+	return entry{}, false
+}
+
+// positionBefore returns the last position of a group that the archive was seen to have before a moment.
+func (f *facts) positionBefore(group string, moment int64) (position entry, ok bool) {
+	seen := f.positions[group]
+	n := sort.Search(len(seen), func(i int) bool { return moment <= seen[i].Ended })
+	if n == 0 {
+		return entry{}, false
+	}
+	return seen[n-1], true
+}
+
+// covers reports whether a position says that its group has finished a record.
+func (e entry) covers(at id) bool { return !e.ID.Less(at) && !slices.Contains(e.Unfinished, at) }
+
+// positionsAreTrue asks that a position never covers a record that its group has not finished, and that it covers
+// the whole log after the last repair.
+func positionsAreTrue(f *facts) (found []violation) {
+	starts := f.all(startedAtEnd)
+	for _, group := range groupsOf[f.stream] {
+		seen := f.positions[group]
+		last, _ := f.positionBefore(group, f.end()+1)
+		for _, r := range f.log {
+			if !last.covers(r.ID) {
+				found = append(found, violation{id: r.ID, body: r.Body, at: f.end(), text: "the last position of group " + group + " does not cover it"})
+			}
+			for len(seen) > 0 && seen[0].ID.Less(r.ID) {
+				seen = seen[1:]
+			}
+			given := f.given[group][r.ID]
+			if len(given) == 0 || group == newGroup && f.precedesStart(starts, r) {
+				continue // groupsGetAll judges it
+			}
+			if early, ok := coveredBefore(seen, r.ID, given[0].Ended); ok {
+				found = append(found, violation{id: r.ID, body: r.Body, at: early.Ended, text: "it was not finished yet: " + early.String()})
+			}
+		}
+	}
+	return found
+}
+
+// coveredBefore returns the first position that covers a record, if it was seen before a moment.
+func coveredBefore(positions []entry, at id, moment int64) (position entry, ok bool) {
+	for _, p := range positions {
+		if moment <= p.Ended {
+			break
+		}
+		if p.covers(at) {
+			return p, true
+		}
+	}
+	return entry{}, false
+}
+
+// repeatsHaveCauses asks for a trouble near each repeat.
+func repeatsHaveCauses(f *facts) (found []violation) {
+	for _, again := range f.needlessRepeats() {
+		if !f.finishedBeforeLoss(again) {
+			found = append(found, violation{id: again.ID, body: again.Body, at: again.Ended, text: fmt.Sprintf("group %s was given it again, and no fault explains that", again.Group)})
+		}
+	}
+	return found
+}
+
+// finishedStaysFinished asks that a loss repeats nothing that the last position in the archive was seen to cover.
+// That bound needs no clock. positionsAreTrue and awaitPositions ask that the positions advance.
+func finishedStaysFinished(f *facts) (found []violation) {
+	for _, again := range f.needlessRepeats() {
+		if f.finishedBeforeLoss(again) {
+			found = append(found, violation{id: again.ID, body: again.Body, at: again.Ended, text: fmt.Sprintf("group %s was given it again, although the archive had a later position", again.Group)})
+		}
+	}
+	return found
+}
+
+// finishedBeforeLoss reports whether the position of a group covered a record before the last loss.
+func (f *facts) finishedBeforeLoss(again entry) bool {
+	loss, lost := f.lastLoss(again.Ended)
+	position, _ := f.positionBefore(again.Group, loss.Began)
+	return lost && position.covers(again.ID)
+}
+
+// needlessRepeats returns the repeats that no trouble explains.
+func (f *facts) needlessRepeats() (needless []entry) {
+	returns := f.all(restored)
+	for _, group := range groupsOf[f.stream] {
+		explained := make([]int, len(f.troubles))
+		for _, at := range slices.SortedFunc(maps.Keys(f.given[group]), id.Compare) {
+			given := f.given[group][at]
+			for i, again := range given[1:] {
+				first := given[i]
+				if f.inOlderData(first, again, returns) {
+					continue
+				}
+				if !f.finishedBeforeLoss(again) && (f.forgotten(first, again) || f.rewoundOver(first, again)) {
+					continue
+				}
+				if !f.interrupted(first, again, explained) {
+					needless = append(needless, again)
+				}
+			}
+		}
+	}
+	return needless
+}
+
+// interrupted reports whether one of two members had a trouble while a record was not acknowledged. It counts the
+// repeat in explained. One trouble explains the records in the handlers, and up to two prefetched pages. A clean stop
+// explains nothing.
+func (f *facts) interrupted(first, again entry, explained []int) bool {
+	for i, d := range f.troubles {
+		near := d.from-afterEffects < first.Ended && first.Began < d.to+afterEffects && d.from < again.Ended
+		if near && !d.clean && explained[i] < 3*batch && (f.reaches(d, first.By) || f.reaches(d, again.By)) {
+			explained[i]++
+			return true
+		}
+	}
+	return false
+}
+
+// precedes reports whether a loss can be the cause of a repeat: it came before the repeat, and not long before
+// the first delivery. A member that comes back some seconds later moves the group back to what it had not finished.
+func (f *facts) precedes(loss, first, again entry) bool {
+	return loss.Since != 0 && loss.Began <= again.Ended && !f.hadTime(again.By, restoreTime, loss.Ended, first.Ended)
+}
+
+// forgotten reports whether Redis may have lost the acknowledgement of a record, or the position of its group.
+func (f *facts) forgotten(first, again entry) bool {
+	return slices.ContainsFunc(f.faults, func(fault entry) bool {
+		return f.precedes(fault, first, again) && (f.stream != plainStream || fault.Since <= first.Ended+second)
+	})
+}
+
+// inOlderData reports whether the last loss has left older data in Redis, in which a record is not acknowledged or
+// not archived. Members continue with that data until a process with the archive has noticed the loss.
+func (f *facts) inOlderData(first, again entry, returns []entry) bool {
+	loss, _ := f.lastLoss(again.Ended)
+	if loss.Since <= everything || !f.precedes(loss, first, again) {
+		return false
+	}
+	return loss.Since <= first.Ended+second || slices.ContainsFunc(returns, func(r entry) bool {
+		return loss.Began < r.Ended && r.Ended <= loss.Ended && r.To.Less(first.ID)
+	})
+}
+
+// rewoundOver reports whether a rewind with a cause explains a repeat.
+func (f *facts) rewoundOver(first, again entry) bool {
+	return slices.ContainsFunc(f.rewinds, func(r entry) bool {
+		return r.After.Less(first.ID) && first.Began < r.Ended+afterEffects && r.Ended < again.Ended+afterEffects && f.explainsRewind(r)
+	})
+}
+
+// explainsRewind reports whether a process with the archive had a trouble before a rewind. If an archiver
+// cannot publish a stored run, its successor moves the groups back.
+func (f *facts) explainsRewind(r entry) bool {
+	return slices.ContainsFunc(f.troubles, func(d trouble) bool {
+		archiving := d.hits == "" || d.hits == theArchive || f.hasArchive(d.hits)
+		return archiving && d.from < r.Ended && !f.hadTime(r.By, 6*second, d.to, r.Ended)
+	})
+}
+
+func (f *facts) repeats(group string) (n int) {
+	for _, given := range f.given[group] {
+		n += len(given) - 1
+	}
+	return n
+}
+
+// pauseHolds asks that no member of pausedGroup begins a record during the pause. groupsGetAll asks for
+// the records afterwards.
+func pauseHolds(f *facts) (found []violation) {
+	for _, begin := range f.all(paused) {
+		end := f.end()
+		for _, e := range f.all(resuming) {
+			end = min(end, e.Ended)
+		}
+		for _, e := range f.all(handled) {
+			if e.Group == pausedGroup && begin.Ended < e.Began && e.Began < end && !f.unawareOfPause(begin, e) {
+				found = append(found, violation{id: e.ID, body: e.Body, at: e.Ended, text: e.By + " has handled it during the pause"})
+			}
+		}
+	}
+	return found
+}
+
+// unawareOfPause reports whether a member without the archive may not have known of the pause. It had no time since
+// the pause began, or since a loss. Or no process with the archive had time to bring the pause back.
+func (f *facts) unawareOfPause(begin, e entry) bool {
+	if f.hasArchive(e.By) {
+		return false
+	}
+	since := begin.Ended
+	if loss, lost := f.lastLoss(e.Began); lost {
+		since = loss.Ended
+	}
+	return slices.ContainsFunc(f.workers(func(j job) bool { return j.Fold > 0 || j.By == owner(e.By) }), func(name string) bool {
+		return !f.hadTime(name, restoreTime, since, e.Began)
+	})
+}

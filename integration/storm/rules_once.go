@@ -1,0 +1,173 @@
+package main
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+)
+
+// These rules judge the appends with an idempotency key. Many calls send the same records, the payload.
+
+// payloadsOf returns facts.payloads.
+func payloadsOf(requests map[string]entry) map[string]entry {
+	payloads := map[string]entry{}
+	for _, e := range requests {
+		if e.Once == "" || e.Mismatch || e.Repeated {
+			continue
+		}
+		if other, known := payloads[e.Payload]; known {
+			e.Began, e.Ended = min(e.Began, other.Began), max(e.Ended, other.Ended)
+		}
+		e.Body = e.Payload
+		payloads[e.Payload] = e
+	}
+	return payloads
+}
+
+// isIdempotent reports whether the append of a record had an idempotency key.
+func (f *facts) isIdempotent(r record) bool { return f.requestOf(r.Body).Once != "" }
+
+// idempotentCalls returns the calls with each idempotency key, the older keys and the earlier replies first.
+func (f *facts) idempotentCalls() (all [][]entry) {
+	byKey := map[string][]entry{}
+	for _, e := range f.requests {
+		if e.Once != "" {
+			byKey[e.Once] = append(byKey[e.Once], e)
+		}
+	}
+	for _, once := range slices.Sorted(maps.Keys(byKey)) {
+		slices.SortFunc(byKey[once], func(a, b entry) int { return cmp.Compare(a.Ended, b.Ended) })
+		all = append(all, byKey[once])
+	}
+	return all
+}
+
+// mayHaveWritten reports whether a call may have written its payload at an id, by its own reply.
+func (e entry) mayHaveWritten(at id) bool {
+	return e.What == requested || e.ID == at && !e.Repeated
+}
+
+// writesOf returns an entry for each id that the calls of one key have got, in a reply or in the log. Its times hold
+// the write. By is a process that may have written it: one without the archive, if there is one.
+func (f *facts) writesOf(calls []entry) (writes []entry) {
+	ids := map[id]entry{}
+	for _, e := range slices.Backward(calls) {
+		for _, at := range f.at[e.Payload] {
+			ids[at] = f.requestOf(e.Payload)
+		}
+	}
+	for _, e := range slices.Backward(calls) {
+		if e.What == accepted {
+			ids[e.ID] = e
+		}
+	}
+	for _, at := range slices.SortedFunc(maps.Keys(ids), id.Compare) {
+		w := entry{ID: at, Once: calls[0].Once, Began: ids[at].Began, Ended: ids[at].Ended}
+		for _, e := range calls {
+			if !e.mayHaveWritten(at) {
+				continue
+			}
+			w.Began = min(w.Began, e.Began)
+			if w.By == "" || !f.hasArchive(e.By) {
+				w.By = e.By
+			}
+		}
+		writes = append(writes, w)
+	}
+	return writes
+}
+
+// repeatsWriteNothing asks that the calls with one idempotency key have one id, in their replies and in the log.
+func repeatsWriteNothing(f *facts) (found []violation) {
+	for _, calls := range f.idempotentCalls() {
+		writes := f.writesOf(calls)
+		for n, w := range writes {
+			v := violation{id: w.ID, body: w.Once, at: w.Ended}
+			other := slices.IndexFunc(writes[:n], func(other entry) bool { return !f.keyForgotten(other, w) && !f.keyForgotten(w, other) })
+			switch {
+			case other >= 0:
+				v.text = "the same idempotency key has the id " + writes[other].ID.Entry()
+			case f.in[w.ID] == "" && !f.mayBeLost(w), f.in[w.ID] != "" && f.requestOf(f.in[w.ID]).Once != w.Once:
+				v.text = fmt.Sprintf("it was acknowledged, and there is %q", f.in[w.ID])
+			default:
+				continue
+			}
+			found = append(found, v)
+		}
+	}
+	return found
+}
+
+// keyForgotten reports whether a loss explains a second write with the same idempotency key: the first record was
+// lost, or another process was still archiving it. Or the second writer cannot know that the stream has an archive.
+func (f *facts) keyForgotten(first, second entry) bool {
+	archivers := f.workers(func(j job) bool { return j.Fold > 0 })
+	return slices.ContainsFunc(f.faults, func(fault entry) bool {
+		if !fault.losesKeys() || !fault.forgets(first, first.ID, second.Ended) {
+			return false
+		}
+		inFlight := len(archivers) > 1 && !f.archivedBefore(first.ID, fault.Ended)
+		return f.in[first.ID] == "" || inFlight || fault.wipes() && !f.knowsArchive(second.By, fault.Began)
+	})
+}
+
+// knowsArchive reports whether a process has the archive, or had learnt by a moment that another one has it. It learns
+// that if it sends a new idempotency key after a restore of the keys.
+func (f *facts) knowsArchive(by string, moment int64) bool {
+	return f.hasArchive(by) || slices.ContainsFunc(f.all(accepted), func(e entry) bool {
+		if e.By != by || e.Repeated || e.Resolved || moment < e.Ended {
+			return false
+		}
+		loss, _ := f.lastLoss(e.Ended)
+		return f.hadTime(by, restoreTime, max(loss.Ended, f.entries[0].Ended), e.Began)
+	})
+}
+
+// losesKeys reports whether Redis may lose more than records in a fault.
+func (e entry) losesKeys() bool { return e.Since != 0 && e.Reply != deleting && e.Reply != trimming }
+
+// wipes reports whether Redis loses all its keys in a fault.
+func (e entry) wipes() bool { return e.losesKeys() && e.Since == everything }
+
+// repeatsSaySo asks that each id has one call that wrote it, and that all other calls say that they are repeats.
+// The reply of Resolve does not say which it was.
+func repeatsSaySo(f *facts) (found []violation) {
+	for _, calls := range f.idempotentCalls() {
+		for _, w := range f.writesOf(calls) {
+			firsts := slices.DeleteFunc(slices.Clone(calls), func(e entry) bool { return e.What != accepted || e.ID != w.ID || e.Repeated || e.Resolved })
+			v := violation{id: w.ID, body: w.Once, at: w.Ended}
+			switch {
+			case len(firsts) > 1:
+				v.text = fmt.Sprintf("%s and %s both say that they have written it", firsts[0].Body, firsts[1].Body)
+			case w.By == "":
+				v.text = "no call says that it may have written it"
+			default:
+				continue
+			}
+			found = append(found, v)
+		}
+	}
+	return found
+}
+
+// mismatchesAreRejected asks that an acknowledged call has its own records at its id, and that a call is
+// rejected as a mismatch only after a call with other records.
+func mismatchesAreRejected(f *facts) (found []violation) {
+	for _, calls := range f.idempotentCalls() {
+		for _, e := range calls {
+			v := violation{id: e.ID, body: e.Once, at: e.Ended}
+			differs := func(other entry) bool { return other.Payload != e.Payload && !other.Mismatch && other.Began < e.Ended }
+			switch {
+			case e.What == accepted && f.in[e.ID] != "" && f.in[e.ID] != e.Payload:
+				v.text = fmt.Sprintf("%s was acknowledged with %q, and there is %q", e.Body, e.Payload, f.in[e.ID])
+			case e.Mismatch && !slices.ContainsFunc(calls, differs):
+				v.text = e.Body + " was rejected, and no call had sent other records"
+			default:
+				continue
+			}
+			found = append(found, v)
+		}
+	}
+	return found
+}
