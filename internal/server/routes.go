@@ -13,6 +13,7 @@ import (
 	"github.com/evtlog/evtlog/internal/backup"
 	"github.com/evtlog/evtlog/internal/httpio"
 	"github.com/evtlog/evtlog/internal/logfile"
+	"github.com/evtlog/evtlog/runtime"
 )
 
 const (
@@ -108,19 +109,29 @@ func (s *Server) checkBucketOfBackup(file *logfile.Volume) error {
 	return err
 }
 
-// flush waits until the present records of all streams are archived. A stream that fails does not
-// end the wait for the others.
+// flush archives the present records, dead letters and positions of all streams. A stream that fails
+// does not end the wait for the others.
 func (s *Server) flush(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, flushTimeout)
 	defer cancel()
 	var errs []error
 	for _, cfg := range s.cfg.Streams {
-		stream := s.rt.Stream(cfg.Name)
-		info, err := stream.Info(ctx)
-		if err == nil && !cfg.ReadOnly && !info.Newest.IsZero() {
-			err = stream.WaitArchived(ctx, info.Newest)
+		if !cfg.ReadOnly {
+			errs = append(errs, flushStream(ctx, s.rt.Stream(cfg.Name)))
 		}
-		errs = append(errs, err)
 	}
 	return errors.Join(errs...)
+}
+
+func flushStream(ctx context.Context, stream *runtime.Stream) error {
+	info, err := stream.Info(ctx)
+	if err != nil {
+		return err
+	}
+	if !info.Newest.IsZero() { // unlike a sweep, this waits out a short failure
+		if err := stream.WaitArchived(ctx, info.Newest); err != nil {
+			return err
+		}
+	}
+	return errors.Join(stream.Dead().Sweep(ctx), stream.Sweep(ctx))
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -34,11 +35,9 @@ func (c *BucketCheck) Run(ctx context.Context, a archive.Archive, stream evtlog.
 	if at := c.outage.Load(); a == nil || at != nil && time.Since(*at) < checkPause {
 		return nil
 	}
-	limited, cancel := context.WithTimeout(ctx, checkTimeout)
-	defer cancel()
-	err := checkBucket(limited, a, stream)
+	err := checkBucket(ctx, a, stream)
 	if err == nil {
-		err = checkBucket(limited, a, stream.Dead())
+		err = checkBucket(ctx, a, stream.Dead())
 	}
 	if err == nil || errors.Is(err, evtlog.ErrUnreachable) {
 		return err
@@ -50,7 +49,9 @@ func (c *BucketCheck) Run(ctx context.Context, a archive.Archive, stream evtlog.
 }
 
 func checkBucket(ctx context.Context, a archive.Archive, stream evtlog.StreamName) error {
-	f, err := a.Floor(ctx, stream)
+	limited, cancel := context.WithTimeout(ctx, checkTimeout)
+	defer cancel()
+	f, err := a.Floor(limited, stream)
 	if err != nil {
 		return err
 	}
@@ -62,6 +63,9 @@ func checkBucket(ctx context.Context, a archive.Archive, stream evtlog.StreamNam
 	if !ok {
 		return &evtlog.UnreachableError{Stream: stream, After: f.Deleted, To: needed,
 			Reason: "they were moved to a bucket, and the archive has none now; give it that bucket, as archive.bucket or with history.New"}
+	}
+	if strings.Contains(b.Location(), "://") { // a directory always replies, however slow the machine is
+		ctx = limited
 	}
 	last, err := b.Uploaded(ctx, stream)
 	if err != nil || !last.Less(needed) {
