@@ -27,6 +27,8 @@ const (
 	lost         = "lost"      // an event: records are gone
 	startedAtEnd = "at end"    // an event: a group was created after the record To
 	rewound      = "rewound"   // an event: the groups get the records above After again
+	putBack      = "put back"  // an event: a group was put at its position from the archive
+	recreated    = "recreated" // an event: a member has created its lost group again, behind the record After
 	positioned   = "position"  // the archive says that a group has finished all records up to ID, except for Unfinished
 	paused       = "paused"    // Pause has returned without an error
 	resuming     = "resuming"  // the pause is about to end

@@ -143,6 +143,7 @@ func (f *facts) needlessRepeats() (needless []entry) {
 	returns := f.all(restored)
 	for _, group := range groupsOf[f.stream] {
 		explained := make([]int, len(f.troubles))
+		early := f.earlyReadsOf(group)
 		for _, at := range slices.SortedFunc(maps.Keys(f.given[group]), id.Compare) {
 			given := f.given[group][at]
 			for i, again := range given[1:] {
@@ -153,13 +154,57 @@ func (f *facts) needlessRepeats() (needless []entry) {
 				if !f.finishedBeforeLoss(again) && (f.forgotten(first, again) || f.rewoundOver(first, again)) {
 					continue
 				}
-				if !f.interrupted(first, again, explained) {
+				if !early.explain(again) && !f.interrupted(first, again, explained) {
 					needless = append(needless, again)
 				}
 			}
 		}
 	}
 	return needless
+}
+
+// earlyReads explains the repeats of one group that members without the archive cause: after a loss they continue,
+// or create the group again, before it is put back.
+type earlyReads struct {
+	*facts
+	// events are those of the group: putBack and recreated.
+	events []entry
+	// prefetched counts the repeats of each member after an event putBack.
+	prefetched map[memberAt]int
+}
+
+type memberAt struct {
+	by     string
+	moment int64
+}
+
+func (f *facts) earlyReadsOf(group string) earlyReads {
+	events := slices.DeleteFunc(f.all(putBack, recreated), func(e entry) bool { return e.Group != group })
+	return earlyReads{facts: f, events: events, prefetched: map[memberAt]int{}}
+}
+
+// explain reports whether a member had read a record before its group was put back. If the group was not put back
+// since the loss, the record has to be one that the member that has created the group again had not passed.
+func (r earlyReads) explain(again entry) bool {
+	loss, lost := r.lastLoss(again.Ended)
+	if !lost {
+		return false
+	}
+	since := slices.DeleteFunc(slices.Clone(r.events), func(e entry) bool { return e.Ended < loss.Began })
+	i := slices.IndexFunc(since, func(e entry) bool { return e.What == putBack })
+	if i < 0 {
+		return slices.ContainsFunc(since, func(e entry) bool { return !r.hasArchive(e.By) && e.After.Less(again.ID) && e.Ended < again.Ended })
+	}
+	back := since[i]
+	switch {
+	case r.hasArchive(again.By) || r.hadTime(again.By, afterEffects, back.Ended, again.Began):
+		return false
+	case again.Began < back.Ended:
+		return true
+	}
+	member := memberAt{again.By, back.Ended}
+	r.prefetched[member]++
+	return r.prefetched[member] <= 3*batch
 }
 
 // interrupted reports whether one of two members had a trouble while a record was not acknowledged. It counts the

@@ -94,6 +94,9 @@ func (s *scene) play(steps string) {
 			"paused1":                 byGroup(handled, pausedGroup, "keeper.1"),
 			"paused1-without-archive": byGroup(handled, pausedGroup, "member.1"),
 			"position1":               about(positioned, 0),
+			"handle1-without-archive": byGroup(handled, "a", "member.1"),
+			"put-back":                func() { s.add(entry{What: putBack, Group: "a"}) },
+			"recreate":                func() { s.add(entry{What: recreated, Group: "a", By: "member.1"}) },
 			"positions1": func() {
 				for _, group := range groupsOf[s.stream] {
 					byGroup(positioned, group, "")()
@@ -144,6 +147,9 @@ func TestRulesOfKeysAndBucket(t *testing.T) {
 		{keptPositions, "", "append handle1 wait flush handle1", "append handle1 position1 wait flush handle1"},
 		{keptPositions, "", "append append handle2 position1 wait flush handle2", "append handle1 position1 wait flush rewind handle1"},
 		{keptPositions, "", "append wait handle1 position1 older handle1", "append handle1 position1 wait older handle1"},
+		{keptPositions, "", "append handle1 position1 wait flush handle1-without-archive put-back", "append handle1 position1 wait flush handle1 put-back"},
+		{keptPositions, "", "append handle1 position1 wait flush put-back handle1-without-archive", "append handle1 position1 wait flush put-back wait handle1-without-archive"},
+		{keptPositions, "", "append handle1 position1 wait delete recreate handle1", "append handle1 position1 wait flush handle1-without-archive"},
 		{truePositions, "", "append handle1 positions1", "append positions1 handle1"},
 		{truePositions, keyedStream, "append positions1", "append append positions1"},
 		{keptPause, keyedStream, "append pause flush resume paused1", "append pause flush paused1 resume"},
