@@ -27,6 +27,8 @@ type Consumer struct {
 // The stream may be ReadOnly and lack its archive: a process that writes or consumes it with the
 // archive fetches trimmed records for all groups.
 //
+// If Redis is new, or has restarted, a member that has the archive joins only once the archive has replied.
+//
 // If the stream has never had a record, its name may be misspelt, and a warning is logged: at once
 // for a ReadOnly stream, else after 30 seconds.
 func (g *Group) Consume(ctx context.Context, handler evtlog.Handler, cfg ConsumerConfig) (*Consumer, error) {
@@ -109,7 +111,7 @@ func (g *Group) warnIfEmpty(ctx context.Context) {
 }
 
 // ServeLateGroups makes this process fetch trimmed records from the archive for all groups of the
-// stream, until it closes. A process that writes or consumes the stream does that anyway: call it on a
+// stream, and store their positions, until it closes. A process that writes or consumes the stream does that anyway: call it on a
 // ReadOnly stream whose groups must catch up while no such process runs. Without an archive it does nothing.
 func (s *Stream) ServeLateGroups(ctx context.Context) error {
 	if s.archiver == nil {

@@ -13,6 +13,10 @@ import (
 // Group is a consumer group of a stream. Its members, in any number of processes, share the
 // records. The methods act on the group in Redis, and so on all of its members. Except for Consume,
 // Resume, DeadLetters and Drop, they return [evtlog.ErrNoGroup] if the group does not exist.
+//
+// With an archive, the group survives the loss of Redis. Pause, Resume, Seek, Retry and Delete return
+// once the archive has their change. If it is away, their error says whether Redis has the change; the
+// archive then gets it later. A process without the archive may report [evtlog.PositionsNotStored] instead.
 type Group struct {
 	stream *Stream
 	name   string

@@ -67,6 +67,8 @@ func line(e evtlog.Event) (level slog.Level, msg string, attrs []any) {
 		return slog.LevelWarn, "group had been deleted and was created again", []any{"stream", e.Stream, "group", e.Group, "at", e.At}
 	case evtlog.GroupRestored:
 		return slog.LevelInfo, "group was restored from the archive", []any{"stream", e.Stream, "group", e.Group, "after", e.After, "unfinished", e.Unfinished, "paused", e.Paused}
+	case evtlog.PositionsNotStored:
+		return slog.LevelWarn, "the newest positions of groups may be only in redis", []any{"stream", e.Stream, "group", e.Group, "err", e.Err}
 	case evtlog.GroupRepositioned:
 		return slog.LevelWarn, "group was ahead of its stream and was moved back", []any{"stream", e.Stream, "group", e.Group, "from", e.From, "to", e.To}
 	case evtlog.ForeignEntry:

@@ -2,6 +2,7 @@ package runtime
 
 import (
 	"context"
+	"errors"
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/actors/streamconsumer"
@@ -14,7 +15,7 @@ func (s *Stream) newPositions() *positions.Keeper {
 	return positions.New(positions.Config{
 		Stream: s.name, Archive: s.archive, Log: s.redis, Dead: s.rt.client.Log(s.name.Dead()),
 		ParseLetter: recordOfLetter, Rewind: s.archiver.Rewind,
-		Activity: &s.activity, Observer: s.rt.cfg.Observer, Logger: s.rt.cfg.Logger,
+		Activity: &s.activity, Observer: s.rt.cfg.Observer,
 	})
 }
 
@@ -52,6 +53,8 @@ func (g *Group) restore(ctx context.Context) error {
 	return g.stream.positions.Restore(ctx, g.name)
 }
 
+var errUnconfirmed = errors.New("no process with the archive has confirmed the change; a loss of redis undoes it until such a process has run")
+
 // change calls apply, which alters the group in Redis and is safe to repeat. If the stream is
 // archived, it returns once the archive has the result.
 func (g *Group) change(ctx context.Context, apply func() error) error {
@@ -61,8 +64,7 @@ func (g *Group) change(ctx context.Context, apply func() error) error {
 	}
 	unconfirmed, err := positions.ChangeWithoutArchive(ctx, s.redis, g.name, apply)
 	if unconfirmed && err == nil {
-		s.rt.cfg.Logger.WarnContext(ctx, "the group has changed in redis only; a loss of redis undoes that until a process with the stream's archive has run",
-			"stream", s.name, "group", g.name)
+		s.rt.cfg.Observer.Emit(evtlog.PositionsNotStored{Stream: s.name, Group: g.name, Err: errUnconfirmed})
 	}
 	return err
 }

@@ -127,6 +127,7 @@ func (n nodeStatus) view() statusView {
 	if n.err != nil {
 		return statusView{Address: n.address, Error: n.err.Error()}
 	}
+	n.status.Streams = withoutPositions(n.status.Streams)
 	return statusView{Address: n.address, Status: &n.status}
 }
 

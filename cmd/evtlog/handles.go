@@ -33,7 +33,7 @@ func (a *app) withJoinedRuntime(ctx context.Context, join *joinFlags, do func(*r
 	if join.data.open != nil {
 		start = join.data.open.Start
 	}
-	rt, err := start(ctx, runtime.Config{Redis: a.redisConfig(), Logger: slog.New(slog.DiscardHandler)})
+	rt, err := start(ctx, runtime.Config{Redis: a.redisConfig(), Logger: slog.New(slog.DiscardHandler), Observer: a.warnIfNotStored})
 	if err != nil {
 		return err
 	}
@@ -41,6 +41,13 @@ func (a *app) withJoinedRuntime(ctx context.Context, join *joinFlags, do func(*r
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), stopTimeout)
 	defer cancel()
 	return errors.Join(err, rt.Stop(ctx))
+}
+
+// warnIfNotStored says that the archive may lack the change of a group.
+func (a *app) warnIfNotStored(e evtlog.Event) {
+	if e, ok := e.(evtlog.PositionsNotStored); ok && e.Group != "" {
+		fmt.Fprintf(a.err, "group %s of %s: %v\n", e.Group, e.Stream, e.Err)
+	}
 }
 
 // startRuntime adds the next step if no Redis was named, and none is at the default address.

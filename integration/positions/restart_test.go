@@ -16,8 +16,8 @@ var plain runtime.ConsumerConfig
 
 // threeRestarts stops a process as soon as its handler has had 50 records, so only the stop can store
 // the last position.
-func threeRestarts(w *world, cfg runtime.ConsumerConfig, deadLetters bool, start func() *process, wipe func()) {
-	p := start()
+func threeRestarts(w *world, cfg runtime.ConsumerConfig, deadLetters bool, wipe func()) {
+	p := w.start()
 	if cfg.Start == evtlog.FromNew {
 		p.add(5)
 	}
@@ -32,7 +32,7 @@ func threeRestarts(w *world, cfg runtime.ConsumerConfig, deadLetters bool, start
 	for range 3 {
 		p.stop()
 		wipe()
-		p = start()
+		p = w.start()
 		p.consume(h, cfg)
 		p.sweep()
 		must(w.t, p.rt.Drain(w.ctx))
@@ -65,7 +65,7 @@ func TestNothingComesAgainAfterACleanStop(t *testing.T) {
 	} {
 		t.Run(kind, func(t *testing.T) {
 			w := newWorld(t)
-			threeRestarts(w, cfg, kind == "dead letters", w.start, w.wipe)
+			threeRestarts(w, cfg, kind == "dead letters", w.wipe)
 		})
 	}
 }

@@ -3,9 +3,11 @@ package positions_test
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"iter"
 	"log/slog"
+	"net"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -18,6 +20,7 @@ import (
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/archive/volume"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
@@ -32,6 +35,8 @@ type world struct {
 	ctx   context.Context
 	redis *redistest.Server
 	url   string
+	// dial replaces the dialer of the runtimes, unless it is nil.
+	dial  func(ctx context.Context, network, addr string) (net.Conn, error)
 	store archive.Archive
 }
 
@@ -65,6 +70,20 @@ func (w *world) comeBack() {
 	w.redis.Restart()
 }
 
+// stored returns the position of the group g in the archive.
+func (w *world) stored() redislog.Position {
+	var snapshot struct{ Groups map[string]redislog.Position }
+	for r, err := range w.store.Read(w.ctx, name.Positions(), archive.Range{Reverse: true}) {
+		if errors.Is(err, evtlog.ErrGap) { // a newer one has replaced it
+			return w.stored()
+		}
+		must(w.t, err)
+		must(w.t, json.Unmarshal([]byte(r.Fields[0].Value), &snapshot))
+		break
+	}
+	return snapshot.Groups["g"]
+}
+
 // process is one runtime with the stream.
 type process struct {
 	*world
@@ -93,7 +112,7 @@ func (w *world) startWith(a *faultyArchive, readOnly bool) *process {
 func (w *world) open(cfg runtime.StreamConfig) *process {
 	p := &process{world: w}
 	rt, err := fixture.StartForTest(w.ctx, fixture.Process{
-		Redis: runtime.Redis{URL: w.url}, Streams: []runtime.StreamConfig{cfg}, Observer: p.observe, Logger: slog.New(slog.DiscardHandler),
+		Redis: runtime.Redis{URL: w.url, Dialer: w.dial}, Streams: []runtime.StreamConfig{cfg}, Observer: p.observe, Logger: slog.New(slog.DiscardHandler),
 	})
 	must(w.t, err)
 	w.t.Cleanup(func() { _ = rt.Stop(context.Background()) })
@@ -208,6 +227,15 @@ func (h *handler) got() (ids []evtid.ID) {
 		ids = append(ids, d.ID)
 	}
 	return ids
+}
+
+// has reports whether the handler has had all of the records.
+func (h *handler) has(ids []evtid.ID) bool {
+	got := map[evtid.ID]bool{}
+	for _, id := range h.got() {
+		got[id] = true
+	}
+	return !slices.ContainsFunc(ids, func(id evtid.ID) bool { return !got[id] })
 }
 
 func (h *handler) expect(t *testing.T, want []evtid.ID) {

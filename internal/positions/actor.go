@@ -6,6 +6,7 @@ import (
 
 	"github.com/asynkron/protoactor-go/actor"
 
+	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/internal/activity"
 	"github.com/evtlog/evtlog/internal/supervise"
 )
@@ -51,7 +52,7 @@ func (k *Keeper) pass(self *supervise.Self, when mode) {
 // storeAtStop does not fail the stop, because older positions cost only repeats after a loss of Redis.
 func (k *Keeper) storeAtStop(self *supervise.Self) {
 	if err := k.Store(self.WorkContext()); err != nil {
-		k.cfg.Logger.Warn("the last positions of the groups were not stored; if redis is lost, they get some records again", "stream", k.cfg.Stream, "err", err)
+		k.cfg.Observer.Emit(evtlog.PositionsNotStored{Stream: k.cfg.Stream, Err: err})
 	}
 }
 

@@ -5,7 +5,6 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
-	"log/slog"
 	"maps"
 	"slices"
 	"sync/atomic"
@@ -37,9 +36,8 @@ type Config struct {
 	Rewind func(ctx context.Context, w evtid.ID) error
 	// Activity lets the actor sleep while the stream is idle.
 	Activity *activity.Tracker
-	// Observer receives evtlog.GroupRestored and Lost.
+	// Observer receives evtlog.GroupRestored, PositionsNotStored and Lost.
 	Observer evtlog.Observer
-	Logger   *slog.Logger
 }
 
 // Keeper stores and restores the positions of one stream. Its methods are safe for concurrent use,
@@ -232,6 +230,9 @@ func (k *Keeper) readDropped(ctx context.Context, id evtid.ID) error {
 
 // storeIfChanged appends a snapshot, unless the newest one has the same positions.
 func (k *Keeper) storeIfChanged(ctx context.Context, now redislog.GroupPositions) (stored bool, err error) {
+	if k.isStored(now) { // then the groups have no new letter either
+		return false, nil
+	}
 	if err := k.letters.addTo(ctx, now); err != nil {
 		return false, err
 	}
@@ -241,12 +242,11 @@ func (k *Keeper) storeIfChanged(ctx context.Context, now redislog.GroupPositions
 	}
 	prev := k.newest
 	next := prev.next(evtid.Later(id, now.Stamp.ID.Next()), now.Groups, now.Deleted)
-	record, err := next.encode()
+	record, err := next.encode() // it may shorten now.Groups
 	if err != nil {
 		return false, err
 	}
-	// A higher stamp is a request, or a snapshot with other positions that may still reach the archive.
-	if next.sameGroups(prev) && now.Stamp.ID == prev.id {
+	if k.isStored(now) {
 		return false, nil
 	}
 	if err := k.checkArchive(ctx, now.Published); err != nil {
@@ -265,6 +265,12 @@ func (k *Keeper) storeIfChanged(ctx context.Context, now redislog.GroupPositions
 		_ = k.cfg.Log.ConfirmSnapshot(ctx, stamp) // without it, ChangeWithoutArchive only warns
 	}
 	return true, nil
+}
+
+// isStored reports whether the newest snapshot has these positions. A higher stamp is a request, or a
+// snapshot with other positions that may still reach the archive.
+func (k *Keeper) isStored(now redislog.GroupPositions) bool {
+	return now.Stamp.ID == k.newest.id && k.newest.has(now.Groups)
 }
 
 // checkArchive rejects an archive that is not the one in which the stream's records are.

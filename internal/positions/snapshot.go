@@ -46,9 +46,9 @@ func (s snapshot) next(id evtid.ID, groups map[string]redislog.Position, deleted
 	return next
 }
 
-// sameGroups reports whether two snapshots have the same positions.
-func (s snapshot) sameGroups(other snapshot) bool {
-	return maps.EqualFunc(s.Groups, other.Groups, func(a, b redislog.Position) bool {
+// has reports whether the snapshot has exactly these positions.
+func (s snapshot) has(groups map[string]redislog.Position) bool {
+	return maps.EqualFunc(s.Groups, groups, func(a, b redislog.Position) bool {
 		return a.Read == b.Read && a.Paused == b.Paused && slices.Equal(a.Unfinished, b.Unfinished)
 	})
 }

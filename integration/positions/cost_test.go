@@ -1,0 +1,119 @@
+package positions_test
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"net"
+	"strconv"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/archive"
+	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/testing/long"
+	"github.com/evtlog/evtlog/internal/testing/wait"
+	"github.com/evtlog/evtlog/runtime"
+)
+
+func TestUnchangedPositionsAreNotStoredAgain(t *testing.T) {
+	w := newWorld(t)
+	p, ids := finished(w, 20)
+	failing(p, ids, errFails)
+	p.stop()
+	w.wipe()
+	p = w.start()
+	p.sweep()
+	p.stop()
+	if n := p.archive.writes.Load(); n != 0 {
+		t.Errorf("a start, a restore and a stop have written %d times", n)
+	}
+}
+
+func TestSnapshotsOfEarlierMinutesAreDropped(t *testing.T) {
+	w := newWorld(t)
+	old, err := evtid.Before(time.Now().Add(-time.Hour))
+	must(t, err)
+	text, err := json.Marshal(struct{}{})
+	must(t, err)
+	_, err = w.store.Append(w.ctx, name.Positions(), evtid.ID{}, []evtlog.Record{{ID: old, Fields: []evtlog.Field{evtlog.F("data", string(text))}}})
+	must(t, err)
+	finished(w, 1)
+	var f archive.Floor
+	if f, err = w.store.Floor(w.ctx, name.Positions()); err != nil || f.Deleted.Less(old) {
+		t.Errorf("the floor is %+v, %v", f, err)
+	}
+}
+
+// monitored is a connection that counts the monitor's checks of the stream, one a second.
+type monitored struct {
+	net.Conn
+	checks *atomic.Int64
+}
+
+func (c monitored) Write(p []byte) (int, error) {
+	if bytes.Contains(p, []byte(name.Key()+"\r\n$4\r\nFULL\r\n")) {
+		c.checks.Add(1)
+	}
+	return c.Conn.Write(p)
+}
+
+// useWithGroups leaves a stream with two groups that have finished its record.
+func useWithGroups(p *process, stream *runtime.Stream) {
+	_, err := stream.Append(p.ctx, evtlog.F("n", "1"))
+	must(p.t, err)
+	for _, group := range []string{"mail", "billing"} {
+		c, err := stream.Group(group).Consume(p.ctx, (&handler{}).handle, plain)
+		must(p.t, err)
+		must(p.t, c.Drain(p.ctx))
+		must(p.t, c.Stop(p.ctx))
+	}
+	must(p.t, stream.Sweep(p.ctx))
+}
+
+// The test counts for 60 checks, which include the one pass of an idle stream. The commands in scripts count, too.
+func TestLongIdleStreamWithGroupsCostsLittle(t *testing.T) {
+	long.Test(t)
+	w := newWorld(t)
+	w.ctx = t.Context()
+	var checks atomic.Int64
+	w.dial = func(ctx context.Context, network, addr string) (net.Conn, error) {
+		c, err := new(net.Dialer).DialContext(ctx, network, addr)
+		return monitored{c, &checks}, err
+	}
+	awaitChecks := func(n int) {
+		for range n {
+			seen := checks.Load()
+			wait.For(t, "a check", func() bool { return checks.Load() > seen })
+		}
+	}
+	p := w.start()
+	const streams = 20 // so that the commands of the process count little
+	useWithGroups(p, p.stream)
+	for i := range streams - 1 {
+		other, err := p.rt.Open(w.ctx, runtime.StreamConfig{Name: evtlog.StreamName("shop/" + strconv.Itoa(i)), Archive: p.archive})
+		must(t, err)
+		useWithGroups(p, other)
+	}
+	awaitChecks(12)
+
+	w.redis.Do("CONFIG", "RESETSTAT")
+	writes, first := p.archive.writes.Load(), checks.Load()
+	for checks.Load() < first+60 {
+		awaitChecks(1)
+	}
+	calls, commands := w.redis.Calls(), 0
+	for _, n := range calls {
+		commands += n
+	}
+	perCheck := float64(commands) / float64(checks.Load()-first) / streams
+	t.Logf("%.2f commands a second: %v", perCheck, calls)
+	if perCheck > 2 {
+		t.Error("the limit is 2")
+	}
+	if n := p.archive.writes.Load() - writes; n != 0 {
+		t.Errorf("the idle stream has written %d times to the archive", n)
+	}
+}

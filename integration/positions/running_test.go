@@ -1,0 +1,248 @@
+package positions_test
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/testing/faultproxy"
+	"github.com/evtlog/evtlog/internal/testing/redistest"
+	"github.com/evtlog/evtlog/internal/testing/wait"
+	"github.com/evtlog/evtlog/runtime"
+)
+
+// underLoad appends archived records until stop is called, which returns them.
+func (p *process) underLoad() (stop func() []evtid.ID) {
+	ctx, cancel := context.WithCancel(p.ctx)
+	done := make(chan []evtid.ID)
+	go func() {
+		var ids []evtid.ID
+		for ctx.Err() == nil {
+			if id, err := p.stream.Append(p.ctx, evtlog.F("load", "")); err == nil {
+				ids = append(ids, id)
+			}
+		}
+		done <- ids
+	}()
+	return func() []evtid.ID {
+		cancel()
+		return <-done
+	}
+}
+
+// storedOnce returns a record that the group had finished when the positions were stored by a regular pass.
+func (p *process) storedOnce(h *handler) evtid.ID {
+	before := len(h.got())
+	wait.For(p.t, "a delivery", func() bool { return len(h.got()) > before })
+	id := slices.MaxFunc(h.got(), evtid.ID.Compare)
+	wait.For(p.t, "a stored position", func() bool {
+		at := p.stored()
+		return !at.Read.Less(id) && (len(at.Unfinished) == 0 || id.Less(at.Unfinished[0].ID))
+	})
+	return id
+}
+
+// losses are the ways to lose Redis under running processes. Each fixes the state with which Redis
+// comes back, and returns the loss.
+var losses = map[string]func(w *world) (prepare, lose func()){
+	"FLUSHALL":     func(w *world) (prepare, lose func()) { return func() {}, w.wipe },
+	"old snapshot": func(w *world) (prepare, lose func()) { return w.save, w.comeBack },
+	"old replica": func(w *world) (prepare, lose func()) {
+		replica, proxy := redistest.Start(w.t), faultproxy.Start(w.t, w.redis.Addr)
+		host, port, _ := strings.Cut(w.redis.Addr, ":")
+		replica.Do("REPLICAOF", host, port)
+		w.url = proxy.URL()
+		prepare = func() {
+			wait.For(w.t, "the replica to have the group", func() bool { return replica.Do("EXISTS", name.Late("g")) == ":1" })
+			replica.Do("REPLICAOF", "NO", "ONE")
+		}
+		return prepare, func() {
+			proxy.Retarget(replica.Addr)
+			proxy.CutAll()
+		}
+	},
+}
+
+func TestALossUnderLoadRepeatsNothingThatWasStored(t *testing.T) {
+	t.Parallel()
+	for kind, loss := range losses {
+		t.Run(kind, func(t *testing.T) {
+			w := newWorld(t)
+			prepare, lose := loss(w)
+			// Both processes archive, store and consume.
+			cfg := runtime.StreamConfig{Name: name, Archive: w.store, Durability: runtime.Commit, Retention: evtlog.KeepLast(100)}
+			p, other, h := w.open(cfg), w.open(cfg), &handler{}
+			p.consume(h, plain)
+			other.consume(h, plain)
+			stop := p.underLoad()
+			p.storedOnce(h)
+			prepare()
+			stored := p.storedOnce(h)
+			before := len(h.got())
+			lose()
+			wait.For(t, "the restore", func() bool {
+				return len(eventsOf[evtlog.GroupRestored](p))+len(eventsOf[evtlog.GroupRestored](other)) > 0
+			})
+			p.storedOnce(h)
+			appended := stop()
+			wait.For(t, "all records", func() bool { return h.has(appended) })
+			if oldest := slices.MinFunc(h.got()[before:], evtid.ID.Compare); !stored.Less(oldest) {
+				t.Errorf("%s came again, although the archive had a position above %s", oldest, stored)
+			}
+		})
+	}
+}
+
+func TestAMemberWithoutTheArchiveIsCorrected(t *testing.T) {
+	w := newWorld(t)
+	p, _ := finished(w, 20)
+	ids := p.add(3)
+	p.stop()
+	w.wipe()
+	h := &handler{}
+	w.startWithoutArchive().consume(h, runtime.ConsumerConfig{Start: evtlog.FromNew})
+	w.start()
+	wait.For(t, "the records that the group had not read", func() bool { return h.has(ids) })
+}
+
+func TestThePositionOfAMemberWithoutTheArchiveIsStored(t *testing.T) {
+	w := newWorld(t)
+	p, member := w.start(), w.startWithoutArchive()
+	ids := p.add(20)
+	must(t, member.consume(&handler{}, plain).Drain(w.ctx))
+	must(t, p.stream.WaitArchived(w.ctx, ids[19]))
+	wait.For(t, "a regular pass", func() bool { return p.stored().Read == ids[19] })
+}
+
+func TestAProcessThatOnlyConsumesStoresItsPosition(t *testing.T) {
+	w := newWorld(t)
+	p := w.start()
+	p.add(20)
+	p.stop()
+	p = w.startWith(&faultyArchive{Archive: w.store}, true)
+	must(t, p.consume(&handler{}, plain).Drain(w.ctx))
+	p.stop()
+	w.wipe()
+	w.start().expect(plain)
+}
+
+func TestAChangeWithoutTheArchiveIsStoredOrReported(t *testing.T) {
+	w := newWorld(t)
+	p, _ := finished(w, 5)
+	operator := w.startWithoutArchive()
+	must(t, operator.group().Pause(w.ctx))
+	if !p.stored().Paused && len(eventsOf[evtlog.PositionsNotStored](operator)) == 0 { // a stall may cause the report
+		t.Error("the pause is neither stored nor reported")
+	}
+	wait.For(t, "the confirmation", func() bool { return w.redis.Do("HEXISTS", name.Stamp(), "stored") == ":1" })
+	p.stop()
+	operator = w.startWithoutArchive()
+	must(t, operator.group().Resume(w.ctx))
+	if got := eventsOf[evtlog.PositionsNotStored](operator); len(got) != 1 || got[0].Group != "g" {
+		t.Errorf("the reports are %+v", got)
+	}
+}
+
+func TestAChangeThatRedisLosesIsMadeAgain(t *testing.T) {
+	w := newWorld(t)
+	p, _ := finished(w, 5)
+	p.stop()
+	a := &faultyArchive{Archive: w.store}
+	p = w.startWith(a, true)
+	var wipeIfPaused func()
+	wipeIfPaused = func() {
+		if w.redis.Do("EXISTS", name.Paused()) == ":1" {
+			w.wipe()
+		} else {
+			a.beforeCall.Store(&wipeIfPaused)
+		}
+	}
+	a.beforeCall.Store(&wipeIfPaused)
+	must(t, p.group().Pause(w.ctx))
+	if !p.lag().Paused || !p.stored().Paused {
+		t.Errorf("the pause is undone: %+v", p.stored())
+	}
+}
+
+func TestAnOutageOfTheArchiveStopsNoConsumer(t *testing.T) {
+	w := newWorld(t)
+	p, _ := finished(w, 5)
+	p.stop()
+	a := &faultyArchive{Archive: w.store}
+	a.away.Store(true)
+	p = w.startWith(a, false)
+	old, fresh := &handler{}, &handler{}
+	p.consume(old, plain)
+	_, err := p.stream.Group("new").Consume(w.ctx, fresh.handle, runtime.ConsumerConfig{Start: evtlog.FromNew})
+	must(t, err)
+	w.redis.Do("XADD", name.Key(), "*", "n", "1")
+	wait.For(t, "both groups to get the record", func() bool { return len(old.got()) == 1 && len(fresh.got()) == 1 })
+
+	if err := p.group().Pause(w.ctx); !errors.Is(err, errAway) || !p.lag().Paused {
+		t.Errorf("Pause must pause, and say that the archive lacks that: %v", err)
+	}
+	a.away.Store(false)
+	wait.For(t, "the pause to be stored", func() bool { return p.stored().Paused })
+}
+
+func TestAMemberWaitsIfRedisIsLostWhileTheArchiveIsAway(t *testing.T) {
+	t.Parallel()
+	for kind, lose := range map[string]func(*world){"wipe": (*world).wipe, "old snapshot": (*world).comeBack} {
+		t.Run(kind, func(t *testing.T) {
+			w := newWorld(t)
+			p, h := w.start(), &handler{}
+			c := p.consume(h, plain)
+			w.save()
+			ids := p.add(20)
+			must(t, c.Drain(w.ctx))
+			p.sweep()
+			p.archive.away.Store(true)
+			lose(w)
+			wait.For(t, "the member to name the reason", func() bool {
+				return slices.ContainsFunc(degradedMembers(p), func(err error) bool { return errors.Is(err, errAway) })
+			})
+			if _, err := p.group().Seek(w.ctx, evtid.Max); !errors.Is(err, errAway) {
+				t.Errorf("Seek: %v", err)
+			}
+			if kind == "wipe" {
+				if _, err := p.stream.Lags(w.ctx); !errors.Is(err, errAway) {
+					t.Errorf("Lags must not say that the stream has no groups: %v", err)
+				}
+				if w.redis.Do("EXISTS", name.Late("g")) != ":0" {
+					t.Error("the member has created its group")
+				}
+			}
+			p.archive.away.Store(false)
+			h.expect(t, append(ids, p.catchUp(h)))
+		})
+	}
+}
+
+// degradedMembers returns the reasons for which members are Degraded.
+func degradedMembers(p *process) (reasons []error) {
+	for _, c := range p.rt.Health().Components {
+		if strings.Contains(c.Path, "/group/") && c.State == evtlog.Degraded {
+			reasons = append(reasons, c.Err)
+		}
+	}
+	return reasons
+}
+
+func TestAPausedMemberStaysPausedThroughAWipe(t *testing.T) {
+	w := newWorld(t)
+	p, h := w.start(), &handler{}
+	c := p.consume(h, plain)
+	must(t, p.group().Pause(w.ctx))
+	p.add(5)
+	p.sweep()
+	p.archive.away.Store(true)
+	w.wipe()
+	wait.For(t, "the member to notice", func() bool { return !c.Stats().Paused })
+	p.archive.away.Store(false)
+	wait.For(t, "the member to pause again", func() bool { return c.Stats().Paused })
+	h.expect(t, nil)
+}
