@@ -3,6 +3,7 @@ package streamconsumer
 import (
 	"context"
 
+	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/supervise"
 )
 
@@ -12,8 +13,8 @@ type Positions interface {
 	Restore(ctx context.Context, group string) error
 	// Store returns once the archive has the positions.
 	Store(ctx context.Context) error
-	// StoreAttempts is called before handlers get records whose delivery Redis has counted.
-	StoreAttempts(ctx context.Context)
+	// StoreAttempts is called before handlers get records whose delivery Redis has counted. first is the oldest.
+	StoreAttempts(ctx context.Context, first evtid.ID)
 	// Touch is called after handlers have returned. It never blocks.
 	Touch()
 }
@@ -21,10 +22,10 @@ type Positions interface {
 // onlyInRedis is the [Positions] of a process without the archive.
 type onlyInRedis struct{}
 
-func (onlyInRedis) Restore(context.Context, string) error { return nil }
-func (onlyInRedis) Store(context.Context) error           { return nil }
-func (onlyInRedis) StoreAttempts(context.Context)         {}
-func (onlyInRedis) Touch()                                {}
+func (onlyInRedis) Restore(context.Context, string) error   { return nil }
+func (onlyInRedis) Store(context.Context) error             { return nil }
+func (onlyInRedis) StoreAttempts(context.Context, evtid.ID) {}
+func (onlyInRedis) Touch()                                  {}
 
 // storeNewGroup stores a group that this member has created. Otherwise a crash would let a group of
 // evtlog.FromNew begin again at a later end. If only the archive is away, a later pass stores it.

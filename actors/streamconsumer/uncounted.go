@@ -20,7 +20,7 @@ func (m *member) countAttempt(ctx context.Context, d *delivery) notCalled {
 	}
 	owned, err := m.countAtServer(ctx, d)
 	if owned {
-		m.cfg.Positions.StoreAttempts(ctx)
+		m.cfg.Positions.StoreAttempts(ctx, d.entry.ID)
 	}
 	switch {
 	case err != nil:

@@ -90,7 +90,7 @@ func TestLongIdleStreamWithGroupsCostsLittle(t *testing.T) {
 		}
 	}
 	p := w.start()
-	const streams = 20 // so that the commands of the process count little
+	const streams = 50 // so that the commands of the process count little
 	useWithGroups(p, p.stream)
 	for i := range streams - 1 {
 		other, err := p.rt.Open(w.ctx, runtime.StreamConfig{Name: evtlog.StreamName("shop/" + strconv.Itoa(i)), Archive: p.archive})

@@ -170,7 +170,7 @@ func TestARetriedLetterThatWaitsComesAgain(t *testing.T) {
 		failing(p, ids, evtlog.Dead("bad"))
 		must(p.t, p.stream.Dead().WaitArchived(p.ctx, letters(p)[0].ID))
 		must(p.t, p.group().Retry(p.ctx, letters(p)...))
-	}, func(p *process, ids []evtid.ID) { p.expect(plain, ids[1]) })
+	}, func(p *process, ids []evtid.ID) { p.expect(runtime.ConsumerConfig{Ordered: true}, ids[1]) })
 }
 
 func TestTheRecordOfALostLetterComesAgain(t *testing.T) {

@@ -1,7 +1,6 @@
 package positions
 
 import (
-	"context"
 	"time"
 
 	"github.com/asynkron/protoactor-go/actor"
@@ -65,20 +64,3 @@ func (k *Keeper) Notify() {
 
 // Touch keeps the passes running after a change that the live stream does not show. It never blocks.
 func (k *Keeper) Touch() { k.cfg.Activity.Touch() }
-
-// countAttemptsFor is the time after a restore in which [Keeper.StoreAttempts] stores. A record that
-// ends the process comes again within it, because the passes have stored the progress up to that record.
-const countAttemptsFor = 5 * time.Second
-
-// StoreAttempts is called before handlers get records whose delivery Redis has counted. Soon after a
-// restore it stores the positions. So a record that ends both the process and its Redis uses up its
-// attempts, although no pass runs in between.
-func (k *Keeper) StoreAttempts(ctx context.Context) {
-	at := k.restoredAt.Load()
-	if at == nil || time.Since(*at) > countAttemptsFor {
-		return
-	}
-	if k.Store(ctx) != nil { // the actor reports it, and the next handlers need not wait for the archive
-		k.restoredAt.CompareAndSwap(at, nil)
-	}
-}

@@ -46,8 +46,7 @@ type Keeper struct {
 	cfg       Config
 	component atomic.Pointer[supervise.Component]
 	notified  atomic.Bool // a notification is in the mailbox
-	// restoredAt is the time of the last restore by this keeper.
-	restoredAt atomic.Pointer[time.Time]
+	restored  atomic.Pointer[lastRestore]
 
 	// lock has an element while the fields below are in use.
 	lock chan struct{}

@@ -49,6 +49,7 @@ func (k *Keeper) restore(ctx context.Context, now redislog.GroupPositions) (err 
 	r.Records = records.fields
 	restored, err := k.cfg.Log.RestorePositions(ctx, r)
 	if restored {
+		k.restored.Store(&lastRestore{at: time.Now(), watermark: w})
 		k.reportRestore(r.Groups, records.lost)
 	}
 	return err
@@ -81,8 +82,6 @@ func (k *Keeper) rewindIfLost(ctx context.Context, groups map[string]redislog.Po
 }
 
 func (k *Keeper) reportRestore(groups map[string]redislog.Position, lost []evtlog.Lost) {
-	now := time.Now()
-	k.restoredAt.Store(&now)
 	for _, group := range slices.Sorted(maps.Keys(groups)) {
 		at := groups[group]
 		k.cfg.Observer.Emit(evtlog.GroupRestored{Stream: k.cfg.Stream, Group: group, After: at.Read, Unfinished: len(at.Unfinished), Paused: at.Paused})
