@@ -485,8 +485,8 @@ func TestARestoredKeyLastsForTheRestOfItsWindow(t *testing.T) {
 	plain.first(t, s, "expired")
 	for i, most := range map[int]time.Duration{1: 40 * time.Minute, 2: time.Hour} {
 		once, _ := reserved.OnceOf(records[i])
-		seconds, err := strconv.Atoi(strings.TrimPrefix(srv.Do("TTL", name.Once(once.Hash)), ":"))
-		if left := time.Duration(seconds) * time.Second; err != nil || left > most || left < most/2 {
+		ms, err := strconv.Atoi(strings.TrimPrefix(srv.Do("PTTL", name.Once(once.Hash)), ":"))
+		if left := time.Duration(ms) * time.Millisecond; err != nil || left > most || left < most/2 {
 			t.Errorf("the key of record %d lasts for %s, want %s; %v", i, left, most, err)
 		}
 	}

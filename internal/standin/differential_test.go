@@ -219,6 +219,7 @@ func TestScriptsAndTransactionsReplyAsInRedis(t *testing.T) {
 		script(`local n = 0 local function add() n = n + 1 end pcall(function() redis.call('XLEN', 'k') end) add() return n`),
 		script(`local ok, err = pcall(redis.call, 'XLEN', 'k') return {err = type(err) == 'table' and err.err or err}`),
 		script(`return redis.call('XADD', 'wide', '1-1', unpack(ARGV))`, slices.Repeat([]string{"f"}, 7900)...),
+		script(`return {select('#', unpack({}, 1, 7997)), (pcall(unpack, {}, 1, 7998))}`),
 		script(`return #redis.call('XRANGE', 'wide', '-', '+')[1][2]`),
 		{"EVALSHA", strings.Repeat("0", 40), "0"},
 

@@ -9,9 +9,10 @@
 // happens under that mutex: each connection has a goroutine that reads and one that writes. Entries,
 // pending lists, sorted sets and deadlines are B-trees, so the cost of a range is that of its reply.
 //
-// gopher-lua runs the scripts, and differs from the Lua of Redis in three ways that a script must avoid.
+// gopher-lua runs the scripts, and differs from the Lua of Redis in four ways that a script must avoid.
 // a, b = b, a gives both variables b; a test looks for that. A bound of a for loop must be a number.
-// Arithmetic reads a string with a leading zero as octal. tonumber avoids the last two.
+// Arithmetic reads a string with a leading zero as octal. tonumber avoids these two.
+// After pcall has caught an error of Lua itself, closures no longer share variables with their function.
 //
 // miniredis cannot do this job. It accepts an id below the last one once a stream is trimmed empty,
 // hides pending entries that were trimmed, and reads a whole stream or sorted set for each range.

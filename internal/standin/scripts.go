@@ -25,7 +25,7 @@ type interpreter struct {
 }
 
 func newInterpreter() *interpreter {
-	// Redis unpacks up to 8,000 values, and its scripts may do that at several levels of calls.
+	// A script may unpack maxUnpack values at several levels of calls.
 	state := lua.NewState(lua.Options{SkipOpenLibs: true, RegistryMaxSize: 1 << 20, RegistryGrowStep: 4096})
 	for _, open := range []lua.LGFunction{lua.OpenBase, lua.OpenTable, lua.OpenString, lua.OpenMath} {
 		state.Push(state.NewFunction(open))
@@ -34,9 +34,27 @@ func newInterpreter() *interpreter {
 	for _, name := range []string{"dofile", "loadfile", "module", "require", "print", "_printregs"} { // they reach files
 		state.SetGlobal(name, lua.LNil)
 	}
+	state.SetGlobal("unpack", state.NewFunction(unpack))
 	in := &interpreter{state: state, loaded: map[string]*lua.LFunction{}}
 	state.SetGlobal("redis", state.SetFuncs(state.NewTable(), map[string]lua.LGFunction{"call": in.call, "pcall": in.pcall}))
 	return in
+}
+
+// maxUnpack is the limit of Redis for the arguments and results of unpack together.
+const maxUnpack = 8000
+
+// unpack is that of Lua, with the limit of Redis: a script fails on both servers or on neither.
+func unpack(state *lua.LState) int {
+	list := state.CheckTable(1)
+	first, last := state.OptInt(2, 1), state.OptInt(3, list.Len())
+	n := max(last-first+1, 0)
+	if state.GetTop()+n > maxUnpack {
+		raise(scriptName + ": too many results to unpack")
+	}
+	for i := range n {
+		state.Push(list.RawGetInt(first + i))
+	}
+	return n
 }
 
 // load compiles a script unless it is loaded, and returns its hash.
@@ -130,13 +148,17 @@ func scriptFailure(err error) any {
 	return rejection(text)
 }
 
+// raise raises a Lua error. LState.Error would close the upvalues of all functions, also of those
+// outside the script's pcall. They would then no longer share their variables with their closures.
+func raise(text string) {
+	panic(&lua.ApiError{Type: lua.ApiErrorRun, Object: lua.LString(text)})
+}
+
 // call is redis.call.
 func (in *interpreter) call(state *lua.LState) int {
 	reply := in.runCommand(state)
 	if rejected, ok := reply.(rejection); ok {
-		// LState.Error would close the upvalues of all functions, also of those outside the script's
-		// pcall. They would then no longer share their variables with their closures.
-		panic(&lua.ApiError{Type: lua.ApiErrorRun, Object: lua.LString(rejected)})
+		raise(string(rejected))
 	}
 	state.Push(in.toLua(reply))
 	return 1
