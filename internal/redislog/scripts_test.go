@@ -162,7 +162,7 @@ func TestRewindScript(t *testing.T) {
 		{"what it got from its late stream stays read", "FILL 6 6; GROUP g 0; XADD S:late:g 4-0 x y; XDEL S:late:g 4-0; SET S:archived two", `two 2 W5 5 S:late: S:missed:`, `[0]`,
 			"S 6 · g at end · late at 4"},
 		{"it is late anyhow", "FILL 6 6; GROUP g " + positionWhileLate + "; SET S:archived two", `two 2 W5 5 S:late: S:missed:`, `[0]`, "S 6 · g at end · late at 0"},
-		{"another keeper was faster", "FILL 1 6; GROUP g 3; SET S:archived W5", `two 2 W5 5 S:late: S:missed:`, `[0]`, "S 1 2 3 4 5 6 · g at 3 · late at 0"},
+		{"another keeper was faster", "FILL 1 6; GROUP g 3; SET S:archived W5", `two 2 W5 5 S:late: S:missed:`, `[3]`, "S 1 2 3 4 5 6 · g at 3 · late at 0"},
 		{"no watermark: all was forgotten", "FILL 7 7; GROUP g 7", `"" 0 W5 5 S:late: S:missed:`, `[0]`, "S 7 · g at end · late at 0"},
 		{"other programs' group skips the hole", "FILL 6 6; XGROUP CREATE S g 0", `"" 0 W5 5 S:late: S:missed:`, `[0 "g"]`, "S 6 · g at 0"},
 		{"other programs' group, and nothing is missing", "FILL 1 6; XGROUP CREATE S g 0", `"" 0 W5 5 S:late: S:missed:`, `[0]`, "S 1 2 3 4 5 6 · g at 0"},
