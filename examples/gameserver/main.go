@@ -13,53 +13,36 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"log"
 	"net"
 	"net/http"
 	"os"
 	"os/signal"
+	"path/filepath"
 	"syscall"
 	"time"
 
-	"github.com/evtlog/evtlog/archive/volume"
-	"github.com/evtlog/evtlog/evtlogtest"
 	"github.com/evtlog/evtlog/runtime"
+	"github.com/evtlog/evtlog/runtime/embedded"
 )
 
 func main() {
-	url := flag.String("redis", os.Getenv("EVTLOG_REDIS_URL"), "URL of Redis; without one, a throwaway Redis is started")
+	cache, _ := os.UserCacheDir() // good enough for a trial; give real matches a directory of their own
+	dir := flag.String("data", filepath.Join(cache, "evtlog", "gameserver"), "directory of the matches")
 	addr := flag.String("addr", "127.0.0.1:8080", "address to serve HTTP on")
-	file := flag.String("archive", "matches.db", "file of the archive")
 	flag.Parse()
-	if err := run(*url, *addr, *file); err != nil {
-		fmt.Fprintln(os.Stderr, err)
-		os.Exit(1)
+	if err := run(context.Background(), *dir, *addr); err != nil {
+		log.Fatal(err)
 	}
 }
 
-func run(url, addr, file string) (err error) {
-	ctx := context.Background()
-	if url == "" {
-		var stop func()
-		if url, stop, err = evtlogtest.StartRedis(ctx); err != nil {
-			return err
-		}
-		defer stop()
-	}
-	store, err := volume.Open(file)
+func run(ctx context.Context, dir, addr string) (err error) {
+	rt, err := embedded.Start(ctx, dir, runtime.Config{})
 	if err != nil {
 		return err
 	}
-	defer store.Close()
-	rt, err := runtime.Start(ctx, runtime.Config{Redis: runtime.Redis{URL: url}})
-	if err != nil {
-		return err
-	}
-	defer func() {
-		ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
-		defer cancel()
-		err = errors.Join(err, rt.Stop(ctx))
-	}()
-	game, err := openMatches(ctx, rt, store)
+	defer func() { err = errors.Join(err, rt.Stop(ctx)) }()
+	game, err := openMatches(ctx, rt)
 	if err != nil {
 		return err
 	}

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -28,9 +27,10 @@ type match struct {
 	last evtlog.ID
 }
 
-func openMatches(ctx context.Context, rt *runtime.Runtime, store archive.Archive) (ms *matches, err error) {
+func openMatches(ctx context.Context, rt *runtime.Runtime) (ms *matches, err error) {
 	ms = &matches{}
-	cfg := runtime.StreamConfig{Name: "game/matches", Archive: store, Durability: runtime.Commit, Retention: evtlog.KeepFor(time.Hour)}
+	// With Commit, an append returns once its records are on disk.
+	cfg := runtime.StreamConfig{Name: "game/matches", Durability: runtime.Commit}
 	if ms.events, err = rt.Open(ctx, cfg); err != nil {
 		return nil, err
 	}
@@ -53,16 +53,14 @@ func givePrize(ctx context.Context, d evtlog.Delivery, e event) error {
 // start begins a match, and returns its name.
 func (ms *matches) start(ctx context.Context) (string, error) {
 	name := rand.Text()
-	id, err := ms.secrets.Key(name).Append(ctx, evtlog.F("secret", newSecret()))
-	if err != nil {
-		return "", err
-	}
-	return name, ms.secrets.WaitArchived(ctx, id)
+	_, err := ms.secrets.Key(name).Append(ctx, evtlog.F("secret", newSecret()))
+	return name, err
 }
 
 // guess plays one turn, and returns its events once they are on disk. It needs no lock: of two
-// guesses at the same turn, one gets a conflict and is decided again.
-func (ms *matches) guess(ctx context.Context, name, player, code string) ([]event, error) {
+// guesses at the same turn, one gets a conflict and is decided again. A repeat of the request
+// has the same events, and appends nothing.
+func (ms *matches) guess(ctx context.Context, request, name, player, code string) ([]event, error) {
 	for {
 		m, err := ms.load(ctx, name)
 		if err != nil {
@@ -72,7 +70,7 @@ func (ms *matches) guess(ctx context.Context, name, player, code string) ([]even
 		if err != nil {
 			return nil, err
 		}
-		if err := ms.save(ctx, name, m, events); !errors.Is(err, evtlog.ErrConflict) {
+		if err := ms.save(ctx, request, name, m, events); !errors.Is(err, evtlog.ErrConflict) {
 			return events, err
 		}
 		ms.running.Delete(name)
@@ -80,7 +78,7 @@ func (ms *matches) guess(ctx context.Context, name, player, code string) ([]even
 }
 
 // save appends all events or none, if m is still the newest state of the match.
-func (ms *matches) save(ctx context.Context, name string, m match, events []event) (err error) {
+func (ms *matches) save(ctx context.Context, request, name string, m match, events []event) (err error) {
 	var records [][]evtlog.Field
 	for _, e := range events {
 		data, err := evtlog.Marshal(e)
@@ -90,13 +88,13 @@ func (ms *matches) save(ctx context.Context, name string, m match, events []even
 		records = append(records, []evtlog.Field{data})
 		m.apply(e)
 	}
-	if m.last, _, err = ms.events.Key(name).AppendAtomic(ctx, evtlog.Guard{IfLast: &m.last}, records...); err != nil {
+	guard := evtlog.Guard{IfLast: &m.last, IdempotencyKey: request}
+	m.last, _, err = ms.events.Key(name).AppendAtomic(ctx, guard, records...)
+	if err != nil {
 		return err
 	}
-	if err := ms.events.WaitArchived(ctx, m.last); err != nil {
-		return err
-	}
-	if _, cached := ms.running.Swap(name, m); !cached {
+	_, cached := ms.running.Swap(name, m)
+	if !cached {
 		time.AfterFunc(10*time.Minute, func() { ms.running.Delete(name) })
 	}
 	return nil

@@ -19,7 +19,6 @@ var (
 // event is one record of a match, as spectators see it.
 type event struct {
 	Type   string `json:"type"` // "guessed" or "won"
-	Turn   int    `json:"turn"`
 	Player string `json:"player"`
 	Code   string `json:"code"`
 	Hint   string `json:"hint,omitempty"`
@@ -28,7 +27,6 @@ type event struct {
 // state is a match after some events.
 type state struct {
 	secret string
-	turn   int
 	over   bool
 }
 
@@ -46,15 +44,15 @@ func (s *state) decide(player, code string) ([]event, error) {
 	case player == "" || len([]rune(code)) != codeLength:
 		return nil, errBadGuess
 	}
-	events := []event{{Type: "guessed", Turn: s.turn + 1, Player: player, Code: code, Hint: hint(s.secret, code)}}
+	events := []event{{Type: "guessed", Player: player, Code: code, Hint: hint(s.secret, code)}}
 	if code == s.secret {
-		events = append(events, event{Type: "won", Turn: s.turn + 1, Player: player, Code: code})
+		events = append(events, event{Type: "won", Player: player, Code: code})
 	}
 	return events, nil
 }
 
 // apply is the only change of a state, during play and during a rebuild.
-func (s *state) apply(e event) { s.turn, s.over = e.Turn, e.Type == "won" }
+func (s *state) apply(e event) { s.over = e.Type == "won" }
 
 // hint marks each emoji of a code: ● in its place, ○ elsewhere in the secret, · not in it.
 func hint(secret, code string) string {

@@ -32,7 +32,7 @@ func routes(rt *runtime.Runtime, game *matches) (http.Handler, error) {
 	mux.Handle("/game/", spectators)
 	mux.Handle("POST /matches", reply(func(r *http.Request) (any, error) { return game.start(r.Context()) }))
 	mux.Handle("POST /matches/{name}", reply(func(r *http.Request) (any, error) {
-		return game.guess(r.Context(), r.PathValue("name"), r.FormValue("player"), r.FormValue("code"))
+		return game.guess(r.Context(), r.Header.Get("Idempotency-Key"), r.PathValue("name"), r.FormValue("player"), r.FormValue("code"))
 	}))
 	return http.NewCrossOriginProtection().Handler(mux), nil
 }
@@ -45,6 +45,8 @@ func reply(handle func(*http.Request) (any, error)) http.Handler {
 			http.Error(w, err.Error(), http.StatusNotFound)
 		case errors.Is(err, errBadGuess), errors.Is(err, errOver):
 			http.Error(w, err.Error(), http.StatusBadRequest)
+		case errors.Is(err, evtlog.ErrIdempotencyMismatch):
+			http.Error(w, "this Idempotency-Key belongs to another guess; use a new one", http.StatusUnprocessableEntity)
 		case err != nil:
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		default:

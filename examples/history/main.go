@@ -1,63 +1,157 @@
 // Command history shows a log that outlives its servers. It appends 100,000 orders, moves them to
-// a directory of Parquet files, and erases one customer. Then it loses Redis and the archive, and
-// restores the stream from the directory. It needs nothing installed:
+// Parquet files, and erases one customer. Then it loses Redis and the archive, and restores the
+// stream from the Parquet files.
 //
-//	go run ./examples/history -o json
+//	go run ./examples/history
 //
-// With --bucket the files stay, for DuckDB. Read scenario.go first.
+// With -bucket the files stay, for DuckDB.
 package main
 
 import (
 	"cmp"
 	"context"
-	"encoding/json"
+	"errors"
 	"flag"
 	"fmt"
+	"log"
+	"math/rand/v2"
 	"os"
 	"os/signal"
 	"path/filepath"
 
-	"github.com/evtlog/evtlog/archive"
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/archive/history"
 	"github.com/evtlog/evtlog/archive/volume"
+	"github.com/evtlog/evtlog/runtime"
+	"github.com/evtlog/evtlog/runtime/embedded"
 )
 
+const (
+	stream    = "shop/orders"
+	customers = 1000
+	forgotten = "customer-7" // has asked to be erased
+)
+
+var (
+	keep   = flag.String("bucket", "", "a new directory in which the Parquet files stay")
+	rounds = flag.Int("rounds", 100, "number of orders of each customer")
+)
+
+type order struct {
+	Number int     `json:"number"`
+	Status string  `json:"status"`
+	Total  float64 `json:"total"`
+}
+
 func main() {
-	format := flag.String("o", "text", "output: text or json")
-	bucket := flag.String("bucket", "", "an empty directory or s3:// prefix (default: a temporary directory)")
 	flag.Parse()
-	if err := run(*format, *bucket); err != nil {
-		fmt.Fprintln(os.Stderr, "history:", err)
-		os.Exit(1)
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
+	defer stop()
+	if err := run(ctx); err != nil {
+		log.Fatal(err)
 	}
 }
 
-func run(format, bucket string) error {
-	if format != "text" && format != "json" {
-		return fmt.Errorf("-o is %q; use text or json", format)
-	}
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
-	defer stop()
-	dir, err := os.MkdirTemp("", "evtlog-history")
+func run(ctx context.Context) error {
+	temporary, err := os.MkdirTemp("", "history")
 	if err != nil {
 		return err
 	}
-	defer os.RemoveAll(dir)
-	s := scenario{events: 100_000, bucket: cmp.Or(bucket, filepath.Join(dir, "bucket")), newArchive: fileIn(dir), progress: os.Stderr}
-	if err := s.run(ctx); err != nil {
+	defer os.RemoveAll(temporary)
+
+	lost, bucket := filepath.Join(temporary, "lost"), cmp.Or(*keep, filepath.Join(temporary, "bucket"))
+	if err := inDirectory(ctx, lost, fillAndErase); err != nil {
 		return err
 	}
-	if format == "json" {
-		return json.NewEncoder(os.Stdout).Encode(s.report)
+	if err := os.CopyFS(bucket, os.DirFS(filepath.Join(lost, "history"))); err != nil {
+		return err
 	}
-	_, err = fmt.Printf("appended %d, erased %d, restored %d, erased and found again %d\n", s.Appended, s.Erased, s.Restored, s.ErasedFound)
-	return err
+	if err := os.RemoveAll(lost); err != nil {
+		return err
+	}
+	fmt.Println("lost Redis and the archive; the Parquet files are in", bucket)
+
+	empty, err := volume.Open(filepath.Join(temporary, "restored.db"))
+	if err != nil {
+		return err
+	}
+	defer empty.Close()
+	store, err := history.New(empty, history.Config{Bucket: bucket})
+	if err != nil {
+		return err
+	}
+	return inDirectory(ctx, filepath.Join(temporary, "new"), func(ctx context.Context, rt *runtime.Runtime) error {
+		return restore(ctx, rt, store)
+	})
 }
 
-// fileIn makes archives that are a file in dir.
-func fileIn(dir string) func() (archive.Archive, func(), error) {
-	return func() (archive.Archive, func(), error) {
-		path := filepath.Join(dir, "archive.db")
-		file, err := volume.Open(path)
-		return file, func() { _, _ = file.Close(), os.Remove(path) }, err
+func inDirectory(ctx context.Context, dir string, step func(context.Context, *runtime.Runtime) error) error {
+	rt, err := embedded.Start(ctx, dir, runtime.Config{})
+	if err != nil {
+		return err
 	}
+	return errors.Join(step(ctx, rt), rt.Stop(context.Background()))
+}
+
+func fillAndErase(ctx context.Context, rt *runtime.Runtime) error {
+	orders, err := rt.Open(ctx, runtime.StreamConfig{Name: stream, Durability: runtime.Commit})
+	if err != nil {
+		return err
+	}
+	for round := range *rounds {
+		batch := make([][]evtlog.Field, customers)
+		for i := range batch {
+			status := []string{"placed", "paid", "shipped"}[rand.IntN(3)]
+			event, err := evtlog.Marshal(order{Number: round*customers + i, Status: status, Total: float64(rand.IntN(20_000)) / 100})
+			if err != nil {
+				return err
+			}
+			batch[i] = []evtlog.Field{evtlog.F(evtlog.KeyField, fmt.Sprint("customer-", i)), event}
+		}
+		if _, err := orders.AppendBatch(ctx, batch); err != nil {
+			return err
+		}
+	}
+	if err := orders.Archive().(*history.Archive).Tend(ctx, stream); err != nil { // now, and not within ten minutes
+		return err
+	}
+	usage, err := orders.Bucket(ctx)
+	if err != nil {
+		return err
+	}
+	fmt.Printf("moved %d orders to %s: %d bytes of Parquet\n", *rounds*customers, usage.Location, usage.Bytes)
+
+	erased, err := orders.Erase(ctx, forgotten)
+	if err != nil {
+		return err
+	}
+	fmt.Printf("erased the %d orders of %s\n", erased, forgotten)
+	return nil
+}
+
+// restore makes an empty archive continue where the Parquet files end, and reads the stream from it.
+// To restore a data directory in place, run "evtlog restore --data".
+func restore(ctx context.Context, rt *runtime.Runtime, store *history.Archive) error {
+	if _, err := store.Restore(ctx, stream); err != nil {
+		return err
+	}
+	orders, err := rt.Open(ctx, runtime.StreamConfig{Name: stream, Archive: store})
+	if err != nil {
+		return err
+	}
+	read := 0
+	for record, err := range orders.Read(ctx, evtlog.Window{}) {
+		if err != nil {
+			return err
+		}
+		if record.Key() == forgotten {
+			return fmt.Errorf("the erased record %s is back", record.ID)
+		}
+		read++
+	}
+	if want := *rounds * (customers - 1); read != want {
+		return fmt.Errorf("read %d orders after the restore, want %d", read, want)
+	}
+	fmt.Printf("restored the stream from the Parquet files, and read %d orders\n", read)
+	return nil
 }

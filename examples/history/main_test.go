@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"os"
@@ -9,16 +10,18 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
-	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/archive/history"
 	"github.com/evtlog/evtlog/archive/replica"
 	"github.com/evtlog/evtlog/archive/replica/client"
 	"github.com/evtlog/evtlog/internal/devredis"
 	"github.com/evtlog/evtlog/internal/objectstore"
+	"github.com/evtlog/evtlog/internal/testing/exampletest"
 	"github.com/evtlog/evtlog/internal/testing/long"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
+	"github.com/evtlog/evtlog/runtime"
 )
 
 func must[T any](v T, err error) T {
@@ -28,22 +31,23 @@ func must[T any](v T, err error) T {
 	return v
 }
 
-func TestWithNothingInstalled(t *testing.T) {
-	t.Setenv("PATH", "")
-	t.Setenv("EVTLOG_REDIS_SERVER", "")
-	s := scenario{events: 2000, bucket: t.TempDir(), newArchive: fileIn(t.TempDir()), progress: t.Output()}
-	if err := s.run(t.Context()); err != nil || s.report != (report{Appended: 2000, Erased: 2, Restored: 1998}) {
-		t.Fatalf("%+v, %v", s.report, err)
-	}
+func TestMain(m *testing.M) { exampletest.Main(m, main) }
+
+func TestTheStreamIsRestoredWithoutTheErasedOrders(t *testing.T) {
+	exampletest.OnEachMachine(t, func(t *testing.T, m exampletest.Machine) {
+		out := m.Run(t, "-rounds", "2")
+		if !strings.Contains(out, "erased the 2 orders") || !strings.HasSuffix(out, "read 1998 orders\n") {
+			t.Errorf("the example printed:\n%s", out)
+		}
+	})
 }
 
 func TestLongSeaweedFSThreeNodesAndDuckDB(t *testing.T) {
 	long.Test(t)
 	bucket := startSeaweedFS(t)
-	s := scenario{events: 100_000, bucket: bucket, newArchive: threeNodes(t), progress: t.Output()}
-	if err := s.run(t.Context()); err != nil || s.report != (report{Appended: 100_000, Erased: 100, Restored: 99_900}) {
-		t.Fatalf("%+v, %v", s.report, err)
-	}
+	runStep(t, threeNodes(t, bucket), fillAndErase)
+	empty := threeNodes(t, bucket)
+	runStep(t, empty, func(ctx context.Context, rt *runtime.Runtime) error { return restore(ctx, rt, empty) })
 
 	// DuckDB would download its extension for S3, so it gets a copy of the objects.
 	dir := t.TempDir()
@@ -91,22 +95,26 @@ func startSeaweedFS(t *testing.T) string {
 	return url
 }
 
-func threeNodes(t *testing.T) func() (archive.Archive, func(), error) {
-	return func() (archive.Archive, func(), error) {
-		peers := []string{redistest.FreeAddr(t), redistest.FreeAddr(t), redistest.FreeAddr(t)}
-		var nodes []*replica.Node
-		for i, address := range peers {
-			nodes = append(nodes, must(replica.Start(t.Context(), replica.Config{
-				Dir: t.TempDir(), Name: fmt.Sprint("n", i), Cluster: "test", Listen: address, Peers: peers[:i], Bootstrap: i == 0,
-			})))
-		}
-		wait.For(t, "three members", func() bool { return len(nodes[0].Status().Servers) == 3 })
-		c, err := client.New(client.Config{Addresses: peers})
-		return c, func() {
-			c.Close()
-			for _, n := range nodes {
-				n.Stop(context.Background())
-			}
-		}, err
+// threeNodes returns an empty archive above the bucket.
+func threeNodes(t *testing.T, bucket string) *history.Archive {
+	peers := []string{redistest.FreeAddr(t), redistest.FreeAddr(t), redistest.FreeAddr(t)}
+	var nodes []*replica.Node
+	for i, address := range peers {
+		nodes = append(nodes, must(replica.Start(t.Context(), replica.Config{
+			Dir: t.TempDir(), Name: fmt.Sprint("n", i), Cluster: "test", Listen: address, Peers: peers[:i], Bootstrap: i == 0,
+		})))
+		t.Cleanup(func() { nodes[i].Stop(context.Background()) })
+	}
+	wait.For(t, "three members", func() bool { return len(nodes[0].Status().Servers) == 3 })
+	cluster := must(client.New(client.Config{Addresses: peers}))
+	t.Cleanup(func() { cluster.Close() })
+	return must(history.New(cluster, history.Config{Bucket: bucket, Local: time.Nanosecond}))
+}
+
+// runStep runs a step of the example on an empty Redis.
+func runStep(t *testing.T, store *history.Archive, step func(context.Context, *runtime.Runtime) error) {
+	rt := must(runtime.Start(t.Context(), runtime.Config{Redis: runtime.Redis{URL: redistest.Start(t).URL()}, Archive: store}))
+	if err := errors.Join(step(t.Context(), rt), rt.Stop(wait.Context(t))); err != nil {
+		t.Fatal(err)
 	}
 }

@@ -12,60 +12,44 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"log"
 	"net"
 	"net/http"
 	"os"
 	"os/signal"
+	"path/filepath"
 	"syscall"
 	"time"
 
-	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/archive/volume"
-	"github.com/evtlog/evtlog/evtlogtest"
 	"github.com/evtlog/evtlog/runtime"
+	"github.com/evtlog/evtlog/runtime/embedded"
 )
 
 func main() {
-	url := flag.String("redis", os.Getenv("EVTLOG_REDIS_URL"), "URL of Redis; without one, a throwaway Redis is started")
+	cache, _ := os.UserCacheDir() // good enough for a trial; give real orders a directory of their own
+	dir := flag.String("data", filepath.Join(cache, "evtlog", "orders"), "directory of the events and the table")
 	addr := flag.String("addr", "127.0.0.1:8080", "address to serve HTTP on")
-	file := flag.String("archive", "orders.db", "file of the archive")
-	database := flag.String("sqlite", "orders.sqlite", "file of the projection")
 	flag.Parse()
-	if err := run(*url, *addr, *file, *database); err != nil {
-		fmt.Fprintln(os.Stderr, err)
-		os.Exit(1)
+	if err := run(context.Background(), *dir, *addr); err != nil {
+		log.Fatal(err)
 	}
 }
 
-func run(url, addr, file, database string) (err error) {
-	ctx := context.Background()
-	if url == "" {
-		var stop func()
-		if url, stop, err = evtlogtest.StartRedis(ctx); err != nil {
-			return err
-		}
-		defer stop()
-	}
-	store, err := volume.Open(file)
-	if err != nil {
+func run(ctx context.Context, dir, addr string) (err error) {
+	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
-	defer store.Close()
-	table, err := openProjection(database)
+	table, err := openProjection(filepath.Join(dir, "orders.sqlite"))
 	if err != nil {
 		return err
 	}
 	defer table.db.Close()
-	rt, err := runtime.Start(ctx, runtime.Config{Redis: runtime.Redis{URL: url}})
+	rt, err := embedded.Start(ctx, filepath.Join(dir, "events"), runtime.Config{})
 	if err != nil {
 		return err
 	}
-	defer func() {
-		ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
-		defer cancel()
-		err = errors.Join(err, rt.Stop(ctx))
-	}()
-	orders, err := rt.Open(ctx, runtime.StreamConfig{Name: "shop/orders", Archive: store, Durability: runtime.Commit, Retention: evtlog.KeepFor(time.Hour)})
+	defer func() { err = errors.Join(err, rt.Stop(ctx)) }()
+	orders, err := rt.Open(ctx, runtime.StreamConfig{Name: "shop/orders", Durability: runtime.Commit})
 	if err != nil {
 		return err
 	}

@@ -10,13 +10,15 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/ncruces/go-sqlite3"
 	"github.com/tetratelabs/wazero"
 
 	"github.com/evtlog/evtlog/internal/testing/exampletest"
-	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
+	"github.com/evtlog/evtlog/runtime"
+	"github.com/evtlog/evtlog/runtime/embedded"
 )
 
 func TestMain(m *testing.M) {
@@ -54,41 +56,75 @@ func awaitTotals(t *testing.T, s exampletest.Server, want string) {
 }
 
 func TestRepeatsAndRacesChangeAnOrderOnce(t *testing.T) {
-	t.Parallel()
-	srv := redistest.Start(t)
-	s := exampletest.Start(t, t.TempDir(), "-addr", "127.0.0.1:0", "-redis", srv.URL())
-	placed := slices.Compact(atOnce(func(int) order { return place(t, s, 0) }))
-	if len(placed) != 1 {
-		t.Fatalf("one request has the replies %v", placed)
-	}
-	if status, reply := change(s, placed[0], "shipped", "early"); status != http.StatusBadRequest {
-		t.Errorf("shipping before payment: %d %s", status, reply)
-	}
-	pay := func(i int) int { status, _ := change(s, placed[0], "paid", fmt.Sprint("pay-", i)); return status }
-	first, again := atOnce(pay), atOnce(pay)
-	want := append([]int{http.StatusOK}, slices.Repeat([]int{http.StatusConflict}, 9)...)
-	if !slices.Equal(first, again) || !slices.Equal(slices.Sorted(slices.Values(first)), want) {
-		t.Errorf("ten payments got %v, and their repeats %v", first, again)
-	}
-	if n := srv.Do("XLEN", "emq:{shop}:stream:orders"); n != ":2" {
-		t.Errorf("the log has %s records", n)
-	}
-	awaitTotals(t, s, `{"paid":{"orders":1,"cents":100}}`)
+	exampletest.OnEachMachine(t, func(t *testing.T, m exampletest.Machine) {
+		s := m.Start(t, t.TempDir(), "-addr", "127.0.0.1:0")
+		placed := slices.Compact(atOnce(func(int) order { return place(t, s, 0) }))
+		if len(placed) != 1 {
+			t.Fatalf("one request has the replies %v", placed)
+		}
+		if status, reply := s.Do("POST /orders", `{"customer":"ada","cents":1}`, "Idempotency-Key", "0"); status != http.StatusUnprocessableEntity {
+			t.Errorf("another order with the same key: %d %s", status, reply)
+		}
+		if status, reply := change(s, placed[0], "shipped", "early"); status != http.StatusBadRequest {
+			t.Errorf("shipping before payment: %d %s", status, reply)
+		}
+		pay := func(i int) int { status, _ := change(s, placed[0], "paid", fmt.Sprint("pay-", i)); return status }
+		first, again := atOnce(pay), atOnce(pay)
+		want := append([]int{http.StatusOK}, slices.Repeat([]int{http.StatusConflict}, 9)...)
+		if !slices.Equal(first, again) || !slices.Equal(slices.Sorted(slices.Values(first)), want) {
+			t.Fatalf("ten payments got %v, and their repeats %v", first, again)
+		}
+		_, paid := change(s, placed[0], "paid", fmt.Sprint("pay-", slices.Index(first, http.StatusOK)))
+		if _, newest := s.Do("GET /orders/"+placed[0].ID, ""); newest != paid {
+			t.Errorf("the payment has written %s, and the order is %s", paid, newest)
+		}
+		awaitTotals(t, s, `{"paid":{"orders":1,"cents":100}}`)
+	})
 }
 
-func TestOrdersSurviveAKillAndTheLossOfRedisAndTable(t *testing.T) {
-	t.Parallel()
-	dir := t.TempDir()
-	s := exampletest.Start(t, dir, "-addr", "127.0.0.1:0")
-	atOnce(func(i int) int { status, _ := change(s, place(t, s, i), "paid", "pay"); return status })
-	for i, lost := range []string{"nothing", "orders.sqlite"} {
-		s.Kill()
-		_ = os.Remove(filepath.Join(dir, lost))
-		s = exampletest.Start(t, dir, "-addr", "127.0.0.1:0")
-		if o := place(t, s, 0); o.Status != "placed" {
-			t.Errorf("a repeat got %+v, not the first reply", o)
+func TestOrdersSurviveAKillAndTheLossOfTheTable(t *testing.T) {
+	exampletest.OnEachMachine(t, func(t *testing.T, m exampletest.Machine) {
+		dir, args := t.TempDir(), []string{"-addr", "127.0.0.1:0", "-data", "."}
+		s := m.Start(t, dir, args...)
+		placed := atOnce(func(i int) order { return place(t, s, i) })
+		atOnce(func(i int) int { status, _ := change(s, placed[i], "paid", "pay"); return status })
+		for i, lost := range []string{"nothing", "orders.sqlite"} {
+			s.Kill()
+			_ = os.Remove(filepath.Join(dir, lost))
+			s = m.Start(t, dir, args...)
+			if o := place(t, s, 0); o != placed[0] {
+				t.Errorf("a repeat got %+v, and the first request %+v", o, placed[0])
+			}
+			place(t, s, 10+i)
+			awaitTotals(t, s, fmt.Sprintf(`{"paid":{"orders":10,"cents":1000},"placed":{"orders":%d,"cents":%[1]d00}}`, i+1))
 		}
-		place(t, s, 10+i)
-		awaitTotals(t, s, fmt.Sprintf(`{"paid":{"orders":10,"cents":1000},"placed":{"orders":%d,"cents":%[1]d00}}`, i+1))
+	})
+}
+
+func TestARepeatAfterTheIdempotencyWindowGetsTheNewestVersion(t *testing.T) {
+	t.Parallel()
+	ctx := wait.Context(t)
+	rt, err := embedded.Start(ctx, t.TempDir(), runtime.Config{})
+	if err != nil {
+		t.Fatal(err)
 	}
+	defer rt.Stop(ctx)
+	orders, err := rt.Open(ctx, runtime.StreamConfig{Name: "shop/orders", Durability: runtime.Commit, IdempotencyWindow: time.Second})
+	if err != nil {
+		t.Fatal(err)
+	}
+	s := service{orders}
+	place := func() order {
+		o, err := s.place(ctx, "cart-1", event{Customer: "ada", Cents: 100})
+		if err != nil {
+			t.Fatal(err)
+		}
+		return o
+	}
+	placed := place()
+	paid, err := s.change(ctx, "pay", placed.ID, placed.Version, "paid")
+	if err != nil {
+		t.Fatal(err)
+	}
+	wait.For(t, "the paid order", func() bool { return place() == paid })
 }

@@ -45,8 +45,11 @@ func (s service) place(ctx context.Context, request string, e event) (order, err
 	id := fmt.Sprintf("%.12x", sha256.Sum256(fmt.Appendf(nil, "%q %q", e.Customer, request)))
 	e.Status = "placed"
 	o, err := s.save(ctx, request, order{ID: id}, e)
-	if conflict, ok := errors.AsType[*evtlog.ConflictError](err); ok { // Redis has forgotten the request
-		return s.confirm(ctx, id, conflict.Last)
+	if conflict, ok := errors.AsType[*evtlog.ConflictError](err); ok { // the idempotency key has expired
+		if err := s.orders.WaitArchived(ctx, conflict.Last); err != nil {
+			return order{}, err
+		}
+		return s.load(ctx, id, conflict.Last)
 	}
 	return o, err
 }
@@ -65,6 +68,7 @@ func (s service) change(ctx context.Context, request, id string, version evtlog.
 }
 
 // save appends an event if o is the newest version, unless the request has appended one before.
+// The stream has Commit, so save returns once the event is on disk.
 func (s service) save(ctx context.Context, request string, o order, e event) (order, error) {
 	data, err := evtlog.Marshal(e)
 	if err != nil {
@@ -75,15 +79,7 @@ func (s service) save(ctx context.Context, request string, o order, e event) (or
 	if err != nil {
 		return o, err
 	}
-	return s.confirm(ctx, o.ID, version)
-}
-
-// confirm returns a version of an order once it is on disk.
-func (s service) confirm(ctx context.Context, id string, version evtlog.ID) (order, error) {
-	if err := s.orders.WaitArchived(ctx, version); err != nil {
-		return order{}, err
-	}
-	return s.load(ctx, id, version)
+	return s.load(ctx, o.ID, version)
 }
 
 // load reads an order up to a version. The zero ID means the newest one.

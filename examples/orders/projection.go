@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"encoding/json"
+	"errors"
 	"time"
 
 	_ "github.com/ncruces/go-sqlite3/driver" // SQLite without cgo
@@ -38,7 +39,17 @@ func (p projection) follow(ctx context.Context, orders *runtime.Stream) error {
 	if _, err := p.db.ExecContext(ctx, schema); err != nil {
 		return err
 	}
-	_, err := orders.Group("sqlite").Consume(ctx, evtlog.Batched(p.apply), runtime.ConsumerConfig{
+	var hasRows bool
+	if err := p.db.QueryRowContext(ctx, `SELECT EXISTS (SELECT 1 FROM orders)`).Scan(&hasRows); err != nil {
+		return err
+	}
+	group := orders.Group("sqlite")
+	if !hasRows { // the file may be new and the group old, so begin at the first record
+		if err := group.Delete(ctx); err != nil && !errors.Is(err, evtlog.ErrNoGroup) {
+			return err
+		}
+	}
+	_, err := group.Consume(ctx, evtlog.Batched(p.apply), runtime.ConsumerConfig{
 		Ordered: true, Workers: 500, // the largest batch
 		MaxDeliveries: -1,              // an outage of the database must not skip events
 		MinIdle:       5 * time.Second, // after a crash, the next process continues this soon

@@ -40,6 +40,8 @@ func reply(handle func(*http.Request, order) (any, error)) http.HandlerFunc {
 			http.Error(w, err.Error(), http.StatusBadRequest)
 		case errors.Is(err, evtlog.ErrConflict):
 			http.Error(w, "the order has changed; GET it, and decide again", http.StatusConflict)
+		case errors.Is(err, evtlog.ErrIdempotencyMismatch):
+			http.Error(w, "this Idempotency-Key belongs to another request; use a new one", http.StatusUnprocessableEntity)
 		case err != nil:
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		default:
