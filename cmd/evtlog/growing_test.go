@@ -49,6 +49,7 @@ type recipe struct {
 	t      *testing.T
 	dir    string
 	redis  *redistest.Server
+	bucket string
 	worker *groupWorker
 	// common is the part of the configuration that stays the same, and storage the rest.
 	common, storage string
@@ -71,6 +72,7 @@ func newRecipe(t *testing.T) (_ *recipe, blocks [][]string) {
 	worker, s3 := httptest.NewServer(r.worker), s3test.Start()
 	t.Cleanup(worker.Close)
 	t.Cleanup(s3.Close)
+	r.bucket = s3.URL
 	addresses := strings.NewReplacer("http://127.0.0.1:8080", worker.URL, "redis://127.0.0.1:6379", r.redis.URL(), "s3://events/prod", s3.URL,
 		"127.0.0.1:7461", redistest.FreeAddr(t), "127.0.0.1:7462", redistest.FreeAddr(t), "127.0.0.1:7463", redistest.FreeAddr(t))
 	blocks = recipeBlock.FindAllStringSubmatch(addresses.Replace(string(page)), -1)
@@ -208,10 +210,10 @@ func (r *recipe) stop() {
 	}
 }
 
-// awaitUpload waits for the first object in the directory's bucket.
-func (r *recipe) awaitUpload() {
+// awaitUpload waits for the first object in the bucket of a data directory.
+func (r *recipe) awaitUpload(data string) {
 	wait.For(r.t, "an upload", func() bool {
-		objects, _ := filepath.Glob(filepath.Join(r.dir, "events/history/shop/orders/*.parquet"))
+		objects, _ := filepath.Glob(filepath.Join(r.dir, data, "history/shop/orders/*.parquet"))
 		return len(objects) > 0
 	})
 }
@@ -223,8 +225,8 @@ func (r *recipe) copy(line string) {
 	if err != nil || !regexp.MustCompile(fmt.Sprintf(`shop/orders:? +%d `, len(r.ids))).Match(out) {
 		r.t.Fatalf("%s: %v, want %d records: %s", line, err, len(r.ids), out)
 	}
-	if !strings.Contains(line, "--bucket") || strings.Contains(line, "--from events") {
-		return // no record is known to have left the archive
+	if !strings.Contains(line, "--nodes") || strings.Contains(line, "--from events") {
+		return // only filled nodes are known to need their bucket
 	}
 	line = regexp.MustCompile(`--bucket \S+`).ReplaceAllString(strings.Replace(line, "--to ", "--to other-", 1), "")
 	if out, err := r.command(line).CombinedOutput(); err == nil || !strings.Contains(string(out), "--bucket") {
@@ -264,7 +266,7 @@ func followRecipe(t *testing.T, wipe bool) {
 				r.serve(line)
 				r.use()
 				if step == 2 {
-					r.awaitUpload()
+					r.awaitUpload("events")
 				}
 				r.stop()
 			default:
@@ -286,6 +288,7 @@ func followRecipe(t *testing.T, wipe bool) {
 	r.wantPushed("audit")
 }
 
+// The backup of a running server is served, and then moves its bucket to S3.
 func TestABackupContinuesGroupsAndIdempotencyKeys(t *testing.T) {
 	t.Parallel()
 	const serve = "evtlog serve --config evtlog.yaml"
@@ -302,11 +305,14 @@ func TestABackupContinuesGroupsAndIdempotencyKeys(t *testing.T) {
 	r.configure("data: monday")
 	r.serve(serve)
 	r.use()
+	r.awaitUpload("monday")
 	r.stop()
 
 	r.copy("evtlog backup --data monday --to tuesday")
-	r.copy("evtlog restore --from tuesday --data restored --yes")
-	r.configure("data: restored")
+	r.copy("evtlog restore --from tuesday --data monday --yes --bucket " + r.bucket)
+	if err := os.RemoveAll(filepath.Join(r.dir, "monday", "history")); err != nil {
+		t.Fatal(err)
+	}
 	r.serve(serve)
 	r.use()
 	r.change("resume", "audit")

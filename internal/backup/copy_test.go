@@ -86,7 +86,9 @@ func TestACopyBringsEverythingIntoS3(t *testing.T) {
 	ctx, src, s3 := t.Context(), grown(t), s3test.Start()
 	defer s3.Close()
 	dst := backup.Store{Archive: open(t, t.TempDir()).file, Bucket: s3.URL}
-	s3.Fail(func(w http.ResponseWriter, r *http.Request) bool { return r.Method == http.MethodPut && s3test.Denied(w, r) })
+	s3.Fail(func(w http.ResponseWriter, r *http.Request) bool {
+		return r.Method == http.MethodPut && s3test.Denied(w, r)
+	})
 	if n, err := copyOrders(ctx, dst.DryRun(), src.store()); n != 7 || err != nil {
 		t.Fatalf("a dry run: %d records, %v", n, err)
 	}

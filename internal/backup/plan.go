@@ -132,7 +132,7 @@ func (c *streamCopy) checkHole(after, to evtid.ID) error {
 	if slices.ContainsFunc(c.present, func(s listedSegment) bool { return s.Last == after }) && len(c.missing) > 0 {
 		return fmt.Errorf("%w: the bucket %s is an older copy, which ends at %s", ErrOtherData, c.dst.Bucket, after)
 	}
-	return fmt.Errorf("%w: the records above %q up to %s are in a bucket, and no bucket that was given has them", ErrBucketNeeded, after, to)
+	return fmt.Errorf("%w: records up to %s were moved to a bucket, and no bucket that was given has them all", ErrBucketNeeded, to)
 }
 
 // compareWithArchive returns an error unless one archive continues the other.

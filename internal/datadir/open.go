@@ -343,7 +343,7 @@ func (d *Directory) checkNewBucket(ctx context.Context) error {
 			return err
 		}
 		if uploaded.Less(s.Floor.Dropped) {
-			return reject(fmt.Sprintf("it lacks older records of %s", s.Name), fmt.Sprintf("copy the objects of %s there first", d.dir.bucket(d.remembered)))
+			return reject(fmt.Sprintf("it lacks older records of %s", s.Name), fmt.Sprintf(`fill it first: run "evtlog backup --data %[1]s --to COPY", then "evtlog restore --from COPY --data %[1]s --bucket BUCKET --yes"`, d.dir))
 		}
 	}
 	return nil
