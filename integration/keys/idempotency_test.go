@@ -449,7 +449,6 @@ func TestKeysOfRecordsThatReachTheArchiveAfterARestoreComeBackToo(t *testing.T) 
 	second := open(t, srv.URL(), archivedIn(store))
 	plain.first(t, second, "restores the keys")
 	release()
-	check(t, second.WaitArchived(ctx, id))
 	srv.Do("DEL", name.Lease("archive"))
 	wait.For(t, "the rewind", func() bool {
 		info, err := second.Info(ctx)

@@ -484,7 +484,7 @@ func TestTheRepeatOfALostAppendIsAnError(t *testing.T) {
 	_, err = once(without, "lost")
 	wantError(t, err, evtlog.ErrNotArchived)
 	store.SetHook(nil)
-	put(t, p.Stream, "bob")
+	check(t, p.WaitArchived(ctx, put(t, p.Stream, "bob")))
 	wantError(t, p.WaitArchived(ctx, lost), evtlog.ErrNotArchived)
 
 	_, err = once(p.Stream, "lost")
