@@ -256,7 +256,7 @@ func offline(t *testing.T, a, b servedNode, file string) {
 	}
 }
 
-// damage flips a bit in every compressed commit of an archive file.
+// damage flips a bit in every commit without keys of an archive file.
 func damage(t *testing.T, path string) {
 	t.Helper()
 	b, err := os.ReadFile(path)
@@ -264,6 +264,7 @@ func damage(t *testing.T, path string) {
 		t.Fatal(err)
 	}
 	damaged := bytes.ReplaceAll(b, []byte("EVC\x03"), []byte("EVB\x03"))
+	damaged = bytes.ReplaceAll(damaged, []byte("EVC\x01"), []byte("EVB\x01")) // too small to be compressed
 	if bytes.Equal(damaged, b) {
 		t.Fatalf("%s has no commits", path)
 	}
