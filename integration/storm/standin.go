@@ -2,7 +2,7 @@ package main
 
 import (
 	"context"
-	"path/filepath"
+	"os"
 
 	"github.com/evtlog/evtlog/internal/devredis"
 )
@@ -23,8 +23,15 @@ func standInIsChosen() bool { return devredis.Binary() == standIn }
 // hasServer reports whether Redis is a process of its own, with all commands of redis-server.
 func hasServer(s setup) bool { return s.persistence != standIn }
 
-// dataDir returns the directory of the host.
-func (s *storm) dataDir() string { return filepath.Join(s.dir, "data") }
+// prepareStandIn makes the directory of the host. It is not among the logs, because the path of a socket must be short.
+func (s *storm) prepareStandIn() (err error) {
+	if s.data, err = os.MkdirTemp("", "evtlog"); err != nil {
+		return err
+	}
+	s.cleanup = append(s.cleanup, func() { _ = os.RemoveAll(s.data) })
+	s.redis = &redisServer{addr: socketOf(s.data)}
+	return nil
+}
 
 // cause causes a fault. One that hits the host also hits Redis, and the end of the host is a total loss.
 func (s *storm) cause(ctx context.Context, f fault, e *entry) error {
