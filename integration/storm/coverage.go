@@ -72,14 +72,17 @@ func coverageOf(f *facts) coverage {
 func (f *facts) repeatsAcrossWipes() (n int) {
 	for _, calls := range f.idempotentCalls() {
 		for _, e := range calls {
-			loss, _ := f.lastLoss(e.Began)
-			before := func(first entry) bool { return first.What == accepted && first.ID == e.ID && first.Ended < loss.Began }
-			if e.What == accepted && loss.wipes() && loss.Ended < e.Began && slices.ContainsFunc(calls, before) {
+			if e.What == accepted && slices.ContainsFunc(calls, func(first entry) bool { return first.ID == e.ID && f.wipedBetween(first, e) }) {
 				n++
 			}
 		}
 	}
 	return n
+}
+
+// wipedBetween reports whether Redis was wiped between two calls.
+func (f *facts) wipedBetween(a, b entry) bool {
+	return slices.ContainsFunc(f.faults, func(fault entry) bool { return fault.wipes() && a.Ended < fault.Began && fault.Ended < b.Began })
 }
 
 // idleAt reports whether the last append before a moment was so long ago that the actors sleep.

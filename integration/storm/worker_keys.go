@@ -130,6 +130,7 @@ func (w *worker) readKeys(ctx context.Context) {
 		case 5:
 			w.read(ctx, entry{Stream: keyedStream, Way: anyWholeWay(), Key: keyOfRound(n - rand.Int64N(200)), To: lastID})
 		case 7: // the next round has idempotency keys
+			pause(ctx, round/2)
 			if mark, err := w.sys.mark(ctx, keyedStream); err == nil {
 				w.read(ctx, entry{Stream: keyedStream, Way: []string{byFollow, byLongPoll}[rand.IntN(2)], After: mark.ID})
 			}
