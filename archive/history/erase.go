@@ -60,7 +60,7 @@ func (a *Archive) checkNotEmpty(ctx context.Context, stream evtlog.StreamName) e
 	}
 	_, chosenHere := a.chosen.Load(stream)
 	hasDropped := f.Deleted.Less(f.Dropped) // the upload then misses these records by itself
-	if f.Owner == 0 || chosenHere || hasDropped {
+	if f.Owner == 0 || a.cfg.Remembered || chosenHere || hasDropped {
 		return nil
 	}
 	list, err := a.list(ctx, stream, evtid.Max, 1)

@@ -22,6 +22,9 @@ type Config struct {
 	// Credentials come from the environment, the AWS profile, a web identity, the container or the
 	// instance. The server must have conditional writes. Give each archive a prefix of its own.
 	Bucket string
+	// Remembered is true if Bucket is certainly the one that the archive has used so far. An erasure then
+	// accepts an empty bucket, which a stop within a stream's first upload leaves. A data directory sets it.
+	Remembered bool
 	// UploadEvery is the time between two uploads of a stream. Zero means 10 minutes.
 	UploadEvery time.Duration
 	// Local is the age at which uploaded records leave the archive. Zero means 24 hours.

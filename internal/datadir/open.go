@@ -255,6 +255,7 @@ func (d *Directory) openBucket() (err error) {
 	}
 	cfg := d.opts.History
 	cfg.Bucket = d.Bucket()
+	cfg.Remembered = d.bucket == d.remembered.orDefault().Bucket
 	d.store, err = history.New(d.file, cfg)
 	return err
 }
