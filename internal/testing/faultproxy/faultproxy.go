@@ -204,7 +204,7 @@ func (p *Proxy) accept() {
 			_ = client.Close()
 			continue
 		}
-		server, err := dial(target)
+		server, err := dialTarget(target)
 		if err != nil {
 			_ = client.Close()
 			continue
@@ -213,8 +213,8 @@ func (p *Proxy) accept() {
 	}
 }
 
-// dial connects to a target, which is "HOST:PORT" or the absolute path of a Unix socket.
-func dial(target string) (net.Conn, error) {
+// dialTarget connects to a target, which is "HOST:PORT" or the absolute path of a Unix socket.
+func dialTarget(target string) (net.Conn, error) {
 	if filepath.IsAbs(target) {
 		return net.Dial("unix", target)
 	}
