@@ -8,6 +8,8 @@ import (
 const (
 	// twoChecks is how long a process needs to report a loss: two checks, and the time until the first.
 	twoChecks = 3 * second
+	// commandsOfChecks is how many commands those checks send, one after the other.
+	commandsOfChecks = 50
 	// fewTrimmed is how many records a trim by another program may remove without a report.
 	fewTrimmed = 10
 )
@@ -22,6 +24,11 @@ func lossesReported(f *facts) (found []violation) {
 		}
 	}
 	return found
+}
+
+// hadTwoChecks reports whether a process had the time to report a loss between two moments.
+func (f *facts) hadTwoChecks(by string, from, to int64) bool {
+	return f.hadTime(by, twoChecks+commandsOfChecks*f.roundTrip(by, from, min(to, from+10*second)), from, to)
 }
 
 // gone returns the appends with an id that the log does not have, and that has not expired.
@@ -43,7 +50,7 @@ func (f *facts) noTimeToReport(e entry) bool {
 		deadline, limited = at, true
 	}
 	return limited && slices.ContainsFunc(f.faults, func(fault entry) bool {
-		return f.mayTake(fault, e) && !f.hadTime(e.By, twoChecks, fault.Ended, deadline)
+		return f.mayTake(fault, e) && !f.hadTwoChecks(e.By, fault.Ended, deadline)
 	})
 }
 
@@ -52,12 +59,12 @@ func (f *facts) noTimeToReport(e entry) bool {
 func (f *facts) leftToArchiver(e entry) bool {
 	for _, back := range f.faults {
 		if back.Since <= everything || !slices.ContainsFunc(f.faults, func(loss entry) bool {
-			return back.Since < loss.Ended && loss.Ended <= back.Began && f.mayTake(loss, e) && !f.hadTime(e.By, twoChecks, loss.Ended, back.Began)
+			return back.Since < loss.Ended && loss.Ended <= back.Began && f.mayTake(loss, e) && !f.hadTwoChecks(e.By, loss.Ended, back.Began)
 		}) {
 			continue
 		}
 		for by, exit := range f.exits {
-			if f.hasArchive(by) && back.Began < exit && !f.hadTime(by, twoChecks, back.Ended, exit) {
+			if f.hasArchive(by) && back.Began < exit && !f.hadTwoChecks(by, back.Ended, exit) {
 				return true
 			}
 		}

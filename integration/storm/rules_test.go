@@ -195,6 +195,7 @@ func TestRules(t *testing.T) {
 		says    = func(by, reply string, after int64) entry {
 			return entry{What: condition, By: by, Reply: reply, Began: after}
 		}
+		slow     = entry{What: appended, Stream: "other", By: "slow.1", Reply: ok, Began: 5 * second, Ended: 5*second + second/4}
 		stop     = entry{What: faulted, Reply: stopping, Hits: "keeper", Began: -10, Ended: 100}
 		secret   = record{ID: hole, Body: "secret", Key: "ada"}
 		toErase  = entry{What: appended, Stream: privateStream, By: "keeper.1", Reply: ok, ID: hole, Body: secret.Body, Key: secret.Key}
@@ -237,6 +238,7 @@ func TestRules(t *testing.T) {
 		{"a writer with the archive reports too much", then(gone("keeper.1"), flush, doubt("keeper.1")), everyLoss},
 		{"its writer ends before the check", then(gone("writer.1"), flush, exit("writer.1", 2*second)), ""},
 		{"its writer ends after the check", then(gone("writer.1"), flush, exit("writer.1", 9*second)), everyLoss},
+		{"its writer ends after slow commands", then(gone("slow.1"), flush, slow, exit("slow.1", 9*second)), ""},
 		{"its writer is frozen until it ends", then(gone("writer.1"), flush, entry{What: faulted, Hits: "writer", Ended: 8 * second}, exit("writer.1", 9*second)), ""},
 		{"another process ends before the check", then(gone("writer.1"), flush, exit("keeper.1", 0)), everyLoss},
 		{"Redis comes back with it, and the archiver reports it", then(gone("writer.1"), flush, entry{What: faulted, Since: one.Began}, report("keeper.1")), ""},

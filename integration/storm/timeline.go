@@ -35,10 +35,16 @@ type timeline struct {
 	// hindrances are the troubles, and the times in which a worker has reported bad health, in the same order.
 	hindrances []trouble
 	stalls     []entry
+	// appends are the successful ones of each incarnation, in the order of their replies.
+	appends map[string][]period
+}
+
+type period struct {
+	from, to int64
 }
 
 func timelineOf(entries []entry) *timeline {
-	t := &timeline{jobs: map[string]job{}, exits: map[string]int64{}}
+	t := &timeline{jobs: map[string]job{}, exits: map[string]int64{}, appends: map[string][]period{}}
 	unwellSince := map[string]int64{}
 	var lastStop entry
 	for _, e := range entries {
@@ -65,6 +71,9 @@ func timelineOf(entries []entry) *timeline {
 				t.troubles = append(t.troubles, trouble{from: e.Began, to: e.Ended, hits: who})
 			}
 		case appended:
+			if e.Reply == ok {
+				t.appends[e.By] = append(t.appends[e.By], period{e.Began, e.Ended})
+			}
 			if e.Stream != keyedStream && e.Ended-e.Began > longStall {
 				t.troubles = append(t.troubles, trouble{from: e.Began, to: e.Ended, hits: who})
 			}
@@ -129,6 +138,21 @@ func (t *timeline) slowness(from, to int64) (d int64) {
 		}
 	}
 	return d
+}
+
+// roundTrip returns the median time of the appends of an incarnation that ended between two moments, or 0.
+func (t *timeline) roundTrip(by string, from, to int64) int64 {
+	var times []int64
+	for _, a := range t.appends[by] {
+		if from < a.to && a.to < to {
+			times = append(times, a.to-a.from)
+		}
+	}
+	if len(times) == 0 {
+		return 0
+	}
+	slices.Sort(times)
+	return times[len(times)/2]
 }
 
 // hadTime reports whether a process could work for at least d between two moments.
