@@ -13,7 +13,6 @@ import (
 	"errors"
 	"flag"
 	"fmt"
-	"log"
 	"net"
 	"net/http"
 	"os"
@@ -32,7 +31,8 @@ func main() {
 	addr := flag.String("addr", "127.0.0.1:8080", "address to serve HTTP on")
 	flag.Parse()
 	if err := run(context.Background(), *dir, *addr); err != nil {
-		log.Fatal(err)
+		fmt.Fprintln(os.Stderr, err)
+		os.Exit(1)
 	}
 }
 
