@@ -156,6 +156,9 @@ func (r *Redis) shortSocketPath(dir string) (socket string, err error) {
 	return filepath.Join(link, socketName), os.Symlink(dir, link)
 }
 
+// AfterCrash reports whether Start has loaded the files of a server that did not stop cleanly.
+func (r *Redis) AfterCrash() bool { return r.server != nil && r.server.afterCrash }
+
 // Dial connects to the socket. While the server is down, the error says why, as for a full disk.
 func (r *Redis) Dial(ctx context.Context, network, addr string) (net.Conn, error) {
 	conn, err := new(net.Dialer).DialContext(ctx, network, addr)

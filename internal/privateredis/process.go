@@ -105,6 +105,9 @@ type server struct {
 	// down is the reason why no process runs, or nil.
 	down atomic.Pointer[error]
 
+	// afterCrash is true if the files were not closed by a stop when startServer found them.
+	afterCrash bool
+
 	cancel context.CancelFunc
 	loops  sync.WaitGroup
 }
@@ -116,7 +119,7 @@ func startServer(ctx context.Context, program, socket string, f files) (*server,
 	if err != nil {
 		return nil, err
 	}
-	crashed := len(sizes) > 0 && f.headsAtStop() == nil
+	s.afterCrash = len(sizes) > 0 && f.headsAtStop() == nil
 	p, err := s.launch(ctx)
 	if err != nil {
 		return nil, err
@@ -124,7 +127,7 @@ func startServer(ctx context.Context, program, socket string, f files) (*server,
 	running, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	s.cancel = cancel
 	s.loops.Go(func() { s.keepRunning(running, p) })
-	s.tend(ctx, crashed)
+	s.tend(ctx, s.afterCrash)
 	s.loops.Go(func() {
 		for pause(running, tendEvery); running.Err() == nil; pause(running, tendEvery) {
 			s.tend(running, false)
