@@ -12,6 +12,7 @@ import (
 	"github.com/evtlog/evtlog/actors/streamconsumer"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/redislog"
+	"github.com/evtlog/evtlog/internal/testing/archivetest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
@@ -158,5 +159,18 @@ func TestRetriedRecordKeepsItsFields(t *testing.T) {
 		if fields := wait.Receive(t, delivery, got); !slices.Equal(fields, want) {
 			t.Errorf("%s has %q, want %q", delivery, fields, want)
 		}
+	}
+}
+
+// A server's backup sweeps the dead stream, so that it has the newest letters.
+func TestSweepArchivesTheDeadStreamOfAWriter(t *testing.T) {
+	t.Parallel()
+	_, rt, log := withStream(t, StreamConfig{Archive: archivetest.NewMemory()})
+	addLetter(t, rt, appended(t, log))
+	if err := log.Dead().Sweep(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	if w, err := log.Dead().Watermark(t.Context()); w != deadLetters(t, rt)[0].ID {
+		t.Errorf("the watermark %q is not the id of the letter: %v", w, err)
 	}
 }

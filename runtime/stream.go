@@ -152,11 +152,8 @@ func (s *Stream) Read(ctx context.Context, w evtlog.Window) iter.Seq2[evtlog.Rec
 // has an archive, Sweep archives everything, trims, and stores the positions of the groups. If
 // another process archives, the error is [evtlog.ErrStandby].
 func (s *Stream) Sweep(ctx context.Context) error {
-	if err := s.writable("sweep"); err != nil {
-		return err
-	}
-	if s.sweep == nil {
-		return nil
+	if s.sweep == nil { // a dead stream is ReadOnly, but the writer of its stream sweeps it
+		return s.writable("sweep")
 	}
 	if err := s.sweep(ctx); err != nil || s.positions == nil {
 		return err
