@@ -212,3 +212,21 @@ func TestConsoleCanBeTurnedOffBesideData(t *testing.T) {
 		}
 	}
 }
+
+// The archive.db of a backup has another label, so a copy of that file would not be served.
+func TestCorruptArchiveNamesTheRestoreOfItsDirectory(t *testing.T) {
+	t.Parallel()
+	dir, backup := t.TempDir(), filepath.Join(t.TempDir(), "backup")
+	s := serveData(t, dir, nothingInstalled)
+	s.post(t, 0, 3)
+	noError(t, s.end(syscall.SIGTERM))
+	wantExit(t, exitOK, "", "", "backup", "--data", dir, "--to", backup)
+	file := filepath.Join(dir, "archive.db")
+	noError(t, os.WriteFile(file, []byte(strings.Repeat("damage", 10_000)), 0o600))
+
+	restore := []string{"restore", "--data", dir, "--yes", "--from", backup}
+	wantExit(t, exitIntegrity, "move it out of "+dir+`, and run "evtlog restore --data `, "", restore...)
+	noError(t, os.Rename(file, filepath.Join(t.TempDir(), "damaged")))
+	wantExit(t, exitOK, "", "", restore...)
+	wantNumbers(t, 3, "--data", dir)
+}

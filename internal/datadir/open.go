@@ -193,6 +193,9 @@ func (d *Directory) openFile(path string) error {
 		return fmt.Errorf("%s is in use: %w; stop the program that serves it, or choose another directory; "+
 			"append, tail, replay and backup reach a running server with --server URL", d.dir, archive.ErrLocked)
 	}
+	if errors.Is(err, archive.ErrCorrupt) {
+		return fmt.Errorf("%w: move it out of %s, and %s", err, d.dir, d.dir.restoreHint())
+	}
 	if err != nil {
 		return err
 	}
