@@ -12,6 +12,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/datadir"
 	"github.com/evtlog/evtlog/internal/recordjson"
 	"github.com/evtlog/evtlog/keyspace"
 	"github.com/evtlog/evtlog/runtime"
@@ -51,7 +52,7 @@ type deadFlags struct {
 
 func (f *deadFlags) add(a *app, cmd *cobra.Command) {
 	a.take(cmd, &f.names, "STREAM")
-	f.join.add(cmd, "read older letters from")
+	f.join.addWithData(cmd, "read older letters from", datadir.Command)
 	cmd.Flags().StringVar(&f.group, "group", "", "only the letters of this group")
 	keyFlag(cmd, &f.key, "only the letters of this key")
 	cmd.Flags().StringSliceVar(&f.ids, "id", nil, "only these letters")
@@ -79,18 +80,18 @@ func (f *deadFlags) selects(l runtime.DeadLetter) bool {
 		(len(f.ids) == 0 || slices.Contains(f.ids, l.ID.String()))
 }
 
-// with calls do with the selected letters, the newest first. all includes letters that were
+// with calls do with the stream and its selected letters, the newest first. all includes letters that were
 // retried or dropped before. If older letters need the archive, do gets the others first.
-func (f *deadFlags) with(ctx context.Context, a *app, all bool, do func([]runtime.DeadLetter) error) error {
+func (f *deadFlags) with(ctx context.Context, a *app, all bool, do func(*runtime.Stream, []runtime.DeadLetter) error) error {
 	return a.withStream(ctx, f.names.stream, &f.join, func(s *runtime.Stream) error {
 		letters, err := f.read(ctx, s, all)
 		if s.Archive() == nil && errors.Is(err, evtlog.ErrUnreachable) {
-			return errors.Join(do(letters), fmt.Errorf("older letters are in the archive only, give --archive or --nodes: %w", err))
+			return errors.Join(do(s, letters), fmt.Errorf("older letters are in the archive only; give --nodes, or use the console, or stop the server and give --data or --archive: %w", err))
 		}
 		if err != nil {
 			return err
 		}
-		return do(letters)
+		return do(s, letters)
 	})
 }
 
@@ -183,7 +184,9 @@ func (a *app) deadListCommand() *cobra.Command {
 		Short:   "List the dead letters of a stream, the newest first",
 		Example: "  evtlog dead ls shop/orders --from yesterday --group mail",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return which.with(cmd.Context(), a, all, a.showLetters)
+			return which.with(cmd.Context(), a, all, func(_ *runtime.Stream, letters []runtime.DeadLetter) error {
+				return a.showLetters(letters)
+			})
 		},
 	}
 	which.add(a, cmd)
@@ -227,16 +230,14 @@ func (a *app) letterCommand(use, short, long string, apply letterAction) *cobra.
 			if dry == yes {
 				return usage(fmt.Errorf("%s closes dead letters: give --yes to do it, or --dry-run to see which letters that would be", use))
 			}
-			return which.with(cmd.Context(), a, false, func(letters []runtime.DeadLetter) error {
+			return which.with(cmd.Context(), a, false, func(s *runtime.Stream, letters []runtime.DeadLetter) error {
 				if dry {
 					return a.showLetters(letters)
 				}
-				return a.withWriter(cmd.Context(), which.names.stream, func(s *runtime.Stream) error {
-					if err := a.applyAll(cmd.Context(), s, letters, apply); err != nil {
-						return err
-					}
-					return a.showLetters(letters)
-				})
+				if err := a.applyAll(cmd.Context(), s, letters, apply); err != nil {
+					return err
+				}
+				return a.showLetters(letters)
 			})
 		},
 	}

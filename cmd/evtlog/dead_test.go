@@ -116,7 +116,7 @@ func archivedLetters(t *testing.T, srv *redistest.Server) string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	record := []evtlog.Field{evtlog.F("v", strings.Repeat("x", 200_000))}
+	record := []evtlog.Field{evtlog.F("key", "ada"), evtlog.F("v", strings.Repeat("x", 200_000))}
 	_, err = rt.Stream("q/s").AppendBatch(t.Context(), [][]evtlog.Field{record, record, record, record})
 	if err := errors.Join(err, rt.Drain(t.Context()), rt.Stop(t.Context()), store.Close()); err != nil {
 		t.Fatal(err)
