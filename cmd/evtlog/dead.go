@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -24,17 +25,23 @@ func (a *app) deadCommand() *cobra.Command {
 		a.letterCommand("retry", "Give the records of dead letters to their group again",
 			"Only the group that failed gets a record, under its original id, the oldest first.\n"+
 				"The log does not change. A record that fails again gets a new letter.",
-			func(ctx context.Context, g *runtime.Group, l *runtime.DeadLetter) error {
-				err := g.Retry(ctx, *l)
-				l.Retried = err == nil
+			func(ctx context.Context, g *runtime.Group, letters []runtime.DeadLetter) error {
+				err := g.Retry(ctx, letters...)
+				for i := range letters {
+					letters[i].Retried = err == nil
+				}
 				return err
 			}),
 		a.letterCommand("drop", "Mark dead letters as done without another attempt",
 			"They stay in the dead stream; \"dead ls --all\" lists them.",
-			func(ctx context.Context, g *runtime.Group, l *runtime.DeadLetter) error {
-				err := g.Drop(ctx, *l)
-				l.Dropped = err == nil
-				return err
+			func(ctx context.Context, g *runtime.Group, letters []runtime.DeadLetter) error {
+				for i, l := range letters {
+					if err := g.Drop(ctx, l); err != nil {
+						return err
+					}
+					letters[i].Dropped = true
+				}
+				return nil
 			}),
 	)
 }
@@ -213,11 +220,11 @@ func shortened(reason string) string {
 	return fmt.Sprintf("%q", reason)
 }
 
-// letterAction retries or drops a letter, and notes that in it.
-type letterAction func(context.Context, *runtime.Group, *runtime.DeadLetter) error
+// letterAction retries or drops letters of one group, and notes that in them.
+type letterAction func(context.Context, *runtime.Group, []runtime.DeadLetter) error
 
-// letterCommand returns the command "dead retry" or "dead drop", which calls apply for each
-// letter.
+// letterCommand returns the command "dead retry" or "dead drop", which calls apply for the
+// selected letters.
 func (a *app) letterCommand(use, short, long string, apply letterAction) *cobra.Command {
 	var (
 		which    deadFlags
@@ -248,16 +255,32 @@ func (a *app) letterCommand(use, short, long string, apply letterAction) *cobra.
 	return cmd
 }
 
-// applyAll retries or drops letters in the order of their records.
+// lettersPerBatch is how many letters share one wait for the stored position of their group.
+const lettersPerBatch = 100
+
+// applyAll retries or drops letters: group by group, in the order of their records.
 func (a *app) applyAll(ctx context.Context, s *runtime.Stream, letters []runtime.DeadLetter, apply letterAction) error {
 	progress := a.progress()
 	defer progress.stop()
-	slices.SortFunc(letters, func(a, b runtime.DeadLetter) int { return a.Origin.Compare(b.Origin) })
-	for i, l := range letters {
-		progress.say("%d of %d letters are done", i, len(letters))
-		if err := apply(ctx, s.Group(l.Group), &letters[i]); err != nil {
-			return fmt.Errorf("%d of %d letters are done, run the command again for the rest: letter %s: %w", i, len(letters), l.ID, err)
+	slices.SortFunc(letters, func(a, b runtime.DeadLetter) int {
+		return cmp.Or(cmp.Compare(a.Group, b.Group), a.Origin.Compare(b.Origin))
+	})
+	for done := 0; done < len(letters); {
+		progress.say("%d of %d letters are done", done, len(letters))
+		batch := firstBatch(letters[done:])
+		if err := apply(ctx, s.Group(batch[0].Group), batch); err != nil {
+			return fmt.Errorf("at least %d of %d letters are done, run the command again for the rest: %w", done, len(letters), err)
 		}
+		done += len(batch)
 	}
 	return nil
+}
+
+// firstBatch returns the first letters, as far as they belong to one group.
+func firstBatch(letters []runtime.DeadLetter) []runtime.DeadLetter {
+	n := 1
+	for n < min(len(letters), lettersPerBatch) && letters[n].Group == letters[0].Group {
+		n++
+	}
+	return letters[:n]
 }

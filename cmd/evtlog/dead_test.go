@@ -147,3 +147,26 @@ func TestDeadCommandsReadTheArchive(t *testing.T) {
 		}
 	}
 }
+
+// Each call of Retry waits for a stored position, which takes a second beside a running server.
+// Here no process stores it, so each wait prints a warning.
+func TestDeadRetryWaitsOnceForManyLetters(t *testing.T) {
+	t.Parallel()
+	srv := redistest.Start(t)
+	store, err := volume.Open(filepath.Join(t.TempDir(), "archive.db"))
+	noError(t, err)
+	defer store.Close()
+	rt, err := fixture.StartForTest(t.Context(), fixture.Process{
+		Redis: runtime.Redis{URL: srv.URL()}, Streams: []runtime.StreamConfig{{Name: "q/s", Archive: store}},
+		Consumers: []fixture.Consumer{{Stream: "q/s", Group: "g", Handler: func(context.Context, evtlog.Delivery) error { return evtlog.Dead("declined") }}},
+	})
+	noError(t, err)
+	record := []evtlog.Field{evtlog.F("n", "1")}
+	_, err = rt.Stream("q/s").AppendBatch(t.Context(), [][]evtlog.Field{record, record, record})
+	noError(t, errors.Join(err, rt.Drain(t.Context()), rt.Stop(t.Context())))
+
+	code, out, stderr := cli(t, "", "dead", "retry", "q/s", "--yes", "--redis", srv.URL())
+	if code != exitOK || strings.Count(out, "retried") != 3 || strings.Count(stderr, "group g of q/s") != 1 {
+		t.Errorf("exit %d: %s%s", code, out, stderr)
+	}
+}
