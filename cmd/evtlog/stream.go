@@ -90,6 +90,9 @@ func (a *app) streamInfoCommand() *cobra.Command {
 }
 
 func (a *app) streamInfo(ctx context.Context, s *runtime.Stream, join *joinFlags) error {
+	if err := join.restoreGroups(ctx, s); err != nil {
+		return err
+	}
 	info, infoErr := s.Info(ctx)
 	all, err := join.streams(ctx)
 	if err := cmp.Or(infoErr, err, checkKnown(ctx, s)); err != nil {

@@ -48,6 +48,9 @@ func (a *app) streamDeleteCommand() *cobra.Command {
 		Example: "  evtlog stream delete shop/orders --nodes archive-1:7461 --bucket s3://events/prod --dry-run",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return a.withStream(cmd.Context(), names.stream, &join, func(s *runtime.Stream) error {
+				if err := join.restoreGroups(cmd.Context(), s); err != nil {
+					return err
+				}
 				v, err := viewTiers(cmd.Context(), s)
 				label := "would delete"
 				if err == nil && yes {
