@@ -41,7 +41,8 @@ type archiveRequests struct {
 func (r *archiveRequests) join(ctx context.Context, s *Stream) (err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.streams = append(r.streams, s); len(r.actors) == 0 {
+	r.streams = append(r.streams, s)
+	if len(r.actors) == 0 {
 		r.actors, err = s.rt.system.Root().Start(context.WithoutCancel(ctx), s.rt.archiveRequestsSpec())
 	}
 	return err
@@ -51,7 +52,8 @@ func (r *archiveRequests) join(ctx context.Context, s *Stream) (err error) {
 func (r *archiveRequests) leave(ctx context.Context, s *Stream) (err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.streams = slices.DeleteFunc(r.streams, func(other *Stream) bool { return other == s }); len(r.streams) == 0 {
+	r.streams = slices.DeleteFunc(r.streams, func(other *Stream) bool { return other == s })
+	if len(r.streams) == 0 {
 		err = abort(ctx, r.actors...)
 		r.actors = nil
 	}
