@@ -42,7 +42,11 @@ func (d *deadStream) startWriter(ctx context.Context) error {
 	if err := d.log.startWriter(ctx); err != nil {
 		return err
 	}
-	return d.start(ctx, d.log.lossDetector())
+	specs := []supervise.Spec{d.log.lossDetector()}
+	if d.log.rt.cfg.Host != nil && d.log.archiver != nil { // no other process has this archive, so a ReadOnly stream needs the archiver too
+		specs = append(specs, d.log.archiver.Spec())
+	}
+	return d.start(ctx, specs...)
 }
 
 // append stores a dead letter, if there is room for it.

@@ -159,6 +159,11 @@ func (k *Keeper) trySync(ctx context.Context, when mode) (result, error) {
 	if err != nil {
 		return result{}, err
 	}
+	if now.Stamp.Epoch == "" {
+		if err := k.rewindIfShorter(ctx); err != nil {
+			return result{}, err
+		}
+	}
 	switch {
 	case now.Stamp.ID.Less(k.newest.id) || len(now.Lost) > 0:
 		return result{}, again(k.restore(ctx, now))

@@ -66,6 +66,20 @@ func planRestore(s snapshot, now redislog.GroupPositions) redislog.Restore {
 	return r
 }
 
+// rewindIfShorter publishes the archive's watermark if the live stream ends below it. Without a
+// writer no archiver does so, and a new group would find an empty stream.
+func (k *Keeper) rewindIfShorter(ctx context.Context) error {
+	w, err := k.watermark(ctx, k.cfg.Stream) // first, because Redis has a record before the archive has it
+	if err != nil || w.IsZero() {
+		return err
+	}
+	last, err := k.cfg.Log.Last(ctx)
+	if err != nil || !last.Less(w) {
+		return err
+	}
+	return k.cfg.Rewind(ctx, w)
+}
+
 // rewindIfLost returns the published watermark, once Redis knows which records only the archive has.
 // It leaves a watermark alone that covers the groups: an archiver may be about to publish w.
 func (k *Keeper) rewindIfLost(ctx context.Context, groups map[string]redislog.Position, w evtid.ID) (evtid.ID, error) {

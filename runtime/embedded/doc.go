@@ -19,7 +19,7 @@
 //
 // With the first two, a record survives kill -9 once its append has returned, and groups continue where
 // they were. The last records before a crash may be delivered again. A directory may change between
-// these two at any restart.
+// these two at any restart, except that a crashed redis-server must first have its last records archived.
 //
 // A program that imports only package runtime links neither the stand-in nor Parquet.
 // docs/embedding.md is the recipe.
