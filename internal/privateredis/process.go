@@ -47,6 +47,9 @@ func findProgram(ctx context.Context) (string, error) {
 		return "", err
 	}
 	version, err := exec.CommandContext(ctx, path, "--version").Output()
+	if ctx.Err() != nil {
+		return "", context.Cause(ctx)
+	}
 	if err != nil {
 		return "", fmt.Errorf("%s --version: %w", path, err)
 	}
