@@ -144,6 +144,7 @@ func (c *collector) event(e evtlog.Event) {
 	case evtlog.Folded:
 		if s := c.streams[e.Stream]; s != nil {
 			s.edge = e.To
+			s.changed = time.Now()
 		}
 	case evtlog.Lost:
 		if s := c.streams[e.Stream]; s != nil {
@@ -188,14 +189,18 @@ func (c *collector) rest() time.Duration {
 }
 
 // due returns the streams to sample now: those with viewers at each tick, the others once in
-// each rest.
+// each rest. While no page is open, it leaves out the idle ones.
 func (c *collector) due(now time.Time) (due []*stream) {
 	all := c.open()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	rest := c.rest()
 	for _, s := range all {
-		if s.viewers > 0 || now.Sub(s.checked) >= rest {
+		switch {
+		case s.viewers == 0 && now.Sub(s.checked) < rest:
+		case c.viewers == 0 && s.idle(now):
+			s.repeatSample(now)
+		default:
 			due = append(due, s)
 		}
 	}

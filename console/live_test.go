@@ -97,6 +97,35 @@ func TestFeedEndsAfterAMinute(t *testing.T) {
 	})
 }
 
+func TestAnIdleStreamIsSampledOnceAMinute(t *testing.T) {
+	t.Parallel()
+	rt := evtlogtest.Start(t, runtime.Config{})
+	evtlogtest.Open(t, rt, runtime.StreamConfig{Name: "cm/feed", Archive: evtlogtest.NewArchive()})
+	c := &collector{source: source{rt}, streams: map[evtlog.StreamName]*stream{}}
+	now := time.Now().Add(-time.Hour)
+	samplesIn := func(d time.Duration) (n int) {
+		for end := now.Add(d); now.Before(end); now = now.Add(tick) {
+			for _, s := range c.due(now) {
+				s.note(now, runtime.StreamInfo{})
+				n++
+			}
+		}
+		return n
+	}
+	if n := samplesIn(3 * time.Minute); n != 3 {
+		t.Errorf("%d samples in three idle minutes", n)
+	}
+	c.viewers = 1
+	if n := samplesIn(time.Minute); n != 30 {
+		t.Errorf("%d samples in a minute with the list open", n)
+	}
+	c.viewers = 0
+	c.event(evtlog.Folded{Stream: "cm/feed"})
+	if n := samplesIn(2 * time.Second); n != 1 {
+		t.Errorf("%d samples after a new record", n)
+	}
+}
+
 func TestListsKeepLittleOfALargeRecord(t *testing.T) {
 	large := evtlog.Record{Fields: slices.Repeat([]evtlog.Field{evtlog.F("a", strings.Repeat("x", 1000))}, 1000)}
 	if kept := len(fmt.Sprint(recordOf(large))); kept > 10_000 {

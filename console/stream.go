@@ -11,8 +11,13 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-// newestKept is how many records the live list shows.
-const newestKept = 40
+const (
+	// newestKept is how many records the live list shows.
+	newestKept = 40
+	// A stream is idle once it has not changed for idleAfter. Then it is sampled once in idleRest.
+	idleAfter = 10 * time.Second
+	idleRest  = time.Minute
+)
 
 // stream has the data of one stream. The collector's lock guards it.
 type stream struct {
@@ -38,9 +43,9 @@ type stream struct {
 	copies                    staleness.Source
 	newestStamp, lettersStamp staleness.Stamp
 	viewers                   int
-	checked                   time.Time
-	silent                    bool    // the last sample has failed
-	counter                   counter // has its own lock
+	checked, changed          time.Time // the last sample, and the last sign of a new record
+	silent                    bool      // the last sample has failed
+	counter                   counter   // has its own lock
 }
 
 // note stores a sample.
@@ -54,6 +59,9 @@ func (s *stream) note(now time.Time, info runtime.StreamInfo) {
 		s.counter.doubted.Store(true)
 		s.newest, s.newestStamp = nil, staleness.Stamp{}
 	}
+	if info.Last != s.last {
+		s.changed = now
+	}
 	s.silent = false
 	s.checked, s.length, s.oldest, s.last = now, info.Length, info.First, info.Last
 	s.samples.add(tickOf(now), sum)
@@ -63,6 +71,16 @@ func (s *stream) note(now time.Time, info runtime.StreamInfo) {
 // meanwhile are drawn at the time of the next reply.
 func (s *stream) hold(now time.Time) {
 	s.silent = true
+	s.repeatSample(now)
+}
+
+// idle reports whether a sample can be left out. The next record that this process archives ends
+// that; records that it does not archive are drawn up to idleRest late.
+func (s *stream) idle(now time.Time) bool {
+	return s.archived && !s.silent && now.Sub(s.changed) >= idleAfter && now.Sub(s.checked) < idleRest
+}
+
+func (s *stream) repeatSample(now time.Time) {
 	if len(s.samples.sums) > 0 {
 		s.samples.add(tickOf(now), s.samples.at(now))
 	}
