@@ -237,6 +237,11 @@ func (k *Keeper) storeIfChanged(ctx context.Context, now redislog.GroupPositions
 	if k.isStored(now) { // then the groups have no new letter either
 		return false, nil
 	}
+	head, err := k.cfg.Log.Head(ctx)
+	if err != nil {
+		return false, err
+	}
+	holdBeforeForeignTrim(now, head, k.newest)
 	if err := k.letters.addTo(ctx, now); err != nil {
 		return false, err
 	}
@@ -269,6 +274,22 @@ func (k *Keeper) storeIfChanged(ctx context.Context, now redislog.GroupPositions
 		_ = k.cfg.Log.ConfirmSnapshot(ctx, stamp) // without it, ChangeWithoutArchive only warns
 	}
 	return true, nil
+}
+
+// holdBeforeForeignTrim lowers the positions in now.Groups that may have passed a trim by another
+// program. The archiver is about to send these groups back, and a loss of Redis must not prevent that.
+// head was read after now.
+func holdBeforeForeignTrim(now redislog.GroupPositions, head redislog.StreamHead, prev snapshot) {
+	head.Checkpoint = now.Checkpoint // a newer one may have ended the trim that now has passed
+	if !head.OldestRemoved() && !head.RemovedSinceEmpty() {
+		return
+	}
+	for group, at := range now.Groups {
+		certain := slices.MaxFunc([]evtid.ID{now.InLateStream[group], now.Checkpoint.Groups[group], prev.Groups[group].Read}, evtid.ID.Compare)
+		if head.Oldest.IsZero() || certain.Less(head.Oldest.Prev()) {
+			now.Groups[group] = at.Before(certain.Next())
+		}
+	}
 }
 
 // isStored reports whether the newest snapshot has these positions. A higher stamp is a request, or a

@@ -82,12 +82,18 @@ func (l *Log) Head(ctx context.Context) (h StreamHead, err error) {
 
 func (l *Log) checkpoint(ctx context.Context) (c Checkpoint, err error) {
 	err = l.ask(ctx, "checkpoint", command{"GET", l.stream.Checkpoint()}, func(reply any) error {
-		if text, _ := redis.Bytes(reply, nil); json.Unmarshal(text, &c) != nil {
-			c = Checkpoint{} // safe: groups go back further
-		}
+		c = checkpointOf(reply)
 		return nil
 	})
 	return c, err
+}
+
+func checkpointOf(reply any) (c Checkpoint) {
+	text, _ := redis.Bytes(reply, nil)
+	if json.Unmarshal(text, &c) != nil {
+		return Checkpoint{} // safe: groups go back further
+	}
+	return c
 }
 
 // SaveCheckpoint replaces the checkpoint, also at the server's memory limit. It does nothing

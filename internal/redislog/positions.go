@@ -69,6 +69,10 @@ type GroupPositions struct {
 	Lost, Deleted []string
 	// Late is true if a group reads its late stream.
 	Late bool
+	// Checkpoint is the one of that moment.
+	Checkpoint Checkpoint
+	// InLateStream has, for each group, the part of Read that did not come from the live stream.
+	InLateStream map[string]evtid.ID
 }
 
 // maxListed is the most rows that Positions reads of a list of pending entries or retried letters.
@@ -78,7 +82,7 @@ const maxListed = 2000
 // Positions reads the positions of the groups. stored names the groups that the archive has.
 func (l *Log) Positions(ctx context.Context, stored []string) (p GroupPositions, err error) {
 	redrive := l.redriveKeys("")
-	keys := []string{l.stream.Key(), l.stream.Stamp(), l.stream.Archived(), l.stream.Paused(), redrive[2]}
+	keys := []string{l.stream.Key(), l.stream.Stamp(), l.stream.Archived(), l.stream.Paused(), redrive[2], l.stream.Checkpoint()}
 	cmd := eval(readPositionsScript, keys, l.stream.Late(""), redrive[0], redriveSuffix, maxListed)
 	for _, group := range stored {
 		cmd = append(cmd, group)
@@ -92,9 +96,9 @@ func (l *Log) Positions(ctx context.Context, stored []string) (p GroupPositions,
 
 // groupPositionsOf decodes the reply of read_positions.lua.
 func groupPositionsOf(reply any) (p GroupPositions, err error) {
-	var published, lost, deleted any
+	var published, lost, deleted, checkpoint any
 	var groups []any
-	if err := scan(reply, nil, nil, &published, &lost, &deleted, &groups); err != nil {
+	if err := scan(reply, nil, nil, &published, &lost, &deleted, &groups, &checkpoint); err != nil {
 		return p, err
 	}
 	if p.Stamp, err = stampOf(reply, nil); err != nil {
@@ -107,6 +111,7 @@ func groupPositionsOf(reply any) (p GroupPositions, err error) {
 		return p, err
 	}
 	p.Published, p.Groups = publishedOf(published), map[string]Position{}
+	p.Checkpoint, p.InLateStream = checkpointOf(checkpoint), map[string]evtid.ID{}
 	for _, group := range groups {
 		if err := p.addGroup(group); err != nil {
 			return p, err
@@ -125,6 +130,7 @@ func (p *GroupPositions) addGroup(reply any) (err error) {
 	if at.Read, err = floorPosition(inLate); err != nil {
 		return err
 	}
+	p.InLateStream[name] = at.Read
 	if inLive == "" {
 		p.Late = true
 	} else {

@@ -1,10 +1,11 @@
 -- Reads the stamp, and the positions of the groups that have a late stream.
 --
--- KEYS: live stream, stamp, watermark, set of paused groups, set of the groups that have retried letters
+-- KEYS: live stream, stamp, watermark, set of paused groups, set of the groups that have retried letters,
+-- checkpoint
 -- ARGV: prefix of the names of late streams, and of redrive queues; the suffix of a group in the last
 -- key; the most rows of one list; then the groups that the archive has
 -- Reply: the stamp's id and epoch; the watermark or ''; those of the given groups that have only
--- their late stream; those that have nothing; then a list of the groups. A group is its name;
+-- their late stream; those that have nothing; a list of the groups; the checkpoint or ''. A group is its name;
 -- its position in the live stream, or '' if it is late; the id up to which it has read its late
 -- stream; 1 if it is paused; its rows of XPENDING in both streams; the items of its redrive queue.
 local live, late_prefix, redrive_prefix, redrive_suffix, most = KEYS[1], ARGV[1], ARGV[2], ARGV[3], tonumber(ARGV[4])
@@ -45,4 +46,5 @@ for i = 5, #ARGV do
   end
 end
 local id, epoch = read_stamp()
-return {id, epoch, redis.call('GET', KEYS[3]) or '', lost, deleted, groups}
+local texts = redis.call('MGET', KEYS[3], KEYS[6])
+return {id, epoch, texts[1] or '', lost, deleted, groups, texts[2] or ''}
