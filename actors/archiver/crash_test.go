@@ -3,6 +3,7 @@ package archiver
 import (
 	"context"
 	"errors"
+	"sync"
 	"testing"
 
 	"github.com/evtlog/evtlog"
@@ -67,8 +68,11 @@ func TestFaultAtEachStep(t *testing.T) {
 				reached = false
 				w.reset()
 				w.append(40)
+				var mu sync.Mutex // after a failed append, the archiver reads ahead
 				n := 0
 				step := func() error {
+					mu.Lock()
+					defer mu.Unlock()
 					n++
 					if n-1 < at || n-1 > at && !dies {
 						return nil
