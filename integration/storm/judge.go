@@ -222,7 +222,10 @@ func (f *facts) give(to string, e entry) {
 	if f.given[to] == nil {
 		f.given[to] = map[id][]entry{}
 	}
-	f.given[to][e.ID] = append(f.given[to][e.ID], e)
+	// The history has the entries of different processes in the order of their arrival, not of their time.
+	given := f.given[to][e.ID]
+	at := sort.Search(len(given), func(i int) bool { return e.Ended < given[i].Ended })
+	f.given[to][e.ID] = slices.Insert(given, at, e)
 }
 
 // between returns the records of the log with after < id <= to.

@@ -3,6 +3,7 @@ package main
 import (
 	"fmt"
 	"slices"
+	"strings"
 )
 
 const (
@@ -19,7 +20,7 @@ const (
 func lossesReported(f *facts) (found []violation) {
 	gone := f.gone()
 	for _, e := range gone {
-		if e.Reply == ok && !f.reportedByWriter(e) && !f.noTimeToReport(e) && !f.trimmedUnseen(e, gone) && !f.leftToArchiver(e) {
+		if e.Reply == ok && !f.reportedByWriter(e) && !f.noTimeToReport(e) && !f.trimmedUnseen(e, gone) && !f.leftToArchiver(e) && !f.belowWatermark(e) {
 			found = append(found, violation{id: e.ID, body: e.Body, at: e.Ended, text: "it is gone, and " + e.By + " does not report the loss"})
 		}
 	}
@@ -73,6 +74,17 @@ func (f *facts) leftToArchiver(e entry) bool {
 		}
 	}
 	return false
+}
+
+// belowWatermark reports whether a writer without the archive appended a record while Redis came back from a loss,
+// and the archiver reports it. That writer cannot know that its id is below the archive's watermark.
+func (f *facts) belowWatermark(e entry) bool {
+	duringLoss := slices.ContainsFunc(f.faults, func(loss entry) bool {
+		return loss.Since != 0 && e.Began <= loss.Ended && loss.Began <= e.Ended
+	})
+	return !f.hasArchive(e.By) && duringLoss && slices.ContainsFunc(f.losses, func(l entry) bool {
+		return l.Group == "" && !l.Uncertain && l.holds(e.ID) && strings.Contains(l.Text, "below the archive's watermark")
+	})
 }
 
 // leftArchive reports whether the archive has dropped the records up to an id, and when it was last seen

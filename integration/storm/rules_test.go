@@ -184,15 +184,17 @@ func TestRules(t *testing.T) {
 	base := sound()
 	one, hole := base[0], base[0].ID.Next()
 	var (
-		flush   = entry{What: faulted, Since: everything}
-		repeat  = base[1]
-		gone    = func(by string) entry { return entry{What: appended, By: by, Reply: ok, ID: hole, Body: "gone"} }
-		report  = func(by string) entry { return entry{What: lost, By: by, After: one.ID, To: hole} }
-		doubt   = func(by string) entry { return entry{What: lost, By: by, To: hole, Uncertain: true} }
-		exit    = func(by string, after int64) entry { return entry{What: exited, By: by, Began: after} }
-		faultOf = func(who string, after int64) entry { return entry{What: faulted, Hits: who, Began: after} }
-		outage  = func(who string) entry { return entry{What: faulted, Group: who, Ended: 20 * second} }
-		says    = func(by, reply string, after int64) entry {
+		flush          = entry{What: faulted, Since: everything}
+		repeat         = base[1]
+		gone           = func(by string) entry { return entry{What: appended, By: by, Reply: ok, ID: hole, Body: "gone"} }
+		report         = func(by string) entry { return entry{What: lost, By: by, After: one.ID, To: hole} }
+		longFlush      = entry{What: faulted, Since: everything, Began: -second, Ended: second}
+		belowWatermark = entry{What: lost, By: "keeper.1", After: one.ID, To: hole, Text: "they were appended below the archive's watermark"}
+		doubt          = func(by string) entry { return entry{What: lost, By: by, To: hole, Uncertain: true} }
+		exit           = func(by string, after int64) entry { return entry{What: exited, By: by, Began: after} }
+		faultOf        = func(who string, after int64) entry { return entry{What: faulted, Hits: who, Began: after} }
+		outage         = func(who string) entry { return entry{What: faulted, Group: who, Ended: 20 * second} }
+		says           = func(by, reply string, after int64) entry {
 			return entry{What: condition, By: by, Reply: reply, Began: after}
 		}
 		slow     = entry{What: appended, Stream: "other", By: "slow.1", Reply: ok, Began: 5 * second, Ended: 5*second + second/4}
@@ -243,6 +245,8 @@ func TestRules(t *testing.T) {
 		{"another process ends before the check", then(gone("writer.1"), flush, exit("keeper.1", 0)), everyLoss},
 		{"Redis comes back with it, and the archiver reports it", then(gone("writer.1"), flush, entry{What: faulted, Since: one.Began}, report("keeper.1")), ""},
 		{"Redis comes back with it, and no process reports it", then(gone("writer.1"), flush, entry{What: faulted, Since: one.Began}), everyLoss},
+		{"a writer without the archive appends below the watermark", then(gone("writer.1"), longFlush, belowWatermark), ""},
+		{"a writer with the archive does so", then(gone("keeper.2"), longFlush, belowWatermark), everyLoss},
 		{"a loss is reported of what is there", then(entry{What: lost, To: one.ID}), trueLosses},
 		{"a doubt has no cause", then(doubt("writer.1")), trueLosses},
 		{"a loss is reported of nothing", then(flush, report("keeper.1")), trueLosses},
