@@ -434,7 +434,7 @@ func TestAnAppendIsNoRepeatOfItsOwnAttempt(t *testing.T) {
 	wantRecords(t, s, older, id)
 }
 
-// A process cannot wait for the archiver of another one. It learns of the record by the rewind.
+// A process cannot wait for the archiver of another one. It learns of the record once its watermark is published.
 func TestKeysOfRecordsThatReachTheArchiveAfterARestoreComeBackToo(t *testing.T) {
 	t.Parallel()
 	ctx, srv, store := wait.Context(t), redistest.Start(t), archivetest.NewMemory()
@@ -448,9 +448,14 @@ func TestKeysOfRecordsThatReachTheArchiveAfterARestoreComeBackToo(t *testing.T) 
 	srv.Do("SET", name.Lease("archive"), "another process")
 	second := open(t, srv.URL(), archivedIn(store))
 	plain.first(t, second, "restores the keys")
+	// With the old watermark back, the first archiver can publish its run without a rewind.
+	wait.For(t, "the old watermark", func() bool {
+		info, err := second.Info(ctx)
+		return err == nil && !info.Archived.IsZero()
+	})
 	release()
 	srv.Do("DEL", name.Lease("archive"))
-	wait.For(t, "the rewind", func() bool {
+	wait.For(t, "the new watermark", func() bool {
 		info, err := second.Info(ctx)
 		return err == nil && !info.Archived.Less(id)
 	})

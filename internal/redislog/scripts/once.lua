@@ -4,7 +4,7 @@
 --   epoch        a random word, which a wipe removes
 --   through      the archive's watermark at the last restore, an entry id
 --   window       the ms of history that the last restore has covered
---   skipped      the last watermark that a rewind has published, an entry id: Redis may lack records up to it
+--   skipped      the last watermark that was published without its record, an entry id: Redis may lack records up to it
 --   server:<id>  exists for each server that had a restore; restores counts them
 
 local function entry_below(a, b)

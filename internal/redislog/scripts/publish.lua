@@ -18,6 +18,9 @@ elseif newest_through(live, ARGV[5]) ~= ARGV[5] then
 end
 mark_lost(live, trimmed, rewound, archived)
 redis.call('SET', watermark, new)
+if ARGV[6] ~= '' and newest_through(live, ARGV[5]) ~= ARGV[5] then
+  redis.call('HSET', KEYS[5], 'skipped', ARGV[5]) -- a wipe may have taken the records and their keys; see once.lua
+end
 local window = ARGV[6] ~= '' and redis.call('HGET', KEYS[5], 'window')
 if window then -- a failure only means that a repeat needs the archive
   local oldest = math.max(0, ARGV[5]:match('%d+') - window)
