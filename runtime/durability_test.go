@@ -138,6 +138,24 @@ func TestCommitDoesNotHangIfRedisLosesTheRecord(t *testing.T) {
 	}
 }
 
+// The archive can still store a run after Redis has lost its record and has got a later one.
+func TestResolveWithCommitWaitsForARunInFlight(t *testing.T) {
+	t.Parallel()
+	store := archivetest.NewMemory()
+	srv, _, s := withStream(t, StreamConfig{Archive: store, Durability: Commit})
+	rejectAppends(store)
+	outcome := beginAppend(t.Context(), t, s, "Append")
+	srv.Do("FLUSHALL")
+	lost := wantUncertain(t, outcome).ID
+	srv.Do("XADD", s.name.Key(), lost.Next().Entry(), "n", "2")
+	ctx, cancel := context.WithCancel(wait.Context(t))
+	defer cancel()
+	s.waiters.Request = func(context.Context) { cancel() }
+	if _, ok := errors.AsType[*evtlog.UncertainError](s.Resolve(ctx, lost)); !ok {
+		t.Error("Resolve has an outcome before the archive has passed the id")
+	}
+}
+
 func TestStopEndsTheWaitOfCommit(t *testing.T) {
 	t.Parallel()
 	store := archivetest.NewMemory()

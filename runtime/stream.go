@@ -3,6 +3,7 @@ package runtime
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"iter"
 	"sync"
@@ -135,7 +136,11 @@ func (s *Stream) Resolve(ctx context.Context, id evtid.ID) error {
 	if err := s.writable("resolve"); err != nil {
 		return err
 	}
-	return s.confirm(ctx, id, s.writer.Resolve(ctx, id))
+	err := s.writer.Resolve(ctx, id)
+	if _, rejected := errors.AsType[*evtlog.RejectedError](err); rejected {
+		return s.confirmRejection(ctx, id, err)
+	}
+	return s.confirm(ctx, id, err)
 }
 
 // Read returns the records of w, from the archive and the live stream as one.

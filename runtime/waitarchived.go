@@ -106,10 +106,10 @@ func (s *Stream) archivedBeforeStop(ctx context.Context, id evtid.ID) bool {
 	return err == nil && !w.Less(id)
 }
 
-// inNeither reports whether Redis has lost a record that the archive has not reached. On an idle
-// stream the archive would never pass it. Redis is asked first, because a trim follows the archiving.
+// inNeither reports whether Redis has neither the record nor a later one, and the archive has not reached
+// it. On an idle stream it never would. Redis is asked first, because a trim follows the archiving.
 func (s *Stream) inNeither(ctx context.Context, id evtid.ID) bool {
-	live, _, err := s.redis.Page(ctx, id.Prev(), id, 1)
+	live, _, err := s.redis.Page(ctx, id.Prev(), evtid.Max, 1)
 	if err != nil || len(live) > 0 {
 		return false
 	}
@@ -129,6 +129,27 @@ func (s *Stream) confirm(ctx context.Context, id evtid.ID, err error) error {
 		return s.unconfirmed(ctx, id, result)
 	}
 	return err
+}
+
+// confirmRejection returns the outcome of a record that Resolve has found neither in Redis nor in the archive.
+// After a loss of Redis, a run with the record may still reach the archive. So with [Commit] the archive
+// has to pass the id first, which it does once Redis has a later record.
+func (s *Stream) confirmRejection(ctx context.Context, id evtid.ID, rejection error) error {
+	if s.cfg.Durability != Commit {
+		return rejection
+	}
+	last, err := s.redis.Last(ctx)
+	if err == nil && last.Less(id) { // the publisher knows that Redis has rejected it, or the archive has passed it
+		return rejection
+	}
+	result := s.awaitArchive(ctx, id)[0]
+	switch {
+	case result == nil:
+		return nil
+	case errors.Is(result, evtlog.ErrNotArchived):
+		return rejection
+	}
+	return &evtlog.UncertainError{Stream: s.name, ID: id, Err: result}
 }
 
 // confirmBatch is confirm for the results of AppendBatch. It changes the receipts.

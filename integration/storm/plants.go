@@ -91,7 +91,7 @@ var sourcePlants = map[string]sourcePlant{
 	}
 	TEXT`},
 	// Resolve always says that the outcome is uncertain.
-	"no-outcome": {knownOutcome, "runtime/stream.go", "return s.confirm(ctx, id, s.writer.Resolve(ctx, id))", `if ON {
+	"no-outcome": {knownOutcome, "runtime/stream.go", "err := s.writer.Resolve(ctx, id)", `if ON {
 		return &evtlog.UncertainError{Stream: s.name, ID: id, Err: context.DeadlineExceeded}
 	}
 	TEXT`},
