@@ -768,3 +768,27 @@ func TestAForeignTrimAfterTheFloorHasRisen(t *testing.T) {
 		}
 	}
 }
+
+// Without an archive, the first trim after a loss leaves a mark. The mark must not cover what that trim removes.
+func TestATrimAfterAReportedLossIsNoLoss(t *testing.T) {
+	t.Parallel()
+	for _, lose := range [][]string{{"XTRIM", feed.Key(), "MAXLEN", "1"}, {"DEL", feed.Key()}} {
+		w := newWorld(t)
+		trim := func(through int) {
+			if _, err := w.log.TrimThrough(t.Context(), w.records[through].ID, evtid.ID{}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		w.detector = lossdetector.New(feed, w.log, nil, w.observe)
+		trim(2)
+		w.check()
+		w.server.Do(lose...)
+		w.write(10, 30)
+		w.check()
+		trim(20)
+		w.check()
+		if len(w.lost) != 1 || !w.lost[0].To.Less(w.records[10].ID) {
+			t.Errorf("%s: reported %+v; want one loss, below record 10", lose[0], w.lost)
+		}
+	}
+}

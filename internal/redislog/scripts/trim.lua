@@ -14,12 +14,13 @@ if published ~= ARGV[4] then return {-1, 0, published} end
 local newest = newest_through(live, through)
 if newest == '0-0' then return {0, 0, ''} end
 -- If another program has trimmed since the checkpoint, this trim would hide the hole. With an
--- archive it waits for the next checkpoint. Without one it leaves a mark for the loss detector.
+-- archive it waits for the next checkpoint. Without one it marks the end of the hole for the loss detector.
 local checkpoint = redis.call('GET', KEYS[4]) or '{"oldest":""}'
 local oldest = checkpoint:match('"oldest":"(%d+%-%d+)"')
 if oldest and was_removed(live, trimmed, oldest) then
   if published ~= '' then return {0, 0, ''} end
-  redis.call('SET', KEYS[5], newest)
+  local first = redis.call('XRANGE', live, '-', '+', 'COUNT', 1)[1][1]
+  redis.call('SET', KEYS[5], before(first))
 end
 
 local reply, groups, moves = {1, 0, newest}, groups_of(live), MOVES
