@@ -58,6 +58,16 @@ func (f *facts) lastLoss(moment int64) (loss entry, ok bool) {
 	return entry{}, false
 }
 
+// nextLoss returns the beginning of the first such fault from a moment on, or the end of the history.
+func (f *facts) nextLoss(moment int64) int64 {
+	for _, fault := range f.faults {
+		if fault.Since != 0 && moment <= fault.Began {
+			return fault.Began
+		}
+	}
+	return f.end()
+}
+
 // positionBefore returns the last position of a group that the archive was seen to have before a moment.
 func (f *facts) positionBefore(group string, moment int64) (position entry, ok bool) {
 	seen := f.positions[group]
@@ -192,10 +202,14 @@ func (r earlyReads) explain(again entry) bool {
 	}
 	since := slices.DeleteFunc(slices.Clone(r.events), func(e entry) bool { return e.Ended < loss.Began })
 	i := slices.IndexFunc(since, func(e entry) bool { return e.What == putBack })
+	recreatedBelow := slices.ContainsFunc(since, func(e entry) bool { return !r.hasArchive(e.By) && e.After.Less(again.ID) && e.Ended < again.Ended })
 	if i < 0 {
-		return slices.ContainsFunc(since, func(e entry) bool { return !r.hasArchive(e.By) && e.After.Less(again.ID) && e.Ended < again.Ended })
+		return recreatedBelow
 	}
 	back := since[i]
+	if recreatedBelow && r.nextLoss(again.Ended) < back.Ended { // back belongs to another loss
+		return true
+	}
 	switch {
 	case r.hasArchive(again.By) || r.hadTime(again.By, afterEffects, back.Ended, again.Began):
 		return false

@@ -149,6 +149,7 @@ func TestRulesOfKeysAndBucket(t *testing.T) {
 		{keptPositions, "", "append wait handle1 position1 older handle1", "append handle1 position1 wait older handle1"},
 		{keptPositions, "", "append handle1 position1 wait flush handle1-without-archive put-back", "append handle1 position1 wait flush handle1 put-back"},
 		{keptPositions, "", "append handle1 position1 wait flush put-back handle1-without-archive", "append handle1 position1 wait flush put-back wait handle1-without-archive"},
+		{keptPositions, "", "append handle1 position1 wait delete recreate handle1 flush put-back", "append handle1 position1 wait delete recreate handle1 put-back"},
 		{keptPositions, "", "append handle1 position1 wait delete recreate handle1", "append handle1 position1 wait flush handle1-without-archive"},
 		{truePositions, "", "append handle1 positions1", "append positions1 handle1"},
 		{truePositions, keyedStream, "append positions1", "append append positions1"},
