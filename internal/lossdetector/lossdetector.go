@@ -187,22 +187,27 @@ func (d *Detector) marks(ctx context.Context) (floor, oldest, rewound evtid.ID, 
 // checkOldest reports what a foreign trim has removed. now is the first record above floor.
 func (d *Detector) checkOldest(ctx context.Context, floor, now evtid.ID) error {
 	if !d.oldest.IsZero() && d.oldest != now {
-		if err := d.reportIfMissing(ctx, d.oldest); err != nil {
+		if err := d.reportIfMissing(ctx, d.oldest, floor); err != nil {
 			return err
 		}
 	}
 	// The floor may have passed d.oldest before that trim.
 	if id, ok := d.earlier.first(gap{floor, cmp.Or(now, evtid.Max).Prev()}); ok {
-		return d.reportIfMissing(ctx, id)
+		return d.reportIfMissing(ctx, id, floor)
 	}
 	return nil
 }
 
-func (d *Detector) reportIfMissing(ctx context.Context, id evtid.ID) error {
-	lost, err := d.missesAny(ctx, []evtid.ID{id})
-	if err == nil && lost {
-		_, err = d.reportLost(ctx, []evtid.ID{id}, evtid.Later(d.last, id))
+// reportIfMissing reports a record that has disappeared without a trim by evtlog. It may be archived while newer
+// ones are lost, so the known records up to floor are checked with it: the next check has forgotten them.
+func (d *Detector) reportIfMissing(ctx context.Context, id, floor evtid.ID) error {
+	ids := []evtid.ID{id}
+	lost, err := d.missesAny(ctx, ids)
+	if err != nil || !lost {
+		return err
 	}
+	ids = append(ids, d.earlier.within(gap{id, floor})...)
+	_, err = d.reportLost(ctx, ids, evtid.Later(d.last, id))
 	return err
 }
 

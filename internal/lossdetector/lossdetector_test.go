@@ -792,3 +792,21 @@ func TestATrimAfterAReportedLossIsNoLoss(t *testing.T) {
 		}
 	}
 }
+
+// Between two checks another program trims archived records and newer ones, and then the archiver passes the hole.
+func TestAForeignTrimThatTheFloorHasPassed(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	for _, r := range w.records[:10] {
+		w.detector.Committed(r.ID)
+	}
+	w.check()
+	w.archived(0, 3)
+	w.server.Do("XTRIM", feed.Key(), "MAXLEN", "2")
+	w.archived(8, 10)
+	w.publish(-1, 9)
+	w.check()
+	if len(w.lost) != 1 || w.lost[0].After != w.records[2].ID || w.lost[0].To != w.upTo(-8) || w.lost[0].Uncertain {
+		t.Errorf("reported %+v; want records 3 to 7", w.lost)
+	}
+}

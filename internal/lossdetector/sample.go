@@ -30,6 +30,11 @@ func (s sample) with(ids []evtid.ID, keep gap) sample {
 	return thinned
 }
 
+// within returns the records in g.
+func (s sample) within(g gap) []evtid.ID {
+	return slices.DeleteFunc(slices.Clone(s), func(id evtid.ID) bool { return !g.has(id) })
+}
+
 // first returns the oldest record in g.
 func (s sample) first(g gap) (id evtid.ID, ok bool) {
 	if i := slices.IndexFunc(s, g.has); i >= 0 {
