@@ -74,11 +74,17 @@ func receiveWait(streams []Watched, reply any) error {
 			return err
 		}
 		i := slices.IndexFunc(streams, func(s Watched) bool { return s.Log.stream.Key() == key })
-		_, entry, found, err := firstID(entries)
-		if err != nil || !found || i < 0 {
-			return cmp.Or(err, error(protocolError("a stream without an entry, or one that was not asked for")))
+		if i < 0 {
+			return protocolError("a stream that was not asked for")
 		}
-		streams[i].After, streams[i].Appended = entry, true
+		_, entry, found, err := firstID(entries)
+		if err != nil {
+			return err
+		}
+		streams[i].Appended = true
+		if found { // Redis 7.0 also ends the wait for an entry that is gone by then
+			streams[i].After = entry
+		}
 	}
 	return nil
 }

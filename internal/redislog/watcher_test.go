@@ -81,3 +81,14 @@ func TestWatcherPassesForeignEntries(t *testing.T) {
 		}
 	}
 }
+
+// Redis 7.0 ends a wait with an empty list if the new entry has left the stream at once, as in a rewind.
+func TestWatcherAcceptsAnEntryThatIsGone(t *testing.T) {
+	t.Parallel()
+	_, l := realLog(t)
+	streams := []Watched{{Log: l, After: "5-0"}}
+	reply := []any{[]any{[]byte(l.stream.Key()), []any{}}}
+	if err := receiveWait(streams, reply); err != nil || !streams[0].Appended || streams[0].After != "5-0" {
+		t.Errorf("got %+v, %v; want a wake-up that leaves After as it is", streams[0], err)
+	}
+}
