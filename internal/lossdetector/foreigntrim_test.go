@@ -1,0 +1,78 @@
+package lossdetector_test
+
+import (
+	"testing"
+
+	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/lossdetector"
+)
+
+// Between two checks the floor rises past the oldest record, and then another program trims further.
+func TestAForeignTrimAfterTheFloorHasRisen(t *testing.T) {
+	t.Parallel()
+	for _, archived := range []bool{true, false} {
+		w := newWorld(t)
+		if !archived {
+			w.detector = lossdetector.New(feed, w.log, nil, w.observe)
+		}
+		for _, r := range w.records[:10] {
+			w.detector.Committed(r.ID)
+		}
+		w.check()
+		after := evtid.ID{}
+		if archived {
+			w.archived(0, 3)
+			w.publish(-1, 2)
+			after = w.records[2].ID
+		} else if _, err := w.log.TrimThrough(t.Context(), w.records[2].ID, evtid.ID{}); err != nil {
+			t.Fatal(err)
+		}
+		w.server.Do("XTRIM", feed.Key(), "MAXLEN", "2")
+		w.check()
+		if len(w.lost) != 1 || w.lost[0].After != after || w.lost[0].To != w.upTo(-8) || w.lost[0].Uncertain == archived {
+			t.Errorf("archived %t: reported %+v; want records 3 to 7", archived, w.lost)
+		}
+	}
+}
+
+// Without an archive, the first trim after a loss leaves a mark. The mark must not cover what that trim removes.
+func TestATrimAfterAReportedLossIsNoLoss(t *testing.T) {
+	t.Parallel()
+	for _, lose := range [][]string{{"XTRIM", feed.Key(), "MAXLEN", "1"}, {"DEL", feed.Key()}} {
+		w := newWorld(t)
+		trim := func(through int) {
+			if _, err := w.log.TrimThrough(t.Context(), w.records[through].ID, evtid.ID{}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		w.detector = lossdetector.New(feed, w.log, nil, w.observe)
+		trim(2)
+		w.check()
+		w.server.Do(lose...)
+		w.write(10, 30)
+		w.check()
+		trim(20)
+		w.check()
+		if len(w.lost) != 1 || !w.lost[0].To.Less(w.records[10].ID) {
+			t.Errorf("%s: reported %+v; want one loss, below record 10", lose[0], w.lost)
+		}
+	}
+}
+
+// Between two checks another program trims archived records and newer ones, and then the archiver passes the hole.
+func TestAForeignTrimThatTheFloorHasPassed(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	for _, r := range w.records[:10] {
+		w.detector.Committed(r.ID)
+	}
+	w.check()
+	w.archived(0, 3)
+	w.server.Do("XTRIM", feed.Key(), "MAXLEN", "2")
+	w.archived(8, 10)
+	w.publish(-1, 9)
+	w.check()
+	if len(w.lost) != 1 || w.lost[0].After != w.records[2].ID || w.lost[0].To != w.upTo(-8) || w.lost[0].Uncertain {
+		t.Errorf("reported %+v; want records 3 to 7", w.lost)
+	}
+}
