@@ -161,15 +161,20 @@ func TestTypedDeadLettersARecordWhoseEventWouldBeLost(t *testing.T) {
 	}
 	payload := evtlog.F("payload", `{"n":9}`)
 	for name, c := range map[string]struct{ got, want bool }{
-		"no field fits":           {decodes[count](t, payload, evtlog.F("key", "ada")), false},
-		"no field fits a pointer": {decodes[*count](t, payload), false},
-		"no fields":               {decodes[count](t), false},
-		"two events":              {decodes[int](t, evtlog.F("data", "1"), evtlog.F("data", "2")), false},
-		"a field fits":            {decodes[count](t, payload, evtlog.F("N", "0")), true},
-		"an embedded member fits": {decodes[struct{ count }](t, evtlog.F("n", "9")), true},
-		"a map":                   {decodes[map[string]string](t, payload), true},
-		"a method decodes":        {decodes[*anyObject](t, payload), true},
-		"nothing is wanted":       {decodes[struct{}](t, payload), true},
+		"no field fits":            {decodes[count](t, payload, evtlog.F("key", "ada")), false},
+		"no field fits a pointer":  {decodes[*count](t, payload), false},
+		"no fields":                {decodes[count](t), false},
+		"two events":               {decodes[int](t, evtlog.F("data", "1"), evtlog.F("data", "2")), false},
+		"a field fits":             {decodes[count](t, payload, evtlog.F("N", "0")), true},
+		"an embedded member fits":  {decodes[struct{ count }](t, evtlog.F("n", "9")), true},
+		"a map":                    {decodes[map[string]string](t, payload), true},
+		"a method decodes":         {decodes[*anyObject](t, payload), true},
+		"another event":            {decodes[struct{ Cents int }](t, evtlog.F("data", `{"Why":"fraud"}`)), false},
+		"another event, a pointer": {decodes[*struct{ Cents int }](t, evtlog.F("data", `{"Why":"fraud"}`)), false},
+		"a zero member fits":       {decodes[struct{ Cents int }](t, evtlog.F("data", `{"cents":0,"Why":"gift"}`)), true},
+		"a named type":             {decodes[struct{ Cents int }](t, evtlog.F("type", "refunded"), evtlog.F("data", `{"Cents":5}`)), false},
+		"a flat field named type":  {decodes[struct{ Type string }](t, evtlog.F("type", "paid")), true},
+		"nothing is wanted":        {decodes[struct{}](t, payload), true},
 	} {
 		if c.got != c.want {
 			t.Errorf("%s: handled is %t, want %t", name, c.got, c.want)
