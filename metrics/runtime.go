@@ -67,8 +67,9 @@ func (c *runtimeCollector) health(s *samples) {
 	for _, node := range c.rt.Health().Components {
 		s.add(components, 1, node.State.String())
 		s.add(restarts, 0, role(node.Path))
-		name, ok := strings.CutSuffix(strings.TrimPrefix(node.Path, "stream/"), "/history")
-		if stream := evtlog.StreamName(name); ok && c.rt.Stream(stream) != nil {
+		name, ok := strings.CutSuffix(node.Path, "/history")
+		name, ofStream := strings.CutPrefix(name, "stream/")
+		if stream := evtlog.StreamName(name); ok && ofStream && c.rt.Stream(stream) != nil {
 			s.add(historyFailing, 0, s.stream(stream))
 			if node.State == evtlog.Degraded {
 				s.add(historyFailing, 1, s.stream(stream))

@@ -67,7 +67,7 @@ var (
 	lost            = runtimeMetrics.define(counter, "lost_ranges_total", "Ranges of records that are lost, or may be, for a group or for all readers (no group).", "stream", "group")
 
 	components   = runtimeMetrics.define(gauge, "components", "Components of the runtime by state.", "state")
-	restarts     = runtimeMetrics.define(counter, "actor_restarts_total", "Restarts of components by role.", "actor")
+	restarts     = runtimeMetrics.define(counter, "actor_restarts_total", "Restarts of components by role; a program has the role program/<name>.", "actor")
 	warnings     = runtimeMetrics.define(gauge, "redis_warnings", "Settings of Redis that endanger the log.")
 	scrapeErrors = runtimeMetrics.define(gauge, "scrape_errors", "Streams and archives that did not reply to this scrape.")
 )
@@ -146,8 +146,11 @@ func (s *samples) send(ch chan<- prometheus.Metric) {
 }
 
 // role returns what a component does: "publisher" of "stream/cm/feed/publisher", "consumer"
-// of "stream/cm/feed/group/notify/notify-1".
+// of "stream/cm/feed/group/notify/notify-1". A program has its whole path, such as "program/relay".
 func role(component string) string {
+	if strings.HasPrefix(component, "program/") {
+		return component
+	}
 	if parts := strings.Split(component, "/"); len(parts) > 4 && parts[len(parts)-3] == "group" {
 		return "consumer"
 	}

@@ -115,7 +115,7 @@ func (c *Component) adopt(specs []Spec) ([]*Component, error) {
 	for _, spec := range specs {
 		child := newComponent(c.system, c, spec)
 		if slices.ContainsFunc(all, func(other *Component) bool { return other.path == child.path }) {
-			return nil, fmt.Errorf("supervise: start of %s: a component of this name exists; choose another", child.path)
+			return nil, fmt.Errorf("supervise: start of %s: %w", child.path, ErrNameInUse)
 		}
 		all = append(all, child)
 	}

@@ -8,6 +8,9 @@ import (
 	"strings"
 )
 
+// ErrNameInUse is the error of a start under the name of another child.
+var ErrNameInUse = errors.New("a component of this name exists; choose another")
+
 var errAbandoned = errors.New("still running after its stop timeout")
 
 // Terminal marks an error that fails the start of a component: wrong credentials, a foreign

@@ -31,12 +31,13 @@ type Spec struct {
 // and before those of a lower stage.
 type Stage int
 
-// The stages. Handlers append, appended records are archived, and the services serve them all.
+// The stages. Programs and handlers append, appended records are archived, and the services serve them all.
 const (
 	Services Stage = iota
 	Archivers
 	Publishers
 	Consumers
+	Programs
 )
 
 // Periodic returns an actor that calls check at its start, and then at intervals. It is ready

@@ -50,11 +50,11 @@ func (c *Component) Stop(ctx context.Context) error {
 }
 
 func (c *Component) stopInStages(all []*Component, deadline time.Time) {
-	for stage := Consumers; stage >= Services; stage-- {
+	for stage := Programs; stage >= Services; stage-- {
 		var stops sync.WaitGroup
 		for _, each := range all {
 			if each.spec.New != nil && each.spec.Stage == stage {
-				stops.Go(func() { each.stopWithin(stopShare(deadline, time.Now())) })
+				stops.Go(func() { each.stopWithin(stage.share(stopShare(deadline, time.Now()))) })
 			}
 		}
 		stops.Wait()
@@ -64,11 +64,7 @@ func (c *Component) stopInStages(all []*Component, deadline time.Time) {
 		each.end()
 	}
 	c.system.actors.Root.Stop(c.pid) // and with it the parents below
-	c.system.update(func() {
-		if c.parent != nil && !c.parent.closing {
-			c.parent.children = slices.DeleteFunc(c.parent.children, func(child *Component) bool { return child == c })
-		}
-	})
+	c.leaveTree()
 	close(c.stopped)
 }
 
@@ -106,6 +102,15 @@ func stopShare(deadline, now time.Time) time.Duration {
 	}
 	left := deadline.Sub(now)
 	return max(stopGrace, left-min(left/5, maxReserve))
+}
+
+// share returns the part of a stop's share that the stage gets. A program that ignores its context
+// must leave time for the handlers and the archive.
+func (s Stage) share(whole time.Duration) time.Duration {
+	if s == Programs {
+		return whole / 2
+	}
+	return whole
 }
 
 // workShare returns the part of an actor's time to stop in which its work may still finish.
