@@ -85,32 +85,10 @@ func TestNames(t *testing.T) {
 		{evtlog.StreamName("cm/feed").String(), "cm/feed"},
 		{evtlog.Live.String(), "live"},
 		{evtlog.Archived.String(), "archive"},
-		{evtlog.Starting.String(), "starting"},
-		{evtlog.Ready.String(), "ready"},
-		{evtlog.Degraded.String(), "degraded"},
-		{evtlog.Failed.String(), "failed"},
-		{evtlog.Stopped.String(), "stopped"},
-		{evtlog.State(99).String(), "state(99)"},
 	} {
 		if pair[0] != pair[1] {
 			t.Errorf("got %q, want %q", pair[0], pair[1])
 		}
-	}
-}
-
-func TestObserver(t *testing.T) {
-	evtlog.Observer(nil).Emit(evtlog.Trimmed{}) // must not panic
-	var seen []evtlog.Event
-	o := evtlog.Observer(func(e evtlog.Event) { seen = append(seen, e) })
-	all := []evtlog.Event{
-		evtlog.StateChanged{}, evtlog.Restarted{}, evtlog.Folded{}, evtlog.Trimmed{}, evtlog.Lost{}, evtlog.Drained{}, evtlog.Reclaimed{},
-		evtlog.HandlerFailed{}, evtlog.DeadLettered{}, evtlog.GroupRecreated{}, evtlog.Unbranded{}, evtlog.SecondWriter{},
-	}
-	for _, e := range all {
-		o.Emit(e)
-	}
-	if len(seen) != len(all) {
-		t.Errorf("%d of %d events arrived", len(seen), len(all))
 	}
 }
 

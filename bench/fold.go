@@ -11,6 +11,7 @@ import (
 	"github.com/evtlog/evtlog/archive/volume"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/testing/fixture"
+	"github.com/evtlog/evtlog/notice"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -149,8 +150,8 @@ func foldsSingle(c *cluster) measurement {
 		folded := make(chan foldedAt, 1024)
 		rt, log, err := e.start(ctx, fixture.Process{
 			Streams: []runtime.StreamConfig{{Name: streamOf(name), Durability: runtime.Batch(1), Archive: arch}},
-			Observer: func(ev evtlog.Event) {
-				if f, ok := ev.(evtlog.Folded); ok {
+			Observer: func(ev notice.Notice) {
+				if f, ok := ev.(notice.Folded); ok {
 					folded <- foldedAt{f.To, time.Now(), f.Took}
 				}
 			},

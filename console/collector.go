@@ -10,6 +10,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/internal/staleness"
+	"github.com/evtlog/evtlog/notice"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -134,23 +135,23 @@ func (c *collector) mark(m Mark) {
 }
 
 // event records an event. The component that emitted it is blocked until event returns.
-func (c *collector) event(e evtlog.Event) {
+func (c *collector) event(e notice.Notice) {
 	if m, ok := markOf(e, c.names); ok {
 		c.mark(m)
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	switch e := e.(type) {
-	case evtlog.Folded:
+	case notice.Folded:
 		if s := c.streams[e.Stream]; s != nil {
 			s.edge = e.To
 			s.changed = time.Now()
 		}
-	case evtlog.Lost:
+	case notice.Lost:
 		if s := c.streams[e.Stream]; s != nil {
 			s.counter.doubted.Store(true)
 		}
-	case evtlog.Trimmed:
+	case notice.Trimmed:
 		if s := c.streams[e.Stream]; s != nil {
 			s.removed += e.Removed
 		}

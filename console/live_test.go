@@ -15,18 +15,19 @@ import (
 	"github.com/evtlog/evtlog/evtlogtest"
 	"github.com/evtlog/evtlog/internal/replica/api"
 	"github.com/evtlog/evtlog/internal/supervise"
+	"github.com/evtlog/evtlog/notice"
 	"github.com/evtlog/evtlog/runtime"
 )
 
 func TestTreeOfManyStreamsIsShortAndBeginsWithTrouble(t *testing.T) {
 	all := []supervise.Node{
-		{Path: "redis/settings", State: evtlog.Ready},
-		{Path: "stream/q/s999/group/mail/mail-1", State: evtlog.Degraded, Err: errors.New("timeout")},
+		{Path: "redis/settings", State: notice.Ready},
+		{Path: "stream/q/s999/group/mail/mail-1", State: notice.Degraded, Err: errors.New("timeout")},
 	}
 	open := map[evtlog.StreamName]bool{}
 	for i := range 1000 {
 		name := fmt.Sprint("q/s", i)
-		all, open[evtlog.StreamName(name)] = append(all, supervise.Node{Path: "stream/" + name + "/publisher", State: evtlog.Ready}), true
+		all, open[evtlog.StreamName(name)] = append(all, supervise.Node{Path: "stream/" + name + "/publisher", State: notice.Ready}), true
 	}
 	isOpen := func(name evtlog.StreamName) bool { return open[name] }
 	tree := treeOf(all, "", isOpen)
@@ -41,15 +42,15 @@ func TestTreeOfManyStreamsIsShortAndBeginsWithTrouble(t *testing.T) {
 func TestMarkOf(t *testing.T) {
 	streams := []evtlog.StreamName{"feed/a", "cm/feed", "cm/feed/a"}
 	for _, c := range []struct {
-		event evtlog.Event
+		event notice.Notice
 		want  Mark
 	}{
-		{evtlog.Restarted{Component: "stream/cm/feed/group/notify/notify-1"}, Mark{"cm/feed", "notify-1 restarted", true}},
-		{evtlog.Restarted{Component: "stream/cm/feed/a/publisher"}, Mark{"cm/feed/a", "publisher restarted", true}},
-		{evtlog.StateChanged{Component: "redis/settings", State: evtlog.Failed}, Mark{"", "settings gave up", true}},
-		{evtlog.StateChanged{Component: "redis/settings", State: evtlog.Ready}, Mark{}},
-		{evtlog.ServerWarning{Cleared: true}, Mark{}},
-		{evtlog.Drained{}, Mark{}},
+		{notice.Restarted{Component: "stream/cm/feed/group/notify/notify-1"}, Mark{"cm/feed", "notify-1 restarted", true}},
+		{notice.Restarted{Component: "stream/cm/feed/a/publisher"}, Mark{"cm/feed/a", "publisher restarted", true}},
+		{notice.StateChanged{Component: "redis/settings", State: notice.Failed}, Mark{"", "settings gave up", true}},
+		{notice.StateChanged{Component: "redis/settings", State: notice.Ready}, Mark{}},
+		{notice.ServerWarning{Cleared: true}, Mark{}},
+		{notice.Drained{}, Mark{}},
 	} {
 		got, marked := markOf(c.event, slices.Values(streams))
 		if marked != (c.want != Mark{}) || marked && got != c.want {
@@ -120,7 +121,7 @@ func TestAnIdleStreamIsSampledOnceAMinute(t *testing.T) {
 		t.Errorf("%d samples in a minute with the list open", n)
 	}
 	c.viewers = 0
-	c.event(evtlog.Folded{Stream: "cm/feed"})
+	c.event(notice.Folded{Stream: "cm/feed"})
 	if n := samplesIn(2 * time.Second); n != 1 {
 		t.Errorf("%d samples after a new record", n)
 	}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/notice"
 )
 
 // Mark is a moment on the time axis with a word: a restart, an election, or a
@@ -38,30 +39,30 @@ func (m Mark) at(t time.Time) mark {
 }
 
 // markOf returns the mark of an event, and false if it gets none.
-func markOf(e evtlog.Event, streams iter.Seq[evtlog.StreamName]) (Mark, bool) {
+func markOf(e notice.Notice, streams iter.Seq[evtlog.StreamName]) (Mark, bool) {
 	switch e := e.(type) {
-	case evtlog.Restarted:
+	case notice.Restarted:
 		stream, who := place(e.Component, streams)
 		return Mark{stream, who + " restarted", true}, true
-	case evtlog.StateChanged:
+	case notice.StateChanged:
 		stream, who := place(e.Component, streams)
-		return Mark{stream, who + " gave up", true}, e.State == evtlog.Failed
-	case evtlog.SecondWriter:
+		return Mark{stream, who + " gave up", true}, e.State == notice.Failed
+	case notice.SecondWriter:
 		return Mark{e.Stream, "second writer", true}, true
-	case evtlog.Lost:
+	case notice.Lost:
 		if e.Uncertain {
 			return Mark{e.Stream, "records may be lost", true}, true
 		}
 		return Mark{e.Stream, "records lost", true}, true
-	case evtlog.GroupStartedAtEnd:
+	case notice.GroupStartedAtEnd:
 		return Mark{e.Stream, e.Group + " started at the end", false}, true
-	case evtlog.GroupRecreated:
+	case notice.GroupRecreated:
 		return Mark{e.Stream, e.Group + " made again", true}, true
-	case evtlog.GroupRestored:
+	case notice.GroupRestored:
 		return Mark{e.Stream, e.Group + " restored", false}, true
-	case evtlog.DeadLettered:
+	case notice.DeadLettered:
 		return Mark{e.Stream, e.Group + ": dead letter", false}, true
-	case evtlog.ServerWarning:
+	case notice.ServerWarning:
 		return Mark{"", "warning about Redis", true}, !e.Cleared
 	}
 	return Mark{}, false

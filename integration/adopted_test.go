@@ -12,6 +12,7 @@ import (
 	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
+	"github.com/evtlog/evtlog/notice"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -28,7 +29,7 @@ func healthSays(t *testing.T, rt *runtime.Runtime, text string) {
 	t.Helper()
 	wait.For(t, "health to say "+text, func() bool {
 		for _, c := range rt.Health().Components {
-			if c.State == evtlog.Degraded && strings.Contains(fmt.Sprint(c.Err), text) {
+			if c.State == notice.Degraded && strings.Contains(fmt.Sprint(c.Err), text) {
 				return true
 			}
 		}

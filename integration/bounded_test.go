@@ -14,6 +14,7 @@ import (
 	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
+	"github.com/evtlog/evtlog/notice"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -53,7 +54,7 @@ func awaitDegraded(t *testing.T, rt *runtime.Runtime, text string) {
 	t.Helper()
 	wait.For(t, "health says: "+text, func() bool {
 		for _, c := range rt.Health().Components {
-			if c.State == evtlog.Degraded && strings.Contains(c.Err.Error(), text) {
+			if c.State == notice.Degraded && strings.Contains(c.Err.Error(), text) {
 				return true
 			}
 		}
@@ -103,7 +104,7 @@ func TestDeadLettersWaitForTheArchiveOfAnotherProcess(t *testing.T) {
 	writer, log := oneStream(t, srv, stream)
 	appendAndSweep(t, log, 120, tenKB)
 	stop(t, writer)
-	var lost reports[evtlog.Lost]
+	var lost reports[notice.Lost]
 	consumer := startConsumer(t, srv, fixture.Consumer{ConsumerConfig: runtime.ConsumerConfig{RetryMax: time.Second}, Handler: alwaysDead}, lost.observe)
 	awaitDegraded(t, consumer, "not archived yet")
 	if live := lengthOf(srv, key+".dead"); live > 55 {
@@ -121,7 +122,7 @@ func TestLostDeadLettersAreReported(t *testing.T) {
 	t.Parallel()
 	srv := smallServer(t)
 	_, log := oneStream(t, srv, runtime.StreamConfig{})
-	var lost reports[evtlog.Lost]
+	var lost reports[notice.Lost]
 	consumer := startConsumer(t, srv, fixture.Consumer{Handler: alwaysDead}, lost.observe)
 	dead := consumer.Stream(streamName).Dead()
 	awaitReport := func(what string, id evtid.ID) {

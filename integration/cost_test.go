@@ -15,6 +15,7 @@ import (
 	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
+	"github.com/evtlog/evtlog/notice"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -102,21 +103,21 @@ func leaves(h runtime.Health) (n int) {
 // stateWatch collects the changes of components' states.
 type stateWatch struct {
 	mu      sync.Mutex
-	changes map[string][]evtlog.State
+	changes map[string][]notice.State
 }
 
-func (w *stateWatch) observe(e evtlog.Event) {
-	c, ok := e.(evtlog.StateChanged)
+func (w *stateWatch) observe(e notice.Notice) {
+	c, ok := e.(notice.StateChanged)
 	if !ok {
 		return
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if c.State == evtlog.Ready && len(w.changes[c.Component]) == 0 {
+	if c.State == notice.Ready && len(w.changes[c.Component]) == 0 {
 		return // its start, which may be told after the reset
 	}
 	if w.changes == nil {
-		w.changes = map[string][]evtlog.State{}
+		w.changes = map[string][]notice.State{}
 	}
 	w.changes[c.Component] = append(w.changes[c.Component], c.State)
 }
@@ -131,7 +132,7 @@ func (w *stateWatch) allReady() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, states := range w.changes {
-		if states[len(states)-1] != evtlog.Ready {
+		if states[len(states)-1] != notice.Ready {
 			return false
 		}
 	}
@@ -145,7 +146,7 @@ func (w *stateWatch) check(t *testing.T) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for component, states := range w.changes {
-		if len(states) != 2 || states[0] != evtlog.Degraded || states[1] != evtlog.Ready {
+		if len(states) != 2 || states[0] != notice.Degraded || states[1] != notice.Ready {
 			t.Errorf("%s went through %v in one outage", component, states)
 		}
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
+	"github.com/evtlog/evtlog/notice"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -28,7 +29,7 @@ type failover struct {
 
 	mu      sync.Mutex
 	handled map[evtid.ID]int
-	lost    []evtlog.Lost
+	lost    []notice.Lost
 }
 
 func newFailover(t *testing.T, s runtime.StreamConfig) *failover {
@@ -55,8 +56,8 @@ func newFailover(t *testing.T, s runtime.StreamConfig) *failover {
 				return nil
 			},
 		}},
-		Observer: func(e evtlog.Event) {
-			if l, ok := e.(evtlog.Lost); ok {
+		Observer: func(e notice.Notice) {
+			if l, ok := e.(notice.Lost); ok {
 				f.mu.Lock()
 				defer f.mu.Unlock()
 				f.lost = append(f.lost, l)

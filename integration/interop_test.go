@@ -23,6 +23,7 @@ import (
 	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
+	"github.com/evtlog/evtlog/notice"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -31,7 +32,7 @@ type recorder struct {
 	mu   sync.Mutex
 	ours map[string]int // by entry id
 	them map[string]int
-	lost []evtlog.Lost
+	lost []notice.Lost
 }
 
 func newRecorder() *recorder { return &recorder{ours: map[string]int{}, them: map[string]int{}} }
@@ -42,8 +43,8 @@ func (l *recorder) note(book map[string]int, entry string) {
 	book[entry]++
 }
 
-func (l *recorder) observe(e evtlog.Event) {
-	if lost, ok := e.(evtlog.Lost); ok {
+func (l *recorder) observe(e notice.Notice) {
+	if lost, ok := e.(notice.Lost); ok {
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		l.lost = append(l.lost, lost)
@@ -310,20 +311,20 @@ func TestForeignMemberTakesOverFromOurs(t *testing.T) {
 
 // withEvents starts one stream that is archived and trimmed to so many records, and collects
 // its events.
-func withEvents(t *testing.T, srv *redistest.Server, hot int64) (*runtime.Stream, func() []evtlog.Event) {
+func withEvents(t *testing.T, srv *redistest.Server, hot int64) (*runtime.Stream, func() []notice.Notice) {
 	t.Helper()
 	var mu sync.Mutex
-	var events []evtlog.Event
+	var events []notice.Notice
 	rt := start(t, fixture.Process{
 		Redis:   runtime.Redis{URL: srv.URL()},
 		Streams: []runtime.StreamConfig{{Name: streamName, Retention: evtlog.KeepLast(hot), Durability: runtime.Batch(1), Archive: openVolume(t)}},
-		Observer: func(e evtlog.Event) {
+		Observer: func(e notice.Notice) {
 			mu.Lock()
 			defer mu.Unlock()
 			events = append(events, e)
 		},
 	})
-	return rt.Stream(streamName), func() []evtlog.Event {
+	return rt.Stream(streamName), func() []notice.Notice {
 		mu.Lock()
 		defer mu.Unlock()
 		return slices.Clone(events)
@@ -351,7 +352,7 @@ func TestForeignGroupThatIsLate(t *testing.T) {
 	})
 	last := evtid.ID{}
 	for _, e := range events() {
-		if lost, ok := e.(evtlog.Lost); ok {
+		if lost, ok := e.(notice.Lost); ok {
 			if lost.Group != "late" || lost.After != last {
 				t.Errorf("%+v after %s", lost, last)
 			}
@@ -518,7 +519,7 @@ func TestForeignPositionIsPassedOver(t *testing.T) {
 	}
 	reported := 0
 	for _, e := range events() {
-		if f, ok := e.(evtlog.ForeignEntry); ok && f.Entry == "5-5" && len(f.Fields) == 1 {
+		if f, ok := e.(notice.ForeignEntry); ok && f.Entry == "5-5" && len(f.Fields) == 1 {
 			reported++
 		}
 	}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/notice"
 )
 
 // history is what member processes said: which record was handled by whom and
@@ -126,8 +127,8 @@ func (h *history) noteAlive(p *memberProcess, text string) error {
 }
 
 // trimmed takes what the trimmer says that a group lost.
-func (h *history) trimmed(e evtlog.Event) {
-	l, ok := e.(evtlog.Lost)
+func (h *history) trimmed(e notice.Notice) {
+	l, ok := e.(notice.Lost)
 	if !ok {
 		return
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/wait"
+	"github.com/evtlog/evtlog/notice"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -53,7 +54,7 @@ const (
 	sayEnd = "end"
 	// sayCut GROUP ID BEGIN END SOURCE: the handler obeyed its context.
 	sayCut = "cut"
-	// sayLost GROUP AFTER TO, an evtlog.Lost.
+	// sayLost GROUP AFTER TO, an notice.Lost.
 	sayLost = "lost"
 	// sayAlive NANOS comes on a beat, from which the parent sees whether the
 	// process could reach Redis.
@@ -119,8 +120,8 @@ func (m *memberProgram) say(words ...any) {
 	_, _ = os.Stdout.WriteString(fmt.Sprintln(words...))
 }
 
-func (m *memberProgram) observe(e evtlog.Event) {
-	if e, ok := e.(evtlog.Lost); ok {
+func (m *memberProgram) observe(e notice.Notice) {
+	if e, ok := e.(notice.Lost); ok {
 		m.say(sayLost, e.Group, e.After.Entry(), e.To.Entry())
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
+	"github.com/evtlog/evtlog/notice"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -22,7 +23,7 @@ func TestUnservedGroupWithoutAnArchiveContinues(t *testing.T) {
 	writer, log := oneStream(t, srv, runtime.StreamConfig{Retention: evtlog.Keep{Last: 2, Exact: true}})
 	ids := appendAndSweep(t, log, 5, "x")
 	stop(t, writer)
-	var lost reports[evtlog.Lost]
+	var lost reports[notice.Lost]
 	consumer := startConsumer(t, srv, fixture.Consumer{}, lost.observe)
 	drainAll(t, consumer)
 	if got, n := lost.all(), consumer.Consumers()[0].Stats().Delivered; len(got) != 1 || got[0].To != ids[2] || n != 2 {
@@ -58,7 +59,7 @@ func TestPendingEntriesOfAForeignTrimComeFromTheArchive(t *testing.T) {
 		stop(t, writer)
 		srv.Do("XTRIM", key, "MAXLEN", keep)
 
-		var lost reports[evtlog.Lost]
+		var lost reports[notice.Lost]
 		var handled sync.Map
 		consumer := startConsumer(t, srv, fixture.Consumer{ConsumerConfig: runtime.ConsumerConfig{Name: "m", Block: 20 * time.Millisecond}, Handler: func(_ context.Context, d evtlog.Delivery) error {
 			handled.Store(d.ID, true)
@@ -84,7 +85,7 @@ func TestPendingEntryThatNoArchiveHasIsReported(t *testing.T) {
 	writer, log := oneStream(t, srv, stream)
 	appendAndSweep(t, log, 1, "good")
 	stop(t, writer)
-	var lost reports[evtlog.Lost]
+	var lost reports[notice.Lost]
 	consumer := startConsumer(t, srv, fixture.Consumer{ConsumerConfig: runtime.ConsumerConfig{MinIdle: time.Second, Name: "m", MaxDeliveries: -1}, Handler: func(_ context.Context, d evtlog.Delivery) error {
 		if v, _ := d.Get("v"); v == "good" {
 			return nil
@@ -102,7 +103,7 @@ func TestPendingEntryThatNoArchiveHasIsReported(t *testing.T) {
 	oneStream(t, srv, stream)
 	drainAll(t, consumer)
 	// The loss detector may have reported it too, for the whole stream.
-	got := slices.DeleteFunc(lost.all(), func(l evtlog.Lost) bool { return l.Group == "" })
+	got := slices.DeleteFunc(lost.all(), func(l notice.Lost) bool { return l.Group == "" })
 	if len(got) != 1 || got[0].To != id || got[0].Uncertain {
 		t.Errorf("Lost = %+v, want %s", got, id)
 	}

@@ -12,16 +12,17 @@ import (
 	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
+	"github.com/evtlog/evtlog/notice"
 	"github.com/evtlog/evtlog/runtime"
 )
 
 // reports keeps the events of one type.
-type reports[E evtlog.Event] struct {
+type reports[E notice.Notice] struct {
 	mu   sync.Mutex
 	list []E
 }
 
-func (r *reports[E]) observe(e evtlog.Event) {
+func (r *reports[E]) observe(e notice.Notice) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if e, ok := e.(E); ok {
@@ -36,7 +37,7 @@ func (r *reports[E]) all() []E {
 }
 
 // startConsumer starts a runtime without an archive that has one member of the group g.
-func startConsumer(t *testing.T, srv *redistest.Server, c fixture.Consumer, observer evtlog.Observer) *runtime.Runtime {
+func startConsumer(t *testing.T, srv *redistest.Server, c fixture.Consumer, observer notice.Observer) *runtime.Runtime {
 	t.Helper()
 	c.Stream, c.Group = streamName, "g"
 	if c.Handler == nil {
@@ -64,7 +65,7 @@ func appendAndSweep(t *testing.T, log *runtime.Stream, n int, value string) (ids
 func TestGroupThatSkipsArchivedRecordsIsReported(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
-	var started reports[evtlog.GroupStartedAtEnd]
+	var started reports[notice.GroupStartedAtEnd]
 	join := func() {
 		stop(t, startConsumer(t, srv, fixture.Consumer{ConsumerConfig: runtime.ConsumerConfig{Start: evtlog.FromNew}}, started.observe))
 	}
@@ -76,7 +77,7 @@ func TestGroupThatSkipsArchivedRecordsIsReported(t *testing.T) {
 	appendAndSweep(t, log, 0, "")
 	join()
 	join() // the group exists
-	want := evtlog.GroupStartedAtEnd{Stream: streamName, Group: "g", After: ids[19]}
+	want := notice.GroupStartedAtEnd{Stream: streamName, Group: "g", After: ids[19]}
 	if got := started.all(); len(got) != 1 || got[0] != want {
 		t.Errorf("events = %+v, want %+v", got, want)
 	}

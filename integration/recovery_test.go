@@ -18,6 +18,7 @@ import (
 	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
+	"github.com/evtlog/evtlog/notice"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -85,10 +86,10 @@ func (f *fullRuntime) awaitDegraded(t *testing.T, part string, reason error) {
 		defer cancel()
 		_, _ = f.Stream(streamName).Append(ctx, evtlog.F("v", "meanwhile"))
 		return slices.ContainsFunc(f.Health().Components, func(n supervise.Node) bool {
-			if n.State == evtlog.Failed {
+			if n.State == notice.Failed {
 				t.Fatal(n.Err)
 			}
-			return strings.Contains(n.Path, part) && n.State == evtlog.Degraded && errors.Is(n.Err, reason)
+			return strings.Contains(n.Path, part) && n.State == notice.Degraded && errors.Is(n.Err, reason)
 		})
 	})
 }

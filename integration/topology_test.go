@@ -17,6 +17,7 @@ import (
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/keyspace"
+	"github.com/evtlog/evtlog/notice"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -25,7 +26,7 @@ type failovers struct {
 	mu       sync.Mutex
 	acked    map[evtid.ID]string
 	handled  map[evtid.ID]int
-	lost     []evtlog.Lost
+	lost     []notice.Lost
 	rejected []error
 }
 
@@ -46,8 +47,8 @@ func startLoad(t *testing.T, url string, streamName evtlog.StreamName) (*failove
 				return nil
 			},
 		}},
-		Observer: func(e evtlog.Event) {
-			if lost, ok := e.(evtlog.Lost); ok {
+		Observer: func(e notice.Notice) {
+			if lost, ok := e.(notice.Lost); ok {
 				l.mu.Lock()
 				defer l.mu.Unlock()
 				l.lost = append(l.lost, lost)

@@ -10,6 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/notice"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -61,7 +62,7 @@ func (c *runtimeCollector) Collect(ch chan<- prometheus.Metric) {
 }
 
 func (c *runtimeCollector) health(s *samples) {
-	for state := evtlog.Starting; state <= evtlog.Stopped; state++ {
+	for state := notice.Starting; state <= notice.Stopped; state++ {
 		s.add(components, 0, state.String())
 	}
 	for _, node := range c.rt.Health().Components {
@@ -71,7 +72,7 @@ func (c *runtimeCollector) health(s *samples) {
 		name, ofStream := strings.CutPrefix(name, "stream/")
 		if stream := evtlog.StreamName(name); ok && ofStream && c.rt.Stream(stream) != nil {
 			s.add(historyFailing, 0, s.stream(stream))
-			if node.State == evtlog.Degraded {
+			if node.State == notice.Degraded {
 				s.add(historyFailing, 1, s.stream(stream))
 			}
 		}
@@ -195,19 +196,19 @@ func (c *eventCounts) stream(name evtlog.StreamName) *streamCounts {
 	return c.streams[name]
 }
 
-func (c *eventCounts) count(e evtlog.Event) {
+func (c *eventCounts) count(e notice.Notice) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	switch e := e.(type) {
-	case evtlog.Folded:
+	case notice.Folded:
 		s := c.stream(e.Stream)
 		s.archives++
 		s.archived += int64(e.Records)
-	case evtlog.Trimmed:
+	case notice.Trimmed:
 		c.stream(e.Stream).trimmed += e.Removed
-	case evtlog.Lost:
+	case notice.Lost:
 		c.stream(e.Stream).lost[e.Group]++
-	case evtlog.Restarted:
+	case notice.Restarted:
 		c.restarts[role(e.Component)]++
 	}
 }

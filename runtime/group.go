@@ -16,7 +16,7 @@ import (
 //
 // With an archive, the group survives the loss of Redis. Pause, Resume, Seek, Retry and Delete return
 // once the archive has their change. If it is away, their error says whether Redis has the change; the
-// archive then gets it later. A process without the archive may report [evtlog.PositionsNotStored] instead.
+// archive then gets it later. A process without the archive may report [notice.PositionsNotStored] instead.
 type Group struct {
 	stream *Stream
 	name   string

@@ -6,12 +6,12 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtlogtest"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
 	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
+	"github.com/evtlog/evtlog/notice"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -37,9 +37,9 @@ func TestConsumeGivesUpWhileAnotherWaitsForRedis(t *testing.T) {
 
 func TestPanicOfOneObserverHidesNothingFromOthers(t *testing.T) {
 	t.Parallel()
-	rt := evtlogtest.Start(t, runtime.Config{Observer: func(evtlog.Event) { panic("observer") }})
+	rt := evtlogtest.Start(t, runtime.Config{Observer: func(notice.Notice) { panic("observer") }})
 	var seen atomic.Bool
-	rt.Observe(func(evtlog.Event) { seen.Store(len(rt.Health().Components) > 0) })
+	rt.Observe(func(notice.Notice) { seen.Store(len(rt.Health().Components) > 0) })
 	if evtlogtest.Open(t, rt, runtime.StreamConfig{Name: sq}); !seen.Load() {
 		t.Error("the second observer got no event")
 	}
@@ -56,8 +56,8 @@ func TestHealthRecoversWhileAGroupStaysLate(t *testing.T) {
 	var degraded atomic.Bool
 	rt := start(t, fixture.Process{
 		Redis: runtime.Redis{URL: srv.URL()}, Streams: []runtime.StreamConfig{{Name: sq, Archive: store}},
-		Observer: func(e evtlog.Event) {
-			if s, ok := e.(evtlog.StateChanged); ok && s.Component == "stream/q/s/late" && s.State == evtlog.Degraded {
+		Observer: func(e notice.Notice) {
+			if s, ok := e.(notice.StateChanged); ok && s.Component == "stream/q/s/late" && s.State == notice.Degraded {
 				degraded.Store(true)
 			}
 		},

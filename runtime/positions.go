@@ -8,6 +8,7 @@ import (
 	"github.com/evtlog/evtlog/actors/streamconsumer"
 	"github.com/evtlog/evtlog/internal/positions"
 	"github.com/evtlog/evtlog/internal/redislog"
+	"github.com/evtlog/evtlog/notice"
 )
 
 // newPositions returns the keeper of the positions of a stream with an archive.
@@ -64,7 +65,7 @@ func (g *Group) change(ctx context.Context, apply func() error) error {
 	}
 	unconfirmed, err := positions.ChangeWithoutArchive(ctx, s.redis, g.name, apply)
 	if unconfirmed && err == nil {
-		s.rt.cfg.Observer.Emit(evtlog.PositionsNotStored{Stream: s.name, Group: g.name, Err: errUnconfirmed})
+		s.rt.cfg.Observer.Emit(notice.PositionsNotStored{Stream: s.name, Group: g.name, Err: errUnconfirmed})
 	}
 	return err
 }

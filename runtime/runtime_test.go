@@ -17,6 +17,7 @@ import (
 	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
+	"github.com/evtlog/evtlog/notice"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -275,29 +276,29 @@ func TestEachChangeIsReportedOnce(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
 	var mu sync.Mutex
-	changes := map[string][]evtlog.State{}
+	changes := map[string][]notice.State{}
 	rt := start(t, fixture.Process{
 		Redis: runtime.Redis{URL: srv.URL()}, Streams: []runtime.StreamConfig{{Name: "q/s"}},
 		Consumers: []fixture.Consumer{{
 			Stream: "q/s", Group: "g", ConsumerConfig: runtime.ConsumerConfig{Name: "m"},
 			Handler: func(context.Context, evtlog.Delivery) error { return nil },
 		}},
-		Observer: func(e evtlog.Event) {
-			if c, ok := e.(evtlog.StateChanged); ok {
+		Observer: func(e notice.Notice) {
+			if c, ok := e.(notice.StateChanged); ok {
 				mu.Lock()
 				defer mu.Unlock()
 				changes[c.Component] = append(changes[c.Component], c.State)
 			}
 		},
 	})
-	state := func(want evtlog.State) func() bool {
+	state := func(want notice.State) func() bool {
 		return func() bool { return rt.Health().State == want }
 	}
-	wait.For(t, "ready", state(evtlog.Ready))
+	wait.For(t, "ready", state(notice.Ready))
 	srv.Kill()
-	wait.For(t, "degraded", state(evtlog.Degraded))
+	wait.For(t, "degraded", state(notice.Degraded))
 	srv.Restart()
-	wait.For(t, "ready again", state(evtlog.Ready))
+	wait.For(t, "ready again", state(notice.Ready))
 	mu.Lock()
 	defer mu.Unlock()
 	for component, states := range changes {

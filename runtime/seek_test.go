@@ -15,6 +15,7 @@ import (
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/keyspace"
+	"github.com/evtlog/evtlog/notice"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -90,7 +91,7 @@ func TestPauseSeekResume(t *testing.T) {
 	if err := rt.Stream(sq).Group("g").Pause(ctx); err != nil {
 		t.Fatal(err)
 	}
-	wait.For(t, "health reports the pause", func() bool { return rt.Health().State == evtlog.Degraded })
+	wait.For(t, "health reports the pause", func() bool { return rt.Health().State == notice.Degraded })
 	done, err := rt.Stream(sq).Group("g").Seek(ctx, ids[3])
 	if err != nil || done.RepeatedRecords != 16 || !done.Done {
 		t.Fatalf("Seek: %+v, %v", done, err)

@@ -7,9 +7,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/internal/supervise"
+	"github.com/evtlog/evtlog/notice"
 )
 
 // settingsEvery is the time between two checks of the server's settings. An operator, or a
@@ -21,7 +21,7 @@ const settingsEvery = time.Minute
 type settings struct {
 	servers  func(ctx context.Context) ([]redislog.ServerInfo, error)
 	every    time.Duration
-	observer evtlog.Observer
+	observer notice.Observer
 	log      *slog.Logger
 
 	mu sync.Mutex
@@ -65,7 +65,7 @@ func (s *settings) check(ctx context.Context) {
 }
 
 // ServerWarnings returns the settings of Redis that can lose records now, as the events
-// [evtlog.ServerWarning] have reported them.
+// [notice.ServerWarning] have reported them.
 func (rt *Runtime) ServerWarnings() []string {
 	rt.settings.mu.Lock()
 	defer rt.settings.mu.Unlock()
@@ -73,15 +73,15 @@ func (rt *Runtime) ServerWarnings() []string {
 }
 
 // settingsChanged compares the warnings of two checks.
-func settingsChanged(before, now []string) (events []evtlog.ServerWarning) {
+func settingsChanged(before, now []string) (events []notice.ServerWarning) {
 	for _, w := range before {
 		if !slices.Contains(now, w) {
-			events = append(events, evtlog.ServerWarning{Warning: w, Cleared: true})
+			events = append(events, notice.ServerWarning{Warning: w, Cleared: true})
 		}
 	}
 	for _, w := range now {
 		if !slices.Contains(before, w) {
-			events = append(events, evtlog.ServerWarning{Warning: w})
+			events = append(events, notice.ServerWarning{Warning: w})
 		}
 	}
 	return events

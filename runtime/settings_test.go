@@ -13,21 +13,22 @@ import (
 	"github.com/evtlog/evtlog/internal/supervise"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/supervisetest"
+	"github.com/evtlog/evtlog/notice"
 )
 
 func TestSettingsChanged(t *testing.T) {
-	came := func(s string) evtlog.ServerWarning { return evtlog.ServerWarning{Warning: s} }
-	went := func(s string) evtlog.ServerWarning { return evtlog.ServerWarning{Warning: s, Cleared: true} }
+	came := func(s string) notice.ServerWarning { return notice.ServerWarning{Warning: s} }
+	went := func(s string) notice.ServerWarning { return notice.ServerWarning{Warning: s, Cleared: true} }
 	for _, c := range []struct {
 		what        string
 		before, now []string
-		want        []evtlog.ServerWarning
+		want        []notice.ServerWarning
 	}{
 		{what: "all is well"},
-		{what: "found at the start", now: []string{"a", "b"}, want: []evtlog.ServerWarning{came("a"), came("b")}},
+		{what: "found at the start", now: []string{"a", "b"}, want: []notice.ServerWarning{came("a"), came("b")}},
 		{what: "nothing has changed", before: []string{"a", "b"}, now: []string{"b", "a"}},
-		{what: "another policy", before: []string{"a", "b"}, now: []string{"b", "c"}, want: []evtlog.ServerWarning{went("a"), came("c")}},
-		{what: "corrected", before: []string{"a"}, want: []evtlog.ServerWarning{went("a")}},
+		{what: "another policy", before: []string{"a", "b"}, now: []string{"b", "c"}, want: []notice.ServerWarning{went("a"), came("c")}},
+		{what: "corrected", before: []string{"a"}, want: []notice.ServerWarning{went("a")}},
 	} {
 		if got := settingsChanged(c.before, c.now); !slices.Equal(got, c.want) {
 			t.Errorf("%s: %+v, want %+v", c.what, got, c.want)
@@ -36,7 +37,7 @@ func TestSettingsChanged(t *testing.T) {
 }
 
 // fastSettings is the component at a fast pace.
-func fastSettings(t *testing.T, srv *redistest.Server, observer evtlog.Observer) *settings {
+func fastSettings(t *testing.T, srv *redistest.Server, observer notice.Observer) *settings {
 	t.Helper()
 	client, err := redislog.Open(t.Context(), redislog.Config{URL: srv.URL()})
 	if err != nil {
@@ -51,9 +52,9 @@ func fastSettings(t *testing.T, srv *redistest.Server, observer evtlog.Observer)
 func TestEvictionPolicyIsLookedAtAgain(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t, "--maxmemory", "100mb")
-	events := make(chan evtlog.ServerWarning, 100)
-	s := fastSettings(t, srv, func(e evtlog.Event) {
-		if w, ok := e.(evtlog.ServerWarning); ok && strings.Contains(w.Warning, "maxmemory-policy") {
+	events := make(chan notice.ServerWarning, 100)
+	s := fastSettings(t, srv, func(e notice.Notice) {
+		if w, ok := e.(notice.ServerWarning); ok && strings.Contains(w.Warning, "maxmemory-policy") {
 			events <- w
 		}
 	})
@@ -81,7 +82,7 @@ func TestEvictionPolicyIsLookedAtAgain(t *testing.T) {
 		t.Error(err)
 	}
 	close(events)
-	var got []evtlog.ServerWarning
+	var got []notice.ServerWarning
 	for e := range events {
 		got = append(got, e)
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/evtlog/evtlog/actors/internal/lease"
 	"github.com/evtlog/evtlog/internal/activity"
 	"github.com/evtlog/evtlog/internal/supervise"
+	"github.com/evtlog/evtlog/notice"
 )
 
 // The messages of the archiver.
@@ -104,7 +105,7 @@ func (a *Archiver) Err() error {
 	if c == nil {
 		return nil
 	}
-	if node := c.Node(); node.State == evtlog.Degraded {
+	if node := c.Node(); node.State == notice.Degraded {
 		return node.Err
 	}
 	return nil

@@ -8,6 +8,7 @@ import (
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/floor"
 	"github.com/evtlog/evtlog/internal/redislog"
+	"github.com/evtlog/evtlog/notice"
 )
 
 // reportBelowWatermark reports the live records of a rewound span that the archive lacks. They
@@ -32,7 +33,7 @@ func (a *Archiver) reportBelowWatermark(ctx context.Context, span redislog.Span)
 			archived = append(archived, r.ID)
 		}
 		for _, s := range notArchived(page, archived) {
-			a.lost(evtlog.Lost{
+			a.lost(notice.Lost{
 				Stream: a.cfg.Stream, After: s.After, To: s.To,
 				Reason: "they were appended below the archive's watermark, after redis had lost archived records; XRANGE shows them until the next trim",
 			})

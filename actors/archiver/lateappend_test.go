@@ -7,6 +7,7 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/notice"
 )
 
 // delayedArchive gives up on its first append, and stores that run just before the second one.
@@ -41,7 +42,7 @@ func TestCancelledAppendThatArrivesLateSendsNoGroupBack(t *testing.T) {
 	}
 	w.append(2)
 	w.must(a.sweep(t.Context()))
-	if rewound := events[evtlog.Rewound](w); len(rewound) > 0 || len(w.archived()) != 5 {
+	if rewound := events[notice.Rewound](w); len(rewound) > 0 || len(w.archived()) != 5 {
 		t.Fatalf("%d of 5 records are archived, with the events %+v", len(w.archived()), rewound)
 	}
 	w.check()

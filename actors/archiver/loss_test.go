@@ -17,6 +17,7 @@ import (
 	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/internal/testing/faultproxy"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
+	"github.com/evtlog/evtlog/notice"
 )
 
 // reading is a group that counts how often it gets each record.
@@ -56,7 +57,7 @@ func (g reading) read(n int) int {
 
 // missed reads to the end, and returns how many archived records the group did not get.
 func (g reading) missed() int {
-	filler := latefill.Filler{Log: g.log, Stream: feed, Archive: g.arch, Lost: func(l evtlog.Lost) { g.observe(l) }}
+	filler := latefill.Filler{Log: g.log, Stream: feed, Archive: g.arch, Lost: func(l notice.Lost) { g.observe(l) }}
 	for more := true; more; {
 		_, progress, err := filler.Pass(g.t.Context())
 		g.must(err)
@@ -118,10 +119,10 @@ func TestForeignTrimSparesAGroupThatHadReadIt(t *testing.T) {
 	w.sweepOnce(Config{}, nil)
 	w.sweepOnce(Config{}, nil)
 	w.server.Do("CONFIG", "SET", "maxmemory", "0")
-	if g.missed() > 0 || g.got[id(1)] != 1 || g.got[id(500)] != 1 || len(events[evtlog.Rewound](w)) > 0 {
+	if g.missed() > 0 || g.got[id(1)] != 1 || g.got[id(500)] != 1 || len(events[notice.Rewound](w)) > 0 {
 		t.Errorf("the group was moved back: %+v", w.events)
 	}
-	if lost := events[evtlog.Lost](w); len(lost) != 1 || lost[0].Group != "foreign" || lost[0].To != id(400) || !lost[0].Uncertain {
+	if lost := events[notice.Lost](w); len(lost) != 1 || lost[0].Group != "foreign" || lost[0].To != id(400) || !lost[0].Uncertain {
 		t.Errorf("reported %+v; want that the foreign group may have missed 400", lost)
 	}
 	if n := w.newReading("new").missed(); n > 0 {
@@ -146,7 +147,7 @@ func TestConstantForeignTrimsRewindOnce(t *testing.T) {
 		w.server.Do("XACK", feed.Key(), "g", id(w.appended).Entry())
 		g.got[id(w.appended)]++
 	}
-	if n, rewinds := g.missed(), len(events[evtlog.Rewound](w)); n > 0 || rewinds != 1 {
+	if n, rewinds := g.missed(), len(events[notice.Rewound](w)); n > 0 || rewinds != 1 {
 		t.Errorf("the group missed %d records, and went back %d times", n, rewinds)
 	}
 }

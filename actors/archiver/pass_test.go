@@ -13,6 +13,7 @@ import (
 	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
+	"github.com/evtlog/evtlog/notice"
 )
 
 var errDown = errors.New("archive is down")
@@ -54,13 +55,13 @@ func TestPass(t *testing.T) {
 				t.Errorf("%d are left, want %d", got, c.left)
 			}
 			archived := 0
-			for _, f := range events[evtlog.Folded](w) {
+			for _, f := range events[notice.Folded](w) {
 				archived += f.Records
 			}
 			if archived != c.archived {
 				t.Errorf("events tell of %d records, want %d", archived, c.archived)
 			}
-			if got := events[evtlog.Rewound](w); len(got) != 0 {
+			if got := events[notice.Rewound](w); len(got) != 0 {
 				t.Errorf("groups went back: %+v", got)
 			}
 		})
@@ -178,7 +179,7 @@ func TestForeignEntries(t *testing.T) {
 		}
 	}
 	w.check()
-	got := events[evtlog.ForeignEntry](w)
+	got := events[notice.ForeignEntry](w)
 	if len(got) != 1 || got[0].Entry != "5-5" || len(got[0].Fields) != 1 || got[0].Fields[0] != evtlog.F("made", "by hand") {
 		t.Fatalf("%+v", got)
 	}
@@ -201,7 +202,7 @@ func TestTooLargeForAnArchive(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	got := events[evtlog.ForeignEntry](w)
+	got := events[notice.ForeignEntry](w)
 	if len(got) != 3 || got[0].Entry != id(51).Entry() || len(got[0].Fields[0].Value) != len(large) {
 		t.Errorf("%d events", len(got))
 	}
@@ -231,7 +232,7 @@ func TestRedisComesBackWithOlderData(t *testing.T) {
 	w.server.Kill()
 	w.server.Restart()
 	wait.For(t, "a pass on the restarted server", func() bool { return a.regularPass(t.Context()) == nil })
-	if got := events[evtlog.Rewound](w); len(got) != 1 || got[0].After != id(10) || got[0].To != id(20) {
+	if got := events[notice.Rewound](w); len(got) != 1 || got[0].After != id(10) || got[0].To != id(20) {
 		t.Fatalf("%+v", got)
 	}
 	late, err := w.log.LateGroups(t.Context())

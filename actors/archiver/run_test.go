@@ -12,6 +12,7 @@ import (
 	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/internal/supervise"
 	"github.com/evtlog/evtlog/internal/testing/wait"
+	"github.com/evtlog/evtlog/notice"
 )
 
 // run runs the components of an archiver until stop is called.
@@ -117,7 +118,7 @@ func TestLateGroupIsServed(t *testing.T) {
 		late, err := w.log.LateGroups(t.Context())
 		return err == nil && len(late) == 0
 	})
-	if got := events[evtlog.Lost](w); len(got) != 0 {
+	if got := events[notice.Lost](w); len(got) != 0 {
 		t.Fatalf("%+v", got)
 	}
 }
@@ -135,7 +136,7 @@ func TestALateGroupWithoutAMemberIsDegraded(t *testing.T) {
 	degraded := func() bool {
 		return slices.ContainsFunc(system.Tree(), func(n supervise.Node) bool {
 			unattended, ok := errors.AsType[*redislog.UnattendedError](n.Err)
-			return ok && unattended.Group == "g" && n.State == evtlog.Degraded
+			return ok && unattended.Group == "g" && n.State == notice.Degraded
 		})
 	}
 	wait.For(t, "a component that names the group", degraded)

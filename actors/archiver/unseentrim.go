@@ -3,9 +3,9 @@ package archiver
 import (
 	"context"
 
-	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/redislog"
+	"github.com/evtlog/evtlog/notice"
 )
 
 // A loss detector reports the records that its process has appended or seen. The checks of this
@@ -100,7 +100,7 @@ func (a *Archiver) reportUnseen(ctx context.Context, w, through evtid.ID) error 
 		return err
 	}
 	a.unseen.reported = through
-	a.lost(evtlog.Lost{
+	a.lost(notice.Lost{
 		Stream: a.cfg.Stream, After: span.After, To: span.To, Uncertain: true,
 		Reason: "another program has removed records before they were archived; use a retention in place of MAXLEN, XTRIM, XDEL, XDELEX and XACKDEL",
 	})

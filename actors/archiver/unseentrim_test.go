@@ -7,6 +7,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/notice"
 )
 
 // produce appends n records at one moment, as a plain client with a MAXLEN does.
@@ -21,9 +22,9 @@ func (w *world) produce(n int, maxLen string) {
 
 // unreported counts the records that are neither archived nor in a report.
 func (w *world) unreported() (n int) {
-	archived, lost := w.archived(), events[evtlog.Lost](w)
+	archived, lost := w.archived(), events[notice.Lost](w)
 	for i := 1; i <= w.appended; i++ {
-		named := slices.ContainsFunc(lost, func(l evtlog.Lost) bool {
+		named := slices.ContainsFunc(lost, func(l notice.Lost) bool {
 			return l.Group == "" && l.After.Less(id(i)) && !l.To.Less(id(i))
 		})
 		if !named && !slices.Contains(archived, id(i)) {
@@ -110,7 +111,7 @@ func TestHarmlessRemovalsAreNotReported(t *testing.T) {
 	w.server.Do("XDEL", feed.Key(), id(w.appended).Entry())
 	w.produce(1, "5")
 	w.must(a.sweep(t.Context()))
-	if lost := events[evtlog.Lost](w); len(lost) > 0 {
+	if lost := events[notice.Lost](w); len(lost) > 0 {
 		t.Errorf("reported %+v", lost)
 	}
 }

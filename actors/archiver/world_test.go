@@ -18,6 +18,7 @@ import (
 	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
+	"github.com/evtlog/evtlog/notice"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -47,7 +48,7 @@ type world struct {
 
 	mu       sync.Mutex
 	appended int
-	events   []evtlog.Event
+	events   []notice.Notice
 }
 
 func newWorld(t testing.TB) *world {
@@ -93,14 +94,14 @@ func (w *world) append(n int) {
 	w.appended += n
 }
 
-func (w *world) observe(e evtlog.Event) {
+func (w *world) observe(e notice.Notice) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.events = append(w.events, e)
 }
 
 // events returns the events of one type.
-func events[E evtlog.Event](w *world) (out []E) {
+func events[E notice.Notice](w *world) (out []E) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, e := range w.events {

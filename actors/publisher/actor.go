@@ -96,7 +96,7 @@ type publisherActor struct {
 
 // Spec returns the actor for a supervisor. It is ready once it has connected. Its start fails if
 // the server rejects it for a reason that only a person can change, such as a wrong password.
-// After the start, an error makes it [evtlog.Degraded], and it connects again with backoff.
+// After the start, an error makes it [notice.Degraded], and it connects again with backoff.
 //
 // A stop rejects new appends, writes the queued ones, and publishes the announcements. Appends
 // whose outcome is not known by then end with an [*evtlog.UncertainError].

@@ -16,6 +16,7 @@ import (
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/supervisetest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
+	"github.com/evtlog/evtlog/notice"
 )
 
 func TestAnIdleWriterHasNoConnection(t *testing.T) {
@@ -32,7 +33,7 @@ func TestAnIdleWriterHasNoConnection(t *testing.T) {
 		l.append(t, b, fmt.Sprint(i))
 	}
 	l.check(t, stored(t, b.log))
-	if states := seen[evtlog.StateChanged](&b.journal); len(states) != 2 || b.Stats().Reconnects != 0 {
+	if states := seen[notice.StateChanged](&b.journal); len(states) != 2 || b.Stats().Reconnects != 0 {
 		t.Errorf("waking counts as a fault: %v, %+v", states, b.Stats())
 	}
 	wait.For(t, "the connection to close", idle)
@@ -88,7 +89,7 @@ func TestAnIdlePublisherIsDegradedForAsLongAsAppendsWouldFail(t *testing.T) {
 	wait.For(t, "a probe to be rejected", func() bool { return !strings.Contains(server.Do("INFO", "errorstats"), "OOM:count=1\r") })
 	wait.For(t, "the reason", func() bool { return errors.Is(component.Node().Err, evtlog.ErrOutOfMemory) })
 	server.Do("CONFIG", "SET", "maxmemory", "0")
-	wait.For(t, "it is ready again", func() bool { return component.Node().State == evtlog.Ready })
+	wait.For(t, "it is ready again", func() bool { return component.Node().State == notice.Ready })
 	if records := stored(t, b.log); len(records) > 0 {
 		t.Errorf("a probe has written %v", records)
 	}

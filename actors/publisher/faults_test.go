@@ -17,6 +17,7 @@ import (
 	"github.com/evtlog/evtlog/internal/testing/faultproxy"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
+	"github.com/evtlog/evtlog/notice"
 )
 
 // results are the results that callers got.
@@ -152,19 +153,19 @@ func TestKilledServerUnderLoad(t *testing.T) {
 	wg.Wait()
 	b.stop(t)
 	l.check(t, stored(t, client(t, server.URL()).Log(feedStream(t))))
-	if lost := seen[evtlog.Lost](&b.journal); len(lost) != 0 {
+	if lost := seen[notice.Lost](&b.journal); len(lost) != 0 {
 		t.Errorf("losses were reported: %+v", lost)
 	}
 	if s := b.Stats(); s.Reconnects < kills || s.Unresolved != 0 {
 		t.Errorf("stats %+v", s)
 	}
-	var states []evtlog.State
-	for _, e := range seen[evtlog.StateChanged](&b.journal) {
+	var states []notice.State
+	for _, e := range seen[notice.StateChanged](&b.journal) {
 		if e.Component == "publisher" {
 			states = append(states, e.State)
 		}
 	}
-	if len(states) < 3 || states[2] != evtlog.Degraded {
+	if len(states) < 3 || states[2] != notice.Degraded {
 		t.Errorf("states %v; want ready, degraded, ready, …", states)
 	}
 }
@@ -186,11 +187,11 @@ func TestOutOfMemoryAndRecovery(t *testing.T) {
 	}
 	wait.For(t, "it is reported as degraded", func() bool {
 		nodes := b.system.Tree()
-		return nodes[0].State == evtlog.Degraded && errors.Is(nodes[0].Err, evtlog.ErrOutOfMemory)
+		return nodes[0].State == notice.Degraded && errors.Is(nodes[0].Err, evtlog.ErrOutOfMemory)
 	})
 	server.Do("CONFIG", "SET", "maxmemory", "0")
 	l.append(t, b, "after")
-	wait.For(t, "it is ready again", func() bool { return b.system.Tree()[0].State == evtlog.Ready })
+	wait.For(t, "it is ready again", func() bool { return b.system.Tree()[0].State == notice.Ready })
 	l.check(t, stored(t, b.log))
 	if s := b.Stats(); s.Appended != 2 || s.Rejected != 3 {
 		t.Errorf("stats %+v", s)

@@ -18,6 +18,7 @@ import (
 	"github.com/evtlog/evtlog/internal/supervise"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
+	"github.com/evtlog/evtlog/notice"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -105,17 +106,17 @@ func (b *bench) stop(t testing.TB) {
 // journal keeps the events.
 type journal struct {
 	mu     sync.Mutex
-	events []evtlog.Event
+	events []notice.Notice
 }
 
-func (j *journal) observe(e evtlog.Event) {
+func (j *journal) observe(e notice.Notice) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	j.events = append(j.events, e)
 }
 
 // seen returns the events of one type.
-func seen[E evtlog.Event](j *journal) []E {
+func seen[E notice.Notice](j *journal) []E {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	var out []E

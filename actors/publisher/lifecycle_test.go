@@ -17,6 +17,7 @@ import (
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/supervisetest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
+	"github.com/evtlog/evtlog/notice"
 )
 
 const job = "JOB0KHTOWnGLuC"
@@ -87,7 +88,7 @@ func TestStopBeforeTheServerWasReached(t *testing.T) {
 	go func() { started <- system.Start(wait.Context(t), p.Spec()) }()
 	wait.For(t, "it is degraded", func() bool {
 		tree := system.Tree()
-		return len(tree) == 1 && tree[0].State == evtlog.Degraded && errors.Is(tree[0].Err, evtlog.ErrUnavailable)
+		return len(tree) == 1 && tree[0].State == notice.Degraded && errors.Is(tree[0].Err, evtlog.ErrUnavailable)
 	})
 	waiting := make(chan error, 1)
 	go func() {

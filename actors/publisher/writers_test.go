@@ -14,6 +14,7 @@ import (
 	"github.com/evtlog/evtlog/internal/testing/faultproxy"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
+	"github.com/evtlog/evtlog/notice"
 )
 
 func appendAll(t testing.TB, b *bench, n int) (ids []evtid.ID) {
@@ -96,7 +97,7 @@ func TestSeveralWriters(t *testing.T) {
 	overtaken, reports := uint64(0), 0
 	for _, b := range all {
 		overtaken += b.Stats().Overtaken
-		reports = max(reports, len(seen[evtlog.SecondWriter](&b.journal)))
+		reports = max(reports, len(seen[notice.SecondWriter](&b.journal)))
 	}
 	if overtaken == 0 || reports != 1 {
 		t.Errorf("%d records were overtaken, and a writer reported the others %d times; want some, and once", overtaken, reports)

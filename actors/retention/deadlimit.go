@@ -13,6 +13,7 @@ import (
 	"github.com/evtlog/evtlog/internal/activity"
 	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/internal/supervise"
+	"github.com/evtlog/evtlog/notice"
 )
 
 const (
@@ -28,15 +29,15 @@ var errNoRoom = errors.New("its letters are not archived yet, so failed records 
 
 // DeadLimit keeps a dead stream within redislog.Log.MemoryShare, by trimming its oldest letters.
 // If any process archives the source stream, only archived letters are trimmed. Otherwise trimmed
-// letters are reported as [evtlog.Lost]. It is safe for concurrent use, also in several processes.
+// letters are reported as [notice.Lost]. It is safe for concurrent use, also in several processes.
 type DeadLimit struct {
 	// Source is the consumed stream, Dead its dead stream.
 	Source, Dead *redislog.Log
 	// HasArchive is true if this process has the archive. That of another process is recognised
 	// by its published watermark.
 	HasArchive bool
-	// Observer receives evtlog.Trimmed and evtlog.Lost. nil is none.
-	Observer evtlog.Observer
+	// Observer receives notice.Trimmed and notice.Lost. nil is none.
+	Observer notice.Observer
 
 	mu      sync.Mutex
 	letters letterSizes
@@ -46,7 +47,7 @@ type DeadLimit struct {
 	fullSince time.Time
 }
 
-// Spec returns the component that trims once a second, called "limit". It is [evtlog.Degraded]
+// Spec returns the component that trims once a second, called "limit". It is [notice.Degraded]
 // while [DeadLimit.Reserve] fails.
 func (d *DeadLimit) Spec(tracker *activity.Tracker) supervise.Spec {
 	return tracker.Periodic("limit", func(ctx context.Context) error {
@@ -143,10 +144,10 @@ func (d *DeadLimit) trim(ctx context.Context, limit int) error {
 	}
 	if res.Removed > 0 {
 		d.letters = d.letters.above(through)
-		d.Observer.Emit(evtlog.Trimmed{Stream: d.Dead.Stream(), Through: res.Through, Removed: res.Removed})
+		d.Observer.Emit(notice.Trimmed{Stream: d.Dead.Stream(), Through: res.Through, Removed: res.Removed})
 	}
 	if !archived {
-		d.Observer.Emit(evtlog.Lost{
+		d.Observer.Emit(notice.Lost{
 			Stream: d.Dead.Stream(), After: oldest.Prev(), To: through, Uncertain: err != nil,
 			Reason: fmt.Sprintf("the oldest dead letters were trimmed at the limit of %d bytes; give %s an archive to keep all", limit, d.Source.Stream()),
 		})

@@ -109,7 +109,7 @@ type memberActor struct {
 
 // Spec returns the actor for a supervisor. Its start fails on an error that no retry can
 // help, such as [evtlog.ErrWrongType] or [evtlog.ErrDenied]. After the start, an error makes
-// it [evtlog.Degraded], and it connects again with backoff.
+// it [notice.Degraded], and it connects again with backoff.
 //
 // A stop lets the running handlers finish, and sends the last acknowledgements. It cancels
 // their contexts only when its time is nearly over; a restart cancels them at once. Entries that

@@ -19,6 +19,7 @@ import (
 	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/internal/supervise"
 	"github.com/evtlog/evtlog/internal/testing/wait"
+	"github.com/evtlog/evtlog/notice"
 )
 
 // The child process is a member whose handler ends the process, or hangs, when
@@ -216,7 +217,7 @@ func TestKilledProcessLosesNothing(t *testing.T) {
 	if n := m.Stats().Reclaimed; n != int64(len(handled)) {
 		t.Errorf("Stats.Reclaimed = %d, want %d", n, len(handled))
 	}
-	if got := eventsOf[evtlog.Reclaimed](m.events); len(got) == 0 {
+	if got := eventsOf[notice.Reclaimed](m.events); len(got) == 0 {
 		t.Error("no Reclaimed event")
 	}
 }

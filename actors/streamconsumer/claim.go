@@ -4,8 +4,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/internal/redislog"
+	"github.com/evtlog/evtlog/notice"
 )
 
 // A member checks its group and claims entries once per Block, which costs Redis about 15
@@ -129,7 +129,7 @@ func (m *member) claimIdle() error {
 	}
 	if taken > 0 {
 		m.count.reclaimed.Add(int64(taken))
-		m.cfg.Observer.Emit(evtlog.Reclaimed{Stream: m.cfg.Stream, Group: m.cfg.Group, Consumer: m.name(), Entries: taken})
+		m.cfg.Observer.Emit(notice.Reclaimed{Stream: m.cfg.Stream, Group: m.cfg.Group, Consumer: m.name(), Entries: taken})
 	}
 	return nil
 }

@@ -37,8 +37,8 @@
 //
 // An entry that ends the process counts as failed, because the server counts deliveries. So do the
 // entries beside it. After two crashes they are suspects: the member runs fewer of them at a time
-// and is [evtlog.Degraded]. A suspect's last attempt runs alone, so only the deadly one is dead-lettered.
+// and is [notice.Degraded]. A suspect's last attempt runs alone, so only the deadly one is dead-lettered.
 //
 // A pending entry that another program has trimmed comes again from the archive. If no archive has
-// it, or it was deleted with XDEL, it is reported as [evtlog.Lost].
+// it, or it was deleted with XDEL, it is reported as [notice.Lost].
 package streamconsumer

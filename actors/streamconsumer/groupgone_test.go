@@ -10,6 +10,7 @@ import (
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/internal/testing/wait"
+	"github.com/evtlog/evtlog/notice"
 )
 
 // A group of an earlier process is recreated at its old position, also if it disappears before
@@ -33,7 +34,7 @@ func TestGroupOfFromNewIsRecreatedAtItsPosition(t *testing.T) {
 	}
 	w.server.Do("EVAL", "redis.call('XGROUP', 'DESTROY', KEYS[1], ARGV[1]) return redis.call('XADD', KEYS[1], ARGV[2], 'id', ARGV[3], 'n', 'x')",
 		"1", w.stream.Key(), testGroup, id.Entry(), id.String())
-	wait.For(t, "the group is there again", func() bool { return len(eventsOf[evtlog.GroupRecreated](m.events)) > 0 })
+	wait.For(t, "the group is there again", func() bool { return len(eventsOf[notice.GroupRecreated](m.events)) > 0 })
 	last := w.append(1)
 	wait.For(t, "the last is handled", func() bool { return j.times(last[0]) > 0 })
 	equalIDs(t, "handled", j.ids(), []evtid.ID{id, last[0]})
@@ -59,7 +60,7 @@ func TestGroupVanishesWhileAnEntryWaitsForItsKey(t *testing.T) {
 	wait.For(t, "four are acknowledged", func() bool { return len(w.pending()) == 2 })
 	w.server.Do("XGROUP", "DESTROY", w.stream.Key(), testGroup)
 	close(release)
-	wait.For(t, "the group is there again", func() bool { return len(eventsOf[evtlog.GroupRecreated](m.events)) > 0 })
+	wait.For(t, "the group is there again", func() bool { return len(eventsOf[notice.GroupRecreated](m.events)) > 0 })
 	w.append(1)
 	w.settle()
 	if j.times(ids[1]) == 0 {
@@ -83,7 +84,7 @@ func TestEntryDeletedWhileItWaits(t *testing.T) {
 	wait.For(t, "two are done", func() bool { return len(w.pending()) == 1 && j.len() >= 3 })
 	w.server.Do("XDEL", w.stream.Key(), ids[1].Entry())
 	w.settle()
-	if l := eventsOf[evtlog.Lost](m.events); len(l) != 1 || l[0].To != ids[1] || l[0].After != ids[1].Prev() {
+	if l := eventsOf[notice.Lost](m.events); len(l) != 1 || l[0].To != ids[1] || l[0].After != ids[1].Prev() {
 		t.Errorf("Lost = %+v, want %s", l, ids[1])
 	}
 }

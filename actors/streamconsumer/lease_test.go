@@ -10,6 +10,7 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/testing/wait"
+	"github.com/evtlog/evtlog/notice"
 )
 
 func (w *world) members() (names []string) {
@@ -92,7 +93,7 @@ func TestNameOfADeadProcessIsTakenOver(t *testing.T) {
 	m := w.start("", j.handle)
 	w.settle()
 	equalIDs(t, "handled", j.ids(), ids)
-	if drained := eventsOf[evtlog.Drained](m.events); len(drained) == 0 || drained[0].Entries != 3 || drained[0].Consumer != "member-1" {
+	if drained := eventsOf[notice.Drained](m.events); len(drained) == 0 || drained[0].Entries != 3 || drained[0].Consumer != "member-1" {
 		t.Errorf("drained %v", drained)
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/testing/wait"
+	"github.com/evtlog/evtlog/notice"
 )
 
 // ordered makes an ordered member.
@@ -60,7 +61,7 @@ func TestFailingKeyKeepsItsOrderOverTrimPauseAndTakeover(t *testing.T) {
 	wait.For(t, "the other key is done", func() bool { return j.times(ids[5]) == 1 })
 	standby := w.start("", j.handle, ordered(1), forever)
 	<-standby.ready
-	if n := standby.component().Node(); standby.startErr != nil || n.State != evtlog.Ready || standby.Stats().Member != "" {
+	if n := standby.component().Node(); standby.startErr != nil || n.State != notice.Ready || standby.Stats().Member != "" {
 		t.Fatalf("the standby: %v, %+v", standby.startErr, n)
 	}
 	w.archiveAndTrim(newMemory(), ids[2])
@@ -95,7 +96,7 @@ func TestHealthNamesTheKeyAtTheLimit(t *testing.T) {
 		t.Errorf("%d records wait", n)
 	}
 	healed.Store(true)
-	wait.For(t, "it is done and healthy", func() bool { return w.allDone(ids[len(ids)-1]) && m.component().Node().State == evtlog.Ready })
+	wait.For(t, "it is done and healthy", func() bool { return w.allDone(ids[len(ids)-1]) && m.component().Node().State == notice.Ready })
 	equalIDs(t, "handled", slices.Compact(j.ids()), ids)
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/evtlog/evtlog/internal/standin"
 	"github.com/evtlog/evtlog/internal/supervise"
 	"github.com/evtlog/evtlog/internal/testing/wait"
+	"github.com/evtlog/evtlog/notice"
 )
 
 func TestPoisonHoldsNothingUpAndEndsInTheDeadStream(t *testing.T) {
@@ -42,11 +43,11 @@ func TestPoisonHoldsNothingUpAndEndsInTheDeadStream(t *testing.T) {
 		t.Errorf("attempts of the poison entry = %v, want 1 to 4", attempts)
 	}
 
-	failed := eventsOf[evtlog.HandlerFailed](m.events)
+	failed := eventsOf[notice.HandlerFailed](m.events)
 	if len(failed) != 4 || !errors.Is(failed[3].Err, cannot) || failed[3].Panicked || failed[3].Attempts != 4 {
 		t.Errorf("HandlerFailed = %+v, want 4", failed)
 	}
-	event := eventsOf[evtlog.DeadLettered](m.events)[0]
+	event := eventsOf[notice.DeadLettered](m.events)[0]
 	if event.ID != ids[2] || event.Entry != ids[2].Entry() || event.Attempts != 4 || event.Reason != cannot.Error() {
 		t.Errorf("DeadLettered = %+v", event)
 	}
@@ -141,7 +142,7 @@ func TestPanicIsContained(t *testing.T) {
 	}}
 	m := w.start("a", j.handle)
 	w.settle()
-	failed := eventsOf[evtlog.HandlerFailed](m.events)
+	failed := eventsOf[notice.HandlerFailed](m.events)
 	var panicked *supervise.PanicError
 	if len(failed) != 1 || !failed[0].Panicked || !errors.As(failed[0].Err, &panicked) || len(panicked.Stack) == 0 {
 		t.Errorf("HandlerFailed = %+v, want one panic with its stack", failed)
@@ -290,7 +291,7 @@ func TestUnbrandedEntriesAreHandledAndReported(t *testing.T) {
 	m := w.start("a", j.handle)
 	w.settle()
 	equalIDs(t, "handled by position", j.ids(), []evtid.ID{ids[0], bare, other})
-	got := eventsOf[evtlog.Unbranded](m.events)
+	got := eventsOf[notice.Unbranded](m.events)
 	if len(got) != 2 || got[0].ID != bare || got[0].Stored != "" || got[1].ID != other || got[1].Stored != ids[0].String() {
 		t.Errorf("Unbranded = %+v", got)
 	}
@@ -314,7 +315,7 @@ func TestForeignPositionsAreReportedAndSkipped(t *testing.T) {
 	w.settle()
 	equalIDs(t, "handled", j.ids(), ids)
 	var entries []string
-	for _, e := range eventsOf[evtlog.ForeignEntry](m.events) {
+	for _, e := range eventsOf[notice.ForeignEntry](m.events) {
 		entries = append(entries, e.Entry+" "+e.Fields[len(e.Fields)-1].Value)
 	}
 	if got := strings.Join(entries, ", "); got != "1-1 old, 5-0 old, "+tail+" tail" {

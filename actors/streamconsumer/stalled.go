@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/internal/redislog"
+	"github.com/evtlog/evtlog/notice"
 )
 
 // unservedAfter is how long a late group waits for the process that trims its stream. Within this
@@ -117,7 +117,7 @@ func (m *member) skipOrWait(g redislog.LateGroup) error {
 	done, err := m.ports.log.Return(m.ctx, g, g.Trimmed)
 	if missed && (done || err != nil) {
 		m.count.lost.Add(1)
-		m.cfg.Observer.Emit(evtlog.Lost{
+		m.cfg.Observer.Emit(notice.Lost{
 			Stream: m.cfg.Stream, Group: m.cfg.Group, After: g.Filled, To: g.Trimmed,
 			Reason: "trimmed before the group had read it, and the stream has no archive",
 		})

@@ -9,6 +9,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/internal/testing/wait"
+	"github.com/evtlog/evtlog/notice"
 )
 
 func TestFromHeadDeliversWhatIsThere(t *testing.T) {
@@ -85,7 +86,7 @@ func TestRestartDrainsOwnPendingFirst(t *testing.T) {
 	if want := []int{2, 2, 2, 2, 2, 2, 2, 1, 1, 1}; !slices.Equal(attempts, want) {
 		t.Errorf("attempts = %v, want %v", attempts, want)
 	}
-	if got := eventsOf[evtlog.Drained](m.events); len(got) != 1 || got[0].Entries != 7 || got[0].Consumer != "a" {
+	if got := eventsOf[notice.Drained](m.events); len(got) != 1 || got[0].Entries != 7 || got[0].Consumer != "a" {
 		t.Errorf("Drained = %+v, want one with 7 entries", got)
 	}
 }

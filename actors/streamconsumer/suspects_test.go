@@ -13,6 +13,7 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/testing/wait"
+	"github.com/evtlog/evtlog/notice"
 )
 
 // crashed leaves the next entries pending for a member, as after so many crashes while it handled them.
@@ -110,11 +111,11 @@ func TestWorkersRecoverAfterTwoCrashes(t *testing.T) {
 				calls.await(t, "twice as many suspects", next...)
 				running = next
 			}
-			if state := m.component().Node().State; state != evtlog.Degraded {
+			if state := m.component().Node().State; state != notice.Degraded {
 				t.Errorf("it is %s while suspects run", state)
 			}
 			calls.end(nil, running...)
-			wait.For(t, "it is done and healthy", func() bool { return w.allDone(fresh[1]) && m.component().Node().State == evtlog.Ready })
+			wait.For(t, "it is done and healthy", func() bool { return w.allDone(fresh[1]) && m.component().Node().State == notice.Ready })
 			if n := strings.Count(log.String(), "may have crashed a process"); n != 1 {
 				t.Errorf("%d lines explain it, want 1:\n%s", n, &log)
 			}

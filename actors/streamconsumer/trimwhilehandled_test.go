@@ -11,6 +11,7 @@ import (
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/internal/testing/wait"
+	"github.com/evtlog/evtlog/notice"
 )
 
 // trimmedWhileHandled starts a member whose handlers of the first three records take longer
@@ -83,7 +84,7 @@ func TestEntryTrimmedWhileHandledIsNotLost(t *testing.T) {
 			t.Errorf("entry %d was handled %d times", i, n)
 		}
 		lost := 0
-		for _, e := range eventsOf[evtlog.Lost](&w.events) {
+		for _, e := range eventsOf[notice.Lost](&w.events) {
 			if e.After.Less(id) && !e.To.Less(id) {
 				lost++
 			}
@@ -155,7 +156,7 @@ func TestEntryTakenOverAndTrimmedWhileHandledIsHandledOnce(t *testing.T) {
 				close(trimmed)
 				w.settle()
 				equalIDs(t, "handled", j.ids(), ids)
-				if lost := eventsOf[evtlog.Lost](m.events); len(lost) != 0 {
+				if lost := eventsOf[notice.Lost](m.events); len(lost) != 0 {
 					t.Errorf("reported as lost: %v", lost)
 				}
 			})

@@ -18,6 +18,7 @@ import (
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/s3test"
 	"github.com/evtlog/evtlog/internal/testing/wait"
+	"github.com/evtlog/evtlog/notice"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -86,7 +87,7 @@ func (s *system) consume(group string, dead ...string) (got []evtlog.Record) {
 func (s *system) degraded(component, text string) {
 	wait.For(s.t, component+": "+text, func() bool {
 		for _, c := range s.rt.Health().Components {
-			if c.Path == "stream/"+stream+"/"+component && c.State == evtlog.Degraded && strings.Contains(c.Err.Error(), text) {
+			if c.Path == "stream/"+stream+"/"+component && c.State == notice.Degraded && strings.Contains(c.Err.Error(), text) {
 				return true
 			}
 		}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
+	"github.com/evtlog/evtlog/notice"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -44,8 +45,8 @@ func (a *app) withJoinedRuntime(ctx context.Context, join *joinFlags, do func(*r
 }
 
 // warnIfNotStored says that the archive may lack the change of a group.
-func (a *app) warnIfNotStored(e evtlog.Event) {
-	if e, ok := e.(evtlog.PositionsNotStored); ok && e.Group != "" {
+func (a *app) warnIfNotStored(e notice.Notice) {
+	if e, ok := e.(notice.PositionsNotStored); ok && e.Group != "" {
 		fmt.Fprintf(a.err, "group %s of %s: %v\n", e.Group, e.Stream, e.Err)
 	}
 }

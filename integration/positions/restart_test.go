@@ -9,6 +9,7 @@ import (
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/testing/wait"
+	"github.com/evtlog/evtlog/notice"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -36,7 +37,7 @@ func threeRestarts(w *world, cfg runtime.ConsumerConfig, deadLetters bool, wipe 
 		p.consume(h, cfg)
 		p.sweep()
 		must(w.t, p.rt.Drain(w.ctx))
-		if rewound, restored := eventsOf[evtlog.Rewound](p), eventsOf[evtlog.GroupRestored](p); rewoundOf(rewound) != 1 || len(restored) != 1 {
+		if rewound, restored := eventsOf[notice.Rewound](p), eventsOf[notice.GroupRestored](p); rewoundOf(rewound) != 1 || len(restored) != 1 {
 			w.t.Errorf("want one event of each kind: %+v, %+v", rewound, restored)
 		}
 	}
@@ -46,8 +47,8 @@ func threeRestarts(w *world, cfg runtime.ConsumerConfig, deadLetters bool, wipe 
 	}
 }
 
-func rewoundOf(events []evtlog.Rewound) int {
-	return len(slices.DeleteFunc(events, func(e evtlog.Rewound) bool { return e.Stream != name }))
+func rewoundOf(events []notice.Rewound) int {
+	return len(slices.DeleteFunc(events, func(e notice.Rewound) bool { return e.Stream != name }))
 }
 
 func letters(p *process) (all []runtime.DeadLetter) {
@@ -277,7 +278,7 @@ func TestAnExpiredPendingRecordIsReported(t *testing.T) {
 	must(t, w.store.Drop(w.ctx, name, archive.Floor{Deleted: ids[5]}))
 	p = w.start()
 	p.expect(plain)
-	if lost := eventsOf[evtlog.Lost](p); len(lost) != 1 || lost[0].To != ids[1] || lost[0].Group != "g" {
+	if lost := eventsOf[notice.Lost](p); len(lost) != 1 || lost[0].To != ids[1] || lost[0].Group != "g" {
 		t.Errorf("the reports are %+v", lost)
 	}
 }

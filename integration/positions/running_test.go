@@ -12,6 +12,7 @@ import (
 	"github.com/evtlog/evtlog/internal/testing/faultproxy"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
+	"github.com/evtlog/evtlog/notice"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -85,7 +86,7 @@ func TestALossUnderLoadRepeatsNothingThatWasStored(t *testing.T) {
 			before := len(h.got())
 			lose()
 			wait.For(t, "the restore", func() bool {
-				return len(eventsOf[evtlog.GroupRestored](p))+len(eventsOf[evtlog.GroupRestored](other)) > 0
+				return len(eventsOf[notice.GroupRestored](p))+len(eventsOf[notice.GroupRestored](other)) > 0
 			})
 			p.storedOnce(h)
 			appended := stop()
@@ -135,14 +136,14 @@ func TestAChangeWithoutTheArchiveIsStoredOrReported(t *testing.T) {
 	p, _ := finished(w, 5)
 	operator := w.startWithoutArchive()
 	must(t, operator.group().Pause(w.ctx))
-	if !p.stored().Paused && len(eventsOf[evtlog.PositionsNotStored](operator)) == 0 { // a stall may cause the report
+	if !p.stored().Paused && len(eventsOf[notice.PositionsNotStored](operator)) == 0 { // a stall may cause the report
 		t.Error("the pause is neither stored nor reported")
 	}
 	wait.For(t, "the confirmation", func() bool { return w.redis.Do("HEXISTS", name.Stamp(), "stored") == ":1" })
 	p.stop()
 	operator = w.startWithoutArchive()
 	must(t, operator.group().Resume(w.ctx))
-	if got := eventsOf[evtlog.PositionsNotStored](operator); len(got) != 1 || got[0].Group != "g" {
+	if got := eventsOf[notice.PositionsNotStored](operator); len(got) != 1 || got[0].Group != "g" {
 		t.Errorf("the reports are %+v", got)
 	}
 }
@@ -225,7 +226,7 @@ func TestAMemberWaitsIfRedisIsLostWhileTheArchiveIsAway(t *testing.T) {
 // degradedMembers returns the reasons for which members are Degraded.
 func degradedMembers(p *process) (reasons []error) {
 	for _, c := range p.rt.Health().Components {
-		if strings.Contains(c.Path, "/group/") && c.State == evtlog.Degraded {
+		if strings.Contains(c.Path, "/group/") && c.State == notice.Degraded {
 			reasons = append(reasons, c.Err)
 		}
 	}

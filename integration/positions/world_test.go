@@ -24,6 +24,7 @@ import (
 	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
+	"github.com/evtlog/evtlog/notice"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -92,7 +93,7 @@ type process struct {
 	archive *faultyArchive
 
 	mu     sync.Mutex
-	events []evtlog.Event
+	events []notice.Notice
 }
 
 func (w *world) start() *process { return w.startWith(&faultyArchive{Archive: w.store}, false) }
@@ -120,13 +121,13 @@ func (w *world) open(cfg runtime.StreamConfig) *process {
 	return p
 }
 
-func (p *process) observe(e evtlog.Event) {
+func (p *process) observe(e notice.Notice) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.events = append(p.events, e)
 }
 
-func eventsOf[E evtlog.Event](p *process) (found []E) {
+func eventsOf[E notice.Notice](p *process) (found []E) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, e := range p.events {

@@ -86,7 +86,7 @@ var sourcePlants = map[string]sourcePlant{
 		}
 	}`},
 	// A process with the archive reports no loss.
-	"no-report": {everyLoss, "internal/lossdetector/lossdetector.go", "d.observer.Emit(evtlog.Lost{", `if ON && d.archive != nil {
+	"no-report": {everyLoss, "internal/lossdetector/lossdetector.go", "d.observer.Emit(notice.Lost{", `if ON && d.archive != nil {
 		return
 	}
 	TEXT`},

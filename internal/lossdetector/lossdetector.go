@@ -25,6 +25,7 @@ import (
 	"github.com/evtlog/evtlog/internal/floor"
 	"github.com/evtlog/evtlog/internal/paging"
 	"github.com/evtlog/evtlog/internal/redislog"
+	"github.com/evtlog/evtlog/notice"
 )
 
 // Stream is what it reads. *redislog.Log implements it.
@@ -65,7 +66,7 @@ type Detector struct {
 	name     evtlog.StreamName
 	stream   Stream
 	archive  archive.Archive
-	observer evtlog.Observer
+	observer notice.Observer
 
 	// last is the newest record of the last check.
 	last evtid.ID
@@ -91,7 +92,7 @@ type Detector struct {
 }
 
 // New returns the Detector of a stream. arch is nil in a process without the archive.
-func New(name evtlog.StreamName, stream Stream, arch archive.Archive, observer evtlog.Observer) *Detector {
+func New(name evtlog.StreamName, stream Stream, arch archive.Archive, observer notice.Observer) *Detector {
 	return &Detector{
 		name: name, stream: stream, archive: arch, observer: observer,
 		restarts: max(stream.Restarts(), 1), // the first server counts as one
@@ -111,7 +112,7 @@ func (d *Detector) Committed(id evtid.ID) {
 // Postponed reports whether the last check has left a report to the next one.
 func (d *Detector) Postponed() bool { return d.postponed }
 
-// Check compares the stream with what was in it before, and emits an evtlog.Lost for the
+// Check compares the stream with what was in it before, and emits an notice.Lost for the
 // records that are gone. After an error, the next check finds the same loss.
 func (d *Detector) Check(ctx context.Context) error {
 	if err := d.check(ctx); err != nil && !errors.Is(err, errPostponed) {
@@ -306,7 +307,7 @@ func (d *Detector) report(g gap) {
 	if d.found = append(d.found, g); len(d.found) > maxFound {
 		d.found = slices.Delete(d.found, 0, 1)
 	}
-	d.observer.Emit(evtlog.Lost{
+	d.observer.Emit(notice.Lost{
 		Stream: d.name, After: g.after, To: g.to, Uncertain: d.archive == nil,
 		Reason: "redis does not have these records any more, and they are not known to be archived: a failover or restart lost them, or another program removed them",
 	})

@@ -16,6 +16,7 @@ import (
 	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
+	"github.com/evtlog/evtlog/notice"
 )
 
 const feed evtlog.StreamName = "cm/feed"
@@ -27,7 +28,7 @@ type world struct {
 	arch     *archivetest.Memory
 	log      *redislog.Log
 	detector *lossdetector.Detector
-	lost     []evtlog.Lost
+	lost     []notice.Lost
 	records  []evtlog.Record
 	trimmed  evtid.ID
 	// failovers is how often failover was called.
@@ -64,7 +65,7 @@ func newWorld(t *testing.T) *world {
 	return w
 }
 
-func (w *world) observe(e evtlog.Event) { w.lost = append(w.lost, e.(evtlog.Lost)) }
+func (w *world) observe(e notice.Notice) { w.lost = append(w.lost, e.(notice.Lost)) }
 
 func (w *world) write(from, to int) {
 	for _, r := range w.records[from:to] {

@@ -5,9 +5,9 @@ import (
 
 	"github.com/asynkron/protoactor-go/actor"
 
-	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/internal/activity"
 	"github.com/evtlog/evtlog/internal/supervise"
+	"github.com/evtlog/evtlog/notice"
 )
 
 // The messages of the actor.
@@ -51,7 +51,7 @@ func (k *Keeper) pass(self *supervise.Self, when mode) {
 // storeAtStop does not fail the stop, because older positions cost only repeats after a loss of Redis.
 func (k *Keeper) storeAtStop(self *supervise.Self) {
 	if err := k.Store(self.WorkContext()); err != nil {
-		k.cfg.Observer.Emit(evtlog.PositionsNotStored{Stream: k.cfg.Stream, Err: err})
+		k.cfg.Observer.Emit(notice.PositionsNotStored{Stream: k.cfg.Stream, Err: err})
 	}
 }
 

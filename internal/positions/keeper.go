@@ -16,6 +16,7 @@ import (
 	"github.com/evtlog/evtlog/internal/activity"
 	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/internal/supervise"
+	"github.com/evtlog/evtlog/notice"
 )
 
 // replyTimeout limits the time for a reply of the archive, as that of the archiver does.
@@ -36,8 +37,8 @@ type Config struct {
 	Rewind func(ctx context.Context, w evtid.ID) error
 	// Activity lets the actor sleep while the stream is idle.
 	Activity *activity.Tracker
-	// Observer receives evtlog.GroupRestored, PositionsNotStored and Lost.
-	Observer evtlog.Observer
+	// Observer receives notice.GroupRestored, PositionsNotStored and Lost.
+	Observer notice.Observer
 }
 
 // Keeper stores and restores the positions of one stream. Its methods are safe for concurrent use,

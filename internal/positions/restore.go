@@ -12,6 +12,7 @@ import (
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/floor"
 	"github.com/evtlog/evtlog/internal/redislog"
+	"github.com/evtlog/evtlog/notice"
 )
 
 const (
@@ -101,10 +102,10 @@ func (k *Keeper) rewindIfLost(ctx context.Context, groups map[string]redislog.Po
 	return published, nil
 }
 
-func (k *Keeper) reportRestore(groups map[string]redislog.Position, lost []evtlog.Lost) {
+func (k *Keeper) reportRestore(groups map[string]redislog.Position, lost []notice.Lost) {
 	for _, group := range slices.Sorted(maps.Keys(groups)) {
 		at := groups[group]
-		k.cfg.Observer.Emit(evtlog.GroupRestored{Stream: k.cfg.Stream, Group: group, After: at.Read, Unfinished: len(at.Unfinished), Paused: at.Paused})
+		k.cfg.Observer.Emit(notice.GroupRestored{Stream: k.cfg.Stream, Group: group, After: at.Read, Unfinished: len(at.Unfinished), Paused: at.Paused})
 	}
 	for _, l := range lost {
 		k.cfg.Observer.Emit(l)
@@ -120,7 +121,7 @@ type unfinishedRecords struct {
 
 	fields map[evtid.ID][]evtlog.Field
 	bytes  int
-	lost   []evtlog.Lost
+	lost   []notice.Lost
 }
 
 // load reads the unfinished records of a group. The result lacks those that were erased or have expired.
@@ -190,7 +191,7 @@ func (u *unfinishedRecords) readRun(ctx context.Context, group string, run []red
 func (u *unfinishedRecords) skipGap(group string, run []redislog.Unfinished, gap *evtlog.GapError) []redislog.Unfinished {
 	for len(run) > 0 && !gap.To.Less(run[0].ID) {
 		if id := run[0].ID; gap.After.Less(id) {
-			u.lost = append(u.lost, evtlog.Lost{
+			u.lost = append(u.lost, notice.Lost{
 				Stream: u.stream, Group: group, After: id.Prev(), To: id,
 				Reason: "redis has lost it before the group had finished it, and the archive has deleted it",
 			})

@@ -11,6 +11,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/notice"
 )
 
 // TrimResult is the outcome of TrimThrough.
@@ -35,8 +36,8 @@ type SkippedGroup struct {
 }
 
 // Lost returns the event that reports the skip.
-func (s SkippedGroup) Lost(stream evtlog.StreamName, reason string) evtlog.Lost {
-	return evtlog.Lost{Stream: stream, Group: s.Group, After: s.After, To: s.To, Uncertain: s.Pending > 0, Reason: reason}
+func (s SkippedGroup) Lost(stream evtlog.StreamName, reason string) notice.Lost {
+	return notice.Lost{Stream: stream, Group: s.Group, After: s.After, To: s.To, Uncertain: s.Pending > 0, Reason: reason}
 }
 
 // Missed returns a span with all records that a group has skipped since its last seek, because it had

@@ -15,6 +15,7 @@ import (
 	"github.com/evtlog/evtlog/internal/strictyaml"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
+	"github.com/evtlog/evtlog/notice"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -88,7 +89,7 @@ func TestHealthPortShowsNoKeyAndNoError(t *testing.T) {
 	var blocked runtime.Component
 	wait.For(t, "a blocked group", func() bool {
 		for _, c := range s.rt.Health().Components {
-			if c.State == evtlog.Degraded && strings.Contains(c.Path, "/group/g/") {
+			if c.State == notice.Degraded && strings.Contains(c.Path, "/group/g/") {
 				blocked = c
 			}
 		}

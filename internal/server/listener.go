@@ -17,6 +17,7 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/internal/httpio"
 	"github.com/evtlog/evtlog/metrics"
+	"github.com/evtlog/evtlog/notice"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -106,13 +107,13 @@ func (p *probes) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 // out: they may have the keys of records, addresses and paths. Only a full disk is named.
 func ready(w http.ResponseWriter, rt *runtime.Runtime) {
 	health := rt.Health()
-	if health.State != evtlog.Ready && health.State != evtlog.Degraded {
+	if health.State != notice.Ready && health.State != notice.Degraded {
 		w.WriteHeader(http.StatusServiceUnavailable)
 	}
 	fmt.Fprintln(w, health.State)
 	for _, c := range health.Components {
 		switch {
-		case c.State == evtlog.Ready:
+		case c.State == notice.Ready:
 		case errors.Is(c.Err, evtlog.ErrNoSpace):
 			fmt.Fprintf(w, "%s %s: no space left on the disk\n", c.Path, c.State)
 		default:

@@ -11,6 +11,7 @@ import (
 	"github.com/asynkron/protoactor-go/actor"
 
 	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/notice"
 )
 
 // Component is the address and the health of one actor. It is safe for concurrent use.
@@ -47,13 +48,13 @@ func newComponent(system *System, parent *Component, spec Spec) *Component {
 	if parent != nil {
 		c.path = strings.TrimPrefix(parent.path+"/"+spec.Name, "/")
 	}
-	c.node = Node{Path: c.path, State: evtlog.Stopped, Since: time.Now()}
+	c.node = Node{Path: c.path, State: notice.Stopped, Since: time.Now()}
 	c.ctx, c.cancel = context.WithCancelCause(context.Background())
 	c.work, c.interrupt = context.WithCancelCause(context.Background())
 	c.markUp = sync.OnceFunc(func() { close(c.up) })
 	c.end = sync.OnceFunc(func() {
-		if c.Node().State != evtlog.Failed {
-			c.setState(context.Background(), evtlog.Stopped, nil)
+		if c.Node().State != notice.Failed {
+			c.setState(context.Background(), notice.Stopped, nil)
 		}
 		c.markUp()
 		close(c.ended)
@@ -92,7 +93,7 @@ func (c *Component) Start(ctx context.Context, specs ...Spec) ([]*Component, err
 	children, err := c.adopt(specs)
 	for _, child := range children {
 		if child.spec.New != nil {
-			child.setState(child.ctx, evtlog.Starting, nil)
+			child.setState(child.ctx, notice.Starting, nil)
 		}
 		c.post(child)
 	}
@@ -133,7 +134,7 @@ func (c *Component) waitUntilUp(ctx context.Context) (err error) {
 		return fmt.Errorf("supervise: start: %s was not ready: %w", c.path, context.Cause(ctx))
 	}
 	c.system.update(func() {
-		if c.node.State == evtlog.Failed {
+		if c.node.State == notice.Failed {
 			err = c.node.Err
 		} else if c.closing {
 			err = fmt.Errorf("supervise: start: %w", evtlog.ErrStopped)

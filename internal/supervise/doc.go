@@ -19,5 +19,5 @@
 //   - Once an actor has been ready, no error ends it. Before that, an error marked with
 //     [Terminal] does, and fails Start.
 //   - More than Policy.MaxRestarts panics within Policy.Within end the actor for good.
-//     It is reported as [evtlog.Failed], and all other actors continue.
+//     It is reported as [notice.Failed], and all other actors continue.
 package supervise

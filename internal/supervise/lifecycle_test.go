@@ -18,12 +18,13 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/internal/supervise"
 	"github.com/evtlog/evtlog/internal/testing/wait"
+	"github.com/evtlog/evtlog/notice"
 )
 
 var errBoom = errors.New("boom")
 
 func TestAPanickingObserverDoesNotEndTheTree(t *testing.T) {
-	s := supervise.NewSystem(supervise.Config{Policy: quick, Observer: func(evtlog.Event) { panic("observer") }})
+	s := supervise.NewSystem(supervise.Config{Policy: quick, Observer: func(notice.Notice) { panic("observer") }})
 	err := s.Start(wait.Context(t), spec("b/c", serve))
 	if err != nil {
 		t.Fatal(err)
@@ -79,7 +80,7 @@ func TestReportMovesBetweenReadyAndDegraded(t *testing.T) {
 		step <- err
 	}
 	close(step)
-	want := []evtlog.State{evtlog.Starting, evtlog.Ready, evtlog.Degraded, evtlog.Ready, evtlog.Degraded}
+	want := []notice.State{notice.Starting, notice.Ready, notice.Degraded, notice.Ready, notice.Degraded}
 	wait.For(t, "the reports arrived", func() bool { return slices.Equal(j.states("b/c"), want) })
 	mustStop(t, s)
 }
@@ -235,7 +236,7 @@ func TestAPanicIsAFailure(t *testing.T) {
 				t.Fatal(err)
 			}
 			wait.For(t, "three restarts", func() bool { return len(j.restarts("c")) == 3 })
-			wait.For(t, "it is ready", func() bool { n, _ := find(s, "c"); return n.State == evtlog.Ready })
+			wait.For(t, "it is ready", func() bool { n, _ := find(s, "c"); return n.State == notice.Ready })
 		})
 	}
 }
@@ -260,7 +261,7 @@ func TestAComponentFailsAlone(t *testing.T) {
 		if got := len(j.restarts("bad")); got != supervise.DefaultMaxRestarts {
 			t.Errorf("%d restarts, want %d", got, supervise.DefaultMaxRestarts)
 		}
-		for path, want := range map[string]evtlog.State{"good": evtlog.Ready, "done": evtlog.Stopped, "bad": evtlog.Failed} {
+		for path, want := range map[string]notice.State{"good": notice.Ready, "done": notice.Stopped, "bad": notice.Failed} {
 			if n, _ := find(s, path); n.State != want {
 				t.Errorf("%s is %v, want %v", path, n.State, want)
 			}

@@ -11,6 +11,7 @@ import (
 	"github.com/asynkron/protoactor-go/actor"
 
 	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/notice"
 )
 
 // maxRepeatPause limits the pause of [Self.Repeat] after failures, so that an actor works again
@@ -179,8 +180,8 @@ func (s *Self) Ready() {
 func (s *Self) Report(err error) {
 	switch {
 	case err != nil:
-		s.Component.setState(s.ctx, evtlog.Degraded, err)
+		s.Component.setState(s.ctx, notice.Degraded, err)
 	case s.readyAt.Load() != nil:
-		s.Component.setState(s.ctx, evtlog.Ready, nil)
+		s.Component.setState(s.ctx, notice.Ready, nil)
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/notice"
 )
 
 // stopTimeout is how long a stop without a deadline waits for an actor.
@@ -123,7 +124,7 @@ func (s *System) stopError(all []*Component, cause error) error {
 	var errs []error
 	var late []string
 	for _, c := range slices.Backward(all) {
-		running := c.node.State != evtlog.Stopped && c.node.State != evtlog.Failed
+		running := c.node.State != notice.Stopped && c.node.State != notice.Failed
 		if running || errors.Is(c.stopErr, errAbandoned) {
 			late = append(late, c.path)
 		} else if c.stopErr != nil {

@@ -6,7 +6,7 @@ import (
 
 	"github.com/asynkron/protoactor-go/actor"
 
-	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/notice"
 )
 
 // failure is the reason with which a child fails.
@@ -34,14 +34,14 @@ func (s strategy) HandleFailure(_ *actor.ActorSystem, parent actor.Supervisor, c
 	v := decide(s.cfg.Policy, f.outcome, c.history, time.Now(), s.cfg.Rand())
 	c.history = v.next
 	if v.giveUp {
-		c.setState(c.ctx, evtlog.Failed, &FailedError{Component: c.path, Restarts: v.next.attempts, Err: err})
+		c.setState(c.ctx, notice.Failed, &FailedError{Component: c.path, Restarts: v.next.attempts, Err: err})
 		parent.StopChildren(child)
 		return
 	}
 	s.update(func() { c.node.Restarts++ })
-	c.setState(c.ctx, evtlog.Degraded, err)
+	c.setState(c.ctx, notice.Degraded, err)
 	s.log(slog.LevelWarn, "component restarts", "component", c.path, "reason", err, "restarts", v.next.attempts, "delay", v.delay)
-	s.emit(evtlog.Restarted{Component: c.path, Reason: err, Restarts: v.next.attempts, Delay: v.delay})
+	s.emit(notice.Restarted{Component: c.path, Reason: err, Restarts: v.next.attempts, Delay: v.delay})
 	time.AfterFunc(v.delay, func() {
 		s.update(func() {
 			if c.ctx.Err() == nil { // protoactor would revive a stopped actor

@@ -13,9 +13,9 @@ import (
 	"github.com/asynkron/protoactor-go/actor"
 	"go.uber.org/goleak"
 
-	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/internal/supervise"
 	"github.com/evtlog/evtlog/internal/testing/wait"
+	"github.com/evtlog/evtlog/notice"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -26,34 +26,34 @@ var quick = supervise.Policy{Min: time.Microsecond, Max: 10 * time.Microsecond}
 // journal is an observer that keeps what it saw.
 type journal struct {
 	mu     sync.Mutex
-	events []evtlog.Event
+	events []notice.Notice
 }
 
-func (j *journal) observe(e evtlog.Event) {
+func (j *journal) observe(e notice.Notice) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	j.events = append(j.events, e)
 }
 
 // states returns the states that a component went through.
-func (j *journal) states(component string) []evtlog.State {
+func (j *journal) states(component string) []notice.State {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	var out []evtlog.State
+	var out []notice.State
 	for _, e := range j.events {
-		if s, ok := e.(evtlog.StateChanged); ok && s.Component == component {
+		if s, ok := e.(notice.StateChanged); ok && s.Component == component {
 			out = append(out, s.State)
 		}
 	}
 	return out
 }
 
-func (j *journal) restarts(component string) []evtlog.Restarted {
+func (j *journal) restarts(component string) []notice.Restarted {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	var out []evtlog.Restarted
+	var out []notice.Restarted
 	for _, e := range j.events {
-		if r, ok := e.(evtlog.Restarted); ok && r.Component == component {
+		if r, ok := e.(notice.Restarted); ok && r.Component == component {
 			out = append(out, r)
 		}
 	}
@@ -145,7 +145,7 @@ func TestOrderOfStartAndStop(t *testing.T) {
 			t.Errorf("they ended in the order %s", got)
 		}
 		for _, n := range s.Tree() {
-			if n.State != evtlog.Stopped {
+			if n.State != notice.Stopped {
 				t.Errorf("%s is %v", n.Path, n.State)
 			}
 		}
@@ -169,7 +169,7 @@ func TestAFailingComponentIsRestartedAndRecovers(t *testing.T) {
 	if len(restarts) != 3 || restarts[2].Restarts != 3 || !errors.Is(restarts[0].Reason, errBoom) {
 		t.Errorf("restarts: %+v", restarts)
 	}
-	if got := j.states("b/c"); !slices.Equal(got, []evtlog.State{evtlog.Starting, evtlog.Degraded, evtlog.Ready}) {
+	if got := j.states("b/c"); !slices.Equal(got, []notice.State{notice.Starting, notice.Degraded, notice.Ready}) {
 		t.Errorf("states: %v", got)
 	}
 	if n, _ := find(s, "b/c"); n.Restarts != 3 || !errors.Is(n.Err, errBoom) {

@@ -10,15 +10,15 @@ import (
 	"github.com/asynkron/protoactor-go/actor"
 	"github.com/asynkron/protoactor-go/eventstream"
 
-	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/notice"
 )
 
 // Config configures a System. The zero value is valid.
 type Config struct {
 	// Policy is the restart policy of the components.
 	Policy Policy
-	// Observer receives evtlog.StateChanged and evtlog.Restarted. nil is none.
-	Observer evtlog.Observer
+	// Observer receives notice.StateChanged and notice.Restarted. nil is none.
+	Observer notice.Observer
 	// Logger receives the same as log lines. nil means slog.Default().
 	Logger *slog.Logger
 	// Rand returns a random number in [0, 1) for the jitter of restarts, and must be safe

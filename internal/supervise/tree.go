@@ -5,7 +5,7 @@ import (
 	"log/slog"
 	"time"
 
-	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/notice"
 )
 
 // Node is the condition of one component at one moment.
@@ -13,7 +13,7 @@ type Node struct {
 	// Path is the name of the component.
 	Path string
 	// State is the current state, and Since the moment it was entered.
-	State evtlog.State
+	State notice.State
 	Since time.Time
 	// Restarts counts all restarts.
 	Restarts int
@@ -62,13 +62,13 @@ func (s *System) update(change func()) {
 
 // setState enters a state and reports that if it is another one. A nil err leaves the
 // last error in place. It does nothing once ctx has ended.
-func (c *Component) setState(ctx context.Context, state evtlog.State, err error) {
+func (c *Component) setState(ctx context.Context, state notice.State, err error) {
 	c.reporting.Lock()
 	defer c.reporting.Unlock()
 	if ctx.Err() != nil {
 		return
 	}
-	var before evtlog.State
+	var before notice.State
 	c.system.update(func() {
 		if before = c.node.State; before != state {
 			c.node.State, c.node.Since = state, time.Now()
@@ -85,17 +85,17 @@ func (c *Component) setState(ctx context.Context, state evtlog.State, err error)
 		attrs = append(attrs, "error", err, StackAttr(err))
 	}
 	c.system.log(levelOf(before, state), "component "+state.String(), attrs...)
-	c.system.emit(evtlog.StateChanged{Component: c.path, State: state, Err: err})
+	c.system.emit(notice.StateChanged{Component: c.path, State: state, Err: err})
 }
 
 // levelOf returns the log level of a change of state. A normal start and stop are not shown.
-func levelOf(before, state evtlog.State) slog.Level {
+func levelOf(before, state notice.State) slog.Level {
 	switch {
-	case state == evtlog.Degraded:
+	case state == notice.Degraded:
 		return slog.LevelWarn
-	case state == evtlog.Failed:
+	case state == notice.Failed:
 		return slog.LevelError
-	case state == evtlog.Ready && before == evtlog.Degraded:
+	case state == notice.Ready && before == notice.Degraded:
 		return slog.LevelInfo
 	}
 	return slog.LevelDebug
@@ -107,7 +107,7 @@ func (s *System) log(level slog.Level, msg string, attrs ...any) {
 	s.cfg.Logger.Log(context.Background(), level, msg, attrs...)
 }
 
-func (s *System) emit(e evtlog.Event) {
+func (s *System) emit(e notice.Notice) {
 	if err := Catch(func() error { s.cfg.Observer.Emit(e); return nil }); err != nil {
 		s.log(slog.LevelError, "observer panicked", "event", e, "error", err)
 	}

@@ -9,11 +9,11 @@ import (
 
 	"github.com/asynkron/protoactor-go/actor"
 
-	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/bucket"
 	"github.com/evtlog/evtlog/internal/supervise"
+	"github.com/evtlog/evtlog/notice"
 )
 
 // Name is the name of the actor, and of its lease.
@@ -153,7 +153,7 @@ func (k *keeper) expireRecords(ctx context.Context, s Stream) error {
 	}
 	for _, g := range late {
 		if g.Filled.IsZero() { // it reads from the oldest record that is left, and so meets no gap
-			s.Observer.Emit(evtlog.Lost{
+			s.Observer.Emit(notice.Lost{
 				Stream: s.name(), Group: g.Group, After: f.Deleted, To: through, Uncertain: true,
 				Reason: "they expired before the group had read its first record",
 			})

@@ -9,6 +9,7 @@ import (
 	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
+	"github.com/evtlog/evtlog/notice"
 )
 
 func TestKeeperRecoversSoonAfterALongOutageOfRedis(t *testing.T) {
@@ -57,9 +58,9 @@ func TestExpiryCoversOnlyRecordsAndIsReportedToTheGroupsThatMissThem(t *testing.
 		srv.Do("XGROUP", "CREATE", name.Late(group), group, "0", "MKSTREAM")
 	}
 
-	var lost []evtlog.Lost
-	s := Stream{Redis: client.Log(name), Archive: store, Observer: func(e evtlog.Event) {
-		if l, ok := e.(evtlog.Lost); ok {
+	var lost []notice.Lost
+	s := Stream{Redis: client.Log(name), Archive: store, Observer: func(e notice.Notice) {
+		if l, ok := e.(notice.Lost); ok {
 			lost = append(lost, l)
 		}
 	}}

@@ -14,6 +14,7 @@ import (
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/bucket"
 	"github.com/evtlog/evtlog/internal/redislog"
+	"github.com/evtlog/evtlog/notice"
 )
 
 // pageSize is the number of live records that are read at once.
@@ -23,7 +24,7 @@ const pageSize = 1000
 type Stream struct {
 	Redis    *redislog.Log
 	Archive  archive.Archive
-	Observer evtlog.Observer
+	Observer notice.Observer
 }
 
 func (s Stream) name() evtlog.StreamName { return s.Redis.Stream() }
@@ -63,7 +64,7 @@ func (s Stream) trim(ctx context.Context, through evtid.ID) (evtid.ID, error) {
 		}
 		res, err := s.Redis.TrimThrough(ctx, through, published)
 		if res.Removed > 0 {
-			s.Observer.Emit(evtlog.Trimmed{Stream: s.name(), Through: res.Through, Removed: res.Removed})
+			s.Observer.Emit(notice.Trimmed{Stream: s.name(), Through: res.Through, Removed: res.Removed})
 		}
 		for _, g := range res.Skipped {
 			s.Observer.Emit(g.Lost(s.name(), "they expired before the group had finished them"))

@@ -11,6 +11,7 @@ import (
 	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
+	"github.com/evtlog/evtlog/notice"
 )
 
 const feed = evtlog.StreamName("cm/feed")
@@ -118,8 +119,8 @@ func TestDeletedRecordsAreReportedOnce(t *testing.T) {
 			t.Fatal(err)
 		}
 		t.Cleanup(func() { member.Close() })
-		var lost []evtlog.Lost
-		f := &Filler{Log: log, Stream: feed, Archive: arch, Lost: func(l evtlog.Lost) { lost = append(lost, l) }}
+		var lost []notice.Lost
+		f := &Filler{Log: log, Stream: feed, Archive: arch, Lost: func(l notice.Lost) { lost = append(lost, l) }}
 		read, deleted := 0, all[len(all)-1-left].ID
 		for late := true; late; {
 			late, _, err = f.Pass(t.Context())
@@ -140,7 +141,7 @@ func TestGroupsWaitForTheArchiveThatHasTheirRecords(t *testing.T) {
 	t.Parallel()
 	log, _ := lateGroup(t, records(t, 3))
 	for name, arch := range map[string]archive.Archive{"an empty archive": archivetest.NewMemory(), "no archive": nil} {
-		f := Filler{Log: log, Stream: feed, Archive: arch, Lost: func(l evtlog.Lost) { t.Errorf("%s: reported %+v", name, l) }}
+		f := Filler{Log: log, Stream: feed, Archive: arch, Lost: func(l notice.Lost) { t.Errorf("%s: reported %+v", name, l) }}
 		if late, progress, err := f.Pass(t.Context()); !late || progress || err != nil {
 			t.Errorf("%s: late %v, progress %v, %v; want that the group waits", name, late, progress, err)
 		}

@@ -15,7 +15,7 @@ import (
 
 // The public surface is a budget: a user has to read all of it.
 const (
-	maxPublicPackages = 19
+	maxPublicPackages = 21
 	maxExportedNames  = 510
 )
 

@@ -51,6 +51,7 @@ var table = []row{
 	{path: "evtid", pure: true},
 	{path: "keyspace", may: []string{"evtid"}, pure: true},
 	{path: ".", may: []string{"evtid", "keyspace"}, pure: true},
+	{path: "notice", may: []string{".", "evtid"}, pure: true},
 	{path: "internal/staleness"},
 	{path: "internal/paging", may: []string{"."}, pure: true},
 	{path: "internal/reserved", may: []string{"."}, pure: true},
@@ -62,7 +63,7 @@ var table = []row{
 
 	// The only package that speaks to Redis.
 	{path: "internal/redisconn", may: []string{".", "keyspace"}, third: []string{redigo}},
-	{path: "internal/redislog", may: []string{"internal/redisconn", ".", "evtid", "internal/paging", "keyspace", "internal/feed", "internal/reserved"}, third: []string{redigo}},
+	{path: "internal/redislog", may: []string{"internal/redisconn", ".", "notice", "evtid", "internal/paging", "keyspace", "internal/feed", "internal/reserved"}, third: []string{redigo}},
 
 	// What an archive promises, then the two stores that keep the promise.
 	{path: "archive", may: []string{".", "evtid"}},
@@ -88,10 +89,10 @@ var table = []row{
 	{path: "internal/testing/s3test", third: []string{"github.com/johannesboyne/gofakes3"}},
 
 	// The actors. None of them knows another; runtime wires them together.
-	{path: "internal/supervise", may: []string{"."}, third: []string{protoactor}},
-	{path: "internal/testing/supervisetest", may: []string{".", "internal/supervise", "internal/testing/wait"}, third: []string{goleak, protoactor}},
+	{path: "internal/supervise", may: []string{".", "notice"}, third: []string{protoactor}},
+	{path: "internal/testing/supervisetest", may: []string{".", "notice", "internal/supervise", "internal/testing/wait"}, third: []string{goleak, protoactor}},
 	{path: "internal/activity", may: []string{"evtid", "internal/redislog", "internal/supervise"}, third: []string{protoactor}},
-	{path: "actors/internal/...", may: []string{".", "evtid", "internal/activity", "internal/floor", "actors/internal/serverclock", "internal/paging", "keyspace", "internal/redislog", "archive", "internal/supervise"}, third: []string{protoactor}},
+	{path: "actors/internal/...", may: []string{".", "notice", "evtid", "internal/activity", "internal/floor", "actors/internal/serverclock", "internal/paging", "keyspace", "internal/redislog", "archive", "internal/supervise"}, third: []string{protoactor}},
 	{path: "actors/publisher", may: actorMay("archive", "internal/atomicids", "internal/feed", "internal/reserved"), third: []string{protoactor, "golang.org/x/sync"}},
 	{path: "actors/streamconsumer", may: actorMay("archive", "internal/reserved"), third: []string{protoactor}},
 	{path: "actors/retention", may: actorMay(), third: []string{protoactor}},
@@ -100,14 +101,14 @@ var table = []row{
 	{path: "internal/positions", may: actorMay("archive", "internal/paging"), third: []string{protoactor}},
 	{path: "internal/lossdetector", may: actorMay("archive", "internal/paging")},
 
-	{path: "runtime", may: []string{".", "evtid", "internal/archivewait", "internal/floor", "internal/staleness", "internal/paging", "keyspace", "internal/feed", "internal/redislog", "archive", "internal/logreader", "internal/reserved",
+	{path: "runtime", may: []string{".", "notice", "evtid", "internal/archivewait", "internal/floor", "internal/staleness", "internal/paging", "keyspace", "internal/feed", "internal/redislog", "archive", "internal/logreader", "internal/reserved",
 		"internal/supervise", "internal/activity", "actors/publisher", "actors/streamconsumer", "actors/retention", "actors/archiver", "internal/lossdetector", "internal/positions", "internal/bucket", "internal/upkeep"}, third: []string{protoactor}},
 	{path: "internal/httpio"},
 	{path: "httplog", may: []string{".", "evtid", "internal/staleness", "internal/httpio", "internal/recordjson", "internal/timearg", "archive", "runtime"}, third: []string{"github.com/standard-webhooks/standard-webhooks/libraries"}},
 	{path: "console/...", third: []string{"github.com/tidwall/gjson"},
-		may: []string{".", "evtid", "keyspace", "internal/recordjson", "internal/timearg", "archive", "internal/replica/api", "runtime", "internal/staleness", "internal/httpio", "console/..."}},
+		may: []string{".", "notice", "evtid", "keyspace", "internal/recordjson", "internal/timearg", "archive", "internal/replica/api", "runtime", "internal/staleness", "internal/httpio", "console/..."}},
 	{path: "evtlogtest", may: []string{".", "evtid", "archive", "internal/testing/archivetest", "internal/redislog", "runtime", "internal/devredis", "internal/standin"}},
-	{path: "metrics/...", may: []string{".", "evtid", "archive", "internal/replica/api", "runtime", "metrics/..."},
+	{path: "metrics/...", may: []string{".", "notice", "evtid", "archive", "internal/replica/api", "runtime", "metrics/..."},
 		third: []string{prometheus, "go.opentelemetry.io/otel"}},
 
 	// Programs, and what only they and tests use.
@@ -117,7 +118,7 @@ var table = []row{
 	{path: "internal/testing/stall"},
 	{path: "internal/child", may: []string{"internal/devredis"}},
 	{path: "internal/freeport"},
-	{path: "internal/testing/fixture", may: []string{".", "runtime", "internal/redislog"}},
+	{path: "internal/testing/fixture", may: []string{".", "notice", "runtime", "internal/redislog"}},
 	{path: "internal/testing/redistest", may: []string{"internal/devredis", "internal/standin", "internal/freeport", "internal/testing/wait"}},
 	{path: "internal/testing/faultproxy"},
 	{path: "internal/testing/browser", third: []string{"github.com/chromedp"}},
@@ -148,7 +149,7 @@ var table = []row{
 
 // actorMay is what every actor may import, and more.
 func actorMay(more ...string) []string {
-	return append([]string{".", "evtid", "keyspace", "internal/redislog", "internal/supervise", "internal/activity", "internal/floor", "actors/internal/..."}, more...)
+	return append([]string{".", "notice", "evtid", "keyspace", "internal/redislog", "internal/supervise", "internal/activity", "internal/floor", "actors/internal/..."}, more...)
 }
 
 // owners says which rows alone may name a module. It guards the table itself:
@@ -167,6 +168,7 @@ var links = []struct {
 	why    string
 }{
 	{".", thirdParty, "it is what every program imports"},
+	{"notice", thirdParty, "it has only values"},
 	{"evtid", thirdParty, "it stands alone"},
 	{"keyspace", thirdParty, "it stands alone"},
 	{"internal/feed", thirdParty, "it is a pure codec"},

@@ -1,26 +1,34 @@
-package evtlog
+// Package notice has what the runtime reports about itself: a component has restarted, records were
+// archived or lost, a handler has failed. A notice is no record, and is not stored in any stream.
+//
+// The runtime logs each notice. To react to one, set runtime.Config.Observer, or call
+// Runtime.Observe, and use a type switch.
+//
+// The package does no I/O.
+package notice
 
 import (
 	"strconv"
 	"time"
 
+	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
 )
 
-// Event is something that an operator may want to know. Its concrete types are
+// Notice is something that an operator may want to know. Its concrete types are
 // those below; use a type switch.
-type Event interface{ event() }
+type Notice interface{ notice() }
 
-// Observer receives events. It is called from the component's own goroutine, so
+// Observer receives notices. It is called from the component's own goroutine, so
 // it returns at once and never blocks. It may be called concurrently. A nil
 // Observer is not called. It may read the runtime's health and counters. A call that waits,
 // such as Append, Close or Stop, needs another goroutine: it would wait for the Observer.
-type Observer func(Event)
+type Observer func(Notice)
 
 // Emit calls o unless it is nil.
-func (o Observer) Emit(e Event) {
+func (o Observer) Emit(n Notice) {
 	if o != nil {
-		o(e)
+		o(n)
 	}
 }
 
@@ -75,7 +83,7 @@ type Restarted struct {
 // Folded is reported after records were copied into the archive and are durable
 // there.
 type Folded struct {
-	Stream StreamName
+	Stream evtlog.StreamName
 	// The archived records have After < id <= To. To is the new watermark.
 	After, To evtid.ID
 	Records   int
@@ -84,7 +92,7 @@ type Folded struct {
 
 // Trimmed is reported after a trim that removed entries.
 type Trimmed struct {
-	Stream StreamName
+	Stream evtlog.StreamName
 	// Through is the newest id that the trim was allowed to remove, when the
 	// trim was by id.
 	Through evtid.ID
@@ -94,7 +102,7 @@ type Trimmed struct {
 // Lost is reported if records can no longer be read: they left the live stream
 // and are in no archive.
 type Lost struct {
-	Stream StreamName
+	Stream evtlog.StreamName
 	// Group is the group that did not get them, or "" if no reader can.
 	Group string
 	// The range is After < id <= To.
@@ -114,7 +122,7 @@ type Lost struct {
 // publish its watermark. The groups get the records of the range from the archive, and then the
 // newer ones, also those that were handled already.
 type Rewound struct {
-	Stream StreamName
+	Stream evtlog.StreamName
 	// The range is After < id <= To.
 	After, To evtid.ID
 }
@@ -122,7 +130,7 @@ type Rewound struct {
 // GroupRestored is reported when Redis had lost a group, or its newest position, and the group was put
 // where the archive has it. It gets its unfinished records again, and those above After.
 type GroupRestored struct {
-	Stream StreamName
+	Stream evtlog.StreamName
 	Group  string
 	After  evtid.ID
 	// Unfinished counts the records up to After that were pending, retried, or in a dead letter that was lost.
@@ -134,7 +142,7 @@ type GroupRestored struct {
 // are in Redis, and the next process that runs with the archive stores them. A loss of Redis before that
 // brings the older ones back.
 type PositionsNotStored struct {
-	Stream StreamName
+	Stream evtlog.StreamName
 	// Group is the group that a process without the archive has changed. It is "" after a stop.
 	Group string
 	Err   error
@@ -144,30 +152,30 @@ type PositionsNotStored struct {
 // the newest id of its stream, as after the stream was deleted and created again. At its old
 // position it would have missed the next records.
 type GroupRepositioned struct {
-	Stream StreamName
+	Stream evtlog.StreamName
 	Group  string
 	// From is the position before, To the one now.
 	From, To evtid.ID
 }
 
 // ForeignEntry is reported when an entry of another program cannot be used: no EVT id can
-// name its position, or it is too large to be archived (see [CheckSize]). The entry is skipped:
-// to keep its fields, take them from this event.
+// name its position, or it is too large to be archived (see [evtlog.CheckSize]). The entry is skipped:
+// to keep its fields, take them from this notice.
 type ForeignEntry struct {
-	Stream StreamName
+	Stream evtlog.StreamName
 	// Group is the group that read the entry. It is "" if the archiver read it: then the entry
 	// is not archived, and is removed when the stream is trimmed. On an adopted stream the trim waits.
 	Group string
 	// Entry is the entry id as the server writes it.
 	Entry  string
-	Fields []Field
+	Fields []evtlog.Field
 }
 
 // SecondWriter is reported once by a writer that finds out that another process appends
 // to its stream. That is fine: records that the other one has overtaken get a new id.
 // If only one process should write the stream, look for the other one.
 type SecondWriter struct {
-	Stream StreamName
+	Stream evtlog.StreamName
 	// Top is the newest id of the stream. Top.Node is the number of the writer that minted it.
 	Top evtid.ID
 }
@@ -175,7 +183,7 @@ type SecondWriter struct {
 // Drained is reported when a consumer has delivered all entries that were
 // pending under its own name when it started.
 type Drained struct {
-	Stream   StreamName
+	Stream   evtlog.StreamName
 	Group    string
 	Consumer string
 	// Entries counts the entries that were pending.
@@ -185,7 +193,7 @@ type Drained struct {
 // Reclaimed is reported when a consumer takes over pending entries of members
 // that have died.
 type Reclaimed struct {
-	Stream   StreamName
+	Stream   evtlog.StreamName
 	Group    string
 	Consumer string
 	Entries  int
@@ -193,7 +201,7 @@ type Reclaimed struct {
 
 // HandlerFailed is reported when a handler returned an error or panicked.
 type HandlerFailed struct {
-	Stream   StreamName
+	Stream   evtlog.StreamName
 	Group    string
 	ID       evtid.ID
 	Attempts int
@@ -204,7 +212,7 @@ type HandlerFailed struct {
 
 // DeadLettered is reported when an entry was moved to the dead stream.
 type DeadLettered struct {
-	Stream StreamName
+	Stream evtlog.StreamName
 	Group  string
 	// ID is zero if the position of the entry is no EVT id. Entry is always set.
 	ID       evtid.ID
@@ -213,11 +221,11 @@ type DeadLettered struct {
 	Reason   string
 }
 
-// GroupStartedAtEnd is reported when a member with the start [FromNew] creates its group in a log
+// GroupStartedAtEnd is reported when a member with the start [evtlog.FromNew] creates its group in a log
 // that has records. That is expected once. If the group existed before, Redis has lost its
 // position, and the group skips its backlog: move it back with a seek.
 type GroupStartedAtEnd struct {
-	Stream StreamName
+	Stream evtlog.StreamName
 	Group  string
 	// After is the newest record that the group does not get.
 	After evtid.ID
@@ -226,7 +234,7 @@ type GroupStartedAtEnd struct {
 // GroupRecreated is reported when a group that had been deleted was created
 // again.
 type GroupRecreated struct {
-	Stream StreamName
+	Stream evtlog.StreamName
 	Group  string
 	// At is the position the new group starts after.
 	At evtid.ID
@@ -235,7 +243,7 @@ type GroupRecreated struct {
 // Unbranded is reported, except on an adopted stream, if an entry has no id field that agrees with its
 // position. The position is used.
 type Unbranded struct {
-	Stream StreamName
+	Stream evtlog.StreamName
 	ID     evtid.ID
 	// Stored is the id field that disagrees, or "" if the entry has no such field.
 	Stored string
@@ -251,22 +259,22 @@ type ServerWarning struct {
 	Cleared bool
 }
 
-func (Rewound) event()            {}
-func (GroupRestored) event()      {}
-func (PositionsNotStored) event() {}
-func (GroupRepositioned) event()  {}
-func (ForeignEntry) event()       {}
-func (ServerWarning) event()      {}
-func (SecondWriter) event()       {}
-func (StateChanged) event()       {}
-func (Restarted) event()          {}
-func (Folded) event()             {}
-func (Trimmed) event()            {}
-func (Lost) event()               {}
-func (Drained) event()            {}
-func (Reclaimed) event()          {}
-func (HandlerFailed) event()      {}
-func (DeadLettered) event()       {}
-func (GroupStartedAtEnd) event()  {}
-func (GroupRecreated) event()     {}
-func (Unbranded) event()          {}
+func (Rewound) notice()            {}
+func (GroupRestored) notice()      {}
+func (PositionsNotStored) notice() {}
+func (GroupRepositioned) notice()  {}
+func (ForeignEntry) notice()       {}
+func (ServerWarning) notice()      {}
+func (SecondWriter) notice()       {}
+func (StateChanged) notice()       {}
+func (Restarted) notice()          {}
+func (Folded) notice()             {}
+func (Trimmed) notice()            {}
+func (Lost) notice()               {}
+func (Drained) notice()            {}
+func (Reclaimed) notice()          {}
+func (HandlerFailed) notice()      {}
+func (DeadLettered) notice()       {}
+func (GroupStartedAtEnd) notice()  {}
+func (GroupRecreated) notice()     {}
+func (Unbranded) notice()          {}

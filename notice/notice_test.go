@@ -1,0 +1,32 @@
+package notice_test
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/evtlog/evtlog/notice"
+)
+
+func TestStateNames(t *testing.T) {
+	got := fmt.Sprint(notice.Starting, notice.Ready, notice.Degraded, notice.Failed, notice.Stopped, notice.State(99))
+	if want := "starting ready degraded failed stopped state(99)"; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+func TestNilObserverIsNotCalled(*testing.T) { notice.Observer(nil).Emit(notice.Trimmed{}) }
+
+// An Observer picks the notices that it needs. Give it to the runtime as runtime.Config.Observer.
+func ExampleObserver() {
+	var observer notice.Observer = func(n notice.Notice) {
+		switch n := n.(type) {
+		case notice.Lost:
+			fmt.Println("records of", n.Stream, "are lost:", n.Reason)
+		case notice.DeadLettered:
+			fmt.Println("the group", n.Group, "gave up:", n.Reason)
+		}
+	}
+	observer.Emit(notice.Trimmed{Stream: "shop/orders", Removed: 100})
+	observer.Emit(notice.DeadLettered{Stream: "shop/orders", Group: "mail", Reason: "no such address"})
+	// Output: the group mail gave up: no such address
+}
