@@ -36,10 +36,13 @@ func (g *Group) Consume(ctx context.Context, handler evtlog.Handler, cfg Consume
 	if err := s.whole("Consume"); err != nil {
 		return nil, err
 	}
+	if err := s.cfg.checkDelay(cfg.Delay); err != nil {
+		return nil, err
+	}
 	actor, err := streamconsumer.New(streamconsumer.Config{
 		Stream: s.name, Group: g.name, Handler: handler, Observer: s.rt.cfg.Observer, Logger: s.rt.cfg.Logger,
 		Name: cfg.Name, Start: cfg.Start, Workers: cfg.Workers, Ordered: cfg.Ordered, Count: cfg.Count, Block: cfg.Block,
-		MinIdle: cfg.MinIdle, MaxDeliveries: cfg.MaxDeliveries, MaxWaiting: cfg.MaxWaiting,
+		Delay: cfg.Delay, MinIdle: cfg.MinIdle, MaxDeliveries: cfg.MaxDeliveries, MaxWaiting: cfg.MaxWaiting,
 		RetryMin: cfg.RetryMin, RetryMax: cfg.RetryMax, Archived: g.archivedBefore(ctx, cfg.Start), Positions: s.memberPositions(),
 	}, s.redis, s.dead().append)
 	if err != nil {

@@ -22,6 +22,9 @@ const unattendedChecks = 10
 // is in the mailbox.
 type overtaken struct{}
 
+// due wakes the late actor once a delayed group has a record to read.
+type due struct{}
+
 // lateActor fills the streams of late groups from the archive.
 type lateActor struct {
 	archiver *Archiver
@@ -46,6 +49,8 @@ func (l *lateActor) Receive(c actor.Context) {
 	case overtaken:
 		l.archiver.lateNotified.Store(false)
 		l.self.After(0, tick{})
+	case due:
+		l.self.After(0, tick{})
 	case *actor.Restarting, *actor.Stopping:
 		l.lease.Release(ctx)
 	}
@@ -55,12 +60,19 @@ func (l *lateActor) serve(ctx context.Context) error {
 	if held, err := l.lease.Hold(ctx); !held {
 		return cmp.Or(err, activity.ErrUnfinished)
 	}
-	if late, _, err := l.filler.Pass(ctx); err != nil || !late {
+	late, progress, err := l.filler.Pass(ctx)
+	if err != nil || !late {
 		return err
 	}
 	l.self.Report(nil) // Serve does not return while a late group has no member
 	l.unattended = nil
-	return l.filler.Serve(ctx)
+	if progress || l.filler.Rest() == 0 {
+		err = l.filler.Serve(ctx)
+	}
+	if rest := l.filler.Rest(); rest > 0 {
+		l.self.After(rest, due{})
+	}
+	return err
 }
 
 // checkMembers makes the actor degraded while a late group has no member that reads its late stream.

@@ -200,16 +200,24 @@ func (a *memberActor) checkStandby() {
 	}
 }
 
-// followPause pauses or resumes the member, as Redis says. The same command shows retried dead letters.
+// followPause pauses or resumes the member, as Redis says. The same command shows retried dead
+// letters, and the group's delay.
 func (a *memberActor) followPause(ctx context.Context) error {
-	paused, redrive, err := a.ports.log.Signals(ctx, a.cfg.Group)
-	if redrive {
+	signals, err := a.ports.log.Signals(ctx, a.cfg.Group)
+	if err != nil {
+		return err
+	}
+	if signals.Redrive {
 		a.redrives.markDue()
 	}
-	paused = paused || a.seeks > 0
+	delayChanged := a.delay.observe(signals)
+	if delayChanged && a.ready {
+		a.report(a.problem)
+	}
+	paused := signals.Paused || a.seeks > 0
 	switch {
-	case err != nil || paused == a.paused():
-		return err
+	case paused == a.paused():
+		return nil
 	case paused:
 		a.pause.Store(newPause())
 	default:
@@ -221,6 +229,9 @@ func (a *memberActor) followPause(ctx context.Context) error {
 
 func (a *memberActor) report(problem error) {
 	a.problem = problem
+	if err := a.delay.disagreement(a.cfg.Group); err != nil && a.ready {
+		problem = errors.Join(problem, err)
+	}
 	if a.ready && a.paused() {
 		problem = evtlog.ErrPaused
 		if a.standby {

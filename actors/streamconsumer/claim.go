@@ -26,10 +26,10 @@ type idleness struct {
 	same, skips int
 }
 
-// checked notes the result of a check.
-func (i *idleness) checked(g redislog.GroupState) {
+// checked notes the result of a check. waits is true if the group's next entry is not due.
+func (i *idleness) checked(g redislog.GroupState, waits bool) {
 	i.same++
-	if g != i.state || g.Late || g.Pending {
+	if g != i.state || g.Late && !waits || g.Pending {
 		*i = idleness{state: g}
 	}
 }
@@ -56,8 +56,8 @@ type claimSchedule struct {
 func (c *claimSchedule) due(now time.Time) bool { return !now.Before(c.at) }
 
 // checked notes the result of a check of the group.
-func (c *claimSchedule) checked(g redislog.GroupState) {
-	c.idle.checked(g)
+func (c *claimSchedule) checked(g redislog.GroupState, waits bool) {
+	c.idle.checked(g, waits)
 	c.cursor.KeepTrimmed = !g.Archived.IsZero()
 }
 
@@ -89,13 +89,21 @@ func (c *claimSchedule) endIdleness() {
 // claimUnlessIdle calls claimIdle, unless nothing has happened in the group.
 func (m *member) claimUnlessIdle() error {
 	if m.claims.idle.reached() {
-		live, err := m.ports.log.LiveGroup(m.ctx, m.cfg.Group)
+		live, err := m.idleGroup()
 		if err != nil || m.claims.idle.skip(live) {
 			m.claims.skipped()
 			return err
 		}
 	}
 	return m.claimIdle()
+}
+
+// idleGroup describes the group in the stream that it reads.
+func (m *member) idleGroup() (redislog.GroupInfo, error) {
+	if m.claims.idle.state.Late {
+		return m.ports.log.GroupInLateStream(m.ctx, m.cfg.Group)
+	}
+	return m.ports.log.LiveGroup(m.ctx, m.cfg.Group)
 }
 
 // claimIdle takes over entries that no member has touched for MinIdle. Each call is one step

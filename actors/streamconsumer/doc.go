@@ -16,7 +16,8 @@
 // retry, deadletter, lease (what keeps entries and name this member's), group, pause, claim (the
 // entries of dead members), stalled (why no new entries come), ordered and keys (the order
 // of each key), redrive (retried dead letters), uncounted (attempts that no read has counted),
-// suspects (entries that may have crashed a process), positions (the group in the archive).
+// suspects (entries that may have crashed a process), positions (the group in the archive), delay
+// (entries that are not due).
 //
 // New entries come from the live stream and from the group's late stream, with one command:
 // what was trimmed before the group read it is put into the late stream by the process that

@@ -23,8 +23,8 @@ func (w *world) redrive(n int) (ids []evtid.ID) {
 }
 
 func (w *world) redriven() bool {
-	_, left, err := w.log.Signals(w.t.Context(), testGroup)
-	return err == nil && !left
+	signals, err := w.log.Signals(w.t.Context(), testGroup)
+	return err == nil && !signals.Redrive
 }
 
 func TestRedrivesAreHandledOnceOldestFirst(t *testing.T) {

@@ -49,7 +49,7 @@ func (s snapshot) next(id evtid.ID, groups map[string]redislog.Position, deleted
 // has reports whether the snapshot has exactly these positions.
 func (s snapshot) has(groups map[string]redislog.Position) bool {
 	return maps.EqualFunc(s.Groups, groups, func(a, b redislog.Position) bool {
-		return a.Read == b.Read && a.Paused == b.Paused && slices.Equal(a.Unfinished, b.Unfinished)
+		return a.Read == b.Read && a.Paused == b.Paused && a.DelayMS == b.DelayMS && slices.Equal(a.Unfinished, b.Unfinished)
 	})
 }
 

@@ -29,7 +29,7 @@ func (l *Log) Delete(ctx context.Context) error {
 	return l.ask(ctx, "UNLINK", command(redis.Args{"UNLINK", l.stream.Key()}.AddFlat(keys)), nil)
 }
 
-// DeleteGroup removes a group with its pending entries, late stream, redrive queue and pause.
+// DeleteGroup removes a group with its pending entries, late stream, redrive queue, pause and delay.
 // It does nothing if the group does not exist. Stop its members first, because they create it again.
 func (l *Log) DeleteGroup(ctx context.Context, group string) error {
 	if err := keyspace.CheckGroup(group); err != nil {
@@ -37,6 +37,6 @@ func (l *Log) DeleteGroup(ctx context.Context, group string) error {
 	}
 	keys := append(l.memberKeys(group), l.stream.Began(group), l.stream.Paused())
 	keys = append(keys, l.redriveKeys(group)...)
-	keys = append(keys, l.stream.Missed(group))
+	keys = append(keys, l.stream.Missed(group), l.stream.Delays())
 	return l.ask(ctx, "delete group "+group, eval(deleteGroupScript, keys, group, group+redriveSuffix), nil)
 }

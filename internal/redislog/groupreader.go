@@ -73,12 +73,17 @@ func (g *GroupReader) Send(count int, block time.Duration) error {
 
 // send sends the queued acknowledgements and a read. streams are its keys and their positions.
 func (g *GroupReader) send(count int, block time.Duration, streams ...any) error {
-	g.reads = append(g.reads, sentRead{acks: g.sendAcks(), block: block})
 	cmd := append(make(command, 0, 13), "XREADGROUP", "GROUP", g.group, g.consumer)
 	if block >= time.Millisecond {
 		cmd = append(cmd, "BLOCK", millis(block))
 	}
-	g.conn.send(append(append(cmd, "COUNT", count, "STREAMS"), streams...))
+	return g.sendRead(append(append(cmd, "COUNT", count, "STREAMS"), streams...), block)
+}
+
+// sendRead sends the queued acknowledgements and a command that may wait as long as block.
+func (g *GroupReader) sendRead(cmd command, block time.Duration) error {
+	g.reads = append(g.reads, sentRead{acks: g.sendAcks(), block: block})
+	g.conn.send(cmd)
 	return g.conn.Flush()
 }
 
@@ -107,6 +112,11 @@ func (g *GroupReader) ReadPending(late bool, after evtid.ID, count int) ([]Entry
 // records belong to the caller. Errors are those of ReadNew. The time limit of the
 // reply starts now: the caller may have been busy since Send.
 func (g *GroupReader) Receive() ([]Entry, error) {
+	return g.receive(func(in *redisconn.Scanner) { g.entries = scanStreams(in, g.entries[:0], g.late) })
+}
+
+// receive is Receive for a reply that scan puts into g.entries.
+func (g *GroupReader) receive(scan func(*redisconn.Scanner)) ([]Entry, error) {
 	if err := g.conn.Err(); err != nil {
 		return nil, err
 	}
@@ -122,7 +132,7 @@ func (g *GroupReader) Receive() ([]Entry, error) {
 	g.reads = append(g.reads[:0], g.reads[1:]...)
 	g.acks.recycle(read.acks)
 	clear(g.entries) // what the caller has not kept is free
-	err := g.conn.Scan(func(in *redisconn.Scanner) { g.entries = scanStreams(in, g.entries[:0], g.late) })
+	err := g.conn.Scan(scan)
 	if err != nil || len(g.entries) == 0 {
 		return nil, err
 	}

@@ -66,7 +66,16 @@ func (l *Log) Groups(ctx context.Context) (groups []GroupInfo, err error) {
 // LiveGroup describes a group without its late stream, with one command. Without such a group
 // the error is [evtlog.ErrNoGroup].
 func (l *Log) LiveGroup(ctx context.Context, group string) (GroupInfo, error) {
-	groups, err := query(ctx, l, "XINFO GROUPS", command{"XINFO", "GROUPS", l.stream.Key()}, func(reply any, _ error) ([]GroupInfo, error) {
+	return l.groupIn(ctx, l.stream.Key(), group)
+}
+
+// GroupInLateStream is [Log.LiveGroup] for the group's late stream alone.
+func (l *Log) GroupInLateStream(ctx context.Context, group string) (GroupInfo, error) {
+	return l.groupIn(ctx, l.stream.Late(group), group)
+}
+
+func (l *Log) groupIn(ctx context.Context, key, group string) (GroupInfo, error) {
+	groups, err := query(ctx, l, "XINFO GROUPS", command{"XINFO", "GROUPS", key}, func(reply any, _ error) ([]GroupInfo, error) {
 		return groupsOf(reply)
 	})
 	if err != nil && !isNoKey(err) {

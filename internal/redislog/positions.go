@@ -18,6 +18,8 @@ import (
 type Position struct {
 	Read   evtid.ID `json:"read,omitzero"`
 	Paused bool     `json:"paused,omitempty"`
+	// DelayMS is the group's delay in milliseconds.
+	DelayMS int64 `json:"delay_ms,omitempty"`
 	// Unfinished has ascending ids, none above Read.
 	Unfinished []Unfinished `json:"unfinished,omitempty"`
 }
@@ -67,7 +69,7 @@ type GroupPositions struct {
 	// Lost are the stored groups that have left the live stream without [Log.DeleteGroup], Deleted the
 	// other stored groups that do not exist.
 	Lost, Deleted []string
-	// Late is true if a group reads its late stream.
+	// Late is true if a group without a delay reads its late stream. A delayed group may be late for good.
 	Late bool
 	// Checkpoint is the one of that moment.
 	Checkpoint Checkpoint
@@ -82,7 +84,7 @@ const maxListed = 2000
 // Positions reads the positions of the groups. stored names the groups that the archive has.
 func (l *Log) Positions(ctx context.Context, stored []string) (p GroupPositions, err error) {
 	redrive := l.redriveKeys("")
-	keys := []string{l.stream.Key(), l.stream.Stamp(), l.stream.Archived(), l.stream.Paused(), redrive[2], l.stream.Checkpoint()}
+	keys := []string{l.stream.Key(), l.stream.Stamp(), l.stream.Archived(), l.stream.Paused(), redrive[2], l.stream.Checkpoint(), l.stream.Delays()}
 	cmd := eval(readPositionsScript, keys, l.stream.Late(""), redrive[0], redriveSuffix, maxListed)
 	for _, group := range stored {
 		cmd = append(cmd, group)
@@ -124,7 +126,7 @@ func (p *GroupPositions) addGroup(reply any) (err error) {
 	var name, inLive, inLate string
 	var latePending, livePending, retried any
 	var at Position
-	if err := scan(reply, &name, &inLive, &inLate, &at.Paused, &latePending, &livePending, &retried); err != nil {
+	if err := scan(reply, &name, &inLive, &inLate, &at.Paused, &at.DelayMS, &latePending, &livePending, &retried); err != nil {
 		return err
 	}
 	if at.Read, err = floorPosition(inLate); err != nil {
@@ -132,7 +134,7 @@ func (p *GroupPositions) addGroup(reply any) (err error) {
 	}
 	p.InLateStream[name] = at.Read
 	if inLive == "" {
-		p.Late = true
+		p.Late = p.Late || at.DelayMS == 0
 	} else {
 		read, err := floorPosition(inLive)
 		if err != nil {
@@ -182,7 +184,7 @@ func withListed(at Position, list []Unfinished, rows int) Position {
 	case rows < maxListed:
 		return at.With(list...)
 	case len(list) == 0:
-		return Position{Paused: at.Paused}
+		return Position{Paused: at.Paused, DelayMS: at.DelayMS}
 	}
 	return at.With(list...).Before(list[len(list)-1].ID)
 }
@@ -258,7 +260,7 @@ func (l *Log) RestorePositions(ctx context.Context, r Restore) (ok bool, err err
 	redrive := l.redriveKeys("")
 	keys := []string{
 		l.stream.Key(), l.stream.Stamp(), l.stream.Archived(), l.stream.Paused(),
-		l.stream.Trimmed(), l.stream.Rewound(), l.stream.Erasures(), redrive[2],
+		l.stream.Trimmed(), l.stream.Rewound(), l.stream.Erasures(), redrive[2], l.stream.Delays(),
 	}
 	cmd := eval(restorePositionsScript, keys,
 		positionOf(r.Prev.ID), r.Prev.Epoch, positionOf(r.Next.ID), r.Next.Epoch,
@@ -268,7 +270,7 @@ func (l *Log) RestorePositions(ctx context.Context, r Restore) (ok bool, err err
 		cmd = append(cmd, group)
 	}
 	for group, at := range r.Groups {
-		cmd = append(cmd, group, positionOf(at.Read), at.Paused, len(at.Unfinished))
+		cmd = append(cmd, group, positionOf(at.Read), at.Paused, at.DelayMS, len(at.Unfinished))
 		for _, u := range at.Unfinished {
 			cmd = appendUnfinished(cmd, u, r.Records[u.ID])
 		}

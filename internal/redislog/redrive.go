@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/gomodule/redigo/redis"
 
@@ -92,10 +93,21 @@ func (l *Log) loadRedrives(ctx context.Context, group string, items []string) (p
 	return page, err
 }
 
-// Signals reports with one command whether a group is paused, and whether its redrive queue has items.
-func (l *Log) Signals(ctx context.Context, group string) (paused, redrive bool, err error) {
-	all, err := query(ctx, l, "SUNION", command{"SUNION", l.stream.Paused(), l.redriveKeys(group)[2]}, redis.Strings)
-	return slices.Contains(all, group), slices.Contains(all, group+redriveSuffix), err
+// Signals is what other processes have set for a group.
+type Signals struct {
+	// Paused is true after [Log.SetPaused]. Redrive is true if the group's redrive queue has items.
+	Paused, Redrive bool
+	// HasDelay is true after [Log.SetDelay], which may have set a Delay of zero.
+	HasDelay bool
+	Delay    time.Duration
+}
+
+// Signals reads the signals of a group with one command.
+func (l *Log) Signals(ctx context.Context, group string) (Signals, error) {
+	all, err := query(ctx, l, "SUNION", command{"SUNION", l.stream.Paused(), l.redriveKeys(group)[2], l.stream.Delays()}, redis.Strings)
+	s := Signals{Paused: slices.Contains(all, group), Redrive: slices.Contains(all, group+redriveSuffix)}
+	s.Delay, s.HasDelay = delaysOf(all)[group]
+	return s, err
 }
 
 // RedriveCounts returns the number of items of each group that has any.

@@ -19,7 +19,7 @@ var (
 	pruneScript        = groupScript("prune")
 	claimScript        = groupScript("claim")
 	markGoneScript     = groupScript("mark_gone")
-	deleteGroupScript  = script("delete_group")
+	deleteGroupScript  = script("delays", "delete_group")
 	placeScript        = groupScript("place")
 	checkScript        = groupScript("check")
 	publishScript      = groupScript("publish")
@@ -31,11 +31,14 @@ var (
 	leaseScript        = script("lease")
 	pauseScript        = script("pause")
 	writerNumberScript = script("writernumber")
+	dueScript          = script("due")
+	setDelayScript     = script("delays", "set_delay")
+	dropUnreadScript   = groupScript("drop_unread")
 
 	checkStampScript       = script("server_id", "stamp", "check_stamp")
 	swapStampScript        = script("server_id", "stamp", "swap_stamp")
 	readPositionsScript    = script("deliveries", "shared", "server_id", "stamp", "read_positions")
-	restorePositionsScript = script("deliveries", "shared", "server_id", "stamp", "restore_positions")
+	restorePositionsScript = script("deliveries", "shared", "server_id", "stamp", "delays", "restore_positions")
 )
 
 func script(names ...string) *redis.Script { return redis.NewScript(-1, source(names...)) }

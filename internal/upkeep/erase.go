@@ -47,6 +47,9 @@ func (s Stream) Erase(ctx context.Context, keys []string, flush func(context.Con
 	if err := s.Redis.RejectRunningFills(ctx); err != nil {
 		return n, err
 	}
+	if err := s.Redis.DropUnreadCopies(ctx); err != nil {
+		return n, err
+	}
 	group, id, err := s.Redis.FindCopy(ctx, matches)
 	if group != "" {
 		err = fmt.Errorf("the group %s has not finished its copy of %s; let it finish or delete the group, and erase again", group, id)

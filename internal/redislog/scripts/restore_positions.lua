@@ -2,15 +2,15 @@
 -- become pending entries of their late streams.
 --
 -- KEYS: live stream, stamp, watermark, set of paused groups, trimmed mark, rewound mark, count of
--- erasures, set of the groups that have retried letters
+-- erasures, set of the groups that have retried letters, set of delays
 -- ARGV: the stamp's id and epoch before, and afterwards; a watermark that must have been published
 -- ('' for none), and its entry id; the count of erasures before the records were read; the prefixes
 -- of the names of late streams, of where a group began, of redrive queues and of their bodies; the
--- suffix of a group in the last key; the number of groups to delete, and their names.
--- Then, for each group: name, position, 1 if it is paused, the number of its unfinished records,
+-- suffix of a group with retried letters; the number of groups to delete, and their names.
+-- Then, for each group: name, position, 1 if it is paused, its delay in ms, the number of its unfinished records,
 -- and for each of them: entry id, member, deliveries, the number of its words, and these words.
 -- Reply: 0 if another process was faster, or Redis has lost writes again
-local live, paused, trimmed = KEYS[1], KEYS[4], KEYS[5]
+local live, paused, trimmed, delays = KEYS[1], KEYS[4], KEYS[5], KEYS[9]
 local taken = 0
 local function take()
   taken = taken + 1
@@ -40,14 +40,18 @@ for _ = 1, tonumber(take()) do
     redis.call('DEL', late_prefix .. group, began_prefix .. group, redrive_prefix .. group, bodies_prefix .. group)
     redis.call('SREM', KEYS[8], group .. redrive_suffix)
     redis.call('SREM', paused, group)
+    store_delay(delays, group, nil)
   end
 end
+
+-- Only an old copy of Redis has a pause or a delay that is older than the archive's.
+local old_copy = old_id ~= '0-0' and old_id ~= new_id
 
 mark_lost(live, trimmed, KEYS[6], watermark_entry)
 local newest = last_id(live)
 local top = later(newest, newest_through(trimmed, '+'))
 while taken < #ARGV do
-  local group, position, is_paused = take(), earlier(take(), top), take() == '1'
+  local group, position, is_paused, delay = take(), earlier(take(), top), take() == '1', take()
   local late = late_prefix .. group
   redis.call('DEL', late, began_prefix .. group)
   recreate_group(late, group, 0)
@@ -62,9 +66,10 @@ while taken < #ARGV do
   recreate_group(live, group, has_above(trimmed, position) and LATE_POSITION or earlier(position, newest))
   if is_paused then
     redis.call('SADD', paused, group)
-  elseif old_id ~= '0-0' and old_id ~= new_id then
-    redis.call('SREM', paused, group) -- Only an old copy of Redis has a pause that is older than the archive's.
+  elseif old_copy then
+    redis.call('SREM', paused, group)
   end
+  if old_copy or not stored_delay(delays, group) then store_delay(delays, group, delay ~= '0' and delay or nil) end
 end
 write_stamp(new_id, new_epoch)
 return 1

@@ -1,0 +1,17 @@
+-- Removes the unread entries from a late stream, so that it is filled again from the group's position.
+-- The ids of a stream cannot go back, so the pending entries move to a new one.
+--
+-- KEYS: live stream, late stream, a name for the late stream that no group uses
+-- ARGV: group
+local late, old, group = KEYS[2], KEYS[3], ARGV[1]
+local pending = pending_of(late, group)
+if not pending or position_of(KEYS[1], group) ~= LATE_POSITION then return 0 end
+local read = position_of(late, group)
+if not has_above(late, read) then return 0 end
+
+redis.call('RENAME', late, old)
+recreate_group(late, group, 0)
+if pending[1] > 0 then move_pending(old, late, group, '+', pending[1]) end
+mark_read(late, group, read)
+redis.call('DEL', old)
+return 1
