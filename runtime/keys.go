@@ -114,10 +114,16 @@ func (s *Stream) AppendAtomic(ctx context.Context, guard evtlog.Guard, records .
 	if guard.IfLast != nil {
 		guard.IfLast = new(*guard.IfLast)
 	}
-	a := &redislog.Atomic{Guard: guard, Key: s.key, Window: s.idempotencyWindow()}
+	a := &redislog.Atomic{Guard: guard, Key: s.key}
 	for _, fields := range records {
 		a.Records = append(a.Records, evtlog.Record{Fields: slices.Clone(fields)})
 	}
+	return s.sendAtomic(ctx, a)
+}
+
+// sendAtomic gives an atomic append to the writer, and waits as the stream's Durability says.
+func (s *Stream) sendAtomic(ctx context.Context, a *redislog.Atomic) (id evtlog.ID, repeated bool, err error) {
+	a.Window = s.idempotencyWindow()
 	id, repeated, err = s.writer.AppendAtomic(ctx, a, guardLog{s})
 	err = s.confirm(ctx, id, err)
 	if repeated && errors.Is(err, errRemoved) { // the publisher has ruled out a loss, so the record has expired

@@ -58,6 +58,8 @@ type Atomic struct {
 	// Once and Source are set if the guard has an idempotency key.
 	Once   reserved.Once
 	Source KeySource
+	// AnyRecords makes a known idempotency key a Duplicate, and never a Mismatch.
+	AnyRecords bool
 	// Records have the ids of the current attempt.
 	Records []evtlog.Record
 	// Voided has the last id of each attempt whose reply was lost, and which the log did not have then.
@@ -167,7 +169,7 @@ func (w *Writer) ReceiveAtomic(a *Atomic) error {
 	case Duplicate:
 		a.Outcome = outcome
 		a.First, err = parseFirstAppend(at)
-		if a.First.digest != a.Once.Digest {
+		if a.First.digest != a.Once.Digest && !a.AnyRecords {
 			a.Outcome = Mismatch
 		}
 	case Verify:

@@ -26,7 +26,10 @@ func (l *Log) Delete(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return l.ask(ctx, "UNLINK", command(redis.Args{"UNLINK", l.stream.Key()}.AddFlat(keys)), nil)
+	if err := l.ask(ctx, "UNLINK", command(redis.Args{"UNLINK", l.stream.Key()}.AddFlat(keys)), nil); err != nil {
+		return err
+	}
+	return l.deleteSnapshots(ctx, addr) // those that were stored after the scan; later ones are rejected
 }
 
 // DeleteGroup removes a group with its pending entries, late stream, redrive queue, pause and delay.

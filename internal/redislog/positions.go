@@ -227,7 +227,7 @@ func (l *Log) ConfirmedSnapshot(ctx context.Context, epoch string) (id evtid.ID,
 	return id, err
 }
 
-// Erasures returns the count of erasures for [Restore], as Redis writes it.
+// Erasures returns the count of erasures for [Restore] and [Log.SetSnapshot], as Redis writes it.
 func (l *Log) Erasures(ctx context.Context) (count string, err error) {
 	err = l.ask(ctx, "count of erasures", command{"GET", l.stream.Erasures()}, func(reply any) error {
 		count, _ = redis.String(reply, nil)

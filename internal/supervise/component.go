@@ -64,7 +64,11 @@ func newComponent(system *System, parent *Component, spec Spec) *Component {
 
 // spawn starts the actor as a child of ctx.
 func (c *Component) spawn(ctx actor.SpawnerContext) {
-	c.pid = ctx.Spawn(actor.PropsFromProducer(c.incarnate, actor.WithSupervisor(strategy{c.system})))
+	children := c.spec.Children
+	if children == nil {
+		children = strategy{c.system}
+	}
+	c.pid = ctx.Spawn(actor.PropsFromProducer(c.incarnate, actor.WithSupervisor(children)))
 	close(c.spawned)
 }
 

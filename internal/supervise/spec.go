@@ -22,6 +22,8 @@ type Spec struct {
 	New func(self *Self) actor.Actor
 	// Stage orders a stop.
 	Stage Stage
+	// Children supervises the actors that this one spawns itself, which are not in the tree.
+	Children actor.SupervisorStrategy
 	// Depth returns the length of the actor's queue, for [System.Tree]. It may be called at any
 	// time, from any goroutine. nil means that the actor has no queue.
 	Depth func() int
@@ -31,11 +33,13 @@ type Spec struct {
 // and before those of a lower stage.
 type Stage int
 
-// The stages. Programs and handlers append, appended records are archived, and the services serve them all.
+// The stages. Programs and handlers call entities and append, appended records are archived, and the services
+// serve them all.
 const (
 	Services Stage = iota
 	Archivers
 	Publishers
+	Entities
 	Consumers
 	Programs
 )

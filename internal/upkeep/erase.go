@@ -44,6 +44,11 @@ func (s Stream) Erase(ctx context.Context, keys []string, flush func(context.Con
 	if err != nil {
 		return n, err
 	}
+	if !s.name().IsDead() {
+		if err := s.Redis.EraseSnapshots(ctx, keys); err != nil {
+			return n, err
+		}
+	}
 	if err := s.Redis.RejectRunningFills(ctx); err != nil {
 		return n, err
 	}

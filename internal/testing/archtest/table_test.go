@@ -101,8 +101,10 @@ var table = []row{
 	{path: "internal/positions", may: actorMay("archive", "internal/paging"), third: []string{protoactor}},
 	{path: "internal/lossdetector", may: actorMay("archive", "internal/paging")},
 
-	{path: "runtime", may: []string{".", "notice", "evtid", "internal/archivewait", "internal/floor", "internal/staleness", "internal/paging", "keyspace", "internal/feed", "internal/redislog", "archive", "internal/logreader", "internal/reserved",
+	{path: "internal/entitylog", may: []string{".", "internal/supervise"}},
+	{path: "runtime", may: []string{"internal/entitylog", ".", "notice", "evtid", "internal/archivewait", "internal/floor", "internal/staleness", "internal/paging", "keyspace", "internal/feed", "internal/redislog", "archive", "internal/logreader", "internal/reserved",
 		"internal/supervise", "internal/activity", "actors/publisher", "actors/streamconsumer", "actors/retention", "actors/archiver", "internal/lossdetector", "internal/positions", "internal/bucket", "internal/upkeep"}, third: []string{protoactor}},
+	{path: "runtime/entity", may: []string{".", "internal/atomicids", "internal/entitylog", "internal/floor", "internal/supervise", "runtime"}, third: []string{protoactor}},
 	{path: "internal/httpio"},
 	{path: "httplog", may: []string{".", "evtid", "internal/staleness", "internal/httpio", "internal/recordjson", "internal/timearg", "archive", "runtime"}, third: []string{"github.com/standard-webhooks/standard-webhooks/libraries"}},
 	{path: "console/...", third: []string{"github.com/tidwall/gjson"},
@@ -158,7 +160,7 @@ var owners = map[string][]string{
 	redigo:     {"internal/redisconn", "internal/redislog", "bench/...", "integration/storm", "cmd/...", "internal/standin"},
 	raft:       {"archive/replica/...", "bench/..."},
 	raftStore:  {"archive/replica/...", "bench/..."},
-	protoactor: {"internal/supervise", "internal/positions", "internal/activity", "internal/testing/supervisetest", "actors/internal/...", "actors/publisher", "actors/streamconsumer", "actors/retention", "actors/archiver", "internal/upkeep", "runtime"},
+	protoactor: {"internal/supervise", "internal/positions", "internal/activity", "internal/testing/supervisetest", "actors/internal/...", "actors/publisher", "actors/streamconsumer", "actors/retention", "actors/archiver", "internal/upkeep", "runtime", "runtime/entity"},
 }
 
 // links says what must not be reached from a package by any number of steps.

@@ -1,0 +1,6 @@
+-- Removes the snapshots of entities, and counts an erasure, so that snapshot_set.lua rejects those in flight.
+--
+-- KEYS: erasures, the snapshots
+-- Reply: the count of erasures
+for i = 2, #KEYS do redis.call('UNLINK', KEYS[i]) end -- first, so that the script may write at the memory limit
+return redis.call('INCR', KEYS[1])

@@ -1,0 +1,177 @@
+package entity
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"reflect"
+
+	"github.com/asynkron/protoactor-go/actor"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/internal/entitylog"
+	"github.com/evtlog/evtlog/internal/supervise"
+	"github.com/evtlog/evtlog/runtime"
+)
+
+// A call enters the queue of its key (queues.go), and notifies the key's actor (actor.go), which the
+// router spawns and stops (router.go). In one turn, the actor decides the waiting calls on a copy of
+// the state (draft.go), and appends their events. history.go and snapshot.go rebuild the state.
+
+// Entities are the entities of one stream in this process. They are safe for concurrent use, and end
+// with their stream: after that, calls return [evtlog.ErrStopped].
+type Entities[S, E any] struct {
+	cfg    Config[S, E]
+	log    entitylog.Log
+	queues *queues[S, E]
+	router *supervise.Component
+	// snapshotVersion is Config.Snapshot with the hash of the type S.
+	snapshotVersion string
+}
+
+// Start starts the entities of a stream, which appear as "stream/<name>/entities" in the runtime's health.
+// Call it once for a stream in each process. ctx limits only the call.
+//
+// An [*evtlog.ConfigError] names the rejected field. For a ReadOnly stream the error is [evtlog.ErrReadOnlyStream].
+func Start[S, E any](ctx context.Context, stream *runtime.Stream, cfg Config[S, E]) (*Entities[S, E], error) {
+	state := shapeOf(reflect.TypeFor[S]())
+	if err := cfg.check(state); err != nil {
+		return nil, err
+	}
+	cfg = cfg.withDefaults()
+	es := &Entities[S, E]{
+		cfg: cfg, log: runtime.EntityLog(stream), queues: newQueues[S, E](cfg.MaxActive),
+		snapshotVersion: cfg.Snapshot + " " + state.hash,
+	}
+	router, err := es.log.Start(ctx, supervise.Spec{
+		Name: "entities", Stage: supervise.Entities, New: es.newRouter,
+		Children: actor.NewRestartingStrategy(), Depth: es.queues.depth,
+	})
+	if errors.Is(err, supervise.ErrNameInUse) {
+		return nil, fmt.Errorf("entity: start: the entities of %s run in this runtime; share the result of the first Start", stream.Name())
+	}
+	if err != nil {
+		return nil, fmt.Errorf("entity: start the entities of %s: %w", stream.Name(), err)
+	}
+	es.router = router
+	return es, nil
+}
+
+// Do calls decide with a copy of the newest state of a key. It appends the events, all or none, and returns
+// them. They may be up to 500, of 1 MiB together. If decide returns an error, Do returns that same error.
+//
+// decide must not block, call an entity, or have any effect: it can be called more than once, also with
+// an older state, and after Do has returned. Only a call with the newest state counts. A panic in decide
+// or in Apply is the error of this one call.
+//
+// After an [*evtlog.UncertainError] the events may be in the log; use [Entities.DoOnce] if you want to
+// repeat such a call. After any other error, this call has written nothing:
+//
+//   - [evtlog.ErrOverloaded]: 1,000 calls wait for the key, or all of Config.MaxActive entities have calls.
+//   - [evtlog.ErrGap]: older records of the key have expired or were trimmed, so its state is unknown.
+//   - [evtlog.ErrUnknownType]: Config.Types lacks the type of an event, or of a record of the key.
+//   - [evtlog.ErrStopped], the cause of ctx, and the errors of reads and appends.
+func (es *Entities[S, E]) Do(ctx context.Context, key string, decide func(S) ([]E, error)) ([]E, error) {
+	if decide == nil {
+		return nil, es.failure(key, errNoDecide)
+	}
+	r := es.call(ctx, key, &call[S, E]{decide: decide})
+	return r.events, r.err
+}
+
+// DoOnce is [Entities.Do] for a request that may be repeated, after any error and in any process. If a call
+// with this key and requestID has written events, DoOnce returns repeated and no events, whatever decide
+// says now. A request that was refused, or had no events, is decided again.
+//
+// requestID names a request within its key, so the same one with another key is another request. It is an
+// [evtlog.Guard.IdempotencyKey], and lasts for StreamConfig.IdempotencyWindow, five minutes by default. If the
+// events of the first call were erased since, the error is [evtlog.ErrNotArchived].
+func (es *Entities[S, E]) DoOnce(ctx context.Context, key, requestID string, decide func(S) ([]E, error)) (events []E, repeated bool, err error) {
+	if decide == nil {
+		return nil, false, es.failure(key, errNoDecide)
+	}
+	if requestID == "" {
+		return nil, false, es.failure(key, errNoRequestID)
+	}
+	r := es.call(ctx, key, &call[S, E]{decide: decide, requestID: requestID})
+	return r.events, r.repeated, r.err
+}
+
+// State returns a copy of the newest state of a key, and the id of its last record, after which Follow
+// continues. A key without records has the zero S and the zero ID. Errors are those of [Entities.Do], and
+// never uncertain.
+func (es *Entities[S, E]) State(ctx context.Context, key string) (S, evtlog.ID, error) {
+	r := es.call(ctx, key, &call[S, E]{})
+	if r.err != nil {
+		var none S
+		return none, evtlog.ID{}, r.err
+	}
+	return *r.state, r.last, nil
+}
+
+var (
+	errNoDecide    = errors.New("decide is nil; call State to read the state")
+	errNoRequestID = errors.New("the request id is empty; give one, or call Do")
+)
+
+// call queues c, and waits for its result.
+func (es *Entities[S, E]) call(ctx context.Context, key string, c *call[S, E]) result[S, E] {
+	if err := checkKey(key); err != nil {
+		return result[S, E]{err: err}
+	}
+	if ctx.Err() != nil {
+		return result[S, E]{err: es.failure(key, context.Cause(ctx))}
+	}
+	c.done = make(chan struct{})
+	q, next, err := es.queues.add(key, c)
+	if err != nil {
+		return result[S, E]{err: es.failure(key, err)}
+	}
+	defer es.queues.calls.Add(-1)
+	es.notify(q, next)
+	select {
+	case <-c.done:
+		return c.result
+	case <-ctx.Done():
+		return es.leave(q, c, context.Cause(ctx))
+	}
+}
+
+// notify sends the message that a new call needs, if it needs one.
+func (es *Entities[S, E]) notify(q *queue[S, E], next notification) {
+	switch {
+	case next.spawn:
+		es.router.Send(activation[S, E]{queue: q, evicted: next.evicted})
+	case next.actor != nil:
+		next.root.Send(next.actor, q)
+	}
+}
+
+// leave returns the result of a call whose context has ended.
+func (es *Entities[S, E]) leave(q *queue[S, E], c *call[S, E], cause error) result[S, E] {
+	writing, interrupted := es.queues.leave(q, c, cause)
+	if writing && interrupted { // the append returns at once, and may know that it has written nothing
+		<-c.done
+	}
+	select {
+	case <-c.done:
+		return c.result
+	default:
+	}
+	if writing {
+		return result[S, E]{err: &evtlog.UncertainError{Stream: es.log.Name(), Err: cause}}
+	}
+	return result[S, E]{err: es.failure(q.key, cause)}
+}
+
+func checkKey(key string) error {
+	return evtlog.CheckFields([]evtlog.Field{evtlog.F(evtlog.KeyField, key)})
+}
+
+// failure returns the error of a call that has written nothing.
+func (es *Entities[S, E]) failure(key string, cause error) error {
+	if uncertain, ok := errors.AsType[*evtlog.UncertainError](cause); ok { // of another call's events
+		cause = uncertain.Err
+	}
+	return fmt.Errorf("entity: the call for the key %q of %s has written nothing: %w", key, es.log.Name(), cause)
+}
