@@ -46,8 +46,12 @@ type result[S, E any] struct {
 	err      error
 }
 
-func (c *call[S, E]) answer(r result[S, E]) {
-	c.result, c.answered = r, true
+// answer sets the result. The caller gets it at the end of the turn, so that its next call finds the entity idle.
+func (c *call[S, E]) answer(r result[S, E]) { c.result, c.answered = r, true }
+
+// reject ends a call with an error at once.
+func (c *call[S, E]) reject(err error) {
+	c.result.err = err
 	close(c.done)
 }
 
@@ -218,7 +222,7 @@ func turnLength[S, E any](calls []*call[S, E]) int {
 	return max(first, 1)
 }
 
-// endTurn puts the calls without an answer back. more is true if the actor must begin another turn.
+// endTurn ends the answered calls, and puts the others back. more is true if the actor must begin another turn.
 // fail returns the error of a call that has written nothing.
 func (qs *queues[S, E]) endTurn(q *queue[S, E], fail func(key string, cause error) error) (more bool) {
 	qs.mu.Lock()
@@ -229,8 +233,9 @@ func (qs *queues[S, E]) endTurn(q *queue[S, E], fail func(key string, cause erro
 		c.turn = nil
 		switch {
 		case c.answered:
+			close(c.done)
 		case qs.closed:
-			c.answer(result[S, E]{err: fail(q.key, evtlog.ErrStopped)})
+			c.reject(fail(q.key, evtlog.ErrStopped))
 		case !c.left.Load():
 			again = append(again, c)
 		}
@@ -304,7 +309,7 @@ func (qs *queues[S, E]) close(fail func(key string, cause error) error) {
 	qs.closed = true
 	for _, q := range qs.byKey {
 		for _, c := range q.waiting {
-			c.answer(result[S, E]{err: fail(q.key, evtlog.ErrStopped)})
+			c.reject(fail(q.key, evtlog.ErrStopped))
 		}
 		q.waiting = nil
 		if q.turn != nil && !q.turn.writing {
