@@ -8,6 +8,7 @@ import (
 	"io"
 	"math/big"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -36,11 +37,11 @@ func TestUnmarshalReturnsWhatMarshalTook(t *testing.T) {
 		`"2026-12-17T01:02:03.000000004Z"`: struct{ time.Time }{at},
 	} {
 		data, err := evtlog.Marshal(in)
-		if err != nil || data != evtlog.F("data", want) {
-			t.Errorf("%T: %q, %v; want %s", in, data, err, want)
+		if err != nil || !slices.Equal(data, []evtlog.Field{evtlog.F("data", want)}) {
+			t.Fatalf("%T: %q, %v; want %s", in, data, err, want)
 		}
 		out := reflect.New(reflect.TypeOf(in))
-		if err := recordOf(evtlog.F("header", "\xff"), data).Unmarshal(out.Interface()); err != nil || !reflect.DeepEqual(in, out.Elem().Interface()) {
+		if err := recordOf(evtlog.F("header", "\xff"), data[0]).Unmarshal(out.Interface()); err != nil || !reflect.DeepEqual(in, out.Elem().Interface()) {
 			t.Errorf("%s came back as %v, %v", want, out.Elem(), err)
 		}
 	}
@@ -64,7 +65,7 @@ func TestMarshalFollowsJSONTagsAndMethods(t *testing.T) {
 	cycle := &payment{Card: "4111\xff", Total: 3}
 	cycle.payment = cycle
 	for want, in := range map[string]any{`{"total":3}`: cycle, `[1,2]`: stamped{N: 2}, `null`: nil} {
-		if data, err := evtlog.Marshal(in); err != nil || data.Value != want {
+		if data, err := evtlog.Marshal(in); err != nil || data[0].Value != want {
 			t.Errorf("%T: %q, %v; want %s", in, data, err, want)
 		}
 	}
@@ -187,14 +188,14 @@ func ExampleMarshal() {
 		Customer string  `json:"customer"`
 		Total    float64 `json:"total"`
 	}
-	data, err := evtlog.Marshal(Paid{Customer: "ada", Total: 12.5})
-	fmt.Println(data.Name, data.Value, err) // give data to Append
+	record, err := evtlog.Marshal(Paid{Customer: "ada", Total: 12.5})
+	fmt.Println(record, err) // stream.Append(ctx, record...)
 
 	var paid Paid
-	err = evtlog.Record{Fields: []evtlog.Field{data}}.Unmarshal(&paid)
+	err = evtlog.Record{Fields: record}.Unmarshal(&paid)
 	fmt.Println(paid.Customer, paid.Total, err)
 	// Output:
-	// data {"customer":"ada","total":12.5} <nil>
+	// [{data {"customer":"ada","total":12.5}}] <nil>
 	// ada 12.5 <nil>
 }
 

@@ -90,7 +90,7 @@ func (t Types[E]) Marshal(event E) ([]Field, error) {
 	if err != nil {
 		return nil, err
 	}
-	return []Field{F(TypeField, name), data}, nil
+	return append([]Field{F(TypeField, name)}, data...), nil
 }
 
 // Unmarshal returns the event of a record as a new value of the type that the record names. It decodes

@@ -126,7 +126,7 @@ func (e *env) onStream(ctx context.Context, f func(log *runtime.Stream) (sample,
 	if err != nil {
 		return s, err
 	}
-	info, err := log.Info(ctx)
+	info, err := log.Admin().Info(ctx)
 	if err == nil && info.Length != int64(s.records) {
 		err = fmt.Errorf("the stream holds %d records after %d were appended", info.Length, s.records)
 	}
@@ -158,7 +158,7 @@ func batches(n int) measurement {
 			s, err := e.timed(rounds*perBatch, func() error {
 				for i := range latencies {
 					start := time.Now()
-					if _, err := log.AppendBatch(ctx, batch); err != nil {
+					if _, err := log.AppendBatch(ctx, batch...); err != nil {
 						return err
 					}
 					latencies[i] = time.Since(start)
@@ -185,7 +185,7 @@ func announces(n, callers int) measurement {
 			}
 			called := time.Since(start)
 			err = until(ctx, "everything is published", func() (bool, error) {
-				return log.Stats().Announced >= uint64(s.records), nil
+				return log.Admin().Stats().Announced >= uint64(s.records), nil
 			})
 			s.took += time.Since(start) - called
 			return s, err

@@ -35,7 +35,7 @@ func (e *env) fillStream(ctx context.Context, name string, n int, record func(in
 		for i := range size {
 			batch[i] = record(n - left + i)
 		}
-		if _, err := log.AppendBatch(ctx, batch[:size]); err != nil {
+		if _, err := log.AppendBatch(ctx, batch[:size]...); err != nil {
 			return fmt.Errorf("fill a stream: %w", err)
 		}
 		left -= size

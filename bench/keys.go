@@ -35,7 +35,7 @@ func keyTests() []test {
 		},
 		comparison{
 			name: "key-read", against: "a scan of the live stream", target: atLeast(100),
-			limit: keyReads(evtlog.Window{}, 1), product: keyReads(evtlog.Window{Key: matchKey(0)}, 200),
+			limit: keyReads(wholeStream, 1), product: keyReads(firstMatch, 200),
 		},
 		comparison{
 			name: "key-memory", unit: "MB in Redis", target: atMost(40), product: keyMemory,
@@ -80,9 +80,13 @@ func conditionalAppends(ctx context.Context, e *env) (sample, error) {
 	})
 }
 
-// keyReads finds the records of one key in a window, after one read that builds the index. The
+func wholeStream(s *runtime.Stream) evtlog.Reader { return s }
+
+func firstMatch(s *runtime.Stream) evtlog.Reader { return s.Key(matchKey(0)) }
+
+// keyReads finds the records of one key with a reader, after one read that builds the index. The
 // ratio depends on the length of the stream, so a quick run does not shorten it.
-func keyReads(w evtlog.Window, reads int) measurement {
+func keyReads(reader func(*runtime.Stream) evtlog.Reader, reads int) measurement {
 	return func(ctx context.Context, e *env) (sample, error) {
 		name, err := e.fillWith(ctx, liveKeyed, func(n int) []evtlog.Field { return ofMatch(n % (liveKeyed / recordsOfKey)) })
 		if err != nil {
@@ -93,7 +97,7 @@ func keyReads(w evtlog.Window, reads int) measurement {
 			return sample{}, err
 		}
 		defer e.stop(ctx, rt)
-		read := func() error { return findMatch(ctx, log, w) }
+		read := func() error { return findMatch(ctx, reader(log)) }
 		first, err := e.timed(1, read)
 		if err != nil {
 			return sample{}, err
@@ -105,9 +109,9 @@ func keyReads(w evtlog.Window, reads int) measurement {
 	}
 }
 
-func findMatch(ctx context.Context, log *runtime.Stream, w evtlog.Window) error {
+func findMatch(ctx context.Context, log evtlog.Reader) error {
 	found, key := 0, matchKey(0)
-	for r, err := range log.Read(ctx, w) {
+	for r, err := range log.Read(ctx, evtlog.Window{}) {
 		if err != nil {
 			return err
 		}
@@ -137,7 +141,7 @@ func keyMemory(ctx context.Context, e *env) (sample, error) {
 		for i := range batch {
 			batch[i] = ofMatch(n + i)
 		}
-		if _, err = log.AppendBatch(ctx, batch); err == nil {
+		if _, err = log.AppendBatch(ctx, batch...); err == nil {
 			_, err = log.Key(matchKey(n)).Last(ctx)
 		}
 	}

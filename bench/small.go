@@ -155,11 +155,11 @@ func (e *env) stall(ctx context.Context, log *runtime.Stream, callers int) (floa
 		if begun.Load() < int64(callers) {
 			return false, supervise.Wait(ctx, 10*time.Millisecond)
 		}
-		last, s := settled, log.Stats()
+		last, s := settled, log.Admin().Stats()
 		settled = int64(s.QueuedBytes) + int64(s.Waiting) + rejected.Load()
 		return settled == last && s.QueuedBytes > 0, supervise.Wait(ctx, 200*time.Millisecond)
 	})
-	growth, stats := heap()-before, log.Stats()
+	growth, stats := heap()-before, log.Admin().Stats()
 	cancel()
 	done.Wait()
 	return growth, rejected.Load(), stats, err

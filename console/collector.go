@@ -95,7 +95,7 @@ func (c *collector) open() []*stream {
 	maps.DeleteFunc(c.streams, func(name evtlog.StreamName, s *stream) bool { return c.source.Stream(name) != s.log })
 	for _, log := range c.source.Streams() {
 		if c.streams[log.Name()] == nil {
-			c.streams[log.Name()] = &stream{log: log, name: log.Name(), archived: log.Archive() != nil}
+			c.streams[log.Name()] = &stream{log: log, name: log.Name(), archived: log.Admin().Archive() != nil}
 		}
 	}
 	return slices.Collect(maps.Values(c.streams))
@@ -214,7 +214,7 @@ func (c *collector) checkAt(s *stream) error {
 	ctx, cancel := context.WithTimeout(context.Background(), replyTimeout)
 	defer cancel()
 	stamp := s.copies.Stamp()
-	found, err := s.log.Info(ctx)
+	found, err := s.log.Admin().Info(ctx)
 	next := c.note(s, found, err)
 	if err != nil {
 		return err

@@ -323,7 +323,7 @@ func TestARecordThatCannotBeReadIsNotCalledAbsent(t *testing.T) {
 	if err := s.feed.Sweep(wait.Context(t)); err != nil {
 		t.Fatal(err)
 	}
-	id, err := s.feed.Watermark(t.Context())
+	id, err := s.feed.Admin().Watermark(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -335,7 +335,7 @@ func TestARecordThatCannotBeReadIsNotCalledAbsent(t *testing.T) {
 		{"in a bucket that the program lacks", archive.Floor{Dropped: id}, http.StatusBadGateway},
 		{"expired", archive.Floor{Deleted: id}, http.StatusNotFound},
 	} {
-		if err := s.feed.Archive().Drop(t.Context(), "cm/feed", c.floor); err != nil {
+		if err := s.feed.Admin().Archive().Drop(t.Context(), "cm/feed", c.floor); err != nil {
 			t.Fatal(err)
 		}
 		s.redis.Do("XTRIM", s.feed.Name().Key(), "MAXLEN", "0")

@@ -102,7 +102,7 @@ func TestCountsFollowExpiryAndLoss(t *testing.T) {
 	ids := s.append(100)
 	must(t, s.feed.Sweep(t.Context()))
 	s.wantCounts("a sweep", "cm/feed", 100, 0)
-	must(t, s.feed.Archive().Drop(t.Context(), "cm/feed", archive.Floor{Deleted: ids[9]}))
+	must(t, s.feed.Admin().Archive().Drop(t.Context(), "cm/feed", archive.Floor{Deleted: ids[9]}))
 	s.wantCounts("an expiry", "cm/feed", 90, 0)
 	s.redis.Do("FLUSHALL")
 	s.wantCounts("a wipe", "cm/feed", 90, 0)
@@ -116,7 +116,7 @@ func TestCountsFollowExpiryAndLoss(t *testing.T) {
 func TestRecordsFromBeforeTheStartAreNotTakenForArchived(t *testing.T) {
 	t.Parallel()
 	s := serve(t, Options{}, ok)
-	store := s.feed.Archive()
+	store := s.feed.Admin().Archive()
 	s.append(50)
 	must(t, errors.Join(s.feed.Sweep(t.Context()), s.feed.Close(t.Context())))
 	s.feed = evtlogtest.Open(t, s.rt, runtime.StreamConfig{Name: "cm/feed"})

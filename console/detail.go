@@ -48,7 +48,7 @@ func (c *console) record(w http.ResponseWriter, r *http.Request, s *stream) {
 // outcomes returns each group's name and outcome. It reads the letters last, so that a record that
 // is dead-lettered meanwhile does not pass for handled.
 func outcomes(ctx context.Context, log *runtime.Stream, id evtid.ID) (groups [][2]string) {
-	lags, err := log.Lags(ctx)
+	lags, err := log.Admin().Lags(ctx)
 	if err != nil {
 		return [][2]string{{"unknown", err.Error()}}
 	}
@@ -63,7 +63,7 @@ func outcomes(ctx context.Context, log *runtime.Stream, id evtid.ID) (groups [][
 func lettersOf(ctx context.Context, log *runtime.Stream, id evtid.ID) (letters map[string]*runtime.DeadLetter, all bool) {
 	const clockSkew = time.Hour // otherwise a letter is younger than its record
 	letters, read := map[string]*runtime.DeadLetter{}, 0
-	for l, err := range log.DeadLetters(ctx) {
+	for l, err := range log.Admin().DeadLetters(ctx) {
 		if read++; err != nil || read > lettersScanned {
 			return letters, false
 		}
@@ -74,8 +74,8 @@ func lettersOf(ctx context.Context, log *runtime.Stream, id evtid.ID) (letters m
 			return letters, true
 		}
 	}
-	dead, err := log.Dead().Info(ctx)
-	return letters, err == nil && (log.Archive() != nil || dead.EntriesAdded <= dead.Length)
+	dead, err := log.Dead().Admin().Info(ctx)
+	return letters, err == nil && (log.Admin().Archive() != nil || dead.EntriesAdded <= dead.Length)
 }
 
 // outcome says what a group did with a record. Redis keeps a position and no acknowledgements, so

@@ -26,11 +26,11 @@ func measureExtents(ctx context.Context, log *runtime.Stream) (e extents) {
 	ctx, cancel := context.WithTimeout(ctx, replyTimeout)
 	defer cancel()
 	var wg sync.WaitGroup
-	wg.Go(func() { e.redis, e.redisErr = log.Info(ctx) })
-	wg.Go(func() { e.bucket, e.bucketErr = log.Bucket(ctx) })
-	if e.archived = log.Archive() != nil; e.archived {
+	wg.Go(func() { e.redis, e.redisErr = log.Admin().Info(ctx) })
+	wg.Go(func() { e.bucket, e.bucketErr = log.Admin().Bucket(ctx) })
+	if e.archived = log.Admin().Archive() != nil; e.archived {
 		if e.floor, e.archiveErr = localArchive(log).Floor(ctx, log.Name()); e.archiveErr == nil {
-			e.edge, e.archiveErr = log.Watermark(ctx)
+			e.edge, e.archiveErr = log.Admin().Watermark(ctx)
 		}
 	}
 	wg.Wait()
@@ -39,10 +39,10 @@ func measureExtents(ctx context.Context, log *runtime.Stream) (e extents) {
 
 // localArchive returns the file or the nodes of a stream, without the bucket.
 func localArchive(log *runtime.Stream) archive.Archive {
-	if a, ok := log.Archive().(interface{ Unwrap() archive.Archive }); ok {
+	if a, ok := log.Admin().Archive().(interface{ Unwrap() archive.Archive }); ok {
 		return a.Unwrap()
 	}
-	return log.Archive()
+	return log.Admin().Archive()
 }
 
 // begin returns an id below the oldest record.

@@ -42,8 +42,8 @@ func TestPageUnderLoad(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	first := s.feed.Stats().Appended
-	wait.For(t, "more records", func() bool { return s.feed.Stats().Appended > first+6*perSecond })
+	first := s.feed.Admin().Stats().Appended
+	wait.For(t, "more records", func() bool { return s.feed.Admin().Stats().Appended > first+6*perSecond })
 	if rows, err := browser.Eval[int](p, `document.querySelectorAll(".feed li button").length`); err != nil || rows > newestKept {
 		t.Errorf("the page shows %d records, %v", rows, err)
 	}
@@ -71,7 +71,7 @@ func (s site) flood(ctx context.Context) {
 			return
 		case <-ticker.C:
 		}
-		if _, err := s.feed.AppendBatch(context.WithoutCancel(ctx), records); err != nil {
+		if _, err := s.feed.AppendBatch(context.WithoutCancel(ctx), records...); err != nil {
 			s.t.Error(err)
 			return
 		}

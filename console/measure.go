@@ -45,7 +45,7 @@ func (c *collector) measure(began time.Time) (rest time.Duration) {
 func (c *collector) measureGroups(s *stream, counts map[groupKey]counts, now time.Time) error {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*replyTimeout)
 	defer cancel()
-	lags, err := s.log.Lags(ctx)
+	lags, err := s.log.Admin().Lags(ctx)
 	if err != nil {
 		return err
 	}
@@ -74,7 +74,7 @@ func (c *collector) measureGroups(s *stream, counts map[groupKey]counts, now tim
 
 // measureLetters reads the dead letters if they may have changed, and reports whether all are known.
 func (c *collector) measureLetters(ctx context.Context, s *stream) bool {
-	info, err := s.log.Dead().Info(ctx)
+	info, err := s.log.Dead().Admin().Info(ctx)
 	if err != nil {
 		return false
 	}
@@ -145,7 +145,7 @@ func (c *collector) measureArchive(now time.Time) {
 		if !s.archived {
 			continue
 		}
-		edge, err := s.log.Watermark(ctx)
+		edge, err := s.log.Admin().Watermark(ctx)
 		c.mu.Lock()
 		c.server.Archive.note(err, now)
 		if err == nil {

@@ -104,7 +104,15 @@ func (c *console) records(w http.ResponseWriter, r *http.Request, s *stream) {
 		reject(w, http.StatusBadRequest, err)
 		return
 	}
-	p, err := readPage(r.Context(), newScan(s.log), window, r.URL.Query().Get("find"))
+	scan := newScan(s.log)
+	if query := r.URL.Query(); query.Has("key") {
+		if err := evtlog.CheckKey(query.Get("key")); err != nil {
+			reject(w, http.StatusBadRequest, err)
+			return
+		}
+		scan.log = s.log.Key(query.Get("key"))
+	}
+	p, err := readPage(r.Context(), scan, window, r.URL.Query().Get("find"))
 	if err != nil {
 		reject(w, http.StatusBadGateway, err)
 		return
@@ -128,7 +136,6 @@ func windowOf(query url.Values) (w evtlog.Window, err error) {
 		}
 		w.To = id.Prev()
 	}
-	w.Key = query.Get("key")
 	return w, w.Check()
 }
 

@@ -17,13 +17,14 @@ var errBudget = errors.New("the request has read its share of the log")
 
 // scan reads a log backward for one request.
 type scan struct {
-	log            *runtime.Stream
+	log            evtlog.Reader // the stream, or one of its keys
+	hasArchive     bool
 	records, bytes int // the remaining budget
 	gaps           []string
 }
 
 func newScan(log *runtime.Stream) *scan {
-	return &scan{log: log, records: scanRecords, bytes: scanBytes}
+	return &scan{log: log, hasArchive: log.Admin().Archive() != nil, records: scanRecords, bytes: scanBytes}
 }
 
 // read yields the records of w, newest first, or ends with errBudget. It notes and skips the
@@ -56,7 +57,7 @@ func (s *scan) skippable(err error) (below evtid.ID, note string) {
 	if gap, ok := errors.AsType[*evtlog.GapError](err); ok {
 		return gap.After, gap.Error()
 	}
-	if e, ok := errors.AsType[*evtlog.UnreachableError](err); ok && s.log.Archive() == nil {
+	if e, ok := errors.AsType[*evtlog.UnreachableError](err); ok && !s.hasArchive {
 		return e.After, e.Error()
 	}
 	return below, ""

@@ -20,7 +20,7 @@ func (s source) isOpen(name evtlog.StreamName) bool { return s.Stream(name) != n
 // openLetters returns the newest open dead letters. all is false if there may be more.
 func openLetters(ctx context.Context, log *runtime.Stream) (letters []runtime.DeadLetter, all bool, err error) {
 	read := 0
-	for l, err := range log.DeadLetters(ctx) {
+	for l, err := range log.Admin().DeadLetters(ctx) {
 		read++
 		if errors.Is(err, evtlog.ErrGap) || errors.Is(err, evtlog.ErrUnreachable) || len(letters) == lettersRead || read > lettersScanned {
 			return letters, false, nil
@@ -38,7 +38,7 @@ func openLetters(ctx context.Context, log *runtime.Stream) (letters []runtime.De
 
 // openLetter finds a letter that was neither retried nor dropped.
 func openLetter(ctx context.Context, log *runtime.Stream, id evtid.ID) (runtime.DeadLetter, error) {
-	for l, err := range log.DeadLetters(ctx) {
+	for l, err := range log.Admin().DeadLetters(ctx) {
 		if err != nil {
 			return l, err
 		}

@@ -58,7 +58,7 @@ func (c *console) measureTiers(ctx context.Context, log *runtime.Stream) streamT
 	e := measureExtents(ctx, log)
 	redis := tier{Count: e.redis.Length, Bytes: -1, From: millis(e.redis.First), To: millis(e.redis.Newest)}
 	if e.redis.Exists {
-		if bytes, err := log.MemoryUsage(ctx); err == nil {
+		if bytes, err := log.Admin().MemoryUsage(ctx); err == nil {
 			redis.Bytes = bytes
 		}
 	}

@@ -20,9 +20,9 @@ import (
 const appendTimeout = 30 * time.Second
 
 // append serves POST: 204 with the offset behind the records.
-func (h *Handler) append(w http.ResponseWriter, r *http.Request, log *runtime.Stream) error {
+func (h *Handler) append(w http.ResponseWriter, r *http.Request, stream *runtime.Stream, log runtime.Log) error {
 	guard, guardErr := parseGuard(r)
-	wait, waitErr := parseWait(log, r)
+	wait, waitErr := parseWait(stream, r)
 	if err := cmp.Or(checkHeaders(r.Header), guardErr, waitErr); err != nil {
 		return err
 	}
@@ -60,7 +60,7 @@ func (h *Handler) append(w http.ResponseWriter, r *http.Request, log *runtime.St
 }
 
 // appendAll appends all records or none. One record without a guard needs no script.
-func appendAll(ctx context.Context, log *runtime.Stream, guard evtlog.Guard, batch [][]evtlog.Field) (id evtlog.ID, repeated bool, err error) {
+func appendAll(ctx context.Context, log runtime.Log, guard evtlog.Guard, batch [][]evtlog.Field) (id evtlog.ID, repeated bool, err error) {
 	if len(batch) == 1 && guard == (evtlog.Guard{}) {
 		id, err = log.Append(ctx, batch[0]...)
 		return id, false, err

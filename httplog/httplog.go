@@ -189,21 +189,21 @@ func (h *Handler) serve(w http.ResponseWriter, r *http.Request) error {
 	if err := h.opts.Authorize(r, name, access); err != nil {
 		return denied(err)
 	}
-	log := h.rt.Stream(name)
-	if log == nil {
+	stream := h.rt.Stream(name)
+	if stream == nil {
 		return &rejection{http.StatusNotFound, fmt.Errorf("there is no stream %s; the server's configuration declares streams", name)}
 	}
 	if err := checkParameters(r.URL.Query(), access); err != nil {
 		return err
 	}
-	log, err := selectKey(log, r)
+	log, err := selectKey(stream, r)
 	if err != nil {
 		return err
 	}
 	if access == Append {
-		return h.append(w, r, log)
+		return h.append(w, r, stream, log)
 	}
-	return h.read(w, r, log, records)
+	return h.read(w, r, stream, log, records)
 }
 
 // allowOrigin lets the pages of Options.Origins use the reply.

@@ -22,20 +22,20 @@ func single(name string, values []string) (string, error) {
 	return values[0], nil
 }
 
-// selectKey applies the parameter key.
-func selectKey(log *runtime.Stream, r *http.Request) (*runtime.Stream, error) {
+// selectKey returns the key that the parameter key names, or else the whole stream.
+func selectKey(stream *runtime.Stream, r *http.Request) (runtime.Log, error) {
 	query, err := url.ParseQuery(r.URL.RawQuery) // URL.Query would drop a malformed parameter
 	if err != nil {
 		return nil, badRequest("%w; escape the values of the query", err)
 	}
 	key, err := single("key", query["key"])
 	if key == "" {
-		return log, err
+		return stream, err
 	}
-	if err := (evtlog.Window{Key: key}).Check(); err != nil {
+	if err := evtlog.CheckKey(key); err != nil {
 		return nil, badRequest("%w", err)
 	}
-	return log.Key(key), nil
+	return stream.Key(key), nil
 }
 
 // parameters are the names in a query that the handler reads, for each kind of access.
@@ -102,14 +102,14 @@ func parseGuard(r *http.Request) (guard evtlog.Guard, err error) {
 }
 
 // parseWait reports whether the reply has to wait for the archive.
-func parseWait(log *runtime.Stream, r *http.Request) (bool, error) {
+func parseWait(stream *runtime.Stream, r *http.Request) (bool, error) {
 	switch value, err := single("wait", r.URL.Query()["wait"]); {
 	case value == "":
 		return false, err
 	case value != "archive":
 		return false, badRequest("wait=%.40s: write wait=archive, or leave it out", value)
-	case log.Archive() == nil:
-		return false, badRequest("wait=archive: %s has no archive; configure one, or leave it out", log.Name())
+	case stream.Admin().Archive() == nil:
+		return false, badRequest("wait=archive: %s has no archive; configure one, or leave it out", stream.Name())
 	}
 	return true, nil
 }

@@ -15,7 +15,7 @@ import (
 
 func (s *site) wantLength(n int64) {
 	s.t.Helper()
-	if info, err := s.log.Info(s.t.Context()); err != nil || info.Length != n {
+	if info, err := s.log.Admin().Info(s.t.Context()); err != nil || info.Length != n {
 		s.t.Errorf("%d records, want %d; %v", info.Length, n, err)
 	}
 }

@@ -156,7 +156,7 @@ func TestTinyRecordsFillAPage(t *testing.T) {
 	t.Parallel()
 	for fields, most := range map[int]int{0: 1000, 100: 400} {
 		s := newSite(t, Options{})
-		if _, err := s.log.AppendBatch(t.Context(), slices.Repeat([][]evtlog.Field{slices.Repeat([]evtlog.Field{evtlog.F("a", "")}, fields)}, most+1)); err != nil {
+		if _, err := s.log.AppendBatch(t.Context(), slices.Repeat([][]evtlog.Field{slices.Repeat([]evtlog.Field{evtlog.F("a", "")}, fields)}, most+1)...); err != nil {
 			t.Fatal(err)
 		}
 		for _, live := range []string{"", "&live=long-poll"} {

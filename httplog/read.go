@@ -18,9 +18,11 @@ import (
 
 // request is a GET or HEAD of a stream.
 type request struct {
-	w       http.ResponseWriter
-	r       *http.Request
-	log     *runtime.Stream
+	w      http.ResponseWriter
+	r      *http.Request
+	stream *runtime.Stream
+	// log is the stream, or the key that the request names.
+	log     runtime.Log
 	content content
 	from    position
 	// to is the last id of a read that is not live, zero for the end of the log.
@@ -38,7 +40,7 @@ var (
 )
 
 // read serves GET and HEAD.
-func (h *Handler) read(w http.ResponseWriter, r *http.Request, log *runtime.Stream, c content) error {
+func (h *Handler) read(w http.ResponseWriter, r *http.Request, stream *runtime.Stream, log runtime.Log, c content) error {
 	query := r.URL.Query()
 	for _, name := range []string{"live", "from", "to"} {
 		if _, err := single(name, query[name]); err != nil {
@@ -50,13 +52,13 @@ func (h *Handler) read(w http.ResponseWriter, r *http.Request, log *runtime.Stre
 	if err != nil {
 		return err
 	}
-	req := &request{w: w, r: r, log: log, content: c, from: from, cursor: nextCursor(time.Now(), query.Get("cursor"))}
+	req := &request{w: w, r: r, stream: stream, log: log, content: c, from: from, cursor: nextCursor(time.Now(), query.Get("cursor"))}
 	if err := req.narrow(query); err != nil {
 		return err
 	}
 	w.Header().Set("Content-Type", c.mediaType)
 	if r.Method == http.MethodHead {
-		last, err := headOffset(r.Context(), log, query.Has("key"))
+		last, err := headOffset(r.Context(), stream, log)
 		if err != nil {
 			return err
 		}
@@ -64,7 +66,7 @@ func (h *Handler) read(w http.ResponseWriter, r *http.Request, log *runtime.Stre
 		return nil
 	}
 	if req.from.end {
-		if req.from.after, err = log.End(r.Context()); err != nil {
+		if req.from.after, err = stream.Admin().End(r.Context()); err != nil {
 			return err
 		}
 	}
@@ -83,20 +85,20 @@ func (h *Handler) read(w http.ResponseWriter, r *http.Request, log *runtime.Stre
 }
 
 // headOffset returns the id for if-last: that of the newest record that exists.
-func headOffset(ctx context.Context, log *runtime.Stream, keyed bool) (evtid.ID, error) {
-	if keyed {
+func headOffset(ctx context.Context, stream *runtime.Stream, log runtime.Log) (evtid.ID, error) {
+	if _, keyed := log.(*runtime.Key); keyed {
 		return log.Last(ctx)
 	}
-	end, err := log.End(ctx)
+	end, err := stream.Admin().End(ctx)
 	if err != nil {
 		return end, err
 	}
-	info, err := log.Info(ctx)
+	info, err := stream.Admin().Info(ctx)
 	if err != nil || !info.Newest.Less(end) {
 		return info.Newest, err // this needs no archive
 	}
 	last, err := log.Last(ctx)
-	if errors.Is(err, evtlog.ErrUnreachable) && log.Archive() == nil {
+	if errors.Is(err, evtlog.ErrUnreachable) && stream.Admin().Archive() == nil {
 		return end, nil // the record is in an archive that this server lacks
 	}
 	return last, err
@@ -174,7 +176,7 @@ func (h *Handler) readPage(q *request) (runtime.Page, error) {
 		return runtime.Page{}, err
 	}
 	defer leave()
-	return q.log.ReadPage(ctx, q.from.after)
+	return runtime.ReadPage(ctx, q.log, q.from.after)
 }
 
 // longPoll replies with the records after the offset as soon as there are some.
@@ -213,7 +215,7 @@ func (h *Handler) next(ctx context.Context, q *request) (runtime.Page, error) {
 		}
 		defer leave()
 	}
-	for page, err := range q.log.FollowPages(ctx, q.from.after) {
+	for page, err := range runtime.FollowPages(ctx, q.log, q.from.after) {
 		if err != nil || len(page.Records) > 0 || !q.upToDate {
 			return h.sending.fit(page, q.content), err
 		}

@@ -31,7 +31,7 @@ func (q *request) narrow(query url.Values) error {
 	if q.to = window.To; window.After.IsZero() {
 		return nil
 	}
-	end, err := q.log.End(q.r.Context())
+	end, err := q.stream.Admin().End(q.r.Context())
 	if q.from.after = window.After; end.Less(window.After) {
 		q.from.after = end // a later offset would be rejected as beyond the end
 	}

@@ -20,7 +20,7 @@ import (
 func sweepTo(t *testing.T, s *runtime.Stream, want int64) {
 	t.Helper()
 	swept := s.Sweep(t.Context())
-	if info, err := s.Info(t.Context()); errors.Join(swept, err) != nil || info.Length != want {
+	if info, err := s.Admin().Info(t.Context()); errors.Join(swept, err) != nil || info.Length != want {
 		t.Fatalf("%d entries stay, want %d: %v", info.Length, want, errors.Join(swept, err))
 	}
 }

@@ -40,7 +40,7 @@ func drainAll(t *testing.T, rt *runtime.Runtime) {
 func deadOrigins(t *testing.T, rt *runtime.Runtime) map[evtid.ID]bool {
 	t.Helper()
 	origins := map[evtid.ID]bool{}
-	for l, err := range rt.Stream(streamName).DeadLetters(testContext(t)) {
+	for l, err := range rt.Stream(streamName).Admin().DeadLetters(testContext(t)) {
 		if err != nil {
 			t.Fatal(err)
 		}

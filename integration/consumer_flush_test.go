@@ -21,7 +21,7 @@ func TestFlushedStreamIsHandledFromTheArchive(t *testing.T) {
 	_, log := oneStream(t, srv, runtime.StreamConfig{Durability: runtime.Commit, Archive: store})
 	ids := appendN(t, log, 60)
 	wait.For(t, "everything archived", func() bool {
-		w, err := log.Watermark(testContext(t))
+		w, err := log.Admin().Watermark(testContext(t))
 		return err == nil && w == ids[59]
 	})
 	var slow, late deliveries

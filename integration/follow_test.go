@@ -185,7 +185,7 @@ func (f *followed) standStill(d time.Duration) {
 	last := f.ids[len(f.ids)-1]
 	f.mu.Unlock()
 	wait.For(f.t, "the archiver to pass the slow receiver", func() bool {
-		w, err := f.log.Watermark(f.t.Context())
+		w, err := f.log.Admin().Watermark(f.t.Context())
 		return err == nil && !w.Less(last)
 	})
 }

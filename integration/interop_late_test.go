@@ -22,7 +22,7 @@ func TestAPlainClientGetsTrimmedRecordsFromItsLateStream(t *testing.T) {
 	member.must(t, "XGROUP", "CREATE", key, "g", "0", "MKSTREAM")
 	member.must(t, "XGROUP", "CREATE", late, "g", "0", "MKSTREAM")
 
-	receipts, err := log.AppendBatch(ctx, slices.Repeat([][]evtlog.Field{{evtlog.F("v", "x")}}, records))
+	receipts, err := log.AppendBatch(ctx, slices.Repeat([][]evtlog.Field{{evtlog.F("v", "x")}}, records)...)
 	if err != nil {
 		t.Fatal(err)
 	}

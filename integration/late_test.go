@@ -179,7 +179,7 @@ func (d *drill) appendBatch(n int) {
 	for i := range batch {
 		batch[i] = lateRecord(len(d.appended) + i)
 	}
-	receipts, err := d.log.AppendBatch(d.t.Context(), batch)
+	receipts, err := d.log.AppendBatch(d.t.Context(), batch...)
 	if err != nil {
 		d.t.Errorf("append: %v", err)
 	}

@@ -47,7 +47,7 @@ func TestMergedReadEqualsOracle(t *testing.T) {
 	// more frequent, and leave some live records between two of them.
 	defer sweeping(t, log, 10*time.Millisecond)()
 	wait.For(t, "records above and below the seam", func() bool {
-		w, err := log.Watermark(ctx)
+		w, err := log.Admin().Watermark(ctx)
 		return err == nil && !w.IsZero() && oracle.len() > 1000
 	})
 	var fromArchive, fromLive, straddling atomic.Int64

@@ -120,7 +120,7 @@ func TestFinishedGroupHasNoLagAfterRedisCameBackEmpty(t *testing.T) {
 	}
 	for _, appended := range []int{0, 3} {
 		appendAndSweep(t, log, appended, "x")
-		if lags, err := rt.Stream(streamName).Lags(t.Context()); err != nil || !lags[0].Exact || lags[0].Entries != int64(appended) {
+		if lags, err := rt.Stream(streamName).Admin().Lags(t.Context()); err != nil || !lags[0].Exact || lags[0].Entries != int64(appended) {
 			t.Errorf("lag = %+v, %v; want %d", lags, err, appended)
 		}
 	}

@@ -73,7 +73,7 @@ func runWriter(text string) {
 	}
 	wg.Go(func() { w.loop(cfg.Name+"/batches", recordsABatch) })
 	wg.Wait()
-	w.report.Overtaken = w.log.Stats().Overtaken
+	w.report.Overtaken = w.log.Admin().Stats().Overtaken
 	must(rt.Stop(ctx))
 	must(json.NewEncoder(os.Stdout).Encode(w.report))
 }
@@ -98,7 +98,7 @@ func (w *writerProgram) loop(caller string, size int) {
 		if size == 1 {
 			_, err = w.log.Append(ctx, records[0]...)
 		} else {
-			_, err = w.log.AppendBatch(ctx, records)
+			_, err = w.log.AppendBatch(ctx, records...)
 		}
 		n += size
 		w.mu.Lock()

@@ -30,7 +30,7 @@ func (c *runtimeCollector) deadLetters(ctx context.Context, s *samples) (failed 
 	all := c.rt.Streams()
 	for _, log := range all[:min(len(all), maxStreams)] {
 		count := before[log.Name()]
-		state, err := log.Dead().Info(ctx)
+		state, err := log.Dead().Admin().Info(ctx)
 		if err == nil && (state != count.state || time.Since(count.at) > recountEvery) {
 			count = letterCount{state: state, at: time.Now()}
 			count.open, err = countOpen(ctx, log)
@@ -48,9 +48,9 @@ func (c *runtimeCollector) deadLetters(ctx context.Context, s *samples) (failed 
 
 func countOpen(ctx context.Context, log *runtime.Stream) (open int, _ error) {
 	read := 0
-	for letter, err := range log.DeadLetters(ctx) {
+	for letter, err := range log.Admin().DeadLetters(ctx) {
 		switch read++; {
-		case read > maxLetters, errors.Is(err, evtlog.ErrGap), log.Archive() == nil && errors.Is(err, evtlog.ErrUnreachable):
+		case read > maxLetters, errors.Is(err, evtlog.ErrGap), log.Admin().Archive() == nil && errors.Is(err, evtlog.ErrUnreachable):
 			return open, nil
 		case err != nil:
 			return 0, err

@@ -82,7 +82,7 @@ func (c *runtimeCollector) health(s *samples) {
 
 func (c *runtimeCollector) writers(s *samples) {
 	for _, log := range c.rt.Streams() {
-		stats, stream := log.Stats(), s.stream(log.Name())
+		stats, stream := log.Admin().Stats(), s.stream(log.Name())
 		s.add(published, float64(stats.Appended), stream)
 		s.add(publishErrors, float64(stats.Rejected), stream, "rejected")
 		s.add(publishErrors, float64(stats.Uncertain), stream, "uncertain")
@@ -116,16 +116,16 @@ func (c *runtimeCollector) streams(ctx context.Context, s *samples) (failed int)
 	all := c.rt.Streams()
 	for _, log := range all[:min(len(all), maxStreams)] {
 		name := log.Name()
-		info, err := log.Info(ctx)
+		info, err := log.Admin().Info(ctx)
 		if err != nil {
 			failed++
 			continue
 		}
 		s.add(streamLength, float64(info.Length), string(name))
-		if log.Archive() == nil {
+		if log.Admin().Archive() == nil {
 			continue
 		}
-		watermark, err := log.Watermark(ctx)
+		watermark, err := log.Admin().Watermark(ctx)
 		if err != nil {
 			failed++
 			continue
@@ -146,7 +146,7 @@ func (c *runtimeCollector) streams(ctx context.Context, s *samples) (failed int)
 func (c *runtimeCollector) buckets(ctx context.Context, s *samples) (failed int) {
 	all := c.rt.Streams()
 	for _, log := range all[:min(len(all), maxStreams)] {
-		if usage, err := log.Bucket(ctx); err != nil {
+		if usage, err := log.Admin().Bucket(ctx); err != nil {
 			failed++
 		} else if usage.Objects > 0 {
 			s.add(bucketBytes, float64(usage.Bytes), string(log.Name()))
@@ -158,7 +158,7 @@ func (c *runtimeCollector) buckets(ctx context.Context, s *samples) (failed int)
 
 func (c *runtimeCollector) groups(ctx context.Context, s *samples) (failed int) {
 	for _, log := range c.rt.Streams() {
-		lags, err := log.Lags(ctx)
+		lags, err := log.Admin().Lags(ctx)
 		if err != nil {
 			failed++
 		}

@@ -58,7 +58,7 @@ func (b *backlog) addUnread(ctx context.Context, lags []Lag) {
 	var endErr error
 	end, slowest := b.info.Last, evtid.Max
 	if end.IsZero() && len(lags) > 0 {
-		end, endErr = b.stream.Watermark(ctx)
+		end, endErr = b.stream.Admin().Watermark(ctx)
 	}
 	for i := range lags {
 		lag := &lags[i]

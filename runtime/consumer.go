@@ -33,9 +33,6 @@ type Consumer struct {
 // for a ReadOnly stream, else after 30 seconds.
 func (g *Group) Consume(ctx context.Context, handler evtlog.Handler, cfg ConsumerConfig) (*Consumer, error) {
 	s := g.stream
-	if err := s.whole("Consume"); err != nil {
-		return nil, err
-	}
 	if err := s.cfg.checkDelay(cfg.Delay); err != nil {
 		return nil, err
 	}
@@ -105,10 +102,10 @@ func (g *Group) warnIfEmptyAfter(delay time.Duration) {
 // warnIfEmpty points at a misspelt name, whose consumer would be healthy and idle for ever.
 func (g *Group) warnIfEmpty(ctx context.Context) {
 	s := g.stream
-	if s.prefix != "" || s.Stats().Appended > 0 {
+	if s.prefix != "" || s.Admin().Stats().Appended > 0 {
 		return
 	}
-	if info, err := s.Info(ctx); err == nil && info.Last.IsZero() && info.Archived.IsZero() {
+	if info, err := s.Admin().Info(ctx); err == nil && info.Last.IsZero() && info.Archived.IsZero() {
 		s.rt.cfg.Logger.WarnContext(ctx, "the stream has no record yet; if it should, check its name", "stream", s.name, "group", g.name)
 	}
 }
@@ -116,7 +113,8 @@ func (g *Group) warnIfEmpty(ctx context.Context) {
 // ServeLateGroups makes this process fetch trimmed records from the archive for all groups of the
 // stream, and store their positions, until it closes. A process that writes or consumes the stream does that anyway: call it on a
 // ReadOnly stream whose groups must catch up while no such process runs. Without an archive it does nothing.
-func (s *Stream) ServeLateGroups(ctx context.Context) error {
+func (a Admin) ServeLateGroups(ctx context.Context) error {
+	s := a.stream
 	if s.archiver == nil {
 		return nil
 	}
@@ -129,7 +127,7 @@ func (c *Consumer) start(ctx context.Context, name string) error {
 	if err := s.dead().startWriter(ctx); err != nil {
 		return err
 	}
-	if err := s.ServeLateGroups(ctx); err != nil { // in case no writer runs
+	if err := s.Admin().ServeLateGroups(ctx); err != nil { // in case no writer runs
 		return err
 	}
 	defer s.activity.Touch() // a new group may be late

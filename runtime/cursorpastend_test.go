@@ -80,7 +80,7 @@ func TestFollowBeyondTheEnd(t *testing.T) {
 	srv.Do("DEL", "emq:{q}:stream:s")
 	reported, caughtUp := 0, false
 	var next evtid.ID
-	for page, err := range log.FollowPages(ctx, cursor) {
+	for page, err := range FollowPages(ctx, log, cursor) {
 		var beyond *evtlog.BeyondEndError
 		switch {
 		case errors.As(err, &beyond):
@@ -114,7 +114,7 @@ func TestFollowNamesTheNewEnd(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, err := range log.FollowPages(t.Context(), cursor) {
+	for _, err := range FollowPages(t.Context(), log, cursor) {
 		var beyond *evtlog.BeyondEndError
 		if !errors.As(err, &beyond) || beyond.Last != last || beyond.End() != last {
 			t.Errorf("got %v", err)
@@ -133,7 +133,7 @@ func TestFollowFromAnArchivedCursor(t *testing.T) {
 		t.Fatal(err)
 	}
 	srv.Do("FLUSHALL")
-	for page, err := range log.FollowPages(t.Context(), cursor) {
+	for page, err := range FollowPages(t.Context(), log, cursor) {
 		if err != nil || !page.UpToDate {
 			t.Errorf("%+v, %v; want to be up to date", page, err)
 		}
@@ -148,7 +148,7 @@ func TestFollowRightBehindAnAppend(t *testing.T) {
 	srv, _, log := withStream(t, StreamConfig{})
 	other := onServer(t, srv, StreamConfig{ReadOnly: true})
 	for range 200 {
-		for page, err := range other.Stream("q/s").FollowPages(t.Context(), appended(t, log)) {
+		for page, err := range FollowPages(t.Context(), other.Stream("q/s"), appended(t, log)) {
 			if err != nil || !page.UpToDate {
 				t.Fatalf("%+v, %v; want to be up to date", page, err)
 			}
@@ -174,7 +174,7 @@ func TestFollowEndsQuietlyWithTheRuntime(t *testing.T) {
 		rt.end()
 		return errors.New("the connection was closed")
 	})
-	for page, err := range log.FollowPages(t.Context(), evtid.ID{}) {
+	for page, err := range FollowPages(t.Context(), log, evtid.ID{}) {
 		t.Errorf("%+v, %v", page, err)
 		break
 	}

@@ -170,7 +170,7 @@ func TestSweepArchivesTheDeadStreamOfAWriter(t *testing.T) {
 	if err := log.Dead().Sweep(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	if w, err := log.Dead().Watermark(t.Context()); w != deadLetters(t, rt)[0].ID {
+	if w, err := log.Dead().Admin().Watermark(t.Context()); w != deadLetters(t, rt)[0].ID {
 		t.Errorf("the watermark %q is not the id of the letter: %v", w, err)
 	}
 }

@@ -19,7 +19,7 @@ type deadStream struct {
 }
 
 // Dead returns the stream of the dead letters as plain records, to read, follow or consume. It has
-// the archive of s, and closes with s. [Stream.DeadLetters] decodes its records.
+// the archive of s, and closes with s. [Admin.DeadLetters] decodes its records.
 func (s *Stream) Dead() *Stream { return s.dead().log }
 
 func (s *Stream) newDeadStream() *deadStream {

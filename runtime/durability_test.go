@@ -22,7 +22,7 @@ var waysToAppend = map[string]func(context.Context, *Stream) (evtid.ID, error){
 		return id, err
 	},
 	"AppendBatch": func(ctx context.Context, s *Stream) (evtid.ID, error) {
-		receipts, err := s.AppendBatch(ctx, make([][]evtlog.Field, 3))
+		receipts, err := s.AppendBatch(ctx, make([][]evtlog.Field, 3)...)
 		if len(receipts) == 0 || (err == nil) != (receipts[2].Err == nil) {
 			return evtid.ID{}, errors.New("the receipts do not agree with the error")
 		}

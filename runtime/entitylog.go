@@ -49,7 +49,7 @@ func (l *entityLog) Start(ctx context.Context, spec supervise.Spec) (*supervise.
 
 func (l *entityLog) Append(ctx context.Context, key string, last evtlog.ID, requestID string, records []evtlog.Record) (id evtlog.ID, repeated bool, err error) {
 	guard := evtlog.Guard{IfLast: &last, IdempotencyKey: requestID}
-	return l.stream.Key(key).sendAtomic(ctx, &redislog.Atomic{Guard: guard, Key: key, Records: records, AnyRecords: true})
+	return l.stream.sendAtomic(ctx, &redislog.Atomic{Guard: guard, Key: key, Records: records, AnyRecords: true})
 }
 
 // FindRequest is an append whose IfLast cannot hold. So it restores the idempotency keys as every append does,

@@ -27,7 +27,7 @@ func adasOrders(ctx context.Context) (orders *runtime.Stream, stop func()) {
 	rt, stop := startInNewDirectory(ctx)
 	orders = orPanic(rt.Open(ctx, runtime.StreamConfig{Name: "shop/orders"}))
 	for _, event := range []string{"placed", "paid"} {
-		orPanic(orders.Append(ctx, evtlog.F("key", "ada"), orPanic(evtlog.Marshal(event))))
+		orPanic(orders.Key("ada").Append(ctx, orPanic(evtlog.Marshal(event))...))
 	}
 	return orders, stop
 }

@@ -36,7 +36,7 @@ func TestFollow(t *testing.T) {
 	}
 	const skip, live = 3, 10
 	next, caughtUp := skip, 0
-	for page, err := range log.FollowPages(ctx, want[skip-1]) {
+	for page, err := range runtime.FollowPages(ctx, log, want[skip-1]) {
 		if errors.Is(err, evtlog.ErrUnavailable) {
 			continue // the cut
 		}
@@ -137,15 +137,15 @@ func TestFollowNamesAGap(t *testing.T) {
 	if fmt.Sprint(got) != fmt.Sprint(ids[7:]) {
 		t.Errorf("behind the gap came %v, want %v", got, ids[7:])
 	}
-	_, err := log.ReadPage(ctx, ids[0])
+	_, err := runtime.ReadPage(ctx, log, ids[0])
 	check("ReadPage", err)
 	for _, err := range log.Read(ctx, evtlog.Window{After: ids[0]}) {
 		check("Read", err)
 	}
-	if page, err := log.ReadPage(ctx, evtid.ID{}); err != nil || len(page.Records) != 3 || !page.UpToDate {
+	if page, err := runtime.ReadPage(ctx, log, evtid.ID{}); err != nil || len(page.Records) != 3 || !page.UpToDate {
 		t.Errorf("from the beginning: %+v, %v", page, err)
 	}
-	if page, err := log.ReadPage(ctx, ids[6]); err != nil || len(page.Records) != 3 {
+	if page, err := runtime.ReadPage(ctx, log, ids[6]); err != nil || len(page.Records) != 3 {
 		t.Errorf("behind the newest trimmed record: %+v, %v", page, err)
 	}
 }
@@ -170,7 +170,7 @@ func TestFollowNamesAGapOfASlowReceiver(t *testing.T) {
 		case err != nil:
 			t.Fatal(err)
 		case last.IsZero():
-			if _, err := log.AppendBatch(ctx, make([][]evtlog.Field, 10_000)); err != nil {
+			if _, err := log.AppendBatch(ctx, make([][]evtlog.Field, 10_000)...); err != nil {
 				t.Fatal(err)
 			}
 			kept = appendN(t, log, 3)
@@ -195,7 +195,7 @@ func TestFollowEnds(t *testing.T) {
 	ctx, cancel := context.WithCancel(bounded(t))
 	defer cancel()
 	pages := 0
-	for page, err := range rt.Stream("q/s").FollowPages(ctx, evtid.ID{}) {
+	for page, err := range runtime.FollowPages(ctx, rt.Stream("q/s"), evtid.ID{}) {
 		if pages++; err != nil || !page.UpToDate || len(page.Records) > 0 {
 			t.Errorf("an empty stream yields %+v, %v", page, err)
 		}

@@ -36,7 +36,7 @@ func (g *Group) path() string { return string(g.stream.name) + "/" + g.name }
 
 // consumers returns the members in this runtime.
 func (g *Group) consumers() []*Consumer {
-	return slices.DeleteFunc(g.stream.rt.Consumers(), func(c *Consumer) bool { return c.group.name != g.name || c.group.stream.shared != g.stream.shared })
+	return slices.DeleteFunc(g.stream.rt.Consumers(), func(c *Consumer) bool { return c.group.name != g.name || c.group.stream != g.stream })
 }
 
 // Member is a member of a group as Redis knows it: its Name, the number of its Pending records,

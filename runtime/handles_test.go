@@ -108,7 +108,7 @@ func TestCloseArchivesAndTheStreamOpensAgain(t *testing.T) {
 		}
 	}
 	s := evtlogtest.Open(t, rt, cfg)
-	if w, err := s.Watermark(ctx); w != id || old.Close(ctx) != nil || rt.Stream(sq) != s {
+	if w, err := s.Admin().Watermark(ctx); w != id || old.Close(ctx) != nil || rt.Stream(sq) != s {
 		t.Errorf("the watermark is %s, %v; or a second Close has hit the new handle", w, err)
 	}
 	_, appendErr := old.Append(ctx)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/internal/bucket"
 	"github.com/evtlog/evtlog/internal/upkeep"
 )
@@ -19,9 +20,9 @@ type BucketUsage = bucket.Usage
 
 // Bucket returns the size and the range of the stream in the bucket of its archive, as of at most
 // one upload ago. Without a bucket it returns the zero value. Location is set also with an error.
-func (s *Stream) Bucket(ctx context.Context) (BucketUsage, error) {
-	if b, ok := s.archive.(bucket.Archive); ok {
-		return b.Usage(ctx, s.name)
+func (a Admin) Bucket(ctx context.Context) (BucketUsage, error) {
+	if b, ok := a.stream.archive.(bucket.Archive); ok {
+		return b.Usage(ctx, a.stream.name)
 	}
 	return BucketUsage{}, nil
 }
@@ -39,11 +40,8 @@ func (s *Stream) Bucket(ctx context.Context) (BucketUsage, error) {
 //
 // After any error, call it again. docs/history.md lists where erased bytes can remain.
 func (s *Stream) Erase(ctx context.Context, keys ...string) (erased int, err error) {
-	if s.keyed && len(keys) == 0 {
-		return 0, bad("Key", s.key, "Erase does not use the key of the handle; pass the key as its argument")
-	}
 	for _, key := range keys {
-		if !validKey(key) {
+		if evtlog.CheckKey(key) != nil {
 			return 0, bad("key", key, keyRule)
 		}
 	}
@@ -83,9 +81,6 @@ func (s *Stream) archiveNow(ctx context.Context) error {
 // of them is archiving, or if the stream was opened without its archive. Open it with its bucket
 // too: Delete notices that the bucket is missing only if records have left the archive for it.
 func (s *Stream) Delete(ctx context.Context) error {
-	if err := s.whole("Delete"); err != nil {
-		return err
-	}
 	defer s.rt.copies.Invalidate()
 	err := s.Close(ctx)
 	if err == nil {
@@ -104,7 +99,8 @@ func (s *Stream) Delete(ctx context.Context) error {
 // and so ends too early. Until then nothing is archived or trimmed. It copies the missing records
 // and dead letters that Redis still has. It stores the range of the others as a gap, which reads
 // then name with an [*evtlog.GapError]. That cannot be undone. It is safe to repeat.
-func (s *Stream) Reconcile(ctx context.Context) error {
+func (a Admin) Reconcile(ctx context.Context) error {
+	s := a.stream
 	if s.archive == nil {
 		return bad("Archive", "nil", "open the stream with the restored archive")
 	}

@@ -173,7 +173,7 @@ func (g guardLog) erased(ctx context.Context, id evtid.ID) bool {
 // missing reports whether the log lacks a record that has not expired.
 func (g guardLog) missing(ctx context.Context, id evtid.ID) (bool, error) {
 	s := g.stream
-	found, err := s.first(ctx, evtlog.Window{After: id.Prev(), To: id})
+	found, err := s.first(ctx, g.key, evtlog.Window{After: id.Prev(), To: id})
 	if floor.Gap(err) == nil {
 		return found.IsZero(), err
 	}

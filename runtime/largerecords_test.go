@@ -16,7 +16,7 @@ import (
 // appendSized appends n records with a value of size bytes, and returns their ids.
 func appendSized(t *testing.T, log *Stream, n, size int) (ids []evtid.ID) {
 	t.Helper()
-	receipts, err := log.AppendBatch(t.Context(), slices.Repeat([][]evtlog.Field{{evtlog.F("v", strings.Repeat("x", size))}}, n))
+	receipts, err := log.AppendBatch(t.Context(), slices.Repeat([][]evtlog.Field{{evtlog.F("v", strings.Repeat("x", size))}}, n)...)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -56,7 +56,7 @@ func TestPageOfLargeRecordsFetchesLittle(t *testing.T) {
 			srv.Do("XADD", log.name.Key(), archivetest.ID(n+1).Entry(), "v", value)
 		}
 		before := sentBytes(srv)
-		page, err := log.ReadPage(t.Context(), evtid.ID{})
+		page, err := ReadPage(t.Context(), log, evtid.ID{})
 		if sent := sentBytes(srv) - before; err != nil || len(page.Records) != small+2 || page.UpToDate || sent > limit {
 			t.Errorf("after %d small records: redis sent %d bytes for a page of %d: %v", small, sent, len(page.Records), err)
 		}
@@ -73,7 +73,7 @@ func TestMixedSizesAreReadAndTrimmedCompletely(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			_, _, log := withStream(t, s)
 			var want, followed []evtid.ID
-			for page, err := range log.FollowPages(t.Context(), evtid.ID{}) {
+			for page, err := range FollowPages(t.Context(), log, evtid.ID{}) {
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -99,7 +99,7 @@ func TestMixedSizesAreReadAndTrimmedCompletely(t *testing.T) {
 			if err := log.Sweep(t.Context()); err != nil {
 				t.Fatal(err)
 			}
-			if info, err := log.Info(t.Context()); err != nil || s.Archive != nil && info.Length != 8 {
+			if info, err := log.Admin().Info(t.Context()); err != nil || s.Archive != nil && info.Length != 8 {
 				t.Errorf("%d records are live: %v", info.Length, err)
 			}
 		})

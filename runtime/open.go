@@ -54,13 +54,13 @@ func (rt *Runtime) Open(ctx context.Context, cfg StreamConfig) (*Stream, error) 
 // newStream returns a handle without components, which ends with parent at the latest.
 func (rt *Runtime) newStream(parent context.Context, cfg StreamConfig, node *supervise.Component) *Stream {
 	redis := rt.client.Log(cfg.Name)
-	s := &Stream{shared: &shared{
+	s := &Stream{
 		rt: rt, cfg: cfg, node: node, name: cfg.Name, redis: redis, archive: cfg.Archive,
 		reader: logreader.New(cfg.Name, redis, cfg.Archive), live: rt.live,
 		losses:  lossdetector.New(cfg.Name, redis, cfg.Archive, rt.cfg.Observer),
 		started: map[string]bool{}, starting: make(chan struct{}, 1),
 		restores: keyRestores{running: make(chan struct{}, 1)},
-	}}
+	}
 	s.ended, s.end = context.WithCancel(parent)
 	s.dead = sync.OnceValue(s.newDeadStream)
 	if cfg.Archive != nil {
@@ -231,8 +231,8 @@ func abort(ctx context.Context, components ...*supervise.Component) (err error) 
 // accepted appends, archives the rest, and ends the followers. Records and groups stay, and the
 // stream can be opened again. Close may be called twice. It does nothing for a dead stream.
 func (s *Stream) Close(ctx context.Context) error {
-	if err := s.whole("Close"); err != nil || s.prefix != "" {
-		return err
+	if s.prefix != "" {
+		return nil
 	}
 	err := errors.Join(s.node.Stop(ctx), s.rt.archiveRequests.leave(ctx, s))
 	s.end()

@@ -15,6 +15,7 @@ import (
 	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
+	"github.com/evtlog/evtlog/notice"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -74,7 +75,7 @@ func TestAProgramIsRestartedAfterAnErrorAPanicAndGoexit(t *testing.T) {
 		return untilStop(ctx)
 	})
 	wait.Receive(t, "the sixth call", running)
-	if c := program(rt, "relay"); c.State != evtlog.Ready || c.Restarts != 5 {
+	if c := program(rt, "relay"); c.State != notice.Ready || c.Restarts != 5 {
 		t.Errorf("the program is %+v", c)
 	}
 	if i := slices.IndexFunc(contexts, func(ctx context.Context) bool { return ctx.Err() == nil }); i != 5 {
@@ -89,7 +90,7 @@ func TestAProgramIsDegradedDuringItsPauseAndStopDoesNotWaitForThat(t *testing.T)
 	t.Parallel()
 	rt := startForPrograms(t, runtime.Supervision{Min: 100_000 * time.Hour})
 	mustGo(t, rt, "relay", func(context.Context) error { return io.EOF })
-	wait.For(t, "the pause", func() bool { return program(rt, "relay").State == evtlog.Degraded })
+	wait.For(t, "the pause", func() bool { return program(rt, "relay").State == notice.Degraded })
 	if c := program(rt, "relay"); !errors.Is(c.Err, io.EOF) || rt.Health().OK() {
 		t.Errorf("the program is %+v", c)
 	}
@@ -102,8 +103,8 @@ func TestAProgramThatAlwaysPanicsIsFailedAndTheRestContinues(t *testing.T) {
 	t.Parallel()
 	rt := startForPrograms(t, restartAtOnce)
 	mustGo(t, rt, "bug", func(context.Context) error { panic("a bug") })
-	wait.For(t, "the failure", func() bool { return rt.Health().State == evtlog.Failed })
-	if c := program(rt, "bug"); c.State != evtlog.Failed || c.Restarts != 2 || !strings.Contains(c.Err.Error(), "a bug") {
+	wait.For(t, "the failure", func() bool { return rt.Health().State == notice.Failed })
+	if c := program(rt, "bug"); c.State != notice.Failed || c.Restarts != 2 || !strings.Contains(c.Err.Error(), "a bug") {
 		t.Errorf("the program is %+v", c)
 	}
 	if _, err := rt.Stream("q/s").Append(bounded(t), evtlog.F("n", "1")); err != nil {
@@ -126,7 +127,7 @@ func TestAProgramThatIsDoneFreesItsNameAndNeverShowsAsStopped(t *testing.T) {
 			context.AfterFunc(ctx, func() { close(ended) })
 			return nil
 		})
-		if c := program(rt, "once"); c.Path != "" && c.State != evtlog.Ready {
+		if c := program(rt, "once"); c.Path != "" && c.State != notice.Ready {
 			t.Errorf("the program is %+v", c)
 		}
 		wait.Receive(t, "the end of the context", ended)
@@ -204,6 +205,6 @@ func TestStopNamesAProgramThatIgnoresItsContext(t *testing.T) {
 		t.Errorf("stop: %v", err)
 	}
 	wait.For(t, "the other components to stop", func() bool {
-		return !slices.ContainsFunc(rt.Health().Components, func(c runtime.Component) bool { return c.State != evtlog.Stopped })
+		return !slices.ContainsFunc(rt.Health().Components, func(c runtime.Component) bool { return c.State != notice.Stopped })
 	})
 }

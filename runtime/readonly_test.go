@@ -49,7 +49,7 @@ func TestReadOnlyStream(t *testing.T) {
 	}
 	before := srv.Do("XINFO", "STREAM", "emq:{q}:stream:s")
 	_, errAppend := log.Append(ctx)
-	_, errBatch := log.AppendBatch(ctx, [][]evtlog.Field{{}})
+	_, errBatch := log.AppendBatch(ctx, [][]evtlog.Field{{}}...)
 	_, errAnnounce := log.Announce(ctx, "e")
 	for what, err := range map[string]error{
 		"Append": errAppend, "AppendBatch": errBatch, "Announce": errAnnounce,
@@ -62,13 +62,13 @@ func TestReadOnlyStream(t *testing.T) {
 	if after := srv.Do("XINFO", "STREAM", "emq:{q}:stream:s"); after != before {
 		t.Errorf("the stream was %s and is %s", before, after)
 	}
-	if w, err := log.Watermark(ctx); err != nil || w != ids[19] {
+	if w, err := log.Admin().Watermark(ctx); err != nil || w != ids[19] {
 		t.Errorf("watermark %s, %v", w, err)
 	}
-	if s := log.Stats(); s != (publisher.Stats{}) {
+	if s := log.Admin().Stats(); s != (publisher.Stats{}) {
 		t.Errorf("it counts %+v", s)
 	}
-	if lags, err := reader.Stream(sq).Lags(ctx); err != nil || len(lags) != 0 {
+	if lags, err := reader.Stream(sq).Admin().Lags(ctx); err != nil || len(lags) != 0 {
 		t.Errorf("lag %+v, %v", lags, err)
 	}
 	if !reader.Health().OK() {
@@ -111,10 +111,10 @@ func TestStoppedIsSaid(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, errAppend := log.Append(ctx)
-	_, errBatch := log.AppendBatch(ctx, [][]evtlog.Field{{}})
+	_, errBatch := log.AppendBatch(ctx, [][]evtlog.Field{{}}...)
 	_, errAnnounce := log.Announce(ctx, "e")
-	_, errInfo := log.Info(ctx)
-	_, errLag := rt.Stream(sq).Lags(ctx)
+	_, errInfo := log.Admin().Info(ctx)
+	_, errLag := rt.Stream(sq).Admin().Lags(ctx)
 	_, errSeek := rt.Stream(sq).Group("g").PlanSeek(ctx, evtid.ID{})
 	_, errSubscribe := rt.Subscribe(ctx, "q")
 	_, errPublish := rt.Publish(ctx, "q", evtlog.Announcement{Event: "e", Job: job})

@@ -201,11 +201,11 @@ func TestDrainAndStop(t *testing.T) {
 	if err := feedLog.Sweep(ctx); err != nil {
 		t.Fatal(err)
 	}
-	info, err := feedLog.Info(ctx)
+	info, err := feedLog.Admin().Info(ctx)
 	if err != nil {
 		t.Fatal(err)
 	}
-	w, err := feedLog.Watermark(ctx)
+	w, err := feedLog.Admin().Watermark(ctx)
 	if err != nil || info.Length != 5 || w != info.Last {
 		t.Errorf("after a sweep %d records are live and the archive reaches %s of %s (%v)", info.Length, w, info.Last, err)
 	}
@@ -337,7 +337,7 @@ func TestNoAppendTakesASecondEventOrKey(t *testing.T) {
 		errs := map[string]error{}
 		_, errs["Append"] = log.Append(ctx, fields...)
 		_, errs["Append to a key"] = log.Key("ada").Append(ctx, fields...)
-		_, errs["AppendBatch"] = log.AppendBatch(ctx, [][]evtlog.Field{nil, fields})
+		_, errs["AppendBatch"] = log.AppendBatch(ctx, nil, fields)
 		_, _, errs["AppendAtomic"] = log.AppendAtomic(ctx, evtlog.Guard{}, nil, fields)
 		_, errs["Announce"] = log.Announce(ctx, "paid", fields...)
 		for method, err := range errs {
@@ -346,7 +346,7 @@ func TestNoAppendTakesASecondEventOrKey(t *testing.T) {
 			}
 		}
 	}
-	if info, err := log.Info(ctx); err != nil || info.Length != 0 {
+	if info, err := log.Admin().Info(ctx); err != nil || info.Length != 0 {
 		t.Errorf("%d records were written, %v", info.Length, err)
 	}
 }

@@ -99,7 +99,7 @@ func TestPauseSeekResume(t *testing.T) {
 	if s := rt.Consumers()[0].Stats(); !s.Paused || l.count() != 20 {
 		t.Errorf("it resumed what was paused before: %+v", s)
 	}
-	lags, err := rt.Stream(sq).Lags(ctx)
+	lags, err := rt.Stream(sq).Admin().Lags(ctx)
 	if err != nil || len(lags) != 1 || !lags[0].Exact || lags[0].Entries != 16 || lags[0].Oldest != ids[4] {
 		t.Errorf("lag = %+v, %v; want 16 from %v", lags, err, ids[4])
 	}
@@ -117,7 +117,7 @@ func TestPauseSeekResume(t *testing.T) {
 		}
 	}
 	wait.For(t, "it is ready again", func() bool { return rt.Health().OK() })
-	if lags, err = rt.Stream(sq).Lags(ctx); err != nil || !lags[0].Exact || lags[0].Entries > 16 {
+	if lags, err = rt.Stream(sq).Admin().Lags(ctx); err != nil || !lags[0].Exact || lags[0].Entries > 16 {
 		t.Errorf("lag = %+v, %v", lags, err)
 	}
 }

@@ -1,7 +1,6 @@
 package runtime
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -27,14 +26,6 @@ import (
 // concurrent use. After [Stream.Close], appends and Follow return [evtlog.ErrStopped]; reads work
 // until the runtime stops.
 type Stream struct {
-	*shared
-	// key is the argument of [Stream.Key], if keyed is true.
-	key   string
-	keyed bool
-}
-
-// shared is the state of an open stream, for its handle and those of its keys.
-type shared struct {
 	rt      *Runtime
 	cfg     StreamConfig
 	name    evtlog.StreamName
@@ -76,8 +67,8 @@ func (s *Stream) writable(what string) error {
 // Name returns the stream's name.
 func (s *Stream) Name() evtlog.StreamName { return s.name }
 
-// Append appends one record and returns its id, the receipt. The fields keep
-// their order. None may be called "id", and at most one "data" or "key": see [evtlog.CheckFields].
+// Append appends one record and returns its id, the receipt. Pass a record of [evtlog.Marshal] as
+// record... The fields keep their order. None may be called "id", and at most one "data" or "key": see [evtlog.CheckFields].
 //
 // A nil error means committed: Redis has the record, and with [Commit] the archive has it, too.
 // So does an [*evtlog.NotReplicatedError], which
@@ -92,8 +83,7 @@ func (s *Stream) Name() evtlog.StreamName { return s.name }
 // wait for room as may. Slow down, or append several records with one
 // [Stream.AppendBatch].
 func (s *Stream) Append(ctx context.Context, fields ...evtlog.Field) (evtid.ID, error) {
-	fields, err := s.withKey(fields)
-	if err := cmp.Or(s.writable("append"), err); err != nil {
+	if err := s.writable("append"); err != nil {
 		return evtid.ID{}, err
 	}
 	id, err := s.writer.Append(ctx, fields...)
@@ -105,12 +95,11 @@ func (s *Stream) Append(ctx context.Context, fields ...evtlog.Field) (evtid.ID, 
 // the error is non-nil when any of them was not committed. A record that [Stream.Append]
 // would reject, and a batch of more than 64 MiB ([*evtlog.TooLargeError]), reject
 // the whole of it before anything is sent: there are no receipts then.
-func (s *Stream) AppendBatch(ctx context.Context, records [][]evtlog.Field) ([]evtlog.Receipt, error) {
-	records, err := s.allWithKey(records)
-	if err := cmp.Or(s.writable("append"), err); err != nil {
+func (s *Stream) AppendBatch(ctx context.Context, records ...[]evtlog.Field) ([]evtlog.Receipt, error) {
+	if err := s.writable("append"); err != nil {
 		return nil, err
 	}
-	receipts, err := s.writer.AppendBatch(ctx, records)
+	receipts, err := s.writer.AppendBatch(ctx, records...)
 	return receipts, s.confirmBatch(ctx, receipts, err)
 }
 
@@ -120,8 +109,7 @@ func (s *Stream) AppendBatch(ctx context.Context, records [][]evtlog.Field) ([]e
 // miss it. The field job, if there is one, is the branded id of the object that the event is
 // about. Without it, the record's own id is used. Errors are those of [Stream.Append].
 func (s *Stream) Announce(ctx context.Context, event string, fields ...evtlog.Field) (evtid.ID, error) {
-	fields, err := s.withKey(fields)
-	if err := cmp.Or(s.writable("announce"), err); err != nil {
+	if err := s.writable("announce"); err != nil {
 		return evtid.ID{}, err
 	}
 	id, err := s.writer.Announce(ctx, event, fields...)
@@ -146,10 +134,6 @@ func (s *Stream) Resolve(ctx context.Context, id evtid.ID) error {
 // Read returns the records of w, from the archive and the live stream as one.
 // It implements [evtlog.Reader].
 func (s *Stream) Read(ctx context.Context, w evtlog.Window) iter.Seq2[evtlog.Record, error] {
-	w, err := s.narrow(w)
-	if err != nil {
-		return func(yield func(evtlog.Record, error) bool) { yield(evtlog.Record{}, err) }
-	}
 	return s.reader.Read(ctx, w)
 }
 
@@ -165,56 +149,3 @@ func (s *Stream) Sweep(ctx context.Context) error {
 	}
 	return s.positions.Store(ctx)
 }
-
-// Watermark returns the id of the newest archived record, or the zero ID if nothing was
-// archived or the stream has no archive.
-func (s *Stream) Watermark(ctx context.Context) (w evtid.ID, err error) {
-	if s.archive != nil {
-		w, err = s.archive.Watermark(ctx, s.name)
-	}
-	return w, err
-}
-
-// StreamInfo describes the part of a stream that is in Redis.
-type StreamInfo struct {
-	// Exists is false if Redis has no such stream.
-	Exists bool
-	// Length counts the records in Redis, Groups the consumer groups.
-	Length, Groups int64
-	// EntriesAdded also counts the removed records.
-	EntriesAdded int64
-	// First and Newest are the oldest and the newest record in Redis, zero if none exists. Last is
-	// the newest id that was ever appended.
-	First, Newest, Last evtlog.ID
-	// Archived is the watermark as published in Redis, zero if no process archives the stream.
-	Archived evtlog.ID
-}
-
-// Info describes the stream in Redis. It does not use the archive.
-func (s *Stream) Info(ctx context.Context) (StreamInfo, error) {
-	i, err := s.redis.Info(ctx)
-	if err != nil {
-		return StreamInfo{}, err
-	}
-	archived, err := s.redis.PublishedWatermark(ctx)
-	return StreamInfo{
-		Exists: i.Exists, Length: i.Length, Groups: i.Groups, EntriesAdded: i.EntriesAdded,
-		First: i.First, Newest: i.Newest, Last: i.Last, Archived: archived,
-	}, err
-}
-
-// Stats returns the writer's counters, all zero for a ReadOnly stream.
-func (s *Stream) Stats() publisher.Stats {
-	if s.cfg.ReadOnly {
-		return publisher.Stats{}
-	}
-	return s.writer.Stats()
-}
-
-// Archive returns [StreamConfig.Archive], which is nil if the stream has none. Its reads return the
-// records as they are stored, with the fields of [evtlog.ReservedPrefix].
-func (s *Stream) Archive() archive.Archive { return s.archive }
-
-// MemoryUsage returns Redis's estimate of the bytes that the stream and its groups take there. It
-// fails if the stream does not exist, or if the user may not call MEMORY USAGE.
-func (s *Stream) MemoryUsage(ctx context.Context) (int64, error) { return s.redis.MemoryUsage(ctx) }

@@ -31,7 +31,7 @@ func TestAppendBatchAllocations(t *testing.T) {
 		records[i] = benchFields()
 	}
 	got := testing.AllocsPerRun(100, func() {
-		if _, err := p.AppendBatch(t.Context(), records); err != nil {
+		if _, err := p.AppendBatch(t.Context(), records...); err != nil {
 			t.Error(err)
 		}
 	})

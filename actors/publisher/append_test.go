@@ -72,7 +72,7 @@ func TestAppendBatchIsContiguous(t *testing.T) {
 				for i := range records {
 					records[i] = []evtlog.Field{evtlog.F("k", fmt.Sprintf("%d.%d", c, round)), evtlog.F("i", fmt.Sprint(i))}
 				}
-				receipts, err := b.AppendBatch(ctx, records)
+				receipts, err := b.AppendBatch(ctx, records...)
 				if err != nil || len(receipts) != size {
 					t.Errorf("%d receipts, %v", len(receipts), err)
 					return
@@ -108,10 +108,13 @@ func TestBadRecordsAreRejectedBeforeTheWire(t *testing.T) {
 		}
 	}
 	for name, try := range map[string]func() error{
-		"reserved name":       func() error { _, err := b.Append(ctx, evtlog.F("id", "x")); return err },
-		"too large":           func() error { _, err := b.Append(ctx, big); return err },
-		"reserved in a batch": func() error { _, err := b.AppendBatch(ctx, [][]evtlog.Field{nil, {evtlog.F("id", "x")}}); return err },
-		"too large a batch":   func() error { _, err := b.AppendBatch(ctx, make([][]evtlog.Field, 4000)); return err },
+		"reserved name": func() error { _, err := b.Append(ctx, evtlog.F("id", "x")); return err },
+		"too large":     func() error { _, err := b.Append(ctx, big); return err },
+		"reserved in a batch": func() error {
+			_, err := b.AppendBatch(ctx, [][]evtlog.Field{nil, {evtlog.F("id", "x")}}...)
+			return err
+		},
+		"too large a batch": func() error { _, err := b.AppendBatch(ctx, make([][]evtlog.Field, 4000)...); return err },
 		"too large announced": func() error {
 			_, err := b.Announce(ctx, "scored", evtlog.F("job", job), evtlog.F("k", string(make([]byte, evtlog.DefaultMaxRecordBytes-20))))
 			return err
@@ -135,7 +138,7 @@ func TestBadRecordsAreRejectedBeforeTheWire(t *testing.T) {
 	if _, err := b.Append(ended, evtlog.F("k", "v")); !errors.Is(err, evtlog.ErrOverloaded) || !errors.Is(err, context.Canceled) {
 		t.Errorf("a caller whose context has ended: %v", err)
 	}
-	if receipts, err := b.AppendBatch(ctx, nil); receipts != nil || err != nil {
+	if receipts, err := b.AppendBatch(ctx); receipts != nil || err != nil {
 		t.Errorf("an empty batch: %v, %v", receipts, err)
 	}
 	if last, err := b.log.Last(ctx); err != nil || !last.IsZero() {

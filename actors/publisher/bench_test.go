@@ -67,7 +67,7 @@ func BenchmarkAppendBatch(b *testing.B) {
 	b.ReportAllocs()
 	b.ResetTimer()
 	for range b.N {
-		if _, err := p.AppendBatch(ctx, records); err != nil {
+		if _, err := p.AppendBatch(ctx, records...); err != nil {
 			b.Fatal(err)
 		}
 	}

@@ -204,7 +204,7 @@ func TestRecordsBehindARejectedOne(t *testing.T) {
 	server := redistest.Start(t)
 	b := running(t, server, publisher.Config{})
 	server.Do("SET", feedStream(t).Key(), "not a stream")
-	receipts, err := b.AppendBatch(wait.Context(t), [][]evtlog.Field{{evtlog.F("k", "1")}, {evtlog.F("k", "2")}})
+	receipts, err := b.AppendBatch(wait.Context(t), [][]evtlog.Field{{evtlog.F("k", "1")}, {evtlog.F("k", "2")}}...)
 	if !errors.Is(err, evtlog.ErrWrongType) || !strings.Contains(err.Error(), "2 of 2") {
 		t.Errorf("batch on a string: %v", err)
 	}
@@ -303,7 +303,7 @@ func TestLeavingWhileTheServerIsStalled(t *testing.T) {
 	for i := range calls {
 		wg.Go(func() { _, errs[i] = b.Append(ctx, fields...) })
 	}
-	wg.Go(func() { copy(errs[calls:], receipts2errors(b.AppendBatch(ctx, [][]evtlog.Field{fields, fields}))) })
+	wg.Go(func() { copy(errs[calls:], receipts2errors(b.AppendBatch(ctx, fields, fields))) })
 	wait.For(t, "some are sent, and the others queued", func() bool {
 		s := b.Stats()
 		return s.Flushes > 0 && s.QueuedBytes == len(errs)*(evtlog.Size(fields)+publisher.PerRecord+publisher.PerField)

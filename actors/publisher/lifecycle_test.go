@@ -310,7 +310,7 @@ func TestReplicas(t *testing.T) {
 		_, err := b.Append(wait.Context(t), evtlog.F("k", "2"))
 		return err == nil
 	})
-	receipts, err := b.AppendBatch(wait.Context(t), [][]evtlog.Field{{evtlog.F("k", "3")}, {evtlog.F("k", "4")}})
+	receipts, err := b.AppendBatch(wait.Context(t), [][]evtlog.Field{{evtlog.F("k", "3")}, {evtlog.F("k", "4")}}...)
 	if err != nil || len(receipts) != 2 {
 		t.Errorf("batch with a replica: %v, %v", receipts, err)
 	}

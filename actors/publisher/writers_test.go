@@ -67,7 +67,7 @@ func TestSeveralWriters(t *testing.T) {
 				for i := range records {
 					records[i] = []evtlog.Field{evtlog.F("caller", caller), evtlog.F("n", fmt.Sprint(n+i))}
 				}
-				receipts, err := b.AppendBatch(wait.Context(t), records)
+				receipts, err := b.AppendBatch(wait.Context(t), records...)
 				if err != nil {
 					t.Errorf("%s: batch at %d: %v", caller, n, err)
 				}
@@ -154,7 +154,7 @@ func TestARecordThatTheServerDoesNotTake(t *testing.T) {
 	server := redistest.Start(t, "--client-query-buffer-limit", "1mb")
 	b := running(t, server, publisher.Config{})
 	big := evtlog.F("k", strings.Repeat("x", evtlog.DefaultMaxRecordBytes-1))
-	receipts, err := b.AppendBatch(wait.Context(t), [][]evtlog.Field{{evtlog.F("k", "1")}, {big}, {evtlog.F("k", "3")}})
+	receipts, err := b.AppendBatch(wait.Context(t), [][]evtlog.Field{{evtlog.F("k", "1")}, {big}, {evtlog.F("k", "3")}}...)
 	if len(receipts) != 3 || receipts[0].Err != nil || receipts[2].Err != nil {
 		t.Fatalf("%+v, %v", receipts, err)
 	}

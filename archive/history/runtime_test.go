@@ -66,7 +66,11 @@ func (s *system) window(after, to evtid.ID) {
 	s.t.Helper()
 	for _, r := range []archive.Range{{}, {Reverse: true}, {Key: "k3"}, {Key: "k4", Reverse: true}} {
 		r.After, r.To = after, to
-		got, err := all(s.orders.Read(s.ctx, evtlog.Window{After: after, To: to, Key: r.Key, Reverse: r.Reverse}))
+		var log runtime.Log = s.orders
+		if r.Key != "" {
+			log = s.orders.Key(r.Key)
+		}
+		got, err := all(log.Read(s.ctx, evtlog.Window{After: after, To: to, Reverse: r.Reverse}))
 		s.compare(r, got, err)
 	}
 }
@@ -204,10 +208,10 @@ func TestExpire(t *testing.T) {
 			wait.For(t, "the expiry", func() bool { return must(s.Floor(s.ctx, stream+".dead")).Deleted == id(2) })
 			s.window(evtid.ID{}, evtid.ID{})
 			s.compare(archive.Range{}, s.consume("new"), nil)
-			if _, err := all(s.orders.Read(s.ctx, evtlog.Window{After: id(1)})); !errors.Is(err, evtlog.ErrGap) || must(s.orders.Info(s.ctx)).Length != 5 {
-				t.Fatalf("a read from an expired record: %v; %+v", err, must(s.orders.Info(s.ctx)))
+			if _, err := all(s.orders.Read(s.ctx, evtlog.Window{After: id(1)})); !errors.Is(err, evtlog.ErrGap) || must(s.orders.Admin().Info(s.ctx)).Length != 5 {
+				t.Fatalf("a read from an expired record: %v; %+v", err, must(s.orders.Admin().Info(s.ctx)))
 			}
-			if u := must(s.orders.Bucket(s.ctx)); name != "without" && u.Oldest != s.want[0].ID {
+			if u := must(s.orders.Admin().Bucket(s.ctx)); name != "without" && u.Oldest != s.want[0].ID {
 				t.Fatalf("the bucket has %+v", u)
 			}
 		})
@@ -380,7 +384,7 @@ func TestRestoreWhileRedisSurvives(t *testing.T) {
 			s.degraded("archiver", "evtlog restore")
 			for range 2 {
 				must(s.Restore(s.ctx, stream))
-				check(s.orders.Reconcile(s.ctx))
+				check(s.orders.Admin().Reconcile(s.ctx))
 			}
 			s.append(40)
 			check(errors.Join(s.orders.Sweep(s.ctx), s.move(evtid.Max)))

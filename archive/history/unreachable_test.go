@@ -105,9 +105,13 @@ func (s *system) unreachableInGo(key string, before evtid.ID) {
 			s.t.Errorf("%s: %v; want ErrUnreachable", what, err)
 		}
 	}
-	for _, w := range []evtlog.Window{{}, {After: before}, {Reverse: true}, {Key: key}, {Key: key, Reverse: true}} {
+	for _, w := range []evtlog.Window{{}, {After: before}, {Reverse: true}} {
 		_, err := all(s.orders.Read(s.ctx, w))
 		want(fmt.Sprintf("Read %+v", w), err)
+	}
+	for _, w := range []evtlog.Window{{}, {Reverse: true}} {
+		_, err := all(s.orders.Key(key).Read(s.ctx, w))
+		want(fmt.Sprintf("Read of a key %+v", w), err)
 	}
 	_, err := s.orders.Key(key).Last(s.ctx)
 	want("Last", err)

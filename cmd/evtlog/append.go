@@ -51,7 +51,7 @@ func (a *app) appendCommand() *cobra.Command {
 				return a.appendLines(cmd.Context(), a.server.Stream(names.stream, ""), parse, timeout)
 			}
 			return a.withWriter(cmd.Context(), names.stream, func(s *runtime.Stream) error {
-				return a.appendLines(cmd.Context(), s, parse, timeout)
+				return a.appendLines(cmd.Context(), directly(s, ""), parse, timeout)
 			})
 		},
 	}
@@ -98,7 +98,7 @@ func (a *app) appendOnce(ctx context.Context, log eventLog, batch []inputLine, t
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	receipts, err := log.AppendBatch(ctx, records)
+	receipts, err := log.AppendBatch(ctx, records...)
 	for i, r := range receipts {
 		if r.Err != nil {
 			return &lineError{line: batch[i].number, err: r.Err, behind: kept(batch[i+1:], receipts[i+1:])}

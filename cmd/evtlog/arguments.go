@@ -85,7 +85,7 @@ func (a *app) existing(ctx context.Context, args []string) (names []string) {
 		})
 	case len(args) == 1:
 		_ = a.withStream(ctx, so.stream, &joinFlags{}, func(s *runtime.Stream) error {
-			lags, err := s.Lags(ctx)
+			lags, err := s.Admin().Lags(ctx)
 			names = each(lags, func(l runtime.Lag) string { return l.Group })
 			return err
 		})

@@ -92,7 +92,7 @@ func (f *deadFlags) selects(l runtime.DeadLetter) bool {
 func (f *deadFlags) with(ctx context.Context, a *app, all bool, do func(*runtime.Stream, []runtime.DeadLetter) error) error {
 	return a.withStream(ctx, f.names.stream, &f.join, func(s *runtime.Stream) error {
 		letters, err := f.read(ctx, s, all)
-		if s.Archive() == nil && errors.Is(err, evtlog.ErrUnreachable) {
+		if s.Admin().Archive() == nil && errors.Is(err, evtlog.ErrUnreachable) {
 			return errors.Join(do(s, letters), fmt.Errorf("older letters are in the archive only; give --nodes, or use the console, or stop the server and give --data or --archive: %w", err))
 		}
 		if err != nil {
@@ -106,7 +106,7 @@ func (f *deadFlags) with(ctx context.Context, a *app, all bool, do func(*runtime
 // an error, so that it does not pass for one without open letters.
 func (f *deadFlags) read(ctx context.Context, source *runtime.Stream, all bool) ([]runtime.DeadLetter, error) {
 	letters, unseen, matched := []runtime.DeadLetter{}, slices.Clone(f.ids), false
-	for l, err := range source.DeadLetters(ctx) {
+	for l, err := range source.Admin().DeadLetters(ctx) {
 		if err != nil {
 			return letters, err
 		}

@@ -117,7 +117,7 @@ func archivedLetters(t *testing.T, srv *redistest.Server) string {
 		t.Fatal(err)
 	}
 	record := []evtlog.Field{evtlog.F("key", "ada"), evtlog.F("v", strings.Repeat("x", 200_000))}
-	_, err = rt.Stream("q/s").AppendBatch(t.Context(), [][]evtlog.Field{record, record, record, record})
+	_, err = rt.Stream("q/s").AppendBatch(t.Context(), record, record, record, record)
 	if err := errors.Join(err, rt.Drain(t.Context()), rt.Stop(t.Context()), store.Close()); err != nil {
 		t.Fatal(err)
 	}
@@ -162,7 +162,7 @@ func TestDeadRetryWaitsOnceForManyLetters(t *testing.T) {
 	})
 	noError(t, err)
 	record := []evtlog.Field{evtlog.F("n", "1")}
-	_, err = rt.Stream("q/s").AppendBatch(t.Context(), [][]evtlog.Field{record, record, record})
+	_, err = rt.Stream("q/s").AppendBatch(t.Context(), record, record, record)
 	noError(t, errors.Join(err, rt.Drain(t.Context()), rt.Stop(t.Context())))
 
 	code, out, stderr := cli(t, "", "dead", "retry", "q/s", "--yes", "--redis", srv.URL())

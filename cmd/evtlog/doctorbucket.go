@@ -39,8 +39,8 @@ func checkHistory(ctx context.Context, s *runtime.Stream, arch archive.Archive) 
 	}
 	// In this order, so that an upload meanwhile looks like no fault.
 	f, floorErr := arch.Floor(ctx, s.Name())
-	u, bucketErr := s.Bucket(ctx)
-	w, err := s.Watermark(ctx)
+	u, bucketErr := s.Admin().Bucket(ctx)
+	w, err := s.Admin().Watermark(ctx)
 	if err := cmp.Or(floorErr, bucketErr, err); err != nil {
 		return nil, err
 	}

@@ -101,22 +101,31 @@ func (a *app) erase(ctx context.Context, s *runtime.Stream, join *joinFlags, key
 	return a.show(view, [][2]string{{"stream", string(view.Stream)}, {label, fmt.Sprintf("%d records and dead letters", view.Records)}})
 }
 
-// countKeys counts the records and dead letters of keys, also those beyond a stored gap.
-func countKeys(ctx context.Context, stream *runtime.Stream, keys []string) (n int, err error) {
+// countKeys counts the records and dead letters of keys.
+func countKeys(ctx context.Context, stream *runtime.Stream, keys []string) (total int, err error) {
 	for _, s := range []*runtime.Stream{stream, stream.Dead()} {
-		windows := each(keys, func(key string) evtlog.Window { return evtlog.Window{Key: key} })
-		for ; len(windows) > 0; windows = windows[1:] {
-			for _, err := range s.Read(ctx, windows[0]) {
-				switch gap := floor.Gap(err); {
-				case gap != nil:
-					windows = append(windows, evtlog.Window{Key: windows[0].Key, After: gap.To})
-				case err != nil:
-					return n, err
-				default:
-					n++
-				}
+		for _, key := range keys {
+			n, err := countAfter(ctx, s.Key(key), evtlog.ID{})
+			if err != nil {
+				return 0, err
 			}
+			total += n
 		}
+	}
+	return total, nil
+}
+
+// countAfter counts the records of a key after an id, also those beyond a stored gap.
+func countAfter(ctx context.Context, key *runtime.Key, after evtlog.ID) (n int, err error) {
+	for _, err := range key.Read(ctx, evtlog.Window{After: after}) {
+		if gap := floor.Gap(err); gap != nil {
+			rest, err := countAfter(ctx, key, gap.To)
+			return n + rest, err
+		}
+		if err != nil {
+			return 0, err
+		}
+		n++
 	}
 	return n, nil
 }

@@ -85,7 +85,7 @@ type lagView struct {
 
 // listGroups prints the groups of a stream, or the one called only.
 func (a *app) listGroups(ctx context.Context, s *runtime.Stream, only string) error {
-	lags, err := s.Lags(ctx)
+	lags, err := s.Admin().Lags(ctx)
 	if err == nil && len(lags) == 0 {
 		err = checkKnown(ctx, s)
 	}

@@ -14,7 +14,12 @@ import (
 // keyFlag adds --key.
 func keyFlag(cmd *cobra.Command, key *string, help string) {
 	cmd.Flags().StringVar(key, "key", "", help)
-	before(cmd, func() error { return named("key", *key, recordjson.CheckKey) })
+	before(cmd, func() error {
+		if err := evtlog.CheckKey(*key); err != nil && cmd.Flags().Changed("key") {
+			return usage(fmt.Errorf("--key: %w", err))
+		}
+		return nil
+	})
 }
 
 // withKey returns a parser that adds a key to each record: the given one, or the value at a path
@@ -46,9 +51,9 @@ func keyAt(r evtlog.Record, path string) (string, error) {
 	event, _ := r.Get(evtlog.DataField)
 	switch value := gjson.Get(event, path); value.Type {
 	case gjson.String:
-		return value.Str, recordjson.CheckKey(value.Str)
+		return value.Str, evtlog.CheckKey(value.Str)
 	case gjson.Number:
-		return value.Raw, recordjson.CheckKey(value.Raw)
+		return value.Raw, evtlog.CheckKey(value.Raw)
 	default:
 		return "", fmt.Errorf("--key-from: the event has no string or number at %s; correct the line or the path", path)
 	}

@@ -20,10 +20,10 @@ import (
 
 func (a *app) replayCommand() *cobra.Command {
 	var (
-		names    arguments
-		from, to string
-		join     joinFlags
-		w        evtlog.Window
+		names         arguments
+		from, to, key string
+		join          joinFlags
+		w             evtlog.Window
 	)
 	cmd := &cobra.Command{
 		Use:   "replay",
@@ -38,12 +38,12 @@ func (a *app) replayCommand() *cobra.Command {
 				return usage(err)
 			}
 			if a.server != nil {
-				return a.replay(cmd.Context(), a.server.Stream(names.stream, w.Key), w)
+				return a.replay(cmd.Context(), a.server.Stream(names.stream, key), w)
 			}
 			return a.withStream(cmd.Context(), names.stream, &join, func(s *runtime.Stream) error {
-				err := a.replay(cmd.Context(), s, w)
+				err := a.replay(cmd.Context(), directly(s, key), w)
 				missing := errors.Is(err, evtlog.ErrUnreachable) || errors.Is(err, evtlog.ErrGap)
-				if s.Archive() == nil && missing {
+				if s.Admin().Archive() == nil && missing {
 					return fmt.Errorf("%w; name an archive with --server, --data, --archive or --nodes, or begin later with --from", err)
 				}
 				return err
@@ -55,7 +55,7 @@ func (a *app) replayCommand() *cobra.Command {
 	cmd.Flags().StringVar(&to, "to", "", "last time or id (default: the newest record)")
 	cmd.Flags().IntVar(&w.Limit, "limit", 0, "largest number of records (0: all)")
 	cmd.Flags().BoolVar(&w.Reverse, "reverse", false, "newest first")
-	keyFlag(cmd, &w.Key, "only the records of this key")
+	keyFlag(cmd, &key, "only the records of this key")
 	join.addWithData(cmd, "join", datadir.Command)
 	a.serverFlag(cmd)
 	a.outputFlag(cmd, "jsonl", "id")
@@ -73,8 +73,8 @@ func (a *app) replay(ctx context.Context, s eventLog, w evtlog.Window) error {
 			return errors.Join(err, out.Flush())
 		}
 	}
-	if s, direct := s.(*runtime.Stream); direct && p.n == 0 { // a server rejects an unknown name
-		if err := checkKnown(ctx, s); err != nil {
+	if d, direct := s.(directLog); direct && p.n == 0 { // a server rejects an unknown name
+		if err := checkKnown(ctx, d.stream); err != nil {
 			return err
 		}
 	}
@@ -84,11 +84,11 @@ func (a *app) replay(ctx context.Context, s eventLog, w evtlog.Window) error {
 // checkKnown returns an error if the stream exists neither in Redis nor in the archive: its
 // name may be misspelt.
 func checkKnown(ctx context.Context, s *runtime.Stream) error {
-	info, err := s.Info(ctx)
+	info, err := s.Admin().Info(ctx)
 	if err != nil || info.Exists {
 		return err
 	}
-	if w, err := s.Watermark(ctx); err != nil || !w.IsZero() {
+	if w, err := s.Admin().Watermark(ctx); err != nil || !w.IsZero() {
 		return err
 	}
 	return absent(s.Name())

@@ -53,7 +53,7 @@ func (a *app) streamListCommand() *cobra.Command {
 func (a *app) loadStreams(ctx context.Context, queue string) ([]streamView, error) {
 	views := []streamView{}
 	add := func(s *runtime.Stream) error {
-		info, err := s.Info(ctx)
+		info, err := s.Admin().Info(ctx)
 		if info.Exists {
 			views = append(views, viewOfStream(s.Name(), info))
 		}
@@ -93,7 +93,7 @@ func (a *app) streamInfo(ctx context.Context, s *runtime.Stream, join *joinFlags
 	if err := join.restoreGroups(ctx, s); err != nil {
 		return err
 	}
-	info, infoErr := s.Info(ctx)
+	info, infoErr := s.Admin().Info(ctx)
 	all, err := join.streams(ctx)
 	if err := cmp.Or(infoErr, err, checkKnown(ctx, s)); err != nil {
 		return err
@@ -104,7 +104,7 @@ func (a *app) streamInfo(ctx context.Context, s *runtime.Stream, join *joinFlags
 		if floor := all[i].Floor; floor.Deleted.Less(floor.Dropped) {
 			inArchive += ", and older ones in the bucket"
 		}
-	} else if s.Archive() == nil && !info.Archived.IsZero() {
+	} else if s.Admin().Archive() == nil && !info.Archived.IsZero() {
 		inArchive = "unknown; give --archive or --nodes, or see the console"
 	}
 	return a.show(v, [][2]string{

@@ -24,10 +24,10 @@ type tiersView struct {
 
 // viewTiers returns an error if no tier knows the stream or its dead letters.
 func viewTiers(ctx context.Context, s *runtime.Stream) (tiersView, error) {
-	info, infoErr := s.Info(ctx)
-	dead, deadErr := s.Dead().Info(ctx)
-	w, archiveErr := s.Watermark(ctx)
-	stored, err := s.Bucket(ctx)
+	info, infoErr := s.Admin().Info(ctx)
+	dead, deadErr := s.Dead().Admin().Info(ctx)
+	w, archiveErr := s.Admin().Watermark(ctx)
+	stored, err := s.Admin().Bucket(ctx)
 	if err = cmp.Or(infoErr, deadErr, archiveErr, err); err == nil && !info.Exists && !dead.Exists && w.IsZero() && stored.Objects == 0 {
 		err = absent(s.Name())
 	}

@@ -43,10 +43,7 @@ func (a *app) tailCommand() *cobra.Command {
 				return a.tail(cmd.Context(), s, evtid.Earlier(w.After, end))
 			}
 			return a.withStream(cmd.Context(), names.stream, &join, func(s *runtime.Stream) error {
-				if key != "" {
-					s = s.Key(key)
-				}
-				return a.tail(cmd.Context(), s, w.After)
+				return a.tail(cmd.Context(), directly(s, key), w.After)
 			})
 		},
 	}
@@ -68,7 +65,7 @@ func (a *app) tail(ctx context.Context, log eventLog, after evtid.ID) (err error
 	}
 	p := &recordPrinter{itemPrinter: itemPrinter{format: a.output, out: bufio.NewWriterSize(a.out, 64<<10)}, remote: a.server != nil}
 	for page, err := range log.FollowPages(ctx, after) {
-		if s, direct := log.(*runtime.Stream); direct && s.Archive() == nil && errors.Is(err, evtlog.ErrUnreachable) {
+		if d, direct := log.(directLog); direct && d.stream.Admin().Archive() == nil && errors.Is(err, evtlog.ErrUnreachable) {
 			return errors.Join(fmt.Errorf("%w; name it with --server, --archive or --nodes, or begin later with --from", err), p.flush(true))
 		}
 		if err != nil {

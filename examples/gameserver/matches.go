@@ -85,7 +85,7 @@ func (ms *matches) save(ctx context.Context, request, name string, m match, even
 		if err != nil {
 			return err
 		}
-		records = append(records, []evtlog.Field{data})
+		records = append(records, data)
 		m.apply(e)
 	}
 	guard := evtlog.Guard{IfLast: &m.last, IdempotencyKey: request}

@@ -106,16 +106,16 @@ func fillAndErase(ctx context.Context, rt *runtime.Runtime) error {
 			if err != nil {
 				return err
 			}
-			batch[i] = []evtlog.Field{evtlog.F(evtlog.KeyField, fmt.Sprint("customer-", i)), event}
+			batch[i] = append(event, evtlog.F(evtlog.KeyField, fmt.Sprint("customer-", i)))
 		}
-		if _, err := orders.AppendBatch(ctx, batch); err != nil {
+		if _, err := orders.AppendBatch(ctx, batch...); err != nil {
 			return err
 		}
 	}
-	if err := orders.Archive().(*history.Archive).Tend(ctx, stream); err != nil { // now, and not within ten minutes
+	if err := orders.Admin().Archive().(*history.Archive).Tend(ctx, stream); err != nil { // now, and not within ten minutes
 		return err
 	}
-	usage, err := orders.Bucket(ctx)
+	usage, err := orders.Admin().Bucket(ctx)
 	if err != nil {
 		return err
 	}

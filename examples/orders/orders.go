@@ -70,12 +70,12 @@ func (s service) change(ctx context.Context, request, id string, version evtlog.
 // save appends an event if o is the newest version, unless the request has appended one before.
 // The stream has Commit, so save returns once the event is on disk.
 func (s service) save(ctx context.Context, request string, o order, e event) (order, error) {
-	data, err := evtlog.Marshal(e)
+	record, err := evtlog.Marshal(e)
 	if err != nil {
 		return o, err
 	}
 	guard := evtlog.Guard{IfLast: &o.Version, IdempotencyKey: request}
-	version, _, err := s.orders.Key(o.ID).AppendAtomic(ctx, guard, []evtlog.Field{data})
+	version, _, err := s.orders.Key(o.ID).AppendAtomic(ctx, guard, record)
 	if err != nil {
 		return o, err
 	}

@@ -103,7 +103,7 @@ func (s *site) appendAll(t *testing.T) (ids []evtid.ID) {
 		for i := range fields {
 			fields[i] = []evtlog.Field{evtlog.F("n", fmt.Sprint(n+i))}
 		}
-		receipts, err := s.log.AppendBatch(t.Context(), fields)
+		receipts, err := s.log.AppendBatch(t.Context(), fields...)
 		if err != nil {
 			t.Fatal(err)
 		}

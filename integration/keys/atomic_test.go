@@ -1,9 +1,9 @@
 package keys_test
 
 import (
-	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"slices"
 	"strings"
 	"testing"
@@ -21,7 +21,7 @@ func TestGuards(t *testing.T) {
 	onBoth(t, func(t *testing.T, url string) {
 		ctx := wait.Context(t)
 		s := open(t, url, runtime.StreamConfig{Archive: archivetest.NewMemory(), Retention: evtlog.Keep{Last: 1, Exact: true}})
-		once := func(s *runtime.Stream) evtlog.ID {
+		once := func(s runtime.Log) evtlog.ID {
 			id, _, err := s.AppendAtomic(ctx, evtlog.Guard{IfLast: &none, IdempotencyKey: "x"}, event)
 			check(t, err)
 			return id
@@ -42,7 +42,7 @@ func TestGuards(t *testing.T) {
 		last, _, err := s.Key("a").AppendAtomic(ctx, evtlog.Guard{IfLast: &d}, slices.Repeat([][]evtlog.Field{event}, 500)...)
 		check(t, err)
 		wantConflict(t, s.Key("a"), d, last)
-		if stats := s.Stats(); stats.Appended != 504 || stats.Rejected != 0 {
+		if stats := s.Admin().Stats(); stats.Appended != 504 || stats.Rejected != 0 {
 			t.Errorf("%+v", stats)
 		}
 	})
@@ -55,16 +55,43 @@ func TestAnIdempotencyKeyEndsWithItsWindow(t *testing.T) {
 		wait.For(t, "a second record", func() bool {
 			_, _, err := s.AppendAtomic(wait.Context(t), evtlog.Guard{IdempotencyKey: "x"}, event)
 			check(t, err)
-			return s.Stats().Appended >= 2 // it may lag behind the reply, and then skip 2
+			return s.Admin().Stats().Appended >= 2 // it may lag behind the reply, and then skip 2
 		})
 	})
+}
+
+// wantBadKey checks that each append and each read of the key fails.
+func wantBadKey(t *testing.T, key *runtime.Key) {
+	t.Helper()
+	ctx := wait.Context(t)
+	_, errAppend := key.Append(ctx, event...)
+	_, errAnnounce := key.Announce(ctx, "paid")
+	_, errBatch := key.AppendBatch(ctx)
+	_, _, errAtomic := key.AppendAtomic(ctx, evtlog.Guard{}, event)
+	for _, err := range []error{errAppend, errAnnounce, errBatch, errAtomic} {
+		wantError(t, err, evtlog.ErrBadField)
+	}
+	_, errLast := key.Last(ctx)
+	_, errPage := runtime.ReadPage(ctx, key, none)
+	errRead, errFollow := firstError(key.Read(ctx, evtlog.Window{})), firstError(key.Follow(ctx, none))
+	for _, err := range []error{errLast, errPage, errRead, errFollow, firstError(runtime.FollowPages(ctx, key, none))} {
+		wantError(t, err, evtlog.ErrBadWindow)
+	}
+}
+
+// firstError returns the error of the first element, or nil if the sequence is empty.
+func firstError[T any](seq iter.Seq2[T, error]) error {
+	for _, err := range seq {
+		return err
+	}
+	return nil
 }
 
 func TestBadArgumentsChangeNothing(t *testing.T) {
 	t.Parallel()
 	ctx, s := wait.Context(t), open(t, redistest.Start(t).URL(), runtime.StreamConfig{})
 	id := add(t, s, 1)[0]
-	try := func(s *runtime.Stream, records ...[]evtlog.Field) error {
+	try := func(s runtime.Log, records ...[]evtlog.Field) error {
 		_, _, err := s.AppendAtomic(ctx, evtlog.Guard{}, records...)
 		return err
 	}
@@ -75,18 +102,10 @@ func TestBadArgumentsChangeNothing(t *testing.T) {
 	wantError(t, try(s, half, half), evtlog.ErrTooLarge)
 	wantError(t, try(s, make([][]evtlog.Field, 501)...), evtlog.ErrTooLarge)
 	for _, key := range []string{"", "a\x00", strings.Repeat("k", 257)} {
-		wantError(t, try(s.Key(key), event), evtlog.ErrBadField)
-		_, err := s.Key(key).Last(ctx)
-		wantError(t, err, evtlog.ErrBadWindow)
-		for _, err := range s.Key(key).Follow(ctx, none) {
-			wantError(t, err, evtlog.ErrBadWindow)
-		}
+		wantBadKey(t, s.Key(key))
 	}
-	_, err := s.Key("a").Group("g").Consume(ctx, func(context.Context, evtlog.Delivery) error { return nil }, runtime.ConsumerConfig{})
-	for _, err := range []error{err, s.Key("a").Delete(ctx), s.Key("a").Close(ctx), s.WaitArchived(ctx, id)} {
-		if !errors.As(err, new(*evtlog.ConfigError)) {
-			t.Errorf("got %v", err)
-		}
+	if err := s.WaitArchived(ctx, id); !errors.As(err, new(*evtlog.ConfigError)) {
+		t.Errorf("got %v", err)
 	}
 	wantRecords(t, s, id)
 }

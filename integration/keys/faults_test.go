@@ -46,7 +46,7 @@ func (r *race) stop() {
 	r.writers.Wait()
 }
 
-func (r *race) write(ctx context.Context, t *testing.T, key *runtime.Stream, writer int) {
+func (r *race) write(ctx context.Context, t *testing.T, key *runtime.Key, writer int) {
 	var last evtlog.ID
 	for n := 0; !r.over.Load() && ctx.Err() == nil; n++ {
 		request, guard := fmt.Sprint(writer, "/", n), evtlog.Guard{IfLast: &last}
@@ -133,7 +133,7 @@ func TestRaceWithCutConnectionsAndTrims(t *testing.T) {
 			r.progress(t)
 			fault()
 		}
-		info, err := s.Info(ctx)
+		info, err := s.Admin().Info(ctx)
 		check(t, err)
 		firsts[info.First] = true
 	}

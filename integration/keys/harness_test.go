@@ -74,9 +74,9 @@ func onBoth(t *testing.T, test func(t *testing.T, url string)) {
 }
 
 // add appends n plain records.
-func add(t *testing.T, s *runtime.Stream, n int) (ids []evtlog.ID) {
+func add(t *testing.T, s runtime.Log, n int) (ids []evtlog.ID) {
 	t.Helper()
-	receipts, err := s.AppendBatch(wait.Context(t), slices.Repeat([][]evtlog.Field{event}, n))
+	receipts, err := s.AppendBatch(wait.Context(t), slices.Repeat([][]evtlog.Field{event}, n)...)
 	check(t, err)
 	for _, r := range receipts {
 		ids = append(ids, r.ID)
@@ -84,7 +84,7 @@ func add(t *testing.T, s *runtime.Stream, n int) (ids []evtlog.ID) {
 	return ids
 }
 
-func read(t *testing.T, s *runtime.Stream, w evtlog.Window) (ids []evtlog.ID) {
+func read(t *testing.T, s runtime.Log, w evtlog.Window) (ids []evtlog.ID) {
 	t.Helper()
 	for r, err := range s.Read(wait.Context(t), w) {
 		check(t, err)
@@ -94,7 +94,7 @@ func read(t *testing.T, s *runtime.Stream, w evtlog.Window) (ids []evtlog.ID) {
 }
 
 // wantRecords reads in both directions, and calls Last.
-func wantRecords(t *testing.T, s *runtime.Stream, want ...evtlog.ID) {
+func wantRecords(t *testing.T, s runtime.Log, want ...evtlog.ID) {
 	t.Helper()
 	forward, backward := read(t, s, evtlog.Window{}), read(t, s, evtlog.Window{Reverse: true})
 	last, err := s.Last(wait.Context(t))
@@ -106,14 +106,14 @@ func wantRecords(t *testing.T, s *runtime.Stream, want ...evtlog.ID) {
 	}
 }
 
-func after(t *testing.T, s *runtime.Stream, last evtlog.ID) evtlog.ID {
+func after(t *testing.T, s runtime.Log, last evtlog.ID) evtlog.ID {
 	t.Helper()
 	id, _, err := s.AppendAtomic(wait.Context(t), evtlog.Guard{IfLast: &last}, event)
 	check(t, err)
 	return id
 }
 
-func wantConflict(t *testing.T, s *runtime.Stream, expected, last evtlog.ID) {
+func wantConflict(t *testing.T, s runtime.Log, expected, last evtlog.ID) {
 	t.Helper()
 	_, _, err := s.AppendAtomic(wait.Context(t), evtlog.Guard{IfLast: &expected}, event, event)
 	if c, ok := errors.AsType[*evtlog.ConflictError](err); !ok || c.Last != last || c.Expected != expected {

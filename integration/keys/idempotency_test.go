@@ -89,7 +89,7 @@ func archiveAll(t *testing.T, s *runtime.Stream) {
 // reconnect waits until the process reads from Redis again. The first command after a loss can fail.
 func reconnect(t *testing.T, s *runtime.Stream) {
 	t.Helper()
-	wait.For(t, "the connection", func() bool { _, err := s.Info(wait.Context(t)); return err == nil })
+	wait.For(t, "the connection", func() bool { _, err := s.Admin().Info(wait.Context(t)); return err == nil })
 }
 
 var errAway = errors.New("the archive is away")
@@ -264,7 +264,7 @@ func TestKeysComeBackFromEachKindOfArchive(t *testing.T) {
 			if again, repeated, err := s.AppendAtomic(wait.Context(t), guard, largest); again != last || !repeated {
 				t.Errorf("the repeat of the largest record: %s, %v, %v", again, repeated, err)
 			}
-			page, err := s.ReadPage(wait.Context(t), id)
+			page, err := runtime.ReadPage(wait.Context(t), s, id)
 			if err != nil || len(page.Records) != 1 || !slices.Equal(page.Records[0].Fields, largest) {
 				t.Errorf("the largest record has not come back as it was: %v", err)
 			}
@@ -450,13 +450,13 @@ func TestKeysOfRecordsThatReachTheArchiveAfterARestoreComeBackToo(t *testing.T) 
 	plain.first(t, second, "restores the keys")
 	// With the old watermark back, the first archiver can publish its run without a rewind.
 	wait.For(t, "the old watermark", func() bool {
-		info, err := second.Info(ctx)
+		info, err := second.Admin().Info(ctx)
 		return err == nil && !info.Archived.IsZero()
 	})
 	release()
 	srv.Do("DEL", name.Lease("archive"))
 	wait.For(t, "the new watermark", func() bool {
-		info, err := second.Info(ctx)
+		info, err := second.Admin().Info(ctx)
 		return err == nil && !info.Archived.Less(id)
 	})
 	plain.wantRepeat(t, second, "request", id)

@@ -30,7 +30,7 @@ func TestAKeyIsReadFromRedisAndTheArchive(t *testing.T) {
 		a = append(a, add(t, s.Key("a"), 2)...)
 		wantRecords(t, s.Key("a"), a...)
 		wantRecords(t, s.Key("ab"), ab...)
-		if got := read(t, s, evtlog.Window{Key: "a", After: a[258], Limit: 2}); !slices.Equal(got, a[259:261]) {
+		if got := read(t, s.Key("a"), evtlog.Window{After: a[258], Limit: 2}); !slices.Equal(got, a[259:261]) {
 			t.Errorf("the window has %v", got)
 		}
 	})
@@ -51,7 +51,8 @@ func TestLargeRecordsOfAKeyComeInSeveralPages(t *testing.T) {
 func TestTheIndexFollowsWhatOtherProgramsDo(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
-	a := open(t, srv.URL(), runtime.StreamConfig{}).Key("a")
+	s := open(t, srv.URL(), runtime.StreamConfig{})
+	a := s.Key("a")
 	xadd := func(words ...string) evtlog.ID {
 		id, _ := evtid.ParseEntry(srv.Do(append([]string{"XADD", name.Key()}, words...)...))
 		return id
@@ -62,7 +63,7 @@ func TestTheIndexFollowsWhatOtherProgramsDo(t *testing.T) {
 	xadd("*", "key", "a\x00b")
 	xadd("*", "key", "", "key", "a")
 	wantRecords(t, a, first, second)
-	wantRecords(t, a.Key("b"))
+	wantRecords(t, s.Key("b"))
 	srv.Do("XDEL", name.Key(), second.Entry())
 	wantRecords(t, a, first)
 	srv.Do("DEL", name.KeyIndex())
@@ -159,15 +160,4 @@ func TestWaitArchivedHurriesTheArchiverOfAnotherProcess(t *testing.T) {
 		}
 		wantError(t, waiter.WaitArchived(ctx, archivetest.ID(1)), evtlog.ErrNotArchived)
 	})
-}
-
-func TestEraseOnAKeysHandleNeedsTheKey(t *testing.T) {
-	t.Parallel()
-	store, err := history.New(archivetest.NewMemory(), history.Config{Bucket: t.TempDir()})
-	check(t, err)
-	ada := open(t, redistest.Start(t).URL(), runtime.StreamConfig{Archive: store}).Key("ada")
-	after(t, ada, none)
-	if n, err := ada.Erase(wait.Context(t)); !strings.Contains(fmt.Sprint(err), "pass the key") {
-		t.Errorf("erased %d: %v", n, err)
-	}
 }

@@ -176,14 +176,14 @@ func (p process) ways(after, id, last evtlog.ID) map[string]func() string {
 		"reverse":  func() string { return printed(t, p.Read(ctx, evtlog.Window{Reverse: true}), nil) },
 		"by key":   func() string { return printed(t, ada.Read(ctx, evtlog.Window{}), nil) },
 		"Last":     func() string { return fmt.Sprint(ada.Last(ctx)) },
-		"ReadPage": func() string { return fmt.Sprint(p.ReadPage(ctx, after)) },
+		"ReadPage": func() string { return fmt.Sprint(runtime.ReadPage(ctx, p, after)) },
 		"Follow": func() string {
 			return printed(t, p.Follow(ctx, after), func(r evtlog.Record) bool { return r.ID == last })
 		},
-		"FollowPages":        func() string { return printed(t, p.FollowPages(ctx, after), upToDate) },
-		"FollowPages by key": func() string { return printed(t, ada.FollowPages(ctx, after), upToDate) },
-		"DeadLetters":        func() string { return printed(t, p.DeadLetters(ctx), nil) },
-		"the dead stream":    func() string { return printed(t, p.Dead().FollowPages(ctx, none), upToDate) },
+		"FollowPages":        func() string { return printed(t, runtime.FollowPages(ctx, p, after), upToDate) },
+		"FollowPages by key": func() string { return printed(t, runtime.FollowPages(ctx, ada, after), upToDate) },
+		"DeadLetters":        func() string { return printed(t, p.Admin().DeadLetters(ctx), nil) },
+		"the dead stream":    func() string { return printed(t, runtime.FollowPages(ctx, p.Dead(), none), upToDate) },
 		"GET":                func() string { return p.get(from) },
 		"HEAD":               func() string { return fmt.Sprint(p.head(http.MethodHead, p.url+"?key=ada", nil)) },
 		"long-poll":          func() string { return p.get(from + "&live=long-poll") },
@@ -284,7 +284,7 @@ func TestFollowersDoNotReturnExpiredRecords(t *testing.T) {
 	reached(put(t, p.Stream, "ada"))
 	open(t, srv.URL(), runtime.StreamConfig{Archive: store, Expire: time.Second})
 	wait.For(t, "a follower gets a gap", func() bool {
-		for _, err := range p.FollowPages(ctx, after) {
+		for _, err := range runtime.FollowPages(ctx, p, after) {
 			return errors.Is(err, evtlog.ErrGap)
 		}
 		return false
@@ -300,7 +300,7 @@ func TestFollowersDoNotReturnTheRecordsOfADeletedStream(t *testing.T) {
 	check(t, p.Delete(ctx))
 	again, err := p.rt.Open(ctx, runtime.StreamConfig{Name: name})
 	check(t, err)
-	for page, err := range again.FollowPages(ctx, after) {
+	for page, err := range runtime.FollowPages(ctx, again, after) {
 		if len(page.Records) > 0 {
 			t.Errorf("got %v, %v", page, err)
 		}
@@ -329,7 +329,7 @@ func TestLiveReadsReturnArchivedRecordsThatRedisHasLost(t *testing.T) {
 			waitForLiveReader(t, srv)
 
 			followed := func(s *runtime.Stream, after evtlog.ID) (ids []evtlog.ID) {
-				for page, err := range s.FollowPages(ctx, after) {
+				for page, err := range runtime.FollowPages(ctx, s, after) {
 					if errors.Is(err, evtlog.ErrUnavailable) {
 						continue // a connection to the old server
 					}
@@ -351,7 +351,7 @@ func TestLiveReadsReturnArchivedRecordsThatRedisHasLost(t *testing.T) {
 				if got := followed(p.Stream, first); !slices.Equal(got, want) {
 					t.Errorf("after the first record: got %v, want %v", got, want)
 				}
-				if end, err := p.End(ctx); end != want[len(want)-1] {
+				if end, err := p.Admin().End(ctx); end != want[len(want)-1] {
 					t.Errorf("the end is %s, %v", end, err)
 				}
 			}
@@ -431,7 +431,7 @@ func TestEraseFailsWhileARetryOfTheRecordRuns(t *testing.T) {
 		p.consume("g")
 		put(t, p.Stream, "ada")
 		p.consume("g")
-		for letter, err := range p.DeadLetters(ctx) {
+		for letter, err := range p.Admin().DeadLetters(ctx) {
 			check(t, err)
 			check(t, p.Group("g").Retry(ctx, letter))
 		}
@@ -450,7 +450,7 @@ func TestEraseFailsWhileARetryOfTheRecordRuns(t *testing.T) {
 		check(t, consumer.Drain(ctx))
 		_, err = p.Erase(ctx, "ada")
 		check(t, err)
-		if letters := printed(t, p.DeadLetters(ctx), nil); letters != "" {
+		if letters := printed(t, p.Admin().DeadLetters(ctx), nil); letters != "" {
 			t.Errorf("left: %s", letters)
 		}
 	})
@@ -533,7 +533,7 @@ func (s *slowByKey) Read(ctx context.Context, stream evtlog.StreamName, r archiv
 
 // coldKey returns a key whose last record has left Redis, and a function that appends other records
 // and trims all that Redis had before.
-func coldKey(t *testing.T, store *slowByKey) (key *runtime.Stream, last evtlog.ID, overtake func()) {
+func coldKey(t *testing.T, store *slowByKey) (key *runtime.Key, last evtlog.ID, overtake func()) {
 	s := open(t, redistest.Start(t).URL(), runtime.StreamConfig{Archive: store, Retention: evtlog.Keep{Last: 1, Exact: true}})
 	overtake = func() {
 		add(t, s, 3)
@@ -560,7 +560,7 @@ func TestIfLastReadsOldRecordsOnlyOnce(t *testing.T) {
 	overtake()
 	var newer evtlog.ID
 	meanwhile = func() {
-		newer = put(t, key, "ada")
+		newer = add(t, key, 1)[0]
 		overtake()
 		meanwhile = overtake
 	}
@@ -587,7 +587,7 @@ type following struct {
 	pull func() (evtlog.Record, error, bool)
 }
 
-func startFollowing(t *testing.T, s *runtime.Stream) following {
+func startFollowing(t *testing.T, s runtime.Log) following {
 	pull, stop := iter.Pull2(s.Follow(wait.Context(t), none))
 	t.Cleanup(stop)
 	return following{t: t, pull: pull}
@@ -633,7 +633,7 @@ func TestAProcessWithoutTheArchiveDoesNotReadPastWhatRedisHasLost(t *testing.T) 
 	srv.Restart()
 
 	blind := open(t, srv.URL(), runtime.StreamConfig{})
-	next, stop := iter.Pull2(blind.FollowPages(ctx, kept))
+	next, stop := iter.Pull2(runtime.FollowPages(ctx, blind, kept))
 	defer stop()
 	_, err, _ := next()
 	check(t, err)
@@ -642,7 +642,7 @@ func TestAProcessWithoutTheArchiveDoesNotReadPastWhatRedisHasLost(t *testing.T) 
 	check(t, writer.Sweep(ctx))
 	newest := put(t, writer, "bob")
 
-	_, err = blind.ReadPage(ctx, kept)
+	_, err = runtime.ReadPage(ctx, blind, kept)
 	wantError(t, err, evtlog.ErrUnreachable)
 	_, err = blind.Key("ada").Last(ctx)
 	wantError(t, err, evtlog.ErrUnreachable)
@@ -697,12 +697,12 @@ func TestANewConnectionIsNotTakenForARestart(t *testing.T) {
 		store := &countingWatermarks{Archive: archivetest.NewMemory()}
 		put(t, open(t, url, runtime.StreamConfig{}), "ada")
 		s := open(t, proxy.URL(), runtime.StreamConfig{Archive: store, ReadOnly: true})
-		_, err := s.End(ctx)
+		_, err := s.Admin().End(ctx)
 		check(t, err)
 		before := store.calls.Load()
 		proxy.CutAll()
 		wait.For(t, "a new connection", func() bool {
-			_, err := s.End(ctx)
+			_, err := s.Admin().End(ctx)
 			return err == nil
 		})
 		if store.calls.Load() != before {

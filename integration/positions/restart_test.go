@@ -52,7 +52,7 @@ func rewoundOf(events []notice.Rewound) int {
 }
 
 func letters(p *process) (all []runtime.DeadLetter) {
-	for l, err := range p.stream.DeadLetters(p.ctx) {
+	for l, err := range p.stream.Admin().DeadLetters(p.ctx) {
 		must(p.t, err)
 		all = append(all, l)
 	}
@@ -252,7 +252,7 @@ func TestADeletedStreamHasNoGroups(t *testing.T) {
 	must(t, p.stream.Delete(w.ctx))
 	p.stop()
 	p = w.start()
-	if lags, err := p.stream.Lags(w.ctx); len(lags) > 0 || err != nil {
+	if lags, err := p.stream.Admin().Lags(w.ctx); len(lags) > 0 || err != nil {
 		t.Fatalf("the lags are %+v, %v", lags, err)
 	}
 	p.expect(runtime.ConsumerConfig{Start: evtlog.FromNew})

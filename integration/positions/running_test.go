@@ -210,7 +210,7 @@ func TestAMemberWaitsIfRedisIsLostWhileTheArchiveIsAway(t *testing.T) {
 				t.Errorf("Seek: %v", err)
 			}
 			if kind == "wipe" {
-				if _, err := p.stream.Lags(w.ctx); !errors.Is(err, errAway) {
+				if _, err := p.stream.Admin().Lags(w.ctx); !errors.Is(err, errAway) {
 					t.Errorf("Lags must not say that the stream has no groups: %v", err)
 				}
 				if w.redis.Do("EXISTS", name.Late("g")) != ":0" {

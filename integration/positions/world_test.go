@@ -152,7 +152,7 @@ func (p *process) add(n int) (ids []evtid.ID) {
 	for i := range records {
 		records[i] = []evtlog.Field{evtlog.F(evtlog.KeyField, strconv.Itoa(i%10)), evtlog.F("n", strconv.Itoa(i))}
 	}
-	receipts, err := p.stream.AppendBatch(p.ctx, records)
+	receipts, err := p.stream.AppendBatch(p.ctx, records...)
 	must(p.t, err)
 	for _, r := range receipts {
 		ids = append(ids, r.ID)

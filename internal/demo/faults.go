@@ -199,7 +199,7 @@ func (d *demo) trimmedFor(ctx context.Context, group string) (n int) {
 	if err != nil || lag.Oldest.IsZero() {
 		return 0
 	}
-	info, err := d.feed.Info(ctx)
+	info, err := d.feed.Admin().Info(ctx)
 	if err != nil || !lag.Oldest.Less(info.First) {
 		return 0
 	}

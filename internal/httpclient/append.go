@@ -19,7 +19,7 @@ const maxBody = 512 << 10
 
 // AppendBatch appends up to 500 records in their order. After an error, the last receipt is that of
 // the first record of the failed request.
-func (s *Stream) AppendBatch(ctx context.Context, records [][]evtlog.Field) (receipts []evtlog.Receipt, _ error) {
+func (s *Stream) AppendBatch(ctx context.Context, records ...[]evtlog.Field) (receipts []evtlog.Receipt, _ error) {
 	for len(receipts) < len(records) {
 		body, n := encode(records[len(receipts):])
 		r, err := s.call(ctx, request{method: http.MethodPost, query: url.Values{"records": {""}}, body: body})

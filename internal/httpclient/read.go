@@ -25,7 +25,7 @@ func (s *Stream) End(ctx context.Context) (evtid.ID, error) {
 	return end, err
 }
 
-// Read returns the records of w, the oldest first. It ignores w.Reverse and w.Key.
+// Read returns the records of w, the oldest first. It ignores w.Reverse.
 func (s *Stream) Read(ctx context.Context, w evtlog.Window) iter.Seq2[evtlog.Record, error] {
 	return func(yield func(evtlog.Record, error) bool) {
 		end, err := s.End(ctx)

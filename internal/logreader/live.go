@@ -39,8 +39,8 @@ type Live interface {
 	// end early like Page.
 	PageBefore(ctx context.Context, after, to evtid.ID, n int) ([]evtlog.Record, error)
 
-	// KeyPage is Page or PageBefore for the records of w.Key. w.To and w.Limit are set.
-	KeyPage(ctx context.Context, w evtlog.Window) (page []evtlog.Record, published evtid.ID, err error)
+	// KeyPage is Page or PageBefore for the records of a key. w.To and w.Limit are set.
+	KeyPage(ctx context.Context, key string, w evtlog.Window) (page []evtlog.Record, published evtid.ID, err error)
 }
 
 // keyPageSize limits a live page of one key, for which the server looks up each record.
@@ -51,7 +51,7 @@ func (m *merge) pageAfter(after, to evtid.ID, n int) (page []evtlog.Record, publ
 	if m.key == "" {
 		return m.live.Page(m.ctx, after, to, n)
 	}
-	return m.live.KeyPage(m.ctx, evtlog.Window{Key: m.key, After: after, To: to, Limit: n})
+	return m.live.KeyPage(m.ctx, m.key, evtlog.Window{After: after, To: to, Limit: n})
 }
 
 // pageBefore is [Live.PageBefore] for the key of the read, if it has one.
@@ -59,6 +59,6 @@ func (m *merge) pageBefore(to evtid.ID, n int) ([]evtlog.Record, error) {
 	if m.key == "" {
 		return m.live.PageBefore(m.ctx, m.after, to, n)
 	}
-	page, _, err := m.live.KeyPage(m.ctx, evtlog.Window{Key: m.key, After: m.after, To: to, Limit: n, Reverse: true})
+	page, _, err := m.live.KeyPage(m.ctx, m.key, evtlog.Window{After: m.after, To: to, Limit: n, Reverse: true})
 	return page, err
 }

@@ -72,8 +72,13 @@ func New(stream evtlog.StreamName, live Live, arch archive.Archive) *Reader {
 // error. If a node of the archive is behind, the read waits for it until the context ends, unless
 // the archive as a whole lacks the records. Each loop over the sequence begins again.
 func (r *Reader) Read(ctx context.Context, w evtlog.Window) iter.Seq2[evtlog.Record, error] {
+	return r.ReadKey(ctx, "", w)
+}
+
+// ReadKey is Read for the records of one key, or for all records if key is "".
+func (r *Reader) ReadKey(ctx context.Context, key string, w evtlog.Window) iter.Seq2[evtlog.Record, error] {
 	return func(yield func(evtlog.Record, error) bool) {
-		if err := r.read(ctx, w, yield); err != nil && !errors.Is(err, errBroken) {
+		if err := r.read(ctx, key, w, yield); err != nil && !errors.Is(err, errBroken) {
 			yield(evtlog.Record{}, err)
 		}
 	}
@@ -82,7 +87,7 @@ func (r *Reader) Read(ctx context.Context, w evtlog.Window) iter.Seq2[evtlog.Rec
 // errBroken means that the caller broke out of the loop, so nothing may be yielded.
 var errBroken = errors.New("the range loop has ended")
 
-func (r *Reader) read(ctx context.Context, w evtlog.Window, yield func(evtlog.Record, error) bool) error {
+func (r *Reader) read(ctx context.Context, key string, w evtlog.Window, yield func(evtlog.Record, error) bool) error {
 	if err := w.Check(); err != nil {
 		return err
 	}
@@ -90,7 +95,7 @@ func (r *Reader) read(ctx context.Context, w evtlog.Window, yield func(evtlog.Re
 	if err != nil || !w.After.Less(to) {
 		return err
 	}
-	m := &merge{Reader: r, ctx: ctx, after: w.After, to: to, key: w.Key, left: w.Limit, yield: yield, known: r.mark.load()}
+	m := &merge{Reader: r, ctx: ctx, after: w.After, to: to, key: key, left: w.Limit, yield: yield, known: r.mark.load()}
 	if m.left == 0 {
 		m.left = math.MaxInt
 	}

@@ -176,11 +176,14 @@ func TestDeletedRecords(t *testing.T) {
 		t.Fatal(err)
 	}
 	for window, want := range map[evtlog.Window]string{
-		{}: "a4 l5 l6", {Reverse: true}: "l6 l5 a4", {Key: "other"}: "", {After: number(1)}: "", {After: number(1), Reverse: true}: "l6 l5 a4",
+		{}: "a4 l5 l6", {Reverse: true}: "l6 l5 a4", {After: number(1)}: "", {After: number(1), Reverse: true}: "l6 l5 a4",
 	} {
 		got, err := numbers(w.reader(2).Read(t.Context(), window))
 		if gap := floor.Gap(err); got != want || (err == nil) != window.After.IsZero() || err != nil && (gap == nil || gap.To != number(3)) {
 			t.Errorf("%+v: got %q, %v; want %q", window, got, err, want)
 		}
+	}
+	if got, err := numbers(w.reader(2).ReadKey(t.Context(), "other", evtlog.Window{})); got != "" || err != nil {
+		t.Errorf("another key: got %q, %v", got, err)
 	}
 }

@@ -36,7 +36,7 @@ func ParseRecord(text []byte) ([]evtlog.Field, error) {
 		case "id", "at":
 		case evtlog.KeyField:
 			if key, err = appendText(key, name, value); err == nil {
-				err = CheckKey(key[0].Value)
+				err = evtlog.CheckKey(key[0].Value)
 			}
 		case evtlog.DataField:
 			data = append(data, evtlog.F(name, string(value)))

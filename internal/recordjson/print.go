@@ -7,7 +7,6 @@ package recordjson
 import (
 	"bytes"
 	"encoding/json"
-	"fmt"
 	"slices"
 	"unicode/utf8"
 
@@ -15,14 +14,6 @@ import (
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/feed"
 )
-
-// CheckKey returns an error if [evtlog.Record.Key] would not return this value.
-func CheckKey(key string) error {
-	if key == "" || (evtlog.Window{Key: key}).Check() != nil {
-		return fmt.Errorf("%.40q is no key: a key has 1 to %d bytes, and no NUL", key, evtlog.MaxKeyBytes)
-	}
-	return nil
-}
 
 // Record is a record as it is printed. Embed it to add members, and encode it without
 // escaping HTML, which would change Data.
@@ -41,7 +32,7 @@ type Record struct {
 
 // Of returns the printed form of r. It does not modify r's fields.
 func Of(r evtlog.Record) Record {
-	key, rest := cut(r.Fields, evtlog.KeyField, func(s string) bool { return CheckKey(s) == nil && utf8.ValidString(s) })
+	key, rest := cut(r.Fields, evtlog.KeyField, func(s string) bool { return evtlog.CheckKey(s) == nil && utf8.ValidString(s) })
 	data, rest := CutEvent(rest)
 	out := Record{ID: r.ID, At: r.ID.Time().Format("2006-01-02T15:04:05.000Z07:00"), Key: key, Data: []byte(data)}
 	switch {

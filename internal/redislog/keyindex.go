@@ -33,10 +33,10 @@ func position(id evtid.ID) string {
 
 func (l *Log) indexKeys() []string { return []string{l.stream.Key(), l.stream.KeyIndex()} }
 
-// KeyPage is [Log.Page] or [Log.PageBefore] for the records of w.Key. w.To and w.Limit must be set.
+// KeyPage is [Log.Page] or [Log.PageBefore] for the records of a key. w.To and w.Limit must be set.
 // It first indexes the entries through w.To, in steps of a few milliseconds.
-func (l *Log) KeyPage(ctx context.Context, w evtlog.Window) (records []evtlog.Record, watermark evtid.ID, err error) {
-	args := eval(keyReadScript, l.indexKeys(), w.Key, position(w.After), position(w.To), w.Limit, paging.Bytes, w.Reverse)[1:]
+func (l *Log) KeyPage(ctx context.Context, key string, w evtlog.Window) (records []evtlog.Record, watermark evtid.ID, err error) {
+	args := eval(keyReadScript, l.indexKeys(), key, position(w.After), position(w.To), w.Limit, paging.Bytes, w.Reverse)[1:]
 	for send := keyReadScript.SendHash; ; {
 		err = l.with(ctx, "read a key of", func(s *session) error {
 			_ = send(s.Conn, args...) // Flush repeats the error

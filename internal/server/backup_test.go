@@ -71,7 +71,7 @@ func TestABackupWaitsForAStreamAlthoughAnotherOneFails(t *testing.T) {
 	if err := failing.WaitArchived(ctx, id); err != nil {
 		t.Fatal(err)
 	}
-	if err := failing.Archive().Drop(ctx, "a/failing", archive.Floor{Deleted: id}); err != nil {
+	if err := failing.Admin().Archive().Drop(ctx, "a/failing", archive.Floor{Deleted: id}); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := s.rt.Stream("a/b").Append(ctx, evtlog.F("n", "acknowledged")); err != nil {

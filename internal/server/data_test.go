@@ -78,7 +78,7 @@ func TestReadOnlyStreamServesLateGroups(t *testing.T) {
 	ctx := wait.Context(t)
 	cfg := Config{Redis: Redis{URL: redistest.Start(t).URL()}, Streams: []Stream{{Name: "a/b", KeepLast: 1}}, Archive: Archive{File: filepath.Join(t.TempDir(), "a")}}
 	s := start(t, cfg)
-	_, err := s.rt.Stream("a/b").AppendBatch(ctx, slices.Repeat([][]evtlog.Field{{evtlog.F("n", "1")}}, 300))
+	_, err := s.rt.Stream("a/b").AppendBatch(ctx, slices.Repeat([][]evtlog.Field{{evtlog.F("n", "1")}}, 300)...)
 	if err := errors.Join(err, s.rt.Stream("a/b").Sweep(ctx), s.Stop(ctx)); err != nil {
 		t.Fatal(err)
 	}

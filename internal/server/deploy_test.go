@@ -67,7 +67,7 @@ func TestRedisUser(t *testing.T) {
 	if err := errors.Join(s.rt.Stream("shop/orders").Sweep(t.Context()), s.rt.Stream("orders").Sweep(t.Context())); err != nil {
 		t.Error(err)
 	}
-	if _, err := s.rt.Stream("shop/orders").MemoryUsage(t.Context()); err != nil {
+	if _, err := s.rt.Stream("shop/orders").Admin().MemoryUsage(t.Context()); err != nil {
 		t.Error(err)
 	}
 	for _, err := range s.rt.Stream("shop/orders").Follow(t.Context(), evtid.ID{}) {

@@ -146,7 +146,7 @@ func TestFailedComponentEndsTheServer(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = s.Stop(context.Background()) }()
-	if _, err := s.rt.Stream("cm/feed").AppendBatch(t.Context(), make([][]evtlog.Field, 1000)); err != nil {
+	if _, err := s.rt.Stream("cm/feed").AppendBatch(t.Context(), make([][]evtlog.Field, 1000)...); err != nil {
 		t.Fatal(err)
 	}
 	if err := wait.Receive(t, "the server to fail", s.Failed()); !strings.Contains(err.Error(), "cm/feed") {

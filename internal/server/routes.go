@@ -124,7 +124,7 @@ func (s *Server) flush(ctx context.Context) error {
 }
 
 func flushStream(ctx context.Context, stream *runtime.Stream) error {
-	info, err := stream.Info(ctx)
+	info, err := stream.Admin().Info(ctx)
 	if err != nil {
 		return err
 	}

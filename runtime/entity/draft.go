@@ -120,7 +120,7 @@ func (c *Config[S, E]) marshal(key string, seq int64, event E) ([]evtlog.Field, 
 	keyed, numbered := evtlog.F(evtlog.KeyField, key), evtlog.F(seqField, strconv.FormatInt(seq, 10))
 	if c.Types == nil {
 		data, err := evtlog.Marshal(event)
-		return []evtlog.Field{keyed, numbered, data}, err
+		return append([]evtlog.Field{keyed, numbered}, data...), err
 	}
 	typed, err := c.Types.Marshal(event)
 	fields := append(make([]evtlog.Field, 0, 2+len(typed)), keyed, numbered)

@@ -102,12 +102,12 @@ func TestWaitingCallsShareAppends(t *testing.T) {
 	p.waitForDepth(1001)
 	_, err := p.Do(t.Context(), "ada", deposit(1))
 	wantError(t, err, evtlog.ErrOverloaded)
-	before := p.stream.Stats().Flushes
+	before := p.stream.Admin().Stats().Flushes
 	release()
 	for _, result := range results {
 		check(t, wait.Receive(t, "a call", result))
 	}
-	if flushes := p.stream.Stats().Flushes - before; flushes > 10 || p.logged("ada").Balance != 1001 {
+	if flushes := p.stream.Admin().Stats().Flushes - before; flushes > 10 || p.logged("ada").Balance != 1001 {
 		t.Errorf("%d flushes have written %v", flushes, p.logged("ada"))
 	}
 	p.waitForDepth(0)

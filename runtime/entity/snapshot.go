@@ -55,10 +55,11 @@ func decodeSnapshot[S any](data []byte, wanted string) (v version[S], ok bool) {
 
 // encodeSnapshot returns the snapshot of v. It fails unless that decodes to the same state.
 func encodeSnapshot[S any](v version[S], name string) (string, error) {
-	data, err := evtlog.Marshal(snapshot[S]{Version: name, Count: v.count, First: v.first, Last: v.last, State: v.state})
+	record, err := evtlog.Marshal(snapshot[S]{Version: name, Count: v.count, First: v.first, Last: v.last, State: v.state})
 	if err != nil {
 		return "", err
 	}
+	data := record[0]
 	if len(data.Value) > maxSnapshotBytes {
 		return "", fmt.Errorf("it has %d bytes, and the limit is %d; keep less in the state", len(data.Value), maxSnapshotBytes)
 	}

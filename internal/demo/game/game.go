@@ -172,7 +172,7 @@ func (g *Game) submit(ctx context.Context, work Work) (evtid.ID, error) {
 	}
 	g.appending.RLock()
 	defer g.appending.RUnlock()
-	id, err := g.guesses.Append(ctx, data)
+	id, err := g.guesses.Append(ctx, data...)
 	var uncertain *evtlog.UncertainError
 	if errors.As(err, &uncertain) {
 		id, err = uncertain.ID, g.guesses.Resolve(ctx, uncertain.ID)

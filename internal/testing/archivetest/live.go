@@ -162,8 +162,8 @@ func (l *MemoryLive) PageBefore(ctx context.Context, after, to evtid.ID, n int) 
 }
 
 // KeyPage implements logreader.Live.
-func (l *MemoryLive) KeyPage(ctx context.Context, w evtlog.Window) ([]evtlog.Record, evtid.ID, error) {
-	records := slices.DeleteFunc(page(l.span(w.After, w.To)), func(r evtlog.Record) bool { return r.Key() != w.Key })
+func (l *MemoryLive) KeyPage(ctx context.Context, key string, w evtlog.Window) ([]evtlog.Record, evtid.ID, error) {
+	records := slices.DeleteFunc(page(l.span(w.After, w.To)), func(r evtlog.Record) bool { return r.Key() != key })
 	if w.Reverse {
 		slices.Reverse(records)
 	}
