@@ -27,11 +27,11 @@ func (a *app) demoCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "demo",
 		Short: "Open a page where you can break the pipeline and count what is lost",
-		Long: "Bots play a game whose facts are announced, appended, consumed, archived on three\n" +
+		Long: "The scores of some bots are announced, appended, consumed, archived on three\n" +
 			"nodes and trimmed. The page has buttons that kill a consumer, the archive's leader or\n" +
 			"the connections to Redis. At the end everything is read back and compared.\n\n" +
 			"Redis is $EVTLOG_REDIS_URL (or --redis), else a private redis-server if one is\n" +
-			"installed, else the stand-in. Ctrl-C ends the game and counts; a second one\n" +
+			"installed, else the stand-in. Ctrl-C stops the bots and counts; a second one\n" +
 			"ends at once.",
 		Args: noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -111,7 +111,7 @@ func reportRows(r demo.Report) [][2]string {
 		{"readable", fmt.Sprintf("%d = %d from the archive + %d live", r.Readable, r.Archive, r.Live)},
 		{"lost", fmt.Sprint(r.Lost)},
 		{"duplicates", fmt.Sprint(r.Duplicates)},
-		{"consumer", fmt.Sprintf("killed %d times, drained %d pending entries, %d facts handled twice", r.ConsumerRestarts, r.DrainedAfterRestart, r.Redelivered)},
+		{"consumer", fmt.Sprintf("killed %d times, drained %d pending entries, %d records handled twice", r.ConsumerRestarts, r.DrainedAfterRestart, r.Redelivered)},
 		{"watermark", idAndTime(r.Watermark)},
 		{"chain ok", fmt.Sprint(r.ChainOK)},
 		{"redis", r.Redis},

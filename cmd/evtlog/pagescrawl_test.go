@@ -44,7 +44,7 @@ const pressAll = `(async () => {
 
 // loaded is true once a screen has its data.
 const loaded = `document.querySelector(location.hash.startsWith("#/s/") ? "main:has(.lanes a) .feed button" :
-	location.hash.startsWith("#/g/") ? ".lanes li" : "tbody a, .tree li, #race li, main:has(.lanes a) #faults button")`
+	location.hash.startsWith("#/g/") ? ".lanes li" : "tbody a, .tree li, main:has(.lanes a) #faults button")`
 
 // crawl follows every link from a page on, and presses every button. Of the links that differ only
 // in their query it takes one. It fails unless it has met the wanted buttons.
@@ -54,9 +54,6 @@ func (r reader) crawl(start string, want ...string) {
 		r.Run(queue[0], func(t *testing.T) {
 			p := r.open(t, queue[0], desktop)
 			until(t, p, loaded)
-			if queue[0] == "game/" {
-				return // TestPages plays it
-			}
 			found := eval[struct{ Pressed, Links []string }](t, p, pressAll)
 			for _, name := range found.Pressed {
 				pressed[name] = true

@@ -40,7 +40,7 @@ func (d *demo) breakable() *faults {
 	return &faults{list: []fault{
 		{Name: "Kill a consumer", Line: "SIGKILL, in the middle of its work", run: d.killConsumer},
 		{Name: "Kill the archive's leader", Line: "SIGKILL, one node of three", run: d.killLeader},
-		{Name: "Cut Redis for 3 s", Line: "Every connection of the game drops", run: d.cutRedis},
+		{Name: "Cut Redis for 3 s", Line: "Every connection of the bots drops", run: d.cutRedis},
 		{Name: "Start a second writer", Line: "Another process appends to the same stream", run: d.secondWriter},
 		{Name: "Pause a group until it is late", Line: "Until Redis has trimmed what it has not seen", run: d.pauseGroup},
 		{Name: "Wipe Redis", Line: "Every record and group is deleted, once the archive has caught up", run: d.wipeRedis, alone: true},
@@ -233,7 +233,7 @@ func retry(ctx context.Context, what string, step func(context.Context) error) (
 	return errors.Join(err, last)
 }
 
-// rest waits, so that people can read the page. It ends with the game.
+// rest waits, so that people can read the page. It ends when the bots stop.
 func (d *demo) rest(span time.Duration) {
 	select {
 	case <-time.After(span):
@@ -241,7 +241,7 @@ func (d *demo) rest(span time.Duration) {
 	}
 }
 
-// awaitBots waits until the bots have brought something about, or the game is over.
+// awaitBots waits until the bots have brought something about, or have stopped.
 func (d *demo) awaitBots(ctx context.Context, what string, so func() bool) error {
 	return until(ctx, what, func() bool {
 		select {

@@ -134,7 +134,7 @@ var table = []row{
 	{path: "internal/devredis", may: []string{"internal/standin"}},
 	{path: "internal/standin", third: []string{gopherLua, "github.com/tidwall/btree", "github.com/tidwall/match"}, tests: []string{redigo}},
 	{path: "internal/testing/explore/...", may: []string{"..."}},
-	{path: "internal/demo/...", may: []string{"..."}},
+	{path: "internal/demo", may: []string{"..."}},
 	{path: "integration/...", may: []string{"..."}},
 	// The storm judges Redis by plain commands, not by the code that it judges.
 	{path: "integration/storm", may: []string{"..."}, third: []string{redigo}},

@@ -168,6 +168,7 @@ func (p *Page) Until(expression string, within time.Duration) (time.Duration, er
 const (
 	Tab       = kb.Tab
 	Enter     = kb.Enter
+	Backspace = kb.Backspace
 	Escape    = kb.Escape
 	ArrowLeft = kb.ArrowLeft
 )
