@@ -1,11 +1,12 @@
-// Command gameserver is a match server that embeds evtlog. Players guess a secret row of emojis.
+// Command gameserver is Codemojex, a game that embeds evtlog. Players race to guess a row of six emojis.
 //
 //	go run ./examples/gameserver
 //
 // Open http://127.0.0.1:8080/ in two windows, kill the server, start it again, and play on.
 //
-// Read matches.go first: it keeps each match under a key, and rebuilds it from there. rules.go is
-// the game, and web.go has the routes. docs/match-server.md explains the design.
+// Read game.go first: it has the entities, the groups and the announcements. rules.go and code.go
+// decide, and do no I/O. read.go reads the log for the screens, web.go has the routes, and bots.go
+// has your rivals. docs/game-server.md explains the design.
 package main
 
 import (
@@ -18,40 +19,76 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
+	"strings"
 	"syscall"
 	"time"
 
+	"github.com/evtlog/evtlog/archive/replica/client"
 	"github.com/evtlog/evtlog/runtime"
 	"github.com/evtlog/evtlog/runtime/embedded"
 )
 
+type options struct {
+	addr, dir, redis, nodes, bots string
+	length                        time.Duration
+}
+
 func main() {
-	cache, _ := os.UserCacheDir() // good enough for a trial; give real matches a directory of their own
-	dir := flag.String("data", filepath.Join(cache, "evtlog", "gameserver"), "directory of the matches")
-	addr := flag.String("addr", "127.0.0.1:8080", "address to serve HTTP on")
+	cache, _ := os.UserCacheDir() // good enough for a trial; give a real game a directory of its own
+	var o options
+	flag.StringVar(&o.addr, "addr", "127.0.0.1:8080", "address to serve HTTP on")
+	flag.StringVar(&o.dir, "data", filepath.Join(cache, "evtlog", "codemojex"), "directory of the log, without -nodes")
+	flag.StringVar(&o.redis, "redis", "", "URL of a Redis that several servers share")
+	flag.StringVar(&o.nodes, "nodes", "", "addresses of the archive nodes that they share, separated by commas")
+	flag.StringVar(&o.bots, "bots", "mira,jonas", "names of the bots, separated by commas")
+	flag.DurationVar(&o.length, "round", 2*time.Minute, "length of a round; the same on all servers")
 	flag.Parse()
-	if err := run(context.Background(), *dir, *addr); err != nil {
+	if err := run(context.Background(), o); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)
 	}
 }
 
-func run(ctx context.Context, dir, addr string) (err error) {
-	rt, err := embedded.Start(ctx, dir, runtime.Config{})
+func run(ctx context.Context, o options) error {
+	if o.length <= 0 {
+		return fmt.Errorf("-round %s is not a length; give one such as 2m", o.length)
+	}
+	if (o.redis == "") != (o.nodes == "") {
+		return errors.New("servers share both Redis and the archive; give -redis and -nodes, or neither")
+	}
+	if o.nodes == "" {
+		rt, err := embedded.Start(ctx, o.dir, runtime.Config{})
+		if err != nil {
+			return err
+		}
+		return play(ctx, rt, o)
+	}
+	nodes, err := client.New(client.Config{Addresses: list(o.nodes)})
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, rt.Stop(ctx)) }()
-	game, err := openMatches(ctx, rt)
+	defer nodes.Close()
+	rt, err := runtime.Start(ctx, runtime.Config{Redis: runtime.Redis{URL: o.redis}, Archive: nodes})
 	if err != nil {
 		return err
 	}
-	handler, err := routes(rt, game)
-	if err != nil {
-		return err
-	}
-	return serve(ctx, addr, handler)
+	return play(ctx, rt, o)
 }
+
+// play runs the game on either runtime, and then stops the runtime.
+func play(ctx context.Context, rt *runtime.Runtime, o options) (err error) {
+	defer func() { err = errors.Join(err, rt.Stop(ctx)) }()
+	g, err := startGame(ctx, rt, o.length)
+	if err != nil {
+		return err
+	}
+	if err := startBots(g, list(o.bots)); err != nil {
+		return err
+	}
+	return serve(ctx, o.addr, site{game: g, length: o.length}.routes())
+}
+
+func list(text string) []string { return strings.Fields(strings.ReplaceAll(text, ",", " ")) }
 
 // serve serves HTTP until Ctrl-C or SIGTERM.
 func serve(ctx context.Context, addr string, handler http.Handler) error {

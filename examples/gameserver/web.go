@@ -1,57 +1,160 @@
 package main
 
 import (
+	"context"
 	"embed"
 	"encoding/json"
 	"errors"
+	"fmt"
+	"log/slog"
 	"net/http"
+	"regexp"
 	"time"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/httplog"
-	"github.com/evtlog/evtlog/runtime"
 )
 
-//go:embed index.html
-var page embed.FS
+//go:embed page
+var files embed.FS
 
-func routes(rt *runtime.Runtime, game *matches) (http.Handler, error) {
-	spectators, err := httplog.New(rt, httplog.Options{
-		Authorize: func(_ *http.Request, stream evtlog.StreamName, access httplog.Access) error {
-			if stream != game.events.Name() || access != httplog.Read {
-				return errors.New("spectators may only read game/matches")
-			}
-			return nil
-		},
-	})
+var (
+	validPlayer = regexp.MustCompile(`^[a-z0-9-]{1,16}$`).MatchString
+
+	errBadGuess  = fmt.Errorf("a guess needs a player of up to 16 characters a-z, 0-9 and -, and a code of %d different emojis of %s", codeLength, emojis)
+	errBadAfter  = errors.New("after is not an id; give the id of the last event that you have, or leave it out")
+	errBadWindow = errors.New("from and to are not a window; give two times such as 2026-01-31T14:30:00Z, the earlier one first")
+)
+
+// site is the game over HTTP. It does not mount httplog or the console, because the records have the secrets.
+type site struct {
+	game   *game
+	length time.Duration // of a round
+}
+
+func (s site) routes() http.Handler {
+	mux := http.NewServeMux()
+	mux.HandleFunc("GET /{$}", func(w http.ResponseWriter, r *http.Request) { http.ServeFileFS(w, r, files, "page/index.html") })
+	mux.Handle("GET /page/", http.FileServerFS(files))
+	mux.HandleFunc("GET /announcements", s.announcements)
+	mux.Handle("POST /rounds", reply(s.join))
+	mux.Handle("POST /rounds/{round}/guesses", reply(s.guess)) // ?player&code
+	mux.Handle("GET /rounds/{round}", reply(s.resume))         // ?after
+	mux.Handle("GET /rounds/{round}/replay", reply(s.replay))  // ?from&to
+	mux.Handle("GET /inboxes/{player}", reply(s.inbox))
+	return http.NewCrossOriginProtection().Handler(mux)
+}
+
+// announcements passes on what the servers publish, as server-sent events. It ends if some may be
+// lost: the page then connects again, and resumes from the log.
+func (s site) announcements(w http.ResponseWriter, r *http.Request) {
+	announcements, err := s.game.rt.Subscribe(r.Context(), "codemojex")
+	if err != nil {
+		fail(w, r, err)
+		return
+	}
+	w.Header().Set("Content-Type", "text/event-stream")
+	out := http.NewResponseController(w)
+	_ = out.Flush()
+	for a, err := range announcements {
+		if err != nil {
+			return
+		}
+		data, _ := json.Marshal(flat(a)) // a map of strings cannot fail
+		fmt.Fprintf(w, "data: %s\n\n", data)
+		_ = out.Flush()
+	}
+}
+
+// flat returns an announcement as the page reads it.
+func flat(a evtlog.Announcement) map[string]string {
+	members := map[string]string{"event": a.Event, "round": a.Job}
+	for _, field := range a.Extra {
+		members[field.Name] = field.Value
+	}
+	if !a.ID.IsZero() {
+		members["id"], members["at"] = a.ID.String(), a.ID.Time().UTC().Format(time.RFC3339Nano)
+	}
+	return members
+}
+
+// join returns the name of the open round. If the newest round is over, it opens the next one.
+func (s site) join(ctx context.Context, _ *http.Request) (any, error) {
+	number, err := s.game.newest(ctx)
 	if err != nil {
 		return nil, err
 	}
-	mux := http.NewServeMux()
-	mux.Handle("GET /{$}", http.FileServerFS(page))
-	mux.Handle("/game/", spectators)
-	mux.Handle("POST /matches", reply(func(r *http.Request) (any, error) { return game.start(r.Context()) }))
-	mux.Handle("POST /matches/{name}", reply(func(r *http.Request) (any, error) {
-		return game.guess(r.Context(), r.Header.Get("Idempotency-Key"), r.PathValue("name"), r.FormValue("player"), r.FormValue("code"))
-	}))
-	return http.NewCrossOriginProtection().Handler(mux), nil
+	for ; ; number++ {
+		if err := s.game.open(ctx, roundName(number)); !errors.Is(err, errOver) {
+			return roundName(number), err
+		}
+	}
+}
+
+func (s site) guess(ctx context.Context, r *http.Request) (any, error) {
+	name, player, code := r.PathValue("round"), r.FormValue("player"), r.FormValue("code")
+	if !validPlayer(player) || !validCode(code) {
+		return nil, errBadGuess
+	}
+	if err := s.game.guess(ctx, name, player, code); err != nil {
+		return nil, err
+	}
+	return s.game.verdict(ctx, name, code)
+}
+
+func (s site) resume(ctx context.Context, r *http.Request) (any, error) {
+	var after evtlog.ID
+	if after.UnmarshalText([]byte(r.FormValue("after"))) != nil {
+		return nil, errBadAfter
+	}
+	announcements, err := s.game.resume(ctx, r.PathValue("round"), after)
+	missed := []map[string]string{}
+	for _, a := range announcements {
+		missed = append(missed, flat(a))
+	}
+	return map[string]any{"missed": missed, "now": time.Now(), "seconds": s.length.Seconds()}, err
+}
+
+func (s site) replay(ctx context.Context, r *http.Request) (any, error) {
+	from, errFrom := time.Parse(time.RFC3339, r.FormValue("from"))
+	to, errTo := time.Parse(time.RFC3339, r.FormValue("to"))
+	window, err := evtlog.Between(from, to)
+	if errFrom != nil || errTo != nil || err != nil {
+		return nil, errBadWindow
+	}
+	return s.game.replay(ctx, r.PathValue("round"), window)
+}
+
+func (s site) inbox(ctx context.Context, r *http.Request) (any, error) {
+	newest, _, err := s.game.inboxes.State(ctx, r.PathValue("player"))
+	return newest, err
 }
 
 // reply sends the result of handle as JSON, or its error as text.
-func reply(handle func(*http.Request) (any, error)) http.Handler {
-	return http.TimeoutHandler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		switch result, err := handle(r); {
-		case errors.Is(err, errNoMatch):
-			http.Error(w, err.Error(), http.StatusNotFound)
-		case errors.Is(err, errBadGuess), errors.Is(err, errOver):
-			http.Error(w, err.Error(), http.StatusBadRequest)
-		case errors.Is(err, evtlog.ErrIdempotencyMismatch):
-			http.Error(w, "this Idempotency-Key belongs to another guess; use a new one", http.StatusUnprocessableEntity)
-		case err != nil:
-			http.Error(w, err.Error(), http.StatusServiceUnavailable)
-		default:
-			w.Header().Set("Content-Type", "application/json")
-			_ = json.NewEncoder(w).Encode(result)
+func reply(handle func(context.Context, *http.Request) (any, error)) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		ctx, cancel := context.WithTimeout(r.Context(), time.Minute)
+		defer cancel()
+		result, err := handle(ctx, r)
+		if err != nil {
+			fail(w, r, err)
+			return
 		}
-	}), 30*time.Second, "the log is unavailable; the turn counts if it appears in the match")
+		w.Header().Set("Content-Type", "application/json")
+		_ = json.NewEncoder(w).Encode(result)
+	})
+}
+
+func fail(w http.ResponseWriter, r *http.Request, err error) {
+	switch {
+	case errors.Is(err, errBadGuess), errors.Is(err, errBadAfter), errors.Is(err, errBadWindow):
+		http.Error(w, err.Error(), http.StatusBadRequest)
+	case errors.Is(err, errNoRound):
+		http.Error(w, err.Error(), http.StatusNotFound)
+	case errors.Is(err, errOver), errors.Is(err, errStillOpen):
+		http.Error(w, err.Error(), http.StatusConflict)
+	default:
+		// The text of another error can quote a record, so it stays on the server.
+		slog.WarnContext(r.Context(), "a request has failed", "path", r.URL.Path, "error", err)
+		http.Error(w, "the log is unavailable; send the same request again", http.StatusServiceUnavailable)
+	}
 }

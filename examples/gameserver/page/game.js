@@ -1,139 +1,138 @@
-// The game. What others do comes from GET live, what an own guess scored from its
-// receipt, and the replay of a round from the log.
-import { $, h, put, plural, calm, themeButton, names, show, minutes, full } from "./parts.js";
+// The game. The screen reacts to announcements, and resumes from the log.
+import { $, h, put, names, full, me, called, show, minutes, plural } from "./shared.js";
+import { ask, listen } from "./server.js";
 import { replay } from "./replay.js";
 
 const alphabet = Object.keys(names), keyboard = "qwertyasdfgh";
-const me = sessionStorage.player ??= `guest-${Math.random().toString(36).slice(2, 6)}`;
-const called = player => player === me ? "you" : player;
-const offText = d => d < 0 ? "not in it" : d === 0 ? "in place" : `${d} off`;
+const calm = matchMedia("(prefers-reduced-motion: reduce)");
 
-let round, facts, code = [], opened, over, live, waiting = 0;
+let round; // all that this screen knows about its round
 
-const post = async (path, body) => {
-  const answer = await fetch(path, { method: "POST", headers: { "Content-Type": "application/json" }, body: JSON.stringify(body ?? {}) });
-  if (!answer.ok) throw new Error(await answer.text());
-  return answer.json();
-};
-const say = (text, kind = "") => { $("#toast").className = kind; put($("#toast"), text); };
-
-// start joins the round that is being played, or opens one.
-async function start() {
-  let joined;
-  try { joined = await post("rounds"); } catch { say("The game does not answer. Next try in 3 s."); return setTimeout(start, 3000); }
-  ({ round } = joined);
-  facts = []; code = []; over = null; opened = Date.now(); waiting = 0;
-  $("#guesses").replaceChildren(); say("");
+// join enters the open round. Only the replies have the verdicts, so a reload takes them from the session.
+async function join() {
+  const name = await ask("POST", "rounds"), saved = JSON.parse(sessionStorage.board ?? "{}");
+  round = { name, last: "", best: new Map([[me, 0]]), code: [], guesses: [] };
+  put($("#round"), `Round ${+name.slice(3)}`);
+  $("#guesses").replaceChildren(); $("#race").replaceChildren();
   $("#rule").hidden = false; $("#play").hidden = false; $("#after").hidden = true;
-  $("#race").replaceChildren(...[me, ...joined.players].map(racer));
-  for (const b of $("#emojis").children) b.className = "";
-  for (const g of boards()[round] ?? []) place(g); // after a reload
-  fill();
-  follow();
-}
-const racer = name => h("li", { className: name === me ? "you" : "" }, h("span", { title: name }, called(name)), h("i"), h("b", {}, "0"));
-const boards = () => JSON.parse(sessionStorage.boards ?? "{}");
-
-// follow gets the round's facts: those that stand in the log already, then what comes.
-// The browser connects again by itself, and continues after the last fact it has.
-function follow() {
-  live?.close();
-  live = new EventSource(`live?round=${round}`);
-  live.onmessage = e => {
-    const f = JSON.parse(e.data), at = Date.parse(f.at);
-    if (f.fields.event === "opened") opened = at;
-    if (f.fields.event === "scored") scored(f.fields.player, +f.fields.score, at - opened);
-    if (f.fields.event === "settled") { over = { player: f.fields.winner, at: at - opened }; live.close(); settle(); }
-  };
+  for (const button of $("#emojis").children) button.className = "";
+  if (saved.name === name) saved.guesses.forEach(place);
+  drawKeys(); drawRace();
+  resume();
 }
 
-// ---- one's own guess
-
-function fill() {
-  $("#slots").replaceChildren(...Array.from({ length: 6 }, (_, i) => h(`li.tile${code[i] ? ".full" : i === code.length ? ".next" : ""}`, { "aria-label": names[code[i]] ?? "empty" }, code[i] ? show(code[i]) : "")));
-  for (const b of $("#emojis").children) b.setAttribute("aria-disabled", code.includes(b.value) || code.length === 6);
-  $("#guess").disabled = code.length < 6 || waiting > 0;
+// react takes an announcement, or its copy from the log. A repeat changes nothing.
+function react(a) {
+  if (a.round !== round?.name) return;
+  if (a.event === "scored") round.best.set(a.player, Math.max(+a.score, round.best.get(a.player) ?? 0));
+  if (a.event === "beaten" && a.to === me && +a.score > (round.beaten?.score ?? 0)) round.beaten = { by: a.by, score: +a.score };
+  if (a.event === "settled" && !a.id) resume(); // the log has the time
+  drawRace();
 }
-function press(e) { if (code.length < 6 && !code.includes(e)) { code.push(e); fill(); } }
-function undo() { code.pop(); fill(); }
+
+// resume reads the inbox, and the round's records after the last one that this screen has.
+async function resume() {
+  const mine = round;
+  if (!mine || mine.settled) return;
+  const [log, message] = await Promise.all([ask("GET", `rounds/${mine.name}`, { after: mine.last }), ask("GET", `inboxes/${me}`)]);
+  if (mine !== round || round.settled) return;
+  if (!log) return join(); // the server has another log now
+  react({ event: "beaten", ...message });
+  for (const a of log.missed) {
+    react(a);
+    round.last = a.id;
+    if (a.event === "opened") round.opened = a.at;
+    if (a.event === "settled") round.settled = a.at;
+  }
+  round.length = log.seconds * 1000;
+  round.ends = Date.now() + Date.parse(round.opened) + round.length - Date.parse(log.now);
+  drawClock();
+  if (round.settled) finish();
+}
+
+// ---- your guess
+
+function press(emoji) { if (round && round.code.length < 6 && !round.code.includes(emoji)) { round.code.push(emoji); drawKeys(); } }
+function undo() { if (round && !round.waiting) { round.code.pop(); drawKeys(); } }
 
 async function guess() {
-  if (code.length < 6 || over || waiting) return;
-  const mine = code, where = round;
-  code = []; waiting++; fill();
-  try {
-    const { id } = await post(`rounds/${where}/guesses`, { player: me, code: mine.join(" ") });
-    const answer = await fetch(`rounds/${where}/guesses/${id}`);
-    if (!answer.ok) throw new Error(await answer.text());
-    const verdict = await answer.json();
-    if (where !== round) return;
-    if (verdict.late) return;
-    const g = { code: mine, off: verdict.off, score: verdict.score };
-    sessionStorage.boards = JSON.stringify({ [round]: [...boards()[round] ?? [], g] });
-    place(g);
-  } catch {
-    if (where !== round) return;
-    code = mine;
-    say("That guess got no answer. Try it again.");
-  } finally {
-    if (where === round) { waiting--; fill(); }
-  }
+  const mine = round, code = mine.code.join("");
+  if (mine.code.length < 6 || mine.waiting) return;
+  mine.waiting = true; drawKeys();
+  const verdict = await ask("POST", `rounds/${mine.name}/guesses`, { player: me, code });
+  if (mine !== round) return;
+  round.waiting = false; round.code = []; drawKeys();
+  if (!verdict) return resume(); // too late
+  if (round.guesses.some(g => g.code === code)) return;
+  place({ code, ...verdict });
+  sessionStorage.board = JSON.stringify({ name: round.name, guesses: round.guesses });
+  react({ event: "scored", round: round.name, player: me, score: verdict.score });
 }
 
 // place puts a guess on the board.
 function place({ code, off, score }) {
+  round.guesses.push({ code, off, score });
   $("#rule").hidden = true;
-  $("#guesses").append(h("li", { "aria-label": `${score} of ${full}` }, code.map((e, i) => {
-    const cell = h("div", {}, h(`span.tile${off[i] === 0 ? ".hit" : off[i] < 0 ? ".none" : ""}`, { role: "img", "aria-label": names[e] }, show(e)), h("small", {}, offText(off[i])));
-    cell.style.setProperty("--i", i);
-    cell.firstChild.style.setProperty("--near", off[i] < 0 ? "0%" : `${100 - 20 * off[i]}%`);
-    return cell;
-  }), h("b", {}, score)));
+  $("#guesses").append(h("li", { "aria-label": `${score} of ${full}` }, [...code].map((emoji, i) => h("div", { "--i": i },
+    h(`span.tile${off[i] === 0 ? ".hit" : off[i] < 0 ? ".none" : ""}`, { role: "img", "aria-label": names[emoji], "--near": `${off[i] < 0 ? 0 : 100 - 20 * off[i]}%` }, show(emoji)),
+    h("small", {}, off[i] < 0 ? "not in it" : off[i] === 0 ? "in place" : `${off[i]} off`))), h("b", {}, score)));
   $("#board").scrollTop = 1e6;
-  code.forEach((e, i) => { $(`#emojis [value="${e}"]`).className = off[i] < 0 ? "out" : "in"; });
+  [...code].forEach((emoji, i) => { $(`#emojis [value="${emoji}"]`).className = off[i] < 0 ? "out" : "in"; });
 }
 
-// ---- what the log says: the same for one's own guesses and for those of others
-
-function scored(player, score, at) {
-  const before = leader();
-  facts.push({ player, score, at });
-  const now = leader(), mine = now.player === me;
-  if (now.player !== before?.player || player === me) {
-    say(mine ? `You lead with ${now.score}` : before?.player === me ? `${now.player} has beaten you: ${now.score}` : `${now.player} leads with ${now.score}`, !mine && before?.player === me ? "beaten" : "");
-  }
-  const race = $("#race"), title = li => li.firstChild.title;
-  if (![...race.children].some(li => title(li) === player)) race.append(racer(player));
-  for (const li of race.children) {
-    const top = best(title(li));
-    li.children[1].style.setProperty("--part", `${top / full * 100}%`);
-    put(li.lastChild, top);
-    li.classList.toggle("leads", title(li) === now.player);
-  }
+function drawKeys() {
+  const { code, waiting } = round;
+  $("#slots").replaceChildren(...Array.from({ length: 6 }, (_, i) =>
+    h(`li.tile${code[i] ? ".full" : i === code.length ? ".next" : ""}`, { "aria-label": names[code[i]] ?? "empty" }, code[i] ? show(code[i]) : "")));
+  for (const button of $("#emojis").children) button.setAttribute("aria-disabled", code.includes(button.value) || code.length === 6);
+  $("#guess").disabled = code.length < 6 || waiting;
+  put($("#guess"), waiting ? "Sending…" : "Guess");
 }
-const best = name => Math.max(0, ...facts.filter(f => f.player === name).map(f => f.score));
-const leader = () => facts.reduce((top, f) => f.score > (top?.score ?? 0) ? f : top, null) ?? facts[0];
+
+// ---- the race
+
+function drawRace() {
+  const top = Math.max(...round.best.values()), leaders = [...round.best.keys()].filter(player => top > 0 && round.best.get(player) === top);
+  for (const [player, score] of round.best) {
+    const lane = [...$("#race").children].find(li => li.title === player) ??
+      $("#race").appendChild(h(player === me ? "li.you" : "li", { title: player }, h("span", {}, called(player)), h("i"), h("b")));
+    lane.style.setProperty("--part", `${score / full * 100}%`);
+    lane.classList.toggle("leads", leaders.includes(player));
+    put(lane.lastChild, score);
+  }
+  const beaten = round.beaten?.score > round.best.get(me);
+  $("#toast").className = beaten ? "beaten" : "";
+  put($("#toast"), beaten ? `You were beaten by ${round.beaten.by}, with ${round.beaten.score}` :
+    leaders.length > 1 ? `Level at ${top}: the first to get there leads` : leaders[0] === me ? `You lead with ${top}` : top ? `${leaders[0]} leads with ${top}` : "");
+}
+
+// drawClock only shows the time. The server ends the round.
+function drawClock() {
+  const running = round?.ends && !round.settled, left = running ? Math.max(0, round.ends - Date.now()) : 0;
+  put($("#clock"), running ? minutes(left + 999) : "");
+  $("header").style.setProperty("--left", running ? left / round.length : 0);
+  $("header").classList.toggle("soon", Boolean(running) && left < 15e3);
+}
 
 // ---- the end, and the round again
 
-function settle() { setTimeout(finish, calm.matches ? 0 : over.player === me ? 1000 : 400); }
-
 async function finish() {
-  const won = over.player === me, tries = facts.filter(f => f.player === me).length, others = new Set(facts.map(f => f.player).filter(p => p !== me)).size;
-  const lines = (await (await fetch(`rounds/${round}/replay`)).text()).trim().split("\n").map(line => JSON.parse(line));
-  const secret = lines.findLast(f => f.fields.event === "scored").fields.code.split(" ");
+  const steps = await ask("GET", `rounds/${round.name}/replay`, { from: round.opened, to: round.settled });
+  const secret = [...steps[0].event.secret], { winner, score } = steps.at(-1).event, won = winner === me;
+  const tries = steps.filter(s => s.type === "scored" && s.event.player === me).length;
+  await new Promise(done => setTimeout(done, calm.matches ? 0 : 900)); // the last tiles turn
   $("#play").hidden = true; $("#after").hidden = false;
-  put($("#result h2"), won ? "You cracked it!" : `${over.player} cracked it`);
-  put($("#result p"), won ? `${plural(tries, "guess", "guesses")} in ${minutes(over.at)}. ${plural(others, "other was", "others were")} still at it.` : `After ${minutes(over.at)}. Your best was ${best(me)} of ${full}.`);
-  $("#result .code").replaceChildren(...secret.map((e, i) => { const li = h("li", { "aria-label": names[e] }, show(e)); li.style.setProperty("--i", i); return li; }));
+  put($("#result h2"), score === full ? (won ? "You cracked it!" : `${winner} cracked it`) : won ? "You win!" : winner ? `${winner} wins` : "Time is up");
+  put($("#result p"), (score === full ? `After ${minutes(Date.parse(round.settled) - Date.parse(round.opened))}. ` : winner ? `Time is up at ${score} of ${full}. ` : "") +
+    (!tries ? "You made no guess." : won ? `You made ${plural(tries, "guess", "guesses")}.` : `Your best was ${round.best.get(me)}.`));
+  $("#result .code").replaceChildren(...secret.map((emoji, i) => h("li", { "aria-label": names[emoji], "--i": i }, show(emoji))));
   $("#after").scrollTop = 0;
   $("#result h2").focus();
-  if (won) { navigator.vibrate?.([40, 60, 120]); confetti(secret); }
-  replay({ lines, secret, called, opened, length: over.at, log: document.body.dataset.log });
+  if (won && !calm.matches) confetti(secret);
+  replay(steps);
 }
 
 function confetti(secret) {
-  if (calm.matches) return;
   for (let i = 0; i < 42; i++) {
     const el = h("span.confetti", { "aria-hidden": "true" }, show(secret[i % 6])), x = (Math.random() - .5) * 620, up = 120 + Math.random() * 280;
     document.body.append(el);
@@ -142,15 +141,16 @@ function confetti(secret) {
   }
 }
 
-$("#emojis").append(...alphabet.map((e, i) => h("button", { type: "button", value: e, "aria-label": names[e], onclick: () => press(e) }, show(e), h("kbd", { "aria-hidden": "true" }, keyboard[i]))));
-$("#undo").onclick = undo; $("#guess").onclick = guess; $("#again").onclick = start;
+put($("#me"), me);
+$("#emojis").append(...alphabet.map((emoji, i) => h("button", { type: "button", value: emoji, "aria-label": names[emoji] }, show(emoji), h("kbd", { "aria-hidden": "true" }, keyboard[i]))));
+for (const button of $("#emojis").children) button.onclick = () => press(button.value);
+$("#undo").onclick = undo; $("#guess").onclick = guess; $("#again").onclick = join;
 addEventListener("keydown", e => {
-  if (!round || over || e.ctrlKey || e.metaKey || e.altKey) return;
+  if (!round || round.settled || e.ctrlKey || e.metaKey || e.altKey) return;
   if (keyboard.includes(e.key)) press(alphabet[keyboard.indexOf(e.key)]);
   if (e.key === "Backspace") undo();
-  if (e.key === "Enter" && !e.target.matches("button")) guess();
+  if (e.key === "Enter" && (!e.target.matches("button") || e.target.ariaDisabled === "true")) guess();
 });
-$("#theme").append(themeButton());
-setInterval(() => { if (opened && !over) put($("#clock"), minutes(Date.now() - opened)); }, 250);
-fill();
-start();
+setInterval(drawClock, 250);
+listen(react, resume);
+join();

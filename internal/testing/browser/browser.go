@@ -73,7 +73,7 @@ func (b *Browser) Open(url string, v View) (*Page, error) {
 	p.ctx, p.close = chromedp.NewContext(b.ctx, chromedp.WithListener(p.hear))
 	err := p.SetView(v)
 	if err == nil {
-		err = chromedp.Do(p.ctx, chromedp.Navigate(url))
+		err = p.Go(url)
 	}
 	if err != nil {
 		p.close()
@@ -81,6 +81,9 @@ func (b *Browser) Open(url string, v View) (*Page, error) {
 	}
 	return p, nil
 }
+
+// Go loads another address in the page, and waits until it is loaded.
+func (p *Page) Go(url string) error { return chromedp.Do(p.ctx, chromedp.Navigate(url)) }
 
 // SetView changes how the page is displayed.
 func (p *Page) SetView(v View) error {

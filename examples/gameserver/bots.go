@@ -1,0 +1,74 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"math/rand/v2"
+	"time"
+)
+
+// bot is a player that takes part in the rounds that people open.
+type bot struct {
+	game  *game
+	name  string
+	round string
+	best  string // the best code so far in that round
+	score int
+}
+
+// startBots runs each bot as a component of the runtime, which restarts it after an error.
+func startBots(g *game, names []string) error {
+	for _, name := range names {
+		b := &bot{game: g, name: name}
+		if err := g.rt.Go(name, b.run); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// run guesses about as often as a person, until ctx ends.
+func (b *bot) run(ctx context.Context) error {
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-time.After(4*time.Second + rand.N(8*time.Second)):
+		}
+		err := b.guess(ctx)
+		if err != nil && !errors.Is(err, errOver) && !errors.Is(err, errNoRound) {
+			return err
+		}
+	}
+}
+
+func (b *bot) guess(ctx context.Context) error {
+	number, err := b.game.newest(ctx)
+	if err != nil {
+		return err
+	}
+	if b.round != roundName(number) {
+		b.round, b.best, b.score = roundName(number), randomCode(), 0
+	}
+	code := vary(b.best)
+	if err := b.game.guess(ctx, b.round, b.name, code); err != nil {
+		return err
+	}
+	v, err := b.game.verdict(ctx, b.round, code)
+	if err == nil && v.Score > b.score {
+		b.best, b.score = code, v.Score
+	}
+	return err
+}
+
+// vary returns a code that differs from the given one in one or two places.
+func vary(code string) string {
+	for {
+		row := []rune(code)
+		row[rand.N(codeLength)] = []rune(randomCode())[0]
+		row[rand.N(codeLength)] = []rune(randomCode())[0]
+		if string(row) != code && validCode(string(row)) {
+			return string(row)
+		}
+	}
+}

@@ -1,0 +1,194 @@
+package main
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/evtlog/evtlog/internal/testing/browser"
+	"github.com/evtlog/evtlog/internal/testing/exampletest"
+	"github.com/evtlog/evtlog/internal/testing/long"
+	"github.com/evtlog/evtlog/internal/testing/redistest"
+	"github.com/evtlog/evtlog/internal/testing/tools"
+	"github.com/evtlog/evtlog/internal/testing/wait"
+)
+
+var (
+	phone   = browser.View{Width: 375, Height: 667}
+	desktop = browser.View{Width: 1280, Height: 800, Dark: true}
+)
+
+// player is a person with the page open.
+type player struct {
+	*browser.Page
+	t    *testing.T
+	name string
+}
+
+func startBrowser(t *testing.T) *browser.Browser {
+	b, err := browser.Start(t.Context())
+	must(t, err)
+	t.Cleanup(b.Close)
+	return b
+}
+
+// enter opens the page under a name, and waits until it shows the round.
+func enter(t *testing.T, b *browser.Browser, url, name string, view browser.View) player {
+	page, err := b.Open(url+"/page/game.css", view)
+	must(t, err)
+	p := player{Page: page, t: t, name: name}
+	p.run(fmt.Sprintf(`sessionStorage.player = %q`, name))
+	must(t, p.Go(url))
+	p.until(`document.querySelector("#clock").textContent && document.body.dataset.server === "here"`)
+	t.Cleanup(func() {
+		for _, fault := range p.Faults() {
+			if !strings.HasPrefix(fault, "Failed to load resource") { // while the server is away
+				t.Errorf("%s: %s", name, fault)
+			}
+		}
+	})
+	return p
+}
+
+func (p player) run(script string) {
+	p.t.Helper()
+	_, err := browser.Eval[bool](p.Page, script+"; true")
+	must(p.t, err)
+}
+
+func (p player) until(expression string) {
+	p.t.Helper()
+	if _, err := p.Until(expression, wait.Timeout); err != nil {
+		text, _ := browser.Eval[string](p.Page, "document.body.innerText")
+		p.t.Fatalf("%v; %s sees:\n%s\n%q", err, p.name, text, p.Faults())
+	}
+}
+
+// sees waits until the visible elements of a selector have the given texts, joined by commas.
+func (p player) sees(selector, texts string) {
+	p.t.Helper()
+	p.until(fmt.Sprintf(`[...document.querySelectorAll(%q)].filter(e => e.checkVisibility()).map(e => e.textContent).join() === %q`, selector, texts))
+}
+
+// guess types a code, and sends it.
+func (p player) guess(code string) {
+	p.t.Helper()
+	for _, emoji := range code {
+		must(p.t, p.Press(string("qwertyasdfgh"[slices.Index([]rune(emojis), emoji)])))
+	}
+	must(p.t, p.Press(browser.Enter))
+}
+
+func TestTwoPlayersPlayOnAfterAKill(t *testing.T) {
+	tools.Test(t)
+	exampletest.OnEachMachine(t, func(t *testing.T, m exampletest.Machine) {
+		b, began := startBrowser(t), time.Now()
+		flags := []string{"-data", directoryWithARound(t), "-addr", redistest.FreeAddr(t)}
+		s := start(t, m, flags...)
+		ada, bob := enter(t, b, s.URL, "ada", phone), enter(t, b, s.URL, "bob", desktop)
+		ada.guess(far)
+		ada.sees("#guesses b", "240")
+		bob.sees("#toast", "ada leads with 240")
+
+		// The reply to bob's guess is lost, and his page sends it again only after the restart.
+		bob.run(`const plain = fetch; fetch = async (...request) => {
+			const reply = await plain(...request);
+			if (!request[0].includes("guesses")) return reply;
+			fetch = plain;
+			await new Promise(done => window.loseReply = done);
+			throw new Error("lost");
+		}`)
+		bob.guess(near)
+		bob.until(`window.loseReply`)
+		s.Kill()
+		bob.run(`loseReply()`)
+		ada.until(`document.querySelector("#offline").checkVisibility()`)
+
+		s = start(t, m, flags...)
+		bob.sees("#guesses b", "460")
+		ada.sees("#toast", "You were beaten by bob, with 460")
+		ada.guess(nearer)
+		ada.sees("#guesses b", "240,560")
+		bob.sees("#toast", "You were beaten by ada, with 560")
+
+		// So far the round was an hour long, because a slow machine must not miss its end. Now it ends soon.
+		s.Kill()
+		length := time.Since(began).Round(time.Second) + 3*time.Second
+		s = start(t, m, append(flags, "-round", length.String())...)
+		ada.sees("#result h2", "You win!")
+		bob.sees("#result h2", "ada wins")
+		got, lasted := replayed(t, s)
+		if want := []string{"opened " + secret, "scored ada " + far, "scored bob " + near, "scored ada " + nearer, "settled ada"}; !slices.Equal(got, want) {
+			t.Errorf("the replay is %q, want %q", got, want)
+		}
+		if lasted < length {
+			t.Errorf("a round of %s was settled after %s", length, lasted)
+		}
+		for _, p := range []player{ada, bob} {
+			p.until(`document.querySelectorAll("#lanes i").length === 3 && document.querySelector("#source").textContent.includes(" 5 records ")`)
+		}
+		ada.sees("#then b", "560,460")
+		ada.run(`scrub.value = 0; scrub.oninput()`)
+		ada.sees("#then b", ",")
+
+		// The group may get the opening again after this kill. The round stays as it is.
+		s.Kill()
+		s = start(t, m, append(flags, "-round", "1s")...)
+		ada.run(`again.click()`)
+		ada.sees("#round", "Round 2")
+		ada.sees("#result h2", "Time is up")
+		if again, _ := replayed(t, s); !slices.Equal(again, got) {
+			t.Errorf("after another kill the replay is %q", again)
+		}
+	})
+}
+
+func TestTheScreenNeedsOnlyOneOfAnnouncementAndLog(t *testing.T) {
+	t.Parallel()
+	tools.Test(t)
+	b := startBrowser(t)
+	s := start(t, exampletest.NothingInstalled(), "-data", directoryWithARound(t))
+	call[verdict](t, s, guess("ada", far))
+	call[verdict](t, s, guess("bob", near))
+	wait.For(t, "ada has her message", func() bool { return call[message](t, s, "GET /inboxes/ada").By == "bob" })
+
+	// ada has missed all announcements so far.
+	ada := enter(t, b, s.URL, "ada", phone)
+	ada.sees("#race b", "240,460")
+	ada.sees("#toast", "You were beaten by bob, with 460")
+
+	// Now she cannot read the log.
+	ada.run(`fetch = () => new Promise(() => {})`)
+	call[verdict](t, s, guess("eve", nearer))
+	ada.sees("#race b", "240,460,560")
+}
+
+// The page does not scroll sideways on a phone, and axe finds nothing serious.
+func TestLongThePageIsAccessible(t *testing.T) {
+	t.Parallel()
+	long.Test(t)
+	s := start(t, exampletest.NothingInstalled(), "-data", directoryWithARound(t))
+	ada := enter(t, startBrowser(t), s.URL, "ada", phone)
+	check := func(screen string) {
+		for _, view := range []browser.View{desktop, phone} {
+			must(t, ada.SetView(view))
+			ada.until(`document.documentElement.scrollWidth <= innerWidth`)
+			barriers, err := ada.Barriers()
+			must(t, err)
+			for _, barrier := range barriers {
+				t.Errorf("%s, %+v: %s", screen, view, barrier)
+			}
+		}
+	}
+	ada.guess(near)
+	ada.sees("#guesses b", "460")
+	call[verdict](t, s, guess("bob", nearer))
+	ada.sees("#toast", "You were beaten by bob, with 560")
+	check("the board")
+	call[verdict](t, s, guess("bob", miss))
+	ada.guess(secret)
+	ada.sees("#result h2", "You cracked it!")
+	check("the replay")
+}

@@ -1,0 +1,93 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/evtlog/evtlog"
+)
+
+var errStillOpen = errors.New("the round is still open, so its codes are secret; ask again once it is settled")
+
+// roundName returns the key of a round. It has the form of an id, so announcements can name it as their Job.
+func roundName(number int) string { return fmt.Sprintf("GAM%011d", number) }
+
+// newest returns the number of the round that has the newest record, or 1 if the log is empty.
+func (g *game) newest(ctx context.Context) (int, error) {
+	for rec, err := range g.log.Read(ctx, evtlog.Window{Reverse: true, Limit: 1}) {
+		if err != nil {
+			return 0, err
+		}
+		return strconv.Atoi(strings.TrimPrefix(rec.Key(), "GAM"))
+	}
+	return 1, nil
+}
+
+// verdict judges a code that [game.guess] has accepted. So a repeated request gets the first reply again.
+func (g *game) verdict(ctx context.Context, name, code string) (verdict, error) {
+	r, _, err := g.rounds.State(ctx, name)
+	return judge(r.secret, code), err
+}
+
+// resume returns the announcements that a screen has missed since the record after.
+func (g *game) resume(ctx context.Context, name string, after evtlog.ID) ([]evtlog.Announcement, error) {
+	r, last, err := g.rounds.State(ctx, name)
+	switch {
+	case err != nil:
+		return nil, err
+	case r.secret == "":
+		return nil, errNoRound
+	case !after.Less(last):
+		return nil, nil
+	}
+	var missed []evtlog.Announcement
+	for rec, err := range g.log.Key(name).Read(ctx, evtlog.Window{After: after, To: last}) {
+		if err != nil {
+			return nil, err
+		}
+		e, err := events.Unmarshal(rec)
+		if err != nil {
+			return nil, err
+		}
+		a := e.public(name)
+		a.ID = rec.ID
+		missed = append(missed, a)
+	}
+	return missed, nil
+}
+
+// step is one record of a replay.
+type step struct {
+	At    time.Time `json:"at"`
+	Type  string    `json:"type"`
+	Event event     `json:"event"`
+}
+
+// replay returns all that happened in a settled round within a window of time, with the codes.
+func (g *game) replay(ctx context.Context, name string, window evtlog.Window) ([]step, error) {
+	r, _, err := g.rounds.State(ctx, name)
+	switch {
+	case err != nil:
+		return nil, err
+	case r.secret == "":
+		return nil, errNoRound
+	case !r.over:
+		return nil, errStillOpen
+	}
+	steps := []step{}
+	for rec, err := range g.log.Key(name).Read(ctx, window) {
+		if err != nil {
+			return nil, err
+		}
+		e, err := events.Unmarshal(rec)
+		if err != nil {
+			return nil, err
+		}
+		steps = append(steps, step{At: rec.ID.Time(), Type: rec.Type(), Event: e})
+	}
+	return steps, nil
+}
