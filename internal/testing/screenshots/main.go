@@ -1,8 +1,8 @@
-// Command screenshots makes the pictures in docs/img from the running demonstration:
+// Command screenshots makes the pictures in docs/img from the running demonstration and the example game:
 //
 //	go run ./internal/testing/screenshots
 //
-// It takes about two minutes, because the time axis has to fill. The pictures need the
+// It takes about three minutes, because the time axis has to fill. The pictures need the
 // fonts Inter and Noto Color Emoji (Debian: fonts-inter, fonts-noto-color-emoji).
 package main
 
@@ -39,7 +39,7 @@ func main() {
 	}
 }
 
-func run(ctx context.Context, dir string) (err error) {
+func run(ctx context.Context, dir string) error {
 	if _, err := os.Stat("go.mod"); err != nil {
 		return errors.New("run this in the top folder of the repository")
 	}
@@ -48,47 +48,63 @@ func run(ctx context.Context, dir string) (err error) {
 		return err
 	}
 	defer os.RemoveAll(tmp)
-	program := filepath.Join(tmp, "evtlog")
-	if out, err := exec.CommandContext(ctx, "go", "build", "-o", program, "./cmd/evtlog").CombinedOutput(); err != nil {
+	if out, err := exec.CommandContext(ctx, "go", "build", "-o", tmp, "./cmd/evtlog", "./examples/gameserver").CombinedOutput(); err != nil {
 		return fmt.Errorf("%w: %s", err, out)
-	}
-	demo := exec.Command(program, "demo")
-	demo.Env = append(os.Environ(), "EVTLOG_REDIS_URL=")
-	says, err := demo.StderrPipe()
-	if err != nil {
-		return err
-	}
-	if err := demo.Start(); err != nil {
-		return err
-	}
-	defer func() {
-		_ = demo.Process.Signal(syscall.SIGINT)
-		_, _ = io.Copy(io.Discard, says)
-		err = errors.Join(err, demo.Wait())
-	}()
-	lines := bufio.NewReader(says)
-	for {
-		line, err := lines.ReadString('\n')
-		if err != nil {
-			return fmt.Errorf("the demonstration ended early: %w", err)
-		}
-		if _, url, ok := strings.Cut(line, "Open "); ok {
-			go func() { _, _ = io.Copy(io.Discard, lines) }()
-			return take(ctx, strings.TrimSpace(url), dir)
-		}
-	}
-}
-
-// take breaks a few things, waits until they are mended, and takes all pictures.
-func take(ctx context.Context, url, dir string) error {
-	if err := os.MkdirAll(dir, 0o755); err != nil {
-		return err
 	}
 	b, err := browser.Start(ctx)
 	if err != nil {
 		return err
 	}
 	defer b.Close()
+	game := exec.Command(filepath.Join(tmp, "gameserver"), "-addr", "127.0.0.1:0", "-data", filepath.Join(tmp, "data"))
+	if err := visit(game, "serving ", func(url string) error { return takeGame(b, url, dir) }); err != nil {
+		return err
+	}
+	demo := exec.Command(filepath.Join(tmp, "evtlog"), "demo")
+	return visit(demo, "Open ", func(url string) error { return takeDemo(ctx, b, url, dir) })
+}
+
+// visit runs a server while take works. The server prints its URL behind prefix.
+func visit(server *exec.Cmd, prefix string, take func(url string) error) (err error) {
+	server.Env = append(os.Environ(), "EVTLOG_REDIS_URL=")
+	says, err := server.StderrPipe()
+	if err != nil {
+		return err
+	}
+	server.Stdout = server.Stderr
+	if err := server.Start(); err != nil {
+		return err
+	}
+	defer func() {
+		_ = server.Process.Signal(syscall.SIGINT)
+		_, _ = io.Copy(io.Discard, says)
+		err = errors.Join(err, server.Wait())
+	}()
+	lines := bufio.NewReader(says)
+	for {
+		line, err := lines.ReadString('\n')
+		if err != nil {
+			return fmt.Errorf("%s ended early: %w", server, err)
+		}
+		if _, url, ok := strings.Cut(line, prefix); ok {
+			go func() { _, _ = io.Copy(io.Discard, lines) }()
+			return take(strings.TrimSpace(url))
+		}
+	}
+}
+
+// save writes the picture of a page.
+func save(page *browser.Page, file string) error {
+	png, err := page.Picture()
+	if err != nil {
+		return err
+	}
+	fmt.Println(file)
+	return os.WriteFile(file, png, 0o644)
+}
+
+// takeDemo breaks a few things, waits until they are repaired, and takes the pictures of the console.
+func takeDemo(ctx context.Context, b *browser.Browser, url, dir string) error {
 	demo, err := b.Open(url, browser.View{Width: 1280, Height: 870})
 	if err != nil {
 		return err
@@ -119,7 +135,6 @@ func take(ctx context.Context, url, dir string) error {
 		if err := takeConsole(b, url, file, dark); err != nil {
 			return fmt.Errorf("%s: %w", file, err)
 		}
-		fmt.Println(file)
 	}
 	return nil
 }
@@ -137,9 +152,5 @@ func takeConsole(b *browser.Browser, url, file string, dark bool) error {
 	if _, err := browser.Eval[bool](page, minute+"; new Promise(done => setTimeout(() => done(true), 2500))"); err != nil {
 		return err
 	}
-	png, err := page.Picture()
-	if err != nil {
-		return err
-	}
-	return os.WriteFile(file, png, 0o644)
+	return save(page, file)
 }
