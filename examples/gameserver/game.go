@@ -21,8 +21,8 @@ type game struct {
 // startGame starts a game whose rounds last for length. It ends with rt.
 func startGame(ctx context.Context, rt *runtime.Runtime, length time.Duration) (*game, error) {
 	// With Commit, a call returns once its events are on disk. Redis keeps only the newest ones.
-	stream := runtime.StreamConfig{Name: "codemojex/rounds", Durability: runtime.Commit, Retention: evtlog.KeepLast(1000)}
-	log, err := rt.Open(ctx, stream)
+	cfg := runtime.StreamConfig{Name: "codemojex/rounds", Durability: runtime.Commit, Retention: evtlog.KeepLast(1000)}
+	log, err := rt.Open(ctx, cfg)
 	if err != nil {
 		return nil, err
 	}
@@ -30,8 +30,8 @@ func startGame(ctx context.Context, rt *runtime.Runtime, length time.Duration) (
 	if err != nil {
 		return nil, err
 	}
-	stream.Name = "codemojex/inboxes"
-	mail, err := rt.Open(ctx, stream)
+	cfg.Name = "codemojex/inboxes"
+	mail, err := rt.Open(ctx, cfg)
 	if err != nil {
 		return nil, err
 	}

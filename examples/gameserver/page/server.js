@@ -25,6 +25,7 @@ export function listen(react, resume) {
     source.onopen = () => { page.server = "here"; resume(); };
     source.onerror = () => { page.server = "away"; source.close(); pause().then(connect); };
   };
+  const check = async () => { await resume(); setTimeout(check, 5000); };
   connect();
-  setInterval(() => { if (page.server === "here") resume(); }, 5000);
+  setTimeout(check, 5000);
 }
