@@ -101,6 +101,17 @@ type Stream struct {
 	Floor     Floor    `json:"floor,omitzero"`
 }
 
+// BucketUsage describes the objects that one stream has in a bucket. See package archive/history.
+type BucketUsage struct {
+	// Location is the URL of the bucket, or the directory.
+	Location string `json:"location"`
+	Objects  int    `json:"objects"`
+	Bytes    int64  `json:"bytes"`
+	// Oldest is the oldest record, and Last the id up to which records were uploaded. Either may be zero.
+	Oldest evtid.ID `json:"oldest,omitzero"`
+	Last   evtid.ID `json:"last,omitzero"`
+}
+
 // Report is the result of checking every byte of a file or node.
 type Report struct {
 	// Entries, Commits and Records were read and found intact.

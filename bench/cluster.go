@@ -9,7 +9,6 @@ import (
 
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/archive/replica"
-	"github.com/evtlog/evtlog/internal/replica/api"
 )
 
 const clusterID = "bench"
@@ -91,7 +90,7 @@ func (c *cluster) whole(ctx context.Context) error {
 	})
 }
 
-func voters(st api.Status) (n int) {
+func voters(st archive.NodeStatus) (n int) {
 	for _, s := range st.Servers {
 		if s.Voter {
 			n++

@@ -146,7 +146,7 @@ func (e *env) consumeAll(ctx context.Context, name string, records int, members 
 
 // nothingPending checks that the group has read all records and has none pending.
 func (e *env) nothingPending(ctx context.Context, stream string, records int) error {
-	client, err := redislog.Open(ctx, e.redisConfig())
+	client, err := redislog.Open(ctx, redislog.Config(e.redisConfig()))
 	if err != nil {
 		return err
 	}

@@ -15,7 +15,7 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/internal/devredis"
 	"github.com/evtlog/evtlog/internal/freeport"
-	"github.com/evtlog/evtlog/internal/redislog"
+	"github.com/evtlog/evtlog/runtime"
 )
 
 // env is the server and the directory that the tests work with.
@@ -79,8 +79,8 @@ func (e *env) close() {
 	_ = os.RemoveAll(e.dir)
 }
 
-func (e *env) redisConfig() redislog.Config {
-	return redislog.Config{URL: "redis://127.0.0.1:" + e.port + "/0", ClientName: "evtlog-bench"}
+func (e *env) redisConfig() runtime.Redis {
+	return runtime.Redis{URL: "redis://127.0.0.1:" + e.port + "/0", ClientName: "evtlog-bench"}
 }
 
 // cli runs one command with redis-cli and returns what it prints.

@@ -171,7 +171,7 @@ func livePositions(ctx context.Context, e *env, records int) (window func(at int
 	if err != nil {
 		return nil, nil, err
 	}
-	client, err := redislog.Open(ctx, e.redisConfig())
+	client, err := redislog.Open(ctx, redislog.Config(e.redisConfig()))
 	if err != nil {
 		return nil, nil, err
 	}

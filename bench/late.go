@@ -50,7 +50,7 @@ func consumesLate(n int) measurement {
 
 // createGroup creates the group of consumeAll at the head of a stream.
 func (e *env) createGroup(ctx context.Context, name string) error {
-	client, err := redislog.Open(ctx, e.redisConfig())
+	client, err := redislog.Open(ctx, redislog.Config(e.redisConfig()))
 	if err != nil {
 		return err
 	}

@@ -104,7 +104,7 @@ func (e *env) newArchived(ctx context.Context, records int) (*archived, error) {
 		return nil, err
 	}
 	a := &archived{dir: dir}
-	if a.client, err = redislog.Open(ctx, e.redisConfig()); err != nil {
+	if a.client, err = redislog.Open(ctx, redislog.Config(e.redisConfig())); err != nil {
 		return nil, err
 	}
 	if a.store, err = volume.Open(dir + "/archive.db"); err != nil {
@@ -218,7 +218,7 @@ func replays(n int) measurement {
 		if err != nil {
 			return sample{}, err
 		}
-		client, err := redislog.Open(ctx, e.redisConfig())
+		client, err := redislog.Open(ctx, redislog.Config(e.redisConfig()))
 		if err != nil {
 			return sample{}, err
 		}

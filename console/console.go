@@ -25,8 +25,8 @@ import (
 	"sync"
 
 	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/internal/httpio"
-	"github.com/evtlog/evtlog/internal/replica/api"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -45,7 +45,7 @@ type Options struct {
 	// it is the method Status of the archive's client. Without them the page has no
 	// table of nodes.
 	Nodes      []string
-	NodeStatus func(ctx context.Context, address string) (api.Status, error)
+	NodeStatus func(ctx context.Context, address string) (archive.NodeStatus, error)
 	// Marks are moments that the program wants to see on the time axis, such as a
 	// deployment. nil means none.
 	Marks <-chan Mark

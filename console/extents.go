@@ -16,7 +16,7 @@ type extents struct {
 	archived bool     // the stream has an archive
 	edge     evtid.ID // its watermark
 	floor    archive.Floor
-	bucket   runtime.BucketUsage
+	bucket   archive.BucketUsage
 
 	redisErr, archiveErr, bucketErr error
 }

@@ -12,22 +12,21 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtlogtest"
-	"github.com/evtlog/evtlog/internal/replica/api"
-	"github.com/evtlog/evtlog/internal/supervise"
 	"github.com/evtlog/evtlog/notice"
 	"github.com/evtlog/evtlog/runtime"
 )
 
 func TestTreeOfManyStreamsIsShortAndBeginsWithTrouble(t *testing.T) {
-	all := []supervise.Node{
+	all := []runtime.Component{
 		{Path: "redis/settings", State: notice.Ready},
 		{Path: "stream/q/s999/group/mail/mail-1", State: notice.Degraded, Err: errors.New("timeout")},
 	}
 	open := map[evtlog.StreamName]bool{}
 	for i := range 1000 {
 		name := fmt.Sprint("q/s", i)
-		all, open[evtlog.StreamName(name)] = append(all, supervise.Node{Path: "stream/" + name + "/publisher", State: notice.Ready}), true
+		all, open[evtlog.StreamName(name)] = append(all, runtime.Component{Path: "stream/" + name + "/publisher", State: notice.Ready}), true
 	}
 	isOpen := func(name evtlog.StreamName) bool { return open[name] }
 	tree := treeOf(all, "", isOpen)
@@ -61,14 +60,14 @@ func TestMarkOf(t *testing.T) {
 
 func TestAskNodes(t *testing.T) {
 	t.Parallel()
-	nodes := askNodes(t.Context(), Options{Nodes: []string{"a", "b", "c"}, NodeStatus: func(_ context.Context, address string) (api.Status, error) {
+	nodes := askNodes(t.Context(), Options{Nodes: []string{"a", "b", "c"}, NodeStatus: func(_ context.Context, address string) (archive.NodeStatus, error) {
 		switch address {
 		case "a":
-			return api.Status{Node: "n1", State: "Leader", Applied: 100}, nil
+			return archive.NodeStatus{Node: "n1", State: "Leader", Applied: 100}, nil
 		case "b":
-			return api.Status{Node: "n2", State: "Follower", Applied: 90}, nil
+			return archive.NodeStatus{Node: "n2", State: "Follower", Applied: 90}, nil
 		}
-		return api.Status{}, errors.New("refused")
+		return archive.NodeStatus{}, errors.New("refused")
 	}})
 	if n := nodes[0]; n.State != "leader" || n.Behind != 0 {
 		t.Errorf("the leader is %+v", n)
@@ -121,7 +120,7 @@ func TestAnIdleStreamIsSampledOnceAMinute(t *testing.T) {
 		t.Errorf("%d samples in a minute with the list open", n)
 	}
 	c.viewers = 0
-	c.event(notice.Folded{Stream: "cm/feed"})
+	c.observe(notice.Folded{Stream: "cm/feed"})
 	if n := samplesIn(2 * time.Second); n != 1 {
 		t.Errorf("%d samples after a new record", n)
 	}

@@ -6,7 +6,6 @@ import (
 	"sync"
 
 	"github.com/evtlog/evtlog/archive"
-	"github.com/evtlog/evtlog/internal/replica/api"
 )
 
 // node is one node of the archive as the page gets it.
@@ -52,7 +51,7 @@ func askNodes(ctx context.Context, opts Options) []node {
 	return nodes
 }
 
-func nodeOf(address string, s api.Status, err error) node {
+func nodeOf(address string, s archive.NodeStatus, err error) node {
 	if err != nil {
 		return node{ID: address, Address: address, State: "silent", Error: err.Error()}
 	}

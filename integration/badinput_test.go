@@ -8,7 +8,6 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
@@ -71,7 +70,7 @@ func TestRefusedStart(t *testing.T) {
 	stream := func(queue, name string) []runtime.StreamConfig {
 		return []runtime.StreamConfig{{Name: evtlog.StreamName(queue + "/" + name)}}
 	}
-	at := func(url string) redislog.Config { return redislog.Config{URL: url} }
+	at := func(url string) runtime.Redis { return runtime.Redis{URL: url} }
 	srv.Kill()
 
 	for _, c := range []struct {

@@ -49,7 +49,7 @@ func startFullRuntime(t *testing.T) *fullRuntime {
 	f.srv.Do("ACL", "SETUSER", "app", "on", ">secret", "~*", "&*", "+@all")
 	f.Runtime = start(t, fixture.Process{
 		Redis:       runtime.Redis{URL: "redis://app:secret@" + f.srv.Addr},
-		Supervision: supervise.Policy{MaxRestarts: -1},
+		Supervision: runtime.Supervision{MaxRestarts: -1},
 		Streams:     []runtime.StreamConfig{{Name: streamName, Archive: f.store}, {Name: "q/short", Retention: evtlog.KeepLast(10)}},
 		Consumers: []fixture.Consumer{{Stream: streamName, Group: "g", Handler: func(_ context.Context, d evtlog.Delivery) error {
 			f.handled.Store(d.ID, nil)

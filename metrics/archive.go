@@ -3,6 +3,7 @@ package metrics
 import (
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/internal/replica/api"
 )
 
@@ -29,9 +30,11 @@ var (
 
 // NewArchive returns a collector of a node of the replicated archive. status is
 // called on each scrape; replica.Node's Status is one.
-func NewArchive(status func() api.Status) prometheus.Collector { return archiveCollector(status) }
+func NewArchive(status func() archive.NodeStatus) prometheus.Collector {
+	return archiveCollector(status)
+}
 
-type archiveCollector func() api.Status
+type archiveCollector func() archive.NodeStatus
 
 // Describe implements prometheus.Collector.
 func (c archiveCollector) Describe(ch chan<- *prometheus.Desc) { archiveMetrics.describe(ch) }

@@ -12,12 +12,12 @@ import (
 	"github.com/evtlog/evtlog/internal/replica/api"
 )
 
-func status() api.Status {
+func status() archive.NodeStatus {
 	id, _ := evtid.Parse("EVT0KHTOWnGLuC")
-	return api.Status{
+	return archive.NodeStatus{
 		State: api.Leader, Term: 7, Last: 12, Committed: 11, Applied: 10, CertificateExpires: 1_800_000_000,
-		Servers: []api.Server{{ID: "a-0123456789", Voter: true}, {ID: "b-0123456789", Voter: true, Silent: true}, {ID: "c-0123456789"}},
-		Checks:  []api.Check{{Name: "leader", OK: true}, {Name: "disk"}},
+		Servers: []archive.ClusterMember{{ID: "a-0123456789", Voter: true}, {ID: "b-0123456789", Voter: true, Silent: true}, {ID: "c-0123456789"}},
+		Checks:  []archive.NodeCheck{{Name: "leader", OK: true}, {Name: "disk"}},
 		Streams: []archive.Stream{{Name: "q/s", Records: 40, Watermark: id}},
 	}
 }
@@ -65,7 +65,7 @@ evtlog_raft_members{kind="voter"} 2
 }
 
 func TestArchiveMetricsOfAnEmptyNode(t *testing.T) {
-	n := testutil.CollectAndCount(NewArchive(func() api.Status { return api.Status{LastContactMS: -1} }))
+	n := testutil.CollectAndCount(NewArchive(func() archive.NodeStatus { return archive.NodeStatus{LastContactMS: -1} }))
 	if n != 10 {
 		t.Errorf("%d metrics of a node that knows nothing yet, want 10", n)
 	}

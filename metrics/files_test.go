@@ -11,6 +11,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/archive/replica"
 	"github.com/evtlog/evtlog/internal/replica/api"
 	"github.com/evtlog/evtlog/internal/testing/tools"
@@ -34,7 +35,7 @@ func TestFilesNameRealMetrics(t *testing.T) {
 	defer node.Stop(context.Background())
 	wait.For(t, "a leader", func() bool { return node.Status().State == api.Leader })
 	registry := prometheus.NewPedanticRegistry()
-	registry.MustRegister(metrics.NewArchive(func() api.Status {
+	registry.MustRegister(metrics.NewArchive(func() archive.NodeStatus {
 		status := node.Status()
 		status.CertificateExpires = time.Now().Unix() // this node has no certificate
 		return status

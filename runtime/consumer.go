@@ -158,12 +158,6 @@ func (c *Consumer) Cancel(record evtlog.ID, cause error) bool { return c.actor.C
 // records. [Runtime.Health] counts the restart.
 func (c *Consumer) Restart() { c.node.Restart(errors.New("restarted on request")) }
 
-// ConsumerStats are the counters of a consumer since its start, such as Delivered, Acked and Failed.
-type ConsumerStats = streamconsumer.Stats
-
-// Stats returns the counters of the consumer.
-func (c *Consumer) Stats() ConsumerStats { return c.actor.Stats() }
-
 // Stop stops reading, waits for the running handlers as [Runtime.Stop] does, and gives the other
 // records back to the group. The group keeps its position. Stop may be called twice. A handler that
 // stops its own consumer must do so in another goroutine.

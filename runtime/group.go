@@ -39,12 +39,30 @@ func (g *Group) consumers() []*Consumer {
 	return slices.DeleteFunc(g.stream.rt.Consumers(), func(c *Consumer) bool { return c.group.name != g.name || c.group.stream != g.stream })
 }
 
-// Member is a member of a group as Redis knows it: its Name, the number of its Pending records,
-// and the Idle time since its last command.
-type Member = redislog.MemberInfo
+// Member is a member of a group as Redis knows it.
+type Member struct {
+	Name string
+	// Pending counts the records that were delivered to it and are not acknowledged.
+	Pending int64
+	// Idle is the time since its last command, or -1 if that is unknown.
+	Idle time.Duration
+}
 
 // Members returns the members of the group in all processes.
 func (g *Group) Members(ctx context.Context) ([]Member, error) {
+	found, err := g.members(ctx)
+	if err != nil {
+		return nil, err
+	}
+	members := make([]Member, len(found))
+	for i, m := range found {
+		members[i] = Member(m)
+	}
+	return members, nil
+}
+
+// members asks Redis. If Redis lacks the group, it first restores the group from the archive.
+func (g *Group) members(ctx context.Context) ([]redislog.MemberInfo, error) {
 	members, err := g.stream.redis.Members(ctx, g.name)
 	if !errors.Is(err, evtlog.ErrNoGroup) {
 		return members, err

@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/internal/bucket"
 	"github.com/evtlog/evtlog/internal/upkeep"
 )
@@ -14,17 +15,13 @@ func (s *Stream) tiers() upkeep.Stream {
 	return upkeep.Stream{Redis: s.redis, Archive: s.archive, Observer: s.rt.cfg.Observer}
 }
 
-// BucketUsage describes a stream's part of a bucket: its Location, the number of Objects, their
-// Bytes, the id of the Oldest record, and the Last id that was uploaded.
-type BucketUsage = bucket.Usage
-
 // Bucket returns the size and the range of the stream in the bucket of its archive, as of at most
 // one upload ago. Without a bucket it returns the zero value. Location is set also with an error.
-func (a Admin) Bucket(ctx context.Context) (BucketUsage, error) {
+func (a Admin) Bucket(ctx context.Context) (archive.BucketUsage, error) {
 	if b, ok := a.stream.archive.(bucket.Archive); ok {
 		return b.Usage(ctx, a.stream.name)
 	}
-	return BucketUsage{}, nil
+	return archive.BucketUsage{}, nil
 }
 
 // Erase removes the records and dead letters with these keys from Redis, the archive and the bucket,

@@ -143,31 +143,27 @@ func (a *Archive) Uploaded(ctx context.Context, stream evtlog.StreamName) (last 
 	return last, a.wrap(err)
 }
 
-// Usage describes a stream's part of the bucket: its Location, the number of Objects, their Bytes,
-// the id of the Oldest record, and the Last id that was uploaded.
-type Usage = bucket.Usage
-
 type timedUsage struct {
-	Usage
+	archive.BucketUsage
 	at time.Time
 }
 
 // Usage returns the size and the range of a stream in the bucket. It costs a listing and two small
 // requests. The result is reused for [Config.UploadEvery], and for as long as the stream is idle,
 // unless this process changes the bucket.
-func (a *Archive) Usage(ctx context.Context, stream evtlog.StreamName) (Usage, error) {
+func (a *Archive) Usage(ctx context.Context, stream evtlog.StreamName) (archive.BucketUsage, error) {
 	stored, ok := a.usages.Load(stream)
 	known, _ := stored.(timedUsage)
 	if time.Since(known.at) < a.cfg.UploadEvery {
-		return known.Usage, nil
+		return known.BucketUsage, nil
 	}
-	u := Usage{Location: a.cfg.Bucket}
+	u := archive.BucketUsage{Location: a.cfg.Bucket}
 	w, err := a.Watermark(ctx, stream)
 	if err != nil {
 		return u, err
 	}
 	err = a.withFloor(ctx, stream, func(f archive.Floor) (err error) {
-		if u = known.Usage; !ok || u.Last != w || !u.Oldest.IsZero() && !f.Deleted.Less(u.Oldest) {
+		if u = known.BucketUsage; !ok || u.Last != w || !u.Oldest.IsZero() && !f.Deleted.Less(u.Oldest) {
 			u, err = a.measure(ctx, stream, f)
 		}
 		return err
@@ -178,9 +174,9 @@ func (a *Archive) Usage(ctx context.Context, stream evtlog.StreamName) (Usage, e
 	return u, a.wrap(err)
 }
 
-func (a *Archive) measure(ctx context.Context, stream evtlog.StreamName, f archive.Floor) (Usage, error) {
+func (a *Archive) measure(ctx context.Context, stream evtlog.StreamName, f archive.Floor) (archive.BucketUsage, error) {
 	list, err := a.listAll(ctx, stream)
-	u := Usage{Location: a.cfg.Bucket, Objects: len(list)}
+	u := archive.BucketUsage{Location: a.cfg.Bucket, Objects: len(list)}
 	for i, o := range list {
 		if u.Bytes += o.Size; !u.Oldest.IsZero() && i < len(list)-1 {
 			continue

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/evtlog/evtlog/archive/replica/client"
 	"github.com/evtlog/evtlog/internal/replica/api"
 	pb "github.com/evtlog/evtlog/internal/replica/replicapb"
 )
@@ -107,8 +108,8 @@ type credentials struct {
 }
 
 // loadCredentials reads the files. Errors wrap api.ErrBadRequest.
-func loadCredentials(files api.TLS) (credentials, error) {
-	if files == (api.TLS{}) {
+func loadCredentials(files client.TLS) (credentials, error) {
+	if files == (client.TLS{}) {
 		return credentials{}, nil
 	}
 	cert, err := api.OpenCertificate(files.Cert, files.Key)

@@ -24,9 +24,9 @@ import (
 // callers are everybody who may knock at a node's port.
 type callers struct {
 	nodes, clients           *testCA
-	node, nodeOnlyByName     api.TLS // signed by the nodes' CA
-	game, gameWithBothUsages api.TLS // signed by the clients' CA
-	stranger                 api.TLS
+	node, nodeOnlyByName     client.TLS // signed by the nodes' CA
+	game, gameWithBothUsages client.TLS // signed by the clients' CA
+	stranger                 client.TLS
 }
 
 func newCallers(t testing.TB) callers {
@@ -60,11 +60,11 @@ func TestAccess(t *testing.T) {
 	)
 	for i, c := range []struct {
 		name  string
-		files api.TLS
+		files client.TLS
 		token string
 		may   int
 	}{
-		{"no certificate", api.TLS{}, "adm1n", probes},
+		{"no certificate", client.TLS{}, "adm1n", probes},
 		{"a client", who.game, "", probes | reads},
 		{"a client with a wrong token", who.game, "token", probes | reads},
 		{"a client with the token", who.game, "t0ken", probes | reads | appends},

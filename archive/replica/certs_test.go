@@ -15,7 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/evtlog/evtlog/internal/replica/api"
+	"github.com/evtlog/evtlog/archive/replica/client"
 )
 
 // testCA signs certificates for tests and keeps all files in one directory.
@@ -72,7 +72,7 @@ func (ca *testCA) write(name, kind string, der []byte) string {
 
 // sign writes a certificate for 127.0.0.1 and returns its files. Signing the same
 // name again replaces them.
-func (ca *testCA) sign(name string, usages ...x509.ExtKeyUsage) api.TLS {
+func (ca *testCA) sign(name string, usages ...x509.ExtKeyUsage) client.TLS {
 	ca.t.Helper()
 	key, cert := ca.make(&x509.Certificate{
 		SerialNumber: big.NewInt(time.Now().UnixNano()), Subject: pkix.Name{CommonName: name},
@@ -83,12 +83,12 @@ func (ca *testCA) sign(name string, usages ...x509.ExtKeyUsage) api.TLS {
 		ca.t.Fatal(err)
 	}
 	base := name + "-" + ca.cert.Subject.CommonName
-	return api.TLS{Key: ca.write(base+".key", "PRIVATE KEY", der), Cert: ca.write(base+".pem", "CERTIFICATE", cert.Raw), CA: ca.file}
+	return client.TLS{Key: ca.write(base+".key", "PRIVATE KEY", der), Cert: ca.write(base+".pem", "CERTIFICATE", cert.Raw), CA: ca.file}
 }
 
 // dialConfig returns what a caller with these files dials with. With the zero
 // files it shows no certificate.
-func dialConfig(t testing.TB, nodes *testCA, files api.TLS) *tls.Config {
+func dialConfig(t testing.TB, nodes *testCA, files client.TLS) *tls.Config {
 	t.Helper()
 	files.CA, files.ClientCA = nodes.file, ""
 	conf, err := files.Client()

@@ -94,13 +94,13 @@ func startClusterWith(t testing.TB, size int, cfg Config) (nodes []*Node) {
 }
 
 // leaderOf returns the node that leads, and what it knows.
-func leaderOf(nodes []*Node) (*Node, api.Status) {
+func leaderOf(nodes []*Node) (*Node, archive.NodeStatus) {
 	for _, n := range nodes {
 		if st := n.Status(); st.State == api.Leader {
 			return n, st
 		}
 	}
-	return nil, api.Status{}
+	return nil, archive.NodeStatus{}
 }
 
 // awaitLeader waits until one of the nodes leads.

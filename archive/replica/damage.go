@@ -13,7 +13,6 @@ import (
 
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/internal/logfile"
-	"github.com/evtlog/evtlog/internal/replica/api"
 	pb "github.com/evtlog/evtlog/internal/replica/replicapb"
 )
 
@@ -69,7 +68,7 @@ func (m *member) othersIn(servers []raft.Server) (addresses []string) {
 // compare regularly checks whether the other nodes have the same content.
 func (m *member) compare() {
 	for sleep(m.ctx, m.n.cfg.compareEvery) {
-		var others []api.Status
+		var others []archive.NodeStatus
 		for _, address := range m.peers() {
 			if st, err := m.n.server.status(m.ctx, address); err == nil {
 				others = append(others, st)
@@ -89,8 +88,8 @@ func (m *member) chainAt(sequence uint64) string {
 
 // contradicted reports whether a majority of the members agrees on another chain
 // than ours, and at which sequence.
-func contradicted(others []api.Status, members int, ours func(uint64) string) (sequence uint64, bad bool) {
-	votes := map[api.ChainPoint]int{}
+func contradicted(others []archive.NodeStatus, members int, ours func(uint64) string) (sequence uint64, bad bool) {
+	votes := map[archive.ChainPoint]int{}
 	for _, st := range others {
 		for _, p := range st.Chains {
 			votes[p]++

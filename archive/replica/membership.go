@@ -7,6 +7,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/internal/replica/api"
 	pb "github.com/evtlog/evtlog/internal/replica/replicapb"
 )
@@ -15,7 +16,7 @@ import (
 // a peer that did not reply is nil. cluster is the id of the cluster to join, "" if the
 // node founds one. decided is false if the peers have to be asked again. The error wraps
 // api.ErrForeignCluster or api.ErrBadRequest.
-func decideBeginning(cfg Config, address string, replies []*api.Status) (cluster string, decided bool, err error) {
+func decideBeginning(cfg Config, address string, replies []*archive.NodeStatus) (cluster string, decided bool, err error) {
 	founds := cfg.Bootstrap
 	for _, st := range replies {
 		switch {
@@ -91,7 +92,7 @@ func decideJoin(servers []raft.Server, req *pb.JoinRequest) (step joinStep, form
 const maxBehind = 64
 
 // caughtUp reports whether a node may get its vote.
-func caughtUp(st api.Status, committed uint64) bool {
+func caughtUp(st archive.NodeStatus, committed uint64) bool {
 	return st.Applied > 0 && st.Applied+maxBehind >= committed
 }
 
@@ -157,7 +158,7 @@ func successors(servers []raft.Server, leader, id string) (voters []raft.Server,
 
 // checkSuccessor returns an error if the status of a voter shows that it cannot take over the
 // leadership at once.
-func checkSuccessor(s raft.Server, st api.Status, committed uint64, electionTimeout time.Duration) error {
+func checkSuccessor(s raft.Server, st archive.NodeStatus, committed uint64, electionTimeout time.Duration) error {
 	switch {
 	case st.Member != string(s.ID):
 		return fmt.Errorf("%s does not run at %s", s.ID, hostOf(s.Address))

@@ -7,36 +7,37 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/internal/replica/api"
 	pb "github.com/evtlog/evtlog/internal/replica/replicapb"
 )
 
 func TestDecideBeginning(t *testing.T) {
-	empty := &api.Status{State: api.Waiting, Address: "b:1"}
-	starting := &api.Status{State: api.Starting, Address: "b:1"}
-	rival := &api.Status{State: api.Waiting, Address: "0:1", Bootstrap: true}
-	later := &api.Status{State: api.Waiting, Address: "z:1", Bootstrap: true}
-	member := &api.Status{State: "Follower", Cluster: "prod-0123456789"}
-	foreign := &api.Status{State: "Follower", Cluster: "test-0123456789"}
+	empty := &archive.NodeStatus{State: api.Waiting, Address: "b:1"}
+	starting := &archive.NodeStatus{State: api.Starting, Address: "b:1"}
+	rival := &archive.NodeStatus{State: api.Waiting, Address: "0:1", Bootstrap: true}
+	later := &archive.NodeStatus{State: api.Waiting, Address: "z:1", Bootstrap: true}
+	member := &archive.NodeStatus{State: "Follower", Cluster: "prod-0123456789"}
+	foreign := &archive.NodeStatus{State: "Follower", Cluster: "test-0123456789"}
 	const askAgain, joinCluster, foundCluster = "ask again", "prod-0123456789", ""
 	for _, c := range []struct {
 		name      string
 		bootstrap bool
-		peers     []*api.Status
+		peers     []*archive.NodeStatus
 		want      string
 		err       error
 	}{
 		{"the first node", true, nil, foundCluster, nil},
 		{"no peers", false, nil, askAgain, api.ErrBadRequest},
-		{"a cluster is there", false, []*api.Status{nil, member}, joinCluster, nil},
-		{"a cluster is there, and the node was its founder", true, []*api.Status{empty, member}, joinCluster, nil},
-		{"all peers are empty", true, []*api.Status{empty, empty}, foundCluster, nil},
-		{"all peers are empty, and another one founds", false, []*api.Status{empty}, askAgain, nil},
-		{"a peer is silent", true, []*api.Status{empty, nil}, askAgain, nil},
-		{"a peer does not know yet", true, []*api.Status{starting}, askAgain, nil},
-		{"two may found: the other", true, []*api.Status{rival}, askAgain, nil},
-		{"two may found: this one", true, []*api.Status{later}, foundCluster, nil},
-		{"another cluster", true, []*api.Status{foreign}, askAgain, api.ErrForeignCluster},
+		{"a cluster is there", false, []*archive.NodeStatus{nil, member}, joinCluster, nil},
+		{"a cluster is there, and the node was its founder", true, []*archive.NodeStatus{empty, member}, joinCluster, nil},
+		{"all peers are empty", true, []*archive.NodeStatus{empty, empty}, foundCluster, nil},
+		{"all peers are empty, and another one founds", false, []*archive.NodeStatus{empty}, askAgain, nil},
+		{"a peer is silent", true, []*archive.NodeStatus{empty, nil}, askAgain, nil},
+		{"a peer does not know yet", true, []*archive.NodeStatus{starting}, askAgain, nil},
+		{"two may found: the other", true, []*archive.NodeStatus{rival}, askAgain, nil},
+		{"two may found: this one", true, []*archive.NodeStatus{later}, foundCluster, nil},
+		{"another cluster", true, []*archive.NodeStatus{foreign}, askAgain, api.ErrForeignCluster},
 	} {
 		cluster, decided, err := decideBeginning(Config{Cluster: "prod", Bootstrap: c.bootstrap}, "a:1", c.peers)
 		got := askAgain

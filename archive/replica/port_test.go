@@ -103,7 +103,7 @@ func TestNewCertificate(t *testing.T) {
 	who := newCallers(t)
 	n := startNode(t, Config{Name: "a", Bootstrap: true, TLS: who.node})
 	serial := func() *big.Int {
-		c, err := tls.Dial("tcp", n.Address(), dialConfig(t, who.nodes, api.TLS{}))
+		c, err := tls.Dial("tcp", n.Address(), dialConfig(t, who.nodes, client.TLS{}))
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -136,7 +136,7 @@ func TestLongKilledDuringSweepAndCopy(t *testing.T) {
 		wait.For(t, fmt.Sprint("three voters with record ", n), func() bool {
 			return !slices.ContainsFunc(p.addresses, func(address string) bool {
 				st, _ := c.Status(t.Context(), address)
-				votes := slices.ContainsFunc(st.Servers, func(s api.Server) bool { return s.ID == st.Member && s.Voter })
+				votes := slices.ContainsFunc(st.Servers, func(s archive.ClusterMember) bool { return s.ID == st.Member && s.Voter })
 				return !votes || len(st.Streams) == 0 || st.Streams[0].Watermark.Less(archivetest.ID(int(n)))
 			})
 		})

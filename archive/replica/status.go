@@ -11,7 +11,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/evtlog/evtlog/archive/replica/client"
+	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/internal/commit"
 	"github.com/evtlog/evtlog/internal/replica/api"
 	pb "github.com/evtlog/evtlog/internal/replica/replicapb"
@@ -26,7 +26,7 @@ func (n *Node) clusterID() string {
 }
 
 // Status returns what the node knows of itself and of the cluster.
-func (n *Node) Status() client.Status { return api.StatusFromWire(n.status(true)) }
+func (n *Node) Status() archive.NodeStatus { return api.StatusFromWire(n.status(true)) }
 
 func (n *Node) status(streams bool) *pb.StatusResponse {
 	s := n.server

@@ -8,6 +8,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/internal/freeport"
 	"github.com/evtlog/evtlog/internal/replica/api"
 	"github.com/evtlog/evtlog/internal/testing/faultproxy"
@@ -118,14 +119,14 @@ func TestUnreachableLeaderStepsDown(t *testing.T) {
 
 func TestCheckSuccessor(t *testing.T) {
 	for name, c := range map[string]struct {
-		status api.Status
+		status archive.NodeStatus
 		ok     bool
 	}{
-		"up to date":            {api.Status{Member: "b-1", Applied: 990}, true},
-		"another member":        {api.Status{Member: "b-2", Applied: 990}, false},
-		"far behind":            {api.Status{Member: "b-1", Applied: 10}, false},
-		"raft has fallen quiet": {api.Status{Member: "b-1", Applied: 990, LastContactMS: 1000}, false},
-		"raft has never come":   {api.Status{Member: "b-1", Applied: 990, LastContactMS: -1}, false},
+		"up to date":            {archive.NodeStatus{Member: "b-1", Applied: 990}, true},
+		"another member":        {archive.NodeStatus{Member: "b-2", Applied: 990}, false},
+		"far behind":            {archive.NodeStatus{Member: "b-1", Applied: 10}, false},
+		"raft has fallen quiet": {archive.NodeStatus{Member: "b-1", Applied: 990, LastContactMS: 1000}, false},
+		"raft has never come":   {archive.NodeStatus{Member: "b-1", Applied: 990, LastContactMS: -1}, false},
 	} {
 		if err := checkSuccessor(raft.Server{ID: "b-1"}, c.status, 1000, defaultElectionTimeout); (err == nil) != c.ok {
 			t.Errorf("%s: %v", name, err)

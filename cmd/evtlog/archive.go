@@ -14,7 +14,6 @@ import (
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/archive/replica/client"
 	"github.com/evtlog/evtlog/internal/datadir"
-	"github.com/evtlog/evtlog/internal/replica/api"
 )
 
 func (a *app) archiveCommand() *cobra.Command {
@@ -64,7 +63,7 @@ func each[T, U any](list []T, f func(T) U) []U {
 }
 
 // failing names the checks that do not pass, or "ok".
-func failing(checks []api.Check) string {
+func failing(checks []archive.NodeCheck) string {
 	out := ""
 	for _, c := range checks {
 		if !c.OK {

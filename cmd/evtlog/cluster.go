@@ -11,6 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/archive/replica/client"
 	"github.com/evtlog/evtlog/internal/replica/api"
 )
@@ -94,7 +95,7 @@ const (
 )
 
 // tlsFlags name the files of mutual TLS: all three, or none.
-type tlsFlags struct{ api.TLS }
+type tlsFlags struct{ client.TLS }
 
 func (f *tlsFlags) add(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&f.Cert, "tls-cert", "", "certificate file (PEM), for mutual TLS")
@@ -102,9 +103,9 @@ func (f *tlsFlags) add(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&f.CA, "tls-ca", "", "file of the authority that signs the nodes' certificates (PEM)")
 }
 
-func (f *tlsFlags) files() (api.TLS, error) {
+func (f *tlsFlags) files() (client.TLS, error) {
 	if some := f.Cert + f.Key + f.CA + f.ClientCA; some != "" && (f.Cert == "" || f.Key == "" || f.CA == "") {
-		return api.TLS{}, usage(errors.New("--tls-cert, --tls-key and --tls-ca go together: give all three, or none"))
+		return client.TLS{}, usage(errors.New("--tls-cert, --tls-key and --tls-ca go together: give all three, or none"))
 	}
 	return f.TLS, nil
 }
@@ -112,15 +113,15 @@ func (f *tlsFlags) files() (api.TLS, error) {
 // nodeStatus is the reply of one address.
 type nodeStatus struct {
 	address string
-	status  api.Status
+	status  archive.NodeStatus
 	err     error
 }
 
 // statusView is a nodeStatus as -o json prints it.
 type statusView struct {
-	Address string      `json:"address"`
-	Error   string      `json:"error,omitempty"`
-	Status  *api.Status `json:"status,omitempty"`
+	Address string              `json:"address"`
+	Error   string              `json:"error,omitempty"`
+	Status  *archive.NodeStatus `json:"status,omitempty"`
 }
 
 func (n nodeStatus) view() statusView {
@@ -160,7 +161,7 @@ func (f *clusterFlags) ask(ctx context.Context, c *client.Client) ([]nodeStatus,
 
 // authority returns the status of the leader, or else of the member that has applied the
 // most. A node that has no part in the cluster yet knows no members.
-func authority(nodes []nodeStatus) (best api.Status) {
+func authority(nodes []nodeStatus) (best archive.NodeStatus) {
 	for _, n := range nodes {
 		switch st := n.status; {
 		case n.err != nil || len(st.Servers) == 0:

@@ -275,9 +275,9 @@ func damage(t *testing.T, path string) {
 
 func TestAuthority(t *testing.T) {
 	status := func(node, state string, applied uint64) nodeStatus {
-		return nodeStatus{status: api.Status{Node: node, State: state, Applied: applied, Servers: []api.Server{{ID: node}}}}
+		return nodeStatus{status: archive.NodeStatus{Node: node, State: state, Applied: applied, Servers: []archive.ClusterMember{{ID: node}}}}
 	}
-	down, waits := nodeStatus{err: errors.New("refused")}, nodeStatus{status: api.Status{Node: "waits", State: api.Waiting}}
+	down, waits := nodeStatus{err: errors.New("refused")}, nodeStatus{status: archive.NodeStatus{Node: "waits", State: api.Waiting}}
 	old, new, leader := status("old", "Follower", 1), status("new", "Follower", 9), status("leader", api.Leader, 8)
 	for want, nodes := range map[string][]nodeStatus{
 		"": {down, waits}, "old": {down, old, waits}, "new": {new, old}, "leader": {new, leader, old},

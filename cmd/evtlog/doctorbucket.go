@@ -47,7 +47,7 @@ func checkHistory(ctx context.Context, s *runtime.Stream, arch archive.Archive) 
 	return judgeHistory("history "+s.Name().String(), f, u, w), nil
 }
 
-func judgeHistory(check string, f archive.Floor, u runtime.BucketUsage, w evtlog.ID) (list []diagnosis) {
+func judgeHistory(check string, f archive.Floor, u archive.BucketUsage, w evtlog.ID) (list []diagnosis) {
 	if len(f.Lost) > 0 {
 		list = append(list, diagnosis{Check: check, State: stateWarning, Detail: "a restore lacked the records " + strings.Join(each(f.Lost, describeGap), ", and "), Next: "let readers continue after them"})
 	}

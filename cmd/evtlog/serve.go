@@ -16,8 +16,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 	"github.com/spf13/cobra"
 
+	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/archive/replica"
-	"github.com/evtlog/evtlog/internal/replica/api"
 	"github.com/evtlog/evtlog/metrics"
 )
 
@@ -82,7 +82,7 @@ func (a *app) serve(ctx context.Context, cfg replica.Config) error {
 	if err != nil {
 		return err
 	}
-	registry.MustRegister(metrics.NewArchive(func() api.Status { return node.Status() }))
+	registry.MustRegister(metrics.NewArchive(func() archive.NodeStatus { return node.Status() }))
 	fmt.Fprintf(a.out, "node %s of cluster %s serves at %s\n", cfg.Name, cfg.Cluster, node.Address())
 	select {
 	case <-ctx.Done():

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
 )
 
@@ -17,18 +18,7 @@ type Archive interface {
 	Uploaded(ctx context.Context, stream evtlog.StreamName) (evtid.ID, error)
 	Tend(ctx context.Context, stream evtlog.StreamName) error
 	Erase(ctx context.Context, stream evtlog.StreamName, keys ...string) (int, error)
-	Usage(ctx context.Context, stream evtlog.StreamName) (Usage, error)
-}
-
-// Usage describes the objects of one stream.
-type Usage struct {
-	// Location is the URL of the bucket, or the directory.
-	Location string `json:"location"`
-	Objects  int    `json:"objects"`
-	Bytes    int64  `json:"bytes"`
-	// Oldest is the oldest record, and Last the id up to which records were uploaded. Either may be zero.
-	Oldest evtid.ID `json:"oldest,omitzero"`
-	Last   evtid.ID `json:"last,omitzero"`
+	Usage(ctx context.Context, stream evtlog.StreamName) (archive.BucketUsage, error)
 }
 
 type progressKey struct{}

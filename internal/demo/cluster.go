@@ -13,7 +13,6 @@ import (
 
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/archive/replica/client"
-	"github.com/evtlog/evtlog/internal/replica/api"
 )
 
 // clusterID names the demonstration's archive.
@@ -119,7 +118,7 @@ func (c *cluster) stop() error {
 // sound reports whether all nodes have the same commits, and all checksums are right. Call it
 // while no record is appended.
 func (c *cluster) sound(ctx context.Context) (bool, error) {
-	nodes := make([]api.Status, len(c.nodes))
+	nodes := make([]archive.NodeStatus, len(c.nodes))
 	err := until(ctx, "all archive nodes have the same entries", func() bool {
 		for i, n := range c.nodes {
 			var err error
@@ -127,7 +126,7 @@ func (c *cluster) sound(ctx context.Context) (bool, error) {
 				return false
 			}
 		}
-		return !slices.ContainsFunc(nodes, func(st api.Status) bool { return st.Applied != nodes[0].Applied })
+		return !slices.ContainsFunc(nodes, func(st archive.NodeStatus) bool { return st.Applied != nodes[0].Applied })
 	})
 	if err != nil {
 		return false, err

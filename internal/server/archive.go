@@ -11,7 +11,6 @@ import (
 	"github.com/evtlog/evtlog/archive/history"
 	"github.com/evtlog/evtlog/archive/replica/client"
 	"github.com/evtlog/evtlog/archive/volume"
-	"github.com/evtlog/evtlog/internal/replica/api"
 )
 
 // open opens the archive, nil if none is configured.
@@ -24,7 +23,7 @@ func (a Archive) open() (archive.Archive, io.Closer, error) {
 		}
 		return file, file, nil
 	case len(a.Nodes) > 0:
-		secure, err := api.TLS{Cert: a.Cert, Key: a.Key, CA: a.CA}.Client()
+		secure, err := client.TLS{Cert: a.Cert, Key: a.Key, CA: a.CA}.Client()
 		if err != nil {
 			return nil, nil, fmt.Errorf("serve: archive: %w", err)
 		}

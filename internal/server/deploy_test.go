@@ -13,8 +13,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/evtlog/evtlog/archive/replica/client"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/replica/api"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/tools"
 	"github.com/evtlog/evtlog/internal/testing/wait"
@@ -105,7 +105,7 @@ func TestCertificates(t *testing.T) {
 		t.Fatalf("%v\n%s", err, out)
 	}
 	in := func(name string) string { return filepath.Join(dir, name) }
-	if _, err := (api.TLS{Cert: in("node.pem"), Key: in("node.key"), CA: in("ca.pem")}).Client(); err != nil {
+	if _, err := (client.TLS{Cert: in("node.pem"), Key: in("node.key"), CA: in("ca.pem")}).Client(); err != nil {
 		t.Error(err)
 	}
 	for purpose, allowed := range map[string]bool{"sslclient": true, "sslserver": false} {

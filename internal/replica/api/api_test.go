@@ -47,12 +47,12 @@ func TestErrorsCrossTheWire(t *testing.T) {
 }
 
 func TestStatusCrossesTheWire(t *testing.T) {
-	want := Status{
+	want := archive.NodeStatus{
 		Cluster: "prod-0123456789", Node: "a", Member: "a-0123456789", Address: "h:1", State: "Follower", LeaderID: "b-0123456789", LeaderAddress: "h:2",
-		Term: 1, Last: 2, Committed: 3, Applied: 4, Chain: "05ff", Chains: []ChainPoint{{Sequence: 1024, Chain: "06ff"}},
+		Term: 1, Last: 2, Committed: 3, Applied: 4, Chain: "05ff", Chains: []archive.ChainPoint{{Sequence: 1024, Chain: "06ff"}},
 		LastContactMS: 7, Elections: 8, FileBytes: 9, ReceivedBytes: 10, CertificateExpires: 11, Bootstrap: true,
-		Servers: []Server{{ID: "a-0123456789", Address: "h:1", Voter: true, Silent: true}},
-		Checks:  []Check{{Name: "leader", OK: true, Required: true, Detail: "d"}},
+		Servers: []archive.ClusterMember{{ID: "a-0123456789", Address: "h:1", Voter: true, Silent: true}},
+		Checks:  []archive.NodeCheck{{Name: "leader", OK: true, Required: true, Detail: "d"}},
 		Streams: []archive.Stream{{Name: "cm/feed", Records: 12, Watermark: evtid.Max}},
 		Alarms:  []string{"disk"},
 	}
@@ -74,7 +74,7 @@ func TestStatusCrossesTheWire(t *testing.T) {
 		t.Errorf("%v\nbecame\n%+v", sent, got)
 	}
 	text, err := json.Marshal(want)
-	var got Status
+	var got archive.NodeStatus
 	if err = errors.Join(err, json.Unmarshal(text, &got)); err != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("%s\nbecame\n%+v: %v", text, got, err)
 	}

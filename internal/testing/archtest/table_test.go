@@ -82,7 +82,7 @@ var table = []row{
 		third: []string{raft, raftStore, bbolt, connect, protobuf, "github.com/hashicorp/go-hclog", "golang.org/x/sys"}},
 
 	// The bucket. The runtime knows only the first of these.
-	{path: "internal/bucket", may: []string{".", "evtid"}, pure: true},
+	{path: "internal/bucket", may: []string{".", "evtid", "archive"}, pure: true},
 	{path: "internal/objectstore", third: []string{minio, "github.com/gofrs/flock"}},
 	{path: "internal/segment", may: []string{".", "evtid", "archive", "internal/commit", "internal/reserved"}, third: []string{parquet, "github.com/klauspost/compress/zstd"}, pure: true},
 	{path: "archive/history", may: []string{".", "evtid", "archive", "internal/bucket", "internal/floor", "internal/objectstore", "internal/segment"}},
@@ -108,7 +108,7 @@ var table = []row{
 	{path: "internal/httpio"},
 	{path: "httplog", may: []string{".", "evtid", "internal/staleness", "internal/httpio", "internal/recordjson", "internal/timearg", "archive", "runtime"}, third: []string{"github.com/standard-webhooks/standard-webhooks/libraries"}},
 	{path: "console/...", third: []string{"github.com/tidwall/gjson"},
-		may: []string{".", "notice", "evtid", "keyspace", "internal/recordjson", "internal/timearg", "archive", "internal/replica/api", "runtime", "internal/staleness", "internal/httpio", "console/..."}},
+		may: []string{".", "notice", "evtid", "keyspace", "internal/recordjson", "internal/timearg", "archive", "runtime", "internal/staleness", "internal/httpio", "console/..."}},
 	{path: "evtlogtest", may: []string{".", "evtid", "archive", "internal/testing/archivetest", "internal/redislog", "runtime", "internal/devredis", "internal/standin"}},
 	{path: "metrics/...", may: []string{".", "notice", "evtid", "archive", "internal/replica/api", "runtime", "metrics/..."},
 		third: []string{prometheus, "go.opentelemetry.io/otel"}},
