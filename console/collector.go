@@ -77,7 +77,7 @@ func collect(src source, opts Options) *collector {
 		nodesNow: make(chan struct{}, 1), ended: src.Done(),
 		streams: map[evtlog.StreamName]*stream{},
 	}
-	stop := src.Observe(c.event)
+	stop := src.Observe(c.observe)
 	go func() {
 		defer stop()
 		c.check()
@@ -134,8 +134,8 @@ func (c *collector) mark(m Mark) {
 	}
 }
 
-// event records an event. The component that emitted it is blocked until event returns.
-func (c *collector) event(e notice.Notice) {
+// observe records a notice. The component that emitted it is blocked until observe returns.
+func (c *collector) observe(e notice.Notice) {
 	if m, ok := markOf(e, c.names); ok {
 		c.mark(m)
 	}

@@ -89,7 +89,7 @@ func (v *view) next() []byte {
 }
 
 // latest returns what the collector has found since the last call. The JSON is made without
-// the collector's lock, because components wait for the lock when they emit events.
+// the collector's lock, because components wait for the lock when they emit notices.
 func (v *view) latest() (server, []node, []frame) {
 	v.mu.Lock()
 	defer v.mu.Unlock()

@@ -38,7 +38,7 @@ func (m Mark) at(t time.Time) mark {
 	return mark{At: t.UnixMilli(), Kind: kind, Text: m.Text}
 }
 
-// markOf returns the mark of an event, and false if it gets none.
+// markOf returns the mark of a notice, and false if it gets none.
 func markOf(e notice.Notice, streams iter.Seq[evtlog.StreamName]) (Mark, bool) {
 	switch e := e.(type) {
 	case notice.Restarted:

@@ -52,7 +52,7 @@ type stream struct {
 func (s *stream) note(now time.Time, info runtime.StreamInfo) {
 	sum := info.EntriesAdded
 	if sum < 0 {
-		// Between a trim and its event the sum would fall.
+		// Between a trim and its notice the sum would fall.
 		sum = max(info.Length+s.removed, s.samples.at(now))
 	}
 	if sum < s.samples.at(now) || s.silent {

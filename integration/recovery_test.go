@@ -14,7 +14,6 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/supervise"
 	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
@@ -85,7 +84,7 @@ func (f *fullRuntime) awaitDegraded(t *testing.T, part string, reason error) {
 		ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 		defer cancel()
 		_, _ = f.Stream(streamName).Append(ctx, evtlog.F("v", "meanwhile"))
-		return slices.ContainsFunc(f.Health().Components, func(n supervise.Node) bool {
+		return slices.ContainsFunc(f.Health().Components, func(n runtime.Component) bool {
 			if n.State == notice.Failed {
 				t.Fatal(n.Err)
 			}

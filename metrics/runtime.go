@@ -31,14 +31,14 @@ const scrapeTimeout = 5 * time.Second
 // that did not come in time are absent, and evtlog_scrape_errors counts them. The first 200 open
 // streams by name have series of their own; the rest is summed up under the stream "other".
 func New(rt *runtime.Runtime) prometheus.Collector {
-	c := &runtimeCollector{rt: rt, events: newEventCounts()}
-	rt.Observe(c.events.count)
+	c := &runtimeCollector{rt: rt, notices: newNoticeCounts()}
+	rt.Observe(c.notices.count)
 	return c
 }
 
 type runtimeCollector struct {
-	rt     *runtime.Runtime
-	events *eventCounts
+	rt      *runtime.Runtime
+	notices *noticeCounts
 	// letters has the letterCount of each stream at the last scrape.
 	letters atomic.Value
 }
@@ -47,7 +47,7 @@ type runtimeCollector struct {
 func (c *runtimeCollector) Describe(ch chan<- *prometheus.Desc) { runtimeMetrics.describe(ch) }
 
 // Collect implements prometheus.Collector. Counters of what is yet to happen begin with 0: an
-// alert on their increase would miss the first event otherwise.
+// alert on their increase would miss the first notice otherwise.
 func (c *runtimeCollector) Collect(ch chan<- prometheus.Metric) {
 	ctx, cancel := context.WithTimeout(context.Background(), scrapeTimeout)
 	defer cancel()
@@ -57,7 +57,7 @@ func (c *runtimeCollector) Collect(ch chan<- prometheus.Metric) {
 	c.consumers(s)
 	failed := c.groups(ctx, s) + c.streams(ctx, s) + c.deadLetters(ctx, s) + c.buckets(ctx, s) // in this order: a silent archive uses up the time of streams
 	s.add(scrapeErrors, float64(failed))
-	c.events.samples(s)
+	c.notices.samples(s)
 	s.send(ch)
 }
 
@@ -172,8 +172,8 @@ func (c *runtimeCollector) groups(ctx context.Context, s *samples) (failed int) 
 	return failed
 }
 
-// eventCounts counts the events that have no counter in a component.
-type eventCounts struct {
+// noticeCounts counts the notices that have no counter in a component.
+type noticeCounts struct {
 	mu      sync.Mutex
 	streams map[evtlog.StreamName]*streamCounts
 	// restarts are by the role of the component.
@@ -185,18 +185,18 @@ type streamCounts struct {
 	lost                        map[string]int // by group, "" for all readers
 }
 
-func newEventCounts() *eventCounts {
-	return &eventCounts{streams: map[evtlog.StreamName]*streamCounts{}, restarts: map[string]int{}}
+func newNoticeCounts() *noticeCounts {
+	return &noticeCounts{streams: map[evtlog.StreamName]*streamCounts{}, restarts: map[string]int{}}
 }
 
-func (c *eventCounts) stream(name evtlog.StreamName) *streamCounts {
+func (c *noticeCounts) stream(name evtlog.StreamName) *streamCounts {
 	if c.streams[name] == nil {
 		c.streams[name] = &streamCounts{lost: map[string]int{}}
 	}
 	return c.streams[name]
 }
 
-func (c *eventCounts) count(e notice.Notice) {
+func (c *noticeCounts) count(e notice.Notice) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	switch e := e.(type) {
@@ -213,7 +213,7 @@ func (c *eventCounts) count(e notice.Notice) {
 	}
 }
 
-func (c *eventCounts) samples(s *samples) {
+func (c *noticeCounts) samples(s *samples) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for name, n := range c.streams {

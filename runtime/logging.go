@@ -8,8 +8,8 @@ import (
 	"github.com/evtlog/evtlog/notice"
 )
 
-// logged returns an observer that writes each event as a log line and passes it to next.
-// The components log three kinds of events themselves; those are only passed on.
+// logged returns an observer that writes each notice as a log line and passes it to next.
+// The components log three kinds of notices themselves; those are only passed on.
 func logged(log *slog.Logger, host Host, next notice.Observer) notice.Observer {
 	return func(e notice.Notice) {
 		switch e.(type) {
@@ -25,20 +25,20 @@ func logged(log *slog.Logger, host Host, next notice.Observer) notice.Observer {
 	}
 }
 
-// guarded logs a panic of next, which would end the component that reports the event, and hide the
-// event from the other observers.
+// guarded logs a panic of next, which would end the component that reports the notice, and hide the
+// notice from the other observers.
 func guarded(log *slog.Logger, next notice.Observer) notice.Observer {
 	return func(e notice.Notice) {
 		defer func() {
 			if v := recover(); v != nil {
-				log.Error("observer panicked", "event", e, "panic", v)
+				log.Error("observer panicked", "notice", e, "panic", v)
 			}
 		}()
 		next.Emit(e)
 	}
 }
 
-// line returns the log line of an event. It leaves out the fields of records, which may be
+// line returns the log line of a notice. It leaves out the fields of records, which may be
 // large or confidential.
 func line(e notice.Notice) (level slog.Level, msg string, attrs []any) {
 	switch e := e.(type) {
@@ -81,5 +81,5 @@ func line(e notice.Notice) (level slog.Level, msg string, attrs []any) {
 	case notice.Unbranded: // each record of a producer that uses XADD
 		return slog.LevelDebug, "entry without its id", []any{"stream", e.Stream, "id", e.ID, "stored", e.Stored}
 	}
-	return slog.LevelInfo, "event", []any{"event", e}
+	return slog.LevelInfo, "notice", []any{"notice", e}
 }

@@ -7,14 +7,14 @@ import (
 	"github.com/evtlog/evtlog/notice"
 )
 
-// Observe calls o with every event from now on, beside [Config.Observer] and under the same
-// rules, until stop is called. An event that is being emitted when stop returns may still
+// Observe calls o with every notice from now on, beside [Config.Observer] and under the same
+// rules, until stop is called. A notice that is being emitted when stop returns may still
 // reach o.
 func (rt *Runtime) Observe(o notice.Observer) (stop func()) {
 	return rt.observers.add(guarded(rt.cfg.Logger, o))
 }
 
-// observers passes each event to all observers.
+// observers passes each notice to all observers.
 type observers struct {
 	mu  sync.RWMutex
 	all []*notice.Observer

@@ -64,7 +64,7 @@ func (s *settings) check(ctx context.Context) {
 	}
 }
 
-// ServerWarnings returns the settings of Redis that can lose records now, as the events
+// ServerWarnings returns the settings of Redis that can lose records now, as the notices
 // [notice.ServerWarning] have reported them.
 func (rt *Runtime) ServerWarnings() []string {
 	rt.settings.mu.Lock()
@@ -73,16 +73,16 @@ func (rt *Runtime) ServerWarnings() []string {
 }
 
 // settingsChanged compares the warnings of two checks.
-func settingsChanged(before, now []string) (events []notice.ServerWarning) {
+func settingsChanged(before, now []string) (notices []notice.ServerWarning) {
 	for _, w := range before {
 		if !slices.Contains(now, w) {
-			events = append(events, notice.ServerWarning{Warning: w, Cleared: true})
+			notices = append(notices, notice.ServerWarning{Warning: w, Cleared: true})
 		}
 	}
 	for _, w := range now {
 		if !slices.Contains(before, w) {
-			events = append(events, notice.ServerWarning{Warning: w})
+			notices = append(notices, notice.ServerWarning{Warning: w})
 		}
 	}
-	return events
+	return notices
 }

@@ -67,8 +67,9 @@ func (s *Stream) writable(what string) error {
 // Name returns the stream's name.
 func (s *Stream) Name() evtlog.StreamName { return s.name }
 
-// Append appends one record and returns its id, the receipt. Pass a record of [evtlog.Marshal] as
-// record... The fields keep their order. None may be called "id", and at most one "data" or "key": see [evtlog.CheckFields].
+// Append appends one record and returns its id, the receipt. Spread a record of [evtlog.Marshal], as in
+// Append(ctx, paid...). The fields keep their order. None may be called "id", and at most one "data" or
+// "key": see [evtlog.CheckFields].
 //
 // A nil error means committed: Redis has the record, and with [Commit] the archive has it, too.
 // So does an [*evtlog.NotReplicatedError], which

@@ -19,7 +19,7 @@ import (
 // objects, and expires them: do not restore from the bucket of an archive that still runs.
 //
 // The range of a missing object is stored as a gap, which reads then name; see [archive.Floor].
-// If Redis has outlived the archive, call runtime.Stream.Reconcile next.
+// If Redis has outlived the archive, call runtime.Admin.Reconcile next.
 func (a *Archive) Restore(ctx context.Context, stream evtlog.StreamName) (records int, err error) {
 	err = a.withFloor(ctx, stream, func(f archive.Floor) error {
 		list, err := a.listAll(ctx, stream)

@@ -35,7 +35,7 @@ type SkippedGroup struct {
 	Pending int
 }
 
-// Lost returns the event that reports the skip.
+// Lost returns the notice that reports the skip.
 func (s SkippedGroup) Lost(stream evtlog.StreamName, reason string) notice.Lost {
 	return notice.Lost{Stream: stream, Group: s.Group, After: s.After, To: s.To, Uncertain: s.Pending > 0, Reason: reason}
 }

@@ -30,7 +30,7 @@ type Component struct {
 	cancel, interrupt context.CancelCauseFunc
 	history           history // only the parent's strategy uses it
 	stopOnce          sync.Once
-	reporting         sync.Mutex // keeps changes of state and their events in one order
+	reporting         sync.Mutex // keeps changes of state and their notices in one order
 
 	// System.mu guards these.
 	node         Node

@@ -109,6 +109,6 @@ func (s *System) log(level slog.Level, msg string, attrs ...any) {
 
 func (s *System) emit(e notice.Notice) {
 	if err := Catch(func() error { s.cfg.Observer.Emit(e); return nil }); err != nil {
-		s.log(slog.LevelError, "observer panicked", "event", e, "error", err)
+		s.log(slog.LevelError, "observer panicked", "notice", e, "error", err)
 	}
 }
