@@ -33,11 +33,12 @@ type record struct {
 	ID      evtid.ID    `json:"id"`
 	At      int64       `json:"at"`
 	Writer  int         `json:"writer"`
+	Type    string      `json:"type,omitempty"`
 	Summary [][2]string `json:"summary"`
 }
 
 func recordOf(r evtlog.Record) record {
-	return record{ID: r.ID, At: r.ID.UnixMilli(), Writer: r.ID.Node(), Summary: summary(r)}
+	return record{ID: r.ID, At: r.ID.UnixMilli(), Writer: r.ID.Node(), Type: text(r.Type()), Summary: summary(r)}
 }
 
 // text returns the first bytes of s as text, in hexadecimal if they are not UTF-8.

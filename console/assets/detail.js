@@ -2,8 +2,9 @@
 import { $, h, plural, day, clock, streamLink } from "./lib.js";
 import { ask } from "./log.js";
 
-// headline separates the value that names the event from the others.
-export function headline(pairs) {
+// headline returns the type of a record, and its other values. Without a type, a value that names the event takes its place.
+export function headline({ type, summary: pairs }) {
+  if (type) return [type, pairs];
   const at = ["event", "type", "action", "kind"].map(name => pairs.findIndex(([k]) => k === name)).find(i => i >= 0);
   return [pairs[at]?.[1] ?? "", pairs.filter((_, i) => i !== at)];
 }
@@ -11,7 +12,7 @@ export function headline(pairs) {
 export async function detail(stream, r) {
   const box = $("#detail"), pair = (name, value) => [h("dt", {}, name), h("dd", {}, value)];
   const facts = h("dl", {}, pair("Id", r.id), pair("Appended", `${day(r.at)} ${clock(r.at, 3)}`), pair("Writer", `number ${r.writer}`)), rest = h("div");
-  box.replaceChildren(h("div.head", {}, h("h1", { id: "detail-title" }, headline(r.summary)[0] || r.id), h("span.grow"), h("button", { type: "button", onclick: () => box.close() }, "Close")), facts, rest);
+  box.replaceChildren(h("div.head", {}, h("h1", { id: "detail-title" }, headline(r)[0] || r.id), h("span.grow"), h("button", { type: "button", onclick: () => box.close() }, "Close")), facts, rest);
   box.showModal();
   try {
     const { kept, key, groups, json } = await ask(`record?${new URLSearchParams({ stream, id: r.id })}`);

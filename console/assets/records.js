@@ -102,8 +102,8 @@ function progressOf({ filter, rows, read, reached, done, loading, error }) {
 const nothingYet = (stream, c) => c?.state === "done" && !c.live.n && !c.archived.n ? `No records. Append one: echo '{"event":"hello"}' | evtlog append ${quote(stream)}` : "Reading…";
 
 function row(stream, r) {
-  const t = moment(r.at, 3), [event, rest] = headline(r.summary);
+  const t = moment(r.at, 3), [type, rest] = headline(r);
   return h("li", {}, h("button", { type: "button", onclick: () => detail(stream, r) },
-    h("time", {}, h("i", {}, t.slice(0, -18)), t.slice(-18, -4), h("i", {}, t.slice(-4))), h("span.what", {}, event && h("b", {}, event), rest.map(([k, v]) => [h("span", {}, k), " ", v])),
+    h("time", {}, h("i", {}, t.slice(0, -18)), t.slice(-18, -4), h("i", {}, t.slice(-4))), h("b.type", { title: type }, type), h("span.what", {}, rest.map(([k, v]) => [h("span", {}, k), " ", v])),
     h("span.id", {}, r.id), h("span.tag", {}, h("span"))));
 }

@@ -26,6 +26,7 @@ type columnsOfFile struct {
 	ID     string            `parquet:"id,delta"`
 	Time   int64             `parquet:"time,timestamp(millisecond),delta"`
 	Key    string            `parquet:"key,optional"`
+	Type   string            `parquet:"type,optional"`
 	Data   string            `parquet:"data,optional,json"`
 	Fields map[string]string `parquet:"fields"`
 	Raw    [][]byte          `parquet:"raw,list"`
@@ -36,6 +37,7 @@ const (
 	columnID = iota
 	columnTime
 	columnKey
+	columnType
 	columnData
 	columnName
 	columnValue
@@ -47,6 +49,7 @@ const (
 // The layout has a letter for each field of a record, which names the column that holds it.
 const (
 	inKey    = 'k'
+	inType   = 't'
 	inData   = 'd'
 	inFields = 'f'
 	inRaw    = 'r'
@@ -83,6 +86,9 @@ func (c *columns) set(r evtlog.Record) {
 		case f.Name == evtlog.KeyField && r.Key() != "":
 			layout = append(layout, inKey)
 			c.push(columnKey, f.Value)
+		case f.Name == evtlog.TypeField && f.Value != "":
+			layout = append(layout, inType)
+			c.push(columnType, f.Value)
 		case f.Name == evtlog.DataField && json.Valid([]byte(f.Value)):
 			layout = append(layout, c.pushEvent(f.Value))
 		default:
@@ -172,6 +178,7 @@ func (c *columns) fitLayouts() bool {
 	}
 	return len(c[columnID]) == len(c[columnLayout]) &&
 		len(c[columnKey]) == letters[inKey] &&
+		len(c[columnType]) == letters[inType] &&
 		len(c[columnData]) == letters[inData]+letters[repaired] &&
 		len(c[columnName]) == letters[inFields] &&
 		len(c[columnValue]) == letters[inFields] &&
@@ -183,7 +190,7 @@ func (c *columns) appendRecords(records []evtlog.Record, q Query) ([]evtlog.Reco
 	if !c.fitLayouts() {
 		return nil, errors.New("its columns do not fit each other")
 	}
-	fields := make([]evtlog.Field, 0, len(c[columnKey])+len(c[columnData])+len(c[columnName])+len(c[columnRaw])/2)
+	fields := make([]evtlog.Field, 0, len(c[columnKey])+len(c[columnType])+len(c[columnData])+len(c[columnName])+len(c[columnRaw])/2)
 	for _, layout := range c[columnLayout] {
 		text := c.pop(columnID)
 		id, err := evtid.Parse(text)
@@ -195,6 +202,8 @@ func (c *columns) appendRecords(records []evtlog.Record, q Query) ([]evtlog.Reco
 			switch letter {
 			case inKey:
 				fields = append(fields, evtlog.F(evtlog.KeyField, c.pop(columnKey)))
+			case inType:
+				fields = append(fields, evtlog.F(evtlog.TypeField, c.pop(columnType)))
 			case inData:
 				fields = append(fields, evtlog.F(evtlog.DataField, c.pop(columnData)))
 			case inFields:

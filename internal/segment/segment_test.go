@@ -35,7 +35,7 @@ func same(a, b evtlog.Record) bool {
 
 func TestRecordsComeBackExactly(t *testing.T) {
 	t.Parallel()
-	texts := rapid.SampledFrom([]string{"key", "key", "data", "", "a", "\xff", "\x00", `{"a": 1.0}`, `"\ud83d"`, "null", strings.Repeat("é", 128), strings.Repeat("k", 257)})
+	texts := rapid.SampledFrom([]string{"key", "key", "type", "data", "", "a", "\xff", "\x00", `{"a": 1.0}`, `"\ud83d"`, "null", strings.Repeat("é", 128), strings.Repeat("k", 257)})
 	field := rapid.Custom(func(t *rapid.T) evtlog.Field { return evtlog.F(texts.Draw(t, "name"), texts.Draw(t, "value")) })
 	rapid.Check(t, func(t *rapid.T) {
 		var records []evtlog.Record
