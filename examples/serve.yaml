@@ -17,6 +17,7 @@ streams:
     # keep_for: 24h
     # expire: 90d # deletes older records from Redis, archive and bucket
     # idempotency_window: 5m # how long an Idempotency-Key is remembered
+    # strict: true # an append that another writer has overtaken gets 409, and no new id
     # read_only: true # another program appends and trims
 
 # Groups whose records are POSTed to a worker; see docs/clients.md.

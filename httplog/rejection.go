@@ -97,6 +97,7 @@ func statusOf(err error) (status int, next evtid.ID) {
 	var rejected *rejection
 	var conflict *evtlog.ConflictError
 	var gap *evtlog.GapError
+	var overtaken *evtlog.NonMonotonicError
 	var beyond *evtlog.BeyondEndError
 	var uncertain *evtlog.UncertainError
 	switch {
@@ -112,6 +113,8 @@ func statusOf(err error) (status int, next evtid.ID) {
 		return http.StatusGatewayTimeout, next // the text names the id
 	case errors.Is(err, evtlog.ErrNotArchived):
 		return http.StatusConflict, next // the text asks for a new idempotency key
+	case errors.As(err, &overtaken):
+		return http.StatusConflict, next // not 503, which clients repeat without a word
 	case errors.Is(err, evtlog.ErrIdempotencyMismatch):
 		return http.StatusUnprocessableEntity, next
 	case errors.Is(err, evtlog.ErrTooLarge):

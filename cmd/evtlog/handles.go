@@ -34,7 +34,7 @@ func (a *app) withJoinedRuntime(ctx context.Context, join *joinFlags, do func(*r
 	if join.data.open != nil {
 		start = join.data.open.Start
 	}
-	rt, err := start(ctx, runtime.Config{Redis: a.redisConfig(), Logger: slog.New(slog.DiscardHandler), Observer: a.warnIfNotStored})
+	rt, err := start(ctx, runtime.Config{Redis: a.redisConfig(), Logger: slog.New(slog.DiscardHandler), Observer: a.warnAboutGroups})
 	if err != nil {
 		return err
 	}
@@ -44,10 +44,13 @@ func (a *app) withJoinedRuntime(ctx context.Context, join *joinFlags, do func(*r
 	return errors.Join(err, rt.Stop(ctx))
 }
 
-// warnIfNotStored says that the archive may lack the change of a group.
-func (a *app) warnIfNotStored(e notice.Notice) {
+// warnAboutGroups says that the archive may lack the change of a group, or that a trim has made a group skip records.
+func (a *app) warnAboutGroups(e notice.Event) {
 	if e, ok := e.(notice.PositionsNotStored); ok && e.Group != "" {
 		fmt.Fprintf(a.err, "group %s of %s: %v\n", e.Group, e.Stream, e.Err)
+	}
+	if e, ok := e.(notice.Lost); ok && e.Group != "" {
+		fmt.Fprintf(a.err, "group %s of %s skips records up to %s: %s\n", e.Group, e.Stream, e.To, e.Reason)
 	}
 }
 

@@ -19,7 +19,7 @@ import (
 )
 
 func (a *app) streamCommand() *cobra.Command {
-	return group("stream", "Inspect streams, or delete one", a.streamListCommand(), a.streamInfoCommand(), a.streamDeleteCommand())
+	return group("stream", "Inspect streams, or trim or delete one", a.streamListCommand(), a.streamInfoCommand(), a.streamTrimCommand(), a.streamDeleteCommand())
 }
 
 func (a *app) streamListCommand() *cobra.Command {

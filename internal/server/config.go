@@ -56,6 +56,8 @@ type Stream struct {
 	Expire timearg.Duration `yaml:"expire"`
 	// IdempotencyWindow is how long an Idempotency-Key is remembered. Default 5m.
 	IdempotencyWindow timearg.Duration `yaml:"idempotency_window"`
+	// Strict makes an append that another process has overtaken fail with 409. Without it the record gets a new id.
+	Strict bool `yaml:"strict"`
 	// ReadOnly: other programs write and trim the stream.
 	ReadOnly bool `yaml:"read_only"`
 }

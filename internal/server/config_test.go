@@ -63,6 +63,7 @@ func TestRefusedConfigurations(t *testing.T) {
 		"streams: [{name: a/b}]\nhttp: {cert: x}":                                 "http.cert",
 		"streams: [{name: a/b}]\narchive: {file: x, nodes: [a:1]}":                "archive",
 		"streams: [{name: a/b}]\n---\nhttp: {tokens: x}":                          "second document",
+		"streams: [{name: a/b, read_only: true, strict: true}]":                   "ReadOnly",
 		"streams: [{name: a/b, read_only: true, keep_last: 1}]":                   "ReadOnly",
 		"streams: [{name: a/b, read_only: true, idempotency_window: 1h}]":         "ReadOnly",
 		"streams: [{name: a/b}]\narchive: {file: x, ca: ca.pem}":                  "archive.nodes",

@@ -140,7 +140,7 @@ paths:
         "404": {$ref: "#/components/responses/NotFound"}
         "405": {description: The stream is read-only., content: {text/plain: {schema: {type: string}}}}
         "408": {description: The body came too slowly., content: {text/plain: {schema: {type: string}}}}
-        "409": {description: "The content type is not JSON, or the first append with this `Idempotency-Key` was lost or erased.", content: {text/plain: {schema: {type: string}}}}
+        "409": {description: "Nothing was appended. The content type is not JSON, or the first append with this `Idempotency-Key` was lost or erased, or the stream is `strict` and another writer has appended above the record's id.", content: {text/plain: {schema: {type: string}}}}
         "412":
           description: Nothing was appended, because `if-last` does not hold. The header has the last id.
           headers:

@@ -1,4 +1,4 @@
-// Package upkeep changes the old end of an archived stream, in Redis, archive and bucket together.
+// Package upkeep changes the old end of a stream, in Redis, archive and bucket together.
 //
 // keeper.go is the actor that expires and uploads. The other files are for operators.
 // Records are removed from Redis first and from the bucket last, and every step is safe to repeat.
@@ -63,17 +63,22 @@ func (s Stream) trim(ctx context.Context, through evtid.ID) (evtid.ID, error) {
 			return through, err
 		}
 		res, err := s.Redis.TrimThrough(ctx, through, published)
-		if res.Removed > 0 {
-			s.Observer.Emit(notice.Trimmed{Stream: s.name(), Through: res.Through, Removed: res.Removed})
-		}
-		for _, g := range res.Skipped {
-			s.Observer.Emit(g.Lost(s.name(), "they expired before the group had finished them"))
-		}
+		s.report(res, "they expired before the group had finished them")
 		if err == nil && res.Held != nil {
 			return res.Held.Through, res.Held
 		}
 		if _, moved := errors.AsType[*redislog.WatermarkError](err); !moved {
 			return through, err
 		}
+	}
+}
+
+// report emits the notices of a trim. reason is for the groups that skip records.
+func (s Stream) report(res redislog.TrimResult, reason string) {
+	if res.Removed > 0 {
+		s.Observer.Emit(notice.Trimmed{Stream: s.name(), Through: res.Through, Removed: res.Removed})
+	}
+	for _, g := range res.Skipped {
+		s.Observer.Emit(g.Lost(s.name(), reason))
 	}
 }

@@ -31,6 +31,20 @@ type Live interface {
 	PageBefore(ctx context.Context, after, to evtid.ID, n int) ([]evtlog.Record, error)
 }
 
+// Exact returns the newest record that keep does not keep, or the zero ID. Unlike [Finder.Find] it
+// takes one step, so it reads all records that a count keeps.
+func Exact(ctx context.Context, live Live, keep evtlog.Keep) (evtid.ID, error) {
+	if keep.Last == 0 {
+		through, _, err := find(ctx, live, keep, &serverclock.Clock{}, 1)
+		return through, err
+	}
+	info, err := live.Info(ctx)
+	if err != nil || info.Length <= keep.Last {
+		return evtid.ID{}, err
+	}
+	return fromNewest(ctx, live, keep.Last+1)
+}
+
 func find(ctx context.Context, live Live, keep evtlog.Keep, clock *serverclock.Clock, slack int64) (through evtid.ID, more bool, err error) {
 	if keep.Last > 0 {
 		return byCount(ctx, live, keep.Last, slack)

@@ -1,0 +1,66 @@
+package main
+
+import (
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/archive/volume"
+	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/testing/archivetest"
+	"github.com/evtlog/evtlog/internal/testing/redistest"
+)
+
+func TestStreamTrim(t *testing.T) {
+	t.Parallel()
+	srv, old := redistest.Start(t), archivetest.Records(1, 3)
+	for _, name := range []evtlog.StreamName{"q/plain", "q/kept"} {
+		for _, r := range old {
+			srv.Do("XADD", name.Key(), r.ID.Entry(), "id", r.ID.String())
+		}
+		if code, _, stderr := cli(t, "1\n2\n3\n", "append", string(name), "--redis", srv.URL()); code != exitOK {
+			t.Fatal(stderr)
+		}
+	}
+	srv.Do("XGROUP", "CREATE", evtlog.StreamName("q/plain").Key(), "theirs", "0")
+	path := filepath.Join(t.TempDir(), "archive")
+	file, err := volume.Open(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := file.Append(t.Context(), "q/kept", evtid.ID{}, old[:1]); err != nil {
+		t.Fatal(err)
+	}
+	if err := file.Close(); err != nil {
+		t.Fatal(err)
+	}
+	for _, c := range []struct {
+		line string
+		code int
+		says string
+	}{
+		{"q/plain --keep-last 1 --yes", exitUsage, "--no-archive"},
+		{"q/plain --keep-last 1 --no-archive", exitUsage, "--yes"},
+		{"q/plain --keep-last 0 --no-archive --yes", exitUsage, "above 0"},
+		{"q/plain --keep-last 1 --keep-for 1h --no-archive --yes", exitUsage, "one of"},
+		{"q/plain --keep-last 1 --no-archive --yes --archive " + path, exitUsage, "no effect"},
+		{"q/plain --keep-last 1 --yes --archive " + path, exitFailed, "no record of it"},
+		{"q/misspelt --keep-last 1 --no-archive --yes", exitNotFound, "q/misspelt"},
+		{"q/plain --keep-last 1 --no-archive --dry-run", exitOK, " 5 records"},
+		{"q/plain --keep-for 1d --no-archive --dry-run", exitOK, " 3 records"},
+		{"q/plain --keep-for 9000d --no-archive --dry-run", exitOK, " 0 records"},
+		{"q/plain --keep-for 1d --no-archive --yes", exitOK, "group theirs"},
+		{"q/plain --keep-last 1 --no-archive --yes", exitOK, " 2 records"},
+		{"q/kept --keep-last 2 --yes --archive " + path, exitOK, " 4 records"},
+		{"q/kept --keep-last 1 --no-archive --yes", exitUsage, "is archived through"},
+	} {
+		code, stdout, stderr := cli(t, "", strings.Fields("stream trim --redis "+srv.URL()+" "+c.line)...)
+		if code != c.code || !strings.Contains(stdout+stderr, c.says) {
+			t.Errorf("%s: exit %d: %s%s; want %d and %q", c.line, code, stdout, stderr, c.code, c.says)
+		}
+	}
+	if _, stdout, stderr := cli(t, "", "replay", "q/kept", "--archive", path, "--redis", srv.URL()); strings.Count(stdout, "\n") != 6 {
+		t.Errorf("the trimmed stream is not whole: %s%s", stdout, stderr)
+	}
+}

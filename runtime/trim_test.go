@@ -1,0 +1,275 @@
+package runtime
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/lossdetector"
+	"github.com/evtlog/evtlog/internal/redislog"
+	"github.com/evtlog/evtlog/internal/testing/archivetest"
+	"github.com/evtlog/evtlog/internal/testing/redistest"
+	"github.com/evtlog/evtlog/internal/testing/wait"
+	"github.com/evtlog/evtlog/notice"
+)
+
+func appendMany(t *testing.T, s *Stream, n int) (ids []evtid.ID) {
+	t.Helper()
+	for range n {
+		ids = append(ids, appended(t, s))
+	}
+	return ids
+}
+
+// wantTrim trims, and checks the result and the number of records that Redis keeps.
+func wantTrim(t *testing.T, s *Stream, keep evtlog.Keep, removed, left int64) {
+	t.Helper()
+	if got, err := s.Trim(wait.Context(t), keep); err != nil || got != removed {
+		t.Fatalf("Trim(%+v) has removed %d records, %v; want %d", keep, got, err, removed)
+	}
+	wantLength(t, s, left)
+}
+
+func wantLength(t *testing.T, s *Stream, want int64) {
+	t.Helper()
+	if info, err := s.Info(t.Context()); err != nil || info.Length != want {
+		t.Fatalf("Redis has %d records, %v; want %d", info.Length, err, want)
+	}
+}
+
+func wantWholeLog(t *testing.T, s *Stream, want []evtid.ID) {
+	t.Helper()
+	var got []evtid.ID
+	for r, err := range s.Read(wait.Context(t), evtlog.Window{}) {
+		if err != nil {
+			t.Fatal(err)
+		}
+		got = append(got, r.ID)
+	}
+	if !slices.Equal(got, want) {
+		t.Errorf("the log has %v, want %v", got, want)
+	}
+}
+
+// forbidLosses fails the test if the runtime reports a loss, or takes a trim for that of another program.
+func forbidLosses(t *testing.T, rt *Runtime) {
+	rt.observers.add(func(e notice.Event) {
+		switch e.(type) {
+		case notice.Lost, notice.Rewound:
+			t.Errorf("reported: %#v", e)
+		}
+	})
+}
+
+func TestTrimByLengthAndByAge(t *testing.T) {
+	t.Parallel()
+	srv, _, s := withStream(t, StreamConfig{})
+	wantTrim(t, s, evtlog.KeepLast(1), 0, 0)
+	old := archivetest.Records(1, 4)
+	for _, r := range old {
+		srv.Do("XADD", s.name.Key(), r.ID.Entry(), "id", r.ID.String())
+	}
+	ids := appendMany(t, s, 5)
+	wantTrim(t, s, evtlog.KeepSince(old[0].ID.Time()), 0, 9)
+	wantTrim(t, s, evtlog.KeepFor(24*time.Hour), 4, 5)
+	wantTrim(t, s, evtlog.KeepLast(2), 3, 2)
+	wantTrim(t, s, evtlog.KeepLast(2), 0, 2)
+	wantTrim(t, s, evtlog.KeepSince(ids[4].Time().Add(time.Second)), 2, 0)
+}
+
+func TestTrimArchivesFirstInWhicheverProcess(t *testing.T) {
+	t.Parallel()
+	store := archivetest.NewMemory()
+	srv, _, writer := withStream(t, StreamConfig{Archive: store, Durability: Batch(1000)})
+	reader := onServer(t, srv, StreamConfig{Archive: store, ReadOnly: true}).Stream("q/s")
+	var ids []evtid.ID
+	for i, s := range []*Stream{writer, reader} {
+		ids = append(ids, appendMany(t, writer, 10)...)
+		wantTrim(t, s, evtlog.KeepLast(1), int64(9+i), 1)
+		wantWholeLog(t, s, ids)
+	}
+}
+
+func TestTrimRemovesNothingThatTheArchiveLacks(t *testing.T) {
+	t.Parallel()
+	store := archivetest.NewMemory()
+	srv, rt, writer := withStream(t, StreamConfig{Archive: store})
+	if err := writer.WaitArchived(wait.Context(t), appendMany(t, writer, 3)[2]); err != nil {
+		t.Fatal(err)
+	}
+	if err := writer.Sweep(wait.Context(t)); err != nil {
+		t.Fatal(err)
+	}
+	rejectAppends(store)
+	appendMany(t, writer, 3)
+	_ = rt.Stop(wait.Context(t)) // it cannot archive the rest
+
+	older := archivetest.NewMemory()
+	if _, err := older.Append(t.Context(), "q/s", evtid.ID{}, archivetest.Records(1, 1)); err != nil {
+		t.Fatal(err)
+	}
+	for _, c := range []struct {
+		cfg  StreamConfig
+		want string
+	}{
+		{StreamConfig{ReadOnly: true, Archive: store}, errArchiveAway.Error()},
+		{StreamConfig{ReadOnly: true, Archive: older}, "an archive that was not given"},
+		{StreamConfig{ReadOnly: true, Archive: archivetest.NewMemory()}, "this archive has no record of it"},
+		{StreamConfig{ReadOnly: true}, "open it with the archive of its writer"},
+		{StreamConfig{}, "an archive that was not given"},
+	} {
+		s := onServer(t, srv, c.cfg).Stream("q/s")
+		if n, err := s.Trim(wait.Context(t), evtlog.KeepLast(1)); n != 0 || err == nil || !strings.Contains(err.Error(), c.want) {
+			t.Errorf("%d records removed, %v; want an error with %q", n, err, c.want)
+		}
+		wantLength(t, s, 6)
+	}
+}
+
+func TestTrimWithoutAnArchiveSeesAnArchiverThatHasPublishedNothing(t *testing.T) {
+	t.Parallel()
+	_, _, s := withStream(t, StreamConfig{})
+	appendMany(t, s, 2)
+	if _, err := s.redis.AcquireLease(t.Context(), "archive", "another process", time.Hour); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := s.Trim(t.Context(), evtlog.KeepLast(1)); err == nil || !strings.Contains(err.Error(), "another process is archiving") {
+		t.Errorf("the error is %v", err)
+	}
+	wantLength(t, s, 2)
+}
+
+func TestTrimRejectsTheZeroKeepADeadStreamAndAClosedOne(t *testing.T) {
+	t.Parallel()
+	_, _, s := withStream(t, StreamConfig{})
+	for _, keep := range []evtlog.Keep{evtlog.KeepLast(0), evtlog.KeepLast(-1), {Last: 1, For: time.Hour}} {
+		if _, err := s.Trim(t.Context(), keep); !errors.As(err, new(*evtlog.ConfigError)) {
+			t.Errorf("%+v: %v", keep, err)
+		}
+	}
+	if _, err := s.Dead().Trim(t.Context(), evtlog.KeepLast(1)); !errors.Is(err, evtlog.ErrReadOnlyStream) {
+		t.Errorf("a dead stream: %v", err)
+	}
+	if err := s.Close(wait.Context(t)); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := s.Trim(t.Context(), evtlog.KeepLast(1)); !errors.Is(err, evtlog.ErrStopped) {
+		t.Errorf("a closed stream: %v", err)
+	}
+}
+
+func TestTrimOfAnAdoptedStreamNamesTheGroupThatHoldsIt(t *testing.T) {
+	t.Parallel()
+	srv, rt, _ := withStream(t, StreamConfig{})
+	s, err := rt.Open(t.Context(), StreamConfig{Name: "orders"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	ids := appendMany(t, s, 5)
+	srv.Do("XGROUP", "CREATE", "orders", "theirs", ids[1].Entry())
+	removed, err := s.Trim(t.Context(), evtlog.KeepLast(1))
+	if held, ok := errors.AsType[*redislog.HeldError](err); !ok || held.Group != "theirs" || removed != 2 {
+		t.Errorf("%d records removed, %v", removed, err)
+	}
+	wantLength(t, s, 3)
+}
+
+// Another runtime trims while the writer appends and archives. The group is behind from the start.
+func TestTrimInAnotherProcessIsNoLoss(t *testing.T) {
+	t.Parallel()
+	store := archivetest.NewMemory()
+	srv, rt, writer := withStream(t, StreamConfig{Archive: store, Durability: Commit})
+	trimmer := onServer(t, srv, StreamConfig{Archive: store, ReadOnly: true})
+	forbidLosses(t, rt)
+	forbidLosses(t, trimmer)
+	forbidLosses(t, onServer(t, srv, StreamConfig{ReadOnly: true}))
+	ctx := wait.Context(t)
+	trimmed := make(chan struct{})
+	var handled sync.Map
+	consumer, err := writer.Group("g").Consume(ctx, func(_ context.Context, d evtlog.Delivery) error {
+		<-trimmed
+		handled.Store(d.ID, true)
+		return nil
+	}, ConsumerConfig{Count: 1})
+	if err != nil {
+		t.Fatal(err)
+	}
+	ids := appendMany(t, writer, 1)
+	appending, done := context.WithCancel(ctx)
+	var trims sync.WaitGroup
+	trims.Go(func() {
+		defer close(trimmed)
+		for last := false; !last; wait.Pace(time.Millisecond) {
+			last = appending.Err() != nil
+			if _, err := trimmer.Stream("q/s").Trim(ctx, evtlog.KeepLast(1)); err != nil {
+				t.Error(err)
+			}
+		}
+	})
+	for range 20 {
+		ids = append(ids, appendMany(t, writer, 5)...)
+		if err := writer.Sweep(ctx); err != nil && !errors.Is(err, evtlog.ErrStandby) {
+			t.Error(err)
+		}
+	}
+	done()
+	trims.Wait()
+	wantLength(t, writer, 1)
+	if err := consumer.Drain(ctx); err != nil {
+		t.Fatal(err)
+	}
+	for _, id := range ids {
+		if _, ok := handled.Load(id); !ok {
+			t.Errorf("the group has missed %s", id)
+		}
+	}
+	wantWholeLog(t, writer, ids)
+}
+
+// The test runs the checks of the writer's loss detector itself, before and after each trim.
+func TestTrimWithoutAnArchiveIsALossOnlyForAGroupThatIsBehind(t *testing.T) {
+	t.Parallel()
+	srv := redistest.Start(t)
+	writer, trimmer := onServer(t, srv, StreamConfig{}).Stream("q/s"), onServer(t, srv, StreamConfig{}).Stream("q/s")
+	lost := make(chan notice.Lost, 10)
+	observe := func(e notice.Event) {
+		if l, ok := e.(notice.Lost); ok {
+			lost <- l
+		}
+	}
+	writer.rt.observers.add(observe)
+	detector := lossdetector.New("q/s", writer.redis, nil, observe)
+	ctx := wait.Context(t)
+	if _, err := writer.redis.CreateGroup(ctx, "g", redislog.NewAbove(evtid.ID{})); err != nil {
+		t.Fatal(err)
+	}
+	var ids []evtid.ID
+	for i := range 3 {
+		ids = append(ids, appendMany(t, writer, 5)...)
+		before := detector.Check(ctx)
+		wantTrim(t, trimmer, evtlog.KeepLast(1), int64(4+min(i, 1)), 1)
+		if err := errors.Join(before, detector.Check(ctx)); err != nil || len(lost) > 0 {
+			t.Fatalf("%d losses were reported, %v", len(lost), err)
+		}
+	}
+	handled := make(chan evtid.ID, len(ids))
+	_, err := writer.Group("g").Consume(ctx, func(_ context.Context, d evtlog.Delivery) error {
+		handled <- d.ID
+		return nil
+	}, ConsumerConfig{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if l := wait.Receive(t, "the report", lost); l.Group != "g" || l.To != ids[13] {
+		t.Errorf("the report is %+v", l)
+	}
+	if id := wait.Receive(t, "the record that was kept", handled); id != ids[14] {
+		t.Errorf("the group continues with %s, want %s", id, ids[14])
+	}
+}
