@@ -59,7 +59,7 @@ func wantWholeLog(t *testing.T, s *Stream, want []evtid.ID) {
 
 // forbidLosses fails the test if the runtime reports a loss, or takes a trim for that of another program.
 func forbidLosses(t *testing.T, rt *Runtime) {
-	rt.observers.add(func(e notice.Event) {
+	rt.observers.add(func(e notice.Notice) {
 		switch e.(type) {
 		case notice.Lost, notice.Rewound:
 			t.Errorf("reported: %#v", e)
@@ -238,7 +238,7 @@ func TestTrimWithoutAnArchiveIsALossOnlyForAGroupThatIsBehind(t *testing.T) {
 	srv := redistest.Start(t)
 	writer, trimmer := onServer(t, srv, StreamConfig{}).Stream("q/s"), onServer(t, srv, StreamConfig{}).Stream("q/s")
 	lost := make(chan notice.Lost, 10)
-	observe := func(e notice.Event) {
+	observe := func(e notice.Notice) {
 		if l, ok := e.(notice.Lost); ok {
 			lost <- l
 		}

@@ -45,7 +45,7 @@ func (a *app) withJoinedRuntime(ctx context.Context, join *joinFlags, do func(*r
 }
 
 // warnAboutGroups says that the archive may lack the change of a group, or that a trim has made a group skip records.
-func (a *app) warnAboutGroups(e notice.Event) {
+func (a *app) warnAboutGroups(e notice.Notice) {
 	if e, ok := e.(notice.PositionsNotStored); ok && e.Group != "" {
 		fmt.Fprintf(a.err, "group %s of %s: %v\n", e.Group, e.Stream, e.Err)
 	}

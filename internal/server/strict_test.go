@@ -12,13 +12,15 @@ import (
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
+	"github.com/evtlog/evtlog/internal/timearg"
 )
 
 func TestAStrictStreamRepliesToAnOvertakenAppendWith409(t *testing.T) {
 	t.Parallel()
 	redis := redistest.Start(t)
 	s, err := Start(t.Context(), Config{
-		Redis: Redis{URL: redis.URL()}, Streams: []Stream{{Name: "q/strict", Strict: true}, {Name: "q/shared"}}, HTTP: HTTP{Listen: "127.0.0.1:0"},
+		Redis: Redis{URL: redis.URL()}, Streams: []Stream{{Name: "q/strict", Strict: true}, {Name: "q/shared"}},
+		HTTP: HTTP{Listen: "127.0.0.1:0"}, Health: Health{Listen: "127.0.0.1:0"}, Drain: timearg.Duration(time.Hour),
 	}, slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
