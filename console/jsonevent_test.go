@@ -30,6 +30,13 @@ func TestSearchFollowsPathsIntoTheEvent(t *testing.T) {
 	}
 }
 
+func TestTheTypeHasAColumnOfItsOwn(t *testing.T) {
+	r := evtlog.Record{Fields: []evtlog.Field{evtlog.F("type", "paid"), evtlog.F("data", `{"type":"card"}`), evtlog.F("tenant", "eu")}}
+	if got := recordOf(r); got.Type != "paid" || fmt.Sprint(got.Summary) != "[[type card] [tenant eu]]" || !matches(r, "type=paid") {
+		t.Errorf("the list shows %+v", got)
+	}
+}
+
 func TestSummaryOfAnEvent(t *testing.T) {
 	for event, want := range map[string]string{
 		`{"c":{"tier":"gold"},"type":"paid","n":1.50}`: "[[type paid] [n 1.50] [c.tier gold] [key ada]]",

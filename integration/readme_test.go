@@ -65,10 +65,13 @@ const surroundings = `package main
 
 import (
 	"context"
+	"database/sql"
 	"log"
 	"os"
 	"testing"
 	"time"
+
+	"github.com/asynkron/protoactor-go/actor"
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive/history"
@@ -79,6 +82,7 @@ import (
 )
 
 type Paid struct { Customer string; Total float64 }
+type Placed struct{}
 
 var (
 	k *runtime.Stream
@@ -93,6 +97,11 @@ var (
 	insertAll func(context.Context, []evtlog.Delivery) error
 	fileOrNodes, nodes *client.Client
 	redis runtime.Redis
+	db *sql.DB
+	relay func(context.Context, *sql.DB, *runtime.Stream) error
+	system *actor.ActorSystem
+	pid *actor.PID
+	toActor func(*actor.RootContext, *actor.PID) evtlog.Handler
 )
 
 func main() {}
@@ -105,6 +114,10 @@ func TestDocumentedCode(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	recipes, err := os.ReadFile("recipes/recipes_test.go")
+	if err != nil {
+		t.Fatal(err)
+	}
 	program, fragments := surroundings, 0
 	for _, file := range append(files, "../README.md") {
 		text, err := os.ReadFile(file)
@@ -114,6 +127,9 @@ func TestDocumentedCode(t *testing.T) {
 		for _, m := range goCode.FindAllStringSubmatch(string(text), -1) {
 			if strings.HasPrefix(m[1], "package main") {
 				continue // TestReadmeProgram runs it
+			}
+			if strings.Contains(string(recipes), "\n"+m[1]+"\n") {
+				continue // package recipes runs it
 			}
 			program += "\nfunc _(ctx context.Context, t *testing.T, rt *runtime.Runtime, orders *runtime.Stream, mail evtlog.Handler, id evtlog.ID) {{\n" + statements(m[1]) + "\n}}\n"
 			fragments++

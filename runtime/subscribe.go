@@ -36,7 +36,7 @@ func nextAttempt(attempt int, pause, held time.Duration) int {
 // Errors do not end the sequence: continue the loop. A payload that is not a
 // flat JSON object of strings is yielded as an error, together with an announcement
 // that has only its Event, if a scan of the text finds one. If the connection is
-// lost, the error is a *redislog.ConnError, and announcements are missed until
+// lost, the error wraps [evtlog.ErrUnavailable], and announcements are missed until
 // the next one is made. If Redis rejects that one, the error says why.
 // The sequence ends without an error if ctx ends or the
 // runtime stops. Range over it once; until then it keeps a connection open.

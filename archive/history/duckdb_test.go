@@ -23,12 +23,12 @@ func TestLongDuckDBReadsEveryEvent(t *testing.T) {
 		strings.Repeat("[", 9000) + strings.Repeat("]", 9000),
 	}
 	for i, value := range odd {
-		w.want = append(w.want, evtlog.Record{ID: id(i + 1), Fields: []evtlog.Field{evtlog.F("key", "k3"), evtlog.F("data", ` {"total":1,"odd":`+value+"}\n")}})
+		w.want = append(w.want, evtlog.Record{ID: id(i + 1), Fields: []evtlog.Field{evtlog.F("key", "k3"), evtlog.F("type", "paid"), evtlog.F("data", ` {"total":1,"odd":`+value+"}\n")}})
 	}
 	must(w.Append(w.ctx, stream, evtid.ID{}, w.want))
 	check(w.move(evtid.Max))
 	w.whole()
-	query := fmt.Sprintf(`SELECT sum((data->>'total')::INT) FROM '%s/%s/*.parquet'`, dir, stream)
+	query := fmt.Sprintf(`SELECT sum((data->>'total')::INT) FROM '%s/%s/*.parquet' WHERE type = 'paid'`, dir, stream)
 	out, err := exec.CommandContext(w.ctx, "duckdb", "-csv", "-noheader", "-c", query).CombinedOutput()
 	if strings.TrimSpace(string(out)) != fmt.Sprint(len(odd)) {
 		t.Fatalf("%s: %s, %v; want %d", query, out, err, len(odd))

@@ -61,6 +61,20 @@ func TestRecordsComeBackExactly(t *testing.T) {
 	})
 }
 
+func TestOtherReadersFindTheTypeInAColumn(t *testing.T) {
+	t.Parallel()
+	records := archivetest.Records(1, 2)
+	records[0].Fields = []evtlog.Field{evtlog.F("data", "1"), evtlog.F("type", "paid"), evtlog.F("type", "repeated")}
+	records[1].Fields = []evtlog.Field{evtlog.F("data", "2")}
+	file := must(Encode(Footer{}, records))
+	rows := must(parquet.Read[struct {
+		Type *string `parquet:"type,optional"`
+	}](bytes.NewReader(file), int64(len(file))))
+	if len(rows) != 2 || rows[0].Type == nil || *rows[0].Type != "paid" || rows[1].Type != nil {
+		t.Errorf("the rows are %+v", rows)
+	}
+}
+
 func TestAFullSegmentComesBack(t *testing.T) {
 	t.Parallel()
 	want := archivetest.Records(1, 3000)

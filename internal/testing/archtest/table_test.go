@@ -136,6 +136,7 @@ var table = []row{
 	{path: "internal/testing/explore/...", may: []string{"..."}},
 	{path: "internal/demo", may: []string{"..."}},
 	{path: "integration/...", may: []string{"..."}},
+	{path: "integration/recipes", tests: []string{protoactor, "github.com/ncruces/go-sqlite3", "github.com/tetratelabs/wazero"}},
 	// The storm judges Redis by plain commands, not by the code that it judges.
 	{path: "integration/storm", may: []string{"..."}, third: []string{redigo}},
 	{path: "internal/testing/exampletest", may: []string{"internal/devredis", "internal/testing/wait"}},

@@ -1,0 +1,149 @@
+package recipes
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/ncruces/go-sqlite3"
+	_ "github.com/ncruces/go-sqlite3/driver"
+	_ "github.com/ncruces/go-sqlite3/embed"
+	"github.com/tetratelabs/wazero"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/internal/testing/archivetest"
+	"github.com/evtlog/evtlog/internal/testing/redistest"
+	"github.com/evtlog/evtlog/internal/testing/wait"
+	"github.com/evtlog/evtlog/runtime"
+)
+
+func TestMain(m *testing.M) {
+	// Compiling SQLite would take longer than the tests.
+	sqlite3.RuntimeConfig = wazero.NewRuntimeConfigInterpreter().WithMemoryLimitPages(512)
+	m.Run()
+}
+
+func must[T any](value T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return value
+}
+
+// shop has the table of docs/outbox.md, a Redis and an archive.
+type shop struct {
+	t       *testing.T
+	db      *sql.DB
+	redis   *redistest.Server
+	archive *archivetest.Memory
+}
+
+func newShop(t *testing.T) *shop {
+	s := &shop{t: t, db: must(sql.Open("sqlite3", "file:"+t.TempDir()+"/shop?_pragma=synchronous(off)")), redis: redistest.Start(t), archive: archivetest.NewMemory()}
+	s.db.SetMaxOpenConns(1)
+	t.Cleanup(func() { _ = s.db.Close() })
+	page := must(os.ReadFile("../../docs/outbox.md"))
+	s.exec(string(regexp.MustCompile("(?s)```sql\n(CREATE.*?)```").FindSubmatch(page)[1]))
+	return s
+}
+
+func (s *shop) exec(query string, args ...any) { must(s.db.ExecContext(s.t.Context(), query, args...)) }
+
+// insert commits the rows with the numbers from to to.
+func (s *shop) insert(from, to int) {
+	s.exec(`WITH RECURSIVE numbers(n) AS (SELECT ?1 UNION ALL SELECT n + 1 FROM numbers WHERE n < ?2)
+		INSERT INTO outbox SELECT n, 'ada', 'paid', '{"Cents":' || n || '}' FROM numbers`, from, to)
+}
+
+func (s *shop) rows() (n int) {
+	must(0, s.db.QueryRowContext(s.t.Context(), `SELECT count(*) FROM outbox`).Scan(&n))
+	return n
+}
+
+// start starts a process with the stream.
+func (s *shop) start() (*runtime.Runtime, *runtime.Stream) {
+	rt := must(runtime.Start(wait.Context(s.t), runtime.Config{Redis: runtime.Redis{URL: s.redis.URL()}, Archive: s.archive}))
+	s.t.Cleanup(func() { _ = rt.Stop(context.Background()) })
+	return rt, must(rt.Open(wait.Context(s.t), runtime.StreamConfig{Name: "shop/orders"}))
+}
+
+// startRelay starts a process that runs the relay.
+func (s *shop) startRelay() (*runtime.Runtime, *runtime.Stream) {
+	rt, stream := s.start()
+	must(0, rt.Go("outbox", func(ctx context.Context) error { return relay(ctx, s.db, stream) }))
+	return rt, stream
+}
+
+// wantEachOnce waits for an empty table, and then wants the events of the rows 1 to n in the log.
+func (s *shop) wantEachOnce(stream *runtime.Stream, n int) {
+	s.t.Helper()
+	wait.For(s.t, "an empty table", func() bool { return s.rows() == 0 })
+	type paid struct{ Cents int }
+	var got []int
+	for record, err := range stream.Read(wait.Context(s.t), evtlog.Window{}) {
+		got = append(got, must(evtlog.Types[paid]{"paid": {}}.Unmarshal(must(record, err))).Cents)
+	}
+	slices.Sort(got)
+	if len(got) != n || len(slices.Compact(slices.Clone(got))) != n {
+		s.t.Errorf("the log has the rows %v, want 1 to %d", got, n)
+	}
+}
+
+func TestARelayThatIsCutOffBeforeItDeletesItsRowsSendsNoneTwice(t *testing.T) {
+	t.Parallel()
+	s := newShop(t)
+	s.insert(2, 60)
+	s.exec(`CREATE TRIGGER cut BEFORE DELETE ON outbox BEGIN SELECT RAISE(ABORT, 'cut off'); END`)
+	first, stream := s.startRelay()
+	wait.For(t, "the relay to fail twice", func() bool {
+		return slices.ContainsFunc(first.Health().Components, func(c runtime.Component) bool {
+			return c.Restarts >= 2 && strings.Contains(c.Err.Error(), "cut off")
+		})
+	})
+	if info := must(stream.Info(t.Context())); info.Length != 59 || s.rows() != 59 {
+		t.Fatalf("the stream has %d records, and the table %d rows", info.Length, s.rows())
+	}
+	_ = first.Stop(wait.Context(t)) // it may return the relay's error
+	s.redis.Do("FLUSHALL")
+
+	// The next batch would be another one: it has grown, and a transaction with a lower number has committed late.
+	s.insert(1, 1)
+	s.insert(61, 250)
+	s.exec(`DROP TRIGGER cut`)
+	s.startRelay()
+	_, stream = s.startRelay()
+	s.wantEachOnce(stream, 250)
+}
+
+func TestARelayKeepsItsRowsUntilTheArchiveHasThem(t *testing.T) {
+	t.Parallel()
+	s := newShop(t)
+	s.archive.SetHook(func(_ context.Context, step archivetest.Step) error {
+		if step == archivetest.BeforeAppend {
+			return errors.New("the disk is full")
+		}
+		return nil
+	})
+	s.insert(1, 5)
+	first, stream := s.start()
+	must(0, relayBatch(wait.Context(t), s.db, stream))
+	_ = first.Stop(wait.Context(t)) // it cannot archive
+
+	second, stream := s.start()
+	waiting, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
+	defer cancel()
+	if err := relayBatch(waiting, s.db, stream); err == nil || s.rows() != 5 {
+		t.Fatalf("the table has %d rows, %v", s.rows(), err)
+	}
+	_ = second.Stop(wait.Context(t))
+	s.redis.Do("FLUSHALL")
+	s.archive.SetHook(nil)
+	_, stream = s.startRelay()
+	s.wantEachOnce(stream, 5)
+}
