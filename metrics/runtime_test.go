@@ -51,6 +51,19 @@ func scraped(t *testing.T) map[string]float64 {
 	})
 	registry := prometheus.NewPedanticRegistry()
 	registry.MustRegister(metrics.New(rt))
+	calls, restarted := 0, make(chan struct{})
+	if err := rt.Go("history", func(ctx context.Context) error { // a component of the stream has this name too
+		calls++
+		if calls == 1 {
+			return errors.New("the first call fails")
+		}
+		close(restarted)
+		<-ctx.Done()
+		return nil
+	}); err != nil {
+		t.Fatal(err)
+	}
+	wait.Receive(t, "the restart of the program", restarted)
 	for n := range 10 {
 		if _, err := rt.Stream("cm/feed").Append(t.Context(), evtlog.F("n", fmt.Sprint(n))); err != nil {
 			t.Fatal(err)
@@ -99,6 +112,7 @@ func TestRuntimeMetrics(t *testing.T) {
 		"evtlog_lost_ranges_total{,cm/feed}":              0,
 		"evtlog_lost_ranges_total{notify,cm/feed}":        0,
 		"evtlog_actor_restarts_total{consumer}":           0,
+		"evtlog_actor_restarts_total{program/history}":    1,
 		"evtlog_scrape_errors{}":                          0,
 		"evtlog_components{failed}":                       0,
 		"evtlog_publish_errors_total{rejected,cm/feed}":   0,

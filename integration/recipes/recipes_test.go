@@ -1,3 +1,5 @@
+// Package recipes tests the functions that the manual gives its readers to copy. This file has them
+// letter for letter; integration.TestDocumentedCode fails if a page differs.
 package recipes
 
 import (
