@@ -38,7 +38,7 @@ func wantTrim(t *testing.T, s *Stream, keep evtlog.Keep, removed, left int64) {
 
 func wantLength(t *testing.T, s *Stream, want int64) {
 	t.Helper()
-	if info, err := s.Info(t.Context()); err != nil || info.Length != want {
+	if info, err := s.Admin().Info(t.Context()); err != nil || info.Length != want {
 		t.Fatalf("Redis has %d records, %v; want %d", info.Length, err, want)
 	}
 }

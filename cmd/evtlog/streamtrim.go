@@ -86,7 +86,7 @@ func (a *app) trim(ctx context.Context, s *runtime.Stream, keep evtlog.Keep, yes
 	if err != nil {
 		return err
 	}
-	if s.Archive() == nil && !tiers.Archived.IsZero() {
+	if s.Admin().Archive() == nil && !tiers.Archived.IsZero() {
 		return usage(fmt.Errorf("%s is archived through %s; name that archive in place of --no-archive", s.Name(), tiers.Archived))
 	}
 	view, label := trimmedView{Stream: s.Name(), DryRun: !yes}, "trimmed"
@@ -104,7 +104,7 @@ func (a *app) trim(ctx context.Context, s *runtime.Stream, keep evtlog.Keep, yes
 
 // countDue counts the records in Redis that keep does not keep. It takes ages by the clock of this machine.
 func countDue(ctx context.Context, s *runtime.Stream, keep evtlog.Keep) (n int64, err error) {
-	info, err := s.Info(ctx)
+	info, err := s.Admin().Info(ctx)
 	if err != nil || info.Length == 0 {
 		return 0, err
 	}

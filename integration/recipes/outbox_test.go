@@ -106,7 +106,7 @@ func TestARelayThatIsCutOffBeforeItDeletesItsRowsSendsNoneTwice(t *testing.T) {
 			return c.Restarts >= 2 && strings.Contains(c.Err.Error(), "cut off")
 		})
 	})
-	if info := must(stream.Info(t.Context())); info.Length != 59 || s.rows() != 59 {
+	if info := must(stream.Admin().Info(t.Context())); info.Length != 59 || s.rows() != 59 {
 		t.Fatalf("the stream has %d records, and the table %d rows", info.Length, s.rows())
 	}
 	_ = first.Stop(wait.Context(t)) // it may return the relay's error
