@@ -41,7 +41,7 @@ func relay(ctx context.Context, db *sql.DB, stream *runtime.Stream) error {
 			}
 		}
 		err := relayBatch(ctx, db, stream)
-		if _, otherRelay := errors.AsType[*evtlog.ConflictError](err); err != nil && !otherRelay {
+		if err != nil && !errors.Is(err, evtlog.ErrConflict) { // after a conflict, another relay has sent the batch
 			return err
 		}
 	}

@@ -161,7 +161,7 @@ var owners = map[string][]string{
 	redigo:     {"internal/redisconn", "internal/redislog", "bench/...", "integration/storm", "cmd/...", "internal/standin"},
 	raft:       {"archive/replica/...", "bench/..."},
 	raftStore:  {"archive/replica/...", "bench/..."},
-	protoactor: {"internal/supervise", "internal/positions", "internal/activity", "internal/testing/supervisetest", "actors/internal/...", "actors/publisher", "actors/streamconsumer", "actors/retention", "actors/archiver", "internal/upkeep", "runtime", "runtime/entity"},
+	protoactor: {"internal/supervise", "internal/positions", "internal/activity", "internal/testing/supervisetest", "actors/internal/...", "actors/publisher", "actors/streamconsumer", "actors/retention", "actors/archiver", "internal/upkeep", "runtime", "runtime/entity", "integration/recipes"},
 }
 
 // links says what must not be reached from a package by any number of steps.
