@@ -92,7 +92,7 @@ var (
 	request, requestID string
 	addresses []string
 	data evtlog.Field
-	placed, paid []evtlog.Field
+	placed, paid, record []evtlog.Field
 	bill evtlog.Handler
 	insertAll func(context.Context, []evtlog.Delivery) error
 	fileOrNodes, nodes *client.Client
