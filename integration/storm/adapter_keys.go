@@ -108,8 +108,8 @@ func (s *system) resume(ctx context.Context) error {
 	return s.stream(keyedStream).Group(pausedGroup).Resume(ctx)
 }
 
-func (s *system) erase(ctx context.Context, key string) error {
-	_, err := s.stream(privateStream).Erase(ctx, key)
+func (s *system) erase(ctx context.Context, stream, key string) error {
+	_, err := s.stream(stream).Erase(ctx, key)
 	return err
 }
 

@@ -39,6 +39,16 @@ func coverageOf(f *facts) coverage {
 		count("backups", e.What == backedUp && e.Reply == ok)
 		count("backups_with_known_bytes", e.What == backedUp && len(e.Records) > 0)
 	}
+	for _, e := range f.ledger.replies {
+		count("commands", e.Reply == ok && !e.Repeated)
+		count("commands_declined", e.Reply == declined)
+		count("commands_repeated", e.Repeated)
+		count("commands_uncertain", e.Reply == uncertain)
+		count("panics", e.Reply == rejected && (e.Mishap == decidePanics || e.Mishap == applyPanics))
+	}
+	c["accounts_erased"] = len(f.ledger.all(erased))
+	c["accounts_broken"] = len(ledgerOf(f.ledger).unsound)
+	c["delayed"] = len(f.ledger.given[delayedGroup])
 	c["followed_over_http"] = len(f.given[browser])
 	for _, fault := range f.faults {
 		count("wiped_nodes", fault.Reply == wiping)

@@ -50,7 +50,7 @@ var faults = []fault{
 	{"cut off an archive node", hasNodes, isolateNode},
 	{"damage an archive node's files", hasNodes, damageNode},
 	{"a full disk under the archive", hasDisk, fillDisk},
-	{"the clock of Redis leaps", hasClock, leapClock},
+	{leaping, hasClock, leapClock},
 }
 
 // outages last until health reports them. A run has at most one of its own choice, because it takes
@@ -76,6 +76,7 @@ const (
 	trimming     = "another program trims"
 	killingRedis = "kill Redis"
 	stopping     = "stop a process cleanly"
+	leaping      = "the clock of Redis leaps"
 )
 
 // setup is what decides which faults are possible: the plan of a seed, and what the machine allows.

@@ -19,6 +19,7 @@ const (
 	appended     = "append"    // a writer's call and its reply
 	requested    = "request"   // an atomic append is about to be sent
 	accepted     = "accept"    // an idempotent append has returned its id, or that of an earlier one
+	inspected    = "state"     // the state of an entity was read
 	failed       = "fail"      // the handler of the ordered group has failed
 	handled      = "handle"    // a handler has finished a record
 	followed     = "follow"    // a follower was given a record
@@ -60,13 +61,14 @@ const (
 	keyedStream   = "keyed"   // has keys, atomic appends and the ordered group
 	briefStream   = "brief"   // expires, and is idle most of the time
 	privateStream = "private" // has keys that are erased; only processes with the archive open it
+	ledgerStream  = "ledger"  // has entities, and the delayed group
 )
 
 // deadOf returns the stream that has the dead letters of another one.
 func deadOf(stream string) string { return cmp.Or(stream, "log") + ".dead" }
 
 // archivedStreams have an archive and a bucket. The main stream is the last one.
-var archivedStreams = []string{privateStream, briefStream, keyedStream, ""}
+var archivedStreams = []string{ledgerStream, privateStream, briefStream, keyedStream, ""}
 
 // allStreams are the streams that workers append to.
 var allStreams = append([]string{plainStream}, archivedStreams...)
@@ -91,19 +93,21 @@ const (
 	newGroup     = "n" // starts with FromNew
 	orderedGroup = "o" // consumes keyedStream
 	pausedGroup  = "p" // consumes keyedStream, and is paused from the start until the last repair
+	delayedGroup = "d" // consumes ledgerStream with a delay
 )
 
 // groups are those of the main stream.
 var groups = []string{"a", deadGroup, newGroup}
 
 // groupsOf are the groups of each stream.
-var groupsOf = map[string][]string{"": groups, keyedStream: {orderedGroup, pausedGroup}, briefStream: {"a"}, plainStream: {"a"}}
+var groupsOf = map[string][]string{"": groups, keyedStream: {orderedGroup, pausedGroup}, briefStream: {"a"}, plainStream: {"a"}, ledgerStream: {delayedGroup}}
 
 // Replies to an append.
 const (
 	ok        = "ok"
 	rejected  = "refused"
 	uncertain = "uncertain"
+	declined  = "declined" // by the decision of an entity
 )
 
 // unwell is the reply of a process whose health is not ok.
@@ -140,6 +144,11 @@ type entry struct {
 	Payload  string `json:"payload,omitempty"`
 	Repeated bool   `json:"repeated,omitempty"`
 	Mismatch bool   `json:"mismatch,omitempty"`
+	// Mishap is how the command to an entity goes wrong on purpose; Count is its amount. Seen is the state
+	// of a read or of a refusal. Gap is true if the call has failed because records of its key are gone.
+	Mishap string  `json:"mishap,omitempty"`
+	Seen   account `json:"seen,omitzero"`
+	Gap    bool    `json:"gap,omitempty"`
 	// Resolved is true if the reply is that of Resolve.
 	Resolved bool `json:"resolved,omitempty"`
 	// Unfinished are the exceptions of a position.
@@ -166,6 +175,8 @@ type record struct {
 	ID   id     `json:"id"`
 	Body string `json:"body"`
 	Key  string `json:"key,omitempty"`
+	// Posting is the event of a record of ledgerStream.
+	Posting posting `json:"posting,omitzero"`
 	// Altered has the fields as text, if they are not those that were appended with this body.
 	Altered string `json:"altered,omitempty"`
 }
@@ -179,7 +190,7 @@ func now() int64 { return time.Now().UnixMicro() }
 func (e entry) String() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s %-10s %-9s", time.UnixMicro(e.Ended).Format("15:04:05.000"), e.By, e.What)
-	for _, part := range []string{e.Stream, e.Way, e.Group, e.Key, cmp.Or(e.Payload, e.Once), e.Body, entryID(e.ID), e.Reply, span(e.After, e.To), e.Text} {
+	for _, part := range []string{e.Stream, e.Way, e.Group, e.Key, cmp.Or(e.Payload, e.Once), e.Body, e.Mishap, entryID(e.ID), e.Reply, span(e.After, e.To), e.Text} {
 		if part != "" {
 			b.WriteString(" " + part)
 		}

@@ -54,7 +54,7 @@ type facts struct {
 	// payloads have one request for all calls that may have written a payload, from the first call to the last.
 	payloads map[string]entry
 	// These are the facts of the other streams.
-	plain, keyed, brief, private *facts
+	plain, keyed, brief, private, ledger *facts
 }
 
 // figures are the numbers of one seed, or of all.
@@ -145,6 +145,7 @@ func sortOut(entries []entry) *facts {
 	of := func(stream string) *facts { return factsOf(stream, entries, t) }
 	f := of("")
 	f.plain, f.keyed, f.brief, f.private = of(plainStream), of(keyedStream), of(briefStream), of(privateStream)
+	f.ledger = of(ledgerStream)
 	return f
 }
 
@@ -152,7 +153,7 @@ func sortOut(entries []entry) *facts {
 func factsOf(stream string, entries []entry, t *timeline) *facts {
 	f := &facts{timeline: t, stream: stream, entries: entries, at: map[string][]id{}, in: map[id]string{}, given: map[string]map[id][]entry{}, health: map[string]entry{}}
 	f.requests, f.positions = map[string]entry{}, map[string][]entry{}
-	keys := map[id]string{}
+	records := map[id]record{}
 	for i := range entries {
 		if entries[i].Stream == stream {
 			f.own = append(f.own, &entries[i])
@@ -186,7 +187,7 @@ func factsOf(stream string, entries []entry, t *timeline) *facts {
 				maps.DeleteFunc(f.in, func(at id, _ string) bool { return at.Less(e.Records[n-1].ID) })
 			}
 			for _, r := range e.Records {
-				f.in[r.ID], keys[r.ID] = r.Body, r.Key
+				f.in[r.ID], records[r.ID] = r.Body, r
 			}
 		}
 	}
@@ -201,7 +202,7 @@ func factsOf(stream string, entries []entry, t *timeline) *facts {
 	f.payloads = payloadsOf(f.requests)
 	slices.SortFunc(f.replies, func(a, b entry) int { return cmp.Compare(a.Ended, b.Ended) })
 	for at, body := range f.in {
-		f.log = append(f.log, record{ID: at, Body: body, Key: keys[at]})
+		f.log = append(f.log, record{ID: at, Body: body, Key: records[at].Key, Posting: records[at].Posting})
 		f.at[body] = append(f.at[body], at)
 	}
 	slices.SortFunc(f.log, func(a, b record) int { return a.ID.Compare(b.ID) })

@@ -126,6 +126,16 @@ var sourcePlants = map[string]sourcePlant{
 	"no-mismatch": {samePayload, "internal/redislog/atomic.go", "a.Outcome = Mismatch", "if !ON { TEXT }"},
 	// Handlers see the reserved field.
 	"reserved-field": {sameFields, "actors/streamconsumer/delivery.go", "r.Fields = reserved.Hide(r.Fields)", "if !ON { TEXT }"},
+	// An entity refuses, and answers a read, without asking the log.
+	"unconfirmed": {currentStates, "runtime/entity/actor.go", "!fresh && last != h.last", "!ON && TEXT"},
+	// An entity takes the last id of a conflict, and does not read the records before it.
+	"no-catch-up": {soundPostings, "runtime/entity/actor.go", "e.queues.cancelWrite(t)", `TEXT
+	if conflict, is := errors.AsType[*evtlog.ConflictError](err); is && ON {
+		h.last = conflict.Last
+		return false, errVoid
+	}`},
+	// A request id counts only if decide has events.
+	"declined-repeat": {oneRequest, "runtime/entity/actor.go", `requestID != ""`, "!ON && TEXT"},
 }
 
 // plantSwitch is added to each package with a plant. So one build has all plants.

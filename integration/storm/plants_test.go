@@ -13,22 +13,27 @@ import (
 // TestPlantsAreFound takes minutes, so it has a build tag. Plants share a storm if none of them can break
 // the rule of another. Some act only by chance, so a plant that is not found gets further seeds.
 func TestPlantsAreFound(t *testing.T) {
-	t.Setenv("TMPDIR", t.TempDir()) // a storm with violations keeps its logs
+	t.Setenv("TMPDIR", t.TempDir())      // a storm with violations keeps its logs
+	withFile := []uint64{5, 13, 21, 29}  // an archive file needs the least CPU
+	withNodes := []uint64{2, 18, 26, 42} // two processes have entities
 	tried := 0
 	for _, test := range []struct {
 		name, faults string
 		plants       []string
+		seeds        []uint64
 	}{
-		{"kills", killingMember + ",cut connections", []string{"ack-taken", "twice", "no-key", "no-outcome", "short-field", "skip-at-floor"}},
-		{"late", arrivingLate, []string{"no-void", "no-gap-check", "long-trim"}},
-		{"losses", forgetting, []string{"no-floor", "no-report"}},
-		{"wipes", losingAll, []string{"no-position", "no-new-group", "no-pause", "no-key-restore", "no-mismatch", "no-wait", "reserved-field"}},
-		{"claims", "cut connections", []string{"no-pending", "no-repeat"}},
+		{"kills", killingMember + ",cut connections", []string{"ack-taken", "twice", "no-key", "no-outcome", "short-field", "skip-at-floor"}, withFile},
+		{"late", arrivingLate, []string{"no-void", "no-gap-check", "long-trim"}, withFile},
+		{"losses", forgetting, []string{"no-floor", "no-report"}, withFile},
+		{"wipes", losingAll, []string{"no-position", "no-new-group", "no-pause", "no-key-restore", "no-mismatch", "no-wait", "reserved-field"}, withFile},
+		{"claims", "cut connections", []string{"no-pending", "no-repeat"}, withFile},
+		{"refusals", "cut connections", []string{"unconfirmed", "declined-repeat"}, withNodes},
+		{"conflicts", "cut connections", []string{"no-catch-up"}, withNodes},
 	} {
 		tried += len(test.plants)
 		t.Run(test.name, func(t *testing.T) {
 			hidden := test.plants
-			for _, seed := range []uint64{5, 13, 21, 29} { // all have an archive file, which needs the least CPU
+			for _, seed := range test.seeds {
 				o := options{duration: 15 * time.Second, seed: seed, seeds: 1, plant: strings.Join(hidden, ","), fault: test.faults, print: t.Output(), progress: io.Discard}
 				sum, err := o.run(t.Context())
 				if err != nil {

@@ -70,6 +70,20 @@ func sound() []entry {
 		add(entry{What: archived, Stream: stream, Reply: ok, Records: logs[stream]})
 	}
 	add(entry{What: erased, Stream: privateStream, Key: "nothing"})
+	posted := record{ID: records[0].ID, Body: "posted", Key: "account", Posting: posting{Body: "posted"}}
+	logs[ledgerStream] = []record{posted}
+	for _, e := range []entry{
+		{What: appended, Reply: ok, Key: posted.Key, Body: posted.Body},
+		{What: handled, Group: delayedGroup, ID: posted.ID, Body: posted.Body},
+		{What: inspected, Reply: ok, Key: posted.Key, Seen: account{Last: posted.Body}, Final: true},
+		{What: erasing, Key: "nothing"},
+		{What: erased, Key: "nothing"},
+		{What: marked, ID: posted.ID},
+		{What: living},
+		{What: archived, Reply: ok, Records: logs[ledgerStream]},
+	} {
+		add(in(ledgerStream, e))
+	}
 	add(entry{What: paused, Stream: keyedStream})
 	add(entry{What: resuming, Stream: keyedStream})
 	for _, read := range lastReads() {

@@ -71,6 +71,9 @@ func timelineOf(entries []entry) *timeline {
 				t.troubles = append(t.troubles, trouble{from: e.Began, to: e.Ended, hits: who})
 			}
 		case appended:
+			if e.Stream == ledgerStream { // a slow command must not excuse its own failure
+				continue
+			}
 			if e.Reply == ok {
 				t.appends[e.By] = append(t.appends[e.By], period{e.Began, e.Ended})
 			}

@@ -54,6 +54,9 @@ type job struct {
 // consumesLog reports whether the worker is a member of the groups of the archived streams.
 func (j job) consumesLog() bool { return j.Stream == "" && len(j.Groups) > 0 }
 
+// hasEntities reports whether the worker runs the entities of ledgerStream. They need the archive.
+func (j job) hasEntities() bool { return j.Fold > 0 }
+
 // commits reports whether the worker's appends to a stream wait for the archive.
 func (j job) commits(stream string) bool { return j.Commit || j.Fold > 0 && stream == briefStream }
 
@@ -63,7 +66,7 @@ func (j job) streams() []string {
 	case j.Stream != "":
 		return []string{j.Stream}
 	case j.Archive == "":
-		return []string{briefStream, keyedStream, ""}
+		return []string{ledgerStream, briefStream, keyedStream, ""}
 	}
 	return archivedStreams
 }
@@ -204,8 +207,12 @@ func (w *worker) start(ctx, write context.Context) {
 	if w.Stream == "" && w.Writers > 0 {
 		w.writing.Go(func() { w.writeBursts(write) })
 	}
+	if w.hasEntities() {
+		w.writing.Go(func() { w.runLedger(write) })
+	}
 	if w.Erase {
 		w.writing.Go(func() { w.eraseKeys(write) })
+		w.writing.Go(func() { w.eraseAccounts(write) })
 		go w.pauseGroup(ctx)
 	}
 	if w.Erase || w.Read {

@@ -42,7 +42,7 @@ func (w *worker) eraseKeys(ctx context.Context) {
 		if !known {
 			continue
 		}
-		w.erase(calls, key)
+		w.erase(calls, privateStream, key)
 		for _, way := range ways {
 			w.read(calls, entry{Stream: privateStream, Way: way, After: replies[0].ID.Prev(), To: lastID})
 		}
@@ -55,14 +55,14 @@ func (w *worker) eraseKeys(ctx context.Context) {
 }
 
 // erase repeats the erasure of a key until it succeeds, as the manual says.
-func (w *worker) erase(ctx context.Context, key string) {
-	w.say(entry{What: erasing, Stream: privateStream, Key: key})
+func (w *worker) erase(ctx context.Context, stream, key string) {
+	w.say(entry{What: erasing, Stream: stream, Key: key})
 	var began int64
 	w.repeat(ctx, "erase", func(ctx context.Context) error {
 		began = now()
-		return w.sys.erase(ctx, key)
+		return w.sys.erase(ctx, stream, key)
 	})
-	w.say(entry{What: erased, Stream: privateStream, Key: key, Began: began})
+	w.say(entry{What: erased, Stream: stream, Key: key, Began: began})
 }
 
 // backUp makes a backup. It reports the records of keyedStream in it, and the written records whose

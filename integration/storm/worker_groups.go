@@ -9,7 +9,7 @@ import (
 
 // sayPositions reports the positions that the archive has.
 func (w *worker) sayPositions(ctx context.Context) {
-	for _, stream := range []string{"", keyedStream, briefStream} {
+	for _, stream := range []string{"", keyedStream, briefStream, ledgerStream} {
 		positions, _ := w.sys.positions(ctx, stream) // positionsAreTrue judges a lack of them
 		for _, e := range positions {
 			w.say(e)

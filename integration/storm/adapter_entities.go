@@ -1,0 +1,66 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+	"time"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/runtime/entity"
+)
+
+// This file has the calls of evtlog for entities.
+
+// postings names the one event of ledgerStream.
+var postings = evtlog.Types[posting]{"posted": {}}
+
+// startAccounts starts the entities. They are few and leave soon, so they are rebuilt all the time.
+func (s *system) startAccounts(ctx context.Context) (err error) {
+	s.accounts, err = entity.Start(ctx, s.stream(ledgerStream), entity.Config[account, posting]{
+		Apply: (*account).apply, Types: postings, Snapshot: "1", Idle: 2 * time.Second, MaxActive: 2 * tellers,
+	})
+	return err
+}
+
+// command sends the command that an entry describes, and returns the entry with its reply.
+func (s *system) command(ctx context.Context, e entry) entry {
+	var seen atomic.Pointer[account] // decide may run after the call has returned
+	decide := func(a account) ([]posting, error) {
+		seen.Store(&a)
+		p, err := e.decide(a)
+		return []posting{p}, err
+	}
+	reply := e
+	var err error
+	if e.Once == "" {
+		_, err = s.accounts.Do(ctx, e.Key, decide)
+	} else {
+		_, reply.Repeated, err = s.accounts.DoOnce(ctx, e.Key, e.Once, decide)
+	}
+	reply.Reply, _ = replyOf(err, id{})
+	if errors.Is(err, errDeclined) {
+		reply.Reply, reply.Seen = declined, *seen.Load()
+	}
+	reply.Gap, reply.Text = isGap(err), text(err)
+	return reply
+}
+
+// inspect reads the state of the account of an entry, and returns the entry with its reply.
+func (s *system) inspect(ctx context.Context, e entry) entry {
+	var err error
+	e.Seen, _, err = s.accounts.State(ctx, e.Key)
+	e.Gap = isGap(err)
+	return outcome(e, err)
+}
+
+// isGap reports whether an entity has failed because records of its key are gone.
+func isGap(err error) bool {
+	return errors.Is(err, evtlog.ErrGap) || errors.Is(err, evtlog.ErrNotArchived)
+}
+
+// postingRecord is toRecord for a record of ledgerStream.
+func postingRecord(r evtlog.Record) record {
+	p, err := postings.Unmarshal(r)
+	return record{ID: r.ID, Body: p.Body, Key: r.Key(), Posting: p, Altered: text(err)}
+}
