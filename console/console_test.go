@@ -184,7 +184,8 @@ func TestRecords(t *testing.T) {
 	}
 	for path, want := range map[string]int{
 		"records?stream=cm/other": 404, "records?stream=cm/feed&before=x": 400, "records?stream=cm/feed&from=x": 400,
-		"record?stream=cm/feed&id=x": 400, "record?stream=cm/feed&id=EVT0000000000A": 404, "live?stream=cm/other": 404, "nothing": 404,
+		"records?stream=cm/feed&key=": 400,
+		"record?stream=cm/feed&id=x":  400, "record?stream=cm/feed&id=EVT0000000000A": 404, "live?stream=cm/other": 404, "nothing": 404,
 		"counts?stream=cm/feed&bars=501": 400,
 	} {
 		if status, text := s.get(path, nil); status != want {

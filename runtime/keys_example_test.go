@@ -34,7 +34,7 @@ func ExampleStream_Key() {
 	// [{key ada} {order 2}] <nil>
 }
 
-func ExampleStream_AppendAtomic() {
+func ExampleKey_AppendAtomic() {
 	ctx := context.Background()
 	orders, stop := openOrders(ctx)
 	defer stop()
@@ -44,7 +44,8 @@ func ExampleStream_AppendAtomic() {
 	if err != nil {
 		panic(err)
 	}
-	placed, paid := []evtlog.Field{evtlog.F("event", "placed")}, []evtlog.Field{evtlog.F("event", "paid")}
+	placed := orPanic(evtlog.Marshal(map[string]string{"state": "placed"}))
+	paid := orPanic(evtlog.Marshal(map[string]string{"state": "paid"}))
 	guard := evtlog.Guard{IfLast: &last, IdempotencyKey: "request-1"}
 	id, _, err := order.AppendAtomic(ctx, guard, placed, paid)
 	fmt.Println("first:", err)
@@ -72,4 +73,15 @@ func ExampleStream_WaitArchived() {
 	}
 	fmt.Println("archived:", err == nil)
 	// Output: archived: true
+}
+
+func ExampleStream_Admin() {
+	ctx := context.Background()
+	orders, stop := openOrders(ctx)
+	defer stop()
+
+	id := orPanic(orders.Append(ctx, evtlog.F("state", "paid")))
+	info := orPanic(orders.Admin().Info(ctx))
+	fmt.Println("records in Redis:", info.Length, "the last one is ours:", info.Last == id)
+	// Output: records in Redis: 1 the last one is ours: true
 }

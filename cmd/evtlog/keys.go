@@ -14,12 +14,7 @@ import (
 // keyFlag adds --key.
 func keyFlag(cmd *cobra.Command, key *string, help string) {
 	cmd.Flags().StringVar(key, "key", "", help)
-	before(cmd, func() error {
-		if err := evtlog.CheckKey(*key); err != nil && cmd.Flags().Changed("key") {
-			return usage(fmt.Errorf("--key: %w", err))
-		}
-		return nil
-	})
+	before(cmd, func() error { return named("key", *key, evtlog.CheckKey) })
 }
 
 // withKey returns a parser that adds a key to each record: the given one, or the value at a path
