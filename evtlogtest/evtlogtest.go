@@ -2,12 +2,13 @@
 // memory, without a Redis, and without sleeping.
 //
 // To test a handler alone, call it with a [Delivery]. To test the whole way from Append to the
-// handlers, start a runtime with [Start], and wait with [Drain].
+// handlers, start a runtime with [Start], and wait with [Drain]. [Age] tests delays and expiry.
 package evtlogtest
 
 import (
 	"context"
 	"log/slog"
+	"sync"
 	"testing"
 	"time"
 
@@ -15,8 +16,10 @@ import (
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/standin"
+	"github.com/evtlog/evtlog/internal/testclock"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
 	"github.com/evtlog/evtlog/runtime"
+	"github.com/evtlog/evtlog/runtime/entity"
 )
 
 // timeout is how long Drain and the end of a test wait.
@@ -43,6 +46,8 @@ func Start(t testing.TB, cfg runtime.Config) *runtime.Runtime {
 		t.Fatalf("evtlogtest: %v", err)
 	}
 	t.Cleanup(server.Close)
+	clock := testclock.New()
+	server.SetClock(clock.Now)
 	cfg.Redis = runtime.Redis{URL: server.URL()}
 	var level slog.LevelVar
 	level.Set(slog.LevelError) // the start warns about the settings of the log in memory
@@ -50,11 +55,13 @@ func Start(t testing.TB, cfg runtime.Config) *runtime.Runtime {
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: &level}))
 	}
-	rt, err := runtime.Start(t.Context(), cfg)
+	rt, err := runtime.Start(testclock.With(t.Context(), clock), cfg)
 	if err != nil {
 		t.Fatalf("evtlogtest: %v", err)
 	}
+	clocks.Store(rt, clock)
 	t.Cleanup(func() {
+		clocks.Delete(rt)
 		ctx, cancel := context.WithTimeout(context.Background(), timeout)
 		defer cancel()
 		if err := rt.Stop(ctx); err != nil {
@@ -62,6 +69,32 @@ func Start(t testing.TB, cfg runtime.Config) *runtime.Runtime {
 		}
 	})
 	return rt
+}
+
+// clocks has the *testclock.Clock of each running *runtime.Runtime of [Start].
+var clocks sync.Map
+
+// Age makes all records of a runtime older by d, without waiting: it moves the clock of the log forward.
+// Later records get ids of that later time, so [evtlog.ID.Time] is then ahead of [time.Now].
+//
+// Age returns once the streams are swept, and their old records have expired. Records expire in steps, so pass
+// more than StreamConfig.Expire and a 24th of it. Delayed groups get the records that are due now: call
+// [Drain] to wait for their handlers. Timers keep the real time, such as those of retries, idle entities and
+// idempotency keys.
+func Age(t testing.TB, rt *runtime.Runtime, d time.Duration) {
+	t.Helper()
+	clock, ok := clocks.Load(rt)
+	if !ok {
+		t.Fatal("evtlogtest: Age cannot move the clock of this runtime; start it with evtlogtest.Start")
+	}
+	if d < 0 {
+		t.Fatalf("evtlogtest: Age cannot make records younger by %s; pass a positive duration", -d)
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), timeout)
+	defer cancel()
+	if err := clock.(*testclock.Clock).Advance(ctx, d); err != nil {
+		t.Fatalf("evtlogtest: age the records: %v", err)
+	}
 }
 
 // Open is [runtime.Runtime.Open], and fails the test on an error.
@@ -82,6 +115,16 @@ func Consume(t testing.TB, g *runtime.Group, handler evtlog.Handler, cfg runtime
 		t.Fatalf("evtlogtest: %v", err)
 	}
 	return c
+}
+
+// Entities is [entity.Start], and fails the test on an error.
+func Entities[S, E any](t testing.TB, stream *runtime.Stream, cfg entity.Config[S, E]) *entity.Entities[S, E] {
+	t.Helper()
+	entities, err := entity.Start(t.Context(), stream, cfg)
+	if err != nil {
+		t.Fatalf("evtlogtest: %v", err)
+	}
+	return entities
 }
 
 // Drain waits until every group of the runtime's consumers has handled all records of its

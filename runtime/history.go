@@ -55,6 +55,25 @@ func (s *Stream) Erase(ctx context.Context, keys ...string) (erased int, err err
 	return erased, nil
 }
 
+// removeAgedRecords trims and expires now, because package evtlogtest has aged the records.
+func (rt *Runtime) removeAgedRecords(ctx context.Context) error {
+	defer rt.copies.Invalidate()
+	for _, s := range rt.Streams() {
+		if s.cfg.Retention.For == 0 && s.cfg.Expire == 0 {
+			continue
+		}
+		for _, part := range []*Stream{s, s.Dead()} {
+			if err := part.Sweep(ctx); err != nil && !errors.Is(err, evtlog.ErrReadOnlyStream) { // a dead stream that nothing trims
+				return err
+			}
+			if err := part.tiers().Expire(ctx, s.cfg.Expire); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
 // purgeHost removes the bytes of removed records from the files of a private Redis.
 func (rt *Runtime) purgeHost(ctx context.Context) error {
 	if rt.cfg.Host == nil {

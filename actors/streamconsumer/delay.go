@@ -97,6 +97,8 @@ type dueSchedule struct {
 	delay  time.Duration
 	next   redislog.NextDue
 	readAt time.Time
+	// aged is closed if package evtlogtest has aged the records since.
+	aged <-chan struct{}
 	// unfilledSince is the time since which the group has awaited its late stream, or zero.
 	unfilledSince time.Time
 	heartbeatAt   time.Time
@@ -147,6 +149,7 @@ func (m *member) readDue(delay time.Duration) error {
 	if at := m.due.nextRead(delay); at.IsZero() || now.Before(at) {
 		return m.awaitDue(at)
 	}
+	m.due.aged = m.ports.clock.Advanced()
 	entries, next, err := m.conn.reader.ReadDue(size, delay)
 	if err != nil {
 		return err
@@ -181,6 +184,8 @@ func (m *member) awaitDue(nextRead time.Time) error {
 	defer timer.Stop()
 	select {
 	case <-timer.C:
+	case <-m.due.aged:
+		m.due.forget()
 	case <-m.workers.changed:
 	case <-m.ctx.Done():
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/internal/redisconn"
+	"github.com/evtlog/evtlog/internal/testclock"
 	"github.com/evtlog/evtlog/keyspace"
 )
 
@@ -20,7 +21,10 @@ type Config = redisconn.Config
 const DefaultURL = redisconn.DefaultURL
 
 // Client sends commands to one Redis. It is safe for concurrent use.
-type Client struct{ conns *redisconn.Client }
+type Client struct {
+	conns *redisconn.Client
+	clock *testclock.Clock
+}
 
 // Open connects, and returns once the server is usable: it was reached, let
 // this user in, has a version that works, and its key {emq}:version names this
@@ -35,7 +39,7 @@ func Open(ctx context.Context, cfg Config) (*Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &Client{conns}
+	c := &Client{conns: conns, clock: testclock.From(ctx)}
 	if err := c.with(ctx, keyspace.VersionKey, "open", (*session).fence); err != nil {
 		_ = c.Close()
 		return nil, err
@@ -49,6 +53,9 @@ func (c *Client) Addr() string { return c.conns.Addr() }
 // Close closes the pool. Writers, readers and subscriptions are closed by those
 // who made them. It may be called twice.
 func (c *Client) Close() error { return c.conns.Close() }
+
+// Clock returns the clock that the server shares with this process in package evtlogtest, and otherwise nil.
+func (l *Log) Clock() *testclock.Clock { return l.c.clock }
 
 // Log returns the handle of one stream. It costs nothing. A handle that is kept learns the size
 // of the records, which saves round trips in later reads.

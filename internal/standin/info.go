@@ -52,8 +52,8 @@ func resetStat(c *client, a *arguments) (any, error) {
 	return statusOK, nil
 }
 
-func serverTime(_ *client, a *arguments) (any, error) {
-	now := time.Now()
+func serverTime(c *client, a *arguments) (any, error) {
+	now := c.server.now()
 	return []string{strconv.FormatInt(now.Unix(), 10), strconv.Itoa(now.Nanosecond() / 1000)}, a.end()
 }
 

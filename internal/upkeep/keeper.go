@@ -94,7 +94,7 @@ func (k *keeper) pass(ctx context.Context) (time.Duration, error) {
 		return min(k.every, maxPause), nil
 	}
 	for _, s := range k.streams {
-		failure := errors.Join(k.expireRecords(ctx, s), s.tend(ctx))
+		failure := errors.Join(s.Expire(ctx, k.expire), s.tend(ctx))
 		if failure != nil && err == nil {
 			err = fmt.Errorf("the archive of %s grows until this is solved: %w", s.name(), failure)
 		}
@@ -112,9 +112,9 @@ func (k *keeper) backOff(limit time.Duration) time.Duration {
 	return min(k.every, limit, time.Second<<min(k.failures-1, 5))
 }
 
-// expireRecords removes the expired records from Redis and from the archive.
-func (k *keeper) expireRecords(ctx context.Context, s Stream) error {
-	if k.expire == 0 {
+// Expire removes the records that are older than expire from Redis and from the archive. Zero keeps all.
+func (s Stream) Expire(ctx context.Context, expire time.Duration) error {
+	if expire == 0 {
 		return nil
 	}
 	w, err := s.Archive.Watermark(ctx, s.name())
@@ -122,7 +122,7 @@ func (k *keeper) expireRecords(ctx context.Context, s Stream) error {
 		return err
 	}
 	f, err := s.Archive.Floor(ctx, s.name())
-	if err != nil || !f.Deleted.Less(evtid.Earlier(w, expired(time.Now(), k.expire))) {
+	if err != nil || !f.Deleted.Less(evtid.Earlier(w, expired(s.Redis.Clock().Now(), expire))) {
 		return err
 	}
 	server, err := s.Redis.Time(ctx)
@@ -130,7 +130,7 @@ func (k *keeper) expireRecords(ctx context.Context, s Stream) error {
 		return err
 	}
 	// Both clocks must agree, so that one which jumps ahead deletes nothing.
-	through, err := s.trim(ctx, evtid.Earlier(expired(server, k.expire), expired(time.Now(), k.expire)))
+	through, err := s.trim(ctx, evtid.Earlier(expired(server, expire), expired(s.Redis.Clock().Now(), expire)))
 	if err != nil {
 		return err
 	}

@@ -64,9 +64,8 @@ func TestExpiryCoversOnlyRecordsAndIsReportedToTheGroupsThatMissThem(t *testing.
 			lost = append(lost, l)
 		}
 	}}
-	k := keeper{expire: 24 * time.Hour}
 	for range 2 {
-		must(k.expireRecords(ctx, s))
+		must(s.Expire(ctx, 24*time.Hour))
 	}
 	f, err := store.Floor(ctx, name)
 	must(err)

@@ -7,7 +7,11 @@
 // used only after the leap has lasted for a while.
 package serverclock
 
-import "time"
+import (
+	"time"
+
+	"github.com/evtlog/evtlog/internal/testclock"
+)
 
 const (
 	// leap is the difference to the expected time from which a reading is a leap.
@@ -22,6 +26,9 @@ const (
 // Clock is an estimate of the server's clock. The zero value is the local clock
 // until the first Observe. One goroutine uses it at a time.
 type Clock struct {
+	// Shared is the server's own clock in package evtlogtest, which needs no estimate. It is nil elsewhere.
+	Shared *testclock.Clock
+
 	// server is the server's time at the local moment read. It is exact to within doubt.
 	server, read time.Time
 	doubt        time.Duration
@@ -30,7 +37,12 @@ type Clock struct {
 }
 
 // Now returns the server's time.
-func (c *Clock) Now() time.Time { return c.at(time.Now()) }
+func (c *Clock) Now() time.Time {
+	if c.Shared != nil {
+		return c.Shared.Now()
+	}
+	return c.at(time.Now())
+}
 
 // at returns the server's time at a local moment.
 func (c *Clock) at(local time.Time) time.Time {
@@ -45,6 +57,9 @@ func (c *Clock) at(local time.Time) time.Time {
 // with the shortest round trip, unless it is old. A leap of more than a second is
 // ignored until it has lasted for ten. Then Observe returns true.
 func (c *Clock) Observe(server, sent, received time.Time) (ignored bool) {
+	if c.Shared != nil {
+		return false
+	}
 	doubt := received.Sub(sent) / 2
 	read := sent.Add(doubt)
 	if !c.read.IsZero() {

@@ -12,6 +12,7 @@ import (
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/paging"
 	"github.com/evtlog/evtlog/internal/redislog"
+	"github.com/evtlog/evtlog/internal/testclock"
 )
 
 const (
@@ -25,6 +26,7 @@ const (
 
 // Live is the part of *redislog.Log that Find uses.
 type Live interface {
+	Clock() *testclock.Clock
 	Time(ctx context.Context) (time.Time, error)
 	Info(ctx context.Context) (redislog.StreamInfo, error)
 	Page(ctx context.Context, after, to evtid.ID, n int) ([]evtlog.Record, evtid.ID, error)
@@ -71,6 +73,7 @@ func find(ctx context.Context, live Live, keep evtlog.Keep, clock *serverclock.C
 // serverTime returns the time of the clock by which ids are minted. While a jump is in doubt, it
 // returns the earlier of the two times, which keeps more records.
 func serverTime(ctx context.Context, live Live, clock *serverclock.Clock) (time.Time, error) {
+	clock.Shared = live.Clock()
 	sent := time.Now()
 	now, err := live.Time(ctx)
 	if err == nil && clock.Observe(now, sent, time.Now()) && clock.Now().Before(now) {

@@ -1,0 +1,80 @@
+// Package testclock lets package evtlogtest move the time of one runtime forward.
+//
+// It moves only the clock by which ids are minted and records have their age. Timers, timeouts and
+// leases keep the real time, so no component takes the jump for a failure.
+package testclock
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// Clock is ahead of the real time by the sum of its advances. A nil Clock is the real time, which
+// every runtime outside evtlogtest has. It is safe for concurrent use.
+type Clock struct {
+	ahead atomic.Int64
+
+	mu       sync.Mutex
+	advanced chan struct{}
+	catchUp  func(context.Context) error
+}
+
+// New returns a Clock that has the real time.
+func New() *Clock { return &Clock{advanced: make(chan struct{})} }
+
+// Ahead returns the sum of the advances.
+func (c *Clock) Ahead() time.Duration {
+	if c == nil {
+		return 0
+	}
+	return time.Duration(c.ahead.Load())
+}
+
+// Now returns the real time plus [Clock.Ahead].
+func (c *Clock) Now() time.Time { return time.Now().Add(c.Ahead()) }
+
+// Advanced is closed at the next advance. It is nil for the real time.
+func (c *Clock) Advanced() <-chan struct{} {
+	if c == nil {
+		return nil
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.advanced
+}
+
+// OnAdvance sets the function that does the work which an advance has made due.
+func (c *Clock) OnAdvance(catchUp func(context.Context) error) {
+	if c == nil {
+		return
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.catchUp = catchUp
+}
+
+// Advance moves the clock forward, and returns the result of the function of [Clock.OnAdvance].
+func (c *Clock) Advance(ctx context.Context, d time.Duration) error {
+	c.mu.Lock()
+	c.ahead.Add(int64(d))
+	close(c.advanced)
+	c.advanced = make(chan struct{})
+	catchUp := c.catchUp
+	c.mu.Unlock()
+	return catchUp(ctx)
+}
+
+type contextKey struct{}
+
+// With returns the context for the start of a runtime that has the clock c.
+func With(ctx context.Context, c *Clock) context.Context {
+	return context.WithValue(ctx, contextKey{}, c)
+}
+
+// From returns the clock of [With], or nil.
+func From(ctx context.Context) *Clock {
+	c, _ := ctx.Value(contextKey{}).(*Clock)
+	return c
+}
