@@ -47,12 +47,11 @@ func (t Types[E]) Check() error {
 }
 
 func (t Types[E]) checkName(name string) error {
-	field := fmt.Sprintf("Types[%q]", name)
 	if name == "" || !utf8.ValidString(name) {
-		return &ConfigError{Field: field, Reason: "the name is empty or not UTF-8", Hint: "choose another"}
+		return &ConfigError{Field: fmt.Sprintf("Types[%q]", name), Reason: "the name is empty or not UTF-8", Hint: "choose another"}
 	}
 	if any(t[name]) == nil {
-		return &ConfigError{Field: field, Reason: "nil has no type", Hint: "give a value such as Paid{}"}
+		return &ConfigError{Field: fmt.Sprintf("Types[%q]", name), Reason: "nil has no type", Hint: "give a value such as Paid{}"}
 	}
 	return nil
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/actors/publisher"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/floor"
 	"github.com/evtlog/evtlog/internal/redislog"
@@ -57,13 +58,13 @@ func (s *Stream) appendAtomic(ctx context.Context, key string, guard evtlog.Guar
 	for _, fields := range records {
 		a.Records = append(a.Records, evtlog.Record{Fields: slices.Clone(fields)})
 	}
-	return s.sendAtomic(ctx, a)
+	return s.sendAtomic(ctx, a, guardLog{s, key})
 }
 
 // sendAtomic gives an atomic append to the writer, and waits as the stream's Durability says.
-func (s *Stream) sendAtomic(ctx context.Context, a *redislog.Atomic) (id evtlog.ID, repeated bool, err error) {
+func (s *Stream) sendAtomic(ctx context.Context, a *redislog.Atomic, log publisher.Log) (id evtlog.ID, repeated bool, err error) {
 	a.Window = s.idempotencyWindow()
-	id, repeated, err = s.writer.AppendAtomic(ctx, a, guardLog{s, a.Key})
+	id, repeated, err = s.writer.AppendAtomic(ctx, a, log)
 	err = s.confirm(ctx, id, err)
 	if repeated && errors.Is(err, errRemoved) { // the publisher has ruled out a loss, so the record has expired
 		return id, true, nil

@@ -17,18 +17,24 @@ import (
 )
 
 // EntityLog connects package entity to a stream. A program calls entity.Start instead.
-func EntityLog(s *Stream) entitylog.Log { return &entityLog{stream: s} }
+func EntityLog(s *Stream) entitylog.Log {
+	return &entityLog{stream: s, reading: make(chan struct{}, 1)}
+}
 
 // entityLog implements [entitylog.Log], which documents its methods.
 type entityLog struct {
 	stream   *Stream
 	removals atomic.Pointer[stampedRemovals]
+	// reading is the lock of the read of removals, so that the entities share one.
+	reading chan struct{}
 }
 
 type stampedRemovals struct {
 	entitylog.Removals
 	stamp staleness.Stamp
 }
+
+func (r *stampedRemovals) fresh() bool { return r != nil && r.stamp.Fresh() }
 
 func (l *entityLog) Name() evtlog.StreamName { return l.stream.name }
 
@@ -49,7 +55,27 @@ func (l *entityLog) Start(ctx context.Context, spec supervise.Spec) (*supervise.
 
 func (l *entityLog) Append(ctx context.Context, key string, last evtlog.ID, requestID string, records []evtlog.Record) (id evtlog.ID, repeated bool, err error) {
 	guard := evtlog.Guard{IfLast: &last, IdempotencyKey: requestID}
-	return l.stream.sendAtomic(ctx, &redislog.Atomic{Guard: guard, Key: key, Records: records, AnyRecords: true})
+	a := &redislog.Atomic{Guard: guard, Key: key, Records: records, AnyRecords: true}
+	return l.stream.sendAtomic(ctx, a, entityGuard{guardLog{l.stream, key}})
+}
+
+// entityGuard is the [guardLog] of an entity's append.
+type entityGuard struct{ guardLog }
+
+// Last waits for the restore that follows a loss of Redis, and so for the records that this process is still
+// archiving. An append that overlooked one of them would repeat its number, and block the key.
+func (g entityGuard) Last(ctx context.Context, since, known evtid.ID) (evtid.ID, error) {
+	if g.stream.archive == nil {
+		return g.guardLog.Last(ctx, since, known)
+	}
+	restored, err := g.stream.redis.KeysRestored(ctx)
+	if err == nil && !restored {
+		err = g.RestoreKeys(ctx, "")
+	}
+	if err != nil {
+		return evtid.ID{}, err
+	}
+	return g.guardLog.Last(ctx, since, known)
 }
 
 // FindRequest is an append whose IfLast cannot hold. So it restores the idempotency keys as every append does,
@@ -79,7 +105,16 @@ func (l *entityLog) Read(ctx context.Context, key string, w evtlog.Window) iter.
 }
 
 func (l *entityLog) Removals(ctx context.Context) (entitylog.Removals, error) {
-	if known := l.removals.Load(); known != nil && known.stamp.Fresh() {
+	if known := l.removals.Load(); known.fresh() {
+		return known.Removals, nil
+	}
+	select {
+	case l.reading <- struct{}{}:
+		defer func() { <-l.reading }()
+	case <-ctx.Done():
+		return entitylog.Removals{}, context.Cause(ctx)
+	}
+	if known := l.removals.Load(); known.fresh() {
 		return known.Removals, nil
 	}
 	stamp := l.stream.rt.copies.Stamp()
@@ -92,7 +127,7 @@ func (l *entityLog) Removals(ctx context.Context) (entitylog.Removals, error) {
 		return entitylog.Removals{}, err
 	}
 	removals := entitylog.Removals{Erasures: erasures, Through: through}
-	l.removals.Store(&stampedRemovals{removals, stamp})
+	l.removals.Store(&stampedRemovals{removals, stamp.Arrived()})
 	return removals, nil
 }
 

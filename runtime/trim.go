@@ -46,6 +46,7 @@ func (s *Stream) trim(ctx context.Context, keep evtlog.Keep) (int64, error) {
 		return 0, err
 	}
 	defer s.activity.Touch() // a group may be late now
+	defer s.rt.copies.Invalidate()
 	return s.tiers().Trim(ctx, through, func(ctx context.Context) error {
 		s.requestArchiving(ctx)
 		return s.archiver.Flush(ctx)

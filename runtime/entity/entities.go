@@ -69,6 +69,7 @@ func Start[S, E any](ctx context.Context, stream *runtime.Stream, cfg Config[S, 
 //
 //   - [evtlog.ErrOverloaded]: 1,000 calls wait for the key, or all of Config.MaxActive entities have calls.
 //   - [evtlog.ErrGap]: older records of the key have expired or were trimmed, so its state is unknown.
+//   - [evtlog.ErrConflict]: two records of the key have the same number. An ordinary conflict is no error.
 //   - [evtlog.ErrUnknownType]: Config.Types lacks the type of an event, or of a record of the key.
 //   - [evtlog.ErrStopped], the cause of ctx, and the errors of reads and appends.
 func (es *Entities[S, E]) Do(ctx context.Context, key string, decide func(S) ([]E, error)) ([]E, error) {

@@ -108,13 +108,19 @@ type process struct {
 
 func startProcess(t *testing.T, url string, stream runtime.StreamConfig, cfg config) *process {
 	t.Helper()
+	rt := startRuntime(t, url, stream)
+	return startEntities(t, rt, rt.Stream(streamName), cfg)
+}
+
+func startRuntime(t *testing.T, url string, stream runtime.StreamConfig) *runtime.Runtime {
+	t.Helper()
 	stream.Name = streamName
 	rt, err := fixture.StartForTest(wait.Context(t), fixture.Process{
 		Redis: runtime.Redis{URL: url}, Streams: []runtime.StreamConfig{stream}, Logger: slog.New(slog.DiscardHandler),
 	})
 	check(t, err)
 	t.Cleanup(func() { _ = rt.Stop(wait.Context(t)) })
-	return startEntities(t, rt, rt.Stream(streamName), cfg)
+	return rt
 }
 
 func startEntities(t *testing.T, rt *runtime.Runtime, stream *runtime.Stream, cfg config) *process {
@@ -222,17 +228,26 @@ func (p *process) start(ctx context.Context, key string, d decide) <-chan error 
 	return result
 }
 
+// barrier returns a function that blocks until release is called. reached is closed at its first call.
+func barrier(t *testing.T) (block func(), reached <-chan struct{}, release func()) {
+	entered, released := make(chan struct{}), make(chan struct{})
+	enter := sync.OnceFunc(func() { close(entered) })
+	release = sync.OnceFunc(func() { close(released) })
+	t.Cleanup(release)
+	return func() {
+		enter()
+		<-released
+	}, entered, release
+}
+
 // hold keeps the entity of a key in a call of d, until release is called.
 func (p *process) hold(ctx context.Context, key string, d decide) (result <-chan error, release func()) {
 	p.t.Helper()
-	entered, released := make(chan struct{}), make(chan struct{})
-	enter, release := sync.OnceFunc(func() { close(entered) }), sync.OnceFunc(func() { close(released) })
-	p.t.Cleanup(release)
+	block, reached, release := barrier(p.t)
 	result = p.start(ctx, key, func(a account) ([]event, error) {
-		enter()
-		<-released
+		block()
 		return d(a)
 	})
-	wait.Receive(p.t, "decide", entered)
+	wait.Receive(p.t, "decide", reached)
 	return result, release
 }

@@ -199,7 +199,7 @@ func (r *replay[S, E]) checkNumber(record evtlog.Record) error {
 	seq, err := strconv.ParseInt(text, 10, 64)
 	switch {
 	case err != nil || seq <= r.count:
-		return fmt.Errorf("record %s has the %s %.40q, but is event %d of its key; it was decided without an earlier one, so erase the key, or use another", record.ID, seqField, text, r.count+1)
+		return fmt.Errorf("%w: record %s has the %s %.40q, but is event %d of its key; its writer did not see an earlier one, so erase the key, or use another", evtlog.ErrConflict, record.ID, seqField, text, r.count+1)
 	case seq > r.count+1:
 		return fmt.Errorf("%w: record %s is event %d of its key, but the log has only %d before it; the others have expired, or were trimmed or erased, so erase the key, or use another", evtlog.ErrGap, record.ID, seq, r.count)
 	}

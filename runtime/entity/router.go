@@ -13,8 +13,9 @@ import (
 // restarts them after a panic, and stops those that are idle.
 type router[S, E any] struct {
 	*Entities[S, E]
-	self  *supervise.Self
-	props *actor.Props
+	self    *supervise.Self
+	props   *actor.Props
+	workers workers
 }
 
 // activation asks for the entity of a queue. It takes the place of evicted, unless that is nil.
@@ -26,8 +27,9 @@ type activation[S, E any] struct {
 type passivate struct{}
 
 func (es *Entities[S, E]) newRouter(self *supervise.Self) actor.Actor {
-	props := actor.PropsFromProducer(func() actor.Actor { return &entity[S, E]{Entities: es} })
-	return &router[S, E]{Entities: es, self: self, props: props}
+	r := &router[S, E]{Entities: es, self: self}
+	r.props = actor.PropsFromProducer(func() actor.Actor { return &entity[S, E]{Entities: es} }, actor.WithDispatcher(&r.workers))
+	return r
 }
 
 // Receive implements [actor.Actor].
@@ -48,8 +50,12 @@ func (r *router[S, E]) Receive(c actor.Context) {
 		for _, pid := range r.queues.evictUnused(time.Now().Add(-r.cfg.Idle)) {
 			c.Stop(pid)
 		}
+		r.workers.dismiss()
 		r.self.After(max(r.cfg.Idle/4, time.Millisecond), passivate{})
+	case *actor.Restarting:
+		r.workers.close()
 	case *actor.Stopping:
+		r.workers.close()
 		r.finishAppends()
 	}
 }

@@ -1,0 +1,238 @@
+package entity_test
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/archive"
+	"github.com/evtlog/evtlog/evtlogtest"
+	"github.com/evtlog/evtlog/internal/testing/archivetest"
+	"github.com/evtlog/evtlog/internal/testing/redistest"
+	"github.com/evtlog/evtlog/internal/testing/wait"
+	"github.com/evtlog/evtlog/runtime"
+)
+
+const day = 24 * time.Hour
+
+// onTestClock returns a process whose records can be aged.
+func onTestClock(t *testing.T, stream runtime.StreamConfig, cfg config) *process {
+	t.Helper()
+	stream.Name = streamName
+	rt := evtlogtest.Start(t, runtime.Config{})
+	return startEntities(t, rt, evtlogtest.Open(t, rt, stream), cfg)
+}
+
+// evict makes the one entity of a process with MaxActive 1 leave its memory.
+func (p *process) evict() { p.wantBalance("unused", 0) }
+
+// appendPlain appends a deposit without a number, as another program would.
+func (p *process) appendPlain(key string) evtlog.ID {
+	p.t.Helper()
+	fields, err := eventTypes.Marshal(deposited{1})
+	check(p.t, err)
+	id, err := p.stream.Key(key).Append(wait.Context(p.t), fields...)
+	check(p.t, err)
+	return id
+}
+
+func TestAKeyWithoutItsBeginningIsAnError(t *testing.T) {
+	t.Parallel()
+	streams := map[string]func() runtime.StreamConfig{
+		"expired": func() runtime.StreamConfig {
+			return runtime.StreamConfig{Archive: evtlogtest.NewArchive(), Expire: 10 * day}
+		},
+		"trimmed": func() runtime.StreamConfig {
+			return runtime.StreamConfig{Retention: evtlog.Keep{For: 10 * day, Exact: true}}
+		},
+	}
+	for name, stream := range streams {
+		for place, cfg := range map[string]config{"in memory": {}, "in the log": {MaxActive: 1}, "in a snapshot": {MaxActive: 1, Snapshot: "1"}} {
+			t.Run(name+", "+place, func(t *testing.T) {
+				t.Parallel()
+				p := onTestClock(t, stream(), cfg)
+				p.do("cut", deposit(1))
+				p.do("gone", deposit(1))
+				p.appendPlain("plain")
+				evtlogtest.Age(t, p.rt, 6*day)
+				p.do("cut", deposit(1))
+				p.appendPlain("plain")
+				p.do("idle", deposit(7))
+				if cfg.Snapshot != "" {
+					p.fill("cut", snapshotEvery)
+				}
+				p.wantBalance("plain", 2)
+				p.evict()
+
+				evtlogtest.Age(t, p.rt, 6*day)
+				for _, key := range []string{"cut", "cut", "plain", "plain"} {
+					_, err := p.Do(t.Context(), key, deposit(1))
+					wantError(t, err, evtlog.ErrGap)
+					wantError(t, p.stateError(key), evtlog.ErrGap)
+				}
+				p.do("idle", withdraw(7))
+				p.wantBalance("gone", 0)
+				p.do("gone", deposit(3))
+				p.evict()
+				p.wantBalance("gone", 3)
+
+				evtlogtest.Age(t, p.rt, 6*day)
+				p.wantBalance("cut", 0)
+			})
+		}
+	}
+}
+
+func TestRecordsOfOtherWriters(t *testing.T) {
+	t.Parallel()
+	p := oneProcess(t, config{})
+	p.appendPlain("ada")
+	p.do("ada", deposit(1))
+	p.appendPlain("ada")
+	p.wantBalance("ada", 3)
+
+	for key, fields := range map[string][]evtlog.Field{
+		evtlog.ErrUnknownType.Error(): {evtlog.F("type", "renamed"), evtlog.F("data", "{}")},
+		"panic: poison":               {evtlog.F("type", "poison"), evtlog.F("data", "{}")},
+		evtlog.ErrConflict.Error():    {evtlog.F("seq", "1"), evtlog.F("type", "deposited"), evtlog.F("data", "{}")},
+	} {
+		p.do(key, deposit(1))
+		_, err := p.stream.Key(key).Append(t.Context(), fields...)
+		check(t, err)
+		for range 2 {
+			if _, err := p.Do(t.Context(), key, deposit(1)); err == nil || strings.Count(err.Error(), key) != 2 || isUncertain(err) {
+				t.Errorf("the error is %v", err)
+			}
+		}
+	}
+	p.do("ada", deposit(1))
+}
+
+func (p *process) erase(key string) {
+	p.t.Helper()
+	_, err := p.stream.Erase(wait.Context(p.t), key)
+	check(p.t, err)
+}
+
+func TestAnErasedKeyIsNewInEveryProcess(t *testing.T) {
+	t.Parallel()
+	_, a, b := twoProcesses(t, runtime.StreamConfig{Archive: withBucket(t)}, config{})
+	a.do("ada", deposit(5))
+	b.wantBalance("ada", 5)
+	b.do("bob", deposit(1))
+	a.erase("ada")
+	a.wantBalance("ada", 0)
+	a.do("ada", deposit(1)) // it has the number of b's last event
+	_, err := b.Do(t.Context(), "ada", withdraw(5))
+	wantError(t, err, errNoFunds)
+	b.wantBalance("ada", 1)
+	a.wantBalance("bob", 1)
+	if got := a.logged("ada"); got != (account{1, 1}) {
+		t.Error(got)
+	}
+}
+
+func TestALossOfRedisSetsTheStateBackToTheLog(t *testing.T) {
+	t.Parallel()
+	srv, a, b := twoProcesses(t, runtime.StreamConfig{}, config{})
+	a.do("ada", deposit(5))
+	b.wantBalance("ada", 5)
+	srv.Do("FLUSHALL")
+	_, err := a.Do(t.Context(), "ada", withdraw(5))
+	wantError(t, err, errNoFunds)
+	a.do("ada", deposit(1))
+	b.wantBalance("ada", 1)
+}
+
+// heldArchive is an archive whose appends can be held back.
+type heldArchive struct {
+	archive.Archive
+	before atomic.Pointer[func()]
+}
+
+func (a *heldArchive) Append(ctx context.Context, stream evtlog.StreamName, prev evtlog.ID, records []evtlog.Record) (evtlog.ID, error) {
+	if before := a.before.Load(); before != nil && stream == streamName {
+		(*before)()
+	}
+	return a.Archive.Append(ctx, stream, prev, records)
+}
+
+// hold keeps the appends from storing anything, until release is called.
+func (a *heldArchive) hold(t *testing.T) (held <-chan struct{}, release func()) {
+	block, held, release := barrier(t)
+	a.before.Store(&block)
+	return held, release
+}
+
+// The first event is in neither Redis nor the archive for a moment. A second event number 1 would block the key for good.
+func TestALossOfRedisWhileAnEventIsBeingArchived(t *testing.T) {
+	t.Parallel()
+	srv, store := redistest.Start(t), &heldArchive{Archive: evtlogtest.NewArchive()}
+	p := startProcess(t, srv.URL(), runtime.StreamConfig{Archive: store, Durability: runtime.Batch(1)}, config{})
+	p.wantFirst("bob", "r1", deposit(1))
+	check(t, p.stream.Sweep(wait.Context(t)))
+	held, release := store.hold(t)
+	p.do("ada", deposit(1))
+	wait.Receive(t, "the archiver", held)
+	srv.Do("FLUSHALL")
+	ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
+	defer cancel()
+	if _, err := p.Do(ctx, "ada", emit(deposited{0})); err == nil {
+		t.Error("a call that cannot know the last event has succeeded")
+	}
+	release()
+	p.do("ada", withdraw(1))
+	if got := p.logged("ada"); got.Balance != 0 {
+		t.Error(got)
+	}
+}
+
+func TestWithCommitNoResultRestsOnRecordsThatOnlyRedisHas(t *testing.T) {
+	t.Parallel()
+	store := &heldArchive{Archive: evtlogtest.NewArchive()}
+	_, a, b := twoProcesses(t, runtime.StreamConfig{Archive: store, Durability: runtime.Commit}, config{})
+	a.wantFirst("ada", "r1", deposit(1))
+	check(t, a.stream.Sweep(wait.Context(t)))
+	held, release := store.hold(t)
+	ctx, leave := context.WithCancel(t.Context())
+	go func() {
+		<-held
+		leave()
+	}()
+	if _, _, err := a.DoOnce(ctx, "ada", "r2", withdraw(1)); !isUncertain(err) {
+		t.Fatalf("the error is %v", err)
+	}
+	for _, p := range []*process{a, b} {
+		for name, call := range map[string]func(context.Context) error{
+			"State":     func(ctx context.Context) error { _, _, err := p.State(ctx, "ada"); return err },
+			"a refusal": func(ctx context.Context) error { _, err := p.Do(ctx, "ada", withdraw(1)); return err },
+			"a repeat":  func(ctx context.Context) error { _, _, err := p.DoOnce(ctx, "ada", "r2", withdraw(1)); return err },
+		} {
+			ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
+			if err := call(ctx); err == nil || errors.Is(err, errNoFunds) {
+				t.Errorf("%s returns %v before the archive has the event", name, err)
+			}
+			cancel()
+		}
+	}
+	release()
+	b.wantRepeated("ada", "r2", withdraw(1))
+	b.wantBalance("ada", 0)
+}
+
+func TestAnActiveKeyContinuesWhileTheArchiveIsAway(t *testing.T) {
+	t.Parallel()
+	store := archivetest.NewMemory()
+	p := startProcess(t, redistest.Start(t).URL(), runtime.StreamConfig{Archive: store, Expire: day}, config{})
+	p.wantFirst("ada", "r1", emit(deposited{1}, deposited{1}))
+	check(t, p.stream.Sweep(wait.Context(t)))
+	store.SetHook(func(context.Context, archivetest.Step) error { return errors.New("the archive is away") })
+	defer store.SetHook(nil)
+	p.do("ada", deposit(1))
+	p.wantFirst("ada", "r2", deposit(1))
+	p.wantBalance("ada", 4)
+}
