@@ -66,6 +66,7 @@ const surroundings = `package main
 import (
 	"context"
 	"database/sql"
+	"errors"
 	"log"
 	"os"
 	"testing"
@@ -79,6 +80,7 @@ import (
 	"github.com/evtlog/evtlog/evtlogtest"
 	"github.com/evtlog/evtlog/runtime"
 	"github.com/evtlog/evtlog/runtime/embedded"
+	"github.com/evtlog/evtlog/runtime/entity"
 )
 
 type Paid struct { Customer string; Total float64 }
