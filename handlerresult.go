@@ -20,9 +20,10 @@ type RetryError struct {
 // handler knows when another attempt makes sense, such as after a "too many requests".
 // A d below zero means at once.
 //
-// The attempt counts: after the consumer's MaxDeliveries the entry is moved to
-// the dead stream all the same. The pause is only kept in memory. If the member
-// restarts, or another one takes the entry over, it may be delivered earlier.
+// RetryAfter is no timer. The attempt counts: after the consumer's MaxDeliveries the entry is moved to
+// the dead stream all the same. At MaxWaiting such entries, the member reads no new ones. The pause is
+// only kept in memory: after a restart or a takeover, the entry may be delivered earlier. For a time-out
+// or a reminder, use [github.com/evtlog/evtlog/runtime.ConsumerConfig.Delay].
 func RetryAfter(d time.Duration, err error) error {
 	return &RetryError{After: max(d, 0), Err: err}
 }

@@ -24,6 +24,8 @@ const (
 	measured = time.Second
 	// silent is the time without a command after which the page shows a member as silent.
 	silent = 3 * time.Second
+	// silentIfDelayed is the same for the member of a delayed group, which sends a heartbeat every five seconds.
+	silentIfDelayed = 10 * time.Second
 	// silentRedis is the reason why a lag is unknown while Redis does not reply.
 	silentRedis = "Redis does not reply"
 )

@@ -90,6 +90,8 @@ func outcome(id evtid.ID, lag runtime.Lag, letter *runtime.DeadLetter, allLetter
 		return "dead letter: " + text(letter.Reason)
 	case !lag.Exact && lag.Entries == 0:
 		return "unknown: " + lag.Why
+	case lag.Position.Less(id) && lag.Delay > 0:
+		return "not read yet; it is due " + lag.Delay.String() + " after its time"
 	case lag.Position.Less(id):
 		return "not read yet"
 	case lag.MissedAfter.Less(id) && !lag.MissedTo.Less(id):

@@ -212,12 +212,16 @@ type group struct {
 	Lag   int64  `json:"lag"`
 	Known bool   `json:"known"`
 	Why   string `json:"why,omitempty"`
-	// Behind is the age of the oldest of them when it was measured, and Oldest its
-	// time; both are 0 if the lag is 0.
+	// Oldest is the time at which the oldest of them was due, and Behind the time since then at the
+	// measurement; both are 0 if the lag is 0.
 	Behind  int64 `json:"behind"`
 	Oldest  int64 `json:"oldest"`
 	Pending int64 `json:"pending"`
 	Paused  bool  `json:"paused"`
+	// Delay is in milliseconds. NotDue counts the records that wait for it, and is a lower bound if NotDueMore is true.
+	Delay      int64 `json:"delay,omitzero"`
+	NotDue     int64 `json:"notDue,omitzero"`
+	NotDueMore bool  `json:"notDueMore,omitzero"`
 	// Missed is true if the group has skipped records since its last seek; see [runtime.Lag].
 	Missed bool `json:"missed,omitzero"`
 	// Down is true if no member has spoken to Redis for a while.
@@ -241,11 +245,11 @@ type group struct {
 func groupOf(lag runtime.Lag, c counts, local bool, others []member, before group, ago time.Duration) group {
 	g := group{
 		Name: lag.Group, Lag: lag.Entries, Known: lag.Exact || lag.Entries > 0, Why: lag.Why, Behind: lag.Behind.Milliseconds(),
-		Pending: lag.Pending, Paused: lag.Paused, Rate: -1, Retries: -1, Members: membersOf(c.members, others),
-		Missed: !lag.MissedTo.IsZero(), handled: c.handled,
+		Pending: lag.Pending, Paused: lag.Paused, Rate: -1, Retries: -1, Members: membersOf(allowHeartbeat(lag, c.members), allowHeartbeat(lag, others)),
+		Missed: !lag.MissedTo.IsZero(), handled: c.handled, Delay: lag.Delay.Milliseconds(), NotDue: lag.NotDue, NotDueMore: lag.NotDueMore,
 	}
 	if !lag.Oldest.IsZero() {
-		g.Oldest = lag.Oldest.Time().UnixMilli()
+		g.Oldest = lag.Oldest.Time().Add(lag.Delay).UnixMilli()
 	}
 	if local {
 		g.Retries = c.retries
@@ -255,6 +259,18 @@ func groupOf(lag runtime.Lag, c counts, local bool, others []member, before grou
 	}
 	g.Down = !g.Paused && !slices.ContainsFunc(g.Members, func(m member) bool { return m.State != "silent" })
 	return g
+}
+
+// allowHeartbeat returns the members with the state that suits their group. A member of a delayed group
+// sends only heartbeats while it waits.
+func allowHeartbeat(lag runtime.Lag, members []member) []member {
+	members = slices.Clone(members)
+	for i, m := range members {
+		if lag.Delay > 0 && m.State == "silent" && m.Reply <= silentIfDelayed.Milliseconds() {
+			members[i].State = "working"
+		}
+	}
+	return members
 }
 
 // membersOf joins the members of this process, which know themselves best, with those

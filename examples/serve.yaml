@@ -29,6 +29,7 @@ streams:
 #     ordered: true # the records of a key go one after the other
 #     workers: 16 # requests at a time; the default is 1
 #     max_deliveries: 10 # then the record is a dead letter; -1 means never
+#     delay: 30m # each record is sent that long after its append; 0s ends a delay
 #     from_new: true # a new group skips the existing records
 
 # Where records go before they leave Redis. In place of data: a file, or the nodes of an archive cluster.

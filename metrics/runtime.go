@@ -167,6 +167,9 @@ func (c *runtimeCollector) groups(ctx context.Context, s *samples) (failed int) 
 			s.add(groupPending, float64(l.Pending), stream, l.Group)
 			s.add(groupLag, float64(l.Entries), stream, l.Group)
 			s.highest(groupAge, l.Behind.Seconds(), stream, l.Group)
+			if l.Delay > 0 {
+				s.add(groupNotDue, float64(l.NotDue), stream, l.Group)
+			}
 		}
 	}
 	return failed

@@ -53,9 +53,10 @@ var (
 
 	streamLength = runtimeMetrics.define(gauge, "stream_length", "Records in the live stream.", "stream")
 	openLetters  = runtimeMetrics.define(gauge, "dead_letters_open", "Dead letters that were neither retried nor dropped, among the newest 10,000.", "stream")
-	groupLag     = runtimeMetrics.define(gauge, "group_lag", "Records that a group has not finished; a lower bound if not all could be counted.", "stream", "group")
+	groupLag     = runtimeMetrics.define(gauge, "group_lag", "Due records that a group has not finished; a lower bound if not all could be counted.", "stream", "group")
 	groupPending = runtimeMetrics.define(gauge, "group_pending", "Records that were delivered and not acknowledged.", "stream", "group")
-	groupAge     = runtimeMetrics.define(gauge, "group_oldest_pending_age_seconds", "Age of the oldest record that a group has not finished.", "stream", "group")
+	groupAge     = runtimeMetrics.define(gauge, "group_oldest_pending_age_seconds", "Age of the oldest due record that a group has not finished, less the group's delay.", "stream", "group")
+	groupNotDue  = runtimeMetrics.define(gauge, "group_not_due", "Records that wait for the delay of a group; a lower bound if not all could be counted.", "stream", "group")
 
 	historyFailing  = runtimeMetrics.define(gauge, "history_failing", "1 while uploads to the bucket or the expiry fail in this process.", "stream")
 	bucketBytes     = runtimeMetrics.define(gauge, "bucket_bytes", "Size of the stream's objects in the bucket.", "stream")

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"time"
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
@@ -62,18 +61,53 @@ func (b *backlog) addUnread(ctx context.Context, lags []Lag) {
 	}
 	for i := range lags {
 		lag := &lags[i]
-		n, first, err := b.count(ctx, lag.Position, end)
+		n, first, err := b.countUnread(ctx, lag, end)
 		if err = cmp.Or(endErr, err); err != nil {
 			lag.Why = "some records are not counted: " + err.Error()
 		}
 		lag.Entries, lag.Oldest, lag.Exact = lag.Entries+lag.Pending+n, cmp.Or(lag.Oldest, first), lag.Why == ""
 		if !lag.Oldest.IsZero() {
-			lag.Behind = max(time.Since(lag.Oldest.Time()), 0)
+			lag.Behind = max(b.stream.redis.Clock().Now().Sub(lag.Oldest.Time())-lag.Delay, 0)
 		}
 		slowest = evtid.Earlier(slowest, lag.Position)
 	}
 	b.pages = b.pages[b.search(slowest):]
 	b.stream.backlog.Store(b)
+}
+
+// countUnread counts the due records up to end that a group has not read. It sets the fields of lag
+// about the others.
+func (b *backlog) countUnread(ctx context.Context, lag *Lag, end evtid.ID) (n int64, first evtid.ID, err error) {
+	if lag.Delay == 0 {
+		return b.countToEnd(ctx, lag.Position, end)
+	}
+	due, err := b.dueThrough(ctx, lag)
+	if err != nil {
+		lag.NotDueMore = true
+		return 0, first, err
+	}
+	due = evtid.Earlier(due, end)
+	switch {
+	case !lag.Position.Less(due):
+	case lag.Position.Less(b.trimmed):
+		n, first, _, _ = b.count(ctx, b.trimmed, due)
+		err = errTrimmed
+	default:
+		n, first, _, err = b.count(ctx, lag.Position, due)
+	}
+	notDue, _, notDueErr := b.countToEnd(ctx, evtid.Later(lag.Position, due), end)
+	lag.NotDue, lag.NotDueMore = notDue, notDueErr != nil
+	return n, first, err
+}
+
+// dueThrough returns an id that divides the due records of a delayed group from the others. That is the
+// group's position if Redis shows that the next record is not due, so that the archive is not needed.
+func (b *backlog) dueThrough(ctx context.Context, lag *Lag) (evtid.ID, error) {
+	next, err := b.stream.redis.NextDue(ctx, lag.Group, lag.Delay)
+	if err == nil && next.Wait > 0 {
+		return lag.Position, nil
+	}
+	return b.stream.redis.DueThrough(ctx, lag.Delay)
 }
 
 // search returns the index of the first page that begins at or above after.
@@ -82,22 +116,36 @@ func (b *backlog) search(after evtid.ID) int {
 	return i
 }
 
-// count counts the records with position < id <= end. With an error, n is a lower bound.
-func (b *backlog) count(ctx context.Context, position, end evtid.ID) (n int64, first evtid.ID, err error) {
+// countToEnd counts the records above position. end is that of the log. With an error, n is a lower
+// bound, which includes all live records.
+func (b *backlog) countToEnd(ctx context.Context, position, end evtid.ID) (n int64, first evtid.ID, err error) {
 	if position.Less(b.trimmed) {
 		return b.info.Length, b.info.First, errTrimmed
 	}
-	budget, archived := countBudget, int64(0)
+	n, first, archived, err := b.count(ctx, position, end)
+	if err != nil && position.Less(b.info.First) {
+		return max(n, archived+b.info.Length), cmp.Or(first, b.info.First), err
+	}
+	return n, first, err
+}
+
+// count counts the records with position < id <= end. At least archived of them have left Redis. With
+// an error, n is a lower bound.
+func (b *backlog) count(ctx context.Context, position, end evtid.ID) (n int64, first evtid.ID, archived int64, err error) {
+	budget := countBudget
 	for after := position; after.Less(end); {
 		i, rest := b.search(after), redislog.Span{After: after, To: end}
-		if i < len(b.pages) {
-			rest.To = b.pages[i].after
+		known := i < len(b.pages) && b.pages[i].after == after
+		if i < len(b.pages) && !known {
+			rest.To = evtid.Earlier(end, b.pages[i].after)
 		}
 		var page redislog.Count
-		if rest.Empty() {
+		switch {
+		case known && !end.Less(b.pages[i].Last):
 			page = b.pages[i].Count
-		} else if err == nil { // after an error, only the known pages count
-			if page, err = b.countPage(ctx, rest, &budget); page.Full {
+		case err == nil: // after an error, only the known pages count
+			page, err = b.countPage(ctx, rest, &budget)
+			if page.Full && !known {
 				b.pages = slices.Insert(b.pages, i, countedPage{after, page})
 			}
 		}
@@ -106,10 +154,7 @@ func (b *backlog) count(ctx context.Context, position, end evtid.ID) (n int64, f
 			archived = n
 		}
 	}
-	if err != nil && position.Less(b.info.First) {
-		return max(n, archived+b.info.Length), cmp.Or(first, b.info.First), err
-	}
-	return n, first, err
+	return n, first, archived, err
 }
 
 // countPage counts the first page of a span. It fetches the page if Redis cannot count it.

@@ -30,7 +30,7 @@ func (a Admin) Bucket(ctx context.Context) (archive.BucketUsage, error) {
 //
 // Erase trims Redis through the newest of these records, moves all archived records to the bucket,
 // and rewrites each object that has a key, so pass many keys at once. It fails if a group has not
-// finished its copy of such a record.
+// finished its copy of such a record. Records that wait for a [ConsumerConfig.Delay] are removed.
 //
 // Once Erase has returned, no new read and no follower of this runtime returns the records. In other
 // processes that holds three seconds later. The files of a private Redis no longer have their bytes.

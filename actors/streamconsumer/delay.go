@@ -22,7 +22,7 @@ const NoDelay time.Duration = -1
 const (
 	// gatherFor is the shortest sleep, so that the entries of a busy stream share a read.
 	gatherFor = 10 * time.Millisecond
-	// heartbeatEvery is how often a member that reads nothing shows Redis that it is alive.
+	// heartbeatEvery is how often a member that reads nothing shows Redis that it is alive. The console relies on it.
 	heartbeatEvery = 5 * time.Second
 )
 

@@ -57,6 +57,7 @@ type groupView struct {
 	Unattended bool         `json:"unattended,omitzero"`
 	Missed     missedView   `json:"missed,omitzero"`
 	Paused     bool         `json:"paused"`
+	Delay      delayView    `json:"delay,omitzero"`
 	Lag        lagView      `json:"lag"`
 	Members    []memberView `json:"members"`
 }
@@ -65,6 +66,29 @@ type groupView struct {
 type missedView struct {
 	After evtid.ID `json:"after"`
 	To    evtid.ID `json:"to"`
+}
+
+// delayView is the delay of a group, and the count of the records that wait for it.
+type delayView struct {
+	MS     int64 `json:"ms"`
+	NotDue int64 `json:"not_due"`
+	Exact  bool  `json:"exact"`
+}
+
+// viewDelay returns the zero value for a group without a delay.
+func viewDelay(l runtime.Lag) delayView {
+	if l.Delay == 0 {
+		return delayView{}
+	}
+	return delayView{MS: l.Delay.Milliseconds(), NotDue: l.NotDue, Exact: !l.NotDueMore}
+}
+
+func (d delayView) String() string {
+	text := fmt.Sprintf("%d records wait for the delay of %s", d.NotDue, time.Duration(d.MS)*time.Millisecond)
+	if !d.Exact {
+		return "at least " + text
+	}
+	return text
 }
 
 type memberView struct {
@@ -115,7 +139,7 @@ func (a *app) listGroups(ctx context.Context, s *runtime.Stream, only string) er
 func viewGroup(l runtime.Lag, members []runtime.Member) groupView {
 	v := groupView{
 		Group: l.Group, Pending: l.Pending, LastDelivered: l.Position, Late: l.Late, Paused: l.Paused, Members: []memberView{},
-		Unattended: l.Unattended, Missed: missedView{After: l.MissedAfter, To: l.MissedTo},
+		Unattended: l.Unattended, Missed: missedView{After: l.MissedAfter, To: l.MissedTo}, Delay: viewDelay(l),
 		Lag: lagView{Entries: l.Entries, BehindMS: l.Behind.Milliseconds(), Oldest: l.Oldest, Exact: l.Exact, Why: l.Why, Holder: l.Holder},
 	}
 	for _, m := range members {
@@ -146,6 +170,9 @@ func (a *app) showGroups(stream string, v any, groups []groupView) error {
 		return err
 	}
 	for _, g := range groups {
+		if g.Delay.MS > 0 {
+			fmt.Fprintf(a.out, "%s: %s, and are no part of the lag\n", g.Group, g.Delay)
+		}
 		if g.Lag.Why != "" {
 			fmt.Fprintf(a.out, "lag of %s: %s\n", g.Group, g.Lag.Why)
 		}

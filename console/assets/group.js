@@ -30,8 +30,9 @@ export function groupScreen(parts) {
       if (!g) return;
       pause.value = g.paused ? "resume" : "pause"; put(pause, g.paused ? "Resume" : "Pause");
       const elsewhere = g.retries < 0 ? "its members run elsewhere" : "";
+      const notDue = g.delay ? `; ${g.notDueMore ? "≥ " : ""}${num(g.notDue ?? 0)} wait for the delay of ${span(g.delay)}` : "";
       figures.show([
-        [g.known ? (g.why ? "≥ " : "") + num(g.lag) : "unknown", g.why ?? (g.lag ? `oldest ${span(g.behind)}` : "up to date")],
+        [g.known ? (g.why ? "≥ " : "") + num(g.lag) : "unknown", (g.why ?? (g.lag ? `oldest ${span(g.behind)}` : "up to date")) + notDue],
         [g.known ? num(g.pending) : "unknown", "delivered, not finished"], [g.rate < 0 ? "unknown" : `${num(g.rate)}/s`, elsewhere || "lately, in this process"],
         [elsewhere ? "unknown" : num(g.retries), elsewhere || "in this process"], [counted({ n: g.dead, exact: g.deadExact && g.known }), "not retried or dropped"],
       ]);

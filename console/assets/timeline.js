@@ -310,6 +310,7 @@ export function says(g) {
   const late = g.behind > 2e3 || g.lag && (g.down || g.paused || g.why) ? `${g.why ? "≥ " : ""}${num(g.lag)} behind, ${g.oldest ? (g.why ? "≥ " : "") + span(g.behind) : "age unknown"}` : "up to date";
   const dead = g.dead ? `, ${g.deadExact ? "" : "≥ "}${plural(g.dead, "dead letter")}` : "";
   const missed = g.missed ? ", has missed records" : "";
-  if (g.down) return ["bad", `${g.members.length ? "no reply" : "no active member"}, ${late}${dead}${missed}`];
-  return [trouble(g) ? "warn" : "", (g.paused ? "paused, " : "") + late + dead + missed];
+  const notDue = g.delay ? `, ${g.notDueMore ? "≥ " : ""}${num(g.notDue ?? 0)} not due` : "";
+  if (g.down) return ["bad", `${g.members.length ? "no reply" : "no active member"}, ${late}${notDue}${dead}${missed}`];
+  return [trouble(g) ? "warn" : "", (g.paused ? "paused, " : "") + late + notDue + dead + missed];
 }

@@ -133,26 +133,31 @@ func (g *GroupReader) Heartbeat() error {
 	return err
 }
 
-// DropUnreadCopies removes the unread records from the late streams of delayed groups. They would stay there
-// until they are due. Call it after the archive has erased or dropped records: the streams are filled again.
-func (l *Log) DropUnreadCopies(ctx context.Context) error {
+// DropUnreadCopies removes the unread records from the late stream of each delayed group that has one at or
+// below through, and returns these groups. The records would stay there until they are due. Call it after
+// the archive has erased or dropped records: the streams are filled again from there.
+func (l *Log) DropUnreadCopies(ctx context.Context, through evtid.ID) (dropped []LateGroup, err error) {
 	groups, err := l.LateGroups(ctx)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	for _, g := range groups {
-		if g.Delay == 0 {
+		if g.Delay == 0 || !g.Read.Less(through) {
 			continue
 		}
 		if err := l.RejectRunningFills(ctx); err != nil {
-			return err
+			return dropped, err
 		}
-		keys := append(l.memberKeys(g.Group), l.stream.Late(""))
-		if err := l.ask(ctx, "drop the unread copies of "+g.Group, eval(dropUnreadScript, keys, g.Group), nil); err != nil {
-			return err
+		cmd := eval(dropUnreadScript, append(l.memberKeys(g.Group), l.stream.Late("")), g.Group, through.Entry())
+		changed, err := query(ctx, l, "drop the unread copies of "+g.Group, cmd, redis.Bool)
+		if err != nil {
+			return dropped, err
+		}
+		if changed {
+			dropped = append(dropped, g)
 		}
 	}
-	return nil
+	return dropped, nil
 }
 
 // DueThrough returns the newest id that is due after a delay, by the server's clock.

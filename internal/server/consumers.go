@@ -5,10 +5,12 @@ import (
 	"fmt"
 	"net/url"
 	"slices"
+	"time"
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/actors/streamconsumer"
 	"github.com/evtlog/evtlog/httplog"
+	"github.com/evtlog/evtlog/internal/timearg"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -26,6 +28,18 @@ type Consumer struct {
 	Ordered       bool `yaml:"ordered"`
 	Workers       int  `yaml:"workers"`
 	MaxDeliveries int  `yaml:"max_deliveries"`
+	// Delay is that of [runtime.ConsumerConfig]. An explicit zero is [runtime.NoDelay].
+	Delay *timearg.Duration `yaml:"delay"`
+}
+
+func (c Consumer) delay() time.Duration {
+	switch {
+	case c.Delay == nil:
+		return 0
+	case *c.Delay == 0:
+		return runtime.NoDelay
+	}
+	return time.Duration(*c.Delay)
 }
 
 // checkConsumers finds the errors that need no Redis.
@@ -47,13 +61,13 @@ func (c Consumer) check(streams []Stream) error {
 		return err
 	}
 	// New checks the settings, and starts nothing.
-	_, err = streamconsumer.New(streamconsumer.Config{Stream: c.Stream, Group: c.Group, Handler: push, Workers: c.Workers, MaxDeliveries: c.MaxDeliveries}, nil, nil)
+	_, err = streamconsumer.New(streamconsumer.Config{Stream: c.Stream, Group: c.Group, Handler: push, Workers: c.Workers, MaxDeliveries: c.MaxDeliveries, Delay: c.delay()}, nil, nil)
 	return err
 }
 
 func (s *Server) startConsumers(ctx context.Context) error {
 	for i, c := range s.cfg.Consumers {
-		cfg := runtime.ConsumerConfig{Ordered: c.Ordered, Workers: c.Workers, MaxDeliveries: c.MaxDeliveries}
+		cfg := runtime.ConsumerConfig{Ordered: c.Ordered, Workers: c.Workers, MaxDeliveries: c.MaxDeliveries, Delay: c.delay()}
 		if c.FromNew {
 			cfg.Start = evtlog.FromNew
 		}
@@ -72,6 +86,9 @@ func (s *Server) startConsumers(ctx context.Context) error {
 func (c Consumer) describe() string {
 	to, _ := url.Parse(c.Push) // check has accepted it
 	text := fmt.Sprintf("%s goes to %s as the group %s", c.Stream, to.Host, c.Group)
+	if delay := c.delay(); delay > 0 {
+		text += fmt.Sprintf(", each record after %s", delay)
+	}
 	if c.Ordered {
 		text += ", in the order of each key"
 	}

@@ -52,7 +52,7 @@ func (s Stream) Erase(ctx context.Context, keys []string, flush func(context.Con
 	if err := s.Redis.RejectRunningFills(ctx); err != nil {
 		return n, err
 	}
-	if err := s.Redis.DropUnreadCopies(ctx); err != nil {
+	if _, err := s.Redis.DropUnreadCopies(ctx, evtid.Max); err != nil {
 		return n, err
 	}
 	group, id, err := s.Redis.FindCopy(ctx, matches)

@@ -117,6 +117,14 @@ func (s Stream) Expire(ctx context.Context, expire time.Duration) error {
 	if expire == 0 {
 		return nil
 	}
+	if err := s.expireRecords(ctx, expire); err != nil {
+		return err
+	}
+	return s.expireCopies(ctx)
+}
+
+// expireRecords removes the expired records from the live stream and the archive.
+func (s Stream) expireRecords(ctx context.Context, expire time.Duration) error {
 	w, err := s.Archive.Watermark(ctx, s.name())
 	if err != nil {
 		return err
@@ -152,12 +160,34 @@ func (s Stream) Expire(ctx context.Context, expire time.Duration) error {
 		return err
 	}
 	for _, g := range late {
-		if g.Filled.IsZero() { // it reads from the oldest record that is left, and so meets no gap
-			s.Observer.Emit(notice.Lost{
-				Stream: s.name(), Group: g.Group, After: f.Deleted, To: through, Uncertain: true,
-				Reason: "they expired before the group had read its first record",
-			})
+		if g.Filled.IsZero() {
+			s.reportExpiredBeforeFirst(g.Group, f.Deleted, through)
 		}
 	}
 	return nil
+}
+
+// expireCopies removes the expired records that wait in the late streams of delayed groups. It follows
+// the archive's floor, so it also completes a pass that has failed.
+func (s Stream) expireCopies(ctx context.Context) error {
+	f, err := s.Archive.Floor(ctx, s.name())
+	if err != nil || f.Deleted.IsZero() {
+		return err
+	}
+	dropped, err := s.Redis.DropUnreadCopies(ctx, f.Deleted)
+	for _, g := range dropped {
+		if g.Read.IsZero() {
+			s.reportExpiredBeforeFirst(g.Group, evtid.ID{}, f.Deleted)
+		}
+	}
+	return err
+}
+
+// reportExpiredBeforeFirst is for a group that has read nothing. It begins with the oldest record that is
+// left, and so meets no gap.
+func (s Stream) reportExpiredBeforeFirst(group string, after, to evtid.ID) {
+	s.Observer.Emit(notice.Lost{
+		Stream: s.name(), Group: group, After: after, To: to, Uncertain: true,
+		Reason: "they expired before the group had read its first record",
+	})
 }

@@ -1,0 +1,99 @@
+package delay_test
+
+import (
+	"bytes"
+	"context"
+	"net"
+	"strconv"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/internal/testing/long"
+	"github.com/evtlog/evtlog/internal/testing/wait"
+	"github.com/evtlog/evtlog/runtime"
+)
+
+// monitored is a connection that counts the monitor's checks of the stream, one a second.
+type monitored struct {
+	net.Conn
+	checks *atomic.Int64
+}
+
+func (c monitored) Write(p []byte) (int, error) {
+	if bytes.Contains(p, []byte(name.Key()+"\r\n$4\r\nFULL\r\n")) {
+		c.checks.Add(1)
+	}
+	return c.Conn.Write(p)
+}
+
+// The test counts for 60 checks, which include the one pass of an idle stream. The commands in scripts count, too.
+// A stream may cost 2 commands a second, and 5 with a member.
+func TestLongADelayedGroupCostsNoMoreThanAnIdleOne(t *testing.T) {
+	long.Test(t)
+	t.Parallel()
+	for title, c := range map[string]struct {
+		keep    evtlog.Keep
+		delay   time.Duration
+		running bool
+		limit   float64
+	}{
+		"late without a member": {keep: evtlog.KeepLast(1), delay: day, limit: 2},
+		"late":                  {keep: evtlog.KeepLast(1), delay: day, running: true, limit: 5},
+		"nothing waits":         {delay: short, running: true, limit: 5},
+	} {
+		t.Run(title, func(t *testing.T) {
+			w := newWorld(t)
+			w.ctx = t.Context()
+			var checks atomic.Int64
+			w.dial = func(ctx context.Context, network, addr string) (net.Conn, error) {
+				conn, err := new(net.Dialer).DialContext(ctx, network, addr)
+				return monitored{conn, &checks}, err
+			}
+			p := w.start(c.keep)
+			const streams = 20 // so that the commands of the process count little
+			all := []*runtime.Stream{p.stream}
+			for i := range streams - 1 {
+				other, err := p.rt.Open(w.ctx, runtime.StreamConfig{Name: evtlog.StreamName("shop/" + strconv.Itoa(i)), Archive: w.store, Retention: c.keep})
+				must(t, err)
+				all = append(all, other)
+			}
+			for _, stream := range all {
+				_, err := stream.AppendBatch(w.ctx, []evtlog.Field{evtlog.F("n", "1")}, []evtlog.Field{evtlog.F("n", "2")})
+				must(t, err)
+				member, err := stream.Group("g").Consume(w.ctx, w.handler(c.delay).handle, runtime.ConsumerConfig{Name: "m", Delay: c.delay})
+				must(t, err)
+				must(t, stream.Sweep(w.ctx))
+				if !c.running {
+					must(t, member.Stop(w.ctx))
+				}
+			}
+			perCheck := commandsPerCheck(w, &checks) / streams
+			t.Logf("%.2f commands a second", perCheck)
+			if perCheck > c.limit {
+				t.Errorf("the limit is %v", c.limit)
+			}
+		})
+	}
+}
+
+// commandsPerCheck lets the streams become idle, and then counts the server's commands for 60 checks.
+func commandsPerCheck(w *world, checks *atomic.Int64) float64 {
+	awaitChecks := func(n int64) {
+		for last := checks.Load() + n; checks.Load() < last; {
+			seen := checks.Load()
+			wait.For(w.t, "a check", func() bool { return checks.Load() > seen })
+		}
+	}
+	awaitChecks(12)
+	w.redis.Do("CONFIG", "RESETSTAT")
+	first := checks.Load()
+	awaitChecks(60)
+	calls, commands := w.redis.Calls(), 0
+	for _, n := range calls {
+		commands += n
+	}
+	w.t.Log(calls)
+	return float64(commands) / float64(checks.Load()-first)
+}

@@ -1,0 +1,81 @@
+package delay_test
+
+import (
+	"errors"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/testing/wait"
+	"github.com/evtlog/evtlog/runtime"
+)
+
+func TestAnErasureRemovesRecordsThatWait(t *testing.T) {
+	inEachPlace(t, func(t *testing.T, w *world, keep evtlog.Keep) {
+		p, h := w.start(keep), w.handler(day)
+		due, waiting := w.add(2*day, 2), w.add(time.Hour, 20)
+		p.sweep()
+		h.errs = map[evtid.ID]error{due[0]: evtlog.RetryAfter(time.Hour, errors.New("it stays pending"))}
+		member := p.consume(h, day)
+		h.await(due)
+		if !keep.All() {
+			wait.For(t, "the late stream", func() bool { return w.inLateStream(waiting[13]) })
+		}
+
+		erased, err := p.stream.Erase(w.ctx, "3")
+		must(t, err)
+		if erased != 2 || w.inLateStream(waiting[3]) || w.inLateStream(waiting[13]) {
+			t.Fatalf("%d records are erased, or the late stream still has one", erased)
+		}
+		must(t, member.Stop(w.ctx))
+
+		h = w.handler(short)
+		p.consume(h, short)
+		h.await(due[:1], waiting[:3], waiting[4:13], waiting[14:])
+		if attempts := h.all()[0].Attempts; attempts != 2 {
+			t.Errorf("the pending record came with attempt %d", attempts)
+		}
+	})
+}
+
+func TestARunningMemberContinuesAfterAnErasure(t *testing.T) {
+	w := newWorld(t)
+	p, h := w.start(evtlog.KeepLast(1)), w.handler(day)
+	first, soon := w.add(day-time.Second, 1), w.add(day-2*time.Second, 1)
+	w.add(time.Hour, 10)
+	p.sweep()
+	shapes["plain"].start(p, h)
+	_, err := w.open(runtime.StreamConfig{ReadOnly: true, Archive: w.store}).stream.Erase(w.ctx, "3")
+	must(t, err)
+	h.await(first, soon)
+}
+
+// A process that only reads cannot know that its delay is above Expire.
+func TestExpiryRemovesRecordsThatWait(t *testing.T) {
+	t.Parallel()
+	for title, handled := range map[string]int{"before the first record": 0, "later": 2} {
+		t.Run(title, func(t *testing.T) {
+			w := newWorld(t)
+			p := w.start(evtlog.KeepLast(1))
+			due, expired, kept := w.add(5*day, handled), w.add(2*day, 5), w.add(time.Hour, 5)
+			p.sweep()
+			h := w.handler(3 * day)
+			p.consume(h, 3*day)
+			h.await(due)
+			p.drain()
+			p.stop()
+			if !w.inLateStream(expired[0]) {
+				t.Fatal("the late stream lacks the records")
+			}
+
+			p = w.open(runtime.StreamConfig{Archive: w.store, Expire: day})
+			wait.For(t, "the expiry", func() bool { return !slices.ContainsFunc(expired, w.inLateStream) })
+			h = w.handler(short)
+			p.consume(h, short)
+			h.await(kept)
+			wait.For(t, "the report", func() bool { return p.lostByGroup(expired[0]) && p.lostByGroup(expired[4]) })
+		})
+	}
+}

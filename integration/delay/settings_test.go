@@ -1,0 +1,162 @@
+package delay_test
+
+import (
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/internal/testing/wait"
+	"github.com/evtlog/evtlog/notice"
+	"github.com/evtlog/evtlog/runtime"
+)
+
+// expectRejected checks that Consume rejects a delay with a text.
+func expectRejected(t *testing.T, p *process, delay time.Duration, text string) {
+	t.Helper()
+	_, err := p.group.Consume(p.ctx, p.handler(day).handle, runtime.ConsumerConfig{Delay: delay})
+	if rejected, ok := errors.AsType[*evtlog.ConfigError](err); !ok || rejected.Field != "Delay" || !strings.Contains(err.Error(), text) {
+		t.Fatalf("Consume with a delay of %s returns %v, want a ConfigError with %q", delay, err, text)
+	}
+}
+
+// awaitDisagreement waits until a member of the process says that another one has set a delay.
+func awaitDisagreement(p *process, delay time.Duration) {
+	wait.For(p.t, "a degraded member", func() bool {
+		for _, c := range p.rt.Health().Components {
+			if c.State == notice.Degraded && c.Err != nil && strings.Contains(c.Err.Error(), "has set "+delay.String()) {
+				return true
+			}
+		}
+		return false
+	})
+}
+
+func TestConsumeRejectsADelayThatTheStreamCannotKeep(t *testing.T) {
+	w := newWorld(t)
+	for _, c := range []struct {
+		stream runtime.StreamConfig
+		delay  time.Duration
+		text   string
+	}{
+		{runtime.StreamConfig{Archive: w.store, Expire: day}, day, "expire after 24h"},
+		{runtime.StreamConfig{Retention: evtlog.KeepFor(day)}, day, "trimmed after 24h"},
+		{runtime.StreamConfig{Retention: evtlog.KeepLast(1000)}, short, "keeps 1000 records"},
+		{runtime.StreamConfig{}, -time.Second, "negative"},
+		{runtime.StreamConfig{Retention: evtlog.KeepFor(2 * day)}, day, ""},
+		{runtime.StreamConfig{Retention: evtlog.KeepLast(1)}, runtime.NoDelay, ""},
+		{runtime.StreamConfig{Archive: w.store, Retention: evtlog.KeepFor(time.Hour), Expire: 2 * day}, day, ""},
+	} {
+		p := w.open(c.stream)
+		if c.text == "" {
+			p.consume(w.handler(c.delay), c.delay)
+		} else {
+			expectRejected(t, p, c.delay, c.text)
+		}
+		p.stop()
+	}
+}
+
+func TestANewReleaseChangesTheDelay(t *testing.T) {
+	w := newWorld(t)
+	old, h := w.start(evtlog.Keep{}), w.handler(2*day)
+	old.consume(h, 2*day)
+	sooner := w.add(36*time.Hour, 5)
+	w.add(time.Hour, 5)
+
+	next, nextHandler := w.start(evtlog.Keep{}), w.handler(day)
+	next.consume(nextHandler, day)
+	nextHandler.await(sooner)
+	next.drain()
+	awaitDisagreement(old, day)
+	wait.For(t, "the health of the new release", func() bool { return next.rt.Health().OK() })
+
+	old.rt.Consumers()[0].Restart() // that is no new start
+	wait.For(t, "the restart", func() bool {
+		for _, c := range old.rt.Health().Components {
+			if c.Restarts > 0 && c.State == notice.Degraded && strings.Contains(c.Err.Error(), "has set") {
+				return true
+			}
+		}
+		return false
+	})
+	old.expectWaiting(5, day)
+}
+
+func TestARunningMemberWithoutADelayFollowsANewOne(t *testing.T) {
+	w := newWorld(t)
+	old, h := w.start(evtlog.Keep{}), w.handler(day)
+	old.consume(h, 0)
+	must(t, old.group.Pause(w.ctx)) // so that no read of it is under way
+	must(t, w.start(evtlog.Keep{}).consume(w.handler(day), day).Stop(w.ctx))
+	must(t, old.group.Resume(w.ctx))
+	awaitDisagreement(old, day)
+	due := w.add(2*day, 5)
+	w.add(time.Hour, 5)
+	h.await(due)
+	old.drain()
+	old.expectWaiting(5, day)
+}
+
+func TestOnlyNoDelayOrDeleteEndsADelay(t *testing.T) {
+	w := newWorld(t)
+	p := w.start(evtlog.Keep{})
+	waiting := w.add(time.Hour, 5)
+	must(t, p.consume(w.handler(day), day).Stop(w.ctx))
+	expectRejected(t, p, 0, "would handle its records early")
+	expectRejected(t, w.open(runtime.StreamConfig{ReadOnly: true}), 0, "would handle its records early")
+	p.expectWaiting(5, day)
+
+	h := w.handler(0)
+	ending := p.consume(h, runtime.NoDelay)
+	h.await(waiting)
+	p.drain()
+	p.expectWaiting(0, 0)
+	must(t, p.consume(h, 0).Stop(w.ctx))
+	must(t, ending.Stop(w.ctx))
+
+	p.consume(h, day)
+	must(t, p.group.Delete(w.ctx))
+	h = w.handler(0)
+	p.consume(h, 0)
+	h.await(waiting)
+}
+
+// The stream remembers the counts of pages of 1,000 records, and the due records end inside one.
+func TestTheLagDividesDueRecordsFromTheOthers(t *testing.T) {
+	inEachPlace(t, func(t *testing.T, w *world, keep evtlog.Keep) {
+		p := w.start(keep)
+		setDelay := func(delay time.Duration) { must(t, p.consume(w.handler(delay), delay).Stop(w.ctx)) }
+		setDelay(4 * day)
+		must(t, p.group.Pause(w.ctx))
+		first := w.add(3*day, 700)[0]
+		w.add(36*time.Hour, 700)
+		w.add(time.Hour, 700)
+		p.sweep()
+		p.expectWaiting(2100, 4*day)
+		for _, c := range []struct {
+			delay time.Duration
+			due   int64
+		}{{2 * day, 700}, {day, 1400}, {time.Minute, 2100}, {2 * day, 700}} {
+			setDelay(c.delay)
+			lag := p.lag()
+			if lag.Entries != c.due || lag.NotDue != 2100-c.due || lag.Oldest != first || !lag.Exact || lag.NotDueMore {
+				t.Errorf("with a delay of %s the lag is %+v", c.delay, lag)
+			}
+		}
+	})
+}
+
+func TestAProcessWithoutTheArchiveKnowsThatALateGroupIsUpToDate(t *testing.T) {
+	w := newWorld(t)
+	p := w.start(evtlog.KeepLast(2))
+	waiting := w.add(time.Hour, 10)
+	p.sweep()
+	must(t, p.consume(w.handler(day), day).Stop(w.ctx))
+	wait.For(t, "the late stream", func() bool { return w.inLateStream(waiting[0]) })
+	lag := w.open(runtime.StreamConfig{ReadOnly: true}).lag()
+	if lag.Entries != 0 || !lag.Exact || lag.Unattended || lag.NotDue != 2 || !lag.NotDueMore {
+		t.Errorf("the lag is %+v", lag)
+	}
+}
