@@ -39,6 +39,9 @@ func scraped(t *testing.T) map[string]float64 {
 				}
 				return nil
 			},
+		}, {
+			Stream: "cm/feed", Group: "remind", ConsumerConfig: runtime.ConsumerConfig{Name: "m", Delay: 59 * time.Minute},
+			Handler: func(context.Context, evtlog.Delivery) error { return nil },
 		}},
 	})
 	if err != nil {
@@ -98,24 +101,27 @@ func TestRuntimeMetrics(t *testing.T) {
 	t.Parallel()
 	got := scraped(t)
 	for name, want := range map[string]float64{
-		"evtlog_events_published_total{cm/feed}":          10,
-		"evtlog_acked_total{notify,cm/feed}":              10,
-		"evtlog_redelivered_total{retry,notify,cm/feed}":  2,
-		"evtlog_dead_lettered_total{notify,cm/feed}":      1,
-		"evtlog_process_duration_seconds{notify,cm/feed}": 11,
-		"evtlog_group_lag{notify,cm/feed}":                0,
-		"evtlog_group_pending{notify,cm/feed}":            0,
-		"evtlog_stream_length{cm/feed}":                   5,
-		"evtlog_archive_watermark_age_seconds{cm/feed}":   0,
-		"evtlog_archive_folded_records_total{cm/feed}":    10,
-		"evtlog_trimmed_total{cm/feed}":                   5,
-		"evtlog_lost_ranges_total{,cm/feed}":              0,
-		"evtlog_lost_ranges_total{notify,cm/feed}":        0,
-		"evtlog_actor_restarts_total{consumer}":           0,
-		"evtlog_actor_restarts_total{program/history}":    1,
-		"evtlog_scrape_errors{}":                          0,
-		"evtlog_components{failed}":                       0,
-		"evtlog_publish_errors_total{rejected,cm/feed}":   0,
+		"evtlog_events_published_total{cm/feed}":                  10,
+		"evtlog_acked_total{notify,cm/feed}":                      10,
+		"evtlog_redelivered_total{retry,notify,cm/feed}":          2,
+		"evtlog_dead_lettered_total{notify,cm/feed}":              1,
+		"evtlog_process_duration_seconds{notify,cm/feed}":         11,
+		"evtlog_group_lag{notify,cm/feed}":                        0,
+		"evtlog_group_pending{notify,cm/feed}":                    0,
+		"evtlog_group_lag{remind,cm/feed}":                        0,
+		"evtlog_group_not_due{remind,cm/feed}":                    10,
+		"evtlog_group_oldest_pending_age_seconds{remind,cm/feed}": 0,
+		"evtlog_stream_length{cm/feed}":                           5,
+		"evtlog_archive_watermark_age_seconds{cm/feed}":           0,
+		"evtlog_archive_folded_records_total{cm/feed}":            10,
+		"evtlog_trimmed_total{cm/feed}":                           5,
+		"evtlog_lost_ranges_total{,cm/feed}":                      0,
+		"evtlog_lost_ranges_total{notify,cm/feed}":                0,
+		"evtlog_actor_restarts_total{consumer}":                   0,
+		"evtlog_actor_restarts_total{program/history}":            1,
+		"evtlog_scrape_errors{}":                                  0,
+		"evtlog_components{failed}":                               0,
+		"evtlog_publish_errors_total{rejected,cm/feed}":           0,
 	} {
 		if value, ok := got[name]; !ok || value != want {
 			t.Errorf("%s is %v, want %v", name, value, want)

@@ -39,6 +39,34 @@ func orPanic[T any](value T, err error) T {
 	return value
 }
 
+// A group with a delay is a timer for each record. Nothing cancels it: the handler checks whether the
+// order is still unpaid.
+func ExampleGroup_Consume_delay() {
+	ctx := context.Background()
+	rt, stop := startInNewDirectory(ctx)
+	defer stop()
+	orders := orPanic(rt.Open(ctx, runtime.StreamConfig{Name: "shop/orders"}))
+	orPanic(orders.Key("ada").Append(ctx, evtlog.F("event", "placed")))
+	orPanic(orders.Key("ada").Append(ctx, evtlog.F("event", "paid")))
+	orPanic(orders.Key("bob").Append(ctx, evtlog.F("event", "placed")))
+
+	unpaid := make(chan string, 1)
+	remind := func(ctx context.Context, d evtlog.Delivery) error {
+		last, err := orders.Key(d.Key()).Last(ctx)
+		if err != nil {
+			return err
+		}
+		if event, _ := d.Get("event"); event == "placed" && last == d.ID {
+			unpaid <- d.Key()
+		}
+		return nil
+	}
+	orPanic(orders.Group("reminders").Consume(ctx, remind, runtime.ConsumerConfig{Delay: 200 * time.Millisecond}))
+	fmt.Println("remind", <-unpaid)
+	// Output:
+	// remind bob
+}
+
 // In an ordered group, a record waits for the failed one in front of it.
 func ExampleGroup_Consume_ordered() {
 	ctx := context.Background()

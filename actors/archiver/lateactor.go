@@ -56,23 +56,30 @@ func (l *lateActor) Receive(c actor.Context) {
 	}
 }
 
-func (l *lateActor) serve(ctx context.Context) error {
-	if held, err := l.lease.Hold(ctx); !held {
-		return cmp.Or(err, activity.ErrUnfinished)
-	}
-	late, progress, err := l.filler.Pass(ctx)
-	if err != nil || !late {
-		return err
-	}
-	l.self.Report(nil) // Serve does not return while a late group has no member
-	l.unattended = nil
-	if progress || l.filler.Rest() == 0 {
-		err = l.filler.Serve(ctx)
+// serve fills the late streams, and sets the timer for the next due record of the delayed groups.
+func (l *lateActor) serve(ctx context.Context) (err error) {
+	if !l.filler.StillRests(ctx) {
+		err = l.fill(ctx)
 	}
 	if rest := l.filler.Rest(); rest > 0 {
 		l.self.After(rest, due{})
 	}
 	return err
+}
+
+func (l *lateActor) fill(ctx context.Context) error {
+	if held, err := l.lease.Hold(ctx); !held {
+		return cmp.Or(err, activity.ErrUnfinished)
+	}
+	if late, _, err := l.filler.Pass(ctx); err != nil || !late {
+		return err
+	}
+	l.self.Report(nil) // Serve does not return while a late group has no member
+	l.unattended = nil
+	if l.filler.Rest() > 0 {
+		return nil
+	}
+	return l.filler.Serve(ctx)
 }
 
 // checkMembers makes the actor degraded while a late group has no member that reads its late stream.

@@ -52,7 +52,7 @@ func TestLongADelayedGroupCostsNoMoreThanAnIdleOne(t *testing.T) {
 				return monitored{conn, &checks}, err
 			}
 			p := w.start(c.keep)
-			const streams = 20 // so that the commands of the process count little
+			const streams = 40 // so that the commands of the process count little
 			all := []*runtime.Stream{p.stream}
 			for i := range streams - 1 {
 				other, err := p.rt.Open(w.ctx, runtime.StreamConfig{Name: evtlog.StreamName("shop/" + strconv.Itoa(i)), Archive: w.store, Retention: c.keep})

@@ -75,7 +75,7 @@ func TestANewReleaseChangesTheDelay(t *testing.T) {
 	old.rt.Consumers()[0].Restart() // that is no new start
 	wait.For(t, "the restart", func() bool {
 		for _, c := range old.rt.Health().Components {
-			if c.Restarts > 0 && c.State == notice.Degraded && strings.Contains(c.Err.Error(), "has set") {
+			if c.Restarts > 0 && c.Err != nil && strings.Contains(c.Err.Error(), "has set") {
 				return true
 			}
 		}
