@@ -34,14 +34,13 @@ func TestLongADelayedGroupCostsNoMoreThanAnIdleOne(t *testing.T) {
 	long.Test(t)
 	t.Parallel()
 	for title, c := range map[string]struct {
-		keep    evtlog.Keep
-		delay   time.Duration
+		// delays are those of the streams, in turn. After the long one the group is late, and after the short one nothing waits.
+		delays  []time.Duration
 		running bool
 		limit   float64
 	}{
-		"late without a member": {keep: evtlog.KeepLast(1), delay: day, limit: 2},
-		"late":                  {keep: evtlog.KeepLast(1), delay: day, running: true, limit: 5},
-		"nothing waits":         {delay: short, running: true, limit: 5},
+		"without members": {delays: []time.Duration{day}, limit: 2},
+		"with members":    {delays: []time.Duration{day, short}, running: true, limit: 5},
 	} {
 		t.Run(title, func(t *testing.T) {
 			w := newWorld(t)
@@ -51,18 +50,19 @@ func TestLongADelayedGroupCostsNoMoreThanAnIdleOne(t *testing.T) {
 				conn, err := new(net.Dialer).DialContext(ctx, network, addr)
 				return monitored{conn, &checks}, err
 			}
-			p := w.start(c.keep)
-			const streams = 40 // so that the commands of the process count little
+			p := w.start(evtlog.KeepLast(1))
+			const streams = 50 // so that the commands of the process count little
 			all := []*runtime.Stream{p.stream}
 			for i := range streams - 1 {
-				other, err := p.rt.Open(w.ctx, runtime.StreamConfig{Name: evtlog.StreamName("shop/" + strconv.Itoa(i)), Archive: w.store, Retention: c.keep})
+				other, err := p.rt.Open(w.ctx, runtime.StreamConfig{Name: evtlog.StreamName("shop/" + strconv.Itoa(i)), Archive: w.store, Retention: evtlog.KeepLast(1)})
 				must(t, err)
 				all = append(all, other)
 			}
-			for _, stream := range all {
+			for i, stream := range all {
+				delay := c.delays[i%len(c.delays)]
 				_, err := stream.AppendBatch(w.ctx, []evtlog.Field{evtlog.F("n", "1")}, []evtlog.Field{evtlog.F("n", "2")})
 				must(t, err)
-				member, err := stream.Group("g").Consume(w.ctx, w.handler(c.delay).handle, runtime.ConsumerConfig{Name: "m", Delay: c.delay})
+				member, err := stream.Group("g").Consume(w.ctx, w.handler(delay).handle, runtime.ConsumerConfig{Name: "m", Delay: delay})
 				must(t, err)
 				must(t, stream.Sweep(w.ctx))
 				if !c.running {
