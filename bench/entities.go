@@ -72,22 +72,36 @@ func matchKeys(n int) []string {
 	return keys
 }
 
-// entityCommands lets callers move in matches, one match after the other.
-func entityCommands(n, matches int) measurement {
-	return func(ctx context.Context, e *env) (sample, error) {
-		return e.onStream(ctx, func(log *runtime.Stream) (sample, error) {
-			boards, err := startBoards(ctx, log, 0)
+// inMatches lets callers move in matches, one match after the other. newMove returns the function that moves in
+// a match. The first move of each match is not measured: entity-wake is about that.
+func inMatches(n, matches int, newMove func(context.Context, *runtime.Stream) (func(match int) error, error)) measurement {
+	return func(ctx context.Context, e *env) (measured sample, err error) {
+		_, err = e.onStream(ctx, func(log *runtime.Stream) (sample, error) {
+			moveIn, err := newMove(ctx, log)
 			if err != nil {
 				return sample{}, err
 			}
-			keys := matchKeys(matches)
 			var calls atomic.Int64
-			return e.called(e.scale(n), entityCallers, func() error {
-				_, err := boards.Do(ctx, keys[int(calls.Add(1))%matches], move)
-				return err
-			})
+			next := func() error { return moveIn(int(calls.Add(1)) % matches) }
+			if _, err := e.called(matches+entityCallers, entityCallers, next); err != nil {
+				return sample{}, err
+			}
+			measured, err = e.called(e.scale(n), entityCallers, next)
+			return sample{records: int(calls.Load())}, err
 		})
+		return measured, err
 	}
+}
+
+func entityCommands(n, matches int) measurement {
+	keys := matchKeys(matches)
+	return inMatches(n, matches, func(ctx context.Context, log *runtime.Stream) (func(int) error, error) {
+		boards, err := startBoards(ctx, log, 0)
+		return func(match int) error {
+			_, err := boards.Do(ctx, keys[match], move)
+			return err
+		}, err
+	})
 }
 
 // lockedBoard is the least that a program needs in place of an entity. It cannot rebuild its state, or share its key.
@@ -110,18 +124,12 @@ func (b *lockedBoard) move(ctx context.Context, key *runtime.Key) error {
 	return err
 }
 
-// commandsByHand is entityCommands without entities.
 func commandsByHand(n, matches int) measurement {
-	return func(ctx context.Context, e *env) (sample, error) {
-		return e.onStream(ctx, func(log *runtime.Stream) (sample, error) {
-			keys, boards := matchKeys(matches), make([]lockedBoard, matches)
-			var calls atomic.Int64
-			return e.called(e.scale(n), entityCallers, func() error {
-				i := int(calls.Add(1)) % matches
-				return boards[i].move(ctx, log.Key(keys[i]))
-			})
-		})
-	}
+	keys := matchKeys(matches)
+	return inMatches(n, matches, func(ctx context.Context, log *runtime.Stream) (func(int) error, error) {
+		boards := make([]lockedBoard, matches)
+		return func(match int) error { return boards[match].move(ctx, log.Key(keys[match])) }, nil
+	})
 }
 
 // entityWakes measures the first call of a key that is not in memory. Redis and an archive file have its events.
