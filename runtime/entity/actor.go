@@ -113,11 +113,13 @@ func (e *entity[S, E]) attempt(t *turn[S, E], fresh bool) error {
 		e.reportPanic(h.key, err)
 		return errVoid
 	}
-	confirm := e.confirmUnwritten
+	var repeated bool
+	var err error
 	if len(d.records) > 0 {
-		confirm = e.write
+		repeated, err = e.write(t, d)
+	} else {
+		repeated, err = e.confirmUnwritten(t, fresh)
 	}
-	repeated, err := confirm(t, d, fresh)
 	if err != nil {
 		return err
 	}
@@ -131,7 +133,7 @@ func (e *entity[S, E]) attempt(t *turn[S, E], fresh bool) error {
 }
 
 // write appends the records of a draft, and makes its state the entity's.
-func (e *entity[S, E]) write(t *turn[S, E], d *draft[S, E], _ bool) (repeated bool, err error) {
+func (e *entity[S, E]) write(t *turn[S, E], d *draft[S, E]) (repeated bool, err error) {
 	if !e.queues.beginWrite(t, d.decisions) {
 		return false, errVoid
 	}
@@ -168,7 +170,7 @@ func (e *entity[S, E]) answerUncertain(d *draft[S, E], err error) {
 
 // confirmUnwritten checks the state of a draft without records. A refusal or a read is only as good as
 // the state that it saw, and decide may refuse only because its request has had its effect.
-func (e *entity[S, E]) confirmUnwritten(t *turn[S, E], _ *draft[S, E], fresh bool) (repeated bool, err error) {
+func (e *entity[S, E]) confirmUnwritten(t *turn[S, E], fresh bool) (repeated bool, err error) {
 	h := e.history
 	last := h.last
 	if requestID := t.calls[0].requestID; requestID != "" {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtlogtest"
+	"github.com/evtlog/evtlog/internal/testing/faultproxy"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/notice"
@@ -284,6 +285,45 @@ func TestStopUnderLoadLeavesNoCallUncertain(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestStopEndsACallThatWaitsForRedis(t *testing.T) {
+	t.Parallel()
+	proxy := faultproxy.Start(t, redistest.Start(t).Addr)
+	p := startProcess(t, proxy.URL(), runtime.StreamConfig{}, config{})
+	held, _ := holdReplyOfAppend(t, proxy)
+	writing := p.start(t.Context(), "ada", deposit(1))
+	wait.Receive(t, "the append", held)
+	waiting := p.start(t.Context(), "ada", deposit(1))
+	p.waitForDepth(2)
+	ended, cancel := context.WithCancel(t.Context())
+	cancel()
+	p.rt.Stop(ended)
+	if err := wait.Receive(t, "the call in flight", writing); !isUncertain(err) {
+		t.Errorf("the call in flight returns %v", err)
+	}
+	if err := wait.Receive(t, "the waiting call", waiting); err == nil || isUncertain(err) {
+		t.Errorf("the waiting call returns %v", err)
+	}
+}
+
+func TestCallsOutliveARestartOfTheRouter(t *testing.T) {
+	t.Parallel()
+	p := oneProcess(t, config{})
+	p.do("idle", deposit(1))
+	first, release := p.hold(t.Context(), "ada", deposit(1))
+	second := p.start(t.Context(), "ada", deposit(1))
+	p.waitForDepth(2)
+	p.RestartRouter()
+	wait.For(t, "the failure", func() bool { return p.health()[0].Restarts == 1 })
+	other := p.start(t.Context(), "bob", deposit(1))
+	release()
+	for _, result := range []<-chan error{first, second, other} {
+		check(t, wait.Receive(t, "a call", result))
+	}
+	wait.For(t, "the restart", func() bool { return p.health()[0].State == notice.Ready })
+	p.wantBalance("ada", 2)
+	p.wantBalance("idle", 1)
 }
 
 func TestProgramsAndHandlersCanCallUntilTheyStop(t *testing.T) {

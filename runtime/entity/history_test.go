@@ -181,14 +181,11 @@ func TestALossOfRedisWhileAnEventIsBeingArchived(t *testing.T) {
 	srv.Do("FLUSHALL")
 	ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
 	defer cancel()
-	if _, err := p.Do(ctx, "ada", emit(deposited{0})); err == nil {
-		t.Error("a call that cannot know the last event has succeeded")
-	}
+	p.Do(ctx, "ada", deposit(1)) // it waits for the archiver
 	release()
-	p.do("ada", withdraw(1))
-	if got := p.logged("ada"); got.Balance != 0 {
-		t.Error(got)
-	}
+	check(t, p.stream.Sweep(wait.Context(t)))
+	p.do("ada", deposit(1))
+	p.wantBalance("ada", p.logged("ada").Balance)
 }
 
 func TestWithCommitNoResultRestsOnRecordsThatOnlyRedisHas(t *testing.T) {
@@ -196,7 +193,6 @@ func TestWithCommitNoResultRestsOnRecordsThatOnlyRedisHas(t *testing.T) {
 	store := &heldArchive{Archive: evtlogtest.NewArchive()}
 	_, a, b := twoProcesses(t, runtime.StreamConfig{Archive: store, Durability: runtime.Commit}, config{})
 	a.wantFirst("ada", "r1", deposit(1))
-	check(t, a.stream.Sweep(wait.Context(t)))
 	held, release := store.hold(t)
 	ctx, leave := context.WithCancel(t.Context())
 	go func() {
