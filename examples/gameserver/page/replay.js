@@ -8,6 +8,7 @@ export function replay(steps) {
   const secret = [...steps[0].event.secret], from = Date.parse(steps[0].at), to = Date.parse(steps.at(-1).at), length = Math.max(1, to - from);
   const guesses = steps.filter(s => s.type === "scored").map(s => ({ ...s.event, at: Date.parse(s.at) - from }));
   const players = [...new Set(guesses.map(g => g.player))].sort((a, b) => (b === me) - (a === me));
+  $("#replay").hidden = guesses.length === 0;
   const scrub = $("#scrub"), head = h("span");
   const marks = guesses.map(g => h(g.player === me ? "i.you" : "i", { title: `${minutes(g.at)} ${called(g.player)}: ${g.score}`, "--at": g.at / length, "--part": g.score / full }));
   $("#lanes").replaceChildren(h("ol", { "aria-hidden": "true" }, players.map(p => h("li", {}, called(p), marks.filter((_, n) => guesses[n].player === p)))), head);
