@@ -149,7 +149,7 @@ func (m *member) readDue(delay time.Duration) error {
 	if at := m.due.nextRead(delay); at.IsZero() || now.Before(at) {
 		return m.awaitDue(at)
 	}
-	m.due.aged = m.ports.clock.Advanced()
+	m.due.aged = m.ports.log.Clock().Advanced()
 	entries, next, err := m.conn.reader.ReadDue(size, delay)
 	if err != nil {
 		return err
