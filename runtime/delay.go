@@ -15,21 +15,21 @@ import (
 const NoDelay = streamconsumer.NoDelay
 
 // checkDelay returns a [*evtlog.ConfigError] if the stream may remove a record before it is due.
-func (c StreamConfig) checkDelay(delay time.Duration) error {
+func (s StreamConfig) checkDelay(delay time.Duration) error {
 	var reason, hint string
-	switch keep := c.Retention; {
+	switch keep := s.Retention; {
 	case delay <= 0:
 		return nil
-	case c.Expire > 0 && c.Expire <= delay:
-		reason = fmt.Sprintf("the records of %s expire after %s, before they are handled", c.Name, c.Expire)
+	case s.Expire > 0 && s.Expire <= delay:
+		reason = fmt.Sprintf("the records of %s expire after %s, before they are handled", s.Name, s.Expire)
 		hint = "raise Expire well above the delay"
-	case c.Archive != nil:
+	case s.Archive != nil:
 		return nil
 	case keep.For > 0 && keep.For <= delay:
-		reason = fmt.Sprintf("%s has no archive, and its records are trimmed after %s, before they are handled", c.Name, keep.For)
+		reason = fmt.Sprintf("%s has no archive, and its records are trimmed after %s, before they are handled", s.Name, keep.For)
 		hint = "give it an archive, or raise its retention well above the delay"
 	case keep.Last > 0:
-		reason = fmt.Sprintf("%s has no archive and keeps %d records, so a burst would trim records that wait", c.Name, keep.Last)
+		reason = fmt.Sprintf("%s has no archive and keeps %d records, so a burst would trim records that wait", s.Name, keep.Last)
 		hint = "give it an archive, or a retention by age well above the delay"
 	default:
 		return nil
