@@ -97,6 +97,7 @@ var (
 	placed, paid, record []evtlog.Field
 	bill evtlog.Handler
 	insertAll func(context.Context, []evtlog.Delivery) error
+	remindIfUnpaid func(context.Context, string) error
 	fileOrNodes, nodes *client.Client
 	redis runtime.Redis
 	db *sql.DB
