@@ -19,7 +19,10 @@ const (
 	maxSnapshotBytes = 1 << 20
 )
 
-var errStateChanged = errors.New("JSON does not restore the state exactly; look for omitempty on an empty map or slice, a time that is not in UTC, or two fields with one name")
+var (
+	errStateChanged = errors.New("JSON does not restore the state exactly; look for omitempty on an empty map or slice, a time that is not in UTC, or two fields with one name")
+	errStateShares  = errors.New("two pointers, slices or maps of the state lead to one part, and JSON would make two of it; keep an index or a name instead")
+)
 
 // snapshot is the stored form of a version. docs/formats/wire.md describes it.
 type snapshot[S any] struct {
@@ -66,6 +69,9 @@ func encodeSnapshot[S any](v version[S], name string) (string, error) {
 	decoded, ok := decodeSnapshot[S]([]byte(data.Value), name)
 	if !ok || !reflect.DeepEqual(decoded.state, v.state) {
 		return "", errStateChanged
+	}
+	if sharesParts(v.state) {
+		return "", errStateShares
 	}
 	return data.Value, nil
 }
