@@ -21,7 +21,7 @@ type Config[S, E any] struct {
 	// arguments, because each rebuild calls it again: put times and random numbers into the events.
 	Apply func(*S, E)
 	// Types names the types of the events. It is required if E is an interface. Without it, each
-	// event is an E, and its record has no type.
+	// event is an E, and its record has no type. A record that [evtlog.Typed] would reject fails its key.
 	Types evtlog.Types[E]
 	// Clone returns a copy that shares nothing with its argument. It is required if S has a map, a
 	// slice, a pointer or an interface.

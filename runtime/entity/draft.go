@@ -1,6 +1,8 @@
 package entity
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"strconv"
 
@@ -131,7 +133,17 @@ func (c *Config[S, E]) unmarshal(r evtlog.Record) (E, error) {
 	if c.Types != nil {
 		return c.Types.Unmarshal(r)
 	}
-	var event E
-	err := r.Unmarshal(&event)
-	return event, err
+	return unmarshalOnlyType[E](r)
+}
+
+// unmarshalOnlyType decodes as [evtlog.Typed] does, which rejects a record that may be of another type.
+func unmarshalOnlyType[E any](r evtlog.Record) (event E, err error) {
+	keep := evtlog.Typed(func(_ context.Context, _ evtlog.Delivery, decoded E) error {
+		event = decoded
+		return nil
+	})
+	if dead := keep(context.Background(), evtlog.Delivery{Record: r}); dead != nil {
+		return event, errors.New(dead.Error()) // a handler that returned a DeadError would give up its own record
+	}
+	return event, nil
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/runtime"
+	"github.com/evtlog/evtlog/runtime/entity"
 )
 
 const day = 24 * time.Hour
@@ -110,6 +111,28 @@ func TestRecordsOfOtherWriters(t *testing.T) {
 		}
 	}
 	p.do("ada", deposit(1))
+}
+
+func TestWithoutTypesARecordOfAnotherTypeIsAnError(t *testing.T) {
+	t.Parallel()
+	stream := startRuntime(t, redistest.Start(t).URL(), runtime.StreamConfig{}).Stream(streamName)
+	sums, err := entity.Start(t.Context(), stream, entity.Config[int, deposited]{Apply: func(sum *int, e deposited) { *sum += e.Amount }})
+	check(t, err)
+	for key, c := range map[string]struct {
+		fields   []evtlog.Field
+		accepted bool
+	}{
+		"its own type":  {[]evtlog.Field{evtlog.F("data", `{"Amount":5}`)}, true},
+		"a named type":  {[]evtlog.Field{evtlog.F("type", "withdrawn"), evtlog.F("data", `{"Amount":5}`)}, false},
+		"other members": {[]evtlog.Field{evtlog.F("data", `{"Chat":"hello"}`)}, false},
+	} {
+		_, err := stream.Key(key).Append(t.Context(), c.fields...)
+		check(t, err)
+		sum, _, err := sums.State(t.Context(), key)
+		if (err == nil) != c.accepted || errors.As(err, new(*evtlog.DeadError)) {
+			t.Errorf("%s gives %d, %v", key, sum, err)
+		}
+	}
 }
 
 func (p *process) erase(key string) {
