@@ -19,8 +19,10 @@ var (
 	// errStale means that the log has another last record than the state of a draft.
 	errStale = errors.New("the state is stale")
 	// errVoid means that a draft must be made again, on the same state.
-	errVoid      = errors.New("the draft is void")
-	errFruitless = fmt.Errorf("%w: Redis names a last record of the key that reads do not return; run evtlog doctor", evtlog.ErrUnreachable)
+	errVoid = errors.New("the draft is void")
+	// errGoexit ends a turn whose goroutine the program's code has ended, as t.Fatal does in a test.
+	errGoexit    error = &supervise.PanicError{Value: "runtime.Goexit in decide, Apply or Clone"}
+	errFruitless       = fmt.Errorf("%w: Redis names a last record of the key that reads do not return; run evtlog doctor", evtlog.ErrUnreachable)
 )
 
 // entity is the actor of one key. Its only message is the key's queue, which has calls.
@@ -47,7 +49,13 @@ func (e *entity[S, E]) takeTurn(c actor.Context, q *queue[S, E]) {
 	if t == nil {
 		return
 	}
-	err := supervise.Catch(func() error { return e.serve(q.key, t) })
+	err := errGoexit
+	defer func() { e.finishTurn(c, q, t, err) }()
+	err = supervise.Catch(func() error { return e.serve(q.key, t) })
+}
+
+// finishTurn gives err to the calls that have no answer, and ends the turn.
+func (e *entity[S, E]) finishTurn(c actor.Context, q *queue[S, E], t *turn[S, E], err error) {
 	if err != nil {
 		e.failRest(q.key, t, err)
 	}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	goruntime "runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -90,6 +91,23 @@ func TestABadCallFailsAlone(t *testing.T) {
 	if line := p.health(); len(line) != 1 || line[0].State != notice.Ready {
 		t.Errorf("health has %+v", line)
 	}
+}
+
+// A test calls Goexit through t.Fatal.
+func TestGoexitInDecideEndsTheCallAndLeavesTheKeyInUse(t *testing.T) {
+	t.Parallel()
+	p := oneProcess(t, config{})
+	p.do("ada", deposit(1))
+	_, err := p.Do(wait.Context(t), "ada", func(account) ([]event, error) {
+		goruntime.Goexit()
+		return nil, nil
+	})
+	if err == nil || !strings.Contains(err.Error(), "Goexit") || isUncertain(err) {
+		t.Fatalf("the error is %v", err)
+	}
+	p.do("ada", deposit(1))
+	p.wantBalance("ada", 2)
+	check(t, p.rt.Stop(wait.Context(t)))
 }
 
 func TestWaitingCallsShareAppends(t *testing.T) {

@@ -30,10 +30,18 @@ func (w *workers) Schedule(job func()) {
 	go w.run(job)
 }
 
+// run does jobs until it is dismissed. A job empties a mailbox, which gets no other job meanwhile. So after
+// runtime.Goexit, another worker continues it.
 func (w *workers) run(job func()) {
+	defer func() {
+		if job != nil {
+			w.Schedule(job)
+		}
+	}()
 	jobs := make(chan func(), 1)
 	for job != nil {
 		job()
+		job = nil
 		if !w.addIdle(jobs) {
 			return
 		}
