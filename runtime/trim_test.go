@@ -132,6 +132,29 @@ func TestTrimRemovesNothingThatTheArchiveLacks(t *testing.T) {
 	}
 }
 
+// The other archive has a stream of the same name with a newer record, as that of a staging system may.
+func TestTrimRejectsTheArchiveOfAnotherLog(t *testing.T) {
+	t.Parallel()
+	srv, rt, writer := withStream(t, StreamConfig{})
+	ids := appendMany(t, writer, 3)
+	if err := rt.Stop(wait.Context(t)); err != nil {
+		t.Fatal(err)
+	}
+	other := archivetest.NewMemory()
+	newer := evtlog.Record{ID: ids[2].Next(), Fields: []evtlog.Field{evtlog.F("of", "staging")}}
+	if _, err := other.Append(t.Context(), "q/s", evtid.ID{}, []evtlog.Record{newer}); err != nil {
+		t.Fatal(err)
+	}
+	s := onServer(t, srv, StreamConfig{ReadOnly: true, Archive: other}).Stream("q/s")
+	if n, err := s.Trim(wait.Context(t), evtlog.KeepLast(1)); n != 0 || err == nil || !strings.Contains(err.Error(), "lacks "+ids[2].String()) {
+		t.Errorf("%d records removed, %v", n, err)
+	}
+	wantLength(t, s, 3)
+	if published, err := s.redis.PublishedWatermark(t.Context()); err != nil || !published.IsZero() {
+		t.Errorf("Redis has the watermark %s, %v; want none", published, err)
+	}
+}
+
 func TestTrimWithoutAnArchiveSeesAnArchiverThatHasPublishedNothing(t *testing.T) {
 	t.Parallel()
 	_, _, s := withStream(t, StreamConfig{})
