@@ -23,7 +23,9 @@ type deadStream struct {
 func (s *Stream) Dead() *Stream { return s.dead().log }
 
 func (s *Stream) newDeadStream() *deadStream {
-	log := s.rt.newStream(s.ended, StreamConfig{Name: s.name.Dead(), ReadOnly: true, Archive: s.archive, Durability: Commit}, s.node)
+	// The actors of s expire the letters. Here Expire only limits the delay of a group.
+	cfg := StreamConfig{Name: s.name.Dead(), ReadOnly: true, Archive: s.archive, Durability: Commit, Expire: s.cfg.Expire}
+	log := s.rt.newStream(s.ended, cfg, s.node)
 	log.prefix = s.prefix + "dead/"
 	return &deadStream{
 		log:     log,

@@ -160,3 +160,11 @@ func TestAProcessWithoutTheArchiveKnowsThatALateGroupIsUpToDate(t *testing.T) {
 		t.Errorf("the lag is %+v", lag)
 	}
 }
+
+func TestConsumeRejectsADelayThatDeadLettersDoNotOutlast(t *testing.T) {
+	w := newWorld(t)
+	p := w.open(runtime.StreamConfig{Archive: w.store, Expire: day})
+	p.group = p.stream.Dead().Group("g")
+	expectRejected(t, p, day, "expire after 24h")
+	p.consume(w.handler(time.Hour), time.Hour)
+}
