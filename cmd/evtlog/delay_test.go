@@ -23,8 +23,12 @@ func TestAPushWaitsForItsDelay(t *testing.T) {
 			noError(t, s.end(syscall.SIGTERM))
 
 			out, err := dataCommand(t, dir, worker.env).CombinedOutput()
-			if err == nil || !strings.Contains(string(out), "has a delay of 24h") {
+			if err == nil || !strings.Contains(string(out), "has a delay of 24h") || !strings.Contains(string(out), `write "delay: 0s"`) {
 				t.Errorf("serve without the delay ends with %v:\n%s", err, out)
+			}
+			out, err = dataCommand(t, dir, withDelay("-1ns"), "--check").CombinedOutput() // the value of runtime.NoDelay
+			if err == nil || !strings.Contains(string(out), "must not be negative") {
+				t.Errorf("serve with a negative delay ends with %v:\n%s", err, out)
 			}
 			if pushes := worker.await(t); len(pushes) > 0 {
 				t.Fatalf("these records were pushed early: %v", pushes)

@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/url"
 	"slices"
@@ -56,6 +57,9 @@ func (c Consumer) check(streams []Stream) error {
 	if !slices.ContainsFunc(streams, func(s Stream) bool { return s.Name == c.Stream }) {
 		return &evtlog.ConfigError{Field: "stream", Value: string(c.Stream), Reason: "it is not served", Hint: "add it to streams"}
 	}
+	if c.Delay != nil && *c.Delay < 0 {
+		return &evtlog.ConfigError{Field: "delay", Value: time.Duration(*c.Delay).String(), Reason: "it must not be negative"}
+	}
 	push, err := httplog.Push(c.Push, c.Secret)
 	if err != nil {
 		return err
@@ -76,10 +80,22 @@ func (s *Server) startConsumers(ctx context.Context) error {
 			_, err = s.rt.Stream(c.Stream).Group(c.Group).Consume(ctx, push, cfg)
 		}
 		if err != nil {
-			return fmt.Errorf("serve: consumers[%d]: %w", i, err)
+			return fmt.Errorf("serve: consumers[%d]: %w", i, c.explain(err))
 		}
 	}
 	return nil
+}
+
+// explain rewords the rejection of a missing delay. The runtime calls that 0s, which here ends a delay.
+func (c Consumer) explain(err error) error {
+	rejected, ok := errors.AsType[*evtlog.ConfigError](err)
+	if !ok || rejected.Field != "Delay" || c.Delay != nil {
+		return err
+	}
+	return &evtlog.ConfigError{
+		Field: "delay", Reason: "it is missing, but " + rejected.Reason,
+		Hint: `give the same delay, or write "delay: 0s" to send all waiting records now`,
+	}
 }
 
 // describe names only the host: the rest of the URL may be a secret.
