@@ -148,6 +148,8 @@ func fail(w http.ResponseWriter, r *http.Request, err error) {
 	switch {
 	case errors.Is(err, errBadGuess), errors.Is(err, errBadAfter), errors.Is(err, errBadWindow):
 		http.Error(w, err.Error(), http.StatusBadRequest)
+	case errors.Is(err, evtlog.ErrBadField): // the path has a name that cannot be a key
+		http.Error(w, "the name in the path is too long, or has a NUL; correct it", http.StatusBadRequest)
 	case errors.Is(err, errNoRound):
 		http.Error(w, err.Error(), http.StatusNotFound)
 	case errors.Is(err, errOver), errors.Is(err, errStillOpen):
