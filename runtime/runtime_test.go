@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -107,7 +108,7 @@ func TestPublishRefusesABadJob(t *testing.T) {
 	srv := redistest.Start(t)
 	rt := start(t, fixture.Process{Redis: runtime.Redis{URL: srv.URL()}})
 	_, err := rt.Publish(bounded(t), "q", evtlog.Announcement{Event: "e", Job: "nope"})
-	if !errors.Is(err, evtid.ErrMalformed) {
+	if !errors.Is(err, evtid.ErrMalformed) || !strings.Contains(err.Error(), "set Job") {
 		t.Errorf("error %v", err)
 	}
 }

@@ -2,6 +2,7 @@ package runtime
 
 import (
 	"context"
+	"fmt"
 	"iter"
 	"math/rand/v2"
 	"time"
@@ -102,7 +103,7 @@ func receive(ctx context.Context, sub *redislog.Subscription, yield func(evtlog.
 // subscribers the server passed it to.
 func (rt *Runtime) Publish(ctx context.Context, queue string, a evtlog.Announcement) (receivers int64, err error) {
 	if err := evtid.ValidBranded(a.Job); err != nil {
-		return 0, err
+		return 0, fmt.Errorf("runtime: publish in %s: %w; set Job to a branded id, such as that of a record", queue, err)
 	}
 	if a.ID.IsZero() && !a.Prev.IsZero() {
 		return 0, &evtlog.FieldError{Name: feed.PrevName, Reason: "it is sent only with an ID; set ID, or leave Prev zero"}
