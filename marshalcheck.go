@@ -4,8 +4,8 @@ import (
 	"encoding"
 	"encoding/json"
 	"fmt"
-	"iter"
 	"reflect"
+	"sync"
 	"unicode/utf8"
 )
 
@@ -23,9 +23,35 @@ func checkLossless(v reflect.Value, depth int) error {
 		return checkMarshaler(v)
 	case v.Kind() == reflect.String:
 		return checkText(v.String())
+	case v.Kind() == reflect.Struct:
+		return checkStruct(v, depth)
+	case isCollection(v.Type()):
+		return checkCollection(v, depth)
 	}
-	for part := range parts(v) {
-		if err := checkLossless(part, depth+1); err != nil {
+	return nil
+}
+
+func checkStruct(v reflect.Value, depth int) error {
+	for _, i := range encodedFields(v.Type()) {
+		if err := checkLossless(v.Field(i), depth+1); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// isCollection reports whether encoding/json encodes the elements of a type one by one.
+func isCollection(t reflect.Type) bool {
+	list := t.Kind() == reflect.Slice || t.Kind() == reflect.Array
+	return t.Kind() == reflect.Map || list && t.Elem().Kind() != reflect.Uint8
+}
+
+func checkCollection(v reflect.Value, depth int) error {
+	for key, value := range v.Seq2() {
+		if err := checkLossless(key, depth+1); err != nil {
+			return err
+		}
+		if err := checkLossless(value, depth+1); err != nil {
 			return err
 		}
 	}
@@ -78,24 +104,22 @@ func sameJSON(whole, field reflect.Value) bool {
 	return errA == nil && errB == nil && a == b
 }
 
-// parts yields the encoded fields of a struct, or the keys and elements of a collection.
-func parts(v reflect.Value) iter.Seq[reflect.Value] {
-	return func(yield func(reflect.Value) bool) {
-		switch kind := v.Kind(); {
-		case kind == reflect.Struct:
-			for f, value := range v.Fields() {
-				if isEncoded(f) && !yield(value) {
-					return
-				}
-			}
-		case kind == reflect.Map, (kind == reflect.Slice || kind == reflect.Array) && v.Type().Elem().Kind() != reflect.Uint8:
-			for key, value := range v.Seq2() {
-				if !yield(key) || !yield(value) {
-					return
-				}
-			}
+// encodedFieldsOf has the results of encodedFields by type, because reflect allocates for each field.
+var encodedFieldsOf sync.Map
+
+// encodedFields returns the indices of the fields of a struct that encoding/json encodes.
+func encodedFields(t reflect.Type) []int {
+	if known, ok := encodedFieldsOf.Load(t); ok {
+		return known.([]int)
+	}
+	var indices []int
+	for i := range t.NumField() {
+		if isEncoded(t.Field(i)) {
+			indices = append(indices, i)
 		}
 	}
+	encodedFieldsOf.Store(t, indices)
+	return indices
 }
 
 func isEncoded(f reflect.StructField) bool {
