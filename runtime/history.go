@@ -24,6 +24,24 @@ func (a Admin) Bucket(ctx context.Context) (archive.BucketUsage, error) {
 	return archive.BucketUsage{}, nil
 }
 
+// CheckArchive returns an error if a ReadOnly stream seems to have the archive of another system: that is
+// ahead of the watermark in Redis, and has none of the newest records or dead letters in Redis that it should
+// have, although they have not all expired or been erased. After a loss of Redis the right archive can look
+// like that, until the stream's writer has run. CheckArchive changes nothing. [Stream.Erase] and
+// [Stream.Delete] call it first. It returns nil for a writer, whose archive is by definition the right one.
+func (a Admin) CheckArchive(ctx context.Context) error {
+	s := a.stream
+	if !s.cfg.ReadOnly || s.archive == nil {
+		return nil
+	}
+	for _, part := range []*Stream{s, s.Dead()} {
+		if err := part.tiers().CheckArchive(ctx); err != nil {
+			return fmt.Errorf("runtime: check the archive of %s: %w", part.name, err)
+		}
+	}
+	return nil
+}
+
 // Erase removes the records and dead letters with these keys from Redis, the archive and the bucket,
 // and returns their number. Other records keep their ids, and reads report no gap. It needs an
 // archive from package archive/history, and also works on a ReadOnly stream.
@@ -41,6 +59,9 @@ func (s *Stream) Erase(ctx context.Context, keys ...string) (erased int, err err
 		if evtlog.CheckKey(key) != nil {
 			return 0, bad("key", key, keyRule)
 		}
+	}
+	if err := s.Admin().CheckArchive(ctx); err != nil {
+		return 0, err
 	}
 	defer s.rt.copies.Invalidate()
 	for _, part := range []*Stream{s, s.Dead()} { // in the order in which a record moves
@@ -97,6 +118,9 @@ func (s *Stream) archiveNow(ctx context.Context) error {
 // of them is archiving, or if the stream was opened without its archive. Open it with its bucket
 // too: Delete notices that the bucket is missing only if records have left the archive for it.
 func (s *Stream) Delete(ctx context.Context) error {
+	if err := s.Admin().CheckArchive(ctx); err != nil {
+		return err
+	}
 	defer s.rt.copies.Invalidate()
 	err := s.Close(ctx)
 	if err == nil {

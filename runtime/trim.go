@@ -14,7 +14,7 @@ import (
 //
 // With an archive, Trim first has the records archived, and reads and groups continue to get them.
 // It removes nothing while the archive is away, or if the archive ends before the records that Redis
-// has marked as archived, or if it lacks the newest record in Redis that it should have.
+// has marked as archived, or if it has none of the newest records in Redis that it should have.
 //
 // Without an archive the records are gone for good, and the members of a group that had not read
 // them report a loss. Trim fails if it sees that another process archives the stream. A ReadOnly stream needs

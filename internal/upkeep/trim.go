@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/redislog"
 )
@@ -36,24 +35,6 @@ func (s Stream) Trim(ctx context.Context, through evtid.ID, flush func(context.C
 		}
 		return removed, s.checkTrimmed(ctx, through)
 	}
-}
-
-// checkSameLog returns an error if the archive lacks the newest live record that its watermark covers.
-// Watermarks alone cannot show that: the archive of another system can have a newer one under the same name.
-func (s Stream) checkSameLog(ctx context.Context) error {
-	_, w, err := s.watermarks(ctx)
-	if err != nil || w.IsZero() {
-		return err
-	}
-	covered, err := s.Redis.PageBefore(ctx, evtid.ID{}, w, 1)
-	if err != nil || len(covered) == 0 {
-		return err
-	}
-	id := covered[0].ID
-	for _, err := range s.Archive.Read(ctx, s.name(), archive.Range{After: id.Prev(), To: id, AtLeast: id}) {
-		return err
-	}
-	return fmt.Errorf("the archive ends at %s but lacks %s, which Redis has; check that both belong to the same system, and trim again", w, id)
 }
 
 // archivedThrough returns the published watermark once it has reached through. For a stream without
