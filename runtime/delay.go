@@ -3,11 +3,11 @@ package runtime
 import (
 	"context"
 	"errors"
-	"fmt"
 	"time"
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/actors/streamconsumer"
+	"github.com/evtlog/evtlog/internal/upkeep"
 )
 
 // NoDelay as [ConsumerConfig.Delay] ends the delay of a group. A Delay of zero does not: a group
@@ -16,25 +16,7 @@ const NoDelay = streamconsumer.NoDelay
 
 // checkDelay returns a [*evtlog.ConfigError] if the stream may remove a record before it is due.
 func (s StreamConfig) checkDelay(delay time.Duration) error {
-	var reason, hint string
-	switch keep := s.Retention; {
-	case delay <= 0:
-		return nil
-	case s.Expire > 0 && s.Expire <= delay:
-		reason = fmt.Sprintf("the records of %s expire after %s, before they are handled", s.Name, s.Expire)
-		hint = "raise Expire well above the delay"
-	case s.Archive != nil:
-		return nil
-	case keep.For > 0 && keep.For <= delay:
-		reason = fmt.Sprintf("%s has no archive, and its records are trimmed after %s, before they are handled", s.Name, keep.For)
-		hint = "give it an archive, or raise its retention well above the delay"
-	case keep.Last > 0:
-		reason = fmt.Sprintf("%s has no archive and keeps %d records, so a burst would trim records that wait", s.Name, keep.Last)
-		hint = "give it an archive, or a retention by age well above the delay"
-	default:
-		return nil
-	}
-	return &evtlog.ConfigError{Field: "Delay", Value: delay.String(), Reason: reason, Hint: hint}
+	return upkeep.Lifetime{Stream: s.Name, Retention: s.Retention, Expire: s.Expire, Archived: s.Archive != nil}.CheckDelay(delay)
 }
 
 // caughtUpWithDue is caughtUp for a delayed group. top is the newest record that the group has read.

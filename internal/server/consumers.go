@@ -12,6 +12,7 @@ import (
 	"github.com/evtlog/evtlog/actors/streamconsumer"
 	"github.com/evtlog/evtlog/httplog"
 	"github.com/evtlog/evtlog/internal/timearg"
+	"github.com/evtlog/evtlog/internal/upkeep"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -46,19 +47,24 @@ func (c Consumer) delay() time.Duration {
 // checkConsumers finds the errors that need no Redis.
 func (c Config) checkConsumers() error {
 	for i, consumer := range c.Consumers {
-		if err := consumer.check(c.Streams); err != nil {
+		if err := consumer.check(c.Streams, c.Archive.configured()); err != nil {
 			return fmt.Errorf("consumers[%d]: %w", i, err)
 		}
 	}
 	return nil
 }
 
-func (c Consumer) check(streams []Stream) error {
-	if !slices.ContainsFunc(streams, func(s Stream) bool { return s.Name == c.Stream }) {
+func (c Consumer) check(streams []Stream, archived bool) error {
+	i := slices.IndexFunc(streams, func(s Stream) bool { return s.Name == c.Stream })
+	if i < 0 {
 		return &evtlog.ConfigError{Field: "stream", Value: string(c.Stream), Reason: "it is not served", Hint: "add it to streams"}
 	}
 	if c.Delay != nil && *c.Delay < 0 {
 		return &evtlog.ConfigError{Field: "delay", Value: time.Duration(*c.Delay).String(), Reason: "it must not be negative"}
+	}
+	lifetime := upkeep.Lifetime{Stream: c.Stream, Retention: streams[i].keep(), Expire: time.Duration(streams[i].Expire), Archived: archived}
+	if err := lifetime.CheckDelay(c.delay()); err != nil {
+		return err
 	}
 	push, err := httplog.Push(c.Push, c.Secret)
 	if err != nil {

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -15,6 +16,7 @@ import (
 	"github.com/evtlog/evtlog/internal/strictyaml"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
+	"github.com/evtlog/evtlog/internal/timearg"
 	"github.com/evtlog/evtlog/notice"
 	"github.com/evtlog/evtlog/runtime"
 )
@@ -38,6 +40,32 @@ func TestConsumersAreChecked(t *testing.T) {
 	} {
 		if _, err := withConsumer(t, consumer).Check(); err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "hidden") {
 			t.Errorf("%s: %v", consumer, err)
+		}
+	}
+}
+
+func TestCheckRejectsADelayThatTheRecordsDoNotOutlast(t *testing.T) {
+	t.Parallel()
+	const hour = timearg.Duration(time.Hour)
+	for _, c := range []struct {
+		stream   Stream
+		archived bool
+		want     string
+	}{
+		{Stream{Expire: hour}, true, "expire after 1h"},
+		{Stream{KeepFor: hour}, false, "trimmed after 1h"},
+		{Stream{KeepLast: 5}, false, "keeps 5 records"},
+		{Stream{KeepLast: 5, Expire: 2 * hour}, true, ""},
+	} {
+		cfg := withConsumer(t, `stream: q/s, group: g, push: "http://w", delay: 1h`)
+		c.stream.Name = "q/s"
+		cfg.Streams = []Stream{c.stream}
+		if c.archived {
+			cfg.Archive.File = filepath.Join(t.TempDir(), "archive")
+		}
+		_, err := cfg.Check()
+		if (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {
+			t.Errorf("%+v: %v; want %q", c.stream, err, c.want)
 		}
 	}
 }
