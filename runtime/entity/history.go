@@ -199,9 +199,9 @@ func (r *replay[S, E]) checkNumber(record evtlog.Record) error {
 	seq, err := strconv.ParseInt(text, 10, 64)
 	switch {
 	case err != nil || seq <= r.count:
-		return fmt.Errorf("%w: record %s has the %s %.40q, but is event %d of its key; its writer did not see an earlier one, so erase the key, or use another", evtlog.ErrConflict, record.ID, seqField, text, r.count+1)
+		return fmt.Errorf("%w: record %s has the %s %.40q, but is event %d of its key; its writer did not see an earlier one, so use another key, or erase this one if the stream has a bucket", evtlog.ErrConflict, record.ID, seqField, text, r.count+1)
 	case seq > r.count+1:
-		return fmt.Errorf("%w: record %s is event %d of its key, but the log has only %d before it; the others have expired, or were trimmed or erased, so erase the key, or use another", evtlog.ErrGap, record.ID, seq, r.count)
+		return fmt.Errorf("%w: record %s is event %d of its key, but the log has only %d before it; the others have expired, or were trimmed or erased, so use another key, or erase this one if the stream has a bucket", evtlog.ErrGap, record.ID, seq, r.count)
 	}
 	r.gap, r.unproven = nil, evtlog.ID{}
 	return nil
@@ -213,7 +213,7 @@ func (r *replay[S, E]) end() error {
 		return errLastIsGone
 	}
 	if !r.unproven.IsZero() {
-		return fmt.Errorf("%w: record %s has no field %q, so the key may have had records among those up to %s, which have left the log; erase the key, or use another", evtlog.ErrGap, r.unproven, seqField, r.gap.To)
+		return fmt.Errorf("%w: record %s has no field %q, so the key may have had records among those up to %s, which have left the log; use another key, or erase this one if the stream has a bucket", evtlog.ErrGap, r.unproven, seqField, r.gap.To)
 	}
 	return nil
 }

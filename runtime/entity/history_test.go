@@ -74,6 +74,9 @@ func TestAKeyWithoutItsBeginningIsAnError(t *testing.T) {
 					_, err := p.Do(t.Context(), key, deposit(1))
 					wantError(t, err, evtlog.ErrGap)
 					wantError(t, p.stateError(key), evtlog.ErrGap)
+					if !strings.Contains(err.Error(), "if the stream has a bucket") {
+						t.Errorf("the error advises an erasure that may be impossible: %v", err)
+					}
 				}
 				p.do("idle", withdraw(7))
 				p.wantBalance("gone", 0)
