@@ -63,7 +63,7 @@ func (b *backlog) addUnread(ctx context.Context, lags []Lag) {
 		lag := &lags[i]
 		n, first, err := b.countUnread(ctx, lag, end)
 		if err = cmp.Or(endErr, err); err != nil {
-			lag.Why = "some records are not counted: " + err.Error()
+			lag.Why = notCounted(err)
 		}
 		lag.Entries, lag.Oldest, lag.Exact = lag.Entries+lag.Pending+n, cmp.Or(lag.Oldest, first), lag.Why == ""
 		if !lag.Oldest.IsZero() {
@@ -83,7 +83,7 @@ func (b *backlog) countUnread(ctx context.Context, lag *Lag, end evtid.ID) (n in
 	}
 	due, err := b.dueThrough(ctx, lag)
 	if err != nil {
-		lag.NotDueMore = true
+		lag.NotDueMore, lag.NotDueWhy = true, notCounted(err)
 		return 0, first, err
 	}
 	due = evtid.Earlier(due, end)
@@ -96,9 +96,14 @@ func (b *backlog) countUnread(ctx context.Context, lag *Lag, end evtid.ID) (n in
 		n, first, _, err = b.count(ctx, lag.Position, due)
 	}
 	notDue, _, notDueErr := b.countToEnd(ctx, evtid.Later(lag.Position, due), end)
-	lag.NotDue, lag.NotDueMore = notDue, notDueErr != nil
+	lag.NotDue = notDue
+	if notDueErr != nil {
+		lag.NotDueMore, lag.NotDueWhy = true, notCounted(notDueErr)
+	}
 	return n, first, err
 }
+
+func notCounted(err error) string { return "some records are not counted: " + err.Error() }
 
 // dueThrough returns an id that divides the due records of a delayed group from the others. That is the
 // group's position if Redis shows that the next record is not due, so that the archive is not needed.

@@ -260,6 +260,9 @@ const lettersPerBatch = 100
 
 // applyAll retries or drops letters: group by group, in the order of their records.
 func (a *app) applyAll(ctx context.Context, s *runtime.Stream, letters []runtime.DeadLetter, apply letterAction) error {
+	if err := s.Admin().CheckArchive(ctx); err != nil {
+		return err
+	}
 	progress := a.progress()
 	defer progress.stop()
 	slices.SortFunc(letters, func(a, b runtime.DeadLetter) int {

@@ -62,3 +62,24 @@ func expectThreeWaiting(t *testing.T, redisURL string) {
 		}
 	}
 }
+
+// The stand-in begins empty, so the waiting records are only in the archive, which the commands lack.
+func TestCommandsSayWhyTheyCannotCountTheWaitingRecords(t *testing.T) {
+	t.Parallel()
+	dir, worker := t.TempDir(), startPushWorker(t, nothingInstalled)
+	env := each(worker.env, func(v string) string { return strings.Replace(v, "group: mail", "group: mail, delay: 1d", 1) })
+	s := serveData(t, dir, env)
+	s.post(t, 0, 3)
+	noError(t, s.end(syscall.SIGTERM))
+
+	s = serveData(t, dir, env)
+	for _, command := range []string{"group ls shop/orders", "group info shop/orders mail", "doctor"} {
+		_, out, _ := cli(t, "", append(strings.Fields(command), "--redis", s.redisURL())...)
+		for _, want := range []string{"at least 0 records wait", "no archive of the stream", "--archive or --nodes"} {
+			if !strings.Contains(out, want) {
+				t.Errorf("%s does not print %q:\n%s", command, want, out)
+			}
+		}
+	}
+	noError(t, s.end(syscall.SIGTERM))
+}

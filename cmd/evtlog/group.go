@@ -26,6 +26,9 @@ const lagHelp = "LAG counts the records that a group has not finished, and BEHIN
 	"\"at least\", and a line says why. If part of it was archived and trimmed, --archive or\n" +
 	"--nodes is needed to count it."
 
+// countInArchive is the next step if a count lacks archived records. Only one process can open an archive file.
+const countInArchive = "name the archive with --archive or --nodes, or see the console"
+
 // groupShowCommand returns the command "group ls", or with a second argument "group info".
 func (a *app) groupShowCommand(use, short, example string, wanted ...string) *cobra.Command {
 	var (
@@ -70,9 +73,10 @@ type missedView struct {
 
 // delayView is the delay of a group, and the count of the records that wait for it.
 type delayView struct {
-	MS     int64 `json:"ms"`
-	NotDue int64 `json:"not_due"`
-	Exact  bool  `json:"exact"`
+	MS     int64  `json:"ms"`
+	NotDue int64  `json:"not_due"`
+	Exact  bool   `json:"exact"`
+	Why    string `json:"why,omitempty"`
 }
 
 // viewDelay returns the zero value for a group without a delay.
@@ -80,7 +84,7 @@ func viewDelay(l runtime.Lag) delayView {
 	if l.Delay == 0 {
 		return delayView{}
 	}
-	return delayView{MS: l.Delay.Milliseconds(), NotDue: l.NotDue, Exact: !l.NotDueMore}
+	return delayView{MS: l.Delay.Milliseconds(), NotDue: l.NotDue, Exact: !l.NotDueMore, Why: l.NotDueWhy}
 }
 
 func (d delayView) String() string {
@@ -107,9 +111,22 @@ type lagView struct {
 	Holder   string   `json:"holder,omitempty"`
 }
 
+// readLags checks the archive first if Redis has no group, because Lags then restores the groups
+// from the archive, and may publish its watermark.
+func readLags(ctx context.Context, s *runtime.Stream) ([]runtime.Lag, error) {
+	info, err := s.Admin().Info(ctx)
+	if err == nil && info.Groups == 0 {
+		err = s.Admin().CheckArchive(ctx)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return s.Admin().Lags(ctx)
+}
+
 // listGroups prints the groups of a stream, or the one called only.
 func (a *app) listGroups(ctx context.Context, s *runtime.Stream, only string) error {
-	lags, err := s.Admin().Lags(ctx)
+	lags, err := readLags(ctx, s)
 	if err == nil && len(lags) == 0 {
 		err = checkKnown(ctx, s)
 	}
@@ -129,11 +146,11 @@ func (a *app) listGroups(ctx context.Context, s *runtime.Stream, only string) er
 	}
 	switch {
 	case only == "":
-		return a.showGroups(s.Name().String(), views, views)
+		return a.showGroups(s, views, views)
 	case len(views) == 0:
 		return fmt.Errorf("group %s of stream %s: %w; it is created by its first consumer", only, s.Name(), errNotFound)
 	}
-	return a.showGroups(s.Name().String(), views[0], views)
+	return a.showGroups(s, views[0], views)
 }
 
 func viewGroup(l runtime.Lag, members []runtime.Member) groupView {
@@ -149,7 +166,8 @@ func viewGroup(l runtime.Lag, members []runtime.Member) groupView {
 }
 
 // showGroups prints v as JSON, or the groups as a table.
-func (a *app) showGroups(stream string, v any, groups []groupView) error {
+func (a *app) showGroups(s *runtime.Stream, v any, groups []groupView) error {
+	stream := s.Name().String()
 	err := a.list(v, "GROUP\tLAST DELIVERED\tLAG\tBEHIND\tPENDING\tMEMBERS", func(w io.Writer) {
 		for _, g := range groups {
 			lag, behind := fmt.Sprint(g.Lag.Entries), time.Duration(g.Lag.BehindMS)*time.Millisecond
@@ -173,8 +191,14 @@ func (a *app) showGroups(stream string, v any, groups []groupView) error {
 		if g.Delay.MS > 0 {
 			fmt.Fprintf(a.out, "%s: %s, and are no part of the lag\n", g.Group, g.Delay)
 		}
+		if g.Delay.Why != "" {
+			fmt.Fprintf(a.out, "waiting records of %s: %s\n", g.Group, g.Delay.Why)
+		}
 		if g.Lag.Why != "" {
 			fmt.Fprintf(a.out, "lag of %s: %s\n", g.Group, g.Lag.Why)
+		}
+		if g.Late && s.Admin().Archive() == nil && (g.Delay.Why != "" || g.Lag.Why != "") {
+			fmt.Fprintf(a.out, "%s: %s\n", g.Group, countInArchive)
 		}
 		if !g.Missed.To.IsZero() {
 			fmt.Fprintf(a.out, "%s: %s\n", g.Group, missedText(stream, g.Group, g.Missed))
