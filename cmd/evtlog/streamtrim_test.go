@@ -17,7 +17,7 @@ func TestStreamTrim(t *testing.T) {
 	srv, old := redistest.Start(t), archivetest.Records(1, 3)
 	for _, name := range []evtlog.StreamName{"q/plain", "q/kept"} {
 		for _, r := range old {
-			srv.Do("XADD", name.Key(), r.ID.Entry(), "id", r.ID.String())
+			srv.Do("XADD", name.Key(), r.ID.Entry(), "id", r.ID.String(), "n", r.Fields[0].Value)
 		}
 		if code, _, stderr := cli(t, "1\n2\n3\n", "append", string(name), "--redis", srv.URL()); code != exitOK {
 			t.Fatal(stderr)
