@@ -720,3 +720,31 @@ func (c *countingWatermarks) Watermark(ctx context.Context, stream evtlog.Stream
 	c.calls.Add(1)
 	return c.Archive.Watermark(ctx, stream)
 }
+
+// beforeErase calls a function before the archive erases its records.
+type beforeErase struct {
+	*history.Archive
+	call func()
+}
+
+func (a *beforeErase) Erase(ctx context.Context, stream evtlog.StreamName, keys ...string) (int, error) {
+	if !stream.IsDead() {
+		a.call()
+	}
+	return a.Archive.Erase(ctx, stream, keys...)
+}
+
+// The record arrives after Redis was trimmed, and is archived in time to be erased there.
+func TestARecordThatIsErasedInTheArchiveLeavesRedis(t *testing.T) {
+	t.Parallel()
+	ctx, store := wait.Context(t), &beforeErase{Archive: withBucket(t).(*history.Archive)}
+	p := serve(t, redistest.Start(t).URL(), runtime.StreamConfig{Archive: store, Durability: runtime.Commit})
+	put(t, p.Stream, "ada")
+	store.call = func() { put(t, p.Stream, "ada") }
+	n, err := p.Erase(ctx, "ada")
+	check(t, err)
+	last, err := p.Key("ada").Last(ctx)
+	if n != 2 || err != nil || !last.IsZero() {
+		t.Errorf("%d records are erased, and the last one of the key is %q, %v; want 2 and none", n, last, err)
+	}
+}

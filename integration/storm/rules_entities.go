@@ -238,11 +238,14 @@ func (l ledger) whyNotCurrent(e entry) string {
 	return ""
 }
 
-// callsSucceed asks for a cause of each call that has failed: its own mishap, a trouble, or a broken account. So a
-// panic fails one call.
+// callsSucceed asks for a cause of each call that has failed: its own mishap, a trouble, an erasure, or a broken
+// account. So a panic fails one call.
 func callsSucceed(l ledger) (found []violation) {
 	for _, e := range l.all(inspected, appended) {
-		if e.Reply == ok || e.Reply == declined || e.Mishap != "" || l.inDoubt(e.Key) || l.mayBeErased(entry{Key: e.Key}, e.Ended) && e.Gap {
+		if e.Reply == ok || e.Reply == declined || e.Mishap != "" || l.inDoubt(e.Key) {
+			continue
+		}
+		if l.meetsErasure(e) || e.Gap && l.mayBeErased(entry{Key: e.Key}, e.Ended) {
 			continue
 		}
 		if !l.troubled(e.By, e.Began, e.Ended) && l.calm(e.By, e.Began, e.Ended) == e.Ended-e.Began {

@@ -28,20 +28,15 @@ func (s Stream) Erase(ctx context.Context, keys []string, flush func(context.Con
 	if err := s.Redis.EraseRedrives(ctx, matches); err != nil {
 		return 0, err
 	}
-	newest, err := s.Redis.FindNewest(ctx, evtid.Max, matches)
-	if err == nil && !newest.IsZero() {
-		if err = flush(ctx); err == nil {
-			err = s.trimErased(ctx, newest, matches)
-		}
-	}
-	if err == nil {
-		err = s.Redis.DropIndex(ctx) // it has the keys of trimmed records, too
-	}
-	if err != nil {
+	if err := s.eraseLive(ctx, matches, flush); err != nil {
 		return 0, err
 	}
 	n, err := b.Erase(ctx, s.name(), keys...)
 	if err != nil {
+		return n, err
+	}
+	// The archive may also have erased records that were appended meanwhile. Redis must not keep those.
+	if err := s.eraseLive(ctx, matches, flush); err != nil {
 		return n, err
 	}
 	if !s.name().IsDead() {
@@ -60,6 +55,23 @@ func (s Stream) Erase(ctx context.Context, keys []string, flush func(context.Con
 		err = fmt.Errorf("the group %s has not finished its copy of %s; let it finish or delete the group, and erase again", group, id)
 	}
 	return n, err
+}
+
+// eraseLive archives the live records up to the newest one that matches, and removes them from Redis.
+func (s Stream) eraseLive(ctx context.Context, matches func(evtlog.Record) bool, flush func(context.Context) error) error {
+	newest, err := s.Redis.FindNewest(ctx, evtid.Max, matches)
+	if err != nil {
+		return err
+	}
+	if !newest.IsZero() {
+		if err := flush(ctx); err != nil {
+			return err
+		}
+		if err := s.trimErased(ctx, newest, matches); err != nil {
+			return err
+		}
+	}
+	return s.Redis.DropIndex(ctx) // it has the keys of trimmed records, too
 }
 
 // trimErased trims Redis through an archived record, unless a group would lose other records by it.
