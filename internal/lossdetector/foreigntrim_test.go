@@ -76,3 +76,25 @@ func TestAForeignTrimThatTheFloorHasPassed(t *testing.T) {
 		t.Errorf("reported %+v; want records 3 to 7", w.lost)
 	}
 }
+
+// After a wipe another writer appends a lower id, and the first trim ends there. It hides only the oldest lost records.
+func TestALossAboveTheFirstTrim(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.server.Do("FLUSHALL")
+	w.detector = lossdetector.New(feed, w.log, nil, w.observe)
+	w.check()
+	for _, n := range []int{10, 12, 30} {
+		w.detector.Committed(w.records[n].ID)
+	}
+	w.write(11, 12)
+	w.write(13, 31)
+	w.publish(-1, 20)
+	if _, err := w.log.TrimThrough(t.Context(), w.records[11].ID, w.records[20].ID); err != nil {
+		t.Fatal(err)
+	}
+	w.check()
+	if len(w.lost) != 1 || w.lost[0].To != w.upTo(-13) {
+		t.Errorf("reported %+v; want the records through 12", w.lost)
+	}
+}

@@ -226,12 +226,14 @@ func (d *Detector) known() []evtid.ID {
 }
 
 // missesAny reports whether records have disappeared without a trim. It is enough to check for the
-// oldest and newest, and for those up to the last check: they may have been lost before it.
+// oldest and newest, for the oldest above a trim, and for those up to the last check: they may have been lost before it.
 func (d *Detector) missesAny(ctx context.Context, known []evtid.ID) (bool, error) {
+	passed := evtid.Max // the trim mark, while the last checked record is below it
 	for i, id := range known {
-		if i > 0 && d.last.Less(id) && i < len(known)-1 {
+		if i > 0 && d.last.Less(id) && i < len(known)-1 && !passed.Less(id) {
 			continue
 		}
+		passed = evtid.Max
 		at, err := newestUpTo(ctx, d.stream, id)
 		if err != nil {
 			return false, err
@@ -247,6 +249,7 @@ func (d *Detector) missesAny(ctx context.Context, known []evtid.ID) (bool, error
 		if err != nil || !wasTrimmed(id, trimmed, rewound) {
 			return true, err
 		}
+		passed = trimmed
 		if d.archive == nil {
 			continue
 		}
