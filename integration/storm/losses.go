@@ -20,7 +20,7 @@ const (
 func lossesReported(f *facts) (found []violation) {
 	gone := f.gone()
 	for _, e := range gone {
-		if e.Reply == ok && !f.reportedByWriter(e) && !f.noTimeToReport(e) && !f.trimmedUnseen(e, gone) && !f.leftToArchiver(e) && !f.belowWatermark(e) {
+		if e.Reply == ok && !f.reportedByWriter(e) && !f.noTimeToReport(e) && !f.trimmedUnseen(e, gone) && !f.leftToArchiver(e) && !f.belowWatermark(e) && !f.lostWhileYoung(e) {
 			found = append(found, violation{id: e.ID, body: e.Body, at: e.Ended, text: "it is gone, and " + e.By + " does not report the loss"})
 		}
 	}
@@ -84,6 +84,17 @@ func (f *facts) belowWatermark(e entry) bool {
 	})
 	return !f.hasArchive(e.By) && duringLoss && slices.ContainsFunc(f.losses, func(l entry) bool {
 		return l.Group == "" && !l.Uncertain && l.holds(e.ID) && strings.Contains(l.Text, "below the archive's watermark")
+	})
+}
+
+// lostWhileYoung reports whether Redis lost a record before the archive had any, and a process with the archive reports
+// it. Such a loss leaves no mark, so a writer without the archive can take it for the first trim.
+func (f *facts) lostWhileYoung(e entry) bool {
+	young := slices.ContainsFunc(f.faults, func(loss entry) bool {
+		return f.mayTake(loss, e) && !slices.ContainsFunc(f.all(folded), func(fold entry) bool { return fold.Ended < loss.Began })
+	})
+	return !f.hasArchive(e.By) && young && slices.ContainsFunc(f.losses, func(l entry) bool {
+		return l.Group == "" && !l.Uncertain && l.holds(e.ID)
 	})
 }
 

@@ -145,7 +145,13 @@ func finishedStaysFinished(f *facts) (found []violation) {
 func (f *facts) finishedBeforeLoss(again entry) bool {
 	loss, lost := f.lastLoss(again.Ended)
 	position, _ := f.positionBefore(again.Group, loss.Began)
-	return lost && position.covers(again.ID)
+	return lost && position.covers(again.ID) && !loss.trimsUnfinished(position, again.ID)
+}
+
+// trimsUnfinished reports whether a trim by another program has removed an unfinished record of a position, below
+// an id. The group goes back to that record then.
+func (e entry) trimsUnfinished(position entry, below id) bool {
+	return e.Reply == trimming && slices.ContainsFunc(position.Unfinished, func(u id) bool { return u.Less(below) && !e.To.Less(u) })
 }
 
 // needlessRepeats returns the repeats that no trouble explains.

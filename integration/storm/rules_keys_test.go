@@ -95,8 +95,12 @@ func (s *scene) play(steps string) {
 			"paused1-without-archive": byGroup(handled, pausedGroup, "member.1"),
 			"position1":               about(positioned, 0),
 			"handle1-without-archive": byGroup(handled, "a", "member.1"),
-			"put-back":                func() { s.add(entry{What: putBack, Group: "a"}) },
-			"recreate":                func() { s.add(entry{What: recreated, Group: "a", By: "member.1"}) },
+			"position2-but-1": func() {
+				s.add(entry{What: positioned, Group: "a", ID: s.log[1].ID, Unfinished: []id{s.log[0].ID}})
+			},
+			"again2":   about(handled, 1),
+			"put-back": func() { s.add(entry{What: putBack, Group: "a"}) },
+			"recreate": func() { s.add(entry{What: recreated, Group: "a", By: "member.1"}) },
 			"positions1": func() {
 				for _, group := range groupsOf[s.stream] {
 					byGroup(positioned, group, "")()
@@ -149,6 +153,7 @@ func TestRulesOfKeysAndBucket(t *testing.T) {
 		{keptPositions, "", "append wait handle1 position1 older handle1", "append handle1 position1 wait older handle1"},
 		{keptPositions, "", "append handle1 position1 wait flush handle1-without-archive put-back", "append handle1 position1 wait flush handle1 put-back"},
 		{keptPositions, "", "append handle1 position1 wait flush put-back handle1-without-archive", "append handle1 position1 wait flush put-back wait handle1-without-archive"},
+		{keptPositions, "", "append append again2 position2-but-1 wait trim2 again2", "append append again2 position2-but-1 wait flush again2"},
 		{keptPositions, "", "append handle1 position1 wait delete recreate handle1 flush put-back", "append handle1 position1 wait delete recreate handle1 put-back"},
 		{keptPositions, "", "append handle1 position1 wait delete recreate handle1", "append handle1 position1 wait flush handle1-without-archive"},
 		{truePositions, "", "append handle1 positions1", "append positions1 handle1"},

@@ -260,6 +260,7 @@ func TestRules(t *testing.T) {
 		{"Redis comes back with it, and the archiver reports it", then(gone("writer.1"), flush, entry{What: faulted, Since: one.Began}, report("keeper.1")), ""},
 		{"Redis comes back with it, and no process reports it", then(gone("writer.1"), flush, entry{What: faulted, Since: one.Began}), everyLoss},
 		{"a writer without the archive appends below the watermark", then(gone("writer.1"), longFlush, belowWatermark), ""},
+		{"Redis loses a record before the first fold, and the archiver reports it", then(gone("writer.1"), flush, report("keeper.1")), ""},
 		{"a writer with the archive does so", then(gone("keeper.2"), longFlush, belowWatermark), everyLoss},
 		{"a loss is reported of what is there", then(entry{What: lost, To: one.ID}), trueLosses},
 		{"a doubt has no cause", then(doubt("writer.1")), trueLosses},
