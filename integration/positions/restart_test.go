@@ -212,7 +212,7 @@ func TestMorePendingRecordsThanAPositionLists(t *testing.T) {
 		h.errs[id] = errFails
 	}
 	p.consume(h, runtime.ConsumerConfig{MaxWaiting: 5000})
-	wait.For(t, "all deliveries", func() bool { return len(h.got()) == len(ids) })
+	wait.For(t, "all deliveries", func() bool { return h.has(ids) }) // the random pause lets a few come again at once
 	p.stop()
 	w.wipe()
 	w.start().expect(plain, ids[10:]...)
