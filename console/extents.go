@@ -28,7 +28,8 @@ func measureExtents(ctx context.Context, log *runtime.Stream) (e extents) {
 	var wg sync.WaitGroup
 	wg.Go(func() { e.redis, e.redisErr = log.Admin().Info(ctx) })
 	wg.Go(func() { e.bucket, e.bucketErr = log.Admin().Bucket(ctx) })
-	if e.archived = log.Admin().Archive() != nil; e.archived {
+	e.archived = log.Admin().Archive() != nil
+	if e.archived {
 		if e.floor, e.archiveErr = localArchive(log).Floor(ctx, log.Name()); e.archiveErr == nil {
 			e.edge, e.archiveErr = log.Admin().Watermark(ctx)
 		}
