@@ -181,6 +181,8 @@ type Result struct {
 	Watermark evtid.ID
 	// Accepted is false if Prev was not the watermark. Nothing was archived.
 	Accepted bool
+	// Duplicate is true if the same commit was accepted before, so that the watermark did not move.
+	Duplicate bool
 }
 
 // State returns how far the log has been applied.
@@ -305,7 +307,7 @@ func (a *applier) commit(e Entry) (res Result, added bool, err error) {
 	if s.Watermark != c.Prev {
 		before, found := decodeRow(a.index.Get(indexKey(c.Stream, c.Last)))
 		if found && before.hash == hash {
-			return Result{Watermark: c.Last, Accepted: true}, false, nil
+			return Result{Watermark: c.Last, Accepted: true, Duplicate: true}, false, nil
 		}
 		return Result{Watermark: s.Watermark}, false, nil
 	}

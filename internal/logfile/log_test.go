@@ -49,7 +49,13 @@ func TestStoreThenApply(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	want := []Result{{}, {id(10), true}, {id(20), true}, {id(10), true}, {id(20), false}}
+	want := []Result{
+		{},
+		{Watermark: id(10), Accepted: true},
+		{Watermark: id(20), Accepted: true},
+		{Watermark: id(10), Accepted: true, Duplicate: true},
+		{Watermark: id(20)},
+	}
 	for i, r := range results {
 		if r != want[i] {
 			t.Errorf("entry %d: %+v, want %+v", i+1, r, want[i])

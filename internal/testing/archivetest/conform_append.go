@@ -353,3 +353,23 @@ func (c *conform) readWhileAppending() {
 		}
 	}
 }
+
+// divergedHistory appends two histories that contain the same ID, as can happen after Redis has lost
+// data. Each record is large enough to fill a block, so one block of the second history begins
+// exactly where the first history ends.
+func (c *conform) divergedHistory() {
+	records := Records(1, 4)
+	for i := range records {
+		records[i].Fields = append(records[i].Fields, evtlog.F("padding", strings.Repeat("x", 100<<10)))
+	}
+	archived := []evtlog.Record{records[0], records[2]}
+	w := c.append(evtid.ID{}, archived)
+
+	withoutCommonStart := records[1:]
+	for _, diverged := range [][]evtlog.Record{withoutCommonStart, records} {
+		_, err := c.a.Append(c.ctx, c.stream, evtid.ID{}, diverged)
+		c.wantConflict(err, evtid.ID{}, w)
+		c.wantWatermark(w)
+		c.wantRecords(archived)
+	}
+}

@@ -41,6 +41,7 @@ func checks() []check {
 		{"append moves the watermark", (*conform).appendMoves},
 		{"repeated append replies as it did", (*conform).repeatedAppend},
 		{"another append on the same watermark conflicts", (*conform).differentAppend},
+		{"no part of a conflicting append extends another history", (*conform).divergedHistory},
 		{"wrong watermark conflicts", (*conform).conflict},
 		{"order of an append", (*conform).order},
 		{"streams are independent", (*conform).independent},
