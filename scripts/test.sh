@@ -4,18 +4,18 @@
 #   scripts/test.sh                              the tests that need only Go and redis-server
 #   scripts/test.sh -race -run TestMint ./evtid  other arguments go to go test
 #   scripts/test.sh --tools                      also the tests that need a browser or other programs
+#   scripts/test.sh --install                    installs what the tests need, and runs no test
 #   scripts/test.sh --stall                      freezes the tests at random, for up to a second
 #   scripts/test.sh --long                       the long tests
 #   scripts/test.sh --storm                      the storm, with every kind of fault
 #   scripts/test.sh --fuzz                       each fuzz test for 10 s, or for -fuzztime
 #   scripts/test.sh --servers [--long|--storm]   the tests that use Redis, on Redis 8, Valkey and the stand-in
 #
-# --tools and --long need chromium, npm, nginx, promtool, python3, curl and openssl, --stall needs ps, and
+# --tools and --long need chromium, npm, nginx, promtool, python3, curl, openssl and ps, --stall needs ps, and
 # -race a C compiler. Missing ones, and redis-server, are installed with apt-get, which is the only step that needs root.
 # --servers installs its servers, and --long SeaweedFS and DuckDB, with micromamba, into ~/.cache/evtlog.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
-PATH=$PATH:/usr/sbin # where Debian puts nginx
 
 # Packages of conda-forge, each with a program of its name.
 redis=redis-server=8.8 valkey=valkey-server=9.1
@@ -34,7 +34,7 @@ has() { command -v "$1" >/dev/null; }
 
 # apt_install PROGRAM[:PACKAGE]...: installs the programs that are not on PATH.
 apt_install() {
-	local tool log missing=() root=(env DEBIAN_FRONTEND=noninteractive)
+	local tool log missing=() root=(env DEBIAN_FRONTEND=noninteractive "PATH=$PATH:/usr/sbin:/sbin")
 	for tool in "$@"; do
 		has "${tool%:*}" || missing+=("${tool#*:}")
 	done
@@ -63,10 +63,22 @@ with_test() { grep -rl --include '*_test.go' "^func $1" . | sed 's|/[^/]*$||' | 
 # with_redis prints the packages whose tests start a server. All of them use internal/devredis.
 with_redis() { go list -test -f '{{.ImportPath}} {{.Deps}}' ./... | sed -n 's|^\([^ ]*\)\.test .*/internal/devredis.*|\1|p'; }
 
+# summarize LOG SECONDS: prints the failed tests and packages in the output of go test, and the totals.
+summarize() {
+	local passed failed
+	passed=$(grep -ac '^ok  ' "$1") || true
+	failed=$(grep -ac $'^FAIL\t' "$1") || true
+	echo
+	grep -aE $'^(--- FAIL: |FAIL\t)' "$1" || true
+	echo "Summary: $passed of $((passed + failed)) packages passed in $(($2 / 60))m$(($2 % 60))s."
+	[ "$failed" -eq 0 ] || echo "The details are above. To run one test: ./scripts/test.sh -run TestName ./package"
+}
+
 # go_test PACKAGES FLAG...: tests the packages that the user has named, or else the given ones.
 go_test() {
 	local list=${packages:-${1:?no package has such tests}}
 	shift
+	say "compiling, which takes a few minutes the first time"
 	# Everything is compiled first, so that the compiler does not starve running tests. Some of them build the program.
 	[ -n "$packages" ] || go list -export ./cmd/evtlog >/dev/null || return
 	xargs go list -race=$race -export -deps -test <<<"$list" >/dev/null || return
@@ -74,8 +86,11 @@ go_test() {
 	# With the race detector they mostly compute.
 	local parallel=8
 	! $race || parallel=4
+	local status=0 start=$SECONDS
 	# shellcheck disable=SC2086
-	go test -vet=off -p 3 -parallel $parallel -timeout 15m $list "$@"
+	go test -vet=off -p 3 -parallel $parallel -timeout 15m $list "$@" | tee "$tmp/log" || status=$?
+	summarize "$tmp/log" $((SECONDS - start)) >&2
+	return $status
 }
 
 fuzz() {
@@ -93,6 +108,7 @@ run() {
 	--long) EVTLOG_LONG=1 go_test "$(with_test TestLong)" -run '^TestLong' -skip '^TestLongStorm$' -p 2 "$@" ;;
 	--storm) EVTLOG_LONG=1 go_test ./integration/storm -run '^TestLongStorm$' -count 1 -v "$@" ;;
 	--fuzz) fuzz "$@" ;;
+	--install) ;;
 	*) go_test "$all" "$@" ;;
 	esac
 }
@@ -102,7 +118,7 @@ for arg in "$@"; do
 	shift
 	case $arg in
 	-h | --help) exec sed -n '2,/^set /s/^# \{0,1\}//p' scripts/test.sh ;;
-	--long | --storm | --fuzz)
+	--long | --storm | --fuzz | --install)
 		[ -z "$mode" ] || fail "$mode and $arg cannot be combined; run one after the other"
 		mode=$arg
 		;;
@@ -115,18 +131,20 @@ for arg in "$@"; do
 	[ "$arg" != -race ] || race=true
 done
 
+tmp=$(mktemp -d)
+trap 'rm -r "$tmp"' EXIT
+
 has go || fail "go is not on PATH; install Go 1.26 or later from https://go.dev/dl"
 apt_install redis-server
 if $tools || [ "$mode" = --long ]; then
-	apt_install chromium npm nginx promtool:prometheus python3 curl openssl
+	PATH=$PATH:/usr/sbin # where Debian puts nginx
+	apt_install chromium npm nginx promtool:prometheus python3 curl openssl ps:procps
 	export EVTLOG_TOOLS=1
 fi
 if $stall; then
 	apt_install ps:procps
-	stall_dir=$(mktemp -d)
-	trap 'rm -r "$stall_dir"' EXIT
-	go build -o "$stall_dir" ./internal/testing/stall
-	set -- -exec "$stall_dir/stall" "$@" # go test caches no result of such a run
+	go build -o "$tmp" ./internal/testing/stall
+	set -- -exec "$tmp/stall" "$@" # go test caches no result of such a run
 fi
 if $race; then
 	apt_install "$(go env CC):build-essential"

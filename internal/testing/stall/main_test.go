@@ -7,6 +7,8 @@ import (
 	"os/exec"
 	"slices"
 	"testing"
+
+	"github.com/evtlog/evtlog/internal/testing/tools"
 )
 
 func TestFrozenAndForeignProcessesAreLeftAlone(t *testing.T) {
@@ -17,6 +19,7 @@ func TestFrozenAndForeignProcessesAreLeftAlone(t *testing.T) {
 }
 
 func TestProgramIsStalledAndKeepsItsExitCode(t *testing.T) {
+	tools.Test(t) // needs ps
 	// The program ends only when it is continued after a stall.
 	err := run(exec.Command("sh", "-c", `trap "exit 7" CONT; while :; do sleep 0.05; done`))
 	if exit, ok := errors.AsType[*exec.ExitError](err); !ok || exit.ExitCode() != 7 {
