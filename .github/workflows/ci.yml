@@ -88,6 +88,7 @@ jobs:
         with: {persist-credentials: false}
       - uses: actions/setup-go@v6
         with: {go-version: "1.26", check-latest: true}
+      - run: scripts/test.sh --long ./internal/testing/explore/committed -records 3
       - run: scripts/test.sh --fuzz -fuzztime 2m
       - if: failure()
         uses: actions/upload-artifact@v4
