@@ -11,9 +11,7 @@ import (
 	"net/url"
 	"os"
 	"regexp"
-	"slices"
 	"strings"
-	"unicode/utf8"
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/internal/recordjson"
@@ -38,8 +36,8 @@ type format struct {
 	gzip  bool
 	// lines is true if each line is one value. records is true if the values have the form that a GET returns.
 	lines, records bool
-	// cloudEvent has the attributes of a CloudEvent in binary mode.
-	cloudEvent []evtlog.Field
+	// cloudEvent is nil unless the request is a CloudEvent in binary mode, for which media and lines are not set.
+	cloudEvent *cloudEvent
 }
 
 func unsupportedType(what string) error {
@@ -49,7 +47,27 @@ func unsupportedType(what string) error {
 
 // parseFormat rejects a body that the handler cannot read, before it is read.
 func parseFormat(head http.Header, query url.Values) (f format, err error) {
-	f.media, err = parseMedia(strings.Join(head.Values("Content-Type"), ", "))
+	switch encoding := strings.Join(head.Values("Content-Encoding"), ", "); strings.ToLower(encoding) {
+	case "", "identity":
+	case "gzip", "x-gzip":
+		f.gzip = true
+	default:
+		return f, &rejection{http.StatusUnsupportedMediaType, fmt.Errorf("the content encoding %.60s is not supported; send gzip, or no encoding", encoding)}
+	}
+	if value := query.Get("records"); value != "" && value != "true" && value != "1" {
+		return f, badRequest("records=%.40s: write ?records, or leave it out to append events", value)
+	}
+	f.records = query.Has("records")
+	f.cloudEvent, err = parseCloudEvent(head)
+	switch {
+	case err != nil:
+		return f, err
+	case f.cloudEvent != nil && f.records:
+		return f, badRequest("ce- headers describe one event; send it without ?records")
+	case f.cloudEvent != nil: // its data may have any content type
+		return f, nil
+	}
+	f.media, err = parseMedia(contentTypeOf(head))
 	if err != nil {
 		return f, err
 	}
@@ -62,23 +80,10 @@ func parseFormat(head http.Header, query url.Values) (f format, err error) {
 			return f, unsupportedType(fmt.Sprintf("the content type %.60s", f.media))
 		}
 	}
-	switch encoding := strings.Join(head.Values("Content-Encoding"), ", "); strings.ToLower(encoding) {
-	case "", "identity":
-	case "gzip", "x-gzip":
-		f.gzip = true
-	default:
-		return f, &rejection{http.StatusUnsupportedMediaType, fmt.Errorf("the content encoding %.60s is not supported; send gzip, or no encoding", encoding)}
-	}
-	if value := query.Get("records"); value != "" && value != "true" && value != "1" {
-		return f, badRequest("records=%.40s: write ?records, or leave it out to append events", value)
-	}
-	f.records = query.Has("records")
-	f.cloudEvent, err = cloudEventFields(head, f.media)
-	if err == nil && f.cloudEvent != nil && (f.lines || f.records) {
-		err = badRequest("ce- headers describe one event; send it as %s, and without ?records", jsonType)
-	}
-	return f, err
+	return f, nil
 }
+
+func contentTypeOf(head http.Header) string { return strings.Join(head.Values("Content-Type"), ", ") }
 
 // parseMedia returns a content type without its parameters.
 func parseMedia(contentType string) (string, error) {
@@ -106,7 +111,7 @@ func (f format) parse(body []byte) (batch [][]evtlog.Field, err error) {
 	case f.media == formType && formStart.Match(body):
 		return nil, unsupportedType("a form")
 	case f.cloudEvent != nil:
-		batch, err = parseCloudEvent(f.cloudEvent, body)
+		batch, err = f.cloudEvent.parse(body)
 	case recordjson.IsBlank(body):
 		return nil, nil
 	case f.lines && f.records:
@@ -200,47 +205,4 @@ func bodyError(err error) error {
 		return &rejection{http.StatusRequestTimeout, errors.New("the body came too slowly, and nothing was appended; repeat the request")}
 	}
 	return badRequest("the body is incomplete, and nothing was appended; repeat the request")
-}
-
-// cloudEventFields returns the ce- headers of a CloudEvent in binary mode as fields, sorted by their
-// names, or nil if there are no such headers. The prefix stays, because the field "id" is reserved.
-func cloudEventFields(head http.Header, media string) (fields []evtlog.Field, err error) {
-	for name, values := range head {
-		if !strings.HasPrefix(name, "Ce-") {
-			continue
-		}
-		name = strings.ToLower(name)
-		if len(values) > 1 {
-			return nil, badRequest("the header %.40s is repeated; send it once", name)
-		}
-		value := decodeAttribute(values[0])
-		if !utf8.ValidString(value) {
-			return nil, badRequest("the header %.40s is not UTF-8; percent-encode its UTF-8 bytes", name)
-		}
-		fields = append(fields, evtlog.F(name, value))
-	}
-	if fields != nil && strings.HasSuffix(media, "+json") && head.Get("Ce-Datacontenttype") == "" {
-		fields = append(fields, evtlog.F("ce-datacontenttype", media))
-	}
-	slices.SortFunc(fields, func(a, b evtlog.Field) int { return strings.Compare(a.Name, b.Name) })
-	return fields, nil
-}
-
-// decodeAttribute removes the percent-encoding of a header. Many senders do not encode, so a value
-// that cannot be decoded stays as it is.
-func decodeAttribute(header string) string {
-	value, err := url.PathUnescape(header)
-	if err != nil {
-		return header
-	}
-	return value
-}
-
-// parseCloudEvent returns the one record of a CloudEvent in binary mode. Its data may be an array, or absent.
-func parseCloudEvent(attributes []evtlog.Field, body []byte) ([][]evtlog.Field, error) {
-	if recordjson.IsBlank(body) {
-		return [][]evtlog.Field{attributes}, nil
-	}
-	data, err := recordjson.ParseEvent(body)
-	return [][]evtlog.Field{append(data, attributes...)}, err
 }

@@ -48,14 +48,15 @@ func TestWhatSendersSend(t *testing.T) {
 		"a form":              {`events=%5B%7B%7D%5D`, []string{contentType, formType}, 415, "a form"},
 		"a wrong line":        {"1\n\n{\n2", []string{contentType, ndjsonType}, 400, "line 3"},
 		"no lines":            {"\n\n", []string{contentType, ndjsonType}, 400, "empty"},
-		"lines of one event":  {"1\n2", []string{contentType, ndjsonType, "ce-id", "7"}, 400, "one event"},
+		"data in a header":    {``, []string{"ce-id", "7", "ce-data", "1"}, 400, "as the body"},
 		"a binary attribute":  {`1`, []string{"ce-id", "%ff"}, 400, "not UTF-8"},
-		"a wrong CloudEvent":  {`{`, []string{"ce-id", "7"}, 400, "invalid JSON"},
+		"a wrong CloudEvent":  {`{`, []string{contentType, jsonType, "ce-id", "7"}, 400, "invalid JSON"},
 		"a sequence":          {`1`, []string{"Stream-Seq", "1"}, 400, "not supported"},
 		"the end of a stream": {``, []string{"Stream-Closed", "true"}, 400, "cannot be closed"},
 	} {
 		s.do("POST", "/cm/feed", c.body, c.headers...).want(t, name, c.status, c.text)
 	}
+	s.do("POST", "/cm/feed?records", `{}`, "ce-id", "7").want(t, "a CloudEvent as records", 400, "one event")
 	s.wantLength(0)
 
 	s.do("POST", "/cm/feed", packed(strings.Repeat(" ", 99_999)+"1"), encoding, "gzip").want(t, "the limit", 204, "")

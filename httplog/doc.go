@@ -26,7 +26,8 @@
 // Stream-Next-Offset is where the log continues. If they are in an archive or a
 // bucket that the server cannot see, the reply is 503. A request cannot close or delete a stream.
 //
-// A body may be compressed with gzip, and the ce- headers of a CloudEvent become fields. A batch is
+// A body may be compressed with gzip, and the ce- headers of a CloudEvent become fields. If the data
+// of a CloudEvent is not JSON, the field "ce-data" stores its bytes unchanged. A batch is
 // atomic up to 500 records of 1 MiB together; a longer one is appended in such parts. JavaScript's fetch
 // gets all pages in one reply, unless it sends the parameter page. docs/clients.md has the details.
 //

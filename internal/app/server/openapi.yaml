@@ -152,6 +152,7 @@ paths:
         description: >-
           Up to 8 MiB. Any JSON value is an event, and an array or NDJSON is a batch. A batch is atomic up to 500 events of
           1 MiB together. With the `ce-` headers of a CloudEvent the body is one event, and the headers are its fields.
+          Such a body may have any content type. If it is not JSON, the field `ce-data` stores its bytes unchanged.
         content:
           application/json:
             schema: {nullable: true}
@@ -185,7 +186,7 @@ paths:
             Stream-Next-Offset: {$ref: "#/components/headers/NextOffset"}
           content: {text/plain: {schema: {type: string}}}
         "413": {description: "The body, the batch or an event is too large.", content: {text/plain: {schema: {type: string}}}}
-        "415": {description: The content type or encoding is not one of those above., content: {text/plain: {schema: {type: string}}}}
+        "415": {description: The content type or encoding is not supported. Only a CloudEvent may have any content type., content: {text/plain: {schema: {type: string}}}}
         "422": {description: "Nothing was appended, because this `Idempotency-Key` was used for other records, or a producer repeats a batch that was lost or erased.", content: {text/plain: {schema: {type: string}}}}
         "424": {description: "Only the first events of a long batch were appended. The text says how many.", content: {text/plain: {schema: {type: string}}}}
         "503": {$ref: "#/components/responses/Unavailable"}
