@@ -15,6 +15,7 @@ streams:
   - name: shop/orders
     keep_last: 100000 # newest records that stay in Redis; default: all, or 1000 in a private Redis
     # keep_for: 24h
+    # durability: commit # acknowledge an append only once it is archived; batch:100 archives 100 records at a time
     # expire: 90d # deletes older records from Redis, archive and bucket
     # idempotency_window: 5m # how long an Idempotency-Key is remembered
     # strict: true # an append that another writer has overtaken gets 409, and no new id

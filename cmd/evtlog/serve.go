@@ -64,6 +64,7 @@ type serveFlags struct {
 	path, data, listen, health string
 	keepLast                   int64
 	keepFor                    time.Duration
+	durability                 string
 }
 
 func (f *serveFlags) add(cmd *cobra.Command) {
@@ -73,6 +74,8 @@ func (f *serveFlags) add(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&f.health, "health", "", `host:port for probes and metrics, or "off" (default 127.0.0.1:4438)`)
 	cmd.Flags().Int64Var(&f.keepLast, "keep-last", 0, "number of newest records of each STREAM that stay in Redis (default: 1000 in a private Redis, else all)")
 	cmd.Flags().DurationVar(&f.keepFor, "keep-for", 0, "age up to which the records of each STREAM stay in Redis")
+	cmd.Flags().StringVar(&f.durability, "durability", "", "`mode` of each STREAM: commit acknowledges an append once it is archived, and batch:N archives N records at a time "+
+		"(default: commit with the in-process Redis, else archive once a second)")
 }
 
 // loadServeConfig reads the file and the environment, and applies the flags.
@@ -82,14 +85,20 @@ func (a *app) loadServeConfig(cmd *cobra.Command, f serveFlags, streams []string
 	if err != nil {
 		return cfg, err
 	}
+	var durability server.Durability
+	if f.durability != "" {
+		if err := durability.UnmarshalText([]byte(f.durability)); err != nil {
+			return cfg, fmt.Errorf("--durability: %w", err)
+		}
+	}
 	for _, name := range streams {
-		cfg.Streams = append(cfg.Streams, server.Stream{Name: evtlog.StreamName(name), KeepLast: f.keepLast, KeepFor: timearg.Duration(f.keepFor)})
+		cfg.Streams = append(cfg.Streams, server.Stream{Name: evtlog.StreamName(name), KeepLast: f.keepLast, KeepFor: timearg.Duration(f.keepFor), Durability: durability})
 	}
 	if cmd.Flags().Changed("redis") {
 		cfg.Redis.URL = a.redisURL
 	}
 	if len(streams) == 0 {
-		return cfg, rejectUnused(cmd, "without a STREAM", "keep-last", "keep-for")
+		return cfg, rejectUnused(cmd, "without a STREAM", "keep-last", "keep-for", "durability")
 	}
 	return cfg, nil
 }

@@ -213,6 +213,14 @@ func TestArchiveCommandsTakeTheDataDirectory(t *testing.T) {
 	wantNumbers(t, 5, "--data", dir)
 }
 
+func TestDurabilityFlagAppliesToTheNamedStreams(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	wantExit(t, exitOK, "durability commit:", "", "serve", "--check", "--data", dir, "--durability", "commit", "shop/orders")
+	wantExit(t, exitUsage, "batch:N", "", "serve", "--check", "--data", dir, "--durability", "always", "shop/orders")
+	wantExit(t, exitUsage, "without a STREAM", "", "serve", "--check", "--data", dir, "--durability", "commit")
+}
+
 // wantExit checks the exit code of a command, and that it prints text. It returns the standard output.
 func wantExit(t *testing.T, want int, text, stdin string, args ...string) string {
 	t.Helper()

@@ -95,7 +95,7 @@ func (c Checkup) checkRedis(ctx context.Context, subject Subject) []Diagnosis {
 	defer redis.Close()
 	list := judgeOpen(redis.Addr(), nil)
 	if subject.StandIn {
-		list = append(list, Diagnosis{Check: "persistence", State: OK, Detail: "the stand-in stores nothing, so each append waits for the archive"})
+		list = append(list, Diagnosis{Check: "persistence", State: OK, Detail: "the stand-in stores nothing, so each append waits for the archive, unless its stream has batch durability"})
 	} else {
 		list = append(list, checkServers(ctx, redis)...)
 	}

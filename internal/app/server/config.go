@@ -56,6 +56,8 @@ type Stream struct {
 	// those up to an age such as 7d. With neither, all; in a private Redis, 1,000.
 	KeepLast int64            `yaml:"keep_last"`
 	KeepFor  timearg.Duration `yaml:"keep_for"`
+	// Durability determines how soon records are archived, and whether an append waits for that. It needs an archive.
+	Durability Durability `yaml:"durability"`
 	// Expire is the age at which records are deleted from all tiers. It needs an archive.
 	Expire timearg.Duration `yaml:"expire"`
 	// IdempotencyWindow is how long an Idempotency-Key is remembered. Default 5m.
@@ -388,7 +390,7 @@ func (c Config) private() bool { return c.Data != "" && c.Data.IsPrivate(c.Redis
 // config returns the settings for the runtime. Those of a pattern get the name of an example.
 func (s Stream) config(store archive.Archive) runtime.StreamConfig {
 	return runtime.StreamConfig{
-		Name: example(s.Name), ReadOnly: s.ReadOnly, Strict: s.Strict, Archive: store,
+		Name: example(s.Name), ReadOnly: s.ReadOnly, Strict: s.Strict, Archive: store, Durability: runtime.Durability(s.Durability),
 		Retention: s.keep(), Expire: time.Duration(s.Expire), IdempotencyWindow: time.Duration(s.IdempotencyWindow),
 	}
 }

@@ -66,17 +66,16 @@ func (c Config) describeRedis() (string, error) {
 	case c.Redis.URL == datadir.StandIn:
 		return "the stand-in, inside the server's process", nil
 	}
-	return "a private redis-server, or the stand-in if none is installed", nil
+	return "a private redis-server, or the stand-in if none is installed; the default durability is then commit", nil
 }
 
 func (c Config) describeStreams(b *lines, standIn bool) {
 	for _, stream := range c.Streams {
-		if c.private() {
-			keep := datadir.PrivateDefaults(stream.config(nil), standIn).Retention
-			stream.KeepLast = keep.Last
-			stream.KeepFor = timearg.Duration(keep.For)
-		}
+		stream = c.effective(stream, standIn)
 		b.add("stream", "%s %s", stream.Name, stream.describe(c.Archive))
+		if c.Archive.configured() && !stream.ReadOnly {
+			b.add("", "%s", stream.Durability.describe())
+		}
 		if isPattern(stream.Name) && !stream.ReadOnly {
 			b.add("", "its streams begin with their first append or PUT; all patterns may have %d", cmp.Or(c.MaxStreams, defaultMaxStreams))
 		}
@@ -90,6 +89,18 @@ func (c Config) describeStreams(b *lines, standIn bool) {
 	if c.Archive.Bucket != "" {
 		b.add("bucket", "%s takes old records from the archive", c.Archive.Bucket)
 	}
+}
+
+// effective returns the settings of a stream after the defaults and limits of a private Redis are applied.
+func (c Config) effective(stream Stream, standIn bool) Stream {
+	if !c.private() {
+		return stream
+	}
+	cfg := datadir.PrivateDefaults(stream.config(nil), standIn)
+	stream.KeepLast = cfg.Retention.Last
+	stream.KeepFor = timearg.Duration(cfg.Retention.For)
+	stream.Durability = Durability(cfg.Durability)
+	return stream
 }
 
 // checkParts runs the checks that the runtime, the handler and the archive run at their start.
@@ -180,18 +191,28 @@ func (s *Server) describeRedis(b *lines) {
 	switch {
 	case s.onStandIn():
 		b.add("redis", "%s", s.directory.DescribeRedis())
-		b.add("crash", "every acknowledged record survives: the reply waits for the archive")
-		b.add("", "groups and idempotency keys come back from it; the last records may be delivered again")
+		b.add("crash", "%s", s.describeSurvival("records in the archive survive; newer records are lost, even if they were acknowledged"))
+		b.add("", "groups and idempotency keys are restored from the archive; the last records may be delivered again")
 	case s.private() != nil:
 		b.add("redis", "%s, with its append-only file in %s", s.directory.DescribeRedis(), s.cfg.Data)
 		b.add("crash", "every acknowledged record survives, and so do the groups: each write is synced")
 	case s.cfg.Archive.configured():
 		b.add("redis", "%s", s.redisHosts)
-		b.add("crash", "archived records, groups and idempotency keys survive; newer records are as durable as that Redis")
+		b.add("crash", "%s", s.describeSurvival("archived records, groups and idempotency keys survive; newer records are as durable as that Redis"))
 	default:
 		b.add("redis", "%s", s.redisHosts)
 		b.add("crash", "records and groups are as durable as that Redis; there is no archive")
 	}
+}
+
+// describeSurvival returns the guarantee of commit durability if every stream has that setting, and otherwise the weaker one.
+func (s *Server) describeSurvival(weaker string) string {
+	for _, stream := range s.cfg.Streams {
+		if !s.cfg.effective(stream, s.onStandIn()).Durability.waitsForArchive() {
+			return weaker
+		}
+	}
+	return "every acknowledged record survives: the reply waits for the archive"
 }
 
 // lines is text in two columns.
