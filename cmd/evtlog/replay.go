@@ -37,7 +37,7 @@ func (a *app) replayCommand() *cobra.Command {
 				return usage(err)
 			}
 			if a.server != nil && w.Reverse {
-				return usage(errors.New("a server does not read in --reverse; give --from to get the newest records"))
+				return usage(errors.New(`--reverse is not supported through a running server; to see the newest records, use --from (such as --from 5m) or pipe the output to "tail"`))
 			}
 			if a.server != nil {
 				return a.explainUnserved(a.replay(cmd.Context(), a.server.Stream(names.stream, key), w))
@@ -56,7 +56,7 @@ func (a *app) replayCommand() *cobra.Command {
 	cmd.Flags().StringVar(&from, "from", "", "first time or id (default: the oldest record)")
 	cmd.Flags().StringVar(&to, "to", "", "last time or id (default: the newest record)")
 	cmd.Flags().IntVar(&w.Limit, "limit", 0, "largest number of records (0: all)")
-	cmd.Flags().BoolVar(&w.Reverse, "reverse", false, "newest first")
+	cmd.Flags().BoolVar(&w.Reverse, "reverse", false, "newest first; not supported through a running server")
 	keyFlag(cmd, &key, "only the records of this key")
 	a.connectionFlags(cmd)
 	a.archive.add(cmd, "read older records from")
