@@ -12,6 +12,7 @@ import (
 
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/archive/replica/client"
+	"github.com/evtlog/evtlog/archive/volume"
 	"github.com/evtlog/evtlog/internal/datadir"
 	"github.com/evtlog/evtlog/internal/logfile"
 )
@@ -126,7 +127,7 @@ func (a *app) verifyNodes(ctx context.Context, c *client.Client, where *clusterF
 }
 
 func (a *app) verifyFile(ctx context.Context, path string) (archive.Report, error) {
-	v, err := openVolume(path)
+	v, err := volume.OpenReadOnly(path)
 	if err != nil {
 		return archive.Report{}, err
 	}
@@ -178,7 +179,7 @@ func (a *app) archiveCompactCommand() *cobra.Command {
 			if file.path() == "" {
 				return usage(errors.New("give one of --data, --file or --dir: a data directory, an archive file, or the directory of a node"))
 			}
-			if err := file.checkDirectory(cmd.Context(), datadir.Command); err != nil {
+			if err := file.checkDirectory(cmd.Context(), purposeOf(yes)); err != nil {
 				return err
 			}
 			view := compactedView{File: file.path(), DryRun: !yes}
@@ -210,7 +211,10 @@ func (a *app) compact(ctx context.Context, dir string, view *compactedView) (err
 	}
 	view.Before = info.Size()
 	open, path := logfile.Open, view.File
-	if dir != "" && !view.DryRun {
+	switch {
+	case view.DryRun:
+		open = logfile.OpenReadOnly
+	case dir != "":
 		open, path = logfile.OpenNode, dir
 	}
 	v, err := open(path)

@@ -28,7 +28,7 @@ import (
 // archive there, call a.archive.add afterwards.
 func (a *app) connectionFlags(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&a.serverURL, "server", "", `URL of a running "evtlog serve", such as http://127.0.0.1:4437; its token is $EVTLOG_TOKEN`)
-	a.archive.addData(cmd, datadir.Command)
+	a.archive.addData(cmd)
 	cmd.Flag("data").Usage += "; if a server runs on it, the command goes through that server"
 	beforeRun(cmd, func() error { return a.findServer(cmd) })
 }
@@ -58,7 +58,7 @@ func (a *app) findServer(cmd *cobra.Command) (err error) {
 // execute runs an operation: in the server if the command has one, and else in this process.
 func execute[R any](ctx context.Context, a *app, op operation.Operation[R]) (result R, err error) {
 	if a.server == nil {
-		err = a.withSystem(ctx, func(sys *operation.System) error {
+		err = a.withSystem(ctx, purposeOf(op.Needs() > operation.Read), func(sys *operation.System) error {
 			return a.withProgress(ctx, func(ctx context.Context) (err error) {
 				result, err = op.Run(ctx, sys)
 				return err
@@ -73,6 +73,14 @@ func execute[R any](ctx context.Context, a *app, op operation.Operation[R]) (res
 	})
 	a.warn(warnings)
 	return result, err
+}
+
+// purposeOf returns the purpose for which a command opens its directory or archive file.
+func purposeOf(writes bool) datadir.Purpose {
+	if writes {
+		return datadir.Command
+	}
+	return datadir.Read
 }
 
 // explainUnserved adds the next step if the server of a directory has not found a stream, which the
@@ -91,8 +99,8 @@ func (a *app) warn(warnings []string) {
 }
 
 // withSystem opens the directory or the archive that the flags name, if any, for one call of do.
-func (a *app) withSystem(ctx context.Context, do func(*operation.System) error) error {
-	store, release, err := a.archive.open(ctx)
+func (a *app) withSystem(ctx context.Context, purpose datadir.Purpose, do func(*operation.System) error) error {
+	store, release, err := a.archive.open(ctx, purpose)
 	if err != nil {
 		return err
 	}
@@ -112,12 +120,12 @@ func (a *app) closeSystem(ctx context.Context, sys *operation.System) error {
 
 // withStream calls do with a read-only stream in this process.
 func (a *app) withStream(ctx context.Context, name evtlog.StreamName, do func(*runtime.Stream) error) error {
-	return a.withSystem(ctx, func(sys *operation.System) error { return sys.Visit(ctx, name, do) })
+	return a.withSystem(ctx, datadir.Read, func(sys *operation.System) error { return sys.Visit(ctx, name, do) })
 }
 
 // withWriter calls do with a stream to append to. Only in a directory does it archive and trim.
 func (a *app) withWriter(ctx context.Context, name evtlog.StreamName, do func(*runtime.Stream) error) error {
-	return a.withSystem(ctx, func(sys *operation.System) error {
+	return a.withSystem(ctx, datadir.Command, func(sys *operation.System) error {
 		rt, err := sys.Runtime(ctx)
 		if err != nil {
 			return err
@@ -196,7 +204,7 @@ type dataFlags struct {
 // addData declares --data, which stands for the archive, the bucket and the Redis that the
 // directory is served with. The environment does not replace them. It supplies only
 // the login of a Redis that is not private.
-func (f *archiveFlags) addData(cmd *cobra.Command, purpose datadir.Purpose) {
+func (f *archiveFlags) addData(cmd *cobra.Command) {
 	cmd.Flags().StringVar((*string)(&f.data.dir), "data", "", dataUsage)
 	beforeRun(cmd, func() error {
 		if f.data.dir == "" {
@@ -209,7 +217,7 @@ func (f *archiveFlags) addData(cmd *cobra.Command, purpose datadir.Purpose) {
 		}
 		url := cmd.Flag("redis").Value.String()
 		log := slog.New(slog.NewTextHandler(cmd.ErrOrStderr(), &slog.HandlerOptions{Level: slog.LevelWarn}))
-		f.data.opts = datadir.Options{Purpose: purpose, DefaultRedis: url, Logger: log}
+		f.data.opts = datadir.Options{Purpose: datadir.Read, DefaultRedis: url, Logger: log}
 		f.data.opts.History.Bucket = f.bucket
 		if cmd.Flags().Changed("redis") {
 			f.data.opts.Redis = url
@@ -219,7 +227,8 @@ func (f *archiveFlags) addData(cmd *cobra.Command, purpose datadir.Purpose) {
 }
 
 // openDirectory is open for --data.
-func (f *archiveFlags) openDirectory(ctx context.Context) (_ archive.Archive, release func() error, err error) {
+func (f *archiveFlags) openDirectory(ctx context.Context, purpose datadir.Purpose) (_ archive.Archive, release func() error, err error) {
+	f.data.opts.Purpose = purpose
 	d, err := datadir.Open(ctx, f.data.dir, f.data.opts)
 	if err != nil {
 		return nil, nil, err
@@ -268,11 +277,11 @@ func (f *archiveFlags) check(cmd *cobra.Command) error {
 }
 
 // open opens the archive; it is nil if none is named. Call release unless the error is set.
-func (f *archiveFlags) open(ctx context.Context) (_ archive.Archive, release func() error, err error) {
+func (f *archiveFlags) open(ctx context.Context, purpose datadir.Purpose) (_ archive.Archive, release func() error, err error) {
 	if f.data.dir != "" {
-		return f.openDirectory(ctx)
+		return f.openDirectory(ctx, purpose)
 	}
-	local, release, err := f.openLocal()
+	local, release, err := f.openLocal(purpose)
 	if local == nil {
 		return nil, release, err
 	}
@@ -300,11 +309,11 @@ func (f *archiveFlags) withBucket(local archive.Archive) (archive.Archive, error
 }
 
 // openLocal is open without the bucket.
-func (f *archiveFlags) openLocal() (_ archive.Archive, release func() error, err error) {
+func (f *archiveFlags) openLocal(purpose datadir.Purpose) (_ archive.Archive, release func() error, err error) {
 	release = func() error { return nil }
 	switch {
 	case f.path != "":
-		file, err := openVolume(f.path)
+		file, err := openVolume(f.path, purpose)
 		if err != nil {
 			return nil, release, fmt.Errorf("open the archive: %w", err)
 		}
@@ -320,9 +329,12 @@ func (f *archiveFlags) openLocal() (_ archive.Archive, release func() error, err
 }
 
 // openVolume opens an existing archive file. Unlike volume.Open, it does not create one.
-func openVolume(path string) (*volume.Volume, error) {
+func openVolume(path string, purpose datadir.Purpose) (*volume.Volume, error) {
 	if _, err := os.Stat(path); err != nil {
 		return nil, err
+	}
+	if purpose == datadir.Read {
+		return volume.OpenReadOnly(path)
 	}
 	return volume.Open(path)
 }

@@ -42,6 +42,9 @@ func (a *app) replayCommand() *cobra.Command {
 			if a.server != nil {
 				return a.explainUnserved(a.replay(cmd.Context(), a.server.Stream(names.stream, key), w))
 			}
+			if a.archive.data.dir != "" {
+				ignoreBrokenPipe() // "| head" must not leave the directory's temporary files behind
+			}
 			return a.withStream(cmd.Context(), names.stream, func(s *runtime.Stream) error {
 				err := a.replay(cmd.Context(), directly(s, key), w)
 				missing := errors.Is(err, evtlog.ErrUnreachable) || errors.Is(err, evtlog.ErrGap)

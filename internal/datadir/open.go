@@ -16,6 +16,7 @@ import (
 	"github.com/evtlog/evtlog/archive/history"
 	"github.com/evtlog/evtlog/archive/volume"
 	"github.com/evtlog/evtlog/internal/logfile"
+	"github.com/evtlog/evtlog/internal/objectstore"
 )
 
 // Purpose says what [Open] may change in a directory.
@@ -26,16 +27,19 @@ const (
 	Serve Purpose = iota
 	// Command uses a directory as it is served.
 	Command
-	// Read is Command for a caller that only reads the archive and the bucket, and does not call Start.
+	// Read is Command for a caller that only reads. It needs no write access, and changes nothing in the directory.
 	Read
 	// Restore is Serve for a directory whose archive may be lost. End it with [Directory.FinishRestore].
 	Restore
-	// DryRestore is Restore without a change to the settings or the archive's file.
+	// DryRestore is Restore with the guarantees of Read.
 	DryRestore
 )
 
 // mayChange reports whether a purpose creates a directory, and chooses its Redis and its bucket.
 func (p Purpose) mayChange() bool { return p != Command && p != Read }
+
+// readOnly reports whether a purpose must leave the directory unchanged.
+func (p Purpose) readOnly() bool { return p == Read || p == DryRestore }
 
 // Options say how a directory is to be used.
 type Options struct {
@@ -124,7 +128,7 @@ func (d *Directory) open(ctx context.Context) error {
 	if err := d.checkArchive(); err != nil {
 		return err
 	}
-	if !d.remembered.exist() {
+	if !d.remembered.exist() && !d.opts.Purpose.readOnly() {
 		if err := d.adoptArchive(d.remembered.orDefault()); err != nil {
 			return err
 		}
@@ -132,7 +136,7 @@ func (d *Directory) open(ctx context.Context) error {
 	if err := d.openBucket(); err != nil {
 		return err
 	}
-	if d.bucket != d.remembered.Bucket {
+	if d.bucket != d.remembered.orDefault().Bucket {
 		return d.checkNewBucket(ctx)
 	}
 	return d.checkArchiveReachesBucket(ctx)
@@ -188,7 +192,11 @@ func (d Dir) streamsInHistory(ctx context.Context) ([]evtlog.StreamName, error) 
 }
 
 func (d *Directory) openFile(path string) error {
-	file, err := volume.Open(path)
+	open := volume.Open
+	if d.opts.Purpose.readOnly() {
+		open = volume.OpenReadOnly
+	}
+	file, err := open(path)
 	if errors.Is(err, archive.ErrLocked) {
 		return fmt.Errorf("%s is in use: %w; this needs the directory alone, so stop the server or program that has it", d.dir, archive.ErrLocked)
 	}
@@ -251,9 +259,15 @@ func (d *Directory) openBucket() (err error) {
 	if err != nil {
 		return err
 	}
-	isExternalFolder := d.bucket != ownBucket && !isURL(d.bucket)
+	isExternalFolder := d.bucket != ownBucket && !objectstore.IsURL(d.bucket)
 	if isExternalFolder && d.bucket == d.remembered.Bucket && isAbsent(d.bucket) {
 		return fmt.Errorf("%s is served with the bucket %s, which is missing; mount it, or serve the directory with its new place as archive.bucket", d.dir, d.bucket)
+	}
+	if d.opts.Purpose.readOnly() && d.bucket == ownBucket && isAbsent(d.dir.History()) {
+		d.emptyHistory, err = d.scratchPath("missing-history")
+		if err != nil {
+			return err
+		}
 	}
 	cfg := d.opts.History
 	cfg.Bucket = d.Bucket()
@@ -265,7 +279,7 @@ func (d *Directory) openBucket() (err error) {
 // checkArchiveReachesBucket returns a *lostError if the archive is an older copy of itself, which has
 // the same label. It asks no bucket in S3, because a start must not depend on that.
 func (d *Directory) checkArchiveReachesBucket(ctx context.Context) error {
-	if isURL(d.bucket) {
+	if objectstore.IsURL(d.bucket) {
 		return nil
 	}
 	streams, err := d.store.Streams(ctx)

@@ -5,8 +5,8 @@ import (
 	"crypto/rand"
 	"errors"
 	"os"
-	"path/filepath"
 
+	"github.com/evtlog/evtlog/archive/volume"
 	"github.com/evtlog/evtlog/internal/logfile"
 )
 
@@ -125,15 +125,16 @@ func (d *Directory) removeArchive() error {
 }
 
 // openScratchArchive opens a temporary archive. If the directory does not exist, all of it is temporary.
-func (d *Directory) openScratchArchive() (err error) {
-	d.scratch, err = os.MkdirTemp("", "evtlog")
+func (d *Directory) openScratchArchive() error {
+	path, err := d.scratchPath("archive.db")
 	if err != nil {
 		return err
 	}
 	if isAbsent(string(d.dir)) {
 		d.dir = Dir(d.scratch)
 	}
-	return d.openFile(filepath.Join(d.scratch, "archive.db"))
+	d.file, err = volume.Open(path)
+	return err
 }
 
 // SetAside returns the new path of an archive file that the restore has replaced, or "".

@@ -213,6 +213,15 @@ func OpenNode(dir string) (*Volume, error) {
 	return v, err
 }
 
+// OpenNodeReadOnly opens the file that [OpenNode] would open, without changing the directory.
+func OpenNodeReadOnly(dir string) (*Volume, error) {
+	v, err := OpenReadOnly(filepath.Join(dir, NextFile))
+	if errors.Is(err, fs.ErrNotExist) {
+		return OpenReadOnly(filepath.Join(dir, NodeFile))
+	}
+	return v, err
+}
+
 // Export turns a file into commits and drops, from which [Volume.Import] builds another file. Unlike
 // a [Snapshot], it has no byte of a record below a floor. Nothing is swept until it is closed.
 type Export struct {

@@ -61,10 +61,16 @@ const lockTimeout = time.Second
 // Errors: archive.ErrLocked if another process has the file open; ErrFormat;
 // *CorruptError, also for an empty file; else one of the operating system. A
 // damaged file is left as it is.
-func Open(path string) (*Volume, error) {
+func Open(path string) (*Volume, error) { return openVolume(path, false) }
+
+// OpenReadOnly opens an existing file without write access, so every change fails. Several readers can
+// share a file, but a reader and a writer exclude each other. The errors are those of [Open].
+func OpenReadOnly(path string) (*Volume, error) { return openVolume(path, true) }
+
+func openVolume(path string, readOnly bool) (*Volume, error) {
 	info, err := os.Stat(path)
 	switch {
-	case errors.Is(err, fs.ErrNotExist):
+	case errors.Is(err, fs.ErrNotExist) && !readOnly:
 		if err := create(path); err != nil {
 			return nil, fmt.Errorf("volume: create %s: %w", path, err)
 		}
@@ -74,19 +80,24 @@ func Open(path string) (*Volume, error) {
 		return nil, &CorruptError{Path: path, Reason: "the file is empty"}
 	}
 	v := &Volume{path: path, runSizes: defaultRunSizes(), moved: make(chan struct{})}
-	if err := v.open(); err != nil {
+	if err := v.open(readOnly); err != nil {
 		return nil, err
 	}
 	if now, err := os.Stat(path); err == nil && info != nil && !os.SameFile(info, now) {
 		// A compaction replaced the file while this call waited for the lock.
 		_ = v.Close()
-		return Open(path)
+		return openVolume(path, readOnly)
 	}
 	return v, nil
 }
 
 func openBolt(path string) (*bbolt.DB, error) {
 	return bbolt.Open(path, 0o600, &bbolt.Options{Timeout: lockTimeout, FreelistType: bbolt.FreelistMapType})
+}
+
+// openBoltReadOnly loads the list of free pages, which [Volume.CompactSize] needs.
+func openBoltReadOnly(path string) (*bbolt.DB, error) {
+	return bbolt.Open(path, 0o600, &bbolt.Options{Timeout: lockTimeout, FreelistType: bbolt.FreelistMapType, ReadOnly: true, PreLoadFreelist: true})
 }
 
 // checkFile calls CheckPages while it has the lock of a reader. bbolt reads only the meta pages for that.
@@ -99,12 +110,16 @@ func checkFile(path string) error {
 	return CheckPages(path)
 }
 
-func (v *Volume) open() error {
+func (v *Volume) open(readOnly bool) error {
+	open := openBolt
+	if readOnly {
+		open = openBoltReadOnly
+	}
 	err := guard(func() (err error) {
 		if err := checkFile(v.path); err != nil {
 			return err
 		}
-		v.db, err = openBolt(v.path)
+		v.db, err = open(v.path)
 		return err
 	})
 	switch {

@@ -32,6 +32,11 @@ type Store interface {
 	Delete(ctx context.Context, name string) error
 }
 
+// IsURL reports whether a location is a URL rather than a directory. It is true even for a malformed URL, which [Open] rejects.
+func IsURL(location string) bool {
+	return strings.Contains(location, "://") || strings.HasPrefix(location, "s3:")
+}
+
 // Open returns the store at an s3:// URL or in a directory, which it creates. It sends no request.
 func Open(location string) (Store, error) {
 	scheme, _, isURL := strings.Cut(location, "://")

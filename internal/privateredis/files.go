@@ -1,6 +1,7 @@
 package privateredis
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -223,15 +224,51 @@ func (f files) retire(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := f.discard(ctx, c, "another Redis is to serve the directory"); err != nil {
+	if err := f.discard(ctx, c, otherRedis); err != nil {
 		return err
 	}
 	return removeEntries(f.Dir, isTail)
 }
 
-// discard removes the data if the archive has all its records. Otherwise it returns an error with
-// the command that gives them up. reason explains why undamaged data is of no use.
+// otherRedis is the reason why the files are of no use to another kind of Redis.
+const otherRedis = "another Redis is to serve the directory"
+
+// copyTo copies the data to dir if a server can load it. Otherwise the archive must contain all its records.
+func (f files) copyTo(ctx context.Context, dir string, hasServer bool) error {
+	c, err := f.inspect()
+	if err != nil {
+		return err
+	}
+	if !hasServer || c.manifest == nil || c.damage != "" {
+		return f.checkDispensable(ctx, c, otherRedis)
+	}
+	if err := os.CopyFS(filepath.Join(dir, dataName), os.DirFS(f.path(dataName))); err != nil {
+		return err
+	}
+	stopped, err := os.ReadFile(f.path(headsName))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	return os.WriteFile(filepath.Join(dir, headsName), stopped, 0o600)
+}
+
+// discard removes the data, unless checkDispensable returns an error.
 func (f files) discard(ctx context.Context, c condition, reason string) error {
+	if err := f.checkDispensable(ctx, c, reason); err != nil {
+		return err
+	}
+	if c.heads != nil {
+		f.Logger.Info("removing the files of the private Redis; the archive has all their records", "reason", cmp.Or(c.damage, reason), "dir", f.path(dataName))
+	}
+	return f.removeData()
+}
+
+// checkDispensable returns nil if the archive contains all records of the data. Otherwise it returns an error
+// with the command that gives them up. reason explains why undamaged data is of no use.
+func (f files) checkDispensable(ctx context.Context, c condition, reason string) error {
 	if c.damage != "" {
 		reason = c.damage
 	}
@@ -251,10 +288,7 @@ func (f files) discard(ctx context.Context, c condition, reason string) error {
 		return fmt.Errorf("%s: %s, and the archive lacks records of %s. %sTo continue without them, run: %s",
 			f.path(dataName), reason, strings.Join(unarchived, ", "), advice, f.remedy(c))
 	}
-	if c.heads != nil {
-		f.Logger.Info("removing the files of the private Redis; the archive has all their records", "reason", reason, "dir", f.path(dataName))
-	}
-	return f.removeData()
+	return nil
 }
 
 // unarchived returns the sorted names of the streams whose heads the archive lacks.

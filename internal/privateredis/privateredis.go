@@ -37,6 +37,9 @@ const (
 type Config struct {
 	// Dir is the absolute path of the directory for the socket and the files. Start creates it.
 	Dir string
+	// Scratch is "" or the absolute path of a temporary directory. If it is set, Start only reads Dir, and
+	// runs Redis on a copy in Scratch. The caller removes Scratch after Stop.
+	Scratch string
 	// StandIn chooses the stand-in even if a redis-server is installed.
 	StandIn bool
 	// Watermark returns the newest id of a stream that the directory's archive has. It must not be nil.
@@ -107,18 +110,24 @@ func Start(ctx context.Context, cfg Config) (*Redis, error) {
 	return r, nil
 }
 
-func (r *Redis) start(ctx context.Context, cfg Config) error {
-	socket, err := r.prepare(ctx, cfg.Dir)
-	if err != nil {
-		return err
-	}
-	r.URL = socketURL(socket)
+func (r *Redis) start(ctx context.Context, cfg Config) (err error) {
 	if !cfg.StandIn {
 		r.Program, err = findProgram(ctx)
 		if err != nil {
 			return err
 		}
 	}
+	if cfg.Scratch != "" {
+		if err := (files{cfg}).copyTo(ctx, cfg.Scratch, r.Program != ""); err != nil {
+			return err
+		}
+		cfg.Dir = cfg.Scratch
+	}
+	socket, err := r.prepare(ctx, cfg.Dir)
+	if err != nil {
+		return err
+	}
+	r.URL = socketURL(socket)
 	if r.Program == "" {
 		if err := (files{cfg}).retire(ctx); err != nil {
 			return err

@@ -34,6 +34,8 @@ type Subject struct {
 	// Bucket is the bucket that has the URL or path BucketName.
 	Bucket     *history.Archive
 	BucketName string
+	// BucketReadOnly skips the test write, because the bucket may be part of a backup.
+	BucketReadOnly bool
 }
 
 // Checkup runs all checks. It is an [operation.Request].

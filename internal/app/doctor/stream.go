@@ -150,6 +150,9 @@ func (s Subject) checkBucket(ctx context.Context) []Diagnosis {
 	if s.Bucket == nil {
 		return nil
 	}
+	if s.BucketReadOnly {
+		return []Diagnosis{{Check: "bucket", State: OK, Detail: s.BucketName + " is only read; write access is tested while a server runs on the directory"}}
+	}
 	if err := s.Bucket.Check(ctx); err != nil {
 		if s.Archive != nil {
 			s.Archive = s.Local

@@ -18,6 +18,7 @@ import (
 	"github.com/evtlog/evtlog/archive/volume"
 	"github.com/evtlog/evtlog/httplog"
 	"github.com/evtlog/evtlog/internal/datadir"
+	"github.com/evtlog/evtlog/internal/objectstore"
 	"github.com/evtlog/evtlog/internal/privateredis"
 	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/notice"
@@ -272,6 +273,9 @@ func (a Archive) history() history.Config {
 // check returns the errors of open that show without a connection. It does not open a file,
 // which a running server may have locked.
 func (a Archive) check() error {
+	if a.Bucket != "" && !objectstore.IsURL(a.Bucket) {
+		a.Bucket = nearestExisting(a.Bucket) // opening the bucket itself would create its directory
+	}
 	if _, err := a.withBucket(nil); err != nil {
 		return err
 	}
@@ -286,6 +290,15 @@ func (a Archive) check() error {
 		return err
 	}
 	return nodes.Close()
+}
+
+// nearestExisting returns path if it exists, and otherwise its closest ancestor that does.
+func nearestExisting(path string) string {
+	_, err := os.Stat(path)
+	if parent := filepath.Dir(path); errors.Is(err, os.ErrNotExist) && parent != path {
+		return nearestExisting(parent)
+	}
+	return path
 }
 
 // SetLogin makes new connections to Redis use the login of r. If r is wrong, or names other
