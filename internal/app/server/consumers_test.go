@@ -8,12 +8,15 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"path/filepath"
+	"strconv"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/internal/app/strictyaml"
+	"github.com/evtlog/evtlog/internal/datadir"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/internal/timearg"
@@ -129,5 +132,45 @@ func TestHealthPortShowsNoKeyAndNoError(t *testing.T) {
 		if text := reply.Body.String(); !strings.Contains(text, want) || strings.Contains(text, "hidden") || strings.Contains(text, blocked.Err.Error()) {
 			t.Errorf("%s must have %q, and no key or error:\n%s", path, want, text)
 		}
+	}
+}
+
+func TestGroupsExistBeforeTheFirstAppendIsAcknowledged(t *testing.T) {
+	t.Parallel()
+	const groups = 8
+	var pushes atomic.Int64
+	worker := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { pushes.Add(1) }))
+	defer worker.Close()
+	address := redistest.FreeAddr(t)
+	cfg := Config{
+		Data: datadir.Dir(t.TempDir()), Redis: Redis{URL: datadir.StandIn}, Streams: []Stream{{Name: "q/s"}},
+		HTTP: HTTP{Listen: address}, Health: Health{Listen: "off"},
+	}
+	for i := range groups {
+		cfg.Consumers = append(cfg.Consumers, Consumer{Stream: "q/s", Group: strconv.Itoa(i), Push: worker.URL, FromNew: true})
+	}
+	started := make(chan *Server, 1)
+	go func() {
+		s, err := Start(t.Context(), cfg.withDefaults(), slog.New(slog.DiscardHandler))
+		if err != nil {
+			t.Error(err)
+		}
+		started <- s
+	}()
+	wait.For(t, "an acknowledged append", func() bool {
+		res, err := worker.Client().Post("http://"+address+"/q/s", "application/json", strings.NewReader("1"))
+		if err != nil {
+			return false
+		}
+		defer res.Body.Close()
+		return res.StatusCode == http.StatusNoContent
+	})
+	s := wait.Receive(t, "the start", started)
+	defer stop(t, s)
+	if err := s.rt.Drain(wait.Context(t)); err != nil {
+		t.Fatal(err)
+	}
+	if got := pushes.Load(); got != groups {
+		t.Errorf("%d of %d groups received the record", got, groups)
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"net"
 	"os"
 	"path/filepath"
 	"sync/atomic"
@@ -98,15 +99,18 @@ func (s *Server) start(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	s.public, err = s.listen(s.cfg.HTTP.Listen, s.protect(routes), s.secrets.tls())
+	// The port is bound before the consumers start, so that a worker that calls this server waits instead of
+	// being refused. Requests are served only afterwards, so that a group with from_new misses no append.
+	port, err := net.Listen("tcp", s.cfg.HTTP.Listen)
 	if err != nil {
 		return fmt.Errorf("serve: http.listen: %w; choose another address with --listen", err)
 	}
-	for _, stream := range streams { // last, because a worker may call this server
+	for _, stream := range streams {
 		if err := s.catalog.startConsumers(ctx, stream); err != nil {
-			return err
+			return errors.Join(err, port.Close())
 		}
 	}
+	s.public = s.serve(port, s.protect(routes), s.secrets.tls())
 	s.serveSocket(routes)
 	if s.cfg.HTTP.cleartextTokens() {
 		s.log.Warn(cleartextWarning)
