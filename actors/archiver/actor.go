@@ -194,14 +194,21 @@ func (a *Archiver) Flush(ctx context.Context) error {
 
 // flush archives the records that only Redis has, when the actor stops. It trims nothing.
 func (a *Archiver) flush(ctx context.Context, deadline time.Time) error {
-	err := a.waitUntilArchived(ctx, min(a.cfg.Every*3/2, time.Until(deadline)/2))
-	if err == nil {
-		return nil
+	if err := a.waitUntilArchived(ctx, min(a.cfg.Every*3/2, time.Until(deadline)/2)); err != nil {
+		return fmt.Errorf("the newest records of %s may be only in redis; the next start archives them: %w", a.cfg.Stream, stopCause(ctx, err))
 	}
+	if err := a.checkHeadAtStop(ctx); err != nil {
+		return fmt.Errorf("%s is archived, but its newest records may be redelivered if redis loses its data: %w", a.cfg.Stream, stopCause(ctx, err))
+	}
+	return nil
+}
+
+// stopCause returns a timeout in place of err if the time to stop is over, because a stop does not report cancellations.
+func stopCause(ctx context.Context, err error) error {
 	if ctx.Err() != nil {
-		err = context.DeadlineExceeded // the time to stop is over
+		return context.DeadlineExceeded
 	}
-	return fmt.Errorf("the newest records of %s may be only in redis; the next start archives them: %w", a.cfg.Stream, err)
+	return err
 }
 
 // waitUntilArchived gives the holder of the lease some time, and then archives the

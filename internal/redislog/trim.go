@@ -560,6 +560,17 @@ func (h StreamHead) RemovedSinceEmpty() bool {
 	return h.Checkpoint.NextEntry > 0 && h.Removed >= h.Checkpoint.NextEntry
 }
 
+// RemovedBeforeCheckpoint reports whether entries have left a stream that has no checkpoint yet. That is
+// also true after a wipe, because [Log.Compare] adds and removes an entry to raise the stream's last id.
+func (h StreamHead) RemovedBeforeCheckpoint() bool {
+	return h.Checkpoint.Oldest == "" && h.Checkpoint.NextEntry == 0 && h.Removed > 0
+}
+
+// MayHaveForeignTrim reports whether the stream has lost entries that its checkpoint does not account for.
+func (h StreamHead) MayHaveForeignTrim() bool {
+	return h.RemovedBeforeCheckpoint() || h.OldestRemoved() || h.RemovedSinceEmpty()
+}
+
 // Head reads the old end of the stream. The marks are read after the oldest record, so they cover
 // each trim by evtlog that Oldest shows.
 func (l *Log) Head(ctx context.Context) (h StreamHead, err error) {

@@ -301,14 +301,12 @@ func (k *Keeper) storeIfChanged(ctx context.Context, now redislog.GroupPositions
 // head was read after now.
 func holdBeforeForeignTrim(now redislog.GroupPositions, head redislog.StreamHead, prev snapshot) {
 	head.Checkpoint = now.Checkpoint // a newer one may have ended the trim that now has passed
-	// The first checkpoint, also after a wipe, follows the first fold. Until then any removal can be such a trim.
-	unchecked := head.Checkpoint.Oldest == "" && head.Checkpoint.NextEntry == 0 && head.Removed > 0
-	if !unchecked && !head.OldestRemoved() && !head.RemovedSinceEmpty() {
+	if !head.MayHaveForeignTrim() {
 		return
 	}
 	for group, at := range now.Groups {
 		certain := slices.MaxFunc([]evtid.ID{now.InLateStream[group], now.Checkpoint.Groups[group], prev.Groups[group].Read}, evtid.ID.Compare)
-		if unchecked && !certain.Less(now.Published) { // it can have missed no archived record
+		if head.RemovedBeforeCheckpoint() && !certain.Less(now.Published) { // it can have missed no archived record
 			continue
 		}
 		if head.Oldest.IsZero() || certain.Less(head.Oldest.Prev()) {
