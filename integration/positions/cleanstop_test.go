@@ -3,12 +3,17 @@ package positions_test
 import (
 	"context"
 	"iter"
+	"slices"
+	"strconv"
+	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/app/backup"
 	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/runtime"
 )
@@ -48,4 +53,96 @@ func TestAStopBeforeTheFirstCheckpointStoresTheWholePosition(t *testing.T) {
 
 	w.wipe()
 	w.start().expect(plain)
+}
+
+// addForKey appends n records with one key and a payload of size bytes.
+func (p *process) addForKey(key string, n, size int) (ids []evtid.ID) {
+	record := []evtlog.Field{evtlog.F(evtlog.KeyField, key), evtlog.F("payload", strings.Repeat("x", size))}
+	receipts, err := p.stream.AppendBatch(p.ctx, slices.Repeat([][]evtlog.Field{record}, n)...)
+	must(p.t, err)
+	for _, r := range receipts {
+		ids = append(ids, r.ID)
+	}
+	return ids
+}
+
+// finishOnly starts a member that leaves the records of unfinished pending, and waits until it has handled those of done.
+func finishOnly(p *process, g *runtime.Group, cfg runtime.ConsumerConfig, unfinished, done []evtid.ID) {
+	h := &handler{errs: map[evtid.ID]error{}}
+	for _, id := range unfinished {
+		h.errs[id] = evtlog.RetryAfter(time.Hour, errFails)
+	}
+	cfg.MaxWaiting = len(unfinished) + 1
+	_, err := g.Consume(p.ctx, h.handle, withTimers(cfg))
+	must(p.t, err)
+	wait.For(p.t, "the records behind the unfinished ones", func() bool { return h.has(done) })
+}
+
+// wantOnlyPending checks that a group has n pending records, and none that it has yet to read.
+func wantOnlyPending(p *process, g *runtime.Group, n int) {
+	p.t.Helper()
+	lag, err := g.Lag(p.ctx)
+	must(p.t, err)
+	if lag.Pending != int64(n) || lag.Records != int64(n) {
+		p.t.Fatalf("group %s has %d records to handle, of which %d are pending; want %d, all pending", g.Name(), lag.Records, lag.Pending, n)
+	}
+}
+
+func TestACleanStopKeepsThousandsOfUnfinishedRecords(t *testing.T) {
+	t.Parallel()
+	for kind, cfg := range map[string]runtime.ConsumerConfig{
+		"ordered": {Ordered: true, Workers: 8}, "retrying": plain, "delayed": {Delay: time.Millisecond}, "lagging": plain,
+	} {
+		t.Run(kind, func(t *testing.T) {
+			w := newWorld(t)
+			p := w.start()
+			unfinished, done := p.addForKey("slow", 2100, 1), p.addForKey("fast", 30, 1)
+			if kind == "lagging" { // the group reads all records through its catch-up stream
+				p.stop()
+				w.wipe()
+				p = w.start()
+			}
+			finishOnly(p, p.group(), cfg, unfinished, done)
+			p.stop()
+			w.wipe()
+			p = w.start()
+			wantOnlyPending(p, p.group(), len(unfinished))
+			p.expect(cfg, unfinished...)
+		})
+	}
+}
+
+// continueFromBackup replaces the archive with a copy, and wipes Redis.
+func (w *world) continueFromBackup() {
+	file := openFile(w.t)
+	plan, err := backup.Plan(w.ctx, backup.Store{Archive: file}, backup.Store{Archive: w.store}, name)
+	must(w.t, err)
+	_, _, err = plan.Run(w.ctx)
+	must(w.t, err)
+	w.store = file
+	w.wipe()
+}
+
+func TestACleanStopAndABackupKeepLargePositions(t *testing.T) {
+	t.Parallel()
+	for kind, c := range map[string]struct{ groups, records, size int }{
+		"the lists exceed one archived record":  {groups: 4, records: 1600, size: 1},
+		"the records exceed one restore script": {groups: 10, records: 4, size: 1_000_000},
+	} {
+		t.Run(kind, func(t *testing.T) {
+			w := newWorld(t)
+			p := w.start()
+			unfinished, done := p.addForKey("slow", c.records, c.size), p.addForKey("fast", 3, 1)
+			for i := range c.groups {
+				finishOnly(p, p.stream.Group(strconv.Itoa(i)), runtime.ConsumerConfig{Name: strings.Repeat("m", 128)}, unfinished, done)
+			}
+			p.stop()
+			w.continueFromBackup()
+			p = w.start()
+			p.sweep()
+			for i := range c.groups {
+				wantOnlyPending(p, p.stream.Group(strconv.Itoa(i)), len(unfinished))
+			}
+		})
+	}
 }

@@ -202,22 +202,6 @@ func TestTheRecordsBehindAFailedOneKeepTheirOrder(t *testing.T) {
 	}
 }
 
-// A position lists 2,000 pending records. The others come again as new ones.
-func TestMorePendingRecordsThanAPositionLists(t *testing.T) {
-	w := newWorld(t)
-	p := w.start()
-	ids := p.add(2100)
-	h := &handler{errs: map[evtid.ID]error{}}
-	for _, id := range ids[10:] {
-		h.errs[id] = errFails
-	}
-	p.consume(h, runtime.ConsumerConfig{MaxWaiting: 5000})
-	wait.For(t, "all deliveries", func() bool { return h.has(ids) }) // the random pause lets a few come again at once
-	p.stop()
-	w.wipe()
-	w.start().expect(plain, ids[10:]...)
-}
-
 func TestANewGroupKeepsItsStart(t *testing.T) {
 	w := newWorld(t)
 	p, fromNew := w.start(), runtime.ConsumerConfig{Start: evtlog.FromNew}

@@ -75,15 +75,15 @@ type GroupPositions struct {
 	Checkpoint Checkpoint
 	// InLateStream has, for each group, the part of Read that did not come from the live stream.
 	InLateStream map[string]evtid.ID
+
+	// goals contains each group's position at its first page. The listing ends once it has passed
+	// that position, because it might never catch up with a group that keeps reading.
+	goals map[string]evtid.ID
 }
 
-const (
-	// maxListed limits the unfinished records of one position. It ends before the others.
-	maxListed = 2000
-	// rowsPerCall is the number of listed records after which read_positions.lua stops. Lua needs
-	// about 3 µs for each, and Redis serves no other client meanwhile.
-	rowsPerCall = 300
-)
+// rowsPerCall is the number of listed records after which read_positions.lua stops. Lua needs
+// about 3 µs for each, and Redis serves no other client meanwhile.
+const rowsPerCall = 300
 
 // Positions reads the positions of the groups. stored names the groups that the archive has.
 //
@@ -126,8 +126,8 @@ type positionPart struct {
 	group        string
 	late         bool
 	inLateStream evtid.ID
-	// cut is true if Read was lowered to the end of a list that may have more rows.
-	cut bool
+	// uncut is Read before it was lowered to the end of a list that may have more rows.
+	uncut evtid.ID
 }
 
 // add adds the groups of a page, and returns those that need another one.
@@ -137,12 +137,15 @@ func (p *GroupPositions) add(page positionsPage) (incomplete []string) {
 		earlier, continued := p.Groups[part.group]
 		if !continued {
 			p.InLateStream[part.group] = part.inLateStream
+			p.goals[part.group] = part.uncut
 		}
 		p.Late = p.Late || part.late && part.DelayMS == 0
-		at := part.With(earlier.Unfinished...)
-		if len(at.Unfinished) >= maxListed {
-			at = at.Before(at.Unfinished[maxListed-1].ID)
-		} else if part.cut {
+		at := part.With()
+		at.Unfinished = append(earlier.Unfinished, at.Unfinished...) // the page's lists begin above earlier.Read
+		if at.Read.Less(earlier.Read) {                              // the group was moved back between the pages
+			at = at.With()
+		}
+		if at.Read.Less(evtid.Earlier(part.uncut, p.goals[part.group])) {
 			incomplete = append(incomplete, part.group)
 		}
 		p.Groups[part.group] = at
@@ -180,6 +183,7 @@ func positionsPageOf(reply any, _ error) (page positionsPage, err error) {
 	page.Checkpoint = checkpointOf(checkpoint)
 	page.Groups = map[string]Position{}
 	page.InLateStream = map[string]evtid.ID{}
+	page.goals = map[string]evtid.ID{}
 	for _, group := range groups {
 		part, err := positionPartOf(group, page.Published)
 		if err != nil {
@@ -212,6 +216,7 @@ func positionPartOf(reply any, published evtid.ID) (part positionPart, err error
 		// Above the watermark, the group may have read past records that Redis has lost.
 		part.Read = evtid.Later(part.Read, evtid.Earlier(read, published))
 	}
+	part.uncut = part.Read
 	for _, rows := range []any{latePending, livePending} {
 		if err := part.addPending(rows, limit); err != nil {
 			return part, err
@@ -254,12 +259,7 @@ func (p *positionPart) addRetried(items []string, limit int) error {
 	return nil
 }
 
-func (p *positionPart) cutAt(last evtid.ID) {
-	if last.Less(p.Read) {
-		p.Read = last
-		p.cut = true
-	}
-}
+func (p *positionPart) cutAt(last evtid.ID) { p.Read = evtid.Earlier(p.Read, last) }
 
 // stampOf decodes the first two words of a reply.
 func stampOf(reply any, _ error) (s Stamp, err error) {
@@ -319,6 +319,9 @@ type Restore struct {
 	// Delete names the groups to remove.
 	Delete []string
 	Groups map[string]Position
+	// Postponed contains the groups that are left to a later restore. They get their pause and their
+	// delay, and are listed in [GroupPositions.Lost] until then.
+	Postponed map[string]Position
 	// Records has the fields of each unfinished record of Groups.
 	Records map[evtid.ID][]evtlog.Field
 }
@@ -340,6 +343,9 @@ func (l *Log) RestorePositions(ctx context.Context, r Restore) (ok bool, err err
 		l.stream.Late(""), l.stream.Began(""), redrive[0], redrive[1], redriveSuffix, len(r.Delete))
 	for _, group := range r.Delete {
 		cmd = append(cmd, group)
+	}
+	for group, at := range r.Postponed {
+		cmd = append(cmd, group, "", at.Paused, at.DelayMS, 0)
 	}
 	for group, at := range r.Groups {
 		cmd = append(cmd, group, positionOf(at.Read), at.Paused, at.DelayMS, len(at.Unfinished))

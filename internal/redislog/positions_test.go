@@ -135,3 +135,16 @@ func TestPositionsSkipNothingIfAGroupChangesBetweenPages(t *testing.T) {
 		}
 	})
 }
+
+func TestPositionsDoNotChaseAGroupThatKeepsReading(t *testing.T) {
+	t.Parallel()
+	srv, l := pendingGroups(t, "g")
+	p := positionsDuring(t, srv, l, func() {
+		fill(t, l, backlog+1, 2*backlog)
+		srv.Do("SET", l.stream.Archived(), at(2*backlog).String())
+		if _, err := readerOf(t, l, "g", "m").ReadNew(backlog, 0); err != nil {
+			t.Error(err)
+		}
+	})
+	wantUnfinished(t, p.Groups["g"], 1, 3*rowsPerCall) // the third page passes the backlog
+}

@@ -13,6 +13,7 @@ import (
 	"github.com/evtlog/evtlog/internal/bucket"
 	"github.com/evtlog/evtlog/internal/floor"
 	"github.com/evtlog/evtlog/internal/objectstore"
+	"github.com/evtlog/evtlog/internal/positionlog"
 )
 
 const (
@@ -297,28 +298,32 @@ func (a *appender) add(ctx context.Context, batch []evtlog.Record) error {
 	return nil
 }
 
-// positionsCopy is the plan for the positions of a stream's groups. Only their newest record counts.
+// positionsCopy is the plan for the positions of a stream's groups. Only their newest snapshot counts.
 type positionsCopy struct {
 	dst    archive.Archive
 	stream evtlog.StreamName
-	// record is the zero Record if the source has no positions, or the target has newer ones.
-	record evtlog.Record
+	// records is the part of the snapshot that the target lacks. It is empty if the target has a newer one.
+	records []evtlog.Record
 	// prev is the watermark of the target.
 	prev evtid.ID
 }
 
 func planPositions(ctx context.Context, dst, src Store, stream evtlog.StreamName) (positionsCopy, error) {
 	c := positionsCopy{dst: dst.Archive, stream: stream.Positions()}
-	record, err := src.newestPositions(ctx, c.stream)
-	if err != nil || record.ID.IsZero() {
+	records, err := src.newestPositions(ctx, c.stream)
+	if err != nil {
 		return c, err
 	}
+	if len(records) == 0 {
+		return c, nil
+	}
+	last := records[len(records)-1].ID
 	c.prev, err = dst.Archive.Watermark(ctx, c.stream)
 	if err != nil {
 		return c, err
 	}
-	if c.prev.Less(record.ID) {
-		c.record = record
+	if c.prev.Less(last) {
+		c.records = slices.DeleteFunc(records, func(r evtlog.Record) bool { return !c.prev.Less(r.ID) })
 		return c, nil
 	}
 	// Newer positions belong to the stream only if the target already has its records.
@@ -327,32 +332,35 @@ func planPositions(ctx context.Context, dst, src Store, stream evtlog.StreamName
 		return c, err
 	}
 	source, err := src.bounds(ctx, stream)
-	if err == nil && c.prev != record.ID && w.IsZero() && !source.isEmpty() {
+	if err == nil && c.prev != last && w.IsZero() && !source.isEmpty() {
 		err = fmt.Errorf("%w: a program has stored its own groups there, which would get all records again", ErrOtherData)
 	}
 	return c, err
 }
 
-// newestPositions returns the newest record of a positions stream, or the zero Record. An archive
-// that is in use drops a record once it has a newer one.
-func (s Store) newestPositions(ctx context.Context, positions evtlog.StreamName) (evtlog.Record, error) {
+// newestPositions returns the records of the newest snapshot in a positions stream, if there is one. An
+// archive that is in use drops a snapshot once it has a newer one.
+func (s Store) newestPositions(ctx context.Context, positions evtlog.StreamName) ([]evtlog.Record, error) {
 	for range maxRaces {
 		b, err := s.bounds(ctx, positions)
-		if err != nil || b.isEmpty() {
-			return evtlog.Record{}, err
+		if err != nil {
+			return nil, err
 		}
-		record, err := Store{Archive: s.Archive}.newest(ctx, positions, b.watermark)
-		if err != nil || !record.ID.IsZero() {
-			return record, err
+		if b.isEmpty() {
+			return nil, nil
+		}
+		records, err := positionlog.Read(ctx, s.Archive, positions, b.watermark)
+		if !errors.Is(err, evtlog.ErrGap) {
+			return records, err
 		}
 	}
-	return evtlog.Record{}, fmt.Errorf("%s has no newest record; repeat the command", positions)
+	return nil, fmt.Errorf("%s has no newest record; repeat the command", positions)
 }
 
 func (c positionsCopy) run(ctx context.Context) error {
-	if c.record.ID.IsZero() {
+	if len(c.records) == 0 {
 		return nil
 	}
-	_, err := c.dst.Append(ctx, c.stream, c.prev, []evtlog.Record{c.record})
+	_, err := c.dst.Append(ctx, c.stream, c.prev, c.records)
 	return err
 }

@@ -9,6 +9,7 @@
 -- suffix of a group with retried letters; the number of groups to delete, and their names.
 -- Then, for each group: name, position, 1 if it is paused, its delay in ms, the number of its unfinished records,
 -- and for each of them: entry id, member, deliveries, the number of its words, and these words.
+-- The position '' postpones a group: it keeps only an empty catch-up stream, which marks it as lost.
 -- Reply: 0 if another process was faster, or Redis has lost writes again
 local live, paused, trimmed, delays = KEYS[1], KEYS[4], KEYS[5], KEYS[9]
 local taken = 0
@@ -51,7 +52,7 @@ mark_lost(live, trimmed, KEYS[6], watermark_entry)
 local newest = last_id(live)
 local top = later(newest, newest_through(trimmed, '+'))
 while taken < #ARGV do
-  local group, position, is_paused, delay = take(), earlier(take(), top), take() == '1', take()
+  local group, position, is_paused, delay = take(), take(), take() == '1', take()
   local late = late_prefix .. group
   redis.call('DEL', late, began_prefix .. group)
   recreate_group(late, group, 0)
@@ -62,8 +63,13 @@ while taken < #ARGV do
     -- The member may be gone, so any other one may take the entry at once.
     redis.call('XCLAIM', late, group, member, 0, entry, 'IDLE', 1000000000000, 'RETRYCOUNT', deliveries, 'FORCE', 'JUSTID')
   end
-  mark_read(late, group, position)
-  recreate_group(live, group, has_above(trimmed, position) and LATE_POSITION or earlier(position, newest))
+  if position == '' then
+    redis.pcall('XGROUP', 'DESTROY', live, group)
+  else
+    position = earlier(position, top)
+    mark_read(late, group, position)
+    recreate_group(live, group, has_above(trimmed, position) and LATE_POSITION or earlier(position, newest))
+  end
   if is_paused then
     redis.call('SADD', paused, group)
   elseif old_copy then

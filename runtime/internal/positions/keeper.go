@@ -14,6 +14,7 @@ import (
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/activity"
+	"github.com/evtlog/evtlog/internal/positionlog"
 	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/internal/supervise"
 	"github.com/evtlog/evtlog/notice"
@@ -224,21 +225,19 @@ func (k *Keeper) read(ctx context.Context, id evtid.ID) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, replyTimeout)
 	defer cancel()
-	name := k.cfg.Stream.Positions()
-	for r, err := range k.cfg.Archive.Read(ctx, name, archive.Range{After: id.Prev(), To: id, AtLeast: id}) {
-		if errors.Is(err, evtlog.ErrGap) {
-			return k.readDropped(ctx, id)
-		}
-		if err != nil {
-			return err
-		}
-		s, err := decodeSnapshot(r)
-		if err == nil {
-			k.newest = s
-		}
+	records, err := positionlog.Read(ctx, k.cfg.Archive, k.cfg.Stream.Positions(), id)
+	if errors.Is(err, evtlog.ErrGap) {
+		return k.readDropped(ctx, id)
+	}
+	if err != nil {
 		return err
 	}
-	return fmt.Errorf("%s ends at %s, but lacks that record; run evtlog archive verify", name, id)
+	s, err := decodeSnapshot(records)
+	if err != nil {
+		return err
+	}
+	k.newest = s
+	return nil
 }
 
 // readDropped finishes a read of the snapshot id, which was dropped. Either a newer one exists by now, or
@@ -265,19 +264,20 @@ func (k *Keeper) storeIfChanged(ctx context.Context, now redislog.GroupPositions
 	if err := k.letters.addTo(ctx, now); err != nil {
 		return false, err
 	}
+	if when != alsoUnchanged && k.isStored(now) {
+		return false, nil
+	}
 	id, err := evtid.Before(time.Now())
 	if err != nil {
 		return false, err
 	}
-	prev := k.newest
-	next := prev.next(evtid.Later(id, now.Stamp.ID.Next()), now.Groups, now.Deleted)
-	record, err := next.encode() // it may shorten now.Groups
+	prev, first := k.newest, evtid.Later(id, now.Stamp.ID.Next())
+	next := prev.next(first, now.Groups, now.Deleted)
+	records, err := next.encode(first)
 	if err != nil {
 		return false, err
 	}
-	if when != alsoUnchanged && k.isStored(now) {
-		return false, nil
-	}
+	next.id = records[len(records)-1].ID
 	if err := k.checkArchive(ctx, now.Published); err != nil {
 		return false, err
 	}
@@ -286,7 +286,7 @@ func (k *Keeper) storeIfChanged(ctx context.Context, now redislog.GroupPositions
 	if err != nil || !swapped {
 		return false, again(err)
 	}
-	if err := k.append(ctx, prev.id, record); err != nil {
+	if err := k.append(ctx, prev.id, records); err != nil {
 		return false, err
 	}
 	k.newest = next
@@ -337,15 +337,15 @@ func (k *Keeper) watermark(ctx context.Context, stream evtlog.StreamName) (evtid
 }
 
 // append appends a snapshot. The first one of a minute drops the older ones.
-func (k *Keeper) append(ctx context.Context, prev evtid.ID, record evtlog.Record) error {
+func (k *Keeper) append(ctx context.Context, prev evtid.ID, records []evtlog.Record) error {
 	ctx, cancel := context.WithTimeout(ctx, replyTimeout)
 	defer cancel()
 	name := k.cfg.Stream.Positions()
-	_, err := k.cfg.Archive.Append(ctx, name, prev, []evtlog.Record{record})
+	_, err := k.cfg.Archive.Append(ctx, name, prev, records)
 	if errors.Is(err, archive.ErrConflict) {
 		return errAgain
 	}
-	if err != nil || prev.IsZero() || sameMinute(prev, record.ID) {
+	if err != nil || prev.IsZero() || sameMinute(prev, records[0].ID) {
 		return err
 	}
 	return k.cfg.Archive.Drop(ctx, name, archive.Floor{Deleted: prev})

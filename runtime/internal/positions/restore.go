@@ -16,8 +16,13 @@ import (
 )
 
 const (
-	// maxRestoredBytes limits the unfinished records of one restore, which are arguments of one script.
-	maxRestoredBytes = 32 << 20
+	// bytesPerRestore is the size of unfinished records at which a restore postpones the remaining groups,
+	// because these records are arguments of one script.
+	bytesPerRestore = 32 << 20
+	// maxRestoredBytes keeps that script well below the 1 GiB that Redis accepts from a client by default.
+	maxRestoredBytes = bytesPerRestore + 512<<20
+	// recordOverhead is roughly the size of the script's arguments for a record without fields.
+	recordOverhead = 256
 	// nearby is the greatest distance between two unfinished records that one read of the archive returns.
 	nearby = time.Second
 	// recordTimeout limits the time for the next record, which may need a whole object of a bucket.
@@ -25,6 +30,7 @@ const (
 )
 
 // restore puts back the groups that Redis has lost. It does nothing if Redis changes meanwhile.
+// Groups that it postpones count as lost afterwards, so the caller must compare Redis with the archive again.
 func (k *Keeper) restore(ctx context.Context, now redislog.GroupPositions) (err error) {
 	if err := k.read(ctx, k.newest.id); err != nil { // the stream may have been deleted since it was read
 		return err
@@ -43,8 +49,14 @@ func (k *Keeper) restore(ctx context.Context, now redislog.GroupPositions) (err 
 	if err != nil {
 		return err
 	}
+	r.Postponed = map[string]redislog.Position{}
 	records := unfinishedRecords{archive: k.cfg.Archive, stream: k.cfg.Stream, watermark: w, fields: map[evtid.ID][]evtlog.Field{}}
 	for _, group := range slices.Sorted(maps.Keys(r.Groups)) {
+		if records.bytes >= bytesPerRestore {
+			r.Postponed[group] = r.Groups[group]
+			delete(r.Groups, group)
+			continue
+		}
 		r.Groups[group], err = records.load(ctx, group, r.Groups[group])
 		if err != nil {
 			return err
@@ -180,7 +192,7 @@ func (u *unfinishedRecords) readRun(ctx context.Context, group string, run []red
 		if !wanted {
 			continue
 		}
-		u.bytes += evtlog.Size(r.Fields)
+		u.bytes += recordOverhead + evtlog.Size(r.Fields)
 		if u.bytes > maxRestoredBytes {
 			return found, r.ID, nil
 		}

@@ -10,20 +10,22 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/paging"
+	"github.com/evtlog/evtlog/internal/positionlog"
 	"github.com/evtlog/evtlog/internal/redislog"
 )
 
 const (
-	// snapshotField is the only field of a stored snapshot.
+	// snapshotField is the field that contains the JSON of a snapshot.
 	snapshotField = "data"
-	// maxSnapshotBytes keeps a snapshot within the size of a record.
-	maxSnapshotBytes = evtlog.MaxRecordBytes - len(snapshotField)
+	// maxSnapshotBytes is the room for that JSON in one record.
+	maxSnapshotBytes = evtlog.MaxRecordBytes - len(snapshotField) - len(positionlog.FirstField) - evtid.Len
 	// maxDeleted is how many deleted groups a snapshot remembers.
 	maxDeleted = 100
 )
 
-// snapshot is one record of the positions stream. The zero value is that of an archive without any.
+// snapshot contains the positions of all groups. The zero value is that of an archive without any.
 type snapshot struct {
+	// id is that of the snapshot's last record in the positions stream.
 	id     evtid.ID
 	Groups map[string]redislog.Position `json:"groups,omitempty"`
 	// Deleted has, for the groups that were deleted last, the first snapshot without them. An old
@@ -31,9 +33,9 @@ type snapshot struct {
 	Deleted map[string]evtid.ID `json:"deleted,omitempty"`
 }
 
-// next returns the snapshot that follows s.
+// next returns the snapshot that follows s, and whose first record will have the given id.
 func (s snapshot) next(id evtid.ID, groups map[string]redislog.Position, deleted []string) snapshot {
-	next := snapshot{id: id, Groups: groups, Deleted: map[string]evtid.ID{}}
+	next := snapshot{Groups: groups, Deleted: map[string]evtid.ID{}}
 	maps.Copy(next.Deleted, s.Deleted)
 	for _, group := range deleted {
 		next.Deleted[group] = id
@@ -66,42 +68,86 @@ func (s snapshot) deletedSince(stamp evtid.ID) (groups []string) {
 	return groups
 }
 
-// encode returns the record of the snapshot. If that would be too large, it moves the groups with the
-// most unfinished records back, in s.Groups.
-func (s snapshot) encode() (evtlog.Record, error) {
-	for {
-		text, err := json.Marshal(s)
+// encode returns the records of the snapshot, with consecutive ids from first.
+//
+// An append of several records can fail halfway. Therefore each record contains all groups, at positions
+// that end before the unfinished records that are still to be listed. Any prefix of the result is then
+// a valid snapshot, which causes redeliveries but skips nothing.
+func (s snapshot) encode(first evtid.ID) (records []evtlog.Record, err error) {
+	room, err := s.roomForLists()
+	if err != nil {
+		return nil, err
+	}
+	for id := first; ; id = id.Next() {
+		part, rest := s.split(room)
+		text, err := json.Marshal(part)
 		if err != nil {
-			return evtlog.Record{}, err
+			return nil, err
 		}
-		if len(text) <= maxSnapshotBytes {
-			return evtlog.Record{ID: s.id, Fields: []evtlog.Field{evtlog.F(snapshotField, string(text))}}, nil
+		if len(text) > maxSnapshotBytes || part.unfinished() == 0 && rest.unfinished() > 0 {
+			return nil, fmt.Errorf("the positions of %d groups exceed the %d bytes of a record; delete unused groups", len(s.Groups), maxSnapshotBytes)
 		}
-		if !halveLongestLists(s.Groups) {
-			return evtlog.Record{}, fmt.Errorf("the positions of %d groups have %d bytes, and a record has room for %d; delete unused groups", len(s.Groups), len(text), maxSnapshotBytes)
+		fields := []evtlog.Field{evtlog.F(snapshotField, string(text))}
+		if id != first {
+			fields = append(fields, evtlog.F(positionlog.FirstField, first.String()))
 		}
+		records = append(records, evtlog.Record{ID: id, Fields: fields})
+		if rest.unfinished() == 0 {
+			return records, nil
+		}
+		s = rest
 	}
 }
 
-// halveLongestLists reports whether any group had unfinished records.
-func halveLongestLists(groups map[string]redislog.Position) bool {
-	longest := 0
-	for _, at := range groups {
-		longest = max(longest, len(at.Unfinished))
-	}
-	for group, at := range groups {
-		if len(at.Unfinished) > longest/2 {
-			groups[group] = at.Before(at.Unfinished[longest/2].ID)
-		}
-	}
-	return longest > 0
+// roomForLists returns how many bytes of one record remain for the lists of unfinished records.
+func (s snapshot) roomForLists() (int, error) {
+	withoutLists, _ := s.split(0)
+	text, err := json.Marshal(withoutLists)
+	return maxSnapshotBytes - len(text) - len(s.Groups)*len(`,"unfinished":[]`), err
 }
 
-func decodeSnapshot(r evtlog.Record) (snapshot, error) {
-	s := snapshot{id: r.ID}
-	text, _ := r.Get(snapshotField)
-	if err := json.Unmarshal([]byte(text), &s); err != nil {
-		return s, fmt.Errorf("record %s is no snapshot of positions: %w", r.ID, err)
+// split returns a part whose lists of unfinished records fit into room bytes, and the snapshot without those records.
+func (s snapshot) split(room int) (part, rest snapshot) {
+	part = snapshot{Groups: maps.Clone(s.Groups), Deleted: s.Deleted}
+	rest = snapshot{Groups: maps.Clone(s.Groups), Deleted: s.Deleted}
+	for group, at := range s.Groups {
+		listed := 0
+		for _, u := range at.Unfinished {
+			text, _ := json.Marshal(u) // encode reports the error
+			room -= len(text) + len(",")
+			if room < 0 {
+				part.Groups[group] = at.Before(u.ID)
+				break
+			}
+			listed++
+		}
+		at.Unfinished = at.Unfinished[listed:]
+		rest.Groups[group] = at
+	}
+	return part, rest
+}
+
+// unfinished counts the unfinished records of all groups.
+func (s snapshot) unfinished() (n int) {
+	for _, at := range s.Groups {
+		n += len(at.Unfinished)
+	}
+	return n
+}
+
+// decodeSnapshot is the inverse of encode.
+func decodeSnapshot(records []evtlog.Record) (s snapshot, err error) {
+	for _, r := range records {
+		part := snapshot{id: r.ID}
+		text, _ := r.Get(snapshotField)
+		if err := json.Unmarshal([]byte(text), &part); err != nil {
+			return snapshot{}, fmt.Errorf("record %s is not a snapshot of positions: %w", r.ID, err)
+		}
+		for group, at := range part.Groups {
+			at.Unfinished = append(s.Groups[group].Unfinished, at.Unfinished...)
+			part.Groups[group] = at
+		}
+		s = part
 	}
 	return s, nil
 }

@@ -33,21 +33,32 @@ func TestALargeSnapshotForgetsNoUnfinishedRecord(t *testing.T) {
 		unfinished = append(unfinished, redislog.Unfinished{ID: id, Attempts: 1, Member: strings.Repeat("m", 128)})
 	}
 	small := redislog.Position{Read: id[1999], Unfinished: unfinished[:1]}
-	s := snapshot{id: id[0], Groups: map[string]redislog.Position{"small": small}}
-	for i := range 5 {
+	s := snapshot{Groups: map[string]redislog.Position{"small": small}}
+	for i := range 7 {
 		s.Groups[strconv.Itoa(i)] = redislog.Position{Read: id[1999], Unfinished: unfinished}
 	}
-	record, err := s.encode()
-	if err != nil || evtlog.CheckSize(record.Fields) != nil {
-		t.Fatalf("the record has %d bytes: %v", evtlog.Size(record.Fields), err)
+	records, err := s.encode(id[0])
+	if err != nil {
+		t.Fatal(err)
 	}
-	decoded, err := decodeSnapshot(record)
-	if err != nil || !decoded.has(s.Groups) || decoded.Groups["small"].Read != small.Read {
-		t.Fatalf("the small group is %+v: %v", decoded.Groups["small"], err)
+	var decoded snapshot
+	for i, record := range records { // an interrupted append leaves any prefix
+		if err := evtlog.CheckSize(record.Fields); err != nil {
+			t.Fatal(err)
+		}
+		decoded, err = decodeSnapshot(records[:i+1])
+		if err != nil {
+			t.Fatal(err)
+		}
+		for group, whole := range s.Groups {
+			at, found := decoded.Groups[group]
+			if !found || !slices.Equal(at.Unfinished, whole.Before(at.Read.Next()).Unfinished) {
+				t.Errorf("after %d records, group %s has read up to %s and lists %d records", i+1, group, at.Read, len(at.Unfinished))
+			}
+		}
 	}
-	at := decoded.Groups["0"]
-	if n := len(at.Unfinished); n == 0 || at.Read != id[n-1] || !slices.Equal(at.Unfinished, unfinished[:n]) {
-		t.Errorf("the group has read up to %s, and lists %d records", at.Read, n)
+	if len(records) != 3 || !decoded.has(s.Groups) {
+		t.Errorf("%d records list %d unfinished records, want 3 and %d", len(records), decoded.unfinished(), s.unfinished())
 	}
 }
 

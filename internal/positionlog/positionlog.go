@@ -1,0 +1,49 @@
+// Package positionlog finds the archived records that make up one snapshot of group positions.
+//
+// A snapshot is usually one record of the stream [evtlog.StreamName.Positions]. A larger snapshot
+// continues in further records, which name its first one. docs/formats/wire.md describes their content.
+package positionlog
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/archive"
+	"github.com/evtlog/evtlog/evtid"
+)
+
+// FirstField is the field in which a continuation record stores the id of its snapshot's first record.
+const FirstField = "first"
+
+// Read returns the records of the snapshot that ends with the record last, oldest first. The error wraps
+// [evtlog.ErrGap] if the archive has dropped the snapshot, because a newer one exists or the stream was deleted.
+func Read(ctx context.Context, a archive.Archive, positions evtlog.StreamName, last evtid.ID) ([]evtlog.Record, error) {
+	records, err := readRange(ctx, a, positions, last, last)
+	if err != nil {
+		return nil, err
+	}
+	text, continued := records[0].Get(FirstField)
+	if !continued {
+		return records, nil
+	}
+	first, err := evtid.Parse(text)
+	if err != nil {
+		return nil, fmt.Errorf("record %s of %s: %w", last, positions, err)
+	}
+	return readRange(ctx, a, positions, first, last)
+}
+
+// readRange returns the records from first through last, or an error if first is missing.
+func readRange(ctx context.Context, a archive.Archive, positions evtlog.StreamName, first, last evtid.ID) (records []evtlog.Record, err error) {
+	for r, err := range a.Read(ctx, positions, archive.Range{After: first.Prev(), To: last, AtLeast: last}) {
+		if err != nil {
+			return nil, err
+		}
+		records = append(records, r)
+	}
+	if len(records) == 0 || records[0].ID != first {
+		return nil, fmt.Errorf("%s lacks the record %s; run evtlog archive verify", positions, first)
+	}
+	return records, nil
+}
