@@ -146,3 +146,14 @@ func TestACleanStopAndABackupKeepLargePositions(t *testing.T) {
 		})
 	}
 }
+
+func TestABackupKeepsTheGroupsOfTheDeadLetterStream(t *testing.T) {
+	w := newWorld(t)
+	p, ids := finished(w, 2)
+	failing(p, ids, evtlog.Dead("bad"))
+	finishOnly(p, p.stream.Dead().Group("alerts"), plain, nil, []evtid.ID{letters(p)[0].ID})
+	p.stop()
+	w.continueFromBackup()
+	p = w.start()
+	wantOnlyPending(p, p.stream.Dead().Group("alerts"), 0)
+}

@@ -25,8 +25,8 @@ const (
 
 // Copy is the plan for the copy of one stream, with its dead letters and the positions of its groups.
 type Copy struct {
-	records, letters *streamCopy
-	positions        positionsCopy
+	records, letters           *streamCopy
+	positions, letterPositions positionsCopy
 }
 
 // Plan compares a stream in two stores, and writes nothing. stream is not a dead stream. The source
@@ -38,6 +38,10 @@ func Plan(ctx context.Context, dst, src Store, stream evtlog.StreamName) (*Copy,
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", stream, err)
 	}
+	letterPositions, err := planPositions(ctx, dst, src, stream.Dead())
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", stream.Dead(), err)
+	}
 	records, err := planStream(ctx, dst, src, stream)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", stream, err)
@@ -46,7 +50,7 @@ func Plan(ctx context.Context, dst, src Store, stream evtlog.StreamName) (*Copy,
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", stream.Dead(), err)
 	}
-	return &Copy{records: records, letters: letters, positions: positions}, nil
+	return &Copy{records: records, letters: letters, positions: positions, letterPositions: letterPositions}, nil
 }
 
 // LeavesOutRemoved reports whether the newest record or dead letter of the source is not copied, because
@@ -71,6 +75,9 @@ func (c *Copy) Run(ctx context.Context) (records, letters int, err error) {
 	// Last, so that no group of an interrupted copy is ahead of the records.
 	if err := c.positions.run(ctx); err != nil {
 		return 0, 0, fmt.Errorf("%s: the positions of groups: %w", c.records.stream, err)
+	}
+	if err := c.letterPositions.run(ctx); err != nil {
+		return 0, 0, fmt.Errorf("%s: the positions of groups: %w", c.letters.stream, err)
 	}
 	return records, letters, nil
 }
