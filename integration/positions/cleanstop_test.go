@@ -2,7 +2,9 @@ package positions_test
 
 import (
 	"context"
+	"errors"
 	"iter"
+	"log/slog"
 	"slices"
 	"strconv"
 	"strings"
@@ -156,4 +158,28 @@ func TestABackupKeepsTheGroupsOfTheDeadLetterStream(t *testing.T) {
 	w.continueFromBackup()
 	p = w.start()
 	wantOnlyPending(p, p.stream.Dead().Group("alerts"), 0)
+}
+
+// volatileHost is the host of a Redis that ends with the process.
+type volatileHost struct{ runtime.Host }
+
+func (volatileHost) Configure(cfg runtime.StreamConfig) runtime.StreamConfig { return cfg }
+func (volatileHost) StoresNothing() bool                                     { return true }
+func (volatileHost) Close() error                                            { return nil }
+
+func TestAStopFailsIfItLosesThePositions(t *testing.T) {
+	w := newWorld(t)
+	rt, err := runtime.Start(w.ctx, runtime.Config{
+		Redis: runtime.Redis{URL: w.url}, Host: volatileHost{}, Logger: slog.New(slog.DiscardHandler),
+		Archive: &faultyArchive{Archive: w.store, rejects: name.Positions()},
+	})
+	must(t, err)
+	t.Cleanup(func() { _ = rt.Stop(context.Background()) })
+	stream, err := rt.Open(w.ctx, runtime.StreamConfig{Name: name})
+	must(t, err)
+	p := &process{world: w, rt: rt, stream: stream}
+	finishOnly(p, p.group(), plain, nil, p.add(1))
+	if err := rt.Stop(w.ctx); !errors.Is(err, errAway) {
+		t.Errorf("Stop returned %v, want the error of the archive", err)
+	}
 }

@@ -2,6 +2,7 @@ package positions
 
 import (
 	"context"
+	"fmt"
 	"time"
 
 	"github.com/asynkron/protoactor-go/actor"
@@ -67,11 +68,21 @@ func (k *Keeper) isUnusedDeadStream(ctx context.Context) bool {
 	return true
 }
 
-// storeAtStop does not fail the stop, because older positions cost only repeats after a loss of Redis.
+// storeAtStop fails the stop only if Redis ends with the process. Any other Redis keeps the positions.
 func (k *Keeper) storeAtStop(self *supervise.Self) {
-	if err := k.Store(self.WorkContext()); err != nil {
-		k.cfg.Observer.Emit(notice.PositionsNotStored{Stream: k.cfg.Stream, Err: err})
+	ctx := self.WorkContext()
+	err := k.Store(ctx)
+	if err == nil {
+		return
 	}
+	k.cfg.Observer.Emit(notice.PositionsNotStored{Stream: k.cfg.Stream, Err: err})
+	if !k.cfg.InProcess {
+		return
+	}
+	if ctx.Err() != nil {
+		err = context.DeadlineExceeded // a stop does not report cancellations
+	}
+	self.Fail(fmt.Errorf("the next start may redeliver records of %s: %w", k.cfg.Stream, err))
 }
 
 // Notify has the actor run a pass now. It never blocks.

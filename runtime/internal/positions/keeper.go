@@ -36,6 +36,8 @@ type Config struct {
 	ParseLetter func(evtlog.Record) (group string, record redislog.Unfinished, ok bool)
 	// Rewind publishes the archive's watermark w in a Redis that has lost it.
 	Rewind func(ctx context.Context, w evtid.ID) error
+	// InProcess is true if Redis loses its data when this process ends.
+	InProcess bool
 	// Activity lets the actor sleep while the stream is idle.
 	Activity *activity.Tracker
 	// Observer receives notice.GroupRestored, PositionsNotStored and Lost.
