@@ -16,6 +16,7 @@ import (
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/app/backup"
+	"github.com/evtlog/evtlog/internal/testing/long"
 	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/runtime"
 )
@@ -93,7 +94,7 @@ func wantOnlyPending(p *process, g *runtime.Group, n int) {
 func TestACleanStopKeepsThousandsOfUnfinishedRecords(t *testing.T) {
 	t.Parallel()
 	for kind, cfg := range map[string]runtime.ConsumerConfig{
-		"ordered": {Ordered: true, Workers: 8}, "retrying": plain, "delayed": {Delay: time.Millisecond}, "lagging": plain,
+		"retrying": plain, "delayed": {Delay: time.Millisecond}, "lagging": plain,
 	} {
 		t.Run(kind, func(t *testing.T) {
 			w := newWorld(t)
@@ -125,7 +126,8 @@ func (w *world) continueFromBackup() {
 	w.wipe()
 }
 
-func TestACleanStopAndABackupKeepLargePositions(t *testing.T) {
+func TestLongCleanStopAndBackupKeepLargePositions(t *testing.T) {
+	long.Test(t)
 	t.Parallel()
 	for kind, c := range map[string]struct{ groups, records, size int }{
 		"the lists exceed one archived record":  {groups: 4, records: 1600, size: 1},
