@@ -29,7 +29,7 @@ type Copy struct {
 	positions, letterPositions positionsCopy
 }
 
-// Plan compares a stream in two stores, and writes nothing. stream is not a dead stream. The source
+// Plan compares a stream in two stores, and writes nothing. The source
 // may be in use. The target may be empty, or have a beginning of the stream, or be ahead of the source.
 // Otherwise the error wraps [ErrOtherData]. It wraps [ErrBucketNeeded] if a record could not be copied.
 func Plan(ctx context.Context, dst, src Store, stream evtlog.StreamName) (*Copy, error) {
