@@ -96,7 +96,7 @@ func (s *Stream) open(ctx context.Context) error {
 		if err := s.startWriter(ctx); err != nil {
 			return err
 		}
-		specs = slices.Concat(s.trimmers(), upkeep.Specs(s.tiers(), s.Dead().tiers(), s.cfg.Expire, &s.firstUpload), specs)
+		specs = slices.Concat(s.trimmers(), upkeep.Specs(s.tiers(), s.prepareDeadStreams, s.cfg.Expire, &s.firstUpload), specs)
 	}
 	if s.archives() {
 		specs = append(specs, s.keyRestorer())
@@ -383,6 +383,9 @@ func (d *deadStream) start(ctx context.Context, specs ...supervise.Spec) error {
 
 // startWriter is for the processes that store, retry or drop letters.
 func (d *deadStream) startWriter(ctx context.Context) error {
+	if err := d.log.name.Check(); err != nil { // each level of nesting makes the name longer
+		return fmt.Errorf("its dead letters could not be archived or erased: %w", err)
+	}
 	if err := d.log.startWriter(ctx); err != nil {
 		return err
 	}

@@ -213,7 +213,10 @@ func (a *memberActor) followPause(ctx context.Context) error {
 	if signals.Redrive {
 		a.redrives.markDue()
 	}
-	a.requests.observe(signals.Pending)
+	released := a.requests.observe(signals.Pending)
+	if released {
+		a.recheck()
+	}
 	a.notes.stored.Store(signals.Pending.HasNotes)
 	delayChanged := a.delay.observe(signals)
 	if delayChanged && a.ready {

@@ -258,13 +258,29 @@ type operatorRequests struct {
 	observed bool
 }
 
-// observe notes the signals of a tick. At the first one the member has no records.
-func (r *operatorRequests) observe(s redislog.PendingSignals) {
+// observe notes the signals of a tick, and reports whether pending records were released or removed
+// since the last one. At the first tick the member has no records.
+func (r *operatorRequests) observe(s redislog.PendingSignals) (released bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.retry = s.Retry
-	r.released = r.released || r.observed && s.Released != r.token
+	released = r.observed && s.Released != r.token
 	r.token, r.observed = s.Released, true
+	return released
+}
+
+// recheck implements [Consumer.Recheck]. It is safe for concurrent use.
+func (m *member) recheck() {
+	m.requests.markReleased()
+	m.workers.revokeProofs()
+}
+
+// revokeProofs makes the workers confirm each record that was fetched until now, and wakes the loop.
+func (p *workers) revokeProofs() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.revokedAt = time.Now()
+	p.notify()
 }
 
 func (r *operatorRequests) markReleased() {

@@ -7,7 +7,6 @@ import (
 	"net/http"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -259,31 +258,6 @@ func TestEraseReachesEveryTier(t *testing.T) {
 	if key := s.redis.Do("EVAL", search, "0"); !strings.Contains(key, "none") {
 		t.Fatalf("%s has an erased record", key)
 	}
-}
-
-func TestEraseNamesAGroupThatIsInItsWay(t *testing.T) {
-	s := newSystem(t)
-	s.openStream()
-	s.append(3)
-	s.redis.Do("XGROUP", "CREATE", s.orders.Name().Key(), "foreign", "0")
-	_, err := s.orders.Erase(s.ctx, "k1")
-	s.fails(err, "the group foreign")
-	s.redis.Do("XGROUP", "SETID", s.orders.Name().Key(), "foreign", "$")
-
-	entered, leave := make(chan struct{}, 3), make(chan struct{})
-	finish := sync.OnceFunc(func() { close(leave) })
-	defer finish()
-	c := must(s.orders.Group("slow").Consume(s.ctx, func(context.Context, evtlog.Delivery) error {
-		entered <- struct{}{}
-		<-leave
-		return nil
-	}, runtime.ConsumerConfig{}))
-	wait.Receive(t, "the handler", entered)
-	_, err = s.orders.Erase(s.ctx, "k0")
-	s.fails(err, "the group slow")
-	finish()
-	check(c.Drain(s.ctx))
-	must(s.orders.Erase(s.ctx, "k0"))
 }
 
 func TestEraseReachesRetriedLetters(t *testing.T) {

@@ -78,6 +78,30 @@ func TestServeUploadsAndCommandsEraseRestoreAndDelete(t *testing.T) {
 	o.records(0)
 }
 
+func TestNestedDeadLettersAreErasedAndRestored(t *testing.T) {
+	t.Parallel()
+	redis, dir := redistest.Start(t, "--appendonly", "yes"), t.TempDir()
+	file, bucket, copied := filepath.Join(dir, "archive.db"), t.TempDir(), filepath.Join(dir, "backup")
+	for _, stream := range []evtlog.StreamName{"cm/feed", "cm/feed.dead", "cm/feed.dead.dead"} {
+		redis.Do("XADD", stream.Key(), "*", "key", "bob")
+		redis.Do("XADD", stream.Key(), "*", "key", "ada")
+	}
+	_, stop := serveFeed(t, redis.URL(), fmt.Sprintf("archive: {file: %q}", file))
+	stop()
+	o := operator{t, []string{"--redis", redis.URL(), "--archive", file, "--bucket", bucket}}
+	o.run("erase cm/feed ada --dry-run", true, "3 records")
+	o.run("erase cm/feed ada --yes", true, "3 records")
+	o.run("backup --to "+copied, true, "")
+
+	redis.Do("FLUSHALL")
+	restored := operator{t, []string{"--redis", redis.URL(), "--archive", filepath.Join(t.TempDir(), "archive.db"), "--bucket", t.TempDir()}}
+	restored.run("restore --dry-run --from "+copied, true, "cm/feed.dead.dead")
+	restored.run("restore --yes --from "+copied, true, "cm/feed.dead.dead")
+	if ids := restored.run("replay cm/feed.dead.dead -o id", true, ""); len(ids) != 1 {
+		t.Errorf("the restored dead letters are %q, want one", ids)
+	}
+}
+
 func TestRestoreDoesNotTrustARedisThatBeganAgain(t *testing.T) {
 	t.Parallel()
 	redis, file := redistest.Start(t, "--appendonly", "yes"), filepath.Join(t.TempDir(), "archive.db")

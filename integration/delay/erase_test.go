@@ -3,7 +3,6 @@ package delay_test
 import (
 	"errors"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
@@ -41,7 +40,7 @@ func TestAnErasureRemovesRecordsThatWait(t *testing.T) {
 	})
 }
 
-func TestAnErasureThatAPendingRecordStopsSaysWhatIsDone(t *testing.T) {
+func TestAnErasureRemovesAPendingRecord(t *testing.T) {
 	w := newWorld(t)
 	p, h := w.start(evtlog.KeepLast(1)), w.handler(day)
 	due := w.add(2*day, 4)
@@ -51,8 +50,9 @@ func TestAnErasureThatAPendingRecordStopsSaysWhatIsDone(t *testing.T) {
 	p.consume(h, day)
 	h.await(due)
 	_, err := p.stream.Erase(w.ctx, "3")
-	if err == nil || !strings.Contains(err.Error(), "no longer return the records") || !strings.Contains(err.Error(), "erase again") {
-		t.Errorf("the error is %v", err)
+	must(t, err)
+	if w.inLateStream(due[3]) {
+		t.Error("the catch-up stream still contains the record")
 	}
 	for r, err := range p.stream.Key("3").Read(w.ctx, evtlog.Window{}) {
 		t.Errorf("a read returns %v, %v", r, err)

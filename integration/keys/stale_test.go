@@ -423,8 +423,8 @@ func (p *pausedRead) Read(ctx context.Context, stream evtlog.StreamName, r archi
 	}
 }
 
-// The retry may fail, and would then store the record as a new dead letter.
-func TestEraseFailsWhileARetryOfTheRecordRuns(t *testing.T) {
+// The retry fails after the erasure, and must not store the record as a new dead letter.
+func TestEraseReachesARunningRetryOfTheRecord(t *testing.T) {
 	t.Parallel()
 	onBoth(t, func(t *testing.T, url string) {
 		ctx, p := wait.Context(t), serve(t, url, runtime.StreamConfig{Archive: withBucket(t), Durability: runtime.Commit})
@@ -443,13 +443,10 @@ func TestEraseFailsWhileARetryOfTheRecordRuns(t *testing.T) {
 		}, runtime.ConsumerConfig{MaxDeliveries: 1, Ordered: true, MinIdle: time.Hour})
 		check(t, err)
 		wait.Receive(t, "the retry", running)
-		if _, err := p.Erase(ctx, "ada"); err == nil || !strings.Contains(err.Error(), "the group g") {
-			t.Errorf("during the retry: %v", err)
-		}
-		close(fail)
-		check(t, consumer.Drain(ctx))
 		_, err = p.Erase(ctx, "ada")
+		close(fail)
 		check(t, err)
+		check(t, consumer.Stop(ctx))
 		if letters := printed(t, p.Admin().DeadLetters(ctx), nil); letters != "" {
 			t.Errorf("left: %s", letters)
 		}

@@ -11,7 +11,7 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-func TestTheErasureOfAStuckKeyNamesTheActionsAndRemovesTheErrors(t *testing.T) {
+func TestTheErasureOfAStuckKeyRemovesItsRecordAndAllErrorTexts(t *testing.T) {
 	w := newWorld(t, evtlog.Keep{})
 	stuck, other := w.addFrozen("ann"), w.addFrozen("bob")
 	w.consume(ordered)
@@ -19,15 +19,6 @@ func TestTheErasureOfAStuckKeyNamesTheActionsAndRemovesTheErrors(t *testing.T) {
 	w.awaitFailure(other, 1)
 
 	_, err := w.stream.Erase(w.ctx, "ann")
-	if err == nil || !strings.Contains(err.Error(), `"dead-letter now"`) || !strings.Contains(err.Error(), stuck.String()) {
-		t.Fatalf("the erasure of a stuck key: %v", err)
-	}
-	if p := w.awaitFailure(stuck, 1); !strings.Contains(p.LastError, "frozen") {
-		t.Errorf("after the refused erasure the record is %+v", p)
-	}
-	_, err = w.group.DeadLetterNow(w.ctx, stuck)
-	must(t, err)
-	_, err = w.stream.Erase(w.ctx, "ann")
 	must(t, err)
 
 	if p := w.awaitFailure(other, 1); !strings.Contains(p.LastError, "erasure") {

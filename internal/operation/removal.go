@@ -107,7 +107,14 @@ func (op Erase) Run(ctx context.Context, sys *System) (int, error) {
 
 // countKeys counts the records and dead letters of keys.
 func countKeys(ctx context.Context, stream *runtime.Stream, keys []string) (total int, err error) {
-	for _, s := range []*runtime.Stream{stream, stream.Dead()} {
+	streams := []*runtime.Stream{stream}
+	for dead, err := range stream.Admin().DeadStreams(ctx) {
+		if err != nil {
+			return 0, err
+		}
+		streams = append(streams, dead)
+	}
+	for _, s := range streams {
 		for _, key := range keys {
 			n, err := countAfter(ctx, s.Key(key), evtlog.ID{})
 			if err != nil {

@@ -167,6 +167,7 @@ var (
 	writerNumberScript = script("writernumber")
 	dueScript          = script("due")
 	setDelayScript     = script("delays", "set_delay")
+	countErasureScript = script("count_erasure")
 	dropUnreadScript   = groupScript("drop_unread")
 
 	checkStampScript       = script("server_id", "stamp", "check_stamp")

@@ -3,7 +3,6 @@ package redislog
 import (
 	"context"
 	"encoding/binary"
-	"fmt"
 	"iter"
 	"slices"
 	"strconv"
@@ -290,46 +289,6 @@ func (l *Log) RedriveCounts(ctx context.Context) (map[string]int64, error) {
 		counts[group], err = query(ctx, l, "ZCARD", command{"ZCARD", l.redriveKeys(group)[0]}, redis.Int64)
 	}
 	return counts, err
-}
-
-// EraseRedrives removes the matching records from the redrive queues of all groups. It fails if a member
-// is handling one, because that record may become a dead letter again.
-func (l *Log) EraseRedrives(ctx context.Context, matches func(evtlog.Record) bool) error {
-	groups, err := l.RedriveCounts(ctx)
-	if err != nil {
-		return err
-	}
-	for group := range groups {
-		items, err := l.redriveItems(ctx, group, -1)
-		if err != nil {
-			return err
-		}
-		for part := range slices.Chunk(items, redrivesPerPage) {
-			page, err := l.loadRedrives(ctx, group, part)
-			for _, r := range page {
-				if err == nil && matches(r.Record) {
-					err = l.eraseRedrive(ctx, group, r)
-				}
-			}
-			if err != nil {
-				return err
-			}
-		}
-	}
-	return nil
-}
-
-func (l *Log) eraseRedrive(ctx context.Context, group string, r Redrive) error {
-	removed, err := l.changeRedrive(ctx, group, r.Item, "erase")
-	if err != nil || removed {
-		return err
-	}
-	return fmt.Errorf("the group %s has not finished its retry of %s; %s", group, r.Record.ID, l.ReleaseHint(group, r.Record.ID))
-}
-
-// ReleaseHint names the next step of an erasure that has found a pending record.
-func (l *Log) ReleaseHint(group string, id evtid.ID) string {
-	return fmt.Sprintf(`end that with "retry now" or "dead-letter now" (in the console, or evtlog pending dead-letter %s %s %s, or Group.DeadLetterNow), and erase again`, l.stream, group, id)
 }
 
 // packRecord encodes the id, then each name and value behind its length.

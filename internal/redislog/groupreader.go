@@ -400,33 +400,6 @@ func (g *GroupReader) Heartbeat() error {
 	return err
 }
 
-// DropUnreadCopies removes the unread records from the late stream of each delayed group that has one at or
-// below through, and returns these groups. The records would stay there until they are due. Call it after
-// the archive has erased or dropped records: the streams are filled again from there.
-func (l *Log) DropUnreadCopies(ctx context.Context, through evtid.ID) (dropped []LateGroup, err error) {
-	groups, err := l.LateGroups(ctx)
-	if err != nil {
-		return nil, err
-	}
-	for _, g := range groups {
-		if g.Delay == 0 || !g.Read.Less(through) {
-			continue
-		}
-		if err := l.RejectRunningFills(ctx); err != nil {
-			return dropped, err
-		}
-		cmd := eval(dropUnreadScript, append(l.memberKeys(g.Group), l.stream.Late("")), g.Group, through.Entry())
-		changed, err := query(ctx, l, "drop the unread copies of "+g.Group, cmd, redis.Bool)
-		if err != nil {
-			return dropped, err
-		}
-		if changed {
-			dropped = append(dropped, g)
-		}
-	}
-	return dropped, nil
-}
-
 // DueThrough returns the newest id that is due after a delay, by the server's clock.
 func (l *Log) DueThrough(ctx context.Context, delay time.Duration) (evtid.ID, error) {
 	now, err := l.Time(ctx)

@@ -329,7 +329,7 @@ func (l *Log) touch(ctx context.Context, op, group, member string, ids []evtid.I
 const (
 	failuresSuffix = ":failures"  // the group has notes or requests
 	retryInfix     = ":retry:"    // before the id of a record whose pause is to end
-	releasedInfix  = ":released:" // before a token that changes with each [Log.ReleasePending]
+	releasedInfix  = ":released:" // before the token of [PendingSignals.Released]
 )
 
 // erasedText takes the place of the error texts after an erasure.
@@ -513,7 +513,7 @@ type PendingSignals struct {
 	HasNotes bool
 	// Retry has the records of [Log.RequestRetry].
 	Retry []evtid.ID
-	// Released changes with each [Log.ReleasePending].
+	// Released changes with each [Log.ReleasePending] and [Log.RemoveCopies].
 	Released string
 }
 

@@ -116,6 +116,8 @@ type rangePage struct {
 	bytes, largest int
 	// last is the position of the last entry, "" before the first one.
 	last string
+	// catchUp is true for a catch-up stream, which can contain the marker of a deleted body.
+	catchUp bool
 }
 
 // readRange returns a page that is full by [paging.Full], or has all records of the range.
@@ -123,7 +125,7 @@ func (l *Log) readRange(ctx context.Context, q rangeQuery) (page rangePage, err 
 	count := min(q.n, maxCount, countFor(paging.Bytes, cmp.Or(int(l.largest.Load()), evtlog.MaxRecordBytes)))
 	for {
 		err = l.with(ctx, q.command, func(s *session) error {
-			page = rangePage{}
+			page = rangePage{catchUp: q.key != ""}
 			return page.read(s, cmp.Or(q.key, l.stream.Key()), q, count)
 		})
 		if size := int64(page.largest); size > l.largest.Load() {
@@ -211,7 +213,7 @@ func (p *rangePage) receive(s *session) error {
 			}
 			e := scanEntry(in)
 			switch {
-			case e.Missing:
+			case e.Missing && !p.catchUp:
 				in.Fail("a range holds an entry without a body")
 			case i == 0 && !joined && cmp.Or(e.Raw, e.ID.Entry()) == p.last:
 				joined = true

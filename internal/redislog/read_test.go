@@ -345,7 +345,7 @@ func TestNoReverseRangeBeginsBelowTheStream(t *testing.T) {
 	createGroup(t, l, "g", Head())
 	below, err1 := l.PageBefore(ctx, evtid.ID{}, at(5), 1)
 	within, err2 := l.PageBefore(ctx, evtid.ID{}, at(15), 1)
-	_, err3 := l.FindNewest(ctx, at(15), func(evtlog.Record) bool { return false })
+	_, err3 := l.find(ctx, rangeQuery{from: at(5).Entry()}, func(evtlog.Record) bool { return false })
 	_, err4 := l.Count(ctx, Span{After: at(5), To: at(20)}, 100, 1<<20)
 	_, err5 := l.TrimThrough(ctx, at(5), evtid.ID{})
 	_, err6 := l.Compare(ctx, at(5))

@@ -98,19 +98,67 @@ func (e *WatermarkError) Error() string {
 // archived is the archive's watermark, at or above through, or the zero ID for a stream
 // without an archive. The error is a [*WatermarkError] if another watermark is published.
 // TrimThrough also works at the server's memory limit.
-func (l *Log) TrimThrough(ctx context.Context, through, archived evtid.ID) (result TrimResult, err error) {
+func (l *Log) TrimThrough(ctx context.Context, through, archived evtid.ID) (TrimResult, error) {
+	return l.trimThrough(ctx, through, archived, l.stream.Adopted())
+}
+
+// TrimExpired is [Log.TrimThrough], except that it waits for no group, even on an adopted stream.
+func (l *Log) TrimExpired(ctx context.Context, through, archived evtid.ID) (TrimResult, error) {
+	return l.trimThrough(ctx, through, archived, false)
+}
+
+// deletesPerCall is how many entries one script deletes, so that it takes a few milliseconds at most.
+const deletesPerCall = 200
+
+// TrimErased removes archived records, given oldest first, without waiting for any group and without
+// making any group miss another record. If possible it trims through the newest one, which frees the memory.
+//
+// If another program still needs older entries, only the given records are deleted. evtlog then treats
+// the older entries as trimmed and reads them from the archive, so that the holes do not look like a loss.
+func (l *Log) TrimErased(ctx context.Context, ids []evtid.ID, archived evtid.ID) (TrimResult, error) {
+	newest := ids[len(ids)-1]
+	result, err := l.trimThrough(ctx, newest, archived, true)
+	if err != nil {
+		return result, err
+	}
+	if result.Through == newest {
+		return result, nil
+	}
+	result.Held = nil
+	for part := range slices.Chunk(ids, deletesPerCall) {
+		if _, err := l.runTrim(ctx, part[len(part)-1], archived, false, part); err != nil {
+			return result, err
+		}
+	}
+	return result, nil
+}
+
+func (l *Log) trimThrough(ctx context.Context, through, archived evtid.ID, waitForGroups bool) (TrimResult, error) {
 	if through.IsZero() || !archived.IsZero() && archived.Less(through) {
 		return TrimResult{}, badArgument("TrimThrough", "through", "it is the zero id, or above the archive's watermark")
 	}
-	result.Held, err = l.held(ctx, through, !archived.IsZero())
-	if result.Held != nil {
-		through = result.Held.Through
+	held, err := l.held(ctx, through, !archived.IsZero(), waitForGroups)
+	if err != nil {
+		return TrimResult{}, err
 	}
-	if err != nil || through.IsZero() {
-		return result, err
+	if held != nil {
+		through = held.Through
 	}
+	if through.IsZero() {
+		return TrimResult{Held: held}, nil
+	}
+	result, err := l.runTrim(ctx, through, archived, waitForGroups, nil)
+	result.Held = held
+	return result, err
+}
+
+// runTrim calls trim.lua until it has finished. Unless only is empty, the script deletes just those entries.
+func (l *Log) runTrim(ctx context.Context, through, archived evtid.ID, waitForGroups bool, only []evtid.ID) (result TrimResult, err error) {
 	keys := []string{l.stream.Key(), l.stream.Trimmed(), l.stream.Archived(), l.stream.Checkpoint(), l.stream.Rewound()}
-	cmd := eval(trimScript, keys, through.Entry(), through.Next().Entry(), l.stream.Late(""), textOf(archived), l.stream.Adopted(), l.missedPrefix())
+	cmd := eval(trimScript, keys, through.Entry(), through.Next().Entry(), l.stream.Late(""), textOf(archived), waitForGroups, l.missedPrefix())
+	for _, id := range only {
+		cmd = append(cmd, id.Entry())
+	}
 	for again := true; again; {
 		err := l.ask(ctx, "trim", cmd, func(reply any) (err error) {
 			again, err = result.add(l.stream, textOf(archived), reply)
@@ -209,13 +257,15 @@ func (e *HeldError) Error() string {
 }
 
 // held returns the first obstacle to a trim through an id, or nil.
-func (l *Log) held(ctx context.Context, through evtid.ID, archived bool) (*HeldError, error) {
-	if !l.stream.Adopted() {
-		return nil, nil
+func (l *Log) held(ctx context.Context, through evtid.ID, archived, waitForGroups bool) (group *HeldError, err error) {
+	if waitForGroups {
+		group, err = l.slowestForeignGroup(ctx, through)
+		if err != nil {
+			return nil, err
+		}
 	}
-	group, err := l.slowestForeignGroup(ctx, through)
-	if err != nil || !archived {
-		return group, err
+	if !archived || !l.stream.Adopted() {
+		return group, nil
 	}
 	if group != nil {
 		through = group.Through

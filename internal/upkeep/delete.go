@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/evtlog/evtlog"
@@ -11,10 +12,10 @@ import (
 	"github.com/evtlog/evtlog/internal/bucket"
 )
 
-// Delete removes a stream and its dead stream from all tiers.
-func Delete(ctx context.Context, stream, dead Stream) error {
-	both := []Stream{stream, dead}
-	for _, s := range both {
+// Delete removes a stream and its dead-letter streams, given in the order of their depth, from all tiers.
+func Delete(ctx context.Context, stream Stream, dead []Stream) error {
+	all := append([]Stream{stream}, dead...)
+	for _, s := range all {
 		if err := s.checkTiers(ctx); err != nil {
 			return err
 		}
@@ -27,12 +28,17 @@ func Delete(ctx context.Context, stream, dead Stream) error {
 	if !held {
 		return errors.New("another process is archiving it; stop the programs that have it open, and delete it again")
 	}
-	for _, s := range both {
+	for _, s := range all {
 		if err := s.checkBucket(ctx); err != nil {
 			return err
 		}
 	}
-	return errors.Join(stream.delete(ctx), dead.delete(ctx))
+	for _, s := range slices.Backward(all) { // the deepest first, so that a repeated call finds the rest
+		if err := s.delete(ctx); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // checkTiers returns an error if the stream has records in a tier that s does not reach, or if

@@ -4,14 +4,35 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
+	"strings"
+	"time"
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/bucket"
+	"github.com/evtlog/evtlog/internal/redislog"
+	"github.com/evtlog/evtlog/internal/supervise"
 )
 
-// Erase removes the records with these keys from all tiers, and returns their number. flush
-// archives the records that Redis has.
+// UnarchivableError means that an erasure has removed everything except some entries of another
+// program that no archive can store. The operator has to delete them.
+type UnarchivableError struct {
+	Stream evtlog.StreamName
+	// Entries are the Redis entry IDs.
+	Entries []string
+}
+
+// Error implements error.
+func (e *UnarchivableError) Error() string {
+	const maxNamed = 20
+	return fmt.Sprintf("entries with these keys remain in Redis (%d in all), because evtlog does not support their ID or size; remove them with XDEL %s %s, and erase again",
+		len(e.Entries), e.Stream.Key(), strings.Join(e.Entries[:min(len(e.Entries), maxNamed)], " "))
+}
+
+// Erase removes the records with these keys from all tiers and all groups, and returns their number.
+// flush archives the records that are in Redis. Erase the dead-letter stream afterwards, even
+// after an [*UnarchivableError].
 func (s Stream) Erase(ctx context.Context, keys []string, flush func(context.Context) error) (int, error) {
 	b, ok := s.Archive.(bucket.Archive)
 	if !ok {
@@ -25,10 +46,7 @@ func (s Stream) Erase(ctx context.Context, keys []string, flush func(context.Con
 	if _, err := s.archived(ctx); err != nil {
 		return 0, err
 	}
-	if err := s.Redis.EraseRedrives(ctx, matches); err != nil {
-		return 0, err
-	}
-	if err := s.eraseLive(ctx, matches, flush); err != nil {
+	if _, err := s.eraseLive(ctx, matches, flush); err != nil {
 		return 0, err
 	}
 	n, err := b.Erase(ctx, s.name(), keys...)
@@ -36,7 +54,8 @@ func (s Stream) Erase(ctx context.Context, keys []string, flush func(context.Con
 		return n, err
 	}
 	// The archive may also have erased records that were appended meanwhile. Redis must not keep those.
-	if err := s.eraseLive(ctx, matches, flush); err != nil {
+	unarchivable, err := s.eraseLive(ctx, matches, flush)
+	if err != nil {
 		return n, err
 	}
 	if !s.name().IsDead() {
@@ -44,75 +63,107 @@ func (s Stream) Erase(ctx context.Context, keys []string, flush func(context.Con
 			return n, err
 		}
 	}
+	if err := s.eraseCopies(ctx, matches); err != nil {
+		return n, err
+	}
+	if len(unarchivable) > 0 {
+		return n, &UnarchivableError{Stream: s.name(), Entries: unarchivable}
+	}
+	return n, nil
+}
+
+// eraseCopies removes the groups' copies of records that have left the live stream and the archive.
+func (s Stream) eraseCopies(ctx context.Context, matches func(evtlog.Record) bool) error {
 	if err := s.Redis.RejectRunningFills(ctx); err != nil {
-		return n, err
+		return err
 	}
-	if _, err := s.Redis.DropUnreadCopies(ctx, evtid.Max); err != nil {
-		return n, err
-	}
-	group, id, err := s.Redis.FindCopy(ctx, matches)
-	if err != nil {
-		return n, err
-	}
-	if group != "" {
-		return n, fmt.Errorf("reads of the stream no longer return the records, but copies and dead letters remain until you run the erasure again: %w", s.unfinishedCopyError(ctx, group, id))
-	}
-	return n, s.Redis.EraseFailures(ctx) // last, because a pending record can get a new error text
-}
-
-// unfinishedCopyError names the next step for a copy in the late stream of a group.
-func (s Stream) unfinishedCopyError(ctx context.Context, group string, id evtid.ID) error {
-	first, err := s.Redis.Pending(ctx, group, id.Prev(), 1, "", 0)
+	copies, err := s.Redis.MatchingCopies(ctx, matches)
 	if err != nil {
 		return err
 	}
-	if len(first) == 0 || first[0].ID != id {
-		return fmt.Errorf("the group %s has not read its copy of %s; let it catch up or delete the group, and erase again", group, id)
-	}
-	return fmt.Errorf("the group %s has not finished its copy of %s; %s", group, id, s.Redis.ReleaseHint(group, id))
-}
-
-// eraseLive archives the live records up to the newest one that matches, and removes them from Redis.
-func (s Stream) eraseLive(ctx context.Context, matches func(evtlog.Record) bool, flush func(context.Context) error) error {
-	newest, err := s.Redis.FindNewest(ctx, evtid.Max, matches)
-	if err != nil {
-		return err
-	}
-	if !newest.IsZero() {
-		if err := flush(ctx); err != nil {
+	for _, c := range copies {
+		if err := s.Redis.RemoveCopies(ctx, c); err != nil {
 			return err
 		}
-		if err := s.trimErased(ctx, newest, matches); err != nil {
+		if err := s.awaitDeadLetters(ctx, c); err != nil {
 			return err
 		}
 	}
-	return s.Redis.DropIndex(ctx) // it has the keys of trimmed records, too
+	return s.Redis.EraseFailures(ctx) // last, because a pending record can get a new error text
 }
 
-// trimErased trims Redis through an archived record, unless a group would lose other records by it.
-func (s Stream) trimErased(ctx context.Context, through evtid.ID, matches func(evtlog.Record) bool) error {
-	groups, err := s.Redis.Groups(ctx)
-	if err != nil {
-		return err
-	}
-	for _, g := range groups {
-		if g.HasLate {
-			continue
-		}
-		pending, err := s.Redis.Pending(ctx, g.Name, evtid.ID{}, 1, "", 0)
+// awaitDeadLetters waits for dead letters that were already being appended when the copies were
+// removed. The wait ends within five seconds, even if the consumer has crashed.
+func (s Stream) awaitDeadLetters(ctx context.Context, c redislog.Copies) error {
+	const poll = 10 * time.Millisecond
+	for {
+		writing, err := s.Redis.WritesDeadLetter(ctx, c)
 		if err != nil {
 			return err
 		}
-		if g.LastDelivered.Less(through) || len(pending) > 0 && !through.Less(pending[0].ID) {
-			return fmt.Errorf("the group %s of another program has not finished the records through %s, and cannot read the archive; let it catch up, and erase again", g.Name, through)
+		if !writing {
+			return nil
+		}
+		if err := supervise.Wait(ctx, poll); err != nil {
+			return err
 		}
 	}
-	if _, err := s.trim(ctx, through); err != nil {
-		return err
+}
+
+// eraseLive archives the matching live records, and removes them from Redis. It returns the matching
+// entries that remain because they cannot be archived.
+func (s Stream) eraseLive(ctx context.Context, matches func(evtlog.Record) bool, flush func(context.Context) error) (unarchivable []string, err error) {
+	ids, unarchivable, err := s.findLive(ctx, matches)
+	if err != nil {
+		return nil, err
 	}
-	left, err := s.Redis.FindNewest(ctx, through, matches)
-	if !left.IsZero() {
-		err = fmt.Errorf("redis cannot trim %s yet; run evtlog doctor, and erase again", left)
+	if len(ids) > 0 {
+		if err := flush(ctx); err != nil {
+			return nil, err
+		}
+		if err := s.trimErased(ctx, ids); err != nil {
+			return nil, err
+		}
+		var left []evtid.ID
+		left, unarchivable, err = s.findLive(ctx, matches)
+		if err != nil {
+			return nil, err
+		}
+		if len(left) > 0 && !ids[len(ids)-1].Less(left[0]) {
+			return nil, fmt.Errorf("redis cannot trim %s yet; run evtlog doctor, and erase again", left[0])
+		}
 	}
-	return err
+	return unarchivable, s.Redis.DropIndex(ctx) // it has the keys of trimmed records, too
+}
+
+// findLive returns the matching live records, oldest first, and the matching entries that cannot be archived.
+func (s Stream) findLive(ctx context.Context, matches func(evtlog.Record) bool) (ids []evtid.ID, unarchivable []string, err error) {
+	found, err := s.Redis.Find(ctx, matches)
+	for _, m := range found {
+		if m.Archivable {
+			ids = append(ids, m.ID)
+		} else {
+			unarchivable = append(unarchivable, m.Entry)
+		}
+	}
+	return ids, unarchivable, err
+}
+
+// trimErased removes those of the records from Redis that are archived.
+func (s Stream) trimErased(ctx context.Context, ids []evtid.ID) error {
+	for {
+		published, err := s.archived(ctx)
+		if err != nil {
+			return err
+		}
+		archived := slices.DeleteFunc(slices.Clone(ids), published.Less)
+		if len(archived) == 0 {
+			return nil
+		}
+		res, err := s.Redis.TrimErased(ctx, archived, published)
+		s.report(res, "") // no group skips records
+		if _, moved := errors.AsType[*redislog.WatermarkError](err); !moved {
+			return err
+		}
+	}
 }

@@ -29,7 +29,8 @@ const maxPause, maxLeasePause = 30 * time.Second, 4 * time.Second
 // make one pass in each. The first pass needs no lease, because a killed process may have left it.
 type keeper struct {
 	self          *supervise.Self
-	streams       []Stream
+	stream        Stream
+	deadStreams   func(context.Context) ([]Stream, error)
 	expire, every time.Duration
 	owner         string
 	failures      int
@@ -39,9 +40,9 @@ type keeper struct {
 
 type tick struct{}
 
-// Specs returns the actor that expires and uploads a stream and its dead stream. It returns none if
-// expire is zero and there is no bucket.
-func Specs(stream, dead Stream, expire time.Duration, first *FirstUpload) []supervise.Spec {
+// Specs returns the actor that expires and uploads a stream and its dead-letter streams, which it
+// lists with deadStreams in each cycle. It returns none if expire is zero and there is no bucket.
+func Specs(stream Stream, deadStreams func(context.Context) ([]Stream, error), expire time.Duration, first *FirstUpload) []supervise.Spec {
 	every := expiryStep(expire)
 	b, hasBucket := stream.Archive.(bucket.Archive)
 	if hasBucket && (expire == 0 || b.UploadEvery() < every) {
@@ -55,7 +56,7 @@ func Specs(stream, dead Stream, expire time.Duration, first *FirstUpload) []supe
 		if hasBucket {
 			first.keeper.Store(self.Component)
 		}
-		return &keeper{self: self, streams: []Stream{stream, dead}, expire: expire, every: every, owner: owner}
+		return &keeper{self: self, stream: stream, deadStreams: deadStreams, expire: expire, every: every, owner: owner}
 	}}}
 }
 
@@ -90,19 +91,20 @@ func (k *keeper) Receive(c actor.Context) {
 func (k *keeper) release() {
 	ctx, cancel := context.WithTimeout(k.self.WorkContext(), time.Second)
 	defer cancel()
-	_ = k.streams[0].Redis.ReleaseLease(ctx, Name, k.owner) // or it lapses
+	_ = k.stream.Redis.ReleaseLease(ctx, Name, k.owner) // or it lapses
 }
 
 // pass returns the time until the next one.
 func (k *keeper) pass(ctx context.Context) (time.Duration, error) {
-	held, err := k.streams[0].Redis.AcquireLease(ctx, Name, k.owner, k.every)
+	held, err := k.stream.Redis.AcquireLease(ctx, Name, k.owner, k.every)
 	if err != nil {
 		return k.backOff(maxLeasePause), err
 	}
 	if !held && k.passed { // only a pass of its own ends a failure
 		return min(k.every, maxPause), nil
 	}
-	for _, s := range k.streams {
+	dead, err := k.deadStreams(ctx) // an error must not hold up the other streams
+	for _, s := range append([]Stream{k.stream}, dead...) {
 		failure := errors.Join(s.Expire(ctx, k.expire), s.tend(ctx))
 		if failure != nil && err == nil {
 			err = fmt.Errorf("the archive of %s grows until this is solved: %w", s.name(), failure)
@@ -121,7 +123,7 @@ func (k *keeper) backOff(limit time.Duration) time.Duration {
 	return min(k.every, limit, time.Second<<min(k.failures-1, 5))
 }
 
-// Expire removes the records that are older than expire from Redis and from the archive. Zero keeps all.
+// Expire removes the records that are older than expire from Redis, the archive and all groups. Zero keeps all.
 func (s Stream) Expire(ctx context.Context, expire time.Duration) error {
 	if expire == 0 {
 		return nil
@@ -129,7 +131,7 @@ func (s Stream) Expire(ctx context.Context, expire time.Duration) error {
 	if err := s.expireRecords(ctx, expire); err != nil {
 		return err
 	}
-	return s.expireCopies(ctx)
+	return s.expireCopies(ctx, expire)
 }
 
 // expireRecords removes the expired records from the live stream and the archive.
@@ -142,12 +144,11 @@ func (s Stream) expireRecords(ctx context.Context, expire time.Duration) error {
 	if err != nil || !f.Deleted.Less(evtid.Earlier(w, expired(s.Redis.Clock().Now(), expire))) {
 		return err
 	}
-	server, err := s.Redis.Time(ctx)
+	cutoff, err := s.cutoff(ctx, expire)
 	if err != nil {
 		return err
 	}
-	// Both clocks must agree, so that one which jumps ahead deletes nothing.
-	through, err := s.trim(ctx, evtid.Earlier(expired(server, expire), expired(s.Redis.Clock().Now(), expire)))
+	through, err := s.trim(ctx, cutoff)
 	if err != nil {
 		return err
 	}
@@ -176,12 +177,25 @@ func (s Stream) expireRecords(ctx context.Context, expire time.Duration) error {
 	return nil
 }
 
-// expireCopies removes the expired records that wait in the late streams of delayed groups. It follows
-// the archive's floor, so it also completes a pass that has failed.
-func (s Stream) expireCopies(ctx context.Context) error {
+// cutoff returns the newest ID that has expired. The clocks of Redis and of this process must agree,
+// so that a clock that jumps ahead deletes nothing.
+func (s Stream) cutoff(ctx context.Context, expire time.Duration) (evtid.ID, error) {
+	server, err := s.Redis.Time(ctx)
+	if err != nil {
+		return evtid.ID{}, err
+	}
+	return evtid.Earlier(expired(server, expire), expired(s.Redis.Clock().Now(), expire)), nil
+}
+
+// expireCopies removes the groups' copies of expired records. It follows the archive's floor, so it
+// also completes a cycle that has failed.
+func (s Stream) expireCopies(ctx context.Context, expire time.Duration) error {
 	f, err := s.Archive.Floor(ctx, s.name())
-	if err != nil || f.Deleted.IsZero() {
+	if err != nil {
 		return err
+	}
+	if f.Deleted.IsZero() {
+		return nil
 	}
 	dropped, err := s.Redis.DropUnreadCopies(ctx, f.Deleted)
 	for _, g := range dropped {
@@ -189,7 +203,29 @@ func (s Stream) expireCopies(ctx context.Context) error {
 			s.reportExpiredBeforeFirst(g.Group, evtid.ID{}, f.Deleted)
 		}
 	}
-	return err
+	if err != nil {
+		return err
+	}
+	cutoff, err := s.cutoff(ctx, expire)
+	if err != nil {
+		return err
+	}
+	copies, err := s.Redis.ExpiredCopies(ctx, f.Deleted, cutoff)
+	if err != nil {
+		return err
+	}
+	for _, c := range copies {
+		// The report comes first, so that a crash cannot hide the loss. A running handler may still succeed.
+		span := c.Span()
+		s.Observer.Emit(notice.Lost{
+			Stream: s.name(), Group: c.Group, After: span.After, To: span.To, Uncertain: true,
+			Reason: fmt.Sprintf("%d of them expired before the group had finished them", len(c.Records)),
+		})
+		if err := s.Redis.RemoveCopies(ctx, c); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // reportExpiredBeforeFirst is for a group that has read nothing. It begins with the oldest record that is

@@ -20,7 +20,7 @@ func TestKeeperRecoversSoonAfterALongOutageOfRedis(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer client.Close()
-	k := keeper{streams: []Stream{{Redis: client.Log("q/s")}}, every: time.Hour, owner: "a", failures: 100}
+	k := keeper{stream: Stream{Redis: client.Log("q/s")}, every: time.Hour, owner: "a", failures: 100}
 	srv.Kill()
 	if pause, err := k.pass(t.Context()); err == nil || pause > 5*time.Second {
 		t.Errorf("the next pass is in %s, after the error %v", pause, err)

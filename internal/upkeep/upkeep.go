@@ -66,7 +66,7 @@ func (s Stream) trim(ctx context.Context, through evtid.ID) (evtid.ID, error) {
 		if err != nil || through.IsZero() {
 			return through, err
 		}
-		res, err := s.Redis.TrimThrough(ctx, through, published)
+		res, err := s.Redis.TrimExpired(ctx, through, published)
 		s.report(res, "they expired before the group had finished them")
 		if err == nil && res.Held != nil {
 			return res.Held.Through, res.Held

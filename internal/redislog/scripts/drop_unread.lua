@@ -6,7 +6,7 @@
 -- Reply: 0 if no unread entry is at or below that id; then nothing has changed
 local late, old, group = KEYS[2], KEYS[3], ARGV[1]
 local pending = pending_of(late, group)
-if not pending or position_of(KEYS[1], group) ~= LATE_POSITION then return 0 end
+if not pending then return 0 end
 local read = position_of(late, group)
 if #redis.call('XRANGE', late, '(' .. read, ARGV[2], 'COUNT', 1) == 0 then return 0 end
 

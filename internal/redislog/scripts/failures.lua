@@ -7,6 +7,9 @@
 --   'prune', a text that replaces the error texts or '', then for each record: id, entry id
 --   'retry', id, entry id                Reply: 0 if the record is not pending
 --   'release', id, entry id, a token
+--   'remove', a token, then for each record to delete from the catch-up stream: id, entry id
+--   'lease', id, entry id, the Redis key of a lease, its length in ms
+--                                        Reply: 0 if the record is not pending
 local notes, signals, group, op = KEYS[3], KEYS[4], ARGV[1], ARGV[2]
 redis.call('HDEL', notes, '') -- after this write the next ones work at the memory limit, too
 local time = redis.call('TIME')
@@ -57,6 +60,20 @@ local function note_failure(member, id, entry, pause, text)
   return true
 end
 
+local function release(id, entry)
+  for i = 1, 2 do redis.pcall('XACK', KEYS[i], group, entry) end
+  remove_note(id)
+end
+
+-- signal_release makes the group's consumers check which records they still own.
+local function signal_release(token)
+  local prefix = group .. ':released:'
+  for _, signal in ipairs(redis.call('SMEMBERS', signals)) do
+    if signal:sub(1, #prefix) == prefix then redis.call('SREM', signals, signal) end
+  end
+  redis.call('SADD', signals, prefix .. token)
+end
+
 local reply = 1
 if op == 'note' then
   reply = 0
@@ -84,14 +101,19 @@ elseif op == 'retry' then
   redis.call('SADD', signals, group .. ':retry:' .. id)
   local failed, next_try, text = read_note(id)
   if failed then write_note(id, failed, math.min(now, tonumber(next_try)), text) end
-else
-  local id, prefix = ARGV[3], group .. ':released:'
-  for i = 1, 2 do redis.pcall('XACK', KEYS[i], group, ARGV[4]) end
-  remove_note(id)
-  for _, signal in ipairs(redis.call('SMEMBERS', signals)) do
-    if signal:sub(1, #prefix) == prefix then redis.call('SREM', signals, signal) end
+elseif op == 'lease' then
+  if not pending_of(ARGV[3], ARGV[4]) then return 0 end
+  redis.call('SET', ARGV[5], group .. ' ' .. ARGV[6], 'PX', ARGV[6])
+  return 1
+elseif op == 'remove' then
+  for i = 4, #ARGV, 2 do
+    release(ARGV[i], ARGV[i + 1])
+    redis.call('XDEL', KEYS[2], ARGV[i + 1])
   end
-  redis.call('SADD', signals, prefix .. ARGV[5])
+  signal_release(ARGV[3])
+else
+  release(ARGV[3], ARGV[4])
+  signal_release(ARGV[5])
 end
 redis.call(redis.call('EXISTS', notes) == 1 and 'SADD' or 'SREM', signals, group .. ':failures')
 return reply

@@ -5,7 +5,6 @@
 -- ARGV: the group's element in that set, item, and one of
 --   'add', body, limit of bytes    Reply: 0 if the queue is full
 --   'count', holder of the lease   Reply: 0 if the item is gone, or another member has the lease
---   'erase'                        Reply: 0 if a member has begun to handle it; otherwise as 'remove'
 --   'remove'
 local queue, bodies, groups, lease = KEYS[1], KEYS[2], KEYS[3], KEYS[4]
 local group, item, op = ARGV[1], ARGV[2], ARGV[3]
@@ -23,8 +22,6 @@ elseif op == 'count' then
   if size == 0 or holder ~= ARGV[4] then return 0 end
   redis.call('HDEL', bodies, '') -- after this write the next one works at the memory limit, too
   redis.call('HINCRBY', bodies, item .. ':attempts', 1)
-elseif op == 'erase' and redis.call('HEXISTS', bodies, item .. ':attempts') == 1 and redis.call('EXISTS', lease) == 1 then
-  return 0
 else
   redis.call('ZREM', queue, item)
   redis.call('HDEL', bodies, item, item .. ':attempts')

@@ -3,12 +3,14 @@
 --
 -- KEYS: live stream, trimmed mark, watermark, checkpoint, rewound mark
 -- ARGV: newest id to remove, oldest id to keep, prefix of the names of late streams, the
--- archive's watermark ('' for none), 1 if the stream is adopted, prefix for note_missed
+-- archive's watermark ('' for none), 1 to wait for the groups of other programs, prefix for note_missed;
+-- optionally, entry ids: then only those entries are deleted, and the others stay for other programs
 -- Reply: 1 if it must be called again; the number of entries removed; the newest removed id,
 -- or ''; then, for each group without a late stream that had not finished everything up to
 -- that id: its name, the id up to which it had, and how many pending entries it has lost.
 -- If another watermark is published: -1, 0 and that watermark.
 local live, trimmed, through, keep, prefix = KEYS[1], KEYS[2], ARGV[1], ARGV[2], ARGV[3]
+local only = ARGV[7] and {unpack(ARGV, 7)}
 local published = redis.call('GET', KEYS[3]) or ''
 if published ~= ARGV[4] then return {-1, 0, published} end
 local newest = newest_through(live, through)
@@ -55,7 +57,7 @@ end
 -- acknowledged: without their bodies, a member would ask for them without end.
 local ACKS = 1000
 for _, g in ipairs(groups) do
-  local may_lose = not g.has_late and ARGV[5] ~= '1'
+  local may_lose = not g.has_late and ARGV[5] ~= '1' and not only
   local pending = may_lose and g.pending > 0 and redis.call('XPENDING', live, g.name, '-', newest, ACKS) or {}
   local finished = pending[1] and earlier(before(pending[1][1]), g.position) or g.position
   if may_lose and less(finished, newest) then
@@ -75,9 +77,14 @@ for _, g in ipairs(groups) do
 end
 
 redis.pcall('XADD', trimmed, 'MAXLEN', 1, newest, 't', '') -- rejected if it is there already
-reply[2] = redis.call('XTRIM', live, 'MINID', '~', keep, 'LIMIT', 10000)
-if reply[2] > 5000 then return reply end
-reply[2] = reply[2] + trim_below(live, keep)
+if only then
+  for _, g in ipairs(groups) do redis.call('XACK', live, g.name, unpack(only)) end
+  reply[2] = redis.call('XDEL', live, unpack(only))
+else
+  reply[2] = redis.call('XTRIM', live, 'MINID', '~', keep, 'LIMIT', 10000)
+  if reply[2] > 5000 then return reply end
+  reply[2] = reply[2] + trim_below(live, keep)
+end
 oldest = (redis.call('XRANGE', live, '-', '+', 'COUNT', 1)[1] or {''})[1]
 local renewed = '"oldest":"' .. oldest .. '"'
 local added = oldest == '' and to_map(redis.call('XINFO', 'STREAM', live))['entries-added']
