@@ -25,8 +25,6 @@ const (
 
 	// mediumBody is reserved for a large body until it turns out to be longer.
 	mediumBody = 1 << 20
-	// recordBytes is the memory of a parsed record without its text.
-	recordBytes = 64
 )
 
 // format is what the headers and parameters of a request say about its body.
@@ -140,6 +138,11 @@ func (h *Handler) readRecords(w http.ResponseWriter, r *http.Request, f format, 
 	if err != nil {
 		return nil, bodyError(err)
 	}
+	leave, err := h.decoders.enter(r.Context(), f.gzip || len(body) > smallBody)
+	if err != nil {
+		return nil, err
+	}
+	defer leave()
 	if f.gzip {
 		body, err = gunzip(body, h.opts.MaxBody, memory)
 		if err != nil {
@@ -150,7 +153,7 @@ func (h *Handler) readRecords(w http.ResponseWriter, r *http.Request, f format, 
 	if err != nil {
 		return nil, err
 	}
-	return batch, memory.resize(int64(len(body) + recordBytes*len(batch)))
+	return batch, memory.resize(decodedSize(body, batch))
 }
 
 // readAll reads up to limit bytes, into buf if they fit, and reserves their memory first. length is -1 if it

@@ -123,6 +123,7 @@ type Handler struct {
 	reads httpio.Reads
 	// sending counts pages, and receiving the bodies of POSTs.
 	sending, receiving budget
+	decoders           decoders
 	encoded            *sharedJSON
 	buffers            buffers
 	deferred           deferredBatches
@@ -154,6 +155,7 @@ func New(rt *runtime.Runtime, opts Options) (*Handler, error) {
 		crossOrigin: http.NewCrossOriginProtection(),
 		live:        make(chan struct{}, opts.MaxLive),
 		reads:       httpio.NewReads(),
+		decoders:    newDecoders(),
 		encoded:     newSharedJSON(),
 	}
 	for _, origin := range opts.Origins {

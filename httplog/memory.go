@@ -1,6 +1,7 @@
 package httplog
 
 import (
+	"context"
 	"errors"
 	"hash/maphash"
 	"math/bits"
@@ -77,6 +78,50 @@ func (r *reservation) release() {
 		r.free()
 	}
 	r.free = nil
+}
+
+const (
+	// recordBytes and fieldBytes are the memory that a record and a field take during an append, without their text.
+	recordBytes = 128
+	fieldBytes  = 64
+)
+
+// decodedSize estimates the memory of the records that were decoded from a body.
+func decodedSize(body []byte, batch [][]evtlog.Field) int64 {
+	size := len(body)
+	for _, fields := range batch {
+		size += recordBytes + fieldBytes*len(fields)
+	}
+	return int64(size)
+}
+
+// decoders limits how many bodies are decoded concurrently. Decoded records can be thirty times larger than
+// their body, and a budget can count them only afterwards. Decoding needs only the CPU, so a slow client
+// cannot hold a slot. Small bodies have separate slots, so that they never wait behind large ones.
+type decoders struct{ small, large chan struct{} }
+
+func newDecoders() decoders {
+	return decoders{small: make(chan struct{}, 16), large: make(chan struct{}, 2)}
+}
+
+// enter waits for a slot, or until ctx ends. Reserve the memory of the decoded records before calling leave.
+func (d decoders) enter(ctx context.Context, large bool) (leave func(), err error) {
+	slots := d.small
+	if large {
+		slots = d.large
+	}
+	leave = func() { <-slots }
+	select {
+	case slots <- struct{}{}: // a complete request is served even if its client has stopped waiting
+		return leave, nil
+	default:
+	}
+	select {
+	case slots <- struct{}{}:
+		return leave, nil
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
 }
 
 // encoder appends the JSON of one record.

@@ -147,19 +147,40 @@ func (s *Scanner) name() string {
 	return name
 }
 
+// skipValue does not recurse, because 10 kB of brackets would grow the goroutine's stack to fifty times that size.
 func (s *Scanner) skipValue() {
-	switch s.Peek() {
+	closers := make([]byte, 0, 32) // the closing bracket of each open array or object
+	for {
+		var more bool
+		switch c := s.Peek(); c {
+		case '{', '[':
+			closing := c + ']' - '[' // braces are as far apart in ASCII as brackets
+			more = s.open(c, closing)
+			if more {
+				closers = append(closers, closing)
+			}
+		default:
+			s.skipScalar(c)
+		}
+		for !more {
+			if len(closers) == 0 {
+				return
+			}
+			more = s.next(closers[len(closers)-1])
+			if !more {
+				closers = closers[:len(closers)-1]
+			}
+		}
+		if closers[len(closers)-1] == '}' {
+			s.skipToValue()
+		}
+	}
+}
+
+func (s *Scanner) skipScalar(first byte) {
+	switch first {
 	case '"':
 		s.skipString()
-	case '{':
-		for more := s.open('{', '}'); more; more = s.next('}') {
-			s.skipToValue()
-			s.skipValue()
-		}
-	case '[':
-		for more := s.open('[', ']'); more; more = s.next(']') {
-			s.skipValue()
-		}
 	case 't':
 		s.skipWord("true")
 	case 'f':

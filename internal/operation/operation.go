@@ -254,6 +254,6 @@ func (f Fields) MarshalJSON() ([]byte, error) {
 
 // UnmarshalJSON implements json.Unmarshaler.
 func (f *Fields) UnmarshalJSON(text []byte) (err error) {
-	*f, err = recordjson.ParseRecord(text)
+	*f, err = recordjson.ParseStored(text)
 	return err
 }

@@ -2,12 +2,15 @@ package recordjson
 
 import (
 	"bytes"
+	"encoding/base64"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"regexp"
+	"math"
 	"slices"
+	"strconv"
 	"strings"
+	"unicode/utf16"
 	"unicode/utf8"
 
 	"github.com/evtlog/evtlog"
@@ -28,6 +31,16 @@ func ParseEvent(text []byte) ([]evtlog.Field, error) {
 // ignores id and at, because an append gives the record a new id.
 func ParseRecord(text []byte) ([]evtlog.Field, error) {
 	fields, _, err := parse(text, readFields)
+	return fields, err
+}
+
+// ParseStored is ParseRecord for a record that a server has printed. It accepts any number of fields,
+// because another program may have stored the record.
+func ParseStored(text []byte) ([]evtlog.Field, error) {
+	fields, _, err := parse(text, func(s *jsonscan.Scanner) ([]evtlog.Field, error) {
+		fields, _, err := readRecord(s, math.MaxInt)
+		return fields, err
+	})
 	return fields, err
 }
 
@@ -119,7 +132,7 @@ func readEvent(s *jsonscan.Scanner) ([]evtlog.Field, error) {
 }
 
 func readFields(s *jsonscan.Scanner) ([]evtlog.Field, error) {
-	fields, _, err := readRecord(s)
+	fields, _, err := readRecord(s, evtlog.MaxFields)
 	return fields, err
 }
 
@@ -128,7 +141,7 @@ func readPage(s *jsonscan.Scanner) (records []evtlog.Record, err error) {
 		return nil, fmt.Errorf("%.40s is not an array", s.Value())
 	}
 	for range s.Elements() {
-		fields, quotedID, err := readRecord(s)
+		fields, quotedID, err := readRecord(s, math.MaxInt) // other programs may have stored more fields than evtlog appends
 		if err != nil {
 			return nil, err
 		}
@@ -142,7 +155,7 @@ func readPage(s *jsonscan.Scanner) (records []evtlog.Record, err error) {
 }
 
 // readRecord returns the fields of a printed record, and the JSON of its id.
-func readRecord(s *jsonscan.Scanner) (fields []evtlog.Field, id string, err error) {
+func readRecord(s *jsonscan.Scanner, maxFields int) (fields []evtlog.Field, id string, err error) {
 	var key, data, rest []evtlog.Field
 	err = eachMember(s, func(name string) (err error) {
 		switch name {
@@ -151,19 +164,19 @@ func readRecord(s *jsonscan.Scanner) (fields []evtlog.Field, id string, err erro
 		case "at":
 			s.Value()
 		case evtlog.KeyField:
-			key, err = appendText(key, name, s.Value())
+			key, err = appendText(key, name, s.Value(), maxFields)
 			if err == nil {
 				err = evtlog.CheckKey(key[0].Value)
 			}
 		case evtlog.DataField:
-			data = append(data, evtlog.F(evtlog.DataField, s.Value()))
+			data, err = appendField(data, evtlog.DataField, s.Value(), maxFields)
 		case "fields":
 			err = eachMember(s, func(name string) (err error) {
-				rest, err = appendText(rest, name, s.Value())
+				rest, err = appendText(rest, name, s.Value(), maxFields)
 				return err
 			})
 		case "fields_base64":
-			rest, err = appendBinary(rest, s.Value())
+			rest, err = appendBinary(rest, s, maxFields)
 		default:
 			err = errors.New("it is unknown")
 		}
@@ -229,12 +242,21 @@ func eachMember(s *jsonscan.Scanner, visit func(name string) error) error {
 }
 
 // appendText appends the field whose value is a JSON string.
-func appendText(fields []evtlog.Field, name, value string) ([]evtlog.Field, error) {
+func appendText(fields []evtlog.Field, name, value string, maxFields int) ([]evtlog.Field, error) {
 	text, err := unquote(value)
 	if err != nil {
 		return nil, err
 	}
-	return append(fields, evtlog.F(name, text)), nil
+	return appendField(fields, name, text, maxFields)
+}
+
+// appendField fails as soon as there are more fields than a record may contain, because a short field
+// takes several times more memory than its text.
+func appendField(fields []evtlog.Field, name, value string, maxFields int) ([]evtlog.Field, error) {
+	if len(fields) == maxFields {
+		return nil, fmt.Errorf("a record has at most %d fields", maxFields)
+	}
+	return append(fields, evtlog.F(name, value)), nil
 }
 
 // unquote returns the text of a valid JSON value that is a string. It is a copy, so that a key
@@ -253,30 +275,75 @@ func unquote(value string) (text string, err error) {
 	return text, err
 }
 
-// appendBinary appends the fields of the member fields_base64.
-func appendBinary(fields []evtlog.Field, value string) ([]evtlog.Field, error) {
-	var pairs [][][]byte
-	if err := json.Unmarshal([]byte(value), &pairs); err != nil {
-		return nil, fmt.Errorf("it is not a list of [name, value] in base64: %w", err)
+// appendBinary reads the value of the member fields_base64, and appends its fields.
+func appendBinary(fields []evtlog.Field, s *jsonscan.Scanner, maxFields int) ([]evtlog.Field, error) {
+	if s.Peek() != '[' {
+		return nil, fmt.Errorf("%.40s is not a list of [name, value] in base64", s.Value())
 	}
-	for i, pair := range pairs {
-		if len(pair) != 2 {
-			return nil, fmt.Errorf("element %d is not [name, value]", i+1)
+	for i := range s.Elements() {
+		pair, err := readPair(s)
+		if err != nil {
+			return nil, fmt.Errorf("element %d is not [name, value] in base64: %w", i+1, err)
 		}
-		fields = append(fields, evtlog.F(string(pair[0]), string(pair[1])))
+		fields, err = appendField(fields, pair[0], pair[1], maxFields)
+		if err != nil {
+			return nil, err
+		}
 	}
 	return fields, nil
 }
 
-// escapes matches a surrogate pair, half of one (the group), or the start of another escape.
-var escapes = regexp.MustCompile(`(?i)\\ud[89ab]..\\ud[c-f]..|(\\ud[89a-f]..)|\\.`)
+var errNoPair = errors.New("expected an array of two strings")
 
-// checkSurrogates rejects a JSON string in which encoding/json would put U+FFFD.
-func checkSurrogates(quoted string) error {
-	for _, match := range escapes.FindAllStringSubmatch(quoted, -1) {
-		if match[1] != "" {
-			return fmt.Errorf("%s is half of a surrogate pair", match[1])
+// readPair reads an array of two strings in base64, and decodes them.
+func readPair(s *jsonscan.Scanner) (pair [2]string, err error) {
+	count := 0
+	for range s.Elements() {
+		if count == len(pair) {
+			return pair, errNoPair
 		}
+		text, err := unquote(s.Value())
+		if err != nil {
+			return pair, err
+		}
+		decoded, err := base64.StdEncoding.DecodeString(text)
+		if err != nil {
+			return pair, err
+		}
+		pair[count] = string(decoded)
+		count++
+	}
+	if count < len(pair) {
+		return pair, errNoPair
+	}
+	return pair, nil
+}
+
+// checkSurrogates rejects a valid JSON string in which encoding/json would put U+FFFD.
+func checkSurrogates(quoted string) error {
+	for rest := quoted; rest != ""; {
+		first, after := cutEscape(rest)
+		if utf16.IsSurrogate(first) {
+			second, afterPair := cutEscape(after) // at least the closing quote follows
+			if utf16.DecodeRune(first, second) == utf8.RuneError {
+				return fmt.Errorf("%s is half of a surrogate pair", strings.TrimSuffix(rest, after))
+			}
+			after = afterPair
+		}
+		rest = after
 	}
 	return nil
+}
+
+// cutEscape removes the first escape sequence or plain byte from a part of a valid JSON string. code is
+// the number in a \uXXXX sequence, and otherwise 0.
+func cutEscape(text string) (code rune, rest string) {
+	switch {
+	case text[0] != '\\':
+		return 0, text[1:]
+	case text[1] != 'u':
+		return 0, text[2:]
+	}
+	number, _ := strconv.ParseUint(text[2:6], 16, 16) // the scanner has checked the digits
+	return rune(number), text[6:]
 }

@@ -28,6 +28,9 @@ import (
 // maxOperationBytes limits a request, which may have many keys to erase.
 const maxOperationBytes = 4 << 20
 
+// smallOperationBytes is the size up to which a request takes no more memory than its connection, even when decoded.
+const smallOperationBytes = 2 << 10
+
 // operations returns the handler of [operation.Path].
 func (s *Server) operations() http.Handler {
 	table := decoders{}
@@ -50,7 +53,27 @@ func (s *Server) operations() http.Handler {
 	register(table, operation.DeadLetterNow.Run)
 	register(table, s.checkup)
 	serve := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { s.serveOperation(w, r, table) })
-	return http.NewCrossOriginProtection().Handler(s.secrets.guard(httpio.Deadlines(s.untilStop(serve), httpio.Timeout)))
+	return http.NewCrossOriginProtection().Handler(s.secrets.guard(httpio.Deadlines(s.limitLarge(s.untilStop(serve)), httpio.Timeout)))
+}
+
+// limitLarge admits one large operation at a time, because a decoded list of keys can be many times larger
+// than its request. Administrators are exempt, so that other clients cannot block an erasure.
+func (s *Server) limitLarge(next http.Handler) http.Handler {
+	slot := make(chan struct{}, 1)
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		right, _ := s.secrets.rightOf(r)
+		large := r.ContentLength < 0 || r.ContentLength > smallOperationBytes
+		if large && right < operation.Remove {
+			select {
+			case slot <- struct{}{}:
+				defer func() { <-slot }()
+			default:
+				http.Error(w, "another large operation is running; retry the command later", http.StatusServiceUnavailable)
+				return
+			}
+		}
+		next.ServeHTTP(w, r)
+	})
 }
 
 // call is a decoded operation.

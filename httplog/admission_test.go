@@ -1,0 +1,45 @@
+package httplog
+
+import (
+	"context"
+	"net/http/httptest"
+	"strings"
+	"testing"
+)
+
+func TestASmallBodyIsCountedAtItsDecodedSize(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, Options{})
+	s.h.receiving.used.Store(budgetBytes)
+	s.do("POST", "/cm/feed?records", `{"fields":{`+strings.Repeat(`"":"",`, 3000)+`"":""}}`).want(t, "many fields", 503, "later")
+	s.do("POST", "/cm/feed", "["+strings.Repeat("1,", 3000)+"1]").want(t, "many records", 503, "later")
+	s.do("POST", "/cm/feed", `"`+strings.Repeat("x", 20_000)+`"`).want(t, "one event", 204, "")
+}
+
+func TestABodyIsNotDecodedWhileAllSlotsAreTaken(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, Options{})
+	gone, cancel := context.WithCancel(t.Context())
+	cancel()
+	// The bodies are invalid, so the status is 400 if one is decoded.
+	want := func(what, body, encoding string, status int) {
+		req, res := httptest.NewRequestWithContext(gone, "POST", "/cm/feed", strings.NewReader(body)), httptest.NewRecorder()
+		req.Header.Set("Content-Encoding", encoding)
+		s.h.ServeHTTP(res, req)
+		if res.Code != status {
+			t.Errorf("%s: %d %s; want %d", what, res.Code, res.Body, status)
+		}
+	}
+	takeAll := func(slots chan struct{}) {
+		for range cap(slots) {
+			slots <- struct{}{}
+		}
+	}
+	large := "[" + strings.Repeat("1,", smallBody) + "x]"
+	takeAll(s.h.decoders.large)
+	want("a large body", large, "", statusClientGone)
+	want("a compressed body", packed(large), "gzip", statusClientGone)
+	want("a small body beside large ones", "x", "", 400)
+	takeAll(s.h.decoders.small)
+	want("a small body", "x", "", statusClientGone)
+}
