@@ -28,6 +28,19 @@ type appendRequest struct {
 	// producer is nil if the request has no headers of an idempotent producer.
 	producer *producerBatch
 	wait     bool
+	scope    scope
+}
+
+// scope is a result of [Options.IdempotencyScope].
+type scope string
+
+// qualify returns an idempotency key or the name of a producer within the scope. A client cannot forge the
+// result, because no header contains a control character.
+func (s scope) qualify(name string) string {
+	if s == "" || name == "" {
+		return name
+	}
+	return "\x01" + strconv.Quote(string(s)) + name
 }
 
 // appended is the result of an appendRequest.
@@ -53,7 +66,7 @@ func (h *Handler) change(w http.ResponseWriter, r *http.Request, name evtlog.Str
 	if err != nil {
 		return err
 	}
-	q, err := parseAppend(r, query, stream)
+	q, err := h.parseAppend(r, query, stream)
 	if err != nil {
 		return err
 	}
@@ -95,8 +108,11 @@ func (h *Handler) append(w http.ResponseWriter, q *appendRequest, batch [][]evtl
 var errNoEvent = badRequest("the body is empty, or an empty array; send a JSON value, or [[]] if an empty array is the event")
 
 // parseAppend reads the headers and parameters that say how to append.
-func parseAppend(r *http.Request, query url.Values, stream *runtime.Stream) (q *appendRequest, err error) {
+func (h *Handler) parseAppend(r *http.Request, query url.Values, stream *runtime.Stream) (q *appendRequest, err error) {
 	q = &appendRequest{r: r, stream: stream}
+	if h.opts.IdempotencyScope != nil {
+		q.scope = scope(h.opts.IdempotencyScope(r))
+	}
 	q.log, err = selectKey(stream, query)
 	if err != nil {
 		return nil, err
@@ -109,7 +125,7 @@ func parseAppend(r *http.Request, query url.Values, stream *runtime.Stream) (q *
 	if err != nil {
 		return nil, err
 	}
-	q.producer, err = parseProducer(r, q.log)
+	q.producer, err = parseProducer(r, q.log, q.scope)
 	if err != nil {
 		return nil, err
 	}
@@ -206,6 +222,7 @@ func (h *Handler) appendPart(q *appendRequest, parts [][][]evtlog.Field, i int) 
 	ctx, cancel := q.context()
 	defer cancel()
 	records, guard := parts[i], q.guard
+	guard.IdempotencyKey = q.scope.qualify(guard.IdempotencyKey)
 	var rest [][]evtlog.Field
 	if i == 0 { // the first part stands for the whole request, so a mismatch is found before any write
 		rest = slices.Concat(parts[1:]...)
@@ -220,7 +237,7 @@ func (h *Handler) appendPart(q *appendRequest, parts [][][]evtlog.Field, i int) 
 		guard.IdempotencyKey += "\x00" + strconv.Itoa(i) // no header has a NUL
 	}
 	id, repeated, err = runtime.ProducerLog(q.log).AppendGuarded(ctx, guard, records, rest)
-	if i > 0 && errors.Is(err, evtlog.ErrIdempotencyMismatch) { // the key of the first part has expired, and this one not yet
+	if guard != q.guard && errors.Is(err, evtlog.ErrIdempotencyMismatch) { // name the key as the client has sent it
 		err = fmt.Errorf("%w: the key is %.100q; use a new key", evtlog.ErrIdempotencyMismatch, q.guard.IdempotencyKey)
 	}
 	return id, repeated, err
@@ -314,6 +331,9 @@ func (h *Handler) create(w http.ResponseWriter, q *appendRequest, batch [][]evtl
 	if q.producer != nil || q.guard != (evtlog.Guard{}) {
 		return badRequest("a PUT is idempotent as it is; send Idempotency-Key, if-last and the headers of a producer with a POST")
 	}
+	if err := h.opts.Authorize(q.r, q.stream.Name(), Read); err != nil {
+		return createWithoutReading(w, batch, err)
+	}
 	end, err := q.stream.Admin().End(q.r.Context())
 	if err != nil {
 		return err
@@ -329,6 +349,16 @@ func (h *Handler) create(w http.ResponseWriter, q *appendRequest, batch [][]evtl
 	if created {
 		w.WriteHeader(http.StatusCreated)
 	}
+	return nil
+}
+
+// createWithoutReading serves the PUT of a client that may not read. The reply reveals neither whether the stream
+// existed nor where it ends. Records are rejected, because the outcome would show whether the stream or key is empty.
+func createWithoutReading(w http.ResponseWriter, batch [][]evtlog.Field, denial error) error {
+	if len(batch) > 0 {
+		return denied(fmt.Errorf("a PUT with records needs the right to read: %w; send the records with a POST", denial))
+	}
+	w.Header().Set("Content-Type", jsonType)
 	return nil
 }
 

@@ -46,11 +46,17 @@ type Options struct {
 	// an error rejects it with 403, or with 401 if it is ErrUnauthenticated. The
 	// client gets the text of the error. It also runs for streams that do not exist.
 	// A request with r.URL.Query().Get("key") reaches only the records of that key.
-	// An append with if-last also reads, so Authorize runs for Append and then for Read.
+	// An append with if-last and a PUT also read, so Authorize runs for Append and then for Read. If it
+	// denies Read, a PUT may not contain records, and its reply says nothing about the stream.
 	//
 	// An EventSource cannot send an Authorization header: let browsers use a cookie
 	// with SameSite=Lax or Strict. A token in the URL ends up in access logs.
 	Authorize func(r *http.Request, stream evtlog.StreamName, access Access) error
+	// IdempotencyScope returns the namespace of the Idempotency-Key or Producer-Id of an authorized append,
+	// such as the name of its user. Within a namespace, a client that guesses another client's key learns
+	// whether that append exists and has the same records, so give each client that may not read a
+	// namespace of its own. "" is the namespace that Go programs use, and nil selects it for all requests.
+	IdempotencyScope func(r *http.Request) string
 	// Open returns the stream of a request that Authorize has allowed, or nil for 404. It may open the
 	// stream, and for a POST or a PUT create it; created then is true. It runs for each request, also
 	// concurrently. An error gives 503, or 403 if it wraps ErrTooManyStreams. nil serves the open streams.
@@ -439,7 +445,10 @@ func (h *Handler) logFailure(r *http.Request, err error) {
 func publicText(err error) string {
 	var rejected *rejection
 	var uncertain *evtlog.UncertainError
+	var overtaken *evtlog.NonMonotonicError
 	switch status, _ := statusOf(err); {
+	case errors.As(err, &overtaken): // without the newest id, which the client may not be allowed to read
+		return (&evtlog.NonMonotonicError{Stream: overtaken.Stream, ID: overtaken.ID}).Error()
 	case errors.As(err, &rejected), status < statusClientGone:
 		return err.Error()
 	case errors.As(err, &uncertain):

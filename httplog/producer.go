@@ -37,10 +37,11 @@ type producerBatch struct {
 type batchName struct {
 	path, key, id string
 	epoch, seq    uint64
+	scope         scope
 }
 
 // parseProducer reads the headers of an idempotent producer. It returns nil if the request has none of them.
-func parseProducer(r *http.Request, log runtime.Log) (*producerBatch, error) {
+func parseProducer(r *http.Request, log runtime.Log, scope scope) (*producerBatch, error) {
 	ids, epochs, seqs := r.Header["Producer-Id"], r.Header["Producer-Epoch"], r.Header["Producer-Seq"]
 	if len(ids)+len(epochs)+len(seqs) == 0 {
 		return nil, nil
@@ -56,13 +57,13 @@ func parseProducer(r *http.Request, log runtime.Log) (*producerBatch, error) {
 	if epochErr != nil || seqErr != nil {
 		return nil, badRequest("Producer-Epoch is %.40q and Producer-Seq %.40q; send whole numbers from 0 to 2^%d-1", epochs[0], seqs[0], producerBits)
 	}
-	return &producerBatch{runtime.ProducerLog(log), batchName{r.URL.Path, keyOf(log), ids[0], epoch, seq}}, nil
+	return &producerBatch{runtime.ProducerLog(log), batchName{r.URL.Path, keyOf(log), ids[0], epoch, seq, scope}}, nil
 }
 
 // part returns part i of a batch that has n. It expects to be the producer's next one.
 func (b *producerBatch) part(i, n int) producer.Part {
 	at := producer.Position{Epoch: b.epoch, Seq: b.seq, Part: uint64(i)}
-	return producer.Part{Producer: b.id, At: at, Last: i == n-1, Expected: &at}
+	return producer.Part{Producer: b.scope.qualify(b.id), At: at, Last: i == n-1, Expected: &at}
 }
 
 // append appends one part if it is the producer's next one, or finds that it is a repeat.
@@ -126,7 +127,7 @@ func (b *producerBatch) gap(missing uint64) error {
 func (b *producerBatch) reply(w http.ResponseWriter, r *http.Request, done appended) error {
 	status, highest := http.StatusOK, b.seq
 	if done.written == 0 {
-		state, err := b.log.State(r.Context(), b.id)
+		state, err := b.log.State(r.Context(), b.scope.qualify(b.id))
 		if err != nil {
 			return err
 		}

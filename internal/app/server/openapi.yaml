@@ -107,13 +107,13 @@ paths:
       operationId: create
       summary: Create a stream that a pattern of the server allows, or check that it exists
       requestBody:
-        description: The first events, as for a POST.
+        description: The first events, as for a POST. A write-only token that sends events gets 403.
         content: {application/json: {schema: {nullable: true}}}
       responses:
         "200":
-          description: The stream exists.
+          description: The stream exists. A write-only token gets this status for a new stream too.
           headers:
-            Stream-Next-Offset: {$ref: "#/components/headers/NextOffset"}
+            Stream-Next-Offset: {description: Absent for a write-only token., schema: {$ref: "#/components/schemas/ID"}}
         "201":
           description: The stream was created.
           headers:

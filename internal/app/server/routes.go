@@ -139,7 +139,7 @@ func (s *Server) instrument(next http.Handler) http.Handler {
 func (s *Server) handler() (http.Handler, error) {
 	var err error
 	s.streams, err = httplog.New(s.rt, httplog.Options{
-		Authorize: s.secrets.authorize, Open: s.catalog.forRequest,
+		Authorize: s.secrets.authorize, IdempotencyScope: s.secrets.idempotencyScope, Open: s.catalog.forRequest,
 		Origins: s.cfg.HTTP.Origins, MaxLive: s.cfg.HTTP.MaxLive, Logger: s.log,
 	})
 	if err != nil {

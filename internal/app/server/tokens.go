@@ -36,6 +36,8 @@ type grant struct {
 	access httplog.Access
 	// streams are the streams and patterns that it is for, none for all.
 	streams []evtlog.StreamName
+	// idempotencyScope identifies a write-only token. It is empty for tokens that may read.
+	idempotencyScope string
 }
 
 // readsAll reports whether the token may read every stream.
@@ -102,6 +104,9 @@ func (t Tokens) add(words []string) error {
 	sum := sha256.Sum256([]byte(words[0]))
 	if _, repeated := t[sum]; repeated {
 		return errors.New("an earlier line has the same token; keep one of them")
+	}
+	if g.access == writeOnly {
+		g.idempotencyScope = fmt.Sprintf("%x", sum)
 	}
 	t[sum] = g
 	return nil
@@ -194,6 +199,16 @@ func (s *secrets) authorize(r *http.Request, stream evtlog.StreamName, access ht
 		return nil
 	}
 	return tokens.authorize(r, stream, access)
+}
+
+// idempotencyScope is an httplog.Options.IdempotencyScope.
+func (s *secrets) idempotencyScope(r *http.Request) string {
+	tokens := s.tokensFor(r)
+	if tokens == nil {
+		return ""
+	}
+	g, _ := tokens.find(r)
+	return g.idempotencyScope
 }
 
 // guard serves a page only to clients that may read all streams.
