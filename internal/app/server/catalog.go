@@ -48,7 +48,8 @@ type catalog struct {
 	locks sync.Map
 
 	mu sync.Mutex
-	// served has the streams that requests may use, and nil for each one that is being created.
+	// served has the streams that requests may use, and nil for each one that is being created or
+	// whose failed creation may have stored it.
 	served map[evtlog.StreamName]*runtime.Stream
 }
 
@@ -250,9 +251,31 @@ func (c *catalog) create(ctx context.Context, settings Stream) (*runtime.Stream,
 	if err := c.reserve(settings.Name); err != nil {
 		return nil, err
 	}
+	// A client that disconnects must not leave a stream half created.
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), openTimeout)
+	defer cancel()
+	stream, err := c.createReserved(ctx, settings)
+	if err != nil {
+		c.releaseIfAbsent(ctx, settings.Name)
+	}
+	return stream, err
+}
+
+// releaseIfAbsent stops counting a stream whose creation has failed, but only if the stream provably does not
+// exist. The next request for an existing stream opens it regardless of the limit.
+func (c *catalog) releaseIfAbsent(ctx context.Context, name evtlog.StreamName) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), existsTimeout)
+	defer cancel()
+	exists, err := c.exists(ctx, name)
+	if err == nil && !exists {
+		c.forget(name)
+	}
+}
+
+// createReserved stores and starts a stream that already counts toward the limit.
+func (c *catalog) createReserved(ctx context.Context, settings Stream) (*runtime.Stream, error) {
 	stream, err := c.open(ctx, settings)
 	if err != nil {
-		c.forget(settings.Name)
 		return nil, err
 	}
 	if err := stream.Admin().Create(ctx); err != nil {
@@ -301,7 +324,6 @@ func (c *catalog) open(ctx context.Context, settings Stream) (*runtime.Stream, e
 func (c *catalog) abort(ctx context.Context, stream *runtime.Stream, err error) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), openTimeout)
 	defer cancel()
-	c.forget(stream.Name())
 	return errors.Join(err, stream.Close(ctx))
 }
 
@@ -340,7 +362,7 @@ func (c *catalog) reserve(name evtlog.StreamName) error {
 	defer c.mu.Unlock()
 	count := 0
 	for other, stream := range c.served {
-		if !c.isDeclared(other) && (stream == nil || stream == c.rt.Stream(other)) {
+		if other != name && !c.isDeclared(other) && (stream == nil || stream == c.rt.Stream(other)) {
 			count++
 		}
 	}
