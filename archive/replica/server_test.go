@@ -12,6 +12,7 @@ import (
 	"math/big"
 	"net"
 	"net/http"
+	"net/http/httptest"
 	"os"
 	"strings"
 	"sync"
@@ -25,6 +26,7 @@ import (
 	"github.com/evtlog/evtlog/archive/replica/client"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/replica/api"
+	pb "github.com/evtlog/evtlog/internal/replica/replicapb"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
 	"github.com/evtlog/evtlog/internal/testing/faultproxy"
 	"github.com/evtlog/evtlog/internal/testing/wait"
@@ -404,5 +406,38 @@ func TestTokens(t *testing.T) {
 		if (err == nil) != c.ok || err != nil && !errors.Is(err, api.ErrDenied) {
 			t.Errorf("%+v: %v", c, err)
 		}
+	}
+}
+
+// A web page can reach a loopback port by pointing its own name at 127.0.0.1 (DNS rebinding).
+func TestANodeWithoutTLSChecksTheHost(t *testing.T) {
+	t.Parallel()
+	listen := startNode(t, Config{Name: "a", Bootstrap: true}).address
+	for host, want := range map[string]bool{"rebound.example:7461": true, "localhost:7461": false} {
+		for _, path := range []string{"/readyz", pb.ArchiveServiceStatusProcedure} {
+			req, err := http.NewRequestWithContext(wait.Context(t), http.MethodPost, "http://"+listen+path, strings.NewReader("{}"))
+			if err != nil {
+				t.Fatal(err)
+			}
+			req.Host, req.Close = host, true
+			req.Header.Set("Content-Type", "application/json")
+			res, err := http.DefaultClient.Do(req)
+			if err != nil {
+				t.Fatal(err)
+			}
+			res.Body.Close()
+			if rejected := res.StatusCode == http.StatusForbidden; rejected != want {
+				t.Errorf("%s%s: %s", host, path, res.Status)
+			}
+		}
+	}
+}
+
+func TestANodeWithoutTLSAcceptsItsAdvertisedName(t *testing.T) {
+	t.Parallel()
+	s, res := &server{node: &Node{address: "archive-1:7461"}}, httptest.NewRecorder()
+	s.checkHost(http.NotFoundHandler()).ServeHTTP(res, httptest.NewRequest(http.MethodGet, "http://archive-1:7461/", nil))
+	if res.Code != http.StatusNotFound {
+		t.Errorf("the request has not reached the handler: %d %s", res.Code, res.Body)
 	}
 }

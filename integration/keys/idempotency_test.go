@@ -225,7 +225,7 @@ func TestKeysComeBackFromEachKindOfArchive(t *testing.T) {
 			return file, func() archive.Archive {
 				var tar bytes.Buffer
 				dir := filepath.Join(t.TempDir(), "copy")
-				check(t, backup.Write(wait.Context(t), &tar, file, ""))
+				check(t, backup.Write(wait.Context(t), &tar, file, backup.Contents{}))
 				_, err := backup.Unpack(wait.Context(t), &tar, dir)
 				check(t, err)
 				return openFile(t, datadir.Dir(dir).Archive())

@@ -120,7 +120,7 @@ func (s *system) waitArchived(ctx context.Context, stream string, at id) error {
 // backUp returns a backup of an archive file. It leaves out the bucket, which other rules check.
 func backUp(store archive.Archive) ([]byte, error) {
 	var tar bytes.Buffer
-	err := backup.Write(context.Background(), &tar, store.(*volume.Volume).Archive.(*logfile.Volume), "")
+	err := backup.Write(context.Background(), &tar, store.(*volume.Volume).Archive.(*logfile.Volume), backup.Contents{})
 	return tar.Bytes(), err
 }
 

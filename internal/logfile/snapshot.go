@@ -225,6 +225,9 @@ func OpenNodeReadOnly(dir string) (*Volume, error) {
 // Export turns a file into commits and drops, from which [Volume.Import] builds another file. Unlike
 // a [Snapshot], it has no byte of a record below a floor. Nothing is swept until it is closed.
 type Export struct {
+	// Omit selects the streams that Send leaves out. nil omits none.
+	Omit func(evtlog.StreamName) bool
+
 	v *Volume
 	// floors has the floor of each stream when the export began.
 	floors map[evtlog.StreamName]archive.Floor
@@ -249,6 +252,9 @@ func (v *Volume) Export() (*Export, error) {
 // Deleted returns the id through which the records of a stream were deleted when the export began.
 func (e *Export) Deleted(stream evtlog.StreamName) evtid.ID { return e.floors[stream].Deleted }
 
+// Omits reports whether the export leaves out a stream.
+func (e *Export) Omits(stream evtlog.StreamName) bool { return e.Omit != nil && e.Omit(stream) }
+
 // Close lets the sweep continue. Call it once.
 func (e *Export) Close() { e.v.sweeper.pause.RUnlock() }
 
@@ -260,6 +266,9 @@ func (e *Export) Send(send func(command []byte) error) error {
 		return err
 	}
 	for _, s := range streams {
+		if e.Omits(s.Name) {
+			continue
+		}
 		s.Floor.Dropped = evtid.Later(s.Floor.Deleted, e.floors[s.Name].Dropped)
 		if err := e.sendStream(s, send); err != nil {
 			return err

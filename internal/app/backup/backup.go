@@ -47,19 +47,31 @@ const (
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// ErrLacksRecords is wrapped if a backup was created, but its server could not archive all acknowledged records.
+// ErrLacksRecords is wrapped if a backup was created, but its server could not include all acknowledged records.
 var ErrLacksRecords = errors.New("the backup may lack acknowledged records")
 
-// Write writes a backup. bucket is as in [Store]. lacks has a sentence for each stream whose newest
-// records are not in the file: [Unpack] reports them.
-func Write(ctx context.Context, w io.Writer, file *logfile.Volume, bucket string, lacks ...string) error {
+// Contents describes what [Write] puts into a backup. The zero value is the whole file, without a bucket.
+type Contents struct {
+	// Bucket is as in [Store].
+	Bucket string
+	// Omit selects the streams to leave out, with their dead letters and positions. nil omits none.
+	Omit func(evtlog.StreamName) bool
+	// Lacks contains a sentence for each reason why acknowledged records are missing. [Unpack] reports them.
+	Lacks []string
+}
+
+// Write writes a backup.
+func Write(ctx context.Context, w io.Writer, file *logfile.Volume, contents Contents) error {
 	export, err := file.Export()
 	if err != nil {
 		return err
 	}
 	defer export.Close()
+	if contents.Omit != nil {
+		export.Omit = func(stream evtlog.StreamName) bool { return contents.Omit(Source(stream)) }
+	}
 	out := tar.NewWriter(w)
-	if bucket != "" {
+	if bucket := contents.Bucket; bucket != "" {
 		if err := writeBucket(ctx, out, bucket, export); err != nil {
 			return fmt.Errorf("copy the bucket %s: %w", bucket, err)
 		}
@@ -67,7 +79,7 @@ func Write(ctx context.Context, w io.Writer, file *logfile.Volume, bucket string
 	if err := writeArchive(out, export); err != nil {
 		return err
 	}
-	if err := writeEntry(out, endEntry, []byte(strings.Join(lacks, "\n"))); err != nil {
+	if err := writeEntry(out, endEntry, []byte(strings.Join(contents.Lacks, "\n"))); err != nil {
 		return err
 	}
 	return out.Close()
@@ -87,6 +99,9 @@ func writeBucket(ctx context.Context, out *tar.Writer, bucket string, export *lo
 	}
 	for _, o := range list {
 		stream, _, _ := segment.ParseName(o.Name)
+		if export.Omits(stream) {
+			continue
+		}
 		data, err := b.fetch(ctx, o, export.Deleted(stream))
 		if errors.Is(err, errExpired) {
 			continue
@@ -251,12 +266,16 @@ func Create(ctx context.Context, dir string, src Store, streams []evtlog.StreamN
 func Names(streams []evtlog.StreamName) []evtlog.StreamName {
 	var names []evtlog.StreamName
 	for _, s := range streams {
-		name := strings.TrimSuffix(string(s), string(evtlog.StreamName("").Positions()))
-		name = strings.TrimSuffix(name, string(evtlog.StreamName("").Dead()))
-		names = append(names, evtlog.StreamName(name))
+		names = append(names, Source(s))
 	}
 	slices.Sort(names)
 	return slices.Compact(names)
+}
+
+// Source returns the stream whose dead letters or positions are stored under a name, or else the name itself.
+func Source(stream evtlog.StreamName) evtlog.StreamName {
+	name := strings.TrimSuffix(string(stream), string(evtlog.StreamName("").Positions()))
+	return evtlog.StreamName(strings.TrimSuffix(name, string(evtlog.StreamName("").Dead())))
 }
 
 // create lets fill write a data directory under a temporary name, verifies it, and renames it to dir.

@@ -84,7 +84,7 @@ func (d data) erase(key string) {
 func (d data) backUp() []byte {
 	d.t.Helper()
 	var b bytes.Buffer
-	check(d.t, backup.Write(d.t.Context(), &b, d.file, d.dir.History()))
+	check(d.t, backup.Write(d.t.Context(), &b, d.file, backup.Contents{Bucket: d.dir.History()}))
 	return b.Bytes()
 }
 
@@ -265,7 +265,7 @@ func TestAnErasureDuringABackupCostsNoOtherRecord(t *testing.T) {
 			d.add(5, "eve")
 			check(t, d.file.Sweep(t.Context(), time.Now().Add(time.Hour)))
 		}}
-		check(t, backup.Write(t.Context(), download, d.file, d.dir.History()))
+		check(t, backup.Write(t.Context(), download, d.file, backup.Contents{Bucket: d.dir.History()}))
 		reached = at < download.entries
 
 		restored := restore(t, b.Bytes())

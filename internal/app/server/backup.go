@@ -42,18 +42,20 @@ func (s *Server) backup(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, `this server has no archive file; back up archive nodes with "evtlog backup --nodes"`, http.StatusNotFound)
 		return
 	}
-	if err := s.checkBucketOfBackup(file); err != nil {
+	right, _ := s.secrets.rightOf(r)
+	if err := s.checkBucketOfBackup(file, right); err != nil {
 		http.Error(w, err.Error(), http.StatusConflict)
 		return
 	}
-	lacks := s.flush(r.Context(), file)
+	lacks := s.flush(r.Context(), file, right)
 	if len(lacks) > 0 { // a backup is most needed while something is broken
 		s.log.Warn("the backup lacks acknowledged records", "streams", lacks)
 	}
 	w.Header().Set("Content-Type", "application/x-tar")
 	w.Header().Set("Cache-Control", "no-store")
 	_ = http.NewResponseController(w).Flush() // or an early failure would look like a lost connection
-	if err := backup.Write(r.Context(), w, file, s.cfg.Archive.Bucket, lacks...); err != nil {
+	hidden := func(name evtlog.StreamName) bool { return !s.exposes(right, name) }
+	if err := backup.Write(r.Context(), w, file, backup.Contents{Bucket: s.cfg.Archive.Bucket, Omit: hidden, Lacks: lacks}); err != nil {
 		s.log.Error("the backup failed", "err", err)
 		panic(http.ErrAbortHandler) // or the reply would look complete
 	}
@@ -61,23 +63,23 @@ func (s *Server) backup(w http.ResponseWriter, r *http.Request) {
 
 // checkBucketOfBackup returns an error if a backup would lack records. The start of the server has
 // checked only the streams that it serves.
-func (s *Server) checkBucketOfBackup(file *logfile.Volume) error {
+func (s *Server) checkBucketOfBackup(file *logfile.Volume, right operation.Right) error {
 	if s.cfg.Archive.Bucket != "" {
 		return nil
 	}
 	streams, err := file.Streams()
 	for _, stream := range streams {
-		if stream.Floor.Deleted.Less(stream.Floor.Dropped) {
+		if stream.Floor.Deleted.Less(stream.Floor.Dropped) && s.exposes(right, backup.Source(stream.Name)) {
 			return fmt.Errorf("the records of %s up to %s are in a bucket; set archive.bucket, so that the backup has them", stream.Name, stream.Floor.Dropped)
 		}
 	}
 	return err
 }
 
-// flush archives the present records, dead letters and positions of all streams. It returns a sentence
+// flush archives the present records, dead letters and positions of all streams that are exposed to a right. It returns a sentence
 // for each stream whose records have not all arrived. A stream that fails takes no time from the others.
-func (s *Server) flush(ctx context.Context, file *logfile.Volume) (lacks []string) {
-	streams, lacks := s.findEnds(ctx, file)
+func (s *Server) flush(ctx context.Context, file *logfile.Volume, right operation.Right) (lacks []string) {
+	streams, lacks := s.findEnds(ctx, file, right)
 	for i, cause := range s.flushStreams(ctx, file, streams) {
 		err := streams[i].checkArchived(ctx, file)
 		switch {
@@ -137,12 +139,17 @@ func checkReaches(ctx context.Context, file *logfile.Volume, name evtlog.StreamN
 }
 
 // findEnds returns the ends of the streams of a backup, and a sentence for each one that is unknown.
-func (s *Server) findEnds(ctx context.Context, file *logfile.Volume) (streams []streamEnds, unknown []string) {
+func (s *Server) findEnds(ctx context.Context, file *logfile.Volume, right operation.Right) (streams []streamEnds, unknown []string) {
 	ctx, cancel := context.WithTimeout(ctx, flushTimeout)
 	defer cancel()
 	names, err := s.streamsOfBackup(ctx, file)
 	if err != nil {
 		unknown = append(unknown, fmt.Sprintf("the streams could not all be listed: %v", err))
+	}
+	stored := len(names)
+	names = slices.DeleteFunc(names, func(name evtlog.StreamName) bool { return !s.exposes(right, name) })
+	if len(names) < stored {
+		unknown = append(unknown, "streams that this server does not serve were left out; to include them, give --data DIR in place of --server, or set http.tokens and use an admin token")
 	}
 	sys := s.system(operation.Remove)
 	defer func() { _ = sys.Close(ctx) }() // it has only read

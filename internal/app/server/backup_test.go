@@ -21,6 +21,7 @@ import (
 	"github.com/evtlog/evtlog/internal/app/backup"
 	"github.com/evtlog/evtlog/internal/datadir"
 	"github.com/evtlog/evtlog/internal/logfile"
+	"github.com/evtlog/evtlog/internal/operation"
 	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/internal/segment"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
@@ -31,6 +32,8 @@ import (
 )
 
 const operator = "0123456789abcdef-operator"
+
+func withOperator(t *testing.T) HTTP { return HTTP{Tokens: file(t, operator+" admin")} }
 
 // request returns the response to a GET once its head has arrived.
 func request(t *testing.T, url, token string) *http.Response {
@@ -209,8 +212,8 @@ func TestABackupHasTheObjectsOfS3(t *testing.T) {
 
 func TestABackupNeedsTheBucketOfAStreamThatIsNotServed(t *testing.T) {
 	t.Parallel()
-	s := start(t, Config{Redis: Redis{URL: redistest.Start(t).URL()}, Archive: Archive{File: withHistory(t, t.TempDir())}, Streams: []Stream{{Name: "a/other"}}})
-	if got := request(t, s.URL()+backupPath, "").StatusCode; got != http.StatusConflict {
+	s := start(t, Config{Redis: Redis{URL: redistest.Start(t).URL()}, Archive: Archive{File: withHistory(t, t.TempDir())}, Streams: []Stream{{Name: "a/other"}}, HTTP: withOperator(t)})
+	if got := request(t, s.URL()+backupPath, operator).StatusCode; got != http.StatusConflict {
 		t.Errorf("the status is %d", got)
 	}
 }
@@ -239,7 +242,7 @@ func appendAsWorker(t *testing.T, s *Server, names ...evtlog.StreamName) {
 
 func TestABackupHasTheRecordsThatOnlyThePrivateRedisHas(t *testing.T) {
 	t.Parallel()
-	ctx, s := wait.Context(t), start(t, Config{Data: datadir.Dir(t.TempDir()), Streams: []Stream{{Name: "a/b"}, {Name: "shop/*"}}})
+	ctx, s := wait.Context(t), start(t, Config{Data: datadir.Dir(t.TempDir()), Streams: []Stream{{Name: "a/b"}, {Name: "shop/*"}}, HTTP: withOperator(t)})
 	earlier, err := s.rt.Open(ctx, runtime.StreamConfig{Name: "a/unserved"})
 	if err != nil {
 		t.Fatal(err)
@@ -250,18 +253,20 @@ func TestABackupHasTheRecordsThatOnlyThePrivateRedisHas(t *testing.T) {
 	}
 	appendAsWorker(t, s, "a/unserved", "shop/unopened")
 
-	streams, err := backup.Unpack(ctx, request(t, s.URL()+backupPath, "").Body, filepath.Join(t.TempDir(), "copy"))
+	streams, err := backup.Unpack(ctx, request(t, s.URL()+backupPath, operator).Body, filepath.Join(t.TempDir(), "copy"))
 	if err != nil || len(streams) != 2 || streams[0].Records != 2 || streams[1].Records != 1 {
 		t.Errorf("%+v, %v", streams, err)
 	}
-	wantStatus(t, s, "GET", "/a/unserved", 404)
+	if status, body := send(t, s, "GET", "/a/unserved", operator); status != 404 {
+		t.Errorf("a stream that is not served: %d %s", status, body)
+	}
 }
 
 func TestABackupNamesAStreamWithoutAnArchiveAndLeavesItsRetentionWorking(t *testing.T) {
 	t.Parallel()
-	ctx, s := wait.Context(t), start(t, Config{Data: datadir.Dir(t.TempDir()), Streams: []Stream{{Name: "a/b"}}})
+	ctx, s := wait.Context(t), start(t, Config{Data: datadir.Dir(t.TempDir()), Streams: []Stream{{Name: "a/b"}}, HTTP: withOperator(t)})
 	appendAsWorker(t, s, "a/jobs", "a/other")
-	_, err := backup.Unpack(ctx, request(t, s.URL()+backupPath, "").Body, filepath.Join(t.TempDir(), "copy"))
+	_, err := backup.Unpack(ctx, request(t, s.URL()+backupPath, operator).Body, filepath.Join(t.TempDir(), "copy"))
 	if !errors.Is(err, backup.ErrLacksRecords) || !strings.Contains(err.Error(), "a/jobs") || !strings.Contains(err.Error(), "a/other") {
 		t.Errorf("the backup ends with %v", err)
 	}
@@ -300,7 +305,7 @@ func TestABackupArchivesAStreamWhileAnotherOneIsStuck(t *testing.T) {
 	var flush sync.WaitGroup
 	defer flush.Wait()
 	defer cancel()
-	flush.Go(func() { s.flush(flushing, fileOf(s)) })
+	flush.Go(func() { s.flush(flushing, fileOf(s), operation.Remove) })
 	wait.For(t, "the second stream in the archive", func() bool {
 		w, err := s.store.Watermark(ctx, "shop/b")
 		return err == nil && !w.IsZero()
@@ -316,7 +321,7 @@ func TestABackupContinuesAfterTheErasureOfTheNewestRecord(t *testing.T) {
 	if _, err := stream.Key("ada").Append(ctx, evtlog.F("n", "1")); err != nil {
 		t.Fatal(err)
 	}
-	ends, unknown := s.findEnds(ctx, fileOf(s))
+	ends, unknown := s.findEnds(ctx, fileOf(s), operation.Remove)
 	if _, err := stream.Erase(ctx, "ada"); err != nil || len(ends) != 1 {
 		t.Fatal(err, unknown)
 	}

@@ -28,16 +28,21 @@ type listener struct {
 	ended   chan struct{}
 }
 
-// listen serves handler. nil for secure means cleartext.
-func (s *Server) listen(address string, handler http.Handler, secure *tls.Config) (*listener, error) {
-	socket, err := net.Listen("tcp", address)
+// listenForProbes serves the health port. The port needs no token and names streams, so on a loopback
+// address it checks the host like a public port without tokens.
+func (s *Server) listenForProbes() (*listener, error) {
+	socket, err := net.Listen("tcp", s.cfg.Health.Listen)
 	if err != nil {
 		return nil, err
 	}
-	return s.serve(socket, handler, secure), nil
+	var handler http.Handler = &s.probes
+	if httpio.Loopback(socket.Addr().String()) {
+		handler = httpio.LoopbackOnly(handler, "set health.listen to a network address to serve other names")
+	}
+	return s.serve(socket, handler, nil), nil
 }
 
-// serve is listen for a socket that exists.
+// serve serves handler on a socket. nil for secure means cleartext.
 func (s *Server) serve(socket net.Listener, handler http.Handler, secure *tls.Config) *listener {
 	l := &listener{
 		address: socket.Addr().String(),

@@ -160,12 +160,15 @@ func (s *Server) system(right operation.Right) *operation.System {
 	sys := &operation.System{Served: s.rt, Archive: s.store, Archived: s.archivedStreams, Matched: true, Delete: s.catalog.delete}
 	sys.Start = s.startSecondRuntime
 	if right < operation.Remove {
-		sys.MayOpen = func(name evtlog.StreamName) bool {
-			_, served := s.cfg.settings(name)
-			return served
-		}
+		sys.MayOpen = func(name evtlog.StreamName) bool { return s.exposes(right, name) }
 	}
 	return sys
+}
+
+// exposes reports whether a sender with a right may see a stream.
+func (s *Server) exposes(right operation.Right, name evtlog.StreamName) bool {
+	_, served := s.cfg.settings(name)
+	return served || right >= operation.Remove
 }
 
 // startSecondRuntime starts a runtime for the streams that are not served. In the first one, clients would see them.

@@ -83,7 +83,7 @@ func (s *Server) start(ctx context.Context) (err error) {
 		return err
 	}
 	if s.cfg.Health.Listen != "off" { // early, so that probes get replies while the rest starts
-		s.health, err = s.listen(s.cfg.Health.Listen, &s.probes, nil)
+		s.health, err = s.listenForProbes()
 		if err != nil {
 			return fmt.Errorf("serve: health.listen: %w; choose another address with --health", err)
 		}

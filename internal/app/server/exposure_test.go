@@ -1,0 +1,80 @@
+package server
+
+import (
+	"errors"
+	"log/slog"
+	"net/http/httptest"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/evtlog/evtlog/archive/history"
+	"github.com/evtlog/evtlog/internal/app/backup"
+	"github.com/evtlog/evtlog/internal/datadir"
+	"github.com/evtlog/evtlog/internal/operation"
+	"github.com/evtlog/evtlog/internal/testing/redistest"
+	"github.com/evtlog/evtlog/internal/testing/wait"
+)
+
+func TestWithoutTokensThePortExposesOnlyServedStreams(t *testing.T) {
+	t.Parallel()
+	ctx := wait.Context(t)
+	cfg := Config{Data: datadir.Dir(t.TempDir()), Redis: Redis{URL: datadir.StandIn}, Streams: []Stream{{Name: "shop/orders"}, {Name: "hr/payroll"}}}
+	s := start(t, cfg)
+	wantStatus(t, s, "POST", "/shop/orders", 204)
+	wantStatus(t, s, "POST", "/hr/payroll", 204)
+	if err := s.store.(*history.Archive).Upload(ctx, "hr/payroll"); err != nil {
+		t.Fatal(err)
+	}
+	stop(t, s)
+	cfg.Streams = cfg.Streams[:1]
+	s = start(t, cfg)
+	appendAsWorker(t, s, "hr/payroll-in-redis")
+
+	for _, c := range []struct{ method, path, body string }{
+		{"GET", backupPath, ""},
+		{"GET", consolePath + "tiers", ""},
+		{"GET", consolePath + "components", ""},
+		{"POST", operation.Path + "?name=ListStreams", "{}"},
+		{"POST", operation.Path + "?name=Checkup", `{"Timeout":60000000000}`},
+	} {
+		res := askPublic(t, s, "", c.method, c.path, c.body)
+		if exposed := strings.Contains(res.Body.String(), "payroll"); res.Code != 200 || exposed {
+			t.Errorf("%s: status %d; names a stream that is not served: %t", c.path, res.Code, exposed)
+		}
+	}
+	wantStatus(t, s, "GET", "/hr/payroll", 404)
+	wantStatus(t, s, "GET", consolePath+"records?stream=hr/payroll", 404)
+
+	streams, err := backup.Unpack(ctx, request(t, s.URL()+backupPath, "").Body, filepath.Join(t.TempDir(), "copy"))
+	if !errors.Is(err, backup.ErrLacksRecords) || !strings.Contains(err.Error(), "--data") {
+		t.Errorf("the backup does not say how to get the other streams: %v", err)
+	}
+	if len(streams) != 1 || streams[0].Records != 1 {
+		t.Errorf("the backup contains %+v", streams)
+	}
+}
+
+func TestTheHealthPortChecksTheHostOnLoopback(t *testing.T) {
+	t.Parallel()
+	cfg := Config{Redis: Redis{URL: redistest.Start(t).URL()}, Streams: []Stream{{Name: "a/b"}}, HTTP: HTTP{Listen: "127.0.0.1:0"}}
+	for listen, want := range map[string]int{"127.0.0.1:0": 403, "0.0.0.0:0": 200} {
+		cfg.Health.Listen = listen
+		s, err := Start(wait.Context(t), cfg.withDefaults(), slog.New(slog.DiscardHandler))
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, path := range []string{"/metrics", "/readyz"} {
+			if got := askHealth(s, "http://rebound.example"+path); got != want {
+				t.Errorf("%s on %s: %d, want %d", path, listen, got, want)
+			}
+		}
+		stop(t, s)
+	}
+}
+
+func askHealth(s *Server, url string) (status int) {
+	res := httptest.NewRecorder()
+	s.health.server.Handler.ServeHTTP(res, httptest.NewRequest("GET", url, nil))
+	return res.Code
+}
