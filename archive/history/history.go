@@ -16,6 +16,7 @@ import (
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/internal/bucket"
 	"github.com/evtlog/evtlog/internal/objectstore"
+	"github.com/evtlog/evtlog/internal/redact"
 	"github.com/evtlog/evtlog/internal/segment"
 )
 
@@ -112,7 +113,7 @@ func (a *Archive) wrap(err error) error {
 	if err == nil {
 		return nil
 	}
-	return fmt.Errorf("history: bucket %s: %w", a.cfg.Bucket, err)
+	return fmt.Errorf("history: bucket %s: %w", redact.URLs(a.cfg.Bucket), err)
 }
 
 // withFloor calls f with the stream's floor. It calls f again if another process may have caused

@@ -36,10 +36,17 @@ type s3Location struct {
 	bucket, prefix, region string
 }
 
+var errS3Form = errors.New("write s3://bucket/prefix, and put credentials into AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")
+
+// parseS3 rejects every part of a URL that could carry credentials, because an accepted location is
+// stored in the settings of a data directory and appears in errors.
 func parseS3(location string) (s3Location, error) {
 	u, err := url.Parse(location)
-	if err != nil || u.User != nil {
-		return s3Location{}, errors.New("write s3://bucket/prefix, and put credentials into AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")
+	if err != nil {
+		return s3Location{}, errS3Form
+	}
+	if u.User != nil || u.Fragment != "" || strings.Contains(u.Host, ":") { // a slash in a password turns the login into a host
+		return s3Location{}, errS3Form
 	}
 	if err := s3utils.CheckValidBucketName(u.Host); err != nil {
 		return s3Location{}, fmt.Errorf("%q: %w", u.Host, err)
@@ -74,8 +81,8 @@ func parseParameters(rawQuery string) (url.Values, error) {
 }
 
 func parseEndpoint(address string) (*url.URL, error) {
-	if strings.Contains(address, "@") { // errors and the console show the location
-		return nil, errors.New("the endpoint has credentials; put them into AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")
+	if strings.ContainsAny(address, "@?#") { // errors and the console show the location
+		return nil, errors.New("the endpoint has a login or parameters; put credentials into AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")
 	}
 	endpoint, err := url.Parse(address)
 	if err != nil || endpoint.Scheme != "http" && endpoint.Scheme != "https" || len(endpoint.Path) > 1 {

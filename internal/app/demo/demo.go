@@ -21,6 +21,7 @@ import (
 	"github.com/evtlog/evtlog/console"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/devredis"
+	"github.com/evtlog/evtlog/internal/redact"
 	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/runtime"
 )
@@ -234,7 +235,7 @@ func (d *demo) report(ctx context.Context) {
 // welcome prints the addresses of all parts.
 func (d *demo) welcome(url string) {
 	fmt.Fprintf(d.cfg.Progress, "\n  Open    %s\n  Redis   %s  (%s)\n  Archive three nodes, each a process: %v\n\nBreak something on the page. Ctrl-C ends the demonstration and counts once more.\n\n",
-		url, d.srv.URL, d.srv.Meaning(), d.store.addresses())
+		url, redact.URLs(d.srv.URL), d.srv.Meaning(), d.store.addresses())
 	if d.cfg.Opened != nil {
 		d.cfg.Opened(url)
 	}
@@ -251,7 +252,7 @@ func (d *demo) read(ctx context.Context) {
 
 // replayCommand returns a command that counts the records of the feed.
 func (d *demo) replayCommand() string {
-	return fmt.Sprintf("evtlog replay %s/%s --redis %s --nodes %s -o id | wc -l", d.queue, feedName, d.srv.URL, d.store.nodes[0].address)
+	return fmt.Sprintf("evtlog replay %s/%s --redis %s --nodes %s -o id | wc -l", d.queue, feedName, redact.URLs(d.srv.URL), d.store.nodes[0].address)
 }
 
 // removeKeys removes the demonstration's keys from a server that it does not own.

@@ -14,6 +14,7 @@ import (
 	"github.com/evtlog/evtlog/archive/history"
 	"github.com/evtlog/evtlog/archive/replica/client"
 	"github.com/evtlog/evtlog/internal/operation"
+	"github.com/evtlog/evtlog/internal/redact"
 	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/runtime"
 )
@@ -58,7 +59,8 @@ func (c Checkup) Run(ctx context.Context, subject Subject) ([]Diagnosis, error) 
 	stores = append(stores, subject.checkBucket(ctx)...)
 	list := append(c.checkRedis(ctx, subject), stores...)
 	var errs []error
-	for _, d := range list {
+	for i, d := range list {
+		list[i].Detail, list[i].Next = redact.URLs(d.Detail), redact.URLs(d.Next)
 		if d.State == Failed {
 			errs = append(errs, d.Err)
 		}

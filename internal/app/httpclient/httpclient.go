@@ -23,6 +23,7 @@ import (
 	"github.com/evtlog/evtlog/internal/bucket"
 	"github.com/evtlog/evtlog/internal/operation"
 	"github.com/evtlog/evtlog/internal/recordjson"
+	"github.com/evtlog/evtlog/internal/redact"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -42,7 +43,7 @@ func New(server, token string) (*Client, error) {
 	if err != nil || base.Scheme != "http" && base.Scheme != "https" || base.Host == "" {
 		return nil, errors.New("it is not the URL of a server; write it like http://127.0.0.1:4437")
 	}
-	return &Client{base: base, token: token, name: base.Redacted()}, nil
+	return &Client{base: base, token: token, name: redact.URLs(base.String())}, nil
 }
 
 // Dialing returns a client of the server to which dial connects. name stands for that server in errors.
@@ -94,6 +95,9 @@ func (c *Client) do(ctx context.Context, r request) (*http.Response, error) {
 	// A redirect would turn an append into a read, whose reply looks like success.
 	direct := http.Client{Transport: c.transport, CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
 	res, err := direct.Do(req)
+	if failed, ok := errors.AsType[*url.Error](err); ok {
+		failed.URL = redact.URLs(failed.URL) // net/http keeps the user name, which may be a token
+	}
 	if err != nil || res.StatusCode < http.StatusMultipleChoices {
 		return res, err
 	}

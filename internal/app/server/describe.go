@@ -10,6 +10,7 @@ import (
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/httplog"
 	"github.com/evtlog/evtlog/internal/datadir"
+	"github.com/evtlog/evtlog/internal/redact"
 	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/internal/timearg"
 )
@@ -219,5 +220,5 @@ func (s *Server) describeSurvival(weaker string) string {
 type lines struct{ strings.Builder }
 
 func (b *lines) add(label, format string, args ...any) {
-	fmt.Fprintf(b, "%-8s %s\n", label, fmt.Sprintf(format, args...))
+	fmt.Fprintf(b, "%-8s %s\n", label, redact.URLs(fmt.Sprintf(format, args...)))
 }

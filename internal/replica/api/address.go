@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"net"
 	"strings"
+
+	"github.com/evtlog/evtlog/internal/redact"
 )
 
 // HeaderCluster names the cluster that a caller or a node that replies belongs to.
@@ -34,6 +36,9 @@ func Name(id string) string {
 // CheckHostPort reports whether s is a host and a port that others can dial.
 // The error wraps ErrBadRequest.
 func CheckHostPort(s string) error {
+	if strings.ContainsAny(s, "@/") {
+		return fmt.Errorf("replica: %w: address %q is not host:port; leave out the scheme, the login and the path", ErrBadRequest, redact.URLs(s))
+	}
 	host, port, err := net.SplitHostPort(s)
 	if err != nil {
 		return fmt.Errorf("replica: %w: address %q: %w", ErrBadRequest, s, err)
