@@ -43,3 +43,14 @@ func TestABodyIsNotDecodedWhileAllSlotsAreTaken(t *testing.T) {
 	takeAll(s.h.decoders.small)
 	want("a small body", "x", "", statusClientGone)
 }
+
+func TestARecordOfThousandsOfEmptyFieldsIsRejected(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, Options{})
+	post := func(field string, n int) reply {
+		return s.do("POST", "/cm/feed?records", `{"fields":{`+strings.Repeat(field+",", n-1)+field+`}}`)
+	}
+	post(`"":""`, 3000).want(t, "many empty fields", 413, "one JSON event")
+	post(`"":""`, 256).want(t, "some empty fields", 204, "")
+	post(`"abc":"d"`, 3000).want(t, "many short fields", 204, "")
+}

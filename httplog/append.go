@@ -312,6 +312,9 @@ func checkRecord(fields []evtlog.Field, key string) (size int, err error) {
 	if err := evtlog.CheckFields(fields); err != nil {
 		return 0, err
 	}
+	if err := checkFieldMemory(fields); err != nil {
+		return 0, err
+	}
 	own, hasKey := evtlog.Record{Fields: fields}.Get(evtlog.KeyField)
 	switch {
 	case key == "" || own == key:

@@ -3,6 +3,7 @@ package httplog
 import (
 	"context"
 	"errors"
+	"fmt"
 	"hash/maphash"
 	"math/bits"
 	"net/http"
@@ -93,6 +94,17 @@ func decodedSize(body []byte, batch [][]evtlog.Field) int64 {
 		size += recordBytes + fieldBytes*len(fields)
 	}
 	return int64(size)
+}
+
+// checkFieldMemory rejects a record that consists of many nearly empty fields. Reads limit a page by the text
+// of its records, so each later read of such records would decode over 100 MiB.
+func checkFieldMemory(fields []evtlog.Field) error {
+	const manyFields, minAverageBytes = 256, 4
+	if len(fields) <= manyFields || evtlog.Size(fields) >= minAverageBytes*len(fields) {
+		return nil
+	}
+	return fmt.Errorf("%w: its %d fields average less than %d bytes of name and value; send at most %d such fields, or one JSON event",
+		evtlog.ErrTooLarge, len(fields), minAverageBytes, manyFields)
 }
 
 // decoders limits how many bodies are decoded concurrently. Decoded records can be thirty times larger than
