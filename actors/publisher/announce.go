@@ -41,7 +41,68 @@ func (p *Publisher) Announce(ctx context.Context, event string, fields ...evtlog
 		first = append(first, fields[i])
 		fields = slices.Concat(fields[:i], fields[i+1:])
 	}
-	return p.appendOne(ctx, first, fields)
+	if p.cfg.AwaitArchive == nil {
+		return p.appendOne(ctx, first, fields, nil)
+	}
+	return p.announceOnceArchived(ctx, first, fields)
+}
+
+// announceOnceArchived appends a record, and publishes its announcement only if the archive confirms the record.
+func (p *Publisher) announceOnceArchived(ctx context.Context, first, fields []evtlog.Field) (evtid.ID, error) {
+	held, archived := &heldAnnouncement{}, false
+	defer func() { p.queue.settle(held, archived) }()
+	id, err := p.appendOne(ctx, first, fields, held)
+	if id.IsZero() {
+		return id, err
+	}
+	if err := p.cfg.AwaitArchive(ctx, id); err != nil {
+		return id, err
+	}
+	archived = true
+	return id, err
+}
+
+// heldAnnouncement is an announcement that waits for the outcome of its append. The queue's mutex guards it.
+type heldAnnouncement struct {
+	payload           []byte
+	settled, archived bool
+}
+
+// hold keeps an announcement until it is settled. The writer calls hold in the order of the stream,
+// which is therefore the order of publication, whichever caller is confirmed first.
+func (q *queue) hold(h *heldAnnouncement, payload []byte) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	h.payload = payload
+	q.held = append(q.held, h)
+}
+
+// settle lets the writer publish an announcement if its record is archived, and otherwise discard it.
+func (q *queue) settle(h *heldAnnouncement, archived bool) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	h.settled, h.archived = true, archived
+	if q.hasSettled() {
+		q.summonWriter()
+	}
+}
+
+// hasSettled reports whether the oldest held announcement is settled. q.mu is held.
+func (q *queue) hasSettled() bool { return len(q.held) > 0 && q.held[0].settled }
+
+// takeSettled removes the oldest held announcements as far as they are settled, and adds those of
+// archived records to into.
+func (q *queue) takeSettled(into *announcements) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	for q.hasSettled() {
+		if h := q.held[0]; h.archived {
+			into.buf = append(into.buf, h.payload...)
+			into.ends = append(into.ends, len(into.buf))
+		}
+		q.held[0] = nil
+		q.held = q.held[1:]
+	}
 }
 
 func isJob(f evtlog.Field) bool { return f.Name == jobField }
@@ -72,8 +133,8 @@ type announcements struct {
 	ends []int
 }
 
-// add encodes the announcement of a committed record. prev is the newest record known before.
-func (a *announcements) add(r *record, prev evtid.ID) {
+// announce encodes the announcement of a committed record. prev is the newest record known before.
+func (w *writer) announce(r *record, prev evtid.ID) {
 	if !prev.Less(r.id) {
 		prev = evtid.ID{} // r was found after a lost reply: the record before it is unknown
 	}
@@ -82,6 +143,11 @@ func (a *announcements) add(r *record, prev evtid.ID) {
 		job = r.fields[1].Value
 	}
 	announcement := evtlog.Announcement{Event: r.fields[0].Value, Job: job, ID: r.id, Prev: prev, Extra: r.fields[r.named:]}
+	if held := r.batch.held; held != nil {
+		w.p.queue.hold(held, feed.AppendTo(nil, announcement))
+		return
+	}
+	a := &w.announcements
 	a.buf = feed.AppendTo(a.buf, announcement)
 	a.ends = append(a.ends, len(a.buf))
 }

@@ -41,6 +41,10 @@
 // write twice. A caller whose context ends before that gets an [*evtlog.UncertainError];
 // [Publisher.Resolve] returns the outcome later.
 //
+// Redis may have lost an absent record that is still on its way to the archive. With
+// [Config.AwaitArchive], a record therefore gets a new id only after the archive has passed the old
+// id without the record. If that does not happen within a few seconds, the append is uncertain.
+//
 // # Memory
 //
 // Records that wait or are in flight, and calls that wait for room, stay within
