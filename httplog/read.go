@@ -120,8 +120,11 @@ func headOffset(ctx context.Context, stream *runtime.Stream, log runtime.Log) (e
 		return end, err
 	}
 	info, err := stream.Admin().Info(ctx)
-	if err != nil || !info.Newest.Less(end) {
-		return info.Newest, err // this needs no archive
+	if err != nil {
+		return end, err
+	}
+	if !info.Newest.Less(end) {
+		return end, nil // Redis may have newer records, which readers must not see yet
 	}
 	last, err := log.Last(ctx)
 	if errors.Is(err, evtlog.ErrUnreachable) && stream.Admin().Archive() == nil {

@@ -24,8 +24,9 @@ import (
 
 // Last returns the id of the newest record in Redis or the archive, or the zero ID if there is no
 // record. It is the id that [evtlog.Guard.IfLast] is compared with. Errors are those of [Stream.Read].
+// With [Commit], Last returns the newest archived record.
 func (s *Stream) Last(ctx context.Context) (evtlog.ID, error) {
-	return s.lastThrough(ctx, "", evtid.Max)
+	return s.last(ctx, "")
 }
 
 // lastThrough returns the newest id up to an id. Here and below, the key "" means the whole stream.
@@ -60,7 +61,7 @@ func (s *Stream) appendAtomic(ctx context.Context, key string, guard evtlog.Guar
 	if err := s.writable("append"); err != nil {
 		return evtlog.ID{}, false, err
 	}
-	return s.sendAtomic(ctx, newAtomic(key, guard, records), guardLog{s, key})
+	return s.sendGuarded(ctx, newAtomic(key, guard, records))
 }
 
 // newAtomic copies its arguments, because the writer may outlive the call of an append. The copies
@@ -94,6 +95,18 @@ func (s *Stream) sendAtomic(ctx context.Context, a *redislog.Atomic, log publish
 	err = s.confirm(ctx, id, err)
 	if repeated && errors.Is(err, errRemoved) { // the publisher has ruled out a loss, so the record has expired
 		return id, true, nil
+	}
+	return id, repeated, err
+}
+
+// sendGuarded is sendAtomic for callers that are told the last id after a conflict. They must be able
+// to read that record before they try again.
+func (s *Stream) sendGuarded(ctx context.Context, a *redislog.Atomic) (id evtlog.ID, repeated bool, err error) {
+	id, repeated, err = s.sendAtomic(ctx, a, guardLog{s, a.Key})
+	if conflict, ok := errors.AsType[*evtlog.ConflictError](err); ok {
+		if err := s.awaitVisible(ctx, conflict.Last); err != nil {
+			return evtlog.ID{}, false, fmt.Errorf("runtime: append to %s: nothing was written, because IfLast does not name the last record in redis: %w", s.name, err)
+		}
 	}
 	return id, repeated, err
 }
@@ -249,27 +262,6 @@ func (s *Stream) confirm(ctx context.Context, id evtid.ID, err error) error {
 	return err
 }
 
-// confirmRejection returns the outcome of a record that Resolve has found neither in Redis nor in the archive.
-// After a loss of Redis, a run with the record may still reach the archive. So with [Commit] the archive
-// has to pass the id first, which it does once Redis has a later record.
-func (s *Stream) confirmRejection(ctx context.Context, id evtid.ID, rejection error) error {
-	if s.cfg.Durability != Commit {
-		return rejection
-	}
-	last, err := s.redis.Last(ctx)
-	if err == nil && last.Less(id) { // the publisher knows that Redis has rejected it, or the archive has passed it
-		return rejection
-	}
-	result := s.awaitArchive(ctx, id)[0]
-	switch {
-	case result == nil:
-		return nil
-	case errors.Is(result, evtlog.ErrNotArchived):
-		return rejection
-	}
-	return &evtlog.UncertainError{Stream: s.name, ID: id, Err: result}
-}
-
 // confirmBatch is confirm for the results of AppendBatch. It changes the receipts.
 func (s *Stream) confirmBatch(ctx context.Context, receipts []evtlog.Receipt, err error) error {
 	if s.cfg.Durability != Commit {
@@ -411,7 +403,7 @@ func (l producerLog) AppendGuarded(ctx context.Context, guard evtlog.Guard, reco
 	if err != nil {
 		return evtlog.ID{}, false, err
 	}
-	return s.sendAtomic(ctx, a, guardLog{s, a.Key})
+	return s.sendGuarded(ctx, a)
 }
 
 func (l producerLog) Append(ctx context.Context, part producer.Part, records, rest [][]evtlog.Field) (id evtlog.ID, repeated bool, err error) {
@@ -437,6 +429,9 @@ func (l producerLog) State(ctx context.Context, name string) (producer.State, er
 	state, err := s.redis.Producer(ctx, reserved.ProducerHash(key, name))
 	if err != nil {
 		return producer.State{}, err
+	}
+	if err := s.awaitVisible(ctx, state.Last); err != nil { // the client takes the state for a confirmation
+		return producer.State{}, fmt.Errorf("runtime: read the state of producer %q in %s: %w", name, s.name, err)
 	}
 	err = s.setRecent(ctx, &state)
 	return state, err

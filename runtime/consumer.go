@@ -42,7 +42,7 @@ func (g *Group) Consume(ctx context.Context, handler evtlog.Handler, cfg Consume
 		Name: cfg.Name, Start: cfg.Start, Workers: cfg.Workers, Ordered: cfg.Ordered, Count: cfg.Count, Block: cfg.Block,
 		Delay: cfg.Delay, MinIdle: cfg.MinIdle, MaxDeliveries: cfg.MaxDeliveries, MaxWaiting: cfg.MaxWaiting,
 		RetryMin: cfg.RetryMin, RetryMax: cfg.RetryMax, Archived: g.archivedBefore(ctx, cfg.Start), Positions: s.memberPositions(),
-	}, s.redis, s.dead().append, s.waitOfHandlers())
+	}, s.redis, s.dead().append, g.waitOfHandlers())
 	if err != nil {
 		return nil, err
 	}
@@ -59,34 +59,6 @@ func (g *Group) Consume(ctx context.Context, handler evtlog.Handler, cfg Consume
 		g.warnIfEmptyAfter(s.rt.firstRecordTimeout)
 	}
 	return c, nil
-}
-
-// waitOfHandlers returns awaitRecords if a crash of this process can take back a record whose append has
-// not returned yet. Otherwise it returns nil: groups on another Redis continue while the archive is away.
-func (s *Stream) waitOfHandlers() func(context.Context, []evtlog.ID) ([]evtlog.ID, error) {
-	if host := s.rt.cfg.Host; host != nil && host.StoresNothing() && s.cfg.Durability == Commit {
-		return s.awaitRecords
-	}
-	return nil
-}
-
-// awaitRecords waits for those records that are above the archive's watermark. missing has the ones
-// that were lost, erased or have expired meanwhile.
-func (s *Stream) awaitRecords(ctx context.Context, ids []evtlog.ID) (missing []evtlog.ID, err error) {
-	w, err := s.archive.Watermark(ctx, s.name)
-	if err != nil {
-		return nil, err
-	}
-	above := slices.DeleteFunc(slices.Clone(ids), func(id evtlog.ID) bool { return !w.Less(id) })
-	for i, result := range s.awaitArchive(ctx, above...) {
-		switch {
-		case errors.Is(result, evtlog.ErrNotArchived), errors.Is(result, errInNeither):
-			missing = append(missing, above[i])
-		case result != nil:
-			return nil, result
-		}
-	}
-	return missing, nil
 }
 
 // startWatermarkTimeout is how long an archive that is away delays a new group of [evtlog.FromNew].
@@ -159,7 +131,7 @@ func (c *Consumer) start(ctx context.Context, name string) error {
 	if err := s.Admin().ServeLateGroups(ctx); err != nil { // in case no writer runs
 		return err
 	}
-	if s.name.IsDead() && s.waitOfHandlers() != nil { // the letters of a ReadOnly stream may have no archiver yet
+	if s.name.IsDead() && s.holdsDeliveries { // the letters of a ReadOnly stream may have no archiver yet
 		if err := s.start(ctx, s.archiver.Spec()); err != nil {
 			return err
 		}

@@ -114,12 +114,14 @@ func (l *entityLog) WaitCommitted(ctx context.Context, id evtlog.ID) error {
 	return l.stream.WaitArchived(ctx, id)
 }
 
+// Last includes unarchived records, as Read does, because IfLast is compared with them. An entity calls
+// WaitCommitted before it reveals its state.
 func (l *entityLog) Last(ctx context.Context, key string) (evtlog.ID, error) {
-	return l.stream.Key(key).Last(ctx)
+	return l.stream.lastThrough(ctx, key, evtid.Max)
 }
 
 func (l *entityLog) Read(ctx context.Context, key string, w evtlog.Window) iter.Seq2[evtlog.Record, error] {
-	return l.stream.Key(key).Read(ctx, w)
+	return l.stream.reader.ReadKey(ctx, key, w)
 }
 
 func (l *entityLog) Removals(ctx context.Context) (entitylog.Removals, error) {

@@ -244,7 +244,7 @@ func (r *SeekReport) count(ctx context.Context, s *Stream, span redislog.Span) (
 	if span.Empty() {
 		return 0, nil
 	}
-	for _, err = range s.Read(ctx, evtlog.Window{After: span.After, To: span.To}) {
+	for _, err = range s.reader.Read(ctx, evtlog.Window{After: span.After, To: span.To}) {
 		if err == nil {
 			n++
 		}
@@ -646,7 +646,7 @@ func (b *backlog) countPage(ctx context.Context, span redislog.Span, budget *int
 	}
 	*budget -= fetchCost
 	size := 0
-	for rec, err := range b.stream.Read(ctx, evtlog.Window{After: span.After, To: span.To, Limit: pageRecords}) {
+	for rec, err := range b.stream.reader.Read(ctx, evtlog.Window{After: span.After, To: span.To, Limit: pageRecords}) {
 		if err != nil {
 			return page, err
 		}

@@ -48,9 +48,19 @@ type liveReader struct {
 	interrupt context.CancelFunc
 }
 
+// liveMode says what the live reader fetches after an append.
+type liveMode uint8
+
+const (
+	readRecords liveMode = iota
+	// readEnd only moves the top of the liveStream, which stays empty.
+	readEnd
+)
+
 // followed is a stream that has followers, or had some within liveLinger.
 type followed struct {
 	*liveStream
+	mode   liveMode
 	redis  *redislog.Log
 	copies *staleness.Source
 	// seen is the Redis id after which the live reader waits. It is above top if the
@@ -83,16 +93,16 @@ func newLiveReaders(ctx context.Context, client *redislog.Client, copies *stalen
 }
 
 // join adds a follower of a stream. The caller runs leave when it is done.
-func (r *liveReaders) join(name evtlog.StreamName, redis *redislog.Log) (s *liveStream, leave func()) {
+func (r *liveReaders) join(redis *redislog.Log, mode liveMode) (s *liveStream, leave func()) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	group := r.client.WatchGroup(name)
+	group := r.client.WatchGroup(redis.Stream())
 	reader := r.byGroup[group]
 	if reader == nil {
 		reader = &liveReader{client: r.client, copies: r.copies, ctx: r.ctx, streams: map[evtlog.StreamName]*followed{}, interrupt: func() {}}
 		r.byGroup[group] = reader
 	}
-	return reader.join(name, redis)
+	return reader.join(redis, mode)
 }
 
 // wait waits until all live readers have ended. End ctx before.
@@ -105,12 +115,13 @@ func (r *liveReaders) wait() {
 }
 
 // join adds a follower of a stream. The caller runs leave when it is done.
-func (r *liveReader) join(name evtlog.StreamName, redis *redislog.Log) (s *liveStream, leave func()) {
+func (r *liveReader) join(redis *redislog.Log, mode liveMode) (s *liveStream, leave func()) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	name := redis.Stream()
 	f := r.streams[name]
-	if f == nil {
-		f = &followed{liveStream: newLiveStream(), redis: redis, copies: r.copies}
+	if f == nil || f.mode != mode { // the stream may have been reopened with another durability
+		f = &followed{liveStream: newLiveStream(), redis: redis, mode: mode, copies: r.copies}
 		r.streams[name] = f
 		r.interrupt()
 	}
@@ -285,6 +296,9 @@ func (s *followed) restarted() bool { return s.redis.Restarts() != s.restarts }
 // watcher has reported.
 func (s *followed) read(ctx context.Context, appended string) error {
 	s.seen = appended
+	if s.mode == readEnd {
+		return s.skipToEnd(ctx)
+	}
 	for more := true; more; {
 		stamp := s.copies.Stamp()
 		page, published, err := s.redis.Page(ctx, s.top.Prev(), evtid.Max, livePage)
@@ -300,15 +314,7 @@ func (s *followed) read(ctx context.Context, appended string) error {
 			return err
 		}
 		if !whole {
-			last, err := s.redis.Last(ctx)
-			if err != nil {
-				return err
-			}
-			s.begin(last)
-			if end := last.Entry(); redislog.LessEntry(appended, end) {
-				s.seen = end
-			}
-			return nil
+			return s.skipToEnd(ctx)
 		}
 		if len(page) > 0 && page[0].ID == s.top {
 			page = page[1:]
@@ -320,6 +326,19 @@ func (s *followed) read(ctx context.Context, appended string) error {
 			s.add(page, stamp)
 			s.seen = s.top.Entry()
 		}
+	}
+	return nil
+}
+
+// skipToEnd begins again at the end of the stream.
+func (s *followed) skipToEnd(ctx context.Context) error {
+	last, err := s.redis.Last(ctx)
+	if err != nil {
+		return err
+	}
+	s.begin(last)
+	if end := last.Entry(); redislog.LessEntry(s.seen, end) {
+		s.seen = end
 	}
 	return nil
 }
@@ -346,9 +365,9 @@ const (
 )
 
 // liveStream holds the newest records of one stream for all its followers. The live
-// reader fills it; a follower that is behind it, or whose next record is stale, reads the log.
+// reader or an archiveTail fills it; a follower that is behind it, or whose next record is stale, reads the log.
 //
-// Only the live reader's goroutine changes a liveStream, so this goroutine reads it
+// Only the goroutine that fills a liveStream changes it, so this goroutine reads it
 // without the lock.
 type liveStream struct {
 	mu sync.Mutex

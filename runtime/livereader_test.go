@@ -413,7 +413,7 @@ func TestFollowAfterAFailover(t *testing.T) {
 		}
 		switch len(got) {
 		case 1:
-			live, leave := log.live.join(log.name, log.redis)
+			live, leave := log.live.join(log.redis, readRecords)
 			wait.For(t, "the live reader", func() bool { return live.above(ids[0]).running })
 			leave()
 			write(append(ids[1:3:3], lost...)...)

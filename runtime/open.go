@@ -63,6 +63,7 @@ func (rt *Runtime) newStream(parent context.Context, cfg StreamConfig, node *sup
 		restores: keyRestores{running: make(chan struct{}, 1)},
 	}
 	s.ended, s.end = context.WithCancel(parent)
+	s.holdsDeliveries = s.hidesUnarchived()
 	s.dead = sync.OnceValue(s.newDeadStream)
 	if cfg.Archive != nil {
 		s.archiver = archiver.New(archiver.Config{
@@ -184,7 +185,7 @@ func (s *Stream) startWriter(ctx context.Context) error {
 	s.newWriter.Do(func() {
 		s.writer = publisher.New(publisher.Config{
 			Number: number, Strict: s.cfg.Strict, Replicas: s.cfg.Replicas, StartIdle: s.activity.IsBlank(),
-			OnCommit: s.committed, Observer: s.rt.cfg.Observer, Logger: s.rt.cfg.Logger,
+			OnCommit: s.committed, AwaitArchive: s.waitOfPublisher(), Observer: s.rt.cfg.Observer, Logger: s.rt.cfg.Logger,
 		}, s.redis, s.archive)
 	})
 	return s.start(ctx, s.writer.Spec())
@@ -368,6 +369,8 @@ func (s *Stream) newDeadStream() *deadStream {
 	cfg := StreamConfig{Name: s.name.Dead(), ReadOnly: true, Archive: s.archive, Durability: Commit, Expire: s.cfg.Expire}
 	log := s.rt.newStream(s.ended, cfg, s.node)
 	log.prefix = s.prefix + "dead/"
+	host := s.rt.cfg.Host
+	log.holdsDeliveries = s.holdsDeliveries || host != nil && host.StoresNothing()
 	return &deadStream{
 		log:     log,
 		limit:   &retention.DeadLimit{Source: s.redis, Dead: log.redis, HasArchive: s.archive != nil, Observer: s.rt.cfg.Observer},

@@ -2,7 +2,6 @@ package runtime
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"iter"
 	"slices"
@@ -59,6 +58,11 @@ type Stream struct {
 	restores  keyRestores
 
 	firstUpload upkeep.FirstUpload
+
+	// holdsDeliveries is true if handlers receive only archived records.
+	holdsDeliveries bool
+	// tail serves the followers if the stream hides unarchived records.
+	tail archiveTail
 
 	// entityStats is nil until the entities of the stream have started.
 	entityStats atomic.Pointer[func() entitylog.Stats]
@@ -121,8 +125,7 @@ func (s *Stream) Announce(ctx context.Context, event string, fields ...evtlog.Fi
 	if err := s.writable("announce"); err != nil {
 		return evtid.ID{}, err
 	}
-	id, err := s.writer.Announce(ctx, event, fields...)
-	return id, s.confirm(ctx, id, err)
+	return s.writer.Announce(ctx, event, fields...)
 }
 
 // Resolve returns the outcome of an uncertain append: nil if the record is in
@@ -134,16 +137,13 @@ func (s *Stream) Resolve(ctx context.Context, id evtlog.ID) error {
 		return err
 	}
 	err := s.writer.Resolve(ctx, id)
-	if _, rejected := errors.AsType[*evtlog.RejectedError](err); rejected {
-		return s.confirmRejection(ctx, id, err)
-	}
 	return s.confirm(ctx, id, err)
 }
 
 // Read returns the records of w, from the archive and the live stream as one.
-// It implements [evtlog.Reader].
+// With [Commit], the read ends at the newest archived record. It implements [evtlog.Reader].
 func (s *Stream) Read(ctx context.Context, w evtlog.Window) iter.Seq2[evtlog.Record, error] {
-	return s.reader.Read(ctx, w)
+	return s.read(ctx, "", w)
 }
 
 // ArchiveAndTrim does now what the stream otherwise does about once a second. With an archive, it archives
@@ -256,7 +256,7 @@ func (k *Key) Read(ctx context.Context, w evtlog.Window) iter.Seq2[evtlog.Record
 	if err != nil {
 		return func(yield func(evtlog.Record, error) bool) { yield(evtlog.Record{}, err) }
 	}
-	return s.reader.ReadKey(ctx, key, w)
+	return s.read(ctx, key, w)
 }
 
 // Follow is [Stream.Follow] for the records of the key. An invalid key ends the sequence.
@@ -271,7 +271,7 @@ func (k *Key) Last(ctx context.Context) (evtlog.ID, error) {
 	if err != nil {
 		return evtlog.ID{}, err
 	}
-	return s.lastThrough(ctx, key, evtid.Max)
+	return s.last(ctx, key)
 }
 
 // check returns an error if the key is invalid, or if the fields name another one.
@@ -354,7 +354,7 @@ func (s *Stream) pages(ctx context.Context, key string, after evtid.ID) iter.Seq
 	return func(yield func(Page, error) bool) {
 		var page Page
 		size, cursor := 0, after
-		for rec, err := range s.reader.ReadKey(ctx, key, evtlog.Window{After: after}) {
+		for rec, err := range s.read(ctx, key, evtlog.Window{After: after}) {
 			if err != nil {
 				if len(page.Records) == 0 || yield(page, nil) {
 					yield(Page{}, err)

@@ -18,15 +18,6 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-// plainHost is a host that only says whether its Redis dies with the process.
-type plainHost struct{ storesNothing bool }
-
-func (plainHost) Configure(cfg runtime.StreamConfig) runtime.StreamConfig { return cfg }
-func (h plainHost) StoresNothing() bool                                   { return h.storesNothing }
-func (plainHost) Streams() ([]evtlog.StreamName, error)                   { return nil, nil }
-func (plainHost) Purge(context.Context) error                             { return nil }
-func (plainHost) Close() error                                            { return nil }
-
 // fullArchive holds the appends to the stream q/s until free has ended. It calls held for each.
 // An append passes if its last record has the field "fits".
 type fullArchive struct {
@@ -58,14 +49,14 @@ type heldStream struct {
 	handled chan evtlog.Delivery
 }
 
-func openHeldStream(t *testing.T, host plainHost, durability runtime.Durability) *heldStream {
+func openHeldStream(t *testing.T, durability runtime.Durability) *heldStream {
 	t.Helper()
 	free, release := context.WithCancel(context.Background())
 	holding, held := context.WithCancel(context.Background())
 	h := &heldStream{t: t, server: redistest.Start(t), holding: holding, release: release, handled: make(chan evtlog.Delivery, 100)}
 	redis := runtime.Redis{URL: h.server.URL(), DialTimeout: time.Hour, CommandTimeout: time.Hour}
 	rt, err := runtime.Start(t.Context(), runtime.Config{
-		Redis: redis, Host: host, Archive: fullArchive{archivetest.NewMemory(), free, held}, Logger: slog.New(slog.DiscardHandler),
+		Redis: redis, Archive: fullArchive{archivetest.NewMemory(), free, held}, Logger: slog.New(slog.DiscardHandler),
 	})
 	h.check(err)
 	t.Cleanup(func() {
@@ -88,12 +79,13 @@ func (h *heldStream) check(err error) {
 // add returns the id of a new record once Redis has it.
 func (h *heldStream) add() (id evtlog.ID) {
 	h.t.Helper()
-	before, err := h.Last(h.t.Context())
+	before, err := h.Admin().Info(h.t.Context())
 	h.check(err)
 	go func() { _, _ = h.Key("k").Append(h.t.Context(), evtlog.F("n", "1")) }()
 	wait.For(h.t, "the record in Redis", func() bool {
-		id, _ = h.Last(h.t.Context())
-		return before.Less(id)
+		now, _ := h.Admin().Info(h.t.Context())
+		id = now.Last
+		return before.Last.Less(id)
 	})
 	return id
 }
@@ -142,7 +134,7 @@ func (h *heldStream) expectFirstAttempts(ids ...evtlog.ID) {
 }
 
 // A crash would take the record back, and the client's repeat would be handled under another id.
-func TestHandlerWaitsForTheArchiveIfRedisDiesWithTheProcess(t *testing.T) {
+func TestHandlerWaitsForTheArchiveWithCommit(t *testing.T) {
 	t.Parallel()
 	for name, cfg := range map[string]runtime.ConsumerConfig{
 		"one attempt": {MaxDeliveries: 1},
@@ -151,7 +143,7 @@ func TestHandlerWaitsForTheArchiveIfRedisDiesWithTheProcess(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			h := openHeldStream(t, plainHost{storesNothing: true}, runtime.Commit)
+			h := openHeldStream(t, runtime.Commit)
 			handler := evtlog.Handler(h.handle)
 			if cfg.Ordered {
 				handler = evtlog.Batched(h.handleBatch)
@@ -181,7 +173,7 @@ func TestHandlerSkipsARecordThatIsLostWhileItWaitsForTheArchive(t *testing.T) {
 	for _, ordered := range []bool{false, true} {
 		t.Run(fmt.Sprint("ordered=", ordered), func(t *testing.T) {
 			t.Parallel()
-			h := openHeldStream(t, plainHost{storesNothing: true}, runtime.Commit)
+			h := openHeldStream(t, runtime.Commit)
 			first := h.add()
 			wait.Receive(t, "the append to the archive", h.holding.Done())
 			lost, last := h.add(), h.add()
@@ -200,7 +192,7 @@ func TestHandlerSkipsARecordThatIsLostWhileItWaitsForTheArchive(t *testing.T) {
 
 func TestArchivedRecordDoesNotWaitForALaterOneOfItsRead(t *testing.T) {
 	t.Parallel()
-	h := openHeldStream(t, plainHost{storesNothing: true}, runtime.Commit)
+	h := openHeldStream(t, runtime.Commit)
 	archived, err := h.Append(wait.Context(t), evtlog.F("fits", "1"))
 	h.check(err)
 	h.check(h.ArchiveAndTrim(wait.Context(t))) // publishes the watermark
@@ -212,13 +204,9 @@ func TestArchivedRecordDoesNotWaitForALaterOneOfItsRead(t *testing.T) {
 	h.expectFirstAttempts(later)
 }
 
-func TestHandlerDoesNotWaitForTheArchiveOtherwise(t *testing.T) {
+func TestHandlerDoesNotWaitForTheArchiveWithoutCommit(t *testing.T) {
 	t.Parallel()
-	for _, h := range []*heldStream{
-		openHeldStream(t, plainHost{}, runtime.Commit),
-		openHeldStream(t, plainHost{storesNothing: true}, runtime.Batch(10)),
-	} {
-		h.consume(h.handle, runtime.ConsumerConfig{})
-		h.expectFirstAttempts(h.add())
-	}
+	h := openHeldStream(t, runtime.Batch(10))
+	h.consume(h.handle, runtime.ConsumerConfig{})
+	h.expectFirstAttempts(h.add())
 }

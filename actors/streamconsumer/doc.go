@@ -18,7 +18,7 @@
 //   - read.go: new records, also those of a delayed group
 //   - pending.go: the member's own pending records, and those of dead members
 //   - workers.go: the calls of the handler, and records that may have crashed a process
-//   - unarchived.go: records that wait for the archive, if Redis dies with the process
+//   - unarchived.go: records that wait for the archive
 //   - delivery.go: one record from its read to its acknowledgement or dead letter
 //   - retry.go: failed records, the requests of operators, and retried dead letters
 //   - ordered.go: the order of each key

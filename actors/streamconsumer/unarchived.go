@@ -11,16 +11,17 @@ import (
 	"github.com/evtlog/evtlog/internal/supervise"
 )
 
-// If Redis dies with the process, a crash takes back the records that the archive lacks. Their writers
-// repeat them under new ids, so a handler that had got one would act twice. Such a member holds the
+// Redis can lose the records that are not archived yet. Their writers then retry under new ids, so a
+// handler that had already received such a record would act twice. To prevent that, a member can hold the
 // records of a read until the archive has them, and reads nothing meanwhile. They count as queued: they
 // are renewed, and a stop or a pause gives them back with their attempt.
 
 // unarchivedQueue has the deliveries that wait for the archive. The lock of the workers guards it.
 type unarchivedQueue struct {
 	// await is the argument awaitArchive of New. If it is nil, no delivery waits.
-	await func(context.Context, []evtid.ID) (missing []evtid.ID, err error)
-	// watermark is the published one at the last check of the group.
+	await func(context.Context, []evtid.ID) (gone, missing []evtid.ID, err error)
+	// watermark is the published one at the last check of the group. It vouches only for records that
+	// are read after that check: a later watermark may have passed a record that Redis has lost.
 	watermark evtid.ID
 
 	waiting []*delivery        // in order
@@ -53,6 +54,13 @@ func (p *workers) noteWatermark(id evtid.ID) {
 	p.unarchived.watermark = id
 }
 
+// mustWait reports whether the archive has yet to confirm a record that was just read.
+func (p *workers) mustWait(id evtid.ID) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.unarchived.await != nil && p.unarchived.watermark.Less(id)
+}
+
 // addOnceArchived is add for the records of the stream. It does not block. ctx limits the wait.
 func (p *workers) addOnceArchived(ctx context.Context, run []*delivery) {
 	if len(run) == 0 {
@@ -79,8 +87,8 @@ func (p *workers) addOnceArchived(ctx context.Context, run []*delivery) {
 // awaitArchive runs until no delivery waits for the archive, or the member stops.
 func (p *workers) awaitArchive(ctx context.Context) {
 	for ids := p.unarchivedIDs(ctx); len(ids) > 0; ids = p.unarchivedIDs(ctx) {
-		missing, err := p.unarchived.await(ctx, ids)
-		p.archiveReplied(ctx, len(ids), missing, err)
+		gone, missing, err := p.unarchived.await(ctx, ids)
+		p.archiveReplied(ctx, len(ids), gone, missing, err)
 		if err != nil {
 			_ = supervise.Wait(ctx, confirmPause) // the loop ends with ctx
 		}
@@ -100,8 +108,8 @@ func (p *workers) unarchivedIDs(ctx context.Context) (ids []evtid.ID) {
 	return ids
 }
 
-// archiveReplied takes the result of await for the first n deliveries. Those of missing records end without a handler call.
-func (p *workers) archiveReplied(ctx context.Context, n int, missing []evtid.ID, err error) {
+// archiveReplied takes the result of await for the first n deliveries. Those that the archive lacks end without a handler call.
+func (p *workers) archiveReplied(ctx context.Context, n int, gone, missing []evtid.ID, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	q := &p.unarchived
@@ -115,13 +123,19 @@ func (p *workers) archiveReplied(ctx context.Context, n int, missing []evtid.ID,
 	q.since = time.Now()
 	var run []*delivery
 	for _, d := range q.waiting[:n] {
-		if !slices.Contains(missing, d.record.ID) {
+		switch {
+		case slices.Contains(gone, d.record.ID):
+			d.err = notInLog
+		case slices.Contains(missing, d.record.ID):
+			d.err = notArchived
+		case d.exceeds(p.maxDeliveries) && !d.keyed:
+			d.err = noAttemptLeft
+		default:
 			run = append(run, d)
 			continue
 		}
 		d.keyed = false // it has never had its key
 		d.started = q.since
-		d.err = notArchived
 		p.ended = append(p.ended, d)
 	}
 	q.waiting = q.waiting[n:]
@@ -152,6 +166,6 @@ func (p *workers) unarchivedError(group string, now time.Time) error {
 	if len(q.waiting) == 0 || now.Sub(q.since) < reportUnarchivedAfter {
 		return nil
 	}
-	return errors.Join(fmt.Errorf("streamconsumer: group %s waits until the archive has record %s, because a crash would lose it; check the stream's archiver and the free space of its disk",
+	return errors.Join(fmt.Errorf("streamconsumer: group %s waits until the archive has record %s, because redis could still lose it; check the stream's archiver and the free space of its disk",
 		group, q.waiting[0].record.ID), q.err)
 }

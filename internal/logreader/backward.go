@@ -76,7 +76,7 @@ func (m *merge) liveWholeAbove(page []evtlog.Record) (evtid.ID, error) {
 		return whole, m.wrap("what the live stream has lost", page[0].ID, err)
 	}
 	if !known {
-		whole, err = m.watermark(m.ctx)
+		whole, err = m.Watermark(m.ctx)
 	}
 	m.learn(whole)
 	return evtid.Later(whole, m.whole.load()), err

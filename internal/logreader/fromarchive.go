@@ -121,7 +121,7 @@ func (r *archiveRead) position() evtid.ID {
 // checkBehind returns nil if the archive has the rest, and only the node that was asked
 // is behind. If the archive itself lacks records, those below them are still read.
 func (r *archiveRead) checkBehind() error {
-	w, err := r.watermark(r.ctx)
+	w, err := r.Watermark(r.ctx)
 	r.hasRest = true
 	if err != nil || !w.Less(r.rest.AtLeast) {
 		return err

@@ -129,7 +129,7 @@ func (r *Reader) End(ctx context.Context) (evtid.ID, error) {
 	}
 	asked, err := r.askAfterRestart(ctx)
 	if r.arch != nil && last.IsZero() && !asked {
-		_, err = r.watermark(ctx)
+		_, err = r.Watermark(ctx)
 	}
 	return evtid.Later(last, r.mark.load()), err
 }
@@ -141,11 +141,13 @@ func (r *Reader) CatchUp(ctx context.Context, id evtid.ID) error {
 	if !r.mark.load().Less(id) {
 		return nil
 	}
-	_, err := r.watermark(ctx)
+	_, err := r.Watermark(ctx)
 	return err
 }
 
-func (r *Reader) watermark(ctx context.Context) (evtid.ID, error) {
+// Watermark asks the archive for its watermark, and needs an archive. Later reads whose window ends at or
+// below the result take their records from the archive.
+func (r *Reader) Watermark(ctx context.Context) (evtid.ID, error) {
 	w, err := r.arch.Watermark(ctx, r.stream)
 	if err != nil {
 		return evtid.ID{}, fmt.Errorf("archive: read %s: watermark: %w", r.stream, err)
@@ -203,7 +205,7 @@ func (r *Reader) askAfterRestart(ctx context.Context) (asked bool, err error) {
 	if r.arch == nil || n == r.restarts.Load() {
 		return false, nil
 	}
-	w, err := r.watermark(ctx)
+	w, err := r.Watermark(ctx)
 	if err == nil {
 		r.whole.raise(w)
 		r.restarts.Store(n)
@@ -224,7 +226,7 @@ func (m *merge) learnAfterRestart() error {
 func (m *merge) ask(p *Proof) (err error) {
 	p.Asked = true
 	if m.arch != nil {
-		p.Watermark, err = m.watermark(m.ctx)
+		p.Watermark, err = m.Watermark(m.ctx)
 		return err
 	}
 	p.Watermark, err = m.live.Removed(m.ctx)

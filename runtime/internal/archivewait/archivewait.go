@@ -29,6 +29,50 @@ type Waiters struct {
 
 	mu      sync.Mutex
 	readers []*reader
+	found   recentIDs
+}
+
+// Unconfirmed returns the ids that no recent wait has found in the archive. It saves a consumer from
+// repeating the read that has confirmed an append. The other ids were archived, but may have been erased since.
+func (w *Waiters) Unconfirmed(ids []evtid.ID) (rest []evtid.ID) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, id := range ids {
+		if _, found := w.found.search(id); !found {
+			rest = append(rest, id)
+		}
+	}
+	return rest
+}
+
+const (
+	// recentSpan and maxRecent bound a recentIDs. Consumers learn the watermark about once a second, and
+	// do not ask about records below it.
+	recentSpan = 3 * time.Second
+	maxRecent  = 1 << 16
+)
+
+// recentIDs is an ascending set that forgets its oldest ids.
+type recentIDs []evtid.ID
+
+func (r *recentIDs) search(id evtid.ID) (at int, found bool) {
+	if n := len(*r); n == 0 || (*r)[n-1].Less(id) {
+		return n, false
+	}
+	return slices.BinarySearchFunc(*r, id, evtid.ID.Compare)
+}
+
+func (r *recentIDs) add(id evtid.ID) {
+	at, found := r.search(id)
+	if found {
+		return
+	}
+	ids := slices.Insert(*r, at, id)
+	oldest := ids[len(ids)-1].UnixMilli() - recentSpan.Milliseconds()
+	for len(ids) > maxRecent || ids[0].UnixMilli() < oldest {
+		ids = ids[1:]
+	}
+	*r = ids
 }
 
 // Ticket is the wait for one record.
@@ -150,6 +194,7 @@ func (w *Waiters) answerRecord(r *reader, id evtid.ID) {
 	defer w.mu.Unlock()
 	r.answer(id.Prev(), evtlog.ErrNotArchived)
 	r.answer(id, nil)
+	w.found.add(id)
 	r.position = id.Next()
 	w.stopIfUnused(r)
 }

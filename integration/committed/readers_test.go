@@ -1,0 +1,250 @@
+package committed
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/evtlogtest"
+	"github.com/evtlog/evtlog/httplog"
+	"github.com/evtlog/evtlog/internal/testing/wait"
+	"github.com/evtlog/evtlog/runtime"
+	"github.com/evtlog/evtlog/runtime/entity"
+)
+
+func TestReadsEndAtTheWatermark(t *testing.T) {
+	t.Parallel()
+	b := openBank(t)
+	expect := func(want ...evtlog.ID) {
+		t.Helper()
+		newest := want[len(want)-1]
+		for _, log := range []runtime.Log{b.Stream, b.Key(payee)} {
+			for _, w := range []evtlog.Window{{}, {Reverse: true}, {To: evtid.Max}, {To: evtid.Max, Reverse: true}} {
+				var got []evtlog.ID
+				for r, err := range log.Read(t.Context(), w) {
+					b.check(err)
+					got = append(got, r.ID)
+				}
+				if w.Reverse {
+					slices.Reverse(got)
+				}
+				if !slices.Equal(got, want) {
+					t.Errorf("%T.Read(%+v) returned %v, want %v", log, w, got, want)
+				}
+			}
+			if last, err := log.Last(t.Context()); last != newest {
+				t.Errorf("%T.Last returned %v, %v, want %v", log, last, err, newest)
+			}
+		}
+		if end, err := b.Admin().End(t.Context()); end != newest {
+			t.Errorf("End returned %v, %v, want %v", end, err, newest)
+		}
+	}
+	id, result := b.stall(t.Context(), b.pay)
+	expect(b.first)
+	b.archive.outcome <- nil
+	b.check(wait.Receive(t, "the result", result))
+	expect(b.first, id)
+}
+
+func TestHTTPExposesOnlyArchivedRecords(t *testing.T) {
+	t.Parallel()
+	b := openBank(t)
+	handler, err := httplog.New(b.rt, httplog.Options{Authorize: func(*http.Request, evtlog.StreamName, httplog.Access) error { return nil }})
+	b.check(err)
+	server := httptest.NewServer(handler)
+	t.Cleanup(server.Close)
+	request := func(method, query string) *http.Response {
+		req, err := http.NewRequestWithContext(wait.Context(t), method, server.URL+"/bank/payments?"+query, nil)
+		b.check(err)
+		res, err := server.Client().Do(req)
+		b.check(err)
+		t.Cleanup(func() { res.Body.Close() })
+		return res
+	}
+	lost := b.stallAndGiveUp(b.pay)
+	for _, r := range [][2]string{{"HEAD", ""}, {"HEAD", "key=ada"}, {"GET", "offset=-1"}, {"GET", "offset=now"}, {"GET", "offset=-1&live=long-poll"}} {
+		res := request(r[0], r[1])
+		body, err := io.ReadAll(res.Body)
+		b.check(err)
+		if reply := fmt.Sprint(res.Header, string(body)); strings.Contains(reply, lost.String()) || !strings.Contains(reply, b.first.String()) {
+			t.Errorf("%s returned %s, want it to end at %s", r, reply, b.first)
+		}
+	}
+	events := bufio.NewReader(request("GET", "offset=-1&live=sse").Body)
+	readThrough := func(id evtlog.ID) {
+		for line := ""; !strings.Contains(line, id.String()); {
+			line, err = events.ReadString('\n')
+			b.check(err)
+			if strings.Contains(line, lost.String()) {
+				t.Fatalf("an event contains the unarchived record: %s", line)
+			}
+		}
+	}
+	readThrough(b.first)
+	b.server.Do("FLUSHALL")
+	b.archive.outcome <- errBroken
+	readThrough(b.appendAbove(lost))
+}
+
+// stalledWrites are the two ways in which a stalled write to the archive ends.
+var stalledWrites = map[string]error{"the write fails": errBroken, "the write arrives late": nil}
+
+func TestFollowersReceiveExactlyTheArchivedRecords(t *testing.T) {
+	t.Parallel()
+	for name, outcome := range stalledWrites {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			b := openBank(t)
+			var followers []chan evtlog.ID
+			follow := func() {
+				for _, log := range []runtime.Log{b.Stream, b.Key(payee)} {
+					ids := make(chan evtlog.ID, 100)
+					go func() {
+						for r := range log.Follow(t.Context(), evtlog.ID{}) {
+							ids <- r.ID // zero after an error
+						}
+					}()
+					wait.Receive(t, "the first record", ids)
+					followers = append(followers, ids)
+				}
+			}
+			follow()
+			b.stallAndGiveUp(b.pay)
+			follow()
+			b.server.Do("FLUSHALL")
+			follow()
+			b.archive.outcome <- outcome
+			b.check(b.pay(wait.Context(t)))
+			for _, want := range b.archivedPayments() {
+				for i, ids := range followers {
+					if got := wait.Receive(t, "a record", ids); got != want {
+						t.Fatalf("follower %d received %q, want %s", i, got, want)
+					}
+				}
+			}
+		})
+	}
+}
+
+func TestHandlerSkipsALostRecordThatTheWatermarkHasPassed(t *testing.T) {
+	t.Parallel()
+	for _, ordered := range []bool{false, true} {
+		t.Run(fmt.Sprint("ordered=", ordered), func(t *testing.T) {
+			t.Parallel()
+			b := openBank(t)
+			lost := b.stallAndGiveUp(b.pay)
+			b.archive.unreadable.Store(true)
+			c := b.consume(runtime.ConsumerConfig{Ordered: ordered})
+			b.server.Do("FLUSHALL")
+			later := b.appendAbove(lost)
+			b.archive.outcome <- errBroken
+			wait.For(t, "the watermark", func() bool {
+				w, _ := b.archive.Watermark(t.Context(), payments)
+				return w == later
+			})
+			b.archive.unreadable.Store(false)
+			b.check(c.Drain(wait.Context(t)))
+			if credits := b.credits(); len(credits) > 0 {
+				t.Errorf("the handler received the lost record %v", credits)
+			}
+		})
+	}
+}
+
+func TestExhaustedRecordIsDeadLetteredOnlyOnceArchived(t *testing.T) {
+	t.Parallel()
+	b := openBank(t)
+	id := b.stallAndGiveUp(b.pay)
+	// An earlier process has read both records, and has crashed.
+	b.server.Do("XGROUP", "CREATE", payments.Key(), "credit", "0")
+	b.server.Do("XREADGROUP", "GROUP", "credit", "member", "STREAMS", payments.Key(), ">")
+	c := b.consume(runtime.ConsumerConfig{Name: "member", MaxDeliveries: 1})
+	if dead := c.Stats().Dead; dead != 1 {
+		t.Fatalf("%d records are dead letters, want only the one before %s", dead, id)
+	}
+	b.archive.outcome <- nil
+	b.check(c.Drain(wait.Context(t)))
+	if stats := c.Stats(); stats.Dead != 2 || stats.Delivered != 0 {
+		t.Errorf("got %+v, want two dead letters and no handler call", stats)
+	}
+}
+
+// Each of these calls would reveal the newest record in Redis, so it must wait for the archive.
+func TestCallsThatRevealARecordWaitForTheArchive(t *testing.T) {
+	t.Parallel()
+	for name, prepare := range map[string]func(*bank, evtlog.ID) func(context.Context) error{
+		"conflict": func(b *bank, id evtlog.ID) func(context.Context) error {
+			return func(ctx context.Context) error {
+				_, _, err := b.Key(payee).AppendAtomic(ctx, evtlog.Guard{IfLast: &b.first}, []evtlog.Field{nothing})
+				if conflict, ok := errors.AsType[*evtlog.ConflictError](err); ok && conflict.Last == id {
+					return nil
+				}
+				return errors.Join(errors.New("no conflict with the payment"), err)
+			}
+		},
+		"entity state": func(b *bank, _ evtlog.ID) func(context.Context) error {
+			accounts := evtlogtest.Entities(b.t, b.Stream, entity.Config[int, int]{Apply: func(sum *int, n int) { *sum += n }})
+			return func(ctx context.Context) error {
+				_, _, err := accounts.State(ctx, payee)
+				return err
+			}
+		},
+		"dead letter on request": func(b *bank, id evtlog.ID) func(context.Context) error {
+			b.check(b.consume(runtime.ConsumerConfig{}).Stop(wait.Context(b.t)))
+			b.archive.awaited.Delete(id)
+			return func(ctx context.Context) error {
+				_, err := b.Group("credit").DeadLetterNow(ctx, id)
+				return err
+			}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			b := openBank(t)
+			id := b.stallAndGiveUp(b.pay)
+			b.expectWait(id, prepare(b, id))
+		})
+	}
+}
+
+func TestOnlyAcknowledgedRecordsAreAnnounced(t *testing.T) {
+	t.Parallel()
+	b := openBank(t)
+	announcements, err := b.rt.Subscribe(wait.Context(t), payments.Queue())
+	b.check(err)
+	announce := func(ctx context.Context) error {
+		_, err := b.Announce(ctx, "paid", payment)
+		return err
+	}
+	b.stallAndGiveUp(announce)
+	b.server.Do("FLUSHALL")
+	var results []<-chan error
+	for range 20 {
+		results = append(results, begin(t.Context(), announce))
+	}
+	b.archive.outcome <- errBroken
+	for _, result := range results {
+		b.check(wait.Receive(t, "the result", result))
+	}
+	var got []evtlog.ID
+	for a, err := range announcements {
+		b.check(err)
+		got = append(got, a.ID)
+		if len(got) == len(results) {
+			break
+		}
+	}
+	if want := b.archivedPayments(); !slices.Equal(got, want) {
+		t.Errorf("announced %v, want %v", got, want)
+	}
+}
