@@ -102,7 +102,7 @@ func (c *counter) count(ctx context.Context, log *runtime.Stream, q countQuery) 
 	if e.archived {
 		wanted = [][]evtid.ID{{e.edge, e.end()}, q.cuts, window, {e.begin(), e.edge}}
 	}
-	scan, errs := newScan(log), []error{e.redisErr, e.archiveErr}
+	scan, errs := newScan(log), []error{e.redisErr, e.archiveErr, e.readErr}
 	cuts := slices.Concat(wanted...) // all at once, or one part would cut the blocks of another
 	slices.SortFunc(cuts, evtid.ID.Compare)
 	for _, part := range wanted {
@@ -137,7 +137,7 @@ func (c *counter) update(e extents) extents {
 func (c *counter) totals(e extents, cuts, window []evtid.ID) totals {
 	sum := func(after, to evtid.ID) count {
 		n := c.blocks.sum(after, to)
-		if to == e.end() && e.redisErr != nil || e.end().IsZero() && e.archiveErr != nil {
+		if to == e.end() && (e.redisErr != nil || e.readErr != nil) || e.end().IsZero() && e.archiveErr != nil {
 			n.Exact = false // the end of the log is unknown
 		}
 		return n
@@ -157,6 +157,7 @@ func (c *counter) totals(e extents, cuts, window []evtid.ID) totals {
 		t.Archived.N = c.blocks.sum(e.begin(), e.edge).N
 	default:
 		t.Archived, t.Live = c.blocks.sum(e.begin(), e.edge), sum(e.edge, e.end())
+		t.Live.Exact = t.Live.Exact && !e.end().Less(e.redis.Last)
 	}
 	return t
 }

@@ -217,3 +217,33 @@ func TestArchivedRecordsAreCountedWithoutARead(t *testing.T) {
 		t.Errorf("%+v after %d reads", got, store.reads.Load())
 	}
 }
+
+// unwritable is an archive that rejects appends until writable is set.
+type unwritable struct {
+	archive.Archive
+	writable atomic.Bool
+}
+
+func (a *unwritable) Append(ctx context.Context, stream evtlog.StreamName, prev evtid.ID, records []evtlog.Record) (evtid.ID, error) {
+	if !a.writable.Load() {
+		return evtid.ID{}, errors.New("the disk is full")
+	}
+	return a.Archive.Append(ctx, stream, prev, records)
+}
+
+func TestRecordHiddenByCommitIsCountedOnceArchived(t *testing.T) {
+	t.Parallel()
+	s := serve(t, Options{}, ok)
+	store := &unwritable{Archive: archivetest.NewMemory()}
+	log := evtlogtest.Open(t, s.rt, runtime.StreamConfig{Name: "cm/committed", Archive: store, Durability: runtime.Commit})
+	s.redis.Do("XADD", log.Name().Key(), "*", "n", "1")
+	var c counter
+	if got := c.count(t.Context(), log, countQuery{cuts: []evtid.ID{{}}, limit: blockLen}); got.Live.Exact {
+		t.Errorf("before the record is archived: %+v", got)
+	}
+	store.writable.Store(true)
+	wait.For(t, "the archiver", func() bool { return log.ArchiveAndTrim(t.Context()) == nil })
+	if got := c.count(t.Context(), log, countQuery{cuts: []evtid.ID{{}}, limit: blockLen}); got.Archived != (count{1, true}) {
+		t.Errorf("after the record is archived: %+v", got)
+	}
+}

@@ -121,8 +121,10 @@ type extents struct {
 	edge     evtid.ID // its watermark
 	floor    archive.Floor
 	bucket   archive.BucketUsage
+	// readable is the id up to which reads return the records in Redis. With runtime.Commit it can be below redis.Last.
+	readable evtid.ID
 
-	redisErr, archiveErr, bucketErr error
+	redisErr, readErr, archiveErr, bucketErr error
 }
 
 // measureExtents asks the tiers at the same time, so that a silent one does not hide the others.
@@ -130,7 +132,12 @@ func measureExtents(ctx context.Context, log *runtime.Stream) (e extents) {
 	ctx, cancel := context.WithTimeout(ctx, replyTimeout)
 	defer cancel()
 	var wg sync.WaitGroup
-	wg.Go(func() { e.redis, e.redisErr = log.Admin().Info(ctx) })
+	wg.Go(func() {
+		e.redis, e.redisErr = log.Admin().Info(ctx)
+		if e.redisErr == nil {
+			e.readable, e.readErr = log.Admin().End(ctx)
+		}
+	})
 	wg.Go(func() { e.bucket, e.bucketErr = log.Admin().Bucket(ctx) })
 	e.archived = log.Admin().Archive() != nil
 	if e.archived {
@@ -162,7 +169,7 @@ func (e extents) begin() evtid.ID {
 	return e.redis.First.Prev()
 }
 
-func (e extents) end() evtid.ID { return evtid.Later(e.redis.Last, e.edge) }
+func (e extents) end() evtid.ID { return evtid.Later(evtid.Earlier(e.readable, e.redis.Last), e.edge) }
 
 func (e extents) clamp(id evtid.ID) evtid.ID {
 	return evtid.Earlier(evtid.Later(id, e.begin()), e.end())
