@@ -48,7 +48,7 @@ func (f *facts) readsAreExact(removed func(e entry, moment int64) bool) (found [
 		there := map[string]id{}
 		for i, r := range read.Records {
 			reply := f.requests[r.Body]
-			lostUnconfirmed := f.jobs[owner(reply.By)].commits(f.stream) && read.What == windowed && f.mayBeLost(reply) // readers do not wait for Commit
+			lostUnconfirmed := f.hasCommit(reply.By) && !f.hasCommit(read.By) && read.What == windowed && f.mayBeLost(reply)
 			if !there[r.Body].IsZero() || i > 0 && !read.Records[i-1].ID.Less(r.ID) || reply.Reply == rejected && !lostUnconfirmed || reply.Reply == ok && reply.ID != r.ID {
 				found = append(found, violation{id: r.ID, body: r.Body, at: read.Ended, text: read.By + " read it twice, out of order, or against the reply to its append"})
 			}

@@ -95,6 +95,7 @@ func (s *scene) play(steps string) {
 			"paused1-without-archive": byGroup(handled, pausedGroup, "member.1"),
 			"position1":               about(positioned, 0),
 			"handle1-without-archive": byGroup(handled, "a", "member.1"),
+			"handle1-with-commit":     byGroup(handled, "a", "committer.1"),
 			"position2-but-1": func() {
 				s.add(entry{What: positioned, Group: "a", ID: s.log[1].ID, Unfinished: []id{s.log[0].ID}})
 			},
@@ -170,6 +171,7 @@ func TestRulesOfKeysAndBucket(t *testing.T) {
 		{keyOrder, keyedStream, "append flush append handle2 rewind1 handle1", "append flush append handle2 handle1"},
 		{keyOrder, keyedStream, "append handle1", "append fail1"},
 		{wholeWindows, keyedStream, "append read", "append read-none"},
+		{nothingAdded, "", "append handle1 flush gone1", "append handle1-with-commit flush gone1"},
 		{nothingAdded, keyedStream, "append read", "append read-other"},
 		{nothingAdded, keyedStream, "append read flush gone1", "append archive1 read flush gone1"},
 		{everyLetter, keyedStream, "poison reject1 letters", "poison reject1"},
