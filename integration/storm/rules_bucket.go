@@ -56,7 +56,7 @@ func (f *facts) readsAreExact(removed func(e entry, moment int64) bool) (found [
 		}
 		for _, e := range kept {
 			asked := read.What == uploaded || read.asksFor(e.ID, e.Key)
-			if asked && read.Reply == ok && e.Ended < read.Began && there[e.Body] != e.ID && !removed(e, read.Ended) {
+			if asked && read.Reply == ok && there[e.Body] != e.ID && !removed(e, read.Ended) && f.wasVisible(e, read) {
 				found = append(found, violation{id: e.ID, body: e.Body, at: read.Ended, text: fmt.Sprintf("it is missing in: %s", read)})
 			}
 		}

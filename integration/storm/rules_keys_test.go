@@ -96,6 +96,7 @@ func (s *scene) play(steps string) {
 			"position1":               about(positioned, 0),
 			"handle1-without-archive": byGroup(handled, "a", "member.1"),
 			"handle1-with-commit":     byGroup(handled, "a", "committer.1"),
+			"read-none-with-commit":   func() { s.add(entry{What: windowed, By: "committer.1", Reply: ok, To: s.log[0].ID}) },
 			"position2-but-1": func() {
 				s.add(entry{What: positioned, Group: "a", ID: s.log[1].ID, Unfinished: []id{s.log[0].ID}})
 			},
@@ -170,6 +171,8 @@ func TestRulesOfKeysAndBucket(t *testing.T) {
 		{keyOrder, keyedStream, "append append fail1 handle1 handle2 handle1", "append append fail1 fail2 handle1 handle2"},
 		{keyOrder, keyedStream, "append flush append handle2 rewind1 handle1", "append flush append handle2 handle1"},
 		{keyOrder, keyedStream, "append handle1", "append fail1"},
+		{wholeWindows, "", "append read-none-with-commit", "commit read-none-with-commit"},
+		{wholeWindows, "", "append read-none-with-commit", "append archive1 read-none-with-commit"},
 		{wholeWindows, keyedStream, "append read", "append read-none"},
 		{nothingAdded, "", "append handle1 flush gone1", "append handle1-with-commit flush gone1"},
 		{nothingAdded, keyedStream, "append read", "append read-other"},
