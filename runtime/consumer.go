@@ -30,6 +30,9 @@ type Consumer struct {
 //
 // If Redis is new, or has restarted, a member that has the archive joins only once the archive has replied.
 //
+// With [Commit], creating a group with [evtlog.FromNew] waits until the skipped records are archived, so that
+// a subsequent read returns them. After six seconds, Consume logs a warning and stops waiting.
+//
 // If the stream has never had a record, its name may be misspelt, and a warning is logged: at once
 // for a ReadOnly stream, else after 30 seconds.
 func (g *Group) Consume(ctx context.Context, handler evtlog.Handler, cfg ConsumerConfig) (*Consumer, error) {
@@ -37,11 +40,12 @@ func (g *Group) Consume(ctx context.Context, handler evtlog.Handler, cfg Consume
 	if err := s.cfg.checkDelay(cfg.Delay); err != nil {
 		return nil, err
 	}
+	archived, startsAtEnd := g.archivedBefore(ctx, cfg.Start)
 	actor, err := streamconsumer.New(streamconsumer.Config{
 		Stream: s.name, Group: g.name, Handler: handler, Observer: s.rt.cfg.Observer, Logger: s.rt.cfg.Logger,
 		Name: cfg.Name, Start: cfg.Start, Workers: cfg.Workers, Ordered: cfg.Ordered, Count: cfg.Count, Block: cfg.Block,
 		Delay: cfg.Delay, MinIdle: cfg.MinIdle, MaxDeliveries: cfg.MaxDeliveries, MaxWaiting: cfg.MaxWaiting,
-		RetryMin: cfg.RetryMin, RetryMax: cfg.RetryMax, Archived: g.archivedBefore(ctx, cfg.Start), Positions: s.memberPositions(),
+		RetryMin: cfg.RetryMin, RetryMax: cfg.RetryMax, Archived: archived, Positions: s.memberPositions(),
 	}, s.redis, s.dead().append, g.waitOfHandlers())
 	if err != nil {
 		return nil, err
@@ -52,6 +56,9 @@ func (g *Group) Consume(ctx context.Context, handler evtlog.Handler, cfg Consume
 	c := &Consumer{group: g, actor: actor}
 	if err := c.start(ctx, cfg.Name); err != nil {
 		return nil, fmt.Errorf("runtime: consume %s: %w", g.path(), err)
+	}
+	if startsAtEnd && s.hidesUnarchived() {
+		g.awaitSkipped(ctx)
 	}
 	if s.cfg.ReadOnly {
 		g.warnIfEmpty(ctx)
@@ -67,21 +74,36 @@ const startWatermarkTimeout = 6 * time.Second
 // archivedBefore returns the newest archived record if the group is about to be created at the end
 // of the log: an empty Redis does not know that end before the archiver's first pass. If the archive
 // does not reply, it returns the zero ID, and the group may get old records too.
-func (g *Group) archivedBefore(ctx context.Context, start evtlog.Start) evtlog.ID {
+func (g *Group) archivedBefore(ctx context.Context, start evtlog.Start) (archived evtlog.ID, startsAtEnd bool) {
 	s := g.stream
 	if start != evtlog.FromNew || s.archive == nil {
-		return evtlog.ID{}
+		return evtlog.ID{}, false
 	}
 	ctx, cancel := context.WithTimeout(ctx, startWatermarkTimeout)
 	defer cancel()
 	if _, err := s.redis.LiveGroup(ctx, g.name); err == nil {
-		return evtlog.ID{}
+		return evtlog.ID{}, false
 	}
 	w, err := s.archive.Watermark(ctx, s.name)
 	if err != nil {
-		return evtlog.ID{}
+		return evtlog.ID{}, true
 	}
-	return w
+	return w, true
+}
+
+// awaitSkipped waits until reads return the records that a new group has skipped. The group starts at
+// the end of the stream in Redis, whereas reads end at the watermark.
+func (g *Group) awaitSkipped(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, startWatermarkTimeout)
+	defer cancel()
+	s := g.stream
+	last, err := s.redis.Last(ctx)
+	if err == nil {
+		err = s.awaitVisible(ctx, last)
+	}
+	if err != nil {
+		s.rt.cfg.Logger.Warn("the new group may have skipped records that reads do not return yet", "stream", s.name, "group", g.name, "error", err)
+	}
 }
 
 // firstRecordTimeout is how long a process that can write a stream has for the first append,

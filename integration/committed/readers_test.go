@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
@@ -247,4 +248,14 @@ func TestOnlyAcknowledgedRecordsAreAnnounced(t *testing.T) {
 	if want := b.archivedPayments(); !slices.Equal(got, want) {
 		t.Errorf("announced %v, want %v", got, want)
 	}
+}
+
+func TestFromNewSkipsOnlyRecordsThatReadsReturn(t *testing.T) {
+	t.Parallel()
+	b := openBank(t)
+	b.expectWait(b.stallAndGiveUp(b.pay), func(ctx context.Context) error {
+		ignore := func(context.Context, evtlog.Delivery) error { return nil }
+		_, err := b.Group("cache").Consume(ctx, ignore, runtime.ConsumerConfig{Start: evtlog.FromNew, Block: 20 * time.Millisecond})
+		return err
+	})
 }
