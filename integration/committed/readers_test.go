@@ -17,6 +17,7 @@ import (
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/evtlogtest"
 	"github.com/evtlog/evtlog/httplog"
+	"github.com/evtlog/evtlog/internal/operation"
 	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/runtime"
 	"github.com/evtlog/evtlog/runtime/entity"
@@ -258,4 +259,29 @@ func TestFromNewSkipsOnlyRecordsThatReadsReturn(t *testing.T) {
 		_, err := b.Group("cache").Consume(ctx, ignore, runtime.ConsumerConfig{Start: evtlog.FromNew, Block: 20 * time.Millisecond})
 		return err
 	})
+}
+
+func TestDryRunsCountRecordsThatAreBeingArchived(t *testing.T) {
+	t.Parallel()
+	for name, count := range map[string]func(context.Context, *operation.System) (int64, error){
+		"trim": operation.Trim{Stream: payments, KeepFor: time.Nanosecond, DryRun: true}.Run,
+		"erase": func(ctx context.Context, sys *operation.System) (int64, error) {
+			n, err := operation.Erase{Stream: payments, Keys: []operation.Key{operation.Key(payee)}, DryRun: true}.Run(ctx, sys)
+			return int64(n), err
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			b := openBank(t)
+			id := b.stallAndGiveUp(b.pay)
+			wait.For(t, "the record to be due for the trim", func() bool { return time.Now().After(id.Time().Add(2 * time.Millisecond)) })
+			b.expectWait(id, func(ctx context.Context) error {
+				n, err := count(ctx, &operation.System{Served: b.rt})
+				if n != 2 {
+					return errors.Join(fmt.Errorf("counted %d records, want 2", n), err)
+				}
+				return err
+			})
+		})
+	}
 }

@@ -99,10 +99,39 @@ func (op Erase) Run(ctx context.Context, sys *System) (int, error) {
 			sys.warnings.add("the bucket has no object of %s yet; erase moves records there, so your programs must use the same one", s.Name())
 		}
 		if op.DryRun {
+			sys.prepareCount(ctx, s)
 			return countKeys(ctx, s, keys)
 		}
 		return s.Erase(ctx, keys...)
 	})
+}
+
+// countTimeout limits how long a dry run waits for the archive.
+const countTimeout = 10 * time.Second
+
+// prepareCount waits until reads return all records in Redis, or adds a warning. With [runtime.Commit],
+// reads omit unarchived records, which an erasure or a trim would still remove.
+func (sys *System) prepareCount(ctx context.Context, s *runtime.Stream) {
+	ctx, cancel := context.WithTimeout(ctx, countTimeout)
+	defer cancel()
+	if err := awaitReadable(ctx, s); err != nil {
+		sys.warnings.add("the count may omit records of %s that are not archived yet: %v", s.Name(), err)
+	}
+}
+
+func awaitReadable(ctx context.Context, s *runtime.Stream) error {
+	info, err := s.Admin().Info(ctx)
+	if err != nil {
+		return err
+	}
+	end, err := s.Admin().End(ctx)
+	if err != nil {
+		return err
+	}
+	if end.Less(info.Newest) {
+		return s.WaitArchived(ctx, info.Newest)
+	}
+	return nil
 }
 
 // countKeys counts the records and dead letters of keys.
@@ -160,13 +189,13 @@ func (op Trim) Run(ctx context.Context, sys *System) (trimmed int64, err error) 
 	// Only a writer may trim a stream without an archive.
 	isWriter := sys.Archive == nil && op.NoArchive && !op.DryRun
 	err = sys.visit(ctx, runtime.StreamConfig{Name: op.Stream, ReadOnly: !isWriter, Archive: sys.Archive}, func(s *runtime.Stream) (err error) {
-		trimmed, err = op.trim(ctx, s)
+		trimmed, err = op.trim(ctx, sys, s)
 		return err
 	})
 	return trimmed, err
 }
 
-func (op Trim) trim(ctx context.Context, s *runtime.Stream) (int64, error) {
+func (op Trim) trim(ctx context.Context, sys *System, s *runtime.Stream) (int64, error) {
 	tiers, err := readTiers(ctx, s)
 	if err != nil {
 		return 0, err
@@ -176,6 +205,9 @@ func (op Trim) trim(ctx context.Context, s *runtime.Stream) (int64, error) {
 	}
 	keep := evtlog.Keep{Last: op.KeepLast, For: op.KeepFor}
 	if op.DryRun {
+		if keep.Last == 0 { // only a count by age reads records
+			sys.prepareCount(ctx, s)
+		}
 		return countDue(ctx, s, keep)
 	}
 	trimmed, err := s.Trim(ctx, keep)
