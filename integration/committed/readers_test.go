@@ -10,6 +10,7 @@ import (
 	"net/http/httptest"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -19,6 +20,7 @@ import (
 	"github.com/evtlog/evtlog/httplog"
 	"github.com/evtlog/evtlog/internal/operation"
 	"github.com/evtlog/evtlog/internal/testing/wait"
+	"github.com/evtlog/evtlog/notice"
 	"github.com/evtlog/evtlog/runtime"
 	"github.com/evtlog/evtlog/runtime/entity"
 )
@@ -282,6 +284,30 @@ func TestDryRunsCountRecordsThatAreBeingArchived(t *testing.T) {
 				}
 				return err
 			})
+		})
+	}
+}
+
+func TestGroupReportsAndSkipsARecordTooLargeToArchive(t *testing.T) {
+	t.Parallel()
+	b := openBank(t)
+	var reported sync.Map
+	defer b.rt.Observe(func(n notice.Notice) {
+		if foreign, ok := n.(notice.ForeignRecord); ok {
+			reported.Store(foreign.Group, true)
+		}
+	})()
+	b.server.Do("XADD", payments.Key(), b.first.Next().Entry(), "data", strings.Repeat("x", evtlog.MaxRecordBytes+1))
+	for name, ordered := range map[string]bool{"ordered": true, "unordered": false} {
+		evtlogtest.Consume(t, b.Group(name), func(_ context.Context, d evtlog.Delivery) error {
+			if d.ID != b.first {
+				t.Errorf("group %s received the unarchived record %s", name, d.ID)
+			}
+			return nil
+		}, runtime.ConsumerConfig{Ordered: ordered, Block: 20 * time.Millisecond})
+		wait.For(t, "the group to report and acknowledge the record", func() bool {
+			_, found := reported.Load(name)
+			return found && b.server.Do("XPENDING", payments.Key(), name, "-", "+", "1") == "*0"
 		})
 	}
 }
