@@ -302,6 +302,21 @@ func TestRemovalReachesNestedDeadLetters(t *testing.T) {
 		s.putOld(name.Dead().Dead().Dead())
 		s.expire()
 	})
+	t.Run("expiry after Redis has lost its data", func(t *testing.T) {
+		s := newShop(t, name)
+		nested := name.Dead().Dead()
+		id, err := evtid.ParseEntry("1710000000000-1")
+		check(t, err)
+		_, err = s.store.Append(s.ctx, nested, none, []evtlog.Record{{ID: id, Fields: []evtlog.Field{evtlog.F("key", ada)}}})
+		check(t, err)
+
+		s.expire()
+		wait.For(t, "the expiry of the archived dead letter", func() bool {
+			floor, err := s.store.Floor(s.ctx, nested)
+			check(t, err)
+			return !floor.Deleted.Less(id)
+		})
+	})
 	t.Run("a name that the archive would reject", func(t *testing.T) {
 		s := newShop(t, evtlog.StreamName("q/"+strings.Repeat("s", 128)))
 		handler := func(context.Context, evtlog.Delivery) error { return nil }
