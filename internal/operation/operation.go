@@ -111,8 +111,10 @@ func (sys *System) start(ctx context.Context) (_ *runtime.Runtime, err error) {
 
 // Reaches reports whether [System.Visit] can open a stream, if it exists.
 func (sys *System) Reaches(name evtlog.StreamName) bool {
-	source, _ := cutDead(name)
-	return sys.opens(source) || sys.served(source) != nil
+	if source, dead := cutDead(name); dead {
+		return sys.Reaches(source)
+	}
+	return sys.opens(name) || sys.served(name) != nil
 }
 
 // opens reports whether a stream can be opened in the runtime of Start.

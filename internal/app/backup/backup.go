@@ -68,7 +68,7 @@ func Write(ctx context.Context, w io.Writer, file *logfile.Volume, contents Cont
 	}
 	defer export.Close()
 	if contents.Omit != nil {
-		export.Omit = func(stream evtlog.StreamName) bool { return contents.Omit(Source(stream)) }
+		export.Omit = func(stream evtlog.StreamName) bool { return contents.Omit(Root(stream)) }
 	}
 	out := tar.NewWriter(w)
 	if bucket := contents.Bucket; bucket != "" {
@@ -266,14 +266,23 @@ func Create(ctx context.Context, dir string, src Store, streams []evtlog.StreamN
 func Names(streams []evtlog.StreamName) []evtlog.StreamName {
 	var names []evtlog.StreamName
 	for _, s := range streams {
-		names = append(names, Source(s))
+		names = append(names, parent(s))
 	}
 	slices.Sort(names)
 	return slices.Compact(names)
 }
 
-// Source returns the stream whose dead letters or positions are stored under a name, or else the name itself.
-func Source(stream evtlog.StreamName) evtlog.StreamName {
+// Root returns the stream to which a name belongs, through any depth of dead-letter streams. For
+// example, the root of shop/orders.dead.dead and of its positions is shop/orders.
+func Root(stream evtlog.StreamName) evtlog.StreamName {
+	for stream != parent(stream) {
+		stream = parent(stream)
+	}
+	return stream
+}
+
+// parent returns the stream whose dead letters or positions are stored under a name, or else the name itself.
+func parent(stream evtlog.StreamName) evtlog.StreamName {
 	name := strings.TrimSuffix(string(stream), string(evtlog.StreamName("").Positions()))
 	return evtlog.StreamName(strings.TrimSuffix(name, string(evtlog.StreamName("").Dead())))
 }

@@ -69,7 +69,7 @@ func (s *Server) checkBucketOfBackup(file *logfile.Volume, right operation.Right
 	}
 	streams, err := file.Streams()
 	for _, stream := range streams {
-		if stream.Floor.Deleted.Less(stream.Floor.Dropped) && s.exposes(right, backup.Source(stream.Name)) {
+		if stream.Floor.Deleted.Less(stream.Floor.Dropped) && s.exposes(right, stream.Name) {
 			return fmt.Errorf("the records of %s up to %s are in a bucket; set archive.bucket, so that the backup has them", stream.Name, stream.Floor.Dropped)
 		}
 	}

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"context"
 	"errors"
 	"log/slog"
 	"net/http/httptest"
@@ -8,12 +9,14 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive/history"
 	"github.com/evtlog/evtlog/internal/app/backup"
 	"github.com/evtlog/evtlog/internal/datadir"
 	"github.com/evtlog/evtlog/internal/operation"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
+	"github.com/evtlog/evtlog/runtime"
 )
 
 func TestWithoutTokensThePortExposesOnlyServedStreams(t *testing.T) {
@@ -52,6 +55,38 @@ func TestWithoutTokensThePortExposesOnlyServedStreams(t *testing.T) {
 	}
 	if len(streams) != 1 || streams[0].Records != 1 {
 		t.Errorf("the backup contains %+v", streams)
+	}
+}
+
+func TestWithoutTokensThePortExposesNestedDeadLettersOfServedStreams(t *testing.T) {
+	t.Parallel()
+	ctx := wait.Context(t)
+	s := start(t, Config{Data: datadir.Dir(t.TempDir()), Redis: Redis{URL: datadir.StandIn}, Streams: []Stream{{Name: "shop/orders"}}})
+	wantStatus(t, s, "POST", "/shop/orders", 204)
+	reject := func(context.Context, evtlog.Delivery) error { return evtlog.Dead("rejected") }
+	orders := s.rt.Stream("shop/orders")
+	for _, stream := range []*runtime.Stream{orders, orders.Dead()} {
+		c, err := stream.Group("g").Consume(ctx, reject, runtime.ConsumerConfig{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		wait.For(t, "the dead letter", func() bool { return c.Stats().Dead == 1 })
+	}
+	const nested = "shop/orders.dead.dead"
+	wait.For(t, "the archiving of the nested dead letter", func() bool {
+		w, err := s.store.Watermark(ctx, nested)
+		return err == nil && !w.IsZero()
+	})
+
+	if list := askPublic(t, s, "", "POST", operation.Path+"?name=ListStreams", "{}").Body.String(); !strings.Contains(list, nested) {
+		t.Errorf("the list of streams lacks %s: %s", nested, list)
+	}
+	streams, err := backup.Unpack(ctx, request(t, s.URL()+backupPath, "").Body, filepath.Join(t.TempDir(), "copy"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if len(streams) != 3 {
+		t.Errorf("the backup contains %+v, want the stream and two dead-letter streams", streams)
 	}
 }
 

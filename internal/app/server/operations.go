@@ -16,6 +16,7 @@ import (
 	"github.com/evtlog/evtlog/archive/history"
 	"github.com/evtlog/evtlog/archive/replica/client"
 	"github.com/evtlog/evtlog/archive/volume"
+	"github.com/evtlog/evtlog/internal/app/backup"
 	"github.com/evtlog/evtlog/internal/app/doctor"
 	"github.com/evtlog/evtlog/internal/app/exitcode"
 	"github.com/evtlog/evtlog/internal/bucket"
@@ -165,9 +166,9 @@ func (s *Server) system(right operation.Right) *operation.System {
 	return sys
 }
 
-// exposes reports whether a sender with a right may see a stream.
+// exposes reports whether a sender with a right may see a stream. Dead letters and positions are exposed with their stream.
 func (s *Server) exposes(right operation.Right, name evtlog.StreamName) bool {
-	_, served := s.cfg.settings(name)
+	_, served := s.cfg.settings(backup.Root(name))
 	return served || right >= operation.Remove
 }
 
