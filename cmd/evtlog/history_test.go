@@ -93,12 +93,14 @@ func TestNestedDeadLettersAreErasedAndRestored(t *testing.T) {
 	o.run("erase cm/feed ada --yes", true, "3 records")
 	o.run("backup --to "+copied, true, "")
 
-	redis.Do("FLUSHALL")
-	restored := operator{t, []string{"--redis", redis.URL(), "--archive", filepath.Join(t.TempDir(), "archive.db"), "--bucket", t.TempDir()}}
-	restored.run("restore --dry-run --from "+copied, true, "cm/feed.dead.dead")
-	restored.run("restore --yes --from "+copied, true, "cm/feed.dead.dead")
-	if ids := restored.run("replay cm/feed.dead.dead -o id", true, ""); len(ids) != 1 {
-		t.Errorf("the restored dead letters are %q, want one", ids)
+	for _, command := range []string{"restore", "restore cm/feed"} {
+		redis.Do("FLUSHALL")
+		restored := operator{t, []string{"--redis", redis.URL(), "--archive", filepath.Join(t.TempDir(), "archive.db"), "--bucket", t.TempDir()}}
+		restored.run(command+" --dry-run --from "+copied, true, "cm/feed.dead.dead")
+		restored.run(command+" --yes --from "+copied, true, "cm/feed.dead.dead")
+		if ids := restored.run("replay cm/feed.dead.dead -o id", true, ""); len(ids) != 1 {
+			t.Errorf("%s: the restored dead letters are %q, want one", command, ids)
+		}
 	}
 }
 
