@@ -358,6 +358,9 @@ type deadStream struct {
 	log     *Stream
 	limit   *retention.DeadLimit
 	monitor supervise.Spec
+	// writerArchives is true if whoever stores a dead letter must also archive it. That is so in a data directory,
+	// whose archive no other process has, and for nested dead letters, for which opening a stream starts no archiver.
+	writerArchives bool
 }
 
 // Dead returns the stream of the dead letters as plain records, to read, follow or consume. It has
@@ -375,6 +378,8 @@ func (s *Stream) newDeadStream() *deadStream {
 		log:     log,
 		limit:   &retention.DeadLimit{Source: s.redis, Dead: log.redis, HasArchive: s.archive != nil, Observer: s.rt.cfg.Observer},
 		monitor: (&activity.Monitor{Log: log.redis, Tracker: &log.activity, Source: &s.activity, Prune: true}).Spec(),
+
+		writerArchives: s.archive != nil && (host != nil || s.name.IsDead()),
 	}
 }
 
@@ -393,7 +398,7 @@ func (d *deadStream) startWriter(ctx context.Context) error {
 		return err
 	}
 	specs := []supervise.Spec{d.log.lossDetector()}
-	if d.log.rt.cfg.Host != nil && d.log.archiver != nil { // no other process has this archive, so a ReadOnly stream needs the archiver too
+	if d.writerArchives {
 		specs = append(specs, d.log.archiver.Spec())
 	}
 	return d.start(ctx, specs...)

@@ -268,6 +268,20 @@ func TestErasureReachesTheCatchUpStreamOfADestroyedGroup(t *testing.T) {
 	s.erase()
 }
 
+func TestNestedDeadLettersAreArchived(t *testing.T) {
+	s := newShop(t, name)
+	put(t, s.Stream, ada)
+	s.wantHandled(s.consume(s.Stream, false, reject), ada)
+	s.wantHandled(s.consume(s.Dead(), false, reject), ada)
+	check(t, s.Close(s.ctx))
+
+	s.redis.Do("FLUSHALL")
+	nested := s.open(runtime.StreamConfig{Name: name}).Dead().Dead()
+	if printed(t, nested.Read(s.ctx, evtlog.Window{}), nil) == "" {
+		t.Error("the nested dead letter was lost with the data of Redis")
+	}
+}
+
 func TestRemovalReachesNestedDeadLetters(t *testing.T) {
 	t.Parallel()
 	// nest dead-letters a record three times, and returns the deepest dead-letter stream.
