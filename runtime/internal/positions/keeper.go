@@ -273,7 +273,8 @@ func (k *Keeper) storeIfChanged(ctx context.Context, now redislog.GroupPositions
 	if err != nil {
 		return false, err
 	}
-	prev, first := k.newest, evtid.Later(id, now.Stamp.ID.Next())
+	prev := k.newest
+	first := evtid.Later(id, now.Stamp.ID.Next())
 	next := prev.next(first, now.Groups, now.Deleted)
 	records, err := next.encode(first)
 	if err != nil {
