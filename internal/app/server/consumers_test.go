@@ -128,7 +128,7 @@ func TestHealthPortShowsNoKeyAndNoError(t *testing.T) {
 	})
 	for path, want := range map[string]string{"/readyz": blocked.Path + " degraded\n", "/metrics": `group="g"`, "/livez": "ok"} {
 		reply := httptest.NewRecorder()
-		s.health.server.Handler.ServeHTTP(reply, httptest.NewRequest(http.MethodGet, path, nil))
+		s.health.server.Handler.ServeHTTP(reply, httptest.NewRequest(http.MethodGet, "http://localhost"+path, nil))
 		if text := reply.Body.String(); !strings.Contains(text, want) || strings.Contains(text, "hidden") || strings.Contains(text, blocked.Err.Error()) {
 			t.Errorf("%s must have %q, and no key or error:\n%s", path, want, text)
 		}

@@ -333,8 +333,8 @@ func TestAStrictStreamRepliesToAnOvertakenAppendWith409(t *testing.T) {
 			redis.Do("XADD", stream.Key(), other.Entry(), "id", other.String())
 		}
 		post("q/shared", body, http.StatusNoContent)
-		if text := post("q/strict", body, http.StatusConflict); !strings.Contains(text, other.String()) {
-			t.Errorf("the reply does not name the other writer's record: %s", text)
+		if text := post("q/strict", body, http.StatusConflict); !strings.Contains(text, "another writer") || strings.Contains(text, other.String()) {
+			t.Errorf("the reply must name the cause, but not the other writer's record: %s", text)
 		}
 	}
 }
