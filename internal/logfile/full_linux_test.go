@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"os/signal"
 	"path/filepath"
 	"syscall"
@@ -83,7 +82,7 @@ func TestFullDisk(t *testing.T) {
 		return
 	}
 	defer func() {
-		if err := exec.Command("umount", "-l", dir).Run(); err != nil {
+		if err := syscall.Unmount(dir, syscall.MNT_DETACH); err != nil {
 			t.Error(err)
 		}
 	}()
