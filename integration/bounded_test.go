@@ -12,6 +12,7 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/testing/fixture"
+	"github.com/evtlog/evtlog/internal/testing/long"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/notice"
@@ -63,6 +64,7 @@ func awaitDegraded(t *testing.T, rt *runtime.Runtime, text string) {
 }
 
 func TestDeadLettersDoNotFillRedis(t *testing.T) {
+	long.SkipIfShort(t)
 	t.Parallel()
 	srv := smallServer(t)
 	rt := start(t, fixture.Process{
@@ -151,6 +153,7 @@ func TestLostDeadLettersAreReported(t *testing.T) {
 }
 
 func TestWaitingRecordsDoNotFillRedis(t *testing.T) {
+	long.SkipIfShort(t)
 	t.Parallel()
 	for name, c := range map[string]struct {
 		value      string

@@ -16,6 +16,7 @@ import (
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/testing/faultproxy"
 	"github.com/evtlog/evtlog/internal/testing/fixture"
+	"github.com/evtlog/evtlog/internal/testing/long"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/runtime"
@@ -39,6 +40,7 @@ var followBody = strings.Repeat("x", 16<<10)
 // the log: every record, once, in order. While it stands still nothing piles up for it,
 // and records are archived and trimmed as before.
 func TestFollowEqualsTheLog(t *testing.T) {
+	long.SkipIfShort(t)
 	limit, long := soak(t, 8*time.Second)
 	stall := 5 * time.Second
 	if long {

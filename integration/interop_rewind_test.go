@@ -10,6 +10,7 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/testing/fixture"
+	"github.com/evtlog/evtlog/internal/testing/long"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/runtime"
@@ -42,6 +43,7 @@ func TestRewoundGroupIsGivenEverythingAgain(t *testing.T) {
 // trimmed to nothing, a snapshot and a rewritten append-only file are loaded
 // again, and every record, the group and the order of ids are as they were.
 func TestTrimmedStreamSurvivesReloads(t *testing.T) {
+	long.SkipIfShort(t)
 	t.Parallel()
 	for how, reload := range map[string]func(srv *redistest.Server){
 		"snapshot": func(srv *redistest.Server) { srv.Do("DEBUG", "RELOAD") },

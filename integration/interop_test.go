@@ -21,6 +21,7 @@ import (
 	"github.com/evtlog/evtlog/internal/feed"
 	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/internal/testing/fixture"
+	"github.com/evtlog/evtlog/internal/testing/long"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/notice"
@@ -189,6 +190,7 @@ func finished(t *testing.T, srv *redistest.Server, group string) {
 // MinIdle now and then, and renews nothing; a third one reads and is never seen
 // again.
 func TestForeignMemberSharesAGroup(t *testing.T) {
+	long.SkipIfShort(t)
 	t.Parallel()
 	const minIdle = 400 * time.Millisecond
 	srv := redistest.Start(t)

@@ -14,6 +14,7 @@ import (
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/internal/testing/fixture"
+	"github.com/evtlog/evtlog/internal/testing/long"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/runtime"
@@ -36,6 +37,7 @@ var lateGroups = []string{"g1", "g2"}
 // record all the same, nothing stays pending, and no record is handled by two
 // live members at a time.
 func TestLateGroupsReadTheArchive(t *testing.T) {
+	long.SkipIfShort(t)
 	t.Parallel()
 	node := startNode(t)
 	d := newDrill(t, runtime.StreamConfig{
@@ -55,6 +57,7 @@ func TestLateGroupsReadTheArchive(t *testing.T) {
 // TestLateGroupsLoseWhatTheyAreTold does the same without an archive. What a
 // group did not handle is exactly what its members and the trimmer reported.
 func TestLateGroupsLoseWhatTheyAreTold(t *testing.T) {
+	long.SkipIfShort(t)
 	t.Parallel()
 	d := newDrill(t, runtime.StreamConfig{Retention: evtlog.Keep{Last: hotWindow, Exact: true}})
 	d.run()

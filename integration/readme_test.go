@@ -163,6 +163,7 @@ func serveUntilCleanup(t *testing.T, cmd *exec.Cmd, url string) {
 // TestReadmeProgram saves the program in a new folder, and runs the commands below it. They must
 // print what their comments say.
 func TestReadmeProgram(t *testing.T) {
+	long.SkipIfShort(t)
 	t.Parallel()
 	r := loadReadme(t)
 	clone, err := filepath.Abs("..")

@@ -14,6 +14,7 @@ import (
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/internal/testing/fixture"
+	"github.com/evtlog/evtlog/internal/testing/long"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/keyspace"
@@ -167,6 +168,7 @@ func replicated(s *redistest.Server, field string) int {
 }
 
 func TestCluster(t *testing.T) {
+	long.SkipIfShort(t)
 	t.Parallel()
 	c := redistest.StartCluster(t, 3) // one master of two has no majority to elect a replica
 	l, log, stopLoad := startLoad(t, c.URL(), streamName)
@@ -232,6 +234,7 @@ func TestCluster(t *testing.T) {
 // TestClusterFollowers follows streams of two slots, which live on different masters, until
 // both are on one. Each follower is given every record of its stream, once and in order.
 func TestClusterFollowers(t *testing.T) {
+	long.SkipIfShort(t)
 	t.Parallel()
 	c := redistest.StartCluster(t, 2)
 	streams := []runtime.StreamConfig{{Name: "a/s"}, {Name: "b/s"}, {Name: "a"}, {Name: "{b}:s"}}
@@ -274,6 +277,7 @@ func TestClusterFollowers(t *testing.T) {
 }
 
 func TestSentinel(t *testing.T) {
+	long.SkipIfShort(t)
 	t.Parallel()
 	w := redistest.StartSentinels(t)
 	l, log, stopLoad := startLoad(t, w.URL(), streamName)

@@ -15,6 +15,7 @@ import (
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
+	"github.com/evtlog/evtlog/internal/testing/long"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/notice"
@@ -331,6 +332,7 @@ func sentBytes(srv *redistest.Server) int {
 }
 
 func TestPageOfLargeRecordsFetchesLittle(t *testing.T) {
+	long.SkipIfShort(t)
 	t.Parallel()
 	// After small records, Redis also sends what fits into the buffers of the dropped connection.
 	for small, limit := range map[int]int{0: 8e6, 200: 60e6} {

@@ -17,6 +17,7 @@ import (
 	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/internal/supervise"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
+	"github.com/evtlog/evtlog/internal/testing/long"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/notice"
@@ -260,6 +261,7 @@ func TestLagOfAGroupAhead(t *testing.T) {
 }
 
 func TestLargeLagIsNotFetched(t *testing.T) {
+	long.SkipIfShort(t)
 	t.Parallel()
 	srv := redistest.Start(t)
 	const n, begin = 250_000, 1_750_000_000_000

@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
 # Runs the tests, on a real redis-server.
 #
-#   scripts/test.sh                              the tests that need only Go and redis-server
+#   scripts/test.sh                              the tests that need only Go and redis-server, except for the slowest
+#   scripts/test.sh -short=false                 includes the slowest, as does naming a package or an option below
 #   scripts/test.sh -race -run TestMint ./evtid  other arguments go to go test
 #   scripts/test.sh --tools                      also the tests that need a browser or other programs
 #   scripts/test.sh --install                    installs what the tests need, and runs no test
@@ -68,6 +69,7 @@ summarize() {
 	local passed failed
 	passed=$(grep -ac '^ok  ' "$1") || true
 	failed=$(grep -ac $'^FAIL\t' "$1") || true
+	[ $((passed + failed)) -gt 0 ] || return 0 # for example, the output is JSON
 	echo
 	grep -aE $'^(--- FAIL: |FAIL\t)' "$1" || true
 	echo "Summary: $passed of $((passed + failed)) packages passed in $(($2 / 60))m$(($2 % 60))s."
@@ -130,6 +132,10 @@ for arg in "$@"; do
 	esac
 	[ "$arg" != -race ] || race=true
 done
+
+if [ -z "$mode$packages" ] && ! $matrix && ! $tools && ! $stall; then
+	set -- -short "$@"
+fi
 
 tmp=$(mktemp -d)
 trap 'rm -r "$tmp"' EXIT

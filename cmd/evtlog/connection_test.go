@@ -17,6 +17,7 @@ import (
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/datadir"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
+	"github.com/evtlog/evtlog/internal/testing/long"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/runtime"
@@ -147,6 +148,7 @@ func TestBackupStaysApartFromItsOriginal(t *testing.T) {
 }
 
 func TestDirectoryWithoutItsArchiveNamesTheRestore(t *testing.T) {
+	long.SkipIfShort(t)
 	t.Parallel()
 	for reason, damage := range map[string]func(t *testing.T, dir datadir.Dir, older string){
 		"it has the history of shop/orders": func(t *testing.T, dir datadir.Dir, _ string) {

@@ -16,6 +16,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/evtlog/evtlog/internal/testing/long"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/s3test"
 	"github.com/evtlog/evtlog/internal/testing/wait"
@@ -237,6 +238,7 @@ func (r *recipe) copy(line string) {
 // TestTheStepsOfGrowing follows docs/growing.md. A Redis that survives would hide what a restore has
 // left out, so it also does that with a Redis that is wiped before each start.
 func TestTheStepsOfGrowing(t *testing.T) {
+	long.SkipIfShort(t)
 	t.Parallel()
 	for name, wipe := range map[string]bool{"as on the page": false, "Redis is wiped": true} {
 		t.Run(name, func(t *testing.T) {

@@ -21,6 +21,7 @@ import (
 	"github.com/evtlog/evtlog/internal/feed"
 	"github.com/evtlog/evtlog/internal/operation"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
+	"github.com/evtlog/evtlog/internal/testing/long"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
 )
@@ -93,6 +94,7 @@ func TestDeadLettersArePrintedAsRecords(t *testing.T) {
 // TestManyLines sends 100,000 lines of arbitrary UTF-8 through append and back
 // through replay.
 func TestManyLines(t *testing.T) {
+	long.SkipIfShort(t)
 	t.Parallel()
 	srv := redistest.Start(t)
 	seed := uint64(time.Now().UnixNano())

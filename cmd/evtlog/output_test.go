@@ -16,6 +16,7 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive/replica/client"
 	"github.com/evtlog/evtlog/internal/testing/fixture"
+	"github.com/evtlog/evtlog/internal/testing/long"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/runtime"
@@ -109,6 +110,7 @@ var servers = []string{"serve", "archive serve"}
 
 // Each command prints with -o json what docs/output.schema.json says.
 func TestOutputSchema(t *testing.T) {
+	long.SkipIfShort(t)
 	redis := redistest.Start(t, "--appendonly", "yes")
 	t.Setenv("EVTLOG_REDIS_URL", redis.URL())
 	a := serveNode(t, []string{"archive", "serve"}, newNode(t, "a"), "--bootstrap")

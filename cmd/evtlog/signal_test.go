@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/evtlog/evtlog/internal/testing/long"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
 )
@@ -120,6 +121,7 @@ func TestServeOutlivesItsLog(t *testing.T) {
 
 // The demonstration ends and reconciles after the reader of its progress has ended.
 func TestDemoOutlivesItsLog(t *testing.T) {
+	long.SkipIfShort(t)
 	t.Parallel()
 	r, w, err := os.Pipe()
 	if err != nil {

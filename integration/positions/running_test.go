@@ -10,6 +10,7 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/testing/faultproxy"
+	"github.com/evtlog/evtlog/internal/testing/long"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/notice"
@@ -69,6 +70,7 @@ var losses = map[string]func(w *world) (prepare, lose func()){
 }
 
 func TestALossUnderLoadRepeatsNothingThatWasStored(t *testing.T) {
+	long.SkipIfShort(t)
 	t.Parallel()
 	for kind, loss := range losses {
 		t.Run(kind, func(t *testing.T) {

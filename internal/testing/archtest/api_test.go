@@ -11,6 +11,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/evtlog/evtlog/internal/testing/long"
 )
 
 var update = flag.Bool("update", false, "rewrite api.txt")
@@ -61,6 +63,7 @@ func TestAPI(t *testing.T) {
 }
 
 func TestDeclarations(t *testing.T) {
+	long.SkipIfShort(t)
 	t.Parallel()
 	c := newChecker(t)
 	file, err := parser.ParseFile(c.set, "p.go", `package p

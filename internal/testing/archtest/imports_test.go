@@ -10,6 +10,7 @@ import (
 	"path"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 )
 
@@ -130,10 +131,21 @@ type pkg struct {
 	Deps         []string
 }
 
+// listed caches the result of list, because go list takes about a second.
+var listed struct {
+	sync.Mutex
+	packages []pkg
+}
+
 // list describes every package of the module.
 func list(t *testing.T) []pkg {
 	t.Helper()
-	return goList(t, "./...")
+	listed.Lock()
+	defer listed.Unlock()
+	if listed.packages == nil {
+		listed.packages = goList(t, "./...")
+	}
+	return slices.Clone(listed.packages)
 }
 
 func goList(t *testing.T, args ...string) (packages []pkg) {

@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/evtlog/evtlog/internal/testing/long"
 )
 
 // TestPlainCode is the linter for two rules of CONTRIBUTING.md. The header of an if or a switch
@@ -26,6 +28,7 @@ func TestPlainCode(t *testing.T) {
 }
 
 func TestPlainCodeFindsFaults(t *testing.T) {
+	long.SkipIfShort(t)
 	t.Parallel()
 	c := newChecker(t)
 	for statement, want := range map[string]string{

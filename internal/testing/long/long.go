@@ -19,3 +19,13 @@ func Test(t testing.TB) {
 		t.Skip("a long test: run scripts/test.sh --long, or set EVTLOG_LONG=1")
 	}
 }
+
+// SkipIfShort skips t under go test -short, which scripts/test.sh uses when it is run without packages
+// or modes. Call it in a test that needs several seconds of CPU time, but that CI should still run
+// with the race detector and on other Redis servers, which is not the case for a long test.
+func SkipIfShort(t testing.TB) {
+	t.Helper()
+	if testing.Short() {
+		t.Skip("needs several seconds of CPU time: run scripts/test.sh -short=false, or name the package")
+	}
+}
