@@ -27,10 +27,9 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-const (
-	payments evtlog.StreamName = "bank/payments"
-	payee                      = "ada"
-)
+const payments evtlog.StreamName = "bank/payments"
+
+const payee = "ada"
 
 var (
 	payment   = evtlog.F("data", "100")
