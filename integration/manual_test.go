@@ -23,6 +23,7 @@ import (
 	"context"
 	"database/sql"
 	"errors"
+	"fmt"
 	"log"
 	"os"
 	"testing"
@@ -41,6 +42,7 @@ import (
 
 type Paid struct { Customer string; Total float64 }
 type Placed struct{}
+type Seated struct{ Seat int }
 
 var (
 	k, stream *runtime.Stream
@@ -67,11 +69,11 @@ var (
 func main() {}
 `
 
-// TestDocumentedCode compiles the fragments of Go in the manual and in the root's documentation.
+// TestDocumentedCode compiles the fragments of Go in the README, in the manual and in the root's documentation.
 func TestDocumentedCode(t *testing.T) {
 	t.Parallel()
 	program := surroundings
-	for _, fragment := range slices.Concat(fragmentsOfManual(t), fragmentsOfTour(t)) {
+	for _, fragment := range slices.Concat([]string{loadReadme(t).consumer}, fragmentsOfManual(t), fragmentsOfTour(t)) {
 		program += "\nfunc _(ctx context.Context, t *testing.T, rt *runtime.Runtime, orders *runtime.Stream, mail evtlog.Handler, id evtlog.ID) {{\n" + statements(fragment) + "\n}}\n"
 	}
 	path := filepath.Join(t.TempDir(), "main.go")

@@ -2,8 +2,6 @@ package integration
 
 import (
 	"bufio"
-	"encoding/json"
-	"flag"
 	"fmt"
 	"io"
 	"net/http"
@@ -22,11 +20,12 @@ import (
 
 const readmePath = "../README.md"
 
-var update = flag.Bool("update", false, "rewrite the figures of the README from docs/bench/targets.json")
-
-// readme has the blocks of the README. The tests of this file run each of them.
+// readme holds the code blocks of the README. The tests in this file run each block, except
+// for consumer, which TestDocumentedCode compiles, and tests, which CI runs.
 type readme struct {
-	serve, requests, tests, program, runProgram, gameserver, archivecluster, peldrain string
+	serve, requests, reply, tests              string
+	program, runProgram, consumer              string
+	demo, gameserver, archivecluster, peldrain string
 }
 
 var (
@@ -42,6 +41,9 @@ func parseReadme(text string) (readme, error) {
 		"curl":                             &r.requests,
 		"./scripts/test.sh":                &r.tests,
 		"package main":                     &r.program,
+		`[{"id":`:                          &r.reply,
+		"greet :=":                         &r.consumer,
+		"go run ./cmd/evtlog demo":         &r.demo,
 		"go mod init":                      &r.runProgram,
 		"go run ./examples/gameserver":     &r.gameserver,
 		"go run ./examples/archivecluster": &r.archivecluster,
@@ -91,9 +93,9 @@ func loadReadme(t *testing.T) readme {
 func TestReadmeHasNoUntestedCommand(t *testing.T) {
 	t.Parallel()
 	// A test cannot run all tests, so that command must be the one of CI.
-	tests := strings.TrimPrefix(loadReadme(t).tests, "./")
-	if !strings.Contains(readText(t, "../.ci/run"), "\n"+tests+" --tools") {
-		t.Errorf(".ci/run does not run %s", tests)
+	tests := loadReadme(t).tests
+	if !strings.Contains(readText(t, "../.ci/run"), "\nscripts/minimal-path.sh "+tests+"\n") {
+		t.Errorf(".ci/run does not run %s exactly as printed, with a minimal PATH", tests)
 	}
 	for _, added := range []string{"```sh\nmake\n```", "```sh\ncurl example.org\n```", "Run `evtlog demo`."} {
 		if _, err := parseReadme(readText(t, readmePath) + added); err == nil {
@@ -184,7 +186,7 @@ func TestReadmeProgram(t *testing.T) {
 	}
 }
 
-// TestLongReadmeCommands runs the server and the three uses. Only the ports differ from the README.
+// TestLongReadmeCommands runs the server, the demo and the three examples. Only the ports differ from the README.
 func TestLongReadmeCommands(t *testing.T) {
 	long.Test(t)
 	r := loadReadme(t)
@@ -192,9 +194,14 @@ func TestLongReadmeCommands(t *testing.T) {
 		address := redistest.FreeAddr(t)
 		serveUntilCleanup(t, shell(t, r.serve, "--listen "+address), "http://"+address+"/console/")
 		reply := printedBy(t, shell(t, strings.ReplaceAll(r.requests, "127.0.0.1:4437", address), ""))
-		if strings.Count(reply, `"key":"ada","data":{"total":12.5}`) != 1 {
+		idAndTime := regexp.MustCompile(`"id":"\w+","at":"[^"]+"`)
+		if !strings.Contains(idAndTime.ReplaceAllString(reply, ""), idAndTime.ReplaceAllString(r.reply, "")) {
 			t.Errorf("the read after the append has printed %q", reply)
 		}
+	})
+	t.Run("demo", func(t *testing.T) {
+		address := redistest.FreeAddr(t)
+		serveUntilCleanup(t, shell(t, r.demo, "--listen "+address), "http://"+address+"/")
 	})
 	t.Run("gameserver", func(t *testing.T) {
 		address := redistest.FreeAddr(t)
@@ -202,61 +209,4 @@ func TestLongReadmeCommands(t *testing.T) {
 	})
 	t.Run("archivecluster", func(t *testing.T) { t.Log(printedBy(t, shell(t, r.archivecluster, ""))) })
 	t.Run("peldrain", func(t *testing.T) { t.Log(printedBy(t, shell(t, r.peldrain, ""))) })
-}
-
-// figureRows are the rows of the README's table. The text below it says that JetStream wins the last one.
-var figureRows = []struct{ name, work, durability string }{
-	{"pipeline", "In Go: append, archive, an ordered group and two followers", "both sync each second"},
-	{"pipeline-parquet", "The same, and evtlog also writes Parquet", "both sync each second"},
-	{"serve-post", "The server: 64 connections send single events", "both sync each write"},
-	{"serve-post-vs-default", "The same, both with their defaults", "evtlog syncs each write, JetStream every two minutes"},
-}
-
-// recordedRun is the part of docs/bench/targets.json that the README shows.
-type recordedRun struct {
-	Host struct{ Cores int }
-	Rows []struct {
-		Name           string
-		Product, Limit float64
-	}
-}
-
-// speeds returns the events per second of evtlog and of JetStream in a row.
-func (run recordedRun) speeds(t *testing.T, name string) (ours, theirs float64) {
-	for _, row := range run.Rows {
-		if row.Name == name && row.Product > 0 && row.Limit > 0 {
-			return row.Product, row.Limit
-		}
-	}
-	t.Fatalf("the recorded run has no figures for %s", name)
-	return 0, 0
-}
-
-// TestReadmeFigures compares the README's table with the recorded run. scripts/bench.sh rewrites it, with -update.
-func TestReadmeFigures(t *testing.T) {
-	t.Parallel()
-	var run recordedRun
-	if err := json.Unmarshal([]byte(readText(t, "../docs/bench/targets.json")), &run); err != nil {
-		t.Fatal(err)
-	}
-	table := fmt.Sprintf("Events per second beside NATS JetStream, on %d cores. The events are GitHub's webhooks, of about 2 kB, with 10,000 keys.\n\n", run.Host.Cores)
-	table += "| work | durability | evtlog | JetStream |\n|---|---|--:|--:|\n"
-	var ours, theirs float64
-	for _, row := range figureRows {
-		ours, theirs = run.speeds(t, row.name)
-		table += fmt.Sprintf("| %s | %s | %.1f k | %.1f k |\n", row.work, row.durability, ours/1000, theirs/1000)
-	}
-	if ours >= theirs {
-		t.Error("JetStream no longer wins the last row: correct the README's text")
-	}
-	text := readText(t, readmePath)
-	marks := regexp.MustCompile(`(?s)(<!-- figures -->).*(<!-- end of figures -->)`)
-	want := marks.ReplaceAllString(text, "$1\n"+table+"\n$2")
-	if *update {
-		if err := os.WriteFile(readmePath, []byte(want), 0o600); err != nil {
-			t.Fatal(err)
-		}
-	} else if text != want || !marks.MatchString(text) {
-		t.Errorf("run scripts/bench.sh docs, because the README lacks these figures:\n%s", table)
-	}
 }

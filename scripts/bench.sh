@@ -2,7 +2,8 @@
 # Measures, and renews docs/bench, the picture, and the tables of docs/performance.md and README.md.
 # Run it on an idle machine.
 #
-#   scripts/bench.sh targets          every row
+#   scripts/bench.sh headline         the comparison with JetStream that the README shows, five times
+#   scripts/bench.sh targets          every row, once
 #   scripts/bench.sh growth [-large]  how cost grows with size
 #   scripts/bench.sh docs             measures nothing: picture and tables from docs/bench
 set -euo pipefail
@@ -11,12 +12,19 @@ tmp=$(mktemp -d)
 trap 'rm -rf "$tmp"' EXIT
 go build -o "$tmp/bench" ./bench
 
+headline=pipeline,pipeline-parquet,pipeline-vs-default,serve-post,serve-post-vs-default
+
 status=0 # a row that fails is published as failed
 case "${1:-}" in
+headline)
+  for run in 1 2 3 4 5; do
+    "$tmp/bench" -only "$headline" -record "docs/bench/headline-$run.json"
+  done
+  ;;
 targets) "$tmp/bench" -record docs/bench/targets.json "${@:2}" || status=$? ;;
 growth) "$tmp/bench" -growth -record docs/bench/growth.json "${@:2}" || status=$? ;;
 docs) ;;
-*) echo "usage: $0 targets | growth [-large] | docs" >&2 && exit 2 ;;
+*) echo "usage: $0 headline | targets | growth [-large] | docs" >&2 && exit 2 ;;
 esac
 
 # replace NAME puts its standard input between the marks of that name.
@@ -31,10 +39,9 @@ replace() {
   cp "$tmp/page" docs/performance.md
 }
 
-headline=pipeline,pipeline-parquet,pipeline-vs-default,serve-post,serve-post-vs-default
-"$tmp/bench" -from docs/bench/targets.json -only "$headline" -o md | grep '^|' | replace headline
-"$tmp/bench" -from docs/bench/targets.json -o md | replace targets
+# The headline rows are published only as the median of five runs, because a single run can be far off.
+"$tmp/bench" -from docs/bench/targets.json -o md | grep -vE "^\| (${headline//,/|}) " | replace targets
 "$tmp/bench" -from docs/bench/growth.json -o md | replace growth
 "$tmp/bench" -from docs/bench/growth.json -o svg >docs/growth.svg
-go test ./integration -run '^TestReadmeFigures$' -update
+go test ./integration -run '^TestPublishedFiguresMatchRecordedRuns$' -update
 exit "$status"

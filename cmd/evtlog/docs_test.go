@@ -15,6 +15,9 @@ import (
 // command finds a command line of evtlog in a document: in a block or between backquotes.
 var command = regexp.MustCompile("(?m)(?:^|`)(?:go run \\./cmd/)?evtlog ([a-z][^`\n#|<>]*)")
 
+// markdownCode finds the code blocks and code spans of a document. A sentence may begin with "evtlog" too.
+var markdownCode = regexp.MustCompile("(?s)```.*?```|`[^`]+`")
+
 // example finds a command line in the help.
 var example = regexp.MustCompile("(?:^|\\s)evtlog ([a-z][^\n#|<>]*)")
 
@@ -57,7 +60,8 @@ func TestDocumentedCommands(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		for _, m := range command.FindAllStringSubmatch(strings.ReplaceAll(string(text), "\\\n", " "), -1) {
+		snippets := strings.Join(markdownCode.FindAllString(string(text), -1), "\n")
+		for _, m := range command.FindAllStringSubmatch(strings.ReplaceAll(snippets, "\\\n", " "), -1) {
 			line := leftOut.ReplaceAllString(strings.TrimSpace(m[1]), "$1 x:1")
 			if strings.ContainsAny(line, "…") || strings.HasPrefix(line, "help ") || strings.HasSuffix(line, "--help") {
 				continue // shortened on purpose, or no command of ours
