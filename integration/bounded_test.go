@@ -185,6 +185,7 @@ func TestWaitingRecordsDoNotFillRedis(t *testing.T) {
 
 // The group reads 10 MB from the archive while its first record stays pending.
 func TestOneWaitingRecordKeepsNoOthersInRedis(t *testing.T) {
+	long.SkipIfShort(t)
 	t.Parallel()
 	srv := smallServer(t)
 	_, log := oneStream(t, srv, runtime.StreamConfig{Archive: openVolume(t), Retention: evtlog.KeepLast(10)})

@@ -11,6 +11,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/evtlog/evtlog/internal/testing/long"
 )
 
 // goCode finds the blocks of Go in a document.
@@ -71,6 +73,7 @@ func main() {}
 
 // TestDocumentedCode compiles the fragments of Go in the README, in the manual and in the root's documentation.
 func TestDocumentedCode(t *testing.T) {
+	long.SkipIfShort(t)
 	t.Parallel()
 	program := surroundings
 	for _, fragment := range slices.Concat([]string{loadReadme(t).consumer}, fragmentsOfManual(t), fragmentsOfTour(t)) {

@@ -10,6 +10,7 @@ import (
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
 	"github.com/evtlog/evtlog/internal/testing/fixture"
+	"github.com/evtlog/evtlog/internal/testing/long"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/notice"
@@ -64,6 +65,7 @@ func (c *crowd) awaitArchived(name evtlog.StreamName, records int) {
 }
 
 func TestStreamsThatAreIdleFromTheStartMissNothing(t *testing.T) {
+	long.SkipIfShort(t)
 	t.Parallel()
 	c, ctx := newCrowd(t), wait.Context(t)
 	const own, foreign, old, removed evtlog.StreamName = "q/own", "q/foreign", "q/old", "q/removed"

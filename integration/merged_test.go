@@ -11,6 +11,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/testing/long"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/runtime"
@@ -21,6 +22,7 @@ import (
 // upper end was appended before the read began holds exactly the records that
 // were appended into it.
 func TestMergedReadEqualsOracle(t *testing.T) {
+	long.SkipIfShort(t)
 	t.Parallel()
 	const windows, readers = 10_000, 4
 	srv := redistest.Start(t)

@@ -16,6 +16,7 @@ import (
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/supervise"
 	"github.com/evtlog/evtlog/internal/testing/fixture"
+	"github.com/evtlog/evtlog/internal/testing/long"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/notice"
@@ -105,6 +106,7 @@ func onServer(commands ...string) func(*fullRuntime) {
 }
 
 func TestComponentsRecoverFromEveryRejection(t *testing.T) {
+	long.SkipIfShort(t)
 	t.Parallel()
 	const all = "q/s/publisher archiver group/"
 	for what, c := range map[string]struct {

@@ -86,11 +86,11 @@ go_test() {
 	xargs go list -race=$race -export -deps -test <<<"$list" >/dev/null || return
 	# The tests mostly wait, so more of them run at a time than there are cores.
 	# With the race detector they mostly compute.
-	local parallel=8
-	! $race || parallel=4
+	local processes=4 parallel=8
+	! $race || processes=3 parallel=4
 	local status=0 start=$SECONDS
 	# shellcheck disable=SC2086
-	go test -vet=off -p 3 -parallel $parallel -timeout 15m $list "$@" | tee "$tmp/log" || status=$?
+	go test -vet=off -p $processes -parallel $parallel -timeout 15m $list "$@" | tee "$tmp/log" || status=$?
 	summarize "$tmp/log" $((SECONDS - start)) >&2
 	return $status
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/evtlog/evtlog/internal/logreader"
 	"github.com/evtlog/evtlog/internal/redislog"
 	"github.com/evtlog/evtlog/internal/testing/faultproxy"
+	"github.com/evtlog/evtlog/internal/testing/long"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/notice"
 )
@@ -77,6 +78,7 @@ func (w *world) passOnce(cfg Config, log Log) {
 // Another program trims at each step of a pass in turn. One group passes the hole at once, and one
 // is stopped.
 func TestForeignTrimAtEachStep(t *testing.T) {
+	long.SkipIfShort(t)
 	t.Parallel()
 	w := newWorld(t)
 	for _, cfg := range []Config{{}, {Keep: evtlog.KeepLast(3)}} {
@@ -291,6 +293,7 @@ func (w *world) remove(record evtid.ID) {
 // Another program adds records and removes some at once, at each step of a pass in turn. No loss
 // detector can have seen them.
 func TestUnseenRemovalAtEachStep(t *testing.T) {
+	long.SkipIfShort(t)
 	t.Parallel()
 	w := newWorld(t)
 	removals := map[string]func(){

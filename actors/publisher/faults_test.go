@@ -18,6 +18,7 @@ import (
 	"github.com/evtlog/evtlog/internal/supervise"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
 	"github.com/evtlog/evtlog/internal/testing/faultproxy"
+	"github.com/evtlog/evtlog/internal/testing/long"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/notice"
@@ -102,6 +103,7 @@ func TestEverySwallowedReplyIsSettled(t *testing.T) {
 
 // The network breaks at a byte, of what is sent or of what is replied.
 func TestACutAtAnyByteIsSettled(t *testing.T) {
+	long.SkipIfShort(t)
 	t.Parallel()
 	const calls = 6
 	server := redistest.Start(t)

@@ -110,6 +110,7 @@ func TestCommandsNeedTheRememberedRedis(t *testing.T) {
 }
 
 func TestBackupStaysApartFromItsOriginal(t *testing.T) {
+	long.SkipIfShort(t)
 	for kind, text := range map[string]string{"private": "must not join", "the user's": "has the stream shop/orders already"} {
 		t.Run(kind, func(t *testing.T) {
 			dir, bucket, copied := t.TempDir(), t.TempDir(), filepath.Join(t.TempDir(), "backup")

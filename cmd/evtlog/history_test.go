@@ -14,6 +14,7 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive/history"
 	"github.com/evtlog/evtlog/archive/volume"
+	"github.com/evtlog/evtlog/internal/testing/long"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/s3test"
 	"github.com/evtlog/evtlog/internal/testing/wait"
@@ -44,6 +45,7 @@ func (o operator) records(want int) {
 }
 
 func TestServeUploadsAndCommandsEraseRestoreAndDelete(t *testing.T) {
+	long.SkipIfShort(t)
 	t.Parallel()
 	redis, s3, file := redistest.Start(t, "--appendonly", "yes"), s3test.Start(), filepath.Join(t.TempDir(), "archive.db")
 	defer s3.Close()

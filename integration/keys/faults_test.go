@@ -17,6 +17,7 @@ import (
 	"github.com/evtlog/evtlog/internal/commit"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
 	"github.com/evtlog/evtlog/internal/testing/faultproxy"
+	"github.com/evtlog/evtlog/internal/testing/long"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/keyspace"
@@ -115,6 +116,7 @@ func TestRacingProcessesNeverForkAKey(t *testing.T) {
 }
 
 func TestRaceWithCutConnectionsAndTrims(t *testing.T) {
+	long.SkipIfShort(t)
 	t.Parallel()
 	ctx, srv := wait.Context(t), redistest.Start(t)
 	proxy := faultproxy.Start(t, srv.Addr)

@@ -23,6 +23,7 @@ import (
 	"github.com/evtlog/evtlog/httplog"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
 	"github.com/evtlog/evtlog/internal/testing/faultproxy"
+	"github.com/evtlog/evtlog/internal/testing/long"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/runtime"
@@ -568,6 +569,7 @@ func TestIfLastReadsOldRecordsOnlyOnce(t *testing.T) {
 }
 
 func TestIfLastEndsIfTrimsOvertakeEveryRead(t *testing.T) {
+	long.SkipIfShort(t)
 	t.Parallel()
 	store := &slowByKey{Archive: archivetest.NewMemory()}
 	key, last, overtake := coldKey(t, store)

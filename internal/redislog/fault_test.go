@@ -13,6 +13,7 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/testing/faultproxy"
+	"github.com/evtlog/evtlog/internal/testing/long"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
 )
@@ -250,6 +251,7 @@ func TestLateReplyReachesNobody(t *testing.T) {
 // TestManyCallersThroughFaults: whatever happens to connections, each caller
 // gets the reply to its own command or an error.
 func TestManyCallersThroughFaults(t *testing.T) {
+	long.SkipIfShort(t)
 	t.Parallel()
 	proxy, l, direct := faulty(t, Config{PoolSize: 4})
 	const callers, rounds = 8, 150

@@ -16,6 +16,7 @@ import (
 // TestPlainCode is the linter for two rules of CONTRIBUTING.md. The header of an if or a switch
 // may declare variables, and changes none. No error goes through cmp.Or.
 func TestPlainCode(t *testing.T) {
+	long.SkipIfShort(t)
 	t.Parallel()
 	c := newChecker(t)
 	for _, p := range c.packages {
