@@ -23,7 +23,8 @@ var figureRows = []struct{ name, workload, sync string }{
 }
 
 const figuresHeader = `The table shows throughput in events per second on a %d-core machine, using GitHub webhook payloads of about 2 kB and 10,000 keys.
-Each figure is the median of five runs. The last column divides evtlog's throughput by JetStream's, and gives the range of the five runs.
+Each figure is the median of five runs. The machine's speed varies, so the ratio compares measurements that were taken back to back,
+and can differ from the quotient of the two medians. The range shows the lowest and the highest ratio of the five runs.
 
 | Workload | Sync to disk | evtlog | NATS JetStream | Ratio (range) |
 |---|---|--:|--:|--:|
