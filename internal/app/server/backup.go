@@ -113,18 +113,38 @@ func (s *Server) flushStreams(ctx context.Context, file *logfile.Volume, streams
 	return results
 }
 
-// streamEnds is a stream and its dead stream in Redis, at the beginning of a backup.
+// streamEnds describes a stream and its dead-letter streams in Redis, at the beginning of a backup.
 type streamEnds struct {
-	name             evtlog.StreamName
-	records, letters runtime.StreamInfo
+	name    evtlog.StreamName
+	records runtime.StreamInfo
+	// deadLetters begins with the stream's own dead-letter stream, which is followed by the nested ones.
+	deadLetters []runtime.StreamInfo
 }
 
-// checkArchived returns an error unless the file reaches both ends.
+// checkArchived returns an error unless the file reaches all ends.
 func (e streamEnds) checkArchived(ctx context.Context, file *logfile.Volume) error {
-	if err := checkReaches(ctx, file, e.name, evtid.Later(e.records.Newest, e.records.Archived)); err != nil {
-		return err
+	name := e.name
+	for _, info := range append([]runtime.StreamInfo{e.records}, e.deadLetters...) {
+		if err := checkReaches(ctx, file, name, evtid.Later(info.Newest, info.Archived)); err != nil {
+			return err
+		}
+		name = name.Dead()
 	}
-	return checkReaches(ctx, file, e.name.Dead(), evtid.Later(e.letters.Newest, e.letters.Archived))
+	return nil
+}
+
+func readDeadLetterEnds(ctx context.Context, stream *runtime.Stream) (ends []runtime.StreamInfo, err error) {
+	for dead, err := range stream.Admin().DeadStreams(ctx) {
+		if err != nil {
+			return nil, err
+		}
+		info, err := dead.Admin().Info(ctx)
+		if err != nil {
+			return nil, err
+		}
+		ends = append(ends, info)
+	}
+	return ends, nil
 }
 
 func checkReaches(ctx context.Context, file *logfile.Volume, name evtlog.StreamName, end evtid.ID) error {
@@ -160,7 +180,7 @@ func (s *Server) findEnds(ctx context.Context, file *logfile.Volume, right opera
 			if err != nil {
 				return err
 			}
-			ends.letters, err = stream.Dead().Admin().Info(ctx)
+			ends.deadLetters, err = readDeadLetterEnds(ctx, stream)
 			return err
 		})
 		if err != nil {

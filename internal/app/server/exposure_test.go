@@ -90,6 +90,20 @@ func TestWithoutTokensThePortExposesNestedDeadLettersOfServedStreams(t *testing.
 	}
 }
 
+func TestABackupReportsNestedDeadLettersThatItLacks(t *testing.T) {
+	t.Parallel()
+	redis := redistest.Start(t)
+	s := start(t, Config{Data: datadir.Dir(t.TempDir()), Redis: Redis{URL: redis.URL()}, Streams: []Stream{{Name: "shop/orders"}}})
+	wantStatus(t, s, "POST", "/shop/orders", 204)
+	const nested evtlog.StreamName = "shop/orders.dead.dead"
+	redis.Do("XADD", nested.Key(), "*", "key", "ada") // as a consumer without the archive would
+
+	_, err := backup.Unpack(wait.Context(t), request(t, s.URL()+backupPath, "").Body, filepath.Join(t.TempDir(), "copy"))
+	if !errors.Is(err, backup.ErrLacksRecords) || !strings.Contains(err.Error(), nested.String()) {
+		t.Errorf("the backup returned %v, want an error that names %s", err, nested)
+	}
+}
+
 func TestTheHealthPortChecksTheHostOnLoopback(t *testing.T) {
 	t.Parallel()
 	cfg := Config{Redis: Redis{URL: redistest.Start(t).URL()}, Streams: []Stream{{Name: "a/b"}}, HTTP: HTTP{Listen: "127.0.0.1:0"}}
