@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/actors/archiver"
@@ -97,6 +98,7 @@ func (s *Stream) open(ctx context.Context) error {
 		if err := s.startWriter(ctx); err != nil {
 			return err
 		}
+		s.expireAtOpen(ctx)
 		specs = slices.Concat(s.trimmers(), upkeep.Specs(s.tiers(), s.prepareDeadStreams, s.cfg.Expire, &s.firstUpload), specs)
 	}
 	if s.archives() {
@@ -117,6 +119,39 @@ func (s *Stream) open(ctx context.Context) error {
 	defer s.rt.mu.Unlock()
 	s.rt.streams[s.name] = s
 	return nil
+}
+
+// openExpiryTimeout limits how long a slow or unavailable archive delays the opening of a stream with Expire.
+const openExpiryTimeout = 5 * time.Second
+
+// expireAtOpen removes the records and dead letters that expired while no process had the stream open,
+// so that the first readers and consumers do not receive them. After a failure, the regular expiry takes over.
+func (s *Stream) expireAtOpen(ctx context.Context) {
+	if s.cfg.Expire == 0 {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, openExpiryTimeout)
+	defer cancel()
+	for _, stream := range []*Stream{s, s.Dead()} {
+		if err := stream.restoreAndExpire(ctx, s.cfg.Expire); err != nil {
+			s.rt.cfg.Logger.Warn("expired records may be delivered until the next expiry succeeds", "stream", stream.name, "error", err)
+		}
+	}
+}
+
+func (s *Stream) restoreAndExpire(ctx context.Context, expire time.Duration) error {
+	due, err := s.tiers().MayHaveExpired(ctx, expire)
+	if err != nil {
+		return err
+	}
+	if !due {
+		return nil
+	}
+	// Expiry ends at the watermark in Redis, which an empty Redis gets together with its groups.
+	if err := s.positions.Restore(ctx, ""); err != nil {
+		return err
+	}
+	return s.tiers().Expire(ctx, expire)
 }
 
 // checkAdoption rejects an adopted stream whose oldest records cannot be archived.

@@ -417,3 +417,22 @@ func TestErasureNamesAnEntryThatCannotBeArchived(t *testing.T) {
 		})
 	}
 }
+
+func TestRecordsThatExpiredDuringAStopAreNotDelivered(t *testing.T) {
+	s := newShop(t, name)
+	check(t, s.consume(s.Stream, false, succeed).Stop(s.ctx))
+	id := s.putOld(name)
+	put(t, s.Stream, "bob")
+	check(t, s.ArchiveAndTrim(s.ctx))
+	check(t, s.Close(s.ctx))
+	s.redis.Do("FLUSHALL") // the in-process Redis is empty at every start
+
+	reopened := s.open(runtime.StreamConfig{Name: name, Expire: 24 * time.Hour})
+	floor, err := s.store.Floor(s.ctx, name)
+	check(t, err)
+	if floor.Deleted.Less(id) {
+		t.Error("the expired record is still readable after Open")
+	}
+	s.wantHandled(s.consume(reopened, false, succeed), "bob")
+	s.wantReport(removals["expiry"], id)
+}

@@ -134,14 +134,30 @@ func (s Stream) Expire(ctx context.Context, expire time.Duration) error {
 	return s.expireCopies(ctx, expire)
 }
 
+// MayHaveExpired reports whether the archive may contain records that are older than expire, which must be positive.
+func (s Stream) MayHaveExpired(ctx context.Context, expire time.Duration) (bool, error) {
+	w, err := s.Archive.Watermark(ctx, s.name())
+	if err != nil {
+		return false, err
+	}
+	f, err := s.Archive.Floor(ctx, s.name())
+	if err != nil {
+		return false, err
+	}
+	return f.Deleted.Less(evtid.Earlier(w, expired(s.Redis.Clock().Now(), expire))), nil
+}
+
 // expireRecords removes the expired records from the live stream and the archive.
 func (s Stream) expireRecords(ctx context.Context, expire time.Duration) error {
-	w, err := s.Archive.Watermark(ctx, s.name())
+	due, err := s.MayHaveExpired(ctx, expire)
 	if err != nil {
 		return err
 	}
+	if !due {
+		return nil
+	}
 	f, err := s.Archive.Floor(ctx, s.name())
-	if err != nil || !f.Deleted.Less(evtid.Earlier(w, expired(s.Redis.Clock().Now(), expire))) {
+	if err != nil {
 		return err
 	}
 	cutoff, err := s.cutoff(ctx, expire)
