@@ -1,4 +1,4 @@
-# Each change runs .ci/run and govulncheck. Each night adds a long storm with new seeds on each server, the tests under stalls, and fuzzing.
+# Each change runs .ci/run and govulncheck. Each night adds a long storm with new seeds on each server, all long tests, the tests under stalls, and fuzzing.
 name: CI
 
 on:
@@ -68,6 +68,19 @@ jobs:
           name: storm-${{ matrix.server }}
           path: /tmp/evtlog-storm-*
 
+  long:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v5
+        with: {persist-credentials: false}
+      - uses: actions/setup-go@v6
+        with: {go-version: "1.26", check-latest: true}
+      - uses: mamba-org/setup-micromamba@v2
+      - run: scripts/test.sh --long
+      - run: scripts/test.sh --long ./internal/testing/explore/committed -records 3
+
   stall:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     runs-on: ubuntu-24.04
@@ -88,7 +101,6 @@ jobs:
         with: {persist-credentials: false}
       - uses: actions/setup-go@v6
         with: {go-version: "1.26", check-latest: true}
-      - run: scripts/test.sh --long ./internal/testing/explore/committed -records 3
       - run: scripts/test.sh --fuzz -fuzztime 2m
       - if: failure()
         uses: actions/upload-artifact@v4
