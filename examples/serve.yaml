@@ -3,7 +3,7 @@
 # Each key is also a variable of the environment, which wins: http.listen is
 # EVTLOG_HTTP_LISTEN. "--check" prints what a file does.
 
-# A directory for the archive, the bucket and, without redis.url, a private Redis.
+# A directory for the archive and the bucket. Without redis.url, the server uses the in-process Redis.
 # It remembers its Redis and its bucket, and turns the console on unless http.console is false.
 data: events
 
@@ -13,7 +13,7 @@ data: events
 
 streams:
   - name: shop/orders
-    keep_last: 100000 # newest records that stay in Redis; default: all, or 1000 in a private Redis
+    keep_last: 1000 # newest records that stay in Redis; default: all, but at most 1000 in the in-process Redis
     # keep_for: 24h
     # durability: commit # acknowledge an append only once it is archived; batch:100 archives 100 records at a time
     # expire: 90d # deletes older records from Redis, archive and bucket

@@ -42,7 +42,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "The disk of the {{ $labels.disk }} of {{ $labels.instance }} has {{ $value | humanizePercentage }} left"
-          description: "A full disk stops archiving, and with a private Redis also appends. Make room, or give the disk more."
+          description: "A full disk stops archiving, and any append that waits for the archive. Make room, or give the disk more."
       - alert: EvtlogGroupStuck
         expr: max by (job, stream, group) (evtlog_group_stuck_seconds) > 600
         for: 2m

@@ -74,7 +74,7 @@ tests:
           - exp_labels: {severity: page, instance: a, disk: archive}
             exp_annotations:
               summary: "The disk of the archive of a has 5% left"
-              description: "A full disk stops archiving, and with a private Redis also appends. Make room, or give the disk more."
+              description: "A full disk stops archiving, and any append that waits for the archive. Make room, or give the disk more."
       - eval_time: 16m
         alertname: EvtlogRequestsFail
         exp_alerts:

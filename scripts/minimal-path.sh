@@ -7,7 +7,7 @@
 # even on a machine where that program is installed.
 set -euo pipefail
 
-programs=(go redis-server bash sh cat cp dirname env grep id mkdir mktemp mv rm sed sleep sort tee truncate xargs)
+programs=(go redis-server bash sh cat cp dirname env grep id mkdir mktemp mv rm sed sleep sort tee xargs)
 
 bin=$(mktemp -d)
 trap 'rm -r "$bin"' EXIT

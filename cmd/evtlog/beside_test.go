@@ -256,7 +256,7 @@ func (s *shop) checkBeginsAgain(t *testing.T) {
 // The server has tokens, and the commands have none. The path is too long for a socket.
 func TestEachCommandBesideAServerByItsDirectory(t *testing.T) {
 	t.Parallel()
-	s := startShop(t, filepath.Join(t.TempDir(), strings.Repeat("d", 100)), nothingInstalled)
+	s := startShop(t, filepath.Join(t.TempDir(), strings.Repeat("d", 100)), nil)
 	steps := s.steps(t)
 	checkComplete(t, steps)
 	for _, c := range steps {
@@ -300,7 +300,7 @@ func TestEachCommandBesideAServerByItsURL(t *testing.T) {
 
 func TestStuckKeyIsNamedAndReleased(t *testing.T) {
 	t.Parallel()
-	s := startShop(t, t.TempDir(), nothingInstalled)
+	s := startShop(t, t.TempDir(), nil)
 	stuck, waiting := s.records[1], s.records[2]
 	lines := strings.Split(wantExit(t, exitOK, "", "", "pending", "ls", "shop/orders", "--data", s.dir), "\n")
 	for i, want := range []string{
@@ -336,10 +336,10 @@ func TestStuckKeyIsNamedAndReleased(t *testing.T) {
 func TestCommandsOpenADirectoryWithoutAServer(t *testing.T) {
 	t.Setenv("PATH", "")
 	t.Setenv("EVTLOG_REDIS_SERVER", "")
-	s := startShop(t, t.TempDir(), nothingInstalled)
+	s := startShop(t, t.TempDir(), nil)
 	letters := s.letters(t)
 	noError(t, s.end(syscall.SIGTERM))
-	_ = serveData(t, s.dir, nothingInstalled).end(syscall.SIGKILL)
+	_ = serveData(t, s.dir, nil).end(syscall.SIGKILL)
 	for _, c := range []step{
 		{"tail", "shop/orders", "no server runs", rejected},
 		{"stream ls", "-o jsonl", `"groups":2`, reads},
@@ -364,12 +364,12 @@ func TestOnlyTheDirectoryRemovesRecordsWithoutTokens(t *testing.T) {
 	t.Parallel()
 	const binaryKey = "ada\xff"
 	dir := t.TempDir()
-	s := serveData(t, dir, nothingInstalled, "shop/old")
+	s := serveData(t, dir, nil, "shop/old")
 	for _, key := range []string{binaryKey, "ada\ufffd"} {
 		wantExit(t, exitOK, "", "1", "append", "shop/old", "--key", key, "--data", dir)
 	}
 	noError(t, s.end(syscall.SIGTERM))
-	s = serveData(t, dir, nothingInstalled)
+	s = serveData(t, dir, nil)
 	s.post(t, 0, 2)
 	for _, line := range []string{"erase shop/orders ada", "stream delete shop/orders", "stream trim shop/orders --keep-last 1"} {
 		wantExit(t, exitUsage, "--data DIR", "", append(strings.Fields(line), "--yes", "--server", s.url)...)
@@ -381,7 +381,7 @@ func TestOnlyTheDirectoryRemovesRecordsWithoutTokens(t *testing.T) {
 	}
 	wantExit(t, exitOK, "shop/old", "", "stream", "ls", "--data", dir)
 	wantExit(t, exitNotFound, "serve it too", "", "replay", "shop/old", "--data", dir)
-	wantExit(t, exitUsage, "private Redis", "", "stream", "ls", "--data", dir, "--redis", "redis://127.0.0.1:1")
+	wantExit(t, exitUsage, "in-process Redis", "", "stream", "ls", "--data", dir, "--redis", "redis://127.0.0.1:1")
 	wantExit(t, exitOK, "erased  1 records", "", "erase", "shop/old", binaryKey, "--yes", "--data", dir)
 	wantExit(t, exitOK, "would erase  1 records", "", "erase", "shop/old", "ada\ufffd", "--dry-run", "--data", dir)
 	wantExit(t, exitOK, "deleted", "", "stream", "delete", "shop/old", "--yes", "--data", dir)

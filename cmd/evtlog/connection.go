@@ -203,7 +203,7 @@ type dataFlags struct {
 
 // addData declares --data, which stands for the archive, the bucket and the Redis that the
 // directory is served with. The environment does not replace them. It supplies only
-// the login of a Redis that is not private.
+// the login of the user's Redis.
 func (f *archiveFlags) addData(cmd *cobra.Command) {
 	cmd.Flags().StringVar((*string)(&f.data.dir), "data", "", dataUsage)
 	beforeRun(cmd, func() error {

@@ -56,8 +56,6 @@ type recipe struct {
 	common, storage string
 
 	server dataServer
-	// redisURL is that of the running server.
-	redisURL string
 	// ids are those of all appends, and lines what replay has printed of them.
 	ids   []string
 	lines string
@@ -88,7 +86,8 @@ func (r *recipe) command(line string) *exec.Cmd {
 	}
 	cmd := exec.CommandContext(wait.Context(r.t), program, strings.Fields(line)[1:]...)
 	cmd.Dir = r.dir
-	cmd.Env = slices.Concat(os.Environ(), nothingInstalled, []string{
+	cmd.Env = slices.Concat(os.Environ(), []string{
+		"PATH=",
 		"EVTLOG_REDIS_URL=", "EVTLOG_HTTP_LISTEN=127.0.0.1:0", "EVTLOG_HEALTH_LISTEN=off",
 		"EVTLOG_ARCHIVE_LOCAL=1ms", // as if each step took a day
 	})
@@ -124,16 +123,10 @@ func (r *recipe) configure(block string) {
 	}
 }
 
-// serve starts the server of a step. Without a Redis URL it has the stand-in.
+// serve starts the server of a step.
 func (r *recipe) serve(line string) {
 	r.t.Helper()
-	if strings.Contains(r.storage, "redis:") {
-		r.server, r.redisURL = r.start(line, "evtlog replay"), r.redis.URL()
-		return
-	}
-	r.server = r.start(line, "EVTLOG_REDIS_URL=")
-	_, rest, _ := strings.Cut(r.server.banner, "EVTLOG_REDIS_URL=")
-	r.redisURL = strings.Fields(rest)[0]
+	r.server = r.start(line, "evtlog replay")
 }
 
 // post appends the order with a number, and returns its id.
@@ -153,12 +146,12 @@ func (r *recipe) post(n int) string {
 
 func (r *recipe) change(verb, group string) {
 	r.t.Helper()
-	wantExit(r.t, exitOK, "", "", "group", verb, "shop/orders", group, "--redis", r.redisURL)
+	wantExit(r.t, exitOK, "", "", "group", verb, "shop/orders", group, "--server", r.server.url)
 }
 
 func (r *recipe) info(group string) (view groupView) {
 	r.t.Helper()
-	decode(r.t, &view, "group", "info", "shop/orders", group, "--redis", r.redisURL)
+	decode(r.t, &view, "group", "info", "shop/orders", group, "--server", r.server.url)
 	return view
 }
 

@@ -128,7 +128,7 @@ func TestOutputSchema(t *testing.T) {
 	pending := unfinished[0].ID.String()
 	backup := filepath.Join(t.TempDir(), "backup")
 	file := filepath.Join(backup, "archive.db")
-	served := serveData(t, t.TempDir(), nothingInstalled)
+	served := serveData(t, t.TempDir(), nil)
 	served.post(t, 0, 1)
 
 	var done []string

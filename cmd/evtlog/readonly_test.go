@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io/fs"
 	"maps"
-	"net"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -81,7 +80,7 @@ func TestReadingCommandsNeedNoWriteAccessToABackup(t *testing.T) {
 	}))
 	defer worker.Close()
 	dir, backup := t.TempDir(), filepath.Join(t.TempDir(), "backup")
-	s := serveData(t, dir, pushEnv(nothingInstalled, worker.URL))
+	s := serveData(t, dir, pushEnv(worker.URL))
 	s.send("?key=ada", "", "7")
 	wait.For(t, "a dead letter", func() bool {
 		return strings.Contains(wantExit(t, exitOK, "", "", "dead", "ls", "shop/orders", "--data", dir), "open")
@@ -109,22 +108,42 @@ func TestReplayAfterACrashChangesNothing(t *testing.T) {
 	s := serveData(t, dir, nil)
 	s.post(t, 0, 3)
 	_ = s.end(syscall.SIGKILL)
-	wait.For(t, "the end of the private Redis", func() bool {
-		conn, err := net.Dial("unix", strings.TrimPrefix(s.redisURL(), "unix://"))
-		if err != nil {
-			return true
-		}
-		defer conn.Close()
-		fmt.Fprint(conn, "SHUTDOWN\r\n") // only Linux kills it together with its parent
-		return false
-	})
 	wantReadOnly(t, dir, map[string]string{"replay shop/orders --data DIR": `"data":2`})
+}
+
+func TestDirectoryWithRedisFilesIsRejectedAndLeftUnchanged(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	appendAndUpload(t, dir, 0, 1)
+	files := filepath.Join(dir, "redis", "appendonlydir")
+	noError(t, os.MkdirAll(files, 0o700))
+	const loadModule = "*3\r\n$6\r\nMODULE\r\n$4\r\nLOAD\r\n$4\r\nx.so\r\n"
+	noError(t, os.WriteFile(filepath.Join(files, "appendonly.aof.1.incr.aof"), []byte(loadModule), 0o600))
+	wantUnchanged := writeProtect(t, dir)
+	for _, command := range []string{
+		"serve shop/orders --data DIR",
+		"serve shop/orders --data DIR --check",
+		"serve shop/orders --data DIR --redis redis://127.0.0.1:1",
+		"replay shop/orders --data DIR",
+		"erase shop/orders order-0 --data DIR --yes",
+		"archive compact --data DIR --yes",
+		"backup --data DIR --to NEW",
+		"restore --data DIR --yes",
+		"restore --from DIR --data NEW --yes",
+	} {
+		paths := strings.NewReplacer("DIR", dir, "NEW", filepath.Join(t.TempDir(), "new"))
+		code, _, stderr := cli(t, "", each(strings.Fields(command), paths.Replace)...)
+		if code == exitOK || !strings.Contains(stderr, "append-only files") {
+			t.Errorf("%s: exit %d: %s", command, code, stderr)
+		}
+		wantUnchanged(command)
+	}
 }
 
 func TestReadingCreatesNoMissingHistoryFolder(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	noError(t, serveData(t, dir, nothingInstalled).end(syscall.SIGTERM))
+	noError(t, serveData(t, dir, nil).end(syscall.SIGTERM))
 	noError(t, os.RemoveAll(filepath.Join(dir, "history")))
 	config := writeFile(t, "evtlog.yaml", fmt.Sprintf("archive: {file: %q, bucket: %q}", filepath.Join(dir, "archive.db"), filepath.Join(dir, "history")))
 	wantReadOnly(t, dir, map[string]string{
@@ -137,7 +156,7 @@ func TestReadingCreatesNoMissingHistoryFolder(t *testing.T) {
 func TestReplayIntoAClosedPipeLeavesNoTemporaryFiles(t *testing.T) {
 	t.Parallel()
 	dir, temporary := t.TempDir(), t.TempDir()
-	s := serveData(t, dir, nothingInstalled)
+	s := serveData(t, dir, nil)
 	s.post(t, 0, 1)
 	noError(t, s.end(syscall.SIGTERM))
 	reader, writer, err := os.Pipe()

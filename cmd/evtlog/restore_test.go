@@ -32,21 +32,6 @@ func TestRestoreNamesTheStreamsOfRedisThatAreNewerThanTheBackup(t *testing.T) {
 	o.run("replay shop/new", true, `"data":0`)
 }
 
-func TestRestoreTakesAllStreamsOfAPrivateRedis(t *testing.T) {
-	t.Parallel()
-	dir, backup := t.TempDir(), filepath.Join(t.TempDir(), "backup")
-	o := operator{t, []string{"--data", dir}}
-	s := serveData(t, dir, nil)
-	s.post(t, 0, 1)
-	noError(t, s.end(syscall.SIGTERM))
-	o.run("backup --to "+backup, true, "1 records")
-	wantExit(t, exitOK, "", "0", "append", "shop/new", "--data", dir)
-	noError(t, os.Remove(datadir.Dir(dir).Archive()))
-	noError(t, os.RemoveAll(datadir.Dir(dir).History()))
-
-	o.run("restore --yes --from "+backup+" --bucket "+t.TempDir(), true, "shop/new")
-}
-
 func TestRestoreSaysThatADeletedStreamStaysEmpty(t *testing.T) {
 	t.Parallel()
 	dir, backup := t.TempDir(), filepath.Join(t.TempDir(), "backup")

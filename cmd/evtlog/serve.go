@@ -25,8 +25,7 @@ func (a *app) serveCommand() *cobra.Command {
 		Use:   "serve [STREAM...]",
 		Short: "Keep streams in a directory, and serve them over HTTP with a console",
 		Long: "With --data, the archive and the bucket of the streams are kept in a directory. Without\n" +
-			"a Redis URL, a private redis-server runs there too. If none is installed, or with\n" +
-			"--redis stand-in, the stand-in serves in this process. The command prints what it runs on,\n" +
+			"a Redis URL, the server uses an in-process Redis. The command prints what it runs on,\n" +
 			"and what survives a crash. The directory remembers its Redis and its bucket.\n\n" +
 			"A STREAM such as 'shop/*' serves all streams of a queue. Each begins with its first append\n" +
 			"or PUT, and is opened again at each start.\n\n" +
@@ -68,11 +67,11 @@ type serveFlags struct {
 }
 
 func (f *serveFlags) add(cmd *cobra.Command) {
-	cmd.Flags().StringVar(&f.data, "data", "", "data directory for the archive, the bucket and a private Redis; it is created")
+	cmd.Flags().StringVar(&f.data, "data", "", "data directory for the archive and the bucket; it is created")
 	cmd.Flags().StringVar(&f.path, "config", "", "configuration file (YAML)")
 	cmd.Flags().StringVar(&f.listen, "listen", "", "host:port for clients (default 127.0.0.1:4437)")
 	cmd.Flags().StringVar(&f.health, "health", "", `host:port for probes and metrics, or "off" (default 127.0.0.1:4438)`)
-	cmd.Flags().Int64Var(&f.keepLast, "keep-last", 0, "number of newest records of each STREAM that stay in Redis (default: 1000 in a private Redis, else all)")
+	cmd.Flags().Int64Var(&f.keepLast, "keep-last", 0, "number of newest records of each STREAM that stay in Redis (default: all, but at most 1000 in the in-process Redis)")
 	cmd.Flags().DurationVar(&f.keepFor, "keep-for", 0, "age up to which the records of each STREAM stay in Redis")
 	cmd.Flags().StringVar(&f.durability, "durability", "", "`mode` of each STREAM: commit acknowledges an append once it is archived, and batch:N archives N records at a time "+
 		"(default: commit with the in-process Redis, else archive once a second)")

@@ -6,7 +6,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"io/fs"
 	"net/http"
 	"os"
 	"os/exec"
@@ -21,9 +20,6 @@ import (
 	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
-// nothingInstalled is an environment without a redis-server.
-var nothingInstalled = []string{"PATH=", "EVTLOG_REDIS_SERVER="}
-
 // dataServer is a process of "serve --data DIR shop/orders".
 type dataServer struct {
 	*exec.Cmd
@@ -33,7 +29,7 @@ type dataServer struct {
 func dataCommand(t *testing.T, dir string, env []string, args ...string) *exec.Cmd {
 	t.Helper()
 	cmd := exec.CommandContext(wait.Lifetime(t), os.Args[0], append([]string{"serve", "--data", dir, "shop/orders", "--listen", "127.0.0.1:0", "--health", "off"}, args...)...)
-	cmd.Env = slices.Concat(os.Environ(), []string{"EVTLOG_REDIS_URL="}, env)
+	cmd.Env = slices.Concat(os.Environ(), []string{"EVTLOG_REDIS_URL=", "PATH="}, env)
 	return cmd
 }
 
@@ -49,28 +45,13 @@ func serveData(t *testing.T, dir string, env []string, args ...string) dataServe
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = s.end(syscall.SIGTERM) })
-	for lines := bufio.NewScanner(out); !isWholeBanner(s.banner); s.banner += lines.Text() + "\n" {
+	for lines := bufio.NewScanner(out); !strings.Contains(s.banner, "evtlog doctor"); s.banner += lines.Text() + "\n" {
 		if !lines.Scan() {
 			t.Fatalf("serve ended after %q", s.banner)
 		}
 	}
 	s.url = strings.Fields(s.banner)[1]
 	return s
-}
-
-// isWholeBanner reports whether the last line has come. It is the URL of a private Redis.
-func isWholeBanner(text string) bool {
-	if strings.Contains(text, "redis    127.0.0.1:") {
-		return strings.Contains(text, "evtlog replay")
-	}
-	return strings.Contains(text, "EVTLOG_REDIS_URL=unix://")
-}
-
-// redisURL returns the URL of the private Redis, or "".
-func (s dataServer) redisURL() string {
-	_, rest, _ := strings.Cut(s.banner, "EVTLOG_REDIS_URL=")
-	url, _, _ := strings.Cut(rest, " ")
-	return url
 }
 
 func (s dataServer) end(signal os.Signal) error {
@@ -128,44 +109,27 @@ func wantNumbers(t *testing.T, end int, where ...string) {
 
 func TestDataSurvivesKill(t *testing.T) {
 	t.Parallel()
-	for kind, env := range map[string][]string{"the stand-in": nothingInstalled, "a private": nil} {
-		t.Run(kind, func(t *testing.T) {
-			t.Parallel()
-			dir := filepath.Join(t.TempDir(), "new")
-			s := serveData(t, dir, env)
-			if !strings.Contains(s.banner, "redis    "+kind) || !strings.Contains(s.banner, "keeps the last 1000 ") {
-				t.Errorf("it printed:\n%s", s.banner)
-			}
-			if out, err := dataCommand(t, dir, env).CombinedOutput(); err == nil || !bytes.Contains(out, []byte("is in use")) {
-				t.Errorf("a second server: %v: %s", err, out)
-			}
-			s.post(t, 0, 200)
-			_ = s.end(syscall.SIGKILL)
+	dir := filepath.Join(t.TempDir(), "new")
+	s := serveData(t, dir, nil)
+	if !strings.Contains(s.banner, "the in-process Redis") || !strings.Contains(s.banner, "keeps the last 1000 ") {
+		t.Errorf("it printed:\n%s", s.banner)
+	}
+	if out, err := dataCommand(t, dir, nil).CombinedOutput(); err == nil || !bytes.Contains(out, []byte("is in use")) {
+		t.Errorf("a second server: %v: %s", err, out)
+	}
+	s.post(t, 0, 200)
+	_ = s.end(syscall.SIGKILL)
 
-			s = serveData(t, dir, env)
-			wantNumbers(t, 200, "--server", s.url)
-			s.post(t, 200, 201)
-			wantNumbers(t, 201, "--server", s.url)
-			if err := s.end(syscall.SIGTERM); err != nil {
-				t.Errorf("the stop: %v", err)
-			}
-		})
+	s = serveData(t, dir, nil)
+	wantNumbers(t, 200, "--server", s.url)
+	s.post(t, 200, 201)
+	wantNumbers(t, 201, "--server", s.url)
+	if err := s.end(syscall.SIGTERM); err != nil {
+		t.Errorf("the stop: %v", err)
 	}
 }
 
-func TestDataChangesItsRedis(t *testing.T) {
-	t.Parallel()
-	dir := t.TempDir()
-	for i, env := range [][]string{nothingInstalled, nil, nothingInstalled, nil} {
-		s := serveData(t, dir, env)
-		s.post(t, 5*i, 5*i+5)
-		wantNumbers(t, 5*i+5, "--server", s.url)
-		_ = s.end(syscall.SIGTERM)
-	}
-	wantNumbers(t, 20, "--data", dir)
-}
-
-// The erasure leaves the first records only in the history, and the last ones are only in Redis.
+// The erasure leaves the first records only in the history.
 func TestBackupRestores(t *testing.T) {
 	t.Parallel()
 	dir, copied := t.TempDir(), filepath.Join(t.TempDir(), "backup")
@@ -180,7 +144,7 @@ func TestBackupRestores(t *testing.T) {
 	s = serveData(t, dir, nil)
 	s.post(t, 10, 20)
 	wantExit(t, exitOK, "20 records", "", "backup", "--server", s.url, "--to", copied)
-	restored := serveData(t, copied, nothingInstalled)
+	restored := serveData(t, copied, nil)
 	restored.post(t, 20, 21)
 	wantNumbers(t, 21, "--server", restored.url)
 
@@ -209,7 +173,7 @@ func TestArchiveCommandsTakeTheDataDirectory(t *testing.T) {
 	if err := os.Remove(filepath.Join(dir, "archive.db")); err != nil {
 		t.Fatal(err)
 	}
-	wantExit(t, exitOK, "nothing known", "", "restore", "--data", dir, "--yes")
+	wantExit(t, exitOK, "any records after the last upload", "", "restore", "--data", dir, "--yes")
 	wantNumbers(t, 5, "--data", dir)
 }
 
@@ -233,8 +197,8 @@ func wantExit(t *testing.T, want int, text, stdin string, args ...string) string
 
 func TestCommandsThroughServer(t *testing.T) {
 	const token = "0123456789abcdef"
-	dir := t.TempDir()
-	s := serveData(t, dir, []string{"EVTLOG_HTTP_TOKENS=" + writeFile(t, "tokens", token+" append shop/orders")})
+	dir, redis := t.TempDir(), redistest.Start(t)
+	s := serveData(t, dir, []string{"EVTLOG_HTTP_TOKENS=" + writeFile(t, "tokens", token+" append shop/orders")}, "--redis", redis.URL())
 	t.Setenv("EVTLOG_SERVER", s.url)
 	wantExit(t, exitUsage, "EVTLOG_TOKEN", "", "tail", "shop/orders", "--from", "1h")
 	t.Setenv("EVTLOG_TOKEN", token)
@@ -249,7 +213,7 @@ func TestCommandsThroughServer(t *testing.T) {
 	id := strings.Fields(ids)
 	for _, flags := range []string{"--from " + id[120], "--key a&b", "--key other", "--limit 2", "--from 1h --to " + id[1], "--from 2099-01-01", "--to 2000-01-01"} {
 		args := strings.Fields("replay shop/orders " + flags)
-		if got, want := wantExit(t, exitOK, "", "", args...), wantExit(t, exitOK, "", "", append(args, "--redis", s.redisURL())...); got != want {
+		if got, want := wantExit(t, exitOK, "", "", args...), wantExit(t, exitOK, "", "", append(args, "--redis", redis.URL())...); got != want {
 			t.Errorf("%s: %.200q, and from Redis %.200q", flags, got, want)
 		}
 	}
@@ -376,45 +340,4 @@ func TestCommandsWorkAboveTheMemoryLimit(t *testing.T) {
 			t.Errorf("%s: exit %d: %s", line, code, stderr)
 		}
 	}
-}
-
-// growByZeroBytes imitates a power cut: the files have grown, but their last block was not written.
-func growByZeroBytes(t *testing.T, dir string) {
-	t.Helper()
-	paths, _ := filepath.Glob(filepath.Join(dir, "redis", "appendonlydir", "*.incr.aof"))
-	if len(paths) != 1 {
-		t.Fatalf("the increments are %q", paths)
-	}
-	content, err := os.ReadFile(paths[0])
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := os.WriteFile(paths[0], append(content, make([]byte, 512)...), 0o600); err != nil {
-		t.Fatal(err)
-	}
-}
-
-func TestDataStartsAfterAPowerCutAndEraseReachesItsFiles(t *testing.T) {
-	t.Parallel()
-	const address = "ada@example.com"
-	dir := t.TempDir()
-	s := serveData(t, dir, nil)
-	s.post(t, 0, 3)
-	_ = s.end(syscall.SIGKILL)
-	growByZeroBytes(t, dir)
-
-	s = serveData(t, dir, nil)
-	wantNumbers(t, 3, "--server", s.url)
-	wantExit(t, exitOK, "", `"`+address+`"`, "append", "shop/orders", "--key", "ada", "--server", s.url)
-	s.post(t, 3, 4)
-	_ = s.end(syscall.SIGTERM)
-
-	wantExit(t, exitOK, "", "", "erase", "shop/orders", "ada", "--data", dir, "--yes")
-	_ = filepath.WalkDir(filepath.Join(dir, "redis"), func(path string, _ fs.DirEntry, _ error) error {
-		if content, _ := os.ReadFile(path); bytes.Contains(content, []byte(address)) {
-			t.Errorf("%s has the erased address", path)
-		}
-		return nil
-	})
-	wantNumbers(t, 4, "--data", dir)
 }

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog/internal/testing/browser"
-	"github.com/evtlog/evtlog/internal/testing/exampletest"
 	"github.com/evtlog/evtlog/internal/testing/long"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/tools"
@@ -83,73 +82,72 @@ func (p player) guess(code string) {
 
 func TestTwoPlayersPlayOnAfterAKill(t *testing.T) {
 	tools.Test(t)
-	exampletest.OnEachMachine(t, func(t *testing.T, m exampletest.Machine) {
-		b, began := startBrowser(t), time.Now()
-		flags := []string{"-data", directoryWithARound(t), "-addr", redistest.FreeAddr(t)}
-		s := start(t, m, flags...)
-		ada, bob := enter(t, b, s.URL, "ada", phone), enter(t, b, s.URL, "bob", desktop)
-		ada.guess(far)
-		ada.sees("#guesses b", "240")
-		bob.sees("#toast", "ada leads with 240")
+	t.Parallel()
+	b, began := startBrowser(t), time.Now()
+	flags := []string{"-data", directoryWithARound(t), "-addr", redistest.FreeAddr(t)}
+	s := start(t, flags...)
+	ada, bob := enter(t, b, s.URL, "ada", phone), enter(t, b, s.URL, "bob", desktop)
+	ada.guess(far)
+	ada.sees("#guesses b", "240")
+	bob.sees("#toast", "ada leads with 240")
 
-		// The reply to bob's guess is lost, and his page sends it again only after the restart.
-		bob.run(`const plain = fetch; fetch = async (...request) => {
+	// The reply to bob's guess is lost, and his page sends it again only after the restart.
+	bob.run(`const plain = fetch; fetch = async (...request) => {
 			const reply = await plain(...request);
 			if (!request[0].includes("guesses")) return reply;
 			fetch = plain;
 			await new Promise(done => window.loseReply = done);
 			throw new Error("lost");
 		}`)
-		bob.guess(near)
-		bob.until(`window.loseReply`)
-		s.Kill()
-		bob.run(`loseReply()`)
-		ada.until(`document.querySelector("#offline").checkVisibility()`)
+	bob.guess(near)
+	bob.until(`window.loseReply`)
+	s.Kill()
+	bob.run(`loseReply()`)
+	ada.until(`document.querySelector("#offline").checkVisibility()`)
 
-		s = start(t, m, flags...)
-		bob.sees("#guesses b", "460")
-		ada.sees("#toast", "You were beaten by bob, with 460")
-		ada.guess(nearer)
-		ada.sees("#guesses b", "240,560")
-		bob.sees("#toast", "You were beaten by ada, with 560")
+	s = start(t, flags...)
+	bob.sees("#guesses b", "460")
+	ada.sees("#toast", "You were beaten by bob, with 460")
+	ada.guess(nearer)
+	ada.sees("#guesses b", "240,560")
+	bob.sees("#toast", "You were beaten by ada, with 560")
 
-		// So far the round was an hour long, because a slow machine must not miss its end. Now it ends soon.
-		s.Kill()
-		length := time.Since(began).Round(time.Second) + 3*time.Second
-		s = start(t, m, append(flags, "-round", length.String())...)
-		ada.sees("#result h2", "You win!")
-		bob.sees("#result h2", "ada wins")
-		got, lasted := replayed(t, s)
-		if want := []string{"opened " + secret, "scored ada " + far, "scored bob " + near, "scored ada " + nearer, "settled ada"}; !slices.Equal(got, want) {
-			t.Errorf("the replay is %q, want %q", got, want)
-		}
-		if lasted < length {
-			t.Errorf("a round of %s was settled after %s", length, lasted)
-		}
-		for _, p := range []player{ada, bob} {
-			p.until(`document.querySelectorAll("#lanes i").length === 3 && document.querySelector("#source").textContent.includes(" 5 records ")`)
-		}
-		ada.sees("#then b", "560,460")
-		ada.run(`scrub.value = 0; scrub.oninput()`)
-		ada.sees("#then b", ",")
+	// So far the round was an hour long, because a slow machine must not miss its end. Now it ends soon.
+	s.Kill()
+	length := time.Since(began).Round(time.Second) + 3*time.Second
+	s = start(t, append(flags, "-round", length.String())...)
+	ada.sees("#result h2", "You win!")
+	bob.sees("#result h2", "ada wins")
+	got, lasted := replayed(t, s)
+	if want := []string{"opened " + secret, "scored ada " + far, "scored bob " + near, "scored ada " + nearer, "settled ada"}; !slices.Equal(got, want) {
+		t.Errorf("the replay is %q, want %q", got, want)
+	}
+	if lasted < length {
+		t.Errorf("a round of %s was settled after %s", length, lasted)
+	}
+	for _, p := range []player{ada, bob} {
+		p.until(`document.querySelectorAll("#lanes i").length === 3 && document.querySelector("#source").textContent.includes(" 5 records ")`)
+	}
+	ada.sees("#then b", "560,460")
+	ada.run(`scrub.value = 0; scrub.oninput()`)
+	ada.sees("#then b", ",")
 
-		// The group may get the opening again after this kill. The round stays as it is.
-		s.Kill()
-		s = start(t, m, append(flags, "-round", "1s")...)
-		ada.run(`again.click()`)
-		ada.sees("#round", "Round 2")
-		ada.sees("#result h2", "Time is up")
-		if again, _ := replayed(t, s); !slices.Equal(again, got) {
-			t.Errorf("after another kill the replay is %q", again)
-		}
-	})
+	// The group may get the opening again after this kill. The round stays as it is.
+	s.Kill()
+	s = start(t, append(flags, "-round", "1s")...)
+	ada.run(`again.click()`)
+	ada.sees("#round", "Round 2")
+	ada.sees("#result h2", "Time is up")
+	if again, _ := replayed(t, s); !slices.Equal(again, got) {
+		t.Errorf("after another kill the replay is %q", again)
+	}
 }
 
 func TestTheScreenNeedsOnlyOneOfAnnouncementAndLog(t *testing.T) {
 	t.Parallel()
 	tools.Test(t)
 	b := startBrowser(t)
-	s := start(t, exampletest.NothingInstalled(), "-data", directoryWithARound(t))
+	s := start(t, "-data", directoryWithARound(t))
 	call[verdict](t, s, guess("ada", far))
 	call[verdict](t, s, guess("bob", near))
 	wait.For(t, "ada has her message", func() bool { return call[message](t, s, "GET /inboxes/ada").By == "bob" })
@@ -169,7 +167,7 @@ func TestTheScreenNeedsOnlyOneOfAnnouncementAndLog(t *testing.T) {
 func TestLongThePageIsAccessible(t *testing.T) {
 	t.Parallel()
 	long.Test(t)
-	s := start(t, exampletest.NothingInstalled(), "-data", directoryWithARound(t))
+	s := start(t, "-data", directoryWithARound(t))
 	ada := enter(t, startBrowser(t), s.URL, "ada", phone)
 	check := func(screen string) {
 		for _, view := range []browser.View{desktop, phone} {

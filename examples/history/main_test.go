@@ -34,12 +34,11 @@ func must[T any](v T, err error) T {
 func TestMain(m *testing.M) { exampletest.Main(m, main) }
 
 func TestTheStreamIsRestoredWithoutTheErasedOrders(t *testing.T) {
-	exampletest.OnEachMachine(t, func(t *testing.T, m exampletest.Machine) {
-		out := m.Run(t, "-rounds", "2")
-		if !strings.Contains(out, "erased the 2 orders") || !strings.HasSuffix(out, "read 1998 orders\n") {
-			t.Errorf("the example printed:\n%s", out)
-		}
-	})
+	t.Parallel()
+	out := exampletest.Run(t, "-rounds", "2")
+	if !strings.Contains(out, "erased the 2 orders") || !strings.HasSuffix(out, "read 1998 orders\n") {
+		t.Errorf("the example printed:\n%s", out)
+	}
 }
 
 func TestLongSeaweedFSThreeNodesAndDuckDB(t *testing.T) {

@@ -56,49 +56,47 @@ func awaitTotals(t *testing.T, s exampletest.Server, want string) {
 }
 
 func TestRepeatsAndRacesChangeAnOrderOnce(t *testing.T) {
-	exampletest.OnEachMachine(t, func(t *testing.T, m exampletest.Machine) {
-		s := m.Start(t, t.TempDir(), "-addr", "127.0.0.1:0")
-		placed := slices.Compact(atOnce(func(int) order { return place(t, s, 0) }))
-		if len(placed) != 1 {
-			t.Fatalf("one request has the replies %v", placed)
-		}
-		if status, reply := s.Do("POST /orders", `{"customer":"ada","cents":1}`, "Idempotency-Key", "0"); status != http.StatusUnprocessableEntity {
-			t.Errorf("another order with the same key: %d %s", status, reply)
-		}
-		if status, reply := change(s, placed[0], "shipped", "early"); status != http.StatusBadRequest {
-			t.Errorf("shipping before payment: %d %s", status, reply)
-		}
-		pay := func(i int) int { status, _ := change(s, placed[0], "paid", fmt.Sprint("pay-", i)); return status }
-		first, again := atOnce(pay), atOnce(pay)
-		want := append([]int{http.StatusOK}, slices.Repeat([]int{http.StatusConflict}, 9)...)
-		if !slices.Equal(first, again) || !slices.Equal(slices.Sorted(slices.Values(first)), want) {
-			t.Fatalf("ten payments got %v, and their repeats %v", first, again)
-		}
-		_, paid := change(s, placed[0], "paid", fmt.Sprint("pay-", slices.Index(first, http.StatusOK)))
-		if _, newest := s.Do("GET /orders/"+placed[0].ID, ""); newest != paid {
-			t.Errorf("the payment has written %s, and the order is %s", paid, newest)
-		}
-		awaitTotals(t, s, `{"paid":{"orders":1,"cents":100}}`)
-	})
+	t.Parallel()
+	s := exampletest.Start(t, t.TempDir(), "-addr", "127.0.0.1:0")
+	placed := slices.Compact(atOnce(func(int) order { return place(t, s, 0) }))
+	if len(placed) != 1 {
+		t.Fatalf("one request has the replies %v", placed)
+	}
+	if status, reply := s.Do("POST /orders", `{"customer":"ada","cents":1}`, "Idempotency-Key", "0"); status != http.StatusUnprocessableEntity {
+		t.Errorf("another order with the same key: %d %s", status, reply)
+	}
+	if status, reply := change(s, placed[0], "shipped", "early"); status != http.StatusBadRequest {
+		t.Errorf("shipping before payment: %d %s", status, reply)
+	}
+	pay := func(i int) int { status, _ := change(s, placed[0], "paid", fmt.Sprint("pay-", i)); return status }
+	first, again := atOnce(pay), atOnce(pay)
+	want := append([]int{http.StatusOK}, slices.Repeat([]int{http.StatusConflict}, 9)...)
+	if !slices.Equal(first, again) || !slices.Equal(slices.Sorted(slices.Values(first)), want) {
+		t.Fatalf("ten payments got %v, and their repeats %v", first, again)
+	}
+	_, paid := change(s, placed[0], "paid", fmt.Sprint("pay-", slices.Index(first, http.StatusOK)))
+	if _, newest := s.Do("GET /orders/"+placed[0].ID, ""); newest != paid {
+		t.Errorf("the payment has written %s, and the order is %s", paid, newest)
+	}
+	awaitTotals(t, s, `{"paid":{"orders":1,"cents":100}}`)
 }
 
 func TestOrdersSurviveAKillAndTheLossOfTheTable(t *testing.T) {
-	exampletest.OnEachMachine(t, func(t *testing.T, m exampletest.Machine) {
-		dir, args := t.TempDir(), []string{"-addr", "127.0.0.1:0", "-data", "."}
-		s := m.Start(t, dir, args...)
-		placed := atOnce(func(i int) order { return place(t, s, i) })
-		atOnce(func(i int) int { status, _ := change(s, placed[i], "paid", "pay"); return status })
-		for i, lost := range []string{"nothing", "orders.sqlite"} {
-			s.Kill()
-			_ = os.Remove(filepath.Join(dir, lost))
-			s = m.Start(t, dir, args...)
-			if o := place(t, s, 0); o != placed[0] {
-				t.Errorf("a repeat got %+v, and the first request %+v", o, placed[0])
-			}
-			place(t, s, 10+i)
-			awaitTotals(t, s, fmt.Sprintf(`{"paid":{"orders":10,"cents":1000},"placed":{"orders":%d,"cents":%[1]d00}}`, i+1))
+	t.Parallel()
+	dir, args := t.TempDir(), []string{"-addr", "127.0.0.1:0", "-data", "."}
+	s := exampletest.Start(t, dir, args...)
+	placed := atOnce(func(i int) order { return place(t, s, i) })
+	atOnce(func(i int) int { status, _ := change(s, placed[i], "paid", "pay"); return status })
+	for i, lost := range []string{"nothing", "orders.sqlite"} {
+		s.Kill()
+		_ = os.Remove(filepath.Join(dir, lost))
+		s = exampletest.Start(t, dir, args...)
+		if o := place(t, s, 0); o != placed[0] {
+			t.Errorf("a repeat got %+v, and the first request %+v", o, placed[0])
 		}
-	})
+		place(t, s, 10+i)
+		awaitTotals(t, s, fmt.Sprintf(`{"paid":{"orders":10,"cents":1000},"placed":{"orders":%d,"cents":%[1]d00}}`, i+1))
+	}
 }
 
 func TestARepeatAfterTheIdempotencyWindowGetsTheNewestVersion(t *testing.T) {

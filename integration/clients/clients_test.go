@@ -45,7 +45,6 @@ func snippet(t *testing.T, heading, url string) string {
 	_, code, _ := strings.Cut(section, "\n```")
 	_, code, _ = strings.Cut(code, "\n")
 	code, _, _ = strings.Cut(code, "\n```")
-	code = strings.Replace(code, "${process.cwd()}/events/redis/redis.sock", "redis://127.0.0.1:6379", 1)
 	address := regexp.MustCompile(`(http://127\.0\.0\.1:4437|redis://127\.0\.0\.1:6379)`)
 	if !address.MatchString(code) {
 		t.Fatalf("the page has no code under %q", heading)

@@ -12,8 +12,6 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-
-	"github.com/evtlog/evtlog/internal/devredis"
 )
 
 // result is one test of the suite.
@@ -87,7 +85,7 @@ func featureOf(r result) string {
 
 func runSuite(t *testing.T, p program, translate bool) (results []result) {
 	t.Helper()
-	s := startServer(t, p, devredis.Binary(), `max_streams: 5000, streams: [{name: "v1/stream/*"}]`)
+	s := startServer(t, p, "", `max_streams: 5000, streams: [{name: "v1/stream/*"}]`)
 	defer s.stop(syscall.SIGKILL)
 	report := filepath.Join(t.TempDir(), "report.json")
 	const script = `npm ls >/dev/null || npm ci --no-audit --no-fund; npx vitest run --testTimeout=30000 --reporter=json --outputFile="$0"`

@@ -14,7 +14,6 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/evtlog/evtlog/internal/devredis"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/tools"
 	"github.com/evtlog/evtlog/internal/testing/wait"
@@ -25,7 +24,7 @@ type serveProcess struct {
 	t *testing.T
 	program
 	address, line string
-	// redis is the value of EVTLOG_REDIS_SERVER.
+	// redis is a URL, or "" for the in-process Redis.
 	redis string
 	cmd   *exec.Cmd
 }
@@ -49,7 +48,7 @@ func (s *serveProcess) url() string { return "http://" + s.address }
 func (s *serveProcess) start() {
 	s.t.Helper()
 	s.cmd = s.command(s.line, "")
-	s.cmd.Env = []string{"HOME=" + s.dir, "PATH=" + os.Getenv("PATH"), "EVTLOG_REDIS_SERVER=" + s.redis}
+	s.cmd.Env = []string{"HOME=" + s.dir, "EVTLOG_REDIS_URL=" + s.redis}
 	s.cmd.Stderr = s.t.Output()
 	if err := s.cmd.Start(); err != nil {
 		s.t.Fatal(err)
@@ -77,7 +76,7 @@ func TestTheOfficialClientStoresEachEventOnce(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for name, redis := range map[string]string{"stand-in": devredis.StandIn, "redis": devredis.Binary()} {
+	for name, redis := range map[string]string{"in-process Redis": "", "external Redis": p.redis.URL()} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			s := startServer(t, p, redis, `streams: [{name: "shop/*"}]`)

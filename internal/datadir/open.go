@@ -44,14 +44,14 @@ func (p Purpose) readOnly() bool { return p == Read || p == DryRestore }
 // Options say how a directory is to be used.
 type Options struct {
 	Purpose Purpose
-	// Redis is "" for a private Redis, StandIn, or the URL of the user's own Redis.
+	// Redis is "" for the in-process Redis, or the URL of the user's own Redis.
 	Redis string
 	// DefaultRedis replaces an empty Redis if the directory is served with the user's Redis. It comes
 	// from the environment, which may be meant for another directory.
 	DefaultRedis string
 	// History configures the bucket. An empty Bucket is the remembered one.
 	History history.Config
-	// Logger receives the warnings about the directory and its private Redis. nil means slog.Default().
+	// Logger receives the warnings about the directory and its in-process Redis. nil means slog.Default().
 	Logger *slog.Logger
 }
 
@@ -63,6 +63,9 @@ func Open(ctx context.Context, dir Dir, opts Options) (*Directory, error) {
 		return nil, &evtlog.ConfigError{Field: "dir", Reason: "it is empty", Hint: `name a directory, such as "events"`}
 	}
 	if err := dir.checkUser(os.Geteuid(), opts.Purpose); err != nil {
+		return nil, err
+	}
+	if err := dir.checkNoRedisFiles(); err != nil {
 		return nil, err
 	}
 	opts.Logger = cmp.Or(opts.Logger, slog.Default())

@@ -10,8 +10,8 @@ import (
 	"github.com/evtlog/evtlog/internal/logfile"
 )
 
-// Finish turns dir into a backup, once the caller has written its archive and its history. The backup has
-// a private Redis and its own bucket. Close the archive first. dir may be renamed afterwards.
+// Finish turns dir into a backup, once the caller has written its archive and its history. The backup uses
+// the in-process Redis and its own bucket. Close the archive first. dir may be renamed afterwards.
 func Finish(dir Dir) error {
 	d := &Directory{dir: dir}
 	if err := d.openFile(dir.Archive()); err != nil {

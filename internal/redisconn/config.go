@@ -16,6 +16,9 @@ import (
 	"github.com/evtlog/evtlog"
 )
 
+// InProcessURL is the URL of a server that has no address, and that only Config.Dialer can reach.
+const InProcessURL = "in-process://"
+
 // Defaults of Config.
 const (
 	DefaultURL            = "redis://127.0.0.1:6379/0"
@@ -147,6 +150,9 @@ type endpoint struct {
 func parseURL(raw string) (endpoint, error) {
 	if !strings.Contains(raw, "://") {
 		return endpoint{}, badURL("it has no scheme; write redis://host:port/database")
+	}
+	if raw == InProcessURL {
+		return endpoint{network: "pipe", seeds: []string{"in-process"}}, nil
 	}
 	raw, hosts := cutHosts(raw)
 	u, err := url.Parse(raw)

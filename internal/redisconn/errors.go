@@ -93,8 +93,6 @@ type ConnError struct {
 func (e *ConnError) Error() string {
 	next := "the connection is closed, its last commands may or may not have been done"
 	switch {
-	case errors.Is(e.Err, evtlog.ErrNoSpace):
-		next = "nothing was asked of it yet"
 	case errors.Is(e.Err, net.ErrClosed):
 		next = "its last commands may or may not have been done"
 	case errors.As(e.Err, new(x509.HostnameError)):

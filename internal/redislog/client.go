@@ -18,6 +18,9 @@ import (
 	"github.com/evtlog/evtlog/keyspace"
 )
 
+// InProcessURL is the URL of a server that has no address, and that only Config.Dialer can reach.
+const InProcessURL = redisconn.InProcessURL
+
 // Config says how to reach Redis.
 type Config = redisconn.Config
 

@@ -79,7 +79,7 @@ func (c *client) runQueue() {
 // no error reply, which would mean that nothing was written.
 func (c *client) disconnectAfterPanic() {
 	if cause := recover(); cause != nil {
-		c.server.log.Error("the stand-in has closed a connection after a panic; please report this", "panic", cause, "stack", string(debug.Stack()))
+		c.server.log.Error("the in-process Redis closed a connection after a panic; please report this", "panic", cause, "stack", string(debug.Stack()))
 		c.disconnect()
 	}
 }
@@ -107,6 +107,9 @@ func (c *client) writeLoop() {
 		case <-c.out.flushed:
 		}
 		written = c.out.swap(written)
+		if len(written) == 0 { // on a net.Pipe, even an empty write waits for a reader
+			continue
+		}
 		if _, err := c.conn.Write(written); err != nil {
 			_ = c.conn.Close() // ends readLoop
 			return

@@ -3,9 +3,6 @@ package standin_test
 import (
 	"errors"
 	"fmt"
-	"log/slog"
-	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 
@@ -21,12 +18,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 // start starts a stand-in on a unix socket, whose buffers are small.
 func start(t *testing.T) *standin.Server {
 	t.Helper()
-	dir, err := os.MkdirTemp("", "standin") // t.TempDir can be too long for a socket
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = os.RemoveAll(dir) })
-	server, err := standin.Listen("unix", filepath.Join(dir, "socket"), slog.Default())
+	server, err := standin.Start()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -36,11 +28,7 @@ func start(t *testing.T) *standin.Server {
 
 func dial(t *testing.T, url string) redis.Conn {
 	t.Helper()
-	network, address := "tcp", strings.TrimSuffix(strings.TrimPrefix(url, "redis://"), "/0")
-	if path, ok := strings.CutPrefix(url, "unix://"); ok {
-		network, address = "unix", path
-	}
-	conn, err := redis.Dial(network, address, redis.DialReadTimeout(wait.Timeout), redis.DialWriteTimeout(wait.Timeout))
+	conn, err := redis.DialURL(url, redis.DialReadTimeout(wait.Timeout), redis.DialWriteTimeout(wait.Timeout))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -8,19 +8,16 @@
 // "evtlog serve --data": either one continues what the other has written, and the commands with --data
 // read it while neither runs.
 //
-// # Which Redis
+// # Redis and durability
 //
-// The field Redis.URL of the configuration chooses it:
+// By default the runtime uses an in-process, Redis-compatible server, which is supported in production.
+// That server has no socket and no files, so the archive is the only durable store. An append returns
+// after its record has been synced to the archive, and the record then survives a crash. Consumer groups
+// resume from their archived positions, so a crash redelivers about two seconds of records.
 //
-//   - "" is a private redis-server if one is installed, and otherwise the stand-in.
-//   - [StandIn] is the stand-in, a Redis inside your process. It stores nothing, so an append waits for
-//     the archive.
-//   - Any other URL is your own Redis. The directory remembers it, and then rejects "" and StandIn.
+// To share streams with other processes, set Redis.URL to your own Redis. The directory remembers that
+// server, and later rejects an empty URL, because the server may hold records that are not archived yet.
 //
-// With the first two, a record survives kill -9 once its append has returned, and groups continue where
-// they were. The last records before a crash may be delivered again. A directory may change between
-// these two at any restart, except that a crashed redis-server must first have its last records archived.
-//
-// A program that imports only package runtime links neither the stand-in nor Parquet.
-// docs/embedding.md is the recipe.
+// A program that imports only package runtime links neither the in-process Redis nor Parquet.
+// See docs/embedding.md for a guide.
 package embedded

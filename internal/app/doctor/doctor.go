@@ -22,10 +22,8 @@ import (
 // Subject is what a [Checkup] checks. Each field but System may have its zero value.
 type Subject struct {
 	*operation.System
-	// Redis has the login. The URL is that of the system's runtime.
+	// Redis is how the runtime of the System reaches its Redis.
 	Redis runtime.Redis
-	// StandIn is true if Redis is the stand-in.
-	StandIn bool
 	// Local is the archive without its bucket: the File, or a client of the Nodes. If it could not be
 	// opened, OpenErr says why.
 	Local   archive.Archive
@@ -91,15 +89,14 @@ func (c Checkup) checkRedis(ctx context.Context, subject Subject) []Diagnosis {
 	if err != nil {
 		return judgeOpen("", err)
 	}
-	subject.Redis.URL = rt.RedisURL()
 	redis, err := redislog.Open(ctx, redislog.Config(subject.Redis))
 	if err != nil {
 		return judgeOpen("", err)
 	}
 	defer redis.Close()
 	list := judgeOpen(redis.Addr(), nil)
-	if subject.StandIn {
-		list = append(list, Diagnosis{Check: "persistence", State: OK, Detail: "the stand-in stores nothing, so each append waits for the archive, unless its stream has batch durability"})
+	if subject.Redis.URL == redislog.InProcessURL {
+		list = append(list, Diagnosis{Check: "persistence", State: OK, Detail: "appends wait for the archive, except in streams with batch durability, where a crash loses unarchived records"})
 	} else {
 		list = append(list, checkServers(ctx, redis)...)
 	}

@@ -109,7 +109,7 @@ func TestExample(t *testing.T) {
 		t.Fatal(err)
 	}
 	plan, err := c.Check()
-	if err != nil || !strings.Contains(plan, "shop/orders keeps the last 100000 records") {
+	if err != nil || !strings.Contains(plan, "shop/orders keeps the last 1000 records") {
 		t.Errorf("%s, %v", plan, err)
 	}
 	text, err := os.ReadFile(path)

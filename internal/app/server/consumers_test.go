@@ -143,7 +143,7 @@ func TestGroupsExistBeforeTheFirstAppendIsAcknowledged(t *testing.T) {
 	defer worker.Close()
 	address := redistest.FreeAddr(t)
 	cfg := Config{
-		Data: datadir.Dir(t.TempDir()), Redis: Redis{URL: datadir.StandIn}, Streams: []Stream{{Name: "q/s"}},
+		Data: datadir.Dir(t.TempDir()), Streams: []Stream{{Name: "q/s"}},
 		HTTP: HTTP{Listen: address}, Health: Health{Listen: "off"},
 	}
 	for i := range groups {

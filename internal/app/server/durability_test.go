@@ -6,7 +6,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/evtlog/evtlog/internal/datadir"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 )
 
@@ -46,8 +45,8 @@ func TestCheckAndBannerStateTheDurability(t *testing.T) {
 		redis, streams, want string
 		allSurvive           bool
 	}{
-		{datadir.StandIn, "[{name: a/b}]", "durability commit", true},
-		{datadir.StandIn, "[{name: a/b}, {name: a/c, durability: batch:50}]", "durability batch:50", false},
+		{"", "[{name: a/b}]", "durability commit", true},
+		{"", "[{name: a/b}, {name: a/c, durability: batch:50}]", "durability batch:50", false},
 		{external, "[{name: b/b, durability: commit}]", "durability commit", true},
 		{external, "[{name: c/b, durability: commit}, {name: c/c}]", "default durability", false},
 		{external, "[{name: d/b, durability: commit}, {name: d/c, read_only: true}]", "durability commit", false},

@@ -22,7 +22,7 @@ import (
 func TestWithoutTokensThePortExposesOnlyServedStreams(t *testing.T) {
 	t.Parallel()
 	ctx := wait.Context(t)
-	cfg := Config{Data: datadir.Dir(t.TempDir()), Redis: Redis{URL: datadir.StandIn}, Streams: []Stream{{Name: "shop/orders"}, {Name: "hr/payroll"}}}
+	cfg := Config{Data: datadir.Dir(t.TempDir()), Streams: []Stream{{Name: "shop/orders"}, {Name: "hr/payroll"}}}
 	s := start(t, cfg)
 	wantStatus(t, s, "POST", "/shop/orders", 204)
 	wantStatus(t, s, "POST", "/hr/payroll", 204)
@@ -61,7 +61,7 @@ func TestWithoutTokensThePortExposesOnlyServedStreams(t *testing.T) {
 func TestWithoutTokensThePortExposesNestedDeadLettersOfServedStreams(t *testing.T) {
 	t.Parallel()
 	ctx := wait.Context(t)
-	s := start(t, Config{Data: datadir.Dir(t.TempDir()), Redis: Redis{URL: datadir.StandIn}, Streams: []Stream{{Name: "shop/orders"}}})
+	s := start(t, Config{Data: datadir.Dir(t.TempDir()), Streams: []Stream{{Name: "shop/orders"}}})
 	wantStatus(t, s, "POST", "/shop/orders", 204)
 	reject := func(context.Context, evtlog.Delivery) error { return evtlog.Dead("rejected") }
 	orders := s.rt.Stream("shop/orders")

@@ -103,7 +103,7 @@ func newRegistry(file string) *prometheus.Registry {
 	return registry
 }
 
-// measureDisks adds the disks of the archive file and of a bucket that is a directory. A private Redis is beside the file.
+// measureDisks adds the disks of the archive file and of a bucket that is a directory.
 func (s *Server) measureDisks() {
 	if file := s.cfg.Archive.File; file != "" {
 		s.probes.registry.MustRegister(metrics.NewDisk("archive", filepath.Dir(file)))

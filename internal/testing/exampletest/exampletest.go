@@ -1,4 +1,4 @@
-// Package exampletest runs an example as a process, with and without an installed redis-server.
+// Package exampletest runs an example as a process, with an empty PATH so that it can use no installed program.
 package exampletest
 
 import (
@@ -17,7 +17,7 @@ import (
 
 const asProgram = "EVTLOG_TEST_RUNS_MAIN"
 
-// Main is the body of TestMain. It calls main in a process that a [Machine] has started.
+// Main is the body of TestMain. It calls main in a process that [Run] or [Start] has started.
 func Main(m *testing.M, main func()) {
 	if os.Getenv(asProgram) == "" {
 		m.Run()
@@ -26,28 +26,8 @@ func Main(m *testing.M, main func()) {
 	}
 }
 
-// Machine is the environment of an example.
-type Machine struct{ env []string }
-
-// NothingInstalled returns a machine with an empty PATH. Its Redis is the stand-in, which dies with the process.
-func NothingInstalled() Machine { return Machine{env: []string{"PATH=", "EVTLOG_REDIS_SERVER="}} }
-
-// OnEachMachine runs test in parallel with nothing installed, and with redis-server.
-func OnEachMachine(t *testing.T, test func(*testing.T, Machine)) {
-	t.Parallel()
-	for name, m := range map[string]Machine{
-		"nothing installed": NothingInstalled(),
-		"redis-server":      {env: []string{"EVTLOG_REDIS_SERVER=" + devredis.Binary()}}, // an error if it is missing
-	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			test(t, m)
-		})
-	}
-}
-
 // command returns the example's process. dir is its working and home directory, and temporary its new TMPDIR.
-func (m Machine) command(t *testing.T, dir string, args []string) (cmd *exec.Cmd, temporary string) {
+func command(t *testing.T, dir string, args []string) (cmd *exec.Cmd, temporary string) {
 	temporary, err := os.MkdirTemp("", "example") // the path of t.TempDir can be too long for a socket
 	if err != nil {
 		t.Fatal(err)
@@ -56,16 +36,16 @@ func (m Machine) command(t *testing.T, dir string, args []string) (cmd *exec.Cmd
 	cmd = exec.CommandContext(t.Context(), os.Args[0], args...)
 	cmd.Dir, cmd.Stderr, cmd.SysProcAttr = dir, t.Output(), devredis.DiesWithParent()
 	cmd.Env = append(os.Environ(), asProgram+"=1", "GORACE=halt_on_error=1", "HOME="+dir, "XDG_CACHE_HOME=", "TMPDIR="+temporary)
-	cmd.Env = append(cmd.Env, m.env...)
+	cmd.Env = append(cmd.Env, "PATH=", "EVTLOG_REDIS_SERVER=")
 	return cmd, temporary
 }
 
 // Run runs the example to its end, and returns its standard output. The test fails if the example
 // fails or leaves a file.
-func (m Machine) Run(t *testing.T, args ...string) string {
+func Run(t *testing.T, args ...string) string {
 	t.Helper()
 	dir := t.TempDir()
-	cmd, temporary := m.command(t, dir, args)
+	cmd, temporary := command(t, dir, args)
 	out, err := cmd.Output()
 	if err != nil {
 		t.Fatalf("the example ended with %v, and printed:\n%s", err, out)
@@ -87,9 +67,9 @@ type Server struct {
 }
 
 // Start runs the example in dir, and waits until it prints "serving" and its URL.
-func (m Machine) Start(t *testing.T, dir string, args ...string) Server {
+func Start(t *testing.T, dir string, args ...string) Server {
 	t.Helper()
-	cmd, _ := m.command(t, dir, args)
+	cmd, _ := command(t, dir, args)
 	out, err := cmd.StdoutPipe()
 	if err == nil {
 		err = cmd.Start()

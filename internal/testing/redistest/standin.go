@@ -52,7 +52,7 @@ func serveStandIn(args []string) error {
 		}
 		os.Stderr = log
 	}
-	server, err := standin.Listen("tcp", "127.0.0.1:"+argument(args, "--port"), slog.New(slog.NewTextHandler(os.Stderr, nil)))
+	server, err := standin.Listen("127.0.0.1:"+argument(args, "--port"), slog.New(slog.NewTextHandler(os.Stderr, nil)))
 	if err != nil {
 		return err
 	}
