@@ -45,6 +45,24 @@ func TestRestoreSaysThatADeletedStreamStaysEmpty(t *testing.T) {
 	wantNumbers(t, 0, "--data", dir)
 }
 
+func TestRestoreNamesBothAlternativesAfterAnErasure(t *testing.T) {
+	t.Parallel()
+	dir, backup, empty := t.TempDir(), filepath.Join(t.TempDir(), "backup"), t.TempDir()
+	o := operator{t, []string{"--data", dir}}
+	appendAndUpload(t, dir, 0, 2)
+	o.run("backup --to "+backup, true, "2 records")
+	o.run("erase shop/orders order-1 --yes", true, "1 records")
+	noError(t, os.Remove(datadir.Dir(dir).Archive()))
+
+	o.run("restore --yes --from "+backup, false, "from the bucket alone")
+	o.run("restore --yes", true, "shop/orders")
+	wantNumbers(t, 1, "--data", dir)
+
+	o.run("restore --yes --from "+backup, false, "an empty bucket")
+	wantExit(t, exitOK, "", "", "restore", "--yes", "--from", backup, "--data", empty)
+	wantNumbers(t, 2, "--data", empty)
+}
+
 func TestABackupThatLacksRecordsIsKeptAndFails(t *testing.T) {
 	t.Parallel()
 	redis, dir, backup := redistest.Start(t), t.TempDir(), filepath.Join(t.TempDir(), "backup")

@@ -53,9 +53,9 @@ func Plan(ctx context.Context, dst, src Store, stream evtlog.StreamName) (*Copy,
 	return &Copy{records: records, letters: letters, positions: positions, letterPositions: letterPositions}, nil
 }
 
-// LeavesOutRemoved reports whether the newest record or dead letter of the source is not copied, because
-// the target's bucket has removed it.
-func (c *Copy) LeavesOutRemoved() bool { return c.records.removed || c.letters.removed }
+// OmitsDeleted reports whether the newest record or dead letter of the source is not copied, because
+// it has expired or was deleted in the target's bucket.
+func (c *Copy) OmitsDeleted() bool { return c.records.deleted || c.letters.deleted }
 
 // Run copies what the target lacks, and replaces no record and no object. It returns the number of
 // records and of dead letters that the target then has, with its bucket. After an error,

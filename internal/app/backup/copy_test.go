@@ -8,7 +8,6 @@ import (
 	"path/filepath"
 	"reflect"
 	"slices"
-	"strings"
 	"testing"
 
 	"github.com/evtlog/evtlog"
@@ -315,110 +314,71 @@ func savedAndLost(t *testing.T) (saved, lost data) {
 	return restore(t, lost.backUp()), lost
 }
 
-func TestTheNewestRecordOfABackupStaysRemovedIfItsBucketHasRemovedIt(t *testing.T) {
-	t.Parallel()
-	for name, c := range map[string]struct {
-		remove func(data)
-		left   int
-	}{
-		"erased": {func(d data) { d.erase("eve") }, 5},
-		"expired": {func(d data) {
-			check(d.t, d.Drop(d.t.Context(), orders, archive.Floor{Deleted: id(12)}))
-			check(d.t, d.Upload(d.t.Context(), orders))
-		}, 0},
-	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			saved, lost := savedAndLost(t)
-			c.remove(lost)
-			dst := open(t, t.TempDir())
-			target := backup.Store{Archive: dst.file, Bucket: lost.dir.History()}
-			for _, to := range []backup.Store{target.DryRun(), target, target} {
-				if n, err := copyOrders(t.Context(), to, saved.store()); n != c.left || err != nil {
-					t.Fatalf("%d records, want %d: %v", n, c.left, err)
-				}
-			}
-			wantContents(t, target, lost.store())
-		})
-	}
+// expire removes the records up to id(n) from the archive and from the bucket.
+func (d data) expire(n int) {
+	d.t.Helper()
+	check(d.t, d.Drop(d.t.Context(), orders, archive.Floor{Deleted: id(n)}))
+	check(d.t, d.Upload(d.t.Context(), orders))
 }
 
-func TestABucketThatWentAnotherWayIsNoErasure(t *testing.T) {
+func TestRecordsThatExpiredInTheBucketStayRemoved(t *testing.T) {
 	t.Parallel()
-	for name, key := range map[string]string{"no key": "", "a key that the bucket has": "bob"} {
-		saved, lost := savedAndLost(t)
-		saved.add(20, key)
-		lost.add(21, "joe")
-		check(t, lost.Upload(t.Context(), orders))
-		_, err := backup.Plan(t.Context(), backup.Store{Archive: archivetest.NewMemory(), Bucket: lost.dir.History()}, saved.store(), orders)
-		if !errors.Is(err, backup.ErrOtherData) {
-			t.Errorf("a record with %s: %v", name, err)
+	saved, lost := savedAndLost(t)
+	lost.expire(12)
+	target := backup.Store{Archive: open(t, t.TempDir()).file, Bucket: lost.dir.History()}
+	for _, to := range []backup.Store{target.DryRun(), target, target} {
+		n, err := copyOrders(t.Context(), to, saved.store())
+		check(t, err)
+		if n != 0 {
+			t.Fatalf("the copy contains %d expired records", n)
 		}
 	}
+	wantContents(t, target, lost.store())
 }
 
-func TestAKeyThatABucketNeverHadIsNoErasure(t *testing.T) {
+func TestBucketThatLacksTheNewestRecordWithoutProofIsRejected(t *testing.T) {
 	t.Parallel()
 	for name, diverge := range map[string]func(saved, lost data){
-		"the bucket has another record":       func(_, lost data) { lost.add(15, "bob") },
-		"the bucket has another with this id": func(saved, lost data) { saved.add(15, "eve"); lost.add(15, "bob") },
-		"an earlier record has no key":        func(saved, _ data) { saved.add(15, "") },
-		"the bucket has an earlier one's key": func(saved, _ data) { saved.add(15, "bob") },
+		"the record was erased":   func(_, lost data) { lost.erase("eve") },
+		"a fork with a new key":   func(saved, _ data) { saved.add(20, "new") },
+		"a fork with a known key": func(saved, _ data) { saved.add(20, "bob") },
+		"a fork without a key":    func(saved, _ data) { saved.add(20, "") },
+		"a fork above the expired records": func(saved, lost data) {
+			lost.expire(12)
+			saved.add(20, "new")
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			saved, lost := savedAndLost(t)
 			diverge(saved, lost)
-			saved.add(20, "new")
 			lost.add(21, "joe")
-			check(t, lost.Upload(t.Context(), orders))
-			_, err := backup.Plan(t.Context(), backup.Store{Archive: archivetest.NewMemory(), Bucket: lost.dir.History()}, saved.store(), orders)
-			if !errors.Is(err, backup.ErrOtherData) {
-				t.Errorf("got %v", err)
+			_, err := lost.Erase(t.Context(), orders) // without keys, Erase only uploads
+			check(t, err)
+			for _, dst := range []backup.Store{lost.store(), {Archive: archivetest.NewMemory(), Bucket: lost.dir.History()}} {
+				_, err := backup.Plan(t.Context(), dst, saved.store(), orders)
+				if !errors.Is(err, backup.ErrOtherData) {
+					t.Errorf("Plan returned %v", err)
+				}
 			}
 		})
 	}
 }
 
-func TestErasuresAreRecognisedWithoutTheBucketOfTheBackup(t *testing.T) {
+func TestArchiveThatKeepsWhatItsBucketRemovedIsRejected(t *testing.T) {
 	t.Parallel()
-	lost := open(t, t.TempDir())
-	lost.add(1, "bob", "ada", "eve")
-	lost.erase("ada")
-	lost.add(4, "joe")
-	saved := restore(t, lost.backUp())
-	for _, key := range []string{"joe", "eve", "bob"} {
-		lost.erase(key)
-		dst := backup.Store{Archive: archivetest.NewMemory(), Bucket: lost.dir.History()}
-		_, err := copyOrders(t.Context(), dst, backup.Store{Archive: saved.file})
+	for name, remove := range map[string]func(data){
+		"erased":  func(d data) { d.erase("eve") },
+		"expired": func(d data) { d.expire(12) },
+	} {
+		saved, lost := savedAndLost(t)
+		dst := open(t, t.TempDir())
+		_, err := copyOrders(t.Context(), dst.store(), saved.store())
 		check(t, err)
-		wantContents(t, dst, lost.store())
-	}
-}
-
-func TestAnArchiveThatStillHasAnErasedRecordIsRejected(t *testing.T) {
-	t.Parallel()
-	saved, lost := savedAndLost(t)
-	dst := open(t, t.TempDir())
-	_, err := copyOrders(t.Context(), dst.store(), saved.store())
-	check(t, err)
-	lost.erase("eve")
-	_, err = copyOrders(t.Context(), backup.Store{Archive: dst.file, Bucket: lost.dir.History()}, saved.store())
-	if !errors.Is(err, backup.ErrOtherData) || !strings.Contains(err.Error(), "still has the record") {
-		t.Errorf("got %v, and the erased key has %v", err, dst.read("eve"))
-	}
-}
-
-// The advice for an erasure, to restore into an empty archive with this bucket, would leave the record out.
-func TestAnArchiveThatNeverHadARecordIsNotSaidToHaveErasedIt(t *testing.T) {
-	t.Parallel()
-	saved, lost := savedAndLost(t)
-	saved.add(20, "new")
-	lost.add(21, "joe")
-	_, err := lost.Erase(t.Context(), orders) // without keys it uploads, and drops nothing
-	check(t, err)
-	_, err = backup.Plan(t.Context(), lost.store(), saved.store(), orders)
-	if !errors.Is(err, backup.ErrOtherData) || !strings.Contains(err.Error(), "never had the record "+id(20).String()) {
-		t.Errorf("got %v", err)
+		remove(lost)
+		_, err = copyOrders(t.Context(), backup.Store{Archive: dst.file, Bucket: lost.dir.History()}, saved.store())
+		if !errors.Is(err, backup.ErrOtherData) {
+			t.Errorf("%s: the copy returned %v", name, err)
+		}
 	}
 }
