@@ -262,7 +262,7 @@ func (r *SeekReport) count(ctx context.Context, s *Stream, span redislog.Span) (
 func (s *Stream) newPositions() *positions.Keeper {
 	return positions.New(positions.Config{
 		Stream: s.name, Archive: s.archive, Log: s.redis, Dead: s.rt.client.Log(s.name.Dead()),
-		ParseLetter: recordOfLetter, Rewind: s.archiver.Rewind, InProcess: s.rt.cfg.Host != nil && s.rt.cfg.Host.StoresNothing(),
+		ParseLetter: recordOfLetter, Rewind: s.archiver.Rewind, InProcess: s.rt.inProcess(),
 		Activity: &s.activity, Observer: s.rt.cfg.Observer,
 	})
 }

@@ -50,6 +50,9 @@ func (rt *Runtime) Open(ctx context.Context, cfg StreamConfig) (*Stream, error) 
 		s.end()
 		return nil, errors.Join(fmt.Errorf("runtime: open %s: %w", cfg.Name, err), abort(ctx, s.node), rt.archiveRequests.leave(ctx, s))
 	}
+	if s.acknowledgesFromMemory() {
+		rt.cfg.Logger.Warn("with batch durability on the in-process Redis, a crash loses acknowledged records that are not archived yet", "stream", cfg.Name)
+	}
 	return s, nil
 }
 
@@ -65,6 +68,7 @@ func (rt *Runtime) newStream(parent context.Context, cfg StreamConfig, node *sup
 	}
 	s.ended, s.end = context.WithCancel(parent)
 	s.holdsDeliveries = s.hidesUnarchived()
+	s.finalFlush = sync.OnceValue(s.archiveAfterStop)
 	s.dead = sync.OnceValue(s.newDeadStream)
 	if cfg.Archive != nil {
 		s.archiver = archiver.New(archiver.Config{
@@ -274,7 +278,7 @@ func (s *Stream) Close(ctx context.Context) error {
 	if s.prefix != "" {
 		return nil
 	}
-	err := errors.Join(s.node.Stop(ctx), s.rt.archiveRequests.leave(ctx, s))
+	err := errors.Join(s.node.Stop(ctx), s.finalFlush(), s.rt.archiveRequests.leave(ctx, s))
 	s.end()
 	s.rt.mu.Lock()
 	defer s.rt.mu.Unlock()
@@ -407,14 +411,13 @@ func (s *Stream) newDeadStream() *deadStream {
 	cfg := StreamConfig{Name: s.name.Dead(), ReadOnly: true, Archive: s.archive, Durability: Commit, Expire: s.cfg.Expire}
 	log := s.rt.newStream(s.ended, cfg, s.node)
 	log.prefix = s.prefix + "dead/"
-	host := s.rt.cfg.Host
-	log.holdsDeliveries = s.holdsDeliveries || host != nil && host.StoresNothing()
+	log.holdsDeliveries = s.holdsDeliveries || s.rt.inProcess()
 	return &deadStream{
 		log:     log,
 		limit:   &retention.DeadLimit{Source: s.redis, Dead: log.redis, HasArchive: s.archive != nil, Observer: s.rt.cfg.Observer},
 		monitor: (&activity.Monitor{Log: log.redis, Tracker: &log.activity, Source: &s.activity, Prune: true}).Spec(),
 
-		writerArchives: s.archive != nil && (host != nil || s.name.IsDead()),
+		writerArchives: s.archive != nil && (s.rt.cfg.Host != nil || s.name.IsDead()),
 	}
 }
 

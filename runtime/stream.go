@@ -66,6 +66,9 @@ type Stream struct {
 
 	// entityStats is nil until the entities of the stream have started.
 	entityStats atomic.Pointer[func() entitylog.Stats]
+
+	// finalFlush calls archiveAfterStop once, for Close and Runtime.Stop.
+	finalFlush func() error
 }
 
 // writable returns an error if this runtime does not write the stream.

@@ -195,7 +195,7 @@ func (a *Archiver) Flush(ctx context.Context) error {
 // flush archives the records that only Redis has, when the actor stops. It trims nothing.
 func (a *Archiver) flush(ctx context.Context, deadline time.Time) error {
 	if err := a.waitUntilArchived(ctx, min(a.cfg.Every*3/2, time.Until(deadline)/2)); err != nil {
-		return fmt.Errorf("the newest records of %s may be only in redis; the next start archives them: %w", a.cfg.Stream, stopCause(ctx, err))
+		return fmt.Errorf("the archiver of %s stopped before it had archived the newest records in redis: %w", a.cfg.Stream, stopCause(ctx, err))
 	}
 	if err := a.checkHeadAtStop(ctx); err != nil {
 		return fmt.Errorf("%s is archived, but its newest records may be redelivered if redis loses its data: %w", a.cfg.Stream, stopCause(ctx, err))

@@ -181,6 +181,7 @@ func TestDurabilityFlagAppliesToTheNamedStreams(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	wantExit(t, exitOK, "durability commit:", "", "serve", "--check", "--data", dir, "--durability", "commit", "shop/orders")
+	wantExit(t, exitOK, "a crash loses", "", "serve", "--check", "--data", dir, "--durability", "batch:10", "shop/orders")
 	wantExit(t, exitUsage, "batch:N", "", "serve", "--check", "--data", dir, "--durability", "always", "shop/orders")
 	wantExit(t, exitUsage, "without a STREAM", "", "serve", "--check", "--data", dir, "--durability", "commit")
 }
