@@ -29,6 +29,8 @@ import (
 // After an error nothing of the stream runs. An [*evtlog.ConfigError] names the rejected field. The
 // error wraps [evtlog.ErrUnreachable] if the stream is not ReadOnly, has older records in a bucket, and
 // its archive was not given that bucket. An outage of the archive or the bucket is no error.
+//
+// In a data directory, Open waits if an operator's command is appending to the stream or deleting it.
 func (rt *Runtime) Open(ctx context.Context, cfg StreamConfig) (*Stream, error) {
 	if cfg.Archive == nil {
 		cfg.Archive = rt.cfg.Archive
@@ -38,6 +40,11 @@ func (rt *Runtime) Open(ctx context.Context, cfg StreamConfig) (*Stream, error) 
 	}
 	if rt.cfg.Host != nil {
 		cfg = rt.cfg.Host.Configure(cfg)
+		unlock, err := rt.cfg.Host.LockStream(ctx, cfg.Name)
+		if err != nil {
+			return nil, fmt.Errorf("runtime: open %s: %w", cfg.Name, err)
+		}
+		defer unlock()
 	}
 	nodes, err := rt.system.Root().Start(context.WithoutCancel(ctx), supervise.Spec{Name: "stream/" + string(cfg.Name)})
 	if errors.Is(err, evtlog.ErrStopped) {
@@ -103,9 +110,9 @@ func (s *Stream) open(ctx context.Context) error {
 			return err
 		}
 		s.expireAtOpen(ctx)
-		specs = slices.Concat(s.trimmers(), upkeep.Specs(s.tiers(), s.prepareDeadStreams, s.cfg.Expire, &s.firstUpload), specs)
+		specs = slices.Concat(s.trimmers(), s.upkeepSpecs(), specs)
 	}
-	if s.archives() {
+	if s.archives() && !s.rt.isTemporary() {
 		specs = append(specs, s.keyRestorer())
 	}
 	if err := s.start(ctx, specs...); err != nil {
@@ -123,6 +130,16 @@ func (s *Stream) open(ctx context.Context) error {
 	defer s.rt.mu.Unlock()
 	s.rt.streams[s.name] = s
 	return nil
+}
+
+func (rt *Runtime) isTemporary() bool { return rt.cfg.Host != nil && rt.cfg.Host.Temporary() }
+
+// upkeepSpecs returns the actors that expire and upload the stream.
+func (s *Stream) upkeepSpecs() []supervise.Spec {
+	if s.rt.isTemporary() {
+		return nil
+	}
+	return upkeep.Specs(s.tiers(), s.prepareDeadStreams, s.cfg.Expire, &s.firstUpload)
 }
 
 // openExpiryTimeout limits how long a slow or unavailable archive delays the opening of a stream with Expire.

@@ -165,6 +165,12 @@ func TestABackupKeepsTheGroupsOfTheDeadLetterStream(t *testing.T) {
 // volatileHost is the host of a Redis that ends with the process.
 type volatileHost struct{ runtime.Host }
 
+func (volatileHost) LockStream(context.Context, evtlog.StreamName) (func(), error) {
+	return func() {}, nil
+}
+
+func (volatileHost) Temporary() bool                                         { return false }
+func (volatileHost) Drain(context.Context)                                   {}
 func (volatileHost) Configure(cfg runtime.StreamConfig) runtime.StreamConfig { return cfg }
 func (volatileHost) StoresNothing() bool                                     { return true }
 func (volatileHost) Close() error                                            { return nil }
