@@ -57,6 +57,14 @@ func startShop(t *testing.T, dir string, env []string) *shop {
 		"EVTLOG_CONSUMERS=[{stream: shop/orders, group: mail, push: %q, ordered: true, max_deliveries: -1}, {stream: shop/orders, group: audit, push: %q, max_deliveries: 1}]",
 		worker.URL+"/mail", worker.URL+"/audit"))
 	s.dataServer = serveData(t, dir, s.env)
+	s.fill(t)
+	return s
+}
+
+// fill appends the records, and waits until both groups have failed on the key order-42.
+func (s *shop) fill(t *testing.T) {
+	t.Helper()
+	dir := s.dir
 	for n, key := range []string{"order-1", "order-42", "order-42", "order-2"} {
 		s.records = append(s.records, strings.TrimSpace(wantExit(t, exitOK, "", fmt.Sprint(n), "append", "shop/orders", "--key", key, "--data", dir)))
 	}
@@ -69,7 +77,6 @@ func startShop(t *testing.T, dir string, env []string) *shop {
 		pending := s.pending(t)
 		return len(pending) == 2 && pending[0].LastError != "" && len(s.letters(t)) == 2
 	})
-	return s
 }
 
 func (s *shop) work(w http.ResponseWriter, r *http.Request) {
@@ -163,6 +170,7 @@ func (s *shop) steps(t *testing.T) []step {
 		{"archive recover", "", forNodes, rejected},
 
 		{"replay", "shop/orders --key order-2", s.records[3], reads},
+		{"replay", "shop/orders --reverse --key order-42 --limit 1", s.records[2], reads},
 		{"tail", "shop/orders --from 1h", s.records[0], reads},
 		{"stream ls", "", "shop/orders.dead", reads},
 		{"stream info", "shop/orders", s.records[3], reads},
@@ -341,7 +349,7 @@ func TestCommandsOpenADirectoryWithoutAServer(t *testing.T) {
 	noError(t, s.end(syscall.SIGTERM))
 	_ = serveData(t, s.dir, nil).end(syscall.SIGKILL)
 	for _, c := range []step{
-		{"tail", "shop/orders", "no server runs", rejected},
+		{"tail", "shop/orders", "no server or program", rejected},
 		{"stream ls", "-o jsonl", `"groups":2`, reads},
 		{"doctor", "", "group shop/orders/mail", reads},
 		{"group pause", "shop/orders mail", "", needsAdmin},
@@ -380,7 +388,8 @@ func TestOnlyTheDirectoryRemovesRecordsWithoutTokens(t *testing.T) {
 		t.Errorf("the port lists a stream that is not served: %s", out)
 	}
 	wantExit(t, exitOK, "shop/old", "", "stream", "ls", "--data", dir)
-	wantExit(t, exitNotFound, "serve it too", "", "replay", "shop/old", "--data", dir)
+	wantExit(t, exitOK, `"data":1`, "", "replay", "shop/old", "--data", dir)
+	wantExit(t, exitNotFound, "served", "", "replay", "shop/old", "--reverse", "--server", s.url)
 	wantExit(t, exitUsage, "in-process Redis", "", "stream", "ls", "--data", dir, "--redis", "redis://127.0.0.1:1")
 	wantExit(t, exitOK, "erased  1 records", "", "erase", "shop/old", binaryKey, "--yes", "--data", dir)
 	wantExit(t, exitOK, "would erase  1 records", "", "erase", "shop/old", "ada\ufffd", "--dry-run", "--data", dir)

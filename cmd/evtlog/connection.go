@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"iter"
 	"log/slog"
 	"os"
@@ -29,7 +30,7 @@ import (
 func (a *app) connectionFlags(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&a.serverURL, "server", "", `URL of a running "evtlog serve", such as http://127.0.0.1:4437; its token is $EVTLOG_TOKEN`)
 	a.archive.addData(cmd)
-	cmd.Flag("data").Usage += "; if a server runs on it, the command goes through that server"
+	cmd.Flag("data").Usage += "; if a server or program runs on it, the command goes through that process"
 	beforeRun(cmd, func() error { return a.findServer(cmd) })
 }
 
@@ -45,10 +46,14 @@ func (a *app) findServer(cmd *cobra.Command) (err error) {
 		return rejectUnused(cmd, "with --server", direct...)
 	}
 	dir := a.archive.data.dir
-	if dir == "" || !dir.HasServer() {
+	if dir == "" {
 		return nil
 	}
-	a.server = httpclient.Dialing("the server of "+string(dir), dir.DialServer)
+	a.archive.data.socketErr = dir.ProbeServer()
+	if a.archive.data.socketErr != nil {
+		return nil // the command opens the directory itself
+	}
+	a.server = httpclient.Dialing("the process that owns "+string(dir), dir.DialServer)
 	if cmd.Flags().Changed("redis") || cmd.Flags().Changed("bucket") { // they must be those of the server
 		_, err = datadir.Check(dir, a.archive.data.opts)
 	}
@@ -81,15 +86,6 @@ func purposeOf(writes bool) datadir.Purpose {
 		return datadir.Command
 	}
 	return datadir.Read
-}
-
-// explainUnserved adds the next step if the server of a directory has not found a stream, which the
-// directory may have all the same.
-func (a *app) explainUnserved(err error) error {
-	if a.archive.data.dir == "" || !errors.Is(err, operation.ErrNotFound) {
-		return err
-	}
-	return fmt.Errorf("%w; a server reads only the streams that it serves, so for another stream of %s, serve it too or stop the server", err, a.archive.data.dir)
 }
 
 func (a *app) warn(warnings []string) {
@@ -199,6 +195,20 @@ type dataFlags struct {
 	opts datadir.Options
 	// open is nil until the command has opened the directory.
 	open *datadir.Directory
+	// socketErr is why the admin socket could not be reached. It is nil for commands that never use the socket.
+	socketErr error
+}
+
+// explain adds the next step if the directory can be neither opened nor reached through its admin socket.
+func (f dataFlags) explain(openErr error) error {
+	switch {
+	case errors.Is(f.socketErr, fs.ErrPermission):
+		return fmt.Errorf("%w; only the owner of %s can use its admin socket, so run the command as that user", openErr, f.dir)
+	case f.socketErr != nil && errors.Is(openErr, archive.ErrLocked):
+		return fmt.Errorf(`%s is in use (%w), and its admin socket is unavailable (%s); if another command is running or the program is starting, try again; `+
+			`otherwise look for "admin socket" in the program's log, and stop the program or use --server`, f.dir, archive.ErrLocked, f.socketErr.Error())
+	}
+	return openErr
 }
 
 // addData declares --data, which stands for the archive, the bucket and the Redis that the
@@ -231,7 +241,7 @@ func (f *archiveFlags) openDirectory(ctx context.Context, purpose datadir.Purpos
 	f.data.opts.Purpose = purpose
 	d, err := datadir.Open(ctx, f.data.dir, f.data.opts)
 	if err != nil {
-		return nil, nil, err
+		return nil, nil, f.data.explain(err)
 	}
 	f.data.open = d
 	f.local = d.File()

@@ -36,11 +36,8 @@ func (a *app) replayCommand() *cobra.Command {
 			if err := parseWindow(&w, from, to); err != nil {
 				return usage(err)
 			}
-			if a.server != nil && w.Reverse {
-				return usage(errors.New(`--reverse is not supported through a running server; to see the newest records, use --from (such as --from 5m) or pipe the output to "tail"`))
-			}
 			if a.server != nil {
-				return a.explainUnserved(a.replay(cmd.Context(), a.server.Stream(names.stream, key), w))
+				return a.replay(cmd.Context(), a.server.Stream(names.stream, key), w)
 			}
 			if a.archive.data.dir != "" {
 				ignoreBrokenPipe() // "| head" must not leave the directory's temporary files behind
@@ -59,7 +56,7 @@ func (a *app) replayCommand() *cobra.Command {
 	cmd.Flags().StringVar(&from, "from", "", "first time or id (default: the oldest record)")
 	cmd.Flags().StringVar(&to, "to", "", "last time or id (default: the newest record)")
 	cmd.Flags().IntVar(&w.Limit, "limit", 0, "largest number of records (0: all)")
-	cmd.Flags().BoolVar(&w.Reverse, "reverse", false, "newest first; not supported through a running server")
+	cmd.Flags().BoolVar(&w.Reverse, "reverse", false, "newest first")
 	keyFlag(cmd, &key, "only the records of this key")
 	a.connectionFlags(cmd)
 	a.archive.add(cmd, "read older records from")
@@ -167,12 +164,13 @@ func (a *app) tailCommand() *cobra.Command {
 				s := a.server.Stream(names.stream, key)
 				end, err := s.End(cmd.Context()) // a server rejects an offset beyond it
 				if err != nil {
-					return a.explainUnserved(err)
+					return err
 				}
 				return a.tail(cmd.Context(), s, evtid.Earlier(w.After, end))
 			}
 			if a.archive.data.dir != "" { // tail would keep the lock, and so keep a server from starting
-				return fmt.Errorf(`%w: no server runs on %s; start "evtlog serve --data" first, or read its records with "evtlog replay"`, evtlog.ErrUnavailable, a.archive.data.dir)
+				return fmt.Errorf(`%w: no server or program answers on the admin socket of %s (%s); start one, or read the records with "evtlog replay"`,
+					evtlog.ErrUnavailable, a.archive.data.dir, a.archive.data.socketErr.Error())
 			}
 			return a.withStream(cmd.Context(), names.stream, func(s *runtime.Stream) error {
 				return a.tail(cmd.Context(), directly(s, key), w.After)

@@ -204,7 +204,7 @@ func TestCommandsThroughServer(t *testing.T) {
 	wantExit(t, exitUsage, "EVTLOG_TOKEN", "", "tail", "shop/orders", "--from", "1h")
 	t.Setenv("EVTLOG_TOKEN", token)
 	wantExit(t, exitUsage, "all streams", "", "backup", "--to", filepath.Join(dir, "backup"))
-	wantExit(t, exitUsage, "--reverse", "", "replay", "shop/orders", "--reverse")
+	wantExit(t, exitUsage, "all streams", "", "replay", "shop/orders", "--reverse")
 
 	large := strings.Repeat(`"`+strings.Repeat("x", 10_000)+"\"\n", 120) // more than a request, and than a page
 	ids := wantExit(t, exitOK, "", large, "append", "shop/orders")

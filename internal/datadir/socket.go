@@ -19,18 +19,15 @@ const (
 // socketFolder has the socket of the directory's server. Only its owner can enter it.
 func (d Dir) socketFolder() string { return absolute(filepath.Join(string(d), "server")) }
 
-// Listen creates the socket through which commands with --data reach the server of the directory. Only
-// the user of this process, and root, can connect to it. Close the listener before the directory.
+// Listen creates the admin socket, through which commands with --data reach the process that owns the directory.
+// Only the user of this process, and root, can connect to it. Close the listener before the directory.
 func (d *Directory) Listen() (net.Listener, error) {
 	folder := d.dir.socketFolder()
-	// The lock of the directory proves that a socket in it is that of an ended process.
+	if err := makePrivateFolder(folder); err != nil {
+		return nil, err
+	}
+	// The lock of the directory proves that an existing socket was left by a process that has ended.
 	if err := os.Remove(filepath.Join(folder, socketName)); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, err
-	}
-	if err := os.MkdirAll(folder, 0o700); err != nil {
-		return nil, err
-	}
-	if err := os.Chmod(folder, 0o700); err != nil {
 		return nil, err
 	}
 	path, release, err := shortSocketPath(folder)
@@ -46,6 +43,34 @@ func (d *Directory) Listen() (net.Listener, error) {
 	return socketListener{Listener: l, folder: folder}, nil
 }
 
+// makePrivateFolder returns nil if folder exists and no other user can enter it. The folder is the socket's
+// only access control, so the result is verified: some file systems ignore modes.
+func makePrivateFolder(folder string) error {
+	if err := os.Mkdir(folder, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
+		return err
+	}
+	info, err := os.Lstat(folder)
+	if err != nil {
+		return err
+	}
+	if !info.IsDir() {
+		return fmt.Errorf("%s is not a directory; move it away", folder)
+	}
+	if err := os.Chmod(folder, 0o700); err != nil {
+		return err
+	}
+	info, err = os.Lstat(folder)
+	if err != nil {
+		return err
+	}
+	hasUserIDs := os.Geteuid() >= 0
+	isPrivate := ownerOf(info) == os.Geteuid() && info.Mode().Perm() == 0o700
+	if hasUserIDs && !isPrivate {
+		return fmt.Errorf("other users could enter %s (owner %d, mode %s); remove it, or use a file system with Unix permissions", folder, ownerOf(info), info.Mode())
+	}
+	return nil
+}
+
 type socketListener struct {
 	net.Listener
 	folder string
@@ -59,7 +84,7 @@ func (l socketListener) Close() error {
 	return err
 }
 
-// DialServer connects to the server that runs on the directory.
+// DialServer connects to the admin socket.
 func (d Dir) DialServer(ctx context.Context) (net.Conn, error) {
 	path, release, err := shortSocketPath(d.socketFolder())
 	if err != nil {
@@ -69,15 +94,14 @@ func (d Dir) DialServer(ctx context.Context) (net.Conn, error) {
 	return new(net.Dialer).DialContext(ctx, "unix", path)
 }
 
-// HasServer reports whether a server accepts connections on the directory's socket. If it is false, a
-// program may still use the directory: [Open] then returns an error.
-func (d Dir) HasServer() bool {
-	conn, err := d.DialServer(context.Background()) // a local socket replies at once
+// ProbeServer returns nil if the admin socket accepts connections. After an error, a process
+// without a socket may still own the directory: [Open] then fails.
+func (d Dir) ProbeServer() error {
+	conn, err := d.DialServer(context.Background()) // a local socket replies immediately
 	if err != nil {
-		return false
+		return err
 	}
-	_ = conn.Close()
-	return true
+	return conn.Close()
 }
 
 // shortSocketPath returns a path of the socket in folder that is short enough. It is valid until release is called.
@@ -86,6 +110,21 @@ func shortSocketPath(folder string) (path string, release func(), err error) {
 	if len(path) <= maxSocketPath {
 		return path, func() {}, nil
 	}
+	handle, err := os.Open(folder)
+	if err != nil {
+		return "", nil, err
+	}
+	alias := fmt.Sprintf("/proc/self/fd/%d", handle.Fd())
+	if samePath(alias, folder) {
+		return filepath.Join(alias, socketName), func() { _ = handle.Close() }, nil
+	}
+	_ = handle.Close()
+	return linkedSocketPath(folder)
+}
+
+// linkedSocketPath is shortSocketPath for systems without /proc. It needs a temporary link until release is called.
+func linkedSocketPath(folder string) (path string, release func(), err error) {
+	path = filepath.Join(folder, socketName)
 	alias, err := os.MkdirTemp("", "evtlog")
 	if err != nil {
 		return "", nil, fmt.Errorf("%s is too long for a socket: %w", path, err)

@@ -1,8 +1,8 @@
 // Package operation has what an operator does to streams, groups and dead letters. Each operation is a
-// struct with its arguments, and a method Run. The console and "evtlog serve" run it on their runtime.
+// struct with its arguments, and a method Run. The console and package adminapi run it on their runtime.
 // The command line runs it on a runtime of its own, or sends it to a server as JSON.
 //
-// To add an operation, write its type here, and add it to the table in internal/app/server/operations.go.
+// To add an operation, write its type here, and add it to the table in internal/adminapi/operations.go.
 package operation
 
 import (
@@ -77,7 +77,9 @@ type System struct {
 	// Matched is true if Redis, archive and bucket are known to belong together, as those of a server or a
 	// data directory do. It is false if flags name them.
 	Matched bool
-	// Delete replaces [runtime.Stream.Delete] for a served stream, unless it is nil.
+	// Lock, unless it is nil, is held while a stream is open in the runtime of Start. It keeps Served from opening that stream.
+	Lock func(ctx context.Context, name evtlog.StreamName) (unlock func(), err error)
+	// Delete deletes a served stream. If Delete is nil, served streams cannot be deleted.
 	Delete func(ctx context.Context, s *runtime.Stream) error
 
 	started  *runtime.Runtime
@@ -137,18 +139,33 @@ func cutDead(name evtlog.StreamName) (source evtlog.StreamName, dead bool) {
 // Visit calls do with a stream, which may be a dead stream. If the stream is not served, it is
 // open read-only during the call.
 func (sys *System) Visit(ctx context.Context, name evtlog.StreamName, do func(*runtime.Stream) error) error {
-	return sys.visit(ctx, runtime.StreamConfig{Name: name, ReadOnly: true, Archive: sys.Archive}, do)
+	return sys.visit(ctx, runtime.StreamConfig{Name: name, ReadOnly: true, Archive: sys.Archive}, anyServed, do)
 }
 
-func (sys *System) visit(ctx context.Context, cfg runtime.StreamConfig, do func(*runtime.Stream) error) error {
+// VisitWriter is [System.Visit] for an append. It opens the stream for writing, unless Served has done so.
+func (sys *System) VisitWriter(ctx context.Context, name evtlog.StreamName, do func(*runtime.Stream) error) error {
+	isWritable := func(s *runtime.Stream) bool { return !s.Admin().ReadOnly() }
+	return sys.visit(ctx, runtime.StreamConfig{Name: name, Archive: sys.Archive}, isWritable, do)
+}
+
+func anyServed(*runtime.Stream) bool { return true }
+
+// visit calls do with the served stream if that is suitable, and otherwise opens the stream with cfg.
+func (sys *System) visit(ctx context.Context, cfg runtime.StreamConfig, suitable func(*runtime.Stream) bool, do func(*runtime.Stream) error) error {
 	if source, dead := cutDead(cfg.Name); dead {
 		cfg.Name = source
-		return sys.visit(ctx, cfg, func(s *runtime.Stream) error { return do(s.Dead()) })
+		return sys.visit(ctx, cfg, suitable, func(s *runtime.Stream) error { return do(s.Dead()) })
 	}
-	if s := sys.served(cfg.Name); s != nil {
+	unlock, err := sys.lock(ctx, cfg.Name) // first, because Served may be opening the stream
+	if err != nil {
+		return err
+	}
+	if s := sys.served(cfg.Name); s != nil && suitable(s) {
+		unlock()
 		defer sys.Served.Observe(sys.warnings.about(cfg.Name))()
 		return do(s)
 	}
+	defer unlock()
 	if err := sys.checkOpens(ctx, cfg.Name); err != nil {
 		return err
 	}
@@ -162,6 +179,21 @@ func (sys *System) visit(ctx context.Context, cfg runtime.StreamConfig, do func(
 		return err
 	}
 	return errors.Join(do(s), s.Close(context.WithoutCancel(ctx)))
+}
+
+func (sys *System) lock(ctx context.Context, name evtlog.StreamName) (unlock func(), err error) {
+	if sys.Lock == nil {
+		return func() {}, nil
+	}
+	return sys.Lock(ctx, name)
+}
+
+// isServed reports whether Served has opened a stream, or the stream whose dead letters it contains.
+func (sys *System) isServed(name evtlog.StreamName) bool {
+	if source, dead := cutDead(name); dead {
+		return sys.isServed(source)
+	}
+	return sys.served(name) != nil
 }
 
 // checkOpens returns an error if a stream may not be opened in the runtime of Start.

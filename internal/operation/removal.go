@@ -60,6 +60,12 @@ func (op DeleteStream) Needs() Right { return Remove.unless(op.DryRun) }
 // Run implements [Operation].
 func (op DeleteStream) Run(ctx context.Context, sys *System) (Tiers, error) {
 	return withStream(ctx, sys, op.Stream, func(s *runtime.Stream) (Tiers, error) {
+		if sys.Delete == nil && sys.isServed(op.Stream) {
+			return Tiers{}, &evtlog.ConfigError{
+				Field: "stream", Value: string(op.Stream), Reason: "the running program has it open",
+				Hint: "stop the program first, or call Stream.Delete in the program",
+			}
+		}
 		if err := sys.RestoreGroups(ctx, s); err != nil {
 			return Tiers{}, err
 		}
@@ -67,7 +73,7 @@ func (op DeleteStream) Run(ctx context.Context, sys *System) (Tiers, error) {
 		switch {
 		case err != nil || op.DryRun:
 			return tiers, err
-		case sys.Delete != nil && s == sys.served(op.Stream):
+		case s == sys.served(op.Stream):
 			return tiers, sys.Delete(ctx, s)
 		}
 		return tiers, s.Delete(ctx)
@@ -188,7 +194,7 @@ func (op Trim) Needs() Right { return Remove.unless(op.DryRun) }
 func (op Trim) Run(ctx context.Context, sys *System) (trimmed int64, err error) {
 	// Only a writer may trim a stream without an archive.
 	isWriter := sys.Archive == nil && op.NoArchive && !op.DryRun
-	err = sys.visit(ctx, runtime.StreamConfig{Name: op.Stream, ReadOnly: !isWriter, Archive: sys.Archive}, func(s *runtime.Stream) (err error) {
+	err = sys.visit(ctx, runtime.StreamConfig{Name: op.Stream, ReadOnly: !isWriter, Archive: sys.Archive}, anyServed, func(s *runtime.Stream) (err error) {
 		trimmed, err = op.trim(ctx, sys, s)
 		return err
 	})

@@ -5,8 +5,8 @@
 //	id, err := orders.Append(ctx, data)
 //
 // The directory has the archive of every stream, and their history as Parquet. It is the directory of
-// "evtlog serve --data": either one continues what the other has written, and the commands with --data
-// read it while neither runs.
+// "evtlog serve --data": either one continues what the other has written. The evtlog commands with --data,
+// such as backup, replay and doctor, work on the directory even while the program runs.
 //
 // # Redis and durability
 //

@@ -1,4 +1,4 @@
-// Package httpclient is the command line's client of "evtlog serve". A [Stream] has the methods of
+// Package httpclient is the command line's client of "evtlog serve" and of admin sockets. A [Stream] has the methods of
 // runtime.Stream that the commands use. [Client.Run] sends the other commands.
 package httpclient
 
@@ -247,8 +247,11 @@ func (s *Stream) End(ctx context.Context) (evtid.ID, error) {
 	return end, err
 }
 
-// Read returns the records of w, the oldest first. It ignores w.Reverse.
+// Read returns the records of w.
 func (s *Stream) Read(ctx context.Context, w evtlog.Window) iter.Seq2[evtlog.Record, error] {
+	if w.Reverse {
+		return s.readReverse(ctx, w)
+	}
 	return func(yield func(evtlog.Record, error) bool) {
 		end, err := s.End(ctx)
 		end = evtid.Earlier(end, cmp.Or(w.To, end))
@@ -264,6 +267,29 @@ func (s *Stream) Read(ctx context.Context, w evtlog.Window) iter.Seq2[evtlog.Rec
 		}
 		if err != nil {
 			yield(evtlog.Record{}, err)
+		}
+	}
+}
+
+func (s *Stream) readReverse(ctx context.Context, w evtlog.Window) iter.Seq2[evtlog.Record, error] {
+	return func(yield func(evtlog.Record, error) bool) {
+		for rest, n := w, 0; ; {
+			var page []operation.Record
+			_, err := s.client.Run(ctx, operation.ReadPage{Stream: s.name, Key: operation.Key(s.key), Window: rest}, &page)
+			for _, r := range page {
+				n++
+				if !yield(evtlog.Record{ID: r.ID, Fields: r.Fields}, nil) || n == w.Limit {
+					return
+				}
+				rest.To = r.ID.Prev()
+			}
+			if err != nil {
+				yield(evtlog.Record{}, err)
+				return
+			}
+			if len(page) == 0 || !rest.After.Less(rest.To) {
+				return
+			}
 		}
 	}
 }

@@ -150,7 +150,7 @@ func TestOpenAPIHasTheParametersThatTheHandlerReads(t *testing.T) {
 	}
 	var source []byte
 	files, _ := filepath.Glob("../../../httplog/*.go")
-	for _, name := range append(files, "operations.go") {
+	for _, name := range append(files, "../../adminapi/operations.go") {
 		if text, _ := os.ReadFile(name); !strings.HasSuffix(name, "_test.go") {
 			source = append(source, text...)
 		}

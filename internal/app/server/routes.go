@@ -10,7 +10,6 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
@@ -20,6 +19,7 @@ import (
 	"github.com/evtlog/evtlog/archive/replica/client"
 	"github.com/evtlog/evtlog/console"
 	"github.com/evtlog/evtlog/httplog"
+	"github.com/evtlog/evtlog/internal/adminapi"
 	"github.com/evtlog/evtlog/internal/httpio"
 	"github.com/evtlog/evtlog/internal/operation"
 	"github.com/evtlog/evtlog/metrics"
@@ -27,7 +27,7 @@ import (
 
 const (
 	openAPIPath = "/openapi.yaml"
-	backupPath  = "/backup.tar"
+	backupPath  = adminapi.BackupPath
 )
 
 //go:embed openapi.yaml
@@ -43,7 +43,7 @@ func (s *Server) routes() *http.ServeMux {
 		mux.Handle(strings.TrimSuffix(consolePath, "/"), streams) // no redirect: a stream may have this name
 	}
 	mux.HandleFunc("GET /{$}", s.home)
-	mux.Handle("GET "+backupPath, s.secrets.guard(httpio.Deadlines(http.HandlerFunc(s.backup), time.Minute)))
+	mux.Handle("GET "+backupPath, s.secrets.guard(httpio.Deadlines(http.HandlerFunc(s.backup), adminapi.BackupTimeout)))
 	mux.Handle("POST "+operation.Path, s.operations())
 	mux.HandleFunc("GET "+openAPIPath, func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "application/yaml")
@@ -135,7 +135,7 @@ func (s *Server) instrument(next http.Handler) http.Handler {
 	})
 }
 
-// handler returns the handler of the public port and of the socket.
+// handler returns the handler of the public port.
 func (s *Server) handler() (http.Handler, error) {
 	var err error
 	s.streams, err = httplog.New(s.rt, httplog.Options{

@@ -183,18 +183,10 @@ func (s *secrets) tls() *tls.Config {
 	}
 }
 
-// tokensFor returns the tokens of which a request needs one, or nil.
-func (s *secrets) tokensFor(r *http.Request) *Tokens {
-	if fromOwner(r) {
-		return nil
-	}
-	return s.tokens.Load()
-}
-
 // authorize is an httplog.Options.Authorize. Without a file of tokens only this host
 // reaches the port, and may do everything.
 func (s *secrets) authorize(r *http.Request, stream evtlog.StreamName, access httplog.Access) error {
-	tokens := s.tokensFor(r)
+	tokens := s.tokens.Load()
 	if tokens == nil {
 		return nil
 	}
@@ -203,7 +195,7 @@ func (s *secrets) authorize(r *http.Request, stream evtlog.StreamName, access ht
 
 // idempotencyScope is an httplog.Options.IdempotencyScope.
 func (s *secrets) idempotencyScope(r *http.Request) string {
-	tokens := s.tokensFor(r)
+	tokens := s.tokens.Load()
 	if tokens == nil {
 		return ""
 	}
@@ -214,7 +206,7 @@ func (s *secrets) idempotencyScope(r *http.Request) string {
 // guard serves a page only to clients that may read all streams.
 func (s *secrets) guard(page http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if tokens := s.tokensFor(r); tokens != nil {
+		if tokens := s.tokens.Load(); tokens != nil {
 			if g, known := tokens.find(r); !known || !g.readsAll() {
 				w.Header().Set("WWW-Authenticate", `Basic realm="evtlog: any user, a token for all streams as password"`)
 				http.Error(w, "a token for all streams is needed, which may read them", http.StatusUnauthorized)
@@ -227,7 +219,7 @@ func (s *secrets) guard(page http.Handler) http.Handler {
 
 // isAdmin reports whether the sender of a request is an admin. Without tokens, only this host reaches the port.
 func (s *secrets) isAdmin(r *http.Request) bool {
-	tokens := s.tokensFor(r)
+	tokens := s.tokens.Load()
 	if tokens == nil {
 		return true
 	}

@@ -1,4 +1,4 @@
-package server
+package adminapi
 
 import (
 	"context"
@@ -18,6 +18,12 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
+// BackupPath is the path of [API.ServeBackup].
+const BackupPath = "/backup.tar"
+
+// BackupTimeout is how long a client may take to accept one chunk of a backup.
+const BackupTimeout = time.Minute
+
 const (
 	// flushTimeout limits the search for the newest records before a backup, and then the archiving of each stream.
 	flushTimeout = 30 * time.Second
@@ -27,48 +33,44 @@ const (
 	flushSlotTime = time.Second
 )
 
-// backup sends a backup, once the records that were acknowledged before the request are archived.
-func (s *Server) backup(w http.ResponseWriter, r *http.Request) {
-	if !s.secrets.isAdmin(r) {
-		http.Error(w, `this token may not fetch a backup: use one that has "admin" in the file of tokens`, http.StatusForbidden)
-		return
-	}
+// ServeBackup sends a backup of the streams that are exposed to a right. It first archives the records that
+// were acknowledged before the request. The caller checks that the sender may fetch backups.
+func (a *API) ServeBackup(w http.ResponseWriter, r *http.Request, right operation.Right) {
 	var file *logfile.Volume
-	if v, ok := s.archive.(*volume.Volume); ok {
+	if v, ok := a.cfg.Local.(*volume.Volume); ok {
 		file, _ = v.Archive.(*logfile.Volume)
 	}
 	if file == nil {
 		http.Error(w, `this server has no archive file; back up archive nodes with "evtlog backup --nodes"`, http.StatusNotFound)
 		return
 	}
-	right, _ := s.secrets.rightOf(r)
-	if err := s.checkBucketOfBackup(file, right); err != nil {
+	if err := a.checkBucketOfBackup(file, right); err != nil {
 		http.Error(w, err.Error(), http.StatusConflict)
 		return
 	}
-	lacks := s.flush(r.Context(), file, right)
+	lacks := a.flush(r.Context(), file, right)
 	if len(lacks) > 0 { // a backup is most needed while something is broken
-		s.log.Warn("the backup lacks acknowledged records", "streams", lacks)
+		a.cfg.Logger.Warn("the backup lacks acknowledged records", "streams", lacks)
 	}
 	w.Header().Set("Content-Type", "application/x-tar")
 	w.Header().Set("Cache-Control", "no-store")
 	_ = http.NewResponseController(w).Flush() // or an early failure would look like a lost connection
-	hidden := func(name evtlog.StreamName) bool { return !s.exposes(right, name) }
-	if err := backup.Write(r.Context(), w, file, backup.Contents{Bucket: s.cfg.Archive.Bucket, Omit: hidden, Lacks: lacks}); err != nil {
-		s.log.Error("the backup failed", "err", err)
+	hidden := func(name evtlog.StreamName) bool { return !a.exposes(right, name) }
+	if err := backup.Write(r.Context(), w, file, backup.Contents{Bucket: a.cfg.Bucket, Omit: hidden, Lacks: lacks}); err != nil {
+		a.cfg.Logger.Error("the backup failed", "err", err)
 		panic(http.ErrAbortHandler) // or the reply would look complete
 	}
 }
 
 // checkBucketOfBackup returns an error if a backup would lack records. The start of the server has
 // checked only the streams that it serves.
-func (s *Server) checkBucketOfBackup(file *logfile.Volume, right operation.Right) error {
-	if s.cfg.Archive.Bucket != "" {
+func (a *API) checkBucketOfBackup(file *logfile.Volume, right operation.Right) error {
+	if a.cfg.Bucket != "" {
 		return nil
 	}
 	streams, err := file.Streams()
 	for _, stream := range streams {
-		if stream.Floor.Deleted.Less(stream.Floor.Dropped) && s.exposes(right, stream.Name) {
+		if stream.Floor.Deleted.Less(stream.Floor.Dropped) && a.exposes(right, stream.Name) {
 			return fmt.Errorf("the records of %s up to %s are in a bucket; set archive.bucket, so that the backup has them", stream.Name, stream.Floor.Dropped)
 		}
 	}
@@ -77,9 +79,9 @@ func (s *Server) checkBucketOfBackup(file *logfile.Volume, right operation.Right
 
 // flush archives the present records, dead letters and positions of all streams that are exposed to a right. It returns a sentence
 // for each stream whose records have not all arrived. A stream that fails takes no time from the others.
-func (s *Server) flush(ctx context.Context, file *logfile.Volume, right operation.Right) (lacks []string) {
-	streams, lacks := s.findEnds(ctx, file, right)
-	for i, cause := range s.flushStreams(ctx, file, streams) {
+func (a *API) flush(ctx context.Context, file *logfile.Volume, right operation.Right) (lacks []string) {
+	streams, lacks := a.findEnds(ctx, file, right)
+	for i, cause := range a.flushStreams(ctx, file, streams) {
 		err := streams[i].checkArchived(ctx, file)
 		switch {
 		case err != nil && cause != nil:
@@ -87,14 +89,14 @@ func (s *Server) flush(ctx context.Context, file *logfile.Volume, right operatio
 		case err != nil:
 			lacks = append(lacks, err.Error())
 		case cause != nil:
-			s.log.Warn("the backup may lack the newest positions of groups", "stream", streams[i].name, "err", cause)
+			a.cfg.Logger.Warn("the backup may lack the newest positions of groups", "stream", streams[i].name, "err", cause)
 		}
 	}
 	return lacks
 }
 
 // flushStreams flushes several streams at a time, and returns the result for each one.
-func (s *Server) flushStreams(ctx context.Context, file *logfile.Volume, streams []streamEnds) []error {
+func (a *API) flushStreams(ctx context.Context, file *logfile.Volume, streams []streamEnds) []error {
 	results := make([]error, len(streams))
 	slots := make(chan struct{}, flushSlots)
 	var flushes sync.WaitGroup
@@ -105,7 +107,7 @@ func (s *Server) flushStreams(ctx context.Context, file *logfile.Volume, streams
 			defer freeSlot()
 			slow := time.AfterFunc(flushSlotTime, freeSlot)
 			defer slow.Stop()
-			results[i] = s.flushStream(ctx, file, ends)
+			results[i] = a.flushStream(ctx, file, ends)
 		})
 	}
 	flushes.Wait()
@@ -158,19 +160,19 @@ func checkReaches(ctx context.Context, file *logfile.Volume, name evtlog.StreamN
 }
 
 // findEnds returns the ends of the streams of a backup, and a sentence for each one that is unknown.
-func (s *Server) findEnds(ctx context.Context, file *logfile.Volume, right operation.Right) (streams []streamEnds, unknown []string) {
+func (a *API) findEnds(ctx context.Context, file *logfile.Volume, right operation.Right) (streams []streamEnds, unknown []string) {
 	ctx, cancel := context.WithTimeout(ctx, flushTimeout)
 	defer cancel()
-	names, err := s.streamsOfBackup(ctx, file)
+	names, err := a.streamsOfBackup(ctx, file)
 	if err != nil {
 		unknown = append(unknown, fmt.Sprintf("the streams could not all be listed: %v", err))
 	}
 	stored := len(names)
-	names = slices.DeleteFunc(names, func(name evtlog.StreamName) bool { return !s.exposes(right, name) })
+	names = slices.DeleteFunc(names, func(name evtlog.StreamName) bool { return !a.exposes(right, name) })
 	if len(names) < stored {
 		unknown = append(unknown, "streams that this server does not serve were left out; to include them, give --data DIR in place of --server, or set http.tokens and use an admin token")
 	}
-	sys := s.system(operation.Remove)
+	sys := a.system(operation.Remove)
 	defer func() { _ = sys.Close(ctx) }() // it has only read
 	for _, name := range names {
 		ends := streamEnds{name: name}
@@ -192,13 +194,17 @@ func (s *Server) findEnds(ctx context.Context, file *logfile.Volume, right opera
 }
 
 // streamsOfBackup returns the streams whose records belong in the file: those that the file contains, and those
-// that this server archives. With an error it returns the streams that it has found.
-func (s *Server) streamsOfBackup(ctx context.Context, file *logfile.Volume) ([]evtlog.StreamName, error) {
-	names, redisErr := s.catalog.listRedis(ctx)
-	for _, stream := range s.rt.Streams() {
+// that this process archives. With an error it returns the streams that it has found.
+func (a *API) streamsOfBackup(ctx context.Context, file *logfile.Volume) ([]evtlog.StreamName, error) {
+	var names []evtlog.StreamName
+	var redisErr error
+	if a.cfg.Catalog != nil {
+		names, redisErr = a.cfg.Catalog.List(ctx)
+	}
+	for _, stream := range a.cfg.Runtime.Streams() {
 		names = append(names, stream.Name())
 	}
-	names = slices.DeleteFunc(names, func(name evtlog.StreamName) bool { return !s.archives(name) })
+	names = slices.DeleteFunc(names, func(name evtlog.StreamName) bool { return !a.archives(name) })
 	archived, err := file.Streams()
 	for _, stream := range archived {
 		if stream.Floor.Deleted.Less(stream.Watermark) {
@@ -208,14 +214,25 @@ func (s *Server) streamsOfBackup(ctx context.Context, file *logfile.Volume) ([]e
 	return backup.Names(names), errors.Join(redisErr, err)
 }
 
-// archives reports whether the server is configured to archive a stream.
-func (s *Server) archives(name evtlog.StreamName) bool {
-	settings, served := s.cfg.settings(name)
-	return served && !settings.ReadOnly
+// archives reports whether this process archives a stream.
+func (a *API) archives(name evtlog.StreamName) bool {
+	if a.cfg.Catalog != nil {
+		return a.cfg.Catalog.Archives(name)
+	}
+	stream := a.cfg.Runtime.Stream(name)
+	return stream != nil && !stream.Admin().ReadOnly()
 }
 
-// flushStream archives a stream up to its ends, if this server may.
-func (s *Server) flushStream(ctx context.Context, file *logfile.Volume, ends streamEnds) error {
+// ownStream returns the process's handle of an existing stream, or nil.
+func (a *API) ownStream(ctx context.Context, name evtlog.StreamName) (*runtime.Stream, error) {
+	if a.cfg.Catalog != nil {
+		return a.cfg.Catalog.Open(ctx, name, false)
+	}
+	return a.cfg.Runtime.Stream(name), nil
+}
+
+// flushStream archives a stream up to its ends, if this process may.
+func (a *API) flushStream(ctx context.Context, file *logfile.Volume, ends streamEnds) error {
 	ctx, cancel := context.WithTimeout(ctx, flushTimeout)
 	defer cancel()
 	w, err := file.Watermark(ctx, ends.name)
@@ -225,8 +242,8 @@ func (s *Server) flushStream(ctx context.Context, file *logfile.Volume, ends str
 	if w.Less(ends.records.Archived) { // no wait would help
 		return errors.New(`the archive ends before the watermark in Redis; run "evtlog doctor"`)
 	}
-	if s.archives(ends.name) {
-		stream, _, err := s.catalog.get(ctx, ends.name, false)
+	if a.archives(ends.name) {
+		stream, err := a.ownStream(ctx, ends.name)
 		if stream == nil {
 			return err
 		}
@@ -235,7 +252,7 @@ func (s *Server) flushStream(ctx context.Context, file *logfile.Volume, ends str
 	if ends.checkArchived(ctx, file) == nil {
 		return nil
 	}
-	return errors.New("this server does not archive the stream; serve it without read_only")
+	return errors.New("this process does not archive the stream; serve it without read_only, or open it without ReadOnly")
 }
 
 // archive archives the records, the dead letters and the positions of an open stream.
