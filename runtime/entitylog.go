@@ -18,7 +18,7 @@ import (
 
 // EntityLog connects package entity to a stream. A program calls entity.Start instead.
 func EntityLog(s *Stream) entitylog.Log {
-	return &entityLog{stream: s, reading: make(chan struct{}, 1)}
+	return &entityLog{entitySnapshots: newEntitySnapshots(s), stream: s, reading: make(chan struct{}, 1)}
 }
 
 // EntityStats are the counters of the entities of one stream in this process.
@@ -40,6 +40,7 @@ func (a Admin) Entities() (stats EntityStats, ok bool) {
 
 // entityLog implements [entitylog.Log], which documents its methods.
 type entityLog struct {
+	entitySnapshots
 	stream   *Stream
 	removals atomic.Pointer[stampedRemovals]
 	// reading is the lock of the read of removals, so that the entities share one.
@@ -138,7 +139,7 @@ func (l *entityLog) Removals(ctx context.Context) (entitylog.Removals, error) {
 		return known.Removals, nil
 	}
 	stamp := l.stream.rt.copies.Stamp()
-	erasures, err := l.stream.redis.Erasures(ctx)
+	erasures, err := l.erasures(ctx)
 	if err != nil {
 		return entitylog.Removals{}, err
 	}
@@ -163,12 +164,4 @@ func (l *entityLog) removedThrough(ctx context.Context) (evtid.ID, error) {
 	now, err := s.redis.Time(ctx)
 	expired, _ := evtid.Before(now.Add(-s.cfg.Expire)) // zero if that is before all ids
 	return expired, err
-}
-
-func (l *entityLog) Snapshot(ctx context.Context, key string) ([]byte, error) {
-	return l.stream.redis.Snapshot(ctx, key)
-}
-
-func (l *entityLog) SetSnapshot(ctx context.Context, key, data, erasures string, life time.Duration) error {
-	return l.stream.redis.SetSnapshot(ctx, key, data, erasures, life)
 }

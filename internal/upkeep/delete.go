@@ -68,6 +68,13 @@ func (s Stream) checkBucket(ctx context.Context) (err error) {
 }
 
 func (s Stream) delete(ctx context.Context) error {
+	if s.Snapshots != nil {
+		end, err := s.Snapshots.BeginDelete(s.name())
+		if err != nil {
+			return err
+		}
+		defer end()
+	}
 	if err := s.Redis.Delete(ctx); err != nil || s.Archive == nil {
 		return err
 	}

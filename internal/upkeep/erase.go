@@ -46,6 +46,13 @@ func (s Stream) Erase(ctx context.Context, keys []string, flush func(context.Con
 	if _, err := s.archived(ctx); err != nil {
 		return 0, err
 	}
+	if s.Snapshots != nil {
+		end, err := s.Snapshots.BeginErase(ctx, s.name(), keys)
+		if err != nil {
+			return 0, err
+		}
+		defer end()
+	}
 	if _, err := s.eraseLive(ctx, matches, flush); err != nil {
 		return 0, err
 	}

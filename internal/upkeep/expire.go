@@ -178,6 +178,11 @@ func (s Stream) expireRecords(ctx context.Context, expire time.Duration) error {
 	if !f.Deleted.Less(through) {
 		return nil
 	}
+	if s.Snapshots != nil {
+		if err := s.Snapshots.Expire(ctx, s.name(), through); err != nil {
+			return err
+		}
+	}
 	late, err := s.Redis.LateGroups(ctx)
 	if err != nil {
 		return err

@@ -15,6 +15,7 @@ import (
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/bucket"
 	"github.com/evtlog/evtlog/internal/redislog"
+	"github.com/evtlog/evtlog/internal/snapshotstore"
 	"github.com/evtlog/evtlog/internal/supervise"
 	"github.com/evtlog/evtlog/notice"
 )
@@ -27,6 +28,8 @@ type Stream struct {
 	Redis    *redislog.Log
 	Archive  archive.Archive
 	Observer notice.Observer
+	// Snapshots is nil if entity snapshots are stored in Redis.
+	Snapshots *snapshotstore.Store
 }
 
 func (s Stream) name() evtlog.StreamName { return s.Redis.Stream() }

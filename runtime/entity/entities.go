@@ -200,8 +200,9 @@ type Config[S, E any] struct {
 	// Snapshot turns snapshots on, and is the version of Apply, such as "1". Change it whenever the same
 	// events would give another state. A change of the type S needs no new version.
 	//
-	// A snapshot is the JSON of a state, of at most 1 MiB. It is stored in Redis after every 1,000
-	// events of a key, so that a rebuild reads only the later ones. All fields of S must be exported.
+	// A snapshot is the JSON of a state, of at most 1 MiB. It is stored after every 1,000 events of
+	// a key, so that a rebuild reads only the later ones. A data directory with the in-process Redis stores
+	// snapshots on disk; otherwise they are stored in Redis. All fields of S must be exported.
 	Snapshot string
 	// Idle is how long an unused entity stays in memory. The default is 10 minutes.
 	Idle time.Duration

@@ -14,14 +14,16 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/internal/snapshotstore"
+	"github.com/evtlog/evtlog/runtime/internal/entitylog"
 )
 
-// A snapshot is a cache: one string in Redis for a key. Its loss costs a rebuild, and nothing else. Like the
+// A snapshot is a cache: one Redis string or one file per key. Its loss costs a rebuild, and nothing else. Like the
 // state in memory, it is void once its first or its last record has left the log.
 const (
 	snapshotEvery    = 1000 // events
 	snapshotLife     = 30 * 24 * time.Hour
-	maxSnapshotBytes = 1 << 20
+	maxSnapshotBytes = snapshotstore.MaxBytes
 )
 
 var (
@@ -105,7 +107,7 @@ func (h *history[S, E]) saveSnapshot(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return h.log.SetSnapshot(ctx, h.key, data, h.checked.Erasures, life)
+	return h.log.SetSnapshot(ctx, h.key, entitylog.Snapshot{Data: data, First: h.first, Last: h.last, Erasures: h.checked.Erasures, TTL: life})
 }
 
 // lifeOfSnapshot returns how long to keep a snapshot whose first record has an age. It ends before that record expires.

@@ -228,9 +228,8 @@ func TestACallDuringAnErasureKeepsNoErasedEvents(t *testing.T) {
 	b.wantBalance("ada", 0)
 }
 
-func TestAnErasureRemovesASnapshotFromTheFilesOfAPrivateRedis(t *testing.T) {
+func TestAnErasureRemovesASnapshotFromTheFilesOfADirectory(t *testing.T) {
 	t.Parallel()
-	redistest.Needs(t, redistest.Persistence)
 	dir := t.TempDir()
 	rt, err := embedded.Start(wait.Context(t), dir, runtime.Config{Logger: slog.New(slog.DiscardHandler)})
 	check(t, err)
@@ -238,7 +237,7 @@ func TestAnErasureRemovesASnapshotFromTheFilesOfAPrivateRedis(t *testing.T) {
 	p := startEntities(t, rt, evtlogtest.Open(t, rt, runtime.StreamConfig{Name: streamName}), withSnapshots)
 	p.fill("ada", snapshotEvery)
 	inFiles := func() (found bool) {
-		_ = filepath.WalkDir(filepath.Join(dir, "redis"), func(path string, _ fs.DirEntry, _ error) error {
+		_ = filepath.WalkDir(dir, func(path string, _ fs.DirEntry, _ error) error {
 			data, _ := os.ReadFile(path)
 			found = found || strings.Contains(string(data), `"Balance":1000`)
 			return nil

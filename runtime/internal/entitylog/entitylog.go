@@ -37,10 +37,26 @@ type Log interface {
 	// Removals is stale by the rule of package staleness at most.
 	Removals(ctx context.Context) (Removals, error)
 
+	Snapshots
+}
+
+// Snapshots stores the snapshots of a stream's entities, in Redis or in a data directory.
+type Snapshots interface {
 	// Snapshot returns the snapshot of a key, or nil.
 	Snapshot(ctx context.Context, key string) ([]byte, error)
 	// SetSnapshot stores the snapshot of a key, unless the count of erasures has changed.
-	SetSnapshot(ctx context.Context, key, data, erasures string, life time.Duration) error
+	SetSnapshot(ctx context.Context, key string, s Snapshot) error
+}
+
+// Snapshot is the encoded state of a key.
+type Snapshot struct {
+	Data string
+	// First and Last are the oldest and the newest record in the state.
+	First, Last evtlog.ID
+	// Erasures is the newest [Removals.Erasures] that the state is known to have survived.
+	Erasures string
+	// TTL is how long Redis keeps the snapshot. A data directory keeps it for as long as the record First.
+	TTL time.Duration
 }
 
 // Stats is runtime.EntityStats, which documents its fields.

@@ -1,0 +1,217 @@
+// Package snapshotstore keeps the entity snapshots of a data directory on disk, in one checksummed file per key.
+//
+// Snapshots are a cache, so writes are not synced, and the caller replays the log if a file is missing or damaged.
+// Removals are synced, and happen before the records leave the archive, so that a crash cannot leave a snapshot
+// of removed records behind. A write is discarded if it could bring such a snapshot back.
+//
+// docs/formats/directory.md describes the files.
+package snapshotstore
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strconv"
+	"sync"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/evtid"
+)
+
+// MaxBytes is the size limit of a snapshot.
+const MaxBytes = 1 << 20
+
+// Store is a folder of snapshots. It is safe for concurrent use. All runtimes of a data directory must share one Store.
+type Store struct {
+	root, archiveLabel string
+
+	// mu guards fences, and is held while a file is written or removed.
+	mu     sync.Mutex
+	fences map[evtlog.StreamName]fence
+}
+
+// Owner is implemented by a runtime.Host that can store snapshots on disk.
+type Owner interface {
+	// Snapshots returns nil if snapshots are stored in Redis.
+	Snapshots() *Store
+}
+
+// fence decides which snapshots of a stream may be written.
+type fence struct {
+	// begun and ended count erasures and deletions.
+	begun, ended int
+	// expired is the newest id that has expired.
+	expired evtid.ID
+}
+
+func (f fence) generation() string { return strconv.Itoa(f.ended) }
+
+func (f fence) admits(generation string, first evtid.ID) bool {
+	removing := f.ended < f.begun
+	return !removing && generation == f.generation() && f.expired.Less(first)
+}
+
+// New returns the store in the folder root, which the first write creates. The store ignores snapshots
+// that were written for an archive with another label.
+func New(root, archiveLabel string) *Store {
+	return &Store{root: root, archiveLabel: archiveLabel, fences: map[evtlog.StreamName]fence{}}
+}
+
+func (s *Store) folder(stream evtlog.StreamName) string {
+	return filepath.Join(s.root, folderName(s.archiveLabel, stream))
+}
+
+func (s *Store) path(stream evtlog.StreamName, key string) string {
+	return filepath.Join(s.folder(stream), hashName(key))
+}
+
+// Get returns the snapshot of a key, or nil if there is none. It returns an error if the file is damaged or unreadable.
+func (s *Store) Get(stream evtlog.StreamName, key string) ([]byte, error) {
+	data, err := readSnapshot(s.path(stream, key))
+	if isAbsent(err) {
+		return nil, nil
+	}
+	return data, err
+}
+
+// Generation returns a token that changes at the end of each erasure or deletion in the stream.
+func (s *Store) Generation(stream evtlog.StreamName) string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.fences[stream].generation()
+}
+
+// Put replaces the snapshot of a key. first is the oldest record in the snapshot, and generation is the result
+// of [Store.Generation] from before the records were read. Put does nothing if they may have been removed since.
+func (s *Store) Put(stream evtlog.StreamName, key, generation string, first evtid.ID, data string) error {
+	path := s.path(stream, key)
+	content := encode(path, first, data)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !s.fences[stream].admits(generation, first) {
+		return nil
+	}
+	return replaceFile(path, content)
+}
+
+// BeginErase removes the snapshots of keys, and discards all writes to the stream until end is called.
+// Erase the records in between. After an error, end is nil.
+func (s *Store) BeginErase(ctx context.Context, stream evtlog.StreamName, keys []string) (end func(), err error) {
+	erased := map[string]bool{}
+	for _, key := range keys {
+		erased[s.path(stream, key)] = true
+	}
+	return s.beginRemoval(stream, func() error {
+		return s.removeMatching(ctx, stream, func(path string, _ evtid.ID) bool { return erased[path] })
+	})
+}
+
+// BeginDelete is [Store.BeginErase] for all keys of a stream.
+func (s *Store) BeginDelete(stream evtlog.StreamName) (end func(), err error) {
+	return s.beginRemoval(stream, func() error { return removeFolder(s.folder(stream)) })
+}
+
+func (s *Store) beginRemoval(stream evtlog.StreamName, remove func() error) (end func(), err error) {
+	s.updateFence(stream, func(f *fence) { f.begun++ })
+	end = func() { s.updateFence(stream, func(f *fence) { f.ended++ }) }
+	if err := remove(); err != nil {
+		end()
+		return nil, s.removalError(err)
+	}
+	return end, nil
+}
+
+// Expire removes the snapshots that contain a record at or below through, and discards later writes of such
+// snapshots. Call it before the records are removed.
+func (s *Store) Expire(ctx context.Context, stream evtlog.StreamName, through evtid.ID) error {
+	s.updateFence(stream, func(f *fence) { f.expired = evtid.Later(f.expired, through) })
+	err := s.removeMatching(ctx, stream, func(_ string, first evtid.ID) bool { return !through.Less(first) })
+	if err != nil {
+		return s.removalError(err)
+	}
+	return nil
+}
+
+// Prune removes the snapshots of other archives, and of all streams except keep. Call it before the store is used.
+// It does not touch anything in the root that is not named like the folder of a stream.
+func (s *Store) Prune(keep []evtlog.StreamName) error {
+	kept := map[string]bool{}
+	for _, stream := range keep {
+		kept[folderName(s.archiveLabel, stream)] = true
+	}
+	entries, err := os.ReadDir(s.root)
+	if isAbsent(err) {
+		return nil
+	}
+	for _, entry := range entries {
+		inUse := kept[entry.Name()] && entry.IsDir()
+		if isFolderName(entry.Name()) && !inUse {
+			err = errors.Join(err, removeFolder(filepath.Join(s.root, entry.Name())))
+		}
+	}
+	if err != nil {
+		return s.removalError(err)
+	}
+	return nil
+}
+
+func (s *Store) updateFence(stream evtlog.StreamName, update func(*fence)) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	f := s.fences[stream]
+	update(&f)
+	s.fences[stream] = f
+}
+
+// matcher selects snapshots by their file and their oldest record.
+type matcher func(path string, first evtid.ID) bool
+
+// removeMatching also removes every file without a valid header, such as the rest of an interrupted write,
+// because such a file could contain the state of any key.
+func (s *Store) removeMatching(ctx context.Context, stream evtlog.StreamName, matches matcher) error {
+	folder := s.folder(stream)
+	entries, err := list(folder)
+	if isAbsent(err) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	for _, entry := range entries {
+		if ctx.Err() != nil {
+			return context.Cause(ctx)
+		}
+		if err := s.removeIfMatching(filepath.Join(folder, entry.Name()), matches); err != nil {
+			return err
+		}
+	}
+	return syncFolder(folder) // even if nothing matched, because an earlier call may have failed before its sync
+}
+
+// list does not follow a symbolic link, which could lead to files that are not snapshots.
+func list(folder string) ([]os.DirEntry, error) {
+	info, err := os.Lstat(folder)
+	if err != nil {
+		return nil, err
+	}
+	if !info.IsDir() {
+		return nil, fmt.Errorf("%s is not a directory", folder)
+	}
+	return os.ReadDir(folder)
+}
+
+func (s *Store) removeIfMatching(path string, matches matcher) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	first, err := readFirst(path)
+	if err == nil && !matches(path, first) {
+		return nil
+	}
+	return os.RemoveAll(path)
+}
+
+func (s *Store) removalError(cause error) error {
+	return fmt.Errorf("remove entity snapshots: %w; if this persists, delete %s, which is only a cache", cause, s.root)
+}
