@@ -35,11 +35,12 @@ func (t *archiveTail) join(s *Stream) (live *liveStream, leave func()) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.live == nil {
-		t.live = newLiveStream()
+		t.live = newLiveStream(&s.live.budget)
 		inRedis, leaveRedis := s.live.join(s.redis, readEnd)
 		r := tailReader{stream: s, live: t.live, inRedis: inRedis}
 		go func() {
 			defer leaveRedis()
+			defer r.live.evict()
 			r.run(s.ended)
 		}()
 	}

@@ -35,6 +35,7 @@ const (
 // process. It waits for all streams on one connection, and adds new records to the
 // liveStreams. It runs while there are followers.
 type liveReader struct {
+	budget *liveBudget
 	client *redislog.Client
 	copies *staleness.Source
 	// ctx ends with the runtime.
@@ -79,6 +80,7 @@ type followed struct {
 // liveReaders are the live readers of a process: one, or one for each queue in a Redis
 // Cluster, where the queues live on different servers.
 type liveReaders struct {
+	budget liveBudget
 	client *redislog.Client
 	copies *staleness.Source
 	// ctx ends with the runtime.
@@ -99,7 +101,7 @@ func (r *liveReaders) join(redis *redislog.Log, mode liveMode) (s *liveStream, l
 	group := r.client.WatchGroup(redis.Stream())
 	reader := r.byGroup[group]
 	if reader == nil {
-		reader = &liveReader{client: r.client, copies: r.copies, ctx: r.ctx, streams: map[evtlog.StreamName]*followed{}, interrupt: func() {}}
+		reader = &liveReader{budget: &r.budget, client: r.client, copies: r.copies, ctx: r.ctx, streams: map[evtlog.StreamName]*followed{}, interrupt: func() {}}
 		r.byGroup[group] = reader
 	}
 	return reader.join(redis, mode)
@@ -121,7 +123,7 @@ func (r *liveReader) join(redis *redislog.Log, mode liveMode) (s *liveStream, le
 	name := redis.Stream()
 	f := r.streams[name]
 	if f == nil || f.mode != mode { // the stream may have been reopened with another durability
-		f = &followed{liveStream: newLiveStream(), redis: redis, mode: mode, copies: r.copies}
+		f = &followed{liveStream: newLiveStream(r.budget), redis: redis, mode: mode, copies: r.copies}
 		r.streams[name] = f
 		r.interrupt()
 	}
@@ -248,9 +250,12 @@ func (r *liveReader) take() (joined context.Context, streams []*followed) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.interrupt()
-	maps.DeleteFunc(r.streams, func(_ evtlog.StreamName, f *followed) bool {
-		return f.followers == 0 && time.Since(f.left) > liveLinger
-	})
+	for name, f := range r.streams {
+		if f.followers == 0 && time.Since(f.left) > liveLinger {
+			f.evict()
+			delete(r.streams, name)
+		}
+	}
 	if len(r.streams) == 0 || r.ctx.Err() != nil {
 		r.running = false
 		return nil, nil
@@ -367,9 +372,12 @@ const (
 // liveStream holds the newest records of one stream for all its followers. The live
 // reader or an archiveTail fills it; a follower that is behind it, or whose next record is stale, reads the log.
 //
-// Only the goroutine that fills a liveStream changes it, so this goroutine reads it
+// Only the goroutine that fills a liveStream changes top and err, so this goroutine reads them
 // without the lock.
 type liveStream struct {
+	budget *liveBudget
+	charge liveCharge
+
 	mu sync.Mutex
 	// records is everything that Redis had above base. top is the newest id that was read, or the
 	// end of the stream when the live reader began.
@@ -417,8 +425,8 @@ type liveView struct {
 	changed <-chan struct{}
 }
 
-func newLiveStream() *liveStream {
-	return &liveStream{changed: make(chan struct{}), share: 1, keys: map[string]*liveStream{}}
+func newLiveStream(budget *liveBudget) *liveStream {
+	return &liveStream{budget: budget, changed: make(chan struct{}), share: 1, keys: map[string]*liveStream{}}
 }
 
 // joinKey adds a follower of one key. The caller runs leave when it is done.
@@ -427,10 +435,10 @@ func (s *liveStream) joinKey(key string) (child *liveStream, leave func()) {
 	defer s.mu.Unlock()
 	child = s.keys[key]
 	if child == nil {
-		child = &liveStream{changed: make(chan struct{}), share: keyShare, base: s.base, err: s.err}
+		child = &liveStream{budget: s.budget, changed: make(chan struct{}), share: keyShare, base: s.base, err: s.err}
 		for i := range s.records { // an HTTP client joins again after each page
 			if s.records[i].Key() == key {
-				child.add(s.records[i:i+1], s.stamps[i])
+				child.store(s.records[i:i+1], s.stamps[i])
 			}
 		}
 		child.top = s.top
@@ -442,6 +450,7 @@ func (s *liveStream) joinKey(key string) (child *liveStream, leave func()) {
 		defer s.mu.Unlock()
 		child.followers--
 		if child.followers == 0 {
+			child.evict()
 			delete(s.keys, key)
 		}
 	}
@@ -483,7 +492,19 @@ func (s *liveStream) begin(top evtid.ID) {
 	s.begun++
 	s.base, s.top = top, top
 	s.records, s.stamps, s.bytes = nil, nil, 0
+	s.budget.update(s)
 	s.notify()
+}
+
+// evict drops the buffered records. A follower that has not received them reads the log.
+func (s *liveStream) evict() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if n := len(s.records); n > 0 {
+		s.base = s.records[n-1].ID
+	}
+	s.records, s.stamps, s.bytes = nil, nil, 0
+	s.budget.update(s)
 }
 
 // markQuiet notes that the key has no record between top and an id that its parent has reached.
@@ -517,6 +538,12 @@ func (s *liveStream) resume() {
 
 // add appends records that follow the newest one without a gap.
 func (s *liveStream) add(records []evtlog.Record, stamp staleness.Stamp) {
+	s.store(records, stamp)
+	s.budget.enforce()
+}
+
+// store is add without eviction, so the caller may hold the lock of the parent.
+func (s *liveStream) store(records []evtlog.Record, stamp staleness.Stamp) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, r := range records {
@@ -525,7 +552,7 @@ func (s *liveStream) add(records []evtlog.Record, stamp staleness.Stamp) {
 	}
 	for i := 0; i < len(records) && len(s.keys) > 0; i++ {
 		if child := s.keys[records[i].Key()]; child != nil {
-			child.add(records[i:i+1], stamp)
+			child.store(records[i:i+1], stamp)
 		}
 	}
 	s.records = append(s.records, records...)
@@ -533,6 +560,7 @@ func (s *liveStream) add(records []evtlog.Record, stamp staleness.Stamp) {
 	if len(s.records) > liveRecords/s.share || s.bytes > liveBytes/s.share {
 		s.forget()
 	}
+	s.budget.update(s)
 	s.notify()
 }
 

@@ -38,7 +38,7 @@ func changed(v liveView) bool {
 func TestLiveStreamCovers(t *testing.T) { synctest.Test(t, liveStreamCovers) }
 
 func liveStreamCovers(t *testing.T) {
-	s := newLiveStream()
+	s := newLiveStream(new(liveBudget))
 	if v := s.above(at(5)); v.running || v.covered {
 		t.Errorf("before it began: %+v", v)
 	}
@@ -63,7 +63,7 @@ func liveStreamCovers(t *testing.T) {
 }
 
 func TestLiveStreamKnowsWhereAKeyHasNoRecords(t *testing.T) {
-	s := newLiveStream()
+	s := newLiveStream(new(liveBudget))
 	s.begin(at(5))
 	child, leave := s.joinKey("ada")
 	defer leave()
@@ -83,7 +83,7 @@ func TestLiveStreamKnowsWhereAKeyHasNoRecords(t *testing.T) {
 }
 
 func TestLiveStreamNotifies(t *testing.T) {
-	s := newLiveStream()
+	s := newLiveStream(new(liveBudget))
 	for what, change := range map[string]func(){
 		"begin": func() { s.begin(at(1)) },
 		"add":   func() { s.add(liveRecordsOf(2, 2, "x"), new(staleness.Source).Stamp()) },
@@ -113,7 +113,7 @@ func TestLiveStreamForgets(t *testing.T) { synctest.Test(t, liveStreamForgets) }
 
 func liveStreamForgets(t *testing.T) {
 	for what, value := range map[string]string{"many": "x", "large": strings.Repeat("x", 64<<10)} {
-		s := newLiveStream()
+		s := newLiveStream(new(liveBudget))
 		s.begin(at(0))
 		held := s.above(at(0))
 		const records = liveRecords + 1
@@ -147,7 +147,7 @@ func liveReaderAtOne(t *testing.T, srv *redistest.Server) (s *followed, write fu
 	}
 	t.Cleanup(func() { _ = client.Close() })
 	log := client.Log("cm/feed")
-	s = &followed{liveStream: newLiveStream(), redis: log, copies: new(staleness.Source)}
+	s = &followed{liveStream: newLiveStream(new(liveBudget)), redis: log, copies: new(staleness.Source)}
 	write = func(n uint64) { srv.Do("XADD", log.Stream().Key(), at(n).Entry(), "id", at(n).String()) }
 	write(1)
 	for range 2 { // the first command makes a connection

@@ -1,0 +1,64 @@
+package runtime
+
+import (
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/internal/staleness"
+)
+
+func TestFollowedStreamsShareOneBudget(t *testing.T) {
+	t.Parallel()
+	var budget liveBudget
+	records := liveRecordsOf(6, 9, strings.Repeat("x", 500_000))
+	streams := make([]*liveStream, 200)
+	for i := range streams {
+		streams[i] = newLiveStream(&budget)
+		streams[i].begin(at(5))
+		streams[i].add(records, staleness.Stamp{})
+	}
+	total := 0
+	for _, s := range streams {
+		total += s.bytes
+	}
+	if total > liveBudgetBytes || len(streams[199].records) != len(records) {
+		t.Errorf("%d bytes are buffered, and the newest stream has %d records", total, len(streams[199].records))
+	}
+	if streams[0].above(at(8)).covered {
+		t.Error("a follower would skip an evicted record")
+	}
+	if !streams[0].above(at(9)).covered {
+		t.Error("a follower that is up to date has to read the log")
+	}
+}
+
+func TestFollowedKeysShareTheBudgetAndReturnIt(t *testing.T) {
+	t.Parallel()
+	var budget liveBudget
+	s := newLiveStream(&budget)
+	s.begin(at(5))
+	value := evtlog.F("v", strings.Repeat("x", 100_000))
+	var leaves []func()
+	for n := range uint64(1000) {
+		key := strconv.FormatUint(n, 10)
+		_, leave := s.joinKey(key)
+		leaves = append(leaves, leave)
+		s.add([]evtlog.Record{{ID: at(6 + n), Fields: []evtlog.Field{evtlog.F(evtlog.KeyField, key), value}}}, staleness.Stamp{})
+	}
+	total := s.bytes
+	for _, child := range s.keys {
+		total += child.bytes
+	}
+	if total > liveBudgetBytes {
+		t.Errorf("%d bytes are buffered, want at most %d", total, liveBudgetBytes)
+	}
+	for _, leave := range leaves {
+		leave()
+	}
+	s.begin(at(2000))
+	if budget.bytes != 0 || budget.order.Len() != 0 {
+		t.Errorf("%d buffers still use %d bytes of the budget", budget.order.Len(), budget.bytes)
+	}
+}
