@@ -30,9 +30,11 @@ type Client struct {
 	ep       endpoint
 	topology *topology
 	// conns has the tracked connections as keys, *Conn.
-	conns    sync.Map
-	closed   atomic.Bool
-	restarts atomic.Int64
+	conns sync.Map
+	// writeBuffers contains the large write buffers, as *[]byte, that no connection is filling.
+	writeBuffers sync.Pool
+	closed       atomic.Bool
+	restarts     atomic.Int64
 	// watch polls the sentinels until stopWatch is called.
 	watch     sync.WaitGroup
 	stopWatch func()

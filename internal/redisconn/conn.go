@@ -41,7 +41,7 @@ type Conn struct {
 
 // Send buffers a command. [Conn.Flush] repeats its error.
 func (c *Conn) Send(command string, args ...any) error {
-	c.pending++
+	c.beginCommand()
 	if err := c.redigo.Send(command, args...); err != nil {
 		return c.Fail(err)
 	}
@@ -53,8 +53,18 @@ func (c *Conn) Send(command string, args ...any) error {
 
 // SendEncoded buffers the one command that encode appends to its argument.
 func (c *Conn) SendEncoded(encode func([]byte) []byte) {
-	c.pending++
+	c.beginCommand()
 	c.socket.out = encode(c.socket.out)
+}
+
+func (c *Conn) beginCommand() {
+	c.pending++
+	if c.socket.out != nil {
+		return
+	}
+	if spare, ok := c.client.writeBuffers.Get().(*[]byte); ok {
+		c.socket.out = *spare
+	}
 }
 
 // Flush writes the buffered commands and calls [Conn.ResetDeadline].
@@ -73,6 +83,7 @@ func (c *Conn) Flush() error {
 	}
 	s.out = s.out[:0]
 	if cap(s.out) > keepOut {
+		c.client.writeBuffers.Put(new(s.out))
 		s.out = nil
 	}
 	return nil
@@ -239,8 +250,8 @@ const (
 	// The limits of a reply: the length of a string or an array, of a line, and the nesting.
 	maxLength, maxLine, maxDepth = 512 << 20, 64 << 10, 32
 	// readBuffer is the initial size of the read buffer. Buffers above keepIn and keepOut are
-	// released once they are empty.
-	readBuffer, keepIn, keepOut = 64 << 10, 1 << 20, 4 << 20
+	// released once they are empty, because each stream and each consumer has a connection of its own.
+	readBuffer, keepIn, keepOut = 64 << 10, 128 << 10, 64 << 10
 )
 
 // socket is the network connection as redigo sees it.

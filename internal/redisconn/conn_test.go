@@ -10,6 +10,8 @@ import (
 	"testing/iotest"
 
 	"github.com/gomodule/redigo/redis"
+
+	"github.com/evtlog/evtlog/internal/testing/redistest"
 )
 
 func redigoOn(source io.Reader) (redis.Conn, *socket) {
@@ -46,6 +48,26 @@ func TestLargeBufferIsReleased(t *testing.T) {
 	}
 	if len(s.in.memory) != readBuffer {
 		t.Errorf("%d bytes are kept", len(s.in.memory))
+	}
+}
+
+func TestConnectionKeepsNoBufferOfALargeRecord(t *testing.T) {
+	t.Parallel()
+	c := openAt(t, patient(redistest.Start(t).URL()))
+	conn, err := c.Dial(t.Context(), "k", "test")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, value := range []string{strings.Repeat("x", 500_000), "small"} {
+		if _, err := conn.Do("SET", "k", value); err != nil {
+			t.Fatal(err)
+		}
+		if got, err := redis.String(conn.Do("GET", "k")); got != value {
+			t.Fatalf("got %.20q, %v", got, err)
+		}
+	}
+	if kept := cap(conn.socket.out) + len(conn.socket.in.memory); kept > 200_000 {
+		t.Errorf("the connection keeps %d bytes", kept)
 	}
 }
 
