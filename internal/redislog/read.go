@@ -286,36 +286,40 @@ func (w *Watcher) Wait(ctx context.Context, streams []Watched, block time.Durati
 		words = append(words, cmp.Or(s.After, "0"))
 	}
 	w.conn.Op, w.conn.Block = "XREAD", block
-	reply, err := w.conn.DoWithin(ctx, "XREAD", words...)
-	if err := receiveWait(streams, reply); err != nil {
-		return w.conn.Fail(err)
-	}
-	return err
+	return w.conn.Within(ctx, func() error {
+		if err := w.conn.Send("XREAD", words...); err != nil {
+			return err
+		}
+		if err := w.conn.Flush(); err != nil {
+			return err
+		}
+		return w.conn.Scan(func(in *redisconn.Scanner) { scanWait(in, streams) })
+	})
 }
 
-// receiveWait reads the pairs of a key and its entries. Streams without an entry are left out.
-func receiveWait(streams []Watched, reply any) error {
-	pairs, _ := reply.([]any)
-	for _, p := range pairs {
-		var key string
-		var entries any
-		if err := scan(p, &key, &entries); err != nil {
-			return err
+// scanWait scans the pairs of a key and its entries. Streams without an entry are left out. It discards
+// each body as it arrives, because the reply can contain a large record of every stream.
+func scanWait(in *redisconn.Scanner, streams []Watched) {
+	for pairs := in.Length('*'); pairs > 0 && in.Err() == nil; pairs-- {
+		if in.Length('*') != 2 {
+			in.Fail("a stream's part is not a pair of key and entries")
 		}
+		key := string(takeText(in, in.Length('$')))
 		i := slices.IndexFunc(streams, func(s Watched) bool { return s.Log.stream.Key() == key })
 		if i < 0 {
-			return protocolError("a stream that was not asked for")
+			in.Fail("a stream that was not asked for")
+			return
 		}
-		_, entry, found, err := firstID(entries)
-		if err != nil {
-			return err
-		}
-		streams[i].Appended = true
-		if found { // Redis 7.0 also ends the wait for an entry that is gone by then
-			streams[i].After = entry
+		streams[i].Appended = true // Redis 7.0 also ends the wait for an entry that is gone by then
+		for n := in.Length('*'); n > 0 && in.Err() == nil; n-- {
+			if in.Length('*') != 2 {
+				in.Fail("an entry is not a pair of id and body")
+			}
+			streams[i].After = string(takeText(in, in.Length('$')))
+			in.Raw()
+			in.Take()
 		}
 	}
-	return nil
 }
 
 // Close closes the connection. It may be called twice.

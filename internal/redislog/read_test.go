@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"strings"
 	"testing"
 	"time"
 
@@ -12,6 +13,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/redisconn"
 	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
@@ -449,9 +451,58 @@ func TestWatcherAcceptsAnEntryThatIsGone(t *testing.T) {
 	t.Parallel()
 	_, l := realLog(t)
 	streams := []Watched{{Log: l, After: "5-0"}}
-	reply := []any{[]any{[]byte(l.stream.Key()), []any{}}}
-	if err := receiveWait(streams, reply); err != nil || !streams[0].Appended || streams[0].After != "5-0" {
-		t.Errorf("got %+v, %v; want a wake-up that leaves After as it is", streams[0], err)
+	key := l.stream.Key()
+	in := &redisconn.Scanner{Source: strings.NewReader(fmt.Sprintf("*1\r\n*2\r\n$%d\r\n%s\r\n*0\r\n", len(key), key))}
+	scanWait(in, streams)
+	if err := in.Err(); err != nil {
+		t.Fatal(err)
+	}
+	if !streams[0].Appended || streams[0].After != "5-0" {
+		t.Errorf("got %+v; want a wake-up that leaves After as it is", streams[0])
+	}
+}
+
+// bufferMeter records the largest buffer that a connection reads into.
+type bufferMeter struct {
+	net.Conn
+	largest int
+}
+
+func (m *bufferMeter) Read(p []byte) (int, error) {
+	m.largest = max(m.largest, len(p))
+	return m.Conn.Read(p)
+}
+
+func TestWatcherDoesNotBufferARecordOfEveryStream(t *testing.T) {
+	t.Parallel()
+	const recordBytes = 100_000
+	srv, _ := realLog(t)
+	var newest *bufferMeter
+	dial := func(ctx context.Context, network, addr string) (net.Conn, error) {
+		conn, err := new(net.Dialer).DialContext(ctx, network, addr)
+		newest = &bufferMeter{Conn: conn}
+		return newest, err
+	}
+	c, err := Open(t.Context(), Config{URL: srv.URL(), Dialer: dial, DialTimeout: wait.Timeout, CommandTimeout: wait.Timeout})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	streams := make([]Watched, 40)
+	for i := range streams {
+		streams[i].Log = c.Log(evtlog.StreamName(fmt.Sprintf("cm/s%d", i)))
+		srv.Do("XADD", streams[i].Log.stream.Key(), "5-0", "v", strings.Repeat("x", recordBytes))
+	}
+	w, err := c.NewWatcher(t.Context(), "cm/s0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer w.Close()
+	if err := w.Wait(t.Context(), streams, time.Hour); err != nil {
+		t.Fatal(err)
+	}
+	if last := streams[39]; last.After != "5-0" || newest.largest > 4*recordBytes {
+		t.Errorf("the last stream is at %q, and the read buffer grew to at least %d bytes", last.After, newest.largest)
 	}
 }
 
