@@ -208,6 +208,7 @@ type Config[S, E any] struct {
 	Idle time.Duration
 	// MaxActive is how many entities are in memory at most. A further key takes the place of the longest
 	// unused one. If all have calls, its call fails with [evtlog.ErrOverloaded]. The default is 10,000.
+	// evtlog does not measure states, so choose a lower value if they are large.
 	MaxActive int
 }
 

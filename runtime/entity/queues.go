@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -158,6 +159,7 @@ func (qs *queues[S, E]) activate(key string) (*queue[S, E], notification, error)
 		}
 		next.evicted = qs.evictOldest()
 	}
+	key = strings.Clone(key) // the key of a record shares the memory of the whole record
 	q := &queue[S, E]{key: key, busy: true}
 	qs.byKey[key] = q
 	return q, next, nil
