@@ -174,3 +174,39 @@ func TestArchiveAndTrimCoversTheDeadStreamOfAWriter(t *testing.T) {
 		t.Errorf("the watermark %q is not the id of the letter: %v", w, err)
 	}
 }
+
+func TestRetryAllDoesNotKeepAllDeadLettersInMemory(t *testing.T) {
+	t.Parallel()
+	must := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	_, _, log := withStream(t, StreamConfig{Archive: archivetest.NewMemory()})
+	g, value := newGroup(t, log), evtlog.F("v", strings.Repeat("x", 1_000_000))
+	must(log.dead().startWriter(t.Context()))
+	const letters = 7
+	for range letters {
+		_, err := log.dead().append(t.Context(), value, evtlog.F(redislog.FieldReason, "too bad"),
+			evtlog.F(redislog.FieldGroup, "g"), evtlog.F(redislog.FieldOrigin, appended(t, log).String()))
+		must(err)
+	}
+	listed, err := g.listOpenLetters(t.Context())
+	must(err)
+	if kept := slices.DeleteFunc(listed, func(l listedLetter) bool { return l.content == nil }); len(kept) > 4 {
+		t.Errorf("the listing keeps %d dead letters of 1 MB", len(kept))
+	}
+	retried, err := g.RetryAll(t.Context())
+	must(err)
+	queued, err := log.redis.Redrives(t.Context(), "g", nil, 2*letters)
+	must(err)
+	if retried != letters || len(queued) != letters {
+		t.Fatalf("%d dead letters were retried and %d are queued, want %d", retried, len(queued), letters)
+	}
+	for _, item := range queued {
+		if !slices.Equal(item.Record.Fields, []evtlog.Field{value}) {
+			t.Errorf("record %s was queued without its fields", item.Record.ID)
+		}
+	}
+}
