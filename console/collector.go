@@ -227,11 +227,7 @@ func (c *collector) checkAt(s *stream) error {
 	if next.Limit == 0 {
 		return nil
 	}
-	records, _ := collectRecords(s.log.Read(ctx, next)) // the records above a gap are still the newest
-	rows := make([]record, len(records))
-	for i, r := range records { // without the lock, because it parses events
-		rows[i] = recordOf(r)
-	}
+	rows := collectRows(s.log.Read(ctx, next)) // the records above a gap are still the newest
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	s.list.add(rows, time.Now())
@@ -262,7 +258,7 @@ func (c *collector) verifyList(ctx context.Context, s *stream, info runtime.Stre
 func stillInLog(ctx context.Context, log *runtime.Stream, rows []record) (kept []record) {
 	for limit := len(rows); len(rows) > 0; limit = 1 {
 		window := evtlog.Window{After: rows[len(rows)-1].ID.Prev(), To: rows[0].ID, Reverse: true, Limit: limit}
-		found, _ := collectRecords(log.Read(ctx, window)) // an error ends the list
+		found := collectRows(log.Read(ctx, window))
 		for _, r := range found {
 			for len(rows) > 0 && !rows[0].ID.Less(r.ID) {
 				if rows[0].ID == r.ID {
@@ -293,6 +289,17 @@ func (c *collector) note(s *stream, found runtime.StreamInfo, err error) evtlog.
 	}
 	s.note(now, found)
 	return s.next(now)
+}
+
+// collectRows reads a sequence up to its first error. It keeps only the summaries, because records can be large.
+func collectRows(seq iter.Seq2[evtlog.Record, error]) (rows []record) {
+	for r, err := range seq {
+		if err != nil {
+			break
+		}
+		rows = append(rows, recordOf(r))
+	}
+	return rows
 }
 
 // collectRecords reads a sequence to its end.
