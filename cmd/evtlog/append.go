@@ -12,6 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/tidwall/gjson"
+	"golang.org/x/sync/semaphore"
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
@@ -23,6 +24,8 @@ import (
 const (
 	appendBatch      = 256
 	appendBatchBytes = 4 << 20
+	// readAheadBytes limits the lines that have been read but not appended.
+	readAheadBytes = 2 * appendBatchBytes
 )
 
 func (a *app) appendCommand() *cobra.Command {
@@ -76,11 +79,15 @@ func (a *app) appendCommand() *cobra.Command {
 
 func (a *app) appendLines(ctx context.Context, log eventLog, parse recordjson.Parser, timeout time.Duration) error {
 	out := &itemPrinter{format: a.output, out: bufio.NewWriter(a.out)}
-	lines := readLines(ctx, a.in, parse)
+	room := semaphore.NewWeighted(readAheadBytes)
+	lines := readLines(ctx, a.in, parse, room)
 	for {
 		batch, readErr := nextLines(ctx, lines)
 		if err := a.appendOnce(ctx, log, batch, timeout, out); err != nil {
 			return errors.Join(err, out.flush(false))
+		}
+		for _, l := range batch {
+			room.Release(l.size())
 		}
 		last := errors.Is(readErr, io.EOF)
 		if err := out.flush(last); err != nil {
@@ -146,9 +153,12 @@ type inputLine struct {
 	err    error
 }
 
+// size is the part of readAheadBytes that the line uses. An invalid line can be larger than a record.
+func (l inputLine) size() int64 { return int64(min(evtlog.Size(l.fields), evtlog.MaxRecordBytes)) }
+
 // readLines parses lines in a goroutine of its own, so that a batch can take the available
-// lines without waiting for more.
-func readLines(ctx context.Context, in io.Reader, parse recordjson.Parser) <-chan inputLine {
+// lines without waiting for more. It acquires the size of each line from room, and the caller releases it.
+func readLines(ctx context.Context, in io.Reader, parse recordjson.Parser, room *semaphore.Weighted) <-chan inputLine {
 	lines := make(chan inputLine, appendBatch)
 	go func() {
 		defer close(lines)
@@ -157,6 +167,9 @@ func readLines(ctx context.Context, in io.Reader, parse recordjson.Parser) <-cha
 		scan.Buffer(make([]byte, 0, 64<<10), 8*evtlog.MaxRecordBytes+64<<10)
 		number := 0
 		send := func(l inputLine) bool {
+			if err := room.Acquire(ctx, l.size()); err != nil {
+				return false
+			}
 			select {
 			case lines <- l:
 				return l.err == nil
@@ -208,6 +221,8 @@ func nextLines(ctx context.Context, lines <-chan inputLine) (batch []inputLine, 
 			}
 		}
 		switch {
+		case !open && ctx.Err() != nil: // readLines may have stopped before the end of the input
+			return batch, context.Cause(ctx)
 		case !open:
 			return batch, io.EOF
 		case l.err != nil:
