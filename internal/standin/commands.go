@@ -204,11 +204,24 @@ func (a *arguments) option(name string) bool {
 }
 
 func (a *arguments) integer() int64 {
-	n, err := strconv.ParseInt(a.word(), 10, 64)
+	n, err := parseInteger(a.word())
 	if err != nil {
-		a.fail(errNotInteger)
+		a.fail(err)
 	}
 	return n
+}
+
+// parseInteger accepts only the canonical form of an integer. Like Redis, it rejects "+7", "007" and "-0".
+func parseInteger(text string) (int64, error) {
+	n, err := strconv.ParseInt(text, 10, 64)
+	if err != nil {
+		return 0, errNotInteger
+	}
+	var canonical [20]byte
+	if string(strconv.AppendInt(canonical[:0], n, 10)) != text {
+		return 0, errNotInteger
+	}
+	return n, nil
 }
 
 // integerOption reads name and an integer. It returns otherwise if name is not next.

@@ -328,7 +328,8 @@ func pendingSummary(c *client, a *arguments, key, name string) (any, error) {
 
 // claim has the arguments of XCLAIM or XAUTOCLAIM.
 type claim struct {
-	member string
+	// owner is created and marked as seen even if it gets no entry, as in Redis 7.2 and later.
+	owner *consumer
 	// minIdle is the condition, idle the idle time after the claim. Both are milliseconds.
 	minIdle, idle int64
 	// deliveries replaces the count unless it is negative.
@@ -347,7 +348,7 @@ func (g *group) claim(id entryID, cl claim, now int64) (reply any, deleted bool)
 	if isPending && old.idle(now) < cl.minIdle || !isPending && !cl.force {
 		return nil, false
 	}
-	p := pendingEntry{id: id, owner: g.consumer(cl.member, now), delivered: now, deliveries: 1}
+	p := pendingEntry{id: id, owner: cl.owner, delivered: now, deliveries: 1}
 	if isPending {
 		p.deliveries = old.deliveries
 	}
@@ -368,8 +369,8 @@ func (g *group) claim(id entryID, cl claim, now int64) (reply any, deleted bool)
 }
 
 func xClaim(c *client, a *arguments) (any, error) {
-	key, name := a.word(), a.word()
-	cl := claim{member: a.word(), minIdle: a.integer(), deliveries: -1}
+	key, name, member := a.word(), a.word(), a.word()
+	cl := claim{minIdle: a.integer(), deliveries: -1}
 	ids := a.ids("IDLE", "RETRYCOUNT", "FORCE", "JUSTID")
 	for a.more() {
 		switch a.keyword() {
@@ -389,6 +390,7 @@ func xClaim(c *client, a *arguments) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+	cl.owner = g.consumer(member, c.server.db.now)
 	var claimed []any
 	for _, id := range ids {
 		reply, _ := g.claim(id, cl, c.server.db.now)
@@ -403,8 +405,8 @@ func xClaim(c *client, a *arguments) (any, error) {
 const attemptsPerClaim = 10
 
 func xAutoClaim(c *client, a *arguments) (any, error) {
-	key, name := a.word(), a.word()
-	cl := claim{member: a.word(), minIdle: a.integer(), deliveries: -1}
+	key, name, member := a.word(), a.word(), a.word()
+	cl := claim{minIdle: a.integer(), deliveries: -1}
 	from, count := a.low(), a.integerOption("COUNT", 100)
 	cl.justID = a.option("JUSTID")
 	if count < 1 || count > noLimit/attemptsPerClaim {
@@ -414,6 +416,7 @@ func xAutoClaim(c *client, a *arguments) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+	cl.owner = g.consumer(member, c.server.db.now)
 	var claimed, deleted []any
 	cursor, more := g.firstPending(from)
 	for attempts := count * attemptsPerClaim; more && attempts > 0 && int64(len(claimed)+len(deleted)) < count; attempts-- {

@@ -4,7 +4,9 @@ import (
 	"cmp"
 	"math"
 	"strconv"
+	"strings"
 	"time"
+	"unicode"
 
 	"github.com/tidwall/btree"
 	"github.com/tidwall/match"
@@ -170,12 +172,25 @@ func scan(c *client, a *arguments) (any, error) {
 
 // matching returns the keys that match a pattern with *, ? and \. kind is a type, or "" for all.
 func (d *database) matching(pattern, kind string) (found []string) {
+	pattern = runePerByte(pattern)
 	for key, value := range d.values {
-		if (kind == "" || kind == typeOf(value)) && match.Match(key, pattern) {
+		if (kind == "" || kind == typeOf(value)) && match.Match(runePerByte(key), pattern) {
 			found = append(found, key)
 		}
 	}
 	return found
+}
+
+// runePerByte turns each byte into a rune, because Redis matches bytes and package match matches runes.
+func runePerByte(text string) string {
+	if !strings.ContainsFunc(text, func(r rune) bool { return r > unicode.MaxASCII }) {
+		return text
+	}
+	runes := make([]rune, len(text))
+	for i := range runes {
+		runes[i] = rune(text[i])
+	}
+	return string(runes)
 }
 
 func keyType(c *client, a *arguments) (any, error) {
@@ -293,8 +308,11 @@ func incr(c *client, a *arguments) (any, error) {
 
 // increment adds to the integer in a string.
 func increment(value string, by int64) (int64, error) {
-	n, err := strconv.ParseInt(value, 10, 64)
-	if err != nil || by > 0 && n > math.MaxInt64-by || by < 0 && n < math.MinInt64-by {
+	n, err := parseInteger(value)
+	if err != nil {
+		return 0, err
+	}
+	if by > 0 && n > math.MaxInt64-by || by < 0 && n < math.MinInt64-by {
 		return 0, errNotInteger
 	}
 	return n + by, nil

@@ -5,6 +5,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"strconv"
 	"strings"
 
 	lua "github.com/yuin/gopher-lua"
@@ -37,9 +38,28 @@ func newInterpreter() *interpreter {
 		state.SetGlobal(name, lua.LNil)
 	}
 	state.SetGlobal("unpack", state.NewFunction(unpack))
+	toNumber := state.GetGlobal("tonumber").(*lua.LFunction).GFunction
+	state.SetGlobal("tonumber", state.NewFunction(withLargeNumbers(toNumber)))
 	in := &interpreter{state: state, loaded: map[string]*lua.LFunction{}}
 	state.SetGlobal("redis", state.SetFuncs(state.NewTable(), map[string]lua.LGFunction{"call": in.call, "pcall": in.pcall}))
 	return in
+}
+
+// withLargeNumbers extends the tonumber of gopher-lua, which returns nil for an integer of 2^63 or
+// more. Either part of an entry id can be that large.
+func withLargeNumbers(toNumber lua.LGFunction) lua.LGFunction {
+	return func(state *lua.LState) int {
+		text, isString := state.Get(1).(lua.LString)
+		if !isString || state.GetTop() > 1 {
+			return toNumber(state)
+		}
+		n, err := strconv.ParseFloat(string(text), 64)
+		if err != nil {
+			return toNumber(state)
+		}
+		state.Push(lua.LNumber(n))
+		return 1
+	}
 }
 
 // maxUnpack is the limit of Redis for the arguments and results of unpack together.

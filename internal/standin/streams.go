@@ -141,8 +141,6 @@ func newID(wanted string, last entryID, now int64) (entryID, error) {
 	switch {
 	case wanted != "*" && !ok:
 		return id, errInvalidID
-	case wanted != "*" && !nextSeq && id == entryID{}:
-		return id, rejection("ERR The ID specified in XADD must be greater than 0-0")
 	case last == maxID:
 		return id, rejection("ERR The stream has exhausted the last possible ID, unable to add more items")
 	case wanted == "*" && uint64(now) > last.ms:
@@ -162,6 +160,9 @@ func xAdd(c *client, a *arguments) (any, error) {
 		t = a.trimming()
 	}
 	wanted, fields := a.word(), a.pairs()
+	if id, ok := parseID(wanted, 0); ok && id == (entryID{}) { // Redis checks this before it looks up the key
+		a.fail(rejection("ERR The ID specified in XADD must be greater than 0-0"))
+	}
 	s, err := lookup[*stream](c, a, key)
 	if err != nil || s == nil && onlyExisting {
 		return nil, err
