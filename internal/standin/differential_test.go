@@ -1,207 +1,110 @@
 package standin_test
 
+// The differential test sends the same commands to a real redis-server and to the in-process Redis, and
+// requires equal replies and equal state (pair_test.go). One kind of random sequence is generated from
+// command templates (randomcommands_test.go); the other calls the API of redislog, so that evtlog's Lua
+// scripts get realistic arguments (randomoperations_test.go, mirror_test.go). normalize_test.go lists
+// every difference that is tolerated.
+
 import (
 	"fmt"
+	"maps"
 	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 
-	"github.com/gomodule/redigo/redis"
-
-	"github.com/evtlog/evtlog/internal/testing/redistest"
+	"github.com/evtlog/evtlog/internal/standin"
 )
-
-// templates are the forms of the random commands. A word in capitals after % is replaced by one of its choices.
-var templates = []string{
-	"XADD %S %NEXT f %V", "XADD %S %NEXT f %V g %V", "XADD %S %NEXT f %V", "XADD %S %NEXT f %V", "XADD %S %ID f v", "XADD %S 3-* f v",
-	"XADD %S NOMKSTREAM %NEXT f v", "XADD %S MAXLEN %N %NEXT f v", "XADD %S MINID %ID %NEXT f v", "XADD %S 0-0 f v", "XADD %S %NEXT f",
-	"XTRIM %S MAXLEN %N", "XTRIM %S MINID %ID", "XDEL %S %ID %ID", "XSETID %S %NEXT", "XLEN %S",
-	"XRANGE %S %BOUND %BOUND", "XRANGE %S %BOUND + COUNT %N", "XREVRANGE %S %BOUND %BOUND", "XREVRANGE %S %BOUND - COUNT %N",
-	"XREAD COUNT %N STREAMS %S %S %ID %ID", "XINFO STREAM %S", "XINFO STREAM %S FULL COUNT 1", "XINFO GROUPS %S", "XINFO CONSUMERS %S %G",
-
-	"XGROUP CREATE %S %G 0 MKSTREAM", "XGROUP CREATE %S %G %POSITION MKSTREAM", "XGROUP CREATE %S %G %POSITION", "XGROUP SETID %S %G %POSITION",
-	"XGROUP DESTROY %S %G", "XGROUP DELCONSUMER %S %G %M",
-	"XREADGROUP GROUP %G %M COUNT %N STREAMS %S >", "XREADGROUP GROUP %G %M COUNT %N STREAMS %S >", "XREADGROUP GROUP %G %M STREAMS s t > >",
-	"XREADGROUP GROUP %G %M COUNT %N STREAMS %S %ID", "XREADGROUP GROUP %G %M COUNT %N STREAMS %S 0", "XACK %S %G %ID %ID",
-	"XPENDING %S %G", "XPENDING %S %G - + 100", "XPENDING %S %G %BOUND %BOUND %N", "XPENDING %S %G IDLE %MINIDLE %BOUND + %N %M",
-	"XCLAIM %S %G %M %MINIDLE %ID %ID", "XCLAIM %S %G %M 0 %ID IDLE %IDLE JUSTID", "XCLAIM %S %G %M 0 %ID IDLE %IDLE RETRYCOUNT %N FORCE JUSTID",
-	"XAUTOCLAIM %S %G %M %MINIDLE %BOUND COUNT %N JUSTID", "XAUTOCLAIM %S %G %M %MINIDLE 0 COUNT %N",
-
-	"SET %K %V", "SET %K %V NX", "SET %K %V XX KEEPTTL", "SET %K %V PX 7200000", "SET %K %V EX 7200", "GET %K", "MGET %K %K z", "INCR %K",
-	"PEXPIRE %K 7200000", "PEXPIRE %K 0", "PEXPIRE %K 3600000 GT", "PERSIST %K", "DEL %K %K", "UNLINK %K", "EXISTS %ANY %ANY", "TYPE %ANY", "RENAME %K %K", "DBSIZE",
-	"KEYS %PATTERN", "SCAN 0 MATCH %PATTERN COUNT 1000 TYPE stream",
-
-	"HSET h %V %V", "HGET h %V", "HMGET h %V %V", "HDEL h %V %V", "HEXISTS h %V", "HSTRLEN h %V", "HKEYS h", "HINCRBY h %V -3",
-	"SADD %SET %V", "SREM %SET %V %V", "SMEMBERS %SET", "SUNION %SET %SET",
-	"ZADD z %N %V", "ZADD z NX 1700000000000 %V 0 %V", "ZREM z %V %V", "ZCARD z", "ZSCORE z %V", "ZRANGE z %RANK %RANK WITHSCORES", "ZRANDMEMBER z 100",
-	"ZADD lex 0 %V 0 %V", "ZREM lex %V", "ZRANGEBYLEX lex %LEX %LEX LIMIT 0 %N", "ZREVRANGEBYLEX lex %LEX %LEX LIMIT %N %N",
-
-	"GET %S", "XLEN %K", "HGET %ANY f", "ZCARD %ANY", "SMEMBERS %ANY",
-}
-
-// rareTemplates destroy much of the state that the others need.
-var rareTemplates = []string{"DEL %S", "RENAME %S %S", "FLUSHALL"}
-
-var choices = map[string][]string{
-	"%S": {"s", "s", "s", "t"}, "%G": {"g", "g", "g", "h"}, "%M": {"m", "n"}, "%K": {"k", "l"}, "%SET": {"x", "y"},
-	"%ANY": {"s", "k", "h", "x", "z"}, "%N": {"0", "1", "2", "3", "9"}, "%V": {"", "1", "a", "a\x00b", "ab", "b"},
-	"%RANK": {"0", "1", "-1", "-9", "9"}, "%LEX": {"[", "[a", "(a", "(a\x01", "[ab", "(b", "[c"}, "%PATTERN": {"*", "s*", `\s`, "?e*"},
-	// No test runs for an hour, so an entry is either idle for one or it is not.
-	"%MINIDLE": {"0", "3600000"}, "%IDLE": {"0", "7200000"},
-}
-
-// generator makes random commands. Their ids are near the newest one, so that they meet entries.
-type generator struct {
-	*rand.Rand
-	newest int
-}
-
-func (g *generator) command() []string {
-	from := templates
-	if g.IntN(200) == 0 {
-		from = rareTemplates
-	}
-	words := strings.Fields(g.pick(from...))
-	for i, word := range words {
-		words[i] = g.fill(word)
-	}
-	return words
-}
-
-func (g *generator) pick(from ...string) string { return from[g.IntN(len(from))] }
-
-func (g *generator) fill(word string) string {
-	n := max(g.newest-g.IntN(12), 0)
-	id, ms := fmt.Sprintf("%d-%d", n/3, n%3), strconv.Itoa(n/3)
-	switch word {
-	case "%NEXT":
-		g.newest++
-		return fmt.Sprintf("%d-%d", g.newest/3, g.newest%3)
-	case "%ID":
-		return g.pick(id, id, id, ms)
-	case "%BOUND":
-		return g.pick(id, ms, "("+id, "("+ms, "-", "+")
-	case "%POSITION":
-		return g.pick(id, id, "0", "$", "9223372036854775807-0")
-	}
-	if from := choices[word]; from != nil {
-		return g.pick(from...)
-	}
-	return word
-}
 
 func TestRandomCommandsReplyAsInRedis(t *testing.T) {
 	t.Parallel()
-	servers := [2]redis.Conn{dial(t, redistest.Start(t).URL()), dial(t, start(t).URL())}
-	for seed := range uint64(20) {
-		g := generator{Rand: rand.New(rand.NewPCG(seed, 0))}
-		commands := [][]string{{"FLUSHALL"}}
-		for range 2000 {
-			commands = append(commands, g.command())
-		}
-		inScript := func(i int) bool { return i%3 == 2 }
-		want, got := runAll(t, servers[0], commands, inScript), runAll(t, servers[1], commands, inScript)
-		for i, words := range commands {
-			if a, b := essence(words, want[i]), essence(words, got[i]); a != b {
-				t.Errorf("seed %d, command %d: %q\nRedis:    %s\nstand-in: %s", seed, i, words, a, b)
-				break
-			}
-		}
-	}
+	p := startPair(t)
+	runUntilCovered(p, runRandomCommands, 6, slices.Concat(standin.CommandNames(), commandsOfRedislog(t)))
 }
 
-// runAll sends the commands as one pipeline, and returns the replies.
-func runAll(t *testing.T, conn redis.Conn, commands [][]string, inScript func(i int) bool) []any {
+func TestRandomOperationsReplyAsInRedis(t *testing.T) {
+	t.Parallel()
+	p := startPair(t)
+	runUntilCovered(p, runRandomOperations, 4, slices.Sorted(maps.Keys(p.scriptFiles)))
+}
+
+// runUntilCovered runs a number of sequences, and requires that the named commands or Lua files succeed.
+// It adds sequences while a name is missing, because any change to a generator reshuffles all of them.
+func runUntilCovered(p *pair, run func(*pair, seed), sequences uint64, missing []string) {
+	for n := uint64(1); n <= 4*sequences; n++ {
+		run(p, seed{n, 0})
+		missing = slices.DeleteFunc(missing, func(name string) bool { return p.succeeded[name] })
+		if n >= sequences && len(missing) == 0 {
+			return
+		}
+	}
+	p.t.Errorf("%q never succeeded; add a new command to templates, and the caller of a new script to operations", missing)
+}
+
+// FuzzDifferential searches with further seeds:
+//
+//	scripts/test.sh --fuzz -fuzztime 5m ./internal/standin
+func FuzzDifferential(f *testing.F) {
+	f.Fuzz(func(t *testing.T, high, low uint64) {
+		p := startPair(t)
+		runRandomCommands(p, seed{high, low})
+		runRandomOperations(p, seed{high, low})
+	})
+}
+
+// seed determines a random sequence.
+type seed [2]uint64
+
+func (s seed) rand() *rand.Rand { return rand.New(rand.NewPCG(s[0], s[1])) }
+
+func (s seed) String() string { return fmt.Sprintf("seed{%d, %d}", s[0], s[1]) }
+
+func pick[T any](r *rand.Rand, from ...T) T { return from[r.IntN(len(from))] }
+
+// commandCall matches a command in Go or Lua source, and its subcommand if it has one.
+var commandCall = regexp.MustCompile(`(?:(?:command|Args)\{+|Do\(|DoWithin\(ctx, |call\w*\()["']([A-Z]+)["'](?:, ["']([A-Z]+)["'])?`)
+
+// commandsOfRedislog returns the commands that the source of redislog names, including those in rare branches.
+func commandsOfRedislog(t *testing.T) (names []string) {
 	t.Helper()
-	for i, words := range commands {
-		if inScript(i) {
-			words = append([]string{"EVAL", "return redis.pcall(unpack(ARGV))", "0"}, words...)
+	for file, source := range readFiles(t, "../redislog/*.go", "../redislog/scripts/*.lua") {
+		if strings.HasSuffix(file, "_test.go") {
+			continue
 		}
-		send(t, conn, words...)
+		for _, match := range commandCall.FindAllStringSubmatch(source, -1) {
+			names = append(names, commandName(match[1:]))
+		}
 	}
-	replies, err := redis.Values(conn.Do(""))
-	if err != nil {
-		t.Fatal(err)
-	}
-	return replies
+	slices.Sort(names)
+	// The in-process Redis rejects CONFIG GET, as many hosted servers do, and redislog works without it.
+	return slices.DeleteFunc(slices.Compact(names), func(name string) bool { return name == "CONFIG GET" })
 }
 
-// essence returns the text of a reply, without what depends on time, on the order of a hash
-// table or on the version of Redis.
-func essence(words []string, reply any) string {
-	list, isList := reply.([]any)
-	if !isList {
-		return text(reply)
-	}
-	switch words[0] {
-	case "XINFO":
-		return text(infoFields(words[1], list))
-	case "XPENDING":
-		for _, row := range list {
-			if row, ok := row.([]any); ok && len(words) > 3 {
-				row[2] = row[2].(int64) / 3600000
+// readFiles returns the contents of the files that match the patterns, by base name.
+func readFiles(t *testing.T, patterns ...string) map[string]string {
+	t.Helper()
+	files := map[string]string{}
+	for _, pattern := range patterns {
+		paths, _ := filepath.Glob(pattern)
+		if len(paths) == 0 {
+			t.Fatalf("no file matches %s", pattern)
+		}
+		for _, path := range paths {
+			content, err := os.ReadFile(path)
+			if err != nil {
+				t.Fatal(err)
 			}
+			files[filepath.Base(path)] = string(content)
 		}
-	case "SCAN":
-		return essence([]string{"KEYS"}, list[1])
-	case "HKEYS", "KEYS", "SMEMBERS", "SUNION", "ZRANDMEMBER":
-		slices.SortFunc(list, func(a, b any) int { return strings.Compare(text(a), text(b)) })
 	}
-	return text(list)
+	return files
 }
 
-// infoFields returns the fields of a reply to XINFO that evtlog reads.
-func infoFields(subcommand string, reply []any) (kept []any) {
-	if subcommand != "STREAM" {
-		for _, item := range reply {
-			fields := infoFields("STREAM", item.([]any))
-			// Since 7.2, a read or a claim creates its consumer even if it gets no entry.
-			if subcommand != "CONSUMERS" || text(fields[1]) != `["pending" 0]` {
-				kept = append(kept, fields)
-			}
-		}
-		return kept
-	}
-	for field := range slices.Chunk(reply, 2) {
-		name := string(field[0].([]byte))
-		groups, isList := field[1].([]any)
-		switch {
-		case name == "groups" && isList:
-			kept = append(kept, infoFields("GROUPS", groups))
-		case name == "pending" && isList:
-		case slices.Contains(strings.Fields("name length last-generated-id max-deleted-entry-id entries-added first-entry entries groups pending pel-count last-delivered-id"), name):
-			kept = append(kept, field)
-		}
-	}
-	return kept
-}
-
-// text writes a reply. Of an error it keeps the kind, and the phrases that evtlog looks for.
-func text(reply any) string {
-	switch r := reply.(type) {
-	case []byte:
-		return strconv.Quote(string(r))
-	case []any:
-		elements := make([]string, len(r))
-		for i, element := range r {
-			elements[i] = text(element)
-		}
-		return "[" + strings.Join(elements, " ") + "]"
-	case redis.Error:
-		for _, phrase := range []string{"ERR no such key", "ERR The ID specified in XADD", "ERR The stream has exhausted", "ERR unknown command"} {
-			if strings.HasPrefix(string(r), phrase) {
-				return "-" + phrase
-			}
-		}
-		kind, _, _ := strings.Cut(string(r), " ")
-		return "-" + kind
-	}
-	return fmt.Sprint(reply)
-}
-
-// The random commands leave out transactions, the Lua language and the ends of the ids.
+// These cases cover what the random sequences do not reach: corners of the Lua language and the largest ids.
 func TestScriptsAndTransactionsReplyAsInRedis(t *testing.T) {
 	t.Parallel()
 	const top = "18446744073709551615-18446744073709551615"
@@ -215,6 +118,9 @@ func TestScriptsAndTransactionsReplyAsInRedis(t *testing.T) {
 		script(`return redis.call('SET', 'k', {})`),
 		script(`return {redis.call('SET', 'k', 0.5), redis.call('GET', 'k'), redis.call('GET', 'none')}`),
 		script(`return string.format('%.0f %s', 1700000000000 - 1, tostring(12)) .. (ARGV[1] + 1) .. tonumber('0000010')`, "41"),
+		script(`return string.format('%.0f %.0f', tonumber(ARGV[1]) - 1, ARGV[1] - 1)`, "18446744073709551615"),
+		script(`return {ARGV[1]:match('^(%d+) (%d+) (.*)$')}`, "1 2 "+strings.Repeat("\x00\xff\n", 2000)),
+		script(`return table.concat(ARGV, '', 9)`, slices.Repeat([]string{"m"}, 10000)...),
 		// A closure still shares its variables after an error.
 		script(`local n = 0 local function add() n = n + 1 end pcall(function() redis.call('XLEN', 'k') end) add() return n`),
 		script(`local ok, err = pcall(redis.call, 'XLEN', 'k') return {err = type(err) == 'table' and err.err or err}`),
@@ -233,12 +139,7 @@ func TestScriptsAndTransactionsReplyAsInRedis(t *testing.T) {
 		{"XADD", "s", top, "f", "v"}, {"XADD", "s", "*", "f", "v"}, {"XRANGE", "s", "(" + top, "+"}, {"XREAD", "STREAMS", "s", top},
 		{"XREADGROUP", "GROUP", "g", "m", "STREAMS", "s", ">"}, {"XAUTOCLAIM", "s", "g", "n", "0", "0", "JUSTID"},
 	}
-	never := func(int) bool { return false }
-	want := runAll(t, dial(t, redistest.Start(t).URL()), commands, never)
-	got := runAll(t, dial(t, start(t).URL()), commands, never)
-	for i, words := range commands {
-		if text(want[i]) != text(got[i]) {
-			t.Errorf("%.200s\nRedis:    %s\nstand-in: %s", fmt.Sprint(words), text(want[i]), text(got[i]))
-		}
-	}
+	p := startPair(t)
+	p.run(commands...)
+	p.compareState()
 }

@@ -14,6 +14,9 @@
 // Arithmetic reads a string with a leading zero as octal. tonumber avoids these two.
 // After pcall has caught an error of Lua itself, closures no longer share variables with their function.
 //
+// In a transaction, a command with too few arguments fails during EXEC, whereas Redis discards the
+// whole transaction. evtlog sends no such command.
+//
 // miniredis cannot do this job. It accepts an id below the last one once a stream is trimmed empty,
 // hides pending entries that were trimmed, and reads a whole stream or sorted set for each range.
 package standin
