@@ -99,24 +99,21 @@ func (c *client) disconnect() {
 
 // writeLoop writes the replies until the connection ends.
 func (c *client) writeLoop() {
-	var written []byte
 	for {
 		select {
 		case <-c.out.closed:
 			return
 		case <-c.out.flushed:
 		}
-		written = c.out.swap(written)
-		if len(written) == 0 { // on a net.Pipe, even an empty write waits for a reader
+		replies := c.out.take()
+		if replies == nil {
 			continue
 		}
-		if _, err := c.conn.Write(written); err != nil {
+		if _, err := c.conn.Write(*replies); err != nil {
 			_ = c.conn.Close() // ends readLoop
 			return
 		}
-		if cap(written) > maxIdleBuffer {
-			written = nil
-		}
+		c.out.recycle(replies)
 	}
 }
 
@@ -124,27 +121,53 @@ func (c *client) writeLoop() {
 type output struct {
 	flushed, closed chan struct{}
 
-	mu      sync.Mutex
-	replies []byte
+	// spare has the empty buffers of all connections, as *[]byte. An idle connection keeps no buffer.
+	spare *sync.Pool
+
+	mu sync.Mutex
+	// replies is nil if there are none.
+	replies *[]byte
 }
 
-// maxIdleBuffer is the size up to which a connection reuses a buffer.
-const maxIdleBuffer = 256 << 10
+// maxSpareBuffer is the size up to which a buffer is reused.
+const maxSpareBuffer = 256 << 10
 
-func newOutput() *output {
-	return &output{flushed: make(chan struct{}, 1), closed: make(chan struct{})}
+func newOutput(spare *sync.Pool) *output {
+	return &output{flushed: make(chan struct{}, 1), closed: make(chan struct{}), spare: spare}
 }
 
 func (o *output) add(reply any) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.replies = appendReply(o.replies, reply)
+	if o.replies == nil {
+		o.replies = o.emptyBuffer()
+	}
+	*o.replies = appendReply(*o.replies, reply)
+}
+
+func (o *output) emptyBuffer() *[]byte {
+	buffer, _ := o.spare.Get().(*[]byte)
+	if buffer == nil {
+		return new([]byte)
+	}
+	return buffer
+}
+
+// recycle takes back a result of take that has been written.
+func (o *output) recycle(buffer *[]byte) {
+	if cap(*buffer) <= maxSpareBuffer {
+		*buffer = (*buffer)[:0]
+		o.spare.Put(buffer)
+	}
 }
 
 func (o *output) size() int {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	return len(o.replies)
+	if o.replies == nil {
+		return 0
+	}
+	return len(*o.replies)
 }
 
 // flush notifies writeLoop if there are replies.
@@ -158,12 +181,12 @@ func (o *output) flush() {
 	}
 }
 
-// swap returns the replies, and takes over a buffer that was written.
-func (o *output) swap(written []byte) []byte {
+// take removes and returns the replies, or nil if there are none.
+func (o *output) take() *[]byte {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	replies := o.replies
-	o.replies = written[:0]
+	o.replies = nil
 	return replies
 }
 

@@ -3,7 +3,7 @@
 //
 // It has the commands that evtlog and its tests send, and no others: commands.go lists them. Each one replies as
 // in Redis, which a test checks by sending the same random commands to both. XINFO and INFO have
-// fewer fields, and a trim with ~ is exact. It has no files, replicas, cluster or users. Its memory limit counts only streams.
+// fewer fields, and a trim with ~ is exact. It has no files, replicas, cluster or users.
 //
 // One mutex covers all data, and a command, script or transaction runs to its end under it. No I/O
 // happens under that mutex: each connection has a goroutine that reads and one that writes. Entries,

@@ -11,6 +11,7 @@ import (
 
 // group is a consumer group.
 type group struct {
+	db     *database
 	stream *stream
 	// position is the last delivered id.
 	position  entryID
@@ -53,6 +54,7 @@ func (g *group) assign(p pendingEntry) {
 	g.acknowledge(p.id)
 	g.pending.Set(&p)
 	p.owner.pending.Set(&p)
+	g.db.used += pendingOverhead
 }
 
 // acknowledge removes an entry from the pending lists, and reports whether it was pending.
@@ -60,6 +62,7 @@ func (g *group) acknowledge(id entryID) bool {
 	p, found := g.pending.Delete(&pendingEntry{id: id})
 	if found {
 		p.owner.pending.Delete(p)
+		g.db.used -= pendingOverhead
 	}
 	return found
 }
@@ -177,11 +180,11 @@ func xGroupCreate(c *client, a *arguments) (any, error) {
 		return nil, errGroupWithoutKey
 	case s == nil:
 		s = newStream()
-		c.server.db.values[key] = s
+		c.server.db.put(key, s)
 	case s.groups[name] != nil:
 		return nil, rejection("BUSYGROUP Consumer Group name already exists")
 	}
-	s.groups[name] = &group{stream: s, position: position(s), pending: newPendingList(), consumers: map[string]*consumer{}}
+	s.groups[name] = &group{db: c.server.db, stream: s, position: position(s), pending: newPendingList(), consumers: map[string]*consumer{}}
 	return statusOK, nil
 }
 
@@ -195,6 +198,9 @@ func xGroupDestroy(c *client, a *arguments) (any, error) {
 		return nil, errGroupWithoutKey
 	}
 	found := s.groups[name] != nil
+	if found {
+		c.server.db.used -= s.groups[name].size()
+	}
 	delete(s.groups, name)
 	c.server.db.markChanged(key)
 	return boolReply(found), nil

@@ -62,11 +62,11 @@ func hSet(c *client, a *arguments) (any, error) {
 	}
 	if h == nil {
 		h = hash{}
-		c.server.db.values[key] = h
+		c.server.db.put(key, h)
 	}
 	before := len(h)
 	for pair := range slices.Chunk(pairs, 2) {
-		h[pair[0]] = pair[1]
+		putMember(c.server.db, h, pair[0], pair[1])
 	}
 	return len(h) - before, nil
 }
@@ -87,9 +87,9 @@ func hIncrBy(c *client, a *arguments) (any, error) {
 	}
 	if h == nil {
 		h = hash{}
-		c.server.db.values[key] = h
+		c.server.db.put(key, h)
 	}
-	h[field] = strconv.FormatInt(sum, 10)
+	putMember(c.server.db, h, field, strconv.FormatInt(sum, 10))
 	return sum, nil
 }
 
@@ -105,7 +105,7 @@ func deleteMembers[M ~map[string]V, V any](c *client, a *arguments) (any, error)
 	}
 	before := len(m)
 	for _, member := range members {
-		delete(m, member)
+		removeMember(c.server.db, m, member)
 	}
 	if len(m) == 0 {
 		c.server.db.delete(key)
@@ -121,11 +121,11 @@ func sAdd(c *client, a *arguments) (any, error) {
 	}
 	if s == nil {
 		s = set{}
-		c.server.db.values[key] = s
+		c.server.db.put(key, s)
 	}
 	before := len(s)
 	for _, member := range members {
-		s[member] = struct{}{}
+		putMember(c.server.db, s, member, struct{}{})
 	}
 	return len(s) - before, nil
 }

@@ -28,8 +28,10 @@ type database struct {
 	byDeadline *btree.BTreeG[deadline]
 	// changed has the streams for which a blocked read may have a reply now.
 	changed []string
-	// streamBytes is the sum of the bytes of all streams.
-	streamBytes int64
+	// streams is the part of values that are streams.
+	streams map[string]*stream
+	// used is the sum of sizeOfKey over all keys.
+	used int64
 }
 
 // deadline is the last millisecond in which a key exists.
@@ -40,7 +42,7 @@ type deadline struct {
 
 func newDatabase() *database {
 	return &database{
-		values: map[string]any{}, deadlines: map[string]int64{},
+		values: map[string]any{}, streams: map[string]*stream{}, deadlines: map[string]int64{},
 		byDeadline: newTree(func(a, b deadline) bool { return cmp.Or(cmp.Compare(a.at, b.at), cmp.Compare(a.key, b.key)) < 0 }),
 	}
 }
@@ -68,9 +70,8 @@ func (d *database) delete(key string) bool {
 	if _, ok := value.(*stream); ok {
 		d.markChanged(key)
 	}
-	d.streamBytes -= bytesOf(value)
 	d.persist(key)
-	delete(d.values, key)
+	d.put(key, nil)
 	return found
 }
 
@@ -263,8 +264,7 @@ func rename(c *client, a *arguments) (any, error) {
 	at, expires := db.deadlines[from]
 	db.delete(from)
 	db.delete(to)
-	db.values[to] = value
-	db.streamBytes += bytesOf(value)
+	db.put(to, value)
 	db.markChanged(to)
 	if expires {
 		db.expireAt(to, at)
@@ -302,7 +302,7 @@ func incr(c *client, a *arguments) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	db.values[key] = strconv.FormatInt(sum, 10)
+	db.put(key, strconv.FormatInt(sum, 10))
 	return sum, nil
 }
 
@@ -361,7 +361,7 @@ func setString(c *client, a *arguments) (any, error) {
 	}
 	at, expires := db.deadlines[key]
 	db.delete(key)
-	db.values[key] = value
+	db.put(key, value)
 	switch {
 	case o.lifetime > 0:
 		db.expireAt(key, db.now+o.lifetime)

@@ -28,10 +28,10 @@ func newSortedSet() *sortedSet {
 }
 
 // remove removes a member, and reports whether it existed.
-func (z *sortedSet) remove(member string) bool {
+func (z *sortedSet) remove(d *database, member string) bool {
 	score, found := z.scores[member]
 	if found {
-		delete(z.scores, member)
+		removeMember(d, z.scores, member)
 		z.order.Delete(scored{score, member})
 	}
 	return found
@@ -59,15 +59,15 @@ func zAdd(c *client, a *arguments) (any, error) {
 	}
 	if z == nil {
 		z = newSortedSet()
-		c.server.db.values[key] = z
+		c.server.db.put(key, z)
 	}
 	before := len(z.scores)
 	for _, item := range items {
 		if _, found := z.scores[item.member]; found && onlyNew {
 			continue
 		}
-		z.remove(item.member)
-		z.scores[item.member] = item.score
+		z.remove(c.server.db, item.member)
+		putMember(c.server.db, z.scores, item.member, item.score)
 		z.order.Set(item)
 	}
 	return len(z.scores) - before, nil
@@ -81,7 +81,7 @@ func zRem(c *client, a *arguments) (any, error) {
 	}
 	removed := 0
 	for _, member := range members {
-		removed += boolReply(z.remove(member))
+		removed += boolReply(z.remove(c.server.db, member))
 	}
 	if len(z.scores) == 0 {
 		c.server.db.delete(key)

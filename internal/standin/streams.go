@@ -34,16 +34,6 @@ func newStream() *stream {
 
 func (e entry) reply() any { return []any{e.id.String(), e.fields} }
 
-// size returns about the memory that the entry takes.
-func (e entry) size() int64 {
-	const entryHeader, stringHeader = 40, 16
-	size := entryHeader
-	for _, word := range e.fields {
-		size += stringHeader + len(word)
-	}
-	return int64(size)
-}
-
 func entriesReply(entries []entry) []any {
 	reply := make([]any, len(entries))
 	for i, e := range entries {
@@ -174,6 +164,9 @@ func xAdd(c *client, a *arguments) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+	if db.streams[key] == nil {
+		db.put(key, s)
+	}
 	defer db.countChange(s)()
 	e := entry{id, slices.Clone(fields)} // without the other words of the command
 	s.entries.Load(e)
@@ -181,7 +174,6 @@ func xAdd(c *client, a *arguments) (any, error) {
 	s.added++
 	s.bytes += e.size()
 	s.trim(t)
-	db.values[key] = s
 	db.markChanged(key)
 	return id.String(), nil
 }

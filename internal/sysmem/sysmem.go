@@ -1,10 +1,12 @@
-package standin
+// Package sysmem finds out how much memory this process may use, so that caches and buffers can be sized to fit.
+package sysmem
 
 import (
 	"io/fs"
 	"os"
 	"path"
 	"regexp"
+	"runtime/debug"
 	"strconv"
 	"strings"
 )
@@ -12,13 +14,17 @@ import (
 // assumedMemory is used on a system without /proc.
 const assumedMemory = 8 << 30
 
-// DefaultMaxMemory returns a limit in bytes for [Server.SetMaxMemory]: a quarter of the memory that this
-// process may use. The garbage collector doubles the heap, and the other half is left to the program.
-func DefaultMaxMemory() int64 { return memoryOf(os.DirFS("/")) / 4 }
+// Limit returns the lowest of the machine's memory, the limits of the process's control groups and
+// GOMEMLIMIT, in bytes. Outside Linux, it assumes a machine with 8 GiB.
+func Limit() int64 {
+	goLimit := debug.SetMemoryLimit(-1) // only reads GOMEMLIMIT
+	return min(memoryOf(os.DirFS("/")), goLimit)
+}
 
 var (
-	memTotal = regexp.MustCompile(`MemTotal: +(\d+) kB`)
-	ownGroup = regexp.MustCompile(`(?m)^0::(/.*)$`)
+	memTotal   = regexp.MustCompile(`MemTotal: +(\d+) kB`)
+	ownGroup   = regexp.MustCompile(`(?m)^0::(/.*)$`)
+	ownGroupV1 = regexp.MustCompile(`(?m)^\d+:memory:(/.*)$`)
 )
 
 // memoryOf returns the bytes of memory that this process may use: those of the machine, or the lowest
@@ -28,7 +34,9 @@ func memoryOf(root fs.FS) int64 {
 	if kB, err := strconv.ParseInt(find(root, "proc/meminfo", memTotal), 10, 64); err == nil {
 		bytes = kB << 10
 	}
-	for _, file := range limitFiles(find(root, "proc/self/cgroup", ownGroup)) {
+	v2 := limitFiles("sys/fs/cgroup", find(root, "proc/self/cgroup", ownGroup), "memory.max")
+	v1 := limitFiles("sys/fs/cgroup/memory", find(root, "proc/self/cgroup", ownGroupV1), "memory.limit_in_bytes")
+	for _, file := range append(v2, v1...) {
 		text, _ := fs.ReadFile(root, file) // most of them do not exist
 		if limit, err := strconv.ParseInt(strings.TrimSpace(string(text)), 10, 64); err == nil {
 			bytes = min(bytes, limit)
@@ -38,10 +46,10 @@ func memoryOf(root fs.FS) int64 {
 }
 
 // limitFiles returns the files that may have the memory limit of a control group or of its parents.
-func limitFiles(group string) []string {
-	files := []string{"sys/fs/cgroup/memory.max", "sys/fs/cgroup/memory/memory.limit_in_bytes"} // of a container
+func limitFiles(mount, group, name string) []string {
+	files := []string{path.Join(mount, name)} // of a container
 	for ; len(group) > 1; group = path.Dir(group) {
-		files = append(files, path.Join("sys/fs/cgroup", group, "memory.max"))
+		files = append(files, path.Join(mount, group, name))
 	}
 	return files
 }
