@@ -18,6 +18,7 @@ import (
 	"github.com/evtlog/evtlog/internal/objectstore"
 	"github.com/evtlog/evtlog/internal/redact"
 	"github.com/evtlog/evtlog/internal/segment"
+	"github.com/evtlog/evtlog/internal/sysmem"
 )
 
 // Config configures an [Archive]. Bucket must be set.
@@ -41,8 +42,10 @@ type Config struct {
 const (
 	// segmentBytes is the memory of the records at which a segment is closed.
 	segmentBytes = 32 << 20
-	// parallelStreams is the number of streams whose segments are written at the same time.
+	// parallelStreams is the largest number of streams whose segments are written at the same time. The process
+	// needs memoryPerUpload for each of them, because encoding copies a segment several times.
 	parallelStreams = 4
+	memoryPerUpload = 512 << 20
 	// maxRaces is how often an operation begins again because another process was faster.
 	maxRaces = 50
 	// These limit the memory of all readers together: the records of about 20 stripes, the footers
@@ -50,6 +53,9 @@ const (
 	stripeCacheBytes = 128 << 20
 	footerCacheBytes = 24 << 20
 	decodingBytes    = 32 << 20
+	// These divide the memory of the process. Below 2 GiB, the results replace segmentBytes and stripeCacheBytes.
+	segmentShare     = 64
+	stripeCacheShare = 16
 )
 
 // local is the archive above the bucket.
@@ -91,10 +97,12 @@ func New(a archive.Archive, cfg Config) (*Archive, error) {
 	}
 	cfg.UploadEvery = cmp.Or(cfg.UploadEvery, 10*time.Minute)
 	cfg.Local = cmp.Or(cfg.Local, 24*time.Hour)
+	memory := sysmem.Limit()
+	uploads := min(max(memory/memoryPerUpload, 1), parallelStreams)
 	return &Archive{
-		local: a, cfg: cfg, store: store, segmentBytes: segmentBytes, writing: make(chan struct{}, parallelStreams),
+		local: a, cfg: cfg, store: store, segmentBytes: int(min(segmentBytes, memory/segmentShare)), writing: make(chan struct{}, uploads),
 		footers:  newCache[objectstore.Object, *segment.File](footerCacheBytes),
-		stripes:  newCache[stripeKey, []evtlog.Record](stripeCacheBytes),
+		stripes:  newCache[stripeKey, []evtlog.Record](int(min(stripeCacheBytes, memory/stripeCacheShare))),
 		decoding: semaphore.NewWeighted(decodingBytes),
 	}, nil
 }
