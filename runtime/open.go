@@ -81,7 +81,7 @@ func (rt *Runtime) newStream(parent context.Context, cfg StreamConfig, node *sup
 		s.archiver = archiver.New(archiver.Config{
 			Stream: cfg.Name, Keep: cfg.Retention, Batch: cfg.Durability.batch(),
 			Activity: &s.activity, Observer: s.firstUpload.Observer(rt.cfg.Observer), OnPublish: func() { s.positions.Notify() },
-			OnFold: s.losses.Folded,
+			OnFold: s.losses.Folded, Memory: s.archiverBudget(),
 		}, redis, cfg.Archive)
 		s.waiters = &archivewait.Waiters{Archive: cfg.Archive, Stream: cfg.Name, Request: s.requestArchiving}
 		s.positions = s.newPositions()
@@ -240,7 +240,7 @@ func (s *Stream) startWriter(ctx context.Context) error {
 	}
 	s.newWriter.Do(func() {
 		s.writer = publisher.New(publisher.Config{
-			Number: number, Strict: s.cfg.Strict, Replicas: s.cfg.Replicas, StartIdle: s.activity.IsBlank(),
+			Number: number, Strict: s.cfg.Strict, Replicas: s.cfg.Replicas, StartIdle: s.activity.IsBlank(), Memory: s.publisherBudget(),
 			OnCommit: s.committed, AwaitArchive: s.waitOfPublisher(), Observer: s.rt.cfg.Observer, Logger: s.rt.cfg.Logger,
 		}, s.redis, s.archive)
 	})
@@ -463,6 +463,9 @@ func (d *deadStream) startWriter(ctx context.Context) error {
 func (d *deadStream) append(ctx context.Context, fields ...evtlog.Field) (evtid.ID, error) {
 	if err := d.limit.Reserve(ctx, evtlog.Size(fields)); err != nil {
 		return evtid.ID{}, err
+	}
+	if budget := d.log.rt.memory; budget != nil {
+		defer budget.Count(evtlog.Size(fields))
 	}
 	return d.log.writer.Append(ctx, fields...)
 }

@@ -98,6 +98,9 @@ func (s *Stream) Name() evtlog.StreamName { return s.name }
 // records for the stream are not archived, unless the archive is away. [evtlog.ErrOverloaded] means that ctx
 // ended meanwhile, or, at once, that too many callers wait. Slow down, or append several records
 // with one [Stream.AppendBatch].
+//
+// With the in-process Redis, an append also waits while the memory budget of all streams is used up. If no
+// record is archived or evicted for ten seconds, the error is [evtlog.ErrOutOfMemory], and nothing was written.
 func (s *Stream) Append(ctx context.Context, fields ...evtlog.Field) (evtlog.ID, error) {
 	if err := s.writable("append"); err != nil {
 		return evtid.ID{}, err

@@ -50,6 +50,8 @@ func (a archiverActor) Receive(c actor.Context) {
 	case appended:
 		a.main.received()
 		a.archiveNow(ctx)
+	case evictionRequested:
+		a.scheduleEviction()
 	case fullPass:
 		m.Reply(a.fullPass(m.Context))
 		a.continueIfBehind()
@@ -90,6 +92,7 @@ func (a archiverActor) continueIfBehind() {
 func (a *Archiver) Spec() supervise.Spec {
 	return supervise.Spec{Name: "archiver", Stage: supervise.Archivers, New: func(self *supervise.Self) actor.Actor {
 		a.main.component.Store(self.Component)
+		a.evictions.component.Store(self.Component)
 		if a.cfg.Activity.IsBlank() { // each later removal is a loss, even before the first pass
 			a.resumed = true
 		}
@@ -370,7 +373,7 @@ func (a *Archiver) LateSpec() supervise.Spec {
 	return supervise.Spec{Name: "late", Stage: supervise.Archivers, New: func(self *supervise.Self) actor.Actor {
 		a.late.component.Store(self.Component)
 		l := &lateActor{archiver: a, self: self, lease: lease.New(a.log, "late")}
-		l.filler = latefill.Filler{Log: a.log, Stream: a.cfg.Stream, Archive: a.arch, Lost: a.lost, Idle: l.checkMembers}
+		l.filler = latefill.Filler{Log: a.log, Stream: a.cfg.Stream, Archive: a.arch, Budget: a.cfg.Memory, Lost: a.lost, Idle: l.checkMembers}
 		return l
 	}}
 }

@@ -136,6 +136,10 @@ func (p *Publisher) checkAtomic(records []evtlog.Record) (cost int, err error) {
 
 // attempt queues a, and waits for its outcome. After an error the writer may still use a.
 func (p *Publisher) attempt(ctx context.Context, a *redislog.Atomic, cost int) (evtid.ID, error) {
+	if err := p.reserveMemory(ctx, cost); err != nil {
+		return evtid.ID{}, err
+	}
+	defer p.cfg.Memory.Release(cost)
 	if err := p.queue.admit(ctx, cost); err != nil {
 		return evtid.ID{}, err
 	}

@@ -97,6 +97,7 @@ func (c Checkup) checkRedis(ctx context.Context, subject Subject) []Diagnosis {
 	list := judgeOpen(redis.Addr(), nil)
 	if subject.Redis.URL == redislog.InProcessURL {
 		list = append(list, Diagnosis{Check: "persistence", State: OK, Detail: "appends wait for the archive, except in streams with batch durability, where a crash loses unarchived records"})
+		list = append(list, checkMemory(ctx, redis, rt.Health()))
 	} else {
 		list = append(list, checkServers(ctx, redis)...)
 	}

@@ -1,0 +1,48 @@
+package archiver
+
+import (
+	"context"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/evtid"
+)
+
+// MemoryBudget limits the memory that all streams use in Redis. It must be safe for concurrent use.
+type MemoryBudget interface {
+	// NoteProgress is called after records were archived. It must not block.
+	NoteProgress()
+	// ReserveFill reserves bytes for a catch-up stream without waiting, and reports whether it did.
+	// needed means that a consumer cannot continue without the records.
+	ReserveFill(bytes int, needed bool) bool
+	// ReleaseFill ends a reservation, under which written bytes were added to Redis.
+	ReleaseFill(reserved, written int)
+	// IsConsuming reports whether a group has a running consumer and is not paused.
+	IsConsuming(ctx context.Context, stream evtlog.StreamName, group string) (bool, error)
+}
+
+// evictionRequested starts a cycle for [Archiver.Evict]. At most one is in the mailbox.
+type evictionRequested struct{}
+
+// Evict asks the running actor to archive and trim the records through an id, even if the retention
+// policy keeps them. It never blocks. The request applies to one cycle, so repeat it while memory is short.
+func (a *Archiver) Evict(through evtid.ID) {
+	a.evictThrough.Store(&through)
+	a.evictions.notify(evictionRequested{})
+}
+
+// takeEviction returns the id of the open request of [Archiver.Evict], or the zero ID, and ends the request.
+func (a *Archiver) takeEviction() evtid.ID {
+	through := a.evictThrough.Swap(nil)
+	if through == nil {
+		return evtid.ID{}
+	}
+	return *through
+}
+
+// scheduleEviction starts the next cycle immediately, unless the actor is backing off after a failure.
+func (a archiverActor) scheduleEviction() {
+	a.evictions.received()
+	if a.evictThrough.Load() != nil && a.Err() == nil {
+		a.self.After(0, tick{})
+	}
+}

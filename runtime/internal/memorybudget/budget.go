@@ -1,0 +1,298 @@
+// Package memorybudget shares the memory of the in-process Redis between all streams of a runtime.
+//
+// Whoever adds records to Redis first reserves their size in the [Budget], and an append that does not fit
+// waits for its turn. The [Evictor] measures Redis and makes room by evicting archived records, which readers
+// and groups then get from the archive. If it cannot make room and the archive makes no progress for ten
+// seconds, appends fail with [evtlog.ErrOutOfMemory] until there is room again.
+package memorybudget
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/evtlog/evtlog"
+)
+
+// limit is the memory limit of the in-process Redis in bytes. Its methods return the thresholds of the budget.
+type limit int64
+
+// records is the size of all live streams at which appends wait. It is a small part of the limit, because
+// the archivers hold two more copies of a record while they write it.
+func (l limit) records() int64 { return int64(l / 4) }
+
+// cache is the size of all live streams above which archived records are evicted.
+func (l limit) cache() int64 { return int64(l / 8) }
+
+// prefetch is the size of all catch-up streams up to which they are filled ahead of their groups.
+func (l limit) prefetch() int64 { return int64(l / 16) }
+
+// catchUp is the size of all catch-up streams above which unread records are evicted from them. It is
+// above prefetch, so that evicted records are not loaded again immediately.
+func (l limit) catchUp() int64 { return int64(l / 8) }
+
+// totalForAppends is the size of all data, including data that cannot be evicted, that an append must not exceed.
+func (l limit) totalForAppends() int64 { return int64(l / 4 * 3) }
+
+// totalForFills is higher than totalForAppends, so that consumers continue while appends wait.
+func (l limit) totalForFills() int64 { return int64(l / 8 * 7) }
+
+// largestAppend is the size above which an append might never fit.
+func (l limit) largestAppend() int64 { return int64(l / 2) }
+
+// measureEvery is the number of added bytes after which Redis is measured again.
+func (l limit) measureEvery() int64 { return int64(l / 32) }
+
+// usage is an amount of memory in bytes. total includes the live streams and the catch-up streams.
+type usage struct{ total, live, catchUp int64 }
+
+func liveUsage(bytes int) usage { return usage{total: int64(bytes), live: int64(bytes)} }
+
+func catchUpUsage(bytes int) usage { return usage{total: int64(bytes), catchUp: int64(bytes)} }
+
+func (u usage) plus(v usage) usage {
+	return usage{u.total + v.total, u.live + v.live, u.catchUp + v.catchUp}
+}
+
+func (u usage) minus(v usage) usage {
+	return usage{u.total - v.total, u.live - v.live, u.catchUp - v.catchUp}
+}
+
+const (
+	// pollInterval is the pause between two measurements while appends wait.
+	pollInterval = 10 * time.Millisecond
+	// stalledPolls is the number of measurements without progress after which appends fail. They take longer
+	// than an archiver waits for the archive. A count, unlike a deadline, does not expire while the process is suspended.
+	stalledPolls = 1000
+)
+
+// Budget decides whether records may be added to Redis. It does no I/O, and is safe for concurrent use.
+type Budget struct {
+	limit limit
+	// wake requests a measurement from the evictor.
+	wake chan struct{}
+
+	mu sync.Mutex
+	// measured is the last measurement, added was written since it began, and reserved is about to be written.
+	measured, added, reserved usage
+	// waiters are in the order of their arrival.
+	waiters []*waiter
+	// idlePolls counts the consecutive measurements that found neither room nor progress.
+	idlePolls int
+	closed    bool
+}
+
+// waiter is an append that waits for room. result receives nil once its bytes are reserved.
+type waiter struct {
+	bytes  int
+	result chan error
+}
+
+// New returns the budget of a server whose memory limit is maxMemory bytes. It needs a running [Evictor].
+func New(maxMemory int64) *Budget {
+	return &Budget{limit: limit(maxMemory), wake: make(chan struct{}, 1)}
+}
+
+// TryReserve reserves room for an append, unless the append would have to wait. After it has returned
+// true, the caller must call [Budget.Release].
+func (b *Budget) TryReserve(bytes int) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if len(b.waiters) > 0 || !b.fits(bytes) {
+		return false
+	}
+	b.reserved = b.reserved.plus(liveUsage(bytes))
+	return true
+}
+
+// Reserve waits until it has reserved room for an append. After it has returned nil, the caller must call
+// [Budget.Release]. The error is that of ctx, [evtlog.ErrOutOfMemory], [evtlog.ErrStopped] or an [*evtlog.TooLargeError].
+func (b *Budget) Reserve(ctx context.Context, bytes int) error {
+	if largest := b.limit.largestAppend(); int64(bytes) > largest {
+		return &evtlog.TooLargeError{Size: bytes, Limit: int(largest), Batch: true}
+	}
+	w := b.enqueue(bytes)
+	select {
+	case err := <-w.result:
+		return err
+	case <-ctx.Done():
+		b.withdraw(w, ctx.Err())
+		return <-w.result
+	}
+}
+
+func (b *Budget) enqueue(bytes int) *waiter {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	w := &waiter{bytes: bytes, result: make(chan error, 1)}
+	b.waiters = append(b.waiters, w)
+	b.serveWaiters()
+	if len(b.waiters) == 1 {
+		b.requestMeasurement()
+	}
+	return w
+}
+
+// withdraw ends a wait with err, unless the waiter already has a result.
+func (b *Budget) withdraw(w *waiter, err error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if i := slices.Index(b.waiters, w); i >= 0 {
+		b.waiters = slices.Delete(b.waiters, i, i+1)
+		w.result <- err
+		b.serveWaiters()
+	}
+}
+
+// Release ends the reservation of an append. Its bytes count as written until the next measurement.
+func (b *Budget) Release(bytes int) { b.settle(liveUsage(bytes), liveUsage(bytes)) }
+
+// Count accounts for a record that was appended without a reservation.
+func (b *Budget) Count(bytes int) { b.settle(usage{}, liveUsage(bytes)) }
+
+// ReserveFill reserves room in the catch-up streams without waiting, and reports whether it succeeded. Then
+// the caller must call [Budget.ReleaseFill]. needed means that a consumer cannot continue without the records.
+func (b *Budget) ReserveFill(bytes int, needed bool) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	used := b.estimate()
+	if used.total+int64(bytes) > b.limit.totalForFills() {
+		return false
+	}
+	if !needed && used.catchUp >= b.limit.prefetch() {
+		return false
+	}
+	b.reserved = b.reserved.plus(catchUpUsage(bytes))
+	return true
+}
+
+// ReleaseFill ends a reservation of [Budget.ReserveFill], under which written bytes were added to Redis.
+func (b *Budget) ReleaseFill(reserved, written int) {
+	b.settle(catchUpUsage(reserved), catchUpUsage(written))
+}
+
+func (b *Budget) settle(reserved, written usage) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.reserved = b.reserved.minus(reserved)
+	b.added = b.added.plus(written)
+	if b.added.total >= b.limit.measureEvery() {
+		b.requestMeasurement()
+	}
+}
+
+// NoteProgress tells the budget that records were archived, so that appends keep waiting for a slow archive.
+func (b *Budget) NoteProgress() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.idlePolls = 0
+}
+
+// Close ends all current and future waits with [evtlog.ErrStopped].
+func (b *Budget) Close() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.closed = true
+	b.serveWaiters()
+}
+
+func (b *Budget) requestMeasurement() {
+	select {
+	case b.wake <- struct{}{}:
+	default:
+	}
+}
+
+// beginMeasurement returns the writes that a measurement which begins now will include.
+func (b *Budget) beginMeasurement() (included usage) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.added
+}
+
+// pressure is the state of the budget after a measurement.
+type pressure struct {
+	// full is true if the next append has to wait, or fails.
+	full bool
+	// cache is the number of bytes that may stay in the live streams.
+	cache int64
+	// err is the reason why appends fail, or nil.
+	err error
+}
+
+// endMeasurement replaces the estimate by a measurement, and admits the appends that now fit.
+func (b *Budget) endMeasurement(measured, included usage) pressure {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	recordsRemoved := measured.live+measured.catchUp < b.measured.live+b.measured.catchUp
+	b.measured = measured
+	b.added = b.added.minus(included)
+	if recordsRemoved || b.fits(b.nextAppend()) {
+		b.idlePolls = 0
+	} else {
+		b.idlePolls++
+	}
+	b.serveWaiters()
+
+	next := b.nextAppend()
+	// The cache gives way to the other data, and takes at most half of the room which that data leaves.
+	room := b.limit.totalForAppends() - (measured.total - measured.live) - int64(next)
+	p := pressure{full: !b.fits(next), cache: min(b.limit.cache(), max(room/2, 0))}
+	if b.isStalled() {
+		p.err = b.outOfMemory()
+	}
+	return p
+}
+
+// The methods below require b.mu.
+
+func (b *Budget) estimate() usage { return b.measured.plus(b.added).plus(b.reserved) }
+
+// fits lets one append exceed the budget for records, so that a large batch does not need an empty Redis.
+func (b *Budget) fits(bytes int) bool {
+	used := b.estimate()
+	return used.live < b.limit.records() && used.total+int64(bytes) <= b.limit.totalForAppends()
+}
+
+// nextAppend returns the size of the first waiting append. Without one it returns the size of a large
+// record, so that a full Redis is also reported between two failed appends.
+func (b *Budget) nextAppend() int {
+	if len(b.waiters) == 0 {
+		return int(min(evtlog.MaxRecordBytes, b.limit.measureEvery()))
+	}
+	return b.waiters[0].bytes
+}
+
+func (b *Budget) isStalled() bool { return b.idlePolls >= stalledPolls }
+
+// serveWaiters gives the waiters their results, up to the first one that has to keep waiting.
+func (b *Budget) serveWaiters() {
+	for len(b.waiters) > 0 {
+		w := b.waiters[0]
+		switch {
+		case b.closed:
+			w.result <- evtlog.ErrStopped
+		case b.fits(w.bytes):
+			b.reserved = b.reserved.plus(liveUsage(w.bytes))
+			w.result <- nil
+		case b.isStalled():
+			w.result <- b.outOfMemory()
+		default:
+			return
+		}
+		b.waiters = b.waiters[1:]
+	}
+}
+
+func (b *Budget) outOfMemory() error {
+	const megabyte = 1e6
+	used := b.measured
+	if used.live > b.limit.cache() {
+		return fmt.Errorf("%w: the in-process Redis holds %.1f MB of records that it cannot evict, because archiving makes no progress; check the archive and the free space on its disk",
+			evtlog.ErrOutOfMemory, float64(used.live)/megabyte)
+	}
+	return fmt.Errorf("%w: the in-process Redis holds %.1f MB of records that consumers have not finished, and %.1f MB of idempotency keys and other data; check the consumers, shorten IdempotencyWindow, or give the process more memory",
+		evtlog.ErrOutOfMemory, float64(used.catchUp)/megabyte, float64(used.total-used.live-used.catchUp)/megabyte)
+}

@@ -1,0 +1,71 @@
+package runtime
+
+import (
+	"context"
+	"slices"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/actors/archiver"
+	"github.com/evtlog/evtlog/actors/publisher"
+	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/redislog"
+	"github.com/evtlog/evtlog/runtime/internal/memorybudget"
+)
+
+// startMemoryBudget sets rt.memory if Redis is in-process and has a memory limit. Any other Redis may have
+// writers and consumers that this runtime does not know.
+func (rt *Runtime) startMemoryBudget(ctx context.Context) error {
+	if rt.cfg.Redis.URL != redislog.InProcessURL {
+		return nil
+	}
+	if host := rt.cfg.Host; host != nil && host.Temporary() {
+		rt.memory = host.Primary().memory
+		return nil
+	}
+	memory, err := rt.client.Memory(ctx)
+	if err != nil {
+		return err
+	}
+	if memory.Limit == 0 {
+		return nil
+	}
+	rt.memory = &memorybudget.Evictor{Budget: memorybudget.New(memory.Limit), Client: rt.client, Streams: openStreams{rt}, Observer: rt.cfg.Observer}
+	context.AfterFunc(rt.ended, rt.memory.Close)
+	_, err = rt.system.Root().Start(ctx, rt.memory.Spec())
+	return err
+}
+
+// publisherBudget returns [publisher.Config.Memory]. Dead letters never wait for memory, because storing
+// one frees the pending record that it copies.
+func (s *Stream) publisherBudget() publisher.MemoryBudget {
+	if s.rt.memory == nil || s.name.IsDead() {
+		return nil
+	}
+	return s.rt.memory
+}
+
+// archiverBudget returns [archiver.Config.Memory].
+func (s *Stream) archiverBudget() archiver.MemoryBudget {
+	if s.rt.memory == nil {
+		return nil
+	}
+	return s.rt.memory
+}
+
+// openStreams implements [memorybudget.Streams], which documents its methods.
+type openStreams struct{ rt *Runtime }
+
+func (o openStreams) RequestEviction(stream evtlog.StreamName, through evtid.ID) bool {
+	s := o.rt.Stream(stream)
+	if s == nil || !s.archives() {
+		return false
+	}
+	s.archiver.Evict(through)
+	return true
+}
+
+func (o openStreams) HasConsumer(stream evtlog.StreamName, group string) bool {
+	o.rt.mu.Lock()
+	defer o.rt.mu.Unlock()
+	return slices.ContainsFunc(o.rt.consumers, func(c *Consumer) bool { return c.group.name == group && c.group.stream.name == stream })
+}
