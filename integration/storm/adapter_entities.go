@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"errors"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -16,11 +17,25 @@ import (
 var postings = evtlog.Types[posting]{"posted": {}}
 
 // startAccounts starts the entities. They are few and leave soon, so they are rebuilt all the time.
-func (s *system) startAccounts(ctx context.Context) (err error) {
+func (s *system) startAccounts(ctx context.Context, observe func(entry)) (err error) {
 	s.accounts, err = entity.Start(ctx, s.stream(ledgerStream), entity.Config[account, posting]{
-		Apply: (*account).apply, Types: postings, Snapshot: "1", Idle: 2 * time.Second, MaxActive: 2 * tellers,
+		Apply: applyAndReportSnapshots(observe), Types: postings, Snapshot: "1", Idle: 2 * time.Second, MaxActive: 2 * tellers,
 	})
 	return err
+}
+
+// applyAndReportSnapshots returns the Apply function of the accounts. If an account contains a posting that this
+// process has never applied, the state came from the snapshot of another process.
+func applyAndReportSnapshots(observe func(entry)) func(*account, posting) {
+	var applied sync.Map
+	return func(a *account, p posting) {
+		_, known := applied.LoadOrStore(a.Last, true)
+		if !known && a.Last != "" {
+			observe(entry{What: fromSnapshot, Stream: ledgerStream, Body: a.Last})
+		}
+		a.apply(p)
+		applied.Store(p.Body, true)
+	}
 }
 
 // command sends the command that an entry describes, and returns the entry with its reply.

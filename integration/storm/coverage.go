@@ -48,6 +48,7 @@ func coverageOf(f *facts) coverage {
 	}
 	c["accounts_erased"] = len(f.ledger.all(erased))
 	c["accounts_broken"] = len(ledgerOf(f.ledger).unsound)
+	c["accounts_from_snapshots"] = len(f.ledger.all(fromSnapshot))
 	c["delayed"] = len(f.ledger.given[delayedGroup])
 	c["followed_over_http"] = len(f.given[browser])
 	for _, fault := range f.faults {

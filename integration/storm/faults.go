@@ -29,24 +29,24 @@ type fault struct {
 var faults = []fault{
 	{"kill a process", nil, killProcess},
 	{"freeze a process", nil, freezeProcess},
-	{"cut connections", nil, network(time.Second, cutConnections)},
-	{"cut in the middle of a command", nil, network(time.Second, cutInCommand)},
-	{"cut in the middle of a reply", nil, network(time.Second, cutInReply)},
-	{"swallow replies", nil, network(time.Second, swallowReplies)},
-	{"half-open connections", nil, network(5*time.Second, silence)},
-	{"connections that pass on a few bytes at a time", nil, network(3*time.Second, trickle)},
-	{"slow connections", nil, network(3*time.Second, delay)},
+	{"cut connections", hasServer, network(time.Second, cutConnections)},
+	{"cut in the middle of a command", hasServer, network(time.Second, cutInCommand)},
+	{"cut in the middle of a reply", hasServer, network(time.Second, cutInReply)},
+	{"swallow replies", hasServer, network(time.Second, swallowReplies)},
+	{"half-open connections", hasServer, network(5*time.Second, silence)},
+	{"connections that pass on a few bytes at a time", hasServer, network(3*time.Second, trickle)},
+	{"slow connections", hasServer, network(3*time.Second, delay)},
 	{"freeze Redis", hasServer, freezeRedis},
 	{killingRedis, hasServer, killRedis},
 	{"Redis returns as it was", keepsFiles, returnOlder},
 	{"fail over to a replica that lags", hasServer, failOver},
-	{deleting, nil, deleteStream},
-	{"FLUSHALL", nil, flushAll},
+	{deleting, hasServer, deleteStream},
+	{"FLUSHALL", hasServer, flushAll},
 	{"Redis at its memory limit", hasServer, memoryLimit},
 	{"restart a process while Redis is full", hasServer, restartWhileFull},
 	{"logins are rejected", hasServer, rejectLogins},
-	{trimming, nil, foreignTrim},
-	{"delete the index of keys and the scripts", nil, dropDerived},
+	{trimming, hasServer, foreignTrim},
+	{"delete the index of keys and the scripts", hasServer, dropDerived},
 	{"cut off an archive node", hasNodes, isolateNode},
 	{"damage an archive node's files", hasNodes, damageNode},
 	{"a full disk under the archive", hasDisk, fillDisk},
@@ -135,7 +135,7 @@ func freezeProcess(ctx context.Context, s *storm, e *entry) error {
 // network is a fault between one worker and Redis.
 func network(most time.Duration, harm func(*faultproxy.Proxy, *rand.Rand)) func(context.Context, *storm, *entry) error {
 	return func(ctx context.Context, s *storm, e *entry) error {
-		p := s.oneOf(e, func(j job) bool { return j.Dir == "" }).proxy
+		p := s.anyWorker(e).proxy
 		harm(p, s.random)
 		pause(ctx, s.moment(most/5, most))
 		p.Heal()

@@ -14,12 +14,12 @@ import (
 
 // aimed are the faults that no run may leave to chance. They take turns as every third fault.
 var aimed = []fault{
-	{arrivingLate, nil, lateCommands},
-	{killingMember, nil, killMember},
+	{arrivingLate, hasServer, lateCommands},
+	{killingMember, hasServer, killMember},
 	{wiping, hasNodes, wipeNode},
 	{stopping, nil, stopWorker},
 	{forgetting, keepsFiles, forgetArchived},
-	{killingArchiver, nil, killArchiver},
+	{killingArchiver, hasServer, killArchiver},
 	{losingAll, nil, loseWithAll},
 	{losingUnseen, hasServer, loseWithoutArchive},
 	{"the bucket is away briefly", nil, bucketAway},

@@ -20,6 +20,7 @@ const (
 	requested    = "request"   // an atomic append is about to be sent
 	accepted     = "accept"    // an idempotent append has returned its id, or that of an earlier one
 	inspected    = "state"     // the state of an entity was read
+	fromSnapshot = "snapshot"  // an entity continued from a snapshot that another process had stored
 	failed       = "fail"      // the handler of the ordered group has failed
 	handled      = "handle"    // a handler has finished a record
 	followed     = "follow"    // a follower was given a record
@@ -166,8 +167,11 @@ type entry struct {
 	// Hits is the part that a fault breaks: a worker, theArchive, or "" for Redis.
 	Hits string `json:"hits,omitempty"`
 	// Since is set if Redis has lost records: the moment to which its data went back.
-	Since int64  `json:"since,omitempty"`
-	Text  string `json:"text,omitempty"`
+	Since int64 `json:"since,omitempty"`
+	// SafeUntil limits a loss of the in-process Redis, which cannot undo a call that had ended by this moment.
+	// It is the exit of the previous process after a kill, and the exit of the stopped process after a clean stop.
+	SafeUntil int64  `json:"safe_until,omitempty"`
+	Text      string `json:"text,omitempty"`
 }
 
 // record is a record as the judge sees it.

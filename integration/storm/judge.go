@@ -245,11 +245,17 @@ func (f *facts) mayBeLost(e entry) bool {
 
 // mayTake reports whether a fault may have undone an append in Redis while its record was not archived.
 func (f *facts) mayTake(fault, e entry) bool {
-	return fault.forgets(e, e.ID, f.end()) && !f.archivedBefore(e.ID, fault.Began)
+	return fault.forgets(e, e.ID, f.end()) && !f.archivedBefore(e.ID, fault.Began) && !f.survivesAnyFault(e)
 }
+
+// survivesAnyFault reports whether a data directory acknowledged an append with Commit.
+func (f *facts) survivesAnyFault(e entry) bool { return f.onDirectory && f.committed(e) }
 
 // forgets reports whether a fault that began by a moment may have undone a call in Redis, which wrote the record at.
 func (e entry) forgets(call entry, at id, moment int64) bool {
+	if call.Ended <= e.SafeUntil {
+		return false
+	}
 	return e.Since != 0 && e.Since <= call.Ended && call.Began < e.Ended && e.Began <= moment && (e.To.IsZero() || !e.To.Less(at))
 }
 

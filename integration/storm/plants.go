@@ -165,20 +165,11 @@ func plantedSources(root string) (map[string]string, error) {
 	sources := map[string]string{}
 	for _, name := range slices.Sorted(maps.Keys(sourcePlants)) {
 		p := sourcePlants[name]
-		path := filepath.Join(root, p.file)
-		if sources[path] == "" {
-			source, err := os.ReadFile(path)
-			if err != nil {
-				return nil, fmt.Errorf("plant %s: %w; update it in integration/storm/plants.go", name, err)
-			}
-			sources[path] = string(source)
-		}
-		if n := strings.Count(sources[path], p.text); n != 1 {
-			return nil, fmt.Errorf("plant %s: %s has %q %d times instead of once; update it in integration/storm/plants.go", name, p.file, p.text, n)
-		}
 		code := strings.NewReplacer("TEXT", p.text, "ON", fmt.Sprintf("planted(%q)", name)).Replace(p.code)
-		sources[path] = strings.Replace(sources[path], p.text, code, 1)
-		dir := filepath.Dir(path)
+		if err := applyEdits(sources, root, sourceEdit{p.file, p.text, code}); err != nil {
+			return nil, fmt.Errorf("seeded bug %s: %w", name, err)
+		}
+		dir := filepath.Dir(filepath.Join(root, p.file))
 		sources[filepath.Join(dir, "planted.go")] = fmt.Sprintf(plantSwitch, filepath.Base(dir), plantEnv)
 	}
 	return sources, nil

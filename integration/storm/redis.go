@@ -22,9 +22,6 @@ func redisDo(ctx context.Context, url string, command string, args ...any) (any,
 
 func dial(ctx context.Context, url string) (redis.Conn, error) {
 	timeouts := []redis.DialOption{redis.DialConnectTimeout(2 * time.Second), redis.DialReadTimeout(10 * time.Second), redis.DialWriteTimeout(2 * time.Second)}
-	if socket, is := strings.CutPrefix(url, "unix://"); is {
-		return redis.DialContext(ctx, "unix", socket, timeouts...)
-	}
 	return redis.DialURLContext(ctx, url, timeouts...)
 }
 

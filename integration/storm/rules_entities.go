@@ -70,6 +70,9 @@ func (l ledger) erasureOf(command entry) (erasure entry, certain bool) {
 // undone reports whether a loss may have let a posting escape an erasure: Redis has come back with older data, or an
 // archiver was about to store the posting.
 func (l ledger) undone(command, erasure entry) bool {
+	if l.onDirectory { // the archiver exits with the in-process Redis, which restarts empty
+		return false
+	}
 	return slices.ContainsFunc(l.faults, func(fault entry) bool {
 		cameBack := fault.Since > everything && fault.Since < erasure.Ended && erasure.Began < fault.Ended
 		return cameBack || fault.forgets(command, id{}, erasure.Ended) && !l.hadTime(erasure.By, restoreTime, fault.Ended, erasure.Began)
@@ -79,6 +82,9 @@ func (l ledger) undone(command, erasure entry) bool {
 // mayBeForgotten reports whether Redis may have lost the posting of a command by a moment. The reply has no id, so
 // only Commit shows that the archive had it.
 func (l ledger) mayBeForgotten(command entry, moment int64) bool {
+	if l.survivesAnyFault(command) {
+		return false
+	}
 	return slices.ContainsFunc(l.faults, func(fault entry) bool {
 		return fault.forgets(command, id{}, moment) && !(l.committed(command) && command.Ended < fault.Began)
 	})

@@ -164,6 +164,10 @@ func (f *facts) needlessRepeats() (needless []entry) {
 			given := f.given[group][at]
 			for i, again := range given[1:] {
 				first := given[i]
+				if f.crossesCleanStop(first, again) {
+					needless = append(needless, again)
+					continue
+				}
 				if f.inOlderData(first, again, returns) {
 					continue
 				}
@@ -177,6 +181,12 @@ func (f *facts) needlessRepeats() (needless []entry) {
 		}
 	}
 	return needless
+}
+
+// crossesCleanStop reports whether a data directory was stopped cleanly between two deliveries of a record, by the
+// process that made the first delivery. No other fault can explain such a redelivery.
+func (f *facts) crossesCleanStop(first, again entry) bool {
+	return f.onDirectory && f.stoppedCleanly[first.By] && first.By != again.By
 }
 
 // earlyReads explains the repeats of one group that members without the archive cause: after a loss they continue,

@@ -85,6 +85,9 @@ func conditionsHold(f *facts) (found []violation) {
 // onItsWay reports whether Redis lost a record before a call ended, while the archive was not
 // known to have it yet.
 func (f *facts) onItsWay(r record, call entry) bool {
+	if f.onDirectory { // the archiver exits with the in-process Redis
+		return false
+	}
 	e, _ := f.appendOf(r)
 	return slices.ContainsFunc(f.faults, func(fault entry) bool {
 		return fault.forgets(e, r.ID, call.Ended) && !f.archivedBefore(r.ID, fault.Ended)

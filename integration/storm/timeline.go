@@ -39,6 +39,10 @@ type timeline struct {
 	appends map[string][]period
 	// starts are those of the processes with the archive, from their first entry until all streams are open.
 	starts []period
+	// onDirectory is true for the history of a directory plan.
+	onDirectory bool
+	// stoppedCleanly contains the incarnations whose Stop succeeded.
+	stoppedCleanly map[string]bool
 }
 
 type period struct {
@@ -46,7 +50,7 @@ type period struct {
 }
 
 func timelineOf(entries []entry) *timeline {
-	t := &timeline{jobs: map[string]job{}, exits: map[string]int64{}, appends: map[string][]period{}}
+	t := &timeline{jobs: map[string]job{}, exits: map[string]int64{}, appends: map[string][]period{}, stoppedCleanly: map[string]bool{}}
 	unwellSince := map[string]int64{}
 	firstSeen := map[string]int64{}
 	var lastStop entry
@@ -62,10 +66,12 @@ func timelineOf(entries []entry) *timeline {
 			}
 		case assigned:
 			t.jobs[who] = *e.Job
+			t.onDirectory = t.onDirectory || e.Job.Dir != ""
 		case exited:
 			t.exits[e.By] = e.Ended
 		case stopped:
 			lastStop = e
+			t.stoppedCleanly[e.By] = e.Reply == ok
 		case faulted:
 			clean := e.Reply == stopping && lastStop.Reply == ok && e.Began < lastStop.Ended
 			t.troubles = append(t.troubles, trouble{e.Began, e.Ended, e.Hits, clean})

@@ -15,8 +15,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
-
-	"github.com/evtlog/evtlog/archive"
 )
 
 // batch is the most records that a group member reads at once.
@@ -31,7 +29,7 @@ type job struct {
 	// Archive is "file:PATH", the addresses of the nodes, or "" for none.
 	Archive string
 	Bucket  string
-	// Dir is set for the worker in which the stand-in lives. It is the directory for embedded.Start.
+	// Dir is the directory for embedded.Start, in a directory plan.
 	Dir string
 	// Writers is how many goroutines append. With Keep the worker trims to the newest Keep
 	// records, and with Fold it archives once Fold records have gathered. With Commit it archives at once.
@@ -86,7 +84,6 @@ const workerEnv = "EVTLOG_STORM_JOB"
 type worker struct {
 	job
 	sys     *system
-	store   archive.Archive
 	writing sync.WaitGroup
 	// private is the id behind which recent records of privateStream begin.
 	private atomic.Pointer[id]
@@ -160,8 +157,18 @@ func (w *worker) stop(ctx context.Context) {
 	began := now()
 	err := w.sys.stop(ctx)
 	w.say(outcome(entry{What: stopped, Began: began}, err))
-	if w.Archive != "" {
-		w.sayMarks(ctx)
+	store := w.sys.store
+	if w.Dir != "" { // Stop has closed the archive
+		reopened, closer, err := openArchive(w.Archive)
+		if err != nil {
+			w.say(entry{What: died, Text: "reopen the archive after Stop: " + err.Error()})
+			return
+		}
+		defer closer.Close()
+		store = reopened
+	}
+	if store != nil {
+		w.sayMarks(ctx, &system{store: store})
 	}
 }
 
@@ -176,13 +183,13 @@ func outcome(e entry, err error) entry {
 
 // open tries to start evtlog until that succeeds: a part of the system may not reply yet.
 func (w *worker) open(ctx context.Context) (io.Closer, error) {
-	store, closer, err := openArchive(w.Archive)
+	where := w.Archive
+	if w.Dir != "" { // embedded.Start opens the archive
+		where = ""
+	}
+	store, closer, err := openArchive(where)
 	if err != nil {
 		return nil, err
-	}
-	w.store = store
-	if planted("early-mark") && store != nil {
-		store = &earlyArchive{Archive: store}
 	}
 	for {
 		start, cancel := context.WithTimeout(ctx, time.Minute)

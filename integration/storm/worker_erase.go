@@ -75,7 +75,7 @@ func (w *worker) backUp(ctx context.Context, written []record, n int) {
 		cancel()
 	}
 	began := now()
-	tar, err := backUp(w.store)
+	tar, err := backUp(w.sys.local)
 	found := entry{What: backedUp, Stream: privateStream, Began: began}
 	for _, r := range append([]record{{ID: control.ID, Body: control.Body, Key: keptKey}}, written...) {
 		if bytes.Contains(tar, []byte(secretOf(r.Body)[100:132])) {

@@ -142,15 +142,15 @@ func (w *worker) readKeys(ctx context.Context) {
 func (w *worker) watchArchive(ctx context.Context) {
 	for ; ctx.Err() == nil; pause(ctx, 250*time.Millisecond) {
 		call, cancel := context.WithTimeout(ctx, 3*time.Second)
-		w.sayMarks(call)
+		w.sayMarks(call, w.sys)
 		w.sayPositions(call)
 		cancel()
 	}
 }
 
-func (w *worker) sayMarks(ctx context.Context) {
+func (w *worker) sayMarks(ctx context.Context, sys *system) {
 	for _, stream := range archivedStreams {
-		if mark, err := w.sys.mark(ctx, stream); err == nil {
+		if mark, err := sys.mark(ctx, stream); err == nil {
 			w.say(mark)
 		}
 	}
