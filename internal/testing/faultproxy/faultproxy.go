@@ -11,7 +11,6 @@ import (
 	"fmt"
 	"maps"
 	"net"
-	"path/filepath"
 	"slices"
 	"sync"
 	"testing"
@@ -204,21 +203,13 @@ func (p *Proxy) accept() {
 			_ = client.Close()
 			continue
 		}
-		server, err := dialTarget(target)
+		server, err := net.Dial("tcp", target)
 		if err != nil {
 			_ = client.Close()
 			continue
 		}
 		p.start(&pipe{p: p, client: client, server: server})
 	}
-}
-
-// dialTarget connects to a target, which is "HOST:PORT" or the absolute path of a Unix socket.
-func dialTarget(target string) (net.Conn, error) {
-	if filepath.IsAbs(target) {
-		return net.Dial("unix", target)
-	}
-	return net.Dial("tcp", target)
 }
 
 func (p *Proxy) start(c *pipe) {
