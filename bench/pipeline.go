@@ -22,7 +22,7 @@ const (
 	pipelineCallers   = 64
 	pipelineKeys      = 10_000
 	pipelineFollowers = 2
-	// keptLive is the retention, and the default of a private Redis.
+	// keptLive is the retention, and the default of the in-process Redis.
 	keptLive = 1000
 )
 

@@ -38,14 +38,14 @@ func buildEvtlog(ctx context.Context, dir string) (string, error) {
 // serveConfig has the settings of "evtlog serve" that a row chooses. All others keep their defaults.
 type serveConfig struct {
 	data string
-	// redis is a URL, embedded.StandIn, or "" for a private Redis.
+	// redis is a URL, or "" for the in-process Redis.
 	redis string
 	// keepLast is the retention. 0 is the default.
 	keepLast int
 }
 
 // whileServing runs "evtlog serve", and calls measure with its address. The sample gets the CPU time of
-// all processes that ran meanwhile: the server, its private Redis, and the commands that measure has started.
+// all processes that ran meanwhile: the server, and the commands that measure has started.
 func (e *env) whileServing(ctx context.Context, cfg serveConfig, measure func(address string) (sample, error)) (sample, error) {
 	webhooks() // before the clock starts
 	address, err := freeport.Address()
