@@ -49,9 +49,15 @@ func coverageOf(f *facts) coverage {
 	c["accounts_erased"] = len(f.ledger.all(erased))
 	c["accounts_broken"] = len(ledgerOf(f.ledger).unsound)
 	c["accounts_from_snapshots"] = len(f.ledger.all(fromSnapshot))
+	if f.onDirectory {
+		c["evicted"] = f.evicted()
+	}
 	c["delayed"] = len(f.ledger.given[delayedGroup])
 	c["followed_over_http"] = len(f.given[browser])
 	for _, fault := range f.faults {
+		if fault.Reply == damagingSnapshots {
+			c["snapshots_damaged"] += fault.Count
+		}
 		count("wiped_nodes", fault.Reply == wiping)
 		count("bucket_outages", fault.Body == theBucket)
 		position, _ := f.positionBefore(newGroup, fault.Began)
@@ -77,6 +83,17 @@ func coverageOf(f *facts) coverage {
 		}
 	}
 	return c
+}
+
+// evicted counts the records that left the in-process Redis long before their retention required it.
+func (f *facts) evicted() (n int) {
+	for _, trim := range f.all(trims) {
+		remaining := f.between(trim.To, f.newestBy(trim.Ended))
+		if len(remaining) < inProcessKeep/2 {
+			n += trim.Count
+		}
+	}
+	return n
 }
 
 // repeatsAcrossWipes counts the repeats that only the archive can have known: the first reply came before a wipe.

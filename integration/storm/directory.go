@@ -8,6 +8,7 @@ package main
 import (
 	"context"
 	"fmt"
+	"os"
 	"path/filepath"
 
 	"github.com/evtlog/evtlog/internal/devredis"
@@ -19,14 +20,23 @@ const (
 	inProcess = "in-process Redis"
 	// inProcessKeep is the largest number of a stream's archived records that the in-process Redis keeps.
 	inProcessKeep = 1000
+	// lowMemoryBytes is the limit of the in-process Redis in a plan with lowMemory. Idempotency keys cannot be
+	// evicted, and fill this limit if a seed runs for much more than five minutes.
+	lowMemoryBytes = 4 << 20
+	// largeSuffix ends the body of a record with a large field. Such records cause eviction within a second or two.
+	largeSuffix = "/large"
+	// lowMemoryEnv is "true" for the worker of such a plan.
+	lowMemoryEnv = "EVTLOG_STORM_LOW_MEMORY"
 	// inspectEnv holds the address at which the checker reads the worker's in-process Redis.
 	inspectEnv = "EVTLOG_STORM_INSPECT"
 )
 
 // directoryPlans take turns, seed by seed.
 var directoryPlans = []plan{
-	{persistence: inProcess, commit: true},
+	{persistence: inProcess, commit: true, lowMemory: true},
 	{persistence: inProcess},
+	{persistence: inProcess, commit: true},
+	{persistence: inProcess, lowMemory: true},
 }
 
 // directoryEdits are applied to the worker of the directory plans.
@@ -39,6 +49,12 @@ var directoryEdits = []sourceEdit{
 		}
 		return server
 	}()`, inspectEnv)},
+	{"internal/datadir/directory.go", "standin.DefaultMaxMemory()", fmt.Sprintf(`func() int64 {
+		if os.Getenv(%q) == "true" {
+			return %d
+		}
+		return standin.DefaultMaxMemory()
+	}()`, lowMemoryEnv, lowMemoryBytes)},
 	// The worker receives the archive file, to inspect it and to attach a bucket with short upload intervals.
 	{"internal/datadir/directory.go", "cfg.Host = d", "cfg.Host = d; ctx.Value((*volume.Volume)(nil)).(func(*volume.Volume))(d.file)"},
 	// Most accounts receive only a few dozen events, including all accounts that are erased.
@@ -50,6 +66,9 @@ func standInIsChosen() bool { return devredis.Binary() == "stand-in" }
 
 // hasServer reports whether Redis is a separate process.
 func hasServer(s setup) bool { return s.persistence != inProcess }
+
+// hasDirectory reports whether the plan is a directory plan.
+func hasDirectory(s setup) bool { return !hasServer(s) }
 
 // prepareDirectory chooses the address of the in-process Redis, and puts the data directory on the small disk.
 func (s *storm) prepareDirectory() error {
@@ -83,4 +102,38 @@ func (s *storm) cause(ctx context.Context, f fault, e *entry) error {
 		e.SafeUntil = s.history.last(host.name, exited, "").Ended
 	}
 	return err
+}
+
+// damageSnapshots kills the worker, and damages its entity snapshots as a power failure could.
+func damageSnapshots(_ context.Context, s *storm, e *entry) error {
+	host := s.anyWorker(e)
+	host.kill()
+	files, err := filepath.Glob(filepath.Join(s.data, "snapshots", "*", "*"))
+	if err != nil {
+		return err
+	}
+	e.Count = len(files)
+	for _, file := range files {
+		if err := s.damageFile(file); err != nil {
+			return err
+		}
+	}
+	return host.start()
+}
+
+// damageFile removes a file, truncates it, or changes one of its bytes.
+func (s *storm) damageFile(path string) error {
+	data, err := os.ReadFile(path)
+	if err != nil {
+		return err
+	}
+	switch kind := s.random.IntN(4); {
+	case kind == 0 || len(data) == 0:
+		return os.Remove(path)
+	case kind == 1:
+		data = data[:s.random.IntN(len(data))]
+	default:
+		data[s.random.IntN(len(data))]++
+	}
+	return os.WriteFile(path, data, 0o600)
 }

@@ -50,6 +50,7 @@ var faults = []fault{
 	{"cut off an archive node", hasNodes, isolateNode},
 	{"damage an archive node's files", hasNodes, damageNode},
 	{"a full disk under the archive", hasDisk, fillDisk},
+	{damagingSnapshots, hasDirectory, damageSnapshots},
 	{leaping, hasClock, leapClock},
 }
 
@@ -72,11 +73,12 @@ const (
 
 // The names of the faults that the judge looks for.
 const (
-	deleting     = "delete the stream"
-	trimming     = "another program trims"
-	killingRedis = "kill Redis"
-	stopping     = "stop a process cleanly"
-	leaping      = "the clock of Redis leaps"
+	deleting          = "delete the stream"
+	trimming          = "another program trims"
+	killingRedis      = "kill Redis"
+	stopping          = "stop a process cleanly"
+	damagingSnapshots = "damage the entity snapshots"
+	leaping           = "the clock of Redis leaps"
 )
 
 // setup is what decides which faults are possible: the plan of a seed, and what the machine allows.

@@ -35,6 +35,7 @@ const (
 	paused       = "paused"    // Pause has returned without an error
 	resuming     = "resuming"  // the pause is about to end
 	folded       = "fold"      // an event: this process has archived records
+	trims        = "trim"      // an event: this process has removed Count records up to To from Redis
 	erasing      = "erasing"   // a key is about to be erased
 	erased       = "erased"    // Erase has returned without an error
 	backedUp     = "backup"    // what a backup holds of one stream

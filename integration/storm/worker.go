@@ -37,6 +37,8 @@ type job struct {
 	Keep    int64
 	Fold    int
 	Commit  bool
+	// Large adds about 40 kB to some records of the main stream.
+	Large bool
 	// Groups are the consumer groups it is a member of.
 	Groups []string
 	// Read makes it follow the log behind After, and read windows.
@@ -257,6 +259,9 @@ func (w *worker) write(ctx context.Context, caller int) {
 	calls := context.WithoutCancel(ctx)
 	for n := 0; ctx.Err() == nil; n++ {
 		body := fmt.Sprintf("%s/%d/%d", w.By, caller, n)
+		if w.Large && n%16 == 0 {
+			body += largeSuffix
+		}
 		if n%16 != 15 {
 			w.append(calls, w.Stream, "", body)
 		} else {
