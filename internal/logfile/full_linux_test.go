@@ -4,11 +4,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"os"
 	"os/signal"
 	"path/filepath"
+	"strings"
 	"syscall"
 	"testing"
+
+	"go.etcd.io/bbolt"
 
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
 )
@@ -68,6 +72,70 @@ func appendUnderALimit(path string) error {
 func TestFileSizeLimit(t *testing.T) {
 	t.Parallel()
 	if out, err := startChild("limited", filepath.Join(t.TempDir(), "archive.db")).Output(); err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+}
+
+var _ = addChild("overtaken", overtakeFailedCommit)
+
+// failedCommitHook is a logger that calls run after bbolt has undone a commit and released its lock.
+type failedCommitHook struct {
+	bbolt.DefaultLogger
+	run func()
+}
+
+func (h *failedCommitHook) Errorf(format string, _ ...any) {
+	if strings.HasPrefix(format, "Committing transaction failed") {
+		h.run()
+	}
+}
+
+// overtakeFailedCommit lets a small write try to commit immediately after a large write has run out of space.
+func overtakeFailedCommit(path string) (err error) {
+	const limit = 512 << 10
+	signal.Ignore(syscall.SIGXFSZ)
+	if err := syscall.Setrlimit(syscall.RLIMIT_FSIZE, &syscall.Rlimit{Cur: limit, Max: limit}); err != nil {
+		return err
+	}
+	v := &Volume{path: path}
+	write := func(size int) error {
+		return v.update(func(tx *bbolt.Tx) error {
+			bucket, err := tx.CreateBucketIfNotExists([]byte("test"))
+			if err != nil {
+				return err
+			}
+			return bucket.Put([]byte("key"), make([]byte, size))
+		})
+	}
+	errSmall := errors.New("bbolt did not report a failed commit")
+	hook := &failedCommitHook{run: func() {
+		errSmall = nil
+		unlocked := v.writeMu.TryLock()
+		if unlocked {
+			v.writeMu.Unlock()
+			errSmall = write(1)
+		}
+	}}
+	hook.Logger = slog.NewLogLogger(slog.DiscardHandler, slog.LevelError)
+	v.db, err = bbolt.Open(path, 0o600, &bbolt.Options{Logger: hook})
+	if err != nil {
+		return err
+	}
+	defer v.db.Close()
+	for range 3 { // leaves free pages for the small write
+		if err := write(1); err != nil {
+			return err
+		}
+	}
+	if err := write(2 * limit); !errors.Is(err, ErrFull) {
+		return fmt.Errorf("the large write did not return ErrFull: %w", err)
+	}
+	return errors.Join(errSmall, write(1))
+}
+
+func TestConcurrentWriteDoesNotMakeFullDiskPermanent(t *testing.T) {
+	t.Parallel()
+	if out, err := startChild("overtaken", filepath.Join(t.TempDir(), "archive.db")).Output(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
 }

@@ -29,6 +29,9 @@ import (
 type Volume struct {
 	path string
 	db   *bbolt.DB
+	// writeMu is held until the outcome of a write transaction is known. bbolt releases its own lock when a
+	// commit fails, and gives the same id to the next transaction, which would make the failed one look visible.
+	writeMu sync.Mutex
 	// failure is set once, when the file cannot be used any more.
 	failure atomic.Pointer[error]
 	// stuck is true if bbolt could not undo a transaction and keeps its locks.
@@ -287,6 +290,8 @@ func (v *Volume) withPath(err error) error {
 // error of fn undoes it. If the commit fails, the error wraps ErrFull and nothing
 // has changed, or it wraps ErrFailed.
 func (v *Volume) update(fn func(tx *bbolt.Tx) error) error {
+	v.writeMu.Lock()
+	defer v.writeMu.Unlock()
 	if f := v.failure.Load(); f != nil {
 		return *f
 	}
