@@ -97,6 +97,11 @@ var sourcePlants = map[string]sourcePlant{
 	TEXT`},
 	// An append with Commit does not wait for the archive.
 	"no-wait": {keptCommits, "runtime/append.go", "s.cfg.Durability != Commit || !inRedis(err)", "ON || TEXT"},
+	// A stop does not archive the remaining records, which the in-process Redis then loses.
+	"no-flush": {present, "actors/archiver/actor.go", "waitUntilArchived(ctx context.Context, wait time.Duration) error {", `TEXT
+	if ON {
+		return nil
+	}`},
 	// A restore puts the group "a" at the head of the log.
 	"no-position": {keptPositions, "runtime/internal/positions/restore.go", "r.Records = records.fields", `TEXT
 	if _, has := r.Groups["a"]; ON && has {

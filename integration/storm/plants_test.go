@@ -16,6 +16,7 @@ func TestPlantsAreFound(t *testing.T) {
 	t.Setenv("TMPDIR", t.TempDir())      // a storm with violations keeps its logs
 	withFile := []uint64{5, 13, 21, 29}  // an archive file needs the least CPU
 	withNodes := []uint64{2, 18, 26, 42} // two processes have entities
+	withBatch := []uint64{1, 5, 9, 13}   // among the directory plans
 	tried := 0
 	for _, test := range []struct {
 		name, faults string
@@ -29,12 +30,14 @@ func TestPlantsAreFound(t *testing.T) {
 		{"claims", "cut connections", []string{"no-pending", "no-repeat"}, withFile},
 		{"refusals", "cut connections", []string{"unconfirmed", "declined-repeat"}, withNodes},
 		{"conflicts", "cut connections", []string{"no-catch-up"}, withNodes},
+		{"directory", stopping, []string{"no-flush"}, withBatch},
 	} {
 		tried += len(test.plants)
 		t.Run(test.name, func(t *testing.T) {
 			hidden := test.plants
 			for _, seed := range test.seeds {
 				o := options{duration: 15 * time.Second, seed: seed, seeds: 1, plant: strings.Join(hidden, ","), fault: test.faults, print: t.Output(), progress: io.Discard}
+				o.standIn = test.name == "directory"
 				sum, err := o.run(t.Context())
 				if err != nil {
 					t.Fatal(err)
