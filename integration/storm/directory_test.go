@@ -25,6 +25,7 @@ func TestRulesOnDirectory(t *testing.T) {
 		stopSucceeds   = entry{What: stopped, By: "member.1", Reply: ok}
 		stopFails      = entry{What: stopped, By: "member.1", Reply: rejected}
 		earlierFault   = entry{What: faulted, Began: -20}
+		freeze         = entry{What: stalled, By: "member.1", Ended: 3 * second}
 		redelivery     = entry{What: handled, By: "member.2", Group: "a", ID: one.ID, Body: one.Body}
 	)
 	for _, test := range []struct {
@@ -42,6 +43,7 @@ func TestRulesOnDirectory(t *testing.T) {
 		{name: "a clean stop loses an event", edit: then(missingPosting, stopSucceeds, stop), rule: trueReplies, broken: true},
 		{name: "a stop fails after another fault", edit: then(earlierFault, stopFails, stop), rule: cleanStop, broken: true},
 		{name: "a kill causes a redelivery", edit: then(kill, redelivery), rule: fewRepeats},
+		{name: "a freeze leaves a record unfinished at a stop", edit: then(freeze, stopSucceeds, stop, redelivery), rule: fewRepeats},
 		{name: "a clean stop causes a redelivery", edit: then(stopSucceeds, stop, redelivery), rule: fewRepeats, broken: true},
 	} {
 		t.Run(test.name, func(t *testing.T) {

@@ -184,9 +184,15 @@ func (f *facts) needlessRepeats() (needless []entry) {
 }
 
 // crossesCleanStop reports whether a data directory was stopped cleanly between two deliveries of a record, by the
-// process that made the first delivery. No other fault can explain such a redelivery.
+// process that made the first delivery. It excludes a delivery near a freeze of that process, because the
+// member can lose its lease, which leaves the record unfinished at the stop.
 func (f *facts) crossesCleanStop(first, again entry) bool {
-	return f.onDirectory && f.stoppedCleanly[first.By] && first.By != again.By
+	if !f.onDirectory || !f.stoppedCleanly[first.By] || first.By == again.By {
+		return false
+	}
+	return !slices.ContainsFunc(f.freezes[first.By], func(freeze period) bool {
+		return freeze.from-afterEffects < first.Ended && first.Began < freeze.to+afterEffects
+	})
 }
 
 // earlyReads explains the repeats of one group that members without the archive cause: after a loss they continue,

@@ -43,6 +43,8 @@ type timeline struct {
 	onDirectory bool
 	// stoppedCleanly contains the incarnations whose Stop succeeded.
 	stoppedCleanly map[string]bool
+	// freezes are the long stalls of each incarnation.
+	freezes map[string][]period
 }
 
 type period struct {
@@ -50,7 +52,9 @@ type period struct {
 }
 
 func timelineOf(entries []entry) *timeline {
-	t := &timeline{jobs: map[string]job{}, exits: map[string]int64{}, appends: map[string][]period{}, stoppedCleanly: map[string]bool{}}
+	t := &timeline{jobs: map[string]job{}, exits: map[string]int64{}, appends: map[string][]period{}}
+	t.stoppedCleanly = map[string]bool{}
+	t.freezes = map[string][]period{}
 	unwellSince := map[string]int64{}
 	firstSeen := map[string]int64{}
 	var lastStop entry
@@ -84,6 +88,7 @@ func timelineOf(entries []entry) *timeline {
 				t.stalls, who = append(t.stalls, e), ""
 			}
 			if e.Ended-e.Began > longStall {
+				t.freezes[e.By] = append(t.freezes[e.By], period{e.Began, e.Ended})
 				t.troubles = append(t.troubles, trouble{from: e.Began, to: e.Ended, hits: who})
 			}
 		case appended:
