@@ -94,6 +94,10 @@ type Atomic struct {
 	verifiedOn *Writer
 }
 
+// maxIdleArgs is the capacity in bytes up to which a connection reuses its buffer for arguments. Each
+// stream has its own connection, so larger buffers would add up.
+const maxIdleArgs = 256 << 10
+
 // atomicCalls is the state of the atomic appends of one connection.
 type atomicCalls struct {
 	// keys and args are those of the call that is not complete yet, with so many appends and records.
@@ -195,6 +199,9 @@ func (w *Writer) endAtomic() {
 	c.loaded = true
 	c.keys = encoded{bytes: c.keys.bytes[:0]}
 	c.args = encoded{bytes: c.args.bytes[:0]}
+	if cap(c.args.bytes) > maxIdleArgs {
+		c.args.bytes = nil
+	}
 	c.appends, c.records = 0, 0
 }
 
