@@ -15,6 +15,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/internal/app/server"
+	"github.com/evtlog/evtlog/internal/sysmem"
 	"github.com/evtlog/evtlog/internal/timearg"
 )
 
@@ -121,12 +122,12 @@ func reload(s *server.Server, load func() (server.Config, error), log *slog.Logg
 	}
 }
 
-// ballastBytes lets that much more garbage gather between two collections. A server's heap is small, so
-// they would be frequent under load. The ballast is never written, so it takes no memory itself.
-const ballastBytes = 64 << 20
+// ballastBytes returns the size of an unused allocation that makes garbage collections less frequent, because a
+// server's heap is small. The ballast is never written, but it lets that much more garbage accumulate.
+func ballastBytes() int64 { return min(64<<20, sysmem.Limit()/32) }
 
 func (a *app) serve(ctx context.Context, cfg server.Config, load func() (server.Config, error)) error {
-	ballast := make([]byte, ballastBytes)
+	ballast := make([]byte, ballastBytes())
 	defer goruntime.KeepAlive(ballast)
 	ignoreBrokenPipe()
 	log := slog.New(slog.NewTextHandler(a.err, nil))
