@@ -22,7 +22,7 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 redis=redis-server=8.8 valkey=valkey-server=9.1
 # --servers tests every package that uses Redis on Redis 8, and these on the stand-in and on Valkey.
 on_stand_in='./actors/... ./httplog ./integration/delay ./integration/keys ./integration/loss ./integration/pending ./internal/redislog ./runtime ./runtime/entity'
-on_valkey="$on_stand_in ./integration/positions ./internal/redisconn"
+on_valkey="$on_stand_in ./integration/positions ./internal/redisconn ./internal/standin"
 # What the long tests need of conda-forge, as PROGRAM:PACKAGE.
 long_tools=(weed:seaweedfs=4.18 duckdb:duckdb-cli=1.5)
 

@@ -98,7 +98,12 @@ func awaitBlocked(t *testing.T, server *standin.Server, n int) {
 
 func TestClientWritesAWholePipelineBeforeItReads(t *testing.T) {
 	t.Parallel()
-	conn := dial(t, start(t).URL())
+	pipe, err := start(t).Dial(t.Context(), "", "") // unlike a socket, it buffers no reply
+	if err != nil {
+		t.Fatal(err)
+	}
+	conn := redis.NewConn(pipe, wait.Timeout, wait.Timeout)
+	defer conn.Close()
 	const n = 2000
 	for range n {
 		send(t, conn, "PING", strings.Repeat("x", 4096))
