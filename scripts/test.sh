@@ -61,8 +61,8 @@ conda_install() {
 # with_test PREFIX: prints the packages that have a test with such a name.
 with_test() { grep -rl --include '*_test.go' "^func $1" . | sed 's|/[^/]*$||' | sort -u; }
 
-# with_redis prints the packages whose tests start a server. All of them use internal/devredis.
-with_redis() { go list -test -f '{{.ImportPath}} {{.Deps}}' ./... | sed -n 's|^\([^ ]*\)\.test .*/internal/devredis.*|\1|p'; }
+# with_redis prints the packages whose tests start a server through internal/testing/redistest.
+with_redis() { go list -test -f '{{.ImportPath}} {{.Deps}}' ./... | sed -n 's|^\([^ ]*\)\.test .*/internal/testing/redistest.*|\1|p'; }
 
 # summarize LOG SECONDS: prints the failed tests and packages in the output of go test, and the totals.
 summarize() {
@@ -169,7 +169,7 @@ status=0
 redis_bin=$(conda_install $redis)
 valkey_bin=$(conda_install $valkey)
 say "on $redis"
-all=$(with_redis) EVTLOG_REDIS_SERVER=$redis_bin/redis-server run -count 1 "$@" || status=1
+all="$(with_redis) ./bench ./integration/storm" EVTLOG_REDIS_SERVER=$redis_bin/redis-server run -count 1 "$@" || status=1
 say "on $valkey"
 all=$on_valkey EVTLOG_REDIS_SERVER=$valkey_bin/valkey-server run -count 1 "$@" || status=1
 if [ "$mode" != --long ]; then
