@@ -10,7 +10,7 @@
 #   scripts/test.sh --long                       the long tests
 #   scripts/test.sh --storm                      the storm, with every kind of fault
 #   scripts/test.sh --fuzz                       each fuzz test for 10 s, or for -fuzztime
-#   scripts/test.sh --servers [--long|--storm]   the tests that use Redis, on Redis 8, Valkey and the stand-in
+#   scripts/test.sh --servers [--long|--storm]   the tests that use Redis, on Redis 8, Valkey and the in-process Redis
 #
 # --tools and --long need chromium, npm, nginx, promtool, python3, curl, openssl and ps, --stall needs ps, and
 # -race a C compiler. Missing ones, and redis-server, are installed with apt-get, which is the only step that needs root.
@@ -20,7 +20,7 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 # Packages of conda-forge, each with a program of its name.
 redis=redis-server=8.8 valkey=valkey-server=9.1
-# --servers tests every package that uses Redis on Redis 8, and these on the stand-in and on Valkey.
+# --servers tests every package that uses Redis on Redis 8, and these on the in-process Redis and on Valkey.
 on_stand_in='./actors/... ./httplog ./integration/delay ./integration/keys ./integration/loss ./integration/pending ./internal/redislog ./runtime ./runtime/entity'
 on_valkey="$on_stand_in ./integration/positions ./internal/redisconn ./internal/standin"
 # What the long tests need of conda-forge, as PROGRAM:PACKAGE.
@@ -173,7 +173,7 @@ all="$(with_redis) ./bench ./integration/storm" EVTLOG_REDIS_SERVER=$redis_bin/r
 say "on $valkey"
 all=$on_valkey EVTLOG_REDIS_SERVER=$valkey_bin/valkey-server run -count 1 "$@" || status=1
 if [ "$mode" != --long ]; then
-	say "on the stand-in"
+	say "on the in-process Redis"
 	all=$on_stand_in EVTLOG_REDIS_SERVER=stand-in run -count 1 "$@" || status=1
 fi
 exit $status

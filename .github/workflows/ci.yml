@@ -22,7 +22,7 @@ jobs:
       - uses: actions/setup-go@v6
         with: {go-version: "1.26", check-latest: true}
       - uses: mamba-org/setup-micromamba@v2
-      - name: Lint, and test on Redis 7.0, Redis 8, Valkey and the stand-in
+      - name: Lint, and test on Redis 7.0, Redis 8, Valkey and the in-process Redis
         run: bash .ci/run
 
   govulncheck:

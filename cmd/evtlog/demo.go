@@ -31,7 +31,7 @@ func (a *app) demoCommand() *cobra.Command {
 			"nodes and trimmed. The page has buttons that kill a consumer, the archive's leader or\n" +
 			"the connections to Redis. At the end everything is read back and compared.\n\n" +
 			"Redis is $EVTLOG_REDIS_URL (or --redis), else a private redis-server if one is\n" +
-			"installed, else the stand-in. Ctrl-C stops the bots and counts; a second one\n" +
+			"installed, else the in-process Redis. Ctrl-C stops the bots and counts; a second one\n" +
 			"ends at once.",
 		Args: noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {

@@ -45,7 +45,7 @@ func (op ListStreams) Run(ctx context.Context, sys *System) ([]Stream, error) {
 		if err != nil {
 			return nil, err
 		}
-		if stream.Exists || sys.Matched { // a private Redis may lack an archived stream
+		if stream.Exists || sys.Matched { // the in-process Redis may lack an archived stream
 			streams = append(streams, stream)
 		}
 	}
@@ -88,7 +88,7 @@ func (sys *System) describe(ctx context.Context, s *runtime.Stream) (Stream, err
 }
 
 // RestoreGroups puts the groups of a stream that is not served back into Redis, so that they can be
-// counted. The private Redis of a directory may have started empty.
+// counted. The in-process Redis of a directory may have started empty.
 func (sys *System) RestoreGroups(ctx context.Context, s *runtime.Stream) error {
 	if _, dead := cutDead(s.Name()); dead || !sys.Matched || sys.served(s.Name()) != nil {
 		return nil

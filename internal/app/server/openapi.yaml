@@ -130,7 +130,7 @@ paths:
           schema: {type: string, minLength: 1}
         - name: wait
           in: query
-          description: Replies only once the records are archived. On the stand-in, every append does that.
+          description: Replies only once the records are archived. On the in-process Redis, every append does that.
           schema: {type: string, enum: [archive]}
         - name: records
           in: query
