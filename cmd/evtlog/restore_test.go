@@ -63,6 +63,23 @@ func TestRestoreNamesBothAlternativesAfterAnErasure(t *testing.T) {
 	wantNumbers(t, 2, "--data", empty)
 }
 
+func TestRestoreAdviceKeepsTheBackupOfOtherStreams(t *testing.T) {
+	t.Parallel()
+	dir, backup := t.TempDir(), filepath.Join(t.TempDir(), "backup")
+	o := operator{t, []string{"--data", dir}}
+	appendAndUpload(t, dir, 0, 2)
+	wantExit(t, exitOK, "", "7", "append", "shop/payments", "--data", dir)
+	o.run("backup --to "+backup, true, "shop/payments")
+	o.run("erase shop/orders order-1 --yes", true, "1 records")
+	noError(t, os.Remove(datadir.Dir(dir).Archive()))
+
+	o.run("restore --yes --from "+backup, false, `"evtlog restore shop/payments"`)
+	o.run("restore shop/payments --yes --from "+backup, false, "restore the remaining streams")
+	o.run("restore --yes", true, "shop/orders")
+	wantNumbers(t, 1, "--data", dir)
+	o.run("replay shop/payments", true, `"data":7`)
+}
+
 func TestABackupThatLacksRecordsIsKeptAndFails(t *testing.T) {
 	t.Parallel()
 	redis, dir, backup := redistest.Start(t), t.TempDir(), filepath.Join(t.TempDir(), "backup")

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
+	"fmt"
 	"os"
 
 	"github.com/evtlog/evtlog/archive/volume"
@@ -146,7 +147,11 @@ func (d *Directory) FinishRestore(ctx context.Context) error {
 	if d.opts.Purpose == DryRestore {
 		return nil
 	}
-	if err := d.checkArchiveReachesBucket(ctx); err != nil { // the restore may have left out a stream
+	err := d.checkArchiveReachesBucket(ctx)
+	if lost, ok := errors.AsType[*lostError](err); ok && lost.keepsArchive {
+		return fmt.Errorf("the selected streams are restored, but %s cannot be used yet: %s; restore the remaining streams", d.dir, lost.reason)
+	}
+	if err != nil {
 		return err
 	}
 	s := d.chosen()
