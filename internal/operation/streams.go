@@ -88,7 +88,7 @@ func (sys *System) describe(ctx context.Context, s *runtime.Stream) (Stream, err
 }
 
 // RestoreGroups puts the groups of a stream that is not served back into Redis, so that they can be
-// counted. The in-process Redis of a directory may have started empty.
+// counted. The in-process Redis of a directory starts empty.
 func (sys *System) RestoreGroups(ctx context.Context, s *runtime.Stream) error {
 	if _, dead := cutDead(s.Name()); dead || !sys.Matched || sys.served(s.Name()) != nil {
 		return nil
