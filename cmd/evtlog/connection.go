@@ -8,6 +8,7 @@ import (
 	"iter"
 	"log/slog"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -323,6 +324,9 @@ func (f *archiveFlags) openLocal(purpose datadir.Purpose) (_ archive.Archive, re
 	release = func() error { return nil }
 	switch {
 	case f.path != "":
+		if err := checkOutsideDirectory(f.path, purpose); err != nil {
+			return nil, release, err
+		}
 		file, err := openVolume(f.path, purpose)
 		if err != nil {
 			return nil, release, fmt.Errorf("open the archive: %w", err)
@@ -336,6 +340,17 @@ func (f *archiveFlags) openLocal(purpose datadir.Purpose) (_ archive.Archive, re
 		return nil, release, err
 	}
 	return c, c.Close, nil
+}
+
+// checkOutsideDirectory rejects a change to the archive of a data directory that would bypass the
+// directory. For example, an erasure would leave the entity snapshots behind.
+func checkOutsideDirectory(path string, purpose datadir.Purpose) error {
+	dir := datadir.Dir(filepath.Dir(path))
+	inDirectory := dir.Archive() == filepath.Clean(path) && !isAbsent(dir.Settings())
+	if inDirectory && purpose != datadir.Read {
+		return usage(fmt.Errorf("%s belongs to a data directory; give --data %s instead of --archive", path, dir))
+	}
+	return nil
 }
 
 // openVolume opens an existing archive file. Unlike volume.Open, it does not create one.
