@@ -39,12 +39,15 @@ func (rt *Runtime) Open(ctx context.Context, cfg StreamConfig) (*Stream, error) 
 		return nil, err
 	}
 	if rt.cfg.Host != nil {
-		cfg = rt.cfg.Host.Configure(cfg)
 		unlock, err := rt.cfg.Host.LockStream(ctx, cfg.Name)
 		if err != nil {
 			return nil, fmt.Errorf("runtime: open %s: %w", cfg.Name, err)
 		}
 		defer unlock()
+		cfg, err = rt.cfg.Host.Configure(ctx, cfg)
+		if err != nil {
+			return nil, fmt.Errorf("runtime: open %s: %w", cfg.Name, err)
+		}
 	}
 	nodes, err := rt.system.Root().Start(context.WithoutCancel(ctx), supervise.Spec{Name: "stream/" + string(cfg.Name)})
 	if errors.Is(err, evtlog.ErrStopped) {

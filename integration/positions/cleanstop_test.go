@@ -169,11 +169,14 @@ func (volatileHost) LockStream(context.Context, evtlog.StreamName) (func(), erro
 	return func() {}, nil
 }
 
-func (volatileHost) Temporary() bool                                         { return false }
-func (volatileHost) Drain(context.Context)                                   {}
-func (volatileHost) Configure(cfg runtime.StreamConfig) runtime.StreamConfig { return cfg }
-func (volatileHost) StoresNothing() bool                                     { return true }
-func (volatileHost) Close() error                                            { return nil }
+func (volatileHost) Temporary() bool       { return false }
+func (volatileHost) Drain(context.Context) {}
+func (volatileHost) Configure(_ context.Context, cfg runtime.StreamConfig) (runtime.StreamConfig, error) {
+	return cfg, nil
+}
+
+func (volatileHost) StoresNothing() bool { return true }
+func (volatileHost) Close() error        { return nil }
 
 func TestAStopFailsIfItLosesThePositions(t *testing.T) {
 	w := newWorld(t)

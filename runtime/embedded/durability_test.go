@@ -10,6 +10,7 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtlogtest"
+	"github.com/evtlog/evtlog/internal/datadir"
 	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/runtime"
 	"github.com/evtlog/evtlog/runtime/embedded"
@@ -82,5 +83,25 @@ func TestBatchDurabilityLogsAWarning(t *testing.T) {
 	check(t, rt.Stop(wait.Context(t)))
 	if !strings.Contains(out.String(), "a crash loses acknowledged records") {
 		t.Errorf("the log contains:\n%s", &out)
+	}
+}
+
+func TestStreamInAnotherArchiveIsNotStartedAgainInTheDirectory(t *testing.T) {
+	t.Parallel()
+	dir, own := t.TempDir(), evtlogtest.NewArchive()
+	rt, s := startWithBatch(t, dir, config(t, ""), own)
+	add(t, s)
+	check(t, rt.Stop(wait.Context(t)))
+
+	_, rt = startDirectory(t, dir, datadir.Command)
+	_, err := rt.Open(wait.Context(t), runtime.StreamConfig{Name: stream})
+	if err == nil || !strings.Contains(err.Error(), "an archive of its own") {
+		t.Errorf("Open returned %v", err)
+	}
+	check(t, rt.Stop(wait.Context(t)))
+
+	_, s = startWithBatch(t, dir, config(t, ""), own)
+	if found := ids(t, s); len(found) != 1 {
+		t.Errorf("the stream contains %v", found)
 	}
 }
