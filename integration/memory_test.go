@@ -260,6 +260,26 @@ func TestInactiveGroupsDoNotBlockAppends(t *testing.T) {
 	}
 }
 
+// The failed records that each of these groups may keep on its own would together fill Redis.
+func TestFailingGroupsDoNotBlockAppends(t *testing.T) {
+	t.Parallel()
+	for name, ordered := range map[string]bool{"ordered": true, "unordered": false} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			r := startSmallRuntime(t, openVolume(t))
+			s := r.open(0, runtime.Commit)
+			r.append(s, 1)
+			for i := range 6 {
+				_, err := s.Group(fmt.Sprint("g", i)).Consume(wait.Context(t), func(context.Context, evtlog.Delivery) error {
+					return errors.New("the worker is down")
+				}, runtime.ConsumerConfig{Ordered: ordered, MinIdle: time.Hour, RetryMin: time.Hour, RetryMax: time.Hour})
+				r.check(err)
+			}
+			r.append(s, recordsToOverflow)
+		})
+	}
+}
+
 func TestFullDiskEndsInOutOfMemoryUntilTheArchiveRecovers(t *testing.T) {
 	long.SkipIfShort(t)
 	t.Parallel()

@@ -45,7 +45,7 @@ func (g *Group) Consume(ctx context.Context, handler evtlog.Handler, cfg Consume
 		Stream: s.name, Group: g.name, Handler: handler, Observer: s.rt.cfg.Observer, Logger: s.rt.cfg.Logger,
 		Name: cfg.Name, Start: cfg.Start, Workers: cfg.Workers, Ordered: cfg.Ordered, Count: cfg.Count, Block: cfg.Block,
 		Delay: cfg.Delay, MinIdle: cfg.MinIdle, MaxDeliveries: cfg.MaxDeliveries, MaxWaiting: cfg.MaxWaiting,
-		RetryMin: cfg.RetryMin, RetryMax: cfg.RetryMax, Archived: archived, Positions: s.memberPositions(),
+		RetryMin: cfg.RetryMin, RetryMax: cfg.RetryMax, Archived: archived, Positions: s.memberPositions(), Memory: s.rt.consumerMemory,
 	}, s.redis, s.dead().append, g.waitOfHandlers())
 	if err != nil {
 		return nil, err

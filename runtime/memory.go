@@ -20,6 +20,7 @@ func (rt *Runtime) startMemoryBudget(ctx context.Context) error {
 	}
 	if host := rt.cfg.Host; host != nil && host.Temporary() {
 		rt.memory = host.Primary().memory
+		rt.consumerMemory = host.Primary().consumerMemory
 		return nil
 	}
 	memory, err := rt.client.Memory(ctx)
@@ -30,6 +31,7 @@ func (rt *Runtime) startMemoryBudget(ctx context.Context) error {
 		return nil
 	}
 	rt.memory = &memorybudget.Evictor{Budget: memorybudget.New(memory.Limit), Client: rt.client, Streams: openStreams{rt}, Observer: rt.cfg.Observer}
+	rt.consumerMemory = redislog.NewConsumerMemory(memory.Limit)
 	context.AfterFunc(rt.ended, rt.memory.Close)
 	_, err = rt.system.Root().Start(ctx, rt.memory.Spec())
 	return err

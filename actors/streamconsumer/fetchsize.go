@@ -9,7 +9,7 @@ import (
 // fetchBytes is the target size of one read.
 const fetchBytes = 2 << 20
 
-// sizeEstimate converts fetchBytes into a number of records, because Redis limits a read only by count.
+// sizeEstimate converts the size of a read into a number of records, because Redis limits a read only by count.
 // The zero value assumes small records.
 type sizeEstimate struct{ recordBytes int }
 
@@ -20,9 +20,9 @@ func (e *sizeEstimate) observe(records []redislog.Entry) {
 	}
 }
 
-// limit lowers count to the number of records that are expected to fit into one read.
-func (e *sizeEstimate) limit(count int) int {
-	fitting := fetchBytes / max(e.recordBytes, 1)
+// limit lowers count to the number of records that are expected to fit into a read of that many bytes.
+func (e *sizeEstimate) limit(count, bytes int) int {
+	fitting := bytes / max(e.recordBytes, 1)
 	return min(count, max(fitting, 1))
 }
 
@@ -34,7 +34,9 @@ func sizeOfRecords(records []redislog.Entry) (bytes int) {
 }
 
 // fetchSize returns how many records the next read asks for.
-func (m *member) fetchSize() int { return m.sizes.limit(m.cfg.batchSize()) }
+func (m *member) fetchSize() int {
+	return m.sizes.limit(m.cfg.batchSize(), min(fetchBytes, m.memory.EqualShare()))
+}
 
 // sampleRecordSize gives the first read an estimate, from the newest record of the stream.
 func (m *member) sampleRecordSize() error {

@@ -60,7 +60,7 @@ func TestFetchSizeFollowsTheLastRead(t *testing.T) {
 	for _, c := range []struct{ recordBytes, want int }{{500_000, 4}, {100, 100}, {2 * fetchBytes, 1}, {0, 100}} {
 		record := evtlog.Record{Fields: []evtlog.Field{{Value: strings.Repeat("x", c.recordBytes)}}}
 		estimate.observe([]redislog.Entry{{Record: record}, {Record: record}})
-		if got := estimate.limit(100); got != c.want {
+		if got := estimate.limit(100, fetchBytes); got != c.want {
 			t.Errorf("after records of %d bytes, a read asks for %d, want %d", c.recordBytes, got, c.want)
 		}
 	}
