@@ -280,6 +280,35 @@ func TestFailingGroupsDoNotBlockAppends(t *testing.T) {
 	}
 }
 
+// The consumers start on an empty stream, so they cannot know how large the records will be.
+func TestSlowGroupsDoNotBlockAppendsAfterABurstOfLargeRecords(t *testing.T) {
+	t.Parallel()
+	r := startSmallRuntime(t, openVolume(t))
+	source, other := r.open(0, runtime.Commit), r.open(1, runtime.Commit)
+	resume := make(chan struct{})
+	var finishes []func([]evtlog.ID)
+	for i := range 6 {
+		finishes = append(finishes, r.consume(source.Group(fmt.Sprint("g", i)), func(ctx context.Context) {
+			select {
+			case <-resume:
+			case <-ctx.Done():
+			}
+		}))
+	}
+	// An atomic append makes all records visible to the waiting reads together.
+	_, _, err := source.AppendAtomic(wait.Context(t), evtlog.Guard{}, slices.Repeat([][]evtlog.Field{{fiftyKB}}, 20)...)
+	r.check(err)
+	r.append(other, 40) // forces the eviction of the burst
+	close(resume)
+	var want []evtlog.ID
+	for _, record := range collect(t, source, evtlog.Window{}) {
+		want = append(want, record.ID)
+	}
+	for _, finish := range finishes {
+		finish(want)
+	}
+}
+
 func TestFullDiskEndsInOutOfMemoryUntilTheArchiveRecovers(t *testing.T) {
 	long.SkipIfShort(t)
 	t.Parallel()

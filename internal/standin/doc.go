@@ -1,9 +1,10 @@
-// Package standin is the stand-in: a server in this process that takes the place of Redis. It
+// Package standin is the in-process Redis: a Redis-compatible server that runs inside the process and
 // keeps its data in memory only. The archive makes the records durable.
 //
 // It has the commands that evtlog and its tests send, and no others: commands.go lists them. Each one replies as
 // in Redis, which a test checks by sending the same random commands to both. XINFO and INFO have
-// fewer fields, and a trim with ~ is exact. It has no files, replicas, cluster or users.
+// fewer fields, and a trim with ~ is exact. It has no files, replicas, cluster or users. With a memory
+// limit, XREADGROUP returns fewer new entries than COUNT if they are large.
 //
 // One mutex covers all data, and a command, script or transaction runs to its end under it. No I/O
 // happens under that mutex: each connection has a goroutine that reads and one that writes. Entries,

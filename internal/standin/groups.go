@@ -3,6 +3,7 @@ package standin
 import (
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"strconv"
 
@@ -67,12 +68,26 @@ func (g *group) acknowledge(id entryID) bool {
 	return found
 }
 
-// deliverNew delivers up to count entries above the group's position.
-func (g *group) deliverNew(owner *consumer, count, now int64) []any {
+// maxDeliveryBytes returns the size at which XREADGROUP stops delivering new entries, even before COUNT. Pending
+// entries cannot be evicted, and a consumer cannot know the size of the next entries when it chooses COUNT.
+func (s *Server) maxDeliveryBytes() int64 {
+	if s.maxMemory == 0 {
+		return math.MaxInt64
+	}
+	return s.maxMemory / 256
+}
+
+// deliverNew delivers up to count entries above the group's position. It stops after the entry that reaches maxBytes.
+func (g *group) deliverNew(owner *consumer, count, maxBytes, now int64) []any {
 	entries := g.stream.after(g.position, count)
-	for _, e := range entries {
+	var bytes int64
+	for i, e := range entries {
 		g.assign(pendingEntry{id: e.id, owner: owner, delivered: now, deliveries: 1})
 		g.position = e.id
+		bytes += e.size()
+		if bytes >= maxBytes {
+			return entriesReply(entries[:i+1])
+		}
 	}
 	return entriesReply(entries)
 }
@@ -137,7 +152,7 @@ func xReadGroup(c *client, a *arguments) (any, error) {
 				streams = append(streams, []any{r.keys[i], g.deliverPending(owner, after[i], r.count, now)})
 				continue
 			}
-			entries := g.deliverNew(owner, r.count, now)
+			entries := g.deliverNew(owner, r.count, c.server.maxDeliveryBytes(), now)
 			if len(entries) > 0 {
 				streams = append(streams, []any{r.keys[i], entries})
 			}

@@ -28,7 +28,8 @@ for i = 2, 1, -1 do -- the entries of the late stream are older
   local due = count > 0 and redis.call('XRANGE', key, '(' .. positions[i], due_id, 'COUNT', count) or {}
   if #due > 0 then
     read = redis.call('XREADGROUP', 'GROUP', group, member, 'COUNT', #due, 'STREAMS', key, '>')
-    positions[i] = due[#due][1]
+    local delivered = read[1][2] -- the in-process Redis delivers fewer entries than COUNT if they are large
+    positions[i] = delivered[#delivered][1]
   end
   local unread = redis.call('XRANGE', key, '(' .. positions[i], '+', 'COUNT', 1)[1]
   if unread then wait = string.format('%.0f', math.max(tonumber(unread[1]:match('%d+')) - due_through, 0)) end
