@@ -254,11 +254,25 @@ func callsSucceed(l ledger) (found []violation) {
 		if l.meetsErasure(e) || e.Gap && (l.mayBeErased(entry{Key: e.Key}, e.Ended) || l.repeatsLostCall(e)) {
 			continue
 		}
+		if e.Gap && l.followsForeignTrim(e) {
+			continue
+		}
 		if !l.troubled(e.By, e.Began, e.Ended) && l.calm(e.By, e.Began, e.Ended) == e.Ended-e.Began {
 			found = append(found, violation{body: e.Body, at: e.Ended, text: e.String()})
 		}
 	}
 	return found
+}
+
+// followsForeignTrim reports whether another program may have trimmed a missing posting of the call's account before
+// the call ended. inDoubt misses this case if a later loss has removed the account's remaining postings too.
+func (l ledger) followsForeignTrim(call entry) bool {
+	return slices.ContainsFunc(l.all(appended), func(command entry) bool {
+		isMissing := command.Key == call.Key && command.Reply == ok && !command.Repeated && !l.has(command.Body)
+		return isMissing && slices.ContainsFunc(l.faults, func(fault entry) bool {
+			return fault.Reply == trimming && fault.forgets(command, id{}, call.Ended)
+		})
+	})
 }
 
 // repeatsLostCall reports whether a call has the request id of one that may have written before a loss. Such a
