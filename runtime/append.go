@@ -31,15 +31,21 @@ func (s *Stream) Last(ctx context.Context) (evtlog.ID, error) {
 
 // lastThrough returns the newest id up to an id. Here and below, the key "" means the whole stream.
 func (s *Stream) lastThrough(ctx context.Context, key string, to evtlog.ID) (evtlog.ID, error) {
-	id, err := s.first(ctx, key, evtlog.Window{To: to, Reverse: true})
+	last, err := s.lastRecordThrough(ctx, key, to)
+	return last.ID, err
+}
+
+// lastRecordThrough is lastThrough for a caller that also needs the record's Source.
+func (s *Stream) lastRecordThrough(ctx context.Context, key string, to evtlog.ID) (evtlog.Record, error) {
+	last, err := s.first(ctx, key, evtlog.Window{To: to, Reverse: true})
 	gap := floor.Gap(err)
 	switch {
 	case gap == nil:
-		return id, err
+		return last, err
 	case gap.After.IsZero():
-		return evtlog.ID{}, nil
+		return evtlog.Record{}, nil
 	}
-	return s.lastThrough(ctx, key, gap.After)
+	return s.lastRecordThrough(ctx, key, gap.After)
 }
 
 // AppendAtomic appends all records or none, with no other record between them, if the guard holds.
@@ -118,29 +124,33 @@ type guardLog struct {
 }
 
 // Last reads only the records above since, if it can: the older ones may be in a slow bucket.
-func (g guardLog) Last(ctx context.Context, since, known evtid.ID) (evtid.ID, error) {
+func (g guardLog) Last(ctx context.Context, since evtid.ID, known evtlog.Record) (evtlog.Record, error) {
 	s := g.stream
-	if !since.IsZero() && !since.Less(known) {
-		id, err := s.first(ctx, g.key, evtlog.Window{After: since, To: evtid.Max, Reverse: true})
+	survivesLossOfRedis := known.ID.IsZero() || known.Source == evtlog.Archived
+	if survivesLossOfRedis && !since.IsZero() && !since.Less(known.ID) {
+		newer, err := s.first(ctx, g.key, evtlog.Window{After: since, To: evtid.Max, Reverse: true})
 		if err == nil {
-			return evtid.Later(id, known), nil
+			if newer.ID.IsZero() {
+				return known, nil
+			}
+			return newer, nil
 		}
 	}
-	id, err := s.lastThrough(ctx, g.key, evtid.Max)
+	last, err := s.lastRecordThrough(ctx, g.key, evtid.Max)
 	if e, ok := errors.AsType[*evtlog.UnreachableError](err); ok && s.archive == nil {
 		err = &evtlog.UnreachableError{Stream: e.Stream, After: e.After, To: e.To,
 			Reason: "they have left Redis, and this process lacks their archive; set StreamConfig.Archive (for serve: archive), or append through a process that has it"}
 	}
-	return id, err
+	return last, err
 }
 
-// first returns the id of the first record that a read yields, or the zero ID.
-func (s *Stream) first(ctx context.Context, key string, w evtlog.Window) (evtid.ID, error) {
+// first returns the ID and the Source of the first record that a read yields, or the zero Record.
+func (s *Stream) first(ctx context.Context, key string, w evtlog.Window) (evtlog.Record, error) {
 	w.Limit = 1
 	for r, err := range s.reader.ReadKey(ctx, key, w) {
-		return r.ID, err
+		return evtlog.Record{ID: r.ID, Source: r.Source}, err
 	}
-	return evtid.ID{}, nil
+	return evtlog.Record{}, nil
 }
 
 const (

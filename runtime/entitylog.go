@@ -83,7 +83,7 @@ type entityGuard struct{ guardLog }
 
 // Last waits for the restore that follows a loss of Redis, and so for the records that this process is still
 // archiving. An append that overlooked one of them would repeat its number, and block the key.
-func (g entityGuard) Last(ctx context.Context, since, known evtid.ID) (evtid.ID, error) {
+func (g entityGuard) Last(ctx context.Context, since evtid.ID, known evtlog.Record) (evtlog.Record, error) {
 	if g.stream.archive == nil {
 		return g.guardLog.Last(ctx, since, known)
 	}
@@ -92,7 +92,7 @@ func (g entityGuard) Last(ctx context.Context, since, known evtid.ID) (evtid.ID,
 		err = g.RestoreKeys(ctx, "")
 	}
 	if err != nil {
-		return evtid.ID{}, err
+		return evtlog.Record{}, err
 	}
 	return g.guardLog.Last(ctx, since, known)
 }

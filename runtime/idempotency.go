@@ -181,7 +181,7 @@ func (g guardLog) missing(ctx context.Context, id evtid.ID) (bool, error) {
 	}
 	found, err := s.first(ctx, g.key, evtlog.Window{After: id.Prev(), To: id})
 	if floor.Gap(err) == nil {
-		return found.IsZero(), err
+		return found.ID.IsZero(), err
 	}
 	f, err := s.archive.Floor(ctx, s.name)
 	return f.Deleted.Less(id), err

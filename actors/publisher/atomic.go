@@ -36,8 +36,9 @@ const (
 // Log is the whole log of a stream, in Redis and the archive, for the guards that Redis cannot decide
 // alone. Its methods run in the caller's goroutine, so that other appends do not wait for the archive.
 type Log interface {
-	// Last returns the newest id of the key. Unless since is zero, known is that id for the log up to since.
-	Last(ctx context.Context, since, known evtid.ID) (evtid.ID, error)
+	// Last returns the ID and the Source of the key's newest record. Unless since is zero, known is an
+	// earlier result, for the log up to since.
+	Last(ctx context.Context, since evtid.ID, known evtlog.Record) (evtlog.Record, error)
 	// Lost reports whether the record of an append is known to be missing from the log.
 	Lost(ctx context.Context, first redislog.FirstAppend) (bool, error)
 	// KeySource says where the idempotency keys come from after a loss of Redis.

@@ -82,9 +82,9 @@ type Atomic struct {
 	Producer producer.State
 	// Connection is the token of the connection that got the outcome Unrestored.
 	Connection string
-	// Last is the newest id of Key in the whole log, read after the outcome Verify.
-	Last evtid.ID
-	// Since is set with the outcome Verify. Unless it is zero, Last is still right for the log up to
+	// Last is the newest record of Key in the whole log, read after the outcome Verify.
+	Last evtlog.Record
+	// Since is set with the outcome Verify. Unless it is zero, an archived Last is still right for the log up to
 	// this id, so only newer records have to be read.
 	Since evtid.ID
 
@@ -175,7 +175,7 @@ func (a *Atomic) condition(on *Writer) string {
 	if a.verifiedOn != on {
 		return position(*a.IfLast)
 	}
-	return position(*a.IfLast) + a.verified + position(a.Last)
+	return position(*a.IfLast) + a.verified + position(a.Last.ID)
 }
 
 // endAtomic encodes the call of the gathered appends, if there are any.

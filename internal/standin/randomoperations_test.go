@@ -200,8 +200,8 @@ func (w *workload) newAtomic() *redislog.Atomic {
 		last.ID = w.recentID() // the script must roll back the first record
 	}
 	if w.oneIn(2) {
-		a.Last = w.lastID(a.Key)
-		a.IfLast = new(pick(w.Rand, a.Last, a.Last, w.recentID()))
+		a.Last.ID = w.lastID(a.Key)
+		a.IfLast = new(pick(w.Rand, a.Last.ID, a.Last.ID, w.recentID()))
 	}
 	if w.oneIn(2) {
 		return a

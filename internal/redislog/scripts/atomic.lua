@@ -20,6 +20,8 @@ if marks[1] then return {err = 'VOID the connection was given up'} end
 -- Above whole_above, Redis has every record of the log, and top is the newest position. The first
 -- condition reads both. cursor and complete are the results of update.
 local whole_above, top, cursor, complete
+-- The same two positions without the connection's newest id, which would hide a deletion of the stream.
+local stream_start, stream_end
 -- What this call has written: the newest id, members for the index, ids by key, values of idempotency keys.
 local newest, members, by_key, by_once = nil, {}, {}, {}
 
@@ -32,8 +34,10 @@ local function read_ends()
   for i = 1, #info, 2 do
     if info[i] == 'last-generated-id' and info[i + 1] ~= '' then id = info[i + 1] end
   end
-  whole_above = later(later(first_position(live) or position(id), ARGV[1]), first_position(KEYS[3]))
-  top = later(whole_above, position(id))
+  stream_start = later(first_position(live) or position(id), first_position(KEYS[3]))
+  stream_end = later(stream_start, position(id))
+  whole_above = later(stream_start, ARGV[1])
+  top = later(stream_end, ARGV[1])
 end
 
 -- check returns nil if a condition holds, and otherwise the reply.
@@ -49,7 +53,7 @@ local function check(key, condition)
   end
   if last <= whole_above then -- a later record may be in the archive only
     local verified = condition:sub(22, 42)
-    if verified < whole_above or top < verified then return 'VERIFY ' .. top end
+    if verified < stream_start or stream_end < verified then return 'VERIFY ' .. stream_end end
     last = condition:sub(43)
   end
   if last == condition then return nil end -- the usual case, which needs no substring
