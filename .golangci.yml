@@ -34,7 +34,7 @@ linters:
       rules:
         redis:
           list-mode: lax
-          files: ["!**/redislog/**", "!**/redisconn/**", "!**/bench/**", "!**/integration/storm/**", "!**/standin/*_test.go", "!**/cmd/evtlog/adopted_test.go"]
+          files: ["!**/redislog/**", "!**/redisconn/**", "!**/bench/**", "!**/integration/chaos/**", "!**/memredis/*_test.go", "!**/cmd/evtlog/adopted_test.go"]
           deny:
             - pkg: github.com/gomodule/redigo
               desc: only redislog and redisconn speak to Redis
@@ -48,13 +48,13 @@ linters:
               desc: only archive/replica knows raft, so that programs without a cluster do not link it
         actors:
           list-mode: lax
-          files: ["!**/supervise*/**", "!**/activity/**", "!**/actors/**", "!**/runtime/**", "!**/upkeep/**", "!**/integration/recipes/**"]
+          files: ["!**/supervise*/**", "!**/activity/**", "!**/actors/**", "!**/runtime/**", "!**/lifecycle/**", "!**/integration/recipes/**"]
           deny:
             - pkg: github.com/asynkron/protoactor-go
               desc: only the actors and their supervisor know the actor library
         pure:
           list-mode: lax
-          files: ["**/evtid/*.go", "**/keyspace/*.go", "**/feed/*.go", "!$test"]
+          files: ["**/evtid/*.go", "**/keyspace/*.go", "**/wire/*.go", "!$test"]
           deny:
             - pkg: os
               desc: the package does no I/O
@@ -111,7 +111,7 @@ linters:
       - std-error-handling # Close, Flush and printing to stdout and stderr
     rules:
       # Programs own the process.
-      - path: ^(cmd|examples|bench|integration/storm|internal/testing/screenshots|internal/testing/stall)/
+      - path: ^(cmd|examples|bench|integration/chaos|internal/testing/screenshots|internal/testing/stall)/
         linters: [forbidigo]
       # Errors and values that need no verb are documented as "ErrX: when it occurs".
       - linters: [revive]

@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/evtlog/evtlog/internal/keyrun"
+	"github.com/evtlog/evtlog/internal/engine/keyrun"
 )
 
 // Delivery is one attempt to have a record handled by a member of a group.

@@ -15,8 +15,8 @@ import (
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/archive/volume"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/commit"
-	"github.com/evtlog/evtlog/internal/logfile"
+	"github.com/evtlog/evtlog/internal/storage/block"
+	"github.com/evtlog/evtlog/internal/storage/logfile"
 	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/runtime"
 )
@@ -153,7 +153,7 @@ func valueSize() int { return encodedSize(2) - encodedSize(1) }
 
 // encodedSize returns the size of the first n records, encoded as one run of commits.
 func encodedSize(n int) (size int) {
-	commits, err := commit.Cut(streamOf("size"), evtid.ID{}, recordsFrom(1, n))
+	commits, err := block.Cut(streamOf("size"), evtid.ID{}, recordsFrom(1, n))
 	if err != nil {
 		panic(err)
 	}

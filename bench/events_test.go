@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/internal/commit"
+	"github.com/evtlog/evtlog/internal/storage/block"
 )
 
 // The archive shrinks GitHub's public events to 0.18 of their size. Events that shrink more would flatter it.
@@ -20,7 +20,7 @@ func TestWebhooksAreLikeRealEvents(t *testing.T) {
 		records[n] = evtlog.Record{ID: recordID(n + 1), Fields: webhookRecord(n)}
 		size += len(webhook(n))
 	}
-	commits, err := commit.Cut(servedStream, evtlog.ID{}, records)
+	commits, err := block.Cut(servedStream, evtlog.ID{}, records)
 	if err != nil {
 		t.Fatal(err)
 	}

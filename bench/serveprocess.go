@@ -15,8 +15,8 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/evtlog/evtlog/internal/app/child"
-	"github.com/evtlog/evtlog/internal/app/server"
+	"github.com/evtlog/evtlog/internal/demo/child"
+	"github.com/evtlog/evtlog/internal/http/server"
 	"github.com/evtlog/evtlog/internal/testing/freeport"
 	"github.com/evtlog/evtlog/runtime"
 	"github.com/evtlog/evtlog/runtime/embedded"

@@ -30,9 +30,9 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/httpio"
-	"github.com/evtlog/evtlog/internal/operation"
-	"github.com/evtlog/evtlog/internal/timearg"
+	"github.com/evtlog/evtlog/internal/admin/operation"
+	"github.com/evtlog/evtlog/internal/codec/timearg"
+	"github.com/evtlog/evtlog/internal/http/httpio"
 	"github.com/evtlog/evtlog/runtime"
 )
 

@@ -13,8 +13,8 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/httpio"
-	"github.com/evtlog/evtlog/internal/staleness"
+	"github.com/evtlog/evtlog/internal/engine/staleness"
+	"github.com/evtlog/evtlog/internal/http/httpio"
 	"github.com/evtlog/evtlog/runtime"
 )
 

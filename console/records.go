@@ -18,8 +18,8 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/recordjson"
-	"github.com/evtlog/evtlog/internal/timearg"
+	"github.com/evtlog/evtlog/internal/codec/recordjson"
+	"github.com/evtlog/evtlog/internal/codec/timearg"
 	"github.com/evtlog/evtlog/runtime"
 )
 

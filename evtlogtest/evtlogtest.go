@@ -15,8 +15,8 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/standin"
-	"github.com/evtlog/evtlog/internal/testclock"
+	"github.com/evtlog/evtlog/internal/redis/memredis"
+	"github.com/evtlog/evtlog/internal/redis/testclock"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
 	"github.com/evtlog/evtlog/runtime"
 	"github.com/evtlog/evtlog/runtime/entity"
@@ -41,7 +41,7 @@ func Start(t testing.TB, cfg runtime.Config) *runtime.Runtime {
 	if time.Now().Year() == synctestYear {
 		t.Fatal("evtlogtest: a runtime waits on sockets, so it would hang in testing/synctest; call Start outside synctest.Test")
 	}
-	server, err := standin.Start()
+	server, err := memredis.Start()
 	if err != nil {
 		t.Fatalf("evtlogtest: %v", err)
 	}

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/internal/atomicids"
+	"github.com/evtlog/evtlog/internal/codec/wire"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -278,7 +278,7 @@ func (h *Handler) waitArchived(q *appendRequest, done appended) error {
 // a 413. So a batch beyond the limits of an atomic append is appended in parts.
 
 var errNotAtomic = &rejection{http.StatusRequestEntityTooLarge, fmt.Errorf(
-	"a conditional append takes up to %d records of %d bytes together; send it in parts", atomicids.MaxRecords, evtlog.MaxRecordBytes)}
+	"a conditional append takes up to %d records of %d bytes together; send it in parts", wire.MaxAtomicRecords, evtlog.MaxRecordBytes)}
 
 // keyOf returns the key that a log adds to its records, "" for a stream.
 func keyOf(log runtime.Log) string {
@@ -297,7 +297,7 @@ func split(batch [][]evtlog.Field, key string) (parts [][][]evtlog.Field, err er
 		if err != nil {
 			return nil, fmt.Errorf("record %d of the request: %w", i+1, err)
 		}
-		if i-start == atomicids.MaxRecords || bytes+size > evtlog.MaxRecordBytes {
+		if i-start == wire.MaxAtomicRecords || bytes+size > evtlog.MaxRecordBytes {
 			parts = append(parts, batch[start:i])
 			start = i
 			bytes = 0

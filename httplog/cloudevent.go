@@ -8,7 +8,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/internal/recordjson"
+	"github.com/evtlog/evtlog/internal/codec/recordjson"
 )
 
 const (

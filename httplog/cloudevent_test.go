@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/internal/recordjson"
+	"github.com/evtlog/evtlog/internal/codec/recordjson"
 )
 
 func TestBinaryCloudEventKeepsItsBytesAndContentType(t *testing.T) {

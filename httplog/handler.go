@@ -15,7 +15,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/httpio"
+	"github.com/evtlog/evtlog/internal/http/httpio"
 	"github.com/evtlog/evtlog/runtime"
 )
 

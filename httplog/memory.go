@@ -13,7 +13,7 @@ import (
 	"weak"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/internal/recordjson"
+	"github.com/evtlog/evtlog/internal/codec/recordjson"
 	"github.com/evtlog/evtlog/runtime"
 )
 

@@ -6,7 +6,7 @@ import (
 	"weak"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/internal/recordjson"
+	"github.com/evtlog/evtlog/internal/codec/recordjson"
 )
 
 func liveRecord(event string) evtlog.Record {

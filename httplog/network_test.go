@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/evtlog/evtlog/internal/recordjson"
+	"github.com/evtlog/evtlog/internal/codec/recordjson"
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/internal/producer"
+	"github.com/evtlog/evtlog/internal/codec/producer"
 	"github.com/evtlog/evtlog/runtime"
 )
 

@@ -14,10 +14,10 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/httpio"
-	"github.com/evtlog/evtlog/internal/recordjson"
-	"github.com/evtlog/evtlog/internal/staleness"
-	"github.com/evtlog/evtlog/internal/timearg"
+	"github.com/evtlog/evtlog/internal/codec/recordjson"
+	"github.com/evtlog/evtlog/internal/codec/timearg"
+	"github.com/evtlog/evtlog/internal/engine/staleness"
+	"github.com/evtlog/evtlog/internal/http/httpio"
 	"github.com/evtlog/evtlog/runtime"
 )
 

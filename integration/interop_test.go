@@ -18,8 +18,8 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/feed"
-	"github.com/evtlog/evtlog/internal/redislog"
+	"github.com/evtlog/evtlog/internal/codec/wire"
+	"github.com/evtlog/evtlog/internal/redis/redislog"
 	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/long"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
@@ -694,7 +694,7 @@ func TestAnnouncementsBothWays(t *testing.T) {
 	n := 0
 	for a, err := range announcements {
 		payload := decoded(t, vectors.Encode[n].Payload)
-		if err != nil || string(feed.AppendTo(nil, a)) != payload {
+		if err != nil || string(wire.AppendAnnouncement(nil, a)) != payload {
 			t.Errorf("%s: %q was read as %+v, %v", vectors.Encode[n].Note, payload, a, err)
 		}
 		n++

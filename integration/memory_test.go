@@ -15,10 +15,10 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
-	"github.com/evtlog/evtlog/internal/app/doctor"
-	"github.com/evtlog/evtlog/internal/operation"
-	"github.com/evtlog/evtlog/internal/redislog"
-	"github.com/evtlog/evtlog/internal/standin"
+	"github.com/evtlog/evtlog/internal/admin/doctor"
+	"github.com/evtlog/evtlog/internal/admin/operation"
+	"github.com/evtlog/evtlog/internal/redis/memredis"
+	"github.com/evtlog/evtlog/internal/redis/redislog"
 	"github.com/evtlog/evtlog/internal/testing/long"
 	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/notice"
@@ -44,7 +44,7 @@ type smallRuntime struct {
 func startSmallRuntime(t *testing.T, store archive.Archive) *smallRuntime {
 	t.Helper()
 	logger := slog.New(slog.NewTextHandler(t.Output(), nil))
-	server := standin.New(logger)
+	server := memredis.New(logger)
 	t.Cleanup(server.Close)
 	server.SetMaxMemory(smallMaxMemory)
 	r := &smallRuntime{t: t, redis: runtime.Redis{URL: redislog.InProcessURL, Dialer: server.Dial, CommandTimeout: time.Hour}}

@@ -12,7 +12,7 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/standin"
+	"github.com/evtlog/evtlog/internal/redis/memredis"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
 	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/long"
@@ -231,7 +231,7 @@ func TestAFullServerFreesItselfAfterAnOutage(t *testing.T) {
 	for name, serve := range map[string]func(*testing.T) (url string){
 		"redis": func(t *testing.T) string { return smallServer(t).URL() },
 		"stand-in": func(t *testing.T) string {
-			server, err := standin.Start()
+			server, err := memredis.Start()
 			if err != nil {
 				t.Fatal(err)
 			}

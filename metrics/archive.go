@@ -4,7 +4,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/evtlog/evtlog/archive"
-	"github.com/evtlog/evtlog/internal/replica/api"
+	"github.com/evtlog/evtlog/internal/storage/replicaapi"
 )
 
 // archiveMetrics are all families that NewArchive collects.
@@ -42,7 +42,7 @@ func (c archiveCollector) Describe(ch chan<- *prometheus.Desc) { archiveMetrics.
 // Collect implements prometheus.Collector.
 func (c archiveCollector) Collect(ch chan<- prometheus.Metric) {
 	st, s := c(), newSamples(nil)
-	leads := st.State == api.Leader
+	leads := st.State == replicaapi.Leader
 	s.add(isLeader, truth(leads))
 	s.add(term, float64(st.Term))
 	s.add(lastIndex, float64(st.Last))
@@ -63,7 +63,7 @@ func (c archiveCollector) Collect(ch chan<- prometheus.Metric) {
 		s.add(members, truth(server.Voter), "voter")
 		s.add(members, truth(!server.Voter), "nonvoter")
 		if leads {
-			s.add(peerUp, truth(!server.Silent), api.Name(server.ID))
+			s.add(peerUp, truth(!server.Silent), replicaapi.Name(server.ID))
 		}
 	}
 	for _, check := range st.Checks {

@@ -9,13 +9,13 @@ import (
 
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/replica/api"
+	"github.com/evtlog/evtlog/internal/storage/replicaapi"
 )
 
 func status() archive.NodeStatus {
 	id, _ := evtid.Parse("EVT0KHTOWnGLuC")
 	return archive.NodeStatus{
-		State: api.Leader, Term: 7, Last: 12, Committed: 11, Applied: 10, CertificateExpires: 1_800_000_000,
+		State: replicaapi.Leader, Term: 7, Last: 12, Committed: 11, Applied: 10, CertificateExpires: 1_800_000_000,
 		Servers: []archive.ClusterMember{{ID: "a-0123456789", Voter: true}, {ID: "b-0123456789", Voter: true, Silent: true}, {ID: "c-0123456789"}},
 		Checks:  []archive.NodeCheck{{Name: "leader", OK: true}, {Name: "disk"}},
 		Streams: []archive.Stream{{Name: "q/s", Records: 40, Watermark: id}},

@@ -5,7 +5,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/evtlog/evtlog/internal/diskspace"
+	"github.com/evtlog/evtlog/internal/storage/diskspace"
 )
 
 // NewDisk returns a collector of the free space on the disk of dir, such as that of embedded.Start. name is the

@@ -13,7 +13,7 @@ import (
 
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/archive/replica"
-	"github.com/evtlog/evtlog/internal/replica/api"
+	"github.com/evtlog/evtlog/internal/storage/replicaapi"
 	"github.com/evtlog/evtlog/internal/testing/tools"
 	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/metrics"
@@ -33,7 +33,7 @@ func TestFilesNameRealMetrics(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer node.Stop(context.Background())
-	wait.For(t, "a leader", func() bool { return node.Status().State == api.Leader })
+	wait.For(t, "a leader", func() bool { return node.Status().State == replicaapi.Leader })
 	registry := prometheus.NewPedanticRegistry()
 	registry.MustRegister(metrics.NewArchive(func() archive.NodeStatus {
 		status := node.Status()
@@ -62,7 +62,7 @@ func TestFilesNameRealMetrics(t *testing.T) {
 		}
 		for _, n := range names {
 			if strings.HasPrefix(n, "evtlog_http_") || strings.HasPrefix(n, "evtlog_bucket_") {
-				continue // internal/app/server looks for them in its scrape
+				continue // internal/http/server looks for them in its scrape
 			}
 			if !exported[strings.TrimSuffix(strings.TrimSuffix(n, "_sum"), "_count")] {
 				t.Errorf("%s names %s, which is in no scrape", file, n)

@@ -14,11 +14,11 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/actors/publisher"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/floor"
-	"github.com/evtlog/evtlog/internal/producer"
-	"github.com/evtlog/evtlog/internal/redislog"
-	"github.com/evtlog/evtlog/internal/reserved"
-	"github.com/evtlog/evtlog/internal/supervise"
+	"github.com/evtlog/evtlog/internal/codec/producer"
+	"github.com/evtlog/evtlog/internal/codec/wire"
+	"github.com/evtlog/evtlog/internal/engine/supervise"
+	"github.com/evtlog/evtlog/internal/redis/redislog"
+	"github.com/evtlog/evtlog/internal/storage/tier"
 	"github.com/evtlog/evtlog/runtime/internal/archivewait"
 )
 
@@ -38,7 +38,7 @@ func (s *Stream) lastThrough(ctx context.Context, key string, to evtlog.ID) (evt
 // lastRecordThrough is lastThrough for a caller that also needs the record's Source.
 func (s *Stream) lastRecordThrough(ctx context.Context, key string, to evtlog.ID) (evtlog.Record, error) {
 	last, err := s.first(ctx, key, evtlog.Window{To: to, Reverse: true})
-	gap := floor.Gap(err)
+	gap := tier.AsGap(err)
 	switch {
 	case gap == nil:
 		return last, err
@@ -436,7 +436,7 @@ func (l producerLog) State(ctx context.Context, name string) (producer.State, er
 	if err != nil {
 		return producer.State{}, err
 	}
-	state, err := s.redis.Producer(ctx, reserved.ProducerHash(key, name))
+	state, err := s.redis.Producer(ctx, wire.ProducerHash(key, name))
 	if err != nil {
 		return producer.State{}, err
 	}

@@ -10,8 +10,8 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/reserved"
-	"github.com/evtlog/evtlog/internal/supervise"
+	"github.com/evtlog/evtlog/internal/codec/wire"
+	"github.com/evtlog/evtlog/internal/engine/supervise"
 )
 
 // tailTimeout limits one wait for the archive. Redis may have lost the record that the wait is for.
@@ -127,7 +127,7 @@ func (r tailReader) read(ctx context.Context) {
 			_ = supervise.Wait(ctx, reconnect.Min) // an archive that fails immediately must not be flooded
 			break
 		}
-		rec.Fields = reserved.Hide(rec.Fields)
+		rec.Fields = wire.HideReserved(rec.Fields)
 		page = append(page, rec)
 		size += footprint(rec)
 		if pageFull(len(page), size) {

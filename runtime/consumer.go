@@ -9,8 +9,8 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/actors/streamconsumer"
-	"github.com/evtlog/evtlog/internal/supervise"
-	"github.com/evtlog/evtlog/internal/upkeep"
+	"github.com/evtlog/evtlog/internal/engine/lifecycle"
+	"github.com/evtlog/evtlog/internal/engine/supervise"
 )
 
 // Consumer is one running member of a group. It is safe for concurrent use.
@@ -262,7 +262,7 @@ const NoDelay = streamconsumer.NoDelay
 
 // checkDelay returns a [*evtlog.ConfigError] if the stream may remove a record before it is due.
 func (s StreamConfig) checkDelay(delay time.Duration) error {
-	return upkeep.Lifetime{Stream: s.Name, Retention: s.Retention, Expire: s.Expire, Archived: s.Archive != nil}.CheckDelay(delay)
+	return lifecycle.Lifetime{Stream: s.Name, Retention: s.Retention, Expire: s.Expire, Archived: s.Archive != nil}.CheckDelay(delay)
 }
 
 // caughtUpWithDue is caughtUp for a delayed group. top is the newest record that the group has read.

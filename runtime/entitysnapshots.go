@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/evtlog/evtlog/internal/snapshotstore"
+	"github.com/evtlog/evtlog/internal/storage/snapshotstore"
 	"github.com/evtlog/evtlog/runtime/internal/entitylog"
 )
 

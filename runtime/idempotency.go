@@ -12,10 +12,10 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/activity"
-	"github.com/evtlog/evtlog/internal/floor"
-	"github.com/evtlog/evtlog/internal/redislog"
-	"github.com/evtlog/evtlog/internal/supervise"
+	"github.com/evtlog/evtlog/internal/engine/activity"
+	"github.com/evtlog/evtlog/internal/engine/supervise"
+	"github.com/evtlog/evtlog/internal/redis/redislog"
+	"github.com/evtlog/evtlog/internal/storage/tier"
 )
 
 // The last record of an append has its idempotency key in a reserved field, so the archive has the
@@ -86,7 +86,7 @@ func (s *Stream) restoreKeys(ctx context.Context, connection string) error {
 		return err
 	}
 	if restore.After.Less(w) {
-		for r, err := range floor.SkipGaps(ctx, s.archive, s.name, archive.Range{After: restore.After, To: w, AtLeast: w}) {
+		for r, err := range tier.SkipGaps(ctx, s.archive, s.name, archive.Range{After: restore.After, To: w, AtLeast: w}) {
 			if err != nil {
 				return err
 			}
@@ -180,7 +180,7 @@ func (g guardLog) missing(ctx context.Context, id evtid.ID) (bool, error) {
 		return false, err
 	}
 	found, err := s.first(ctx, g.key, evtlog.Window{After: id.Prev(), To: id})
-	if floor.Gap(err) == nil {
+	if tier.AsGap(err) == nil {
 		return found.ID.IsZero(), err
 	}
 	f, err := s.archive.Floor(ctx, s.name)

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/internal/staleness"
+	"github.com/evtlog/evtlog/internal/engine/staleness"
 )
 
 func TestFollowedStreamsShareOneBudget(t *testing.T) {

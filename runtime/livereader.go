@@ -11,11 +11,10 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/paging"
-	"github.com/evtlog/evtlog/internal/redislog"
-	"github.com/evtlog/evtlog/internal/reserved"
-	"github.com/evtlog/evtlog/internal/staleness"
-	"github.com/evtlog/evtlog/internal/supervise"
+	"github.com/evtlog/evtlog/internal/codec/wire"
+	"github.com/evtlog/evtlog/internal/engine/staleness"
+	"github.com/evtlog/evtlog/internal/engine/supervise"
+	"github.com/evtlog/evtlog/internal/redis/redislog"
 )
 
 const (
@@ -313,7 +312,7 @@ func (s *followed) read(ctx context.Context, appended string) error {
 		if s.restarted() {
 			return nil // check begins at the end
 		}
-		more = paging.Full(page, livePage)
+		more = wire.PageFull(page, livePage)
 		whole, err := s.continues(ctx, page, published)
 		if err != nil {
 			return err
@@ -325,7 +324,7 @@ func (s *followed) read(ctx context.Context, appended string) error {
 			page = page[1:]
 		}
 		for i := range page {
-			page[i].Fields = reserved.Hide(page[i].Fields)
+			page[i].Fields = wire.HideReserved(page[i].Fields)
 		}
 		if len(page) > 0 {
 			s.add(page, stamp)

@@ -8,7 +8,7 @@ import (
 	"github.com/evtlog/evtlog/actors/archiver"
 	"github.com/evtlog/evtlog/actors/publisher"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/redislog"
+	"github.com/evtlog/evtlog/internal/redis/redislog"
 	"github.com/evtlog/evtlog/runtime/internal/memorybudget"
 )
 

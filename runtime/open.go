@@ -14,10 +14,10 @@ import (
 	"github.com/evtlog/evtlog/actors/retention"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/activity"
-	"github.com/evtlog/evtlog/internal/logreader"
-	"github.com/evtlog/evtlog/internal/supervise"
-	"github.com/evtlog/evtlog/internal/upkeep"
+	"github.com/evtlog/evtlog/internal/engine/activity"
+	"github.com/evtlog/evtlog/internal/engine/lifecycle"
+	"github.com/evtlog/evtlog/internal/engine/logreader"
+	"github.com/evtlog/evtlog/internal/engine/supervise"
 	"github.com/evtlog/evtlog/runtime/internal/archivewait"
 	"github.com/evtlog/evtlog/runtime/internal/lossdetector"
 )
@@ -142,7 +142,7 @@ func (s *Stream) upkeepSpecs() []supervise.Spec {
 	if s.rt.isTemporary() {
 		return nil
 	}
-	return upkeep.Specs(s.tiers(), s.prepareDeadStreams, s.cfg.Expire, &s.firstUpload)
+	return lifecycle.Specs(s.tiers(), s.prepareDeadStreams, s.cfg.Expire, &s.firstUpload)
 }
 
 // openExpiryTimeout limits how long a slow or unavailable archive delays the opening of a stream with Expire.

@@ -13,11 +13,11 @@ import (
 	"github.com/evtlog/evtlog/actors/publisher"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/activity"
-	"github.com/evtlog/evtlog/internal/logreader"
-	"github.com/evtlog/evtlog/internal/redislog"
-	"github.com/evtlog/evtlog/internal/supervise"
-	"github.com/evtlog/evtlog/internal/upkeep"
+	"github.com/evtlog/evtlog/internal/engine/activity"
+	"github.com/evtlog/evtlog/internal/engine/lifecycle"
+	"github.com/evtlog/evtlog/internal/engine/logreader"
+	"github.com/evtlog/evtlog/internal/engine/supervise"
+	"github.com/evtlog/evtlog/internal/redis/redislog"
 	"github.com/evtlog/evtlog/runtime/internal/archivewait"
 	"github.com/evtlog/evtlog/runtime/internal/entitylog"
 	"github.com/evtlog/evtlog/runtime/internal/lossdetector"
@@ -57,7 +57,7 @@ type Stream struct {
 	activity  activity.Tracker
 	restores  keyRestores
 
-	firstUpload upkeep.FirstUpload
+	firstUpload lifecycle.FirstUpload
 
 	// holdsDeliveries is true if handlers receive only archived records.
 	holdsDeliveries bool

@@ -21,8 +21,8 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 # Packages of conda-forge, each with a program of its name.
 redis=redis-server=8.8 valkey=valkey-server=9.1
 # --servers tests every package that uses Redis on Redis 8, and these on the in-process Redis and on Valkey.
-on_stand_in='./actors/... ./httplog ./integration/delay ./integration/keys ./integration/loss ./integration/pending ./internal/redislog ./runtime ./runtime/entity'
-on_valkey="$on_stand_in ./integration/positions ./internal/redisconn ./internal/standin"
+on_stand_in='./actors/... ./httplog ./integration/delay ./integration/keys ./integration/loss ./integration/pending ./internal/redis/redislog ./runtime ./runtime/entity'
+on_valkey="$on_stand_in ./integration/positions ./internal/redis/redisconn ./internal/redis/memredis"
 # What the long tests need of conda-forge, as PROGRAM:PACKAGE.
 long_tools=(weed:seaweedfs=4.18 duckdb:duckdb-cli=1.5)
 
@@ -108,7 +108,7 @@ fuzz() {
 run() {
 	case $mode in
 	--long) EVTLOG_LONG=1 go_test "$(with_test TestLong)" -run '^TestLong' -skip '^TestLongStorm$' -p 2 "$@" ;;
-	--storm) EVTLOG_LONG=1 go_test ./integration/storm -run '^TestLongStorm$' -count 1 -v "$@" ;;
+	--storm) EVTLOG_LONG=1 go_test ./integration/chaos -run '^TestLongStorm$' -count 1 -v "$@" ;;
 	--fuzz) fuzz "$@" ;;
 	--install) ;;
 	*) go_test "$all" "$@" ;;
@@ -169,7 +169,7 @@ status=0
 redis_bin=$(conda_install $redis)
 valkey_bin=$(conda_install $valkey)
 say "on $redis"
-all="$(with_redis) ./bench ./integration/storm" EVTLOG_REDIS_SERVER=$redis_bin/redis-server run -count 1 "$@" || status=1
+all="$(with_redis) ./bench ./integration/chaos" EVTLOG_REDIS_SERVER=$redis_bin/redis-server run -count 1 "$@" || status=1
 say "on $valkey"
 all=$on_valkey EVTLOG_REDIS_SERVER=$valkey_bin/valkey-server run -count 1 "$@" || status=1
 if [ "$mode" != --long ]; then

@@ -61,7 +61,7 @@ jobs:
         run: |
           first=$((GITHUB_RUN_NUMBER * 20))
           echo "Seeds $first to $((first + 19))" | tee -a "$GITHUB_STEP_SUMMARY"
-          go run ./integration/storm --for 2m --seed "$first" --seeds 20
+          go run ./integration/chaos --for 2m --seed "$first" --seeds 20
       - if: failure()
         uses: actions/upload-artifact@v4
         with:

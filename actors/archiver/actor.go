@@ -11,12 +11,11 @@ import (
 	"github.com/asynkron/protoactor-go/actor"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/actors/internal/latefill"
-	"github.com/evtlog/evtlog/actors/internal/lease"
+	"github.com/evtlog/evtlog/actors/internal/trimming"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/activity"
-	"github.com/evtlog/evtlog/internal/redislog"
-	"github.com/evtlog/evtlog/internal/supervise"
+	"github.com/evtlog/evtlog/internal/engine/activity"
+	"github.com/evtlog/evtlog/internal/engine/supervise"
+	"github.com/evtlog/evtlog/internal/redis/redislog"
 	"github.com/evtlog/evtlog/notice"
 )
 
@@ -137,14 +136,14 @@ func (a *Archiver) Err() error {
 // Errors: [*ArchiveError], [*SetBackError], [evtlog.ErrStandby] if another process archives the stream,
 // and those of Redis. It is safe to repeat.
 func (a *Archiver) ArchiveAndTrim(ctx context.Context) error {
-	for deadline := time.Now().Add(2 * lease.TTL); ; {
+	for deadline := time.Now().Add(2 * trimming.LeaseTTL); ; {
 		if err := supervise.Ask[fullPass](ctx, a.main.component.Load()); !errors.Is(err, evtlog.ErrStandby) {
 			return err
 		}
 		if time.Now().After(deadline) {
 			return fmt.Errorf("archiver: archive and trim %s: %w; its passes archive and trim it", a.cfg.Stream, evtlog.ErrStandby)
 		}
-		if err := supervise.Wait(ctx, lease.TTL/3); err != nil {
+		if err := supervise.Wait(ctx, trimming.LeaseTTL/3); err != nil {
 			return err
 		}
 	}
@@ -278,8 +277,8 @@ type due struct{}
 type lateActor struct {
 	archiver *Archiver
 	self     *supervise.Self
-	lease    *lease.Lease
-	filler   latefill.Filler
+	lease    *trimming.Lease
+	filler   trimming.Filler
 	// checked is the time of the last checkMembers. unattended has the time since which a group has
 	// had no member in each check.
 	checked    time.Time
@@ -372,8 +371,8 @@ func (l *lateActor) checkMembers(ctx context.Context) error {
 func (a *Archiver) LateSpec() supervise.Spec {
 	return supervise.Spec{Name: "late", Stage: supervise.Archivers, New: func(self *supervise.Self) actor.Actor {
 		a.late.component.Store(self.Component)
-		l := &lateActor{archiver: a, self: self, lease: lease.New(a.log, "late")}
-		l.filler = latefill.Filler{Log: a.log, Stream: a.cfg.Stream, Archive: a.arch, Budget: a.cfg.Memory, Lost: a.lost, Idle: l.checkMembers}
+		l := &lateActor{archiver: a, self: self, lease: trimming.NewLease(a.log, "late")}
+		l.filler = trimming.Filler{Log: a.log, Stream: a.cfg.Stream, Archive: a.arch, Budget: a.cfg.Memory, Lost: a.lost, Idle: l.checkMembers}
 		return l
 	}}
 }

@@ -10,11 +10,11 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/actors/internal/latefill"
+	"github.com/evtlog/evtlog/actors/internal/trimming"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/logreader"
-	"github.com/evtlog/evtlog/internal/redislog"
+	"github.com/evtlog/evtlog/internal/engine/logreader"
+	"github.com/evtlog/evtlog/internal/redis/redislog"
 	"github.com/evtlog/evtlog/internal/testing/faultproxy"
 	"github.com/evtlog/evtlog/internal/testing/long"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
@@ -58,7 +58,7 @@ func (g reading) read(n int) int {
 
 // missed reads to the end, and returns how many archived records the group did not get.
 func (g reading) missed() int {
-	filler := latefill.Filler{Log: g.log, Stream: feed, Archive: g.arch, Lost: func(l notice.Lost) { g.observe(l) }}
+	filler := trimming.Filler{Log: g.log, Stream: feed, Archive: g.arch, Lost: func(l notice.Lost) { g.observe(l) }}
 	for more := true; more; {
 		_, progress, err := filler.Pass(g.t.Context())
 		g.must(err)

@@ -14,8 +14,8 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/actors/publisher"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/feed"
-	"github.com/evtlog/evtlog/internal/supervise"
+	"github.com/evtlog/evtlog/internal/codec/wire"
+	"github.com/evtlog/evtlog/internal/engine/supervise"
 	"github.com/evtlog/evtlog/internal/testing/faultproxy"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/supervisetest"
@@ -239,7 +239,7 @@ func TestStopFlushes(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		a, err := feed.Decode(payload)
+		a, err := wire.DecodeAnnouncement(payload)
 		if err != nil || !committed[a.ID.String()] || a.Event != "scored" || a.Job != job || a.Prev.String() != before {
 			t.Fatalf("%s: %v; the one before was %q", payload, err, before)
 		}
@@ -356,7 +356,7 @@ func TestAnnouncementsAcrossALostConnection(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		a, err := feed.Decode(payload)
+		a, err := wire.DecodeAnnouncement(payload)
 		if err != nil || a.ID.String() <= before {
 			t.Fatalf("%s after %s: %v", payload, before, err)
 		}

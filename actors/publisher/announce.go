@@ -7,7 +7,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/feed"
+	"github.com/evtlog/evtlog/internal/codec/wire"
 	"github.com/evtlog/evtlog/keyspace"
 )
 
@@ -119,7 +119,7 @@ func checkAnnouncement(event string, fields []evtlog.Field) error {
 			jobs++
 		}
 		switch {
-		case f.Name == evtlog.IDField, f.Name == eventField, f.Name == feed.IDName, f.Name == feed.PrevName, jobs > 1:
+		case f.Name == evtlog.IDField, f.Name == eventField, f.Name == wire.AnnouncementIDField, f.Name == wire.AnnouncementPrevField, jobs > 1:
 			return &evtlog.FieldError{Index: i, Name: f.Name, Reason: "the announcement has a member of this name already; choose another"}
 		}
 	}
@@ -144,11 +144,11 @@ func (w *writer) announce(r *record, prev evtid.ID) {
 	}
 	announcement := evtlog.Announcement{Event: r.fields[0].Value, Job: job, ID: r.id, Prev: prev, Extra: r.fields[r.named:]}
 	if held := r.batch.held; held != nil {
-		w.p.queue.hold(held, feed.AppendTo(nil, announcement))
+		w.p.queue.hold(held, wire.AppendAnnouncement(nil, announcement))
 		return
 	}
 	a := &w.announcements
-	a.buf = feed.AppendTo(a.buf, announcement)
+	a.buf = wire.AppendAnnouncement(a.buf, announcement)
 	a.ends = append(a.ends, len(a.buf))
 }
 

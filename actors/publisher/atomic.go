@@ -9,11 +9,10 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/atomicids"
-	"github.com/evtlog/evtlog/internal/producer"
-	"github.com/evtlog/evtlog/internal/redislog"
-	"github.com/evtlog/evtlog/internal/reserved"
-	"github.com/evtlog/evtlog/internal/supervise"
+	"github.com/evtlog/evtlog/internal/codec/producer"
+	"github.com/evtlog/evtlog/internal/codec/wire"
+	"github.com/evtlog/evtlog/internal/engine/supervise"
+	"github.com/evtlog/evtlog/internal/redis/redislog"
 )
 
 // An attempt of an atomic append passes through the writer as one record, under the id and the
@@ -128,9 +127,9 @@ func (p *Publisher) checkAtomic(records []evtlog.Record) (cost int, err error) {
 		size += evtlog.Size(r.Fields)
 		cost += charge(r.Fields)
 	}
-	if len(records) > atomicids.MaxRecords || size > evtlog.MaxRecordBytes || cost+reserved.MaxOnceBytes > p.queue.limits.bytes {
+	if len(records) > wire.MaxAtomicRecords || size > evtlog.MaxRecordBytes || cost+wire.MaxIdempotencyTagBytes > p.queue.limits.bytes {
 		return 0, rejected(p.name, fmt.Errorf("%w: %d records of %d bytes; an atomic append takes up to %d records of %d bytes together, so split it",
-			evtlog.ErrTooLarge, len(records), size, atomicids.MaxRecords, evtlog.MaxRecordBytes))
+			evtlog.ErrTooLarge, len(records), size, wire.MaxAtomicRecords, evtlog.MaxRecordBytes))
 	}
 	return cost, nil
 }
@@ -167,7 +166,7 @@ func (p *Publisher) attempt(ctx context.Context, a *redislog.Atomic, cost int) (
 // mintAtomic gives each record its id, and returns the last one. The ids are minted in a row, so
 // that package httpclient can derive the others.
 func (w *writer) mintAtomic(a *redislog.Atomic) (evtid.ID, error) {
-	if err := atomicids.Mint(&w.minter, w.mintAt.ms, w.mintAt.number, a.Records); err != nil {
+	if err := wire.MintAtomic(&w.minter, w.mintAt.ms, w.mintAt.number, a.Records); err != nil {
 		return evtid.ID{}, err
 	}
 	return a.Records[len(a.Records)-1].ID, nil
@@ -210,9 +209,9 @@ func (w *writer) requeueVoided(r *record) {
 // the size of the field.
 func addOnce(a *redislog.Atomic) (size int) {
 	all := append(slices.Clip(a.Records), a.Rest...) // no copy unless there is a rest
-	a.Once = reserved.NewOnce(a.Key, a.IdempotencyKey, all)
+	a.Once = wire.NewIdempotencyTag(a.Key, a.IdempotencyKey, all)
 	if a.Part != nil {
-		a.Once.Producer = reserved.ProducerHash(a.Key, a.Part.Producer)
+		a.Once.Producer = wire.ProducerHash(a.Key, a.Part.Producer)
 		a.Once.Next = a.Part.Next().String()
 	}
 	field := a.Once.Field()

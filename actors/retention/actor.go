@@ -6,9 +6,9 @@ import (
 
 	"github.com/asynkron/protoactor-go/actor"
 
-	"github.com/evtlog/evtlog/actors/internal/lease"
-	"github.com/evtlog/evtlog/internal/activity"
-	"github.com/evtlog/evtlog/internal/supervise"
+	"github.com/evtlog/evtlog/actors/internal/trimming"
+	"github.com/evtlog/evtlog/internal/engine/activity"
+	"github.com/evtlog/evtlog/internal/engine/supervise"
 )
 
 // The messages of the retention actor.
@@ -25,7 +25,7 @@ type (
 type retentionActor struct {
 	*Retention
 	self  *supervise.Self
-	lease *lease.Lease
+	lease *trimming.Lease
 }
 
 // Receive implements [actor.Actor]. The trims run in it, so there is one at a time.
@@ -69,7 +69,7 @@ func (r retentionActor) tick(ctx context.Context) error {
 func (r *Retention) Spec() supervise.Spec {
 	return supervise.Spec{Name: "retention", New: func(self *supervise.Self) actor.Actor {
 		r.component.Store(self.Component)
-		return retentionActor{r, self, lease.New(r.log, "trim")}
+		return retentionActor{r, self, trimming.NewLease(r.log, "trim")}
 	}}
 }
 

@@ -3,7 +3,7 @@ package streamconsumer
 import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/redislog"
+	"github.com/evtlog/evtlog/internal/redis/redislog"
 )
 
 // fetchBytes is the target size of one read.

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/redislog"
+	"github.com/evtlog/evtlog/internal/redis/redislog"
 )
 
 // retries remembers which failed records wait for another attempt. It is memory only:

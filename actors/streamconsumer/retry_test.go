@@ -11,9 +11,9 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/redislog"
-	"github.com/evtlog/evtlog/internal/standin"
-	"github.com/evtlog/evtlog/internal/supervise"
+	"github.com/evtlog/evtlog/internal/engine/supervise"
+	"github.com/evtlog/evtlog/internal/redis/memredis"
+	"github.com/evtlog/evtlog/internal/redis/redislog"
 	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/notice"
 )
@@ -156,7 +156,7 @@ func TestPanicIsContained(t *testing.T) {
 // A short outage of the handler uses up one attempt for each call, on the stand-in too.
 func TestAttemptsOnTheStandIn(t *testing.T) {
 	t.Parallel()
-	server, err := standin.Start()
+	server, err := memredis.Start()
 	if err != nil {
 		t.Fatal(err)
 	}

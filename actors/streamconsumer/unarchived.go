@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/supervise"
+	"github.com/evtlog/evtlog/internal/engine/supervise"
 )
 
 // Redis can lose the records that are not archived yet. Their writers then retry under new ids, so a

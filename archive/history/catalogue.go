@@ -11,9 +11,9 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/bucket"
-	"github.com/evtlog/evtlog/internal/objectstore"
-	"github.com/evtlog/evtlog/internal/segment"
+	"github.com/evtlog/evtlog/internal/storage/objectstore"
+	"github.com/evtlog/evtlog/internal/storage/segment"
+	"github.com/evtlog/evtlog/internal/storage/tier"
 )
 
 // listed is a segment in a listing. It begins after prev.
@@ -162,7 +162,7 @@ func (a *Archive) put(ctx context.Context, s opened, records []evtlog.Record) er
 	if err := a.store.Put(ctx, s.Object, data); err != nil {
 		return err
 	}
-	bucket.Progress(ctx, fmt.Sprintf("wrote %s, %d records", s.Name, len(records)))
+	tier.Progress(ctx, fmt.Sprintf("wrote %s, %d records", s.Name, len(records)))
 	return nil
 }
 

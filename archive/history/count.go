@@ -11,7 +11,7 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/floor"
+	"github.com/evtlog/evtlog/internal/storage/tier"
 )
 
 // One call of Count covers at most countedSegments, and works on parallelCounts at a time.
@@ -35,12 +35,12 @@ func (a *Archive) Count(ctx context.Context, stream evtlog.StreamName, cuts []ev
 func (a *Archive) countInBucket(ctx context.Context, stream evtlog.StreamName, f archive.Floor, cuts []evtid.ID) ([]archive.Count, error) {
 	all := archive.Range{After: cuts[0], To: cuts[len(cuts)-1], Reverse: true}
 	f.Dropped = f.Deleted
-	ids, end := floor.Clip(stream, f, all)
+	ids, end := tier.Clip(stream, f, all)
 	if !ids.After.Less(ids.To) {
-		if gap := floor.Gap(end); gap != nil {
+		if gap := tier.AsGap(end); gap != nil {
 			all.After = gap.After
 		}
-		return floor.Divide(all.After, all.To, cuts), nil
+		return tier.Divide(all.After, all.To, cuts), nil
 	}
 	list, err := a.list(ctx, stream, ids.To, countedSegments)
 	if err != nil {
@@ -78,9 +78,9 @@ func (a *Archive) countSegment(ctx context.Context, stream evtlog.StreamName, f 
 	if s.clip(ids) != ids {
 		return nil, absent(stream, ids.After, s.Deleted)
 	}
-	counts := floor.Divide(ids.After, ids.To, cuts)
+	counts := tier.Divide(ids.After, ids.To, cuts)
 	counter := segmentCounter{archive: a, opened: s, stripe: noStripe}
-	return counts, floor.Fill(counts, func(id evtid.ID) (int64, error) { return counter.through(ctx, id) })
+	return counts, tier.FillCounts(counts, func(id evtid.ID) (int64, error) { return counter.through(ctx, id) })
 }
 
 // segmentCounter counts the records of one segment.

@@ -8,8 +8,8 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/floor"
-	"github.com/evtlog/evtlog/internal/segment"
+	"github.com/evtlog/evtlog/internal/storage/segment"
+	"github.com/evtlog/evtlog/internal/storage/tier"
 )
 
 // Erase removes the archived records with these keys, and returns their number. It moves all
@@ -29,7 +29,7 @@ func (a *Archive) Erase(ctx context.Context, stream evtlog.StreamName, keys ...s
 	q := segment.Query{Keys: map[string]bool{}}
 	var spans []archive.Span
 	for _, key := range keys {
-		found, err := floor.AllSpans(ctx, a, stream, archive.Range{Key: key, AtLeast: w})
+		found, err := tier.AllSpans(ctx, a, stream, archive.Range{Key: key, AtLeast: w})
 		if err != nil {
 			return 0, err
 		}
@@ -84,7 +84,7 @@ func (a *Archive) removeAll(ctx context.Context, stream evtlog.StreamName, f arc
 	for _, o := range slices.Backward(list) {
 		ids := archive.Range{After: o.prev, To: end}
 		end = o.prev
-		if len(floor.Narrow(ids, spans)) == 0 {
+		if len(tier.Narrow(ids, spans)) == 0 {
 			continue
 		}
 		s, err := a.open(ctx, f, o)
@@ -107,8 +107,8 @@ func (a *Archive) removeAll(ctx context.Context, stream evtlog.StreamName, f arc
 // spans have such an id that should be in the bucket: the missing object could be put back, with the record.
 func checkHole(stream evtlog.StreamName, f archive.Floor, spans []archive.Span, after, to evtid.ID) error {
 	hole := archive.Range{After: evtid.Later(after, f.Deleted), To: evtid.Earlier(to, f.Dropped)}
-	for _, part := range floor.Narrow(hole, spans) {
-		if !floor.Covers(f.Lost, part) {
+	for _, part := range tier.Narrow(hole, spans) {
+		if !tier.Covers(f.Lost, part) {
 			return absent(stream, hole.After, hole.To)
 		}
 	}

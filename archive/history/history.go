@@ -14,11 +14,11 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
-	"github.com/evtlog/evtlog/internal/bucket"
-	"github.com/evtlog/evtlog/internal/objectstore"
-	"github.com/evtlog/evtlog/internal/redact"
-	"github.com/evtlog/evtlog/internal/segment"
-	"github.com/evtlog/evtlog/internal/sysmem"
+	"github.com/evtlog/evtlog/internal/codec/redact"
+	"github.com/evtlog/evtlog/internal/storage/objectstore"
+	"github.com/evtlog/evtlog/internal/storage/segment"
+	"github.com/evtlog/evtlog/internal/storage/sysmem"
+	"github.com/evtlog/evtlog/internal/storage/tier"
 )
 
 // Config configures an [Archive]. Bucket must be set.
@@ -83,7 +83,7 @@ type Archive struct {
 	chosen sync.Map
 }
 
-var _ bucket.Archive = (*Archive)(nil)
+var _ tier.BucketArchive = (*Archive)(nil)
 
 // New puts a bucket below a file or the client of a cluster, which the caller still closes. It
 // sends no request, so it succeeds while the bucket is away; see [Archive.Check].

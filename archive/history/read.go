@@ -10,8 +10,8 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/floor"
-	"github.com/evtlog/evtlog/internal/segment"
+	"github.com/evtlog/evtlog/internal/storage/segment"
+	"github.com/evtlog/evtlog/internal/storage/tier"
 )
 
 // A read of the bucket works in rounds. A round lists the segments that have the next ids,
@@ -79,7 +79,7 @@ func (r *reading) fromBucket(ctx context.Context, dropped evtid.ID) error {
 	return r.withFloor(ctx, r.stream, func(f archive.Floor) error {
 		cold := overlap(r.rest, evtid.ID{}, dropped)
 		f.Dropped = f.Deleted
-		ids, end := floor.Clip(r.stream, f, cold)
+		ids, end := tier.Clip(r.stream, f, cold)
 		if ids.After.Less(ids.To) {
 			return r.round(ctx, f, ids)
 		}

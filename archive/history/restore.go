@@ -9,8 +9,8 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/bucket"
-	"github.com/evtlog/evtlog/internal/segment"
+	"github.com/evtlog/evtlog/internal/storage/segment"
+	"github.com/evtlog/evtlog/internal/storage/tier"
 )
 
 // Restore makes an empty archive continue a stream where the bucket ends, and returns the number
@@ -42,7 +42,7 @@ func (a *Archive) Restore(ctx context.Context, stream evtlog.StreamName) (record
 			}
 			footers[i] = s.Footer
 			records += s.Records
-			bucket.Progress(ctx, fmt.Sprintf("read %s (%d of %d)", o.Name, i+1, len(list)))
+			tier.Progress(ctx, fmt.Sprintf("read %s (%d of %d)", o.Name, i+1, len(list)))
 		}
 		if len(footers) > 0 {
 			f.Dropped, err = a.restoredEnd(ctx, stream, f, footers[len(footers)-1].Last)

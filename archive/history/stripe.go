@@ -14,8 +14,8 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/objectstore"
-	"github.com/evtlog/evtlog/internal/segment"
+	"github.com/evtlog/evtlog/internal/storage/objectstore"
+	"github.com/evtlog/evtlog/internal/storage/segment"
 )
 
 const (

@@ -10,10 +10,9 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/bucket"
-	"github.com/evtlog/evtlog/internal/floor"
-	"github.com/evtlog/evtlog/internal/objectstore"
-	"github.com/evtlog/evtlog/internal/segment"
+	"github.com/evtlog/evtlog/internal/storage/objectstore"
+	"github.com/evtlog/evtlog/internal/storage/segment"
+	"github.com/evtlog/evtlog/internal/storage/tier"
 )
 
 // uploadState is the state in which Upload left a stream: the bucket reaches to uploaded, and has no
@@ -73,7 +72,7 @@ func (a *Archive) uploadAndDrop(ctx context.Context, stream evtlog.StreamName, w
 func (a *Archive) newestLocal(ctx context.Context, stream evtlog.StreamName, f archive.Floor, through evtid.ID) (evtid.ID, error) {
 	if f.Dropped.Less(through) {
 		for r, err := range a.local.Read(ctx, stream, archive.Range{After: f.Dropped, To: through, AtLeast: through, Reverse: true}) {
-			if gap := floor.Gap(err); gap != nil {
+			if gap := tier.AsGap(err); gap != nil {
 				return evtid.Earlier(gap.To, through), nil
 			}
 			return r.ID, err
@@ -158,7 +157,7 @@ func (a *Archive) collect(ctx context.Context, stream evtlog.StreamName, s *segm
 			if below, ok := errors.AsType[*archive.FloorError](err); ok {
 				err = explainDropped(below, s.Last)
 			}
-			if gap := floor.Gap(err); gap != nil {
+			if gap := tier.AsGap(err); gap != nil {
 				reached = evtid.Earlier(gap.To, to)
 				s.Lost = append(s.Lost, archive.Span{First: gap.After.Next(), Last: reached})
 				break
@@ -181,7 +180,7 @@ func (a *Archive) collect(ctx context.Context, stream evtlog.StreamName, s *segm
 // explainDropped returns the error for the records above after, which have left the archive and are
 // not in the bucket. That is their stored gap, if a restore has made one.
 func explainDropped(e *archive.FloorError, after evtid.ID) error {
-	if part, gap := floor.Clip(e.Stream, archive.Floor{Lost: e.Lost}, archive.Range{After: after, To: e.Dropped}); part.To == after {
+	if part, gap := tier.Clip(e.Stream, archive.Floor{Lost: e.Lost}, archive.Range{After: after, To: e.Dropped}); part.To == after {
 		return gap
 	}
 	return absent(e.Stream, after, e.Dropped)
@@ -250,7 +249,7 @@ func (a *Archive) purge(ctx context.Context, stream evtlog.StreamName, f archive
 		if err := a.store.Delete(ctx, o.Name); err != nil {
 			return purged, err
 		}
-		bucket.Progress(ctx, "deleted "+o.Name)
+		tier.Progress(ctx, "deleted "+o.Name)
 	}
 	return evtid.Later(deleted, s.Oldest.Prev()), nil
 }

@@ -12,7 +12,7 @@ import (
 
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/archive/replica/client"
-	"github.com/evtlog/evtlog/internal/replica/api"
+	"github.com/evtlog/evtlog/internal/storage/replicaapi"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
 	"github.com/evtlog/evtlog/internal/testing/freeport"
 	"github.com/evtlog/evtlog/internal/testing/wait"
@@ -97,7 +97,7 @@ func startClusterWith(t testing.TB, size int, cfg Config) (nodes []*Node) {
 // leaderOf returns the node that leads, and what it knows.
 func leaderOf(nodes []*Node) (*Node, archive.NodeStatus) {
 	for _, n := range nodes {
-		if st := n.Status(); st.State == api.Leader {
+		if st := n.Status(); st.State == replicaapi.Leader {
 			return n, st
 		}
 	}

@@ -12,8 +12,8 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/evtlog/evtlog/archive"
-	"github.com/evtlog/evtlog/internal/logfile"
-	pb "github.com/evtlog/evtlog/internal/replica/replicapb"
+	"github.com/evtlog/evtlog/internal/storage/logfile"
+	pb "github.com/evtlog/evtlog/internal/storage/replicapb"
 )
 
 // withNextStep adds to an error that reports damage how the node can rejoin the cluster. It returns

@@ -9,9 +9,9 @@ import (
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/archive/replica/client"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/commit"
-	"github.com/evtlog/evtlog/internal/floor"
-	"github.com/evtlog/evtlog/internal/replica/api"
+	"github.com/evtlog/evtlog/internal/storage/block"
+	"github.com/evtlog/evtlog/internal/storage/replicaapi"
+	"github.com/evtlog/evtlog/internal/storage/tier"
 )
 
 // embedded is the archive for the node's own process. It uses the node for everything that the
@@ -24,11 +24,11 @@ type embedded struct {
 // Append implements archive.Archive; errors are those of client.Client.
 func (a *embedded) Append(ctx context.Context, stream evtlog.StreamName, prev evtid.ID, records []evtlog.Record) (evtid.ID, error) {
 	w, err := a.appendHere(ctx, stream, prev, records)
-	if errors.Is(err, api.ErrNotLeader) || errors.Is(err, api.ErrNotReady) || errors.Is(err, api.ErrUncertain) {
+	if errors.Is(err, replicaapi.ErrNotLeader) || errors.Is(err, replicaapi.ErrNotReady) || errors.Is(err, replicaapi.ErrUncertain) {
 		// Repeating an append is harmless, and resolves an uncertain one.
 		var remoteErr error
 		w, remoteErr = a.remote.Append(ctx, stream, prev, records)
-		if !errors.Is(remoteErr, api.ErrNoLeader) || !errors.Is(err, api.ErrUncertain) {
+		if !errors.Is(remoteErr, replicaapi.ErrNoLeader) || !errors.Is(err, replicaapi.ErrUncertain) {
 			err = remoteErr
 		}
 	}
@@ -42,7 +42,7 @@ func (a *embedded) appendHere(ctx context.Context, stream evtlog.StreamName, pre
 	if err := ctx.Err(); err != nil {
 		return evtid.ID{}, err
 	}
-	commits, err := commit.Cut(stream, prev, records)
+	commits, err := block.Cut(stream, prev, records)
 	if err != nil {
 		return evtid.ID{}, err
 	}
@@ -70,7 +70,7 @@ func (a *embedded) Drop(ctx context.Context, stream evtlog.StreamName, to archiv
 	if err := a.remote.Drop(ctx, stream, to, keys...); err != nil {
 		return err
 	}
-	a.n.seen.Raise(stream, floor.End(to))
+	a.n.seen.Raise(stream, tier.FloorEnd(to))
 	if m, err := a.n.member(); err == nil {
 		m.awaitFloor(ctx, stream, to)
 	}
@@ -136,7 +136,7 @@ func (a *embedded) Read(ctx context.Context, stream evtlog.StreamName, r archive
 // readInto yields the records of r from this node's file, and reduces r to the part that is left.
 // It returns true if the file has failed and another node can serve that part.
 func (m *member) readInto(ctx context.Context, stream evtlog.StreamName, r *archive.Range, yield func(evtlog.Record, error) bool) (rest bool) {
-	for rec, err := range commit.Records(m.read(ctx, stream, *r), r.Reverse) {
+	for rec, err := range block.Records(m.read(ctx, stream, *r), r.Reverse) {
 		failed := errors.Is(err, archive.ErrCorrupt) || errors.Is(err, evtlog.ErrStopped)
 		if failed && len(m.peers()) > 0 {
 			return true

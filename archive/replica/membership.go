@@ -12,8 +12,8 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
-	"github.com/evtlog/evtlog/internal/replica/api"
-	pb "github.com/evtlog/evtlog/internal/replica/replicapb"
+	"github.com/evtlog/evtlog/internal/storage/replicaapi"
+	pb "github.com/evtlog/evtlog/internal/storage/replicapb"
 )
 
 const (
@@ -57,7 +57,7 @@ func (n *Node) findCluster(ctx context.Context) (cluster string, err error) {
 }
 
 // keepMembership makes m a member as configured, with or without a vote, and then makes sure
-// that it stays one. It returns nil when ctx ends, and an error that wraps api.ErrRemoved if
+// that it stays one. It returns nil when ctx ends, and an error that wraps replicaapi.ErrRemoved if
 // the member was removed.
 func (n *Node) keepMembership(ctx context.Context, m *member) error {
 	req := &pb.JoinRequest{Member: m.id, Address: n.address, Voter: !n.cfg.NonVoter, Known: m.vol.State().Sequence > 0}
@@ -65,7 +65,7 @@ func (n *Node) keepMembership(ctx context.Context, m *member) error {
 	for {
 		done, err := n.server.join(ctx, m, req)
 		switch {
-		case errors.Is(err, api.ErrRemoved):
+		case errors.Is(err, replicaapi.ErrRemoved):
 			return err
 		case err == nil:
 			req.Known = req.Known || done
@@ -90,11 +90,11 @@ func (s *server) join(ctx context.Context, m *member, req *pb.JoinRequest) (done
 	defer cancel()
 	for _, address := range slices.Concat([]string{s.node.address}, s.node.cfg.Peers, m.peers()) {
 		res, askErr := ask(ctx, s.stubs.Node(address).Join, m.cluster, req)
-		var notLeader *api.NotLeaderError
+		var notLeader *replicaapi.NotLeaderError
 		if errors.As(askErr, &notLeader) && notLeader.LeaderAddress != "" {
 			res, askErr = ask(ctx, s.stubs.Node(notLeader.LeaderAddress).Join, m.cluster, req)
 		}
-		if askErr == nil || errors.Is(askErr, api.ErrRemoved) || errors.Is(askErr, api.ErrMembership) {
+		if askErr == nil || errors.Is(askErr, replicaapi.ErrRemoved) || errors.Is(askErr, replicaapi.ErrMembership) {
 			return res.GetDone(), askErr
 		}
 		err = errors.Join(err, fmt.Errorf("%s: %w", address, askErr))
@@ -117,14 +117,14 @@ func (s *server) admit(ctx context.Context, m *member, req *pb.JoinRequest) (don
 	st, err := s.status(ctx, req.GetAddress())
 	switch {
 	case err != nil:
-		return false, fmt.Errorf("replica: %w: the leader cannot reach %s: %w", api.ErrMembership, req.GetAddress(), err)
+		return false, fmt.Errorf("replica: %w: the leader cannot reach %s: %w", replicaapi.ErrMembership, req.GetAddress(), err)
 	case st.Member != req.GetMember():
-		return false, fmt.Errorf("replica: %w: at %s is member %q, not %q", api.ErrMembership, req.GetAddress(), st.Member, req.GetMember())
+		return false, fmt.Errorf("replica: %w: at %s is member %q, not %q", replicaapi.ErrMembership, req.GetAddress(), st.Member, req.GetMember())
 	case step == giveVote && !caughtUp(st, m.raft.CommitIndex()):
 		return false, nil
 	case step == replaceMember:
 		if st, err := s.status(ctx, hostOf(former.Address)); err == nil && st.Member == string(former.ID) {
-			return false, fmt.Errorf("replica: %w: member %s at %s has the name of %s: give each node its own", api.ErrMembership, former.ID, hostOf(former.Address), req.GetMember())
+			return false, fmt.Errorf("replica: %w: member %s at %s has the name of %s: give each node its own", replicaapi.ErrMembership, former.ID, hostOf(former.Address), req.GetMember())
 		}
 	}
 	id, address := raft.ServerID(req.GetMember()), raftAddress(req.GetAddress(), req.GetMember())
@@ -151,9 +151,9 @@ func change(ctx context.Context, start func() raft.Future) error {
 	case err == nil:
 		return nil
 	case errors.Is(err, raft.ErrNotLeader), errors.Is(err, raft.ErrLeadershipLost), errors.Is(err, raft.ErrLeadershipTransferInProgress):
-		return &api.NotLeaderError{}
+		return &replicaapi.NotLeaderError{}
 	}
-	return fmt.Errorf("replica: change of members: %w: %w", api.ErrNotReady, err)
+	return fmt.Errorf("replica: change of members: %w: %w", replicaapi.ErrNotReady, err)
 }
 
 // remove takes a member out of the cluster, on the leader m. A leader does not remove itself:
@@ -176,7 +176,7 @@ func (m *member) remove(ctx context.Context, id string, force bool) error {
 		if _, err := m.transfer(ctx, ""); err != nil {
 			return err
 		}
-		return &api.NotLeaderError{}
+		return &replicaapi.NotLeaderError{}
 	}
 	if err := m.checkRemaining(ctx, servers, leaving); err != nil {
 		return err
@@ -209,17 +209,17 @@ func (m *member) checkRemaining(ctx context.Context, servers []raft.Server, leav
 			return nil
 		}
 	}
-	return fmt.Errorf("replica: remove %s: %w: only %d of the %d other voters reply; start the others first", leaving.ID, api.ErrNotReady, running, len(voters))
+	return fmt.Errorf("replica: remove %s: %w: only %d of the %d other voters reply; start the others first", leaving.ID, replicaapi.ErrNotReady, running, len(voters))
 }
 
 // ask makes a call to another node. cluster is the id of the caller's cluster, "" if it has
 // none yet.
 func ask[Q, A any](ctx context.Context, call func(context.Context, *connect.Request[Q]) (*connect.Response[A], error), cluster string, msg *Q) (*A, error) {
 	req := connect.NewRequest(msg)
-	req.Header().Set(api.HeaderCluster, cluster)
+	req.Header().Set(replicaapi.HeaderCluster, cluster)
 	res, err := call(ctx, req)
 	if err != nil {
-		return nil, api.FromWire(err)
+		return nil, replicaapi.FromWire(err)
 	}
 	return res.Msg, nil
 }
@@ -232,27 +232,27 @@ func (s *server) status(ctx context.Context, address string) (archive.NodeStatus
 	if err != nil {
 		return archive.NodeStatus{}, fmt.Errorf("replica: status of %s: %w", address, err)
 	}
-	return api.StatusFromWire(st), nil
+	return replicaapi.StatusFromWire(st), nil
 }
 
 // decideBeginning says how an empty node begins. replies are those of its peers;
 // a peer that did not reply is nil. cluster is the id of the cluster to join, "" if the
 // node founds one. decided is false if the peers have to be asked again. The error wraps
-// api.ErrForeignCluster or api.ErrBadRequest.
+// replicaapi.ErrForeignCluster or replicaapi.ErrBadRequest.
 func decideBeginning(cfg Config, address string, replies []*archive.NodeStatus) (cluster string, decided bool, err error) {
 	founds := cfg.Bootstrap
 	for _, st := range replies {
 		switch {
 		case st == nil:
 			founds = false
-		case st.Cluster != "" && !api.SameCluster(st.Cluster, cfg.Cluster):
+		case st.Cluster != "" && !replicaapi.SameCluster(st.Cluster, cfg.Cluster):
 			return "", false, &evtlog.ConfigError{
-				Field: "Cluster", Value: cfg.Cluster, Err: api.ErrForeignCluster,
+				Field: "Cluster", Value: cfg.Cluster, Err: replicaapi.ErrForeignCluster,
 				Reason: fmt.Sprintf("the peer %s is of cluster %s", st.Address, st.Cluster), Hint: "correct it, or name other peers",
 			}
 		case st.Cluster != "":
 			return st.Cluster, true, nil
-		case st.State != api.Waiting, st.Bootstrap && st.Address < address:
+		case st.State != replicaapi.Waiting, st.Bootstrap && st.Address < address:
 			// The peer may be in a cluster and not have read its files yet. If several
 			// nodes may found the cluster, the one with the lowest address does.
 			founds = false
@@ -282,7 +282,7 @@ const (
 )
 
 // decideJoin returns the next step for a node that asks to be a member. former is
-// the member to replace. The error wraps api.ErrRemoved.
+// the member to replace. The error wraps replicaapi.ErrRemoved.
 func decideJoin(servers []raft.Server, req *pb.JoinRequest) (step joinStep, former raft.Server, err error) {
 	for _, s := range servers {
 		if string(s.ID) != req.GetMember() {
@@ -300,10 +300,10 @@ func decideJoin(servers []raft.Server, req *pb.JoinRequest) (step joinStep, form
 		return giveVote, former, nil
 	}
 	if req.GetKnown() {
-		return joined, former, fmt.Errorf("replica: member %s: %w: delete its directory to let it join again", req.GetMember(), api.ErrRemoved)
+		return joined, former, fmt.Errorf("replica: member %s: %w: delete its directory to let it join again", req.GetMember(), replicaapi.ErrRemoved)
 	}
 	for _, s := range servers {
-		if api.Name(string(s.ID)) == api.Name(req.GetMember()) || hostOf(s.Address) == req.GetAddress() {
+		if replicaapi.Name(string(s.ID)) == replicaapi.Name(req.GetMember()) || hostOf(s.Address) == req.GetAddress() {
 			return replaceMember, s, nil
 		}
 	}
@@ -320,26 +320,26 @@ func caughtUp(st archive.NodeStatus, committed uint64) bool {
 }
 
 // findMember returns the member with an id, or the only one with that name. The
-// error wraps api.ErrMembership.
+// error wraps replicaapi.ErrMembership.
 func findMember(servers []raft.Server, id string) (found raft.Server, err error) {
 	n := 0
 	for _, s := range servers {
 		if string(s.ID) == id {
 			return s, nil
 		}
-		if api.Name(string(s.ID)) == id {
+		if replicaapi.Name(string(s.ID)) == id {
 			found = s
 			n++
 		}
 	}
 	if n != 1 {
-		return found, fmt.Errorf("replica: %w: %d members are called %q; see the status for their ids", api.ErrMembership, n, id)
+		return found, fmt.Errorf("replica: %w: %d members are called %q; see the status for their ids", replicaapi.ErrMembership, n, id)
 	}
 	return found, nil
 }
 
 // checkRemove reports whether a member may be removed. The error wraps
-// api.ErrMembership.
+// replicaapi.ErrMembership.
 func checkRemove(servers []raft.Server, leaving raft.Server, force bool) error {
 	voters := 0
 	for _, s := range servers {
@@ -351,20 +351,20 @@ func checkRemove(servers []raft.Server, leaving raft.Server, force bool) error {
 	case leaving.Suffrage != raft.Voter:
 		return nil
 	case voters == 1:
-		return fmt.Errorf("replica: %w: %s is the last voter", api.ErrMembership, leaving.ID)
+		return fmt.Errorf("replica: %w: %s is the last voter", replicaapi.ErrMembership, leaving.ID)
 	case voters <= 3 && !force:
-		return fmt.Errorf("replica: %w: without %s only %d voters remain, and none of them may fail: add another node first, or force it", api.ErrMembership, leaving.ID, voters-1)
+		return fmt.Errorf("replica: %w: without %s only %d voters remain, and none of them may fail: add another node first, or force it", replicaapi.ErrMembership, leaving.ID, voters-1)
 	}
 	return nil
 }
 
 // successors returns the voter that id names, or with "" all voters but the leader. It returns
-// at least one, or an error that wraps api.ErrMembership.
+// at least one, or an error that wraps replicaapi.ErrMembership.
 func successors(servers []raft.Server, leader, id string) (voters []raft.Server, err error) {
 	if id != "" {
 		to, err := findMember(servers, id)
 		if err == nil && to.Suffrage != raft.Voter {
-			err = fmt.Errorf("replica: %w: %s has no vote", api.ErrMembership, to.ID)
+			err = fmt.Errorf("replica: %w: %s has no vote", replicaapi.ErrMembership, to.ID)
 		}
 		return []raft.Server{to}, err
 	}
@@ -374,7 +374,7 @@ func successors(servers []raft.Server, leader, id string) (voters []raft.Server,
 		}
 	}
 	if len(voters) == 0 {
-		return nil, fmt.Errorf("replica: %w: %s is the only voter; add a node first", api.ErrMembership, leader)
+		return nil, fmt.Errorf("replica: %w: %s is the only voter; add a node first", replicaapi.ErrMembership, leader)
 	}
 	return voters, nil
 }

@@ -11,19 +11,19 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/commit"
-	"github.com/evtlog/evtlog/internal/logfile"
-	"github.com/evtlog/evtlog/internal/replica/api"
-	pb "github.com/evtlog/evtlog/internal/replica/replicapb"
+	"github.com/evtlog/evtlog/internal/storage/block"
+	"github.com/evtlog/evtlog/internal/storage/logfile"
+	"github.com/evtlog/evtlog/internal/storage/replicaapi"
+	pb "github.com/evtlog/evtlog/internal/storage/replicapb"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
 func TestDecideBeginning(t *testing.T) {
-	empty := &archive.NodeStatus{State: api.Waiting, Address: "b:1"}
-	starting := &archive.NodeStatus{State: api.Starting, Address: "b:1"}
-	rival := &archive.NodeStatus{State: api.Waiting, Address: "0:1", Bootstrap: true}
-	later := &archive.NodeStatus{State: api.Waiting, Address: "z:1", Bootstrap: true}
+	empty := &archive.NodeStatus{State: replicaapi.Waiting, Address: "b:1"}
+	starting := &archive.NodeStatus{State: replicaapi.Starting, Address: "b:1"}
+	rival := &archive.NodeStatus{State: replicaapi.Waiting, Address: "0:1", Bootstrap: true}
+	later := &archive.NodeStatus{State: replicaapi.Waiting, Address: "z:1", Bootstrap: true}
 	member := &archive.NodeStatus{State: "Follower", Cluster: "prod-0123456789"}
 	foreign := &archive.NodeStatus{State: "Follower", Cluster: "test-0123456789"}
 	const askAgain, joinCluster, foundCluster = "ask again", "prod-0123456789", ""
@@ -35,7 +35,7 @@ func TestDecideBeginning(t *testing.T) {
 		err       error
 	}{
 		{"the first node", true, nil, foundCluster, nil},
-		{"no peers", false, nil, askAgain, api.ErrBadRequest},
+		{"no peers", false, nil, askAgain, replicaapi.ErrBadRequest},
 		{"a cluster is there", false, []*archive.NodeStatus{nil, member}, joinCluster, nil},
 		{"a cluster is there, and the node was its founder", true, []*archive.NodeStatus{empty, member}, joinCluster, nil},
 		{"all peers are empty", true, []*archive.NodeStatus{empty, empty}, foundCluster, nil},
@@ -44,7 +44,7 @@ func TestDecideBeginning(t *testing.T) {
 		{"a peer does not know yet", true, []*archive.NodeStatus{starting}, askAgain, nil},
 		{"two may found: the other", true, []*archive.NodeStatus{rival}, askAgain, nil},
 		{"two may found: this one", true, []*archive.NodeStatus{later}, foundCluster, nil},
-		{"another cluster", true, []*archive.NodeStatus{foreign}, askAgain, api.ErrForeignCluster},
+		{"another cluster", true, []*archive.NodeStatus{foreign}, askAgain, replicaapi.ErrForeignCluster},
 	} {
 		cluster, decided, err := decideBeginning(Config{Cluster: "prod", Bootstrap: c.bootstrap}, "a:1", c.peers)
 		got := askAgain
@@ -80,7 +80,7 @@ func TestDecideJoin(t *testing.T) {
 		{"moved without a vote", &pb.JoinRequest{Member: "c-0123456789", Address: "c:2", Voter: true, Known: true}, addMember, "", nil},
 		{"empty disk", &pb.JoinRequest{Member: "b-9876543210", Address: "b:2", Voter: true}, replaceMember, "b-0123456789", nil},
 		{"other name at the address of a member", &pb.JoinRequest{Member: "d-0123456789", Address: "b:1", Voter: true}, replaceMember, "b-0123456789", nil},
-		{"removed", &pb.JoinRequest{Member: "d-0123456789", Address: "d:1", Voter: true, Known: true}, joined, "", api.ErrRemoved},
+		{"removed", &pb.JoinRequest{Member: "d-0123456789", Address: "d:1", Voter: true, Known: true}, joined, "", replicaapi.ErrRemoved},
 	} {
 		got, former, err := decideJoin(servers, c.req)
 		if got != c.want || string(former.ID) != c.former || !errors.Is(err, c.err) {
@@ -105,7 +105,7 @@ func TestCheckRemove(t *testing.T) {
 		{[]raft.Server{a, reader}, a, true, "last voter"},
 	} {
 		err := checkRemove(row.servers, row.leaving, row.force)
-		if (err == nil) != (row.rejection == "") || err != nil && (!errors.Is(err, api.ErrMembership) || !strings.Contains(err.Error(), row.rejection)) {
+		if (err == nil) != (row.rejection == "") || err != nil && (!errors.Is(err, replicaapi.ErrMembership) || !strings.Contains(err.Error(), row.rejection)) {
 			t.Errorf("%+v: %v", row, err)
 		}
 	}
@@ -133,14 +133,14 @@ func TestInventedMembers(t *testing.T) {
 		for _, name := range []string{"x-0123456789", "y-0123456789", "z-0123456789"} {
 			for range 3 {
 				_, err := ask(t.Context(), leader.server.stubs.Node(leader.Address()).Join, "", &pb.JoinRequest{Member: name, Address: address, Voter: true})
-				if !errors.Is(err, api.ErrMembership) {
+				if !errors.Is(err, replicaapi.ErrMembership) {
 					t.Fatalf("%s at %s: %v", name, address, err)
 				}
 			}
 		}
 	}
 	for _, s := range leader.Status().Servers {
-		if name := api.Name(s.ID); name != "a" && name != "b" && name != "c" {
+		if name := replicaapi.Name(s.ID); name != "a" && name != "b" && name != "c" {
 			t.Errorf("%s is a member", s.ID)
 		}
 	}
@@ -155,13 +155,13 @@ func TestRemovedAndAdded(t *testing.T) {
 	if _, err := nodes[0].Archive().Append(t.Context(), stream, evtid.ID{}, archivetest.Records(1, 100)); err != nil {
 		t.Fatal(err)
 	}
-	if err := nodes[0].server.client.Remove(t.Context(), "c", false); !errors.Is(err, api.ErrMembership) {
+	if err := nodes[0].server.client.Remove(t.Context(), "c", false); !errors.Is(err, replicaapi.ErrMembership) {
 		t.Fatalf("a removal that leaves two voters: %v", err)
 	}
 	wait.For(t, "the removal", func() bool { return accepted(t, nodes[0].server.client.Remove(t.Context(), "c", true)) })
 	removed := nodes[2]
 	wait.Receive(t, "the end of the removed node", removed.Done())
-	if !errors.Is(removed.Err(), api.ErrRemoved) {
+	if !errors.Is(removed.Err(), replicaapi.ErrRemoved) {
 		t.Errorf("it ended with %v", removed.Err())
 	}
 	if err := removed.Stop(t.Context()); err != nil {
@@ -191,7 +191,7 @@ func TestTwoRemovals(t *testing.T) {
 		go func() { replies <- m.remove(t.Context(), name, false) }()
 	}
 	first, second := <-replies, <-replies
-	if left := len(m.servers()); left != 3 || !errors.Is(errors.Join(first, second), api.ErrMembership) {
+	if left := len(m.servers()); left != 3 || !errors.Is(errors.Join(first, second), replicaapi.ErrMembership) {
 		t.Errorf("%d members are left after %v and %v", left, first, second)
 	}
 }
@@ -254,7 +254,7 @@ func TestWatermarkAfterLeadership(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	alone, err := commit.Cut(feed, archivetest.ID(10), archivetest.Records(11, 12))
+	alone, err := block.Cut(feed, archivetest.ID(10), archivetest.Records(11, 12))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -272,7 +272,7 @@ func TestWatermarkAfterLeadership(t *testing.T) {
 		t.Fatal("no time")
 	}
 	m.handOver(ctx)
-	if err := <-reply; !errors.Is(err, api.ErrNotLeader) {
+	if err := <-reply; !errors.Is(err, replicaapi.ErrNotLeader) {
 		t.Error(err)
 	}
 }

@@ -25,8 +25,8 @@ import (
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/archive/replica/client"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/replica/api"
-	pb "github.com/evtlog/evtlog/internal/replica/replicapb"
+	"github.com/evtlog/evtlog/internal/storage/replicaapi"
+	pb "github.com/evtlog/evtlog/internal/storage/replicapb"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
 	"github.com/evtlog/evtlog/internal/testing/faultproxy"
 	"github.com/evtlog/evtlog/internal/testing/wait"
@@ -201,7 +201,7 @@ func TestSilentMember(t *testing.T) {
 	b.Listen = follower.Address()
 	silent := func() bool {
 		for _, s := range a.Status().Servers {
-			if api.Name(s.ID) == "b" {
+			if replicaapi.Name(s.ID) == "b" {
 				return s.Silent
 			}
 		}
@@ -257,7 +257,7 @@ func TestTooManyReads(t *testing.T) {
 	c := newTestClient(t, client.Config{Timeout: 100 * time.Millisecond}, n)
 	wait.For(t, "the rejection", func() bool { // the client may give up before the node replies
 		for _, err := range c.Read(t.Context(), "q/s", archive.Range{}) {
-			return errors.Is(err, api.ErrNotReady)
+			return errors.Is(err, replicaapi.ErrNotReady)
 		}
 		t.Fatal("the read was served")
 		return false
@@ -382,7 +382,7 @@ func get(conf *tls.Config, url string) error {
 
 // A call that is not in the table is rejected.
 func TestUnknownCall(t *testing.T) {
-	if err := (access{}).check("/evtlog.archive.v1.ArchiveService/New", nil, ""); !errors.Is(err, api.ErrDenied) {
+	if err := (access{}).check("/evtlog.archive.v1.ArchiveService/New", nil, ""); !errors.Is(err, replicaapi.ErrDenied) {
 		t.Error(err)
 	}
 }
@@ -403,7 +403,7 @@ func TestTokens(t *testing.T) {
 		{"", "a", add, "", true}, {"", "a", remove, "", false},
 	} {
 		err := access{token: c.token, admin: c.admin}.check(c.call, nil, c.sent)
-		if (err == nil) != c.ok || err != nil && !errors.Is(err, api.ErrDenied) {
+		if (err == nil) != c.ok || err != nil && !errors.Is(err, replicaapi.ErrDenied) {
 			t.Errorf("%+v: %v", c, err)
 		}
 	}

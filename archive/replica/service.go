@@ -12,9 +12,9 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/commit"
-	"github.com/evtlog/evtlog/internal/replica/api"
-	pb "github.com/evtlog/evtlog/internal/replica/replicapb"
+	"github.com/evtlog/evtlog/internal/storage/block"
+	"github.com/evtlog/evtlog/internal/storage/replicaapi"
+	pb "github.com/evtlog/evtlog/internal/storage/replicapb"
 )
 
 // service replies to the calls of archive.proto. Each method checks the request and
@@ -24,12 +24,12 @@ type service struct{ *server }
 // reply returns a reply, or the error in the form that callers can read.
 func reply[T any](msg *T, err error) (*connect.Response[T], error) {
 	if err != nil {
-		return nil, api.ToWire(err)
+		return nil, replicaapi.ToWire(err)
 	}
 	return connect.NewResponse(msg), nil
 }
 
-// leader returns the present member if it leads, else a *api.NotLeaderError.
+// leader returns the present member if it leads, else a *replicaapi.NotLeaderError.
 func (s service) leader() (*member, error) {
 	m, err := s.node.member()
 	if err != nil {
@@ -57,22 +57,22 @@ func (s service) Append(ctx context.Context, req *connect.Request[pb.AppendReque
 
 // checkCommits returns the commits of a request if they are sound and follow each
 // other in one stream.
-func checkCommits(data [][]byte) ([]commit.Commit, error) {
+func checkCommits(data [][]byte) ([]block.Commit, error) {
 	if len(data) == 0 {
-		return nil, fmt.Errorf("replica: %w: an append without commits", api.ErrBadRequest)
+		return nil, fmt.Errorf("replica: %w: an append without commits", replicaapi.ErrBadRequest)
 	}
-	commits := make([]commit.Commit, len(data))
+	commits := make([]block.Commit, len(data))
 	for i, b := range data {
-		c, err := commit.Parse(b)
+		c, err := block.Parse(b)
 		if err == nil {
 			err = c.Check()
 		}
 		if err != nil {
-			return nil, fmt.Errorf("replica: %w: commit %d: %w", api.ErrBadRequest, i, err)
+			return nil, fmt.Errorf("replica: %w: commit %d: %w", replicaapi.ErrBadRequest, i, err)
 		}
 		commits[i] = c
 		if i > 0 && (c.Stream != commits[0].Stream || c.Prev != commits[i-1].Last) {
-			return nil, fmt.Errorf("replica: %w: commit %d does not follow the one before it", api.ErrBadRequest, i)
+			return nil, fmt.Errorf("replica: %w: commit %d does not follow the one before it", replicaapi.ErrBadRequest, i)
 		}
 	}
 	return commits, nil
@@ -89,12 +89,12 @@ func (s service) Watermark(ctx context.Context, req *connect.Request[pb.Watermar
 		return reply[pb.WatermarkResponse](nil, err)
 	}
 	b, err := m.bounds(ctx, stream)
-	return reply(&pb.WatermarkResponse{Watermark: b.Watermark.String(), Floor: commit.EncodeFloor(b.Floor)}, err)
+	return reply(&pb.WatermarkResponse{Watermark: b.Watermark.String(), Floor: block.EncodeFloor(b.Floor)}, err)
 }
 
 func checkStream(name string) (evtlog.StreamName, error) {
 	if err := evtlog.StreamName(name).CheckInArchive(); err != nil {
-		return "", fmt.Errorf("replica: %w: %w", api.ErrBadRequest, err)
+		return "", fmt.Errorf("replica: %w: %w", replicaapi.ErrBadRequest, err)
 	}
 	return evtlog.StreamName(name), nil
 }
@@ -115,33 +115,33 @@ func (s service) Read(ctx context.Context, req *connect.Request[pb.ReadRequest],
 	case s.reads <- struct{}{}:
 		defer func() { <-s.reads }()
 	default:
-		return api.ToWire(fmt.Errorf("replica: %w: it serves %d reads already", api.ErrNotReady, maxReads))
+		return replicaapi.ToWire(fmt.Errorf("replica: %w: it serves %d reads already", replicaapi.ErrNotReady, maxReads))
 	}
 	stream, rng, err := readRequest(req.Msg)
 	if err != nil {
-		return api.ToWire(err)
+		return replicaapi.ToWire(err)
 	}
 	m, err := s.node.member()
 	if err != nil {
-		return api.ToWire(err)
+		return replicaapi.ToWire(err)
 	}
 	limited, cancel := context.WithTimeout(ctx, behindLimit)
 	defer cancel()
 	if _, err := m.vol.Reach(limited, stream, rng.AtLeast); err != nil {
 		m.endIfDamaged(err)
-		return api.ToWire(err)
+		return replicaapi.ToWire(err)
 	}
 	return sendCommits(out, m.read(ctx, stream, rng))
 }
 
 // sendCommits sends the commits of a read in pages, and then returns its error. The first commit
 // is sent at once, because many callers want one record.
-func sendCommits(out *connect.ServerStream[pb.ReadResponse], commits iter.Seq2[commit.Commit, error]) error {
+func sendCommits(out *connect.ServerStream[pb.ReadResponse], commits iter.Seq2[block.Commit, error]) error {
 	page := readPage{out: out, limit: 1, began: time.Now()}
 	var failure error
 	for c, err := range commits {
 		if err != nil {
-			failure = api.ToWire(err)
+			failure = replicaapi.ToWire(err)
 			break
 		}
 		page.add(c)
@@ -168,7 +168,7 @@ type readPage struct {
 	began       time.Time
 }
 
-func (p *readPage) add(c commit.Commit) {
+func (p *readPage) add(c block.Commit) {
 	if c.Count > 0 {
 		p.commits = append(p.commits, c.Data)
 		p.size += len(c.Data)
@@ -202,7 +202,7 @@ func (s service) Count(ctx context.Context, req *connect.Request[pb.CountRequest
 	}
 	cuts := make([]evtid.ID, len(req.Msg.GetCuts()))
 	for i, text := range req.Msg.GetCuts() {
-		cuts[i], err = api.IDFromWire(text)
+		cuts[i], err = replicaapi.IDFromWire(text)
 		if err != nil {
 			return reply[pb.CountResponse](nil, err)
 		}
@@ -230,14 +230,14 @@ func (s service) Spans(ctx context.Context, req *connect.Request[pb.SpansRequest
 		return reply[pb.SpansResponse](nil, err)
 	}
 	spans, err := m.spans(ctx, stream, rng, int(req.Msg.GetLimit()))
-	return reply(&pb.SpansResponse{Spans: commit.AppendSpans(nil, spans...)}, err)
+	return reply(&pb.SpansResponse{Spans: block.AppendSpans(nil, spans...)}, err)
 }
 
 func readRequest(msg *pb.ReadRequest) (evtlog.StreamName, archive.Range, error) {
 	stream, streamErr := checkStream(msg.GetStream())
-	after, afterErr := api.IDFromWire(msg.GetAfter())
-	to, toErr := api.IDFromWire(msg.GetTo())
-	atLeast, atLeastErr := api.IDFromWire(msg.GetAtLeast())
+	after, afterErr := replicaapi.IDFromWire(msg.GetAfter())
+	to, toErr := replicaapi.IDFromWire(msg.GetTo())
+	atLeast, atLeastErr := replicaapi.IDFromWire(msg.GetAtLeast())
 	r := archive.Range{After: after, To: to, AtLeast: atLeast, Reverse: msg.GetReverse(), Key: string(msg.GetKey())}
 	return stream, r, errors.Join(streamErr, afterErr, toErr, atLeastErr)
 }

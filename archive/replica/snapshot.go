@@ -12,7 +12,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/evtlog/evtlog/internal/logfile"
+	"github.com/evtlog/evtlog/internal/storage/logfile"
 )
 
 // A member that needs swept entries gets the rows of the leader's file as raft's snapshot. It loads

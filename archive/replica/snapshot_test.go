@@ -24,8 +24,8 @@ import (
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/archive/replica/client"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/logfile"
-	"github.com/evtlog/evtlog/internal/replica/api"
+	"github.com/evtlog/evtlog/internal/storage/logfile"
+	"github.com/evtlog/evtlog/internal/storage/replicaapi"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
 	"github.com/evtlog/evtlog/internal/testing/long"
 	"github.com/evtlog/evtlog/internal/testing/wait"
@@ -63,7 +63,7 @@ func TestJoinAfterTheSweep(t *testing.T) {
 		})
 		wait.For(t, "the node leads", func() bool {
 			_, _ = c.Transfer(t.Context(), nodes[i].cfg.Name) // rejected until it has caught up
-			return nodes[i].Status().State == api.Leader
+			return nodes[i].Status().State == replicaapi.Leader
 		})
 		write(t, nodes[i], n+20, n+20)
 		wait.For(t, "the node has ten records", func() bool {

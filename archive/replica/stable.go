@@ -11,7 +11,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"github.com/evtlog/evtlog/archive"
-	"github.com/evtlog/evtlog/internal/logfile"
+	"github.com/evtlog/evtlog/internal/storage/logfile"
 )
 
 // maxStableValue is more than the bytes of any term, address or id in raft.db.

@@ -13,11 +13,11 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/evtlog/evtlog/archive"
-	"github.com/evtlog/evtlog/internal/commit"
-	"github.com/evtlog/evtlog/internal/diskspace"
-	"github.com/evtlog/evtlog/internal/logfile"
-	"github.com/evtlog/evtlog/internal/replica/api"
-	pb "github.com/evtlog/evtlog/internal/replica/replicapb"
+	"github.com/evtlog/evtlog/internal/storage/block"
+	"github.com/evtlog/evtlog/internal/storage/diskspace"
+	"github.com/evtlog/evtlog/internal/storage/logfile"
+	"github.com/evtlog/evtlog/internal/storage/replicaapi"
+	pb "github.com/evtlog/evtlog/internal/storage/replicapb"
 )
 
 // clusterID returns the id of the node's cluster, "" while it has none.
@@ -29,17 +29,17 @@ func (n *Node) clusterID() string {
 }
 
 // Status returns what the node knows of itself and of the cluster.
-func (n *Node) Status() archive.NodeStatus { return api.StatusFromWire(n.status(true)) }
+func (n *Node) Status() archive.NodeStatus { return replicaapi.StatusFromWire(n.status(true)) }
 
 func (n *Node) status(streams bool) *pb.StatusResponse {
 	s := n.server
 	st := &pb.StatusResponse{
-		Node: n.cfg.Name, Address: n.address, State: api.Starting, LastContactMs: -1,
+		Node: n.cfg.Name, Address: n.address, State: replicaapi.Starting, LastContactMs: -1,
 		Bootstrap: n.cfg.Bootstrap, Checks: n.checks(), Alarms: n.alarms.list(),
 		ReceivedBytes: s.received.Load(), Chain: make([]byte, sha256.Size),
 	}
 	if s.waiting.Load() {
-		st.State = api.Waiting
+		st.State = replicaapi.Waiting
 	}
 	if s.creds.cert != nil {
 		expires, _ := s.creds.cert.Check()
@@ -60,7 +60,7 @@ func (n *Node) status(streams bool) *pb.StatusResponse {
 		list, _ := m.vol.Streams()
 		for _, v := range list {
 			st.Streams = append(st.Streams, &pb.Stream{
-				Name: v.Name.String(), Records: v.Records, Watermark: v.Watermark.String(), Floor: commit.EncodeFloor(v.Floor),
+				Name: v.Name.String(), Records: v.Records, Watermark: v.Watermark.String(), Floor: block.EncodeFloor(v.Floor),
 			})
 		}
 	}
@@ -73,7 +73,7 @@ func (n *Node) addRaft(st *pb.StatusResponse, m *member) {
 	address, leader := m.raft.LeaderWithID()
 	st.LeaderId, st.LeaderAddress = string(leader), hostOf(address)
 	st.Term, st.Last, st.Committed = m.raft.CurrentTerm(), m.raft.LastIndex(), m.raft.CommitIndex()
-	if st.State == api.Leader {
+	if st.State == replicaapi.Leader {
 		st.LastContactMs = 0
 	} else if at := m.raft.LastContact(); !at.IsZero() {
 		st.LastContactMs = time.Since(at).Milliseconds()
@@ -167,7 +167,7 @@ var (
 // kindOf returns the kind of an alarm.
 func kindOf(err error) string {
 	switch {
-	case errors.Is(err, api.ErrRemoved):
+	case errors.Is(err, replicaapi.ErrRemoved):
 		return "removed"
 	case errors.Is(err, archive.ErrCorrupt):
 		return "corrupt"

@@ -8,7 +8,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/evtlog/evtlog/internal/replica/api"
+	"github.com/evtlog/evtlog/internal/storage/replicaapi"
 )
 
 var (
@@ -18,7 +18,7 @@ var (
 
 // transfer transfers the leadership to a voter, or with "" to any voter that is up to date,
 // and returns the id of the new leader. If the transfer fails, the error wraps
-// api.ErrMembership, so clients do not repeat it: each attempt holds up appends.
+// replicaapi.ErrMembership, so clients do not repeat it: each attempt holds up appends.
 func (m *member) transfer(ctx context.Context, id string) (string, error) {
 	candidates, err := successors(m.servers(), m.id, id)
 	if err != nil {
@@ -33,9 +33,9 @@ func (m *member) transfer(ctx context.Context, id string) (string, error) {
 	}
 	switch {
 	case errors.Is(err, raft.ErrNotLeader):
-		return "", &api.NotLeaderError{}
+		return "", &replicaapi.NotLeaderError{}
 	case err != nil:
-		return "", fmt.Errorf("replica: transfer the leadership of %s: %w: %w; check the status of the nodes", m.id, api.ErrMembership, err)
+		return "", fmt.Errorf("replica: transfer the leadership of %s: %w: %w; check the status of the nodes", m.id, replicaapi.ErrMembership, err)
 	}
 	for sleep(ctx, 5*time.Millisecond) {
 		if lead := m.notLeader(); lead != nil && lead.LeaderID != "" {

@@ -9,7 +9,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/evtlog/evtlog/archive"
-	"github.com/evtlog/evtlog/internal/replica/api"
+	"github.com/evtlog/evtlog/internal/storage/replicaapi"
 	"github.com/evtlog/evtlog/internal/testing/faultproxy"
 	"github.com/evtlog/evtlog/internal/testing/freeport"
 	"github.com/evtlog/evtlog/internal/testing/wait"
@@ -40,7 +40,7 @@ func proxiedCluster(t *testing.T, cfg Config) (nodes []*Node, proxies []*faultpr
 // while the successor lags or replies late. Any other error fails the test.
 func accepted(t *testing.T, err error) bool {
 	t.Helper()
-	if errors.Is(err, api.ErrMembership) && strings.Contains(err.Error(), "transfer the leadership") {
+	if errors.Is(err, replicaapi.ErrMembership) && strings.Contains(err.Error(), "transfer the leadership") {
 		t.Log(err)
 	} else if err != nil {
 		t.Fatal(err)
@@ -53,7 +53,7 @@ func makeLeader(t *testing.T, via *Node, name string) {
 	t.Helper()
 	wait.For(t, name+" to lead", func() bool {
 		id, err := via.server.client.Transfer(t.Context(), name)
-		return accepted(t, err) && api.Name(id) == name
+		return accepted(t, err) && replicaapi.Name(id) == name
 	})
 }
 
@@ -76,10 +76,10 @@ func TestTransferRejectsASilentTarget(t *testing.T) {
 	nodes, proxies := proxiedCluster(t, Config{})
 	wantLevel(t, nodes, 10)
 	proxies[1].Silence(true)
-	if _, err := nodes[0].server.client.Transfer(t.Context(), "b"); !errors.Is(err, api.ErrMembership) {
+	if _, err := nodes[0].server.client.Transfer(t.Context(), "b"); !errors.Is(err, replicaapi.ErrMembership) {
 		t.Fatalf("transfer to a silent node: %v", err)
 	}
-	if id, err := nodes[0].server.client.Transfer(t.Context(), ""); api.Name(id) != "c" {
+	if id, err := nodes[0].server.client.Transfer(t.Context(), ""); replicaapi.Name(id) != "c" {
 		t.Errorf("%q leads, not the node that replies: %v", id, err)
 	}
 }

@@ -16,7 +16,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/recordjson"
+	"github.com/evtlog/evtlog/internal/codec/recordjson"
 	"github.com/evtlog/evtlog/runtime"
 )
 

@@ -13,8 +13,8 @@ import (
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/archive/replica/client"
 	"github.com/evtlog/evtlog/archive/volume"
-	"github.com/evtlog/evtlog/internal/datadir"
-	"github.com/evtlog/evtlog/internal/logfile"
+	"github.com/evtlog/evtlog/internal/admin/datadir"
+	"github.com/evtlog/evtlog/internal/storage/logfile"
 )
 
 func (a *app) archiveCommand() *cobra.Command {

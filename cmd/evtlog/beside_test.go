@@ -17,8 +17,8 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/evtlog/evtlog/internal/app/doctor"
-	"github.com/evtlog/evtlog/internal/app/server"
+	"github.com/evtlog/evtlog/internal/admin/doctor"
+	"github.com/evtlog/evtlog/internal/http/server"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
 )

@@ -20,9 +20,9 @@ import (
 	"github.com/evtlog/evtlog/archive/history"
 	"github.com/evtlog/evtlog/archive/replica/client"
 	"github.com/evtlog/evtlog/archive/volume"
-	"github.com/evtlog/evtlog/internal/app/httpclient"
-	"github.com/evtlog/evtlog/internal/datadir"
-	"github.com/evtlog/evtlog/internal/operation"
+	"github.com/evtlog/evtlog/internal/admin/datadir"
+	"github.com/evtlog/evtlog/internal/admin/operation"
+	"github.com/evtlog/evtlog/internal/http/httpclient"
 	"github.com/evtlog/evtlog/runtime"
 )
 

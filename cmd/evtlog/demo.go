@@ -13,8 +13,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/evtlog/evtlog/archive/replica"
-	"github.com/evtlog/evtlog/internal/app/demo"
-	"github.com/evtlog/evtlog/internal/httpio"
+	"github.com/evtlog/evtlog/internal/demo"
+	"github.com/evtlog/evtlog/internal/http/httpio"
 )
 
 func (a *app) demoCommand() *cobra.Command {

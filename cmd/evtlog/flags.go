@@ -16,9 +16,9 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/operation"
-	"github.com/evtlog/evtlog/internal/replica/api"
-	"github.com/evtlog/evtlog/internal/timearg"
+	"github.com/evtlog/evtlog/internal/admin/operation"
+	"github.com/evtlog/evtlog/internal/codec/timearg"
+	"github.com/evtlog/evtlog/internal/storage/replicaapi"
 	"github.com/evtlog/evtlog/keyspace"
 	"github.com/evtlog/evtlog/runtime"
 )
@@ -190,7 +190,7 @@ var fieldFlags = map[string]struct{ flag, hint string }{
 // returns the rejection of that flag instead.
 func withFlagNames(text string, err error) string {
 	e, ok := errors.AsType[*evtlog.ConfigError](err)
-	if !ok || fieldFlags[e.Field].flag == "" || e.Field == "Name" && !errors.Is(e, api.ErrBadRequest) { // a stream has a Name too
+	if !ok || fieldFlags[e.Field].flag == "" || e.Field == "Name" && !errors.Is(e, replicaapi.ErrBadRequest) { // a stream has a Name too
 		return text
 	}
 	renamed := *e

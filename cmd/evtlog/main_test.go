@@ -18,8 +18,8 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive/volume"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/feed"
-	"github.com/evtlog/evtlog/internal/operation"
+	"github.com/evtlog/evtlog/internal/admin/operation"
+	"github.com/evtlog/evtlog/internal/codec/wire"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
 	"github.com/evtlog/evtlog/internal/testing/long"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
@@ -105,7 +105,7 @@ func TestManyLines(t *testing.T) {
 	var in strings.Builder
 	for i := range values {
 		values[i] = randomText(rnd)
-		in.Write(feed.AppendFields(nil, []evtlog.Field{evtlog.F(fmt.Sprintf("k%d", i%7), values[i])}))
+		in.Write(wire.AppendFields(nil, []evtlog.Field{evtlog.F(fmt.Sprintf("k%d", i%7), values[i])}))
 		in.WriteByte('\n')
 	}
 	where := []string{"--redis", srv.URL(), "q/s"}

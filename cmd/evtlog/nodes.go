@@ -24,8 +24,8 @@ import (
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/archive/replica"
 	"github.com/evtlog/evtlog/archive/replica/client"
-	"github.com/evtlog/evtlog/internal/app/doctor"
-	"github.com/evtlog/evtlog/internal/replica/api"
+	"github.com/evtlog/evtlog/internal/admin/doctor"
+	"github.com/evtlog/evtlog/internal/storage/replicaapi"
 	"github.com/evtlog/evtlog/keyspace"
 	"github.com/evtlog/evtlog/metrics"
 )
@@ -128,7 +128,7 @@ func (f *clusterFlags) addNodes(cmd *cobra.Command, preset []string) {
 // check checks the flags before a connection is made.
 func (f *clusterFlags) check(timeoutFlag string) error {
 	for _, address := range f.nodes {
-		if api.CheckHostPort(address) != nil {
+		if replicaapi.CheckHostPort(address) != nil {
 			return usage(fmt.Errorf("--nodes %q is not the host:port of a node", address))
 		}
 	}
@@ -245,7 +245,7 @@ func authority(nodes []nodeStatus) (best archive.NodeStatus) {
 	for _, n := range nodes {
 		switch st := n.status; {
 		case n.err != nil || len(st.Servers) == 0:
-		case st.State == api.Leader:
+		case st.State == replicaapi.Leader:
 			return st
 		case st.Applied >= best.Applied:
 			best = st
@@ -299,7 +299,7 @@ type statusView struct {
 func (n nodeStatus) view(cluster archive.NodeStatus) statusView {
 	v := statusView{Address: n.address}
 	if i := slices.IndexFunc(cluster.Servers, n.is); i >= 0 {
-		v.Node = api.Name(cluster.Servers[i].ID)
+		v.Node = replicaapi.Name(cluster.Servers[i].ID)
 		v.Voter = cluster.Servers[i].Voter
 	}
 	if n.err != nil {
@@ -309,7 +309,7 @@ func (n nodeStatus) view(cluster archive.NodeStatus) statusView {
 	n.status.Streams = withoutPositions(n.status.Streams)
 	v.Node = n.status.Node
 	v.Status = &n.status
-	if cluster.State == api.Leader {
+	if cluster.State == replicaapi.Leader {
 		v.BehindLeader = new(cluster.Applied - min(cluster.Applied, n.status.Applied))
 	}
 	return v
@@ -377,7 +377,7 @@ func (a *app) archiveTransferCommand() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return a.show(map[string]string{"leader": api.Name(leader)}, [][2]string{{"leader", api.Name(leader)}})
+		return a.show(map[string]string{"leader": replicaapi.Name(leader)}, [][2]string{{"leader", replicaapi.Name(leader)}})
 	})
 	cmd.Flags().StringVar(&node, "to", "", "name or member id of the new leader (default: any node that is up to date)")
 	return cmd

@@ -16,7 +16,7 @@ import (
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/archive/replica/client"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/replica/api"
+	"github.com/evtlog/evtlog/internal/storage/replicaapi"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
@@ -275,11 +275,11 @@ func damage(t *testing.T, path string) {
 
 func TestStatusHasTheVoteAndTheDistanceOfEachNode(t *testing.T) {
 	t.Parallel()
-	cluster := archive.NodeStatus{State: api.Leader, Applied: 9, Servers: []archive.ClusterMember{{ID: "a", Address: "a:1", Voter: true}, {ID: "b", Address: "b:1"}}}
+	cluster := archive.NodeStatus{State: replicaapi.Leader, Applied: 9, Servers: []archive.ClusterMember{{ID: "a", Address: "a:1", Voter: true}, {ID: "b", Address: "b:1"}}}
 	for want, n := range map[string]nodeStatus{
 		"a other:1 true Follower 0 7 2 0 bytes ok": {address: "other:1", status: archive.NodeStatus{Node: "a", Member: "a", State: "Follower", Applied: 7}},
 		"b b:1 false Follower 0 10 0 0 bytes ok":   {address: "b:1", status: archive.NodeStatus{Node: "b", Member: "b", State: "Follower", Applied: 10}},
-		"a a:1 false Waiting 0 0 9 0 bytes ok":     {address: "a:1", status: archive.NodeStatus{Node: "a", Member: "emptied", State: api.Waiting}},
+		"a a:1 false Waiting 0 0 9 0 bytes ok":     {address: "a:1", status: archive.NodeStatus{Node: "a", Member: "emptied", State: replicaapi.Waiting}},
 		"a a:1 true no reply down":                 {address: "a:1", err: errors.New("down")},
 		"- c:1 false no reply down":                {address: "c:1", err: errors.New("down")},
 	} {
@@ -295,8 +295,8 @@ func TestAuthority(t *testing.T) {
 	status := func(node, state string, applied uint64) nodeStatus {
 		return nodeStatus{status: archive.NodeStatus{Node: node, State: state, Applied: applied, Servers: []archive.ClusterMember{{ID: node}}}}
 	}
-	down, waits := nodeStatus{err: errors.New("refused")}, nodeStatus{status: archive.NodeStatus{Node: "waits", State: api.Waiting}}
-	old, new, leader := status("old", "Follower", 1), status("new", "Follower", 9), status("leader", api.Leader, 8)
+	down, waits := nodeStatus{err: errors.New("refused")}, nodeStatus{status: archive.NodeStatus{Node: "waits", State: replicaapi.Waiting}}
+	old, new, leader := status("old", "Follower", 1), status("new", "Follower", 9), status("leader", replicaapi.Leader, 8)
 	for want, nodes := range map[string][]nodeStatus{
 		"": {down, waits}, "old": {down, old, waits}, "new": {new, old}, "leader": {new, leader, old},
 	} {

@@ -20,8 +20,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/bucket"
-	"github.com/evtlog/evtlog/internal/timearg"
+	"github.com/evtlog/evtlog/internal/codec/timearg"
+	"github.com/evtlog/evtlog/internal/storage/tier"
 )
 
 // outputFlag declares -o. Every command knows table, json (one document) and jsonl (a line for
@@ -230,7 +230,7 @@ func (a *app) withProgress(ctx context.Context, do func(context.Context) error) 
 	progress := a.progress()
 	defer progress.stop()
 	progress.say("working")
-	return do(bucket.WithProgress(ctx, func(step string) { progress.say("%s", step) }))
+	return do(tier.WithProgress(ctx, func(step string) { progress.say("%s", step) }))
 }
 
 func idAndTime(id evtid.ID) string {

@@ -9,8 +9,8 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/operation"
-	"github.com/evtlog/evtlog/internal/recordjson"
+	"github.com/evtlog/evtlog/internal/admin/operation"
+	"github.com/evtlog/evtlog/internal/codec/recordjson"
 	"github.com/evtlog/evtlog/keyspace"
 )
 

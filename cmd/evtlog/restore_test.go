@@ -6,7 +6,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/evtlog/evtlog/internal/datadir"
+	"github.com/evtlog/evtlog/internal/admin/datadir"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 )
 

@@ -14,9 +14,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/internal/app/server"
-	"github.com/evtlog/evtlog/internal/sysmem"
-	"github.com/evtlog/evtlog/internal/timearg"
+	"github.com/evtlog/evtlog/internal/codec/timearg"
+	"github.com/evtlog/evtlog/internal/http/server"
+	"github.com/evtlog/evtlog/internal/storage/sysmem"
 )
 
 func (a *app) serveCommand() *cobra.Command {

@@ -11,8 +11,8 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/app/doctor"
-	"github.com/evtlog/evtlog/internal/operation"
+	"github.com/evtlog/evtlog/internal/admin/doctor"
+	"github.com/evtlog/evtlog/internal/admin/operation"
 	"github.com/evtlog/evtlog/keyspace"
 )
 

@@ -20,13 +20,13 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/internal/app/server"
+	"github.com/evtlog/evtlog/internal/codec/timearg"
+	"github.com/evtlog/evtlog/internal/http/server"
 	"github.com/evtlog/evtlog/internal/testing/browser"
 	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/tools"
 	"github.com/evtlog/evtlog/internal/testing/wait"
-	"github.com/evtlog/evtlog/internal/timearg"
 	"github.com/evtlog/evtlog/runtime"
 )
 

@@ -18,7 +18,7 @@ import (
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/evtlogtest"
 	"github.com/evtlog/evtlog/httplog"
-	"github.com/evtlog/evtlog/internal/operation"
+	"github.com/evtlog/evtlog/internal/admin/operation"
 	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/notice"
 	"github.com/evtlog/evtlog/runtime"

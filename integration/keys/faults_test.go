@@ -13,8 +13,8 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
-	"github.com/evtlog/evtlog/internal/app/backup"
-	"github.com/evtlog/evtlog/internal/commit"
+	"github.com/evtlog/evtlog/internal/admin/backup"
+	"github.com/evtlog/evtlog/internal/storage/block"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
 	"github.com/evtlog/evtlog/internal/testing/faultproxy"
 	"github.com/evtlog/evtlog/internal/testing/long"
@@ -205,7 +205,7 @@ type notingEnds struct {
 }
 
 func (a *notingEnds) Append(ctx context.Context, stream evtlog.StreamName, prev evtlog.ID, records []evtlog.Record) (evtlog.ID, error) {
-	commits, err := commit.Cut(stream, prev, records)
+	commits, err := block.Cut(stream, prev, records)
 	if err != nil {
 		return none, err
 	}

@@ -11,7 +11,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/internal/standin"
+	"github.com/evtlog/evtlog/internal/redis/memredis"
 	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
@@ -66,7 +66,7 @@ func onBoth(t *testing.T, test func(t *testing.T, url string)) {
 	})
 	t.Run("stand-in", func(t *testing.T) {
 		t.Parallel()
-		m, err := standin.Start()
+		m, err := memredis.Start()
 		check(t, err)
 		t.Cleanup(m.Close)
 		test(t, m.URL())

@@ -21,11 +21,11 @@ import (
 	"github.com/evtlog/evtlog/archive/history"
 	"github.com/evtlog/evtlog/archive/replica"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/app/backup"
-	"github.com/evtlog/evtlog/internal/datadir"
-	"github.com/evtlog/evtlog/internal/logfile"
-	"github.com/evtlog/evtlog/internal/reserved"
-	"github.com/evtlog/evtlog/internal/standin"
+	"github.com/evtlog/evtlog/internal/admin/backup"
+	"github.com/evtlog/evtlog/internal/admin/datadir"
+	"github.com/evtlog/evtlog/internal/codec/wire"
+	"github.com/evtlog/evtlog/internal/redis/memredis"
+	"github.com/evtlog/evtlog/internal/storage/logfile"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
 	"github.com/evtlog/evtlog/internal/testing/faultproxy"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
@@ -135,8 +135,8 @@ var losses = map[string]func(t *testing.T) lossyRedis{
 	},
 }
 
-func startStandIn(t *testing.T) *standin.Server {
-	s, err := standin.Start()
+func startStandIn(t *testing.T) *memredis.Server {
+	s, err := memredis.Start()
 	check(t, err)
 	t.Cleanup(s.Close)
 	return s
@@ -506,7 +506,7 @@ func stored(t *testing.T, request string, at time.Time) evtlog.Record {
 	t.Helper()
 	id, err := evtid.Make(at.UnixMilli(), 0, 0)
 	check(t, err)
-	once := reserved.NewOnce("", request, []evtlog.Record{{Fields: event}})
+	once := wire.NewIdempotencyTag("", request, []evtlog.Record{{Fields: event}})
 	return evtlog.Record{ID: id, Fields: append(slices.Clone(event), once.Field())}
 }
 
@@ -527,7 +527,7 @@ func TestARestoredKeyLastsForTheRestOfItsWindow(t *testing.T) {
 	plain.wantRepeat(t, s, "before the clock was set back", records[2].ID)
 	plain.first(t, s, "expired")
 	for i, most := range map[int]time.Duration{1: 40 * time.Minute, 2: time.Hour} {
-		once, _ := reserved.OnceOf(records[i])
+		once, _ := wire.ParseIdempotencyTag(records[i])
 		ms, err := strconv.Atoi(strings.TrimPrefix(srv.Do("PTTL", name.Once(once.Hash)), ":"))
 		if left := time.Duration(ms) * time.Millisecond; err != nil || left > most || left < most/2 {
 			t.Errorf("the key of record %d lasts for %s, want %s; %v", i, left, most, err)
@@ -567,7 +567,7 @@ func TestAWipeDuringARestoreIsNoticed(t *testing.T) {
 	}
 	_, err := store.Append(ctx, name, none, records)
 	check(t, err)
-	once, _ := reserved.OnceOf(records[0])
+	once, _ := wire.ParseIdempotencyTag(records[0])
 	var wiped atomic.Bool
 	store.SetHook(func(_ context.Context, step archivetest.Step) error {
 		if step == archivetest.BeforeRecord && !wiped.Load() && srv.Do("EXISTS", name.Once(once.Hash)) == ":1" {

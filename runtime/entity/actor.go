@@ -8,7 +8,7 @@ import (
 	"github.com/asynkron/protoactor-go/actor"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/internal/supervise"
+	"github.com/evtlog/evtlog/internal/engine/supervise"
 )
 
 // maxFruitlessReads is how often a turn reads the log in vain after a conflict. Once is normal if Redis

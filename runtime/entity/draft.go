@@ -7,8 +7,8 @@ import (
 	"strconv"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/internal/atomicids"
-	"github.com/evtlog/evtlog/internal/supervise"
+	"github.com/evtlog/evtlog/internal/codec/wire"
+	"github.com/evtlog/evtlog/internal/engine/supervise"
 )
 
 // draft is one atomic append, with the calls that were decided for it. It does no I/O, and does not
@@ -89,7 +89,7 @@ func (d *draft[S, E]) add(c *call[S, E]) bool {
 }
 
 func fits(records, bytes int) bool {
-	return records <= atomicids.MaxRecords && bytes <= evtlog.MaxRecordBytes
+	return records <= wire.MaxAtomicRecords && bytes <= evtlog.MaxRecordBytes
 }
 
 // encodedEvent has the fields of an event's record, and the event as a rebuild will decode it from them.
@@ -116,7 +116,7 @@ func (d *draft[S, E]) encode(events []E) (encoded []encodedEvent[E], bytes int, 
 	}
 	if !fits(len(events), bytes) {
 		return nil, 0, fmt.Errorf("%w: %d events of %d bytes; a command has up to %d events of %d bytes together, so split it",
-			evtlog.ErrTooLarge, len(events), bytes, atomicids.MaxRecords, evtlog.MaxRecordBytes)
+			evtlog.ErrTooLarge, len(events), bytes, wire.MaxAtomicRecords, evtlog.MaxRecordBytes)
 	}
 	return encoded, bytes, nil
 }

@@ -7,7 +7,7 @@ import (
 	"strconv"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/internal/floor"
+	"github.com/evtlog/evtlog/internal/storage/tier"
 	"github.com/evtlog/evtlog/runtime/internal/entitylog"
 )
 
@@ -77,7 +77,7 @@ func mayBeRemoved(id evtlog.ID, before, now entitylog.Removals) bool {
 // checkFirst drops the state if the log lacks its first record.
 func (h *history[S, E]) checkFirst(ctx context.Context) error {
 	for _, err := range h.log.Read(ctx, h.key, evtlog.Window{After: h.first.Prev(), To: h.first}) {
-		if floor.Gap(err) == nil {
+		if tier.AsGap(err) == nil {
 			return err
 		}
 	}
@@ -110,7 +110,7 @@ func (h *history[S, E]) replay(ctx context.Context) error {
 		after = after.Next() // a read from the zero ID would not report a missing beginning
 	}
 	err := h.readAfter(ctx, after, &r)
-	for gap := floor.Gap(err); gap != nil; gap = floor.Gap(err) {
+	for gap := tier.AsGap(err); gap != nil; gap = tier.AsGap(err) {
 		r.gap = gap // the numbers show whether it had records of this key
 		err = h.readAfter(ctx, gap.To, &r)
 	}

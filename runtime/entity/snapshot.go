@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/internal/snapshotstore"
+	"github.com/evtlog/evtlog/internal/storage/snapshotstore"
 	"github.com/evtlog/evtlog/runtime/internal/entitylog"
 )
 

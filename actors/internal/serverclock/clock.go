@@ -10,7 +10,7 @@ package serverclock
 import (
 	"time"
 
-	"github.com/evtlog/evtlog/internal/testclock"
+	"github.com/evtlog/evtlog/internal/redis/testclock"
 )
 
 const (

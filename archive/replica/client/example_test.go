@@ -6,7 +6,7 @@ import (
 	"io/fs"
 
 	"github.com/evtlog/evtlog/archive/replica/client"
-	"github.com/evtlog/evtlog/internal/replica/api"
+	"github.com/evtlog/evtlog/internal/storage/replicaapi"
 )
 
 func ExampleNew() {
@@ -22,7 +22,7 @@ func ExampleNew() {
 	fmt.Println("ready; it connects at the first call")
 
 	_, err = client.New(client.Config{Addresses: []string{"archive-1"}})
-	fmt.Println(errors.Is(err, api.ErrBadRequest))
+	fmt.Println(errors.Is(err, replicaapi.ErrBadRequest))
 	// Output:
 	// ready; it connects at the first call
 	// true

@@ -13,7 +13,7 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/floor"
+	"github.com/evtlog/evtlog/internal/storage/tier"
 )
 
 // RunDropped runs the part of the contract that holds only for an archive without a bucket.
@@ -47,7 +47,7 @@ func (c *conform) wantEnd(r archive.Range, want []evtlog.Record, end string) {
 		slices.Reverse(got)
 	}
 	ended := ""
-	if gap := floor.Gap(err); gap != nil {
+	if gap := tier.AsGap(err); gap != nil {
 		ended = fmt.Sprint("gap ", gap.After, gap.To)
 	} else if e, ok := errors.AsType[*archive.FloorError](err); ok {
 		ended = fmt.Sprint("floor ", e.Deleted, e.Dropped)

@@ -9,7 +9,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/logreader"
+	"github.com/evtlog/evtlog/internal/engine/logreader"
 )
 
 // The steps of MemoryLive, one before each command to a real server. BeforePublished is

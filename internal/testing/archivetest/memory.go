@@ -16,8 +16,8 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/commit"
-	"github.com/evtlog/evtlog/internal/floor"
+	"github.com/evtlog/evtlog/internal/storage/block"
+	"github.com/evtlog/evtlog/internal/storage/tier"
 )
 
 // Step is a moment inside a method of Memory or MemoryLive at which the hook is
@@ -102,7 +102,7 @@ func NewMemory() *Memory {
 
 // Append implements archive.Archive.
 func (m *Memory) Append(ctx context.Context, stream evtlog.StreamName, prev evtid.ID, records []evtlog.Record) (evtid.ID, error) {
-	if err := commit.CheckAppend(stream, prev, records); err != nil {
+	if err := block.CheckAppend(stream, prev, records); err != nil {
 		return evtid.ID{}, err
 	}
 	if err := m.at(ctx, BeforeAppend); err != nil {
@@ -145,7 +145,7 @@ func (m *Memory) store(stream evtlog.StreamName, v volume) {
 
 // Drop implements archive.Archive. It hides the records and frees no memory.
 func (m *Memory) Drop(ctx context.Context, stream evtlog.StreamName, to archive.Floor, keys ...archive.KeySpan) error {
-	if _, err := commit.CutDrop(stream, to, keys); err != nil {
+	if _, err := block.CutDrop(stream, to, keys); err != nil {
 		return err
 	}
 	if err := m.at(ctx, BeforeDrop); err != nil {
@@ -154,9 +154,9 @@ func (m *Memory) Drop(ctx context.Context, stream evtlog.StreamName, to archive.
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	v := m.volumes[stream]
-	raised, ok := floor.Raise(v.floor, to, v.watermark())
+	raised, ok := tier.RaiseFloor(v.floor, to, v.watermark())
 	if !ok {
-		return floor.Conflict(stream, to, v.watermark())
+		return tier.FloorConflict(stream, to, v.watermark())
 	}
 	v.floor = raised
 	v.keys = append(v.keys, keys...)
@@ -166,18 +166,18 @@ func (m *Memory) Drop(ctx context.Context, stream evtlog.StreamName, to archive.
 
 // Count implements archive.Archive.
 func (m *Memory) Count(ctx context.Context, stream evtlog.StreamName, cuts []evtid.ID) ([]archive.Count, error) {
-	if err := floor.CheckCuts(cuts); err != nil {
+	if err := tier.CheckCuts(cuts); err != nil {
 		return nil, err
 	}
 	v, err := await(ctx, stream, cuts[len(cuts)-1], m.state)
 	if err != nil {
 		return nil, err
 	}
-	counts, err := floor.PlanCount(stream, v.floor, cuts)
+	counts, err := tier.PlanCount(stream, v.floor, cuts)
 	if err != nil {
 		return nil, err
 	}
-	return counts, floor.Fill(counts, func(id evtid.ID) (int64, error) {
+	return counts, tier.FillCounts(counts, func(id evtid.ID) (int64, error) {
 		id = evtid.Later(id, v.floor.Dropped)
 		return int64(sort.Search(len(v.records), func(i int) bool { return id.Less(v.records[i].ID) })), nil
 	})
@@ -192,12 +192,12 @@ func (m *Memory) Floor(ctx context.Context, stream evtlog.StreamName) (archive.F
 
 // Spans implements archive.Archive.
 func (m *Memory) Spans(ctx context.Context, stream evtlog.StreamName, r archive.Range, limit int) ([]archive.Span, error) {
-	if err := floor.CheckLimit(limit); err != nil {
+	if err := tier.CheckLimit(limit); err != nil {
 		return nil, err
 	}
 	v, err := await(ctx, stream, r.AtLeast, m.state)
 	r.To = cmp.Or(r.To, v.watermark())
-	parts := floor.Narrow(r, v.spans(r.Key))
+	parts := tier.Narrow(r, v.spans(r.Key))
 	return spansOf(parts[:min(limit, len(parts))]), err
 }
 
@@ -223,7 +223,7 @@ func (v volume) spans(key string) []archive.Span {
 			spans = append(spans, archive.Span{First: r.ID, Last: r.ID})
 		}
 	}
-	return spansOf(floor.Narrow(archive.Range{After: v.floor.Deleted, To: evtid.Max}, floor.Union(spans)))
+	return spansOf(tier.Narrow(archive.Range{After: v.floor.Deleted, To: evtid.Max}, tier.Union(spans)))
 }
 
 // done reports whether this very append has been done before.
@@ -233,7 +233,7 @@ func (v volume) done(prev evtid.ID, records []evtlog.Record) bool {
 	if i == len(v.appends) || v.appends[i] != from+len(records) {
 		return false
 	}
-	if prev != floor.End(v.floor) && (from > 0 && v.records[from-1].ID != prev || from == 0 && !prev.IsZero()) {
+	if prev != tier.FloorEnd(v.floor) && (from > 0 && v.records[from-1].ID != prev || from == 0 && !prev.IsZero()) {
 		return false
 	}
 	return slices.EqualFunc(v.records[from:v.appends[i]], records, equal)
@@ -241,9 +241,9 @@ func (v volume) done(prev evtid.ID, records []evtlog.Record) bool {
 
 func (v volume) watermark() evtid.ID {
 	if len(v.records) == 0 {
-		return floor.End(v.floor)
+		return tier.FloorEnd(v.floor)
 	}
-	return evtid.Later(v.records[len(v.records)-1].ID, floor.End(v.floor))
+	return evtid.Later(v.records[len(v.records)-1].ID, tier.FloorEnd(v.floor))
 }
 
 // above returns the index of the first record above id.
@@ -321,7 +321,7 @@ func await(ctx context.Context, stream evtlog.StreamName, atLeast evtid.ID, stat
 // span returns the records of r, in the order of r, and the error that follows them.
 func (v volume) span(stream evtlog.StreamName, r archive.Range) (records []evtlog.Record, end error) {
 	r.To = cmp.Or(r.To, v.watermark())
-	parts, end := floor.Plan(stream, v.floor, v.spans(r.Key), r)
+	parts, end := tier.PlanRead(stream, v.floor, v.spans(r.Key), r)
 	for _, p := range parts {
 		n := len(records)
 		records = append(records, v.records[v.above(p.After):v.above(p.To)]...)

@@ -11,7 +11,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/evtlog/evtlog/internal/devredis"
+	"github.com/evtlog/evtlog/internal/demo/devredis"
 	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 

@@ -3,7 +3,7 @@ package explore
 import (
 	"fmt"
 
-	"github.com/evtlog/evtlog/internal/logreader"
+	"github.com/evtlog/evtlog/internal/engine/logreader"
 )
 
 // BackwardOrder switches the reader of the Backward model to a wrong order. The

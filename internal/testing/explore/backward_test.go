@@ -3,7 +3,7 @@ package explore
 import (
 	"testing"
 
-	"github.com/evtlog/evtlog/internal/logreader"
+	"github.com/evtlog/evtlog/internal/engine/logreader"
 )
 
 func TestReadBackward(t *testing.T) { holds(t, Backward(BackwardOrder{})) }

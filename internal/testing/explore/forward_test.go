@@ -3,7 +3,7 @@ package explore
 import (
 	"testing"
 
-	"github.com/evtlog/evtlog/internal/logreader"
+	"github.com/evtlog/evtlog/internal/engine/logreader"
 )
 
 func TestReadForward(t *testing.T) { holds(t, Forward(ForwardOrder{})) }

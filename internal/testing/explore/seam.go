@@ -4,7 +4,7 @@ import (
 	"fmt"
 
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/logreader"
+	"github.com/evtlog/evtlog/internal/engine/logreader"
 )
 
 // seamRecords is how many records there are in the models of reading.

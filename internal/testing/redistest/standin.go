@@ -9,8 +9,8 @@ import (
 	"slices"
 	"syscall"
 
-	"github.com/evtlog/evtlog/internal/devredis"
-	"github.com/evtlog/evtlog/internal/standin"
+	"github.com/evtlog/evtlog/internal/demo/devredis"
+	"github.com/evtlog/evtlog/internal/redis/memredis"
 )
 
 // OnStandIn reports whether EVTLOG_REDIS_SERVER chooses the stand-in.
@@ -52,7 +52,7 @@ func serveStandIn(args []string) error {
 		}
 		os.Stderr = log
 	}
-	server, err := standin.Listen("127.0.0.1:"+argument(args, "--port"), slog.New(slog.NewTextHandler(os.Stderr, nil)))
+	server, err := memredis.Listen("127.0.0.1:"+argument(args, "--port"), slog.New(slog.NewTextHandler(os.Stderr, nil)))
 	if err != nil {
 		return err
 	}

@@ -3,7 +3,7 @@ package supervisetest
 import (
 	"github.com/asynkron/protoactor-go/actor"
 
-	"github.com/evtlog/evtlog/internal/supervise"
+	"github.com/evtlog/evtlog/internal/engine/supervise"
 )
 
 // Panic is a message for an actor of [Panicking].

@@ -16,7 +16,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/internal/supervise"
+	"github.com/evtlog/evtlog/internal/engine/supervise"
 	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 

@@ -13,7 +13,7 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/floor"
+	"github.com/evtlog/evtlog/internal/storage/tier"
 )
 
 // maxDistance is how far above its position a reader accepts an id. It reads all records in between.
@@ -175,7 +175,7 @@ func (w *Waiters) beginRead(r *reader) (first evtid.ID, ok bool) {
 
 // read waits until the archive has reached first, and answers the tickets up to its watermark.
 func (w *Waiters) read(ctx context.Context, r *reader, first evtid.ID) error {
-	for record, err := range floor.SkipGaps(ctx, w.Archive, w.Stream, archive.Range{After: first.Prev(), AtLeast: first}) {
+	for record, err := range tier.SkipGaps(ctx, w.Archive, w.Stream, archive.Range{After: first.Prev(), AtLeast: first}) {
 		if err != nil {
 			return err
 		}

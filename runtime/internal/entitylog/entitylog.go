@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/internal/supervise"
+	"github.com/evtlog/evtlog/internal/engine/supervise"
 )
 
 // Log is a stream, as its entities use it. It is safe for concurrent use.

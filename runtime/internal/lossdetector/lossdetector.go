@@ -22,9 +22,9 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/floor"
-	"github.com/evtlog/evtlog/internal/paging"
-	"github.com/evtlog/evtlog/internal/redislog"
+	"github.com/evtlog/evtlog/internal/codec/wire"
+	"github.com/evtlog/evtlog/internal/redis/redislog"
+	"github.com/evtlog/evtlog/internal/storage/tier"
 	"github.com/evtlog/evtlog/notice"
 )
 
@@ -371,7 +371,7 @@ func (d *Detector) read(ctx context.Context, ids []evtid.ID) (near neighbourhood
 			near.ids = append(near.ids, r.ID)
 			after = r.ID
 		}
-		more = paging.Full(page, size) && !to.Less(after)
+		more = wire.PageFull(page, size) && !to.Less(after)
 	}
 	if d.archive != nil {
 		if err := d.addArchived(ctx, from, to, &near); err != nil {
@@ -403,7 +403,7 @@ func (d *Detector) addArchived(ctx context.Context, from, to evtid.ID, near *nei
 	}
 	near.watermark = watermark
 	from = evtid.Later(from, f.Dropped)
-	for r, err := range floor.SkipGaps(ctx, d.archive, d.name, archive.Range{After: f.Dropped, To: evtid.Earlier(from, watermark), AtLeast: watermark, Reverse: true}) {
+	for r, err := range tier.SkipGaps(ctx, d.archive, d.name, archive.Range{After: f.Dropped, To: evtid.Earlier(from, watermark), AtLeast: watermark, Reverse: true}) {
 		if err != nil {
 			return err
 		}
@@ -413,7 +413,7 @@ func (d *Detector) addArchived(ctx context.Context, from, to evtid.ID, near *nei
 	if !from.Less(watermark) {
 		return nil
 	}
-	for r, err := range floor.SkipGaps(ctx, d.archive, d.name, archive.Range{After: from, To: watermark, AtLeast: watermark}) {
+	for r, err := range tier.SkipGaps(ctx, d.archive, d.name, archive.Range{After: from, To: watermark, AtLeast: watermark}) {
 		if err != nil {
 			return err
 		}

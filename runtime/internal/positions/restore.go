@@ -10,8 +10,8 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/floor"
-	"github.com/evtlog/evtlog/internal/redislog"
+	"github.com/evtlog/evtlog/internal/redis/redislog"
+	"github.com/evtlog/evtlog/internal/storage/tier"
 	"github.com/evtlog/evtlog/notice"
 )
 
@@ -177,7 +177,7 @@ func (u *unfinishedRecords) readRun(ctx context.Context, group string, run []red
 	defer cancel()
 	last := run[len(run)-1].ID
 	for r, err := range u.archive.Read(ctx, u.stream, archive.Range{After: run[0].ID.Prev(), To: last, AtLeast: last}) {
-		if gap := floor.Gap(err); gap != nil {
+		if gap := tier.AsGap(err); gap != nil {
 			run = u.skipGap(group, run, gap)
 			if len(run) == 0 {
 				break

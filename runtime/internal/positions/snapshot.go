@@ -9,9 +9,9 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/paging"
-	"github.com/evtlog/evtlog/internal/positionlog"
-	"github.com/evtlog/evtlog/internal/redislog"
+	"github.com/evtlog/evtlog/internal/codec/wire"
+	"github.com/evtlog/evtlog/internal/redis/redislog"
+	"github.com/evtlog/evtlog/internal/storage/positionlog"
 )
 
 const (
@@ -214,7 +214,7 @@ func (u *unarchivedLetters) update(ctx context.Context) error {
 			}
 			u.read = r.ID
 		}
-		if !paging.Full(page, lettersPerPage) {
+		if !wire.PageFull(page, lettersPerPage) {
 			return nil
 		}
 	}

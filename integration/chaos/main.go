@@ -1,0 +1,235 @@
+// Command storm is the judge of the whole system. It runs evtlog as separate processes,
+// breaks them and what they stand on while they work, writes down every call and its
+// reply, and compares them with what the log holds in the end.
+//
+//	go run ./integration/chaos --for 2m --seeds 20    a long run
+//	go run ./integration/chaos --for 2m --seed 7      one seed again
+//	go run ./integration/chaos --stand-in             on a data directory with the in-process Redis
+//	go run ./integration/chaos --plant ack-first      a deliberate fault, which it has to find
+//
+// To read it: faults.go is the list of what it breaks, rules.go the list of what has to
+// hold (losses.go has the rules about lost records, and timeline.go what can excuse
+// something), and adapter.go all calls of evtlog.
+// storm.go runs one seed; worker.go is the program that uses evtlog. Files that begin with
+// the same word continue them for keys, groups, the bucket and erasure.
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"os"
+	"os/signal"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+)
+
+// options are what the command line says.
+type options struct {
+	duration    time.Duration
+	seeds, seed uint64
+	allFaults   bool
+	// standIn selects the directory plans.
+	standIn bool
+	// keep is a directory that gets the logs of each seed. Without it, only those with a violation stay.
+	keep            string
+	parallel        int
+	plant, fault    string
+	output          string
+	progress, print io.Writer
+}
+
+// long reports whether there is time for a long outage.
+func (o options) long() bool { return o.duration > 45*time.Second }
+
+func main() {
+	if job := os.Getenv(workerEnv); job != "" {
+		if err := runWorker(job); err != nil {
+			fmt.Fprintln(os.Stderr, err)
+			os.Exit(1)
+		}
+		return
+	}
+	o := options{print: os.Stdout, progress: io.Discard}
+	flag.DurationVar(&o.duration, "for", time.Minute, "how long each seed breaks things")
+	flag.Uint64Var(&o.seeds, "seeds", 1, "how many seeds")
+	flag.Uint64Var(&o.seed, "seed", 1, "the first seed")
+	flag.BoolVar(&o.allFaults, "all-faults", false, "deal every kind of fault among the seeds; each runs until it has caused its share")
+	flag.BoolVar(&o.standIn, "stand-in", standInIsChosen(), "run one worker on a data directory with the in-process Redis; EVTLOG_REDIS_SERVER=stand-in makes it the default")
+	flag.StringVar(&o.keep, "keep", "", "keep the logs and the history of each seed in this directory")
+	again := flag.String("judge", "", "run nothing, and judge the history in this directory of logs")
+	flag.IntVar(&o.parallel, "parallel", 2, "how many seeds at a time")
+	flag.StringVar(&o.plant, "plant", "", "deliberate faults that it has to find, separated by commas: "+strings.Join(plantNames(), ", "))
+	flag.StringVar(&o.fault, "fault", "", "cause only the faults whose names contain one of these texts, separated by commas")
+	flag.StringVar(&o.output, "o", "text", "text, or json: one object at the end")
+	flag.Parse()
+	if *again != "" {
+		if err := judgeAgain(os.Stdout, *again); err != nil {
+			fmt.Fprintln(os.Stderr, "storm:", err)
+			os.Exit(1)
+		}
+		return
+	}
+	if info, err := os.Stderr.Stat(); err == nil && info.Mode()&os.ModeCharDevice != 0 {
+		o.progress = os.Stderr
+	}
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	sum, err := o.run(ctx)
+	if err != nil {
+		fmt.Fprintln(os.Stderr, "storm:", err)
+	}
+	if o.output == "json" {
+		_ = json.NewEncoder(os.Stdout).Encode(sum)
+	}
+	if err != nil || sum.Violations > 0 {
+		stop()
+		os.Exit(1) //nolint:gocritic // everything was stopped above
+	}
+}
+
+// run runs all seeds, some at a time.
+func (o options) run(ctx context.Context) (figures, error) {
+	sum := figures{Coverage: coverage{}, Broken: map[string]int{}, Kinds: map[string]int{}}
+	inSource := false
+	for name := range strings.SplitSeq(o.plant, ",") {
+		if name != "" && !slices.Contains(plantNames(), name) {
+			return sum, fmt.Errorf("--plant %s is unknown; use one of %s", name, strings.Join(plantNames(), ", "))
+		}
+		inSource = inSource || sourcePlants[name].file != ""
+	}
+	bin, err := os.MkdirTemp("", "evtlog-storm-bin-")
+	if err != nil {
+		return sum, err
+	}
+	defer os.RemoveAll(bin)
+	built, err := build(ctx, bin, o.standIn, inSource)
+	if err != nil {
+		return sum, err
+	}
+	var (
+		mu   sync.Mutex
+		wait sync.WaitGroup
+		room = make(chan struct{}, max(o.parallel, 1))
+	)
+	line := o.progressLine(&mu, &sum, o.seeds)
+	defer line()
+	for seed := o.seed; seed < o.seed+o.seeds && ctx.Err() == nil; seed++ {
+		room <- struct{}{}
+		wait.Go(func() {
+			defer func() { <-room }()
+			v, dir, seedErr := o.runSeed(ctx, seed, built)
+			mu.Lock()
+			defer mu.Unlock()
+			if seedErr != nil {
+				err = fmt.Errorf("seed %d: %w; logs in %s", seed, seedErr, dir)
+				return
+			}
+			sum.add(v.figures)
+			if o.output != "json" || len(v.violations) > 0 {
+				o.report(seed, v, dir)
+			}
+		})
+	}
+	wait.Wait()
+	return sum, err
+}
+
+// runSeed keeps the logs if something is wrong.
+func (o options) runSeed(ctx context.Context, seed uint64, built programs) (v verdict, dir string, err error) {
+	dir, err = os.MkdirTemp(o.keep, fmt.Sprintf("evtlog-storm-%d-", seed))
+	if err != nil {
+		return v, dir, err
+	}
+	s, err := newStorm(seed, dir, built, o)
+	if err != nil {
+		return v, dir, err
+	}
+	v, err = s.run(ctx, o.duration)
+	if o.keep == "" && v.Violations == 0 && (err == nil || ctx.Err() != nil) {
+		err = errors.Join(err, os.RemoveAll(dir))
+	}
+	return v, dir, err
+}
+
+// judgeAgain applies the rules to the history of an earlier run.
+func judgeAgain(out io.Writer, dir string) error {
+	h, err := readHistory(dir)
+	if err != nil {
+		return err
+	}
+	v := judge(h)
+	v.print(out, dir)
+	if v.Violations > 0 {
+		return fmt.Errorf("the history in %s has %d violations", dir, v.Violations)
+	}
+	return nil
+}
+
+// report prints the verdict on a seed, and the command that repeats a violation.
+func (o options) report(seed uint64, v verdict, dir string) {
+	out := o.print
+	if o.output == "json" {
+		out = os.Stderr
+	}
+	fmt.Fprint(o.progress, "\r\x1b[K")
+	v.print(out, fmt.Sprintf("seed %d (%s)", seed, o.planOf(seed)))
+	if len(v.violations) == 0 {
+		return
+	}
+	again := fmt.Sprintf("go run ./integration/chaos --for %s --seed %d", o.duration, seed)
+	if o.allFaults { // the share of a seed depends on the others
+		again = fmt.Sprintf("go run ./integration/chaos --for %s --seed %d --seeds %d --all-faults", o.duration, o.seed, o.seeds)
+	}
+	if o.standIn {
+		again += " --stand-in"
+	}
+	if o.plant != "" {
+		again += " --plant " + o.plant
+	}
+	if o.fault != "" {
+		again += fmt.Sprintf(" --fault %q", o.fault)
+	}
+	fmt.Fprintf(out, "  again: %s\n  logs:  %s\n", again, dir)
+}
+
+// print prints the figures, and what shows the first violation of each rule.
+func (v verdict) print(out io.Writer, title string) {
+	fmt.Fprintf(out, "%s: %d faults, %d acknowledged, %d repeats, longest pause %d ms, %d violations\n  %s\n",
+		title, v.Faults, v.Acknowledged, v.Repeats, v.LongestPause, v.Violations, v.Coverage)
+	if len(v.violations) == 0 {
+		return
+	}
+	for i, x := range v.violations {
+		if i == 0 || x.rule != v.violations[i-1].rule {
+			fmt.Fprintf(out, "  broken: %s (%d times)\n          %s %s: %s\n", x.rule, v.Broken[x.rule], x.body, entryID(x.id), x.text)
+		}
+	}
+	fmt.Fprintln(out, "  history of the first:")
+	for _, e := range v.story {
+		fmt.Fprintf(out, "    %s\n", e)
+	}
+}
+
+// progressLine redraws one line until the function it returns is called.
+func (o options) progressLine(mu *sync.Mutex, sum *figures, seeds uint64) (stop func()) {
+	ctx, cancel := context.WithCancel(context.Background())
+	began := time.Now()
+	var done sync.WaitGroup
+	done.Go(func() {
+		for ; ctx.Err() == nil; pause(ctx, time.Second) {
+			mu.Lock()
+			fmt.Fprintf(o.progress, "\r\x1b[K%s: %d of %d seeds, %d faults, %d acknowledged, %d violations",
+				time.Since(began).Round(time.Second), sum.Seeds, seeds, sum.Faults, sum.Acknowledged, sum.Violations)
+			mu.Unlock()
+		}
+		fmt.Fprint(o.progress, "\r\x1b[K")
+	})
+	return func() { cancel(); done.Wait() }
+}

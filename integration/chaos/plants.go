@@ -1,0 +1,241 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+)
+
+// Plants are deliberate faults that test the storm itself: it has to find each.
+
+// plantEnv holds the names of the plants of a worker, separated by commas.
+const plantEnv = "EVTLOG_STORM_PLANTS"
+
+// outerPlants are in the workers, around the calls of evtlog.
+var outerPlants = []string{
+	"trim-by-count", // trims by a count of the records to keep that was taken earlier
+	"ack-first",     // acknowledges a record, and handles it afterwards
+	"new-id",        // appends a record again, with a new id, if the reply was lost
+	"early-mark",    // says that records are archived before they are
+	"skip-page",     // leaves out a page of a window if a trim runs meanwhile
+}
+
+// sourcePlant changes the source from which the workers are built; the repository does not change.
+type sourcePlant struct {
+	// rule is the rule that has to find it.
+	rule string
+	// file has text once, and code takes its place. In code, TEXT stands for text, and ON is true if the plant
+	// is switched on.
+	file, text, code string
+}
+
+var sourcePlants = map[string]sourcePlant{
+	// The atomic appends of a lost connection are not voided.
+	"no-void": {single, "actors/publisher/atomic.go", "w.conn.Void(w.attemptsOn)", `func() error {
+		if ON {
+			return nil
+		}
+		return TEXT
+	}()`},
+	// The index of keys of a Redis that has forgotten records is trusted.
+	"no-floor": {noForks, "actors/publisher/reconnect.go", "w.newestAtConnect = w.newest", "if !ON { TEXT }"},
+	// An ordered group passes the entries that a late read has taken.
+	"no-gap-check": {keyOrder, "actors/streamconsumer/ordered.go", "m.followsOn(read)", "(ON || TEXT)"},
+	// One trim in ten goes one record past the watermark.
+	"long-trim": {present, "internal/redis/redislog/trim.go", "cmd := eval(trimScript,", `if ON && !archived.IsZero() && archived.UnixMilli()%10 == 0 {
+		if page, _, _ := l.Page(ctx, archived, evtid.Max, 1); len(page) > 0 {
+			through = page[0].ID
+		}
+	}
+	TEXT`},
+	// The first idempotency key after a reconnect is ignored.
+	"no-key": {oneID, "actors/publisher/writer.go", "w.conn.AppendAtomic(r.atomic, w.newestAtConnect)", `if n := w.p.stats.reconnects.Load(); ON && n > 0 && r.atomic.IdempotencyKey != "" && plantedFirst([2]any{w, n}) {
+		r.atomic.IdempotencyKey = ""
+	}
+	TEXT`},
+	// A read with a lower bound skips one record between the bucket and the archive.
+	"skip-at-floor": {wholeWindows, "archive/history/read.go", "err = read.fromBucket(ctx, below.Dropped)", `TEXT
+	if ON && err == nil && !read.done && !r.After.IsZero() && !r.Reverse {
+		for next, err := range a.local.Read(ctx, stream, read.rest) {
+			if err == nil {
+				read.rest, read.done = read.rest.Rest(next.ID.Prev(), next.ID)
+			}
+			break
+		}
+	}`},
+	// A record from the bucket loses a byte of its last field.
+	"short-field": {sameFields, "archive/history/stripe.go", "f.Value = clone(f.Value)", `TEXT
+	if ON && i == len(r.Fields)-1 && f.Name == "pad" && len(f.Value) > 1 {
+		f.Value = f.Value[1:]
+	}`},
+	// A record that was taken over is acknowledged before its handler runs.
+	"ack-taken": {everyGroup, "actors/streamconsumer/delivery.go", "mayHandle(d *delivery) bool {", `TEXT
+	if ON && d.attempts > 1 && !m.cfg.Ordered && m.retries.firstFailed(d.record.ID).IsZero() {
+		m.conn.reader.Ack(d.record.ID)
+	}`},
+	// Every tenth record is handled twice.
+	"twice": {fewRepeats, "actors/streamconsumer/delivery.go", "defer recoverTo(&err)", `TEXT
+	if ON && !m.cfg.Ordered && m.count.delivered.Load()%10 == 0 {
+		if err := m.cfg.Handler(ctx, m.describe(d)); err != nil {
+			return err
+		}
+	}`},
+	// A process with the archive reports no loss.
+	"no-report": {everyLoss, "runtime/internal/lossdetector/lossdetector.go", "d.observer.Emit(notice.Lost{", `if ON && d.archive != nil {
+		return
+	}
+	TEXT`},
+	// Resolve always says that the outcome is uncertain.
+	"no-outcome": {knownOutcome, "runtime/stream.go", "err := s.writer.Resolve(ctx, id)", `if ON {
+		return &evtlog.UncertainError{Stream: s.name, ID: id, Err: context.DeadlineExceeded}
+	}
+	TEXT`},
+	// An append with Commit does not wait for the archive.
+	"no-wait": {keptCommits, "runtime/append.go", "s.cfg.Durability != Commit || !inRedis(err)", "ON || TEXT"},
+	// A stop does not archive the remaining records, which the in-process Redis then loses.
+	"no-flush": {present, "actors/archiver/actor.go", "waitUntilArchived(ctx context.Context, wait time.Duration) error {", `TEXT
+	if ON {
+		return nil
+	}`},
+	// A restore puts the group "a" at the head of the log.
+	"no-position": {keptPositions, "runtime/internal/positions/restore.go", "r.Records = records.fields", `TEXT
+	if _, has := r.Groups["a"]; ON && has {
+		r.Groups["a"] = redislog.Position{}
+	}`},
+	// A restore leaves out the group of FromNew.
+	"no-new-group": {everyGroup, "runtime/internal/positions/restore.go", "r.Next.Epoch = rand.Text()", `TEXT
+	if ON && len(now.Lost) == 0 {
+		delete(r.Groups, "n")
+	}`},
+	// A restore ends a pause.
+	"no-pause": {keptPause, "runtime/internal/positions/restore.go", "at.Unfinished = nil", `TEXT
+	at.Paused = at.Paused && !ON`},
+	// A position covers the pending records.
+	"no-pending": {truePositions, "runtime/internal/positions/keeper.go", "prev := k.newest", `TEXT
+	for group, at := range now.Groups {
+		if ON {
+			at.Unfinished = nil
+		}
+		now.Groups[group] = at
+	}`},
+	// A restore of idempotency keys adds none.
+	"no-key-restore": {oneID, "runtime/idempotency.go", "restore.After.Less(w)", "!ON && TEXT"},
+	// A repeat says that it has written the records.
+	"no-repeat": {trueRepeats, "actors/publisher/atomic.go", "a.Outcome == redislog.Duplicate && !slices.Contains(a.Voided, a.First.ID)", "!ON && TEXT"},
+	// A repeat with other records is acknowledged.
+	"no-mismatch": {samePayload, "internal/redis/redislog/atomic.go", "a.Outcome = Mismatch", "if !ON { TEXT }"},
+	// Handlers see the reserved field.
+	"reserved-field": {sameFields, "actors/streamconsumer/delivery.go", "r.Fields = reserved.Hide(r.Fields)", "if !ON { TEXT }"},
+	// An entity refuses, and answers a read, without asking the log.
+	"unconfirmed": {currentStates, "runtime/entity/actor.go", "!fresh && last != h.last", "!ON && TEXT"},
+	// An entity takes the last id of a conflict, and does not read the records before it.
+	"no-catch-up": {soundPostings, "runtime/entity/actor.go", "e.queues.cancelWrite(t)", `TEXT
+	if conflict, is := errors.AsType[*evtlog.ConflictError](err); is && ON {
+		h.last = conflict.Last
+		return false, errVoid
+	}`},
+	// A request id counts only if decide has events.
+	"declined-repeat": {oneRequest, "runtime/entity/actor.go", `requestID != ""`, "!ON && TEXT"},
+}
+
+// plantSwitch is added to each package with a plant. So one build has all plants.
+const plantSwitch = `package %s
+
+import ("os"; "slices"; "strings"; "sync")
+
+var plantedNames, plantedSeen = strings.Split(os.Getenv(%q), ","), new(sync.Map)
+
+func planted(name string) bool { return slices.Contains(plantedNames, name) }
+
+func plantedFirst(key any) bool {
+	_, seen := plantedSeen.LoadOrStore(key, true)
+	return !seen
+}
+`
+
+func plantNames() []string {
+	return slices.Concat(outerPlants, slices.Sorted(maps.Keys(sourcePlants)))
+}
+
+// planted reports whether this worker has a plant.
+func planted(name string) bool { return slices.Contains(strings.Split(os.Getenv(plantEnv), ","), name) }
+
+// plantedSources returns the files that differ with all sourcePlants, by their paths. root is the directory of the module.
+func plantedSources(root string) (map[string]string, error) {
+	sources := map[string]string{}
+	for _, name := range slices.Sorted(maps.Keys(sourcePlants)) {
+		p := sourcePlants[name]
+		code := strings.NewReplacer("TEXT", p.text, "ON", fmt.Sprintf("planted(%q)", name)).Replace(p.code)
+		if err := applyEdits(sources, root, sourceEdit{p.file, p.text, code}); err != nil {
+			return nil, fmt.Errorf("seeded bug %s: %w", name, err)
+		}
+		dir := filepath.Dir(filepath.Join(root, p.file))
+		sources[filepath.Join(dir, "planted.go")] = fmt.Sprintf(plantSwitch, filepath.Base(dir), plantEnv)
+	}
+	return sources, nil
+}
+
+type (
+	handler = func(ctx context.Context, stream, group string, r record, attempts int) error
+	reader  = func(ctx context.Context, e entry) ([]record, error)
+)
+
+// plantHandler replies at once and does the work a moment later.
+func (w *worker) plantHandler(handle handler) handler {
+	if !planted("ack-first") {
+		return handle
+	}
+	return func(ctx context.Context, stream, group string, r record, _ int) error {
+		time.AfterFunc(50*time.Millisecond, func() { _ = handle(context.WithoutCancel(ctx), stream, group, r, 2) })
+		return nil
+	}
+}
+
+// plantRetry appends an uncertain record again. It reports whether it did.
+func (w *worker) plantRetry(ctx context.Context, e entry) bool {
+	if !planted("new-id") {
+		return false
+	}
+	w.append(ctx, e.Stream, e.Key, e.Body)
+	return true
+}
+
+// plantReader leaves 20 records out if the oldest record in Redis was trimmed meanwhile.
+func (w *worker) plantReader(read reader) reader {
+	if !planted("skip-page") {
+		return read
+	}
+	return func(ctx context.Context, e entry) ([]record, error) {
+		before, _, _ := ends(ctx, w.Redis)
+		records, err := read(ctx, e)
+		after, _, _ := ends(ctx, w.Redis)
+		if before == after || len(records) < 60 {
+			return records, err
+		}
+		return append(records[:20:20], records[40:]...), err
+	}
+}
+
+// plantTrim trims in a loop by a count that is a moment old.
+func (w *worker) plantTrim(ctx context.Context) {
+	if !planted("trim-by-count") || w.Writers == 0 || w.Archive == "" {
+		return
+	}
+	for ; ctx.Err() == nil; pause(ctx, time.Second) {
+		mark, err := w.sys.watermark(ctx)
+		if err != nil {
+			continue
+		}
+		waiting, err := liveRecords(ctx, w.Redis, mark.Next().Entry())
+		if err != nil {
+			continue
+		}
+		pause(ctx, 100*time.Millisecond)
+		_, _ = redisDo(ctx, w.Redis, "XTRIM", streamKey, "MAXLEN", len(waiting))
+	}
+}

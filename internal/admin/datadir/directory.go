@@ -1,0 +1,262 @@
+package datadir
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/archive/history"
+	"github.com/evtlog/evtlog/archive/volume"
+	"github.com/evtlog/evtlog/internal/redis/memredis"
+	"github.com/evtlog/evtlog/internal/redis/redislog"
+	"github.com/evtlog/evtlog/internal/storage/snapshotstore"
+	"github.com/evtlog/evtlog/internal/storage/sysmem"
+	"github.com/evtlog/evtlog/runtime"
+)
+
+// Directory is an open data directory, and the [runtime.Host] of its runtime.
+type Directory struct {
+	dir  Dir
+	opts Options
+	// remembered is the content of the settings file. bucket and redis are the settings that Open and
+	// Start have chosen.
+	remembered    settings
+	bucket, redis string
+
+	file  *volume.Volume
+	store *history.Archive
+	// inProcess is nil until Start, and with the user's Redis.
+	inProcess *memredis.Server
+	// connection is how the runtime reaches its Redis. Start sets it.
+	connection runtime.Redis
+	// streamLocks maps the name of each locked stream to its *streamLock.
+	streamLocks sync.Map
+	// drain is nil until OnDrain is called.
+	drain func(context.Context)
+	// snapshots is nil unless Start has chosen to store entity snapshots on disk.
+	snapshots *snapshotstore.Store
+	// primary is the runtime of Start, or nil.
+	primary *runtime.Runtime
+	// setAside is the path of the archive that a restore has replaced, or "".
+	setAside string
+	// scratch is "" or a temporary folder for whatever a read-only purpose has to write.
+	scratch string
+	// emptyHistory is "" or a folder in scratch that replaces a missing history folder. Many tools
+	// omit an empty folder when they copy a backup.
+	emptyHistory string
+	close        func() error
+}
+
+// File returns the archive without its bucket.
+func (d *Directory) File() *volume.Volume { return d.file }
+
+// Archive returns the archive with its bucket.
+func (d *Directory) Archive() *history.Archive { return d.store }
+
+// Bucket returns the URL or the path of the bucket.
+func (d *Directory) Bucket() string {
+	return cmp.Or(d.emptyHistory, d.dir.bucket(settings{Bucket: d.bucket}))
+}
+
+// scratchPath returns an absolute path in a temporary folder, which Close removes.
+func (d *Directory) scratchPath(name string) (string, error) {
+	if d.scratch == "" {
+		folder, err := os.MkdirTemp("", "evtlog")
+		if err != nil {
+			return "", fmt.Errorf("create a temporary folder to read %s: %w; set TMPDIR to a writable directory", d.dir, err)
+		}
+		d.scratch = absolute(folder)
+	}
+	return filepath.Join(d.scratch, name), nil
+}
+
+// Redis returns the settings with which another client in this process reaches the directory's Redis.
+// Call it after [Directory.Start].
+func (d *Directory) Redis() runtime.Redis { return d.connection }
+
+// DescribeRedis names the Redis that Start has chosen, without its credentials.
+func (d *Directory) DescribeRedis() string {
+	if d.inProcess != nil {
+		return "the in-process Redis"
+	}
+	return d.redis
+}
+
+// Start starts the directory's Redis and a runtime, whose Stop closes the directory. It replaces
+// the Redis URL, the Archive and the Host of cfg. After an error the directory is closed.
+func (d *Directory) Start(ctx context.Context, cfg runtime.Config) (*runtime.Runtime, error) {
+	rt, err := d.startRuntime(ctx, cfg)
+	if err != nil {
+		return nil, errors.Join(err, d.Close())
+	}
+	d.primary = rt
+	if err := d.remember(ctx, rt); err != nil {
+		return nil, errors.Join(err, rt.Stop(context.WithoutCancel(ctx)))
+	}
+	if err := d.openSnapshots(); err != nil {
+		return nil, errors.Join(err, rt.Stop(context.WithoutCancel(ctx)))
+	}
+	return rt, nil
+}
+
+func (d *Directory) startRuntime(ctx context.Context, cfg runtime.Config) (rt *runtime.Runtime, err error) {
+	d.redis, cfg.Redis.URL, err = d.dir.chooseRedis(d.remembered.orDefault(), d.opts)
+	if err != nil {
+		return nil, err
+	}
+	if d.redis == inProcessRedis {
+		d.inProcess = memredis.New(d.opts.Logger)
+		d.inProcess.SetMaxMemory(redisMemoryLimit())
+		cfg.Redis.URL = redislog.InProcessURL
+		cfg.Redis.Dialer = d.inProcess.Dial
+	}
+	d.connection = cfg.Redis
+	cfg.Archive = d.store
+	cfg.Host = d
+	return runtime.Start(ctx, cfg)
+}
+
+// remember stores the Redis and the bucket, once that Redis has replied and before a stream uses them.
+func (d *Directory) remember(ctx context.Context, rt *runtime.Runtime) error {
+	leavesInProcess := d.inProcess == nil && d.remembered.Redis == inProcessRedis
+	if leavesInProcess && d.opts.Purpose == Serve {
+		if err := d.checkNoSharedStream(ctx, rt); err != nil {
+			return err
+		}
+	}
+	if d.bucket != ownBucket {
+		d.warnOfOldHistory(ctx)
+	}
+	if d.opts.Purpose != Serve {
+		return nil
+	}
+	return d.save(d.chosen())
+}
+
+func (d *Directory) warnOfOldHistory(ctx context.Context) {
+	streams, err := d.dir.streamsInHistory(ctx)
+	if err != nil || len(streams) > 0 {
+		d.opts.Logger.Warn("the directory has a copy of old records that no erasure reaches; remove it", "copy", d.dir.History(), "bucket", d.Bucket())
+	}
+}
+
+// checkNoSharedStream rejects a move to a Redis that already contains one of the directory's streams.
+// That stream belongs to another archive, for example to the original of a backup.
+func (d *Directory) checkNoSharedStream(ctx context.Context, rt *runtime.Runtime) error {
+	shared, err := d.sharedStream(ctx, rt)
+	if err != nil {
+		return err
+	}
+	if shared == "" {
+		return nil
+	}
+	return &evtlog.ConfigError{
+		Field: "Redis.URL", Reason: fmt.Sprintf("%s has the stream %s already, and %s was not served with it", d.redis, shared, d.dir),
+		Hint: fmt.Sprintf(`give no Redis URL, or another Redis; only if the archive of that Redis is lost, run "evtlog restore --data %s --redis URL --yes"`, d.dir),
+	}
+}
+
+// sharedStream returns a stream that both the archive and Redis have, or "".
+func (d *Directory) sharedStream(ctx context.Context, rt *runtime.Runtime) (evtlog.StreamName, error) {
+	archived, err := d.file.Streams()
+	if err != nil || len(archived) == 0 {
+		return "", err
+	}
+	live, err := rt.List(ctx, "")
+	if err != nil {
+		return "", err
+	}
+	for _, s := range archived {
+		if slices.Contains(live, s.Name) {
+			return s.Name, nil
+		}
+	}
+	return "", nil
+}
+
+// chosen returns the settings with the Redis and the bucket that are in use.
+func (d *Directory) chosen() settings {
+	s := d.remembered
+	s.Redis = d.redis
+	s.Bucket = d.bucket
+	s.Path = ""
+	if d.bucket != ownBucket {
+		s.Path = realPath(string(d.dir))
+	}
+	return s
+}
+
+// Primary implements [runtime.Host].
+func (d *Directory) Primary() *runtime.Runtime { return d.primary }
+
+// Configure implements [runtime.Host].
+func (d *Directory) Configure(ctx context.Context, cfg runtime.StreamConfig) (runtime.StreamConfig, error) {
+	if d.inProcess != nil {
+		cfg = InProcessDefaults(cfg)
+	}
+	return cfg, d.checkStreamArchive(ctx, cfg)
+}
+
+// StoresNothing implements [runtime.Host]. It is true for the in-process Redis.
+func (d *Directory) StoresNothing() bool { return d.inProcess != nil }
+
+// Streams implements [runtime.Host].
+func (d *Directory) Streams() (names []evtlog.StreamName, err error) {
+	if d.inProcess == nil {
+		return nil, nil
+	}
+	streams, err := d.file.Streams()
+	for _, s := range streams {
+		// An empty stream has only its positions in the archive.
+		name := evtlog.StreamName(strings.TrimSuffix(string(s.Name), string(evtlog.StreamName("").Positions())))
+		if s.Floor.Deleted.Less(s.Watermark) && (name == s.Name || !name.IsDead()) {
+			names = append(names, name)
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names), err
+}
+
+// inProcessKeep is the largest number of a stream's archived records that the in-process Redis keeps.
+const inProcessKeep = 1000
+
+// InProcessDefaults applies the defaults and limits of the in-process Redis to a stream's configuration.
+// That server writes nothing to disk, so an append waits for the archive by default.
+func InProcessDefaults(cfg runtime.StreamConfig) runtime.StreamConfig {
+	if cfg.ReadOnly {
+		return cfg
+	}
+	bounded := cfg.Retention.Last > 0 && cfg.Retention.Last <= inProcessKeep
+	if !bounded {
+		cfg.Retention = evtlog.KeepLast(inProcessKeep)
+	}
+	if cfg.Durability == 0 {
+		cfg.Durability = runtime.Commit
+	}
+	return cfg
+}
+
+// Close stops the in-process Redis, and then unlocks the directory. It may be called twice.
+func (d *Directory) Close() error { return d.close() }
+
+func (d *Directory) stopAndUnlock() error {
+	var errs []error
+	if d.inProcess != nil {
+		d.inProcess.Close()
+	}
+	if d.file != nil {
+		errs = append(errs, d.file.Close())
+	}
+	return errors.Join(append(errs, os.RemoveAll(d.scratch))...)
+}
+
+// redisMemoryLimit returns the number of bytes that the in-process Redis may store: a quarter of the memory
+// that this process may use. The garbage collector doubles the heap, and the other half is left to the program.
+func redisMemoryLimit() int64 { return sysmem.Limit() / 4 }

@@ -1,0 +1,42 @@
+package datadir
+
+import (
+	"path/filepath"
+
+	"github.com/evtlog/evtlog/internal/storage/snapshotstore"
+)
+
+// Snapshots returns the path of the folder of entity snapshots.
+func (d Dir) Snapshots() string { return absolute(filepath.Join(string(d), "snapshots")) }
+
+var (
+	_ snapshotstore.Owner = (*Directory)(nil)
+	_ snapshotstore.Owner = temporaryHost{}
+)
+
+// Snapshots implements [snapshotstore.Owner]. It returns nil with the user's Redis, and for a read-only purpose.
+func (d *Directory) Snapshots() *snapshotstore.Store { return d.snapshots }
+
+// openSnapshots removes the snapshots that no erasure or expiry would reach, and opens the store if the
+// directory uses the in-process Redis. Call it before a stream is opened.
+func (d *Directory) openSnapshots() error {
+	if d.opts.Purpose.readOnly() {
+		return nil
+	}
+	store := snapshotstore.New(d.dir.Snapshots(), d.remembered.Archive)
+	if !d.StoresNothing() {
+		return store.Prune(nil)
+	}
+	d.snapshots = store
+	if d.restores() { // a restore can apply the erasures and the expiry of a bucket
+		return store.Prune(nil)
+	}
+	streams, err := d.Streams()
+	if err != nil {
+		return err
+	}
+	if err := store.Prune(streams); err != nil {
+		d.opts.Logger.Warn("unused entity snapshots may remain on disk", "error", err)
+	}
+	return nil
+}

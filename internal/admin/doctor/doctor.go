@@ -1,0 +1,248 @@
+// Package doctor checks Redis, streams, groups, archive and bucket for "evtlog doctor". doctor.go
+// gathers the facts, and judge.go has the decisions. stream.go has the checks of an adopted stream,
+// of a stuck group and of the bucket.
+package doctor
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/archive"
+	"github.com/evtlog/evtlog/archive/history"
+	"github.com/evtlog/evtlog/archive/replica/client"
+	"github.com/evtlog/evtlog/internal/admin/operation"
+	"github.com/evtlog/evtlog/internal/codec/redact"
+	"github.com/evtlog/evtlog/internal/redis/redislog"
+	"github.com/evtlog/evtlog/runtime"
+)
+
+// Subject is what a [Checkup] checks. Each field but System may have its zero value.
+type Subject struct {
+	*operation.System
+	// Redis is how the runtime of the System reaches its Redis.
+	Redis runtime.Redis
+	// Local is the archive without its bucket: the File, or a client of the Nodes. If it could not be
+	// opened, OpenErr says why.
+	Local   archive.Archive
+	File    string
+	Nodes   []string
+	OpenErr error
+	// Bucket is the bucket that has the URL or path BucketName.
+	Bucket     *history.Archive
+	BucketName string
+	// BucketReadOnly skips the test write, because the bucket may be part of a backup.
+	BucketReadOnly bool
+}
+
+// Checkup runs all checks. It is an [operation.Request].
+type Checkup struct {
+	// Stream is the only stream to check, or "" for all.
+	Stream evtlog.StreamName
+	// Timeout limits all checks together. It must be positive.
+	Timeout time.Duration
+}
+
+// Needs implements [operation.Request]. A checkup writes an object to the bucket, and shows addresses and paths.
+func (Checkup) Needs() operation.Right { return operation.Change }
+
+// Run returns a diagnosis for each check, also for one that cannot run. The error wraps those of the failed
+// checks. Run takes an archive or a bucket that does not work out of the subject's System.
+func (c Checkup) Run(ctx context.Context, subject Subject) ([]Diagnosis, error) {
+	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
+	defer cancel()
+	stores := subject.checkArchive(ctx)
+	stores = append(stores, subject.checkBucket(ctx)...)
+	list := append(c.checkRedis(ctx, subject), stores...)
+	var errs []error
+	for i, d := range list {
+		list[i].Detail, list[i].Next = redact.URLs(d.Detail), redact.URLs(d.Next)
+		if d.State == Failed {
+			errs = append(errs, d.Err)
+		}
+	}
+	if len(errs) > 0 {
+		return list, &failedChecks{of: len(list), errs: errs}
+	}
+	return list, nil
+}
+
+// failedChecks counts the failed checks. Their diagnoses have the details.
+type failedChecks struct {
+	of   int
+	errs []error
+}
+
+// Error implements error.
+func (e *failedChecks) Error() string {
+	return fmt.Sprintf("%d of %d checks failed", len(e.errs), e.of)
+}
+
+// Unwrap returns the errors of the failed checks.
+func (e *failedChecks) Unwrap() []error { return e.errs }
+
+// checkRedis checks Redis and its streams.
+func (c Checkup) checkRedis(ctx context.Context, subject Subject) []Diagnosis {
+	rt, err := subject.Runtime(ctx)
+	if err != nil {
+		return judgeOpen("", err)
+	}
+	redis, err := redislog.Open(ctx, redislog.Config(subject.Redis))
+	if err != nil {
+		return judgeOpen("", err)
+	}
+	defer redis.Close()
+	list := judgeOpen(redis.Addr(), nil)
+	if subject.Redis.URL == redislog.InProcessURL {
+		list = append(list, Diagnosis{Check: "persistence", State: OK, Detail: "appends wait for the archive, except in streams with batch durability, where a crash loses unarchived records"})
+		list = append(list, checkMemory(ctx, redis, rt.Health()))
+	} else {
+		list = append(list, checkServers(ctx, redis)...)
+	}
+	list = append(list, c.checkStreams(ctx, subject.System, rt)...)
+	if c.Stream != "" && c.Stream.Adopted() && subject.Reaches(c.Stream) {
+		list = append(list, checkAdoption(ctx, redis.Log(c.Stream))...)
+	}
+	return list
+}
+
+// checkArchive checks the nodes or the file.
+func (s Subject) checkArchive(ctx context.Context) []Diagnosis {
+	switch {
+	case s.File != "":
+		return []Diagnosis{judgeFile(s.File, s.OpenErr)}
+	case s.OpenErr != nil:
+		return []Diagnosis{failedWith("archive", s.OpenErr)}
+	}
+	cluster, ok := s.Local.(*client.Client)
+	if !ok {
+		return nil
+	}
+	nodes := make([]node, len(s.Nodes))
+	for i, address := range s.Nodes {
+		nodes[i].address = address
+		nodes[i].status, nodes[i].err = cluster.Status(ctx, address)
+	}
+	if !slices.ContainsFunc(nodes, func(n node) bool { return n.err == nil }) {
+		s.Archive = nil // the streams are checked without the archive
+	}
+	return judgeNodes(nodes)
+}
+
+// checkServers checks Redis, or each master of a cluster.
+func checkServers(ctx context.Context, redis *redislog.Client) (list []Diagnosis) {
+	servers, err := redis.Servers(ctx)
+	if err != nil {
+		return []Diagnosis{{Check: "settings", State: Failed, Detail: err.Error(), Err: err}}
+	}
+	for _, info := range servers {
+		found := judgeServer(info)
+		if ahead, err := redis.Clock(ctx, info.Addr); err != nil {
+			found = append(found, Diagnosis{Check: "clock", State: Unknown, Detail: err.Error()})
+		} else {
+			found = append(found, judgeClock(ahead))
+		}
+		for i := range found {
+			if len(servers) > 1 {
+				found[i].Detail = info.Addr + ": " + found[i].Detail
+			}
+		}
+		list = append(list, found...)
+	}
+	return list
+}
+
+// checkStreams checks the named stream with its dead stream, or all streams.
+func (c Checkup) checkStreams(ctx context.Context, sys *operation.System, rt *runtime.Runtime) (list []Diagnosis) {
+	names, err := c.streams(ctx, sys, rt)
+	if err != nil {
+		return []Diagnosis{failedWith("streams", err)}
+	}
+	for _, name := range names {
+		err := sys.Visit(ctx, name, func(s *runtime.Stream) error {
+			found, err := checkStream(ctx, sys, s, name == c.Stream)
+			list = append(list, found...)
+			if err != nil {
+				return err
+			}
+			found, err = checkUploads(ctx, s, sys.Archive)
+			list = append(list, found...)
+			return err
+		})
+		if err != nil {
+			list = append(list, failedWith("stream "+string(name), err))
+		}
+	}
+	if len(list) == 0 {
+		list = append(list, Diagnosis{Check: "streams", State: OK, Detail: "Redis has no streams"})
+	}
+	return list
+}
+
+// streams returns the streams to check. All streams are those in Redis, and those with records in the
+// archive: Redis may have lost them.
+func (c Checkup) streams(ctx context.Context, sys *operation.System, rt *runtime.Runtime) ([]evtlog.StreamName, error) {
+	if c.Stream != "" {
+		return []evtlog.StreamName{c.Stream, c.Stream.Dead()}, nil
+	}
+	names, err := rt.List(ctx, "")
+	if err != nil {
+		return nil, err
+	}
+	if sys.Archive != nil {
+		archived, err := sys.Archived(ctx)
+		if err != nil {
+			return nil, err
+		}
+		for _, s := range archived {
+			if s.Floor.Deleted.Less(s.Watermark) && !s.Name.IsPositions() {
+				names = append(names, s.Name)
+			}
+		}
+	}
+	slices.Sort(names)
+	return slices.DeleteFunc(slices.Compact(names), func(name evtlog.StreamName) bool { return !sys.Reaches(name) }), nil
+}
+
+// checkStream checks one stream. Only a required one has to exist.
+func checkStream(ctx context.Context, sys *operation.System, log *runtime.Stream, required bool) ([]Diagnosis, error) {
+	name := log.Name()
+	f := streamFacts{name: name.String(), now: time.Now(), dead: name.IsDead(), archived: sys.Archive != nil}
+	if err := sys.RestoreGroups(ctx, log); err != nil {
+		return nil, err
+	}
+	var err error
+	f.info, err = log.Admin().Info(ctx)
+	if err != nil || !f.info.Exists && !required {
+		return nil, err
+	}
+	if !f.info.Exists && !f.archived {
+		return nil, operation.Absent(name)
+	}
+	later, err := log.Admin().Info(ctx) // Newest is read before Last, so only a second reading proves a removal
+	if err != nil {
+		return nil, err
+	}
+	f.published = later.Archived
+	f.lastRemoved = later.Newest.Less(f.info.Last)
+	if f.archived {
+		f.watermark, err = log.Admin().Watermark(ctx)
+		if err != nil {
+			return nil, err
+		}
+	}
+	f.lags, err = operation.ReadLags(ctx, log)
+	if err != nil {
+		return nil, err
+	}
+	f.pending = map[string]pendingFacts{}
+	for _, lag := range f.lags {
+		f.pending[lag.Group], err = readPending(ctx, log.Group(lag.Group), lag)
+		if err != nil {
+			return judgeStream(f), err
+		}
+	}
+	return judgeStream(f), nil
+}

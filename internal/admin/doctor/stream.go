@@ -1,0 +1,207 @@
+package doctor
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/archive"
+	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/codec/timearg"
+	"github.com/evtlog/evtlog/internal/redis/redislog"
+	"github.com/evtlog/evtlog/runtime"
+)
+
+// checkAdoption says what evtlog changes on a stream of other programs. It reads the whole stream.
+func checkAdoption(ctx context.Context, log *redislog.Log) []Diagnosis {
+	info, infoErr := log.Info(ctx)
+	trimmed, trimErr := log.Trimmed(ctx)
+	groups, groupErr := log.Groups(ctx)
+	if errors.Join(infoErr, trimErr, groupErr) != nil || !info.Exists {
+		return nil // the check of the stream reports it
+	}
+	name := log.Stream()
+	list := []Diagnosis{
+		{Check: "adds", State: OK, Detail: fmt.Sprintf("the keys %s*, %s* and {emq}:*; producers, records and groups stay as they are", name.Prefix(), name.Dead().Key())},
+		{Check: "trims", State: OK, Detail: "only with a retention or an expiry, or to erase; other programs cannot read trimmed records from Redis"},
+	}
+	for _, g := range groups {
+		if !g.HasLate {
+			list = append(list, Diagnosis{Check: "trims", State: OK, Detail: fmt.Sprintf("only records that the group %q has read and acknowledged", g.Name)})
+		}
+	}
+	if removed := info.EntriesAdded - info.Length; removed > 0 && trimmed.IsZero() {
+		list = append(list, Diagnosis{
+			Check: "trims", State: Warning, Next: useRetention,
+			Detail: fmt.Sprintf("another program has removed %d records, and may remove new ones before they are archived", removed),
+		})
+	}
+	return append(list, judgeArchivable(log.Unarchivable(ctx, evtid.Max)))
+}
+
+func judgeArchivable(held *redislog.HeldError, err error) Diagnosis {
+	const check = "archives"
+	switch {
+	case err != nil:
+		return Diagnosis{Check: check, State: Unknown, Detail: err.Error()}
+	case held != nil:
+		return failed(check, held.Error(), "")
+	}
+	return Diagnosis{Check: check, State: OK, Detail: "every record can be archived"}
+}
+
+const (
+	// pendingScanned is how many pending records of a group are searched for a failed one.
+	pendingScanned = 1000
+	// oldRecord is the age from which the oldest unfinished record of a group is named.
+	oldRecord = time.Minute
+)
+
+// pendingFacts are the pending records of a group that can explain why it is stuck. A record that does not
+// exist has the zero ID.
+type pendingFacts struct {
+	// oldest is the record of [runtime.Lag.Oldest], and failed the first record whose handler has returned an error.
+	oldest, failed runtime.PendingRecord
+	// waiting counts the records that wait for failed, and others those that have failed too.
+	waiting, others int
+	// partial is true if the group has more than pendingScanned pending records.
+	partial bool
+}
+
+func readPending(ctx context.Context, g *runtime.Group, lag runtime.Lag) (f pendingFacts, _ error) {
+	if lag.Records == 0 {
+		return f, nil
+	}
+	read := 0
+	for p, err := range g.Pending(ctx) {
+		if err != nil {
+			return f, err
+		}
+		if read == pendingScanned {
+			f.partial = true
+			break
+		}
+		read++
+		f.add(p, lag.Oldest)
+	}
+	return f, nil
+}
+
+func (f *pendingFacts) add(p runtime.PendingRecord, oldest evtlog.ID) {
+	if p.ID == oldest {
+		f.oldest = p
+	}
+	switch {
+	case !p.FailedAt.IsZero() && f.failed.ID.IsZero():
+		f.failed = p
+	case !p.FailedAt.IsZero():
+		f.others++
+	case !p.Behind.IsZero() && p.Behind == f.failed.ID:
+		f.waiting++
+	}
+}
+
+// nameStuckRecord adds the record that holds a group back to its diagnosis. An old record that has not failed
+// is no warning, because the group may be working through its history.
+func nameStuckRecord(d Diagnosis, stream string, lag runtime.Lag, f pendingFacts) Diagnosis {
+	switch {
+	case !f.failed.ID.IsZero():
+		d.State = Warning
+		d.Detail += "; " + f.describeFailed()
+		d.Next = fmt.Sprintf(`see "evtlog pending ls %s --group %s"; "pending retry" and "pending dead-letter" release a record`, stream, lag.Group)
+	case lag.Paused:
+		d.Detail += "; it is paused"
+	case lag.Behind < oldRecord:
+	case f.oldest.ID.IsZero():
+		d.Detail += fmt.Sprintf("; its next record is %s", lag.Oldest)
+	default:
+		d.Detail += fmt.Sprintf("; the member %s has not finished %s", f.oldest.Member, recordAndKey(f.oldest))
+	}
+	return d
+}
+
+func (f pendingFacts) describeFailed() string {
+	p, atLeast := f.failed, ""
+	if f.partial {
+		atLeast = "at least "
+	}
+	text := fmt.Sprintf("%s is stuck at attempt %d: %q; next try %sZ", recordAndKey(p), p.Attempts, p.LastError, p.NextTry.UTC().Format(timearg.Layout))
+	if f.waiting > 0 {
+		text += fmt.Sprintf("; records that wait for it: %s%d", atLeast, f.waiting)
+	}
+	if f.others > 0 {
+		text += fmt.Sprintf("; other failed records: %s%d", atLeast, f.others)
+	}
+	return text
+}
+
+func recordAndKey(p runtime.PendingRecord) string {
+	if p.Key() == "" {
+		return "record " + p.ID.String()
+	}
+	return fmt.Sprintf("record %s with the key %q", p.ID, p.Key())
+}
+
+// checkBucket probes the bucket. If that fails, the streams are checked without it.
+func (s Subject) checkBucket(ctx context.Context) []Diagnosis {
+	if s.Bucket == nil {
+		return nil
+	}
+	if s.BucketReadOnly {
+		return []Diagnosis{{Check: "bucket", State: OK, Detail: s.BucketName + " is only read; write access is tested while a server runs on the directory"}}
+	}
+	if err := s.Bucket.Check(ctx); err != nil {
+		if s.Archive != nil {
+			s.Archive = s.Local
+		}
+		return []Diagnosis{failedWith("bucket", err)}
+	}
+	return []Diagnosis{{Check: "bucket", State: OK, Detail: s.BucketName + " can be written, and has conditional writes"}}
+}
+
+// checkUploads compares the floor of a stream with its bucket.
+func checkUploads(ctx context.Context, s *runtime.Stream, arch archive.Archive) ([]Diagnosis, error) {
+	if arch == nil {
+		return nil, nil
+	}
+	// In this order, so that an upload meanwhile looks like no fault.
+	f, err := arch.Floor(ctx, s.Name())
+	if err != nil {
+		return nil, err
+	}
+	u, err := s.Admin().Bucket(ctx)
+	if err != nil {
+		return nil, err
+	}
+	w, err := s.Admin().Watermark(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return judgeUploads("bucket "+s.Name().String(), f, u, w), nil
+}
+
+func judgeUploads(check string, f archive.Floor, u archive.BucketUsage, w evtlog.ID) (list []Diagnosis) {
+	if len(f.Lost) > 0 {
+		var gaps []string
+		for _, gap := range f.Lost {
+			gaps = append(gaps, fmt.Sprintf("after %s up to %s", idAndTime(gap.First.Prev()), idAndTime(gap.Last)))
+		}
+		list = append(list, Diagnosis{Check: check, State: Warning, Detail: "a restore lacked the records " + strings.Join(gaps, ", and "), Next: "let readers continue after them"})
+	}
+	switch dropped := f.Deleted.Less(f.Dropped); {
+	case dropped && u.Location == "":
+		return append(list, Diagnosis{Check: check, State: Unknown, Detail: "the records up to " + idAndTime(f.Dropped) + " are in a bucket", Next: "check it with --bucket"})
+	case dropped && u.Last.Less(f.Dropped):
+		return append(list, failed(check, fmt.Sprintf("the bucket ends at %q, but the archive has dropped the records up to %s", u.Last, f.Dropped), "name the right bucket"))
+	case w.Less(u.Last):
+		return append(list, failed(check, fmt.Sprintf("the archive ends at %q, and the bucket at %s", w, u.Last), "run evtlog restore"))
+	case u.Objects > 0:
+		return append(list, Diagnosis{Check: check, State: OK, Detail: fmt.Sprintf("%d bytes in %d objects, up to %s, %s behind the archive", u.Bytes, u.Objects, idAndTime(u.Last), w.Time().Sub(u.Last.Time()))})
+	case u.Location != "" && !w.IsZero():
+		return append(list, Diagnosis{Check: check, State: Warning, Detail: "nothing is uploaded", Next: "wait for upload_every, or give the writer this bucket"})
+	}
+	return list
+}

@@ -1,0 +1,266 @@
+package operation
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/storage/tier"
+	"github.com/evtlog/evtlog/runtime"
+)
+
+// Tiers is a stream in Redis, archive and bucket.
+type Tiers struct {
+	Stream evtlog.StreamName `json:"stream"`
+	// RedisRecords counts the records in Redis, and Objects the objects in the bucket.
+	RedisRecords int64     `json:"redis_records"`
+	Groups       int64     `json:"groups"`
+	Watermark    evtlog.ID `json:"watermark"`
+	Objects      int       `json:"objects"`
+}
+
+// readTiers returns an error if no tier knows the stream or its dead letters.
+func readTiers(ctx context.Context, s *runtime.Stream) (Tiers, error) {
+	info, err := s.Admin().Info(ctx)
+	if err != nil {
+		return Tiers{}, err
+	}
+	dead, err := s.Dead().Admin().Info(ctx)
+	if err != nil {
+		return Tiers{}, err
+	}
+	w, err := s.Admin().Watermark(ctx)
+	if err != nil {
+		return Tiers{}, err
+	}
+	stored, err := s.Admin().Bucket(ctx)
+	if err != nil {
+		return Tiers{}, err
+	}
+	if !info.Exists && !dead.Exists && w.IsZero() && stored.Objects == 0 {
+		if err := checkCreated(ctx, s); err != nil {
+			return Tiers{}, err
+		}
+	}
+	return Tiers{Stream: s.Name(), RedisRecords: info.Length, Groups: info.Groups, Watermark: cmp.Or(w, info.Archived), Objects: stored.Objects}, nil
+}
+
+// DeleteStream is [runtime.Stream.Delete]. Its result is the stream as it was.
+type DeleteStream struct {
+	Stream evtlog.StreamName
+	DryRun bool
+}
+
+// Needs implements [Request].
+func (op DeleteStream) Needs() Right { return Remove.unless(op.DryRun) }
+
+// Run implements [Operation].
+func (op DeleteStream) Run(ctx context.Context, sys *System) (Tiers, error) {
+	return withStream(ctx, sys, op.Stream, func(s *runtime.Stream) (Tiers, error) {
+		if sys.Delete == nil && sys.isServed(op.Stream) {
+			return Tiers{}, &evtlog.ConfigError{
+				Field: "stream", Value: string(op.Stream), Reason: "the running program has it open",
+				Hint: "stop the program first, or call Stream.Delete in the program",
+			}
+		}
+		if err := sys.RestoreGroups(ctx, s); err != nil {
+			return Tiers{}, err
+		}
+		tiers, err := readTiers(ctx, s)
+		switch {
+		case err != nil || op.DryRun:
+			return tiers, err
+		case s == sys.served(op.Stream):
+			return tiers, sys.Delete(ctx, s)
+		}
+		return tiers, s.Delete(ctx)
+	})
+}
+
+// Erase is [runtime.Stream.Erase]. Its result counts records and dead letters together. Give each key once.
+type Erase struct {
+	Stream evtlog.StreamName
+	Keys   []Key
+	DryRun bool
+}
+
+// Needs implements [Request].
+func (op Erase) Needs() Right { return Remove.unless(op.DryRun) }
+
+// Run implements [Operation].
+func (op Erase) Run(ctx context.Context, sys *System) (int, error) {
+	keys := make([]string, len(op.Keys))
+	for i, key := range op.Keys {
+		keys[i] = string(key)
+	}
+	return withStream(ctx, sys, op.Stream, func(s *runtime.Stream) (int, error) {
+		tiers, err := readTiers(ctx, s)
+		if err != nil {
+			return 0, err
+		}
+		if tiers.Objects == 0 && !sys.Matched {
+			sys.warnings.add("the bucket has no object of %s yet; erase moves records there, so your programs must use the same one", s.Name())
+		}
+		if op.DryRun {
+			sys.prepareCount(ctx, s)
+			return countKeys(ctx, s, keys)
+		}
+		return s.Erase(ctx, keys...)
+	})
+}
+
+// countTimeout limits how long a dry run waits for the archive.
+const countTimeout = 10 * time.Second
+
+// prepareCount waits until reads return all records in Redis, or adds a warning. With [runtime.Commit],
+// reads omit unarchived records, which an erasure or a trim would still remove.
+func (sys *System) prepareCount(ctx context.Context, s *runtime.Stream) {
+	ctx, cancel := context.WithTimeout(ctx, countTimeout)
+	defer cancel()
+	if err := awaitReadable(ctx, s); err != nil {
+		sys.warnings.add("the count may omit records of %s that are not archived yet: %v", s.Name(), err)
+	}
+}
+
+func awaitReadable(ctx context.Context, s *runtime.Stream) error {
+	info, err := s.Admin().Info(ctx)
+	if err != nil {
+		return err
+	}
+	end, err := s.Admin().End(ctx)
+	if err != nil {
+		return err
+	}
+	if end.Less(info.Newest) {
+		return s.WaitArchived(ctx, info.Newest)
+	}
+	return nil
+}
+
+// countKeys counts the records and dead letters of keys.
+func countKeys(ctx context.Context, stream *runtime.Stream, keys []string) (total int, err error) {
+	streams := []*runtime.Stream{stream}
+	for dead, err := range stream.Admin().DeadStreams(ctx) {
+		if err != nil {
+			return 0, err
+		}
+		streams = append(streams, dead)
+	}
+	for _, s := range streams {
+		for _, key := range keys {
+			n, err := countAfter(ctx, s.Key(key), evtlog.ID{})
+			if err != nil {
+				return 0, err
+			}
+			total += n
+		}
+	}
+	return total, nil
+}
+
+// countAfter counts the records of a key after an id, also those beyond a stored gap.
+func countAfter(ctx context.Context, key *runtime.Key, after evtlog.ID) (n int, err error) {
+	for _, err := range key.Read(ctx, evtlog.Window{After: after}) {
+		if gap := tier.AsGap(err); gap != nil {
+			rest, err := countAfter(ctx, key, gap.To)
+			return n + rest, err
+		}
+		if err != nil {
+			return 0, err
+		}
+		n++
+	}
+	return n, nil
+}
+
+// Trim is [runtime.Stream.Trim]. Its result counts the records that leave Redis.
+type Trim struct {
+	Stream evtlog.StreamName
+	// One of KeepLast and KeepFor is above 0.
+	KeepLast int64
+	KeepFor  time.Duration
+	// NoArchive confirms that the stream has no archive, so that the trimmed records are gone for good.
+	NoArchive bool
+	DryRun    bool
+}
+
+// Needs implements [Request].
+func (op Trim) Needs() Right { return Remove.unless(op.DryRun) }
+
+// Run implements [Operation].
+func (op Trim) Run(ctx context.Context, sys *System) (trimmed int64, err error) {
+	// Only a writer may trim a stream without an archive.
+	isWriter := sys.Archive == nil && op.NoArchive && !op.DryRun
+	err = sys.visit(ctx, runtime.StreamConfig{Name: op.Stream, ReadOnly: !isWriter, Archive: sys.Archive}, anyServed, func(s *runtime.Stream) (err error) {
+		trimmed, err = op.trim(ctx, sys, s)
+		return err
+	})
+	return trimmed, err
+}
+
+func (op Trim) trim(ctx context.Context, sys *System, s *runtime.Stream) (int64, error) {
+	tiers, err := readTiers(ctx, s)
+	if err != nil {
+		return 0, err
+	}
+	if err := op.checkArchive(s.Admin().Archive() != nil, tiers.Watermark); err != nil {
+		return 0, err
+	}
+	keep := evtlog.Keep{Last: op.KeepLast, For: op.KeepFor}
+	if op.DryRun {
+		if keep.Last == 0 { // only a count by age reads records
+			sys.prepareCount(ctx, s)
+		}
+		return countDue(ctx, s, keep)
+	}
+	trimmed, err := s.Trim(ctx, keep)
+	if err != nil {
+		return trimmed, fmt.Errorf("%w (trimmed: %d records)", err, trimmed)
+	}
+	return trimmed, nil
+}
+
+// checkArchive returns an error if NoArchive contradicts the stream.
+func (op Trim) checkArchive(hasArchive bool, archived evtlog.ID) error {
+	reject := func(reason, hint string) error {
+		return &evtlog.ConfigError{Field: "stream", Value: string(op.Stream), Reason: reason, Hint: hint}
+	}
+	switch {
+	case hasArchive && op.NoArchive:
+		return reject("it has an archive", "leave out --no-archive")
+	case !hasArchive && !archived.IsZero():
+		return reject("it is archived up to "+archived.String(), "name that archive in place of --no-archive")
+	case !hasArchive && !op.NoArchive:
+		return reject("it has no archive, so trimmed records are gone for good", "give --no-archive to trim it")
+	}
+	return nil
+}
+
+// countDue counts the records in Redis that keep does not keep. It takes ages by the clock of this machine.
+func countDue(ctx context.Context, s *runtime.Stream, keep evtlog.Keep) (n int64, err error) {
+	info, err := s.Admin().Info(ctx)
+	if err != nil || info.Length == 0 {
+		return 0, err
+	}
+	if keep.Last > 0 {
+		return max(0, info.Length-keep.Last), nil
+	}
+	oldestKept := time.Now().Add(-keep.For)
+	if !info.First.Time().Before(oldestKept) {
+		return 0, nil
+	}
+	to, err := evtid.Before(oldestKept)
+	if err != nil || to.Less(info.First) {
+		return 0, err
+	}
+	for _, err := range s.Read(ctx, evtlog.Window{After: info.First.Prev(), To: to}) {
+		if err != nil {
+			return n, err
+		}
+		n++
+	}
+	return n, nil
+}

@@ -1,0 +1,349 @@
+package recordjson
+
+import (
+	"bytes"
+	"encoding/base64"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+	"unicode/utf16"
+	"unicode/utf8"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/codec/jsonscan"
+)
+
+// A Parser returns the fields to append for one JSON text: ParseEvent or ParseRecord.
+type Parser func(text []byte) ([]evtlog.Field, error)
+
+// ParseEvent returns any JSON value as the field "data", compact and otherwise unchanged.
+func ParseEvent(text []byte) ([]evtlog.Field, error) {
+	fields, _, err := parse(text, readEvent)
+	return fields, err
+}
+
+// ParseRecord returns the fields of a printed record: key, data, then the others. It
+// ignores id and at, because an append gives the record a new id.
+func ParseRecord(text []byte) ([]evtlog.Field, error) {
+	fields, _, err := parse(text, readFields)
+	return fields, err
+}
+
+// ParseStored is ParseRecord for a record that a server has printed. It accepts any number of fields,
+// because another program may have stored the record.
+func ParseStored(text []byte) ([]evtlog.Field, error) {
+	fields, _, err := parse(text, func(s *jsonscan.Scanner) ([]evtlog.Field, error) {
+		fields, _, err := readRecord(s, math.MaxInt)
+		return fields, err
+	})
+	return fields, err
+}
+
+// ParseEvents is ParseEvent for each element of a JSON array, or else for the one value of the text.
+func ParseEvents(text []byte) ([][]evtlog.Field, error) { return parseBatch(text, readEvent) }
+
+// ParseRecords is ParseRecord for each element of a JSON array, or else for the one value of the text.
+func ParseRecords(text []byte) ([][]evtlog.Field, error) { return parseBatch(text, readFields) }
+
+// ParsePage returns the records of a JSON array that a server has printed, with their ids.
+func ParsePage(text []byte) ([]evtlog.Record, error) {
+	records, _, err := parse(text, readPage)
+	return records, err
+}
+
+// ParseLines parses each line of a text that is not blank.
+func ParseLines(text []byte, parse Parser) (batch [][]evtlog.Field, err error) {
+	number := 0
+	for line := range bytes.Lines(text) {
+		number++
+		if IsBlank(line) {
+			continue
+		}
+		if len(batch) == MaxBatch {
+			return nil, ErrLongBatch
+		}
+		fields, err := parse(bytes.TrimSuffix(line, []byte("\n")))
+		if err != nil {
+			return nil, fmt.Errorf("line %d: %w", number, err)
+		}
+		batch = append(batch, fields)
+	}
+	return batch, nil
+}
+
+// MaxBatch limits the records of one text, and so their memory. A client of the Durable Streams
+// protocol gathers 1 MiB of events, which may be very small.
+const MaxBatch = 200_000
+
+// ErrLongBatch is returned by ParseEvents, ParseRecords and ParseLines for a text with too many values.
+var ErrLongBatch = fmt.Errorf("the batch has more than %d records; send it in parts", MaxBatch)
+
+// parse scans text once, with read. If the text is not JSON, line is the place of the error, counted from 1.
+func parse[T any](text []byte, read func(*jsonscan.Scanner) (T, error)) (result T, line int, err error) {
+	text = trimBOM(text)
+	s := jsonscan.New(string(text))
+	value, err := read(s)
+	if err == nil && s.Done() && utf8.Valid(text) {
+		return value, 0, nil
+	}
+	if line, invalid := findInvalid(text); invalid != nil {
+		return result, line, invalid
+	}
+	return result, 0, err
+}
+
+// fieldsReader reads the next value as the fields of one record.
+type fieldsReader func(*jsonscan.Scanner) ([]evtlog.Field, error)
+
+func parseBatch(text []byte, read fieldsReader) ([][]evtlog.Field, error) {
+	batch, line, err := parse(text, read.batch)
+	if line > 0 {
+		return nil, fmt.Errorf("line %d: %w", line, err)
+	}
+	return batch, err
+}
+
+// batch reads each element of an array, or else one value.
+func (read fieldsReader) batch(s *jsonscan.Scanner) (batch [][]evtlog.Field, err error) {
+	if s.Peek() != '[' {
+		fields, err := read(s)
+		return [][]evtlog.Field{fields}, err
+	}
+	for i := range s.Elements() {
+		if i == MaxBatch {
+			return nil, ErrLongBatch
+		}
+		fields, err := read(s)
+		if err != nil {
+			return nil, fmt.Errorf("element %d of the array: %w", i+1, err)
+		}
+		batch = append(batch, fields)
+	}
+	return batch, nil
+}
+
+func readEvent(s *jsonscan.Scanner) ([]evtlog.Field, error) {
+	return []evtlog.Field{evtlog.F(evtlog.DataField, s.Value())}, nil
+}
+
+func readFields(s *jsonscan.Scanner) ([]evtlog.Field, error) {
+	fields, _, err := readRecord(s, evtlog.MaxFields)
+	return fields, err
+}
+
+func readPage(s *jsonscan.Scanner) (records []evtlog.Record, err error) {
+	if s.Peek() != '[' {
+		return nil, fmt.Errorf("%.40s is not an array", s.Value())
+	}
+	for range s.Elements() {
+		fields, quotedID, err := readRecord(s, math.MaxInt) // other programs may have stored more fields than evtlog appends
+		if err != nil {
+			return nil, err
+		}
+		id, err := evtid.Parse(strings.Trim(quotedID, `"`))
+		if err != nil {
+			return nil, err
+		}
+		records = append(records, evtlog.Record{ID: id, Fields: fields})
+	}
+	return records, nil
+}
+
+// readRecord returns the fields of a printed record, and the JSON of its id.
+func readRecord(s *jsonscan.Scanner, maxFields int) (fields []evtlog.Field, id string, err error) {
+	var key, data, rest []evtlog.Field
+	err = eachMember(s, func(name string) (err error) {
+		switch name {
+		case "id":
+			id = s.Value()
+		case "at":
+			s.Value()
+		case evtlog.KeyField:
+			key, err = appendText(key, name, s.Value(), maxFields)
+			if err == nil {
+				err = evtlog.CheckKey(key[0].Value)
+			}
+		case evtlog.DataField:
+			data, err = appendField(data, evtlog.DataField, s.Value(), maxFields)
+		case "fields":
+			err = eachMember(s, func(name string) (err error) {
+				rest, err = appendText(rest, name, s.Value(), maxFields)
+				return err
+			})
+		case "fields_base64":
+			rest, err = appendBinary(rest, s, maxFields)
+		default:
+			err = errors.New("it is unknown")
+		}
+		return err
+	})
+	if err != nil {
+		return nil, "", fmt.Errorf(`not a record: %w; write {"key":"text","data":EVENT,"fields":{"name":"text"}} or a part of that`, err)
+	}
+	return slices.Concat(key, data, rest), id, nil
+}
+
+// IsBlank reports whether text has only white space, after a byte order mark or not.
+func IsBlank(text []byte) bool { return len(bytes.Trim(trimBOM(text), " \t\r\n")) == 0 }
+
+func trimBOM(text []byte) []byte { return bytes.TrimPrefix(text, []byte("\ufeff")) }
+
+// findInvalid returns the error of a text that is not one JSON value, and its line, counted from 1.
+func findInvalid(text []byte) (line int, err error) {
+	if !utf8.Valid(text) {
+		at := firstInvalid(text)
+		line, column := position(text, at)
+		return line, fmt.Errorf("invalid UTF-8 at byte %d (%#x); convert the input to UTF-8", column, text[at])
+	}
+	syntax, ok := errors.AsType[*json.SyntaxError](json.Unmarshal(text, new(json.RawMessage)))
+	if !ok {
+		return 0, nil
+	}
+	line, column := position(text, max(int(syntax.Offset)-1, 0))
+	return line, fmt.Errorf("invalid JSON at byte %d: %w", column, syntax)
+}
+
+// firstInvalid returns the offset of the first byte that is not UTF-8.
+func firstInvalid(text []byte) (at int) {
+	for {
+		r, size := utf8.DecodeRune(text[at:])
+		if r == utf8.RuneError && size <= 1 {
+			return at
+		}
+		at += size
+	}
+}
+
+// position returns the line of an offset and its byte in that line, both counted from 1.
+func position(text []byte, at int) (line, column int) {
+	return bytes.Count(text[:at], []byte("\n")) + 1, at - bytes.LastIndexByte(text[:at], '\n')
+}
+
+// eachMember visits the members of a JSON object in their order, repeated names included. visit reads the value.
+func eachMember(s *jsonscan.Scanner, visit func(name string) error) error {
+	if s.Peek() != '{' {
+		return fmt.Errorf("%.40s is not an object", s.Value())
+	}
+	for quoted := range s.Members() {
+		name, err := unquote(quoted)
+		if err != nil {
+			return err
+		}
+		if err := visit(name); err != nil {
+			return fmt.Errorf("member %.40q: %w", name, err)
+		}
+	}
+	return nil
+}
+
+// appendText appends the field whose value is a JSON string.
+func appendText(fields []evtlog.Field, name, value string, maxFields int) ([]evtlog.Field, error) {
+	text, err := unquote(value)
+	if err != nil {
+		return nil, err
+	}
+	return appendField(fields, name, text, maxFields)
+}
+
+// appendField fails as soon as there are more fields than a record may contain, because a short field
+// takes several times more memory than its text.
+func appendField(fields []evtlog.Field, name, value string, maxFields int) ([]evtlog.Field, error) {
+	if len(fields) == maxFields {
+		return nil, fmt.Errorf("a record has at most %d fields", maxFields)
+	}
+	return append(fields, evtlog.F(name, value)), nil
+}
+
+// unquote returns the text of a valid JSON value that is a string. It is a copy, so that a key
+// in an index does not keep a whole request in memory.
+func unquote(value string) (text string, err error) {
+	if !strings.HasPrefix(value, `"`) {
+		return "", fmt.Errorf("%.40s is not a string", value)
+	}
+	if !strings.Contains(value, `\`) {
+		return strings.Clone(value[1 : len(value)-1]), nil
+	}
+	if err := checkSurrogates(value); err != nil {
+		return "", err
+	}
+	err = json.Unmarshal([]byte(value), &text)
+	return text, err
+}
+
+// appendBinary reads the value of the member fields_base64, and appends its fields.
+func appendBinary(fields []evtlog.Field, s *jsonscan.Scanner, maxFields int) ([]evtlog.Field, error) {
+	if s.Peek() != '[' {
+		return nil, fmt.Errorf("%.40s is not a list of [name, value] in base64", s.Value())
+	}
+	for i := range s.Elements() {
+		pair, err := readPair(s)
+		if err != nil {
+			return nil, fmt.Errorf("element %d is not [name, value] in base64: %w", i+1, err)
+		}
+		fields, err = appendField(fields, pair[0], pair[1], maxFields)
+		if err != nil {
+			return nil, err
+		}
+	}
+	return fields, nil
+}
+
+var errNoPair = errors.New("expected an array of two strings")
+
+// readPair reads an array of two strings in base64, and decodes them.
+func readPair(s *jsonscan.Scanner) (pair [2]string, err error) {
+	count := 0
+	for range s.Elements() {
+		if count == len(pair) {
+			return pair, errNoPair
+		}
+		text, err := unquote(s.Value())
+		if err != nil {
+			return pair, err
+		}
+		decoded, err := base64.StdEncoding.DecodeString(text)
+		if err != nil {
+			return pair, err
+		}
+		pair[count] = string(decoded)
+		count++
+	}
+	if count < len(pair) {
+		return pair, errNoPair
+	}
+	return pair, nil
+}
+
+// checkSurrogates rejects a valid JSON string in which encoding/json would put U+FFFD.
+func checkSurrogates(quoted string) error {
+	for rest := quoted; rest != ""; {
+		first, after := cutEscape(rest)
+		if utf16.IsSurrogate(first) {
+			second, afterPair := cutEscape(after) // at least the closing quote follows
+			if utf16.DecodeRune(first, second) == utf8.RuneError {
+				return fmt.Errorf("%s is half of a surrogate pair", strings.TrimSuffix(rest, after))
+			}
+			after = afterPair
+		}
+		rest = after
+	}
+	return nil
+}
+
+// cutEscape removes the first escape sequence or plain byte from a part of a valid JSON string. code is
+// the number in a \uXXXX sequence, and otherwise 0.
+func cutEscape(text string) (code rune, rest string) {
+	switch {
+	case text[0] != '\\':
+		return 0, text[1:]
+	case text[1] != 'u':
+		return 0, text[2:]
+	}
+	number, _ := strconv.ParseUint(text[2:6], 16, 16) // the scanner has checked the digits
+	return rune(number), text[6:]
+}

@@ -1,0 +1,73 @@
+// Package child runs the processes that demonstrations and measurements start and kill.
+package child
+
+import (
+	"bufio"
+	"fmt"
+	"os"
+	"os/exec"
+	"syscall"
+	"time"
+
+	"github.com/evtlog/evtlog/internal/demo/devredis"
+)
+
+// stopTimeout is how long [Process.Stop] waits before it kills.
+const stopTimeout = 15 * time.Second
+
+// Process is a process that has been started. It dies with this one.
+type Process struct {
+	// Ended is closed once the process is gone and its output has been read. Then Err says why it ended.
+	Ended chan struct{}
+	Err   error
+
+	cmd *exec.Cmd
+}
+
+// Self returns the command that runs this program with other arguments.
+func Self(args ...string) *exec.Cmd {
+	path, err := os.Executable()
+	return &exec.Cmd{Path: path, Args: append([]string{path}, args...), Err: err}
+}
+
+// Start starts cmd. onLine receives each line of its standard output, and may be nil.
+func Start(cmd *exec.Cmd, onLine func(string)) (*Process, error) {
+	cmd.Stderr, cmd.SysProcAttr = os.Stderr, devredis.DiesWithParent()
+	out, err := cmd.StdoutPipe()
+	if err == nil {
+		err = cmd.Start()
+	}
+	if err != nil {
+		return nil, fmt.Errorf("start %s: %w", cmd, err)
+	}
+	p := &Process{cmd: cmd, Ended: make(chan struct{})}
+	go func() {
+		defer close(p.Ended)
+		for lines := bufio.NewScanner(out); lines.Scan(); {
+			if onLine != nil {
+				onLine(lines.Text())
+			}
+		}
+		p.Err = cmd.Wait()
+	}()
+	return p, nil
+}
+
+// Kill sends SIGKILL and waits for the end. It does nothing if p is nil or has ended.
+func (p *Process) Kill() {
+	if p != nil {
+		_ = p.cmd.Process.Kill()
+		<-p.Ended
+	}
+}
+
+// Stop sends SIGTERM and waits for the end. It kills a process that takes more than 15 s.
+func (p *Process) Stop() error {
+	_ = p.cmd.Process.Signal(syscall.SIGTERM)
+	defer time.AfterFunc(stopTimeout, p.Kill).Stop()
+	<-p.Ended
+	if p.Err != nil {
+		return fmt.Errorf("stop %s: %w", p.cmd, p.Err)
+	}
+	return nil
+}

@@ -1,0 +1,176 @@
+package lifecycle
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/engine/supervise"
+	"github.com/evtlog/evtlog/internal/redis/redislog"
+	"github.com/evtlog/evtlog/internal/storage/tier"
+)
+
+// UnarchivableError means that an erasure has removed everything except some entries of another
+// program that no archive can store. The operator has to delete them.
+type UnarchivableError struct {
+	Stream evtlog.StreamName
+	// Entries are the Redis entry IDs.
+	Entries []string
+}
+
+// Error implements error.
+func (e *UnarchivableError) Error() string {
+	const maxNamed = 20
+	return fmt.Sprintf("entries with these keys remain in Redis (%d in all), because evtlog does not support their ID or size; remove them with XDEL %s %s, and erase again",
+		len(e.Entries), e.Stream.Key(), strings.Join(e.Entries[:min(len(e.Entries), maxNamed)], " "))
+}
+
+// Erase removes the records with these keys from all tiers and all groups, and returns their number.
+// flush archives the records that are in Redis. Erase the dead-letter stream afterwards, even
+// after an [*UnarchivableError].
+func (s Stream) Erase(ctx context.Context, keys []string, flush func(context.Context) error) (int, error) {
+	b, ok := s.Archive.(tier.BucketArchive)
+	if !ok {
+		return 0, errors.New("it needs an archive with a bucket, which may be a directory; see docs/history.md")
+	}
+	wanted := map[string]bool{}
+	for _, key := range keys {
+		wanted[key] = true
+	}
+	matches := func(r evtlog.Record) bool { return wanted[r.Key()] }
+	if _, err := s.archived(ctx); err != nil {
+		return 0, err
+	}
+	if s.Snapshots != nil {
+		end, err := s.Snapshots.BeginErase(ctx, s.name(), keys)
+		if err != nil {
+			return 0, err
+		}
+		defer end()
+	}
+	if _, err := s.eraseLive(ctx, matches, flush); err != nil {
+		return 0, err
+	}
+	n, err := b.Erase(ctx, s.name(), keys...)
+	if err != nil {
+		return n, err
+	}
+	// The archive may also have erased records that were appended meanwhile. Redis must not keep those.
+	unarchivable, err := s.eraseLive(ctx, matches, flush)
+	if err != nil {
+		return n, err
+	}
+	if !s.name().IsDead() {
+		if err := s.Redis.EraseSnapshots(ctx, keys); err != nil {
+			return n, err
+		}
+	}
+	if err := s.eraseCopies(ctx, matches); err != nil {
+		return n, err
+	}
+	if len(unarchivable) > 0 {
+		return n, &UnarchivableError{Stream: s.name(), Entries: unarchivable}
+	}
+	return n, nil
+}
+
+// eraseCopies removes the groups' copies of records that have left the live stream and the archive.
+func (s Stream) eraseCopies(ctx context.Context, matches func(evtlog.Record) bool) error {
+	if err := s.Redis.RejectRunningFills(ctx); err != nil {
+		return err
+	}
+	copies, err := s.Redis.MatchingCopies(ctx, matches)
+	if err != nil {
+		return err
+	}
+	for _, c := range copies {
+		if err := s.Redis.RemoveCopies(ctx, c); err != nil {
+			return err
+		}
+		if err := s.awaitDeadLetters(ctx, c); err != nil {
+			return err
+		}
+	}
+	return s.Redis.EraseFailures(ctx) // last, because a pending record can get a new error text
+}
+
+// awaitDeadLetters waits for dead letters that were already being appended when the copies were
+// removed. The wait ends within five seconds, even if the consumer has crashed.
+func (s Stream) awaitDeadLetters(ctx context.Context, c redislog.Copies) error {
+	const poll = 10 * time.Millisecond
+	for {
+		writing, err := s.Redis.WritesDeadLetter(ctx, c)
+		if err != nil {
+			return err
+		}
+		if !writing {
+			return nil
+		}
+		if err := supervise.Wait(ctx, poll); err != nil {
+			return err
+		}
+	}
+}
+
+// eraseLive archives the matching live records, and removes them from Redis. It returns the matching
+// entries that remain because they cannot be archived.
+func (s Stream) eraseLive(ctx context.Context, matches func(evtlog.Record) bool, flush func(context.Context) error) (unarchivable []string, err error) {
+	ids, unarchivable, err := s.findLive(ctx, matches)
+	if err != nil {
+		return nil, err
+	}
+	if len(ids) > 0 {
+		if err := flush(ctx); err != nil {
+			return nil, err
+		}
+		if err := s.trimErased(ctx, ids); err != nil {
+			return nil, err
+		}
+		var left []evtid.ID
+		left, unarchivable, err = s.findLive(ctx, matches)
+		if err != nil {
+			return nil, err
+		}
+		if len(left) > 0 && !ids[len(ids)-1].Less(left[0]) {
+			return nil, fmt.Errorf("redis cannot trim %s yet; run evtlog doctor, and erase again", left[0])
+		}
+	}
+	return unarchivable, s.Redis.DropIndex(ctx) // it has the keys of trimmed records, too
+}
+
+// findLive returns the matching live records, oldest first, and the matching entries that cannot be archived.
+func (s Stream) findLive(ctx context.Context, matches func(evtlog.Record) bool) (ids []evtid.ID, unarchivable []string, err error) {
+	found, err := s.Redis.Find(ctx, matches)
+	for _, m := range found {
+		if m.Archivable {
+			ids = append(ids, m.ID)
+		} else {
+			unarchivable = append(unarchivable, m.Entry)
+		}
+	}
+	return ids, unarchivable, err
+}
+
+// trimErased removes those of the records from Redis that are archived.
+func (s Stream) trimErased(ctx context.Context, ids []evtid.ID) error {
+	for {
+		published, err := s.archived(ctx)
+		if err != nil {
+			return err
+		}
+		archived := slices.DeleteFunc(slices.Clone(ids), published.Less)
+		if len(archived) == 0 {
+			return nil
+		}
+		res, err := s.Redis.TrimErased(ctx, archived, published)
+		s.report(res, "") // no group skips records
+		if _, moved := errors.AsType[*redislog.WatermarkError](err); !moved {
+			return err
+		}
+	}
+}

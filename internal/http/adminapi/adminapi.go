@@ -1,0 +1,134 @@
+// Package adminapi runs the commands of operators inside a running process. An embedded program and
+// "evtlog serve" both serve it on the admin socket of their data directory (socket.go), and "evtlog serve" also
+// mounts operations and backups on its network port.
+//
+// A command uses the process's own handle of an open stream, so it has that stream's settings and reaches
+// its entities and consumers. Any other stream is opened in a temporary runtime, which the process does not
+// see, and which archives the command's changes before the reply.
+package adminapi
+
+import (
+	"context"
+	"log/slog"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/archive"
+	"github.com/evtlog/evtlog/archive/replica/client"
+	"github.com/evtlog/evtlog/archive/volume"
+	"github.com/evtlog/evtlog/internal/admin/backup"
+	"github.com/evtlog/evtlog/internal/admin/datadir"
+	"github.com/evtlog/evtlog/internal/admin/operation"
+	"github.com/evtlog/evtlog/runtime"
+)
+
+// Config describes the process in which commands run. Runtime, Redis and Logger are required.
+type Config struct {
+	// Runtime contains the open streams of the process, and Redis is how that runtime reaches its Redis.
+	Runtime *runtime.Runtime
+	Redis   runtime.Redis
+	// Directory is the data directory that has started Runtime, or nil.
+	Directory *datadir.Directory
+	// Local is the archive file or the client of the archive nodes, and Archive is Local with its bucket.
+	Local, Archive archive.Archive
+	// File, Nodes and Bucket are the locations of the archive and the bucket.
+	File   string
+	Nodes  []string
+	Bucket string
+	// Catalog contains the configured streams of a server. It is nil for a program, which opens its streams itself.
+	Catalog Catalog
+	// Logger receives a line for each change, and the failures that no reply can report.
+	Logger *slog.Logger
+}
+
+// Catalog is the set of streams that a process is responsible for, whether or not they are open.
+type Catalog interface {
+	// Serves reports whether a stream belongs to the set, and Archives whether the process also writes and archives it.
+	Serves(name evtlog.StreamName) bool
+	Archives(name evtlog.StreamName) bool
+	// Open returns a stream of the set, opened with its own settings. The stream is nil if it is not
+	// in the set, or if it does not exist and may not be created.
+	Open(ctx context.Context, name evtlog.StreamName, mayCreate bool) (*runtime.Stream, error)
+	// List returns streams in Redis that may belong to the set although they are not open.
+	List(ctx context.Context) ([]evtlog.StreamName, error)
+	// Delete deletes an open stream.
+	Delete(ctx context.Context, stream *runtime.Stream) error
+}
+
+// API serves the commands for one process. It is safe for concurrent use.
+type API struct {
+	cfg        Config
+	operations decoders
+	// stopping ends when Stop is called.
+	stopping  context.Context
+	beginStop context.CancelFunc
+	// socket is nil unless ServeSocket has succeeded.
+	socket *socket
+}
+
+// New returns an API that serves nothing yet. Call [API.Stop] before the runtime stops.
+func New(cfg Config) *API {
+	a := &API{cfg: cfg}
+	a.operations = a.newDecoders()
+	a.stopping, a.beginStop = context.WithCancel(context.Background())
+	return a
+}
+
+// Stop cancels the running operations, removes the admin socket, and waits for the socket's requests. It uses at
+// most half of the time of ctx, so that the runtime can stop afterwards. It may be called twice, also concurrently.
+func (a *API) Stop(ctx context.Context) {
+	a.beginStop()
+	if a.socket != nil {
+		a.socket.stop(ctx)
+	}
+}
+
+// system returns the process as a sender with a right sees it. Only the highest right reaches the
+// streams that the catalog does not serve. Close the result.
+func (a *API) system(right operation.Right) *operation.System {
+	sys := &operation.System{Served: a.cfg.Runtime, Start: a.startTemporary, Archive: a.cfg.Archive, Archived: a.ArchivedStreams, Matched: true}
+	if a.cfg.Catalog != nil {
+		sys.Delete = a.cfg.Catalog.Delete
+	}
+	if right < operation.Remove {
+		sys.MayOpen = func(name evtlog.StreamName) bool { return a.exposes(right, name) }
+	}
+	return sys
+}
+
+// lockStreams makes sys lock each stream that it opens: see [datadir.Directory.LockForCommand].
+func (a *API) lockStreams(sys *operation.System, interrupt func()) {
+	if a.cfg.Directory == nil { // other processes can open the stream, so a lock would not help
+		return
+	}
+	sys.Lock = func(ctx context.Context, name evtlog.StreamName) (func(), error) {
+		return a.cfg.Directory.LockForCommand(ctx, name, interrupt)
+	}
+}
+
+func (a *API) startTemporary(ctx context.Context, cfg runtime.Config) (*runtime.Runtime, error) {
+	if a.cfg.Directory != nil {
+		return a.cfg.Directory.StartTemporary(ctx, cfg)
+	}
+	cfg.Redis = a.cfg.Redis
+	return runtime.Start(ctx, cfg)
+}
+
+func (a *API) inCatalog(name evtlog.StreamName) bool {
+	return a.cfg.Catalog != nil && a.cfg.Catalog.Serves(name)
+}
+
+// exposes reports whether a sender with a right may see a stream. Dead letters and positions are exposed with their stream.
+func (a *API) exposes(right operation.Right, name evtlog.StreamName) bool {
+	return right >= operation.Remove || a.inCatalog(backup.Root(name))
+}
+
+// ArchivedStreams lists the streams of the archive. Without an archive, the list is empty.
+func (a *API) ArchivedStreams(ctx context.Context) ([]archive.Stream, error) {
+	switch local := a.cfg.Local.(type) {
+	case *volume.Volume:
+		return local.Streams()
+	case *client.Client:
+		return local.Streams(ctx)
+	}
+	return nil, nil
+}

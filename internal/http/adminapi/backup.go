@@ -1,0 +1,267 @@
+package adminapi
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/archive/volume"
+	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/admin/backup"
+	"github.com/evtlog/evtlog/internal/admin/operation"
+	"github.com/evtlog/evtlog/internal/storage/logfile"
+	"github.com/evtlog/evtlog/runtime"
+)
+
+// BackupPath is the path of [API.ServeBackup].
+const BackupPath = "/backup.tar"
+
+// BackupTimeout is how long a client may take to accept one chunk of a backup.
+const BackupTimeout = time.Minute
+
+const (
+	// flushTimeout limits the search for the newest records before a backup, and then the archiving of each stream.
+	flushTimeout = 30 * time.Second
+	// flushSlots is the number of streams that a backup archives at a time. A slow stream continues without its
+	// slot after flushSlotTime, so 1,000 stuck streams delay a backup by about a minute.
+	flushSlots    = 32
+	flushSlotTime = time.Second
+)
+
+// ServeBackup sends a backup of the streams that are exposed to a right. It first archives the records that
+// were acknowledged before the request. The caller checks that the sender may fetch backups.
+func (a *API) ServeBackup(w http.ResponseWriter, r *http.Request, right operation.Right) {
+	var file *logfile.Volume
+	if v, ok := a.cfg.Local.(*volume.Volume); ok {
+		file, _ = v.Archive.(*logfile.Volume)
+	}
+	if file == nil {
+		http.Error(w, `this server has no archive file; back up archive nodes with "evtlog backup --nodes"`, http.StatusNotFound)
+		return
+	}
+	if err := a.checkBucketOfBackup(file, right); err != nil {
+		http.Error(w, err.Error(), http.StatusConflict)
+		return
+	}
+	lacks := a.flush(r.Context(), file, right)
+	if len(lacks) > 0 { // a backup is most needed while something is broken
+		a.cfg.Logger.Warn("the backup lacks acknowledged records", "streams", lacks)
+	}
+	w.Header().Set("Content-Type", "application/x-tar")
+	w.Header().Set("Cache-Control", "no-store")
+	_ = http.NewResponseController(w).Flush() // or an early failure would look like a lost connection
+	hidden := func(name evtlog.StreamName) bool { return !a.exposes(right, name) }
+	if err := backup.Write(r.Context(), w, file, backup.Contents{Bucket: a.cfg.Bucket, Omit: hidden, Lacks: lacks}); err != nil {
+		a.cfg.Logger.Error("the backup failed", "err", err)
+		panic(http.ErrAbortHandler) // or the reply would look complete
+	}
+}
+
+// checkBucketOfBackup returns an error if a backup would lack records. The start of the server has
+// checked only the streams that it serves.
+func (a *API) checkBucketOfBackup(file *logfile.Volume, right operation.Right) error {
+	if a.cfg.Bucket != "" {
+		return nil
+	}
+	streams, err := file.Streams()
+	for _, stream := range streams {
+		if stream.Floor.Deleted.Less(stream.Floor.Dropped) && a.exposes(right, stream.Name) {
+			return fmt.Errorf("the records of %s up to %s are in a bucket; set archive.bucket, so that the backup has them", stream.Name, stream.Floor.Dropped)
+		}
+	}
+	return err
+}
+
+// flush archives the present records, dead letters and positions of all streams that are exposed to a right. It returns a sentence
+// for each stream whose records have not all arrived. A stream that fails takes no time from the others.
+func (a *API) flush(ctx context.Context, file *logfile.Volume, right operation.Right) (lacks []string) {
+	streams, lacks := a.findEnds(ctx, file, right)
+	for i, cause := range a.flushStreams(ctx, file, streams) {
+		err := streams[i].checkArchived(ctx, file)
+		switch {
+		case err != nil && cause != nil:
+			lacks = append(lacks, fmt.Sprintf("%v: %v", err, cause))
+		case err != nil:
+			lacks = append(lacks, err.Error())
+		case cause != nil:
+			a.cfg.Logger.Warn("the backup may lack the newest positions of groups", "stream", streams[i].name, "err", cause)
+		}
+	}
+	return lacks
+}
+
+// flushStreams flushes several streams at a time, and returns the result for each one.
+func (a *API) flushStreams(ctx context.Context, file *logfile.Volume, streams []streamEnds) []error {
+	results := make([]error, len(streams))
+	slots := make(chan struct{}, flushSlots)
+	var flushes sync.WaitGroup
+	for i, ends := range streams {
+		slots <- struct{}{}
+		flushes.Go(func() {
+			freeSlot := sync.OnceFunc(func() { <-slots })
+			defer freeSlot()
+			slow := time.AfterFunc(flushSlotTime, freeSlot)
+			defer slow.Stop()
+			results[i] = a.flushStream(ctx, file, ends)
+		})
+	}
+	flushes.Wait()
+	return results
+}
+
+// streamEnds describes a stream and its dead-letter streams in Redis, at the beginning of a backup.
+type streamEnds struct {
+	name    evtlog.StreamName
+	records runtime.StreamInfo
+	// deadLetters begins with the stream's own dead-letter stream, which is followed by the nested ones.
+	deadLetters []runtime.StreamInfo
+}
+
+// checkArchived returns an error unless the file reaches all ends.
+func (e streamEnds) checkArchived(ctx context.Context, file *logfile.Volume) error {
+	name := e.name
+	for _, info := range append([]runtime.StreamInfo{e.records}, e.deadLetters...) {
+		if err := checkReaches(ctx, file, name, evtid.Later(info.Newest, info.Archived)); err != nil {
+			return err
+		}
+		name = name.Dead()
+	}
+	return nil
+}
+
+func readDeadLetterEnds(ctx context.Context, stream *runtime.Stream) (ends []runtime.StreamInfo, err error) {
+	for dead, err := range stream.Admin().DeadStreams(ctx) {
+		if err != nil {
+			return nil, err
+		}
+		info, err := dead.Admin().Info(ctx)
+		if err != nil {
+			return nil, err
+		}
+		ends = append(ends, info)
+	}
+	return ends, nil
+}
+
+func checkReaches(ctx context.Context, file *logfile.Volume, name evtlog.StreamName, end evtid.ID) error {
+	w, err := file.Watermark(ctx, name)
+	if err != nil {
+		return fmt.Errorf("%s: %w", name, err)
+	}
+	if w.Less(end) {
+		return fmt.Errorf("%s: its records up to %s are not all archived", name, end)
+	}
+	return nil
+}
+
+// findEnds returns the ends of the streams of a backup, and a sentence for each one that is unknown.
+func (a *API) findEnds(ctx context.Context, file *logfile.Volume, right operation.Right) (streams []streamEnds, unknown []string) {
+	ctx, cancel := context.WithTimeout(ctx, flushTimeout)
+	defer cancel()
+	names, err := a.streamsOfBackup(ctx, file)
+	if err != nil {
+		unknown = append(unknown, fmt.Sprintf("the streams could not all be listed: %v", err))
+	}
+	stored := len(names)
+	names = slices.DeleteFunc(names, func(name evtlog.StreamName) bool { return !a.exposes(right, name) })
+	if len(names) < stored {
+		unknown = append(unknown, "streams that this server does not serve were left out; to include them, give --data DIR in place of --server, or set http.tokens and use an admin token")
+	}
+	sys := a.system(operation.Remove)
+	defer func() { _ = sys.Close(ctx) }() // it has only read
+	for _, name := range names {
+		ends := streamEnds{name: name}
+		err := sys.Visit(ctx, name, func(stream *runtime.Stream) (err error) {
+			ends.records, err = stream.Admin().Info(ctx)
+			if err != nil {
+				return err
+			}
+			ends.deadLetters, err = readDeadLetterEnds(ctx, stream)
+			return err
+		})
+		if err != nil {
+			unknown = append(unknown, fmt.Sprintf("%s: its newest records are unknown: %v", name, err))
+			continue
+		}
+		streams = append(streams, ends)
+	}
+	return streams, unknown
+}
+
+// streamsOfBackup returns the streams whose records belong in the file: those that the file contains, and those
+// that this process archives. With an error it returns the streams that it has found.
+func (a *API) streamsOfBackup(ctx context.Context, file *logfile.Volume) ([]evtlog.StreamName, error) {
+	var names []evtlog.StreamName
+	var redisErr error
+	if a.cfg.Catalog != nil {
+		names, redisErr = a.cfg.Catalog.List(ctx)
+	}
+	for _, stream := range a.cfg.Runtime.Streams() {
+		names = append(names, stream.Name())
+	}
+	names = slices.DeleteFunc(names, func(name evtlog.StreamName) bool { return !a.archives(name) })
+	archived, err := file.Streams()
+	for _, stream := range archived {
+		if stream.Floor.Deleted.Less(stream.Watermark) {
+			names = append(names, stream.Name)
+		}
+	}
+	return backup.Names(names), errors.Join(redisErr, err)
+}
+
+// archives reports whether this process archives a stream.
+func (a *API) archives(name evtlog.StreamName) bool {
+	if a.cfg.Catalog != nil {
+		return a.cfg.Catalog.Archives(name)
+	}
+	stream := a.cfg.Runtime.Stream(name)
+	return stream != nil && !stream.Admin().ReadOnly()
+}
+
+// ownStream returns the process's handle of an existing stream, or nil.
+func (a *API) ownStream(ctx context.Context, name evtlog.StreamName) (*runtime.Stream, error) {
+	if a.cfg.Catalog != nil {
+		return a.cfg.Catalog.Open(ctx, name, false)
+	}
+	return a.cfg.Runtime.Stream(name), nil
+}
+
+// flushStream archives a stream up to its ends, if this process may.
+func (a *API) flushStream(ctx context.Context, file *logfile.Volume, ends streamEnds) error {
+	ctx, cancel := context.WithTimeout(ctx, flushTimeout)
+	defer cancel()
+	w, err := file.Watermark(ctx, ends.name)
+	if err != nil {
+		return err
+	}
+	if w.Less(ends.records.Archived) { // no wait would help
+		return errors.New(`the archive ends before the watermark in Redis; run "evtlog doctor"`)
+	}
+	if a.archives(ends.name) {
+		stream, err := a.ownStream(ctx, ends.name)
+		if stream == nil {
+			return err
+		}
+		return ends.archive(ctx, stream)
+	}
+	if ends.checkArchived(ctx, file) == nil {
+		return nil
+	}
+	return errors.New("this process does not archive the stream; serve it without read_only, or open it without ReadOnly")
+}
+
+// archive archives the records, the dead letters and the positions of an open stream.
+func (e streamEnds) archive(ctx context.Context, stream *runtime.Stream) error {
+	if !e.records.Newest.IsZero() { // unlike ArchiveAndTrim, this waits out a short failure
+		err := stream.WaitArchived(ctx, e.records.Newest)
+		if err != nil && !errors.Is(err, evtlog.ErrNotArchived) { // the record may have been erased meanwhile
+			return err
+		}
+	}
+	return errors.Join(stream.Dead().ArchiveAndTrim(ctx), stream.ArchiveAndTrim(ctx))
+}

@@ -1,0 +1,184 @@
+package adminapi
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"mime"
+	"net/http"
+	"sync"
+
+	"github.com/evtlog/evtlog/archive/history"
+	"github.com/evtlog/evtlog/internal/admin/doctor"
+	"github.com/evtlog/evtlog/internal/admin/exitcode"
+	"github.com/evtlog/evtlog/internal/admin/operation"
+	"github.com/evtlog/evtlog/internal/storage/tier"
+)
+
+// maxOperationBytes limits a request, which may have many keys to erase.
+const maxOperationBytes = 4 << 20
+
+// Sender describes who has sent a request.
+type Sender struct {
+	// Name identifies the sender in the log.
+	Name string
+	// Right is the sender's permission, and Denial is the reply to an operation that needs a higher one.
+	Right  operation.Right
+	Denial string
+}
+
+func (a *API) newDecoders() decoders {
+	table := decoders{}
+	register(table, operation.ListStreams.Run)
+	register(table, operation.DescribeStream.Run)
+	register(table, operation.Trim.Run)
+	register(table, operation.DeleteStream.Run)
+	register(table, operation.Erase.Run)
+	register(table, operation.ListGroups.Run)
+	register(table, operation.DescribeGroup.Run)
+	register(table, operation.SetPaused.Run)
+	register(table, operation.Seek.Run)
+	register(table, operation.RemoveMember.Run)
+	register(table, operation.DeleteGroup.Run)
+	register(table, operation.ListLetters.Run)
+	register(table, operation.RetryLetters.Run)
+	register(table, operation.DropLetters.Run)
+	register(table, operation.ListPending.Run)
+	register(table, operation.RetryNow.Run)
+	register(table, operation.DeadLetterNow.Run)
+	register(table, operation.ReadPage.Run)
+	register(table, a.checkup)
+	return table
+}
+
+// call is a decoded operation.
+type call struct {
+	operation.Request
+	run func(context.Context, *operation.System) (any, error)
+}
+
+// decoders maps the name of each operation to its decoder.
+type decoders map[string]func(body io.Reader) (call, error)
+
+func register[O operation.Request, R any](table decoders, run func(O, context.Context, *operation.System) (R, error)) {
+	table[operation.Name(*new(O))] = func(body io.Reader) (call, error) {
+		var op O
+		in := json.NewDecoder(body)
+		in.DisallowUnknownFields() // an ignored field could widen a change
+		err := in.Decode(&op)
+		return call{op, func(ctx context.Context, sys *operation.System) (any, error) { return run(op, ctx, sys) }}, err
+	}
+}
+
+func (table decoders) decode(w http.ResponseWriter, r *http.Request) (call, error) {
+	// A form of another site cannot send this type, even in a browser that names no origin.
+	if kind, _, _ := mime.ParseMediaType(r.Header.Get("Content-Type")); kind != "application/json" {
+		return call{}, errors.New("its Content-Type is not application/json")
+	}
+	name := r.URL.Query().Get("name")
+	if table[name] == nil {
+		return call{}, fmt.Errorf("its name %.40q is unknown", name)
+	}
+	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxOperationBytes))
+	if err != nil {
+		return call{}, err
+	}
+	return table[name](bytes.NewReader(body))
+}
+
+// ServeOperation serves a POST to [operation.Path].
+func (a *API) ServeOperation(w http.ResponseWriter, r *http.Request, from Sender) {
+	c, err := a.operations.decode(w, r)
+	if err != nil {
+		http.Error(w, fmt.Sprintf("the operation is rejected: %v; use the evtlog of this server's version", err), http.StatusBadRequest)
+		return
+	}
+	if from.Right < c.Needs() {
+		http.Error(w, from.Denial, http.StatusForbidden)
+		return
+	}
+	w.Header().Set("Content-Type", "application/x-ndjson")
+	w.Header().Set("Cache-Control", "no-store")
+	out := &replyWriter{w: w}
+	ctx := tier.WithProgress(r.Context(), func(step string) { out.send(operation.Reply{Progress: step}) })
+	outcome := a.run(ctx, c, from.Right)
+	if c.Needs() > operation.Read {
+		a.cfg.Logger.Info("an operation has run", "name", operation.Name(c.Request), "from", from.Name, "failed", outcome.Error != "")
+	}
+	out.send(operation.Reply{Outcome: outcome})
+}
+
+// run runs an operation until it ends, the process stops, or the process needs the operation's stream.
+func (a *API) run(ctx context.Context, c call, right operation.Right) *operation.Outcome {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(a.stopping, cancel)()
+	sys := a.system(right)
+	_, isCheckup := c.Request.(doctor.Checkup)
+	_, isDeletion := c.Request.(operation.DeleteStream)
+	switch {
+	case c.Needs() == operation.Read || isCheckup:
+	case isDeletion: // after an interruption, the process would open a half-deleted stream
+		a.lockStreams(sys, nil)
+	default:
+		a.lockStreams(sys, cancel)
+	}
+	result, err := c.run(ctx, sys)
+	err = errors.Join(err, sys.Close(ctx))
+	if err != nil && ctx.Err() != nil {
+		err = a.interrupted(err)
+	}
+	return outcomeOf(result, sys.Warnings(), err)
+}
+
+// interrupted explains the error of a cancelled operation to a sender that is still connected.
+func (a *API) interrupted(err error) error {
+	reason := "has opened the stream meanwhile"
+	if a.stopping.Err() != nil {
+		reason = "is stopping"
+	}
+	return &exitcode.Error{Code: exitcode.Unavailable, Err: fmt.Errorf("the command was interrupted because the server or program %s; run the command again: %w", reason, err)}
+}
+
+func (a *API) checkup(op doctor.Checkup, ctx context.Context, sys *operation.System) ([]doctor.Diagnosis, error) { //nolint:revive // the order of a method expression
+	subject := doctor.Subject{System: sys, Redis: a.cfg.Redis, Local: a.cfg.Local, File: a.cfg.File, Nodes: a.cfg.Nodes, BucketName: a.cfg.Bucket}
+	subject.Bucket, _ = a.cfg.Archive.(*history.Archive)
+	return op.Run(ctx, subject)
+}
+
+func outcomeOf(result any, warnings []string, err error) *operation.Outcome {
+	var text bytes.Buffer
+	if encodeErr := encodeJSON(&text, result); encodeErr != nil {
+		text.WriteString("null")
+		err = errors.Join(err, encodeErr)
+	}
+	outcome := &operation.Outcome{Result: text.Bytes(), Warnings: warnings, Code: exitcode.Of(err)}
+	if err != nil {
+		outcome.Error = err.Error()
+	}
+	return outcome
+}
+
+// encodeJSON escapes no HTML, because that would change the events in a result.
+func encodeJSON(w io.Writer, v any) error {
+	out := json.NewEncoder(w)
+	out.SetEscapeHTML(false)
+	return out.Encode(v)
+}
+
+// replyWriter sends the lines of a reply. Several goroutines may report progress.
+type replyWriter struct {
+	mu sync.Mutex
+	w  http.ResponseWriter
+}
+
+// send ignores errors: a lost connection ends the context of the operation.
+func (r *replyWriter) send(line operation.Reply) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	_ = encodeJSON(r.w, line)
+	_ = http.NewResponseController(r.w).Flush()
+}

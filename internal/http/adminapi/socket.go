@@ -1,0 +1,112 @@
+package adminapi
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"net"
+	"net/http"
+	"sync"
+	"time"
+
+	"github.com/evtlog/evtlog/httplog"
+	"github.com/evtlog/evtlog/internal/admin/operation"
+	"github.com/evtlog/evtlog/internal/http/httpio"
+)
+
+const (
+	// replyTimeout is how long clients may take to receive their replies once a stop has begun.
+	replyTimeout = 2 * time.Second
+	// drainTimeout is how long a stop waits for all requests.
+	drainTimeout = 10 * time.Second
+)
+
+// socket is the HTTP server on the admin socket.
+type socket struct {
+	server  *http.Server
+	streams *httplog.Handler
+	log     *slog.Logger
+	// removed is closed once the listener is closed, and drained once all requests have ended too.
+	removed, drained chan struct{}
+}
+
+// ServeSocket serves all commands on the admin socket of [Config.Directory], until the directory's runtime stops.
+// If the socket cannot be created, ServeSocket logs the reason, because the process is useful without the socket.
+func (a *API) ServeSocket() {
+	if err := a.listen(); err != nil {
+		a.cfg.Logger.Warn("cannot create the admin socket, so commands with --data will not work while this process runs", "err", err)
+	}
+}
+
+func (a *API) listen() error {
+	streams, err := httplog.New(a.cfg.Runtime, httplog.Options{Authorize: httplog.Public, Open: streamOfRequest, MaxBody: maxAppendBytes, Logger: a.cfg.Logger})
+	if err != nil {
+		return err
+	}
+	listener, err := a.cfg.Directory.Listen()
+	if err != nil {
+		return err
+	}
+	a.socket = &socket{
+		server: &http.Server{
+			Handler: a.socketRoutes(), ReadHeaderTimeout: httpio.Timeout,
+			ErrorLog: slog.NewLogLogger(a.cfg.Logger.Handler(), slog.LevelWarn),
+		},
+		streams: streams, log: a.cfg.Logger, removed: make(chan struct{}), drained: make(chan struct{}),
+	}
+	a.cfg.Directory.OnDrain(a.Stop)
+	go a.socket.serve(listener)
+	return nil
+}
+
+// socketRoutes asks for no token, because whoever can connect could also change the directory's files.
+func (a *API) socketRoutes() http.Handler {
+	owner := Sender{Name: "--data", Right: operation.Remove}
+	mux := http.NewServeMux()
+	handle := func(pattern string, timeout time.Duration, serve http.HandlerFunc) {
+		mux.Handle(pattern, httpio.Deadlines(serve, timeout))
+	}
+	handle("POST "+operation.Path, httpio.Timeout, func(w http.ResponseWriter, r *http.Request) { a.ServeOperation(w, r, owner) })
+	handle("GET "+BackupPath, BackupTimeout, func(w http.ResponseWriter, r *http.Request) { a.ServeBackup(w, r, owner.Right) })
+	handle("GET /", httpio.Timeout, a.serveStream)
+	handle("POST /", httpio.Timeout, a.serveAppend)
+	return mux
+}
+
+func (s *socket) serve(listener net.Listener) {
+	var connections sync.WaitGroup // http.Server.Close does not wait for their handlers
+	s.server.ConnState = func(_ net.Conn, state http.ConnState) {
+		switch state {
+		case http.StateNew:
+			connections.Add(1)
+		case http.StateClosed:
+			connections.Done()
+		}
+	}
+	if err := s.server.Serve(listener); !errors.Is(err, http.ErrServerClosed) {
+		s.log.Error("the admin socket has failed, so commands with --data will not work until a restart", "err", err)
+	}
+	close(s.removed)
+	connections.Wait()
+	close(s.drained)
+}
+
+func (s *socket) stop(ctx context.Context) {
+	timeout := drainTimeout
+	if deadline, ok := ctx.Deadline(); ok {
+		timeout = min(timeout, time.Until(deadline)/2)
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	replies, cancelReplies := context.WithTimeout(ctx, min(replyTimeout, timeout/2))
+	defer cancelReplies()
+	s.streams.Drain()
+	if err := s.server.Shutdown(replies); err != nil {
+		s.log.Warn("commands on the admin socket were disconnected", "err", errors.Join(err, s.server.Close()))
+	}
+	<-s.removed // even after ctx has ended, or the listener could remove the socket of the directory's next owner
+	select {
+	case <-s.drained:
+	case <-ctx.Done(): // for example, an append waits for a full disk; it fails once the directory is closed
+	}
+}

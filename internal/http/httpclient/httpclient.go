@@ -1,0 +1,380 @@
+// Package httpclient is the command line's client of "evtlog serve" and of admin sockets. A [Stream] has the methods of
+// runtime.Stream that the commands use. [Client.Run] sends the other commands.
+package httpclient
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"iter"
+	"net"
+	"net/http"
+	"net/url"
+	"strings"
+	"time"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/admin/exitcode"
+	"github.com/evtlog/evtlog/internal/admin/operation"
+	"github.com/evtlog/evtlog/internal/codec/recordjson"
+	"github.com/evtlog/evtlog/internal/codec/redact"
+	"github.com/evtlog/evtlog/internal/storage/tier"
+	"github.com/evtlog/evtlog/runtime"
+)
+
+// Client reaches one server.
+type Client struct {
+	base  *url.URL
+	token string
+	// name stands for the server in errors.
+	name string
+	// transport is nil for the default.
+	transport http.RoundTripper
+}
+
+// New returns a client. It does not connect. token may be empty.
+func New(server, token string) (*Client, error) {
+	base, err := url.Parse(server)
+	if err != nil || base.Scheme != "http" && base.Scheme != "https" || base.Host == "" {
+		return nil, errors.New("it is not the URL of a server; write it like http://127.0.0.1:4437")
+	}
+	return &Client{base: base, token: token, name: redact.URLs(base.String())}, nil
+}
+
+// Dialing returns a client of the server to which dial connects. name stands for that server in errors.
+func Dialing(name string, dial func(context.Context) (net.Conn, error)) *Client {
+	return &Client{base: &url.URL{Scheme: "http", Host: "localhost"}, name: name, transport: &http.Transport{
+		DialContext:       func(ctx context.Context, _, _ string) (net.Conn, error) { return dial(ctx) },
+		DisableKeepAlives: true, // a Client has no Close
+	}}
+}
+
+// Stream is a stream of the server, or one key of it.
+type Stream struct {
+	client *Client
+	name   evtlog.StreamName
+	key    string
+}
+
+// Stream returns a handle. key is "" for the whole stream.
+func (c *Client) Stream(name evtlog.StreamName, key string) *Stream { return &Stream{c, name, key} }
+
+// Backup returns the input of backup.Unpack. Close it.
+func (c *Client) Backup(ctx context.Context) (io.ReadCloser, error) {
+	res, err := c.do(ctx, request{method: http.MethodGet, path: "backup.tar"})
+	if err != nil {
+		return nil, err
+	}
+	return res.Body, nil
+}
+
+type request struct {
+	method, path string
+	query        url.Values
+	body         []byte
+}
+
+// do sends a request. Any status but 2xx is a *statusError.
+func (c *Client) do(ctx context.Context, r request) (*http.Response, error) {
+	to := c.base.JoinPath("/")
+	to.Path += r.path
+	to.RawQuery = r.query.Encode()
+	req, err := http.NewRequestWithContext(ctx, r.method, to.String(), bytes.NewReader(r.body))
+	if err != nil {
+		return nil, err
+	}
+	req.Header.Set("Content-Type", "application/json")
+	if c.token != "" {
+		req.Header.Set("Authorization", "Bearer "+c.token)
+	}
+	// A redirect would turn an append into a read, whose reply looks like success.
+	direct := http.Client{Transport: c.transport, CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
+	res, err := direct.Do(req)
+	if failed, ok := errors.AsType[*url.Error](err); ok {
+		failed.URL = redact.URLs(failed.URL) // net/http keeps the user name, which may be a token
+	}
+	if err != nil || res.StatusCode < http.StatusMultipleChoices {
+		return res, err
+	}
+	defer res.Body.Close()
+	body, _ := io.ReadAll(io.LimitReader(res.Body, 1<<20))
+	return nil, &statusError{c.name, res.StatusCode, reply{res.Header, body}}
+}
+
+type reply struct {
+	header http.Header
+	body   []byte
+}
+
+// call sends a request about the stream, and reads the whole reply.
+func (s *Stream) call(ctx context.Context, r request) (reply, error) {
+	r.path = string(s.name)
+	if s.key != "" {
+		r.query.Set("key", s.key)
+	}
+	res, err := s.client.do(ctx, r)
+	if err != nil {
+		return reply{}, err
+	}
+	defer res.Body.Close()
+	body, err := io.ReadAll(res.Body)
+	return reply{res.Header, body}, err
+}
+
+// next returns the id after which to continue.
+func (r reply) next() (evtid.ID, error) {
+	switch text := r.header.Get("Stream-Next-Offset"); text {
+	case "":
+		return evtid.ID{}, errors.New(`the reply has no Stream-Next-Offset; check that the URL is that of "evtlog serve"`)
+	case "EVT00000000000":
+		return evtid.ID{}, nil
+	default:
+		return evtid.Parse(text)
+	}
+}
+
+func offset(id evtid.ID) string { return cmp.Or(id.String(), "-1") }
+
+type statusError struct {
+	server string
+	status int
+	reply
+}
+
+// Error implements error.
+func (e *statusError) Error() string {
+	text := fmt.Sprintf("%s replied %d %s: %.500s", e.server, e.status, http.StatusText(e.status), bytes.TrimSpace(e.body))
+	if e.status == http.StatusUnauthorized {
+		text += "; set $EVTLOG_TOKEN"
+	}
+	return text
+}
+
+// Unwrap returns the error that the status stands for, if any.
+func (e *statusError) Unwrap() error {
+	return map[int]error{
+		http.StatusUnauthorized: evtlog.ErrDenied, http.StatusForbidden: evtlog.ErrDenied, http.StatusNotFound: operation.ErrNotFound,
+		http.StatusGone:       evtlog.ErrGap,
+		http.StatusBadGateway: evtlog.ErrUnavailable, http.StatusServiceUnavailable: evtlog.ErrUnavailable,
+	}[e.status]
+}
+
+// maxBody is half of the server's limit, which also counts some bytes for each field.
+const maxBody = 512 << 10
+
+// AppendBatch appends up to 500 records in their order. After an error, the last receipt is that of
+// the first record of the failed request.
+func (s *Stream) AppendBatch(ctx context.Context, records ...[]evtlog.Field) (receipts []evtlog.Receipt, _ error) {
+	for len(receipts) < len(records) {
+		body, n := encode(records[len(receipts):])
+		last, err := s.post(ctx, body)
+		if err != nil {
+			err = explain(err, n)
+			return append(receipts, evtlog.Receipt{Err: err}), err
+		}
+		receipts = append(receipts, receiptsThrough(last, n)...)
+	}
+	return receipts, nil
+}
+
+// post appends an array of records, and returns the id of the last one.
+func (s *Stream) post(ctx context.Context, array []byte) (evtid.ID, error) {
+	r, err := s.call(ctx, request{method: http.MethodPost, query: url.Values{"records": {""}}, body: array})
+	if err != nil {
+		return evtid.ID{}, err
+	}
+	return r.next()
+}
+
+// receiptsThrough returns the receipts of an atomic append, whose ids one writer mints in a row.
+func receiptsThrough(last evtid.ID, n int) []evtlog.Receipt {
+	receipts := make([]evtlog.Receipt, n)
+	for i := n - 1; i >= 0; i-- {
+		receipts[i].ID = last
+		if last.Seq() > 0 {
+			last = last.Prev()
+		} else {
+			last, _ = evtid.Make(last.UnixMilli()-1, last.Node(), evtid.MaxSeq)
+		}
+	}
+	return receipts
+}
+
+// encode returns an array of the first n records: as many as fit maxBody, and at least one.
+func encode(records [][]evtlog.Field) (array []byte, n int) {
+	array = []byte{'['}
+	for ; n < len(records); n++ {
+		text := recordjson.Append(nil, evtlog.Record{Fields: records[n]})
+		if n > 0 {
+			if len(array)+len(text) > maxBody {
+				break
+			}
+			array = append(array, ',')
+		}
+		array = append(array, text...)
+	}
+	return append(array, ']'), n
+}
+
+// explain adds a warning to the error of an append, unless it proves that nothing was written.
+func explain(err error, records int) error {
+	if provesNoEffect(err) {
+		return err
+	}
+	return fmt.Errorf("%w; the %d records of this request may have been appended: check with replay", err, records)
+}
+
+// provesNoEffect reports whether the server has rejected a request, or has not got it.
+func provesNoEffect(err error) bool {
+	if e, ok := errors.AsType[*statusError](err); ok {
+		return e.status < http.StatusInternalServerError || e.status == http.StatusServiceUnavailable
+	}
+	e, ok := errors.AsType[*net.OpError](err)
+	return ok && e.Op == "dial"
+}
+
+// pageTimeout is well above the server's long-poll.
+const pageTimeout = time.Minute
+
+// End returns the id after which new records come.
+func (s *Stream) End(ctx context.Context) (evtid.ID, error) {
+	_, end, err := s.page(ctx, url.Values{"offset": {"now"}}) // the reply to HEAD would explain no error
+	return end, err
+}
+
+// Read returns the records of w.
+func (s *Stream) Read(ctx context.Context, w evtlog.Window) iter.Seq2[evtlog.Record, error] {
+	if w.Reverse {
+		return s.readReverse(ctx, w)
+	}
+	return func(yield func(evtlog.Record, error) bool) {
+		end, err := s.End(ctx)
+		end = evtid.Earlier(end, cmp.Or(w.To, end))
+		var page runtime.Page
+		for after, n := w.After, 0; err == nil && after.Less(end) && !page.UpToDate; {
+			page, after, err = s.page(ctx, url.Values{"offset": {offset(after)}, "to": {end.String()}})
+			for _, r := range page.Records {
+				n++
+				if !yield(r, nil) || n == w.Limit {
+					return
+				}
+			}
+		}
+		if err != nil {
+			yield(evtlog.Record{}, err)
+		}
+	}
+}
+
+func (s *Stream) readReverse(ctx context.Context, w evtlog.Window) iter.Seq2[evtlog.Record, error] {
+	return func(yield func(evtlog.Record, error) bool) {
+		for rest, n := w, 0; ; {
+			var page []operation.Record
+			_, err := s.client.Run(ctx, operation.ReadPage{Stream: s.name, Key: operation.Key(s.key), Window: rest}, &page)
+			for _, r := range page {
+				n++
+				if !yield(evtlog.Record{ID: r.ID, Fields: r.Fields}, nil) || n == w.Limit {
+					return
+				}
+				rest.To = r.ID.Prev()
+			}
+			if err != nil {
+				yield(evtlog.Record{}, err)
+				return
+			}
+			if len(page) == 0 || !rest.After.Less(rest.To) {
+				return
+			}
+		}
+	}
+}
+
+// FollowPages returns the records after an id as they come, until ctx ends. It yields each error,
+// and continues after a pause, or behind a gap.
+func (s *Stream) FollowPages(ctx context.Context, after evtid.ID) iter.Seq2[runtime.Page, error] {
+	return func(yield func(runtime.Page, error) bool) {
+		for {
+			page, next, err := s.page(ctx, url.Values{"offset": {offset(after)}, "live": {"long-poll"}})
+			if ctx.Err() != nil || !yield(page, err) {
+				return
+			}
+			if gap, ok := errors.AsType[*statusError](err); ok && gap.status == http.StatusGone {
+				next, err = gap.next()
+			}
+			if err == nil {
+				after = next
+				continue
+			}
+			select {
+			case <-ctx.Done():
+			case <-time.After(time.Second):
+			}
+		}
+	}
+}
+
+func (s *Stream) page(ctx context.Context, query url.Values) (page runtime.Page, next evtid.ID, err error) {
+	ctx, cancel := context.WithTimeout(ctx, pageTimeout)
+	defer cancel()
+	r, err := s.call(ctx, request{method: http.MethodGet, query: query})
+	if err == nil {
+		next, err = r.next()
+	}
+	if err == nil && len(r.body) > 0 {
+		page.Records, err = recordjson.ParsePage(r.body)
+	}
+	page.UpToDate = r.header.Get("Stream-Up-To-Date") != ""
+	return page, next, err
+}
+
+// Run has the server run an operation, and decodes its result into result, which it may also do if it
+// returns an error. It reports the server's progress to [tier.Progress].
+func (c *Client) Run(ctx context.Context, op operation.Request, result any) (warnings []string, err error) {
+	body, err := json.Marshal(op)
+	if err != nil {
+		return nil, err
+	}
+	path, query := strings.TrimPrefix(operation.Path, "/"), url.Values{"name": {operation.Name(op)}}
+	res, err := c.do(ctx, request{method: http.MethodPost, path: path, query: query, body: body})
+	if err != nil {
+		return nil, explainChange(op, err)
+	}
+	defer res.Body.Close()
+	outcome, err := readOutcome(ctx, json.NewDecoder(res.Body))
+	if err != nil {
+		return nil, explainChange(op, fmt.Errorf("read the reply of %s: %w", c.name, err))
+	}
+	if err := json.Unmarshal(outcome.Result, result); err != nil {
+		return nil, explainChange(op, fmt.Errorf("%s has sent an unknown result: %w; use the evtlog of the server's version", c.name, err))
+	}
+	if outcome.Error != "" {
+		return outcome.Warnings, &exitcode.Error{Code: outcome.Code, Err: errors.New(outcome.Error)}
+	}
+	return outcome.Warnings, nil
+}
+
+func readOutcome(ctx context.Context, lines *json.Decoder) (*operation.Outcome, error) {
+	for {
+		var line operation.Reply
+		if err := lines.Decode(&line); err != nil {
+			return nil, err
+		}
+		if line.Outcome != nil {
+			return line.Outcome, nil
+		}
+		tier.Progress(ctx, line.Progress)
+	}
+}
+
+// explainChange adds a warning to the error of a change that the server may have begun.
+func explainChange(op operation.Request, err error) error {
+	if op.Needs() == operation.Read || provesNoEffect(err) {
+		return err
+	}
+	return fmt.Errorf("%w; the change may have been made, also in part: check it, or repeat the command", err)
+}

@@ -1,0 +1,394 @@
+package server
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"reflect"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/archive"
+	"github.com/evtlog/evtlog/internal/admin/datadir"
+	"github.com/evtlog/evtlog/internal/codec/timearg"
+	"github.com/evtlog/evtlog/internal/http/httpio"
+	"github.com/evtlog/evtlog/internal/storage/replicaapi"
+	"github.com/evtlog/evtlog/keyspace"
+	"github.com/evtlog/evtlog/runtime"
+)
+
+// Config is the file of "evtlog serve". Each key is also a variable of the environment,
+// which wins over the file: http.listen is EVTLOG_HTTP_LISTEN. Lists are written in the
+// variable as in the file, such as EVTLOG_STREAMS='[{name: shop/orders, keep_last: 1000}]'.
+type Config struct {
+	// Data is a directory for the archive file and, by default, the bucket.
+	// It remembers its Redis and its bucket.
+	Data      datadir.Dir `yaml:"data"`
+	Redis     Redis       `yaml:"redis"`
+	Streams   []Stream    `yaml:"streams"`
+	Consumers []Consumer  `yaml:"consumers"`
+	Archive   Archive     `yaml:"archive"`
+	HTTP      HTTP        `yaml:"http"`
+	Health    Health      `yaml:"health"`
+	// MaxStreams is how many streams the patterns may have before a request creates no more. Default 1000.
+	MaxStreams int `yaml:"max_streams"`
+	// StopTimeout is how long a stop may take. Default 20s.
+	StopTimeout timearg.Duration `yaml:"stop_timeout"`
+}
+
+// Redis is the Redis that has the newest records.
+type Redis struct {
+	// URL is a redis://, rediss:// or unix:// URL. Default redis://127.0.0.1:6379, or with
+	// Config.Data the in-process Redis.
+	URL string `yaml:"url"`
+}
+
+// Stream is one stream that is served, or all streams of a queue.
+type Stream struct {
+	// Name is queue/name, such as shop/orders, or the Redis key of an existing stream. A pattern, such as
+	// shop/*, serves each stream of the queue that is not listed by its name, from its first append or PUT.
+	Name evtlog.StreamName `yaml:"name"`
+	// KeepLast or KeepFor says which records stay in Redis: a number of newest records, or
+	// those up to an age such as 7d. With neither, all; the in-process Redis keeps at most 1,000.
+	KeepLast int64            `yaml:"keep_last"`
+	KeepFor  timearg.Duration `yaml:"keep_for"`
+	// Durability determines how soon records are archived, and whether an append waits for that. It needs an archive.
+	Durability Durability `yaml:"durability"`
+	// Expire is the age at which records are deleted from all tiers. It needs an archive.
+	Expire timearg.Duration `yaml:"expire"`
+	// IdempotencyWindow is how long an Idempotency-Key is remembered. Default 5m.
+	IdempotencyWindow timearg.Duration `yaml:"idempotency_window"`
+	// Strict makes an append that another process has overtaken fail with 409. Without it the record gets a new id.
+	Strict bool `yaml:"strict"`
+	// ReadOnly means that other programs append to and trim the stream.
+	ReadOnly bool `yaml:"read_only"`
+}
+
+func (s Stream) keep() evtlog.Keep {
+	return evtlog.Keep{Last: s.KeepLast, For: time.Duration(s.KeepFor)}
+}
+
+// Archive keeps the records that leave Redis. At most one of File and Nodes is set;
+// with neither, records that leave Redis are gone.
+type Archive struct {
+	// File is the path of a local archive. Only one process can use it.
+	File string `yaml:"file"`
+	// Nodes are the addresses of an archive cluster.
+	Nodes []string `yaml:"nodes"`
+	// Token allows appending to the nodes.
+	Token string `yaml:"token"`
+	// CA, Cert and Key are files for TLS to the nodes.
+	CA   string `yaml:"ca"`
+	Cert string `yaml:"cert"`
+	Key  string `yaml:"key"`
+	// Bucket, UploadEvery and Local are those of history.Config.
+	Bucket      string           `yaml:"bucket"`
+	UploadEvery timearg.Duration `yaml:"upload_every"`
+	Local       timearg.Duration `yaml:"local"`
+}
+
+func (a Archive) configured() bool { return a.File != "" || len(a.Nodes) > 0 }
+
+// HTTP is the port for clients.
+type HTTP struct {
+	// Listen is host:port. Default 127.0.0.1:4437. Another host needs Tokens.
+	Listen string `yaml:"listen"`
+	// Cert and Key are files of a certificate. They are read again on SIGHUP.
+	Cert string `yaml:"cert"`
+	Key  string `yaml:"key"`
+	// Tokens is a file with the rights of each token; see ReadTokens. Read again on SIGHUP.
+	Tokens string `yaml:"tokens"`
+	// Origins are web pages of other origins that may use the port.
+	Origins []string `yaml:"origins"`
+	// Console serves the web console at /console/. With Tokens, log in there with any
+	// user name and, as password, a token for all streams. Default false, or with Config.Data true.
+	Console *bool `yaml:"console"`
+	// MaxLive is how many live readers are served at once. Default 10000.
+	MaxLive int `yaml:"max_live"`
+}
+
+func (h HTTP) hasConsole() bool { return h.Console != nil && *h.Console }
+
+func (h HTTP) scheme() string {
+	if h.Cert != "" {
+		return "https"
+	}
+	return "http"
+}
+
+const cleartextWarning = "tokens cross the network in cleartext; set http.cert and http.key, or put a proxy with TLS in front"
+
+func (h HTTP) cleartextTokens() bool { return h.Cert == "" && !httpio.Loopback(h.Listen) }
+
+// Health is the port for /livez, /readyz and /metrics, without TLS or tokens.
+type Health struct {
+	// Listen is host:port. Default 127.0.0.1:4438; "off" for none.
+	Listen string `yaml:"listen"`
+}
+
+// Load reads a file, "" for none, and then the environment.
+func Load(path string, environ func(string) (string, bool)) (Config, error) {
+	var c Config
+	if path != "" {
+		text, err := os.ReadFile(path)
+		if err != nil {
+			return c, fmt.Errorf("serve: read the configuration: %w", err)
+		}
+		if err := decodeYAML(text, &c); err != nil {
+			return c, &evtlog.ConfigError{Field: path, Reason: err.Error(), Hint: "see examples/serve.yaml for all keys", Err: err}
+		}
+	}
+	if err := fromEnvironment(&c, environ); err != nil {
+		return c, err
+	}
+	return c.withDefaults(), nil
+}
+
+func (c Config) withDefaults() Config {
+	if c.Data == "" {
+		defaultTo(&c.Redis.URL, "redis://127.0.0.1:6379")
+	}
+	defaultTo(&c.HTTP.Listen, "127.0.0.1:4437")
+	defaultTo(&c.Health.Listen, "127.0.0.1:4438")
+	defaultTo(&c.StopTimeout, timearg.Duration(20*time.Second))
+	return c
+}
+
+func defaultTo[T comparable](v *T, value T) {
+	var zero T
+	if *v == zero {
+		*v = value
+	}
+}
+
+// validate checks the rules that runtime and httplog do not check.
+func (c Config) validate() error {
+	for _, check := range []func() error{c.checkStreams, c.checkConsumers, c.checkArchive, c.checkPorts} {
+		if err := check(); err != nil {
+			return err
+		}
+	}
+	if c.StopTimeout < 0 {
+		return reject("stop_timeout", c.StopTimeout.String(), "it is negative", "leave it out for the default")
+	}
+	return nil
+}
+
+func reject(field, value, reason, hint string) error {
+	return &evtlog.ConfigError{Field: field, Value: value, Reason: reason, Hint: hint}
+}
+
+func (c Config) checkStreams() error {
+	for i, s := range c.Streams {
+		if err := checkSelector(s.Name); err != nil && strings.Contains(string(s.Name), "*") { // the runtime checks names
+			return reject(fmt.Sprintf("streams[%d]", i), string(s.Name), err.Error(), "")
+		}
+		if c.hidden(s) {
+			return reject(fmt.Sprintf("streams[%d]", i), string(s.Name), "the server uses this path itself", "choose another name")
+		}
+		if err := s.keep().Check(); err != nil {
+			return &evtlog.ConfigError{Field: fmt.Sprintf("streams[%d]", i), Value: string(s.Name), Reason: err.Error(), Hint: "set keep_last or keep_for, or neither", Err: err}
+		}
+	}
+	switch {
+	case len(c.Streams) == 0:
+		return reject("streams", "", "the list is empty", "name the streams to serve, as in: evtlog serve --data DIR shop/orders")
+	case c.HTTP.hasConsole() && slices.ContainsFunc(c.Streams, func(s Stream) bool { return strings.HasPrefix(string(s.Name), "console/") }):
+		return reject("http.console", "true", "the queue console of the streams has the path of the console", "set it to false")
+	case c.MaxStreams < 0:
+		return reject("max_streams", fmt.Sprint(c.MaxStreams), "it is negative", "leave it out for the default")
+	case c.MaxStreams > 0 && len(c.queues()) == 0:
+		return reject("max_streams", fmt.Sprint(c.MaxStreams), "it limits the streams of patterns, and streams has no pattern", "add one such as shop/*, or leave it out")
+	}
+	return nil
+}
+
+func (c Config) checkArchive() error {
+	switch {
+	case c.Data != "" && (c.Archive.File != c.Data.Archive() || len(c.Archive.Nodes) > 0):
+		return reject("data", string(c.Data), "it has an archive of its own", "leave out archive.file and archive.nodes, or data")
+	case c.Archive.File != "" && len(c.Archive.Nodes) > 0:
+		return reject("archive", c.Archive.File, "it has both file and nodes", "leave one of them out")
+	case len(c.Archive.Nodes) == 0 && c.Archive.CA+c.Archive.Cert+c.Archive.Key != "":
+		return reject("archive.nodes", "", "ca, cert and key are for TLS to the nodes", "set it, or leave them out")
+	case c.Archive.Bucket != "" && !c.Archive.configured():
+		return reject("archive.bucket", "", "records reach a bucket through an archive", "set archive.file or archive.nodes")
+	case c.Archive.Bucket == "" && c.Data == "" && (c.Archive.UploadEvery != 0 || c.Archive.Local != 0):
+		return reject("archive.bucket", "", "upload_every and local need a bucket", "set it, or leave them out")
+	}
+	return nil
+}
+
+func (c Config) checkPorts() error {
+	if err := replicaapi.CheckPaths(c.HTTP.Cert, c.HTTP.Key); err != nil {
+		return reject("http.cert or http.key", "", err.Error(), "")
+	}
+	switch {
+	case (c.HTTP.Cert == "") != (c.HTTP.Key == ""):
+		return reject("http.cert", c.HTTP.Cert, "a certificate needs a key, and a key a certificate", "set http.cert and http.key")
+	case c.HTTP.Tokens == "" && !httpio.Loopback(c.HTTP.Listen):
+		return reject("http.listen", c.HTTP.Listen, "each client that reaches this address could read and append", "set http.tokens, or listen on 127.0.0.1")
+	case c.Health.Listen == c.HTTP.Listen && !strings.HasSuffix(c.HTTP.Listen, ":0"):
+		return reject("health.listen", c.Health.Listen, "http.listen is the same address", `choose another port, or "off"`)
+	case c.Health.Listen == "off":
+		return checkListen("http.listen", c.HTTP.Listen)
+	}
+	return errors.Join(checkListen("http.listen", c.HTTP.Listen), checkListen("health.listen", c.Health.Listen))
+}
+
+// checkListen returns an error if an address is not host:port.
+func checkListen(field, address string) error {
+	_, port, err := net.SplitHostPort(address)
+	if err == nil {
+		_, err = net.LookupPort("tcp", port)
+	}
+	if err != nil {
+		return &evtlog.ConfigError{Field: field, Value: address, Reason: err.Error(), Hint: "write host:port, such as 127.0.0.1:4437", Err: err}
+	}
+	return nil
+}
+
+// fromEnvironment sets the keys that have a variable. An empty variable is one that is
+// not set. An error does not show the value, which may have a secret.
+func fromEnvironment(c *Config, environ func(string) (string, bool)) error {
+	for _, k := range keys(reflect.ValueOf(c).Elem(), "") {
+		text, ok := environ(k.variable())
+		if !ok || text == "" {
+			continue
+		}
+		if k.value.Kind() == reflect.String {
+			k.value.SetString(text)
+			continue
+		}
+		k.value.SetZero()
+		if err := decodeYAML([]byte(text), k.value.Addr().Interface()); err != nil {
+			return &evtlog.ConfigError{Field: "$" + k.variable(), Reason: err.Error(), Hint: fmt.Sprintf("write it as the value of %s in the file", k.path), Err: err}
+		}
+	}
+	return nil
+}
+
+// key is one key of the file, such as http.listen.
+type key struct {
+	path  string
+	value reflect.Value
+}
+
+// variable returns the name in the environment.
+func (k key) variable() string {
+	return "EVTLOG_" + strings.ToUpper(strings.ReplaceAll(k.path, ".", "_"))
+}
+
+// keys lists the keys of a struct. Lists are one key.
+func keys(v reflect.Value, prefix string) (all []key) {
+	for i := range v.NumField() {
+		path := prefix + v.Type().Field(i).Tag.Get("yaml")
+		if field := v.Field(i); field.Kind() == reflect.Struct {
+			all = append(all, keys(field, path+".")...)
+		} else {
+			all = append(all, key{path, field})
+		}
+	}
+	return all
+}
+
+// A pattern, such as shop/*, stands for all streams of one queue. The streams of the configuration, its
+// consumers and the file of tokens take a pattern in place of a name.
+
+// isPattern reports whether a name is a pattern.
+func isPattern(name evtlog.StreamName) bool { return strings.HasSuffix(string(name), "/*") }
+
+// matches reports whether a selector, which is a name or a pattern, stands for a stream. No pattern stands for a dead stream,
+// or for the names . and .., which clients remove from a URL.
+func matches(selector, stream evtlog.StreamName) bool {
+	if !isPattern(selector) || selector.Queue() != stream.Queue() {
+		return selector == stream
+	}
+	name := strings.TrimPrefix(string(stream), stream.Queue()+"/")
+	return selector == stream || !stream.IsDead() && name != "." && name != ".."
+}
+
+// checkSelector checks a name or a pattern. It rejects any other *, which would be taken literally.
+func checkSelector(selector evtlog.StreamName) error {
+	switch {
+	case strings.Contains(strings.TrimSuffix(string(selector), "/*"), "*"):
+		return errors.New("a * stands only for the whole name after a queue, as in shop/*")
+	case isPattern(selector):
+		return keyspace.CheckQueue(selector.Queue())
+	}
+	return selector.Check()
+}
+
+// example returns a name that a selector stands for.
+func example(selector evtlog.StreamName) evtlog.StreamName {
+	if isPattern(selector) {
+		return evtlog.StreamName(selector.Queue() + "/example")
+	}
+	return selector
+}
+
+// settings returns the settings of a stream: those under its name, or else those of its pattern. ok is
+// false if the stream is not served.
+func (c Config) settings(name evtlog.StreamName) (s Stream, ok bool) {
+	i := slices.IndexFunc(c.Streams, func(s Stream) bool { return s.Name == name })
+	if i < 0 {
+		i = slices.IndexFunc(c.Streams, func(s Stream) bool { return matches(s.Name, name) })
+	}
+	if i < 0 {
+		return Stream{}, false
+	}
+	s = c.Streams[i]
+	s.Name = name
+	return s, true
+}
+
+// declared returns the streams that the configuration names, as a stream or in a consumer. They are
+// always open.
+func (c Config) declared() (names []evtlog.StreamName) {
+	for _, s := range c.Streams {
+		names = append(names, s.Name)
+	}
+	for _, consumer := range c.Consumers {
+		names = append(names, consumer.Stream)
+	}
+	slices.Sort(names)
+	return slices.DeleteFunc(slices.Compact(names), isPattern)
+}
+
+// queues returns the queues of the patterns.
+func (c Config) queues() (queues []string) {
+	for _, s := range c.Streams {
+		if isPattern(s.Name) {
+			queues = append(queues, s.Name.Queue())
+		}
+	}
+	return queues
+}
+
+// withData fills in the keys that Data stands for.
+func (c Config) withData() Config {
+	if c.Data == "" {
+		return c
+	}
+	defaultTo(&c.Archive.File, c.Data.Archive())
+	defaultTo(&c.HTTP.Console, new(true))
+	return c
+}
+
+func (c Config) dataOptions() datadir.Options {
+	return datadir.Options{Purpose: datadir.Serve, Redis: c.Redis.URL, History: c.Archive.history()}
+}
+
+// inProcess reports whether the server uses the in-process Redis.
+func (c Config) inProcess() bool { return c.Data != "" && c.Redis.URL == "" }
+
+// config returns the settings for the runtime. Those of a pattern get the name of an example.
+func (s Stream) config(store archive.Archive) runtime.StreamConfig {
+	return runtime.StreamConfig{
+		Name: example(s.Name), ReadOnly: s.ReadOnly, Strict: s.Strict, Archive: store, Durability: runtime.Durability(s.Durability),
+		Retention: s.keep(), Expire: time.Duration(s.Expire), IdempotencyWindow: time.Duration(s.IdempotencyWindow),
+	}
+}

@@ -1,0 +1,138 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/url"
+	"time"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/actors/streamconsumer"
+	"github.com/evtlog/evtlog/httplog"
+	"github.com/evtlog/evtlog/internal/codec/timearg"
+	"github.com/evtlog/evtlog/internal/engine/lifecycle"
+	"github.com/evtlog/evtlog/runtime"
+)
+
+// Consumer is a member of a group that pushes its records to a URL.
+type Consumer struct {
+	// Stream is a stream that is served, or a pattern of Config.Streams: then each of its streams gets the group.
+	Stream evtlog.StreamName `yaml:"stream"`
+	Group  string            `yaml:"group"`
+	// Push and Secret are the arguments of [httplog.Push].
+	Push   string `yaml:"push"`
+	Secret string `yaml:"secret"`
+	// FromNew begins a new group with the next record, instead of the oldest.
+	FromNew bool `yaml:"from_new"`
+	// Ordered, Workers and MaxDeliveries are those of [runtime.ConsumerConfig].
+	Ordered       bool `yaml:"ordered"`
+	Workers       int  `yaml:"workers"`
+	MaxDeliveries int  `yaml:"max_deliveries"`
+	// Delay is that of [runtime.ConsumerConfig]. An explicit zero is [runtime.NoDelay].
+	Delay *timearg.Duration `yaml:"delay"`
+}
+
+func (c Consumer) delay() time.Duration {
+	switch {
+	case c.Delay == nil:
+		return 0
+	case *c.Delay == 0:
+		return runtime.NoDelay
+	}
+	return time.Duration(*c.Delay)
+}
+
+// checkConsumers finds the errors that need no Redis.
+func (c Config) checkConsumers() error {
+	for i, consumer := range c.Consumers {
+		if err := c.checkConsumer(consumer); err != nil {
+			return fmt.Errorf("consumers[%d]: %w", i, err)
+		}
+	}
+	return nil
+}
+
+func (c Config) checkConsumer(consumer Consumer) error {
+	stream, served := c.settings(consumer.Stream)
+	if !served || checkSelector(consumer.Stream) != nil {
+		return &evtlog.ConfigError{Field: "stream", Value: string(consumer.Stream), Reason: "it is not served", Hint: "add it to streams"}
+	}
+	if err := consumer.check(stream, c.Archive.configured()); err != nil {
+		return err
+	}
+	for _, other := range c.Streams { // a stream of a pattern may have settings of its own
+		if other.Name != stream.Name && matches(consumer.Stream, other.Name) {
+			if err := consumer.check(other, c.Archive.configured()); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+func (c Consumer) check(stream Stream, archived bool) error {
+	if c.Delay != nil && *c.Delay < 0 {
+		return &evtlog.ConfigError{Field: "delay", Value: time.Duration(*c.Delay).String(), Reason: "it must not be negative"}
+	}
+	lifetime := lifecycle.Lifetime{Stream: stream.Name, Retention: stream.keep(), Expire: time.Duration(stream.Expire), Archived: archived}
+	if err := lifetime.CheckDelay(c.delay()); err != nil {
+		return err
+	}
+	push, err := httplog.Push(c.Push, c.Secret)
+	if err != nil {
+		return err
+	}
+	// New checks the settings, and starts nothing.
+	_, err = streamconsumer.New(streamconsumer.Config{Stream: example(c.Stream), Group: c.Group, Handler: push, Workers: c.Workers, MaxDeliveries: c.MaxDeliveries, Delay: c.delay()}, nil, nil, nil)
+	return err
+}
+
+// startConsumers starts the consumers of one stream.
+func (c *catalog) startConsumers(ctx context.Context, stream *runtime.Stream) error {
+	for i, consumer := range c.cfg.Consumers {
+		if !matches(consumer.Stream, stream.Name()) {
+			continue
+		}
+		if _, err := stream.Group(consumer.Group).Consume(ctx, c.pushes[i], consumer.config()); err != nil {
+			return fmt.Errorf("serve: consumers[%d]: %w", i, consumer.explain(err))
+		}
+	}
+	return nil
+}
+
+func (c Consumer) config() runtime.ConsumerConfig {
+	cfg := runtime.ConsumerConfig{Ordered: c.Ordered, Workers: c.Workers, MaxDeliveries: c.MaxDeliveries, Delay: c.delay()}
+	if c.FromNew {
+		cfg.Start = evtlog.FromNew
+	}
+	return cfg
+}
+
+// explain rewords the rejection of a missing delay. The runtime calls that 0s, which here ends a delay.
+func (c Consumer) explain(err error) error {
+	rejected, ok := errors.AsType[*evtlog.ConfigError](err)
+	if !ok || rejected.Field != "Delay" || c.Delay != nil {
+		return err
+	}
+	return &evtlog.ConfigError{
+		Field: "delay", Reason: "it is missing, but " + rejected.Reason,
+		Hint: `give the same delay, or write "delay: 0s" to send all waiting records now`,
+	}
+}
+
+// describe names only the host: the rest of the URL may be a secret.
+func (c Consumer) describe() string {
+	to, _ := url.Parse(c.Push) // check has accepted it
+	text := fmt.Sprintf("%s goes to %s as the group %s", c.Stream, to.Host, c.Group)
+	if delay := c.delay(); delay > 0 {
+		text += fmt.Sprintf(", each record after %s", delay)
+	}
+	if c.Ordered {
+		text += ", in the order of each key"
+	}
+	if c.Secret == "" {
+		text += ", unsigned"
+	}
+	return text
+}

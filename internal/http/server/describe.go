@@ -1,0 +1,218 @@
+package server
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/evtlog/evtlog/archive"
+	"github.com/evtlog/evtlog/httplog"
+	"github.com/evtlog/evtlog/internal/admin/datadir"
+	"github.com/evtlog/evtlog/internal/codec/redact"
+	"github.com/evtlog/evtlog/internal/codec/timearg"
+	"github.com/evtlog/evtlog/internal/redis/redislog"
+)
+
+// Check validates the configuration and describes in words what Start will do. It
+// reads the files that are named, and connects to nothing.
+func (c Config) Check() (string, error) {
+	c = c.withData()
+	if err := c.validate(); err != nil {
+		return "", err
+	}
+	s := secrets{cfg: c.HTTP}
+	if err := s.load(); err != nil {
+		return "", err
+	}
+	redis, err := c.describeRedis()
+	if err != nil {
+		return "", err
+	}
+	if err := c.checkParts(); err != nil {
+		return "", err
+	}
+	if c.Data != "" {
+		c.Archive.Bucket, err = datadir.Check(c.Data, c.dataOptions())
+		if err != nil {
+			return "", err
+		}
+	}
+	var b lines
+	address := c.HTTP.scheme() + "://" + c.HTTP.Listen
+	who := "for all users of this host"
+	if tokens := s.tokens.Load(); tokens != nil {
+		who = fmt.Sprintf("for the bearers of %d tokens", len(*tokens))
+	}
+	b.add("http", "%s %s", address, who)
+	if c.HTTP.cleartextTokens() {
+		b.add("warning", cleartextWarning)
+	}
+	if c.HTTP.hasConsole() {
+		b.add("console", "%s%s", address, consolePath)
+	}
+	if c.Health.Listen != "off" {
+		b.add("health", "http://%s/readyz", c.Health.Listen)
+	}
+	b.add("redis", "%s", redis)
+	c.describeStreams(&b)
+	return b.String(), nil
+}
+
+func (c Config) describeRedis() (string, error) {
+	if c.inProcess() {
+		return "the in-process Redis", nil
+	}
+	return c.Redis.describe()
+}
+
+func (c Config) describeStreams(b *lines) {
+	for _, stream := range c.Streams {
+		stream = c.effective(stream)
+		b.add("stream", "%s %s", stream.Name, stream.describe(c.Archive))
+		if c.Archive.configured() && !stream.ReadOnly {
+			b.add("", "%s", stream.Durability.describe())
+		}
+		if c.inProcess() && !stream.ReadOnly && !stream.Durability.waitsForArchive() {
+			b.add("warning", "a crash loses the acknowledged records of %s that are not archived yet", stream.Name)
+		}
+		if isPattern(stream.Name) && !stream.ReadOnly {
+			b.add("", "its streams begin with their first append or PUT; all patterns may have %d", cmp.Or(c.MaxStreams, defaultMaxStreams))
+		}
+		if stream.Expire > 0 {
+			b.add("expire", "%s deletes its records after %s", stream.Name, time.Duration(stream.Expire))
+		}
+	}
+	for _, consumer := range c.Consumers {
+		b.add("push", "%s", consumer.describe())
+	}
+	if c.Archive.Bucket != "" {
+		b.add("bucket", "%s takes old records from the archive", c.Archive.Bucket)
+	}
+}
+
+// effective returns the settings of a stream after the defaults and limits of the in-process Redis are applied.
+func (c Config) effective(stream Stream) Stream {
+	if !c.inProcess() {
+		return stream
+	}
+	cfg := datadir.InProcessDefaults(stream.config(nil))
+	stream.KeepLast = cfg.Retention.Last
+	stream.KeepFor = timearg.Duration(cfg.Retention.For)
+	stream.Durability = Durability(cfg.Durability)
+	return stream
+}
+
+// checkParts runs the checks that the runtime, the handler and the archive run at their start.
+func (c Config) checkParts() error {
+	var unopened archive.Archive
+	if c.Archive.configured() {
+		unopened = struct{ archive.Archive }{}
+	}
+	for i, s := range c.Streams {
+		if err := s.config(unopened).Check(); err != nil {
+			return fmt.Errorf("serve: streams[%d]: %w", i, err)
+		}
+		if slices.ContainsFunc(c.Streams[:i], func(other Stream) bool { return other.Name == s.Name }) {
+			return fmt.Errorf("serve: streams[%d]: the stream %s is declared twice; declare it once", i, s.Name)
+		}
+	}
+	if _, err := httplog.New(nil, httplog.Options{Authorize: httplog.Public, Origins: c.HTTP.Origins, MaxLive: c.HTTP.MaxLive}); err != nil {
+		return fmt.Errorf("serve: http: %w", err)
+	}
+	if c.Data != "" {
+		return nil // Start creates the directories
+	}
+	return c.Archive.check()
+}
+
+// describe returns only the hosts: any other part of the URL may hold a password.
+func (r Redis) describe() (string, error) {
+	addresses, err := redislog.Config{URL: r.URL}.Addresses()
+	if err != nil {
+		return "", fmt.Errorf("serve: redis.url: %w", err)
+	}
+	return strings.Join(addresses, ", "), nil
+}
+
+func (s Stream) describe(a Archive) string {
+	if s.ReadOnly {
+		return "is read; other programs append and trim"
+	}
+	switch {
+	case s.KeepLast > 0:
+		return fmt.Sprintf("keeps the last %d records in Redis%s", s.KeepLast, a.describe("; older ones go to"))
+	case s.KeepFor > 0:
+		return fmt.Sprintf("keeps the records of the last %s in Redis%s", s.KeepFor, a.describe("; older ones go to"))
+	}
+	return "keeps all records in Redis" + a.describe(" and copies them to")
+}
+
+// describe returns how followed by the archive, or "" if no archive is configured.
+func (a Archive) describe(how string) string {
+	switch {
+	case a.File != "":
+		return how + " the archive " + a.File
+	case len(a.Nodes) > 0:
+		return how + " the archive nodes " + strings.Join(a.Nodes, ", ")
+	}
+	return ""
+}
+
+// Describe says what the server runs on, what survives a crash, and how clients reach it.
+func (s *Server) Describe() string {
+	var b lines
+	fmt.Fprintf(&b, "serving %s\n\n", s.URL())
+	s.describeRedis(&b)
+	s.cfg.describeStreams(&b)
+	b.WriteString("\n")
+	if s.cfg.HTTP.hasConsole() {
+		b.add("console", "%s%s", s.URL(), consolePath)
+	}
+	first := s.cfg.Streams[0]
+	first.Name = example(first.Name)
+	if !first.ReadOnly {
+		b.add("append", `curl -d '{"hello":"world"}' %s/%s`, s.URL(), first.Name)
+	}
+	b.add("read", "evtlog replay %s --server %s", first.Name, s.URL())
+	if s.directory != nil {
+		b.add("inspect", "evtlog doctor --data %s", s.cfg.Data)
+	}
+	if s.health != nil {
+		b.add("metrics", "http://%s/metrics", s.health.address)
+	}
+	return b.String()
+}
+
+func (s *Server) describeRedis(b *lines) {
+	switch {
+	case s.cfg.inProcess():
+		b.add("redis", "%s", s.directory.DescribeRedis())
+		b.add("crash", "%s", s.describeSurvival("records in the archive survive; newer records are lost, even if they were acknowledged"))
+		b.add("", "groups and idempotency keys are restored from the archive; the last records may be delivered again")
+	case s.cfg.Archive.configured():
+		b.add("redis", "%s", s.redisHosts)
+		b.add("crash", "%s", s.describeSurvival("archived records, groups and idempotency keys survive; newer records are as durable as that Redis"))
+	default:
+		b.add("redis", "%s", s.redisHosts)
+		b.add("crash", "records and groups are as durable as that Redis; there is no archive")
+	}
+}
+
+// describeSurvival returns the guarantee of commit durability if every stream has that setting, and otherwise the weaker one.
+func (s *Server) describeSurvival(weaker string) string {
+	for _, stream := range s.cfg.Streams {
+		if !s.cfg.effective(stream).Durability.waitsForArchive() {
+			return weaker
+		}
+	}
+	return "every acknowledged record survives: the reply waits for the archive"
+}
+
+// lines is text in two columns.
+type lines struct{ strings.Builder }
+
+func (b *lines) add(label, format string, args ...any) {
+	fmt.Fprintf(b, "%-8s %s\n", label, redact.URLs(fmt.Sprintf(format, args...)))
+}

@@ -1,0 +1,133 @@
+package server
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/http"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promhttp"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/internal/http/httpio"
+	"github.com/evtlog/evtlog/metrics"
+	"github.com/evtlog/evtlog/notice"
+	"github.com/evtlog/evtlog/runtime"
+)
+
+// listener is an http.Server on a port of its own.
+type listener struct {
+	address string
+	server  *http.Server
+	ended   chan struct{}
+}
+
+// listenForProbes serves the health port. The port needs no token and names streams, so on a loopback
+// address it checks the host like a public port without tokens.
+func (s *Server) listenForProbes() (*listener, error) {
+	socket, err := net.Listen("tcp", s.cfg.Health.Listen)
+	if err != nil {
+		return nil, err
+	}
+	var handler http.Handler = &s.probes
+	if httpio.Loopback(socket.Addr().String()) {
+		handler = httpio.LoopbackOnly(handler, "set health.listen to a network address to serve other names")
+	}
+	return s.serve(socket, handler, nil), nil
+}
+
+// serve serves handler on a socket. nil for secure means cleartext.
+func (s *Server) serve(socket net.Listener, handler http.Handler, secure *tls.Config) *listener {
+	l := &listener{
+		address: socket.Addr().String(),
+		server: &http.Server{
+			Handler: handler, TLSConfig: secure, MaxHeaderBytes: 32 << 10,
+			// The streams and the console replace these timeouts with deadlines of their own.
+			ReadTimeout: httpio.Timeout, WriteTimeout: 3 * httpio.Timeout, IdleTimeout: 2 * time.Minute,
+			// The deadline of one response does not help if the whole connection is stuck.
+			HTTP2: &http.HTTP2Config{WriteByteTimeout: httpio.Timeout},
+		},
+		ended: make(chan struct{}),
+	}
+	serve := l.server.Serve
+	if secure != nil {
+		serve = func(socket net.Listener) error { return l.server.ServeTLS(socket, "", "") }
+	}
+	go func() {
+		defer close(l.ended)
+		if err := serve(socket); !errors.Is(err, http.ErrServerClosed) {
+			s.fail(fmt.Errorf("serve: %s: %w", l.address, err))
+		}
+	}()
+	return l
+}
+
+// stop lets running requests finish. If ctx ends first, it cuts them off. That is no error: any
+// client can cause it.
+func (l *listener) stop(ctx context.Context, log *slog.Logger) {
+	if err := l.server.Shutdown(ctx); err != nil {
+		log.Warn("requests were cut off", "address", l.address, "err", errors.Join(err, l.server.Close()))
+	}
+	<-l.ended
+}
+
+// probes serves the health port: /livez while the process runs, /readyz while clients
+// are served. A component that is degraded does not make it unready: another process
+// would not do better. /metrics is for Prometheus.
+type probes struct {
+	// rt is nil while the server starts or stops.
+	rt       atomic.Pointer[runtime.Runtime]
+	registry *prometheus.Registry
+	// metrics is set before rt.
+	metrics http.Handler
+}
+
+func (p *probes) serve(rt *runtime.Runtime) {
+	p.registry.MustRegister(metrics.New(rt))
+	p.metrics = promhttp.HandlerFor(p.registry, promhttp.HandlerOpts{})
+	p.rt.Store(rt)
+}
+
+func (p *probes) stop() { p.rt.Store(nil) }
+
+// ServeHTTP implements http.Handler.
+func (p *probes) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	rt := p.rt.Load()
+	switch path := r.URL.Path; {
+	case path == "/livez":
+		fmt.Fprintln(w, "ok")
+	case path != "/readyz" && path != "/metrics":
+		http.NotFound(w, r)
+	case rt == nil:
+		http.Error(w, "starting or stopping", http.StatusServiceUnavailable)
+	case path == "/metrics":
+		p.metrics.ServeHTTP(w, r)
+	default:
+		ready(w, rt)
+	}
+}
+
+// ready names the components that are not ready. The port needs no token, so their errors are left
+// out: they may have the keys of records, addresses and paths. Only a full disk is named.
+func ready(w http.ResponseWriter, rt *runtime.Runtime) {
+	health := rt.Health()
+	if health.State != notice.Ready && health.State != notice.Degraded {
+		w.WriteHeader(http.StatusServiceUnavailable)
+	}
+	fmt.Fprintln(w, health.State)
+	for _, c := range health.Components {
+		switch {
+		case c.State == notice.Ready:
+		case errors.Is(c.Err, evtlog.ErrNoSpace):
+			fmt.Fprintf(w, "%s %s: no space left on the disk\n", c.Path, c.State)
+		default:
+			fmt.Fprintln(w, c.Path, c.State)
+		}
+	}
+}

@@ -1,0 +1,109 @@
+package server
+
+import (
+	"context"
+	"net/http"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/archive"
+	"github.com/evtlog/evtlog/internal/admin/operation"
+	"github.com/evtlog/evtlog/internal/http/adminapi"
+	"github.com/evtlog/evtlog/internal/http/httpio"
+	"github.com/evtlog/evtlog/runtime"
+)
+
+// smallOperationBytes is the size up to which a request takes no more memory than its connection, even when decoded.
+const smallOperationBytes = 2 << 10
+
+// operations returns the handler of [operation.Path].
+func (s *Server) operations() http.Handler {
+	serve := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		right, denial := s.secrets.rightOf(r)
+		s.admin.ServeOperation(w, r, adminapi.Sender{Name: r.RemoteAddr, Right: right, Denial: denial})
+	})
+	return http.NewCrossOriginProtection().Handler(s.secrets.guard(httpio.Deadlines(s.limitLarge(serve), httpio.Timeout)))
+}
+
+// backup sends a backup to an administrator.
+func (s *Server) backup(w http.ResponseWriter, r *http.Request) {
+	if !s.secrets.isAdmin(r) {
+		http.Error(w, `this token may not fetch a backup: use one that has "admin" in the file of tokens`, http.StatusForbidden)
+		return
+	}
+	right, _ := s.secrets.rightOf(r)
+	s.admin.ServeBackup(w, r, right)
+}
+
+// limitLarge admits one large operation at a time, because a decoded list of keys can be many times larger
+// than its request. Administrators are exempt, so that other clients cannot block an erasure.
+func (s *Server) limitLarge(next http.Handler) http.Handler {
+	slot := make(chan struct{}, 1)
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		right, _ := s.secrets.rightOf(r)
+		large := r.ContentLength < 0 || r.ContentLength > smallOperationBytes
+		if large && right < operation.Remove {
+			select {
+			case slot <- struct{}{}:
+				defer func() { <-slot }()
+			default:
+				http.Error(w, "another large operation is running; retry the command later", http.StatusServiceUnavailable)
+				return
+			}
+		}
+		next.ServeHTTP(w, r)
+	})
+}
+
+// rightOf returns the right of a sender that has passed guard, and the reply if that is too low. Without
+// tokens every user of this host reaches the port, and so does each client of a proxy in front of it.
+// They may do what the console does, but remove no records.
+func (s *secrets) rightOf(r *http.Request) (right operation.Right, denial string) {
+	switch {
+	case s.tokens.Load() == nil:
+		return operation.Change, "a server without tokens removes no records for a client of its port; give --data DIR in place of --server, or set http.tokens and use an admin token"
+	case s.isAdmin(r):
+		return operation.Remove, ""
+	}
+	return operation.Read, `this token may not change anything; use one that has "admin" in the file of tokens`
+}
+
+// redis returns the Redis that the server runs on.
+func (s *Server) redis() runtime.Redis {
+	if s.cfg.inProcess() {
+		return s.directory.Redis()
+	}
+	return runtime.Redis{URL: s.cfg.Redis.URL, Credentials: s.credentials}
+}
+
+func (s *Server) newAdminAPI() *adminapi.API {
+	local, _ := s.archive.(archive.Archive)
+	return adminapi.New(adminapi.Config{
+		Runtime: s.rt, Redis: s.redis(), Directory: s.directory, Local: local, Archive: s.store,
+		File: s.cfg.Archive.File, Nodes: s.cfg.Archive.Nodes, Bucket: s.cfg.Archive.Bucket,
+		Catalog: adminCatalog{s.catalog}, Logger: s.log,
+	})
+}
+
+// adminCatalog implements [adminapi.Catalog], which documents its methods.
+type adminCatalog struct{ *catalog }
+
+func (c adminCatalog) Serves(name evtlog.StreamName) bool {
+	_, served := c.cfg.settings(name)
+	return served
+}
+
+func (c adminCatalog) Archives(name evtlog.StreamName) bool {
+	settings, served := c.cfg.settings(name)
+	return served && !settings.ReadOnly
+}
+
+func (c adminCatalog) Open(ctx context.Context, name evtlog.StreamName, mayCreate bool) (*runtime.Stream, error) {
+	stream, _, err := c.get(ctx, name, mayCreate)
+	return stream, err
+}
+
+func (c adminCatalog) List(ctx context.Context) ([]evtlog.StreamName, error) { return c.listRedis(ctx) }
+
+func (c adminCatalog) Delete(ctx context.Context, stream *runtime.Stream) error {
+	return c.delete(ctx, stream)
+}

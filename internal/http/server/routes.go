@@ -1,0 +1,180 @@
+package server
+
+import (
+	"context"
+	_ "embed"
+	"errors"
+	"fmt"
+	"math"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/collectors"
+	"github.com/prometheus/client_golang/prometheus/promauto"
+	"github.com/prometheus/client_golang/prometheus/promhttp"
+
+	"github.com/evtlog/evtlog/archive/replica/client"
+	"github.com/evtlog/evtlog/console"
+	"github.com/evtlog/evtlog/httplog"
+	"github.com/evtlog/evtlog/internal/admin/operation"
+	"github.com/evtlog/evtlog/internal/http/adminapi"
+	"github.com/evtlog/evtlog/internal/http/httpio"
+	"github.com/evtlog/evtlog/metrics"
+)
+
+const (
+	openAPIPath = "/openapi.yaml"
+	backupPath  = adminapi.BackupPath
+)
+
+//go:embed openapi.yaml
+var openAPI []byte
+
+// routes returns all routes of the public port but the console.
+func (s *Server) routes() *http.ServeMux {
+	streams := s.instrument(s.streams)
+	mux := http.NewServeMux()
+	mux.Handle("/", streams)
+	if !s.cfg.HTTP.hasConsole() {
+		mux.HandleFunc("GET "+consolePath+"{$}", consoleIsOff)
+		mux.Handle(strings.TrimSuffix(consolePath, "/"), streams) // no redirect: a stream may have this name
+	}
+	mux.HandleFunc("GET /{$}", s.home)
+	mux.Handle("GET "+backupPath, s.secrets.guard(httpio.Deadlines(http.HandlerFunc(s.backup), adminapi.BackupTimeout)))
+	mux.Handle("POST "+operation.Path, s.operations())
+	mux.HandleFunc("GET "+openAPIPath, func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Content-Type", "application/yaml")
+		_, _ = w.Write(openAPI)
+	})
+	return mux
+}
+
+// hidden reports whether another route has the path of a stream.
+func (c Config) hidden(s Stream) bool {
+	path := "/" + string(s.Name)
+	return path == openAPIPath || path == backupPath || path == operation.Path || c.HTTP.hasConsole() && path+"/" == consolePath
+}
+
+// home leads to the console. It needs no token, so it names no stream.
+func (s *Server) home(w http.ResponseWriter, _ *http.Request) {
+	if s.cfg.HTTP.hasConsole() {
+		w.Header().Set("Location", "."+consolePath) // relative, because a proxy may add a prefix
+		w.WriteHeader(http.StatusTemporaryRedirect)
+	}
+	fmt.Fprintf(w, "evtlog: GET or POST /STREAM; see %s. With http.console, the console is at %s.\n", openAPIPath, consolePath)
+}
+
+func consoleIsOff(w http.ResponseWriter, _ *http.Request) {
+	http.Error(w, "the console is off; start the server with http.console: true, or with EVTLOG_HTTP_CONSOLE=true", http.StatusNotFound)
+}
+
+func (s *Server) consoleOptions() console.Options {
+	opts := console.Options{Authorize: s.secrets.authorizeAction, Server: ".."}
+	if nodes, ok := s.archive.(*client.Client); ok {
+		opts.Nodes, opts.NodeStatus = s.cfg.Archive.Nodes, nodes.Status
+	}
+	return opts
+}
+
+// authorizeAction allows changes in the console.
+func (s *secrets) authorizeAction(r *http.Request, _ console.Action) error {
+	if !s.isAdmin(r) {
+		return errors.New(`this token may not change groups: log in with one that has "admin" in the file of tokens`)
+	}
+	return nil
+}
+
+// newRegistry returns a registry with the metrics of the process and of an archive file, "" for none.
+func newRegistry(file string) *prometheus.Registry {
+	registry := prometheus.NewRegistry()
+	registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	if file != "" {
+		promauto.With(registry).NewGaugeFunc(prometheus.GaugeOpts{Name: "evtlog_archive_file_bytes", Help: "Size of the archive's file."}, func() float64 {
+			info, err := os.Stat(file)
+			if err != nil {
+				return math.NaN()
+			}
+			return float64(info.Size())
+		})
+	}
+	return registry
+}
+
+// measureDisks adds the disks of the archive file and of a bucket that is a directory.
+func (s *Server) measureDisks() {
+	if file := s.cfg.Archive.File; file != "" {
+		s.probes.registry.MustRegister(metrics.NewDisk("archive", filepath.Dir(file)))
+	}
+	if bucket := s.cfg.Archive.Bucket; bucket != "" && !strings.Contains(bucket, "://") {
+		s.probes.registry.MustRegister(metrics.NewDisk("bucket", bucket))
+	}
+}
+
+// instrument measures the requests to the streams. Live reads are not timed: they wait on purpose.
+func (s *Server) instrument(next http.Handler) http.Handler {
+	define := promauto.With(s.probes.registry)
+	next = promhttp.InstrumentHandlerCounter(define.NewCounterVec(prometheus.CounterOpts{
+		Name: "evtlog_http_requests_total", Help: "Finished requests to the streams.",
+	}, []string{"method", "code"}), next)
+	timed := promhttp.InstrumentHandlerDuration(define.NewHistogramVec(prometheus.HistogramOpts{
+		Name: "evtlog_http_request_duration_seconds", Help: "Duration of appends, and of reads that are not live.",
+		Buckets: prometheus.ExponentialBuckets(0.0005, 4, 9),
+	}, []string{"method"}), next)
+	live := promhttp.InstrumentHandlerInFlight(define.NewGauge(prometheus.GaugeOpts{
+		Name: "evtlog_http_live_readers", Help: "Open long-polls and responses of server-sent events.",
+	}), next)
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Query().Get("live") != "" {
+			live.ServeHTTP(w, r)
+		} else {
+			timed.ServeHTTP(w, r)
+		}
+	})
+}
+
+// handler returns the handler of the public port.
+func (s *Server) handler() (http.Handler, error) {
+	var err error
+	s.streams, err = httplog.New(s.rt, httplog.Options{
+		Authorize: s.secrets.authorize, IdempotencyScope: s.secrets.idempotencyScope, Open: s.catalog.forRequest,
+		Origins: s.cfg.HTTP.Origins, MaxLive: s.cfg.HTTP.MaxLive, Logger: s.log,
+	})
+	if err != nil {
+		return nil, err
+	}
+	mux := s.routes()
+	if s.cfg.HTTP.hasConsole() {
+		page, err := console.New(s.rt, s.consoleOptions())
+		if err != nil {
+			return nil, err
+		}
+		prefix := strings.TrimSuffix(consolePath, "/")
+		mux.Handle(consolePath, http.StripPrefix(prefix, s.secrets.guard(s.untilStop(page))))
+		mux.HandleFunc(prefix, func(w http.ResponseWriter, _ *http.Request) {
+			w.Header().Set("Location", "."+consolePath) // relative, because a proxy may add a prefix
+			w.WriteHeader(http.StatusTemporaryRedirect)
+		})
+	}
+	return mux, nil
+}
+
+// protect adds what only the public port needs.
+func (s *Server) protect(routes http.Handler) http.Handler {
+	if s.cfg.HTTP.Tokens == "" {
+		return httpio.LoopbackOnly(routes, "set http.tokens to serve other names")
+	}
+	return s.secrets.untilTokenChanges(routes)
+}
+
+// untilStop cancels the requests of a handler when Stop is called.
+func (s *Server) untilStop(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		ctx, cancel := context.WithCancel(r.Context())
+		defer cancel()
+		defer context.AfterFunc(s.stopping, cancel)()
+		next.ServeHTTP(w, r.WithContext(ctx))
+	})
+}

@@ -1,0 +1,323 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
+	"os"
+	"path/filepath"
+	"sync/atomic"
+	"time"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/archive"
+	"github.com/evtlog/evtlog/archive/history"
+	"github.com/evtlog/evtlog/archive/replica/client"
+	"github.com/evtlog/evtlog/archive/volume"
+	"github.com/evtlog/evtlog/httplog"
+	"github.com/evtlog/evtlog/internal/admin/datadir"
+	"github.com/evtlog/evtlog/internal/http/adminapi"
+	"github.com/evtlog/evtlog/internal/redis/redislog"
+	"github.com/evtlog/evtlog/internal/storage/objectstore"
+	"github.com/evtlog/evtlog/notice"
+	"github.com/evtlog/evtlog/runtime"
+)
+
+// consolePath is where the console is mounted.
+const consolePath = "/console/"
+
+// Server is a running "evtlog serve".
+type Server struct {
+	cfg     Config
+	log     *slog.Logger
+	secrets *secrets
+	// archive is the file or the client of the nodes, and store is that with its bucket. Both may be nil.
+	archive io.Closer
+	store   archive.Archive
+	rt      *runtime.Runtime
+	catalog *catalog
+	admin   *adminapi.API
+	streams *httplog.Handler
+	// redisHosts describes the Redis of the start, and login holds its newest URL.
+	redisHosts string
+	login      atomic.Pointer[Redis]
+	// directory is nil without Config.Data.
+	directory *datadir.Directory
+	probes    probes
+	// public serves the clients, and health the probes.
+	public, health *listener
+	// failed holds the first reason to exit.
+	failed chan error
+	// stopping ends when Stop is called.
+	stopping  context.Context
+	beginStop context.CancelFunc
+}
+
+// Start starts the server as cfg says. It returns once clients are served. If it returns an
+// error, nothing is running.
+func Start(ctx context.Context, cfg Config, log *slog.Logger) (*Server, error) {
+	cfg = cfg.withData()
+	if err := cfg.validate(); err != nil {
+		return nil, err
+	}
+	s := &Server{cfg: cfg, log: log, secrets: &secrets{cfg: cfg.HTTP}, failed: make(chan error, 1)}
+	s.probes.registry = newRegistry(cfg.Archive.File)
+	s.stopping, s.beginStop = context.WithCancel(context.Background())
+	if err := s.start(ctx); err != nil {
+		stop, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Duration(cfg.StopTimeout))
+		defer cancel()
+		return nil, errors.Join(err, s.Stop(stop))
+	}
+	return s, nil
+}
+
+// start starts the parts in their order. After an error, Stop ends those that run.
+func (s *Server) start(ctx context.Context) (err error) {
+	if err := s.secrets.load(); err != nil {
+		return err
+	}
+	s.store, err = s.openArchive(ctx) // first, because its lock guards the data directory
+	if err != nil {
+		return err
+	}
+	if s.cfg.Health.Listen != "off" { // early, so that probes get replies while the rest starts
+		s.health, err = s.listenForProbes()
+		if err != nil {
+			return fmt.Errorf("serve: health.listen: %w; choose another address with --health", err)
+		}
+	}
+	if err := s.startRuntime(ctx); err != nil {
+		return err
+	}
+	s.admin = s.newAdminAPI()
+	streams, err := s.catalog.openAll(ctx, s.admin.ArchivedStreams)
+	if err != nil {
+		return err
+	}
+	routes, err := s.handler()
+	if err != nil {
+		return err
+	}
+	// The port is bound before the consumers start, so that a worker that calls this server waits instead of
+	// being refused. Requests are served only afterwards, so that a group with from_new misses no append.
+	port, err := net.Listen("tcp", s.cfg.HTTP.Listen)
+	if err != nil {
+		return fmt.Errorf("serve: http.listen: %w; choose another address with --listen", err)
+	}
+	for _, stream := range streams {
+		if err := s.catalog.startConsumers(ctx, stream); err != nil {
+			return errors.Join(err, port.Close())
+		}
+	}
+	s.public = s.serve(port, s.protect(routes), s.secrets.tls())
+	if s.directory != nil {
+		s.admin.ServeSocket()
+	}
+	if s.cfg.HTTP.cleartextTokens() {
+		s.log.Warn(cleartextWarning)
+	}
+	s.measureDisks()
+	s.probes.serve(s.rt)
+	return nil
+}
+
+func (s *Server) startRuntime(ctx context.Context) error {
+	cfg := runtime.Config{Archive: s.store, Logger: s.log, Observer: s.observe}
+	var err error
+	if !s.cfg.inProcess() {
+		s.redisHosts, err = s.cfg.Redis.describe()
+		if err != nil {
+			return err
+		}
+		s.login.Store(&s.cfg.Redis)
+		cfg.Redis = s.redis()
+	}
+	start := runtime.Start
+	if s.directory != nil {
+		start = s.directory.Start
+	}
+	s.rt, err = start(ctx, cfg)
+	if err != nil {
+		return err
+	}
+	s.catalog, err = newCatalog(s.cfg, s.rt, s.log)
+	return err
+}
+
+// openArchive returns the archive with its bucket. It returns nil if none is configured.
+func (s *Server) openArchive(ctx context.Context) (store archive.Archive, err error) {
+	if s.cfg.Data != "" {
+		if err := s.openDirectory(ctx); err != nil {
+			return nil, err
+		}
+		return s.directory.Archive(), nil
+	}
+	store, s.archive, err = s.cfg.Archive.open()
+	if err != nil {
+		return nil, err
+	}
+	return s.cfg.Archive.withBucket(store)
+}
+
+// URL returns the address for clients.
+func (s *Server) URL() string { return s.cfg.HTTP.scheme() + "://" + s.public.address }
+
+// Failed receives an error if a port is no longer served, or if a component has failed for good.
+// Stop the server then and exit, so that the service manager starts a new process.
+func (s *Server) Failed() <-chan error { return s.failed }
+
+func (s *Server) fail(err error) {
+	select {
+	case s.failed <- err:
+	default:
+	}
+}
+
+func (s *Server) observe(e notice.Notice) {
+	if c, ok := e.(notice.StateChanged); ok && c.State == notice.Failed {
+		s.fail(fmt.Errorf("serve: exiting because %s has failed: %w", c.Component, c.Err))
+	}
+}
+
+// Reload reads the certificate and the tokens again. If one of the files is wrong, all
+// stay as they are.
+func (s *Server) Reload() error { return s.secrets.load() }
+
+// Stop ends live responses, lets running requests finish, and stops the runtime, all
+// within ctx. Requests get half of Config.StopTimeout, so that slow clients leave time for the runtime.
+func (s *Server) Stop(ctx context.Context) error {
+	var errs []error
+	s.probes.stop()
+	s.beginStop()
+	if s.streams != nil {
+		s.streams.Drain()
+	}
+	requests, cancel := context.WithTimeout(ctx, time.Duration(s.cfg.StopTimeout)/2)
+	defer cancel()
+	if s.admin != nil {
+		s.admin.Stop(requests)
+	}
+	if s.public != nil {
+		s.public.stop(requests, s.log)
+	}
+	if s.rt != nil {
+		errs = append(errs, s.rt.Stop(ctx))
+	}
+	if s.directory != nil {
+		errs = append(errs, s.directory.Close()) // the runtime may not have started
+	} else if s.archive != nil {
+		errs = append(errs, s.archive.Close())
+	}
+	if s.health != nil {
+		s.health.stop(ctx, s.log)
+	}
+	return errors.Join(errs...)
+}
+
+// openDirectory locks the data directory. The configuration gets the bucket that it remembers.
+func (s *Server) openDirectory(ctx context.Context) (err error) {
+	opts := s.cfg.dataOptions()
+	opts.Logger = s.log
+	s.directory, err = datadir.Open(ctx, s.cfg.Data, opts)
+	if err != nil {
+		return fmt.Errorf("serve: %w", err)
+	}
+	s.archive = s.directory.File()
+	s.cfg.Archive.Bucket = s.directory.Bucket()
+	return nil
+}
+
+// open opens the archive, nil if none is configured.
+func (a Archive) open() (archive.Archive, io.Closer, error) {
+	switch {
+	case a.File != "":
+		file, err := volume.Open(a.File)
+		if err != nil {
+			return nil, nil, fmt.Errorf("serve: archive.file: %w", err)
+		}
+		return file, file, nil
+	case len(a.Nodes) > 0:
+		secure, err := client.TLS{Cert: a.Cert, Key: a.Key, CA: a.CA}.Client()
+		if err != nil {
+			return nil, nil, fmt.Errorf("serve: archive: %w", err)
+		}
+		nodes, err := client.New(client.Config{Addresses: a.Nodes, Token: a.Token, TLS: secure})
+		if err != nil {
+			return nil, nil, fmt.Errorf("serve: archive.nodes: %w", err)
+		}
+		return nodes, nodes, nil
+	}
+	return nil, nil, nil
+}
+
+// withBucket puts the bucket below an archive, if one is configured.
+func (a Archive) withBucket(local archive.Archive) (archive.Archive, error) {
+	if a.Bucket == "" {
+		return local, nil
+	}
+	store, err := history.New(local, a.history())
+	if err != nil {
+		return nil, fmt.Errorf("serve: archive: %w", err)
+	}
+	return store, nil
+}
+
+func (a Archive) history() history.Config {
+	return history.Config{Bucket: a.Bucket, UploadEvery: time.Duration(a.UploadEvery), Local: time.Duration(a.Local)}
+}
+
+// check returns the errors of open that show without a connection. It does not open a file,
+// which a running server may have locked.
+func (a Archive) check() error {
+	if a.Bucket != "" && !objectstore.IsURL(a.Bucket) {
+		a.Bucket = nearestExisting(a.Bucket) // opening the bucket itself would create its directory
+	}
+	if _, err := a.withBucket(nil); err != nil {
+		return err
+	}
+	if a.File != "" {
+		if _, err := os.Stat(filepath.Dir(a.File)); err != nil {
+			return fmt.Errorf("serve: archive.file: %w; create the directory", err)
+		}
+		return nil
+	}
+	_, nodes, err := a.open()
+	if nodes == nil {
+		return err
+	}
+	return nodes.Close()
+}
+
+// nearestExisting returns path if it exists, and otherwise its closest ancestor that does.
+func nearestExisting(path string) string {
+	_, err := os.Stat(path)
+	if parent := filepath.Dir(path); errors.Is(err, os.ErrNotExist) && parent != path {
+		return nearestExisting(parent)
+	}
+	return path
+}
+
+// SetLogin makes new connections to Redis use the login of r. If r is wrong, or names other
+// hosts than the server started with, nothing changes.
+func (s *Server) SetLogin(r Redis) error {
+	if s.cfg.inProcess() {
+		return nil
+	}
+	hosts, err := r.describe()
+	if err != nil {
+		return err
+	}
+	if hosts != s.redisHosts {
+		return &evtlog.ConfigError{Field: "redis.url", Value: hosts, Reason: "only its login can change while the server runs", Hint: "restart the server"}
+	}
+	s.login.Store(&r)
+	return nil
+}
+
+// credentials is a redislog.Config.Credentials.
+func (s *Server) credentials(ctx context.Context) (user, password string, err error) {
+	return redislog.Config{URL: s.login.Load().URL}.Login(ctx)
+}

@@ -1,0 +1,86 @@
+// Package server decodes configuration files. It rejects input that would be ignored, and its
+// errors quote no value, because any value may be a secret in the wrong place.
+package server
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"regexp"
+	"strings"
+
+	"go.yaml.in/yaml/v3"
+)
+
+// decodeYAML decodes one YAML document, or an empty text. An unknown key is an error.
+func decodeYAML(text []byte, into any) error {
+	d := yaml.NewDecoder(bytes.NewReader(text))
+	d.KnownFields(true)
+	err := d.Decode(into)
+	if errors.Is(err, io.EOF) {
+		return nil
+	}
+	if err != nil {
+		return redactYAMLError(err)
+	}
+	for {
+		var next any
+		err := d.Decode(&next)
+		if errors.Is(err, io.EOF) {
+			return nil
+		}
+		if err != nil || next != nil {
+			return errors.New("a second document follows ---; join the two")
+		}
+	}
+}
+
+var plainKey = regexp.MustCompile(`^[A-Za-z_.-]{1,24}$`)
+
+// printableKey names a key in an error. It quotes only a plain word: in {secret:value}, YAML reads
+// the value as a part of the key.
+func printableKey(key string) string {
+	if plainKey.MatchString(key) {
+		return "the key " + key
+	}
+	return "a key (is there a space after each colon?)"
+}
+
+// The messages of the YAML library that quote the input.
+var (
+	unknownKey  = regexp.MustCompile(`(?s)^(line \d+): field (.*) not found in type `)
+	repeatedKey = regexp.MustCompile(`(?s)^(line \d+): mapping key "(.*)" already defined `)
+	wrongType   = regexp.MustCompile(`(?s)^(line \d+): cannot unmarshal .* into (.*)$`)
+	wrongSyntax = regexp.MustCompile(`^yaml: (unknown anchor|anchor|cannot decode|invalid map key)`)
+)
+
+// redactYAMLError does not wrap an error whose text quotes the input.
+func redactYAMLError(err error) error {
+	if wrongSyntax.MatchString(err.Error()) {
+		return errors.New("a value begins with a character that YAML interprets, such as * or !; put it in quotes")
+	}
+	typeErr, ok := errors.AsType[*yaml.TypeError](err)
+	if !ok {
+		return err
+	}
+	var messages []string
+	for _, message := range typeErr.Errors {
+		messages = append(messages, redactYAMLMessage(message))
+	}
+	return errors.New(strings.Join(messages, "; "))
+}
+
+func redactYAMLMessage(message string) string {
+	if m := unknownKey.FindStringSubmatch(message); m != nil {
+		return fmt.Sprintf("%s: %s is unknown", m[1], printableKey(m[2]))
+	}
+	if m := repeatedKey.FindStringSubmatch(message); m != nil {
+		return fmt.Sprintf("%s: %s is set twice", m[1], printableKey(m[2]))
+	}
+	if m := wrongType.FindStringSubmatch(message); m != nil {
+		return fmt.Sprintf("%s: the value does not have the type %s", m[1], m[2])
+	}
+	line, _, _ := strings.Cut(message, ":")
+	return line + ": the value is invalid"
+}

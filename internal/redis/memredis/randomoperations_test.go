@@ -1,0 +1,537 @@
+package memredis_test
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/codec/producer"
+	"github.com/evtlog/evtlog/internal/codec/wire"
+	"github.com/evtlog/evtlog/internal/redis/redislog"
+)
+
+// operations are the steps of a workload. A step is chosen in proportion to its weight.
+var operations = []struct {
+	weight int
+	run    func(*workload)
+}{
+	{6, (*workload).append}, {6, (*workload).appendAtomically}, {3, (*workload).restoreIdempotencyKeys},
+	{3, (*workload).readByKey}, {1, (*workload).readStream}, {1, (*workload).useSnapshots},
+	{5, (*workload).archive}, {4, (*workload).trim}, {2, (*workload).recoverFromForeignTrim}, {2, (*workload).erase},
+	{4, (*workload).createGroup}, {4, (*workload).administerGroup}, {2, (*workload).readGroup}, {9, (*workload).catchUp},
+	{10, (*workload).consume}, {4, (*workload).reassignPending}, {4, (*workload).handleFailures}, {3, (*workload).redrive},
+	{2, (*workload).savePositions}, {2, (*workload).restorePositions}, {2, (*workload).useLease},
+	{3, (*workload).actAsAnotherProgram}, {1, (*workload).injectFault},
+}
+
+// runRandomOperations runs one sequence of calls of redislog.
+func runRandomOperations(p *pair, s seed) {
+	p.reset(s)
+	w := newWorkload(p, s)
+	defer w.client.Close()
+	var weighted []func(*workload)
+	for _, op := range operations {
+		for range op.weight {
+			weighted = append(weighted, op.run)
+		}
+	}
+	for range 10 {
+		for range 20 {
+			w.group = pick(w.Rand, "g", "g", "g", "h", "h", foreignGroup)
+			w.member = pick(w.Rand, "m", "m", "n")
+			pick(w.Rand, weighted...)(w)
+		}
+		p.compareState()
+	}
+	w.takeWriterNumbers() // last, because the table of 1,024 numbers is slow to compare
+	p.compareState()
+	w.log.Delete(w.ctx)
+	p.compareState()
+}
+
+// workload calls redislog roughly as evtlog's actors do, but in random order and sometimes with stale
+// arguments. It ignores errors, because the pair has already checked that both servers reject the call.
+//
+// TTLs and idle times follow the servers' real clocks, so they must be whole hours; see roundToHours.
+// Ids, delays and retry pauses follow the simulated clock.
+type workload struct {
+	*rand.Rand
+	ctx    context.Context
+	pair   *pair
+	client *redislog.Client
+	log    *redislog.Log
+	writer *redislog.Writer
+	now    time.Time
+
+	// group and member are the subject of the current step.
+	group, member string
+	// ids contains all ids that were allocated, oldest first.
+	ids []evtid.ID
+	// archived, watermark and positions are the contents of the simulated archive.
+	archived  []evtlog.Record
+	watermark evtid.ID
+	positions map[string]redislog.Position
+}
+
+// foreignGroup is created by another program, and therefore has no catch-up stream.
+const foreignGroup = "foreign"
+
+func newWorkload(p *pair, s seed) *workload {
+	w := &workload{Rand: s.rand(), ctx: p.t.Context(), pair: p, now: time.Date(2025, 5, 1, 9, 0, 0, 0, time.UTC)}
+	w.newID()
+	w.restartServer()
+	m := &mirror{pair: p, hashes: map[string]string{}}
+	client, err := redislog.Open(w.ctx, redislog.Config{Dialer: m.dial, DialTimeout: time.Hour, CommandTimeout: time.Hour})
+	w.must(err)
+	w.client = client
+	w.log = client.Log(pick[evtlog.StreamName](w.Rand, "q/s", "q/s", "q/s", "adopted"))
+	w.must(w.log.Create(w.ctx))
+	for _, group := range []string{"g", "h", foreignGroup} {
+		w.group = group
+		w.createGroup()
+	}
+	w.writer, err = w.log.NewWriter(w.ctx)
+	w.must(err)
+	return w
+}
+
+func (w *workload) must(err error) {
+	if err != nil {
+		w.pair.fail("%v", err)
+	}
+}
+
+func (w *workload) do(words ...string) { w.pair.run(words) }
+
+func (w *workload) oneIn(n int) bool { return w.IntN(n) == 0 }
+
+// oneOf runs one of the actions.
+func (w *workload) oneOf(actions ...func()) { pick(w.Rand, actions...)() }
+
+func (w *workload) count() int { return pick(w.Rand, 1, 2, 5, 1000) }
+
+func (w *workload) key() string { return pick(w.Rand, "a", "a", "ab", "é%") }
+
+func (w *workload) delay() time.Duration { return time.Duration(w.IntN(20)) * time.Millisecond }
+
+// storeClock makes the servers' simulated time equal to w.now.
+func (w *workload) storeClock() {
+	w.pair.run(
+		[]string{"SET", "test:seconds", strconv.FormatInt(w.now.Unix(), 10)},
+		[]string{"SET", "test:microseconds", strconv.Itoa(w.now.Nanosecond() / 1000)},
+	)
+}
+
+// restartServer changes the simulated replication id.
+func (w *workload) restartServer() {
+	w.do("SET", "test:replication", fmt.Sprintf("role:master\r\nmaster_replid:%x\r\n", w.Uint64()))
+	w.storeClock()
+}
+
+// newID advances the clock and allocates an id. Sequence numbers differ in length, because scripts compare ids as text.
+func (w *workload) newID() evtid.ID {
+	w.now = w.now.Add(time.Duration(w.IntN(1500)) * time.Microsecond)
+	id := evtid.AtOrBelow(uint64(w.now.UnixMilli()), pick[uint64](w.Rand, 0, 9, 4096, 4194303))
+	if len(w.ids) > 0 {
+		id = evtid.Later(id, w.ids[len(w.ids)-1].Next())
+	}
+	w.ids = append(w.ids, id)
+	return id
+}
+
+func (w *workload) recentID() evtid.ID { return pick(w.Rand, w.ids[max(len(w.ids)-15, 0):]...) }
+
+// pendingEntry returns a pending entry of the group, or a made-up entry.
+func (w *workload) pendingEntry() redislog.PendingEntry {
+	pending, _ := w.log.Pending(w.ctx, w.group, evtid.ID{}, 4, "", 0)
+	return pick(w.Rand, append(pending, redislog.PendingEntry{ID: w.recentID(), Consumer: w.member})...)
+}
+
+func (w *workload) record(id evtid.ID) evtlog.Record {
+	return evtlog.Record{ID: id, Fields: []evtlog.Field{evtlog.F("key", w.key()), evtlog.F("v", pick(w.Rand, "", "007", "\x00\xff\r\n"))}}
+}
+
+func (w *workload) append() {
+	records := []evtlog.Record{w.record(w.newID()), w.record(w.newID())}
+	if w.oneIn(30) {
+		// A burst makes scripts stop at their work limits. Its records have no key, because keyprune.lua
+		// takes a random sample from an index of more than 500 members.
+		for range pick(w.Rand, 60, 350) {
+			records = append(records, evtlog.Record{ID: w.newID()})
+		}
+	}
+	for _, r := range records {
+		w.writer.Append(r.ID, r.Fields)
+	}
+	w.must(w.writer.Flush())
+	for _, r := range records {
+		w.writer.ReceiveAppend(r.ID)
+	}
+	w.storeClock()
+}
+
+// appendAtomically sends two appends in one script call, and retries those that ask for verification.
+func (w *workload) appendAtomically() {
+	appends := []*redislog.Atomic{w.newAtomic(), w.newAtomic()}
+	w.sendAtomic(appends...)
+	unverified := slices.DeleteFunc(appends, func(a *redislog.Atomic) bool { return a.Outcome != redislog.Verify })
+	w.sendAtomic(unverified...)
+}
+
+func (w *workload) sendAtomic(appends ...*redislog.Atomic) {
+	for _, a := range appends {
+		w.writer.AppendAtomic(a, evtid.ID{})
+	}
+	w.must(w.writer.Flush())
+	for _, a := range appends {
+		w.writer.ReceiveAtomic(a)
+	}
+}
+
+func (w *workload) newAtomic() *redislog.Atomic {
+	a := &redislog.Atomic{Key: pick(w.Rand, "", w.key()), Records: []evtlog.Record{w.record(w.newID()), w.record(w.newID())}}
+	last := &a.Records[1]
+	if w.oneIn(8) {
+		last.ID = w.recentID() // the script must roll back the first record
+	}
+	if w.oneIn(2) {
+		a.Last.ID = w.lastID(a.Key)
+		a.IfLast = new(pick(w.Rand, a.Last.ID, a.Last.ID, w.recentID()))
+	}
+	if w.oneIn(2) {
+		return a
+	}
+	a.IdempotencyKey = strconv.Itoa(w.IntN(6))
+	a.Once = wire.NewIdempotencyTag(a.Key, a.IdempotencyKey, a.Records)
+	a.Window = time.Hour
+	a.Source = pick(w.Rand, redislog.NoKeySource, redislog.KeysFromArchive, redislog.KeysFromPeer)
+	if w.oneIn(2) {
+		a.Once.Producer = wire.ProducerHash("", "p")
+		state, _ := w.log.Producer(w.ctx, a.Once.Producer)
+		a.Part = &producer.Part{Last: w.oneIn(2), Expected: pick(w.Rand, state.Next, state.Next, nil)}
+		a.Once.Next = a.Part.Next().String()
+	}
+	last.Fields = append(last.Fields, a.Once.Field())
+	return a
+}
+
+// lastID returns the newest id of a key among the recent records, or that of the stream if key is "".
+func (w *workload) lastID(key string) evtid.ID {
+	page, _ := w.log.PageBefore(w.ctx, evtid.ID{}, evtid.Max, 10)
+	for _, r := range page {
+		if key == "" || r.Key() == key {
+			return r.ID
+		}
+	}
+	return evtid.ID{}
+}
+
+func (w *workload) restoreIdempotencyKeys() {
+	w.log.KeysRestored(w.ctx)
+	restore, _ := w.log.BeginKeyRestore(w.ctx, "", pick(w.Rand, time.Hour, 2*time.Hour))
+	if restore == nil {
+		return
+	}
+	for _, r := range w.archived {
+		restore.Add(w.ctx, r)
+	}
+	if w.oneIn(4) {
+		w.restartServer()
+	}
+	restore.Finish(w.ctx, w.watermark)
+}
+
+func (w *workload) readByKey() {
+	window := evtlog.Window{After: pick(w.Rand, evtid.ID{}, w.recentID()), To: evtid.Max, Limit: w.count(), Reverse: w.oneIn(2)}
+	w.log.KeyPage(w.ctx, w.key(), window, w.oneIn(4))
+	w.log.PruneIndex(w.ctx)
+}
+
+func (w *workload) readStream() {
+	w.log.Count(w.ctx, redislog.Span{After: w.recentID(), To: evtid.Max}, w.count(), 1000)
+	w.log.Info(w.ctx)
+	w.log.Summary(w.ctx)
+	w.log.Blank(w.ctx)
+	w.log.MaxMemory(w.ctx)
+	w.log.WasArchived(w.ctx, redislog.FirstAppend{ID: w.recentID()})
+	w.client.Streams(w.ctx, pick(w.Rand, "", "q"))
+	w.writer.Lookup(w.recentID())
+	w.writer.Probe()
+}
+
+func (w *workload) useSnapshots() {
+	erasures, _ := w.log.Erasures(w.ctx)
+	if w.oneIn(2) {
+		w.log.EraseSnapshots(w.ctx, []string{w.key()})
+	}
+	w.log.SetSnapshot(w.ctx, w.key(), "state", erasures, time.Hour)
+	w.log.Snapshot(w.ctx, w.key())
+}
+
+func (w *workload) archive() {
+	w.log.Compare(w.ctx, w.watermark)
+	batch, _ := w.log.ReadRun(w.ctx, w.watermark, pick(w.Rand, 3, 1000, 1000))
+	if len(batch.Records) == 0 {
+		return
+	}
+	previous := w.watermark
+	w.archived = append(w.archived, batch.Records...)
+	w.watermark = batch.Records[len(batch.Records)-1].ID
+	if w.oneIn(6) {
+		w.injectFault()
+	}
+	w.log.Publish(w.ctx, batch, previous, w.watermark)
+}
+
+func (w *workload) trim() {
+	through := w.recentID()
+	if !w.watermark.IsZero() {
+		through = evtid.Earlier(through, w.watermark)
+	}
+	w.oneOf(
+		func() { w.log.TrimThrough(w.ctx, through, w.watermark) },
+		func() { w.log.TrimExpired(w.ctx, through, w.watermark) },
+		func() { w.log.TrimErased(w.ctx, []evtid.ID{through}, w.watermark) },
+	)
+}
+
+func (w *workload) recoverFromForeignTrim() {
+	w.consume()
+	through := w.pendingEntry().ID
+	w.do("XTRIM", w.log.Stream().Key(), "MINID", through.Next().Entry())
+	w.log.ClaimIdle(w.ctx, w.group, w.member, time.Hour, &redislog.ClaimCursor{KeepTrimmed: true}, w.count())
+	head, _ := w.log.Head(w.ctx)
+	w.oneOf(
+		func() { w.log.MarkGone(w.ctx, w.group, through, w.watermark) },
+		func() {
+			w.log.AdoptTrim(w.ctx, redislog.Span{After: head.Trimmed, To: through}, w.watermark, head.Checkpoint)
+		},
+	)
+	checkpoint := redislog.Checkpoint{Trimmed: head.Trimmed, Groups: map[string]evtid.ID{w.group: w.recentID()}}
+	if !head.Oldest.IsZero() {
+		checkpoint.Oldest = head.Oldest.Entry()
+	}
+	w.log.SaveCheckpoint(w.ctx, checkpoint, w.watermark)
+}
+
+func (w *workload) erase() {
+	key := w.key()
+	w.log.RejectRunningFills(w.ctx)
+	w.log.DropUnreadCopies(w.ctx, w.recentID())
+	copies, _ := w.log.MatchingCopies(w.ctx, func(r evtlog.Record) bool { return r.Key() == key })
+	for _, c := range copies {
+		w.log.RemoveCopies(w.ctx, c)
+	}
+	w.log.EraseFailures(w.ctx)
+}
+
+func (w *workload) createGroup() {
+	if w.group == foreignGroup {
+		w.do("XGROUP", "CREATE", w.log.Stream().Key(), foreignGroup, "0")
+		return
+	}
+	start := pick(w.Rand, redislog.Head(), redislog.NewAbove(w.watermark), redislog.AfterID(w.recentID(), w.recentID()))
+	w.log.CreateGroup(w.ctx, w.group, start)
+}
+
+func (w *workload) administerGroup() {
+	w.oneOf(
+		func() { w.log.Seek(w.ctx, w.group, w.recentID(), w.watermark, false) },
+		func() { w.log.SeekBack(w.ctx, w.group, w.recentID()) },
+		func() { w.log.SetPaused(w.ctx, w.group, w.oneIn(2)) },
+		func() { w.log.SetDelay(w.ctx, w.group, w.delay(), w.oneIn(2)) },
+	)
+	if w.oneIn(10) {
+		w.log.DeleteGroup(w.ctx, w.group)
+	}
+}
+
+func (w *workload) readGroup() {
+	w.log.CheckGroup(w.ctx, w.group, w.recentID())
+	w.log.PeekPending(w.ctx, w.group, redislog.Span{To: evtid.Max}, w.count())
+	w.log.NextDue(w.ctx, w.group, w.delay())
+	w.log.Members(w.ctx, w.group)
+	w.log.Signals(w.ctx, w.group)
+}
+
+// catchUp fills the catch-up streams of lagging groups from the archive, which takes a transaction.
+func (w *workload) catchUp() {
+	lagging, _ := w.log.LateGroups(w.ctx)
+	if w.oneIn(6) {
+		w.log.RejectRunningFills(w.ctx)
+	}
+	for _, g := range lagging {
+		missing := slices.DeleteFunc(slices.Clone(w.archived), func(r evtlog.Record) bool {
+			return !g.Filled.Less(r.ID) || g.Trimmed.Less(r.ID)
+		})
+		if len(missing) == 0 {
+			w.group = g.Group
+			w.consume() // a group returns only after it has read its catch-up stream
+			w.log.Return(w.ctx, g, g.Trimmed)
+		} else {
+			w.log.Fill(w.ctx, g, missing[:min(len(missing), pick(w.Rand, 5, 100, 100))])
+		}
+	}
+}
+
+func (w *workload) consume() {
+	if w.group == foreignGroup {
+		w.do("XREADGROUP", "GROUP", foreignGroup, w.member, "COUNT", strconv.Itoa(w.count()), "STREAMS", w.log.Stream().Key(), ">")
+		w.do("XACK", w.log.Stream().Key(), foreignGroup, w.pendingEntry().ID.Entry())
+		return
+	}
+	reader, err := w.log.NewGroupReader(w.ctx, w.group, w.member)
+	w.must(err)
+	defer reader.Close()
+	var entries []redislog.Entry
+	w.oneOf(
+		func() { entries, _ = reader.ReadNew(1000, 0) },
+		func() { entries, _ = reader.ReadNew(w.count(), time.Millisecond) },
+		func() { entries, _, _ = reader.ReadDue(w.count(), w.delay()) },
+		func() { entries, _ = reader.ReadPending(w.oneIn(2), evtid.ID{}, w.count()) },
+	)
+	acknowledgedPercent := pick(w.Rand, 0, 50, 100)
+	for _, e := range entries {
+		if w.IntN(100) < acknowledgedPercent {
+			reader.Ack(e.ID)
+		}
+	}
+	reader.FlushAcks()
+	reader.Heartbeat()
+}
+
+func (w *workload) reassignPending() {
+	e := w.pendingEntry()
+	ids := []evtid.ID{e.ID, w.recentID()}
+	w.log.Release(w.ctx, w.group, e.Consumer, ids, 2*time.Hour)
+	w.oneOf(
+		func() { w.log.Renew(w.ctx, w.group, e.Consumer, ids) },
+		func() { w.log.CountDelivery(w.ctx, w.group, e.Consumer, e.ID) },
+		func() { w.log.RemoveMember(w.ctx, w.group, e.Consumer, pick(w.Rand, "", "successor"), time.Hour) },
+		func() {
+			w.log.ClaimIdle(w.ctx, w.group, w.member, time.Hour, &redislog.ClaimCursor{KeepTrimmed: w.oneIn(2)}, w.count())
+		},
+	)
+}
+
+func (w *workload) handleFailures() {
+	e := w.pendingEntry()
+	for range 2 {
+		change := redislog.FailureChange{ID: e.ID, Finished: w.oneIn(5), Text: "100% wrong\n\xff", Pause: w.delay()}
+		w.log.NoteFailures(w.ctx, w.group, e.Consumer, []redislog.FailureChange{change})
+		w.oneOf(
+			func() { w.log.RequestRetry(w.ctx, w.group, e.ID) },
+			func() { w.log.PruneFailures(w.ctx, w.group) },
+			func() { w.log.ReleasePending(w.ctx, w.group, e.ID, w.recentID()) },
+			func() {
+				w.log.WriteDeadLetter(w.ctx, w.group, w.record(e.ID), func(context.Context) error { return nil })
+			},
+		)
+	}
+}
+
+func (w *workload) redrive() {
+	w.log.AddRedrive(w.ctx, w.group, w.recentID(), w.record(w.recentID()), pick(w.Rand, 10, 1000))
+	w.log.AcquireLease(w.ctx, redislog.RedriveLease(w.group), w.member, time.Hour)
+	redrives, _ := w.log.Redrives(w.ctx, w.group, nil, w.count())
+	for _, r := range redrives {
+		w.oneOf(
+			func() { w.log.CountRedrive(w.ctx, w.group, r.Item, w.member) },
+			func() { w.log.RequestRetry(w.ctx, w.group, r.Record.ID) },
+			func() { w.log.RemoveRedrive(w.ctx, w.group, r.Item) },
+		)
+	}
+}
+
+func (w *workload) newStamp() redislog.Stamp {
+	return redislog.Stamp{ID: w.recentID(), Epoch: pick(w.Rand, "e", "f")}
+}
+
+func (w *workload) savePositions() {
+	current, _ := w.log.Positions(w.ctx, []string{"g", "h"})
+	w.positions = current.Groups
+	w.log.SwapStamp(w.ctx, pick(w.Rand, current.Stamp, current.Stamp, w.newStamp()), w.newStamp())
+}
+
+func (w *workload) restorePositions() {
+	r := redislog.Restore{Next: w.newStamp(), Published: w.watermark, Records: map[evtid.ID][]evtlog.Field{}}
+	r.Prev, _ = w.log.Stamp(w.ctx, w.group)
+	r.Erasures, _ = w.log.Erasures(w.ctx)
+	for _, record := range w.archived {
+		r.Records[record.ID] = record.Fields
+	}
+	switch w.IntN(8) {
+	case 0:
+		r.Delete = []string{w.group}
+	case 1:
+		r.Postponed = w.positions
+	default:
+		r.Groups = w.positions
+	}
+	w.log.RestorePositions(w.ctx, r)
+}
+
+func (w *workload) useLease() {
+	w.log.AcquireLease(w.ctx, "work", w.member, pick(w.Rand, time.Hour, 2*time.Hour))
+	w.oneOf(
+		func() { w.log.ReleaseLease(w.ctx, "work", w.member) },
+		func() { w.do("PEXPIRE", w.log.Stream().Lease("work"), "36000000") }, // as if the clock had gone back
+	)
+}
+
+func (w *workload) takeWriterNumbers() {
+	for range 3 {
+		number, err := w.client.TakeWriterNumber(w.ctx, pick(w.Rand, 0, 0, 1))
+		w.must(err)
+		w.now = w.now.Add(w.delay())
+		w.storeClock()
+		pick(w.Rand, number.Renew, number.Release)(w.ctx)
+	}
+}
+
+func (w *workload) actAsAnotherProgram() {
+	live := w.log.Stream().Key()
+	w.oneOf(
+		func() { w.do("XADD", live, w.newID().Entry(), "key", pick(w.Rand, "a", "", "a\x00")) },
+		func() { w.do("XADD", live, fmt.Sprint(w.now.UnixMilli(), "-123456789"), "key", "a") }, // not a valid record id
+		func() { w.do("XTRIM", live, "MAXLEN", "5") },
+		func() { w.do("XDEL", live, w.recentID().Entry(), w.recentID().Entry()) },
+		func() {
+			w.do("XGROUP", "SETID", live, w.group, w.newID().Entry())
+			w.log.CheckGroup(w.ctx, w.group, w.recentID())
+		},
+	)
+}
+
+func (w *workload) injectFault() {
+	w.oneOf(
+		w.restartServer,
+		w.reconnectWriter,
+		func() { w.do("DEL", w.log.Stream().Key()) },
+		func() { // Redis comes back with older data
+			w.do("DEL", w.log.Stream().Key(), w.log.Stream().Archived())
+			w.do("XADD", w.log.Stream().Key(), w.recentID().Entry(), "key", "a")
+		},
+		func() { w.do("DEL", w.log.Stream().Late(w.group)) },
+		func() { w.do("SET", w.log.Stream().Late(w.group), "wrong type") },
+		func() {
+			w.do("FLUSHALL")
+			w.restartServer()
+		},
+	)
+}
+
+// reconnectWriter fences the writer's connection, which then still sends an append.
+func (w *workload) reconnectWriter() {
+	next, err := w.log.NewWriter(w.ctx)
+	w.must(err)
+	next.Void(w.writer.Token())
+	w.sendAtomic(w.newAtomic())
+	w.writer.Close()
+	w.writer = next
+}

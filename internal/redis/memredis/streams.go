@@ -1,0 +1,467 @@
+package memredis
+
+import (
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/tidwall/btree"
+)
+
+// noLimit is the count of a command that has no COUNT or LIMIT.
+const noLimit = math.MaxInt64
+
+type stream struct {
+	entries *btree.BTreeG[entry]
+	// last is the newest id that was added, and maxDeleted the newest that XDEL has removed. A trim changes neither.
+	last, maxDeleted entryID
+	added            int64
+	// bytes is the sum of the sizes of the entries.
+	bytes  int64
+	groups map[string]*group
+}
+
+type entry struct {
+	id     entryID
+	fields []string
+}
+
+func newStream() *stream {
+	return &stream{entries: newTree(func(a, b entry) bool { return a.id.less(b.id) }), groups: map[string]*group{}}
+}
+
+func (e entry) reply() any { return []any{e.id.String(), e.fields} }
+
+func entriesReply(entries []entry) []any {
+	reply := make([]any, len(entries))
+	for i, e := range entries {
+		reply[i] = e.reply()
+	}
+	return reply
+}
+
+func (s *stream) find(id entryID) (entry, bool) { return s.entries.Get(entry{id: id}) }
+
+// between returns up to count entries with low <= id <= high.
+func (s *stream) between(low, high entryID, d direction, count int64) (found []entry) {
+	from := low
+	if d == descending {
+		from = high
+	}
+	walk(s.entries, d, entry{id: from}, func(e entry) bool {
+		if e.id.less(low) || high.less(e.id) || int64(len(found)) >= count {
+			return false
+		}
+		found = append(found, e)
+		return true
+	})
+	return found
+}
+
+// after returns up to count entries above an id.
+func (s *stream) after(id entryID, count int64) []entry {
+	if id == maxID {
+		return nil
+	}
+	return s.between(id.next(), maxID, ascending, count)
+}
+
+// remove removes an entry, and reports whether it existed. The entry stays in the pending lists.
+func (s *stream) remove(id entryID) bool {
+	e, found := s.entries.Delete(entry{id: id})
+	if found {
+		s.bytes -= e.size()
+	}
+	return found
+}
+
+// trimming says which entries a trim keeps, and how many it may remove. The zero value removes none.
+type trimming struct {
+	maxLength, limit int64
+	minID            entryID
+}
+
+func (a *arguments) trimming() trimming {
+	t := trimming{maxLength: noLimit, limit: noLimit}
+	strategy, approximate := a.keyword(), a.option("~")
+	a.option("=")
+	switch strategy {
+	case "MAXLEN":
+		t.maxLength = a.integer()
+	case "MINID":
+		t.minID = a.id()
+	default:
+		a.fail(errSyntax)
+	}
+	if t.maxLength < 0 {
+		a.fail(rejection("ERR The MAXLEN argument must be >= 0."))
+	}
+	if approximate {
+		t.limit = a.count("LIMIT")
+	}
+	return t
+}
+
+// count reads an option whose absence, like the value 0, means no limit.
+func (a *arguments) count(name string) int64 {
+	if n := a.integerOption(name, 0); n > 0 {
+		return n
+	}
+	return noLimit
+}
+
+func (s *stream) trim(t trimming) (removed int64) {
+	for removed < t.limit {
+		oldest, ok := s.entries.Min()
+		if !ok || int64(s.entries.Len()) <= t.maxLength && !oldest.id.less(t.minID) {
+			break
+		}
+		s.remove(oldest.id)
+		removed++
+	}
+	return removed
+}
+
+// newID returns the id of a new entry. wanted is "*", "ms-*" or an id.
+func newID(wanted string, last entryID, now int64) (entryID, error) {
+	msText, nextSeq := strings.CutSuffix(wanted, "-*")
+	id, ok := parseID(msText, 0)
+	switch {
+	case wanted != "*" && !ok:
+		return id, errInvalidID
+	case last == maxID:
+		return id, rejection("ERR The stream has exhausted the last possible ID, unable to add more items")
+	case wanted == "*" && uint64(now) > last.ms:
+		return entryID{uint64(now), 0}, nil
+	case wanted == "*", nextSeq && id.ms == last.ms && last.seq < math.MaxUint64:
+		return last.next(), nil
+	case !last.less(id):
+		return id, rejection("ERR The ID specified in XADD is equal or smaller than the target stream top item")
+	}
+	return id, nil
+}
+
+func xAdd(c *client, a *arguments) (any, error) {
+	db, key, onlyExisting := c.server.db, a.word(), a.option("NOMKSTREAM")
+	var t trimming
+	if a.next("MAXLEN", "MINID") {
+		t = a.trimming()
+	}
+	wanted, fields := a.word(), a.pairs()
+	if id, ok := parseID(wanted, 0); ok && id == (entryID{}) { // Redis checks this before it looks up the key
+		a.fail(rejection("ERR The ID specified in XADD must be greater than 0-0"))
+	}
+	s, err := lookup[*stream](c, a, key)
+	if err != nil || s == nil && onlyExisting {
+		return nil, err
+	}
+	if s == nil {
+		s = newStream()
+	}
+	id, err := newID(wanted, s.last, db.now)
+	if err != nil {
+		return nil, err
+	}
+	if db.streams[key] == nil {
+		db.put(key, s)
+	}
+	defer db.countChange(s)()
+	e := entry{id, slices.Clone(fields)} // without the other words of the command
+	s.entries.Load(e)
+	s.last = id
+	s.added++
+	s.bytes += e.size()
+	s.trim(t)
+	db.markChanged(key)
+	return id.String(), nil
+}
+
+func xTrim(c *client, a *arguments) (any, error) {
+	key, t := a.word(), a.trimming()
+	s, err := lookup[*stream](c, a, key)
+	if err != nil || s == nil {
+		return 0, err
+	}
+	defer c.server.db.countChange(s)()
+	return s.trim(t), nil
+}
+
+func xDel(c *client, a *arguments) (any, error) {
+	key, ids := a.word(), a.ids()
+	s, err := lookup[*stream](c, a, key)
+	if err != nil || s == nil {
+		return 0, err
+	}
+	defer c.server.db.countChange(s)()
+	deleted := 0
+	for _, id := range ids {
+		found := s.remove(id)
+		deleted += boolReply(found)
+		if found && s.maxDeleted.less(id) {
+			s.maxDeleted = id
+		}
+	}
+	return deleted, nil
+}
+
+// existingStream is lookup for a command that fails without the stream.
+func existingStream(c *client, a *arguments, key string) (*stream, error) {
+	s, err := lookup[*stream](c, a, key)
+	if err == nil && s == nil {
+		return nil, errNoKey
+	}
+	return s, err
+}
+
+func xSetID(c *client, a *arguments) (any, error) {
+	key, id := a.word(), a.id()
+	s, err := existingStream(c, a, key)
+	if err != nil {
+		return nil, err
+	}
+	if id.less(s.maxDeleted) {
+		return nil, rejection("ERR The ID specified in XSETID is smaller than current max_deleted_entry_id")
+	}
+	if newest, _ := s.entries.Max(); id.less(newest.id) {
+		return nil, rejection("ERR The ID specified in XSETID is smaller than the target stream top item")
+	}
+	s.last = id
+	return statusOK, nil
+}
+
+func xLen(c *client, a *arguments) (any, error) {
+	s, err := lookup[*stream](c, a, a.word())
+	if err != nil || s == nil {
+		return 0, err
+	}
+	return s.entries.Len(), nil
+}
+
+// memoryUsage is MEMORY USAGE for streams.
+func memoryUsage(c *client, a *arguments) (any, error) {
+	s, err := lookup[*stream](c, a, a.word())
+	if err != nil || s == nil {
+		return nil, err
+	}
+	return s.bytes, nil
+}
+
+func xRange(c *client, a *arguments) (any, error) {
+	key, low, high := a.word(), a.low(), a.high()
+	return rangeReply(c, a, key, low, high, ascending)
+}
+
+func xRevRange(c *client, a *arguments) (any, error) {
+	key, high, low := a.word(), a.high(), a.low()
+	return rangeReply(c, a, key, low, high, descending)
+}
+
+func rangeReply(c *client, a *arguments, key string, low, high entryID, d direction) (any, error) {
+	count := a.integerOption("COUNT", noLimit)
+	s, err := lookup[*stream](c, a, key)
+	if err != nil || s == nil {
+		return []any{}, err
+	}
+	if count <= 0 {
+		return nullList{}, nil
+	}
+	return entriesReply(s.between(low, high, d, count)), nil
+}
+
+// readRequest has the arguments that XREAD and XREADGROUP share.
+type readRequest struct {
+	count  int64
+	blocks bool
+	// timeout is 0 for none.
+	timeout time.Duration
+	// positions has a word for each of the keys.
+	keys, positions []string
+}
+
+func (a *arguments) readRequest() readRequest {
+	r := readRequest{count: noLimit}
+	for a.next("COUNT", "BLOCK") {
+		if a.next("COUNT") {
+			r.count = a.count("COUNT")
+		} else {
+			r.blocks = true
+			r.timeout = time.Duration(a.integerOption("BLOCK", 0)) * time.Millisecond
+		}
+	}
+	if !a.option("STREAMS") || r.timeout < 0 {
+		a.fail(errSyntax)
+	}
+	words := a.pairs()
+	r.keys, r.positions = words[:len(words)/2], words[len(words)/2:]
+	return r
+}
+
+// reply returns the reply of read, which has an element for each stream with a result. If the
+// request blocks, read is repeated until it has a result or fails.
+func (r readRequest) reply(read func() ([]any, error)) any {
+	try := func() any {
+		streams, err := read()
+		switch {
+		case err != nil:
+			return rejection(err.Error())
+		case len(streams) > 0:
+			return streams
+		}
+		return nil
+	}
+	if reply := try(); reply != nil {
+		return reply
+	}
+	if !r.blocks {
+		return nullList{}
+	}
+	return &blockedRead{keys: r.keys, retry: try, timeout: r.timeout, timedOut: nullList{}}
+}
+
+func xRead(c *client, a *arguments) (any, error) {
+	r := a.readRequest()
+	after := make([]entryID, len(r.keys))
+	for i, position := range r.positions {
+		after[i] = a.parseID(position, 0)
+	}
+	if err := a.end(); err != nil {
+		return nil, err
+	}
+	return r.reply(func() (streams []any, err error) {
+		for i, key := range r.keys {
+			s, err := lookup[*stream](c, a, key)
+			if err != nil {
+				return nil, err
+			}
+			if s == nil {
+				continue
+			}
+			if entries := s.after(after[i], r.count); len(entries) > 0 {
+				streams = append(streams, []any{key, entriesReply(entries)})
+			}
+		}
+		return streams, nil
+	}), nil
+}
+
+func xInfoStream(c *client, a *arguments) (any, error) {
+	key, full, count := a.word(), a.option("FULL"), a.count("COUNT")
+	s, err := existingStream(c, a, key)
+	if err != nil {
+		return nil, err
+	}
+	reply := []any{"length", s.entries.Len(), "last-generated-id", s.last.String(), "max-deleted-entry-id", s.maxDeleted.String(), "entries-added", s.added}
+	if !full {
+		var first any
+		if oldest, ok := s.entries.Min(); ok {
+			first = oldest.reply()
+		}
+		return append(reply, "groups", len(s.groups), "first-entry", first), nil
+	}
+	groups := describeSorted(s.groups, func(name string, g *group) any {
+		return []any{"name", name, "last-delivered-id", g.position.String(), "pel-count", g.pending.Len()}
+	})
+	return append(reply, "entries", entriesReply(s.after(entryID{}, count)), "groups", groups), nil
+}
+
+const errInvalidID rejection = "ERR Invalid stream ID specified as stream command argument"
+
+// entryID is the id of a stream entry.
+type entryID struct{ ms, seq uint64 }
+
+var maxID = entryID{math.MaxUint64, math.MaxUint64}
+
+func (id entryID) less(other entryID) bool {
+	return id.ms < other.ms || id.ms == other.ms && id.seq < other.seq
+}
+
+// String implements fmt.Stringer.
+func (id entryID) String() string {
+	text := strconv.AppendUint(make([]byte, 0, 41), id.ms, 10)
+	return string(strconv.AppendUint(append(text, '-'), id.seq, 10))
+}
+
+// next returns the id after id, which must not be maxID.
+func (id entryID) next() entryID {
+	if id.seq == math.MaxUint64 {
+		return entryID{id.ms + 1, 0}
+	}
+	return entryID{id.ms, id.seq + 1}
+}
+
+// previous returns the id before id, which must not be zero.
+func (id entryID) previous() entryID {
+	if id.seq == 0 {
+		return entryID{id.ms - 1, math.MaxUint64}
+	}
+	return entryID{id.ms, id.seq - 1}
+}
+
+// parseID parses "ms-seq", or "ms" with the given sequence number.
+func parseID(text string, missingSeq uint64) (id entryID, ok bool) {
+	msText, seqText, hasSeq := strings.Cut(text, "-")
+	ms, err := strconv.ParseUint(msText, 10, 64)
+	if err != nil || !hasSeq {
+		return entryID{ms, missingSeq}, err == nil
+	}
+	seq, err := strconv.ParseUint(seqText, 10, 64)
+	return entryID{ms, seq}, err == nil
+}
+
+func (a *arguments) parseID(text string, missingSeq uint64) entryID {
+	id, ok := parseID(text, missingSeq)
+	if !ok {
+		a.fail(errInvalidID)
+	}
+	return id
+}
+
+func (a *arguments) id() entryID { return a.parseID(a.word(), 0) }
+
+// ids reads ids up to the end, or up to one of the options.
+func (a *arguments) ids(options ...string) []entryID {
+	ids := []entryID{a.id()}
+	for a.more() && !a.next(options...) {
+		ids = append(ids, a.id())
+	}
+	return ids
+}
+
+// bound reads one end of a range: -, +, an id, or ( and an id.
+func (a *arguments) bound(missingSeq uint64) (id entryID, exclusive bool) {
+	word := a.word()
+	switch word {
+	case "-":
+		return entryID{}, false
+	case "+":
+		return maxID, false
+	}
+	word, exclusive = strings.CutPrefix(word, "(")
+	return a.parseID(word, missingSeq), exclusive
+}
+
+// low reads the lower end of a range, and returns the first id in the range.
+func (a *arguments) low() entryID {
+	id, exclusive := a.bound(0)
+	if !exclusive {
+		return id
+	}
+	if id == maxID {
+		a.fail(rejection("ERR invalid start ID for the interval"))
+	}
+	return id.next()
+}
+
+// high reads the upper end of a range, and returns the last id in the range.
+func (a *arguments) high() entryID {
+	id, exclusive := a.bound(math.MaxUint64)
+	if !exclusive {
+		return id
+	}
+	if id == (entryID{}) {
+		a.fail(rejection("ERR invalid end ID for the interval"))
+	}
+	return id.previous()
+}

@@ -1,0 +1,489 @@
+package redislog
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/gomodule/redigo/redis"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/redis/redisconn"
+	"github.com/evtlog/evtlog/keyspace"
+)
+
+// positionWhileLate is the position in the live stream of a group that reads its
+// late stream.
+const positionWhileLate = "9223372036854775807-0"
+
+// GroupInfo describes a consumer group.
+type GroupInfo struct {
+	Name string
+	// Consumers counts the members that ever read, Pending the entries delivered and not
+	// acknowledged, in the live stream and the late one.
+	Consumers, Pending int64
+	// LastDelivered is the group's position: the newest id that was delivered to it, rounded
+	// down if no EVT id has it.
+	LastDelivered evtid.ID
+	// Late is true if the next records of the group have left the live stream. It reads
+	// them from its late stream.
+	Late bool
+	// HasLate is true if the group has a late stream. It has one if a member used this
+	// library. Other groups skip records that are trimmed before they have read them.
+	HasLate bool
+}
+
+// Groups lists the groups of the stream, none if the stream does not exist.
+func (l *Log) Groups(ctx context.Context) (groups []GroupInfo, err error) {
+	err = l.with(ctx, "XINFO GROUPS", func(s *session) error {
+		reply, err := s.do(command{"XINFO", "GROUPS", l.stream.Key()})
+		if err != nil {
+			return err
+		}
+		groups, err = groupsOf(reply)
+		if err != nil || len(groups) == 0 {
+			return err
+		}
+		cmds := make([]command, len(groups))
+		for i, g := range groups {
+			cmds[i] = command{"XINFO", "GROUPS", l.stream.Late(g.Name)}
+		}
+		replies, err := s.pipeline(append(cmds, command{"XREVRANGE", l.stream.Trimmed(), "+", "-", "COUNT", 1})...)
+		if err != nil {
+			return err
+		}
+		trimmed, _, _, _ := firstID(replies[len(groups)]) // without the mark, a position is too low at worst
+		for i, reply := range replies[:len(groups)] {
+			if late, err := groupsOf(reply); err == nil && len(late) > 0 {
+				groups[i] = groups[i].join(late[0], trimmed)
+			}
+		}
+		return nil
+	})
+	if isNoKey(err) {
+		return nil, nil
+	}
+	return groups, err
+}
+
+// LiveGroup describes a group without its late stream, with one command. Without such a group
+// the error is [evtlog.ErrNoGroup].
+func (l *Log) LiveGroup(ctx context.Context, group string) (GroupInfo, error) {
+	return l.groupIn(ctx, l.stream.Key(), group)
+}
+
+// GroupInLateStream is [Log.LiveGroup] for the group's late stream alone.
+func (l *Log) GroupInLateStream(ctx context.Context, group string) (GroupInfo, error) {
+	return l.groupIn(ctx, l.stream.Late(group), group)
+}
+
+func (l *Log) groupIn(ctx context.Context, key, group string) (GroupInfo, error) {
+	groups, err := query(ctx, l, "XINFO GROUPS", command{"XINFO", "GROUPS", key}, func(reply any, _ error) ([]GroupInfo, error) {
+		return groupsOf(reply)
+	})
+	if err != nil && !isNoKey(err) {
+		return GroupInfo{}, err
+	}
+	return l.findGroup(groups, group)
+}
+
+// join adds the data of the group in the late stream. If Redis came back empty, the position in
+// the live stream is 0, and only the late one shows which trimmed records the group has read.
+func (g GroupInfo) join(late GroupInfo, trimmed evtid.ID) GroupInfo {
+	g.LastDelivered = evtid.Later(g.LastDelivered, evtid.Earlier(late.LastDelivered, trimmed))
+	g.HasLate = true
+	g.Pending += late.Pending
+	if g.Late {
+		g.LastDelivered = late.LastDelivered
+	}
+	return g
+}
+
+func groupsOf(reply any) ([]GroupInfo, error) {
+	list, _ := reply.([]any)
+	groups := make([]GroupInfo, 0, len(list))
+	for _, item := range list {
+		m := flatMap(item)
+		name, nameErr := redis.String(m["name"], nil)
+		position, positionErr := redis.String(m["last-delivered-id"], nil)
+		if nameErr != nil || positionErr != nil {
+			return nil, protocolError("a group has no name or no position")
+		}
+		id, err := idAtOrBelow(position)
+		if err != nil {
+			return nil, err
+		}
+		groups = append(groups, GroupInfo{
+			Name: name, Consumers: intOr(m["consumers"], 0), Pending: intOr(m["pending"], 0),
+			LastDelivered: id, Late: position == positionWhileLate,
+		})
+	}
+	return groups, nil
+}
+
+// Group returns one element of [Log.Groups]. Without such a group the error is [evtlog.ErrNoGroup].
+func (l *Log) Group(ctx context.Context, group string) (GroupInfo, error) {
+	groups, err := l.Groups(ctx)
+	if err != nil {
+		return GroupInfo{}, err
+	}
+	return l.findGroup(groups, group)
+}
+
+func (l *Log) findGroup(groups []GroupInfo, group string) (GroupInfo, error) {
+	for _, g := range groups {
+		if g.Name == group {
+			return g, nil
+		}
+	}
+	return GroupInfo{}, l.noGroup(group)
+}
+
+func (l *Log) noGroup(group string) error {
+	return redisconn.Rejection(l.op("find group "+group), l.c.Addr(), "NOGROUP there is no group "+group)
+}
+
+// StartAt is where a new group begins. Make one with Head, NewAbove or AfterID; the
+// zero StartAt is rejected, because no choice is right for every group.
+type StartAt struct{ position, given string }
+
+// Head starts with the first record of the log, archived ones included.
+func Head() StartAt { return StartAt{"0-0", "0-0"} }
+
+// NewAbove starts after the newest record at the moment of the creation. archived is the archive's
+// watermark, which Redis may not know yet, or the zero ID.
+func NewAbove(archived evtid.ID) StartAt { return StartAt{"$", positionOf(archived)} }
+
+// AfterID starts with the first record above id. It is for a group that was deleted
+// and had finished everything up to id. given is a record that the group was given, or the
+// zero ID. If the stream does not have it, the stream was deleted as well, and everything in
+// it is new to the group, also below id.
+func AfterID(id, given evtid.ID) StartAt { return StartAt{positionOf(id), positionOf(given)} }
+
+// positionOf is the entry id of an id, also of the zero one.
+func positionOf(id evtid.ID) string {
+	if id.IsZero() {
+		return "0-0"
+	}
+	return id.Entry()
+}
+
+// CreateGroup creates the group, and the stream if it does not exist. created is false
+// if there is such a group already; it keeps its position.
+//
+// It also creates the late stream of the group. So once a member uses this library, the group
+// also gets records that were trimmed before it read them.
+func (l *Log) CreateGroup(ctx context.Context, group string, at StartAt) (created bool, err error) {
+	if err := keyspace.CheckGroup(group); err != nil {
+		return false, err
+	}
+	if at == (StartAt{}) {
+		return false, badArgument("CreateGroup", "start", "say where the group starts: Head, NewAbove or AfterID")
+	}
+	archived, err := l.PublishedWatermark(ctx)
+	if err != nil {
+		return false, err
+	}
+	cmd := eval(placeScript, l.placeKeys(group), group, at.position, "create", positionOf(archived), at.given)
+	return query(ctx, l, "create group "+group, cmd, redis.Bool)
+}
+
+// GroupState is the result of CheckGroup.
+type GroupState struct {
+	// Finished is an id up to which the group has finished all records of the stream.
+	Finished evtid.ID
+	// Archived is the published watermark. The group can still get records above it from the archive,
+	// if Redis loses them.
+	Archived evtid.ID
+	// BeganNew is the newest record when the group was created, if it was created with [NewAbove].
+	BeganNew evtid.ID
+	// Late is true if the group reads its late stream.
+	Late bool
+	// Pending is true if the group has pending entries.
+	Pending bool
+	// If the group was moved back, From is its position before, and To the one after.
+	Moved    bool
+	From, To evtid.ID
+}
+
+// CheckGroup says up to where a group has finished all records. If its position is above the
+// newest id of its stream, as after the stream was deleted and created again, it would miss the
+// next records, and CheckGroup moves it back. last is an id up to which the group has read
+// everything. If it is the zero ID, live records may be delivered to the group again. Without
+// such a group the error is [evtlog.ErrNoGroup].
+func (l *Log) CheckGroup(ctx context.Context, group string, last evtid.ID) (g GroupState, err error) {
+	archived, err := l.PublishedWatermark(ctx) // first, because it rises
+	if err != nil {
+		return g, err
+	}
+	cmd := eval(checkScript, l.placeKeys(group), group, positionOf(last))
+	err = l.ask(ctx, "check group "+group, cmd, func(reply any) error {
+		ids, err := words(reply)
+		if err != nil {
+			return err
+		}
+		if len(ids) < 4 {
+			return l.noGroup(group)
+		}
+		g, err = groupState(ids)
+		g.Archived = archived
+		return err
+	})
+	return g, err
+}
+
+// groupState decodes the reply of check.lua.
+func groupState(ids []string) (g GroupState, err error) {
+	const read, oldestPending, began, late, movedFrom = 0, 1, 2, 3, 4
+	at := make([]evtid.ID, movedFrom+1)
+	for i, id := range ids {
+		if id == "" || i == late {
+			continue
+		}
+		at[i], err = idAtOrBelow(id)
+		if err != nil {
+			return g, err
+		}
+	}
+	g = GroupState{
+		Finished: at[read], BeganNew: at[began], Late: ids[late] != "", Pending: ids[oldestPending] != "",
+		Moved: len(ids) > movedFrom, From: at[movedFrom], To: at[read],
+	}
+	if g.Pending {
+		g.Finished = evtid.Earlier(at[read], at[oldestPending].Prev())
+	}
+	return g, nil
+}
+
+// MemberInfo describes a member of a group.
+type MemberInfo struct {
+	Name string
+	// Pending counts the entries delivered to it and not acknowledged.
+	Pending int64
+	// Idle is the time since it last asked for anything, -1 if unknown.
+	Idle time.Duration
+}
+
+// Members lists the members of a group. Without such a group the error is
+// [evtlog.ErrNoGroup].
+func (l *Log) Members(ctx context.Context, group string) (members []MemberInfo, err error) {
+	err = l.with(ctx, "XINFO CONSUMERS "+group, func(s *session) error {
+		replies, err := s.pipeline(command{"XINFO", "CONSUMERS", l.stream.Key(), group}, command{"XINFO", "CONSUMERS", l.stream.Late(group), group})
+		if err != nil {
+			return err
+		}
+		if err := rejection(replies[0]); err != nil {
+			return err
+		}
+		members, err = membersOf(nil, replies[0])
+		if err != nil {
+			return err
+		}
+		members, err = membersOf(members, replies[1])
+		return err
+	})
+	return members, noGroup(err)
+}
+
+// membersOf adds the reply of XINFO CONSUMERS for one of the two streams.
+func membersOf(members []MemberInfo, reply any) ([]MemberInfo, error) {
+	list, _ := reply.([]any)
+	for _, item := range list {
+		info := flatMap(item)
+		name, err := redis.String(info["name"], nil)
+		if err != nil {
+			return nil, protocolError("a member has no name")
+		}
+		m := MemberInfo{Name: name, Pending: intOr(info["pending"], 0), Idle: -1}
+		if ms := intOr(info["idle"], -1); ms >= 0 {
+			m.Idle = time.Duration(ms) * time.Millisecond
+		}
+		members = addMember(members, m)
+	}
+	return members, nil
+}
+
+func addMember(members []MemberInfo, m MemberInfo) []MemberInfo {
+	for i := range members {
+		if known := &members[i]; known.Name == m.Name {
+			known.Pending += m.Pending
+			if m.Idle >= 0 && (known.Idle < 0 || m.Idle < known.Idle) {
+				known.Idle = m.Idle
+			}
+			return members
+		}
+	}
+	return append(members, m)
+}
+
+// noGroup turns "no such key" into [evtlog.ErrNoGroup]: a stream that does not exist has no
+// groups.
+func noGroup(err error) error {
+	var server *ServerError
+	if !isNoKey(err) || !errors.As(err, &server) {
+		return err
+	}
+	return redisconn.Rejection(server.Op, server.Addr, "NOGROUP the stream does not exist")
+}
+
+// MemberBusyError says that a member was not removed because entries are pending for it,
+// and no successor was named or the member has worked on them lately. Stop it, or name
+// another member that takes them over.
+type MemberBusyError struct {
+	Stream        evtlog.StreamName
+	Group, Member string
+}
+
+// Error implements error.
+func (e *MemberBusyError) Error() string {
+	return fmt.Sprintf("redislog: member %s of group %s on %s still has pending records; stop it, or let another member take them over, and try again", e.Member, e.Group, e.Stream)
+}
+
+// RemoveMember removes a member from a group. In the same step, its pending entries that have been
+// idle for minIdle go to successor, another member. They keep their idle time, so any member may
+// take them over. moved counts them, also with an error. It is safe to repeat.
+//
+// The error is a [*MemberBusyError] if entries are left, as for a member at work or without
+// a successor, and [evtlog.ErrNoGroup] without such a group. A member that does not exist
+// is no error.
+func (l *Log) RemoveMember(ctx context.Context, group, member, successor string, minIdle time.Duration) (moved int64, err error) {
+	if err := checkGroupMember(group, member); err != nil {
+		return 0, err
+	}
+	if successor != "" {
+		if err := keyspace.CheckMember(successor); err != nil {
+			return 0, err
+		}
+	}
+	if successor == member {
+		return 0, badArgument("RemoveMember", "successor", "it is the member that is to be removed")
+	}
+	cmd := eval(removeMemberScript, l.memberKeys(group), group, member, successor, millis(minIdle))
+	for again := true; again; {
+		err := l.ask(ctx, "remove member "+group+"/"+member, cmd, func(reply any) error {
+			parts, err := redis.Int64s(reply, nil)
+			if err != nil || len(parts) != 3 {
+				return protocolError("the script that removes a member has not returned three numbers")
+			}
+			moved += parts[0]
+			again = parts[1] == 1
+			if parts[2] > 0 && !again {
+				return &MemberBusyError{Stream: l.stream, Group: group, Member: member}
+			}
+			return nil
+		})
+		if err != nil {
+			return moved, noGroup(err)
+		}
+	}
+	return moved, nil
+}
+
+func checkGroupMember(group, member string) error {
+	if err := keyspace.CheckGroup(group); err != nil {
+		return err
+	}
+	return keyspace.CheckMember(member)
+}
+
+// SetPaused pauses a group in every process, or ends that. Runtimes notice it within about
+// a second. Without such a group a pause is [evtlog.ErrNoGroup].
+func (l *Log) SetPaused(ctx context.Context, group string, paused bool) error {
+	if err := keyspace.CheckGroup(group); err != nil {
+		return err
+	}
+	if !paused {
+		return l.ask(ctx, "SREM", command{"SREM", l.stream.Paused(), group}, nil)
+	}
+	if _, err := l.Members(ctx, group); err != nil {
+		return err
+	}
+	return l.ask(ctx, "pause "+group, eval(pauseScript, []string{l.stream.Paused()}, group), nil)
+}
+
+// PausedGroups returns the groups that SetPaused has paused.
+func (l *Log) PausedGroups(ctx context.Context) (groups []string, err error) {
+	return query(ctx, l, "SMEMBERS", command{"SMEMBERS", l.stream.Paused()}, redis.Strings)
+}
+
+// SeekPlan says what moving a group does.
+type SeekPlan struct {
+	Group string
+	// From is the position of the group before the move, Target the one after it: the next
+	// record of the group is the first one above Target.
+	From, Target evtid.ID
+	// Skipped are the records that the group had not read and will never get. Repeated are
+	// those that it had read and will get again. One of them is empty.
+	Skipped, Repeated Span
+	// Pending counts the entries that are delivered and not acknowledged. The group
+	// forgets them: those above Target are delivered again, the others are not.
+	Pending int64
+}
+
+// Seek moves a group, and returns the effects of the move. The next record of the group is
+// the first one above target; the zero ID is the head of the log. archived is the archive's
+// watermark, the zero ID without one. A target above the newest record, live or archived, is
+// the newest record. A dry run changes nothing. Without such a group the error is
+// [evtlog.ErrNoGroup].
+//
+// Members that wait in a read continue at the new position. Pause those that handle
+// entries: an acknowledgement that was sent before the move counts after it, too.
+func (l *Log) Seek(ctx context.Context, group string, target, archived evtid.ID, dryRun bool) (plan SeekPlan, err error) {
+	if err := keyspace.CheckGroup(group); err != nil {
+		return SeekPlan{}, err
+	}
+	g, err := l.Group(ctx, group)
+	if err != nil {
+		return SeekPlan{}, err
+	}
+	if l.stream.Adopted() && !g.HasLate { // the move would give it a late stream, and trims would stop waiting
+		return SeekPlan{}, badArgument("Seek", "group", "only other programs use "+group+"; move it with XGROUP SETID")
+	}
+	top, err := l.end(ctx)
+	if err != nil {
+		return SeekPlan{}, err
+	}
+	target = evtid.Earlier(target, evtid.Later(top, archived))
+	plan = SeekPlan{
+		Group: group, From: g.LastDelivered, Target: target, Pending: g.Pending,
+		Skipped: Span{After: g.LastDelivered, To: target}, Repeated: Span{After: target, To: g.LastDelivered},
+	}
+	if dryRun {
+		return plan, nil
+	}
+	if err := l.ask(ctx, "seek "+group, eval(placeScript, l.placeKeys(group), group, positionOf(target), "move"), nil); err != nil {
+		return plan, err
+	}
+	_ = l.PruneFailures(ctx, group) // the group has moved; its members prune, too
+	return plan, nil
+}
+
+// SeekBack moves a group that stands above target to target, so that it is given the
+// records after target, some of them again. It moves no group that stands there or before.
+// ok is false, and nothing has changed, if there is no such group, or if an entry at or
+// below target is pending: the group would forget it.
+func (l *Log) SeekBack(ctx context.Context, group string, target evtid.ID) (ok bool, err error) {
+	if err := keyspace.CheckGroup(group); err != nil {
+		return false, err
+	}
+	cmd := eval(placeScript, l.placeKeys(group), group, positionOf(target), "back")
+	return query(ctx, l, "seek back "+group, cmd, redis.Bool)
+}
+
+// end returns the newest id that the stream ever had, also if the stream was deleted after
+// a trim.
+func (l *Log) end(ctx context.Context) (end evtid.ID, err error) {
+	err = l.with(ctx, "newest id", func(s *session) error {
+		replies, err := s.all(command{"XINFO", "STREAM", l.stream.Key()}, command{"XREVRANGE", l.stream.Trimmed(), "+", "-", "COUNT", 1})
+		if err != nil {
+			return err
+		}
+		top, topErr := topOf(replies[0])
+		trimmed, _, _, trimmedErr := firstID(replies[1])
+		end = evtid.Later(top, trimmed)
+		return errors.Join(topErr, trimmedErr)
+	})
+	return end, err
+}

@@ -1,0 +1,88 @@
+package redislog
+
+import (
+	"context"
+	"strings"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/redis/redisconn"
+	"github.com/evtlog/evtlog/keyspace"
+)
+
+// Memory describes the memory of the in-process Redis at one moment.
+type Memory struct {
+	// Used is the size of all data in bytes. Limit is the server's limit for it, or 0 for none.
+	Used, Limit int64
+	// Live and CatchUp list the live streams and the catch-up streams that contain records.
+	Live, CatchUp []StreamMemory
+}
+
+// StreamMemory describes the memory of a live stream or a catch-up stream.
+type StreamMemory struct {
+	Stream evtlog.StreamName
+	// Group is the group of a catch-up stream, and "" for a live stream.
+	Group string
+	// Bytes is the size of the records.
+	Bytes int64
+	// Median is the last record of the older half.
+	Median evtid.ID
+}
+
+// Memory measures the in-process Redis. Other servers do not list their streams.
+func (c *Client) Memory(ctx context.Context) (m Memory, err error) {
+	err = c.with(ctx, "", "INFO memory", command{"INFO", "memory", "streams"}.then(func(reply any) error {
+		info := redisconn.InfoOf(reply)
+		m = Memory{Used: number(info.Field("used_memory")), Limit: number(info.Field("maxmemory"))}
+		for line := range strings.SplitSeq(string(info), "\r\n") {
+			if err := m.addStream(line); err != nil {
+				return err
+			}
+		}
+		return nil
+	}))
+	return m, err
+}
+
+// addStream decodes the line "stream:<bytes> <median> <key>". It ignores other lines, and other kinds of streams.
+func (m *Memory) addStream(line string) error {
+	rest, isStream := strings.CutPrefix(line, "stream:")
+	if !isStream {
+		return nil
+	}
+	bytes, rest, _ := strings.Cut(rest, " ")
+	entry, key, _ := strings.Cut(rest, " ")
+	median, err := idAtOrBelow(entry)
+	if err != nil {
+		return err
+	}
+	if name, ok := keyspace.StreamOf(key); ok {
+		m.Live = append(m.Live, StreamMemory{Stream: name, Bytes: number(bytes), Median: median})
+	} else if name, group, ok := catchUpStreamOf(key); ok {
+		m.CatchUp = append(m.CatchUp, StreamMemory{Stream: name, Group: group, Bytes: number(bytes), Median: median})
+	}
+	return nil
+}
+
+// catchUpStreamOf is the inverse of [keyspace.StreamName.Late].
+func catchUpStreamOf(key string) (name evtlog.StreamName, group string, ok bool) {
+	const separator = ":late:"
+	i := strings.LastIndex(key, separator)
+	if i < 0 {
+		return "", "", false
+	}
+	name, _ = keyspace.StreamOf(key[:i]) // the prefix of an adopted stream is not its key, but contains its name
+	group = key[i+len(separator):]
+	return name, group, name.Check() == nil && keyspace.CheckGroup(group) == nil && name.Late(group) == key
+}
+
+// PruneCatchUp removes the acknowledged records from a group's catch-up stream. It works at Redis's memory limit.
+func (l *Log) PruneCatchUp(ctx context.Context, group string) error {
+	return l.ask(ctx, "prune "+group, eval(pruneScript, l.memberKeys(group), group), nil)
+}
+
+// EvictUnread removes the unread records from a group's catch-up stream, which is later refilled from the archive.
+func (l *Log) EvictUnread(ctx context.Context, group string) error {
+	_, err := l.dropUnread(ctx, group, evtid.Max)
+	return err
+}

@@ -1,0 +1,489 @@
+package redislog
+
+import (
+	"context"
+	"errors"
+	"hash/crc64"
+
+	"github.com/gomodule/redigo/redis"
+
+	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/redis/redisconn"
+	"github.com/evtlog/evtlog/keyspace"
+)
+
+// StreamInfo describes a stream at one moment.
+type StreamInfo struct {
+	// Exists is false if the stream does not exist. Then all other fields are zero.
+	Exists bool
+	// Length is the number of live entries.
+	Length int64
+	// First and Newest are the oldest and newest live entry, zero if the stream is
+	// empty. Last is the last-generated-id, which stays when its entry is trimmed. A
+	// position that no EVT id can have is rounded down.
+	First, Newest, Last evtid.ID
+	// Deleted is the newest id that XDEL, XDELEX or XACKDEL has removed. Trims do not count.
+	Deleted evtid.ID
+	// Groups is the number of consumer groups.
+	Groups int64
+	// EntriesAdded counts all entries that were ever added, also removed ones.
+	EntriesAdded int64
+}
+
+// Info describes the stream.
+func (l *Log) Info(ctx context.Context) (info StreamInfo, err error) {
+	key := l.stream.Key()
+	err = l.with(ctx, "XINFO STREAM", func(s *session) error {
+		replies, err := s.all(
+			command{"XRANGE", key, "-", "+", "COUNT", 1},
+			command{"XREVRANGE", key, "+", "-", "COUNT", 1},
+		)
+		if err != nil {
+			return err
+		}
+		details, err := s.pipeline(command{"XINFO", "STREAM", key}, command{"XINFO", "GROUPS", key})
+		if err != nil {
+			return err
+		}
+		if err := rejection(details[0]); err != nil {
+			if isNoKey(err) {
+				return nil
+			}
+			return err
+		}
+		info, err = infoOf(replies, details)
+		return err
+	})
+	return info, err
+}
+
+func infoOf(ends, details []any) (info StreamInfo, err error) {
+	info, err = countersOf(details[0])
+	if err != nil {
+		return info, err
+	}
+	groups, _ := details[1].([]any)
+	info.Groups = int64(len(groups))
+	info.First, _, _, err = firstID(ends[0])
+	if err != nil {
+		return info, err
+	}
+	info.Newest, _, _, err = firstID(ends[1])
+	return info, err
+}
+
+// counters is [Log.Info] without First, Newest and Groups. It takes one command.
+func (l *Log) counters(ctx context.Context) (info StreamInfo, err error) {
+	err = l.ask(ctx, "XINFO STREAM", command{"XINFO", "STREAM", l.stream.Key()}, func(reply any) (err error) {
+		info, err = countersOf(reply)
+		return err
+	})
+	if isNoKey(err) {
+		return StreamInfo{}, nil
+	}
+	return info, err
+}
+
+// countersOf decodes the reply of XINFO STREAM.
+func countersOf(reply any) (info StreamInfo, err error) {
+	stream := flatMap(reply)
+	info = StreamInfo{Exists: true, Length: intOr(stream["length"], 0), EntriesAdded: intOr(stream["entries-added"], 0)}
+	info.Last, err = topOf(reply)
+	if err != nil {
+		return info, err
+	}
+	if deleted, _ := redis.String(stream["max-deleted-entry-id"], nil); deleted != "" {
+		info.Deleted, err = idAtOrBelow(deleted)
+	}
+	return info, err
+}
+
+// Create creates the stream without a record, unless it exists.
+func (l *Log) Create(ctx context.Context) error {
+	return l.ask(ctx, "create", eval(createStreamScript, []string{l.stream.Key()}), nil)
+}
+
+// Delete removes the stream with its groups and all keys that belong to it: the
+// published watermark, the trim mark, the late streams, the leases. Do not use
+// it to trim: records that are not archived are lost. Stop the stream's writers
+// and consumers first, because they create the keys again.
+func (l *Log) Delete(ctx context.Context) error {
+	if l.stream.Adopted() { // UNLINK would also remove another program's key that is no stream
+		if err := l.ask(ctx, "XLEN", command{"XLEN", l.stream.Key()}, nil); err != nil {
+			return err
+		}
+	}
+	addr, err := l.c.locate(ctx, l.stream.Key())
+	if err != nil {
+		return err
+	}
+	keys, err := l.c.scan(ctx, addr, escapeGlob(l.stream.Prefix())+"*")
+	if err != nil {
+		return err
+	}
+	if err := l.ask(ctx, "UNLINK", command(redis.Args{"UNLINK", l.stream.Key()}.AddFlat(keys)), nil); err != nil {
+		return err
+	}
+	return l.deleteSnapshots(ctx, addr) // those that were stored after the scan; later ones are rejected
+}
+
+// DeleteGroup removes a group with its pending entries, failure notes, late stream, redrive queue, pause
+// and delay. It does nothing if the group does not exist. Stop its members first, because they create it again.
+func (l *Log) DeleteGroup(ctx context.Context, group string) error {
+	if err := keyspace.CheckGroup(group); err != nil {
+		return err
+	}
+	keys := append(l.memberKeys(group), l.stream.Began(group), l.stream.Paused())
+	keys = append(keys, l.redriveKeys(group)...)
+	keys = append(keys, l.stream.Missed(group), l.stream.Delays())
+	if err := l.ask(ctx, "delete group "+group, eval(deleteGroupScript, keys, group, group+redriveSuffix), nil); err != nil {
+		return err
+	}
+	return l.deleteFailures(ctx, group)
+}
+
+// Blank reports whether Redis has neither the stream nor a mark of earlier records, and the same for its dead stream.
+func (l *Log) Blank(ctx context.Context) (stream, dead bool, err error) {
+	exists := func(s keyspace.StreamName) command {
+		return command{"EXISTS", s.Key(), s.Archived(), s.Trimmed(), s.Rewound(), s.Checkpoint()}
+	}
+	err = l.with(ctx, "EXISTS", func(s *session) error {
+		replies, err := s.all(exists(l.stream), exists(l.stream.Dead()))
+		if err != nil {
+			return err
+		}
+		stream, dead = intOr(replies[0], 1) == 0, intOr(replies[1], 1) == 0
+		return nil
+	})
+	return stream, dead, err
+}
+
+var countScript = script("count")
+
+// Count is the number of records from First to Last, both included.
+type Count struct {
+	N           int64
+	First, Last evtid.ID
+	// Full is true if the count has ended at a limit.
+	Full bool
+}
+
+// Count counts the first records of a span on the server, up to about the given numbers of records
+// and bytes. N is 0 if the live stream has none of them, or may lack the first one.
+func (l *Log) Count(ctx context.Context, span Span, records, bytes int) (c Count, err error) {
+	cmd := eval(countScript, []string{l.stream.Key()}, span.After.Entry(), span.To.Entry(), records, bytes)
+	err = l.ask(ctx, "count", cmd, func(reply any) (err error) {
+		var first, last string
+		values, _ := reply.([]any)
+		if _, err := redis.Scan(values, &c.N, &first, &last, &c.Full); err != nil {
+			return err
+		}
+		c.First, err = idAtOrBelow(first)
+		if err != nil {
+			return err
+		}
+		c.Last, err = idAtOrBelow(last)
+		return err
+	})
+	return c, err
+}
+
+// MemoryUsage returns the server's estimate of the bytes of the live stream.
+func (l *Log) MemoryUsage(ctx context.Context) (int64, error) {
+	return query(ctx, l, "MEMORY USAGE", command{"MEMORY", "USAGE", l.stream.Key()}, redis.Int64)
+}
+
+// Removed returns an id above which no record has left the stream, the zero ID if none ever
+// has. Trims of this program leave a mark. Without one, the server's count of added entries
+// shows whether something is missing, which then was below the oldest record. If the stream was
+// deleted, the published watermark shows that it had older records.
+func (l *Log) Removed(ctx context.Context) (removed evtid.ID, err error) {
+	published, err := l.PublishedWatermark(ctx)
+	if err != nil {
+		return evtid.ID{}, err
+	}
+	info, err := l.Info(ctx)
+	if err != nil {
+		return evtid.ID{}, err
+	}
+	checkpoint, err := l.checkpoint(ctx)
+	if err != nil {
+		return evtid.ID{}, err
+	}
+	hole, err := l.holeAt(ctx, published)
+	if err != nil {
+		return evtid.ID{}, err
+	}
+	mark, err := l.Trimmed(ctx) // last, so that it covers each trim that info shows
+	if kept, _ := evtid.ParseEntry(checkpoint.Oldest); mark.Less(kept) && (info.Length == 0 || kept.Less(info.First)) {
+		mark = evtid.Later(kept, belowOldest(info)) // another program has trimmed beyond the mark
+	}
+	return evtid.Later(hole, removedOf(info, mark, published)), err
+}
+
+// Hole returns the newest archived record that Redis has lost while it has older ones, or the zero ID.
+// A start from an old snapshot leaves such a hole, which the archiver has to find first. So does an append
+// that is in flight while another program deletes the stream.
+func (l *Log) Hole(ctx context.Context) (evtid.ID, error) {
+	published, rewound, err := l.holeMarks(ctx)
+	if err != nil {
+		return evtid.ID{}, err
+	}
+	hole, err := l.holeAt(ctx, published)
+	if err != nil || !hole.IsZero() {
+		return hole, err
+	}
+	return l.holeAt(ctx, rewound)
+}
+
+// WholeAbove returns an id above which a page that was read before the call has no [Log.Hole]. It
+// may be higher than that. known is false if no watermark is published.
+func (l *Log) WholeAbove(ctx context.Context) (id evtid.ID, known bool, err error) {
+	published, rewound, err := l.holeMarks(ctx)
+	if err != nil || published.IsZero() {
+		return id, false, err
+	}
+	newest, err := l.newestThrough(ctx, published)
+	if newest != published { // also without an older record: a trim may have removed that since
+		return published, true, err
+	}
+	return evtid.Earlier(rewound, published), true, nil
+}
+
+// holeMarks returns the two ids at which a hole can end. A new watermark moves the rewound mark to the
+// old one if Redis lacks that record, so the watermark is read first.
+func (l *Log) holeMarks(ctx context.Context) (published, rewound evtid.ID, err error) {
+	err = l.with(ctx, "find lost records of", func(s *session) error {
+		marks, err := s.all(command{"GET", l.stream.Archived()}, command{"GET", l.stream.Rewound()})
+		if err != nil {
+			return err
+		}
+		published = publishedOf(marks[0])
+		rewound, err = rewoundOf(marks[1])
+		return err
+	})
+	return published, rewound, err
+}
+
+// holeAt returns id if the stream lacks that record and has an older one, and otherwise the zero ID.
+func (l *Log) holeAt(ctx context.Context, id evtid.ID) (evtid.ID, error) {
+	newest, err := l.newestThrough(ctx, id)
+	if newest.IsZero() || newest == id {
+		return evtid.ID{}, err
+	}
+	return id, nil
+}
+
+// newestThrough returns the newest live record at or below id, or the zero ID.
+func (l *Log) newestThrough(ctx context.Context, id evtid.ID) (evtid.ID, error) {
+	if id.IsZero() {
+		return id, nil
+	}
+	page, err := l.PageBefore(ctx, evtid.ID{}, id, 1)
+	if err != nil || len(page) == 0 {
+		return evtid.ID{}, err
+	}
+	return page[0].ID, nil
+}
+
+func removedOf(info StreamInfo, mark, published evtid.ID) evtid.ID {
+	removed := mark
+	if mark.IsZero() && info.EntriesAdded > info.Length {
+		removed = belowOldest(info)
+	}
+	if info.Length == 0 || published.Less(info.First) {
+		return evtid.Later(removed, published)
+	}
+	return removed
+}
+
+// belowOldest returns the highest id that a removed record can have had.
+func belowOldest(info StreamInfo) evtid.ID {
+	if info.Length == 0 {
+		return info.Last
+	}
+	return info.First.Prev()
+}
+
+// Span selects After < id <= To.
+type Span struct{ After, To evtid.ID }
+
+// Empty reports whether no id lies in the span.
+func (r Span) Empty() bool { return !r.After.Less(r.To) }
+
+// One round trip of [Client.Summaries] has at most summariesAtOnce commands, and replies of about
+// summaryBytes. Each reply has the stream's oldest record.
+const summariesAtOnce, summaryBytes = 500, 1 << 20
+
+// Summary changes with each append and trim, and each move of a group. It is zero for a stream
+// that does not exist.
+type Summary struct {
+	// First is the oldest live entry, Last the last-generated-id.
+	First, Last evtid.ID
+	// counters is a checksum of the length, and of each group's name, position and number of pending entries.
+	counters uint64
+}
+
+// Summary reads the summary of the stream with one command.
+func (l *Log) Summary(ctx context.Context) (summary Summary, err error) {
+	err = l.with(ctx, "XINFO STREAM", func(s *session) error {
+		l.sendSummary(s)
+		if err := s.Flush(); err != nil {
+			return err
+		}
+		summary, err = l.receiveSummary(s)
+		return err
+	})
+	return summary, err
+}
+
+// SummaryResult has the results of [Log.Summary].
+type SummaryResult struct {
+	Summary
+	Err error
+}
+
+// Summaries returns the summary of each stream, in few round trips. It follows no redirection of a
+// cluster: after an error, call [Log.Summary].
+func (c *Client) Summaries(ctx context.Context, logs []*Log) []SummaryResult {
+	results := make([]SummaryResult, len(logs))
+	byServer := map[string][]summaryRequest{}
+	for i, l := range logs {
+		addr, err := c.conns.Address(ctx, l.stream.Key(), "XINFO STREAM")
+		if err != nil { // the next streams would wait for it, too
+			for j := i; j < len(logs); j++ {
+				results[j].Err = err
+			}
+			break
+		}
+		byServer[addr] = append(byServer[addr], summaryRequest{l, &results[i]})
+	}
+	for addr, requests := range byServer {
+		c.summariesAt(ctx, addr, requests)
+	}
+	return results
+}
+
+type summaryRequest struct {
+	log    *Log
+	result *SummaryResult
+}
+
+// summariesAt sets the results of the streams of one server.
+func (c *Client) summariesAt(ctx context.Context, addr string, requests []summaryRequest) {
+	for len(requests) > 0 {
+		n := oneRoundTrip(requests)
+		err := c.conns.At(ctx, addr, "XINFO STREAM", func(conn *redisconn.Conn) error {
+			return (&session{conn}).summaries(requests[:n])
+		})
+		if err != nil {
+			for _, r := range requests {
+				r.result.Err = err
+			}
+			return
+		}
+		requests = requests[n:]
+	}
+}
+
+// oneRoundTrip returns how many of the first requests are sent together.
+func oneRoundTrip(requests []summaryRequest) (n int) {
+	for bytes := int64(0); n < min(len(requests), summariesAtOnce) && bytes < summaryBytes; n++ {
+		bytes += requests[n].log.summarySize.Load()
+	}
+	return n
+}
+
+// summaries returns an error only if the connection has failed.
+func (s *session) summaries(requests []summaryRequest) error {
+	for _, r := range requests {
+		r.log.sendSummary(s)
+	}
+	if err := s.Flush(); err != nil {
+		return err
+	}
+	for _, r := range requests {
+		r.result.Summary, r.result.Err = r.log.receiveSummary(s)
+		if _, failed := errors.AsType[*ConnError](r.result.Err); failed {
+			return r.result.Err
+		}
+	}
+	return nil
+}
+
+func (l *Log) sendSummary(s *session) {
+	s.SendEncoded(func(out []byte) []byte {
+		out = appendLength(out, '*', 6)
+		for _, word := range [...]string{"XINFO", "STREAM", l.stream.Key(), "FULL", "COUNT", "1"} {
+			out = appendBulk(out, word)
+		}
+		return out
+	})
+}
+
+// receiveSummary scans the reply in place, because a process reads one a second for each idle stream.
+func (l *Log) receiveSummary(s *session) (summary Summary, err error) {
+	err = s.Scan(func(in *redisconn.Scanner) {
+		summary.scan(in)
+		l.summarySize.Store(int64(len(in.Take())))
+	})
+	if isNoKey(err) {
+		return Summary{}, nil
+	}
+	return summary, err
+}
+
+func (s *Summary) scan(in *redisconn.Scanner) {
+	for n := in.Length('*'); n > 1 && in.Err() == nil; n -= 2 {
+		switch string(in.Bytes()) {
+		case "length":
+			s.addCounter(in.Raw())
+		case "last-generated-id":
+			s.Last = scanPosition(in)
+		case "entries":
+			s.scanEntries(in)
+		case "groups":
+			for groups := in.Length('*'); groups > 0 && in.Err() == nil; groups-- {
+				s.scanGroup(in)
+			}
+		default:
+			in.Raw()
+		}
+	}
+}
+
+func (s *Summary) scanEntries(in *redisconn.Scanner) {
+	n := in.Length('*')
+	if n <= 0 {
+		return
+	}
+	if n != 1 || in.Length('*') != 2 {
+		in.Fail("XINFO STREAM has not returned one entry")
+	}
+	s.First = scanPosition(in)
+	in.Raw()
+}
+
+func (s *Summary) scanGroup(in *redisconn.Scanner) {
+	for n := in.Length('*'); n > 1 && in.Err() == nil; n -= 2 {
+		switch string(in.Bytes()) {
+		case "name", "last-delivered-id", "pel-count":
+			s.addCounter(in.Raw())
+		default:
+			in.Raw()
+		}
+	}
+}
+
+func (s *Summary) addCounter(reply []byte) {
+	s.counters = crc64.Update(s.counters, crc64.MakeTable(crc64.ECMA), reply)
+}
+
+// scanPosition scans an entry id. A foreign position is rounded down.
+func scanPosition(in *redisconn.Scanner) evtid.ID {
+	id, err := idAtOrBelow(string(in.Bytes()))
+	if err != nil {
+		in.Fail("an entry's id is not one")
+	}
+	return id
+}

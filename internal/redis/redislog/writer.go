@@ -1,0 +1,233 @@
+package redislog
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"time"
+
+	"github.com/gomodule/redigo/redis"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/redis/redisconn"
+	"github.com/evtlog/evtlog/keyspace"
+)
+
+// Writer is the append pipeline of one stream, on a connection of its own.
+// Append, Publish and Wait encode; Flush sends everything encoded in one write;
+// the Receive methods read the replies, one for each command and in the same
+// order. Several flushes may be in flight before the first reply is read; the
+// caller bounds how much.
+//
+// One goroutine uses a Writer; Close may be called by any and unblocks it. After
+// a [*ConnError] it is unusable: close it, and call Lookup on a new one to see which records were written.
+type Writer struct {
+	conn *session
+	log  *Log
+	// head has the constant words of an append: XADD and the key.
+	head []string
+	// channel is that of the announcements.
+	channel string
+	token   string
+	atomic  atomicCalls
+}
+
+// NewWriter dials the connection. Errors are those of any command.
+func (l *Log) NewWriter(ctx context.Context) (*Writer, error) {
+	conn, err := l.dial(ctx, "writer:"+l.stream.String(), "append to")
+	if err != nil {
+		return nil, err
+	}
+	return &Writer{conn: conn, log: l, token: rand.Text(), head: []string{"XADD", l.stream.Key()}, channel: keyspace.Events(l.stream.Queue())}, nil
+}
+
+// Append encodes an append under this id, with the stored id field in front of
+// the caller's fields. It sends nothing and allocates nothing once its buffer
+// has grown. The fields are copied.
+func (w *Writer) Append(id evtid.ID, fields []evtlog.Field) {
+	w.endAtomic()
+	w.conn.sendRecord(w.head, id, fields)
+}
+
+// Publish encodes an announcement to the channel of the stream's queue.
+func (w *Writer) Publish(payload []byte) {
+	w.endAtomic()
+	w.conn.SendEncoded(func(out []byte) []byte {
+		out = appendBulk(appendLength(out, '*', 3), "PUBLISH")
+		return appendBulk(appendBulk(out, w.channel), payload)
+	})
+}
+
+// Wait encodes a WAIT. Its reply comes once so many replicas have all earlier writes, or after
+// timeout, and is the number of replicas that have them. A timeout below 1 ms counts as 1 ms.
+func (w *Writer) Wait(replicas int, timeout time.Duration) {
+	w.endAtomic()
+	w.conn.send(command{"WAIT", replicas, millis(timeout)})
+	w.conn.Block = max(w.conn.Block, timeout)
+}
+
+// Flush sends what is encoded. All replies that are outstanding then are due
+// within CommandTimeout (and the longest Wait among them). The error is a
+// [*ConnError].
+func (w *Writer) Flush() error {
+	w.endAtomic()
+	err := w.conn.Flush()
+	w.conn.Block = 0
+	return err
+}
+
+// Await waits at most d for a reply, and reports whether the next one has come
+// and is that of an accepted append. It takes no reply, so call
+// a Receive method in either case.
+func (w *Writer) Await(d time.Duration) bool { return hasReceipt(w.conn.Peek(d)) }
+
+// ReceiveAppend reads the reply of the oldest outstanding command, an Append of
+// id. nil means that the stream has the record. A rejection is a [*ServerError] (it
+// wraps [evtlog.ErrOutOfMemory], ErrWrongType, ErrReadOnly, …) or a
+// [*evtlog.NonMonotonicError] with a zero Top; the record was not written by this
+// command, and the replies behind it can still be read. Everything else is a
+// [*ConnError]: the outcome is uncertain.
+func (w *Writer) ReceiveAppend(id evtid.ID) error {
+	err := w.conn.Scan(func(in *redisconn.Scanner) { scanReceipt(in, id) })
+	if errors.Is(err, evtlog.ErrNonMonotonic) {
+		return &evtlog.NonMonotonicError{Stream: w.log.stream, ID: id}
+	}
+	return err
+}
+
+// ReceiveInt reads the reply of the oldest outstanding command, a Publish or a
+// Wait. Errors are those of ReceiveAppend.
+func (w *Writer) ReceiveInt() (int64, error) { return next(w.conn, redis.Int64) }
+
+// Probe returns the error that an append would get now, such as [evtlog.ErrOutOfMemory], and writes
+// nothing: the server rejects the id 0-0, after its other checks. No reply may be outstanding.
+func (w *Writer) Probe() error {
+	_, err := w.conn.Do("XADD", w.log.stream.Key(), "NOMKSTREAM", "0-0", evtlog.IDField, "")
+	if errors.Is(err, evtlog.ErrNonMonotonic) {
+		return nil
+	}
+	return err
+}
+
+// Close closes the connection. It may be called twice, and by any goroutine.
+func (w *Writer) Close() error { return w.conn.Close() }
+
+// Lookup is the state of a stream, and of some of its ids, at one moment.
+type Lookup struct {
+	// Time is the server's clock.
+	Time time.Time
+	// Top is the last-generated-id, and First the oldest live entry. Both are zero if the
+	// stream does not exist, and First also if it is empty.
+	// Top is never below the published watermark.
+	Top, First evtid.ID
+	// Trimmed is the result of [Log.Trimmed].
+	Trimmed evtid.ID
+	// Found has one record for each id of the call, in that order. It is the zero Record
+	// if the stream has no entry with that id.
+	Found []evtlog.Record
+}
+
+// Lookup reads the stream's top and then the entries at ids, in one round trip.
+// Every earlier reply must have been read.
+//
+// If an id is absent and not above the top, it will never be in the stream. If it is
+// absent and above the top, it may still be added: a command that was sent on a former
+// connection can be executed after the lookup.
+func (w *Writer) Lookup(ids ...evtid.ID) (Lookup, error) {
+	key := w.log.stream.Key()
+	w.Time()
+	w.conn.send(command{"XINFO", "STREAM", key})
+	for _, id := range ids {
+		entry := id.Entry()
+		w.conn.send(command{"XRANGE", key, entry, entry})
+	}
+	w.conn.send(command{"GET", w.log.stream.Archived()})
+	w.conn.send(command{"XREVRANGE", w.log.stream.Trimmed(), "+", "-", "COUNT", "1"})
+	if err := w.Flush(); err != nil {
+		return Lookup{}, err
+	}
+	now, err := w.ReceiveTime()
+	if err != nil {
+		return Lookup{}, err
+	}
+	found := Lookup{Time: now, Found: make([]evtlog.Record, len(ids))}
+	failure := w.receiveEnds(&found)
+	for i := range ids {
+		var part rangePage
+		err := part.receive(w.conn)
+		var conn *ConnError
+		switch {
+		case errors.As(err, &conn):
+			return Lookup{}, err
+		case err != nil && failure == nil:
+			failure = err
+		case len(part.records) == 1:
+			found.Found[i] = part.records[0]
+		}
+	}
+	err = w.receiveMarks(&found) // also after a rejection, so that no reply stays unread
+	if failure != nil {
+		return found, failure
+	}
+	return found, err
+}
+
+// receiveMarks reads the replies with the published watermark and the trim mark.
+func (w *Writer) receiveMarks(found *Lookup) (err error) {
+	published, publishedErr := w.conn.Receive()
+	trimmed, trimmedErr := w.conn.Receive()
+	if publishedErr != nil {
+		return publishedErr
+	}
+	if trimmedErr != nil {
+		return trimmedErr
+	}
+	found.Top = evtid.Later(found.Top, publishedOf(published))
+	found.Trimmed, _, _, err = firstID(trimmed)
+	return err
+}
+
+// receiveEnds reads the reply to XINFO STREAM.
+func (w *Writer) receiveEnds(found *Lookup) error {
+	info, err := w.conn.Receive()
+	if isNoKey(err) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	found.Top, err = topOf(info)
+	if err != nil {
+		return w.conn.Fail(err)
+	}
+	if first, ok := flatMap(info)["first-entry"].([]any); ok {
+		found.First, _, _, err = firstID([]any{first})
+		if err != nil {
+			return w.conn.Fail(err)
+		}
+	}
+	return nil
+}
+
+// Time encodes a TIME, whose reply ReceiveTime reads.
+func (w *Writer) Time() {
+	w.endAtomic()
+	w.conn.send(command{"TIME"})
+}
+
+// ReceiveTime reads the reply of the oldest outstanding command, a Time. Errors
+// are those of ReceiveAppend.
+func (w *Writer) ReceiveTime() (time.Time, error) { return next(w.conn, timeOf) }
+
+// timeOf decodes the reply to TIME: seconds and microseconds.
+func timeOf(reply any, err error) (time.Time, error) {
+	if err != nil {
+		return time.Time{}, err
+	}
+	var seconds, micros int64
+	if err := scan(reply, &seconds, &micros); err != nil {
+		return time.Time{}, err
+	}
+	return time.Unix(seconds, micros*1000), nil
+}

@@ -1,0 +1,170 @@
+package block
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"encoding/binary"
+	"fmt"
+	"slices"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/archive"
+	"github.com/evtlog/evtlog/evtid"
+)
+
+const (
+	dropMagic   = "EVD\x01"
+	spanSize    = 16
+	ownerSize   = 8
+	hashSize    = 5
+	keySpanSize = hashSize + spanSize
+	// dropKeys is how many keys one drop carries.
+	dropKeys = 8192
+)
+
+// HashBits is the size of a [KeyHash]. Keys with equal hashes only cost each other a search.
+const HashBits = 8 * hashSize
+
+// KeyHash stands for a key in the index, so that the index does not keep an erased key.
+type KeyHash uint64
+
+// HashKey returns the first [HashBits] of the key's SHA-256.
+func HashKey[T string | []byte](key T) KeyHash {
+	sum := sha256.Sum256([]byte(key))
+	return decodeHash(sum[:])
+}
+
+// decodeHash returns the hash with which b begins. b has at least 8 bytes.
+func decodeHash(b []byte) KeyHash { return KeyHash(binary.BigEndian.Uint64(b) >> (64 - HashBits)) }
+
+func appendHash(dst []byte, hash KeyHash) []byte {
+	return binary.BigEndian.AppendUint64(dst, uint64(hash)<<(64-HashBits))[:len(dst)+hashSize]
+}
+
+// KeySpan says that a span has records of a key.
+type KeySpan struct {
+	Hash KeyHash
+	archive.Span
+}
+
+// Drop is the command that raises the floor of a stream and adds to its index of keys.
+type Drop struct {
+	Stream evtlog.StreamName
+	Floor  archive.Floor
+	Keys   []KeySpan
+}
+
+// Encode is the inverse of [ParseDrop].
+func (d Drop) Encode() []byte {
+	b := appendString([]byte(dropMagic), string(d.Stream))
+	b = appendString(b, string(EncodeFloor(d.Floor)))
+	for _, k := range d.Keys {
+		b = AppendSpans(appendHash(b, k.Hash), k.Span)
+	}
+	return b
+}
+
+// CutDrop encodes the arguments of [archive.Archive.Drop] as drops. The last one has the floor.
+// Errors wrap archive.ErrRejected.
+func CutDrop(stream evtlog.StreamName, to archive.Floor, keys []archive.KeySpan) (drops [][]byte, err error) {
+	hashed := make([]KeySpan, len(keys))
+	for i, k := range keys {
+		if k.Key == "" {
+			return nil, fmt.Errorf("archive: drop in %s: %w: the span at %q has no key; leave it out", stream, archive.ErrRejected, k.First)
+		}
+		hashed[i] = KeySpan{HashKey(k.Key), k.Span}
+	}
+	drops = append(CutKeys(stream, hashed), Drop{Stream: stream, Floor: to}.Encode())
+	for _, b := range drops {
+		if _, err := ParseDrop(b); err != nil {
+			return nil, err
+		}
+	}
+	return drops, nil
+}
+
+// CutKeys encodes drops that only add keys. It sorts the keys by id, because an index grows fastest at its end.
+func CutKeys(stream evtlog.StreamName, keys []KeySpan) (drops [][]byte) {
+	slices.SortFunc(keys, func(a, b KeySpan) int { return a.Last.Compare(b.Last) })
+	for some := range slices.Chunk(keys, dropKeys) {
+		drops = append(drops, Drop{Stream: stream, Keys: some}.Encode())
+	}
+	return drops
+}
+
+// IsDrop reports whether data is a drop and not a commit.
+func IsDrop(data []byte) bool { return bytes.HasPrefix(data, []byte(dropMagic)) }
+
+// ParseDrop decodes and checks a drop. Errors wrap archive.ErrRejected.
+func ParseDrop(data []byte) (Drop, error) {
+	name, rest := cutBytes(bytes.TrimPrefix(data, []byte(dropMagic)))
+	encoded, rest := cutBytes(rest)
+	f, ok := DecodeFloor(encoded)
+	d := Drop{Stream: evtlog.StreamName(name), Floor: f}
+	if err := d.Stream.CheckInArchive(); err != nil {
+		return d, fmt.Errorf("archive: drop: %w: %w", archive.ErrRejected, err)
+	}
+	for ; ok && len(rest) >= keySpanSize; rest = rest[keySpanSize:] {
+		k := KeySpan{Hash: decodeHash(rest)}
+		k.Span, ok = decodeSpan(rest[hashSize:])
+		d.Keys = append(d.Keys, k)
+	}
+	if !ok || len(rest) > 0 || !IsDrop(data) || len(data) > maxLoneBytes {
+		return d, fmt.Errorf("archive: drop in %s: %w: each span needs two ids, with First <= Last, and all must fit %d bytes", d.Stream, archive.ErrRejected, maxLoneBytes)
+	}
+	return d, nil
+}
+
+// EncodeFloor returns Deleted, Dropped, Owner and the lost spans.
+func EncodeFloor(f archive.Floor) []byte {
+	return AppendSpans(binary.BigEndian.AppendUint64(appendIDs(nil, f.Deleted, f.Dropped), f.Owner), f.Lost...)
+}
+
+// DecodeFloor is the inverse of [EncodeFloor].
+func DecodeFloor(b []byte) (f archive.Floor, ok bool) {
+	f.Deleted, f.Dropped, ok = decodeIDs(b)
+	if !ok || len(b) < spanSize+ownerSize {
+		return f, false
+	}
+	f.Owner = binary.BigEndian.Uint64(b[spanSize:])
+	f.Lost, ok = DecodeSpans(b[spanSize+ownerSize:])
+	return f, ok
+}
+
+// AppendSpans appends the two ids of each span.
+func AppendSpans(dst []byte, spans ...archive.Span) []byte {
+	for _, s := range spans {
+		dst = appendIDs(dst, s.First, s.Last)
+	}
+	return dst
+}
+
+// DecodeSpans is the inverse of [AppendSpans].
+func DecodeSpans(b []byte) (spans []archive.Span, ok bool) {
+	for ; len(b) > 0; b = b[spanSize:] {
+		s, ok := decodeSpan(b)
+		if !ok {
+			return nil, false
+		}
+		spans = append(spans, s)
+	}
+	return spans, true
+}
+
+func decodeSpan(b []byte) (s archive.Span, ok bool) {
+	s.First, s.Last, ok = decodeIDs(b)
+	return s, ok && !s.First.IsZero() && !s.Last.Less(s.First)
+}
+
+func appendIDs(dst []byte, x, y evtid.ID) []byte {
+	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(dst, Word(x)), Word(y))
+}
+
+func decodeIDs(b []byte) (x, y evtid.ID, ok bool) {
+	if len(b) < spanSize {
+		return x, y, false
+	}
+	x, xOK := ID(binary.BigEndian.Uint64(b))
+	y, yOK := ID(binary.BigEndian.Uint64(b[8:]))
+	return x, y, xOK && yOK
+}

@@ -1,0 +1,64 @@
+package replicaapi
+
+import (
+	"crypto/rand"
+	"fmt"
+	"net"
+	"strings"
+
+	"github.com/evtlog/evtlog/internal/codec/redact"
+)
+
+// HeaderCluster names the cluster that a caller or a node that replies belongs to.
+const HeaderCluster = "Evtlog-Cluster"
+
+// randomLen is the length of the random end of a cluster or member id.
+const randomLen = 10
+
+// NewID returns a new id for a cluster or a member: its name, "-", and a random
+// end. Two clusters or members of the same name never share an id.
+func NewID(name string) string { return name + "-" + strings.ToLower(rand.Text()[:randomLen]) }
+
+// SameCluster reports whether a and b can mean the same cluster. Each is the id
+// of a cluster ("prod-x2k4m7qa5b"), its configured name ("prod"), or "" for any.
+func SameCluster(a, b string) bool {
+	return a == "" || b == "" || a == b || Name(a) == b || a == Name(b)
+}
+
+// Name returns the configured name that a cluster or member id begins with.
+func Name(id string) string {
+	if n := len(id) - randomLen - 1; n > 0 && id[n] == '-' {
+		return id[:n]
+	}
+	return id
+}
+
+// CheckHostPort reports whether s is a host and a port that others can dial.
+// The error wraps ErrBadRequest.
+func CheckHostPort(s string) error {
+	if strings.ContainsAny(s, "@/") {
+		return fmt.Errorf("replica: %w: address %q is not host:port; leave out the scheme, the login and the path", ErrBadRequest, redact.URLs(s))
+	}
+	host, port, err := net.SplitHostPort(s)
+	if err != nil {
+		return fmt.Errorf("replica: %w: address %q: %w", ErrBadRequest, s, err)
+	}
+	if ip := net.ParseIP(host); host == "" || ip != nil && ip.IsUnspecified() {
+		return fmt.Errorf("replica: %w: address %q cannot be dialled by others; give the host's name", ErrBadRequest, s)
+	}
+	if port == "" || port == "0" {
+		return fmt.Errorf("replica: %w: address %q has no port", ErrBadRequest, s)
+	}
+	return nil
+}
+
+// IsLoopback reports whether only programs on this host can reach a listen
+// address. Of the names, only localhost counts.
+func IsLoopback(listen string) bool {
+	host, _, err := net.SplitHostPort(listen)
+	if err != nil {
+		return false
+	}
+	ip := net.ParseIP(host)
+	return host == "localhost" || ip != nil && ip.IsLoopback()
+}

@@ -1,0 +1,254 @@
+// Package tier has the decisions that all archives share about records they do not have:
+// how a floor rises, where the records of a key are, and which parts of a range a read
+// returns or a count includes.
+package tier
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"slices"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/archive"
+	"github.com/evtlog/evtlog/evtid"
+)
+
+// FloorEnd returns the highest id of a floor. The watermark is never below it.
+func FloorEnd(f archive.Floor) evtid.ID {
+	if len(f.Lost) == 0 {
+		return f.Dropped
+	}
+	return evtid.Later(f.Dropped, f.Lost[len(f.Lost)-1].Last)
+}
+
+// RaiseFloor returns f raised to another floor. ok is false if a lost span would hide archived
+// records, or leave ids after the watermark unexplained.
+func RaiseFloor(f, to archive.Floor, watermark evtid.ID) (_ archive.Floor, ok bool) {
+	f.Owner = cmp.Or(f.Owner, to.Owner)
+	f.Deleted = evtid.Later(f.Deleted, to.Deleted)
+	f.Dropped = evtid.Later(f.Deleted, evtid.Later(f.Dropped, to.Dropped))
+	for _, s := range to.Lost {
+		after := evtid.Later(s.First.Prev(), f.Dropped)
+		known := slices.ContainsFunc(f.Lost, func(l archive.Span) bool { return !after.Less(l.First.Prev()) && !l.Last.Less(s.Last) })
+		if !known && after.Less(s.Last) && after != evtid.Later(watermark, FloorEnd(f)) {
+			return f, false
+		}
+		f.Lost = Union(append(slices.Clone(f.Lost), s))
+	}
+	f.Lost = above(f.Lost, f.Deleted)
+	return f, true
+}
+
+// FloorConflict returns the error for a floor that [RaiseFloor] has rejected.
+func FloorConflict(stream evtlog.StreamName, to archive.Floor, watermark evtid.ID) error {
+	return &archive.ConflictError{Stream: stream, Prev: to.Lost[len(to.Lost)-1].First.Prev(), Watermark: watermark}
+}
+
+const (
+	reasonDeleted = "they have expired or were deleted; continue after them"
+	reasonLost    = "they were missing when the archive was restored or copied; continue after them"
+)
+
+// PlanRead returns the parts of r that an archive reads, in order, and the error that ends the read
+// after them, if any. r.To must be set. spans are those of r.Key above f.Deleted.
+func PlanRead(stream evtlog.StreamName, f archive.Floor, spans []archive.Span, r archive.Range) (parts []archive.Range, end error) {
+	if r.Key == "" {
+		spans = []archive.Span{between(r.After, r.To)}
+	}
+	if dropped := Within(r, between(f.Deleted, f.Dropped)); len(Narrow(dropped, spans)) == 0 {
+		f.Dropped = f.Deleted // the read needs nothing from the bucket
+	}
+	r, end = Clip(stream, f, r)
+	return Narrow(r, spans), end
+}
+
+// Clip returns r up to the first records that an archive with the floor f lacks, and the error for these.
+// r.To must be set. The part is empty unless part.After < part.To.
+func Clip(stream evtlog.StreamName, f archive.Floor, r archive.Range) (part archive.Range, end error) {
+	r.After = cmp.Or(r.After, f.Deleted)
+	deleted, dropped := between(evtid.ID{}, f.Deleted), between(f.Deleted, f.Dropped)
+	missing := Narrow(r, append([]archive.Span{deleted, dropped}, above(f.Lost, f.Dropped)...))
+	if len(missing) == 0 {
+		return r, nil
+	}
+	gap := missing[0]
+	if r.Reverse {
+		r.After = gap.To
+	} else {
+		r.To = gap.After
+	}
+	reason := reasonLost
+	if gap.After.Less(f.Deleted) {
+		reason = reasonDeleted
+	} else if gap.After.Less(f.Dropped) {
+		return r, &archive.FloorError{Stream: stream, Floor: f}
+	}
+	return r, &evtlog.GapError{Stream: stream, After: gap.After, To: gap.To, Reason: reason}
+}
+
+// Narrow returns the parts of r within ascending spans, in the direction of r. r.To must be set.
+func Narrow(r archive.Range, spans []archive.Span) (parts []archive.Range) {
+	for _, s := range spans {
+		if part := Within(r, s); part.After.Less(part.To) {
+			parts = append(parts, part)
+		}
+	}
+	if r.Reverse {
+		slices.Reverse(parts)
+	}
+	return parts
+}
+
+// Covers reports whether one of the ascending spans has all ids of r, which must not be empty.
+func Covers(spans []archive.Span, r archive.Range) bool {
+	parts := Narrow(r, spans)
+	return len(parts) == 1 && parts[0] == r
+}
+
+// between returns the span of after < id <= to, or the zero Span if it is empty.
+func between(after, to evtid.ID) archive.Span {
+	if !after.Less(to) {
+		return archive.Span{}
+	}
+	return archive.Span{First: after.Next(), Last: to}
+}
+
+// Within returns the part of r within s. r.To must be set. The part is empty unless After < To.
+func Within(r archive.Range, s archive.Span) archive.Range {
+	r.After, r.To = evtid.Later(r.After, s.First.Prev()), evtid.Earlier(r.To, s.Last)
+	return r
+}
+
+// AsGap returns the gap that err reports, or nil.
+func AsGap(err error) *evtlog.GapError {
+	gap, _ := errors.AsType[*evtlog.GapError](err)
+	return gap
+}
+
+// SkipGaps is a.Read, continued after each gap.
+func SkipGaps(ctx context.Context, a archive.Archive, stream evtlog.StreamName, r archive.Range) iter.Seq2[evtlog.Record, error] {
+	return func(yield func(evtlog.Record, error) bool) {
+		for done := false; !done; {
+			done = true
+			for rec, err := range a.Read(ctx, stream, r) {
+				if gap := AsGap(err); gap != nil {
+					r, done = r.Rest(gap.After, gap.To)
+				} else if !yield(rec, err) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// CheckLimit returns an error that wraps archive.ErrRejected unless limit suits [archive.Archive.Spans].
+func CheckLimit(limit int) error {
+	if limit < 1 || limit > archive.MaxSpans {
+		return fmt.Errorf("archive: spans: %w: the limit is %d; give 1 to %d", archive.ErrRejected, limit, archive.MaxSpans)
+	}
+	return nil
+}
+
+// AllSpans returns all spans of r.Key within r, in the direction of r.
+func AllSpans(ctx context.Context, a archive.Archive, stream evtlog.StreamName, r archive.Range) (all []archive.Span, err error) {
+	for done := false; !done; {
+		spans, err := a.Spans(ctx, stream, r, archive.MaxSpans)
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, spans...)
+		if len(spans) < archive.MaxSpans {
+			break
+		}
+		last := spans[len(spans)-1]
+		r, done = r.Rest(last.First.Prev(), last.Last)
+	}
+	return all, nil
+}
+
+// Union sorts spans in place, and joins those that overlap.
+func Union(spans []archive.Span) []archive.Span {
+	if len(spans) == 0 {
+		return nil
+	}
+	slices.SortFunc(spans, func(a, b archive.Span) int { return a.First.Compare(b.First) })
+	merged := spans[:1]
+	for _, next := range spans[1:] {
+		if last := &merged[len(merged)-1]; !last.Last.Less(next.First) {
+			last.Last = evtid.Later(last.Last, next.Last)
+		} else {
+			merged = append(merged, next)
+		}
+	}
+	return merged
+}
+
+// above returns a copy of the parts of spans above id.
+func above(spans []archive.Span, id evtid.ID) (parts []archive.Span) {
+	for _, s := range spans {
+		if id.Less(s.Last) {
+			parts = append(parts, archive.Span{First: evtid.Later(s.First, id.Next()), Last: s.Last})
+		}
+	}
+	return parts
+}
+
+// maxCuts limits the work of one count.
+const maxCuts = 1024
+
+// CheckCuts returns an error that wraps archive.ErrRejected unless cuts suit [archive.Archive.Count].
+func CheckCuts(cuts []evtid.ID) error {
+	if len(cuts) < 2 || len(cuts) > maxCuts {
+		return fmt.Errorf("archive: count: %w: it has %d ids; give 2 to %d", archive.ErrRejected, len(cuts), maxCuts)
+	}
+	for i, cut := range cuts[1:] {
+		if !cuts[i].Less(cut) {
+			return fmt.Errorf("archive: count: %w: %q is not above %q; give ascending ids", archive.ErrRejected, cut, cuts[i])
+		}
+	}
+	return nil
+}
+
+// PlanCount returns the counts that an archive without a bucket fills in: the newest ones that
+// need no dropped record. If the first needs one, the error is an [*archive.FloorError].
+func PlanCount(stream evtlog.StreamName, f archive.Floor, cuts []evtid.ID) ([]archive.Count, error) {
+	after, to := cuts[0], cuts[len(cuts)-1]
+	switch {
+	case f.Dropped == f.Deleted || !f.Deleted.Less(to):
+		return Divide(after, to, cuts), nil
+	case f.Dropped.Less(to):
+		return Divide(f.Dropped, to, cuts), nil
+	}
+	return nil, &archive.FloorError{Stream: stream, Floor: f}
+}
+
+// Divide returns a count of zero for the ids between each two cuts, as far as after < id <= to, newest first.
+func Divide(after, to evtid.ID, cuts []evtid.ID) (counts []archive.Count) {
+	for i, cut := range slices.Backward(cuts[1:]) {
+		if c := (archive.Count{After: evtid.Later(after, cuts[i]), To: evtid.Earlier(to, cut)}); c.After.Less(c.To) {
+			counts = append(counts, c)
+		}
+	}
+	return counts
+}
+
+// FillCounts sets the records of counts that follow each other, newest first. through returns the number of
+// records up to an id, counted from any fixed beginning.
+func FillCounts(counts []archive.Count, through func(evtid.ID) (int64, error)) error {
+	high, err := through(counts[0].To)
+	if err != nil {
+		return err
+	}
+	for i, c := range counts {
+		low, err := through(c.After)
+		if err != nil {
+			return err
+		}
+		counts[i].Records = high - low
+		high = low
+	}
+	return nil
+}
