@@ -44,8 +44,8 @@ type Start uint8
 
 // The values of Start.
 const (
-	// FromHead delivers all records of the log, archived ones included.
-	FromHead Start = iota
+	// FromOldest delivers all records of the log, archived ones included.
+	FromOldest Start = iota
 	// FromNew delivers the records that are appended after the group was created. If that skips
 	// records, the member reports notice.GroupStartedAtEnd.
 	FromNew

@@ -139,7 +139,7 @@ func passThrough(ctx context.Context, e *env, v *logfile.Volume) (limit int, not
 	for n, step := 0, kept/20; n < 10*kept && err == nil; n += step {
 		err = foldUpTo(ctx, v, stream, n, n+step, perFold)
 		if n >= kept {
-			err = errors.Join(err, v.Drop(ctx, stream, archive.Floor{Deleted: recordID(n + step - kept)}), v.Sweep(ctx, time.Now()))
+			err = errors.Join(err, v.Drop(ctx, stream, archive.Floor{Deleted: recordID(n + step - kept)}), v.CollectGarbage(ctx, time.Now()))
 		}
 	}
 	size := encodedSize(perFold) * (kept / perFold)

@@ -384,8 +384,8 @@ func trimCrowd(ctx context.Context, e *env, log *redislog.Log) error {
 		return err
 	}
 	err = until(ctx, "a late group has records", func() (bool, error) {
-		late, err := log.LateGroups(ctx)
-		return slices.ContainsFunc(late, func(g redislog.LateGroup) bool { return g.Read.Less(g.Filled) }), err
+		late, err := log.LaggingGroups(ctx)
+		return slices.ContainsFunc(late, func(g redislog.LaggingGroup) bool { return g.Read.Less(g.Filled) }), err
 	})
 	return errors.Join(err, stop())
 }

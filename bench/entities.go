@@ -119,7 +119,7 @@ func (b *lockedBoard) move(ctx context.Context, key *runtime.Key) error {
 	if err != nil {
 		return err
 	}
-	b.last, _, err = key.AppendAtomic(ctx, evtlog.Guard{IfLast: &b.last}, record)
+	b.last, _, err = key.AppendAtomic(ctx, evtlog.Precondition{IfLast: &b.last}, record)
 	b.apply(events[0])
 	return err
 }

@@ -48,7 +48,7 @@ func idempotentAppends(ctx context.Context, e *env) (sample, error) {
 	var n atomic.Int64
 	return e.onStream(ctx, func(log *runtime.Stream) (sample, error) {
 		return e.called(e.scale(guardedAppends), guardedCallers, func() error {
-			_, _, err := log.AppendAtomic(ctx, evtlog.Guard{IdempotencyKey: strconv.FormatInt(n.Add(1), 10)}, fields)
+			_, _, err := log.AppendAtomic(ctx, evtlog.Precondition{IdempotencyKey: strconv.FormatInt(n.Add(1), 10)}, fields)
 			return err
 		})
 	})
@@ -67,7 +67,7 @@ func conditionalAppends(ctx context.Context, e *env) (sample, error) {
 	return e.onStream(ctx, func(log *runtime.Stream) (sample, error) {
 		return e.called(e.scale(guardedAppends), guardedCallers, func() error {
 			m := <-free
-			id, _, err := log.Key(m.key).AppendAtomic(ctx, evtlog.Guard{IfLast: &m.last}, fields)
+			id, _, err := log.Key(m.key).AppendAtomic(ctx, evtlog.Precondition{IfLast: &m.last}, fields)
 			free <- match{m.key, id}
 			return err
 		})
@@ -97,7 +97,7 @@ func keyReads(reader func(*runtime.Stream) evtlog.Reader, reads int) measurement
 			return sample{}, err
 		}
 		guarded, err := e.timed(1, func() error {
-			_, _, err := log.Key("new").AppendAtomic(ctx, evtlog.Guard{IfLast: new(evtlog.ID)}, fields)
+			_, _, err := log.Key("new").AppendAtomic(ctx, evtlog.Precondition{IfLast: new(evtlog.ID)}, fields)
 			return err
 		})
 		if err != nil {

@@ -415,7 +415,7 @@ func (c *collector) measureGroups(s *stream, counts map[groupKey]counts, now tim
 		g := groupOf(lag, own, local, others, before, ago)
 		g.DeadExact = allLetters
 		if letters := c.deadLetters(key); len(letters) > 0 {
-			g.Dead, g.NewestLetter = len(letters), letters[0].ID
+			g.Dead, g.NewestDeadLetter = len(letters), letters[0].ID
 		}
 		found = append(found, g)
 	}

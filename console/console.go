@@ -268,9 +268,9 @@ func (c *console) retryOrDrop(ctx context.Context, sys *operation.System, a Acti
 	c.resolving.Lock()
 	defer c.resolving.Unlock()
 	which := operation.Selection{Stream: a.Stream, Group: a.Group, IDs: []evtid.ID{a.Letter}}
-	run := operation.RetryLetters{Selection: which, DryRun: a.DryRun}.Run
+	run := operation.RetryDeadLetters{Selection: which, DryRun: a.DryRun}.Run
 	if a.Do == Drop {
-		run = operation.DropLetters{Selection: which, DryRun: a.DryRun}.Run
+		run = operation.DropDeadLetters{Selection: which, DryRun: a.DryRun}.Run
 	}
 	letters, err := run(ctx, sys)
 	switch {
@@ -295,7 +295,7 @@ func (c *console) retryAll(ctx context.Context, sys *operation.System, a Action)
 	}
 	c.resolving.Lock()
 	defer c.resolving.Unlock()
-	letters, err := operation.RetryLetters{Selection: operation.Selection{Stream: a.Stream, Group: a.Group}, DryRun: a.DryRun}.Run(ctx, sys)
+	letters, err := operation.RetryDeadLetters{Selection: operation.Selection{Stream: a.Stream, Group: a.Group}, DryRun: a.DryRun}.Run(ctx, sys)
 	records := sayCount(int64(len(letters)))
 	switch {
 	case errors.Is(err, evtlog.ErrUnreachable) && len(letters) > 0 && !a.DryRun:

@@ -54,7 +54,7 @@ func serve(t *testing.T, opts Options, handler evtlog.Handler) site {
 	rt, err := fixture.StartForTest(t.Context(), fixture.Process{
 		Redis:     runtime.Redis{URL: srv.URL()},
 		Streams:   []runtime.StreamConfig{{Name: "cm/feed", Archive: store, Durability: runtime.Batch(1000), Retention: evtlog.KeepLast(30)}},
-		Consumers: []fixture.Consumer{{Stream: "cm/feed", Group: "notify", ConsumerConfig: runtime.ConsumerConfig{Name: "notify-1", Start: evtlog.FromHead, MaxDeliveries: 1}, Handler: handler}},
+		Consumers: []fixture.Consumer{{Stream: "cm/feed", Group: "notify", ConsumerConfig: runtime.ConsumerConfig{Name: "notify-1", Start: evtlog.FromOldest, MaxDeliveries: 1}, Handler: handler}},
 	})
 	if err != nil {
 		t.Fatal(err)

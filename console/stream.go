@@ -260,8 +260,8 @@ type group struct {
 	// unless DeadExact is true.
 	Dead      int  `json:"dead"`
 	DeadExact bool `json:"deadExact"`
-	// NewestLetter changes if a retried record has failed again, while Dead stays.
-	NewestLetter evtid.ID `json:"newestLetter,omitzero"`
+	// NewestDeadLetter changes if a retried record has failed again, while Dead stays.
+	NewestDeadLetter evtid.ID `json:"newestLetter,omitzero"`
 	// Rate is how many records a second the members of this process handled lately,
 	// and Retries how many they were given again; -1 if unknown.
 	Rate    float64  `json:"rate"`

@@ -24,7 +24,7 @@ type appendRequest struct {
 	stream *runtime.Stream
 	// log is the stream, or the key that the request names.
 	log   runtime.Log
-	guard evtlog.Guard
+	guard evtlog.Precondition
 	// producer is nil if the request has no headers of an idempotent producer.
 	producer *producerBatch
 	wait     bool
@@ -129,14 +129,14 @@ func (h *Handler) parseAppend(r *http.Request, query url.Values, stream *runtime
 	if err != nil {
 		return nil, err
 	}
-	if q.producer != nil && q.guard != (evtlog.Guard{}) {
+	if q.producer != nil && q.guard != (evtlog.Precondition{}) {
 		return nil, badRequest("a producer's numbers already guard its batches; send it without Idempotency-Key and if-last")
 	}
 	return q, nil
 }
 
 // parseGuard reads the header Idempotency-Key and the parameter if-last.
-func parseGuard(head http.Header, query url.Values) (guard evtlog.Guard, err error) {
+func parseGuard(head http.Header, query url.Values) (guard evtlog.Precondition, err error) {
 	guard.IdempotencyKey, err = single("Idempotency-Key", head.Values("Idempotency-Key"))
 	if err != nil {
 		return guard, err
@@ -230,13 +230,13 @@ func (h *Handler) appendPart(q *appendRequest, parts [][][]evtlog.Field, i int) 
 	switch {
 	case q.producer != nil:
 		return q.producer.append(ctx, &h.deferred, q.producer.part(i, len(parts)), records, rest)
-	case len(records) == 1 && guard == (evtlog.Guard{}):
+	case len(records) == 1 && guard == (evtlog.Precondition{}):
 		id, err = q.log.Append(ctx, records[0]...)
 		return id, false, err
 	case i > 0 && guard.IdempotencyKey != "":
 		guard.IdempotencyKey += "\x00" + strconv.Itoa(i) // no header has a NUL
 	}
-	id, repeated, err = runtime.ProducerLog(q.log).AppendGuarded(ctx, guard, records, rest)
+	id, repeated, err = runtime.ProducerLog(q.log).AppendConditional(ctx, guard, records, rest)
 	if guard != q.guard && errors.Is(err, evtlog.ErrIdempotencyMismatch) { // name the key as the client has sent it
 		err = fmt.Errorf("%w: the key is %.100q; use a new key", evtlog.ErrIdempotencyMismatch, q.guard.IdempotencyKey)
 	}
@@ -331,7 +331,7 @@ const createKey = "\x00create"
 
 // create serves PUT: 201 if the request has created the stream, and otherwise 200. A body has the first records.
 func (h *Handler) create(w http.ResponseWriter, q *appendRequest, batch [][]evtlog.Field, created bool) error {
-	if q.producer != nil || q.guard != (evtlog.Guard{}) {
+	if q.producer != nil || q.guard != (evtlog.Precondition{}) {
 		return badRequest("a PUT is idempotent as it is; send Idempotency-Key, if-last and the headers of a producer with a POST")
 	}
 	if err := h.opts.Authorize(q.r, q.stream.Name(), Read); err != nil {
@@ -367,7 +367,7 @@ func createWithoutReading(w http.ResponseWriter, batch [][]evtlog.Field, denial 
 
 // appendFirst appends the records of a PUT if the log has no other ones. The protocol would ignore them.
 func (h *Handler) appendFirst(q *appendRequest, batch [][]evtlog.Field) (evtlog.ID, error) {
-	q.guard = evtlog.Guard{IfLast: new(evtlog.ID), IdempotencyKey: createKey}
+	q.guard = evtlog.Precondition{IfLast: new(evtlog.ID), IdempotencyKey: createKey}
 	done, err := h.appendBatch(q, batch)
 	if errors.Is(err, evtlog.ErrConflict) || errors.Is(err, evtlog.ErrIdempotencyMismatch) {
 		err = &rejection{http.StatusConflict, fmt.Errorf("nothing was appended, because %s already has records; send the body with a POST", q.r.URL.Path)}

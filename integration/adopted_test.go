@@ -138,12 +138,12 @@ func TestAdoptedStreamInAllTiersOfACluster(t *testing.T) {
 		s, err := rt.Open(ctx, runtime.StreamConfig{Name: name, Archive: store, Retention: evtlog.KeepLast(1)})
 		must(s, err)
 		for _, key := range []string{"ada", "bob", "cy"} {
-			id, _, err := s.Key(key).AppendAtomic(ctx, evtlog.Guard{IfLast: &evtlog.ID{}, IdempotencyKey: "once"}, []evtlog.Field{evtlog.F("v", "")})
+			id, _, err := s.Key(key).AppendAtomic(ctx, evtlog.Precondition{IfLast: &evtlog.ID{}, IdempotencyKey: "once"}, []evtlog.Field{evtlog.F("v", "")})
 			must(id, err)
 		}
 		sweepTo(t, s, 1)
 		fail := func(context.Context, evtlog.Delivery) error { return errors.New("no") }
-		must(s.Group("late").Consume(ctx, fail, runtime.ConsumerConfig{Start: evtlog.FromHead, MaxDeliveries: 1}))
+		must(s.Group("late").Consume(ctx, fail, runtime.ConsumerConfig{Start: evtlog.FromOldest, MaxDeliveries: 1}))
 		must(nil, rt.Drain(ctx))
 		must(s.Erase(ctx, "ada"))
 		if records, letters := collect(t, s, evtlog.Window{}), collect(t, s.Dead(), evtlog.Window{}); len(records) != 2 || len(letters) != 2 {

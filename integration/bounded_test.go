@@ -215,9 +215,9 @@ func TestFinishedEntriesLeaveTheLateStream(t *testing.T) {
 		if _, err := live.TrimThrough(t.Context(), id, evtid.ID{}); err != nil {
 			t.Fatal(err)
 		}
-		srv.Do("XACK", streamName.Late("g"), "g", id.Entry())
+		srv.Do("XACK", streamName.CatchUpStream("g"), "g", id.Entry())
 	}
-	if n := lengthOf(srv, streamName.Late("g")); n != 1 {
+	if n := lengthOf(srv, streamName.CatchUpStream("g")); n != 1 {
 		t.Errorf("the late stream has %d entries, want that of the last trim", n)
 	}
 }

@@ -33,7 +33,7 @@ func TestFlushedStreamIsHandledFromTheArchive(t *testing.T) {
 			}
 			return got.handle(ctx, d)
 		})
-		cfg.Consumers[0].Group, cfg.Consumers[0].Count = group, 5
+		cfg.Consumers[0].Group, cfg.Consumers[0].FetchSize = group, 5
 		start(t, cfg)
 	}
 	follow("slow", "m1", &slow)

@@ -271,7 +271,7 @@ func TestForeignMemberTakesOverFromOurs(t *testing.T) {
 		l.note(l.ours, d.ID.Entry())
 		return nil
 	})
-	cfg.Consumers[0].MinIdle, cfg.Consumers[0].Count = minIdle, 1
+	cfg.Consumers[0].MinIdle, cfg.Consumers[0].FetchSize = minIdle, 1
 	start(t, cfg)
 	finish := sync.OnceFunc(func() { close(release) })
 	defer finish()

@@ -102,7 +102,7 @@ type memberProgram struct {
 func (m *memberProgram) runtimeConfig() fixture.Process {
 	rc := fixture.Process{Redis: runtime.Redis{URL: m.cfg.URL}, Node: m.cfg.Node, Observer: m.observe}
 	c := fixture.Consumer{
-		Stream: streamName, ConsumerConfig: runtime.ConsumerConfig{Name: m.cfg.Name, MinIdle: m.cfg.MinIdle, Block: m.cfg.Block, Count: m.cfg.Count, MaxDeliveries: -1, RetryMin: 10 * time.Millisecond, RetryMax: 50 * time.Millisecond},
+		Stream: streamName, ConsumerConfig: runtime.ConsumerConfig{Name: m.cfg.Name, MinIdle: m.cfg.MinIdle, Block: m.cfg.Block, FetchSize: m.cfg.Count, MaxDeliveries: -1, RetryMin: 10 * time.Millisecond, RetryMax: 50 * time.Millisecond},
 		Handler: m.handle,
 	}
 	for _, g := range m.cfg.Groups {

@@ -149,7 +149,7 @@ func TestEvictionMakesRoomForBatchesAndAtomicAppends(t *testing.T) {
 		last = receipts[len(receipts)-1].ID
 	}
 	for range recordsToOverflow / len(records) {
-		id, _, err := key.AppendAtomic(wait.Context(t), evtlog.Guard{IfLast: &last}, records...)
+		id, _, err := key.AppendAtomic(wait.Context(t), evtlog.Precondition{IfLast: &last}, records...)
 		r.check(err)
 		last = id
 	}
@@ -296,7 +296,7 @@ func TestSlowGroupsDoNotBlockAppendsAfterABurstOfLargeRecords(t *testing.T) {
 		}))
 	}
 	// An atomic append makes all records visible to the waiting reads together.
-	_, _, err := source.AppendAtomic(wait.Context(t), evtlog.Guard{}, slices.Repeat([][]evtlog.Field{{fiftyKB}}, 20)...)
+	_, _, err := source.AppendAtomic(wait.Context(t), evtlog.Precondition{}, slices.Repeat([][]evtlog.Field{{fiftyKB}}, 20)...)
 	r.check(err)
 	r.append(other, 40) // forces the eviction of the burst
 	close(resume)

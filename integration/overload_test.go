@@ -129,7 +129,7 @@ func TestEveryAppendWaitsForTheArchiver(t *testing.T) {
 			return err
 		},
 		"AppendAtomic": func(ctx context.Context) error {
-			_, _, err := o.stream.Key("a").AppendAtomic(ctx, evtlog.Guard{IdempotencyKey: "once"}, record)
+			_, _, err := o.stream.Key("a").AppendAtomic(ctx, evtlog.Precondition{IdempotencyKey: "once"}, record)
 			return err
 		},
 		"an entity": func(ctx context.Context) error {
@@ -230,7 +230,7 @@ func TestAFullServerFreesItselfAfterAnOutage(t *testing.T) {
 	t.Parallel()
 	for name, serve := range map[string]func(*testing.T) (url string){
 		"redis": func(t *testing.T) string { return smallServer(t).URL() },
-		"stand-in": func(t *testing.T) string {
+		"in-process": func(t *testing.T) string {
 			server, err := memredis.Start()
 			if err != nil {
 				t.Fatal(err)
@@ -263,7 +263,7 @@ func TestAFullServerFreesItselfAfterAnOutage(t *testing.T) {
 			written := -1
 			var err error
 			for ; err == nil && written < 200; written++ {
-				_, _, err = stream.AppendAtomic(wait.Context(t), evtlog.Guard{}, record)
+				_, _, err = stream.AppendAtomic(wait.Context(t), evtlog.Precondition{}, record)
 			}
 			if !errors.Is(err, evtlog.ErrOutOfMemory) {
 				t.Fatalf("after %d appends: %v", written, err)

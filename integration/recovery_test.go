@@ -118,7 +118,7 @@ func TestComponentsRecoverFromEveryRejection(t *testing.T) {
 		"permissions": {onServer("ACL SETUSER app -@stream"), onServer("ACL SETUSER app +@all"), evtlog.ErrDenied, all},
 		"wrong type":  {onServer("SET " + key + " text"), onServer("DEL " + key), evtlog.ErrWrongType, all},
 		"memory":      {onServer("CONFIG SET maxmemory 1"), onServer("CONFIG SET maxmemory 0"), evtlog.ErrOutOfMemory, "publisher"},
-		"replica":     {onServer("REPLICAOF 127.0.0.1 1"), onServer("REPLICAOF NO ONE"), evtlog.ErrReadOnly, all},
+		"replica":     {onServer("REPLICAOF 127.0.0.1 1"), onServer("REPLICAOF NO ONE"), evtlog.ErrReadOnlyReplica, all},
 		"disk": {func(f *fullRuntime) {
 			_ = os.RemoveAll(f.srv.Dir)
 			f.srv.Do("CONFIG", "SET", "save", "3600 1")

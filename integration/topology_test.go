@@ -40,7 +40,7 @@ func startLoad(t *testing.T, url string, streamName evtlog.StreamName) (*failove
 		Redis:   runtime.Redis{URL: url, CommandTimeout: 2 * time.Second},
 		Streams: []runtime.StreamConfig{{Name: streamName}},
 		Consumers: []fixture.Consumer{{
-			Stream: streamName, Group: "g", ConsumerConfig: runtime.ConsumerConfig{Name: "m", Start: evtlog.FromHead, MinIdle: time.Second},
+			Stream: streamName, Group: "g", ConsumerConfig: runtime.ConsumerConfig{Name: "m", Start: evtlog.FromOldest, MinIdle: time.Second},
 			Handler: func(_ context.Context, d evtlog.Delivery) error {
 				l.mu.Lock()
 				defer l.mu.Unlock()
@@ -83,7 +83,7 @@ func (l *failovers) append(ctx context.Context, log *runtime.Stream, value strin
 	write := log.Append
 	if value[0]%2 == 1 { // every second caller
 		write = func(ctx context.Context, fields ...evtlog.Field) (evtid.ID, error) {
-			id, _, err := log.AppendAtomic(ctx, evtlog.Guard{IdempotencyKey: value}, fields)
+			id, _, err := log.AppendAtomic(ctx, evtlog.Precondition{IdempotencyKey: value}, fields)
 			return id, err
 		}
 	}

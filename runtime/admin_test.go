@@ -223,7 +223,7 @@ func TestTrimInAnotherProcessIsNoLoss(t *testing.T) {
 		<-trimmed
 		handled.Store(d.ID, true)
 		return nil
-	}, ConsumerConfig{Count: 1})
+	}, ConsumerConfig{FetchSize: 1})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -23,7 +23,7 @@ import (
 )
 
 // Last returns the id of the newest record in Redis or the archive, or the zero ID if there is no
-// record. It is the id that [evtlog.Guard.IfLast] is compared with. Errors are those of [Stream.Read].
+// record. It is the id that [evtlog.Precondition.IfLast] is compared with. Errors are those of [Stream.Read].
 // With [Commit], Last returns the newest archived record.
 func (s *Stream) Last(ctx context.Context) (evtlog.ID, error) {
 	return s.last(ctx, "")
@@ -59,11 +59,11 @@ func (s *Stream) lastRecordThrough(ctx context.Context, key string, to evtlog.ID
 // lost or erased since returns [evtlog.ErrNotArchived]: to write it again, use a new IdempotencyKey.
 // A repeat with other records returns [evtlog.ErrIdempotencyMismatch]. After a restart, a failover or a
 // wipe of Redis, an append with an IdempotencyKey waits until the keys are restored from the archive.
-func (s *Stream) AppendAtomic(ctx context.Context, guard evtlog.Guard, records ...[]evtlog.Field) (id evtlog.ID, repeated bool, err error) {
+func (s *Stream) AppendAtomic(ctx context.Context, guard evtlog.Precondition, records ...[]evtlog.Field) (id evtlog.ID, repeated bool, err error) {
 	return s.appendAtomic(ctx, "", guard, records)
 }
 
-func (s *Stream) appendAtomic(ctx context.Context, key string, guard evtlog.Guard, records [][]evtlog.Field) (id evtlog.ID, repeated bool, err error) {
+func (s *Stream) appendAtomic(ctx context.Context, key string, guard evtlog.Precondition, records [][]evtlog.Field) (id evtlog.ID, repeated bool, err error) {
 	if err := s.writable("append"); err != nil {
 		return evtlog.ID{}, false, err
 	}
@@ -72,7 +72,7 @@ func (s *Stream) appendAtomic(ctx context.Context, key string, guard evtlog.Guar
 
 // newAtomic copies its arguments, because the writer may outlive the call of an append. The copies
 // get the key, unless it is "". The records must have passed [Key.checkAll].
-func newAtomic(key string, guard evtlog.Guard, records [][]evtlog.Field) *redislog.Atomic {
+func newAtomic(key string, guard evtlog.Precondition, records [][]evtlog.Field) *redislog.Atomic {
 	if guard.IfLast != nil {
 		guard.IfLast = new(*guard.IfLast)
 	}
@@ -83,7 +83,7 @@ func newAtomic(key string, guard evtlog.Guard, records [][]evtlog.Field) *redisl
 	if guard.IdempotencyKey != "" {
 		added++
 	}
-	a := &redislog.Atomic{Guard: guard, Key: key}
+	a := &redislog.Atomic{Precondition: guard, Key: key}
 	for _, fields := range records {
 		own := make([]evtlog.Field, 0, len(fields)+added)
 		if key != "" && !slices.ContainsFunc(fields, isKeyField) {
@@ -324,7 +324,7 @@ func (s *Stream) requestArchiving(ctx context.Context) {
 func (s *Stream) archiveSoon() {
 	if s.archives() || s.name.IsDead() {
 		s.activity.Touch()
-		s.archiver.Hurry()
+		s.archiver.Trigger()
 	}
 }
 
@@ -386,14 +386,14 @@ func (rt *Runtime) receiveArchiveRequests(ctx context.Context) error {
 }
 
 // ProducerLog connects the idempotent producers and the long batches of package httplog to a stream or
-// a key. A program uses [evtlog.Guard.IdempotencyKey] instead.
+// a key. A program uses [evtlog.Precondition.IdempotencyKey] instead.
 func ProducerLog(log Log) producer.Log { return producerLog{log} }
 
 // producerLog implements [producer.Log], which documents its methods.
 type producerLog struct{ log Log }
 
 // prepare returns the atomic append of one part of a batch.
-func (l producerLog) prepare(guard evtlog.Guard, records, rest [][]evtlog.Field) (*Stream, *redislog.Atomic, error) {
+func (l producerLog) prepare(guard evtlog.Precondition, records, rest [][]evtlog.Field) (*Stream, *redislog.Atomic, error) {
 	s, key, err := l.log.scope()
 	if err == nil && key != "" {
 		err = s.Key(key).checkAll(records)
@@ -408,7 +408,7 @@ func (l producerLog) prepare(guard evtlog.Guard, records, rest [][]evtlog.Field)
 	return s, a, s.writable("append")
 }
 
-func (l producerLog) AppendGuarded(ctx context.Context, guard evtlog.Guard, records, rest [][]evtlog.Field) (id evtlog.ID, repeated bool, err error) {
+func (l producerLog) AppendConditional(ctx context.Context, guard evtlog.Precondition, records, rest [][]evtlog.Field) (id evtlog.ID, repeated bool, err error) {
 	s, a, err := l.prepare(guard, records, rest)
 	if err != nil {
 		return evtlog.ID{}, false, err
@@ -417,7 +417,7 @@ func (l producerLog) AppendGuarded(ctx context.Context, guard evtlog.Guard, reco
 }
 
 func (l producerLog) Append(ctx context.Context, part producer.Part, records, rest [][]evtlog.Field) (id evtlog.ID, repeated bool, err error) {
-	s, a, err := l.prepare(evtlog.Guard{IdempotencyKey: part.IdempotencyKey()}, records, rest)
+	s, a, err := l.prepare(evtlog.Precondition{IdempotencyKey: part.IdempotencyKey()}, records, rest)
 	if err != nil {
 		return evtlog.ID{}, false, err
 	}

@@ -20,7 +20,7 @@ var waysToAppend = map[string]func(context.Context, *Stream) (evtid.ID, error){
 	"Append":   func(ctx context.Context, s *Stream) (evtid.ID, error) { return s.Append(ctx, evtlog.F("n", "1")) },
 	"Announce": func(ctx context.Context, s *Stream) (evtid.ID, error) { return s.Announce(ctx, "paid") },
 	"AppendAtomic": func(ctx context.Context, s *Stream) (evtid.ID, error) {
-		id, _, err := s.Key("ada").AppendAtomic(ctx, evtlog.Guard{}, nil, nil)
+		id, _, err := s.Key("ada").AppendAtomic(ctx, evtlog.Precondition{}, nil, nil)
 		return id, err
 	},
 	"AppendBatch": func(ctx context.Context, s *Stream) (evtid.ID, error) {

@@ -43,7 +43,7 @@ func (g *Group) Consume(ctx context.Context, handler evtlog.Handler, cfg Consume
 	archived, startsAtEnd := g.archivedBefore(ctx, cfg.Start)
 	actor, err := streamconsumer.New(streamconsumer.Config{
 		Stream: s.name, Group: g.name, Handler: handler, Observer: s.rt.cfg.Observer, Logger: s.rt.cfg.Logger,
-		Name: cfg.Name, Start: cfg.Start, Workers: cfg.Workers, Ordered: cfg.Ordered, Count: cfg.Count, Block: cfg.Block,
+		Name: cfg.Name, Start: cfg.Start, Workers: cfg.Workers, Ordered: cfg.Ordered, FetchSize: cfg.FetchSize, Block: cfg.Block,
 		Delay: cfg.Delay, MinIdle: cfg.MinIdle, MaxDeliveries: cfg.MaxDeliveries, MaxWaiting: cfg.MaxWaiting,
 		RetryMin: cfg.RetryMin, RetryMax: cfg.RetryMax, Archived: archived, Positions: s.memberPositions(), Memory: s.rt.consumerMemory,
 	}, s.redis, s.dead().append, g.waitOfHandlers())
@@ -133,15 +133,15 @@ func (g *Group) warnIfEmpty(ctx context.Context) {
 	}
 }
 
-// ServeLateGroups makes this process fetch trimmed records from the archive for all groups of the
+// ServeLaggingGroups makes this process fetch trimmed records from the archive for all groups of the
 // stream, and store their positions, until it closes. A process that writes or consumes the stream does that anyway: call it on a
 // ReadOnly stream whose groups must catch up while no such process runs. Without an archive it does nothing.
-func (a Admin) ServeLateGroups(ctx context.Context) error {
+func (a Admin) ServeLaggingGroups(ctx context.Context) error {
 	s := a.stream
 	if s.archiver == nil {
 		return nil
 	}
-	return s.start(ctx, s.archiver.LateSpec(), s.positions.Spec())
+	return s.start(ctx, s.archiver.CatchUpSpec(), s.positions.Spec())
 }
 
 // start starts the member after the components that it needs, and enters it in the runtime.
@@ -150,7 +150,7 @@ func (c *Consumer) start(ctx context.Context, name string) error {
 	if err := s.dead().startWriter(ctx); err != nil {
 		return err
 	}
-	if err := s.Admin().ServeLateGroups(ctx); err != nil { // in case no writer runs
+	if err := s.Admin().ServeLaggingGroups(ctx); err != nil { // in case no writer runs
 		return err
 	}
 	if s.name.IsDead() && s.holdsDeliveries { // the letters of a ReadOnly stream may have no archiver yet

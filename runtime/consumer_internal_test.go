@@ -199,7 +199,7 @@ func TestLagOfRealGroups(t *testing.T) {
 	if _, err := log.Group("stuck").Consume(ctx, func(context.Context, evtlog.Delivery) error {
 		failing <- struct{}{}
 		return errors.New("no")
-	}, ConsumerConfig{Name: "m", Count: 2, RetryMin: time.Hour, RetryMax: time.Hour}); err != nil {
+	}, ConsumerConfig{Name: "m", FetchSize: 2, RetryMin: time.Hour, RetryMax: time.Hour}); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := log.redis.CreateGroup(ctx, "late", redislog.Head()); err != nil {

@@ -73,8 +73,8 @@ func (l *entityLog) Start(ctx context.Context, spec supervise.Spec, stats func()
 }
 
 func (l *entityLog) Append(ctx context.Context, key string, last evtlog.ID, requestID string, records []evtlog.Record) (id evtlog.ID, repeated bool, err error) {
-	guard := evtlog.Guard{IfLast: &last, IdempotencyKey: requestID}
-	a := &redislog.Atomic{Guard: guard, Key: key, Records: records, AnyRecords: true}
+	guard := evtlog.Precondition{IfLast: &last, IdempotencyKey: requestID}
+	a := &redislog.Atomic{Precondition: guard, Key: key, Records: records, AnyRecords: true}
 	return l.stream.sendAtomic(ctx, a, entityGuard{guardLog{l.stream, key}})
 }
 

@@ -102,7 +102,7 @@ func TestIfLastWithoutTheArchiveNamesTheNextStep(t *testing.T) {
 	if err := log.ArchiveAndTrim(bounded(t)); err != nil {
 		t.Fatal(err)
 	}
-	_, _, err := open(runtime.StreamConfig{Name: "q/s"}).Key("new").AppendAtomic(bounded(t), evtlog.Guard{IfLast: &evtlog.ID{}}, nil)
+	_, _, err := open(runtime.StreamConfig{Name: "q/s"}).Key("new").AppendAtomic(bounded(t), evtlog.Precondition{IfLast: &evtlog.ID{}}, nil)
 	if !errors.Is(err, evtlog.ErrUnreachable) || !strings.Contains(err.Error(), "set StreamConfig.Archive") {
 		t.Errorf("got %v", err)
 	}

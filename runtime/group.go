@@ -262,7 +262,7 @@ func (r *SeekReport) count(ctx context.Context, s *Stream, span redislog.Span) (
 func (s *Stream) newPositions() *positions.Keeper {
 	return positions.New(positions.Config{
 		Stream: s.name, Archive: s.archive, Log: s.redis, Dead: s.rt.client.Log(s.name.Dead()),
-		ParseLetter: recordOfLetter, Rewind: s.archiver.Rewind, InProcess: s.rt.inProcess(),
+		ParseDeadLetter: recordOfLetter, Rewind: s.archiver.Rewind, InProcess: s.rt.inProcess(),
 		Activity: &s.activity, Observer: s.rt.cfg.Observer,
 	})
 }
@@ -461,7 +461,7 @@ func (s *Stream) unattendedGroups(ctx context.Context, groups []redislog.GroupIn
 	if !slices.ContainsFunc(groups, func(g redislog.GroupInfo) bool { return g.Late }) {
 		return unattended, nil
 	}
-	late, err := s.redis.LateGroups(ctx)
+	late, err := s.redis.LaggingGroups(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -198,11 +198,11 @@ func (s *Stream) trimmers() []supervise.Spec {
 	switch {
 	case s.archive != nil:
 		s.trimNow = s.archiver.ArchiveAndTrim
-		return []supervise.Spec{s.activity.AsleepIfBlank(s.archiver.Spec()), s.activity.AsleepIfBlank(s.archiver.LateSpec()), s.positions.Spec()}
+		return []supervise.Spec{s.activity.AsleepIfEmpty(s.archiver.Spec()), s.activity.AsleepIfEmpty(s.archiver.CatchUpSpec()), s.positions.Spec()}
 	case !s.cfg.Retention.All():
 		r := retention.New(retention.Config{Stream: s.name, Keep: s.cfg.Retention, Activity: &s.activity, Observer: s.rt.cfg.Observer}, s.redis)
 		s.trimNow = r.Trim
-		return []supervise.Spec{s.activity.AsleepIfBlank(r.Spec())}
+		return []supervise.Spec{s.activity.AsleepIfEmpty(r.Spec())}
 	}
 	return nil
 }
@@ -214,7 +214,7 @@ func (s *Stream) lossDetector() supervise.Spec {
 		}
 		return activity.ErrUnfinished
 	})
-	return s.activity.AsleepIfBlank(spec)
+	return s.activity.AsleepIfEmpty(spec)
 }
 
 // readPreparer returns the actor that makes an empty read at the start and after each restart of
@@ -326,16 +326,16 @@ func (s *Stream) beginMonitoring(ctx context.Context, monitor *activity.Monitor)
 // beginIdle lets the actors sleep after their first pass, and those of a blank stream without one. The
 // monitor knows the state from before, so each later change wakes them.
 func (s *Stream) beginIdle(ctx context.Context, monitor *activity.Monitor) {
-	blank, deadBlank, err := s.redis.Blank(ctx)
+	blank, deadBlank, err := s.redis.Empty(ctx)
 	if err != nil { // the actors report it
 		s.activity.Touch()
 		return
 	}
 	if deadBlank && !s.cfg.ReadOnly {
-		s.Dead().activity.MarkBlank()
+		s.Dead().activity.MarkEmpty()
 	}
 	if blank {
-		s.activity.MarkBlank()
+		s.activity.MarkEmpty()
 		return
 	}
 	monitor.ReadState(ctx)
@@ -444,7 +444,7 @@ func (s *Stream) newDeadStream() *deadStream {
 // start starts the given actors, and those that every user of the dead stream needs.
 func (d *deadStream) start(ctx context.Context, specs ...supervise.Spec) error {
 	tracker := &d.log.activity
-	return d.log.start(ctx, append(specs, d.monitor, tracker.AsleepIfBlank(d.limit.Spec(tracker)))...)
+	return d.log.start(ctx, append(specs, d.monitor, tracker.AsleepIfEmpty(d.limit.Spec(tracker)))...)
 }
 
 // startWriter is for the processes that store, retry or drop letters.

@@ -347,7 +347,7 @@ func TestNoAppendTakesASecondEventOrKey(t *testing.T) {
 		_, errs["Append"] = log.Append(ctx, fields...)
 		_, errs["Append to a key"] = log.Key("ada").Append(ctx, fields...)
 		_, errs["AppendBatch"] = log.AppendBatch(ctx, nil, fields)
-		_, _, errs["AppendAtomic"] = log.AppendAtomic(ctx, evtlog.Guard{}, nil, fields)
+		_, _, errs["AppendAtomic"] = log.AppendAtomic(ctx, evtlog.Precondition{}, nil, fields)
 		_, errs["Announce"] = log.Announce(ctx, "paid", fields...)
 		for method, err := range errs {
 			if !errors.Is(err, evtlog.ErrBadField) {

@@ -185,7 +185,7 @@ type Log interface {
 	Append(ctx context.Context, fields ...evtlog.Field) (evtlog.ID, error)
 	Announce(ctx context.Context, event string, fields ...evtlog.Field) (evtlog.ID, error)
 	AppendBatch(ctx context.Context, records ...[]evtlog.Field) ([]evtlog.Receipt, error)
-	AppendAtomic(ctx context.Context, guard evtlog.Guard, records ...[]evtlog.Field) (id evtlog.ID, repeated bool, err error)
+	AppendAtomic(ctx context.Context, guard evtlog.Precondition, records ...[]evtlog.Field) (id evtlog.ID, repeated bool, err error)
 	Resolve(ctx context.Context, id evtlog.ID) error
 	WaitArchived(ctx context.Context, id evtlog.ID) error
 	Read(ctx context.Context, w evtlog.Window) iter.Seq2[evtlog.Record, error]
@@ -241,7 +241,7 @@ func (k *Key) AppendBatch(ctx context.Context, records ...[]evtlog.Field) ([]evt
 
 // AppendAtomic is [Stream.AppendAtomic] for records of the key. The guard is about this key alone:
 // IfLast is compared with [Key.Last], and other keys may use the same IdempotencyKey.
-func (k *Key) AppendAtomic(ctx context.Context, guard evtlog.Guard, records ...[]evtlog.Field) (id evtlog.ID, repeated bool, err error) {
+func (k *Key) AppendAtomic(ctx context.Context, guard evtlog.Precondition, records ...[]evtlog.Field) (id evtlog.ID, repeated bool, err error) {
 	if err := k.checkAll(records); err != nil {
 		return evtlog.ID{}, false, err
 	}

@@ -8,9 +8,9 @@
 #   scripts/test.sh --install                    installs what the tests need, and runs no test
 #   scripts/test.sh --stall                      freezes the tests at random, for up to a second
 #   scripts/test.sh --long                       the long tests
-#   scripts/test.sh --storm                      the storm, with every kind of fault
+#   scripts/test.sh --chaos                      the storm, with every kind of fault
 #   scripts/test.sh --fuzz                       each fuzz test for 10 s, or for -fuzztime
-#   scripts/test.sh --servers [--long|--storm]   the tests that use Redis, on Redis 8, Valkey and the in-process Redis
+#   scripts/test.sh --servers [--long|--chaos]   the tests that use Redis, on Redis 8, Valkey and the in-process Redis
 #
 # --tools and --long need chromium, npm, nginx, promtool, python3, curl, openssl and ps, --stall needs ps, and
 # -race a C compiler. Missing ones, and redis-server, are installed with apt-get, which is the only step that needs root.
@@ -21,8 +21,8 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 # Packages of conda-forge, each with a program of its name.
 redis=redis-server=8.8 valkey=valkey-server=9.1
 # --servers tests every package that uses Redis on Redis 8, and these on the in-process Redis and on Valkey.
-on_stand_in='./actors/... ./httplog ./integration/delay ./integration/keys ./integration/loss ./integration/pending ./internal/redis/redislog ./runtime ./runtime/entity'
-on_valkey="$on_stand_in ./integration/positions ./internal/redis/redisconn ./internal/redis/memredis"
+on_in_process='./actors/... ./httplog ./integration/delay ./integration/keys ./integration/loss ./integration/pending ./internal/redis/redislog ./runtime ./runtime/entity'
+on_valkey="$on_in_process ./integration/positions ./internal/redis/redisconn ./internal/redis/memredis"
 # What the long tests need of conda-forge, as PROGRAM:PACKAGE.
 long_tools=(weed:seaweedfs=4.18 duckdb:duckdb-cli=1.5)
 
@@ -107,8 +107,8 @@ fuzz() {
 
 run() {
 	case $mode in
-	--long) EVTLOG_LONG=1 go_test "$(with_test TestLong)" -run '^TestLong' -skip '^TestLongStorm$' -p 2 "$@" ;;
-	--storm) EVTLOG_LONG=1 go_test ./integration/chaos -run '^TestLongStorm$' -count 1 -v "$@" ;;
+	--long) EVTLOG_LONG=1 go_test "$(with_test TestLong)" -run '^TestLong' -skip '^TestLongChaos$' -p 2 "$@" ;;
+	--chaos) EVTLOG_LONG=1 go_test ./integration/chaos -run '^TestLongChaos$' -count 1 -v "$@" ;;
 	--fuzz) fuzz "$@" ;;
 	--install) ;;
 	*) go_test "$all" "$@" ;;
@@ -120,7 +120,7 @@ for arg in "$@"; do
 	shift
 	case $arg in
 	-h | --help) exec sed -n '2,/^set /s/^# \{0,1\}//p' scripts/test.sh ;;
-	--long | --storm | --fuzz | --install)
+	--long | --chaos | --fuzz | --install)
 		[ -z "$mode" ] || fail "$mode and $arg cannot be combined; run one after the other"
 		mode=$arg
 		;;
@@ -174,6 +174,6 @@ say "on $valkey"
 all=$on_valkey EVTLOG_REDIS_SERVER=$valkey_bin/valkey-server run -count 1 "$@" || status=1
 if [ "$mode" != --long ]; then
 	say "on the in-process Redis"
-	all=$on_stand_in EVTLOG_REDIS_SERVER=stand-in run -count 1 "$@" || status=1
+	all=$on_in_process EVTLOG_REDIS_SERVER=in-process run -count 1 "$@" || status=1
 fi
 exit $status

@@ -66,7 +66,7 @@ jobs:
         uses: actions/upload-artifact@v4
         with:
           name: storm-${{ matrix.server }}
-          path: /tmp/evtlog-storm-*
+          path: /tmp/evtlog-chaos-*
 
   long:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'

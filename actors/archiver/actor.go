@@ -108,12 +108,12 @@ func (a *Archiver) Notify(n int) {
 	gathered := a.gathered.Add(int64(n))
 	if gathered >= int64(a.cfg.Batch) {
 		a.gathered.Store(0)
-		a.Hurry()
+		a.Trigger()
 	}
 }
 
-// Hurry has the new records archived at once, if this process has the lease. It never blocks.
-func (a *Archiver) Hurry() { a.main.notify(appended{}) }
+// Trigger has the new records archived at once, if this process has the lease. It never blocks.
+func (a *Archiver) Trigger() { a.main.notify(appended{}) }
 
 // Active reports whether this process had the lease at its last check.
 func (a *Archiver) Active() bool { return a.active.Load() }
@@ -133,7 +133,7 @@ func (a *Archiver) Err() error {
 // ArchiveAndTrim has the running actor archive all records that are in the stream now, and trim it. If
 // another process has just ended, ArchiveAndTrim waits until its lease expires.
 //
-// Errors: [*ArchiveError], [*SetBackError], [evtlog.ErrStandby] if another process archives the stream,
+// Errors: [*ArchiveError], [*WatermarkRegressionError], [evtlog.ErrStandby] if another process archives the stream,
 // and those of Redis. It is safe to repeat.
 func (a *Archiver) ArchiveAndTrim(ctx context.Context) error {
 	for deadline := time.Now().Add(2 * trimming.LeaseTTL); ; {
@@ -259,7 +259,7 @@ func (a *Archiver) archiveRest(ctx context.Context, goal evtid.ID) error {
 
 // archivedElsewhere reports whether err only says that another process has archived since published was read.
 func archivedElsewhere(err error, published evtid.ID) bool {
-	var setBack *SetBackError
+	var setBack *WatermarkRegressionError
 	return errors.Is(err, errAgain) || errors.As(err, &setBack) && setBack.Published != published
 }
 
@@ -342,7 +342,7 @@ func (l *lateActor) checkMembers(ctx context.Context) error {
 		return nil
 	}
 	l.checked = time.Now()
-	groups, err := log.LateGroups(ctx)
+	groups, err := log.LaggingGroups(ctx)
 	if err != nil {
 		return err
 	}
@@ -366,9 +366,9 @@ func (l *lateActor) checkMembers(ctx context.Context) error {
 	return nil
 }
 
-// LateSpec returns the actor that serves late groups, called "late". It is an actor of its own, so
+// CatchUpSpec returns the actor that serves late groups, called "late". It is an actor of its own, so
 // that it also works while a long run is archived, and in processes that only read the archive.
-func (a *Archiver) LateSpec() supervise.Spec {
+func (a *Archiver) CatchUpSpec() supervise.Spec {
 	return supervise.Spec{Name: "late", Stage: supervise.Archivers, New: func(self *supervise.Self) actor.Actor {
 		a.late.component.Store(self.Component)
 		l := &lateActor{archiver: a, self: self, lease: trimming.NewLease(a.log, "late")}

@@ -19,7 +19,7 @@ import (
 func run(t *testing.T, a *Archiver) (stop func()) {
 	t.Helper()
 	system := supervise.NewSystem(supervise.Config{})
-	if err := system.Start(t.Context(), a.Spec(), a.LateSpec()); err != nil {
+	if err := system.Start(t.Context(), a.Spec(), a.CatchUpSpec()); err != nil {
 		t.Fatal(err)
 	}
 	stop = func() { _ = system.Stop(context.Background()) }
@@ -116,7 +116,7 @@ func TestLateGroupIsServed(t *testing.T) {
 		}
 	}
 	wait.For(t, "the group returned", func() bool {
-		late, err := w.log.LateGroups(t.Context())
+		late, err := w.log.LaggingGroups(t.Context())
 		return err == nil && len(late) == 0
 	})
 	if got := events[notice.Lost](w); len(got) != 0 {
@@ -132,7 +132,7 @@ func TestALateGroupWithoutAMemberIsDegraded(t *testing.T) {
 	w.append(10)
 	a := w.archiver(Config{Keep: evtlog.KeepLast(3), Every: 10 * time.Millisecond}, nil)
 	system := supervise.NewSystem(supervise.Config{})
-	w.must(system.Start(t.Context(), a.Spec(), a.LateSpec()))
+	w.must(system.Start(t.Context(), a.Spec(), a.CatchUpSpec()))
 	defer func() { _ = system.Stop(context.Background()) }()
 	degraded := func() bool {
 		return slices.ContainsFunc(system.Tree(), func(n supervise.Node) bool {

@@ -157,7 +157,7 @@ func TestArchiveSetBack(t *testing.T) {
 	if _, err := w.log.Publish(t.Context(), redislog.Run{}, evtid.ID{}, id(100)); err != nil {
 		t.Fatal(err)
 	}
-	var back *SetBackError
+	var back *WatermarkRegressionError
 	if err := w.archiver(Config{Keep: evtlog.KeepLast(10)}, nil).regularPass(t.Context()); !errors.As(err, &back) || back.Published != id(100) {
 		t.Fatal(err)
 	}
@@ -235,7 +235,7 @@ func TestRedisComesBackWithOlderData(t *testing.T) {
 	if got := events[notice.Rewound](w); len(got) != 1 || got[0].After != id(10) || got[0].To != id(20) {
 		t.Fatalf("%+v", got)
 	}
-	late, err := w.log.LateGroups(t.Context())
+	late, err := w.log.LaggingGroups(t.Context())
 	if err != nil || len(late) != 1 || late[0].Trimmed != id(20) {
 		t.Fatalf("%+v, %v", late, err)
 	}

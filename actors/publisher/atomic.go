@@ -185,17 +185,17 @@ func (w *writer) finishUnwritten(r *record, acked int) {
 	w.p.finish(r, err)
 }
 
-// voidAttempts voids the connection of the unresolved attempts, if there are any.
-func (w *writer) voidAttempts() error {
+// fenceAttempts voids the connection of the unresolved attempts, if there are any.
+func (w *writer) fenceAttempts() error {
 	if !slices.ContainsFunc(w.unresolved, func(r *record) bool { return r.atomic != nil }) {
 		return nil
 	}
-	return w.conn.Void(w.attemptsOn)
+	return w.conn.Fence(w.attemptsOn)
 }
 
 // requeueVoided gives new ids to an attempt that never arrived.
 func (w *writer) requeueVoided(r *record) {
-	r.atomic.Voided = append(r.atomic.Voided, r.id)
+	r.atomic.Fenced = append(r.atomic.Fenced, r.id)
 	r.cuts++
 	if r.cuts >= maxVoided || !r.takeBack() {
 		w.reject(r, &evtlog.RejectedError{Stream: w.p.name, ID: r.id, Err: errVoided})
@@ -223,7 +223,7 @@ func addOnce(a *redislog.Atomic) (size int) {
 // isRepeat reports whether an earlier call has written the records of a. An attempt of this call can
 // be the first append too: if its reply and Redis were lost while it was being archived.
 func isRepeat(a *redislog.Atomic) bool {
-	return a.Outcome == redislog.Duplicate && !slices.Contains(a.Voided, a.First.ID)
+	return a.Outcome == redislog.Duplicate && !slices.Contains(a.Fenced, a.First.ID)
 }
 
 // confirmFirst returns an error if the record of the first append with an idempotency key is lost.

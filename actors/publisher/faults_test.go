@@ -252,7 +252,7 @@ func TestReadOnlyServer(t *testing.T) {
 	var l results
 	l.append(t, b, "before")
 	server.Do("REPLICAOF", "127.0.0.1", "1")
-	if _, err := b.Append(wait.Context(t), evtlog.F("k", "rejected")); !errors.Is(err, evtlog.ErrReadOnly) {
+	if _, err := b.Append(wait.Context(t), evtlog.F("k", "rejected")); !errors.Is(err, evtlog.ErrReadOnlyReplica) {
 		t.Errorf("append to a replica: %v", err)
 	}
 	server.Do("REPLICAOF", "NO", "ONE")

@@ -206,7 +206,7 @@ func TestPausesAtRandomMomentsForgetNothing(t *testing.T) {
 					return errors.New("later")
 				}
 				return j.handle(ctx, d)
-			}, opt, with(func(c *Config) { c.Count = 20 }))
+			}, opt, with(func(c *Config) { c.FetchSize = 20 }))
 			for last := 0; !w.allDone(ids[len(ids)-1]); {
 				m.setPaused(true)
 				if last%3 == 0 {
@@ -309,7 +309,7 @@ func TestStopUnderLoadRepeatsNothing(t *testing.T) {
 	ids := w.append(600)
 	var j journal
 	for range 12 {
-		m := w.start("a", j.handle, with(func(c *Config) { c.Count = 10 }))
+		m := w.start("a", j.handle, with(func(c *Config) { c.FetchSize = 10 }))
 		seen := j.len()
 		wait.For(t, "some are handled", func() bool { return j.len() >= seen+15 || j.len() == len(ids) })
 		if err := m.halt(); err != nil {
@@ -338,7 +338,7 @@ func TestLifecycle(t *testing.T) {
 	w := newWorld(t)
 	supervisetest.StressRunner(t, func() supervise.Spec {
 		c, err := New(Config{
-			Stream: w.stream, Group: testGroup, Name: "a", Start: evtlog.FromHead,
+			Stream: w.stream, Group: testGroup, Name: "a", Start: evtlog.FromOldest,
 			Handler: func(context.Context, evtlog.Delivery) error { return nil },
 		}, w.log, w.dead, nil)
 		if err != nil {

@@ -31,11 +31,11 @@ func TestDefaults(t *testing.T) {
 	t.Parallel()
 	given := validConfig()
 	c := given.withDefaults()
-	if c.Start != evtlog.FromHead || c.Workers != 1 || c.Count != 100 || c.Block != time.Second || c.MinIdle != 30*time.Second ||
+	if c.Start != evtlog.FromOldest || c.Workers != 1 || c.FetchSize != 100 || c.Block != time.Second || c.MinIdle != 30*time.Second ||
 		c.MaxDeliveries != 10 || c.RetryMin != time.Second || c.RetryMax != time.Minute || c.Logger == nil {
 		t.Errorf("defaults = %+v", c)
 	}
-	if given.Count != 0 || given.Logger != nil {
+	if given.FetchSize != 0 || given.Logger != nil {
 		t.Error("withDefaults changed the config it was given")
 	}
 	given.RetryMin, given.MaxDeliveries = time.Hour, -1
@@ -58,12 +58,12 @@ func TestCheckNamesTheField(t *testing.T) {
 		{"Name", func(c *Config) { c.Name = "member-1000" }},
 		{"Start", func(c *Config) { c.Start = 9 }},
 		{"Handler", func(c *Config) { c.Handler = nil }},
-		{"Count", func(c *Config) { c.Count = -1 }},
-		{"Count", func(c *Config) { c.Count = maxCount + 1 }},
+		{"Count", func(c *Config) { c.FetchSize = -1 }},
+		{"Count", func(c *Config) { c.FetchSize = maxCount + 1 }},
 		{"Name", func(c *Config) { c.Name, c.Ordered = "a", true }},
 		{"Name", func(c *Config) { c.Name = orderedName }},
 		{"Workers", func(c *Config) { c.Workers = -1 }},
-		{"Workers", func(c *Config) { c.Workers, c.Count = 11, 10 }},
+		{"Workers", func(c *Config) { c.Workers, c.FetchSize = 11, 10 }},
 		{"Workers", func(c *Config) { c.Workers, c.MaxDeliveries = 2, 1 }},
 		{"Block", func(c *Config) { c.Block = time.Microsecond }},
 		{"MinIdle", func(c *Config) { c.MinIdle = -time.Second }},
@@ -149,7 +149,7 @@ func consumeAll(b *testing.B, change func(*Config)) {
 	var handled atomic.Int64
 	done := make(chan struct{})
 	cfg := Config{
-		Stream: stream, Group: testGroup, Name: "a", Start: evtlog.FromHead,
+		Stream: stream, Group: testGroup, Name: "a", Start: evtlog.FromOldest,
 		Handler: func(context.Context, evtlog.Delivery) error {
 			if handled.Add(1) == int64(b.N) {
 				close(done)

@@ -57,7 +57,7 @@ func consumeInChild(name string) error {
 	if err != nil {
 		return err
 	}
-	cfg := Config{Stream: stream, Group: testGroup, Name: name, Start: evtlog.FromHead, Handler: childHandler}
+	cfg := Config{Stream: stream, Group: testGroup, Name: name, Start: evtlog.FromOldest, Handler: childHandler}
 	forTests(&cfg)
 	if name == orderedName {
 		cfg.Name, cfg.Ordered, cfg.Workers = "", true, 8

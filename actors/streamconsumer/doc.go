@@ -33,7 +33,7 @@
 //
 // At least once: a record is acknowledged after its handler returned nil or after it was stored
 // in the dead stream, never before. Acknowledgements travel with the next read. A crash repeats
-// at most three times [Config.Count] records. Handlers deduplicate on Delivery.ID.
+// at most three times [Config.FetchSize] records. Handlers deduplicate on Delivery.ID.
 //
 // Two members never handle one record at the same time, as long as each reaches Redis once per
 // MinIdle. A handler may take longer than that: its record is renewed. If another member has

@@ -149,7 +149,7 @@ func TestMemberHandlesWhatItHasClaimedBeforeItClaimsMore(t *testing.T) {
 		}
 		return nil
 	}}
-	w.start("a", j.handle, calls.option, with(func(c *Config) { c.Count = count }))
+	w.start("a", j.handle, calls.option, with(func(c *Config) { c.FetchSize = count }))
 	w.settle()
 	equalIDs(t, "handled", j.ids(), ids)
 }
@@ -311,7 +311,7 @@ func TestReadingAheadNeedsABacklogAndQuickHandlers(t *testing.T) {
 		{"large records", func(m *member, _ *load) { m.reads.batchBytes, m.conn.maxBytes = 1<<20, 2<<20 }, false},
 		{"a single attempt each", func(m *member, _ *load) { m.cfg.MaxDeliveries = 1 }, false},
 	} {
-		m, l := &member{Consumer: &Consumer{cfg: Config{Count: 100}}, reads: newReads{full: true}}, load{}
+		m, l := &member{Consumer: &Consumer{cfg: Config{FetchSize: 100}}, reads: newReads{full: true}}, load{}
 		c.change(m, &l)
 		if got := m.isQuick(l, now); got != c.want {
 			t.Errorf("%s: %v", c.name, got)
@@ -344,7 +344,7 @@ func TestWhereAGroupIsCreated(t *testing.T) {
 		had   *progress
 		want  redislog.StartAt
 	}{
-		{"new, from the head", evtlog.FromHead, nil, redislog.Head()},
+		{"new, from the head", evtlog.FromOldest, nil, redislog.Head()},
 		{"new, from now on", evtlog.FromNew, nil, redislog.NewAbove(evtid.ID{})},
 		{"deleted before it had finished anything", evtlog.FromNew, &progress{}, redislog.Head()},
 		{"deleted", evtlog.FromNew, &progress{finished: tid(5)}, redislog.AfterID(tid(5), tid(7))},
@@ -503,7 +503,7 @@ func (w *world) age(ids ...evtid.ID) {
 	for _, e := range w.pending() {
 		key := w.stream.Key()
 		if e.Late {
-			key = w.stream.Late(testGroup)
+			key = w.stream.CatchUpStream(testGroup)
 		}
 		if slices.Contains(ids, e.ID) {
 			w.server.Do("XCLAIM", key, testGroup, e.Consumer, "0", e.ID.Entry(), "IDLE", "3600000", "JUSTID")

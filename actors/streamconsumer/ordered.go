@@ -123,7 +123,7 @@ func (m *member) readInOrder() error {
 
 // peekPage reads the next pending records, up to the first one that cannot be handled yet.
 func (m *member) peekPage() error {
-	page, err := m.ports.log.PeekPending(m.ctx, m.cfg.Group, m.scan.nextPeek(), m.cfg.Count)
+	page, err := m.ports.log.PeekPending(m.ctx, m.cfg.Group, m.scan.nextPeek(), m.cfg.FetchSize)
 	if err != nil {
 		return err
 	}

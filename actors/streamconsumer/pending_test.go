@@ -21,7 +21,7 @@ func TestClaimCursorIsKept(t *testing.T) {
 	w.abandon("dead", 150)
 	w.age(ids[100:]...)
 	var j journal
-	w.start("b", j.handle, with(func(c *Config) { c.Count = 10 }))
+	w.start("b", j.handle, with(func(c *Config) { c.FetchSize = 10 }))
 	w.settle(ids[:100]...)
 	equalIDs(t, "taken over", j.ids(), ids[100:])
 	for _, d := range j.deliveries() {
@@ -46,7 +46,7 @@ func TestSlowHandlerIsNotRunTwice(t *testing.T) {
 		}
 		return nil
 	}}
-	a := w.start("a", j.handle, with(func(c *Config) { c.Count = 3 }))
+	a := w.start("a", j.handle, with(func(c *Config) { c.FetchSize = 3 }))
 	a.awaitHeld(1, 2)
 	a.wantRenewed(ids[:3]...)
 	b := w.startPeer(j.handle)
@@ -275,7 +275,7 @@ func TestLostDeliveryIsFoundInTheOwnPendingList(t *testing.T) {
 	}}
 	var j journal
 	w.start("a", j.handle, b.option, func(c *Config, p *ports) {
-		c.Count, p.claimEvery = 4, time.Hour
+		c.FetchSize, p.claimEvery = 4, time.Hour
 	})
 	w.settle()
 	equalIDs(t, "handled, in order", j.ids(), ids)
@@ -299,7 +299,7 @@ func TestLostAcknowledgementsAreSentAgain(t *testing.T) {
 				return ""
 			}}
 			var j journal
-			m := w.start("a", j.handle, b.option, with(func(c *Config) { c.Count = 8 }))
+			m := w.start("a", j.handle, b.option, with(func(c *Config) { c.FetchSize = 8 }))
 			w.settle()
 			equalIDs(t, "handled, each once and in order", j.ids(), ids)
 			if b.count() == 0 {

@@ -29,7 +29,7 @@ func TestHandlerTurnsSlowWhileReadingAhead(t *testing.T) {
 		return nil
 	}}
 	calls := countingReads()
-	m := w.start("a", j.handle, calls.option, alwaysQuick, func(c *Config, p *ports) { c.Count, p.claimEvery = 5, never })
+	m := w.start("a", j.handle, calls.option, alwaysQuick, func(c *Config, p *ports) { c.FetchSize, p.claimEvery = 5, never })
 	var held []evtid.ID
 	wait.For(t, "seven are acknowledged, and it has received what it has read ahead", func() bool {
 		s := m.Stats()
@@ -72,7 +72,7 @@ func TestStopWhileReadingAhead(t *testing.T) {
 		return nil
 	}
 	calls := countingReads()
-	m := w.start("a", j.handle, calls.option, alwaysQuick, func(c *Config, p *ports) { c.Count, p.claimEvery = 5, time.Hour })
+	m := w.start("a", j.handle, calls.option, alwaysQuick, func(c *Config, p *ports) { c.FetchSize, p.claimEvery = 5, time.Hour })
 	<-reached
 	if calls.ahead.Load() == 0 {
 		t.Fatal("nothing was read ahead, so this test shows nothing")
@@ -110,7 +110,7 @@ func TestReadingAheadIsBounded(t *testing.T) {
 		return nil
 	}
 	calls := countingReads()
-	w.start("a", j.handle, calls.option, alwaysQuick, func(c *Config, p *ports) { c.Count, p.claimEvery = 5, time.Hour })
+	w.start("a", j.handle, calls.option, alwaysQuick, func(c *Config, p *ports) { c.FetchSize, p.claimEvery = 5, time.Hour })
 	<-reached
 	if calls.ahead.Load() == 0 {
 		t.Error("nothing was read ahead, so this test shows nothing")

@@ -278,7 +278,7 @@ func TestForeignPositionsAreReportedAndSkipped(t *testing.T) {
 	ids = append(ids, w.append(1)...)
 	w.abandon("a", 2)
 	var j journal
-	m := w.start("a", j.handle, with(func(c *Config) { c.Count = 1 }))
+	m := w.start("a", j.handle, with(func(c *Config) { c.FetchSize = 1 }))
 	w.settle()
 	equalIDs(t, "handled", j.ids(), ids)
 	var records []string
@@ -428,7 +428,7 @@ func TestRedrivesAreHandledOnceOldestFirst(t *testing.T) {
 	w := newWorld(t)
 	var j journal
 	for _, name := range []string{"a", "b"} {
-		<-w.start(name, j.handle, with(func(c *Config) { c.Count = 7 })).ready
+		<-w.start(name, j.handle, with(func(c *Config) { c.FetchSize = 7 })).ready
 	}
 	ids := w.redrive(50)
 	w.settle()

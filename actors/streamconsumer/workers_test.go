@@ -261,7 +261,7 @@ func TestWorkersRetryAndBury(t *testing.T) {
 		}
 		return nil
 	}
-	m := w.start("a", j.handle, withWorkers(8), with(func(c *Config) { c.MaxDeliveries, c.Count = 4, 16 }))
+	m := w.start("a", j.handle, withWorkers(8), with(func(c *Config) { c.MaxDeliveries, c.FetchSize = 4, 16 }))
 	w.settle()
 	m.halt()
 	for _, id := range ids {

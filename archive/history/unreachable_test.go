@@ -115,7 +115,7 @@ func (s *system) unreachableInGo(key string, before evtid.ID) {
 	}
 	_, err := s.orders.Key(key).Last(s.ctx)
 	want("Last", err)
-	_, _, err = s.orders.Key(key).AppendAtomic(s.ctx, evtlog.Guard{IfLast: &evtid.ID{}}, nil)
+	_, _, err = s.orders.Key(key).AppendAtomic(s.ctx, evtlog.Precondition{IfLast: &evtid.ID{}}, nil)
 	want("IfLast", err)
 	attempts := 0
 	for _, err := range s.orders.Follow(s.ctx, before) {

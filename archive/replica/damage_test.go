@@ -144,7 +144,7 @@ func TestCopyFromADamagedLeaderEndsIt(t *testing.T) {
 	}
 	lead := awaitLeader(t, nodes)
 	m := lead.current.Load()
-	wait.For(t, "the sweep", func() bool { return m.vol.Sweep(t.Context(), time.Now()) == nil && m.vol.Cut() > 0 })
+	wait.For(t, "the sweep", func() bool { return m.vol.CollectGarbage(t.Context(), time.Now()) == nil && m.vol.Cut() > 0 })
 	wreckBucket(t, lead, "places")
 	d := startNode(t, Config{Name: "d", Peers: []string{nodes[0].Address(), nodes[1].Address()}, electionTimeout: defaultElectionTimeout})
 	wait.For(t, "the new node has both streams", func() bool { return len(d.Status().Streams) == 2 })

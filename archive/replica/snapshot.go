@@ -165,7 +165,7 @@ func (s raftFiles) Restore(io.ReadCloser) error {
 
 // sweep deletes useless entries until the member ends.
 func (m *member) sweep() {
-	m.vol.KeepSwept(m.ctx, func(err error) {
+	m.vol.RunGC(m.ctx, func(err error) {
 		m.n.alarm(err)
 		m.endIfDamaged(err)
 	})

@@ -49,7 +49,7 @@ func TestJoinAfterTheSweep(t *testing.T) {
 		for _, other := range []*Node{nodes[(i+1)%3], nodes[(i+2)%3]} {
 			wait.For(t, "the sweep", func() bool {
 				m, err := other.member()
-				if err != nil || m.vol.Sweep(t.Context(), time.Now()) != nil {
+				if err != nil || m.vol.CollectGarbage(t.Context(), time.Now()) != nil {
 					return false
 				}
 				rep, err := m.verify(t.Context())

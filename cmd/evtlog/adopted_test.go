@@ -210,7 +210,7 @@ func TestWhatAForeignGroupHasMissedIsShownUntilASeek(t *testing.T) {
 	if err != nil || plan.RepeatedRecords != 20 {
 		t.Fatalf("%+v, %v; want that the note includes the pending records", plan, err)
 	}
-	wait.For(t, "records in the late stream", func() bool { return w.Do("XLEN", w.name.Late("g")) == ":15" })
+	wait.For(t, "records in the late stream", func() bool { return w.Do("XLEN", w.name.CatchUpStream("g")) == ":15" })
 	w.says("doctor q/s", exitOK, "no member reads its late stream", true)
 	w.says("group info q/s g", exitOK, "no member reads its late stream", true)
 	w.says("group pause q/s g", exitOK, "", true)

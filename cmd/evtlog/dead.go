@@ -24,18 +24,18 @@ func (a *app) deadCommand() *cobra.Command {
 				"The log does not change. A record that fails again gets a new letter. Without a flag\n"+
 				"that selects letters, it retries all open letters of the stream.",
 			func(which operation.Selection, dry bool) letterOperation {
-				return operation.RetryLetters{Selection: which, DryRun: dry}
+				return operation.RetryDeadLetters{Selection: which, DryRun: dry}
 			}),
 		a.letterCommand("drop", "Close dead letters without another attempt",
 			"They stay in the dead stream; \"dead ls --all\" lists them.",
 			func(which operation.Selection, dry bool) letterOperation {
-				return operation.DropLetters{Selection: which, DryRun: dry}
+				return operation.DropDeadLetters{Selection: which, DryRun: dry}
 			}),
 	)
 }
 
 // letterOperation lists, retries or drops letters.
-type letterOperation = operation.Operation[[]operation.Letter]
+type letterOperation = operation.Operation[[]operation.DeadLetter]
 
 // selectionFlags declares the argument and the flags that select dead letters. It fills in which before the command runs.
 func (a *app) selectionFlags(cmd *cobra.Command, which *operation.Selection) {
@@ -101,7 +101,7 @@ type letterView struct {
 	State string `json:"state"`
 }
 
-func viewLetter(l operation.Letter) letterView {
+func viewLetter(l operation.DeadLetter) letterView {
 	v := letterView{
 		Record: recordjson.Of(evtlog.Record{ID: l.ID, Fields: l.Fields}),
 		Group:  l.Group, Attempts: l.Attempts, Reason: l.Reason, First: l.First, Last: l.Last,
@@ -126,7 +126,7 @@ func (a *app) deadListCommand() *cobra.Command {
 		Short:   "List the dead letters of a stream, the newest first",
 		Example: "  evtlog dead ls shop/orders --from yesterday --group mail",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return a.runOnLetters(cmd.Context(), operation.ListLetters{Selection: which, All: all})
+			return a.runOnLetters(cmd.Context(), operation.ListDeadLetters{Selection: which, All: all})
 		},
 	}
 	a.selectionFlags(cmd, &which)
@@ -135,7 +135,7 @@ func (a *app) deadListCommand() *cobra.Command {
 	return cmd
 }
 
-func (a *app) showLetters(letters []operation.Letter) error {
+func (a *app) showLetters(letters []operation.DeadLetter) error {
 	return a.list(each(letters, viewLetter), "LETTER\tGROUP\tATTEMPTS\tSTATE\tREASON\tRECORD", func(w io.Writer) {
 		for _, l := range letters {
 			fmt.Fprintf(w, "%s\t%s\t%d\t%s\t%s\t%s\n", idAndTime(l.ID), l.Group, l.Attempts, viewLetter(l).State, shortened(l.Reason), fieldsText(l.Fields))

@@ -84,8 +84,8 @@ func TestTableShowsEventsWithoutControlCharacters(t *testing.T) {
 
 func TestDeadLettersArePrintedAsRecords(t *testing.T) {
 	var out strings.Builder
-	letter := operation.Letter{Fields: []evtlog.Field{evtlog.F("data", `{"a":"<b>"}`), evtlog.F("b", "\xff\x00\x80")}}
-	err := (&app{out: &out, output: "jsonl"}).showLetters([]operation.Letter{letter})
+	letter := operation.DeadLetter{Fields: []evtlog.Field{evtlog.F("data", `{"a":"<b>"}`), evtlog.F("b", "\xff\x00\x80")}}
+	err := (&app{out: &out, output: "jsonl"}).showLetters([]operation.DeadLetter{letter})
 	if err != nil || !strings.Contains(out.String(), `"data":{"a":"<b>"},"fields_base64":[["Yg==","/wCA"]]`) {
 		t.Errorf("%s, %v", &out, err)
 	}

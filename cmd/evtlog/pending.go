@@ -141,7 +141,7 @@ func (a *app) pendingDeadLetterCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.showLetters([]operation.Letter{letter})
+			return a.showLetters([]operation.DeadLetter{letter})
 		},
 	}
 	a.declareArgs(cmd, &names, "STREAM", "GROUP", "RECORD")

@@ -74,7 +74,7 @@ func (s service) save(ctx context.Context, request string, o order, e event) (or
 	if err != nil {
 		return o, err
 	}
-	guard := evtlog.Guard{IfLast: &o.Version, IdempotencyKey: request}
+	guard := evtlog.Precondition{IfLast: &o.Version, IdempotencyKey: request}
 	version, _, err := s.orders.Key(o.ID).AppendAtomic(ctx, guard, record)
 	if err != nil {
 		return o, err

@@ -191,7 +191,7 @@ func streamConfig(j job, stream string, store archive.Archive) runtime.StreamCon
 
 func consumer(stream, group string, handle handler) fixture.Consumer {
 	cfg := runtime.ConsumerConfig{
-		Ordered: group == orderedGroup, Workers: 4, Count: batch, MinIdle: 2 * time.Second,
+		Ordered: group == orderedGroup, Workers: 4, FetchSize: batch, MinIdle: 2 * time.Second,
 		RetryMin: 50 * time.Millisecond, RetryMax: time.Second, MaxDeliveries: -1,
 	}
 	if group == newGroup {

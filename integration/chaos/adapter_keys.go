@@ -50,7 +50,7 @@ func (s *system) appendAtomic(ctx context.Context, e entry) entry {
 	for _, body := range e.bodies() {
 		records = append(records, fieldsOf(body))
 	}
-	at, repeated, err := s.stream(keyedStream).Key(e.Key).AppendAtomic(ctx, evtlog.Guard{IfLast: e.ifLast(), IdempotencyKey: e.Once}, records...)
+	at, repeated, err := s.stream(keyedStream).Key(e.Key).AppendAtomic(ctx, evtlog.Precondition{IfLast: e.ifLast(), IdempotencyKey: e.Once}, records...)
 	e.Reply, e.ID = replyOf(err, at)
 	e.Repeated, e.Mismatch, e.Text = repeated, errors.Is(err, evtlog.ErrIdempotencyMismatch), text(err)
 	if conflict, is := errors.AsType[*evtlog.ConflictError](err); is {

@@ -26,9 +26,9 @@ const (
 	// largeSuffix ends the body of a record with a large field. Such records cause eviction within a second or two.
 	largeSuffix = "/large"
 	// lowMemoryEnv is "true" for the worker of such a plan.
-	lowMemoryEnv = "EVTLOG_STORM_LOW_MEMORY"
+	lowMemoryEnv = "EVTLOG_CHAOS_LOW_MEMORY"
 	// inspectEnv holds the address at which the checker reads the worker's in-process Redis.
-	inspectEnv = "EVTLOG_STORM_INSPECT"
+	inspectEnv = "EVTLOG_CHAOS_INSPECT"
 )
 
 // directoryPlans take turns, seed by seed.
@@ -62,7 +62,7 @@ var directoryEdits = []sourceEdit{
 }
 
 // standInIsChosen reports whether EVTLOG_REDIS_SERVER selects the in-process Redis.
-func standInIsChosen() bool { return devredis.Binary() == "stand-in" }
+func standInIsChosen() bool { return devredis.Binary() == "in-process" }
 
 // hasServer reports whether Redis is a separate process.
 func hasServer(s setup) bool { return s.persistence != inProcess }

@@ -4,7 +4,7 @@
 //
 //	go run ./integration/chaos --for 2m --seeds 20    a long run
 //	go run ./integration/chaos --for 2m --seed 7      one seed again
-//	go run ./integration/chaos --stand-in             on a data directory with the in-process Redis
+//	go run ./integration/chaos --in-process             on a data directory with the in-process Redis
 //	go run ./integration/chaos --plant ack-first      a deliberate fault, which it has to find
 //
 // To read it: faults.go is the list of what it breaks, rules.go the list of what has to
@@ -61,7 +61,7 @@ func main() {
 	flag.Uint64Var(&o.seeds, "seeds", 1, "how many seeds")
 	flag.Uint64Var(&o.seed, "seed", 1, "the first seed")
 	flag.BoolVar(&o.allFaults, "all-faults", false, "deal every kind of fault among the seeds; each runs until it has caused its share")
-	flag.BoolVar(&o.standIn, "stand-in", standInIsChosen(), "run one worker on a data directory with the in-process Redis; EVTLOG_REDIS_SERVER=stand-in makes it the default")
+	flag.BoolVar(&o.standIn, "in-process", standInIsChosen(), "run one worker on a data directory with the in-process Redis; EVTLOG_REDIS_SERVER=in-process makes it the default")
 	flag.StringVar(&o.keep, "keep", "", "keep the logs and the history of each seed in this directory")
 	again := flag.String("judge", "", "run nothing, and judge the history in this directory of logs")
 	flag.IntVar(&o.parallel, "parallel", 2, "how many seeds at a time")
@@ -104,7 +104,7 @@ func (o options) run(ctx context.Context) (figures, error) {
 		}
 		inSource = inSource || sourcePlants[name].file != ""
 	}
-	bin, err := os.MkdirTemp("", "evtlog-storm-bin-")
+	bin, err := os.MkdirTemp("", "evtlog-chaos-bin-")
 	if err != nil {
 		return sum, err
 	}
@@ -143,7 +143,7 @@ func (o options) run(ctx context.Context) (figures, error) {
 
 // runSeed keeps the logs if something is wrong.
 func (o options) runSeed(ctx context.Context, seed uint64, built programs) (v verdict, dir string, err error) {
-	dir, err = os.MkdirTemp(o.keep, fmt.Sprintf("evtlog-storm-%d-", seed))
+	dir, err = os.MkdirTemp(o.keep, fmt.Sprintf("evtlog-chaos-%d-", seed))
 	if err != nil {
 		return v, dir, err
 	}
@@ -188,7 +188,7 @@ func (o options) report(seed uint64, v verdict, dir string) {
 		again = fmt.Sprintf("go run ./integration/chaos --for %s --seed %d --seeds %d --all-faults", o.duration, o.seed, o.seeds)
 	}
 	if o.standIn {
-		again += " --stand-in"
+		again += " --in-process"
 	}
 	if o.plant != "" {
 		again += " --plant " + o.plant

@@ -27,8 +27,8 @@ func TestMain(m *testing.M) {
 // its data, and both kinds of archive.
 var everyKind = options{duration: 20 * time.Second, seed: 2, seeds: 4, allFaults: true, parallel: 2, progress: io.Discard}
 
-// TestLongStorm causes every kind of fault. A violation prints its history and the command that repeats it.
-func TestLongStorm(t *testing.T) {
+// TestLongChaos causes every kind of fault. A violation prints its history and the command that repeats it.
+func TestLongChaos(t *testing.T) {
 	long.Test(t)
 	o := everyKind
 	if standInIsChosen() {
@@ -36,7 +36,7 @@ func TestLongStorm(t *testing.T) {
 	}
 	o.print = t.Output()
 	var err error
-	o.keep, err = os.MkdirTemp("", "evtlog-storm-")
+	o.keep, err = os.MkdirTemp("", "evtlog-chaos-")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -80,7 +80,7 @@ func (j job) keep(stream string) int64 {
 }
 
 // workerEnv holds the job of a process that the storm has started from its own binary.
-const workerEnv = "EVTLOG_STORM_JOB"
+const workerEnv = "EVTLOG_CHAOS_JOB"
 
 // worker is a process that uses evtlog as any program would, and reports each reply.
 type worker struct {

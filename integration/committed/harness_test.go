@@ -96,7 +96,7 @@ func openBank(t *testing.T) *bank {
 		b.rt.Stop(context.Background())
 	})
 	b.Stream = evtlogtest.Open(t, b.rt, runtime.StreamConfig{Name: payments, Durability: runtime.Commit})
-	b.first, _, err = b.Key(payee).AppendAtomic(wait.Context(t), evtlog.Guard{IdempotencyKey: "first"}, []evtlog.Field{nothing})
+	b.first, _, err = b.Key(payee).AppendAtomic(wait.Context(t), evtlog.Precondition{IdempotencyKey: "first"}, []evtlog.Field{nothing})
 	b.check(err)
 	b.check(b.ArchiveAndTrim(wait.Context(t)))
 	return b

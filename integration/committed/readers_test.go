@@ -189,7 +189,7 @@ func TestCallsThatRevealARecordWaitForTheArchive(t *testing.T) {
 	for name, prepare := range map[string]func(*bank, evtlog.ID) func(context.Context) error{
 		"conflict": func(b *bank, id evtlog.ID) func(context.Context) error {
 			return func(ctx context.Context) error {
-				_, _, err := b.Key(payee).AppendAtomic(ctx, evtlog.Guard{IfLast: &b.first}, []evtlog.Field{nothing})
+				_, _, err := b.Key(payee).AppendAtomic(ctx, evtlog.Precondition{IfLast: &b.first}, []evtlog.Field{nothing})
 				if conflict, ok := errors.AsType[*evtlog.ConflictError](err); ok && conflict.Last == id {
 					return nil
 				}

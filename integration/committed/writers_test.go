@@ -23,7 +23,7 @@ func TestRetriedPaymentIsCreditedOnce(t *testing.T) {
 			b := openBank(t)
 			var receipt evtlog.ID
 			pay := func(ctx context.Context) (err error) {
-				receipt, _, err = b.Key(payee).AppendAtomic(ctx, evtlog.Guard{IdempotencyKey: "invoice-7"}, []evtlog.Field{payment})
+				receipt, _, err = b.Key(payee).AppendAtomic(ctx, evtlog.Precondition{IdempotencyKey: "invoice-7"}, []evtlog.Field{payment})
 				return err
 			}
 			b.stallAndGiveUp(pay)
@@ -66,7 +66,7 @@ func (b *bank) withholdReceipts() (cut func()) {
 }
 
 func (b *bank) payAtomically(ctx context.Context) error {
-	_, _, err := b.Key(payee).AppendAtomic(ctx, evtlog.Guard{}, []evtlog.Field{payment})
+	_, _, err := b.Key(payee).AppendAtomic(ctx, evtlog.Precondition{}, []evtlog.Field{payment})
 	return err
 }
 
@@ -128,7 +128,7 @@ func TestIfLastCountsUnarchivedRecords(t *testing.T) {
 	id := b.stallAndGiveUp(b.pay)
 	b.server.Do("XTRIM", payments.Key(), "MAXLEN", "1")
 	result := begin(t.Context(), func(ctx context.Context) error {
-		_, _, err := b.Key(payee).AppendAtomic(ctx, evtlog.Guard{IfLast: &b.first}, []evtlog.Field{payment})
+		_, _, err := b.Key(payee).AppendAtomic(ctx, evtlog.Precondition{IfLast: &b.first}, []evtlog.Field{payment})
 		return err
 	})
 	wait.For(t, "the decision", func() bool { return len(result) > 0 || b.isAwaited(id) || b.Admin().Stats().Appended > 2 })

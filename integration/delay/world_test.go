@@ -162,7 +162,7 @@ func (p *process) expectWaiting(n int, delay time.Duration) {
 // inLateStream reports whether the late stream has a copy of a record.
 func (w *world) inLateStream(id evtid.ID) bool {
 	const count = `return tostring(#redis.call('XRANGE', KEYS[1], ARGV[1], ARGV[1]))`
-	return w.redis.Do("EVAL", count, "1", name.Late("g"), id.Entry()) == "1"
+	return w.redis.Do("EVAL", count, "1", name.CatchUpStream("g"), id.Entry()) == "1"
 }
 
 // handler notes its deliveries, and fails the test if one comes before delay. It returns the error that

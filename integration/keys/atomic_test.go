@@ -22,7 +22,7 @@ func TestGuards(t *testing.T) {
 		ctx := wait.Context(t)
 		s := open(t, url, runtime.StreamConfig{Archive: archivetest.NewMemory(), Retention: evtlog.Keep{Last: 1, Exact: true}})
 		once := func(s runtime.Log) evtlog.ID {
-			id, _, err := s.AppendAtomic(ctx, evtlog.Guard{IfLast: &none, IdempotencyKey: "x"}, event)
+			id, _, err := s.AppendAtomic(ctx, evtlog.Precondition{IfLast: &none, IdempotencyKey: "x"}, event)
 			check(t, err)
 			return id
 		}
@@ -39,7 +39,7 @@ func TestGuards(t *testing.T) {
 		d := after(t, s.Key("a"), a)
 		wantRecords(t, s, a, b, c, d)
 
-		last, _, err := s.Key("a").AppendAtomic(ctx, evtlog.Guard{IfLast: &d}, slices.Repeat([][]evtlog.Field{event}, 500)...)
+		last, _, err := s.Key("a").AppendAtomic(ctx, evtlog.Precondition{IfLast: &d}, slices.Repeat([][]evtlog.Field{event}, 500)...)
 		check(t, err)
 		wantConflict(t, s.Key("a"), d, last)
 		if stats := s.Admin().Stats(); stats.Appended != 504 || stats.Rejected != 0 {
@@ -53,7 +53,7 @@ func TestAnIdempotencyKeyEndsWithItsWindow(t *testing.T) {
 	onBoth(t, func(t *testing.T, url string) {
 		s := open(t, url, runtime.StreamConfig{IdempotencyWindow: 20 * time.Millisecond})
 		wait.For(t, "a second record", func() bool {
-			_, _, err := s.AppendAtomic(wait.Context(t), evtlog.Guard{IdempotencyKey: "x"}, event)
+			_, _, err := s.AppendAtomic(wait.Context(t), evtlog.Precondition{IdempotencyKey: "x"}, event)
 			check(t, err)
 			return s.Admin().Stats().Appended >= 2 // it may lag behind the reply, and then skip 2
 		})
@@ -67,7 +67,7 @@ func wantBadKey(t *testing.T, key *runtime.Key) {
 	_, errAppend := key.Append(ctx, event...)
 	_, errAnnounce := key.Announce(ctx, "paid")
 	_, errBatch := key.AppendBatch(ctx)
-	_, _, errAtomic := key.AppendAtomic(ctx, evtlog.Guard{}, event)
+	_, _, errAtomic := key.AppendAtomic(ctx, evtlog.Precondition{}, event)
 	for _, err := range []error{errAppend, errAnnounce, errBatch, errAtomic} {
 		wantError(t, err, evtlog.ErrBadField)
 	}
@@ -92,7 +92,7 @@ func TestBadArgumentsChangeNothing(t *testing.T) {
 	ctx, s := wait.Context(t), open(t, redistest.Start(t).URL(), runtime.StreamConfig{})
 	id := add(t, s, 1)[0]
 	try := func(s runtime.Log, records ...[]evtlog.Field) error {
-		_, _, err := s.AppendAtomic(ctx, evtlog.Guard{}, records...)
+		_, _, err := s.AppendAtomic(ctx, evtlog.Precondition{}, records...)
 		return err
 	}
 	half := []evtlog.Field{evtlog.F("v", strings.Repeat("x", 1<<19))}
@@ -116,7 +116,7 @@ func TestAtTheMemoryLimitKeysAreReadAndAppendsRejected(t *testing.T) {
 	a := open(t, srv.URL(), runtime.StreamConfig{}).Key("a")
 	ids := add(t, a, 3)
 	srv.Do("CONFIG", "SET", "maxmemory", "1")
-	for _, guard := range []evtlog.Guard{{IfLast: &ids[2]}, {IfLast: &ids[2]}, {IdempotencyKey: "x"}} {
+	for _, guard := range []evtlog.Precondition{{IfLast: &ids[2]}, {IfLast: &ids[2]}, {IdempotencyKey: "x"}} {
 		_, _, err := a.AppendAtomic(wait.Context(t), guard, event, event)
 		wantError(t, err, evtlog.ErrOutOfMemory)
 		wantRecords(t, a, ids...)
@@ -127,7 +127,7 @@ func TestAnOvertakenAppendGetsNewIDsUnlessItIsStrict(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
 	strict, s := open(t, srv.URL(), runtime.StreamConfig{Strict: true}), open(t, srv.URL(), runtime.StreamConfig{})
-	guard := evtlog.Guard{IdempotencyKey: "x"}
+	guard := evtlog.Precondition{IdempotencyKey: "x"}
 	add(t, strict, 1)
 	add(t, s, 1)
 	srv.Do("XADD", name.Key(), fmt.Sprint(time.Now().Add(time.Hour).UnixMilli()), "n", "1")
@@ -147,7 +147,7 @@ func TestARepeatWaitsForReplicasLikeTheFirstAppend(t *testing.T) {
 	wait.For(t, "the replica", func() bool { return strings.Contains(replica.Do("INFO", "replication"), "master_link_status:up") })
 	replica.Pause()
 	var s *runtime.Stream
-	guard := evtlog.Guard{IdempotencyKey: "x"}
+	guard := evtlog.Precondition{IdempotencyKey: "x"}
 	for range 2 {
 		s = open(t, srv.URL(), runtime.StreamConfig{Replicas: 1})
 		id, _, err := s.AppendAtomic(ctx, guard, event)

@@ -172,7 +172,7 @@ func TestRemovalReachesTheCatchUpStreamOfAPausedGroup(t *testing.T) {
 			check(t, s.ArchiveAndTrim(s.ctx))
 			_, err := s.Trim(s.ctx, evtlog.KeepLast(1))
 			check(t, err)
-			wait.For(t, "the catch-up stream", func() bool { return slices.Contains(s.copies(), name.Late("g")) })
+			wait.For(t, "the catch-up stream", func() bool { return slices.Contains(s.copies(), name.CatchUpStream("g")) })
 
 			r.remove(s)
 			check(t, s.Group("g").Resume(s.ctx))
@@ -262,9 +262,9 @@ func TestARetriedDeadLetterExpiresWithTheDeadLetter(t *testing.T) {
 func TestErasureReachesTheCatchUpStreamOfADestroyedGroup(t *testing.T) {
 	s := newShop(t, name)
 	s.putOld(name)
-	s.redis.Do("XGROUP", "CREATE", name.Late("g"), "g", "0", "MKSTREAM")
-	s.redis.Do("XADD", name.Late("g"), "1710000000000-1", "key", ada)
-	s.redis.Do("XADD", name.Late("g"), "1710000000000-2", "id", "gone") // marks a record whose body was deleted
+	s.redis.Do("XGROUP", "CREATE", name.CatchUpStream("g"), "g", "0", "MKSTREAM")
+	s.redis.Do("XADD", name.CatchUpStream("g"), "1710000000000-1", "key", ada)
+	s.redis.Do("XADD", name.CatchUpStream("g"), "1710000000000-2", "id", "gone") // marks a record whose body was deleted
 	s.erase()
 }
 

@@ -50,7 +50,7 @@ func (r *race) stop() {
 func (r *race) write(ctx context.Context, t *testing.T, key *runtime.Key, writer int) {
 	var last evtlog.ID
 	for n := 0; !r.over.Load() && ctx.Err() == nil; n++ {
-		request, guard := fmt.Sprint(writer, "/", n), evtlog.Guard{IfLast: &last}
+		request, guard := fmt.Sprint(writer, "/", n), evtlog.Precondition{IfLast: &last}
 		if n%2 == 0 {
 			guard.IdempotencyKey = request
 		}
@@ -192,7 +192,7 @@ func TestIfLastDoesNotGuessWithoutTheArchive(t *testing.T) {
 	trimmed, live := after(t, s.Key("a"), none), after(t, s.Key("b"), none)
 	check(t, s.ArchiveAndTrim(ctx))
 	without := open(t, url, runtime.StreamConfig{})
-	_, _, err := without.Key("a").AppendAtomic(ctx, evtlog.Guard{IfLast: &none}, event)
+	_, _, err := without.Key("a").AppendAtomic(ctx, evtlog.Precondition{IfLast: &none}, event)
 	wantError(t, err, evtlog.ErrUnreachable)
 	wantRecords(t, s, trimmed, live, after(t, without.Key("b"), live))
 }
@@ -227,7 +227,7 @@ func TestAnArchiveNeverEndsInsideAnAtomicAppend(t *testing.T) {
 		var clients sync.WaitGroup
 		for range 6 { // more than one run of the archiver
 			clients.Go(func() {
-				id, _, err := writer.AppendAtomic(ctx, evtlog.Guard{}, array...)
+				id, _, err := writer.AppendAtomic(ctx, evtlog.Precondition{}, array...)
 				wantError(t, err, nil)
 				whole.Store(id, true)
 			})

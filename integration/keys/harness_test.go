@@ -64,7 +64,7 @@ func onBoth(t *testing.T, test func(t *testing.T, url string)) {
 		t.Parallel()
 		test(t, redistest.Start(t).URL())
 	})
-	t.Run("stand-in", func(t *testing.T) {
+	t.Run("in-process", func(t *testing.T) {
 		t.Parallel()
 		m, err := memredis.Start()
 		check(t, err)
@@ -109,14 +109,14 @@ func wantRecords(t *testing.T, s runtime.Log, want ...evtlog.ID) {
 
 func after(t *testing.T, s runtime.Log, last evtlog.ID) evtlog.ID {
 	t.Helper()
-	id, _, err := s.AppendAtomic(wait.Context(t), evtlog.Guard{IfLast: &last}, event)
+	id, _, err := s.AppendAtomic(wait.Context(t), evtlog.Precondition{IfLast: &last}, event)
 	check(t, err)
 	return id
 }
 
 func wantConflict(t *testing.T, s runtime.Log, expected, last evtlog.ID) {
 	t.Helper()
-	_, _, err := s.AppendAtomic(wait.Context(t), evtlog.Guard{IfLast: &expected}, event, event)
+	_, _, err := s.AppendAtomic(wait.Context(t), evtlog.Precondition{IfLast: &expected}, event, event)
 	if c, ok := errors.AsType[*evtlog.ConflictError](err); !ok || c.Last != last || c.Expected != expected {
 		t.Fatalf("got %v, want a conflict with %q", err, last)
 	}

@@ -40,12 +40,12 @@ func archivedIn(store archive.Archive) runtime.StreamConfig {
 
 // send appends two records for a request. Each request has a key of its own, which must be new.
 func send(ctx context.Context, s *runtime.Stream, request string) (id evtlog.ID, repeated bool, err error) {
-	return s.Key(request).AppendAtomic(ctx, evtlog.Guard{IdempotencyKey: request, IfLast: &none}, event, event)
+	return s.Key(request).AppendAtomic(ctx, evtlog.Precondition{IdempotencyKey: request, IfLast: &none}, event, event)
 }
 
 // sendOnce is send without IfLast, which needs the archive for itself.
 func sendOnce(ctx context.Context, s *runtime.Stream, request string) (id evtlog.ID, repeated bool, err error) {
-	return s.AppendAtomic(ctx, evtlog.Guard{IdempotencyKey: request}, event)
+	return s.AppendAtomic(ctx, evtlog.Precondition{IdempotencyKey: request}, event)
 }
 
 type sender func(context.Context, *runtime.Stream, string) (evtlog.ID, bool, error)
@@ -188,7 +188,7 @@ func TestARepeatAppendsNothingAfterALossOfRedis(t *testing.T) {
 				if got := p.post("posted", "[1,2]"); got != posted+" true" {
 					t.Errorf("the repeat gets %q, the first request got %q", got, posted)
 				}
-				_, _, err = p.Key("newer").AppendAtomic(ctx, evtlog.Guard{IdempotencyKey: "newer"}, event)
+				_, _, err = p.Key("newer").AppendAtomic(ctx, evtlog.Precondition{IdempotencyKey: "newer"}, event)
 				wantError(t, err, evtlog.ErrIdempotencyMismatch)
 				if got := p.post("posted", "[0,2]"); got != "422" {
 					t.Errorf("other records get %s", got)
@@ -252,7 +252,7 @@ func TestKeysComeBackFromEachKindOfArchive(t *testing.T) {
 			s := open(t, srv.URL(), archivedIn(before))
 			id := withIfLast.first(t, s, "request")
 			largest := largestRecord()
-			guard := evtlog.Guard{IdempotencyKey: "largest"}
+			guard := evtlog.Precondition{IdempotencyKey: "largest"}
 			last, _, err := s.AppendAtomic(wait.Context(t), guard, largest)
 			check(t, err)
 			check(t, s.WaitArchived(wait.Context(t), last))
@@ -587,7 +587,7 @@ func TestNoWayOfReadingShowsAReservedField(t *testing.T) {
 	ctx, srv, store := wait.Context(t), redistest.Start(t), withBucket(t)
 	p := serve(t, srv.URL(), archivedIn(store))
 	reached, after := p.buffer(srv, p.Stream)
-	id, _, err := p.Key("ada").AppendAtomic(ctx, evtlog.Guard{IdempotencyKey: "request"}, event)
+	id, _, err := p.Key("ada").AppendAtomic(ctx, evtlog.Precondition{IdempotencyKey: "request"}, event)
 	check(t, err)
 	reached(id)
 	want := []evtlog.Field{evtlog.F("key", "ada"), event[0]}
@@ -630,7 +630,7 @@ func TestAnAppendWithAReservedFieldIsRejected(t *testing.T) {
 	fields := []evtlog.Field{evtlog.F(evtlog.ReservedPrefix+"once", "x")}
 	_, err := p.Append(ctx, fields...)
 	wantError(t, err, evtlog.ErrBadField)
-	_, _, err = p.AppendAtomic(ctx, evtlog.Guard{IdempotencyKey: "request"}, fields)
+	_, _, err = p.AppendAtomic(ctx, evtlog.Precondition{IdempotencyKey: "request"}, fields)
 	wantError(t, err, evtlog.ErrBadField)
 	p.url += "?records"
 	if got := p.post("request", `{"fields":{"evtlog_once":"x"}}`); got != "400" {

@@ -41,7 +41,7 @@ func TestLargeRecordsOfAKeyComeInSeveralPages(t *testing.T) {
 	a := open(t, redistest.Start(t).URL(), runtime.StreamConfig{}).Key("a")
 	var ids []evtlog.ID
 	for range 7 {
-		id, _, err := a.AppendAtomic(wait.Context(t), evtlog.Guard{}, []evtlog.Field{evtlog.F("v", strings.Repeat("x", 1<<20-6))})
+		id, _, err := a.AppendAtomic(wait.Context(t), evtlog.Precondition{}, []evtlog.Field{evtlog.F("v", strings.Repeat("x", 1<<20-6))})
 		check(t, err)
 		ids = append(ids, id)
 	}
@@ -135,7 +135,7 @@ func TestEraseAndDeleteLeaveNoKeyInRedis(t *testing.T) {
 	if index := fmt.Sprint(srv.List("ZRANGE", name.KeyIndex(), "0", "-1")); err != nil || strings.Contains(index, "ada") {
 		t.Fatalf("the index is %q; %v", index, err)
 	}
-	_, _, err = s.Key("ada").AppendAtomic(ctx, evtlog.Guard{IfLast: &none, IdempotencyKey: "x"}, event)
+	_, _, err = s.Key("ada").AppendAtomic(ctx, evtlog.Precondition{IfLast: &none, IdempotencyKey: "x"}, event)
 	check(t, err)
 	check(t, s.Delete(ctx))
 	if keys := srv.List("KEYS", "emq:*"); len(keys) > 0 {

@@ -460,7 +460,7 @@ func TestTheRepeatOfALostAppendIsAnError(t *testing.T) {
 	p := serve(t, srv.URL(), runtime.StreamConfig{Archive: store, Retention: evtlog.Keep{Last: 1, Exact: true}})
 	without := open(t, srv.URL(), runtime.StreamConfig{})
 	once := func(s *runtime.Stream, request string) (evtlog.ID, error) {
-		id, _, err := s.Key("ada").AppendAtomic(ctx, evtlog.Guard{IdempotencyKey: request}, []evtlog.Field{evtlog.F("data", "1")})
+		id, _, err := s.Key("ada").AppendAtomic(ctx, evtlog.Precondition{IdempotencyKey: request}, []evtlog.Field{evtlog.F("data", "1")})
 		return id, err
 	}
 	kept, err := once(p.Stream, "kept")
@@ -504,7 +504,7 @@ func TestTheRepeatOfALostAppendIsAnError(t *testing.T) {
 func TestTheRepeatOfAnAppendToADeletedKeyOfRedisIsAnError(t *testing.T) {
 	t.Parallel()
 	ctx, srv := wait.Context(t), redistest.Start(t)
-	s, guard := open(t, srv.URL(), runtime.StreamConfig{}), evtlog.Guard{IdempotencyKey: "request"}
+	s, guard := open(t, srv.URL(), runtime.StreamConfig{}), evtlog.Precondition{IdempotencyKey: "request"}
 	first, _, err := s.AppendAtomic(ctx, guard, event)
 	check(t, err)
 	srv.Do("XTRIM", name.Key(), "MAXLEN", "0")
@@ -562,7 +562,7 @@ func TestIfLastReadsOldRecordsOnlyOnce(t *testing.T) {
 		overtake()
 		meanwhile = overtake
 	}
-	_, _, err := key.AppendAtomic(wait.Context(t), evtlog.Guard{IfLast: &last}, event)
+	_, _, err := key.AppendAtomic(wait.Context(t), evtlog.Precondition{IfLast: &last}, event)
 	if c, ok := errors.AsType[*evtlog.ConflictError](err); !ok || c.Last != newer {
 		t.Errorf("got %v, want a conflict with %s", err, newer)
 	}
@@ -574,7 +574,7 @@ func TestIfLastEndsIfTrimsOvertakeEveryRead(t *testing.T) {
 	store := &slowByKey{Archive: archivetest.NewMemory()}
 	key, last, overtake := coldKey(t, store)
 	store.during = func(archive.Range) { overtake() }
-	_, _, err := key.AppendAtomic(wait.Context(t), evtlog.Guard{IfLast: &last}, event)
+	_, _, err := key.AppendAtomic(wait.Context(t), evtlog.Precondition{IfLast: &last}, event)
 	if !errors.Is(err, evtlog.ErrUnavailable) || !strings.Contains(err.Error(), "keep them there for longer") {
 		t.Errorf("got %v", err)
 	}
@@ -645,7 +645,7 @@ func TestAProcessWithoutTheArchiveDoesNotReadPastWhatRedisHasLost(t *testing.T) 
 	wantError(t, err, evtlog.ErrUnreachable)
 	_, err = blind.Key("ada").Last(ctx)
 	wantError(t, err, evtlog.ErrUnreachable)
-	_, _, err = blind.Key("ada").AppendAtomic(ctx, evtlog.Guard{IfLast: &kept}, event)
+	_, _, err = blind.Key("ada").AppendAtomic(ctx, evtlog.Precondition{IfLast: &kept}, event)
 	wantError(t, err, evtlog.ErrUnreachable)
 	_, err, _ = next()
 	wantError(t, err, evtlog.ErrUnreachable)

@@ -21,7 +21,7 @@ func TestAnAtomicAppendTakesRecordsWithTheMostFields(t *testing.T) {
 		s := open(t, url, runtime.StreamConfig{})
 		var want []evtlog.ID
 		for _, n := range []int{2540, evtlog.MaxFields} {
-			id, _, err := s.AppendAtomic(wait.Context(t), evtlog.Guard{IdempotencyKey: fmt.Sprint(n)}, event, slices.Repeat(event, n))
+			id, _, err := s.AppendAtomic(wait.Context(t), evtlog.Precondition{IdempotencyKey: fmt.Sprint(n)}, event, slices.Repeat(event, n))
 			check(t, err)
 			want = append(want, id.Prev(), id)
 		}
@@ -69,7 +69,7 @@ func TestAnErrorOfTheScriptIsNoProofThatNothingWasWritten(t *testing.T) {
 		proxy := faultproxy.Start(t, addrOf(url))
 		s := open(t, proxy.URL(), runtime.StreamConfig{})
 		failAfterWriting(t, proxy, func() {})
-		id, _, err := s.AppendAtomic(wait.Context(t), evtlog.Guard{}, event, event)
+		id, _, err := s.AppendAtomic(wait.Context(t), evtlog.Precondition{}, event, event)
 		check(t, err)
 		wantRecords(t, s, id.Prev(), id)
 	})

@@ -175,8 +175,8 @@ func (volatileHost) Configure(_ context.Context, cfg runtime.StreamConfig) (runt
 	return cfg, nil
 }
 
-func (volatileHost) StoresNothing() bool { return true }
-func (volatileHost) Close() error        { return nil }
+func (volatileHost) Ephemeral() bool { return true }
+func (volatileHost) Close() error    { return nil }
 
 func TestAStopFailsIfItLosesThePositions(t *testing.T) {
 	w := newWorld(t)

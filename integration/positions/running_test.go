@@ -59,7 +59,7 @@ var losses = map[string]func(w *world) (prepare, lose func()){
 		replica.Do("REPLICAOF", host, port)
 		w.url = proxy.URL()
 		prepare = func() {
-			wait.For(w.t, "the replica to have the group", func() bool { return replica.Do("EXISTS", name.Late("g")) == ":1" })
+			wait.For(w.t, "the replica to have the group", func() bool { return replica.Do("EXISTS", name.CatchUpStream("g")) == ":1" })
 			replica.Do("REPLICAOF", "NO", "ONE")
 		}
 		return prepare, func() {
@@ -215,7 +215,7 @@ func TestAMemberWaitsIfRedisIsLostWhileTheArchiveIsAway(t *testing.T) {
 				if _, err := p.stream.Admin().Lags(w.ctx); !errors.Is(err, errAway) {
 					t.Errorf("Lags must not say that the stream has no groups: %v", err)
 				}
-				if w.redis.Do("EXISTS", name.Late("g")) != ":0" {
+				if w.redis.Do("EXISTS", name.CatchUpStream("g")) != ":0" {
 					t.Error("the member has created its group")
 				}
 			}

@@ -60,7 +60,7 @@ func relayBatch(ctx context.Context, db *sql.DB, stream *runtime.Stream) error {
 	if err != nil || len(records) == 0 {
 		return err
 	}
-	_, _, err = stream.AppendAtomic(ctx, evtlog.Guard{IfLast: &last}, records...)
+	_, _, err = stream.AppendAtomic(ctx, evtlog.Precondition{IfLast: &last}, records...)
 	return err
 }
 

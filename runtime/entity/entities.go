@@ -88,7 +88,7 @@ func (es *Entities[S, E]) Do(ctx context.Context, key string, decide func(S) ([]
 // says now. A request that was refused, or had no events, is decided again.
 //
 // requestID names a request within its key, so the same one with another key is another request. It is an
-// [evtlog.Guard.IdempotencyKey], and lasts for StreamConfig.IdempotencyWindow, five minutes by default. If the
+// [evtlog.Precondition.IdempotencyKey], and lasts for StreamConfig.IdempotencyWindow, five minutes by default. If the
 // events of the first call were erased since, the error is [evtlog.ErrNotArchived].
 func (es *Entities[S, E]) DoOnce(ctx context.Context, key, requestID string, decide func(S) ([]E, error)) (events []E, repeated bool, err error) {
 	if decide == nil {

@@ -19,7 +19,7 @@ type Budget interface {
 
 // reserve returns the size of a group's next chunk, or 0 if the group has to wait. While memory is short,
 // only a consumer that has read its whole catch-up stream gets more records.
-func (f *Filler) reserve(ctx context.Context, g redislog.LateGroup) (bytes int, err error) {
+func (f *Filler) reserve(ctx context.Context, g redislog.LaggingGroup) (bytes int, err error) {
 	if f.Budget == nil {
 		return chunkBytes, nil
 	}

@@ -33,10 +33,10 @@ const (
 
 // CatchUpLog is the part of *redislog.Log that a Filler uses.
 type CatchUpLog interface {
-	LateGroups(ctx context.Context) ([]redislog.LateGroup, error)
+	LaggingGroups(ctx context.Context) ([]redislog.LaggingGroup, error)
 	PublishedWatermark(ctx context.Context) (evtid.ID, error)
-	Fill(ctx context.Context, g redislog.LateGroup, records []evtlog.Record) (done bool, err error)
-	Return(ctx context.Context, g redislog.LateGroup, through evtid.ID) (done bool, err error)
+	Fill(ctx context.Context, g redislog.LaggingGroup, records []evtlog.Record) (done bool, err error)
+	Return(ctx context.Context, g redislog.LaggingGroup, through evtid.ID) (done bool, err error)
 }
 
 // Filler fills the late streams of one stream. One goroutine uses it.
@@ -57,7 +57,7 @@ type Filler struct {
 	// lastChunk has, for each late group, the id after which its newest chunk begins.
 	lastChunk map[string]evtid.ID
 	// settled are the groups of the last pass, if that had no progress and no error.
-	settled []redislog.LateGroup
+	settled []redislog.LaggingGroup
 }
 
 // Rest returns the time for which no group needs another pass after the last one, because all late
@@ -70,7 +70,7 @@ func (f *Filler) StillRests(ctx context.Context) bool {
 	if f.Rest() == 0 {
 		return false
 	}
-	groups, err := f.Log.LateGroups(ctx)
+	groups, err := f.Log.LaggingGroups(ctx)
 	if err != nil || !slices.EqualFunc(groups, f.settled, sameExceptWait) {
 		f.settled = nil
 		return false
@@ -79,17 +79,17 @@ func (f *Filler) StillRests(ctx context.Context) bool {
 	return f.Rest() > 0
 }
 
-func sameExceptWait(a, b redislog.LateGroup) bool {
+func sameExceptWait(a, b redislog.LaggingGroup) bool {
 	a.Wait = b.Wait
 	return a == b
 }
 
 // restOf returns the time until the first of the groups has a due record, or zero if that is soon.
-func restOf(groups []redislog.LateGroup) time.Duration {
+func restOf(groups []redislog.LaggingGroup) time.Duration {
 	if len(groups) == 0 {
 		return 0
 	}
-	first := slices.MinFunc(groups, func(a, b redislog.LateGroup) int { return cmp.Compare(a.Wait, b.Wait) })
+	first := slices.MinFunc(groups, func(a, b redislog.LaggingGroup) int { return cmp.Compare(a.Wait, b.Wait) })
 	if first.Wait < shortestRest {
 		return 0
 	}
@@ -122,7 +122,7 @@ func (f *Filler) Serve(ctx context.Context) error {
 // true if a group is late, progress if a chunk was added or a group has returned to the live
 // stream.
 func (f *Filler) Pass(ctx context.Context) (late, progress bool, err error) {
-	groups, err := f.Log.LateGroups(ctx)
+	groups, err := f.Log.LaggingGroups(ctx)
 	chunks := make(map[string]evtid.ID, len(groups))
 	for _, g := range groups {
 		began, known := f.lastChunk[g.Group]
@@ -151,7 +151,7 @@ func (f *Filler) Pass(ctx context.Context) (late, progress bool, err error) {
 }
 
 // next adds the next chunk of a group, or lets the group return to the live stream.
-func (f *Filler) next(ctx context.Context, g redislog.LateGroup) (done bool, err error) {
+func (f *Filler) next(ctx context.Context, g redislog.LaggingGroup) (done bool, err error) {
 	owed := evtid.Later(g.Trimmed, g.Filled)
 	if f.watermark.Less(owed) {
 		if own, err := f.readWatermark(ctx); err != nil || !own {

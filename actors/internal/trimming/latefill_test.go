@@ -78,7 +78,7 @@ func TestNextChunk(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		late, err := log.LateGroups(t.Context())
+		late, err := log.LaggingGroups(t.Context())
 		if err != nil || len(late) != 1 {
 			t.Fatalf("%+v, %v", late, err)
 		}

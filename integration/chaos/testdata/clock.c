@@ -1,5 +1,5 @@
 // Shows a process another time: the real one plus the microseconds in the file that
-// STORM_CLOCK names. Loaded into redis-server by LD_PRELOAD. libfaketime cannot do it, as it
+// CHAOS_CLOCK names. Loaded into redis-server by LD_PRELOAD. libfaketime cannot do it, as it
 // allocates memory before jemalloc, which asks for the time, is ready.
 #define _GNU_SOURCE
 #include <fcntl.h>
@@ -13,7 +13,7 @@
 static volatile long long *offset;
 
 __attribute__((constructor)) static void begin(void) {
-	int file = open(getenv("STORM_CLOCK"), O_RDONLY);
+	int file = open(getenv("CHAOS_CLOCK"), O_RDONLY);
 	void *page = mmap(0, sizeof *offset, PROT_READ, MAP_SHARED, file, 0);
 	if (page != MAP_FAILED) offset = page;
 }

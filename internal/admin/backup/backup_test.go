@@ -226,7 +226,7 @@ func TestABackupDoesNotDelayTheSweep(t *testing.T) {
 	d.add(2, "bob")
 	due := time.Now()
 	d.backUp()
-	check(t, d.file.Sweep(t.Context(), due))
+	check(t, d.file.CollectGarbage(t.Context(), due))
 	report, err := d.file.Verify(t.Context())
 	check(t, err)
 	if report.Commits != 1 {
@@ -263,7 +263,7 @@ func TestAnErasureDuringABackupCostsNoOtherRecord(t *testing.T) {
 		download := &interrupted{to: &b, at: at, do: func() {
 			d.erase("ada")
 			d.add(5, "eve")
-			check(t, d.file.Sweep(t.Context(), time.Now().Add(time.Hour)))
+			check(t, d.file.CollectGarbage(t.Context(), time.Now().Add(time.Hour)))
 		}}
 		check(t, backup.Write(t.Context(), download, d.file, backup.Contents{Bucket: d.dir.History()}))
 		reached = at < download.entries

@@ -204,8 +204,8 @@ func (d *Directory) Configure(ctx context.Context, cfg runtime.StreamConfig) (ru
 	return cfg, d.checkStreamArchive(ctx, cfg)
 }
 
-// StoresNothing implements [runtime.Host]. It is true for the in-process Redis.
-func (d *Directory) StoresNothing() bool { return d.inProcess != nil }
+// Ephemeral implements [runtime.Host]. It is true for the in-process Redis.
+func (d *Directory) Ephemeral() bool { return d.inProcess != nil }
 
 // Streams implements [runtime.Host].
 func (d *Directory) Streams() (names []evtlog.StreamName, err error) {

@@ -24,7 +24,7 @@ func (d *Directory) openSnapshots() error {
 		return nil
 	}
 	store := snapshotstore.New(d.dir.Snapshots(), d.remembered.Archive)
-	if !d.StoresNothing() {
+	if !d.Ephemeral() {
 		return store.Prune(nil)
 	}
 	d.snapshots = store

@@ -316,10 +316,10 @@ type DeadLetterNow struct {
 func (DeadLetterNow) Needs() Right { return Change }
 
 // Run implements [Operation].
-func (op DeadLetterNow) Run(ctx context.Context, sys *System) (Letter, error) {
-	return withStream(ctx, sys, op.Stream, func(s *runtime.Stream) (Letter, error) {
+func (op DeadLetterNow) Run(ctx context.Context, sys *System) (DeadLetter, error) {
+	return withStream(ctx, sys, op.Stream, func(s *runtime.Stream) (DeadLetter, error) {
 		if err := s.Admin().CheckArchive(ctx); err != nil {
-			return Letter{}, err
+			return DeadLetter{}, err
 		}
 		letter, err := s.Group(op.Group).DeadLetterNow(ctx, op.Record)
 		return letterOf(letter), err

@@ -13,15 +13,15 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-// Letter is a dead letter.
-type Letter struct {
+// DeadLetter is a dead letter.
+type DeadLetter struct {
 	runtime.DeadLetter
 	// Fields are those of DeadLetter, which JSON would change. Read these.
 	Fields Fields
 }
 
-func letterOf(l runtime.DeadLetter) Letter {
-	letter := Letter{DeadLetter: l, Fields: l.Fields}
+func letterOf(l runtime.DeadLetter) DeadLetter {
+	letter := DeadLetter{DeadLetter: l, Fields: l.Fields}
 	letter.DeadLetter.Fields = nil
 	return letter
 }
@@ -38,53 +38,53 @@ type Selection struct {
 	Limit int
 }
 
-// ListLetters lists open letters, the newest first. With All it also lists the retried and dropped ones.
+// ListDeadLetters lists open letters, the newest first. With All it also lists the retried and dropped ones.
 //
 // If older letters are in an archive that the system lacks, the result has the newer ones, and the error
 // wraps [evtlog.ErrUnreachable]. After any other error the result is nil. The same holds for
-// [RetryLetters] and [DropLetters].
-type ListLetters struct {
+// [RetryDeadLetters] and [DropDeadLetters].
+type ListDeadLetters struct {
 	Selection
 	All bool
 }
 
 // Needs implements [Request].
-func (ListLetters) Needs() Right { return Read }
+func (ListDeadLetters) Needs() Right { return Read }
 
 // Run implements [Operation].
-func (op ListLetters) Run(ctx context.Context, sys *System) ([]Letter, error) {
+func (op ListDeadLetters) Run(ctx context.Context, sys *System) ([]DeadLetter, error) {
 	return op.apply(ctx, sys, op.All, nil)
 }
 
-// RetryLetters gives the records of open letters to their groups again, the oldest first. Its result
+// RetryDeadLetters gives the records of open letters to their groups again, the oldest first. Its result
 // is those letters.
-type RetryLetters struct {
+type RetryDeadLetters struct {
 	Selection
 	DryRun bool
 }
 
 // Needs implements [Request].
-func (op RetryLetters) Needs() Right { return Change.unless(op.DryRun) }
+func (op RetryDeadLetters) Needs() Right { return Change.unless(op.DryRun) }
 
 // Run implements [Operation].
-func (op RetryLetters) Run(ctx context.Context, sys *System) ([]Letter, error) {
+func (op RetryDeadLetters) Run(ctx context.Context, sys *System) ([]DeadLetter, error) {
 	if op.DryRun {
 		return op.apply(ctx, sys, false, nil)
 	}
 	return op.apply(ctx, sys, false, retry)
 }
 
-// DropLetters marks open letters as done. Its result is those letters.
-type DropLetters struct {
+// DropDeadLetters marks open letters as done. Its result is those letters.
+type DropDeadLetters struct {
 	Selection
 	DryRun bool
 }
 
 // Needs implements [Request].
-func (op DropLetters) Needs() Right { return Change.unless(op.DryRun) }
+func (op DropDeadLetters) Needs() Right { return Change.unless(op.DryRun) }
 
 // Run implements [Operation].
-func (op DropLetters) Run(ctx context.Context, sys *System) ([]Letter, error) {
+func (op DropDeadLetters) Run(ctx context.Context, sys *System) ([]DeadLetter, error) {
 	if op.DryRun {
 		return op.apply(ctx, sys, false, nil)
 	}
@@ -113,8 +113,8 @@ func drop(ctx context.Context, g *runtime.Group, letters []runtime.DeadLetter) e
 }
 
 // apply returns the selected letters after the action, which may be nil. all includes the letters that are done.
-func (sel Selection) apply(ctx context.Context, sys *System, all bool, action letterAction) ([]Letter, error) {
-	return withStream(ctx, sys, sel.Stream, func(s *runtime.Stream) ([]Letter, error) {
+func (sel Selection) apply(ctx context.Context, sys *System, all bool, action letterAction) ([]DeadLetter, error) {
+	return withStream(ctx, sys, sel.Stream, func(s *runtime.Stream) ([]DeadLetter, error) {
 		if err := sys.RestoreGroups(ctx, s); err != nil {
 			return nil, err
 		}
@@ -129,7 +129,7 @@ func (sel Selection) apply(ctx context.Context, sys *System, all bool, action le
 				return nil, err
 			}
 		}
-		result := make([]Letter, len(letters))
+		result := make([]DeadLetter, len(letters))
 		for i, l := range letters {
 			result[i] = letterOf(l)
 		}

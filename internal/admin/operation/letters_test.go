@@ -42,7 +42,7 @@ func TestLetterKeepsItsBytesInJSON(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		var got Letter
+		var got DeadLetter
 		if err := json.Unmarshal(text, &got); err != nil || !reflect.DeepEqual(got, sent) {
 			t.Errorf("%+v became %+v, %v", sent, got, err)
 		}

@@ -81,8 +81,8 @@ type Log interface {
 	// the part is no repeat and its Expected does not hold, the error is a [*StateError].
 	// rest has the later records of the batch, or is nil. A repeat must have the same ones.
 	Append(ctx context.Context, part Part, records, rest [][]evtlog.Field) (id evtlog.ID, repeated bool, err error)
-	// AppendGuarded is Append for a batch that has a guard in place of a producer.
-	AppendGuarded(ctx context.Context, guard evtlog.Guard, records, rest [][]evtlog.Field) (id evtlog.ID, repeated bool, err error)
+	// AppendConditional is Append for a batch that has a guard in place of a producer.
+	AppendConditional(ctx context.Context, guard evtlog.Precondition, records, rest [][]evtlog.Field) (id evtlog.ID, repeated bool, err error)
 	// State returns the state of a producer.
 	State(ctx context.Context, producer string) (State, error)
 }

@@ -21,13 +21,13 @@ const (
 	Given = "url"
 	// Private is a redis-server that Start has started.
 	Private = "server"
-	// StandIn is the stand-in, in this process. It is also a value of EVTLOG_REDIS_SERVER.
-	StandIn = "stand-in"
+	// InProcess is the stand-in, in this process. It is also a value of EVTLOG_REDIS_SERVER.
+	InProcess = "in-process"
 )
 
 // Server is a Redis to use until Stop.
 type Server struct {
-	// Kind is Given, Private or StandIn.
+	// Kind is Given, Private or InProcess.
 	Kind string
 	URL  string
 	// Stop ends the server, unless it is a given one.
@@ -54,9 +54,9 @@ const binaryVariable = "EVTLOG_REDIS_SERVER"
 func Binary() string { return cmp.Or(os.Getenv(binaryVariable), "redis-server") }
 
 // Find returns the path of Binary, or "" if it is not installed. That is an error only if
-// EVTLOG_REDIS_SERVER names it. The value "stand-in" gives "".
+// EVTLOG_REDIS_SERVER names it. The value "in-process" gives "".
 func Find() (string, error) {
-	if Binary() == StandIn {
+	if Binary() == InProcess {
 		return "", nil
 	}
 	path, err := exec.LookPath(Binary())
@@ -86,7 +86,7 @@ func Start(ctx context.Context, url, dir string) (Server, error) {
 	if err != nil {
 		return Server{}, err
 	}
-	return Server{Kind: StandIn, URL: m.URL(), Stop: m.Close}, nil
+	return Server{Kind: InProcess, URL: m.URL(), Stop: m.Close}, nil
 }
 
 func startServer(ctx context.Context, path, dir string) (Server, error) {

@@ -35,7 +35,7 @@ type Tracker struct {
 	mu       sync.Mutex
 	touched  time.Time
 	sleepers map[*supervise.Self]any // with their ticks
-	// blank is true from MarkBlank until the next wake.
+	// blank is true from MarkEmpty until the next wake.
 	blank bool
 }
 
@@ -107,14 +107,14 @@ func (t *Tracker) addSleeper(self *supervise.Self, tick any) {
 // A stream is blank if Redis has neither its records and groups, nor the marks of earlier ones. Most dead
 // streams are. The first pass of most actors would find nothing there, so they can begin asleep.
 
-// MarkBlank notes that the stream is blank. Call it before its actors start. The mark lasts until they are woken.
-func (t *Tracker) MarkBlank() {
+// MarkEmpty notes that the stream is blank. Call it before its actors start. The mark lasts until they are woken.
+func (t *Tracker) MarkEmpty() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.blank = true
 }
 
-// IsBlank reports whether the stream has the mark of [Tracker.MarkBlank].
+// IsBlank reports whether the stream has the mark of [Tracker.MarkEmpty].
 func (t *Tracker) IsBlank() bool {
 	if t == nil {
 		return false
@@ -124,9 +124,9 @@ func (t *Tracker) IsBlank() bool {
 	return t.blank
 }
 
-// AsleepIfBlank returns the actor of spec. On a blank stream it is ready at once, and gets [actor.Started]
+// AsleepIfEmpty returns the actor of spec. On a blank stream it is ready at once, and gets [actor.Started]
 // only once it is woken. It gets all other messages as always.
-func (t *Tracker) AsleepIfBlank(spec supervise.Spec) supervise.Spec {
+func (t *Tracker) AsleepIfEmpty(spec supervise.Spec) supervise.Spec {
 	newActor := spec.New
 	spec.New = func(self *supervise.Self) actor.Actor {
 		inner := newActor(self)

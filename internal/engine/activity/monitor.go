@@ -47,7 +47,7 @@ type state struct {
 func (m *Monitor) Spec() supervise.Spec {
 	m.last.restarts = m.Log.Restarts()
 	sleepsWith := cmp.Or(m.Source, m.Tracker)
-	return sleepsWith.AsleepIfBlank(sleepsWith.Periodic("monitor", m.check))
+	return sleepsWith.AsleepIfEmpty(sleepsWith.Periodic("monitor", m.check))
 }
 
 // ReadState reads the state with which the first check compares. Without it, that is a stream that does

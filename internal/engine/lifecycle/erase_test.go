@@ -30,9 +30,9 @@ func TestErasureWaitsForADeadLetterThatIsBeingAppended(t *testing.T) {
 	id, err := evtid.ParseEntry("1710000000000-1")
 	must(err)
 	record := evtlog.Record{ID: id, Fields: []evtlog.Field{evtlog.F("key", "ada")}}
-	srv.Do("XADD", name.Late("g"), id.Entry(), "key", "ada")
-	srv.Do("XGROUP", "CREATE", name.Late("g"), "g", "0")
-	srv.Do("XREADGROUP", "GROUP", "g", "m", "STREAMS", name.Late("g"), ">")
+	srv.Do("XADD", name.CatchUpStream("g"), id.Entry(), "key", "ada")
+	srv.Do("XGROUP", "CREATE", name.CatchUpStream("g"), "g", "0")
+	srv.Do("XREADGROUP", "GROUP", "g", "m", "STREAMS", name.CatchUpStream("g"), ">")
 
 	s, erased := Stream{Redis: client.Log(name)}, make(chan error, 1)
 	must(s.Redis.WriteDeadLetter(ctx, "g", record, func(leased context.Context) error {

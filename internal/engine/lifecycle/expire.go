@@ -183,7 +183,7 @@ func (s Stream) expireRecords(ctx context.Context, expire time.Duration) error {
 			return err
 		}
 	}
-	late, err := s.Redis.LateGroups(ctx)
+	late, err := s.Redis.LaggingGroups(ctx)
 	if err != nil {
 		return err
 	}

@@ -55,7 +55,7 @@ func TestExpiryCoversOnlyRecordsAndIsReportedToTheGroupsThatMissThem(t *testing.
 	srv.Do("SET", name.Archived(), w.String())
 	for group, position := range map[string]string{"done": old.Entry(), "unread": "0"} {
 		srv.Do("XGROUP", "CREATE", name.Key(), group, position)
-		srv.Do("XGROUP", "CREATE", name.Late(group), group, "0", "MKSTREAM")
+		srv.Do("XGROUP", "CREATE", name.CatchUpStream(group), group, "0", "MKSTREAM")
 	}
 
 	var lost []notice.Lost

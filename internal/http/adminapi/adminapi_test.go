@@ -119,7 +119,7 @@ func TestOpenDoesNotDisturbARead(t *testing.T) {
 	p := startProgram(t)
 	reading, finish := context.WithCancel(t.Context())
 	defer finish()
-	result := p.sendSlow(t, operation.ListLetters{}, func(ctx context.Context) error {
+	result := p.sendSlow(t, operation.ListDeadLetters{}, func(ctx context.Context) error {
 		<-reading.Done()
 		return ctx.Err()
 	})

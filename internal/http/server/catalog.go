@@ -314,7 +314,7 @@ func (c *catalog) open(ctx context.Context, settings Stream) (*runtime.Stream, e
 			return nil, c.abort(ctx, stream, err)
 		}
 	}
-	if err := stream.Admin().ServeLateGroups(ctx); err != nil {
+	if err := stream.Admin().ServeLaggingGroups(ctx); err != nil {
 		return nil, c.abort(ctx, stream, err)
 	}
 	return stream, nil

@@ -256,7 +256,7 @@ func (w *workload) readStream() {
 	w.log.Count(w.ctx, redislog.Span{After: w.recentID(), To: evtid.Max}, w.count(), 1000)
 	w.log.Info(w.ctx)
 	w.log.Summary(w.ctx)
-	w.log.Blank(w.ctx)
+	w.log.Empty(w.ctx)
 	w.log.MaxMemory(w.ctx)
 	w.log.WasArchived(w.ctx, redislog.FirstAppend{ID: w.recentID()})
 	w.client.Streams(w.ctx, pick(w.Rand, "", "q"))
@@ -361,7 +361,7 @@ func (w *workload) readGroup() {
 
 // catchUp fills the catch-up streams of lagging groups from the archive, which takes a transaction.
 func (w *workload) catchUp() {
-	lagging, _ := w.log.LateGroups(w.ctx)
+	lagging, _ := w.log.LaggingGroups(w.ctx)
 	if w.oneIn(6) {
 		w.log.RejectRunningFills(w.ctx)
 	}
@@ -517,8 +517,8 @@ func (w *workload) injectFault() {
 			w.do("DEL", w.log.Stream().Key(), w.log.Stream().Archived())
 			w.do("XADD", w.log.Stream().Key(), w.recentID().Entry(), "key", "a")
 		},
-		func() { w.do("DEL", w.log.Stream().Late(w.group)) },
-		func() { w.do("SET", w.log.Stream().Late(w.group), "wrong type") },
+		func() { w.do("DEL", w.log.Stream().CatchUpStream(w.group)) },
+		func() { w.do("SET", w.log.Stream().CatchUpStream(w.group), "wrong type") },
 		func() {
 			w.do("FLUSHALL")
 			w.restartServer()
@@ -530,7 +530,7 @@ func (w *workload) injectFault() {
 func (w *workload) reconnectWriter() {
 	next, err := w.log.NewWriter(w.ctx)
 	w.must(err)
-	next.Void(w.writer.Token())
+	next.Fence(w.writer.Token())
 	w.sendAtomic(w.newAtomic())
 	w.writer.Close()
 	w.writer = next

@@ -176,7 +176,7 @@ func info(c *client, a *arguments) (any, error) {
 func (s *Server) writeInfo(text *strings.Builder, section string) {
 	switch section {
 	case "SERVER":
-		text.WriteString("server_name:stand-in\r\n")
+		text.WriteString("server_name:in-process\r\n")
 	case "REPLICATION":
 		fmt.Fprintf(text, "role:master\r\nconnected_slaves:0\r\nmaster_replid:%s\r\n", s.id)
 	case "MEMORY":

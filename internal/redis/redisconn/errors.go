@@ -142,7 +142,7 @@ var rules = []rule{
 	{"MASTERDOWN", Transient, evtlog.ErrUnavailable, true, "the replica has lost its primary; connect again in a moment"},
 	{"CLUSTERDOWN", Transient, evtlog.ErrUnavailable, true, "the cluster has no quorum; connect again in a moment"},
 
-	{"READONLY", Topology, evtlog.ErrReadOnly, true, "the server is a replica; connect to the primary"},
+	{"READONLY", Topology, evtlog.ErrReadOnlyReplica, true, "the server is a replica; connect to the primary"},
 	{"MOVED", Topology, evtlog.ErrServer, true, "another node of the cluster has the slot; connect again, to that one"},
 	{"ASK ", Topology, evtlog.ErrServer, true, "the slot is being moved to another node; try again when that is done"},
 	{"NOGROUP", Topology, evtlog.ErrNoGroup, false, "name an existing group, or start a consumer, which creates it"},

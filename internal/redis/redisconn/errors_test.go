@@ -27,7 +27,7 @@ func TestTable(t *testing.T) {
 		{"LOADING Redis is loading the dataset in memory", Transient, evtlog.ErrUnavailable, true},
 		{"MASTERDOWN Link with MASTER is down", Transient, evtlog.ErrUnavailable, true},
 		{"CLUSTERDOWN The cluster is down", Transient, evtlog.ErrUnavailable, true},
-		{"READONLY You can't write against a read only replica.", Topology, evtlog.ErrReadOnly, true},
+		{"READONLY You can't write against a read only replica.", Topology, evtlog.ErrReadOnlyReplica, true},
 		{"MOVED 3999 127.0.0.1:6381", Topology, evtlog.ErrServer, true},
 		{"ASK 3999 127.0.0.1:6381", Topology, evtlog.ErrServer, true},
 		{"NOGROUP No such key 's' or consumer group 'g' in XREADGROUP with GROUP option", Topology, evtlog.ErrNoGroup, false},

@@ -57,7 +57,7 @@ const (
 
 // Atomic is an append of all records or none, through all its attempts.
 type Atomic struct {
-	evtlog.Guard
+	evtlog.Precondition
 	// Key is the scope of the guard, "" for the stream. Window is how long its idempotency key is kept.
 	Key    string
 	Window time.Duration
@@ -72,8 +72,8 @@ type Atomic struct {
 	Rest []evtlog.Record
 	// Records have the ids of the current attempt.
 	Records []evtlog.Record
-	// Voided has the last id of each attempt whose reply was lost, and which the log did not have then.
-	Voided []evtid.ID
+	// Fenced has the last id of each attempt whose reply was lost, and which the log did not have then.
+	Fenced []evtid.ID
 
 	// Outcome, At, First and Producer are set by [Writer.ReceiveAtomic].
 	Outcome  Outcome
@@ -124,7 +124,7 @@ func (w *Writer) AppendAtomic(a *Atomic, newestAtConnect evtid.ID) {
 		w.endAtomic()
 	}
 	if c.appends == 0 {
-		c.keys.add(stream.Key(), stream.KeyIndex(), stream.Trimmed(), stream.OnceRestored(), stream.Void(w.token))
+		c.keys.add(stream.Key(), stream.KeyIndex(), stream.Trimmed(), stream.OnceRestored(), stream.Fence(w.token))
 		c.args.add(position(newestAtConnect), w.token)
 	}
 	if a.IfLast != nil {
@@ -280,13 +280,13 @@ func (w *Writer) receiveCall(n int) ([]string, error) {
 	return replies, err
 }
 
-// Token identifies the connection for [Writer.Void].
+// Token identifies the connection for [Writer.Fence].
 func (w *Writer) Token() string { return w.token }
 
-// Void makes the atomic appends of an earlier connection fail if they arrive within an hour. Every
+// Fence makes the atomic appends of an earlier connection fail if they arrive within an hour. Every
 // earlier reply must have been read.
-func (w *Writer) Void(token string) error {
-	_, err := w.conn.do(eval(voidScript, []string{w.log.stream.Key(), w.log.stream.Void(token)}))
+func (w *Writer) Fence(token string) error {
+	_, err := w.conn.do(eval(voidScript, []string{w.log.stream.Key(), w.log.stream.Fence(token)}))
 	return err
 }
 

@@ -53,7 +53,7 @@ func TestAppendsOfOneFlushKeepTheirOwnGuards(t *testing.T) {
 	w := writerOf(t, l)
 	once := func(id evtid.ID, key string, source KeySource) *Atomic {
 		return &Atomic{
-			Guard: evtlog.Guard{IdempotencyKey: key}, Once: wire.NewIdempotencyTag("", key, nil),
+			Precondition: evtlog.Precondition{IdempotencyKey: key}, Once: wire.NewIdempotencyTag("", key, nil),
 			Window: time.Hour, Source: source, Records: []evtlog.Record{{ID: id}},
 		}
 	}
@@ -63,7 +63,7 @@ func TestAppendsOfOneFlushKeepTheirOwnGuards(t *testing.T) {
 	}{
 		{&Atomic{Records: []evtlog.Record{{ID: at(1)}, {ID: at(2)}}}, Written},
 		{once(at(3), "a", NoKeySource), Written},
-		{&Atomic{Guard: evtlog.Guard{IfLast: new(at(2))}, Records: []evtlog.Record{{ID: at(4)}}}, Conflict},
+		{&Atomic{Precondition: evtlog.Precondition{IfLast: new(at(2))}, Records: []evtlog.Record{{ID: at(4)}}}, Conflict},
 		{once(at(5), "a", NoKeySource), Duplicate},
 		{once(at(6), "b", KeysFromArchive), Unrestored},
 		{once(at(7), "c", NoKeySource), Written},

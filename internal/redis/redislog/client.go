@@ -150,8 +150,8 @@ type ServerInfo struct {
 	// Version is such as "7.0.15" or "Valkey 9.1.0", Mode "standalone" or "cluster",
 	// Role "master" or "slave".
 	Version, Mode, Role string
-	// StandIn is true for the stand-in, which has no version.
-	StandIn bool
+	// InProcess is true for the stand-in, which has no version.
+	InProcess bool
 	// Replicas is the number of connected replicas.
 	Replicas int64
 	// AppendOnly and AppendFsync are the settings of the append-only file, Save
@@ -236,7 +236,7 @@ func (l *Log) Time(ctx context.Context) (now time.Time, err error) {
 // serverInfoOf joins the replies of one server.
 func serverInfoOf(server, replication redisconn.Info, settings map[string]string) ServerInfo {
 	info := ServerInfo{
-		Version: server.Version(), Mode: server.Mode(), StandIn: server.Field("server_name") == "stand-in",
+		Version: server.Version(), Mode: server.Mode(), InProcess: server.Field("server_name") == "in-process",
 		Role: replication.Field("role"), Replicas: number(replication.Field("connected_slaves")),
 		AppendOnly: settings["appendonly"], AppendFsync: settings["appendfsync"], Save: settings["save"],
 		MaxMemory: number(settings["maxmemory"]), MaxMemoryPolicy: settings["maxmemory-policy"],
@@ -268,7 +268,7 @@ func warnings(i ServerInfo) []string {
 		bad  bool
 		text string
 	}{
-		{i.Version == "" && !i.StandIn, "the server does not report its version: check that it is Redis 7.0.5 or later, or Valkey"},
+		{i.Version == "" && !i.InProcess, "the server does not report its version: check that it is Redis 7.0.5 or later, or Valkey"},
 		{i.Role == "slave", "the server is a replica: appends are rejected there, point the URL at the primary"},
 		{i.AppendOnly == "no" && i.Save == "", "nothing is persisted: a restart of the server loses what is not archived; set appendonly yes"},
 		{strings.HasPrefix(i.MaxMemoryPolicy, "allkeys-") && i.MaxMemory != 0, fmt.Sprintf("maxmemory-policy %s evicts whole streams with their groups: set noeviction", i.MaxMemoryPolicy)},

@@ -611,7 +611,7 @@ func TestSecondRunForgetsTheFirst(t *testing.T) {
 	}))
 	port.Store(strings.TrimPrefix(addr, "127.0.0.1:"))
 	l := openAt(t, Config{URL: "redis://" + addr}).Log(feed(t))
-	if late, err := l.LateGroups(t.Context()); err != nil || len(late) != 1 || !rejected.Load() {
+	if late, err := l.LaggingGroups(t.Context()); err != nil || len(late) != 1 || !rejected.Load() {
 		t.Fatalf("%+v, %v", late, err)
 	}
 }

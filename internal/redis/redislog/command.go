@@ -209,7 +209,7 @@ func eval(script *redis.Script, keys []string, args ...any) command {
 
 // groupKeys are the keys of the scripts about one group.
 func (l *Log) groupKeys(group string) []string {
-	return []string{l.stream.Key(), l.stream.Late(group), l.stream.Trimmed()}
+	return []string{l.stream.Key(), l.stream.CatchUpStream(group), l.stream.Trimmed()}
 }
 
 func (l *Log) placeKeys(group string) []string {
@@ -218,7 +218,7 @@ func (l *Log) placeKeys(group string) []string {
 
 // memberKeys are the two streams that a member reads.
 func (l *Log) memberKeys(group string) []string {
-	return []string{l.stream.Key(), l.stream.Late(group)}
+	return []string{l.stream.Key(), l.stream.CatchUpStream(group)}
 }
 
 // flatMap reads the name-value list of a reply to XINFO. For any other reply it returns an

@@ -87,13 +87,13 @@ func (l *Log) MatchingCopies(ctx context.Context, matches func(evtlog.Record) bo
 		return nil, err
 	}
 	// The list of groups would miss a catch-up stream that XGROUP DESTROY has left behind.
-	keys, err := l.c.scan(ctx, addr, escapeGlob(l.stream.Late(""))+"*", "TYPE", "stream")
+	keys, err := l.c.scan(ctx, addr, escapeGlob(l.stream.CatchUpStream(""))+"*", "TYPE", "stream")
 	if err != nil {
 		return nil, err
 	}
 	var groups []string
 	for _, key := range keys {
-		groups = append(groups, strings.TrimPrefix(key, l.stream.Late("")))
+		groups = append(groups, strings.TrimPrefix(key, l.stream.CatchUpStream("")))
 	}
 	inStreams, err := l.catchUpCopies(ctx, groups, "+", matches)
 	if err != nil {
@@ -133,7 +133,7 @@ func (l *Log) catchUpCopies(ctx context.Context, groups []string, through string
 		if err := l.ask(ctx, "prune "+group, eval(pruneScript, l.memberKeys(group), group), nil); err != nil {
 			return nil, err
 		}
-		found, err := l.find(ctx, rangeQuery{key: l.stream.Late(group), from: through}, matches)
+		found, err := l.find(ctx, rangeQuery{key: l.stream.CatchUpStream(group), from: through}, matches)
 		if err != nil {
 			return nil, err
 		}
@@ -202,12 +202,12 @@ func (l *Log) RemoveCopies(ctx context.Context, c Copies) error {
 // DropUnreadCopies removes all unread records from each catch-up stream that has one at or below
 // through, and returns those groups. Call it after the archive has dropped the records: the streams are
 // then refilled from the archive, which reports the gap.
-func (l *Log) DropUnreadCopies(ctx context.Context, through evtid.ID) (dropped []LateGroup, err error) {
-	groups, err := l.LateGroups(ctx)
+func (l *Log) DropUnreadCopies(ctx context.Context, through evtid.ID) (dropped []LaggingGroup, err error) {
+	groups, err := l.LaggingGroups(ctx)
 	if err != nil {
 		return nil, err
 	}
-	groups = slices.DeleteFunc(groups, func(g LateGroup) bool { return !g.Read.Less(through) })
+	groups = slices.DeleteFunc(groups, func(g LaggingGroup) bool { return !g.Read.Less(through) })
 	if len(groups) == 0 {
 		return nil, nil
 	}
@@ -227,7 +227,7 @@ func (l *Log) DropUnreadCopies(ctx context.Context, through evtid.ID) (dropped [
 }
 
 func (l *Log) dropUnread(ctx context.Context, group string, through evtid.ID) (changed bool, err error) {
-	cmd := eval(dropUnreadScript, append(l.memberKeys(group), l.stream.Late("")), group, positionOf(through))
+	cmd := eval(dropUnreadScript, append(l.memberKeys(group), l.stream.CatchUpStream("")), group, positionOf(through))
 	return query(ctx, l, "drop the unread copies of "+group, cmd, redis.Bool)
 }
 

@@ -40,8 +40,8 @@ const (
 // MaxReason is the longest reason or error text that is stored, in bytes.
 const MaxReason = 1024
 
-// Letter describes a record that is dead-lettered.
-type Letter struct {
+// DeadLetter describes a record that is dead-lettered.
+type DeadLetter struct {
 	Record evtlog.Record
 	// Group has not handled the record in Attempts deliveries, because of Reason.
 	Group    string
@@ -53,7 +53,7 @@ type Letter struct {
 
 // Fields returns the fields of the letter in the dead stream. If the record is too large for that,
 // they have only its key, and FieldTruncated.
-func (l Letter) Fields() []evtlog.Field {
+func (l DeadLetter) Fields() []evtlog.Field {
 	fields := l.compose(false)
 	if evtlog.CheckSize(fields) != nil {
 		return l.compose(true)
@@ -63,7 +63,7 @@ func (l Letter) Fields() []evtlog.Field {
 
 // compose returns the fields of the dead letter. With bare it leaves out those of the
 // record, except its key.
-func (l Letter) compose(bare bool) []evtlog.Field {
+func (l DeadLetter) compose(bare bool) []evtlog.Field {
 	fields := make([]evtlog.Field, 0, len(l.Record.Fields)+7)
 	if !bare {
 		for _, f := range l.Record.Fields {

@@ -13,7 +13,7 @@ import (
 // an id field, which a record cannot have, is renamed.
 func TestDeadLetterFields(t *testing.T) {
 	t.Parallel()
-	d := Letter{
+	d := DeadLetter{
 		Group: "g", Reason: strings.Repeat("x", 5000), Attempts: 3, Last: time.Unix(9, 0),
 		Record: evtlog.Record{ID: evtid.Max, Fields: []evtlog.Field{evtlog.F("id", "EVT00000000000"), evtlog.F("a", "1"), evtlog.F("a", "2")}},
 	}

@@ -328,7 +328,7 @@ func TestFailoverBehindTheAddress(t *testing.T) {
 		t.Fatal(err)
 	}
 	proxy.Retarget(next.Addr)
-	if _, err := l.TrimThrough(t.Context(), at(1), evtid.ID{}); !errors.Is(err, evtlog.ErrReadOnly) {
+	if _, err := l.TrimThrough(t.Context(), at(1), evtid.ID{}); !errors.Is(err, evtlog.ErrReadOnlyReplica) {
 		t.Fatalf("the old primary: %v", err)
 	}
 	if res, err := l.TrimThrough(t.Context(), at(1), evtid.ID{}); err != nil || res.Removed != 1 {

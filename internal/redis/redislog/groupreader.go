@@ -54,7 +54,7 @@ func (l *Log) NewGroupReader(ctx context.Context, group, consumer string) (*Grou
 	if err != nil {
 		return nil, err
 	}
-	return &GroupReader{conn: conn, live: l.stream.Key(), late: l.stream.Late(group), group: group, consumer: consumer}, nil
+	return &GroupReader{conn: conn, live: l.stream.Key(), late: l.stream.CatchUpStream(group), group: group, consumer: consumer}, nil
 }
 
 // ReadNew reads up to count new entries of the group. If it has no new entries, ReadNew

@@ -48,7 +48,7 @@ func (l *Log) Groups(ctx context.Context) (groups []GroupInfo, err error) {
 		}
 		cmds := make([]command, len(groups))
 		for i, g := range groups {
-			cmds[i] = command{"XINFO", "GROUPS", l.stream.Late(g.Name)}
+			cmds[i] = command{"XINFO", "GROUPS", l.stream.CatchUpStream(g.Name)}
 		}
 		replies, err := s.pipeline(append(cmds, command{"XREVRANGE", l.stream.Trimmed(), "+", "-", "COUNT", 1})...)
 		if err != nil {
@@ -74,9 +74,9 @@ func (l *Log) LiveGroup(ctx context.Context, group string) (GroupInfo, error) {
 	return l.groupIn(ctx, l.stream.Key(), group)
 }
 
-// GroupInLateStream is [Log.LiveGroup] for the group's late stream alone.
-func (l *Log) GroupInLateStream(ctx context.Context, group string) (GroupInfo, error) {
-	return l.groupIn(ctx, l.stream.Late(group), group)
+// GroupInCatchUpStream is [Log.LiveGroup] for the group's late stream alone.
+func (l *Log) GroupInCatchUpStream(ctx context.Context, group string) (GroupInfo, error) {
+	return l.groupIn(ctx, l.stream.CatchUpStream(group), group)
 }
 
 func (l *Log) groupIn(ctx context.Context, key, group string) (GroupInfo, error) {
@@ -270,7 +270,7 @@ type MemberInfo struct {
 // [evtlog.ErrNoGroup].
 func (l *Log) Members(ctx context.Context, group string) (members []MemberInfo, err error) {
 	err = l.with(ctx, "XINFO CONSUMERS "+group, func(s *session) error {
-		replies, err := s.pipeline(command{"XINFO", "CONSUMERS", l.stream.Key(), group}, command{"XINFO", "CONSUMERS", l.stream.Late(group), group})
+		replies, err := s.pipeline(command{"XINFO", "CONSUMERS", l.stream.Key(), group}, command{"XINFO", "CONSUMERS", l.stream.CatchUpStream(group), group})
 		if err != nil {
 			return err
 		}

@@ -33,8 +33,8 @@ import (
 //     id that the late stream ever had, except those that are in the late stream.
 //   - If a group is not late, it has read all of its late stream.
 
-// LateGroup is a group whose next records have left the live stream.
-type LateGroup struct {
+// LaggingGroup is a group whose next records have left the live stream.
+type LaggingGroup struct {
 	Group string
 	// Read is the newest record that the group has read, Filled the newest one of its late
 	// stream. The records above Filled, up to Trimmed, have to come from the archive.
@@ -48,9 +48,9 @@ type LateGroup struct {
 	erasures string
 }
 
-// LateGroups lists the groups that are late. It leaves out a group whose late stream was deleted
+// LaggingGroups lists the groups that are late. It leaves out a group whose late stream was deleted
 // or replaced: its next member creates that again.
-func (l *Log) LateGroups(ctx context.Context) (late []LateGroup, err error) {
+func (l *Log) LaggingGroups(ctx context.Context) (late []LaggingGroup, err error) {
 	err = l.with(ctx, "late groups", func(s *session) error {
 		reply, err := s.do(command{"XINFO", "GROUPS", l.stream.Key()})
 		if err != nil {
@@ -73,13 +73,13 @@ func (l *Log) LateGroups(ctx context.Context) (late []LateGroup, err error) {
 }
 
 // describeLate reads the late streams of groups, in one round trip.
-func (l *Log) describeLate(s *session, groups []GroupInfo) (late []LateGroup, err error) {
+func (l *Log) describeLate(s *session, groups []GroupInfo) (late []LaggingGroup, err error) {
 	if len(groups) == 0 {
 		return nil, nil
 	}
 	cmds := []command{{"XREVRANGE", l.stream.Trimmed(), "+", "-", "COUNT", 1}, {"GET", l.stream.Erasures()}, {"SMEMBERS", l.stream.Delays()}}
 	for _, g := range groups {
-		cmds = append(cmds, command{"XINFO", "GROUPS", l.stream.Late(g.Name)}, command{"XINFO", "STREAM", l.stream.Late(g.Name)})
+		cmds = append(cmds, command{"XINFO", "GROUPS", l.stream.CatchUpStream(g.Name)}, command{"XINFO", "STREAM", l.stream.CatchUpStream(g.Name)})
 	}
 	replies, err := s.pipeline(cmds...)
 	if err != nil {
@@ -96,7 +96,7 @@ func (l *Log) describeLate(s *session, groups []GroupInfo) (late []LateGroup, er
 	elements, _ := redis.Strings(replies[2], nil)
 	delays := delaysOf(elements)
 	for i, info := range groups {
-		g := LateGroup{Group: info.Name, Trimmed: trimmed, Delay: delays[info.Name], erasures: string(erasures)}
+		g := LaggingGroup{Group: info.Name, Trimmed: trimmed, Delay: delays[info.Name], erasures: string(erasures)}
 		if err := g.read(replies[2*i+3], replies[2*i+4]); err != nil {
 			return nil, err
 		}
@@ -107,14 +107,14 @@ func (l *Log) describeLate(s *session, groups []GroupInfo) (late []LateGroup, er
 	return late, nil
 }
 
-// addWaits sets [LateGroup.Wait]. It costs fewer commands than [Log.NextDue].
-func (l *Log) addWaits(ctx context.Context, late []LateGroup) error {
+// addWaits sets [LaggingGroup.Wait]. It costs fewer commands than [Log.NextDue].
+func (l *Log) addWaits(ctx context.Context, late []LaggingGroup) error {
 	for i, g := range late {
 		if g.Delay == 0 || !g.Read.Less(g.Filled) {
 			continue
 		}
 		err := l.with(ctx, "next record of "+g.Group, func(s *session) error {
-			replies, err := s.all(command{"TIME"}, command{"XRANGE", l.stream.Late(g.Group), "(" + positionOf(g.Read), "+", "COUNT", 1})
+			replies, err := s.all(command{"TIME"}, command{"XRANGE", l.stream.CatchUpStream(g.Group), "(" + positionOf(g.Read), "+", "COUNT", 1})
 			if err != nil {
 				return err
 			}
@@ -137,7 +137,7 @@ func (l *Log) addWaits(ctx context.Context, late []LateGroup) error {
 
 // read sets the fields from the server's replies about the late stream and its group. It sets
 // nothing if one of them is missing.
-func (g *LateGroup) read(groups, stream any) error {
+func (g *LaggingGroup) read(groups, stream any) error {
 	list, err := groupsOf(groups)
 	if _, rejected := stream.(error); rejected || err != nil || len(list) == 0 {
 		return err
@@ -151,7 +151,7 @@ func (g *LateGroup) read(groups, stream any) error {
 // Unattended reports whether a late group has due records in its late stream that no member asks for:
 // the group is not paused, and no member has used that stream within idle. Members that read only the
 // live stream get no record then.
-func (l *Log) Unattended(ctx context.Context, g LateGroup, idle time.Duration) (bool, error) {
+func (l *Log) Unattended(ctx context.Context, g LaggingGroup, idle time.Duration) (bool, error) {
 	if !g.Read.Less(g.Filled) || g.Wait > 0 {
 		return false, nil
 	}
@@ -161,7 +161,7 @@ func (l *Log) Unattended(ctx context.Context, g LateGroup, idle time.Duration) (
 	}
 	var members []MemberInfo
 	err = l.with(ctx, "XINFO CONSUMERS "+g.Group, func(s *session) error {
-		replies, err := s.pipeline(command{"XINFO", "CONSUMERS", l.stream.Late(g.Group), g.Group})
+		replies, err := s.pipeline(command{"XINFO", "CONSUMERS", l.stream.CatchUpStream(g.Group), g.Group})
 		if err != nil {
 			return err
 		}
@@ -194,7 +194,7 @@ const fillStep = 1000
 
 // Fill adds the records that follow the newest one of the late stream, oldest first. done is
 // false if nothing changed, because another process was faster, or records were erased since g was read.
-func (l *Log) Fill(ctx context.Context, g LateGroup, records []evtlog.Record) (done bool, err error) {
+func (l *Log) Fill(ctx context.Context, g LaggingGroup, records []evtlog.Record) (done bool, err error) {
 	// This is no part of the transaction, because the server rejects that at its memory limit.
 	if err := l.PruneCatchUp(ctx, g.Group); err != nil {
 		return false, err
@@ -214,8 +214,8 @@ func (l *Log) Fill(ctx context.Context, g LateGroup, records []evtlog.Record) (d
 // less than a script that adds them. The transaction begins with the script that checks the
 // group. If the check fails, the script moves the late stream away until the last command, so
 // the others add nothing.
-func (l *Log) fill(ctx context.Context, g LateGroup, records []evtlog.Record) (done bool, err error) {
-	late, aside := l.stream.Late(g.Group), l.stream.Late("")
+func (l *Log) fill(ctx context.Context, g LaggingGroup, records []evtlog.Record) (done bool, err error) {
+	late, aside := l.stream.CatchUpStream(g.Group), l.stream.CatchUpStream("")
 	err = l.with(ctx, "fill "+g.Group, func(s *session) error {
 		s.send(command{"MULTI"}, eval(fillScript, append(l.groupKeys(g.Group), aside, l.stream.Erasures()), g.Group, g.newest, g.erasures))
 		for _, rec := range records {
@@ -245,7 +245,7 @@ func (l *Log) fill(ctx context.Context, g LateGroup, records []evtlog.Record) (d
 // Return lets a group return to the live stream that has read all of its late one. The archive
 // has no more records up to through. done is false if nothing changed: it is too early, or
 // another process was faster.
-func (l *Log) Return(ctx context.Context, g LateGroup, through evtid.ID) (done bool, err error) {
+func (l *Log) Return(ctx context.Context, g LaggingGroup, through evtid.ID) (done bool, err error) {
 	cmd := eval(fillScript, l.groupKeys(g.Group), g.Group, g.newest, positionOf(through))
 	return query(ctx, l, "return "+g.Group, cmd, redis.Bool)
 }

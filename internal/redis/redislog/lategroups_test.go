@@ -24,9 +24,9 @@ func trim(t *testing.T, l *Log, through int) TrimResult {
 }
 
 // lateGroup returns the one group that is late.
-func lateGroup(t *testing.T, l *Log) LateGroup {
+func lateGroup(t *testing.T, l *Log) LaggingGroup {
 	t.Helper()
-	late, err := l.LateGroups(t.Context())
+	late, err := l.LaggingGroups(t.Context())
 	if err != nil || len(late) != 1 {
 		t.Fatalf("late groups: %+v, %v", late, err)
 	}
@@ -55,7 +55,7 @@ func TestLateGroup(t *testing.T) {
 		t.Fatalf("a late group was given %v, %v", entries, err)
 	}
 	late := lateGroup(t, l)
-	if late != (LateGroup{Group: "g", Read: at(2), Filled: at(2), Trimmed: at(6), newest: at(2).Entry()}) {
+	if late != (LaggingGroup{Group: "g", Read: at(2), Filled: at(2), Trimmed: at(6), newest: at(2).Entry()}) {
 		t.Fatalf("%+v", late)
 	}
 	if done, err := l.Fill(t.Context(), late, old[2:]); err != nil || !done {
@@ -241,22 +241,22 @@ func TestHighestDeliveryCount(t *testing.T) {
 // back, it is not late any more, or it was deleted.
 func TestFillThatComesTooLate(t *testing.T) {
 	t.Parallel()
-	for name, before := range map[string]func(t *testing.T, srv *redistest.Server, l *Log, late LateGroup){
-		"another process was faster": func(t *testing.T, _ *redistest.Server, l *Log, late LateGroup) {
+	for name, before := range map[string]func(t *testing.T, srv *redistest.Server, l *Log, late LaggingGroup){
+		"another process was faster": func(t *testing.T, _ *redistest.Server, l *Log, late LaggingGroup) {
 			if done, err := l.Fill(t.Context(), late, []evtlog.Record{{ID: at(1)}, {ID: at(2)}}); err != nil || !done {
 				t.Fatal(done, err)
 			}
 		},
-		"the group is not late any more": func(t *testing.T, _ *redistest.Server, l *Log, _ LateGroup) {
+		"the group is not late any more": func(t *testing.T, _ *redistest.Server, l *Log, _ LaggingGroup) {
 			if _, err := l.Seek(t.Context(), "g", at(5), evtid.ID{}, false); err != nil {
 				t.Fatal(err)
 			}
 		},
-		"the late stream has no group": func(_ *testing.T, srv *redistest.Server, l *Log, _ LateGroup) {
-			srv.Do("XGROUP", "DESTROY", l.stream.Late("g"), "g")
+		"the late stream has no group": func(_ *testing.T, srv *redistest.Server, l *Log, _ LaggingGroup) {
+			srv.Do("XGROUP", "DESTROY", l.stream.CatchUpStream("g"), "g")
 		},
-		"the late stream is gone": func(_ *testing.T, srv *redistest.Server, l *Log, _ LateGroup) {
-			srv.Do("DEL", l.stream.Late("g"))
+		"the late stream is gone": func(_ *testing.T, srv *redistest.Server, l *Log, _ LaggingGroup) {
+			srv.Do("DEL", l.stream.CatchUpStream("g"))
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -267,7 +267,7 @@ func TestFillThatComesTooLate(t *testing.T) {
 			late := lateGroup(t, l)
 			before(t, srv, l, late)
 			content := func() string {
-				return fmt.Sprint(srv.Do("DBSIZE"), srv.Do("XRANGE", l.stream.Late("g"), "-", "+"), srv.Do("XINFO", "GROUPS", l.stream.Key()))
+				return fmt.Sprint(srv.Do("DBSIZE"), srv.Do("XRANGE", l.stream.CatchUpStream("g"), "-", "+"), srv.Do("XINFO", "GROUPS", l.stream.Key()))
 			}
 			want := content()
 			if done, err := l.Fill(t.Context(), late, []evtlog.Record{{ID: at(1)}, {ID: at(2)}, {ID: at(3)}}); err != nil || done {

@@ -64,7 +64,7 @@ func (m *Memory) addStream(line string) error {
 	return nil
 }
 
-// catchUpStreamOf is the inverse of [keyspace.StreamName.Late].
+// catchUpStreamOf is the inverse of [keyspace.StreamName.CatchUpStream].
 func catchUpStreamOf(key string) (name evtlog.StreamName, group string, ok bool) {
 	const separator = ":late:"
 	i := strings.LastIndex(key, separator)
@@ -73,7 +73,7 @@ func catchUpStreamOf(key string) (name evtlog.StreamName, group string, ok bool)
 	}
 	name, _ = keyspace.StreamOf(key[:i]) // the prefix of an adopted stream is not its key, but contains its name
 	group = key[i+len(separator):]
-	return name, group, name.Check() == nil && keyspace.CheckGroup(group) == nil && name.Late(group) == key
+	return name, group, name.Check() == nil && keyspace.CheckGroup(group) == nil && name.CatchUpStream(group) == key
 }
 
 // PruneCatchUp removes the acknowledged records from a group's catch-up stream. It works at Redis's memory limit.

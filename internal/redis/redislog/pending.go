@@ -56,7 +56,7 @@ func (l *Log) Pending(ctx context.Context, group string, after evtid.ID, n int, 
 
 // pending lists the pending entries of both streams. Those of the late stream are older.
 func (l *Log) pending(s *session, group string, cmd command) (entries []PendingEntry, err error) {
-	late := append(command{cmd[0], l.stream.Late(group)}, cmd[2:]...)
+	late := append(command{cmd[0], l.stream.CatchUpStream(group)}, cmd[2:]...)
 	replies, err := s.pipeline(late, cmd)
 	if err != nil {
 		return nil, err
@@ -232,7 +232,7 @@ func (l *Log) ClaimIdle(ctx context.Context, group, member string, minIdle time.
 		return command{"XAUTOCLAIM", key, group, member, millis(minIdle), from, "COUNT", count, "JUSTID"}
 	}
 	err = l.with(ctx, "claim "+group+"/"+member, func(s *session) error {
-		replies, err := s.all(claim(l.stream.Late(group), cursor.late), claim(l.stream.Key(), cursor.live))
+		replies, err := s.all(claim(l.stream.CatchUpStream(group), cursor.late), claim(l.stream.Key(), cursor.live))
 		if err != nil {
 			return err
 		}

@@ -158,7 +158,7 @@ func (p *GroupPositions) add(page positionsPage) (incomplete []string) {
 func (l *Log) readPositions(ctx context.Context, stored, groups []string, known map[string]Position) (positionsPage, error) {
 	redrive := l.redriveKeys("")
 	keys := []string{l.stream.Key(), l.stream.Stamp(), l.stream.Archived(), l.stream.Paused(), redrive[2], l.stream.Checkpoint(), l.stream.Delays()}
-	cmd := eval(readPositionsScript, keys, l.stream.Late(""), redrive[0], redriveSuffix, rowsPerCall, len(stored))
+	cmd := eval(readPositionsScript, keys, l.stream.CatchUpStream(""), redrive[0], redriveSuffix, rowsPerCall, len(stored))
 	for _, group := range stored {
 		cmd = append(cmd, group)
 	}
@@ -273,7 +273,7 @@ func stampOf(reply any, _ error) (s Stamp, err error) {
 
 // Stamp reads the stamp. Its Epoch is also "" if the group has left the live stream without [Log.DeleteGroup].
 func (l *Log) Stamp(ctx context.Context, group string) (Stamp, error) {
-	keys := []string{l.stream.Key(), l.stream.Stamp(), l.stream.Late(group)}
+	keys := []string{l.stream.Key(), l.stream.Stamp(), l.stream.CatchUpStream(group)}
 	return query(ctx, l, "read stamp", eval(checkStampScript, keys, group), stampOf)
 }
 
@@ -340,7 +340,7 @@ func (l *Log) RestorePositions(ctx context.Context, r Restore) (ok bool, err err
 	cmd := eval(restorePositionsScript, keys,
 		positionOf(r.Prev.ID), r.Prev.Epoch, positionOf(r.Next.ID), r.Next.Epoch,
 		textOf(r.Published), positionOf(r.Published), r.Erasures,
-		l.stream.Late(""), l.stream.Began(""), redrive[0], redrive[1], redriveSuffix, len(r.Delete))
+		l.stream.CatchUpStream(""), l.stream.Began(""), redrive[0], redrive[1], redriveSuffix, len(r.Delete))
 	for _, group := range r.Delete {
 		cmd = append(cmd, group)
 	}

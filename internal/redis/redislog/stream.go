@@ -142,8 +142,8 @@ func (l *Log) DeleteGroup(ctx context.Context, group string) error {
 	return l.deleteFailures(ctx, group)
 }
 
-// Blank reports whether Redis has neither the stream nor a mark of earlier records, and the same for its dead stream.
-func (l *Log) Blank(ctx context.Context) (stream, dead bool, err error) {
+// Empty reports whether Redis has neither the stream nor a mark of earlier records, and the same for its dead stream.
+func (l *Log) Empty(ctx context.Context) (stream, dead bool, err error) {
 	exists := func(s keyspace.StreamName) command {
 		return command{"EXISTS", s.Key(), s.Archived(), s.Trimmed(), s.Rewound(), s.Checkpoint()}
 	}

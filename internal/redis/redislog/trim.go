@@ -155,7 +155,7 @@ func (l *Log) trimThrough(ctx context.Context, through, archived evtid.ID, waitF
 // runTrim calls trim.lua until it has finished. Unless only is empty, the script deletes just those entries.
 func (l *Log) runTrim(ctx context.Context, through, archived evtid.ID, waitForGroups bool, only []evtid.ID) (result TrimResult, err error) {
 	keys := []string{l.stream.Key(), l.stream.Trimmed(), l.stream.Archived(), l.stream.Checkpoint(), l.stream.Rewound()}
-	cmd := eval(trimScript, keys, through.Entry(), through.Next().Entry(), l.stream.Late(""), textOf(archived), waitForGroups, l.missedPrefix())
+	cmd := eval(trimScript, keys, through.Entry(), through.Next().Entry(), l.stream.CatchUpStream(""), textOf(archived), waitForGroups, l.missedPrefix())
 	for _, id := range only {
 		cmd = append(cmd, id.Entry())
 	}
@@ -473,7 +473,7 @@ const (
 // rewind lets the groups read a span from the archive. skipped is that of [Log.AdoptTrim].
 func (l *Log) rewind(s *session, span Span, published string, w evtid.ID, positions map[string]evtid.ID) (state rewindState, skipped []string, err error) {
 	keys := []string{l.stream.Key(), l.stream.Trimmed(), l.stream.Archived(), l.stream.Rewound(), l.stream.OnceRestored()}
-	cmd := eval(rewindScript, keys, published, positionOf(span.After), w.String(), span.To.Entry(), l.stream.Late(""), l.missedPrefix())
+	cmd := eval(rewindScript, keys, published, positionOf(span.After), w.String(), span.To.Entry(), l.stream.CatchUpStream(""), l.missedPrefix())
 	for group, position := range positions {
 		cmd = append(cmd, group, positionOf(position))
 	}

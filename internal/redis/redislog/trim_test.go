@@ -110,7 +110,7 @@ func TestTrimScriptChecksForeignGroupsAgain(t *testing.T) {
 	keys := []string{l.stream.Key(), l.stream.Trimmed(), l.stream.Archived(), l.stream.Checkpoint(), l.stream.Rewound()}
 	for _, step := range [][2]string{{"XGROUP CREATE orders g 0", ":1"}, {"XREADGROUP GROUP g w STREAMS orders >", ":1"}, {"XACK orders g 1-0", ":0"}} {
 		srv.Do(strings.Fields(step[0])...)
-		err := l.ask(t.Context(), "trim", eval(trimScript, keys, "1-0", "1-1", l.stream.Late(""), "", true), nil)
+		err := l.ask(t.Context(), "trim", eval(trimScript, keys, "1-0", "1-1", l.stream.CatchUpStream(""), "", true), nil)
 		if n := srv.Do("XLEN", "orders"); err != nil || n != step[1] {
 			t.Errorf("after %s the length is %s: %v", step[0], n, err)
 		}

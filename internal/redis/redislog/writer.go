@@ -84,7 +84,7 @@ func (w *Writer) Await(d time.Duration) bool { return hasReceipt(w.conn.Peek(d))
 
 // ReceiveAppend reads the reply of the oldest outstanding command, an Append of
 // id. nil means that the stream has the record. A rejection is a [*ServerError] (it
-// wraps [evtlog.ErrOutOfMemory], ErrWrongType, ErrReadOnly, …) or a
+// wraps [evtlog.ErrOutOfMemory], ErrWrongType, ErrReadOnlyReplica, …) or a
 // [*evtlog.NonMonotonicError] with a zero Top; the record was not written by this
 // command, and the replies behind it can still be read. Everything else is a
 // [*ConnError]: the outcome is uncertain.

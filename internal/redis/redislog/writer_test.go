@@ -118,7 +118,7 @@ func TestWriterLeavesAReplica(t *testing.T) {
 		t.Fatal(err)
 	}
 	for n := 1; n <= 3; n++ {
-		if err := w.ReceiveAppend(at(n)); !errors.Is(err, evtlog.ErrReadOnly) || Classify(err) != Topology || isConnError(err) {
+		if err := w.ReceiveAppend(at(n)); !errors.Is(err, evtlog.ErrReadOnlyReplica) || Classify(err) != Topology || isConnError(err) {
 			t.Fatalf("%d: %v", n, err)
 		}
 	}
@@ -127,7 +127,7 @@ func TestWriterLeavesAReplica(t *testing.T) {
 	}
 	// Short commands: the pooled connection goes as well.
 	conn := pooled(t, rl)
-	if _, err := rl.CreateGroup(t.Context(), "g", Head()); !errors.Is(err, evtlog.ErrReadOnly) {
+	if _, err := rl.CreateGroup(t.Context(), "g", Head()); !errors.Is(err, evtlog.ErrReadOnlyReplica) {
 		t.Fatalf("short command: %v", err)
 	}
 	if conn.Err() == nil {

@@ -56,7 +56,7 @@ func runKeyModel(t *testing.T, seed uint64, steps int) {
 		case 1:
 			m.backup()
 		case 2, 3, 4:
-			must(t, m.v.Sweep(t.Context(), endOfTime))
+			must(t, m.v.CollectGarbage(t.Context(), endOfTime))
 		default:
 			m.change()
 		}
@@ -411,14 +411,14 @@ func TestLongSizeOfTheKeyIndex(t *testing.T) {
 		v, random := open(t), rand.New(rand.NewPCG(1, 2))
 		appendKeyed(t, v, 1, records, 100, func(int) string { return strconv.Itoa(random.IntN(c.keys)) })
 		must(t, v.Drop(t.Context(), feed, archive.Floor{Dropped: id(records)}))
-		must(t, v.Sweep(t.Context(), endOfTime))
+		must(t, v.CollectGarbage(t.Context(), endOfTime))
 		size := float64(keyIndexBytes(t, v)) / records
 		t.Logf("%d records in the bucket, random keys of %d, 100 records a commit: %.1f bytes a record", records, c.keys, size)
 		if size > float64(c.limit) {
 			t.Errorf("the index has more than %d bytes a record", c.limit)
 		}
 		must(t, v.Drop(t.Context(), feed, archive.Floor{Deleted: id(records)}))
-		must(t, v.Sweep(t.Context(), endOfTime))
+		must(t, v.CollectGarbage(t.Context(), endOfTime))
 		if n := rows(t, v, bucketKeys); n > 0 {
 			t.Errorf("%d rows are left after the expiry", n)
 		}

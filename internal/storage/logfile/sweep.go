@@ -54,9 +54,9 @@ type sweeper struct {
 	sweepPosition
 }
 
-// KeepSwept sweeps regularly until ctx ends. It leaves the entries of the last hour, so that a
+// RunGC sweeps regularly until ctx ends. It leaves the entries of the last hour, so that a
 // member that was away for less needs no snapshot.
-func (v *Volume) KeepSwept(ctx context.Context, failed func(error)) {
+func (v *Volume) RunGC(ctx context.Context, failed func(error)) {
 	age := cmp.Or(time.Duration(sweepAge.Load()), time.Hour)
 	for {
 		select {
@@ -64,14 +64,14 @@ func (v *Volume) KeepSwept(ctx context.Context, failed func(error)) {
 			return
 		case <-time.After(min(age/4, sweepEvery)):
 		}
-		if err := v.Sweep(ctx, time.Now().Add(-age)); err != nil && ctx.Err() == nil && !errors.Is(err, evtlog.ErrStopped) {
+		if err := v.CollectGarbage(ctx, time.Now().Add(-age)); err != nil && ctx.Err() == nil && !errors.Is(err, evtlog.ErrStopped) {
 			failed(fmt.Errorf("volume: sweep %s: %w", v.path, err))
 		}
 	}
 }
 
-// Sweep deletes useless entries that were stored before an instant, and the keys of deleted records.
-func (v *Volume) Sweep(ctx context.Context, before time.Time) error {
+// CollectGarbage deletes useless entries that were stored before an instant, and the keys of deleted records.
+func (v *Volume) CollectGarbage(ctx context.Context, before time.Time) error {
 	for v.freeBytes() <= maxFree || v.sweeper.owed.Load() > 0 {
 		more, err := v.sweepStep(ctx, before)
 		if err != nil || !more {

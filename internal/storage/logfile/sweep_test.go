@@ -53,7 +53,7 @@ func TestSweep(t *testing.T) {
 	v.runSizes.row = 1 // each key gets a run of its own
 	sweep := func(when string, before time.Time, commits, keys int) {
 		t.Helper()
-		must(t, v.Sweep(ctx, before))
+		must(t, v.CollectGarbage(ctx, before))
 		if c, k := int(verify(t, v).Commits), rows(t, v, bucketKeys); c != commits || k != keys {
 			t.Errorf("%s: %d commits and %d keys, want %d and %d", when, c, k, commits, keys)
 		}
@@ -92,7 +92,7 @@ func TestSweepKeepsTheNewestChains(t *testing.T) {
 		_, _, err := a.apply(entry(t, (keptChains+9)*ChainEvery, 0, 1, 1))
 		return errors.Join(err, a.save())
 	}))
-	must(t, v.Sweep(t.Context(), endOfTime))
+	must(t, v.CollectGarbage(t.Context(), endOfTime))
 	if n := rows(t, v, bucketChains); n != keptChains {
 		t.Errorf("%d chains", n)
 	}
@@ -104,7 +104,7 @@ func TestTheFileStopsGrowing(t *testing.T) {
 	for n := 10; n <= 100; n += 10 {
 		appendNoise(t, v, n-9, n)
 		must(t, v.Drop(t.Context(), feed, archive.Floor{Deleted: id(n - 5)}))
-		must(t, v.Sweep(t.Context(), endOfTime))
+		must(t, v.CollectGarbage(t.Context(), endOfTime))
 	}
 	if info, _ := os.Stat(v.path); info.Size() > 2<<20 {
 		t.Errorf("%d bytes for at most 1 MiB of records", info.Size())
@@ -124,7 +124,7 @@ func TestSweepStopsAtDamage(t *testing.T) {
 			b[at] ^= 2
 			return tx.Bucket([]byte(name)).Put(k, b)
 		}))
-		wantError(t, name, v.Sweep(t.Context(), endOfTime), archive.ErrCorrupt)
+		wantError(t, name, v.CollectGarbage(t.Context(), endOfTime), archive.ErrCorrupt)
 		_, err := v.Entry(3)
 		must(t, err)
 		_, err = v.Verify(t.Context())
@@ -139,7 +139,7 @@ func TestSweepOvertakesARead(t *testing.T) {
 	var end error
 	for _, end = range v.Read(t.Context(), feed, archive.Range{}) {
 		must(t, v.Drop(t.Context(), feed, archive.Floor{Deleted: id(3)}))
-		must(t, v.Sweep(t.Context(), endOfTime))
+		must(t, v.CollectGarbage(t.Context(), endOfTime))
 	}
 	if gap := tier.AsGap(end); gap == nil || gap.After != id(1) || gap.To != id(3) {
 		t.Error(end)
@@ -217,10 +217,10 @@ func TestLongSweepKeepsPaceAboveTheFreeLimit(t *testing.T) {
 	t.Parallel()
 	v := open(t)
 	appendNoise(t, v, 1, 1500)
-	must(t, v.Sweep(t.Context(), endOfTime))
+	must(t, v.CollectGarbage(t.Context(), endOfTime))
 	must(t, v.Drop(t.Context(), feed, archive.Floor{Deleted: id(1500)}))
 	for n, before := 1500, 0; n < 1800; n += 100 {
-		must(t, v.Sweep(t.Context(), endOfTime))
+		must(t, v.CollectGarbage(t.Context(), endOfTime))
 		swept := n - rows(t, v, bucketIndex)
 		if free := v.freeBytes(); free < maxFree || free > maxFree+3*sweepBytes || swept <= before {
 			t.Fatalf("after %d records: %d bytes are free, swept up to %d", n, free, swept)

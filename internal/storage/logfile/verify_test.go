@@ -213,7 +213,7 @@ func smallFile(t *testing.T) []byte {
 	must(t, v.Drop(t.Context(), "cm/a", archive.Floor{Deleted: id(2)}))
 	must(t, v.Drop(t.Context(), "cm/b", archive.Floor{Deleted: id(1)}))
 	must(t, v.Drop(t.Context(), "cm/dropped", archive.Floor{Dropped: id(5)}))
-	must(t, v.Sweep(t.Context(), endOfTime))
+	must(t, v.CollectGarbage(t.Context(), endOfTime))
 	var size int64
 	must(t, v.view(func(tx *bbolt.Tx) error {
 		size = tx.Size()

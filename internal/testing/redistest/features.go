@@ -24,7 +24,7 @@ const (
 // command calls Needs first, so that they do not outlive it.
 func Needs(t testing.TB, feature Feature) {
 	t.Helper()
-	if OnStandIn() {
+	if OnInProcessRedis() {
 		t.Skipf("the stand-in lacks %s", feature)
 	}
 }

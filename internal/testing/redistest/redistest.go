@@ -1,6 +1,6 @@
 // Package redistest starts a real redis-server for a test: on a free port, with
 // its own directory, killed and removed at the end. The variable EVTLOG_REDIS_SERVER
-// chooses another program, such as valkey-server, or with the value "stand-in" the stand-in.
+// chooses another program, such as valkey-server, or with the value "in-process" the stand-in.
 package redistest
 
 import (

@@ -12,7 +12,7 @@ const checkUser = "redistest"
 // would not start again. A server that the test has ended, or left unable to save, has no
 // snapshot to check.
 func (s *Server) checkSnapshot() {
-	if !s.Running() || OnStandIn() {
+	if !s.Running() || OnInProcessRedis() {
 		return
 	}
 	s.Resume()

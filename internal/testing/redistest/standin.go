@@ -13,25 +13,25 @@ import (
 	"github.com/evtlog/evtlog/internal/redis/memredis"
 )
 
-// OnStandIn reports whether EVTLOG_REDIS_SERVER chooses the stand-in.
-func OnStandIn() bool { return devredis.Binary() == devredis.StandIn }
+// OnInProcessRedis reports whether EVTLOG_REDIS_SERVER chooses the stand-in.
+func OnInProcessRedis() bool { return devredis.Binary() == devredis.InProcess }
 
 // Command returns the command that runs the chosen server with the arguments of redis-server.
 // For the stand-in it runs this program again, as a process that can be killed and paused. That process
 // uses --port and --logfile, and ignores the other arguments: it has no files, no users and no replicas.
 func Command(args ...string) *exec.Cmd {
-	if !OnStandIn() {
+	if !OnInProcessRedis() {
 		return exec.Command(devredis.Binary(), args...)
 	}
 	path, err := os.Executable()
-	return &exec.Cmd{Path: path, Args: append([]string{devredis.StandIn}, args...), Err: err}
+	return &exec.Cmd{Path: path, Args: append([]string{devredis.InProcess}, args...), Err: err}
 }
 
 // init turns the process into the stand-in if Command has started it. So a test needs no TestMain.
 //
 //nolint:gochecknoinits,forbidigo // this is the main function of that process
 func init() {
-	if os.Args[0] != devredis.StandIn {
+	if os.Args[0] != devredis.InProcess {
 		return
 	}
 	if err := serveStandIn(os.Args[1:]); err != nil {

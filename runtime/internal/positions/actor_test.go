@@ -29,7 +29,7 @@ func TestOnlyADeadStreamWithoutAnyTraceSkipsItsPass(t *testing.T) {
 		}
 		var tracker activity.Tracker
 		if c.blank {
-			tracker.MarkBlank()
+			tracker.MarkEmpty()
 		}
 		k := New(Config{Stream: c.stream, Archive: store, Activity: &tracker})
 		if got := k.isUnusedDeadStream(t.Context()); got != c.want {

@@ -32,8 +32,8 @@ type Config struct {
 	Archive archive.Archive
 	// Log is the live stream, Dead that of its dead letters.
 	Log, Dead *redislog.Log
-	// ParseLetter returns the group and the record of a dead letter. ok is false for other records.
-	ParseLetter func(evtlog.Record) (group string, record redislog.Unfinished, ok bool)
+	// ParseDeadLetter returns the group and the record of a dead letter. ok is false for other records.
+	ParseDeadLetter func(evtlog.Record) (group string, record redislog.Unfinished, ok bool)
 	// Rewind publishes the archive's watermark w in a Redis that has lost it.
 	Rewind func(ctx context.Context, w evtid.ID) error
 	// InProcess is true if Redis loses its data when this process ends.
@@ -61,7 +61,7 @@ type Keeper struct {
 
 // New returns the keeper of cfg.Stream. It sends no command.
 func New(cfg Config) *Keeper {
-	return &Keeper{cfg: cfg, lock: make(chan struct{}, 1), letters: unarchivedLetters{log: cfg.Dead, parse: cfg.ParseLetter}}
+	return &Keeper{cfg: cfg, lock: make(chan struct{}, 1), letters: unarchivedLetters{log: cfg.Dead, parse: cfg.ParseDeadLetter}}
 }
 
 // Restore puts the groups back if Redis may have lost them. It needs the archive only after a wipe, a

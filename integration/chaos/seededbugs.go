@@ -14,7 +14,7 @@ import (
 // Plants are deliberate faults that test the storm itself: it has to find each.
 
 // plantEnv holds the names of the plants of a worker, separated by commas.
-const plantEnv = "EVTLOG_STORM_PLANTS"
+const plantEnv = "EVTLOG_CHAOS_PLANTS"
 
 // outerPlants are in the workers, around the calls of evtlog.
 var outerPlants = []string{
@@ -36,7 +36,7 @@ type sourcePlant struct {
 
 var sourcePlants = map[string]sourcePlant{
 	// The atomic appends of a lost connection are not voided.
-	"no-void": {single, "actors/publisher/atomic.go", "w.conn.Void(w.attemptsOn)", `func() error {
+	"no-void": {single, "actors/publisher/atomic.go", "w.conn.Fence(w.attemptsOn)", `func() error {
 		if ON {
 			return nil
 		}
