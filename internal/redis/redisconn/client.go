@@ -30,11 +30,10 @@ type Client struct {
 	ep       endpoint
 	topology *topology
 	// conns has the tracked connections as keys, *Conn.
-	conns sync.Map
-	// writeBuffers contains the large write buffers, as *[]byte, that no connection is filling.
-	writeBuffers sync.Pool
-	closed       atomic.Bool
-	restarts     atomic.Int64
+	conns    sync.Map
+	spares   spareBuffers
+	closed   atomic.Bool
+	restarts atomic.Int64
 	// watch polls the sentinels until stopWatch is called.
 	watch     sync.WaitGroup
 	stopWatch func()
@@ -59,6 +58,7 @@ func Open(ctx context.Context, cfg Config) (*Client, error) {
 	}
 	watching, stop := context.WithCancel(context.Background())
 	c := &Client{cfg: cfg, ep: ep, topology: newTopology(ep), stopWatch: stop, pools: map[string]*pool{}}
+	c.spares = make(spareBuffers, maxSpareBuffers)
 	c.topology.discover, c.topology.onReplaced = c.askCluster, c.disconnect
 	if ep.primary != "" {
 		c.topology.discover = c.askSentinel

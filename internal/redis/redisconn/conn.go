@@ -59,11 +59,8 @@ func (c *Conn) SendEncoded(encode func([]byte) []byte) {
 
 func (c *Conn) beginCommand() {
 	c.pending++
-	if c.socket.out != nil {
-		return
-	}
-	if spare, ok := c.client.writeBuffers.Get().(*[]byte); ok {
-		c.socket.out = *spare
+	if c.socket.out == nil {
+		c.socket.out = c.client.spares.take(0)
 	}
 }
 
@@ -83,7 +80,7 @@ func (c *Conn) Flush() error {
 	}
 	s.out = s.out[:0]
 	if cap(s.out) > keepOut {
-		c.client.writeBuffers.Put(new(s.out))
+		c.client.spares.release(s.out)
 		s.out = nil
 	}
 	return nil
@@ -249,9 +246,9 @@ func (c *Conn) Close() error {
 const (
 	// The limits of a reply: the length of a string or an array, of a line, and the nesting.
 	maxLength, maxLine, maxDepth = 512 << 20, 64 << 10, 32
-	// readBuffer is the initial size of the read buffer. Buffers above keepIn and keepOut are
-	// released once they are empty, because each stream and each consumer has a connection of its own.
-	readBuffer, keepIn, keepOut = 64 << 10, 128 << 10, 64 << 10
+	// readBuffer is the size of a connection's own read buffer, and keepOut is the largest write buffer
+	// that a connection keeps. Larger buffers are released once they are empty.
+	readBuffer, keepOut = 64 << 10, 64 << 10
 )
 
 // socket is the network connection as redigo sees it.
@@ -295,6 +292,9 @@ type Scanner struct {
 	memory, buf []byte
 	pos         int
 	err         error
+	// own is the buffer in which each reply begins. For a large reply, memory is borrowed from spares.
+	own    []byte
+	spares spareBuffers
 }
 
 // Err returns the first error.
@@ -393,15 +393,31 @@ func (s *Scanner) peekLine() []byte {
 	return nil
 }
 
+// makeRoom moves the unread bytes to the start of a buffer that has room for as many again.
+func (s *Scanner) makeRoom() {
+	if s.own == nil {
+		s.own = make([]byte, readBuffer)
+	}
+	switch unread := len(s.buf); {
+	case unread == 0:
+		if len(s.memory) > len(s.own) {
+			s.spares.release(s.memory)
+		}
+		s.memory = s.own
+	case 2*unread > len(s.memory):
+		larger := s.spares.take(2 * unread)
+		s.memory = larger[:cap(larger)]
+	}
+	n := copy(s.memory, s.buf)
+	s.buf = s.memory[:n]
+}
+
 // need reads until buf has n bytes, and reports whether that has succeeded.
 func (s *Scanner) need(n int) bool {
 	for s.err == nil && len(s.buf) < n {
 		have := len(s.buf)
 		if have == 0 || have == cap(s.buf) {
-			if 2*have >= len(s.memory) || have == 0 && len(s.memory) > keepIn {
-				s.memory = make([]byte, max(2*have, readBuffer))
-			}
-			s.buf = s.memory[:copy(s.memory, s.buf)]
+			s.makeRoom()
 		}
 		read, err := io.ReadAtLeast(s.Source, s.buf[have:cap(s.buf)], 1)
 		s.buf, s.err = s.buf[:have+read], err

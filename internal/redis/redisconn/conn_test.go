@@ -39,7 +39,7 @@ func TestRepliesAreBounded(t *testing.T) {
 
 func TestLargeBufferIsReleased(t *testing.T) {
 	t.Parallel()
-	big := strings.Repeat("x", 2*keepIn)
+	big := strings.Repeat("x", 4*readBuffer)
 	conn, s := redigoOn(strings.NewReader(fmt.Sprintf("+a\r\n$%d\r\n%s\r\n+b\r\n", len(big), big)))
 	for _, want := range []string{"a", big, "b", ""} {
 		if got, err := redis.String(conn.Receive()); got != want {
@@ -48,6 +48,22 @@ func TestLargeBufferIsReleased(t *testing.T) {
 	}
 	if len(s.in.memory) != readBuffer {
 		t.Errorf("%d bytes are kept", len(s.in.memory))
+	}
+}
+
+func TestLargeRepliesReuseABuffer(t *testing.T) {
+	reply := fmt.Sprintf("$%d\r\n%s\r\n", 4*readBuffer, strings.Repeat("x", 4*readBuffer))
+	source := new(strings.Reader)
+	s := Scanner{Source: source, spares: make(spareBuffers, 1)}
+	allocations := testing.AllocsPerRun(20, func() {
+		source.Reset(reply)
+		s.Raw()
+		if string(s.Take()) != reply {
+			t.Fatalf("the reply has changed: %v", s.Err())
+		}
+	})
+	if allocations > 0 {
+		t.Errorf("%v allocations for each reply, want none", allocations)
 	}
 }
 

@@ -35,7 +35,7 @@ func (c *Client) dial(ctx context.Context, addr, user, password string, db int) 
 		}
 		return nil, &ConnError{Op: opConnect, Addr: addr, Err: err}
 	}
-	conn := &Conn{Op: opConnect, Addr: addr, client: c, socket: socket{Conn: raw, in: Scanner{Source: raw}}}
+	conn := &Conn{Op: opConnect, Addr: addr, client: c, socket: socket{Conn: raw, in: Scanner{Source: raw, spares: c.spares}}}
 	conn.redigo = redis.NewConn(&conn.socket, 0, 0)
 	if err := conn.Within(ctx, func() error { return conn.login(user, password, db) }); err != nil {
 		_ = conn.Close()
