@@ -217,7 +217,7 @@ func (c *collector) due(now time.Time) (due []*stream) {
 func (c *collector) checkAt(s *stream) error {
 	ctx, cancel := context.WithTimeout(context.Background(), replyTimeout)
 	defer cancel()
-	stamp := s.copies.Stamp()
+	stamp := s.copies.Token()
 	found, err := s.log.Admin().Info(ctx)
 	next := c.note(s, found, err)
 	if err != nil {
@@ -236,7 +236,7 @@ func (c *collector) checkAt(s *stream) error {
 
 // verifyList removes the records that have left the log from a live list that is stale. stamp is older
 // than info. Rows that are still in Redis need no read, so the list works while the archive is away.
-func (c *collector) verifyList(ctx context.Context, s *stream, info runtime.StreamInfo, stamp staleness.Stamp) {
+func (c *collector) verifyList(ctx context.Context, s *stream, info runtime.StreamInfo, stamp staleness.Token) {
 	c.mu.Lock()
 	rows, due := s.list.rows, s.viewers > 0 && !s.list.stamp.Fresh()
 	c.mu.Unlock()
@@ -437,14 +437,14 @@ func (c *collector) measureLetters(ctx context.Context, s *stream) bool {
 	if !cached.outdated(info, viewed) {
 		return cached.all
 	}
-	stamp := s.copies.Stamp()
+	stamp := s.copies.Token()
 	letters, all, err := openLetters(ctx, s.log)
 	if err != nil {
 		return false
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	s.letters = letterCache{open: letters, all: all, info: &info, stamp: stamp.Arrived()}
+	s.letters = letterCache{open: letters, all: all, info: &info, stamp: stamp.Renewed()}
 	return all
 }
 

@@ -73,7 +73,7 @@ type view struct {
 	stream *stream         // nil is the list of all
 	after  int64           // the time of the last frame
 	newest evtid.ID        // the newest record of the live list
-	kept   staleness.Stamp // that of the live list when its ids were last sent
+	kept   staleness.Token // that of the live list when its ids were last sent
 	sent   map[string]string
 }
 

@@ -53,7 +53,7 @@ type stream struct {
 type liveList struct {
 	rows  []record        // newest first
 	added time.Time       // when it got its last row
-	stamp staleness.Stamp // when the log last had all rows
+	stamp staleness.Token // when the log last had all rows
 }
 
 // add puts records, newest first, on top of the list.
@@ -68,7 +68,7 @@ type letterCache struct {
 	open  []runtime.DeadLetter
 	all   bool                // the stream has no other open letter
 	info  *runtime.StreamInfo // the dead stream when they were read, nil before that
-	stamp staleness.Stamp     // when the log last had them
+	stamp staleness.Token     // when the log last had them
 }
 
 // outdated reports whether the letters must be read again, given the state of the dead stream. An

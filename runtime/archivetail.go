@@ -119,7 +119,7 @@ func (r tailReader) read(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, tailTimeout)
 	defer cancel()
 	s := r.stream
-	stamp := s.rt.copies.Stamp()
+	stamp := s.rt.copies.Token()
 	var page []evtlog.Record
 	size := 0
 	for rec, err := range s.archive.Read(ctx, s.name, archive.Range{After: r.live.top, AtLeast: r.live.top.Next()}) {

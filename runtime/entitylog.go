@@ -49,7 +49,7 @@ type entityLog struct {
 
 type stampedRemovals struct {
 	entitylog.Removals
-	stamp staleness.Stamp
+	stamp staleness.Token
 }
 
 func (r *stampedRemovals) fresh() bool { return r != nil && r.stamp.Fresh() }
@@ -138,7 +138,7 @@ func (l *entityLog) Removals(ctx context.Context) (entitylog.Removals, error) {
 	if known := l.removals.Load(); known.fresh() {
 		return known.Removals, nil
 	}
-	stamp := l.stream.rt.copies.Stamp()
+	stamp := l.stream.rt.copies.Token()
 	erasures, err := l.erasures(ctx)
 	if err != nil {
 		return entitylog.Removals{}, err
@@ -148,7 +148,7 @@ func (l *entityLog) Removals(ctx context.Context) (entitylog.Removals, error) {
 		return entitylog.Removals{}, err
 	}
 	removals := entitylog.Removals{Erasures: erasures, Through: through}
-	l.removals.Store(&stampedRemovals{removals, stamp.Arrived()})
+	l.removals.Store(&stampedRemovals{removals, stamp.Renewed()})
 	return removals, nil
 }
 

@@ -17,7 +17,7 @@ func TestFollowedStreamsShareOneBudget(t *testing.T) {
 	for i := range streams {
 		streams[i] = newLiveStream(&budget)
 		streams[i].begin(at(5))
-		streams[i].add(records, staleness.Stamp{})
+		streams[i].add(records, staleness.Token{})
 	}
 	total := 0
 	for _, s := range streams {
@@ -45,7 +45,7 @@ func TestFollowedKeysShareTheBudgetAndReturnIt(t *testing.T) {
 		key := strconv.FormatUint(n, 10)
 		_, leave := s.joinKey(key)
 		leaves = append(leaves, leave)
-		s.add([]evtlog.Record{{ID: at(6 + n), Fields: []evtlog.Field{evtlog.F(evtlog.KeyField, key), value}}}, staleness.Stamp{})
+		s.add([]evtlog.Record{{ID: at(6 + n), Fields: []evtlog.Field{evtlog.F(evtlog.KeyField, key), value}}}, staleness.Token{})
 	}
 	total := s.bytes
 	for _, child := range s.keys {

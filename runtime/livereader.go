@@ -304,7 +304,7 @@ func (s *followed) read(ctx context.Context, appended string) error {
 		return s.skipToEnd(ctx)
 	}
 	for more := true; more; {
-		stamp := s.copies.Stamp()
+		stamp := s.copies.Token()
 		page, published, err := s.redis.Page(ctx, s.top.Prev(), evtid.Max, livePage)
 		if err != nil {
 			return err
@@ -384,7 +384,7 @@ type liveStream struct {
 	records   []evtlog.Record
 	bytes     int
 	// stamps has the stamp of each record.
-	stamps []staleness.Stamp
+	stamps []staleness.Token
 	// begun counts the calls of begin.
 	begun int
 	// quietAfter and quietTo enclose ids without a record of the key, which the live reader had
@@ -418,7 +418,7 @@ type liveView struct {
 	// records are shared by all followers and must not be modified.
 	records []evtlog.Record
 	// stamp is that of the oldest of them.
-	stamp staleness.Stamp
+	stamp staleness.Token
 	err   error
 	// changed is closed when there is something new.
 	changed <-chan struct{}
@@ -536,13 +536,13 @@ func (s *liveStream) resume() {
 }
 
 // add appends records that follow the newest one without a gap.
-func (s *liveStream) add(records []evtlog.Record, stamp staleness.Stamp) {
+func (s *liveStream) add(records []evtlog.Record, stamp staleness.Token) {
 	s.store(records, stamp)
 	s.budget.enforce()
 }
 
 // store is add without eviction, so the caller may hold the lock of the parent.
-func (s *liveStream) store(records []evtlog.Record, stamp staleness.Stamp) {
+func (s *liveStream) store(records []evtlog.Record, stamp staleness.Token) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, r := range records {

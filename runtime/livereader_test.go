@@ -43,7 +43,7 @@ func liveStreamCovers(t *testing.T) {
 		t.Errorf("before it began: %+v", v)
 	}
 	s.begin(at(5))
-	s.add(liveRecordsOf(6, 9, "x"), new(staleness.Source).Stamp())
+	s.add(liveRecordsOf(6, 9, "x"), new(staleness.Source).Token())
 	for _, c := range []struct {
 		cursor  uint64
 		covered bool
@@ -67,12 +67,12 @@ func TestLiveStreamKnowsWhereAKeyHasNoRecords(t *testing.T) {
 	s.begin(at(5))
 	child, leave := s.joinKey("ada")
 	defer leave()
-	s.add(liveRecordsOf(6, 8, "x"), staleness.Stamp{})
-	s.add([]evtlog.Record{{ID: at(9), Fields: []evtlog.Field{evtlog.F(evtlog.KeyField, "ada")}}}, staleness.Stamp{})
+	s.add(liveRecordsOf(6, 8, "x"), staleness.Token{})
+	s.add([]evtlog.Record{{ID: at(9), Fields: []evtlog.Field{evtlog.F(evtlog.KeyField, "ada")}}}, staleness.Token{})
 	if v := child.above(at(5)); v.covered || v.quietTo != at(9).Prev() {
 		t.Errorf("below a stale record: %+v", v)
 	}
-	s.add(liveRecordsOf(10, 12, "x"), staleness.Stamp{})
+	s.add(liveRecordsOf(10, 12, "x"), staleness.Token{})
 	s.begin(at(20))
 	if v := child.above(at(9)); v.quietTo != at(12) {
 		t.Errorf("after the key's last record: %+v", v)
@@ -86,7 +86,7 @@ func TestLiveStreamNotifies(t *testing.T) {
 	s := newLiveStream(new(liveBudget))
 	for what, change := range map[string]func(){
 		"begin": func() { s.begin(at(1)) },
-		"add":   func() { s.add(liveRecordsOf(2, 2, "x"), new(staleness.Source).Stamp()) },
+		"add":   func() { s.add(liveRecordsOf(2, 2, "x"), new(staleness.Source).Token()) },
 		"fail":  func() { s.fail(errors.New("away")) },
 	} {
 		v := s.above(at(1))
@@ -118,7 +118,7 @@ func liveStreamForgets(t *testing.T) {
 		held := s.above(at(0))
 		const records = liveRecords + 1
 		for n := uint64(1); n <= records; n++ {
-			s.add(liveRecordsOf(n, n, value), new(staleness.Source).Stamp())
+			s.add(liveRecordsOf(n, n, value), new(staleness.Source).Token())
 			if n == 3 {
 				held = s.above(at(0))
 			}

@@ -243,7 +243,7 @@ func (s *Stream) startWriter(ctx context.Context) error {
 	}
 	s.newWriter.Do(func() {
 		s.writer = publisher.New(publisher.Config{
-			Number: number, Strict: s.cfg.Strict, Replicas: s.cfg.Replicas, StartIdle: s.activity.IsBlank(), Memory: s.publisherBudget(),
+			Number: number, Strict: s.cfg.Strict, Replicas: s.cfg.Replicas, StartIdle: s.activity.IsEmpty(), Memory: s.publisherBudget(),
 			OnCommit: s.committed, AwaitArchive: s.waitOfPublisher(), Observer: s.rt.cfg.Observer, Logger: s.rt.cfg.Logger,
 		}, s.redis, s.archive)
 	})

@@ -92,7 +92,7 @@ func (a *Archiver) Spec() supervise.Spec {
 	return supervise.Spec{Name: "archiver", Stage: supervise.Archivers, New: func(self *supervise.Self) actor.Actor {
 		a.main.component.Store(self.Component)
 		a.evictions.component.Store(self.Component)
-		if a.cfg.Activity.IsBlank() { // each later removal is a loss, even before the first pass
+		if a.cfg.Activity.IsEmpty() { // each later removal is a loss, even before the first pass
 			a.resumed = true
 		}
 		return archiverActor{a, self}

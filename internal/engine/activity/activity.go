@@ -1,9 +1,13 @@
-// Package activity lets the actors of an idle stream sleep, so that it costs about one command a
-// second.
+// Package activity suspends the periodic work of idle streams, so that a process can keep thousands
+// of streams open. An idle stream costs about one Redis command per second.
 //
-// The [Monitor] reads the stream's state with that command, and calls [Tracker.Touch] if it has
-// changed. All actors run their passes through [Tracker.Run], which schedules no further tick once
-// nothing has changed for five seconds. Then the [IdleMonitor] sends that command, for all idle streams together.
+// Each periodic actor of a stream runs its cycles through [Tracker.Run]. Once the stream has not
+// changed for five seconds, Run stops scheduling ticks, and the actor sleeps. A [Monitor] detects
+// changes while its stream is active, and one [IdleMonitor] checks all idle streams in a batch.
+// Both call [Tracker.Touch] to wake the actors.
+//
+// No change is missed, because an actor goes to sleep only after a successful cycle that began when
+// the stream was already idle.
 package activity
 
 import (
@@ -19,30 +23,32 @@ import (
 // idleAfter is how long a stream counts as active after a change.
 const idleAfter = 5 * time.Second
 
-// WaitingError is returned by a pass that worked, but waits for another program. The actor is
-// degraded with the reason, and its passes continue without a backoff.
+// WaitingError is returned by a cycle that cannot proceed until another process acts. The actor is
+// reported as degraded, but keeps its normal interval instead of backing off.
 type WaitingError struct{ Reason error }
 
 // Error implements error.
 func (e WaitingError) Error() string { return e.Reason.Error() }
 
-// ErrUnfinished is the result of a pass that has not failed, and needs another tick.
-var ErrUnfinished = errors.New("the pass has left work")
+// ErrUnfinished is returned by a cycle that succeeded but has more work to do. It keeps the actor
+// awake, and is not reported as a failure.
+var ErrUnfinished = errors.New("the cycle has more work to do")
 
-// Tracker knows whether one stream is idle, and which of its actors sleep. The zero value is
-// idle, and a nil Tracker never is. It is safe for concurrent use.
+// Tracker records when a stream last changed, and which of the stream's actors are sleeping. The
+// zero value is an idle stream. With a nil Tracker, Run never lets an actor sleep. A Tracker is
+// safe for concurrent use.
 type Tracker struct {
-	mu       sync.Mutex
-	touched  time.Time
-	sleepers map[*supervise.Self]any // with their ticks
-	// blank is true from MarkEmpty until the next wake.
-	blank bool
+	mu         sync.Mutex
+	lastChange time.Time
+	sleepers   map[*supervise.Self]any // the message that wakes each actor
+	// empty is true from MarkEmpty until the actors are next woken.
+	empty bool
 }
 
 // Touch marks the stream as active, and wakes its actors. It never blocks.
 func (t *Tracker) Touch() {
 	t.mu.Lock()
-	t.touched = time.Now()
+	t.lastChange = time.Now()
 	t.mu.Unlock()
 	t.wake()
 }
@@ -51,52 +57,56 @@ func (t *Tracker) Touch() {
 func (t *Tracker) isIdle(now time.Time) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return now.Sub(t.touched) >= idleAfter
+	return now.Sub(t.lastChange) >= idleAfter
 }
 
 // wake sends each sleeping actor its tick.
 func (t *Tracker) wake() {
 	t.mu.Lock()
 	sleepers := t.sleepers
-	t.sleepers, t.blank = nil, false
+	t.sleepers, t.empty = nil, false
 	t.mu.Unlock()
 	for self, tick := range sleepers {
 		self.Send(tick)
 	}
 }
 
-// Run calls pass and schedules the next tick, as [supervise.Self.Repeat] does. If pass succeeds
-// and the stream was idle all the while, the actor sleeps instead, and Run returns true.
-func (t *Tracker) Run(self *supervise.Self, every time.Duration, tick any, pass func() error) (asleep bool) {
+// Run calls cycle and schedules the next tick, as [supervise.Self.Repeat] does. If cycle succeeds
+// and the stream was idle throughout, Run schedules no tick and returns true. The actor then
+// receives tick when it is woken.
+func (t *Tracker) Run(self *supervise.Self, interval time.Duration, tick any, cycle func() error) (asleep bool) {
 	began := time.Now()
-	err := pass()
-	if err == nil && t != nil && t.sleep(self, tick, began) {
+	err := cycle()
+	if err == nil && t != nil {
+		asleep = t.sleepIfIdle(self, tick, began)
+	}
+	if asleep {
 		self.Report(nil)
 		return true
 	}
 	if waiting, ok := errors.AsType[WaitingError](err); ok {
 		self.Report(waiting.Reason)
-		self.After(every, tick)
+		self.After(interval, tick)
 		return false
 	}
 	if errors.Is(err, ErrUnfinished) {
 		err = nil
 	}
-	self.Repeat(every, tick, err)
+	self.Repeat(interval, tick, err)
 	return false
 }
 
-func (t *Tracker) sleep(self *supervise.Self, tick any, began time.Time) bool {
+func (t *Tracker) sleepIfIdle(self *supervise.Self, tick any, began time.Time) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if began.Sub(t.touched) < idleAfter {
+	if began.Sub(t.lastChange) < idleAfter {
 		return false
 	}
 	t.addSleeper(self, tick)
 	return true
 }
 
-// addSleeper needs t.mu.
+// addSleeper registers an actor to be woken. The caller must hold t.mu.
 func (t *Tracker) addSleeper(self *supervise.Self, tick any) {
 	if t.sleepers == nil {
 		t.sleepers = map[*supervise.Self]any{}
@@ -104,35 +114,35 @@ func (t *Tracker) addSleeper(self *supervise.Self, tick any) {
 	t.sleepers[self] = tick
 }
 
-// A stream is blank if Redis has neither its records and groups, nor the marks of earlier ones. Most dead
-// streams are. The first pass of most actors would find nothing there, so they can begin asleep.
-
-// MarkEmpty notes that the stream is blank. Call it before its actors start. The mark lasts until they are woken.
+// MarkEmpty records that Redis contains no records, groups or other traces of the stream, which is
+// true of most dead-letter streams. The stream's actors then have nothing to do and can start
+// asleep. Call MarkEmpty before starting them.
 func (t *Tracker) MarkEmpty() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.blank = true
+	t.empty = true
 }
 
-// IsBlank reports whether the stream has the mark of [Tracker.MarkEmpty].
-func (t *Tracker) IsBlank() bool {
+// IsEmpty reports whether [Tracker.MarkEmpty] was called and the actors have not been woken since.
+func (t *Tracker) IsEmpty() bool {
 	if t == nil {
 		return false
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.blank
+	return t.empty
 }
 
-// AsleepIfEmpty returns the actor of spec. On a blank stream it is ready at once, and gets [actor.Started]
-// only once it is woken. It gets all other messages as always.
+// AsleepIfEmpty wraps an actor so that it starts asleep if the stream is marked as empty. The actor
+// is then reported as ready immediately, but receives [actor.Started] only when it is woken. Other
+// messages are delivered as usual.
 func (t *Tracker) AsleepIfEmpty(spec supervise.Spec) supervise.Spec {
 	newActor := spec.New
 	spec.New = func(self *supervise.Self) actor.Actor {
 		inner := newActor(self)
 		return actor.ReceiveFunc(func(c actor.Context) {
 			if started, ok := c.Message().(*actor.Started); ok {
-				asleep := t.sleepIfBlank(self, started)
+				asleep := t.sleepIfEmpty(self, started)
 				if asleep {
 					self.Ready()
 					return
@@ -144,11 +154,11 @@ func (t *Tracker) AsleepIfEmpty(spec supervise.Spec) supervise.Spec {
 	return spec
 }
 
-func (t *Tracker) sleepIfBlank(self *supervise.Self, tick any) bool {
+func (t *Tracker) sleepIfEmpty(self *supervise.Self, tick any) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.blank {
+	if t.empty {
 		t.addSleeper(self, tick)
 	}
-	return t.blank
+	return t.empty
 }

@@ -14,16 +14,21 @@ import (
 	"github.com/evtlog/evtlog/internal/redis/redislog"
 )
 
-// Monitor is the actor that checks an active stream for changes once a second. It is degraded while
-// Redis is away. While the stream is idle it sleeps, and the [IdleMonitor] makes the checks.
+// Monitor is the actor that checks an active stream for changes once a second. It is reported as
+// degraded while Redis is unavailable. While the stream is idle, the Monitor sleeps and the
+// [IdleMonitor] takes over.
 type Monitor struct {
 	Log     *redislog.Log
 	Tracker *Tracker
-	// KeepFor is the age at which records are due to be trimmed, or zero.
+	// KeepFor is the stream's retention period, or zero. A record that reaches this age counts as a
+	// change, so that the actors wake up to trim it.
 	KeepFor time.Duration
-	// Source is set for a dead stream. Its monitor sleeps with the actors of that stream.
+	// Source is set only for a dead-letter stream, to the tracker of the original stream. The
+	// monitor stays awake while the original stream is active, because dead letters may arrive
+	// then.
 	Source *Tracker
-	// Prune makes the monitor prune the index of keys after each trim, by whichever program.
+	// Prune makes the monitor remove trimmed records from the key index, no matter which Redis
+	// client trimmed them.
 	Prune bool
 
 	mu   sync.Mutex
@@ -32,14 +37,15 @@ type Monitor struct {
 	// Only the actor uses the fields below.
 
 	checks int
-	// pruned is the oldest record at the last pruning.
-	pruned evtid.ID
+	// prunedBefore is the ID of the oldest record in Redis when the index was last pruned.
+	prunedBefore evtid.ID
 }
 
-// state is unchanged while a stream is idle.
+// state contains the values whose change makes a stream active.
 type state struct {
 	redislog.Summary
-	restarts          int64
+	restarts int64
+	// These are true if the oldest or the newest record is older than KeepFor.
 	firstDue, lastDue bool
 }
 
@@ -50,11 +56,11 @@ func (m *Monitor) Spec() supervise.Spec {
 	return sleepsWith.AsleepIfEmpty(sleepsWith.Periodic("monitor", m.check))
 }
 
-// ReadState reads the state with which the first check compares. Without it, that is a stream that does
-// not exist. Call it after Spec.
+// ReadState reads the baseline for the first check. Without this call, any existing stream counts
+// as changed at the first check. Call ReadState after Spec.
 func (m *Monitor) ReadState(ctx context.Context) {
 	summary, err := m.Log.Summary(ctx)
-	m.remember(summary)
+	m.updateState(summary)
 	if err != nil {
 		m.Tracker.Touch()
 	}
@@ -62,25 +68,29 @@ func (m *Monitor) ReadState(ctx context.Context) {
 
 func (m *Monitor) check(ctx context.Context) error {
 	summary, err := m.Log.Summary(ctx)
-	changed := m.remember(summary)
+	changed := m.updateState(summary)
 	m.checks++
-	if err != nil || changed {
+	if err != nil {
 		m.Tracker.Touch()
-	} else if m.Source != nil && m.checks%checksPerPass == 0 {
+		return err
+	}
+	if changed {
+		m.Tracker.Touch()
+	} else if m.Source != nil && m.checks%checksPerCycle == 0 {
 		m.Tracker.wake()
 	}
-	if err != nil || !m.Prune || summary.First == m.pruned {
-		return err
+	if !m.Prune || summary.First == m.prunedBefore {
+		return nil
 	}
 	if err := m.Log.PruneIndex(ctx); err != nil {
 		return err
 	}
-	m.pruned = summary.First
+	m.prunedBefore = summary.First
 	return nil
 }
 
-// remember stores the state, and reports whether it is another one.
-func (m *Monitor) remember(summary redislog.Summary) (changed bool) {
+// updateState stores the stream's state and reports whether it has changed.
+func (m *Monitor) updateState(summary redislog.Summary) (changed bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	before := m.last
@@ -88,8 +98,8 @@ func (m *Monitor) remember(summary redislog.Summary) (changed bool) {
 	return m.last != before
 }
 
-// differs reports whether remember would find a change.
-func (m *Monitor) differs(summary redislog.Summary) bool {
+// hasChanged compares summary with the stored state, without updating that state.
+func (m *Monitor) hasChanged(summary redislog.Summary) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.stateOf(summary) != m.last
@@ -104,16 +114,16 @@ func (m *Monitor) stateOf(summary redislog.Summary) state {
 	return s
 }
 
-// Periodic returns an actor that calls pass through [Tracker.Run] once a second. It is ready
-// after the first call.
-func (t *Tracker) Periodic(name string, pass func(context.Context) error) supervise.Spec {
+// Periodic returns an actor that calls cycle through [Tracker.Run] once a second. The actor is
+// ready after the first call.
+func (t *Tracker) Periodic(name string, cycle func(context.Context) error) supervise.Spec {
 	type tick struct{}
 	return supervise.Spec{Name: name, New: func(self *supervise.Self) actor.Actor {
 		return actor.ReceiveFunc(func(ctx actor.Context) {
 			switch ctx.Message().(type) {
 			case *actor.Started, tick:
 				t.Run(self, time.Second, tick{}, func() error {
-					err := pass(self.Context())
+					err := cycle(self.Context())
 					self.Ready()
 					return err
 				})
@@ -123,29 +133,30 @@ func (t *Tracker) Periodic(name string, pass func(context.Context) error) superv
 }
 
 const (
-	// checksPerPass is the number of checks, one a second, after which the actors of an idle stream
-	// run one pass. It finds what the stream does not show, such as an archive that is away.
-	checksPerPass = 60
-	// passesPerCheck limits these passes for all streams together. If more are due, the streams take turns.
-	passesPerCheck = 5
+	// checksPerCycle is the number of checks after which the actors of an idle stream run one cycle
+	// anyway. That cycle detects problems that are invisible in Redis, such as an unavailable
+	// archive.
+	checksPerCycle = 60
+	// cyclesPerCheck limits how many streams are woken for such a cycle per check. The remaining
+	// streams wait for their turn.
+	cyclesPerCheck = 5
 )
 
-// IdleMonitor is the actor that checks all idle streams of a runtime once a second, in few round trips. If one
-// has changed or cannot be read, it wakes that stream's actors. They report the errors. Its methods are safe
-// for concurrent use.
+// IdleMonitor is the actor that checks all idle streams of a runtime once a second, with pipelined
+// commands. If a stream has changed or cannot be read, IdleMonitor wakes that stream's actors,
+// which then report any error. Its methods are safe for concurrent use.
 type IdleMonitor struct {
 	Client *redislog.Client
 
 	mu sync.Mutex
-	// streams begins with the one whose last pass is the oldest.
-	streams []*watched
+	// streams is ordered by the time of the last periodic wake-up, oldest first.
+	streams []*watchedStream
 }
 
-// watched is an open stream.
-type watched struct {
+type watchedStream struct {
 	*Monitor
 	open context.Context
-	// checks counts the checks since the last pass. Only the actor uses it.
+	// checks counts the checks since the last periodic wake-up. Only the actor uses it.
 	checks int
 }
 
@@ -157,14 +168,15 @@ func (m *IdleMonitor) Spec() supervise.Spec {
 	})
 }
 
-// Add checks a stream, whenever it is idle, until open ends.
+// Add registers a stream. The stream is unregistered when the context open ends.
 func (m *IdleMonitor) Add(open context.Context, stream *Monitor) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.streams = append(m.streams, &watched{Monitor: stream, open: open})
+	m.streams = append(m.streams, &watchedStream{Monitor: stream, open: open})
 }
 
-// Streams returns the number of streams. A closed one counts until the next check.
+// Streams returns the number of registered streams. A closed stream is counted until the next
+// check.
 func (m *IdleMonitor) Streams() int {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -172,13 +184,15 @@ func (m *IdleMonitor) Streams() int {
 }
 
 func (m *IdleMonitor) check(ctx context.Context) {
-	idle, due := m.next()
+	idle, due := m.planCheck()
 	logs := make([]*redislog.Log, len(idle))
 	for i, s := range idle {
 		logs[i] = s.Log
 	}
 	for i, result := range m.Client.Summaries(ctx, logs) {
-		if s := idle[i]; result.Err != nil || s.differs(result.Summary) {
+		s := idle[i]
+		unchanged := result.Err == nil && !s.hasChanged(result.Summary)
+		if !unchanged {
 			s.Tracker.Touch()
 		}
 	}
@@ -187,20 +201,21 @@ func (m *IdleMonitor) check(ctx context.Context) {
 	}
 }
 
-// next counts a check. It returns the streams that are due for a pass, and the other idle ones.
-func (m *IdleMonitor) next() (idle, due []*watched) {
+// planCheck divides the idle streams into those to check and those that are due for their periodic
+// wake-up. It moves the due streams to the end of the list, and removes closed streams.
+func (m *IdleMonitor) planCheck() (idle, due []*watchedStream) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	now := time.Now()
 	others := m.streams[:0]
-	idle = make([]*watched, 0, len(m.streams))
+	idle = make([]*watchedStream, 0, len(m.streams))
 	for _, s := range m.streams {
 		if s.open.Err() != nil {
 			continue
 		}
 		s.checks++
 		isIdle := s.Tracker.isIdle(now)
-		if isIdle && s.checks >= checksPerPass && len(due) < passesPerCheck {
+		if isIdle && s.checks >= checksPerCycle && len(due) < cyclesPerCheck {
 			s.checks = 0
 			due = append(due, s)
 			continue

@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-func TestIdleStreamsTakeTurnsForTheirPasses(t *testing.T) {
-	for streams, checksPerRound := range map[int]int{1: checksPerPass, 300: checksPerPass, 1000: 1000 / passesPerCheck} {
+func TestIdleStreamsAreWokenInTurn(t *testing.T) {
+	for streams, checksPerRound := range map[int]int{1: checksPerCycle, 300: checksPerCycle, 1000: 1000 / cyclesPerCheck} {
 		var m IdleMonitor
 		closed, end := context.WithCancel(t.Context())
 		end()
@@ -15,10 +15,10 @@ func TestIdleStreamsTakeTurnsForTheirPasses(t *testing.T) {
 			m.Add(closed, &Monitor{Tracker: &Tracker{}})
 		}
 		const rounds = 3
-		passes := map[*watched]int{}
-		for range checksPerPass - 1 + rounds*checksPerRound {
-			idle, due := m.next()
-			if len(idle)+len(due) != streams || len(due) > passesPerCheck || m.Streams() != streams {
+		passes := map[*watchedStream]int{}
+		for range checksPerCycle - 1 + rounds*checksPerRound {
+			idle, due := m.planCheck()
+			if len(idle)+len(due) != streams || len(due) > cyclesPerCheck || m.Streams() != streams {
 				t.Fatalf("of %d streams, %d are checked and %d are due; %d are known", streams, len(idle), len(due), m.Streams())
 			}
 			for _, s := range due {

@@ -1,8 +1,9 @@
-// Package staleness decides whether records in memory may still be passed to a reader.
+// Package staleness decides whether cached records may still be returned to a reader.
 //
-// Records leave the log by erasure, expiry, deletion and loss, and often through another process.
-// No message can reach every copy of them. So each copy has a [Stamp], and is stale after [MaxAge],
-// or at once if this process removes records. The holder of a stale copy reads the log again.
+// Records can be erased, expire or be lost, often through another process that cannot notify this
+// one. Each cache therefore stores a freshness [Token] with its records. A token becomes stale
+// after [MaxAge], or immediately when this process removes records. A cache with a stale token must
+// read the log again.
 package staleness
 
 import (
@@ -10,36 +11,38 @@ import (
 	"time"
 )
 
-// MaxAge is how long a copy can outlast the removal of its records by another process.
-// docs/history.md promises it.
+// MaxAge is how long a cache may still return a record after another process has removed it.
+// docs/history.md promises this bound to users.
 const MaxAge = 3 * time.Second
 
-// Source issues stamps. The zero value is ready, and it is safe for concurrent use.
+// Source issues freshness tokens. The zero value is ready to use, and is safe for concurrent use.
 type Source struct{ generation atomic.Int64 }
 
-// Stamp returns the stamp for a copy. Call it before the log is read.
-func (s *Source) Stamp() Stamp {
-	return Stamp{source: s, generation: s.generation.Load(), at: time.Now()}
+// Token returns a fresh token. Call it before reading the log, so that a removal during the read
+// invalidates the result.
+func (s *Source) Token() Token {
+	return Token{source: s, generation: s.generation.Load(), at: time.Now()}
 }
 
-// Invalidate makes all earlier stamps stale. Call it after the records have left the log.
+// Invalidate makes all earlier tokens stale. Call it after removing records from the log.
 func (s *Source) Invalidate() { s.generation.Add(1) }
 
-// Stamp says when a copy was read. The zero value is stale.
-type Stamp struct {
+// Token records when cached records were read. The zero value is stale.
+type Token struct {
 	source     *Source
 	generation int64
 	at         time.Time
 }
 
-// Arrived returns the stamp with its age counted from now. Call it when a read returns that can
-// take longer than [MaxAge], or its result would never be fresh.
-func (s Stamp) Arrived() Stamp {
+// Renewed returns a copy of the token whose age counts from now. An invalidated token stays stale.
+// Use Renewed after a read that can take longer than [MaxAge], whose result would otherwise never
+// be fresh.
+func (s Token) Renewed() Token {
 	s.at = time.Now()
 	return s
 }
 
-// Fresh reports whether the copy may be used.
-func (s Stamp) Fresh() bool {
+// Fresh reports whether the cached records may be used.
+func (s Token) Fresh() bool {
 	return s.source != nil && s.source.generation.Load() == s.generation && time.Since(s.at) < MaxAge
 }

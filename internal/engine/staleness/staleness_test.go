@@ -6,23 +6,23 @@ import (
 	"time"
 )
 
-func TestAStampIsStaleAfterMaxAgeOrARemoval(t *testing.T) {
+func TestTokenIsStaleAfterMaxAgeOrInvalidation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		want := func(what string, s Stamp, fresh bool) {
+		want := func(what string, s Token, fresh bool) {
 			t.Helper()
 			if s.Fresh() != fresh {
 				t.Errorf("%s: fresh is %t", what, !fresh)
 			}
 		}
 		var source Source
-		stamp := source.Stamp()
-		want("the zero value", Stamp{}, false)
-		want("a new stamp", stamp, true)
+		token := source.Token()
+		want("the zero value", Token{}, false)
+		want("a new token", token, true)
 		<-time.NewTimer(MaxAge).C // simulated
-		want("an old stamp", stamp, false)
-		want("a slow read", stamp.Arrived(), true)
+		want("an old token", token, false)
+		want("a slow read", token.Renewed(), true)
 		source.Invalidate()
-		want("a read that began before a removal", stamp.Arrived(), false)
-		want("a read after a removal", source.Stamp(), true)
+		want("a read that began before a removal", token.Renewed(), false)
+		want("a read after a removal", source.Token(), true)
 	})
 }

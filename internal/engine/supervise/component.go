@@ -15,29 +15,38 @@ import (
 	"github.com/evtlog/evtlog/notice"
 )
 
-// Component is the address and the health of one actor. It is safe for concurrent use.
+// Component is the handle of one supervised actor. It stays valid when the actor restarts, and is
+// safe for concurrent use.
 type Component struct {
 	system *System
 	parent *Component
 	spec   Spec
 	path   string
 	pid    *actor.PID // set before spawned is closed
-	// up is closed once the actor has been ready, or has ended. stopped is closed once a Stop of
-	// this component is complete.
-	spawned, up, ended, stopped chan struct{}
-	markUp, end                 func()
-	// ctx and work are the parents of the contexts of each [Self].
-	ctx, work         context.Context
-	cancel, interrupt context.CancelCauseFunc
-	history           history // only the parent's strategy uses it
-	stopOnce          sync.Once
-	reporting         sync.Mutex // keeps changes of state and their notices in one order
 
-	// System.mu guards these.
+	// spawned is closed once the actor has a mailbox.
+	spawned chan struct{}
+	// up is closed once the actor has been ready or has ended, so that Start can return.
+	up chan struct{}
+	// ended is closed once the actor has ended permanently, or Stop has given up waiting for it.
+	ended chan struct{}
+	// stopped is closed once Stop has finished with this component and all of its descendants.
+	stopped chan struct{}
+	// markUp and markEnded close the channels above. They may be called repeatedly.
+	markUp, markEnded func()
+
+	// ctx and workCtx are the parents of each incarnation's [Self.Context] and [Self.WorkContext].
+	ctx, workCtx       context.Context
+	cancel, cancelWork context.CancelCauseFunc
+	history            restartHistory // only the parent's strategy uses it
+	stopOnce           sync.Once
+	reporting          sync.Mutex // emits notices in the order of the state changes
+
+	// The following fields are protected by System.mu.
 	node         Node
 	children     []*Component
 	byName       map[string]*Component // the children
-	closing      bool                  // true once it or an ancestor is to stop
+	closing      bool                  // set once Stop is called on this component or an ancestor
 	stopErr      error
 	workDeadline time.Time
 }
@@ -52,9 +61,9 @@ func newComponent(system *System, parent *Component, spec Spec) *Component {
 	}
 	c.node = Node{Path: c.path, State: notice.Stopped, Since: time.Now()}
 	c.ctx, c.cancel = context.WithCancelCause(context.Background())
-	c.work, c.interrupt = context.WithCancelCause(context.Background())
+	c.workCtx, c.cancelWork = context.WithCancelCause(context.Background())
 	c.markUp = sync.OnceFunc(func() { close(c.up) })
-	c.end = sync.OnceFunc(func() {
+	c.markEnded = sync.OnceFunc(func() {
 		if c.Node().State != notice.Failed {
 			c.setState(context.Background(), notice.Stopped, nil)
 		}
@@ -70,11 +79,13 @@ func (c *Component) spawn(ctx actor.SpawnerContext) {
 	if children == nil {
 		children = strategy{c.system}
 	}
-	c.pid = ctx.Spawn(actor.PropsFromProducer(c.incarnate, actor.WithSupervisor(children)))
+	c.pid = ctx.Spawn(actor.PropsFromProducer(c.newIncarnation, actor.WithSupervisor(children)))
 	close(c.spawned)
 }
 
-func (c *Component) incarnate() actor.Actor {
+// newIncarnation creates the protoactor actor, at the start and at each restart. A component
+// without Spec.New only spawns the children that Start sends to it.
+func (c *Component) newIncarnation() actor.Actor {
 	if c.spec.New == nil {
 		c.markUp()
 		return actor.ReceiveFunc(func(ctx actor.Context) {
@@ -85,18 +96,18 @@ func (c *Component) incarnate() actor.Actor {
 	}
 	s := &Self{Component: c, timers: map[any]*time.Timer{}}
 	s.ctx, s.cancel = context.WithCancelCause(c.ctx)
-	s.work, s.interrupt = context.WithCancelCause(c.work)
+	s.workCtx, s.cancelWork = context.WithCancelCause(c.workCtx)
 	return s
 }
 
-// Start spawns children of a parent side by side, and returns once all are ready or done.
-// Children that fail meanwhile are restarted as always. ctx limits the start only.
+// Start spawns children of c concurrently, and returns once each child is ready or has finished its
+// work. A child that fails in the meantime is restarted as usual. ctx limits only this wait.
 //
-// The error names the child that was not ready. It is a [*FailedError], [evtlog.ErrStopped], or
-// the cause of ctx with the child's last error. Children that were spawned are returned with
-// it, and continue until they are stopped.
+// The error is a [*FailedError], or wraps [ErrNameInUse], [evtlog.ErrStopped] or the cause of ctx.
+// Children that were already spawned are returned even with an error, and the caller must stop
+// them.
 func (c *Component) Start(ctx context.Context, specs ...Spec) ([]*Component, error) {
-	children, err := c.adopt(specs)
+	children, err := c.addChildren(specs)
 	for _, child := range children {
 		if child.spec.New != nil {
 			child.setState(child.ctx, notice.Starting, nil)
@@ -111,8 +122,9 @@ func (c *Component) Start(ctx context.Context, specs ...Spec) ([]*Component, err
 	return children, err
 }
 
-// adopt enters children in the tree. It holds the lock that Stop takes, so that Stop misses none.
-func (c *Component) adopt(specs []Spec) ([]*Component, error) {
+// addChildren adds components to the tree without spawning them. It holds the same lock as Stop, so
+// that a concurrent Stop either sees the children or prevents them from being added.
+func (c *Component) addChildren(specs []Spec) ([]*Component, error) {
 	c.system.mu.Lock()
 	defer c.system.mu.Unlock()
 	if c.closing {
@@ -145,7 +157,7 @@ func (c *Component) waitUntilUp(ctx context.Context) (err error) {
 		}
 		return fmt.Errorf("supervise: start: %s was not ready: %w", c.path, context.Cause(ctx))
 	}
-	c.system.update(func() {
+	c.system.withLock(func() {
 		if c.node.State == notice.Failed {
 			err = c.node.Err
 		} else if c.closing {
@@ -160,28 +172,29 @@ func (c *Component) post(message any) {
 	c.system.actors.Root.Send(c.pid, message)
 }
 
-// Send puts a message into the actor's mailbox, which outlives restarts and has no bound. It
-// does nothing if c is nil or has stopped.
+// Send puts a message into the actor's mailbox, which is unbounded and survives restarts. Send does
+// nothing if c is nil or has stopped.
 func (c *Component) Send(message any) {
 	if c != nil {
 		c.post(envelope{message: message})
 	}
 }
 
-// Restart has the supervisor restart the actor, as if it had failed with reason.
+// Restart asks the supervisor to restart the actor, as if the actor had failed with reason.
 func (c *Component) Restart(reason error) { c.Send(fail{reason}) }
 
-// Done is closed once the actor has ended for good.
+// Done returns a channel that is closed once the actor has ended and will not be restarted.
 func (c *Component) Done() <-chan struct{} { return c.ended }
 
-// Request is embedded in a message that has a reply. If the actor panics, the panic is the reply.
+// Request must be embedded in each message that is sent with [Ask]. If the actor panics while
+// handling the message, the caller receives a [*PanicError].
 type Request struct {
-	// Context ends if the caller gives up, or if the actor is to stop.
+	// Context is cancelled when the caller stops waiting or the actor is asked to stop.
 	Context context.Context
 	reply   chan error
 }
 
-// Reply sets the result of [Ask]. Only the first call counts.
+// Reply sets the result of [Ask]. Later calls are ignored.
 func (r Request) Reply(err error) {
 	select {
 	case r.reply <- err:
@@ -189,8 +202,8 @@ func (r Request) Reply(err error) {
 	}
 }
 
-// Ask sends a message of type M to c and returns its reply, the cause of ctx, or
-// [evtlog.ErrStopped] if the actor has ended.
+// Ask sends a message of type M to c and waits for the reply. It returns the cause of ctx if ctx
+// ends first, and [evtlog.ErrStopped] if the actor stops first.
 func Ask[M ~struct{ Request }](ctx context.Context, c *Component) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -210,23 +223,23 @@ func Ask[M ~struct{ Request }](ctx context.Context, c *Component) error {
 // stopTimeout is how long a stop without a deadline waits for an actor.
 const stopTimeout = 10 * time.Second
 
-// stopGrace is the time that an actor has to stop after the deadline has passed. The
-// caller does not wait for it, but the actor can still flush its data.
-const stopGrace = 100 * time.Millisecond
+// minStopTimeout is the time that an actor gets to stop even if the deadline has already passed.
+// The caller of Stop no longer waits then, but the actor can still flush its data.
+const minStopTimeout = 100 * time.Millisecond
 
-// maxReserve limits the part of a stop's time that is kept for the later stages.
-const maxReserve = 5 * time.Second
+// maxStopReserve is the most time that a stage leaves unused for the stages that follow.
+const maxStopReserve = 5 * time.Second
 
-// Stop stops the actor and all below it, [Stage] by stage, and removes them from the tree. Each
-// stage has the time until ctx's deadline, less a fifth of it (at most 5 s) for the later ones.
-// Stop may be called at any time and any number of times.
+// Stop stops the actor and its descendants, one [Stage] at a time, and removes them from the tree.
+// Each stage may use the time that remains until the deadline of ctx, except for a fifth (at most 5
+// seconds) that is reserved for later stages. Stop may be called repeatedly.
 //
-// If ctx ends first, Stop returns a [*StopError] that names the actors that are still running,
-// and the stop continues. The error also names actors that did not end in their time, or ended
-// with an error.
+// If ctx ends first, Stop returns a [*StopError] that names the actors that are still running, and
+// the shutdown continues in the background. The error also reports actors that exceeded the time of
+// their stage or failed while stopping.
 func (c *Component) Stop(ctx context.Context) error {
 	var all []*Component
-	c.system.update(func() {
+	c.system.withLock(func() {
 		all = c.subtree()
 		for _, each := range all {
 			each.closing = true
@@ -238,98 +251,100 @@ func (c *Component) Stop(ctx context.Context) error {
 	case <-c.stopped:
 	case <-ctx.Done():
 		for _, each := range all {
-			each.interrupt(evtlog.ErrStopped)
+			each.cancelWork(evtlog.ErrStopped)
 		}
 	}
 	return c.system.stopError(all, context.Cause(ctx))
 }
 
 func (c *Component) stopInStages(all []*Component, deadline time.Time) {
-	for stage := Programs; stage >= Services; stage-- {
+	for stage := Tasks; stage >= Services; stage-- {
 		var stops sync.WaitGroup
 		for _, each := range all {
 			if each.spec.New != nil && each.spec.Stage == stage {
-				stops.Go(func() { each.stopWithin(stage.share(stopShare(deadline, time.Now()))) })
+				stops.Go(func() { each.stopWithin(stage.share(stageTimeout(deadline, time.Now()))) })
 			}
 		}
 		stops.Wait()
 	}
 	for _, each := range all {
 		<-each.spawned
-		each.end()
+		each.markEnded()
 	}
-	c.system.actors.Root.Stop(c.pid) // and with it the parents below
+	c.system.actors.Root.Stop(c.pid) // also stops the descendants that only supervise
 	c.leaveTree()
 	close(c.stopped)
 }
 
-// stopWithin stops one actor, and abandons it after limit.
+// stopWithin stops one actor. If the actor is still running after limit, stopWithin records an
+// error and stops waiting for it.
 func (c *Component) stopWithin(limit time.Duration) {
 	<-c.spawned
-	c.system.update(func() {
-		c.workDeadline = time.Now().Add(workShare(limit))
+	c.system.withLock(func() {
+		c.workDeadline = time.Now().Add(workTimeout(limit))
 		c.cancel(evtlog.ErrStopped)
 	})
 	c.system.actors.Root.Stop(c.pid)
-	defer c.interrupt(evtlog.ErrStopped)
-	defer time.AfterFunc(workShare(limit), func() { c.interrupt(evtlog.ErrStopped) }).Stop()
+	defer c.cancelWork(evtlog.ErrStopped)
+	defer time.AfterFunc(workTimeout(limit), func() { c.cancelWork(evtlog.ErrStopped) }).Stop()
 	select {
 	case <-c.ended:
 	case <-time.After(limit):
 		c.recordStopError(errAbandoned)
-		c.end()
+		c.markEnded()
 	}
 }
 
-// recordStopError keeps the first error of an actor that is stopping.
+// recordStopError stores the first error that occurs after the actor was asked to stop.
 func (c *Component) recordStopError(err error) {
-	c.system.update(func() {
+	c.system.withLock(func() {
 		if err != nil && c.stopErr == nil && c.ctx.Err() != nil {
 			c.stopErr, c.node.Err = err, err
 		}
 	})
 }
 
-// stopShare returns how long to wait for an actor. A zero deadline is none.
-func stopShare(deadline, now time.Time) time.Duration {
+// stageTimeout returns how long the next stage may take. A zero deadline means no deadline.
+func stageTimeout(deadline, now time.Time) time.Duration {
 	if deadline.IsZero() {
 		return stopTimeout
 	}
 	left := deadline.Sub(now)
-	return max(stopGrace, left-min(left/5, maxReserve))
+	return max(minStopTimeout, left-min(left/5, maxStopReserve))
 }
 
-// share returns the part of a stop's share that the stage gets. A program that ignores its context
-// must leave time for the handlers and the archive.
+// share returns how much of the available time the stage may use. Supervised tasks get only half,
+// so that a task which ignores its context leaves time for handlers and archiving.
 func (s Stage) share(whole time.Duration) time.Duration {
-	if s == Programs {
+	if s == Tasks {
 		return whole / 2
 	}
 	return whole
 }
 
-// workShare returns the part of an actor's time to stop in which its work may still finish.
-func workShare(within time.Duration) time.Duration { return within - min(within/10, time.Second) }
+// workTimeout returns how long an actor may continue its current work, given the total time that it
+// has to stop. The remainder is for cleaning up.
+func workTimeout(within time.Duration) time.Duration { return within - min(within/10, time.Second) }
 
 // stopError joins the errors of a stop. cause is the reason why the wait ended early, or nil.
 func (s *System) stopError(all []*Component, cause error) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	var errs []error
-	var late []string
+	var stillRunning []string
 	for _, c := range slices.Backward(all) {
 		running := c.node.State != notice.Stopped && c.node.State != notice.Failed
 		if running || errors.Is(c.stopErr, errAbandoned) {
-			late = append(late, c.path)
+			stillRunning = append(stillRunning, c.path)
 		} else if c.stopErr != nil {
 			errs = append(errs, fmt.Errorf("supervise: %s ended with an error while stopping: %w", c.path, c.stopErr))
 		}
 	}
-	if len(late) > 0 {
+	if len(stillRunning) > 0 {
 		if cause == nil {
 			cause = errAbandoned
 		}
-		errs = append(errs, &StopError{Components: late, Err: cause})
+		errs = append(errs, &StopError{Components: stillRunning, Err: cause})
 	}
 	return errors.Join(errs...)
 }

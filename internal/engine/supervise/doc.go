@@ -1,23 +1,23 @@
-// Package supervise runs a tree of protoactor actors. It restarts an actor that fails, reports
-// the health of each one, and stops them in order.
+// Package supervise runs a tree of protoactor actors. It restarts an actor that fails, reports the
+// health of each actor, and stops the actors in dependency order.
 //
 //	root
-//	└── stream/cm/feed
+//	└── stream/shop/orders
 //	    ├── publisher
 //	    ├── archiver
-//	    └── group/notify/notify-1
+//	    └── group/mail/mail-1
 //
-// Read spec.go first: a [Spec] describes an actor. [Component.Start] spawns it as a child, and
-// returns its [Component], the address that outlives restarts. Each incarnation gets a [Self],
-// which ties its context, goroutines and timers to it.
+// A [Spec] describes an actor. [Component.Start] spawns the actor as a child and returns its
+// [Component], a handle that stays valid across restarts. An incarnation is the life of an actor
+// from one start to the next restart or stop. Each incarnation gets its own [Self], which owns its
+// context, goroutines and timers. Two incarnations of an actor never run concurrently, because a
+// restart waits for the goroutines of the old incarnation.
 //
-// A panic or [Self.Fail] reaches the parent's supervisor strategy (restart.go), which has
-// these rules:
+// An actor fails by panicking or by calling [Self.Fail]. Its parent then applies these rules:
 //
-//   - The pause before a restart is random between 0 and a limit that doubles from
-//     Policy.Min to Policy.Max. An actor that was ready for Policy.Healthy begins at Min again.
-//   - Once an actor has been ready, no error ends it. Before that, an error marked with
-//     [Terminal] does, and fails Start.
-//   - More than Policy.MaxRestarts panics within Policy.Within end the actor for good.
-//     It is reported as [notice.Failed], and all other actors continue.
+//   - The actor restarts after an exponential backoff, as configured by [Policy].
+//   - An error that is marked with [Terminal] makes Start fail, provided that the actor has never
+//     been ready. All other errors cause restarts without limit.
+//   - An actor that panics more than Policy.MaxRestarts times within Policy.Within is not restarted
+//     again. Its state becomes [notice.Failed], and all other actors continue.
 package supervise

@@ -8,14 +8,14 @@ import (
 	"strings"
 )
 
-// ErrNameInUse is the error of a start under the name of another child.
+// ErrNameInUse is returned by Start when the parent already has a child with the same name.
 var ErrNameInUse = errors.New("a component of this name exists; choose another")
 
 var errAbandoned = errors.New("still running after its stop timeout")
 
-// Terminal marks an error that fails the start of a component: wrong credentials, a foreign
-// format, a bad configuration. Once the component has been ready, the mark has no effect.
-// The message and errors.Is stay those of err. Terminal of nil is nil.
+// Terminal marks an error that retrying cannot fix, such as wrong credentials or an invalid
+// configuration, so that Start fails instead of restarting the actor. The mark is ignored once the
+// actor has been ready. The result wraps err and has the same message. Terminal(nil) returns nil.
 func Terminal(err error) error {
 	if err == nil {
 		return nil
@@ -27,27 +27,27 @@ type terminalError struct{ error }
 
 func (e *terminalError) Unwrap() error { return e.error }
 
-// IsTerminal reports whether err has the mark of [Terminal].
+// IsTerminal reports whether err was marked with [Terminal].
 func IsTerminal(err error) bool { return errors.As(err, new(*terminalError)) }
 
-// PanicError is a panic of an actor, turned into an error.
+// PanicError describes a recovered panic.
 type PanicError struct {
-	// Value is the argument of the call of panic.
+	// Value is the value that was passed to panic.
 	Value any
 	// Stack is the stack of the goroutine that panicked.
 	Stack []byte
 }
 
-// Error implements error. It leaves the stack out.
+// Error returns the panic's value without the stack.
 func (e *PanicError) Error() string { return fmt.Sprintf("panic: %v", e.Value) }
 
-// Unwrap returns the value if that is an error.
+// Unwrap returns Value if Value is an error.
 func (e *PanicError) Unwrap() error {
 	err, _ := e.Value.(error)
 	return err
 }
 
-// Catch returns the error of f, or its panic as a [*PanicError].
+// Catch calls f and returns its error. If f panics, Catch returns a [*PanicError].
 func Catch(f func() error) (err error) {
 	defer func() {
 		if v := recover(); v != nil {
@@ -67,14 +67,14 @@ func StackAttr(err error) slog.Attr {
 	return slog.String("stack", string(panicked.Stack))
 }
 
-// FailedError is returned for a component that is not restarted any more. Correct the cause
-// and start the program again.
+// FailedError reports that the supervisor has stopped restarting a component. Correct the cause and
+// start the program again.
 type FailedError struct {
-	// Component is the path.
+	// Component is the component's path in the tree.
 	Component string
 	// Restarts counts the restarts since the last healthy period.
 	Restarts int
-	// Err is the error or panic that ended it last.
+	// Err is the last error or panic of the component.
 	Err error
 }
 
@@ -89,7 +89,7 @@ func (e *FailedError) Unwrap() error { return e.Err }
 // StopError names the components that were still running when the wait for them ended. Their
 // contexts are cancelled, so they may still end by themselves.
 type StopError struct {
-	// Components are paths, in stop order.
+	// Components contains the paths of these components.
 	Components []string
 	// Err is the reason why the wait ended.
 	Err error
@@ -100,5 +100,5 @@ func (e *StopError) Error() string {
 	return fmt.Sprintf("supervise: not stopped in time (%v): %s", e.Err, strings.Join(e.Components, ", "))
 }
 
-// Unwrap returns what ended the wait.
+// Unwrap returns Err.
 func (e *StopError) Unwrap() error { return e.Err }

@@ -23,7 +23,7 @@ import (
 
 var errBoom = errors.New("boom")
 
-func TestAPanickingObserverDoesNotEndTheTree(t *testing.T) {
+func TestObserverPanicDoesNotStopActors(t *testing.T) {
 	s := supervise.NewSystem(supervise.Config{Policy: quick, Observer: func(notice.Notice) { panic("observer") }})
 	err := s.Start(wait.Context(t), spec("b/c", serve))
 	if err != nil {
@@ -32,7 +32,7 @@ func TestAPanickingObserverDoesNotEndTheTree(t *testing.T) {
 	mustStop(t, s)
 }
 
-func TestAHealthyPeriodResetsThePatience(t *testing.T) {
+func TestHealthyPeriodResetsBackoff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var j journal
 		s := supervise.NewSystem(supervise.Config{Observer: j.observe, Rand: func() float64 { return 0.999 }})
@@ -85,8 +85,8 @@ func TestReportMovesBetweenReadyAndDegraded(t *testing.T) {
 	mustStop(t, s)
 }
 
-func TestNoTwoIncarnationsAtOnce(t *testing.T) {
-	// 1,000 restarts, and the number of goroutines does not grow.
+func TestIncarnationsNeverOverlap(t *testing.T) {
+	// The actor restarts 1,000 times, which must not leak goroutines.
 	var running, most, runs atomic.Int32
 	s := supervise.NewSystem(supervise.Config{Policy: supervise.Policy{Min: 1, Max: 1, MaxRestarts: 1 << 30}})
 	defer mustStop(t, s)
@@ -117,7 +117,7 @@ func TestNoTwoIncarnationsAtOnce(t *testing.T) {
 	wait.For(t, "the goroutines are gone", func() bool { return runtime.NumGoroutine() <= before+3 })
 }
 
-func TestStopReportsAnUncleanEnd(t *testing.T) {
+func TestStopReturnsErrorOfStoppingActor(t *testing.T) {
 	s := supervise.NewSystem(supervise.Config{})
 	err := s.Start(wait.Context(t), spec("b/c", func(ctx context.Context, ready func()) error {
 		ready()
@@ -155,7 +155,7 @@ func TestStartIsBoundedByItsContext(t *testing.T) {
 	})
 }
 
-func TestTheLibrarysChatterIsLeftOut(t *testing.T) {
+func TestProtoactorLogsAreSuppressed(t *testing.T) {
 	var b lockedBuilder
 	s := supervise.NewSystem(supervise.Config{Policy: quick, Logger: slog.New(slog.NewTextHandler(&b, nil))})
 	left := 2
@@ -191,7 +191,7 @@ func (l *lockedBuilder) String() string {
 	return l.b.String()
 }
 
-func TestDepthAddsWhatWaits(t *testing.T) {
+func TestTreeReportsQueueDepth(t *testing.T) {
 	s := supervise.NewSystem(supervise.Config{})
 	defer mustStop(t, s)
 	c := spec("c", serve)
@@ -217,7 +217,7 @@ func TestErrorsSayWhatToDo(t *testing.T) {
 	}
 }
 
-func TestAPanicIsAFailure(t *testing.T) {
+func TestPanicRestartsActor(t *testing.T) {
 	for name, fail := range map[string]func(ready func()){
 		"before ready": func(func()) { panic("in Run") },
 		"after ready":  func(ready func()) { ready(); panic(errBoom) },
@@ -244,7 +244,7 @@ func TestAPanicIsAFailure(t *testing.T) {
 }
 
 // A component that has used up its restarts is not started again. The others continue.
-func TestAComponentFailsAlone(t *testing.T) {
+func TestFailedComponentDoesNotAffectOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var j journal
 		s := supervise.NewSystem(supervise.Config{Observer: j.observe})
@@ -276,7 +276,7 @@ func TestAComponentFailsAlone(t *testing.T) {
 	})
 }
 
-func TestATerminalErrorFailsTheStartAtOnce(t *testing.T) {
+func TestTerminalErrorFailsStartWithoutRestart(t *testing.T) {
 	var j journal
 	s := supervise.NewSystem(supervise.Config{Observer: j.observe})
 	defer mustStop(t, s)
@@ -287,7 +287,7 @@ func TestATerminalErrorFailsTheStartAtOnce(t *testing.T) {
 	}
 }
 
-func TestStopDuringAPause(t *testing.T) {
+func TestStopDoesNotWaitForRestartBackoff(t *testing.T) {
 	s := supervise.NewSystem(supervise.Config{Policy: supervise.Policy{Min: time.Hour, Max: time.Hour}, Rand: func() float64 { return 0.9 }})
 	if err := s.Start(wait.Context(t), spec("c", func(_ context.Context, ready func()) error { ready(); return errBoom })); err != nil {
 		t.Fatal(err)
@@ -296,18 +296,17 @@ func TestStopDuringAPause(t *testing.T) {
 	mustStop(t, s)
 }
 
-// A component that ignores its end is named, and holds up the others only for its
-// share of the time.
-func TestStopNamesWhatDidNotEnd(t *testing.T) {
+// A component that ignores cancellation delays the shutdown only until its stage times out.
+func TestStopNamesComponentsThatTimedOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := supervise.NewSystem(supervise.Config{})
-		let := make(chan struct{})
+		release := make(chan struct{})
 		if err := s.Start(t.Context(), spec("a", serve)); err != nil {
 			t.Fatal(err)
 		}
 		if err := s.Start(t.Context(), spec("deaf", func(_ context.Context, ready func()) error {
 			ready()
-			<-let
+			<-release
 			return nil
 		})); err != nil {
 			t.Fatal(err)
@@ -322,12 +321,11 @@ func TestStopNamesWhatDidNotEnd(t *testing.T) {
 		if took := time.Since(begin); took != 3200*time.Millisecond {
 			t.Errorf("the stop took %s of 4s, want a fifth less", took)
 		}
-		close(let)
+		close(release)
 	})
 }
 
-// A stop cancels the work of a component only when its time is nearly over.
-func TestStopInterruptsWorkLate(t *testing.T) {
+func TestStopCancelsWorkShortlyBeforeTimeout(t *testing.T) {
 	for limit, want := range map[time.Duration]time.Duration{10 * time.Second: 7200 * time.Millisecond, 30 * time.Second: 24 * time.Second} {
 		synctest.Test(t, func(t *testing.T) {
 			s := supervise.NewSystem(supervise.Config{})
@@ -349,13 +347,12 @@ func TestStopInterruptsWorkLate(t *testing.T) {
 	}
 }
 
-// A stop whose context has ended returns at once, and names what still runs.
-func TestStopWithoutTime(t *testing.T) {
+func TestStopWithCancelledContextNamesRunningComponents(t *testing.T) {
 	s := supervise.NewSystem(supervise.Config{})
-	let := make(chan struct{})
+	release := make(chan struct{})
 	if err := s.Start(wait.Context(t), spec("a", serve), spec("slow", func(_ context.Context, ready func()) error {
 		ready()
-		<-let
+		<-release
 		return nil
 	})); err != nil {
 		t.Fatal(err)
@@ -366,13 +363,12 @@ func TestStopWithoutTime(t *testing.T) {
 	if err := s.Stop(ctx); !errors.As(err, &late) || !slices.Contains(late.Components, "slow") || !errors.Is(err, context.Canceled) {
 		t.Errorf("got %v; want the component named", err)
 	}
-	close(let)
+	close(release)
 	mustStop(t, s)
 }
 
-// A subtree stops alone, and its name is free again. A message outlives a restart, and a request
-// that causes a panic gets it as its reply.
-func TestSubtree(t *testing.T) {
+// Also checks that a message survives a restart, and that Ask returns the actor's panic.
+func TestStoppedSubtreeCanBeStartedAgain(t *testing.T) {
 	type crash struct{ supervise.Request }
 	type ping struct{ supervise.Request }
 	child := supervise.Spec{Name: "child", New: func(self *supervise.Self) actor.Actor {

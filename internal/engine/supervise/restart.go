@@ -13,19 +13,21 @@ import (
 	"github.com/evtlog/evtlog/notice"
 )
 
-// failure is the reason with which a child fails.
+// failure is the panic value that carries an actor's error to its parent's strategy.
 type failure struct {
 	component *Component
 	outcome   outcome
 }
 
-// strategy is the supervisor strategy of each parent: one for one, by the rules of [decide].
+// strategy is the supervisor strategy of every parent. It restarts only the child that failed,
+// according to [decideRestart].
 type strategy struct{ *System }
 
 // HandleFailure implements [actor.SupervisorStrategy].
 func (s strategy) HandleFailure(_ *actor.ActorSystem, parent actor.Supervisor, child *actor.PID, _ *actor.RestartStatistics, reason, _ any) {
 	f, ok := reason.(failure)
-	if !ok { // of a parent: a restart would stop its children
+	if !ok {
+		// A component that only supervises has panicked. Restarting it would stop its children.
 		s.log(slog.LevelError, "supervisor panicked", "panic", reason)
 		parent.ResumeChildren(child)
 		return
@@ -35,19 +37,19 @@ func (s strategy) HandleFailure(_ *actor.ActorSystem, parent actor.Supervisor, c
 		c.recordStopError(err)
 		return
 	}
-	v := decide(s.cfg.Policy, f.outcome, c.history, time.Now(), s.cfg.Rand())
+	v := decideRestart(s.cfg.Policy, f.outcome, c.history, time.Now(), s.cfg.Rand())
 	c.history = v.next
 	if v.giveUp {
 		c.setState(c.ctx, notice.Failed, &FailedError{Component: c.path, Restarts: v.next.attempts, Err: err})
 		parent.StopChildren(child)
 		return
 	}
-	s.update(func() { c.node.Restarts++ })
+	s.withLock(func() { c.node.Restarts++ })
 	c.setState(c.ctx, notice.Degraded, err)
 	s.log(slog.LevelWarn, "component restarts", "component", c.path, "reason", err, "restarts", v.next.attempts, "delay", v.delay)
 	s.emit(notice.Restarted{Component: c.path, Reason: err, Restarts: v.next.attempts, Delay: v.delay})
 	time.AfterFunc(v.delay, func() {
-		s.update(func() {
+		s.withLock(func() {
 			if c.ctx.Err() == nil { // protoactor would revive a stopped actor
 				parent.RestartChildren(child)
 			}
@@ -55,77 +57,78 @@ func (s strategy) HandleFailure(_ *actor.ActorSystem, parent actor.Supervisor, c
 	})
 }
 
-// outcome is the end of an incarnation.
+// outcome describes how an incarnation ended.
 type outcome struct {
-	// err is its error or its panic.
+	// err is the error or the recovered panic.
 	err error
-	// ready is true if it had called Ready. readyFor is the time from that call to its end.
+	// ready reports whether the incarnation called Ready, and readyFor is how long it ran after
+	// that call.
 	ready    bool
 	readyFor time.Duration
 }
 
-// history has the recent restarts of a component.
-type history struct {
-	// started is true once the component has been ready.
-	started bool
+// restartHistory records the recent restarts of a component.
+type restartHistory struct {
+	// wasReady is true once the component has been ready.
+	wasReady bool
 	// attempts counts restarts since the last healthy period.
 	attempts int
-	// recent holds the times of the restarts after a panic that are inside Policy.Within,
-	// oldest first.
-	recent []time.Time
+	// recentPanics contains the times of the panics within Policy.Within, oldest first.
+	recentPanics []time.Time
 }
 
-type verdict struct {
-	// giveUp is true if the actor has failed for good. Otherwise it restarts after delay.
+type restartDecision struct {
+	// giveUp is true if the actor must not be restarted. Otherwise the actor restarts after delay.
 	giveUp bool
 	delay  time.Duration
-	// next replaces the history.
-	next history
+	// next is the history to use for the next decision.
+	next restartHistory
 }
 
-// decide is the restart rule. p has its defaults, rnd is in [0, 1).
-func decide(p Policy, o outcome, h history, now time.Time, rnd float64) verdict {
-	h.started = h.started || o.ready
-	if IsTerminal(o.err) && !h.started {
-		return verdict{giveUp: true, next: h}
+// decideRestart decides whether and when a failed actor restarts. The defaults must already be
+// applied to p, and rnd is a random number in [0, 1).
+func decideRestart(p Policy, o outcome, h restartHistory, now time.Time, rnd float64) restartDecision {
+	h.wasReady = h.wasReady || o.ready
+	if IsTerminal(o.err) && !h.wasReady {
+		return restartDecision{giveUp: true, next: h}
 	}
 	if o.ready && o.readyFor >= p.Healthy {
-		h = history{started: true}
+		h = restartHistory{wasReady: true}
 	}
-	if isBug(o.err) {
-		h.recent = since(h.recent, now.Add(-p.Within))
-		if len(h.recent) >= p.MaxRestarts {
-			return verdict{giveUp: true, next: h}
+	if isPanic(o.err) {
+		h.recentPanics = timesAfter(h.recentPanics, now.Add(-p.Within))
+		if len(h.recentPanics) >= p.MaxRestarts {
+			return restartDecision{giveUp: true, next: h}
 		}
-		h.recent = append(h.recent, now)
+		h.recentPanics = append(h.recentPanics, now)
 	}
 	delay := Backoff{Min: p.Min, Max: p.Max}.Delay(h.attempts, rnd)
 	h.attempts++
-	return verdict{delay: delay, next: h}
+	return restartDecision{delay: delay, next: h}
 }
 
-// isBug reports whether err is a panic. Only that uses up restarts.
-func isBug(err error) bool {
+// isPanic reports whether err comes from a panic or runtime.Goexit. Only these failures count
+// towards Policy.MaxRestarts.
+func isPanic(err error) bool {
 	var panicked *PanicError
 	return errors.As(err, &panicked) || errors.Is(err, errGoexit)
 }
 
-// since returns a copy of the times after from.
-func since(times []time.Time, from time.Time) []time.Time {
+// timesAfter returns a copy of the times after from.
+func timesAfter(times []time.Time, from time.Time) []time.Time {
 	return slices.DeleteFunc(slices.Clone(times), func(t time.Time) bool { return !t.After(from) })
 }
 
-// Backoff is an exponential pause with full jitter. It is a plain value without
-// state, for every loop that tries again: the supervisor's restarts as well as
-// reconnects. The zero value means 100 ms to 10 s.
+// Backoff computes exponentially growing delays with full jitter, for restarts and reconnects. It
+// stores no state. The zero value has limits from 100 ms to 10 s.
 type Backoff struct {
-	// Min is the ceiling of the first pause, Max the ceiling of all.
+	// Min is the upper limit of the first delay. The limit doubles with each attempt, up to Max.
 	Min, Max time.Duration
 }
 
-// Delay returns the pause before try number attempt, which counts from 0. rnd is
-// a random number in [0, 1): the pause is that part of the ceiling, so that many
-// clients of one failed server do not come back together.
+// Delay returns the delay before a retry, where attempt counts from 0. The limit is multiplied by
+// rnd, a random number in [0, 1), so that the clients of a failed server do not all reconnect
+// simultaneously.
 func (b Backoff) Delay(attempt int, rnd float64) time.Duration {
 	return time.Duration(rnd * float64(b.ceiling(attempt)))
 }

@@ -13,7 +13,7 @@ var (
 	errBug  = &PanicError{Value: errBoom}
 )
 
-func TestDecide(t *testing.T) {
+func TestDecideRestart(t *testing.T) {
 	now := time.Unix(1_800_000_000, 0)
 	p := Policy{Min: 100 * time.Millisecond, Max: time.Second, MaxRestarts: 2, Within: time.Minute, Healthy: 30 * time.Second}
 	ago := func(seconds ...int) (times []time.Time) {
@@ -26,26 +26,26 @@ func TestDecide(t *testing.T) {
 	for _, tc := range []struct {
 		name     string
 		out      outcome
-		history  history
+		history  restartHistory
 		giveUp   bool
 		delay    time.Duration
 		attempts int
 	}{
 		{name: "first failure", out: ready, delay: 50 * time.Millisecond, attempts: 1},
-		{name: "second failure waits longer", out: ready, history: history{true, 1, ago(10)}, delay: 100 * time.Millisecond, attempts: 2},
-		{name: "the pause has a cap", out: ready, history: history{attempts: 40, recent: ago(70)}, delay: 500 * time.Millisecond, attempts: 41},
-		{name: "budget spent", out: ready, history: history{true, 2, ago(50, 10)}, giveUp: true, attempts: 2},
-		{name: "an old restart left the window", out: ready, history: history{true, 2, ago(60, 10)}, delay: 200 * time.Millisecond, attempts: 3},
-		{name: "healthy just long enough", out: outcome{err: errBug, ready: true, readyFor: 30 * time.Second}, history: history{true, 2, ago(50, 40)}, delay: 50 * time.Millisecond, attempts: 1},
-		{name: "healthy not quite long enough", out: outcome{err: errBug, ready: true, readyFor: 30*time.Second - 1}, history: history{true, 2, ago(50, 40)}, giveUp: true, attempts: 2},
-		{name: "a long life without ready is not healthy", out: outcome{err: errBug, readyFor: time.Hour}, history: history{true, 2, ago(50, 40)}, giveUp: true, attempts: 2},
+		{name: "second failure waits longer", out: ready, history: restartHistory{true, 1, ago(10)}, delay: 100 * time.Millisecond, attempts: 2},
+		{name: "the pause has a cap", out: ready, history: restartHistory{attempts: 40, recentPanics: ago(70)}, delay: 500 * time.Millisecond, attempts: 41},
+		{name: "budget spent", out: ready, history: restartHistory{true, 2, ago(50, 10)}, giveUp: true, attempts: 2},
+		{name: "an old restart left the window", out: ready, history: restartHistory{true, 2, ago(60, 10)}, delay: 200 * time.Millisecond, attempts: 3},
+		{name: "healthy just long enough", out: outcome{err: errBug, ready: true, readyFor: 30 * time.Second}, history: restartHistory{true, 2, ago(50, 40)}, delay: 50 * time.Millisecond, attempts: 1},
+		{name: "healthy not quite long enough", out: outcome{err: errBug, ready: true, readyFor: 30*time.Second - 1}, history: restartHistory{true, 2, ago(50, 40)}, giveUp: true, attempts: 2},
+		{name: "a long life without ready is not healthy", out: outcome{err: errBug, readyFor: time.Hour}, history: restartHistory{true, 2, ago(50, 40)}, giveUp: true, attempts: 2},
 		{name: "terminal", out: outcome{err: Terminal(errBoom)}, giveUp: true},
 		{name: "terminal after it was ready", out: outcome{err: Terminal(errBoom), ready: true}, delay: 50 * time.Millisecond, attempts: 1},
-		{name: "terminal after an earlier run was ready", out: outcome{err: Terminal(errBoom)}, history: history{started: true}, delay: 50 * time.Millisecond, attempts: 1},
-		{name: "an error needs no budget", out: outcome{err: errBoom}, history: history{true, 2, ago(50, 10)}, delay: 200 * time.Millisecond, attempts: 3},
+		{name: "terminal after an earlier run was ready", out: outcome{err: Terminal(errBoom)}, history: restartHistory{wasReady: true}, delay: 50 * time.Millisecond, attempts: 1},
+		{name: "an error needs no budget", out: outcome{err: errBoom}, history: restartHistory{true, 2, ago(50, 10)}, delay: 200 * time.Millisecond, attempts: 3},
 		{name: "terminal inside a panic", out: outcome{err: &PanicError{Value: Terminal(errBoom)}}, giveUp: true},
 	} {
-		v := decide(p, tc.out, tc.history, now, 0.5)
+		v := decideRestart(p, tc.out, tc.history, now, 0.5)
 		if v.giveUp != tc.giveUp || v.delay != tc.delay || v.next.attempts != tc.attempts {
 			t.Errorf("%s: got %+v; want giveUp %v, delay %s, attempts %d", tc.name, v, tc.giveUp, tc.delay, tc.attempts)
 		}
@@ -54,24 +54,24 @@ func TestDecide(t *testing.T) {
 
 func TestNegativeMaxRestartsAllowsNone(t *testing.T) {
 	p := Policy{MaxRestarts: -1}.withDefaults()
-	if v := decide(p, outcome{err: errBug}, history{}, time.Unix(0, 0), 0); !v.giveUp {
+	if v := decideRestart(p, outcome{err: errBug}, restartHistory{}, time.Unix(0, 0), 0); !v.giveUp {
 		t.Errorf("got %+v, want to give up", v)
 	}
 }
 
 // Whatever the failures, a window never holds more restarts than allowed, and
 // the history does not grow.
-func TestDecideNeverPassesTheBudget(t *testing.T) {
+func TestRestartsNeverExceedMaxRestarts(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		p := Policy{MaxRestarts: rapid.IntRange(1, 5).Draw(t, "max"), Within: time.Minute}.withDefaults()
-		now, h := time.Unix(1_800_000_000, 0), history{}
+		now, h := time.Unix(1_800_000_000, 0), restartHistory{}
 		var granted []time.Time
 		for range 50 {
 			out := outcome{err: errBug, ready: rapid.Bool().Draw(t, "ready")}
 			if out.ready {
 				out.readyFor = time.Duration(rapid.IntRange(0, 29).Draw(t, "ready for")) * time.Second
 			}
-			v := decide(p, out, h, now, rapid.Float64Range(0, 0.999).Draw(t, "rnd"))
+			v := decideRestart(p, out, h, now, rapid.Float64Range(0, 0.999).Draw(t, "rnd"))
 			if v.giveUp {
 				return
 			}
@@ -79,12 +79,12 @@ func TestDecideNeverPassesTheBudget(t *testing.T) {
 				t.Fatalf("pause of %s", v.delay)
 			}
 			granted = append(granted, now)
-			if n := len(since(granted, now.Add(-p.Within))); n > p.MaxRestarts {
+			if n := len(timesAfter(granted, now.Add(-p.Within))); n > p.MaxRestarts {
 				t.Fatalf("%d restarts within %s", n, p.Within)
 			}
 			h = v.next
-			if len(h.recent) > p.MaxRestarts {
-				t.Fatalf("history of %d", len(h.recent))
+			if len(h.recentPanics) > p.MaxRestarts {
+				t.Fatalf("history of %d", len(h.recentPanics))
 			}
 			now = now.Add(v.delay + out.readyFor)
 		}
@@ -113,7 +113,7 @@ func TestBackoff(t *testing.T) {
 	}
 }
 
-func TestStopShare(t *testing.T) {
+func TestStageTimeout(t *testing.T) {
 	now := time.Unix(1_800_000_000, 0)
 	for _, tc := range []struct {
 		name     string
@@ -123,9 +123,9 @@ func TestStopShare(t *testing.T) {
 		{"no deadline", time.Time{}, 10 * time.Second},
 		{"a far one", now.Add(time.Hour), time.Hour - 5*time.Second},
 		{"a near one", now.Add(10 * time.Second), 8 * time.Second},
-		{"passed", now.Add(-time.Second), stopGrace},
+		{"passed", now.Add(-time.Second), minStopTimeout},
 	} {
-		if got := stopShare(tc.deadline, now); got != tc.want {
+		if got := stageTimeout(tc.deadline, now); got != tc.want {
 			t.Errorf("%s: %s, want %s", tc.name, got, tc.want)
 		}
 	}

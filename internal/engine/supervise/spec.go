@@ -16,41 +16,43 @@ type Spec struct {
 	// Name is unique among the children of one parent. The path of an actor is its parent's
 	// path, a slash, and its name.
 	Name string
-	// New returns the actor, at the start and at each restart. nil makes a parent, which only
+	// New creates the actor, at the start and at each restart. If New is nil, the component only
 	// supervises its children.
 	//
-	// The actor first receives [actor.Started], and calls [Self.Ready] once it can serve. Before
-	// [actor.Restarting] and [actor.Stopping], [Self.Context] is cancelled, so Receive may block
-	// under it. After them, the supervisor waits for the goroutines of [Self.Go]. An actor whose
-	// work is done stops itself, and is not restarted.
+	// The actor first receives [actor.Started], and must call [Self.Ready] once it is operational.
+	// Receive may block as long as it honours [Self.Context], which is cancelled before
+	// [actor.Restarting] or [actor.Stopping] is delivered. After those messages, the supervisor
+	// waits for the goroutines of [Self.Go]. An actor that stops itself is not restarted.
 	New func(self *Self) actor.Actor
-	// Stage orders a stop.
+	// Stage determines when the actor stops during a shutdown.
 	Stage Stage
-	// Children supervises the actors that this one spawns itself, which are not in the tree.
+	// Children is the strategy for actors that this actor spawns directly through protoactor. Such
+	// actors do not appear in [System.Tree].
 	Children actor.SupervisorStrategy
 	// Depth returns the length of the actor's queue, for [System.Tree]. It may be called at any
 	// time, from any goroutine. nil means that the actor has no queue.
 	Depth func() int
 }
 
-// Stage orders a stop. All actors of one stage stop side by side, whichever parent they have,
-// and before those of a lower stage.
+// Stage determines the order of a shutdown. Higher stages stop first, and all actors of a stage
+// stop concurrently, regardless of their parents.
 type Stage int
 
-// The stages. Programs and handlers call entities and append, appended records are archived, and the services
-// serve them all.
+// Each stage depends on the stages listed before it. For example, consumers stop before publishers
+// because a handler may append, and publishers stop before archivers so that the last records are
+// archived.
 const (
 	Services Stage = iota
 	Archivers
 	Publishers
 	Entities
 	Consumers
-	Programs
+	Tasks
 )
 
 // Periodic returns an actor that calls check at its start, and then at intervals. It is ready
 // after the first call, and degraded while check fails.
-func Periodic(name string, every time.Duration, check func(context.Context) error) Spec {
+func Periodic(name string, interval time.Duration, check func(context.Context) error) Spec {
 	type tick struct{}
 	return Spec{Name: name, New: func(self *Self) actor.Actor {
 		return actor.ReceiveFunc(func(ctx actor.Context) {
@@ -58,17 +60,17 @@ func Periodic(name string, every time.Duration, check func(context.Context) erro
 			case *actor.Started, tick:
 				err := check(self.Context())
 				self.Ready()
-				self.Repeat(every, tick{}, err)
+				self.Repeat(interval, tick{}, err)
 			}
 		})
 	}}
 }
 
-// Program returns an actor that calls run at its start and at each restart. It is ready while run
-// runs. If run returns nil, the actor leaves the tree, and its name is free again.
-func Program(name string, run func(context.Context) error) Spec {
+// Task returns an actor that calls run, and calls it again after an error or a panic. If run
+// returns nil, the actor is removed from the tree and its name can be reused.
+func Task(name string, run func(context.Context) error) Spec {
 	type returned struct{}
-	return Spec{Name: name, Stage: Programs, New: func(self *Self) actor.Actor {
+	return Spec{Name: name, Stage: Tasks, New: func(self *Self) actor.Actor {
 		return actor.ReceiveFunc(func(ctx actor.Context) {
 			switch ctx.Message().(type) {
 			case *actor.Started:
@@ -89,10 +91,11 @@ func Program(name string, run func(context.Context) error) Spec {
 	}}
 }
 
-// leaveTree removes c from its parent, unless the parent is stopping. An actor whose work is done
-// leaves before it stops, because one stopped actor makes the health of the whole tree Stopped.
+// leaveTree removes c from its parent, unless the parent is stopping. An actor that has finished
+// its work must leave before it stops, because otherwise the whole runtime would be reported as
+// stopped.
 func (c *Component) leaveTree() {
-	c.system.update(func() {
+	c.system.withLock(func() {
 		if c.parent != nil && !c.parent.closing && c.parent.byName[c.spec.Name] == c {
 			c.parent.children = slices.DeleteFunc(c.parent.children, func(child *Component) bool { return child == c })
 			delete(c.parent.byName, c.spec.Name)
@@ -100,7 +103,7 @@ func (c *Component) leaveTree() {
 	})
 }
 
-// Defaults of Policy.
+// These are the defaults of the fields of [Policy].
 const (
 	DefaultMin         = 100 * time.Millisecond
 	DefaultMax         = 10 * time.Second
@@ -111,18 +114,16 @@ const (
 
 // Policy is the restart policy of a supervisor. Zero fields have the documented defaults.
 type Policy struct {
-	// Min and Max bound the ceiling of the random pause before a restart: Min
-	// for the first, doubled for each further one, never above Max. Zero means
-	// 100 ms and 10 s.
+	// Min and Max configure the [Backoff] before a restart. They default to 100 ms and 10 s.
 	Min, Max time.Duration
-	// MaxRestarts is the number of restarts after a panic that are allowed within Within; after
-	// one more panic the component is Failed. Returned errors do not count. Zero means 10, a
-	// negative value allows none.
+	// MaxRestarts is how many panics are tolerated during Within. After one more panic, the
+	// component is no longer restarted. Returned errors do not count. Zero means 10, and a negative
+	// value tolerates no panic.
 	MaxRestarts int
-	// Within is the window that MaxRestarts counts in. Zero means 1 minute.
+	// Within is the sliding window in which panics are counted. Zero means 1 minute.
 	Within time.Duration
-	// Healthy is how long a component must have been ready for its failure to
-	// count as the first one again. Zero means 30 s.
+	// Healthy is how long a component must stay ready before its backoff and its count of panics
+	// are reset. Zero means 30 s.
 	Healthy time.Duration
 }
 
@@ -137,8 +138,8 @@ func (p Policy) withDefaults() Policy {
 
 type policyKey struct{}
 
-// WithPolicy returns the context for the start of a runtime that restarts its components by p. Only
-// tests need another policy than the default.
+// WithPolicy returns a context that carries p. Tests start a runtime with this context to change
+// the restart policy, which is not part of the public configuration.
 func WithPolicy(ctx context.Context, p Policy) context.Context {
 	return context.WithValue(ctx, policyKey{}, p)
 }

@@ -23,7 +23,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 // quick is a policy for tests that run in real time.
 var quick = supervise.Policy{Min: time.Microsecond, Max: 10 * time.Microsecond}
 
-// journal is an observer that keeps what it saw.
+// journal is an observer that records all notices.
 type journal struct {
 	mu      sync.Mutex
 	notices []notice.Notice
@@ -88,7 +88,7 @@ func goroutine(run func(context.Context, func()) error) func(*supervise.Self) ac
 
 func report(ctx context.Context, err error) { ctx.Value(selfKey{}).(*supervise.Self).Report(err) }
 
-// serve is a component that is ready at once and runs until its context ends.
+// serve is a component that is ready immediately and runs until its context ends.
 func serve(ctx context.Context, ready func()) error {
 	ready()
 	<-ctx.Done()
@@ -111,8 +111,7 @@ func find(s *supervise.System, path string) (supervise.Node, bool) {
 	return supervise.Node{}, false
 }
 
-// Components of one Start run side by side. Those of a higher stage stop first.
-func TestOrderOfStartAndStop(t *testing.T) {
+func TestComponentsStartConcurrentlyAndStopByStage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var mu sync.Mutex
 		var log []string

@@ -18,9 +18,9 @@ import (
 type Config struct {
 	// Policy is the restart policy of the components.
 	Policy Policy
-	// Observer receives notice.StateChanged and notice.Restarted. nil is none.
+	// Observer, if set, receives [notice.StateChanged] and [notice.Restarted].
 	Observer notice.Observer
-	// Logger receives the same as log lines. nil means slog.Default().
+	// Logger logs state changes and restarts. nil means slog.Default().
 	Logger *slog.Logger
 	// Rand returns a random number in [0, 1) for the jitter of restarts, and must be safe
 	// for concurrent use. nil means math/rand/v2.
@@ -50,7 +50,8 @@ func NewSystem(cfg Config) *System {
 	s := &System{cfg: cfg.withDefaults(), actors: actor.NewActorSystem(
 		actor.WithLoggerFactory(func(*actor.ActorSystem) *slog.Logger { return slog.New(slog.DiscardHandler) }),
 	)}
-	// Late messages are normal. The subscriber that logs them would start a goroutine.
+	// Messages to stopped actors are expected. Replacing the event stream removes protoactor's
+	// subscriber that logs them, which would leave a goroutine running.
 	s.actors.EventStream = eventstream.NewEventStream()
 	s.root = newComponent(s, nil, Spec{})
 	s.root.spawn(s.actors.Root)
@@ -60,16 +61,16 @@ func NewSystem(cfg Config) *System {
 // Root returns the parent of all actors.
 func (s *System) Root() *Component { return s.root }
 
-// Start is [Component.Start] of the root.
+// Start starts children of the root, as described at [Component.Start].
 func (s *System) Start(ctx context.Context, specs ...Spec) error {
 	_, err := s.root.Start(ctx, specs...)
 	return err
 }
 
-// Stop is [Component.Stop] of the root. The actors stay in [System.Tree].
+// Stop stops all actors, as described at [Component.Stop]. They remain visible in [System.Tree].
 func (s *System) Stop(ctx context.Context) error { return s.root.Stop(ctx) }
 
-// Node is the condition of one component at one moment.
+// Node is a snapshot of one component's health.
 type Node struct {
 	// Path is the name of the component.
 	Path string
@@ -78,16 +79,17 @@ type Node struct {
 	Since time.Time
 	// Restarts counts all restarts.
 	Restarts int
-	// Err is the last error: the reason why it is Degraded or Failed, or was restarted last.
+	// Err is the component's most recent error. It remains set after the component recovers.
 	Err error
 	// Depth is the length of the component's queue.
 	Depth int
 }
 
-// Tree returns all actors but the parents, which have no state, in the order of their start.
+// Tree returns the health of all actors, depth first and in the order in which siblings were
+// started. Components that only supervise are omitted.
 func (s *System) Tree() (nodes []Node) {
 	var all []*Component
-	s.update(func() { all = s.root.subtree() })
+	s.withLock(func() { all = s.root.subtree() })
 	for _, c := range all {
 		if c.spec.New != nil {
 			nodes = append(nodes, c.Node())
@@ -96,7 +98,7 @@ func (s *System) Tree() (nodes []Node) {
 	return nodes
 }
 
-// subtree returns c and all below it. The caller holds System.mu.
+// subtree returns c and its descendants. The caller must hold System.mu.
 func (c *Component) subtree() []*Component {
 	all := []*Component{c}
 	for _, child := range c.children {
@@ -105,24 +107,24 @@ func (c *Component) subtree() []*Component {
 	return all
 }
 
-// Node returns the condition of the actor.
+// Node returns the actor's current health.
 func (c *Component) Node() (n Node) {
-	c.system.update(func() { n = c.node })
+	c.system.withLock(func() { n = c.node })
 	if c.spec.Depth != nil {
 		n.Depth = c.spec.Depth()
 	}
 	return n
 }
 
-// update changes what s.mu guards.
-func (s *System) update(change func()) {
+func (s *System) withLock(f func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	change()
+	f()
 }
 
-// setState enters a state and reports that if it is another one. A nil err leaves the
-// last error in place. It does nothing once ctx has ended.
+// setState stores the actor's state, and logs and emits it if it has changed. A nil err keeps the
+// previous error. setState does nothing once ctx has ended, so that an old incarnation cannot
+// overwrite the state.
 func (c *Component) setState(ctx context.Context, state notice.State, err error) {
 	c.reporting.Lock()
 	defer c.reporting.Unlock()
@@ -130,7 +132,7 @@ func (c *Component) setState(ctx context.Context, state notice.State, err error)
 		return
 	}
 	var before notice.State
-	c.system.update(func() {
+	c.system.withLock(func() {
 		before = c.node.State
 		if before != state {
 			c.node.State, c.node.Since = state, time.Now()
@@ -150,7 +152,8 @@ func (c *Component) setState(ctx context.Context, state notice.State, err error)
 	c.system.emit(notice.StateChanged{Component: c.path, State: state, Err: err})
 }
 
-// levelOf returns the log level of a change of state. A normal start and stop are not shown.
+// levelOf returns the log level of a state change. Normal starts and stops are logged at debug
+// level.
 func levelOf(before, state notice.State) slog.Level {
 	switch {
 	case state == notice.Degraded:
@@ -163,7 +166,7 @@ func levelOf(before, state notice.State) slog.Level {
 	return slog.LevelDebug
 }
 
-// log and emit call code of the program. Its panic must not end the supervisor.
+// log recovers from panics, as emit does, so that a user's logger cannot crash the supervisor.
 func (s *System) log(level slog.Level, msg string, attrs ...any) {
 	defer func() { _ = recover() }()
 	s.cfg.Logger.Log(context.Background(), level, msg, attrs...)

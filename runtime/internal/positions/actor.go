@@ -57,7 +57,7 @@ func (k *Keeper) pass(self *supervise.Self, when mode) {
 // isUnusedDeadStream reports whether neither Redis nor the archive has a trace of this dead stream. Most
 // have none, and their first pass would cost as much as that of their stream.
 func (k *Keeper) isUnusedDeadStream(ctx context.Context) bool {
-	if !k.cfg.Stream.IsDead() || !k.cfg.Activity.IsBlank() {
+	if !k.cfg.Stream.IsDead() || !k.cfg.Activity.IsEmpty() {
 		return false
 	}
 	for _, stream := range []evtlog.StreamName{k.cfg.Stream, k.cfg.Stream.Positions()} {
