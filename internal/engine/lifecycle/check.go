@@ -15,27 +15,34 @@ import (
 	"github.com/evtlog/evtlog/internal/storage/tier"
 )
 
-// CheckArchive and checkSameLog distinguish the archive of a stream from that of another system, which
-// can have a newer watermark under the same name.
-// One record that both Redis and the archive have proves that they are one log.
-// A record that only Redis has proves nothing: Redis may have lost it and got it back.
+// This file detects that an operator has given the wrong archive or bucket, before anything is
+// deleted. Comparing watermarks is not enough, because another installation's archive can contain a
+// stream with the same name. Instead, the checks look for a record that is in both Redis and the
+// archive, which proves that they belong to the same log.
 
-// sampleSize is the number of live records that are looked up below each watermark.
+// sampleSize is the number of records from Redis that are looked up in the archive.
 const sampleSize = 100
 
-// CheckArchive returns an error if the archive is ahead of the published watermark, and has none of
-// the newest live records that it covers, unless all of them have expired or were erased. It changes
-// nothing. The error ends once an archiver has published the archive's watermark.
+// CheckArchive returns an error if the archive appears to belong to another installation. That is
+// the case if its watermark is ahead of the watermark published in Redis, but it lacks all sampled
+// records that it should contain. Records that expired or were erased are not held against the
+// archive. CheckArchive changes nothing.
 func (s Stream) CheckArchive(ctx context.Context) error {
-	published, w, err := s.watermarks(ctx)
-	if err != nil || !published.Less(w) {
+	published, watermark, err := s.watermarks(ctx)
+	if err != nil {
 		return err
 	}
-	missing, err := s.unmatched(ctx, published, w)
-	if err != nil || len(missing) == 0 {
+	if !published.Less(watermark) {
+		return nil
+	}
+	missing, err := s.unmatchedSample(ctx, published, watermark)
+	if err != nil {
 		return err
 	}
-	f, err := s.Archive.Floor(ctx, s.name()) // after the lookups, so that it covers a removal meanwhile
+	if len(missing) == 0 {
+		return nil
+	}
+	f, err := s.Archive.Floor(ctx, s.name()) // read last, so that it includes concurrent removals
 	if err != nil {
 		return err
 	}
@@ -45,59 +52,75 @@ func (s Stream) CheckArchive(ctx context.Context) error {
 			return err
 		}
 		if !removed {
-			return otherLog(w, r.ID)
+			return wrongArchiveError(watermark, r.ID)
 		}
 	}
 	return nil
 }
 
-// checkSameLog is CheckArchive for a trim, which can wait for proof. So it accepts neither a
-// published watermark nor removed records in place of a record that both have.
+// checkSameLog is a stricter CheckArchive for manual trims. If Redis contains records at or below
+// the archive's watermark, at least one sampled record must be in the archive.
 func (s Stream) checkSameLog(ctx context.Context) error {
-	published, w, err := s.watermarks(ctx)
-	if err != nil || w.IsZero() {
+	published, watermark, err := s.watermarks(ctx)
+	if err != nil {
 		return err
 	}
-	missing, err := s.unmatched(ctx, published, w)
-	if err != nil || len(missing) == 0 {
+	if watermark.IsZero() {
+		return nil
+	}
+	missing, err := s.unmatchedSample(ctx, published, watermark)
+	if err != nil {
 		return err
 	}
-	return otherLog(w, missing[0].ID)
+	if len(missing) == 0 {
+		return nil
+	}
+	return wrongArchiveError(watermark, missing[0].ID)
 }
 
-func otherLog(w, id evtid.ID) error {
+func wrongArchiveError(watermark, id evtid.ID) error {
 	return fmt.Errorf("the archive ends at %s but lacks %s, which Redis has, so it may be that of another system; "+
-		"give the archive of the stream's writer, or if this is the one, let the writer archive a record first", w, id)
+		"give the archive of the stream's writer, or if this is the one, let the writer archive a record first", watermark, id)
 }
 
-// unmatched returns the newest live records at or below w, newest first. It returns none if the archive
-// has one of them, or one of the newest at or below published.
-func (s Stream) unmatched(ctx context.Context, published, w evtid.ID) ([]evtlog.Record, error) {
-	newest, err := s.Redis.PageBefore(ctx, evtid.ID{}, w, sampleSize)
-	if err != nil || len(newest) == 0 {
+// unmatchedSample samples the newest records in Redis at or below each of the two watermarks. It
+// returns nil if the archive contains any of them, and otherwise the sample below the archive's
+// watermark, newest first.
+func (s Stream) unmatchedSample(ctx context.Context, published, watermark evtid.ID) ([]evtlog.Record, error) {
+	newest, err := s.Redis.PageBefore(ctx, evtid.ID{}, watermark, sampleSize)
+	if err != nil {
 		return nil, err
 	}
-	found, err := s.hasAny(ctx, newest)
-	if err != nil || found {
+	if len(newest) == 0 {
+		return nil, nil
+	}
+	found, err := s.archiveContainsAny(ctx, newest)
+	if err != nil {
 		return nil, err
 	}
-	if published.IsZero() || !published.Less(w) {
+	if found {
+		return nil, nil
+	}
+	if published.IsZero() || !published.Less(watermark) {
 		return newest, nil
 	}
 	older, err := s.Redis.PageBefore(ctx, evtid.ID{}, published, sampleSize)
 	if err != nil {
 		return nil, err
 	}
-	found, err = s.hasAny(ctx, older)
-	if err != nil || found {
+	found, err = s.archiveContainsAny(ctx, older)
+	if err != nil {
 		return nil, err
+	}
+	if found {
+		return nil, nil
 	}
 	return newest, nil
 }
 
-// hasAny reports whether the archive has one of the records. It compares their fields, because two
-// systems can make the same id.
-func (s Stream) hasAny(ctx context.Context, records []evtlog.Record) (bool, error) {
+// archiveContainsAny compares fields as well as IDs, because two installations can generate the
+// same ID.
+func (s Stream) archiveContainsAny(ctx context.Context, records []evtlog.Record) (bool, error) {
 	for _, live := range records {
 		only := archive.Range{After: live.ID.Prev(), To: live.ID, AtLeast: live.ID}
 		for archived, err := range tier.SkipGaps(ctx, s.Archive, s.name(), only) {
@@ -112,8 +135,9 @@ func (s Stream) hasAny(ctx context.Context, records []evtlog.Record) (bool, erro
 	return false, nil
 }
 
-// wasRemoved reports whether the archive lacks r because of an expiry, a deletion or an erasure. An
-// erasure moves all records to the bucket, and leaves the spans of the key, but none of its records.
+// wasRemoved reports whether r is missing from the archive because it expired, or was deleted or
+// erased. An erased record is recognised by the key index still covering its ID although the key
+// has no records left.
 func (s Stream) wasRemoved(ctx context.Context, f archive.Floor, r evtlog.Record) (bool, error) {
 	if !f.Deleted.Less(r.ID) {
 		return true, nil
@@ -122,8 +146,11 @@ func (s Stream) wasRemoved(ctx context.Context, f archive.Floor, r evtlog.Record
 		return false, nil
 	}
 	spans, err := s.Archive.Spans(ctx, s.name(), archive.Range{After: r.ID.Prev(), To: r.ID, AtLeast: r.ID, Key: r.Key()}, 1)
-	if err != nil || len(spans) == 0 {
+	if err != nil {
 		return false, err
+	}
+	if len(spans) == 0 {
+		return false, nil
 	}
 	for _, err := range tier.SkipGaps(ctx, s.Archive, s.name(), archive.Range{To: r.ID, AtLeast: r.ID, Key: r.Key()}) {
 		return false, err
@@ -132,24 +159,28 @@ func (s Stream) wasRemoved(ctx context.Context, f archive.Floor, r evtlog.Record
 }
 
 const (
-	// checkTimeout is how long a start waits for an archive or a bucket that does not reply.
+	// checkTimeout is how long opening a stream waits for an unresponsive archive or bucket.
 	checkTimeout = 3 * time.Second
-	// checkPause is the time without checks after an outage, so that many streams do not wait one by one.
-	checkPause = time.Minute
+	// skipAfterOutage is how long checks are skipped after a failure, so that opening many streams
+	// does not incur the timeout once for each stream.
+	skipAfterOutage = time.Minute
 )
 
-// BucketCheck finds, at the start of a program, that an archive lacks the bucket with its older
-// records. The zero value is ready, and it is safe for concurrent use.
+// BucketCheck verifies, when a stream is opened, that the archive is connected to the bucket that
+// holds its older records. The zero value is ready to use, and is safe for concurrent use.
 type BucketCheck struct {
-	// outage is the time of the last check that got no reply.
-	outage atomic.Pointer[time.Time]
+	lastOutage atomic.Pointer[time.Time]
 }
 
-// Run returns an error that wraps [evtlog.ErrUnreachable] if the archive has moved records or dead
-// letters to a bucket, and has no bucket now, or one that ends before them, or another archive's.
-// An outage of the archive or the bucket is no error: the components report it.
+// Run returns an error wrapping [evtlog.ErrUnreachable] if records or dead letters were moved to a
+// bucket, but that bucket is not configured, is incomplete, or belongs to another archive. Run
+// returns nil if the archive or bucket is merely unavailable, because the stream's actors report
+// outages.
 func (c *BucketCheck) Run(ctx context.Context, a archive.Archive, stream evtlog.StreamName) error {
-	if at := c.outage.Load(); a == nil || at != nil && time.Since(*at) < checkPause {
+	if a == nil {
+		return nil
+	}
+	if at := c.lastOutage.Load(); at != nil && time.Since(*at) < skipAfterOutage {
 		return nil
 	}
 	err := checkBucket(ctx, a, stream)
@@ -160,7 +191,7 @@ func (c *BucketCheck) Run(ctx context.Context, a archive.Archive, stream evtlog.
 		return err
 	}
 	if ctx.Err() == nil {
-		c.outage.Store(new(time.Now()))
+		c.lastOutage.Store(new(time.Now()))
 	}
 	return nil
 }
@@ -181,18 +212,21 @@ func checkBucket(ctx context.Context, a archive.Archive, stream evtlog.StreamNam
 		return &evtlog.UnreachableError{Stream: stream, After: f.Deleted, To: needed,
 			Reason: "they were moved to a bucket, and the archive has none now; give it that bucket, as archive.bucket or with history.New"}
 	}
-	if strings.Contains(b.Location(), "://") { // a directory always replies, however slow the machine is
+	if strings.Contains(b.Location(), "://") { // a local directory needs no timeout
 		ctx = limited
 	}
 	last, err := b.Uploaded(ctx, stream)
-	if err != nil || !last.Less(needed) {
+	if err != nil {
 		return err
+	}
+	if !last.Less(needed) {
+		return nil
 	}
 	return &evtlog.UnreachableError{Stream: stream, After: evtid.Later(f.Deleted, last), To: needed,
 		Reason: fmt.Sprintf("they were moved to a bucket, and %s does not have them; give the right bucket, or fill this one with evtlog restore", b.Location())}
 }
 
-// newestInBucket returns the newest id that only the bucket has, or the zero ID.
+// newestInBucket returns the newest ID that is stored only in the bucket, or the zero ID.
 func newestInBucket(f archive.Floor) evtid.ID {
 	id := f.Dropped
 	for i := len(f.Lost) - 1; i >= 0; i-- {

@@ -12,7 +12,9 @@ import (
 	"github.com/evtlog/evtlog/internal/storage/tier"
 )
 
-// Delete removes a stream and its dead-letter streams, given in the order of their depth, from all tiers.
+// Delete removes a stream and its dead-letter streams from all tiers. dead begins with the stream's
+// own dead-letter stream, followed by that stream's dead-letter stream, and so on. After an error,
+// the call can be retried.
 func Delete(ctx context.Context, stream Stream, dead []Stream) error {
 	all := append([]Stream{stream}, dead...)
 	for _, s := range all {
@@ -20,7 +22,8 @@ func Delete(ctx context.Context, stream Stream, dead []Stream) error {
 			return err
 		}
 	}
-	// The lease is deleted with the stream. The owner is fixed, so that a repeated call has it.
+	// Take the archiver's lease, which is deleted together with the stream. The owner's name is
+	// constant, so that a retry already holds the lease.
 	held, err := stream.Redis.AcquireLease(ctx, "archive", "delete", time.Second)
 	if err != nil {
 		return err
@@ -33,7 +36,7 @@ func Delete(ctx context.Context, stream Stream, dead []Stream) error {
 			return err
 		}
 	}
-	for _, s := range slices.Backward(all) { // the deepest first, so that a repeated call finds the rest
+	for _, s := range slices.Backward(all) { // innermost first, so that a retry can still find the rest
 		if err := s.delete(ctx); err != nil {
 			return err
 		}
@@ -41,28 +44,34 @@ func Delete(ctx context.Context, stream Stream, dead []Stream) error {
 	return nil
 }
 
-// checkTiers returns an error if the stream has records in a tier that s does not reach, or if
-// its key in Redis is not a stream.
+// checkTiers returns an error if the stream has records in a tier that is not configured, or if its
+// Redis key holds another data type.
 func (s Stream) checkTiers(ctx context.Context) error {
 	if _, err := s.Redis.Info(ctx); err != nil {
 		return err
 	}
 	_, hasBucket := s.Archive.(tier.BucketArchive)
-	if _, err := s.archived(ctx); err != nil || s.Archive == nil || hasBucket {
+	if _, err := s.verifiedWatermark(ctx); err != nil {
 		return err
 	}
-	f, err := s.Archive.Floor(ctx, s.name())
-	if f.Deleted.Less(f.Dropped) {
-		err = fmt.Errorf("%s has records in a bucket that was not given; give it", s.name())
+	if s.Archive == nil || hasBucket {
+		return nil
 	}
-	return err
+	f, err := s.Archive.Floor(ctx, s.name())
+	if err != nil {
+		return err
+	}
+	if f.Deleted.Less(f.Dropped) {
+		return fmt.Errorf("%s has records in a bucket that was not given; give it", s.name())
+	}
+	return nil
 }
 
-// checkBucket uploads, which fails unless the archive continues the bucket. So a wrong bucket
-// is noticed before anything is deleted.
+// checkBucket detects a wrong bucket before anything is deleted. It performs an upload, which fails
+// unless the bucket belongs to the archive.
 func (s Stream) checkBucket(ctx context.Context) (err error) {
 	if b, ok := s.Archive.(tier.BucketArchive); ok {
-		_, err = b.Erase(ctx, s.name()) // unlike Upload, it drops nothing
+		_, err = b.Erase(ctx, s.name()) // without keys, Erase uploads but drops nothing
 	}
 	return err
 }
@@ -75,8 +84,11 @@ func (s Stream) delete(ctx context.Context) error {
 		}
 		defer end()
 	}
-	if err := s.Redis.Delete(ctx); err != nil || s.Archive == nil {
+	if err := s.Redis.Delete(ctx); err != nil {
 		return err
+	}
+	if s.Archive == nil {
+		return nil
 	}
 	if err := s.dropAll(ctx, s.name()); err != nil {
 		return err
@@ -84,13 +96,16 @@ func (s Stream) delete(ctx context.Context) error {
 	if err := s.dropAll(ctx, s.name().Positions()); err != nil {
 		return err
 	}
-	return s.tend(ctx)
+	return s.upload(ctx)
 }
 
 func (s Stream) dropAll(ctx context.Context, name evtlog.StreamName) error {
-	w, err := s.Archive.Watermark(ctx, name)
-	if err != nil || w.IsZero() {
+	watermark, err := s.Archive.Watermark(ctx, name)
+	if err != nil {
 		return err
 	}
-	return s.Archive.Drop(ctx, name, archive.Floor{Deleted: w})
+	if watermark.IsZero() {
+		return nil
+	}
+	return s.Archive.Drop(ctx, name, archive.Floor{Deleted: watermark})
 }

@@ -15,8 +15,9 @@ import (
 	"github.com/evtlog/evtlog/internal/storage/tier"
 )
 
-// UnarchivableError means that an erasure has removed everything except some entries of another
-// program that no archive can store. The operator has to delete them.
+// UnarchivableError is returned when an erasure has removed everything except some entries that
+// another Redis client wrote with an unsupported ID or size. The operator must delete those entries
+// with XDEL.
 type UnarchivableError struct {
 	Stream evtlog.StreamName
 	// Entries are the Redis entry IDs.
@@ -30,9 +31,9 @@ func (e *UnarchivableError) Error() string {
 		len(e.Entries), e.Stream.Key(), strings.Join(e.Entries[:min(len(e.Entries), maxNamed)], " "))
 }
 
-// Erase removes the records with these keys from all tiers and all groups, and returns their number.
-// flush archives the records that are in Redis. Erase the dead-letter stream afterwards, even
-// after an [*UnarchivableError].
+// Erase removes the records with the given keys from all tiers and from the copies that consumer
+// groups hold, and returns the number of records. flush must archive the records that are in Redis.
+// The caller must then erase the dead-letter stream, even after an [*UnarchivableError].
 func (s Stream) Erase(ctx context.Context, keys []string, flush func(context.Context) error) (int, error) {
 	b, ok := s.Archive.(tier.BucketArchive)
 	if !ok {
@@ -43,7 +44,7 @@ func (s Stream) Erase(ctx context.Context, keys []string, flush func(context.Con
 		wanted[key] = true
 	}
 	matches := func(r evtlog.Record) bool { return wanted[r.Key()] }
-	if _, err := s.archived(ctx); err != nil {
+	if _, err := s.verifiedWatermark(ctx); err != nil {
 		return 0, err
 	}
 	if s.Snapshots != nil {
@@ -53,15 +54,16 @@ func (s Stream) Erase(ctx context.Context, keys []string, flush func(context.Con
 		}
 		defer end()
 	}
-	if _, err := s.eraseLive(ctx, matches, flush); err != nil {
+	if _, err := s.eraseFromRedis(ctx, matches, flush); err != nil {
 		return 0, err
 	}
 	n, err := b.Erase(ctx, s.name(), keys...)
 	if err != nil {
 		return n, err
 	}
-	// The archive may also have erased records that were appended meanwhile. Redis must not keep those.
-	unarchivable, err := s.eraseLive(ctx, matches, flush)
+	// Records that were appended in the meantime may have been erased from the archive too, so
+	// remove them from Redis as well.
+	unarchivable, err := s.eraseFromRedis(ctx, matches, flush)
 	if err != nil {
 		return n, err
 	}
@@ -79,7 +81,7 @@ func (s Stream) Erase(ctx context.Context, keys []string, flush func(context.Con
 	return n, nil
 }
 
-// eraseCopies removes the groups' copies of records that have left the live stream and the archive.
+// eraseCopies removes the copies of matching records from the groups' catch-up streams.
 func (s Stream) eraseCopies(ctx context.Context, matches func(evtlog.Record) bool) error {
 	if err := s.Redis.RejectRunningFills(ctx); err != nil {
 		return err
@@ -117,10 +119,10 @@ func (s Stream) awaitDeadLetters(ctx context.Context, c redislog.Copies) error {
 	}
 }
 
-// eraseLive archives the matching live records, and removes them from Redis. It returns the matching
-// entries that remain because they cannot be archived.
-func (s Stream) eraseLive(ctx context.Context, matches func(evtlog.Record) bool, flush func(context.Context) error) (unarchivable []string, err error) {
-	ids, unarchivable, err := s.findLive(ctx, matches)
+// eraseFromRedis archives the matching records and then removes them from Redis. It returns the
+// matching entries that remain because they cannot be archived.
+func (s Stream) eraseFromRedis(ctx context.Context, matches func(evtlog.Record) bool, flush func(context.Context) error) (unarchivable []string, err error) {
+	ids, unarchivable, err := s.findInRedis(ctx, matches)
 	if err != nil {
 		return nil, err
 	}
@@ -132,7 +134,7 @@ func (s Stream) eraseLive(ctx context.Context, matches func(evtlog.Record) bool,
 			return nil, err
 		}
 		var left []evtid.ID
-		left, unarchivable, err = s.findLive(ctx, matches)
+		left, unarchivable, err = s.findInRedis(ctx, matches)
 		if err != nil {
 			return nil, err
 		}
@@ -140,11 +142,12 @@ func (s Stream) eraseLive(ctx context.Context, matches func(evtlog.Record) bool,
 			return nil, fmt.Errorf("redis cannot trim %s yet; run evtlog doctor, and erase again", left[0])
 		}
 	}
-	return unarchivable, s.Redis.DropIndex(ctx) // it has the keys of trimmed records, too
+	return unarchivable, s.Redis.DropIndex(ctx) // the index still contains the erased keys
 }
 
-// findLive returns the matching live records, oldest first, and the matching entries that cannot be archived.
-func (s Stream) findLive(ctx context.Context, matches func(evtlog.Record) bool) (ids []evtid.ID, unarchivable []string, err error) {
+// findInRedis returns the IDs of the matching records, oldest first, and the matching entries that
+// cannot be archived.
+func (s Stream) findInRedis(ctx context.Context, matches func(evtlog.Record) bool) (ids []evtid.ID, unarchivable []string, err error) {
 	found, err := s.Redis.Find(ctx, matches)
 	for _, m := range found {
 		if m.Archivable {
@@ -156,10 +159,11 @@ func (s Stream) findLive(ctx context.Context, matches func(evtlog.Record) bool) 
 	return ids, unarchivable, err
 }
 
-// trimErased removes those of the records from Redis that are archived.
+// trimErased removes the given records from Redis, as far as they are archived. It retries if the
+// watermark moves concurrently.
 func (s Stream) trimErased(ctx context.Context, ids []evtid.ID) error {
 	for {
-		published, err := s.archived(ctx)
+		published, err := s.verifiedWatermark(ctx)
 		if err != nil {
 			return err
 		}
@@ -168,7 +172,7 @@ func (s Stream) trimErased(ctx context.Context, ids []evtid.ID) error {
 			return nil
 		}
 		res, err := s.Redis.TrimErased(ctx, archived, published)
-		s.report(res, "") // no group skips records
+		s.reportTrim(res, "") // no group skips records
 		if _, moved := errors.AsType[*redislog.WatermarkError](err); !moved {
 			return err
 		}

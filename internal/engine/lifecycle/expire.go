@@ -20,22 +20,27 @@ import (
 // Name is the name of the actor, and of its lease.
 const Name = "history"
 
-// maxPause limits the time between two requests for the lease, and the backoff after a failed pass,
-// which may cost an upload. maxLeasePause limits the backoff while Redis is away.
-const maxPause, maxLeasePause = 30 * time.Second, 4 * time.Second
+const (
+	// maxDelay limits the time between attempts to take the lease, and the backoff after a failed cycle.
+	maxDelay = 30 * time.Second
+	// maxRedisBackoff limits the backoff while Redis is unavailable.
+	maxRedisBackoff = 4 * time.Second
+)
 
-// keeper makes a pass at its start, at the first records, and at intervals. It is an actor of its own, so that a slow
-// bucket does not hold up the archiver. Its lease lasts for one interval: any number of processes
-// make one pass in each. The first pass needs no lease, because a killed process may have left it.
-type keeper struct {
-	self          *supervise.Self
-	stream        Stream
-	deadStreams   func(context.Context) ([]Stream, error)
-	expire, every time.Duration
-	owner         string
-	failures      int
-	// passed is true if its last pass has succeeded.
-	passed bool
+// historyActor expires old records and uploads archived records to the bucket. It runs a cycle when
+// it starts, when the stream's first records are archived, and then periodically. It is separate
+// from the archiver, so that a slow bucket does not delay archiving.
+//
+// A lease that lasts one interval keeps other processes from repeating the cycle. The first cycle
+// ignores the lease, which may belong to a process that has crashed.
+type historyActor struct {
+	self               *supervise.Self
+	stream             Stream
+	deadStreams        func(context.Context) ([]Stream, error)
+	expire, interval   time.Duration
+	owner              string
+	failures           int
+	lastCycleSucceeded bool
 }
 
 type tick struct{}
@@ -43,87 +48,89 @@ type tick struct{}
 // Specs returns the actor that expires and uploads a stream and its dead-letter streams, which it
 // lists with deadStreams in each cycle. It returns none if expire is zero and there is no bucket.
 func Specs(stream Stream, deadStreams func(context.Context) ([]Stream, error), expire time.Duration, first *FirstUpload) []supervise.Spec {
-	every := expiryStep(expire)
+	interval := expiryStep(expire)
 	b, hasBucket := stream.Archive.(tier.BucketArchive)
-	if hasBucket && (expire == 0 || b.UploadEvery() < every) {
-		every = max(b.UploadEvery(), time.Millisecond)
+	if hasBucket && (expire == 0 || b.UploadEvery() < interval) {
+		interval = max(b.UploadEvery(), time.Millisecond)
 	}
-	if every == 0 {
+	if interval == 0 {
 		return nil
 	}
 	owner := rand.Text()
 	return []supervise.Spec{{Name: Name, Stage: supervise.Archivers, New: func(self *supervise.Self) actor.Actor {
 		if hasBucket {
-			first.keeper.Store(self.Component)
+			first.actor.Store(self.Component)
 		}
-		return &keeper{self: self, stream: stream, deadStreams: deadStreams, expire: expire, every: every, owner: owner}
+		return &historyActor{self: self, stream: stream, deadStreams: deadStreams, expire: expire, interval: interval, owner: owner}
 	}}}
 }
 
-// expiryStep is the time whose records expire together. Each step rewrites an object.
+// expiryStep returns the granularity of expiry. Records expire in steps because each step rewrites
+// a Parquet object.
 func expiryStep(expire time.Duration) time.Duration { return min(time.Hour, expire/24) }
 
-// expired returns the newest id that has expired at now.
-func expired(now time.Time, expire time.Duration) evtid.ID {
+// newestExpiredID returns the newest ID that is due to expire at the given time.
+func newestExpiredID(now time.Time, expire time.Duration) evtid.ID {
 	id, _ := evtid.Before(now.Add(-expire).Truncate(expiryStep(expire))) // zero before 1970
 	return id
 }
 
-func (k *keeper) Receive(c actor.Context) {
+func (k *historyActor) Receive(c actor.Context) {
 	switch c.Message().(type) {
 	case *actor.Started, tick:
 		k.self.Ready()
-		pause, err := k.pass(k.self.Context())
-		k.passed = err == nil
+		delay, err := k.runCycle(k.self.Context())
+		k.lastCycleSucceeded = err == nil
 		k.self.Report(err)
 		if err != nil {
-			k.release() // the bucket may reply to another process
+			k.release() // another process may be able to reach the bucket
 		}
-		k.self.After(pause, tick{})
+		k.self.After(delay, tick{})
 	case firstRecords:
-		k.passed = false // so the pass needs no lease, which a pass without records may have taken
+		k.lastCycleSucceeded = false // Ignore the lease, which a cycle may have taken while the stream was still empty.
 		k.self.Send(tick{})
 	case *actor.Stopping:
 		k.release()
 	}
 }
 
-func (k *keeper) release() {
+func (k *historyActor) release() {
 	ctx, cancel := context.WithTimeout(k.self.WorkContext(), time.Second)
 	defer cancel()
-	_ = k.stream.Redis.ReleaseLease(ctx, Name, k.owner) // or it lapses
+	_ = k.stream.Redis.ReleaseLease(ctx, Name, k.owner) // after an error, the lease expires
 }
 
-// pass returns the time until the next one.
-func (k *keeper) pass(ctx context.Context) (time.Duration, error) {
-	held, err := k.stream.Redis.AcquireLease(ctx, Name, k.owner, k.every)
+// runCycle expires and uploads, and returns the delay until the next cycle.
+func (k *historyActor) runCycle(ctx context.Context) (time.Duration, error) {
+	held, err := k.stream.Redis.AcquireLease(ctx, Name, k.owner, k.interval)
 	if err != nil {
-		return k.backOff(maxLeasePause), err
+		return k.backOff(maxRedisBackoff), err
 	}
-	if !held && k.passed { // only a pass of its own ends a failure
-		return min(k.every, maxPause), nil
+	if !held && k.lastCycleSucceeded { // after a failure, retry even without the lease
+		return min(k.interval, maxDelay), nil
 	}
-	dead, err := k.deadStreams(ctx) // an error must not hold up the other streams
+	dead, err := k.deadStreams(ctx) // even after an error, process the streams that are known
 	for _, s := range append([]Stream{k.stream}, dead...) {
-		failure := errors.Join(s.Expire(ctx, k.expire), s.tend(ctx))
+		failure := errors.Join(s.Expire(ctx, k.expire), s.upload(ctx))
 		if failure != nil && err == nil {
 			err = fmt.Errorf("the archive of %s grows until this is solved: %w", s.name(), failure)
 		}
 	}
 	if err != nil {
-		return k.backOff(maxPause), err
+		return k.backOff(maxDelay), err
 	}
 	k.failures = 0
-	return k.every, nil
+	return k.interval, nil
 }
 
-// backOff counts a failure, and returns the time until the next pass.
-func (k *keeper) backOff(limit time.Duration) time.Duration {
+// backOff counts a failure and returns the delay until the next cycle.
+func (k *historyActor) backOff(limit time.Duration) time.Duration {
 	k.failures++
-	return min(k.every, limit, time.Second<<min(k.failures-1, 5))
+	return min(k.interval, limit, time.Second<<min(k.failures-1, 5))
 }
 
-// Expire removes the records that are older than expire from Redis, the archive and all groups. Zero keeps all.
+// Expire removes the records that are older than expire from Redis, the archive and all consumer
+// groups. If expire is zero, nothing is removed.
 func (s Stream) Expire(ctx context.Context, expire time.Duration) error {
 	if expire == 0 {
 		return nil
@@ -136,7 +143,7 @@ func (s Stream) Expire(ctx context.Context, expire time.Duration) error {
 
 // MayHaveExpired reports whether the archive may contain records that are older than expire, which must be positive.
 func (s Stream) MayHaveExpired(ctx context.Context, expire time.Duration) (bool, error) {
-	w, err := s.Archive.Watermark(ctx, s.name())
+	watermark, err := s.Archive.Watermark(ctx, s.name())
 	if err != nil {
 		return false, err
 	}
@@ -144,10 +151,10 @@ func (s Stream) MayHaveExpired(ctx context.Context, expire time.Duration) (bool,
 	if err != nil {
 		return false, err
 	}
-	return f.Deleted.Less(evtid.Earlier(w, expired(s.Redis.Clock().Now(), expire))), nil
+	return f.Deleted.Less(evtid.Earlier(watermark, newestExpiredID(s.Redis.Clock().Now(), expire))), nil
 }
 
-// expireRecords removes the expired records from the live stream and the archive.
+// expireRecords removes the expired records from Redis and the archive.
 func (s Stream) expireRecords(ctx context.Context, expire time.Duration) error {
 	due, err := s.MayHaveExpired(ctx, expire)
 	if err != nil {
@@ -164,12 +171,13 @@ func (s Stream) expireRecords(ctx context.Context, expire time.Duration) error {
 	if err != nil {
 		return err
 	}
-	through, err := s.trim(ctx, cutoff)
+	through, err := s.trimExpired(ctx, cutoff)
 	if err != nil {
 		return err
 	}
-	// The floor stays at or below the trim mark. The ids in between have no records, and would look
-	// like records that another program has trimmed, and that groups have missed.
+	// Do not raise the archive's floor above the last ID that was trimmed from Redis. The unused
+	// IDs in between would be mistaken for records that another client trimmed before the groups
+	// read them.
 	mark, err := s.Redis.Trimmed(ctx)
 	if err != nil {
 		return err
@@ -183,14 +191,14 @@ func (s Stream) expireRecords(ctx context.Context, expire time.Duration) error {
 			return err
 		}
 	}
-	late, err := s.Redis.LaggingGroups(ctx)
+	lagging, err := s.Redis.LaggingGroups(ctx)
 	if err != nil {
 		return err
 	}
 	if err := s.Archive.Drop(ctx, s.name(), archive.Floor{Deleted: through}); err != nil {
 		return err
 	}
-	for _, g := range late {
+	for _, g := range lagging {
 		if g.Filled.IsZero() {
 			s.reportExpiredBeforeFirst(g.Group, f.Deleted, through)
 		}
@@ -198,18 +206,18 @@ func (s Stream) expireRecords(ctx context.Context, expire time.Duration) error {
 	return nil
 }
 
-// cutoff returns the newest ID that has expired. The clocks of Redis and of this process must agree,
-// so that a clock that jumps ahead deletes nothing.
+// cutoff returns the newest ID that has expired according to both Redis's clock and this process's
+// clock, so that one clock jumping ahead cannot delete records early.
 func (s Stream) cutoff(ctx context.Context, expire time.Duration) (evtid.ID, error) {
 	server, err := s.Redis.Time(ctx)
 	if err != nil {
 		return evtid.ID{}, err
 	}
-	return evtid.Earlier(expired(server, expire), expired(s.Redis.Clock().Now(), expire)), nil
+	return evtid.Earlier(newestExpiredID(server, expire), newestExpiredID(s.Redis.Clock().Now(), expire)), nil
 }
 
-// expireCopies removes the groups' copies of expired records. It follows the archive's floor, so it
-// also completes a cycle that has failed.
+// expireCopies removes the consumer groups' copies of expired records. It uses the archive's stored
+// floor, so that it also completes the work of an earlier cycle that failed.
 func (s Stream) expireCopies(ctx context.Context, expire time.Duration) error {
 	f, err := s.Archive.Floor(ctx, s.name())
 	if err != nil {
@@ -249,8 +257,8 @@ func (s Stream) expireCopies(ctx context.Context, expire time.Duration) error {
 	return nil
 }
 
-// reportExpiredBeforeFirst is for a group that has read nothing. It begins with the oldest record that is
-// left, and so meets no gap.
+// reportExpiredBeforeFirst reports a loss for a group that has not read any record yet. Such a
+// group starts at the oldest remaining record, and would not notice the gap itself.
 func (s Stream) reportExpiredBeforeFirst(group string, after, to evtid.ID) {
 	s.Observer.Emit(notice.Lost{
 		Stream: s.name(), Group: group, After: after, To: to, Uncertain: true,
@@ -258,7 +266,7 @@ func (s Stream) reportExpiredBeforeFirst(group string, after, to evtid.ID) {
 	})
 }
 
-// Lifetime has the settings that decide how long a stream has a record.
+// Lifetime contains the settings that determine how long a stream keeps a record.
 type Lifetime struct {
 	Stream    evtlog.StreamName
 	Retention evtlog.Keep
@@ -266,7 +274,8 @@ type Lifetime struct {
 	Archived  bool
 }
 
-// CheckDelay returns a [*evtlog.ConfigError] if the stream may remove a record before it is due.
+// CheckDelay returns a [*evtlog.ConfigError] if the stream could remove a record before a consumer
+// with the given delay handles it.
 func (l Lifetime) CheckDelay(delay time.Duration) error {
 	var reason, hint string
 	switch keep := l.Retention; {

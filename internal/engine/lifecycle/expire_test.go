@@ -12,7 +12,7 @@ import (
 	"github.com/evtlog/evtlog/notice"
 )
 
-func TestKeeperRecoversSoonAfterALongOutageOfRedis(t *testing.T) {
+func TestHistoryActorRecoversSoonAfterLongRedisOutage(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
 	client, err := redislog.Open(t.Context(), redislog.Config{URL: srv.URL()})
@@ -20,10 +20,10 @@ func TestKeeperRecoversSoonAfterALongOutageOfRedis(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer client.Close()
-	k := keeper{stream: Stream{Redis: client.Log("q/s")}, every: time.Hour, owner: "a", failures: 100}
+	k := historyActor{stream: Stream{Redis: client.Log("q/s")}, interval: time.Hour, owner: "a", failures: 100}
 	srv.Kill()
-	if pause, err := k.pass(t.Context()); err == nil || pause > 5*time.Second {
-		t.Errorf("the next pass is in %s, after the error %v", pause, err)
+	if delay, err := k.runCycle(t.Context()); err == nil || delay > 5*time.Second {
+		t.Errorf("the next pass is in %s, after the error %v", delay, err)
 	}
 }
 
@@ -50,9 +50,9 @@ func TestExpiryCoversOnlyRecordsAndIsReportedToTheGroupsThatMissThem(t *testing.
 		records = append(records, evtlog.Record{ID: id, Fields: []evtlog.Field{evtlog.F("n", "1")}})
 	}
 	old := records[0].ID
-	w, err := store.Append(ctx, name, evtid.ID{}, records)
+	watermark, err := store.Append(ctx, name, evtid.ID{}, records)
 	must(err)
-	srv.Do("SET", name.Archived(), w.String())
+	srv.Do("SET", name.Archived(), watermark.String())
 	for group, position := range map[string]string{"done": old.Entry(), "unread": "0"} {
 		srv.Do("XGROUP", "CREATE", name.Key(), group, position)
 		srv.Do("XGROUP", "CREATE", name.CatchUpStream(group), group, "0", "MKSTREAM")

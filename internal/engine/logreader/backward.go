@@ -9,46 +9,45 @@ import (
 	"github.com/evtlog/evtlog/internal/codec/wire"
 )
 
-// backward reads newest first: the live stream down to its oldest record, then
-// the archive below that. The published watermark is read after the last live page,
-// and the archive is read only once it has reached that watermark. So it has every
-// record that was trimmed during the read.
+// backward reads newest first, from Redis down to its oldest record and then from the archive. The
+// published watermark is read after the last page from Redis, and the archive must have reached
+// that watermark. The archive therefore contains every record that was trimmed during the read.
 func (m *merge) backward() error {
 	high := m.to
-	if m.arch != nil && !m.known.Less(m.to) {
+	if m.arch != nil && !m.knownWatermark.Less(m.to) {
 		// All of the window is archived.
 		return m.backwardArchive(high)
 	}
-	for short := false; m.after.Less(high) && m.left > 0 && !short; {
+	for short := false; m.after.Less(high) && m.remaining > 0 && !short; {
 		var err error
 		high, short, err = m.backwardPage(high)
 		if err != nil {
 			return err
 		}
 	}
-	if m.left == 0 || !m.after.Less(high) {
+	if m.remaining == 0 || !m.after.Less(high) {
 		return nil
 	}
-	return m.below(high)
+	return m.readBelowRedis(high)
 }
 
-// backwardPage yields one live page below and including high. It returns the
-// new high, and whether the page was short: the archive has the rest, if there is any.
+// backwardPage yields one page from Redis, with IDs up to and including high. It returns the upper
+// bound for the next page. short is true if any older records must come from the archive.
 func (m *merge) backwardPage(high evtid.ID) (next evtid.ID, short bool, err error) {
-	if err := m.stopped(high); err != nil {
+	if err := m.checkContext(high); err != nil {
 		return high, false, err
 	}
-	asked := m.pageLen()
+	asked := m.nextPageSize()
 	page, err := m.pageBefore(high, asked)
 	if err != nil {
 		return high, false, m.wrap("live stream", high, err)
 	}
-	whole, err := m.liveWholeAbove(page)
+	whole, err := m.redisCompleteAbove(page)
 	if err != nil {
 		return high, false, err
 	}
 	if i := slices.IndexFunc(page, func(r evtlog.Record) bool { return !whole.Less(r.ID) }); i >= 0 {
-		page = page[:i] // the archive has the rest
+		page = page[:i] // read the rest from the archive
 	}
 	if err := m.emitPage(page); err != nil {
 		return high, false, err
@@ -59,10 +58,14 @@ func (m *merge) backwardPage(high evtid.ID) (next evtid.ID, short bool, err erro
 	return high, !wire.PageFull(page, asked), nil
 }
 
-// liveWholeAbove returns the id above which a live page that was just read lacks no archived record.
-func (m *merge) liveWholeAbove(page []evtlog.Record) (evtid.ID, error) {
-	if err := m.learnAfterRestart(); err != nil || len(page) == 0 {
+// redisCompleteAbove returns the ID above which the page that was just read is missing no archived
+// record.
+func (m *merge) redisCompleteAbove(page []evtlog.Record) (evtid.ID, error) {
+	if err := m.learnAfterRestart(); err != nil {
 		return evtid.ID{}, err
+	}
+	if len(page) == 0 {
+		return evtid.ID{}, nil
 	}
 	if m.arch == nil {
 		hole, err := m.live.Hole(m.ctx)
@@ -78,30 +81,30 @@ func (m *merge) liveWholeAbove(page []evtlog.Record) (evtid.ID, error) {
 	if !known {
 		whole, err = m.Watermark(m.ctx)
 	}
-	m.learn(whole)
-	return evtid.Later(whole, m.whole.load()), err
+	m.raiseWatermark(whole)
+	return evtid.Later(whole, m.watermarkAtRestart.load()), err
 }
 
-// below yields the records of the window below the live stream.
-func (m *merge) below(high evtid.ID) error {
-	if err := m.stopped(high); err != nil {
+// readBelowRedis yields the rest of the window, after Redis has returned its oldest record.
+func (m *merge) readBelowRedis(high evtid.ID) error {
+	if err := m.checkContext(high); err != nil {
 		return err
 	}
-	// Nothing of this range is live any more. The call is for the published watermark.
+	// Only the published watermark is needed from this call.
 	_, published, err := m.live.Page(m.ctx, m.after, high, 1)
 	if err != nil {
 		return m.wrap("published watermark", high, err)
 	}
 	if m.arch == nil {
-		return m.checkGap(liveFacts{cursor: m.after, to: high, proof: Proof{Published: published}}, nil)
+		return m.checkGap(redisOnlyFacts{cursor: m.after, to: high, proof: Proof{Published: published}}, nil)
 	}
 	if !published.IsZero() {
-		published = evtid.Later(published, m.known)
+		published = evtid.Later(published, m.knownWatermark)
 	}
 	facts := BelowFacts{After: m.after, High: high, Proof: Proof{Published: published}}
 	step := DecideBelow(facts)
 	if step == AskWatermark {
-		if err := m.ask(&facts.Proof); err != nil {
+		if err := m.completeProof(&facts.Proof); err != nil {
 			return err
 		}
 		step = DecideBelow(facts)
@@ -110,13 +113,12 @@ func (m *merge) below(high evtid.ID) error {
 		return nil
 	}
 	bound, _ := facts.Proof.Bound()
-	m.learn(bound)
+	m.raiseWatermark(bound)
 	return m.backwardArchive(high)
 }
 
-// backwardArchive yields the archived records of the window up to and including high, once the
-// archive has reached known.
+// backwardArchive yields the window's archived records up to and including high.
 func (m *merge) backwardArchive(high evtid.ID) error {
-	_, err := m.emitArchive(archive.Range{After: m.after, To: high, AtLeast: evtid.Earlier(m.known, high), Reverse: true})
+	_, err := m.emitArchive(archive.Range{After: m.after, To: high, AtLeast: evtid.Earlier(m.knownWatermark, high), Reverse: true})
 	return err
 }

@@ -12,9 +12,8 @@ import (
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
 )
 
-// TestReadBesideWriterAndArchiver runs everything at once, for the race detector
-// and for orders that no hook thinks of.
-func TestReadBesideWriterAndArchiver(t *testing.T) {
+// Real concurrency exercises the race detector, and interleavings that the scripted tests miss.
+func TestReadDuringConcurrentAppendsAndArchiving(t *testing.T) {
 	const records = 2000
 	w := newWorld(t, 1, 0, 0)
 	r := w.reader(7)
@@ -83,20 +82,22 @@ func readAll(r *logreader.Reader, live *archivetest.MemoryLive, reverse bool) er
 	return nil
 }
 
-// bare is a live stream that gives one page again and again.
-type bare struct{ records []evtlog.Record }
+// fixedPage is a fake Redis that always returns the same page.
+type fixedPage struct{ records []evtlog.Record }
 
-func (b bare) Last(context.Context) (evtid.ID, error) { return b.records[len(b.records)-1].ID, nil }
+func (b fixedPage) Last(context.Context) (evtid.ID, error) {
+	return b.records[len(b.records)-1].ID, nil
+}
 
-func (b bare) Restarts() int64 { return 0 }
+func (b fixedPage) Restarts() int64 { return 0 }
 
-func (b bare) Removed(context.Context) (evtid.ID, error) { return evtid.ID{}, nil }
+func (b fixedPage) Removed(context.Context) (evtid.ID, error) { return evtid.ID{}, nil }
 
-func (b bare) Hole(context.Context) (evtid.ID, error) { return evtid.ID{}, nil }
+func (b fixedPage) Hole(context.Context) (evtid.ID, error) { return evtid.ID{}, nil }
 
-func (b bare) WholeAbove(context.Context) (evtid.ID, bool, error) { return evtid.ID{}, true, nil }
+func (b fixedPage) WholeAbove(context.Context) (evtid.ID, bool, error) { return evtid.ID{}, true, nil }
 
-func (b bare) Page(_ context.Context, after, _ evtid.ID, n int) ([]evtlog.Record, evtid.ID, error) {
+func (b fixedPage) Page(_ context.Context, after, _ evtid.ID, n int) ([]evtlog.Record, evtid.ID, error) {
 	i := int(after.UnixMilli() - evtid.EpochMillis)
 	if i > 0 && after.Less(number(i)) {
 		i--
@@ -104,18 +105,18 @@ func (b bare) Page(_ context.Context, after, _ evtid.ID, n int) ([]evtlog.Record
 	return b.records[i:min(i+n, len(b.records))], number(1).Prev(), nil
 }
 
-func (b bare) KeyPage(context.Context, string, evtlog.Window, bool) ([]evtlog.Record, evtid.ID, error) {
+func (b fixedPage) KeyPage(context.Context, string, evtlog.Window, bool) ([]evtlog.Record, evtid.ID, error) {
 	return nil, evtid.ID{}, nil
 }
 
-func (b bare) PageBefore(context.Context, evtid.ID, evtid.ID, int) ([]evtlog.Record, error) {
+func (b fixedPage) PageBefore(context.Context, evtid.ID, evtid.ID, int) ([]evtlog.Record, error) {
 	return nil, nil
 }
 
 // The records of a page are passed on as they are: what a read allocates does not
 // depend on how many there are.
 func TestReadAllocatesNothingPerRecord(t *testing.T) {
-	b := bare{archivetest.Records(1, 50_000)}
+	b := fixedPage{archivetest.Records(1, 50_000)}
 	r := logreader.New(feed, b, archivetest.NewMemory())
 	allocs := testing.AllocsPerRun(5, func() {
 		n := 0
@@ -135,7 +136,7 @@ func TestReadAllocatesNothingPerRecord(t *testing.T) {
 }
 
 func BenchmarkReadLive(b *testing.B) {
-	live := bare{archivetest.Records(1, 10_000)}
+	live := fixedPage{archivetest.Records(1, 10_000)}
 	r := logreader.New(feed, live, nil)
 	b.ReportAllocs()
 	for b.Loop() {

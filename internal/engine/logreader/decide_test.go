@@ -89,13 +89,13 @@ func TestDecideBelow(t *testing.T) {
 
 func TestNeedsRemoved(t *testing.T) {
 	for name, tt := range map[string]struct {
-		facts liveFacts
+		facts redisOnlyFacts
 		want  bool
 	}{
-		"the record at the cursor is gone":  {liveFacts{cursor: at(2)}, true},
-		"the record at the cursor is there": {liveFacts{cursor: at(2), seen: true}, false},
-		"from the beginning":                {liveFacts{}, false},
-		"a watermark is published":          {liveFacts{cursor: at(2), proof: Proof{Published: at(1)}}, false},
+		"the record at the cursor is gone":  {redisOnlyFacts{cursor: at(2)}, true},
+		"the record at the cursor is there": {redisOnlyFacts{cursor: at(2), cursorFound: true}, false},
+		"from the beginning":                {redisOnlyFacts{}, false},
+		"a watermark is published":          {redisOnlyFacts{cursor: at(2), proof: Proof{Published: at(1)}}, false},
 	} {
 		if got := needsRemoved(tt.facts); got != tt.want {
 			t.Errorf("%s: %t", name, got)
@@ -106,21 +106,21 @@ func TestNeedsRemoved(t *testing.T) {
 func TestGapBefore(t *testing.T) {
 	removed := func(n uint64) Proof { return Proof{Watermark: at(n), Asked: true} }
 	tests := map[string]struct {
-		facts liveFacts
+		facts redisOnlyFacts
 		to    evtid.ID
 		gone  bool
 	}{
-		"nothing is known to have left":                      {liveFacts{cursor: at(2), to: at(9), first: at(5)}, evtid.ID{}, false},
-		"removed up to the cursor":                           {liveFacts{cursor: at(2), to: at(9), first: at(5), proof: removed(2)}, evtid.ID{}, false},
-		"removed above the cursor":                           {liveFacts{cursor: at(2), to: at(9), first: at(5), proof: removed(4)}, at(4), true},
-		"page begins below the bound":                        {liveFacts{cursor: at(2), to: at(9), first: at(3), proof: removed(7)}, at(3).Prev(), true},
-		"page begins at the next id":                         {liveFacts{cursor: at(3).Prev(), to: at(9), first: at(3), proof: removed(7)}, evtid.ID{}, false},
-		"page is empty":                                      {liveFacts{cursor: at(2), to: at(9), proof: removed(4)}, at(4), true},
-		"removed beyond the window":                          {liveFacts{cursor: at(2), to: at(9), proof: removed(12)}, at(9), true},
-		"the record at the cursor is there":                  {liveFacts{cursor: at(2), to: at(9), first: at(5), seen: true}, evtid.ID{}, false},
-		"the record at the cursor is there, watermark above": {liveFacts{cursor: at(2), to: at(9), first: at(5), seen: true, proof: Proof{Published: at(8)}}, evtid.ID{}, false},
-		"from the beginning":                                 {liveFacts{to: at(9), first: at(5)}, evtid.ID{}, false},
-		"from the beginning, archived elsewhere":             {liveFacts{to: at(9), first: at(5), proof: Proof{Published: at(8), Watermark: at(4), Asked: true}}, at(4), true},
+		"nothing is known to have left":                      {redisOnlyFacts{cursor: at(2), to: at(9), first: at(5)}, evtid.ID{}, false},
+		"removed up to the cursor":                           {redisOnlyFacts{cursor: at(2), to: at(9), first: at(5), proof: removed(2)}, evtid.ID{}, false},
+		"removed above the cursor":                           {redisOnlyFacts{cursor: at(2), to: at(9), first: at(5), proof: removed(4)}, at(4), true},
+		"page begins below the bound":                        {redisOnlyFacts{cursor: at(2), to: at(9), first: at(3), proof: removed(7)}, at(3).Prev(), true},
+		"page begins at the next id":                         {redisOnlyFacts{cursor: at(3).Prev(), to: at(9), first: at(3), proof: removed(7)}, evtid.ID{}, false},
+		"page is empty":                                      {redisOnlyFacts{cursor: at(2), to: at(9), proof: removed(4)}, at(4), true},
+		"removed beyond the window":                          {redisOnlyFacts{cursor: at(2), to: at(9), proof: removed(12)}, at(9), true},
+		"the record at the cursor is there":                  {redisOnlyFacts{cursor: at(2), to: at(9), first: at(5), cursorFound: true}, evtid.ID{}, false},
+		"the record at the cursor is there, watermark above": {redisOnlyFacts{cursor: at(2), to: at(9), first: at(5), cursorFound: true, proof: Proof{Published: at(8)}}, evtid.ID{}, false},
+		"from the beginning":                                 {redisOnlyFacts{to: at(9), first: at(5)}, evtid.ID{}, false},
+		"from the beginning, archived elsewhere":             {redisOnlyFacts{to: at(9), first: at(5), proof: Proof{Published: at(8), Watermark: at(4), Asked: true}}, at(4), true},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
@@ -132,7 +132,7 @@ func TestGapBefore(t *testing.T) {
 	}
 }
 
-// Rest returns the part of a range that remains after a commit of the records in (3, 5].
+// Rest returns the part of a range that remains after the records in (3, 5] have been read.
 func TestRest(t *testing.T) {
 	for _, c := range []struct {
 		r, want archive.Range

@@ -7,20 +7,21 @@ import (
 	"github.com/evtlog/evtlog/internal/codec/wire"
 )
 
-// forward reads oldest first. Records up to m.known are read from the archive. Above
-// that come live pages, each with the published watermark that was read after it. If
-// that watermark is above the cursor, the page may lack trimmed records, and is
-// discarded. The archive is then read up to that watermark, so no page is discarded twice
-// without progress in between.
+// forward reads oldest first: from the archive up to the known watermark, and then from Redis. Each
+// page from Redis comes with the published watermark. If that watermark is above the cursor, a trim
+// may have removed records from the page, so the read discards the page and returns to the archive.
+// Every discarded page is thus followed by progress.
 func (m *merge) forward() error {
 	cursor, last := m.after, false
-	for cursor.Less(m.to) && m.left > 0 && !last {
-		err := m.stopped(cursor)
+	for cursor.Less(m.to) && m.remaining > 0 && !last {
+		err := m.checkContext(cursor)
+		if err != nil {
+			return err
+		}
 		switch {
-		case err != nil:
 		case m.arch == nil:
-			cursor, last, err = m.forwardLive(cursor)
-		case cursor.Less(m.known):
+			cursor, last, err = m.forwardRedisOnly(cursor)
+		case cursor.Less(m.knownWatermark):
 			cursor, err = m.forwardArchive(cursor)
 		default:
 			cursor, last, err = m.forwardPage(cursor)
@@ -32,35 +33,37 @@ func (m *merge) forward() error {
 	return nil
 }
 
-// forwardArchive yields the archived records of the window above cursor, once the
-// archive has reached known.
+// forwardArchive yields the window's archived records above cursor, and returns the new cursor.
 func (m *merge) forwardArchive(cursor evtid.ID) (evtid.ID, error) {
-	newest, err := m.emitArchive(archive.Range{After: cursor, To: m.to, AtLeast: evtid.Earlier(m.known, m.to)})
-	return evtid.Later(newest, m.known), err
+	newest, err := m.emitArchive(archive.Range{After: cursor, To: m.to, AtLeast: evtid.Earlier(m.knownWatermark, m.to)})
+	return evtid.Later(newest, m.knownWatermark), err
 }
 
-// forwardPage reads one live page and yields it if it is complete. Otherwise it only
-// learns how far the archive reaches.
+// forwardPage reads one page from Redis and yields it if it is complete. Otherwise it raises the
+// known watermark, so that the next step reads the archive.
 func (m *merge) forwardPage(cursor evtid.ID) (next evtid.ID, last bool, err error) {
-	asked := m.pageLen()
+	asked := m.nextPageSize()
 	page, published, err := m.pageAfter(cursor, m.to, asked, true)
 	if err != nil {
 		return cursor, false, m.wrap("live stream", cursor, err)
 	}
-	if err := m.learnAfterRestart(); err != nil || cursor.Less(m.known) {
+	if err := m.learnAfterRestart(); err != nil {
 		return cursor, false, err
+	}
+	if cursor.Less(m.knownWatermark) {
+		return cursor, false, nil
 	}
 	facts := PageFacts{Cursor: cursor, To: m.to, Full: wire.PageFull(page, asked), Last: lastID(page), Proof: Proof{Published: published}}
 	step := DecidePage(facts)
 	if step == AskWatermark {
-		if err := m.ask(&facts.Proof); err != nil {
+		if err := m.completeProof(&facts.Proof); err != nil {
 			return cursor, false, err
 		}
 		step = DecidePage(facts)
 	}
 	if step == ReadArchive {
 		bound, _ := facts.Proof.Bound()
-		m.learn(bound)
+		m.raiseWatermark(bound)
 		return cursor, false, nil
 	}
 	if err := m.emitPage(page); err != nil {
@@ -81,11 +84,11 @@ const (
 	reasonTrimmed   = "they may have been trimmed, and there is no archive to read them from; continue after them"
 )
 
-// forwardLive reads and yields one page without an archive. The page includes the record
-// at the cursor: while that record is in the stream, no trim has passed it.
-func (m *merge) forwardLive(cursor evtid.ID) (next evtid.ID, last bool, err error) {
+// forwardRedisOnly yields one page for a reader without an archive. It also requests the record at
+// the cursor, whose presence proves that no trim has passed the cursor.
+func (m *merge) forwardRedisOnly(cursor evtid.ID) (next evtid.ID, last bool, err error) {
 	after := cursor
-	asked := m.pageLen()
+	asked := m.nextPageSize()
 	if !cursor.IsZero() {
 		after = cursor.Prev()
 		asked++
@@ -98,9 +101,9 @@ func (m *merge) forwardLive(cursor evtid.ID) (next evtid.ID, last bool, err erro
 		return cursor, false, err
 	}
 	last = !wire.PageFull(page, asked)
-	facts := liveFacts{cursor: cursor, to: m.to, proof: Proof{Published: published}}
+	facts := redisOnlyFacts{cursor: cursor, to: m.to, proof: Proof{Published: published}}
 	if len(page) > 0 && page[0].ID == cursor {
-		facts.seen = true
+		facts.cursorFound = true
 		page = page[1:]
 	}
 	if err := m.checkGap(facts, page); err != nil {
@@ -127,17 +130,18 @@ func (m *merge) checkHole(cursor, published evtid.ID) error {
 	return &evtlog.UnreachableError{Stream: m.stream, After: cursor, To: evtid.Earlier(hole, m.to), Reason: reasonElsewhere}
 }
 
-func (m *merge) checkGap(f liveFacts, page []evtlog.Record) error {
+// checkGap returns an error if records between the cursor and the page may have left Redis.
+func (m *merge) checkGap(f redisOnlyFacts, page []evtlog.Record) error {
 	if len(page) > 0 {
 		f.first = page[0].ID
 	}
 	if needsRemoved(f) {
-		if err := m.ask(&f.proof); err != nil {
+		if err := m.completeProof(&f.proof); err != nil {
 			return err
 		}
 	}
-	to, gone := gapBefore(f)
-	if !gone {
+	to, isGap := gapBefore(f)
+	if !isGap {
 		return nil
 	}
 	if !f.proof.Published.IsZero() {

@@ -13,10 +13,10 @@ import (
 	"github.com/evtlog/evtlog/internal/storage/tier"
 )
 
-// timeout is how long a read waits for an archived record before it checks that the
-// archive has one. The published watermark may belong to another archive, or this
-// archive may be an older copy. Then the wait would never end.
-const timeout = 5 * time.Second
+// firstRecordTimeout is how long a read waits for the archive's first record before it checks the
+// archive's watermark. A read waits for the archive to reach the published watermark, which would
+// never happen with the wrong archive or an older copy.
+const firstRecordTimeout = 5 * time.Second
 
 // errTimeout is the cause that ends an attempt after the timeout.
 var errTimeout = errors.New("the archive has returned no record in time")
@@ -26,16 +26,17 @@ type archiveRead struct {
 	*merge
 	// rest is the part of the range that was not yielded yet.
 	rest archive.Range
-	// hasRest is true once the archive is known to have the rest. Then a read may take any time.
-	hasRest bool
+	// watermarkChecked is true once the archive is known to contain rest. The timeout then no
+	// longer applies.
+	watermarkChecked bool
 	// newest is the highest id that was yielded, zero at first.
 	newest evtid.ID
 	// unreachable is the error that ends the read once the rest was yielded.
 	unreachable error
 }
 
-// emitArchive yields the archived records of span, up to the limit, once the archive
-// has reached known. It returns the newest id yielded.
+// emitArchive yields the archived records of span, up to the read's limit, and returns the newest
+// ID that it yielded.
 func (m *merge) emitArchive(span archive.Range) (newest evtid.ID, err error) {
 	span.Key = m.key
 	r := &archiveRead{merge: m, rest: span}
@@ -47,7 +48,7 @@ func (r *archiveRead) run() (newest evtid.ID, err error) {
 		before := r.rest
 		err := r.attempt()
 		if err != nil {
-			done, err := r.fromLive(err)
+			done, err := r.fallBackToRedis(err)
 			if err != nil {
 				return r.newest, err
 			}
@@ -56,7 +57,7 @@ func (r *archiveRead) run() (newest evtid.ID, err error) {
 			}
 		}
 		switch {
-		case err == nil && r.left == 0:
+		case err == nil && r.remaining == 0:
 			return r.newest, nil
 		case err == nil:
 			return r.newest, r.unreachable
@@ -75,9 +76,9 @@ func (r *archiveRead) run() (newest evtid.ID, err error) {
 func (r *archiveRead) attempt() error {
 	ctx, cancel := context.WithCancelCause(r.ctx)
 	defer cancel(nil)
-	timer := time.AfterFunc(timeout, func() { cancel(errTimeout) })
+	timer := time.AfterFunc(firstRecordTimeout, func() { cancel(errTimeout) })
 	defer timer.Stop()
-	if r.hasRest {
+	if r.watermarkChecked {
 		timer.Stop()
 	}
 	var first, last evtid.ID
@@ -93,7 +94,7 @@ func (r *archiveRead) attempt() error {
 			timer.Stop()
 		}
 		failure = r.emit(rec)
-		if failure != nil || r.left == 0 {
+		if failure != nil || r.remaining == 0 {
 			break
 		}
 	}
@@ -102,7 +103,7 @@ func (r *archiveRead) attempt() error {
 		r.rest, _ = r.rest.Rest(last.Prev(), last)
 	}
 	switch {
-	case failure == nil || errors.Is(failure, errBroken) || tier.AsGap(failure) != nil:
+	case failure == nil || errors.Is(failure, errLoopExited) || tier.AsGap(failure) != nil:
 		return failure
 	case errors.Is(context.Cause(ctx), errTimeout):
 		return errTimeout
@@ -118,13 +119,17 @@ func (r *archiveRead) position() evtid.ID {
 	return r.rest.After
 }
 
-// checkBehind returns nil if the archive has the rest, and only the node that was asked
-// is behind. If the archive itself lacks records, those below them are still read.
+// checkBehind runs after a timeout. It returns nil if only the contacted archive node is lagging.
+// If the whole archive is behind, a forward read is shortened to the records that exist, and ends
+// with an error afterwards.
 func (r *archiveRead) checkBehind() error {
 	w, err := r.Watermark(r.ctx)
-	r.hasRest = true
-	if err != nil || !w.Less(r.rest.AtLeast) {
+	r.watermarkChecked = true
+	if err != nil {
 		return err
+	}
+	if !w.Less(r.rest.AtLeast) {
+		return nil
 	}
 	r.unreachable = &evtlog.UnreachableError{Stream: r.stream, After: evtid.Later(r.rest.After, w), To: r.rest.AtLeast,
 		Reason: fmt.Sprintf("the watermark published in Redis says that they were archived, but the watermark of this archive is %q: it is another archive, or an older copy; connect the right one, or run evtlog restore", w)}
@@ -135,18 +140,22 @@ func (r *archiveRead) checkBehind() error {
 	return nil
 }
 
-// fromLive yields the rest of a forward range from the live stream after the archive has failed,
-// as far as Redis provably has all of it. done is false if the archive is needed after all.
-func (r *archiveRead) fromLive(failure error) (done bool, err error) {
-	if r.rest.Reverse || errors.Is(failure, errBroken) || errors.Is(failure, archive.ErrCorrupt) || tier.AsGap(failure) != nil {
+// fallBackToRedis continues a forward read from Redis after the archive has failed, as long as
+// Redis provably still contains every record. done is false if the archive is needed after all.
+func (r *archiveRead) fallBackToRedis(failure error) (done bool, err error) {
+	if r.rest.Reverse || errors.Is(failure, errLoopExited) || errors.Is(failure, archive.ErrCorrupt) || tier.AsGap(failure) != nil {
 		return false, nil
 	}
-	for end := r.rest.AtLeast; r.left > 0 && r.rest.After.Less(end); {
-		asked := r.pageLen()
+	for end := r.rest.AtLeast; r.remaining > 0 && r.rest.After.Less(end); {
+		asked := r.nextPageSize()
 		restarts := r.live.Restarts()
 		page, published, err := r.pageAfter(r.rest.After, end, asked, false)
-		// A server that has published a watermark has had every record below it, or has a mark.
-		if err != nil || published.Less(end) || !r.keptAbove(r.rest.After) || r.live.Restarts() != restarts {
+		if err != nil {
+			return false, nil // the caller reports the archive's error
+		}
+		// A server that holds this watermark once had all earlier records, or has recorded their loss.
+		isComplete := !published.Less(end) && r.nothingRemovedAbove(r.rest.After) && r.live.Restarts() == restarts
+		if !isComplete {
 			return false, nil
 		}
 		if err := r.emitPage(page); err != nil {
@@ -161,16 +170,20 @@ func (r *archiveRead) fromLive(failure error) (done bool, err error) {
 	return true, nil
 }
 
-// keptAbove reports whether it is certain that no record above id has left the live stream.
-func (r *archiveRead) keptAbove(id evtid.ID) bool {
+// nothingRemovedAbove reports whether it is certain that no record above id has left Redis.
+func (r *archiveRead) nothingRemovedAbove(id evtid.ID) bool {
 	removed, err := r.live.Removed(r.ctx)
-	if err != nil || id.Less(removed) {
+	if err != nil {
+		return false
+	}
+	if id.Less(removed) {
 		return false
 	}
 	if removed.IsZero() {
 		return true
 	}
-	// Another program may have trimmed beyond the mark. Every trim removes the oldest records first.
+	// Another client may have trimmed further than evtlog knows. An older record that still exists
+	// rules that out, because trims remove the oldest records first.
 	older, err := r.live.PageBefore(r.ctx, evtid.ID{}, id, 1)
 	return err == nil && len(older) > 0
 }

@@ -181,11 +181,11 @@ func (h *history) expect(w evtlog.Window, to evtid.ID, top int) []int {
 	return in
 }
 
-// TestMergedReadIsTheLog reads 10,000 random windows while other clients append,
+// TestRandomReadsMatchTheModel reads 10,000 random windows while other clients append,
 // archive, publish, trim, delete the published watermark and let the follower lag
 // between any two commands. Each read returns the records that were there at one moment:
 // that of its last page if it reads forward, of its first page if it reads backward.
-func TestMergedReadIsTheLog(t *testing.T) {
+func TestRandomReadsMatchTheModel(t *testing.T) {
 	const windows = 100 // in each of rapid's histories, 100 by default
 	reads := 0
 	rapid.Check(t, func(t *rapid.T) {

@@ -1,5 +1,10 @@
-// Package logreader reads an archive and the live stream in Redis as one log. reader.go begins a
-// read, forward.go and backward.go are its loops, and decide.go has their decisions.
+// Package logreader reads a stream's archive and its records in Redis as one log.
+//
+// Records move from Redis to the archive while a read is running, and the reader takes no lock. It
+// relies on one invariant instead: the archiver publishes its watermark, the ID of the newest
+// archived record, in Redis before it trims, and never trims past it. The reader fetches that
+// watermark after each page, and reads from the archive whenever a trim could have affected the
+// page. A read therefore neither skips nor repeats a record.
 package logreader
 
 import (
@@ -19,58 +24,51 @@ import (
 
 var _ evtlog.Reader = (*Reader)(nil)
 
-// pageSize is how many records are asked of the live stream at once. A window
-// with a smaller Limit asks for no more than that.
+// pageSize is the largest number of records that is requested from Redis at a time.
 const pageSize = 1000
 
-// Reader joins the archive and the live stream of one stream into one sequence
-// in mint order, with no gap and no overlap, without a lock, while records are
-// appended, archived and trimmed. Make one with New and keep it: it
-// remembers how far the archive reaches and so saves later reads a round trip.
-// It is safe for concurrent use.
+// Reader reads one stream from its archive and Redis, in ID order. Reuse a Reader, because it
+// caches the archive's watermark. It is safe for concurrent use.
 //
-// A read returns exactly the records that the window held at one moment: the last live
-// page of a forward read, or the first live page of a backward read. (If the live stream
-// has no record of the window, it is the moment of the read from the archive.) Every read
-// ends, also while records are appended and archived.
+// A read returns the records that its window contained at a single moment: when the last page of a
+// forward read, or the first page of a backward read, was fetched. Every read terminates, even
+// while records are being appended.
 //
-// If the archive fails, a forward read takes archived records from the live stream, provided that
-// none above its position has left it. The first read, the first after each restart of Redis, and
-// each read while no watermark is published need the archive: only it knows whether Redis has lost records.
+// If the archive fails, a forward read continues from Redis as long as Redis still contains the
+// records. However, only the archive can tell whether Redis has lost data. The archive is therefore
+// required for the first read, for the first read after Redis restarts, and while no watermark is
+// published.
 //
-// If you replace the archive by an older copy, make a new Reader: this one would wait for
-// the watermark that it knows.
+// After replacing the archive with an older copy, create a new Reader.
 type Reader struct {
 	stream evtlog.StreamName
 	live   Live
 	arch   archive.Archive
-	// mark is the highest watermark that any read has learned.
-	mark highWater
-	page int
-	// restarts is the result of the live stream's Restarts when the archive was last asked for
-	// its watermark. whole is that watermark: above it the live stream lacks nothing.
-	restarts atomic.Int64
-	whole    highWater
+	// cachedWatermark is the highest watermark that any read has seen.
+	cachedWatermark monotonicID
+	pageSize        int
+	// restarts is the value of [Live.Restarts] when the archive was last asked for its watermark,
+	// and watermarkAtRestart is the answer. Redis has lost no archived record above that watermark.
+	restarts           atomic.Int64
+	watermarkAtRestart monotonicID
 }
 
 // New returns a reader of stream. live must not be nil.
 //
-// With a nil arch only the live stream is read. Such a read begins at the first
-// record that is still there. If records of the window were archived elsewhere and trimmed, it
-// ends with an *evtlog.UnreachableError. If they were trimmed without an archive, it ends with
-// a *evtlog.GapError. Both name the range.
+// If arch is nil, the reader uses only Redis. A read that needs trimmed records then ends with an
+// [*evtlog.UnreachableError] if another process archived them, or with an [*evtlog.GapError] if
+// they no longer exist.
 func New(stream evtlog.StreamName, live Live, arch archive.Archive) *Reader {
-	return &Reader{stream: stream, live: live, arch: arch, page: pageSize}
+	return &Reader{stream: stream, live: live, arch: arch, pageSize: pageSize}
 }
 
-// Read implements evtlog.Reader. An open To is pinned to the newest record at
-// the moment the sequence is ranged over.
+// Read implements [evtlog.Reader]. If w.To is zero, the read ends at the record that is newest when
+// iteration begins. Each iteration over the sequence starts a new read.
 //
-// The errors that end a sequence: *evtlog.WindowError, before anything was read; an error of
-// the live stream or of the archive, wrapped with the position that was reached, after which
-// the caller may continue; *evtlog.GapError; one that wraps evtlog.ErrUnreachable or the context's
-// error. If a node of the archive is behind, the read waits for it until the context ends, unless
-// the archive as a whole lacks the records. Each loop over the sequence begins again.
+// An error ends the sequence. It is an [*evtlog.WindowError] for an invalid window, an
+// [*evtlog.GapError] or [evtlog.ErrUnreachable] for missing records, or the error of Redis, the
+// archive or ctx together with the position reached. If an archive node is lagging, the read waits
+// for that node until ctx ends.
 func (r *Reader) Read(ctx context.Context, w evtlog.Window) iter.Seq2[evtlog.Record, error] {
 	return r.ReadKey(ctx, "", w)
 }
@@ -78,26 +76,29 @@ func (r *Reader) Read(ctx context.Context, w evtlog.Window) iter.Seq2[evtlog.Rec
 // ReadKey is Read for the records of one key, or for all records if key is "".
 func (r *Reader) ReadKey(ctx context.Context, key string, w evtlog.Window) iter.Seq2[evtlog.Record, error] {
 	return func(yield func(evtlog.Record, error) bool) {
-		if err := r.read(ctx, key, w, yield); err != nil && !errors.Is(err, errBroken) {
+		if err := r.read(ctx, key, w, yield); err != nil && !errors.Is(err, errLoopExited) {
 			yield(evtlog.Record{}, err)
 		}
 	}
 }
 
-// errBroken means that the caller broke out of the loop, so nothing may be yielded.
-var errBroken = errors.New("the range loop has ended")
+// errLoopExited means that the caller broke out of the loop, so nothing may be yielded.
+var errLoopExited = errors.New("the range loop has ended")
 
 func (r *Reader) read(ctx context.Context, key string, w evtlog.Window, yield func(evtlog.Record, error) bool) error {
 	if err := w.Check(); err != nil {
 		return err
 	}
-	to, err := r.pin(ctx, w.To)
-	if err != nil || !w.After.Less(to) {
+	to, err := r.resolveEnd(ctx, w.To)
+	if err != nil {
 		return err
 	}
-	m := &merge{Reader: r, ctx: ctx, after: w.After, to: to, key: key, left: w.Limit, yield: yield, known: r.mark.load()}
-	if m.left == 0 {
-		m.left = math.MaxInt
+	if !w.After.Less(to) {
+		return nil
+	}
+	m := &merge{Reader: r, ctx: ctx, after: w.After, to: to, key: key, remaining: w.Limit, yield: yield, knownWatermark: r.cachedWatermark.load()}
+	if m.remaining == 0 {
+		m.remaining = math.MaxInt
 	}
 	if w.Reverse {
 		return m.backward()
@@ -105,8 +106,8 @@ func (r *Reader) read(ctx context.Context, key string, w evtlog.Window, yield fu
 	return m.forward()
 }
 
-// pin returns the inclusive end of the window.
-func (r *Reader) pin(ctx context.Context, to evtid.ID) (evtid.ID, error) {
+// resolveEnd returns the inclusive end of the window.
+func (r *Reader) resolveEnd(ctx context.Context, to evtid.ID) (evtid.ID, error) {
 	if !to.IsZero() {
 		return to, nil
 	}
@@ -117,11 +118,11 @@ func (r *Reader) pin(ctx context.Context, to evtid.ID) (evtid.ID, error) {
 // It asks the archive once after each restart of Redis, and otherwise sends no request.
 func (r *Reader) WholeAbove(ctx context.Context) (evtid.ID, error) {
 	_, err := r.askAfterRestart(ctx)
-	return r.whole.load(), err
+	return r.watermarkAtRestart.load(), err
 }
 
-// End returns the id of the newest record that was ever appended. If the live stream does not exist,
-// or Redis has restarted, the archive may have newer records, and only the archive knows the end.
+// End returns the ID of the newest record that was ever appended. If the stream does not exist in
+// Redis, or Redis has restarted, End also asks the archive, which may contain newer records.
 func (r *Reader) End(ctx context.Context) (evtid.ID, error) {
 	last, err := r.live.Last(ctx)
 	if err != nil {
@@ -131,58 +132,58 @@ func (r *Reader) End(ctx context.Context) (evtid.ID, error) {
 	if r.arch != nil && last.IsZero() && !asked {
 		_, err = r.Watermark(ctx)
 	}
-	return evtid.Later(last, r.mark.load()), err
+	return evtid.Later(last, r.cachedWatermark.load()), err
 }
 
-// CatchUp lets later reads find the record id if the archive has it now. Otherwise they rely on the
-// published watermark, which is too low for a moment if Redis was lost during a run of the archiver.
-// CatchUp needs an archive. It asks for its watermark, unless that is known to have reached id.
+// CatchUp makes sure that later reads find the record with the given ID if it is archived. The
+// published watermark can briefly be too low if Redis lost its data while a batch was being
+// archived. The reader must have an archive.
 func (r *Reader) CatchUp(ctx context.Context, id evtid.ID) error {
-	if !r.mark.load().Less(id) {
+	if !r.cachedWatermark.load().Less(id) {
 		return nil
 	}
 	_, err := r.Watermark(ctx)
 	return err
 }
 
-// Watermark asks the archive for its watermark, and needs an archive. Later reads whose window ends at or
-// below the result take their records from the archive.
+// Watermark fetches and caches the archive's watermark, so that later reads up to that ID use the
+// archive. The reader must have an archive.
 func (r *Reader) Watermark(ctx context.Context) (evtid.ID, error) {
 	w, err := r.arch.Watermark(ctx, r.stream)
 	if err != nil {
 		return evtid.ID{}, fmt.Errorf("archive: read %s: watermark: %w", r.stream, err)
 	}
-	r.mark.raise(w)
+	r.cachedWatermark.raise(w)
 	return w, nil
 }
 
-// merge is one running read.
+// merge is the state of one read.
 type merge struct {
 	*Reader
 	ctx   context.Context
 	yield func(evtlog.Record, error) bool
-	// The window is after < id <= to; left counts down its limit.
-	after, to evtid.ID
-	left      int
-	key       string
-	// known is the highest watermark that the archive is known to have reached.
-	known evtid.ID
+	// The window contains the IDs in (after, to], and remaining is how many more records may be
+	// yielded.
+	after, to      evtid.ID
+	remaining      int
+	key            string
+	knownWatermark evtid.ID
 }
 
 // emit yields a record without its reserved fields. It returns errBroken if the caller broke out of the loop.
 func (m *merge) emit(rec evtlog.Record) error {
 	rec.Fields = wire.HideReserved(rec.Fields)
 	if !m.yield(rec, nil) {
-		return errBroken
+		return errLoopExited
 	}
-	m.left--
+	m.remaining--
 	return nil
 }
 
 // emitPage yields the records of a page, up to the limit.
 func (m *merge) emitPage(page []evtlog.Record) error {
 	for i := range page {
-		if m.left == 0 {
+		if m.remaining == 0 {
 			return nil
 		}
 		if err := m.emit(page[i]); err != nil {
@@ -192,10 +193,10 @@ func (m *merge) emitPage(page []evtlog.Record) error {
 	return nil
 }
 
-// learn remembers that the archive has reached w.
-func (m *merge) learn(w evtid.ID) {
-	m.known = evtid.Later(m.known, w)
-	m.Reader.mark.raise(w)
+// raiseWatermark records that the archive has reached the given watermark.
+func (m *merge) raiseWatermark(w evtid.ID) {
+	m.knownWatermark = evtid.Later(m.knownWatermark, w)
+	m.Reader.cachedWatermark.raise(w)
 }
 
 // askAfterRestart asks the archive for its watermark once after each restart or failover of Redis,
@@ -207,7 +208,7 @@ func (r *Reader) askAfterRestart(ctx context.Context) (asked bool, err error) {
 	}
 	w, err := r.Watermark(ctx)
 	if err == nil {
-		r.whole.raise(w)
+		r.watermarkAtRestart.raise(w)
 		r.restarts.Store(n)
 	}
 	return true, err
@@ -217,13 +218,12 @@ func (r *Reader) askAfterRestart(ctx context.Context) (asked bool, err error) {
 // have asked since this one began.
 func (m *merge) learnAfterRestart() error {
 	_, err := m.askAfterRestart(m.ctx)
-	m.learn(m.whole.load())
+	m.raiseWatermark(m.watermarkAtRestart.load())
 	return err
 }
 
-// ask completes a proof with the archive's watermark, or without an archive with the result
-// of Live.Removed.
-func (m *merge) ask(p *Proof) (err error) {
+// completeProof sets p.Watermark from the archive, or from [Live.Removed] if there is no archive.
+func (m *merge) completeProof(p *Proof) (err error) {
 	p.Asked = true
 	if m.arch != nil {
 		p.Watermark, err = m.Watermark(m.ctx)
@@ -236,11 +236,10 @@ func (m *merge) ask(p *Proof) (err error) {
 	return nil
 }
 
-// pageLen is the length of the next page.
-func (m *merge) pageLen() int { return min(m.page, m.left) }
+func (m *merge) nextPageSize() int { return min(m.pageSize, m.remaining) }
 
-// stopped returns the context's error once it has ended, with its cause.
-func (m *merge) stopped(at evtid.ID) error {
+// checkContext returns an error with the context's cause if the context has ended.
+func (m *merge) checkContext(at evtid.ID) error {
 	err := m.ctx.Err()
 	if err == nil {
 		return nil
@@ -255,35 +254,33 @@ func (m *merge) wrap(what string, at evtid.ID, err error) error {
 	return fmt.Errorf("archive: read %s at %q: %s: %w", m.stream, at, what, err)
 }
 
-// highWater is an id that only rises.
-type highWater struct {
+// monotonicID is an ID that can only increase. It is safe for concurrent use.
+type monotonicID struct {
 	mu sync.Mutex
 	id evtid.ID
 }
 
-func (h *highWater) load() evtid.ID {
+func (h *monotonicID) load() evtid.ID {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.id
 }
 
-func (h *highWater) raise(id evtid.ID) {
+func (h *monotonicID) raise(id evtid.ID) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.id = evtid.Later(h.id, id)
 }
 
-// Live is the half of the log that is still in Redis, as the merged reader
-// needs it. redislog implements it. All methods are safe for concurrent use.
-//
-// Pages leave out records whose position is no EVT id.
+// Live is the part of the log that is in Redis. Package redislog implements it, and all methods are
+// safe for concurrent use. Pages omit entries whose Redis ID is not a valid record ID.
 type Live interface {
 	// Last returns the stream's last-generated-id, the zero ID when the stream
 	// does not exist. It is never below an appended record, trimmed or not.
 	Last(ctx context.Context) (evtid.ID, error)
 
-	// Restarts returns a number that changes with each start and failover of the server. Then it
-	// may lack records and the published watermark.
+	// Restarts returns a number that changes with each restart or failover of the server, after
+	// which records and the published watermark may be missing.
 	Restarts() int64
 
 	// Removed returns an id above which no record has left the stream, the zero ID
@@ -298,19 +295,18 @@ type Live interface {
 	// was read before the call. known is false if no watermark is published.
 	WholeAbove(ctx context.Context) (id evtid.ID, known bool, err error)
 
-	// Page returns up to n records with after < id <= to in mint order. published is
-	// the archive's watermark as published in Redis, or the zero ID if none is. It is
-	// read after the records in the same pipeline, never before. A page of two or more
-	// records may end at 2 MiB of names and values. Any other page with fewer than n
-	// records is the last of the range. The records belong to the caller.
+	// Page returns up to n records with IDs in (after, to], oldest first. published is the
+	// watermark that is published in Redis, or the zero ID, and must be read after the records. The
+	// page is the last of the range unless [wire.PageFull] is true. The caller owns the records.
 	Page(ctx context.Context, after, to evtid.ID, n int) (page []evtlog.Record, published evtid.ID, err error)
 
 	// PageBefore returns up to n records with after < id <= to, newest first. It may
 	// end early like Page.
 	PageBefore(ctx context.Context, after, to evtid.ID, n int) ([]evtlog.Record, error)
 
-	// KeyPage is Page or PageBefore for the records of a key. w.To and w.Limit are set. With
-	// skipArchived the page may lack any record if published is above w.After.
+	// KeyPage is like Page or PageBefore, but returns only the records of one key. w.To and w.Limit
+	// must be set. If skipArchived is true and published is above w.After, the page may be
+	// incomplete, because the caller will read the archive anyway.
 	KeyPage(ctx context.Context, key string, w evtlog.Window, skipArchived bool) (page []evtlog.Record, published evtid.ID, err error)
 }
 

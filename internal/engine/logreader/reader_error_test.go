@@ -15,7 +15,7 @@ import (
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
 )
 
-func TestErrorsEndTheReadWhereItIs(t *testing.T) {
+func TestErrorEndsReadAtItsPosition(t *testing.T) {
 	boom := errors.New("boom")
 	fail := func(step archivetest.Step, nth int) archivetest.Hook {
 		return func(_ context.Context, at archivetest.Step) error {

@@ -19,7 +19,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 var feed = evtlog.StreamName("cm/feed")
 
-// world is one stream: its live half and its archive.
+// world contains one stream's fake Redis and its archive.
 type world struct {
 	t    testing.TB
 	live archivetest.MemoryLive
@@ -232,7 +232,7 @@ func (w *world) archiveAndTrim(after, to int) {
 	w.live.TrimThrough(number(to))
 }
 
-func TestReadWhileTheSeamMoves(t *testing.T) {
+func TestReadWhileWatermarkAdvances(t *testing.T) {
 	tests := map[string]struct {
 		window evtlog.Window
 		step   archivetest.Step
@@ -326,7 +326,7 @@ func TestWithoutPublishedWatermarkTheArchiveIsAsked(t *testing.T) {
 }
 
 // Redis was emptied: what is archived can still be read, also up to an open end.
-func TestStreamThatIsGone(t *testing.T) {
+func TestArchiveIsReadableAfterRedisIsEmptied(t *testing.T) {
 	w := newWorld(t, 4, 4, 0)
 	var empty archivetest.MemoryLive
 	r := logreader.New(feed, &empty, w.arch)
@@ -341,7 +341,7 @@ func TestStreamThatIsGone(t *testing.T) {
 }
 
 // A window that the archive is known to cover takes no round trip to Redis.
-func TestArchivedWindowNeedsNoLiveStream(t *testing.T) {
+func TestArchivedWindowNeedsNoRedis(t *testing.T) {
 	w := newWorld(t, 9, 6, 6)
 	r := w.reader(10)
 	if _, err := numbers(r.Read(t.Context(), evtlog.Window{})); err != nil {

@@ -20,8 +20,8 @@ import (
 const (
 	// sentinelInterval is how often the sentinels are asked for the primary.
 	sentinelInterval = time.Second
-	// The bounds of the backoff while the server of a key changes.
-	elsewhereMin, elsewhereMax = 25 * time.Millisecond, 250 * time.Millisecond
+	// These bound the backoff during a failover or slot migration.
+	minRedirectBackoff, maxRedirectBackoff = 25 * time.Millisecond, 250 * time.Millisecond
 )
 
 // Client holds the connections to one Redis. It is safe for concurrent use.
@@ -29,7 +29,7 @@ type Client struct {
 	cfg      Config
 	ep       endpoint
 	topology *topology
-	// conns has the tracked connections as keys, *Conn.
+	// conns is the set of tracked connections. Its keys have the type *Conn.
 	conns    sync.Map
 	spares   spareBuffers
 	closed   atomic.Bool
@@ -42,8 +42,8 @@ type Client struct {
 	pools map[string]*pool // by address
 }
 
-// Open returns once a server has accepted the login. The error is a [*evtlog.ConfigError], a
-// [*ConnError], a [*ServerError] or a [*VersionError].
+// Open connects to Redis and returns once a server has accepted the credentials. The error is a
+// [*evtlog.ConfigError], a [*ConnError], a [*ServerError] or a [*VersionError].
 func Open(ctx context.Context, cfg Config) (*Client, error) {
 	cfg = cfg.withDefaults()
 	ep, err := cfg.validate()
@@ -76,34 +76,36 @@ func ping(conn *Conn) error {
 	return err
 }
 
-// With runs f on a pooled connection to the server of key. While a cluster moves the key, or during
-// a failover, it waits for the new server, up to CommandTimeout, and runs f again: a server that
-// redirects a command has not run it. So f must begin with an empty result.
+// With runs f on a pooled connection to the server that owns key. op names the operation in errors.
+//
+// If the server redirects a command because of a failover or slot migration, With retries f on the
+// new server for up to CommandTimeout. f must therefore reset any result that it collects.
 func (c *Client) With(ctx context.Context, key, op string, f func(*Conn) error) error {
 	began := time.Now()
-	for pause := elsewhereMin; ; pause = min(2*pause, elsewhereMax) {
+	for delay := minRedirectBackoff; ; delay = min(2*delay, maxRedirectBackoff) {
 		addr, err := c.Address(ctx, key, op)
 		if err != nil {
 			return err
 		}
-		elsewhere := false
+		redirected := false
 		err = c.At(ctx, addr, op, func(conn *Conn) error {
 			err := f(conn)
-			elsewhere = err != nil && conn.final != nil && conn.final.elsewhere
+			redirected = err != nil && conn.fatalReply != nil && conn.fatalReply.redirected
 			return err
 		})
-		if !elsewhere || time.Since(began) > c.cfg.CommandTimeout {
+		if !redirected || time.Since(began) > c.cfg.CommandTimeout {
 			return err
 		}
 		select {
 		case <-ctx.Done():
 			return err
-		case <-time.After(pause):
+		case <-time.After(delay):
 		}
 	}
 }
 
-// Dial makes a private connection to the server of key. role becomes part of its name. The caller closes it.
+// Dial opens a dedicated connection to the server that owns key, for blocking or pipelined use.
+// role appears in the connection's name in CLIENT LIST. The caller must close the connection.
 func (c *Client) Dial(ctx context.Context, key, role string) (*Conn, error) {
 	addr, err := c.Address(ctx, key, opConnect)
 	if err != nil {
@@ -112,7 +114,7 @@ func (c *Client) Dial(ctx context.Context, key, role string) (*Conn, error) {
 	return c.connect(ctx, addr, role)
 }
 
-// Address returns the server of key, for [Client.At]. op names the operation in errors.
+// Address returns the address of the server that owns key. op names the operation in errors.
 func (c *Client) Address(ctx context.Context, key, op string) (string, error) {
 	if c.closed.Load() {
 		return "", c.errClosed(op)
@@ -129,11 +131,12 @@ func (c *Client) Primaries(ctx context.Context) ([]string, error) { return c.top
 // IsCluster reports whether the keys of one command must share a slot.
 func (c *Client) IsCluster() bool { return !c.topology.isSingle() && c.ep.primary == "" }
 
-// Restarts counts the servers that pooled connections have reached. A server that has restarted,
-// or was promoted, counts again.
+// Restarts returns a counter that increases whenever the client connects to a server that is new to
+// it, has restarted or was promoted. After an increase, Redis may have lost data.
 func (c *Client) Restarts() int64 { return c.restarts.Load() }
 
-// Close closes the pools, but no private connection. It may be called twice.
+// Close closes the pooled connections, but not those returned by [Client.Dial]. It may be called
+// repeatedly.
 func (c *Client) Close() error {
 	c.closed.Store(true)
 	c.stopWatch()
@@ -150,22 +153,27 @@ func (c *Client) errClosed(op string) error {
 	return &ConnError{Op: op, Addr: c.Addr(), Err: fmt.Errorf("the client was closed: %w: %w", evtlog.ErrStopped, net.ErrClosed)}
 }
 
-// After idleCheck without a command, a connection is checked with a PING before it is used, and
-// after idleClose it is closed. After maxAge it is replaced, so that a changed address is found
-// without a failure.
-const idleCheck, idleClose, maxAge = 10 * time.Second, time.Minute, 30 * time.Minute
+const (
+	// pingAfterIdle is the idle time after which a connection is checked with PING before its next use.
+	pingAfterIdle = 10 * time.Second
+	// closeAfterIdle is the idle time after which a pooled connection is closed.
+	closeAfterIdle = time.Minute
+	// maxAge limits a pooled connection's lifetime, so that DNS changes eventually take effect.
+	maxAge = 30 * time.Minute
+)
 
 // pool holds the connections for short commands to one server.
 type pool struct {
 	redis.Pool
-	// busy has a token for each connection in use. Pool.Wait would panic if the pool is closed
-	// while the context of a waiter ends.
+	// busy is a semaphore for the connections in use. It replaces Pool.Wait, which panics if the
+	// pool is closed just as a waiter's context ends.
 	busy chan struct{}
-	// generation rises if a connection to the server is lost. Older connections are not used again:
-	// after a restart each of them would fail one call.
+	// generation increases whenever a connection to the server is lost. Connections of older
+	// generations are discarded, because after a server restart each of them would fail one call.
 	generation atomic.Int64
-	// server is the replication id, which changes with each start and failover. Client.mu guards it.
-	server string
+	// replicationID changes with each restart and failover of the server. It is protected by
+	// Client.mu.
+	replicationID string
 }
 
 // At runs f once, on a pooled connection to addr. It waits while PoolSize connections are in use.
@@ -180,11 +188,11 @@ func (c *Client) At(ctx context.Context, addr, op string, f func(*Conn) error) e
 	if ctx.Err() != nil {
 		return &ConnError{Op: op, Addr: addr, Err: context.Cause(ctx)}
 	}
-	borrowed, _ := p.GetContext(ctx) // Do repeats the error
+	borrowed, _ := p.GetContext(ctx) // the next Do returns any error
 	defer borrowed.Close()
 	inner, err := borrowed.Do("")
 	if c.closed.Load() {
-		_ = p.Close() // it may be newer than Client.Close
+		_ = p.Close() // the pool may have been created after Client.Close
 		return c.errClosed(op)
 	}
 	if err != nil {
@@ -211,7 +219,7 @@ func (c *Client) pool(addr string) *pool {
 	if c.pools[addr] == nil {
 		p := &pool{busy: make(chan struct{}, c.cfg.PoolSize)}
 		p.Pool = redis.Pool{
-			MaxIdle: c.cfg.PoolSize, IdleTimeout: idleClose, MaxConnLifetime: maxAge, TestOnBorrowContext: p.check,
+			MaxIdle: c.cfg.PoolSize, IdleTimeout: closeAfterIdle, MaxConnLifetime: maxAge, TestOnBorrowContext: p.check,
 			DialContext: func(ctx context.Context) (redis.Conn, error) { return c.dialPooled(ctx, p, addr) },
 		}
 		c.pools[addr] = p
@@ -225,14 +233,14 @@ func (p *pool) check(ctx context.Context, idle redis.Conn, used time.Time) error
 	if conn.generation != p.generation.Load() {
 		return net.ErrClosed
 	}
-	if time.Since(used) < idleCheck || ctx.Err() != nil { // a done context would close them all
+	if time.Since(used) < pingAfterIdle || ctx.Err() != nil { // with a cancelled context, every ping would fail
 		return nil
 	}
 	return conn.Within(ctx, func() error { return ping(conn) })
 }
 
-// dialPooled connects and identifies the server, because a failover can lead to another version.
-// Hosted servers may reject INFO. Then each connection counts as a restart.
+// dialPooled connects, and checks the server's version and identity, which a failover can change.
+// If a hosted server rejects INFO, every new connection is counted as a restart.
 func (c *Client) dialPooled(ctx context.Context, p *pool, addr string) (redis.Conn, error) {
 	conn, err := c.connect(ctx, addr, "commands")
 	if err != nil {
@@ -253,12 +261,12 @@ func (c *Client) dialPooled(ctx context.Context, p *pool, addr string) (redis.Co
 		return nil, &VersionError{Version: version, Reason: reason, Addr: addr}
 	}
 	if info.Mode() == "cluster" {
-		c.topology.foundCluster()
+		c.topology.markCluster()
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if id := info.Field("master_replid"); id == "" || id != p.server {
-		p.server = id
+	if id := info.Field("master_replid"); id == "" || id != p.replicationID {
+		p.replicationID = id
 		c.restarts.Add(1)
 	}
 	return conn, nil
@@ -268,8 +276,8 @@ func (c *Client) dialPooled(ctx context.Context, p *pool, addr string) (redis.Co
 // this time the connection counts as dead.
 const pingInterval = 10 * time.Second
 
-// Subscription receives the messages of one channel on a private connection. One goroutine uses
-// it; any may call [Subscription.Close].
+// Subscription receives the messages of one Pub/Sub channel on a dedicated connection. Only
+// [Subscription.Close] is safe for concurrent use.
 type Subscription struct {
 	conn   *Conn
 	pubsub redis.PubSubConn
@@ -284,7 +292,7 @@ func (c *Client) Subscribe(ctx context.Context, channel, role string) (*Subscrip
 	conn.Op = "SUBSCRIBE " + channel
 	s := &Subscription{conn: conn, pubsub: redis.PubSubConn{Conn: conn}}
 	err = conn.Within(ctx, func() error {
-		_ = s.pubsub.Subscribe(channel) // Receive repeats the error
+		_ = s.pubsub.Subscribe(channel) // on failure, Receive returns the same error
 		switch reply := s.pubsub.Receive().(type) {
 		case redis.Subscription:
 			return nil
@@ -303,8 +311,8 @@ func (c *Client) Subscribe(ctx context.Context, channel, role string) (*Subscrip
 	return s, nil
 }
 
-// Receive returns the next payload, which belongs to the caller. The error is a [*ConnError], also
-// if ctx has ended, and is final: subscribe again.
+// Receive waits for the next message, whose payload the caller then owns. Any error, including the
+// end of ctx, is a [*ConnError] and ends the subscription.
 func (s *Subscription) Receive(ctx context.Context) (payload []byte, err error) {
 	err = s.conn.Within(ctx, func() error {
 		for {
@@ -331,7 +339,7 @@ func (s *Subscription) timedOut() bool {
 		return false
 	}
 	if err := s.pubsub.Ping(""); err != nil {
-		return false // Receive repeats the error
+		return false // the following Receive returns the error
 	}
 	return len(s.conn.Peek(pingInterval)) == 0
 }

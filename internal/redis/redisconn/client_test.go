@@ -45,16 +45,16 @@ func borrow(t *testing.T, c *Client) (used *Conn, err error) {
 func TestIdleConnectionsAreChecked(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
-	c := openAt(t, patient(srv.URL()))
+	c := openAt(t, withLongTimeouts(srv.URL()))
 	conn, _ := borrow(t, c)
 	usable := func(idle time.Duration) bool {
 		return c.pool(srv.Addr).check(t.Context(), conn, time.Now().Add(-idle)) == nil
 	}
-	if !usable(idleCheck) {
+	if !usable(pingAfterIdle) {
 		t.Error("a sound connection is replaced")
 	}
 	srv.Do("CLIENT", "KILL", "TYPE", "normal")
-	if !usable(0) || usable(idleCheck) {
+	if !usable(0) || usable(pingAfterIdle) {
 		t.Error("want a PING after idleCheck, and only then")
 	}
 }
@@ -62,7 +62,7 @@ func TestIdleConnectionsAreChecked(t *testing.T) {
 func TestRestartFailsOneCallAndIsCounted(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
-	c := openAt(t, patient(srv.URL()))
+	c := openAt(t, withLongTimeouts(srv.URL()))
 	for restarts, fault := range []func(){func() { srv.Do("CLIENT", "KILL", "TYPE", "normal") }, func() { srv.Stop(); srv.Restart() }} {
 		_ = c.With(t.Context(), "k", "first", func(*Conn) error { return c.With(t.Context(), "k", "second", ping) })
 		fault()
@@ -76,7 +76,7 @@ func TestRestartFailsOneCallAndIsCounted(t *testing.T) {
 func TestSteadyLoadDialsNoMoreThanPoolSize(t *testing.T) {
 	t.Parallel()
 	proxy := faultproxy.Start(t, redistest.Start(t).Addr)
-	c := openAt(t, patient(proxy.URL()))
+	c := openAt(t, withLongTimeouts(proxy.URL()))
 	for range 5 {
 		var callers sync.WaitGroup
 		for range 200 {
@@ -102,7 +102,7 @@ func TestPoolWaits(t *testing.T) {
 	}
 }
 
-// Silence is no failure. A peer that is gone is one, after two intervals.
+// An idle subscription stays open, but fails after two ping intervals without a reply.
 func TestReceivePings(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

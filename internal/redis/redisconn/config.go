@@ -19,7 +19,7 @@ import (
 // InProcessURL is the URL of a server that has no address, and that only Config.Dialer can reach.
 const InProcessURL = "in-process://"
 
-// Defaults of Config.
+// These are the defaults of the fields of [Config].
 const (
 	DefaultURL            = "redis://127.0.0.1:6379/0"
 	DefaultClientName     = "evtlog"
@@ -28,7 +28,8 @@ const (
 	DefaultPoolSize       = 8
 )
 
-// Config says how to reach Redis. runtime.Redis documents the fields, and is converted to it.
+// Config describes how to connect to Redis. The public type runtime.Redis has the same fields, and
+// documents them.
 type Config struct {
 	URL            string
 	Credentials    func(ctx context.Context) (user, password string, err error)
@@ -54,9 +55,8 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// Addresses returns the hosts of the URL with their ports, or the path of its socket. Unlike the
-// URL they are safe to print. It connects to nothing; the error is the one that Open returns for
-// a wrong configuration.
+// Addresses validates the configuration without connecting, and returns the URL's host:port pairs
+// or socket path. Unlike the URL, they contain no credentials and are safe to print.
 func (c Config) Addresses() ([]string, error) {
 	ep, err := c.withDefaults().validate()
 	if err == nil {
@@ -68,8 +68,8 @@ func (c Config) Addresses() ([]string, error) {
 	return ep.seeds, err
 }
 
-// Location returns the URL without its login, its encryption and its other parameters. It is safe to
-// store, and the same for two spellings of a URL. The error is that of a malformed URL.
+// Location returns a canonical form of the URL without credentials, TLS or other parameters, so
+// that it can be stored and compared. It fails if the URL is malformed.
 func (c Config) Location() (string, error) {
 	ep, err := parseURL(c.withDefaults().URL)
 	if err != nil {
@@ -85,7 +85,7 @@ func (c Config) Location() (string, error) {
 	return fmt.Sprintf("redis://%s/%d", hosts, ep.db), nil
 }
 
-// validate checks a Config that has its defaults.
+// validate checks a Config whose defaults have been applied, and parses its URL.
 func (c Config) validate() (endpoint, error) {
 	switch {
 	case c.DialTimeout < time.Millisecond:
@@ -108,8 +108,8 @@ func (c Config) validate() (endpoint, error) {
 	return ep, nil
 }
 
-// roleName is the name a connection gives itself. Redis rejects spaces and
-// everything outside of printable ASCII.
+// roleName returns the name for CLIENT SETNAME. It replaces spaces and unprintable characters,
+// which Redis rejects.
 func roleName(base, role string) string {
 	name := []byte(base + ":" + role)
 	for i, c := range name {
@@ -122,7 +122,7 @@ func roleName(base, role string) string {
 
 // endpoint is a parsed URL.
 type endpoint struct {
-	// network is the one of net.Dial.
+	// network is passed to the dialer.
 	network string
 	// seeds are the addresses in the URL: one server, some nodes of a cluster, or
 	// sentinels.
@@ -136,8 +136,7 @@ type endpoint struct {
 	sentinelUser, sentinelPassword string
 	db                             int
 	tls                            bool
-	// caFile is the certificate of the authority that signed the servers', "" for those
-	// that the system knows.
+	// caFile is the path of the CA certificate. If it is empty, the system's roots are used.
 	caFile string
 	// serverName is the name that the servers' certificates must have, "" for the host.
 	serverName string
@@ -145,8 +144,8 @@ type endpoint struct {
 	passwordFile string
 }
 
-// parseURL reads the URL of Config. The error is a [*evtlog.ConfigError] that repeats
-// nothing of the URL: in a malformed one, any part can turn out to hold the password.
+// parseURL parses Config.URL. Its [*evtlog.ConfigError] never quotes the URL, because any part of a
+// malformed URL might contain the password.
 func parseURL(raw string) (endpoint, error) {
 	if !strings.Contains(raw, "://") {
 		return endpoint{}, badURL("it has no scheme; write redis://host:port/database")
@@ -156,7 +155,8 @@ func parseURL(raw string) (endpoint, error) {
 	}
 	raw, hosts := cutHosts(raw)
 	u, err := url.Parse(raw)
-	if err != nil || u.Opaque != "" {
+	isValid := err == nil && u.Opaque == ""
+	if !isValid {
 		// url's own error quotes the whole URL, password included.
 		return endpoint{}, badURL("it cannot be parsed; percent-encode special characters in the password")
 	}
@@ -191,7 +191,7 @@ func parseURL(raw string) (endpoint, error) {
 	return ep, nil
 }
 
-// cutHosts takes all hosts but the first out of a URL, since url.Parse reads one.
+// cutHosts removes all hosts but the first from a URL, because url.Parse accepts only one.
 func cutHosts(raw string) (single string, more []string) {
 	scheme, rest, _ := strings.Cut(raw, "://")
 	end := strings.IndexAny(rest, "/?#")
@@ -221,7 +221,8 @@ func parseServers(u *url.URL, more []string) (endpoint, error) {
 // checkParameters rejects parameters that are not in the list.
 func checkParameters(u *url.URL, known ...string) error {
 	query, err := url.ParseQuery(u.RawQuery) // URL.Query would drop a malformed parameter
-	if err != nil || u.ForceQuery {
+	isValid := err == nil && !u.ForceQuery
+	if !isValid {
 		return badURL("its parameters cannot be parsed; join them with &, and percent-encode special characters in a password")
 	}
 	for name, values := range query {
@@ -241,8 +242,8 @@ func checkParameters(u *url.URL, known ...string) error {
 	return nil
 }
 
-// parseSentinels reads sentinel[,sentinel…]/name[/database] and the login at the
-// sentinels, which is a parameter because the one of the URL is for the server.
+// parseSentinels parses sentinel[,sentinel…]/name[/database]. The sentinels' credentials are query
+// parameters, because the URL's user and password are for the Redis server.
 func parseSentinels(u *url.URL, more []string) (endpoint, error) {
 	primary, database, _ := strings.Cut(strings.TrimPrefix(u.Path, "/"), "/")
 	if primary == "" {

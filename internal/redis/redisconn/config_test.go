@@ -33,7 +33,7 @@ func TestParseURL(t *testing.T) {
 	}
 }
 
-func TestParseURLRejectsWithoutTellingSecrets(t *testing.T) {
+func TestURLErrorsContainNoSecrets(t *testing.T) {
 	t.Parallel()
 	const secret = "hunter2"
 	for _, url := range []string{
@@ -56,7 +56,7 @@ func TestParseURLRejectsWithoutTellingSecrets(t *testing.T) {
 	}
 }
 
-func TestParseURLSaysWhatASchemeIs(t *testing.T) {
+func TestURLErrorExplainsMissingScheme(t *testing.T) {
 	t.Parallel()
 	for _, url := range []string{"127.0.0.1:6379", "localhost:6379", "localhost", "/run/r.sock"} {
 		if _, err := parseURL(url); err == nil || !strings.Contains(err.Error(), "it has no scheme; write redis://host:port/database") {

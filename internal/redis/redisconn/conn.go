@@ -14,8 +14,9 @@ import (
 	"github.com/gomodule/redigo/redis"
 )
 
-// Conn is a [redis.Conn] with deadlines and typed errors: a [*ServerError] leaves the following
-// replies readable, a [*ConnError] is final. One goroutine uses it; any may call [Conn.Close].
+// Conn is a [redis.Conn] with deadlines and typed errors. After a [*ServerError], the following
+// replies can still be read. After a [*ConnError], the connection is closed. Only [Conn.Close] is
+// safe for concurrent use.
 type Conn struct {
 	// Op names the current operation in errors. Addr is the server's address.
 	Op, Addr string
@@ -25,27 +26,28 @@ type Conn struct {
 	client *Client
 	redigo redis.Conn
 	socket socket
-	// pending counts the commands whose reply has not been read; due is the deadline of the replies.
-	pending int
-	due     time.Time
-	// final is a rejection after which no command is sent, such as READONLY. The connection
-	// closes after its last reply.
-	final  *ServerError
-	err    error
-	closed atomic.Bool
+	// pending counts the commands whose replies have not been read, and replyDeadline applies to
+	// those replies.
+	pending       int
+	replyDeadline time.Time
+	// fatalReply is an error reply, such as READONLY, after which no further command may be sent.
+	// The connection closes once the outstanding replies have been read.
+	fatalReply *ServerError
+	err        error
+	closed     atomic.Bool
 	// tracked is true if the client is notified of the loss of the connection.
 	tracked bool
 	// generation is that of the pool when it dialled the connection.
 	generation int64
 }
 
-// Send buffers a command. [Conn.Flush] repeats its error.
+// Send buffers a command. The caller may ignore the error, because [Conn.Flush] returns it too.
 func (c *Conn) Send(command string, args ...any) error {
 	c.beginCommand()
 	if err := c.redigo.Send(command, args...); err != nil {
 		return c.Fail(err)
 	}
-	if err := c.redigo.Flush(); err != nil { // into the buffer of the socket
+	if err := c.redigo.Flush(); err != nil { // only copies into socket.out
 		return c.Fail(err)
 	}
 	return nil
@@ -66,12 +68,15 @@ func (c *Conn) beginCommand() {
 
 // Flush writes the buffered commands and calls [Conn.ResetDeadline].
 func (c *Conn) Flush() error {
-	if c.final != nil {
-		return c.Fail(c.final)
+	if c.fatalReply != nil {
+		return c.Fail(c.fatalReply)
 	}
 	s := &c.socket
-	if c.err != nil || len(s.out) == 0 {
+	if c.err != nil {
 		return c.err
+	}
+	if len(s.out) == 0 {
+		return nil
 	}
 	_ = s.SetWriteDeadline(time.Now().Add(c.client.cfg.CommandTimeout)) // fails only if Write does
 	c.ResetDeadline()
@@ -79,40 +84,46 @@ func (c *Conn) Flush() error {
 		return c.Fail(err)
 	}
 	s.out = s.out[:0]
-	if cap(s.out) > keepOut {
+	if cap(s.out) > maxKeptWriteBuffer {
 		c.client.spares.release(s.out)
 		s.out = nil
 	}
 	return nil
 }
 
-// ResetDeadline gives all outstanding replies CommandTimeout and Block from now.
+// ResetDeadline sets the deadline of all outstanding replies to CommandTimeout plus Block from now.
 func (c *Conn) ResetDeadline() {
-	c.due = time.Now().Add(c.client.cfg.CommandTimeout + c.Block)
-	_ = c.socket.Conn.SetReadDeadline(c.due) // fails only if Read does
+	c.replyDeadline = time.Now().Add(c.client.cfg.CommandTimeout + c.Block)
+	_ = c.socket.Conn.SetReadDeadline(c.replyDeadline) // fails only if Read does
 }
 
 // Peek waits at most d for an outstanding reply to begin, and returns the bytes that have arrived.
 // Its timeout does not close the connection.
 func (c *Conn) Peek(d time.Duration) []byte {
 	in := &c.socket.in
-	if c.pending == 0 || c.err != nil {
+	if c.err != nil {
+		return nil
+	}
+	if c.pending == 0 {
 		return nil
 	}
 	if len(in.buf) == 0 {
 		_ = c.socket.Conn.SetReadDeadline(time.Now().Add(d))
-		if !in.need(1) && !errors.Is(in.err, os.ErrDeadlineExceeded) {
+		if !in.fill(1) && !errors.Is(in.err, os.ErrDeadlineExceeded) {
 			_ = c.Fail(in.err)
 		}
 		in.err = nil
-		_ = c.socket.Conn.SetReadDeadline(c.due)
+		_ = c.socket.Conn.SetReadDeadline(c.replyDeadline)
 	}
 	return in.buf
 }
 
 // Receive returns the next reply.
 func (c *Conn) Receive() (any, error) {
-	if c.err != nil || c.pending == 0 {
+	if c.err != nil {
+		return nil, c.err
+	}
+	if c.pending == 0 {
 		return nil, c.Fail(ProtocolError("a reply was read without a command"))
 	}
 	c.pending--
@@ -126,12 +137,13 @@ func (c *Conn) Receive() (any, error) {
 	return reply, nil
 }
 
-// Scan is [Conn.Receive] for the hot paths: decode scans the whole reply in place. It is not called
-// for a rejection.
+// Scan is like [Conn.Receive], but avoids allocations by letting decode parse the reply in the read
+// buffer. decode must consume the whole reply, and is not called for an error reply.
 func (c *Conn) Scan(decode func(*Scanner)) error {
 	in := &c.socket.in
-	if c.err != nil || c.pending == 0 || !in.need(1) || in.buf[0] == '-' {
-		_, err := c.Receive()
+	hasValue := c.err == nil && c.pending != 0 && in.fill(1) && in.buf[0] != '-'
+	if !hasValue {
+		_, err := c.Receive() // classifies the failure
 		return err
 	}
 	c.pending--
@@ -143,8 +155,8 @@ func (c *Conn) Scan(decode func(*Scanner)) error {
 	return nil
 }
 
-// Do runs one command. No reply may be outstanding. The empty command returns c itself, which is
-// the only way through the wrapper of [redis.Pool].
+// Do sends one command and returns its reply. No other reply may be outstanding. The empty command
+// returns c itself, which is the only way to unwrap a connection from a [redis.Pool].
 func (c *Conn) Do(command string, args ...any) (any, error) {
 	if command == "" {
 		return c, nil
@@ -167,8 +179,8 @@ func (c *Conn) DoWithin(ctx context.Context, command string, args ...any) (reply
 	return reply, err
 }
 
-// doOptional is [Conn.DoWithin] for a command that a hosted server may reject. A rejection is a nil
-// reply, unless it ends the connection.
+// doOptional runs a command that a hosted server may have disabled. It returns a nil reply for an
+// error reply, and an error only if the connection was closed.
 func (c *Conn) doOptional(ctx context.Context, command string, args ...any) (any, error) {
 	reply, err := c.DoWithin(ctx, command, args...)
 	switch {
@@ -180,11 +192,12 @@ func (c *Conn) doOptional(ctx context.Context, command string, args ...any) (any
 	return nil, c.err
 }
 
-// Within runs f, and closes the connection if ctx ends first. A [*ConnError] then has the cause of ctx.
+// Within runs f, and interrupts it by closing the connection if ctx ends first. The resulting
+// [*ConnError] wraps the cause of ctx.
 func (c *Conn) Within(ctx context.Context, f func() error) error {
 	interrupt := func() {
 		if errors.Is(ctx.Err(), context.Canceled) {
-			_ = c.Close() // not a loss: a caller that gives up says nothing about the server
+			_ = c.Close() // marks the close as deliberate, so that the server is not suspected
 		}
 		_ = c.socket.Close()
 	}
@@ -201,18 +214,19 @@ func (c *Conn) Within(ctx context.Context, f func() error) error {
 	return err
 }
 
-// Rejected returns the typed error of a rejection, and notes if it ends the connection.
+// Rejected converts an error reply into a [*ServerError], and marks the connection for closing if
+// the reply requires a reconnect.
 func (c *Conn) Rejected(message redis.Error) error {
 	if strings.HasPrefix(string(message), "NOSCRIPT ") {
 		return message // redis.Script recognises it by this text, and sends the source
 	}
 	err := Rejection(c.Op, c.Addr, string(message))
-	if lookUp(err.Message).closes {
-		c.final = err
-		err.elsewhere = c.tracked && c.client.lost(c.Addr, err.Message)
+	if ruleFor(err.Message).closes {
+		c.fatalReply = err
+		err.redirected = c.tracked && c.client.connectionLost(c.Addr, err.Message)
 	}
-	if c.final != nil && c.pending == 0 {
-		_ = c.Fail(c.final)
+	if c.fatalReply != nil && c.pending == 0 {
+		_ = c.Fail(c.fatalReply)
 	}
 	return err
 }
@@ -224,8 +238,8 @@ func (c *Conn) Fail(cause error) error {
 	}
 	if c.closed.Load() {
 		cause = net.ErrClosed
-	} else if c.tracked && c.final == nil {
-		c.client.lost(c.Addr, "")
+	} else if c.tracked && c.fatalReply == nil {
+		c.client.connectionLost(c.Addr, "")
 	}
 	c.err = &ConnError{Op: c.Op, Addr: c.Addr, Err: cause}
 	_ = c.Close()
@@ -246,9 +260,9 @@ func (c *Conn) Close() error {
 const (
 	// The limits of a reply: the length of a string or an array, of a line, and the nesting.
 	maxLength, maxLine, maxDepth = 512 << 20, 64 << 10, 32
-	// readBuffer is the size of a connection's own read buffer, and keepOut is the largest write buffer
+	// readBuffer is the size of a connection's own read buffer, and maxKeptWriteBuffer is the largest write buffer
 	// that a connection keeps. Larger buffers are released once they are empty.
-	readBuffer, keepOut = 64 << 10, 64 << 10
+	readBuffer, maxKeptWriteBuffer = 64 << 10, 64 << 10
 )
 
 // socket is the network connection as redigo sees it.
@@ -265,8 +279,9 @@ func (s *socket) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// Read passes on one reply at a time, once all of it has arrived: redigo allocates any length
-// that a peer announces, and would hide a stray reply in its buffer.
+// Read gives redigo one reply at a time, and only after the whole reply has arrived. Otherwise
+// redigo would allocate whatever length the peer announces, and could hide an unexpected reply in
+// its own buffer.
 func (s *socket) Read(p []byte) (int, error) {
 	if len(s.reply) == 0 {
 		s.in.skip(0)
@@ -283,12 +298,14 @@ func (s *socket) Read(p []byte) (int, error) {
 // SetReadDeadline keeps redigo from clearing the deadline that [Conn.Flush] has set.
 func (*socket) SetReadDeadline(time.Time) error { return nil }
 
-// Scanner finds the parts of a reply in the read buffer, which grows only with the bytes that
-// arrive. The first error sticks; results are meaningless after it.
+// Scanner parses RESP replies in place. Its buffer grows only as bytes arrive, not with the lengths
+// that they announce. After the first error, all results are meaningless, so check [Scanner.Err] at
+// the end.
 type Scanner struct {
 	// Source supplies the bytes.
 	Source io.Reader
-	// buf is the part of memory that has arrived and is not taken; buf[:pos] is scanned.
+	// memory is the whole read buffer, and buf is the part that has been received but not yet
+	// taken. buf[:pos] has been scanned.
 	memory, buf []byte
 	pos         int
 	err         error
@@ -330,10 +347,10 @@ func (s *Scanner) Length(kind byte) int {
 	return -1
 }
 
-// Text scans the n bytes of a string, and returns their place in the result of [Scanner.Take].
+// Text scans the n bytes of a string, and returns their offsets in the result of [Scanner.Take].
 func (s *Scanner) Text(n int) (start, end int) {
 	start, end = s.pos, s.pos+n
-	if n < 0 || len(s.buf) < end+2 && !s.need(end+2) || s.buf[end] != '\r' || s.buf[end+1] != '\n' {
+	if n < 0 || len(s.buf) < end+2 && !s.fill(end+2) || s.buf[end] != '\r' || s.buf[end+1] != '\n' {
 		s.Fail("a string is nil, or longer than announced")
 		return 0, 0
 	}
@@ -364,7 +381,7 @@ func (s *Scanner) Take() (scanned []byte) {
 // skip scans a reply of any type.
 func (s *Scanner) skip(depth int) {
 	switch {
-	case !s.need(s.pos + 1):
+	case !s.fill(s.pos + 1):
 	case depth > maxDepth:
 		s.Fail("a reply nests too deep")
 	case s.buf[s.pos] == '*':
@@ -381,7 +398,7 @@ func (s *Scanner) skip(depth int) {
 }
 
 func (s *Scanner) peekLine() []byte {
-	for n := s.pos; s.need(n + 1); {
+	for n := s.pos; s.fill(n + 1); {
 		if i := bytes.IndexByte(s.buf[n:], '\n'); i >= 0 {
 			return s.buf[s.pos : n+i+1]
 		}
@@ -412,8 +429,8 @@ func (s *Scanner) makeRoom() {
 	s.buf = s.memory[:n]
 }
 
-// need reads until buf has n bytes, and reports whether that has succeeded.
-func (s *Scanner) need(n int) bool {
+// fill reads until buf contains at least n bytes, and reports whether it succeeded.
+func (s *Scanner) fill(n int) bool {
 	for s.err == nil && len(s.buf) < n {
 		have := len(s.buf)
 		if have == 0 || have == cap(s.buf) {

@@ -69,7 +69,7 @@ func TestLargeRepliesReuseABuffer(t *testing.T) {
 
 func TestConnectionKeepsNoBufferOfALargeRecord(t *testing.T) {
 	t.Parallel()
-	c := openAt(t, patient(redistest.Start(t).URL()))
+	c := openAt(t, withLongTimeouts(redistest.Start(t).URL()))
 	conn, err := c.Dial(t.Context(), "k", "test")
 	if err != nil {
 		t.Fatal(err)

@@ -18,7 +18,7 @@ import (
 	"github.com/evtlog/evtlog"
 )
 
-// keepAlive is the interval of TCP keep-alives, which find a dead peer of an idle connection.
+// keepAlive is the interval of the TCP keep-alives that detect a dead peer on an idle connection.
 const keepAlive = 30 * time.Second
 
 // dial makes a connection to a server, within ctx and DialTimeout. It logs in and selects the database.
@@ -50,8 +50,8 @@ func (c *Conn) login(user, password string, db int) (err error) {
 	} else if password != "" {
 		_, err = c.Do("AUTH", password)
 	}
-	// Servers repeat the arguments of a command they do not know. WRONGPASS has a fixed text, in
-	// which a mask would reveal the password.
+	// Mask the password, because a server echoes the arguments of an unknown command. WRONGPASS is
+	// exempt: its text is fixed, so masking a part of that text would reveal the password.
 	if e, ok := errors.AsType[*ServerError](err); ok && !strings.HasPrefix(e.Message, "WRONGPASS") {
 		e.Message = strings.ReplaceAll(e.Message, password, "***")
 	}
@@ -80,12 +80,15 @@ func (c *Client) dialServer(ctx context.Context, addr, role string) (*Conn, erro
 	return conn, nil
 }
 
-// dialSocket connects and, for rediss, shakes hands. TLS is done here and not by
-// redigo, so that [socket] sees the plain text.
+// dialSocket connects, and performs the TLS handshake for rediss. TLS is set up here rather than by
+// redigo, so that [socket] sees plaintext.
 func (c *Client) dialSocket(ctx context.Context, network, addr string) (net.Conn, error) {
 	socket, err := c.cfg.Dialer(ctx, network, addr)
-	if err != nil || !c.ep.tls {
+	if err != nil {
 		return socket, err
+	}
+	if !c.ep.tls {
+		return socket, nil
 	}
 	cfg := c.cfg.TLS.Clone()
 	if cfg.ServerName == "" {
@@ -99,28 +102,32 @@ func (c *Client) dialSocket(ctx context.Context, network, addr string) (net.Conn
 	return conn, nil
 }
 
-// connect makes a tracked connection: the topology learns of its loss, and can close it.
+// connect opens a tracked connection. If such a connection breaks, the topology is refreshed, and
+// if its server is replaced, the connection is closed.
 func (c *Client) connect(ctx context.Context, addr, role string) (*Conn, error) {
 	conn, err := c.dialServer(ctx, addr, role)
-	if err == nil {
-		conn.tracked = true
-		c.conns.Store(conn, nil)
-	} else if !errors.Is(ctx.Err(), context.Canceled) {
-		c.lost(addr, "")
+	if err != nil {
+		if !errors.Is(ctx.Err(), context.Canceled) {
+			c.connectionLost(addr, "")
+		}
+		return nil, err
 	}
-	return conn, err
+	conn.tracked = true
+	c.conns.Store(conn, nil)
+	return conn, nil
 }
 
-// lost notes that a connection to addr has ended, with a rejection or, if that is "", without one.
-// It reports whether another server may have the key now.
-func (c *Client) lost(addr, rejection string) (elsewhere bool) {
+// connectionLost invalidates the pool and the topology after a connection to addr has ended.
+// rejection is the error reply that ended it, if any. The result reports whether another server may
+// own the key now.
+func (c *Client) connectionLost(addr, rejection string) (redirected bool) {
 	c.topology.invalidate(addr, rejection)
 	c.pool(addr).generation.Add(1)
 	return !c.topology.isSingle()
 }
 
-// disconnect closes every connection to a server that was replaced. It may still accept
-// writes, and they would be lost.
+// disconnect closes every connection to a server that was replaced, because that server may still
+// accept writes that would then be lost.
 func (c *Client) disconnect(addr string) {
 	c.pool(addr).generation.Add(1)
 	for key := range c.conns.Range {
@@ -130,8 +137,8 @@ func (c *Client) disconnect(addr string) {
 	}
 }
 
-// Login returns the user and the password that a new connection would use now: the result of
-// Credentials, or else the login of the URL, whose password_file it reads.
+// Login returns the credentials for a new connection. They come from Credentials if it is set, and
+// otherwise from the URL or its password_file.
 func (c Config) Login(ctx context.Context) (user, password string, err error) {
 	if c.Credentials == nil {
 		return urlLogin(c.withDefaults().URL)
@@ -140,7 +147,7 @@ func (c Config) Login(ctx context.Context) (user, password string, err error) {
 	if err != nil {
 		return "", "", fmt.Errorf("redis: %w: Config.Credentials has failed: %w", evtlog.ErrUnavailable, err)
 	}
-	if user != "" && password == "" { // the connection would be one of the default user
+	if user != "" && password == "" { // Redis would silently use the default user
 		return "", "", &evtlog.ConfigError{Field: "Credentials", Reason: "it has returned a user without a password"}
 	}
 	return user, password, nil
@@ -148,8 +155,11 @@ func (c Config) Login(ctx context.Context) (user, password string, err error) {
 
 func urlLogin(url string) (user, password string, err error) {
 	ep, err := parseURL(url)
-	if err != nil || ep.passwordFile == "" {
+	if err != nil {
 		return ep.user, ep.password, err
+	}
+	if ep.passwordFile == "" {
+		return ep.user, ep.password, nil
 	}
 	text, err := os.ReadFile(ep.passwordFile)
 	if err != nil {
@@ -192,10 +202,9 @@ func (ep endpoint) tlsConfig() (*tls.Config, error) {
 	}}, nil
 }
 
-// VersionError says that the server's version is known not to work. Upgrade the
-// server.
+// VersionError is returned when the server's version is not supported. Upgrade the server.
 type VersionError struct {
-	// Version is the server's, Reason what is wrong with it.
+	// Version is the server's version, and Reason explains why it is not supported.
 	Version, Reason string
 	// Addr is the server's address.
 	Addr string
@@ -222,7 +231,7 @@ func checkVersion(text string) (reason string, ok bool) {
 // Info is the text of a reply to INFO.
 type Info string
 
-// InfoOf returns the text of reply, "" for a rejection.
+// InfoOf converts a reply to INFO. It returns "" if the reply is not a string.
 func InfoOf(reply any) Info {
 	text, _ := redis.String(reply, nil)
 	return Info(text)

@@ -1,13 +1,12 @@
-// Package redisconn connects to Redis through redigo: to one server, to the primary that
-// sentinels name, or to the nodes of a cluster. It knows no streams; redislog has the commands.
+// Package redisconn manages redigo connections to a single Redis server, a Sentinel deployment or a
+// Redis Cluster. The stream commands are in package redislog.
 //
-// Read client.go first. [Client.With] finds the server of a key (topology.go) and borrows a
-// [Conn] from its [redis.Pool]. Commands that block or stream use [Client.Dial] or
-// [Client.Subscribe]. redigo encodes commands and decodes replies, on a socket that bounds what a
-// peer can make it allocate (conn.go).
+// [Client.With] finds the server that owns a key, and lends out a pooled [Conn]. Blocking reads and
+// pipelines use dedicated connections from [Client.Dial] or [Client.Subscribe].
 //
-// A rejected command is a [*ServerError], classified in errors.go. A timeout, a cancelled context or
-// a malformed reply is a [*ConnError] and closes the connection, so no reply reaches the wrong caller.
+// An error reply becomes a [*ServerError], whose [Class] tells the caller how to react. A timeout,
+// a cancelled context or a malformed reply becomes a [*ConnError] and always closes the connection,
+// so that a delayed reply can never reach the wrong caller.
 //
-// While a cluster moves a slot, commands on its keys wait: ASK is not followed.
+// ASK redirections are not followed. While a cluster migrates a slot, commands on its keys wait.
 package redisconn

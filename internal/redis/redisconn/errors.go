@@ -10,23 +10,21 @@ import (
 	"github.com/evtlog/evtlog"
 )
 
-// Class says how to react to an error.
+// Class tells the caller how to react to an error. The zero Class stands for no error.
 type Class uint8
 
-// The classes. The zero Class belongs to a nil error.
 const (
-	// Transient: nothing is wrong with the request. Connect again with backoff.
+	// Transient means that the request is valid. Reconnect with backoff.
 	Transient Class = iota + 1
-	// BackPressure: the server cannot take this now. Keep the connection, slow
-	// down, try again.
-	BackPressure
-	// Topology: the server is no longer the primary, or the stream or group is gone.
-	// Look up the address or the group again, then repeat the request.
+	// Backpressure means that the server is overloaded. Slow down and retry.
+	Backpressure
+	// Topology means that the server is no longer the primary, or that the stream or group no
+	// longer exists. Look up the server or the group again, and then retry.
 	Topology
-	// Terminal: it stays rejected until a person changes something. Fail a start; later, report
-	// it and try again with backoff.
+	// Terminal means that an operator must change something. During startup, fail. Later, report
+	// the error and retry with backoff.
 	Terminal
-	// Caller: the request itself is wrong. Do not repeat it.
+	// Caller means that the request is invalid. Do not retry it.
 	Caller
 )
 
@@ -39,9 +37,8 @@ func (c Class) String() string {
 	return names[c]
 }
 
-// ServerError is a reply of the server that begins with '-'. The command was
-// not done. It wraps the evtlog sentinel of its row in the table (ErrOutOfMemory,
-// ErrDenied, ErrNoGroup, …); branch with errors.Is, or on Class.
+// ServerError is an error reply from Redis. It wraps a sentinel such as [evtlog.ErrOutOfMemory],
+// [evtlog.ErrDenied] or [evtlog.ErrNoGroup]. Branch on it with errors.Is or by its Class.
 type ServerError struct {
 	// Op is the command and its subject, such as "XADD shop/orders".
 	Op string
@@ -52,24 +49,22 @@ type ServerError struct {
 	// Class says how to react.
 	Class Class
 
-	sentinel error
-	next     string
-	// elsewhere is the result of Elsewhere.
-	elsewhere bool
+	sentinel   error
+	advice     string
+	redirected bool
 }
 
 // Error implements error.
 func (e *ServerError) Error() string {
-	return fmt.Sprintf("redis: %s at %s: %s; %s", e.Op, e.Addr, e.Message, e.next)
+	return fmt.Sprintf("redis: %s at %s: %s; %s", e.Op, e.Addr, e.Message, e.advice)
 }
 
-// Elsewhere reports whether another server may accept what this one rejected, as during a
-// failover or when a cluster moves a slot. The connection ended with the rejection; the next
-// one leads to the right server.
-func (e *ServerError) Elsewhere() bool { return e.elsewhere }
+// Redirected reports whether another server may accept the command, as during a failover or slot
+// migration. The connection was closed, and the next connection looks up the server again.
+func (e *ServerError) Redirected() bool { return e.redirected }
 
-// Known reports whether the table of rejections has a row for the message.
-func (e *ServerError) Known() bool { return lookUp(e.Message).prefix != "" }
+// Known reports whether this package has a specific rule for the message.
+func (e *ServerError) Known() bool { return ruleFor(e.Message).prefix != "" }
 
 // Unwrap returns the evtlog sentinel.
 func (e *ServerError) Unwrap() error { return e.sentinel }
@@ -77,11 +72,10 @@ func (e *ServerError) Unwrap() error { return e.sentinel }
 // opConnect is the Op of making a connection.
 const opConnect = "connect"
 
-// ConnError is a connection that could not be made, broke, ran out of time, was
-// cancelled or sent a malformed reply. It has been closed. Its last commands may or
-// may not have run: read before repeating anything that is not idempotent.
-// It wraps [evtlog.ErrUnavailable] and the cause. Make a new connection with
-// backoff.
+// ConnError reports that a connection could not be opened, broke, timed out, was cancelled, or
+// received a malformed reply. The connection is closed, and its last commands may or may not have
+// run. Reconnect with backoff, and check the outcome before retrying a command that is not
+// idempotent. ConnError wraps [evtlog.ErrUnavailable] and the cause.
 type ConnError struct {
 	// Op is the operation, Addr the server's address without credentials.
 	Op, Addr string
@@ -91,18 +85,18 @@ type ConnError struct {
 
 // Error implements error.
 func (e *ConnError) Error() string {
-	next := "the connection is closed, its last commands may or may not have been done"
+	advice := "the connection is closed, its last commands may or may not have been done"
 	switch {
 	case errors.Is(e.Err, net.ErrClosed):
-		next = "its last commands may or may not have been done"
+		advice = "its last commands may or may not have been done"
 	case errors.As(e.Err, new(x509.HostnameError)):
-		next = "if this is the right server, add server_name to the URL: the name in its certificate, or * with ca"
+		advice = "if this is the right server, add server_name to the URL: the name in its certificate, or * with ca"
 	case errors.Is(e.Err, errNoSlots):
-		next = "join the nodes with redis-cli --cluster create, or name a node of a running cluster"
+		advice = "join the nodes with redis-cli --cluster create, or name a node of a running cluster"
 	case e.Op == opConnect:
-		next = "nothing was asked of it yet; see that Redis serves there and that the URL is right"
+		advice = "nothing was asked of it yet; see that Redis serves there and that the URL is right"
 	}
-	return fmt.Sprintf("redis: %s at %s: %v; %s", e.Op, e.Addr, e.Err, next)
+	return fmt.Sprintf("redis: %s at %s: %v; %s", e.Op, e.Addr, e.Err, advice)
 }
 
 // Unwrap returns [evtlog.ErrUnavailable] and the cause.
@@ -123,20 +117,20 @@ type rule struct {
 	// closes is true if the server is no longer the right one, or wants a new login. The
 	// connection is closed once its outstanding replies are read.
 	closes bool
-	// next is the advice at the end of the message.
-	next string
+	// advice is appended to the error message.
+	advice string
 }
 
-// rules is the only place that knows the server's rejections. The first row whose
-// prefix fits decides, so longer prefixes stand before shorter ones.
+// rules classifies all error replies. The first matching prefix applies, so a longer prefix must
+// come before a shorter one.
 var rules = []rule{
-	{"OOM", BackPressure, evtlog.ErrOutOfMemory, false, "raise maxmemory, or let retention make room, and try again"},
-	{"MISCONF", BackPressure, evtlog.ErrNotPersisting, false, "see why the server cannot save to disk; writes continue once it can"},
-	{"NOREPLICAS", BackPressure, evtlog.ErrUnavailable, false, "too few replicas are connected (min-replicas-to-write); writes continue once they are"},
-	{"BUSY ", BackPressure, evtlog.ErrUnavailable, false, "a script is running too long; try again"},
-	{"UNKILLABLE", BackPressure, evtlog.ErrUnavailable, false, "a script is running too long; try again"},
-	{"TRYAGAIN", BackPressure, evtlog.ErrUnavailable, false, "slots are being moved; try again"},
-	{"ERR max number of clients reached", BackPressure, evtlog.ErrUnavailable, true, "raise maxclients, or close connections, and try again"},
+	{"OOM", Backpressure, evtlog.ErrOutOfMemory, false, "raise maxmemory, or let retention make room, and try again"},
+	{"MISCONF", Backpressure, evtlog.ErrNotPersisting, false, "see why the server cannot save to disk; writes continue once it can"},
+	{"NOREPLICAS", Backpressure, evtlog.ErrUnavailable, false, "too few replicas are connected (min-replicas-to-write); writes continue once they are"},
+	{"BUSY ", Backpressure, evtlog.ErrUnavailable, false, "a script is running too long; try again"},
+	{"UNKILLABLE", Backpressure, evtlog.ErrUnavailable, false, "a script is running too long; try again"},
+	{"TRYAGAIN", Backpressure, evtlog.ErrUnavailable, false, "slots are being moved; try again"},
+	{"ERR max number of clients reached", Backpressure, evtlog.ErrUnavailable, true, "raise maxclients, or close connections, and try again"},
 
 	{"LOADING", Transient, evtlog.ErrUnavailable, true, "the server is loading its data; connect again in a moment"},
 	{"MASTERDOWN", Transient, evtlog.ErrUnavailable, true, "the replica has lost its primary; connect again in a moment"},
@@ -171,8 +165,7 @@ var rules = []rule{
 	{"", Caller, evtlog.ErrServer, false, "the command does not fit this server"},
 }
 
-// lookUp returns the rule of a message.
-func lookUp(message string) rule {
+func ruleFor(message string) rule {
 	for _, r := range rules {
 		if strings.HasPrefix(message, r.prefix) {
 			return r
@@ -181,8 +174,8 @@ func lookUp(message string) rule {
 	return rules[len(rules)-1]
 }
 
-// Rejection makes the typed error of a rejection.
+// Rejection classifies the text of an error reply.
 func Rejection(op, addr, message string) *ServerError {
-	r := lookUp(message)
-	return &ServerError{Op: op, Addr: addr, Message: message, Class: r.class, sentinel: r.sentinel, next: r.next}
+	r := ruleFor(message)
+	return &ServerError{Op: op, Addr: addr, Message: message, Class: r.class, sentinel: r.sentinel, advice: r.advice}
 }

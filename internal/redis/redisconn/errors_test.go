@@ -9,7 +9,7 @@ import (
 	"github.com/evtlog/evtlog"
 )
 
-func TestTable(t *testing.T) {
+func TestErrorRepliesAreClassified(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		message  string
@@ -17,13 +17,13 @@ func TestTable(t *testing.T) {
 		sentinel error
 		closes   bool
 	}{
-		{"OOM command not allowed when used memory > 'maxmemory'.", BackPressure, evtlog.ErrOutOfMemory, false},
-		{"MISCONF Redis is configured to save RDB snapshots, but it's currently unable to persist to disk.", BackPressure, evtlog.ErrNotPersisting, false},
-		{"NOREPLICAS Not enough good replicas to write.", BackPressure, evtlog.ErrUnavailable, false},
-		{"BUSY Redis is busy running a script.", BackPressure, evtlog.ErrUnavailable, false},
-		{"UNKILLABLE Sorry the script already executed write commands", BackPressure, evtlog.ErrUnavailable, false},
-		{"TRYAGAIN Multiple keys request during rehashing of slot", BackPressure, evtlog.ErrUnavailable, false},
-		{"ERR max number of clients reached", BackPressure, evtlog.ErrUnavailable, true},
+		{"OOM command not allowed when used memory > 'maxmemory'.", Backpressure, evtlog.ErrOutOfMemory, false},
+		{"MISCONF Redis is configured to save RDB snapshots, but it's currently unable to persist to disk.", Backpressure, evtlog.ErrNotPersisting, false},
+		{"NOREPLICAS Not enough good replicas to write.", Backpressure, evtlog.ErrUnavailable, false},
+		{"BUSY Redis is busy running a script.", Backpressure, evtlog.ErrUnavailable, false},
+		{"UNKILLABLE Sorry the script already executed write commands", Backpressure, evtlog.ErrUnavailable, false},
+		{"TRYAGAIN Multiple keys request during rehashing of slot", Backpressure, evtlog.ErrUnavailable, false},
+		{"ERR max number of clients reached", Backpressure, evtlog.ErrUnavailable, true},
 		{"LOADING Redis is loading the dataset in memory", Transient, evtlog.ErrUnavailable, true},
 		{"MASTERDOWN Link with MASTER is down", Transient, evtlog.ErrUnavailable, true},
 		{"CLUSTERDOWN The cluster is down", Transient, evtlog.ErrUnavailable, true},
@@ -52,20 +52,19 @@ func TestTable(t *testing.T) {
 		{"", Caller, evtlog.ErrServer, false},
 	} {
 		err := Rejection("XADD cm/feed", "h:1", c.message)
-		if err.Class != c.class || !errors.Is(err, c.sentinel) || lookUp(c.message).closes != c.closes {
-			t.Errorf("%q: class %s, %v, closes %v", c.message, err.Class, err.sentinel, lookUp(c.message).closes)
+		if err.Class != c.class || !errors.Is(err, c.sentinel) || ruleFor(c.message).closes != c.closes {
+			t.Errorf("%q: class %s, %v, closes %v", c.message, err.Class, err.sentinel, ruleFor(c.message).closes)
 		}
 	}
 }
 
-// TestTableRows: every row says what to do, and no row hides behind another.
-func TestTableRows(t *testing.T) {
+func TestEveryRuleIsReachableAndGivesAdvice(t *testing.T) {
 	t.Parallel()
 	for _, r := range rules {
-		if r.class < Transient || r.class > Caller || r.sentinel == nil || r.next == "" {
+		if r.class < Transient || r.class > Caller || r.sentinel == nil || r.advice == "" {
 			t.Errorf("row %q is incomplete", r.prefix)
 		}
-		if got := lookUp(r.prefix); got.prefix != r.prefix {
+		if got := ruleFor(r.prefix); got.prefix != r.prefix {
 			t.Errorf("row %q is never reached, %q comes first", r.prefix, got.prefix)
 		}
 	}
@@ -80,9 +79,8 @@ func TestServerErrorText(t *testing.T) {
 	}
 }
 
-// TestConnErrorSaysWhatIsNext: only a connection that stood can have carried a
-// command.
-func TestConnErrorSaysWhatIsNext(t *testing.T) {
+// Only an established connection can have commands whose outcome is uncertain.
+func TestConnErrorGivesAdvice(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		err  ConnError

@@ -17,37 +17,35 @@ import (
 	"github.com/evtlog/evtlog/keyspace"
 )
 
-// topology knows which server has a key now: always the same one, the node of a
-// cluster that owns the key's slot, or the primary that sentinels name. It asks when it
-// is first needed, and again after a rejection that sends elsewhere or a lost connection.
-// A single server is never asked.
+// topology maps each key to its current server: the only server, the cluster node that owns the
+// key's slot, or the primary that the sentinels report. The map is fetched on first use, and again
+// after a redirection or a lost connection.
 type topology struct {
 	// seeds are the servers of the URL.
 	seeds []string
 	// discover asks one server which server owns which slots.
 	discover func(ctx context.Context, addr string) ([]slotRange, error)
-	// sentinels is true if the seeds are sentinels: they know the owners, and the
-	// owners do not.
+	// sentinels is true if the seeds are sentinels, in which case only the seeds can be asked.
 	sentinels bool
 	// onReplaced is called with the address of a server that owns nothing any more.
 	onReplaced func(addr string)
 
-	// refreshing holds a token while one caller asks. The others wait for it, or for
-	// their contexts.
+	// refreshing is a lock that allows one refresh at a time. It is a channel so that waiters can
+	// honour their contexts.
 	refreshing chan struct{}
 
 	// mu guards the fields below. It is never held during I/O.
 	mu sync.Mutex
-	// single is true as long as the only seed is taken for a server without a cluster.
+	// single is true while the only seed is assumed to be a standalone server.
 	single bool
 	ranges []slotRange
 	// stale is true if ranges must not be used for a new connection.
 	stale bool
-	// moved is the server that a MOVED rejection named, failed the one whose connection
-	// was lost. They decide who is asked first and last.
-	moved, failed string
-	// replied is the server whose reply was used last. It is asked before the other seeds.
-	replied string
+	// During a refresh, movedTo (the target of a MOVED reply) is asked first, and failedAddr (whose
+	// connection was lost) is asked last.
+	movedTo, failedAddr string
+	// lastResponder answered the previous refresh, and is asked before the other seeds.
+	lastResponder string
 }
 
 // slotRange is the server that owns the slots from first to last, both included.
@@ -63,7 +61,7 @@ func newTopology(ep endpoint) *topology {
 	}
 }
 
-// address returns the server that has a key.
+// address returns the server that owns a key.
 func (t *topology) address(ctx context.Context, key string) (string, error) {
 	slot := keyspace.Slot(key)
 	if addr, ok := t.owner(slot); ok {
@@ -76,7 +74,7 @@ func (t *topology) address(ctx context.Context, key string) (string, error) {
 		return "", &ConnError{Op: opConnect, Addr: t.seeds[0], Err: context.Cause(ctx)}
 	}
 	if addr, ok := t.owner(slot); ok {
-		return addr, nil // the caller before has asked
+		return addr, nil // another caller refreshed while this one waited
 	}
 	if err := t.refresh(ctx); err != nil {
 		return "", err
@@ -90,9 +88,12 @@ func (t *topology) address(ctx context.Context, key string) (string, error) {
 
 // all returns every server that owns a slot.
 func (t *topology) all(ctx context.Context) ([]string, error) {
-	first, err := t.address(ctx, "") // asks if nothing is known yet
-	if err != nil || t.isSingle() {
+	first, err := t.address(ctx, "") // refreshes a stale map
+	if err != nil {
 		return []string{first}, err
+	}
+	if t.isSingle() {
+		return []string{first}, nil
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -128,12 +129,12 @@ func (t *topology) candidates() []string {
 	defer t.mu.Unlock()
 	var list []string
 	add := func(addr string) {
-		if addr != "" && addr != t.failed && !slices.Contains(list, addr) {
+		if addr != "" && addr != t.failedAddr && !slices.Contains(list, addr) {
 			list = append(list, addr)
 		}
 	}
-	add(t.moved)
-	add(t.replied)
+	add(t.movedTo)
+	add(t.lastResponder)
 	if !t.sentinels {
 		for _, r := range t.ranges {
 			add(r.addr)
@@ -142,14 +143,14 @@ func (t *topology) candidates() []string {
 	for _, addr := range t.seeds {
 		add(addr)
 	}
-	if t.failed != "" && !t.sentinels {
-		list = append(list, t.failed)
+	if t.failedAddr != "" && !t.sentinels {
+		list = append(list, t.failedAddr)
 	}
 	return list
 }
 
-// headStart is how long a server is asked alone, before the next one is asked too.
-const headStart = 50 * time.Millisecond
+// hedgeDelay is how long a refresh waits for one server before it also asks the next.
+const hedgeDelay = 50 * time.Millisecond
 
 // discovery is the result of asking one server.
 type discovery struct {
@@ -158,8 +159,8 @@ type discovery struct {
 	err    error
 }
 
-// refresh asks the candidates in their order, and uses the first good reply. A silent server
-// delays it by headStart only. The caller holds the token.
+// refresh asks the candidates in order and uses the first successful reply, so an unresponsive
+// server costs only hedgeDelay. The caller must hold t.refreshing.
 func (t *topology) refresh(ctx context.Context) (first error) {
 	var asking sync.WaitGroup
 	defer asking.Wait()
@@ -172,7 +173,7 @@ func (t *topology) refresh(ctx context.Context) (first error) {
 		if len(unasked) > 0 {
 			addr := unasked[0]
 			unasked = unasked[1:]
-			next = time.After(headStart)
+			next = time.After(hedgeDelay)
 			asking.Go(func() {
 				ranges, err := t.discover(ctx, addr)
 				results <- discovery{addr, ranges, err}
@@ -182,7 +183,7 @@ func (t *topology) refresh(ctx context.Context) (first error) {
 		case <-next:
 		case d := <-results:
 			if d.err == nil {
-				t.learn(d.addr, d.ranges)
+				t.update(d.addr, d.ranges)
 				return nil
 			}
 			open--
@@ -194,14 +195,14 @@ func (t *topology) refresh(ctx context.Context) (first error) {
 	return first
 }
 
-// learn stores the reply of the server at addr.
-func (t *topology) learn(addr string, ranges []slotRange) {
+// update stores the slot ranges that the server at addr reported.
+func (t *topology) update(addr string, ranges []slotRange) {
 	t.mu.Lock()
 	before := t.ranges
 	t.ranges = ranges
 	t.stale = false
-	t.moved, t.failed = "", ""
-	t.replied = addr
+	t.movedTo, t.failedAddr = "", ""
+	t.lastResponder = addr
 	t.mu.Unlock()
 	for _, old := range before {
 		if !slices.ContainsFunc(ranges, func(r slotRange) bool { return r.addr == old.addr }) {
@@ -210,8 +211,8 @@ func (t *topology) learn(addr string, ranges []slotRange) {
 	}
 }
 
-// invalidate notes that a connection to addr has ended. rejection is the cause, or "" if it was
-// lost. The next call of address asks again.
+// invalidate forces a refresh because a connection to addr has ended. rejection is the error reply
+// that ended it, or "" if the connection broke.
 func (t *topology) invalidate(addr, rejection string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -226,9 +227,9 @@ func (t *topology) invalidate(addr, rejection string) {
 		return // the server was replaced already
 	}
 	t.stale = true
-	t.failed = addr
+	t.failedAddr = addr
 	if words := strings.Fields(rejection); len(words) == 3 && prefix == "MOVED" {
-		t.moved = nodeAddr(addr, words[2])
+		t.movedTo = nodeAddr(addr, words[2])
 	}
 }
 
@@ -239,15 +240,15 @@ func (t *topology) isSingle() bool {
 	return t.single
 }
 
-// foundCluster says that the only seed is a node of a cluster.
-func (t *topology) foundCluster() {
+// markCluster records that the only seed has turned out to be a cluster node.
+func (t *topology) markCluster() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.single = false
 }
 
-// watch refreshes every interval until ctx ends. Sentinels need it: the old primary
-// accepts writes for seconds after it was replaced, and they are lost.
+// watch refreshes periodically until ctx ends. With Sentinel, errors alone are not enough, because
+// a replaced primary keeps accepting writes for several seconds, and those writes are lost.
 func (t *topology) watch(ctx context.Context, interval time.Duration) {
 	tick := time.NewTicker(interval)
 	defer tick.Stop()
@@ -269,8 +270,8 @@ func (t *topology) watch(ctx context.Context, interval time.Duration) {
 	}
 }
 
-// nodeAddr returns the address in a node's "host:port". An empty host is that of the
-// node which was asked; "?" is a host that is not known yet, and gives "".
+// nodeAddr normalises a "host:port" that a cluster node reported. An empty host means the node that
+// was asked. For "?", which means an unknown host, nodeAddr returns "".
 func nodeAddr(asked, hostPort string) string {
 	i := strings.LastIndexByte(hostPort, ':')
 	if i < 0 {
@@ -318,7 +319,10 @@ func parseSlots(asked string, reply any) (ranges []slotRange, err error) {
 		part, _ := row.([]any)
 		var first, last uint16
 		var node []any
-		if _, err := redis.Scan(part, &first, &last, &node); err != nil || len(node) < 2 {
+		if _, err := redis.Scan(part, &first, &last, &node); err != nil {
+			return nil, ProtocolError("a range of slots is not two numbers and a server")
+		}
+		if len(node) < 2 {
 			return nil, ProtocolError("a range of slots is not two numbers and a server")
 		}
 		host, _ := redis.String(node[0], nil) // nil stands for the host that was asked
@@ -333,9 +337,8 @@ func parseSlots(asked string, reply any) (ranges []slotRange, err error) {
 	return ranges, nil
 }
 
-// askSentinel asks a sentinel for the primary, and the primary whether it is one: a
-// sentinel names a new primary before it was promoted, and the old one if it was cut off
-// from the others.
+// askSentinel asks a sentinel for the primary, and confirms the answer with ROLE. A sentinel can
+// report a new primary before its promotion, or the old primary during a network partition.
 func (c *Client) askSentinel(ctx context.Context, addr string) ([]slotRange, error) {
 	primary, err := c.primaryBySentinel(ctx, addr)
 	if err != nil {

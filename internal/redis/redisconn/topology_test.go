@@ -68,7 +68,7 @@ func TestParseSlots(t *testing.T) {
 }
 
 // One caller asks; the others wait no longer than their contexts.
-func TestSlowDiscoveryHoldsNobody(t *testing.T) {
+func TestWaitForDiscoveryHonoursContext(t *testing.T) {
 	t.Parallel()
 	top := newTopology(endpoint{seeds: []string{"a"}, cluster: true})
 	asked, reply := make(chan struct{}), make(chan struct{})
@@ -99,12 +99,12 @@ func TestInvalidateDecidesWhoIsAsked(t *testing.T) {
 	top := newTopology(endpoint{seeds: []string{"a:1", "b:1"}, cluster: true})
 	var replaced []string
 	top.onReplaced = func(addr string) { replaced = append(replaced, addr) }
-	top.learn("a:1", []slotRange{{0, 9, "a:1"}, {10, 99, "b:1"}})
+	top.update("a:1", []slotRange{{0, 9, "a:1"}, {10, 99, "b:1"}})
 	top.invalidate("a:1", "MOVED 3 c:1")
 	if got := top.candidates(); !slices.Equal(got, []string{"c:1", "b:1", "a:1"}) {
 		t.Errorf("after MOVED: %q", got)
 	}
-	top.learn("a:1", []slotRange{{0, 9, "c:1"}, {10, 99, "b:1"}})
+	top.update("a:1", []slotRange{{0, 9, "c:1"}, {10, 99, "b:1"}})
 	if !slices.Equal(replaced, []string{"a:1"}) {
 		t.Errorf("replaced: %q", replaced)
 	}
@@ -114,16 +114,16 @@ func TestInvalidateDecidesWhoIsAsked(t *testing.T) {
 	}
 }
 
-// patient is a configuration that waits for a silent server longer than any test runs.
-func patient(url string) Config {
+// withLongTimeouts is a configuration that waits for a silent server longer than any test runs.
+func withLongTimeouts(url string) Config {
 	return Config{URL: url, DialTimeout: time.Hour, CommandTimeout: time.Hour}
 }
 
-func TestSilentClusterSeedIsPassedOver(t *testing.T) {
+func TestUnresponsiveClusterSeedIsSkipped(t *testing.T) {
 	t.Parallel()
 	cluster := redistest.StartCluster(t, 1)
 	cluster.Replicas[0].Pause()
-	c, err := Open(wait.Context(t), patient("redis://"+cluster.Replicas[0].Addr+","+cluster.Masters[0].Addr))
+	c, err := Open(wait.Context(t), withLongTimeouts("redis://"+cluster.Replicas[0].Addr+","+cluster.Masters[0].Addr))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -133,7 +133,7 @@ func TestSilentClusterSeedIsPassedOver(t *testing.T) {
 func TestFailoverIsNoticedDespiteASilentSentinel(t *testing.T) {
 	t.Parallel()
 	w := redistest.StartSentinels(t)
-	c := openAt(t, patient(w.URL()))
+	c := openAt(t, withLongTimeouts(w.URL()))
 	w.Sentinels[0].Pause()
 	wait.For(t, "a failover begins", func() bool { return w.Sentinels[1].Do("SENTINEL", "FAILOVER", "main") == "+OK" })
 	wait.For(t, "the client knows the new primary", func() bool {

@@ -408,7 +408,7 @@ type (
 // The results of [Classify]; see [redisconn.Class].
 const (
 	Transient    = redisconn.Transient
-	BackPressure = redisconn.BackPressure
+	BackPressure = redisconn.Backpressure
 	Topology     = redisconn.Topology
 	Terminal     = redisconn.Terminal
 	Caller       = redisconn.Caller

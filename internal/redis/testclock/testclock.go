@@ -1,7 +1,7 @@
-// Package testclock lets package evtlogtest move the time of one runtime forward.
+// Package testclock lets package evtlogtest move one runtime's time forward.
 //
-// It moves only the clock by which ids are minted and records have their age. Timers, timeouts and
-// leases keep the real time, so no component takes the jump for a failure.
+// The clock affects only new IDs and the age of records. Timers, timeouts and leases use real time,
+// so that no component mistakes the jump for a failure.
 package testclock
 
 import (
@@ -11,8 +11,8 @@ import (
 	"time"
 )
 
-// Clock is ahead of the real time by the sum of its advances. A nil Clock is the real time, which
-// every runtime outside evtlogtest has. It is safe for concurrent use.
+// Clock runs ahead of real time by the sum of its advances. A nil Clock reports real time, and is
+// what production runtimes use. A Clock is safe for concurrent use.
 type Clock struct {
 	ahead atomic.Int64
 
@@ -21,7 +21,7 @@ type Clock struct {
 	catchUp  func(context.Context) error
 }
 
-// New returns a Clock that has the real time.
+// New returns a Clock that starts at the real time.
 func New() *Clock { return &Clock{advanced: make(chan struct{})} }
 
 // Ahead returns the sum of the advances.
@@ -35,7 +35,7 @@ func (c *Clock) Ahead() time.Duration {
 // Now returns the real time plus [Clock.Ahead].
 func (c *Clock) Now() time.Time { return time.Now().Add(c.Ahead()) }
 
-// Advanced is closed at the next advance. It is nil for the real time.
+// Advanced returns a channel that is closed by the next call of Advance, or nil for a nil Clock.
 func (c *Clock) Advanced() <-chan struct{} {
 	if c == nil {
 		return nil
@@ -45,7 +45,7 @@ func (c *Clock) Advanced() <-chan struct{} {
 	return c.advanced
 }
 
-// OnAdvance sets the function that does the work which an advance has made due.
+// OnAdvance sets the function that Advance calls to perform the work that has become due.
 func (c *Clock) OnAdvance(catchUp func(context.Context) error) {
 	if c == nil {
 		return
@@ -68,7 +68,8 @@ func (c *Clock) Advance(ctx context.Context, d time.Duration) error {
 
 type contextKey struct{}
 
-// With returns the context for the start of a runtime that has the clock c.
+// With returns a context that carries c. A runtime that is started with this context uses the
+// clock.
 func With(ctx context.Context, c *Clock) context.Context {
 	return context.WithValue(ctx, contextKey{}, c)
 }

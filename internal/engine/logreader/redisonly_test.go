@@ -19,7 +19,7 @@ func (w *world) liveReader(page int) *logreader.Reader {
 	return r
 }
 
-func TestLiveOnly(t *testing.T) {
+func TestReadWithoutArchive(t *testing.T) {
 	tests := map[string]struct {
 		appended, archived, trimmed int
 		window                      evtlog.Window
@@ -95,7 +95,7 @@ func wantUnreachable(t *testing.T, err error, after, to evtid.ID) {
 	}
 }
 
-func TestLiveOnlyGoesOnBehindAGap(t *testing.T) {
+func TestReadWithoutArchiveCanResumeAfterGap(t *testing.T) {
 	w := newWorld(t, 6, 0, 2)
 	window, got := evtlog.Window{After: number(1)}, ""
 	for range 2 {
@@ -115,7 +115,7 @@ func TestLiveOnlyGoesOnBehindAGap(t *testing.T) {
 
 // Without an archive, a trim that overtakes the read is noticed although the
 // stream has no watermark: the record that was yielded last is gone.
-func TestLiveOnlyNoticesATrimWhileReading(t *testing.T) {
+func TestReadWithoutArchiveDetectsConcurrentTrim(t *testing.T) {
 	tests := map[string]struct {
 		through         int
 		want            string
@@ -140,11 +140,11 @@ func TestLiveOnlyNoticesATrimWhileReading(t *testing.T) {
 	}
 }
 
-// TestLiveOnlyAccountsForEveryRecord trims by a retention policy, which leaves no
+// TestReadWithoutArchiveYieldsOrReportsEveryRecord trims by a retention policy, which leaves no
 // watermark, at random between the pages of reads without an archive. Each record
 // that the first page could have begun with is yielded, or lies in a gap that
 // was reported.
-func TestLiveOnlyAccountsForEveryRecord(t *testing.T) {
+func TestReadWithoutArchiveYieldsOrReportsEveryRecord(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var live archivetest.MemoryLive
 		top, trimmed := 0, 0

@@ -15,8 +15,8 @@ import (
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
 )
 
-// Yesterday's copy of an archive under today's stream: nothing will ever bring
-// the missing records, so the read ends with the range and does not wait.
+// An archive that was restored from an old backup will never reach the published watermark, so the
+// read must report the missing range.
 func TestAnOlderCopyOfTheArchiveIsNotWaitedFor(t *testing.T) {
 	for name, tt := range map[string]struct {
 		archived int
@@ -93,13 +93,13 @@ func TestANodeThatIsFarBehindIsWaitedFor(t *testing.T) {
 	})
 }
 
-// tardy gives its first record in the moment in which the reader times out.
-type tardy struct {
+// slowArchive returns its first record just as the reader times out.
+type slowArchive struct {
 	archive.Archive
 	late bool
 }
 
-func (a *tardy) Read(ctx context.Context, s evtlog.StreamName, r archive.Range) iter.Seq2[evtlog.Record, error] {
+func (a *slowArchive) Read(ctx context.Context, s evtlog.StreamName, r archive.Range) iter.Seq2[evtlog.Record, error] {
 	return func(yield func(evtlog.Record, error) bool) {
 		first := !a.late
 		a.late = true
@@ -118,11 +118,11 @@ func (a *tardy) Read(ctx context.Context, s evtlog.StreamName, r archive.Range) 
 	}
 }
 
-func TestARecordThatComesAtTheLastMomentCounts(t *testing.T) {
+func TestRecordArrivingAtTimeoutIsYielded(t *testing.T) {
 	for reverse, want := range map[bool]string{false: "a1 a2 a3 l4", true: "l4 a3 a2 a1"} {
 		synctest.Test(t, func(t *testing.T) {
 			w := newWorld(t, 4, 3, 3)
-			r := logreader.New(feed, &w.live, &tardy{Archive: w.arch})
+			r := logreader.New(feed, &w.live, &slowArchive{Archive: w.arch})
 			if got, err := numbers(r.Read(t.Context(), evtlog.Window{Reverse: reverse})); err != nil || got != want {
 				t.Errorf("got %q, %v; want %q", got, err, want)
 			}
@@ -135,7 +135,7 @@ func TestARecordThatComesAtTheLastMomentCounts(t *testing.T) {
 		if _, err := w.arch.Append(t.Context(), feed, evtid.ID{}, only); err != nil {
 			t.Fatal(err)
 		}
-		r := logreader.New(feed, &w.live, &tardy{Archive: w.arch})
+		r := logreader.New(feed, &w.live, &slowArchive{Archive: w.arch})
 		if got, err := numbers(r.Read(t.Context(), evtlog.Window{Reverse: true})); err != nil || got != "a1" {
 			t.Errorf("got %q, %v; want the one record once", got, err)
 		}

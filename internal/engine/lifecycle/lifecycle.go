@@ -1,0 +1,243 @@
+// Package lifecycle implements the operations that remove records from several storage tiers:
+// expiry, erasure by key, manual trims and the deletion of a stream.
+//
+// A [Stream] bundles the tiers of one stream. [Specs] returns the actor that periodically expires
+// records and uploads them to the bucket. The other operations run when an operator asks for them.
+//
+// Records are removed from Redis first and from the bucket last, so that a removed record cannot be
+// archived again. Every step is idempotent, so an interrupted operation can be retried.
+package lifecycle
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/archive"
+	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/engine/supervise"
+	"github.com/evtlog/evtlog/internal/redis/redislog"
+	"github.com/evtlog/evtlog/internal/storage/snapshotstore"
+	"github.com/evtlog/evtlog/internal/storage/tier"
+	"github.com/evtlog/evtlog/notice"
+)
+
+// pageSize is the number of records that are read from Redis per request.
+const pageSize = 1000
+
+// Stream gives access to all storage tiers of one stream.
+type Stream struct {
+	Redis    *redislog.Log
+	Archive  archive.Archive
+	Observer notice.Observer
+	// Snapshots is nil if entity snapshots are stored in Redis.
+	Snapshots *snapshotstore.Store
+}
+
+func (s Stream) name() evtlog.StreamName { return s.Redis.Stream() }
+
+// upload brings the bucket up to date, if the archive has a bucket.
+func (s Stream) upload(ctx context.Context) error {
+	if b, ok := s.Archive.(tier.BucketArchive); ok {
+		return b.Upload(ctx, s.name())
+	}
+	return nil
+}
+
+// watermarks returns the watermark that is published in Redis and the archive's own watermark. They
+// are read in that order, so that the archive normally cannot appear to be behind.
+func (s Stream) watermarks(ctx context.Context) (published, watermark evtid.ID, err error) {
+	published, err = s.Redis.PublishedWatermark(ctx)
+	if err != nil {
+		return published, watermark, err
+	}
+	if s.Archive != nil {
+		watermark, err = s.Archive.Watermark(ctx, s.name())
+	}
+	return published, watermark, err
+}
+
+// verifiedWatermark returns the published watermark, or an error if the archive is behind it.
+func (s Stream) verifiedWatermark(ctx context.Context) (evtid.ID, error) {
+	published, watermark, err := s.watermarks(ctx)
+	if err != nil {
+		return published, err
+	}
+	if watermark.Less(published) {
+		return published, fmt.Errorf("%s is archived through %s in an archive that was not given; give that one, or run evtlog restore", s.name(), published)
+	}
+	return published, nil
+}
+
+// trimExpired removes the archived records at or below through from Redis, and returns the ID that
+// it reached. That is the lower of through and the published watermark, unless the error is a
+// [*redislog.HeldError].
+func (s Stream) trimExpired(ctx context.Context, through evtid.ID) (evtid.ID, error) {
+	for {
+		published, err := s.verifiedWatermark(ctx)
+		through = evtid.Earlier(through, published)
+		if err != nil {
+			return through, err
+		}
+		if through.IsZero() {
+			return through, nil
+		}
+		res, err := s.Redis.TrimExpired(ctx, through, published)
+		s.reportTrim(res, "they expired before the group had finished them")
+		if err == nil && res.Held != nil {
+			return res.Held.Through, res.Held
+		}
+		if _, moved := errors.AsType[*redislog.WatermarkError](err); !moved {
+			return through, err
+		}
+	}
+}
+
+// reportTrim emits the notices for a trim. reason explains the loss to groups that had not finished
+// the trimmed records.
+func (s Stream) reportTrim(res redislog.TrimResult, reason string) {
+	if res.Removed > 0 {
+		s.Observer.Emit(notice.Trimmed{Stream: s.name(), Through: res.Through, Removed: res.Removed})
+	}
+	for _, g := range res.Skipped {
+		s.Observer.Emit(g.Lost(s.name(), reason))
+	}
+}
+
+// Reconcile advances an archive that was restored from a backup to the watermark that is published
+// in Redis. It copies the records that Redis still contains, and records the others as lost. Redis
+// is not modified, so group positions stay as they are.
+func (s Stream) Reconcile(ctx context.Context) error {
+	for {
+		published, watermark, err := s.watermarks(ctx)
+		if err != nil {
+			return err
+		}
+		if !watermark.Less(published) {
+			return nil
+		}
+		page, _, err := s.Redis.Page(ctx, watermark, published, pageSize)
+		if err != nil {
+			return err
+		}
+		lost := published
+		if len(page) > 0 {
+			removed, err := s.Redis.Removed(ctx) // read after the page, to include a concurrent trim
+			if err != nil {
+				return err
+			}
+			lost = evtid.Earlier(removed, published)
+		}
+		if watermark.Less(lost) {
+			err = s.Archive.Drop(ctx, s.name(), archive.Floor{Lost: []archive.Span{{First: watermark.Next(), Last: lost}}})
+		} else {
+			_, err = s.Archive.Append(ctx, s.name(), watermark, page)
+		}
+		if err != nil {
+			return err
+		}
+	}
+}
+
+// Trim removes the records at or below through from Redis, and returns how many it removed, even
+// with an error. It first calls flush if some of the records are not archived yet. s.Archive may be
+// nil for a stream without an archive.
+func (s Stream) Trim(ctx context.Context, through evtid.ID, flush func(context.Context) error) (removed int64, err error) {
+	if err := s.checkSameLog(ctx); err != nil {
+		return 0, err
+	}
+	for {
+		published, err := s.archiveThrough(ctx, through, flush)
+		if err != nil {
+			return removed, err
+		}
+		res, err := s.Redis.TrimThrough(ctx, through, published)
+		removed += res.Removed
+		s.reportTrim(res, "they were trimmed on request before the group had finished them")
+		if _, moved := errors.AsType[*redislog.WatermarkError](err); moved {
+			continue
+		}
+		if err != nil {
+			return removed, err
+		}
+		if res.Held != nil {
+			return removed, res.Held
+		}
+		return removed, s.checkTrimmed(ctx, through)
+	}
+}
+
+// archiveThrough makes sure that the records up to through are archived, and returns the published
+// watermark. Without an archive it returns the zero ID, or an error if another process archives the
+// stream.
+func (s Stream) archiveThrough(ctx context.Context, through evtid.ID, flush func(context.Context) error) (evtid.ID, error) {
+	published, err := s.verifiedWatermark(ctx)
+	if err != nil {
+		return published, err
+	}
+	if !published.Less(through) {
+		return published, nil
+	}
+	if s.Archive == nil {
+		return evtid.ID{}, s.checkNoArchiver(ctx)
+	}
+	if err := flush(ctx); err != nil {
+		return evtid.ID{}, err
+	}
+	published, err = s.verifiedWatermark(ctx)
+	if err != nil {
+		return published, err
+	}
+	if published.Less(through) {
+		return published, fmt.Errorf("the archive has not reached %s; run evtlog doctor, and trim again", through)
+	}
+	return published, nil
+}
+
+// checkNoArchiver returns an error if another process holds the archiver's lease. This detects an
+// archiver that has not published a watermark yet.
+func (s Stream) checkNoArchiver(ctx context.Context) error {
+	leased, err := s.Redis.Leased(ctx, "archive")
+	if err != nil {
+		return err
+	}
+	if leased {
+		return errors.New("another process is archiving it; give that archive")
+	}
+	return nil
+}
+
+// checkTrimmed returns an error if Redis still contains a record at or below through. The trim
+// script can decline to trim, for example until the archiver has examined a trim by another client.
+func (s Stream) checkTrimmed(ctx context.Context, through evtid.ID) error {
+	left, err := s.Redis.PageBefore(ctx, evtid.ID{}, through, 1)
+	if len(left) > 0 {
+		return fmt.Errorf("redis cannot trim %s yet; run evtlog doctor, and trim again", left[0].ID)
+	}
+	return err
+}
+
+// FirstUpload triggers an upload as soon as a stream's first records are archived, so that a new
+// user's SQL query finds a Parquet file without waiting for the upload interval. The zero value is
+// ready to use, and is safe for concurrent use.
+type FirstUpload struct {
+	// actor is nil if there is no bucket or the actor has not started. A starting actor uploads
+	// anyway.
+	actor atomic.Pointer[supervise.Component]
+}
+
+// firstRecords tells the history actor that the stream's first records were archived.
+type firstRecords struct{}
+
+// Observer returns the observer to give to the stream's archiver. It forwards every notice to next.
+func (u *FirstUpload) Observer(next notice.Observer) notice.Observer {
+	return func(n notice.Notice) {
+		next.Emit(n)
+		folded, ok := n.(notice.Folded)
+		if target := u.actor.Load(); ok && folded.After.IsZero() && target != nil {
+			target.Send(firstRecords{})
+		}
+	}
+}
