@@ -106,7 +106,7 @@ func dialConfig(t testing.TB, nodes *testCA, files client.TLS) *tls.Config {
 
 // The certificates that docs/operations-archive.md has people make are those that
 // three nodes and a client need.
-func TestCertificateRecipe(t *testing.T) {
+func TestDocumentedCertificatesWork(t *testing.T) {
 	t.Parallel()
 	tools.Test(t)
 	page, err := os.ReadFile("../../docs/operations-archive.md")

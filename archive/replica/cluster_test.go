@@ -26,7 +26,7 @@ var electing = Config{electionTimeout: defaultElectionTimeout}
 func startNode(t testing.TB, cfg Config) *Node {
 	t.Helper()
 	cfg.Cluster = "test"
-	for _, timer := range []*time.Duration{&cfg.electionTimeout, &cfg.stallLimit, &cfg.unreachableLimit, &cfg.compareEvery} {
+	for _, timer := range []*time.Duration{&cfg.electionTimeout, &cfg.stallLimit, &cfg.unreachableLimit, &cfg.compareInterval} {
 		*timer = cmp.Or(*timer, time.Hour)
 	}
 	if cfg.Listen == "" { // with port 0, another test could take the port while the node restarts
@@ -71,7 +71,7 @@ func elect(t testing.TB, n *Node) {
 		t.Fatal(err)
 	}
 	request := &raft.TimeoutNowRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax}}
-	if err := m.trans.TimeoutNow(raft.ServerID(m.id), n.memberAddress(), request, new(raft.TimeoutNowResponse)); err != nil {
+	if err := m.transport.TimeoutNow(raft.ServerID(m.id), n.memberAddress(), request, new(raft.TimeoutNowResponse)); err != nil {
 		t.Fatal(err)
 	}
 	wait.For(t, "the election of "+m.id, func() bool { return m.notLeader() == nil })

@@ -16,11 +16,13 @@ import (
 	pb "github.com/evtlog/evtlog/internal/storage/replicapb"
 )
 
-// withNextStep adds to an error that reports damage how the node can rejoin the cluster. It returns
-// other errors unchanged. peers are the addresses of the other members, as far as they are known.
+// withRepairAdvice appends instructions for rejoining the cluster to an error that reports
+// corruption, and returns other errors unchanged. peers are the known addresses of the other
+// members.
 //
-// The node does not take this step by itself: its files may have the only copy of a record.
-func (n *Node) withNextStep(err error, peers []string) error {
+// The node does not discard its files automatically, because they may contain the only copy of a
+// record.
+func (n *Node) withRepairAdvice(err error, peers []string) error {
 	if !errors.Is(err, archive.ErrCorrupt) {
 		return err
 	}
@@ -32,15 +34,15 @@ func (n *Node) withNextStep(err error, peers []string) error {
 		err, n.cfg.Name, others, dir, dir, others)
 }
 
-// fetchEntry gets an entry from the other members, for a damaged one.
+// fetchEntry fetches a log entry from another member, to replace a corrupt local copy.
 func (m *member) fetchEntry(peers []string, sequence uint64) ([]byte, error) {
 	err := errors.New("there is no other member")
 	for _, address := range peers {
 		ctx, cancel := context.WithTimeout(m.ctx, transportTimeout)
-		res, fetchErr := ask(ctx, m.n.server.stubs.Node(address).Entry, m.cluster, &pb.EntryRequest{Sequence: sequence})
+		res, fetchErr := callNode(ctx, m.node.server.stubs.Node(address).Entry, m.cluster, &pb.EntryRequest{Sequence: sequence})
 		cancel()
 		if fetchErr == nil {
-			m.n.cfg.Logger.Warn("a damaged entry was replaced", "node", m.n.cfg.Name, "entry", sequence, "from", address)
+			m.node.cfg.Logger.Warn("a damaged entry was replaced", "node", m.node.cfg.Name, "entry", sequence, "from", address)
 			return res.GetData(), nil
 		}
 		err = errors.Join(err, fmt.Errorf("%s: %w", address, fetchErr))
@@ -51,7 +53,7 @@ func (m *member) fetchEntry(peers []string, sequence uint64) ([]byte, error) {
 // peers returns the addresses of the other members.
 func (m *member) peers() []string {
 	if m.raft == nil {
-		return m.n.cfg.Peers
+		return m.node.cfg.Peers
 	}
 	return m.othersIn(m.servers())
 }
@@ -65,30 +67,32 @@ func (m *member) othersIn(servers []raft.Server) (addresses []string) {
 	return addresses
 }
 
-// compareChains regularly checks whether the other nodes have the same content.
+// compareChains periodically compares this member's hash chain, a running hash of all log entries,
+// with those of the other members. If a majority disagrees, this member's file has diverged, and
+// the member stops.
 func (m *member) compareChains() {
-	for sleep(m.ctx, m.n.cfg.compareEvery) {
+	for sleep(m.ctx, m.node.cfg.compareInterval) {
 		var others []archive.NodeStatus
 		for _, address := range m.peers() {
-			if st, err := m.n.server.status(m.ctx, address); err == nil {
+			if st, err := m.node.server.status(m.ctx, address); err == nil {
 				others = append(others, st)
 			}
 		}
-		if at, bad := contradicted(others, len(m.servers()), m.chainAt); bad {
-			m.end(fmt.Errorf("replica: node %s differs from the majority at entry %d: %w", m.n.cfg.Name, at, archive.ErrCorrupt))
+		if at, bad := majorityDisagrees(others, len(m.servers()), m.chainAt); bad {
+			m.stop(fmt.Errorf("replica: node %s differs from the majority at entry %d: %w", m.node.cfg.Name, at, archive.ErrCorrupt))
 		}
 	}
 }
 
-// chainAt returns the chain as a status has it, "" if this member does not have it.
+// chainAt returns the hexadecimal hash of the log up to sequence, or "" if none is stored there.
 func (m *member) chainAt(sequence uint64) string {
-	chain, _ := m.vol.ChainAt(sequence) // a damaged file shows in other ways
+	chain, _ := m.store.ChainAt(sequence) // corruption is reported by reads
 	return hex.EncodeToString(chain)
 }
 
-// contradicted reports whether a majority of the members agrees on another chain
-// than ours, and at which sequence.
-func contradicted(others []archive.NodeStatus, members int, ours func(uint64) string) (sequence uint64, bad bool) {
+// majorityDisagrees reports whether a majority of the members shares a hash that differs from ours,
+// and at which log index.
+func majorityDisagrees(others []archive.NodeStatus, members int, ours func(uint64) string) (sequence uint64, bad bool) {
 	votes := map[archive.ChainPoint]int{}
 	for _, st := range others {
 		for _, p := range st.Chains {
@@ -101,14 +105,14 @@ func contradicted(others []archive.NodeStatus, members int, ours func(uint64) st
 	return 0, false
 }
 
-// chainPoints is how many points a status holds.
+// chainPoints is the number of hashes that a node's status includes.
 const chainPoints = 4
 
-// chains returns the newest stored chains, for the status.
-func (m *member) chains() (points []*pb.ChainPoint) {
-	newest := m.vol.State().Sequence / logfile.ChainEvery
+// recentChainPoints returns the newest stored hashes of the log, for other members to compare.
+func (m *member) recentChainPoints() (points []*pb.ChainPoint) {
+	newest := m.store.State().Sequence / logfile.ChainEvery
 	for i := newest; i > 0 && i+chainPoints > newest; i-- {
-		if chain, err := m.vol.ChainAt(i * logfile.ChainEvery); err == nil && chain != nil {
+		if chain, err := m.store.ChainAt(i * logfile.ChainEvery); err == nil && chain != nil {
 			points = append(points, &pb.ChainPoint{Sequence: i * logfile.ChainEvery, Chain: chain})
 		}
 	}

@@ -36,7 +36,7 @@ func filledCluster(t *testing.T) []*Node {
 	t.Helper()
 	nodes := startCluster(t, 3)
 	write(t, nodes[0], 1, 100)
-	wantLevel(t, nodes, 100)
+	wantSameContent(t, nodes, 100)
 	return nodes
 }
 
@@ -74,7 +74,7 @@ func wreckBucket(t *testing.T, n *Node, bucket string) {
 	must(t, errors.Join(err, f.Close()))
 }
 
-// withKeys appends 200 records with a key each to another stream, and 40 commits to feed. Then
+// withKeys appends 200 records with a key each to another stream, and 40 blocks to feed. Then
 // the buckets of keys and of the index have pages of their own.
 func withKeys(t *testing.T) ([]*Node, *client.Client) {
 	t.Helper()
@@ -89,7 +89,7 @@ func withKeys(t *testing.T) ([]*Node, *client.Client) {
 	for i := 1; i <= 40; i++ {
 		write(t, nodes[0], i, i)
 	}
-	wantLevel(t, nodes, 40)
+	wantSameContent(t, nodes, 40)
 	return nodes, c
 }
 
@@ -130,7 +130,7 @@ func TestDropOnADamagedLeaderGoesToTheNextOne(t *testing.T) {
 	}
 	nodes := startClusterWith(t, 3, cfg)
 	write(t, nodes[0], 1, 100)
-	wantLevel(t, nodes, 100)
+	wantSameContent(t, nodes, 100)
 	fail.Store(true)
 	must(t, newTestClient(t, client.Config{}, nodes...).Drop(t.Context(), feed, archive.Floor{Deleted: archivetest.ID(10)}))
 }
@@ -144,7 +144,7 @@ func TestCopyFromADamagedLeaderEndsIt(t *testing.T) {
 	}
 	lead := awaitLeader(t, nodes)
 	m := lead.current.Load()
-	wait.For(t, "the sweep", func() bool { return m.vol.CollectGarbage(t.Context(), time.Now()) == nil && m.vol.Cut() > 0 })
+	wait.For(t, "the sweep", func() bool { return m.store.CollectGarbage(t.Context(), time.Now()) == nil && m.store.Cut() > 0 })
 	wreckBucket(t, lead, "places")
 	d := startNode(t, Config{Name: "d", Peers: []string{nodes[0].Address(), nodes[1].Address()}, electionTimeout: defaultElectionTimeout})
 	wait.For(t, "the new node has both streams", func() bool { return len(d.Status().Streams) == 2 })
@@ -155,7 +155,7 @@ func TestDamagedNodeStopsAndRejoins(t *testing.T) {
 	t.Parallel()
 	nodes := filledCluster(t)
 	founder, cluster, former := nodes[0], nodes[0].clusterID(), memberID(t, nodes[0])
-	founder.current.Load().end(errHurt)
+	founder.current.Load().stop(errHurt)
 	wait.Receive(t, "the end of the node", founder.Done())
 	wantNextStep(t, founder, founder.Err())
 	peers := []string{nodes[1].Address(), nodes[2].Address()}
@@ -174,7 +174,7 @@ func TestDamagedNodeStopsAndRejoins(t *testing.T) {
 	moved := filepath.Join(t.TempDir(), "damaged")
 	must(t, os.Rename(founder.cfg.Dir, moved))
 	restart(t, nodes, 0, func(c *Config) { c.Peers = peers })
-	wantLevel(t, nodes, 200)
+	wantSameContent(t, nodes, 200)
 	awaitVoters(t, nodes, 3)
 	if nodes[0].clusterID() != cluster || memberID(t, nodes[0]) == former {
 		t.Errorf("%s of %s follows %s of %s", memberID(t, nodes[0]), nodes[0].clusterID(), former, cluster)
@@ -237,7 +237,7 @@ func TestDamageFoundAtARestartEndsTheNode(t *testing.T) {
 	n := startCluster(t, 1)[0]
 	write(t, n, 1, 100)
 	must(t, os.Remove(n.path(raftFile)))
-	n.current.Load().end(errStalled)
+	n.current.Load().stop(errStalled)
 	wait.Receive(t, "the end of the node", n.Done())
 	wantNextStep(t, n, n.Err())
 }

@@ -1,8 +1,8 @@
-// Package replica keeps an archive on several nodes, so that it outlives any one of
-// them. Raft's log is the archive: each node keeps it in a file of package volume.
+// Package replica runs one node of an archive that is replicated with Raft. A cluster of three
+// nodes keeps working when any one node fails.
 //
-// A node runs inside the program that calls [Start]. Programs that only append to a
-// cluster and read from it use package client, which does not link raft.
+// A node runs inside the program that calls [Start]. A program that only uses an existing cluster
+// should import package client instead, which does not link Raft.
 //
 //	node, err := replica.Start(ctx, replica.Config{
 //		Dir: "/var/lib/evtlog", Name: "a", Cluster: "prod", Bootstrap: true,
@@ -10,17 +10,15 @@
 //	store := node.Archive() // an archive.Archive
 //	err = node.Stop(ctx)
 //
-// # What is promised
+// # Guarantees
 //
-// An append that returned nil is on disk on a majority of the nodes. An append that
-// is repeated is done once. A read comes from a copy that has reached the watermark
-// asked for, and never from bytes whose checksum does not match.
+// When an append succeeds, its records are on disk on a majority of the voting nodes. Retrying an
+// append never stores a record twice. A read is served by a node that has caught up as far as the
+// reader requires, and never returns data whose checksum is wrong.
 //
-// # How to read the package
+// # How it works
 //
-// node.go starts and replaces the node's member, which is one identity in raft with
-// its files (member.go). An append goes through service.go, member.go and raftlog.go.
-// membership.go lets nodes join and leave. damage.go repairs entries and compares the
-// nodes. snapshot.go fills a member that needs swept entries. server.go is the node's
-// port: it checks who may do what, and carries raft's connections.
+// The Raft log is the archive. Each log entry contains a compressed block of records, and applying
+// the entry only adds it to an index, so each node writes a record once. A node repairs a corrupt
+// entry by fetching it from another node. Clients and other nodes use the same port.
 package replica

@@ -16,17 +16,22 @@ import (
 	pb "github.com/evtlog/evtlog/internal/storage/replicapb"
 )
 
+// A node joins a cluster by calling Join on the leader repeatedly. Each call advances one step: the
+// leader removes a former member with the same name or address, adds the node as a non-voter, and
+// promotes it once it has caught up. Members keep calling Join, which is how they learn that they
+// were removed.
 const (
-	// askEvery is the pause between two requests to the peers.
-	askEvery = 250 * time.Millisecond
-	// confirmEvery is how often a member makes sure that it still is one.
-	confirmEvery = 2 * time.Second
-	// changeTimeout bounds one change of the members.
+	// joinRetryInterval is the delay between requests while a node is joining.
+	joinRetryInterval = 250 * time.Millisecond
+	// confirmInterval is how often a member confirms that it still belongs to the cluster.
+	confirmInterval = 2 * time.Second
+	// changeTimeout limits one membership change.
 	changeTimeout = 10 * time.Second
 )
 
-// findCluster returns the id of the cluster that an empty node joins, or "" if the node founds
-// one. It asks the peers until their replies decide it, or ctx ends.
+// findCluster returns the ID of the cluster that an empty node should join, or "" if the node
+// should bootstrap a new cluster. It polls the peers until their replies are conclusive or ctx
+// ends.
 func (n *Node) findCluster(ctx context.Context) (cluster string, err error) {
 	s, cfg := n.server, n.cfg
 	s.waiting.Store(true)
@@ -43,24 +48,26 @@ func (n *Node) findCluster(ctx context.Context) (cluster string, err error) {
 			}
 			replies[i] = &st
 		}
-		cluster, decided, err := decideBeginning(cfg, n.address, replies)
-		if err != nil || decided {
+		cluster, decided, err := decideJoinOrBootstrap(cfg, n.address, replies)
+		if err != nil {
 			return cluster, err
 		}
-		if cause == nil || ctx.Err() == nil { // a round that was cut short would hide the cause
+		if decided {
+			return cluster, nil
+		}
+		if cause == nil || ctx.Err() == nil { // keep the real cause rather than a cancellation
 			cause = failed
 		}
-		if !sleep(ctx, askEvery) {
+		if !sleep(ctx, joinRetryInterval) {
 			return "", fmt.Errorf("replica: node %s is empty, and none of its peers knows cluster %s: %w: %w", n.cfg.Name, n.cfg.Cluster, ctx.Err(), cause)
 		}
 	}
 }
 
-// keepMembership makes m a member as configured, with or without a vote, and then makes sure
-// that it stays one. It returns nil when ctx ends, and an error that wraps replicaapi.ErrRemoved if
-// the member was removed.
-func (n *Node) keepMembership(ctx context.Context, m *member) error {
-	req := &pb.JoinRequest{Member: m.id, Address: n.address, Voter: !n.cfg.NonVoter, Known: m.vol.State().Sequence > 0}
+// maintainMembership joins the cluster and then keeps confirming the membership. It returns nil
+// when ctx ends, or an error wrapping replicaapi.ErrRemoved if the member was removed.
+func (n *Node) maintainMembership(ctx context.Context, m *member) error {
+	req := &pb.JoinRequest{Member: m.id, Address: n.address, Voter: !n.cfg.NonVoter, Known: m.store.State().Sequence > 0}
 	var last string
 	for {
 		done, err := n.server.join(ctx, m, req)
@@ -74,25 +81,25 @@ func (n *Node) keepMembership(ctx context.Context, m *member) error {
 			last = err.Error()
 			n.cfg.Logger.Info("the node is not a member yet", "member", m.id, "error", err)
 		}
-		pause := askEvery
+		delay := joinRetryInterval
 		if done {
-			pause = confirmEvery
+			delay = confirmInterval
 		}
-		if !sleep(ctx, pause) {
+		if !sleep(ctx, delay) {
 			return nil
 		}
 	}
 }
 
-// join asks the leader for the next step. Its own node or one of the others knows the leader.
+// join sends one Join request to the leader, which it finds through any known node.
 func (s *server) join(ctx context.Context, m *member, req *pb.JoinRequest) (done bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
 	for _, address := range slices.Concat([]string{s.node.address}, s.node.cfg.Peers, m.peers()) {
-		res, askErr := ask(ctx, s.stubs.Node(address).Join, m.cluster, req)
+		res, askErr := callNode(ctx, s.stubs.Node(address).Join, m.cluster, req)
 		var notLeader *replicaapi.NotLeaderError
 		if errors.As(askErr, &notLeader) && notLeader.LeaderAddress != "" {
-			res, askErr = ask(ctx, s.stubs.Node(notLeader.LeaderAddress).Join, m.cluster, req)
+			res, askErr = callNode(ctx, s.stubs.Node(notLeader.LeaderAddress).Join, m.cluster, req)
 		}
 		if askErr == nil || errors.Is(askErr, replicaapi.ErrRemoved) || errors.Is(askErr, replicaapi.ErrMembership) {
 			return res.GetDone(), askErr
@@ -102,17 +109,20 @@ func (s *server) join(ctx context.Context, m *member, req *pb.JoinRequest) (done
 	return false, err
 }
 
-// admit takes the next step for a node that asks to be a member, on the leader m. It does not
-// rely on the request: it asks the node itself, at the given address.
+// admit performs the next step of a Join request on the leader m. Before changing anything, it
+// verifies the request by contacting the node at the given address.
 func (s *server) admit(ctx context.Context, m *member, req *pb.JoinRequest) (done bool, err error) {
-	m.changes.Lock()
-	defer m.changes.Unlock()
+	m.membershipMu.Lock()
+	defer m.membershipMu.Unlock()
 	if ctx.Err() != nil { // the caller asks again
 		return false, ctx.Err()
 	}
 	step, former, err := decideJoin(m.servers(), req)
-	if err != nil || step == joined {
-		return step == joined, err
+	if err != nil {
+		return false, err
+	}
+	if step == joined {
+		return true, nil
 	}
 	st, err := s.status(ctx, req.GetAddress())
 	switch {
@@ -120,7 +130,7 @@ func (s *server) admit(ctx context.Context, m *member, req *pb.JoinRequest) (don
 		return false, fmt.Errorf("replica: %w: the leader cannot reach %s: %w", replicaapi.ErrMembership, req.GetAddress(), err)
 	case st.Member != req.GetMember():
 		return false, fmt.Errorf("replica: %w: at %s is member %q, not %q", replicaapi.ErrMembership, req.GetAddress(), st.Member, req.GetMember())
-	case step == giveVote && !caughtUp(st, m.raft.CommitIndex()):
+	case step == promote && !caughtUp(st, m.raft.CommitIndex()):
 		return false, nil
 	case step == replaceMember:
 		if st, err := s.status(ctx, hostOf(former.Address)); err == nil && st.Member == string(former.ID) {
@@ -130,22 +140,22 @@ func (s *server) admit(ctx context.Context, m *member, req *pb.JoinRequest) (don
 	id, address := raft.ServerID(req.GetMember()), raftAddress(req.GetAddress(), req.GetMember())
 	switch step {
 	case addMember:
-		err = change(ctx, func() raft.Future { return m.raft.AddNonvoter(id, address, 0, changeTimeout) })
+		err = changeMembership(ctx, func() raft.Future { return m.raft.AddNonvoter(id, address, 0, changeTimeout) })
 	case replaceMember:
-		err = change(ctx, func() raft.Future { return m.raft.RemoveServer(former.ID, 0, changeTimeout) })
+		err = changeMembership(ctx, func() raft.Future { return m.raft.RemoveServer(former.ID, 0, changeTimeout) })
 	default:
-		err = change(ctx, func() raft.Future { return m.raft.AddVoter(id, address, 0, changeTimeout) })
+		err = changeMembership(ctx, func() raft.Future { return m.raft.AddVoter(id, address, 0, changeTimeout) })
 	}
 	if err != nil {
 		return false, err
 	}
 	s.node.cfg.Logger.Info("the members changed", "step", step, "member", req.GetMember(), "address", req.GetAddress(), "former", former.ID)
-	return step == giveVote || step == correctVoter, nil
+	return step == promote || step == updateVoterAddress, nil
 }
 
-// change changes the members. Only one change is made at a time, so that each is decided on the
-// members that it changes. raft does not reply if the member ends meanwhile.
-func change(ctx context.Context, start func() raft.Future) error {
+// changeMembership waits for a Raft configuration change and translates its error. The caller must
+// hold membershipMu, so that the configuration is still the one that it inspected.
+func changeMembership(ctx context.Context, start func() raft.Future) error {
 	err := await(ctx, start)
 	switch {
 	case err == nil:
@@ -159,17 +169,17 @@ func change(ctx context.Context, start func() raft.Future) error {
 // remove takes a member out of the cluster, on the leader m. A leader does not remove itself:
 // it transfers the leadership, and the caller finds the new leader.
 func (m *member) remove(ctx context.Context, id string, force bool) error {
-	m.changes.Lock()
-	defer m.changes.Unlock()
+	m.membershipMu.Lock()
+	defer m.membershipMu.Unlock()
 	if ctx.Err() != nil { // the caller asks again
 		return ctx.Err()
 	}
 	servers := m.servers()
 	leaving, err := findMember(servers, id)
-	if err == nil {
-		err = checkRemove(servers, leaving, force)
-	}
 	if err != nil {
+		return err
+	}
+	if err := checkRemove(servers, leaving, force); err != nil {
 		return err
 	}
 	if string(leaving.ID) == m.id {
@@ -181,12 +191,13 @@ func (m *member) remove(ctx context.Context, id string, force bool) error {
 	if err := m.checkRemaining(ctx, servers, leaving); err != nil {
 		return err
 	}
-	return change(ctx, func() raft.Future { return m.raft.RemoveServer(leaving.ID, 0, changeTimeout) })
+	return changeMembership(ctx, func() raft.Future { return m.raft.RemoveServer(leaving.ID, 0, changeTimeout) })
 }
 
-// checkRemaining returns an error unless a majority of the voters that would remain replies. raft
-// uses new members before they are committed, so a removal without that majority would stop the
-// cluster. raft's VerifyLeader cannot check this: it also counts the replies of other members.
+// checkRemaining returns an error unless a majority of the remaining voters is reachable. Raft
+// adopts a new configuration before committing it, so removing a member without that majority would
+// halt the cluster. VerifyLeader is not sufficient, because it also counts the member that is
+// leaving.
 func (m *member) checkRemaining(ctx context.Context, servers []raft.Server, leaving raft.Server) error {
 	voters := slices.DeleteFunc(slices.Clone(servers), func(s raft.Server) bool { return s.Suffrage != raft.Voter || s.ID == leaving.ID })
 	runs := make(chan bool, len(voters))
@@ -196,7 +207,7 @@ func (m *member) checkRemaining(ctx context.Context, servers []raft.Server, leav
 				runs <- true
 				return
 			}
-			st, err := m.n.server.status(ctx, hostOf(s.Address))
+			st, err := m.node.server.status(ctx, hostOf(s.Address))
 			runs <- err == nil && st.Member == string(s.ID)
 		}()
 	}
@@ -212,9 +223,9 @@ func (m *member) checkRemaining(ctx context.Context, servers []raft.Server, leav
 	return fmt.Errorf("replica: remove %s: %w: only %d of the %d other voters reply; start the others first", leaving.ID, replicaapi.ErrNotReady, running, len(voters))
 }
 
-// ask makes a call to another node. cluster is the id of the caller's cluster, "" if it has
-// none yet.
-func ask[Q, A any](ctx context.Context, call func(context.Context, *connect.Request[Q]) (*connect.Response[A], error), cluster string, msg *Q) (*A, error) {
+// callNode sends one RPC to another node. cluster is the caller's cluster ID, or "" if it has none
+// yet.
+func callNode[Q, A any](ctx context.Context, call func(context.Context, *connect.Request[Q]) (*connect.Response[A], error), cluster string, msg *Q) (*A, error) {
 	req := connect.NewRequest(msg)
 	req.Header().Set(replicaapi.HeaderCluster, cluster)
 	res, err := call(ctx, req)
@@ -228,23 +239,23 @@ func ask[Q, A any](ctx context.Context, call func(context.Context, *connect.Requ
 func (s *server) status(ctx context.Context, address string) (archive.NodeStatus, error) {
 	ctx, cancel := context.WithTimeout(ctx, headerTimeout)
 	defer cancel()
-	st, err := ask(ctx, s.stubs.Node(address).Status, s.node.clusterID(), &pb.StatusRequest{})
+	st, err := callNode(ctx, s.stubs.Node(address).Status, s.node.clusterID(), &pb.StatusRequest{})
 	if err != nil {
 		return archive.NodeStatus{}, fmt.Errorf("replica: status of %s: %w", address, err)
 	}
 	return replicaapi.StatusFromWire(st), nil
 }
 
-// decideBeginning says how an empty node begins. replies are those of its peers;
-// a peer that did not reply is nil. cluster is the id of the cluster to join, "" if the
-// node founds one. decided is false if the peers have to be asked again. The error wraps
-// replicaapi.ErrForeignCluster or replicaapi.ErrBadRequest.
-func decideBeginning(cfg Config, address string, replies []*archive.NodeStatus) (cluster string, decided bool, err error) {
-	founds := cfg.Bootstrap
+// decideJoinOrBootstrap decides what an empty node does, given the status of each peer (nil if the
+// peer did not reply). cluster is the ID of the cluster to join, or "" to bootstrap one. If decided
+// is false, the peers must be asked again. The error wraps replicaapi.ErrForeignCluster or
+// replicaapi.ErrBadRequest.
+func decideJoinOrBootstrap(cfg Config, address string, replies []*archive.NodeStatus) (cluster string, decided bool, err error) {
+	bootstraps := cfg.Bootstrap
 	for _, st := range replies {
 		switch {
 		case st == nil:
-			founds = false
+			bootstraps = false
 		case st.Cluster != "" && !replicaapi.SameCluster(st.Cluster, cfg.Cluster):
 			return "", false, &evtlog.ConfigError{
 				Field: "Cluster", Value: cfg.Cluster, Err: replicaapi.ErrForeignCluster,
@@ -253,31 +264,30 @@ func decideBeginning(cfg Config, address string, replies []*archive.NodeStatus) 
 		case st.Cluster != "":
 			return st.Cluster, true, nil
 		case st.State != replicaapi.Waiting, st.Bootstrap && st.Address < address:
-			// The peer may be in a cluster and not have read its files yet. If several
-			// nodes may found the cluster, the one with the lowest address does.
-			founds = false
+			// A starting peer may belong to a cluster but not have read its files yet. If several
+			// nodes may bootstrap, only the node with the lowest address does.
+			bootstraps = false
 		}
 	}
-	if !founds && len(replies) == 0 {
+	if !bootstraps && len(replies) == 0 {
 		return "", false, badConfig("Bootstrap", "false", "the directory is empty", "name the Peers to join, or set Bootstrap to found a cluster")
 	}
-	return "", founds, nil
+	return "", bootstraps, nil
 }
 
-// joinStep is the next step of the leader for a node that asks to be a member, as the log
-// names it.
+// joinStep is the leader's next action for a Join request. Its value appears in the log.
 type joinStep string
 
 const (
-	// joined: the node is a member as requested, and nothing is left to do.
+	// joined means that the node is already a member as requested.
 	joined joinStep = "joined"
-	// addMember: let the node in without a vote, or correct its address.
+	// addMember adds the node as a non-voter, or updates a non-voter's address.
 	addMember joinStep = "added without a vote"
-	// giveVote: give the node its vote once it has caught up.
-	giveVote joinStep = "given a vote"
-	// correctVoter: correct the address of a voter.
-	correctVoter joinStep = "address corrected"
-	// replaceMember: remove a former member that the node replaces.
+	// promote makes the node a voter, once it has caught up.
+	promote joinStep = "given a vote"
+	// updateVoterAddress records that a voter has moved.
+	updateVoterAddress joinStep = "address corrected"
+	// replaceMember removes a former member with the same name or address.
 	replaceMember joinStep = "former member removed"
 )
 
@@ -291,13 +301,13 @@ func decideJoin(servers []raft.Server, req *pb.JoinRequest) (step joinStep, form
 		moved, voter := hostOf(s.Address) != req.GetAddress(), s.Suffrage == raft.Voter
 		switch {
 		case voter && moved:
-			return correctVoter, former, nil
+			return updateVoterAddress, former, nil
 		case moved:
 			return addMember, former, nil
 		case voter || !req.GetVoter():
 			return joined, former, nil
 		}
-		return giveVote, former, nil
+		return promote, former, nil
 	}
 	if req.GetKnown() {
 		return joined, former, fmt.Errorf("replica: member %s: %w: delete its directory to let it join again", req.GetMember(), replicaapi.ErrRemoved)
@@ -310,13 +320,13 @@ func decideJoin(servers []raft.Server, req *pb.JoinRequest) (step joinStep, form
 	return addMember, former, nil
 }
 
-// maxBehind is how many entries a node may lack when it gets its vote: from then
-// on it counts for the majority.
-const maxBehind = 64
+// maxLagEntries is how far a node may lag when it becomes a voter. A voter that lags further would
+// delay the quorum.
+const maxLagEntries = 64
 
 // caughtUp reports whether a node may get its vote.
 func caughtUp(st archive.NodeStatus, committed uint64) bool {
-	return st.Applied > 0 && st.Applied+maxBehind >= committed
+	return st.Applied > 0 && st.Applied+maxLagEntries >= committed
 }
 
 // findMember returns the member with an id, or the only one with that name. The
@@ -338,8 +348,7 @@ func findMember(servers []raft.Server, id string) (found raft.Server, err error)
 	return found, nil
 }
 
-// checkRemove reports whether a member may be removed. The error wraps
-// replicaapi.ErrMembership.
+// checkRemove returns an error wrapping replicaapi.ErrMembership if too few voters would remain.
 func checkRemove(servers []raft.Server, leaving raft.Server, force bool) error {
 	voters := 0
 	for _, s := range servers {
@@ -358,15 +367,18 @@ func checkRemove(servers []raft.Server, leaving raft.Server, force bool) error {
 	return nil
 }
 
-// successors returns the voter that id names, or with "" all voters but the leader. It returns
-// at least one, or an error that wraps replicaapi.ErrMembership.
+// successors returns the candidates for a leadership transfer: the voter with the given ID or name,
+// or all other voters if id is empty. If there is none, the error wraps replicaapi.ErrMembership.
 func successors(servers []raft.Server, leader, id string) (voters []raft.Server, err error) {
 	if id != "" {
 		to, err := findMember(servers, id)
-		if err == nil && to.Suffrage != raft.Voter {
-			err = fmt.Errorf("replica: %w: %s has no vote", replicaapi.ErrMembership, to.ID)
+		if err != nil {
+			return nil, err
 		}
-		return []raft.Server{to}, err
+		if to.Suffrage != raft.Voter {
+			return nil, fmt.Errorf("replica: %w: %s has no vote", replicaapi.ErrMembership, to.ID)
+		}
+		return []raft.Server{to}, nil
 	}
 	for _, s := range servers {
 		if s.Suffrage == raft.Voter && string(s.ID) != leader {
@@ -379,8 +391,8 @@ func successors(servers []raft.Server, leader, id string) (voters []raft.Server,
 	return voters, nil
 }
 
-// checkSuccessor returns an error if the status of a voter shows that it cannot take over the
-// leadership at once.
+// checkSuccessor returns an error if a voter's status shows that it cannot become the leader
+// immediately.
 func checkSuccessor(s raft.Server, st archive.NodeStatus, committed uint64, electionTimeout time.Duration) error {
 	switch {
 	case st.Member != string(s.ID):

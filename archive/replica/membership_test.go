@@ -19,7 +19,7 @@ import (
 	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
-func TestDecideBeginning(t *testing.T) {
+func TestDecideJoinOrBootstrap(t *testing.T) {
 	empty := &archive.NodeStatus{State: replicaapi.Waiting, Address: "b:1"}
 	starting := &archive.NodeStatus{State: replicaapi.Starting, Address: "b:1"}
 	rival := &archive.NodeStatus{State: replicaapi.Waiting, Address: "0:1", Bootstrap: true}
@@ -46,7 +46,7 @@ func TestDecideBeginning(t *testing.T) {
 		{"two may found: this one", true, []*archive.NodeStatus{later}, foundCluster, nil},
 		{"another cluster", true, []*archive.NodeStatus{foreign}, askAgain, replicaapi.ErrForeignCluster},
 	} {
-		cluster, decided, err := decideBeginning(Config{Cluster: "prod", Bootstrap: c.bootstrap}, "a:1", c.peers)
+		cluster, decided, err := decideJoinOrBootstrap(Config{Cluster: "prod", Bootstrap: c.bootstrap}, "a:1", c.peers)
 		got := askAgain
 		if decided {
 			got = cluster
@@ -73,10 +73,10 @@ func TestDecideJoin(t *testing.T) {
 		err    error
 	}{
 		{"new", &pb.JoinRequest{Member: "d-0123456789", Address: "d:1", Voter: true}, addMember, "", nil},
-		{"caught up?", &pb.JoinRequest{Member: "c-0123456789", Address: "c:1", Voter: true}, giveVote, "", nil},
+		{"caught up?", &pb.JoinRequest{Member: "c-0123456789", Address: "c:1", Voter: true}, promote, "", nil},
 		{"wants no vote", &pb.JoinRequest{Member: "c-0123456789", Address: "c:1"}, joined, "", nil},
 		{"votes", &pb.JoinRequest{Member: "b-0123456789", Address: "b:1", Voter: true, Known: true}, joined, "", nil},
-		{"moved", &pb.JoinRequest{Member: "b-0123456789", Address: "b:2", Voter: true, Known: true}, correctVoter, "", nil},
+		{"moved", &pb.JoinRequest{Member: "b-0123456789", Address: "b:2", Voter: true, Known: true}, updateVoterAddress, "", nil},
 		{"moved without a vote", &pb.JoinRequest{Member: "c-0123456789", Address: "c:2", Voter: true, Known: true}, addMember, "", nil},
 		{"empty disk", &pb.JoinRequest{Member: "b-9876543210", Address: "b:2", Voter: true}, replaceMember, "b-0123456789", nil},
 		{"other name at the address of a member", &pb.JoinRequest{Member: "d-0123456789", Address: "b:1", Voter: true}, replaceMember, "b-0123456789", nil},
@@ -125,14 +125,14 @@ func TestFindMember(t *testing.T) {
 
 // Requests to join in the name of nodes that are not there change nothing: the
 // leader asks the node itself.
-func TestInventedMembers(t *testing.T) {
+func TestJoinOfNonexistentNodeIsRejected(t *testing.T) {
 	t.Parallel()
 	nodes := startCluster(t, 3)
 	leader := awaitLeader(t, nodes)
 	for _, address := range []string{"127.0.0.1:1", leader.Address()} {
 		for _, name := range []string{"x-0123456789", "y-0123456789", "z-0123456789"} {
 			for range 3 {
-				_, err := ask(t.Context(), leader.server.stubs.Node(leader.Address()).Join, "", &pb.JoinRequest{Member: name, Address: address, Voter: true})
+				_, err := callNode(t.Context(), leader.server.stubs.Node(leader.Address()).Join, "", &pb.JoinRequest{Member: name, Address: address, Voter: true})
 				if !errors.Is(err, replicaapi.ErrMembership) {
 					t.Fatalf("%s at %s: %v", name, address, err)
 				}
@@ -148,7 +148,7 @@ func TestInventedMembers(t *testing.T) {
 
 // A removed node ends by itself and is not let in again with its old files. With
 // an empty directory it joins as a new member.
-func TestRemovedAndAdded(t *testing.T) {
+func TestRemovedNodeRejoinsOnlyWithEmptyDirectory(t *testing.T) {
 	t.Parallel()
 	const stream = evtlog.StreamName("q/s")
 	nodes := startCluster(t, 3)
@@ -179,7 +179,7 @@ func TestRemovedAndAdded(t *testing.T) {
 
 // Each of two removals at the same time would leave three voters. Together they would leave two, so
 // one is rejected.
-func TestTwoRemovals(t *testing.T) {
+func TestConcurrentRemovalsKeepThreeVoters(t *testing.T) {
 	t.Parallel()
 	nodes := startCluster(t, 4)
 	m, err := nodes[0].member()
@@ -209,7 +209,7 @@ func TestRemoveLeader(t *testing.T) {
 }
 
 // A second node with the name of a running one is rejected, and says why.
-func TestNameInUse(t *testing.T) {
+func TestDuplicateNodeNameIsRejected(t *testing.T) {
 	t.Parallel()
 	var log lines
 	a := startNode(t, Config{Name: "a", Bootstrap: true})
@@ -225,30 +225,30 @@ func TestNameInUse(t *testing.T) {
 func TestReadyAfterElections(t *testing.T) {
 	t.Parallel()
 	n := startNode(t, Config{Name: "a", Bootstrap: true})
-	ready := func() bool { _, ok := probe(n.checks()); return ok }
+	ready := func() bool { _, ok := formatProbe(n.checks()); return ok }
 	wait.For(t, "the node to be ready", ready)
 	m, err := n.member()
 	if err != nil {
 		t.Fatal(err)
 	}
-	for range 2 * maxBehind {
+	for range 2 * maxLagEntries {
 		if err := m.raft.Barrier(wait.Timeout).Error(); err != nil {
 			t.Fatal(err)
 		}
 	}
 	if !ready() {
-		lines, _ := probe(n.checks())
+		lines, _ := formatProbe(n.checks())
 		t.Error(lines)
 	}
 }
 
 // A question for the watermark ends with the leadership, even if the entry that it
 // waits for never gets to the other nodes and no further one follows.
-func TestWatermarkAfterLeadership(t *testing.T) {
+func TestWatermarkCallEndsWhenLeadershipIsLost(t *testing.T) {
 	t.Parallel()
 	nodes := startCluster(t, 3)
 	write(t, nodes[0], 1, 10)
-	wantLevel(t, nodes, 10)
+	wantSameContent(t, nodes, 10)
 	lead := awaitLeader(t, nodes)
 	m, err := lead.member()
 	if err != nil {
@@ -258,8 +258,8 @@ func TestWatermarkAfterLeadership(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	entry := logfile.Entry{Sequence: m.vol.Last() + 1, Term: m.raft.CurrentTerm(), Time: time.Now(), Data: alone[0].Data}
-	if err := m.vol.Store([]logfile.Entry{entry}); err != nil {
+	entry := logfile.Entry{Sequence: m.store.Last() + 1, Term: m.raft.CurrentTerm(), Time: time.Now(), Data: alone[0].Data}
+	if err := m.store.Store([]logfile.Entry{entry}); err != nil {
 		t.Fatal(err)
 	}
 	ctx := wait.Context(t)

@@ -33,7 +33,7 @@ import (
 )
 
 // Connections that say nothing do not keep the other nodes out, however many.
-func TestSilentConnections(t *testing.T) {
+func TestIdleConnectionsDoNotBlockPeers(t *testing.T) {
 	// Not parallel: it would take the processors from the heartbeats of other tests.
 	who := newCallers(t)
 	var log lines
@@ -108,7 +108,7 @@ func (l *lines) count(text string) (n int) {
 
 // A replaced certificate is used without a restart, and one that is cut off while
 // it is copied is not.
-func TestNewCertificate(t *testing.T) {
+func TestRenewedCertificateNeedsNoRestart(t *testing.T) {
 	t.Parallel()
 	who := newCallers(t)
 	n := startNode(t, Config{Name: "a", Bootstrap: true, TLS: who.node})
@@ -141,13 +141,13 @@ func TestNewCertificate(t *testing.T) {
 			t.Error("the check does not show the broken file")
 		}
 	}
-	if lines, _ := probe(n.checks()); !strings.Contains(lines, "[-]certificate failed\n") {
+	if lines, _ := formatProbe(n.checks()); !strings.Contains(lines, "[-]certificate failed\n") {
 		t.Errorf("a probe needs no token, so it must name the check and no reason:\n%s", lines)
 	}
 }
 
 // A certificate that fits half of what a node does is rejected at the start.
-func TestCertificateForOneUse(t *testing.T) {
+func TestNodeCertificateNeedsBothUsages(t *testing.T) {
 	t.Parallel()
 	who := newCallers(t)
 	_, err := Start(t.Context(), Config{Dir: t.TempDir(), Name: "a", Cluster: "test", Listen: "127.0.0.1:0", Bootstrap: true, TLS: who.nodeOnlyByName})
@@ -158,7 +158,7 @@ func TestCertificateForOneUse(t *testing.T) {
 
 // A member that sends without end is cut off before it costs memory. One that waits
 // for its replies may send any amount.
-func TestFlood(t *testing.T) {
+func TestOversizedRaftMessageClosesConnection(t *testing.T) {
 	layer := newRaftLayer("127.0.0.1:1", "x", "", nil)
 	defer layer.Close()
 	here, there := net.Pipe()
@@ -192,7 +192,7 @@ func TestFlood(t *testing.T) {
 }
 
 // A dead follower costs one line, and its return another. The status names it.
-func TestSilentMember(t *testing.T) {
+func TestUnresponsiveMemberIsLoggedOnce(t *testing.T) {
 	t.Parallel()
 	var log lines
 	a := startNode(t, Config{Name: "a", Bootstrap: true, Logger: slogTo(&log), electionTimeout: defaultElectionTimeout}) // for its heartbeats
@@ -223,7 +223,7 @@ func TestSilentMember(t *testing.T) {
 }
 
 // Without TLS a node listens on its own host only.
-func TestExposure(t *testing.T) {
+func TestNodeWithoutTLSListensOnlyOnLoopback(t *testing.T) {
 	t.Parallel()
 	cfg := Config{Dir: t.TempDir(), Name: "a", Cluster: "test", Listen: "0.0.0.0:0", Advertise: "127.0.0.1:1", Bootstrap: true}
 	if _, err := Start(t.Context(), cfg); err == nil || !strings.Contains(err.Error(), "AllowInsecureNetwork") {
@@ -268,7 +268,7 @@ func TestTooManyReads(t *testing.T) {
 	}
 }
 
-// callers are everybody who may knock at a node's port.
+// callers contains one certificate for each kind of client.
 type callers struct {
 	nodes, clients           *testCA
 	node, nodeOnlyByName     client.TLS // signed by the nodes' CA
@@ -288,15 +288,14 @@ func newCallers(t testing.TB) callers {
 	return c
 }
 
-// Who may do what, with every kind of certificate and token.
-func TestAccess(t *testing.T) {
+func TestAccessForEachCertificateAndToken(t *testing.T) {
 	t.Parallel()
 	who := newCallers(t)
 	n := startNode(t, Config{
 		Name: "a", Bootstrap: true, TLS: who.node, Token: "t0ken", AdminToken: "adm1n",
 		Handlers: map[string]http.Handler{"/metrics": http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "ok") })},
 	})
-	wait.For(t, "the node to be ready", func() bool { _, ok := probe(n.checks()); return ok })
+	wait.For(t, "the node to be ready", func() bool { _, ok := formatProbe(n.checks()); return ok })
 	const (
 		probes = 1 << iota
 		reads

@@ -17,11 +17,11 @@ import (
 	pb "github.com/evtlog/evtlog/internal/storage/replicapb"
 )
 
-// service replies to the calls of archive.proto. Each method checks the request and
-// leaves the work to the node and its member.
+// service implements the RPCs of archive.proto. Each method validates its request and delegates to
+// the node's member.
 type service struct{ *server }
 
-// reply returns a reply, or the error in the form that callers can read.
+// reply converts a result or an error into an RPC response.
 func reply[T any](msg *T, err error) (*connect.Response[T], error) {
 	if err != nil {
 		return nil, replicaapi.ToWire(err)
@@ -41,44 +41,42 @@ func (s service) leader() (*member, error) {
 	return m, nil
 }
 
-// Append implements the call.
 func (s service) Append(ctx context.Context, req *connect.Request[pb.AppendRequest]) (*connect.Response[pb.AppendResponse], error) {
 	m, err := s.leader()
 	if err != nil {
 		return reply[pb.AppendResponse](nil, err)
 	}
-	commits, err := checkCommits(req.Msg.GetCommits())
+	blocks, err := parseBlocks(req.Msg.GetCommits())
 	if err != nil {
 		return reply[pb.AppendResponse](nil, err)
 	}
-	w, err := m.append(ctx, commits)
+	w, err := m.append(ctx, blocks)
 	return reply(&pb.AppendResponse{Watermark: w.String()}, err)
 }
 
-// checkCommits returns the commits of a request if they are sound and follow each
-// other in one stream.
-func checkCommits(data [][]byte) ([]block.Commit, error) {
+// parseBlocks parses the blocks of a request, and checks that they are valid and consecutive in one
+// stream.
+func parseBlocks(data [][]byte) ([]block.Commit, error) {
 	if len(data) == 0 {
-		return nil, fmt.Errorf("replica: %w: an append without commits", replicaapi.ErrBadRequest)
+		return nil, fmt.Errorf("replica: %w: an append without blocks", replicaapi.ErrBadRequest)
 	}
-	commits := make([]block.Commit, len(data))
+	blocks := make([]block.Commit, len(data))
 	for i, b := range data {
 		c, err := block.Parse(b)
 		if err == nil {
 			err = c.Check()
 		}
 		if err != nil {
-			return nil, fmt.Errorf("replica: %w: commit %d: %w", replicaapi.ErrBadRequest, i, err)
+			return nil, fmt.Errorf("replica: %w: block %d: %w", replicaapi.ErrBadRequest, i, err)
 		}
-		commits[i] = c
-		if i > 0 && (c.Stream != commits[0].Stream || c.Prev != commits[i-1].Last) {
-			return nil, fmt.Errorf("replica: %w: commit %d does not follow the one before it", replicaapi.ErrBadRequest, i)
+		blocks[i] = c
+		if i > 0 && (c.Stream != blocks[0].Stream || c.Prev != blocks[i-1].Last) {
+			return nil, fmt.Errorf("replica: %w: block %d does not follow the one before it", replicaapi.ErrBadRequest, i)
 		}
 	}
-	return commits, nil
+	return blocks, nil
 }
 
-// Watermark implements the call.
 func (s service) Watermark(ctx context.Context, req *connect.Request[pb.WatermarkRequest]) (*connect.Response[pb.WatermarkResponse], error) {
 	stream, err := checkStream(req.Msg.GetStream())
 	if err != nil {
@@ -100,16 +98,16 @@ func checkStream(name string) (evtlog.StreamName, error) {
 }
 
 const (
-	// pageBytes is the size from which a part of a read is sent.
+	// pageBytes is the size at which a message of a streamed read is sent.
 	pageBytes = 256 << 10
-	// pageEvery is the longest silence of a read that searches for a key.
-	pageEvery = 100 * time.Millisecond
-	// behindLimit is how long a read waits for the node to have AtLeast. It is
-	// shorter than the silence that clients allow, so that they try another node.
-	behindLimit = time.Second
+	// keepAliveInterval is the time after which a message is sent even if it is empty, so that the
+	// client does not time out during a search for a rare key.
+	keepAliveInterval = 100 * time.Millisecond
+	// catchUpTimeout is how long a read waits for this node to reach AtLeast. It is shorter than
+	// the client's timeout, so that the client can try another node.
+	catchUpTimeout = time.Second
 )
 
-// Read implements the call.
 func (s service) Read(ctx context.Context, req *connect.Request[pb.ReadRequest], out *connect.ServerStream[pb.ReadResponse]) error {
 	select {
 	case s.reads <- struct{}{}:
@@ -125,21 +123,21 @@ func (s service) Read(ctx context.Context, req *connect.Request[pb.ReadRequest],
 	if err != nil {
 		return replicaapi.ToWire(err)
 	}
-	limited, cancel := context.WithTimeout(ctx, behindLimit)
+	limited, cancel := context.WithTimeout(ctx, catchUpTimeout)
 	defer cancel()
-	if _, err := m.vol.Reach(limited, stream, rng.AtLeast); err != nil {
-		m.endIfDamaged(err)
+	if _, err := m.store.Reach(limited, stream, rng.AtLeast); err != nil {
+		m.stopIfCorrupt(err)
 		return replicaapi.ToWire(err)
 	}
-	return sendCommits(out, m.read(ctx, stream, rng))
+	return sendBlocks(out, m.read(ctx, stream, rng))
 }
 
-// sendCommits sends the commits of a read in pages, and then returns its error. The first commit
-// is sent at once, because many callers want one record.
-func sendCommits(out *connect.ServerStream[pb.ReadResponse], commits iter.Seq2[block.Commit, error]) error {
+// sendBlocks streams the blocks of a read, and then returns the read's error. The first block is
+// sent immediately, because many callers need only one record.
+func sendBlocks(out *connect.ServerStream[pb.ReadResponse], blocks iter.Seq2[block.Commit, error]) error {
 	page := readPage{out: out, limit: 1, began: time.Now()}
 	var failure error
-	for c, err := range commits {
+	for c, err := range blocks {
 		if err != nil {
 			failure = replicaapi.ToWire(err)
 			break
@@ -159,33 +157,32 @@ func sendCommits(out *connect.ServerStream[pb.ReadResponse], commits iter.Seq2[b
 	return failure
 }
 
-// readPage collects the commits for the next message of a read.
+// readPage collects the blocks for the next message of a read.
 type readPage struct {
-	out     *connect.ServerStream[pb.ReadResponse]
-	commits [][]byte
-	// size is the bytes of the commits. The page is full at limit.
+	out    *connect.ServerStream[pb.ReadResponse]
+	blocks [][]byte
+	// size is the bytes of the blocks. The page is full at limit.
 	size, limit int
 	began       time.Time
 }
 
 func (p *readPage) add(c block.Commit) {
 	if c.Count > 0 {
-		p.commits = append(p.commits, c.Data)
+		p.blocks = append(p.blocks, c.Data)
 		p.size += len(c.Data)
 	}
 }
 
-// isDue reports whether the page is full, or the client needs a sign of life.
-func (p *readPage) isDue() bool { return p.size >= p.limit || time.Since(p.began) > pageEvery }
+// isDue reports whether the page is full or a keep-alive is due.
+func (p *readPage) isDue() bool { return p.size >= p.limit || time.Since(p.began) > keepAliveInterval }
 
 // send sends the page, and begins the next one.
 func (p *readPage) send() error {
-	err := p.out.Send(&pb.ReadResponse{Commits: p.commits})
+	err := p.out.Send(&pb.ReadResponse{Commits: p.blocks})
 	*p = readPage{out: p.out, limit: pageBytes, began: time.Now()}
 	return err
 }
 
-// Drop implements the call.
 func (s service) Drop(ctx context.Context, req *connect.Request[pb.DropRequest]) (*connect.Response[pb.DropResponse], error) {
 	m, err := s.leader()
 	if err == nil {
@@ -194,7 +191,6 @@ func (s service) Drop(ctx context.Context, req *connect.Request[pb.DropRequest])
 	return reply(&pb.DropResponse{}, err)
 }
 
-// Count implements the call.
 func (s service) Count(ctx context.Context, req *connect.Request[pb.CountRequest]) (*connect.Response[pb.CountResponse], error) {
 	stream, err := checkStream(req.Msg.GetStream())
 	if err != nil {
@@ -219,7 +215,6 @@ func (s service) Count(ctx context.Context, req *connect.Request[pb.CountRequest
 	return reply(res, err)
 }
 
-// Spans implements the call.
 func (s service) Spans(ctx context.Context, req *connect.Request[pb.SpansRequest]) (*connect.Response[pb.SpansResponse], error) {
 	stream, rng, err := readRequest(req.Msg.GetRange())
 	if err != nil {
@@ -242,12 +237,10 @@ func readRequest(msg *pb.ReadRequest) (evtlog.StreamName, archive.Range, error) 
 	return stream, r, errors.Join(streamErr, afterErr, toErr, atLeastErr)
 }
 
-// Status implements the call.
 func (s service) Status(_ context.Context, req *connect.Request[pb.StatusRequest]) (*connect.Response[pb.StatusResponse], error) {
 	return reply(s.node.status(req.Msg.GetStreams()), nil)
 }
 
-// Verify implements the call.
 func (s service) Verify(ctx context.Context, _ *connect.Request[pb.VerifyRequest]) (*connect.Response[pb.VerifyResponse], error) {
 	m, err := s.node.member()
 	if fault := *s.node.fault.Load(); err != nil && errors.Is(fault, archive.ErrCorrupt) {
@@ -260,7 +253,6 @@ func (s service) Verify(ctx context.Context, _ *connect.Request[pb.VerifyRequest
 	return reply(&pb.VerifyResponse{Entries: r.Entries, Commits: r.Commits, Records: r.Records, Repaired: r.Repaired}, err)
 }
 
-// Remove implements the call.
 func (s service) Remove(ctx context.Context, req *connect.Request[pb.RemoveRequest]) (*connect.Response[pb.RemoveResponse], error) {
 	m, err := s.leader()
 	if err == nil {
@@ -269,7 +261,6 @@ func (s service) Remove(ctx context.Context, req *connect.Request[pb.RemoveReque
 	return reply(&pb.RemoveResponse{}, err)
 }
 
-// Transfer implements the call.
 func (s service) Transfer(ctx context.Context, req *connect.Request[pb.TransferRequest]) (*connect.Response[pb.TransferResponse], error) {
 	m, err := s.leader()
 	if err != nil {
@@ -279,20 +270,18 @@ func (s service) Transfer(ctx context.Context, req *connect.Request[pb.TransferR
 	return reply(&pb.TransferResponse{LeaderId: id}, err)
 }
 
-// Join implements the call.
 func (s service) Join(ctx context.Context, req *connect.Request[pb.JoinRequest]) (*connect.Response[pb.JoinResponse], error) {
 	m, err := s.leader()
 	if err != nil {
 		return reply[pb.JoinResponse](nil, err)
 	}
 	if req.Msg.GetMember() != m.id {
-		m.called.Store(true)
+		m.contactedByPeer.Store(true)
 	}
 	done, err := s.admit(ctx, m, req.Msg)
 	return reply(&pb.JoinResponse{Done: done}, err)
 }
 
-// Entry implements the call.
 func (s service) Entry(_ context.Context, req *connect.Request[pb.EntryRequest]) (*connect.Response[pb.EntryResponse], error) {
 	m, err := s.node.member()
 	if err != nil {

@@ -15,24 +15,29 @@ import (
 	"github.com/evtlog/evtlog/internal/storage/logfile"
 )
 
-// A member that needs swept entries gets the rows of the leader's file as raft's snapshot. It loads
-// them into a second file, verifies that, and restarts on it. Until the second file has its
-// final name, a crash leaves the old one in force.
+// When a follower needs log entries that garbage collection has removed, the leader sends its whole
+// archive file as a Raft snapshot. The follower loads the snapshot into a temporary file, verifies
+// it, renames it, and restarts Raft on the new file. A crash before the rename leaves the old file
+// in use.
 
 // errReplaced ends a member that has received a snapshot.
 var errReplaced = errors.New("it restarts with a copy of the leader's file")
 
-// replyTime is how long such a member stays, so that the leader gets its reply.
+// replyTime is how long a member keeps running after it has installed a snapshot, so that its reply
+// reaches the leader.
 const replyTime = time.Second
 
-// List implements raft.SnapshotStore. The archive is a snapshot of all applied entries: without
-// one, raft would read the whole log when it starts.
+// List implements raft.SnapshotStore. It presents the archive file as a snapshot of all applied
+// entries, because Raft would otherwise read the whole log at startup.
 func (s raftFiles) List() ([]*raft.SnapshotMeta, error) {
-	sequence, members, err := s.m.vol.Members()
-	if err != nil || sequence == 0 {
+	sequence, members, err := s.m.store.Members()
+	if err != nil {
 		return nil, err
 	}
-	applied := s.m.vol.State()
+	if sequence == 0 {
+		return nil, nil
+	}
+	applied := s.m.store.State()
 	return []*raft.SnapshotMeta{{
 		Version: 1, ID: "applied", Index: applied.Sequence, Term: applied.Term,
 		Configuration: raft.DecodeConfiguration(members), ConfigurationIndex: sequence,
@@ -47,44 +52,44 @@ func (s raftFiles) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	if id == logfile.NextFile { // for Restore, which reads nothing
 		return &raft.SnapshotMeta{}, io.NopCloser(strings.NewReader("")), nil
 	}
-	rows, err := s.m.vol.Snapshot()
+	rows, err := s.m.store.Snapshot()
 	if err != nil {
-		s.m.endIfDamaged(err)
+		s.m.stopIfCorrupt(err)
 		return nil, nil, err
 	}
 	return &raft.SnapshotMeta{
 		Version: 1, ID: id, Index: rows.State.Sequence, Term: rows.State.Term, Size: rows.Size,
 		Configuration: raft.DecodeConfiguration(rows.Members), ConfigurationIndex: rows.MembersAt,
-	}, watchedRows{rows, s.m}, nil
+	}, snapshotReader{rows, s.m}, nil
 }
 
-// watchedRows ends the member if its snapshot meets damage.
-type watchedRows struct {
+// snapshotReader stops the member if reading its snapshot reveals corruption.
+type snapshotReader struct {
 	io.ReadCloser
 	m *member
 }
 
 // Read implements io.Reader.
-func (r watchedRows) Read(b []byte) (int, error) {
+func (r snapshotReader) Read(b []byte) (int, error) {
 	n, err := r.ReadCloser.Read(b)
-	r.m.endIfDamaged(err)
+	r.m.stopIfCorrupt(err)
 	return n, err
 }
 
 // Create implements raft.SnapshotStore.
 func (s raftFiles) Create(_ raft.SnapshotVersion, index, _ uint64, members raft.Configuration, _ uint64, _ raft.Transport) (raft.SnapshotSink, error) {
 	m := s.m
-	if m.replaced.Load() {
+	if m.snapshotInstalled.Load() {
 		return nil, errReplaced
 	}
-	m.n.cfg.Logger.Info("the node receives a copy of the leader's file", "node", m.n.cfg.Name, "entry", index)
+	m.node.cfg.Logger.Info("the node receives a copy of the leader's file", "node", m.node.cfg.Name, "entry", index)
 	r, w := io.Pipe()
 	sink := &snapshotSink{PipeWriter: w, m: m, peers: m.othersIn(members.Servers)}
-	m.receiving.Store(true)
+	m.receivingSnapshot.Store(true)
 	sink.loading.Go(func() {
-		defer m.receiving.Store(false)
+		defer m.receivingSnapshot.Store(false)
 		defer context.AfterFunc(m.ctx, func() { _ = r.Close() })()
-		sink.file, sink.err = logfile.Load(m.n.path(logfile.PartFile), r)
+		sink.file, sink.err = logfile.Load(m.node.path(logfile.PartFile), r)
 		if sink.err == nil {
 			_, sink.err = io.Copy(io.Discard, r)
 		}
@@ -125,23 +130,25 @@ func (s *snapshotSink) finish(cause error) error {
 		err = errors.Join(err, s.file.Close())
 	}
 	if err != nil {
-		_ = os.Remove(m.n.path(logfile.PartFile)) // else the next start does
+		_ = os.Remove(m.node.path(logfile.PartFile)) // otherwise the next start removes the file
 		if m.ctx.Err() == nil {
-			m.n.alarm(fmt.Errorf("replica: the copy of the leader's file failed, and will be repeated: %w", err))
+			m.node.alarm(fmt.Errorf("replica: the copy of the leader's file failed, and will be repeated: %w", err))
 		}
 		return err
 	}
-	if err := logfile.Rename(s.file.Path(), m.n.path(logfile.NextFile)); err != nil {
-		m.halt(err) // the next start may find either file, so the old one must confirm nothing more
+	if err := logfile.Rename(s.file.Path(), m.node.path(logfile.NextFile)); err != nil {
+		// The next start may find either file, so no further entry may be acknowledged from the old
+		// file.
+		m.halt(err)
 	}
-	m.replaced.Store(true)
+	m.snapshotInstalled.Store(true)
 	return nil
 }
 
-// adopt checks the loaded file and makes it this member's.
+// adopt verifies the loaded file, and stores this member's identity in it.
 func (s *snapshotSink) adopt() error {
 	m := s.m
-	ours, err := m.vol.Entry(m.vol.Last())
+	ours, err := m.store.Entry(m.store.Last())
 	if err != nil && !errors.Is(err, logfile.ErrNoEntry) {
 		return err
 	}
@@ -156,17 +163,18 @@ func (s *snapshotSink) adopt() error {
 	return s.file.SetIdentity(m.cluster, m.id)
 }
 
-// Restore implements raft.FSM. raft's memory of the old log is wrong now, so the member ends:
-// with its next use of the closed file, or after replyTime.
+// Restore implements raft.FSM. Raft's cached view of the log is invalid after the file was
+// replaced, so the member must restart. It stops when it next uses the closed file, or after
+// replyTime.
 func (s raftFiles) Restore(io.ReadCloser) error {
-	time.AfterFunc(replyTime, func() { s.m.end(errReplaced) })
-	return s.m.vol.Close()
+	time.AfterFunc(replyTime, func() { s.m.stop(errReplaced) })
+	return s.m.store.Close()
 }
 
-// sweep deletes useless entries until the member ends.
-func (m *member) sweep() {
-	m.vol.RunGC(m.ctx, func(err error) {
-		m.n.alarm(err)
-		m.endIfDamaged(err)
+// collectGarbage removes the entries of dropped records until the member stops.
+func (m *member) collectGarbage() {
+	m.store.RunGC(m.ctx, func(err error) {
+		m.node.alarm(err)
+		m.stopIfCorrupt(err)
 	})
 }

@@ -32,7 +32,7 @@ import (
 )
 
 // A node that was wiped, or away for too long, gets the leader's file, and can lead with it.
-func TestJoinAfterTheSweep(t *testing.T) {
+func TestNodeJoinsAfterGarbageCollection(t *testing.T) {
 	t.Parallel()
 	nodes := startCluster(t, 3)
 	c := newTestClient(t, client.Config{}, nodes...)
@@ -49,7 +49,7 @@ func TestJoinAfterTheSweep(t *testing.T) {
 		for _, other := range []*Node{nodes[(i+1)%3], nodes[(i+2)%3]} {
 			wait.For(t, "the sweep", func() bool {
 				m, err := other.member()
-				if err != nil || m.vol.CollectGarbage(t.Context(), time.Now()) != nil {
+				if err != nil || m.store.CollectGarbage(t.Context(), time.Now()) != nil {
 					return false
 				}
 				rep, err := m.verify(t.Context())
@@ -101,7 +101,7 @@ func TestBadSnapshotsAreRejected(t *testing.T) {
 			t.Errorf("snapshot %d: %v, files %v, alarms %q", i, err, left, n.alarms.list())
 		}
 	}
-	wantLevel(t, []*Node{n}, 2)
+	wantSameContent(t, []*Node{n}, 2)
 }
 
 // keptRecords of noiseBytes each make a snapshot that is larger than maxInFlight.
@@ -124,7 +124,7 @@ func expireBehind(ctx, stopped context.Context, c *client.Client, acked *atomic.
 }
 
 // While all nodes sweep, one is wiped. Then it, or every node, is killed during or just after the copy.
-func TestLongKilledDuringSweepAndCopy(t *testing.T) {
+func TestLongKilledDuringGarbageCollectionAndSnapshot(t *testing.T) {
 	long.Test(t)
 	t.Parallel()
 	p := startProcesses(t)
@@ -201,7 +201,7 @@ func wantNewest(t *testing.T, dir string, last int) {
 	}
 }
 
-func TestSilenceEndsOnlyABegunRequest(t *testing.T) {
+func TestReadTimeoutAppliesOnlyWithinARequest(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		ours, theirs := net.Pipe()

@@ -20,7 +20,9 @@ const maxStableValue = 1024
 // stableKeys are all keys of raft.db: those of raft 1.7.3, and keyMemberID.
 var stableKeys = []string{"CurrentTerm", "LastVoteTerm", "LastVoteCand", string(keyMemberID)}
 
-// openStable opens raft.db. A damaged one may make bbolt panic, or read beyond the mapped file.
+// openStable opens raft.db, which stores Raft's term and vote. bbolt has no checksums for data
+// pages, and can panic or read beyond the mapped file if a page is corrupt, so the file is
+// validated first.
 func openStable(path string) (stable *raftboltdb.BoltStore, err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
@@ -46,7 +48,8 @@ func openStable(path string) (stable *raftboltdb.BoltStore, err error) {
 	return stable, nil
 }
 
-// checkStable finds damage in raft.db now. On a goroutine of raft it would end the process.
+// checkStable detects corruption at startup. A later panic on one of Raft's goroutines would crash
+// the process.
 func checkStable(path string, options *bbolt.Options) error {
 	db, err := bbolt.Open(path, 0o600, options)
 	if err != nil {
@@ -62,7 +65,7 @@ func checkStable(path string, options *bbolt.Options) error {
 	return nil
 }
 
-// checkPageSizes rejects a page that claims to continue in the next ones. Nothing in raft.db is that large.
+// checkPageSizes rejects overflow pages, because no value in raft.db is large enough to need them.
 func checkPageSizes(tx *bbolt.Tx) error {
 	for id := 0; ; id++ {
 		page, err := tx.Page(id)
@@ -75,8 +78,8 @@ func checkPageSizes(tx *bbolt.Tx) error {
 	}
 }
 
-// checkBuckets finds a length that bbolt would allocate, a bucket in which it would descend for ever,
-// and a damaged key or offset, which would hide a vote or point to other memory.
+// checkBuckets rejects corrupt lengths, bucket headers and keys. They could make bbolt allocate
+// without limit or loop forever, or could hide a stored vote.
 func checkBuckets(tx *bbolt.Tx) error {
 	return tx.ForEach(func(name []byte, b *bbolt.Bucket) error {
 		if len(name) > maxStableValue || !isOneLeaf(b) {

@@ -4,7 +4,6 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
-	"math"
 	"net/http"
 	"os"
 	"strings"
@@ -14,7 +13,6 @@ import (
 
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/internal/storage/block"
-	"github.com/evtlog/evtlog/internal/storage/diskspace"
 	"github.com/evtlog/evtlog/internal/storage/logfile"
 	"github.com/evtlog/evtlog/internal/storage/replicaapi"
 	pb "github.com/evtlog/evtlog/internal/storage/replicapb"
@@ -28,7 +26,8 @@ func (n *Node) clusterID() string {
 	return ""
 }
 
-// Status returns what the node knows of itself and of the cluster.
+// Status returns this node's view of itself and of the cluster, including its health checks and its
+// streams. It contacts no other node, so a follower's view may be slightly out of date.
 func (n *Node) Status() archive.NodeStatus { return replicaapi.StatusFromWire(n.status(true)) }
 
 func (n *Node) status(streams bool) *pb.StatusResponse {
@@ -54,10 +53,10 @@ func (n *Node) status(streams bool) *pb.StatusResponse {
 	}
 	st.Cluster, st.Member = m.cluster, m.id
 	st.Applied, st.Chain = m.applied()
-	st.Chains = m.chains()
+	st.Chains = m.recentChainPoints()
 	if streams {
 		// A file that cannot be read shows in the checks and alarms.
-		list, _ := m.vol.Streams()
+		list, _ := m.store.Streams()
 		for _, v := range list {
 			st.Streams = append(st.Streams, &pb.Stream{
 				Name: v.Name.String(), Records: v.Records, Watermark: v.Watermark.String(), Floor: block.EncodeFloor(v.Floor),
@@ -78,26 +77,27 @@ func (n *Node) addRaft(st *pb.StatusResponse, m *member) {
 	} else if at := m.raft.LastContact(); !at.IsZero() {
 		st.LastContactMs = time.Since(at).Milliseconds()
 	}
-	st.Elections = n.server.watched.elections.Load()
+	st.Elections = n.server.peerWatch.elections.Load()
 	for _, s := range m.servers() {
-		_, silent := n.server.watched.silent.Load(s.ID)
+		_, silent := n.server.peerWatch.unresponsive.Load(s.ID)
 		st.Servers = append(st.Servers, &pb.Server{Id: string(s.ID), Address: hostOf(s.Address), Voter: s.Suffrage == raft.Voter, Silent: silent})
 	}
 }
 
-// applied returns the newest entry up to which all commits are applied, and the chain there. That
-// is not always the volume's entry, since the first entry of each new leader has nothing to apply.
+// applied returns the highest applied log index and the hash chain at that index. The index can be
+// ahead of the file's, because Raft does not pass a new leader's no-op entry to the state machine.
 func (m *member) applied() (index uint64, chain []byte) {
 	committed := m.raft.CommitIndex()
-	newest, err := m.vol.LastCommit()
-	state := m.vol.State()
-	if err != nil || state.Sequence < newest {
+	newest, err := m.store.LastCommit()
+	state := m.store.State()
+	allBlocksApplied := err == nil && state.Sequence >= newest
+	if !allBlocksApplied {
 		return state.Sequence, state.Chain[:]
 	}
 	return max(state.Sequence, committed), state.Chain[:]
 }
 
-// checks returns the lines of the probes.
+// checks runs the health checks that /livez, /readyz and the status report.
 func (n *Node) checks() []*pb.Check {
 	check := func(name string, required bool, failure error) *pb.Check {
 		c := &pb.Check{Name: name, Ok: failure == nil, Required: required}
@@ -120,18 +120,20 @@ func (n *Node) checks() []*pb.Check {
 		leader = errors.New("no leader is known")
 	}
 	applied, _ := m.applied()
-	if committed := m.raft.CommitIndex(); applied == 0 || applied+maxBehind < committed {
+	if committed := m.raft.CommitIndex(); applied == 0 || applied+maxLagEntries < committed {
 		behind = fmt.Errorf("%d of %d entries are applied", applied, committed)
 	}
-	if me, err := findMember(m.servers(), m.id); err != nil || me.Suffrage != raft.Voter && !n.cfg.NonVoter {
+	me, err := findMember(m.servers(), m.id)
+	hasJoined := err == nil && (me.Suffrage == raft.Voter || n.cfg.NonVoter)
+	if !hasJoined {
 		vote = errors.New("the node has no vote yet")
 	}
 	return append(checks, check("leader", true, leader), check("caught-up", true, behind), check("member", false, vote))
 }
 
-// probe writes checks as "[+]name ok" or "[-]name failed" lines. ok is false if a
-// required one fails. A probe needs no token, so only the status has the reasons.
-func probe(checks []*pb.Check) (lines string, ok bool) {
+// formatProbe formats checks as "[+]name ok" or "[-]name failed" lines. ok is false if a required
+// check failed. The reasons are omitted, because probes are not authenticated.
+func formatProbe(checks []*pb.Check) (lines string, ok bool) {
 	var b strings.Builder
 	ok = true
 	for _, c := range checks {
@@ -148,13 +150,13 @@ func probe(checks []*pb.Check) (lines string, ok bool) {
 // writeProbe replies to a probe. If strict, a required check that fails makes it a
 // 503.
 func writeProbe(w http.ResponseWriter, checks []*pb.Check, strict bool) {
-	lines, ok := probe(checks)
+	lines, ok := formatProbe(checks)
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 	w.Header().Set("X-Content-Type-Options", "nosniff")
 	if strict && !ok {
 		w.WriteHeader(http.StatusServiceUnavailable)
 	}
-	// The caller may be gone.
+	// A write error only means that the caller has disconnected.
 	_, _ = w.Write([]byte(lines))
 }
 
@@ -164,8 +166,8 @@ var (
 	errPort    = errors.New("the port is closed")
 )
 
-// kindOf returns the kind of an alarm.
-func kindOf(err error) string {
+// alarmKind returns the kind of an alarm.
+func alarmKind(err error) string {
 	switch {
 	case errors.Is(err, replicaapi.ErrRemoved):
 		return "removed"
@@ -179,45 +181,4 @@ func kindOf(err error) string {
 		return "port"
 	}
 	return "failed"
-}
-
-// checkSpace returns an error if less than reserve bytes are free on the disk.
-func (n *Node) checkSpace(reserve uint64) error {
-	free, err := n.cfg.free(n.cfg.Dir)
-	if err != nil || free >= reserve {
-		return nil
-	}
-	return fmt.Errorf("replica: %w: %d bytes are free in %s, %d are kept in reserve", errSpace, free, n.cfg.Dir, reserve)
-}
-
-// watchEvery is the time between two checks of the disk.
-const watchEvery = 500 * time.Millisecond
-
-// watchDisk ends the member before the disk is full, since raft could not store its
-// vote then. It also ends a leader whose disk hangs: that one would still send
-// heartbeats, so no election would replace it.
-func (m *member) watchDisk() {
-	since := time.Now()
-	var applied uint64
-	for sleep(m.ctx, watchEvery) {
-		if err := m.n.checkSpace(reserveBytes); err != nil {
-			m.end(err)
-		}
-		if now := m.vol.State().Sequence; m.waiting.Load() == 0 || now != applied {
-			since = time.Now()
-			applied = now
-		} else if time.Since(since) > m.n.cfg.stallLimit {
-			m.end(fmt.Errorf("replica: node %s: %w", m.n.cfg.Name, errStalled))
-		}
-	}
-}
-
-// freeSpace returns the free bytes of a directory's disk. If the system cannot report them, the space
-// counts as unlimited, and a full disk rejects writes.
-func freeSpace(dir string) (uint64, error) {
-	space, err := diskspace.Of(dir)
-	if errors.Is(err, errors.ErrUnsupported) {
-		return math.MaxUint64, nil
-	}
-	return space.Free, err
 }

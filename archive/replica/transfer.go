@@ -16,9 +16,9 @@ var (
 	errUnreachable   = errors.New("the other nodes follow this leader, but their calls do not reach its port; it gives up the leadership")
 )
 
-// transfer transfers the leadership to a voter, or with "" to any voter that is up to date,
-// and returns the id of the new leader. If the transfer fails, the error wraps
-// replicaapi.ErrMembership, so clients do not repeat it: each attempt holds up appends.
+// transfer hands the leadership to the given voter, or to any up-to-date voter if id is empty, and
+// returns the new leader's ID. A failure wraps replicaapi.ErrMembership so that clients do not
+// retry, because each attempt blocks appends.
 func (m *member) transfer(ctx context.Context, id string) (string, error) {
 	candidates, err := successors(m.servers(), m.id, id)
 	if err != nil {
@@ -47,16 +47,16 @@ func (m *member) transfer(ctx context.Context, id string) (string, error) {
 
 // firstReady asks all candidates for their status, and returns the first that can take over.
 func (m *member) firstReady(ctx context.Context, candidates []raft.Server) (_ raft.Server, err error) {
-	ctx, cancel := context.WithTimeout(ctx, 2*m.n.cfg.electionTimeout)
+	ctx, cancel := context.WithTimeout(ctx, 2*m.node.cfg.electionTimeout)
 	defer cancel()
 	committed := m.raft.CommitIndex()
 	ready := make(chan raft.Server, len(candidates))
 	failed := make(chan error, len(candidates))
 	for _, s := range candidates {
 		go func() {
-			st, err := m.n.server.status(ctx, hostOf(s.Address))
+			st, err := m.node.server.status(ctx, hostOf(s.Address))
 			if err == nil {
-				err = checkSuccessor(s, st, committed, m.n.cfg.electionTimeout)
+				err = checkSuccessor(s, st, committed, m.node.cfg.electionTimeout)
 			}
 			if err != nil {
 				failed <- err
@@ -69,8 +69,8 @@ func (m *member) firstReady(ctx context.Context, candidates []raft.Server) (_ ra
 		select {
 		case s := <-ready:
 			return s, nil
-		case why := <-failed:
-			err = errors.Join(err, why)
+		case cause := <-failed:
+			err = errors.Join(err, cause)
 		}
 	}
 	return raft.Server{}, err
@@ -81,16 +81,16 @@ func (m *member) transferTo(ctx context.Context, to raft.Server) error {
 	return await(ctx, func() raft.Future { return m.raft.LeadershipTransferToServer(to.ID, to.Address) })
 }
 
-// handOver transfers the leadership, so that the cluster has no leader for milliseconds, and
-// not for a timeout.
+// handOver transfers the leadership before this member stops leading, which is much faster than an
+// election after a timeout.
 func (m *member) handOver(ctx context.Context) {
 	if !m.leadsOthers() {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, 2*m.n.cfg.electionTimeout)
+	ctx, cancel := context.WithTimeout(ctx, 2*m.node.cfg.electionTimeout)
 	defer cancel()
 	if _, err := m.transfer(ctx, ""); err != nil && m.leadsOthers() {
-		m.n.cfg.Logger.Warn("the leadership could not be handed over", "node", m.n.cfg.Name, "error", err)
+		m.node.cfg.Logger.Warn("the leadership could not be handed over", "node", m.node.cfg.Name, "error", err)
 	}
 }
 
@@ -100,12 +100,12 @@ func (m *member) leadsOthers() bool {
 	return err == nil && m.raft.State() == raft.Leader
 }
 
-// watchTransfers ends the member if a transfer does not end. raft 1.7.3 can wait for ever for
-// a target that fell silent. It then rejects every entry, in later terms too.
+// watchTransfers restarts the member if a leadership transfer hangs. Raft 1.7.3 can wait forever
+// for a target that has stopped responding, and then rejects every entry, even in later terms.
 func (m *member) watchTransfers() {
 	since := time.Now()
 	var ended uint64
-	for sleep(m.ctx, watchEvery) {
+	for sleep(m.ctx, watchInterval) {
 		var err error
 		if made := m.transfers.Load(); made != ended {
 			err = await(m.ctx, func() raft.Future { return m.raft.Barrier(enqueueTimeout) })
@@ -115,22 +115,22 @@ func (m *member) watchTransfers() {
 		}
 		if !errors.Is(err, raft.ErrLeadershipTransferInProgress) {
 			since = time.Now()
-		} else if time.Since(since) > m.n.cfg.stallLimit {
-			m.end(fmt.Errorf("replica: node %s: %w", m.n.cfg.Name, errTransferHangs))
+		} else if time.Since(since) > m.node.cfg.stallLimit {
+			m.stop(fmt.Errorf("replica: node %s: %w", m.node.cfg.Name, errTransferHangs))
 		}
 	}
 }
 
-// watchPort hands the leadership over if the calls of keepMembership stop arriving. A leader
-// dials its followers, so no election replaces one whose own port cannot be reached.
+// watchPort hands the leadership over if the other members' periodic Join calls stop arriving. The
+// leader dials its followers, so Raft would never replace a leader whose own port is unreachable.
 func (m *member) watchPort() {
 	since := time.Now()
-	for sleep(m.ctx, watchEvery) {
-		called := m.called.Swap(false)
+	for sleep(m.ctx, watchInterval) {
+		called := m.contactedByPeer.Swap(false)
 		if called || !m.leadsOthers() {
 			since = time.Now()
-		} else if time.Since(since) > m.n.cfg.unreachableLimit {
-			m.n.alarm(fmt.Errorf("replica: node %s at %s: %w", m.n.cfg.Name, m.n.address, errUnreachable))
+		} else if time.Since(since) > m.node.cfg.unreachableLimit {
+			m.node.alarm(fmt.Errorf("replica: node %s at %s: %w", m.node.cfg.Name, m.node.address, errUnreachable))
 			m.handOver(m.ctx)
 			since = time.Now()
 		}

@@ -66,7 +66,7 @@ func TestReplicationIsNotPipelined(t *testing.T) {
 	t.Parallel()
 	n := startNode(t, Config{Name: "a", Bootstrap: true})
 	m := n.current.Load()
-	if _, err := m.trans.AppendEntriesPipeline(raft.ServerID(m.id), n.memberAddress()); !errors.Is(err, raft.ErrPipelineReplicationNotSupported) {
+	if _, err := m.transport.AppendEntriesPipeline(raft.ServerID(m.id), n.memberAddress()); !errors.Is(err, raft.ErrPipelineReplicationNotSupported) {
 		t.Errorf("raft can open a pipeline: %v", err)
 	}
 }
@@ -74,7 +74,7 @@ func TestReplicationIsNotPipelined(t *testing.T) {
 func TestTransferRejectsASilentTarget(t *testing.T) {
 	t.Parallel()
 	nodes, proxies := proxiedCluster(t, Config{})
-	wantLevel(t, nodes, 10)
+	wantSameContent(t, nodes, 10)
 	proxies[1].Silence(true)
 	if _, err := nodes[0].server.client.Transfer(t.Context(), "b"); !errors.Is(err, replicaapi.ErrMembership) {
 		t.Fatalf("transfer to a silent node: %v", err)
@@ -102,12 +102,12 @@ func TestHangingTransferRestartsRaft(t *testing.T) {
 	})
 	proxies[1].Heal()
 	write(t, nodes[0], 21, 30)
-	wantLevel(t, nodes, 30)
+	wantSameContent(t, nodes, 30)
 }
 
 func TestUnreachableLeaderStepsDown(t *testing.T) {
 	t.Parallel()
-	nodes, proxies := proxiedCluster(t, Config{unreachableLimit: 2 * confirmEvery})
+	nodes, proxies := proxiedCluster(t, Config{unreachableLimit: 2 * confirmInterval})
 	proxies[0].Refuse(true)
 	proxies[0].CutAll()
 	awaitLeader(t, nodes[1:])

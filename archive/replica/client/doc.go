@@ -1,7 +1,7 @@
-// Package client reaches a replicated archive over the network. Client takes the
-// addresses of the nodes and implements [archive.Archive].
+// Package client connects a program to a cluster of archive nodes, without linking Raft or bbolt.
+// Create a [Client] from the nodes' addresses, and give it to the runtime as its archive.
 //
-// It finds the leader, makes a call again if that is safe, and resolves an append
-// whose reply was lost by appending the same records again: the archive
-// recognises a repetition. The package links neither raft nor bbolt.
+// The client finds the leader and retries calls during a failover. If the reply to an append is
+// lost, the client sends the same records again. The cluster recognises the retry, so no record is
+// stored twice.
 package client

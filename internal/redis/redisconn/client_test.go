@@ -55,7 +55,7 @@ func TestIdleConnectionsAreChecked(t *testing.T) {
 	}
 	srv.Do("CLIENT", "KILL", "TYPE", "normal")
 	if !usable(0) || usable(pingAfterIdle) {
-		t.Error("want a PING after idleCheck, and only then")
+		t.Error("want a PING after pingAfterIdle, and only then")
 	}
 }
 

@@ -9,14 +9,13 @@ import (
 	"github.com/evtlog/evtlog/internal/codec/redact"
 )
 
-// HeaderCluster names the cluster that a caller or a node that replies belongs to.
+// HeaderCluster is the HTTP header in which a request or response names its sender's cluster.
 const HeaderCluster = "Evtlog-Cluster"
 
-// randomLen is the length of the random end of a cluster or member id.
+// randomLen is the length of the random suffix of a cluster or member ID.
 const randomLen = 10
 
-// NewID returns a new id for a cluster or a member: its name, "-", and a random
-// end. Two clusters or members of the same name never share an id.
+// NewID returns a unique ID for a cluster or member, consisting of its name and a random suffix.
 func NewID(name string) string { return name + "-" + strings.ToLower(rand.Text()[:randomLen]) }
 
 // SameCluster reports whether a and b can mean the same cluster. Each is the id
@@ -33,8 +32,8 @@ func Name(id string) string {
 	return id
 }
 
-// CheckHostPort reports whether s is a host and a port that others can dial.
-// The error wraps ErrBadRequest.
+// CheckHostPort returns an error wrapping ErrBadRequest unless s is a "host:port" that others can
+// dial.
 func CheckHostPort(s string) error {
 	if strings.ContainsAny(s, "@/") {
 		return fmt.Errorf("replica: %w: address %q is not host:port; leave out the scheme, the login and the path", ErrBadRequest, redact.URLs(s))
@@ -52,8 +51,8 @@ func CheckHostPort(s string) error {
 	return nil
 }
 
-// IsLoopback reports whether only programs on this host can reach a listen
-// address. Of the names, only localhost counts.
+// IsLoopback reports whether a listen address is reachable only from this host. Names other than
+// localhost are not resolved.
 func IsLoopback(listen string) bool {
 	host, _, err := net.SplitHostPort(listen)
 	if err != nil {

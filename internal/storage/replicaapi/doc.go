@@ -1,6 +1,7 @@
-// Package replicaapi holds what the nodes of a replicated archive and their clients
-// share: errors, status, addresses, access to the calls, and TLS files.
+// Package replicaapi contains what archive nodes and their clients share: error types, conversions
+// to and from the protobuf messages, connections, and the loading of TLS files.
 //
-// It links neither raft nor bbolt, so a program that only uses the client does
-// not either.
+// [ToWire] and [FromWire] preserve an error's identity across an RPC, so that errors.Is works the
+// same for local and remote archives. The package must not import Raft or bbolt, because clients
+// link it.
 package replicaapi

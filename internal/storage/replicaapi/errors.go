@@ -15,7 +15,7 @@ import (
 	"github.com/evtlog/evtlog/internal/storage/tier"
 )
 
-// Nothing was done. Make the same call again, now or on another node.
+// These errors are temporary. Retry the call, possibly on another node.
 var (
 	// ErrNotLeader is wrapped by every *NotLeaderError.
 	ErrNotLeader = errors.New("node is not the leader")
@@ -27,7 +27,7 @@ var (
 	ErrNotReady = errors.New("archive node is not ready")
 )
 
-// The call was rejected. Making it again gives the same reply.
+// These errors are permanent. A retry would fail in the same way.
 var (
 	// ErrForeignCluster means that the two sides belong to different clusters.
 	// Correct the address, or the directory of the node.
@@ -66,9 +66,8 @@ func (e *NotLeaderError) Error() string {
 // Unwrap returns ErrNotLeader.
 func (e *NotLeaderError) Unwrap() error { return ErrNotLeader }
 
-// UncertainError is returned by an append whose reply was lost: the records may
-// be archived, now or a moment later. Append the same records with the same prev
-// again. The archive recognises a repetition, so nothing is archived twice.
+// UncertainError is returned when the reply to an append was lost, so that the records may or may
+// not be archived. Retry with the same arguments, which never stores a record twice.
 type UncertainError struct {
 	Stream evtlog.StreamName
 	// The append had the records in (Prev, Last].
@@ -85,8 +84,7 @@ func (e *UncertainError) Error() string {
 // Unwrap returns ErrUncertain and the cause.
 func (e *UncertainError) Unwrap() []error { return []error{ErrUncertain, e.Err} }
 
-// IDFromWire reads an id as the messages carry it: branded, or "" for none. The
-// error wraps ErrBadRequest.
+// IDFromWire parses the text form of an ID, where "" is the zero ID. The error wraps ErrBadRequest.
 func IDFromWire(s string) (evtid.ID, error) {
 	if s == "" {
 		return evtid.ID{}, nil
@@ -98,7 +96,7 @@ func IDFromWire(s string) (evtid.ID, error) {
 	return id, nil
 }
 
-// classes are the errors that cross the wire as their class and their text.
+// classes maps each sentinel error to its representation in an RPC.
 var classes = []struct {
 	err  error
 	kind pb.Fault_Kind
@@ -118,8 +116,7 @@ var classes = []struct {
 	{ErrBadRequest, pb.Fault_KIND_BAD_REQUEST, connect.CodeInvalidArgument},
 }
 
-// ToWire returns err as an error that FromWire turns back on the other side.
-// nil stays nil.
+// ToWire converts err into an RPC error that [FromWire] can decode. It returns nil for nil.
 func ToWire(err error) error {
 	if err == nil {
 		return nil
@@ -174,7 +171,7 @@ func addFields(fault *pb.Fault, err error) {
 	}
 }
 
-// remoteError has the text of an error of the other side, and its class.
+// remoteError contains the message and the sentinel of an error that a node returned.
 type remoteError struct {
 	text  string
 	class error
@@ -183,9 +180,8 @@ type remoteError struct {
 func (e *remoteError) Error() string { return e.text }
 func (e *remoteError) Unwrap() error { return e.class }
 
-// FromWire returns the error of a call as the node made it: its class and, for
-// conflicts, floors, gaps and nodes that do not lead, its type. Errors of the network and of
-// contexts are returned unchanged.
+// FromWire reconstructs an error that a node encoded with [ToWire]. Other errors, such as network
+// errors, are returned unchanged.
 func FromWire(err error) error {
 	var ce *connect.Error
 	if !errors.As(err, &ce) {

@@ -9,17 +9,17 @@ import (
 	pb "github.com/evtlog/evtlog/internal/storage/replicapb"
 )
 
-// States of a node that has no part in raft yet. The others are raft's own:
-// Leader, Follower, Candidate, Shutdown.
+// These are values of archive.NodeStatus.State. Raft also reports Follower, Candidate and Shutdown.
 const (
-	// Waiting: the directory is empty, and the node looks for its cluster.
+	// Waiting means that the node has no data and is looking for its cluster.
 	Waiting = "Waiting"
-	// Starting: the node opens its file, waits for disk space, or has ended.
+	// Starting means that Raft is not running, because the node is opening its files, is waiting
+	// for disk space, or has stopped.
 	Starting = "Starting"
 	Leader   = "Leader"
 )
 
-// StatusFromWire returns the status of a message.
+// StatusFromWire converts a status message to the public type.
 func StatusFromWire(m *pb.StatusResponse) archive.NodeStatus {
 	st := archive.NodeStatus{
 		Cluster: m.GetCluster(), Node: m.GetNode(), Member: m.GetMember(), Address: m.GetAddress(), State: m.GetState(),

@@ -17,7 +17,7 @@ import (
 // MaxAppendBytes is how many encoded bytes one call may carry.
 const MaxAppendBytes = 4 << 20
 
-// Stubs holds the connections to nodes.
+// Stubs caches one RPC client for each node address. The clients share a connection pool.
 type Stubs struct {
 	*http.Transport
 	// Via sends the requests. It is Transport unless it is replaced before the first call.
@@ -30,7 +30,7 @@ type Stubs struct {
 func NewStubs(conf *tls.Config, timeout time.Duration) *Stubs {
 	t := &http.Transport{
 		DialContext: (&net.Dialer{Timeout: min(timeout, time.Second)}).DialContext,
-		// The transport changes its configuration at the first request, while raft uses the same one.
+		// Clone the configuration, because the transport modifies it and Raft uses it too.
 		TLSClientConfig: conf.Clone(), TLSHandshakeTimeout: timeout, ForceAttemptHTTP2: conf != nil,
 		MaxIdleConnsPerHost: 16, IdleConnTimeout: 30 * time.Second, // nodes close them after 60 s
 	}
@@ -44,7 +44,8 @@ func NewStubs(conf *tls.Config, timeout time.Duration) *Stubs {
 func (s *Stubs) Node(address string) pb.ArchiveServiceClient {
 	node, ok := s.nodes.Load(address)
 	if !ok {
-		// A redirect could lead the token to another host. Compression would take longer than the network.
+		// Redirects are disabled because they could leak the token to another host, and compression
+		// because it costs more time than it saves.
 		calls := &http.Client{Transport: s.Via, CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
 		node = pb.NewArchiveServiceClient(calls, s.scheme+address, connect.WithAcceptCompression("gzip", nil, nil))
 		s.nodes.Store(address, node)
@@ -52,7 +53,8 @@ func (s *Stubs) Node(address string) pb.ArchiveServiceClient {
 	return node.(pb.ArchiveServiceClient)
 }
 
-// Watermarks has the newest watermark that a caller has seen of each stream. Its reads are at least that new.
+// Watermarks remembers the newest watermark that a client has seen for each stream, so that the
+// client never reads from a node that is further behind. It is safe for concurrent use.
 type Watermarks struct {
 	mu sync.Mutex
 	of map[evtlog.StreamName]evtid.ID

@@ -11,8 +11,8 @@ import (
 	"time"
 )
 
-// CheckPaths rejects the content of a PEM file in place of its path. The error of opening such a
-// path would print the private key.
+// CheckPaths rejects PEM text that was given instead of a path, because the error from opening such
+// a path would print the private key.
 func CheckPaths(paths ...string) error {
 	for _, path := range paths {
 		if strings.Contains(path, "-----BEGIN") {
@@ -63,8 +63,8 @@ func OpenCertificate(certFile, keyFile string) (*Certificate, error) {
 	return c, nil
 }
 
-// Current returns the certificate. It keeps the last good one while new files
-// cannot be read or do not fit each other.
+// Current reloads and returns the certificate. If the files are unreadable or do not match, as
+// during a renewal, it returns the last valid certificate.
 func (c *Certificate) Current() *tls.Certificate {
 	c.mu.Lock()
 	defer c.mu.Unlock()

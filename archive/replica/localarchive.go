@@ -14,18 +14,18 @@ import (
 	"github.com/evtlog/evtlog/internal/storage/tier"
 )
 
-// embedded is the archive for the node's own process. It uses the node for everything that the
-// node can do, and a client, which finds the leader, for the rest.
-type embedded struct {
-	n      *Node
+// localArchive is the archive that [Node.Archive] returns. It calls the local node directly when
+// possible, and otherwise uses a network client to reach the leader.
+type localArchive struct {
+	node   *Node
 	remote *client.Client
 }
 
 // Append implements archive.Archive; errors are those of client.Client.
-func (a *embedded) Append(ctx context.Context, stream evtlog.StreamName, prev evtid.ID, records []evtlog.Record) (evtid.ID, error) {
-	w, err := a.appendHere(ctx, stream, prev, records)
+func (a *localArchive) Append(ctx context.Context, stream evtlog.StreamName, prev evtid.ID, records []evtlog.Record) (evtid.ID, error) {
+	w, err := a.appendLocally(ctx, stream, prev, records)
 	if errors.Is(err, replicaapi.ErrNotLeader) || errors.Is(err, replicaapi.ErrNotReady) || errors.Is(err, replicaapi.ErrUncertain) {
-		// Repeating an append is harmless, and resolves an uncertain one.
+		// Retrying an append is safe, and resolves an uncertain outcome.
 		var remoteErr error
 		w, remoteErr = a.remote.Append(ctx, stream, prev, records)
 		if !errors.Is(remoteErr, replicaapi.ErrNoLeader) || !errors.Is(err, replicaapi.ErrUncertain) {
@@ -33,59 +33,63 @@ func (a *embedded) Append(ctx context.Context, stream evtlog.StreamName, prev ev
 		}
 	}
 	if err == nil {
-		a.n.seen.Raise(stream, w)
+		a.node.seenWatermarks.Raise(stream, w)
 	}
 	return w, err
 }
 
-func (a *embedded) appendHere(ctx context.Context, stream evtlog.StreamName, prev evtid.ID, records []evtlog.Record) (evtid.ID, error) {
+func (a *localArchive) appendLocally(ctx context.Context, stream evtlog.StreamName, prev evtid.ID, records []evtlog.Record) (evtid.ID, error) {
 	if err := ctx.Err(); err != nil {
 		return evtid.ID{}, err
 	}
-	commits, err := block.Cut(stream, prev, records)
+	blocks, err := block.Cut(stream, prev, records)
 	if err != nil {
 		return evtid.ID{}, err
 	}
-	m, err := a.n.member()
+	m, err := a.node.member()
 	if err != nil {
 		return evtid.ID{}, err
 	}
-	return m.append(ctx, commits)
+	return m.append(ctx, blocks)
 }
 
 // Watermark implements archive.Archive; errors are those of client.Client.
-func (a *embedded) Watermark(ctx context.Context, stream evtlog.StreamName) (evtid.ID, error) {
-	if m, err := a.n.member(); err == nil {
+func (a *localArchive) Watermark(ctx context.Context, stream evtlog.StreamName) (evtid.ID, error) {
+	if m, err := a.node.member(); err == nil {
 		if b, err := m.bounds(ctx, stream); err == nil {
-			return a.n.seen.Raise(stream, b.Watermark), nil
+			return a.node.seenWatermarks.Raise(stream, b.Watermark), nil
 		}
 	}
 	w, err := a.remote.Watermark(ctx, stream)
-	a.n.seen.Raise(stream, w)
+	a.node.seenWatermarks.Raise(stream, w)
 	return w, err
 }
 
-// Drop implements archive.Archive. Reads use the node's own file, so it waits for that, too.
-func (a *embedded) Drop(ctx context.Context, stream evtlog.StreamName, to archive.Floor, keys ...archive.KeySpan) error {
+// Drop implements archive.Archive. It also waits for the local node to apply the change, because
+// later reads use the local file.
+func (a *localArchive) Drop(ctx context.Context, stream evtlog.StreamName, to archive.Floor, keys ...archive.KeySpan) error {
 	if err := a.remote.Drop(ctx, stream, to, keys...); err != nil {
 		return err
 	}
-	a.n.seen.Raise(stream, tier.FloorEnd(to))
-	if m, err := a.n.member(); err == nil {
+	a.node.seenWatermarks.Raise(stream, tier.FloorEnd(to))
+	if m, err := a.node.member(); err == nil {
 		m.awaitFloor(ctx, stream, to)
 	}
 	return nil
 }
 
-// awaitFloor waits until this node's file has a floor, unless the node is far behind.
+// awaitFloor waits until this node has applied the given floor, or transportTimeout has passed.
 func (m *member) awaitFloor(ctx context.Context, stream evtlog.StreamName, to archive.Floor) {
 	ctx, cancel := context.WithTimeout(ctx, transportTimeout)
 	defer cancel()
 	for {
-		moved := m.vol.Moved()
-		f, err := m.vol.Floor(ctx, stream)
+		moved := m.store.Moved()
+		f, err := m.store.Floor(ctx, stream)
 		reached := !f.Deleted.Less(to.Deleted) && !f.Dropped.Less(to.Dropped)
-		if err != nil || reached {
+		if err != nil {
+			return
+		}
+		if reached {
 			return
 		}
 		select {
@@ -96,19 +100,19 @@ func (m *member) awaitFloor(ctx context.Context, stream evtlog.StreamName, to ar
 }
 
 // Count implements archive.Archive; errors are those of client.Client.
-func (a *embedded) Count(ctx context.Context, stream evtlog.StreamName, cuts []evtid.ID) ([]archive.Count, error) {
+func (a *localArchive) Count(ctx context.Context, stream evtlog.StreamName, cuts []evtid.ID) ([]archive.Count, error) {
 	return a.remote.Count(ctx, stream, cuts)
 }
 
 // Floor implements archive.Archive; errors are those of client.Client.
-func (a *embedded) Floor(ctx context.Context, stream evtlog.StreamName) (archive.Floor, error) {
+func (a *localArchive) Floor(ctx context.Context, stream evtlog.StreamName) (archive.Floor, error) {
 	return a.remote.Floor(ctx, stream)
 }
 
 // Spans implements archive.Archive; errors are those of client.Client.
-func (a *embedded) Spans(ctx context.Context, stream evtlog.StreamName, r archive.Range, limit int) ([]archive.Span, error) {
-	r.AtLeast = evtid.Later(r.AtLeast, a.n.seen.Newest(stream))
-	if m, err := a.n.member(); err == nil {
+func (a *localArchive) Spans(ctx context.Context, stream evtlog.StreamName, r archive.Range, limit int) ([]archive.Span, error) {
+	r.AtLeast = evtid.Later(r.AtLeast, a.node.seenWatermarks.Newest(stream))
+	if m, err := a.node.member(); err == nil {
 		if spans, err := m.spans(ctx, stream, r, limit); err == nil {
 			return spans, nil
 		}
@@ -116,13 +120,13 @@ func (a *embedded) Spans(ctx context.Context, stream evtlog.StreamName, r archiv
 	return a.remote.Spans(ctx, stream, r, limit)
 }
 
-// Read implements archive.Archive. It reads the node's own file, once that has
-// reached AtLeast and what this process has seen. If the file fails, another node
-// serves the rest.
-func (a *embedded) Read(ctx context.Context, stream evtlog.StreamName, r archive.Range) iter.Seq2[evtlog.Record, error] {
+// Read implements archive.Archive. It reads the local file, once that file has reached both
+// r.AtLeast and the newest watermark that this process has seen. If the file fails, the read
+// continues on another node.
+func (a *localArchive) Read(ctx context.Context, stream evtlog.StreamName, r archive.Range) iter.Seq2[evtlog.Record, error] {
 	return func(yield func(evtlog.Record, error) bool) {
-		r.AtLeast = evtid.Later(r.AtLeast, a.n.seen.Newest(stream))
-		if m, err := a.n.member(); err == nil && !m.readInto(ctx, stream, &r, yield) {
+		r.AtLeast = evtid.Later(r.AtLeast, a.node.seenWatermarks.Newest(stream))
+		if m, err := a.node.member(); err == nil && !m.readInto(ctx, stream, &r, yield) {
 			return
 		}
 		for rec, err := range a.remote.Read(ctx, stream, r) {
@@ -141,7 +145,11 @@ func (m *member) readInto(ctx context.Context, stream evtlog.StreamName, r *arch
 		if failed && len(m.peers()) > 0 {
 			return true
 		}
-		if !yield(rec, err) || err != nil {
+		if err != nil {
+			yield(rec, err)
+			return false
+		}
+		if !yield(rec, nil) {
 			return false
 		}
 		var done bool
