@@ -6,84 +6,82 @@ import (
 	"github.com/evtlog/evtlog/evtid"
 )
 
-// checker compares the receipts of appends with the records that can be read back, and with the
-// calls of handlers. These come from the writers, from a reader of the log, and from the groups,
-// and not from the parts that the page breaks.
+// checker counts lost and redelivered records for the demo's page. It compares three independent
+// observations: the IDs that appends returned (receipts), the records that a follower read, and the
+// records that handlers received. A record is lost if the follower has passed its ID without seeing
+// it.
 type checker struct {
-	mu       sync.Mutex
-	receipts map[evtid.ID]bool
-	waiting  map[evtid.ID]bool // receipts whose records the reader has not read yet
-	early    map[evtid.ID]bool // records that were read before their receipt came
-	read     evtid.ID          // the newest record that was read
-	handled  map[string]map[evtid.ID]bool
-	twice    int
+	mu                sync.Mutex
+	receipts          map[evtid.ID]bool
+	unread            map[evtid.ID]bool // receipts whose records the reader has not read yet
+	readBeforeReceipt map[evtid.ID]bool // records that were read before their receipt came
+	lastRead          evtid.ID          // the newest record that was read
+	handled           map[string]map[evtid.ID]bool
+	redeliveries      int
 }
 
 func newChecker(groups ...string) *checker {
-	c := &checker{receipts: map[evtid.ID]bool{}, waiting: map[evtid.ID]bool{}, early: map[evtid.ID]bool{}, handled: map[string]map[evtid.ID]bool{}}
+	c := &checker{receipts: map[evtid.ID]bool{}, unread: map[evtid.ID]bool{}, readBeforeReceipt: map[evtid.ID]bool{}, handled: map[string]map[evtid.ID]bool{}}
 	for _, g := range groups {
 		c.handled[g] = map[evtid.ID]bool{}
 	}
 	return c
 }
 
-// receipt adds the receipt of an append.
-func (c *checker) receipt(id evtid.ID) {
+func (c *checker) addReceipt(id evtid.ID) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.receipts[id] {
 		return
 	}
 	c.receipts[id] = true
-	if c.early[id] {
-		delete(c.early, id)
+	if c.readBeforeReceipt[id] {
+		delete(c.readBeforeReceipt, id)
 	} else {
-		c.waiting[id] = true
+		c.unread[id] = true
 	}
 }
 
-// seen adds a record that the reader has read.
-func (c *checker) seen(id evtid.ID) {
+func (c *checker) addRead(id evtid.ID) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.read = id
+	c.lastRead = id
 	if c.receipts[id] {
-		delete(c.waiting, id)
+		delete(c.unread, id)
 	} else {
-		c.early[id] = true
+		c.readBeforeReceipt[id] = true
 	}
 }
 
-// handle adds a record that a handler of the group has handled.
-func (c *checker) handle(group string, id evtid.ID) {
+func (c *checker) addHandled(group string, id evtid.ID) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.handled[group][id] {
-		c.twice++
+		c.redeliveries++
 	}
 	c.handled[group][id] = true
 }
 
-// count has the totals that the page shows.
-type count struct {
+// totals contains the numbers that the page shows.
+type totals struct {
 	Appended int `json:"appended"`
 	// Handled counts the records that all groups have handled.
 	Handled int `json:"handled"`
 	Twice   int `json:"twice"`
 	Lost    int `json:"lost"`
-	// Missing are the ids of some that are lost.
+	// Missing contains the IDs of up to five lost records.
 	Missing []string `json:"missing"`
 }
 
-func (c *checker) count() count {
+func (c *checker) totals() totals {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	total := count{Appended: len(c.receipts), Handled: len(c.receipts), Twice: c.twice}
+	total := totals{Appended: len(c.receipts), Handled: len(c.receipts), Twice: c.redeliveries}
 	for _, ids := range c.handled {
 		total.Handled = min(total.Handled, len(ids))
 	}
-	for id := range c.waiting {
-		if id.Less(c.read) {
+	for id := range c.unread {
+		if id.Less(c.lastRead) {
 			total.Lost++
 			if len(total.Missing) < 5 {
 				total.Missing = append(total.Missing, id.String())

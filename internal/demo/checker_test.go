@@ -12,22 +12,22 @@ func TestChecker(t *testing.T) {
 		ids[i], _ = evtid.Make(1_800_000_000_000+int64(i), 1, 0)
 	}
 	l := newChecker("a", "b")
-	l.receipt(ids[0])
-	l.receipt(ids[1])
-	if c := l.count(); c.Appended != 2 || c.Lost != 0 || c.Handled != 0 {
+	l.addReceipt(ids[0])
+	l.addReceipt(ids[1])
+	if c := l.totals(); c.Appended != 2 || c.Lost != 0 || c.Handled != 0 {
 		t.Errorf("before anything is read the count is %+v", c)
 	}
-	l.seen(ids[0])
-	l.seen(ids[2])
-	l.receipt(ids[2])
-	if c := l.count(); c.Appended != 3 || c.Lost != 1 || len(c.Missing) != 1 || c.Missing[0] != ids[1].String() {
+	l.addRead(ids[0])
+	l.addRead(ids[2])
+	l.addReceipt(ids[2])
+	if c := l.totals(); c.Appended != 3 || c.Lost != 1 || len(c.Missing) != 1 || c.Missing[0] != ids[1].String() {
 		t.Errorf("with a record that the reader has not met the count is %+v", c)
 	}
 	for _, group := range []string{"a", "b", "a"} {
-		l.handle(group, ids[0])
+		l.addHandled(group, ids[0])
 	}
-	l.handle("a", ids[2])
-	if c := l.count(); c.Handled != 1 || c.Twice != 1 {
+	l.addHandled("a", ids[2])
+	if c := l.totals(); c.Handled != 1 || c.Twice != 1 {
 		t.Errorf("the handled records are %+v", c)
 	}
 	if a, b := l.unhandled("a"), l.unhandled("b"); a != 1 || b != 2 {

@@ -18,8 +18,8 @@ import (
 // clusterID names the demonstration's archive.
 const clusterID = "evtlog-demo"
 
-// pollEvery is the time between two checks of a condition.
-const pollEvery = 20 * time.Millisecond
+// pollInterval is the time between two checks of a condition.
+const pollInterval = 20 * time.Millisecond
 
 // cluster is an archive of three nodes, each in a process of its own, and a client that knows
 // only their addresses.
@@ -40,7 +40,7 @@ func (n *archiveNode) start() (err error) {
 	return err
 }
 
-// startCluster starts the nodes one after the other: the first one founds the cluster.
+// startCluster starts the nodes one after another. The first node bootstraps the cluster.
 func startCluster(ctx context.Context, dir string, child func(redisURL string, args ...string) *exec.Cmd) (c *cluster, err error) {
 	c = &cluster{}
 	defer func() {
@@ -81,7 +81,7 @@ func (c *cluster) addresses() (all []string) {
 // awaitVoters waits until all three have a vote: only then does an acknowledged append
 // survive the loss of any of them.
 func (c *cluster) awaitVoters(ctx context.Context) error {
-	return until(ctx, "each archive node has a vote", func() bool {
+	return waitUntil(ctx, "each archive node has a vote", func() bool {
 		status, err := c.Status(ctx, c.nodes[0].address)
 		voters := 0
 		for _, s := range status.Servers {
@@ -116,11 +116,11 @@ func (c *cluster) stop() error {
 	return errors.Join(errs...)
 }
 
-// consistent reports whether all nodes have the same commits, and all checksums are right. Call it
-// while no record is appended.
+// consistent reports whether all nodes store the same blocks with valid checksums. No record may be
+// appended during the call.
 func (c *cluster) consistent(ctx context.Context) (bool, error) {
 	nodes := make([]archive.NodeStatus, len(c.nodes))
-	err := until(ctx, "all archive nodes have the same entries", func() bool {
+	err := waitUntil(ctx, "all archive nodes have the same entries", func() bool {
 		for i, n := range c.nodes {
 			var err error
 			nodes[i], err = c.Status(ctx, n.address)
@@ -148,13 +148,13 @@ func (c *cluster) consistent(ctx context.Context) (bool, error) {
 	return true, nil
 }
 
-// until waits until a condition holds. The error names the condition.
-func until(ctx context.Context, what string, holds func() bool) error {
+// waitUntil waits until a condition holds. The error names the condition.
+func waitUntil(ctx context.Context, what string, holds func() bool) error {
 	for !holds() {
 		select {
 		case <-ctx.Done():
 			return fmt.Errorf("the demonstration waited until %s: %w", what, ctx.Err())
-		case <-time.After(pollEvery):
+		case <-time.After(pollInterval):
 		}
 	}
 	return nil

@@ -13,23 +13,24 @@ import (
 	"github.com/evtlog/evtlog/evtid"
 )
 
-// faultTime bounds a fault, from its button to the end of its repair.
-const faultTime = 90 * time.Second
+// faultTimeout bounds a fault, from its button to the end of its repair.
+const faultTimeout = 90 * time.Second
 
 // fault is one button of the page: a way to break the pipeline.
 type fault struct {
 	Name string `json:"name"`
-	// Line says what the fault does, then what happens and why nothing is lost.
+	// Line is the text below the button. It first describes the fault, and then narrates the
+	// recovery.
 	Line string `json:"line"`
-	// State is "" before, "on" meanwhile and "done" afterwards.
+	// State is "" initially, "on" while the fault is running, and "done" afterwards.
 	State string `json:"state"`
-	// alone makes the fault wait for the others, and them for it.
-	alone bool
+	// exclusive prevents other faults from running at the same time.
+	exclusive bool
 	// run breaks something and repairs it. The page shows the returned line afterwards.
 	run func(ctx context.Context, say func(format string, args ...any)) (string, error)
 }
 
-// faults are the buttons, from the top down.
+// faults contains the page's buttons in display order.
 type faults struct {
 	mu      sync.Mutex
 	list    []fault
@@ -37,14 +38,14 @@ type faults struct {
 	running sync.RWMutex
 }
 
-func (d *demo) breakable() *faults {
+func (d *demo) newFaults() *faults {
 	return &faults{list: []fault{
 		{Name: "Kill a consumer", Line: "SIGKILL, in the middle of its work", run: d.killConsumer},
 		{Name: "Kill the archive's leader", Line: "SIGKILL, one node of three", run: d.killLeader},
-		{Name: "Cut Redis for 3 s", Line: "Every connection of the bots drops", run: d.cutRedis},
+		{Name: "Cut Redis for 3 s", Line: "Every connection of the bots drops", run: d.disconnectRedis},
 		{Name: "Start a second writer", Line: "Another process appends to the same stream", run: d.secondWriter},
-		{Name: "Pause a group until it is late", Line: "Until Redis has trimmed records that it has not read", run: d.pauseGroup},
-		{Name: "Wipe Redis", Line: "Every record and group is deleted, once the archive has caught up", run: d.wipeRedis, alone: true},
+		{Name: "Pause a group until it lags", Line: "Until Redis has trimmed records that it has not read", run: d.pauseGroup},
+		{Name: "Wipe Redis", Line: "Every record and group is deleted, once the archive has caught up", run: d.wipeRedis, exclusive: true},
 	}}
 }
 
@@ -58,22 +59,22 @@ func (f *faults) start(ctx context.Context, n int) {
 	f.list[n].State = "on"
 	f.done.Go(func() {
 		lock := f.running.RLocker()
-		if f.list[n].alone {
+		if f.list[n].exclusive {
 			lock = &f.running
 		}
 		lock.Lock()
 		defer lock.Unlock()
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), faultTime)
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), faultTimeout)
 		defer cancel()
-		line, err := f.list[n].run(ctx, func(format string, args ...any) { f.say(n, "on", fmt.Sprintf(format, args...)) })
+		line, err := f.list[n].run(ctx, func(format string, args ...any) { f.setStatus(n, "on", fmt.Sprintf(format, args...)) })
 		if err != nil {
 			line = "This did not end as it should: " + err.Error()
 		}
-		f.say(n, "done", line)
+		f.setStatus(n, "done", line)
 	})
 }
 
-func (f *faults) say(n int, state, line string) {
+func (f *faults) setStatus(n int, state, line string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.list[n].State, f.list[n].Line = state, line
@@ -87,16 +88,16 @@ func (f *faults) all() []fault {
 }
 
 func (d *demo) killConsumer(ctx context.Context, say func(string, ...any)) (string, error) {
-	d.mail.killAtWork()
+	d.mail.killDuringHandler()
 	d.mark("mail killed", true)
 	pending := int64(1)
 	if lag, err := d.feed.Group(mailGroup).Lag(ctx); err == nil {
 		pending = lag.Pending
 	}
 	say("mail was killed while it worked on %s. Redis still lists them as pending.", records(pending))
-	d.rest(3500 * time.Millisecond)
+	d.pauseForReader(3500 * time.Millisecond)
 	select {
-	case <-d.mail.drained: // of an earlier start
+	case <-d.mail.drained: // discard the value from an earlier start
 	default:
 	}
 	if err := d.mail.start(); err != nil {
@@ -112,7 +113,7 @@ func (d *demo) killConsumer(ctx context.Context, say func(string, ...any)) (stri
 
 func (d *demo) killLeader(ctx context.Context, say func(string, ...any)) (string, error) {
 	var old, next *archiveNode
-	err := until(ctx, "the archive has a leader", func() bool {
+	err := waitUntil(ctx, "the archive has a leader", func() bool {
 		old = d.store.leader(ctx)
 		return old != nil
 	})
@@ -123,7 +124,7 @@ func (d *demo) killLeader(ctx context.Context, say func(string, ...any)) (string
 	old.Kill()
 	d.mark(old.id+" killed", true)
 	say("The other two nodes have every archived record. Redis keeps the newer ones until a new leader takes them.")
-	err = until(ctx, "another node leads", func() bool {
+	err = waitUntil(ctx, "another node leads", func() bool {
 		next = d.store.leader(ctx)
 		return next != nil && next != old
 	})
@@ -132,11 +133,11 @@ func (d *demo) killLeader(ctx context.Context, say func(string, ...any)) (string
 	}
 	took := time.Since(began).Seconds()
 	say("%s leads, after %.1f s. The records that waited in Redis are being archived.", next.id, took)
-	d.rest(2 * time.Second)
+	d.pauseForReader(2 * time.Second)
 	if err := old.start(); err != nil {
 		return "", err
 	}
-	err = until(ctx, old.id+" has caught up", func() bool {
+	err = waitUntil(ctx, old.id+" has caught up", func() bool {
 		theirs, err := d.store.Status(ctx, next.address)
 		ours, ourErr := d.store.Status(ctx, old.address)
 		return err == nil && ourErr == nil && ours.Applied >= theirs.Applied
@@ -144,14 +145,14 @@ func (d *demo) killLeader(ctx context.Context, say func(string, ...any)) (string
 	return fmt.Sprintf("%s took over after %.1f s. %s is back and has caught up.", next.id, took, old.id), err
 }
 
-func (d *demo) cutRedis(ctx context.Context, say func(string, ...any)) (string, error) {
-	const gone = 3 * time.Second
-	d.gate.cut(gone)
+func (d *demo) disconnectRedis(ctx context.Context, say func(string, ...any)) (string, error) {
+	const outage = 3 * time.Second
+	d.gate.disconnect(outage)
 	d.mark("Redis cut", true)
 	say("Appends wait. An append gets its receipt only when Redis has written the record.")
-	before := d.checker.count().Appended
-	d.rest(gone)
-	err := d.awaitBots(ctx, "appends continue", func() bool { return d.checker.count().Appended > before+10 })
+	before := d.checker.totals().Appended
+	d.pauseForReader(outage)
+	err := d.awaitBots(ctx, "appends continue", func() bool { return d.checker.totals().Appended > before+10 })
 	return "Redis is back, and the appends that waited are written, each once: a retry sends the same id.", err
 }
 
@@ -159,7 +160,7 @@ func (d *demo) secondWriter(ctx context.Context, say func(string, ...any)) (stri
 	n := 0
 	p, err := startProcess(d.cfg.Child(d.srv.URL, "writer", "--queue", d.queue), func(word, id string) {
 		if appended, err := evtid.Parse(id); word == lineAppended && err == nil {
-			d.checker.receipt(appended)
+			d.checker.addReceipt(appended)
 			n++
 		}
 	})
@@ -168,7 +169,7 @@ func (d *demo) secondWriter(ctx context.Context, say func(string, ...any)) (stri
 	}
 	d.mark("second writer", false)
 	say("Redis accepts only ids above the newest one. If the two writers collide, one of them takes a new id.")
-	d.rest(4 * time.Second)
+	d.pauseForReader(4 * time.Second)
 	err = p.Stop()
 	return fmt.Sprintf("It appended %s between those of the first. All have one order, and none was overwritten.", records(int64(n))), err
 }
@@ -182,21 +183,21 @@ func (d *demo) pauseGroup(ctx context.Context, say func(string, ...any)) (string
 	d.mark("audit paused", false)
 	say("audit stands still while the log grows. The line behind its marker is its lag.")
 	var missed int
-	late := func() bool {
+	isLagging := func() bool {
 		missed = d.trimmedFor(ctx, auditGroup)
 		return missed > 60
 	}
-	if err := d.awaitBots(ctx, "audit is late", late); err != nil {
+	if err := d.awaitBots(ctx, "audit is lagging", isLagging); err != nil {
 		return "", err
 	}
 	say("Redis has trimmed %s that audit has not read. The archive has them.", records(int64(missed)))
-	d.rest(3 * time.Second)
+	d.pauseForReader(3 * time.Second)
 	missed = d.trimmedFor(ctx, auditGroup)
 	if err := retry(ctx, "audit runs", audit.Resume); err != nil {
 		return "", err
 	}
 	say("audit runs again. It reads the trimmed records from the archive.")
-	err := until(ctx, "audit has caught up", func() bool {
+	err := waitUntil(ctx, "audit has caught up", func() bool {
 		lag, err := d.feed.Group(auditGroup).Lag(ctx)
 		return err == nil && lag.Exact && lag.Behind < time.Second
 	})
@@ -206,11 +207,17 @@ func (d *demo) pauseGroup(ctx context.Context, say func(string, ...any)) (string
 // trimmedFor counts the records that were trimmed before a group had read them.
 func (d *demo) trimmedFor(ctx context.Context, group string) (n int) {
 	lag, err := d.feed.Group(group).Lag(ctx)
-	if err != nil || lag.Oldest.IsZero() {
+	if err != nil {
+		return 0
+	}
+	if lag.Oldest.IsZero() {
 		return 0
 	}
 	info, err := d.feed.Admin().Info(ctx)
-	if err != nil || !lag.Oldest.Less(info.First) {
+	if err != nil {
+		return 0
+	}
+	if !lag.Oldest.Less(info.First) {
 		return 0
 	}
 	for _, err := range d.feed.Read(ctx, evtlog.Window{After: lag.Oldest.Prev(), To: info.First.Prev()}) {
@@ -239,26 +246,26 @@ func records(n int64) string {
 
 // retry repeats a step until it succeeds, because another fault may be in its way.
 func retry(ctx context.Context, what string, step func(context.Context) error) (last error) {
-	err := until(ctx, what, func() bool {
+	err := waitUntil(ctx, what, func() bool {
 		last = step(ctx)
 		return last == nil
 	})
 	return errors.Join(err, last)
 }
 
-// rest waits, so that people can read the page. It ends when the bots stop.
-func (d *demo) rest(span time.Duration) {
+// pauseForReader waits, so that people can read the page. It ends when the bots stop.
+func (d *demo) pauseForReader(span time.Duration) {
 	select {
 	case <-time.After(span):
-	case <-d.over:
+	case <-d.botsStopped:
 	}
 }
 
 // awaitBots waits until a condition holds, or the bots have stopped.
 func (d *demo) awaitBots(ctx context.Context, what string, holds func() bool) error {
-	return until(ctx, what, func() bool {
+	return waitUntil(ctx, what, func() bool {
 		select {
-		case <-d.over:
+		case <-d.botsStopped:
 			return true
 		default:
 			return holds()
@@ -266,8 +273,8 @@ func (d *demo) awaitBots(ctx context.Context, what string, holds func() bool) er
 	})
 }
 
-// wipeRedis deletes the streams with their groups, and reads the feed back. It waits for the archive
-// first, and the page says so: a record that only Redis has does not survive this.
+// wipeRedis deletes the demo's streams and groups from Redis, and reads the records back from the
+// archive. It first waits for the archive, because unarchived records would be lost.
 func (d *demo) wipeRedis(ctx context.Context, say func(string, ...any)) (string, error) {
 	say("Appends wait until the archive has the newest records. Without that, about a second of them would be lost.")
 	n := int64(0)
@@ -287,32 +294,32 @@ func (d *demo) wipeRedis(ctx context.Context, say func(string, ...any)) (string,
 			}
 			n++
 		}
-		if receipts := int64(d.checker.count().Appended); n < receipts {
+		if receipts := int64(d.checker.totals().Appended); n < receipts {
 			return fmt.Errorf("a replay returns %d of %s", n, records(receipts))
 		}
 		say("Redis has no record now. A replay still returns %s, from the archive.", records(n))
-		d.rest(2 * time.Second)
+		d.pauseForReader(2 * time.Second)
 		return nil
 	})
 	if err != nil {
 		return "", err
 	}
-	err = d.awaitBots(ctx, "all groups continue", func() bool { return int64(d.checker.count().Handled) > n })
+	err = d.awaitBots(ctx, "all groups continue", func() bool { return int64(d.checker.totals().Handled) > n })
 	return fmt.Sprintf("The archive returned all %s, and the groups continued. Appends waited for it first: a record that only Redis has would be lost.", records(n)), err
 }
 
-// gate makes the connections of this process to Redis, and can cut them.
+// gate dials this process's connections to Redis, so that it can simulate a network outage.
 type gate struct {
-	mu     sync.Mutex
-	conns  []net.Conn
-	closed time.Time // until then, no connection is made
+	mu          sync.Mutex
+	conns       []net.Conn
+	closedUntil time.Time // until then, no connection is made
 }
 
 // dial is a redislog.Config.Dialer.
 func (g *gate) dial(ctx context.Context, network, addr string) (net.Conn, error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if time.Now().Before(g.closed) {
+	if time.Now().Before(g.closedUntil) {
 		return nil, errors.New("the connections to Redis are cut")
 	}
 	conn, err := (&net.Dialer{}).DialContext(ctx, network, addr)
@@ -322,11 +329,11 @@ func (g *gate) dial(ctx context.Context, network, addr string) (net.Conn, error)
 	return conn, err
 }
 
-// cut ends every connection, and makes no new ones for the given time.
-func (g *gate) cut(d time.Duration) {
+// disconnect ends every connection, and makes no new ones for the given time.
+func (g *gate) disconnect(d time.Duration) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.closed = time.Now().Add(d)
+	g.closedUntil = time.Now().Add(d)
 	for _, c := range g.conns {
 		_ = c.Close()
 	}

@@ -17,15 +17,15 @@ const mailGroup = "mail"
 type mail struct {
 	command func() *exec.Cmd
 	handled func(evtid.ID)
-	// taken receives a value whenever the handler begins. drained receives the number of
-	// records that were pending when the process started. Both are channels for one value.
+	// taken is signalled whenever the handler starts. drained receives the number of records that
+	// were pending when the process started. Each channel buffers one value.
 	taken   chan struct{}
 	drained chan int
 
-	mu      sync.Mutex
-	process *process
-	kills   int
-	records int // drained in all
+	mu           sync.Mutex
+	process      *process
+	kills        int
+	drainedTotal int
 }
 
 func newMail(command func() *exec.Cmd, handled func(evtid.ID)) *mail {
@@ -58,25 +58,25 @@ func (m *mail) onLine(word, rest string) {
 		n := 0
 		_, _ = fmt.Sscan(rest, &n)
 		m.mu.Lock()
-		m.records += n
+		m.drainedTotal += n
 		m.mu.Unlock()
 		select {
-		case <-m.drained: // an old one
+		case <-m.drained: // discard an unread value
 		default:
 		}
 		m.drained <- n
 	}
 }
 
-// killAtWork kills the process in the middle of its handler, or after a second without
+// killDuringHandler kills the process in the middle of its handler, or after a second without
 // work.
-func (m *mail) killAtWork() {
+func (m *mail) killDuringHandler() {
 	m.mu.Lock()
 	p := m.process
 	m.kills++
 	m.mu.Unlock()
 	select {
-	case <-m.taken: // an old one
+	case <-m.taken: // discard an earlier signal
 	default:
 	}
 	select {
@@ -87,30 +87,30 @@ func (m *mail) killAtWork() {
 	p.Kill()
 }
 
-// killOften kills and starts the process every so often until ctx ends.
-func (m *mail) killOften(ctx context.Context, every time.Duration) error {
+// killRepeatedly kills and restarts the process at the given interval until ctx ends.
+func (m *mail) killRepeatedly(ctx context.Context, every time.Duration) error {
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-time.After(every):
 		}
-		m.killAtWork()
+		m.killDuringHandler()
 		if err := m.start(); err != nil {
 			return err
 		}
 	}
 }
 
-// sums returns how often the process was killed, and how many records it found pending
+// stats returns how often the process was killed, and how many records it found pending
 // afterwards.
-func (m *mail) sums() (kills, drained int) {
+func (m *mail) stats() (kills, drained int) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.kills, m.records
+	return m.kills, m.drainedTotal
 }
 
-// stop ends the process in order.
+// stop shuts the process down gracefully.
 func (m *mail) stop() error {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -1,4 +1,5 @@
-// Package child runs the processes that demonstrations and measurements start and kill.
+// Package child starts and stops the child processes of the demo and the benchmarks, and passes
+// their output to a callback line by line. On Linux, a child never outlives its parent.
 package child
 
 import (
@@ -15,9 +16,10 @@ import (
 // stopTimeout is how long [Process.Stop] waits before it kills.
 const stopTimeout = 15 * time.Second
 
-// Process is a process that has been started. It dies with this one.
+// Process is a running child process.
 type Process struct {
-	// Ended is closed once the process is gone and its output has been read. Then Err says why it ended.
+	// Ended is closed once the process has exited and its output has been read. Err is valid from
+	// then on.
 	Ended chan struct{}
 	Err   error
 

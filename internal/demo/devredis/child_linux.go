@@ -2,9 +2,9 @@ package devredis
 
 import "syscall"
 
-// DiesWithParent makes a child process end with this one, however this one ends.
-// It gets its own process group: Ctrl-C in a terminal reaches this process
-// alone, which then stops the others in order.
+// DiesWithParent returns attributes that make the kernel kill a child when this process exits. The
+// child gets its own process group, so that Ctrl-C reaches only the parent, which can then stop its
+// children in order.
 func DiesWithParent() *syscall.SysProcAttr {
 	return &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Setpgid: true}
 }

@@ -4,6 +4,5 @@ package devredis
 
 import "syscall"
 
-// DiesWithParent would make a child process end with this one. Only Linux can
-// do that; elsewhere a child outlives a parent that is killed.
+// DiesWithParent returns nil, because only Linux can kill a child when its parent exits.
 func DiesWithParent() *syscall.SysProcAttr { return nil }

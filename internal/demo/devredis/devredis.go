@@ -1,5 +1,6 @@
-// Package devredis finds a Redis for the demo and the tests: one that is
-// given, a private redis-server, or the stand-in.
+// Package devredis provides a Redis for the demo and the tests. It uses the caller's URL if there
+// is one, a temporary redis-server if that program is installed, and otherwise the in-process
+// Redis. A server that it starts has no persistence.
 package devredis
 
 import (
@@ -15,27 +16,27 @@ import (
 	"github.com/evtlog/evtlog/internal/redis/memredis"
 )
 
-// The kinds of a [Server].
+// These are the values of [Server.Kind].
 const (
 	// Given is a server that the caller has named.
 	Given = "url"
 	// Private is a redis-server that Start has started.
 	Private = "server"
-	// InProcess is the stand-in, in this process. It is also a value of EVTLOG_REDIS_SERVER.
+	// InProcess is the in-process Redis. Setting EVTLOG_REDIS_SERVER to this value selects it.
 	InProcess = "in-process"
 )
 
-// Server is a Redis to use until Stop.
+// Server describes a running Redis.
 type Server struct {
 	// Kind is Given, Private or InProcess.
 	Kind string
 	URL  string
-	// Stop ends the server, unless it is a given one.
+	// Stop shuts the server down. It does nothing if Kind is Given.
 	Stop func()
 }
 
-// Meaning says in words what the choice means for durability.
-func (s Server) Meaning() string {
+// Description describes the server and its durability for the user.
+func (s Server) Description() string {
 	switch s.Kind {
 	case Given:
 		return "the server you named; as durable as it is configured"
@@ -48,13 +49,12 @@ func (s Server) Meaning() string {
 // binaryVariable is the environment variable that chooses the server's program.
 const binaryVariable = "EVTLOG_REDIS_SERVER"
 
-// Binary returns the name or path of the server's program, for exec.Command: the value of
-// EVTLOG_REDIS_SERVER, such as "valkey-server", or else "redis-server". Tests, examples, the
-// storm and the benchmarks all start this program.
+// Binary returns the server program that tests and benchmarks start: the value of
+// EVTLOG_REDIS_SERVER, such as "valkey-server", or "redis-server" by default.
 func Binary() string { return cmp.Or(os.Getenv(binaryVariable), "redis-server") }
 
-// Find returns the path of Binary, or "" if it is not installed. That is an error only if
-// EVTLOG_REDIS_SERVER names it. The value "in-process" gives "".
+// Find returns the path of [Binary], or "" if the in-process Redis should be used. A missing
+// program is an error only if EVTLOG_REDIS_SERVER names it.
 func Find() (string, error) {
 	if Binary() == InProcess {
 		return "", nil
@@ -69,8 +69,7 @@ func Find() (string, error) {
 	return "", fmt.Errorf("%s: %w; install the program, or unset the variable", binaryVariable, err)
 }
 
-// Start picks a Redis: the given URL unless it is empty, else Binary with its files in dir,
-// else the stand-in. If EVTLOG_REDIS_SERVER names a missing program, Start fails.
+// Start returns the server at url, or starts a server with its files in dir if url is empty.
 func Start(ctx context.Context, url, dir string) (Server, error) {
 	if url != "" {
 		return Server{Kind: Given, URL: url, Stop: func() {}}, nil

@@ -68,11 +68,11 @@ func sizeOfKey(key string, value any) int64 {
 }
 
 // usedMemory returns the memory of all data.
-func (d *database) usedMemory() int64 { return d.used + int64(len(d.deadlines))*deadlineOverhead }
+func (d *database) usedMemory() int64 { return d.usedBytes + int64(len(d.deadlines))*deadlineOverhead }
 
 // put sets the value of a key, and keeps its deadline. A nil value removes the key.
 func (d *database) put(key string, value any) {
-	d.used += sizeOfKey(key, value) - sizeOfKey(key, d.values[key])
+	d.usedBytes += sizeOfKey(key, value) - sizeOfKey(key, d.values[key])
 	if value == nil {
 		delete(d.values, key)
 	} else {
@@ -89,25 +89,25 @@ func (d *database) put(key string, value any) {
 func putMember[V any](d *database, members map[string]V, member string, value V) {
 	removeMember(d, members, member)
 	members[member] = value
-	d.used += sizeOfMember(member, value)
+	d.usedBytes += sizeOfMember(member, value)
 }
 
 // removeMember undoes putMember. The member need not exist.
 func removeMember[V any](d *database, members map[string]V, member string) {
 	if value, found := members[member]; found {
 		delete(members, member)
-		d.used -= sizeOfMember(member, value)
+		d.usedBytes -= sizeOfMember(member, value)
 	}
 }
 
 // countChange returns a function that accounts for the change of a stream's entries since this call.
 func (d *database) countChange(s *stream) (done func()) {
 	before := s.bytes
-	return func() { d.used += s.bytes - before }
+	return func() { d.usedBytes += s.bytes - before }
 }
 
-// writeStreamSizes writes the section "streams" of INFO, which Redis does not have. For each stream with
-// entries it has their size, the id of the last entry of the older half, and the key.
+// writeStreamSizes writes the "streams" section of INFO, an extension that eviction uses. Each
+// non-empty stream gets one line with its size in bytes, the ID of its median entry, and its key.
 func (d *database) writeStreamSizes(text *strings.Builder) {
 	for key, s := range d.streams {
 		if median, ok := s.entries.GetAt((s.entries.Len() - 1) / 2); ok {

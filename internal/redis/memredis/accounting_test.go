@@ -14,7 +14,7 @@ func TestUsedMemoryCountsEveryKindOfData(t *testing.T) {
 	run := func(line string) (change int64) {
 		before := server.db.usedMemory()
 		reply := c.run(strings.Fields(line))
-		if err, rejected := reply.(rejection); rejected {
+		if err, rejected := reply.(errorReply); rejected {
 			t.Fatalf("%s: %v", line, err)
 		}
 		return server.db.usedMemory() - before

@@ -4,12 +4,10 @@ import (
 	"bufio"
 	"net"
 	"runtime/debug"
-	"slices"
 	"sync"
-	"time"
 )
 
-// client is one connection. The server's mutex covers the fields below out.
+// client is the server's state for one connection. The fields after out are protected by Server.mu.
 type client struct {
 	server *Server
 	id     int64
@@ -18,7 +16,8 @@ type client struct {
 
 	name   string
 	closed bool
-	// queue has the commands that have arrived and not run. They wait while read is set.
+	// queue contains the commands that have arrived but not run. They wait while a blocking read is
+	// active.
 	queue [][]string
 	read  *blockedRead
 	// transaction is set from MULTI to EXEC.
@@ -26,14 +25,18 @@ type client struct {
 	channels    []string
 }
 
-// readLoop runs the client's commands until the connection ends. It never waits for the client to
-// take a reply, because a client may write a whole pipeline before it reads. It also reads while
-// the client is blocked, so that a closed connection is given no entry.
+// readLoop runs the client's commands until the connection ends. It never waits for a reply to be
+// written, because a client may send a whole pipeline before it reads. It keeps reading during a
+// blocking command, so that it notices a disconnect and delivers no entry to a closed connection.
 func (c *client) readLoop() {
 	commands := bufio.NewReaderSize(c, 16<<10)
 	for {
 		words, err := readCommand(commands)
-		if err != nil || !c.submit(words) {
+		if err != nil {
+			break
+		}
+		connected := c.submit(words)
+		if !connected {
 			break
 		}
 	}
@@ -75,8 +78,9 @@ func (c *client) runQueue() {
 	}
 }
 
-// disconnectAfterPanic keeps a bug in the stand-in from ending the user's program. The client gets
-// no error reply, which would mean that nothing was written.
+// disconnectAfterPanic prevents a bug in this package from crashing the user's program. It closes
+// the connection instead of sending an error reply, which would wrongly imply that nothing was
+// written.
 func (c *client) disconnectAfterPanic() {
 	if cause := recover(); cause != nil {
 		c.server.log.Error("the in-process Redis closed a connection after a panic; please report this", "panic", cause, "stack", string(debug.Stack()))
@@ -117,11 +121,12 @@ func (c *client) writeLoop() {
 	}
 }
 
-// output has the replies that are not yet written.
+// output buffers the replies that writeLoop has not written yet.
 type output struct {
 	flushed, closed chan struct{}
 
-	// spare has the empty buffers of all connections, as *[]byte. An idle connection keeps no buffer.
+	// spare is a pool of *[]byte that all connections share, so that an idle connection holds no
+	// buffer.
 	spare *sync.Pool
 
 	mu sync.Mutex
@@ -153,7 +158,7 @@ func (o *output) emptyBuffer() *[]byte {
 	return buffer
 }
 
-// recycle takes back a result of take that has been written.
+// recycle returns a written buffer to the pool.
 func (o *output) recycle(buffer *[]byte) {
 	if cap(*buffer) <= maxSpareBuffer {
 		*buffer = (*buffer)[:0]
@@ -188,145 +193,4 @@ func (o *output) take() *[]byte {
 	replies := o.replies
 	o.replies = nil
 	return replies
-}
-
-// blockedRead is the reply of a command that has to wait. In a script or a transaction it times out at once.
-type blockedRead struct {
-	// keys are the streams whose change can end the wait.
-	keys []string
-	// retry returns the reply, or nil to keep waiting.
-	retry func() any
-	// timeout is 0 for none. timedOut is the reply after it.
-	timeout  time.Duration
-	timedOut any
-	timer    *time.Timer
-}
-
-// blockedReads has the blocked clients of each key, in the order of their arrival.
-type blockedReads map[string][]*client
-
-// block makes the client wait for a read.
-func (c *client) block(read *blockedRead) {
-	c.read = read
-	for _, key := range read.keys {
-		c.server.blocked[key] = append(c.server.blocked[key], c)
-	}
-	if read.timeout > 0 {
-		read.timer = time.AfterFunc(read.timeout, func() { c.timeOut(read) })
-	}
-}
-
-func (c *client) timeOut(read *blockedRead) {
-	c.server.mu.Lock()
-	defer c.server.mu.Unlock()
-	defer c.disconnectAfterPanic()
-	if c.read != read {
-		return
-	}
-	c.unblock()
-	c.out.add(read.timedOut)
-	c.resume()
-}
-
-// unblock ends the client's wait, if it has one.
-func (c *client) unblock() {
-	if c.read == nil {
-		return
-	}
-	if c.read.timer != nil {
-		c.read.timer.Stop()
-	}
-	for _, key := range c.read.keys {
-		removeClient(c.server.blocked, key, c)
-	}
-	c.read = nil
-}
-
-// resume runs the commands that have arrived during a wait, and sends the replies.
-func (c *client) resume() {
-	defer c.disconnectAfterPanic()
-	c.runQueue()
-	c.out.flush()
-}
-
-// serveBlocked retries the reads that wait for a stream which the last command has changed.
-func (s *Server) serveBlocked() {
-	var served []*client
-	for _, key := range s.db.takeChanged() {
-		for _, c := range slices.Clone(s.blocked[key]) {
-			if c.read == nil { // its read names the key twice
-				continue
-			}
-			if reply := c.read.retry(); reply != nil {
-				c.unblock()
-				c.out.add(reply)
-				served = append(served, c)
-			}
-		}
-	}
-	for _, c := range served {
-		c.resume()
-	}
-}
-
-// removeClient takes a client off the list of a key or channel.
-func removeClient(lists map[string][]*client, name string, c *client) {
-	lists[name] = slices.DeleteFunc(lists[name], func(other *client) bool { return other == c })
-	if len(lists[name]) == 0 {
-		delete(lists, name)
-	}
-}
-
-// maxSubscriberBacklog is the number of unwritten bytes at which a subscriber is disconnected, as in
-// Redis. So a slow subscriber neither holds up a publisher nor fills the memory.
-const maxSubscriberBacklog = 32 << 20
-
-// subscribe is SUBSCRIBE for one channel.
-func subscribe(c *client, a *arguments) (any, error) {
-	channel := a.word()
-	if err := a.end(); err != nil {
-		return nil, err
-	}
-	if !slices.Contains(c.channels, channel) {
-		c.channels = append(c.channels, channel)
-		c.server.subscribers[channel] = append(c.server.subscribers[channel], c)
-	}
-	return []any{"subscribe", channel, len(c.channels)}, nil
-}
-
-func (c *client) unsubscribe() {
-	for _, channel := range c.channels {
-		removeClient(c.server.subscribers, channel, c)
-	}
-	c.channels = nil
-}
-
-func publish(c *client, a *arguments) (any, error) {
-	channel, payload := a.word(), a.word()
-	if err := a.end(); err != nil {
-		return nil, err
-	}
-	subscribers := slices.Clone(c.server.subscribers[channel])
-	for _, subscriber := range subscribers {
-		subscriber.out.add([]string{"message", channel, payload})
-		subscriber.out.flush()
-		if subscriber.out.size() > maxSubscriberBacklog {
-			subscriber.disconnect()
-		}
-	}
-	return len(subscribers), nil
-}
-
-func ping(c *client, a *arguments) (any, error) {
-	message, hasMessage := "", a.more()
-	if hasMessage {
-		message = a.word()
-	}
-	switch {
-	case len(c.channels) > 0:
-		return []string{"pong", message}, a.end()
-	case hasMessage:
-		return message, a.end()
-	}
-	return status("PONG"), nil
 }

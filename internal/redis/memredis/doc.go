@@ -1,23 +1,34 @@
-// Package memredis is the in-process Redis: a Redis-compatible server that runs inside the process and
-// keeps its data in memory only. The archive makes the records durable.
+// Package memredis is the in-process Redis: a Redis-compatible server that runs inside the program
+// and keeps its data only in memory. A data directory uses it so that no other service is needed.
+// Durability comes from the archive.
 //
-// It has the commands that evtlog and its tests send, and no others: commands.go lists them. Each one replies as
-// in Redis, which a test checks by sending the same random commands to both. XINFO and INFO have
-// fewer fields, and a trim with ~ is exact. It has no files, replicas, cluster or users. With a memory
-// limit, XREADGROUP returns fewer new entries than COUNT if they are large.
+// The server implements only the commands that evtlog and its tests use. Each command must behave
+// as in Redis, which a differential test verifies by sending the same random commands to both
+// servers.
 //
-// One mutex covers all data, and a command, script or transaction runs to its end under it. No I/O
-// happens under that mutex: each connection has a goroutine that reads and one that writes. Entries,
-// pending lists, sorted sets and deadlines are B-trees, so the cost of a range is that of its reply.
+// One mutex protects all data, and each command, script or transaction holds it until it finishes.
+// No I/O happens under the mutex, because each connection has its own reading and writing
+// goroutines. Ordered data is stored in B-trees, so a range query costs time in proportion to its
+// result.
 //
-// gopher-lua runs the scripts, and differs from the Lua of Redis in four ways that a script must avoid.
-// a, b = b, a gives both variables b; a test looks for that. A bound of a for loop must be a number.
-// Arithmetic reads a string with a leading zero as octal. tonumber avoids these two.
-// After pcall has caught an error of Lua itself, closures no longer share variables with their function.
+// # Differences from Redis
 //
-// In a transaction, a command with too few arguments fails during EXEC, whereas Redis discards the
-// whole transaction. evtlog sends no such command.
+//   - There is no persistence, replication, cluster mode or authentication.
+//   - XINFO and INFO return fewer fields, and an approximate trim (~) is exact.
+//   - With a memory limit, XREADGROUP returns fewer than COUNT new entries if they are large.
+//   - In a transaction, a command with too few arguments fails during EXEC instead of aborting the
+//     transaction.
 //
-// miniredis cannot do this job. It accepts an id below the last one once a stream is trimmed empty,
-// hides pending entries that were trimmed, and reads a whole stream or sorted set for each range.
+// Scripts run on gopher-lua, so they must avoid its deviations from Lua:
+//
+//   - The assignment a, b = b, a sets both variables to b.
+//   - A string is not accepted as a loop bound, and a string with a leading zero is read as octal.
+//     Convert strings with tonumber.
+//   - After pcall catches a runtime error, closures no longer share variables with their enclosing
+//     function.
+//
+// # Why not miniredis
+//
+// miniredis accepts an ID below the last one after a stream is trimmed to empty, hides pending
+// entries that were trimmed, and scans a whole stream for each range query.
 package memredis

@@ -5,7 +5,6 @@ import (
 	"maps"
 	"math"
 	"slices"
-	"strconv"
 
 	"github.com/tidwall/btree"
 )
@@ -22,17 +21,18 @@ type group struct {
 
 type consumer struct {
 	name string
-	// seen is the time of its last read or claim, in Unix milliseconds.
-	seen    int64
+	// seenAt is the time of its last read or claim, in Unix milliseconds.
+	seenAt  int64
 	pending pendingList
 }
 
-// pendingEntry is an entry that was delivered and not acknowledged. The lists of its group and of its owner share it.
+// pendingEntry is an entry that was delivered but not acknowledged. The same value is in the
+// pending lists of both the group and the owning consumer.
 type pendingEntry struct {
 	id    entryID
 	owner *consumer
-	// delivered is the time of the last delivery, in Unix milliseconds.
-	delivered, deliveries int64
+	// deliveredAt is the time of the last delivery, in Unix milliseconds.
+	deliveredAt, deliveries int64
 }
 
 type pendingList = *btree.BTreeG[*pendingEntry]
@@ -46,7 +46,7 @@ func (g *group) consumer(name string, now int64) *consumer {
 	if g.consumers[name] == nil {
 		g.consumers[name] = &consumer{name: name, pending: newPendingList()}
 	}
-	g.consumers[name].seen = now
+	g.consumers[name].seenAt = now
 	return g.consumers[name]
 }
 
@@ -55,7 +55,7 @@ func (g *group) assign(p pendingEntry) {
 	g.acknowledge(p.id)
 	g.pending.Set(&p)
 	p.owner.pending.Set(&p)
-	g.db.used += pendingOverhead
+	g.db.usedBytes += pendingOverhead
 }
 
 // acknowledge removes an entry from the pending lists, and reports whether it was pending.
@@ -63,7 +63,7 @@ func (g *group) acknowledge(id entryID) bool {
 	p, found := g.pending.Delete(&pendingEntry{id: id})
 	if found {
 		p.owner.pending.Delete(p)
-		g.db.used -= pendingOverhead
+		g.db.usedBytes -= pendingOverhead
 	}
 	return found
 }
@@ -82,7 +82,7 @@ func (g *group) deliverNew(owner *consumer, count, maxBytes, now int64) []any {
 	entries := g.stream.after(g.position, count)
 	var bytes int64
 	for i, e := range entries {
-		g.assign(pendingEntry{id: e.id, owner: owner, delivered: now, deliveries: 1})
+		g.assign(pendingEntry{id: e.id, owner: owner, deliveredAt: now, deliveries: 1})
 		g.position = e.id
 		bytes += e.size()
 		if bytes >= maxBytes {
@@ -92,15 +92,15 @@ func (g *group) deliverNew(owner *consumer, count, maxBytes, now int64) []any {
 	return entriesReply(entries)
 }
 
-// deliverPending delivers up to count of a consumer's pending entries again. An entry that has left
-// the stream comes without fields, and that counts as no delivery.
+// deliverPending redelivers up to count of a consumer's pending entries. An entry that was deleted
+// from the stream is returned without fields, and its delivery count is unchanged.
 func (g *group) deliverPending(owner *consumer, after entryID, count, now int64) (reply []any) {
 	owner.pending.Ascend(&pendingEntry{id: after}, func(p *pendingEntry) bool {
 		if p.id == after {
 			return true
 		}
 		if e, found := g.stream.find(p.id); found {
-			p.delivered = now
+			p.deliveredAt = now
 			p.deliveries++
 			reply = append(reply, e.reply())
 		} else {
@@ -111,14 +111,15 @@ func (g *group) deliverPending(owner *consumer, after entryID, count, now int64)
 	return reply
 }
 
-// findGroup is lookup for a group. A missing stream or group is NOGROUP.
+// findGroup is like lookup, but returns a group. It fails with NOGROUP if the stream or group is
+// missing.
 func findGroup(c *client, a *arguments, key, name string) (*group, error) {
 	s, err := lookup[*stream](c, a, key)
 	if err != nil {
 		return nil, err
 	}
 	if s == nil || s.groups[name] == nil {
-		return nil, rejection(fmt.Sprintf("NOGROUP No such key '%s' or consumer group '%s'", key, name))
+		return nil, errorReply(fmt.Sprintf("NOGROUP No such key '%s' or consumer group '%s'", key, name))
 	}
 	return s.groups[name], nil
 }
@@ -164,8 +165,11 @@ func xReadGroup(c *client, a *arguments) (any, error) {
 func xAck(c *client, a *arguments) (any, error) {
 	key, name, ids := a.word(), a.word(), a.ids()
 	s, err := lookup[*stream](c, a, key)
-	if err != nil || s == nil || s.groups[name] == nil {
+	if err != nil {
 		return 0, err
+	}
+	if s == nil || s.groups[name] == nil {
+		return 0, nil
 	}
 	acknowledged := 0
 	for _, id := range ids {
@@ -174,7 +178,7 @@ func xAck(c *client, a *arguments) (any, error) {
 	return acknowledged, nil
 }
 
-const errGroupWithoutKey rejection = "ERR The XGROUP subcommand requires the key to exist."
+const errGroupWithoutKey errorReply = "ERR The XGROUP subcommand requires the key to exist."
 
 // groupPosition reads an id or $, and returns the position that it means in a stream.
 func (a *arguments) groupPosition() func(*stream) entryID {
@@ -197,7 +201,7 @@ func xGroupCreate(c *client, a *arguments) (any, error) {
 		s = newStream()
 		c.server.db.put(key, s)
 	case s.groups[name] != nil:
-		return nil, rejection("BUSYGROUP Consumer Group name already exists")
+		return nil, errorReply("BUSYGROUP Consumer Group name already exists")
 	}
 	s.groups[name] = &group{db: c.server.db, stream: s, position: position(s), pending: newPendingList(), consumers: map[string]*consumer{}}
 	return statusOK, nil
@@ -214,14 +218,14 @@ func xGroupDestroy(c *client, a *arguments) (any, error) {
 	}
 	found := s.groups[name] != nil
 	if found {
-		c.server.db.used -= s.groups[name].size()
+		c.server.db.usedBytes -= s.groups[name].size()
 	}
 	delete(s.groups, name)
 	c.server.db.markChanged(key)
 	return boolReply(found), nil
 }
 
-// groupOfStream is findGroup for the commands that have another error for a missing stream.
+// groupOfStream is like findGroup, but returns noKey if the stream is missing.
 func groupOfStream(c *client, a *arguments, key, name string, noKey error) (*group, error) {
 	if a.end() == nil && c.server.db.values[key] == nil {
 		return nil, noKey
@@ -242,8 +246,11 @@ func xGroupSetID(c *client, a *arguments) (any, error) {
 func xGroupCreateConsumer(c *client, a *arguments) (any, error) {
 	key, name, member := a.word(), a.word(), a.word()
 	g, err := groupOfStream(c, a, key, name, errGroupWithoutKey)
-	if err != nil || g.consumers[member] != nil {
+	if err != nil {
 		return 0, err
+	}
+	if g.consumers[member] != nil {
+		return 0, nil
 	}
 	g.consumer(member, c.server.db.now)
 	return 1, nil
@@ -252,8 +259,11 @@ func xGroupCreateConsumer(c *client, a *arguments) (any, error) {
 func xGroupDelConsumer(c *client, a *arguments) (any, error) {
 	key, name, member := a.word(), a.word(), a.word()
 	g, err := groupOfStream(c, a, key, name, errGroupWithoutKey)
-	if err != nil || g.consumers[member] == nil {
+	if err != nil {
 		return 0, err
+	}
+	if g.consumers[member] == nil {
+		return 0, nil
 	}
 	pending := g.consumers[member].pending.Items()
 	for _, p := range pending {
@@ -288,179 +298,6 @@ func xInfoConsumers(c *client, a *arguments) (any, error) {
 		return nil, err
 	}
 	return describeSorted(g.consumers, func(name string, member *consumer) any {
-		return []any{"name", name, "pending", member.pending.Len(), "idle", max(c.server.db.now-member.seen, 0)}
+		return []any{"name", name, "pending", member.pending.Len(), "idle", max(c.server.db.now-member.seenAt, 0)}
 	}), nil
-}
-
-// These are the commands that list and claim pending entries.
-
-// idle returns the milliseconds since the last delivery.
-func (p *pendingEntry) idle(now int64) int64 { return max(now-p.delivered, 0) }
-
-func xPending(c *client, a *arguments) (any, error) {
-	now, key, name := c.server.db.now, a.word(), a.word()
-	if !a.more() {
-		return pendingSummary(c, a, key, name)
-	}
-	minIdle, low, high, count := a.integerOption("IDLE", 0), a.low(), a.high(), a.integer()
-	member, ofMember := "", a.more()
-	if ofMember {
-		member = a.word()
-	}
-	var rows []any
-	g, err := findGroup(c, a, key, name)
-	if err != nil || ofMember && g.consumers[member] == nil {
-		return rows, err
-	}
-	list := g.pending
-	if ofMember {
-		list = g.consumers[member].pending
-	}
-	list.Ascend(&pendingEntry{id: low}, func(p *pendingEntry) bool {
-		if high.less(p.id) || int64(len(rows)) >= count {
-			return false
-		}
-		if p.idle(now) >= minIdle {
-			rows = append(rows, []any{p.id.String(), p.owner.name, p.idle(now), p.deliveries})
-		}
-		return true
-	})
-	return rows, nil
-}
-
-func pendingSummary(c *client, a *arguments, key, name string) (any, error) {
-	g, err := findGroup(c, a, key, name)
-	if err != nil {
-		return nil, err
-	}
-	if g.pending.Len() == 0 {
-		return []any{0, nil, nil, nullList{}}, nil
-	}
-	var owners []any
-	for _, member := range slices.Sorted(maps.Keys(g.consumers)) {
-		if n := g.consumers[member].pending.Len(); n > 0 {
-			owners = append(owners, []string{member, strconv.Itoa(n)})
-		}
-	}
-	oldest, _ := g.pending.Min()
-	newest, _ := g.pending.Max()
-	return []any{g.pending.Len(), oldest.id.String(), newest.id.String(), owners}, nil
-}
-
-// claim has the arguments of XCLAIM or XAUTOCLAIM.
-type claim struct {
-	// owner is created and marked as seen even if it gets no entry, as in Redis 7.2 and later.
-	owner *consumer
-	// minIdle is the condition, idle the idle time after the claim. Both are milliseconds.
-	minIdle, idle int64
-	// deliveries replaces the count unless it is negative.
-	deliveries    int64
-	force, justID bool
-}
-
-// claim gives an entry to a member. reply is nil if the entry stays as it is. If the entry has left
-// the stream, it also leaves the pending list, and deleted is true.
-func (g *group) claim(id entryID, cl claim, now int64) (reply any, deleted bool) {
-	e, found := g.stream.find(id)
-	if !found {
-		return nil, g.acknowledge(id)
-	}
-	old, isPending := g.pending.Get(&pendingEntry{id: id})
-	if isPending && old.idle(now) < cl.minIdle || !isPending && !cl.force {
-		return nil, false
-	}
-	p := pendingEntry{id: id, owner: cl.owner, delivered: now, deliveries: 1}
-	if isPending {
-		p.deliveries = old.deliveries
-	}
-	if 0 <= cl.idle && cl.idle <= now {
-		p.delivered -= cl.idle
-	}
-	switch {
-	case cl.deliveries >= 0:
-		p.deliveries = cl.deliveries
-	case !cl.justID:
-		p.deliveries++
-	}
-	g.assign(p)
-	if cl.justID {
-		return id.String(), false
-	}
-	return e.reply(), false
-}
-
-func xClaim(c *client, a *arguments) (any, error) {
-	key, name, member := a.word(), a.word(), a.word()
-	cl := claim{minIdle: a.integer(), deliveries: -1}
-	ids := a.ids("IDLE", "RETRYCOUNT", "FORCE", "JUSTID")
-	for a.more() {
-		switch a.keyword() {
-		case "IDLE":
-			cl.idle = a.integer()
-		case "RETRYCOUNT":
-			cl.deliveries = a.integer()
-		case "FORCE":
-			cl.force = true
-		case "JUSTID":
-			cl.justID = true
-		default:
-			a.fail(errSyntax)
-		}
-	}
-	g, err := findGroup(c, a, key, name)
-	if err != nil {
-		return nil, err
-	}
-	cl.owner = g.consumer(member, c.server.db.now)
-	var claimed []any
-	for _, id := range ids {
-		reply, _ := g.claim(id, cl, c.server.db.now)
-		if reply != nil {
-			claimed = append(claimed, reply)
-		}
-	}
-	return claimed, nil
-}
-
-// attemptsPerClaim is the number of pending entries that XAUTOCLAIM looks at for each one of its COUNT.
-const attemptsPerClaim = 10
-
-func xAutoClaim(c *client, a *arguments) (any, error) {
-	key, name, member := a.word(), a.word(), a.word()
-	cl := claim{minIdle: a.integer(), deliveries: -1}
-	from, count := a.low(), a.integerOption("COUNT", 100)
-	cl.justID = a.option("JUSTID")
-	if count < 1 || count > noLimit/attemptsPerClaim {
-		a.fail(rejection("ERR COUNT must be > 0"))
-	}
-	g, err := findGroup(c, a, key, name)
-	if err != nil {
-		return nil, err
-	}
-	cl.owner = g.consumer(member, c.server.db.now)
-	var claimed, deleted []any
-	cursor, more := g.firstPending(from)
-	for attempts := count * attemptsPerClaim; more && attempts > 0 && int64(len(claimed)+len(deleted)) < count; attempts-- {
-		reply, wasDeleted := g.claim(cursor, cl, c.server.db.now)
-		switch {
-		case wasDeleted:
-			deleted = append(deleted, cursor.String())
-		case reply != nil:
-			claimed = append(claimed, reply)
-		}
-		if cursor == maxID {
-			return []any{entryID{}.String(), claimed, deleted}, nil
-		}
-		cursor, more = g.firstPending(cursor.next())
-	}
-	return []any{cursor.String(), claimed, deleted}, nil
-}
-
-// firstPending returns the first pending id at or above from. Without one, id is zero.
-func (g *group) firstPending(from entryID) (id entryID, found bool) {
-	g.pending.Ascend(&pendingEntry{id: from}, func(p *pendingEntry) bool {
-		id, found = p.id, true
-		return false
-	})
-	return id, found
 }

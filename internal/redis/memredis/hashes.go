@@ -6,7 +6,8 @@ import (
 	"strconv"
 )
 
-// This file has the commands for hashes and for sets. An empty one is deleted.
+// This file implements the commands for hashes and sets. As in Redis, removing the last member
+// deletes the key.
 
 type (
 	hash map[string]string

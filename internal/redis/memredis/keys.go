@@ -13,25 +13,26 @@ import (
 )
 
 const (
-	errWrongType rejection = "WRONGTYPE Operation against a key holding the wrong kind of value"
-	errNoKey     rejection = "ERR no such key"
+	errWrongType errorReply = "WRONGTYPE Operation against a key holding the wrong kind of value"
+	errNoKey     errorReply = "ERR no such key"
 )
 
-// database has the keys.
+// database stores all keys and their values.
 type database struct {
 	// now is the start of the current command, in Unix milliseconds. No key expires during a command.
 	now int64
-	// values has a string, hash, set, *sortedSet or *stream for each key.
+	// values maps each key to a string, hash, set, *sortedSet or *stream.
 	values map[string]any
-	// deadlines has the keys that expire, and byDeadline has them in the order in which they do.
+	// deadlines maps each key with a TTL to its expiry time, and byDeadline sorts the same keys by
+	// that time.
 	deadlines  map[string]int64
 	byDeadline *btree.BTreeG[deadline]
-	// changed has the streams for which a blocked read may have a reply now.
+	// changed lists the streams whose blocked readers must be retried.
 	changed []string
-	// streams is the part of values that are streams.
+	// streams indexes the values that are streams.
 	streams map[string]*stream
-	// used is the sum of sizeOfKey over all keys.
-	used int64
+	// usedBytes is the sum of sizeOfKey over all keys.
+	usedBytes int64
 }
 
 // deadline is the last millisecond in which a key exists.
@@ -103,8 +104,8 @@ func (d *database) takeChanged() []string {
 	return changed
 }
 
-// lookup ends the reading of a command's arguments, and returns the value of a key. The value is
-// zero if the key does not exist. The error is that of the arguments, or errWrongType.
+// lookup checks that all arguments were parsed successfully, and returns the key's value, or the
+// zero value if the key does not exist. It returns errWrongType if the value is not a T.
 func lookup[T any](c *client, a *arguments, key string) (T, error) {
 	value, found := c.server.db.values[key]
 	typed, ok := value.(T)
@@ -116,8 +117,6 @@ func lookup[T any](c *client, a *arguments, key string) (T, error) {
 	}
 	return typed, nil
 }
-
-// These are the commands for keys of any type, and those for strings.
 
 func dbSize(c *client, a *arguments) (any, error) { return len(c.server.db.values), a.end() }
 
@@ -152,7 +151,7 @@ func keys(c *client, a *arguments) (any, error) {
 	return c.server.db.matching(pattern, ""), a.end()
 }
 
-// scan replies with all keys at once, as Redis may: COUNT is only a hint.
+// scan returns all keys in one reply, which Redis permits because COUNT is only a hint.
 func scan(c *client, a *arguments) (any, error) {
 	a.integer() // the cursor
 	pattern, kind := "*", ""
@@ -228,8 +227,10 @@ func pExpire(c *client, a *arguments) (any, error) {
 	value, err := lookup[any](c, a, key)
 	at, expires := db.deadlines[key]
 	switch {
-	case err != nil || value == nil:
+	case err != nil:
 		return 0, err
+	case value == nil:
+		return 0, nil
 	case onlyLater && (!expires || db.now+ms <= at):
 		return 0, nil
 	case ms <= 0:
@@ -243,8 +244,11 @@ func pExpire(c *client, a *arguments) (any, error) {
 func pTTL(c *client, a *arguments) (any, error) {
 	db, key := c.server.db, a.word()
 	value, err := lookup[any](c, a, key)
-	if err != nil || value == nil {
+	if err != nil {
 		return -2, err
+	}
+	if value == nil {
+		return -2, nil
 	}
 	if at, expires := db.deadlines[key]; expires {
 		return at - db.now, nil
@@ -348,7 +352,7 @@ func (a *arguments) setOptions() (o setOptions) {
 func (a *arguments) lifetime() int64 {
 	n := a.integer()
 	if n <= 0 {
-		a.fail(rejection("ERR invalid expire time in 'set' command"))
+		a.fail(errorReply("ERR invalid expire time in 'set' command"))
 	}
 	return n
 }
@@ -356,8 +360,11 @@ func (a *arguments) lifetime() int64 {
 func setString(c *client, a *arguments) (any, error) {
 	db, key, value, o := c.server.db, a.word(), a.word(), a.setOptions()
 	old, err := lookup[any](c, a, key)
-	if err != nil || o.ifMissing && old != nil || o.ifExists && old == nil {
+	if err != nil {
 		return nil, err
+	}
+	if o.ifMissing && old != nil || o.ifExists && old == nil {
+		return nil, nil
 	}
 	at, expires := db.deadlines[key]
 	db.delete(key)

@@ -13,8 +13,8 @@ import (
 type (
 	// status is a reply such as OK.
 	status string
-	// rejection is an error reply. Its first word is the kind of the error.
-	rejection string
+	// errorReply is an error reply. Its first word is the kind of the error.
+	errorReply string
 	// nullList is the null of a command that otherwise replies with a list.
 	nullList struct{}
 )
@@ -22,9 +22,10 @@ type (
 const statusOK status = "OK"
 
 // Error implements error.
-func (r rejection) Error() string { return string(r) }
+func (r errorReply) Error() string { return string(r) }
 
-// maxLength is the limit of Redis for the bytes of a word. Here it also limits the number of words.
+// maxLength is Redis's limit on the size of an argument. It is also applied to the number of
+// arguments.
 const maxLength = 512 << 20
 
 var errProtocol = errors.New("the command is not a RESP array of bulk strings")
@@ -55,7 +56,10 @@ func readLength(r *bufio.Reader, prefix byte) (int, error) {
 		return 0, err
 	}
 	n, err := strconv.Atoi(string(bytes.TrimSuffix(line[1:], []byte("\r\n"))))
-	if err != nil || line[0] != prefix || n < 0 || n > maxLength {
+	if err != nil {
+		return 0, errProtocol
+	}
+	if line[0] != prefix || n < 0 || n > maxLength {
 		return 0, errProtocol
 	}
 	return n, nil
@@ -67,7 +71,7 @@ func readWord(r *bufio.Reader) (string, error) {
 		return "", err
 	}
 	var word strings.Builder
-	word.Grow(min(n, 1<<20)) // a length alone must not allocate much
+	word.Grow(min(n, 1<<20)) // do not trust the announced length
 	for word.Len() < n {
 		part, err := r.Peek(min(n-word.Len(), r.Size()))
 		if err != nil {
@@ -93,7 +97,7 @@ func appendReply(out []byte, reply any) []byte {
 		return appendNumber(out, '*', -1)
 	case status:
 		return appendLine(append(out, '+'), oneLine.Replace(string(r)))
-	case rejection:
+	case errorReply:
 		return appendLine(append(out, '-'), oneLine.Replace(string(r)))
 	case int:
 		return appendNumber(out, ':', int64(r))

@@ -11,18 +11,19 @@ import (
 	lua "github.com/yuin/gopher-lua"
 )
 
-// scriptName begins the text of an error that Lua raises itself.
+// scriptName is the prefix of errors that Lua itself raises.
 const scriptName = "user_script"
 
 // interpreter runs all scripts of a server, on one Lua state.
 type interpreter struct {
 	state *lua.LState
-	// loaded has the compiled scripts by their hash.
+	// loaded maps SHA-1 hashes to compiled scripts.
 	loaded map[string]*lua.LFunction
 	// caller is the client whose script runs.
 	caller *client
-	// unfinished is true during a command of the script. Lua catches a panic, but it stays true then.
-	unfinished bool
+	// inCommand is true while a script's command is running. If it is still true after the script,
+	// the command panicked and Lua swallowed the panic.
+	inCommand bool
 	// wrote is true once the memory limit no longer applies to the script.
 	wrote bool
 }
@@ -34,7 +35,7 @@ func newInterpreter() *interpreter {
 		state.Push(state.NewFunction(open))
 		state.Call(0, 0)
 	}
-	for _, name := range []string{"dofile", "loadfile", "module", "require", "print", "_printregs"} { // they reach files
+	for _, name := range []string{"dofile", "loadfile", "module", "require", "print", "_printregs"} { // no file access
 		state.SetGlobal(name, lua.LNil)
 	}
 	state.SetGlobal("unpack", state.NewFunction(unpack))
@@ -65,7 +66,8 @@ func withLargeNumbers(toNumber lua.LGFunction) lua.LGFunction {
 // maxUnpack is the limit of Redis for the arguments and results of unpack together.
 const maxUnpack = 8000
 
-// unpack is that of Lua, with the limit of Redis: a script fails on both servers or on neither.
+// unpack implements Lua's unpack with Redis's limit, so that a script fails on both servers or on
+// neither.
 func unpack(state *lua.LState) int {
 	list := state.CheckTable(1)
 	first, last := state.OptInt(2, 1), state.OptInt(3, list.Len())
@@ -115,7 +117,7 @@ func evalSHA(c *client, a *arguments) (any, error) {
 	in := c.server.scripts
 	script := in.loaded[a.word()]
 	if script == nil {
-		return nil, rejection("NOSCRIPT No matching script. Please use EVAL.")
+		return nil, errorReply("NOSCRIPT No matching script. Please use EVAL.")
 	}
 	return in.run(c, script, a)
 }
@@ -128,17 +130,18 @@ func scriptFlush(c *client, a *arguments) (any, error) {
 	return statusOK, nil
 }
 
-// run runs a script. A script that fails has a rejection as its reply, and keeps what it has written.
+// run executes a script. If the script fails, the reply is an error, and earlier writes are not
+// rolled back.
 func (in *interpreter) run(c *client, script *lua.LFunction, a *arguments) (any, error) {
 	keys := a.integer()
 	if a.err != nil {
 		return nil, a.err
 	}
 	if keys < 0 || keys > int64(len(a.words)) {
-		return nil, rejection("ERR Number of keys can't be greater than number of args")
+		return nil, errorReply("ERR Number of keys can't be greater than number of args")
 	}
 	in.caller = c
-	in.unfinished = false
+	in.inCommand = false
 	in.wrote = false
 	in.state.SetGlobal("KEYS", in.toLua(a.words[:keys]))
 	in.state.SetGlobal("ARGV", in.toLua(a.words[keys:]))
@@ -147,7 +150,7 @@ func (in *interpreter) run(c *client, script *lua.LFunction, a *arguments) (any,
 
 	in.state.Push(script)
 	err := in.state.PCall(0, 1, nil)
-	if in.unfinished {
+	if in.inCommand {
 		panic(fmt.Sprintf("a command of a script has panicked: %v", err))
 	}
 	if err != nil {
@@ -162,18 +165,18 @@ func scriptFailure(err error) any {
 	if !errors.As(err, &raised) || raised.Type == lua.ApiErrorPanic {
 		panic(err)
 	}
-	if reply, ok := fromLua(raised.Object, 0).(rejection); ok {
+	if reply, ok := fromLua(raised.Object, 0).(errorReply); ok {
 		return reply
 	}
 	text := raised.Object.String()
 	if strings.HasPrefix(text, scriptName) {
 		text = "ERR " + text
 	}
-	return rejection(text)
+	return errorReply(text)
 }
 
-// raise raises a Lua error. LState.Error would close the upvalues of all functions, also of those
-// outside the script's pcall. They would then no longer share their variables with their closures.
+// raise raises a Lua error. It avoids LState.Error, which closes the upvalues of functions outside
+// the script's pcall too, so that they would stop sharing variables with their closures.
 func raise(text string) {
 	panic(&lua.ApiError{Type: lua.ApiErrorRun, Object: lua.LString(text)})
 }
@@ -181,7 +184,7 @@ func raise(text string) {
 // call is redis.call.
 func (in *interpreter) call(state *lua.LState) int {
 	reply := in.runCommand(state)
-	if rejected, ok := reply.(rejection); ok {
+	if rejected, ok := reply.(errorReply); ok {
 		raise(string(rejected))
 	}
 	state.Push(in.toLua(reply))
@@ -204,7 +207,7 @@ func (in *interpreter) runCommand(state *lua.LState) any {
 		case lua.LNumber:
 			words[i] = formatFloat(float64(word))
 		default:
-			return rejection("ERR Lua redis lib command arguments must be strings or integers")
+			return errorReply("ERR Lua redis lib command arguments must be strings or integers")
 		}
 	}
 	if len(words) == 0 {
@@ -212,18 +215,18 @@ func (in *interpreter) runCommand(state *lua.LState) any {
 	}
 	cmd, err := parseCommand(words, dataCommands)
 	if err != nil {
-		return rejection(err.Error())
+		return errorReply(err.Error())
 	}
-	if in.unfinished {
-		return rejection("ERR an earlier command has panicked")
+	if in.inCommand {
+		return errorReply("ERR an earlier command has panicked")
 	}
 	if !in.wrote && in.caller.server.lacksMemoryFor(cmd) {
 		return errOutOfMemory
 	}
 	in.wrote = in.wrote || liftsMemoryLimit(cmd)
-	in.unfinished = true
+	in.inCommand = true
 	reply := cmd.callWithoutBlocking(in.caller)
-	in.unfinished = false
+	in.inCommand = false
 	return reply
 }
 
@@ -234,7 +237,7 @@ func (in *interpreter) toLua(reply any) lua.LValue {
 		return lua.LFalse
 	case status:
 		return in.tableWith("ok", string(r))
-	case rejection:
+	case errorReply:
 		return in.tableWith("err", string(r))
 	case int:
 		return lua.LNumber(r)
@@ -286,13 +289,13 @@ func fromLua(value lua.LValue, depth int) any {
 
 func fromTable(table *lua.LTable, depth int) any {
 	if text, ok := table.RawGetString("err").(lua.LString); ok {
-		return rejection(text)
+		return errorReply(text)
 	}
 	if text, ok := table.RawGetString("ok").(lua.LString); ok {
 		return status(text)
 	}
 	if depth == maxReplyDepth {
-		return rejection("ERR reached lua stack limit")
+		return errorReply("ERR reached lua stack limit")
 	}
 	var list []any
 	for i := 1; table.RawGetInt(i) != lua.LNil; i++ {

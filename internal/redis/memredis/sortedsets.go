@@ -9,7 +9,7 @@ import (
 	"github.com/tidwall/btree"
 )
 
-// sortedSet is never empty.
+// sortedSet is the value of a sorted set. The key is deleted when the set becomes empty.
 type sortedSet struct {
 	scores map[string]float64
 	order  *btree.BTreeG[scored]
@@ -41,8 +41,9 @@ func formatFloat(f float64) string { return strconv.FormatFloat(f, 'f', -1, 64) 
 
 func (a *arguments) score() float64 {
 	score, err := strconv.ParseFloat(a.word(), 64)
-	if err != nil || math.IsNaN(score) {
-		a.fail(rejection("ERR value is not a valid float"))
+	isNumber := err == nil && !math.IsNaN(score)
+	if !isNumber {
+		a.fail(errorReply("ERR value is not a valid float"))
 	}
 	return score
 }
@@ -76,8 +77,11 @@ func zAdd(c *client, a *arguments) (any, error) {
 func zRem(c *client, a *arguments) (any, error) {
 	key, members := a.word(), a.rest()
 	z, err := lookup[*sortedSet](c, a, key)
-	if err != nil || z == nil {
+	if err != nil {
 		return 0, err
+	}
+	if z == nil {
+		return 0, nil
 	}
 	removed := 0
 	for _, member := range members {
@@ -91,8 +95,11 @@ func zRem(c *client, a *arguments) (any, error) {
 
 func zCard(c *client, a *arguments) (any, error) {
 	z, err := lookup[*sortedSet](c, a, a.word())
-	if err != nil || z == nil {
+	if err != nil {
 		return 0, err
+	}
+	if z == nil {
+		return 0, nil
 	}
 	return len(z.scores), nil
 }
@@ -100,8 +107,11 @@ func zCard(c *client, a *arguments) (any, error) {
 func zScore(c *client, a *arguments) (any, error) {
 	key, member := a.word(), a.word()
 	z, err := lookup[*sortedSet](c, a, key)
-	if err != nil || z == nil {
+	if err != nil {
 		return nil, err
+	}
+	if z == nil {
+		return nil, nil
 	}
 	if score, found := z.scores[member]; found {
 		return formatFloat(score), nil
@@ -117,8 +127,11 @@ func zRandMember(c *client, a *arguments) (any, error) {
 	}
 	var sample []string
 	z, err := lookup[*sortedSet](c, a, key)
-	if err != nil || z == nil {
+	if err != nil {
 		return sample, err
+	}
+	if z == nil {
+		return sample, nil
 	}
 	for member := range z.scores {
 		if int64(len(sample)) == count {
@@ -133,8 +146,11 @@ func zRange(c *client, a *arguments) (any, error) {
 	key, first, last, withScores := a.word(), a.integer(), a.integer(), a.option("WITHSCORES")
 	var reply []string
 	z, err := lookup[*sortedSet](c, a, key)
-	if err != nil || z == nil {
+	if err != nil {
 		return reply, err
+	}
+	if z == nil {
+		return reply, nil
 	}
 	size := int64(len(z.scores))
 	if first < 0 {
@@ -163,7 +179,7 @@ type lexBound struct {
 func (a *arguments) lexBound() lexBound {
 	word := a.word()
 	if !strings.HasPrefix(word, "[") && !strings.HasPrefix(word, "(") {
-		a.fail(rejection("ERR min or max not valid string range item"))
+		a.fail(errorReply("ERR min or max not valid string range item"))
 		return lexBound{}
 	}
 	return lexBound{member: word[1:], exclusive: word[0] == '('}
@@ -173,7 +189,8 @@ func zRangeByLex(c *client, a *arguments) (any, error) { return rangeByLex(c, a,
 
 func zRevRangeByLex(c *client, a *arguments) (any, error) { return rangeByLex(c, a, descending) }
 
-// direction is the sign of the comparison of a later item of a range with an earlier one.
+// direction is the order of a range. Its value equals the result of comparing a later item with an
+// earlier item.
 type direction int
 
 const ascending, descending direction = 1, -1
@@ -196,8 +213,11 @@ func rangeByLex(c *client, a *arguments, d direction) (any, error) {
 	}
 	var members []string
 	z, err := lookup[*sortedSet](c, a, key)
-	if err != nil || z == nil || skip < 0 {
+	if err != nil {
 		return members, err
+	}
+	if z == nil || skip < 0 {
+		return members, nil
 	}
 	first, _ := z.order.Min()
 	walk(z.order, d, scored{first.score, from.member}, func(item scored) bool {

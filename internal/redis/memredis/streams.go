@@ -3,7 +3,6 @@ package memredis
 import (
 	"math"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -77,14 +76,15 @@ func (s *stream) remove(id entryID) bool {
 	return found
 }
 
-// trimming says which entries a trim keeps, and how many it may remove. The zero value removes none.
-type trimming struct {
+// trimOptions describes which entries a trim keeps and how many it may remove. The zero value
+// removes nothing.
+type trimOptions struct {
 	maxLength, limit int64
 	minID            entryID
 }
 
-func (a *arguments) trimming() trimming {
-	t := trimming{maxLength: noLimit, limit: noLimit}
+func (a *arguments) trimOptions() trimOptions {
+	t := trimOptions{maxLength: noLimit, limit: noLimit}
 	strategy, approximate := a.keyword(), a.option("~")
 	a.option("=")
 	switch strategy {
@@ -96,7 +96,7 @@ func (a *arguments) trimming() trimming {
 		a.fail(errSyntax)
 	}
 	if t.maxLength < 0 {
-		a.fail(rejection("ERR The MAXLEN argument must be >= 0."))
+		a.fail(errorReply("ERR The MAXLEN argument must be >= 0."))
 	}
 	if approximate {
 		t.limit = a.count("LIMIT")
@@ -112,7 +112,7 @@ func (a *arguments) count(name string) int64 {
 	return noLimit
 }
 
-func (s *stream) trim(t trimming) (removed int64) {
+func (s *stream) trim(t trimOptions) (removed int64) {
 	for removed < t.limit {
 		oldest, ok := s.entries.Min()
 		if !ok || int64(s.entries.Len()) <= t.maxLength && !oldest.id.less(t.minID) {
@@ -132,30 +132,33 @@ func newID(wanted string, last entryID, now int64) (entryID, error) {
 	case wanted != "*" && !ok:
 		return id, errInvalidID
 	case last == maxID:
-		return id, rejection("ERR The stream has exhausted the last possible ID, unable to add more items")
+		return id, errorReply("ERR The stream has exhausted the last possible ID, unable to add more items")
 	case wanted == "*" && uint64(now) > last.ms:
 		return entryID{uint64(now), 0}, nil
 	case wanted == "*", nextSeq && id.ms == last.ms && last.seq < math.MaxUint64:
 		return last.next(), nil
 	case !last.less(id):
-		return id, rejection("ERR The ID specified in XADD is equal or smaller than the target stream top item")
+		return id, errorReply("ERR The ID specified in XADD is equal or smaller than the target stream top item")
 	}
 	return id, nil
 }
 
 func xAdd(c *client, a *arguments) (any, error) {
 	db, key, onlyExisting := c.server.db, a.word(), a.option("NOMKSTREAM")
-	var t trimming
-	if a.next("MAXLEN", "MINID") {
-		t = a.trimming()
+	var t trimOptions
+	if a.nextIs("MAXLEN", "MINID") {
+		t = a.trimOptions()
 	}
 	wanted, fields := a.word(), a.pairs()
 	if id, ok := parseID(wanted, 0); ok && id == (entryID{}) { // Redis checks this before it looks up the key
-		a.fail(rejection("ERR The ID specified in XADD must be greater than 0-0"))
+		a.fail(errorReply("ERR The ID specified in XADD must be greater than 0-0"))
 	}
 	s, err := lookup[*stream](c, a, key)
-	if err != nil || s == nil && onlyExisting {
+	if err != nil {
 		return nil, err
+	}
+	if s == nil && onlyExisting {
+		return nil, nil
 	}
 	if s == nil {
 		s = newStream()
@@ -179,10 +182,13 @@ func xAdd(c *client, a *arguments) (any, error) {
 }
 
 func xTrim(c *client, a *arguments) (any, error) {
-	key, t := a.word(), a.trimming()
+	key, t := a.word(), a.trimOptions()
 	s, err := lookup[*stream](c, a, key)
-	if err != nil || s == nil {
+	if err != nil {
 		return 0, err
+	}
+	if s == nil {
+		return 0, nil
 	}
 	defer c.server.db.countChange(s)()
 	return s.trim(t), nil
@@ -191,8 +197,11 @@ func xTrim(c *client, a *arguments) (any, error) {
 func xDel(c *client, a *arguments) (any, error) {
 	key, ids := a.word(), a.ids()
 	s, err := lookup[*stream](c, a, key)
-	if err != nil || s == nil {
+	if err != nil {
 		return 0, err
+	}
+	if s == nil {
+		return 0, nil
 	}
 	defer c.server.db.countChange(s)()
 	deleted := 0
@@ -222,10 +231,10 @@ func xSetID(c *client, a *arguments) (any, error) {
 		return nil, err
 	}
 	if id.less(s.maxDeleted) {
-		return nil, rejection("ERR The ID specified in XSETID is smaller than current max_deleted_entry_id")
+		return nil, errorReply("ERR The ID specified in XSETID is smaller than current max_deleted_entry_id")
 	}
 	if newest, _ := s.entries.Max(); id.less(newest.id) {
-		return nil, rejection("ERR The ID specified in XSETID is smaller than the target stream top item")
+		return nil, errorReply("ERR The ID specified in XSETID is smaller than the target stream top item")
 	}
 	s.last = id
 	return statusOK, nil
@@ -233,8 +242,11 @@ func xSetID(c *client, a *arguments) (any, error) {
 
 func xLen(c *client, a *arguments) (any, error) {
 	s, err := lookup[*stream](c, a, a.word())
-	if err != nil || s == nil {
+	if err != nil {
 		return 0, err
+	}
+	if s == nil {
+		return 0, nil
 	}
 	return s.entries.Len(), nil
 }
@@ -242,8 +254,11 @@ func xLen(c *client, a *arguments) (any, error) {
 // memoryUsage is MEMORY USAGE for streams.
 func memoryUsage(c *client, a *arguments) (any, error) {
 	s, err := lookup[*stream](c, a, a.word())
-	if err != nil || s == nil {
+	if err != nil {
 		return nil, err
+	}
+	if s == nil {
+		return nil, nil
 	}
 	return s.bytes, nil
 }
@@ -261,8 +276,11 @@ func xRevRange(c *client, a *arguments) (any, error) {
 func rangeReply(c *client, a *arguments, key string, low, high entryID, d direction) (any, error) {
 	count := a.integerOption("COUNT", noLimit)
 	s, err := lookup[*stream](c, a, key)
-	if err != nil || s == nil {
+	if err != nil {
 		return []any{}, err
+	}
+	if s == nil {
+		return []any{}, nil
 	}
 	if count <= 0 {
 		return nullList{}, nil
@@ -270,20 +288,20 @@ func rangeReply(c *client, a *arguments, key string, low, high entryID, d direct
 	return entriesReply(s.between(low, high, d, count)), nil
 }
 
-// readRequest has the arguments that XREAD and XREADGROUP share.
+// readRequest contains the arguments that XREAD and XREADGROUP share.
 type readRequest struct {
 	count  int64
 	blocks bool
 	// timeout is 0 for none.
 	timeout time.Duration
-	// positions has a word for each of the keys.
+	// positions contains one ID argument for each key.
 	keys, positions []string
 }
 
 func (a *arguments) readRequest() readRequest {
 	r := readRequest{count: noLimit}
-	for a.next("COUNT", "BLOCK") {
-		if a.next("COUNT") {
+	for a.nextIs("COUNT", "BLOCK") {
+		if a.nextIs("COUNT") {
 			r.count = a.count("COUNT")
 		} else {
 			r.blocks = true
@@ -298,14 +316,14 @@ func (a *arguments) readRequest() readRequest {
 	return r
 }
 
-// reply returns the reply of read, which has an element for each stream with a result. If the
-// request blocks, read is repeated until it has a result or fails.
+// reply calls read, which returns one element for each stream that has entries. If there are none
+// and the request has BLOCK, the result is a blockedRead that retries read.
 func (r readRequest) reply(read func() ([]any, error)) any {
 	try := func() any {
 		streams, err := read()
 		switch {
 		case err != nil:
-			return rejection(err.Error())
+			return errorReply(err.Error())
 		case len(streams) > 0:
 			return streams
 		}
@@ -364,104 +382,4 @@ func xInfoStream(c *client, a *arguments) (any, error) {
 		return []any{"name", name, "last-delivered-id", g.position.String(), "pel-count", g.pending.Len()}
 	})
 	return append(reply, "entries", entriesReply(s.after(entryID{}, count)), "groups", groups), nil
-}
-
-const errInvalidID rejection = "ERR Invalid stream ID specified as stream command argument"
-
-// entryID is the id of a stream entry.
-type entryID struct{ ms, seq uint64 }
-
-var maxID = entryID{math.MaxUint64, math.MaxUint64}
-
-func (id entryID) less(other entryID) bool {
-	return id.ms < other.ms || id.ms == other.ms && id.seq < other.seq
-}
-
-// String implements fmt.Stringer.
-func (id entryID) String() string {
-	text := strconv.AppendUint(make([]byte, 0, 41), id.ms, 10)
-	return string(strconv.AppendUint(append(text, '-'), id.seq, 10))
-}
-
-// next returns the id after id, which must not be maxID.
-func (id entryID) next() entryID {
-	if id.seq == math.MaxUint64 {
-		return entryID{id.ms + 1, 0}
-	}
-	return entryID{id.ms, id.seq + 1}
-}
-
-// previous returns the id before id, which must not be zero.
-func (id entryID) previous() entryID {
-	if id.seq == 0 {
-		return entryID{id.ms - 1, math.MaxUint64}
-	}
-	return entryID{id.ms, id.seq - 1}
-}
-
-// parseID parses "ms-seq", or "ms" with the given sequence number.
-func parseID(text string, missingSeq uint64) (id entryID, ok bool) {
-	msText, seqText, hasSeq := strings.Cut(text, "-")
-	ms, err := strconv.ParseUint(msText, 10, 64)
-	if err != nil || !hasSeq {
-		return entryID{ms, missingSeq}, err == nil
-	}
-	seq, err := strconv.ParseUint(seqText, 10, 64)
-	return entryID{ms, seq}, err == nil
-}
-
-func (a *arguments) parseID(text string, missingSeq uint64) entryID {
-	id, ok := parseID(text, missingSeq)
-	if !ok {
-		a.fail(errInvalidID)
-	}
-	return id
-}
-
-func (a *arguments) id() entryID { return a.parseID(a.word(), 0) }
-
-// ids reads ids up to the end, or up to one of the options.
-func (a *arguments) ids(options ...string) []entryID {
-	ids := []entryID{a.id()}
-	for a.more() && !a.next(options...) {
-		ids = append(ids, a.id())
-	}
-	return ids
-}
-
-// bound reads one end of a range: -, +, an id, or ( and an id.
-func (a *arguments) bound(missingSeq uint64) (id entryID, exclusive bool) {
-	word := a.word()
-	switch word {
-	case "-":
-		return entryID{}, false
-	case "+":
-		return maxID, false
-	}
-	word, exclusive = strings.CutPrefix(word, "(")
-	return a.parseID(word, missingSeq), exclusive
-}
-
-// low reads the lower end of a range, and returns the first id in the range.
-func (a *arguments) low() entryID {
-	id, exclusive := a.bound(0)
-	if !exclusive {
-		return id
-	}
-	if id == maxID {
-		a.fail(rejection("ERR invalid start ID for the interval"))
-	}
-	return id.next()
-}
-
-// high reads the upper end of a range, and returns the last id in the range.
-func (a *arguments) high() entryID {
-	id, exclusive := a.bound(math.MaxUint64)
-	if !exclusive {
-		return id
-	}
-	if id == (entryID{}) {
-		a.fail(rejection("ERR invalid end ID for the interval"))
-	}
-	return id.previous()
 }

@@ -20,7 +20,7 @@ type Server struct {
 	// listener is nil unless the server was started by Listen.
 	listener net.Listener
 	log      *slog.Logger
-	// id differs for each server. Clients recognise a restart by it.
+	// id is the random replication ID, by which clients detect a restart.
 	id         string
 	goroutines sync.WaitGroup
 	// spareBuffers is shared by the outputs of all clients.
@@ -34,9 +34,9 @@ type Server struct {
 	scripts     *interpreter
 	blocked     blockedReads
 	subscribers map[string][]*client
-	// calls counts the calls of each command, also those of scripts.
+	// calls counts the calls of each command, including calls from scripts.
 	calls map[string]int64
-	// maxMemory is that of SetMaxMemory.
+	// maxMemory is the limit in bytes, or zero for no limit.
 	maxMemory int64
 	// now is the clock of the command TIME.
 	now func() time.Time
@@ -135,8 +135,8 @@ func (s *Server) serve(conn net.Conn) {
 	s.goroutines.Go(c.writeLoop)
 }
 
-// errOutOfMemory is the text of Redis.
-const errOutOfMemory rejection = "OOM command not allowed when used memory > 'maxmemory'."
+// errOutOfMemory has the same text as in Redis.
+const errOutOfMemory errorReply = "OOM command not allowed when used memory > 'maxmemory'."
 
 // SetMaxMemory limits the estimated size of all data. Zero, the default, is no limit.
 //
@@ -157,9 +157,7 @@ func (s *Server) lacksMemoryFor(cmd command) bool {
 // any write. The scripts that must work on a full server begin with XTRIM.
 func liftsMemoryLimit(cmd command) bool { return cmd.name == "XADD" || cmd.name == "XTRIM" }
 
-// These are the commands about the server and its clients.
-
-// info has no redis_version: clients recognise the stand-in by server_name.
+// info implements INFO. It omits redis_version, and clients recognise this server by server_name.
 func info(c *client, a *arguments) (any, error) {
 	sections := []string{"SERVER", "REPLICATION", "CLIENTS"}
 	if a.more() {
@@ -250,7 +248,7 @@ func clientKill(c *client, a *arguments) (any, error) {
 		id := a.integer()
 		matches = func(other *client) bool { return other.id == id }
 	case "TYPE":
-		if !a.next("normal", "pubsub") {
+		if !a.nextIs("normal", "pubsub") {
 			a.fail(errSyntax)
 		}
 		subscribers := a.keyword() == "PUBSUB"
