@@ -240,7 +240,7 @@ func (e *env) createGroup(ctx context.Context, name string) error {
 		return err
 	}
 	defer client.Close()
-	_, err = client.Log(streamOf(name)).CreateGroup(ctx, "g", redislog.Head())
+	_, err = client.Log(streamOf(name)).CreateGroup(ctx, "g", redislog.Oldest())
 	return err
 }
 
@@ -346,7 +346,7 @@ func joinCrowd(ctx context.Context, log *redislog.Log, i int) error {
 	if i == 0 {
 		pending = crowdPending
 	}
-	if _, err := log.CreateGroup(ctx, group, redislog.Head()); err != nil {
+	if _, err := log.CreateGroup(ctx, group, redislog.Oldest()); err != nil {
 		return err
 	}
 	member, err := log.NewGroupReader(ctx, group, "c")

@@ -128,7 +128,7 @@ func (e *env) newArchived(ctx context.Context, records int) (*archived, error) {
 	if err := foldUpTo(ctx, a.store, stream, 0, records, perFold); err != nil {
 		return nil, err
 	}
-	if _, err := a.client.Log(stream).Publish(ctx, redislog.Run{}, evtid.ID{}, recordID(records)); err != nil {
+	if _, err := a.client.Log(stream).Publish(ctx, redislog.Batch{}, evtid.ID{}, recordID(records)); err != nil {
 		return nil, err
 	}
 	a.bare, err = bareBolt(dir+"/bare.db", records, perFold)

@@ -122,7 +122,7 @@ func (f *faulty) Compare(ctx context.Context, w evtid.ID) (redislog.Rewind, erro
 	return f.Log.Compare(ctx, w)
 }
 
-func (f *faulty) Publish(ctx context.Context, run redislog.Run, prev, w evtid.ID) (bool, error) {
+func (f *faulty) Publish(ctx context.Context, run redislog.Batch, prev, w evtid.ID) (bool, error) {
 	if err := f.at("before the watermark is published"); err != nil {
 		return false, err
 	}

@@ -248,7 +248,7 @@ func TestForeignMemberTakesOverFromOurs(t *testing.T) {
 
 	// A member of ours dies with three pending entries.
 	redis := client(t, srv)
-	if _, err := redis.CreateGroup(testContext(t), "g", redislog.Head()); err != nil {
+	if _, err := redis.CreateGroup(testContext(t), "g", redislog.Oldest()); err != nil {
 		t.Fatal(err)
 	}
 	reader, err := redis.NewGroupReader(testContext(t), "g", "dies")
@@ -378,7 +378,7 @@ func TestAFatalEntryBecomesADeadLetter(t *testing.T) {
 			t.Parallel()
 			srv, ctx := redistest.Start(t), testContext(t)
 			rt, log := oneStream(t, srv, runtime.StreamConfig{Retention: evtlog.Keep{Last: keep, Exact: true}})
-			if _, err := client(t, srv).CreateGroup(ctx, "g", redislog.Head()); err != nil {
+			if _, err := client(t, srv).CreateGroup(ctx, "g", redislog.Oldest()); err != nil {
 				t.Fatal(err)
 			}
 			fatal := appendN(t, log, 1)[0]

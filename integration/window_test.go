@@ -92,7 +92,7 @@ func TestWindowEdges(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := log.Publish(ctx, redislog.Run{}, before, archived); err != nil {
+		if _, err := log.Publish(ctx, redislog.Batch{}, before, archived); err != nil {
 			t.Fatal(err)
 		}
 		check(fmt.Sprintf("%d archived, still live too", upTo))

@@ -427,7 +427,7 @@ func (s *Stream) pendingLags(ctx context.Context, last evtid.ID) (lags []Lag, er
 			return nil, err
 		}
 		lag := Lag{
-			Group: g.Name, Records: retried[g.Name], Position: g.LastDelivered, Late: g.Late, Paused: slices.Contains(paused, g.Name),
+			Group: g.Name, Records: retried[g.Name], Position: g.LastDelivered, Late: g.Lagging, Paused: slices.Contains(paused, g.Name),
 			Unattended: unattended[g.Name], MissedAfter: missed.After, MissedTo: missed.To, Delay: delays[g.Name],
 		}
 		if !last.IsZero() && last.Less(lag.Position) {
@@ -458,7 +458,7 @@ func (s *Stream) addPending(ctx context.Context, lag *Lag, n int64) error {
 // unattendedGroups returns [Lag.Unattended] for the late groups, by name.
 func (s *Stream) unattendedGroups(ctx context.Context, groups []redislog.GroupInfo) (map[string]bool, error) {
 	unattended := map[string]bool{}
-	if !slices.ContainsFunc(groups, func(g redislog.GroupInfo) bool { return g.Late }) {
+	if !slices.ContainsFunc(groups, func(g redislog.GroupInfo) bool { return g.Lagging }) {
 		return unattended, nil
 	}
 	late, err := s.redis.LaggingGroups(ctx)

@@ -429,7 +429,7 @@ func TestLagCountsWhatOnlyTheArchiveHas(t *testing.T) {
 		t.Errorf("without watermark and archive: %+v", lag)
 	}
 	srv.Do("FLUSHALL")
-	if _, err := log.CreateGroup(ctx, "late", redislog.Head()); err != nil {
+	if _, err := log.CreateGroup(ctx, "late", redislog.Oldest()); err != nil {
 		t.Fatal(err)
 	}
 	if lag := lagOf("flushed", arch); !lag.Exact || lag.Records != 20 || lag.Oldest != ids[0] {
@@ -474,7 +474,7 @@ func TestSeekOverWhatWasTrimmed(t *testing.T) {
 	rt := start(t, fixture.Process{
 		Redis: runtime.Redis{URL: srv.URL()}, Streams: []runtime.StreamConfig{{Name: "q/s", Retention: evtlog.Keep{Last: 5, Exact: true}}},
 	})
-	if _, err := liveLog(t, srv).CreateGroup(bounded(t), "late", redislog.Head()); err != nil {
+	if _, err := liveLog(t, srv).CreateGroup(bounded(t), "late", redislog.Oldest()); err != nil {
 		t.Fatal(err)
 	}
 	log := rt.Stream("q/s")

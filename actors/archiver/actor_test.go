@@ -90,7 +90,7 @@ func TestLateGroupIsServed(t *testing.T) {
 	w := newWorld(t)
 	const records = 3000
 	w.append(records)
-	if _, err := w.log.CreateGroup(t.Context(), "g", redislog.Head()); err != nil {
+	if _, err := w.log.CreateGroup(t.Context(), "g", redislog.Oldest()); err != nil {
 		t.Fatal(err)
 	}
 	run(t, w.archiver(Config{Keep: evtlog.KeepLast(100)}, nil))

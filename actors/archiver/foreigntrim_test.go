@@ -36,7 +36,7 @@ func (w *world) must(err error) {
 }
 
 func (w *world) newReading(name string) reading {
-	_, err := w.log.CreateGroup(w.t.Context(), name, redislog.Head())
+	_, err := w.log.CreateGroup(w.t.Context(), name, redislog.Oldest())
 	w.must(err)
 	return reading{w, name, map[evtid.ID]int{}}
 }
@@ -164,7 +164,7 @@ func TestRewindDoesNotHideAForeignTrim(t *testing.T) {
 	g.read(10)
 	w.passOnce(Config{}, nil)
 	w.append(5)
-	run, err := w.log.ReadRun(t.Context(), id(30), 5)
+	run, err := w.log.ReadBatch(t.Context(), id(30), 5)
 	w.must(err)
 	_, err = w.arch.Append(t.Context(), feed, id(30), run.Records) // and never published
 	w.must(err)

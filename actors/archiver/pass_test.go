@@ -154,7 +154,7 @@ func TestArchiveSetBack(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	w.append(200)
-	if _, err := w.log.Publish(t.Context(), redislog.Run{}, evtid.ID{}, id(100)); err != nil {
+	if _, err := w.log.Publish(t.Context(), redislog.Batch{}, evtid.ID{}, id(100)); err != nil {
 		t.Fatal(err)
 	}
 	var back *WatermarkRegressionError
@@ -217,7 +217,7 @@ func TestRedisComesBackWithOlderData(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	w.append(10)
-	if _, err := w.log.CreateGroup(t.Context(), "g", redislog.Head()); err != nil {
+	if _, err := w.log.CreateGroup(t.Context(), "g", redislog.Oldest()); err != nil {
 		t.Fatal(err)
 	}
 	a := w.archiver(Config{Batch: 1}, nil)
@@ -275,7 +275,7 @@ func TestConflict(t *testing.T) {
 			return nil
 		}
 		other = true
-		run, err := w.log.ReadRun(ctx, evtid.ID{}, 30)
+		run, err := w.log.ReadBatch(ctx, evtid.ID{}, 30)
 		if err == nil {
 			_, err = w.arch.Append(ctx, feed, evtid.ID{}, run.Records)
 		}
@@ -329,7 +329,7 @@ type outrun struct {
 	w *world
 }
 
-func (o outrun) Publish(ctx context.Context, run redislog.Run, prev, w evtid.ID) (bool, error) {
+func (o outrun) Publish(ctx context.Context, run redislog.Batch, prev, w evtid.ID) (bool, error) {
 	if o.w.appended > 1000 {
 		o.w.t.Fatal("the archiver does not return while appends continue")
 	}
@@ -409,11 +409,11 @@ func (l steppedLog) Compare(ctx context.Context, w evtid.ID) (redislog.Rewind, e
 	return stepped(l, func() (redislog.Rewind, error) { return l.Log.Compare(ctx, w) })
 }
 
-func (l steppedLog) ReadRun(ctx context.Context, after evtid.ID, n int) (redislog.Run, error) {
-	return stepped(l, func() (redislog.Run, error) { return l.Log.ReadRun(ctx, after, n) })
+func (l steppedLog) ReadBatch(ctx context.Context, after evtid.ID, n int) (redislog.Batch, error) {
+	return stepped(l, func() (redislog.Batch, error) { return l.Log.ReadBatch(ctx, after, n) })
 }
 
-func (l steppedLog) Publish(ctx context.Context, run redislog.Run, prev, w evtid.ID) (bool, error) {
+func (l steppedLog) Publish(ctx context.Context, run redislog.Batch, prev, w evtid.ID) (bool, error) {
 	return stepped(l, func() (bool, error) { return l.Log.Publish(ctx, run, prev, w) })
 }
 

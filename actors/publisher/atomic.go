@@ -75,7 +75,7 @@ func (p *Publisher) AppendAtomic(ctx context.Context, a *redislog.Atomic, log Lo
 			err = p.restoreKeys(ctx, log, a, restores)
 		case redislog.Conflict:
 			err = &evtlog.ConflictError{Stream: p.name, Key: a.Key, Expected: *a.IfLast, Last: a.At}
-		case redislog.OutOfTurn:
+		case redislog.OutOfSequence:
 			err = &producer.StateError{State: a.Producer}
 		case redislog.Verify:
 			err = p.readLast(ctx, log, a, &overtaken)
@@ -209,12 +209,12 @@ func (w *writer) requeueVoided(r *record) {
 // the size of the field.
 func addOnce(a *redislog.Atomic) (size int) {
 	all := append(slices.Clip(a.Records), a.Rest...) // no copy unless there is a rest
-	a.Once = wire.NewIdempotencyTag(a.Key, a.IdempotencyKey, all)
+	a.Tag = wire.NewIdempotencyTag(a.Key, a.IdempotencyKey, all)
 	if a.Part != nil {
-		a.Once.Producer = wire.ProducerHash(a.Key, a.Part.Producer)
-		a.Once.Next = a.Part.Next().String()
+		a.Tag.Producer = wire.ProducerHash(a.Key, a.Part.Producer)
+		a.Tag.Next = a.Part.Next().String()
 	}
-	field := a.Once.Field()
+	field := a.Tag.Field()
 	last := &a.Records[len(a.Records)-1]
 	last.Fields = append(last.Fields, field)
 	return len(field.Name) + len(field.Value)

@@ -74,7 +74,7 @@ func TestAnIDBelowTheWatermarkIsNotSentAgain(t *testing.T) {
 			first = id
 		}
 		if full && id == first {
-			return &redislog.ServerError{Message: "OOM no room", Class: redislog.BackPressure}
+			return &redislog.ServerError{Message: "OOM no room", Class: redislog.Backpressure}
 		}
 		return nil
 	}

@@ -304,7 +304,7 @@ func TestDeadlyRecordOfARangeIsDeadLettered(t *testing.T) {
 		t.Run(fmt.Sprint(max, " attempts"), func(t *testing.T) {
 			t.Parallel()
 			w := newWorld(t)
-			if _, err := w.log.CreateGroup(t.Context(), testGroup, redislog.Head()); err != nil {
+			if _, err := w.log.CreateGroup(t.Context(), testGroup, redislog.Oldest()); err != nil {
 				t.Fatal(err)
 			}
 			ids := w.append(8)

@@ -228,7 +228,7 @@ func TestNeighboursOfADeadlyRecordKeepAnAttempt(t *testing.T) {
 func TestPlanReads(t *testing.T) {
 	t.Parallel()
 	foreign := []redislog.PendingEntry{{Raw: "5-0", Attempts: 1}}
-	late := []redislog.PendingEntry{{ID: tid(1), Attempts: 1, Late: true}, {ID: tid(2), Attempts: 1, Late: true}}
+	late := []redislog.PendingEntry{{ID: tid(1), Attempts: 1, InCatchUp: true}, {ID: tid(2), Attempts: 1, InCatchUp: true}}
 	busy := func(id evtid.ID) bool { return id == tid(7) || id == tid(8) }
 	for _, c := range []struct {
 		name string
@@ -344,9 +344,9 @@ func TestWhereAGroupIsCreated(t *testing.T) {
 		had   *progress
 		want  redislog.StartAt
 	}{
-		{"new, from the head", evtlog.FromOldest, nil, redislog.Head()},
+		{"new, from the head", evtlog.FromOldest, nil, redislog.Oldest()},
 		{"new, from now on", evtlog.FromNew, nil, redislog.NewAbove(evtid.ID{})},
-		{"deleted before it had finished anything", evtlog.FromNew, &progress{}, redislog.Head()},
+		{"deleted before it had finished anything", evtlog.FromNew, &progress{}, redislog.Oldest()},
 		{"deleted", evtlog.FromNew, &progress{finished: tid(5)}, redislog.AfterID(tid(5), tid(7))},
 	} {
 		if got := startAt(&Config{Start: c.start}, c.had, tid(7)); got != c.want {
@@ -462,7 +462,7 @@ func (w *world) allRead() bool {
 		return false
 	}
 	group, err := w.log.LiveGroup(w.t.Context(), testGroup)
-	return err == nil && !group.Late && !group.LastDelivered.Less(last) && w.redriven()
+	return err == nil && !group.Lagging && !group.LastDelivered.Less(last) && w.redriven()
 }
 
 // idleReader counts the reads of new records that a member sends while it has nothing else to do.
@@ -502,7 +502,7 @@ func (w *world) startPeer(handler evtlog.Handler, opts ...option) *testMember {
 func (w *world) age(ids ...evtid.ID) {
 	for _, e := range w.pending() {
 		key := w.stream.Key()
-		if e.Late {
+		if e.InCatchUp {
 			key = w.stream.CatchUpStream(testGroup)
 		}
 		if slices.Contains(ids, e.ID) {

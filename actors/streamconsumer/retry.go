@@ -193,7 +193,7 @@ func (n *failureNotes) changes(now time.Time) (changes []redislog.FailureChange)
 		return nil
 	}
 	for id, note := range n.unsent {
-		changes = append(changes, redislog.FailureChange{ID: id, Finished: note.finished, Text: note.text, Pause: note.due.Sub(now)})
+		changes = append(changes, redislog.FailureChange{ID: id, Finished: note.finished, Text: note.text, Backoff: note.due.Sub(now)})
 	}
 	return changes
 }

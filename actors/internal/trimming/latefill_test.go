@@ -46,7 +46,7 @@ func lateGroup(t *testing.T, all []evtlog.Record) (*redislog.Log, *archivetest.M
 	if _, err := log.Compare(t.Context(), w); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := log.CreateGroup(t.Context(), "g", redislog.Head()); err != nil {
+	if _, err := log.CreateGroup(t.Context(), "g", redislog.Oldest()); err != nil {
 		t.Fatal(err)
 	}
 	return log, arch

@@ -52,7 +52,7 @@ const (
 func judgeOpen(addr string, err error) []Diagnosis {
 	var (
 		version *redislog.VersionError
-		fence   *redislog.FenceError
+		fence   *redislog.FormatError
 	)
 	fine := Diagnosis{Check: "redis", State: OK, Detail: "replies at " + addr}
 	switch {

@@ -29,7 +29,7 @@ func TestJudgeOpen(t *testing.T) {
 	}{
 		"fine":         {nil, "", 2},
 		"old server":   {&redislog.VersionError{Version: "7.0.1", Addr: "a:1"}, "version", 2},
-		"foreign":      {&redislog.FenceError{Addr: "a:1", Value: "x"}, "wire format", 2},
+		"foreign":      {&redislog.FormatError{Addr: "a:1", Value: "x"}, "wire format", 2},
 		"not reached":  {&redislog.ConnError{Op: "connect", Err: errors.New("refused")}, "redis", 1},
 		"not admitted": {&redislog.ServerError{}, "redis", 1},
 	} {

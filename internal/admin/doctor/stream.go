@@ -29,7 +29,7 @@ func checkAdoption(ctx context.Context, log *redislog.Log) []Diagnosis {
 		{Check: "trims", State: OK, Detail: "only with a retention or an expiry, or to erase; other programs cannot read trimmed records from Redis"},
 	}
 	for _, g := range groups {
-		if !g.HasLate {
+		if !g.HasCatchUp {
 			list = append(list, Diagnosis{Check: "trims", State: OK, Detail: fmt.Sprintf("only records that the group %q has read and acknowledged", g.Name)})
 		}
 	}

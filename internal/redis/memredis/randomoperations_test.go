@@ -207,16 +207,16 @@ func (w *workload) newAtomic() *redislog.Atomic {
 		return a
 	}
 	a.IdempotencyKey = strconv.Itoa(w.IntN(6))
-	a.Once = wire.NewIdempotencyTag(a.Key, a.IdempotencyKey, a.Records)
+	a.Tag = wire.NewIdempotencyTag(a.Key, a.IdempotencyKey, a.Records)
 	a.Window = time.Hour
 	a.Source = pick(w.Rand, redislog.NoKeySource, redislog.KeysFromArchive, redislog.KeysFromPeer)
 	if w.oneIn(2) {
-		a.Once.Producer = wire.ProducerHash("", "p")
-		state, _ := w.log.Producer(w.ctx, a.Once.Producer)
+		a.Tag.Producer = wire.ProducerHash("", "p")
+		state, _ := w.log.Producer(w.ctx, a.Tag.Producer)
 		a.Part = &producer.Part{Last: w.oneIn(2), Expected: pick(w.Rand, state.Next, state.Next, nil)}
-		a.Once.Next = a.Part.Next().String()
+		a.Tag.Next = a.Part.Next().String()
 	}
-	last.Fields = append(last.Fields, a.Once.Field())
+	last.Fields = append(last.Fields, a.Tag.Field())
 	return a
 }
 
@@ -275,7 +275,7 @@ func (w *workload) useSnapshots() {
 
 func (w *workload) archive() {
 	w.log.Compare(w.ctx, w.watermark)
-	batch, _ := w.log.ReadRun(w.ctx, w.watermark, pick(w.Rand, 3, 1000, 1000))
+	batch, _ := w.log.ReadBatch(w.ctx, w.watermark, pick(w.Rand, 3, 1000, 1000))
 	if len(batch.Records) == 0 {
 		return
 	}
@@ -335,7 +335,7 @@ func (w *workload) createGroup() {
 		w.do("XGROUP", "CREATE", w.log.Stream().Key(), foreignGroup, "0")
 		return
 	}
-	start := pick(w.Rand, redislog.Head(), redislog.NewAbove(w.watermark), redislog.AfterID(w.recentID(), w.recentID()))
+	start := pick(w.Rand, redislog.Oldest(), redislog.NewAbove(w.watermark), redislog.AfterID(w.recentID(), w.recentID()))
 	w.log.CreateGroup(w.ctx, w.group, start)
 }
 
@@ -422,7 +422,7 @@ func (w *workload) reassignPending() {
 func (w *workload) handleFailures() {
 	e := w.pendingEntry()
 	for range 2 {
-		change := redislog.FailureChange{ID: e.ID, Finished: w.oneIn(5), Text: "100% wrong\n\xff", Pause: w.delay()}
+		change := redislog.FailureChange{ID: e.ID, Finished: w.oneIn(5), Text: "100% wrong\n\xff", Backoff: w.delay()}
 		w.log.NoteFailures(w.ctx, w.group, e.Consumer, []redislog.FailureChange{change})
 		w.oneOf(
 			func() { w.log.RequestRetry(w.ctx, w.group, e.ID) },
@@ -448,19 +448,19 @@ func (w *workload) redrive() {
 	}
 }
 
-func (w *workload) newStamp() redislog.Stamp {
-	return redislog.Stamp{ID: w.recentID(), Epoch: pick(w.Rand, "e", "f")}
+func (w *workload) newStamp() redislog.PositionsVersion {
+	return redislog.PositionsVersion{ID: w.recentID(), Epoch: pick(w.Rand, "e", "f")}
 }
 
 func (w *workload) savePositions() {
 	current, _ := w.log.Positions(w.ctx, []string{"g", "h"})
 	w.positions = current.Groups
-	w.log.SwapStamp(w.ctx, pick(w.Rand, current.Stamp, current.Stamp, w.newStamp()), w.newStamp())
+	w.log.SwapVersion(w.ctx, pick(w.Rand, current.Version, current.Version, w.newStamp()), w.newStamp())
 }
 
 func (w *workload) restorePositions() {
 	r := redislog.Restore{Next: w.newStamp(), Published: w.watermark, Records: map[evtid.ID][]evtlog.Field{}}
-	r.Prev, _ = w.log.Stamp(w.ctx, w.group)
+	r.Prev, _ = w.log.PositionsVersion(w.ctx, w.group)
 	r.Erasures, _ = w.log.Erasures(w.ctx)
 	for _, record := range w.archived {
 		r.Records[record.ID] = record.Fields

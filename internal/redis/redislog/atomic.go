@@ -1,10 +1,7 @@
 package redislog
 
 import (
-	"context"
-	"crypto/rand"
 	"errors"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -17,62 +14,71 @@ import (
 	"github.com/evtlog/evtlog/internal/codec/wire"
 )
 
-// Atomic appends that follow each other in a flush share one call of scripts/atomic.lua, because
-// a call costs as much as several appends.
+// An atomic append writes several records or none, and can have preconditions. It runs in
+// scripts/atomic.lua. Consecutive atomic appends share one script call, because the call itself
+// costs as much as several appends.
 
 var (
 	atomicSource = source("keyindex", "server_id", "once", "atomic")
 	atomicHash   = redis.NewScript(-1, atomicSource).Hash()
-	voidScript   = script("void")
+	fenceScript  = script("fence")
 )
 
-// maxCallRecords limits a call of several appends, so that it takes a few milliseconds.
+// maxCallRecords limits the records in a shared script call, so that it blocks Redis for only a few
+// milliseconds.
 const maxCallRecords = 128
 
 // Outcome is the reply to an [Atomic]. Only Written and Partial have changed the stream.
 type Outcome string
 
 const (
-	// Written means that the stream has all records.
+	// Written means that all records were appended.
 	Written Outcome = "WRITTEN"
-	// Duplicate means that the idempotency key is known, from the append First.
+	// Duplicate means that the idempotency key was already used, by the append [Atomic.First].
 	Duplicate Outcome = "DUPLICATE"
-	// Mismatch is Duplicate if the first append had other records.
+	// Mismatch means that the idempotency key was already used for different records.
 	Mismatch Outcome = "MISMATCH"
 	// Unrestored means that Redis may have lost the idempotency key. Restore the keys, and send the append again.
 	Unrestored Outcome = "UNRESTORED"
 	// Partial means that the append has failed, and that the script could not remove its records.
 	Partial Outcome = "PARTIAL"
-	// Conflict means that the last id is At instead of IfLast.
+	// Conflict means that IfLast did not match. The actual last ID is [Atomic.At].
 	Conflict Outcome = "CONFLICT"
-	// OutOfTurn means that the state of the producer is Producer, not the expected one.
-	OutOfTurn Outcome = "PRODUCER"
-	// Verify means that Redis alone cannot decide. Set Last, and send the append again.
+	// OutOfSequence means that an idempotent producer is not at the expected position. Its actual
+	// state is [Atomic.Producer].
+	OutOfSequence Outcome = "PRODUCER"
+	// Verify means that the last record may be only in the archive. Read it, set [Atomic.Last], and
+	// send the append again.
 	Verify Outcome = "VERIFY"
-	// Behind means that the index or the script was not ready. Send the append again.
+	// Behind means that the key index was incomplete or the script was not loaded. Send the append
+	// again.
 	Behind Outcome = "BEHIND"
-	// Moving means that a cluster is moving the slot. Send the append again after a pause.
+	// Moving means that the cluster is migrating the slot. Send the append again after a delay.
 	Moving Outcome = "TRYAGAIN"
 )
 
-// Atomic is an append of all records or none, through all its attempts.
+// Atomic holds the request of an atomic append, the reply to its latest attempt, and the state that
+// is kept between attempts.
 type Atomic struct {
 	evtlog.Precondition
-	// Key is the scope of the guard, "" for the stream. Window is how long its idempotency key is kept.
-	Key    string
+	// Key is the record key to which the precondition applies, or "" for the whole stream.
+	Key string
+	// Window is how long the idempotency key is remembered.
 	Window time.Duration
-	// Once and Source are set if the guard has an idempotency key.
-	Once   wire.IdempotencyTag
+	// Tag and Source are set if the append has an idempotency key.
+	Tag    wire.IdempotencyTag
 	Source KeySource
-	// Part is set if an idempotent producer sends the records. The guard then has its idempotency key.
+	// Part is set if the records come from an idempotent producer, and implies an idempotency key.
 	Part *producer.Part
-	// AnyRecords makes a known idempotency key a Duplicate, and never a Mismatch.
+	// AnyRecords reports a reused idempotency key as Duplicate even if the records differ.
 	AnyRecords bool
-	// Rest has the later records of a request that is appended in parts. The digest of Once includes them.
+	// Rest contains the later records of a request that is appended in parts. The digest in Tag
+	// covers them too.
 	Rest []evtlog.Record
-	// Records have the ids of the current attempt.
+	// Records are the records to append, with the IDs of the current attempt.
 	Records []evtlog.Record
-	// Fenced has the last id of each attempt whose reply was lost, and which the log did not have then.
+	// Fenced contains the last ID of each earlier attempt whose reply was lost and whose records
+	// were not found.
 	Fenced []evtid.ID
 
 	// Outcome, At, First and Producer are set by [Writer.ReceiveAtomic].
@@ -88,10 +94,10 @@ type Atomic struct {
 	// this id, so only newer records have to be read.
 	Since evtid.ID
 
-	// verified is the position of that reply. It counts only on the connection verifiedOn: another
-	// one may lead to a server that has lost records.
-	verified   string
-	verifiedOn *Writer
+	// verifiedThrough is the end of the stream in the last Verify reply. It is valid only on the
+	// connection verifiedOn, because a new connection may reach a server that has lost records.
+	verifiedThrough string
+	verifiedOn      *Writer
 }
 
 // maxIdleArgs is the capacity in bytes up to which a connection reuses its buffer for arguments. Each
@@ -100,13 +106,15 @@ const maxIdleArgs = 256 << 10
 
 // atomicCalls is the state of the atomic appends of one connection.
 type atomicCalls struct {
-	// keys and args are those of the call that is not complete yet, with so many appends and records.
+	// keys and args belong to the script call that is being assembled, and appends and records
+	// count its contents.
 	keys, args       encoded
 	appends, records int
-	// window and source are those of all idempotency keys of that call. They are zero while it has no such key.
+	// window and source apply to all idempotency keys in that call. They are zero if it has none
+	// yet.
 	window time.Duration
 	source KeySource
-	// sizes has the number of appends of each call without a reply.
+	// sizes contains the number of appends in each call whose reply is outstanding.
 	sizes []int
 	// replies are the unread parts of the last reply.
 	replies []string
@@ -116,16 +124,17 @@ type atomicCalls struct {
 	loaded bool
 }
 
-// AppendAtomic encodes an attempt. newestAtConnect is the newest id that was known when the connection was
-// made: the server may lack records up to there.
+// AppendAtomic buffers one attempt of an atomic append. newestAtConnect is the newest ID that was
+// known when the connection was opened. The server may have lost records up to that ID, so the
+// script does not trust their absence.
 func (w *Writer) AppendAtomic(a *Atomic, newestAtConnect evtid.ID) {
 	c, stream := &w.atomic, w.log.stream
-	if !c.takes(a) {
+	if !c.canAdd(a) {
 		w.endAtomic()
 	}
 	if c.appends == 0 {
 		c.keys.add(stream.Key(), stream.KeyIndex(), stream.Trimmed(), stream.OnceRestored(), stream.Fence(w.token))
-		c.args.add(position(newestAtConnect), w.token)
+		c.args.add(paddedEntryID(newestAtConnect), w.token)
 	}
 	if a.IfLast != nil {
 		c.args.add("IF", a.Key, a.condition(w))
@@ -137,11 +146,11 @@ func (w *Writer) AppendAtomic(a *Atomic, newestAtConnect evtid.ID) {
 		c.args.add("")
 	} else {
 		c.window, c.source = a.Window, a.Source
-		c.keys.add(stream.Once(a.Once.Hash))
+		c.keys.add(stream.Once(a.Tag.Hash))
 		c.addFirstAppend(a)
 	}
 	if a.Part != nil {
-		c.keys.add(stream.Producer(a.Once.Producer))
+		c.keys.add(stream.Producer(a.Tag.Producer))
 	}
 	c.args.add(strconv.Itoa(len(a.Records)))
 	for _, r := range a.Records {
@@ -151,11 +160,11 @@ func (w *Writer) AppendAtomic(a *Atomic, newestAtConnect evtid.ID) {
 	}
 	c.appends++
 	c.records += len(a.Records)
-	a.Outcome = Written // also if the reply is lost, and a lookup finds the records
+	a.Outcome = Written // stays correct if the reply is lost and a lookup finds the records
 }
 
-// takes reports whether an attempt can join the call that is not complete yet.
-func (c *atomicCalls) takes(a *Atomic) bool {
+// canAdd reports whether an append fits into the call that is being assembled.
+func (c *atomicCalls) canAdd(a *Atomic) bool {
 	if a.IdempotencyKey != "" && c.window != 0 && (a.Window != c.window || a.Source != c.source) {
 		return false
 	}
@@ -167,18 +176,18 @@ func (c *atomicCalls) addFirstAppend(a *Atomic) {
 	var buf [64]byte
 	value := a.Records[len(a.Records)-1].ID.AppendEntry(buf[:0])
 	value = append(value, ' ')
-	value = append(value, a.Once.Digest...)
+	value = append(value, a.Tag.Digest...)
 	c.args = encoded{appendBulk(c.args.bytes, value), c.args.words + 1}
 }
 
 func (a *Atomic) condition(on *Writer) string {
 	if a.verifiedOn != on {
-		return position(*a.IfLast)
+		return paddedEntryID(*a.IfLast)
 	}
-	return position(*a.IfLast) + a.verified + position(a.Last.ID)
+	return paddedEntryID(*a.IfLast) + a.verifiedThrough + paddedEntryID(a.Last.ID)
 }
 
-// endAtomic encodes the call of the gathered appends, if there are any.
+// endAtomic completes the script call that is being assembled, if any.
 func (w *Writer) endAtomic() {
 	c := &w.atomic
 	if c.appends == 0 {
@@ -222,17 +231,17 @@ func (w *Writer) ReceiveAtomic(a *Atomic) error {
 	case Duplicate:
 		a.Outcome = outcome
 		a.First, err = parseFirstAppend(at)
-		if a.First.digest != a.Once.Digest && !a.AnyRecords {
+		if a.First.digest != a.Tag.Digest && !a.AnyRecords {
 			a.Outcome = Mismatch
 		}
 	case Verify:
 		a.Since = evtid.ID{}
 		if a.verifiedOn == w {
-			a.Since, err = idAtOrBelow(a.verified)
+			a.Since, err = idAtOrBelow(a.verifiedThrough)
 		}
 		a.Outcome = outcome
-		a.verified, a.verifiedOn = at, w
-	case OutOfTurn:
+		a.verifiedThrough, a.verifiedOn = at, w
+	case OutOfSequence:
 		a.Outcome = outcome
 		a.Producer, err = parseProducer(at)
 	case Conflict:
@@ -270,7 +279,7 @@ func (w *Writer) nextAtomicReply() (reply string, err error) {
 // write, so the known rejections prove that nothing was written. Any other error may come from the
 // interpreter or from a proxy. It ends the connection, so that the writer looks up each append.
 func (w *Writer) receiveCall(n int) ([]string, error) {
-	replies, err := next(w.conn, redis.Strings)
+	replies, err := receiveAs(w.conn, redis.Strings)
 	if err == nil && len(replies) != n {
 		return nil, w.conn.Fail(protocolError("the script has not replied to each append"))
 	}
@@ -286,243 +295,6 @@ func (w *Writer) Token() string { return w.token }
 // Fence makes the atomic appends of an earlier connection fail if they arrive within an hour. Every
 // earlier reply must have been read.
 func (w *Writer) Fence(token string) error {
-	_, err := w.conn.do(eval(voidScript, []string{w.log.stream.Key(), w.log.stream.Fence(token)}))
+	_, err := w.conn.do(eval(fenceScript, []string{w.log.stream.Key(), w.log.stream.Fence(token)}))
 	return err
-}
-
-// On an archived stream, an idempotency key that Redis lacks is new only if this server has got the
-// keys of the archive. scripts/once.lua describes the hash that says so.
-
-var (
-	onceCheckScript  = script("server_id", "once", "once_check")
-	onceBeginScript  = script("server_id", "once", "once_begin")
-	onceFinishScript = script("server_id", "once", "once_finish")
-	onceAddScript    = script("once_add")
-)
-
-// KeySource says where the idempotency keys of a writer come from after a loss of Redis.
-type KeySource string
-
-const (
-	// NoKeySource means that the stream is not known to have an archive.
-	NoKeySource KeySource = ""
-	// KeysFromArchive means that this process restores them.
-	KeysFromArchive KeySource = "archive"
-	// KeysFromPeer means that another process has the archive, and restores them.
-	KeysFromPeer KeySource = "peer"
-)
-
-// restoredSuffix ends the value of a key that was read from the archive.
-const restoredSuffix = " archived"
-
-// FirstAppend is the first append with an idempotency key.
-type FirstAppend struct {
-	ID evtid.ID
-	// digest is that of its records. restored is true if the key was read from the archive.
-	digest   string
-	restored bool
-}
-
-// parseFirstAppend parses the value of an idempotency key.
-func parseFirstAppend(value string) (first FirstAppend, err error) {
-	var entry string
-	value, first.restored = strings.CutSuffix(value, restoredSuffix)
-	entry, first.digest, _ = strings.Cut(value, " ")
-	first.ID, err = idAtOrBelow(entry)
-	return first, err
-}
-
-// WasArchived reports whether Redis has proof that the archive got the record of a first append.
-// The published watermark is no proof: another program may have removed the record before that.
-func (l *Log) WasArchived(ctx context.Context, first FirstAppend) (bool, error) {
-	if first.restored {
-		return true, nil
-	}
-	ids, err := l.archivedWith(ctx, first.ID)
-	return slices.Contains(strings.Fields(ids), first.ID.String()), err
-}
-
-// archivedWith returns the ids that Publish has listed for the run that covers an id.
-func (l *Log) archivedWith(ctx context.Context, id evtid.ID) (ids string, err error) {
-	err = l.ask(ctx, "archived appends", command{"XRANGE", l.stream.OnceArchived(), id.Entry(), "+", "COUNT", 1}, func(reply any) error {
-		var entry []any
-		var body []string
-		if entries, _ := reply.([]any); len(entries) == 0 {
-			return nil
-		}
-		if err := scan(reply, &entry); err != nil {
-			return err
-		}
-		err := scan(entry, nil, &body)
-		ids = strings.Join(body, " ")
-		return err
-	})
-	return ids, err
-}
-
-// idsWithOnce lists the records that have an idempotency key, for [Log.WasArchived].
-func idsWithOnce(records []evtlog.Record) (list []byte) {
-	for _, r := range records {
-		if _, ok := wire.ParseIdempotencyTag(r); ok {
-			list = append(r.ID.AppendTo(list), ' ')
-		}
-	}
-	return list
-}
-
-// KeysRestored reports whether a writer with [KeysFromPeer] can use new idempotency keys.
-func (l *Log) KeysRestored(ctx context.Context) (bool, error) {
-	return query(ctx, l, "check idempotency keys", eval(onceCheckScript, []string{l.stream.OnceRestored()}), redis.Bool)
-}
-
-// KeysRestoredThrough returns the archive's watermark at the last restore of the keys, or the zero ID.
-func (l *Log) KeysRestoredThrough(ctx context.Context) (evtid.ID, error) {
-	values, err := query(ctx, l, "last restore of idempotency keys", command{"HMGET", l.stream.OnceRestored(), "through"}, redis.Strings)
-	entry := strings.Join(values, "")
-	if err != nil || entry == "" {
-		return evtid.ID{}, err
-	}
-	return idAtOrBelow(entry)
-}
-
-// KeyRestore is one restore of the idempotency keys of a stream. One goroutine uses it. Several
-// processes may restore at the same time.
-type KeyRestore struct {
-	// After is the id above which Redis may lack keys that have not expired.
-	After evtid.ID
-
-	log           *Log
-	server, epoch string
-	window        time.Duration
-	// now is the time of Redis, whose clock makes the ids and expires the keys.
-	now time.Time
-	// keys and args are those of the next call of once_add.lua.
-	keys      []string
-	args      []any
-	producers restoredProducers
-}
-
-// restoreStep is how many keys one call adds, so that it takes about two milliseconds.
-const restoreStep = 500
-
-// BeginKeyRestore returns nil if Redis has the idempotency keys of the archive for the last window.
-// connection is [Atomic.Connection], or "". It identifies a server that does not report its id.
-func (l *Log) BeginKeyRestore(ctx context.Context, connection string, window time.Duration) (*KeyRestore, error) {
-	cmd := eval(onceBeginScript, []string{l.stream.OnceRestored(), l.stream.Archived()}, connection, millis(window), rand.Text())
-	reply, err := query(ctx, l, "restore idempotency keys", cmd, redis.Values)
-	if err != nil || len(reply) == 0 {
-		return nil, err
-	}
-	r := &KeyRestore{log: l, window: window, producers: restoredProducers{}}
-	var entry, published string
-	if err := scan(reply, &r.server, &r.epoch, &entry, &published); err != nil {
-		return nil, err
-	}
-	through, err := idAtOrBelow(entry)
-	if err != nil {
-		return nil, err
-	}
-	r.now, err = l.Time(ctx)
-	if err != nil {
-		return nil, err
-	}
-	expired, _ := evtid.Before(r.now.Add(-window)) // zero if that is before all ids
-	r.After = evtid.Later(expired, evtid.Later(through, publishedOf(published)))
-	return r, nil
-}
-
-// Add restores the idempotency key of an archived record and the state of its producer, if it has them.
-// The records must come in their order.
-func (r *KeyRestore) Add(ctx context.Context, record evtlog.Record) error {
-	once, ok := wire.ParseIdempotencyTag(record)
-	if !ok {
-		return nil
-	}
-	age := max(0, r.now.Sub(record.ID.Time())) // an id can be ahead of the clock
-	r.keys = append(r.keys, r.log.stream.Once(once.Hash))
-	r.args = append(r.args, record.ID.Entry()+" "+once.Digest+restoredSuffix, millis(r.window-age))
-	if once.Producer != "" {
-		r.producers[r.log.stream.Producer(once.Producer)] = position(record.ID) + " " + once.Next
-	}
-	if len(r.keys) < restoreStep {
-		return nil
-	}
-	return r.flush(ctx)
-}
-
-func (r *KeyRestore) flush(ctx context.Context) error {
-	if len(r.keys) == 0 {
-		return nil
-	}
-	err := r.log.ask(ctx, "restore idempotency keys", eval(onceAddScript, r.keys, r.args...), nil)
-	r.keys, r.args = r.keys[:0], r.args[:0]
-	if err != nil {
-		return err
-	}
-	return r.producers.flush(ctx, r.log)
-}
-
-// Finish declares that Add has got all records above After, up to the archive's watermark w. It has
-// no effect if Redis was lost again meanwhile: the next use of a key then asks for another restore.
-func (r *KeyRestore) Finish(ctx context.Context, w evtid.ID) error {
-	if err := r.flush(ctx); err != nil {
-		return err
-	}
-	cmd := eval(onceFinishScript, []string{r.log.stream.OnceRestored()}, r.server, r.epoch, millis(r.window), positionOf(w))
-	return r.log.ask(ctx, "restore idempotency keys", cmd, nil)
-}
-
-// producerLife is how long Redis keeps the state of a producer after its last append. The Durable
-// Streams protocol recommends this time.
-const producerLife = 7 * 24 * time.Hour
-
-var producerAddScript = script("producer_add")
-
-// Producer returns the state of the producer with a hash of [wire.ProducerHash]. Recent is not set.
-func (l *Log) Producer(ctx context.Context, hash string) (producer.State, error) {
-	values, err := query(ctx, l, "state of a producer", command{"MGET", l.stream.Producer(hash)}, redis.Strings)
-	if err != nil {
-		return producer.State{}, err
-	}
-	return parseProducer(strings.Join(values, ""))
-}
-
-// parseProducer parses the value of a producer's key. "" is an unknown producer.
-func parseProducer(value string) (state producer.State, err error) {
-	if value == "" {
-		return state, nil
-	}
-	entry, text, _ := strings.Cut(value, " ")
-	next, err := producer.ParsePosition(text)
-	if err != nil {
-		return state, protocolError(err.Error())
-	}
-	state.Next = &next
-	state.Last, err = idAtOrBelow(entry)
-	return state, err
-}
-
-// producerStep returns the word of atomic.lua that moves the state of a producer.
-func (a *Atomic) producerStep() string {
-	expected := ""
-	if a.Part.Expected != nil {
-		expected = a.Part.Expected.String()
-	}
-	return expected + " " + a.Once.Next + " " + strconv.FormatInt(millis(producerLife), 10)
-}
-
-// restoredProducers has the newest value of each producer's key that a restore has read and not yet sent.
-type restoredProducers map[string]string
-
-func (p restoredProducers) flush(ctx context.Context, l *Log) error {
-	if len(p) == 0 {
-		return nil
-	}
-	keys, args := []string{}, []any{millis(producerLife)}
-	for key, value := range p {
-		keys = append(keys, key)
-		args = append(args, value)
-	}
-	clear(p)
-	return l.ask(ctx, "restore producers", eval(producerAddScript, keys, args...), nil)
 }

@@ -47,13 +47,13 @@ func TestAnAtomicAppendThatFailsHalfwayLeavesNothing(t *testing.T) {
 	}
 }
 
-func TestAppendsOfOneFlushKeepTheirOwnGuards(t *testing.T) {
+func TestAppendsOfOneFlushKeepTheirOwnPreconditions(t *testing.T) {
 	t.Parallel()
 	_, l := realLog(t)
 	w := writerOf(t, l)
-	once := func(id evtid.ID, key string, source KeySource) *Atomic {
+	tag := func(id evtid.ID, key string, source KeySource) *Atomic {
 		return &Atomic{
-			Precondition: evtlog.Precondition{IdempotencyKey: key}, Once: wire.NewIdempotencyTag("", key, nil),
+			Precondition: evtlog.Precondition{IdempotencyKey: key}, Tag: wire.NewIdempotencyTag("", key, nil),
 			Window: time.Hour, Source: source, Records: []evtlog.Record{{ID: id}},
 		}
 	}
@@ -62,11 +62,11 @@ func TestAppendsOfOneFlushKeepTheirOwnGuards(t *testing.T) {
 		want Outcome
 	}{
 		{&Atomic{Records: []evtlog.Record{{ID: at(1)}, {ID: at(2)}}}, Written},
-		{once(at(3), "a", NoKeySource), Written},
+		{tag(at(3), "a", NoKeySource), Written},
 		{&Atomic{Precondition: evtlog.Precondition{IfLast: new(at(2))}, Records: []evtlog.Record{{ID: at(4)}}}, Conflict},
-		{once(at(5), "a", NoKeySource), Duplicate},
-		{once(at(6), "b", KeysFromArchive), Unrestored},
-		{once(at(7), "c", NoKeySource), Written},
+		{tag(at(5), "a", NoKeySource), Duplicate},
+		{tag(at(6), "b", KeysFromArchive), Unrestored},
+		{tag(at(7), "c", NoKeySource), Written},
 	}
 	for _, a := range call {
 		w.AppendAtomic(a.Atomic, evtid.ID{})

@@ -29,7 +29,7 @@ import (
 	"github.com/evtlog/evtlog/keyspace"
 )
 
-func TestOpenClaimsTheFence(t *testing.T) {
+func TestOpenRecordsTheWireFormat(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
 	c := openAt(t, Config{URL: srv.URL()})
@@ -47,7 +47,7 @@ func TestOpenRejectsAForeignFormat(t *testing.T) {
 	srv := redistest.Start(t)
 	srv.Do("SET", keyspace.VersionKey, "bullmq:5")
 	_, err := Open(t.Context(), Config{URL: srv.URL()})
-	var fence *FenceError
+	var fence *FormatError
 	if !errors.Is(err, evtlog.ErrForeignFormat) || !errors.As(err, &fence) || fence.Value != "bullmq:5" || !strings.Contains(err.Error(), srv.Addr) {
 		t.Fatalf("got %v", err)
 	}
@@ -56,7 +56,7 @@ func TestOpenRejectsAForeignFormat(t *testing.T) {
 	}
 }
 
-func TestOpenFenceOfAnotherType(t *testing.T) {
+func TestOpenRejectsFormatKeyOfAnotherType(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
 	srv.Do("SADD", keyspace.VersionKey, "x")
@@ -178,8 +178,8 @@ func TestOpenVersionGate(t *testing.T) {
 	}
 }
 
-// TestOpenScrubsTheServersWords: old servers repeat what they do not know.
-func TestOpenScrubsTheServersWords(t *testing.T) {
+// TestOpenMasksPasswordEchoedByServer: old servers repeat what they do not know.
+func TestOpenMasksPasswordEchoedByServer(t *testing.T) {
 	t.Parallel()
 	addr := fakeServer(t, func(words []string) string {
 		return "-ERR unknown command `" + words[0] + "`, with args beginning with: `" + words[len(words)-1] + "`, \r\n"
@@ -202,10 +202,10 @@ func TestLoadingServer(t *testing.T) {
 func TestClosedClient(t *testing.T) {
 	t.Parallel()
 	_, l := realLog(t)
-	if err := l.c.Close(); err != nil {
+	if err := l.client.Close(); err != nil {
 		t.Fatal(err)
 	}
-	if err := l.c.Close(); err != nil {
+	if err := l.client.Close(); err != nil {
 		t.Fatal("closing twice:", err)
 	}
 	_, errDo := l.Last(t.Context())
@@ -217,8 +217,8 @@ func TestClosedClient(t *testing.T) {
 	}
 }
 
-// TestRoles: every connection says what it is for.
-func TestRoles(t *testing.T) {
+// TestConnectionNamesIncludeTheirRole: every connection says what it is for.
+func TestConnectionNamesIncludeTheirRole(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
 	c := openAt(t, Config{URL: srv.URL(), ClientName: "my app"})
@@ -238,11 +238,11 @@ func TestRoles(t *testing.T) {
 	}
 }
 
-// TestZeroStream has no keys of its own.
-func TestZeroStream(t *testing.T) {
+// TestEmptyStreamNameIsRejected has no keys of its own.
+func TestEmptyStreamNameIsRejected(t *testing.T) {
 	t.Parallel()
 	_, l := realLog(t)
-	zero := l.c.Log(keyspace.StreamName(""))
+	zero := l.client.Log(keyspace.StreamName(""))
 	_, errLast := zero.Last(t.Context())
 	_, errWriter := zero.NewWriter(t.Context())
 	_, errReader := zero.NewGroupReader(t.Context(), "g", "c")
@@ -294,7 +294,7 @@ func TestClassifyOwnErrors(t *testing.T) {
 		{&ConnError{Err: redisconn.Rejection("", "", "READONLY x")}, Topology},
 		{&evtlog.ConfigError{}, Terminal},
 		{&VersionError{}, Terminal},
-		{&FenceError{}, Terminal},
+		{&FormatError{}, Terminal},
 		{&ArgumentError{}, Caller},
 		{&keyspace.NameError{}, Caller},
 		{&evtlog.NonMonotonicError{}, Caller},
@@ -314,7 +314,7 @@ func TestServerWithoutTheClientCommand(t *testing.T) {
 	for _, args := range [][]string{{"--rename-command", "CLIENT", ""}, strings.Fields("--user default on nopass ~* &* +@all -client")} {
 		l := openAt(t, Config{URL: redistest.Start(t, args...).URL()}).Log(feed(t))
 		fill(t, l, 1, 3)
-		createGroup(t, l, "g", Head())
+		createGroup(t, l, "g", Oldest())
 		if entries, err := readerOf(t, l, "g", "m").ReadNew(9, 0); err != nil || len(entries) != 3 {
 			t.Errorf("%q: %d entries, %v", args, len(entries), err)
 		}
@@ -360,7 +360,7 @@ func TestExpiredLoginIsRenewed(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t, "--requirepass", "secret")
 	l := openAt(t, Config{URL: "redis://:secret@" + srv.Addr}).Log(feed(t))
-	if err := l.ask(t.Context(), "log out", command{"RESET"}, nil); err != nil {
+	if err := l.exec(t.Context(), "log out", command{"RESET"}, nil); err != nil {
 		t.Fatal(err)
 	}
 	for _, want := range []error{evtlog.ErrDenied, nil} {
@@ -466,7 +466,7 @@ func TestTLS(t *testing.T) {
 
 	l := openAt(t, Config{URL: "rediss://" + addr, TLS: &tls.Config{RootCAs: roots}}).Log(feed(t))
 	fill(t, l, 1, 500)
-	createGroup(t, l, "g", Head())
+	createGroup(t, l, "g", Oldest())
 	g := readerOf(t, l, "g", "c")
 	entries, err := g.ReadNew(1000, 0)
 	if err != nil || len(entries) != 500 {
@@ -495,7 +495,7 @@ func TestTLS(t *testing.T) {
 }
 
 // A single server is asked nothing that concerns clusters and sentinels.
-func TestSingleServerIsNotAsked(t *testing.T) {
+func TestStandaloneServerGetsNoTopologyCommands(t *testing.T) {
 	t.Parallel()
 	srv, l := realLog(t)
 	fill(t, l, 1, 3)
@@ -506,7 +506,7 @@ func TestSingleServerIsNotAsked(t *testing.T) {
 		}
 	}
 	srv.Kill()
-	if l.c.conns.IsCluster() {
+	if l.client.conns.IsCluster() {
 		t.Error("a lost server became a cluster")
 	}
 }
@@ -569,11 +569,11 @@ func followers(t *testing.T, url string, name keyspace.StreamName) (follow func(
 			return len(page), err
 		},
 		"ReadRun": func(l *Log) (int, error) {
-			run, err := l.ReadRun(t.Context(), evtid.ID{}, 9)
+			run, err := l.ReadBatch(t.Context(), evtid.ID{}, 9)
 			return len(run.Records), err
 		},
 		"Streams": func(l *Log) (int, error) {
-			names, err := l.c.Streams(t.Context(), name.Queue())
+			names, err := l.client.Streams(t.Context(), name.Queue())
 			return 2 * len(names), err
 		},
 	}
@@ -592,7 +592,7 @@ func followers(t *testing.T, url string, name keyspace.StreamName) (follow func(
 }
 
 // An operation that is sent elsewhere halfway runs again and returns nothing twice.
-func TestSecondRunForgetsTheFirst(t *testing.T) {
+func TestRedirectedOperationReturnsNoDuplicates(t *testing.T) {
 	t.Parallel()
 	var rejected atomic.Bool
 	var port atomic.Value
@@ -607,11 +607,11 @@ func TestSecondRunForgetsTheFirst(t *testing.T) {
 		case words[1] == "STREAM":
 			return "*2\r\n$17\r\nlast-generated-id\r\n$3\r\n0-0\r\n"
 		}
-		return "*1\r\n*4\r\n$4\r\nname\r\n$1\r\ng\r\n$17\r\nlast-delivered-id\r\n$21\r\n" + positionWhileLate + "\r\n"
+		return "*1\r\n*4\r\n$4\r\nname\r\n$1\r\ng\r\n$17\r\nlast-delivered-id\r\n$21\r\n" + laggingPosition + "\r\n"
 	}))
 	port.Store(strings.TrimPrefix(addr, "127.0.0.1:"))
 	l := openAt(t, Config{URL: "redis://" + addr}).Log(feed(t))
-	if late, err := l.LaggingGroups(t.Context()); err != nil || len(late) != 1 || !rejected.Load() {
-		t.Fatalf("%+v, %v", late, err)
+	if catchUp, err := l.LaggingGroups(t.Context()); err != nil || len(catchUp) != 1 || !rejected.Load() {
+		t.Fatalf("%+v, %v", catchUp, err)
 	}
 }

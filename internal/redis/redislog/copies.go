@@ -82,12 +82,12 @@ func (c Copies) Span() Span {
 // MatchingCopies returns all copies of the matching records that groups have not finished, and
 // deletes the finished ones. Call [Log.RejectRunningFills] first, so that no new copy can appear.
 func (l *Log) MatchingCopies(ctx context.Context, matches func(evtlog.Record) bool) ([]Copies, error) {
-	addr, err := l.c.locate(ctx, l.stream.Key())
+	addr, err := l.client.locate(ctx, l.stream.Key())
 	if err != nil {
 		return nil, err
 	}
 	// The list of groups would miss a catch-up stream that XGROUP DESTROY has left behind.
-	keys, err := l.c.scan(ctx, addr, escapeGlob(l.stream.CatchUpStream(""))+"*", "TYPE", "stream")
+	keys, err := l.client.scan(ctx, addr, escapeGlob(l.stream.CatchUpStream(""))+"*", "TYPE", "stream")
 	if err != nil {
 		return nil, err
 	}
@@ -112,7 +112,7 @@ func (l *Log) ExpiredCopies(ctx context.Context, records, deadLetters evtid.ID) 
 	}
 	var groups []string
 	for _, g := range infos {
-		if g.HasLate {
+		if g.HasCatchUp {
 			groups = append(groups, g.Name)
 		}
 	}
@@ -130,7 +130,7 @@ func (l *Log) ExpiredCopies(ctx context.Context, records, deadLetters evtid.ID) 
 // catchUpCopies searches the catch-up streams of groups up to an entry ID.
 func (l *Log) catchUpCopies(ctx context.Context, groups []string, through string, matches func(evtlog.Record) bool) (copies []Copies, err error) {
 	for _, group := range groups {
-		if err := l.ask(ctx, "prune "+group, eval(pruneScript, l.memberKeys(group), group), nil); err != nil {
+		if err := l.exec(ctx, "prune "+group, eval(pruneScript, l.memberKeys(group), group), nil); err != nil {
 			return nil, err
 		}
 		found, err := l.find(ctx, rangeQuery{key: l.stream.CatchUpStream(group), from: through}, matches)
@@ -192,7 +192,7 @@ func (l *Log) RemoveCopies(ctx context.Context, c Copies) error {
 		for _, r := range part {
 			cmd = append(cmd, r.ID.String(), r.Entry)
 		}
-		if err := l.ask(ctx, "remove copies of "+c.Group, cmd, nil); err != nil {
+		if err := l.exec(ctx, "remove copies of "+c.Group, cmd, nil); err != nil {
 			return err
 		}
 	}
@@ -234,7 +234,7 @@ func (l *Log) dropUnread(ctx context.Context, group string, through evtid.ID) (c
 // RejectRunningFills makes [Log.Fill] and [Log.RestorePositions] reject the records that were read from
 // the archive until now. Call it after records have left the archive. It works at Redis's memory limit.
 func (l *Log) RejectRunningFills(ctx context.Context) error {
-	return l.ask(ctx, "count an erasure of", eval(countErasureScript, []string{l.stream.Key(), l.stream.Erasures()}), nil)
+	return l.exec(ctx, "count an erasure of", eval(countErasureScript, []string{l.stream.Key(), l.stream.Erasures()}), nil)
 }
 
 // A consumer writes a dead letter from its memory, so it could bring back a record that was erased
@@ -267,7 +267,7 @@ func (l *Log) WriteDeadLetter(ctx context.Context, group string, r evtlog.Record
 	if err := write(ctx); err != nil {
 		return err // the append may still arrive, so the lease stays
 	}
-	_ = l.ask(ctx, "end a dead letter of "+group, command{"DEL", lease}, nil) // otherwise the lease expires
+	_ = l.exec(ctx, "end a dead letter of "+group, command{"DEL", lease}, nil) // otherwise the lease expires
 	return nil
 }
 

@@ -1,17 +1,29 @@
-// Package redislog has all commands and scripts that evtlog sends to Redis. Read client.go and
-// command.go first. [Open] returns a [Client], which makes the other handles:
+// Package redislog contains every command and Lua script that evtlog sends to Redis. [Open] returns
+// a [Client], from which the other handles are derived:
 //
-//   - [Log] runs short commands on one stream, on pooled connections.
-//   - [Writer] is the append pipeline of a stream.
-//   - [GroupReader] reads and acknowledges for one member of a group.
-//   - [Watcher] waits for appends, [Subscription] for the announcements of a queue.
+//   - [Log] reads, trims and inspects one stream, and [Group] manages one of its consumer groups.
+//   - [Writer] pipelines the appends to a stream on a dedicated connection.
+//   - [GroupReader] reads and acknowledges for one member of a group, also on a dedicated
+//     connection.
+//   - [Watcher] waits for appends, and [Subscription] for announcements.
 //
-// The connections come from [redisconn], and redigo does the protocol. Only records.go converts
-// by hand: XADD, its receipt, and stream entries.
+// A change to several keys is a single script or transaction that first checks its assumptions, so
+// a process may crash or stall at any point. All keys of a stream share a hash tag, so this also
+// works on Redis Cluster.
 //
-// A rejected command is a [*ServerError]. A broken connection is a [*ConnError]: its last
-// commands may or may not have run. [Classify] says how to react to any error.
+// An error reply is a [*ServerError]. After a [*ConnError], the last commands may or may not have
+// run. [Classify] tells the caller how to react. A command that is new to this package must also be
+// added to package memredis.
 //
-// All keys of a queue carry one hash tag, so a queue lives on one node of a cluster. The package
-// also works with the stand-in, which has only the commands that it sends: add a new one to internal/redis/memredis.
+// # Terms
+//
+//   - The live stream is the Redis stream that receives a log's appends.
+//   - An entry ID is Redis's "ms-seq" form of an ID. Every record ID has an entry ID, but other
+//     clients can write foreign entries whose entry ID is not a valid record ID.
+//   - The published watermark is Redis's copy of the ID of the newest archived record.
+//   - The trim mark is the newest ID that evtlog has trimmed from the live stream.
+//   - A catch-up stream holds one group's copies of records that were trimmed before the group had
+//     finished them. A group that reads new records from there is lagging.
+//   - A member is one consumer in a group.
+//   - An adopted stream was created by other programs, under a Redis key of their choice.
 package redislog

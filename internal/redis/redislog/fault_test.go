@@ -27,9 +27,9 @@ func faulty(t *testing.T, cfg Config) (proxy *faultproxy.Proxy, through, direct 
 	return proxy, openAt(t, cfg).Log(feed(t)), openAt(t, Config{URL: srv.URL()}).Log(feed(t))
 }
 
-// TestWriterCutAtEachByte of the replies to a mixed pipeline: what has arrived
+// TestWriterDisconnectedAtEachByte of the replies to a mixed pipeline: what has arrived
 // is exactly what the caller was told, and the rest is open.
-func TestWriterCutAtEachByte(t *testing.T) {
+func TestWriterDisconnectedAtEachByte(t *testing.T) {
 	t.Parallel()
 	proxy, l, direct := faulty(t, Config{})
 	n := 0
@@ -81,11 +81,11 @@ func TestWriterCutAtEachByte(t *testing.T) {
 	}
 }
 
-// TestWriterSwallowedReply: the reply of a later append is never taken for the
+// TestWriterDetectsMissingReply: the reply of a later append is never taken for the
 // one that was lost.
-func TestWriterSwallowedReply(t *testing.T) {
+func TestWriterDetectsMissingReply(t *testing.T) {
 	t.Parallel()
-	var h hurry
+	var h shortDeadlines
 	srv, direct := realLog(t)
 	n := 0
 	for k := range 4 {
@@ -123,12 +123,12 @@ func TestWriterSwallowedReply(t *testing.T) {
 	}
 }
 
-// TestPageCutAtEachByte: a page is whole, or an error; the next one is right.
-func TestPageCutAtEachByte(t *testing.T) {
+// TestPageDisconnectedAtEachByte: a page is whole, or an error; the next one is right.
+func TestPageDisconnectedAtEachByte(t *testing.T) {
 	t.Parallel()
 	proxy, l, _ := faulty(t, Config{})
 	fill(t, l, 1, 2)
-	if ok, err := l.Publish(t.Context(), Run{}, evtid.ID{}, at(1)); err != nil || !ok {
+	if ok, err := l.Publish(t.Context(), Batch{}, evtid.ID{}, at(1)); err != nil || !ok {
 		t.Fatal(err)
 	}
 	for cut := 0; ; cut++ {
@@ -153,12 +153,12 @@ func TestPageCutAtEachByte(t *testing.T) {
 	}
 }
 
-// TestGroupReaderCutAtEachByte: nothing that was delivered is lost, and an
+// TestGroupReaderDisconnectedAtEachByte: nothing that was delivered is lost, and an
 // acknowledgement counts once.
-func TestGroupReaderCutAtEachByte(t *testing.T) {
+func TestGroupReaderDisconnectedAtEachByte(t *testing.T) {
 	t.Parallel()
 	proxy, l, direct := faulty(t, Config{})
-	createGroup(t, l, "g", Head())
+	createGroup(t, l, "g", Oldest())
 	n := 0
 	for cut := 0; ; cut++ {
 		g := readerOf(t, l, "g", "c")
@@ -197,14 +197,14 @@ func TestGroupReaderCutAtEachByte(t *testing.T) {
 	}
 }
 
-// TestLateReplyReachesNobody: a short command that runs into its limit takes
+// TestReplyAfterTimeoutReachesNoOtherCaller: a short command that runs into its limit takes
 // its connection with it.
-func TestLateReplyReachesNobody(t *testing.T) {
+func TestReplyAfterTimeoutReachesNoOtherCaller(t *testing.T) {
 	t.Parallel()
-	var h hurry
+	var h shortDeadlines
 	proxy, l, _ := faulty(t, Config{Dialer: h.dial, PoolSize: 1})
 	fill(t, l, 1, 3)
-	other := l.c.Log(stream(t, "cm", "other"))
+	other := l.client.Log(stream(t, "cm", "other"))
 	fill(t, other, 4, 9)
 	check := func() {
 		t.Helper()
@@ -257,8 +257,8 @@ func TestManyCallersThroughFaults(t *testing.T) {
 	const callers, rounds = 8, 150
 	logs := make([]*Log, callers)
 	for i := range logs {
-		logs[i] = l.c.Log(stream(t, "cm", fmt.Sprint("s", i)))
-		fill(t, direct.c.Log(logs[i].stream), i+1, i+1)
+		logs[i] = l.client.Log(stream(t, "cm", fmt.Sprint("s", i)))
+		fill(t, direct.client.Log(logs[i].stream), i+1, i+1)
 	}
 	var done sync.WaitGroup
 	stop := make(chan struct{})
@@ -324,7 +324,7 @@ func TestFailoverBehindTheAddress(t *testing.T) {
 	fill(t, l, 1, 1)
 	fill(t, nextLog, 1, 2)
 	host, port, _ := net.SplitHostPort(next.Addr)
-	if err := old.ask(t.Context(), "test", command{"REPLICAOF", host, port}, nil); err != nil {
+	if err := old.exec(t.Context(), "test", command{"REPLICAOF", host, port}, nil); err != nil {
 		t.Fatal(err)
 	}
 	proxy.Retarget(next.Addr)
@@ -336,12 +336,12 @@ func TestFailoverBehindTheAddress(t *testing.T) {
 	}
 }
 
-// TestSilentPeer checks that a blocked read detects a lost peer by its timeout.
-func TestSilentPeer(t *testing.T) {
+// TestBlockedReadTimesOutOnUnresponsiveServer checks that a blocked read detects a lost peer by its timeout.
+func TestBlockedReadTimesOutOnUnresponsiveServer(t *testing.T) {
 	t.Parallel()
-	var h hurry
+	var h shortDeadlines
 	proxy, l, _ := faulty(t, Config{Dialer: h.dial})
-	createGroup(t, l, "g", Head())
+	createGroup(t, l, "g", Oldest())
 	g := readerOf(t, l, "g", "c")
 	proxy.Silence(true)
 	h.leave(0)

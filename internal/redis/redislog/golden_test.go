@@ -163,7 +163,7 @@ type goldenRig struct {
 // log returns a handle that has seen small records, so that it reads a page with one command.
 func (r *goldenRig) log(name string) *Log {
 	l := r.c.Log(stream(r.t, r.op.Input.Queue, name))
-	l.largest.Store(100)
+	l.largestEntry.Store(100)
 	return l
 }
 
@@ -315,7 +315,7 @@ var goldenDrives = map[string]goldenDrive{
 	"retention sweep, two policies": {setup: tenRecords, run: sweepGolden, differences: []difference{scripted}},
 
 	"put_archived": {run: func(r *goldenRig) {
-		_, err := r.log(r.op.Input.Stream).Publish(r.t.Context(), Run{}, evtid.ID{}, r.branded(r.op.Input.W))
+		_, err := r.log(r.op.Input.Stream).Publish(r.t.Context(), Batch{}, evtid.ID{}, r.branded(r.op.Input.W))
 		r.must(err)
 		if set := r.op.Commands[0]; r.plain.do("GET", set[1]) != strconv.Quote(set[2]) {
 			r.t.Errorf("%s is %q, want %q", set[1], r.plain.do("GET", set[1]), set[2])
@@ -496,7 +496,7 @@ func sweepGolden(r *goldenRig) {
 func consumeGolden(r *goldenRig) {
 	in := r.op.Input
 	l := r.log(in.Stream)
-	start := Head()
+	start := Oldest()
 	if in.GroupStart == "new" {
 		start = NewAbove(evtid.ID{})
 	}
@@ -545,7 +545,7 @@ func (r *goldenRig) more(op string) bool {
 func cycleGolden(r *goldenRig) {
 	l := r.log(r.op.Input.Stream)
 	after, w := entryPos(r.op.Commands[0][2][1:]), r.branded(r.op.Commands[1][2])
-	run, err := l.ReadRun(r.t.Context(), after, 100)
+	run, err := l.ReadBatch(r.t.Context(), after, 100)
 	r.must(err)
 	_, err = l.Publish(r.t.Context(), run, evtid.ID{}, w)
 	r.must(err)

@@ -2,8 +2,6 @@ package redislog
 
 import (
 	"context"
-	"strconv"
-	"strings"
 	"sync/atomic"
 	"time"
 
@@ -12,24 +10,23 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/redis/redisconn"
-	"github.com/evtlog/evtlog/keyspace"
 )
 
-// GroupReader reads for one member of a group. It has a connection of its own, because
-// a read may wait for new entries. It reads the live stream and the group's late stream
-// with one command. Acknowledgements are queued and sent with the next command.
+// GroupReader reads records for one member of a consumer group, on a dedicated connection because
+// reads can block. Each read covers both the live stream and the group's catch-up stream.
+// Acknowledgements are buffered and sent with the next command.
 //
-// One goroutine uses a GroupReader; Close may be called by any and ends a waiting
-// read within milliseconds. After a [*ConnError] it is unusable: close it, dial a
-// new one, give that the acknowledgements of Unconfirmed, and read the member's
-// pending entries first, because the last reply may have been lost.
+// Only Close and the counters are safe for concurrent use. After a [*ConnError], create a new
+// reader, pass it the acknowledgements from [GroupReader.Unconfirmed], and read the member's
+// pending entries first, because a reply with entries may have been lost.
 type GroupReader struct {
 	conn *session
-	// live and late are the keys of the two streams.
-	live, late, group, consumer string
-	// lateTop is the newest id that came from the late stream. Everything that is
-	// pending there is older than what is pending in the live one.
-	lateTop evtid.ID
+	// live and catchUp are the Redis keys of the two streams.
+	live, catchUp, group, consumer string
+	// newestCatchUpID is the newest ID that was read from the catch-up stream. It tells Ack which
+	// stream an entry belongs to, because all entries in the catch-up stream are older than those
+	// in the live stream.
+	newestCatchUpID evtid.ID
 
 	acks          ackQueue
 	reads         []sentRead
@@ -39,7 +36,7 @@ type GroupReader struct {
 
 // sentRead is a read whose reply has not been received.
 type sentRead struct {
-	acks  ackQueue // sent in front of it
+	acks  ackQueue // sent before the read
 	block time.Duration
 }
 
@@ -54,7 +51,7 @@ func (l *Log) NewGroupReader(ctx context.Context, group, consumer string) (*Grou
 	if err != nil {
 		return nil, err
 	}
-	return &GroupReader{conn: conn, live: l.stream.Key(), late: l.stream.CatchUpStream(group), group: group, consumer: consumer}, nil
+	return &GroupReader{conn: conn, live: l.stream.Key(), catchUp: l.stream.CatchUpStream(group), group: group, consumer: consumer}, nil
 }
 
 // ReadNew reads up to count new entries of the group. If it has no new entries, ReadNew
@@ -68,12 +65,12 @@ func (g *GroupReader) ReadNew(count int, block time.Duration) ([]Entry, error) {
 	return g.Receive()
 }
 
-// Send sends the read of ReadNew and leaves its reply to Receive, so that the
-// server works while the caller does. Several reads may be sent before the first
-// reply is received; only the last of them may wait. Entries count as idle from
-// the moment the server delivers them, not from Receive on.
+// Send sends the request of [GroupReader.ReadNew] without waiting for the reply, so that Redis and
+// the caller work in parallel. Call Receive once for each Send. Of several outstanding reads, only
+// the last may block. The entries' idle time starts when Redis delivers them, not when Receive
+// returns.
 func (g *GroupReader) Send(count int, block time.Duration) error {
-	return g.send(count, max(block, 0), g.live, g.late, ">", ">")
+	return g.send(count, max(block, 0), g.live, g.catchUp, ">", ">")
 }
 
 // send sends the queued acknowledgements and a read. streams are its keys and their positions.
@@ -92,19 +89,19 @@ func (g *GroupReader) sendRead(cmd command, block time.Duration) error {
 	return g.conn.Flush()
 }
 
-// ReadPending reads up to count entries with id > after that are pending for this
-// member, from the late stream or from the live one. Each read counts as a
-// delivery of its entries. It never waits, and no read may be outstanding.
+// ReadPending redelivers up to count of this member's pending entries with IDs above after, from
+// the catch-up stream or the live stream. Redis counts this as a delivery. No other read may be
+// outstanding.
 //
-// Missing is set on an entry whose body was deleted. An entry at a position that no
-// id has cannot be named by after: acknowledge it, or it is read again.
-func (g *GroupReader) ReadPending(late bool, after evtid.ID, count int) ([]Entry, error) {
+// An entry whose body was deleted has Missing set. The caller must acknowledge foreign entries,
+// because after cannot express their IDs and they would be returned again.
+func (g *GroupReader) ReadPending(catchUp bool, after evtid.ID, count int) ([]Entry, error) {
 	from, key := "0", g.live
 	if !after.IsZero() {
 		from = after.Entry()
 	}
-	if late {
-		key = g.late
+	if catchUp {
+		key = g.catchUp
 	}
 	if err := g.send(count, 0, key, from); err != nil {
 		return nil, err
@@ -112,12 +109,11 @@ func (g *GroupReader) ReadPending(late bool, after evtid.ID, count int) ([]Entry
 	return g.Receive()
 }
 
-// Receive returns the entries of the first outstanding read, in the order of their
-// ids, nil if there was none. The slice is valid until the next read; the fields of its
-// records belong to the caller. Errors are those of ReadNew. The time limit of the
-// reply starts now: the caller may have been busy since Send.
+// Receive returns the entries of the oldest outstanding read, in ID order, or nil. The slice is
+// valid until the next read, but the caller owns the records' fields. The timeout starts with this
+// call, because the caller may have been busy since Send.
 func (g *GroupReader) Receive() ([]Entry, error) {
-	return g.receive(func(in *redisconn.Scanner) { g.entries = scanStreams(in, g.entries[:0], g.late) })
+	return g.receive(func(in *redisconn.Scanner) { g.entries = scanStreams(in, g.entries[:0], g.catchUp) })
 }
 
 // receive is Receive for a reply that scan puts into g.entries.
@@ -138,12 +134,15 @@ func (g *GroupReader) receive(scan func(*redisconn.Scanner)) ([]Entry, error) {
 	g.acks.recycle(read.acks)
 	clear(g.entries) // so that the old records can be collected
 	err := g.conn.Scan(scan)
-	if err != nil || len(g.entries) == 0 {
+	if err != nil {
 		return nil, err
+	}
+	if len(g.entries) == 0 {
+		return nil, nil
 	}
 	for i := range g.entries {
 		if e := &g.entries[i]; e.Source == evtlog.Archived {
-			g.lateTop = evtid.Later(g.lateTop, e.ID)
+			g.newestCatchUpID = evtid.Later(g.newestCatchUpID, e.ID)
 		}
 	}
 	return g.entries, nil
@@ -153,13 +152,14 @@ func (g *GroupReader) receive(scan func(*redisconn.Scanner)) ([]Entry, error) {
 func (g *GroupReader) Close() error { return g.conn.Close() }
 
 // ackQueue holds acknowledgements, for each of a group's two streams.
-type ackQueue struct{ live, late ackList }
+type ackQueue struct{ live, catchUp ackList }
 
 // ackList has the entries of one XACK.
 type ackList struct {
 	ids []evtid.ID
-	raw []string // entries at positions that no id has
-	// found counts those of the late list that were found in the live stream before.
+	raw []string // foreign entries
+	// found counts the entries of a catch-up list that were already acknowledged in the live
+	// stream.
 	found int64
 }
 
@@ -170,35 +170,34 @@ func (l *ackList) add(more ackList) {
 	l.raw = append(l.raw, more.raw...)
 }
 
-// recycle takes over the memory of a confirmed queue.
+// recycle reuses the slices of a queue whose acknowledgements were confirmed.
 func (q *ackQueue) recycle(old ackQueue) {
 	if q.live.ids == nil {
 		q.live.ids = old.live.ids[:0]
 	}
-	if q.late.ids == nil {
-		q.late.ids = old.late.ids[:0]
+	if q.catchUp.ids == nil {
+		q.catchUp.ids = old.catchUp.ids[:0]
 	}
 }
 
 // Ack queues acknowledgements. They are sent with the next command, or by FlushAcks.
 func (g *GroupReader) Ack(ids ...evtid.ID) {
 	for _, id := range ids {
-		if g.lateTop.Less(id) {
+		if g.newestCatchUpID.Less(id) {
 			g.acks.live.ids = append(g.acks.live.ids, id)
 		} else {
-			g.acks.late.ids = append(g.acks.late.ids, id)
+			g.acks.catchUp.ids = append(g.acks.catchUp.ids, id)
 		}
 	}
 }
 
-// AckRaw queues acknowledgements of entries at positions that no id has, by
-// Entry.Raw.
+// AckRaw queues acknowledgements of foreign entries, identified by [Entry.Raw].
 func (g *GroupReader) AckRaw(entries ...string) {
 	g.acks.live.raw = append(g.acks.live.raw, entries...)
 }
 
 // QueuedAcks returns how many acknowledgements wait for the next command.
-func (g *GroupReader) QueuedAcks() int { return g.acks.live.len() + g.acks.late.len() }
+func (g *GroupReader) QueuedAcks() int { return g.acks.live.len() + g.acks.catchUp.len() }
 
 // Acked returns how many acknowledgements found a pending entry. It is safe for concurrent
 // use.
@@ -215,10 +214,10 @@ func (g *GroupReader) Unconfirmed() (ids []evtid.ID, raw []string) {
 	all := ackList{}
 	for _, read := range g.reads {
 		all.add(read.acks.live)
-		all.add(read.acks.late)
+		all.add(read.acks.catchUp)
 	}
 	all.add(g.acks.live)
-	all.add(g.acks.late)
+	all.add(g.acks.catchUp)
 	return all.ids, all.raw
 }
 
@@ -232,7 +231,7 @@ func (g *GroupReader) FlushAcks() error {
 			return err
 		}
 		if err := g.receiveAcks(sent); err != nil {
-			return g.conn.Fail(err) // the reply behind it was not taken
+			return g.conn.Fail(err) // a second reply may still be unread
 		}
 		g.reads = g.reads[:0]
 		g.acks.recycle(sent)
@@ -244,7 +243,7 @@ func (g *GroupReader) FlushAcks() error {
 func (g *GroupReader) sendAcks() (sent ackQueue) {
 	sent, g.acks = g.acks, ackQueue{}
 	g.encodeAcks(g.live, sent.live)
-	g.encodeAcks(g.late, sent.late)
+	g.encodeAcks(g.catchUp, sent.catchUp)
 	return sent
 }
 
@@ -254,158 +253,28 @@ func (g *GroupReader) encodeAcks(key string, list ackList) {
 	}
 }
 
-// receiveAcks takes the replies to sent acknowledgements. A trim moves pending
-// entries to the late stream: if the live one counts fewer than were sent, all of
-// them are acknowledged in the late one too.
+// receiveAcks reads the replies to XACK. A trim may have moved some of the entries to the catch-up
+// stream, so if the live stream acknowledges fewer than were sent, the whole list is queued for the
+// catch-up stream too.
 func (g *GroupReader) receiveAcks(sent ackQueue) error {
 	if n := int64(sent.live.len()); n > 0 {
-		found, err := next(g.conn, redis.Int64)
+		found, err := receiveAs(g.conn, redis.Int64)
 		if err != nil {
 			return err
 		}
 		g.acked.Add(found)
 		if found < n {
-			g.acks.late.add(sent.live)
-			g.acks.late.found += found
+			g.acks.catchUp.add(sent.live)
+			g.acks.catchUp.found += found
 		}
 	}
-	if n := int64(sent.late.len()); n > 0 {
-		found, err := next(g.conn, redis.Int64)
+	if n := int64(sent.catchUp.len()); n > 0 {
+		found, err := receiveAs(g.conn, redis.Int64)
 		if err != nil {
 			return err
 		}
 		g.acked.Add(found)
-		g.missed.Add(max(n-sent.late.found-found, 0))
+		g.missed.Add(max(n-sent.catchUp.found-found, 0))
 	}
 	return nil
-}
-
-// A delayed group reads a record once it is due: the time of its id is at least the delay ago, by the
-// server's clock. Until then the record is unread, so trims and late streams treat it like any other.
-//
-// The delays of a stream are elements of a set, so that the SUNION of [Log.Signals] returns them too.
-
-// delayInfix stands between the group and the milliseconds in such an element. delays.lua has it too.
-const delayInfix = ":delay:"
-
-// maxWait limits the time until an entry is due. Another program can write an id of the far future.
-const maxWait = 100 * 365 * 24 * time.Hour
-
-// delaysOf returns the delays among the elements of sets, by group.
-func delaysOf(elements []string) map[string]time.Duration {
-	delays := map[string]time.Duration{}
-	for _, element := range elements {
-		group, text, _ := strings.Cut(element, delayInfix)
-		if ms, err := strconv.ParseInt(text, 10, 64); err == nil {
-			delays[group] = time.Duration(ms) * time.Millisecond
-		}
-	}
-	return delays
-}
-
-// Delays returns the stored delay of each group that has one. It is zero for a group whose delay was ended.
-func (l *Log) Delays(ctx context.Context) (map[string]time.Duration, error) {
-	elements, err := query(ctx, l, "SMEMBERS", command{"SMEMBERS", l.stream.Delays()}, redis.Strings)
-	return delaysOf(elements), err
-}
-
-// SetDelay stores the delay of a group, in whole milliseconds, and reports whether that was a change.
-// Without replace, a stored delay stays. The group need not exist yet.
-func (l *Log) SetDelay(ctx context.Context, group string, delay time.Duration, replace bool) (changed bool, err error) {
-	if err := keyspace.CheckGroup(group); err != nil {
-		return false, err
-	}
-	cmd := eval(setDelayScript, []string{l.stream.Delays()}, group, delay.Milliseconds(), replace)
-	return query(ctx, l, "set the delay of "+group, cmd, redis.Bool)
-}
-
-// NextDue describes the next unread entry of a delayed group.
-type NextDue struct {
-	// Exists is true if Redis has such an entry. It is due after Wait, which is zero if it is due now.
-	Exists bool
-	Wait   time.Duration
-	// live and late are the group's positions in its two streams.
-	live, late string
-}
-
-// Late reports whether the group reads its late stream.
-func (n NextDue) Late() bool { return n.live == positionWhileLate }
-
-// AwaitsFill reports whether the group has read its late stream, and may have older records in the
-// archive than in the live stream.
-func (n NextDue) AwaitsFill() bool { return n.Late() && !n.Exists }
-
-// NextDue returns the next unread entry of a group with this delay. Without such a group the error is
-// [evtlog.ErrNoGroup].
-func (l *Log) NextDue(ctx context.Context, group string, delay time.Duration) (next NextDue, err error) {
-	err = l.with(ctx, "next due record of "+group, func(s *session) error {
-		s.send(eval(dueScript, l.memberKeys(group), group, "", millis(delay), 0))
-		if err := s.Flush(); err != nil {
-			return err
-		}
-		return s.Scan(func(in *redisconn.Scanner) { _, next = scanDue(in, nil, "") })
-	})
-	return next, err
-}
-
-// scanDue scans the reply of due.lua, and appends its entries to dst. late is the key of the late stream.
-func scanDue(in *redisconn.Scanner, dst []Entry, late string) (entries []Entry, next NextDue) {
-	if in.Length('*') != 4 {
-		in.Fail("the reply about due entries does not have four parts")
-	}
-	entries = scanStreams(in, dst, late)
-	wait := string(takeText(in, in.Length('$')))
-	next.live = string(takeText(in, in.Length('$')))
-	next.late = string(takeText(in, in.Length('$')))
-	if wait == "" {
-		return entries, next
-	}
-	ms, err := strconv.ParseFloat(wait, 64)
-	if err != nil {
-		in.Fail("the time until an entry is due is no number")
-	}
-	next.Exists = true
-	next.Wait = time.Duration(min(ms, float64(maxWait.Milliseconds()))) * time.Millisecond
-	return entries, next
-}
-
-// ReadDue is [GroupReader.ReadNew] for a delayed group. It reads only entries that are due, and never
-// waits. No read may be outstanding.
-func (g *GroupReader) ReadDue(count int, delay time.Duration) (entries []Entry, next NextDue, err error) {
-	if err := g.sendRead(eval(dueScript, []string{g.live, g.late}, g.group, g.consumer, millis(delay), count), 0); err != nil {
-		return nil, next, err
-	}
-	entries, err = g.receive(func(in *redisconn.Scanner) { g.entries, next = scanDue(in, g.entries[:0], g.late) })
-	return entries, next, err
-}
-
-// AwaitEntry waits as long as block for an entry above the positions of next, and reports whether one
-// exists. The entry stays unread. No read may be outstanding.
-func (g *GroupReader) AwaitEntry(next NextDue, block time.Duration) (exists bool, err error) {
-	cmd := command{"XREAD", "BLOCK", millis(block), "COUNT", 1, "STREAMS", g.live, g.late, next.live, next.late}
-	if err := g.sendRead(cmd, block); err != nil {
-		return false, err
-	}
-	entries, err := g.Receive()
-	return len(entries) > 0, err
-}
-
-// Heartbeat shows the member as active in both streams, as a read would. No read may be outstanding.
-func (g *GroupReader) Heartbeat() error {
-	// No pending entry is above these positions.
-	if err := g.send(1, 0, g.live, g.late, positionWhileLate, positionWhileLate); err != nil {
-		return err
-	}
-	_, err := g.Receive()
-	return err
-}
-
-// DueThrough returns the newest id that is due after a delay, by the server's clock.
-func (l *Log) DueThrough(ctx context.Context, delay time.Duration) (evtid.ID, error) {
-	now, err := l.Time(ctx)
-	if err != nil {
-		return evtid.ID{}, err
-	}
-	due, _ := evtid.Through(now.Add(-delay)) // zero before 1970
-	return due, nil
 }

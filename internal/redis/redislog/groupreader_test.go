@@ -17,9 +17,9 @@ import (
 func TestReadNewWaits(t *testing.T) {
 	t.Parallel()
 	srv, _ := realLog(t)
-	var h hurry
+	var h shortDeadlines
 	l := openAt(t, Config{URL: srv.URL(), Dialer: h.dial}).Log(feed(t))
-	createGroup(t, l, "g", Head())
+	createGroup(t, l, "g", Oldest())
 	g := readerOf(t, l, "g", "c")
 	entries, err := g.ReadNew(10, 20*time.Millisecond)
 	if err != nil || entries != nil {
@@ -44,7 +44,7 @@ func TestReadPending(t *testing.T) {
 	t.Parallel()
 	srv, l := realLog(t)
 	fill(t, l, 1, 5)
-	createGroup(t, l, "g", Head())
+	createGroup(t, l, "g", Oldest())
 	g := readerOf(t, l, "g", "c")
 	if entries, err := g.ReadPending(false, evtid.ID{}, 10); err != nil || len(entries) != 0 {
 		t.Fatalf("nothing pending: %v, %v", entries, err)
@@ -88,7 +88,7 @@ func TestRejectedAckEndsTheReader(t *testing.T) {
 	srv.Do("ACL", "SETUSER", "app", "on", ">pw", "~*", "&*", "+@all", "-xack")
 	l := openAt(t, Config{URL: "redis://app:pw@" + srv.Addr}).Log(feed(t))
 	fill(t, l, 1, 2)
-	createGroup(t, l, "g", Head())
+	createGroup(t, l, "g", Oldest())
 	g := readerOf(t, l, "g", "c")
 	if _, err := g.ReadNew(1, 0); err != nil {
 		t.Fatal(err)
@@ -105,7 +105,7 @@ func TestRejectedAckEndsTheReader(t *testing.T) {
 func TestCloseUnblocksAParkedRead(t *testing.T) {
 	t.Parallel()
 	_, l := realLog(t)
-	createGroup(t, l, "g", Head())
+	createGroup(t, l, "g", Oldest())
 	for range 20 {
 		g := readerOf(t, l, "g", "c")
 		done := make(chan error)
@@ -122,9 +122,9 @@ func TestCloseUnblocksAParkedRead(t *testing.T) {
 	}
 }
 
-// TestGroupReaderRejectsNonsense: a reply of another shape ends the reader and
+// TestGroupReaderRejectsMalformedReplies: a reply of another shape ends the reader and
 // never panics.
-func TestGroupReaderRejectsNonsense(t *testing.T) {
+func TestGroupReaderRejectsMalformedReplies(t *testing.T) {
 	t.Parallel()
 	whole := "*1\r\n*2\r\n$1\r\nk\r\n*1\r\n" + wireEntry(at(1).Entry(), "k", "v")
 	for name, reply := range map[string]string{
@@ -151,7 +151,7 @@ func TestSendCarriesAcksAndRepliesLater(t *testing.T) {
 	t.Parallel()
 	_, l := realLog(t)
 	fill(t, l, 1, 5)
-	createGroup(t, l, "g", Head())
+	createGroup(t, l, "g", Oldest())
 	g := readerOf(t, l, "g", "c")
 	if _, err := g.ReadNew(2, 0); err != nil {
 		t.Fatal(err)
@@ -197,12 +197,12 @@ func TestSendCarriesAcksAndRepliesLater(t *testing.T) {
 
 // The limit for a reply counts from when it is asked for, not from when the
 // command was sent: the caller may have been busy for longer than that.
-func TestReceiveOutlivesTheLimitOfTheSend(t *testing.T) {
+func TestTimeoutStartsAtReceive(t *testing.T) {
 	t.Parallel()
-	var h hurry
+	var h shortDeadlines
 	l := openAt(t, Config{URL: redistest.Start(t).URL(), Dialer: h.dial}).Log(feed(t))
 	fill(t, l, 1, 2)
-	createGroup(t, l, "g", Head())
+	createGroup(t, l, "g", Oldest())
 	g := readerOf(t, l, "g", "c")
 	h.leave(0)
 	if err := g.Send(2, 0); err != nil {
@@ -243,7 +243,7 @@ func TestReceiveInOrder(t *testing.T) {
 	t.Parallel()
 	_, l := realLog(t)
 	fill(t, l, 1, 5)
-	createGroup(t, l, "g", Head())
+	createGroup(t, l, "g", Oldest())
 	g := readerOf(t, l, "g", "c")
 	if _, err := g.ReadNew(1, 0); err != nil {
 		t.Fatal(err)
@@ -272,7 +272,7 @@ func TestAcksFollowATrim(t *testing.T) {
 	t.Parallel()
 	_, l := realLog(t)
 	fill(t, l, 1, 4)
-	createGroup(t, l, "g", Head())
+	createGroup(t, l, "g", Oldest())
 	g := readerOf(t, l, "g", "c")
 	if _, err := g.ReadNew(4, 0); err != nil {
 		t.Fatal(err)
@@ -295,7 +295,7 @@ func TestUnconfirmedAcks(t *testing.T) {
 	t.Parallel()
 	_, l := realLog(t)
 	fill(t, l, 1, 3)
-	createGroup(t, l, "g", Head())
+	createGroup(t, l, "g", Oldest())
 	g := readerOf(t, l, "g", "c")
 	if _, err := g.ReadNew(3, 0); err != nil {
 		t.Fatal(err)

@@ -14,25 +14,25 @@ import (
 	"github.com/evtlog/evtlog/keyspace"
 )
 
-// positionWhileLate is the position in the live stream of a group that reads its
-// late stream.
-const positionWhileLate = "9223372036854775807-0"
+// laggingPosition is a lagging group's position in the live stream. It is above every ID, so that
+// the group receives nothing from that stream.
+const laggingPosition = "9223372036854775807-0"
 
 // GroupInfo describes a consumer group.
 type GroupInfo struct {
 	Name string
-	// Consumers counts the members that ever read, Pending the entries delivered and not
-	// acknowledged, in the live stream and the late one.
+	// Consumers counts the members that have ever read. Pending counts the unacknowledged entries
+	// in both the live stream and the catch-up stream.
 	Consumers, Pending int64
 	// LastDelivered is the group's position: the newest id that was delivered to it, rounded
 	// down if no EVT id has it.
 	LastDelivered evtid.ID
-	// Late is true if the next records of the group have left the live stream. It reads
-	// them from its late stream.
-	Late bool
-	// HasLate is true if the group has a late stream. It has one if a member used this
-	// library. Other groups skip records that are trimmed before they have read them.
-	HasLate bool
+	// Lagging is true if the group's next records were trimmed from the live stream, so that it
+	// reads them from its catch-up stream.
+	Lagging bool
+	// HasCatchUp is true if the group has a catch-up stream, which an evtlog consumer creates. A
+	// group without one skips the records that are trimmed before it reads them.
+	HasCatchUp bool
 }
 
 // Groups lists the groups of the stream, none if the stream does not exist.
@@ -43,8 +43,11 @@ func (l *Log) Groups(ctx context.Context) (groups []GroupInfo, err error) {
 			return err
 		}
 		groups, err = groupsOf(reply)
-		if err != nil || len(groups) == 0 {
+		if err != nil {
 			return err
+		}
+		if len(groups) == 0 {
+			return nil
 		}
 		cmds := make([]command, len(groups))
 		for i, g := range groups {
@@ -56,8 +59,8 @@ func (l *Log) Groups(ctx context.Context) (groups []GroupInfo, err error) {
 		}
 		trimmed, _, _, _ := firstID(replies[len(groups)]) // without the mark, a position is too low at worst
 		for i, reply := range replies[:len(groups)] {
-			if late, err := groupsOf(reply); err == nil && len(late) > 0 {
-				groups[i] = groups[i].join(late[0], trimmed)
+			if catchUp, err := groupsOf(reply); err == nil && len(catchUp) > 0 {
+				groups[i] = groups[i].join(catchUp[0], trimmed)
 			}
 		}
 		return nil
@@ -68,13 +71,13 @@ func (l *Log) Groups(ctx context.Context) (groups []GroupInfo, err error) {
 	return groups, err
 }
 
-// LiveGroup describes a group without its late stream, with one command. Without such a group
-// the error is [evtlog.ErrNoGroup].
+// LiveInfo describes the group in the live stream only, which takes one command. It returns
+// [evtlog.ErrNoGroup] if the group does not exist.
 func (l *Log) LiveGroup(ctx context.Context, group string) (GroupInfo, error) {
 	return l.groupIn(ctx, l.stream.Key(), group)
 }
 
-// GroupInCatchUpStream is [Log.LiveGroup] for the group's late stream alone.
+// CatchUpInfo is like [Group.LiveInfo] for the group's catch-up stream.
 func (l *Log) GroupInCatchUpStream(ctx context.Context, group string) (GroupInfo, error) {
 	return l.groupIn(ctx, l.stream.CatchUpStream(group), group)
 }
@@ -89,14 +92,14 @@ func (l *Log) groupIn(ctx context.Context, key, group string) (GroupInfo, error)
 	return l.findGroup(groups, group)
 }
 
-// join adds the data of the group in the late stream. If Redis came back empty, the position in
-// the live stream is 0, and only the late one shows which trimmed records the group has read.
-func (g GroupInfo) join(late GroupInfo, trimmed evtid.ID) GroupInfo {
-	g.LastDelivered = evtid.Later(g.LastDelivered, evtid.Earlier(late.LastDelivered, trimmed))
-	g.HasLate = true
-	g.Pending += late.Pending
-	if g.Late {
-		g.LastDelivered = late.LastDelivered
+// join adds the group's state in its catch-up stream. After Redis was wiped, the position in the
+// live stream is 0, and only the catch-up stream shows how far the group has read.
+func (g GroupInfo) join(catchUp GroupInfo, trimmed evtid.ID) GroupInfo {
+	g.LastDelivered = evtid.Later(g.LastDelivered, evtid.Earlier(catchUp.LastDelivered, trimmed))
+	g.HasCatchUp = true
+	g.Pending += catchUp.Pending
+	if g.Lagging {
+		g.LastDelivered = catchUp.LastDelivered
 	}
 	return g
 }
@@ -108,7 +111,7 @@ func groupsOf(reply any) ([]GroupInfo, error) {
 		m := flatMap(item)
 		name, nameErr := redis.String(m["name"], nil)
 		position, positionErr := redis.String(m["last-delivered-id"], nil)
-		if nameErr != nil || positionErr != nil {
+		if errors.Join(nameErr, positionErr) != nil {
 			return nil, protocolError("a group has no name or no position")
 		}
 		id, err := idAtOrBelow(position)
@@ -117,13 +120,13 @@ func groupsOf(reply any) ([]GroupInfo, error) {
 		}
 		groups = append(groups, GroupInfo{
 			Name: name, Consumers: intOr(m["consumers"], 0), Pending: intOr(m["pending"], 0),
-			LastDelivered: id, Late: position == positionWhileLate,
+			LastDelivered: id, Lagging: position == laggingPosition,
 		})
 	}
 	return groups, nil
 }
 
-// Group returns one element of [Log.Groups]. Without such a group the error is [evtlog.ErrNoGroup].
+// Info describes the group. It returns [evtlog.ErrNoGroup] if the group does not exist.
 func (l *Log) Group(ctx context.Context, group string) (GroupInfo, error) {
 	groups, err := l.Groups(ctx)
 	if err != nil {
@@ -142,27 +145,26 @@ func (l *Log) findGroup(groups []GroupInfo, group string) (GroupInfo, error) {
 }
 
 func (l *Log) noGroup(group string) error {
-	return redisconn.Rejection(l.op("find group "+group), l.c.Addr(), "NOGROUP there is no group "+group)
+	return redisconn.Rejection(l.op("find group "+group), l.client.Addr(), "NOGROUP there is no group "+group)
 }
 
-// StartAt is where a new group begins. Make one with Head, NewAbove or AfterID; the
-// zero StartAt is rejected, because no choice is right for every group.
-type StartAt struct{ position, given string }
+// StartAt is the position at which a new group starts. Create it with [Oldest], [NewAbove] or
+// [AfterID]; the zero value is invalid.
+type StartAt struct{ position, delivered string }
 
-// Head starts with the first record of the log, archived ones included.
-func Head() StartAt { return StartAt{"0-0", "0-0"} }
+// Oldest starts with the first record of the log, archived ones included.
+func Oldest() StartAt { return StartAt{"0-0", "0-0"} }
 
 // NewAbove starts after the newest record at the moment of the creation. archived is the archive's
 // watermark, which Redis may not know yet, or the zero ID.
 func NewAbove(archived evtid.ID) StartAt { return StartAt{"$", positionOf(archived)} }
 
-// AfterID starts with the first record above id. It is for a group that was deleted
-// and had finished everything up to id. given is a record that the group was given, or the
-// zero ID. If the stream does not have it, the stream was deleted as well, and everything in
-// it is new to the group, also below id.
-func AfterID(id, given evtid.ID) StartAt { return StartAt{positionOf(id), positionOf(given)} }
+// AfterID starts with the first record above id, and is used to recreate a group that has
+// disappeared. delivered is any record that the group had received, or the zero ID. If that record
+// is no longer in the stream, the stream was recreated too, and the group starts at its beginning.
+func AfterID(id, delivered evtid.ID) StartAt { return StartAt{positionOf(id), positionOf(delivered)} }
 
-// positionOf is the entry id of an id, also of the zero one.
+// positionOf returns the entry ID of id, or "0-0" for the zero ID.
 func positionOf(id evtid.ID) string {
 	if id.IsZero() {
 		return "0-0"
@@ -170,27 +172,24 @@ func positionOf(id evtid.ID) string {
 	return id.Entry()
 }
 
-// CreateGroup creates the group, and the stream if it does not exist. created is false
-// if there is such a group already; it keeps its position.
-//
-// It also creates the late stream of the group. So once a member uses this library, the group
-// also gets records that were trimmed before it read them.
+// Create creates the group and its catch-up stream, and also the live stream if necessary. If the
+// group already exists, it keeps its position and created is false.
 func (l *Log) CreateGroup(ctx context.Context, group string, at StartAt) (created bool, err error) {
 	if err := keyspace.CheckGroup(group); err != nil {
 		return false, err
 	}
 	if at == (StartAt{}) {
-		return false, badArgument("CreateGroup", "start", "say where the group starts: Head, NewAbove or AfterID")
+		return false, badArgument("Create", "start", "say where the group starts: Oldest, NewAbove or AfterID")
 	}
 	archived, err := l.PublishedWatermark(ctx)
 	if err != nil {
 		return false, err
 	}
-	cmd := eval(placeScript, l.placeKeys(group), group, at.position, "create", positionOf(archived), at.given)
+	cmd := eval(placeScript, l.placeKeys(group), group, at.position, "create", positionOf(archived), at.delivered)
 	return query(ctx, l, "create group "+group, cmd, redis.Bool)
 }
 
-// GroupState is the result of CheckGroup.
+// GroupState is the result of [Group.Check].
 type GroupState struct {
 	// Finished is an id up to which the group has finished all records of the stream.
 	Finished evtid.ID
@@ -199,28 +198,29 @@ type GroupState struct {
 	Archived evtid.ID
 	// BeganNew is the newest record when the group was created, if it was created with [NewAbove].
 	BeganNew evtid.ID
-	// Late is true if the group reads its late stream.
-	Late bool
+	// Lagging is true if the group reads its late stream.
+	Lagging bool
 	// Pending is true if the group has pending entries.
 	Pending bool
-	// If the group was moved back, From is its position before, and To the one after.
+	// Moved is true if Check moved the group back, from the position From to the position To.
 	Moved    bool
 	From, To evtid.ID
 }
 
-// CheckGroup says up to where a group has finished all records. If its position is above the
-// newest id of its stream, as after the stream was deleted and created again, it would miss the
-// next records, and CheckGroup moves it back. last is an id up to which the group has read
-// everything. If it is the zero ID, live records may be delivered to the group again. Without
-// such a group the error is [evtlog.ErrNoGroup].
+// Check reports how far the group has finished its records, and repairs a position that is beyond
+// the end of the stream. Such a position arises when the stream is deleted and recreated, and would
+// make the group miss new records.
+//
+// last is an ID up to which the group is known to have read. If it is zero, a repair may cause
+// redeliveries. Check returns [evtlog.ErrNoGroup] if the group does not exist.
 func (l *Log) CheckGroup(ctx context.Context, group string, last evtid.ID) (g GroupState, err error) {
 	archived, err := l.PublishedWatermark(ctx) // first, because it rises
 	if err != nil {
 		return g, err
 	}
 	cmd := eval(checkScript, l.placeKeys(group), group, positionOf(last))
-	err = l.ask(ctx, "check group "+group, cmd, func(reply any) error {
-		ids, err := words(reply)
+	err = l.exec(ctx, "check group "+group, cmd, func(reply any) error {
+		ids, err := stringsOf(reply)
 		if err != nil {
 			return err
 		}
@@ -236,10 +236,10 @@ func (l *Log) CheckGroup(ctx context.Context, group string, last evtid.ID) (g Gr
 
 // groupState decodes the reply of check.lua.
 func groupState(ids []string) (g GroupState, err error) {
-	const read, oldestPending, began, late, movedFrom = 0, 1, 2, 3, 4
+	const read, oldestPending, began, lagging, movedFrom = 0, 1, 2, 3, 4
 	at := make([]evtid.ID, movedFrom+1)
 	for i, id := range ids {
-		if id == "" || i == late {
+		if id == "" || i == lagging {
 			continue
 		}
 		at[i], err = idAtOrBelow(id)
@@ -248,7 +248,7 @@ func groupState(ids []string) (g GroupState, err error) {
 		}
 	}
 	g = GroupState{
-		Finished: at[read], BeganNew: at[began], Late: ids[late] != "", Pending: ids[oldestPending] != "",
+		Finished: at[read], BeganNew: at[began], Lagging: ids[lagging] != "", Pending: ids[oldestPending] != "",
 		Moved: len(ids) > movedFrom, From: at[movedFrom], To: at[read],
 	}
 	if g.Pending {
@@ -274,7 +274,7 @@ func (l *Log) Members(ctx context.Context, group string) (members []MemberInfo, 
 		if err != nil {
 			return err
 		}
-		if err := rejection(replies[0]); err != nil {
+		if err := firstError(replies[0]); err != nil {
 			return err
 		}
 		members, err = membersOf(nil, replies[0])
@@ -328,9 +328,8 @@ func noGroup(err error) error {
 	return redisconn.Rejection(server.Op, server.Addr, "NOGROUP the stream does not exist")
 }
 
-// MemberBusyError says that a member was not removed because entries are pending for it,
-// and no successor was named or the member has worked on them lately. Stop it, or name
-// another member that takes them over.
+// MemberBusyError is returned when a member cannot be removed because it still has pending entries.
+// Stop the member, and name a successor to take over the entries.
 type MemberBusyError struct {
 	Stream        evtlog.StreamName
 	Group, Member string
@@ -341,13 +340,11 @@ func (e *MemberBusyError) Error() string {
 	return fmt.Sprintf("redislog: member %s of group %s on %s still has pending records; stop it, or let another member take them over, and try again", e.Member, e.Group, e.Stream)
 }
 
-// RemoveMember removes a member from a group. In the same step, its pending entries that have been
-// idle for minIdle go to successor, another member. They keep their idle time, so any member may
-// take them over. moved counts them, also with an error. It is safe to repeat.
+// RemoveMember removes a member from the group. Its pending entries that have been idle for minIdle
+// are transferred to successor, and keep their idle time. moved counts them, even after an error.
 //
-// The error is a [*MemberBusyError] if entries are left, as for a member at work or without
-// a successor, and [evtlog.ErrNoGroup] without such a group. A member that does not exist
-// is no error.
+// The error is a [*MemberBusyError] if pending entries remain, or [evtlog.ErrNoGroup]. Removing a
+// member that does not exist succeeds.
 func (l *Log) RemoveMember(ctx context.Context, group, member, successor string, minIdle time.Duration) (moved int64, err error) {
 	if err := checkGroupMember(group, member); err != nil {
 		return 0, err
@@ -362,9 +359,12 @@ func (l *Log) RemoveMember(ctx context.Context, group, member, successor string,
 	}
 	cmd := eval(removeMemberScript, l.memberKeys(group), group, member, successor, millis(minIdle))
 	for again := true; again; {
-		err := l.ask(ctx, "remove member "+group+"/"+member, cmd, func(reply any) error {
+		err := l.exec(ctx, "remove member "+group+"/"+member, cmd, func(reply any) error {
 			parts, err := redis.Int64s(reply, nil)
-			if err != nil || len(parts) != 3 {
+			if err != nil {
+				return protocolError("the script that removes a member has not returned three numbers")
+			}
+			if len(parts) != 3 {
 				return protocolError("the script that removes a member has not returned three numbers")
 			}
 			moved += parts[0]
@@ -388,19 +388,19 @@ func checkGroupMember(group, member string) error {
 	return keyspace.CheckMember(member)
 }
 
-// SetPaused pauses a group in every process, or ends that. Runtimes notice it within about
-// a second. Without such a group a pause is [evtlog.ErrNoGroup].
+// SetPaused pauses or resumes the group in all processes, which notice the change within about a
+// second. Pausing a group that does not exist returns [evtlog.ErrNoGroup].
 func (l *Log) SetPaused(ctx context.Context, group string, paused bool) error {
 	if err := keyspace.CheckGroup(group); err != nil {
 		return err
 	}
 	if !paused {
-		return l.ask(ctx, "SREM", command{"SREM", l.stream.Paused(), group}, nil)
+		return l.exec(ctx, "SREM", command{"SREM", l.stream.Paused(), group}, nil)
 	}
 	if _, err := l.Members(ctx, group); err != nil {
 		return err
 	}
-	return l.ask(ctx, "pause "+group, eval(pauseScript, []string{l.stream.Paused()}, group), nil)
+	return l.exec(ctx, "pause "+group, eval(pauseScript, []string{l.stream.Paused()}, group), nil)
 }
 
 // PausedGroups returns the groups that SetPaused has paused.
@@ -408,7 +408,7 @@ func (l *Log) PausedGroups(ctx context.Context) (groups []string, err error) {
 	return query(ctx, l, "SMEMBERS", command{"SMEMBERS", l.stream.Paused()}, redis.Strings)
 }
 
-// SeekPlan says what moving a group does.
+// SeekPlan describes the effects of [Group.Seek].
 type SeekPlan struct {
 	Group string
 	// From is the position of the group before the move, Target the one after it: the next
@@ -422,14 +422,12 @@ type SeekPlan struct {
 	Pending int64
 }
 
-// Seek moves a group, and returns the effects of the move. The next record of the group is
-// the first one above target; the zero ID is the head of the log. archived is the archive's
-// watermark, the zero ID without one. A target above the newest record, live or archived, is
-// the newest record. A dry run changes nothing. Without such a group the error is
-// [evtlog.ErrNoGroup].
+// Seek moves the group so that its next record is the first one above target, and returns the
+// effects. The zero ID selects the oldest record, and a target beyond the end selects the end.
+// archived is the archive's watermark, or zero without an archive. With dryRun, nothing changes.
 //
-// Members that wait in a read continue at the new position. Pause those that handle
-// entries: an acknowledgement that was sent before the move counts after it, too.
+// Pause the group's members first, because an acknowledgement that is in flight would also apply
+// after the move. Seek returns [evtlog.ErrNoGroup] if the group does not exist.
 func (l *Log) Seek(ctx context.Context, group string, target, archived evtid.ID, dryRun bool) (plan SeekPlan, err error) {
 	if err := keyspace.CheckGroup(group); err != nil {
 		return SeekPlan{}, err
@@ -438,7 +436,7 @@ func (l *Log) Seek(ctx context.Context, group string, target, archived evtid.ID,
 	if err != nil {
 		return SeekPlan{}, err
 	}
-	if l.stream.Adopted() && !g.HasLate { // the move would give it a late stream, and trims would stop waiting
+	if l.stream.Adopted() && !g.HasCatchUp { // the move would give it a late stream, and trims would stop waiting
 		return SeekPlan{}, badArgument("Seek", "group", "only other programs use "+group+"; move it with XGROUP SETID")
 	}
 	top, err := l.end(ctx)
@@ -453,17 +451,16 @@ func (l *Log) Seek(ctx context.Context, group string, target, archived evtid.ID,
 	if dryRun {
 		return plan, nil
 	}
-	if err := l.ask(ctx, "seek "+group, eval(placeScript, l.placeKeys(group), group, positionOf(target), "move"), nil); err != nil {
+	if err := l.exec(ctx, "seek "+group, eval(placeScript, l.placeKeys(group), group, positionOf(target), "move"), nil); err != nil {
 		return plan, err
 	}
-	_ = l.PruneFailures(ctx, group) // the group has moved; its members prune, too
+	_ = l.PruneFailures(ctx, group) // best effort, because the members also prune
 	return plan, nil
 }
 
-// SeekBack moves a group that stands above target to target, so that it is given the
-// records after target, some of them again. It moves no group that stands there or before.
-// ok is false, and nothing has changed, if there is no such group, or if an entry at or
-// below target is pending: the group would forget it.
+// SeekBack moves the group back to target if it has read beyond target. It changes nothing and
+// returns false if the group does not exist, or if the move would discard a pending entry at or
+// below target.
 func (l *Log) SeekBack(ctx context.Context, group string, target evtid.ID) (ok bool, err error) {
 	if err := keyspace.CheckGroup(group); err != nil {
 		return false, err
@@ -476,7 +473,7 @@ func (l *Log) SeekBack(ctx context.Context, group string, target evtid.ID) (ok b
 // a trim.
 func (l *Log) end(ctx context.Context) (end evtid.ID, err error) {
 	err = l.with(ctx, "newest id", func(s *session) error {
-		replies, err := s.all(command{"XINFO", "STREAM", l.stream.Key()}, command{"XREVRANGE", l.stream.Trimmed(), "+", "-", "COUNT", 1})
+		replies, err := s.pipelineAll(command{"XINFO", "STREAM", l.stream.Key()}, command{"XREVRANGE", l.stream.Trimmed(), "+", "-", "COUNT", 1})
 		if err != nil {
 			return err
 		}

@@ -16,16 +16,16 @@ func TestCreateGroupRejects(t *testing.T) {
 	if _, err := l.CreateGroup(t.Context(), "g", StartAt{}); Classify(err) != Caller {
 		t.Errorf("no start: %v", err)
 	}
-	if _, err := l.CreateGroup(t.Context(), "a b", Head()); Classify(err) != Caller {
+	if _, err := l.CreateGroup(t.Context(), "a b", Oldest()); Classify(err) != Caller {
 		t.Errorf("a bad name: %v", err)
 	}
 	srv.Do("SET", l.stream.Key(), "x")
-	if _, err := l.CreateGroup(t.Context(), "g", Head()); !errors.Is(err, evtlog.ErrWrongType) {
+	if _, err := l.CreateGroup(t.Context(), "g", Oldest()); !errors.Is(err, evtlog.ErrWrongType) {
 		t.Errorf("another type: %v", err)
 	}
 	srv.Do("DEL", l.stream.Key())
 	srv.Do("CONFIG", "SET", "maxmemory", "1")
-	if created, err := l.CreateGroup(t.Context(), "g", Head()); err != nil || !created {
+	if created, err := l.CreateGroup(t.Context(), "g", Oldest()); err != nil || !created {
 		t.Errorf("out of memory: %v, %v", created, err)
 	}
 }
@@ -57,8 +57,8 @@ func TestLease(t *testing.T) {
 	acquire("a", true)
 }
 
-// TestLeaseIsForOne: of many members at once, one gets it.
-func TestLeaseIsForOne(t *testing.T) {
+// TestLeaseHasOneHolder: of many members at once, one gets it.
+func TestLeaseHasOneHolder(t *testing.T) {
 	t.Parallel()
 	_, l := realLog(t)
 	got := make(chan bool)

@@ -304,23 +304,23 @@ func pooled(t testing.TB, l *Log) (conn *session) {
 	return conn
 }
 
-// hurry is a Dialer that brings read deadlines forward, so that a timeout hits only the step under test.
-type hurry struct {
+// shortDeadlines is a Dialer that brings read deadlines forward, so that a timeout hits only the step under test.
+type shortDeadlines struct {
 	ahead   atomic.Int64
 	sending func() // if set, called with each new deadline
 }
 
 // leave sets how much of CommandTimeout remains.
-func (h *hurry) leave(d time.Duration) { h.ahead.Store(int64(wait.Timeout - d)) }
+func (h *shortDeadlines) leave(d time.Duration) { h.ahead.Store(int64(wait.Timeout - d)) }
 
-func (h *hurry) dial(ctx context.Context, network, addr string) (net.Conn, error) {
+func (h *shortDeadlines) dial(ctx context.Context, network, addr string) (net.Conn, error) {
 	conn, err := new(net.Dialer).DialContext(ctx, network, addr)
 	return hurried{conn, h}, err
 }
 
 type hurried struct {
 	net.Conn
-	*hurry
+	*shortDeadlines
 }
 
 func (c hurried) SetReadDeadline(t time.Time) error {

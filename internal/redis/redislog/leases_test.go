@@ -75,30 +75,30 @@ func TestEachProcessHasItsOwnNumber(t *testing.T) {
 
 // A number whose process ended without a word can be taken again after its term, and
 // the next holder mints above all that the former one may have minted.
-func TestANumberIsTakenOver(t *testing.T) {
+func TestExpiredWriterNumberIsReused(t *testing.T) {
 	t.Parallel()
 	srv, l := realLog(t)
-	n := numberOf(t, l.c, 0)
+	n := numberOf(t, l.client, 0)
 	// All numbers are taken for long.
 	takeAll := []string{"ZADD", keyspace.WritersKey}
 	for i := range evtid.MaxNode + 1 {
 		takeAll = append(takeAll, "9000000000000000", fmt.Sprint(i))
 	}
 	srv.Do(takeAll...)
-	if _, err := l.c.TakeWriterNumber(t.Context(), 0); !errors.Is(err, ErrNoWriterNumber) {
+	if _, err := l.client.TakeWriterNumber(t.Context(), 0); !errors.Is(err, ErrNoWriterNumber) {
 		t.Fatalf("no number is free: %v", err)
 	}
 	now := time.Now().UnixMilli()
 	if _, from, ok := n.Reserve(now); from != now || !ok {
 		t.Fatalf("a new number may be minted from %d, now is %d", from, now)
 	}
-	if _, _, ok := n.Reserve(now + numberTerm.Milliseconds()); ok {
+	if _, _, ok := n.Reserve(now + numberTTL.Milliseconds()); ok {
 		t.Fatal("the number is valid after its term")
 	}
 	// Its term ends.
 	end := now - 1
 	srv.Do("ZADD", keyspace.WritersKey, fmt.Sprint(end), fmt.Sprint(n.Number()))
-	next := numberOf(t, l.c, 0)
+	next := numberOf(t, l.client, 0)
 	if number, from, ok := next.Reserve(end - 100); number != n.Number() || from != end+1 || !ok {
 		t.Fatalf("the next process has number %d from %d; want %d from %d", number, from, n.Number(), end+1)
 	}
@@ -110,7 +110,7 @@ func TestANumberIsTakenOver(t *testing.T) {
 func TestAReleasedNumberIsSoonFree(t *testing.T) {
 	t.Parallel()
 	srv, l := realLog(t)
-	n := numberOf(t, l.c, 0)
+	n := numberOf(t, l.client, 0)
 	if err := n.Release(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -123,16 +123,16 @@ func TestAReleasedNumberIsSoonFree(t *testing.T) {
 
 // A number that was set by hand is taken from the process that has it, and that process takes
 // another one.
-func TestANumberSetByHand(t *testing.T) {
+func TestConfiguredWriterNumberDisplacesItsHolder(t *testing.T) {
 	t.Parallel()
 	_, l := realLog(t)
 	// The first one that is given out, 0, cannot be set by hand.
-	numberOf(t, l.c, 0)
-	automatic := numberOf(t, l.c, 0)
+	numberOf(t, l.client, 0)
+	automatic := numberOf(t, l.client, 0)
 	// Two processes with one number differ by the end of their terms.
 	for begin := time.Now().UnixMilli(); time.Now().UnixMilli() == begin; runtime.Gosched() {
 	}
-	byHand := numberOf(t, l.c, automatic.Number())
+	byHand := numberOf(t, l.client, automatic.Number())
 	if byHand.Number() != automatic.Number() {
 		t.Fatalf("number %d was set, taken is %d", automatic.Number(), byHand.Number())
 	}
@@ -147,7 +147,7 @@ func TestANumberSetByHand(t *testing.T) {
 		t.Fatalf("two processes have number %d", byHand.Number())
 	}
 	var bad *evtid.NodeError
-	if _, err := l.c.TakeWriterNumber(t.Context(), 1024); !errors.As(err, &bad) {
+	if _, err := l.client.TakeWriterNumber(t.Context(), 1024); !errors.As(err, &bad) {
 		t.Fatalf("number 1024: %v", err)
 	}
 }

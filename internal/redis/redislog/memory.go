@@ -78,7 +78,7 @@ func catchUpStreamOf(key string) (name evtlog.StreamName, group string, ok bool)
 
 // PruneCatchUp removes the acknowledged records from a group's catch-up stream. It works at Redis's memory limit.
 func (l *Log) PruneCatchUp(ctx context.Context, group string) error {
-	return l.ask(ctx, "prune "+group, eval(pruneScript, l.memberKeys(group), group), nil)
+	return l.exec(ctx, "prune "+group, eval(pruneScript, l.memberKeys(group), group), nil)
 }
 
 // EvictUnread removes the unread records from a group's catch-up stream, which is later refilled from the archive.

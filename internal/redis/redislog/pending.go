@@ -3,10 +3,7 @@ package redislog
 import (
 	"context"
 	"iter"
-	"maps"
 	"slices"
-	"strconv"
-	"strings"
 	"time"
 
 	"github.com/gomodule/redigo/redis"
@@ -27,11 +24,11 @@ const OrderedMember = "member-ordered"
 // PendingEntry is one entry that was delivered and not acknowledged.
 type PendingEntry struct {
 	ID evtid.ID
-	// Raw is the entry id if that is no EVT id. Then ID is zero. Otherwise Raw is "".
+	// Raw is set instead of ID for a foreign entry.
 	Raw string
-	// Late is true if it is in the group's late stream.
-	Late bool
-	// Consumer is the member that has it.
+	// InCatchUp is true if the entry is in the group's catch-up stream.
+	InCatchUp bool
+	// Consumer is the member that owns the entry.
 	Consumer string
 	// Idle is the time since it was delivered, claimed or renewed.
 	Idle time.Duration
@@ -56,15 +53,15 @@ func (l *Log) Pending(ctx context.Context, group string, after evtid.ID, n int, 
 
 // pending lists the pending entries of both streams. Those of the late stream are older.
 func (l *Log) pending(s *session, group string, cmd command) (entries []PendingEntry, err error) {
-	late := append(command{cmd[0], l.stream.CatchUpStream(group)}, cmd[2:]...)
-	replies, err := s.pipeline(late, cmd)
+	catchUp := append(command{cmd[0], l.stream.CatchUpStream(group)}, cmd[2:]...)
+	replies, err := s.pipeline(catchUp, cmd)
 	if err != nil {
 		return nil, err
 	}
-	if err := rejection(replies[1]); err != nil {
+	if err := firstError(replies[1]); err != nil {
 		return nil, err
 	}
-	for i, reply := range replies { // the first one is a rejection for a group without a late stream
+	for i, reply := range replies { // the first reply is an error if there is no catch-up stream
 		part, err := pendingOf(reply, i == 0)
 		if err != nil {
 			return nil, err
@@ -93,11 +90,11 @@ func (l *Log) pendingCommand(group string, after evtid.ID, n int, consumer strin
 	return append(cmd, consumer), keyspace.CheckMember(consumer)
 }
 
-func pendingOf(reply any, late bool) ([]PendingEntry, error) {
+func pendingOf(reply any, catchUp bool) ([]PendingEntry, error) {
 	list, _ := reply.([]any)
 	entries := make([]PendingEntry, 0, len(list))
 	for _, item := range list {
-		e, position := PendingEntry{Late: late}, ""
+		e, position := PendingEntry{InCatchUp: catchUp}, ""
 		var attempts int64
 		err := scan(item, &position, &e.Consumer, &e.Idle, &attempts)
 		if err == nil {
@@ -120,22 +117,22 @@ func millis(d time.Duration) int64 { return max(d.Milliseconds(), 1) }
 // PeekedEntry is a pending entry with its body.
 type PeekedEntry struct {
 	Entry
-	// Member has the entry, after Attempts deliveries.
+	// Member owns the entry, which was delivered Attempts times.
 	Member   string
 	Attempts int
 }
 
-// PeekPending reads up to n pending entries of a group within span, in the order of their ids. It
-// counts no delivery. Only an empty page is the end.
+// PeekPending reads up to n pending entries within span, in ID order, without counting a delivery.
+// A short page does not mark the end, but an empty page does.
 func (l *Log) PeekPending(ctx context.Context, group string, span Span, n int) ([]PeekedEntry, error) {
 	return l.peek(ctx, l.memberKeys(group), group, span, n)
 }
 
-// AllPending yields all pending entries of a group in pages of up to n, also for a group of another
-// program. It leaves out the entries at positions that no id has.
+// AllPending yields all pending entries of a group in pages of up to n, except for foreign entries.
+// It also works for a group without a catch-up stream.
 func (l *Log) AllPending(ctx context.Context, g GroupInfo, n int) iter.Seq2[[]PeekedEntry, error] {
 	keys := l.memberKeys(g.Name)
-	if !g.HasLate {
+	if !g.HasCatchUp {
 		keys = keys[:1]
 	}
 	return func(yield func([]PeekedEntry, error) bool) {
@@ -162,7 +159,7 @@ func roundedDown(id evtid.ID, raw string) evtid.ID {
 	if raw == "" {
 		return id
 	}
-	id, _ = idAtOrBelow(raw) // the server has written it
+	id, _ = idAtOrBelow(raw) // Redis only returns well-formed IDs
 	return id
 }
 
@@ -192,9 +189,9 @@ func scanPeeked(in *redisconn.Scanner) (page []PeekedEntry) {
 		}
 		e := PeekedEntry{Member: string(takeText(in, in.Length('$')))}
 		e.Attempts = in.Length(':')
-		late := in.Length(':') == 1
+		catchUp := in.Length(':') == 1
 		e.Entry = scanEntry(in)
-		if late {
+		if catchUp {
 			e.Source = evtlog.Archived
 		}
 		page = append(page, e)
@@ -208,19 +205,19 @@ func (l *Log) CountDelivery(ctx context.Context, group, member string, id evtid.
 	return len(ids) > 0, err
 }
 
-// ClaimCursor is the position of a search for entries of silent members. The zero value
-// begins at the oldest entry. After the newest one, the search begins again.
+// ClaimCursor is the position of a scan for idle pending entries. The zero value starts at the
+// oldest entry, and the scan wraps around at the end.
 type ClaimCursor struct {
 	// KeepTrimmed leaves entries pending that another program has trimmed from the live stream.
 	// Set it if the stream is archived: the archiver delivers them again, or calls MarkGone.
-	KeepTrimmed bool
-	live, late  string
+	KeepTrimmed   bool
+	live, catchUp string
 }
 
-// ClaimIdle takes over up to count entries of the late stream, and as many of the live
-// one, that no member has touched for minIdle. It counts no delivery. deleted are entries
-// whose bodies another program removed while they were pending: they are not pending any
-// more, and only this reply names them.
+// ClaimIdle transfers entries that have been idle for minIdle to member, up to count from each of
+// the group's two streams, without counting a delivery. deleted lists pending entries whose bodies
+// another client has removed. Redis drops them from the pending list, so the caller must report
+// them now.
 func (l *Log) ClaimIdle(ctx context.Context, group, member string, minIdle time.Duration, cursor *ClaimCursor, count int) (claimed, deleted []PendingEntry, err error) {
 	claim := func(key, from string) command {
 		if from == "" || from == "0-0" {
@@ -232,11 +229,11 @@ func (l *Log) ClaimIdle(ctx context.Context, group, member string, minIdle time.
 		return command{"XAUTOCLAIM", key, group, member, millis(minIdle), from, "COUNT", count, "JUSTID"}
 	}
 	err = l.with(ctx, "claim "+group+"/"+member, func(s *session) error {
-		replies, err := s.all(claim(l.stream.CatchUpStream(group), cursor.late), claim(l.stream.Key(), cursor.live))
+		replies, err := s.pipelineAll(claim(l.stream.CatchUpStream(group), cursor.catchUp), claim(l.stream.Key(), cursor.live))
 		if err != nil {
 			return err
 		}
-		for i, at := range []*string{&cursor.late, &cursor.live} {
+		for i, at := range []*string{&cursor.catchUp, &cursor.live} {
 			taken, gone, err := claimedOf(replies[i], at, i == 0)
 			if err != nil {
 				return err
@@ -249,35 +246,35 @@ func (l *Log) ClaimIdle(ctx context.Context, group, member string, minIdle time.
 }
 
 // claimedOf reads "[cursor, ids, deleted ids]".
-func claimedOf(reply any, cursor *string, late bool) (claimed, deleted []PendingEntry, err error) {
+func claimedOf(reply any, cursor *string, catchUp bool) (claimed, deleted []PendingEntry, err error) {
 	var taken, gone any
 	if err := scan(reply, cursor, &taken, &gone); err != nil {
 		return nil, nil, err
 	}
-	claimed, err = entriesOf(taken, late)
+	claimed, err = entriesOf(taken, catchUp)
 	if err != nil {
 		return claimed, nil, err
 	}
-	deleted, err = entriesOf(gone, late)
+	deleted, err = entriesOf(gone, catchUp)
 	return claimed, deleted, err
 }
 
 // entriesOf reads a list of entry ids.
-func entriesOf(reply any, late bool) (entries []PendingEntry, err error) {
-	ids, err := words(reply)
+func entriesOf(reply any, catchUp bool) (entries []PendingEntry, err error) {
+	ids, err := stringsOf(reply)
 	for _, text := range ids {
 		id, raw, err := entryID(text)
 		if err != nil {
 			return nil, err
 		}
-		entries = append(entries, PendingEntry{ID: id, Raw: raw, Late: late})
+		entries = append(entries, PendingEntry{ID: id, Raw: raw, InCatchUp: catchUp})
 	}
 	return entries, err
 }
 
-// MarkGone lets the members of a group report its pending entries up to through as lost: another
-// program has trimmed them, and the archive lacks them. It does nothing unless w is the published
-// watermark.
+// MarkGone marks the group's pending entries up to through as lost, so that its members report
+// them. Call it when another client has trimmed the entries and the archive lacks them. It does
+// nothing unless w is the published watermark.
 func (l *Log) MarkGone(ctx context.Context, group string, through, w evtid.ID) (err error) {
 	cmd := eval(markGoneScript, append(l.memberKeys(group), l.stream.Archived()), group, positionOf(through), textOf(w))
 	for again := true; again && err == nil; {
@@ -286,16 +283,15 @@ func (l *Log) MarkGone(ctx context.Context, group string, through, w evtid.ID) (
 	return err
 }
 
-// Renew renews the member's claim on entries that it works on: their idle time starts
-// again, so that no other member takes them over. owned are those that are still the
-// member's.
+// Renew resets the idle time of entries that a member is working on, so that no other member claims
+// them. It returns the entries that the member still owns.
 func (l *Log) Renew(ctx context.Context, group, member string, ids []evtid.ID) (owned []evtid.ID, err error) {
 	return l.touch(ctx, "renew", group, member, ids, 0, 0)
 }
 
-// Release gives back entries that were read and did not reach a handler. Their delivery is
-// not counted, and their idle time is set to idle. If that is the MinIdle of the other
-// members, one of them takes the entries over at once.
+// Release returns entries that were fetched but never passed to a handler. It decrements their
+// delivery count and sets their idle time to idle, so that another member can claim them
+// immediately if idle is at least its MinIdle.
 func (l *Log) Release(ctx context.Context, group, member string, ids []evtid.ID, idle time.Duration) error {
 	_, err := l.touch(ctx, "release", group, member, ids, idle, 1)
 	return err
@@ -309,7 +305,7 @@ func (l *Log) touch(ctx context.Context, op, group, member string, ids []evtid.I
 	for _, id := range ids {
 		cmd = append(cmd, id.Entry())
 	}
-	err = l.ask(ctx, op+" "+group+"/"+member, cmd, func(reply any) error {
+	err = l.exec(ctx, op+" "+group+"/"+member, cmd, func(reply any) error {
 		entries, err := entriesOf(reply, false)
 		for _, e := range entries {
 			owned = append(owned, e.ID)
@@ -317,220 +313,4 @@ func (l *Log) touch(ctx context.Context, op, group, member string, ids []evtid.I
 		return err
 	})
 	return owned, err
-}
-
-// A failure note has the last error of a record that waits for another attempt, so that every process
-// can show it. It is only written while the record is pending or in the redrive queue. Its member removes
-// it, and [Log.PruneFailures] removes those that a crash or another program has left.
-//
-// Operators reach the member of a record through elements of a set, which [Log.Signals] reads anyway.
-
-// These follow the group in such an element. failures.lua has them too.
-const (
-	failuresSuffix = ":failures"  // the group has notes or requests
-	retryInfix     = ":retry:"    // before the id of a record whose pause is to end
-	releasedInfix  = ":released:" // before the token of [PendingSignals.Released]
-)
-
-// erasedText takes the place of the error texts after an erasure.
-const erasedText = "(an erasure has removed this error text)"
-
-// notesPerCall keeps the server for a few milliseconds at most.
-const notesPerCall = 200
-
-// Failure is a failure note. Its times are those of the server's clock.
-type Failure struct {
-	Text        string
-	At, NextTry time.Time
-}
-
-// FailureChange sets or removes the failure note of a record.
-type FailureChange struct {
-	ID evtid.ID
-	// Finished removes the note. Otherwise the record has failed with Text, and waits for Pause.
-	Finished bool
-	Text     string
-	Pause    time.Duration
-}
-
-func (l *Log) failuresKey(group string) string { return l.stream.Prefix() + "failures:" + group }
-
-func (l *Log) failureSignalsKey() string { return l.stream.Prefix() + "failing" }
-
-func (l *Log) failuresCommand(group string, args ...any) command {
-	redrive := l.redriveKeys(group)
-	keys := append(l.memberKeys(group), l.failuresKey(group), l.failureSignalsKey(), redrive[0], redrive[1])
-	return append(eval(failuresScript, keys, group), args...)
-}
-
-// NoteFailures applies the changes of a member. lost counts the failed records that are no longer its own.
-func (l *Log) NoteFailures(ctx context.Context, group, member string, changes []FailureChange) (lost int, err error) {
-	for part := range slices.Chunk(changes, notesPerCall) {
-		cmd := l.failuresCommand(group, "note", member)
-		for _, c := range part {
-			pause := ""
-			if !c.Finished {
-				pause = strconv.FormatInt(max(c.Pause.Milliseconds(), 0), 10)
-			}
-			cmd = append(cmd, c.ID.String(), c.ID.Entry(), pause, c.Text)
-		}
-		n, err := query(ctx, l, "note failures of "+group, cmd, redis.Int)
-		if err != nil {
-			return lost, err
-		}
-		lost += n
-	}
-	return lost, nil
-}
-
-// Failures returns the note of each record, or the zero Failure if it has none.
-func (l *Log) Failures(ctx context.Context, group string, ids []evtid.ID) ([]Failure, error) {
-	if len(ids) == 0 {
-		return nil, nil
-	}
-	cmd := command{"HMGET", l.failuresKey(group)}
-	for _, id := range ids {
-		cmd = append(cmd, id.String())
-	}
-	notes, err := query(ctx, l, "read failures of "+group, cmd, redis.Strings)
-	failures := make([]Failure, len(notes))
-	for i, note := range notes {
-		failures[i] = failureOf(note)
-	}
-	return failures, err
-}
-
-// failureOf decodes "<failed ms> <next try ms> <text>".
-func failureOf(note string) Failure {
-	parts := strings.SplitN(note, " ", 3)
-	if len(parts) < 3 {
-		return Failure{}
-	}
-	at, _ := strconv.ParseInt(parts[0], 10, 64)
-	next, _ := strconv.ParseInt(parts[1], 10, 64)
-	return Failure{Text: strings.ToValidUTF8(parts[2], "\uFFFD"), At: time.UnixMilli(at), NextTry: time.UnixMilli(next)}
-}
-
-// PruneFailures removes the notes and requests of the records that the group has finished.
-func (l *Log) PruneFailures(ctx context.Context, group string) error {
-	return l.pruneFailures(ctx, group, "")
-}
-
-// EraseFailures removes the error texts of all groups. The text of one record can be about
-// another one, as after a failed batch, so no key says which of them to keep.
-func (l *Log) EraseFailures(ctx context.Context) error {
-	signals, err := l.failureSignals(ctx)
-	if err != nil {
-		return err
-	}
-	for _, signal := range signals {
-		group, ok := strings.CutSuffix(signal, failuresSuffix)
-		if !ok {
-			continue
-		}
-		if err := l.pruneFailures(ctx, group, erasedText); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-func (l *Log) failureSignals(ctx context.Context) ([]string, error) {
-	return query(ctx, l, "SMEMBERS", command{"SMEMBERS", l.failureSignalsKey()}, redis.Strings)
-}
-
-// pruneFailures also replaces the remaining texts, unless replacement is "".
-func (l *Log) pruneFailures(ctx context.Context, group, replacement string) error {
-	fields, err := query(ctx, l, "list failures of "+group, command{"HKEYS", l.failuresKey(group)}, redis.Strings)
-	if err != nil {
-		return err
-	}
-	ids := map[evtid.ID]bool{}
-	for _, field := range fields {
-		id, err := evtid.Parse(field[:min(len(field), evtid.Len)])
-		if err != nil {
-			return malformed(err)
-		}
-		ids[id] = true
-	}
-	for part := range slices.Chunk(slices.Collect(maps.Keys(ids)), notesPerCall) {
-		cmd := l.failuresCommand(group, "prune", replacement)
-		for _, id := range part {
-			cmd = append(cmd, id.String(), id.Entry())
-		}
-		if err := l.ask(ctx, "prune failures of "+group, cmd, nil); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// deleteFailures removes the notes and signals of a group that is deleted.
-func (l *Log) deleteFailures(ctx context.Context, group string) error {
-	signals, err := l.failureSignals(ctx)
-	if err != nil {
-		return err
-	}
-	if err := l.ask(ctx, "delete failures of "+group, command{"DEL", l.failuresKey(group)}, nil); err != nil {
-		return err
-	}
-	own := slices.DeleteFunc(signals, func(signal string) bool { return !strings.HasPrefix(signal, group+":") })
-	if len(own) == 0 {
-		return nil
-	}
-	return l.ask(ctx, "SREM", command(redis.Args{"SREM", l.failureSignalsKey()}.AddFlat(own)), nil)
-}
-
-// RequestRetry asks the member of a record to skip the pause after the attempts that have begun. ok is
-// false if the record is neither pending nor in the redrive queue.
-func (l *Log) RequestRetry(ctx context.Context, group string, id evtid.ID) (ok bool, err error) {
-	return query(ctx, l, "request a retry in "+group, l.failuresCommand(group, "retry", id.String(), id.Entry()), redis.Bool)
-}
-
-// TakeRetryRequest removes the request for a record. ok is false if it was gone.
-func (l *Log) TakeRetryRequest(ctx context.Context, group string, id evtid.ID) (ok bool, err error) {
-	return query(ctx, l, "SREM", command{"SREM", l.failureSignalsKey(), group + retryInfix + id.String()}, redis.Bool)
-}
-
-// ReleasePending finishes a record for a group whatever member has it, and signals that to the members.
-// letter is the dead letter that has the record now. It is safe to repeat.
-func (l *Log) ReleasePending(ctx context.Context, group string, id, letter evtid.ID) error {
-	items, err := l.redriveItemsOf(ctx, group, id)
-	if err != nil {
-		return err
-	}
-	for _, item := range items {
-		if err := l.RemoveRedrive(ctx, group, item); err != nil {
-			return err
-		}
-	}
-	return l.ask(ctx, "release a record of "+group, l.failuresCommand(group, "release", id.String(), id.Entry(), letter.String()), nil)
-}
-
-// PendingSignals is the part of [Signals] about pending records.
-type PendingSignals struct {
-	// HasNotes is true if the group has failure notes or requests.
-	HasNotes bool
-	// Retry has the records of [Log.RequestRetry].
-	Retry []evtid.ID
-	// Released changes with each [Log.ReleasePending] and [Log.RemoveCopies].
-	Released string
-}
-
-// pendingSignalsOf picks the signals of a group from the elements of sets.
-func pendingSignalsOf(elements []string, group string) PendingSignals {
-	s := PendingSignals{HasNotes: slices.Contains(elements, group+failuresSuffix)}
-	for _, element := range elements {
-		if token, ok := strings.CutPrefix(element, group+releasedInfix); ok {
-			s.Released = token
-		}
-		text, ok := strings.CutPrefix(element, group+retryInfix)
-		if !ok {
-			continue
-		}
-		if id, err := evtid.Parse(text); err == nil {
-			s.Retry = append(s.Retry, id)
-		}
-	}
-	return s
 }

@@ -11,16 +11,17 @@ import (
 	"github.com/evtlog/evtlog/evtid"
 )
 
-// The package runtime/internal/positions stores the positions of groups in the archive, and restores them. This
-// file has its commands.
+// This file reads the positions of consumer groups from Redis, and writes them back after Redis has
+// lost data. Package runtime/internal/positions stores them in the archive in between.
 
-// Position says which records a group has finished: all up to Read, except for Unfinished.
+// Position describes a group's progress: it has finished all records up to Read, except for those
+// in Unfinished.
 type Position struct {
 	Read   evtid.ID `json:"read,omitzero"`
 	Paused bool     `json:"paused,omitempty"`
 	// DelayMS is the group's delay in milliseconds.
 	DelayMS int64 `json:"delay_ms,omitempty"`
-	// Unfinished has ascending ids, none above Read.
+	// Unfinished is sorted by ID, and contains no ID above Read.
 	Unfinished []Unfinished `json:"unfinished,omitempty"`
 }
 
@@ -29,7 +30,7 @@ type Unfinished struct {
 	ID evtid.ID `json:"id"`
 	// Attempts counts its deliveries.
 	Attempts int `json:"attempts,omitempty"`
-	// Member has it pending. It is "" for the record of a dead letter.
+	// Member owns the pending record. It is empty for a retried dead letter.
 	Member string `json:"member,omitempty"`
 }
 
@@ -49,32 +50,34 @@ func (p Position) With(more ...Unfinished) Position {
 	return p
 }
 
-// Stamp says whether Redis may have lost the positions.
-type Stamp struct {
-	// ID is that of the newest stored positions. Redis gets it before the archive does, so a Redis with
-	// a lower ID than the archive's has lost writes.
+// PositionsVersion is stored in Redis, and reveals whether Redis may have lost the groups'
+// positions.
+type PositionsVersion struct {
+	// ID identifies the newest snapshot of the positions. It is written to Redis before the
+	// snapshot is archived, so a lower ID in Redis means that Redis has lost writes.
 	ID evtid.ID
-	// Epoch is drawn each time Redis is compared with the archive after a possible loss. It is ""
-	// from a wipe, a restart or a failover until that comparison.
+	// Epoch is a random token that is renewed whenever Redis is compared with the archive. After a
+	// wipe, restart or failover, it is empty until that comparison has happened.
 	Epoch string
 }
 
 // GroupPositions is the result of [Log.Positions].
 type GroupPositions struct {
-	Stamp Stamp
+	Version PositionsVersion
 	// Published is the published watermark. Read is not above it, except after a seek or a start at the end.
 	Published evtid.ID
 	// Groups leaves out the groups that only other programs use.
 	Groups map[string]Position
-	// Lost are the stored groups that have left the live stream without [Log.DeleteGroup], Deleted the
-	// other stored groups that do not exist.
+	// Lost lists the stored groups that have disappeared from the live stream without
+	// [Group.Delete]. Deleted lists the other stored groups that no longer exist.
 	Lost, Deleted []string
-	// Late is true if a group without a delay reads its late stream. A delayed group may be late for good.
-	Late bool
+	// Lagging is true if any group without a delay is lagging. Delayed groups are ignored, because
+	// they may lag permanently.
+	Lagging bool
 	// Checkpoint is not newer than any of the positions.
 	Checkpoint Checkpoint
-	// InLateStream has, for each group, the part of Read that did not come from the live stream.
-	InLateStream map[string]evtid.ID
+	// InCatchUpStream maps each group to its position in its catch-up stream.
+	InCatchUpStream map[string]evtid.ID
 
 	// goals contains each group's position at its first page. The listing ends once it has passed
 	// that position, because it might never catch up with a group that keeps reading.
@@ -85,11 +88,11 @@ type GroupPositions struct {
 // about 3 µs for each, and Redis serves no other client meanwhile.
 const rowsPerCall = 300
 
-// Positions reads the positions of the groups. stored names the groups that the archive has.
+// Positions reads the positions of all groups. stored names the groups in the archive's snapshot.
 //
-// Long lists of unfinished records take several calls of the script. Each call reads a group's position
-// together with the next part of its lists. So a record that is left out was finished at the moment of
-// that call, whatever seeks and trims come between the calls.
+// Long lists of unfinished records are read in several pages. Each page reads the group's position
+// atomically with the next part of its list, so a record is omitted only if it was finished at that
+// moment, even if seeks or trims happen between pages.
 func (l *Log) Positions(ctx context.Context, stored []string) (GroupPositions, error) {
 	var p GroupPositions
 	var incomplete []string
@@ -102,7 +105,8 @@ func (l *Log) Positions(ctx context.Context, stored []string) (GroupPositions, e
 		case len(incomplete) == 0:
 			p = page.GroupPositions
 		case !slices.Equal(page.Lost, p.Lost) || !slices.Equal(page.Deleted, p.Deleted):
-			// A stored group has gone or come back. Its part of a position must not replace the stored one.
+			// A group has disappeared or reappeared. Start again, so that a partial position cannot
+			// replace the stored one.
 			incomplete = nil
 			continue
 		}
@@ -123,11 +127,11 @@ type positionsPage struct {
 // positionPart is the position of a group, without the unfinished records of earlier pages.
 type positionPart struct {
 	Position
-	group        string
-	late         bool
-	inLateStream evtid.ID
-	// uncut is Read before it was lowered to the end of a list that may have more rows.
-	uncut evtid.ID
+	group           string
+	lagging         bool
+	inCatchUpStream evtid.ID
+	// fullRead is the group's actual position. Read is lower if the page's lists were truncated.
+	fullRead evtid.ID
 }
 
 // add adds the groups of a page, and returns those that need another one.
@@ -136,16 +140,16 @@ func (p *GroupPositions) add(page positionsPage) (incomplete []string) {
 	for _, part := range page.parts {
 		earlier, continued := p.Groups[part.group]
 		if !continued {
-			p.InLateStream[part.group] = part.inLateStream
-			p.goals[part.group] = part.uncut
+			p.InCatchUpStream[part.group] = part.inCatchUpStream
+			p.goals[part.group] = part.fullRead
 		}
-		p.Late = p.Late || part.late && part.DelayMS == 0
+		p.Lagging = p.Lagging || part.lagging && part.DelayMS == 0
 		at := part.With()
 		at.Unfinished = append(earlier.Unfinished, at.Unfinished...) // the page's lists begin above earlier.Read
 		if at.Read.Less(earlier.Read) {                              // the group was moved back between the pages
 			at = at.With()
 		}
-		if at.Read.Less(evtid.Earlier(part.uncut, p.goals[part.group])) {
+		if at.Read.Less(evtid.Earlier(part.fullRead, p.goals[part.group])) {
 			incomplete = append(incomplete, part.group)
 		}
 		p.Groups[part.group] = at
@@ -175,14 +179,14 @@ func positionsPageOf(reply any, _ error) (page positionsPage, err error) {
 	if err := scan(reply, nil, nil, &published, &page.Lost, &page.Deleted, &groups, &checkpoint, &page.notReached); err != nil {
 		return page, err
 	}
-	page.Stamp, err = stampOf(reply, nil)
+	page.Version, err = versionOf(reply, nil)
 	if err != nil {
 		return page, err
 	}
 	page.Published = publishedOf(published)
 	page.Checkpoint = checkpointOf(checkpoint)
 	page.Groups = map[string]Position{}
-	page.InLateStream = map[string]evtid.ID{}
+	page.InCatchUpStream = map[string]evtid.ID{}
 	page.goals = map[string]evtid.ID{}
 	for _, group := range groups {
 		part, err := positionPartOf(group, page.Published)
@@ -195,20 +199,20 @@ func positionsPageOf(reply any, _ error) (page positionsPage, err error) {
 }
 
 func positionPartOf(reply any, published evtid.ID) (part positionPart, err error) {
-	var inLive, inLate string
+	var inLive, inCatchUp string
 	var limit int
-	var latePending, livePending any
+	var catchUpPending, livePending any
 	var retried []string
-	if err := scan(reply, &part.group, &inLive, &inLate, &part.Paused, &part.DelayMS, &limit, &latePending, &livePending, &retried); err != nil {
+	if err := scan(reply, &part.group, &inLive, &inCatchUp, &part.Paused, &part.DelayMS, &limit, &catchUpPending, &livePending, &retried); err != nil {
 		return part, err
 	}
-	part.inLateStream, err = idAtOrBelow(inLate)
+	part.inCatchUpStream, err = idAtOrBelow(inCatchUp)
 	if err != nil {
 		return part, err
 	}
-	part.Read = part.inLateStream
-	part.late = inLive == ""
-	if !part.late {
+	part.Read = part.inCatchUpStream
+	part.lagging = inLive == ""
+	if !part.lagging {
 		read, err := idAtOrBelow(inLive)
 		if err != nil {
 			return part, err
@@ -216,8 +220,8 @@ func positionPartOf(reply any, published evtid.ID) (part positionPart, err error
 		// Above the watermark, the group may have read past records that Redis has lost.
 		part.Read = evtid.Later(part.Read, evtid.Earlier(read, published))
 	}
-	part.uncut = part.Read
-	for _, rows := range []any{latePending, livePending} {
+	part.fullRead = part.Read
+	for _, rows := range []any{catchUpPending, livePending} {
 		if err := part.addPending(rows, limit); err != nil {
 			return part, err
 		}
@@ -261,8 +265,8 @@ func (p *positionPart) addRetried(items []string, limit int) error {
 
 func (p *positionPart) cutAt(last evtid.ID) { p.Read = evtid.Earlier(p.Read, last) }
 
-// stampOf decodes the first two words of a reply.
-func stampOf(reply any, _ error) (s Stamp, err error) {
+// versionOf decodes the first two words of a reply.
+func versionOf(reply any, _ error) (s PositionsVersion, err error) {
 	var id string
 	if err := scan(reply, &id, &s.Epoch); err != nil {
 		return s, err
@@ -271,27 +275,28 @@ func stampOf(reply any, _ error) (s Stamp, err error) {
 	return s, err
 }
 
-// Stamp reads the stamp. Its Epoch is also "" if the group has left the live stream without [Log.DeleteGroup].
-func (l *Log) Stamp(ctx context.Context, group string) (Stamp, error) {
+// PositionsVersion reads the version of the positions. Its Epoch is also empty if this group has
+// disappeared without [Group.Delete].
+func (l *Log) PositionsVersion(ctx context.Context, group string) (PositionsVersion, error) {
 	keys := []string{l.stream.Key(), l.stream.Stamp(), l.stream.CatchUpStream(group)}
-	return query(ctx, l, "read stamp", eval(checkStampScript, keys, group), stampOf)
+	return query(ctx, l, "read stamp", eval(checkVersionScript, keys, group), versionOf)
 }
 
-// SwapStamp replaces the stamp prev by next. ok is false if the stamp is no longer prev.
-func (l *Log) SwapStamp(ctx context.Context, prev, next Stamp) (ok bool, err error) {
+// SwapVersion replaces the version prev with next. ok is false if the version is no longer prev.
+func (l *Log) SwapVersion(ctx context.Context, prev, next PositionsVersion) (ok bool, err error) {
 	keys := []string{l.stream.Key(), l.stream.Stamp()}
-	cmd := eval(swapStampScript, keys, positionOf(prev.ID), prev.Epoch, positionOf(next.ID), next.Epoch)
+	cmd := eval(swapVersionScript, keys, positionOf(prev.ID), prev.Epoch, positionOf(next.ID), next.Epoch)
 	return query(ctx, l, "swap stamp", cmd, redis.Bool)
 }
 
-// ConfirmSnapshot notes that the archive has the positions of a stamp.
-func (l *Log) ConfirmSnapshot(ctx context.Context, s Stamp) error {
-	return l.ask(ctx, "confirm positions", command{"HSET", l.stream.Stamp(), "stored", s.ID.String() + s.Epoch}, nil)
+// ConfirmSnapshot records in Redis that the snapshot with the given version is archived.
+func (l *Log) ConfirmSnapshot(ctx context.Context, s PositionsVersion) error {
+	return l.exec(ctx, "confirm positions", command{"HSET", l.stream.Stamp(), "stored", s.ID.String() + s.Epoch}, nil)
 }
 
 // ConfirmedSnapshot returns the id of the last [Log.ConfirmSnapshot], or the zero ID if that had another epoch.
 func (l *Log) ConfirmedSnapshot(ctx context.Context, epoch string) (id evtid.ID, err error) {
-	err = l.ask(ctx, "confirmed positions", command{"HGET", l.stream.Stamp(), "stored"}, func(reply any) error {
+	err = l.exec(ctx, "confirmed positions", command{"HGET", l.stream.Stamp(), "stored"}, func(reply any) error {
 		text, _ := redis.String(reply, nil)
 		id, _ = evtid.Parse(strings.TrimSuffix(text, epoch))
 		return nil
@@ -301,17 +306,17 @@ func (l *Log) ConfirmedSnapshot(ctx context.Context, epoch string) (id evtid.ID,
 
 // Erasures returns the count of erasures for [Restore] and [Log.SetSnapshot], as Redis writes it.
 func (l *Log) Erasures(ctx context.Context) (count string, err error) {
-	err = l.ask(ctx, "count of erasures", command{"GET", l.stream.Erasures()}, func(reply any) error {
+	err = l.exec(ctx, "count of erasures", command{"GET", l.stream.Erasures()}, func(reply any) error {
 		count, _ = redis.String(reply, nil)
 		return nil
 	})
 	return count, err
 }
 
-// Restore describes how groups are put back.
+// Restore is the request of [Log.RestorePositions].
 type Restore struct {
-	// The stamp changes from Prev to Next.
-	Prev, Next Stamp
+	// The restore changes the version from Prev to Next.
+	Prev, Next PositionsVersion
 	// Published is a watermark that was published since the loss.
 	Published evtid.ID
 	// Erasures is the result of [Log.Erasures] before Records were read.
@@ -326,11 +331,11 @@ type Restore struct {
 	Records map[evtid.ID][]evtlog.Field
 }
 
-// restoredMember has the restored records that were pending for no member.
+// restoredMember owns the restored records that had no owner.
 const restoredMember = "restored"
 
-// RestorePositions puts the groups back. ok is false, and nothing has changed, if the stamp or the count
-// of erasures has changed, or if Redis has lost the watermark again.
+// RestorePositions recreates groups at their stored positions. It changes nothing and returns false
+// if the version or the erasure count has changed, or if Redis has lost the watermark again.
 func (l *Log) RestorePositions(ctx context.Context, r Restore) (ok bool, err error) {
 	redrive := l.redriveKeys("")
 	keys := []string{
@@ -354,11 +359,14 @@ func (l *Log) RestorePositions(ctx context.Context, r Restore) (ok bool, err err
 		}
 	}
 	ok, err = query(ctx, l, "restore positions", cmd, redis.Bool)
-	if !ok {
+	if err != nil {
 		return false, err
 	}
+	if !ok {
+		return false, nil
+	}
 	for _, group := range r.Delete {
-		_ = l.deleteFailures(ctx, group) // the groups are restored; an erasure also finds notes without a group
+		_ = l.deleteFailures(ctx, group) // best effort; an erasure also finds orphaned notes
 	}
 	return true, nil
 }

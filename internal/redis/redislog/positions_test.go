@@ -23,7 +23,7 @@ func pendingGroups(t *testing.T, groups ...string) (*redistest.Server, *Log) {
 	fill(t, l, 1, backlog)
 	srv.Do("SET", l.stream.Archived(), at(backlog).String())
 	for _, group := range groups {
-		createGroup(t, l, group, Head())
+		createGroup(t, l, group, Oldest())
 		if _, err := readerOf(t, l, group, "m").ReadNew(backlog, 0); err != nil {
 			t.Fatal(err)
 		}

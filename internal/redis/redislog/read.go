@@ -5,8 +5,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"strconv"
-	"time"
 
 	"github.com/gomodule/redigo/redis"
 
@@ -14,11 +12,10 @@ import (
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/codec/wire"
 	"github.com/evtlog/evtlog/internal/redis/redisconn"
-	"github.com/evtlog/evtlog/keyspace"
 )
 
-// firstEntry is the position of the first possible id. Reads begin there, so they leave
-// out entries that another program added with an earlier position.
+// firstEntry is the entry ID of the lowest possible record ID. Reads start there, and so skip older
+// foreign entries.
 const firstEntry = "1704067200000-0"
 
 // Last returns the stream's last-generated-id: the newest id that was ever
@@ -38,12 +35,11 @@ func topOf(reply any) (evtid.ID, error) {
 	return idAtOrBelow(top)
 }
 
-// Page returns up to n records with after < id <= to in mint order. watermark is the published
-// watermark, read after the records, or the zero ID if none is published. If it is not above
-// after, no record of the page is missing. A zero to selects nothing.
+// Page returns up to n records with IDs in (after, to], oldest first, and omits foreign entries.
+// watermark is the published watermark, read after the records. If it is at or below after, no trim
+// has affected the page.
 //
-// A page may end before n if it has two or more records and 2 MiB of names and values. It never
-// has more than 4 MiB and one record. Entries whose position is no EVT id are left out.
+// A page with at least two records may end early at 2 MiB, and exceeds 4 MiB by at most one record.
 func (l *Log) Page(ctx context.Context, after, to evtid.ID, n int) (page []evtlog.Record, watermark evtid.ID, err error) {
 	if n <= 0 {
 		return nil, watermark, badArgument("Page", "n", "it must be positive")
@@ -76,14 +72,14 @@ func lowerBound(after evtid.ID) string {
 	return "(" + after.Entry()
 }
 
-// Redis limits a range by entries only. So a page is read in steps, each with a COUNT that is
-// estimated from the sizes seen before. A stream of small records needs one step.
+// XRANGE can limit only the number of entries, not their size. A page is therefore read in steps,
+// each with a COUNT that is estimated from the sizes seen so far. Small records need only one step.
 const (
 	// maxCount limits the COUNT of an estimate, and maxGrowth its rise from step to step. A reader's
 	// page, 1,000 records and one of overlap, must fit into one step.
 	maxCount, maxGrowth = 1024, 32
-	// maxPageBytes is the size at which the rest of a reply is dropped with its connection.
-	// That happens if large records follow small ones.
+	// maxPageBytes is the size at which a reply is abandoned by closing the connection. This
+	// happens when large records unexpectedly follow small ones.
 	maxPageBytes = 2 * wire.PageBytes
 )
 
@@ -97,7 +93,7 @@ type rangeQuery struct {
 	n                 int
 	// key is empty for the live stream.
 	key string
-	// then has the commands that follow each step in its round trip.
+	// then lists commands to pipeline after each step.
 	then []followUp
 }
 
@@ -110,7 +106,7 @@ type followUp struct {
 // rangePage collects the replies to the steps of a rangeQuery.
 type rangePage struct {
 	records []evtlog.Record
-	// foreign are the entries that no EVT id can name.
+	// foreign contains the entries whose IDs are not valid record IDs.
 	foreign []Entry
 	// bytes is the size of records, largest that of the largest entry.
 	bytes, largest int
@@ -122,14 +118,14 @@ type rangePage struct {
 
 // readRange returns a page that is full by [wire.PageFull], or has all records of the range.
 func (l *Log) readRange(ctx context.Context, q rangeQuery) (page rangePage, err error) {
-	count := min(q.n, maxCount, countFor(wire.PageBytes, cmp.Or(int(l.largest.Load()), evtlog.MaxRecordBytes)))
+	count := min(q.n, maxCount, countFor(wire.PageBytes, cmp.Or(int(l.largestEntry.Load()), evtlog.MaxRecordBytes)))
 	for {
 		err = l.with(ctx, q.command, func(s *session) error {
 			page = rangePage{catchUp: q.key != ""}
 			return page.read(s, cmp.Or(q.key, l.stream.Key()), q, count)
 		})
-		if size := int64(page.largest); size > l.largest.Load() {
-			l.largest.Store(size)
+		if size := int64(page.largest); size > l.largestEntry.Load() {
+			l.largestEntry.Store(size)
 		}
 		if err == nil {
 			return page, nil
@@ -149,10 +145,13 @@ func (p *rangePage) entries() int { return len(p.records) + len(p.foreign) }
 // read takes steps until the page is full or the range ends. count is that of the first step.
 func (p *rangePage) read(s *session, key string, q rangeQuery, count int) error {
 	if q.command == "XREVRANGE" && q.from != evtid.Max.Entry() {
-		// If it began below the oldest entry, it would visit the whole stream and block the server.
+		// Skip an empty range, because an XREVRANGE that starts below the oldest entry scans the whole stream.
 		reply, err := s.do(command{"XRANGE", key, q.to, q.from, "COUNT", 1})
-		if oldest, isList := reply.([]any); err != nil || isList && len(oldest) == 0 {
+		if err != nil {
 			return err
+		}
+		if oldest, isList := reply.([]any); isList && len(oldest) == 0 {
+			return nil
 		}
 	}
 	for {
@@ -173,8 +172,8 @@ func (p *rangePage) read(s *session, key string, q rangeQuery, count int) error 
 	}
 }
 
-// step reads up to count more entries. It begins with the last entry of the step before: while
-// that one is in the stream, no trim has left a hole between the two steps.
+// step reads up to count more entries. It requests the previous step's last entry again, whose
+// presence proves that no trim has removed records between the two steps.
 func (p *rangePage) step(s *session, key string, q rangeQuery, count int) error {
 	if p.last != "" {
 		q.from = p.last
@@ -189,7 +188,7 @@ func (p *rangePage) step(s *session, key string, q rangeQuery, count int) error 
 	}
 	err := p.receive(s)
 	for _, f := range q.then {
-		failed := f.receive(s.Receive()) // also after a rejection, or it is taken for the next reply
+		failed := f.receive(s.Receive()) // read every reply, even after an error
 		if err == nil {
 			err = failed
 		}
@@ -207,7 +206,7 @@ func (p *rangePage) receive(s *session) error {
 		for i := 0; i < count && in.Err() == nil; i++ {
 			if p.bytes >= maxPageBytes && len(p.records) > 1 {
 				tooLarge = true
-				_ = s.Close() // first, so that the server is not taken for lost
+				_ = s.Close() // a deliberate close does not count as a server failure
 				in.Fail("the page is too large")
 				return
 			}
@@ -239,139 +238,4 @@ func (p *rangePage) add(e *Entry) {
 	}
 	p.records = append(p.records, e.Record)
 	p.bytes += size
-}
-
-// Watcher waits for appends to any of several streams, on one connection of its
-// own. One goroutine uses it; Close may be called by any. After an error it is
-// unusable: close it and make a new one.
-type Watcher struct{ conn *redisconn.Conn }
-
-// Watched is one stream of a wait.
-type Watched struct {
-	Log *Log
-	// After is the entry id above which an entry counts; "" is the beginning. Wait
-	// moves it to the first entry above it.
-	After string
-	// Appended is set by Wait: it reports whether there was such an entry.
-	Appended bool
-}
-
-// WatchGroup returns the same text for streams that one Watcher can wait for: for all of
-// them on one server, and for those of one slot in a cluster.
-func (c *Client) WatchGroup(stream evtlog.StreamName) string {
-	if !c.conns.IsCluster() {
-		return ""
-	}
-	return strconv.Itoa(int(keyspace.Slot(stream.Key())))
-}
-
-// NewWatcher dials the connection for the streams of a WatchGroup, of which stream is one.
-func (c *Client) NewWatcher(ctx context.Context, stream evtlog.StreamName) (*Watcher, error) {
-	conn, err := c.conns.Dial(ctx, stream.Key(), "watcher")
-	if err != nil {
-		return nil, err
-	}
-	return &Watcher{conn}, nil
-}
-
-// Wait returns when one of the streams has an entry above its After, or after block.
-// If ctx ends first, the connection is closed and the error is a [*ConnError].
-func (w *Watcher) Wait(ctx context.Context, streams []Watched, block time.Duration) error {
-	words := []any{"COUNT", 1, "BLOCK", millis(block), "STREAMS"}
-	for i := range streams {
-		streams[i].Appended = false
-		words = append(words, streams[i].Log.stream.Key())
-	}
-	for _, s := range streams {
-		words = append(words, cmp.Or(s.After, "0"))
-	}
-	w.conn.Op, w.conn.Block = "XREAD", block
-	return w.conn.Within(ctx, func() error {
-		if err := w.conn.Send("XREAD", words...); err != nil {
-			return err
-		}
-		if err := w.conn.Flush(); err != nil {
-			return err
-		}
-		return w.conn.Scan(func(in *redisconn.Scanner) { scanWait(in, streams) })
-	})
-}
-
-// scanWait scans the pairs of a key and its entries. Streams without an entry are left out. It discards
-// each body as it arrives, because the reply can contain a large record of every stream.
-func scanWait(in *redisconn.Scanner, streams []Watched) {
-	for pairs := in.Length('*'); pairs > 0 && in.Err() == nil; pairs-- {
-		if in.Length('*') != 2 {
-			in.Fail("a stream's part is not a pair of key and entries")
-		}
-		key := string(takeText(in, in.Length('$')))
-		i := slices.IndexFunc(streams, func(s Watched) bool { return s.Log.stream.Key() == key })
-		if i < 0 {
-			in.Fail("a stream that was not asked for")
-			return
-		}
-		streams[i].Appended = true // Redis 7.0 also ends the wait for an entry that is gone by then
-		for n := in.Length('*'); n > 0 && in.Err() == nil; n-- {
-			if in.Length('*') != 2 {
-				in.Fail("an entry is not a pair of id and body")
-			}
-			streams[i].After = string(takeText(in, in.Length('$')))
-			in.Raw()
-			in.Take()
-		}
-	}
-}
-
-// Close closes the connection. It may be called twice.
-func (w *Watcher) Close() error { return w.conn.Close() }
-
-// Publish announces a payload on the channel of a queue and returns how many
-// subscribers the server had. Delivery is at most once. A bad queue name
-// is a [*keyspace.NameError].
-func (c *Client) Publish(ctx context.Context, queue string, payload []byte) (receivers int64, err error) {
-	if err := keyspace.CheckQueue(queue); err != nil {
-		return 0, err
-	}
-	err = c.with(ctx, keyspace.Events(queue), "PUBLISH "+queue, command{"PUBLISH", keyspace.Events(queue), payload}.then(func(reply any) (err error) {
-		receivers, err = redis.Int64(reply, nil)
-		return malformed(err)
-	}))
-	return receivers, err
-}
-
-// Subscription receives the announcements of one queue.
-//
-// The server drops announcements while the connection is down, and if the
-// receiver is too slow. So a subscriber compares the Prev of each announcement with
-// the last id that it saw, and reads missed records from the log.
-type Subscription = redisconn.Subscription
-
-// Subscribe returns after the server has confirmed the subscription. It receives
-// each later announcement.
-func (c *Client) Subscribe(ctx context.Context, queue string) (*Subscription, error) {
-	if err := keyspace.CheckQueue(queue); err != nil {
-		return nil, err
-	}
-	return c.conns.Subscribe(ctx, keyspace.Events(queue), "feed:"+queue)
-}
-
-// RequestArchiving asks the archivers of the stream, in all processes, to archive at once.
-func (l *Log) RequestArchiving(ctx context.Context) error {
-	return l.ask(ctx, "request archiving of", command{"PUBLISH", keyspace.ArchiveChannel, string(l.stream)}, nil)
-}
-
-// ArchiveRequests calls f for each [Log.RequestArchiving], until the connection fails or ctx ends.
-func (c *Client) ArchiveRequests(ctx context.Context, f func(keyspace.StreamName)) error {
-	sub, err := c.conns.Subscribe(ctx, keyspace.ArchiveChannel, "archiverequests")
-	if err != nil {
-		return err
-	}
-	defer sub.Close()
-	for {
-		name, err := sub.Receive(ctx)
-		if err != nil {
-			return err
-		}
-		f(keyspace.StreamName(name))
-	}
 }

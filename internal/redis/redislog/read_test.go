@@ -47,11 +47,11 @@ func TestPage(t *testing.T) {
 		t.Fatalf("no stream: %v, %v, %v", none, watermark, err)
 	}
 	fill(t, l, 1, 9)
-	if _, err := l.Publish(t.Context(), Run{}, evtid.ID{}, at(4)); err != nil {
+	if _, err := l.Publish(t.Context(), Batch{}, evtid.ID{}, at(4)); err != nil {
 		t.Fatal(err)
 	}
 	// What a foreign writer left before 2024 lies outside of every window.
-	other := l.c.Log(stream(t, "cm", "old"))
+	other := l.client.Log(stream(t, "cm", "old"))
 	srv.Do("XADD", other.stream.Key(), "5-0", "k", "v")
 	fill(t, other, 1, 2)
 	for _, c := range []struct {
@@ -104,7 +104,7 @@ func TestPageRejectsArguments(t *testing.T) {
 	_, l := realLog(t)
 	_, _, err := l.Page(t.Context(), evtid.ID{}, evtid.Max, 0)
 	_, errBefore := l.PageBefore(t.Context(), evtid.ID{}, evtid.Max, -1)
-	_, errPublish := l.Publish(t.Context(), Run{}, at(1), at(1))
+	_, errPublish := l.Publish(t.Context(), Batch{}, at(1), at(1))
 	for _, err := range []error{err, errBefore, errPublish} {
 		if Classify(err) != Caller {
 			t.Errorf("got %v", err)
@@ -134,7 +134,7 @@ func TestForeignEntriesArePassedOver(t *testing.T) {
 			t.Fatal(err)
 		}
 		wantIDs(t, recordIDs(before), []int{4, 3, 2, 1}[:min(n, 4)]...)
-		run, err := l.ReadRun(t.Context(), evtid.ID{}, n)
+		run, err := l.ReadBatch(t.Context(), evtid.ID{}, n)
 		if err != nil || len(run.Foreign) != 6 || run.Foreign[0].Raw != "7-7" || run.More != (n == 3) {
 			t.Fatalf("%+v, %v", run, err)
 		}
@@ -230,7 +230,7 @@ func TestInfo(t *testing.T) {
 		t.Fatalf("no stream: %+v, %v", info, err)
 	}
 	fill(t, l, 1, 5)
-	createGroup(t, l, "a", Head())
+	createGroup(t, l, "a", Oldest())
 	createGroup(t, l, "b", NewAbove(evtid.ID{}))
 	want := StreamInfo{Exists: true, Length: 5, First: at(1), Newest: at(5), Last: at(5), Groups: 2, EntriesAdded: 5}
 	if info, err := l.Info(t.Context()); err != nil || info != want {
@@ -248,17 +248,17 @@ func TestStreams(t *testing.T) {
 	srv, l := realLog(t)
 	for _, queue := range []string{"cm", "c*", "c?", "c[m]"} {
 		for n := range 30 {
-			fill(t, l.c.Log(stream(t, queue, fmt.Sprintf("s%02d", n))), 1, 1)
+			fill(t, l.client.Log(stream(t, queue, fmt.Sprintf("s%02d", n))), 1, 1)
 		}
 	}
-	fill(t, l.c.Log(l.c.Log(stream(t, "cm", "s00")).stream.Dead()), 1, 1)
-	if _, err := l.c.Log(stream(t, "cm", "s00")).Publish(t.Context(), Run{}, evtid.ID{}, at(1)); err != nil {
+	fill(t, l.client.Log(l.client.Log(stream(t, "cm", "s00")).stream.Dead()), 1, 1)
+	if _, err := l.client.Log(stream(t, "cm", "s00")).Publish(t.Context(), Batch{}, evtid.ID{}, at(1)); err != nil {
 		t.Fatal(err)
 	}
 	srv.Do("SET", stream(t, "cm", "string").Key(), "x")
 	srv.Do("XADD", "emq:{cm}:stream:a:b", "*", "k", "v")
 	for queue, want := range map[string]int{"cm": 31, "c*": 30, "c?": 30, "c[m]": 30, "other": 0} {
-		names, err := l.c.Streams(t.Context(), queue)
+		names, err := l.client.Streams(t.Context(), queue)
 		if err != nil || len(names) != want {
 			t.Errorf("%s: %d names, %v: %v", queue, len(names), err, names)
 		}
@@ -266,10 +266,10 @@ func TestStreams(t *testing.T) {
 			t.Errorf("%s: %v", queue, names)
 		}
 	}
-	if all, err := l.c.Streams(t.Context(), ""); err != nil || len(all) != 31+3*30 {
+	if all, err := l.client.Streams(t.Context(), ""); err != nil || len(all) != 31+3*30 {
 		t.Errorf("all queues: %d names, %v", len(all), err)
 	}
-	if _, err := l.c.Streams(t.Context(), "a b"); Classify(err) != Caller {
+	if _, err := l.client.Streams(t.Context(), "a b"); Classify(err) != Caller {
 		t.Errorf("a bad name: %v", err)
 	}
 }
@@ -277,7 +277,7 @@ func TestStreams(t *testing.T) {
 func TestServer(t *testing.T) {
 	t.Parallel()
 	_, l := realLog(t, "--appendonly", "yes", "--maxmemory", "100mb", "--maxmemory-policy", "allkeys-lru")
-	list, err := l.c.Servers(t.Context())
+	list, err := l.client.Servers(t.Context())
 	if err != nil || len(list) != 1 {
 		t.Fatal(list, err)
 	}
@@ -288,9 +288,9 @@ func TestServer(t *testing.T) {
 	}
 }
 
-// TestReplyTooMany: what a server sends beyond the replies asked for is not left
+// TestExtraReplyIsNotLeftForNextCommand: what a server sends beyond the replies asked for is not left
 // for the next command.
-func TestReplyTooMany(t *testing.T) {
+func TestExtraReplyIsNotLeftForNextCommand(t *testing.T) {
 	t.Parallel()
 	addr := fakeServer(t, admitting("7.0.15", func([]string) string { return "*0\r\n*0\r\n" }))
 	l := openAt(t, Config{URL: "redis://" + addr}).Log(feed(t))
@@ -344,7 +344,7 @@ func TestNoReverseRangeBeginsBelowTheStream(t *testing.T) {
 	srv, l := realLog(t, "--slowlog-log-slower-than", "0", "--slowlog-max-len", "10000")
 	ctx := t.Context()
 	fill(t, l, 10, 20)
-	createGroup(t, l, "g", Head())
+	createGroup(t, l, "g", Oldest())
 	below, err1 := l.PageBefore(ctx, evtid.ID{}, at(5), 1)
 	within, err2 := l.PageBefore(ctx, evtid.ID{}, at(15), 1)
 	_, err3 := l.find(ctx, rangeQuery{from: at(5).Entry()}, func(evtlog.Record) bool { return false })
@@ -386,10 +386,10 @@ func watcherOf(t *testing.T, c *Client) *Watcher {
 func TestWatcher(t *testing.T) {
 	t.Parallel()
 	_, a := realLog(t)
-	b, c := a.c.Log(stream(t, "cm", "b")), a.c.Log(stream(t, "other", "c"))
+	b, c := a.client.Log(stream(t, "cm", "b")), a.client.Log(stream(t, "other", "c"))
 	fill(t, a, 1, 3)
 	fill(t, c, 1, 3)
-	w := watcherOf(t, a.c)
+	w := watcherOf(t, a.client)
 	wait := func(afterA, afterC int, want ...bool) {
 		t.Helper()
 		streams := []Watched{{Log: a, After: at(afterA).Entry()}, {Log: b}, {Log: c, After: at(afterC).Entry()}}
@@ -419,7 +419,7 @@ func TestWatcher(t *testing.T) {
 func TestWatcherEndsWithItsContext(t *testing.T) {
 	t.Parallel()
 	_, l := realLog(t)
-	w := watcherOf(t, l.c)
+	w := watcherOf(t, l.client)
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error)
 	go func() { done <- w.Wait(ctx, []Watched{{Log: l}}, time.Minute) }()
@@ -434,7 +434,7 @@ func TestWatcherEndsWithItsContext(t *testing.T) {
 func TestWatcherPassesForeignEntries(t *testing.T) {
 	t.Parallel()
 	srv, l := realLog(t)
-	w := watcherOf(t, l.c)
+	w := watcherOf(t, l.client)
 	streams := []Watched{{Log: l}}
 	for _, entry := range []string{"1000-1", "1746090000001-9000000", "9746090000001-1"} {
 		srv.Do("XADD", l.stream.Key(), entry, "n", "1")
@@ -519,7 +519,7 @@ func subscribe(t *testing.T, c *Client) *Subscription {
 func TestPublishAndReceive(t *testing.T) {
 	t.Parallel()
 	_, l := realLog(t)
-	c := l.c
+	c := l.client
 	if n, err := c.Publish(t.Context(), "cm", []byte("no subscriber")); err != nil || n != 0 {
 		t.Fatalf("%d, %v", n, err)
 	}
@@ -569,12 +569,12 @@ func TestPublishAndReceive(t *testing.T) {
 func TestSubscriptionEnds(t *testing.T) {
 	t.Parallel()
 	srv, l := realLog(t)
-	s := subscribe(t, l.c)
+	s := subscribe(t, l.client)
 	later(t, 20*time.Millisecond, func() { srv.Do("CLIENT", "KILL", "TYPE", "pubsub") })
 	if _, err := s.Receive(t.Context()); !isConnError(err) {
 		t.Fatalf("killed: %v", err)
 	}
-	s = subscribe(t, l.c)
+	s = subscribe(t, l.client)
 	later(t, 20*time.Millisecond, func() { _ = s.Close() })
 	if _, err := s.Receive(t.Context()); !isConnError(err) || !errors.Is(err, net.ErrClosed) {
 		t.Fatalf("closed: %v", err)
@@ -601,7 +601,7 @@ func TestSubscribeRejected(t *testing.T) {
 	}
 }
 
-func TestReceiveNonsense(t *testing.T) {
+func TestSubscriptionRejectsMalformedMessages(t *testing.T) {
 	t.Parallel()
 	confirm := "*3\r\n$9\r\nsubscribe\r\n$1\r\nc\r\n:1\r\n"
 	for name, more := range map[string]string{"number": ":1\r\n", "short": "*1\r\n$1\r\nx\r\n", "junk": "?\r\n"} {

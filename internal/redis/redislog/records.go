@@ -11,21 +11,20 @@ import (
 	"github.com/evtlog/evtlog/internal/redis/redisconn"
 )
 
-// goneBody is the id field of an entry of a late stream whose body was gone before it was
-// moved there, or is too large for a script. The scripts know it, too.
+// goneBody is stored in the id field of a catch-up stream's entry as a placeholder, if the body was
+// already deleted or was too large for a script to move. It must match scripts/shared.lua.
 const goneBody = "gone"
 
 // Entry is one entry of a stream as a group reads it.
 type Entry struct {
 	evtlog.Record
-	// Raw is the entry id if that is no EVT id: another program added the entry. Then
-	// Record.ID is zero. Otherwise Raw is "".
+	// Raw is set instead of Record.ID for a foreign entry, whose entry ID is not a valid record ID.
 	Raw string
 	// Missing is true if the entry is pending but its body has left the
 	// stream: it was trimmed. The archive may have it.
 	Missing bool
-	// Stored is the value of a leading id field that disagrees with the
-	// position, else "". The field is then also kept in Fields.
+	// Stored is the value of the entry's leading id field if that value does not match the entry
+	// ID. The field then remains in Fields.
 	Stored string
 }
 
@@ -50,17 +49,20 @@ func LessEntry(a, b string) bool {
 func cutPosition(entry string) (ms, seq uint64, ok bool) {
 	first, second, paired := strings.Cut(entry, "-")
 	ms, err := strconv.ParseUint(first, 10, 64)
-	if err != nil || !paired {
-		return ms, 0, err == nil
+	if err != nil {
+		return 0, 0, false
+	}
+	if !paired {
+		return ms, 0, true
 	}
 	seq, err = strconv.ParseUint(second, 10, 64)
 	return ms, seq, err == nil
 }
 
-// The code below converts records by hand. Through redigo's interface values, an append takes 10
-// allocations instead of none, and an entry over 20 instead of 2.
+// The functions below encode and decode RESP directly. With redigo's interface values, an append
+// would need 10 allocations instead of none, and reading an entry over 20 instead of 2.
 
-// sendRecord buffers an XADD. head has its words before the id.
+// sendRecord buffers an XADD. head contains the command's name and the arguments before the ID.
 func (s *session) sendRecord(head []string, id evtid.ID, fields []evtlog.Field) {
 	s.SendEncoded(func(out []byte) []byte { return appendRecord(out, head, id, fields) })
 }
@@ -98,7 +100,7 @@ func appendAck(out []byte, key, group string, entries ackList) []byte {
 	return out
 }
 
-// encoded is a part of a command.
+// encoded is a RESP-encoded sequence of command arguments.
 type encoded struct {
 	bytes []byte
 	words int
@@ -125,7 +127,8 @@ func appendLength(out []byte, kind byte, n int) []byte {
 	return append(strconv.AppendInt(append(out, kind), int64(n), 10), '\r', '\n')
 }
 
-// hasReceipt reports whether b begins with both lines of a short string.
+// hasReceipt reports whether b starts with a complete, short bulk string, as in a successful XADD
+// reply.
 func hasReceipt(b []byte) bool {
 	return len(b) > 0 && b[0] == '$' && bytes.Count(b[:min(len(b), 64)], []byte{'\n'}) >= 2
 }
@@ -144,17 +147,17 @@ func takeText(in *redisconn.Scanner, n int) []byte {
 	return in.Take()[start:end]
 }
 
-// scanStreams scans "[[key, [entry, …]], …]" and appends the entries to dst. Those of the key late
-// have the source [evtlog.Archived].
-func scanStreams(in *redisconn.Scanner, dst []Entry, late string) []Entry {
+// scanStreams parses "[[key, [entry, …]], …]" and appends the entries to dst. Entries from the
+// Redis key catchUp get the source [evtlog.Archived].
+func scanStreams(in *redisconn.Scanner, dst []Entry, catchUp string) []Entry {
 	for streams := in.Length('*'); streams > 0 && in.Err() == nil; streams-- {
 		if in.Length('*') != 2 {
 			in.Fail("a stream's part is not a pair of key and entries")
 		}
-		isLate := string(takeText(in, in.Length('$'))) == late
+		isCatchUp := string(takeText(in, in.Length('$'))) == catchUp
 		for n := in.Length('*'); n > 0 && in.Err() == nil; n-- {
 			e := scanEntry(in)
-			if isLate {
+			if isCatchUp {
 				e.Source = evtlog.Archived
 			}
 			dst = append(dst, e)
@@ -171,55 +174,56 @@ func scanEntry(in *redisconn.Scanner) (e Entry) {
 	position := takeText(in, in.Length('$'))
 	id, err := evtid.ParseEntry(position)
 	e.ID = id
+	isValid := err == nil && !id.IsZero()
 	if errors.Is(err, evtid.ErrOverflow) {
 		e.Raw = string(position)
-	} else if err != nil || id.IsZero() {
+	} else if !isValid {
 		in.Fail("an entry id is malformed")
 	}
 	n := in.Length('*')
 	if n%2 == 1 {
 		in.Fail("an entry's body is not pairs of name and value")
 	}
-	marks := make([]int, 0, 64) // start and end of each name and value
+	offsets := make([]int, 0, 64) // start and end of each name and value
 	for i := 0; i < n && in.Err() == nil; i++ {
 		start, end := in.Text(in.Length('$'))
-		marks = append(marks, start, end)
+		offsets = append(offsets, start, end)
 	}
 	e.Missing = n < 0
 	if !e.Missing && in.Err() == nil {
-		e.setBody(in.Take(), marks)
+		e.setBody(in.Take(), offsets)
 	}
 	return e
 }
 
 // setBody sets the fields, without a leading id field that agrees with the position.
-func (e *Entry) setBody(b []byte, marks []int) {
+func (e *Entry) setBody(b []byte, offsets []int) {
 	var stored []byte
-	if len(marks) > 0 && string(b[marks[0]:marks[1]]) == evtlog.IDField {
-		stored = b[marks[2]:marks[3]]
+	if len(offsets) > 0 && string(b[offsets[0]:offsets[1]]) == evtlog.IDField {
+		stored = b[offsets[2]:offsets[3]]
 	}
 	var buf [evtid.Len]byte
 	switch {
 	case !e.ID.IsZero() && bytes.Equal(stored, e.ID.AppendTo(buf[:0])):
-		e.Fields = makeFields(b, marks[4:])
+		e.Fields = makeFields(b, offsets[4:])
 	case string(stored) == goneBody:
 		e.Missing = true
 	default:
-		e.Fields, e.Unbranded, e.Stored = makeFields(b, marks), true, string(stored)
+		e.Fields, e.Unbranded, e.Stored = makeFields(b, offsets), true, string(stored)
 	}
 }
 
-// makeFields copies the words out of the read buffer: all of them in one string,
-// the protocol's bytes between them included, and the fields are parts of it.
-func makeFields(b []byte, marks []int) []evtlog.Field {
-	if len(marks) == 0 {
+// makeFields copies the names and values out of the read buffer with a single string allocation.
+// offsets contains the start and end of each name and value in b.
+func makeFields(b []byte, offsets []int) []evtlog.Field {
+	if len(offsets) == 0 {
 		return nil
 	}
-	base := marks[0]
-	text := string(b[base:marks[len(marks)-1]])
-	fields := make([]evtlog.Field, len(marks)/4)
+	base := offsets[0]
+	text := string(b[base:offsets[len(offsets)-1]])
+	fields := make([]evtlog.Field, len(offsets)/4)
 	for i := range fields {
-		m := marks[4*i : 4*i+4]
+		m := offsets[4*i : 4*i+4]
 		fields[i] = evtlog.Field{Name: text[m[0]-base : m[1]-base], Value: text[m[2]-base : m[3]-base]}
 	}
 	return fields

@@ -67,7 +67,7 @@ func longID(word string) string {
 }
 
 func shortIDs(reply string) string {
-	return strings.ReplaceAll(strings.ReplaceAll(reply, positionWhileLate, "end"), `-0"`, `"`)
+	return strings.ReplaceAll(strings.ReplaceAll(reply, laggingPosition, "end"), `-0"`, `"`)
 }
 
 func setUp(p *plain, words []string) {
@@ -94,8 +94,8 @@ func setUp(p *plain, words []string) {
 // describeGroup says what S and the group g are: "S 4 5 · g at 3 pending 2:m · late 2 at 2".
 func describeGroup(p *plain) string {
 	parts := []string{"S" + idsIn(p, "S"), "g" + groupIn(p, "S")}
-	if late := "S:late:g"; p.do("EXISTS", late) == "1" {
-		parts = append(parts, "late"+idsIn(p, late)+groupIn(p, late))
+	if catchUp := "S:late:g"; p.do("EXISTS", catchUp) == "1" {
+		parts = append(parts, "late"+idsIn(p, catchUp)+groupIn(p, catchUp))
 	}
 	return strings.Join(parts, " · ")
 }
@@ -139,7 +139,7 @@ func TestTrimScript(t *testing.T) {
 		{"the group is overtaken", "FILL 1 6; GROUP g 0; READ g m 2", `4 5 S:late: "" "0" S:missed:`, `[0 4 "4"]`,
 			"S 5 6 · g at end · late 1 2 at 2 pending 1:m 2:m"},
 		{"overtaken before it read anything", "FILL 1 6; GROUP g 0", `4 5 S:late: "" "0" S:missed:`, `[0 4 "4"]`, "S 5 6 · g at end · late at 0"},
-		{"overtaken again", "FILL 1 6; GROUP g " + positionWhileLate, `4 5 S:late: "" "0" S:missed:`, `[0 4 "4"]`, "S 5 6 · g at end · late at 0"},
+		{"overtaken again", "FILL 1 6; GROUP g " + laggingPosition, `4 5 S:late: "" "0" S:missed:`, `[0 4 "4"]`, "S 5 6 · g at end · late at 0"},
 		{"only other programs use the group: it skips", "FILL 1 6; XGROUP CREATE S g 1-0", `4 5 S:late: "" "0" S:missed:`, `[0 4 "4" "g" "1" "0"]`, "S 5 6 · g at 4"},
 		{"it skips its pending entries too", "FILL 1 6; XGROUP CREATE S g 1-0; XREADGROUP GROUP g m COUNT 4 STREAMS S >", `4 5 S:late: "" "0" S:missed:`,
 			`[0 4 "4" "g" "1-4194303" "3"]`, "S 5 6 · g at 5 pending 5:m"},
@@ -160,7 +160,7 @@ func TestRewindScript(t *testing.T) {
 			"S 1 2 6 · g at end · late 1 2 at 2 pending 1:m 2:m"},
 		{"what it got from its late stream stays read", "FILL 6 6; GROUP g 0; XADD S:late:g 4-0 x y; XDEL S:late:g 4-0; SET S:archived two", `two 2 W5 5 S:late: S:missed:`, `[0]`,
 			"S 6 · g at end · late at 4"},
-		{"it is late anyhow", "FILL 6 6; GROUP g " + positionWhileLate + "; SET S:archived two", `two 2 W5 5 S:late: S:missed:`, `[0]`, "S 6 · g at end · late at 0"},
+		{"it is late anyhow", "FILL 6 6; GROUP g " + laggingPosition + "; SET S:archived two", `two 2 W5 5 S:late: S:missed:`, `[0]`, "S 6 · g at end · late at 0"},
 		{"another keeper was faster", "FILL 1 6; GROUP g 3; SET S:archived W5", `two 2 W5 5 S:late: S:missed:`, `[3]`, "S 1 2 3 4 5 6 · g at 3 · late at 0"},
 		{"no watermark: all was forgotten", "FILL 7 7; GROUP g 7", `"" 0 W5 5 S:late: S:missed:`, `[0]`, "S 7 · g at end · late at 0"},
 		{"other programs' group skips the hole", "FILL 6 6; XGROUP CREATE S g 0", `"" 0 W5 5 S:late: S:missed:`, `[0 "g"]`, "S 6 · g at 0"},
@@ -183,23 +183,23 @@ func TestPublishScript(t *testing.T) {
 
 func TestFillScript(t *testing.T) {
 	t.Parallel()
-	late := "FILL 5 6; GROUP g " + positionWhileLate + "; XADD S:trimmed 4-0 t 1; "
+	catchUp := "FILL 5 6; GROUP g " + laggingPosition + "; XADD S:trimmed 4-0 t 1; "
 	runScripts(t, fillScript, []string{"S", "S:late:g", "S:trimmed", "S:late:", "S:erasures"}, []scriptTest{
-		{"records may follow", late, `g 0-0 ""`, "1", "S 5 6 · g at end · late at 0"},
-		{"another process was faster", late + "XADD S:late:g 1-0 n 1", `g 0-0 ""`, "0", "S 5 6 · g at end"},
+		{"records may follow", catchUp, `g 0-0 ""`, "1", "S 5 6 · g at end · late at 0"},
+		{"another process was faster", catchUp + "XADD S:late:g 1-0 n 1", `g 0-0 ""`, "0", "S 5 6 · g at end"},
 		{"the group is not late any more", "FILL 1 6; GROUP g 0", `g 0-0 ""`, "0", "S 1 2 3 4 5 6 · g at 0"},
-		{"records were erased meanwhile", late + "SET S:erasures 2", `g 0-0 1`, "0", "S 5 6 · g at end"},
+		{"records were erased meanwhile", catchUp + "SET S:erasures 2", `g 0-0 1`, "0", "S 5 6 · g at end"},
 	})
 	runScripts(t, pruneScript, []string{"S", "S:late:g"}, []scriptTest{
-		{"only pending and unread entries stay", late + "XADD S:late:g 1-0 n 1; XADD S:late:g 2-0 n 2; XADD S:late:g 3-0 n 3; READ g m 2; XACK S:late:g g 2-0", `g`, "1",
+		{"only pending and unread entries stay", catchUp + "XADD S:late:g 1-0 n 1; XADD S:late:g 2-0 n 2; XADD S:late:g 3-0 n 3; READ g m 2; XACK S:late:g g 2-0", `g`, "1",
 			"S 5 6 · g at end · late 1 3 at 2 pending 1:m"},
-		{"what is finished goes", late + "XADD S:late:g 1-0 n 1; XADD S:late:g 2-0 n 2; READ g m 2; XACK S:late:g g 1-0", `g`, "1",
+		{"what is finished goes", catchUp + "XADD S:late:g 1-0 n 1; XADD S:late:g 2-0 n 2; READ g m 2; XACK S:late:g g 1-0", `g`, "1",
 			"S 5 6 · g at end · late 2 at 2 pending 2:m"},
 	})
 	runScripts(t, fillScript, []string{"S", "S:late:g", "S:trimmed"}, []scriptTest{
-		{"it returns", late + "XADD S:late:g 4-0 n 4; READ g m 1", `g 4-0 4-0`, "1", "S 5 6 · g at 4 · late 4 at 4 pending 4:m"},
-		{"it has not read everything", late + "XADD S:late:g 4-0 n 4", `g 4-0 4-0`, "0", "S 5 6 · g at end · late 4 at 0"},
-		{"more was trimmed meanwhile", late, `g 0-0 3-0`, "0", "S 5 6 · g at end · late at 0"},
+		{"it returns", catchUp + "XADD S:late:g 4-0 n 4; READ g m 1", `g 4-0 4-0`, "1", "S 5 6 · g at 4 · late 4 at 4 pending 4:m"},
+		{"it has not read everything", catchUp + "XADD S:late:g 4-0 n 4", `g 4-0 4-0`, "0", "S 5 6 · g at end · late 4 at 0"},
+		{"more was trimmed meanwhile", catchUp, `g 0-0 3-0`, "0", "S 5 6 · g at end · late at 0"},
 	})
 }
 
@@ -228,7 +228,7 @@ func TestPlaceScript(t *testing.T) {
 		{"back, and it stands above", "FILL 1 3; GROUP g 0; READ g m 3; XACK S g 1-0", `g 1-0 back`, "1", "S 1 2 3 · g at 1 · late at 0"},
 		{"back, and it stands below", "FILL 1 3; GROUP g 0; READ g m 1", `g 2-0 back`, "1", "S 1 2 3 · g at 1 pending 1:m · late at 0"},
 		{"back, and an older entry is pending", "FILL 1 3; GROUP g 0; READ g m 3", `g 1-0 back`, "0", "S 1 2 3 · g at 3 pending 1:m 2:m 3:m · late at 0"},
-		{"back, and it reads its late stream", "FILL 4 5; GROUP g " + positionWhileLate + "; XADD S:trimmed 3-0 t 1; XADD S:late:g 3-0 n 3; READ g m 1; XACK S:late:g g 3-0", `g 1-0 back`, "1", "S 4 5 · g at end · late at 1"},
+		{"back, and it reads its late stream", "FILL 4 5; GROUP g " + laggingPosition + "; XADD S:trimmed 3-0 t 1; XADD S:late:g 3-0 n 3; READ g m 1; XACK S:late:g g 3-0", `g 1-0 back`, "1", "S 4 5 · g at end · late at 1"},
 		{"back, and it may lack records of a stream that is gone", "FILL 8 9; GROUP g 0; XADD S:late:g 3-0 n 3; XDEL S:late:g 3-0; READ g m 2", `g 5-0 back`, "1", "S 8 9 · g at 5 · late at 0"},
 		{"back, and the stream is new", "FILL 8 9; GROUP g 0; XADD S:late:g 5-0 n 3; XDEL S:late:g 5-0; XADD S:trimmed 4-0 t 1", `g 2-0 back`, "1", "S 8 9 · g at end · late at 2"},
 		{"back, without a group", "FILL 1 3", `g 1-0 back`, "0", "S 1 2 3 · g none"},
@@ -241,7 +241,7 @@ func TestCheckScript(t *testing.T) {
 	runScripts(t, checkScript, keys, []scriptTest{
 		{"everything is finished", "FILL 1 3; GROUP g 3", `g 0-0`, `["3" "" "" ""]`, "S 1 2 3 · g at 3 · late at 0"},
 		{"an entry is pending", "FILL 1 3; GROUP g 1; READ g m 2; SET S:began:g 1-0", `g 0-0`, `["3" "2" "1" ""]`, "S 1 2 3 · g at 3 pending 2:m 3:m · late at 0"},
-		{"late", "FILL 3 3; GROUP g 2; READ g m 1; XADD S:late:g 1-0 n 1; READ g m 1; XGROUP SETID S g " + positionWhileLate, `g 0-0`, `["1" "1" "" "late"]`,
+		{"late", "FILL 3 3; GROUP g 2; READ g m 1; XADD S:late:g 1-0 n 1; READ g m 1; XGROUP SETID S g " + laggingPosition, `g 0-0`, `["1" "1" "" "late"]`,
 			"S 3 · g at end pending 3:m · late 1 at 1 pending 1:m"},
 		{"no group", "FILL 1 3", `g 0-0`, "[]", "S 1 2 3 · g none"},
 		{"ahead", "FILL 1 3; GROUP g 9", `g 2-0`, `["2" "" "" "" "9"]`, "S 1 2 3 · g at 2 · late at 0"},
@@ -285,7 +285,7 @@ func TestScriptsSurviveAFlushedCache(t *testing.T) {
 		t.Errorf("want the source once after each flush:\n%s", stats)
 	}
 	err := l.with(t.Context(), "test", func(s *session) error {
-		replies, err := s.all(command{"SCRIPT", "FLUSH"}, command{"MULTI"}, eval(pauseScript, []string{"p"}, "g"), command{"EXEC"})
+		replies, err := s.pipelineAll(command{"SCRIPT", "FLUSH"}, command{"MULTI"}, eval(pauseScript, []string{"p"}, "g"), command{"EXEC"})
 		if err != nil {
 			return err
 		}

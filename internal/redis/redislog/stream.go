@@ -2,13 +2,10 @@ package redislog
 
 import (
 	"context"
-	"errors"
-	"hash/crc64"
 
 	"github.com/gomodule/redigo/redis"
 
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/redis/redisconn"
 	"github.com/evtlog/evtlog/keyspace"
 )
 
@@ -34,7 +31,7 @@ type StreamInfo struct {
 func (l *Log) Info(ctx context.Context) (info StreamInfo, err error) {
 	key := l.stream.Key()
 	err = l.with(ctx, "XINFO STREAM", func(s *session) error {
-		replies, err := s.all(
+		replies, err := s.pipelineAll(
 			command{"XRANGE", key, "-", "+", "COUNT", 1},
 			command{"XREVRANGE", key, "+", "-", "COUNT", 1},
 		)
@@ -45,7 +42,7 @@ func (l *Log) Info(ctx context.Context) (info StreamInfo, err error) {
 		if err != nil {
 			return err
 		}
-		if err := rejection(details[0]); err != nil {
+		if err := firstError(details[0]); err != nil {
 			if isNoKey(err) {
 				return nil
 			}
@@ -74,7 +71,7 @@ func infoOf(ends, details []any) (info StreamInfo, err error) {
 
 // counters is [Log.Info] without First, Newest and Groups. It takes one command.
 func (l *Log) counters(ctx context.Context) (info StreamInfo, err error) {
-	err = l.ask(ctx, "XINFO STREAM", command{"XINFO", "STREAM", l.stream.Key()}, func(reply any) (err error) {
+	err = l.exec(ctx, "XINFO STREAM", command{"XINFO", "STREAM", l.stream.Key()}, func(reply any) (err error) {
 		info, err = countersOf(reply)
 		return err
 	})
@@ -100,7 +97,7 @@ func countersOf(reply any) (info StreamInfo, err error) {
 
 // Create creates the stream without a record, unless it exists.
 func (l *Log) Create(ctx context.Context) error {
-	return l.ask(ctx, "create", eval(createStreamScript, []string{l.stream.Key()}), nil)
+	return l.exec(ctx, "create", eval(createStreamScript, []string{l.stream.Key()}), nil)
 }
 
 // Delete removes the stream with its groups and all keys that belong to it: the
@@ -109,22 +106,22 @@ func (l *Log) Create(ctx context.Context) error {
 // and consumers first, because they create the keys again.
 func (l *Log) Delete(ctx context.Context) error {
 	if l.stream.Adopted() { // UNLINK would also remove another program's key that is no stream
-		if err := l.ask(ctx, "XLEN", command{"XLEN", l.stream.Key()}, nil); err != nil {
+		if err := l.exec(ctx, "XLEN", command{"XLEN", l.stream.Key()}, nil); err != nil {
 			return err
 		}
 	}
-	addr, err := l.c.locate(ctx, l.stream.Key())
+	addr, err := l.client.locate(ctx, l.stream.Key())
 	if err != nil {
 		return err
 	}
-	keys, err := l.c.scan(ctx, addr, escapeGlob(l.stream.Prefix())+"*")
+	keys, err := l.client.scan(ctx, addr, escapeGlob(l.stream.Prefix())+"*")
 	if err != nil {
 		return err
 	}
-	if err := l.ask(ctx, "UNLINK", command(redis.Args{"UNLINK", l.stream.Key()}.AddFlat(keys)), nil); err != nil {
+	if err := l.exec(ctx, "UNLINK", command(redis.Args{"UNLINK", l.stream.Key()}.AddFlat(keys)), nil); err != nil {
 		return err
 	}
-	return l.deleteSnapshots(ctx, addr) // those that were stored after the scan; later ones are rejected
+	return l.deleteSnapshots(ctx, addr) // removes snapshots that were stored during the scan
 }
 
 // DeleteGroup removes a group with its pending entries, failure notes, late stream, redrive queue, pause
@@ -136,19 +133,20 @@ func (l *Log) DeleteGroup(ctx context.Context, group string) error {
 	keys := append(l.memberKeys(group), l.stream.Began(group), l.stream.Paused())
 	keys = append(keys, l.redriveKeys(group)...)
 	keys = append(keys, l.stream.Missed(group), l.stream.Delays())
-	if err := l.ask(ctx, "delete group "+group, eval(deleteGroupScript, keys, group, group+redriveSuffix), nil); err != nil {
+	if err := l.exec(ctx, "delete group "+group, eval(deleteGroupScript, keys, group, group+redriveSuffix), nil); err != nil {
 		return err
 	}
 	return l.deleteFailures(ctx, group)
 }
 
-// Empty reports whether Redis has neither the stream nor a mark of earlier records, and the same for its dead stream.
+// Empty reports, for the stream and for its dead-letter stream, whether Redis contains neither the
+// stream nor any trace of earlier records.
 func (l *Log) Empty(ctx context.Context) (stream, dead bool, err error) {
 	exists := func(s keyspace.StreamName) command {
 		return command{"EXISTS", s.Key(), s.Archived(), s.Trimmed(), s.Rewound(), s.Checkpoint()}
 	}
 	err = l.with(ctx, "EXISTS", func(s *session) error {
-		replies, err := s.all(exists(l.stream), exists(l.stream.Dead()))
+		replies, err := s.pipelineAll(exists(l.stream), exists(l.stream.Dead()))
 		if err != nil {
 			return err
 		}
@@ -172,7 +170,7 @@ type Count struct {
 // and bytes. N is 0 if the live stream has none of them, or may lack the first one.
 func (l *Log) Count(ctx context.Context, span Span, records, bytes int) (c Count, err error) {
 	cmd := eval(countScript, []string{l.stream.Key()}, span.After.Entry(), span.To.Entry(), records, bytes)
-	err = l.ask(ctx, "count", cmd, func(reply any) (err error) {
+	err = l.exec(ctx, "count", cmd, func(reply any) (err error) {
 		var first, last string
 		values, _ := reply.([]any)
 		if _, err := redis.Scan(values, &c.N, &first, &last, &c.Full); err != nil {
@@ -193,10 +191,9 @@ func (l *Log) MemoryUsage(ctx context.Context) (int64, error) {
 	return query(ctx, l, "MEMORY USAGE", command{"MEMORY", "USAGE", l.stream.Key()}, redis.Int64)
 }
 
-// Removed returns an id above which no record has left the stream, the zero ID if none ever
-// has. Trims of this program leave a mark. Without one, the server's count of added entries
-// shows whether something is missing, which then was below the oldest record. If the stream was
-// deleted, the published watermark shows that it had older records.
+// Removed returns an upper bound on the IDs that have left the live stream, or the zero ID if none
+// has. It combines evtlog's trim mark with evidence of other removals: Redis's count of added
+// entries reveals a foreign trim, and the published watermark reveals a deleted stream.
 func (l *Log) Removed(ctx context.Context) (removed evtid.ID, err error) {
 	published, err := l.PublishedWatermark(ctx)
 	if err != nil {
@@ -230,18 +227,24 @@ func (l *Log) Hole(ctx context.Context) (evtid.ID, error) {
 		return evtid.ID{}, err
 	}
 	hole, err := l.holeAt(ctx, published)
-	if err != nil || !hole.IsZero() {
+	if err != nil {
 		return hole, err
+	}
+	if !hole.IsZero() {
+		return hole, nil
 	}
 	return l.holeAt(ctx, rewound)
 }
 
-// WholeAbove returns an id above which a page that was read before the call has no [Log.Hole]. It
-// may be higher than that. known is false if no watermark is published.
+// WholeAbove must be called after reading a page. Above the returned ID, the page is missing no
+// archived record. known is false if no watermark is published.
 func (l *Log) WholeAbove(ctx context.Context) (id evtid.ID, known bool, err error) {
 	published, rewound, err := l.holeMarks(ctx)
-	if err != nil || published.IsZero() {
+	if err != nil {
 		return id, false, err
+	}
+	if published.IsZero() {
+		return id, false, nil
 	}
 	newest, err := l.newestThrough(ctx, published)
 	if newest != published { // also without an older record: a trim may have removed that since
@@ -254,7 +257,7 @@ func (l *Log) WholeAbove(ctx context.Context) (id evtid.ID, known bool, err erro
 // old one if Redis lacks that record, so the watermark is read first.
 func (l *Log) holeMarks(ctx context.Context) (published, rewound evtid.ID, err error) {
 	err = l.with(ctx, "find lost records of", func(s *session) error {
-		marks, err := s.all(command{"GET", l.stream.Archived()}, command{"GET", l.stream.Rewound()})
+		marks, err := s.pipelineAll(command{"GET", l.stream.Archived()}, command{"GET", l.stream.Rewound()})
 		if err != nil {
 			return err
 		}
@@ -280,8 +283,11 @@ func (l *Log) newestThrough(ctx context.Context, id evtid.ID) (evtid.ID, error) 
 		return id, nil
 	}
 	page, err := l.PageBefore(ctx, evtid.ID{}, id, 1)
-	if err != nil || len(page) == 0 {
+	if err != nil {
 		return evtid.ID{}, err
+	}
+	if len(page) == 0 {
+		return evtid.ID{}, nil
 	}
 	return page[0].ID, nil
 }
@@ -310,180 +316,3 @@ type Span struct{ After, To evtid.ID }
 
 // Empty reports whether no id lies in the span.
 func (r Span) Empty() bool { return !r.After.Less(r.To) }
-
-// One round trip of [Client.Summaries] has at most summariesAtOnce commands, and replies of about
-// summaryBytes. Each reply has the stream's oldest record.
-const summariesAtOnce, summaryBytes = 500, 1 << 20
-
-// Summary changes with each append and trim, and each move of a group. It is zero for a stream
-// that does not exist.
-type Summary struct {
-	// First is the oldest live entry, Last the last-generated-id.
-	First, Last evtid.ID
-	// counters is a checksum of the length, and of each group's name, position and number of pending entries.
-	counters uint64
-}
-
-// Summary reads the summary of the stream with one command.
-func (l *Log) Summary(ctx context.Context) (summary Summary, err error) {
-	err = l.with(ctx, "XINFO STREAM", func(s *session) error {
-		l.sendSummary(s)
-		if err := s.Flush(); err != nil {
-			return err
-		}
-		summary, err = l.receiveSummary(s)
-		return err
-	})
-	return summary, err
-}
-
-// SummaryResult has the results of [Log.Summary].
-type SummaryResult struct {
-	Summary
-	Err error
-}
-
-// Summaries returns the summary of each stream, in few round trips. It follows no redirection of a
-// cluster: after an error, call [Log.Summary].
-func (c *Client) Summaries(ctx context.Context, logs []*Log) []SummaryResult {
-	results := make([]SummaryResult, len(logs))
-	byServer := map[string][]summaryRequest{}
-	for i, l := range logs {
-		addr, err := c.conns.Address(ctx, l.stream.Key(), "XINFO STREAM")
-		if err != nil { // the next streams would wait for it, too
-			for j := i; j < len(logs); j++ {
-				results[j].Err = err
-			}
-			break
-		}
-		byServer[addr] = append(byServer[addr], summaryRequest{l, &results[i]})
-	}
-	for addr, requests := range byServer {
-		c.summariesAt(ctx, addr, requests)
-	}
-	return results
-}
-
-type summaryRequest struct {
-	log    *Log
-	result *SummaryResult
-}
-
-// summariesAt sets the results of the streams of one server.
-func (c *Client) summariesAt(ctx context.Context, addr string, requests []summaryRequest) {
-	for len(requests) > 0 {
-		n := oneRoundTrip(requests)
-		err := c.conns.At(ctx, addr, "XINFO STREAM", func(conn *redisconn.Conn) error {
-			return (&session{conn}).summaries(requests[:n])
-		})
-		if err != nil {
-			for _, r := range requests {
-				r.result.Err = err
-			}
-			return
-		}
-		requests = requests[n:]
-	}
-}
-
-// oneRoundTrip returns how many of the first requests are sent together.
-func oneRoundTrip(requests []summaryRequest) (n int) {
-	for bytes := int64(0); n < min(len(requests), summariesAtOnce) && bytes < summaryBytes; n++ {
-		bytes += requests[n].log.summarySize.Load()
-	}
-	return n
-}
-
-// summaries returns an error only if the connection has failed.
-func (s *session) summaries(requests []summaryRequest) error {
-	for _, r := range requests {
-		r.log.sendSummary(s)
-	}
-	if err := s.Flush(); err != nil {
-		return err
-	}
-	for _, r := range requests {
-		r.result.Summary, r.result.Err = r.log.receiveSummary(s)
-		if _, failed := errors.AsType[*ConnError](r.result.Err); failed {
-			return r.result.Err
-		}
-	}
-	return nil
-}
-
-func (l *Log) sendSummary(s *session) {
-	s.SendEncoded(func(out []byte) []byte {
-		out = appendLength(out, '*', 6)
-		for _, word := range [...]string{"XINFO", "STREAM", l.stream.Key(), "FULL", "COUNT", "1"} {
-			out = appendBulk(out, word)
-		}
-		return out
-	})
-}
-
-// receiveSummary scans the reply in place, because a process reads one a second for each idle stream.
-func (l *Log) receiveSummary(s *session) (summary Summary, err error) {
-	err = s.Scan(func(in *redisconn.Scanner) {
-		summary.scan(in)
-		l.summarySize.Store(int64(len(in.Take())))
-	})
-	if isNoKey(err) {
-		return Summary{}, nil
-	}
-	return summary, err
-}
-
-func (s *Summary) scan(in *redisconn.Scanner) {
-	for n := in.Length('*'); n > 1 && in.Err() == nil; n -= 2 {
-		switch string(in.Bytes()) {
-		case "length":
-			s.addCounter(in.Raw())
-		case "last-generated-id":
-			s.Last = scanPosition(in)
-		case "entries":
-			s.scanEntries(in)
-		case "groups":
-			for groups := in.Length('*'); groups > 0 && in.Err() == nil; groups-- {
-				s.scanGroup(in)
-			}
-		default:
-			in.Raw()
-		}
-	}
-}
-
-func (s *Summary) scanEntries(in *redisconn.Scanner) {
-	n := in.Length('*')
-	if n <= 0 {
-		return
-	}
-	if n != 1 || in.Length('*') != 2 {
-		in.Fail("XINFO STREAM has not returned one entry")
-	}
-	s.First = scanPosition(in)
-	in.Raw()
-}
-
-func (s *Summary) scanGroup(in *redisconn.Scanner) {
-	for n := in.Length('*'); n > 1 && in.Err() == nil; n -= 2 {
-		switch string(in.Bytes()) {
-		case "name", "last-delivered-id", "pel-count":
-			s.addCounter(in.Raw())
-		default:
-			in.Raw()
-		}
-	}
-}
-
-func (s *Summary) addCounter(reply []byte) {
-	s.counters = crc64.Update(s.counters, crc64.MakeTable(crc64.ECMA), reply)
-}
-
-// scanPosition scans an entry id. A foreign position is rounded down.
-func scanPosition(in *redisconn.Scanner) evtid.ID {
-	id, err := idAtOrBelow(string(in.Bytes()))
-	if err != nil {
-		in.Fail("an entry's id is not one")
-	}
-	return id
-}

@@ -16,7 +16,7 @@ import (
 // publish archives and publishes everything through a record, as a keeper does.
 func publish(t *testing.T, l *Log, prev evtid.ID, through int) {
 	t.Helper()
-	run, err := l.ReadRun(t.Context(), prev, 1000)
+	run, err := l.ReadBatch(t.Context(), prev, 1000)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -32,14 +32,14 @@ func TestServerComesBackWithOlderData(t *testing.T) {
 	t.Parallel()
 	srv, l := realLog(t)
 	fill(t, l, 1, 3)
-	createGroup(t, l, "g", Head())
+	createGroup(t, l, "g", Oldest())
 	if _, err := readerOf(t, l, "g", "m").ReadNew(10, 0); err != nil {
 		t.Fatal(err)
 	}
 	publish(t, l, evtid.ID{}, 3)
 	srv.Do("SAVE")
 	fill(t, l, 4, 6)
-	run, err := l.ReadRun(t.Context(), at(3), 10)
+	run, err := l.ReadBatch(t.Context(), at(3), 10)
 	if err != nil || run.server == "" {
 		t.Fatal(run, err)
 	}
@@ -54,8 +54,8 @@ func TestServerComesBackWithOlderData(t *testing.T) {
 	if err != nil || r.Published != at(3) || r.Span != (Span{After: at(3), To: at(6)}) {
 		t.Fatalf("%+v, %v", r, err)
 	}
-	if late := lateGroup(t, l); late.Filled != at(3) || late.Trimmed != at(6) {
-		t.Fatalf("%+v", late)
+	if catchUp := onlyLaggingGroup(t, l); catchUp.Filled != at(3) || catchUp.Trimmed != at(6) {
+		t.Fatalf("%+v", catchUp)
 	}
 	if r, err := l.Compare(t.Context(), at(6)); err != nil || !r.Empty() || r.Published != at(6) {
 		t.Fatalf("again: %+v, %v", r, err)
@@ -78,8 +78,8 @@ func TestFlushAll(t *testing.T) {
 	if r, err := l.Compare(t.Context(), at(6)); err != nil || !r.Published.IsZero() {
 		t.Fatal(r, err)
 	}
-	if late := lateGroup(t, l); late.Filled != at(2) || late.Trimmed != at(6) {
-		t.Fatalf("%+v", late)
+	if catchUp := onlyLaggingGroup(t, l); catchUp.Filled != at(2) || catchUp.Trimmed != at(6) {
+		t.Fatalf("%+v", catchUp)
 	}
 }
 
@@ -110,7 +110,7 @@ func TestTrimScriptChecksForeignGroupsAgain(t *testing.T) {
 	keys := []string{l.stream.Key(), l.stream.Trimmed(), l.stream.Archived(), l.stream.Checkpoint(), l.stream.Rewound()}
 	for _, step := range [][2]string{{"XGROUP CREATE orders g 0", ":1"}, {"XREADGROUP GROUP g w STREAMS orders >", ":1"}, {"XACK orders g 1-0", ":0"}} {
 		srv.Do(strings.Fields(step[0])...)
-		err := l.ask(t.Context(), "trim", eval(trimScript, keys, "1-0", "1-1", l.stream.CatchUpStream(""), "", true), nil)
+		err := l.exec(t.Context(), "trim", eval(trimScript, keys, "1-0", "1-1", l.stream.CatchUpStream(""), "", true), nil)
 		if n := srv.Do("XLEN", "orders"); err != nil || n != step[1] {
 			t.Errorf("after %s the length is %s: %v", step[0], n, err)
 		}
@@ -129,7 +129,7 @@ func TestTrimsLeaveNoEmptyNode(t *testing.T) {
 		call, key, nodes string
 	}{
 		"a late stream ends with a deleted entry": {
-			"GROUP g " + positionWhileLate + "; XADD S:late:g 1-0 n 1; XADD S:late:g 2-0 x y; XDEL S:late:g 2-0; XGROUP SETID S:late:g g 2-0",
+			"GROUP g " + laggingPosition + "; XADD S:late:g 1-0 n 1; XADD S:late:g 2-0 x y; XDEL S:late:g 2-0; XGROUP SETID S:late:g g 2-0",
 			pruneScript, "2 S S:late:g g", "S:late:g", "0",
 		},
 		"another program deleted the newest record":         {"FILL 1 100; XDEL S 100-0", trimScript, trim, "S", "0"},

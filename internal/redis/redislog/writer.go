@@ -14,14 +14,12 @@ import (
 	"github.com/evtlog/evtlog/keyspace"
 )
 
-// Writer is the append pipeline of one stream, on a connection of its own.
-// Append, Publish and Wait encode; Flush sends everything encoded in one write;
-// the Receive methods read the replies, one for each command and in the same
-// order. Several flushes may be in flight before the first reply is read; the
-// caller bounds how much.
+// Writer pipelines the appends to one stream on a dedicated connection. Append, Publish and Wait
+// buffer a command, Flush sends the buffer, and the Receive methods read one reply each, in order.
+// The caller must limit how much is in flight.
 //
-// One goroutine uses a Writer; Close may be called by any and unblocks it. After
-// a [*ConnError] it is unusable: close it, and call Lookup on a new one to see which records were written.
+// Only Close is safe for concurrent use. After a [*ConnError], create a new Writer and call Lookup
+// to learn which records were written.
 type Writer struct {
 	conn *session
 	log  *Log
@@ -42,9 +40,8 @@ func (l *Log) NewWriter(ctx context.Context) (*Writer, error) {
 	return &Writer{conn: conn, log: l, token: rand.Text(), head: []string{"XADD", l.stream.Key()}, channel: keyspace.Events(l.stream.Queue())}, nil
 }
 
-// Append encodes an append under this id, with the stored id field in front of
-// the caller's fields. It sends nothing and allocates nothing once its buffer
-// has grown. The fields are copied.
+// Append buffers an XADD with an explicit ID, and stores that ID as the first field. It copies the
+// fields, and does not allocate once the buffer has grown.
 func (w *Writer) Append(id evtid.ID, fields []evtlog.Field) {
 	w.endAtomic()
 	w.conn.sendRecord(w.head, id, fields)
@@ -59,8 +56,8 @@ func (w *Writer) Publish(payload []byte) {
 	})
 }
 
-// Wait encodes a WAIT. Its reply comes once so many replicas have all earlier writes, or after
-// timeout, and is the number of replicas that have them. A timeout below 1 ms counts as 1 ms.
+// Wait buffers a WAIT command, whose reply is the number of replicas that confirmed all earlier
+// writes within timeout.
 func (w *Writer) Wait(replicas int, timeout time.Duration) {
 	w.endAtomic()
 	w.conn.send(command{"WAIT", replicas, millis(timeout)})
@@ -77,17 +74,13 @@ func (w *Writer) Flush() error {
 	return err
 }
 
-// Await waits at most d for a reply, and reports whether the next one has come
-// and is that of an accepted append. It takes no reply, so call
-// a Receive method in either case.
+// Await waits at most d for the next reply, and reports whether it is a successful XADD reply. It
+// does not consume the reply.
 func (w *Writer) Await(d time.Duration) bool { return hasReceipt(w.conn.Peek(d)) }
 
-// ReceiveAppend reads the reply of the oldest outstanding command, an Append of
-// id. nil means that the stream has the record. A rejection is a [*ServerError] (it
-// wraps [evtlog.ErrOutOfMemory], ErrWrongType, ErrReadOnlyReplica, …) or a
-// [*evtlog.NonMonotonicError] with a zero Top; the record was not written by this
-// command, and the replies behind it can still be read. Everything else is a
-// [*ConnError]: the outcome is uncertain.
+// ReceiveAppend reads the reply to the oldest outstanding command, which must be the Append of id.
+// After a [*ServerError] or an [*evtlog.NonMonotonicError], this command did not write the record,
+// and later replies can still be read. After a [*ConnError], the outcome is uncertain.
 func (w *Writer) ReceiveAppend(id evtid.ID) error {
 	err := w.conn.Scan(func(in *redisconn.Scanner) { scanReceipt(in, id) })
 	if errors.Is(err, evtlog.ErrNonMonotonic) {
@@ -98,7 +91,7 @@ func (w *Writer) ReceiveAppend(id evtid.ID) error {
 
 // ReceiveInt reads the reply of the oldest outstanding command, a Publish or a
 // Wait. Errors are those of ReceiveAppend.
-func (w *Writer) ReceiveInt() (int64, error) { return next(w.conn, redis.Int64) }
+func (w *Writer) ReceiveInt() (int64, error) { return receiveAs(w.conn, redis.Int64) }
 
 // Probe returns the error that an append would get now, such as [evtlog.ErrOutOfMemory], and writes
 // nothing: the server rejects the id 0-0, after its other checks. No reply may be outstanding.
@@ -128,12 +121,11 @@ type Lookup struct {
 	Found []evtlog.Record
 }
 
-// Lookup reads the stream's top and then the entries at ids, in one round trip.
-// Every earlier reply must have been read.
+// Lookup reads the stream's last ID and then the entries with the given IDs, in one round trip. No
+// reply may be outstanding.
 //
-// If an id is absent and not above the top, it will never be in the stream. If it is
-// absent and above the top, it may still be added: a command that was sent on a former
-// connection can be executed after the lookup.
+// A missing ID at or below Top can never be added. A missing ID above Top can still appear, because
+// a command from an earlier connection may be delayed.
 func (w *Writer) Lookup(ids ...evtid.ID) (Lookup, error) {
 	key := w.log.stream.Key()
 	w.Time()
@@ -218,7 +210,7 @@ func (w *Writer) Time() {
 
 // ReceiveTime reads the reply of the oldest outstanding command, a Time. Errors
 // are those of ReceiveAppend.
-func (w *Writer) ReceiveTime() (time.Time, error) { return next(w.conn, timeOf) }
+func (w *Writer) ReceiveTime() (time.Time, error) { return receiveAs(w.conn, timeOf) }
 
 // timeOf decodes the reply to TIME: seconds and microseconds.
 func timeOf(reply any, err error) (time.Time, error) {

@@ -12,8 +12,8 @@ import (
 	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
-// TestWriterDuplex keeps two flushes in flight, as the publisher does.
-func TestWriterDuplex(t *testing.T) {
+// TestWriterKeepsTwoFlushesInFlight keeps two flushes in flight, as the publisher does.
+func TestWriterKeepsTwoFlushesInFlight(t *testing.T) {
 	t.Parallel()
 	srv, l := realLog(t)
 	w := writerOf(t, l)
@@ -78,14 +78,14 @@ func TestWriterRejections(t *testing.T) {
 		}
 	}
 
-	other := l.c.Log(stream(t, "cm", "other"))
+	other := l.client.Log(stream(t, "cm", "other"))
 	srv.Do("SET", other.stream.Key(), "x")
 	ow := writerOf(t, other)
 	if err := appendOne(ow, 1); !errors.Is(err, evtlog.ErrWrongType) || Classify(err) != Terminal {
 		t.Fatalf("another type: %v", err)
 	}
 	srv.Do("CONFIG", "SET", "maxmemory", "1")
-	if err := appendOne(w, 7); !errors.Is(err, evtlog.ErrOutOfMemory) || Classify(err) != BackPressure {
+	if err := appendOne(w, 7); !errors.Is(err, evtlog.ErrOutOfMemory) || Classify(err) != Backpressure {
 		t.Fatalf("out of memory: %v", err)
 	}
 	srv.Do("CONFIG", "SET", "maxmemory", "0")
@@ -127,7 +127,7 @@ func TestWriterLeavesAReplica(t *testing.T) {
 	}
 	// Short commands: the pooled connection goes as well.
 	conn := pooled(t, rl)
-	if _, err := rl.CreateGroup(t.Context(), "g", Head()); !errors.Is(err, evtlog.ErrReadOnlyReplica) {
+	if _, err := rl.CreateGroup(t.Context(), "g", Oldest()); !errors.Is(err, evtlog.ErrReadOnlyReplica) {
 		t.Fatalf("short command: %v", err)
 	}
 	if conn.Err() == nil {
@@ -153,7 +153,7 @@ func TestWriterLeavesAReplica(t *testing.T) {
 func TestWaitLongerThanCommandTimeout(t *testing.T) {
 	t.Parallel()
 	srv, _ := realLog(t)
-	var h hurry
+	var h shortDeadlines
 	l := openAt(t, Config{URL: srv.URL(), Dialer: h.dial}).Log(feed(t))
 	w := writerOf(t, l)
 	w.Append(at(1), nil)

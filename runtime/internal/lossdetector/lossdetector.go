@@ -445,7 +445,7 @@ func (d *Detector) releasedUpTo(ctx context.Context, safe evtid.ID) (evtid.ID, e
 	}
 	groups, err := d.stream.Groups(ctx)
 	for _, g := range groups {
-		if g.Pending == 0 || !g.HasLate {
+		if g.Pending == 0 || !g.HasCatchUp {
 			continue
 		}
 		oldest, err := d.stream.Pending(ctx, g.Name, evtid.ID{}, 1, "", 0)

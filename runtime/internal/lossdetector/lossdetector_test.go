@@ -95,7 +95,7 @@ func (w *world) archived(from, to int) {
 // publish publishes a record as the watermark, from another one.
 func (w *world) publish(prev, to int) {
 	w.t.Helper()
-	if ok, err := w.log.Publish(w.t.Context(), redislog.Run{}, w.idOr0(prev), w.records[to].ID); err != nil || !ok {
+	if ok, err := w.log.Publish(w.t.Context(), redislog.Batch{}, w.idOr0(prev), w.records[to].ID); err != nil || !ok {
 		w.t.Fatal(ok, err)
 	}
 }
@@ -679,7 +679,7 @@ func TestLossIncludesTrimmedPendingRecords(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	w.detector = lossdetector.New(feed, w.log, nil, w.observe)
-	if _, err := w.log.CreateGroup(t.Context(), "g", redislog.Head()); err != nil {
+	if _, err := w.log.CreateGroup(t.Context(), "g", redislog.Oldest()); err != nil {
 		t.Fatal(err)
 	}
 	w.server.List("XREADGROUP", "GROUP", "g", "m", "STREAMS", feed.Key(), ">")

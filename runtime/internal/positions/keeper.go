@@ -74,7 +74,7 @@ func (k *Keeper) Restore(ctx context.Context, group string) error {
 
 // epoch is Restore, and returns the epoch of the stamp.
 func (k *Keeper) epoch(ctx context.Context, group string) (string, error) {
-	stamp, err := k.cfg.Log.Stamp(ctx, group)
+	stamp, err := k.cfg.Log.PositionsVersion(ctx, group)
 	if err != nil || stamp.Epoch != "" {
 		return stamp.Epoch, err
 	}
@@ -171,31 +171,31 @@ func (k *Keeper) trySync(ctx context.Context, when mode) (result, error) {
 	if err != nil {
 		return result{}, err
 	}
-	if now.Stamp.Epoch == "" {
+	if now.Version.Epoch == "" {
 		if err := k.rewindIfShorter(ctx); err != nil {
 			return result{}, err
 		}
 	}
 	switch {
-	case now.Stamp.ID.Less(k.newest.id) || len(now.Lost) > 0:
+	case now.Version.ID.Less(k.newest.id) || len(now.Lost) > 0:
 		return result{}, again(k.restore(ctx, now))
-	case now.Stamp.Epoch == "":
+	case now.Version.Epoch == "":
 		return k.beginEpoch(ctx, now, when)
 	case when == restoreOnly:
-		return result{epoch: now.Stamp.Epoch}, nil
+		return result{epoch: now.Version.Epoch}, nil
 	case when == unlessOthersDo && !known.IsZero() && known != k.newest.id:
-		return result{epoch: now.Stamp.Epoch, busy: true}, nil
+		return result{epoch: now.Version.Epoch, busy: true}, nil
 	}
 	stored, err := k.storeIfChanged(ctx, now, when)
-	return result{epoch: now.Stamp.Epoch, busy: stored || now.Late}, err
+	return result{epoch: now.Version.Epoch, busy: stored || now.Lagging}, err
 }
 
 // beginEpoch notes in the stamp that this server was compared with the archive. The positions are then
 // read again, unless neither has ever had any: then nothing can be lost, and nothing is to be stored.
 func (k *Keeper) beginEpoch(ctx context.Context, now redislog.GroupPositions, when mode) (result, error) {
-	stamp := redislog.Stamp{ID: now.Stamp.ID, Epoch: rand.Text()}
-	swapped, err := k.cfg.Log.SwapStamp(ctx, now.Stamp, stamp)
-	noPositions := now.Stamp.ID.IsZero() && len(now.Groups) == 0
+	stamp := redislog.PositionsVersion{ID: now.Version.ID, Epoch: rand.Text()}
+	swapped, err := k.cfg.Log.SwapVersion(ctx, now.Version, stamp)
+	noPositions := now.Version.ID.IsZero() && len(now.Groups) == 0
 	if err == nil && swapped && noPositions && when != alsoUnchanged {
 		return result{epoch: stamp.Epoch}, nil
 	}
@@ -274,7 +274,7 @@ func (k *Keeper) storeIfChanged(ctx context.Context, now redislog.GroupPositions
 		return false, err
 	}
 	prev := k.newest
-	first := evtid.Later(id, now.Stamp.ID.Next())
+	first := evtid.Later(id, now.Version.ID.Next())
 	next := prev.next(first, now.Groups, now.Deleted)
 	records, err := next.encode(first)
 	if err != nil {
@@ -284,8 +284,8 @@ func (k *Keeper) storeIfChanged(ctx context.Context, now redislog.GroupPositions
 	if err := k.checkArchive(ctx, now.Published); err != nil {
 		return false, err
 	}
-	stamp := redislog.Stamp{ID: next.id, Epoch: now.Stamp.Epoch}
-	swapped, err := k.cfg.Log.SwapStamp(ctx, now.Stamp, stamp)
+	stamp := redislog.PositionsVersion{ID: next.id, Epoch: now.Version.Epoch}
+	swapped, err := k.cfg.Log.SwapVersion(ctx, now.Version, stamp)
 	if err != nil || !swapped {
 		return false, again(err)
 	}
@@ -293,7 +293,7 @@ func (k *Keeper) storeIfChanged(ctx context.Context, now redislog.GroupPositions
 		return false, err
 	}
 	k.newest = next
-	if now.Stamp.ID != prev.id {
+	if now.Version.ID != prev.id {
 		_ = k.cfg.Log.ConfirmSnapshot(ctx, stamp) // without it, ChangeWithoutArchive only warns
 	}
 	return true, nil
@@ -308,7 +308,7 @@ func holdBeforeForeignTrim(now redislog.GroupPositions, head redislog.StreamHead
 		return
 	}
 	for group, at := range now.Groups {
-		certain := slices.MaxFunc([]evtid.ID{now.InLateStream[group], now.Checkpoint.Groups[group], prev.Groups[group].Read}, evtid.ID.Compare)
+		certain := slices.MaxFunc([]evtid.ID{now.InCatchUpStream[group], now.Checkpoint.Groups[group], prev.Groups[group].Read}, evtid.ID.Compare)
 		if head.RemovedBeforeCheckpoint() && !certain.Less(now.Published) { // it can have missed no archived record
 			continue
 		}
@@ -321,7 +321,7 @@ func holdBeforeForeignTrim(now redislog.GroupPositions, head redislog.StreamHead
 // isStored reports whether the newest snapshot has these positions. A higher stamp is a request, or a
 // snapshot with other positions that may still reach the archive.
 func (k *Keeper) isStored(now redislog.GroupPositions) bool {
-	return now.Stamp.ID == k.newest.id && k.newest.has(now.Groups)
+	return now.Version.ID == k.newest.id && k.newest.has(now.Groups)
 }
 
 // checkArchive rejects an archive that is not the one in which the stream's records are.
@@ -371,7 +371,7 @@ const (
 // archive has positions of the stream, and no process has confirmed in time that it has the change, too.
 func ChangeWithoutArchive(ctx context.Context, log *redislog.Log, group string, change func() error) (unconfirmed bool, err error) {
 	for {
-		before, err := log.Stamp(ctx, group)
+		before, err := log.PositionsVersion(ctx, group)
 		if err != nil {
 			return false, err
 		}
@@ -391,14 +391,14 @@ func ChangeWithoutArchive(ctx context.Context, log *redislog.Log, group string, 
 // requestSnapshot waits until the archive has a snapshot that is newer than the call. lost is true if
 // the epoch has ended.
 func requestSnapshot(ctx context.Context, log *redislog.Log, epoch string) (confirmed, lost bool, err error) {
-	var raised redislog.Stamp
+	var raised redislog.PositionsVersion
 	for swapped := false; !swapped; {
-		now, err := log.Stamp(ctx, "")
+		now, err := log.PositionsVersion(ctx, "")
 		if err != nil || now.Epoch != epoch {
 			return false, err == nil, err
 		}
-		raised = redislog.Stamp{ID: now.ID.Next(), Epoch: epoch}
-		swapped, err = log.SwapStamp(ctx, now, raised)
+		raised = redislog.PositionsVersion{ID: now.ID.Next(), Epoch: epoch}
+		swapped, err = log.SwapVersion(ctx, now, raised)
 		if err != nil {
 			return false, false, err
 		}

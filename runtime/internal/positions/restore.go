@@ -73,9 +73,9 @@ func (k *Keeper) restore(ctx context.Context, now redislog.GroupPositions) (err 
 
 // planRestore chooses the groups: all if Redis has lost writes, else those that have disappeared.
 func planRestore(s snapshot, now redislog.GroupPositions) redislog.Restore {
-	r := redislog.Restore{Prev: now.Stamp, Next: redislog.Stamp{ID: evtid.Later(now.Stamp.ID, s.id)}, Groups: maps.Clone(s.Groups)}
-	if now.Stamp.ID.Less(s.id) {
-		r.Delete = s.deletedSince(now.Stamp.ID)
+	r := redislog.Restore{Prev: now.Version, Next: redislog.PositionsVersion{ID: evtid.Later(now.Version.ID, s.id)}, Groups: maps.Clone(s.Groups)}
+	if now.Version.ID.Less(s.id) {
+		r.Delete = s.deletedSince(now.Version.ID)
 	} else {
 		maps.DeleteFunc(r.Groups, func(group string, _ redislog.Position) bool { return !slices.Contains(now.Lost, group) })
 	}

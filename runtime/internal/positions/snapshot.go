@@ -179,8 +179,8 @@ func (u *unarchivedLetters) addTo(ctx context.Context, now redislog.GroupPositio
 	if len(now.Groups) == 0 {
 		return nil
 	}
-	if u.epoch != now.Stamp.Epoch {
-		u.list, u.read, u.epoch = nil, evtid.ID{}, now.Stamp.Epoch
+	if u.epoch != now.Version.Epoch {
+		u.list, u.read, u.epoch = nil, evtid.ID{}, now.Version.Epoch
 	}
 	if err := u.update(ctx); err != nil {
 		return err

@@ -1,24 +1,29 @@
--- Runs several atomic appends. Each of them writes all of its records or none.
+-- Runs several atomic appends, each of which writes all of its records or none. A position is an
+-- entry ID that is padded to 21 characters.
 --
--- KEYS: live stream, index, trimmed mark, once:restored, void mark of this connection, the idempotency keys in order,
---   each followed by the state of its producer if it has one
--- ARGV: position of the newest id when the connection was made, token of the connection; then for each append:
---   if it has a condition: 'IF', its key ('' for the stream), the condition; if it has a producer: 'STEP', its step;
---   then the value of its idempotency key ('' without one), the number of its records;
---   then for each record: its key, the number of words, the words of XADD.
---   The last two are for all idempotency keys: the ms to keep them, and their KeySource.
---   A condition is the expected position. After VERIFY two more follow: that of the reply,
---   and the last one of the key, as read from the whole log since.
---   A step is the expected position of the producer, its next one, and the ms to keep it, with spaces.
--- Reply: for each append 'WRITTEN', 'DUPLICATE value', 'CONFLICT id', 'VERIFY id', 'UNRESTORED', 'BEHIND',
--- 'PRODUCER state', 'PARTIAL', or an error as a string, which proves that the append has written nothing
+-- KEYS: live stream, key index, trim mark, once:restored, this connection's fence; then the Redis
+-- key of each idempotency key, followed by that of its producer if it has one.
+-- ARGV: the position of the newest ID when the connection was opened, and the connection's token.
+-- Then, for each append:
+--   - with IfLast: 'IF', the record key ('' for the whole stream), and the condition
+--   - with a producer: 'STEP' and "<expected position> <next position> <TTL in ms>"
+--   - the value to store under the idempotency key, or '', and the number of records
+--   - for each record: its key, the number of XADD arguments, and those arguments
+--
+-- The last two arguments are the TTL in ms and the KeySource of all idempotency keys.
+--
+-- A condition is the expected position. After a VERIFY reply, it is followed by the position in
+-- that reply and by the key's last position, which the caller has read from the whole log.
+--
+-- Reply: for each append, 'WRITTEN', 'DUPLICATE value', 'CONFLICT id', 'VERIFY id', 'UNRESTORED',
+-- 'BEHIND', 'PRODUCER state', 'PARTIAL', or an error text, which proves that nothing was written.
 local call, pcall_redis, ARGV = redis.call, redis.pcall, ARGV
 local window, source = ARGV[#ARGV - 1], ARGV[#ARGV]
 local marks = call('MGET', unpack(KEYS, 5))
 if marks[1] then return {err = 'VOID the connection was given up'} end
 
--- Above whole_above, Redis has every record of the log, and top is the newest position. The first
--- condition reads both. cursor and complete are the results of update.
+-- Redis contains every record above whole_above, and top is the newest position. Both are read
+-- lazily by the first condition. cursor and complete describe the key index.
 local whole_above, top, cursor, complete
 -- The same two positions without the connection's newest id, which would hide a deletion of the stream.
 local stream_start, stream_end
@@ -92,11 +97,12 @@ local function move_producer(producer, step, id)
   return pcall_redis('SET', producer, position(id) .. ' ' .. next_position, 'PX', life).err
 end
 
--- Record n of the current append begins at ARGV[starts[n]]. The first written records are in the
--- stream, and ids has their ids. All appends share the two tables, because new ones cost much.
+-- Record n of the current append starts at ARGV[starts[n]]. written counts its records that were
+-- added, and ids contains their IDs. The tables are reused, because creating tables is slow.
 local starts, ids, written = {}, {}, 0
 
--- append checks the guards of an append, and writes it. It returns nil or the reply.
+-- append checks an append's preconditions and writes its records. It returns nil on success, and
+-- otherwise the reply.
 local function append(records, once, known, value, key, condition, producer, step)
   local reply = once and check_once(once, known)
     or producer and check_producer(producer, step)
@@ -116,8 +122,8 @@ local function append(records, once, known, value, key, condition, producer, ste
   if producer then return move_producer(producer, step, ids[records]) end
 end
 
--- take_back removes the records of a failed append, which no reader has seen yet. failure is a reply or an error.
-local function take_back(failure)
+-- roll_back removes the records of a failed append, which no reader has seen yet. failure is a reply or an error.
+local function roll_back(failure)
   if written > 0 and pcall_redis('XDEL', live, unpack(ids, 1, written)) ~= written then return 'PARTIAL' end
   return type(failure) == 'table' and failure.err or failure
 end
@@ -135,7 +141,8 @@ local function note_keys()
   end
 end
 
--- No error may end the script after its first write: that would hide the appends that are written.
+-- The script must not fail after its first write, because the caller would not learn which appends
+-- succeeded.
 local replies, i, last_key, last_word = {}, 3, 5, #ARGV - 2
 while i < last_word do
   local key, condition, step = nil, nil, nil
@@ -162,7 +169,7 @@ while i < last_word do
   written = 0
   local _, failure = pcall(append, records, once, known, value, key, condition, producer, step)
   if failure then
-    replies[#replies + 1] = take_back(failure)
+    replies[#replies + 1] = roll_back(failure)
   else
     replies[#replies + 1] = 'WRITTEN'
     newest = ids[records]

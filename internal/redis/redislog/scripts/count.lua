@@ -7,7 +7,7 @@
 local n, bytes, first, last = 0, 0, nil, ARGV[1]
 local more = #redis.call('XRANGE', KEYS[1], '-', last, 'COUNT', 1) > 0
 while more and n < tonumber(ARGV[3]) and bytes < tonumber(ARGV[4]) do
-  -- Few at a time: each may have a megabyte.
+  -- Read few entries at a time, because each can be a megabyte.
   local entries = redis.call('XRANGE', KEYS[1], '(' .. last, ARGV[2], 'COUNT', 20)
   for _, entry in ipairs(entries) do
     first, last = first or entry[1], entry[1]

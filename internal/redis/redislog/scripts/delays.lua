@@ -1,5 +1,5 @@
--- Functions about the set of delays; they are put in front of each script that uses them. An element
--- is "<group>:delay:<ms>".
+-- Helpers for the set of group delays, whose elements have the form "<group>:delay:<ms>". This file
+-- is prepended to the scripts that use it.
 
 -- stored_delay returns the element of a group, or nil.
 local function stored_delay(delays, group)
@@ -13,7 +13,7 @@ end
 local function store_delay(delays, group, ms)
   local old, new = stored_delay(delays, group), ms and group .. ':delay:' .. ms
   if old == new then return false end
-  redis.call('SREM', delays, old or '') -- after this write the next one works at the memory limit, too
+  redis.call('SREM', delays, old or '') -- a first write exempts the script from maxmemory
   if new then redis.call('SADD', delays, new) end
   return true
 end

@@ -11,7 +11,7 @@
 --   'lease', id, entry id, the Redis key of a lease, its length in ms
 --                                        Reply: 0 if the record is not pending
 local notes, signals, group, op = KEYS[3], KEYS[4], ARGV[1], ARGV[2]
-redis.call('HDEL', notes, '') -- after this write the next ones work at the memory limit, too
+redis.call('HDEL', notes, '') -- a first write exempts the script from maxmemory
 local time = redis.call('TIME')
 local now = tonumber(time[1]) * 1000 + math.floor(tonumber(time[2]) / 1000)
 
@@ -50,7 +50,8 @@ end
 local function note_failure(member, id, entry, pause, text)
   local attempts, owner = pending_of(id, entry)
   if not attempts or owner and owner ~= member then return false end
-  -- A request skips the pause after the attempts that had begun before it.
+  -- An operator's retry request cancels the backoff only for attempts that began before the
+  -- request.
   if tonumber(redis.call('HGET', notes, id .. ':retry') or -1) >= attempts then
     pause = 0
   else

@@ -1,8 +1,9 @@
--- The index of keys; it is put in front of each script that uses it.
+-- Maintains the index of records by key. This file is prepended to the scripts that use it.
 --
--- KEYS[1] is the live stream, KEYS[2] the index: a sorted set with equal scores. Its members are
--- "<key>\0<position>" for each record with a key, and "\0<id>", the cursor: the newest entry that
--- was indexed. A position is an id that is padded, so that positions compare as strings.
+-- KEYS[1] is the live stream, and KEYS[2] is the index, a sorted set with equal scores. The index
+-- contains "<key>\0<position>" for each record with a key, and "\0<id>" for the cursor, which is
+-- the newest indexed entry. A position is an entry ID that is padded so that positions compare as
+-- strings.
 local live, index = KEYS[1], KEYS[2]
 
 -- STEP is how many small entries one call indexes, so that it takes about two milliseconds.
@@ -38,8 +39,8 @@ local function advance(call, from, to, members)
   if type(call('ZADD', index, '0', '\0' .. to, unpack(members))) == 'number' then call('ZREM', index, '\0' .. from) end
 end
 
--- read_cursor returns the cursor. It drops an index whose cursor has left the stream, which was
--- then trimmed past it or deleted, and an index that has gone without pruning for long.
+-- read_cursor returns the cursor. It first drops the index if the cursor's entry has left the
+-- stream, or if the index has grown much larger than the stream.
 local function read_cursor()
   local cursor = redis.call('ZRANGE', index, '0', '0')[1]
   if not cursor then return '0-0' end

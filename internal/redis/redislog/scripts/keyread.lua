@@ -1,11 +1,12 @@
--- Indexes one step, and then reads a page of the records of one key, as far as the index reaches.
+-- Extends the key index by one step, and reads a page of one key's indexed records.
 --
--- KEYS: live stream, index
--- ARGV: key, exclusive lower and inclusive upper position, number of records, bytes of a full page,
--- 1 for newest first, number of records to read here
--- Reply: the first records as XRANGE returns them; the members of the others in one string; the cursor
--- if the index lacks entries of the range, else ''. Or the error BEHIND if it must be called again
-redis.pcall('XTRIM', live, 'MINID', '0-1') -- lets the script write at the memory limit
+-- KEYS: live stream, key index
+-- ARGV: key, exclusive lower position, inclusive upper position, maximum records, maximum bytes, 1
+-- for newest first, and how many records to return in full
+-- Reply: the first records as from XRANGE; the index members of the remaining records,
+-- concatenated; and the cursor if the index does not cover the range yet, or ''. After the error
+-- BEHIND, call again.
+redis.pcall('XTRIM', live, 'MINID', '0-1') -- a first write exempts the script from maxmemory
 local prefix, after, to, room = ARGV[1] .. '\0', ARGV[2], ARGV[3], tonumber(ARGV[5])
 local reverse, here = ARGV[6] == '1', tonumber(ARGV[7])
 local cursor, complete = update()

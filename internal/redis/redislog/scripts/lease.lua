@@ -1,8 +1,8 @@
--- Takes or extends a lease; a time of 0 releases it. Its value is the owner, a space, and that time.
+-- Acquires or extends a lease, or releases it if the TTL is 0. The stored value is "<owner> <TTL>".
 --
 -- KEYS: lease
--- ARGV: owner, ms until it ends
--- Reply: 1 if the lease is the owner's now, or was released
+-- ARGV: owner, TTL in ms
+-- Reply: 1 on success, or 0 if another owner holds the lease
 local lease, owner, ms = KEYS[1], ARGV[1], ARGV[2]
 local value, held = owner .. ' ' .. ms, redis.call('GET', lease)
 if held == value then return redis.call('PEXPIRE', lease, ms) end
@@ -12,6 +12,6 @@ if held and holder ~= owner then
   if holder_ms and redis.call('PTTL', lease) > tonumber(holder_ms) then redis.call('PEXPIRE', lease, holder_ms) end
   return 0
 end
-redis.call('DEL', lease) -- after this write the next one works at the memory limit, too
+redis.call('DEL', lease) -- a first write exempts the script from maxmemory
 if ms ~= '0' then redis.call('SET', lease, value, 'PX', ms) end
 return 1

@@ -4,7 +4,7 @@
 -- KEYS: live stream, late stream, watermark
 -- ARGV: group, the newest id to move, the archive's watermark
 -- Reply: 1 if it must be called again
-local live, late, group = KEYS[1], KEYS[2], ARGV[1]
+local live, catchup, group = KEYS[1], KEYS[2], ARGV[1]
 if redis.call('GET', KEYS[3]) ~= ARGV[3] or not position_of(live, group) then return 0 end
-if not is_late_stream(late, group) or not trimmed_pending(live, late, group) then return 0 end
-return move_pending(live, late, group, ARGV[2], MOVES) == MOVES and 1 or 0
+if not is_catchup_stream(catchup, group) or not trimmed_pending(live, catchup, group) then return 0 end
+return move_pending(live, catchup, group, ARGV[2], MAX_MOVES) == MAX_MOVES and 1 or 0

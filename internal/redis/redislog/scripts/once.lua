@@ -1,4 +1,4 @@
--- Functions about restored idempotency keys; they are put in front of each script that uses them.
+-- Functions about restored idempotency keys. This file is prepended to the scripts that use it.
 --
 -- The hash once:restored has the state of the restores:
 --   epoch        a random word, which a wipe removes

@@ -1,32 +1,35 @@
--- Creates a group at a position, or moves one there. Nothing is pending afterwards.
+-- Creates a group at a position, or moves a group there. A move discards the group's pending
+-- entries.
 --
--- KEYS: live stream, late stream, trimmed mark, rewound mark, where the group began if
--- that was '$', and what it has missed
--- ARGV: group, position ('$' for the newest id), 'create' to leave a group that exists
--- where it is, 'move', or 'back' to move it only if it stands above the position and this
--- forgets no entry; to create: the published watermark, and an entry that the group was
--- given (with '$': the archive's watermark), or '0-0'
--- Reply: 1 if the group was created or moved; with 'back' also if it need not be moved
-local live, late, trimmed = KEYS[1], KEYS[2], KEYS[3]
+-- KEYS: live stream, catch-up stream, trim mark, rewind mark, the group's start position, the
+-- group's missed range
+-- ARGV: group, position ('$' for the end of the stream), and a mode:
+--   - 'create' leaves an existing group where it is. It is followed by the published watermark, and
+--     by an entry that the group had received or '0-0' (with '$', by the archive's watermark).
+--   - 'move' always moves the group.
+--   - 'back' moves the group only backwards, and only if no pending entry would be lost.
+--
+-- Reply: 1 if the group was created or moved, or if 'back' had nothing to do
+local live, catchup, trimmed = KEYS[1], KEYS[2], KEYS[3]
 local group, position, create = ARGV[1], ARGV[2], ARGV[3] == 'create'
 if create and position_of(live, group) then
-  -- Its first member that reads both streams gives it a late one.
-  redis.pcall('XGROUP', 'CREATE', late, group, 0, 'MKSTREAM')
+  -- The group may have been created by another client, and then needs a catch-up stream.
+  redis.pcall('XGROUP', 'CREATE', catchup, group, 0, 'MKSTREAM')
   return 0
 end
 if ARGV[3] == 'back' then
   local at = position_of(live, group)
-  local is_late = at == LATE_POSITION
+  local is_lagging = at == LAGGING_POSITION
   -- Up to the newest id of its late stream, a group that is not late has read everything.
-  if at then at = is_late and position_of(late, group) or later(at, last_id(late)) end
+  if at then at = is_lagging and position_of(catchup, group) or later(at, last_id(catchup)) end
   if not at then return 0 end
   local above = less(position, at)
-  local kept = #redis.pcall('XPENDING', live, group, '-', position, 1) + #redis.pcall('XPENDING', late, group, '-', position, 1)
+  local kept = #redis.pcall('XPENDING', live, group, '-', position, 1) + #redis.pcall('XPENDING', catchup, group, '-', position, 1)
   if above and kept > 0 then return 0 end
   redis.call('DEL', KEYS[5])
   if not above then return 1 end
-  if not is_late and not less(position, last_id(late)) and not has_above(trimmed, position) then
-    -- The late stream says from where on the group may still lack archived records.
+  if not is_lagging and not less(position, last_id(catchup)) and not has_above(trimmed, position) then
+    -- Keep the catch-up stream, which records how far the group has read the archived records.
     recreate_group(live, group, position)
     return 1
   end
@@ -41,27 +44,28 @@ if position == '$' then
 else
   redis.call('DEL', KEYS[5])
 end
-if ARGV[3] == 'move' and not is_late_stream(late, group) and not has_above(trimmed, position) then
-  -- Only other programs use the group. With a late stream, a trim could stop them.
+if ARGV[3] == 'move' and not is_catchup_stream(catchup, group) and not has_above(trimmed, position) then
+  -- Only other programs use this group. It must get no catch-up stream, because they would never
+  -- read it.
   recreate_group(live, group, earlier(position, top))
   return 1
 end
-local late_at = create and position_of(late, group)
-if late_at and not less(position, late_at) then
-  -- Only the live stream was deleted: what is in the late one is still the group's.
-  if has_above(late, late_at) then
-    recreate_group(live, group, LATE_POSITION)
+local catchup_at = create and position_of(catchup, group)
+if catchup_at and not less(position, catchup_at) then
+  -- Only the live stream was deleted, so the entries in the catch-up stream remain valid.
+  if has_above(catchup, catchup_at) then
+    recreate_group(live, group, LAGGING_POSITION)
     return 1
   end
 else
-  redis.call('DEL', late)
-  recreate_group(late, group, 0)
+  redis.call('DEL', catchup)
+  recreate_group(catchup, group, 0)
 end
-mark_read(late, group, position)
+mark_read(catchup, group, position)
 if has_above(trimmed, position) then
-  position = LATE_POSITION
+  position = LAGGING_POSITION
 elseif create and ARGV[2] ~= '$' and (less(top, position) or newest_through(live, ARGV[5]) ~= ARGV[5]) then
-  position = '0-0' -- The stream was deleted: what is there now is new to the group.
+  position = '0-0' -- the stream was recreated, so all of its entries are new
 else
   position = earlier(position, top)
 end

@@ -1,7 +1,7 @@
 -- Publishes the archive's new watermark, if no other process has published one meanwhile
 -- and the server is still the one that the archived records were read from.
 --
--- KEYS: live stream, trimmed mark, watermark, rewound mark, once:restored, once:archived
+-- KEYS: live stream, trim mark, watermark, rewind mark, once:restored, once:archived
 -- ARGV: the watermark before ('' for none) and its entry id, the new one, the server's
 -- replication id ('' if it does not tell), which changes with each start and each failover,
 -- the entry id of the newest of the records, and the ids of those with an idempotency key
@@ -22,7 +22,7 @@ if ARGV[6] ~= '' and newest_through(live, ARGV[5]) ~= ARGV[5] then
   redis.call('HSET', KEYS[5], 'skipped', ARGV[5]) -- a wipe may have taken the records and their keys; see once.lua
 end
 local window = ARGV[6] ~= '' and redis.call('HGET', KEYS[5], 'window')
-if window then -- a failure only means that a repeat needs the archive
+if window then -- best effort: without this list, a retried append consults the archive
   local oldest = math.max(0, ARGV[5]:match('%d+') - window)
   redis.pcall('XADD', KEYS[6], 'MINID', '~', string.format('%.0f', oldest), ARGV[5], 'ids', ARGV[6])
   redis.pcall('PEXPIRE', KEYS[6], window)

@@ -1,18 +1,18 @@
--- Reads the stamp, and the positions of the groups that have a late stream. It stops once it has
+-- Reads the version, and the positions of the groups that have a late stream. It stops once it has
 -- listed a number of rows, so that it takes a few milliseconds. The next call continues there.
 --
--- KEYS: live stream, stamp, watermark, set of paused groups, set of the groups that have retried letters,
+-- KEYS: live stream, version, watermark, set of paused groups, set of the groups that have retried letters,
 -- checkpoint, set of delays
 -- ARGV: prefix of the names of late streams, and of redrive queues; the suffix of a group with retried
 -- letters; the number of rows; the number of groups that the archive has, and their names. To continue,
 -- for each group to read: its name, and the entry id and record id at which its lists begin.
--- Reply: the stamp's id and epoch; the watermark or ''; the archive's groups that have only their late
+-- Reply: the version's id and epoch; the watermark or ''; the archive's groups that have only their late
 -- stream; those that have nothing; a list of the groups; the checkpoint or ''; the names of the groups
 -- that were not reached.
 -- A group is its name; its position in the live stream, or '' if it is late; the id up to which it has
 -- read its late stream; 1 if it is paused; its delay in ms; the length at which a list was cut; its rows
 -- of XPENDING in both streams; the items of its redrive queue.
-local live, late_prefix, redrive_prefix, redrive_suffix = KEYS[1], ARGV[1], ARGV[2], ARGV[3]
+local live, catchup_prefix, redrive_prefix, redrive_suffix = KEYS[1], ARGV[1], ARGV[2], ARGV[3]
 local rows_left, last_stored = tonumber(ARGV[4]), 5 + ARGV[5]
 
 local starts = {}
@@ -39,20 +39,20 @@ end
 
 local groups = {}
 local function add_group(g, start)
-  local late = late_prefix .. g.name
-  local in_late = redis.pcall('XINFO', 'GROUPS', late)
-  in_late = type(in_late) == 'table' and in_late[1] and to_map(in_late[1])
-  if not in_late or in_late.name ~= g.name then return end
-  local late_rows, live_rows, items = pending_rows(late, in_late, start), pending_rows(live, g, start), retried_items(g.name, start)
+  local catchup = catchup_prefix .. g.name
+  local in_catchup = redis.pcall('XINFO', 'GROUPS', catchup)
+  in_catchup = type(in_catchup) == 'table' and in_catchup[1] and to_map(in_catchup[1])
+  if not in_catchup or in_catchup.name ~= g.name then return end
+  local catchup_rows, live_rows, items = pending_rows(catchup, in_catchup, start), pending_rows(live, g, start), retried_items(g.name, start)
   groups[#groups + 1] = {
     g.name,
-    g.position == LATE_POSITION and '' or g.position,
-    in_late['last-delivered-id'],
+    g.position == LAGGING_POSITION and '' or g.position,
+    in_catchup['last-delivered-id'],
     signals[g.name] and 1 or 0,
     delays[g.name] or '0',
-    rows_left, late_rows, live_rows, items,
+    rows_left, catchup_rows, live_rows, items,
   }
-  rows_left = rows_left - #late_rows - #live_rows - #items
+  rows_left = rows_left - #catchup_rows - #live_rows - #items
 end
 
 local exists, not_reached = {}, {}
@@ -70,9 +70,9 @@ local lost, deleted = {}, {}
 for i = 6, last_stored do
   local group = ARGV[i]
   if not exists[group] then
-    table.insert(is_late_stream(late_prefix .. group, group) and lost or deleted, group)
+    table.insert(is_catchup_stream(catchup_prefix .. group, group) and lost or deleted, group)
   end
 end
-local id, epoch = read_stamp()
+local id, epoch = read_version()
 local texts = redis.call('MGET', KEYS[3], KEYS[6])
 return {id, epoch, texts[1] or '', lost, deleted, groups, texts[2] or '', not_reached}

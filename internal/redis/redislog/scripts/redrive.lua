@@ -20,7 +20,7 @@ if op == 'add' then
 elseif op == 'count' then
   local holder = (redis.call('GET', lease) or ''):match('^(.*) %d+$') -- see lease.lua
   if size == 0 or holder ~= ARGV[4] then return 0 end
-  redis.call('HDEL', bodies, '') -- after this write the next one works at the memory limit, too
+  redis.call('HDEL', bodies, '') -- a first write exempts the script from maxmemory
   redis.call('HINCRBY', bodies, item .. ':attempts', 1)
 else
   redis.call('ZREM', queue, item)

@@ -1,9 +1,9 @@
 -- Puts groups where the archive has them, whether they exist or not. Their unfinished records
 -- become pending entries of their late streams.
 --
--- KEYS: live stream, stamp, watermark, set of paused groups, trimmed mark, rewound mark, count of
+-- KEYS: live stream, version, watermark, set of paused groups, trim mark, rewind mark, count of
 -- erasures, set of the groups that have retried letters, set of delays
--- ARGV: the stamp's id and epoch before, and afterwards; a watermark that must have been published
+-- ARGV: the version's id and epoch before, and afterwards; a watermark that must have been published
 -- ('' for none), and its entry id; the count of erasures before the records were read; the prefixes
 -- of the names of late streams, of where a group began, of redrive queues and of their bodies; the
 -- suffix of a group with retried letters; the number of groups to delete, and their names.
@@ -19,7 +19,7 @@ local function take()
 end
 local old_id, old_epoch, new_id, new_epoch = take(), take(), take(), take()
 local watermark, watermark_entry, erasures = take(), take(), take()
-local late_prefix, began_prefix, redrive_prefix, bodies_prefix, redrive_suffix = take(), take(), take(), take(), take()
+local catchup_prefix, began_prefix, redrive_prefix, bodies_prefix, redrive_suffix = take(), take(), take(), take(), take()
 
 -- text_less compares two record ids byte by byte. The operator < would follow the server's locale.
 local function text_less(a, b)
@@ -29,16 +29,16 @@ local function text_less(a, b)
   return false
 end
 
-local id, epoch = read_stamp()
+local id, epoch = read_version()
 if id ~= old_id or epoch ~= old_epoch then return 0 end
 if text_less(redis.call('GET', KEYS[3]) or '', watermark) then return 0 end
 if (redis.call('GET', KEYS[7]) or '') ~= erasures then return 0 end
 
 for _ = 1, tonumber(take()) do
   local group = take()
-  if is_late_stream(late_prefix .. group, group) then
+  if is_catchup_stream(catchup_prefix .. group, group) then
     redis.pcall('XGROUP', 'DESTROY', live, group)
-    redis.call('DEL', late_prefix .. group, began_prefix .. group, redrive_prefix .. group, bodies_prefix .. group)
+    redis.call('DEL', catchup_prefix .. group, began_prefix .. group, redrive_prefix .. group, bodies_prefix .. group)
     redis.call('SREM', KEYS[8], group .. redrive_suffix)
     redis.call('SREM', paused, group)
     store_delay(delays, group, nil)
@@ -53,22 +53,23 @@ local newest = last_id(live)
 local top = later(newest, newest_through(trimmed, '+'))
 while taken < #ARGV do
   local group, position, is_paused, delay = take(), take(), take() == '1', take()
-  local late = late_prefix .. group
-  redis.call('DEL', late, began_prefix .. group)
-  recreate_group(late, group, 0)
+  local catchup = catchup_prefix .. group
+  redis.call('DEL', catchup, began_prefix .. group)
+  recreate_group(catchup, group, 0)
   for _ = 1, tonumber(take()) do
     local entry, member, deliveries, words = take(), take(), take(), tonumber(take())
-    redis.call('XADD', late, entry, unpack(ARGV, taken + 1, taken + words))
+    redis.call('XADD', catchup, entry, unpack(ARGV, taken + 1, taken + words))
     taken = taken + words
-    -- The member may be gone, so any other one may take the entry at once.
-    redis.call('XCLAIM', late, group, member, 0, entry, 'IDLE', 1000000000000, 'RETRYCOUNT', deliveries, 'FORCE', 'JUSTID')
+    -- The member may no longer exist, so the long idle time lets any member claim the entry
+    -- immediately.
+    redis.call('XCLAIM', catchup, group, member, 0, entry, 'IDLE', 1000000000000, 'RETRYCOUNT', deliveries, 'FORCE', 'JUSTID')
   end
   if position == '' then
     redis.pcall('XGROUP', 'DESTROY', live, group)
   else
     position = earlier(position, top)
-    mark_read(late, group, position)
-    recreate_group(live, group, has_above(trimmed, position) and LATE_POSITION or earlier(position, newest))
+    mark_read(catchup, group, position)
+    recreate_group(live, group, has_above(trimmed, position) and LAGGING_POSITION or earlier(position, newest))
   end
   if is_paused then
     redis.call('SADD', paused, group)
@@ -77,5 +78,5 @@ while taken < #ARGV do
   end
   if old_copy or not stored_delay(delays, group) then store_delay(delays, group, delay ~= '0' and delay or nil) end
 end
-write_stamp(new_id, new_epoch)
+write_version(new_id, new_epoch)
 return 1

@@ -1,7 +1,7 @@
 -- Sends groups back to the watermark that Redis knows, if the archive's is higher: Redis
 -- may have forgotten the records in between. The groups get them from the archive.
 --
--- KEYS: live stream, trimmed mark, watermark, rewound mark, once:restored
+-- KEYS: live stream, trim mark, watermark, rewind mark, once:restored
 -- ARGV: the watermark that Redis knows ('' for none) and its entry id, the archive's
 -- watermark and its entry id, prefix of the names of late streams, prefix for note_missed; then
 -- pairs of a group and a position up to which it has missed nothing. After a foreign trim both
@@ -13,22 +13,22 @@ local known, archived = ARGV[2], ARGV[4]
 if (redis.call('GET', KEYS[3]) or '') ~= ARGV[1] then return {3} end
 
 local positions = to_map({unpack(ARGV, 7)})
-local reply, moves, behind = {0}, MOVES, {}
+local reply, moves, behind = {0}, MAX_MOVES, {}
 local missing = newest_through(live, archived) ~= archived
 for _, g in ipairs(groups_of(live)) do
-  local late, sure = prefix .. g.name, later(known, positions[g.name] or known)
-  if not is_late_stream(late, g.name) then
+  local catchup, sure = prefix .. g.name, later(known, positions[g.name] or known)
+  if not is_catchup_stream(catchup, g.name) then
     if missing and less(sure, archived) then
       reply[#reply + 1] = g.name
       note_missed(ARGV[6], g.name, sure, archived)
     end
-  elseif g.position ~= LATE_POSITION then
-    local unfinished = trimmed_pending(live, late, g.name)
+  elseif g.position ~= LAGGING_POSITION then
+    local unfinished = trimmed_pending(live, catchup, g.name)
     if unfinished and not less(sure, unfinished) then sure = before(unfinished) end
     -- Up to the newest id of its late stream the group has read everything.
-    local back = later(earlier(sure, g.position), last_id(late))
+    local back = later(earlier(sure, g.position), last_id(catchup))
     if less(back, archived) then
-      moves = moves - move_pending(live, late, g.name, back, moves)
+      moves = moves - move_pending(live, catchup, g.name, back, moves)
       if moves <= 0 then return {1} end
       behind[g.name] = back
     end
@@ -38,7 +38,7 @@ end
 for group, back in pairs(behind) do
   if ARGV[1] == ARGV[3] then reply[1] = 2 end
   mark_read(prefix .. group, group, back)
-  recreate_group(live, group, LATE_POSITION)
+  recreate_group(live, group, LAGGING_POSITION)
 end
 
 redis.pcall('XADD', trimmed, 'MAXLEN', 1, archived, 't', '') -- rejected if it is there already

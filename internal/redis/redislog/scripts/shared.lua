@@ -1,16 +1,16 @@
--- Functions that the scripts about groups share; they are put in front of each script.
--- KEYS[1] is always the live stream.
+-- Helpers for consumer groups and their catch-up streams (see catchup.go). This file is prepended
+-- to the scripts that use it, and KEYS[1] is always the live stream.
 
--- This changes nothing. But a script that has written once may continue writing when the
--- server is at its memory limit.
+-- This trim removes nothing. It counts as a write, after which Redis lets the script continue even
+-- at the memory limit.
 redis.pcall('XTRIM', KEYS[1], 'MINID', '0-1')
 
--- LATE_POSITION is the position in the live stream of a group that reads its late stream. It is
+-- LAGGING_POSITION is the position in the live stream of a group that reads its late stream. It is
 -- above every id, so XREADGROUP gives the group nothing from the live stream.
-local LATE_POSITION = '9223372036854775807-0'
+local LAGGING_POSITION = '9223372036854775807-0'
 
--- MOVES is how many pending entries one call moves, so that it takes a few milliseconds.
-local MOVES = 50
+-- MAX_MOVES is how many pending entries one call moves, so that it takes a few milliseconds.
+local MAX_MOVES = 50
 
 -- less compares two ids. "5" is short for "5-0".
 local function less(a, b)
@@ -63,9 +63,9 @@ local function pending_of(key, group)
   return type(pending) == 'table' and not pending.err and pending
 end
 
--- is_late_stream reports whether a key is a stream with that group. If an operator has deleted
+-- is_catchup_stream reports whether a key is a stream with that group. If an operator has deleted
 -- or replaced it, the group counts as one of another program, and other groups are not affected.
-local function is_late_stream(key, group) return pending_of(key, group) ~= false end
+local function is_catchup_stream(key, group) return pending_of(key, group) ~= false end
 
 -- last_id returns the newest id that a stream ever had.
 local function last_id(key)
@@ -102,8 +102,8 @@ local function trim_below(key, id)
   return redis.call('XTRIM', key, 'MINID', oldest_kept[1])
 end
 
--- mark_lost leaves a mark if the newest archived record has disappeared without a trim: what
--- has disappeared above it is in no archive.
+-- mark_lost sets the trim mark and the rewind mark if the newest archived record has disappeared
+-- without a trim by evtlog. Newer records may have been lost with it.
 local function mark_lost(live, trimmed, rewound, archived)
   if was_removed(live, trimmed, archived) then
     redis.call('XADD', trimmed, 'MAXLEN', 1, archived, 't', '')
@@ -127,54 +127,54 @@ local function recreate_group(key, group, position)
 end
 
 -- mark_read notes in the late stream that the group has read everything up to an id.
-local function mark_read(late, group, id)
-  local last = last_id(late)
+local function mark_read(catchup, group, id)
+  local last = last_id(catchup)
   if less(last, id) then
-    last = redis.call('XADD', late, id, 'x', '')
-    redis.call('XDEL', late, id)
+    last = redis.call('XADD', catchup, id, 'x', '')
+    redis.call('XDEL', catchup, id)
   end
-  redis.call('XGROUP', 'SETID', late, group, last)
+  redis.call('XGROUP', 'SETID', catchup, group, last)
 end
 
 -- trimmed_pending returns the oldest pending entry of a group in the live stream, if another
 -- program has trimmed it, and the late stream can still take it. Otherwise it returns nil.
-local function trimmed_pending(live, late, group)
+local function trimmed_pending(live, catchup, group)
   local id = redis.call('XPENDING', live, group)[2]
-  if id and newest_through(live, id) == '0-0' and less(last_id(late), id) then return id end
+  if id and newest_through(live, id) == '0-0' and less(last_id(catchup), id) then return id end
 end
 
--- remove_finished removes from a late stream the entries that its group has acknowledged. One
--- old pending entry must not keep all behind it.
-local function remove_finished(late, group)
-  local pending = pending_of(late, group)
-  if not pending or redis.call('XLEN', late) == pending[1] then return end
-  local read = position_of(late, group)
-  trim_below(late, pending[2] or read)
-  if pending[1] == 0 then return redis.call('XDEL', late, read) end
-  if redis.call('XLEN', late) == pending[1] then return end
-  local list, left = redis.call('XPENDING', late, group, '-', '+', pending[1]), 5000 -- more than a chunk
+-- remove_finished deletes the acknowledged entries from a catch-up stream, including those after an
+-- old pending entry.
+local function remove_finished(catchup, group)
+  local pending = pending_of(catchup, group)
+  if not pending or redis.call('XLEN', catchup) == pending[1] then return end
+  local read = position_of(catchup, group)
+  trim_below(catchup, pending[2] or read)
+  if pending[1] == 0 then return redis.call('XDEL', catchup, read) end
+  if redis.call('XLEN', catchup) == pending[1] then return end
+  local list, left = redis.call('XPENDING', catchup, group, '-', '+', pending[1]), 5000 -- more than a chunk
   for i, p in ipairs(list) do
     if left == 0 then return end
-    for _, e in ipairs(redis.call('XRANGE', late, '(' .. p[1], list[i + 1] and '(' .. list[i + 1][1] or read, 'COUNT', left)) do
-      left = left - redis.call('XDEL', late, e[1])
+    for _, e in ipairs(redis.call('XRANGE', catchup, '(' .. p[1], list[i + 1] and '(' .. list[i + 1][1] or read, 'COUNT', left)) do
+      left = left - redis.call('XDEL', catchup, e[1])
     end
   end
 end
 
 -- move_pending moves up to n entries that are pending at or below an id to the late
 -- stream, with owner, idle time and delivery count. It returns how many it moved.
-local function move_pending(live, late, group, through, n)
+local function move_pending(live, catchup, group, through, n)
   local moved = 0
   for _, p in ipairs(redis.call('XPENDING', live, group, '-', through, n)) do
     local id, owner, idle = unpack(p)
     if idle < 0 then idle = 1000000000000 end -- XNACK has released it: any member may take it at once
     local entry = redis.call('XRANGE', live, id, id)[1]
-    -- A body that is gone, or has too many words for one call, is replaced by a mark.
+    -- A body that was deleted, or has too many fields for unpack, is replaced by a placeholder.
     local body = entry and #entry[2] < 7900 and entry[2] or {'id', 'gone'}
-    if type(redis.pcall('XADD', late, id, unpack(body))) == 'string' then
-      redis.call('XCLAIM', late, group, owner, 0, id, 'IDLE', idle, 'RETRYCOUNT', deliveries_of(p), 'FORCE', 'JUSTID')
+    if type(redis.pcall('XADD', catchup, id, unpack(body))) == 'string' then
+      redis.call('XCLAIM', catchup, group, owner, 0, id, 'IDLE', idle, 'RETRYCOUNT', deliveries_of(p), 'FORCE', 'JUSTID')
       redis.call('XACK', live, group, id)
-      redis.call('XGROUP', 'SETID', late, group, id)
+      redis.call('XGROUP', 'SETID', catchup, group, id)
       moved = moved + 1
     end
   end

@@ -1,14 +1,14 @@
--- Trims the live stream. A group with a late stream loses nothing: its pending entries move
--- there, and records that it has not read are added from the archive.
+-- Trims the live stream. A group with a catch-up stream loses nothing, because its pending entries
+-- move there and its unread records are later copied from the archive.
 --
--- KEYS: live stream, trimmed mark, watermark, checkpoint, rewound mark
--- ARGV: newest id to remove, oldest id to keep, prefix of the names of late streams, the
--- archive's watermark ('' for none), 1 to wait for the groups of other programs, prefix for note_missed;
--- optionally, entry ids: then only those entries are deleted, and the others stay for other programs
--- Reply: 1 if it must be called again; the number of entries removed; the newest removed id,
--- or ''; then, for each group without a late stream that had not finished everything up to
--- that id: its name, the id up to which it had, and how many pending entries it has lost.
--- If another watermark is published: -1, 0 and that watermark.
+-- KEYS: live stream, trim mark, watermark, checkpoint, rewind mark
+-- ARGV: newest ID to remove; oldest ID to keep; key prefix of catch-up streams; the archive's
+-- watermark or ''; 1 to wait for other programs' groups; key prefix for note_missed; and optionally
+-- entry IDs, in which case only those entries are deleted
+-- Reply: 1 if the script must be called again, or 0; the number of removed entries; the newest
+-- removed ID or ''; and, for each group that skipped records, its name, its previous position and
+-- its number of lost pending entries. If another watermark is published, the reply is -1, 0 and
+-- that watermark.
 local live, trimmed, through, keep, prefix = KEYS[1], KEYS[2], ARGV[1], ARGV[2], ARGV[3]
 local only = ARGV[7] and {unpack(ARGV, 7)}
 local published = redis.call('GET', KEYS[3]) or ''
@@ -25,54 +25,54 @@ if oldest and was_removed(live, trimmed, oldest) then
   redis.call('SET', KEYS[5], before(first))
 end
 
-local reply, groups, moves = {1, 0, newest}, groups_of(live), MOVES
+local reply, groups, moves = {1, 0, newest}, groups_of(live), MAX_MOVES
 local mark = newest_through(trimmed, '+')
 for _, g in ipairs(groups) do
-  g.late = prefix .. g.name
-  g.has_late = is_late_stream(g.late, g.name)
-  if ARGV[5] == '1' and not g.has_late then
+  g.catchup = prefix .. g.name
+  g.has_catchup = is_catchup_stream(g.catchup, g.name)
+  if ARGV[5] == '1' and not g.has_catchup then
     -- The caller has checked this, but another program may have created or moved the group since.
     local first = redis.call('XRANGE', live, '-', '+', 'COUNT', 1)[1][1]
     local pending = g.pending > 0 and redis.call('XPENDING', live, g.name, first, newest, 1) or {}
     if less(g.position, newest) or #pending > 0 then return {0, 0, ''} end
   end
-  if g.has_late and g.position ~= LATE_POSITION then
-    local read = last_id(g.late)
+  if g.has_catchup and g.position ~= LAGGING_POSITION then
+    local read = last_id(g.catchup)
     if published ~= '' and not less(mark, read) then
       g.position = later(g.position, read) -- the position is 0 after Redis came back empty
     elseif less(g.position, read) then
-      -- The live stream was deleted and began again at lower ids. So does the late one, as
-      -- soon as nothing is pending there.
-      if redis.call('XPENDING', g.late, g.name)[1] > 0 then return {0, 0, ''} end
-      redis.call('DEL', g.late)
-      recreate_group(g.late, g.name, 0)
+      -- The live stream was recreated with lower IDs. Reset the catch-up stream too, once nothing
+      -- is pending there.
+      if redis.call('XPENDING', g.catchup, g.name)[1] > 0 then return {0, 0, ''} end
+      redis.call('DEL', g.catchup)
+      recreate_group(g.catchup, g.name, 0)
     end
-    remove_finished(g.late, g.name)
-    if g.pending > 0 then moves = moves - move_pending(live, g.late, g.name, through, moves) end
+    remove_finished(g.catchup, g.name)
+    if g.pending > 0 then moves = moves - move_pending(live, g.catchup, g.name, through, moves) end
     if moves <= 0 then return reply end
   end
 end
 
 -- A group without a late stream skips what it has not finished. Its pending entries are
 -- acknowledged: without their bodies, a member would ask for them without end.
-local ACKS = 1000
+local MAX_ACKS = 1000
 for _, g in ipairs(groups) do
-  local may_lose = not g.has_late and ARGV[5] ~= '1' and not only
-  local pending = may_lose and g.pending > 0 and redis.call('XPENDING', live, g.name, '-', newest, ACKS) or {}
+  local may_lose = not g.has_catchup and ARGV[5] ~= '1' and not only
+  local pending = may_lose and g.pending > 0 and redis.call('XPENDING', live, g.name, '-', newest, MAX_ACKS) or {}
   local finished = pending[1] and earlier(before(pending[1][1]), g.position) or g.position
   if may_lose and less(finished, newest) then
     for _, p in ipairs(pending) do redis.call('XACK', live, g.name, p[1]) end
     if less(g.position, newest) then redis.call('XGROUP', 'SETID', live, g.name, newest) end
     note_missed(ARGV[6], g.name, finished, newest)
     for _, word in ipairs({g.name, finished, tostring(#pending)}) do reply[#reply + 1] = word end
-    if #pending == ACKS then return reply end
+    if #pending == MAX_ACKS then return reply end
   end
 end
 
 for _, g in ipairs(groups) do
-  if g.has_late and g.position ~= LATE_POSITION and less(g.position, newest) then
-    mark_read(g.late, g.name, g.position)
-    redis.call('XGROUP', 'SETID', live, g.name, LATE_POSITION)
+  if g.has_catchup and g.position ~= LAGGING_POSITION and less(g.position, newest) then
+    mark_read(g.catchup, g.name, g.position)
+    redis.call('XGROUP', 'SETID', live, g.name, LAGGING_POSITION)
   end
 end
 

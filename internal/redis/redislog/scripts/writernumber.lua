@@ -1,19 +1,15 @@
--- Takes a writer number for a process, or renews the one that it has.
+-- Leases a writer number to a process, or renews its lease.
 --
--- KEYS[1]  sorted set: number -> last Unix millisecond that may be minted under it
--- ARGV[1]  how many numbers there are
--- ARGV[2]  for how many milliseconds from now the number is taken
--- ARGV[3]  the number that the process has, '' for none
--- ARGV[4]  its last millisecond, as the process knows it; '' for a number that was set
---          by hand, which is taken even if another process has it
+-- KEYS: a sorted set that maps each number to the last Unix millisecond of its lease
+-- ARGV: how many numbers exist; the TTL in ms; the process's current number or ''; the end of its
+-- lease, or '' for a configured number, which is taken even from another process
+-- Reply: the number, the end of the new lease, and the end of the previous holder's lease, above
+-- which new IDs must lie. The reply is false if all numbers are leased.
 --
--- Returns the number, its last millisecond, and that of its former holder: the process
--- must mint above it. Returns false if all numbers are taken.
---
--- This reserves ids, not time: a process that was stopped for an hour can still send
--- the ids that it has minted, because no other process can have minted them.
+-- The lease covers a range of IDs rather than a period of time. A process that stalls can therefore
+-- still send the IDs that it generated earlier.
 local set, count = KEYS[1], tonumber(ARGV[1])
-redis.call('ZREM', set, '') -- changes nothing; after a write the next ones work at the memory limit, too
+redis.call('ZREM', set, '') -- a first write exempts the script from maxmemory
 local time = redis.call('TIME')
 local now = time[1] * 1000 + math.floor(time[2] / 1000)
 local last = string.format('%.0f', now + ARGV[2])

@@ -13,25 +13,24 @@ import (
 	"github.com/evtlog/evtlog/internal/redis/redisconn"
 )
 
-// A consumer group reads the live stream until a trim overtakes it: then some of the
-// records that it has not read are in the archive only. From then on the group reads a
-// stream of its own, its late stream, whose entries have the ids of the records.
+// A consumer group reads the live stream until a trim removes records that it has not read. The
+// group is then lagging, and reads its own catch-up stream, whose entries keep the records' IDs.
 //
-//   - The trim (trim.lua) sets the position of the group in the live stream above every id,
-//     so that the group reads nothing from there. Pending entries move to the late stream,
-//     with owner, idle time and delivery count.
-//   - A process that has the archive fills the late stream (fill.lua and Fill), a bit ahead of the
-//     group.
-//   - Once the group has read all trimmed records, it returns to the live stream.
+//  1. The trim (trim.lua) moves the group's position in the live stream above every ID. It moves
+//     the group's pending entries to the catch-up stream, with their owner, idle time and delivery
+//     count.
+//  2. A process with access to the archive copies records into the catch-up stream ([Log.Fill]),
+//     slightly ahead of the group.
+//  3. Once the group has read all trimmed records, it returns to the live stream ([Log.Return]).
 //
-// Members read both streams with one command, and need not know from which one an entry
-// comes. Three rules hold at all times:
+// Members read both streams with one command, so they do not need the archive. These invariants
+// always hold:
 //
-//   - An entry is pending in the live stream or in the late one, never in both, and only
-//     moves from the first to the second.
-//   - The ids of the late stream only go up. The group has read every record up to the newest
-//     id that the late stream ever had, except those that are in the late stream.
-//   - If a group is not late, it has read all of its late stream.
+//   - An entry is pending in at most one of the two streams, and only ever moves to the catch-up
+//     stream.
+//   - The group has read every record up to the catch-up stream's last ID, except for the entries
+//     that are still in that stream.
+//   - A group that is not lagging has read its whole catch-up stream.
 
 // LaggingGroup is a group whose next records have left the live stream.
 type LaggingGroup struct {
@@ -42,15 +41,15 @@ type LaggingGroup struct {
 	// Delay is the stored delay of the group. If Wait is above zero, the next record is in the late
 	// stream, and is due after that time.
 	Delay, Wait time.Duration
-	// newest is Filled as the server writes it. It may be the position of a foreign entry.
+	// newest is Filled as an entry ID, which may belong to a foreign entry.
 	newest string
 	// erasures is the count of erasures, or "".
 	erasures string
 }
 
-// LaggingGroups lists the groups that are late. It leaves out a group whose late stream was deleted
-// or replaced: its next member creates that again.
-func (l *Log) LaggingGroups(ctx context.Context) (late []LaggingGroup, err error) {
+// LaggingGroups lists the lagging groups. It omits a group whose catch-up stream was deleted, until
+// a member recreates that stream.
+func (l *Log) LaggingGroups(ctx context.Context) (lagging []LaggingGroup, err error) {
 	err = l.with(ctx, "late groups", func(s *session) error {
 		reply, err := s.do(command{"XINFO", "GROUPS", l.stream.Key()})
 		if err != nil {
@@ -60,20 +59,20 @@ func (l *Log) LaggingGroups(ctx context.Context) (late []LaggingGroup, err error
 		if err != nil {
 			return err
 		}
-		late, err = l.describeLate(s, slices.DeleteFunc(groups, func(g GroupInfo) bool { return !g.Late }))
+		lagging, err = l.describeLagging(s, slices.DeleteFunc(groups, func(g GroupInfo) bool { return !g.Lagging }))
 		return err
 	})
 	if isNoKey(err) {
 		return nil, nil
 	}
 	if err != nil {
-		return late, err
+		return lagging, err
 	}
-	return late, l.addWaits(ctx, late)
+	return lagging, l.addWaits(ctx, lagging)
 }
 
-// describeLate reads the late streams of groups, in one round trip.
-func (l *Log) describeLate(s *session, groups []GroupInfo) (late []LaggingGroup, err error) {
+// describeLagging reads the late streams of groups, in one round trip.
+func (l *Log) describeLagging(s *session, groups []GroupInfo) (lagging []LaggingGroup, err error) {
 	if len(groups) == 0 {
 		return nil, nil
 	}
@@ -85,7 +84,7 @@ func (l *Log) describeLate(s *session, groups []GroupInfo) (late []LaggingGroup,
 	if err != nil {
 		return nil, err
 	}
-	if err := rejection(replies[0]); err != nil {
+	if err := firstError(replies[0]); err != nil {
 		return nil, err
 	}
 	trimmed, _, _, err := firstID(replies[0])
@@ -101,20 +100,20 @@ func (l *Log) describeLate(s *session, groups []GroupInfo) (late []LaggingGroup,
 			return nil, err
 		}
 		if g.newest != "" {
-			late = append(late, g)
+			lagging = append(lagging, g)
 		}
 	}
-	return late, nil
+	return lagging, nil
 }
 
 // addWaits sets [LaggingGroup.Wait]. It costs fewer commands than [Log.NextDue].
-func (l *Log) addWaits(ctx context.Context, late []LaggingGroup) error {
-	for i, g := range late {
+func (l *Log) addWaits(ctx context.Context, lagging []LaggingGroup) error {
+	for i, g := range lagging {
 		if g.Delay == 0 || !g.Read.Less(g.Filled) {
 			continue
 		}
 		err := l.with(ctx, "next record of "+g.Group, func(s *session) error {
-			replies, err := s.all(command{"TIME"}, command{"XRANGE", l.stream.CatchUpStream(g.Group), "(" + positionOf(g.Read), "+", "COUNT", 1})
+			replies, err := s.pipelineAll(command{"TIME"}, command{"XRANGE", l.stream.CatchUpStream(g.Group), "(" + positionOf(g.Read), "+", "COUNT", 1})
 			if err != nil {
 				return err
 			}
@@ -124,7 +123,7 @@ func (l *Log) addWaits(ctx context.Context, late []LaggingGroup) error {
 			}
 			next, _, _, err := firstID(replies[1])
 			if !next.IsZero() {
-				late[i].Wait = max(next.Time().Add(g.Delay).Sub(now), 0)
+				lagging[i].Wait = max(next.Time().Add(g.Delay).Sub(now), 0)
 			}
 			return err
 		})
@@ -139,8 +138,11 @@ func (l *Log) addWaits(ctx context.Context, late []LaggingGroup) error {
 // nothing if one of them is missing.
 func (g *LaggingGroup) read(groups, stream any) error {
 	list, err := groupsOf(groups)
-	if _, rejected := stream.(error); rejected || err != nil || len(list) == 0 {
+	if err != nil {
 		return err
+	}
+	if _, rejected := stream.(error); rejected || len(list) == 0 {
+		return nil
 	}
 	g.Read = list[0].LastDelivered
 	g.Filled, err = topOf(stream)
@@ -148,16 +150,19 @@ func (g *LaggingGroup) read(groups, stream any) error {
 	return err
 }
 
-// Unattended reports whether a late group has due records in its late stream that no member asks for:
-// the group is not paused, and no member has used that stream within idle. Members that read only the
-// live stream get no record then.
+// Unattended reports whether a lagging group is stuck because no member has read its catch-up
+// stream for the duration idle, although records are waiting and the group is not paused. This
+// happens when all members are other programs that read only the live stream.
 func (l *Log) Unattended(ctx context.Context, g LaggingGroup, idle time.Duration) (bool, error) {
 	if !g.Read.Less(g.Filled) || g.Wait > 0 {
 		return false, nil
 	}
 	paused, err := l.PausedGroups(ctx)
-	if err != nil || slices.Contains(paused, g.Group) {
+	if err != nil {
 		return false, err
+	}
+	if slices.Contains(paused, g.Group) {
+		return false, nil
 	}
 	var members []MemberInfo
 	err = l.with(ctx, "XINFO CONSUMERS "+g.Group, func(s *session) error {
@@ -189,20 +194,25 @@ func (e *UnattendedError) Error() string {
 		"run an evtlog consumer in the group, or give the group back to other programs as docs/consumers.md describes", e.Group, e.Stream)
 }
 
-// fillStep is how many records one transaction adds: it keeps the server for a millisecond.
+// fillStep is the number of records per transaction, which blocks Redis for about a millisecond.
 const fillStep = 1000
 
-// Fill adds the records that follow the newest one of the late stream, oldest first. done is
-// false if nothing changed, because another process was faster, or records were erased since g was read.
+// Fill appends archived records to a lagging group's catch-up stream. They must directly follow
+// g.Filled. done is false if nothing was added, because another process filled the stream or
+// records were erased since g was read.
 func (l *Log) Fill(ctx context.Context, g LaggingGroup, records []evtlog.Record) (done bool, err error) {
-	// This is no part of the transaction, because the server rejects that at its memory limit.
+	// Prune outside of the transaction, because Redis rejects the whole transaction at its memory
+	// limit.
 	if err := l.PruneCatchUp(ctx, g.Group); err != nil {
 		return false, err
 	}
 	for part := range slices.Chunk(records, fillStep) {
 		added, err := l.fill(ctx, g, part)
-		if err != nil || !added {
+		if err != nil {
 			return done, err
+		}
+		if !added {
+			return done, nil
 		}
 		done = true
 		g.newest = part[len(part)-1].ID.Entry()
@@ -210,30 +220,30 @@ func (l *Log) Fill(ctx context.Context, g LaggingGroup, records []evtlog.Record)
 	return done, nil
 }
 
-// fill adds records in one transaction, because commands of their own cost the server a third
-// less than a script that adds them. The transaction begins with the script that checks the
-// group. If the check fails, the script moves the late stream away until the last command, so
-// the others add nothing.
+// fill adds records in a transaction, which costs Redis a third less than a script. A transaction
+// cannot abort halfway, so it starts with a script that checks the group. If the check fails, the
+// script renames the catch-up stream, which makes each XADD NOMKSTREAM a no-op, and the last
+// command renames it back.
 func (l *Log) fill(ctx context.Context, g LaggingGroup, records []evtlog.Record) (done bool, err error) {
-	late, aside := l.stream.CatchUpStream(g.Group), l.stream.CatchUpStream("")
+	catchUp, aside := l.stream.CatchUpStream(g.Group), l.stream.CatchUpStream("")
 	err = l.with(ctx, "fill "+g.Group, func(s *session) error {
 		s.send(command{"MULTI"}, eval(fillScript, append(l.groupKeys(g.Group), aside, l.stream.Erasures()), g.Group, g.newest, g.erasures))
 		for _, rec := range records {
-			s.sendRecord([]string{"XADD", late, "NOMKSTREAM"}, rec.ID, rec.Fields)
+			s.sendRecord([]string{"XADD", catchUp, "NOMKSTREAM"}, rec.ID, rec.Fields)
 		}
-		s.send(command{"RENAME", aside, late}, command{"EXEC"})
+		s.send(command{"RENAME", aside, catchUp}, command{"EXEC"})
 		replies, err := s.receive(len(records) + 4)
 		if err != nil {
 			return err
 		}
-		if err := rejection(replies...); err != nil {
+		if err := firstError(replies...); err != nil {
 			return err
 		}
 		results, _ := replies[len(replies)-1].([]any)
 		if len(results) != len(records)+2 {
 			return protocolError("a transaction has not one result for each command")
 		}
-		if err := rejection(results[:len(results)-1]...); err != nil { // RENAME fails if nothing was moved
+		if err := firstError(results[:len(results)-1]...); err != nil { // RENAME fails if nothing was moved
 			return redisconn.Rejection(s.Op, s.Addr, err.Error())
 		}
 		done = intOr(results[0], 0) == 1
@@ -242,9 +252,9 @@ func (l *Log) fill(ctx context.Context, g LaggingGroup, records []evtlog.Record)
 	return done, err
 }
 
-// Return lets a group return to the live stream that has read all of its late one. The archive
-// has no more records up to through. done is false if nothing changed: it is too early, or
-// another process was faster.
+// Return moves a group that has read its whole catch-up stream back to the live stream. The caller
+// asserts that the archive contains no further record up to through. done is false if the group is
+// not ready, or another process has changed it.
 func (l *Log) Return(ctx context.Context, g LaggingGroup, through evtid.ID) (done bool, err error) {
 	cmd := eval(fillScript, l.groupKeys(g.Group), g.Group, g.newest, positionOf(through))
 	return query(ctx, l, "return "+g.Group, cmd, redis.Bool)

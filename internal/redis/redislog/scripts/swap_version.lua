@@ -1,9 +1,9 @@
--- Replaces the stamp, unless it has changed.
+-- Replaces the version, unless it has changed.
 --
--- KEYS: live stream, stamp
+-- KEYS: live stream, version
 -- ARGV: id and epoch before, id and epoch afterwards
 -- Reply: 1 if it was replaced
-local id, epoch = read_stamp()
+local id, epoch = read_version()
 if id ~= ARGV[1] or epoch ~= ARGV[2] then return 0 end
-write_stamp(ARGV[3], ARGV[4])
+write_version(ARGV[3], ARGV[4])
 return 1

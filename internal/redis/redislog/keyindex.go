@@ -3,11 +3,8 @@ package redislog
 import (
 	"bytes"
 	"context"
-	"crypto/sha256"
-	"encoding/base64"
 	"errors"
 	"strings"
-	"time"
 
 	"github.com/gomodule/redigo/redis"
 
@@ -17,15 +14,17 @@ import (
 	"github.com/evtlog/evtlog/internal/redis/redisconn"
 )
 
-// An entry costs the server about ten times as much in a script as in a plain XRANGE. So the script
-// reads only the first records of a page, and a read does not wait for an index that is far behind.
+// This file reads the records of one key from Redis. It uses the key index as far as the index is
+// up to date, and scans the stream otherwise. Reading an entry inside a script costs about ten
+// times as much as with XRANGE, so the script returns only the first few records, and the IDs of
+// the rest.
 const (
 	// scriptRecords is how many records the script reads itself, which saves small reads a round trip.
 	scriptRecords = 8
-	// indexSteps is how many steps of the index a page waits for before it scans the stream. Frequent
-	// reads thus keep the index complete.
+	// indexSteps is how many times a read extends an incomplete index before it falls back to
+	// scanning.
 	indexSteps = 32
-	// scanRecords is how many records are scanned for each further step of the index.
+	// scanRecords is how many records are scanned between two further extensions of the index.
 	scanRecords = 4096
 	// denseRatio is how many entries of a range cost as much as one XRANGE for a single record.
 	denseRatio = 5
@@ -41,9 +40,12 @@ func (l *Log) KeyPage(ctx context.Context, key string, w evtlog.Window, skipArch
 		if err := search.run(ctx); err != nil {
 			return nil, evtid.ID{}, err
 		}
-		whole, err := search.checkWhole(ctx)
-		if whole || err != nil {
-			return search.found, search.watermark, err
+		whole, err := search.checkComplete(ctx)
+		if err != nil {
+			return nil, evtid.ID{}, err
+		}
+		if whole {
+			return search.found, search.watermark, nil
 		}
 	}
 }
@@ -61,8 +63,9 @@ type keySearch struct {
 	rest      evtlog.Window
 	found     []evtlog.Record
 	watermark evtid.ID
-	// joined is true if found comes from several replies.
-	joined bool
+	// spansReplies is true if found was collected from several replies, so that a trim may have
+	// intervened.
+	spansReplies bool
 }
 
 func (k *keySearch) run(ctx context.Context) error {
@@ -84,13 +87,17 @@ func (k *keySearch) run(ctx context.Context) error {
 			return nil
 		}
 		if !k.rest.Reverse {
-			k.rest.After = evtid.Later(k.rest.After, page.reach)
+			k.rest.After = evtid.Later(k.rest.After, page.indexedThrough)
 		}
-		if k.window.After.Less(page.reach) && step < indexSteps {
+		if k.window.After.Less(page.indexedThrough) && step < indexSteps {
 			continue // the index has reached the window, and may soon be complete
 		}
-		if done, err := k.scan(ctx); done || err != nil {
+		done, err := k.scan(ctx)
+		if err != nil {
 			return err
+		}
+		if done {
+			return nil
 		}
 	}
 }
@@ -102,7 +109,7 @@ func (k *keySearch) skips(watermark evtid.ID) bool {
 
 // add adds the records of the key in one reply, up to the limit.
 func (k *keySearch) add(records []evtlog.Record) {
-	k.joined = len(k.found) > 0
+	k.spansReplies = len(k.found) > 0
 	for _, r := range records {
 		if k.rest.Limit > 0 && r.Key() == k.key {
 			k.found = append(k.found, r)
@@ -134,11 +141,11 @@ func (k *keySearch) scan(ctx context.Context) (done bool, err error) {
 	return !k.rest.After.Less(k.rest.To), nil
 }
 
-// checkWhole reports whether no trim has left a hole between the replies of a page. Trims remove the
-// oldest records first, so that is certain if the page's oldest record is still there. A page in
-// reverse order merely ends earlier.
-func (k *keySearch) checkWhole(ctx context.Context) (bool, error) {
-	if !k.joined || k.window.Reverse || len(k.found) == 0 {
+// checkComplete reports whether the page is free of holes from concurrent trims. Trims remove the
+// oldest records first, so it is enough that the page's oldest record still exists. In reverse
+// order, a trim only shortens the page.
+func (k *keySearch) checkComplete(ctx context.Context) (bool, error) {
+	if !k.spansReplies || k.window.Reverse || len(k.found) == 0 {
 		return true, nil
 	}
 	oldest := k.found[0].ID
@@ -152,18 +159,22 @@ type indexPage struct {
 	rangePage
 	// ids are those of the records that are still to be read, in the order of the page.
 	ids []evtid.ID
-	// complete is true if the index has all entries of the range. If not, it has those through reach.
-	complete bool
-	reach    evtid.ID
+	// complete is true if the index covers the whole range. Otherwise it covers the IDs up to
+	// indexedThrough.
+	complete       bool
+	indexedThrough evtid.ID
 
 	watermark evtid.ID
 }
 
-// readIndex indexes one step, and reads the rest as far as the index reaches.
+// readIndex extends the index by one step, and reads the indexed records of the remaining window.
 func (k *keySearch) readIndex(ctx context.Context) (indexPage, error) {
 	page, err := k.runScript(ctx, scriptRecords)
-	if err != nil || k.skips(page.watermark) {
+	if err != nil {
 		return page, err
+	}
+	if k.skips(page.watermark) {
+		return page, nil
 	}
 	err = k.readIDs(ctx, &page)
 	if errors.Is(err, errReadAgain) {
@@ -176,7 +187,7 @@ func (k *keySearch) readIndex(ctx context.Context) (indexPage, error) {
 // runScript runs keyread.lua, which reads up to n records itself.
 func (k *keySearch) runScript(ctx context.Context, n int) (page indexPage, err error) {
 	w := k.rest
-	args := eval(keyReadScript, k.log.indexKeys(), k.key, position(w.After), position(w.To), w.Limit, wire.PageBytes, w.Reverse, n)[1:]
+	args := eval(keyReadScript, k.log.indexKeys(), k.key, paddedEntryID(w.After), paddedEntryID(w.To), w.Limit, wire.PageBytes, w.Reverse, n)[1:]
 	for send := keyReadScript.SendHash; ; {
 		err = k.log.with(ctx, "read a key of", func(s *session) error {
 			page = indexPage{}
@@ -229,15 +240,16 @@ func (p *indexPage) scan(in *redisconn.Scanner, key string) {
 	cursor := string(takeText(in, in.Length('$')))
 	p.complete = cursor == ""
 	if !p.complete {
-		p.reach = idOf(cursor)
+		p.indexedThrough = idOf(cursor)
 	}
 }
 
 // lacksRecords reports whether the page has ids, and room for their records.
 func (p *indexPage) lacksRecords() bool { return len(p.ids) > 0 && p.bytes < wire.PageBytes }
 
-// readIDs reads the records of the page's ids. It reads them as ranges while they lie close together, and
-// begins with a short range. The error is errReadAgain if a record has left the stream since the script.
+// readIDs fetches the records for p.ids. It reads whole ranges while the records are close
+// together, and single records otherwise. It returns errReadAgain if a record was removed in the
+// meantime.
 func (k *keySearch) readIDs(ctx context.Context, p *indexPage) (err error) {
 	for n, dense := scriptRecords, true; dense && p.lacksRecords(); n = len(p.ids) {
 		dense, err = k.readDense(ctx, p, p.ids[:min(n, len(p.ids))])
@@ -255,7 +267,8 @@ func (k *keySearch) readIDs(ctx context.Context, p *indexPage) (err error) {
 	})
 }
 
-// readDense reads the beginning of the range that the first ids of a page span. dense is true if that had all of them.
+// readDense reads a limited range that starts at the first of ids. dense is true if the range
+// contained all of them.
 func (k *keySearch) readDense(ctx context.Context, p *indexPage, ids []evtid.ID) (dense bool, err error) {
 	var records []evtlog.Record
 	if first, last := ids[0], ids[len(ids)-1]; k.window.Reverse {
@@ -299,7 +312,7 @@ func (p *indexPage) receiveRecords(s *session, count int) error {
 	var failure error
 	for range count {
 		p.last = ""
-		err := p.receive(s) // also after a rejection, or the reply is taken for that of a later command
+		err := p.receive(s) // read every reply, even after an error
 		if failure == nil {
 			failure = err
 		}
@@ -310,19 +323,19 @@ func (p *indexPage) receiveRecords(s *session, count int) error {
 	return failure
 }
 
-// The index of keys is derived from the live stream by the scripts that need it, so a plain append
-// does not touch it, and deleting it is always safe. scripts/keyindex.lua describes it.
+// The key index is built lazily by the scripts that need it, so plain appends do not touch it, and
+// deleting it is always safe. scripts/keyindex.lua describes its format.
 
 var (
 	keyReadScript  = script("keyindex", "keyread")
 	keyPruneScript = script("keyindex", "keyprune")
 )
 
-// positionSize is the length of a position.
+// positionSize is the length of a padded entry ID.
 const positionSize = 21
 
-// position returns the entry id, padded as in the index.
-func position(id evtid.ID) string {
+// paddedEntryID returns the entry ID with leading zeros, so that IDs can be compared as strings.
+func paddedEntryID(id evtid.ID) string {
 	const zero = "0000000000000-0000000"
 	if id.IsZero() {
 		return zero
@@ -334,7 +347,7 @@ func position(id evtid.ID) string {
 
 func (l *Log) indexKeys() []string { return []string{l.stream.Key(), l.stream.KeyIndex()} }
 
-func isNoScript(err error) bool { return errors.As(err, new(redis.Error)) } // all others are typed
+func isNoScript(err error) bool { return errors.As(err, new(redis.Error)) } // other error replies are a *ServerError
 
 func rejectedWith(err error, prefix string) bool {
 	server, ok := errors.AsType[*ServerError](err)
@@ -353,50 +366,5 @@ func (l *Log) PruneIndex(ctx context.Context) error {
 
 // DropIndex deletes the index of keys. Its next use builds it again.
 func (l *Log) DropIndex(ctx context.Context) error {
-	return l.ask(ctx, "delete the index of", command{"UNLINK", l.stream.KeyIndex()}, nil)
-}
-
-var (
-	setSnapshotScript    = script("snapshot_set")
-	eraseSnapshotsScript = script("snapshot_erase")
-)
-
-// snapshotKey returns the Redis key of a snapshot. It has a hash, because the key of an entity may be personal data.
-func (l *Log) snapshotKey(key string) string {
-	sum := sha256.Sum256([]byte(key))
-	return l.stream.SnapshotPrefix() + base64.RawURLEncoding.EncodeToString(sum[:18])
-}
-
-// Snapshot returns the snapshot of an entity, or nil.
-func (l *Log) Snapshot(ctx context.Context, key string) (data []byte, err error) {
-	err = l.ask(ctx, "read a snapshot of", command{"GET", l.snapshotKey(key)}, func(reply any) error {
-		data, _ = reply.([]byte)
-		return nil
-	})
-	return data, err
-}
-
-// SetSnapshot stores the snapshot of an entity for the time life. erasures is the result of [Log.Erasures]
-// before its records were read. Nothing is stored if that has changed, or if the stream does not exist.
-func (l *Log) SetSnapshot(ctx context.Context, key, data, erasures string, life time.Duration) error {
-	keys := []string{l.stream.Key(), l.stream.Erasures(), l.snapshotKey(key)}
-	return l.ask(ctx, "store a snapshot of", eval(setSnapshotScript, keys, erasures, data, millis(life)), nil)
-}
-
-// EraseSnapshots removes the snapshots of entities, and counts an erasure. Call it once their records have left the log.
-func (l *Log) EraseSnapshots(ctx context.Context, keys []string) error {
-	names := []string{l.stream.Erasures()}
-	for _, key := range keys {
-		names = append(names, l.snapshotKey(key))
-	}
-	return l.ask(ctx, "erase snapshots of", eval(eraseSnapshotsScript, names), nil)
-}
-
-// deleteSnapshots removes all snapshots of the stream from the server addr.
-func (l *Log) deleteSnapshots(ctx context.Context, addr string) error {
-	keys, err := l.c.scan(ctx, addr, escapeGlob(l.stream.SnapshotPrefix())+"*")
-	if err != nil || len(keys) == 0 {
-		return err
-	}
-	return l.ask(ctx, "UNLINK", command(redis.Args{"UNLINK"}.AddFlat(keys)), nil)
+	return l.exec(ctx, "delete the index of", command{"UNLINK", l.stream.KeyIndex()}, nil)
 }

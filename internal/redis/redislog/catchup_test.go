@@ -23,23 +23,23 @@ func trim(t *testing.T, l *Log, through int) TrimResult {
 	return res
 }
 
-// lateGroup returns the one group that is late.
-func lateGroup(t *testing.T, l *Log) LaggingGroup {
+// onlyLaggingGroup returns the one group that is late.
+func onlyLaggingGroup(t *testing.T, l *Log) LaggingGroup {
 	t.Helper()
-	late, err := l.LaggingGroups(t.Context())
-	if err != nil || len(late) != 1 {
-		t.Fatalf("late groups: %+v, %v", late, err)
+	catchUp, err := l.LaggingGroups(t.Context())
+	if err != nil || len(catchUp) != 1 {
+		t.Fatalf("late groups: %+v, %v", catchUp, err)
 	}
-	return late[0]
+	return catchUp[0]
 }
 
 // A group that a trim overtakes keeps what is pending, with its owner, is given the
 // rest from its late stream, in order, and then returns to the live one.
-func TestLateGroup(t *testing.T) {
+func TestLaggingGroupCatchesUpAndReturns(t *testing.T) {
 	t.Parallel()
 	_, l := realLog(t)
 	fill(t, l, 1, 9)
-	createGroup(t, l, "g", Head())
+	createGroup(t, l, "g", Oldest())
 	slow, quick := readerOf(t, l, "g", "slow"), readerOf(t, l, "g", "quick")
 	if _, err := slow.ReadNew(2, 0); err != nil {
 		t.Fatal(err)
@@ -54,11 +54,11 @@ func TestLateGroup(t *testing.T) {
 	if entries, err := quick.ReadNew(10, 0); err != nil || len(entries) != 0 {
 		t.Fatalf("a late group was given %v, %v", entries, err)
 	}
-	late := lateGroup(t, l)
-	if late != (LaggingGroup{Group: "g", Read: at(2), Filled: at(2), Trimmed: at(6), newest: at(2).Entry()}) {
-		t.Fatalf("%+v", late)
+	catchUp := onlyLaggingGroup(t, l)
+	if catchUp != (LaggingGroup{Group: "g", Read: at(2), Filled: at(2), Trimmed: at(6), newest: at(2).Entry()}) {
+		t.Fatalf("%+v", catchUp)
 	}
-	if done, err := l.Fill(t.Context(), late, old[2:]); err != nil || !done {
+	if done, err := l.Fill(t.Context(), catchUp, old[2:]); err != nil || !done {
 		t.Fatalf("fill: %v, %v", done, err)
 	}
 	entries, err := quick.ReadNew(10, 0)
@@ -66,7 +66,7 @@ func TestLateGroup(t *testing.T) {
 		t.Fatalf("%v, %v", entries, err)
 	}
 	wantIDs(t, idsOf(entries), 3, 4, 5, 6)
-	if done, err := l.Return(t.Context(), lateGroup(t, l), at(6)); err != nil || !done {
+	if done, err := l.Return(t.Context(), onlyLaggingGroup(t, l), at(6)); err != nil || !done {
 		t.Fatalf("return: %v, %v", done, err)
 	}
 	entries, err = quick.ReadNew(10, 0)
@@ -75,7 +75,7 @@ func TestLateGroup(t *testing.T) {
 	}
 	wantIDs(t, idsOf(entries), 7, 8, 9)
 	pending, err := l.Pending(t.Context(), "g", evtid.ID{}, 10, "slow", 0)
-	if err != nil || len(pending) != 2 || !pending[0].Late || pending[0].Attempts != 1 {
+	if err != nil || len(pending) != 2 || !pending[0].InCatchUp || pending[0].Attempts != 1 {
 		t.Fatalf("%+v, %v", pending, err)
 	}
 }
@@ -86,7 +86,7 @@ func TestReturnWakesMembers(t *testing.T) {
 	t.Parallel()
 	srv, l := realLog(t)
 	fill(t, l, 1, 3)
-	createGroup(t, l, "g", Head())
+	createGroup(t, l, "g", Oldest())
 	trim(t, l, 2)
 	m, got := readerOf(t, l, "g", "m"), make(chan []Entry)
 	go func() {
@@ -97,7 +97,7 @@ func TestReturnWakesMembers(t *testing.T) {
 		got <- entries
 	}()
 	wait.For(t, "it waits", func() bool { return strings.Contains(srv.Do("INFO", "clients"), "blocked_clients:1") })
-	if done, err := l.Return(t.Context(), lateGroup(t, l), at(2)); err != nil || !done {
+	if done, err := l.Return(t.Context(), onlyLaggingGroup(t, l), at(2)); err != nil || !done {
 		t.Fatal(done, err)
 	}
 	select {
@@ -113,7 +113,7 @@ func TestTrimInSteps(t *testing.T) {
 	t.Parallel()
 	_, l := realLog(t)
 	fill(t, l, 1, 25_000)
-	createGroup(t, l, "g", Head())
+	createGroup(t, l, "g", Oldest())
 	if _, err := readerOf(t, l, "g", "m").ReadNew(1234, 0); err != nil {
 		t.Fatal(err)
 	}
@@ -121,14 +121,14 @@ func TestTrimInSteps(t *testing.T) {
 		t.Fatalf("%+v", res)
 	}
 	pending, err := l.Pending(t.Context(), "g", evtid.ID{}, 2000, "", 0)
-	if err != nil || len(pending) != 1234 || !pending[1233].Late {
+	if err != nil || len(pending) != 1234 || !pending[1233].InCatchUp {
 		t.Fatalf("%d pending, %v", len(pending), err)
 	}
 }
 
 // A group that no member of this program ever joined has no late stream: it skips what is
 // trimmed, and the trim says so, once. When one joins, it is not skipped again.
-func TestGroupOfOtherPrograms(t *testing.T) {
+func TestForeignGroupSkipsTrimmedRecords(t *testing.T) {
 	t.Parallel()
 	srv, l := realLog(t)
 	fill(t, l, 1, 9)
@@ -140,14 +140,14 @@ func TestGroupOfOtherPrograms(t *testing.T) {
 	if got := trim(t, l, 4).Skipped; len(got) != 0 {
 		t.Fatalf("told again: %+v", got)
 	}
-	if created, err := l.CreateGroup(t.Context(), "g", Head()); err != nil || created {
+	if created, err := l.CreateGroup(t.Context(), "g", Oldest()); err != nil || created {
 		t.Fatalf("%v, %v", created, err)
 	}
 	if got := trim(t, l, 6).Skipped; len(got) != 0 {
 		t.Fatalf("%+v", got)
 	}
-	if late := lateGroup(t, l); late.Filled != at(4) || late.Trimmed != at(6) {
-		t.Fatalf("%+v", late)
+	if catchUp := onlyLaggingGroup(t, l); catchUp.Filled != at(4) || catchUp.Trimmed != at(6) {
+		t.Fatalf("%+v", catchUp)
 	}
 }
 
@@ -178,7 +178,7 @@ func TestMissedRecordsStayNoted(t *testing.T) {
 		t.Fatal(err)
 	}
 	wantMissed(Span{})
-	if g, err := l.Group(t.Context(), "g"); err != nil || g.HasLate {
+	if g, err := l.Group(t.Context(), "g"); err != nil || g.HasCatchUp {
 		t.Errorf("%+v, %v; with a late stream, the next trim would stop its members", g, err)
 	}
 
@@ -187,7 +187,7 @@ func TestMissedRecordsStayNoted(t *testing.T) {
 		t.Fatal(err)
 	}
 	wantMissed(Span{To: at(2600)})
-	if _, err := l.CreateGroup(t.Context(), "g", Head()); err != nil { // a member of evtlog joins
+	if _, err := l.CreateGroup(t.Context(), "g", Oldest()); err != nil { // a member of evtlog joins
 		t.Fatal(err)
 	}
 	wantMissed(Span{To: at(2600)})
@@ -202,7 +202,7 @@ func TestHighestDeliveryCount(t *testing.T) {
 	t.Parallel()
 	srv, l := realLog(t)
 	fill(t, l, 1, 4)
-	createGroup(t, l, "g", Head())
+	createGroup(t, l, "g", Oldest())
 	key := l.stream.Key()
 	srv.Do("XREADGROUP", "GROUP", "g", "plain", "COUNT", "3", "STREAMS", key, ">")
 	for _, id := range ats(1, 2, 3) {
@@ -239,11 +239,11 @@ func TestHighestDeliveryCount(t *testing.T) {
 
 // A fill that comes too late changes nothing: another process was faster, the group was moved
 // back, it is not late any more, or it was deleted.
-func TestFillThatComesTooLate(t *testing.T) {
+func TestStaleFillChangesNothing(t *testing.T) {
 	t.Parallel()
-	for name, before := range map[string]func(t *testing.T, srv *redistest.Server, l *Log, late LaggingGroup){
-		"another process was faster": func(t *testing.T, _ *redistest.Server, l *Log, late LaggingGroup) {
-			if done, err := l.Fill(t.Context(), late, []evtlog.Record{{ID: at(1)}, {ID: at(2)}}); err != nil || !done {
+	for name, before := range map[string]func(t *testing.T, srv *redistest.Server, l *Log, catchUp LaggingGroup){
+		"another process was faster": func(t *testing.T, _ *redistest.Server, l *Log, catchUp LaggingGroup) {
+			if done, err := l.Fill(t.Context(), catchUp, []evtlog.Record{{ID: at(1)}, {ID: at(2)}}); err != nil || !done {
 				t.Fatal(done, err)
 			}
 		},
@@ -262,15 +262,15 @@ func TestFillThatComesTooLate(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			srv, l := realLog(t)
 			fill(t, l, 1, 6)
-			createGroup(t, l, "g", Head())
+			createGroup(t, l, "g", Oldest())
 			trim(t, l, 4)
-			late := lateGroup(t, l)
-			before(t, srv, l, late)
+			catchUp := onlyLaggingGroup(t, l)
+			before(t, srv, l, catchUp)
 			content := func() string {
 				return fmt.Sprint(srv.Do("DBSIZE"), srv.Do("XRANGE", l.stream.CatchUpStream("g"), "-", "+"), srv.Do("XINFO", "GROUPS", l.stream.Key()))
 			}
 			want := content()
-			if done, err := l.Fill(t.Context(), late, []evtlog.Record{{ID: at(1)}, {ID: at(2)}, {ID: at(3)}}); err != nil || done {
+			if done, err := l.Fill(t.Context(), catchUp, []evtlog.Record{{ID: at(1)}, {ID: at(2)}, {ID: at(3)}}); err != nil || done {
 				t.Errorf("done %v, %v", done, err)
 			}
 			if got := content(); got != want {
@@ -282,25 +282,25 @@ func TestFillThatComesTooLate(t *testing.T) {
 
 // The late stream may end at a position that no id can name, and records may have more fields
 // than a script could add.
-func TestOddLateEntries(t *testing.T) {
+func TestFillHandlesForeignIDsAndWideRecords(t *testing.T) {
 	t.Parallel()
 	srv, l := realLog(t)
 	fill(t, l, 1, 3)
 	odd := fmt.Sprintf("%d-9999999", baseMillis+3)
 	srv.Do("XADD", l.stream.Key(), odd, "x", "y")
 	fill(t, l, 4, 6)
-	createGroup(t, l, "g", Head())
+	createGroup(t, l, "g", Oldest())
 	m := readerOf(t, l, "g", "m")
 	if entries, err := m.ReadNew(4, 0); err != nil || len(entries) != 4 {
 		t.Fatalf("%v, %v", entries, err)
 	}
 	trim(t, l, 6)
-	late := lateGroup(t, l)
-	if late.newest != odd {
-		t.Fatalf("%+v", late)
+	catchUp := onlyLaggingGroup(t, l)
+	if catchUp.newest != odd {
+		t.Fatalf("%+v", catchUp)
 	}
 	records := []evtlog.Record{{ID: at(4)}, {ID: at(5), Fields: make([]evtlog.Field, 3900)}, {ID: at(6), Fields: make([]evtlog.Field, 5000)}}
-	if done, err := l.Fill(t.Context(), late, records); err != nil || !done {
+	if done, err := l.Fill(t.Context(), catchUp, records); err != nil || !done {
 		t.Fatal(done, err)
 	}
 	entries, err := m.ReadNew(10, 0)
@@ -318,7 +318,7 @@ func TestWidePendingEntryMoves(t *testing.T) {
 	if err := errors.Join(w.Flush(), w.ReceiveAppend(at(1))); err != nil {
 		t.Fatal(err)
 	}
-	createGroup(t, l, "g", Head())
+	createGroup(t, l, "g", Oldest())
 	m := readerOf(t, l, "g", "m")
 	if _, err := m.ReadNew(1, 0); err != nil {
 		t.Fatal(err)

@@ -1,0 +1,135 @@
+package redislog
+
+import (
+	"context"
+	"encoding/json"
+
+	"github.com/gomodule/redigo/redis"
+
+	"github.com/evtlog/evtlog/evtid"
+)
+
+// Checkpoint describes an archived stream at a moment when no other program had removed records
+// from it. After a foreign trim it says how far back each group has to go. It is stored in Redis,
+// so it outlives the process, and goes back in time with the stream.
+type Checkpoint struct {
+	// Trimmed is the trim mark: groups get the records up to it from the archive.
+	Trimmed evtid.ID `json:"trimmed,omitzero"`
+	// Oldest is the entry id of the oldest live record, "" for an empty stream.
+	// Each trim by evtlog renews it, so its absence shows a trim by another program.
+	Oldest string `json:"oldest"`
+	// NextEntry is set for an empty stream: 1 plus the number of entries that it ever had.
+	NextEntry int64 `json:"next_entry,omitzero"`
+	// Groups has, by name, a position up to which the group has missed nothing. For other groups
+	// that position is Trimmed.
+	Groups map[string]evtid.ID `json:"groups,omitempty"`
+}
+
+// StreamHead describes the oldest part of a stream, for detecting trims by other clients.
+type StreamHead struct {
+	// Oldest is the oldest live record, the zero ID for an empty stream.
+	Oldest evtid.ID
+	// OldestUnbranded is true if another program has appended it.
+	OldestUnbranded bool
+	// Empty, Last, Deleted and Removed are read together, after Oldest. Empty is true if the stream
+	// has no entry. Last and Deleted are those of [StreamInfo].
+	Empty         bool
+	Last, Deleted evtid.ID
+	// Removed counts the entries that have left the stream.
+	Removed int64
+	// Trimmed and Rewound are the results of [Log.Trimmed] and [Log.Rewound].
+	Trimmed, Rewound evtid.ID
+	// Checkpoint is the last one that was saved, or the zero value.
+	Checkpoint Checkpoint
+}
+
+// OldestRemoved reports whether the oldest record of the checkpoint has left the stream.
+func (h StreamHead) OldestRemoved() bool {
+	kept, err := evtid.ParseEntry(h.Checkpoint.Oldest)
+	return err == nil && (h.Oldest.IsZero() || kept.Less(h.Oldest))
+}
+
+// RemovedSinceEmpty reports whether the stream was empty at the checkpoint, and has lost a newer entry.
+func (h StreamHead) RemovedSinceEmpty() bool {
+	return h.Checkpoint.NextEntry > 0 && h.Removed >= h.Checkpoint.NextEntry
+}
+
+// RemovedBeforeCheckpoint reports whether entries have left a stream that has no checkpoint yet. That is
+// also true after a wipe, because [Log.Compare] adds and removes an entry to raise the stream's last id.
+func (h StreamHead) RemovedBeforeCheckpoint() bool {
+	return h.Checkpoint.Oldest == "" && h.Checkpoint.NextEntry == 0 && h.Removed > 0
+}
+
+// MayHaveForeignTrim reports whether the stream has lost entries that its checkpoint does not account for.
+func (h StreamHead) MayHaveForeignTrim() bool {
+	return h.RemovedBeforeCheckpoint() || h.OldestRemoved() || h.RemovedSinceEmpty()
+}
+
+// Head reads the old end of the stream. The marks are read after the oldest record, so they cover
+// each trim by evtlog that Oldest shows.
+func (l *Log) Head(ctx context.Context) (h StreamHead, err error) {
+	oldest, _, err := l.Page(ctx, evtid.ID{}, evtid.Max, 1)
+	if err != nil {
+		return h, err
+	}
+	if len(oldest) > 0 {
+		h.Oldest, h.OldestUnbranded = oldest[0].ID, oldest[0].Unbranded
+	}
+	info, err := l.counters(ctx)
+	if err != nil {
+		return h, err
+	}
+	h.Empty, h.Last, h.Deleted = info.Length == 0, info.Last, info.Deleted
+	h.Removed = info.EntriesAdded - info.Length
+	h.Checkpoint, err = l.checkpoint(ctx)
+	if err != nil {
+		return h, err
+	}
+	h.Trimmed, err = l.Trimmed(ctx)
+	if err != nil {
+		return h, err
+	}
+	h.Rewound, err = l.Rewound(ctx)
+	return h, err
+}
+
+func (l *Log) checkpoint(ctx context.Context) (c Checkpoint, err error) {
+	err = l.exec(ctx, "checkpoint", command{"GET", l.stream.Checkpoint()}, func(reply any) error {
+		c = checkpointOf(reply)
+		return nil
+	})
+	return c, err
+}
+
+func checkpointOf(reply any) (c Checkpoint) {
+	text, _ := redis.Bytes(reply, nil)
+	if json.Unmarshal(text, &c) != nil {
+		return Checkpoint{} // safe: groups go back further
+	}
+	return c
+}
+
+// SaveCheckpoint replaces the checkpoint, also at the server's memory limit. It does nothing
+// unless w is the published watermark.
+func (l *Log) SaveCheckpoint(ctx context.Context, c Checkpoint, w evtid.ID) error {
+	text, err := json.Marshal(c)
+	if err != nil {
+		return err
+	}
+	keys := []string{l.stream.Key(), l.stream.Archived(), l.stream.Checkpoint()}
+	return l.exec(ctx, "save checkpoint", eval(checkpointScript, keys, textOf(w), string(text)), nil)
+}
+
+// AdoptTrim lets the groups read a span from the archive that another program has trimmed. Each
+// group goes back to its position in c. skipped are the groups that only other programs use, and
+// that may have missed records. moved is true if a group went back. AdoptTrim does nothing
+// unless w is the published watermark.
+func (l *Log) AdoptTrim(ctx context.Context, span Span, w evtid.ID, c Checkpoint) (skipped []string, moved bool, err error) {
+	err = l.with(ctx, "adopt trim", func(s *session) (err error) {
+		var state rewindState
+		state, skipped, err = l.rewind(s, span, w.String(), w, c.Groups)
+		moved = state == rewindAdopted
+		return err
+	})
+	return skipped, moved, err
+}

@@ -1,0 +1,234 @@
+package redislog
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/gomodule/redigo/redis"
+
+	"github.com/evtlog/evtlog/evtid"
+)
+
+// A failure note stores the last error of a record that is waiting for a retry, so that any process
+// can show it to an operator. The record's member removes the note when the record is finished, and
+// [Group.PruneFailures] removes notes that a crash has left behind.
+//
+// Operators send requests, such as "retry now", by adding elements to a Redis set that the members
+// poll with [Group.Signals].
+
+// Each element of that set is a group's name followed by one of these strings. They must match
+// scripts/failures.lua.
+const (
+	failuresSuffix = ":failures"  // the group has notes or requests
+	retryInfix     = ":retry:"    // followed by the ID of the record to retry now
+	releasedInfix  = ":released:" // before the token of [PendingSignals.Released]
+)
+
+// erasedText takes the place of the error texts after an erasure.
+const erasedText = "(an erasure has removed this error text)"
+
+// notesPerCall limits one script call to a few milliseconds.
+const notesPerCall = 200
+
+// Failure is a failure note. Its times are those of the server's clock.
+type Failure struct {
+	Text        string
+	At, NextTry time.Time
+}
+
+// FailureChange sets or removes the failure note of a record.
+type FailureChange struct {
+	ID evtid.ID
+	// Finished removes the note. Otherwise Text is the error, and Backoff is the time until the
+	// next attempt.
+	Finished bool
+	Text     string
+	Backoff  time.Duration
+}
+
+func (l *Log) failuresKey(group string) string { return l.stream.Prefix() + "failures:" + group }
+
+func (l *Log) failureSignalsKey() string { return l.stream.Prefix() + "failing" }
+
+func (l *Log) failuresCommand(group string, args ...any) command {
+	redrive := l.redriveKeys(group)
+	keys := append(l.memberKeys(group), l.failuresKey(group), l.failureSignalsKey(), redrive[0], redrive[1])
+	return append(eval(failuresScript, keys, group), args...)
+}
+
+// NoteFailures stores a member's changes. lost counts the failed records that the member no longer
+// owns.
+func (l *Log) NoteFailures(ctx context.Context, group, member string, changes []FailureChange) (lost int, err error) {
+	for part := range slices.Chunk(changes, notesPerCall) {
+		cmd := l.failuresCommand(group, "note", member)
+		for _, c := range part {
+			pause := ""
+			if !c.Finished {
+				pause = strconv.FormatInt(max(c.Backoff.Milliseconds(), 0), 10)
+			}
+			cmd = append(cmd, c.ID.String(), c.ID.Entry(), pause, c.Text)
+		}
+		n, err := query(ctx, l, "note failures of "+group, cmd, redis.Int)
+		if err != nil {
+			return lost, err
+		}
+		lost += n
+	}
+	return lost, nil
+}
+
+// Failures returns the note of each record, or the zero Failure if it has none.
+func (l *Log) Failures(ctx context.Context, group string, ids []evtid.ID) ([]Failure, error) {
+	if len(ids) == 0 {
+		return nil, nil
+	}
+	cmd := command{"HMGET", l.failuresKey(group)}
+	for _, id := range ids {
+		cmd = append(cmd, id.String())
+	}
+	notes, err := query(ctx, l, "read failures of "+group, cmd, redis.Strings)
+	failures := make([]Failure, len(notes))
+	for i, note := range notes {
+		failures[i] = failureOf(note)
+	}
+	return failures, err
+}
+
+// failureOf decodes "<failed ms> <next try ms> <text>".
+func failureOf(note string) Failure {
+	parts := strings.SplitN(note, " ", 3)
+	if len(parts) < 3 {
+		return Failure{}
+	}
+	at, _ := strconv.ParseInt(parts[0], 10, 64)
+	next, _ := strconv.ParseInt(parts[1], 10, 64)
+	return Failure{Text: strings.ToValidUTF8(parts[2], "\uFFFD"), At: time.UnixMilli(at), NextTry: time.UnixMilli(next)}
+}
+
+// PruneFailures removes the notes and requests of the records that the group has finished.
+func (l *Log) PruneFailures(ctx context.Context, group string) error {
+	return l.pruneFailures(ctx, group, "")
+}
+
+// EraseFailures replaces the error texts of all groups during an erasure. It cannot select by key,
+// because one record's error can quote another record, as after a failed batch.
+func (l *Log) EraseFailures(ctx context.Context) error {
+	signals, err := l.failureSignals(ctx)
+	if err != nil {
+		return err
+	}
+	for _, signal := range signals {
+		group, ok := strings.CutSuffix(signal, failuresSuffix)
+		if !ok {
+			continue
+		}
+		if err := l.pruneFailures(ctx, group, erasedText); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (l *Log) failureSignals(ctx context.Context) ([]string, error) {
+	return query(ctx, l, "SMEMBERS", command{"SMEMBERS", l.failureSignalsKey()}, redis.Strings)
+}
+
+// pruneFailures also replaces the remaining texts, unless replacement is "".
+func (l *Log) pruneFailures(ctx context.Context, group, replacement string) error {
+	fields, err := query(ctx, l, "list failures of "+group, command{"HKEYS", l.failuresKey(group)}, redis.Strings)
+	if err != nil {
+		return err
+	}
+	ids := map[evtid.ID]bool{}
+	for _, field := range fields {
+		id, err := evtid.Parse(field[:min(len(field), evtid.Len)])
+		if err != nil {
+			return malformed(err)
+		}
+		ids[id] = true
+	}
+	for part := range slices.Chunk(slices.Collect(maps.Keys(ids)), notesPerCall) {
+		cmd := l.failuresCommand(group, "prune", replacement)
+		for _, id := range part {
+			cmd = append(cmd, id.String(), id.Entry())
+		}
+		if err := l.exec(ctx, "prune failures of "+group, cmd, nil); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// deleteFailures removes the notes and signals of a group that is deleted.
+func (l *Log) deleteFailures(ctx context.Context, group string) error {
+	signals, err := l.failureSignals(ctx)
+	if err != nil {
+		return err
+	}
+	if err := l.exec(ctx, "delete failures of "+group, command{"DEL", l.failuresKey(group)}, nil); err != nil {
+		return err
+	}
+	own := slices.DeleteFunc(signals, func(signal string) bool { return !strings.HasPrefix(signal, group+":") })
+	if len(own) == 0 {
+		return nil
+	}
+	return l.exec(ctx, "SREM", command(redis.Args{"SREM", l.failureSignalsKey()}.AddFlat(own)), nil)
+}
+
+// RequestRetry asks the record's member to retry it without waiting for the backoff. ok is false if
+// the record is neither pending nor in the redrive queue.
+func (l *Log) RequestRetry(ctx context.Context, group string, id evtid.ID) (ok bool, err error) {
+	return query(ctx, l, "request a retry in "+group, l.failuresCommand(group, "retry", id.String(), id.Entry()), redis.Bool)
+}
+
+// TakeRetryRequest removes the request for a record. ok is false if it was gone.
+func (l *Log) TakeRetryRequest(ctx context.Context, group string, id evtid.ID) (ok bool, err error) {
+	return query(ctx, l, "SREM", command{"SREM", l.failureSignalsKey(), group + retryInfix + id.String()}, redis.Bool)
+}
+
+// ReleasePending acknowledges a record that an operator has turned into the given dead letter,
+// regardless of which member owns it, and signals the members. It is safe to retry.
+func (l *Log) ReleasePending(ctx context.Context, group string, id, letter evtid.ID) error {
+	items, err := l.redriveItemsOf(ctx, group, id)
+	if err != nil {
+		return err
+	}
+	for _, item := range items {
+		if err := l.RemoveRedrive(ctx, group, item); err != nil {
+			return err
+		}
+	}
+	return l.exec(ctx, "release a record of "+group, l.failuresCommand(group, "release", id.String(), id.Entry(), letter.String()), nil)
+}
+
+// PendingSignals is the part of [Signals] about pending records.
+type PendingSignals struct {
+	// HasNotes is true if the group has failure notes or requests.
+	HasNotes bool
+	// Retry has the records of [Log.RequestRetry].
+	Retry []evtid.ID
+	// Released changes with each [Log.ReleasePending] and [Log.RemoveCopies].
+	Released string
+}
+
+// pendingSignalsOf picks the signals of a group from the elements of sets.
+func pendingSignalsOf(elements []string, group string) PendingSignals {
+	s := PendingSignals{HasNotes: slices.Contains(elements, group+failuresSuffix)}
+	for _, element := range elements {
+		if token, ok := strings.CutPrefix(element, group+releasedInfix); ok {
+			s.Released = token
+		}
+		text, ok := strings.CutPrefix(element, group+retryInfix)
+		if !ok {
+			continue
+		}
+		if id, err := evtid.Parse(text); err == nil {
+			s.Retry = append(s.Retry, id)
+		}
+	}
+	return s
+}

@@ -1,0 +1,68 @@
+package redislog
+
+import (
+	"context"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/gomodule/redigo/redis"
+
+	"github.com/evtlog/evtlog/internal/codec/producer"
+)
+
+// producerTTL is how long Redis keeps a producer's state after its last append, as the Durable
+// Streams protocol recommends.
+const producerTTL = 7 * 24 * time.Hour
+
+var producerAddScript = script("producer_add")
+
+// Producer returns the state of the producer with a hash of [wire.ProducerHash]. Recent is not set.
+func (l *Log) Producer(ctx context.Context, hash string) (producer.State, error) {
+	values, err := query(ctx, l, "state of a producer", command{"MGET", l.stream.Producer(hash)}, redis.Strings)
+	if err != nil {
+		return producer.State{}, err
+	}
+	return parseProducer(strings.Join(values, ""))
+}
+
+// parseProducer parses the value of a producer's key. "" is an unknown producer.
+func parseProducer(value string) (state producer.State, err error) {
+	if value == "" {
+		return state, nil
+	}
+	entry, text, _ := strings.Cut(value, " ")
+	next, err := producer.ParsePosition(text)
+	if err != nil {
+		return state, protocolError(err.Error())
+	}
+	state.Next = &next
+	state.Last, err = idAtOrBelow(entry)
+	return state, err
+}
+
+// producerStep returns the argument that tells atomic.lua to check and advance a producer's
+// position.
+func (a *Atomic) producerStep() string {
+	expected := ""
+	if a.Part.Expected != nil {
+		expected = a.Part.Expected.String()
+	}
+	return expected + " " + a.Tag.Next + " " + strconv.FormatInt(millis(producerTTL), 10)
+}
+
+// restoredProducers has the newest value of each producer's key that a restore has read and not yet sent.
+type restoredProducers map[string]string
+
+func (p restoredProducers) flush(ctx context.Context, l *Log) error {
+	if len(p) == 0 {
+		return nil
+	}
+	keys, args := []string{}, []any{millis(producerTTL)}
+	for key, value := range p {
+		keys = append(keys, key)
+		args = append(args, value)
+	}
+	clear(p)
+	return l.exec(ctx, "restore producers", eval(producerAddScript, keys, args...), nil)
+}

@@ -1,0 +1,222 @@
+package redislog
+
+import (
+	"context"
+	"encoding/binary"
+	"iter"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/gomodule/redigo/redis"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/evtid"
+)
+
+// When an operator retries a dead letter, its record is added to the group's redrive queue. The
+// queue is a sorted set, because the record keeps its old ID, which a stream would reject. Each
+// item is the record's ID followed by the dead letter's ID, so the oldest record comes first and
+// adding is idempotent.
+
+// redriveSuffix is appended to a group's name in the set of groups with a non-empty queue. It
+// distinguishes these elements from paused groups in the union that [Group.Signals] reads.
+const redriveSuffix = ":redrive"
+
+// RedriveLease names the lease of the member that handles the redrive queue of a group.
+func RedriveLease(group string) string { return "redrive:" + group }
+
+// Redrive is an item of a redrive queue.
+type Redrive struct {
+	Item   string
+	Record evtlog.Record
+	// Attempts counts the handler calls that have begun.
+	Attempts int
+}
+
+// redriveKeys returns the Redis keys of the queue, the records' bodies, the set of groups with a
+// non-empty queue, and the lease.
+func (l *Log) redriveKeys(group string) []string {
+	prefix := l.stream.Prefix()
+	return []string{prefix + "redrive:" + group, prefix + "redrive-bodies:" + group, prefix + "redriving", l.stream.Lease(RedriveLease(group))}
+}
+
+func (l *Log) changeRedrive(ctx context.Context, group, item, op string, args ...any) (bool, error) {
+	cmd := append(eval(redriveScript, l.redriveKeys(group), group+redriveSuffix, item, op), args...)
+	return query(ctx, l, op+" retried letter of "+group, cmd, redis.Bool)
+}
+
+// AddRedrive queues the record of a dead letter. ok is false if the queue already holds maxBytes.
+func (l *Log) AddRedrive(ctx context.Context, group string, letter evtid.ID, r evtlog.Record, maxBytes int) (ok bool, err error) {
+	return l.changeRedrive(ctx, group, r.ID.String()+letter.String(), "add", packRecord(r), maxBytes)
+}
+
+// CountRedrive counts an attempt. ok is false if the item is gone, or owner lacks the [RedriveLease].
+func (l *Log) CountRedrive(ctx context.Context, group, item, owner string) (ok bool, err error) {
+	return l.changeRedrive(ctx, group, item, "count", owner)
+}
+
+// RemoveRedrive removes an item. Removing the last item also releases the [RedriveLease].
+func (l *Log) RemoveRedrive(ctx context.Context, group, item string) error {
+	_, err := l.changeRedrive(ctx, group, item, "remove")
+	return err
+}
+
+// Redrives returns the first n items that are not in skip.
+func (l *Log) Redrives(ctx context.Context, group string, skip map[string]bool, n int) ([]Redrive, error) {
+	items, err := l.redriveItems(ctx, group, len(skip)+n-1)
+	if err != nil {
+		return nil, err
+	}
+	return l.loadRedrives(ctx, group, slices.DeleteFunc(items, func(item string) bool { return skip[item] }))
+}
+
+// redriveItems lists the items up to an index; -1 is the last.
+func (l *Log) redriveItems(ctx context.Context, group string, last int) ([]string, error) {
+	return query(ctx, l, "list retried letters of "+group, command{"ZRANGE", l.redriveKeys(group)[0], 0, last}, redis.Strings)
+}
+
+// redriveItemsOf lists the items of one record. It has several if more than one of its letters was retried.
+func (l *Log) redriveItemsOf(ctx context.Context, group string, id evtid.ID) ([]string, error) {
+	cmd := command{"ZRANGEBYLEX", l.redriveKeys(group)[0], "[" + id.String(), "(" + id.String() + "~"}
+	return query(ctx, l, "find retried letters of "+group, cmd, redis.Strings)
+}
+
+// RedrivesOf returns the items of one record.
+func (l *Log) RedrivesOf(ctx context.Context, group string, id evtid.ID) ([]Redrive, error) {
+	items, err := l.redriveItemsOf(ctx, group, id)
+	if err != nil {
+		return nil, err
+	}
+	return l.loadRedrives(ctx, group, items)
+}
+
+// redrivesPerPage is how many items one command reads.
+const redrivesPerPage = 100
+
+// AttemptedRedrives yields pages of the items that were attempted at least once, oldest record
+// first.
+func (l *Log) AttemptedRedrives(ctx context.Context, group string) iter.Seq2[[]Redrive, error] {
+	return func(yield func([]Redrive, error) bool) {
+		fields, err := query(ctx, l, "list retried letters of "+group, command{"HKEYS", l.redriveKeys(group)[1]}, redis.Strings)
+		if err != nil {
+			yield(nil, err)
+			return
+		}
+		var items []string
+		for _, field := range fields {
+			if item, ok := strings.CutSuffix(field, ":attempts"); ok {
+				items = append(items, item)
+			}
+		}
+		slices.Sort(items)
+		for part := range slices.Chunk(items, redrivesPerPage) {
+			if !yield(l.loadRedrives(ctx, group, part)) {
+				return
+			}
+		}
+	}
+}
+
+// MissingRedrives returns those of the items that have left the queue.
+func (l *Log) MissingRedrives(ctx context.Context, group string, items []string) (missing []string, err error) {
+	if len(items) == 0 {
+		return nil, nil
+	}
+	var cmds []command
+	for _, item := range items {
+		cmds = append(cmds, command{"HSTRLEN", l.redriveKeys(group)[1], item})
+	}
+	err = l.with(ctx, "check retried letters of "+group, func(s *session) error {
+		sizes, err := s.pipelineAll(cmds...)
+		if err != nil {
+			return err
+		}
+		for i, size := range sizes {
+			if size == int64(0) {
+				missing = append(missing, items[i])
+			}
+		}
+		return nil
+	})
+	return missing, err
+}
+
+// loadRedrives reads the items that still exist.
+func (l *Log) loadRedrives(ctx context.Context, group string, items []string) (page []Redrive, err error) {
+	if len(items) == 0 {
+		return nil, nil
+	}
+	cmd := command{"HMGET", l.redriveKeys(group)[1]}
+	for _, item := range items {
+		cmd = append(cmd, item, item+":attempts")
+	}
+	values, err := query(ctx, l, "read retried letters of "+group, cmd, redis.ByteSlices)
+	for i := 0; i < len(values)/2 && err == nil; i++ {
+		if body := values[2*i]; body != nil {
+			r := Redrive{Item: items[i], Attempts: int(intOr(values[2*i+1], 0))}
+			r.Record, err = unpackRecord(body)
+			page = append(page, r)
+		}
+	}
+	return page, err
+}
+
+// Signals contains the settings and operator requests that a group's members poll for. Any process
+// can store them in Redis.
+type Signals struct {
+	// Paused is true after [Log.SetPaused]. Redrive is true if the group's redrive queue has items.
+	Paused, Redrive bool
+	// HasDelay is true after [Log.SetDelay], which may have set a Delay of zero.
+	HasDelay bool
+	Delay    time.Duration
+	Pending  PendingSignals
+}
+
+// Signals reads the signals of a group with one command.
+func (l *Log) Signals(ctx context.Context, group string) (Signals, error) {
+	all, err := query(ctx, l, "SUNION", command{"SUNION", l.stream.Paused(), l.redriveKeys(group)[2], l.stream.Delays(), l.failureSignalsKey()}, redis.Strings)
+	s := Signals{Paused: slices.Contains(all, group), Redrive: slices.Contains(all, group+redriveSuffix)}
+	s.Delay, s.HasDelay = delaysOf(all)[group]
+	s.Pending = pendingSignalsOf(all, group)
+	return s, err
+}
+
+// RedriveCounts returns the number of items of each group that has any.
+func (l *Log) RedriveCounts(ctx context.Context) (map[string]int64, error) {
+	groups, err := query(ctx, l, "SMEMBERS", command{"SMEMBERS", l.redriveKeys("")[2]}, redis.Strings)
+	counts := map[string]int64{}
+	for i := 0; i < len(groups) && err == nil; i++ {
+		group := strings.TrimSuffix(groups[i], redriveSuffix)
+		counts[group], err = query(ctx, l, "ZCARD", command{"ZCARD", l.redriveKeys(group)[0]}, redis.Int64)
+	}
+	return counts, err
+}
+
+// packRecord encodes the id, then each name and value behind its length.
+func packRecord(r evtlog.Record) []byte {
+	b := r.ID.AppendTo(nil)
+	for _, f := range r.Fields {
+		b = append(binary.AppendUvarint(b, uint64(len(f.Name))), f.Name...)
+		b = append(binary.AppendUvarint(b, uint64(len(f.Value))), f.Value...)
+	}
+	return b
+}
+
+func unpackRecord(b []byte) (r evtlog.Record, err error) {
+	r.ID, err = evtid.Parse(string(b[:min(len(b), evtid.Len)]))
+	if err != nil {
+		return r, malformed(err)
+	}
+	var offsets []int
+	for at := evtid.Len; at < len(b); {
+		size, n := binary.Uvarint(b[at:])
+		if n <= 0 || size > uint64(len(b)-at-n) {
+			return r, protocolError("the record of a retried letter is damaged")
+		}
+		offsets = append(offsets, at+n, at+n+int(size))
+		at += n + int(size)
+	}
+	r.Fields = makeFields(b, offsets)
+	return r, nil
+}

@@ -1,0 +1,90 @@
+package redislog
+
+import (
+	"embed"
+	"strings"
+
+	"github.com/gomodule/redigo/redis"
+)
+
+//go:embed scripts/*.lua
+var scriptFiles embed.FS
+
+// The server runs each script atomically. The head of each file describes its keys, arguments
+// and reply.
+var (
+	trimScript         = groupScript("trim")
+	rewindScript       = groupScript("rewind")
+	fillScript         = groupScript("fill")
+	pruneScript        = groupScript("prune")
+	claimScript        = groupScript("claim")
+	markGoneScript     = groupScript("mark_gone")
+	deleteGroupScript  = script("delays", "delete_group")
+	placeScript        = groupScript("place")
+	checkScript        = groupScript("check")
+	publishScript      = groupScript("publish")
+	checkpointScript   = groupScript("checkpoint")
+	peekScript         = script("deliveries", "peek")
+	redriveScript      = script("redrive")
+	failuresScript     = script("deliveries", "failures")
+	touchScript        = script("deliveries", "touch")
+	removeMemberScript = script("remove_member")
+	createStreamScript = script("create_stream")
+	leaseScript        = script("lease")
+	pauseScript        = script("pause")
+	writerNumberScript = script("writernumber")
+	dueScript          = script("due")
+	setDelayScript     = script("delays", "set_delay")
+	countErasureScript = script("count_erasure")
+	dropUnreadScript   = groupScript("drop_unread")
+
+	checkVersionScript     = script("server_id", "version", "check_version")
+	swapVersionScript      = script("server_id", "version", "swap_version")
+	readPositionsScript    = script("deliveries", "shared", "server_id", "version", "read_positions")
+	restorePositionsScript = script("deliveries", "shared", "server_id", "version", "delays", "restore_positions")
+)
+
+func script(names ...string) *redis.Script { return redis.NewScript(-1, source(names...)) }
+
+// groupScript returns a script that may call the functions of shared.lua.
+func groupScript(name string) *redis.Script { return script("deliveries", "shared", name) }
+
+// source concatenates Lua files into one script, and strips the comment lines.
+func source(names ...string) string {
+	var b strings.Builder
+	for _, name := range names {
+		text, err := scriptFiles.ReadFile("scripts/" + name + ".lua")
+		if err != nil {
+			panic(err) // the name is a constant of this file
+		}
+		for line := range strings.Lines(string(text)) {
+			if !strings.HasPrefix(strings.TrimSpace(line), "--") {
+				b.WriteString(line)
+			}
+		}
+	}
+	return b.String()
+}
+
+// eval returns the command that runs a script on some keys.
+func eval(script *redis.Script, keys []string, args ...any) command {
+	cmd := command{script, len(keys)}
+	for _, key := range keys {
+		cmd = append(cmd, key)
+	}
+	return append(cmd, args...)
+}
+
+// groupKeys are the keys of the scripts about one group.
+func (l *Log) groupKeys(group string) []string {
+	return []string{l.stream.Key(), l.stream.CatchUpStream(group), l.stream.Trimmed()}
+}
+
+func (l *Log) placeKeys(group string) []string {
+	return append(l.groupKeys(group), l.stream.Rewound(), l.stream.Began(group), l.stream.Missed(group))
+}
+
+// memberKeys are the two streams that a member reads.
+func (l *Log) memberKeys(group string) []string {
+	return []string{l.stream.Key(), l.stream.CatchUpStream(group)}
+}

@@ -1,0 +1,100 @@
+package redislog
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/keyspace"
+)
+
+const (
+	// numberTTL is how long a writer number is leased.
+	numberTTL = 30 * time.Second
+	// numberMargin is how far ahead of the clock IDs may be generated. The lease must last at least
+	// that much longer.
+	numberMargin = time.Second
+)
+
+// ErrNoWriterNumber is returned if all 1,024 writer numbers of the server are taken. A number is
+// free again 30 seconds after a crash of its process, so try again
+// later, or let fewer processes append.
+var ErrNoWriterNumber = errors.New("no writer number is free")
+
+// WriterNumber is a process's lease on a number from 0 to evtid.MaxNode. The number is part of
+// every ID that the process generates, so two processes never generate the same ID. Redis stores
+// the leases in {emq}:writers. A WriterNumber is safe for concurrent use.
+type WriterNumber struct {
+	c *Client
+	// fixed is the configured number, or 0 if any free number will do.
+	fixed int
+	held  atomic.Pointer[numberLease]
+	mu    sync.Mutex // one renewal at a time
+}
+
+// numberLease allows IDs with this number and a timestamp from first to last, in Unix milliseconds.
+type numberLease struct {
+	number      int
+	first, last int64
+}
+
+// TakeWriterNumber leases a free number, or returns [ErrNoWriterNumber]. If fixed is not 0, it
+// takes that number even from another process, so only one process may be configured with it.
+func (c *Client) TakeWriterNumber(ctx context.Context, fixed int) (*WriterNumber, error) {
+	if fixed < 0 || fixed > evtid.MaxNode {
+		return nil, &evtid.NodeError{Node: fixed}
+	}
+	n := &WriterNumber{c: c, fixed: fixed}
+	return n, n.Renew(ctx)
+}
+
+// Reserve returns the number, and the earliest timestamp at or after now that a new ID may have, in
+// Unix milliseconds. If ok is false, call Renew first.
+func (n *WriterNumber) Reserve(now int64) (number int, from int64, ok bool) {
+	t := n.held.Load()
+	return t.number, max(now, t.first), now+numberMargin.Milliseconds() <= t.last
+}
+
+// Number returns the number.
+func (n *WriterNumber) Number() int { return n.held.Load().number }
+
+// Renew extends the lease to 30 seconds from now. If the lease was lost, Renew takes another
+// number.
+func (n *WriterNumber) Renew(ctx context.Context) error { return n.take(ctx, numberTTL) }
+
+// Release ends the lease during a clean shutdown. No ID may be generated afterwards.
+func (n *WriterNumber) Release(ctx context.Context) error { return n.take(ctx, numberMargin) }
+
+func (n *WriterNumber) take(ctx context.Context, length time.Duration) error {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	number, last := "", ""
+	held := n.held.Load()
+	switch {
+	case n.fixed != 0:
+		number = strconv.Itoa(n.fixed)
+	case held != nil:
+		number, last = strconv.Itoa(held.number), strconv.FormatInt(held.last, 10)
+	}
+	cmd := command{writerNumberScript, 1, keyspace.WritersKey, evtid.MaxNode + 1, length.Milliseconds(), number, last}
+	return n.c.with(ctx, keyspace.VersionKey, "take a writer number", cmd.then(func(reply any) error {
+		if reply == nil {
+			return fmt.Errorf("redislog: %w at %s", ErrNoWriterNumber, n.c.Addr())
+		}
+		var t numberLease
+		if err := scan(reply, &t.number, &t.last, &t.first); err != nil {
+			return err
+		}
+		t.first++ // the reply has the last millisecond of the previous holder
+		if held != nil && held.number == t.number {
+			t.first = max(t.first, held.first)
+		}
+		n.held.Store(&t)
+		return nil
+	}))
+}
