@@ -240,7 +240,7 @@ func (e *env) createGroup(ctx context.Context, name string) error {
 		return err
 	}
 	defer client.Close()
-	_, err = client.Log(streamOf(name)).CreateGroup(ctx, "g", redislog.Oldest())
+	_, err = client.Log(streamOf(name)).Group("g").Create(ctx, redislog.Oldest())
 	return err
 }
 
@@ -346,10 +346,10 @@ func joinCrowd(ctx context.Context, log *redislog.Log, i int) error {
 	if i == 0 {
 		pending = crowdPending
 	}
-	if _, err := log.CreateGroup(ctx, group, redislog.Oldest()); err != nil {
+	if _, err := log.Group(group).Create(ctx, redislog.Oldest()); err != nil {
 		return err
 	}
-	member, err := log.NewGroupReader(ctx, group, "c")
+	member, err := log.Group(group).NewReader(ctx, "c")
 	if err != nil {
 		return err
 	}
@@ -362,7 +362,7 @@ func joinCrowd(ctx context.Context, log *redislog.Log, i int) error {
 }
 
 func seekCrowd(ctx context.Context, _ *env, log *redislog.Log) error {
-	_, err := log.Seek(ctx, "g0", evtid.ID{}, evtid.ID{}, false)
+	_, err := log.Group("g0").Seek(ctx, evtid.ID{}, evtid.ID{}, false)
 	return err
 }
 

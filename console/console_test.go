@@ -25,6 +25,7 @@ import (
 	"github.com/evtlog/evtlog/archive/volume"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/evtlogtest"
+	"github.com/evtlog/evtlog/internal/redis/redislog"
 	"github.com/evtlog/evtlog/internal/testing/browser"
 	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
@@ -440,7 +441,7 @@ func TestStreamThatOpensLaterAndCloses(t *testing.T) {
 	s := serve(t, Options{}, ok)
 	later := evtlogtest.Open(t, s.rt, runtime.StreamConfig{Name: "cm/later"})
 	evtlogtest.Consume(t, later.Group("g"), ok, runtime.ConsumerConfig{})
-	s.redis.Do("SADD", later.Name().Paused(), "g") // as another process pauses it
+	s.redis.Do("SADD", redislog.PausedKey(later.Name()), "g") // as another process pauses it
 	s.events("live?stream=cm/later", "", func(_, _, data string) bool { return strings.Contains(data, `"paused":true`) })
 	err := later.Close(t.Context())
 	if status, text := s.get("records?stream=cm/later", nil); err != nil || status != http.StatusNotFound {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/internal/codec/wire"
+	"github.com/evtlog/evtlog/internal/redis/redislog"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -113,14 +114,14 @@ func TestARepeatOfALongBatchIsComparedAsAWhole(t *testing.T) {
 		s.produce(path, 0, 0, first).want(t, "a repeat", 204, "")
 		s.wantEvents(path, first)
 	}
-	s.redis.Do("DEL", s.log.Name().Once(wire.NewIdempotencyTag("2", "a", nil).Hash))
+	s.redis.Do("DEL", redislog.IdempotencyKey(s.log.Name(), wire.NewIdempotencyTag("2", "a", nil).Hash))
 	s.do("POST", "/cm/feed?key=2", numbers(0, 600), "Idempotency-Key", "a").want(t, "after the first part has expired", 424, `"a"`)
 }
 
 func TestARepeatCompletesABatchThatHasFailedHalfway(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, Options{})
-	secondPart := s.log.Name().Once(wire.NewIdempotencyTag("", "1\x001", nil).Hash)
+	secondPart := redislog.IdempotencyKey(s.log.Name(), wire.NewIdempotencyTag("", "1\x001", nil).Hash)
 	s.redis.Do("SET", secondPart, "damaged")
 	s.do("POST", "/cm/feed", numbers(0, 600), "Idempotency-Key", "1").want(t, "a failure", 504, "the first 500 records were appended")
 	s.redis.Do("DEL", secondPart)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/internal/codec/wire"
+	"github.com/evtlog/evtlog/internal/redis/redislog"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
 	"github.com/evtlog/evtlog/runtime"
 )
@@ -168,7 +169,7 @@ func TestAProducerContinuesAfterItsNewestBatchesAreLost(t *testing.T) {
 func TestAForgottenProducerContinues(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, Options{})
-	key := s.log.Name().Producer(wire.ProducerHash("", "p"))
+	key := redislog.ProducerKey(s.log.Name(), wire.ProducerHash("", "p"))
 	s.produce("/cm/feed", 0, 70, `0`).wantHeader(t, "an unknown producer", 409, "Producer-Expected-Seq", "69")
 	s.produce("/cm/feed", 0, 70, `0`).want(t, "its repeat", 200, "")
 

@@ -40,11 +40,11 @@ func TestArchiveBeforeTrim(t *testing.T) {
 				// each step. The second one completes.
 				between := func() { appendLoop(testContext(t), t, log, 4, 5, got, nil) }
 				f := &faulty{Log: live, Archive: store, crashAt: step, between: between}
-				srv.Do("DEL", streamName.Lease("archive")) // the lease of the one before has ended
+				srv.Do("DEL", redislog.LeaseKey(streamName, "archive")) // the lease of the one before has ended
 				sweepOnce(t, f, true)
 				got.check(t, collect(t, reader, evtlog.Window{}), false)
 				f.crashAt = ""
-				srv.Do("DEL", streamName.Lease("archive"))
+				srv.Do("DEL", redislog.LeaseKey(streamName, "archive"))
 				sweepOnce(t, f, false)
 				got.check(t, collect(t, reader, evtlog.Window{}), false)
 			}

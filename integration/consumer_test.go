@@ -82,7 +82,7 @@ func appendN(t *testing.T, log *runtime.Stream, n int) []evtid.ID {
 // members of this program joined.
 func crashed(t *testing.T, srv *redistest.Server, member string, n int) {
 	t.Helper()
-	if _, err := client(t, srv).CreateGroup(testContext(t), "g", redislog.Oldest()); err != nil {
+	if _, err := client(t, srv).Group("g").Create(testContext(t), redislog.Oldest()); err != nil {
 		t.Fatal(err)
 	}
 	srv.Do("XREADGROUP", "GROUP", "g", member, "COUNT", fmt.Sprint(n), "STREAMS", key, ">")

@@ -248,10 +248,10 @@ func TestForeignMemberTakesOverFromOurs(t *testing.T) {
 
 	// A member of ours dies with three pending entries.
 	redis := client(t, srv)
-	if _, err := redis.CreateGroup(testContext(t), "g", redislog.Oldest()); err != nil {
+	if _, err := redis.Group("g").Create(testContext(t), redislog.Oldest()); err != nil {
 		t.Fatal(err)
 	}
-	reader, err := redis.NewGroupReader(testContext(t), "g", "dies")
+	reader, err := redis.Group("g").NewReader(testContext(t), "dies")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -378,7 +378,7 @@ func TestAFatalEntryBecomesADeadLetter(t *testing.T) {
 			t.Parallel()
 			srv, ctx := redistest.Start(t), testContext(t)
 			rt, log := oneStream(t, srv, runtime.StreamConfig{Retention: evtlog.Keep{Last: keep, Exact: true}})
-			if _, err := client(t, srv).CreateGroup(ctx, "g", redislog.Oldest()); err != nil {
+			if _, err := client(t, srv).Group("g").Create(ctx, redislog.Oldest()); err != nil {
 				t.Fatal(err)
 			}
 			fatal := appendN(t, log, 1)[0]

@@ -158,7 +158,7 @@ func (d *drill) run() {
 		m.terminate()
 	}
 	for _, g := range lateGroups {
-		left, err := d.live.Pending(testContext(d.t), g, evtid.ID{}, 10, "", 0)
+		left, err := d.live.Group(g).Pending(testContext(d.t), evtid.ID{}, 10, "", 0)
 		if err != nil || len(left) != 0 {
 			d.t.Errorf("group %s: entries are pending at the end: %+v, %v", g, left, err)
 		}

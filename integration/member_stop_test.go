@@ -66,7 +66,7 @@ func TestTerminateDuringAHandler(t *testing.T) {
 
 func pendingCount(t *testing.T, live *redislog.Log) int64 {
 	t.Helper()
-	pending, err := live.Pending(testContext(t), "g", evtid.ID{}, 100_000, "", 0)
+	pending, err := live.Group("g").Pending(testContext(t), evtid.ID{}, 100_000, "", 0)
 	if err != nil {
 		t.Fatal(err)
 	}

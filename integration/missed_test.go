@@ -115,7 +115,7 @@ func TestFinishedGroupHasNoLagAfterRedisCameBackEmpty(t *testing.T) {
 	rt, log := oneStream(t, srv, runtime.StreamConfig{Archive: openVolume(t), Retention: evtlog.KeepLast(1)})
 	last := appendAndArchive(t, log, 20, "x")[19]
 	srv.Do("FLUSHALL")
-	if _, err := client(t, srv).CreateGroup(t.Context(), "g", redislog.AfterID(last, last)); err != nil { // as a member does
+	if _, err := client(t, srv).Group("g").Create(t.Context(), redislog.AfterID(last, last)); err != nil { // as a member does
 		t.Fatal(err)
 	}
 	for _, appended := range []int{0, 3} {

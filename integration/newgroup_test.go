@@ -105,13 +105,13 @@ func TestGroupOfFromNewOnAnEmptyRedisSkipsTheArchive(t *testing.T) {
 	stop(t, reader)
 	// A member that has outlived the loss does one of these, as it comes before or after a new member.
 	redis := client(t, srv)
-	if _, err := redis.CreateGroup(t.Context(), "recreated", redislog.AfterID(old[1], old[1])); err != nil {
+	if _, err := redis.Group("recreated").Create(t.Context(), redislog.AfterID(old[1], old[1])); err != nil {
 		t.Fatal(err)
 	}
-	if g, err := redis.CheckGroup(t.Context(), "movedback", old[1]); err != nil || g.BeganNew != old[4] {
+	if g, err := redis.Group("movedback").Check(t.Context(), old[1]); err != nil || g.BeganNew != old[4] {
 		t.Errorf("the group began after %s, want %s: %v", g.BeganNew, old[4], err)
 	}
-	if _, err := redis.SeekBack(t.Context(), "movedback", old[1]); err != nil {
+	if _, err := redis.Group("movedback").SeekBack(t.Context(), old[1]); err != nil {
 		t.Fatal(err)
 	}
 

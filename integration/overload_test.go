@@ -13,6 +13,7 @@ import (
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/redis/memredis"
+	"github.com/evtlog/evtlog/internal/redis/redislog"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
 	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/long"
@@ -76,7 +77,7 @@ func archiveOldRecords(t *testing.T, srv *redistest.Server, store archive.Archiv
 		w = id
 		srv.Do("SET", streamName.Archived(), w.String())
 	}
-	srv.Do("SET", streamName.Lease("archive"), "another process")
+	srv.Do("SET", redislog.LeaseKey(streamName, "archive"), "another process")
 	archiveOne()
 	working.Go(func() {
 		for !ended.Load() {
@@ -87,7 +88,7 @@ func archiveOldRecords(t *testing.T, srv *redistest.Server, store archive.Archiv
 	end = sync.OnceFunc(func() {
 		ended.Store(true)
 		working.Wait()
-		srv.Do("DEL", streamName.Lease("archive"))
+		srv.Do("DEL", redislog.LeaseKey(streamName, "archive"))
 	})
 	t.Cleanup(end)
 	return end

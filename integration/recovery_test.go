@@ -198,7 +198,7 @@ func TestRuntimeStartsAboveTheMemoryLimit(t *testing.T) {
 	member(t, srv, "new", nil, time.Hour, handled, func(evtlog.Delivery) {})
 	finished(t, srv, "new")
 	handled.check(t, ids)
-	if err := client(t, srv).SetPaused(t.Context(), "new", true); err != nil {
+	if err := client(t, srv).Group("new").SetPaused(t.Context(), true); err != nil {
 		t.Errorf("pause: %v", err)
 	}
 

@@ -10,7 +10,7 @@ import (
 // maxName is the longest queue, stream, group or member name in bytes.
 const maxName = 128
 
-// What a NameError is about.
+// These are the values of NameError.Kind.
 const (
 	kindQueue  = "queue name"
 	kindStream = "stream name"
@@ -18,8 +18,8 @@ const (
 	kindMember = "consumer name"
 )
 
-// NameError has the rejected name and the rule that it breaks. Nothing was sent to
-// Redis. Choose another name.
+// NameError is returned for an invalid name of a queue, stream, group or consumer. Choose another
+// name.
 type NameError struct {
 	// Kind is "queue name", "stream name", "group name" or "consumer name".
 	Kind string
@@ -43,8 +43,8 @@ func quote(s string) string {
 	return fmt.Sprintf("%q… (%d bytes)", s[:most], len(s))
 }
 
-// CheckQueue applies the rule for queue names: 1..128 bytes of printable UTF-8
-// without '{', '}', space or control bytes. The error is a [*NameError].
+// CheckQueue returns a [*NameError] unless queue, the namespace part of a stream's name, consists
+// of 1 to 128 bytes of printable UTF-8 without spaces or braces.
 func CheckQueue(queue string) error {
 	if i := strings.IndexAny(queue, "{}"); i >= 0 {
 		return &NameError{Kind: kindQueue, Value: queue, Reason: fmt.Sprintf("%q at byte %d: braces are not allowed", queue[i], i)}
@@ -67,11 +67,11 @@ func checkPrintable(kind, name string) error {
 	return nil
 }
 
-// CheckGroup applies the rule for group names: 1..128 of A-Z a-z 0-9 . _ -
-// The error is a [*NameError].
+// CheckGroup returns a [*NameError] unless the name of a consumer group consists of 1 to 128 ASCII
+// letters, digits, dots, underscores and hyphens.
 func CheckGroup(group string) error { return checkSimple(kindGroup, group, maxName) }
 
-// CheckMember applies the same rule to the name of a group's member.
+// CheckMember validates the name of a consumer, by the same rule as [CheckGroup].
 func CheckMember(member string) error { return checkSimple(kindMember, member, maxName) }
 
 func checkSimple(kind, name string, longest int) error {

@@ -36,13 +36,27 @@ type Consumer struct {
 // If the stream has never had a record, its name may be misspelt, and a warning is logged: at once
 // for a ReadOnly stream, else after 30 seconds.
 func (g *Group) Consume(ctx context.Context, handler evtlog.Handler, cfg ConsumerConfig) (*Consumer, error) {
+	return g.consume(ctx, handler, nil, cfg)
+}
+
+// ConsumeBatches is like [Group.Consume], but passes several records to each call of handler. The consumer makes one
+// call at a time, and the records that arrive in the meantime form the next batch, so no timer delays a record.
+//
+// cfg.Workers is the largest batch size, so set it, for example to 500. With the default of 1, nothing is batched.
+// With cfg.Ordered, a batch can contain several consecutive records of one key.
+func (g *Group) ConsumeBatches(ctx context.Context, handler evtlog.BatchHandler, cfg ConsumerConfig) (*Consumer, error) {
+	return g.consume(ctx, nil, handler, cfg)
+}
+
+// consume starts a consumer with one of the two handlers.
+func (g *Group) consume(ctx context.Context, handler evtlog.Handler, batchHandler evtlog.BatchHandler, cfg ConsumerConfig) (*Consumer, error) {
 	s := g.stream
 	if err := s.cfg.checkDelay(cfg.Delay); err != nil {
 		return nil, err
 	}
 	archived, startsAtEnd := g.archivedBefore(ctx, cfg.Start)
 	actor, err := streamconsumer.New(streamconsumer.Config{
-		Stream: s.name, Group: g.name, Handler: handler, Observer: s.rt.cfg.Observer, Logger: s.rt.cfg.Logger,
+		Stream: s.name, Group: g.name, Handler: handler, BatchHandler: batchHandler, Observer: s.rt.cfg.Observer, Logger: s.rt.cfg.Logger,
 		Name: cfg.Name, Start: cfg.Start, Workers: cfg.Workers, Ordered: cfg.Ordered, FetchSize: cfg.FetchSize, Block: cfg.Block,
 		Delay: cfg.Delay, MinIdle: cfg.MinIdle, MaxDeliveries: cfg.MaxDeliveries, MaxWaiting: cfg.MaxWaiting,
 		RetryMin: cfg.RetryMin, RetryMax: cfg.RetryMax, Archived: archived, Positions: s.memberPositions(), Memory: s.rt.consumerMemory,
@@ -81,7 +95,7 @@ func (g *Group) archivedBefore(ctx context.Context, start evtlog.Start) (archive
 	}
 	ctx, cancel := context.WithTimeout(ctx, startWatermarkTimeout)
 	defer cancel()
-	if _, err := s.redis.LiveGroup(ctx, g.name); err == nil {
+	if _, err := s.redis.Group(g.name).LiveInfo(ctx); err == nil {
 		return evtlog.ID{}, false
 	}
 	w, err := s.archive.Watermark(ctx, s.name)
@@ -268,7 +282,7 @@ func (s StreamConfig) checkDelay(delay time.Duration) error {
 // caughtUpWithDue is caughtUp for a delayed group. top is the newest record that the group has read.
 func (g *Group) caughtUpWithDue(ctx context.Context, delay time.Duration) (top evtlog.ID, done bool, err error) {
 	// This comes first: a record that is read in between is then pending.
-	next, err := g.stream.redis.NextDue(ctx, g.name, delay)
+	next, err := g.stream.redis.Group(g.name).NextDue(ctx, delay)
 	if errors.Is(err, evtlog.ErrNoGroup) {
 		return top, false, nil // the members create the group again
 	}

@@ -202,7 +202,7 @@ func TestLagOfRealGroups(t *testing.T) {
 	}, ConsumerConfig{Name: "m", FetchSize: 2, RetryMin: time.Hour, RetryMax: time.Hour}); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := log.redis.CreateGroup(ctx, "late", redislog.Oldest()); err != nil {
+	if _, err := log.redis.Group("late").Create(ctx, redislog.Oldest()); err != nil {
 		t.Fatal(err)
 	}
 	var ids []evtid.ID
@@ -251,7 +251,7 @@ func TestLagOfAGroupAhead(t *testing.T) {
 	t.Parallel()
 	srv, _, log := withStream(t, StreamConfig{})
 	id := appended(t, log)
-	if _, err := log.redis.CreateGroup(t.Context(), "g", redislog.Oldest()); err != nil {
+	if _, err := log.redis.Group("g").Create(t.Context(), redislog.Oldest()); err != nil {
 		t.Fatal(err)
 	}
 	srv.Do("XGROUP", "SETID", "emq:{q}:stream:s", "g", id.Next().Entry())
@@ -287,7 +287,7 @@ func TestLagOutlivesTrimAndArchive(t *testing.T) {
 	t.Parallel()
 	store := archivetest.NewMemory()
 	_, _, log := withStream(t, StreamConfig{Archive: store, Retention: evtlog.KeepLast(10)})
-	_, created := log.redis.CreateGroup(t.Context(), "g", redislog.Oldest())
+	_, created := log.redis.Group("g").Create(t.Context(), redislog.Oldest())
 	_, err := log.AppendBatch(t.Context(), make([][]evtlog.Field, 12_500)...)
 	if err := errors.Join(created, err, log.ArchiveAndTrim(t.Context())); err != nil {
 		t.Fatal(err)

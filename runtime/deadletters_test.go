@@ -45,7 +45,7 @@ func deadLetters(t *testing.T, rt *Runtime) (letters []DeadLetter) {
 // newGroup creates the group g, without a member, at the end of the stream.
 func newGroup(t *testing.T, s *Stream) *Group {
 	t.Helper()
-	if _, err := s.redis.CreateGroup(t.Context(), "g", redislog.NewAbove(evtid.ID{})); err != nil {
+	if _, err := s.redis.Group("g").Create(t.Context(), redislog.NewAbove(evtid.ID{})); err != nil {
 		t.Fatal(err)
 	}
 	return s.Group("g")
@@ -199,7 +199,7 @@ func TestRetryAllDoesNotKeepAllDeadLettersInMemory(t *testing.T) {
 	}
 	retried, err := g.RetryAll(t.Context())
 	must(err)
-	queued, err := log.redis.Redrives(t.Context(), "g", nil, 2*letters)
+	queued, err := log.redis.Group("g").Redrives(t.Context(), nil, 2*letters)
 	must(err)
 	if retried != letters || len(queued) != letters {
 		t.Fatalf("%d dead letters were retried and %d are queued, want %d", retried, len(queued), letters)

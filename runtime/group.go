@@ -69,20 +69,20 @@ func (g *Group) Members(ctx context.Context) ([]Member, error) {
 
 // members asks Redis. If Redis lacks the group, it first restores the group from the archive.
 func (g *Group) members(ctx context.Context) ([]redislog.MemberInfo, error) {
-	members, err := g.stream.redis.Members(ctx, g.name)
+	members, err := g.stream.redis.Group(g.name).Members(ctx)
 	if !errors.Is(err, evtlog.ErrNoGroup) {
 		return members, err
 	}
 	if err := g.restore(ctx); err != nil {
 		return nil, err
 	}
-	return g.stream.redis.Members(ctx, g.name)
+	return g.stream.redis.Group(g.name).Members(ctx)
 }
 
 // RemoveMember removes a stopped member, gives its pending records to the member successor, and
 // returns their number. It fails if the member has worked on one of them within minIdle.
 func (g *Group) RemoveMember(ctx context.Context, member, successor string, minIdle time.Duration) (int64, error) {
-	return g.stream.redis.RemoveMember(ctx, g.name, member, successor, minIdle)
+	return g.stream.redis.Group(g.name).RemoveMember(ctx, member, successor, minIdle)
 }
 
 // Delete stops the group's consumers in this runtime, and removes the group with its position, its
@@ -97,7 +97,7 @@ func (g *Group) Delete(ctx context.Context) error {
 			return err
 		}
 	}
-	return g.change(ctx, func() error { return g.stream.redis.DeleteGroup(ctx, g.name) })
+	return g.change(ctx, func() error { return g.stream.redis.Group(g.name).Delete(ctx) })
 }
 
 // Pause pauses the group in all processes until [Group.Resume], also across their restarts: the
@@ -120,7 +120,7 @@ func (g *Group) Resume(ctx context.Context) error {
 }
 
 func (g *Group) setPaused(ctx context.Context, paused bool) error {
-	return g.change(ctx, func() error { return g.stream.redis.SetPaused(ctx, g.name, paused) })
+	return g.change(ctx, func() error { return g.stream.redis.Group(g.name).SetPaused(ctx, paused) })
 }
 
 // syncPause has the members check the pause now.
@@ -218,7 +218,7 @@ func (g *Group) move(ctx context.Context, after evtid.ID, dryRun bool) (redislog
 	if err != nil {
 		return redislog.SeekPlan{}, fmt.Errorf("runtime: seek of %s: the archive does not say how far it reaches, so nothing was moved: %w", g.path(), err)
 	}
-	return g.stream.redis.Seek(ctx, g.name, after, archived, dryRun)
+	return g.stream.redis.Group(g.name).Seek(ctx, after, archived, dryRun)
 }
 
 // describeSeek counts the effects of a move.
@@ -422,7 +422,7 @@ func (s *Stream) pendingLags(ctx context.Context, last evtid.ID) (lags []Lag, er
 		return nil, err
 	}
 	for _, g := range groups {
-		missed, err := s.redis.Missed(ctx, g.Name)
+		missed, err := s.redis.Group(g.Name).Missed(ctx)
 		if err != nil {
 			return nil, err
 		}
@@ -446,7 +446,7 @@ func (s *Stream) addPending(ctx context.Context, lag *Lag, n int64) error {
 	if n == 0 {
 		return nil
 	}
-	oldest, err := s.redis.Pending(ctx, lag.Group, evtid.ID{}, 1, "", 0)
+	oldest, err := s.redis.Group(lag.Group).Pending(ctx, evtid.ID{}, 1, "", 0)
 	if err != nil || len(oldest) == 0 { // they were acknowledged meanwhile
 		return err
 	}
@@ -578,7 +578,7 @@ func notCounted(err error) string { return "some records are not counted: " + er
 // dueThrough returns an id that divides the due records of a delayed group from the others. That is the
 // group's position if Redis shows that the next record is not due, so that the archive is not needed.
 func (b *backlog) dueThrough(ctx context.Context, lag *Lag) (evtid.ID, error) {
-	next, err := b.stream.redis.NextDue(ctx, lag.Group, lag.Delay)
+	next, err := b.stream.redis.Group(lag.Group).NextDue(ctx, lag.Delay)
 	if err == nil && next.Wait > 0 {
 		return lag.Position, nil
 	}

@@ -314,12 +314,12 @@ func TestPauseEverywhere(t *testing.T) {
 	}
 	defer client.Close()
 	for _, paused := range []bool{true, false} {
-		if err := client.Log("q/s").SetPaused(t.Context(), "g", paused); err != nil {
+		if err := client.Log("q/s").Group("g").SetPaused(t.Context(), paused); err != nil {
 			t.Fatal(err)
 		}
 		wait.For(t, "the consumer to follow", func() bool { return rt.Consumers()[0].Stats().Paused == paused })
 	}
-	if err := client.Log("q/s").SetPaused(t.Context(), "absent", true); !errors.Is(err, evtlog.ErrNoGroup) {
+	if err := client.Log("q/s").Group("absent").SetPaused(t.Context(), true); !errors.Is(err, evtlog.ErrNoGroup) {
 		t.Errorf("a group that is not there: %v", err)
 	}
 }
@@ -429,7 +429,7 @@ func TestLagCountsWhatOnlyTheArchiveHas(t *testing.T) {
 		t.Errorf("without watermark and archive: %+v", lag)
 	}
 	srv.Do("FLUSHALL")
-	if _, err := log.CreateGroup(ctx, "late", redislog.Oldest()); err != nil {
+	if _, err := log.Group("late").Create(ctx, redislog.Oldest()); err != nil {
 		t.Fatal(err)
 	}
 	if lag := lagOf("flushed", arch); !lag.Exact || lag.Records != 20 || lag.Oldest != ids[0] {
@@ -474,7 +474,7 @@ func TestSeekOverWhatWasTrimmed(t *testing.T) {
 	rt := start(t, fixture.Process{
 		Redis: runtime.Redis{URL: srv.URL()}, Streams: []runtime.StreamConfig{{Name: "q/s", Retention: evtlog.Keep{Last: 5, Exact: true}}},
 	})
-	if _, err := liveLog(t, srv).CreateGroup(bounded(t), "late", redislog.Oldest()); err != nil {
+	if _, err := liveLog(t, srv).Group("late").Create(bounded(t), redislog.Oldest()); err != nil {
 		t.Fatal(err)
 	}
 	log := rt.Stream("q/s")

@@ -113,7 +113,7 @@ func (s *Stream) waitForRestoreByPeer(ctx context.Context) error {
 		}
 	}
 	return fmt.Errorf("%w: this process lacks the archive of %s, and no other one has restored the keys within %s; start one, or set StreamConfig.Archive (for serve: archive). If the stream no longer has an archive, delete %s in Redis and restart this process",
-		evtlog.ErrUnreachable, s.name, peerTimeout, s.name.OnceRestored())
+		evtlog.ErrUnreachable, s.name, peerTimeout, redislog.IdempotencyRestoredKey(s.name))
 }
 
 // keyRestorer returns the actor that restores the keys before an append needs them: the archive may

@@ -47,6 +47,7 @@ type heldStream struct {
 	holding context.Context // ends with the first append that is held
 	release func()
 	handled chan evtlog.Delivery
+	batched bool // consume uses ConsumeBatches
 }
 
 func openHeldStream(t *testing.T, durability runtime.Durability) *heldStream {
@@ -102,11 +103,16 @@ func (h *heldStream) handleBatch(_ context.Context, batch []evtlog.Delivery) err
 	return nil
 }
 
-func (h *heldStream) consume(handler evtlog.Handler, cfg runtime.ConsumerConfig) *runtime.Consumer {
+func (h *heldStream) consume(cfg runtime.ConsumerConfig) *runtime.Consumer {
 	h.t.Helper()
 	cfg.MinIdle = time.Hour
 	cfg.Block = 20 * time.Millisecond
-	c, err := h.Group("g").Consume(h.t.Context(), handler, cfg)
+	if h.batched {
+		c, err := h.Group("g").ConsumeBatches(h.t.Context(), h.handleBatch, cfg)
+		h.check(err)
+		return c
+	}
+	c, err := h.Group("g").Consume(h.t.Context(), h.handle, cfg)
 	h.check(err)
 	return c
 }
@@ -144,12 +150,9 @@ func TestHandlerWaitsForTheArchiveWithCommit(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			h := openHeldStream(t, runtime.Commit)
-			handler := evtlog.Handler(h.handle)
-			if cfg.Ordered {
-				handler = evtlog.Batched(h.handleBatch)
-			}
+			h.batched = cfg.Ordered
 			ids := []evtlog.ID{h.add(), h.add(), h.add()}
-			c := h.consume(handler, cfg)
+			c := h.consume(cfg)
 			h.expectWait(c)
 
 			// Neither a pause nor a stop waits for the archive, or uses an attempt.
@@ -157,7 +160,7 @@ func TestHandlerWaitsForTheArchiveWithCommit(t *testing.T) {
 			h.check(c.Group().Resume(wait.Context(t)))
 			h.expectWait(c)
 			h.check(c.Stop(wait.Context(t)))
-			c = h.consume(handler, cfg)
+			c = h.consume(cfg)
 			h.expectWait(c)
 
 			h.release()
@@ -177,7 +180,7 @@ func TestHandlerSkipsARecordThatIsLostWhileItWaitsForTheArchive(t *testing.T) {
 			first := h.add()
 			wait.Receive(t, "the append to the archive", h.holding.Done())
 			lost, last := h.add(), h.add()
-			c := h.consume(h.handle, runtime.ConsumerConfig{Ordered: ordered})
+			c := h.consume(runtime.ConsumerConfig{Ordered: ordered})
 			h.expectWait(c)
 			h.server.Do("XDEL", h.Name().Key(), lost.Entry())
 			h.release()
@@ -197,7 +200,7 @@ func TestArchivedRecordDoesNotWaitForALaterOneOfItsRead(t *testing.T) {
 	h.check(err)
 	h.check(h.ArchiveAndTrim(wait.Context(t))) // publishes the watermark
 	later := h.add()
-	c := h.consume(h.handle, runtime.ConsumerConfig{})
+	c := h.consume(runtime.ConsumerConfig{})
 	h.expectFirstAttempts(archived)
 	h.expectWait(c)
 	h.release()
@@ -207,6 +210,6 @@ func TestArchivedRecordDoesNotWaitForALaterOneOfItsRead(t *testing.T) {
 func TestHandlerDoesNotWaitForTheArchiveWithoutCommit(t *testing.T) {
 	t.Parallel()
 	h := openHeldStream(t, runtime.Batch(10))
-	h.consume(h.handle, runtime.ConsumerConfig{})
+	h.consume(runtime.ConsumerConfig{})
 	h.expectFirstAttempts(h.add())
 }

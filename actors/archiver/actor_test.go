@@ -90,12 +90,12 @@ func TestLateGroupIsServed(t *testing.T) {
 	w := newWorld(t)
 	const records = 3000
 	w.append(records)
-	if _, err := w.log.CreateGroup(t.Context(), "g", redislog.Oldest()); err != nil {
+	if _, err := w.log.Group("g").Create(t.Context(), redislog.Oldest()); err != nil {
 		t.Fatal(err)
 	}
 	run(t, w.archiver(Config{Keep: evtlog.KeepLast(100)}, nil))
 	wait.For(t, "trimmed", func() bool { return len(w.live()) == 100 })
-	member, err := w.log.NewGroupReader(t.Context(), "g", "m")
+	member, err := w.log.Group("g").NewReader(t.Context(), "m")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -36,14 +36,14 @@ func (w *world) must(err error) {
 }
 
 func (w *world) newReading(name string) reading {
-	_, err := w.log.CreateGroup(w.t.Context(), name, redislog.Oldest())
+	_, err := w.log.Group(name).Create(w.t.Context(), redislog.Oldest())
 	w.must(err)
 	return reading{w, name, map[evtid.ID]int{}}
 }
 
 // read acknowledges up to n records, and returns their number.
 func (g reading) read(n int) int {
-	r, err := g.log.NewGroupReader(g.t.Context(), g.name, "m")
+	r, err := g.log.Group(g.name).NewReader(g.t.Context(), "m")
 	g.must(err)
 	defer r.Close()
 	records, err := r.ReadNew(n, 0)

@@ -217,7 +217,7 @@ func TestRedisComesBackWithOlderData(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	w.append(10)
-	if _, err := w.log.CreateGroup(t.Context(), "g", redislog.Oldest()); err != nil {
+	if _, err := w.log.Group("g").Create(t.Context(), redislog.Oldest()); err != nil {
 		t.Fatal(err)
 	}
 	a := w.archiver(Config{Batch: 1}, nil)

@@ -15,13 +15,15 @@ import (
 	"github.com/evtlog/evtlog/internal/redis/redislog"
 )
 
-// The messages of the actor. Records are not among them: they go from the loop to the workers.
+// These are the actor's messages. Records bypass the mailbox, and go directly from the loop to the
+// workers.
 type (
 	// connect is sent at the end of a backoff.
 	connect struct{}
 	// connected means that the loop has a name and a connection, and has joined the group.
 	connected struct{}
-	// stalled has the reason why the loop gets no new records, or nil.
+	// stalled carries the reason why the loop is receiving no new records, or nil once it receives
+	// them again.
 	stalled struct{ err error }
 	// failed means that the loop has ended with an error. The handlers continue.
 	failed struct{ err error }
@@ -36,8 +38,8 @@ type (
 	seekEnded struct{}
 )
 
-// Receive decides when the loop runs and when it pauses. The loop is the one goroutine that has
-// the private, blocking connection.
+// Receive starts, pauses and reconnects the loop, which is the goroutine that owns the blocking
+// connection.
 func (a *memberActor) Receive(ctx actor.Context) {
 	switch m := ctx.Message().(type) {
 	case *actor.Started:
@@ -54,16 +56,16 @@ func (a *memberActor) Receive(ctx actor.Context) {
 	case stalled:
 		a.report(m.err)
 	case failed:
-		a.retry(m.err)
+		a.reconnect(m.err)
 	case standbyTick:
 		a.checkStandby()
 	case tick:
 		if a.looping || a.standby && a.paused() {
-			_ = a.followPause(a.ctx) // without a reply, the member stays as it is
+			_ = a.applySignals(a.ctx) // after an error, keep the current state
 		}
 		a.self.After(untilTick(time.Now()), tick{})
 	case pauseChanged:
-		m.Reply(a.followPause(m.Context))
+		m.Reply(a.applySignals(m.Context))
 	case seekBegan:
 		a.seeks++
 	case seekEnded:
@@ -75,31 +77,31 @@ func (a *memberActor) Receive(ctx actor.Context) {
 }
 
 const (
-	// pauseInterval is the time between two checks of the group's pause.
-	pauseInterval = time.Second
-	// standbyInterval is the time between two standbyTicks. After standbyRefresh, a standby notes
-	// the progress of the group again, in case it has to create the group.
+	// signalInterval is how often the actor polls the group's signals, such as a pause.
+	signalInterval = time.Second
+	// A standby checks the active member's lease every standbyInterval. Every standbyRefresh it
+	// also rereads the group's progress, in case it has to recreate the group.
 	standbyInterval, standbyRefresh = 450 * time.Millisecond, time.Minute
-	// reconnectMax is the longest pause between two connections, so that members are back
-	// within five seconds of the server.
-	reconnectMax = 4 * time.Second
-	// healthyAfter is how long a loop must have run for its failure to count as the first.
+	// maxReconnectBackoff is chosen so that a member reconnects within five seconds after Redis
+	// recovers.
+	maxReconnectBackoff = 4 * time.Second
+	// healthyAfter is how long the loop must run before the reconnect backoff is reset.
 	healthyAfter = time.Second
 )
 
 // untilTick returns the time until the next tick. All consumers of a process tick together, because
 // waking an idle process costs more than the check.
 func untilTick(now time.Time) time.Duration {
-	return pauseInterval - now.Sub(now.Truncate(pauseInterval))
+	return signalInterval - now.Sub(now.Truncate(signalInterval))
 }
 
-// memberActor is one incarnation of a [Consumer]. Its pending records are in Redis, and the next
-// incarnation handles them first. Only Receive uses the fields beside member.
+// memberActor is the actor of one incarnation of a [Consumer]. Only Receive uses the fields after
+// member.
 type memberActor struct {
 	*member
 	ready       bool
 	problem     error // why it is degraded, apart from a pause
-	failures    int   // of the loop, in a row
+	failures    int   // consecutive failures of the loop
 	looping     bool
 	standby     bool
 	loopStarted time.Time
@@ -108,13 +110,13 @@ type memberActor struct {
 	stopRenewal context.CancelFunc
 }
 
-// Spec returns the actor for a supervisor. Its start fails on an error that no retry can
-// help, such as [evtlog.ErrWrongType] or [evtlog.ErrDenied]. After the start, an error makes
-// it [notice.Degraded], and it connects again with backoff.
+// Spec returns the actor to start under a supervisor. The start fails on a permanent error, such as
+// [evtlog.ErrWrongType] or [evtlog.ErrDenied]. Later errors make the actor [notice.Degraded] while
+// it reconnects with backoff.
 //
-// A stop lets the running handlers finish, and sends the last acknowledgements. It cancels
-// their contexts only when its time is nearly over; a restart cancels them at once. Records that
-// were interrupted, or not begun, are given back to the group at once and lose no attempt.
+// Stopping the actor lets running handlers finish until shortly before the deadline, and sends the
+// last acknowledgements. A restart cancels the handlers immediately. In both cases, unfinished
+// records are released to the group without using up an attempt.
 func (c *Consumer) Spec() supervise.Spec {
 	return supervise.Spec{
 		Name: cmp.Or(c.cfg.Name, "member"), Stage: supervise.Consumers,
@@ -127,8 +129,8 @@ func (c *Consumer) Spec() supervise.Spec {
 	}
 }
 
-// startRenewal renews outside the mailbox, because that must continue while a stop or a restart
-// waits for the handlers.
+// startRenewal renews the member's claims in a separate goroutine, because renewals must continue
+// while Receive waits for the handlers to stop.
 func (a *memberActor) startRenewal() {
 	var ctx context.Context
 	ctx, a.stopRenewal = context.WithCancel(context.Background())
@@ -144,8 +146,8 @@ func (a *memberActor) startRenewal() {
 func (a *memberActor) startLoop() {
 	a.loopStarted = time.Now()
 	a.standby = false
-	if err := a.followPause(a.ctx); err != nil {
-		a.retry(err)
+	if err := a.applySignals(a.ctx); err != nil {
+		a.reconnect(err)
 		return
 	}
 	a.looping = true
@@ -160,8 +162,9 @@ func (a *memberActor) startLoop() {
 	})
 }
 
-// retry connects again after a backoff. That is no restart, which would cancel the handlers.
-func (a *memberActor) retry(err error) {
+// reconnect restarts the loop after a backoff. It does not restart the actor, which would cancel
+// the running handlers.
+func (a *memberActor) reconnect(err error) {
 	a.looping = false
 	if a.stopping() {
 		return
@@ -180,7 +183,7 @@ func (a *memberActor) retry(err error) {
 	if time.Since(a.loopStarted) > healthyAfter {
 		a.failures = 0
 	}
-	a.self.After(supervise.Backoff{Max: reconnectMax}.Delay(a.failures, a.ports.rnd()), connect{})
+	a.self.After(supervise.Backoff{Max: maxReconnectBackoff}.Delay(a.failures, a.ports.rnd()), connect{})
 	a.failures++
 }
 
@@ -196,17 +199,17 @@ func (a *memberActor) standBy() {
 
 // checkStandby starts the loop if the name may be free. The loop reports errors.
 func (a *memberActor) checkStandby() {
-	if works, _ := a.orderedMemberWorks(); works && time.Since(a.loopStarted) < standbyRefresh {
+	if works, _ := a.orderedMemberIsActive(); works && time.Since(a.loopStarted) < standbyRefresh {
 		a.standBy()
 	} else {
 		a.startLoop()
 	}
 }
 
-// followPause pauses or resumes the member, as Redis says. The same command shows retried dead
-// letters, the requests of operators, and the group's delay.
-func (a *memberActor) followPause(ctx context.Context) error {
-	signals, err := a.ports.log.Signals(ctx, a.cfg.Group)
+// applySignals reads the group's signals from Redis and acts on them: a pause, retried dead
+// letters, operators' requests, and the group's delay.
+func (a *memberActor) applySignals(ctx context.Context) error {
+	signals, err := a.ports.log.Signals(ctx)
 	if err != nil {
 		return err
 	}
@@ -259,7 +262,7 @@ func (a *memberActor) leave() {
 	}
 }
 
-// pause is one pause of the group, as the actor passes it to the loop.
+// pause coordinates one pause of the group between the actor and the loop.
 type pause struct {
 	// reached is done once the member has stopped working. The loop calls reach.
 	reached context.Context
@@ -277,8 +280,8 @@ func (c *Consumer) paused() bool { return c.pause.Load() != nil }
 // component returns the address of the actor, which must have been started.
 func (c *Consumer) component() *supervise.Component { return c.current.Load().self.Component }
 
-// SyncPause makes a started consumer check now whether its group is paused, as it does each second.
-// If the consumer is stopping, SyncPause waits for its end instead.
+// SyncPause makes a started consumer check immediately whether its group is paused, instead of
+// within a second. If the consumer is stopping, SyncPause waits until it has stopped.
 func (c *Consumer) SyncPause(ctx context.Context) error {
 	if err := supervise.Ask[pauseChanged](ctx, c.component()); !errors.Is(err, evtlog.ErrStopped) {
 		return err
@@ -291,8 +294,9 @@ func (c *Consumer) SyncPause(ctx context.Context) error {
 	}
 }
 
-// AwaitPause follows [Consumer.SyncPause]. It waits until the running handlers have returned and
-// their records are acknowledged. A read that waits for records delays that by up to [Config.Block].
+// AwaitPause waits until a paused consumer's handlers have returned and their records are
+// acknowledged. Call [Consumer.SyncPause] first. A blocking read can delay the pause by up to
+// [Config.Block].
 func (c *Consumer) AwaitPause(ctx context.Context) error {
 	if p := c.pause.Load(); p != nil {
 		select {
@@ -319,9 +323,9 @@ func (c *Consumer) BeginSeek() (end func()) {
 	return func() { c.component().Send(seekEnded{}) }
 }
 
-// rest runs while the group is paused and no handler runs. It releases the records whose handlers
-// have not begun, and waits for the end of the pause.
-func (m *member) rest() error {
+// waitWhilePaused releases the queued records and waits until the group is resumed. No handler may
+// be running.
+func (m *member) waitWhilePaused() error {
 	p := m.pause.Load()
 	if p == nil {
 		return nil
@@ -329,7 +333,7 @@ func (m *member) rest() error {
 	if err := m.conn.flush(); err != nil {
 		return err
 	}
-	if err := m.giveBack(m.workers.takeQueued()); err != nil {
+	if err := m.releaseRecords(m.workers.takeQueued()); err != nil {
 		return err
 	}
 	m.scan.restart()
@@ -341,7 +345,7 @@ func (m *member) rest() error {
 	case <-m.ctx.Done():
 		return nil
 	}
-	// The pause also ends if Redis loses it.
+	// The pause may only seem to have ended because Redis lost its data.
 	if err := m.cfg.Positions.Restore(m.ctx, m.cfg.Group); err != nil {
 		return err
 	}

@@ -10,13 +10,14 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/engine/supervise"
+	"github.com/evtlog/evtlog/internal/redis/redislog"
 	"github.com/evtlog/evtlog/internal/testing/supervisetest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
 // The panic comes while five records are handled and not acknowledged, one is in its handler, and
 // the others are queued.
-func TestAPanicLosesAndRepeatsNothing(t *testing.T) {
+func TestPanicCausesNoLossOrRedelivery(t *testing.T) {
 	t.Parallel()
 	for _, where := range []string{"Receive", "loop"} {
 		t.Run(where, func(t *testing.T) {
@@ -88,7 +89,7 @@ func (w *world) sendsOnly(every map[string]time.Duration, done func() bool) {
 }
 
 // With the defaults, a read waits for a second, so the reads are this test's clock.
-func TestIdleMemberIsCheapAndAwake(t *testing.T) {
+func TestIdleMemberSendsFewCommandsButStillClaims(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	var j journal
@@ -163,7 +164,7 @@ func TestPauseAndResume(t *testing.T) {
 func (m *testMember) setPaused(paused bool) {
 	<-m.ready
 	ctx := wait.Context(m.t)
-	if err := errors.Join(m.world.log.SetPaused(ctx, testGroup, paused), supervise.Ask[pauseChanged](ctx, m.component())); err != nil {
+	if err := errors.Join(m.world.log.Group(testGroup).SetPaused(ctx, paused), supervise.Ask[pauseChanged](ctx, m.component())); err != nil {
 		m.t.Fatal(err)
 	}
 }
@@ -175,7 +176,7 @@ func TestPauseOutlivesARestart(t *testing.T) {
 	var j journal
 	a := w.start("a", j.handle)
 	<-a.ready
-	w.server.Do("SADD", w.stream.Paused(), testGroup)
+	w.server.Do("SADD", redislog.PausedKey(w.stream), testGroup)
 	wait.For(t, "it rests", func() bool { return a.Stats().Paused })
 	w.append(1)
 	before := a.current.Load()
@@ -187,7 +188,7 @@ func TestPauseOutlivesARestart(t *testing.T) {
 	if err := errors.Join(b.halt(), b.SyncPause(wait.Context(t)), a.SyncPause(wait.Context(t))); err != nil || j.len() != 0 {
 		t.Errorf("handled %v, %v", j.ids(), err)
 	}
-	w.server.Do("DEL", w.stream.Paused())
+	w.server.Do("DEL", redislog.PausedKey(w.stream))
 	w.settle()
 }
 
@@ -228,7 +229,7 @@ func TestPausesAtRandomMomentsForgetNothing(t *testing.T) {
 	}
 }
 
-func TestStopOfAParkedMemberTakesNoTime(t *testing.T) {
+func TestStopInterruptsBlockedRead(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	var j journal
@@ -256,7 +257,7 @@ func TestStopFinishesTheRunningHandler(t *testing.T) {
 		close(began)
 		<-ctx.Done()
 		causes <- context.Cause(ctx)
-		return supervise.Wait(context.WithoutCancel(ctx), 2*besideHandlers)
+		return supervise.Wait(context.WithoutCancel(ctx), 2*blockWhileHandling)
 	}
 	m := w.start("a", j.handle)
 	<-began
@@ -303,7 +304,7 @@ func TestStopIsNoFailureOfTheRecord(t *testing.T) {
 }
 
 // Stopped under load, at any moment, nothing that was handled is delivered again.
-func TestStopUnderLoadRepeatsNothing(t *testing.T) {
+func TestStopUnderLoadCausesNoRedelivery(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	ids := w.append(600)

@@ -58,8 +58,8 @@ func TestCheckNamesTheField(t *testing.T) {
 		{"Name", func(c *Config) { c.Name = "member-1000" }},
 		{"Start", func(c *Config) { c.Start = 9 }},
 		{"Handler", func(c *Config) { c.Handler = nil }},
-		{"Count", func(c *Config) { c.FetchSize = -1 }},
-		{"Count", func(c *Config) { c.FetchSize = maxCount + 1 }},
+		{"FetchSize", func(c *Config) { c.FetchSize = -1 }},
+		{"FetchSize", func(c *Config) { c.FetchSize = maxFetchSize + 1 }},
 		{"Name", func(c *Config) { c.Name, c.Ordered = "a", true }},
 		{"Name", func(c *Config) { c.Name = orderedName }},
 		{"Workers", func(c *Config) { c.Workers = -1 }},
@@ -174,7 +174,7 @@ func consumeAll(b *testing.B, change func(*Config)) {
 	if err := system.Stop(b.Context()); err != nil {
 		b.Fatal(err)
 	}
-	if left, err := log.Pending(context.Background(), testGroup, evtid.ID{}, 10, "", 0); len(left) != 0 || err != nil {
+	if left, err := log.Group(testGroup).Pending(context.Background(), evtid.ID{}, 10, "", 0); len(left) != 0 || err != nil {
 		b.Fatalf("left pending: %v, %v", left, err)
 	}
 }

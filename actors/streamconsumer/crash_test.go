@@ -73,9 +73,9 @@ func consumeInChild(name string) error {
 		return err
 	}
 	c, err := newConsumer(cfg, ports{
-		log: log, rnd: rand.Float64,
+		log: newGroupLog(log, cfg.Group), rnd: rand.Float64,
 		dial: func(ctx context.Context, name string) (groupReader, error) {
-			return log.NewGroupReader(ctx, testGroup, name)
+			return log.Group(testGroup).NewReader(ctx, name)
 		},
 		dead: func(ctx context.Context, fields ...evtlog.Field) (evtid.ID, error) {
 			id, err := minter.Mint(time.Now().UnixMilli(), 8)
@@ -226,7 +226,7 @@ func TestKilledProcessLosesNothing(t *testing.T) {
 
 // A record that ends the process k times is dead-lettered by the server's count,
 // and its neighbours, read together with it every time, are handled.
-func TestDeadlyRecordIsDeadLettered(t *testing.T) {
+func TestRecordThatCrashesProcessIsDeadLettered(t *testing.T) {
 	t.Parallel()
 	for _, tc := range []struct {
 		name string
@@ -272,7 +272,7 @@ func TestDeadlyRecordIsDeadLettered(t *testing.T) {
 }
 
 // Redis 7.0 does not write to its append-only file that a member has read its pending records again.
-func TestDeadlyRecordIsDeadLetteredIfRedisDiesToo(t *testing.T) {
+func TestRecordThatCrashesProcessAndRedisIsDeadLettered(t *testing.T) {
 	t.Parallel()
 	const attempts = 4
 	for _, name := range []string{"a", orderedName} {
@@ -298,19 +298,19 @@ func TestDeadlyRecordIsDeadLetteredIfRedisDiesToo(t *testing.T) {
 
 // The same holds for a record that a trim took out of the stream, which no
 // pending list counts.
-func TestDeadlyRecordOfARangeIsDeadLettered(t *testing.T) {
+func TestTrimmedRecordThatCrashesProcessIsDeadLettered(t *testing.T) {
 	t.Parallel()
 	for _, max := range []int{1, 2, 4} {
 		t.Run(fmt.Sprint(max, " attempts"), func(t *testing.T) {
 			t.Parallel()
 			w := newWorld(t)
-			if _, err := w.log.CreateGroup(t.Context(), testGroup, redislog.Oldest()); err != nil {
+			if _, err := w.log.Group(testGroup).Create(t.Context(), redislog.Oldest()); err != nil {
 				t.Fatal(err)
 			}
 			ids := w.append(8)
 			a := newMemory()
 			w.archiveAndTrim(a, ids[5])
-			w.serveLate(a)
+			w.serveLaggingGroups(a)
 			kills := 0
 			for try := 0; try < max+3; try++ {
 				if !w.child("a", "3", max, func(string) bool { return w.finishedUpTo(ids[7]) }) {

@@ -28,8 +28,8 @@ func (r sizeCheckingReader) Receive() ([]redislog.Entry, error) {
 	return r.check(r.groupReader.Receive())
 }
 
-func (r sizeCheckingReader) ReadPending(late bool, after evtid.ID, count int) ([]redislog.Entry, error) {
-	return r.check(r.groupReader.ReadPending(late, after, count))
+func (r sizeCheckingReader) ReadPending(catchUp bool, after evtid.ID, count int) ([]redislog.Entry, error) {
+	return r.check(r.groupReader.ReadPending(catchUp, after, count))
 }
 
 func TestLargeRecordsAreFetchedInSmallReads(t *testing.T) {

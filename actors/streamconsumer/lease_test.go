@@ -13,13 +13,14 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/engine/supervise"
+	"github.com/evtlog/evtlog/internal/redis/redislog"
 	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/notice"
 )
 
 func (w *world) members() (names []string) {
 	w.t.Helper()
-	members, err := w.log.Members(w.t.Context(), testGroup)
+	members, err := w.log.Group(testGroup).Members(w.t.Context())
 	if err != nil && !errors.Is(err, evtlog.ErrNoGroup) {
 		w.t.Fatal(err)
 	}
@@ -124,7 +125,7 @@ func TestLostNameIsFenced(t *testing.T) {
 			}
 			m := w.start("", j.handle, opt)
 			<-began
-			w.server.Do("SET", w.stream.Lease("member:"+testGroup+":member-1"), "another process", "PX", "3600000")
+			w.server.Do("SET", redislog.LeaseKey(w.stream, "member:"+testGroup+":member-1"), "another process", "PX", "3600000")
 			if err := m.renew(); !errors.Is(err, errNameLost) {
 				t.Errorf("renew = %v, want errNameLost", err)
 			}
@@ -181,7 +182,7 @@ func TestNameOutlastsAServerWithoutMemory(t *testing.T) {
 	m := w.start("", (&journal{}).handle)
 	<-m.ready
 	member := m.current.Load()
-	key := w.stream.Lease(nameKey(testGroup, "member-1"))
+	key := redislog.LeaseKey(w.stream, nameKey(testGroup, "member-1"))
 	w.server.Do("PERSIST", key)
 	w.server.Do("CONFIG", "SET", "maxmemory", "1")
 	if err := member.renew(t.Context()); err != nil || !strings.Contains(w.server.Do("PERSIST", key), "1") {
@@ -198,7 +199,7 @@ func TestRecordsReceivedAfterTheNameWasLostAreNotHandled(t *testing.T) {
 	w.abandon("member-1", 2)
 	var j journal
 	cfg := Config{Stream: w.stream, Group: testGroup, Handler: j.handle}
-	m := newMember(t.Context(), t.Context(), &Consumer{cfg: cfg.withDefaults(), ports: ports{log: w.log, rnd: func() float64 { return 0 }}})
+	m := newMember(t.Context(), t.Context(), &Consumer{cfg: cfg.withDefaults(), ports: ports{log: newGroupLog(w.log, testGroup), rnd: func() float64 { return 0 }}})
 	m.lease.held.Store(&heldName{"member-1", time.Now().Add(-time.Second)})
 	if err := m.renew(t.Context()); !errors.Is(err, errNameLost) {
 		t.Fatalf("renew = %v, want errNameLost", err)
@@ -250,7 +251,7 @@ type touchLog struct {
 	commands []string
 }
 
-func (l *touchLog) Renew(_ context.Context, _, _ string, ids []evtid.ID) ([]evtid.ID, error) {
+func (l *touchLog) Renew(_ context.Context, _ string, ids []evtid.ID) ([]evtid.ID, error) {
 	if l.delay != nil {
 		l.delay()
 	}
@@ -258,7 +259,7 @@ func (l *touchLog) Renew(_ context.Context, _, _ string, ids []evtid.ID) ([]evti
 	return ids, nil
 }
 
-func (l *touchLog) Release(context.Context, string, string, []evtid.ID, time.Duration) error {
+func (l *touchLog) Release(context.Context, string, []evtid.ID, time.Duration) error {
 	l.commands = append(l.commands, "release")
 	return nil
 }
@@ -266,7 +267,7 @@ func (l *touchLog) Release(context.Context, string, string, []evtid.ID, time.Dur
 // holdingOne returns a member with one queued record. It does not run.
 func holdingOne(t *testing.T, log groupLog) *member {
 	m := newMember(t.Context(), t.Context(), &Consumer{cfg: Config{Name: "a"}.withDefaults(), ports: ports{log: log, rnd: func() float64 { return 0 }}})
-	m.workers.ready = unconfirmed(tids(1))
+	m.workers.queue.ready = unconfirmed(tids(1))
 	return m
 }
 

@@ -17,10 +17,10 @@ import (
 
 func TestNextStep(t *testing.T) {
 	t.Parallel()
-	all := facts{room: true, pending: true, claimDue: true, turns: turns{oldMayGo: true}}
+	all := facts{room: true, pending: true, claimDue: true, turns: turns{backlogAllowed: true}}
 	after := func(f *facts, s step) {
-		f.turns.oldWent(s)
-		f.turns.newAsked()
+		f.turns.tookBacklogStep(s)
+		f.turns.tookNewStep()
 	}
 	for _, c := range []struct {
 		name   string
@@ -30,12 +30,12 @@ func TestNextStep(t *testing.T) {
 		{"a reply is received before anything else", func(f *facts) { f.unread, f.stopping, f.paused = true, true, true }, stepNew},
 		{"a stop comes before a pause", func(f *facts) { f.stopping, f.paused = true, true }, stepStop},
 		{"a pause waits for the handlers", func(f *facts) { f.paused, f.busy = true, true }, stepWait},
-		{"and rests then", func(f *facts) { f.paused = true }, stepRest},
+		{"and rests then", func(f *facts) { f.paused = true }, stepPause},
 		{"full workers are waited for", func(f *facts) { f.room = false }, stepWait},
 		{"nothing is read beside a last attempt", func(f *facts) { f.suspects = needQuiet }, stepWait},
 		{"suspects need no room", func(f *facts) { f.suspects, f.room = needStart, false }, stepSuspects},
-		{"what was pending at the connect comes first", func(f *facts) { f.pendingFirst, f.turns.oldMayGo = true, false }, stepPending},
-		{"later pending records let new ones in between", func(f *facts) { f.turns.oldWent(stepPending) }, stepNew},
+		{"what was pending at the connect comes first", func(f *facts) { f.pendingFirst, f.turns.backlogAllowed = true, false }, stepPending},
+		{"later pending records let new ones in between", func(f *facts) { f.turns.tookBacklogStep(stepPending) }, stepNew},
 		{"a claim follows pending records", func(f *facts) { after(f, stepPending) }, stepClaim},
 		{"but not within a pass", func(f *facts) { after(f, stepPending); f.inPass = true }, stepPending},
 		{"retried dead letters need not wait for its end", func(f *facts) { after(f, stepPending); f.inPass, f.redrive = true, true }, stepRedrive},
@@ -44,7 +44,7 @@ func TestNextStep(t *testing.T) {
 		{"claimed records come before the next claim", func(f *facts) { after(f, stepClaim) }, stepPending},
 		{"a claim comes before new records", func(f *facts) { f.pending = false }, stepClaim},
 		{"retries continue at the limit", func(f *facts) { f.atLimit = true }, stepPending},
-		{"new records do not", func(f *facts) { f.atLimit, f.turns.oldMayGo = true, false }, stepHold},
+		{"new records do not", func(f *facts) { f.atLimit, f.turns.backlogAllowed = true, false }, stepHold},
 		{"nothing is due", func(f *facts) { f.pending, f.claimDue = false, false }, stepNew},
 	} {
 		f := all
@@ -206,7 +206,7 @@ func pendingOf(attempts int, ns ...int) (page []redislog.PendingEntry) {
 
 // A deadly record at the head of a run must not use up the attempts of those behind it,
 // whatever the limit is.
-func TestNeighboursOfADeadlyRecordKeepAnAttempt(t *testing.T) {
+func TestNeighboursOfPoisonRecordKeepAnAttempt(t *testing.T) {
 	t.Parallel()
 	free := func(evtid.ID) bool { return false }
 	for limit := 2; limit <= 12; limit++ {
@@ -247,7 +247,7 @@ func TestPlanReads(t *testing.T) {
 			{records: pendingOf(1, 6)}, {after: tid(8), records: pendingOf(1, 9)},
 		}},
 		{"one read for each stream", slices.Concat(late, pendingOf(1, 3)), []pendingRead{
-			{late: true, records: late}, {after: tid(2), records: pendingOf(1, 3)},
+			{inCatchUp: true, records: late}, {after: tid(2), records: pendingOf(1, 3)},
 		}},
 		{"a position that no id has is no cursor", slices.Concat(pendingOf(2, 1), foreign, pendingOf(1, 2)), []pendingRead{
 			{records: pendingOf(2, 1)}, {after: tid(1), records: slices.Concat(foreign, pendingOf(1, 2))},
@@ -321,7 +321,7 @@ func TestReadingAheadNeedsABacklogAndQuickHandlers(t *testing.T) {
 
 // While the result of a handler was not checked, its record is not acknowledged: if the next one
 // ended the process, both would be blamed.
-func TestAResultIsLookedAtBeforeADeadlyRecordIsRead(t *testing.T) {
+func TestResultIsAcknowledgedBeforeSuspectStarts(t *testing.T) {
 	t.Parallel()
 	cfg := Config{Workers: 4, MaxDeliveries: 3}.withDefaults()
 	m := newMember(t.Context(), t.Context(), &Consumer{cfg: cfg, ports: ports{rnd: func() float64 { return 0 }}})
@@ -339,17 +339,17 @@ func TestAResultIsLookedAtBeforeADeadlyRecordIsRead(t *testing.T) {
 func TestWhereAGroupIsCreated(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
-		name  string
-		start evtlog.Start
-		had   *progress
-		want  redislog.StartAt
+		name     string
+		start    evtlog.Start
+		previous *progress
+		want     redislog.StartAt
 	}{
 		{"new, from the head", evtlog.FromOldest, nil, redislog.Oldest()},
 		{"new, from now on", evtlog.FromNew, nil, redislog.NewAbove(evtid.ID{})},
 		{"deleted before it had finished anything", evtlog.FromNew, &progress{}, redislog.Oldest()},
 		{"deleted", evtlog.FromNew, &progress{finished: tid(5)}, redislog.AfterID(tid(5), tid(7))},
 	} {
-		if got := startAt(&Config{Start: c.start}, c.had, tid(7)); got != c.want {
+		if got := startAt(&Config{Start: c.start}, c.previous, tid(7)); got != c.want {
 			t.Errorf("%s: %v, want %v", c.name, got, c.want)
 		}
 	}
@@ -359,10 +359,10 @@ func TestProgressOfAGroup(t *testing.T) {
 	t.Parallel()
 	archived := &progress{finished: tid(5), archived: true}
 	for _, c := range []struct {
-		name string
-		had  *progress
-		now  redislog.GroupState
-		want progress
+		name     string
+		previous *progress
+		now      redislog.GroupState
+		want     progress
 	}{
 		{"the first check", nil, redislog.GroupState{Finished: tid(8)}, progress{finished: tid(8)}},
 		{"without an archive", &progress{finished: tid(5)}, redislog.GroupState{Finished: tid(8)}, progress{finished: tid(8)}},
@@ -371,7 +371,7 @@ func TestProgressOfAGroup(t *testing.T) {
 		{"redis came back with an older state", archived, redislog.GroupState{Finished: tid(8), Archived: tid(3)}, progress{tid(3), true}},
 		{"redis came back empty", archived, redislog.GroupState{Finished: tid(8)}, *archived},
 	} {
-		if got := c.had.next(c.now); got != c.want {
+		if got := c.previous.next(c.now); got != c.want {
 			t.Errorf("%s: %v, want %v", c.name, got, c.want)
 		}
 	}
@@ -461,7 +461,7 @@ func (w *world) allRead() bool {
 	if err != nil {
 		return false
 	}
-	group, err := w.log.LiveGroup(w.t.Context(), testGroup)
+	group, err := w.log.Group(testGroup).LiveInfo(w.t.Context())
 	return err == nil && !group.Lagging && !group.LastDelivered.Less(last) && w.redriven()
 }
 
@@ -516,7 +516,7 @@ func (w *world) ageAll() { w.age(pendingIDs(w.pending())...) }
 
 // expireLeases ends all leases at the server.
 func (w *world) expireLeases() {
-	for _, lease := range w.server.List("KEYS", w.stream.Lease("*")) {
+	for _, lease := range w.server.List("KEYS", redislog.LeaseKey(w.stream, "*")) {
 		w.server.Do("DEL", lease)
 	}
 }
@@ -558,7 +558,7 @@ func (m *testMember) hang() {
 
 // missRenewals makes the last renewal of the member's records MinIdle old, as a freeze does.
 func (m *testMember) missRenewals() {
-	m.current.Load().workers.each(func(d *delivery) { d.provedAt = d.provedAt.Add(-never) })
+	m.current.Load().workers.each(func(d *delivery) { d.claimedAt = d.claimedAt.Add(-never) })
 }
 
 // awaitHeld waits until so many handlers run, and so many records wait for one.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/redis/redislog"
 	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/notice"
 )
@@ -92,7 +93,7 @@ func TestHealthNamesTheKeyAtTheLimit(t *testing.T) {
 	m := w.start("", j.handle, ordered(2), forever)
 	<-m.ready
 	m.awaitProblem(`key "0" fails at record ` + ids[0].String())
-	if n := m.Stats().Queued; n > maxBlocked+maxBatches*defaultCount {
+	if n := m.Stats().Queued; n > maxBlocked+maxBatches*defaultFetchSize {
 		t.Errorf("%d records wait", n)
 	}
 	healed.Store(true)
@@ -133,7 +134,7 @@ func TestSeekPastAFailingRecordFreesItsKey(t *testing.T) {
 	j, _ := failing(ids[0])
 	w.start("", j.handle, ordered(2), forever)
 	wait.For(t, "it fails", func() bool { return j.len() > 1 })
-	if _, err := w.log.Seek(t.Context(), testGroup, ids[1], evtid.ID{}, false); err != nil {
+	if _, err := w.log.Group(testGroup).Seek(t.Context(), ids[1], evtid.ID{}, false); err != nil {
 		t.Fatal(err)
 	}
 	w.settle()
@@ -168,7 +169,7 @@ func TestMembersWithoutOrderedYield(t *testing.T) {
 func TestStandbyIsCheap(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
-	w.server.Do("SET", w.stream.Lease("member:"+testGroup+":"+orderedName), "another process")
+	w.server.Do("SET", redislog.LeaseKey(w.stream, "member:"+testGroup+":"+orderedName), "another process")
 	m := w.start("", new(journal).handle, ordered(1))
 	<-m.ready
 	began := time.Now()

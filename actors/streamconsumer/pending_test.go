@@ -275,7 +275,7 @@ func TestLostDeliveryIsFoundInTheOwnPendingList(t *testing.T) {
 	}}
 	var j journal
 	w.start("a", j.handle, b.option, func(c *Config, p *ports) {
-		c.FetchSize, p.claimEvery = 4, time.Hour
+		c.FetchSize, p.claimInterval = 4, time.Hour
 	})
 	w.settle()
 	equalIDs(t, "handled, in order", j.ids(), ids)
@@ -321,7 +321,7 @@ func TestRecordsSentToAHalfOpenConnection(t *testing.T) {
 	client := w.open(redislog.Config{URL: proxy.url()})
 	var j journal
 	m := w.startOn(client.Log(w.stream), "a", j.handle, func(c *Config, p *ports) {
-		c.Block, p.claimEvery = time.Second, time.Hour
+		c.Block, p.claimInterval = time.Second, time.Hour
 	})
 	<-m.ready
 	wait.For(t, "a read waits", func() bool { return w.blockedClients() == 1 })

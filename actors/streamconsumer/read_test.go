@@ -29,7 +29,7 @@ func TestHandlerTurnsSlowWhileReadingAhead(t *testing.T) {
 		return nil
 	}}
 	calls := countingReads()
-	m := w.start("a", j.handle, calls.option, alwaysQuick, func(c *Config, p *ports) { c.FetchSize, p.claimEvery = 5, never })
+	m := w.start("a", j.handle, calls.option, alwaysQuick, func(c *Config, p *ports) { c.FetchSize, p.claimInterval = 5, never })
 	var held []evtid.ID
 	wait.For(t, "seven are acknowledged, and it has received what it has read ahead", func() bool {
 		s := m.Stats()
@@ -72,7 +72,7 @@ func TestStopWhileReadingAhead(t *testing.T) {
 		return nil
 	}
 	calls := countingReads()
-	m := w.start("a", j.handle, calls.option, alwaysQuick, func(c *Config, p *ports) { c.FetchSize, p.claimEvery = 5, time.Hour })
+	m := w.start("a", j.handle, calls.option, alwaysQuick, func(c *Config, p *ports) { c.FetchSize, p.claimInterval = 5, time.Hour })
 	<-reached
 	if calls.ahead.Load() == 0 {
 		t.Fatal("nothing was read ahead, so this test shows nothing")
@@ -110,7 +110,7 @@ func TestReadingAheadIsBounded(t *testing.T) {
 		return nil
 	}
 	calls := countingReads()
-	w.start("a", j.handle, calls.option, alwaysQuick, func(c *Config, p *ports) { c.FetchSize, p.claimEvery = 5, time.Hour })
+	w.start("a", j.handle, calls.option, alwaysQuick, func(c *Config, p *ports) { c.FetchSize, p.claimInterval = 5, time.Hour })
 	<-reached
 	if calls.ahead.Load() == 0 {
 		t.Error("nothing was read ahead, so this test shows nothing")
@@ -133,12 +133,12 @@ func TestServerCountsReadsAndNothingElse(t *testing.T) {
 	w := newWorld(t)
 	ids := w.append(2)
 	w.abandon("a", 2)
-	reader, err := w.log.NewGroupReader(t.Context(), testGroup, "a")
+	reader, err := w.log.Group(testGroup).NewReader(t.Context(), "a")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer reader.Close()
-	peer, err := w.log.NewGroupReader(t.Context(), testGroup, "b")
+	peer, err := w.log.Group(testGroup).NewReader(t.Context(), "b")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -150,13 +150,13 @@ func TestServerCountsReadsAndNothingElse(t *testing.T) {
 		want int
 	}{
 		{"a read of new records", func() error { return nil }, 1},
-		{"listing the pending records", func() error { _, err := w.log.Pending(t.Context(), testGroup, evtid.ID{}, 9, "a", 0); return err }, 1},
+		{"listing the pending records", func() error { _, err := w.log.Group(testGroup).Pending(t.Context(), evtid.ID{}, 9, "a", 0); return err }, 1},
 		{"reading the own pending records", func() error { _, err := reader.ReadPending(false, evtid.ID{}, 9); return err }, 2},
 		{"reading others of them", func() error { _, err := reader.ReadPending(false, evtid.ID{}, 1); return err }, 2},
-		{"renewal", func() error { _, err := w.log.Renew(t.Context(), testGroup, "a", ids); return err }, 2},
+		{"renewal", func() error { _, err := w.log.Group(testGroup).Renew(t.Context(), "a", ids); return err }, 2},
 		{"a claim of idle records", func() error {
 			for taken := 0; ; {
-				claimed, _, err := w.log.ClaimIdle(t.Context(), testGroup, "b", time.Millisecond, &redislog.ClaimCursor{}, 9)
+				claimed, _, err := w.log.Group(testGroup).ClaimIdle(t.Context(), "b", time.Millisecond, &redislog.ClaimCursor{}, 9)
 				taken += len(claimed)
 				if err != nil || taken >= 2 {
 					return err
@@ -197,7 +197,7 @@ func TestReplyLaterThanTheDeadline(t *testing.T) {
 	client := w.open(redislog.Config{URL: w.server.URL(), CommandTimeout: 300 * time.Millisecond})
 	var j journal
 	m := w.startOn(client.Log(w.stream), "a", j.handle, func(c *Config, p *ports) {
-		c.Block, p.claimEvery = 500*time.Millisecond, time.Hour
+		c.Block, p.claimInterval = 500*time.Millisecond, time.Hour
 	})
 	wait.For(t, "a read waits", func() bool { return w.blockedClients() == 1 })
 	asleep := make(chan string, 1)

@@ -18,7 +18,7 @@ import (
 	"github.com/evtlog/evtlog/notice"
 )
 
-func TestPoisonHoldsNothingUpAndEndsInTheDeadStream(t *testing.T) {
+func TestPoisonRecordIsDeadLetteredWithoutBlockingOthers(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	ids := w.append(6)
@@ -154,7 +154,7 @@ func TestPanicIsContained(t *testing.T) {
 }
 
 // A short outage of the handler uses up one attempt for each call, on the stand-in too.
-func TestAttemptsOnTheStandIn(t *testing.T) {
+func TestAttemptsOnInProcessRedis(t *testing.T) {
 	t.Parallel()
 	server, err := memredis.Start()
 	if err != nil {
@@ -352,7 +352,7 @@ func TestDeadReplyNeedsNoFurtherAttempt(t *testing.T) {
 }
 
 // The pause of a handler stands in place of the backoff, in both directions.
-func TestAskedPauseOverridesTheBackOff(t *testing.T) {
+func TestRetryAfterOverridesBackoff(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	ids := w.append(2)
@@ -410,7 +410,7 @@ func (w *world) redrive(n int) (ids []evtid.ID) {
 	w.t.Helper()
 	for i := range n {
 		r := evtlog.Record{ID: tid(i + 1), Fields: []evtlog.Field{evtlog.F("n", fmt.Sprint(i))}}
-		if ok, err := w.log.AddRedrive(w.t.Context(), testGroup, r.ID, r, 1<<20); !ok {
+		if ok, err := w.log.Group(testGroup).AddRedrive(w.t.Context(), r.ID, r, 1<<20); !ok {
 			w.t.Fatal(err)
 		}
 		ids = append(ids, r.ID)
@@ -419,7 +419,7 @@ func (w *world) redrive(n int) (ids []evtid.ID) {
 }
 
 func (w *world) redriven() bool {
-	signals, err := w.log.Signals(w.t.Context(), testGroup)
+	signals, err := w.log.Group(testGroup).Signals(w.t.Context())
 	return err == nil && !signals.Redrive
 }
 
@@ -435,7 +435,7 @@ func TestRedrivesAreHandledOnceOldestFirst(t *testing.T) {
 	equalIDs(t, "handled", j.ids(), ids)
 }
 
-func TestRedriveThatFailsIsALetterAgain(t *testing.T) {
+func TestFailedRedriveIsDeadLetteredAgain(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	ids := w.redrive(2)
@@ -446,7 +446,7 @@ func TestRedriveThatFailsIsALetterAgain(t *testing.T) {
 	w.wantOneLetter(ids[0])
 }
 
-func TestRedriveThatEndsTheProcessIsALetterAgain(t *testing.T) {
+func TestRedriveThatCrashesProcessIsDeadLetteredAgain(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	ids, kills := w.redrive(4), 0

@@ -11,17 +11,19 @@ import (
 	"github.com/evtlog/evtlog/internal/engine/supervise"
 )
 
-// Redis can lose the records that are not archived yet. Their writers then retry under new ids, so a
-// handler that had already received such a record would act twice. To prevent that, a member can hold the
-// records of a read until the archive has them, and reads nothing meanwhile. They count as queued: they
-// are renewed, and a stop or a pause gives them back with their attempt.
+// With Commit durability, a handler must not see a record that Redis could still lose, because the
+// writer would retry under a new ID and the handler would act twice. The member therefore holds the
+// records of a read until they are archived, and reads nothing in the meantime. Held records are
+// renewed and released like other queued records.
 
-// unarchivedQueue has the deliveries that wait for the archive. The lock of the workers guards it.
+// unarchivedQueue holds the deliveries that are waiting for the archive. It is protected by
+// workers.mu.
 type unarchivedQueue struct {
 	// await is the argument awaitArchive of New. If it is nil, no delivery waits.
 	await func(context.Context, []evtid.ID) (gone, missing []evtid.ID, err error)
-	// watermark is the published one at the last check of the group. It vouches only for records that
-	// are read after that check: a later watermark may have passed a record that Redis has lost.
+	// watermark is the published watermark at the last check of the group. It proves only that
+	// records read after that check are archived, because a later watermark may have passed a
+	// record that Redis lost.
 	watermark evtid.ID
 
 	waiting []*delivery        // in order
@@ -30,13 +32,13 @@ type unarchivedQueue struct {
 	err     error              // of the last call of await
 }
 
-// split cuts a run before the first delivery that needs a reply of the archive, or would overtake one that does.
-func (q *unarchivedQueue) split(run []*delivery) (ready, waiting []*delivery) {
-	i := slices.IndexFunc(run, func(d *delivery) bool { return len(q.waiting) > 0 || q.watermark.Less(d.record.ID) })
+// split divides deliveries before the first that must wait, so that their order is preserved.
+func (q *unarchivedQueue) split(deliveries []*delivery) (ready, waiting []*delivery) {
+	i := slices.IndexFunc(deliveries, func(d *delivery) bool { return len(q.waiting) > 0 || q.watermark.Less(d.record.ID) })
 	if q.await == nil || i < 0 {
-		return run, nil
+		return deliveries, nil
 	}
-	return run[:i], run[i:]
+	return deliveries[:i], deliveries[i:]
 }
 
 // clear drops the deliveries, and ends the wait.
@@ -61,17 +63,18 @@ func (p *workers) mustWait(id evtid.ID) bool {
 	return p.unarchived.await != nil && p.unarchived.watermark.Less(id)
 }
 
-// addOnceArchived is add for the records of the stream. It does not block. ctx limits the wait.
-func (p *workers) addOnceArchived(ctx context.Context, run []*delivery) {
-	if len(run) == 0 {
+// addOnceArchived queues deliveries as soon as their records are archived. It does not block, and
+// ctx limits the wait in the background.
+func (p *workers) addOnceArchived(ctx context.Context, deliveries []*delivery) {
+	if len(deliveries) == 0 {
 		return
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	q := &p.unarchived
-	ready, waiting := q.split(run)
+	ready, waiting := q.split(deliveries)
 	if len(ready) > 0 {
-		p.admit(ready)
+		p.addLocked(ready)
 	}
 	if len(waiting) == 0 {
 		return
@@ -90,7 +93,7 @@ func (p *workers) awaitArchive(ctx context.Context) {
 		gone, missing, err := p.unarchived.await(ctx, ids)
 		p.archiveReplied(ctx, len(ids), gone, missing, err)
 		if err != nil {
-			_ = supervise.Wait(ctx, confirmPause) // the loop ends with ctx
+			_ = supervise.Wait(ctx, confirmRetryDelay) // the loop ends with ctx
 		}
 	}
 }
@@ -113,7 +116,7 @@ func (p *workers) archiveReplied(ctx context.Context, n int, gone, missing []evt
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	q := &p.unarchived
-	if ctx.Err() != nil { // they were given back
+	if ctx.Err() != nil { // the deliveries were released
 		return
 	}
 	q.err = err
@@ -121,20 +124,20 @@ func (p *workers) archiveReplied(ctx context.Context, n int, gone, missing []evt
 		return
 	}
 	q.since = time.Now()
-	var run []*delivery
+	var archived []*delivery
 	for _, d := range q.waiting[:n] {
 		switch {
 		case slices.Contains(gone, d.record.ID):
 			d.err = notInLog
 		case slices.Contains(missing, d.record.ID):
 			d.err = notArchived
-		case d.exceeds(p.maxDeliveries) && !d.keyed:
+		case d.exceeds(p.queue.maxDeliveries) && !d.keyed:
 			d.err = noAttemptLeft
 		default:
-			run = append(run, d)
+			archived = append(archived, d)
 			continue
 		}
-		d.keyed = false // it has never had its key
+		d.keyed = false // it never blocked its key
 		d.started = q.since
 		p.ended = append(p.ended, d)
 	}
@@ -142,7 +145,7 @@ func (p *workers) archiveReplied(ctx context.Context, n int, gone, missing []evt
 	if len(q.waiting) == 0 {
 		q.cancel()
 	}
-	p.admit(run)
+	p.addLocked(archived)
 	p.notify()
 }
 

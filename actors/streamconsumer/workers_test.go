@@ -80,7 +80,7 @@ func TestWorkersKeepOrderPerKey(t *testing.T) {
 
 // A key that hangs holds no other key up: not what was read with it, and not
 // what comes later.
-func TestSlowKeyHoldsNoOtherUp(t *testing.T) {
+func TestSlowKeyDoesNotBlockOtherKeys(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	ids := w.appendKeys(4, 2)
@@ -243,7 +243,7 @@ func TestRenewalCoversEveryWorker(t *testing.T) {
 
 // Failures of several workers: each is tried again, the deadly ones end in the
 // dead stream, the others are acknowledged, and nothing is handled twice at a time.
-func TestWorkersRetryAndBury(t *testing.T) {
+func TestWorkersRetryAndDeadLetter(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	ids := w.append(200)
@@ -442,7 +442,7 @@ func TestBatchesAreLargeAndBlameOneRecord(t *testing.T) {
 	w := newWorld(t)
 	ids := w.appendKeys(3000, 500)
 	last, handled, batches, panicked := map[string]evtid.ID{}, 0, 0, false // no lock: one batch runs at a time
-	m := w.start("", evtlog.Batched(func(ctx context.Context, batch []evtlog.Delivery) error {
+	m := w.start("", nil, batchHandler(func(ctx context.Context, batch []evtlog.Delivery) error {
 		if slices.ContainsFunc(batch, func(d evtlog.Delivery) bool { return d.ID == ids[2950] }) {
 			return evtlog.Dead("one is bad")
 		}
@@ -530,7 +530,7 @@ func TestABusyKeyFillsItsBatches(t *testing.T) {
 	t.Parallel()
 	w, p := newWorld(t), newProjection(t)
 	w.appendKeys(1000, 1)
-	w.start("", evtlog.Batched(p.apply), ordered(100))
+	w.start("", nil, batchHandler(p.apply), ordered(100))
 	w.settle()
 	p.want(w)
 	if p.batches > 20 || p.largest != 100 {
@@ -538,19 +538,8 @@ func TestABusyKeyFillsItsBatches(t *testing.T) {
 	}
 }
 
-func TestAWrapperOfBatchedSeesEachRecord(t *testing.T) {
-	t.Parallel()
-	w, p := newWorld(t), newProjection(t)
-	ids := w.appendKeys(20, 1)
-	batched := evtlog.Batched(p.apply)
-	w.start("", func(ctx context.Context, d evtlog.Delivery) error {
-		if d.ID == ids[5] {
-			return nil
-		}
-		return batched(ctx, d)
-	}, ordered(100))
-	w.settle()
-	p.want(w, ids[5])
+func batchHandler(handle evtlog.BatchHandler) option {
+	return func(c *Config, _ *ports) { c.BatchHandler = handle }
 }
 
 func TestKeysKeepTheirOrderIfBatchesFail(t *testing.T) {
@@ -570,7 +559,7 @@ func TestKeysKeepTheirOrderIfBatchesFail(t *testing.T) {
 		}
 		return nil
 	}
-	w.start("", evtlog.Batched(p.apply), ordered(40))
+	w.start("", nil, batchHandler(p.apply), ordered(40))
 	w.settle()
 	p.want(w, dead)
 	w.wantOneLetter(dead)
@@ -592,14 +581,14 @@ func TestAnInterruptedBatchCostsNoAttempt(t *testing.T) {
 		<-ctx.Done()
 		return ctx.Err()
 	}
-	m := w.start("", evtlog.Batched(first.apply), ordered(50))
+	m := w.start("", nil, batchHandler(first.apply), ordered(50))
 	if size := wait.Receive(t, "the batch", began); size != 50 {
 		t.Fatalf("the batch has %d records", size)
 	}
 	if err := m.halt(); err != nil {
 		t.Fatal(err)
 	}
-	w.start("", evtlog.Batched(second.apply), ordered(50))
+	w.start("", nil, batchHandler(second.apply), ordered(50))
 	w.settle()
 	second.want(w)
 	if second.batches > 4 {
@@ -620,9 +609,9 @@ func TestARecordThatIsReleasedInABatchEndsThatBatch(t *testing.T) {
 		<-ctx.Done()
 		return context.Cause(ctx)
 	}
-	w.start("", evtlog.Batched(p.apply), ordered(50))
+	w.start("", nil, batchHandler(p.apply), ordered(50))
 	wait.Receive(t, "the batch", began)
-	if err := w.log.ReleasePending(t.Context(), testGroup, ids[4], ids[4]); err != nil {
+	if err := w.log.Group(testGroup).ReleasePending(t.Context(), ids[4], ids[4]); err != nil {
 		t.Fatal(err)
 	}
 	w.settle()
@@ -641,9 +630,9 @@ func TestAKeyContinuesAfterABatchThatOutlivesTheReleaseOfItsRecords(t *testing.T
 		}
 		return nil
 	}
-	w.start("", evtlog.Batched(p.apply), ordered(10))
+	w.start("", nil, batchHandler(p.apply), ordered(10))
 	wait.Receive(t, "the batch", began)
-	if err := w.log.ReleasePending(t.Context(), testGroup, ids[4], ids[6]); err != nil {
+	if err := w.log.Group(testGroup).ReleasePending(t.Context(), ids[4], ids[6]); err != nil {
 		t.Fatal(err)
 	}
 	w.settle()

@@ -13,6 +13,7 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/redis/redislog"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/s3test"
@@ -157,7 +158,7 @@ func TestArchivingDoesNotWaitForTheBucket(t *testing.T) {
 func TestTheFirstRecordsAreUploadedAtOnce(t *testing.T) {
 	s := newSystem(t)
 	name := evtlog.StreamName(stream)
-	s.redis.Do("SET", name.Lease("history"), "another process", "EX", "3600")
+	s.redis.Do("SET", redislog.LeaseKey(name, "history"), "another process", "EX", "3600")
 	s.openStream()
 	wait.For(t, "the pass over the empty stream", func() bool { _, ok := s.uploads.Load(name.Dead()); return ok })
 
@@ -298,7 +299,7 @@ func TestRetryRejectsALetterThatWasErasedMeanwhile(t *testing.T) {
 func TestAStartUploadsDespiteTheLeaseOfAKilledProcess(t *testing.T) {
 	s := newSystem(t)
 	s.add(1, 5)
-	s.redis.Do("SET", evtlog.StreamName(stream).Lease("history"), "a killed process")
+	s.redis.Do("SET", redislog.LeaseKey(evtlog.StreamName(stream), "history"), "a killed process")
 	s.openStream()
 	wait.For(t, "the upload", func() bool { return s.floor().Dropped == id(5) })
 }
@@ -311,9 +312,9 @@ func TestDelete(t *testing.T) {
 	for text, a := range map[string]archive.Archive{"an archive that was not given": nil, "a bucket that was not given": s.local} {
 		s.fails(must(s.rt.Open(s.ctx, runtime.StreamConfig{Name: stream, Archive: a, ReadOnly: true})).Delete(s.ctx), text)
 	}
-	s.redis.Do("SET", s.orders.Name().Lease("archive"), "another process")
+	s.redis.Do("SET", redislog.LeaseKey(s.orders.Name(), "archive"), "another process")
 	s.fails(s.orders.Delete(s.ctx), "another process is archiving")
-	s.redis.Do("DEL", s.orders.Name().Lease("archive"))
+	s.redis.Do("DEL", redislog.LeaseKey(s.orders.Name(), "archive"))
 	check(errors.Join(s.orders.Delete(s.ctx), s.orders.Delete(s.ctx)))
 	if keys, u := s.redis.List("KEYS", "*orders*"), must(s.Usage(s.ctx, stream)); len(keys) > 0 || u.Objects != 1 || !u.Oldest.IsZero() {
 		t.Fatalf("Redis has %q, the bucket %+v", keys, u)

@@ -49,7 +49,7 @@ func (p projection) follow(ctx context.Context, orders *runtime.Stream) error {
 			return err
 		}
 	}
-	_, err := group.Consume(ctx, evtlog.Batched(p.apply), runtime.ConsumerConfig{
+	_, err := group.ConsumeBatches(ctx, p.apply, runtime.ConsumerConfig{
 		Ordered: true, Workers: 500, // the largest batch
 		MaxDeliveries: -1,              // an outage of the database must not skip events
 		MinIdle:       5 * time.Second, // after a crash, the next process continues this soon

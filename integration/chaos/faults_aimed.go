@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/evtlog/evtlog/internal/redis/redislog"
 	"github.com/evtlog/evtlog/internal/testing/s3test"
 )
 
@@ -95,7 +96,7 @@ func (s *storm) postpone(ctx context.Context, interval time.Duration, word, othe
 // keyedStream. So writers and groups meet the hole before an archiver marks it.
 func forgetArchived(ctx context.Context, s *storm, e *entry) error {
 	takeLease := func(ctx context.Context) error {
-		_, err := redisDo(ctx, s.redis.url(), "SET", nameOf(keyedStream).Lease("archive"), "a dead process", "PX", 2000)
+		_, err := redisDo(ctx, s.redis.url(), "SET", redislog.LeaseKey(nameOf(keyedStream), "archive"), "a dead process", "PX", 2000)
 		return err
 	}
 	var errLease error
@@ -173,7 +174,7 @@ func loseWithoutArchive(ctx context.Context, s *storm, e *entry) error {
 
 // dropDerived deletes the index of keys and the cached scripts, which is always safe.
 func dropDerived(ctx context.Context, s *storm, _ *entry) error {
-	_, errIndex := redisDo(ctx, s.redis.url(), "DEL", nameOf(keyedStream).KeyIndex())
+	_, errIndex := redisDo(ctx, s.redis.url(), "DEL", redislog.IndexKey(nameOf(keyedStream)))
 	_, errScripts := redisDo(ctx, s.redis.url(), "SCRIPT", "FLUSH")
 	return errors.Join(errIndex, errScripts)
 }

@@ -74,7 +74,7 @@ var sourcePlants = map[string]sourcePlant{
 		f.Value = f.Value[1:]
 	}`},
 	// A record that was taken over is acknowledged before its handler runs.
-	"ack-taken": {everyGroup, "actors/streamconsumer/delivery.go", "mayHandle(d *delivery) bool {", `TEXT
+	"ack-taken": {everyGroup, "actors/streamconsumer/delivery.go", "screen(d *delivery) bool {", `TEXT
 	if ON && d.attempts > 1 && !m.cfg.Ordered && m.retries.firstFailed(d.record.ID).IsZero() {
 		m.conn.reader.Ack(d.record.ID)
 	}`},

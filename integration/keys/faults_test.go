@@ -14,6 +14,7 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/internal/admin/backup"
+	"github.com/evtlog/evtlog/internal/redis/redislog"
 	"github.com/evtlog/evtlog/internal/storage/block"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
 	"github.com/evtlog/evtlog/internal/testing/faultproxy"
@@ -129,7 +130,7 @@ func TestRaceWithCutConnectionsAndTrims(t *testing.T) {
 			func() { proxy.CutReplies(rand.N(100)) },
 			func() { proxy.CutRequests(rand.N(2000)) },
 			proxy.CutAll,
-			func() { srv.Do("DEL", name.KeyIndex()); srv.Do("SCRIPT", "FLUSH") },
+			func() { srv.Do("DEL", redislog.IndexKey(name)); srv.Do("SCRIPT", "FLUSH") },
 			func() { srv.Do("XADD", name.Key(), "*", "n", "1") },
 		} {
 			r.progress(t)
@@ -175,12 +176,12 @@ func TestIfLastHoldsAfterRedisForgetsArchivedRecords(t *testing.T) {
 			last := after(t, s.Key("a"), old)
 			check(t, s.Close(ctx))
 			forget(srv)
-			srv.Do("SET", name.Lease("archive"), "another process")
+			srv.Do("SET", redislog.LeaseKey(name, "archive"), "another process")
 			a := open(t, srv.URL(), cfg).Key("a")
 			wantConflict(t, a, old, last)
 			wantConflict(t, a, none, last)
 			after(t, a, last)
-			srv.Do("DEL", name.Lease("archive"))
+			srv.Do("DEL", redislog.LeaseKey(name, "archive"))
 		})
 	}
 }

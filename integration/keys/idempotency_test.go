@@ -25,6 +25,7 @@ import (
 	"github.com/evtlog/evtlog/internal/admin/datadir"
 	"github.com/evtlog/evtlog/internal/codec/wire"
 	"github.com/evtlog/evtlog/internal/redis/memredis"
+	"github.com/evtlog/evtlog/internal/redis/redislog"
 	"github.com/evtlog/evtlog/internal/storage/logfile"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
 	"github.com/evtlog/evtlog/internal/testing/faultproxy"
@@ -127,7 +128,7 @@ var losses = map[string]func(t *testing.T) lossyRedis{
 			primary.Do("SET", "copied", "yes")
 			wait.For(t, "the replica", func() bool { return follower.Do("EXISTS", "copied") == ":1" })
 			follower.Do("REPLICAOF", "NO", "ONE")
-			follower.Do("DEL", name.Lease("archive")) // saves the wait for its expiry
+			follower.Do("DEL", redislog.LeaseKey(name, "archive")) // saves the wait for its expiry
 		}, lose: func() {
 			proxy.Retarget(follower.Addr)
 			primary.Kill()
@@ -148,7 +149,7 @@ func withSnapshot(srv *redistest.Server) lossyRedis {
 	return lossyRedis{url: srv.URL(), keep: func() { srv.Do("SAVE") }, lose: func() {
 		srv.Kill()
 		srv.Restart()
-		srv.Do("DEL", name.Lease("archive")) // saves the wait for its expiry
+		srv.Do("DEL", redislog.LeaseKey(name, "archive")) // saves the wait for its expiry
 	}}
 }
 
@@ -443,11 +444,11 @@ func TestARepeatIsNotCalledLostWhileThePublishedWatermarkIsTooLow(t *testing.T) 
 	older := plain.first(t, s, "older")
 	archiveAll(t, s)
 	wantRecords(t, s, older)
-	srv.Do("SET", name.Lease("archive"), "another process")
+	srv.Do("SET", redislog.LeaseKey(name, "archive"), "another process")
 	record := stored(t, "request", older.Time().Add(time.Millisecond))
 	_, err := store.Append(ctx, name, older, []evtlog.Record{record})
 	check(t, err)
-	srv.Do("DEL", name.OnceRestored())
+	srv.Do("DEL", redislog.IdempotencyRestoredKey(name))
 	plain.wantRepeat(t, s, "request", record.ID)
 }
 
@@ -484,7 +485,7 @@ func TestKeysOfRecordsThatReachTheArchiveAfterARestoreComeBackToo(t *testing.T) 
 	id := plain.first(t, first, "request")
 	<-reached
 	srv.Do("FLUSHALL")
-	srv.Do("SET", name.Lease("archive"), "another process")
+	srv.Do("SET", redislog.LeaseKey(name, "archive"), "another process")
 	second := open(t, srv.URL(), archivedIn(store))
 	plain.first(t, second, "restores the keys")
 	// With the old watermark back, the first archiver can publish its run without a rewind.
@@ -493,7 +494,7 @@ func TestKeysOfRecordsThatReachTheArchiveAfterARestoreComeBackToo(t *testing.T) 
 		return err == nil && !info.Archived.IsZero()
 	})
 	release()
-	srv.Do("DEL", name.Lease("archive"))
+	srv.Do("DEL", redislog.LeaseKey(name, "archive"))
 	wait.For(t, "the new watermark", func() bool {
 		info, err := second.Admin().Info(ctx)
 		return err == nil && !info.Archived.Less(id)
@@ -528,7 +529,7 @@ func TestARestoredKeyLastsForTheRestOfItsWindow(t *testing.T) {
 	plain.first(t, s, "expired")
 	for i, most := range map[int]time.Duration{1: 40 * time.Minute, 2: time.Hour} {
 		once, _ := wire.ParseIdempotencyTag(records[i])
-		ms, err := strconv.Atoi(strings.TrimPrefix(srv.Do("PTTL", name.Once(once.Hash)), ":"))
+		ms, err := strconv.Atoi(strings.TrimPrefix(srv.Do("PTTL", redislog.IdempotencyKey(name, once.Hash)), ":"))
 		if left := time.Duration(ms) * time.Millisecond; err != nil || left > most || left < most/2 {
 			t.Errorf("the key of record %d lasts for %s, want %s; %v", i, left, most, err)
 		}
@@ -553,7 +554,7 @@ func TestCallersShareOneRestore(t *testing.T) {
 	}
 	callers.Wait()
 	plain.first(t, s, "another")
-	if restores := srv.List("HMGET", name.OnceRestored(), "restores"); restores[0] != "1" {
+	if restores := srv.List("HMGET", redislog.IdempotencyRestoredKey(name), "restores"); restores[0] != "1" {
 		t.Errorf("%s restores", restores)
 	}
 }
@@ -570,7 +571,7 @@ func TestAWipeDuringARestoreIsNoticed(t *testing.T) {
 	once, _ := wire.ParseIdempotencyTag(records[0])
 	var wiped atomic.Bool
 	store.SetHook(func(_ context.Context, step archivetest.Step) error {
-		if step == archivetest.BeforeRecord && !wiped.Load() && srv.Do("EXISTS", name.Once(once.Hash)) == ":1" {
+		if step == archivetest.BeforeRecord && !wiped.Load() && srv.Do("EXISTS", redislog.IdempotencyKey(name, once.Hash)) == ":1" {
 			srv.Do("FLUSHALL")
 			wiped.Store(true)
 		}

@@ -11,6 +11,7 @@ import (
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/archive/history"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/redis/redislog"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
@@ -66,7 +67,7 @@ func TestTheIndexFollowsWhatOtherProgramsDo(t *testing.T) {
 	wantRecords(t, s.Key("b"))
 	srv.Do("XDEL", name.Key(), second.Entry())
 	wantRecords(t, a, first)
-	srv.Do("DEL", name.KeyIndex())
+	srv.Do("DEL", redislog.IndexKey(name))
 	wantRecords(t, a, first)
 	srv.Do("DEL", name.Key())
 	wantRecords(t, a, xadd("1704067200002-0", "key", "a"))
@@ -78,7 +79,7 @@ func TestTheIndexIsBuiltOnDemandAndShrinksWithTheStream(t *testing.T) {
 	s := open(t, srv.URL(), runtime.StreamConfig{})
 	ids := add(t, s.Key("a"), 3000)
 	wantRecords(t, s, append(ids, after(t, s, ids[2999]))...)
-	members := func() int { n, _ := strconv.Atoi(srv.Do("ZCARD", name.KeyIndex())[1:]); return n }
+	members := func() int { n, _ := strconv.Atoi(srv.Do("ZCARD", redislog.IndexKey(name))[1:]); return n }
 	if members() != 0 {
 		t.Fatal("there is an index before a key was read or guarded")
 	}
@@ -132,7 +133,7 @@ func TestEraseAndDeleteLeaveNoKeyInRedis(t *testing.T) {
 	after(t, s.Key("ada"), none)
 	after(t, s.Key("bob"), none)
 	_, err = s.Erase(ctx, "ada")
-	if index := fmt.Sprint(srv.List("ZRANGE", name.KeyIndex(), "0", "-1")); err != nil || strings.Contains(index, "ada") {
+	if index := fmt.Sprint(srv.List("ZRANGE", redislog.IndexKey(name), "0", "-1")); err != nil || strings.Contains(index, "ada") {
 		t.Fatalf("the index is %q; %v", index, err)
 	}
 	_, _, err = s.Key("ada").AppendAtomic(ctx, evtlog.Precondition{IfLast: &none, IdempotencyKey: "x"}, event)

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/internal/redis/redislog"
 	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
@@ -30,7 +31,7 @@ func TestAStoredPositionDoesNotPassATrimBeforeTheFirstCheckpoint(t *testing.T) {
 	unread := writer.add(15)
 	writer.sweep()
 	writer.stop()
-	w.redis.Do("DEL", name.Checkpoint())
+	w.redis.Do("DEL", redislog.CheckpointKey(name))
 	passTrimAndWipe(w, unread)
 }
 

@@ -9,6 +9,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/redis/redislog"
 	"github.com/evtlog/evtlog/internal/testing/faultproxy"
 	"github.com/evtlog/evtlog/internal/testing/long"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
@@ -141,7 +142,7 @@ func TestAChangeWithoutTheArchiveIsStoredOrReported(t *testing.T) {
 	if !p.stored().Paused && len(eventsOf[notice.PositionsNotStored](operator)) == 0 { // a stall may cause the report
 		t.Error("the pause is neither stored nor reported")
 	}
-	wait.For(t, "the confirmation", func() bool { return w.redis.Do("HEXISTS", name.Stamp(), "stored") == ":1" })
+	wait.For(t, "the confirmation", func() bool { return w.redis.Do("HEXISTS", redislog.PositionsVersionKey(name), "stored") == ":1" })
 	p.stop()
 	operator = w.startWithoutArchive()
 	must(t, operator.group().Resume(w.ctx))
@@ -158,7 +159,7 @@ func TestAChangeThatRedisLosesIsMadeAgain(t *testing.T) {
 	p = w.startWith(a, true)
 	var wipeIfPaused func()
 	wipeIfPaused = func() {
-		if w.redis.Do("EXISTS", name.Paused()) == ":1" {
+		if w.redis.Do("EXISTS", redislog.PausedKey(name)) == ":1" {
 			w.wipe()
 		} else {
 			a.beforeCall.Store(&wipeIfPaused)

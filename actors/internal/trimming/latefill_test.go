@@ -46,7 +46,7 @@ func lateGroup(t *testing.T, all []evtlog.Record) (*redislog.Log, *archivetest.M
 	if _, err := log.Compare(t.Context(), w); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := log.CreateGroup(t.Context(), "g", redislog.Oldest()); err != nil {
+	if _, err := log.Group("g").Create(t.Context(), redislog.Oldest()); err != nil {
 		t.Fatal(err)
 	}
 	return log, arch
@@ -57,7 +57,7 @@ func lateGroup(t *testing.T, all []evtlog.Record) (*redislog.Log, *archivetest.M
 func TestNextChunk(t *testing.T) {
 	all := records(t, 5*chunkRecords)
 	log, arch := lateGroup(t, all)
-	member, err := log.NewGroupReader(t.Context(), "g", "m")
+	member, err := log.Group("g").NewReader(t.Context(), "m")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -103,7 +103,7 @@ func TestNextChunk(t *testing.T) {
 	expect("another process takes over", filled(second), 3)
 	read(2 * chunkRecords)
 	expect("everything is read", filled(second), 5)
-	if _, err := log.Seek(t.Context(), "g", evtid.ID{}, all[len(all)-1].ID, false); err != nil {
+	if _, err := log.Group("g").Seek(t.Context(), evtid.ID{}, all[len(all)-1].ID, false); err != nil {
 		t.Fatal(err)
 	}
 	expect("the group was moved back", filled(second), 2)
@@ -115,7 +115,7 @@ func TestDeletedRecordsAreReportedOnce(t *testing.T) {
 	all := records(t, 3*chunkRecords)
 	for _, left := range []int{5, 0} {
 		log, arch := lateGroup(t, all)
-		member, err := log.NewGroupReader(t.Context(), "g", "m")
+		member, err := log.Group("g").NewReader(t.Context(), "m")
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -35,7 +35,7 @@ func TestErasureWaitsForADeadLetterThatIsBeingAppended(t *testing.T) {
 	srv.Do("XREADGROUP", "GROUP", "g", "m", "STREAMS", name.CatchUpStream("g"), ">")
 
 	s, erased := Stream{Redis: client.Log(name)}, make(chan error, 1)
-	must(s.Redis.WriteDeadLetter(ctx, "g", record, func(leased context.Context) error {
+	must(s.Redis.Group("g").WriteDeadLetter(ctx, record, func(leased context.Context) error {
 		go func() { erased <- s.eraseCopies(ctx, func(evtlog.Record) bool { return true }) }()
 		wait.For(t, "the erasure to poll the lease", func() bool { return len(erased) > 0 || srv.Calls()["exists"] > 20 })
 		if len(erased) > 0 && leased.Err() == nil {
@@ -45,7 +45,7 @@ func TestErasureWaitsForADeadLetterThatIsBeingAppended(t *testing.T) {
 	}))
 	must(wait.Receive(t, "the erasure", erased))
 
-	err = s.Redis.WriteDeadLetter(ctx, "g", record, func(context.Context) error { return nil })
+	err = s.Redis.Group("g").WriteDeadLetter(ctx, record, func(context.Context) error { return nil })
 	if !errors.Is(err, evtlog.ErrNotPending) {
 		t.Errorf("a dead letter after the erasure: %v", err)
 	}

@@ -148,7 +148,7 @@ func (w *workload) recentID() evtid.ID { return pick(w.Rand, w.ids[max(len(w.ids
 
 // pendingEntry returns a pending entry of the group, or a made-up entry.
 func (w *workload) pendingEntry() redislog.PendingEntry {
-	pending, _ := w.log.Pending(w.ctx, w.group, evtid.ID{}, 4, "", 0)
+	pending, _ := w.log.Group(w.group).Pending(w.ctx, evtid.ID{}, 4, "", 0)
 	return pick(w.Rand, append(pending, redislog.PendingEntry{ID: w.recentID(), Consumer: w.member})...)
 }
 
@@ -304,10 +304,10 @@ func (w *workload) recoverFromForeignTrim() {
 	w.consume()
 	through := w.pendingEntry().ID
 	w.do("XTRIM", w.log.Stream().Key(), "MINID", through.Next().Entry())
-	w.log.ClaimIdle(w.ctx, w.group, w.member, time.Hour, &redislog.ClaimCursor{KeepTrimmed: true}, w.count())
+	w.log.Group(w.group).ClaimIdle(w.ctx, w.member, time.Hour, &redislog.ClaimCursor{KeepTrimmed: true}, w.count())
 	head, _ := w.log.Head(w.ctx)
 	w.oneOf(
-		func() { w.log.MarkGone(w.ctx, w.group, through, w.watermark) },
+		func() { w.log.Group(w.group).MarkGone(w.ctx, through, w.watermark) },
 		func() {
 			w.log.AdoptTrim(w.ctx, redislog.Span{After: head.Trimmed, To: through}, w.watermark, head.Checkpoint)
 		},
@@ -336,27 +336,27 @@ func (w *workload) createGroup() {
 		return
 	}
 	start := pick(w.Rand, redislog.Oldest(), redislog.NewAbove(w.watermark), redislog.AfterID(w.recentID(), w.recentID()))
-	w.log.CreateGroup(w.ctx, w.group, start)
+	w.log.Group(w.group).Create(w.ctx, start)
 }
 
 func (w *workload) administerGroup() {
 	w.oneOf(
-		func() { w.log.Seek(w.ctx, w.group, w.recentID(), w.watermark, false) },
-		func() { w.log.SeekBack(w.ctx, w.group, w.recentID()) },
-		func() { w.log.SetPaused(w.ctx, w.group, w.oneIn(2)) },
-		func() { w.log.SetDelay(w.ctx, w.group, w.delay(), w.oneIn(2)) },
+		func() { w.log.Group(w.group).Seek(w.ctx, w.recentID(), w.watermark, false) },
+		func() { w.log.Group(w.group).SeekBack(w.ctx, w.recentID()) },
+		func() { w.log.Group(w.group).SetPaused(w.ctx, w.oneIn(2)) },
+		func() { w.log.Group(w.group).SetDelay(w.ctx, w.delay(), w.oneIn(2)) },
 	)
 	if w.oneIn(10) {
-		w.log.DeleteGroup(w.ctx, w.group)
+		w.log.Group(w.group).Delete(w.ctx)
 	}
 }
 
 func (w *workload) readGroup() {
-	w.log.CheckGroup(w.ctx, w.group, w.recentID())
-	w.log.PeekPending(w.ctx, w.group, redislog.Span{To: evtid.Max}, w.count())
-	w.log.NextDue(w.ctx, w.group, w.delay())
-	w.log.Members(w.ctx, w.group)
-	w.log.Signals(w.ctx, w.group)
+	w.log.Group(w.group).Check(w.ctx, w.recentID())
+	w.log.Group(w.group).PeekPending(w.ctx, redislog.Span{To: evtid.Max}, w.count())
+	w.log.Group(w.group).NextDue(w.ctx, w.delay())
+	w.log.Group(w.group).Members(w.ctx)
+	w.log.Group(w.group).Signals(w.ctx)
 }
 
 // catchUp fills the catch-up streams of lagging groups from the archive, which takes a transaction.
@@ -385,7 +385,7 @@ func (w *workload) consume() {
 		w.do("XACK", w.log.Stream().Key(), foreignGroup, w.pendingEntry().ID.Entry())
 		return
 	}
-	reader, err := w.log.NewGroupReader(w.ctx, w.group, w.member)
+	reader, err := w.log.Group(w.group).NewReader(w.ctx, w.member)
 	w.must(err)
 	defer reader.Close()
 	var entries []redislog.Entry
@@ -408,13 +408,13 @@ func (w *workload) consume() {
 func (w *workload) reassignPending() {
 	e := w.pendingEntry()
 	ids := []evtid.ID{e.ID, w.recentID()}
-	w.log.Release(w.ctx, w.group, e.Consumer, ids, 2*time.Hour)
+	w.log.Group(w.group).Release(w.ctx, e.Consumer, ids, 2*time.Hour)
 	w.oneOf(
-		func() { w.log.Renew(w.ctx, w.group, e.Consumer, ids) },
-		func() { w.log.CountDelivery(w.ctx, w.group, e.Consumer, e.ID) },
-		func() { w.log.RemoveMember(w.ctx, w.group, e.Consumer, pick(w.Rand, "", "successor"), time.Hour) },
+		func() { w.log.Group(w.group).Renew(w.ctx, e.Consumer, ids) },
+		func() { w.log.Group(w.group).CountDelivery(w.ctx, e.Consumer, e.ID) },
+		func() { w.log.Group(w.group).RemoveMember(w.ctx, e.Consumer, pick(w.Rand, "", "successor"), time.Hour) },
 		func() {
-			w.log.ClaimIdle(w.ctx, w.group, w.member, time.Hour, &redislog.ClaimCursor{KeepTrimmed: w.oneIn(2)}, w.count())
+			w.log.Group(w.group).ClaimIdle(w.ctx, w.member, time.Hour, &redislog.ClaimCursor{KeepTrimmed: w.oneIn(2)}, w.count())
 		},
 	)
 }
@@ -423,27 +423,27 @@ func (w *workload) handleFailures() {
 	e := w.pendingEntry()
 	for range 2 {
 		change := redislog.FailureChange{ID: e.ID, Finished: w.oneIn(5), Text: "100% wrong\n\xff", Backoff: w.delay()}
-		w.log.NoteFailures(w.ctx, w.group, e.Consumer, []redislog.FailureChange{change})
+		w.log.Group(w.group).NoteFailures(w.ctx, e.Consumer, []redislog.FailureChange{change})
 		w.oneOf(
-			func() { w.log.RequestRetry(w.ctx, w.group, e.ID) },
-			func() { w.log.PruneFailures(w.ctx, w.group) },
-			func() { w.log.ReleasePending(w.ctx, w.group, e.ID, w.recentID()) },
+			func() { w.log.Group(w.group).RequestRetry(w.ctx, e.ID) },
+			func() { w.log.Group(w.group).PruneFailures(w.ctx) },
+			func() { w.log.Group(w.group).ReleasePending(w.ctx, e.ID, w.recentID()) },
 			func() {
-				w.log.WriteDeadLetter(w.ctx, w.group, w.record(e.ID), func(context.Context) error { return nil })
+				w.log.Group(w.group).WriteDeadLetter(w.ctx, w.record(e.ID), func(context.Context) error { return nil })
 			},
 		)
 	}
 }
 
 func (w *workload) redrive() {
-	w.log.AddRedrive(w.ctx, w.group, w.recentID(), w.record(w.recentID()), pick(w.Rand, 10, 1000))
+	w.log.Group(w.group).AddRedrive(w.ctx, w.recentID(), w.record(w.recentID()), pick(w.Rand, 10, 1000))
 	w.log.AcquireLease(w.ctx, redislog.RedriveLease(w.group), w.member, time.Hour)
-	redrives, _ := w.log.Redrives(w.ctx, w.group, nil, w.count())
+	redrives, _ := w.log.Group(w.group).Redrives(w.ctx, nil, w.count())
 	for _, r := range redrives {
 		w.oneOf(
-			func() { w.log.CountRedrive(w.ctx, w.group, r.Item, w.member) },
-			func() { w.log.RequestRetry(w.ctx, w.group, r.Record.ID) },
-			func() { w.log.RemoveRedrive(w.ctx, w.group, r.Item) },
+			func() { w.log.Group(w.group).CountRedrive(w.ctx, r.Item, w.member) },
+			func() { w.log.Group(w.group).RequestRetry(w.ctx, r.Record.ID) },
+			func() { w.log.Group(w.group).RemoveRedrive(w.ctx, r.Item) },
 		)
 	}
 }
@@ -460,7 +460,7 @@ func (w *workload) savePositions() {
 
 func (w *workload) restorePositions() {
 	r := redislog.Restore{Next: w.newStamp(), Published: w.watermark, Records: map[evtid.ID][]evtlog.Field{}}
-	r.Prev, _ = w.log.PositionsVersion(w.ctx, w.group)
+	r.Prev, _ = w.log.Group(w.group).PositionsVersion(w.ctx)
 	r.Erasures, _ = w.log.Erasures(w.ctx)
 	for _, record := range w.archived {
 		r.Records[record.ID] = record.Fields
@@ -480,7 +480,7 @@ func (w *workload) useLease() {
 	w.log.AcquireLease(w.ctx, "work", w.member, pick(w.Rand, time.Hour, 2*time.Hour))
 	w.oneOf(
 		func() { w.log.ReleaseLease(w.ctx, "work", w.member) },
-		func() { w.do("PEXPIRE", w.log.Stream().Lease("work"), "36000000") }, // as if the clock had gone back
+		func() { w.do("PEXPIRE", redislog.LeaseKey(w.log.Stream(), "work"), "36000000") }, // as if the clock had gone back
 	)
 }
 
@@ -503,7 +503,7 @@ func (w *workload) actAsAnotherProgram() {
 		func() { w.do("XDEL", live, w.recentID().Entry(), w.recentID().Entry()) },
 		func() {
 			w.do("XGROUP", "SETID", live, w.group, w.newID().Entry())
-			w.log.CheckGroup(w.ctx, w.group, w.recentID())
+			w.log.Group(w.group).Check(w.ctx, w.recentID())
 		},
 	)
 }

@@ -133,7 +133,7 @@ func (w *Writer) AppendAtomic(a *Atomic, newestAtConnect evtid.ID) {
 		w.endAtomic()
 	}
 	if c.appends == 0 {
-		c.keys.add(stream.Key(), stream.KeyIndex(), stream.Trimmed(), stream.OnceRestored(), stream.Fence(w.token))
+		c.keys.add(stream.Key(), IndexKey(stream), TrimMarkKey(stream), IdempotencyRestoredKey(stream), FenceKey(stream, w.token))
 		c.args.add(paddedEntryID(newestAtConnect), w.token)
 	}
 	if a.IfLast != nil {
@@ -146,11 +146,11 @@ func (w *Writer) AppendAtomic(a *Atomic, newestAtConnect evtid.ID) {
 		c.args.add("")
 	} else {
 		c.window, c.source = a.Window, a.Source
-		c.keys.add(stream.Once(a.Tag.Hash))
+		c.keys.add(IdempotencyKey(stream, a.Tag.Hash))
 		c.addFirstAppend(a)
 	}
 	if a.Part != nil {
-		c.keys.add(stream.Producer(a.Tag.Producer))
+		c.keys.add(ProducerKey(stream, a.Tag.Producer))
 	}
 	c.args.add(strconv.Itoa(len(a.Records)))
 	for _, r := range a.Records {
@@ -295,6 +295,6 @@ func (w *Writer) Token() string { return w.token }
 // Fence makes the atomic appends of an earlier connection fail if they arrive within an hour. Every
 // earlier reply must have been read.
 func (w *Writer) Fence(token string) error {
-	_, err := w.conn.do(eval(fenceScript, []string{w.log.stream.Key(), w.log.stream.Fence(token)}))
+	_, err := w.conn.do(eval(fenceScript, []string{w.log.stream.Key(), FenceKey(w.log.stream, token)}))
 	return err
 }

@@ -76,7 +76,7 @@ func (l *Log) describeLagging(s *session, groups []GroupInfo) (lagging []Lagging
 	if len(groups) == 0 {
 		return nil, nil
 	}
-	cmds := []command{{"XREVRANGE", l.stream.Trimmed(), "+", "-", "COUNT", 1}, {"GET", l.stream.Erasures()}, {"SMEMBERS", l.stream.Delays()}}
+	cmds := []command{{"XREVRANGE", TrimMarkKey(l.stream), "+", "-", "COUNT", 1}, {"GET", ErasuresKey(l.stream)}, {"SMEMBERS", DelaysKey(l.stream)}}
 	for _, g := range groups {
 		cmds = append(cmds, command{"XINFO", "GROUPS", l.stream.CatchUpStream(g.Name)}, command{"XINFO", "STREAM", l.stream.CatchUpStream(g.Name)})
 	}
@@ -106,7 +106,7 @@ func (l *Log) describeLagging(s *session, groups []GroupInfo) (lagging []Lagging
 	return lagging, nil
 }
 
-// addWaits sets [LaggingGroup.Wait]. It costs fewer commands than [Log.NextDue].
+// addWaits sets [LaggingGroup.Wait]. It costs fewer commands than [Group.NextDue].
 func (l *Log) addWaits(ctx context.Context, lagging []LaggingGroup) error {
 	for i, g := range lagging {
 		if g.Delay == 0 || !g.Read.Less(g.Filled) {
@@ -203,7 +203,7 @@ const fillStep = 1000
 func (l *Log) Fill(ctx context.Context, g LaggingGroup, records []evtlog.Record) (done bool, err error) {
 	// Prune outside of the transaction, because Redis rejects the whole transaction at its memory
 	// limit.
-	if err := l.PruneCatchUp(ctx, g.Group); err != nil {
+	if err := l.Group(g.Group).PruneCatchUp(ctx); err != nil {
 		return false, err
 	}
 	for part := range slices.Chunk(records, fillStep) {
@@ -227,7 +227,7 @@ func (l *Log) Fill(ctx context.Context, g LaggingGroup, records []evtlog.Record)
 func (l *Log) fill(ctx context.Context, g LaggingGroup, records []evtlog.Record) (done bool, err error) {
 	catchUp, aside := l.stream.CatchUpStream(g.Group), l.stream.CatchUpStream("")
 	err = l.with(ctx, "fill "+g.Group, func(s *session) error {
-		s.send(command{"MULTI"}, eval(fillScript, append(l.groupKeys(g.Group), aside, l.stream.Erasures()), g.Group, g.newest, g.erasures))
+		s.send(command{"MULTI"}, eval(fillScript, append(l.groupKeys(g.Group), aside, ErasuresKey(l.stream)), g.Group, g.newest, g.erasures))
 		for _, rec := range records {
 			s.sendRecord([]string{"XADD", catchUp, "NOMKSTREAM"}, rec.ID, rec.Fields)
 		}

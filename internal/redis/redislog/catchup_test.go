@@ -74,7 +74,7 @@ func TestLaggingGroupCatchesUpAndReturns(t *testing.T) {
 		t.Fatal(err)
 	}
 	wantIDs(t, idsOf(entries), 7, 8, 9)
-	pending, err := l.Pending(t.Context(), "g", evtid.ID{}, 10, "slow", 0)
+	pending, err := l.Group("g").Pending(t.Context(), evtid.ID{}, 10, "slow", 0)
 	if err != nil || len(pending) != 2 || !pending[0].InCatchUp || pending[0].Attempts != 1 {
 		t.Fatalf("%+v, %v", pending, err)
 	}
@@ -120,7 +120,7 @@ func TestTrimInSteps(t *testing.T) {
 	if res := trim(t, l, 24_000); res.Removed != 24_000 {
 		t.Fatalf("%+v", res)
 	}
-	pending, err := l.Pending(t.Context(), "g", evtid.ID{}, 2000, "", 0)
+	pending, err := l.Group("g").Pending(t.Context(), evtid.ID{}, 2000, "", 0)
 	if err != nil || len(pending) != 1234 || !pending[1233].InCatchUp {
 		t.Fatalf("%d pending, %v", len(pending), err)
 	}
@@ -140,7 +140,7 @@ func TestForeignGroupSkipsTrimmedRecords(t *testing.T) {
 	if got := trim(t, l, 4).Skipped; len(got) != 0 {
 		t.Fatalf("told again: %+v", got)
 	}
-	if created, err := l.CreateGroup(t.Context(), "g", Oldest()); err != nil || created {
+	if created, err := l.Group("g").Create(t.Context(), Oldest()); err != nil || created {
 		t.Fatalf("%v, %v", created, err)
 	}
 	if got := trim(t, l, 6).Skipped; len(got) != 0 {
@@ -162,23 +162,23 @@ func TestMissedRecordsStayNoted(t *testing.T) {
 	if got := trim(t, l, 2400).Skipped; len(got) != 1 || got[0] != want {
 		t.Fatalf("%+v, want %+v", got, want)
 	}
-	if g, err := l.Group(t.Context(), "g"); err != nil || g.Pending != 101 || g.LastDelivered != at(2501) {
+	if g, err := l.Group("g").Info(t.Context()); err != nil || g.Pending != 101 || g.LastDelivered != at(2501) {
 		t.Errorf("%+v, %v; want only the entries pending that have a body", g, err)
 	}
 	trim(t, l, 2550)
 	wantMissed := func(want Span) {
 		t.Helper()
-		if got, err := l.Missed(t.Context(), "g"); err != nil || got != want {
+		if got, err := l.Group("g").Missed(t.Context()); err != nil || got != want {
 			t.Errorf("missed %+v, %v; want %+v", got, err, want)
 		}
 	}
 	wantMissed(Span{After: at(2).Prev(), To: at(2550)})
 
-	if _, err := l.Seek(t.Context(), "g", at(2550), evtid.ID{}, false); err != nil {
+	if _, err := l.Group("g").Seek(t.Context(), at(2550), evtid.ID{}, false); err != nil {
 		t.Fatal(err)
 	}
 	wantMissed(Span{})
-	if g, err := l.Group(t.Context(), "g"); err != nil || g.HasCatchUp {
+	if g, err := l.Group("g").Info(t.Context()); err != nil || g.HasCatchUp {
 		t.Errorf("%+v, %v; with a late stream, the next trim would stop its members", g, err)
 	}
 
@@ -187,11 +187,11 @@ func TestMissedRecordsStayNoted(t *testing.T) {
 		t.Fatal(err)
 	}
 	wantMissed(Span{To: at(2600)})
-	if _, err := l.CreateGroup(t.Context(), "g", Oldest()); err != nil { // a member of evtlog joins
+	if _, err := l.Group("g").Create(t.Context(), Oldest()); err != nil { // a member of evtlog joins
 		t.Fatal(err)
 	}
 	wantMissed(Span{To: at(2600)})
-	if err := l.DeleteGroup(t.Context(), "g"); err != nil {
+	if err := l.Group("g").Delete(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	wantMissed(Span{})
@@ -212,11 +212,11 @@ func TestHighestDeliveryCount(t *testing.T) {
 	}
 	wantExhausted := func() {
 		t.Helper()
-		pending, err := l.Pending(t.Context(), "g", evtid.ID{}, 10, "", 0)
+		pending, err := l.Group("g").Pending(t.Context(), evtid.ID{}, 10, "", 0)
 		if err != nil || len(pending) != 3 {
 			t.Fatalf("%+v, %v", pending, err)
 		}
-		peeked, err := l.PeekPending(t.Context(), "g", Span{To: evtid.Max}, 10)
+		peeked, err := l.Group("g").PeekPending(t.Context(), Span{To: evtid.Max}, 10)
 		if err != nil || len(peeked) != 3 {
 			t.Fatalf("%+v, %v", peeked, err)
 		}
@@ -229,7 +229,7 @@ func TestHighestDeliveryCount(t *testing.T) {
 	wantExhausted()
 	srv.Do("XCLAIM", key, "g", "m", "0", at(2).Entry()) // one more delivery
 	srv.Do("XCLAIM", key, "g", "m", "0", at(3).Entry(), "JUSTID")
-	if owned, err := l.Renew(t.Context(), "g", "m", ats(3)); err != nil || len(owned) != 1 {
+	if owned, err := l.Group("g").Renew(t.Context(), "m", ats(3)); err != nil || len(owned) != 1 {
 		t.Errorf("renewed %v, %v", owned, err)
 	}
 	wantExhausted()
@@ -248,7 +248,7 @@ func TestStaleFillChangesNothing(t *testing.T) {
 			}
 		},
 		"the group is not late any more": func(t *testing.T, _ *redistest.Server, l *Log, _ LaggingGroup) {
-			if _, err := l.Seek(t.Context(), "g", at(5), evtid.ID{}, false); err != nil {
+			if _, err := l.Group("g").Seek(t.Context(), at(5), evtid.ID{}, false); err != nil {
 				t.Fatal(err)
 			}
 		},

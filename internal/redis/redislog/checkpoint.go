@@ -94,7 +94,7 @@ func (l *Log) Head(ctx context.Context) (h StreamHead, err error) {
 }
 
 func (l *Log) checkpoint(ctx context.Context) (c Checkpoint, err error) {
-	err = l.exec(ctx, "checkpoint", command{"GET", l.stream.Checkpoint()}, func(reply any) error {
+	err = l.exec(ctx, "checkpoint", command{"GET", CheckpointKey(l.stream)}, func(reply any) error {
 		c = checkpointOf(reply)
 		return nil
 	})
@@ -116,7 +116,7 @@ func (l *Log) SaveCheckpoint(ctx context.Context, c Checkpoint, w evtid.ID) erro
 	if err != nil {
 		return err
 	}
-	keys := []string{l.stream.Key(), l.stream.Archived(), l.stream.Checkpoint()}
+	keys := []string{l.stream.Key(), l.stream.Archived(), CheckpointKey(l.stream)}
 	return l.exec(ctx, "save checkpoint", eval(checkpointScript, keys, textOf(w), string(text)), nil)
 }
 

@@ -245,7 +245,7 @@ func TestEmptyStreamNameIsRejected(t *testing.T) {
 	zero := l.client.Log(keyspace.StreamName(""))
 	_, errLast := zero.Last(t.Context())
 	_, errWriter := zero.NewWriter(t.Context())
-	_, errReader := zero.NewGroupReader(t.Context(), "g", "c")
+	_, errReader := zero.Group("g").NewReader(t.Context(), "c")
 	_, errWatermark := zero.PublishedWatermark(t.Context())
 	for i, err := range []error{errLast, errWriter, errReader, errWatermark} {
 		if Classify(err) != Caller {
@@ -568,7 +568,7 @@ func followers(t *testing.T, url string, name keyspace.StreamName) (follow func(
 			page, err := l.PageBefore(t.Context(), evtid.ID{}, evtid.Max, 9)
 			return len(page), err
 		},
-		"ReadRun": func(l *Log) (int, error) {
+		"ReadBatch": func(l *Log) (int, error) {
 			run, err := l.ReadBatch(t.Context(), evtid.ID{}, 9)
 			return len(run.Records), err
 		},

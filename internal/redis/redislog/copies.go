@@ -151,13 +151,13 @@ func (l *Log) retriedCopies(ctx context.Context, matches func(Redrive) bool) (co
 		return nil, err
 	}
 	for group := range groups {
-		items, err := l.redriveItems(ctx, group, -1)
+		items, err := l.Group(group).redriveItems(ctx, -1)
 		if err != nil {
 			return nil, err
 		}
 		found := Copies{Group: group}
 		for part := range slices.Chunk(items, redrivesPerPage) {
-			page, err := l.loadRedrives(ctx, group, part)
+			page, err := l.Group(group).loadRedrives(ctx, part)
 			if err != nil {
 				return nil, err
 			}
@@ -179,16 +179,16 @@ func (l *Log) retriedCopies(ctx context.Context, matches func(Redrive) bool) (co
 // what they have fetched of them. The records must have left the archive. It is safe to repeat.
 func (l *Log) RemoveCopies(ctx context.Context, c Copies) error {
 	for _, item := range c.items {
-		if err := l.RemoveRedrive(ctx, c.Group, item); err != nil {
+		if err := l.Group(c.Group).RemoveRedrive(ctx, item); err != nil {
 			return err
 		}
 	}
 	// Deleting a single unread entry could leave the group waiting for that entry forever.
-	if _, err := l.dropUnread(ctx, c.Group, c.Span().To); err != nil {
+	if _, err := l.Group(c.Group).dropUnread(ctx, c.Span().To); err != nil {
 		return err
 	}
 	for part := range slices.Chunk(c.Records, notesPerCall) {
-		cmd := l.failuresCommand(c.Group, "remove", rand.Text())
+		cmd := l.Group(c.Group).failuresCommand("remove", rand.Text())
 		for _, r := range part {
 			cmd = append(cmd, r.ID.String(), r.Entry)
 		}
@@ -215,7 +215,7 @@ func (l *Log) DropUnreadCopies(ctx context.Context, through evtid.ID) (dropped [
 		return nil, err
 	}
 	for _, g := range groups {
-		changed, err := l.dropUnread(ctx, g.Group, through)
+		changed, err := l.Group(g.Group).dropUnread(ctx, through)
 		if err != nil {
 			return dropped, err
 		}
@@ -226,15 +226,15 @@ func (l *Log) DropUnreadCopies(ctx context.Context, through evtid.ID) (dropped [
 	return dropped, nil
 }
 
-func (l *Log) dropUnread(ctx context.Context, group string, through evtid.ID) (changed bool, err error) {
-	cmd := eval(dropUnreadScript, append(l.memberKeys(group), l.stream.CatchUpStream("")), group, positionOf(through))
-	return query(ctx, l, "drop the unread copies of "+group, cmd, redis.Bool)
+func (g *Group) dropUnread(ctx context.Context, through evtid.ID) (changed bool, err error) {
+	cmd := eval(dropUnreadScript, append(g.log.memberKeys(g.name), g.log.stream.CatchUpStream("")), g.name, positionOf(through))
+	return query(ctx, g.log, "drop the unread copies of "+g.name, cmd, redis.Bool)
 }
 
 // RejectRunningFills makes [Log.Fill] and [Log.RestorePositions] reject the records that were read from
 // the archive until now. Call it after records have left the archive. It works at Redis's memory limit.
 func (l *Log) RejectRunningFills(ctx context.Context) error {
-	return l.exec(ctx, "count an erasure of", eval(countErasureScript, []string{l.stream.Key(), l.stream.Erasures()}), nil)
+	return l.exec(ctx, "count an erasure of", eval(countErasureScript, []string{l.stream.Key(), ErasuresKey(l.stream)}), nil)
 }
 
 // A consumer writes a dead letter from its memory, so it could bring back a record that was erased
@@ -249,15 +249,15 @@ func deadLetterLease(group string, id evtid.ID) string { return "dead:" + group 
 
 // WriteDeadLetter calls write, which must append the dead letter of a record before its context ends.
 // If the record has a key, and the group no longer has the record, it returns [evtlog.ErrNotPending] instead.
-func (l *Log) WriteDeadLetter(ctx context.Context, group string, r evtlog.Record, write func(context.Context) error) error {
+func (g *Group) WriteDeadLetter(ctx context.Context, r evtlog.Record, write func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, deadLetterTimeout)
 	defer cancel()
 	if r.Key() == "" { // it cannot be erased
 		return write(ctx)
 	}
-	lease := l.stream.Lease(deadLetterLease(group, r.ID))
-	cmd := l.failuresCommand(group, "lease", r.ID.String(), r.ID.Entry(), lease, millis(deadLetterTimeout))
-	unfinished, err := query(ctx, l, "begin a dead letter of "+group, cmd, redis.Bool)
+	lease := LeaseKey(g.log.stream, deadLetterLease(g.name, r.ID))
+	cmd := g.failuresCommand("lease", r.ID.String(), r.ID.Entry(), lease, millis(deadLetterTimeout))
+	unfinished, err := query(ctx, g.log, "begin a dead letter of "+g.name, cmd, redis.Bool)
 	if err != nil {
 		return err
 	}
@@ -267,15 +267,15 @@ func (l *Log) WriteDeadLetter(ctx context.Context, group string, r evtlog.Record
 	if err := write(ctx); err != nil {
 		return err // the append may still arrive, so the lease stays
 	}
-	_ = l.exec(ctx, "end a dead letter of "+group, command{"DEL", lease}, nil) // otherwise the lease expires
+	_ = g.log.exec(ctx, "end a dead letter of "+g.name, command{"DEL", lease}, nil) // otherwise the lease expires
 	return nil
 }
 
-// WritesDeadLetter reports whether [Log.WriteDeadLetter] is in progress for one of the records, in any process.
+// WritesDeadLetter reports whether [Group.WriteDeadLetter] is in progress for one of the records, in any process.
 func (l *Log) WritesDeadLetter(ctx context.Context, c Copies) (bool, error) {
 	cmd := command{"EXISTS"}
 	for _, r := range c.Records {
-		cmd = append(cmd, l.stream.Lease(deadLetterLease(c.Group, r.ID)))
+		cmd = append(cmd, LeaseKey(l.stream, deadLetterLease(c.Group, r.ID)))
 	}
 	return query(ctx, l, "check the dead letters of "+c.Group, cmd, redis.Bool)
 }

@@ -40,18 +40,18 @@ func delaysOf(elements []string) map[string]time.Duration {
 
 // Delays returns the stored delay of each group that has one. It is zero for a group whose delay was ended.
 func (l *Log) Delays(ctx context.Context) (map[string]time.Duration, error) {
-	elements, err := query(ctx, l, "SMEMBERS", command{"SMEMBERS", l.stream.Delays()}, redis.Strings)
+	elements, err := query(ctx, l, "SMEMBERS", command{"SMEMBERS", DelaysKey(l.stream)}, redis.Strings)
 	return delaysOf(elements), err
 }
 
-// SetDelay stores the delay of a group, in whole milliseconds, and reports whether that was a change.
+// SetDelay stores the delay of the group, in whole milliseconds, and reports whether that was a change.
 // Without replace, a stored delay stays. The group need not exist yet.
-func (l *Log) SetDelay(ctx context.Context, group string, delay time.Duration, replace bool) (changed bool, err error) {
-	if err := keyspace.CheckGroup(group); err != nil {
+func (g *Group) SetDelay(ctx context.Context, delay time.Duration, replace bool) (changed bool, err error) {
+	if err := keyspace.CheckGroup(g.name); err != nil {
 		return false, err
 	}
-	cmd := eval(setDelayScript, []string{l.stream.Delays()}, group, delay.Milliseconds(), replace)
-	return query(ctx, l, "set the delay of "+group, cmd, redis.Bool)
+	cmd := eval(setDelayScript, []string{DelaysKey(g.log.stream)}, g.name, delay.Milliseconds(), replace)
+	return query(ctx, g.log, "set the delay of "+g.name, cmd, redis.Bool)
 }
 
 // NextDue describes the next unread entry of a delayed group.
@@ -70,11 +70,11 @@ func (n NextDue) Lagging() bool { return n.live == laggingPosition }
 // it is waiting for more records from the archive.
 func (n NextDue) AwaitsFill() bool { return n.Lagging() && !n.Exists }
 
-// NextDue returns the next unread entry of a group with this delay. Without such a group the error is
+// NextDue returns the next unread entry of the group with this delay. If the group does not exist, the error is
 // [evtlog.ErrNoGroup].
-func (l *Log) NextDue(ctx context.Context, group string, delay time.Duration) (next NextDue, err error) {
-	err = l.with(ctx, "next due record of "+group, func(s *session) error {
-		s.send(eval(dueScript, l.memberKeys(group), group, "", millis(delay), 0))
+func (g *Group) NextDue(ctx context.Context, delay time.Duration) (next NextDue, err error) {
+	err = g.log.with(ctx, "next due record of "+g.name, func(s *session) error {
+		s.send(eval(dueScript, g.log.memberKeys(g.name), g.name, "", millis(delay), 0))
 		if err := s.Flush(); err != nil {
 			return err
 		}

@@ -54,17 +54,17 @@ func (l *Log) failuresKey(group string) string { return l.stream.Prefix() + "fai
 
 func (l *Log) failureSignalsKey() string { return l.stream.Prefix() + "failing" }
 
-func (l *Log) failuresCommand(group string, args ...any) command {
-	redrive := l.redriveKeys(group)
-	keys := append(l.memberKeys(group), l.failuresKey(group), l.failureSignalsKey(), redrive[0], redrive[1])
-	return append(eval(failuresScript, keys, group), args...)
+func (g *Group) failuresCommand(args ...any) command {
+	redrive := g.log.redriveKeys(g.name)
+	keys := append(g.log.memberKeys(g.name), g.log.failuresKey(g.name), g.log.failureSignalsKey(), redrive[0], redrive[1])
+	return append(eval(failuresScript, keys, g.name), args...)
 }
 
 // NoteFailures stores a member's changes. lost counts the failed records that the member no longer
 // owns.
-func (l *Log) NoteFailures(ctx context.Context, group, member string, changes []FailureChange) (lost int, err error) {
+func (g *Group) NoteFailures(ctx context.Context, member string, changes []FailureChange) (lost int, err error) {
 	for part := range slices.Chunk(changes, notesPerCall) {
-		cmd := l.failuresCommand(group, "note", member)
+		cmd := g.failuresCommand("note", member)
 		for _, c := range part {
 			pause := ""
 			if !c.Finished {
@@ -72,7 +72,7 @@ func (l *Log) NoteFailures(ctx context.Context, group, member string, changes []
 			}
 			cmd = append(cmd, c.ID.String(), c.ID.Entry(), pause, c.Text)
 		}
-		n, err := query(ctx, l, "note failures of "+group, cmd, redis.Int)
+		n, err := query(ctx, g.log, "note failures of "+g.name, cmd, redis.Int)
 		if err != nil {
 			return lost, err
 		}
@@ -82,15 +82,15 @@ func (l *Log) NoteFailures(ctx context.Context, group, member string, changes []
 }
 
 // Failures returns the note of each record, or the zero Failure if it has none.
-func (l *Log) Failures(ctx context.Context, group string, ids []evtid.ID) ([]Failure, error) {
+func (g *Group) Failures(ctx context.Context, ids []evtid.ID) ([]Failure, error) {
 	if len(ids) == 0 {
 		return nil, nil
 	}
-	cmd := command{"HMGET", l.failuresKey(group)}
+	cmd := command{"HMGET", g.log.failuresKey(g.name)}
 	for _, id := range ids {
 		cmd = append(cmd, id.String())
 	}
-	notes, err := query(ctx, l, "read failures of "+group, cmd, redis.Strings)
+	notes, err := query(ctx, g.log, "read failures of "+g.name, cmd, redis.Strings)
 	failures := make([]Failure, len(notes))
 	for i, note := range notes {
 		failures[i] = failureOf(note)
@@ -110,8 +110,8 @@ func failureOf(note string) Failure {
 }
 
 // PruneFailures removes the notes and requests of the records that the group has finished.
-func (l *Log) PruneFailures(ctx context.Context, group string) error {
-	return l.pruneFailures(ctx, group, "")
+func (g *Group) PruneFailures(ctx context.Context) error {
+	return g.pruneFailures(ctx, "")
 }
 
 // EraseFailures replaces the error texts of all groups during an erasure. It cannot select by key,
@@ -126,7 +126,7 @@ func (l *Log) EraseFailures(ctx context.Context) error {
 		if !ok {
 			continue
 		}
-		if err := l.pruneFailures(ctx, group, erasedText); err != nil {
+		if err := l.Group(group).pruneFailures(ctx, erasedText); err != nil {
 			return err
 		}
 	}
@@ -138,8 +138,8 @@ func (l *Log) failureSignals(ctx context.Context) ([]string, error) {
 }
 
 // pruneFailures also replaces the remaining texts, unless replacement is "".
-func (l *Log) pruneFailures(ctx context.Context, group, replacement string) error {
-	fields, err := query(ctx, l, "list failures of "+group, command{"HKEYS", l.failuresKey(group)}, redis.Strings)
+func (g *Group) pruneFailures(ctx context.Context, replacement string) error {
+	fields, err := query(ctx, g.log, "list failures of "+g.name, command{"HKEYS", g.log.failuresKey(g.name)}, redis.Strings)
 	if err != nil {
 		return err
 	}
@@ -152,66 +152,66 @@ func (l *Log) pruneFailures(ctx context.Context, group, replacement string) erro
 		ids[id] = true
 	}
 	for part := range slices.Chunk(slices.Collect(maps.Keys(ids)), notesPerCall) {
-		cmd := l.failuresCommand(group, "prune", replacement)
+		cmd := g.failuresCommand("prune", replacement)
 		for _, id := range part {
 			cmd = append(cmd, id.String(), id.Entry())
 		}
-		if err := l.exec(ctx, "prune failures of "+group, cmd, nil); err != nil {
+		if err := g.log.exec(ctx, "prune failures of "+g.name, cmd, nil); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// deleteFailures removes the notes and signals of a group that is deleted.
-func (l *Log) deleteFailures(ctx context.Context, group string) error {
-	signals, err := l.failureSignals(ctx)
+// deleteFailures removes the notes and signals of the group that is deleted.
+func (g *Group) deleteFailures(ctx context.Context) error {
+	signals, err := g.log.failureSignals(ctx)
 	if err != nil {
 		return err
 	}
-	if err := l.exec(ctx, "delete failures of "+group, command{"DEL", l.failuresKey(group)}, nil); err != nil {
+	if err := g.log.exec(ctx, "delete failures of "+g.name, command{"DEL", g.log.failuresKey(g.name)}, nil); err != nil {
 		return err
 	}
-	own := slices.DeleteFunc(signals, func(signal string) bool { return !strings.HasPrefix(signal, group+":") })
+	own := slices.DeleteFunc(signals, func(signal string) bool { return !strings.HasPrefix(signal, g.name+":") })
 	if len(own) == 0 {
 		return nil
 	}
-	return l.exec(ctx, "SREM", command(redis.Args{"SREM", l.failureSignalsKey()}.AddFlat(own)), nil)
+	return g.log.exec(ctx, "SREM", command(redis.Args{"SREM", g.log.failureSignalsKey()}.AddFlat(own)), nil)
 }
 
 // RequestRetry asks the record's member to retry it without waiting for the backoff. ok is false if
 // the record is neither pending nor in the redrive queue.
-func (l *Log) RequestRetry(ctx context.Context, group string, id evtid.ID) (ok bool, err error) {
-	return query(ctx, l, "request a retry in "+group, l.failuresCommand(group, "retry", id.String(), id.Entry()), redis.Bool)
+func (g *Group) RequestRetry(ctx context.Context, id evtid.ID) (ok bool, err error) {
+	return query(ctx, g.log, "request a retry in "+g.name, g.failuresCommand("retry", id.String(), id.Entry()), redis.Bool)
 }
 
 // TakeRetryRequest removes the request for a record. ok is false if it was gone.
-func (l *Log) TakeRetryRequest(ctx context.Context, group string, id evtid.ID) (ok bool, err error) {
-	return query(ctx, l, "SREM", command{"SREM", l.failureSignalsKey(), group + retryInfix + id.String()}, redis.Bool)
+func (g *Group) TakeRetryRequest(ctx context.Context, id evtid.ID) (ok bool, err error) {
+	return query(ctx, g.log, "SREM", command{"SREM", g.log.failureSignalsKey(), g.name + retryInfix + id.String()}, redis.Bool)
 }
 
 // ReleasePending acknowledges a record that an operator has turned into the given dead letter,
 // regardless of which member owns it, and signals the members. It is safe to retry.
-func (l *Log) ReleasePending(ctx context.Context, group string, id, letter evtid.ID) error {
-	items, err := l.redriveItemsOf(ctx, group, id)
+func (g *Group) ReleasePending(ctx context.Context, id, letter evtid.ID) error {
+	items, err := g.redriveItemsOf(ctx, id)
 	if err != nil {
 		return err
 	}
 	for _, item := range items {
-		if err := l.RemoveRedrive(ctx, group, item); err != nil {
+		if err := g.RemoveRedrive(ctx, item); err != nil {
 			return err
 		}
 	}
-	return l.exec(ctx, "release a record of "+group, l.failuresCommand(group, "release", id.String(), id.Entry(), letter.String()), nil)
+	return g.log.exec(ctx, "release a record of "+g.name, g.failuresCommand("release", id.String(), id.Entry(), letter.String()), nil)
 }
 
 // PendingSignals is the part of [Signals] about pending records.
 type PendingSignals struct {
 	// HasNotes is true if the group has failure notes or requests.
 	HasNotes bool
-	// Retry has the records of [Log.RequestRetry].
+	// Retry has the records of [Group.RequestRetry].
 	Retry []evtid.ID
-	// Released changes with each [Log.ReleasePending] and [Log.RemoveCopies].
+	// Released changes with each [Group.ReleasePending] and [Log.RemoveCopies].
 	Released string
 }
 

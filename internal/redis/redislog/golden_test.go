@@ -500,7 +500,7 @@ func consumeGolden(r *goldenRig) {
 	if in.GroupStart == "new" {
 		start = NewAbove(evtid.ID{})
 	}
-	_, err := l.CreateGroup(r.t.Context(), in.Group, start)
+	_, err := l.Group(in.Group).Create(r.t.Context(), start)
 	r.must(err)
 	g := readerOf(r.t, l, in.Group, in.Consumer)
 	handle := func(entries []Entry, err error) int {
@@ -520,7 +520,7 @@ func consumeGolden(r *goldenRig) {
 	var cursor ClaimCursor
 	for r.more("XAUTOCLAIM") {
 		r.must(g.FlushAcks())
-		claimed, _, err := l.ClaimIdle(r.t.Context(), in.Group, in.Consumer, time.Duration(in.MinIdleMS)*time.Millisecond, &cursor, in.Count)
+		claimed, _, err := l.Group(in.Group).ClaimIdle(r.t.Context(), in.Consumer, time.Duration(in.MinIdleMS)*time.Millisecond, &cursor, in.Count)
 		r.must(err)
 		if len(claimed) > 0 {
 			handle(g.ReadPending(false, claimed[0].ID.Prev(), len(claimed)))

@@ -40,18 +40,18 @@ type sentRead struct {
 	block time.Duration
 }
 
-// NewGroupReader dials the connection. The group need not exist yet; reads then
+// NewReader dials the connection. The group need not exist yet; reads then
 // fail with [evtlog.ErrNoGroup].
-func (l *Log) NewGroupReader(ctx context.Context, group, consumer string) (*GroupReader, error) {
-	if err := checkGroupMember(group, consumer); err != nil {
+func (g *Group) NewReader(ctx context.Context, consumer string) (*GroupReader, error) {
+	if err := checkGroupMember(g.name, consumer); err != nil {
 		return nil, err
 	}
-	who := group + "/" + consumer
-	conn, err := l.dial(ctx, "reader:"+l.stream.String()+":"+who, "read "+who)
+	who := g.name + "/" + consumer
+	conn, err := g.log.dial(ctx, "reader:"+g.log.stream.String()+":"+who, "read "+who)
 	if err != nil {
 		return nil, err
 	}
-	return &GroupReader{conn: conn, live: l.stream.Key(), catchUp: l.stream.CatchUpStream(group), group: group, consumer: consumer}, nil
+	return &GroupReader{conn: conn, live: g.log.stream.Key(), catchUp: g.log.stream.CatchUpStream(g.name), group: g.name, consumer: consumer}, nil
 }
 
 // ReadNew reads up to count new entries of the group. If it has no new entries, ReadNew

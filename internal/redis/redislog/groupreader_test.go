@@ -163,7 +163,7 @@ func TestSendCarriesAcksAndRepliesLater(t *testing.T) {
 	// The server works on it without anybody taking the reply.
 	deadline := time.Now().Add(10 * time.Second)
 	for done := false; !done; {
-		pending, err := l.Pending(t.Context(), "g", evtid.ID{}, 10, "", 0)
+		pending, err := l.Group("g").Pending(t.Context(), evtid.ID{}, 10, "", 0)
 		if err != nil || time.Now().After(deadline) {
 			t.Fatalf("%v, %v", pending, err)
 		}
@@ -285,7 +285,7 @@ func TestAcksFollowATrim(t *testing.T) {
 	if err := g.FlushAcks(); err != nil || g.Acked() != 4 || g.LostAcks() != 1 {
 		t.Fatalf("%v, acked %d, lost %d", err, g.Acked(), g.LostAcks())
 	}
-	if left, err := l.Pending(t.Context(), "g", evtid.ID{}, 10, "", 0); err != nil || len(left) != 0 {
+	if left, err := l.Group("g").Pending(t.Context(), evtid.ID{}, 10, "", 0); err != nil || len(left) != 0 {
 		t.Fatalf("left pending: %v, %v", left, err)
 	}
 }

@@ -18,6 +18,15 @@ import (
 // the group receives nothing from that stream.
 const laggingPosition = "9223372036854775807-0"
 
+// Group is a handle for one consumer group of a stream. It is safe for concurrent use.
+type Group struct {
+	log  *Log
+	name string
+}
+
+// Group returns a handle for the named group, without contacting Redis. The group need not exist.
+func (l *Log) Group(name string) *Group { return &Group{log: l, name: name} }
+
 // GroupInfo describes a consumer group.
 type GroupInfo struct {
 	Name string
@@ -53,7 +62,7 @@ func (l *Log) Groups(ctx context.Context) (groups []GroupInfo, err error) {
 		for i, g := range groups {
 			cmds[i] = command{"XINFO", "GROUPS", l.stream.CatchUpStream(g.Name)}
 		}
-		replies, err := s.pipeline(append(cmds, command{"XREVRANGE", l.stream.Trimmed(), "+", "-", "COUNT", 1})...)
+		replies, err := s.pipeline(append(cmds, command{"XREVRANGE", TrimMarkKey(l.stream), "+", "-", "COUNT", 1})...)
 		if err != nil {
 			return err
 		}
@@ -73,23 +82,23 @@ func (l *Log) Groups(ctx context.Context) (groups []GroupInfo, err error) {
 
 // LiveInfo describes the group in the live stream only, which takes one command. It returns
 // [evtlog.ErrNoGroup] if the group does not exist.
-func (l *Log) LiveGroup(ctx context.Context, group string) (GroupInfo, error) {
-	return l.groupIn(ctx, l.stream.Key(), group)
+func (g *Group) LiveInfo(ctx context.Context) (GroupInfo, error) {
+	return g.infoIn(ctx, g.log.stream.Key())
 }
 
 // CatchUpInfo is like [Group.LiveInfo] for the group's catch-up stream.
-func (l *Log) GroupInCatchUpStream(ctx context.Context, group string) (GroupInfo, error) {
-	return l.groupIn(ctx, l.stream.CatchUpStream(group), group)
+func (g *Group) CatchUpInfo(ctx context.Context) (GroupInfo, error) {
+	return g.infoIn(ctx, g.log.stream.CatchUpStream(g.name))
 }
 
-func (l *Log) groupIn(ctx context.Context, key, group string) (GroupInfo, error) {
-	groups, err := query(ctx, l, "XINFO GROUPS", command{"XINFO", "GROUPS", key}, func(reply any, _ error) ([]GroupInfo, error) {
+func (g *Group) infoIn(ctx context.Context, key string) (GroupInfo, error) {
+	groups, err := query(ctx, g.log, "XINFO GROUPS", command{"XINFO", "GROUPS", key}, func(reply any, _ error) ([]GroupInfo, error) {
 		return groupsOf(reply)
 	})
 	if err != nil && !isNoKey(err) {
 		return GroupInfo{}, err
 	}
-	return l.findGroup(groups, group)
+	return g.log.findGroup(groups, g.name)
 }
 
 // join adds the group's state in its catch-up stream. After Redis was wiped, the position in the
@@ -127,12 +136,12 @@ func groupsOf(reply any) ([]GroupInfo, error) {
 }
 
 // Info describes the group. It returns [evtlog.ErrNoGroup] if the group does not exist.
-func (l *Log) Group(ctx context.Context, group string) (GroupInfo, error) {
-	groups, err := l.Groups(ctx)
+func (g *Group) Info(ctx context.Context) (GroupInfo, error) {
+	groups, err := g.log.Groups(ctx)
 	if err != nil {
 		return GroupInfo{}, err
 	}
-	return l.findGroup(groups, group)
+	return g.log.findGroup(groups, g.name)
 }
 
 func (l *Log) findGroup(groups []GroupInfo, group string) (GroupInfo, error) {
@@ -174,19 +183,19 @@ func positionOf(id evtid.ID) string {
 
 // Create creates the group and its catch-up stream, and also the live stream if necessary. If the
 // group already exists, it keeps its position and created is false.
-func (l *Log) CreateGroup(ctx context.Context, group string, at StartAt) (created bool, err error) {
-	if err := keyspace.CheckGroup(group); err != nil {
+func (g *Group) Create(ctx context.Context, at StartAt) (created bool, err error) {
+	if err := keyspace.CheckGroup(g.name); err != nil {
 		return false, err
 	}
 	if at == (StartAt{}) {
 		return false, badArgument("Create", "start", "say where the group starts: Oldest, NewAbove or AfterID")
 	}
-	archived, err := l.PublishedWatermark(ctx)
+	archived, err := g.log.PublishedWatermark(ctx)
 	if err != nil {
 		return false, err
 	}
-	cmd := eval(placeScript, l.placeKeys(group), group, at.position, "create", positionOf(archived), at.delivered)
-	return query(ctx, l, "create group "+group, cmd, redis.Bool)
+	cmd := eval(placeScript, g.log.placeKeys(g.name), g.name, at.position, "create", positionOf(archived), at.delivered)
+	return query(ctx, g.log, "create group "+g.name, cmd, redis.Bool)
 }
 
 // GroupState is the result of [Group.Check].
@@ -213,25 +222,25 @@ type GroupState struct {
 //
 // last is an ID up to which the group is known to have read. If it is zero, a repair may cause
 // redeliveries. Check returns [evtlog.ErrNoGroup] if the group does not exist.
-func (l *Log) CheckGroup(ctx context.Context, group string, last evtid.ID) (g GroupState, err error) {
-	archived, err := l.PublishedWatermark(ctx) // first, because it rises
+func (g *Group) Check(ctx context.Context, last evtid.ID) (state GroupState, err error) {
+	archived, err := g.log.PublishedWatermark(ctx) // first, because it rises
 	if err != nil {
-		return g, err
+		return state, err
 	}
-	cmd := eval(checkScript, l.placeKeys(group), group, positionOf(last))
-	err = l.exec(ctx, "check group "+group, cmd, func(reply any) error {
+	cmd := eval(checkScript, g.log.placeKeys(g.name), g.name, positionOf(last))
+	err = g.log.exec(ctx, "check group "+g.name, cmd, func(reply any) error {
 		ids, err := stringsOf(reply)
 		if err != nil {
 			return err
 		}
 		if len(ids) < 4 {
-			return l.noGroup(group)
+			return g.log.noGroup(g.name)
 		}
-		g, err = groupState(ids)
-		g.Archived = archived
+		state, err = groupState(ids)
+		state.Archived = archived
 		return err
 	})
-	return g, err
+	return state, err
 }
 
 // groupState decodes the reply of check.lua.
@@ -266,11 +275,11 @@ type MemberInfo struct {
 	Idle time.Duration
 }
 
-// Members lists the members of a group. Without such a group the error is
+// Members lists the members of the group. If the group does not exist, the error is
 // [evtlog.ErrNoGroup].
-func (l *Log) Members(ctx context.Context, group string) (members []MemberInfo, err error) {
-	err = l.with(ctx, "XINFO CONSUMERS "+group, func(s *session) error {
-		replies, err := s.pipeline(command{"XINFO", "CONSUMERS", l.stream.Key(), group}, command{"XINFO", "CONSUMERS", l.stream.CatchUpStream(group), group})
+func (g *Group) Members(ctx context.Context) (members []MemberInfo, err error) {
+	err = g.log.with(ctx, "XINFO CONSUMERS "+g.name, func(s *session) error {
+		replies, err := s.pipeline(command{"XINFO", "CONSUMERS", g.log.stream.Key(), g.name}, command{"XINFO", "CONSUMERS", g.log.stream.CatchUpStream(g.name), g.name})
 		if err != nil {
 			return err
 		}
@@ -345,8 +354,8 @@ func (e *MemberBusyError) Error() string {
 //
 // The error is a [*MemberBusyError] if pending entries remain, or [evtlog.ErrNoGroup]. Removing a
 // member that does not exist succeeds.
-func (l *Log) RemoveMember(ctx context.Context, group, member, successor string, minIdle time.Duration) (moved int64, err error) {
-	if err := checkGroupMember(group, member); err != nil {
+func (g *Group) RemoveMember(ctx context.Context, member, successor string, minIdle time.Duration) (moved int64, err error) {
+	if err := checkGroupMember(g.name, member); err != nil {
 		return 0, err
 	}
 	if successor != "" {
@@ -357,9 +366,9 @@ func (l *Log) RemoveMember(ctx context.Context, group, member, successor string,
 	if successor == member {
 		return 0, badArgument("RemoveMember", "successor", "it is the member that is to be removed")
 	}
-	cmd := eval(removeMemberScript, l.memberKeys(group), group, member, successor, millis(minIdle))
+	cmd := eval(removeMemberScript, g.log.memberKeys(g.name), g.name, member, successor, millis(minIdle))
 	for again := true; again; {
-		err := l.exec(ctx, "remove member "+group+"/"+member, cmd, func(reply any) error {
+		err := g.log.exec(ctx, "remove member "+g.name+"/"+member, cmd, func(reply any) error {
 			parts, err := redis.Int64s(reply, nil)
 			if err != nil {
 				return protocolError("the script that removes a member has not returned three numbers")
@@ -370,7 +379,7 @@ func (l *Log) RemoveMember(ctx context.Context, group, member, successor string,
 			moved += parts[0]
 			again = parts[1] == 1
 			if parts[2] > 0 && !again {
-				return &MemberBusyError{Stream: l.stream, Group: group, Member: member}
+				return &MemberBusyError{Stream: g.log.stream, Group: g.name, Member: member}
 			}
 			return nil
 		})
@@ -390,22 +399,22 @@ func checkGroupMember(group, member string) error {
 
 // SetPaused pauses or resumes the group in all processes, which notice the change within about a
 // second. Pausing a group that does not exist returns [evtlog.ErrNoGroup].
-func (l *Log) SetPaused(ctx context.Context, group string, paused bool) error {
-	if err := keyspace.CheckGroup(group); err != nil {
+func (g *Group) SetPaused(ctx context.Context, paused bool) error {
+	if err := keyspace.CheckGroup(g.name); err != nil {
 		return err
 	}
 	if !paused {
-		return l.exec(ctx, "SREM", command{"SREM", l.stream.Paused(), group}, nil)
+		return g.log.exec(ctx, "SREM", command{"SREM", PausedKey(g.log.stream), g.name}, nil)
 	}
-	if _, err := l.Members(ctx, group); err != nil {
+	if _, err := g.Members(ctx); err != nil {
 		return err
 	}
-	return l.exec(ctx, "pause "+group, eval(pauseScript, []string{l.stream.Paused()}, group), nil)
+	return g.log.exec(ctx, "pause "+g.name, eval(pauseScript, []string{PausedKey(g.log.stream)}, g.name), nil)
 }
 
 // PausedGroups returns the groups that SetPaused has paused.
 func (l *Log) PausedGroups(ctx context.Context) (groups []string, err error) {
-	return query(ctx, l, "SMEMBERS", command{"SMEMBERS", l.stream.Paused()}, redis.Strings)
+	return query(ctx, l, "SMEMBERS", command{"SMEMBERS", PausedKey(l.stream)}, redis.Strings)
 }
 
 // SeekPlan describes the effects of [Group.Seek].
@@ -428,52 +437,52 @@ type SeekPlan struct {
 //
 // Pause the group's members first, because an acknowledgement that is in flight would also apply
 // after the move. Seek returns [evtlog.ErrNoGroup] if the group does not exist.
-func (l *Log) Seek(ctx context.Context, group string, target, archived evtid.ID, dryRun bool) (plan SeekPlan, err error) {
-	if err := keyspace.CheckGroup(group); err != nil {
+func (g *Group) Seek(ctx context.Context, target, archived evtid.ID, dryRun bool) (plan SeekPlan, err error) {
+	if err := keyspace.CheckGroup(g.name); err != nil {
 		return SeekPlan{}, err
 	}
-	g, err := l.Group(ctx, group)
+	info, err := g.Info(ctx)
 	if err != nil {
 		return SeekPlan{}, err
 	}
-	if l.stream.Adopted() && !g.HasCatchUp { // the move would give it a late stream, and trims would stop waiting
-		return SeekPlan{}, badArgument("Seek", "group", "only other programs use "+group+"; move it with XGROUP SETID")
+	if g.log.stream.Adopted() && !info.HasCatchUp { // the move would give it a late stream, and trims would stop waiting
+		return SeekPlan{}, badArgument("Seek", "group", "only other programs use "+g.name+"; move it with XGROUP SETID")
 	}
-	top, err := l.end(ctx)
+	top, err := g.log.end(ctx)
 	if err != nil {
 		return SeekPlan{}, err
 	}
 	target = evtid.Earlier(target, evtid.Later(top, archived))
 	plan = SeekPlan{
-		Group: group, From: g.LastDelivered, Target: target, Pending: g.Pending,
-		Skipped: Span{After: g.LastDelivered, To: target}, Repeated: Span{After: target, To: g.LastDelivered},
+		Group: g.name, From: info.LastDelivered, Target: target, Pending: info.Pending,
+		Skipped: Span{After: info.LastDelivered, To: target}, Repeated: Span{After: target, To: info.LastDelivered},
 	}
 	if dryRun {
 		return plan, nil
 	}
-	if err := l.exec(ctx, "seek "+group, eval(placeScript, l.placeKeys(group), group, positionOf(target), "move"), nil); err != nil {
+	if err := g.log.exec(ctx, "seek "+g.name, eval(placeScript, g.log.placeKeys(g.name), g.name, positionOf(target), "move"), nil); err != nil {
 		return plan, err
 	}
-	_ = l.PruneFailures(ctx, group) // best effort, because the members also prune
+	_ = g.PruneFailures(ctx) // best effort, because the members also prune
 	return plan, nil
 }
 
 // SeekBack moves the group back to target if it has read beyond target. It changes nothing and
 // returns false if the group does not exist, or if the move would discard a pending entry at or
 // below target.
-func (l *Log) SeekBack(ctx context.Context, group string, target evtid.ID) (ok bool, err error) {
-	if err := keyspace.CheckGroup(group); err != nil {
+func (g *Group) SeekBack(ctx context.Context, target evtid.ID) (ok bool, err error) {
+	if err := keyspace.CheckGroup(g.name); err != nil {
 		return false, err
 	}
-	cmd := eval(placeScript, l.placeKeys(group), group, positionOf(target), "back")
-	return query(ctx, l, "seek back "+group, cmd, redis.Bool)
+	cmd := eval(placeScript, g.log.placeKeys(g.name), g.name, positionOf(target), "back")
+	return query(ctx, g.log, "seek back "+g.name, cmd, redis.Bool)
 }
 
 // end returns the newest id that the stream ever had, also if the stream was deleted after
 // a trim.
 func (l *Log) end(ctx context.Context) (end evtid.ID, err error) {
 	err = l.with(ctx, "newest id", func(s *session) error {
-		replies, err := s.pipelineAll(command{"XINFO", "STREAM", l.stream.Key()}, command{"XREVRANGE", l.stream.Trimmed(), "+", "-", "COUNT", 1})
+		replies, err := s.pipelineAll(command{"XINFO", "STREAM", l.stream.Key()}, command{"XREVRANGE", TrimMarkKey(l.stream), "+", "-", "COUNT", 1})
 		if err != nil {
 			return err
 		}

@@ -13,19 +13,19 @@ import (
 func TestCreateGroupRejects(t *testing.T) {
 	t.Parallel()
 	srv, l := realLog(t)
-	if _, err := l.CreateGroup(t.Context(), "g", StartAt{}); Classify(err) != Caller {
+	if _, err := l.Group("g").Create(t.Context(), StartAt{}); Classify(err) != Caller {
 		t.Errorf("no start: %v", err)
 	}
-	if _, err := l.CreateGroup(t.Context(), "a b", Oldest()); Classify(err) != Caller {
+	if _, err := l.Group("a b").Create(t.Context(), Oldest()); Classify(err) != Caller {
 		t.Errorf("a bad name: %v", err)
 	}
 	srv.Do("SET", l.stream.Key(), "x")
-	if _, err := l.CreateGroup(t.Context(), "g", Oldest()); !errors.Is(err, evtlog.ErrWrongType) {
+	if _, err := l.Group("g").Create(t.Context(), Oldest()); !errors.Is(err, evtlog.ErrWrongType) {
 		t.Errorf("another type: %v", err)
 	}
 	srv.Do("DEL", l.stream.Key())
 	srv.Do("CONFIG", "SET", "maxmemory", "1")
-	if created, err := l.CreateGroup(t.Context(), "g", Oldest()); err != nil || !created {
+	if created, err := l.Group("g").Create(t.Context(), Oldest()); err != nil || !created {
 		t.Errorf("out of memory: %v, %v", created, err)
 	}
 }
@@ -52,8 +52,8 @@ func TestLease(t *testing.T) {
 	}
 	acquire("b", true)
 	// It ends by itself.
-	srv.Do("PEXPIRE", l.stream.Lease("skip:g"), "1")
-	wait.For(t, "the lease has ended", func() bool { return srv.Do("EXISTS", l.stream.Lease("skip:g")) == ":0" })
+	srv.Do("PEXPIRE", LeaseKey(l.stream, "skip:g"), "1")
+	wait.For(t, "the lease has ended", func() bool { return srv.Do("EXISTS", LeaseKey(l.stream, "skip:g")) == ":0" })
 	acquire("a", true)
 }
 

@@ -105,7 +105,7 @@ func writerOf(t testing.TB, l *Log) *Writer {
 
 func readerOf(t testing.TB, l *Log, group, member string) *GroupReader {
 	t.Helper()
-	g, err := l.NewGroupReader(t.Context(), group, member)
+	g, err := l.Group(group).NewReader(t.Context(), member)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -115,7 +115,7 @@ func readerOf(t testing.TB, l *Log, group, member string) *GroupReader {
 
 func createGroup(t testing.TB, l *Log, group string, start StartAt) {
 	t.Helper()
-	if created, err := l.CreateGroup(t.Context(), group, start); err != nil || !created {
+	if created, err := l.Group(group).Create(t.Context(), start); err != nil || !created {
 		t.Fatalf("CreateGroup: created %v, %v", created, err)
 	}
 }

@@ -69,7 +69,7 @@ func (l *Log) WasArchived(ctx context.Context, first FirstAppend) (bool, error) 
 
 // archivedWith returns the IDs that Publish listed for the archived batch that covers id.
 func (l *Log) archivedWith(ctx context.Context, id evtid.ID) (ids string, err error) {
-	err = l.exec(ctx, "archived appends", command{"XRANGE", l.stream.OnceArchived(), id.Entry(), "+", "COUNT", 1}, func(reply any) error {
+	err = l.exec(ctx, "archived appends", command{"XRANGE", IdempotencyArchivedKey(l.stream), id.Entry(), "+", "COUNT", 1}, func(reply any) error {
 		var entry []any
 		var body []string
 		if entries, _ := reply.([]any); len(entries) == 0 {
@@ -97,12 +97,12 @@ func idsWithIdempotencyTag(records []evtlog.Record) (list []byte) {
 
 // KeysRestored reports whether a writer with [KeysFromPeer] can use new idempotency keys.
 func (l *Log) KeysRestored(ctx context.Context) (bool, error) {
-	return query(ctx, l, "check idempotency keys", eval(onceCheckScript, []string{l.stream.OnceRestored()}), redis.Bool)
+	return query(ctx, l, "check idempotency keys", eval(onceCheckScript, []string{IdempotencyRestoredKey(l.stream)}), redis.Bool)
 }
 
 // KeysRestoredThrough returns the archive's watermark at the last restore of the keys, or the zero ID.
 func (l *Log) KeysRestoredThrough(ctx context.Context) (evtid.ID, error) {
-	values, err := query(ctx, l, "last restore of idempotency keys", command{"HMGET", l.stream.OnceRestored(), "through"}, redis.Strings)
+	values, err := query(ctx, l, "last restore of idempotency keys", command{"HMGET", IdempotencyRestoredKey(l.stream), "through"}, redis.Strings)
 	entry := strings.Join(values, "")
 	if err != nil {
 		return evtid.ID{}, err
@@ -136,7 +136,7 @@ const restoreStep = 500
 // BeginKeyRestore returns nil if Redis has the idempotency keys of the archive for the last window.
 // connection is [Atomic.Connection], or "". It identifies a server that does not report its id.
 func (l *Log) BeginKeyRestore(ctx context.Context, connection string, window time.Duration) (*KeyRestore, error) {
-	cmd := eval(onceBeginScript, []string{l.stream.OnceRestored(), l.stream.Archived()}, connection, millis(window), rand.Text())
+	cmd := eval(onceBeginScript, []string{IdempotencyRestoredKey(l.stream), l.stream.Archived()}, connection, millis(window), rand.Text())
 	reply, err := query(ctx, l, "restore idempotency keys", cmd, redis.Values)
 	if err != nil {
 		return nil, err
@@ -170,10 +170,10 @@ func (r *KeyRestore) Add(ctx context.Context, record evtlog.Record) error {
 		return nil
 	}
 	age := max(0, r.now.Sub(record.ID.Time())) // an id can be ahead of the clock
-	r.keys = append(r.keys, r.log.stream.Once(tag.Hash))
+	r.keys = append(r.keys, IdempotencyKey(r.log.stream, tag.Hash))
 	r.args = append(r.args, record.ID.Entry()+" "+tag.Digest+restoredSuffix, millis(r.window-age))
 	if tag.Producer != "" {
-		r.producers[r.log.stream.Producer(tag.Producer)] = paddedEntryID(record.ID) + " " + tag.Next
+		r.producers[ProducerKey(r.log.stream, tag.Producer)] = paddedEntryID(record.ID) + " " + tag.Next
 	}
 	if len(r.keys) < restoreStep {
 		return nil
@@ -199,6 +199,6 @@ func (r *KeyRestore) Finish(ctx context.Context, w evtid.ID) error {
 	if err := r.flush(ctx); err != nil {
 		return err
 	}
-	cmd := eval(onceFinishScript, []string{r.log.stream.OnceRestored()}, r.server, r.epoch, millis(r.window), positionOf(w))
+	cmd := eval(onceFinishScript, []string{IdempotencyRestoredKey(r.log.stream)}, r.server, r.epoch, millis(r.window), positionOf(w))
 	return r.log.exec(ctx, "restore idempotency keys", cmd, nil)
 }

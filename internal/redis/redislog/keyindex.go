@@ -345,7 +345,7 @@ func paddedEntryID(id evtid.ID) string {
 	return string(ms) + zero[len(ms):len(zero)-len(seq)] + string(seq)
 }
 
-func (l *Log) indexKeys() []string { return []string{l.stream.Key(), l.stream.KeyIndex()} }
+func (l *Log) indexKeys() []string { return []string{l.stream.Key(), IndexKey(l.stream)} }
 
 func isNoScript(err error) bool { return errors.As(err, new(redis.Error)) } // other error replies are a *ServerError
 
@@ -357,7 +357,7 @@ func rejectedWith(err error, prefix string) bool {
 // PruneIndex removes trimmed records from the index of keys, until they are less than about a fifth of it.
 func (l *Log) PruneIndex(ctx context.Context) error {
 	const op = "prune the index of"
-	again, err := query(ctx, l, op, command{"EXISTS", l.stream.KeyIndex()}, redis.Bool)
+	again, err := query(ctx, l, op, command{"EXISTS", IndexKey(l.stream)}, redis.Bool)
 	for again && err == nil {
 		again, err = query(ctx, l, op, eval(keyPruneScript, l.indexKeys()), redis.Bool)
 	}
@@ -366,5 +366,5 @@ func (l *Log) PruneIndex(ctx context.Context) error {
 
 // DropIndex deletes the index of keys. Its next use builds it again.
 func (l *Log) DropIndex(ctx context.Context) error {
-	return l.exec(ctx, "delete the index of", command{"UNLINK", l.stream.KeyIndex()}, nil)
+	return l.exec(ctx, "delete the index of", command{"UNLINK", IndexKey(l.stream)}, nil)
 }

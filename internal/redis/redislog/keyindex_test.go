@@ -85,7 +85,7 @@ func readKey(t *testing.T, l *Log, key string, w evtlog.Window) (ids []evtid.ID)
 }
 
 func indexSize(srv *redistest.Server, l *Log) int {
-	n, _ := strconv.Atoi(srv.Do("ZCARD", l.stream.KeyIndex())[1:])
+	n, _ := strconv.Atoi(srv.Do("ZCARD", IndexKey(l.stream))[1:])
 	return n
 }
 
@@ -105,7 +105,7 @@ func TestAKeyIsReadWithoutWaitingForTheWholeIndex(t *testing.T) {
 		{"sparse", 9001, 18_000, 7, true},
 		{"unknown", 2001, records, 1, false},
 	} {
-		srv.Do("DEL", l.stream.KeyIndex())
+		srv.Do("DEL", IndexKey(l.stream))
 		got := readKey(t, l, c.key, evtlog.Window{After: at(c.first).Prev(), To: at(c.last), Limit: c.limit, Reverse: c.reverse})
 		if want := mixedIDs(c.key, c.first, c.last); !slices.Equal(got, want) {
 			t.Errorf("%+v: %d records, want %d", c, len(got), len(want))
@@ -191,7 +191,7 @@ func TestATrimLeavesNoHoleInAPageOfAKey(t *testing.T) {
 			proxy := faultproxy.Start(t, srv.Addr)
 			l, w := openAt(t, Config{URL: proxy.URL()}).Log(feed(t)), evtlog.Window{To: evtid.Max, Limit: 1000}
 			for trimAt := range int64(6) {
-				srv.Do("DEL", l.stream.Key(), l.stream.KeyIndex())
+				srv.Do("DEL", l.stream.Key(), IndexKey(l.stream))
 				fillKeyed(t, direct, records, withMixedKey)
 				if indexed {
 					readKey(t, direct, "sparse", w)

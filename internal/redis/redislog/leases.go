@@ -13,15 +13,15 @@ import (
 // A lease only avoids duplicate work. Its holder can stall for longer than ttl, so the work must
 // remain correct if two processes do it concurrently.
 func (l *Log) AcquireLease(ctx context.Context, name, owner string, ttl time.Duration) (held bool, err error) {
-	return query(ctx, l, "lease "+name, eval(leaseScript, []string{l.stream.Lease(name)}, owner, millis(ttl)), redis.Bool)
+	return query(ctx, l, "lease "+name, eval(leaseScript, []string{LeaseKey(l.stream, name)}, owner, millis(ttl)), redis.Bool)
 }
 
 // ReleaseLease releases the named lease if owner holds it.
 func (l *Log) ReleaseLease(ctx context.Context, name, owner string) error {
-	return l.exec(ctx, "release lease "+name, eval(leaseScript, []string{l.stream.Lease(name)}, owner, 0), nil)
+	return l.exec(ctx, "release lease "+name, eval(leaseScript, []string{LeaseKey(l.stream, name)}, owner, 0), nil)
 }
 
 // Leased reports whether anyone holds the named lease.
 func (l *Log) Leased(ctx context.Context, name string) (bool, error) {
-	return query(ctx, l, "check lease "+name, command{"EXISTS", l.stream.Lease(name)}, redis.Bool)
+	return query(ctx, l, "check lease "+name, command{"EXISTS", LeaseKey(l.stream, name)}, redis.Bool)
 }

@@ -28,7 +28,7 @@ func TestLeaseAtTheMemoryLimit(t *testing.T) {
 	if ok, err := acquire("w", "a"); !ok || err != nil {
 		t.Errorf("extending it: %v, %v", ok, err)
 	}
-	reply := srv.Do("PTTL", l.stream.Lease("w"))
+	reply := srv.Do("PTTL", LeaseKey(l.stream, "w"))
 	if left, err := strconv.Atoi(strings.TrimPrefix(reply, ":")); err != nil || left < 50_000 {
 		t.Errorf("it lasts %s ms more, want a minute", reply)
 	}
@@ -161,11 +161,11 @@ func TestLeaseLastsNoLongerThanItsHolderAsked(t *testing.T) {
 			t.Fatal(ok, err)
 		}
 	}
-	srv.Do("PEXPIRE", l.stream.Lease("w"), "4200000")
+	srv.Do("PEXPIRE", LeaseKey(l.stream, "w"), "4200000")
 	if ok, err := l.AcquireLease(t.Context(), "w", "another", time.Second); ok || err != nil {
 		t.Fatal(ok, err)
 	}
-	reply := srv.Do("PTTL", l.stream.Lease("w"))
+	reply := srv.Do("PTTL", LeaseKey(l.stream, "w"))
 	if left, err := strconv.Atoi(strings.TrimPrefix(reply, ":")); err != nil || left <= 1000 || left > 600_000 {
 		t.Errorf("it lasts %s ms more, want the holder's ten minutes", reply)
 	}

@@ -77,12 +77,12 @@ func catchUpStreamOf(key string) (name evtlog.StreamName, group string, ok bool)
 }
 
 // PruneCatchUp removes the acknowledged records from a group's catch-up stream. It works at Redis's memory limit.
-func (l *Log) PruneCatchUp(ctx context.Context, group string) error {
-	return l.exec(ctx, "prune "+group, eval(pruneScript, l.memberKeys(group), group), nil)
+func (g *Group) PruneCatchUp(ctx context.Context) error {
+	return g.log.exec(ctx, "prune "+g.name, eval(pruneScript, g.log.memberKeys(g.name), g.name), nil)
 }
 
 // EvictUnread removes the unread records from a group's catch-up stream, which is later refilled from the archive.
-func (l *Log) EvictUnread(ctx context.Context, group string) error {
-	_, err := l.dropUnread(ctx, group, evtid.Max)
+func (g *Group) EvictUnread(ctx context.Context) error {
+	_, err := g.dropUnread(ctx, evtid.Max)
 	return err
 }

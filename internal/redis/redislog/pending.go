@@ -39,21 +39,21 @@ type PendingEntry struct {
 // Pending lists up to n pending entries with id > after, in the order of their
 // ids. consumer "" means all members. Entries that were delivered less than minIdle ago
 // are left out. If the group does not exist, the error is [evtlog.ErrNoGroup].
-func (l *Log) Pending(ctx context.Context, group string, after evtid.ID, n int, consumer string, minIdle time.Duration) (entries []PendingEntry, err error) {
-	cmd, err := l.pendingCommand(group, after, n, consumer, minIdle)
+func (g *Group) Pending(ctx context.Context, after evtid.ID, n int, consumer string, minIdle time.Duration) (entries []PendingEntry, err error) {
+	cmd, err := g.pendingCommand(after, n, consumer, minIdle)
 	if err != nil {
 		return nil, err
 	}
-	err = l.with(ctx, "XPENDING "+group, func(s *session) (err error) {
-		entries, err = l.pending(s, group, cmd)
+	err = g.log.with(ctx, "XPENDING "+g.name, func(s *session) (err error) {
+		entries, err = g.pending(s, cmd)
 		return err
 	})
 	return entries[:min(n, len(entries))], err
 }
 
 // pending lists the pending entries of both streams. Those of the late stream are older.
-func (l *Log) pending(s *session, group string, cmd command) (entries []PendingEntry, err error) {
-	catchUp := append(command{cmd[0], l.stream.CatchUpStream(group)}, cmd[2:]...)
+func (g *Group) pending(s *session, cmd command) (entries []PendingEntry, err error) {
+	catchUp := append(command{cmd[0], g.log.stream.CatchUpStream(g.name)}, cmd[2:]...)
 	replies, err := s.pipeline(catchUp, cmd)
 	if err != nil {
 		return nil, err
@@ -71,11 +71,11 @@ func (l *Log) pending(s *session, group string, cmd command) (entries []PendingE
 	return entries, nil
 }
 
-func (l *Log) pendingCommand(group string, after evtid.ID, n int, consumer string, minIdle time.Duration) (command, error) {
+func (g *Group) pendingCommand(after evtid.ID, n int, consumer string, minIdle time.Duration) (command, error) {
 	if n <= 0 {
 		return nil, badArgument("Pending", "n", "it must be positive")
 	}
-	cmd := command{"XPENDING", l.stream.Key(), group}
+	cmd := command{"XPENDING", g.log.stream.Key(), g.name}
 	if minIdle > 0 {
 		cmd = append(cmd, "IDLE", millis(minIdle))
 	}
@@ -124,8 +124,8 @@ type PeekedEntry struct {
 
 // PeekPending reads up to n pending entries within span, in ID order, without counting a delivery.
 // A short page does not mark the end, but an empty page does.
-func (l *Log) PeekPending(ctx context.Context, group string, span Span, n int) ([]PeekedEntry, error) {
-	return l.peek(ctx, l.memberKeys(group), group, span, n)
+func (g *Group) PeekPending(ctx context.Context, span Span, n int) ([]PeekedEntry, error) {
+	return g.peek(ctx, g.log.memberKeys(g.name), span, n)
 }
 
 // AllPending yields all pending entries of a group in pages of up to n, except for foreign entries.
@@ -137,7 +137,7 @@ func (l *Log) AllPending(ctx context.Context, g GroupInfo, n int) iter.Seq2[[]Pe
 	}
 	return func(yield func([]PeekedEntry, error) bool) {
 		for span := (Span{To: evtid.Max}); !span.Empty(); {
-			page, err := l.peek(ctx, keys, g.Name, span, n)
+			page, err := l.Group(g.Name).peek(ctx, keys, span, n)
 			if err != nil {
 				yield(nil, err)
 				return
@@ -163,7 +163,7 @@ func roundedDown(id evtid.ID, raw string) evtid.ID {
 	return id
 }
 
-func (l *Log) peek(ctx context.Context, keys []string, group string, span Span, n int) (page []PeekedEntry, err error) {
+func (g *Group) peek(ctx context.Context, keys []string, span Span, n int) (page []PeekedEntry, err error) {
 	if span.Empty() {
 		return nil, nil
 	}
@@ -171,8 +171,8 @@ func (l *Log) peek(ctx context.Context, keys []string, group string, span Span, 
 	if !span.After.IsZero() {
 		from = span.After.Next().Entry()
 	}
-	err = l.with(ctx, "peek pending "+group, func(s *session) error {
-		s.send(eval(peekScript, keys, group, from, span.To.Entry(), n))
+	err = g.log.with(ctx, "peek pending "+g.name, func(s *session) error {
+		s.send(eval(peekScript, keys, g.name, from, span.To.Entry(), n))
 		if err := s.Flush(); err != nil {
 			return err
 		}
@@ -200,8 +200,8 @@ func scanPeeked(in *redisconn.Scanner) (page []PeekedEntry) {
 }
 
 // CountDelivery counts a delivery of a pending entry, and reports whether the member still has it.
-func (l *Log) CountDelivery(ctx context.Context, group, member string, id evtid.ID) (owned bool, err error) {
-	ids, err := l.touch(ctx, "count delivery", group, member, []evtid.ID{id}, 0, -1)
+func (g *Group) CountDelivery(ctx context.Context, member string, id evtid.ID) (owned bool, err error) {
+	ids, err := g.touch(ctx, "count delivery", member, []evtid.ID{id}, 0, -1)
 	return len(ids) > 0, err
 }
 
@@ -218,18 +218,18 @@ type ClaimCursor struct {
 // the group's two streams, without counting a delivery. deleted lists pending entries whose bodies
 // another client has removed. Redis drops them from the pending list, so the caller must report
 // them now.
-func (l *Log) ClaimIdle(ctx context.Context, group, member string, minIdle time.Duration, cursor *ClaimCursor, count int) (claimed, deleted []PendingEntry, err error) {
+func (g *Group) ClaimIdle(ctx context.Context, member string, minIdle time.Duration, cursor *ClaimCursor, count int) (claimed, deleted []PendingEntry, err error) {
 	claim := func(key, from string) command {
 		if from == "" || from == "0-0" {
 			from = "0"
 		}
-		if cursor.KeepTrimmed && key == l.stream.Key() {
-			return eval(claimScript, l.memberKeys(group), group, member, millis(minIdle), from, count)
+		if cursor.KeepTrimmed && key == g.log.stream.Key() {
+			return eval(claimScript, g.log.memberKeys(g.name), g.name, member, millis(minIdle), from, count)
 		}
-		return command{"XAUTOCLAIM", key, group, member, millis(minIdle), from, "COUNT", count, "JUSTID"}
+		return command{"XAUTOCLAIM", key, g.name, member, millis(minIdle), from, "COUNT", count, "JUSTID"}
 	}
-	err = l.with(ctx, "claim "+group+"/"+member, func(s *session) error {
-		replies, err := s.pipelineAll(claim(l.stream.CatchUpStream(group), cursor.catchUp), claim(l.stream.Key(), cursor.live))
+	err = g.log.with(ctx, "claim "+g.name+"/"+member, func(s *session) error {
+		replies, err := s.pipelineAll(claim(g.log.stream.CatchUpStream(g.name), cursor.catchUp), claim(g.log.stream.Key(), cursor.live))
 		if err != nil {
 			return err
 		}
@@ -275,37 +275,37 @@ func entriesOf(reply any, catchUp bool) (entries []PendingEntry, err error) {
 // MarkGone marks the group's pending entries up to through as lost, so that its members report
 // them. Call it when another client has trimmed the entries and the archive lacks them. It does
 // nothing unless w is the published watermark.
-func (l *Log) MarkGone(ctx context.Context, group string, through, w evtid.ID) (err error) {
-	cmd := eval(markGoneScript, append(l.memberKeys(group), l.stream.Archived()), group, positionOf(through), textOf(w))
+func (g *Group) MarkGone(ctx context.Context, through, w evtid.ID) (err error) {
+	cmd := eval(markGoneScript, append(g.log.memberKeys(g.name), g.log.stream.Archived()), g.name, positionOf(through), textOf(w))
 	for again := true; again && err == nil; {
-		again, err = query(ctx, l, "mark gone "+group, cmd, redis.Bool)
+		again, err = query(ctx, g.log, "mark gone "+g.name, cmd, redis.Bool)
 	}
 	return err
 }
 
 // Renew resets the idle time of entries that a member is working on, so that no other member claims
 // them. It returns the entries that the member still owns.
-func (l *Log) Renew(ctx context.Context, group, member string, ids []evtid.ID) (owned []evtid.ID, err error) {
-	return l.touch(ctx, "renew", group, member, ids, 0, 0)
+func (g *Group) Renew(ctx context.Context, member string, ids []evtid.ID) (owned []evtid.ID, err error) {
+	return g.touch(ctx, "renew", member, ids, 0, 0)
 }
 
 // Release returns entries that were fetched but never passed to a handler. It decrements their
 // delivery count and sets their idle time to idle, so that another member can claim them
 // immediately if idle is at least its MinIdle.
-func (l *Log) Release(ctx context.Context, group, member string, ids []evtid.ID, idle time.Duration) error {
-	_, err := l.touch(ctx, "release", group, member, ids, idle, 1)
+func (g *Group) Release(ctx context.Context, member string, ids []evtid.ID, idle time.Duration) error {
+	_, err := g.touch(ctx, "release", member, ids, idle, 1)
 	return err
 }
 
-func (l *Log) touch(ctx context.Context, op, group, member string, ids []evtid.ID, idle time.Duration, uncounted int) (owned []evtid.ID, err error) {
+func (g *Group) touch(ctx context.Context, op, member string, ids []evtid.ID, idle time.Duration, uncounted int) (owned []evtid.ID, err error) {
 	if len(ids) == 0 {
 		return nil, nil
 	}
-	cmd := eval(touchScript, l.memberKeys(group), group, member, idle.Milliseconds(), uncounted)
+	cmd := eval(touchScript, g.log.memberKeys(g.name), g.name, member, idle.Milliseconds(), uncounted)
 	for _, id := range ids {
 		cmd = append(cmd, id.Entry())
 	}
-	err = l.exec(ctx, op+" "+group+"/"+member, cmd, func(reply any) error {
+	err = g.log.exec(ctx, op+" "+g.name+"/"+member, cmd, func(reply any) error {
 		entries, err := entriesOf(reply, false)
 		for _, e := range entries {
 			owned = append(owned, e.ID)

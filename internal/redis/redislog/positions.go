@@ -161,7 +161,7 @@ func (p *GroupPositions) add(page positionsPage) (incomplete []string) {
 // above its position in known.
 func (l *Log) readPositions(ctx context.Context, stored, groups []string, known map[string]Position) (positionsPage, error) {
 	redrive := l.redriveKeys("")
-	keys := []string{l.stream.Key(), l.stream.Stamp(), l.stream.Archived(), l.stream.Paused(), redrive[2], l.stream.Checkpoint(), l.stream.Delays()}
+	keys := []string{l.stream.Key(), PositionsVersionKey(l.stream), l.stream.Archived(), PausedKey(l.stream), redrive[2], CheckpointKey(l.stream), DelaysKey(l.stream)}
 	cmd := eval(readPositionsScript, keys, l.stream.CatchUpStream(""), redrive[0], redriveSuffix, rowsPerCall, len(stored))
 	for _, group := range stored {
 		cmd = append(cmd, group)
@@ -277,26 +277,26 @@ func versionOf(reply any, _ error) (s PositionsVersion, err error) {
 
 // PositionsVersion reads the version of the positions. Its Epoch is also empty if this group has
 // disappeared without [Group.Delete].
-func (l *Log) PositionsVersion(ctx context.Context, group string) (PositionsVersion, error) {
-	keys := []string{l.stream.Key(), l.stream.Stamp(), l.stream.CatchUpStream(group)}
-	return query(ctx, l, "read stamp", eval(checkVersionScript, keys, group), versionOf)
+func (g *Group) PositionsVersion(ctx context.Context) (PositionsVersion, error) {
+	keys := []string{g.log.stream.Key(), PositionsVersionKey(g.log.stream), g.log.stream.CatchUpStream(g.name)}
+	return query(ctx, g.log, "read stamp", eval(checkVersionScript, keys, g.name), versionOf)
 }
 
 // SwapVersion replaces the version prev with next. ok is false if the version is no longer prev.
 func (l *Log) SwapVersion(ctx context.Context, prev, next PositionsVersion) (ok bool, err error) {
-	keys := []string{l.stream.Key(), l.stream.Stamp()}
+	keys := []string{l.stream.Key(), PositionsVersionKey(l.stream)}
 	cmd := eval(swapVersionScript, keys, positionOf(prev.ID), prev.Epoch, positionOf(next.ID), next.Epoch)
 	return query(ctx, l, "swap stamp", cmd, redis.Bool)
 }
 
 // ConfirmSnapshot records in Redis that the snapshot with the given version is archived.
 func (l *Log) ConfirmSnapshot(ctx context.Context, s PositionsVersion) error {
-	return l.exec(ctx, "confirm positions", command{"HSET", l.stream.Stamp(), "stored", s.ID.String() + s.Epoch}, nil)
+	return l.exec(ctx, "confirm positions", command{"HSET", PositionsVersionKey(l.stream), "stored", s.ID.String() + s.Epoch}, nil)
 }
 
 // ConfirmedSnapshot returns the id of the last [Log.ConfirmSnapshot], or the zero ID if that had another epoch.
 func (l *Log) ConfirmedSnapshot(ctx context.Context, epoch string) (id evtid.ID, err error) {
-	err = l.exec(ctx, "confirmed positions", command{"HGET", l.stream.Stamp(), "stored"}, func(reply any) error {
+	err = l.exec(ctx, "confirmed positions", command{"HGET", PositionsVersionKey(l.stream), "stored"}, func(reply any) error {
 		text, _ := redis.String(reply, nil)
 		id, _ = evtid.Parse(strings.TrimSuffix(text, epoch))
 		return nil
@@ -306,7 +306,7 @@ func (l *Log) ConfirmedSnapshot(ctx context.Context, epoch string) (id evtid.ID,
 
 // Erasures returns the count of erasures for [Restore] and [Log.SetSnapshot], as Redis writes it.
 func (l *Log) Erasures(ctx context.Context) (count string, err error) {
-	err = l.exec(ctx, "count of erasures", command{"GET", l.stream.Erasures()}, func(reply any) error {
+	err = l.exec(ctx, "count of erasures", command{"GET", ErasuresKey(l.stream)}, func(reply any) error {
 		count, _ = redis.String(reply, nil)
 		return nil
 	})
@@ -339,13 +339,13 @@ const restoredMember = "restored"
 func (l *Log) RestorePositions(ctx context.Context, r Restore) (ok bool, err error) {
 	redrive := l.redriveKeys("")
 	keys := []string{
-		l.stream.Key(), l.stream.Stamp(), l.stream.Archived(), l.stream.Paused(),
-		l.stream.Trimmed(), l.stream.Rewound(), l.stream.Erasures(), redrive[2], l.stream.Delays(),
+		l.stream.Key(), PositionsVersionKey(l.stream), l.stream.Archived(), PausedKey(l.stream),
+		TrimMarkKey(l.stream), RewindMarkKey(l.stream), ErasuresKey(l.stream), redrive[2], DelaysKey(l.stream),
 	}
 	cmd := eval(restorePositionsScript, keys,
 		positionOf(r.Prev.ID), r.Prev.Epoch, positionOf(r.Next.ID), r.Next.Epoch,
 		textOf(r.Published), positionOf(r.Published), r.Erasures,
-		l.stream.CatchUpStream(""), l.stream.Began(""), redrive[0], redrive[1], redriveSuffix, len(r.Delete))
+		l.stream.CatchUpStream(""), GroupStartKey(l.stream, ""), redrive[0], redrive[1], redriveSuffix, len(r.Delete))
 	for _, group := range r.Delete {
 		cmd = append(cmd, group)
 	}
@@ -366,7 +366,7 @@ func (l *Log) RestorePositions(ctx context.Context, r Restore) (ok bool, err err
 		return false, nil
 	}
 	for _, group := range r.Delete {
-		_ = l.deleteFailures(ctx, group) // best effort; an erasure also finds orphaned notes
+		_ = l.Group(group).deleteFailures(ctx) // best effort; an erasure also finds orphaned notes
 	}
 	return true, nil
 }

@@ -51,7 +51,7 @@ func TestPositionsJoinTheirPages(t *testing.T) {
 	srv, l := pendingGroups(t, "a", "b")
 	createGroup(t, l, "retried", AfterID(at(backlog), at(backlog)))
 	for n := 5; n <= backlog; n++ {
-		if _, err := l.AddRedrive(t.Context(), "retried", at(n), evtlog.Record{ID: at(n)}, 1<<20); err != nil {
+		if _, err := l.Group("retried").AddRedrive(t.Context(), at(n), evtlog.Record{ID: at(n)}, 1<<20); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -109,7 +109,7 @@ func TestPositionsSkipNothingIfAGroupChangesBetweenPages(t *testing.T) {
 		t.Run("seek to "+strconv.Itoa(target), func(t *testing.T) {
 			srv, l := pendingGroups(t, "g")
 			p := positionsDuring(t, srv, l, func() {
-				if _, err := l.Seek(t.Context(), "g", at(target), at(backlog), false); err != nil {
+				if _, err := l.Group("g").Seek(t.Context(), at(target), at(backlog), false); err != nil {
 					t.Error(err)
 				}
 			})

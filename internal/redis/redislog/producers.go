@@ -19,7 +19,7 @@ var producerAddScript = script("producer_add")
 
 // Producer returns the state of the producer with a hash of [wire.ProducerHash]. Recent is not set.
 func (l *Log) Producer(ctx context.Context, hash string) (producer.State, error) {
-	values, err := query(ctx, l, "state of a producer", command{"MGET", l.stream.Producer(hash)}, redis.Strings)
+	values, err := query(ctx, l, "state of a producer", command{"MGET", ProducerKey(l.stream, hash)}, redis.Strings)
 	if err != nil {
 		return producer.State{}, err
 	}

@@ -38,57 +38,57 @@ type Redrive struct {
 // non-empty queue, and the lease.
 func (l *Log) redriveKeys(group string) []string {
 	prefix := l.stream.Prefix()
-	return []string{prefix + "redrive:" + group, prefix + "redrive-bodies:" + group, prefix + "redriving", l.stream.Lease(RedriveLease(group))}
+	return []string{prefix + "redrive:" + group, prefix + "redrive-bodies:" + group, prefix + "redriving", LeaseKey(l.stream, RedriveLease(group))}
 }
 
-func (l *Log) changeRedrive(ctx context.Context, group, item, op string, args ...any) (bool, error) {
-	cmd := append(eval(redriveScript, l.redriveKeys(group), group+redriveSuffix, item, op), args...)
-	return query(ctx, l, op+" retried letter of "+group, cmd, redis.Bool)
+func (g *Group) changeRedrive(ctx context.Context, item, op string, args ...any) (bool, error) {
+	cmd := append(eval(redriveScript, g.log.redriveKeys(g.name), g.name+redriveSuffix, item, op), args...)
+	return query(ctx, g.log, op+" retried letter of "+g.name, cmd, redis.Bool)
 }
 
 // AddRedrive queues the record of a dead letter. ok is false if the queue already holds maxBytes.
-func (l *Log) AddRedrive(ctx context.Context, group string, letter evtid.ID, r evtlog.Record, maxBytes int) (ok bool, err error) {
-	return l.changeRedrive(ctx, group, r.ID.String()+letter.String(), "add", packRecord(r), maxBytes)
+func (g *Group) AddRedrive(ctx context.Context, letter evtid.ID, r evtlog.Record, maxBytes int) (ok bool, err error) {
+	return g.changeRedrive(ctx, r.ID.String()+letter.String(), "add", packRecord(r), maxBytes)
 }
 
 // CountRedrive counts an attempt. ok is false if the item is gone, or owner lacks the [RedriveLease].
-func (l *Log) CountRedrive(ctx context.Context, group, item, owner string) (ok bool, err error) {
-	return l.changeRedrive(ctx, group, item, "count", owner)
+func (g *Group) CountRedrive(ctx context.Context, item, owner string) (ok bool, err error) {
+	return g.changeRedrive(ctx, item, "count", owner)
 }
 
 // RemoveRedrive removes an item. Removing the last item also releases the [RedriveLease].
-func (l *Log) RemoveRedrive(ctx context.Context, group, item string) error {
-	_, err := l.changeRedrive(ctx, group, item, "remove")
+func (g *Group) RemoveRedrive(ctx context.Context, item string) error {
+	_, err := g.changeRedrive(ctx, item, "remove")
 	return err
 }
 
 // Redrives returns the first n items that are not in skip.
-func (l *Log) Redrives(ctx context.Context, group string, skip map[string]bool, n int) ([]Redrive, error) {
-	items, err := l.redriveItems(ctx, group, len(skip)+n-1)
+func (g *Group) Redrives(ctx context.Context, skip map[string]bool, n int) ([]Redrive, error) {
+	items, err := g.redriveItems(ctx, len(skip)+n-1)
 	if err != nil {
 		return nil, err
 	}
-	return l.loadRedrives(ctx, group, slices.DeleteFunc(items, func(item string) bool { return skip[item] }))
+	return g.loadRedrives(ctx, slices.DeleteFunc(items, func(item string) bool { return skip[item] }))
 }
 
 // redriveItems lists the items up to an index; -1 is the last.
-func (l *Log) redriveItems(ctx context.Context, group string, last int) ([]string, error) {
-	return query(ctx, l, "list retried letters of "+group, command{"ZRANGE", l.redriveKeys(group)[0], 0, last}, redis.Strings)
+func (g *Group) redriveItems(ctx context.Context, last int) ([]string, error) {
+	return query(ctx, g.log, "list retried letters of "+g.name, command{"ZRANGE", g.log.redriveKeys(g.name)[0], 0, last}, redis.Strings)
 }
 
 // redriveItemsOf lists the items of one record. It has several if more than one of its letters was retried.
-func (l *Log) redriveItemsOf(ctx context.Context, group string, id evtid.ID) ([]string, error) {
-	cmd := command{"ZRANGEBYLEX", l.redriveKeys(group)[0], "[" + id.String(), "(" + id.String() + "~"}
-	return query(ctx, l, "find retried letters of "+group, cmd, redis.Strings)
+func (g *Group) redriveItemsOf(ctx context.Context, id evtid.ID) ([]string, error) {
+	cmd := command{"ZRANGEBYLEX", g.log.redriveKeys(g.name)[0], "[" + id.String(), "(" + id.String() + "~"}
+	return query(ctx, g.log, "find retried letters of "+g.name, cmd, redis.Strings)
 }
 
 // RedrivesOf returns the items of one record.
-func (l *Log) RedrivesOf(ctx context.Context, group string, id evtid.ID) ([]Redrive, error) {
-	items, err := l.redriveItemsOf(ctx, group, id)
+func (g *Group) RedrivesOf(ctx context.Context, id evtid.ID) ([]Redrive, error) {
+	items, err := g.redriveItemsOf(ctx, id)
 	if err != nil {
 		return nil, err
 	}
-	return l.loadRedrives(ctx, group, items)
+	return g.loadRedrives(ctx, items)
 }
 
 // redrivesPerPage is how many items one command reads.
@@ -96,9 +96,9 @@ const redrivesPerPage = 100
 
 // AttemptedRedrives yields pages of the items that were attempted at least once, oldest record
 // first.
-func (l *Log) AttemptedRedrives(ctx context.Context, group string) iter.Seq2[[]Redrive, error] {
+func (g *Group) AttemptedRedrives(ctx context.Context) iter.Seq2[[]Redrive, error] {
 	return func(yield func([]Redrive, error) bool) {
-		fields, err := query(ctx, l, "list retried letters of "+group, command{"HKEYS", l.redriveKeys(group)[1]}, redis.Strings)
+		fields, err := query(ctx, g.log, "list retried letters of "+g.name, command{"HKEYS", g.log.redriveKeys(g.name)[1]}, redis.Strings)
 		if err != nil {
 			yield(nil, err)
 			return
@@ -111,7 +111,7 @@ func (l *Log) AttemptedRedrives(ctx context.Context, group string) iter.Seq2[[]R
 		}
 		slices.Sort(items)
 		for part := range slices.Chunk(items, redrivesPerPage) {
-			if !yield(l.loadRedrives(ctx, group, part)) {
+			if !yield(g.loadRedrives(ctx, part)) {
 				return
 			}
 		}
@@ -119,15 +119,15 @@ func (l *Log) AttemptedRedrives(ctx context.Context, group string) iter.Seq2[[]R
 }
 
 // MissingRedrives returns those of the items that have left the queue.
-func (l *Log) MissingRedrives(ctx context.Context, group string, items []string) (missing []string, err error) {
+func (g *Group) MissingRedrives(ctx context.Context, items []string) (missing []string, err error) {
 	if len(items) == 0 {
 		return nil, nil
 	}
 	var cmds []command
 	for _, item := range items {
-		cmds = append(cmds, command{"HSTRLEN", l.redriveKeys(group)[1], item})
+		cmds = append(cmds, command{"HSTRLEN", g.log.redriveKeys(g.name)[1], item})
 	}
-	err = l.with(ctx, "check retried letters of "+group, func(s *session) error {
+	err = g.log.with(ctx, "check retried letters of "+g.name, func(s *session) error {
 		sizes, err := s.pipelineAll(cmds...)
 		if err != nil {
 			return err
@@ -143,15 +143,15 @@ func (l *Log) MissingRedrives(ctx context.Context, group string, items []string)
 }
 
 // loadRedrives reads the items that still exist.
-func (l *Log) loadRedrives(ctx context.Context, group string, items []string) (page []Redrive, err error) {
+func (g *Group) loadRedrives(ctx context.Context, items []string) (page []Redrive, err error) {
 	if len(items) == 0 {
 		return nil, nil
 	}
-	cmd := command{"HMGET", l.redriveKeys(group)[1]}
+	cmd := command{"HMGET", g.log.redriveKeys(g.name)[1]}
 	for _, item := range items {
 		cmd = append(cmd, item, item+":attempts")
 	}
-	values, err := query(ctx, l, "read retried letters of "+group, cmd, redis.ByteSlices)
+	values, err := query(ctx, g.log, "read retried letters of "+g.name, cmd, redis.ByteSlices)
 	for i := 0; i < len(values)/2 && err == nil; i++ {
 		if body := values[2*i]; body != nil {
 			r := Redrive{Item: items[i], Attempts: int(intOr(values[2*i+1], 0))}
@@ -165,20 +165,20 @@ func (l *Log) loadRedrives(ctx context.Context, group string, items []string) (p
 // Signals contains the settings and operator requests that a group's members poll for. Any process
 // can store them in Redis.
 type Signals struct {
-	// Paused is true after [Log.SetPaused]. Redrive is true if the group's redrive queue has items.
+	// Paused is true after [Group.SetPaused]. Redrive is true if the group's redrive queue has items.
 	Paused, Redrive bool
-	// HasDelay is true after [Log.SetDelay], which may have set a Delay of zero.
+	// HasDelay is true after [Group.SetDelay], which may have set a Delay of zero.
 	HasDelay bool
 	Delay    time.Duration
 	Pending  PendingSignals
 }
 
-// Signals reads the signals of a group with one command.
-func (l *Log) Signals(ctx context.Context, group string) (Signals, error) {
-	all, err := query(ctx, l, "SUNION", command{"SUNION", l.stream.Paused(), l.redriveKeys(group)[2], l.stream.Delays(), l.failureSignalsKey()}, redis.Strings)
-	s := Signals{Paused: slices.Contains(all, group), Redrive: slices.Contains(all, group+redriveSuffix)}
-	s.Delay, s.HasDelay = delaysOf(all)[group]
-	s.Pending = pendingSignalsOf(all, group)
+// Signals reads the signals of the group with one command.
+func (g *Group) Signals(ctx context.Context) (Signals, error) {
+	all, err := query(ctx, g.log, "SUNION", command{"SUNION", PausedKey(g.log.stream), g.log.redriveKeys(g.name)[2], DelaysKey(g.log.stream), g.log.failureSignalsKey()}, redis.Strings)
+	s := Signals{Paused: slices.Contains(all, g.name), Redrive: slices.Contains(all, g.name+redriveSuffix)}
+	s.Delay, s.HasDelay = delaysOf(all)[g.name]
+	s.Pending = pendingSignalsOf(all, g.name)
 	return s, err
 }
 

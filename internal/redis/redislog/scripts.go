@@ -77,11 +77,11 @@ func eval(script *redis.Script, keys []string, args ...any) command {
 
 // groupKeys are the keys of the scripts about one group.
 func (l *Log) groupKeys(group string) []string {
-	return []string{l.stream.Key(), l.stream.CatchUpStream(group), l.stream.Trimmed()}
+	return []string{l.stream.Key(), l.stream.CatchUpStream(group), TrimMarkKey(l.stream)}
 }
 
 func (l *Log) placeKeys(group string) []string {
-	return append(l.groupKeys(group), l.stream.Rewound(), l.stream.Began(group), l.stream.Missed(group))
+	return append(l.groupKeys(group), RewindMarkKey(l.stream), GroupStartKey(l.stream, group), MissedKey(l.stream, group))
 }
 
 // memberKeys are the two streams that a member reads.

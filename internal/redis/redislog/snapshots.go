@@ -17,7 +17,7 @@ var (
 // snapshotKey returns the Redis key of a snapshot. It has a hash, because the key of an entity may be personal data.
 func (l *Log) snapshotKey(key string) string {
 	sum := sha256.Sum256([]byte(key))
-	return l.stream.SnapshotPrefix() + base64.RawURLEncoding.EncodeToString(sum[:18])
+	return SnapshotKeyPrefix(l.stream) + base64.RawURLEncoding.EncodeToString(sum[:18])
 }
 
 // Snapshot returns the snapshot of an entity, or nil.
@@ -33,13 +33,13 @@ func (l *Log) Snapshot(ctx context.Context, key string) (data []byte, err error)
 // from before the entity's records were read. If an erasure has happened since, or the stream was
 // deleted, nothing is stored.
 func (l *Log) SetSnapshot(ctx context.Context, key, data, erasures string, ttl time.Duration) error {
-	keys := []string{l.stream.Key(), l.stream.Erasures(), l.snapshotKey(key)}
+	keys := []string{l.stream.Key(), ErasuresKey(l.stream), l.snapshotKey(key)}
 	return l.exec(ctx, "store a snapshot of", eval(setSnapshotScript, keys, erasures, data, millis(ttl)), nil)
 }
 
 // EraseSnapshots removes the snapshots of entities, and counts an erasure. Call it once their records have left the log.
 func (l *Log) EraseSnapshots(ctx context.Context, keys []string) error {
-	names := []string{l.stream.Erasures()}
+	names := []string{ErasuresKey(l.stream)}
 	for _, key := range keys {
 		names = append(names, l.snapshotKey(key))
 	}
@@ -48,7 +48,7 @@ func (l *Log) EraseSnapshots(ctx context.Context, keys []string) error {
 
 // deleteSnapshots removes all snapshots of the stream from the server addr.
 func (l *Log) deleteSnapshots(ctx context.Context, addr string) error {
-	keys, err := l.client.scan(ctx, addr, escapeGlob(l.stream.SnapshotPrefix())+"*")
+	keys, err := l.client.scan(ctx, addr, escapeGlob(SnapshotKeyPrefix(l.stream))+"*")
 	if err != nil {
 		return err
 	}

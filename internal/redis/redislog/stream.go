@@ -124,26 +124,26 @@ func (l *Log) Delete(ctx context.Context) error {
 	return l.deleteSnapshots(ctx, addr) // removes snapshots that were stored during the scan
 }
 
-// DeleteGroup removes a group with its pending entries, failure notes, late stream, redrive queue, pause
+// Delete removes a group with its pending entries, failure notes, late stream, redrive queue, pause
 // and delay. It does nothing if the group does not exist. Stop its members first, because they create it again.
-func (l *Log) DeleteGroup(ctx context.Context, group string) error {
-	if err := keyspace.CheckGroup(group); err != nil {
+func (g *Group) Delete(ctx context.Context) error {
+	if err := keyspace.CheckGroup(g.name); err != nil {
 		return err
 	}
-	keys := append(l.memberKeys(group), l.stream.Began(group), l.stream.Paused())
-	keys = append(keys, l.redriveKeys(group)...)
-	keys = append(keys, l.stream.Missed(group), l.stream.Delays())
-	if err := l.exec(ctx, "delete group "+group, eval(deleteGroupScript, keys, group, group+redriveSuffix), nil); err != nil {
+	keys := append(g.log.memberKeys(g.name), GroupStartKey(g.log.stream, g.name), PausedKey(g.log.stream))
+	keys = append(keys, g.log.redriveKeys(g.name)...)
+	keys = append(keys, MissedKey(g.log.stream, g.name), DelaysKey(g.log.stream))
+	if err := g.log.exec(ctx, "delete group "+g.name, eval(deleteGroupScript, keys, g.name, g.name+redriveSuffix), nil); err != nil {
 		return err
 	}
-	return l.deleteFailures(ctx, group)
+	return g.deleteFailures(ctx)
 }
 
 // Empty reports, for the stream and for its dead-letter stream, whether Redis contains neither the
 // stream nor any trace of earlier records.
 func (l *Log) Empty(ctx context.Context) (stream, dead bool, err error) {
 	exists := func(s keyspace.StreamName) command {
-		return command{"EXISTS", s.Key(), s.Archived(), s.Trimmed(), s.Rewound(), s.Checkpoint()}
+		return command{"EXISTS", s.Key(), s.Archived(), TrimMarkKey(s), RewindMarkKey(s), CheckpointKey(s)}
 	}
 	err = l.with(ctx, "EXISTS", func(s *session) error {
 		replies, err := s.pipelineAll(exists(l.stream), exists(l.stream.Dead()))
@@ -257,7 +257,7 @@ func (l *Log) WholeAbove(ctx context.Context) (id evtid.ID, known bool, err erro
 // old one if Redis lacks that record, so the watermark is read first.
 func (l *Log) holeMarks(ctx context.Context) (published, rewound evtid.ID, err error) {
 	err = l.with(ctx, "find lost records of", func(s *session) error {
-		marks, err := s.pipelineAll(command{"GET", l.stream.Archived()}, command{"GET", l.stream.Rewound()})
+		marks, err := s.pipelineAll(command{"GET", l.stream.Archived()}, command{"GET", RewindMarkKey(l.stream)})
 		if err != nil {
 			return err
 		}

@@ -44,8 +44,8 @@ func (s SkippedGroup) Lost(stream evtlog.StreamName, reason string) notice.Lost 
 // Missed returns a span that covers all records that the group skipped, since its last seek,
 // because it had no catch-up stream. The span may also include finished records. It is always empty
 // on an adopted stream.
-func (l *Log) Missed(ctx context.Context, group string) (span Span, err error) {
-	err = l.exec(ctx, "missed records of "+group, command{"GET", l.stream.Missed(group)}, func(reply any) (err error) {
+func (g *Group) Missed(ctx context.Context) (span Span, err error) {
+	err = g.log.exec(ctx, "missed records of "+g.name, command{"GET", MissedKey(g.log.stream, g.name)}, func(reply any) (err error) {
 		text, _ := redis.String(reply, nil)
 		after, to, found := strings.Cut(text, " ")
 		if !found {
@@ -66,7 +66,7 @@ func (l *Log) missedPrefix() string {
 	if l.stream.Adopted() {
 		return ""
 	}
-	return l.stream.Missed("")
+	return MissedKey(l.stream, "")
 }
 
 // WatermarkError is returned when the published watermark differs from the watermark that the
@@ -151,7 +151,7 @@ func (l *Log) trimThrough(ctx context.Context, through, archived evtid.ID, waitF
 
 // runTrim calls trim.lua until it has finished. Unless only is empty, the script deletes just those entries.
 func (l *Log) runTrim(ctx context.Context, through, archived evtid.ID, waitForGroups bool, only []evtid.ID) (result TrimResult, err error) {
-	keys := []string{l.stream.Key(), l.stream.Trimmed(), l.stream.Archived(), l.stream.Checkpoint(), l.stream.Rewound()}
+	keys := []string{l.stream.Key(), TrimMarkKey(l.stream), l.stream.Archived(), CheckpointKey(l.stream), RewindMarkKey(l.stream)}
 	cmd := eval(trimScript, keys, through.Entry(), through.Next().Entry(), l.stream.CatchUpStream(""), textOf(archived), waitForGroups, l.missedPrefix())
 	for _, id := range only {
 		cmd = append(cmd, id.Entry())
@@ -317,7 +317,7 @@ func (l *Log) finishedThrough(ctx context.Context, g GroupInfo) (evtid.ID, error
 	if err != nil {
 		return evtid.ID{}, err
 	}
-	pending, err := l.Pending(ctx, g.Name, info.First.Prev(), 1, "", 0)
+	pending, err := l.Group(g.Name).Pending(ctx, info.First.Prev(), 1, "", 0)
 	if err != nil {
 		return evtid.ID{}, err
 	}

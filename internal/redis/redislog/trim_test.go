@@ -107,7 +107,7 @@ func TestTrimScriptChecksForeignGroupsAgain(t *testing.T) {
 	srv := redistest.Start(t)
 	l := openAt(t, Config{URL: srv.URL()}).Log("orders")
 	srv.Do("XADD", "orders", "1-0", "n", "1")
-	keys := []string{l.stream.Key(), l.stream.Trimmed(), l.stream.Archived(), l.stream.Checkpoint(), l.stream.Rewound()}
+	keys := []string{l.stream.Key(), TrimMarkKey(l.stream), l.stream.Archived(), CheckpointKey(l.stream), RewindMarkKey(l.stream)}
 	for _, step := range [][2]string{{"XGROUP CREATE orders g 0", ":1"}, {"XREADGROUP GROUP g w STREAMS orders >", ":1"}, {"XACK orders g 1-0", ":0"}} {
 		srv.Do(strings.Fields(step[0])...)
 		err := l.exec(t.Context(), "trim", eval(trimScript, keys, "1-0", "1-1", l.stream.CatchUpStream(""), "", true), nil)

@@ -32,7 +32,7 @@ func (l *Log) PublishedWatermark(ctx context.Context) (watermark evtid.ID, err e
 // archived records, the zero ID if it never was. Records above it that were lost with them
 // are in no archive.
 func (l *Log) Rewound(ctx context.Context) (id evtid.ID, err error) {
-	err = l.exec(ctx, "rewound", command{"GET", l.stream.Rewound()}, func(reply any) error {
+	err = l.exec(ctx, "rewound", command{"GET", RewindMarkKey(l.stream)}, func(reply any) error {
 		id, err = rewoundOf(reply)
 		return err
 	})
@@ -50,7 +50,7 @@ func rewoundOf(reply any) (evtid.ID, error) {
 // Trimmed returns the id up to which evtlog has trimmed the stream, or the zero ID if it never
 // has. Records up to that id may be missing.
 func (l *Log) Trimmed(ctx context.Context) (through evtid.ID, err error) {
-	err = l.exec(ctx, "trimmed", command{"XREVRANGE", l.stream.Trimmed(), "+", "-", "COUNT", 1}, func(reply any) error {
+	err = l.exec(ctx, "trimmed", command{"XREVRANGE", TrimMarkKey(l.stream), "+", "-", "COUNT", 1}, func(reply any) error {
 		through, _, _, err = firstID(reply)
 		return err
 	})
@@ -126,7 +126,7 @@ const (
 
 // rewind lets the groups read a span from the archive. skipped is that of [Log.AdoptTrim].
 func (l *Log) rewind(s *session, span Span, published string, w evtid.ID, positions map[string]evtid.ID) (state rewindState, skipped []string, err error) {
-	keys := []string{l.stream.Key(), l.stream.Trimmed(), l.stream.Archived(), l.stream.Rewound(), l.stream.OnceRestored()}
+	keys := []string{l.stream.Key(), TrimMarkKey(l.stream), l.stream.Archived(), RewindMarkKey(l.stream), IdempotencyRestoredKey(l.stream)}
 	cmd := eval(rewindScript, keys, published, positionOf(span.After), w.String(), span.To.Entry(), l.stream.CatchUpStream(""), l.missedPrefix())
 	for group, position := range positions {
 		cmd = append(cmd, group, positionOf(position))
@@ -192,7 +192,7 @@ func (r *Batch) readServer(info any, err error) error {
 // limited like that of a Page.
 func (l *Log) ReadBatch(ctx context.Context, after evtid.ID, n int) (batch Batch, err error) {
 	if n <= 0 {
-		return batch, badArgument("ReadRun", "n", "it must be positive")
+		return batch, badArgument("ReadBatch", "n", "it must be positive")
 	}
 	got, err := l.readRange(ctx, rangeQuery{
 		command: "XRANGE", from: "(" + positionOf(after), to: "+", n: n,
@@ -213,7 +213,7 @@ func (l *Log) Publish(ctx context.Context, batch Batch, prev, w evtid.ID) (publi
 	if !prev.Less(w) {
 		return false, badArgument("Publish", "w", "it is not above the watermark before")
 	}
-	keys := []string{l.stream.Key(), l.stream.Trimmed(), l.stream.Archived(), l.stream.Rewound(), l.stream.OnceRestored(), l.stream.OnceArchived()}
+	keys := []string{l.stream.Key(), TrimMarkKey(l.stream), l.stream.Archived(), RewindMarkKey(l.stream), IdempotencyRestoredKey(l.stream), IdempotencyArchivedKey(l.stream)}
 	cmd := eval(publishScript, keys, textOf(prev), positionOf(prev), w.String(), batch.server, positionOf(batch.newest()), idsWithIdempotencyTag(batch.Records))
 	return query(ctx, l, "publish watermark", cmd, redis.Bool)
 }

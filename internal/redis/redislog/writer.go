@@ -135,7 +135,7 @@ func (w *Writer) Lookup(ids ...evtid.ID) (Lookup, error) {
 		w.conn.send(command{"XRANGE", key, entry, entry})
 	}
 	w.conn.send(command{"GET", w.log.stream.Archived()})
-	w.conn.send(command{"XREVRANGE", w.log.stream.Trimmed(), "+", "-", "COUNT", "1"})
+	w.conn.send(command{"XREVRANGE", TrimMarkKey(w.log.stream), "+", "-", "COUNT", "1"})
 	if err := w.Flush(); err != nil {
 		return Lookup{}, err
 	}

@@ -127,7 +127,7 @@ func TestWriterLeavesAReplica(t *testing.T) {
 	}
 	// Short commands: the pooled connection goes as well.
 	conn := pooled(t, rl)
-	if _, err := rl.CreateGroup(t.Context(), "g", Oldest()); !errors.Is(err, evtlog.ErrReadOnlyReplica) {
+	if _, err := rl.Group("g").Create(t.Context(), Oldest()); !errors.Is(err, evtlog.ErrReadOnlyReplica) {
 		t.Fatalf("short command: %v", err)
 	}
 	if conn.Err() == nil {

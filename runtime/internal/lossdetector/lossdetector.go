@@ -17,7 +17,6 @@ import (
 	"fmt"
 	"slices"
 	"sync"
-	"time"
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
@@ -43,7 +42,7 @@ type Stream interface {
 	Info(ctx context.Context) (redislog.StreamInfo, error)
 	// Groups lists the groups, Pending the unacknowledged records of one.
 	Groups(ctx context.Context) ([]redislog.GroupInfo, error)
-	Pending(ctx context.Context, group string, after evtid.ID, n int, consumer string, minIdle time.Duration) ([]redislog.PendingEntry, error)
+	Group(name string) *redislog.Group
 	// Restarts returns a number that changes with each start and failover of the server.
 	Restarts() int64
 }
@@ -448,7 +447,7 @@ func (d *Detector) releasedUpTo(ctx context.Context, safe evtid.ID) (evtid.ID, e
 		if g.Pending == 0 || !g.HasCatchUp {
 			continue
 		}
-		oldest, err := d.stream.Pending(ctx, g.Name, evtid.ID{}, 1, "", 0)
+		oldest, err := d.stream.Group(g.Name).Pending(ctx, evtid.ID{}, 1, "", 0)
 		if err != nil && !errors.Is(err, evtlog.ErrNoGroup) {
 			return safe, err
 		}

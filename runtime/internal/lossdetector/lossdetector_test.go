@@ -679,7 +679,7 @@ func TestLossIncludesTrimmedPendingRecords(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	w.detector = lossdetector.New(feed, w.log, nil, w.observe)
-	if _, err := w.log.CreateGroup(t.Context(), "g", redislog.Oldest()); err != nil {
+	if _, err := w.log.Group("g").Create(t.Context(), redislog.Oldest()); err != nil {
 		t.Fatal(err)
 	}
 	w.server.List("XREADGROUP", "GROUP", "g", "m", "STREAMS", feed.Key(), ">")

@@ -162,7 +162,7 @@ func (e *Evictor) evictCatchUp(ctx context.Context, streams []redislog.StreamMem
 
 func (e *Evictor) evictCopies(ctx context.Context, s redislog.StreamMemory, includeUnread bool) error {
 	log := e.Client.Log(s.Stream)
-	if err := log.PruneCatchUp(ctx, s.Group); err != nil {
+	if err := log.Group(s.Group).PruneCatchUp(ctx); err != nil {
 		return err
 	}
 	if !includeUnread {
@@ -175,7 +175,7 @@ func (e *Evictor) evictCopies(ctx context.Context, s redislog.StreamMemory, incl
 	if consuming {
 		return nil
 	}
-	return log.EvictUnread(ctx, s.Group)
+	return log.Group(s.Group).EvictUnread(ctx)
 }
 
 // IsConsuming reports whether a group has a running consumer and is not paused. It is safe for concurrent use.

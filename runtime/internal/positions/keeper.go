@@ -74,7 +74,7 @@ func (k *Keeper) Restore(ctx context.Context, group string) error {
 
 // epoch is Restore, and returns the epoch of the stamp.
 func (k *Keeper) epoch(ctx context.Context, group string) (string, error) {
-	stamp, err := k.cfg.Log.PositionsVersion(ctx, group)
+	stamp, err := k.cfg.Log.Group(group).PositionsVersion(ctx)
 	if err != nil || stamp.Epoch != "" {
 		return stamp.Epoch, err
 	}
@@ -371,7 +371,7 @@ const (
 // archive has positions of the stream, and no process has confirmed in time that it has the change, too.
 func ChangeWithoutArchive(ctx context.Context, log *redislog.Log, group string, change func() error) (unconfirmed bool, err error) {
 	for {
-		before, err := log.PositionsVersion(ctx, group)
+		before, err := log.Group(group).PositionsVersion(ctx)
 		if err != nil {
 			return false, err
 		}
@@ -393,7 +393,7 @@ func ChangeWithoutArchive(ctx context.Context, log *redislog.Log, group string, 
 func requestSnapshot(ctx context.Context, log *redislog.Log, epoch string) (confirmed, lost bool, err error) {
 	var raised redislog.PositionsVersion
 	for swapped := false; !swapped; {
-		now, err := log.PositionsVersion(ctx, "")
+		now, err := log.Group("").PositionsVersion(ctx)
 		if err != nil || now.Epoch != epoch {
 			return false, err == nil, err
 		}

@@ -26,14 +26,14 @@ func TestLongOrderSurvivesKillsAndFreezes(t *testing.T) {
 	t.Parallel()
 	w, store := newWorld(t), newMemory()
 	ids := w.appendKeys(drillRecords, drillKeys)
-	w.serveLate(store)
+	w.serveLaggingGroups(store)
 	in, out, err := os.Pipe()
 	if err != nil {
 		t.Fatal(err)
 	}
 	var done atomic.Int64
 	var judge sync.WaitGroup
-	judge.Go(func() { judgeOrder(t, in, &done) })
+	judge.Go(func() { checkOrder(t, in, &done) })
 	progress := func() {
 		target := min(done.Load()+500, drillRecords)
 		wait.For(t, "more records are done", func() bool { return done.Load() >= target })
@@ -68,8 +68,8 @@ func TestLongOrderSurvivesKillsAndFreezes(t *testing.T) {
 	t.Logf("%d kills and freezes", round)
 }
 
-// judgeOrder reads the lines of drillHandler, and counts the records that are done.
-func judgeOrder(t *testing.T, in io.Reader, count *atomic.Int64) {
+// checkOrder reads the lines of drillHandler, and counts the records that are done.
+func checkOrder(t *testing.T, in io.Reader, count *atomic.Int64) {
 	done, early := map[int]bool{}, 0
 	for lines := bufio.NewScanner(in); lines.Scan(); {
 		var word string

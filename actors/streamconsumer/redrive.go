@@ -1,0 +1,116 @@
+package streamconsumer
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+
+	"github.com/evtlog/evtlog/internal/redis/redislog"
+)
+
+// Retried dead letters wait in their group's redrive queue in Redis. One member leases the queue
+// and passes its oldest items to the workers. The items are not pending entries, so the lease
+// establishes ownership, the queue counts the attempts, and a failed item waits in keyQueues.
+
+// redriveQueue is the member's view of the redrive queue. It is safe for concurrent use.
+type redriveQueue struct {
+	owner    leaseOwner
+	hasItems atomic.Bool // the queue may have unread items
+	leased   atomic.Bool // this member may have its lease
+}
+
+// due reports whether the queue may have items that were not read.
+func (q *redriveQueue) due() bool { return q.hasItems.Load() }
+
+func (q *redriveQueue) markDue() { q.hasItems.Store(true) }
+
+func (q *redriveQueue) markRead() { q.hasItems.Store(false) }
+
+func (q *redriveQueue) mayBeLeased() bool { return q.leased.Load() }
+
+// lease takes or extends the lease on the queue. ok is false if another member has it.
+func (q *redriveQueue) lease(ctx context.Context) (ok bool, err error) {
+	q.leased.Store(true)
+	return q.owner.acquire(ctx, redislog.RedriveLease(q.owner.cfg.Group))
+}
+
+// release lets another member take the queue at once.
+func (q *redriveQueue) release() {
+	leased := q.leased.Swap(false)
+	if leased {
+		q.owner.release(redislog.RedriveLease(q.owner.cfg.Group))
+	}
+}
+
+// countAttempt counts a delivery of an item, and reports whether the item is still this member's.
+func (q *redriveQueue) countAttempt(ctx context.Context, item string) (owned bool, err error) {
+	return q.owner.log.CountRedrive(ctx, item, q.owner.token)
+}
+
+// readRedrives gives the next items to the workers, unless another member has the queue.
+func (m *member) readRedrives() error {
+	m.turns.tookBacklogStep(stepRedrive)
+	m.redrives.markRead()
+	held := m.workers.redrives()
+	if len(held) >= m.cfg.MaxWaiting {
+		return nil
+	}
+	leased, err := m.redrives.lease(m.ctx)
+	if err != nil {
+		return err
+	}
+	if !leased {
+		return nil
+	}
+	page, err := m.ports.log.Redrives(m.ctx, held, m.cfg.batchSize())
+	if err != nil {
+		return err
+	}
+	if len(page)+len(held) == 0 {
+		m.redrives.release()
+	}
+	var deliveries []*delivery
+	for _, r := range page {
+		deliveries = append(deliveries, m.redriveDelivery(r))
+	}
+	m.workers.add(deliveries)
+	return nil
+}
+
+func (m *member) redriveDelivery(r redislog.Redrive) *delivery {
+	d := m.pool.get()
+	*d = delivery{
+		record: redislog.Entry{Record: r.Record}, redriveItem: r.Item,
+		attempts: r.Attempts + 1, uncounted: true,
+		keyed: true, key: r.Item,
+	}
+	d.suspect = readAlone(r.Attempts, m.cfg.MaxDeliveries) && !m.exhausted(d)
+	if key, ordered := m.scheduler.orderKey(r.Record); ordered {
+		d.key = key
+	}
+	return d
+}
+
+// finishRedrive removes an item that was handled or dead-lettered.
+func (m *member) finishRedrive(d *delivery) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(m.ctx), cleanupTimeout)
+	defer cancel()
+	m.redrives.markDue()
+	if err := m.ports.log.RemoveRedrive(ctx, d.redriveItem); err != nil {
+		m.cfg.Logger.Warn("a retried dead letter was not acknowledged; it will be delivered again", "record", d.record.ID, "err", err)
+		return
+	}
+	m.count.acked.Add(1)
+	m.count.lastReply.Store(time.Now().UnixNano())
+}
+
+// redrives returns the items of the redrive queue that the workers have.
+func (p *workers) redrives() map[string]bool {
+	items := map[string]bool{}
+	p.each(func(d *delivery) {
+		if d.redriveItem != "" {
+			items[d.redriveItem] = true
+		}
+	})
+	return items
+}

@@ -1,0 +1,57 @@
+package redislog
+
+import "github.com/evtlog/evtlog/keyspace"
+
+// These functions name the Redis keys of evtlog's internal state. The names are part of the stored format and must not change.
+// Package keyspace names the keys that other Redis clients need.
+
+// TrimMarkKey returns the key of the one-entry stream that records how far evtlog has trimmed.
+func TrimMarkKey(s keyspace.StreamName) string { return s.Prefix() + "trimmed" }
+
+// RewindMarkKey returns the key of the string that holds the watermark at the last detected loss of archived records.
+func RewindMarkKey(s keyspace.StreamName) string { return s.Prefix() + "rewound" }
+
+// CheckpointKey returns the key of the JSON string that holds the [Checkpoint].
+func CheckpointKey(s keyspace.StreamName) string { return s.Prefix() + "checkpoint" }
+
+// PositionsVersionKey returns the key of the hash that holds the [PositionsVersion].
+func PositionsVersionKey(s keyspace.StreamName) string { return s.Prefix() + "stamp" }
+
+// ErasuresKey returns the key of the counter of erasures.
+func ErasuresKey(s keyspace.StreamName) string { return s.Prefix() + "erasures" }
+
+// GroupStartKey returns the key of the string that holds the start position of a group that was created with [NewAbove].
+func GroupStartKey(s keyspace.StreamName, group string) string { return s.Prefix() + "began:" + group }
+
+// MissedKey returns the key of the string that [Group.Missed] reads.
+func MissedKey(s keyspace.StreamName, group string) string { return s.Prefix() + "missed:" + group }
+
+// PausedKey returns the key of the set of paused groups.
+func PausedKey(s keyspace.StreamName) string { return s.Prefix() + "paused" }
+
+// DelaysKey returns the key of the set of group delays.
+func DelaysKey(s keyspace.StreamName) string { return s.Prefix() + "delays" }
+
+// LeaseKey returns the key of a lease, such as "archive".
+func LeaseKey(s keyspace.StreamName, name string) string { return s.Prefix() + "lease:" + name }
+
+// IndexKey returns the key of the sorted set that indexes records by their keys.
+func IndexKey(s keyspace.StreamName) string { return s.Prefix() + "keyindex" }
+
+// SnapshotKeyPrefix returns the prefix of the keys of entity snapshots.
+func SnapshotKeyPrefix(s keyspace.StreamName) string { return s.Prefix() + "snapshot:" }
+
+// IdempotencyKey returns the key of the string that describes the first append with an idempotency key, given its hash.
+func IdempotencyKey(s keyspace.StreamName, hash string) string { return s.Prefix() + "once:" + hash }
+
+// ProducerKey returns the key of the string that holds an idempotent producer's state, given its hash.
+func ProducerKey(s keyspace.StreamName, hash string) string { return s.Prefix() + "producer:" + hash }
+
+// IdempotencyRestoredKey returns the key of the hash that records restores of idempotency keys.
+func IdempotencyRestoredKey(s keyspace.StreamName) string { return s.Prefix() + "once:restored" }
+
+// IdempotencyArchivedKey returns the key of the stream that lists the archived appends with an idempotency key.
+func IdempotencyArchivedKey(s keyspace.StreamName) string { return s.Prefix() + "once:archived" }
+
+// FenceKey returns the key of the string that makes the atomic appends of a lost connection fail.
+func FenceKey(s keyspace.StreamName, token string) string { return s.Prefix() + "void:" + token }
