@@ -1,7 +1,7 @@
 // Package archive defines [Archive], the durable store into which the runtime copies records
 // before it trims them from Redis.
 //
-// Package archive/volume keeps an archive in a local file, and archive/replica on several nodes.
+// Package archive/archivefile keeps an archive in a local file, and archive/replica on several nodes.
 // Package archive/history puts a bucket below either of them. Most programs only open one, and give
 // it to runtime.StreamConfig.Archive. They then read through the runtime, which also sees Redis.
 package archive
@@ -191,6 +191,15 @@ type Floor struct {
 	// zero before the first upload or restore. Once it is set, [Archive.Drop] keeps it.
 	Owner uint64 `json:"-"`
 }
+
+// NeedsBucket reports whether some of the stream's records have left the archive without being
+// deleted, so that they can be read only from the bucket.
+func (f Floor) NeedsBucket() bool { return f.Deleted.Less(f.Dropped) }
+
+// HasRecords reports whether a stream with this floor and the given watermark can still contain
+// archived records, either in the archive or in the bucket. It returns false if nothing was ever
+// archived, or if everything up to the watermark has expired or been deleted.
+func (f Floor) HasRecords(watermark evtid.ID) bool { return f.Deleted.Less(watermark) }
 
 // Span is the ids from First to Last, both included.
 type Span struct {

@@ -13,10 +13,10 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
-	"github.com/evtlog/evtlog/archive/volume"
+	"github.com/evtlog/evtlog/archive/archivefile"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/storage/block"
-	"github.com/evtlog/evtlog/internal/storage/logfile"
+	"github.com/evtlog/evtlog/internal/storage/filestore"
 	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/runtime"
 )
@@ -64,7 +64,7 @@ func foldsLocal(n int, record func(int) []evtlog.Field) measurement {
 			return s, err
 		}
 		defer os.RemoveAll(dir)
-		store, err := volume.Open(dir + "/archive.db")
+		store, err := archivefile.Open(dir + "/archive.db")
 		if err != nil {
 			return s, err
 		}
@@ -103,9 +103,9 @@ func plateauTest() test {
 }
 
 // onFile is a row that fills an archive file and compares its bytes on disk with what fill returns.
-func onFile(name, against string, goal target, fill func(context.Context, *env, *logfile.Volume) (limit int, note string, err error)) test {
+func onFile(name, against string, goal target, fill func(context.Context, *env, *filestore.Store) (limit int, note string, err error)) test {
 	return test{names: []string{name}, run: func(ctx context.Context, e *env) ([]Row, error) {
-		v, err := logfile.Open(e.path(name + ".db"))
+		v, err := filestore.Open(e.path(name + ".db"))
 		if err != nil {
 			return nil, err
 		}
@@ -118,7 +118,7 @@ func onFile(name, against string, goal target, fill func(context.Context, *env, 
 }
 
 // fillJSON archives JSON events and returns their size.
-func fillJSON(ctx context.Context, e *env, v *logfile.Volume) (size int, note string, err error) {
+func fillJSON(ctx context.Context, e *env, v *filestore.Store) (size int, note string, err error) {
 	var w evtid.ID
 	events := e.pick(500_000, 50_000)
 	for n := 0; n < events && err == nil; n += perFold {
@@ -134,7 +134,7 @@ func fillJSON(ctx context.Context, e *env, v *logfile.Volume) (size int, note st
 }
 
 // passThrough archives ten times the records that it keeps, and returns the size that the file may have.
-func passThrough(ctx context.Context, e *env, v *logfile.Volume) (limit int, note string, err error) {
+func passThrough(ctx context.Context, e *env, v *filestore.Store) (limit int, note string, err error) {
 	stream, kept := streamOf("plateau"), e.pick(3_000_000, 100_000)
 	for n, step := 0, kept/20; n < 10*kept && err == nil; n += step {
 		err = foldUpTo(ctx, v, stream, n, n+step, perFold)

@@ -12,7 +12,7 @@ import (
 	"github.com/gomodule/redigo/redis"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/archive/volume"
+	"github.com/evtlog/evtlog/archive/archivefile"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/redis/redislog"
 	"github.com/evtlog/evtlog/internal/testing/fixture"
@@ -251,7 +251,7 @@ func (e *env) archiveAndTrim(ctx context.Context, name string) (stop func() erro
 	if err != nil {
 		return nil, err
 	}
-	store, err := volume.Open(dir + "/archive.db")
+	store, err := archivefile.Open(dir + "/archive.db")
 	if err != nil {
 		return nil, err
 	}

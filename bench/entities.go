@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/archive/volume"
+	"github.com/evtlog/evtlog/archive/archivefile"
 	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/runtime"
 	"github.com/evtlog/evtlog/runtime/entity"
@@ -138,7 +138,7 @@ func entityWakes(ctx context.Context, e *env) (sample, error) {
 	if err != nil {
 		return sample{}, err
 	}
-	store, err := volume.Open(e.path(name + ".db"))
+	store, err := archivefile.Open(e.path(name + ".db"))
 	if err != nil {
 		return sample{}, err
 	}

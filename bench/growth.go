@@ -14,7 +14,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
-	"github.com/evtlog/evtlog/internal/storage/logfile"
+	"github.com/evtlog/evtlog/internal/storage/filestore"
 	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/runtime"
 )
@@ -224,7 +224,7 @@ func growArchiveTest(ctx context.Context, e *env) ([]Row, error) {
 		return nil, err
 	}
 	defer os.RemoveAll(dir)
-	store, err := logfile.Open(dir + "/archive.db")
+	store, err := filestore.Open(dir + "/archive.db")
 	if err != nil {
 		return nil, err
 	}
@@ -271,7 +271,7 @@ func archiveSizes(dir string, large bool) ([]int, error) {
 }
 
 // growOnce brings an archive to a size and measures there.
-func growOnce(ctx context.Context, e *env, store *logfile.Volume, stream evtlog.StreamName, have, size int) (fold, window Point, err error) {
+func growOnce(ctx context.Context, e *env, store *filestore.Store, stream evtlog.StreamName, have, size int) (fold, window Point, err error) {
 	const last = 9_000
 	if err := foldUpTo(ctx, store, stream, have, size-last, 1000); err != nil {
 		return fold, window, err
@@ -302,7 +302,7 @@ func growOnce(ctx context.Context, e *env, store *logfile.Volume, stream evtlog.
 	return fold, window, err
 }
 
-func readArchived(ctx context.Context, store *logfile.Volume, stream evtlog.StreamName, from int) error {
+func readArchived(ctx context.Context, store *filestore.Store, stream evtlog.StreamName, from int) error {
 	n := 0
 	for _, err := range store.Read(ctx, stream, archive.Range{After: recordID(from), To: recordID(from + windowRecords)}) {
 		if err != nil {

@@ -17,8 +17,8 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
+	"github.com/evtlog/evtlog/archive/archivefile"
 	"github.com/evtlog/evtlog/archive/history"
-	"github.com/evtlog/evtlog/archive/volume"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/storage/segment"
 	"github.com/evtlog/evtlog/internal/testing/fixture"
@@ -49,7 +49,7 @@ const (
 // longHistory is a stream that only an archive file and a bucket have.
 type longHistory struct {
 	events int
-	file   *volume.Volume
+	file   *archivefile.File
 	bucket *distantBucket
 }
 
@@ -57,7 +57,7 @@ type longHistory struct {
 func historyTest(ctx context.Context, e *env) ([]Row, error) {
 	path := e.path("history.db")
 	defer os.Remove(path)
-	file, err := volume.Open(path)
+	file, err := archivefile.Open(path)
 	if err != nil {
 		return nil, err
 	}

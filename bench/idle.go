@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/archive/archivefile"
 	"github.com/evtlog/evtlog/archive/history"
-	"github.com/evtlog/evtlog/archive/volume"
 	"github.com/evtlog/evtlog/internal/engine/supervise"
 	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/notice"
@@ -69,7 +69,7 @@ func idleStreams(ctx context.Context, e *env, n int, consume bool) (float64, err
 	if err != nil {
 		return 0, err
 	}
-	store, err := volume.Open(e.path(name + ".db"))
+	store, err := archivefile.Open(e.path(name + ".db"))
 	if err != nil {
 		return 0, err
 	}
@@ -119,7 +119,7 @@ func manyStreamsTest(ctx context.Context, e *env) ([]Row, error) {
 		return nil, err
 	}
 	defer e.close()
-	file, err := volume.Open(e.path("archive.db"))
+	file, err := archivefile.Open(e.path("archive.db"))
 	if err != nil {
 		return nil, err
 	}

@@ -9,8 +9,8 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
+	"github.com/evtlog/evtlog/archive/archivefile"
 	"github.com/evtlog/evtlog/archive/history"
-	"github.com/evtlog/evtlog/archive/volume"
 	"github.com/evtlog/evtlog/internal/engine/supervise"
 	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/runtime"
@@ -47,7 +47,7 @@ func pipeline(parquet bool) measurement {
 			return sample{}, err
 		}
 		defer e.close()
-		file, err := volume.Open(e.path("archive.db"))
+		file, err := archivefile.Open(e.path("archive.db"))
 		if err != nil {
 			return sample{}, err
 		}
@@ -178,7 +178,7 @@ func overloadTest(ctx context.Context, e *env) ([]Row, error) {
 		return nil, err
 	}
 	defer e.close()
-	store, err := volume.Open(e.path("archive.db"))
+	store, err := archivefile.Open(e.path("archive.db"))
 	if err != nil {
 		return nil, err
 	}

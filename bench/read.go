@@ -19,8 +19,8 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
+	"github.com/evtlog/evtlog/archive/archivefile"
 	"github.com/evtlog/evtlog/archive/history"
-	"github.com/evtlog/evtlog/archive/volume"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/httplog"
 	"github.com/evtlog/evtlog/internal/engine/logreader"
@@ -93,7 +93,7 @@ func foldUpTo(ctx context.Context, arch archive.Archive, stream evtlog.StreamNam
 // trimmed to nothing, and a bare bbolt file with as many values.
 type archived struct {
 	client *redislog.Client
-	store  *volume.Volume
+	store  *archivefile.File
 	bare   *bolt.DB
 	reader *logreader.Reader
 	dir    string
@@ -120,7 +120,7 @@ func (e *env) newArchived(ctx context.Context, records int) (*archived, error) {
 	if err != nil {
 		return nil, err
 	}
-	a.store, err = volume.Open(dir + "/archive.db")
+	a.store, err = archivefile.Open(dir + "/archive.db")
 	if err != nil {
 		return nil, err
 	}

@@ -22,7 +22,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
-	"github.com/evtlog/evtlog/archive/volume"
+	"github.com/evtlog/evtlog/archive/archivefile"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/evtlogtest"
 	"github.com/evtlog/evtlog/internal/redis/redislog"
@@ -48,7 +48,7 @@ type site struct {
 func serve(t *testing.T, opts Options, handler evtlog.Handler) site {
 	t.Helper()
 	srv := redistest.Start(t)
-	store, err := volume.Open(filepath.Join(t.TempDir(), "archive.db"))
+	store, err := archivefile.Open(filepath.Join(t.TempDir(), "archive.db"))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -90,7 +90,7 @@ func (t tier) unless(err error) *tier {
 	return &t
 }
 
-// archiveFile is the part of a volume.Volume that the console uses.
+// archiveFile is the part of a archivefile.File that the console uses.
 type archiveFile interface {
 	Streams() ([]archive.Stream, error)
 	Size() (int64, error)

@@ -53,7 +53,7 @@ func TestPanicInEachActor(t *testing.T) {
 			ctx, srv, b := wait.Context(t), redistest.Start(t), &bug{Handler: slog.DiscardHandler, in: pkg}
 			cfg := runtime.StreamConfig{Name: streamName, Retention: evtlog.KeepLast(200)}
 			if pkg != "retention" {
-				cfg.Archive = openVolume(t)
+				cfg.Archive = openArchiveFile(t)
 			}
 			rt := start(t, fixture.Process{Redis: runtime.Redis{URL: srv.URL(), Credentials: b.credentials}, Logger: slog.New(b), Streams: []runtime.StreamConfig{cfg}})
 			s, got, handled := rt.Stream(streamName), newReceipts(), &sync.Map{}
@@ -113,7 +113,7 @@ func consoleShows(t *testing.T, rt *runtime.Runtime, pattern string) {
 // the pass that they make after sixty checks.
 func TestIdleStreamWakes(t *testing.T) {
 	t.Parallel()
-	ctx, srv, store := wait.Context(t), redistest.Start(t), openVolume(t)
+	ctx, srv, store := wait.Context(t), redistest.Start(t), openArchiveFile(t)
 	oneStream(t, srv, runtime.StreamConfig{Archive: store, Retention: evtlog.KeepLast(1)})
 	leases := func() string { return srv.Do("EXISTS", key+":lease:archive", key+":lease:late") }
 	for _, change := range [][]string{{"XADD", key, "*", "n", "1"}, {"FLUSHALL"}} {

@@ -48,7 +48,7 @@ func TestAdoptedStreamKeepsEntriesThatCannotBeArchived(t *testing.T) {
 		}
 		srv.Do("XADD", "orders", id, "v", value)
 	}
-	cfg := runtime.StreamConfig{Name: "orders", Archive: openVolume(t), Retention: evtlog.KeepLast(1)}
+	cfg := runtime.StreamConfig{Name: "orders", Archive: openArchiveFile(t), Retention: evtlog.KeepLast(1)}
 	rt := start(t, fixture.Process{Redis: runtime.Redis{URL: srv.URL()}})
 	if _, err := rt.Open(ctx, cfg); !strings.Contains(fmt.Sprint(err), "before 2024") {
 		t.Fatalf("Open: %v", err)
@@ -111,7 +111,7 @@ func TestAdoptedStreamIsReadByKey(t *testing.T) {
 	for range 3 {
 		srv.Do("XADD", "orders", "*", "key", "ada")
 	}
-	cfg := runtime.StreamConfig{Name: "orders", Archive: openVolume(t), Retention: evtlog.KeepLast(1)}
+	cfg := runtime.StreamConfig{Name: "orders", Archive: openArchiveFile(t), Retention: evtlog.KeepLast(1)}
 	orders := start(t, fixture.Process{Redis: runtime.Redis{URL: srv.URL()}, Streams: []runtime.StreamConfig{cfg}}).Stream("orders")
 	sweepTo(t, orders, 1)
 	if got := collect(t, orders.Key("ada"), evtlog.Window{}); len(got) != 3 {
@@ -123,7 +123,7 @@ func TestAdoptedStreamIsReadByKey(t *testing.T) {
 func TestAdoptedStreamInAllTiersOfACluster(t *testing.T) {
 	t.Parallel()
 	c, ctx := redistest.StartCluster(t, 2), testContext(t)
-	store, err := tiers.New(openVolume(t), tiers.Config{Bucket: t.TempDir()})
+	store, err := tiers.New(openArchiveFile(t), tiers.Config{Bucket: t.TempDir()})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -30,7 +30,7 @@ func TestArchiveBeforeTrim(t *testing.T) {
 		t.Run(step, func(t *testing.T) {
 			srv := redistest.Start(t)
 			_, log := oneStream(t, srv, runtime.StreamConfig{})
-			store := openVolume(t)
+			store := openArchiveFile(t)
 			live := client(t, srv)
 			reader := logreader.New(streamName, live, store)
 			got := newReceipts()

@@ -69,7 +69,7 @@ func TestDeadLettersDoNotFillRedis(t *testing.T) {
 	srv := smallServer(t)
 	rt := start(t, fixture.Process{
 		Redis:     runtime.Redis{URL: srv.URL()},
-		Streams:   []runtime.StreamConfig{{Name: streamName, Archive: openVolume(t), Retention: evtlog.KeepLast(10)}},
+		Streams:   []runtime.StreamConfig{{Name: streamName, Archive: openArchiveFile(t), Retention: evtlog.KeepLast(10)}},
 		Consumers: []fixture.Consumer{{Stream: streamName, Group: "g", Handler: alwaysDead}},
 	})
 	for range 20 {
@@ -83,7 +83,7 @@ func TestDeadLettersDoNotFillRedis(t *testing.T) {
 
 func TestDeadLettersOutliveRedis(t *testing.T) {
 	t.Parallel()
-	srv, stream := redistest.Start(t), runtime.StreamConfig{Archive: openVolume(t)}
+	srv, stream := redistest.Start(t), runtime.StreamConfig{Archive: openArchiveFile(t)}
 	writer, log := oneStream(t, srv, stream)
 	appendAndArchive(t, log, 20, "x")
 	consumer := startConsumer(t, srv, fixture.Consumer{Handler: alwaysDead}, nil)
@@ -103,7 +103,7 @@ func TestDeadLettersOutliveRedis(t *testing.T) {
 // The consumer has no archive. It trims no letter that the other process has not archived.
 func TestDeadLettersWaitForTheArchiveOfAnotherProcess(t *testing.T) {
 	t.Parallel()
-	srv, stream := smallServer(t), runtime.StreamConfig{Archive: openVolume(t)}
+	srv, stream := smallServer(t), runtime.StreamConfig{Archive: openArchiveFile(t)}
 	writer, log := oneStream(t, srv, stream)
 	appendAndArchive(t, log, 120, tenKB)
 	stop(t, writer)
@@ -162,7 +162,7 @@ func TestWaitingRecordsDoNotFillRedis(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			srv := smallServer(t)
-			_, log := oneStream(t, srv, runtime.StreamConfig{Archive: openVolume(t), Retention: evtlog.KeepLast(10)})
+			_, log := oneStream(t, srv, runtime.StreamConfig{Archive: openArchiveFile(t), Retention: evtlog.KeepLast(10)})
 			var corrected atomic.Bool
 			consumer := startConsumer(t, srv, fixture.Consumer{ConsumerConfig: runtime.ConsumerConfig{MaxWaiting: c.maxWaiting, MaxDeliveries: -1}, Handler: func(context.Context, evtlog.Delivery) error {
 				if corrected.Load() {
@@ -188,7 +188,7 @@ func TestOneWaitingRecordKeepsNoOthersInRedis(t *testing.T) {
 	long.SkipIfShort(t)
 	t.Parallel()
 	srv := smallServer(t)
-	_, log := oneStream(t, srv, runtime.StreamConfig{Archive: openVolume(t), Retention: evtlog.KeepLast(10)})
+	_, log := oneStream(t, srv, runtime.StreamConfig{Archive: openArchiveFile(t), Retention: evtlog.KeepLast(10)})
 	first := appendAndArchive(t, log, 1, tenKB)[0]
 	for range 20 {
 		appendAndArchive(t, log, 50, tenKB)
@@ -224,7 +224,7 @@ func TestFinishedEntriesLeaveTheLateStream(t *testing.T) {
 
 func TestDeadStreamIsArchivedWithItsSource(t *testing.T) {
 	t.Parallel()
-	srv, store := redistest.Start(t), openVolume(t)
+	srv, store := redistest.Start(t), openArchiveFile(t)
 	writer := start(t, fixture.Process{
 		Redis:   runtime.Redis{URL: srv.URL()},
 		Streams: []runtime.StreamConfig{{Name: streamName, Archive: store}},

@@ -168,7 +168,7 @@ func TestPoisonDoesNotHoldOthersBack(t *testing.T) {
 func TestTrimmedPendingEntryComesFromTheArchive(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
-	store := openVolume(t)
+	store := openArchiveFile(t)
 	writer, log := oneStream(t, srv, runtime.StreamConfig{}) // it trims nothing before the members have read
 	ids := appendN(t, log, 20)
 	stop(t, writer)

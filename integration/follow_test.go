@@ -112,7 +112,7 @@ func newFollowed(t *testing.T) *followed {
 	f.rt = start(t, fixture.Process{
 		Redis: runtime.Redis{URL: f.proxy.URL()}, Node: 1,
 		Streams: []runtime.StreamConfig{{
-			Name: streamName, Retention: evtlog.KeepLast(500), Durability: runtime.Batch(200), Archive: openVolume(t),
+			Name: streamName, Retention: evtlog.KeepLast(500), Durability: runtime.Batch(200), Archive: openArchiveFile(t),
 		}},
 	})
 	f.log = f.rt.Stream(streamName)

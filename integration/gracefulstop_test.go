@@ -18,7 +18,7 @@ import (
 // and checks that the stop has archived both records.
 func stopDuring(t *testing.T, interrupt bool) *redistest.Server {
 	t.Helper()
-	srv, store, began := redistest.Start(t), openVolume(t), make(chan *runtime.Stream)
+	srv, store, began := redistest.Start(t), openArchiveFile(t), make(chan *runtime.Stream)
 	work := 3 * time.Second
 	if interrupt {
 		work = time.Hour

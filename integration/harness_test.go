@@ -15,7 +15,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/archive/volume"
+	"github.com/evtlog/evtlog/archive/archivefile"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/redis/redislog"
 	"github.com/evtlog/evtlog/internal/testing/fixture"
@@ -85,11 +85,11 @@ func oneStream(t *testing.T, srv *redistest.Server, s runtime.StreamConfig) (*ru
 	return rt, rt.Stream(streamName)
 }
 
-// openVolume opens an archive in a file of the test, and verifies its chain at
+// openArchiveFile opens an archive in a file of the test, and verifies its chain at
 // the end.
-func openVolume(t *testing.T) *volume.Volume {
+func openArchiveFile(t *testing.T) *archivefile.File {
 	t.Helper()
-	store, err := volume.Open(filepath.Join(t.TempDir(), "archive.db"))
+	store, err := archivefile.Open(filepath.Join(t.TempDir(), "archive.db"))
 	if err != nil {
 		t.Fatal(err)
 	}

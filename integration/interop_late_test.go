@@ -16,7 +16,7 @@ func TestAPlainClientGetsTrimmedRecordsFromItsLateStream(t *testing.T) {
 	t.Parallel()
 	const records, kept, late = 5000, 100, key + ":late:g"
 	srv, ctx := redistest.Start(t), testContext(t)
-	_, log := oneStream(t, srv, runtime.StreamConfig{Archive: openVolume(t), Retention: evtlog.Keep{Last: kept, Exact: true}})
+	_, log := oneStream(t, srv, runtime.StreamConfig{Archive: openArchiveFile(t), Retention: evtlog.Keep{Last: kept, Exact: true}})
 
 	member := dialPlain(t, srv.Addr)
 	member.must(t, "XGROUP", "CREATE", key, "g", "0", "MKSTREAM")

@@ -57,7 +57,7 @@ func TestTrimmedStreamSurvivesReloads(t *testing.T) {
 		for kept, retention := range map[string]evtlog.Keep{"some": evtlog.KeepLast(10), "nothing": evtlog.KeepFor(time.Millisecond)} {
 			t.Run(how+", kept "+kept, func(t *testing.T) {
 				srv := redistest.Start(t, "--appendonly", "yes", "--appendfsync", "always")
-				store := openVolume(t)
+				store := openArchiveFile(t)
 				declared := runtime.StreamConfig{Name: streamName, Retention: retention, Durability: runtime.Batch(1), Archive: store}
 				cfg := fixture.Process{Redis: runtime.Redis{URL: srv.URL()}, Node: 1, Streams: []runtime.StreamConfig{declared}}
 				srv.Do("XGROUP", "CREATE", key, "late", "0", "MKSTREAM")

@@ -108,7 +108,7 @@ func foreign(t *testing.T, srv *redistest.Server, group, name string, minIdle ti
 // hardTrimmed is q/s with an archive and a small hot window.
 func hardTrimmed(t *testing.T, srv *redistest.Server, hot int64) (*runtime.Stream, archive.Archive) {
 	t.Helper()
-	store := openVolume(t)
+	store := openArchiveFile(t)
 	_, log := oneStream(t, srv, runtime.StreamConfig{Retention: evtlog.KeepLast(hot), Durability: runtime.Batch(1), Archive: store})
 	return log, store
 }
@@ -322,7 +322,7 @@ func withEvents(t *testing.T, srv *redistest.Server, hot int64) (*runtime.Stream
 	var events []notice.Notice
 	rt := start(t, fixture.Process{
 		Redis:   runtime.Redis{URL: srv.URL()},
-		Streams: []runtime.StreamConfig{{Name: streamName, Retention: evtlog.KeepLast(hot), Durability: runtime.Batch(1), Archive: openVolume(t)}},
+		Streams: []runtime.StreamConfig{{Name: streamName, Retention: evtlog.KeepLast(hot), Durability: runtime.Batch(1), Archive: openArchiveFile(t)}},
 		Observer: func(e notice.Notice) {
 			mu.Lock()
 			defer mu.Unlock()

@@ -130,7 +130,7 @@ func TestEvictionMakesRoomWithEveryDurability(t *testing.T) {
 	for name, durability := range map[string]runtime.Durability{"commit": runtime.Commit, "batch": runtime.Batch(1000), "each second": 0} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			r := startSmallRuntime(t, openVolume(t))
+			r := startSmallRuntime(t, openArchiveFile(t))
 			s := r.open(0, durability)
 			r.checkRecords(s, r.append(s, recordsToOverflow))
 		})
@@ -139,7 +139,7 @@ func TestEvictionMakesRoomWithEveryDurability(t *testing.T) {
 
 func TestEvictionMakesRoomForBatchesAndAtomicAppends(t *testing.T) {
 	t.Parallel()
-	r := startSmallRuntime(t, openVolume(t))
+	r := startSmallRuntime(t, openArchiveFile(t))
 	key := r.open(0, runtime.Batch(1000)).Key("ada")
 	records := slices.Repeat([][]evtlog.Field{{fiftyKB}}, 10)
 	var last evtlog.ID
@@ -163,7 +163,7 @@ func TestEvictionReachesQuietAndClosedStreams(t *testing.T) {
 	for name, closed := range map[string]bool{"quiet": false, "closed": true} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			r := startSmallRuntime(t, openVolume(t))
+			r := startSmallRuntime(t, openArchiveFile(t))
 			ids := make([][]evtlog.ID, 10)
 			for i := range ids {
 				s := r.open(i, runtime.Batch(1000))
@@ -186,7 +186,7 @@ func TestEvictionReachesQuietAndClosedStreams(t *testing.T) {
 
 func TestEvictionReachesDeadLetters(t *testing.T) {
 	t.Parallel()
-	r := startSmallRuntime(t, openVolume(t))
+	r := startSmallRuntime(t, openArchiveFile(t))
 	const streams, each = 10, 9 // together they overflow Redis, while each dead-letter stream stays below its own limit
 	for i := range streams {
 		s := r.open(i, runtime.Commit)
@@ -208,7 +208,7 @@ func TestEvictionReachesDeadLetters(t *testing.T) {
 
 func TestRunningAndSlowGroupsReceiveEvictedRecords(t *testing.T) {
 	t.Parallel()
-	r := startSmallRuntime(t, openVolume(t))
+	r := startSmallRuntime(t, openArchiveFile(t))
 	s := r.open(0, runtime.Commit)
 	appended := make(chan struct{})
 	finishRunning := r.consume(s.Group("running"), func(context.Context) {})
@@ -230,7 +230,7 @@ func TestInactiveGroupsDoNotBlockAppends(t *testing.T) {
 	for name, paused := range map[string]bool{"paused": true, "without a consumer": false} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			r := startSmallRuntime(t, openVolume(t))
+			r := startSmallRuntime(t, openArchiveFile(t))
 			s := r.open(0, runtime.Batch(1000))
 			var group *runtime.Group
 			var finish func([]evtlog.ID)
@@ -266,7 +266,7 @@ func TestFailingGroupsDoNotBlockAppends(t *testing.T) {
 	for name, ordered := range map[string]bool{"ordered": true, "unordered": false} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			r := startSmallRuntime(t, openVolume(t))
+			r := startSmallRuntime(t, openArchiveFile(t))
 			s := r.open(0, runtime.Commit)
 			r.append(s, 1)
 			for i := range 6 {
@@ -283,7 +283,7 @@ func TestFailingGroupsDoNotBlockAppends(t *testing.T) {
 // The consumers start on an empty stream, so they cannot know how large the records will be.
 func TestSlowGroupsDoNotBlockAppendsAfterABurstOfLargeRecords(t *testing.T) {
 	t.Parallel()
-	r := startSmallRuntime(t, openVolume(t))
+	r := startSmallRuntime(t, openArchiveFile(t))
 	source, other := r.open(0, runtime.Commit), r.open(1, runtime.Commit)
 	resume := make(chan struct{})
 	var finishes []func([]evtlog.ID)
@@ -313,7 +313,7 @@ func TestFullDiskEndsInOutOfMemoryUntilTheArchiveRecovers(t *testing.T) {
 	long.SkipIfShort(t)
 	t.Parallel()
 	var recovered atomic.Bool
-	r := startSmallRuntime(t, troubledArchive{openVolume(t), func() error {
+	r := startSmallRuntime(t, troubledArchive{openArchiveFile(t), func() error {
 		if recovered.Load() {
 			return nil
 		}

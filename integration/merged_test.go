@@ -26,7 +26,7 @@ func TestMergedReadEqualsOracle(t *testing.T) {
 	t.Parallel()
 	const windows, readers = 10_000, 4
 	srv := redistest.Start(t)
-	store := openVolume(t)
+	store := openArchiveFile(t)
 	_, log := oneStream(t, srv, runtime.StreamConfig{
 		Retention: evtlog.KeepLast(200), Durability: runtime.Batch(50), Archive: store,
 	})

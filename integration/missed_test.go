@@ -33,7 +33,7 @@ func TestUnservedGroupWithoutAnArchiveContinues(t *testing.T) {
 
 func TestUnservedGroupSaysThatItWaitsForTheArchive(t *testing.T) {
 	t.Parallel()
-	srv, store := redistest.Start(t), openVolume(t)
+	srv, store := redistest.Start(t), openArchiveFile(t)
 	writer, log := oneStream(t, srv, runtime.StreamConfig{Archive: store, Retention: evtlog.KeepLast(2)})
 	appendAndArchive(t, log, 5, "x")
 	stop(t, writer)
@@ -49,7 +49,7 @@ func TestUnservedGroupSaysThatItWaitsForTheArchive(t *testing.T) {
 func TestPendingEntriesOfAForeignTrimComeFromTheArchive(t *testing.T) {
 	t.Parallel()
 	for owner, keep := range map[string]string{"m": "2", "dead-peer": "0"} {
-		srv, stream := redistest.Start(t), runtime.StreamConfig{Archive: openVolume(t)}
+		srv, stream := redistest.Start(t), runtime.StreamConfig{Archive: openArchiveFile(t)}
 		writer, log := oneStream(t, srv, stream)
 		stop(t, startConsumer(t, srv, fixture.Consumer{}, nil))
 		ids := appendAndArchive(t, log, 6, "x")
@@ -81,7 +81,7 @@ func TestPendingEntriesOfAForeignTrimComeFromTheArchive(t *testing.T) {
 
 func TestPendingEntryThatNoArchiveHasIsReported(t *testing.T) {
 	t.Parallel()
-	srv, stream := redistest.Start(t), runtime.StreamConfig{Archive: openVolume(t)}
+	srv, stream := redistest.Start(t), runtime.StreamConfig{Archive: openArchiveFile(t)}
 	writer, log := oneStream(t, srv, stream)
 	appendAndArchive(t, log, 1, "good")
 	stop(t, writer)
@@ -112,7 +112,7 @@ func TestPendingEntryThatNoArchiveHasIsReported(t *testing.T) {
 func TestFinishedGroupHasNoLagAfterRedisCameBackEmpty(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
-	rt, log := oneStream(t, srv, runtime.StreamConfig{Archive: openVolume(t), Retention: evtlog.KeepLast(1)})
+	rt, log := oneStream(t, srv, runtime.StreamConfig{Archive: openArchiveFile(t), Retention: evtlog.KeepLast(1)})
 	last := appendAndArchive(t, log, 20, "x")[19]
 	srv.Do("FLUSHALL")
 	if _, err := client(t, srv).Group("g").Create(t.Context(), redislog.AfterID(last, last)); err != nil { // as a member does

@@ -71,7 +71,7 @@ func TestGroupThatSkipsArchivedRecordsIsReported(t *testing.T) {
 	}
 	join()             // the log is empty
 	srv.Do("FLUSHALL") // before an archive has the group
-	_, log := oneStream(t, srv, runtime.StreamConfig{Archive: openVolume(t)})
+	_, log := oneStream(t, srv, runtime.StreamConfig{Archive: openArchiveFile(t)})
 	ids := appendAndArchive(t, log, 20, "x")
 	srv.Do("FLUSHALL")
 	appendAndArchive(t, log, 0, "")
@@ -85,7 +85,7 @@ func TestGroupThatSkipsArchivedRecordsIsReported(t *testing.T) {
 
 func TestGroupOfFromNewOnAnEmptyRedisSkipsTheArchive(t *testing.T) {
 	t.Parallel()
-	srv, store := redistest.Start(t), openVolume(t)
+	srv, store := redistest.Start(t), openArchiveFile(t)
 	writer, log := oneStream(t, srv, runtime.StreamConfig{Archive: store})
 	old := appendAndArchive(t, log, 5, "old")
 	stop(t, writer)

@@ -196,7 +196,7 @@ func TestLongAppendsThatOutrunTheArchiveDoNotFillRedis(t *testing.T) {
 	long.Test(t)
 	t.Parallel()
 	const callers, each = 4, 150 // 300 MB
-	slow := troubledArchive{openVolume(t), func() error {
+	slow := troubledArchive{openArchiveFile(t), func() error {
 		wait.Pace(20 * time.Millisecond)
 		return nil
 	}}
@@ -244,7 +244,7 @@ func TestAFullServerFreesItselfAfterAnOutage(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			var back atomic.Bool
-			away := troubledArchive{openVolume(t), func() error {
+			away := troubledArchive{openArchiveFile(t), func() error {
 				if back.Load() {
 					return nil
 				}

@@ -46,7 +46,7 @@ type fullRuntime struct {
 }
 
 func startFullRuntime(t *testing.T) *fullRuntime {
-	f := &fullRuntime{srv: redistest.Start(t), store: &lockedArchive{Archive: openVolume(t)}}
+	f := &fullRuntime{srv: redistest.Start(t), store: &lockedArchive{Archive: openArchiveFile(t)}}
 	f.srv.Do("ACL", "SETUSER", "app", "on", ">secret", "~*", "&*", "+@all")
 	f.Runtime = start(t, fixture.Process{
 		Redis:       runtime.Redis{URL: "redis://app:secret@" + f.srv.Addr},
@@ -202,7 +202,7 @@ func TestRuntimeStartsAboveTheMemoryLimit(t *testing.T) {
 		t.Errorf("pause: %v", err)
 	}
 
-	_, log = oneStream(t, srv, runtime.StreamConfig{Retention: evtlog.KeepLast(10), Archive: openVolume(t)})
+	_, log = oneStream(t, srv, runtime.StreamConfig{Retention: evtlog.KeepLast(10), Archive: openArchiveFile(t)})
 	if err := log.ArchiveAndTrim(t.Context()); err != nil {
 		t.Fatal(err)
 	}

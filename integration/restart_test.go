@@ -22,7 +22,7 @@ import (
 func TestServerRestartUnderLoad(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t, "--appendonly", "yes", "--appendfsync", "always")
-	store := openVolume(t)
+	store := openArchiveFile(t)
 	_, log := oneStream(t, srv, runtime.StreamConfig{
 		Retention: evtlog.KeepLast(500), Durability: runtime.Batch(100), Archive: store,
 	})

@@ -19,7 +19,7 @@ func TestWindowEdges(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
 	log := client(t, srv)
-	store := openVolume(t)
+	store := openArchiveFile(t)
 	ctx := testContext(t)
 	base := time.Date(2026, 3, 1, 14, 30, 0, 0, time.UTC)
 

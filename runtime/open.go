@@ -408,7 +408,7 @@ func hasRecords(ctx context.Context, a archive.Archive, stream evtlog.StreamName
 		return false, err
 	}
 	f, err := a.Floor(ctx, stream)
-	return f.Deleted.Less(w), err
+	return f.HasRecords(w), err
 }
 
 // deadStream holds the dead letters of a stream. Most never have one, so its actors sleep after

@@ -61,8 +61,8 @@ func (a *Archive) checkNotEmpty(ctx context.Context, stream evtlog.StreamName) e
 		return err
 	}
 	_, chosenHere := a.chosen.Load(stream)
-	hasDropped := f.Deleted.Less(f.Dropped) // the upload then misses these records by itself
-	if f.Owner == 0 || a.cfg.Remembered || chosenHere || hasDropped {
+	hasDropped := f.NeedsBucket() // the upload then misses these records by itself
+	if f.Owner == 0 || a.isKnownBucket || chosenHere || hasDropped {
 		return nil
 	}
 	list, err := a.list(ctx, stream, evtid.Max, 1)

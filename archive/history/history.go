@@ -28,10 +28,6 @@ type Config struct {
 	// Credentials come from the environment, the AWS profile, a web identity, the container or the
 	// instance. The server must have conditional writes. Give each archive a prefix of its own.
 	Bucket string
-	// Remembered says that Bucket is certainly the one that the archive has used so far. An erasure
-	// otherwise rejects an empty bucket as the wrong one, although an interrupted first upload also
-	// leaves it empty. A data directory sets this field.
-	Remembered bool
 	// UploadEvery is the time between two uploads of a stream. Zero means 10 minutes. The runtime
 	// uploads the first records of a new stream at once.
 	UploadEvery time.Duration
@@ -68,6 +64,8 @@ type Archive struct {
 	cfg          Config
 	store        objectstore.Store
 	segmentBytes int
+	// isKnownBucket is true if New received a [tier.KnownBucket].
+	isKnownBucket bool
 	// writing has an element for each stream whose segments are being written.
 	writing chan struct{}
 	probed  atomic.Bool
@@ -99,11 +97,20 @@ func New(a archive.Archive, cfg Config) (*Archive, error) {
 	cfg.Local = cmp.Or(cfg.Local, 24*time.Hour)
 	memory := sysmem.Limit()
 	uploads := min(max(memory/memoryPerUpload, 1), parallelStreams)
+	known, isKnownBucket := a.(tier.KnownBucket)
+	if isKnownBucket {
+		a = known.Archive
+	}
 	return &Archive{
-		local: a, cfg: cfg, store: store, segmentBytes: int(min(segmentBytes, memory/segmentShare)), writing: make(chan struct{}, uploads),
-		footers:  newCache[objectstore.Object, *segment.File](footerCacheBytes),
-		stripes:  newCache[stripeKey, []evtlog.Record](int(min(stripeCacheBytes, memory/stripeCacheShare))),
-		decoding: semaphore.NewWeighted(decodingBytes),
+		local:         a,
+		cfg:           cfg,
+		store:         store,
+		segmentBytes:  int(min(segmentBytes, memory/segmentShare)),
+		isKnownBucket: isKnownBucket,
+		writing:       make(chan struct{}, uploads),
+		footers:       newCache[objectstore.Object, *segment.File](footerCacheBytes),
+		stripes:       newCache[stripeKey, []evtlog.Record](int(min(stripeCacheBytes, memory/stripeCacheShare))),
+		decoding:      semaphore.NewWeighted(decodingBytes),
 	}, nil
 }
 

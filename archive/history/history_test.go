@@ -20,7 +20,7 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/storage/logfile"
+	"github.com/evtlog/evtlog/internal/storage/filestore"
 	"github.com/evtlog/evtlog/internal/storage/objectstore"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
 	"github.com/evtlog/evtlog/internal/testing/s3test"
@@ -494,7 +494,7 @@ func TestErasureRejectsAWrongEmptyBucket(t *testing.T) {
 
 func TestCompactRemovesARecordErasedFromTheMiddleOfACommit(t *testing.T) {
 	w, path := newWorld(t), filepath.Join(t.TempDir(), "archive.db")
-	file := must(logfile.Open(path))
+	file := must(filestore.Open(path))
 	defer file.Close()
 	w.Archive = w.over(file)
 	w.add(1, 3)

@@ -12,7 +12,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/evtlog/evtlog/archive"
-	"github.com/evtlog/evtlog/internal/storage/logfile"
+	"github.com/evtlog/evtlog/internal/storage/filestore"
 	pb "github.com/evtlog/evtlog/internal/storage/replicapb"
 )
 
@@ -110,10 +110,10 @@ const chainPoints = 4
 
 // recentChainPoints returns the newest stored hashes of the log, for other members to compare.
 func (m *member) recentChainPoints() (points []*pb.ChainPoint) {
-	newest := m.store.State().Sequence / logfile.ChainEvery
+	newest := m.store.State().Sequence / filestore.ChainEvery
 	for i := newest; i > 0 && i+chainPoints > newest; i-- {
-		if chain, err := m.store.ChainAt(i * logfile.ChainEvery); err == nil && chain != nil {
-			points = append(points, &pb.ChainPoint{Sequence: i * logfile.ChainEvery, Chain: chain})
+		if chain, err := m.store.ChainAt(i * filestore.ChainEvery); err == nil && chain != nil {
+			points = append(points, &pb.ChainPoint{Sequence: i * filestore.ChainEvery, Chain: chain})
 		}
 	}
 	return points

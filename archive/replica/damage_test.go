@@ -17,7 +17,7 @@ import (
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/archive/replica/client"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/storage/logfile"
+	"github.com/evtlog/evtlog/internal/storage/filestore"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
 	"github.com/evtlog/evtlog/internal/testing/wait"
 )
@@ -122,7 +122,7 @@ func TestDropOnADamagedLeaderGoesToTheNextOne(t *testing.T) {
 	t.Parallel()
 	var fail atomic.Bool
 	cfg := electing
-	cfg.store = func(v *logfile.Volume, entries []logfile.Entry) error {
+	cfg.store = func(v *filestore.Store, entries []filestore.Entry) error {
 		if fail.Swap(false) { // the leader stores an entry first
 			return errHurt
 		}
@@ -179,7 +179,7 @@ func TestDamagedNodeStopsAndRejoins(t *testing.T) {
 	if nodes[0].clusterID() != cluster || memberID(t, nodes[0]) == former {
 		t.Errorf("%s of %s follows %s of %s", memberID(t, nodes[0]), nodes[0].clusterID(), former, cluster)
 	}
-	kept, err := logfile.OpenNode(moved)
+	kept, err := filestore.OpenNode(moved)
 	must(t, err)
 	defer kept.Close()
 	if w, err := kept.Watermark(t.Context(), feed); w != archivetest.ID(100) {

@@ -12,7 +12,7 @@ import (
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/storage/block"
-	"github.com/evtlog/evtlog/internal/storage/logfile"
+	"github.com/evtlog/evtlog/internal/storage/filestore"
 	"github.com/evtlog/evtlog/internal/storage/replicaapi"
 	pb "github.com/evtlog/evtlog/internal/storage/replicapb"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
@@ -258,8 +258,8 @@ func TestWatermarkCallEndsWhenLeadershipIsLost(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	entry := logfile.Entry{Sequence: m.store.Last() + 1, Term: m.raft.CurrentTerm(), Time: time.Now(), Data: alone[0].Data}
-	if err := m.store.Store([]logfile.Entry{entry}); err != nil {
+	entry := filestore.Entry{Sequence: m.store.Last() + 1, Term: m.raft.CurrentTerm(), Time: time.Now(), Data: alone[0].Data}
+	if err := m.store.Store([]filestore.Entry{entry}); err != nil {
 		t.Fatal(err)
 	}
 	ctx := wait.Context(t)

@@ -14,7 +14,7 @@ import (
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/storage/block"
-	"github.com/evtlog/evtlog/internal/storage/logfile"
+	"github.com/evtlog/evtlog/internal/storage/filestore"
 	"github.com/evtlog/evtlog/internal/storage/replicaapi"
 	"github.com/evtlog/evtlog/internal/storage/tier"
 )
@@ -128,7 +128,7 @@ func (m *member) propose(ctx context.Context, stream evtlog.StreamName, commands
 		if reply.err != nil {
 			return reply
 		}
-		reply.result = futures[i].Response().(logfile.Result)
+		reply.result = futures[i].Response().(filestore.Result)
 		if !reply.result.Accepted {
 			return reply
 		}
@@ -140,7 +140,7 @@ func (m *member) propose(ctx context.Context, stream evtlog.StreamName, commands
 // appendReply is the outcome of replicate.
 type appendReply struct {
 	// result is the result of the last block, or of the first one that was rejected.
-	result logfile.Result
+	result filestore.Result
 	err    error
 	// done counts the blocks that were accepted before err.
 	done int

@@ -12,7 +12,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/evtlog/evtlog/internal/storage/logfile"
+	"github.com/evtlog/evtlog/internal/storage/filestore"
 )
 
 // When a follower needs log entries that garbage collection has removed, the leader sends its whole
@@ -49,7 +49,7 @@ func (s raftFiles) Snapshot() (raft.FSMSnapshot, error) { return nil, raft.ErrNo
 
 // Open implements raft.SnapshotStore.
 func (s raftFiles) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
-	if id == logfile.NextFile { // for Restore, which reads nothing
+	if id == filestore.NextFile { // for Restore, which reads nothing
 		return &raft.SnapshotMeta{}, io.NopCloser(strings.NewReader("")), nil
 	}
 	rows, err := s.m.store.Snapshot()
@@ -89,7 +89,7 @@ func (s raftFiles) Create(_ raft.SnapshotVersion, index, _ uint64, members raft.
 	sink.loading.Go(func() {
 		defer m.receivingSnapshot.Store(false)
 		defer context.AfterFunc(m.ctx, func() { _ = r.Close() })()
-		sink.file, sink.err = logfile.Load(m.node.path(logfile.PartFile), r)
+		sink.file, sink.err = filestore.Load(m.node.path(filestore.PartFile), r)
 		if sink.err == nil {
 			_, sink.err = io.Copy(io.Discard, r)
 		}
@@ -105,12 +105,12 @@ type snapshotSink struct {
 	peers []string
 
 	loading sync.WaitGroup
-	file    *logfile.Volume
+	file    *filestore.Store
 	err     error
 }
 
 // ID implements raft.SnapshotSink.
-func (*snapshotSink) ID() string { return logfile.NextFile }
+func (*snapshotSink) ID() string { return filestore.NextFile }
 
 // Cancel implements raft.SnapshotSink.
 func (s *snapshotSink) Cancel() error { return s.finish(io.ErrUnexpectedEOF) }
@@ -130,13 +130,13 @@ func (s *snapshotSink) finish(cause error) error {
 		err = errors.Join(err, s.file.Close())
 	}
 	if err != nil {
-		_ = os.Remove(m.node.path(logfile.PartFile)) // otherwise the next start removes the file
+		_ = os.Remove(m.node.path(filestore.PartFile)) // otherwise the next start removes the file
 		if m.ctx.Err() == nil {
 			m.node.alarm(fmt.Errorf("replica: the copy of the leader's file failed, and will be repeated: %w", err))
 		}
 		return err
 	}
-	if err := logfile.Rename(s.file.Path(), m.node.path(logfile.NextFile)); err != nil {
+	if err := filestore.Rename(s.file.Path(), m.node.path(filestore.NextFile)); err != nil {
 		// The next start may find either file, so no further entry may be acknowledged from the old
 		// file.
 		m.halt(err)
@@ -149,7 +149,7 @@ func (s *snapshotSink) finish(cause error) error {
 func (s *snapshotSink) adopt() error {
 	m := s.m
 	ours, err := m.store.Entry(m.store.Last())
-	if err != nil && !errors.Is(err, logfile.ErrNoEntry) {
+	if err != nil && !errors.Is(err, filestore.ErrNoEntry) {
 		return err
 	}
 	theirs := s.file.State()

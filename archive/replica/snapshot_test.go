@@ -24,7 +24,7 @@ import (
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/archive/replica/client"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/storage/logfile"
+	"github.com/evtlog/evtlog/internal/storage/filestore"
 	"github.com/evtlog/evtlog/internal/storage/replicaapi"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
 	"github.com/evtlog/evtlog/internal/testing/long"
@@ -144,7 +144,7 @@ func TestLongKilledDuringGarbageCollectionAndSnapshot(t *testing.T) {
 	}
 	awaitLevel(keptRecords + 80)
 	for round := range 6 {
-		i, file := round%3, []string{logfile.PartFile, logfile.PartFile, logfile.NextFile}[round/2]
+		i, file := round%3, []string{filestore.PartFile, filestore.PartFile, filestore.NextFile}[round/2]
 		p.kill(i)
 		if err := os.RemoveAll(p.path(i)); err != nil {
 			t.Fatal(err)
@@ -178,7 +178,7 @@ func TestLongKilledDuringGarbageCollectionAndSnapshot(t *testing.T) {
 // wantNewest checks that a swept file has exactly the records between its floor and last, by their keys.
 func wantNewest(t *testing.T, dir string, last int) {
 	t.Helper()
-	v, err := logfile.OpenNode(dir)
+	v, err := filestore.OpenNode(dir)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -11,7 +11,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"github.com/evtlog/evtlog/archive"
-	"github.com/evtlog/evtlog/internal/storage/logfile"
+	"github.com/evtlog/evtlog/internal/storage/filestore"
 )
 
 // maxStableValue is more than the bytes of any term, address or id in raft.db.
@@ -36,13 +36,13 @@ func openStable(path string) (stable *raftboltdb.BoltStore, err error) {
 		stable, err = raftboltdb.New(raftboltdb.Options{Path: path, BoltOptions: options})
 	}
 	switch {
-	case logfile.IsDamage(err):
+	case filestore.IsDamage(err):
 		return nil, fmt.Errorf("replica: %s: %w: %w", path, archive.ErrCorrupt, err)
 	case err != nil:
 		return nil, fmt.Errorf("replica: open %s: %w", path, err)
 	}
 	// Without its last transaction the member may have forgotten a vote.
-	if err := logfile.CheckPages(path); err != nil {
+	if err := filestore.CheckPages(path); err != nil {
 		return nil, errors.Join(err, stable.Close())
 	}
 	return stable, nil

@@ -13,7 +13,7 @@ import (
 
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/internal/storage/block"
-	"github.com/evtlog/evtlog/internal/storage/logfile"
+	"github.com/evtlog/evtlog/internal/storage/filestore"
 	"github.com/evtlog/evtlog/internal/storage/replicaapi"
 	pb "github.com/evtlog/evtlog/internal/storage/replicapb"
 )
@@ -175,7 +175,7 @@ func alarmKind(err error) string {
 		return "corrupt"
 	case errors.Is(err, errStalled), errors.Is(err, errTransferHangs):
 		return "stalled"
-	case errors.Is(err, errSpace), errors.Is(err, logfile.ErrFull):
+	case errors.Is(err, errSpace), errors.Is(err, filestore.ErrFull):
 		return "disk"
 	case errors.Is(err, errPort), errors.Is(err, errUnreachable):
 		return "port"

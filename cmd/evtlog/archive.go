@@ -11,10 +11,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/evtlog/evtlog/archive"
+	"github.com/evtlog/evtlog/archive/archivefile"
 	"github.com/evtlog/evtlog/archive/replica/client"
-	"github.com/evtlog/evtlog/archive/volume"
 	"github.com/evtlog/evtlog/internal/admin/datadir"
-	"github.com/evtlog/evtlog/internal/storage/logfile"
+	"github.com/evtlog/evtlog/internal/storage/filestore"
 )
 
 func (a *app) archiveCommand() *cobra.Command {
@@ -50,7 +50,7 @@ func (f *fileFlags) path() string {
 	case f.data != "":
 		return datadir.Dir(f.data).Archive()
 	case f.nodeDir != "":
-		return filepath.Join(f.nodeDir, logfile.NodeFile)
+		return filepath.Join(f.nodeDir, filestore.NodeFile)
 	}
 	return f.file
 }
@@ -127,7 +127,7 @@ func (a *app) verifyNodes(ctx context.Context, c *client.Client, where *clusterF
 }
 
 func (a *app) verifyFile(ctx context.Context, path string) (archive.Report, error) {
-	v, err := volume.OpenReadOnly(path)
+	v, err := archivefile.OpenReadOnly(path)
 	if err != nil {
 		return archive.Report{}, err
 	}
@@ -210,12 +210,12 @@ func (a *app) compact(ctx context.Context, dir string, view *compactedView) (err
 		return err
 	}
 	view.Before = info.Size()
-	open, path := logfile.Open, view.File
+	open, path := filestore.Open, view.File
 	switch {
 	case view.DryRun:
-		open = logfile.OpenReadOnly
+		open = filestore.OpenReadOnly
 	case dir != "":
-		open, path = logfile.OpenNode, dir
+		open, path = filestore.OpenNode, dir
 	}
 	v, err := open(path)
 	if err != nil {

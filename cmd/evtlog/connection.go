@@ -17,9 +17,9 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
+	"github.com/evtlog/evtlog/archive/archivefile"
 	"github.com/evtlog/evtlog/archive/history"
 	"github.com/evtlog/evtlog/archive/replica/client"
-	"github.com/evtlog/evtlog/archive/volume"
 	"github.com/evtlog/evtlog/internal/admin/datadir"
 	"github.com/evtlog/evtlog/internal/admin/operation"
 	"github.com/evtlog/evtlog/internal/http/httpclient"
@@ -327,7 +327,7 @@ func (f *archiveFlags) openLocal(purpose datadir.Purpose) (_ archive.Archive, re
 		if err := checkOutsideDirectory(f.path, purpose); err != nil {
 			return nil, release, err
 		}
-		file, err := openVolume(f.path, purpose)
+		file, err := openArchiveFile(f.path, purpose)
 		if err != nil {
 			return nil, release, fmt.Errorf("open the archive: %w", err)
 		}
@@ -353,21 +353,21 @@ func checkOutsideDirectory(path string, purpose datadir.Purpose) error {
 	return nil
 }
 
-// openVolume opens an existing archive file. Unlike volume.Open, it does not create one.
-func openVolume(path string, purpose datadir.Purpose) (*volume.Volume, error) {
+// openArchiveFile opens an existing archive file. Unlike archivefile.Open, it does not create one.
+func openArchiveFile(path string, purpose datadir.Purpose) (*archivefile.File, error) {
 	if _, err := os.Stat(path); err != nil {
 		return nil, err
 	}
 	if purpose == datadir.Read {
-		return volume.OpenReadOnly(path)
+		return archivefile.OpenReadOnly(path)
 	}
-	return volume.Open(path)
+	return archivefile.Open(path)
 }
 
 // streams lists the streams of the open archive.
 func (f *archiveFlags) streams(ctx context.Context) ([]archive.Stream, error) {
 	switch local := f.local.(type) {
-	case *volume.Volume:
+	case *archivefile.File:
 		streams, err := local.Streams()
 		return withoutPositions(streams), err
 	case *client.Client:

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/archive/volume"
+	"github.com/evtlog/evtlog/archive/archivefile"
 	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/runtime"
@@ -107,7 +107,7 @@ func TestDeadCommands(t *testing.T) {
 func archivedLetters(t *testing.T, srv *redistest.Server) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "archive.db")
-	store, err := volume.Open(path)
+	store, err := archivefile.Open(path)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -155,7 +155,7 @@ func TestDeadCommandsReadTheArchive(t *testing.T) {
 func TestDeadRetryWaitsOnceForManyLetters(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
-	store, err := volume.Open(filepath.Join(t.TempDir(), "archive.db"))
+	store, err := archivefile.Open(filepath.Join(t.TempDir(), "archive.db"))
 	noError(t, err)
 	defer store.Close()
 	rt, err := fixture.StartForTest(t.Context(), fixture.Process{

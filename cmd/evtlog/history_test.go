@@ -12,8 +12,8 @@ import (
 	"testing"
 
 	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/archive/archivefile"
 	"github.com/evtlog/evtlog/archive/history"
-	"github.com/evtlog/evtlog/archive/volume"
 	"github.com/evtlog/evtlog/internal/testing/long"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 	"github.com/evtlog/evtlog/internal/testing/s3test"
@@ -150,7 +150,7 @@ func TestRestoreOfABackupStoresItsGap(t *testing.T) {
 	o := operator{t, []string{"--redis", redis.URL(), "--archive", file}}
 	var ids []string
 	write := func(n int) {
-		v, fileErr := volume.Open(file)
+		v, fileErr := archivefile.Open(file)
 		rt, err := runtime.Start(t.Context(), runtime.Config{Redis: runtime.Redis{URL: redis.URL()}})
 		if err := errors.Join(fileErr, err); err != nil {
 			t.Fatal(err)
@@ -207,7 +207,7 @@ func TestCommandsWithTheWrongBucket(t *testing.T) {
 		redis.Do("FLUSHALL")
 		redis.Do("XADD", "emq:{cm}:stream:feed", "*", "key", "ada")
 		redis.Do("XADD", "emq:{cm}:stream:feed", "*", "key", "bob")
-		v, err := volume.Open(file)
+		v, err := archivefile.Open(file)
 		if err := errors.Join(err, v.Close()); err != nil {
 			t.Fatal(err)
 		}

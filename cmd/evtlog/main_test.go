@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/archive/volume"
+	"github.com/evtlog/evtlog/archive/archivefile"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/admin/operation"
 	"github.com/evtlog/evtlog/internal/codec/wire"
@@ -376,7 +376,7 @@ func TestEachExitCode(t *testing.T) {
 func damagedArchive(t *testing.T) (path string) {
 	t.Helper()
 	path = filepath.Join(t.TempDir(), "archive.db")
-	v, err := volume.Open(path)
+	v, err := archivefile.Open(path)
 	if err != nil {
 		t.Fatal(err)
 	}

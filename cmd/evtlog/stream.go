@@ -77,7 +77,7 @@ func (a *app) showStream(s operation.Stream) error {
 		v.Watermark = in.Watermark
 		v.ArchiveRecords = in.Records
 		inArchive = fmt.Sprint(in.Records)
-		if in.Floor.Deleted.Less(in.Floor.Dropped) {
+		if in.Floor.NeedsBucket() {
 			inArchive += ", and older ones in the bucket"
 		}
 	case !s.HasArchive && !s.Archived.IsZero():

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/archive/volume"
+	"github.com/evtlog/evtlog/archive/archivefile"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
@@ -25,7 +25,7 @@ func TestStreamTrim(t *testing.T) {
 	}
 	srv.Do("XGROUP", "CREATE", evtlog.StreamName("q/plain").Key(), "theirs", "0")
 	path := filepath.Join(t.TempDir(), "archive")
-	file, err := volume.Open(path)
+	file, err := archivefile.Open(path)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -19,8 +19,8 @@ import (
 	"path/filepath"
 
 	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/archive/archivefile"
 	"github.com/evtlog/evtlog/archive/history"
-	"github.com/evtlog/evtlog/archive/volume"
 	"github.com/evtlog/evtlog/runtime"
 	"github.com/evtlog/evtlog/runtime/embedded"
 )
@@ -72,7 +72,7 @@ func run(ctx context.Context) error {
 	}
 	fmt.Println("lost Redis and the archive; the Parquet files are in", bucket)
 
-	empty, err := volume.Open(filepath.Join(temporary, "restored.db"))
+	empty, err := archivefile.Open(filepath.Join(temporary, "restored.db"))
 	if err != nil {
 		return err
 	}

@@ -18,13 +18,13 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
+	"github.com/evtlog/evtlog/archive/archivefile"
 	"github.com/evtlog/evtlog/archive/replica/client"
-	"github.com/evtlog/evtlog/archive/volume"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/httplog"
 	"github.com/evtlog/evtlog/internal/admin/datadir"
 	"github.com/evtlog/evtlog/internal/http/httpclient"
-	"github.com/evtlog/evtlog/internal/storage/logfile"
+	"github.com/evtlog/evtlog/internal/storage/filestore"
 	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/notice"
 	"github.com/evtlog/evtlog/runtime"
@@ -89,11 +89,11 @@ type system struct {
 
 // openArchive opens "file:PATH" or the nodes "HOST:PORT,HOST:PORT". "" is none.
 func openArchive(where string) (archive.Archive, io.Closer, error) {
-	logfile.SetSweepAge(sweepAge)
+	filestore.SetSweepAge(sweepAge)
 	if path, isFile := strings.CutPrefix(where, "file:"); isFile {
-		s, err := volume.Open(path)
+		s, err := archivefile.Open(path)
 		for try := 1; try < 10 && errors.Is(err, archive.ErrLocked); try++ { // a killed process may still have it
-			s, err = volume.Open(path)
+			s, err = archivefile.Open(path)
 		}
 		return s, s, err
 	}
@@ -112,8 +112,8 @@ func openSystem(ctx context.Context, j job, local archive.Archive, handle handle
 		cfg.Redis.URL = j.Redis
 		s.rt, err = runtime.Start(ctx, cfg)
 	} else {
-		receive := func(file *volume.Volume) { s.local = file } // directoryEdits has the caller
-		s.rt, err = embedded.Start(context.WithValue(ctx, (*volume.Volume)(nil), receive), j.Dir, cfg)
+		receive := func(file *archivefile.File) { s.local = file } // directoryEdits has the caller
+		s.rt, err = embedded.Start(context.WithValue(ctx, (*archivefile.File)(nil), receive), j.Dir, cfg)
 	}
 	if err != nil {
 		return nil, err

@@ -11,13 +11,13 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
+	"github.com/evtlog/evtlog/archive/archivefile"
 	tier "github.com/evtlog/evtlog/archive/history"
 	"github.com/evtlog/evtlog/archive/replica/client"
-	"github.com/evtlog/evtlog/archive/volume"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/admin/backup"
 	"github.com/evtlog/evtlog/internal/admin/datadir"
-	"github.com/evtlog/evtlog/internal/storage/logfile"
+	"github.com/evtlog/evtlog/internal/storage/filestore"
 	"github.com/evtlog/evtlog/internal/storage/objectstore"
 	"github.com/evtlog/evtlog/internal/storage/segment"
 )
@@ -120,7 +120,7 @@ func (s *system) waitArchived(ctx context.Context, stream string, at id) error {
 // backUp returns a backup of an archive file. It leaves out the bucket, which other rules check.
 func backUp(store archive.Archive) ([]byte, error) {
 	var tar bytes.Buffer
-	err := backup.Write(context.Background(), &tar, store.(*volume.Volume).Archive.(*logfile.Volume), backup.Contents{})
+	err := backup.Write(context.Background(), &tar, filestore.Of(store), backup.Contents{})
 	return tar.Bytes(), err
 }
 
@@ -129,7 +129,7 @@ func unpack(ctx context.Context, tar []byte, dir string) (e entry, err error) {
 	if _, err := backup.Unpack(ctx, bytes.NewReader(tar), dir); err != nil {
 		return e, err
 	}
-	file, err := volume.Open(datadir.Dir(dir).Archive())
+	file, err := archivefile.Open(datadir.Dir(dir).Archive())
 	if err != nil {
 		return e, err
 	}

@@ -26,7 +26,7 @@ import (
 	"github.com/evtlog/evtlog/internal/codec/wire"
 	"github.com/evtlog/evtlog/internal/redis/memredis"
 	"github.com/evtlog/evtlog/internal/redis/redislog"
-	"github.com/evtlog/evtlog/internal/storage/logfile"
+	"github.com/evtlog/evtlog/internal/storage/filestore"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
 	"github.com/evtlog/evtlog/internal/testing/faultproxy"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
@@ -273,9 +273,9 @@ func TestKeysComeBackFromEachKindOfArchive(t *testing.T) {
 	}
 }
 
-func openFile(t *testing.T, path string) *logfile.Volume {
+func openFile(t *testing.T, path string) *filestore.Store {
 	t.Helper()
-	file, err := logfile.Open(path)
+	file, err := filestore.Open(path)
 	check(t, err)
 	t.Cleanup(func() { _ = file.Close() })
 	return file

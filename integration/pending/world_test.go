@@ -15,8 +15,8 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
+	"github.com/evtlog/evtlog/archive/archivefile"
 	"github.com/evtlog/evtlog/archive/history"
-	"github.com/evtlog/evtlog/archive/volume"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/redistest"
@@ -46,7 +46,7 @@ type world struct {
 
 func newWorld(t *testing.T, keep evtlog.Keep) *world {
 	t.Parallel()
-	file, err := volume.Open(filepath.Join(t.TempDir(), "archive.db"))
+	file, err := archivefile.Open(filepath.Join(t.TempDir(), "archive.db"))
 	must(t, err)
 	t.Cleanup(func() { must(t, file.Close()) })
 	store, err := history.New(file, history.Config{Bucket: t.TempDir()})

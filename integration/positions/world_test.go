@@ -18,7 +18,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
-	"github.com/evtlog/evtlog/archive/volume"
+	"github.com/evtlog/evtlog/archive/archivefile"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/redis/redislog"
 	"github.com/evtlog/evtlog/internal/testing/fixture"
@@ -47,8 +47,8 @@ func newWorld(t *testing.T) *world {
 	return &world{t: t, ctx: wait.Context(t), redis: redis, url: redis.URL(), store: openFile(t)}
 }
 
-func openFile(t *testing.T) *volume.Volume {
-	file, err := volume.Open(filepath.Join(t.TempDir(), "archive.db"))
+func openFile(t *testing.T) *archivefile.File {
+	file, err := archivefile.Open(filepath.Join(t.TempDir(), "archive.db"))
 	must(t, err)
 	t.Cleanup(func() { must(t, file.Close()) })
 	return file

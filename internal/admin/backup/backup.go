@@ -6,7 +6,7 @@
 //
 // The bucket always comes first, because an archive cannot continue a bucket that is ahead of it. The
 // archive follows, without the records that were erased, deleted or only in the bucket when the
-// backup began. docs/formats/volume.md describes the entries of the tar stream.
+// backup began. docs/formats/archive-file.md describes the entries of the tar stream.
 package backup
 
 import (
@@ -26,7 +26,7 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/internal/admin/datadir"
-	"github.com/evtlog/evtlog/internal/storage/logfile"
+	"github.com/evtlog/evtlog/internal/storage/filestore"
 	"github.com/evtlog/evtlog/internal/storage/segment"
 	"github.com/evtlog/evtlog/internal/storage/tier"
 )
@@ -61,7 +61,7 @@ type Contents struct {
 }
 
 // Write writes a backup.
-func Write(ctx context.Context, w io.Writer, file *logfile.Volume, contents Contents) error {
+func Write(ctx context.Context, w io.Writer, file *filestore.Store, contents Contents) error {
 	export, err := file.Export()
 	if err != nil {
 		return err
@@ -85,7 +85,7 @@ func Write(ctx context.Context, w io.Writer, file *logfile.Volume, contents Cont
 	return out.Close()
 }
 
-func writeBucket(ctx context.Context, out *tar.Writer, bucket string, export *logfile.Export) error {
+func writeBucket(ctx context.Context, out *tar.Writer, bucket string, export *filestore.Export) error {
 	b, err := openBucket(bucket)
 	if err != nil {
 		return err
@@ -116,7 +116,7 @@ func writeBucket(ctx context.Context, out *tar.Writer, bucket string, export *lo
 	return nil
 }
 
-func writeArchive(out *tar.Writer, export *logfile.Export) error {
+func writeArchive(out *tar.Writer, export *filestore.Export) error {
 	var commands []byte
 	flush := func() error {
 		err := writeEntry(out, commandsEntry, commands)
@@ -151,7 +151,7 @@ func writeEntry(out *tar.Writer, name string, content []byte) error {
 // If the error wraps [ErrLacksRecords], dir exists all the same, and the streams are returned.
 func Unpack(ctx context.Context, backup io.Reader, dir string) ([]archive.Stream, error) {
 	var lacks []byte
-	streams, err := create(ctx, dir, func(file *logfile.Volume, bucket string) error {
+	streams, err := create(ctx, dir, func(file *filestore.Store, bucket string) error {
 		in := tar.NewReader(backup)
 		err := extract(ctx, in, file, bucket)
 		if err == nil {
@@ -169,7 +169,7 @@ func Unpack(ctx context.Context, backup io.Reader, dir string) ([]archive.Stream
 }
 
 // extract reads the entries up to the header of the last one.
-func extract(ctx context.Context, in *tar.Reader, file *logfile.Volume, bucket string) error {
+func extract(ctx context.Context, in *tar.Reader, file *filestore.Store, bucket string) error {
 	for {
 		entry, err := in.Next()
 		if err != nil {
@@ -211,7 +211,7 @@ func extractSegment(bucket, name string, content io.Reader) error {
 	return errors.Join(err, f.Sync(), f.Close())
 }
 
-func extractCommands(ctx context.Context, file *logfile.Volume, entry io.Reader) error {
+func extractCommands(ctx context.Context, file *filestore.Store, entry io.Reader) error {
 	rest, err := io.ReadAll(entry)
 	if err != nil {
 		return err
@@ -244,7 +244,7 @@ func firstCommand(b []byte) (command []byte, ok bool) {
 // Create copies streams of a store into the new data directory dir, which appears once it is
 // complete and verified. It returns the streams; their Records include those in the bucket.
 func Create(ctx context.Context, dir string, src Store, streams []evtlog.StreamName) ([]archive.Stream, error) {
-	return create(ctx, dir, func(file *logfile.Volume, bucket string) error {
+	return create(ctx, dir, func(file *filestore.Store, bucket string) error {
 		if err := os.Mkdir(bucket, 0o700); err != nil {
 			return err
 		}
@@ -289,7 +289,7 @@ func parent(stream evtlog.StreamName) evtlog.StreamName {
 
 // create lets fill write a data directory under a temporary name, verifies it, and renames it to dir.
 // It first removes what killed backups have left in the same folder.
-func create(ctx context.Context, dir string, fill func(file *logfile.Volume, bucket string) error) ([]archive.Stream, error) {
+func create(ctx context.Context, dir string, fill func(file *filestore.Store, bucket string) error) ([]archive.Stream, error) {
 	dir = filepath.Clean(dir)
 	removeAbandoned(filepath.Dir(dir))
 	temporary, err := newUnfinished(dir)
@@ -298,7 +298,7 @@ func create(ctx context.Context, dir string, fill func(file *logfile.Volume, buc
 	}
 	defer temporary.discard()
 	part := datadir.Dir(temporary.path)
-	file, err := logfile.Open(part.Archive())
+	file, err := filestore.Open(part.Archive())
 	if err != nil {
 		return nil, err
 	}
@@ -319,7 +319,7 @@ func create(ctx context.Context, dir string, fill func(file *logfile.Volume, buc
 }
 
 // verify reads every record of a new directory, and returns the streams with their counts.
-func verify(ctx context.Context, file *logfile.Volume, bucket string) ([]archive.Stream, error) {
+func verify(ctx context.Context, file *filestore.Store, bucket string) ([]archive.Stream, error) {
 	if _, err := file.Verify(ctx); err != nil {
 		return nil, err
 	}

@@ -17,7 +17,7 @@ import (
 	"github.com/evtlog/evtlog/archive/history"
 	"github.com/evtlog/evtlog/internal/admin/backup"
 	"github.com/evtlog/evtlog/internal/admin/datadir"
-	"github.com/evtlog/evtlog/internal/storage/logfile"
+	"github.com/evtlog/evtlog/internal/storage/filestore"
 	"github.com/evtlog/evtlog/internal/storage/tier"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
 )
@@ -41,7 +41,7 @@ type data struct {
 	*history.Archive
 	t    *testing.T
 	dir  datadir.Dir
-	file *logfile.Volume
+	file *filestore.Store
 }
 
 func open(t *testing.T, dir string) data {
@@ -49,7 +49,7 @@ func open(t *testing.T, dir string) data {
 	d := data{t: t, dir: datadir.Dir(dir)}
 	check(t, os.MkdirAll(d.dir.History(), 0o700))
 	var err error
-	d.file, err = logfile.Open(d.dir.Archive())
+	d.file, err = filestore.Open(d.dir.Archive())
 	check(t, err)
 	t.Cleanup(func() { _ = d.file.Close() })
 	d.Archive, err = history.New(d.file, history.Config{Bucket: d.dir.History()})

@@ -57,7 +57,7 @@ func planStream(ctx context.Context, dst, src Store, stream evtlog.StreamName) (
 // planObjects finds the segments that the target's bucket lacks.
 func (c *streamCopy) planObjects(ctx context.Context) error {
 	if c.dst.Bucket == "" {
-		if c.source.needsBucket() {
+		if c.source.NeedsBucket() {
 			return fmt.Errorf("%w: the records up to %s are in a bucket, and the target has none", ErrBucketNeeded, c.source.Dropped)
 		}
 		return nil

@@ -57,10 +57,7 @@ type bounds struct {
 }
 
 // isEmpty reports whether the stream has no record, in the archive or in its bucket.
-func (b bounds) isEmpty() bool { return !b.Deleted.Less(b.watermark) }
-
-// needsBucket reports whether records have left the archive for a bucket.
-func (b bounds) needsBucket() bool { return b.Deleted.Less(b.Dropped) }
+func (b bounds) isEmpty() bool { return !b.HasRecords(b.watermark) }
 
 // keeps reports whether an id is in the range that the archive reads without its bucket.
 func (b bounds) keeps(id evtid.ID) bool {

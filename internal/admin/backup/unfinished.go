@@ -12,7 +12,7 @@ import (
 
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/internal/admin/datadir"
-	"github.com/evtlog/evtlog/internal/storage/logfile"
+	"github.com/evtlog/evtlog/internal/storage/filestore"
 )
 
 // unfinished is the directory NAME.partNNN, into which a backup is written. It has a lock file, which
@@ -57,7 +57,7 @@ func (u *unfinished) rename(dir string) error {
 	if err := u.removeLock(); err != nil {
 		return fmt.Errorf("%w; another backup may have removed this one; repeat it", err)
 	}
-	return logfile.Rename(u.path, dir)
+	return filestore.Rename(u.path, dir)
 }
 
 // discard removes the directory, unless it was renamed.
@@ -104,7 +104,7 @@ func mayBeAdopted(dir datadir.Dir) bool {
 	if hasSettings(dir) {
 		return true
 	}
-	file, err := logfile.Open(dir.Archive())
+	file, err := filestore.Open(dir.Archive())
 	if err != nil {
 		return !errors.Is(err, archive.ErrCorrupt)
 	}

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/evtlog/evtlog/internal/admin/datadir"
-	"github.com/evtlog/evtlog/internal/storage/logfile"
+	"github.com/evtlog/evtlog/internal/storage/filestore"
 )
 
 func TestABackupRemovesOnlyWhatKilledBackupsHaveLeft(t *testing.T) {
@@ -29,11 +29,11 @@ func TestABackupRemovesOnlyWhatKilledBackupsHaveLeft(t *testing.T) {
 	users := filepath.Join(folder, "mine.part1")
 	check(begin("mine").rename(users))
 
-	abandon := func(name string) (datadir.Dir, *logfile.Volume) {
+	abandon := func(name string) (datadir.Dir, *filestore.Store) {
 		u, err := newUnfinished(filepath.Join(folder, name))
 		check(err)
 		check(u.lock.Close())
-		file, err := logfile.Open(datadir.Dir(u.path).Archive())
+		file, err := filestore.Open(datadir.Dir(u.path).Archive())
 		check(err)
 		t.Cleanup(func() { _ = file.Close() })
 		return datadir.Dir(u.path), file

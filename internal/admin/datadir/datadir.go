@@ -24,7 +24,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/internal/redis/redislog"
-	"github.com/evtlog/evtlog/internal/storage/logfile"
+	"github.com/evtlog/evtlog/internal/storage/filestore"
 	"github.com/evtlog/evtlog/internal/storage/objectstore"
 )
 
@@ -141,7 +141,7 @@ func (d Dir) writeSettings(s settings) error {
 	if err := errors.Join(err, part.Close()); err != nil {
 		return err
 	}
-	return logfile.Rename(part.Name(), d.Settings())
+	return filestore.Rename(part.Name(), d.Settings())
 }
 
 // chooseRedis returns the setting for the Redis that opts asks for, and its URL ("" for the in-process Redis). It returns an error if

@@ -12,8 +12,8 @@ import (
 	"sync"
 
 	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/archive/archivefile"
 	"github.com/evtlog/evtlog/archive/history"
-	"github.com/evtlog/evtlog/archive/volume"
 	"github.com/evtlog/evtlog/internal/redis/memredis"
 	"github.com/evtlog/evtlog/internal/redis/redislog"
 	"github.com/evtlog/evtlog/internal/storage/snapshotstore"
@@ -30,7 +30,7 @@ type Directory struct {
 	remembered    settings
 	bucket, redis string
 
-	file  *volume.Volume
+	file  *archivefile.File
 	store *history.Archive
 	// inProcess is nil until Start, and with the user's Redis.
 	inProcess *memredis.Server
@@ -55,7 +55,7 @@ type Directory struct {
 }
 
 // File returns the archive without its bucket.
-func (d *Directory) File() *volume.Volume { return d.file }
+func (d *Directory) File() *archivefile.File { return d.file }
 
 // Archive returns the archive with its bucket.
 func (d *Directory) Archive() *history.Archive { return d.store }
@@ -216,7 +216,7 @@ func (d *Directory) Streams() (names []evtlog.StreamName, err error) {
 	for _, s := range streams {
 		// An empty stream has only its positions in the archive.
 		name := evtlog.StreamName(strings.TrimSuffix(string(s.Name), string(evtlog.StreamName("").Positions())))
-		if s.Floor.Deleted.Less(s.Watermark) && (name == s.Name || !name.IsDead()) {
+		if s.Floor.HasRecords(s.Watermark) && (name == s.Name || !name.IsDead()) {
 			names = append(names, name)
 		}
 	}

@@ -13,10 +13,11 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
+	"github.com/evtlog/evtlog/archive/archivefile"
 	"github.com/evtlog/evtlog/archive/history"
-	"github.com/evtlog/evtlog/archive/volume"
-	"github.com/evtlog/evtlog/internal/storage/logfile"
+	"github.com/evtlog/evtlog/internal/storage/filestore"
 	"github.com/evtlog/evtlog/internal/storage/objectstore"
+	"github.com/evtlog/evtlog/internal/storage/tier"
 )
 
 // Purpose says what [Open] may change in a directory.
@@ -195,9 +196,9 @@ func (d Dir) streamsInHistory(ctx context.Context) ([]evtlog.StreamName, error) 
 }
 
 func (d *Directory) openFile(path string) error {
-	open := volume.Open
+	open := archivefile.Open
 	if d.opts.Purpose.readOnly() {
-		open = volume.OpenReadOnly
+		open = archivefile.OpenReadOnly
 	}
 	file, err := open(path)
 	if errors.Is(err, archive.ErrLocked) {
@@ -222,7 +223,7 @@ func (d *Directory) checkArchive() error {
 		}
 		return d.lost("%s is missing, so its Redis and its bucket are unknown", d.dir.Settings())
 	}
-	label, err := logfileOf(d.file).Label()
+	label, err := filestore.Of(d.file).Label()
 	switch {
 	case err != nil:
 		return err
@@ -237,7 +238,7 @@ func (d *Directory) checkArchive() error {
 // adoptArchive gives the open archive a new label, and stores it with the settings s.
 func (d *Directory) adoptArchive(s settings) error {
 	s.Archive = rand.Text()
-	if err := logfileOf(d.file).SetLabel(s.Archive); err != nil {
+	if err := filestore.Of(d.file).SetLabel(s.Archive); err != nil {
 		return err
 	}
 	return d.save(s)
@@ -253,8 +254,6 @@ func (d *Directory) save(s settings) error {
 	d.remembered = s
 	return nil
 }
-
-func logfileOf(v *volume.Volume) *logfile.Volume { return v.Archive.(*logfile.Volume) }
 
 // openBucket chooses the bucket, and puts it below the archive.
 func (d *Directory) openBucket() (err error) {
@@ -274,8 +273,11 @@ func (d *Directory) openBucket() (err error) {
 	}
 	cfg := d.opts.History
 	cfg.Bucket = d.Bucket()
-	cfg.Remembered = d.bucket == d.remembered.orDefault().Bucket
-	d.store, err = history.New(d.file, cfg)
+	var local archive.Archive = d.file
+	if d.bucket == d.remembered.orDefault().Bucket {
+		local = tier.KnownBucket{Archive: local}
+	}
+	d.store, err = history.New(local, cfg)
 	return err
 }
 
@@ -355,7 +357,7 @@ func (d *Directory) checkNewBucket(ctx context.Context) error {
 		return err
 	}
 	for _, s := range archived {
-		if !s.Floor.Deleted.Less(s.Floor.Dropped) {
+		if !s.Floor.NeedsBucket() {
 			continue
 		}
 		uploaded, err := d.store.Uploaded(ctx, s.Name)

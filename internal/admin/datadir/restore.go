@@ -7,8 +7,8 @@ import (
 	"fmt"
 	"os"
 
-	"github.com/evtlog/evtlog/archive/volume"
-	"github.com/evtlog/evtlog/internal/storage/logfile"
+	"github.com/evtlog/evtlog/archive/archivefile"
+	"github.com/evtlog/evtlog/internal/storage/filestore"
 )
 
 // Finish turns dir into a backup, once the caller has written its archive and its history. The backup uses
@@ -118,7 +118,7 @@ func (d *Directory) replaceArchive() error {
 func (d *Directory) removeArchive() error {
 	switch {
 	case d.setAside != "":
-		return logfile.Rename(d.dir.Archive(), d.setAside)
+		return filestore.Rename(d.dir.Archive(), d.setAside)
 	case isAbsent(d.dir.Archive()):
 		return nil
 	}
@@ -134,7 +134,7 @@ func (d *Directory) openScratchArchive() error {
 	if isAbsent(string(d.dir)) {
 		d.dir = Dir(d.scratch)
 	}
-	d.file, err = volume.Open(path)
+	d.file, err = archivefile.Open(path)
 	return err
 }
 

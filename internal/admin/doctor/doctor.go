@@ -197,7 +197,7 @@ func (c Checkup) streams(ctx context.Context, sys *operation.System, rt *runtime
 			return nil, err
 		}
 		for _, s := range archived {
-			if s.Floor.Deleted.Less(s.Watermark) && !s.Name.IsPositions() {
+			if s.Floor.HasRecords(s.Watermark) && !s.Name.IsPositions() {
 				names = append(names, s.Name)
 			}
 		}

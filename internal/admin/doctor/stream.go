@@ -191,7 +191,7 @@ func judgeUploads(check string, f archive.Floor, u archive.BucketUsage, w evtlog
 		}
 		list = append(list, Diagnosis{Check: check, State: Warning, Detail: "a restore lacked the records " + strings.Join(gaps, ", and "), Next: "let readers continue after them"})
 	}
-	switch dropped := f.Deleted.Less(f.Dropped); {
+	switch dropped := f.NeedsBucket(); {
 	case dropped && u.Location == "":
 		return append(list, Diagnosis{Check: check, State: Unknown, Detail: "the records up to " + idAndTime(f.Dropped) + " are in a bucket", Next: "check it with --bucket"})
 	case dropped && u.Last.Less(f.Dropped):

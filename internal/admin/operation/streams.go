@@ -122,7 +122,7 @@ func checkCreated(ctx context.Context, s *runtime.Stream) error {
 		return err
 	}
 	f, err := a.Floor(ctx, positions)
-	if err != nil || f.Deleted.Less(w) {
+	if err != nil || f.HasRecords(w) {
 		return err
 	}
 	return Absent(s.Name())

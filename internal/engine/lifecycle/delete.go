@@ -61,7 +61,7 @@ func (s Stream) checkTiers(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if f.Deleted.Less(f.Dropped) {
+	if f.NeedsBucket() {
 		return fmt.Errorf("%s has records in a bucket that was not given; give it", s.name())
 	}
 	return nil

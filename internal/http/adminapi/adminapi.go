@@ -13,8 +13,8 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
+	"github.com/evtlog/evtlog/archive/archivefile"
 	"github.com/evtlog/evtlog/archive/replica/client"
-	"github.com/evtlog/evtlog/archive/volume"
 	"github.com/evtlog/evtlog/internal/admin/backup"
 	"github.com/evtlog/evtlog/internal/admin/datadir"
 	"github.com/evtlog/evtlog/internal/admin/operation"
@@ -125,7 +125,7 @@ func (a *API) exposes(right operation.Right, name evtlog.StreamName) bool {
 // ArchivedStreams lists the streams of the archive. Without an archive, the list is empty.
 func (a *API) ArchivedStreams(ctx context.Context) ([]archive.Stream, error) {
 	switch local := a.cfg.Local.(type) {
-	case *volume.Volume:
+	case *archivefile.File:
 		return local.Streams()
 	case *client.Client:
 		return local.Streams(ctx)

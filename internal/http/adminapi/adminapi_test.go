@@ -18,7 +18,7 @@ import (
 	"github.com/evtlog/evtlog/internal/admin/operation"
 	"github.com/evtlog/evtlog/internal/http/httpclient"
 	"github.com/evtlog/evtlog/internal/redis/redislog"
-	"github.com/evtlog/evtlog/internal/storage/logfile"
+	"github.com/evtlog/evtlog/internal/storage/filestore"
 	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/runtime"
 )
@@ -266,7 +266,7 @@ func TestStopDisconnectsAStalledClient(t *testing.T) {
 func TestBackupContinuesAfterTheErasureOfTheNewestRecord(t *testing.T) {
 	t.Parallel()
 	ctx, p := wait.Context(t), startProgram(t)
-	stream, file := p.open(t, runtime.StreamConfig{}), p.cfg.Directory.File().Archive.(*logfile.Volume)
+	stream, file := p.open(t, runtime.StreamConfig{}), filestore.Of(p.cfg.Directory.File())
 	p.appendAsOperator(t)
 	ends, unknown := p.findEnds(ctx, file, operation.Remove)
 	if len(ends) != 1 {

@@ -10,11 +10,10 @@ import (
 	"time"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/archive/volume"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/admin/backup"
 	"github.com/evtlog/evtlog/internal/admin/operation"
-	"github.com/evtlog/evtlog/internal/storage/logfile"
+	"github.com/evtlog/evtlog/internal/storage/filestore"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -36,10 +35,7 @@ const (
 // ServeBackup sends a backup of the streams that are exposed to a right. It first archives the records that
 // were acknowledged before the request. The caller checks that the sender may fetch backups.
 func (a *API) ServeBackup(w http.ResponseWriter, r *http.Request, right operation.Right) {
-	var file *logfile.Volume
-	if v, ok := a.cfg.Local.(*volume.Volume); ok {
-		file, _ = v.Archive.(*logfile.Volume)
-	}
+	file := filestore.Of(a.cfg.Local)
 	if file == nil {
 		http.Error(w, `this server has no archive file; back up archive nodes with "evtlog backup --nodes"`, http.StatusNotFound)
 		return
@@ -64,13 +60,13 @@ func (a *API) ServeBackup(w http.ResponseWriter, r *http.Request, right operatio
 
 // checkBucketOfBackup returns an error if a backup would lack records. The start of the server has
 // checked only the streams that it serves.
-func (a *API) checkBucketOfBackup(file *logfile.Volume, right operation.Right) error {
+func (a *API) checkBucketOfBackup(file *filestore.Store, right operation.Right) error {
 	if a.cfg.Bucket != "" {
 		return nil
 	}
 	streams, err := file.Streams()
 	for _, stream := range streams {
-		if stream.Floor.Deleted.Less(stream.Floor.Dropped) && a.exposes(right, stream.Name) {
+		if stream.Floor.NeedsBucket() && a.exposes(right, stream.Name) {
 			return fmt.Errorf("the records of %s up to %s are in a bucket; set archive.bucket, so that the backup has them", stream.Name, stream.Floor.Dropped)
 		}
 	}
@@ -79,7 +75,7 @@ func (a *API) checkBucketOfBackup(file *logfile.Volume, right operation.Right) e
 
 // flush archives the present records, dead letters and positions of all streams that are exposed to a right. It returns a sentence
 // for each stream whose records have not all arrived. A stream that fails takes no time from the others.
-func (a *API) flush(ctx context.Context, file *logfile.Volume, right operation.Right) (lacks []string) {
+func (a *API) flush(ctx context.Context, file *filestore.Store, right operation.Right) (lacks []string) {
 	streams, lacks := a.findEnds(ctx, file, right)
 	for i, cause := range a.flushStreams(ctx, file, streams) {
 		err := streams[i].checkArchived(ctx, file)
@@ -96,7 +92,7 @@ func (a *API) flush(ctx context.Context, file *logfile.Volume, right operation.R
 }
 
 // flushStreams flushes several streams at a time, and returns the result for each one.
-func (a *API) flushStreams(ctx context.Context, file *logfile.Volume, streams []streamEnds) []error {
+func (a *API) flushStreams(ctx context.Context, file *filestore.Store, streams []streamEnds) []error {
 	results := make([]error, len(streams))
 	slots := make(chan struct{}, flushSlots)
 	var flushes sync.WaitGroup
@@ -123,7 +119,7 @@ type streamEnds struct {
 }
 
 // checkArchived returns an error unless the file reaches all ends.
-func (e streamEnds) checkArchived(ctx context.Context, file *logfile.Volume) error {
+func (e streamEnds) checkArchived(ctx context.Context, file *filestore.Store) error {
 	name := e.name
 	for _, info := range append([]runtime.StreamInfo{e.records}, e.deadLetters...) {
 		if err := checkReaches(ctx, file, name, evtid.Later(info.Newest, info.Archived)); err != nil {
@@ -148,7 +144,7 @@ func readDeadLetterEnds(ctx context.Context, stream *runtime.Stream) (ends []run
 	return ends, nil
 }
 
-func checkReaches(ctx context.Context, file *logfile.Volume, name evtlog.StreamName, end evtid.ID) error {
+func checkReaches(ctx context.Context, file *filestore.Store, name evtlog.StreamName, end evtid.ID) error {
 	w, err := file.Watermark(ctx, name)
 	if err != nil {
 		return fmt.Errorf("%s: %w", name, err)
@@ -160,7 +156,7 @@ func checkReaches(ctx context.Context, file *logfile.Volume, name evtlog.StreamN
 }
 
 // findEnds returns the ends of the streams of a backup, and a sentence for each one that is unknown.
-func (a *API) findEnds(ctx context.Context, file *logfile.Volume, right operation.Right) (streams []streamEnds, unknown []string) {
+func (a *API) findEnds(ctx context.Context, file *filestore.Store, right operation.Right) (streams []streamEnds, unknown []string) {
 	ctx, cancel := context.WithTimeout(ctx, flushTimeout)
 	defer cancel()
 	names, err := a.streamsOfBackup(ctx, file)
@@ -195,7 +191,7 @@ func (a *API) findEnds(ctx context.Context, file *logfile.Volume, right operatio
 
 // streamsOfBackup returns the streams whose records belong in the file: those that the file contains, and those
 // that this process archives. With an error it returns the streams that it has found.
-func (a *API) streamsOfBackup(ctx context.Context, file *logfile.Volume) ([]evtlog.StreamName, error) {
+func (a *API) streamsOfBackup(ctx context.Context, file *filestore.Store) ([]evtlog.StreamName, error) {
 	var names []evtlog.StreamName
 	var redisErr error
 	if a.cfg.Catalog != nil {
@@ -207,7 +203,7 @@ func (a *API) streamsOfBackup(ctx context.Context, file *logfile.Volume) ([]evtl
 	names = slices.DeleteFunc(names, func(name evtlog.StreamName) bool { return !a.archives(name) })
 	archived, err := file.Streams()
 	for _, stream := range archived {
-		if stream.Floor.Deleted.Less(stream.Watermark) {
+		if stream.Floor.HasRecords(stream.Watermark) {
 			names = append(names, stream.Name)
 		}
 	}
@@ -232,7 +228,7 @@ func (a *API) ownStream(ctx context.Context, name evtlog.StreamName) (*runtime.S
 }
 
 // flushStream archives a stream up to its ends, if this process may.
-func (a *API) flushStream(ctx context.Context, file *logfile.Volume, ends streamEnds) error {
+func (a *API) flushStream(ctx context.Context, file *filestore.Store, ends streamEnds) error {
 	ctx, cancel := context.WithTimeout(ctx, flushTimeout)
 	defer cancel()
 	w, err := file.Watermark(ctx, ends.name)

@@ -16,8 +16,8 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
+	"github.com/evtlog/evtlog/archive/archivefile"
 	"github.com/evtlog/evtlog/archive/history"
-	"github.com/evtlog/evtlog/archive/volume"
 	"github.com/evtlog/evtlog/internal/admin/backup"
 	"github.com/evtlog/evtlog/internal/admin/datadir"
 	"github.com/evtlog/evtlog/internal/redis/redislog"
@@ -162,7 +162,7 @@ func receives(body io.Reader, text string) bool {
 func withHistory(t *testing.T, bucket string) (path string) {
 	t.Helper()
 	ctx, path := t.Context(), filepath.Join(t.TempDir(), "archive.db")
-	file, err := volume.Open(path)
+	file, err := archivefile.Open(path)
 	if err != nil {
 		t.Fatal(err)
 	}

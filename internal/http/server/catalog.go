@@ -132,7 +132,7 @@ func (c *catalog) listArchive(ctx context.Context, list archiveLister) (names []
 		return nil, fmt.Errorf("serve: list the archived streams: %w", err)
 	}
 	for _, s := range streams {
-		if s.Floor.Deleted.Less(s.Watermark) {
+		if s.Floor.HasRecords(s.Watermark) {
 			names = append(names, s.Name)
 		}
 	}

@@ -14,9 +14,9 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
+	"github.com/evtlog/evtlog/archive/archivefile"
 	"github.com/evtlog/evtlog/archive/history"
 	"github.com/evtlog/evtlog/archive/replica/client"
-	"github.com/evtlog/evtlog/archive/volume"
 	"github.com/evtlog/evtlog/httplog"
 	"github.com/evtlog/evtlog/internal/admin/datadir"
 	"github.com/evtlog/evtlog/internal/http/adminapi"
@@ -234,7 +234,7 @@ func (s *Server) openDirectory(ctx context.Context) (err error) {
 func (a Archive) open() (archive.Archive, io.Closer, error) {
 	switch {
 	case a.File != "":
-		file, err := volume.Open(a.File)
+		file, err := archivefile.Open(a.File)
 		if err != nil {
 			return nil, nil, fmt.Errorf("serve: archive.file: %w", err)
 		}

@@ -22,6 +22,13 @@ type BucketArchive interface {
 	Usage(ctx context.Context, stream evtlog.StreamName) (archive.BucketUsage, error)
 }
 
+// KnownBucket wraps the archive that is passed to history.New, to declare that the configured bucket
+// is the one that the archive has always used. A data directory knows this from its settings.
+//
+// Without the declaration, an erasure rejects an empty bucket as probably the wrong one, although an
+// interrupted first upload also leaves the bucket empty.
+type KnownBucket struct{ archive.Archive }
+
 type progressKey struct{}
 
 // WithProgress returns a context under which long operations call report after each object.

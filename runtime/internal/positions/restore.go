@@ -96,7 +96,7 @@ func (k *Keeper) rewindIfShorter(ctx context.Context) error {
 	limited, cancel := context.WithTimeout(ctx, replyTimeout)
 	defer cancel()
 	f, err := k.cfg.Archive.Floor(limited, k.cfg.Stream)
-	if err != nil || !f.Deleted.Less(w) { // a deleted stream stays out of Redis
+	if err != nil || !f.HasRecords(w) { // a deleted stream stays out of Redis
 		return err
 	}
 	return k.cfg.Rewind(ctx, w)

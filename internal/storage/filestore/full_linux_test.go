@@ -1,4 +1,4 @@
-package logfile
+package filestore
 
 import (
 	"context"
@@ -22,7 +22,7 @@ var _ = addChild("limited", appendUnderALimit)
 
 // fillUp appends until there is no room. Then the volume must say so each time,
 // hold everything, and continue after makeRoom.
-func fillUp(v *Volume, makeRoom func() error) error {
+func fillUp(v *Store, makeRoom func() error) error {
 	next := 1
 	add := func() error {
 		_, err := v.Append(context.Background(), feed, id(next-1), archivetest.Records(next, next+49))
@@ -97,7 +97,7 @@ func overtakeFailedCommit(path string) (err error) {
 	if err := syscall.Setrlimit(syscall.RLIMIT_FSIZE, &syscall.Rlimit{Cur: limit, Max: limit}); err != nil {
 		return err
 	}
-	v := &Volume{path: path}
+	v := &Store{path: path}
 	write := func(size int) error {
 		return v.update(func(tx *bbolt.Tx) error {
 			bucket, err := tx.CreateBucketIfNotExists([]byte("test"))

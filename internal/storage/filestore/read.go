@@ -1,4 +1,4 @@
-package logfile
+package filestore
 
 import (
 	"bytes"
@@ -21,27 +21,27 @@ import (
 )
 
 // Watermark implements archive.Archive.
-func (v *Volume) Watermark(ctx context.Context, stream evtlog.StreamName) (evtid.ID, error) {
+func (v *Store) Watermark(ctx context.Context, stream evtlog.StreamName) (evtid.ID, error) {
 	s, err := v.Reach(ctx, stream, evtid.ID{})
 	return s.Watermark, err
 }
 
 // Read implements archive.Archive. Neighbouring records share memory, at most
 // 16 KiB: copy a record that is kept for long.
-func (v *Volume) Read(ctx context.Context, stream evtlog.StreamName, r archive.Range) iter.Seq2[evtlog.Record, error] {
+func (v *Store) Read(ctx context.Context, stream evtlog.StreamName, r archive.Range) iter.Seq2[evtlog.Record, error] {
 	return block.Records(v.commits(ctx, stream, r, true), r.Reverse)
 }
 
 // Commits is Read for callers that pass the records on as they are stored. A commit
 // holds only records of the range, or none. With Reverse the newest commit comes first;
 // within a commit, records are always in ascending order.
-func (v *Volume) Commits(ctx context.Context, stream evtlog.StreamName, r archive.Range) iter.Seq2[block.Commit, error] {
+func (v *Store) Commits(ctx context.Context, stream evtlog.StreamName, r archive.Range) iter.Seq2[block.Commit, error] {
 	return v.commits(ctx, stream, r, false)
 }
 
 // commits is Commits. With reuse a commit is valid only until the next one is asked
 // for.
-func (v *Volume) commits(ctx context.Context, stream evtlog.StreamName, r archive.Range, reuse bool) iter.Seq2[block.Commit, error] {
+func (v *Store) commits(ctx context.Context, stream evtlog.StreamName, r archive.Range, reuse bool) iter.Seq2[block.Commit, error] {
 	return func(yield func(block.Commit, error) bool) {
 		s, err := v.Reach(ctx, stream, r.AtLeast)
 		if err != nil {
@@ -62,7 +62,7 @@ func (v *Volume) commits(ctx context.Context, stream evtlog.StreamName, r archiv
 					failure = ctx.Err()
 				}
 				if failure != nil {
-					err = fmt.Errorf("volume: read %s: %w", stream, failure)
+					err = fmt.Errorf("archive file: read %s: %w", stream, failure)
 					break
 				}
 				if !yield(part, nil) {
@@ -88,9 +88,9 @@ func (v *Volume) commits(ctx context.Context, stream evtlog.StreamName, r archiv
 }
 
 // Reach waits until the watermark of a stream is at least id, and returns it and the floor.
-func (v *Volume) Reach(ctx context.Context, stream evtlog.StreamName, id evtid.ID) (s archive.Stream, err error) {
+func (v *Store) Reach(ctx context.Context, stream evtlog.StreamName, id evtid.ID) (s archive.Stream, err error) {
 	if err := ctx.Err(); err != nil {
-		return s, fmt.Errorf("volume: watermark of %s: %w", stream, err)
+		return s, fmt.Errorf("archive file: watermark of %s: %w", stream, err)
 	}
 	for {
 		moved := v.Moved()
@@ -104,7 +104,7 @@ func (v *Volume) Reach(ctx context.Context, stream evtlog.StreamName, id evtid.I
 		select {
 		case <-moved:
 		case <-ctx.Done():
-			return s, fmt.Errorf("volume: read %s: %w: its watermark is %q, not %q: %w", stream, archive.ErrBehind, s.Watermark, id, ctx.Err())
+			return s, fmt.Errorf("archive file: read %s: %w: its watermark is %q, not %q: %w", stream, archive.ErrBehind, s.Watermark, id, ctx.Err())
 		}
 	}
 }
@@ -144,7 +144,7 @@ var chunks = sync.Pool{New: func() any { return new(chunk) }}
 // readChunk reads the first commits that have records of the range, whole, until
 // they have limit bytes. If it meets a damaged entry it stops there and returns the
 // entry's sequence. It reads the floor each time, because that may rise during a read.
-func (v *Volume) readChunk(stream evtlog.StreamName, r archive.Range, limit int, into *chunk) (damaged uint64, err error) {
+func (v *Store) readChunk(stream evtlog.StreamName, r archive.Range, limit int, into *chunk) (damaged uint64, err error) {
 	into.reset()
 	err = v.view(func(tx *bbolt.Tx) error {
 		f, err := floorOf(tx, stream)
@@ -167,7 +167,7 @@ func (v *Volume) readChunk(stream evtlog.StreamName, r archive.Range, limit int,
 }
 
 // readKey is readChunk for a range with a key. It reads only the commits that the index of keys names.
-func (v *Volume) readKey(tx *bbolt.Tx, stream evtlog.StreamName, f archive.Floor, r archive.Range, limit int, into *chunk) (damaged uint64, err error) {
+func (v *Store) readKey(tx *bbolt.Tx, stream evtlog.StreamName, f archive.Floor, r archive.Range, limit int, into *chunk) (damaged uint64, err error) {
 	keys := keyIndexOf(tx, stream)
 	kept := r
 	kept.After = evtid.Later(r.After, f.Deleted)
@@ -201,14 +201,14 @@ func (v *Volume) readKey(tx *bbolt.Tx, stream evtlog.StreamName, f archive.Floor
 
 // commitReader reads commits of one stream within a transaction.
 type commitReader struct {
-	v       *Volume
+	v       *Store
 	stream  evtlog.StreamName
 	prefix  []byte
 	index   *cursor
 	entries entryCursor
 }
 
-func (v *Volume) commitReader(tx *bbolt.Tx, stream evtlog.StreamName) *commitReader {
+func (v *Store) commitReader(tx *bbolt.Tx, stream evtlog.StreamName) *commitReader {
 	return &commitReader{
 		v: v, stream: stream, prefix: indexPrefix(stream),
 		index: tableOf(tx, bucketIndex).Cursor(), entries: entryCursor{c: tableOf(tx, bucketLog).Cursor()},
@@ -265,7 +265,7 @@ func (cr *commitReader) load(k, b []byte, into *chunk) (c block.Commit, damaged 
 }
 
 // Streams returns all streams, ordered by name.
-func (v *Volume) Streams() (streams []archive.Stream, err error) {
+func (v *Store) Streams() (streams []archive.Stream, err error) {
 	err = v.view(func(tx *bbolt.Tx) error {
 		names := append(streamsIn(tableOf(tx, bucketIndex)), streamsIn(tableOf(tx, bucketFloors))...)
 		slices.Sort(names)
@@ -312,7 +312,7 @@ func headerOf(tx *bbolt.Tx, sequence uint64) block.Commit {
 
 // Count implements archive.Archive. Each row of the index has the number of all records so far, so
 // it reads one row and at most one commit for each cut.
-func (v *Volume) Count(ctx context.Context, stream evtlog.StreamName, cuts []evtid.ID) ([]archive.Count, error) {
+func (v *Store) Count(ctx context.Context, stream evtlog.StreamName, cuts []evtid.ID) ([]archive.Count, error) {
 	if err := tier.CheckCuts(cuts); err != nil {
 		return nil, err
 	}
@@ -354,7 +354,7 @@ type total struct {
 
 // totalsAbove returns the floor, and the first total above each cut and above Floor.Dropped. For an
 // id at the end of the stream it returns the last one.
-func (v *Volume) totalsAbove(stream evtlog.StreamName, cuts []evtid.ID) (f archive.Floor, totals map[evtid.ID]total, err error) {
+func (v *Store) totalsAbove(stream evtlog.StreamName, cuts []evtid.ID) (f archive.Floor, totals map[evtid.ID]total, err error) {
 	totals = make(map[evtid.ID]total, len(cuts)+1)
 	err = v.view(func(tx *bbolt.Tx) error {
 		s, newest, err := boundsOf(tx, stream)
@@ -382,7 +382,7 @@ func (v *Volume) totalsAbove(stream evtlog.StreamName, cuts []evtid.ID) (f archi
 }
 
 // recordsThrough returns the number of records through an id, given the first total above it.
-func (v *Volume) recordsThrough(ctx context.Context, stream evtlog.StreamName, id evtid.ID, above total) (int64, error) {
+func (v *Store) recordsThrough(ctx context.Context, stream evtlog.StreamName, id evtid.ID, above total) (int64, error) {
 	n := int64(above.records)
 	if !id.Less(above.last) {
 		return n, nil

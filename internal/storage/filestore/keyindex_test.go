@@ -1,4 +1,4 @@
-package logfile
+package filestore
 
 import (
 	"bytes"
@@ -29,7 +29,7 @@ var tinyRuns = runSizes{row: 3, small: 12, large: 40}
 type keyModel struct {
 	t       *testing.T
 	random  *rand.Rand
-	v       *Volume
+	v       *Store
 	commits map[evtlog.StreamName][][]evtlog.Record
 	// ids has all ids that a stream has used, after the zero ID.
 	ids map[evtlog.StreamName][]evtid.ID
@@ -70,7 +70,7 @@ func runKeyModel(t *testing.T, seed uint64, steps int) {
 func (m *keyModel) path() string { return filepath.Join(m.t.TempDir(), "archive.db") }
 
 // use continues with another volume.
-func (m *keyModel) use(v *Volume, err error) {
+func (m *keyModel) use(v *Store, err error) {
 	must(m.t, err)
 	if m.v != nil {
 		must(m.t, m.v.Close())
@@ -342,7 +342,7 @@ func TestLongKeyIndexAgainstAModel(t *testing.T) {
 }
 
 // appendKeyed appends the records numbered from..to in appends of size. They are a millisecond apart.
-func appendKeyed(t *testing.T, v *Volume, from, to, size int, key func(n int) string) {
+func appendKeyed(t *testing.T, v *Store, from, to, size int, key func(n int) string) {
 	t.Helper()
 	v.db.NoSync = true
 	for n := from; n <= to; n += size {
@@ -426,7 +426,7 @@ func TestLongSizeOfTheKeyIndex(t *testing.T) {
 }
 
 // keyIndexBytes returns the size of the pages that the index of keys has.
-func keyIndexBytes(t *testing.T, v *Volume) (size int) {
+func keyIndexBytes(t *testing.T, v *Store) (size int) {
 	t.Helper()
 	must(t, v.view(func(tx *bbolt.Tx) error {
 		stats := tx.Bucket(bucketKeys).Stats()

@@ -1,4 +1,4 @@
-package logfile
+package filestore
 
 import (
 	"bytes"
@@ -113,7 +113,7 @@ func TestDamagedMetaPage(t *testing.T) {
 }
 
 // damage flips a byte in the middle of an entry.
-func damage(t *testing.T, v *Volume, sequence uint64) {
+func damage(t *testing.T, v *Store, sequence uint64) {
 	t.Helper()
 	err := v.update(func(tx *bbolt.Tx) error {
 		log := tx.Bucket(bucketLog)
@@ -240,7 +240,7 @@ func (r replies) note(question string, value any, err error) {
 }
 
 // askAll asks a volume everything about smallStreams.
-func (r replies) askAll(v *Volume, when string) {
+func (r replies) askAll(v *Store, when string) {
 	ctx := context.Background()
 	streams, err := v.Streams()
 	r.note(when+"streams", streams, err)
@@ -275,7 +275,7 @@ func (r replies) askAll(v *Volume, when string) {
 
 // appendAll appends to each stream after wrong records, and then after the right one. It reports
 // whether the latter has worked for all.
-func (r replies) appendAll(v *Volume) (written bool) {
+func (r replies) appendAll(v *Store) (written bool) {
 	ctx := context.Background()
 	written = true
 	for _, s := range smallStreams {

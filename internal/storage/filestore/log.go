@@ -1,4 +1,4 @@
-package logfile
+package filestore
 
 import (
 	"bytes"
@@ -20,18 +20,18 @@ const badChecksum = "its checksum does not match"
 var ErrNoEntry = errors.New("no such entry")
 
 // Last returns the sequence of the newest entry, or 0 if the log is empty.
-func (v *Volume) Last() uint64 {
+func (v *Store) Last() uint64 {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	return v.last
 }
 
 // Cut returns the highest sequence that was swept. Above it the log has no holes.
-func (v *Volume) Cut() uint64 { return v.cut.Load() }
+func (v *Store) Cut() uint64 { return v.cut.Load() }
 
 // Store writes entries behind the log's end, in one transaction. They are not
 // applied yet.
-func (v *Volume) Store(entries []Entry) error {
+func (v *Store) Store(entries []Entry) error {
 	return v.update(func(tx *bbolt.Tx) error {
 		for _, e := range entries {
 			if err := putEntry(tx, e.Sequence, e.encode()); err != nil {
@@ -44,7 +44,7 @@ func (v *Volume) Store(entries []Entry) error {
 }
 
 // endAt sets the end of the log once tx is committed.
-func (v *Volume) endAt(tx *bbolt.Tx, last uint64) {
+func (v *Store) endAt(tx *bbolt.Tx, last uint64) {
 	tx.OnCommit(func() {
 		v.mu.Lock()
 		defer v.mu.Unlock()
@@ -67,9 +67,9 @@ func putEntry(tx *bbolt.Tx, sequence uint64, b []byte) error {
 
 // Truncate deletes the entries from sequence on. It does not delete an entry
 // that was applied.
-func (v *Volume) Truncate(sequence uint64) error {
+func (v *Store) Truncate(sequence uint64) error {
 	if applied := v.State().Sequence; sequence <= applied {
-		return fmt.Errorf("volume: %s: entry %d cannot be deleted: the archive holds everything up to %d", v.path, sequence, applied)
+		return fmt.Errorf("archive file: %s: entry %d cannot be deleted: the archive holds everything up to %d", v.path, sequence, applied)
 	}
 	return v.update(func(tx *bbolt.Tx) error {
 		v.endAt(tx, min(v.Last(), sequence-1))
@@ -86,7 +86,7 @@ func (v *Volume) Truncate(sequence uint64) error {
 
 // Entry returns one entry; it belongs to the caller. The error is ErrNoEntry, or
 // a *CorruptError if the entry is damaged and could not be repaired.
-func (v *Volume) Entry(sequence uint64) (Entry, error) {
+func (v *Store) Entry(sequence uint64) (Entry, error) {
 	b, err := v.Raw(sequence)
 	if errors.Is(err, archive.ErrCorrupt) {
 		b, err = v.repair(sequence)
@@ -101,7 +101,7 @@ func (v *Volume) Entry(sequence uint64) (Entry, error) {
 // Raw returns the stored bytes of an entry, for another node that repairs its
 // own. It repairs nothing: two nodes with the same damage would ask each other
 // without end. Errors are those of Entry.
-func (v *Volume) Raw(sequence uint64) ([]byte, error) {
+func (v *Store) Raw(sequence uint64) ([]byte, error) {
 	if sequence == 0 || sequence > v.Last() {
 		return nil, ErrNoEntry
 	}
@@ -158,11 +158,11 @@ func (e *entryCursor) read(dst []byte, sequence uint64) []byte {
 
 // RepairWith sets how a damaged entry is replaced: fetch returns what Raw returns
 // for it on another node. Call it before the volume is used.
-func (v *Volume) RepairWith(fetch func(sequence uint64) ([]byte, error)) { v.fetch = fetch }
+func (v *Store) RepairWith(fetch func(sequence uint64) ([]byte, error)) { v.fetch = fetch }
 
 // repair replaces a damaged entry and returns its bytes. It repairs only applied entries,
 // because only these are the same on every node.
-func (v *Volume) repair(sequence uint64) ([]byte, error) {
+func (v *Store) repair(sequence uint64) ([]byte, error) {
 	damage := v.corrupt(sequence, badChecksum)
 	if v.fetch == nil || sequence > v.State().Sequence {
 		return nil, damage
@@ -192,7 +192,7 @@ func (v *Volume) repair(sequence uint64) ([]byte, error) {
 
 // LastCommit returns the sequence of the newest commit in the log, applied or
 // not. Once it is applied, readers see all commits of the log.
-func (v *Volume) LastCommit() (sequence uint64, err error) {
+func (v *Store) LastCommit() (sequence uint64, err error) {
 	sequence = v.Last()
 	applied := v.State().Sequence
 	err = v.view(func(tx *bbolt.Tx) error {
@@ -209,7 +209,7 @@ func (v *Volume) LastCommit() (sequence uint64, err error) {
 
 // ChainAt returns the chain up to a sequence divisible by ChainEvery, nil if it has
 // not been applied.
-func (v *Volume) ChainAt(sequence uint64) (chain []byte, err error) {
+func (v *Store) ChainAt(sequence uint64) (chain []byte, err error) {
 	err = v.view(func(tx *bbolt.Tx) error {
 		chain = bytes.Clone(tableOf(tx, bucketChains).Get(sequenceKey(sequence)))
 		return nil
@@ -219,7 +219,7 @@ func (v *Volume) ChainAt(sequence uint64) (chain []byte, err error) {
 
 // Members returns the newest configuration of the cluster that was applied, and
 // its sequence, which is 0 if the volume has no configuration.
-func (v *Volume) Members() (sequence uint64, configuration []byte, err error) {
+func (v *Store) Members() (sequence uint64, configuration []byte, err error) {
 	err = v.view(func(tx *bbolt.Tx) (err error) {
 		sequence, configuration, err = v.membersOf(tx)
 		return err
@@ -227,7 +227,7 @@ func (v *Volume) Members() (sequence uint64, configuration []byte, err error) {
 	return sequence, configuration, err
 }
 
-func (v *Volume) membersOf(tx *bbolt.Tx) (sequence uint64, configuration []byte, err error) {
+func (v *Store) membersOf(tx *bbolt.Tx) (sequence uint64, configuration []byte, err error) {
 	b, err := v.checkedState(tx, keyMembers)
 	if len(b) < 8 {
 		return 0, nil, err
@@ -236,7 +236,7 @@ func (v *Volume) membersOf(tx *bbolt.Tx) (sequence uint64, configuration []byte,
 }
 
 // checkedState returns a row of the state that has a checksum, or nil if there is no such row.
-func (v *Volume) checkedState(tx *bbolt.Tx, key []byte) ([]byte, error) {
+func (v *Store) checkedState(tx *bbolt.Tx, key []byte) ([]byte, error) {
 	row := tableOf(tx, bucketState).Get(key)
 	value := checked(key, row)
 	if row != nil && value == nil {
@@ -247,14 +247,14 @@ func (v *Volume) checkedState(tx *bbolt.Tx, key []byte) ([]byte, error) {
 
 // Identity returns the ids of the cluster and of the member that the file belongs
 // to; both are empty for a local archive.
-func (v *Volume) Identity() (cluster, member string) {
+func (v *Store) Identity() (cluster, member string) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	return v.cluster, v.member
 }
 
 // Label returns the text that SetLabel has stored, or "". A compaction keeps it, and a backup does not.
-func (v *Volume) Label() (label string, err error) {
+func (v *Store) Label() (label string, err error) {
 	err = v.view(func(tx *bbolt.Tx) error {
 		row, err := v.checkedState(tx, keyLabel)
 		label = string(row)
@@ -264,14 +264,14 @@ func (v *Volume) Label() (label string, err error) {
 }
 
 // SetLabel stores the text by which a data directory recognises its file.
-func (v *Volume) SetLabel(label string) error {
+func (v *Store) SetLabel(label string) error {
 	return v.update(func(tx *bbolt.Tx) error {
 		return tableOf(tx, bucketState).Put(keyLabel, withChecksum(keyLabel, []byte(label)))
 	})
 }
 
 // SetIdentity makes the file one of a cluster's member. Append rejects it then.
-func (v *Volume) SetIdentity(cluster, member string) error {
+func (v *Store) SetIdentity(cluster, member string) error {
 	return v.update(func(tx *bbolt.Tx) error {
 		tx.OnCommit(func() {
 			v.mu.Lock()

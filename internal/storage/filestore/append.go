@@ -1,4 +1,4 @@
-package logfile
+package filestore
 
 import (
 	"bytes"
@@ -25,7 +25,7 @@ import (
 // Besides the errors that archive.Archive names: ErrFull and ErrMember (nothing
 // was written), ErrFailed and an ended context (the outcome is open), and
 // evtlog.ErrStopped.
-func (v *Volume) Append(ctx context.Context, stream evtlog.StreamName, prev evtid.ID, records []evtlog.Record) (evtid.ID, error) {
+func (v *Store) Append(ctx context.Context, stream evtlog.StreamName, prev evtid.ID, records []evtlog.Record) (evtid.ID, error) {
 	commits, err := block.Cut(stream, prev, records)
 	if err != nil {
 		return evtid.ID{}, err
@@ -45,9 +45,9 @@ func (v *Volume) Append(ctx context.Context, stream evtlog.StreamName, prev evti
 }
 
 // write stores and applies commits or drops, up to the first one that is rejected. It numbers their entries.
-func (v *Volume) write(ctx context.Context, stream evtlog.StreamName, entries ...Entry) (Result, error) {
+func (v *Store) write(ctx context.Context, stream evtlog.StreamName, entries ...Entry) (Result, error) {
 	if err := ctx.Err(); err != nil {
-		return Result{}, fmt.Errorf("volume: write to %s: %w: nothing was written", stream, err)
+		return Result{}, fmt.Errorf("archive file: write to %s: %w: nothing was written", stream, err)
 	}
 	r := &appendRequest{entries: entries, done: make(chan struct{})}
 	v.appends.add(r)
@@ -56,7 +56,7 @@ func (v *Volume) write(ctx context.Context, stream evtlog.StreamName, entries ..
 	case <-r.done:
 		return r.result, r.err
 	case <-ctx.Done():
-		return Result{}, fmt.Errorf("volume: write to %s: %w while it was written; read the watermark, or repeat the call", stream, ctx.Err())
+		return Result{}, fmt.Errorf("archive file: write to %s: %w while it was written; read the watermark, or repeat the call", stream, ctx.Err())
 	}
 }
 
@@ -101,7 +101,7 @@ func (q *appendQueue) take() []*appendRequest {
 
 // writeAppends returns once r is written. The first caller writes all waiting requests for
 // the other callers, too.
-func (v *Volume) writeAppends(r *appendRequest) {
+func (v *Store) writeAppends(r *appendRequest) {
 	v.appends.writing.Lock()
 	defer v.appends.writing.Unlock()
 	for {
@@ -120,12 +120,12 @@ func (v *Volume) writeAppends(r *appendRequest) {
 }
 
 // writeRequests stores and applies the commits of all requests in one transaction.
-func (v *Volume) writeRequests(requests []*appendRequest) error {
+func (v *Store) writeRequests(requests []*appendRequest) error {
 	v.mu.Lock()
 	last, member := v.last, v.member
 	v.mu.Unlock()
 	if member != "" {
-		return fmt.Errorf("volume: %s: %w (%s)", v.path, ErrMember, member)
+		return fmt.Errorf("archive file: %s: %w (%s)", v.path, ErrMember, member)
 	}
 	now := time.Now()
 	return v.update(func(tx *bbolt.Tx) error {
@@ -186,7 +186,7 @@ type Result struct {
 }
 
 // State returns how far the log has been applied.
-func (v *Volume) State() State {
+func (v *Store) State() State {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	return v.state
@@ -194,7 +194,7 @@ func (v *Volume) State() State {
 
 // Apply enters stored entries in the index, in one transaction, and returns a
 // result for each. Entries at or below State().Sequence are skipped.
-func (v *Volume) Apply(entries []Entry) ([]Result, error) {
+func (v *Store) Apply(entries []Entry) ([]Result, error) {
 	results := make([]Result, len(entries))
 	err := v.update(func(tx *bbolt.Tx) error {
 		a := v.newApplier(tx)
@@ -218,7 +218,7 @@ func (v *Volume) Apply(entries []Entry) ([]Result, error) {
 }
 
 // Holds reports whether a commit has been accepted.
-func (v *Volume) Holds(c block.Commit) (held bool, err error) {
+func (v *Store) Holds(c block.Commit) (held bool, err error) {
 	err = v.view(func(tx *bbolt.Tx) error {
 		r, found := decodeRow(tableOf(tx, bucketIndex).Get(indexKey(c.Stream, c.Last)))
 		held = found && r.hash == sha256.Sum256(c.Data)
@@ -227,14 +227,14 @@ func (v *Volume) Holds(c block.Commit) (held bool, err error) {
 	return held, err
 }
 
-func (v *Volume) notify() {
+func (v *Store) notify() {
 	close(v.moved)
 	v.moved = make(chan struct{})
 }
 
 // Moved returns a channel that is closed when more entries have been applied, or
 // the volume is closed.
-func (v *Volume) Moved() <-chan struct{} {
+func (v *Store) Moved() <-chan struct{} {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	return v.moved
@@ -242,13 +242,13 @@ func (v *Volume) Moved() <-chan struct{} {
 
 // applier applies entries within one transaction.
 type applier struct {
-	v     *Volume
+	v     *Store
 	index table
 	tx    *bbolt.Tx
 	state State
 }
 
-func (v *Volume) newApplier(tx *bbolt.Tx) *applier {
+func (v *Store) newApplier(tx *bbolt.Tx) *applier {
 	a := &applier{v: v, tx: tx, index: tableOf(tx, bucketIndex), state: v.State()}
 	a.index.fillPages()
 	return a
@@ -361,7 +361,7 @@ func newest(c *cursor, stream evtlog.StreamName) (evtid.ID, row, error) {
 }
 
 // Drop implements archive.Archive. Its other errors are those of Append.
-func (v *Volume) Drop(ctx context.Context, stream evtlog.StreamName, to archive.Floor, keys ...archive.KeySpan) error {
+func (v *Store) Drop(ctx context.Context, stream evtlog.StreamName, to archive.Floor, keys ...archive.KeySpan) error {
 	drops, err := block.CutDrop(stream, to, keys)
 	if err != nil {
 		return err
@@ -379,13 +379,13 @@ func (v *Volume) Drop(ctx context.Context, stream evtlog.StreamName, to archive.
 }
 
 // Floor implements archive.Archive.
-func (v *Volume) Floor(ctx context.Context, stream evtlog.StreamName) (archive.Floor, error) {
+func (v *Store) Floor(ctx context.Context, stream evtlog.StreamName) (archive.Floor, error) {
 	s, err := v.Reach(ctx, stream, evtid.ID{})
 	return s.Floor, err
 }
 
 // Spans implements archive.Archive.
-func (v *Volume) Spans(ctx context.Context, stream evtlog.StreamName, r archive.Range, limit int) (spans []archive.Span, err error) {
+func (v *Store) Spans(ctx context.Context, stream evtlog.StreamName, r archive.Range, limit int) (spans []archive.Span, err error) {
 	if err := tier.CheckLimit(limit); err != nil {
 		return nil, err
 	}

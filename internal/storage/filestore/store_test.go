@@ -1,4 +1,4 @@
-package logfile
+package filestore
 
 import (
 	"bufio"
@@ -197,7 +197,7 @@ func TestMain(m *testing.M) {
 }
 
 // openAt opens a volume and closes it at the end of the test.
-func openAt(t testing.TB, path string) *Volume {
+func openAt(t testing.TB, path string) *Store {
 	t.Helper()
 	v, err := Open(path)
 	if err != nil {
@@ -212,14 +212,14 @@ func openAt(t testing.TB, path string) *Volume {
 }
 
 // open makes a volume that must be sound at the end of the test.
-func open(t testing.TB) *Volume {
+func open(t testing.TB) *Store {
 	t.Helper()
 	v := openAt(t, filepath.Join(t.TempDir(), "archive.db"))
 	t.Cleanup(func() { verify(t, v) })
 	return v
 }
 
-func verify(t testing.TB, v *Volume) archive.Report {
+func verify(t testing.TB, v *Store) archive.Report {
 	t.Helper()
 	rep, err := v.Verify(context.Background())
 	if err != nil {
@@ -237,7 +237,7 @@ func id(n int) evtid.ID {
 }
 
 // appendTo appends the records numbered from..to.
-func appendTo(t testing.TB, v *Volume, stream evtlog.StreamName, from, to int) {
+func appendTo(t testing.TB, v *Store, stream evtlog.StreamName, from, to int) {
 	t.Helper()
 	w, err := v.Append(t.Context(), stream, id(from-1), archivetest.Records(from, to))
 	if err != nil || w != id(to) {
@@ -246,7 +246,7 @@ func appendTo(t testing.TB, v *Volume, stream evtlog.StreamName, from, to int) {
 }
 
 // read returns the records of a range.
-func read(v *Volume, stream evtlog.StreamName, r archive.Range) (records []evtlog.Record, err error) {
+func read(v *Store, stream evtlog.StreamName, r archive.Range) (records []evtlog.Record, err error) {
 	for rec, err := range v.Read(context.Background(), stream, r) {
 		if err != nil {
 			return records, err
@@ -257,7 +257,7 @@ func read(v *Volume, stream evtlog.StreamName, r archive.Range) (records []evtlo
 }
 
 // holds returns an error unless the stream has exactly the records 1..last.
-func holds(v *Volume, stream evtlog.StreamName, last int) error {
+func holds(v *Store, stream evtlog.StreamName, last int) error {
 	got, err := read(v, stream, archive.Range{})
 	if err != nil {
 		return err
@@ -271,7 +271,7 @@ func holds(v *Volume, stream evtlog.StreamName, last int) error {
 	return nil
 }
 
-func wantHolds(t testing.TB, v *Volume, stream evtlog.StreamName, last int) {
+func wantHolds(t testing.TB, v *Store, stream evtlog.StreamName, last int) {
 	t.Helper()
 	if err := holds(v, stream, last); err != nil {
 		t.Fatal(err)

@@ -1,4 +1,4 @@
-package logfile
+package filestore
 
 import (
 	"bytes"
@@ -21,14 +21,14 @@ import (
 // Verify reads all entries that were applied when it began. It checks each checksum, the indexes and,
 // until the first sweep, the chain. The error wraps archive.ErrCorrupt and names the first damage
 // that could not be repaired.
-func (v *Volume) Verify(ctx context.Context) (rep archive.Report, err error) {
+func (v *Store) Verify(ctx context.Context) (rep archive.Report, err error) {
 	v.sweeper.pause.RLock()
 	defer v.sweeper.pause.RUnlock()
 	state := v.State()
 	var chain [sha256.Size]byte
 	for next := uint64(1); next <= state.Sequence; {
 		if err := ctx.Err(); err != nil {
-			return rep, fmt.Errorf("volume: verify %s: %w", v.path, err)
+			return rep, fmt.Errorf("archive file: verify %s: %w", v.path, err)
 		}
 		var damaged uint64
 		next, damaged, err = v.verifyFrom(next, state.Sequence, &rep, &chain)
@@ -58,7 +58,7 @@ func (v *Volume) Verify(ctx context.Context) (rep archive.Report, err error) {
 
 // verifyFrom checks one chunk of entries. It returns the entry after it, and the damaged
 // entry at which it stopped, if any.
-func (v *Volume) verifyFrom(next, last uint64, rep *archive.Report, chain *[sha256.Size]byte) (_, damaged uint64, err error) {
+func (v *Store) verifyFrom(next, last uint64, rep *archive.Report, chain *[sha256.Size]byte) (_, damaged uint64, err error) {
 	err = v.view(func(tx *bbolt.Tx) error {
 		entries := entryCursor{c: tableOf(tx, bucketLog).Cursor()}
 		index := tableOf(tx, bucketIndex)
@@ -88,7 +88,7 @@ func (v *Volume) verifyFrom(next, last uint64, rep *archive.Report, chain *[sha2
 
 // verifyCommit checks the commit of an entry against the index, and adds it to the report and the
 // chain. It skips other entries, and a rejected commit, which has no row of its own.
-func (v *Volume) verifyCommit(index table, e Entry, rep *archive.Report, chain *[sha256.Size]byte) error {
+func (v *Store) verifyCommit(index table, e Entry, rep *archive.Report, chain *[sha256.Size]byte) error {
 	if !e.isCommit() {
 		return nil
 	}
@@ -110,7 +110,7 @@ func (v *Volume) verifyCommit(index table, e Entry, rep *archive.Report, chain *
 }
 
 // verifyIndex checks that the index has no row without a commit, up to the entry last.
-func (v *Volume) verifyIndex(ctx context.Context, last, commits uint64) error {
+func (v *Store) verifyIndex(ctx context.Context, last, commits uint64) error {
 	var rows uint64
 	err := v.walk(bucketIndex, func(k, b []byte) error {
 		name, _, _ := bytes.Cut(k, []byte{0})
@@ -128,7 +128,7 @@ func (v *Volume) verifyIndex(ctx context.Context, last, commits uint64) error {
 
 // verifyRows checks the links of a bucket. Floors and keys also have checksums of their own, which
 // protect them in a snapshot.
-func (v *Volume) verifyRows(ctx context.Context, bucket []byte) error {
+func (v *Store) verifyRows(ctx context.Context, bucket []byte) error {
 	hasChecksums := bytes.Equal(bucket, bucketFloors) || bytes.Equal(bucket, bucketKeys)
 	return v.walk(bucket, func(k, b []byte) error {
 		if hasChecksums && checked(k, b) == nil {
@@ -139,7 +139,7 @@ func (v *Volume) verifyRows(ctx context.Context, bucket []byte) error {
 }
 
 // walk visits the rows of a bucket in short transactions, and calls after when each has ended.
-func (v *Volume) walk(bucket []byte, visit func(k, b []byte) error, after func() error) error {
+func (v *Store) walk(bucket []byte, visit func(k, b []byte) error, after func() error) error {
 	for next := []byte{}; next != nil; {
 		err := v.view(func(tx *bbolt.Tx) error {
 			c := tableOf(tx, bucket).Cursor()
@@ -197,7 +197,7 @@ func readMeta(f *os.File) (newest meta, err error) {
 	for i := range uint64(2) {
 		var page [pageHeader + metaSize]byte
 		if _, err := f.ReadAt(page[:], int64(i*newest.pageSize)); err != nil {
-			return meta{}, fmt.Errorf("volume: read %s: %w", f.Name(), err)
+			return meta{}, fmt.Errorf("archive file: read %s: %w", f.Name(), err)
 		}
 		b := page[pageHeader:]
 		sum := fnv.New64a()
@@ -221,12 +221,12 @@ func readMeta(f *os.File) (newest meta, err error) {
 func CheckPages(path string) error {
 	f, err := os.Open(path)
 	if err != nil {
-		return fmt.Errorf("volume: %w", err)
+		return fmt.Errorf("archive file: %w", err)
 	}
 	defer f.Close()
 	info, err := f.Stat()
 	if err != nil {
-		return fmt.Errorf("volume: %w", err)
+		return fmt.Errorf("archive file: %w", err)
 	}
 	m, err := readMeta(f)
 	if err != nil {
@@ -271,7 +271,7 @@ func (c *pageChecker) read(id uint64) ([]byte, error) {
 	}
 	page := make([]byte, c.pageSize)
 	if _, err := c.file.ReadAt(page, int64(id*c.pageSize)); err != nil {
-		return nil, fmt.Errorf("volume: %w", err)
+		return nil, fmt.Errorf("archive file: %w", err)
 	}
 	if native.Uint64(page) != id {
 		return nil, c.damaged(id, "has the number of another page")
@@ -284,7 +284,7 @@ func (c *pageChecker) read(id uint64) ([]byte, error) {
 	}
 	page = append(page, make([]byte, further*c.pageSize)...)
 	if _, err := c.file.ReadAt(page[c.pageSize:], int64((id+1)*c.pageSize)); err != nil {
-		return nil, fmt.Errorf("volume: %w", err)
+		return nil, fmt.Errorf("archive file: %w", err)
 	}
 	return page, nil
 }

@@ -1,4 +1,4 @@
-package logfile
+package filestore
 
 import (
 	"bytes"
@@ -24,9 +24,9 @@ import (
 	"github.com/evtlog/evtlog/archive"
 )
 
-// Volume is an open file. It implements archive.Archive. All methods are safe
+// Store is an open file. It implements archive.Archive. All methods are safe
 // for concurrent use; after Close they return evtlog.ErrStopped.
-type Volume struct {
+type Store struct {
 	path string
 	db   *bbolt.DB
 	// writeMu is held until the outcome of a write transaction is known. bbolt releases its own lock when a
@@ -53,7 +53,7 @@ type Volume struct {
 	moved chan struct{}
 }
 
-var _ archive.Archive = (*Volume)(nil)
+var _ archive.Archive = (*Store)(nil)
 
 // lockTimeout is how long Open waits for another process to release the file.
 const lockTimeout = time.Second
@@ -64,32 +64,32 @@ const lockTimeout = time.Second
 // Errors: archive.ErrLocked if another process has the file open; ErrFormat;
 // *CorruptError, also for an empty file; else one of the operating system. A
 // damaged file is left as it is.
-func Open(path string) (*Volume, error) { return openVolume(path, false) }
+func Open(path string) (*Store, error) { return openStore(path, false) }
 
 // OpenReadOnly opens an existing file without write access, so every change fails. Several readers can
 // share a file, but a reader and a writer exclude each other. The errors are those of [Open].
-func OpenReadOnly(path string) (*Volume, error) { return openVolume(path, true) }
+func OpenReadOnly(path string) (*Store, error) { return openStore(path, true) }
 
-func openVolume(path string, readOnly bool) (*Volume, error) {
+func openStore(path string, readOnly bool) (*Store, error) {
 	info, err := os.Stat(path)
 	switch {
 	case errors.Is(err, fs.ErrNotExist) && !readOnly:
 		if err := create(path); err != nil {
-			return nil, fmt.Errorf("volume: create %s: %w", path, err)
+			return nil, fmt.Errorf("archive file: create %s: %w", path, err)
 		}
 	case err != nil:
-		return nil, fmt.Errorf("volume: %w", err)
+		return nil, fmt.Errorf("archive file: %w", err)
 	case info.Size() == 0:
 		return nil, &CorruptError{Path: path, Reason: "the file is empty"}
 	}
-	v := &Volume{path: path, runSizes: defaultRunSizes(), moved: make(chan struct{})}
+	v := &Store{path: path, runSizes: defaultRunSizes(), moved: make(chan struct{})}
 	if err := v.open(readOnly); err != nil {
 		return nil, err
 	}
 	if now, err := os.Stat(path); err == nil && info != nil && !os.SameFile(info, now) {
 		// A compaction replaced the file while this call waited for the lock.
 		_ = v.Close()
-		return openVolume(path, readOnly)
+		return openStore(path, readOnly)
 	}
 	return v, nil
 }
@@ -98,7 +98,7 @@ func openBolt(path string) (*bbolt.DB, error) {
 	return bbolt.Open(path, 0o600, &bbolt.Options{Timeout: lockTimeout, FreelistType: bbolt.FreelistMapType})
 }
 
-// openBoltReadOnly loads the list of free pages, which [Volume.CompactSize] needs.
+// openBoltReadOnly loads the list of free pages, which [Store.CompactSize] needs.
 func openBoltReadOnly(path string) (*bbolt.DB, error) {
 	return bbolt.Open(path, 0o600, &bbolt.Options{Timeout: lockTimeout, FreelistType: bbolt.FreelistMapType, ReadOnly: true, PreLoadFreelist: true})
 }
@@ -113,7 +113,7 @@ func checkFile(path string) error {
 	return CheckPages(path)
 }
 
-func (v *Volume) open(readOnly bool) error {
+func (v *Store) open(readOnly bool) error {
 	open := openBolt
 	if readOnly {
 		open = openBoltReadOnly
@@ -127,13 +127,13 @@ func (v *Volume) open(readOnly bool) error {
 	})
 	switch {
 	case errors.Is(err, berrors.ErrTimeout):
-		return fmt.Errorf("volume: %s: %w; stop that process, or if it is evtlog serve, give --server URL to append, tail, replay or backup", v.path, archive.ErrLocked)
+		return fmt.Errorf("archive file: %s: %w; stop that process, or if it is evtlog serve, give --server URL to append, tail, replay or backup", v.path, archive.ErrLocked)
 	case errors.As(err, new(*CorruptError)):
 		return err
 	case IsDamage(err):
 		return v.corrupt(0, err.Error())
 	case err != nil:
-		return fmt.Errorf("volume: open %s: %w", v.path, err)
+		return fmt.Errorf("archive file: open %s: %w", v.path, err)
 	}
 	if err := v.view(v.load); err != nil {
 		return errors.Join(err, guard(v.db.Close))
@@ -142,10 +142,10 @@ func (v *Volume) open(readOnly bool) error {
 }
 
 // load reads the state of the file into memory.
-func (v *Volume) load(tx *bbolt.Tx) error {
+func (v *Store) load(tx *bbolt.Tx) error {
 	// Another version may have no links.
 	if raw := tx.Bucket(bucketState); raw == nil || !bytes.HasPrefix(raw.Get(keyFormat), format) {
-		return fmt.Errorf("volume: %s: %w; use the program that wrote it, or another path", v.path, ErrFormat)
+		return fmt.Errorf("archive file: %s: %w; use the program that wrote it, or another path", v.path, ErrFormat)
 	}
 	v.committed.Store(int64(tx.ID()))
 	state := tableOf(tx, bucketState)
@@ -223,11 +223,11 @@ func IsDamage(err error) bool {
 }
 
 // Path returns the path given to Open.
-func (v *Volume) Path() string { return v.path }
+func (v *Store) Path() string { return v.path }
 
 // Close waits for calls in progress and closes the file.
-func (v *Volume) Close() error {
-	stopped := fmt.Errorf("volume: %s: %w", v.path, evtlog.ErrStopped)
+func (v *Store) Close() error {
+	stopped := fmt.Errorf("archive file: %s: %w", v.path, evtlog.ErrStopped)
 	before := v.failure.Swap(&stopped)
 	if before != nil && errors.Is(*before, evtlog.ErrStopped) || v.stuck.Load() {
 		return nil
@@ -258,7 +258,7 @@ func guard(fn func() error) (err error) {
 
 // view calls fn with a read transaction. fn must be short: the file cannot grow
 // meanwhile.
-func (v *Volume) view(fn func(tx *bbolt.Tx) error) error {
+func (v *Store) view(fn func(tx *bbolt.Tx) error) error {
 	if f := v.failure.Load(); f != nil {
 		return *f
 	}
@@ -278,7 +278,7 @@ func (v *Volume) view(fn func(tx *bbolt.Tx) error) error {
 const lostTransaction = "the newest meta page is damaged, so the last commit is missing"
 
 // withPath names the file in an error that a table or bbolt has raised for damage.
-func (v *Volume) withPath(err error) error {
+func (v *Store) withPath(err error) error {
 	var raised damageError
 	if errors.As(err, &raised) {
 		return v.corrupt(0, string(raised))
@@ -289,7 +289,7 @@ func (v *Volume) withPath(err error) error {
 // update calls fn with a write transaction and commits it with one fsync. An
 // error of fn undoes it. If the commit fails, the error wraps ErrFull and nothing
 // has changed, or it wraps ErrFailed.
-func (v *Volume) update(fn func(tx *bbolt.Tx) error) error {
+func (v *Store) update(fn func(tx *bbolt.Tx) error) error {
 	v.writeMu.Lock()
 	defer v.writeMu.Unlock()
 	if f := v.failure.Load(); f != nil {
@@ -298,7 +298,7 @@ func (v *Volume) update(fn func(tx *bbolt.Tx) error) error {
 	committed := v.committed.Load()
 	tx, err := v.db.Begin(true)
 	if err != nil {
-		return fmt.Errorf("volume: %s: %w", v.path, err)
+		return fmt.Errorf("archive file: %s: %w", v.path, err)
 	}
 	id := tx.ID()
 	if int64(id) <= committed {
@@ -319,13 +319,13 @@ func (v *Volume) update(fn func(tx *bbolt.Tx) error) error {
 	case errors.Is(err, archive.ErrCorrupt):
 		v.stuck.Store(guard(tx.Rollback) != nil)
 	case isFull(err) && !v.visible(id):
-		return fmt.Errorf("volume: %s: %w: %w", v.path, ErrFull, err)
+		return fmt.Errorf("archive file: %s: %w: %w", v.path, ErrFull, err)
 	}
 	return v.fail(err)
 }
 
 // visible reports whether readers can see the transaction id. In doubt it returns true.
-func (v *Volume) visible(id int) bool {
+func (v *Store) visible(id int) bool {
 	tx, err := v.db.Begin(false)
 	if err != nil {
 		return true
@@ -334,8 +334,8 @@ func (v *Volume) visible(id int) bool {
 	return tx.ID() >= id
 }
 
-func (v *Volume) fail(cause error) error {
-	err := fmt.Errorf("volume: %s: %w: %w; check the disk, then restart the program", v.path, ErrFailed, cause)
+func (v *Store) fail(cause error) error {
+	err := fmt.Errorf("archive file: %s: %w: %w; check the disk, then restart the program", v.path, ErrFailed, cause)
 	v.failure.CompareAndSwap(nil, &err)
 	return *v.failure.Load()
 }
@@ -343,7 +343,7 @@ func (v *Volume) fail(cause error) error {
 var (
 	// ErrFormat is returned by Open for a file that another program wrote, or
 	// another version of this one. The file was not changed.
-	ErrFormat = errors.New("not a volume file of this version")
+	ErrFormat = errors.New("not an archive file of this version")
 	// ErrMember is returned by Append if the file belongs to a node of a cluster.
 	// Append through the cluster.
 	ErrMember = errors.New("the file belongs to a node of an archive cluster")
@@ -371,7 +371,7 @@ func (e *CorruptError) Error() string {
 	if e.Sequence != 0 {
 		where = fmt.Sprintf("%s: entry %d", e.Path, e.Sequence)
 	}
-	return fmt.Sprintf("volume: %s: %v: %s; restore the file from a copy", where, archive.ErrCorrupt, e.Reason)
+	return fmt.Sprintf("archive file: %s: %v: %s; restore the file from a copy", where, archive.ErrCorrupt, e.Reason)
 }
 
 // Unwrap returns archive.ErrCorrupt.
@@ -383,7 +383,7 @@ type damageError string
 func (e damageError) Error() string { return fmt.Sprintf("%v: %s", archive.ErrCorrupt, string(e)) }
 func (e damageError) Unwrap() error { return archive.ErrCorrupt }
 
-func (v *Volume) corrupt(sequence uint64, reason string) error {
+func (v *Store) corrupt(sequence uint64, reason string) error {
 	return &CorruptError{Path: v.path, Sequence: sequence, Reason: reason}
 }
 

@@ -1,4 +1,4 @@
-package logfile
+package filestore
 
 import (
 	"bytes"
@@ -27,14 +27,14 @@ func must(t *testing.T, err error) {
 	}
 }
 
-func rows(t *testing.T, v *Volume, bucket []byte) (n int) {
+func rows(t *testing.T, v *Store, bucket []byte) (n int) {
 	t.Helper()
 	must(t, v.walk(bucket, func(_, _ []byte) error { n++; return nil }, t.Context().Err))
 	return n
 }
 
 // appendNoise appends records of 64 KiB, each in its own commit and with its own key.
-func appendNoise(t *testing.T, v *Volume, from, to int) {
+func appendNoise(t *testing.T, v *Store, from, to int) {
 	t.Helper()
 	for n := from; n <= to; n++ {
 		_, err := v.Append(t.Context(), feed, id(n-1), []evtlog.Record{archivetest.Noise(strconv.Itoa(n), n, 64<<10)})

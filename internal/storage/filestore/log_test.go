@@ -1,4 +1,4 @@
-package logfile
+package filestore
 
 import (
 	"bytes"
@@ -21,7 +21,7 @@ func entry(t *testing.T, sequence uint64, prev, from, to int) Entry {
 	return Entry{Sequence: sequence, Term: 3, Time: time.Unix(0, 7), Data: commits[0].Data}
 }
 
-func store(t *testing.T, v *Volume, entries ...Entry) {
+func store(t *testing.T, v *Store, entries ...Entry) {
 	t.Helper()
 	if err := v.Store(entries); err != nil {
 		t.Fatal(err)

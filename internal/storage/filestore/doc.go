@@ -1,4 +1,4 @@
-// Package logfile implements the file of an archive, in the format of bbolt.
+// Package filestore implements the file of an archive, in the format of bbolt.
 //
 // The file is a log of entries, numbered from 1. An entry is one commit (package
 // commit) of any stream. An index leads from a stream and an id to the entry
@@ -16,5 +16,5 @@
 //   - snapshot.go copies the file for a node, and its records for a backup.
 //   - verify.go checks all rows, and bbolt's own structure.
 //
-// docs/formats/volume.md describes every byte.
-package logfile
+// docs/formats/archive-file.md describes every byte.
+package filestore

@@ -1,4 +1,4 @@
-package logfile
+package filestore
 
 import (
 	"bytes"
@@ -326,7 +326,7 @@ func (x keyIndex) write(end uint64, places []place, sizes runSizes) error {
 // walkRuns is walk for the index of keys of all streams. It reads each run in one transaction, and
 // continues with the first run that then ends above it. So it misses no place while runs are merged
 // or divided.
-func (v *Volume) walkRuns(visit func(k, b []byte) error, after func() error) error {
+func (v *Store) walkRuns(visit func(k, b []byte) error, after func() error) error {
 	for next := []byte{}; next != nil; {
 		err := v.view(func(tx *bbolt.Tx) (err error) {
 			next, err = visitRun(tableOf(tx, bucketKeys).Cursor(), next, visit)

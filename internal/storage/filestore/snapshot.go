@@ -1,4 +1,4 @@
-package logfile
+package filestore
 
 import (
 	"bufio"
@@ -44,7 +44,7 @@ type Snapshot struct {
 }
 
 // Snapshot begins a snapshot. Close it.
-func (v *Volume) Snapshot() (*Snapshot, error) {
+func (v *Store) Snapshot() (*Snapshot, error) {
 	v.sweeper.pause.RLock()
 	r, w := io.Pipe()
 	s := &Snapshot{ReadCloser: r}
@@ -86,12 +86,12 @@ func appendRow(dst []byte, bucket int, k, b []byte) []byte {
 }
 
 // writeSnapshot writes rows, the other buckets and the zeros.
-func (v *Volume) writeSnapshot(w io.Writer, s *Snapshot, rows []byte) (err error) {
+func (v *Store) writeSnapshot(w io.Writer, s *Snapshot, rows []byte) (err error) {
 	left := s.Size
 	flush := func() error {
 		left -= int64(len(rows))
 		if left < 0 {
-			return fmt.Errorf("volume: %s: new keys have made the snapshot larger than its %d bytes", v.path, s.Size)
+			return fmt.Errorf("archive file: %s: new keys have made the snapshot larger than its %d bytes", v.path, s.Size)
 		}
 		_, err := w.Write(rows)
 		rows = rows[:0]
@@ -130,9 +130,9 @@ func sequenceOf(bucket, k, b []byte) uint64 {
 
 // Load makes a file of a snapshot, in place of any file at path. It does not read the zeros.
 // Verify the volume before you trust it.
-func Load(path string, snapshot io.Reader) (*Volume, error) {
+func Load(path string, snapshot io.Reader) (*Store, error) {
 	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("volume: %w", err)
+		return nil, fmt.Errorf("archive file: %w", err)
 	}
 	v, err := Open(path)
 	if err != nil {
@@ -140,13 +140,13 @@ func Load(path string, snapshot io.Reader) (*Volume, error) {
 	}
 	v.db.AllocSize = 0 // the file gets no room in reserve
 	if err := v.loadSnapshot(bufio.NewReader(snapshot)); err != nil {
-		return nil, errors.Join(fmt.Errorf("volume: load %s: %w", path, err), v.Close(), os.Remove(path))
+		return nil, errors.Join(fmt.Errorf("archive file: load %s: %w", path, err), v.Close(), os.Remove(path))
 	}
 	return v, nil
 }
 
 // loadSnapshot stores the rows of a snapshot in an empty file, and then reads its state into memory.
-func (v *Volume) loadSnapshot(r io.Reader) error {
+func (v *Store) loadSnapshot(r io.Reader) error {
 	for more := true; more; {
 		err := v.update(func(tx *bbolt.Tx) (err error) {
 			more, err = loadRows(tx, r)
@@ -201,10 +201,10 @@ const (
 
 // OpenNode opens the archive in the directory of a node. A complete snapshot replaces it first,
 // and an incomplete one is deleted.
-func OpenNode(dir string) (*Volume, error) {
+func OpenNode(dir string) (*Store, error) {
 	path := filepath.Join(dir, NodeFile)
 	if err := Rename(filepath.Join(dir, NextFile), path); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("volume: %w", err)
+		return nil, fmt.Errorf("archive file: %w", err)
 	}
 	v, err := Open(path)
 	if err == nil {
@@ -214,7 +214,7 @@ func OpenNode(dir string) (*Volume, error) {
 }
 
 // OpenNodeReadOnly opens the file that [OpenNode] would open, without changing the directory.
-func OpenNodeReadOnly(dir string) (*Volume, error) {
+func OpenNodeReadOnly(dir string) (*Store, error) {
 	v, err := OpenReadOnly(filepath.Join(dir, NextFile))
 	if errors.Is(err, fs.ErrNotExist) {
 		return OpenReadOnly(filepath.Join(dir, NodeFile))
@@ -222,20 +222,20 @@ func OpenNodeReadOnly(dir string) (*Volume, error) {
 	return v, err
 }
 
-// Export turns a file into commits and drops, from which [Volume.Import] builds another file. Unlike
+// Export turns a file into commits and drops, from which [Store.Import] builds another file. Unlike
 // a [Snapshot], it has no byte of a record below a floor. Nothing is swept until it is closed.
 type Export struct {
 	// Omit selects the streams that Send leaves out. nil omits none.
 	Omit func(evtlog.StreamName) bool
 
-	v *Volume
+	v *Store
 	// floors has the floor of each stream when the export began.
 	floors map[evtlog.StreamName]archive.Floor
 }
 
 // Export begins an export. It includes the records that move to a bucket from now on. So the export
 // and a later copy of the bucket have all records together. Close it.
-func (v *Volume) Export() (*Export, error) {
+func (v *Store) Export() (*Export, error) {
 	v.sweeper.pause.RLock()
 	e := &Export{v: v, floors: map[evtlog.StreamName]archive.Floor{}}
 	streams, err := v.Streams()
@@ -363,7 +363,7 @@ func (e *Export) sendKeys(s archive.Stream, send func([]byte) error) error {
 }
 
 // Import applies the next commands of an [Export]. Verify the volume before you trust it.
-func (v *Volume) Import(ctx context.Context, commands [][]byte) error {
+func (v *Store) Import(ctx context.Context, commands [][]byte) error {
 	entries := make([]Entry, len(commands))
 	for i, data := range commands {
 		entries[i].Data = data
@@ -373,7 +373,7 @@ func (v *Volume) Import(ctx context.Context, commands [][]byte) error {
 		return err
 	}
 	if !result.Accepted {
-		return fmt.Errorf("volume: import into %s: %w: a command does not continue its stream at %q", v.path, archive.ErrCorrupt, result.Watermark)
+		return fmt.Errorf("archive file: import into %s: %w: a command does not continue its stream at %q", v.path, archive.ErrCorrupt, result.Watermark)
 	}
 	return nil
 }

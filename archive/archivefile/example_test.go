@@ -1,4 +1,4 @@
-package volume_test
+package archivefile_test
 
 import (
 	"context"
@@ -9,7 +9,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
-	"github.com/evtlog/evtlog/archive/volume"
+	"github.com/evtlog/evtlog/archive/archivefile"
 	"github.com/evtlog/evtlog/evtid"
 )
 
@@ -19,7 +19,7 @@ func ExampleOpen() {
 		log.Fatal(err)
 	}
 	defer os.RemoveAll(dir)
-	v, err := volume.Open(filepath.Join(dir, "archive.db"))
+	v, err := archivefile.Open(filepath.Join(dir, "archive.db"))
 	if err != nil {
 		log.Fatal(err)
 	}

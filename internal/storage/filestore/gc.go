@@ -1,4 +1,4 @@
-package logfile
+package filestore
 
 import (
 	"bytes"
@@ -56,7 +56,7 @@ type sweeper struct {
 
 // RunGC sweeps regularly until ctx ends. It leaves the entries of the last hour, so that a
 // member that was away for less needs no snapshot.
-func (v *Volume) RunGC(ctx context.Context, failed func(error)) {
+func (v *Store) RunGC(ctx context.Context, failed func(error)) {
 	age := cmp.Or(time.Duration(sweepAge.Load()), time.Hour)
 	for {
 		select {
@@ -65,13 +65,13 @@ func (v *Volume) RunGC(ctx context.Context, failed func(error)) {
 		case <-time.After(min(age/4, sweepEvery)):
 		}
 		if err := v.CollectGarbage(ctx, time.Now().Add(-age)); err != nil && ctx.Err() == nil && !errors.Is(err, evtlog.ErrStopped) {
-			failed(fmt.Errorf("volume: sweep %s: %w", v.path, err))
+			failed(fmt.Errorf("archive file: sweep %s: %w", v.path, err))
 		}
 	}
 }
 
 // CollectGarbage deletes useless entries that were stored before an instant, and the keys of deleted records.
-func (v *Volume) CollectGarbage(ctx context.Context, before time.Time) error {
+func (v *Store) CollectGarbage(ctx context.Context, before time.Time) error {
 	for v.freeBytes() <= maxFree || v.sweeper.owed.Load() > 0 {
 		more, err := v.sweepStep(ctx, before)
 		if err != nil || !more {
@@ -81,13 +81,13 @@ func (v *Volume) CollectGarbage(ctx context.Context, before time.Time) error {
 	return nil
 }
 
-func (v *Volume) freeBytes() int64 {
+func (v *Store) freeBytes() int64 {
 	stats := v.db.Stats()
 	return int64(stats.FreePageN+stats.PendingPageN) * int64(os.Getpagesize())
 }
 
 // sweepStep sweeps in one transaction. more is true if it stopped at its limit.
-func (v *Volume) sweepStep(ctx context.Context, before time.Time) (more bool, err error) {
+func (v *Store) sweepStep(ctx context.Context, before time.Time) (more bool, err error) {
 	s := &v.sweeper
 	locked := s.pause.TryLock()
 	if !locked {
@@ -110,7 +110,7 @@ func (v *Volume) sweepStep(ctx context.Context, before time.Time) (more bool, er
 }
 
 // runSweepPlan lets a plan choose its rows, and deletes them.
-func (v *Volume) runSweepPlan(ctx context.Context, p *sweepPlan) error {
+func (v *Store) runSweepPlan(ctx context.Context, p *sweepPlan) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
@@ -121,7 +121,7 @@ func (v *Volume) runSweepPlan(ctx context.Context, p *sweepPlan) error {
 	return v.update(func(tx *bbolt.Tx) error { return v.deleteRows(tx, p.rows) })
 }
 
-func (v *Volume) deleteRows(tx *bbolt.Tx, rows []uselessRow) error {
+func (v *Store) deleteRows(tx *bbolt.Tx, rows []uselessRow) error {
 	for _, r := range rows {
 		if err := tableOf(tx, r.bucket).Delete(r.key); err != nil {
 			return err
@@ -262,7 +262,7 @@ func (p *sweepPlan) add(bucket, key, value []byte) {
 var endOfTime = time.Unix(0, math.MaxInt64)
 
 // CompactSize estimates the size of the file after Compact. It changes nothing.
-func (v *Volume) CompactSize() (size int64, err error) {
+func (v *Store) CompactSize() (size int64, err error) {
 	p := &sweepPlan{sweepPosition: new(sweepPosition), before: endOfTime, applied: v.State().Sequence, budget: math.MaxInt64}
 	err = v.view(func(tx *bbolt.Tx) error {
 		size = tx.Size()
@@ -274,7 +274,7 @@ func (v *Volume) CompactSize() (size int64, err error) {
 // Compact sweeps entries of any age, copies the other rows to a new file, verifies that and
 // renames it over the old one. Then it closes the volume, which must not be in use. After an error
 // or a crash the path has a complete archive. The copied bytes are also written to progress.
-func (v *Volume) Compact(ctx context.Context, progress io.Writer) error {
+func (v *Store) Compact(ctx context.Context, progress io.Writer) error {
 	path, err := filepath.EvalSymlinks(v.path)
 	if err != nil {
 		return err
@@ -299,7 +299,7 @@ func (v *Volume) Compact(ctx context.Context, progress io.Writer) error {
 	return errors.Join(Rename(temporary, path), v.Close())
 }
 
-func (v *Volume) copyTo(ctx context.Context, path string, progress io.Writer) (err error) {
+func (v *Store) copyTo(ctx context.Context, path string, progress io.Writer) (err error) {
 	s, err := v.Snapshot()
 	if err != nil {
 		return err

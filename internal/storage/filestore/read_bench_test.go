@@ -1,4 +1,4 @@
-package logfile
+package filestore
 
 import (
 	"context"
@@ -15,7 +15,7 @@ import (
 const benchRecords = 300_000
 
 // filled makes a volume of small records, 1,000 a commit.
-func filled(b *testing.B) *Volume {
+func filled(b *testing.B) *Store {
 	b.Helper()
 	v := openAt(b, filepath.Join(b.TempDir(), "archive.db"))
 	for n := 0; n < benchRecords; n += 1000 {

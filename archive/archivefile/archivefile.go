@@ -1,0 +1,91 @@
+// Package archivefile stores an [archive.Archive] in a single local file, which one process at a
+// time can open for writing. To share an archive between processes, use package archive/replica.
+//
+// When Append returns nil, the records have been synced to disk. A rejected append changes nothing.
+// If the disk is full, the error wraps evtlog.ErrNoSpace, and the file is unchanged too.
+//
+// Every read verifies checksums, and a hash chain covers all records. Corruption is reported as an
+// error that wraps [archive.ErrCorrupt], and never appears as wrong data or as a missing stream or
+// key. Keep the file on a local disk, because locks and fsync are unreliable on network file systems.
+package archivefile
+
+import (
+	"context"
+	"log/slog"
+	"os"
+	"sync"
+
+	"github.com/evtlog/evtlog/archive"
+	"github.com/evtlog/evtlog/internal/storage/filestore"
+)
+
+// handle lets File embed the methods of an archive without exporting a field.
+type handle = filestore.Handle
+
+// File is an open archive file. It implements [archive.Archive] and is safe for concurrent use.
+//
+// A background goroutine frees the space of dropped records for reuse. The file itself shrinks only
+// when you run "evtlog archive compact".
+type File struct {
+	handle
+	store  *filestore.Store
+	stopGC context.CancelFunc
+	gc     sync.WaitGroup
+}
+
+// Open opens the archive file at path, creating the file if it does not exist. The caller must call
+// [File.Close].
+//
+// The error wraps [archive.ErrLocked] if another process has the file open, and [archive.ErrCorrupt]
+// if the file is damaged or zero bytes long. Open never modifies a damaged file.
+func Open(path string) (*File, error) {
+	store, err := filestore.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	ctx, stop := context.WithCancel(context.Background())
+	f := &File{handle: store, store: store, stopGC: stop}
+	f.gc.Go(func() {
+		store.RunGC(ctx, func(err error) {
+			slog.Default().Error("the archive cannot reuse the space of dropped records", "error", err)
+		})
+	})
+	return f, nil
+}
+
+// OpenReadOnly opens an existing archive file without write access, for example a backup on a
+// read-only mount. Append and Drop cannot change the file. The caller must call [File.Close].
+//
+// Several readers can share a file, but not with a writer: whoever opens the file second receives
+// [archive.ErrLocked]. See [Open] for the other errors.
+func OpenReadOnly(path string) (*File, error) {
+	store, err := filestore.OpenReadOnly(path)
+	if err != nil {
+		return nil, err
+	}
+	return &File{handle: store, store: store, stopGC: func() {}}, nil
+}
+
+// Streams returns a summary of every stream in the file, sorted by name.
+func (f *File) Streams() ([]archive.Stream, error) { return f.store.Streams() }
+
+// Size returns the size of the file in bytes, including space that is free for reuse.
+func (f *File) Size() (int64, error) {
+	info, err := os.Stat(f.store.Path())
+	if err != nil {
+		return 0, err
+	}
+	return info.Size(), nil
+}
+
+// Verify reads the whole file and checks its records and indexes. If the file is damaged, the error
+// wraps [archive.ErrCorrupt], and you should restore the file from a backup.
+func (f *File) Verify(ctx context.Context) (archive.Report, error) { return f.store.Verify(ctx) }
+
+// Close waits for calls in progress and closes the file. Later reads and writes fail with
+// evtlog.ErrStopped.
+func (f *File) Close() error {
+	f.stopGC()
+	f.gc.Wait()
+	return f.store.Close()
+}
