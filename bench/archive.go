@@ -153,7 +153,7 @@ func valueSize() int { return encodedSize(2) - encodedSize(1) }
 
 // encodedSize returns the size of the first n records, encoded as one run of commits.
 func encodedSize(n int) (size int) {
-	commits, err := block.Cut(streamOf("size"), evtid.ID{}, recordsFrom(1, n))
+	commits, err := block.Encode(streamOf("size"), evtid.ID{}, recordsFrom(1, n))
 	if err != nil {
 		panic(err)
 	}

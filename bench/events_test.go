@@ -20,7 +20,7 @@ func TestWebhooksAreLikeRealEvents(t *testing.T) {
 		records[n] = evtlog.Record{ID: recordID(n + 1), Fields: webhookRecord(n)}
 		size += len(webhook(n))
 	}
-	commits, err := block.Cut(servedStream, evtlog.ID{}, records)
+	commits, err := block.Encode(servedStream, evtlog.ID{}, records)
 	if err != nil {
 		t.Fatal(err)
 	}

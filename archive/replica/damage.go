@@ -110,10 +110,10 @@ const chainPoints = 4
 
 // recentChainPoints returns the newest stored hashes of the log, for other members to compare.
 func (m *member) recentChainPoints() (points []*pb.ChainPoint) {
-	newest := m.store.State().Sequence / filestore.ChainEvery
+	newest := m.store.State().Sequence / filestore.ChainInterval
 	for i := newest; i > 0 && i+chainPoints > newest; i-- {
-		if chain, err := m.store.ChainAt(i * filestore.ChainEvery); err == nil && chain != nil {
-			points = append(points, &pb.ChainPoint{Sequence: i * filestore.ChainEvery, Chain: chain})
+		if chain, err := m.store.ChainAt(i * filestore.ChainInterval); err == nil && chain != nil {
+			points = append(points, &pb.ChainPoint{Sequence: i * filestore.ChainInterval, Chain: chain})
 		}
 	}
 	return points

@@ -126,7 +126,7 @@ func TestDropOnADamagedLeaderGoesToTheNextOne(t *testing.T) {
 		if fail.Swap(false) { // the leader stores an entry first
 			return errHurt
 		}
-		return v.Store(entries)
+		return v.StoreEntries(entries)
 	}
 	nodes := startClusterWith(t, 3, cfg)
 	write(t, nodes[0], 1, 100)
@@ -144,7 +144,9 @@ func TestCopyFromADamagedLeaderEndsIt(t *testing.T) {
 	}
 	lead := awaitLeader(t, nodes)
 	m := lead.current.Load()
-	wait.For(t, "the sweep", func() bool { return m.store.CollectGarbage(t.Context(), time.Now()) == nil && m.store.Cut() > 0 })
+	wait.For(t, "the sweep", func() bool {
+		return m.store.CollectGarbage(t.Context(), time.Now()) == nil && m.store.LastCollected() > 0
+	})
 	wreckBucket(t, lead, "places")
 	d := startNode(t, Config{Name: "d", Peers: []string{nodes[0].Address(), nodes[1].Address()}, electionTimeout: defaultElectionTimeout})
 	wait.For(t, "the new node has both streams", func() bool { return len(d.Status().Streams) == 2 })

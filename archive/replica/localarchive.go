@@ -42,7 +42,7 @@ func (a *localArchive) appendLocally(ctx context.Context, stream evtlog.StreamNa
 	if err := ctx.Err(); err != nil {
 		return evtid.ID{}, err
 	}
-	blocks, err := block.Cut(stream, prev, records)
+	blocks, err := block.Encode(stream, prev, records)
 	if err != nil {
 		return evtid.ID{}, err
 	}
@@ -83,7 +83,7 @@ func (m *member) awaitFloor(ctx context.Context, stream evtlog.StreamName, to ar
 	ctx, cancel := context.WithTimeout(ctx, transportTimeout)
 	defer cancel()
 	for {
-		moved := m.store.Moved()
+		moved := m.store.Changed()
 		f, err := m.store.Floor(ctx, stream)
 		reached := !f.Deleted.Less(to.Deleted) && !f.Dropped.Less(to.Dropped)
 		if err != nil {

@@ -254,12 +254,12 @@ func TestWatermarkCallEndsWhenLeadershipIsLost(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	alone, err := block.Cut(feed, archivetest.ID(10), archivetest.Records(11, 12))
+	alone, err := block.Encode(feed, archivetest.ID(10), archivetest.Records(11, 12))
 	if err != nil {
 		t.Fatal(err)
 	}
 	entry := filestore.Entry{Sequence: m.store.Last() + 1, Term: m.raft.CurrentTerm(), Time: time.Now(), Data: alone[0].Data}
-	if err := m.store.Store([]filestore.Entry{entry}); err != nil {
+	if err := m.store.StoreEntries([]filestore.Entry{entry}); err != nil {
 		t.Fatal(err)
 	}
 	ctx := wait.Context(t)

@@ -26,7 +26,7 @@ const enqueueTimeout = 2 * time.Second
 //
 // After a *replicaapi.NotLeaderError or replicaapi.ErrNotReady, nothing was written. After a
 // *replicaapi.UncertainError, retry the append to learn its outcome.
-func (m *member) append(ctx context.Context, blocks []block.Commit) (evtid.ID, error) {
+func (m *member) append(ctx context.Context, blocks []block.Block) (evtid.ID, error) {
 	first, last := blocks[0], blocks[len(blocks)-1]
 	if lead := m.notLeader(); lead != nil {
 		return evtid.ID{}, lead
@@ -34,7 +34,7 @@ func (m *member) append(ctx context.Context, blocks []block.Commit) (evtid.ID, e
 	// Skip the blocks that an earlier attempt has stored. A block that is applied locally is
 	// already on a majority of the nodes.
 	for len(blocks) > 0 {
-		held, err := m.store.Holds(blocks[0])
+		held, err := m.store.HasBlock(blocks[0])
 		if err != nil {
 			return evtid.ID{}, m.failOver(fmt.Errorf("replica: append to %s: %w: %w", first.Stream, replicaapi.ErrNotReady, err))
 		}
@@ -158,14 +158,14 @@ func (m *member) bounds(ctx context.Context, stream evtlog.StreamName) (archive.
 	case err != nil:
 		return archive.Stream{}, &replicaapi.NotLeaderError{}
 	}
-	last, err := m.store.LastCommit()
+	last, err := m.store.LastCommand()
 	if err != nil {
 		return archive.Stream{}, m.failOver(err)
 	}
 	for {
-		moved := m.store.Moved()
+		moved := m.store.Changed()
 		if m.store.State().Sequence >= last {
-			b, err := m.store.Reach(ctx, stream, evtid.ID{})
+			b, err := m.store.WaitForWatermark(ctx, stream, evtid.ID{})
 			return b, m.failOver(err)
 		}
 		if lead := m.notLeader(); lead != nil {
@@ -184,9 +184,9 @@ func (m *member) bounds(ctx context.Context, stream evtlog.StreamName) (archive.
 
 // read returns the blocks of a range from the local file, once the file has reached r.AtLeast.
 // Corruption that no other node can repair stops the member.
-func (m *member) read(ctx context.Context, stream evtlog.StreamName, r archive.Range) iter.Seq2[block.Commit, error] {
-	return func(yield func(block.Commit, error) bool) {
-		for c, err := range m.store.Commits(ctx, stream, r) {
+func (m *member) read(ctx context.Context, stream evtlog.StreamName, r archive.Range) iter.Seq2[block.Block, error] {
+	return func(yield func(block.Block, error) bool) {
+		for c, err := range m.store.Blocks(ctx, stream, r) {
 			m.stopIfCorrupt(err)
 			if !yield(c, err) {
 				return
@@ -210,7 +210,7 @@ func (m *member) count(ctx context.Context, stream evtlog.StreamName, cuts []evt
 	}
 	limited, cancel := context.WithTimeout(ctx, catchUpTimeout)
 	defer cancel()
-	if _, err := m.store.Reach(limited, stream, cuts[len(cuts)-1]); err != nil {
+	if _, err := m.store.WaitForWatermark(limited, stream, cuts[len(cuts)-1]); err != nil {
 		return nil, m.failOver(err)
 	}
 	counts, err := m.store.Count(ctx, stream, cuts)
@@ -222,7 +222,7 @@ func (m *member) entry(sequence uint64) ([]byte, error) {
 	if applied := m.store.State().Sequence; sequence > applied {
 		return nil, fmt.Errorf("replica: entry %d: %w: only %d are applied", sequence, replicaapi.ErrNotReady, applied)
 	}
-	return m.store.Raw(sequence)
+	return m.store.RawEntry(sequence)
 }
 
 // verify checks everything that the node keeps.

@@ -56,11 +56,11 @@ func (s service) Append(ctx context.Context, req *connect.Request[pb.AppendReque
 
 // parseBlocks parses the blocks of a request, and checks that they are valid and consecutive in one
 // stream.
-func parseBlocks(data [][]byte) ([]block.Commit, error) {
+func parseBlocks(data [][]byte) ([]block.Block, error) {
 	if len(data) == 0 {
 		return nil, fmt.Errorf("replica: %w: an append without blocks", replicaapi.ErrBadRequest)
 	}
-	blocks := make([]block.Commit, len(data))
+	blocks := make([]block.Block, len(data))
 	for i, b := range data {
 		c, err := block.Parse(b)
 		if err == nil {
@@ -125,7 +125,7 @@ func (s service) Read(ctx context.Context, req *connect.Request[pb.ReadRequest],
 	}
 	limited, cancel := context.WithTimeout(ctx, catchUpTimeout)
 	defer cancel()
-	if _, err := m.store.Reach(limited, stream, rng.AtLeast); err != nil {
+	if _, err := m.store.WaitForWatermark(limited, stream, rng.AtLeast); err != nil {
 		m.stopIfCorrupt(err)
 		return replicaapi.ToWire(err)
 	}
@@ -134,7 +134,7 @@ func (s service) Read(ctx context.Context, req *connect.Request[pb.ReadRequest],
 
 // sendBlocks streams the blocks of a read, and then returns the read's error. The first block is
 // sent immediately, because many callers need only one record.
-func sendBlocks(out *connect.ServerStream[pb.ReadResponse], blocks iter.Seq2[block.Commit, error]) error {
+func sendBlocks(out *connect.ServerStream[pb.ReadResponse], blocks iter.Seq2[block.Block, error]) error {
 	page := readPage{out: out, limit: 1, began: time.Now()}
 	var failure error
 	for c, err := range blocks {
@@ -166,7 +166,7 @@ type readPage struct {
 	began       time.Time
 }
 
-func (p *readPage) add(c block.Commit) {
+func (p *readPage) add(c block.Block) {
 	if c.Count > 0 {
 		p.blocks = append(p.blocks, c.Data)
 		p.size += len(c.Data)
@@ -250,7 +250,7 @@ func (s service) Verify(ctx context.Context, _ *connect.Request[pb.VerifyRequest
 		return reply[pb.VerifyResponse](nil, err)
 	}
 	r, err := m.verify(ctx)
-	return reply(&pb.VerifyResponse{Entries: r.Entries, Commits: r.Commits, Records: r.Records, Repaired: r.Repaired}, err)
+	return reply(&pb.VerifyResponse{Entries: r.Entries, Commits: r.Blocks, Records: r.Records, Repaired: r.Repaired}, err)
 }
 
 func (s service) Remove(ctx context.Context, req *connect.Request[pb.RemoveRequest]) (*connect.Response[pb.RemoveResponse], error) {

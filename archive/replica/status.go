@@ -88,7 +88,7 @@ func (n *Node) addRaft(st *pb.StatusResponse, m *member) {
 // ahead of the file's, because Raft does not pass a new leader's no-op entry to the state machine.
 func (m *member) applied() (index uint64, chain []byte) {
 	committed := m.raft.CommitIndex()
-	newest, err := m.store.LastCommit()
+	newest, err := m.store.LastCommand()
 	state := m.store.State()
 	allBlocksApplied := err == nil && state.Sequence >= newest
 	if !allBlocksApplied {

@@ -152,7 +152,7 @@ func (a *app) showVerified(views []verifyView, errs []error) error {
 		if errors.Is(errs[i], archive.ErrCorrupt) {
 			v.Damage = state
 		}
-		rows = append(rows, [2]string{v.Where, fmt.Sprintf("%d records in %d commits, %d repaired: %s", v.Records, v.Commits, v.Repaired, state)})
+		rows = append(rows, [2]string{v.Where, fmt.Sprintf("%d records in %d commits, %d repaired: %s", v.Records, v.Blocks, v.Repaired, state)})
 	}
 	return errors.Join(a.show(views, rows), errors.Join(errs...))
 }

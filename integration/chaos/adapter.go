@@ -89,7 +89,7 @@ type system struct {
 
 // openArchive opens "file:PATH" or the nodes "HOST:PORT,HOST:PORT". "" is none.
 func openArchive(where string) (archive.Archive, io.Closer, error) {
-	filestore.SetSweepAge(sweepAge)
+	filestore.SetGCAge(sweepAge)
 	if path, isFile := strings.CutPrefix(where, "file:"); isFile {
 		s, err := archivefile.Open(path)
 		for try := 1; try < 10 && errors.Is(err, archive.ErrLocked); try++ { // a killed process may still have it

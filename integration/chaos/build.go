@@ -19,7 +19,7 @@ const module = "github.com/evtlog/evtlog"
 var clockSource string
 
 // sweepSource is added to the evtlog command, which has no setting for it.
-var sweepSource = fmt.Sprintf("package main\nimport %q\nfunc init() { filestore.SetSweepAge(%d) }\n", module+"/internal/storage/filestore", sweepAge)
+var sweepSource = fmt.Sprintf("package main\nimport %q\nfunc init() { filestore.SetGCAge(%d) }\n", module+"/internal/storage/filestore", sweepAge)
 
 // programs are the paths of the workers' program, and of the evtlog command, which runs the nodes.
 type programs struct {

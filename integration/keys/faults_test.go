@@ -206,7 +206,7 @@ type notingEnds struct {
 }
 
 func (a *notingEnds) Append(ctx context.Context, stream evtlog.StreamName, prev evtlog.ID, records []evtlog.Record) (evtlog.ID, error) {
-	commits, err := block.Cut(stream, prev, records)
+	commits, err := block.Encode(stream, prev, records)
 	if err != nil {
 		return none, err
 	}

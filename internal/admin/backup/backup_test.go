@@ -229,8 +229,8 @@ func TestABackupDoesNotDelayTheSweep(t *testing.T) {
 	check(t, d.file.CollectGarbage(t.Context(), due))
 	report, err := d.file.Verify(t.Context())
 	check(t, err)
-	if report.Commits != 1 {
-		t.Errorf("%d commits are left, want 1", report.Commits)
+	if report.Blocks != 1 {
+		t.Errorf("%d commits are left, want 1", report.Blocks)
 	}
 }
 

@@ -38,8 +38,8 @@ const (
 	flagUnbranded = 1
 )
 
-// Commit is an encoded run of records of one stream. It is immutable.
-type Commit struct {
+// Block is an encoded run of records of one stream. It is immutable.
+type Block struct {
 	Stream evtlog.StreamName
 	// Prev and Last are the watermark before and after the commit.
 	Prev, Last evtid.ID
@@ -53,15 +53,15 @@ type Commit struct {
 	keys []KeySpan
 }
 
-// Cut encodes records as commits of at most MaxBytes before compression, in order. It does not
+// Encode encodes records as commits of at most MaxBytes before compression, in order. It does not
 // cut an atomic append. The same records always give the same commits, so an archive recognises a
 // repeated append. Errors wrap archive.ErrRejected.
-func Cut(stream evtlog.StreamName, prev evtid.ID, records []evtlog.Record) ([]Commit, error) {
+func Encode(stream evtlog.StreamName, prev evtid.ID, records []evtlog.Record) ([]Block, error) {
 	if err := CheckAppend(stream, prev, records); err != nil {
 		return nil, err
 	}
 	parts := divide(stream, prev, records)
-	commits := make([]Commit, len(parts))
+	commits := make([]Block, len(parts))
 	inParallel(len(parts), coresToCut(len(records), len(parts)), func(i int) {
 		before := prev
 		if i > 0 {
@@ -136,8 +136,8 @@ func nextAppend(prev evtid.ID, records []evtlog.Record) (count, bytes int) {
 	return count, bytes
 }
 
-func encode(stream evtlog.StreamName, prev evtid.ID, records []evtlog.Record) Commit {
-	c := Commit{Stream: stream, Prev: prev, Last: lastID(records), Count: len(records)}
+func encode(stream evtlog.StreamName, prev evtid.ID, records []evtlog.Record) Block {
+	c := Block{Stream: stream, Prev: prev, Last: lastID(records), Count: len(records)}
 	if slices.ContainsFunc(records, hasKey) {
 		c.form = formKeyed
 	}
@@ -159,12 +159,12 @@ func encode(stream evtlog.StreamName, prev evtid.ID, records []evtlog.Record) Co
 func hasKey(r evtlog.Record) bool { return r.Key() != "" }
 
 // with returns the commit with new Data: its header and a copy of body.
-func (c Commit) with(body []byte) Commit {
+func (c Block) with(body []byte) Block {
 	c.Data = slices.Concat(c.appendHeader(nil), body)
 	return c
 }
 
-func (c Commit) appendHeader(dst []byte) []byte {
+func (c Block) appendHeader(dst []byte) []byte {
 	name := c.Stream.String()
 	dst = append(append(dst, magic...), c.form|formVersion)
 	dst = binary.BigEndian.AppendUint16(dst, uint16(len(name)))
@@ -176,27 +176,27 @@ func (c Commit) appendHeader(dst []byte) []byte {
 
 // Parse reads the header of a commit. The Commit shares the memory of data. It
 // does not inspect the records: bytes from another program need Check, too.
-func Parse(data []byte) (Commit, error) {
+func Parse(data []byte) (Block, error) {
 	if len(data) < fixedHeader || string(data[:len(magic)]) != magic {
-		return Commit{}, invalid("it does not begin with %q", magic)
+		return Block{}, invalid("it does not begin with %q", magic)
 	}
 	form, rest := data[len(magic)], data[len(magic)+1:]
 	if form&^(formPacked|formKeyed) != formVersion {
-		return Commit{}, invalid("it has the form %#x of another version", form)
+		return Block{}, invalid("it has the form %#x of another version", form)
 	}
 	name := int(binary.BigEndian.Uint16(rest))
 	rest = rest[2:]
 	if len(rest) < name+8+8+4 {
-		return Commit{}, invalid("it ends within its header")
+		return Block{}, invalid("it ends within its header")
 	}
-	c := Commit{Stream: evtlog.StreamName(rest[:name]), Data: data, form: form &^ formVersion}
+	c := Block{Stream: evtlog.StreamName(rest[:name]), Data: data, form: form &^ formVersion}
 	rest = rest[name:]
 	var prevOK, lastOK bool
 	c.Prev, prevOK = ID(binary.BigEndian.Uint64(rest))
 	c.Last, lastOK = ID(binary.BigEndian.Uint64(rest[8:]))
 	c.Count = int(binary.BigEndian.Uint32(rest[16:]))
 	if !prevOK || !lastOK || !c.Prev.Less(c.Last) || c.Count == 0 {
-		return Commit{}, invalid("its header holds numbers that no commit has")
+		return Block{}, invalid("its header holds numbers that no commit has")
 	}
 	return c, nil
 }
@@ -208,7 +208,7 @@ func invalid(format string, args ...any) error {
 // Check reports whether the commit obeys every rule of Cut. An archive calls it
 // for commits that another program sends. The error wraps archive.ErrCorrupt or
 // archive.ErrRejected.
-func (c Commit) Check() error {
+func (c Block) Check() error {
 	if err := c.Stream.CheckInArchive(); err != nil {
 		return fmt.Errorf("commit: %w: %w", archive.ErrRejected, err)
 	}
@@ -232,14 +232,14 @@ func (c Commit) Check() error {
 	return nil
 }
 
-func (c Commit) headerSize() int { return fixedHeader + len(c.Stream) }
+func (c Block) headerSize() int { return fixedHeader + len(c.Stream) }
 
 // Records decodes the records in ascending order. They carry evtlog.Archived and
 // belong to the caller. Neighbours share memory, at most 16 KiB: copy a record
 // that is kept for long. The error wraps archive.ErrCorrupt.
-func (c Commit) Records() ([]evtlog.Record, error) { return c.appendRecords(nil) }
+func (c Block) Records() ([]evtlog.Record, error) { return c.appendRecords(nil) }
 
-func (c Commit) appendRecords(records []evtlog.Record) ([]evtlog.Record, error) {
+func (c Block) appendRecords(records []evtlog.Record) ([]evtlog.Record, error) {
 	buf := getBuffer()
 	defer buf.release()
 	c, err := c.unpack(buf)
@@ -276,7 +276,7 @@ func (c Commit) appendRecords(records []evtlog.Record) ([]evtlog.Record, error) 
 
 // Records decodes the commits of a read. With reverse the commits come newest
 // first, and so do the records.
-func Records(commits iter.Seq2[Commit, error], reverse bool) iter.Seq2[evtlog.Record, error] {
+func Records(commits iter.Seq2[Block, error], reverse bool) iter.Seq2[evtlog.Record, error] {
 	return func(yield func(evtlog.Record, error) bool) {
 		var records []evtlog.Record
 		for c, err := range commits {
@@ -325,7 +325,7 @@ func CheckAppend(stream evtlog.StreamName, prev evtid.ID, records []evtlog.Recor
 }
 
 // Data returns the bytes of each commit.
-func Data(commits []Commit) (data [][]byte) {
+func Data(commits []Block) (data [][]byte) {
 	for _, c := range commits {
 		data = append(data, c.Data)
 	}
@@ -375,7 +375,7 @@ var (
 )
 
 // pack returns the commit with the encoded records, compressed if that saves space.
-func (c Commit) pack(body []byte) Commit {
+func (c Block) pack(body []byte) Block {
 	if len(body) >= packFrom {
 		buf := getBuffer()
 		defer buf.release()
@@ -388,7 +388,7 @@ func (c Commit) pack(body []byte) Commit {
 }
 
 // unpack returns the commit without compression. It may share the memory of buf.
-func (c Commit) unpack(buf *buffer) (_ Commit, err error) {
+func (c Block) unpack(buf *buffer) (_ Block, err error) {
 	if c.form&formPacked == 0 {
 		return c, nil
 	}

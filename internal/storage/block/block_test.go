@@ -19,9 +19,9 @@ import (
 
 const feed evtlog.StreamName = "cm/feed"
 
-func cut(t testing.TB, prev evtid.ID, records []evtlog.Record) []block.Commit {
+func cut(t testing.TB, prev evtid.ID, records []evtlog.Record) []block.Block {
 	t.Helper()
-	commits, err := block.Cut(feed, prev, records)
+	commits, err := block.Encode(feed, prev, records)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -143,7 +143,7 @@ func TestAnyRecords(t *testing.T) {
 			}
 			records = append(records, r)
 		}
-		commits, err := block.Cut(feed, evtid.ID{}, records)
+		commits, err := block.Encode(feed, evtid.ID{}, records)
 		if err != nil || len(commits) != 1 {
 			t.Fatal(len(commits), err)
 		}
@@ -163,7 +163,7 @@ func TestAnyRecords(t *testing.T) {
 func FuzzParse(f *testing.F) {
 	f.Add(cut(f, evtid.ID{}, archivetest.Records(1, 3))[0].Data)
 	f.Add(cut(f, evtid.ID{}, archivetest.Keyed("k", 1, 99))[0].Data)
-	drops, _ := block.CutDrop(feed, archive.Floor{}, nil)
+	drops, _ := block.EncodeDrops(feed, archive.Floor{}, nil)
 	f.Add(drops[0])
 	f.Fuzz(func(t *testing.T, b []byte) {
 		_, _ = block.ParseDrop(b)

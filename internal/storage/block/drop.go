@@ -64,9 +64,9 @@ func (d Drop) Encode() []byte {
 	return b
 }
 
-// CutDrop encodes the arguments of [archive.Archive.Drop] as drops. The last one has the floor.
+// EncodeDrops encodes the arguments of [archive.Archive.Drop] as drops. The last one has the floor.
 // Errors wrap archive.ErrRejected.
-func CutDrop(stream evtlog.StreamName, to archive.Floor, keys []archive.KeySpan) (drops [][]byte, err error) {
+func EncodeDrops(stream evtlog.StreamName, to archive.Floor, keys []archive.KeySpan) (drops [][]byte, err error) {
 	hashed := make([]KeySpan, len(keys))
 	for i, k := range keys {
 		if k.Key == "" {
@@ -74,7 +74,7 @@ func CutDrop(stream evtlog.StreamName, to archive.Floor, keys []archive.KeySpan)
 		}
 		hashed[i] = KeySpan{HashKey(k.Key), k.Span}
 	}
-	drops = append(CutKeys(stream, hashed), Drop{Stream: stream, Floor: to}.Encode())
+	drops = append(EncodeKeyDrops(stream, hashed), Drop{Stream: stream, Floor: to}.Encode())
 	for _, b := range drops {
 		if _, err := ParseDrop(b); err != nil {
 			return nil, err
@@ -83,8 +83,8 @@ func CutDrop(stream evtlog.StreamName, to archive.Floor, keys []archive.KeySpan)
 	return drops, nil
 }
 
-// CutKeys encodes drops that only add keys. It sorts the keys by id, because an index grows fastest at its end.
-func CutKeys(stream evtlog.StreamName, keys []KeySpan) (drops [][]byte) {
+// EncodeKeyDrops encodes drops that only add keys. It sorts the keys by id, because an index grows fastest at its end.
+func EncodeKeyDrops(stream evtlog.StreamName, keys []KeySpan) (drops [][]byte) {
 	slices.SortFunc(keys, func(a, b KeySpan) int { return a.Last.Compare(b.Last) })
 	for some := range slices.Chunk(keys, dropKeys) {
 		drops = append(drops, Drop{Stream: stream, Keys: some}.Encode())

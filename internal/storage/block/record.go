@@ -148,13 +148,13 @@ func cutUvarint(s string) (v uint64, rest string, ok bool) {
 
 // Select returns the part of the commit that r selects. r.To must be set. The part's Count is 0
 // if it has no record.
-func (c Commit) Select(r archive.Range) (Commit, error) {
+func (c Block) Select(r archive.Range) (Block, error) {
 	if r.Key == "" && !c.Prev.Less(r.After) && !r.To.Less(c.Last) {
 		return c, nil
 	}
 	buf := getBuffer()
 	defer buf.release()
-	part := Commit{Stream: c.Stream, Prev: evtid.Later(c.Prev, r.After), form: c.form & formKeyed}
+	part := Block{Stream: c.Stream, Prev: evtid.Later(c.Prev, r.After), form: c.form & formKeyed}
 	body := buf[:0]
 	err := c.scan(func(id evtid.ID, record []byte) bool {
 		if r.After.Less(id) && !r.To.Less(id) && (r.Key == "" || string(keyOf(record)) == r.Key) {
@@ -174,10 +174,10 @@ const (
 	parallelBytes = 32 << 10
 )
 
-// SelectEach yields the result of [Commit.Select] for each commit, in order. A search for a key
+// SelectEach yields the result of [Block.Select] for each commit, in order. A search for a key
 // decompresses every commit, so it runs on several cores.
-func SelectEach(commits []Commit, r archive.Range) iter.Seq2[Commit, error] {
-	return func(yield func(Commit, error) bool) {
+func SelectEach(commits []Block, r archive.Range) iter.Seq2[Block, error] {
+	return func(yield func(Block, error) bool) {
 		for some := range slices.Chunk(commits, selectAhead) {
 			selectEach := selectInTurn
 			if r.Key != "" && storedBytes(some) >= parallelBytes {
@@ -191,7 +191,7 @@ func SelectEach(commits []Commit, r archive.Range) iter.Seq2[Commit, error] {
 }
 
 // selectInTurn yields the part of each commit. It returns false if yield has.
-func selectInTurn(commits []Commit, r archive.Range, yield func(Commit, error) bool) bool {
+func selectInTurn(commits []Block, r archive.Range, yield func(Block, error) bool) bool {
 	for _, c := range commits {
 		if !yield(c.Select(r)) {
 			return false
@@ -201,8 +201,8 @@ func selectInTurn(commits []Commit, r archive.Range, yield func(Commit, error) b
 }
 
 // selectInParallel is selectInTurn, but selects all parts before it yields the first.
-func selectInParallel(commits []Commit, r archive.Range, yield func(Commit, error) bool) bool {
-	parts := make([]Commit, len(commits))
+func selectInParallel(commits []Block, r archive.Range, yield func(Block, error) bool) bool {
+	parts := make([]Block, len(commits))
 	errs := make([]error, len(commits))
 	inParallel(len(commits), runtime.GOMAXPROCS(0), func(i int) { parts[i], errs[i] = commits[i].Select(r) })
 	for i := range parts {
@@ -213,7 +213,7 @@ func selectInParallel(commits []Commit, r archive.Range, yield func(Commit, erro
 	return true
 }
 
-func storedBytes(commits []Commit) (n int) {
+func storedBytes(commits []Block) (n int) {
 	for _, c := range commits {
 		n += len(c.Data)
 	}
@@ -221,7 +221,7 @@ func storedBytes(commits []Commit) (n int) {
 }
 
 // Keys returns the first and last record of each key. It decompresses the commit, unless Cut has made it.
-func (c Commit) Keys() ([]KeySpan, error) {
+func (c Block) Keys() ([]KeySpan, error) {
 	if c.form&formKeyed == 0 || c.keys != nil {
 		return c.keys, nil
 	}
@@ -259,7 +259,7 @@ func (l *keyList) add(id evtid.ID, record []byte) {
 }
 
 // scan calls visit with each encoded record until it returns false. The bytes are valid during the call.
-func (c Commit) scan(visit func(id evtid.ID, record []byte) bool) error {
+func (c Block) scan(visit func(id evtid.ID, record []byte) bool) error {
 	buf := getBuffer()
 	defer buf.release()
 	c, err := c.unpack(buf)

@@ -26,7 +26,7 @@ import (
 // was written), ErrFailed and an ended context (the outcome is open), and
 // evtlog.ErrStopped.
 func (v *Store) Append(ctx context.Context, stream evtlog.StreamName, prev evtid.ID, records []evtlog.Record) (evtid.ID, error) {
-	commits, err := block.Cut(stream, prev, records)
+	commits, err := block.Encode(stream, prev, records)
 	if err != nil {
 		return evtid.ID{}, err
 	}
@@ -147,7 +147,7 @@ func (v *Store) writeRequests(requests []*appendRequest) error {
 func (a *applier) writeRequest(r *appendRequest, last uint64, now time.Time) (uint64, error) {
 	for _, e := range r.entries {
 		e.Sequence = last + 1
-		e.Type = TypeCommit
+		e.Type = TypeCommand
 		e.Time = now
 		before := a.state
 		result, added, err := a.apply(e)
@@ -217,8 +217,8 @@ func (v *Store) Apply(entries []Entry) ([]Result, error) {
 	return results, err
 }
 
-// Holds reports whether a commit has been accepted.
-func (v *Store) Holds(c block.Commit) (held bool, err error) {
+// HasBlock reports whether a commit has been accepted.
+func (v *Store) HasBlock(c block.Block) (held bool, err error) {
 	err = v.view(func(tx *bbolt.Tx) error {
 		r, found := decodeRow(tableOf(tx, bucketIndex).Get(indexKey(c.Stream, c.Last)))
 		held = found && r.hash == sha256.Sum256(c.Data)
@@ -232,9 +232,9 @@ func (v *Store) notify() {
 	v.moved = make(chan struct{})
 }
 
-// Moved returns a channel that is closed when more entries have been applied, or
+// Changed returns a channel that is closed when more entries have been applied, or
 // the volume is closed.
-func (v *Store) Moved() <-chan struct{} {
+func (v *Store) Changed() <-chan struct{} {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	return v.moved
@@ -269,7 +269,7 @@ func (a *applier) save() error {
 // accepted now and not before.
 func (a *applier) apply(e Entry) (res Result, added bool, err error) {
 	chains := tableOf(a.tx, bucketChains)
-	for at := (a.state.Sequence/ChainEvery + 1) * ChainEvery; at < e.Sequence; at += ChainEvery {
+	for at := (a.state.Sequence/ChainInterval + 1) * ChainInterval; at < e.Sequence; at += ChainInterval {
 		if err := chains.Put(sequenceKey(at), bytes.Clone(a.state.Chain[:])); err != nil {
 			return res, false, err
 		}
@@ -278,7 +278,7 @@ func (a *applier) apply(e Entry) (res Result, added bool, err error) {
 	switch {
 	case e.isCommit():
 		res, added, err = a.commit(e)
-	case e.Type == TypeCommit:
+	case e.Type == TypeCommand:
 		res, added, err = a.drop(e)
 	case e.Type == TypeMembers:
 		err = tableOf(a.tx, bucketState).Put(keyMembers, withChecksum(keyMembers, append(sequenceKey(e.Sequence), e.Data...)))
@@ -287,7 +287,7 @@ func (a *applier) apply(e Entry) (res Result, added bool, err error) {
 		return res, false, err
 	}
 	a.state.Sequence, a.state.Term = e.Sequence, e.Term
-	if e.Sequence%ChainEvery == 0 {
+	if e.Sequence%ChainInterval == 0 {
 		err = chains.Put(sequenceKey(e.Sequence), bytes.Clone(a.state.Chain[:]))
 	}
 	return res, added, err
@@ -362,7 +362,7 @@ func newest(c *cursor, stream evtlog.StreamName) (evtid.ID, row, error) {
 
 // Drop implements archive.Archive. Its other errors are those of Append.
 func (v *Store) Drop(ctx context.Context, stream evtlog.StreamName, to archive.Floor, keys ...archive.KeySpan) error {
-	drops, err := block.CutDrop(stream, to, keys)
+	drops, err := block.EncodeDrops(stream, to, keys)
 	if err != nil {
 		return err
 	}
@@ -380,7 +380,7 @@ func (v *Store) Drop(ctx context.Context, stream evtlog.StreamName, to archive.F
 
 // Floor implements archive.Archive.
 func (v *Store) Floor(ctx context.Context, stream evtlog.StreamName) (archive.Floor, error) {
-	s, err := v.Reach(ctx, stream, evtid.ID{})
+	s, err := v.WaitForWatermark(ctx, stream, evtid.ID{})
 	return s.Floor, err
 }
 
@@ -389,7 +389,7 @@ func (v *Store) Spans(ctx context.Context, stream evtlog.StreamName, r archive.R
 	if err := tier.CheckLimit(limit); err != nil {
 		return nil, err
 	}
-	s, err := v.Reach(ctx, stream, r.AtLeast)
+	s, err := v.WaitForWatermark(ctx, stream, r.AtLeast)
 	if err != nil {
 		return nil, err
 	}

@@ -20,7 +20,7 @@ import (
 var (
 	bucketLog    = []byte("log")    // sequence, part u16 → up to partBytes of an entry
 	bucketIndex  = []byte("index")  // stream, 0, last id of a commit → row
-	bucketChains = []byte("chains") // sequence divisible by ChainEvery → chain up to it
+	bucketChains = []byte("chains") // sequence divisible by ChainInterval → chain up to it
 	bucketFloors = []byte("floors") // stream → floor, checksum
 	bucketKeys   = []byte("places") // stream, 0, end of a run, hash and id of the last place → places, checksum
 	bucketSpent  = []byte("spent")  // sequence of an applied entry without a row in the index → nothing
@@ -41,8 +41,8 @@ var (
 )
 
 const (
-	// ChainEvery is the distance of the entries whose chain is kept.
-	ChainEvery = 1024
+	// ChainInterval is the distance of the entries whose chain is kept.
+	ChainInterval = 1024
 	// partBytes is the size of an entry's parts: two of them fill a page of bbolt
 	// with little waste.
 	partBytes = 16_000
@@ -56,7 +56,7 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 // Types of entries. They are raft's numbers; a local archive has commits only.
 const (
-	TypeCommit  uint8 = 0
+	TypeCommand uint8 = 0
 	TypeMembers uint8 = 5
 )
 
@@ -65,22 +65,22 @@ type Entry struct {
 	Sequence, Term uint64
 	Type           uint8
 	Time           time.Time
-	// Data is a commit or a drop if Type is TypeCommit.
+	// Data is a commit or a drop if Type is TypeCommand.
 	Data []byte
 
 	// parsed is the commit of Data, if this process has made it. Its keys need no decompression.
-	parsed *block.Commit
+	parsed *block.Block
 }
 
 // parseCommit returns the commit of an entry that has one.
-func (e Entry) parseCommit() (block.Commit, error) {
+func (e Entry) parseCommit() (block.Block, error) {
 	if e.parsed != nil {
 		return *e.parsed, nil
 	}
 	return block.Parse(e.Data)
 }
 
-func (e Entry) isCommit() bool { return e.Type == TypeCommit && !block.IsDrop(e.Data) }
+func (e Entry) isCommit() bool { return e.Type == TypeCommand && !block.IsDrop(e.Data) }
 
 // encode returns the stored bytes of the entry, which end in their CRC32C.
 func (e Entry) encode() []byte {

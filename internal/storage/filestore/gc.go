@@ -39,9 +39,9 @@ const (
 
 var sweepAge atomic.Int64
 
-// SetSweepAge replaces the hour for which entries are kept, for all files that this process
+// SetGCAge replaces the hour for which entries are kept, for all files that this process
 // opens afterwards. It is for test programs.
-func SetSweepAge(d time.Duration) { sweepAge.Store(int64(d)) }
+func SetGCAge(d time.Duration) { sweepAge.Store(int64(d)) }
 
 // sweeper is the state of the sweep between two steps.
 type sweeper struct {
@@ -117,7 +117,7 @@ func (v *Store) runSweepPlan(ctx context.Context, p *sweepPlan) error {
 	if err := v.view(p.choose); err != nil || len(p.rows) == 0 {
 		return err
 	}
-	v.cut.Store(max(v.Cut(), p.cut)) // first, so that a hole is never mistaken for damage
+	v.cut.Store(max(v.LastCollected(), p.cut)) // first, so that a hole is never mistaken for damage
 	return v.update(func(tx *bbolt.Tx) error { return v.deleteRows(tx, p.rows) })
 }
 
@@ -127,7 +127,7 @@ func (v *Store) deleteRows(tx *bbolt.Tx, rows []uselessRow) error {
 			return err
 		}
 	}
-	return tableOf(tx, bucketState).Put(keyCut, sequenceKey(v.Cut()))
+	return tableOf(tx, bucketState).Put(keyCut, sequenceKey(v.LastCollected()))
 }
 
 const (
@@ -186,7 +186,7 @@ func (p *sweepPlan) choose(tx *bbolt.Tx) error {
 func (p *sweepPlan) chooseChains(tx *bbolt.Tx) {
 	chains := tableOf(tx, bucketChains).Cursor()
 	for k, b := chains.First(); k != nil && p.budget > 0; k, b = chains.Next() {
-		if binary.BigEndian.Uint64(k)+keptChains*ChainEvery > p.applied {
+		if binary.BigEndian.Uint64(k)+keptChains*ChainInterval > p.applied {
 			return
 		}
 		p.add(bucketChains, k, b)
@@ -317,7 +317,7 @@ func (v *Store) copyTo(ctx context.Context, path string, progress io.Writer) (er
 		if err != nil {
 			return err
 		}
-		if err := to.Store([]Entry{e}); err != nil {
+		if err := to.StoreEntries([]Entry{e}); err != nil {
 			return err
 		}
 	}

@@ -54,7 +54,7 @@ func TestSweep(t *testing.T) {
 	sweep := func(when string, before time.Time, commits, keys int) {
 		t.Helper()
 		must(t, v.CollectGarbage(ctx, before))
-		if c, k := int(verify(t, v).Commits), rows(t, v, bucketKeys); c != commits || k != keys {
+		if c, k := int(verify(t, v).Blocks), rows(t, v, bucketKeys); c != commits || k != keys {
 			t.Errorf("%s: %d commits and %d keys, want %d and %d", when, c, k, commits, keys)
 		}
 	}
@@ -89,7 +89,7 @@ func TestSweepKeepsTheNewestChains(t *testing.T) {
 	v := openAt(t, filepath.Join(t.TempDir(), "archive.db"))
 	must(t, v.update(func(tx *bbolt.Tx) error {
 		a := v.newApplier(tx)
-		_, _, err := a.apply(entry(t, (keptChains+9)*ChainEvery, 0, 1, 1))
+		_, _, err := a.apply(entry(t, (keptChains+9)*ChainInterval, 0, 1, 1))
 		return errors.Join(err, a.save())
 	}))
 	must(t, v.CollectGarbage(t.Context(), endOfTime))

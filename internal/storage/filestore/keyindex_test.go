@@ -222,7 +222,7 @@ func (m *keyModel) snapshot() {
 	}
 	must(m.t, s.Close())
 	m.use(copied, nil)
-	must(m.t, m.v.Store(later))
+	must(m.t, m.v.StoreEntries(later))
 	_, err = m.v.Apply(later)
 	must(m.t, err)
 }
@@ -361,7 +361,7 @@ func TestAReadByKeyDecompressesOnlyTheCommitsOfTheKey(t *testing.T) {
 	appendKeyed(t, v, 1, 10_000, 50, func(n int) string { return strconv.Itoa(n % 1000) })
 	for _, reverse := range []bool{false, true} {
 		commits := 0
-		for c, err := range v.Commits(t.Context(), feed, archive.Range{Key: "7", Reverse: reverse}) {
+		for c, err := range v.Blocks(t.Context(), feed, archive.Range{Key: "7", Reverse: reverse}) {
 			if err != nil || c.Count != 1 {
 				t.Fatalf("a commit with %d records of the key: %v", c.Count, err)
 			}

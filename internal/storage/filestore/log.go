@@ -26,12 +26,12 @@ func (v *Store) Last() uint64 {
 	return v.last
 }
 
-// Cut returns the highest sequence that was swept. Above it the log has no holes.
-func (v *Store) Cut() uint64 { return v.cut.Load() }
+// LastCollected returns the highest sequence that was swept. Above it the log has no holes.
+func (v *Store) LastCollected() uint64 { return v.cut.Load() }
 
-// Store writes entries behind the log's end, in one transaction. They are not
+// StoreEntries writes entries behind the log's end, in one transaction. They are not
 // applied yet.
-func (v *Store) Store(entries []Entry) error {
+func (v *Store) StoreEntries(entries []Entry) error {
 	return v.update(func(tx *bbolt.Tx) error {
 		for _, e := range entries {
 			if err := putEntry(tx, e.Sequence, e.encode()); err != nil {
@@ -87,7 +87,7 @@ func (v *Store) Truncate(sequence uint64) error {
 // Entry returns one entry; it belongs to the caller. The error is ErrNoEntry, or
 // a *CorruptError if the entry is damaged and could not be repaired.
 func (v *Store) Entry(sequence uint64) (Entry, error) {
-	b, err := v.Raw(sequence)
+	b, err := v.RawEntry(sequence)
 	if errors.Is(err, archive.ErrCorrupt) {
 		b, err = v.repair(sequence)
 	}
@@ -98,10 +98,10 @@ func (v *Store) Entry(sequence uint64) (Entry, error) {
 	return e, nil
 }
 
-// Raw returns the stored bytes of an entry, for another node that repairs its
+// RawEntry returns the stored bytes of an entry, for another node that repairs its
 // own. It repairs nothing: two nodes with the same damage would ask each other
 // without end. Errors are those of Entry.
-func (v *Store) Raw(sequence uint64) ([]byte, error) {
+func (v *Store) RawEntry(sequence uint64) ([]byte, error) {
 	if sequence == 0 || sequence > v.Last() {
 		return nil, ErrNoEntry
 	}
@@ -114,7 +114,7 @@ func (v *Store) Raw(sequence uint64) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	if len(b) == 0 && sequence <= v.Cut() {
+	if len(b) == 0 && sequence <= v.LastCollected() {
 		return nil, ErrNoEntry
 	}
 	if _, ok := decodeEntry(sequence, b); !ok {
@@ -190,15 +190,15 @@ func (v *Store) repair(sequence uint64) ([]byte, error) {
 	})
 }
 
-// LastCommit returns the sequence of the newest commit in the log, applied or
+// LastCommand returns the sequence of the newest commit in the log, applied or
 // not. Once it is applied, readers see all commits of the log.
-func (v *Store) LastCommit() (sequence uint64, err error) {
+func (v *Store) LastCommand() (sequence uint64, err error) {
 	sequence = v.Last()
 	applied := v.State().Sequence
 	err = v.view(func(tx *bbolt.Tx) error {
 		log := tableOf(tx, bucketLog)
 		for ; sequence > applied; sequence-- {
-			if b := log.Get(partKey(sequence, 0)); len(b) >= entryHeader && b[8] == TypeCommit {
+			if b := log.Get(partKey(sequence, 0)); len(b) >= entryHeader && b[8] == TypeCommand {
 				break
 			}
 		}
@@ -207,7 +207,7 @@ func (v *Store) LastCommit() (sequence uint64, err error) {
 	return sequence, err
 }
 
-// ChainAt returns the chain up to a sequence divisible by ChainEvery, nil if it has
+// ChainAt returns the chain up to a sequence divisible by ChainInterval, nil if it has
 // not been applied.
 func (v *Store) ChainAt(sequence uint64) (chain []byte, err error) {
 	err = v.view(func(tx *bbolt.Tx) error {

@@ -14,7 +14,7 @@ import (
 // entry returns an entry with the records from..to behind record prev.
 func entry(t *testing.T, sequence uint64, prev, from, to int) Entry {
 	t.Helper()
-	commits, err := block.Cut(feed, id(prev), archivetest.Records(from, to))
+	commits, err := block.Encode(feed, id(prev), archivetest.Records(from, to))
 	if err != nil || len(commits) != 1 {
 		t.Fatal(len(commits), err)
 	}
@@ -23,7 +23,7 @@ func entry(t *testing.T, sequence uint64, prev, from, to int) Entry {
 
 func store(t *testing.T, v *Store, entries ...Entry) {
 	t.Helper()
-	if err := v.Store(entries); err != nil {
+	if err := v.StoreEntries(entries); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -42,7 +42,7 @@ func TestStoreThenApply(t *testing.T) {
 	}
 	store(t, v, entries...)
 	wantHolds(t, v, feed, 0)
-	if last, err := v.LastCommit(); last != 6 || err != nil {
+	if last, err := v.LastCommand(); last != 6 || err != nil {
 		t.Errorf("last commit %d, %v", last, err)
 	}
 	results, err := v.Apply(entries[:5])
@@ -68,7 +68,7 @@ func TestStoreThenApply(t *testing.T) {
 	wantHolds(t, v, feed, 25)
 	for i, want := range []bool{false, true, true, true, false, true} {
 		c, err := block.Parse(entries[i].Data)
-		if held, holdsErr := v.Holds(c); err == nil && (held != want || holdsErr != nil) {
+		if held, holdsErr := v.HasBlock(c); err == nil && (held != want || holdsErr != nil) {
 			t.Errorf("entry %d is held: %t, %v", i+1, held, holdsErr)
 		}
 	}
@@ -119,7 +119,7 @@ func TestChains(t *testing.T) {
 	local, node := open(t), open(t)
 	var all []Entry
 	var requests []*appendRequest
-	for n := range 2 * ChainEvery {
+	for n := range 2 * ChainInterval {
 		e := entry(t, uint64(n+1), n, n+1, n+1)
 		all, requests = append(all, e), append(requests, &appendRequest{entries: []Entry{{Data: e.Data}}})
 	}
@@ -133,14 +133,14 @@ func TestChains(t *testing.T) {
 	if local.State().Chain != node.State().Chain {
 		t.Error("the chains differ")
 	}
-	for _, at := range []uint64{ChainEvery, 2 * ChainEvery} {
+	for _, at := range []uint64{ChainInterval, 2 * ChainInterval} {
 		a, errA := local.ChainAt(at)
 		b, errB := node.ChainAt(at)
 		if len(a) != sha256.Size || !bytes.Equal(a, b) || errA != nil || errB != nil {
 			t.Errorf("chains at %d: %x %x", at, a, b)
 		}
 	}
-	if chain, _ := node.ChainAt(3 * ChainEvery); chain != nil {
+	if chain, _ := node.ChainAt(3 * ChainInterval); chain != nil {
 		t.Error("there is a chain for what was not applied")
 	}
 }

@@ -22,7 +22,7 @@ import (
 
 // Watermark implements archive.Archive.
 func (v *Store) Watermark(ctx context.Context, stream evtlog.StreamName) (evtid.ID, error) {
-	s, err := v.Reach(ctx, stream, evtid.ID{})
+	s, err := v.WaitForWatermark(ctx, stream, evtid.ID{})
 	return s.Watermark, err
 }
 
@@ -32,20 +32,20 @@ func (v *Store) Read(ctx context.Context, stream evtlog.StreamName, r archive.Ra
 	return block.Records(v.commits(ctx, stream, r, true), r.Reverse)
 }
 
-// Commits is Read for callers that pass the records on as they are stored. A commit
+// Blocks is Read for callers that pass the records on as they are stored. A commit
 // holds only records of the range, or none. With Reverse the newest commit comes first;
 // within a commit, records are always in ascending order.
-func (v *Store) Commits(ctx context.Context, stream evtlog.StreamName, r archive.Range) iter.Seq2[block.Commit, error] {
+func (v *Store) Blocks(ctx context.Context, stream evtlog.StreamName, r archive.Range) iter.Seq2[block.Block, error] {
 	return v.commits(ctx, stream, r, false)
 }
 
 // commits is Commits. With reuse a commit is valid only until the next one is asked
 // for.
-func (v *Store) commits(ctx context.Context, stream evtlog.StreamName, r archive.Range, reuse bool) iter.Seq2[block.Commit, error] {
-	return func(yield func(block.Commit, error) bool) {
-		s, err := v.Reach(ctx, stream, r.AtLeast)
+func (v *Store) commits(ctx context.Context, stream evtlog.StreamName, r archive.Range, reuse bool) iter.Seq2[block.Block, error] {
+	return func(yield func(block.Block, error) bool) {
+		s, err := v.WaitForWatermark(ctx, stream, r.AtLeast)
 		if err != nil {
-			yield(block.Commit{}, err)
+			yield(block.Block{}, err)
 			return
 		}
 		r.To = evtid.Earlier(cmp.Or(r.To, s.Watermark), s.Watermark)
@@ -74,7 +74,7 @@ func (v *Store) commits(ctx context.Context, stream evtlog.StreamName, r archive
 				_, err = v.repair(damaged)
 			}
 			if err != nil {
-				yield(block.Commit{}, err)
+				yield(block.Block{}, err)
 				return
 			}
 			if len(read.commits) == 0 && damaged == 0 {
@@ -87,13 +87,13 @@ func (v *Store) commits(ctx context.Context, stream evtlog.StreamName, r archive
 	}
 }
 
-// Reach waits until the watermark of a stream is at least id, and returns it and the floor.
-func (v *Store) Reach(ctx context.Context, stream evtlog.StreamName, id evtid.ID) (s archive.Stream, err error) {
+// WaitForWatermark waits until the watermark of a stream is at least id, and returns it and the floor.
+func (v *Store) WaitForWatermark(ctx context.Context, stream evtlog.StreamName, id evtid.ID) (s archive.Stream, err error) {
 	if err := ctx.Err(); err != nil {
 		return s, fmt.Errorf("archive file: watermark of %s: %w", stream, err)
 	}
 	for {
-		moved := v.Moved()
+		moved := v.Changed()
 		err := v.view(func(tx *bbolt.Tx) (err error) {
 			s, _, err = boundsOf(tx, stream)
 			return err
@@ -118,7 +118,7 @@ const chunkBytes = 256 << 10
 type chunk struct {
 	// part is the part of the range that the commits were read for.
 	part    archive.Range
-	commits []block.Commit
+	commits []block.Block
 	memory  []byte
 }
 
@@ -246,7 +246,7 @@ func (cr *commitReader) read(r archive.Range, limit int, into *chunk) (damaged u
 
 // load copies the commit that a row of the index names into the memory of a chunk. If its entry
 // fails the checksum, damaged is the entry's sequence.
-func (cr *commitReader) load(k, b []byte, into *chunk) (c block.Commit, damaged uint64, err error) {
+func (cr *commitReader) load(k, b []byte, into *chunk) (c block.Block, damaged uint64, err error) {
 	last, row, err := decodeIndex(cr.prefix, k, b)
 	if err != nil {
 		return c, 0, err
@@ -304,7 +304,7 @@ func droppedRecords(tx *bbolt.Tx, s archive.Stream, last row) uint64 {
 }
 
 // headerOf returns the header of an entry's commit, unchecked, or the zero Commit.
-func headerOf(tx *bbolt.Tx, sequence uint64) block.Commit {
+func headerOf(tx *bbolt.Tx, sequence uint64) block.Block {
 	b := tableOf(tx, bucketLog).Get(partKey(sequence, 0))
 	c, _ := block.Parse(b[min(entryHeader, len(b)):])
 	return c
@@ -316,7 +316,7 @@ func (v *Store) Count(ctx context.Context, stream evtlog.StreamName, cuts []evti
 	if err := tier.CheckCuts(cuts); err != nil {
 		return nil, err
 	}
-	if _, err := v.Reach(ctx, stream, cuts[len(cuts)-1]); err != nil {
+	if _, err := v.WaitForWatermark(ctx, stream, cuts[len(cuts)-1]); err != nil {
 		return nil, err
 	}
 	for {

@@ -352,7 +352,7 @@ func (e *Export) sendKeys(s archive.Stream, send func([]byte) error) error {
 		for _, p := range placesWithin(places, after, to) {
 			keys = append(keys, block.KeySpan{Hash: p.hash, Span: p.span()})
 		}
-		for _, drop := range block.CutKeys(s.Name, keys) {
+		for _, drop := range block.EncodeKeyDrops(s.Name, keys) {
 			if err := send(drop); err != nil {
 				return err
 			}

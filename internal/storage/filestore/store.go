@@ -163,7 +163,7 @@ func (v *Store) load(tx *bbolt.Tx) error {
 	if k, _ := tableOf(tx, bucketLog).Cursor().Below(sequenceKey(math.MaxUint64)); len(k) >= 8 {
 		v.last = binary.BigEndian.Uint64(k)
 	}
-	if cut := v.Cut(); cut > 0 && cut >= v.last {
+	if cut := v.LastCollected(); cut > 0 && cut >= v.last {
 		return v.corrupt(v.last, "it is marked as swept, but the last entry never is")
 	}
 	return nil

@@ -52,7 +52,7 @@ func TestReopen(t *testing.T) {
 		if err != nil || !reflect.DeepEqual(streams, want) {
 			t.Errorf("streams %v, %v; want %v", streams, err, want)
 		}
-		if rep := verify(t, v); rep.Records != uint64(round+1)*101 || rep.Commits != uint64(round+1)*2 {
+		if rep := verify(t, v); rep.Records != uint64(round+1)*101 || rep.Blocks != uint64(round+1)*2 {
 			t.Errorf("verified %+v", rep)
 		}
 		if err := v.Close(); err != nil {

@@ -42,10 +42,10 @@ func (v *Store) Verify(ctx context.Context) (rep archive.Report, err error) {
 			rep.Repaired++
 		}
 	}
-	if v.Cut() == 0 && chain != state.Chain {
+	if v.LastCollected() == 0 && chain != state.Chain {
 		return rep, v.corrupt(0, "the chain of the commits is not the stored one")
 	}
-	if err := v.verifyIndex(ctx, state.Sequence, rep.Commits); err != nil {
+	if err := v.verifyIndex(ctx, state.Sequence, rep.Blocks); err != nil {
 		return rep, err
 	}
 	for _, bucket := range [][]byte{bucketState, bucketFloors, bucketKeys, bucketSpent, bucketChains} {
@@ -65,9 +65,9 @@ func (v *Store) verifyFrom(next, last uint64, rep *archive.Report, chain *[sha25
 		var b []byte
 		for size := 0; size < chunkBytes && next <= last; next++ {
 			b = entries.read(b[:0], next)
-			if len(b) == 0 && next <= v.Cut() && len(entries.key) >= 8 {
+			if len(b) == 0 && next <= v.LastCollected() && len(entries.key) >= 8 {
 				// It was swept. If not, verifyIndex finds its row.
-				next = max(next, min(binary.BigEndian.Uint64(entries.key)-1, v.Cut()))
+				next = max(next, min(binary.BigEndian.Uint64(entries.key)-1, v.LastCollected()))
 				continue
 			}
 			e, ok := decodeEntry(next, b)
@@ -104,7 +104,7 @@ func (v *Store) verifyCommit(index table, e Entry, rep *archive.Report, chain *[
 		return errors.Join(v.corrupt(e.Sequence, "its records do not match the index"), err)
 	}
 	*chain = nextChain(*chain, r.hash)
-	rep.Commits++
+	rep.Blocks++
 	rep.Records += uint64(c.Count)
 	return nil
 }

@@ -134,11 +134,11 @@ func TestRepair(t *testing.T) {
 	for n := range 10 {
 		appendTo(t, v, feed, n*10+1, n*10+10)
 	}
-	good, err := v.Raw(5)
+	good, err := v.RawEntry(5)
 	if err != nil {
 		t.Fatal(err)
 	}
-	forged, err := block.Cut(feed, id(40), append(archivetest.Records(41, 48), archivetest.Records(50, 50)...))
+	forged, err := block.Encode(feed, id(40), append(archivetest.Records(41, 48), archivetest.Records(50, 50)...))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -160,7 +160,7 @@ func TestRepair(t *testing.T) {
 		}
 	}
 	reply = good
-	_, err = v.Raw(5)
+	_, err = v.RawEntry(5)
 	wantError(t, "an entry for another node", err, archive.ErrCorrupt)
 	wantHolds(t, v, feed, 100)
 	damage(t, v, 5)
@@ -244,7 +244,7 @@ func (r replies) askAll(v *Store, when string) {
 	ctx := context.Background()
 	streams, err := v.Streams()
 	r.note(when+"streams", streams, err)
-	r.note(when+"end of the log", []any{v.Last(), v.Cut(), v.State()}, nil)
+	r.note(when+"end of the log", []any{v.Last(), v.LastCollected(), v.State()}, nil)
 	for _, s := range smallStreams {
 		name := when + string(s.name)
 		watermark, err := v.Watermark(ctx, s.name)

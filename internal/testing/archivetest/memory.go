@@ -145,7 +145,7 @@ func (m *Memory) store(stream evtlog.StreamName, v volume) {
 
 // Drop implements archive.Archive. It hides the records and frees no memory.
 func (m *Memory) Drop(ctx context.Context, stream evtlog.StreamName, to archive.Floor, keys ...archive.KeySpan) error {
-	if _, err := block.CutDrop(stream, to, keys); err != nil {
+	if _, err := block.EncodeDrops(stream, to, keys); err != nil {
 		return err
 	}
 	if err := m.at(ctx, BeforeDrop); err != nil {
