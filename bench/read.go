@@ -348,7 +348,7 @@ func liveReaders(ctx context.Context, e *env) ([]Row, error) {
 		return nil, err
 	}
 	defer e.stop(ctx, rt)
-	handler, err := httplog.New(rt, httplog.Options{Authorize: httplog.Public, EventStream: time.Hour})
+	handler, err := httplog.New(rt, httplog.Options{Authorize: httplog.Public, EventStreamTimeout: time.Hour})
 	if err != nil {
 		return nil, err
 	}

@@ -10,7 +10,7 @@ import (
 func TestASmallBodyIsCountedAtItsDecodedSize(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, Options{})
-	s.h.receiving.used.Store(budgetBytes)
+	s.h.requestBudget.used.Store(budgetBytes)
 	s.do("POST", "/cm/feed?records", `{"fields":{`+strings.Repeat(`"":"",`, 3000)+`"":""}}`).want(t, "many fields", 503, "later")
 	s.do("POST", "/cm/feed", "["+strings.Repeat("1,", 3000)+"1]").want(t, "many records", 503, "later")
 	s.do("POST", "/cm/feed", `"`+strings.Repeat("x", 20_000)+`"`).want(t, "one event", 204, "")
@@ -35,13 +35,13 @@ func TestABodyIsNotDecodedWhileAllSlotsAreTaken(t *testing.T) {
 			slots <- struct{}{}
 		}
 	}
-	large := "[" + strings.Repeat("1,", smallBody) + "x]"
+	large := "[" + strings.Repeat("1,", smallBodyBytes) + "x]"
 	takeAll(s.h.decoders.large)
-	want("a large body", large, "", statusClientGone)
-	want("a compressed body", packed(large), "gzip", statusClientGone)
+	want("a large body", large, "", statusClientClosedRequest)
+	want("a compressed body", packed(large), "gzip", statusClientClosedRequest)
 	want("a small body beside large ones", "x", "", 400)
 	takeAll(s.h.decoders.small)
-	want("a small body", "x", "", statusClientGone)
+	want("a small body", "x", "", statusClientClosedRequest)
 }
 
 func TestARecordOfThousandsOfEmptyFieldsIsRejected(t *testing.T) {

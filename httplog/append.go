@@ -15,46 +15,49 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-// appendTimeout is how long an atomic append may take before its outcome is called uncertain.
+// appendTimeout limits one atomic append, and separately the wait for the archive.
 const appendTimeout = 30 * time.Second
 
-// appendRequest is a POST, or the body of a PUT.
+// appendRequest holds the parsed headers and parameters of a POST or PUT.
 type appendRequest struct {
 	r      *http.Request
 	stream *runtime.Stream
-	// log is the stream, or the key that the request names.
-	log   runtime.Log
-	guard evtlog.Precondition
-	// producer is nil if the request has no headers of an idempotent producer.
-	producer *producerBatch
-	wait     bool
-	scope    scope
+	// log is the target of the append: the key named in the query, or else the whole stream.
+	log          runtime.Log
+	precondition evtlog.Precondition
+	// producer is nil unless the request carries the Producer-* headers of an idempotent producer.
+	producer       *producerBatch
+	waitForArchive bool
+	scope          idempotencyScope
 }
 
-// scope is a result of [Options.IdempotencyScope].
-type scope string
+// idempotencyScope is a namespace for idempotency keys and producer IDs, as returned by
+// [Options.IdempotencyScope].
+type idempotencyScope string
 
-// qualify returns an idempotency key or the name of a producer within the scope. A client cannot forge the
-// result, because no header contains a control character.
-func (s scope) qualify(name string) string {
+// qualify prefixes an idempotency key or a producer ID with the scope. A client cannot forge the
+// prefix, because headers cannot contain the control character that starts it.
+func (s idempotencyScope) qualify(name string) string {
 	if s == "" || name == "" {
 		return name
 	}
 	return "\x01" + strconv.Quote(string(s)) + name
 }
 
-// appended is the result of an appendRequest.
-type appended struct {
-	// ids has the last id of each part.
-	ids []evtlog.ID
-	// records counts the records of all parts. written counts those that no earlier request has appended.
-	records, written int
+// appendResult describes the parts of a request that have been appended so far. See splitBatch.
+type appendResult struct {
+	// lastIDs holds the ID of the last record of each part.
+	lastIDs []evtlog.ID
+	// records counts the records of all parts. newRecords excludes those that an earlier attempt of
+	// the same request had already appended.
+	records, newRecords int
 }
 
-func (a appended) last() evtlog.ID { return a.ids[len(a.ids)-1] }
+func (a appendResult) last() evtlog.ID { return a.lastIDs[len(a.lastIDs)-1] }
 
-// change serves POST and PUT. A request whose type or headers are not served creates no stream.
-func (h *Handler) change(w http.ResponseWriter, r *http.Request, name evtlog.StreamName, query url.Values) error {
+// serveWrite serves POST and PUT. It validates the content type and rejects unsupported headers
+// before opening the stream, so that such a request does not create a stream.
+func (h *Handler) serveWrite(w http.ResponseWriter, r *http.Request, name evtlog.StreamName, query url.Values) error {
 	if err := checkHeaders(r.Header); err != nil {
 		return err
 	}
@@ -62,7 +65,7 @@ func (h *Handler) change(w http.ResponseWriter, r *http.Request, name evtlog.Str
 	if err != nil {
 		return err
 	}
-	stream, created, err := h.stream(r, name)
+	stream, created, err := h.openStream(r, name)
 	if err != nil {
 		return err
 	}
@@ -70,20 +73,21 @@ func (h *Handler) change(w http.ResponseWriter, r *http.Request, name evtlog.Str
 	if err != nil {
 		return err
 	}
-	memory := reservation{budget: &h.receiving}
+	memory := reservation{budget: &h.requestBudget}
 	defer memory.release()
 	batch, err := h.readRecords(w, r, format, &memory)
 	if err != nil {
 		return err
 	}
 	if r.Method == http.MethodPut {
-		return h.create(w, q, batch, created)
+		return h.servePut(w, q, batch, created)
 	}
-	return h.append(w, q, batch)
+	return h.servePost(w, q, batch)
 }
 
-// append serves POST: 204 with the offset behind the records, or 200 for the new batch of a producer.
-func (h *Handler) append(w http.ResponseWriter, q *appendRequest, batch [][]evtlog.Field) error {
+// servePost appends the batch and replies with 204 and the ID of the last record. A new batch from
+// an idempotent producer is confirmed with 200 instead.
+func (h *Handler) servePost(w http.ResponseWriter, q *appendRequest, batch [][]evtlog.Field) error {
 	if len(batch) == 0 {
 		return errNoEvent
 	}
@@ -92,14 +96,14 @@ func (h *Handler) append(w http.ResponseWriter, q *appendRequest, batch [][]evtl
 		return err
 	}
 	w.Header().Set("Stream-Next-Offset", done.last().String())
-	if done.written == 0 {
+	if done.newRecords == 0 {
 		w.Header().Set("Idempotent-Replayed", "true")
 	}
 	if err := h.waitArchived(q, done); err != nil {
 		return err
 	}
 	if q.producer != nil {
-		return q.producer.reply(w, q.r, done)
+		return q.producer.confirm(w, q.r, done)
 	}
 	w.WriteHeader(http.StatusNoContent)
 	return nil
@@ -107,21 +111,20 @@ func (h *Handler) append(w http.ResponseWriter, q *appendRequest, batch [][]evtl
 
 var errNoEvent = badRequest("the body is empty, or an empty array; send a JSON value, or [[]] if an empty array is the event")
 
-// parseAppend reads the headers and parameters that say how to append.
 func (h *Handler) parseAppend(r *http.Request, query url.Values, stream *runtime.Stream) (q *appendRequest, err error) {
 	q = &appendRequest{r: r, stream: stream}
 	if h.opts.IdempotencyScope != nil {
-		q.scope = scope(h.opts.IdempotencyScope(r))
+		q.scope = idempotencyScope(h.opts.IdempotencyScope(r))
 	}
-	q.log, err = selectKey(stream, query)
+	q.log, err = selectLog(stream, query)
 	if err != nil {
 		return nil, err
 	}
-	q.guard, err = parseGuard(r.Header, query)
+	q.precondition, err = parsePrecondition(r.Header, query)
 	if err != nil {
 		return nil, err
 	}
-	q.wait, err = parseWait(stream, query)
+	q.waitForArchive, err = parseWait(stream, query)
 	if err != nil {
 		return nil, err
 	}
@@ -129,35 +132,41 @@ func (h *Handler) parseAppend(r *http.Request, query url.Values, stream *runtime
 	if err != nil {
 		return nil, err
 	}
-	if q.producer != nil && q.guard != (evtlog.Precondition{}) {
+	if q.producer != nil && q.precondition != (evtlog.Precondition{}) {
 		return nil, badRequest("a producer's numbers already guard its batches; send it without Idempotency-Key and if-last")
 	}
 	return q, nil
 }
 
-// parseGuard reads the header Idempotency-Key and the parameter if-last.
-func parseGuard(head http.Header, query url.Values) (guard evtlog.Precondition, err error) {
-	guard.IdempotencyKey, err = single("Idempotency-Key", head.Values("Idempotency-Key"))
+// parsePrecondition parses the Idempotency-Key header and the if-last parameter.
+func parsePrecondition(head http.Header, query url.Values) (precondition evtlog.Precondition, err error) {
+	precondition.IdempotencyKey, err = singleValue("Idempotency-Key", head.Values("Idempotency-Key"))
 	if err != nil {
-		return guard, err
+		return precondition, err
 	}
-	text, err := single("if-last", query["if-last"])
+	text, err := singleValue("if-last", query["if-last"])
+	if err != nil {
+		return precondition, err
+	}
 	if text == "" {
-		return guard, err
+		return precondition, nil
 	}
 	last, err := parseOffset(text)
-	if err != nil || last.end {
-		return guard, badRequest("if-last=%.40s: send the id of the last record, or -1 if there must be no record", text)
+	isID := err == nil && !last.end
+	if !isID {
+		return precondition, badRequest("if-last=%.40s: send the id of the last record, or -1 if there must be no record", text)
 	}
-	guard.IfLast = &last.after
-	return guard, nil
+	precondition.IfLast = &last.after
+	return precondition, nil
 }
 
 // parseWait reports whether the reply has to wait for the archive.
 func parseWait(stream *runtime.Stream, query url.Values) (bool, error) {
-	switch value, err := single("wait", query["wait"]); {
-	case value == "":
+	switch value, err := singleValue("wait", query["wait"]); {
+	case err != nil:
 		return false, err
+	case value == "":
+		return false, nil
 	case value != "archive":
 		return false, badRequest("wait=%.40s: write wait=archive, or leave it out", value)
 	case stream.Admin().Archive() == nil:
@@ -166,8 +175,9 @@ func parseWait(stream *runtime.Stream, query url.Values) (bool, error) {
 	return true, nil
 }
 
-// unservedHeaders has advice for each header that this server would otherwise ignore. The names are canonical.
-var unservedHeaders = map[string]string{
+// unsupportedHeaders lists the headers that would be unsafe to ignore, by canonical name, with the
+// advice to give to the client.
+var unsupportedHeaders = map[string]string{
 	"If-Last":                "send the parameter if-last",
 	"If-Match":               "send the parameter if-last",
 	"Stream-Seq":             "send the parameter if-last, or use an idempotent producer",
@@ -179,108 +189,112 @@ var unservedHeaders = map[string]string{
 	"Stream-Fork-Sub-Offset": "streams cannot be forked, so copy the records with ?records",
 }
 
-// checkHeaders rejects with 400, not with the protocol's 501: its clients repeat every 5xx forever.
+// checkHeaders rejects unsupported headers. It uses status 400 although Durable Streams specifies
+// 501, because the protocol's clients retry every 5xx response forever.
 func checkHeaders(head http.Header) error {
 	for name := range head {
-		if advice, unserved := unservedHeaders[name]; unserved {
+		if advice, unsupported := unsupportedHeaders[name]; unsupported {
 			return badRequest("the header %s is not supported; %s", name, advice)
 		}
 	}
 	return nil
 }
 
-// context returns the context of one step. A client that goes away does not make the outcome uncertain.
-func (q *appendRequest) context() (context.Context, context.CancelFunc) {
+// detachedContext returns a context that ends after appendTimeout but not when the client
+// disconnects, because cancelling an append would leave its outcome uncertain.
+func (q *appendRequest) detachedContext() (context.Context, context.CancelFunc) {
 	return context.WithTimeout(context.WithoutCancel(q.r.Context()), appendTimeout)
 }
 
 // appendBatch appends the records in their order, in as few atomic appends as possible.
-func (h *Handler) appendBatch(q *appendRequest, batch [][]evtlog.Field) (done appended, err error) {
-	parts, err := split(batch, keyOf(q.log))
+func (h *Handler) appendBatch(q *appendRequest, batch [][]evtlog.Field) (done appendResult, err error) {
+	parts, err := splitBatch(batch, keyOf(q.log))
 	if err != nil {
 		return done, err
 	}
-	if len(parts) > 1 && q.guard.IfLast != nil {
+	if len(parts) > 1 && q.precondition.IfLast != nil {
 		return done, errNotAtomic
 	}
 	for i, part := range parts {
-		id, repeated, err := h.appendPart(q, parts, i)
+		id, duplicate, err := h.appendPart(q, parts, i)
 		if err != nil && !errors.Is(err, evtlog.ErrNotReplicated) {
-			return done, h.explainPartial(q, done, err)
+			return done, h.partialAppendError(q, done, err)
 		}
-		done.ids = append(done.ids, id)
+		done.lastIDs = append(done.lastIDs, id)
 		done.records += len(part)
-		if !repeated {
-			done.written += len(part)
+		if !duplicate {
+			done.newRecords += len(part)
 		}
 	}
 	return done, nil
 }
 
-// appendPart appends all records of parts[i] or none. One record without a guard needs no script.
-func (h *Handler) appendPart(q *appendRequest, parts [][][]evtlog.Field, i int) (id evtlog.ID, repeated bool, err error) {
-	ctx, cancel := q.context()
+// appendPart appends parts[i] atomically. duplicate is true if an earlier request already appended
+// the part. A single record without a precondition uses a plain append, which avoids a Lua script.
+func (h *Handler) appendPart(q *appendRequest, parts [][][]evtlog.Field, i int) (id evtlog.ID, duplicate bool, err error) {
+	ctx, cancel := q.detachedContext()
 	defer cancel()
-	records, guard := parts[i], q.guard
-	guard.IdempotencyKey = q.scope.qualify(guard.IdempotencyKey)
+	records, precondition := parts[i], q.precondition
+	precondition.IdempotencyKey = q.scope.qualify(precondition.IdempotencyKey)
 	var rest [][]evtlog.Field
-	if i == 0 { // the first part stands for the whole request, so a mismatch is found before any write
+	if i == 0 {
+		// The idempotency check of the first part covers the whole request, so that a retry with
+		// different records is rejected before anything is written.
 		rest = slices.Concat(parts[1:]...)
 	}
 	switch {
 	case q.producer != nil:
 		return q.producer.append(ctx, &h.deferred, q.producer.part(i, len(parts)), records, rest)
-	case len(records) == 1 && guard == (evtlog.Precondition{}):
+	case len(records) == 1 && precondition == (evtlog.Precondition{}):
 		id, err = q.log.Append(ctx, records[0]...)
 		return id, false, err
-	case i > 0 && guard.IdempotencyKey != "":
-		guard.IdempotencyKey += "\x00" + strconv.Itoa(i) // no header has a NUL
+	case i > 0 && precondition.IdempotencyKey != "":
+		precondition.IdempotencyKey += "\x00" + strconv.Itoa(i) // cannot collide: headers contain no NUL
 	}
-	id, repeated, err = runtime.ProducerLog(q.log).AppendConditional(ctx, guard, records, rest)
-	if guard != q.guard && errors.Is(err, evtlog.ErrIdempotencyMismatch) { // name the key as the client has sent it
-		err = fmt.Errorf("%w: the key is %.100q; use a new key", evtlog.ErrIdempotencyMismatch, q.guard.IdempotencyKey)
+	id, duplicate, err = runtime.ProducerLog(q.log).AppendConditional(ctx, precondition, records, rest)
+	if precondition != q.precondition && errors.Is(err, evtlog.ErrIdempotencyMismatch) { // report the key as the client sent it
+		err = fmt.Errorf("%w: the key is %.100q; use a new key", evtlog.ErrIdempotencyMismatch, q.precondition.IdempotencyKey)
 	}
-	return id, repeated, err
+	return id, duplicate, err
 }
 
-// explainPartial returns the error of a request whose earlier parts may be in the log. Its status
-// neither says that nothing was written, nor makes a client append those parts again.
-func (h *Handler) explainPartial(q *appendRequest, done appended, err error) error {
-	if done.written == 0 {
+// partialAppendError returns the error for a request whose next part failed with err. If earlier
+// parts were written, the status must not suggest that nothing was. It is 504, which clients retry,
+// only if the failure is the server's and a retry would be deduplicated. Otherwise it is 424.
+func (h *Handler) partialAppendError(q *appendRequest, done appendResult, err error) error {
+	if done.newRecords == 0 {
 		return err
 	}
 	h.logFailure(q.r, err)
 	progress := fmt.Sprintf("the first %d records were appended, up to %s", done.records, done.last())
 	status, _ := statusOf(err)
-	if idempotent := q.producer != nil || q.guard.IdempotencyKey != ""; idempotent && status >= http.StatusInternalServerError {
-		return &rejection{http.StatusGatewayTimeout, fmt.Errorf("%s, and the others have failed (%s); repeat the request", progress, publicReason(err))}
+	if idempotent := q.producer != nil || q.precondition.IdempotencyKey != ""; idempotent && status >= http.StatusInternalServerError {
+		return &statusError{http.StatusGatewayTimeout, fmt.Errorf("%s, and the others have failed (%s); repeat the request", progress, publicReason(err))}
 	}
-	return &rejection{http.StatusFailedDependency, fmt.Errorf("%s, so do not repeat the whole request. For the others: %s", progress, publicText(err))}
+	return &statusError{http.StatusFailedDependency, fmt.Errorf("%s, so do not repeat the whole request. For the others: %s", progress, publicText(err))}
 }
 
-// waitArchived waits for each part if the request asks for that: Redis may have lost an earlier one.
-func (h *Handler) waitArchived(q *appendRequest, done appended) error {
-	if !q.wait {
+// waitArchived waits until the records are archived, if the request has wait=archive. It checks
+// every part and not only the last, because Redis may have lost an earlier part.
+func (h *Handler) waitArchived(q *appendRequest, done appendResult) error {
+	if !q.waitForArchive {
 		return nil
 	}
-	ctx, cancel := q.context()
+	ctx, cancel := q.detachedContext()
 	defer cancel()
-	for _, id := range done.ids {
+	for _, id := range done.lastIDs {
 		if err := q.log.WaitArchived(ctx, id); err != nil {
 			h.logFailure(q.r, err)
-			return &rejection{http.StatusGatewayTimeout, fmt.Errorf("%s was appended, but the archive has not confirmed it (%s); repeat the request only if it has an Idempotency-Key", id, publicReason(err))}
+			return &statusError{http.StatusGatewayTimeout, fmt.Errorf("%s was appended, but the archive has not confirmed it (%s); repeat the request only if it has an Idempotency-Key", id, publicReason(err))}
 		}
 	}
 	return nil
 }
 
-// The clients of the protocol join any number of appends into one request, and cannot split it after
-// a 413. So a batch beyond the limits of an atomic append is appended in parts.
-
-var errNotAtomic = &rejection{http.StatusRequestEntityTooLarge, fmt.Errorf(
+var errNotAtomic = &statusError{http.StatusRequestEntityTooLarge, fmt.Errorf(
 	"a conditional append takes up to %d records of %d bytes together; send it in parts", wire.MaxAtomicRecords, evtlog.MaxRecordBytes)}
 
-// keyOf returns the key that a log adds to its records, "" for a stream.
+// keyOf returns the key that log adds to its records, or "" if log is a whole stream.
 func keyOf(log runtime.Log) string {
 	if key, ok := log.(*runtime.Key); ok {
 		return key.Name()
@@ -288,9 +302,13 @@ func keyOf(log runtime.Log) string {
 	return ""
 }
 
-// split cuts a batch into atomic appends. It checks each record, so that a wrong one is not found
-// after a part was written.
-func split(batch [][]evtlog.Field, key string) (parts [][][]evtlog.Field, err error) {
+// splitBatch divides a batch into parts that each fit in one atomic append. Rejecting a large batch
+// is not an option, because Durable Streams clients combine any number of appends into one request
+// and cannot split it after a 413.
+//
+// splitBatch also validates every record, so that an invalid record is found before the first part
+// is written.
+func splitBatch(batch [][]evtlog.Field, key string) (parts [][][]evtlog.Field, err error) {
 	start, bytes := 0, 0
 	for i, fields := range batch {
 		size, err := checkRecord(fields, key)
@@ -307,7 +325,8 @@ func split(batch [][]evtlog.Field, key string) (parts [][][]evtlog.Field, err er
 	return append(parts, batch[start:]), nil
 }
 
-// checkRecord returns the size of a record with its key, or the error that its append would return.
+// checkRecord returns the size of a record including its key, or the error that appending the
+// record would return.
 func checkRecord(fields []evtlog.Field, key string) (size int, err error) {
 	if err := evtlog.CheckFields(fields); err != nil {
 		return 0, err
@@ -326,16 +345,18 @@ func checkRecord(fields []evtlog.Field, key string) (size int, err error) {
 	return evtlog.Size(keyed), evtlog.CheckSize(keyed)
 }
 
-// createKey is the idempotency key of the records in a PUT. No header can have it, because it has a NUL.
-const createKey = "\x00create"
+// putIdempotencyKey is the idempotency key for the records of a PUT. The NUL byte prevents a
+// collision with any key that a client can send in a header.
+const putIdempotencyKey = "\x00create"
 
-// create serves PUT: 201 if the request has created the stream, and otherwise 200. A body has the first records.
-func (h *Handler) create(w http.ResponseWriter, q *appendRequest, batch [][]evtlog.Field, created bool) error {
-	if q.producer != nil || q.guard != (evtlog.Precondition{}) {
+// servePut replies with 201 if the request created the stream, and with 200 otherwise. The optional
+// body contains the first records of the stream or key.
+func (h *Handler) servePut(w http.ResponseWriter, q *appendRequest, batch [][]evtlog.Field, created bool) error {
+	if q.producer != nil || q.precondition != (evtlog.Precondition{}) {
 		return badRequest("a PUT is idempotent as it is; send Idempotency-Key, if-last and the headers of a producer with a POST")
 	}
 	if err := h.opts.Authorize(q.r, q.stream.Name(), Read); err != nil {
-		return createWithoutReading(w, batch, err)
+		return serveWriteOnlyPut(w, batch, err)
 	}
 	end, err := q.stream.Admin().End(q.r.Context())
 	if err != nil {
@@ -355,22 +376,25 @@ func (h *Handler) create(w http.ResponseWriter, q *appendRequest, batch [][]evtl
 	return nil
 }
 
-// createWithoutReading serves the PUT of a client that may not read. The reply reveals neither whether the stream
-// existed nor where it ends. Records are rejected, because the outcome would show whether the stream or key is empty.
-func createWithoutReading(w http.ResponseWriter, batch [][]evtlog.Field, denial error) error {
+// serveWriteOnlyPut serves a PUT from a client without read access. The reply reveals neither
+// whether the stream existed nor where it ends. Records are rejected, because the outcome would
+// show whether the stream or key is empty.
+func serveWriteOnlyPut(w http.ResponseWriter, batch [][]evtlog.Field, denial error) error {
 	if len(batch) > 0 {
-		return denied(fmt.Errorf("a PUT with records needs the right to read: %w; send the records with a POST", denial))
+		return authorizationError(fmt.Errorf("a PUT with records needs the right to read: %w; send the records with a POST", denial))
 	}
 	w.Header().Set("Content-Type", jsonType)
 	return nil
 }
 
-// appendFirst appends the records of a PUT if the log has no other ones. The protocol would ignore them.
+// appendFirst appends the records of a PUT, or fails with 409 if the log already contains other
+// records. Durable Streams specifies ignoring the body in that case, which would lose data
+// silently.
 func (h *Handler) appendFirst(q *appendRequest, batch [][]evtlog.Field) (evtlog.ID, error) {
-	q.guard = evtlog.Precondition{IfLast: new(evtlog.ID), IdempotencyKey: createKey}
+	q.precondition = evtlog.Precondition{IfLast: new(evtlog.ID), IdempotencyKey: putIdempotencyKey}
 	done, err := h.appendBatch(q, batch)
 	if errors.Is(err, evtlog.ErrConflict) || errors.Is(err, evtlog.ErrIdempotencyMismatch) {
-		err = &rejection{http.StatusConflict, fmt.Errorf("nothing was appended, because %s already has records; send the body with a POST", q.r.URL.Path)}
+		err = &statusError{http.StatusConflict, fmt.Errorf("nothing was appended, because %s already has records; send the body with a POST", q.r.URL.Path)}
 	}
 	if err != nil {
 		return evtlog.ID{}, err

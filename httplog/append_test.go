@@ -143,7 +143,7 @@ func TestAnAppendThatTimesOutUnderOverloadIsToBeRepeated(t *testing.T) {
 		t.Fatal(err)
 	}
 	w, r := httptest.NewRecorder(), httptest.NewRequest("POST", "/cm/feed", nil)
-	err = h.append(w, &appendRequest{r: r, log: overloadedLog{}}, [][]evtlog.Field{{evtlog.F("data", "1")}})
-	h.reject(w, r, err)
+	err = h.servePost(w, &appendRequest{r: r, log: overloadedLog{}}, [][]evtlog.Field{{evtlog.F("data", "1")}})
+	h.writeError(w, r, err)
 	reply{w.Code, w.Header(), w.Body.String()}.wantHeader(t, "overload", 503, "Retry-After", "1")
 }

@@ -23,59 +23,62 @@ const (
 	// formType is the content type that curl -d sets.
 	formType = "application/x-www-form-urlencoded"
 
-	// mediumBody is reserved for a large body until it turns out to be longer.
-	mediumBody = 1 << 20
+	// mediumBodyBytes is the intermediate step in which readAll reserves memory.
+	mediumBodyBytes = 1 << 20
 )
 
-// format is what the headers and parameters of a request say about its body.
-type format struct {
-	// media is the content type without its parameters, "" if the request has none.
-	media string
-	gzip  bool
-	// lines is true if each line is one value. records is true if the values have the form that a GET returns.
-	lines, records bool
-	// cloudEvent is nil unless the request is a CloudEvent in binary mode, for which media and lines are not set.
+// bodyFormat describes how a request body is encoded, according to its headers and parameters.
+type bodyFormat struct {
+	// mediaType is the Content-Type without parameters, or "" if the header is missing.
+	mediaType string
+	gzip      bool
+	// isNDJSON is true if each line of the body is one JSON value.
+	isNDJSON bool
+	// fullRecords is true if the values are records as a GET returns them, and not bare events.
+	fullRecords bool
+	// cloudEvent is set only for a CloudEvent in binary mode. mediaType and isNDJSON are then
+	// unset.
 	cloudEvent *cloudEvent
 }
 
 func unsupportedType(what string) error {
-	return &rejection{http.StatusUnsupportedMediaType, fmt.Errorf(
+	return &statusError{http.StatusUnsupportedMediaType, fmt.Errorf(
 		"%s is not supported; send UTF-8 as %s, as a type that ends in +json, or as %s", what, jsonType, ndjsonType)}
 }
 
-// parseFormat rejects a body that the handler cannot read, before it is read.
-func parseFormat(head http.Header, query url.Values) (f format, err error) {
+// parseFormat determines the format of a request body, and rejects unsupported formats.
+func parseFormat(head http.Header, query url.Values) (f bodyFormat, err error) {
 	switch encoding := strings.Join(head.Values("Content-Encoding"), ", "); strings.ToLower(encoding) {
 	case "", "identity":
 	case "gzip", "x-gzip":
 		f.gzip = true
 	default:
-		return f, &rejection{http.StatusUnsupportedMediaType, fmt.Errorf("the content encoding %.60s is not supported; send gzip, or no encoding", encoding)}
+		return f, &statusError{http.StatusUnsupportedMediaType, fmt.Errorf("the content encoding %.60s is not supported; send gzip, or no encoding", encoding)}
 	}
 	if value := query.Get("records"); value != "" && value != "true" && value != "1" {
 		return f, badRequest("records=%.40s: write ?records, or leave it out to append events", value)
 	}
-	f.records = query.Has("records")
+	f.fullRecords = query.Has("records")
 	f.cloudEvent, err = parseCloudEvent(head)
 	switch {
 	case err != nil:
 		return f, err
-	case f.cloudEvent != nil && f.records:
+	case f.cloudEvent != nil && f.fullRecords:
 		return f, badRequest("ce- headers describe one event; send it without ?records")
 	case f.cloudEvent != nil: // its data may have any content type
 		return f, nil
 	}
-	f.media, err = parseMedia(contentTypeOf(head))
+	f.mediaType, err = parseMediaType(contentTypeOf(head))
 	if err != nil {
 		return f, err
 	}
-	switch f.media {
+	switch f.mediaType {
 	case "", jsonType, formType:
 	case ndjsonType, "application/ndjson", "application/jsonl":
-		f.lines = true
+		f.isNDJSON = true
 	default:
-		if !strings.HasSuffix(f.media, "+json") {
-			return f, unsupportedType(fmt.Sprintf("the content type %.60s", f.media))
+		if !strings.HasSuffix(f.mediaType, "+json") {
+			return f, unsupportedType(fmt.Sprintf("the content type %.60s", f.mediaType))
 		}
 	}
 	return f, nil
@@ -83,8 +86,9 @@ func parseFormat(head http.Header, query url.Values) (f format, err error) {
 
 func contentTypeOf(head http.Header) string { return strings.Join(head.Values("Content-Type"), ", ") }
 
-// parseMedia returns a content type without its parameters.
-func parseMedia(contentType string) (string, error) {
+// parseMediaType strips the parameters from a content type. It rejects any charset other than UTF-8
+// or ASCII.
+func parseMediaType(contentType string) (string, error) {
 	if contentType == "" || contentType == jsonType {
 		return contentType, nil
 	}
@@ -100,49 +104,49 @@ func parseMedia(contentType string) (string, error) {
 	}
 }
 
-// formStart matches the first name of a form. No JSON text begins like that.
+// formStart matches the leading "name=" of a URL-encoded form, which is never valid JSON.
 var formStart = regexp.MustCompile(`^[\w%+.-][\w%+.\[\]-]*=`)
 
-// parse returns the records of a body that is not compressed. An empty body or array has none.
-func (f format) parse(body []byte) (batch [][]evtlog.Field, err error) {
+// parse decodes an uncompressed body into records. An empty body or array yields no records.
+func (f bodyFormat) parse(body []byte) (batch [][]evtlog.Field, err error) {
 	switch {
-	case f.media == formType && formStart.Match(body):
+	case f.mediaType == formType && formStart.Match(body):
 		return nil, unsupportedType("a form")
 	case f.cloudEvent != nil:
 		batch, err = f.cloudEvent.parse(body)
 	case recordjson.IsBlank(body):
 		return nil, nil
-	case f.lines && f.records:
+	case f.isNDJSON && f.fullRecords:
 		batch, err = recordjson.ParseLines(body, recordjson.ParseRecord)
-	case f.lines:
+	case f.isNDJSON:
 		batch, err = recordjson.ParseLines(body, recordjson.ParseEvent)
-	case f.records:
+	case f.fullRecords:
 		batch, err = recordjson.ParseRecords(body)
 	default:
 		batch, err = recordjson.ParseEvents(body)
 	}
 	switch {
 	case errors.Is(err, recordjson.ErrLongBatch):
-		return nil, &rejection{http.StatusRequestEntityTooLarge, err}
+		return nil, &statusError{http.StatusRequestEntityTooLarge, err}
 	case err != nil:
 		return nil, badRequest("%w", err)
 	}
 	return batch, nil
 }
 
-// readRecords returns the records in the body of a request, and reserves their memory.
-func (h *Handler) readRecords(w http.ResponseWriter, r *http.Request, f format, memory *reservation) ([][]evtlog.Field, error) {
-	buf := h.buffers.get(int(min(r.ContentLength, smallBody)) + 1 + bytes.MinRead)
+// readRecords reads and decodes the request body, and resizes memory to cover the decoded records.
+func (h *Handler) readRecords(w http.ResponseWriter, r *http.Request, f bodyFormat, memory *reservation) ([][]evtlog.Field, error) {
+	buf := h.buffers.get(int(min(r.ContentLength, smallBodyBytes)) + 1 + bytes.MinRead)
 	defer h.buffers.put(buf) // the records are copies
 	body, err := readAll(buf, http.MaxBytesReader(w, r.Body, h.opts.MaxBody), r.ContentLength, h.opts.MaxBody, memory)
 	if err != nil {
 		return nil, bodyError(err)
 	}
-	leave, err := h.decoders.enter(r.Context(), f.gzip || len(body) > smallBody)
+	release, err := h.decoders.acquire(r.Context(), f.gzip || len(body) > smallBodyBytes)
 	if err != nil {
 		return nil, err
 	}
-	defer leave()
+	defer release()
 	if f.gzip {
 		body, err = gunzip(body, h.opts.MaxBody, memory)
 		if err != nil {
@@ -156,15 +160,17 @@ func (h *Handler) readRecords(w http.ResponseWriter, r *http.Request, f format, 
 	return batch, memory.resize(decodedSize(body, batch))
 }
 
-// readAll reads up to limit bytes, into buf if they fit, and reserves their memory first. length is -1 if it
-// is not known. A longer input is an [*http.MaxBytesError].
+// readAll reads all of in, reusing buf if possible and reserving memory before using it. length is
+// the expected size, or -1 if unknown. If the input exceeds limit bytes, readAll returns an
+// [*http.MaxBytesError].
 func readAll(buf []byte, in io.Reader, length, limit int64, memory *reservation) ([]byte, error) {
 	if length < 0 {
 		length = limit
 	}
-	// A client has to send the bytes of one step before it reserves the next. Middleware may make a
-	// body longer than its length.
-	steps := []int64{min(smallBody, length), min(mediumBody, length), length, limit}
+	// Reserve memory in steps, so that a client cannot exhaust the budget merely by announcing a
+	// large body. The last step is needed because middleware can make a body exceed its
+	// Content-Length.
+	steps := []int64{min(smallBodyBytes, length), min(mediumBodyBytes, length), length, limit}
 	body := bytes.NewBuffer(buf)
 	for _, step := range steps {
 		size := min(step, limit)
@@ -173,39 +179,44 @@ func readAll(buf []byte, in io.Reader, length, limit int64, memory *reservation)
 		}
 		body.Grow(int(size) - body.Len() + 1 + bytes.MinRead)
 		_, err := body.ReadFrom(io.LimitReader(in, size+1-int64(body.Len())))
-		if err != nil || int64(body.Len()) <= size {
+		if err != nil {
 			return body.Bytes(), err
+		}
+		if int64(body.Len()) <= size {
+			return body.Bytes(), nil
 		}
 	}
 	return nil, &http.MaxBytesError{Limit: limit}
 }
 
-// gunzip unpacks a body. It stops at the limit, however much the body would yield.
-func gunzip(packed []byte, limit int64, memory *reservation) (body []byte, err error) {
-	in, err := gzip.NewReader(bytes.NewReader(packed))
+// gunzip decompresses a body, and rejects it as soon as the output exceeds limit bytes.
+func gunzip(compressed []byte, limit int64, memory *reservation) (body []byte, err error) {
+	in, err := gzip.NewReader(bytes.NewReader(compressed))
 	if err == nil {
 		body, err = readAll(nil, in, -1, limit, memory)
 	}
 	_, tooLarge := errors.AsType[*http.MaxBytesError](err)
 	switch {
 	case tooLarge:
-		return nil, &rejection{http.StatusRequestEntityTooLarge, fmt.Errorf("the unpacked body is too large; send at most %d bytes", limit)}
-	case err == nil, errors.Is(err, errBusy):
+		return nil, &statusError{http.StatusRequestEntityTooLarge, fmt.Errorf("the unpacked body is too large; send at most %d bytes", limit)}
+	case err == nil:
+		return body, nil
+	case errors.Is(err, errBusy):
 		return body, err
 	}
 	return nil, badRequest("the body is not valid gzip (%w); correct it, or leave out Content-Encoding", err)
 }
 
-// bodyError returns the rejection for an error of reading a body.
+// bodyError attaches an HTTP status to an error from reading a request body.
 func bodyError(err error) error {
 	var tooLarge *http.MaxBytesError
 	switch {
 	case errors.Is(err, errBusy):
 		return err
 	case errors.As(err, &tooLarge):
-		return &rejection{http.StatusRequestEntityTooLarge, fmt.Errorf("the body is too large; send at most %d bytes", tooLarge.Limit)}
+		return &statusError{http.StatusRequestEntityTooLarge, fmt.Errorf("the body is too large; send at most %d bytes", tooLarge.Limit)}
 	case errors.Is(err, os.ErrDeadlineExceeded):
-		return &rejection{http.StatusRequestTimeout, errors.New("the body came too slowly, and nothing was appended; repeat the request")}
+		return &statusError{http.StatusRequestTimeout, errors.New("the body came too slowly, and nothing was appended; repeat the request")}
 	}
 	return badRequest("the body is incomplete, and nothing was appended; repeat the request")
 }

@@ -64,7 +64,7 @@ func TestWhatSendersSend(t *testing.T) {
 	s.do("POST", "/cm/feed", packed("[2, 3]\r\n\n")+packed(`{"n": 4}`), encoding, "gzip", contentType, ndjsonType).want(t, "lines", 204, "")
 	s.do("POST", "/cm/feed?records", `{"key":"a","data":5}`+"\n", contentType, ndjsonType).want(t, "lines of records", 204, "")
 	s.wantEvents("/cm/feed?", `[1,[2,3],{"n":4},5]`)
-	if used := s.h.receiving.used.Load(); used != 0 {
+	if used := s.h.requestBudget.used.Load(); used != 0 {
 		t.Errorf("%d bytes are still reserved", used)
 	}
 }
@@ -129,7 +129,7 @@ func TestARepeatCompletesABatchThatHasFailedHalfway(t *testing.T) {
 	s.wantEvents("/cm/feed?", numbers(0, 600))
 
 	plain := &appendRequest{r: httptest.NewRequest("POST", "/cm/feed", nil)}
-	err := s.h.explainPartial(plain, appended{ids: s.append(1), records: 500, written: 500}, errors.New("redis at 10.0.0.1 is away"))
+	err := s.h.partialAppendError(plain, appendResult{lastIDs: s.append(1), records: 500, newRecords: 500}, errors.New("redis at 10.0.0.1 is away"))
 	if status, _ := statusOf(err); status != 424 || strings.Contains(publicText(err), "10.0.0.1") {
 		t.Errorf("without a key: %d %v, want a status that no client repeats", status, err)
 	}

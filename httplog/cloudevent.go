@@ -18,8 +18,9 @@ const (
 	opaqueDataField = "ce-data"
 )
 
-// cloudEvent contains the headers of a CloudEvent in binary mode. The structured and batched modes need
-// no code of their own, because their bodies are ordinary JSON events.
+// cloudEvent holds the headers of a CloudEvent (https://cloudevents.io) in binary mode, in which
+// the attributes are sent as ce- headers and the data as the body. The structured and batched modes
+// need no special handling, because their bodies are ordinary JSON events.
 type cloudEvent struct {
 	// attributes are the ce- headers. Their prefix is kept, because the field "id" is reserved.
 	attributes []evtlog.Field
@@ -27,7 +28,7 @@ type cloudEvent struct {
 	contentType string
 }
 
-// parseCloudEvent returns nil if a request has no ce- headers.
+// parseCloudEvent parses the ce- headers of a request. It returns nil if there are no attributes.
 func parseCloudEvent(head http.Header) (*cloudEvent, error) {
 	var attributes []evtlog.Field
 	contentType := contentTypeOf(head)
@@ -99,6 +100,6 @@ func (e *cloudEvent) parseData(body []byte) (data []evtlog.Field, contentType st
 
 // isJSONType reports whether a content type declares one JSON value in UTF-8.
 func isJSONType(contentType string) bool {
-	media, err := parseMedia(contentType)
+	media, err := parseMediaType(contentType)
 	return err == nil && (media == jsonType || strings.HasSuffix(media, "+json"))
 }

@@ -127,7 +127,7 @@ func (s *site) append(n int) (ids []evtid.ID) {
 
 // awaitReader returns when a live reader is served.
 func (s *site) awaitReader() {
-	wait.For(s.t, "a live reader", func() bool { return len(s.h.live) > 0 })
+	wait.For(s.t, "a live reader", func() bool { return len(s.h.liveReaders) > 0 })
 }
 
 func (a reply) want(t *testing.T, what string, status int, body string) {

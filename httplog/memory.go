@@ -17,25 +17,30 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
+// This file bounds the memory that slow or malicious clients can make the handler hold, and reduces
+// the allocations for encoding responses.
+
 const (
-	// budgetBytes is the size of a budget.
+	// budgetBytes is the capacity of a memoryBudget.
 	budgetBytes = 32 << 20
-	// smallBody is the largest body that is not counted: its connection takes as much memory. So
-	// slow clients that use up a budget do not stop the appends and reads of small records.
-	smallBody = 32 << 10
-	// framingBytes is more than server-sent events add to a page.
+	// smallBodyBytes is the largest body that is exempt from a budget, because the connection
+	// itself uses as much memory. Small appends and reads therefore continue when slow clients
+	// exhaust a budget.
+	smallBodyBytes = 32 << 10
+	// framingBytes is an upper bound on the bytes that server-sent events add to a page.
 	framingBytes = 512
 )
 
-var errBusy = &rejection{http.StatusServiceUnavailable, errors.New("too many large transfers at once; repeat the request later")}
+var errBusy = &statusError{http.StatusServiceUnavailable, errors.New("too many large transfers at once; repeat the request later")}
 
-// budget limits the bytes of the bodies that are in memory while clients send or accept them.
-type budget struct{ used atomic.Int64 }
+// memoryBudget limits the total size of the bodies held in memory while they are transferred.
+type memoryBudget struct{ used atomic.Int64 }
 
-// reserve counts a body until release is called. The last body may exceed the budget, so that no
-// size is rejected forever.
-func (b *budget) reserve(size int64) (release func(), err error) {
-	if size <= smallBody {
+// reserve charges size bytes to the budget until release is called, or returns errBusy if the
+// budget is exhausted. The last reservation may overshoot, so that a body of any size can
+// eventually pass.
+func (b *memoryBudget) reserve(size int64) (release func(), err error) {
+	if size <= smallBodyBytes {
 		return func() {}, nil
 	}
 	before := b.used.Add(size) - size
@@ -46,15 +51,16 @@ func (b *budget) reserve(size int64) (release func(), err error) {
 	return func() { b.used.Add(-size) }, nil
 }
 
-// fit cuts a page to a small body while the budget is used up. It keeps at least one record.
-func (b *budget) fit(page runtime.Page, encode encoder) runtime.Page {
+// fitPage returns page unchanged unless the budget is exhausted. In that case it truncates the page
+// to smallBodyBytes, but keeps at least one record.
+func (b *memoryBudget) fitPage(page runtime.Page, encode encoder) runtime.Page {
 	if b.used.Load() < budgetBytes {
 		return page
 	}
 	var body []byte
 	for i := range page.Records {
-		body = encode.array(body, page.Records[i:i+1])
-		if i > 0 && len(body)+framingBytes > smallBody {
+		body = encode.appendArray(body, page.Records[i:i+1])
+		if i > 0 && len(body)+framingBytes > smallBodyBytes {
 			return runtime.Page{Records: page.Records[:i]}
 		}
 	}
@@ -63,11 +69,11 @@ func (b *budget) fit(page runtime.Page, encode encoder) runtime.Page {
 
 // reservation is the share of a budget that one request holds.
 type reservation struct {
-	budget *budget
+	budget *memoryBudget
 	free   func()
 }
 
-// resize replaces the share. After an error the request holds nothing.
+// resize changes the reservation to size bytes. After an error nothing is reserved.
 func (r *reservation) resize(size int64) (err error) {
 	r.release()
 	r.free, err = r.budget.reserve(size)
@@ -82,16 +88,16 @@ func (r *reservation) release() {
 }
 
 const (
-	// recordBytes and fieldBytes are the memory that a record and a field take during an append, without their text.
-	recordBytes = 128
-	fieldBytes  = 64
+	// Estimated memory overhead in bytes of each record and field during an append.
+	recordOverhead = 128
+	fieldOverhead  = 64
 )
 
 // decodedSize estimates the memory of the records that were decoded from a body.
 func decodedSize(body []byte, batch [][]evtlog.Field) int64 {
 	size := len(body)
 	for _, fields := range batch {
-		size += recordBytes + fieldBytes*len(fields)
+		size += recordOverhead + fieldOverhead*len(fields)
 	}
 	return int64(size)
 }
@@ -107,30 +113,32 @@ func checkFieldMemory(fields []evtlog.Field) error {
 		evtlog.ErrTooLarge, len(fields), minAverageBytes, manyFields)
 }
 
-// decoders limits how many bodies are decoded concurrently. Decoded records can be thirty times larger than
-// their body, and a budget can count them only afterwards. Decoding needs only the CPU, so a slow client
-// cannot hold a slot. Small bodies have separate slots, so that they never wait behind large ones.
-type decoders struct{ small, large chan struct{} }
+// decodeLimiter limits how many bodies are decoded concurrently. Decoded records can be thirty
+// times larger than their body, and a memoryBudget can count them only afterwards. Decoding needs
+// only the CPU, so a slow client cannot hold a slot. Small bodies have separate slots, so that they
+// never wait behind large ones.
+type decodeLimiter struct{ small, large chan struct{} }
 
-func newDecoders() decoders {
-	return decoders{small: make(chan struct{}, 16), large: make(chan struct{}, 2)}
+func newDecodeLimiter() decodeLimiter {
+	return decodeLimiter{small: make(chan struct{}, 16), large: make(chan struct{}, 2)}
 }
 
-// enter waits for a slot, or until ctx ends. Reserve the memory of the decoded records before calling leave.
-func (d decoders) enter(ctx context.Context, large bool) (leave func(), err error) {
+// acquire waits for a free slot or for ctx to end. Reserve the memory of the decoded records before
+// calling release.
+func (d decodeLimiter) acquire(ctx context.Context, large bool) (release func(), err error) {
 	slots := d.small
 	if large {
 		slots = d.large
 	}
-	leave = func() { <-slots }
+	release = func() { <-slots }
 	select {
 	case slots <- struct{}{}: // a complete request is served even if its client has stopped waiting
-		return leave, nil
+		return release, nil
 	default:
 	}
 	select {
 	case slots <- struct{}{}:
-		return leave, nil
+		return release, nil
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
@@ -139,8 +147,8 @@ func (d decoders) enter(ctx context.Context, large bool) (leave func(), err erro
 // encoder appends the JSON of one record.
 type encoder func(dst []byte, rec evtlog.Record) []byte
 
-// array appends a JSON array of the records.
-func (encode encoder) array(dst []byte, records []evtlog.Record) []byte {
+// appendArray appends a JSON array of the records.
+func (encode encoder) appendArray(dst []byte, records []evtlog.Record) []byte {
 	dst = append(dst, '[')
 	for i, rec := range records {
 		if i > 0 {
@@ -151,11 +159,13 @@ func (encode encoder) array(dst []byte, records []evtlog.Record) []byte {
 	return append(dst, ']')
 }
 
-// sharedJSON has the JSON of recent records, so that a record is encoded once for all its followers.
+// jsonCache caches the JSON of recent records, so that a record is encoded once for all live
+// readers.
 //
-// Followers share the fields of a record, so their address identifies it. The slots are weak pointers:
-// they keep no record in memory, also none that was erased.
-type sharedJSON struct {
+// Live readers share the Fields slice of a record, so the address of the first field serves as the
+// cache key. Entries are weak pointers, so that the cache keeps no record in memory, in particular
+// no erased record.
+type jsonCache struct {
 	seed  maphash.Seed
 	slots [1024]atomic.Pointer[weak.Pointer[encodedRecord]]
 }
@@ -165,10 +175,10 @@ type encodedRecord struct {
 	json   []byte
 }
 
-func newSharedJSON() *sharedJSON { return &sharedJSON{seed: maphash.MakeSeed()} }
+func newJSONCache() *jsonCache { return &jsonCache{seed: maphash.MakeSeed()} }
 
-// append is recordjson.Append.
-func (s *sharedJSON) append(dst []byte, rec evtlog.Record) []byte {
+// append is like recordjson.Append, but uses the cache for records that were read from Redis.
+func (s *jsonCache) append(dst []byte, rec evtlog.Record) []byte {
 	if rec.Source != evtlog.Live || len(rec.Fields) == 0 {
 		return recordjson.Append(dst, rec)
 	}
@@ -185,9 +195,9 @@ func (s *sharedJSON) append(dst []byte, rec evtlog.Record) []byte {
 	return dst
 }
 
-// buffers has the memory of bodies that are no longer used. It has a pool for each power of two, so that a
-// slow client of a small body does not hold a large buffer, which no budget would count.
-type buffers [bits.UintSize]sync.Pool
+// bufferPool recycles body buffers. It keeps one pool for each power of two, so that a slow client
+// with a small body cannot hold a large buffer that no budget accounts for.
+type bufferPool [bits.UintSize]sync.Pool
 
 // recordFraming is about what JSON adds to the fields of a record, in bytes.
 const recordFraming = 80
@@ -201,8 +211,8 @@ func replySize(records []evtlog.Record) int {
 	return size
 }
 
-// get returns an empty buffer for at least size bytes. Put it back after its use.
-func (b *buffers) get(size int) []byte {
+// get returns an empty buffer with a capacity of at least size bytes. Return the buffer with put.
+func (b *bufferPool) get(size int) []byte {
 	power := bits.Len(uint(size))
 	if buf, ok := b[power].Get().(*[]byte); ok {
 		return (*buf)[:0]
@@ -210,4 +220,4 @@ func (b *buffers) get(size int) []byte {
 	return make([]byte, 0, 1<<power)
 }
 
-func (b *buffers) put(buf []byte) { b[bits.Len(uint(cap(buf)))-1].Put(&buf) }
+func (b *bufferPool) put(buf []byte) { b[bits.Len(uint(cap(buf)))-1].Put(&buf) }

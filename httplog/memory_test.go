@@ -15,7 +15,7 @@ func liveRecord(event string) evtlog.Record {
 
 func TestSharedJSONDistinguishesRecordsWithOneID(t *testing.T) {
 	t.Parallel()
-	shared := newSharedJSON()
+	shared := newJSONCache()
 	var records []evtlog.Record
 	for range len(shared.slots) {
 		records = append(records, liveRecord(`{"stream": 1}`), liveRecord(`{"stream": 2}`))
@@ -31,7 +31,7 @@ func TestSharedJSONDistinguishesRecordsWithOneID(t *testing.T) {
 
 func TestSharedJSONKeepsNoRecordInMemory(t *testing.T) {
 	t.Parallel()
-	shared, rec := newSharedJSON(), liveRecord(`"erased"`)
+	shared, rec := newJSONCache(), liveRecord(`"erased"`)
 	fields := weak.Make(&rec.Fields[0])
 	shared.append(nil, rec)
 	runtime.GC()

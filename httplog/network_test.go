@@ -82,7 +82,7 @@ func TestClientsWaitWhileRedisIsAway(t *testing.T) {
 func TestUncertainAppendShowsOnlyItsID(t *testing.T) {
 	w := httptest.NewRecorder()
 	h := &Handler{opts: Options{}.withDefaults()}
-	h.reject(w, httptest.NewRequest("POST", "/cm/feed", nil), &evtlog.UncertainError{ID: evtid.Max, Err: errors.New("dial 10.0.0.7")})
+	h.writeError(w, httptest.NewRequest("POST", "/cm/feed", nil), &evtlog.UncertainError{ID: evtid.Max, Err: errors.New("dial 10.0.0.7")})
 	if text := w.Body.String(); w.Code != 504 || !strings.Contains(text, evtid.Max.String()) || strings.Contains(text, "10.0.0.7") {
 		t.Errorf("%d %s", w.Code, text)
 	}
@@ -90,7 +90,7 @@ func TestUncertainAppendShowsOnlyItsID(t *testing.T) {
 
 func TestFrozenRedisIsNotUpToDate(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, Options{LongPoll: 100 * time.Millisecond, EventStream: 100 * time.Millisecond})
+	s := newSite(t, Options{LongPollTimeout: 100 * time.Millisecond, EventStreamTimeout: 100 * time.Millisecond})
 	s.append(1)
 	s.redis.Pause()
 	defer s.redis.Resume()
@@ -118,7 +118,7 @@ func (w flushingWriter) Flush() {
 
 func TestRecordsPassMiddlewareThatCompresses(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, Options{EventStream: time.Hour})
+	s := newSite(t, Options{EventStreamTimeout: time.Hour})
 	id := s.append(1)[0].String()
 	for name, wrap := range map[string]func(opaqueWriter) http.ResponseWriter{
 		"without Flush": func(w opaqueWriter) http.ResponseWriter { return w },
@@ -226,7 +226,7 @@ func TestLongArraysAreRejected(t *testing.T) {
 
 func TestShortLiveResponsesHaveTheStoredRecords(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, Options{LongPoll: time.Nanosecond, EventStream: time.Nanosecond})
+	s := newSite(t, Options{LongPollTimeout: time.Nanosecond, EventStreamTimeout: time.Nanosecond})
 	id := s.append(1)[0].String()
 	for _, live := range []string{"long-poll", "sse"} {
 		s.get("/cm/feed?offset=-1&live="+live).want(t, live, 200, id)
@@ -235,11 +235,11 @@ func TestShortLiveResponsesHaveTheStoredRecords(t *testing.T) {
 
 func TestReadersCatchUpWhileSlowClientsUseTheBudget(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, Options{EventStream: time.Nanosecond})
+	s := newSite(t, Options{EventStreamTimeout: time.Nanosecond})
 	const records = 100
 	event := `"` + strings.Repeat("x", 1000) + `"`
 	end := s.do("POST", "/cm/feed", "["+event+strings.Repeat(","+event, records-1)+"]").next()
-	s.h.sending.used.Store(budgetBytes)
+	s.h.responseBudget.used.Store(budgetBytes)
 	ids := regexp.MustCompile(`\{"id":"(\w+)"`)
 	for _, live := range []string{"", "&live=long-poll", "&live=sse"} {
 		got := 0

@@ -14,34 +14,40 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
+// This file serves the idempotent producers of the Durable Streams protocol. A producer identifies
+// itself with Producer-Id and numbers its batches with Producer-Epoch and Producer-Seq. The server
+// appends the batches in order and ignores duplicates. [producer.Decide] holds the rules, and this
+// file turns its verdicts into retries and HTTP responses.
+
 const (
 	// maxProducerID is the length of the longest Producer-Id in bytes.
 	maxProducerID = 256
-	// producerBits is the size of an epoch and of a sequence number, which JavaScript has to count exactly.
+	// producerBits limits epochs and sequence numbers to the integers that JavaScript represents
+	// exactly.
 	producerBits = 53
-	// A batch that has overtaken an earlier one is tried again after pauses that double from firstGapPause
-	// to lastGapPause. So a client rarely has to send it twice.
-	firstGapPause = 10 * time.Millisecond
-	lastGapPause  = 320 * time.Millisecond
-	// maxDeferred limits the memory of deferredBatches.
+	// When a batch arrives before its predecessor, the handler retries it with a backoff that
+	// doubles from minGapBackoff to maxGapBackoff, so that the client rarely has to resend it.
+	minGapBackoff = 10 * time.Millisecond
+	maxGapBackoff = 320 * time.Millisecond
+	// maxDeferred is the maximum number of entries in deferredBatches.
 	maxDeferred = 10_000
 )
 
 // producerBatch is the request of an idempotent producer.
 type producerBatch struct {
 	log producer.Log
-	batchName
+	batchID
 }
 
-// batchName identifies a batch among all those of a handler.
-type batchName struct {
+// batchID identifies a producer's batch across all streams of a handler.
+type batchID struct {
 	path, key, id string
 	epoch, seq    uint64
-	scope         scope
+	scope         idempotencyScope
 }
 
 // parseProducer reads the headers of an idempotent producer. It returns nil if the request has none of them.
-func parseProducer(r *http.Request, log runtime.Log, scope scope) (*producerBatch, error) {
+func parseProducer(r *http.Request, log runtime.Log, scope idempotencyScope) (*producerBatch, error) {
 	ids, epochs, seqs := r.Header["Producer-Id"], r.Header["Producer-Epoch"], r.Header["Producer-Seq"]
 	if len(ids)+len(epochs)+len(seqs) == 0 {
 		return nil, nil
@@ -54,30 +60,32 @@ func parseProducer(r *http.Request, log runtime.Log, scope scope) (*producerBatc
 	}
 	epoch, epochErr := strconv.ParseUint(epochs[0], 10, producerBits)
 	seq, seqErr := strconv.ParseUint(seqs[0], 10, producerBits)
-	if epochErr != nil || seqErr != nil {
+	if errors.Join(epochErr, seqErr) != nil {
 		return nil, badRequest("Producer-Epoch is %.40q and Producer-Seq %.40q; send whole numbers from 0 to 2^%d-1", epochs[0], seqs[0], producerBits)
 	}
-	return &producerBatch{runtime.ProducerLog(log), batchName{r.URL.Path, keyOf(log), ids[0], epoch, seq, scope}}, nil
+	return &producerBatch{runtime.ProducerLog(log), batchID{r.URL.Path, keyOf(log), ids[0], epoch, seq, scope}}, nil
 }
 
-// part returns part i of a batch that has n. It expects to be the producer's next one.
+// part describes part i of a batch that was split into n parts. It assumes the normal case, in
+// which the part directly follows the producer's previous append.
 func (b *producerBatch) part(i, n int) producer.Part {
 	at := producer.Position{Epoch: b.epoch, Seq: b.seq, Part: uint64(i)}
 	return producer.Part{Producer: b.scope.qualify(b.id), At: at, Last: i == n-1, Expected: &at}
 }
 
-// append appends one part if it is the producer's next one, or finds that it is a repeat.
-func (b *producerBatch) append(ctx context.Context, deferred *deferredBatches, part producer.Part, records, rest [][]evtlog.Field) (id evtlog.ID, repeated bool, err error) {
-	for pause := firstGapPause; ; {
-		id, repeated, err = b.log.Append(ctx, part, records, rest)
+// append appends one part of the batch, or reports that the part is a duplicate. If an earlier
+// batch is missing, append waits briefly for that batch before it fails.
+func (b *producerBatch) append(ctx context.Context, deferred *deferredBatches, part producer.Part, records, rest [][]evtlog.Field) (id evtlog.ID, duplicate bool, err error) {
+	for delay := minGapBackoff; ; {
+		id, duplicate, err = b.log.Append(ctx, part, records, rest)
 		unexpected, ok := errors.AsType[*producer.StateError](err)
 		if !ok {
-			return id, repeated, b.explain(err)
+			return id, duplicate, b.clientError(err)
 		}
 		state := unexpected.State
 		verdict, missing := producer.Decide(state, part.At)
 		if verdict == producer.Unsure {
-			wasDeferred := deferred.take(b.batchName)
+			wasDeferred := deferred.take(b.batchID)
 			if wasDeferred {
 				verdict = producer.Accept
 			}
@@ -86,47 +94,51 @@ func (b *producerBatch) append(ctx context.Context, deferred *deferredBatches, p
 		case verdict == producer.Accept:
 			part.Expected = state.Next
 		case verdict == producer.Behind:
-			return id, false, b.behind(state.Next.Epoch)
-		case pause <= lastGapPause:
-			sleep(ctx, pause) // the next attempt checks ctx
-			pause *= 2
+			return id, false, b.staleError(state.Next.Epoch)
+		case delay <= maxGapBackoff:
+			sleep(ctx, delay) // the next attempt checks ctx
+			delay *= 2
 		case verdict == producer.Unsure:
-			deferred.add(b.batchName)
-			return id, false, b.gap(missing)
+			deferred.add(b.batchID)
+			return id, false, b.gapError(missing)
 		default:
-			return id, false, b.gap(missing)
+			return id, false, b.gapError(missing)
 		}
 	}
 }
 
-// explain returns the error of an append as the client has to see it. It returns nil for nil.
-func (b *producerBatch) explain(err error) error {
+// clientError converts an append error to a status that producer clients handle correctly. It
+// returns nil if err is nil.
+func (b *producerBatch) clientError(err error) error {
 	if errors.Is(err, evtlog.ErrIdempotencyMismatch) {
-		return b.behind(b.epoch)
+		return b.staleError(b.epoch)
 	}
-	if status, _ := statusOf(err); status == http.StatusConflict { // the client takes each 409 for a gap, and waits
-		return &rejection{http.StatusUnprocessableEntity, err}
+	if status, _ := statusOf(err); status == http.StatusConflict { // clients treat every 409 as a sequence gap, and wait
+		return &statusError{http.StatusUnprocessableEntity, err}
 	}
 	return err
 }
 
-// behind rejects a batch whose number is used up. The protocol would reply 204 within the same epoch,
-// and so drop the records of a program that has started again from 0. After a 403 a client can claim the next epoch.
-func (b *producerBatch) behind(epoch uint64) error {
+// staleError returns the 403 error for a batch whose number has already been used, after which the
+// client can claim the next epoch. The protocol specifies 204 within the same epoch, but that would
+// silently drop the records of a program that restarted from sequence number 0.
+func (b *producerBatch) staleError(epoch uint64) error {
 	err := fmt.Errorf("nothing was appended: the producer %q is in epoch %d, and past batch %d of epoch %d; continue with a higher epoch, or with another Producer-Id", b.id, epoch, b.seq, b.epoch)
-	return &withHeaders{&rejection{http.StatusForbidden, err}, map[string]uint64{"Producer-Epoch": epoch}}
+	return &headerError{&statusError{http.StatusForbidden, err}, map[string]uint64{"Producer-Epoch": epoch}}
 }
 
-// gap rejects a batch that the client is to repeat once the batch missing is confirmed.
-func (b *producerBatch) gap(missing uint64) error {
+// gapError returns the 409 error that tells the client to resend this batch after the batch with
+// sequence number missing has been confirmed.
+func (b *producerBatch) gapError(missing uint64) error {
 	err := fmt.Errorf("nothing was appended: batch %d of the producer %q is missing; repeat batch %d once that one is confirmed", missing, b.id, b.seq)
-	return &withHeaders{&rejection{http.StatusConflict, err}, map[string]uint64{"Producer-Expected-Seq": missing, "Producer-Received-Seq": b.seq}}
+	return &headerError{&statusError{http.StatusConflict, err}, map[string]uint64{"Producer-Expected-Seq": missing, "Producer-Received-Seq": b.seq}}
 }
 
-// reply confirms a batch: with 200 if it is new, and with 204 and the highest confirmed number if it is a repeat.
-func (b *producerBatch) reply(w http.ResponseWriter, r *http.Request, done appended) error {
+// confirm responds with 200 for a new batch. For a duplicate it responds with 204 and the highest
+// confirmed sequence number.
+func (b *producerBatch) confirm(w http.ResponseWriter, r *http.Request, done appendResult) error {
 	status, highest := http.StatusOK, b.seq
-	if done.written == 0 {
+	if done.newRecords == 0 {
 		state, err := b.log.State(r.Context(), b.scope.qualify(b.id))
 		if err != nil {
 			return err
@@ -142,25 +154,29 @@ func (b *producerBatch) reply(w http.ResponseWriter, r *http.Request, done appen
 	return nil
 }
 
-// deferredBatches has the batches that got 409 after the verdict Unsure. A client repeats such a batch
-// only after the one before it was confirmed. If the verdict is then still Unsure, Redis has forgotten
-// that one, and the batch is accepted. A batch that is dropped from here only gets another 409.
+// deferredBatches remembers the batches that were rejected with 409 after the verdict
+// [producer.Unsure], which means that the previous batch is either still in flight or forgotten by
+// Redis.
+//
+// A client resends a rejected batch only after the previous batch was confirmed. If the verdict is
+// then still Unsure, Redis must have forgotten the previous batch, and the resent batch is
+// accepted. Evicting an entry is safe, and only causes another 409.
 type deferredBatches struct {
 	mu    sync.Mutex
-	names map[batchName]bool
+	names map[batchID]bool
 }
 
-func (d *deferredBatches) add(name batchName) {
+func (d *deferredBatches) add(name batchID) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.names == nil || len(d.names) >= maxDeferred {
-		d.names = map[batchName]bool{}
+		d.names = map[batchID]bool{}
 	}
 	d.names[name] = true
 }
 
 // take removes a batch, and reports whether it was deferred.
-func (d *deferredBatches) take(name batchName) bool {
+func (d *deferredBatches) take(name batchID) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	found := d.names[name]

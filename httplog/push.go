@@ -22,38 +22,44 @@ import (
 const (
 	pushTimeout   = 30 * time.Second
 	maxRetryAfter = time.Hour
-	// minSecret is the length in base64 of the 24 bytes that Standard Webhooks asks for.
-	minSecret = 32
+	// minSecretLength is the base64 length of the 24 bytes that Standard Webhooks requires.
+	minSecretLength = 32
 )
 
-// Push returns a handler that POSTs each record to endpoint as JSON, in the form that
-// "evtlog replay" prints. So a worker in any language gets the retries, the order and the dead
-// letters of a group. Take endpoint from your configuration, never from a client.
+// Push returns a consumer handler that POSTs each record to the URL endpoint, as JSON in the format
+// of "evtlog replay". It gives a webhook written in any language the retries, ordering and dead
+// letters of a consumer group. Take endpoint from your configuration, never from a client.
 //
-// A status of 2xx acknowledges the record, and 422 dead-letters it. Anything else is a failed
-// attempt, also a redirect, or no response within 30 seconds. Retry-After sets the pause, up to an hour.
+// A 2xx response acknowledges the record, and 422 makes it a dead letter. Any other response,
+// including a redirect, counts as a failed attempt, as does a timeout after 30 seconds. A
+// Retry-After header sets the delay before the next attempt, up to one hour.
 //
-// The headers Webhook-Id and Idempotency-Key have the record's id with a suffix for its stream and
-// group, so only a repeat has the same value: deduplicate on it. Evtlog-Stream, Evtlog-Group and
-// Evtlog-Attempts describe the delivery. secret signs the request as [Standard Webhooks] specifies:
-// it is "whsec_" and at least 24 random bytes in base64. With "" the request is not signed. The
-// error is an [*evtlog.ConfigError].
+// The request headers Webhook-Id and Idempotency-Key identify the record, stream and group. Their
+// value is the same only for a redelivery, so the receiver can use it to deduplicate. The headers
+// Evtlog-Stream, Evtlog-Group and Evtlog-Attempts describe the delivery.
+//
+// If secret is not empty, requests are signed as [Standard Webhooks] specifies. A secret consists
+// of "whsec_" followed by at least 24 random bytes in base64.
+//
+// Push returns an [*evtlog.ConfigError] if endpoint or secret is invalid.
 //
 // [Standard Webhooks]: https://www.standardwebhooks.com
 func Push(endpoint, secret string) (evtlog.Handler, error) {
 	u, err := url.Parse(endpoint)
-	if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" {
+	isHTTP := err == nil && u.Host != "" && (u.Scheme == "http" || u.Scheme == "https")
+	if !isHTTP {
 		return nil, &evtlog.ConfigError{Field: "push", Reason: "it is not an http:// or https:// URL", Hint: "write one such as http://127.0.0.1:8080/orders"}
 	}
 	p := &pusher{endpoint: endpoint, host: u.Host, client: http.Client{
 		Timeout: pushTimeout,
-		// Each worker keeps its connection.
+		// Allow enough idle connections for every consumer worker to reuse one.
 		Transport:     &http.Transport{Proxy: http.ProxyFromEnvironment, MaxIdleConnsPerHost: 1000, IdleConnTimeout: time.Minute},
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}}
 	if secret != "" {
 		p.signer, err = webhooks.NewWebhook(secret)
-		if err != nil || len(strings.TrimPrefix(secret, "whsec_")) < minSecret {
+		validSecret := err == nil && len(strings.TrimPrefix(secret, "whsec_")) >= minSecretLength
+		if !validSecret {
 			return nil, &evtlog.ConfigError{Field: "secret", Reason: "it is not 24 or more bytes in base64", Hint: "make one with: echo whsec_$(openssl rand -base64 32)"}
 		}
 	}
@@ -68,7 +74,7 @@ type pusher struct {
 }
 
 func (p *pusher) push(ctx context.Context, d evtlog.Delivery) error {
-	req, err := p.request(ctx, d)
+	req, err := p.newRequest(ctx, d)
 	if err != nil {
 		return fmt.Errorf("push to %s: %w", p.host, err)
 	}
@@ -77,7 +83,7 @@ func (p *pusher) push(ctx context.Context, d evtlog.Delivery) error {
 		return fmt.Errorf("push to %s: %w", p.host, errors.Unwrap(err)) // without the URL
 	}
 	defer res.Body.Close()
-	body, _ := io.ReadAll(io.LimitReader(res.Body, 64<<10)) // the status decides
+	body, _ := io.ReadAll(io.LimitReader(res.Body, 64<<10)) // the body is only used in the error message
 	if res.StatusCode/100 == 2 {
 		return nil
 	}
@@ -85,13 +91,13 @@ func (p *pusher) push(ctx context.Context, d evtlog.Delivery) error {
 	if res.StatusCode == http.StatusUnprocessableEntity {
 		return evtlog.Dead(err.Error())
 	}
-	if pause := retryAfterOf(res.Header.Get("Retry-After")); pause > 0 {
-		return evtlog.RetryAfter(min(pause, maxRetryAfter), err)
+	if delay := parseRetryAfter(res.Header.Get("Retry-After")); delay > 0 {
+		return evtlog.RetryAfter(min(delay, maxRetryAfter), err)
 	}
 	return err
 }
 
-func (p *pusher) request(ctx context.Context, d evtlog.Delivery) (*http.Request, error) {
+func (p *pusher) newRequest(ctx context.Context, d evtlog.Delivery) (*http.Request, error) {
 	body := recordjson.Append(nil, d.Record)
 	id, now := pushID(d), time.Now()
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, p.endpoint, bytes.NewReader(body))
@@ -111,15 +117,17 @@ func (p *pusher) request(ctx context.Context, d evtlog.Delivery) (*http.Request,
 	return req, err
 }
 
-// pushID identifies a push at a worker that serves several streams or groups. A record's id is
-// unique only in its stream. The names are hashed, because a Webhook-Id must have no full stop.
+// pushID returns the Webhook-Id of a delivery. It includes the stream and group, because one
+// endpoint may serve several of them and a record ID is unique only within its stream. The names
+// are hashed because a Webhook-Id must not contain a period.
 func pushID(d evtlog.Delivery) string {
 	sum := sha256.Sum256([]byte(d.Stream.String() + " " + d.Group))
 	return fmt.Sprintf("%s_%x", d.ID, sum[:8])
 }
 
-// retryAfterOf reads seconds or a date. It returns 0 for anything else.
-func retryAfterOf(header string) time.Duration {
+// parseRetryAfter parses a Retry-After header in seconds or as a date. It returns 0 if the header
+// is malformed.
+func parseRetryAfter(header string) time.Duration {
 	if at, err := http.ParseTime(header); err == nil {
 		return time.Until(at)
 	}

@@ -17,22 +17,21 @@ import (
 	"github.com/evtlog/evtlog/internal/codec/recordjson"
 	"github.com/evtlog/evtlog/internal/codec/timearg"
 	"github.com/evtlog/evtlog/internal/engine/staleness"
-	"github.com/evtlog/evtlog/internal/http/httpio"
 	"github.com/evtlog/evtlog/runtime"
 )
 
-// readRequest is a GET or HEAD of a stream.
+// readRequest holds the parameters and the progress of a GET or HEAD request.
 type readRequest struct {
 	w      http.ResponseWriter
 	r      *http.Request
 	stream *runtime.Stream
-	// log is the stream, or the key that the request names.
+	// log is the log to read: the key named in the query, or else the whole stream.
 	log runtime.Log
 	// live is "long-poll", "sse", or "" for a read that does not wait.
 	live   string
 	encode encoder
 	from   position
-	// to is the last id of a read that is not live, zero for the end of the log.
+	// to is the inclusive upper bound of the read, or zero to read to the end of the log.
 	to evtid.ID
 	// cursor is the Stream-Cursor of the reply.
 	cursor string
@@ -41,30 +40,29 @@ type readRequest struct {
 }
 
 var (
-	errDraining = &rejection{http.StatusServiceUnavailable, errors.New("the server is stopping; repeat the request")}
-	errSlow     = &rejection{http.StatusServiceUnavailable, errors.New("the stream could not be read in time; repeat the request later")}
-	errFull     = &rejection{http.StatusServiceUnavailable, errors.New("too many live readers; repeat the request later")}
+	errDraining       = &statusError{http.StatusServiceUnavailable, errors.New("the server is stopping; repeat the request")}
+	errReadTimeout    = &statusError{http.StatusServiceUnavailable, errors.New("the stream could not be read in time; repeat the request later")}
+	errTooManyReaders = &statusError{http.StatusServiceUnavailable, errors.New("too many live readers; repeat the request later")}
 )
 
-// parseRead reads the headers and parameters that say what to read.
 func (h *Handler) parseRead(w http.ResponseWriter, r *http.Request, name evtlog.StreamName, query url.Values) (*readRequest, error) {
-	stream, _, err := h.stream(r, name)
+	stream, _, err := h.openStream(r, name)
 	if err != nil {
 		return nil, err
 	}
-	log, err := selectKey(stream, query)
+	log, err := selectLog(stream, query)
 	if err != nil {
 		return nil, err
 	}
 	for _, parameter := range []string{"live", "from", "to"} {
-		if _, err := single(parameter, query[parameter]); err != nil {
+		if _, err := singleValue(parameter, query[parameter]); err != nil {
 			return nil, err
 		}
 	}
 	if page := query.Get("page"); page != "" && page != "true" {
 		return nil, badRequest("page=%.40s: write page=true, or leave it out; offset says where a page begins", page)
 	}
-	from, err := begin(query, r.Header.Get("Last-Event-ID"))
+	from, err := parseStart(query, r.Header.Get("Last-Event-ID"))
 	if err != nil {
 		return nil, err
 	}
@@ -73,13 +71,13 @@ func (h *Handler) parseRead(w http.ResponseWriter, r *http.Request, name evtlog.
 		live: query.Get("live"), encode: recordjson.Append, cursor: nextCursor(time.Now(), query.Get("cursor")),
 	}
 	if q.live != "" {
-		q.encode = h.encoded.append
+		q.encode = h.jsonCache.append
 	}
-	return q, q.narrow(query)
+	return q, q.applyRange(query)
 }
 
-// read serves GET and HEAD.
-func (h *Handler) read(q *readRequest) error {
+// serveRead serves GET and HEAD.
+func (h *Handler) serveRead(q *readRequest) error {
 	q.w.Header().Set("Content-Type", jsonType)
 	if q.r.Method == http.MethodHead {
 		last, err := headOffset(q.r.Context(), q.stream, q.log)
@@ -97,20 +95,21 @@ func (h *Handler) read(q *readRequest) error {
 		q.from.after = end
 	}
 	if q.live == "" {
-		return h.catchUp(q)
+		return h.serveCatchUp(q)
 	}
-	leave, err := h.enter()
+	release, err := h.acquireLiveSlot()
 	if err != nil {
 		return err
 	}
-	defer leave()
+	defer release()
 	if q.live == "sse" {
-		return h.events(q)
+		return h.serveEvents(q)
 	}
-	return h.longPoll(q)
+	return h.serveLongPoll(q)
 }
 
-// headOffset returns the id for if-last: that of the newest record that exists.
+// headOffset returns the offset for a HEAD response. This is the ID of the newest existing record,
+// which a client can pass as if-last.
 func headOffset(ctx context.Context, stream *runtime.Stream, log runtime.Log) (evtid.ID, error) {
 	if _, keyed := log.(*runtime.Key); keyed {
 		return log.Last(ctx)
@@ -133,9 +132,10 @@ func headOffset(ctx context.Context, stream *runtime.Stream, log runtime.Log) (e
 	return last, err
 }
 
-// begin returns where a GET begins. An EventSource that reconnects repeats its first
-// URL, and sends the offset that it has reached as Last-Event-ID.
-func begin(query url.Values, lastEventID string) (position, error) {
+// parseStart returns the position at which a GET starts. Last-Event-ID takes precedence over the
+// offset parameter, because a reconnecting EventSource reuses its original URL and sends its
+// current offset in that header.
+func parseStart(query url.Values, lastEventID string) (position, error) {
 	live, offsets := query.Get("live"), query["offset"]
 	switch live {
 	case "", "long-poll", "sse":
@@ -158,43 +158,44 @@ func begin(query url.Values, lastEventID string) (position, error) {
 	return position{}, nil
 }
 
-// enter counts a live reader, unless there are Options.MaxLive of them.
-func (h *Handler) enter() (leave func(), err error) {
+// acquireLiveSlot admits a live reader, unless the handler is draining or Options.MaxLive is
+// reached.
+func (h *Handler) acquireLiveSlot() (release func(), err error) {
 	if h.draining.Err() != nil {
 		return nil, errDraining
 	}
 	select {
-	case h.live <- struct{}{}:
-		return func() { <-h.live }, nil
+	case h.liveReaders <- struct{}{}:
+		return func() { <-h.liveReaders }, nil
 	default:
-		return nil, errFull
+		return nil, errTooManyReaders
 	}
 }
 
-// catchUp replies with the records that are in the log now.
-func (h *Handler) catchUp(q *readRequest) error {
+// serveCatchUp responds with existing records, without waiting for new ones.
+func (h *Handler) serveCatchUp(q *readRequest) error {
 	if q.from.end {
-		return h.write(q, runtime.Page{UpToDate: true})
+		return h.writePage(q, runtime.Page{UpToDate: true})
 	}
 	page, err := h.readPage(q)
 	if err != nil {
 		return err
 	}
-	page = h.sending.fit(through(page, q.to), q.encode)
-	if !page.UpToDate && wantsWhole(q.r) {
-		return h.writeWhole(q, page)
+	page = h.responseBudget.fitPage(truncatePage(page, q.to), q.encode)
+	if !page.UpToDate && wantsAllPages(q.r) {
+		return h.serveAllPages(q, page)
 	}
 	next := nextOffset(q.from.after, page)
-	// An erasure changes only the number of records between two offsets.
+	// The records between two offsets can only change by erasure, which changes their count.
 	tag := fmt.Sprintf(`"%s:%s:%d"`, formatOffset(q.from.after), formatOffset(next), len(page.Records))
 	q.w.Header().Set("ETag", tag)
 	// A cache may send a list, and a proxy that compresses puts W/ before the tag.
 	if strings.Contains(q.r.Header.Get("If-None-Match"), tag) {
-		q.describe(page)
+		q.setPageHeaders(page)
 		q.w.WriteHeader(http.StatusNotModified)
 		return nil
 	}
-	return h.write(q, page)
+	return h.writePage(q, page)
 }
 
 // readTimeout limits a read that does not wait for new records.
@@ -203,62 +204,68 @@ const readTimeout = 15 * time.Second
 func (h *Handler) readPage(q *readRequest) (runtime.Page, error) {
 	ctx, cancel := context.WithTimeout(q.r.Context(), readTimeout)
 	defer cancel()
-	leave, err := h.reads.Enter(ctx)
+	release, err := h.reads.Enter(ctx)
 	if err != nil {
 		return runtime.Page{}, err
 	}
-	defer leave()
+	defer release()
 	return runtime.ReadPage(ctx, q.log, q.from.after)
 }
 
-// longPoll replies with the records after the offset as soon as there are some.
-func (h *Handler) longPoll(q *readRequest) error {
+// serveLongPoll replies with the records after the offset as soon as there are some.
+func (h *Handler) serveLongPoll(q *readRequest) error {
 	q.w.Header().Set("Stream-Cursor", q.cursor)
-	ctx, cancel := h.liveContext(q.r.Context(), h.opts.LongPoll)
+	ctx, cancel := h.liveContext(q.r.Context(), h.opts.LongPollTimeout)
 	defer cancel()
-	page, err := h.next(ctx, q)
-	if err == nil && len(page.Records) == 0 {
-		q.upToDate = true
-		page, err = h.next(ctx, q)
-	}
+	page, err := h.nextLivePage(ctx, q)
 	if err != nil {
 		return err
 	}
-	if len(page.Records) > 0 {
-		return h.write(q, page)
+	if len(page.Records) == 0 {
+		q.upToDate = true
+		page, err = h.nextLivePage(ctx, q)
+		if err != nil {
+			return err
+		}
 	}
-	q.describe(page)
+	if len(page.Records) > 0 {
+		return h.writePage(q, page)
+	}
+	q.setPageHeaders(page)
 	q.w.WriteHeader(http.StatusNoContent)
 	return nil
 }
 
-// next returns the next page of a live reader. A reader that is up to date waits for records, and
-// gets an empty page if ctx ends first. Each call starts a new follower, so that no records that
-// were read ahead stay in memory while a slow client accepts the page.
-func (h *Handler) next(ctx context.Context, q *readRequest) (runtime.Page, error) {
+// nextLivePage returns the next page for a live reader. If the reader is up to date, it waits for
+// records and returns an empty page when ctx ends. Each call starts a new iterator, so that no
+// read-ahead stays in memory while a slow client receives the page.
+func (h *Handler) nextLivePage(ctx context.Context, q *readRequest) (runtime.Page, error) {
 	if !q.upToDate {
 		// This read does not wait for records, so it may finish even if the response is due to end.
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(q.r.Context(), readTimeout)
 		defer cancel()
-		leave, err := h.reads.Enter(ctx)
+		release, err := h.reads.Enter(ctx)
 		if err != nil {
-			return runtime.Page{}, errSlow
+			return runtime.Page{}, errReadTimeout
 		}
-		defer leave()
+		defer release()
 	}
 	for page, err := range runtime.FollowPages(ctx, q.log, q.from.after) {
-		if err != nil || len(page.Records) > 0 || !q.upToDate {
-			return h.sending.fit(page, q.encode), err
+		if err != nil {
+			return page, err
+		}
+		if len(page.Records) > 0 || !q.upToDate {
+			return h.responseBudget.fitPage(page, q.encode), nil
 		}
 	}
 	if !q.upToDate {
-		return runtime.Page{}, errSlow
+		return runtime.Page{}, errReadTimeout
 	}
 	return runtime.Page{UpToDate: true}, q.r.Context().Err()
 }
 
-// liveContext ends with the request, after d, or if the handler is drained.
+// liveContext returns a context that ends with ctx, after d, or when the handler is drained.
 func (h *Handler) liveContext(ctx context.Context, d time.Duration) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithTimeout(ctx, d)
 	stop := context.AfterFunc(h.draining, cancel)
@@ -268,9 +275,9 @@ func (h *Handler) liveContext(ctx context.Context, d time.Duration) (context.Con
 	}
 }
 
-// describe sets the headers that say where a page ends. The client may keep a full page for as
-// long as any other copy, because only the removal of records changes it.
-func (q *readRequest) describe(page runtime.Page) {
+// setPageHeaders sets the next offset and the caching headers. A page that ends before the end of
+// the log changes only if records are removed, so clients may cache it for [staleness.MaxAge].
+func (q *readRequest) setPageHeaders(page runtime.Page) {
 	head := q.w.Header()
 	head.Set("Stream-Next-Offset", formatOffset(nextOffset(q.from.after, page)))
 	if page.UpToDate {
@@ -281,25 +288,24 @@ func (q *readRequest) describe(page runtime.Page) {
 	}
 }
 
-// write replies with a page.
-func (h *Handler) write(q *readRequest, page runtime.Page) error {
-	body := q.encode.array(h.buffers.get(replySize(page.Records)), page.Records)
+func (h *Handler) writePage(q *readRequest, page runtime.Page) error {
+	body := q.encode.appendArray(h.buffers.get(replySize(page.Records)), page.Records)
 	defer h.buffers.put(body)
-	release, err := h.sending.reserve(int64(len(body)))
+	release, err := h.responseBudget.reserve(int64(len(body)))
 	if err != nil {
 		return err
 	}
 	defer release()
-	q.describe(page)
-	// Without the length, a proxy that speaks HTTP/1.0 takes a page that was cut off for a whole one.
-	if head := q.w.Header(); head.Get("Content-Encoding") == "" { // else middleware compresses
+	q.setPageHeaders(page)
+	// Without Content-Length, an HTTP/1.0 proxy cannot detect a truncated page.
+	if head := q.w.Header(); head.Get("Content-Encoding") == "" { // set if middleware compresses the body
 		head.Set("Content-Length", strconv.Itoa(len(body)))
 	}
-	_, _ = q.w.Write(body) // an error means that the client has gone
+	_, _ = q.w.Write(body) // fails only if the client has disconnected
 	return nil
 }
 
-// nextOffset returns the offset behind a page that begins after an id.
+// nextOffset returns the ID of the last record of page, or after if the page is empty.
 func nextOffset(after evtid.ID, page runtime.Page) evtid.ID {
 	if n := len(page.Records); n > 0 {
 		return page.Records[n-1].ID
@@ -307,7 +313,7 @@ func nextOffset(after evtid.ID, page runtime.Page) evtid.ID {
 	return after
 }
 
-// firstOffset is the offset of an empty stream: the lowest id that can be written.
+// firstOffset represents the zero ID in responses. It is the offset of an empty stream.
 const firstOffset = "EVT00000000000"
 
 // position is where a read begins: after an id, or at the end of the log.
@@ -343,8 +349,10 @@ const cursorInterval = 20 * time.Second
 
 var cursorEpoch = time.Date(2024, time.October, 9, 0, 0, 0, 0, time.UTC)
 
-// nextCursor returns the number of the current interval, and always a higher one than
-// the client sent. So a proxy's cache does not repeat an old reply forever.
+// nextCursor returns the Stream-Cursor for a live response. Clients copy the cursor into their next
+// URL, which prevents a caching proxy from serving the same response forever. The cursor is the
+// number of the current time interval, raised if necessary to exceed the cursor that the client
+// sent.
 func nextCursor(now time.Time, sent string) string {
 	current := int64(now.Sub(cursorEpoch) / cursorInterval)
 	if n, err := strconv.ParseInt(sent, 10, 64); err == nil && n >= current && n < 1<<53 {
@@ -353,9 +361,9 @@ func nextCursor(now time.Time, sent string) string {
 	return strconv.FormatInt(current, 10)
 }
 
-// narrow applies the parameters from and to. from replaces only the beginning of the log,
-// because a client that continues repeats its URL with the offset that it has reached.
-func (q *readRequest) narrow(query url.Values) error {
+// applyRange applies the from and to parameters. from is ignored if the request has an offset other
+// than the beginning, because a client fetches later pages by adding an offset to its original URL.
+func (q *readRequest) applyRange(query url.Values) error {
 	if query.Get("to") != "" && query.Get("live") != "" {
 		return badRequest("a live read has no end; leave out to or live")
 	}
@@ -381,8 +389,9 @@ func (q *readRequest) narrow(query url.Values) error {
 	return nil
 }
 
-// through cuts a page after the id to, unless that is zero. A page that reaches to is up to date.
-func through(page runtime.Page, to evtid.ID) runtime.Page {
+// truncatePage removes the records with IDs above to, and marks a page that reaches to as up to
+// date. A zero to means no limit.
+func truncatePage(page runtime.Page, to evtid.ID) runtime.Page {
 	n, found := slices.BinarySearchFunc(page.Records, to, func(r evtlog.Record, id evtid.ID) int { return r.ID.Compare(id) })
 	if to.IsZero() || n == len(page.Records) {
 		return page
@@ -393,20 +402,21 @@ func through(page runtime.Page, to evtid.ID) runtime.Page {
 	return runtime.Page{Records: page.Records[:n], UpToDate: true}
 }
 
-// With live: false, the JavaScript client of the protocol takes the first reply for the whole stream,
-// even if Stream-Up-To-Date is absent. Its request differs in nothing from another fetch. So every fetch
-// with an offset gets all records in one reply, unless it asks for a page.
-
-// wantsWhole reports whether a read that is not live gets all its pages in one reply.
-func wantsWhole(r *http.Request) bool {
+// wantsAllPages reports whether a catch-up read must return all pages in one response.
+//
+// With live: false, the JavaScript client of Durable Streams treats the first response as the whole
+// stream, even without Stream-Up-To-Date. Its requests cannot be told apart from other fetch calls,
+// so every fetch with an offset receives all pages unless it sends the page parameter.
+func wantsAllPages(r *http.Request) bool {
 	query, agent := r.URL.Query(), r.UserAgent()
 	isFetch := r.Header.Get("Sec-Fetch-Mode") == "cors" || strings.HasPrefix(agent, "Bun/") || strings.HasPrefix(agent, "Deno/")
 	return isFetch && query.Has("offset") && !query.Has("page")
 }
 
-// writeWhole replies with a first page and all later ones, up to the present end of the log. It holds one
-// page at a time. A later error breaks the connection, so that no client takes a part for the whole.
-func (h *Handler) writeWhole(q *readRequest, page runtime.Page) error {
+// serveAllPages streams page and all later pages up to the current end of the log, holding one page
+// in memory at a time. An error during the response aborts the connection, so that the client
+// cannot mistake a partial result for a complete one.
+func (h *Handler) serveAllPages(q *readRequest, page runtime.Page) error {
 	end, err := q.stream.Admin().End(q.r.Context())
 	if err != nil {
 		return err
@@ -423,11 +433,11 @@ func (h *Handler) writeWhole(q *readRequest, page runtime.Page) error {
 	return nil
 }
 
-// writePages writes one JSON array.
+// writePages writes page and all later pages up to q.to as one JSON array.
 func (h *Handler) writePages(q *readRequest, page runtime.Page) (err error) {
 	opening := byte('[')
 	for {
-		page = h.sending.fit(through(page, q.to), q.encode)
+		page = h.responseBudget.fitPage(truncatePage(page, q.to), q.encode)
 		if len(page.Records) > 0 {
 			if err := h.writeElements(q, page, opening); err != nil {
 				return err
@@ -453,9 +463,9 @@ func (h *Handler) writePages(q *readRequest, page runtime.Page) (err error) {
 
 // writeElements writes a bracket or a comma, and then the records of a page.
 func (h *Handler) writeElements(q *readRequest, page runtime.Page, opening byte) error {
-	array := q.encode.array(h.buffers.get(replySize(page.Records)), page.Records)
+	array := q.encode.appendArray(h.buffers.get(replySize(page.Records)), page.Records)
 	defer h.buffers.put(array)
-	release, err := h.sending.reserve(int64(len(array)))
+	release, err := h.responseBudget.reserve(int64(len(array)))
 	if err != nil {
 		return err
 	}
@@ -463,115 +473,4 @@ func (h *Handler) writeElements(q *readRequest, page runtime.Page, opening byte)
 	array[0] = opening
 	_, err = q.w.Write(array[:len(array)-1])
 	return err
-}
-
-const (
-	// heartbeat is the longest silence in a response. Proxies and mobile networks close
-	// connections that are idle for 30 s or more.
-	heartbeat = 15 * time.Second
-	// quickReconnect is the client's pause after a response that ended as planned.
-	quickReconnect = 100 * time.Millisecond
-	// After a write, a reader of server-sent events pauses for gatherPerReader times the number of
-	// live readers, up to maxGather.
-	gatherPerReader = 100 * time.Microsecond
-	maxGather       = 10 * time.Millisecond
-)
-
-// events replies with server-sent events: "data" with the records, then "control" with the
-// offset behind them. The response ends after Options.EventStream, at an error, or if the handler
-// is drained. The client then reconnects, and gets the status of an error that lasts.
-func (h *Handler) events(q *readRequest) error {
-	ctx, cancel := h.liveContext(q.r.Context(), h.opts.EventStream)
-	defer cancel()
-	page, err := h.nextEvents(ctx, q)
-	if err != nil {
-		return err
-	}
-	out := httpio.StartEvents(q.w)
-	end, _ := ctx.Deadline()
-	for err == nil {
-		hasRecords := len(page.Records) > 0
-		sent := h.sendEvents(q, out, page)
-		if !sent || h.draining.Err() != nil {
-			return nil
-		}
-		if time.Now().After(end) || out.Buffered && hasRecords {
-			out.ReconnectIn(quickReconnect)
-			return nil
-		}
-		if hasRecords && page.UpToDate {
-			h.gather(ctx)
-		}
-		page, err = h.nextEvents(ctx, q)
-	}
-	return nil
-}
-
-// gather pauses, so that the next write has several records. A write for each record and reader would use
-// up the CPU, and delay appends and readers by more than this pause. A record after a quiet time is not delayed.
-func (h *Handler) gather(ctx context.Context) {
-	pause := min(time.Duration(len(h.live))*gatherPerReader, maxGather)
-	sleep(ctx, pause) // the next read checks ctx
-}
-
-// sleep waits for d, or until ctx ends.
-func sleep(ctx context.Context, d time.Duration) {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
-	}
-}
-
-// nextEvents is next, limited to the time until a heartbeat is due.
-func (h *Handler) nextEvents(ctx context.Context, q *readRequest) (runtime.Page, error) {
-	ctx, cancel := context.WithTimeout(ctx, heartbeat)
-	defer cancel()
-	return h.next(ctx, q)
-}
-
-// sendEvents sends a page, or a comment if the page has nothing new. It reports whether it could.
-func (h *Handler) sendEvents(q *readRequest, out *httpio.Events, page runtime.Page) bool {
-	if len(page.Records) == 0 && q.upToDate {
-		return out.Send([]byte(": waiting\n"))
-	}
-	q.upToDate = page.UpToDate
-	lines := q.appendEvents(h.buffers.get(replySize(page.Records)), page)
-	defer h.buffers.put(lines)
-	release, err := h.sending.reserve(int64(len(lines)))
-	if err != nil {
-		h.logFailure(q.r, err)
-		return false
-	}
-	defer release()
-	return out.Send(lines)
-}
-
-// fromEventSource reports whether a request looks like that of a browser's EventSource.
-func fromEventSource(r *http.Request) bool {
-	return r.Method == http.MethodGet && r.URL.Query().Get("live") == "sse" && strings.Contains(r.Header.Get("Accept"), "text/event-stream")
-}
-
-// appendEvents appends the events for a page. Each has the offset as its id, which an
-// EventSource sends back when it reconnects.
-func (q *readRequest) appendEvents(dst []byte, page runtime.Page) []byte {
-	q.from.after = nextOffset(q.from.after, page)
-	next := formatOffset(q.from.after)
-	if len(page.Records) > 0 {
-		dst = append(dst, "event: data\ndata:"...)
-		dst = q.encode.array(dst, page.Records)
-		dst = append(dst, "\nid:"...)
-		dst = append(dst, next...)
-		dst = append(dst, "\n\n"...)
-	}
-	dst = append(dst, "event: control\ndata:{\"streamNextOffset\":\""...)
-	dst = append(dst, next...)
-	dst = append(dst, `","streamCursor":"`...)
-	dst = append(dst, q.cursor...)
-	dst = append(dst, '"')
-	if page.UpToDate {
-		dst = append(dst, `,"upToDate":true`...)
-	}
-	dst = append(dst, "}\nid:"...)
-	dst = append(dst, next...)
-	return append(dst, "\n\n"...)
 }

@@ -143,7 +143,7 @@ func TestRefusedRequests(t *testing.T) {
 
 func TestLongPoll(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, Options{LongPoll: 100 * time.Millisecond})
+	s := newSite(t, Options{LongPollTimeout: 100 * time.Millisecond})
 	ids := s.append(1)
 	at := "/cm/feed?live=long-poll&offset="
 	s.get(at+"-1").want(t, "with a record there", 200, ids[0].String())
@@ -153,7 +153,7 @@ func TestLongPoll(t *testing.T) {
 		t.Errorf("without a record: %v", idle.head)
 	}
 
-	s.h.opts.LongPoll = time.Minute
+	s.h.opts.LongPollTimeout = time.Minute
 	for _, offset := range []string{ids[0].String(), "now"} {
 		got := make(chan reply)
 		go func() { got <- s.get(at + offset) }()
@@ -167,7 +167,7 @@ func TestLongPoll(t *testing.T) {
 // client comes back with the last id.
 func TestEvents(t *testing.T) {
 	t.Parallel()
-	s := newSite(t, Options{EventStream: 200 * time.Millisecond})
+	s := newSite(t, Options{EventStreamTimeout: 200 * time.Millisecond})
 	ids := s.append(1)
 	var got []string
 	last := ""
