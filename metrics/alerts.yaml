@@ -1,11 +1,11 @@
-# Alert rules for Prometheus. Load them with rule_files, and change the times and limits to
-# what your consumers promise. They need no particular name of a job.
+# Alert rules for Prometheus. Load them with rule_files, and adjust the thresholds to your
+# service level objectives. The rules work with any job name.
 groups:
   - name: evtlog
     rules:
-      # The three parts: a known target does not reply; a job has lost all its targets, as on Kubernetes;
-      # no program of evtlog is scraped at all.
-      - alert: EvtlogServerGone
+      # Fires if a known target is down, if a job has lost all its targets (as on Kubernetes),
+      # or if no evtlog process is scraped at all.
+      - alert: EvtlogServerDown
         expr: |
           (up == 0 and on (job, instance) last_over_time(evtlog_components[1d]))
           or on (job) (group by (job) (last_over_time(evtlog_components[1d])) unless group by (job) (evtlog_components))
@@ -15,21 +15,21 @@ groups:
         annotations:
           summary: "A server of evtlog does not reply"
           description: "Prometheus gets no metrics from it, so no other alert can fire. See whether it runs, and read the end of its log."
-      - alert: EvtlogRedisGone
+      - alert: EvtlogRedisDown
         expr: evtlog_tier_up{tier="redis"} == 0
         for: 1m
         labels: {severity: page}
         annotations:
           summary: "{{ $labels.instance }} cannot reach Redis"
           description: "Appends, reads and groups have stopped. The log and evtlog doctor say why."
-      - alert: EvtlogArchiveGone
+      - alert: EvtlogArchiveDown
         expr: evtlog_tier_up{tier="archive"} == 0
         for: 2m
         labels: {severity: page}
         annotations:
           summary: "{{ $labels.instance }} cannot reach the archive"
           description: "New records are in Redis only, until it is full, and older ones cannot be read. Run evtlog archive status."
-      - alert: EvtlogBucketGone
+      - alert: EvtlogBucketDown
         expr: evtlog_tier_up{tier="bucket"} == 0
         for: 5m
         labels: {severity: page}
@@ -49,7 +49,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "Group {{ $labels.group }} has not finished one record of {{ $labels.stream }} for {{ $value | humanizeDuration }}"
-          description: "Its handler fails or hangs, or the group has no member. evtlog doctor names the record."
+          description: "Its handler fails or hangs, or the group has no consumer. evtlog doctor names the record."
       - alert: EvtlogRequestsFail
         expr: |
           sum by (job, instance) (rate(evtlog_http_requests_total{code=~"5.."}[5m]))
@@ -92,7 +92,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "Group {{ $labels.group }} is {{ $value | humanizeDuration }} behind {{ $labels.stream }}"
-          description: "evtlog group info shows which member holds the oldest record."
+          description: "evtlog group info shows which consumer holds the oldest record."
       - alert: EvtlogDeadLetters
         expr: increase(evtlog_dead_lettered_total[15m]) > 0
         labels: {severity: ticket}
@@ -122,7 +122,7 @@ groups:
           description: "evtlog doctor names the setting and the remedy."
   - name: evtlog-archive-nodes
     rules:
-      # The second part counts for nodes that are all gone.
+      # The second term makes the alert fire even when all nodes are down.
       - alert: EvtlogArchiveWithoutLeader
         expr: (sum by (job) (evtlog_raft_is_leader) or 0 * group by (job) (last_over_time(evtlog_raft_is_leader[1d]))) == 0
         for: 30s

@@ -32,7 +32,7 @@ tests:
           - exp_labels: {severity: ticket, stream: cm/feed, group: notify}
             exp_annotations:
               summary: "Group notify is 24m 0s behind cm/feed"
-              description: "evtlog group info shows which member holds the oldest record."
+              description: "evtlog group info shows which consumer holds the oldest record."
   # On Kubernetes a target disappears with its pod. A pod that is replaced pages no one.
   - interval: 1m
     input_series:
@@ -45,9 +45,9 @@ tests:
       - series: up{job="unrelated",instance="u"}
         values: 0+0x20
     alert_rule_test:
-      - {eval_time: 9m, alertname: EvtlogServerGone}
+      - {eval_time: 9m, alertname: EvtlogServerDown}
       - eval_time: 13m
-        alertname: EvtlogServerGone
+        alertname: EvtlogServerDown
         exp_alerts:
           - exp_labels: {severity: page, job: serve}
             exp_annotations:

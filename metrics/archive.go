@@ -7,29 +7,29 @@ import (
 	"github.com/evtlog/evtlog/internal/storage/replicaapi"
 )
 
-// archiveMetrics are all families that NewArchive collects.
-var archiveMetrics family
+// archiveMetrics lists the metrics that NewArchive collects.
+var archiveMetrics metricSet
 
 var (
 	isLeader      = archiveMetrics.define(gauge, "raft_is_leader", "1 if this node leads the cluster.")
 	term          = archiveMetrics.define(gauge, "raft_term", "Raft term of this node.")
-	lastIndex     = archiveMetrics.define(gauge, "raft_last_index", "Newest entry in the log.")
+	lastIndex     = archiveMetrics.define(gauge, "raft_last_index", "Newest entry in the Raft log.")
 	commitIndex   = archiveMetrics.define(gauge, "raft_commit_index", "Newest committed entry.")
 	appliedIndex  = archiveMetrics.define(gauge, "raft_applied_index", "Newest applied entry.")
-	lastContact   = archiveMetrics.define(gauge, "raft_last_contact_seconds", "Time since the leader was heard; absent if never, or if this node leads.")
+	lastContact   = archiveMetrics.define(gauge, "raft_last_contact_seconds", "Time since the last contact with the leader. Absent on the leader and before the first contact.")
 	leaderChanges = archiveMetrics.define(counter, "raft_leader_changes_total", "Changes of leadership since the node started.")
 	members       = archiveMetrics.define(gauge, "raft_members", "Members of the cluster as this node knows them.", "kind")
-	peerUp        = archiveMetrics.define(gauge, "raft_peer_up", "0 if a member does not reply to the leader; only the leader has it.", "member")
+	peerUp        = archiveMetrics.define(gauge, "raft_peer_up", "0 if a member does not reply to the leader; reported only by the leader.", "member")
 	fileBytes     = archiveMetrics.define(gauge, "archive_file_bytes", "Size of archive.db.")
 	received      = archiveMetrics.define(counter, "raft_received_bytes_total", "Bytes that the other members have sent.")
 	certificate   = archiveMetrics.define(gauge, "archive_certificate_expiry_timestamp_seconds", "When the node's certificate expires, Unix time; absent without TLS.")
 	checkOK       = archiveMetrics.define(gauge, "archive_check_ok", "1 if a check of the readiness probe passes.", "check")
 	recordCount   = archiveMetrics.define(gauge, "archive_records", "Archived records.", "stream")
-	watermarkTime = archiveMetrics.define(gauge, "archive_watermark_timestamp_seconds", "When the newest archived record was minted, Unix time.", "stream")
+	watermarkTime = archiveMetrics.define(gauge, "archive_watermark_timestamp_seconds", "Unix time of the newest archived record.", "stream")
 )
 
-// NewArchive returns a collector of a node of the replicated archive. status is
-// called on each scrape; replica.Node's Status is one.
+// NewArchive returns a Prometheus collector for one node of a replicated (Raft) archive. The
+// collector calls status on every scrape. Pass the Status method of a replica.Node.
 func NewArchive(status func() archive.NodeStatus) prometheus.Collector {
 	return archiveCollector(status)
 }
@@ -43,7 +43,7 @@ func (c archiveCollector) Describe(ch chan<- *prometheus.Desc) { archiveMetrics.
 func (c archiveCollector) Collect(ch chan<- prometheus.Metric) {
 	st, s := c(), newSamples(nil)
 	leads := st.State == replicaapi.Leader
-	s.add(isLeader, truth(leads))
+	s.add(isLeader, boolToFloat(leads))
 	s.add(term, float64(st.Term))
 	s.add(lastIndex, float64(st.Last))
 	s.add(commitIndex, float64(st.Committed))
@@ -60,14 +60,14 @@ func (c archiveCollector) Collect(ch chan<- prometheus.Metric) {
 	s.add(members, 0, "voter")
 	s.add(members, 0, "nonvoter")
 	for _, server := range st.Servers {
-		s.add(members, truth(server.Voter), "voter")
-		s.add(members, truth(!server.Voter), "nonvoter")
+		s.add(members, boolToFloat(server.Voter), "voter")
+		s.add(members, boolToFloat(!server.Voter), "nonvoter")
 		if leads {
-			s.add(peerUp, truth(!server.Silent), replicaapi.Name(server.ID))
+			s.add(peerUp, boolToFloat(!server.Silent), replicaapi.Name(server.ID))
 		}
 	}
 	for _, check := range st.Checks {
-		s.add(checkOK, truth(check.OK), check.Name)
+		s.add(checkOK, boolToFloat(check.OK), check.Name)
 	}
 	for _, stream := range st.Streams {
 		if stream.Name.IsPositions() {
@@ -81,7 +81,7 @@ func (c archiveCollector) Collect(ch chan<- prometheus.Metric) {
 	s.send(ch)
 }
 
-func truth(b bool) float64 {
+func boolToFloat(b bool) float64 {
 	if b {
 		return 1
 	}

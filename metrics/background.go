@@ -10,25 +10,27 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-// A scrape sends no request itself. It starts the reads, and reports their last results. So a silent server
-// neither delays a scrape nor takes a series out of it.
+// A scrape never queries Redis, the archive or the bucket directly. It starts the queries in the
+// background, waits briefly, and reports the latest results. An unresponsive server therefore
+// cannot make a scrape time out or a series disappear.
 
 const (
-	// scrapeGrace is how long a scrape waits for fresh results of reads that have succeeded last time.
-	scrapeGrace = 250 * time.Millisecond
+	// scrapeWaitTimeout is how long a scrape waits for fresh results.
+	scrapeWaitTimeout = 250 * time.Millisecond
 	// readTimeout limits a ping, and each read of one stream.
 	readTimeout = 5 * time.Second
 )
 
-// background runs one read at a time. The zero value is ready.
-type background struct {
-	mu              sync.Mutex
-	running, failed bool
+// backgroundReader runs at most one read at a time. The zero value is ready to use.
+type backgroundReader struct {
+	mu                      sync.Mutex
+	running, lastReadFailed bool
 }
 
-// start calls read in a goroutine, unless the last call still runs. read reports whether it has succeeded. The
-// result is closed after the call. It is nil if a scrape should not wait: the last call runs, or has failed.
-func (b *background) start(read func() bool) <-chan struct{} {
+// start calls read in a goroutine, unless the previous read is still running. read reports whether
+// it succeeded. start returns a channel that is closed when read returns, or nil if waiting is not
+// worthwhile because the previous read is still running or failed.
+func (b *backgroundReader) start(read func() bool) <-chan struct{} {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.running {
@@ -41,17 +43,17 @@ func (b *background) start(read func() bool) <-chan struct{} {
 		ok := read()
 		b.mu.Lock()
 		defer b.mu.Unlock()
-		b.running, b.failed = false, !ok
+		b.running, b.lastReadFailed = false, !ok
 	}()
-	if b.failed {
+	if b.lastReadFailed {
 		return nil
 	}
 	return done
 }
 
-// awaitBriefly waits for the results of [background.start], for scrapeGrace at most.
+// awaitBriefly waits up to scrapeWaitTimeout for channels returned by [backgroundReader.start].
 func awaitBriefly(reads ...<-chan struct{}) {
-	timer := time.NewTimer(scrapeGrace)
+	timer := time.NewTimer(scrapeWaitTimeout)
 	defer timer.Stop()
 	for _, done := range reads {
 		if done == nil {
@@ -65,7 +67,7 @@ func awaitBriefly(reads ...<-chan struct{}) {
 	}
 }
 
-// withTimeout calls read with a context that ends after readTimeout, or with the runtime.
+// withTimeout calls read with a context that ends after readTimeout or when rt stops.
 func withTimeout(rt *runtime.Runtime, read func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(context.Background(), readTimeout)
 	defer cancel()
@@ -79,24 +81,24 @@ func withTimeout(rt *runtime.Runtime, read func(context.Context) error) error {
 	return read(ctx)
 }
 
-// perStream has the last value that was read for each open stream.
-type perStream[T any] struct {
-	// read gets the last value of the stream, or the zero T.
+// streamCache stores the most recently read value for each open stream.
+type streamCache[T any] struct {
+	// read fetches a new value. last is the cached value, or the zero T.
 	read  func(ctx context.Context, stream *runtime.Stream, last T) (T, error)
-	reads background
+	reads backgroundReader
 
 	mu     sync.Mutex
 	values map[*runtime.Stream]T
-	// failed has the streams whose last read has failed.
-	failed map[*runtime.Stream]bool
+	// lastReadFailed is the set of streams whose most recent read failed.
+	lastReadFailed map[*runtime.Stream]bool
 }
 
-func newPerStream[T any](read func(context.Context, *runtime.Stream, T) (T, error)) *perStream[T] {
-	return &perStream[T]{read: read, values: map[*runtime.Stream]T{}, failed: map[*runtime.Stream]bool{}}
+func newStreamCache[T any](read func(context.Context, *runtime.Stream, T) (T, error)) *streamCache[T] {
+	return &streamCache[T]{read: read, values: map[*runtime.Stream]T{}, lastReadFailed: map[*runtime.Stream]bool{}}
 }
 
-// refresh is [background.start] for the reads of all streams.
-func (p *perStream[T]) refresh(rt *runtime.Runtime) <-chan struct{} {
+// refresh starts reading all streams, and returns the result of [backgroundReader.start].
+func (p *streamCache[T]) refresh(rt *runtime.Runtime) <-chan struct{} {
 	return p.reads.start(func() bool {
 		p.forgetClosed(rt)
 		ok := true
@@ -109,30 +111,30 @@ func (p *perStream[T]) refresh(rt *runtime.Runtime) <-chan struct{} {
 	})
 }
 
-func (p *perStream[T]) forgetClosed(rt *runtime.Runtime) {
+func (p *streamCache[T]) forgetClosed(rt *runtime.Runtime) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	maps.DeleteFunc(p.values, func(s *runtime.Stream, _ T) bool { return rt.Stream(s.Name()) != s })
-	maps.DeleteFunc(p.failed, func(s *runtime.Stream, _ bool) bool { return rt.Stream(s.Name()) != s })
+	maps.DeleteFunc(p.lastReadFailed, func(s *runtime.Stream, _ bool) bool { return rt.Stream(s.Name()) != s })
 }
 
-// update reads one stream. After an error its last value stays.
-func (p *perStream[T]) update(ctx context.Context, stream *runtime.Stream) error {
+// update reads one stream. If the read fails, the cached value is kept.
+func (p *streamCache[T]) update(ctx context.Context, stream *runtime.Stream) error {
 	last, _ := p.last(stream)
 	value, err := p.read(ctx, stream, last)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if err != nil {
-		p.failed[stream] = true
+		p.lastReadFailed[stream] = true
 		return err
 	}
-	delete(p.failed, stream)
+	delete(p.lastReadFailed, stream)
 	p.values[stream] = value
 	return nil
 }
 
 // last returns the last value of a stream. ok is false if no read has succeeded yet.
-func (p *perStream[T]) last(stream *runtime.Stream) (value T, ok bool) {
+func (p *streamCache[T]) last(stream *runtime.Stream) (value T, ok bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	value, ok = p.values[stream]
@@ -140,25 +142,26 @@ func (p *perStream[T]) last(stream *runtime.Stream) (value T, ok bool) {
 }
 
 // failures counts the streams whose last read has failed.
-func (p *perStream[T]) failures() int {
+func (p *streamCache[T]) failures() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return len(p.failed)
+	return len(p.lastReadFailed)
 }
 
-// pings has the result of the last ping of each tier. The zero value is ready.
-type pings struct {
-	byTier sync.Map // a *ping for each name
+// tierPings stores the latest ping result for each storage tier: Redis, the archive and the bucket.
+// The zero value is ready to use.
+type tierPings struct {
+	byTier sync.Map // tier name -> *ping
 }
 
 type ping struct {
-	reads background
+	reads backgroundReader
 	// replied is nil until the first ping has ended.
 	replied atomic.Pointer[bool]
 }
 
-// refresh is [background.start] for each tier.
-func (p *pings) refresh(rt *runtime.Runtime) (reads []<-chan struct{}) {
+// refresh starts a ping of each tier, and returns the results of [backgroundReader.start].
+func (p *tierPings) refresh(rt *runtime.Runtime) (reads []<-chan struct{}) {
 	for tier, check := range rt.Pings() {
 		stored, _ := p.byTier.LoadOrStore(tier, &ping{})
 		last := stored.(*ping)
@@ -171,14 +174,14 @@ func (p *pings) refresh(rt *runtime.Runtime) (reads []<-chan struct{}) {
 	return reads
 }
 
-func (p *pings) samples(s *samples, rt *runtime.Runtime) {
+func (p *tierPings) collect(s *samples, rt *runtime.Runtime) {
 	for tier := range rt.Pings() {
 		stored, ok := p.byTier.Load(tier)
 		if !ok {
 			continue
 		}
 		if replied := stored.(*ping).replied.Load(); replied != nil {
-			s.add(tierUp, truth(*replied), tier)
+			s.add(tierUp, boolToFloat(*replied), tier)
 		}
 	}
 }

@@ -8,9 +8,12 @@ import (
 	"github.com/evtlog/evtlog/internal/storage/diskspace"
 )
 
-// NewDisk returns a collector of the free space on the disk of dir, such as that of embedded.Start. name is the
-// label "disk", which differs for each directory of a program. It collects nothing on other systems than
-// Linux and macOS. If the disk does not reply, a scrape has the last values.
+// NewDisk returns a Prometheus collector for the size and free space of the file system that
+// contains dir, for example the data directory passed to embedded.Start. name becomes the value of
+// the "disk" label, and must be unique within a registry.
+//
+// If the disk does not respond, the collector reports the last known values. It reports nothing on
+// systems other than Linux and macOS.
 func NewDisk(name, dir string) prometheus.Collector {
 	labels := prometheus.Labels{"disk": name}
 	return &diskCollector{
@@ -23,7 +26,7 @@ func NewDisk(name, dir string) prometheus.Collector {
 type diskCollector struct {
 	dir        string
 	free, size *prometheus.Desc
-	reads      background
+	reads      backgroundReader
 	last       atomic.Pointer[diskspace.Space]
 }
 

@@ -1,6 +1,7 @@
-// Package metrics turns the state of components into Prometheus metrics. It
-// registers nothing by itself: the program registers the collectors it wants.
+// Package metrics provides Prometheus collectors for a runtime ([New]), an archive node
+// ([NewArchive]) and a disk ([NewDisk]). It registers nothing globally, so register the collectors
+// that you need with your own registry.
 //
-// Names begin with "evtlog_", units are base units, and labels are bounded: no
-// label carries an id, a player or a match.
+// Metric names begin with "evtlog_", and values are in base units such as seconds and bytes. To
+// keep cardinality bounded, no label contains a record ID or a record key.
 package metrics

@@ -27,7 +27,7 @@ func TestAGroupIsStuckWhileItsOldestRecordStays(t *testing.T) {
 		{runtime.Lag{Oldest: second}, time.Minute},
 	} {
 		last = nextProgress(last, []runtime.Lag{step.lag}, time.Unix(int64(60*minute), 0))
-		if got := last[0].stuck(); got != step.want {
+		if got := last[0].stuckFor(); got != step.want {
 			t.Errorf("in minute %d it is stuck for %s, want %s", minute, got, step.want)
 		}
 	}

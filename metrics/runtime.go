@@ -17,23 +17,25 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-// maxStreams is how many streams have series of their own. Those that come later by name
-// are summed up under the stream "other", so that a program with ten thousand streams does
-// not flood its Prometheus.
+// maxStreams limits the number of distinct stream labels, so that a program with ten thousand
+// streams does not flood Prometheus. Further streams are aggregated under the label "other".
 const maxStreams = 200
 
-// New returns a collector of a runtime. Register it with the registry of your program:
+// New returns a Prometheus collector for the streams, consumers and health of rt. Register it with
+// your program's registry:
 //
 //	registry.MustRegister(metrics.New(rt))
 //
-// Most metrics are counters in memory. A scrape starts the reads of the others in the background, and
-// waits 250 ms for them at most. A read that is slow or fails leaves its last value in the scrape, so no
-// series vanishes in an outage: evtlog_tier_up and evtlog_scrape_errors show it. The first 200 open
-// streams by name have series of their own; the rest is summed up under the stream "other".
+// Most metrics come from in-memory counters. The others are read from storage in the background,
+// and a scrape waits at most 250 ms for them. If a read is slow or fails, the scrape reports the
+// previous value, so use evtlog_tier_up and evtlog_scrape_errors to detect an outage.
+//
+// The first 200 open streams in name order have their own series. Further streams are aggregated
+// under the stream label "other".
 func New(rt *runtime.Runtime) prometheus.Collector {
 	c := &runtimeCollector{
 		rt: rt, notices: newNoticeCounts(),
-		live: newPerStream(readLive), groups: newPerStream(readGroups), letters: newPerStream(readLetters), buckets: newPerStream(readBucket),
+		redis: newStreamCache(readRedisState), groups: newStreamCache(readGroups), deadLetters: newStreamCache(readDeadLetterCount), buckets: newStreamCache(readBucket),
 	}
 	rt.Observe(c.notices.count)
 	return c
@@ -42,56 +44,57 @@ func New(rt *runtime.Runtime) prometheus.Collector {
 type runtimeCollector struct {
 	rt      *runtime.Runtime
 	notices *noticeCounts
-	// The reads are apart, so that a silent archive or bucket holds up only those that need it.
-	pings   pings
-	live    *perStream[liveStream]
-	groups  *perStream[[]groupProgress]
-	letters *perStream[letterCount]
-	buckets *perStream[archive.BucketUsage]
+	// Each cache is refreshed independently, so that an unresponsive archive or bucket delays only
+	// the metrics that depend on it.
+	pings       tierPings
+	redis       *streamCache[redisState]
+	groups      *streamCache[[]groupProgress]
+	deadLetters *streamCache[deadLetterCount]
+	buckets     *streamCache[archive.BucketUsage]
 }
 
 // Describe implements prometheus.Collector.
 func (c *runtimeCollector) Describe(ch chan<- *prometheus.Desc) { runtimeMetrics.describe(ch) }
 
-// Collect implements prometheus.Collector. Counters are reported from 0 on, or an
-// alert on their increase would miss the first notice.
+// Collect implements prometheus.Collector. Counters are reported even while they are 0, because an
+// alert on their increase would otherwise miss the first event.
 func (c *runtimeCollector) Collect(ch chan<- prometheus.Metric) {
 	reads := c.pings.refresh(c.rt)
-	reads = append(reads, c.live.refresh(c.rt), c.groups.refresh(c.rt), c.letters.refresh(c.rt), c.buckets.refresh(c.rt))
+	reads = append(reads, c.redis.refresh(c.rt), c.groups.refresh(c.rt), c.deadLetters.refresh(c.rt), c.buckets.refresh(c.rt))
 	awaitBriefly(reads...)
 	s := newSamples(c.rt.Streams())
-	c.pings.samples(s, c.rt)
-	c.health(s)
-	c.writers(s)
-	c.entities(s)
-	c.consumers(s)
-	c.lastReads(s)
-	c.notices.samples(s)
+	c.pings.collect(s, c.rt)
+	c.collectHealth(s)
+	c.collectAppends(s)
+	c.collectEntities(s)
+	c.collectConsumers(s)
+	c.collectCached(s)
+	c.notices.collect(s)
 	s.send(ch)
 }
 
-func (c *runtimeCollector) health(s *samples) {
+func (c *runtimeCollector) collectHealth(s *samples) {
 	for state := notice.Starting; state <= notice.Stopped; state++ {
 		s.add(components, 0, state.String())
 	}
 	for _, node := range c.rt.Health().Components {
 		s.add(components, 1, node.State.String())
-		s.add(restarts, 0, role(node.Path))
+		s.add(restarts, 0, componentRole(node.Path))
 		name, ok := strings.CutSuffix(node.Path, "/history")
 		name, ofStream := strings.CutPrefix(name, "stream/")
 		if stream := evtlog.StreamName(name); ok && ofStream && c.rt.Stream(stream) != nil {
-			s.add(historyFailing, 0, s.stream(stream))
+			s.add(historyFailing, 0, s.streamLabel(stream))
 			if node.State == notice.Degraded {
-				s.add(historyFailing, 1, s.stream(stream))
+				s.add(historyFailing, 1, s.streamLabel(stream))
 			}
 		}
 	}
 	s.add(warnings, float64(len(c.rt.ServerWarnings())))
 }
 
-func (c *runtimeCollector) writers(s *samples) {
+func (c *runtimeCollector) collectAppends(s *samples) {
 	for _, log := range c.rt.Streams() {
-		stats, stream := log.Admin().Stats(), s.stream(log.Name())
+		stats, stream := log.Admin().Stats(), s.streamLabel(log.Name())
 		s.add(published, float64(stats.Appended), stream)
 		s.add(publishErrors, float64(stats.Rejected), stream, "rejected")
 		s.add(publishErrors, float64(stats.Uncertain), stream, "uncertain")
@@ -99,34 +102,34 @@ func (c *runtimeCollector) writers(s *samples) {
 		s.add(overtaken, float64(stats.Overtaken), stream)
 		s.add(queuedBytes, float64(stats.QueuedBytes), stream)
 		s.add(lost, 0, stream, "")
-		s.summary(appendDuration, stats.Flushes, stats.FlushTime, stream)
+		s.addSummary(appendDuration, stats.Flushes, stats.FlushTime, stream)
 	}
 }
 
-func (c *runtimeCollector) consumers(s *samples) {
+func (c *runtimeCollector) collectConsumers(s *samples) {
 	for _, consumer := range c.rt.Consumers() {
 		stats, group := consumer.Stats(), consumer.Group().Name()
-		stream := s.stream(consumer.Group().Stream().Name())
+		stream := s.streamLabel(consumer.Group().Stream().Name())
 		s.add(acked, float64(stats.Acked), stream, group)
 		s.add(redelivered, float64(stats.Retried), stream, group, "retry")
 		s.add(redelivered, float64(stats.Drained), stream, group, "restart")
 		s.add(redelivered, float64(stats.Reclaimed), stream, group, "takeover")
 		s.add(deadLettered, float64(stats.Dead), stream, group)
 		s.add(lost, 0, stream, group)
-		s.summary(processDuration, uint64(stats.Delivered), stats.HandlerTime, stream, group)
+		s.addSummary(processDuration, uint64(stats.Delivered), stats.HandlerTime, stream, group)
 	}
-	for _, consumer := range c.rt.Consumers() { // last, so that they take no label from a consumed stream
-		s.add(lost, 0, s.stream(consumer.Group().Stream().Name().Dead()), "")
+	for _, consumer := range c.rt.Consumers() { // last, so that dead-letter streams do not use up maxStreams first
+		s.add(lost, 0, s.streamLabel(consumer.Group().Stream().Name().Dead()), "")
 	}
 }
 
-func (c *runtimeCollector) entities(s *samples) {
+func (c *runtimeCollector) collectEntities(s *samples) {
 	for _, log := range c.rt.Streams() {
 		stats, ok := log.Admin().Entities()
 		if !ok {
 			continue
 		}
-		stream := s.stream(log.Name())
+		stream := s.streamLabel(log.Name())
 		s.add(entitiesActive, float64(stats.Active), stream)
 		s.add(entityCallsWaiting, float64(stats.Waiting), stream)
 		s.add(entityCalls, float64(stats.Accepted), stream, "accepted")
@@ -134,63 +137,65 @@ func (c *runtimeCollector) entities(s *samples) {
 	}
 }
 
-// lastReads adds the metrics that are read from Redis, the archives and the buckets.
-func (c *runtimeCollector) lastReads(s *samples) {
+// collectCached adds the cached metrics from Redis, the archives and the buckets.
+func (c *runtimeCollector) collectCached(s *samples) {
 	for _, log := range c.rt.Streams() {
-		stream := s.stream(log.Name())
-		if live, ok := c.live.last(log); ok {
+		stream := s.streamLabel(log.Name())
+		if live, ok := c.redis.last(log); ok {
 			s.add(streamLength, float64(live.length), stream)
 			if log.Admin().Archive() != nil {
-				s.highest(watermarkAge, live.watermarkAge.Seconds(), stream)
+				s.addMax(watermarkAge, live.watermarkAge.Seconds(), stream)
 			}
 		}
 		groups, _ := c.groups.last(log)
 		for _, g := range groups {
-			g.samples(s, stream)
+			g.collect(s, stream)
 		}
-		if count, ok := c.letters.last(log); ok {
-			s.add(openLetters, float64(count.open), stream)
+		if count, ok := c.deadLetters.last(log); ok {
+			s.add(openDeadLetters, float64(count.open), stream)
 		}
 		if usage, _ := c.buckets.last(log); usage.Objects > 0 {
 			s.add(bucketBytes, float64(usage.Bytes), stream)
-			s.highest(bucketUploaded, float64(usage.Last.Time().Unix()), stream)
+			s.addMax(bucketUploaded, float64(usage.Last.Time().Unix()), stream)
 		}
 	}
-	s.add(scrapeErrors, float64(c.live.failures()+c.groups.failures()+c.letters.failures()+c.buckets.failures()))
+	s.add(scrapeErrors, float64(c.redis.failures()+c.groups.failures()+c.deadLetters.failures()+c.buckets.failures()))
 }
 
-// liveStream is the state of a stream in Redis.
-type liveStream struct {
+// redisState is the state of a stream in Redis.
+type redisState struct {
 	length       int64
 	watermarkAge time.Duration
 }
 
-// readLive takes the watermark that is published in Redis, so its age grows while the archive is away.
-func readLive(ctx context.Context, stream *runtime.Stream, _ liveStream) (liveStream, error) {
+// readRedisState reads a stream's length and the age of its watermark, the newest archived ID. It
+// uses the copy of the watermark in Redis, so that the age keeps growing while the archive is
+// unavailable.
+func readRedisState(ctx context.Context, stream *runtime.Stream, _ redisState) (redisState, error) {
 	info, err := stream.Admin().Info(ctx)
-	live := liveStream{length: info.Length}
+	live := redisState{length: info.Length}
 	if info.Archived.Less(info.Newest) {
 		live.watermarkAge = max(0, time.Since(cmp.Or(info.Archived, info.First, info.Newest).Time()))
 	}
 	return live, err
 }
 
-// readBucket mostly sends no request, because the usage is cached.
+// readBucket returns the bucket usage of a stream, which is usually cached.
 func readBucket(ctx context.Context, stream *runtime.Stream, _ archive.BucketUsage) (archive.BucketUsage, error) {
 	return stream.Admin().Bucket(ctx)
 }
 
-// noticeCounts counts the notices that have no counter in a component.
+// noticeCounts derives counters from runtime notices, for events that no component counts itself.
 type noticeCounts struct {
 	mu      sync.Mutex
 	streams map[evtlog.StreamName]*streamCounts
-	// restarts are by the role of the component.
+	// restarts is keyed by componentRole.
 	restarts map[string]int
 }
 
 type streamCounts struct {
-	archives, archived, trimmed int64
-	lost                        map[string]int // by group, "" for all readers
+	archivedBatches, archivedRecords, trimmedRecords int64
+	lostRanges                                       map[string]int // by group, "" for all readers
 }
 
 func newNoticeCounts() *noticeCounts {
@@ -199,7 +204,7 @@ func newNoticeCounts() *noticeCounts {
 
 func (c *noticeCounts) stream(name evtlog.StreamName) *streamCounts {
 	if c.streams[name] == nil {
-		c.streams[name] = &streamCounts{lost: map[string]int{}}
+		c.streams[name] = &streamCounts{lostRanges: map[string]int{}}
 	}
 	return c.streams[name]
 }
@@ -210,27 +215,27 @@ func (c *noticeCounts) count(e notice.Notice) {
 	switch e := e.(type) {
 	case notice.Folded:
 		s := c.stream(e.Stream)
-		s.archives++
-		s.archived += int64(e.Records)
+		s.archivedBatches++
+		s.archivedRecords += int64(e.Records)
 	case notice.Trimmed:
-		c.stream(e.Stream).trimmed += e.Removed
+		c.stream(e.Stream).trimmedRecords += e.Removed
 	case notice.Lost:
-		c.stream(e.Stream).lost[e.Group]++
+		c.stream(e.Stream).lostRanges[e.Group]++
 	case notice.Restarted:
-		c.restarts[role(e.Component)]++
+		c.restarts[componentRole(e.Component)]++
 	}
 }
 
-func (c *noticeCounts) samples(s *samples) {
+func (c *noticeCounts) collect(s *samples) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for name, n := range c.streams {
-		stream := s.stream(name)
-		s.add(archiveAppends, float64(n.archives), stream)
-		s.add(archivedRecords, float64(n.archived), stream)
-		s.add(trimmed, float64(n.trimmed), stream)
-		for group, ranges := range n.lost {
-			s.add(lost, float64(ranges), stream, group)
+		streamLabel := s.streamLabel(name)
+		s.add(archiveAppends, float64(n.archivedBatches), streamLabel)
+		s.add(archivedRecords, float64(n.archivedRecords), streamLabel)
+		s.add(trimmed, float64(n.trimmedRecords), streamLabel)
+		for group, ranges := range n.lostRanges {
+			s.add(lost, float64(ranges), streamLabel, group)
 		}
 	}
 	for role, n := range c.restarts {
@@ -241,8 +246,8 @@ func (c *noticeCounts) samples(s *samples) {
 // groupProgress is the lag of a group, and how long its oldest unfinished record has been the same.
 type groupProgress struct {
 	runtime.Lag
-	// since is the first read that has found Lag.Oldest, and at the last one.
-	since, at time.Time
+	// oldestSince is when Lag.Oldest was first observed, and readAt is the time of the latest read.
+	oldestSince, readAt time.Time
 }
 
 func readGroups(ctx context.Context, stream *runtime.Stream, last []groupProgress) ([]groupProgress, error) {
@@ -250,64 +255,71 @@ func readGroups(ctx context.Context, stream *runtime.Stream, last []groupProgres
 	return nextProgress(last, lags, time.Now()), err
 }
 
-// nextProgress compares the lags with those of the last read. A paused group is not stuck, and neither is one
-// that works through old records.
+// nextProgress combines fresh lags with the previous read. A group counts as stuck only while it is
+// not paused and its oldest unfinished record stays the same, so working through a backlog does not
+// count.
 func nextProgress(last []groupProgress, lags []runtime.Lag, now time.Time) (groups []groupProgress) {
 	for _, lag := range lags {
-		g := groupProgress{Lag: lag, since: now, at: now}
+		g := groupProgress{Lag: lag, oldestSince: now, readAt: now}
 		i := slices.IndexFunc(last, func(l groupProgress) bool { return l.Group == lag.Group && l.Oldest == lag.Oldest && !l.Paused })
 		if i >= 0 && !lag.Paused && !lag.Oldest.IsZero() {
-			g.since = last[i].since
+			g.oldestSince = last[i].oldestSince
 		}
 		groups = append(groups, g)
 	}
 	return groups
 }
 
-func (g groupProgress) stuck() time.Duration { return g.at.Sub(g.since) }
+func (g groupProgress) stuckFor() time.Duration { return g.readAt.Sub(g.oldestSince) }
 
-func (g groupProgress) samples(s *samples, stream string) {
-	s.add(groupPending, float64(g.Pending), stream, g.Group)
-	s.add(groupLag, float64(g.Records), stream, g.Group)
-	s.highest(groupAge, g.Behind.Seconds(), stream, g.Group)
-	s.highest(groupStuck, g.stuck().Seconds(), stream, g.Group)
-	s.highest(groupPaused, truth(g.Paused), stream, g.Group)
+func (g groupProgress) collect(s *samples, streamLabel string) {
+	s.add(groupPending, float64(g.Pending), streamLabel, g.Group)
+	s.add(groupLag, float64(g.Records), streamLabel, g.Group)
+	s.addMax(groupAge, g.Behind.Seconds(), streamLabel, g.Group)
+	s.addMax(groupStuck, g.stuckFor().Seconds(), streamLabel, g.Group)
+	s.addMax(groupPaused, boolToFloat(g.Paused), streamLabel, g.Group)
 	if g.Delay > 0 {
-		s.add(groupNotDue, float64(g.NotDue), stream, g.Group)
+		s.add(groupNotDue, float64(g.NotDue), streamLabel, g.Group)
 	}
 }
 
 const (
-	// maxLetters is the number of a stream's newest dead letters that a scrape reads.
-	maxLetters = 10_000
-	// recountEvery limits the age of a count: expiry removes archived letters without a trace in Redis.
-	recountEvery = 10 * time.Minute
+	// maxDeadLetters is the number of a stream's newest dead letters that a scrape reads.
+	maxDeadLetters = 10_000
+	// recountInterval is the maximum age of a dead-letter count. A periodic recount is needed
+	// because expiry removes archived dead letters without changing anything in Redis.
+	recountInterval = 10 * time.Minute
 )
 
-// letterCount is the number of open letters that a dead stream had in a state.
-type letterCount struct {
-	state runtime.StreamInfo
-	at    time.Time
-	open  int
+// deadLetterCount is a cached count of the open dead letters, which are those that were neither
+// retried nor dropped. state describes the dead-letter stream at the time of the count.
+type deadLetterCount struct {
+	state     runtime.StreamInfo
+	countedAt time.Time
+	open      int
 }
 
-// readLetters counts the letters again only if the dead stream has changed.
-func readLetters(ctx context.Context, stream *runtime.Stream, last letterCount) (letterCount, error) {
+// readDeadLetterCount returns last, unless the dead-letter stream has changed or last is too old.
+func readDeadLetterCount(ctx context.Context, stream *runtime.Stream, last deadLetterCount) (deadLetterCount, error) {
 	state, err := stream.Dead().Admin().Info(ctx)
-	if err != nil || state == last.state && time.Since(last.at) <= recountEvery {
+	if err != nil {
 		return last, err
 	}
-	count := letterCount{state: state, at: time.Now()}
-	count.open, err = countOpen(ctx, stream)
+	if state == last.state && time.Since(last.countedAt) <= recountInterval {
+		return last, nil
+	}
+	count := deadLetterCount{state: state, countedAt: time.Now()}
+	count.open, err = countOpenDeadLetters(ctx, stream)
 	return count, err
 }
 
-func countOpen(ctx context.Context, log *runtime.Stream) (open int, _ error) {
+func countOpenDeadLetters(ctx context.Context, log *runtime.Stream) (open int, _ error) {
 	read := 0
 	for letter, err := range log.Admin().DeadLetters(ctx) {
 		read++
+		inMissingArchive := log.Admin().Archive() == nil && errors.Is(err, evtlog.ErrUnreachable)
 		switch {
-		case read > maxLetters, errors.Is(err, evtlog.ErrGap), log.Admin().Archive() == nil && errors.Is(err, evtlog.ErrUnreachable):
+		case read > maxDeadLetters, errors.Is(err, evtlog.ErrGap), inMissingArchive:
 			return open, nil
 		case err != nil:
 			return 0, err

@@ -147,7 +147,7 @@ func TestRuntimeMetrics(t *testing.T) {
 		"evtlog_group_oldest_pending_age_seconds{remind,cm/feed}": 0,
 		"evtlog_stream_length{cm/feed}":                           5,
 		"evtlog_archive_watermark_age_seconds{cm/feed}":           0,
-		"evtlog_archive_folded_records_total{cm/feed}":            10,
+		"evtlog_archived_records_total{cm/feed}":                  10,
 		"evtlog_trimmed_total{cm/feed}":                           5,
 		"evtlog_lost_ranges_total{,cm/feed}":                      0,
 		"evtlog_lost_ranges_total{notify,cm/feed}":                0,

@@ -10,29 +10,29 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-// metric has the name, help and labels of some samples.
+// metric is the definition of one Prometheus metric.
 type metric struct {
 	desc *prometheus.Desc
 	kind prometheus.ValueType
 }
 
-// family has all metrics of one collector.
-type family []*metric
+// metricSet lists the metrics of one collector.
+type metricSet []*metric
 
-func (f *family) define(kind prometheus.ValueType, name, help string, labels ...string) *metric {
+func (f *metricSet) define(kind prometheus.ValueType, name, help string, labels ...string) *metric {
 	m := &metric{desc: prometheus.NewDesc("evtlog_"+name, help, labels, nil), kind: kind}
 	*f = append(*f, m)
 	return m
 }
 
-func (f family) describe(ch chan<- *prometheus.Desc) {
+func (f metricSet) describe(ch chan<- *prometheus.Desc) {
 	for _, m := range f {
 		ch <- m.desc
 	}
 }
 
 // runtimeMetrics are all metrics that New collects.
-var runtimeMetrics family
+var runtimeMetrics metricSet
 
 const (
 	counter = prometheus.CounterValue
@@ -42,51 +42,51 @@ const (
 var (
 	published      = runtimeMetrics.define(counter, "events_published_total", "Records that were appended.", "stream")
 	publishErrors  = runtimeMetrics.define(counter, "publish_errors_total", "Appends that were not confirmed: rejected (nothing was written), unsent (the queue was full, or the deadline passed in it) or uncertain.", "stream", "reason")
-	overtaken      = runtimeMetrics.define(counter, "appends_overtaken_total", "Records that got a new id because another process appended first.", "stream")
+	overtaken      = runtimeMetrics.define(counter, "appends_overtaken_total", "Records that were given a new ID because another process appended first.", "stream")
 	queuedBytes    = runtimeMetrics.define(gauge, "append_queue_bytes", "Bytes of the records that wait to be written or are in flight.", "stream")
-	appendDuration = runtimeMetrics.define(counter, "append_duration_seconds", "Time from a write to its reply; one write carries many records.", "stream")
+	appendDuration = runtimeMetrics.define(counter, "append_duration_seconds", "Latency of writes to Redis. One write can contain many records.", "stream")
 
-	acked           = runtimeMetrics.define(counter, "acked_total", "Records that a consumer has finished.", "stream", "group")
-	redelivered     = runtimeMetrics.define(counter, "redelivered_total", "Records that come again: after a failed handler (retry), an own restart (restart), or from a dead member (takeover).", "stream", "group", "cause")
-	deadLettered    = runtimeMetrics.define(counter, "dead_lettered_total", "Records that were moved to the dead stream.", "stream", "group")
+	acked           = runtimeMetrics.define(counter, "acked_total", "Records acknowledged by a consumer.", "stream", "group")
+	redelivered     = runtimeMetrics.define(counter, "redelivered_total", "Records redelivered after a handler failed (retry), the consumer restarted (restart) or another consumer stopped responding (takeover).", "stream", "group", "cause")
+	deadLettered    = runtimeMetrics.define(counter, "dead_lettered_total", "Records that were moved to the dead-letter stream.", "stream", "group")
 	processDuration = runtimeMetrics.define(counter, "process_duration_seconds", "Time spent in handlers.", "stream", "group")
 
-	streamLength = runtimeMetrics.define(gauge, "stream_length", "Records in the live stream.", "stream")
-	openLetters  = runtimeMetrics.define(gauge, "dead_letters_open", "Dead letters that were neither retried nor dropped, among the newest 10,000.", "stream")
-	groupLag     = runtimeMetrics.define(gauge, "group_lag", "Due records that a group has not finished; a lower bound if not all could be counted.", "stream", "group")
-	groupPending = runtimeMetrics.define(gauge, "group_pending", "Records that were delivered and not acknowledged.", "stream", "group")
-	groupAge     = runtimeMetrics.define(gauge, "group_oldest_pending_age_seconds", "Age of the oldest due record that a group has not finished, less the group's delay.", "stream", "group")
-	groupStuck   = runtimeMetrics.define(gauge, "group_stuck_seconds", "How long the oldest due record that a group has not finished has been the same, as this process has seen it; 0 while the group is paused.", "stream", "group")
-	groupPaused  = runtimeMetrics.define(gauge, "group_paused", "1 while a group is paused.", "stream", "group")
-	groupNotDue  = runtimeMetrics.define(gauge, "group_not_due", "Records that wait for the delay of a group; a lower bound if not all could be counted.", "stream", "group")
+	streamLength    = runtimeMetrics.define(gauge, "stream_length", "Records currently stored in Redis.", "stream")
+	openDeadLetters = runtimeMetrics.define(gauge, "dead_letters_open", "Dead letters that were neither retried nor dropped, among the newest 10,000.", "stream")
+	groupLag        = runtimeMetrics.define(gauge, "group_lag", "Due records that a group has not finished; a lower bound if not all could be counted.", "stream", "group")
+	groupPending    = runtimeMetrics.define(gauge, "group_pending", "Records that were delivered and not acknowledged.", "stream", "group")
+	groupAge        = runtimeMetrics.define(gauge, "group_oldest_pending_age_seconds", "Age of the oldest due record that a group has not finished, less the group's delay.", "stream", "group")
+	groupStuck      = runtimeMetrics.define(gauge, "group_stuck_seconds", "How long the oldest due record that a group has not finished has been the same, as this process has seen it; 0 while the group is paused.", "stream", "group")
+	groupPaused     = runtimeMetrics.define(gauge, "group_paused", "1 while a group is paused.", "stream", "group")
+	groupNotDue     = runtimeMetrics.define(gauge, "group_not_due", "Records that wait for the delay of a group; a lower bound if not all could be counted.", "stream", "group")
 
 	entitiesActive     = runtimeMetrics.define(gauge, "entities_active", "Keys that have an entity in this process.", "stream")
-	entityCallsWaiting = runtimeMetrics.define(gauge, "entity_calls_waiting", "Calls of entities that have not returned.", "stream")
-	entityCalls        = runtimeMetrics.define(counter, "entity_calls_total", "Calls of entities that were queued (accepted), or rejected with ErrOverloaded (overloaded).", "stream", "result")
+	entityCallsWaiting = runtimeMetrics.define(gauge, "entity_calls_waiting", "Entity calls that are queued or running.", "stream")
+	entityCalls        = runtimeMetrics.define(counter, "entity_calls_total", "Entity calls that were queued (accepted), or rejected with ErrOverloaded (overloaded).", "stream", "result")
 
 	historyFailing  = runtimeMetrics.define(gauge, "history_failing", "1 while uploads to the bucket or the expiry fail in this process.", "stream")
 	bucketBytes     = runtimeMetrics.define(gauge, "bucket_bytes", "Size of the stream's objects in the bucket.", "stream")
 	bucketUploaded  = runtimeMetrics.define(gauge, "bucket_uploaded_timestamp_seconds", "Time of the newest record that was uploaded.", "stream")
 	watermarkAge    = runtimeMetrics.define(gauge, "archive_watermark_age_seconds", "Age of the newest archived record if newer ones wait to be archived, else 0.", "stream")
-	archiveAppends  = runtimeMetrics.define(counter, "archive_folds_total", "Runs of records that were archived.", "stream")
-	archivedRecords = runtimeMetrics.define(counter, "archive_folded_records_total", "Records that were archived.", "stream")
-	trimmed         = runtimeMetrics.define(counter, "trimmed_total", "Records that were trimmed from the live stream.", "stream")
+	archiveAppends  = runtimeMetrics.define(counter, "archived_batches_total", "Batches of records that were archived.", "stream")
+	archivedRecords = runtimeMetrics.define(counter, "archived_records_total", "Records that were archived.", "stream")
+	trimmed         = runtimeMetrics.define(counter, "trimmed_total", "Records that were trimmed from Redis.", "stream")
 	lost            = runtimeMetrics.define(counter, "lost_ranges_total", "Ranges of records that are lost, or may be, for a group or for all readers (no group).", "stream", "group")
 
 	tierUp       = runtimeMetrics.define(gauge, "tier_up", "1 if Redis, the archive or the bucket has replied to the last ping within 5 seconds, else 0.", "tier")
 	components   = runtimeMetrics.define(gauge, "components", "Components of the runtime by state.", "state")
-	restarts     = runtimeMetrics.define(counter, "actor_restarts_total", "Restarts of components by role; a program has the role program/<name>.", "actor")
-	warnings     = runtimeMetrics.define(gauge, "redis_warnings", "Settings of Redis that endanger the log.")
+	restarts     = runtimeMetrics.define(counter, "actor_restarts_total", "Restarts of components by role; a supervised task has the role program/<name>.", "actor")
+	warnings     = runtimeMetrics.define(gauge, "redis_warnings", "Number of unsafe Redis settings detected.")
 	scrapeErrors = runtimeMetrics.define(gauge, "scrape_errors", "Reads of streams that have failed. Their series keep the values of the last read that succeeded.")
 )
 
 // otherStreams is the label of all streams after the first maxStreams.
 const otherStreams = "other"
 
-// samples collects the values of one scrape. Those with equal labels become one.
+// samples accumulates the values of one scrape, merging values with the same metric and labels.
 type samples struct {
-	named  map[evtlog.StreamName]bool
-	values map[sampleKey]*sample
+	hasOwnLabel map[evtlog.StreamName]bool
+	values      map[sampleKey]*sample
 }
 
 type sampleKey struct {
@@ -102,25 +102,26 @@ type sample struct {
 	summary bool
 }
 
-// newSamples takes the declared streams in order.
+// newSamples returns an empty set of samples in which the given streams, in order, have priority
+// for a stream label of their own.
 func newSamples(streams []*runtime.Stream) *samples {
-	s := &samples{named: map[evtlog.StreamName]bool{}, values: map[sampleKey]*sample{}}
+	s := &samples{hasOwnLabel: map[evtlog.StreamName]bool{}, values: map[sampleKey]*sample{}}
 	for _, log := range streams {
-		s.stream(log.Name())
+		s.streamLabel(log.Name())
 	}
 	return s
 }
 
-// stream returns the label of a stream. The first maxStreams streams get their own.
-func (s *samples) stream(name evtlog.StreamName) string {
-	if !s.named[name] && len(s.named) >= maxStreams {
+// streamLabel returns the name of a stream, or otherStreams if maxStreams other names are in use.
+func (s *samples) streamLabel(name evtlog.StreamName) string {
+	if !s.hasOwnLabel[name] && len(s.hasOwnLabel) >= maxStreams {
 		return otherStreams
 	}
-	s.named[name] = true
+	s.hasOwnLabel[name] = true
 	return string(name)
 }
 
-func (s *samples) at(m *metric, labels []string) *sample {
+func (s *samples) findOrCreate(m *metric, labels []string) *sample {
 	key := sampleKey{m, strings.Join(labels, "\x00")}
 	if s.values[key] == nil {
 		s.values[key] = &sample{labels: labels}
@@ -128,16 +129,18 @@ func (s *samples) at(m *metric, labels []string) *sample {
 	return s.values[key]
 }
 
-func (s *samples) add(m *metric, value float64, labels ...string) { s.at(m, labels).value += value }
+func (s *samples) add(m *metric, value float64, labels ...string) {
+	s.findOrCreate(m, labels).value += value
+}
 
-// highest keeps the highest of the values with equal labels.
-func (s *samples) highest(m *metric, value float64, labels ...string) {
-	v := s.at(m, labels)
+// addMax is like add, but merges values by taking their maximum.
+func (s *samples) addMax(m *metric, value float64, labels ...string) {
+	v := s.findOrCreate(m, labels)
 	v.value = max(v.value, value)
 }
 
-func (s *samples) summary(m *metric, count uint64, sum time.Duration, labels ...string) {
-	v := s.at(m, labels)
+func (s *samples) addSummary(m *metric, count uint64, sum time.Duration, labels ...string) {
+	v := s.findOrCreate(m, labels)
 	v.summary = true
 	v.count += count
 	v.value += sum.Seconds()
@@ -153,9 +156,10 @@ func (s *samples) send(ch chan<- prometheus.Metric) {
 	}
 }
 
-// role returns what a component does: "publisher" of "stream/cm/feed/publisher", "consumer"
-// of "stream/cm/feed/group/notify/notify-1". A program has its whole path, such as "program/relay".
-func role(component string) string {
+// componentRole reduces a component path to a label of low cardinality: "publisher" for
+// "stream/cm/feed/publisher", and "consumer" for "stream/cm/feed/group/notify/notify-1". A
+// supervised task keeps its whole path.
+func componentRole(component string) string {
 	if strings.HasPrefix(component, "program/") {
 		return component
 	}

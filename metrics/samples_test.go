@@ -16,14 +16,14 @@ func TestStreamsThatShareALabel(t *testing.T) {
 	}
 	s := newSamples(nil)
 	for _, name := range names {
-		s.stream(name)
+		s.streamLabel(name)
 	}
 	for _, name := range []evtlog.StreamName{"q/x", "q/y"} {
-		s.add(groupLag, 3, s.stream(name), "g")
-		s.highest(groupAge, 3, s.stream(name), "g")
+		s.add(groupLag, 3, s.streamLabel(name), "g")
+		s.addMax(groupAge, 3, s.streamLabel(name), "g")
 	}
 	other := []string{otherStreams, "g"}
-	if lag, age := s.at(groupLag, other).value, s.at(groupAge, other).value; lag != 6 || age != 3 {
+	if lag, age := s.findOrCreate(groupLag, other).value, s.findOrCreate(groupAge, other).value; lag != 6 || age != 3 {
 		t.Errorf("the lag is %v and the age %v, want 6 and 3", lag, age)
 	}
 }

@@ -59,7 +59,7 @@ func TestLongOutagesPage(t *testing.T) {
 	}
 
 	d.redis.Stop()
-	wantPage("EvtlogRedisGone")
+	wantPage("EvtlogRedisDown")
 	wantSeries()
 	d.redis.Restart()
 	d.post() // the first append after a restart of Redis may need the archive
@@ -67,7 +67,7 @@ func TestLongOutagesPage(t *testing.T) {
 
 	d.killNodes()
 	d.post()
-	wantPage("EvtlogArchiveGone", "EvtlogArchiveWithoutLeader", "EvtlogNotArchived")
+	wantPage("EvtlogArchiveDown", "EvtlogArchiveWithoutLeader", "EvtlogNotArchived")
 	wantSeries()
 	d.startNodes()
 	p.waitForQuiet()
@@ -75,7 +75,7 @@ func TestLongOutagesPage(t *testing.T) {
 	d.bucket.Fail(s3test.Away)
 	d.refuses.Store(true)
 	d.post()
-	wantPage("EvtlogBucketGone")
+	wantPage("EvtlogBucketDown")
 	p.waitFor("EvtlogGroupStuck", `ALERTS{alertname="EvtlogGroupStuck",alertstate="firing",severity="page",group="mail"}`)
 	wantSeries()
 	d.bucket.Fail(nil)
@@ -83,7 +83,7 @@ func TestLongOutagesPage(t *testing.T) {
 	p.waitForQuiet()
 
 	d.server.Kill()
-	wantPage("EvtlogServerGone")
+	wantPage("EvtlogServerDown")
 }
 
 // monitored is a server with Redis, three archive nodes, a bucket and a worker. The server and the nodes are processes.

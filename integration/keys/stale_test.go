@@ -43,7 +43,7 @@ func serve(t *testing.T, url string, cfg runtime.StreamConfig) process {
 	cfg.Name = name
 	s, err := rt.Open(wait.Context(t), cfg)
 	check(t, err)
-	api, err := httplog.New(rt, httplog.Options{Authorize: httplog.Public, LongPoll: 10 * time.Millisecond})
+	api, err := httplog.New(rt, httplog.Options{Authorize: httplog.Public, LongPollTimeout: 10 * time.Millisecond})
 	check(t, err)
 	pages, err := console.New(rt, console.Options{})
 	check(t, err)

@@ -1,12 +1,11 @@
-// Package tracing connects the trace of an append with the handlers and readers of the
-// record, by the OpenTelemetry API. A program that does not import it links none of it.
+// Package tracing uses OpenTelemetry to link the span that appends a record to the spans that later
+// process it. Append with [Tracer.Append], and wrap consumer handlers with [Tracer.Handler].
 //
-// The trace context travels in the record, as the fields traceparent and tracestate of the
-// W3C recommendation. So it is there after a restart, in another language, and when the
-// record is read back from the archive years later.
+// The trace context is stored in the record, in the W3C fields traceparent and tracestate. It
+// therefore survives restarts and archiving, and consumers in other languages can read it.
 //
-// Names and attributes follow OpenTelemetry's conventions for messaging, which have the
-// status Development and may still change.
+// Span names and attributes follow OpenTelemetry's semantic conventions for messaging, which are
+// still in development and may change.
 package tracing
 
 import (
@@ -23,34 +22,37 @@ import (
 	"github.com/evtlog/evtlog"
 )
 
-// Tracer makes the spans. The zero value uses the global provider of OpenTelemetry.
+// Tracer creates spans for appends and consumer handlers. The zero value is ready to use, with
+// OpenTelemetry's global provider.
 type Tracer struct {
-	// Provider makes the spans; nil means otel.GetTracerProvider().
+	// Provider creates the spans. Nil means [otel.GetTracerProvider].
 	Provider trace.TracerProvider
 }
 
 // Log is the part of a stream that [Tracer.Append] uses. *runtime.Stream implements it.
 type Log interface {
+	// Name returns the name of the stream.
 	Name() evtlog.StreamName
+	// Append appends one record and returns its ID.
 	Append(ctx context.Context, fields ...evtlog.Field) (evtlog.ID, error)
 }
 
-// Append appends a record under a span "publish <stream>" and stores the span's context in
-// the record. Fields traceparent and tracestate that the caller gives are kept. The result
-// is that of log.Append.
+// Append calls log.Append within a span named "publish <stream>", and adds the span's trace context
+// to the record. If fields already contains a traceparent, the fields are appended unchanged.
 func (t Tracer) Append(ctx context.Context, log Log, fields ...evtlog.Field) (evtlog.ID, error) {
 	ctx, span := t.start(ctx, "publish", "send", log.Name(), trace.WithSpanKind(trace.SpanKindProducer))
 	defer span.End()
-	id, err := log.Append(ctx, withContext(ctx, fields)...)
+	id, err := log.Append(ctx, withTraceContext(ctx, fields)...)
 	if !id.IsZero() {
 		span.SetAttributes(attribute.String("messaging.message.id", id.String()))
 	}
-	fail(span, err)
+	recordError(span, err)
 	return id, err
 }
 
-// Handler runs next under a span "process <stream>" that is linked to the span of the
-// append. An error of next, also one that asks for a retry, marks the span as failed.
+// Handler returns a handler that calls next within a span named "process <stream>", linked to the
+// span that appended the record. Any error from next, including a request to retry, marks the span
+// as failed.
 func (t Tracer) Handler(next evtlog.Handler) evtlog.Handler {
 	return func(ctx context.Context, d evtlog.Delivery) error {
 		options := []trace.SpanStartOption{
@@ -67,7 +69,7 @@ func (t Tracer) Handler(next evtlog.Handler) evtlog.Handler {
 		ctx, span := t.start(ctx, "process", "process", d.Stream, options...)
 		defer span.End()
 		err := next(ctx, d)
-		fail(span, err)
+		recordError(span, err)
 		return err
 	}
 }
@@ -93,16 +95,16 @@ func (t Tracer) start(ctx context.Context, name, operation string, stream evtlog
 	return provider.Tracer("github.com/evtlog/evtlog").Start(ctx, name+" "+string(stream), options...)
 }
 
-func fail(span trace.Span, err error) {
+func recordError(span trace.Span, err error) {
 	if err != nil {
 		span.SetAttributes(attribute.String("error.type", fmt.Sprintf("%T", err)))
 		span.SetStatus(codes.Error, err.Error())
 	}
 }
 
-// withContext returns the fields with those of ctx's span behind them, if the caller gave
-// none.
-func withContext(ctx context.Context, fields []evtlog.Field) []evtlog.Field {
+// withTraceContext returns a copy of fields with the trace context of ctx appended, unless fields
+// already contains a traceparent.
+func withTraceContext(ctx context.Context, fields []evtlog.Field) []evtlog.Field {
 	fields = slices.Clone(fields)
 	if (carrier{&fields}).Get("traceparent") == "" {
 		propagation.TraceContext{}.Inject(ctx, carrier{&fields})
