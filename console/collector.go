@@ -5,12 +5,10 @@ import (
 	"iter"
 	"maps"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/internal/engine/staleness"
 	"github.com/evtlog/evtlog/notice"
 	"github.com/evtlog/evtlog/runtime"
@@ -19,51 +17,56 @@ import (
 const (
 	// replyTimeout limits one request to Redis or to an archive.
 	replyTimeout = 2 * time.Second
-	// readTime limits one request of the page that reads the log.
-	readTime = 20 * time.Second
-	// measureEvery is the time between two measurements of the groups. They read
-	// records, so they are made only while a page is open.
-	measureEvery = time.Second
-	// silentAfter is the time without a command after which the page shows a member as silent.
-	silentAfter = 3 * time.Second
-	// silentIfDelayed is the same for the member of a delayed group, which sends a heartbeat every five seconds.
-	silentIfDelayed = 10 * time.Second
-	// silentRedis is the reason why a lag is unknown while Redis does not reply.
-	silentRedis = "Redis does not reply"
+	// readTimeout limits one browser request that reads the log.
+	readTimeout = 20 * time.Second
+	// measureInterval is the minimum time between periodic measurements of the consumer groups.
+	// Measuring reads records, so it happens only while a page is open.
+	measureInterval = time.Second
+	// silenceTimeout is how long a consumer may send no Redis command before it is shown as
+	// "silent".
+	silenceTimeout = 3 * time.Second
+	// delayedSilenceTimeout replaces silenceTimeout in a group with a delivery delay, whose waiting
+	// consumers only send a heartbeat every five seconds.
+	delayedSilenceTimeout = 10 * time.Second
+	// redisDownReason is displayed in place of a group's lag while Redis is unavailable.
+	redisDownReason = "Redis does not reply"
 )
 
-// collector samples the streams regularly, and keeps the data that the pages show. All viewers
-// share one sample.
+// collector polls the runtime in the background and caches the results for all viewers. A viewer is
+// a browser page that is connected for live updates.
+//
+// The collector always samples the append counts, so that a newly opened page can show recent
+// traffic. It measures consumer groups and archive nodes only while there is a viewer.
 type collector struct {
 	source     source
 	opts       Options
-	checkNow   chan struct{}   // ends the pause between two checks
-	measureNow chan struct{}   // ends the pause between two measurements
-	nodesNow   chan struct{}   // ends the pause between two questions to the nodes
-	ended      <-chan struct{} // closed once the runtime has stopped
+	sampleNow  chan struct{}   // wakes sampleLoop
+	measureNow chan struct{}   // wakes the loop that calls measure
+	nodesNow   chan struct{}   // wakes the loop that calls measureNodes
+	done       <-chan struct{} // closed once the runtime has stopped
 
-	mu      sync.Mutex
-	streams map[evtlog.StreamName]*stream
-	viewers int
-	server  server
-	nodes   []node
-	leader  string
+	mu       sync.Mutex
+	streams  map[evtlog.StreamName]*stream
+	viewers  int
+	backends backendStatus
+	nodes    []node
+	leader   string
 }
 
-// server says whether Redis and the archive reply.
-type server struct {
+// backendStatus reports whether Redis and the archive are available.
+type backendStatus struct {
 	Redis   outage `json:"redis"`
 	Archive outage `json:"archive"`
 }
 
-// outage is the last error of a server that does not reply, and the time of the first one. It
-// is zero while the server replies.
+// outage holds the start time (Unix milliseconds) and the latest error of an outage. The zero value
+// means that the server is available.
 type outage struct {
 	Since int64  `json:"since,omitempty"`
 	Error string `json:"error,omitempty"`
 }
 
-func (o *outage) note(err error, now time.Time) {
+func (o *outage) update(err error, now time.Time) {
 	switch {
 	case err == nil:
 		*o = outage{}
@@ -74,32 +77,32 @@ func (o *outage) note(err error, now time.Time) {
 	}
 }
 
-// collect starts the loops. They end by themselves when the runtime has stopped.
-func collect(src source, opts Options) *collector {
+// startCollector starts a collector, which runs until the runtime stops.
+func startCollector(src source, opts Options) *collector {
 	c := &collector{
-		source: src, opts: opts, checkNow: make(chan struct{}, 1), measureNow: make(chan struct{}, 1),
-		nodesNow: make(chan struct{}, 1), ended: src.Done(),
+		source: src, opts: opts, sampleNow: make(chan struct{}, 1), measureNow: make(chan struct{}, 1),
+		nodesNow: make(chan struct{}, 1), done: src.Done(),
 		streams: map[evtlog.StreamName]*stream{},
 	}
 	stop := src.Observe(c.observe)
 	go func() {
 		defer stop()
-		c.check()
+		c.sampleLoop()
 	}()
-	go c.whileWatched(c.measureNow, c.measure)
-	go c.whileWatched(c.nodesNow, c.measureNodes)
-	go c.relay()
+	go c.loopWhileViewed(c.measureNow, c.measure)
+	go c.loopWhileViewed(c.nodesNow, c.measureNodes)
+	go c.forwardMarks()
 	return c
 }
 
-// open returns the streams that are open now. It adds the new ones, and forgets the closed ones.
-func (c *collector) open() []*stream {
+// syncStreams updates c.streams to match the runtime's open streams, and returns them.
+func (c *collector) syncStreams() []*stream {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	maps.DeleteFunc(c.streams, func(name evtlog.StreamName, s *stream) bool { return c.source.Stream(name) != s.log })
 	for _, log := range c.source.Streams() {
 		if c.streams[log.Name()] == nil {
-			c.streams[log.Name()] = &stream{log: log, name: log.Name(), archived: log.Admin().Archive() != nil}
+			c.streams[log.Name()] = &stream{log: log, name: log.Name(), hasArchive: log.Admin().Archive() != nil}
 		}
 	}
 	return slices.Collect(maps.Values(c.streams))
@@ -107,33 +110,33 @@ func (c *collector) open() []*stream {
 
 // find returns an open stream, or nil.
 func (c *collector) find(name evtlog.StreamName) *stream {
-	c.open()
+	c.syncStreams()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.streams[name]
 }
 
-// relay adds the program's own marks to the time axes.
-func (c *collector) relay() {
+// forwardMarks adds the marks from Options.Marks to the timelines.
+func (c *collector) forwardMarks() {
 	for {
 		select {
 		case m, ok := <-c.opts.Marks:
 			if !ok {
 				return
 			}
-			c.mark(m)
-		case <-c.ended:
+			c.addMark(m)
+		case <-c.done:
 			return
 		}
 	}
 }
 
-func (c *collector) mark(m Mark) {
+func (c *collector) addMark(m Mark) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for name, s := range c.streams {
 		if m.Stream == "" || m.Stream == name {
-			s.mark(m.at(time.Now()))
+			s.addMark(m.at(time.Now()))
 		}
 	}
 }
@@ -141,23 +144,23 @@ func (c *collector) mark(m Mark) {
 // observe records a notice. The component that emitted it is blocked until observe returns.
 func (c *collector) observe(e notice.Notice) {
 	if m, ok := markOf(e, c.names); ok {
-		c.mark(m)
+		c.addMark(m)
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	switch e := e.(type) {
 	case notice.Folded:
 		if s := c.streams[e.Stream]; s != nil {
-			s.edge = e.To
-			s.changed = time.Now()
+			s.watermark = e.To
+			s.changedAt = time.Now()
 		}
 	case notice.Lost:
 		if s := c.streams[e.Stream]; s != nil {
-			s.counter.doubted.Store(true)
+			s.counter.lossSuspected.Store(true)
 		}
 	case notice.Trimmed:
 		if s := c.streams[e.Stream]; s != nil {
-			s.removed += e.Removed
+			s.trimmedRecords += e.Removed
 		}
 	}
 }
@@ -169,40 +172,41 @@ func (c *collector) names(yield func(evtlog.StreamName) bool) {
 	maps.Keys(c.streams)(yield)
 }
 
-// check samples the streams until the runtime has stopped.
-func (c *collector) check() {
+// sampleLoop samples the streams until the runtime has stopped.
+func (c *collector) sampleLoop() {
 	ticker := time.NewTicker(tick)
 	defer ticker.Stop()
 	for {
-		for _, s := range c.due(time.Now()) {
-			if c.checkAt(s) != nil {
+		for _, s := range c.dueStreams(time.Now()) {
+			if c.sampleStream(s) != nil {
 				break // the others are on the same server
 			}
 		}
 		select {
 		case <-ticker.C:
-		case <-c.checkNow:
-		case <-c.ended:
+		case <-c.sampleNow:
+		case <-c.done:
 			return
 		}
 	}
 }
 
-// rest is the time between two samples of a stream without viewers.
-func (c *collector) rest() time.Duration {
+// backgroundInterval returns the sampling interval for streams without viewers. It grows with the
+// number of streams to bound the load on Redis. The caller must hold c.mu.
+func (c *collector) backgroundInterval() time.Duration {
 	return max(2*time.Second, time.Duration(len(c.streams))*10*time.Millisecond)
 }
 
-// due returns the streams to sample now: those with viewers at each tick, the others once in
-// each rest. While no page is open, it leaves out the idle ones.
-func (c *collector) due(now time.Time) (due []*stream) {
-	all := c.open()
+// dueStreams returns the streams to sample now. A stream with viewers is sampled on every tick, and
+// any other stream once per backgroundInterval. Idle streams are skipped while no page is open.
+func (c *collector) dueStreams(now time.Time) (due []*stream) {
+	all := c.syncStreams()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	rest := c.rest()
+	interval := c.backgroundInterval()
 	for _, s := range all {
 		switch {
-		case s.viewers == 0 && now.Sub(s.checked) < rest:
+		case s.viewers == 0 && now.Sub(s.sampledAt) < interval:
 		case c.viewers == 0 && s.idle(now):
 			s.repeatSample(now)
 		default:
@@ -212,18 +216,17 @@ func (c *collector) due(now time.Time) (due []*stream) {
 	return due
 }
 
-// checkAt samples a stream. If it has viewers, it also reads the next records for the live
-// list.
-func (c *collector) checkAt(s *stream) error {
+// sampleStream reads the state of a stream from Redis, and updates its live list if it has viewers.
+func (c *collector) sampleStream(s *stream) error {
 	ctx, cancel := context.WithTimeout(context.Background(), replyTimeout)
 	defer cancel()
-	stamp := s.copies.Token()
+	token := s.freshness.Token()
 	found, err := s.log.Admin().Info(ctx)
-	next := c.note(s, found, err)
+	next := c.recordSample(s, found, err)
 	if err != nil {
 		return err
 	}
-	c.verifyList(ctx, s, found, stamp)
+	c.verifyList(ctx, s, found, token)
 	if next.Limit == 0 {
 		return nil
 	}
@@ -234,11 +237,12 @@ func (c *collector) checkAt(s *stream) error {
 	return nil
 }
 
-// verifyList removes the records that have left the log from a live list that is stale. stamp is older
-// than info. Rows that are still in Redis need no read, so the list works while the archive is away.
-func (c *collector) verifyList(ctx context.Context, s *stream, info runtime.StreamInfo, stamp staleness.Token) {
+// verifyList removes erased and expired records from a live list whose freshness token has run out.
+// token must have been obtained before info was read. Rows within the range stored in Redis are
+// kept without a read, so that the list keeps working while the archive is unavailable.
+func (c *collector) verifyList(ctx context.Context, s *stream, info runtime.StreamInfo, token staleness.Token) {
 	c.mu.Lock()
-	rows, due := s.list.rows, s.viewers > 0 && !s.list.stamp.Fresh()
+	rows, due := s.list.rows, s.viewers > 0 && !s.list.token.Fresh()
 	c.mu.Unlock()
 	if !due {
 		return
@@ -250,7 +254,7 @@ func (c *collector) verifyList(ctx context.Context, s *stream, info runtime.Stre
 	kept = append(kept, stillInLog(ctx, s.log, rows)...)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	s.list.rows, s.list.stamp = kept, stamp
+	s.list.rows, s.list.token = kept, token
 }
 
 // stillInLog returns the rows whose records can still be read. It needs one read for rows that follow
@@ -274,21 +278,22 @@ func stillInLog(ctx context.Context, log *runtime.Stream, rows []record) (kept [
 	return kept
 }
 
-// note stores a sample, and returns the range of records to read next.
-func (c *collector) note(s *stream, found runtime.StreamInfo, err error) evtlog.Window {
+// recordSample stores the result of sampling s, and returns the window to read for its live list. A
+// Limit of 0 means that nothing should be read.
+func (c *collector) recordSample(s *stream, found runtime.StreamInfo, err error) evtlog.Window {
 	now := time.Now()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.server.Redis.note(err, now)
+	c.backends.Redis.update(err, now)
 	if err != nil {
 		for _, s := range c.streams {
-			s.hold(now)
-			s.doubt(silentRedis)
+			s.recordFailedSample(now)
+			s.markLagsUnknown(redisDownReason)
 		}
 		return evtlog.Window{}
 	}
-	s.note(now, found)
-	return s.next(now)
+	s.recordSample(now, found)
+	return s.nextListWindow(now)
 }
 
 // collectRows reads a sequence up to its first error. It keeps only the summaries, because records can be large.
@@ -313,8 +318,8 @@ func collectRecords(seq iter.Seq2[evtlog.Record, error]) (records []evtlog.Recor
 	return records, nil
 }
 
-// watch adds a viewer of a stream, or with nil of the list of all streams, until leave is called.
-func (c *collector) watch(s *stream) (leave func()) {
+// addViewer registers a viewer of s until leave is called. A nil s stands for the stream overview.
+func (c *collector) addViewer(s *stream) (leave func()) {
 	count := func(by int) {
 		c.mu.Lock()
 		defer c.mu.Unlock()
@@ -330,27 +335,28 @@ func (c *collector) watch(s *stream) (leave func()) {
 		}
 	}
 	if s != nil {
-		s.copies.Invalidate()
+		s.freshness.Invalidate()
 	}
 	count(1)
-	notify(c.checkNow)
+	notify(c.sampleNow)
 	notify(c.measureNow)
 	notify(c.nodesNow)
 	return func() { count(-1) }
 }
 
-// dropStale forgets the measurements for an earlier viewer. The caller holds the lock.
+// dropStale discards old measurements, so that the first viewer after a break does not see outdated
+// values. The caller must hold c.mu.
 func (c *collector) dropStale() {
 	for _, s := range c.streams {
-		if time.Since(s.grouped) > 5*measureEvery {
+		if time.Since(s.groupsMeasuredAt) > 5*measureInterval {
 			s.groups = nil
 			c.nodes = nil
-			c.server.Archive = outage{}
+			c.backends.Archive = outage{}
 		}
 	}
 }
 
-// measureSoon makes the pages show a change at once.
+// measureSoon triggers a measurement, so that pages show the effect of an action immediately.
 func (c *collector) measureSoon() { notify(c.measureNow) }
 
 func notify(c chan struct{}) {
@@ -360,58 +366,58 @@ func notify(c chan struct{}) {
 	}
 }
 
-// whileWatched calls measure again and again while a page is open, and at once after a
-// signal on now. measure returns how long to rest.
-func (c *collector) whileWatched(now <-chan struct{}, measure func(began time.Time) (rest time.Duration)) {
+// loopWhileViewed calls measure repeatedly while there are viewers. Between calls it sleeps for the
+// duration that measure returned, or until wake is signalled.
+func (c *collector) loopWhileViewed(wake <-chan struct{}, measure func(began time.Time) (delay time.Duration)) {
 	for {
 		c.mu.Lock()
 		watched := c.viewers > 0
 		c.mu.Unlock()
-		rest := time.Hour
+		delay := time.Hour
 		if watched {
-			rest = measure(time.Now())
+			delay = measure(time.Now())
 		}
 		select {
-		case <-time.After(rest):
-		case <-now:
-		case <-c.ended:
+		case <-time.After(delay):
+		case <-wake:
+		case <-c.done:
 			return
 		}
 	}
 }
 
-// measure measures the groups and how far the archive reaches. If that takes long, it is
-// done less often.
-func (c *collector) measure(began time.Time) (rest time.Duration) {
-	counts := c.source.counts(began)
-	for _, s := range c.open() {
+// measure updates the consumer groups and archive watermarks. It returns the delay until the next
+// measurement, which grows if measuring is slow.
+func (c *collector) measure(began time.Time) (delay time.Duration) {
+	counts := c.source.localStats(began)
+	for _, s := range c.syncStreams() {
 		if err := c.measureGroups(s, counts, began); err != nil {
-			c.doubt(err)
+			c.markLagsUnknown(err)
 			break
 		}
 	}
 	c.measureArchive(began)
-	return max(measureEvery, 3*time.Since(began))
+	return max(measureInterval, 3*time.Since(began))
 }
 
 // measureGroups measures the groups of a stream, and reads its dead letters if there are new ones.
-func (c *collector) measureGroups(s *stream, counts map[groupKey]counts, now time.Time) error {
+func (c *collector) measureGroups(s *stream, counts map[groupKey]localGroupStats, now time.Time) error {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*replyTimeout)
 	defer cancel()
 	lags, err := s.log.Admin().Lags(ctx)
 	if err != nil {
 		return err
 	}
-	allLetters := c.measureLetters(ctx, s)
+	allLetters := c.refreshDeadLetters(ctx, s)
 	found := []group{}
 	for _, lag := range lags {
 		key := groupKey{s.name, lag.Group}
 		own, local := counts[key]
-		others, err := otherMembers(ctx, s.log.Group(lag.Group))
+		others, err := consumersInRedis(ctx, s.log.Group(lag.Group))
 		if err != nil && !local {
-			continue // the group has just gone
+			continue // the group has probably just been deleted
 		}
-		before, ago := c.before(key, now)
+		before, ago := c.previousGroupState(key, now)
 		g := groupOf(lag, own, local, others, before, ago)
 		g.DeadExact = allLetters
 		if letters := c.deadLetters(key); len(letters) > 0 {
@@ -421,30 +427,31 @@ func (c *collector) measureGroups(s *stream, counts map[groupKey]counts, now tim
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	s.groups, s.grouped = found, now
+	s.groups, s.groupsMeasuredAt = found, now
 	return nil
 }
 
-// measureLetters reads the dead letters if they may have changed, and reports whether all are known.
-func (c *collector) measureLetters(ctx context.Context, s *stream) bool {
+// refreshDeadLetters updates the dead-letter cache if necessary, and reports whether the cache is
+// complete.
+func (c *collector) refreshDeadLetters(ctx context.Context, s *stream) bool {
 	info, err := s.log.Dead().Admin().Info(ctx)
 	if err != nil {
 		return false
 	}
 	c.mu.Lock()
-	cached, viewed := s.letters, s.viewers > 0
+	cached, viewed := s.deadLetters, s.viewers > 0
 	c.mu.Unlock()
 	if !cached.outdated(info, viewed) {
-		return cached.all
+		return cached.complete
 	}
-	stamp := s.copies.Token()
-	letters, all, err := openLetters(ctx, s.log)
+	token := s.freshness.Token()
+	letters, all, err := readOpenDeadLetters(ctx, s.log)
 	if err != nil {
 		return false
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	s.letters = letterCache{open: letters, all: all, info: &info, stamp: stamp.Renewed()}
+	s.deadLetters = deadLetterCache{open: letters, complete: all, info: &info, token: token.Renewed()}
 	return all
 }
 
@@ -453,7 +460,7 @@ func (c *collector) deadLetters(k groupKey) (letters []runtime.DeadLetter) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if s := c.streams[k.stream]; s != nil {
-		for _, l := range s.letters.open {
+		for _, l := range s.deadLetters.open {
 			if l.Group == k.group {
 				letters = append(letters, l)
 			}
@@ -462,138 +469,50 @@ func (c *collector) deadLetters(k groupKey) (letters []runtime.DeadLetter) {
 	return letters
 }
 
-// before returns the last state of a group and how old it is.
-func (c *collector) before(k groupKey, now time.Time) (group, time.Duration) {
+// previousGroupState returns the last measurement of a group and the age of that measurement.
+func (c *collector) previousGroupState(k groupKey, now time.Time) (group, time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if s := c.streams[k.stream]; s != nil {
 		for _, g := range s.groups {
 			if g.Name == k.group {
-				return g, now.Sub(s.grouped)
+				return g, now.Sub(s.groupsMeasuredAt)
 			}
 		}
 	}
 	return group{}, 0
 }
 
-// doubt marks the lag of each group as unknown, so that no page shows an outdated one.
-func (c *collector) doubt(err error) {
+// markLagsUnknown marks the lag of each group as unknown, so that no page shows an outdated one.
+func (c *collector) markLagsUnknown(err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	why := "it could not be counted: " + err.Error()
-	if c.server.Redis.Since != 0 {
-		why = silentRedis
+	if c.backends.Redis.Since != 0 {
+		why = redisDownReason
 	}
 	for _, s := range c.streams {
-		s.doubt(why)
+		s.markLagsUnknown(why)
 	}
 }
 
-// measureArchive asks the archive how far it reaches.
+// measureArchive reads the watermark (the newest archived ID) of each stream.
 func (c *collector) measureArchive(now time.Time) {
 	ctx, cancel := context.WithTimeout(context.Background(), replyTimeout)
 	defer cancel()
-	for _, s := range c.open() {
-		if !s.archived {
+	for _, s := range c.syncStreams() {
+		if !s.hasArchive {
 			continue
 		}
 		edge, err := s.log.Admin().Watermark(ctx)
 		c.mu.Lock()
-		c.server.Archive.note(err, now)
+		c.backends.Archive.update(err, now)
 		if err == nil {
-			s.edge = edge
+			s.watermark = edge
 		}
 		c.mu.Unlock()
 		if err != nil {
 			break
 		}
 	}
-}
-
-// measureNodes asks each node of the archive for its state. It does so apart from measure,
-// which waits for a leader, so that a page shows an election soon after it.
-func (c *collector) measureNodes(time.Time) (rest time.Duration) {
-	ctx, cancel := context.WithTimeout(context.Background(), replyTimeout)
-	defer cancel()
-	nodes := askNodes(ctx, c.opts)
-	c.mu.Lock()
-	before := c.leader
-	for _, n := range nodes {
-		if n.State == "leader" {
-			c.leader = n.ID
-		}
-	}
-	c.nodes = nodes
-	elected := before != "" && c.leader != before
-	leader := c.leader
-	c.mu.Unlock()
-	if elected {
-		c.mark(Mark{Text: "election: " + leader + " leads"})
-	}
-	return measureEvery
-}
-
-// node is one node of the archive as the page gets it.
-type node struct {
-	ID      string `json:"id"`
-	Address string `json:"address"`
-	// State is "leader", "follower", "candidate", "starting", or "silent" if the node
-	// did not reply; Error then says why.
-	State string `json:"state"`
-	Error string `json:"error,omitempty"`
-	// Behind counts the entries of raft's log that the leader has applied, and the node has not.
-	Behind uint64 `json:"behind"`
-	// Contact is how long ago it heard from the leader, in milliseconds.
-	Contact int64  `json:"contact"`
-	Disk    uint64 `json:"disk"`
-	Term    uint64 `json:"term"`
-	applied uint64
-	streams []archive.Stream
-}
-
-// askNodes asks all nodes at once, and compares them with their leader.
-func askNodes(ctx context.Context, opts Options) []node {
-	nodes := make([]node, len(opts.Nodes))
-	var wg sync.WaitGroup
-	for i, address := range opts.Nodes {
-		wg.Go(func() {
-			status, err := opts.NodeStatus(ctx, address)
-			nodes[i] = nodeOf(address, status, err)
-		})
-	}
-	wg.Wait()
-	var newest uint64
-	for _, n := range nodes {
-		if n.State == "leader" {
-			newest = max(newest, n.applied)
-		}
-	}
-	for i, n := range nodes {
-		if n.State != "silent" && newest > n.applied {
-			nodes[i].Behind = newest - n.applied
-		}
-	}
-	return nodes
-}
-
-func nodeOf(address string, s archive.NodeStatus, err error) node {
-	if err != nil {
-		return node{ID: address, Address: address, State: "silent", Error: err.Error()}
-	}
-	return node{
-		ID: s.Node, Address: address, State: strings.ToLower(s.State), Contact: s.LastContactMS,
-		Disk: s.FileBytes, Term: s.Term, applied: s.Applied, streams: s.Streams,
-	}
-}
-
-// leadingNode returns the leader of the last measurement.
-func (c *collector) leadingNode() (leader node, ok bool) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	for _, n := range c.nodes {
-		if n.State == "leader" {
-			return n, true
-		}
-	}
-	return node{}, false
 }

@@ -218,7 +218,7 @@ func TestLiveSendsOnlyWhatIsNewAfterABreak(t *testing.T) {
 		last = id
 		return f.Total == 5 && len(f.Groups) == 1 && f.Groups[0].Lag == 0
 	})
-	if g := f.Groups[0]; g.Name != "notify" || !g.Known || g.Lag != 0 || len(g.Members) != 1 || g.Down {
+	if g := f.Groups[0]; g.Name != "notify" || !g.Known || g.Lag != 0 || len(g.Consumers) != 1 || g.Down {
 		t.Errorf("the group is %+v", g)
 	}
 	s.append(2)
@@ -279,12 +279,12 @@ func TestDeadLetters(t *testing.T) {
 	s.events("live?stream=cm/feed", "", func(name, _, data string) bool {
 		return name == "frame" && strings.Contains(data, `"dead":1`)
 	})
-	var letters []letter
+	var letters []deadLetterRow
 	s.get("dead?stream=cm/feed&group=notify", &letters)
 	if len(letters) != 1 || letters[0].Origin != ids[0].String() || letters[0].Reason != "no address" {
 		t.Fatalf("the dead letters are %+v", letters)
 	}
-	retry := Action{Do: Retry, Stream: "cm/feed", Group: "notify", Letter: letters[0].ID, DryRun: true}
+	retry := Action{Do: Retry, Stream: "cm/feed", Group: "notify", DeadLetter: letters[0].ID, DryRun: true}
 	if status, text := s.post(retry); status != http.StatusOK || !strings.Contains(text, "No other group") {
 		t.Errorf("a dry run of a retry: %d %s", status, text)
 	}
@@ -308,7 +308,7 @@ func TestPagesLoadNothingFromElsewhere(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer res.Body.Close()
-	if got := res.Header.Get("Content-Security-Policy"); got != policy {
+	if got := res.Header.Get("Content-Security-Policy"); got != contentSecurityPolicy {
 		t.Errorf("the policy is %q", got)
 	}
 	for _, pattern := range []string{"http://", "https://", "//cdn"} {
@@ -495,7 +495,7 @@ func TestPageUnderLoad(t *testing.T) {
 	}
 	first := s.feed.Admin().Stats().Appended
 	wait.For(t, "more records", func() bool { return s.feed.Admin().Stats().Appended > first+6*perSecond })
-	if rows, err := browser.Eval[int](p, `document.querySelectorAll(".feed li button").length`); err != nil || rows > newestKept {
+	if rows, err := browser.Eval[int](p, `document.querySelectorAll(".feed li button").length`); err != nil || rows > maxLiveRows {
 		t.Errorf("the page shows %d records, %v", rows, err)
 	}
 	after, err := p.Memory()

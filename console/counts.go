@@ -20,40 +20,47 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-// This file serves the bars and totals of a stream. They come from the archive's index, and from
-// the reader that evtlog replay uses. A restart or a loss would make a counter of our own wrong.
+// This file counts records for the bar chart and the totals on a stream's page. Archived records
+// are counted by the archive, and newer records by reading them. A running counter would be
+// cheaper, but would be wrong after a restart or a data loss.
+//
+// Counts are cached as spans, which are ID ranges with a known number of records. A hole is a range
+// that has not been counted yet. Each request fills holes until its read budget is spent, and the
+// browser polls until the counts are complete.
 
 const (
 	maxBars = 500
-	// countLimit is the number of records after which a count waits for a click on the page; see [blocks.fill].
+	// countLimit is the number of records after which counting stops until the user asks for more.
+	// See [spanCache.fill].
 	countLimit = 2_000_000
 )
 
 // countQuery is a page's request for counts.
 type countQuery struct {
-	cuts   []evtid.ID // the ends of the bars
-	window evtlog.Window
-	limit  int64
+	boundaries []evtid.ID // the IDs at which the bars start and end, ascending
+	window     evtlog.Window
+	limit      int64
 }
 
 // totals is the reply to a countQuery.
 type totals struct {
-	// Bars has -1 for a bar that is not counted.
+	// Bars holds the record count of each bar, or -1 if the bar has not been counted completely.
 	Bars []int64 `json:"bars"`
-	// Edge is the watermark, which separates Archived from Live.
-	Edge     evtid.ID `json:"edge"`
-	EdgeAt   int64    `json:"edgeAt"`
-	Archived count    `json:"archived"`
-	Live     count    `json:"live"`
-	Range    count    `json:"range"`
+	// Watermark is the newest archived ID. Archived counts the records up to it, and Unarchived the
+	// rest.
+	Watermark   evtid.ID `json:"edge"`
+	WatermarkAt int64    `json:"edgeAt"`
+	Archived    count    `json:"archived"`
+	Unarchived  count    `json:"live"`
+	Range       count    `json:"range"`
 	// State is "done", "counting" if the next request continues, "limit", or "failed".
 	State string `json:"state"`
 	Error string `json:"error,omitempty"`
 }
 
-// counts serves GET counts?stream=cm/feed[&start=…&step=…&bars=…][&from=…&to=…][&more=1]. start and
+// serveCounts serves GET counts?stream=cm/feed[&start=…&step=…&bars=…][&from=…&to=…][&more=1]. start and
 // step are milliseconds. more is the number of times that countLimit is doubled.
-func (c *console) counts(w http.ResponseWriter, r *http.Request, s *stream) {
+func (c *console) serveCounts(w http.ResponseWriter, r *http.Request, s *stream) {
 	q, err := parseCountQuery(r.URL.Query())
 	if err != nil {
 		reject(w, http.StatusBadRequest, err)
@@ -63,10 +70,11 @@ func (c *console) counts(w http.ResponseWriter, r *http.Request, s *stream) {
 }
 
 func parseCountQuery(query url.Values) (q countQuery, err error) {
-	q.window, err = windowOf(query)
+	q.window, err = parseWindow(query)
 	number := func(name string, most uint64) int64 {
-		n, bad := strconv.ParseUint(cmp.Or(query.Get(name), "0"), 10, 64)
-		if bad != nil || n > most {
+		n, parseErr := strconv.ParseUint(cmp.Or(query.Get(name), "0"), 10, 64)
+		valid := parseErr == nil && n <= most
+		if !valid {
 			n, err = 0, fmt.Errorf("%s is %q: give a number from 0 to %d", name, query.Get(name), most)
 		}
 		return int64(n)
@@ -74,49 +82,50 @@ func parseCountQuery(query url.Values) (q countQuery, err error) {
 	start, step := number("start", 1<<48), number("step", 1<<40)
 	q.limit = countLimit << number("more", 30)
 	for i := range number("bars", maxBars) + 1 {
-		cut, _ := evtid.Before(time.UnixMilli(start + i*step)) // it fails only before 1970
-		q.cuts = append(q.cuts, cut)
+		boundary, _ := evtid.Before(time.UnixMilli(start + i*step)) // it fails only before 1970
+		q.boundaries = append(q.boundaries, boundary)
 	}
 	return q, err
 }
 
 // counter counts the records of one stream for all viewers.
 type counter struct {
-	// doubted is set if Redis may have lost records.
-	doubted atomic.Bool
+	// lossSuspected is set if Redis may have lost records, which invalidates the unarchived counts.
+	lossSuspected atomic.Bool
 
-	mu     sync.Mutex
-	blocks blocks
-	last   extents
+	mu    sync.Mutex
+	spans spanCache
+	last  extents
 }
 
 func (c *counter) count(ctx context.Context, log *runtime.Stream, q countQuery) totals {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	e := c.update(measureExtents(ctx, log))
-	for i, cut := range q.cuts {
-		q.cuts[i] = e.clamp(cut)
+	for i, boundary := range q.boundaries {
+		q.boundaries[i] = e.clamp(boundary)
 	}
 	window := []evtid.ID{e.clamp(q.window.After), e.clamp(q.window.To)}
-	wanted := [][]evtid.ID{q.cuts, window}
-	if e.archived {
-		wanted = [][]evtid.ID{{e.edge, e.end()}, q.cuts, window, {e.begin(), e.edge}}
+	wanted := [][]evtid.ID{q.boundaries, window}
+	if e.hasArchive {
+		wanted = [][]evtid.ID{{e.watermark, e.end()}, q.boundaries, window, {e.begin(), e.watermark}}
 	}
 	scan, errs := newScan(log), []error{e.redisErr, e.archiveErr, e.readErr}
-	cuts := slices.Concat(wanted...) // all at once, or one part would cut the blocks of another
-	slices.SortFunc(cuts, evtid.ID.Compare)
+	boundaries := slices.Concat(wanted...) // use all boundaries, so that no part discards another's spans
+	slices.SortFunc(boundaries, evtid.ID.Compare)
 	for _, part := range wanted {
-		errs = append(errs, c.blocks.fill(scan.counter(ctx, log, e), cuts, part[0], part[len(part)-1], q.limit))
+		errs = append(errs, c.spans.fill(scan.counter(ctx, log, e), boundaries, part[0], part[len(part)-1], q.limit))
 	}
-	t := c.totals(e, q.cuts, window)
+	t := c.totals(e, q.boundaries, window)
 	t.State, t.Error = stateOf(errs)
 	return t
 }
 
-// update forgets the counts that may have changed. It completes e if the archive has not replied.
+// update discards the cached counts that may have changed since the previous request. It returns e,
+// with the previous values filled in for an unavailable archive or bucket.
 func (c *counter) update(e extents) extents {
 	if e.archiveErr != nil {
-		e.edge, e.floor = c.last.edge, c.last.floor
+		e.watermark, e.floor = c.last.watermark, c.last.floor
 	}
 	if e.bucketErr != nil {
 		e.bucket = c.last.bucket
@@ -125,39 +134,42 @@ func (c *counter) update(e extents) extents {
 	if e.bucket != c.last.bucket || e.floor.Dropped != c.last.floor.Dropped { // an upload, or an erasure
 		after = evtid.Later(after, evtid.Later(e.bucket.Last, e.floor.Dropped))
 	}
-	if c.doubted.Swap(false) || e.redis.Appended < c.last.redis.Appended || e.edge.Less(c.last.edge) {
-		to = evtid.Earlier(e.edge, c.last.edge)
+	if c.lossSuspected.Swap(false) || e.redis.Appended < c.last.redis.Appended || e.watermark.Less(c.last.watermark) {
+		to = evtid.Earlier(e.watermark, c.last.watermark)
 	}
-	c.blocks.keep(after, to)
-	c.blocks.shrink()
+	c.spans.keep(after, to)
+	c.spans.shrink()
 	c.last = e
 	return e
 }
 
-func (c *counter) totals(e extents, cuts, window []evtid.ID) totals {
+func (c *counter) totals(e extents, boundaries, window []evtid.ID) totals {
+	redisEndKnown := e.redisErr == nil && e.readErr == nil
+	onlyArchiveKnowsEnd := e.end().IsZero() && e.archiveErr != nil
 	sum := func(after, to evtid.ID) count {
-		n := c.blocks.sum(after, to)
-		if to == e.end() && (e.redisErr != nil || e.readErr != nil) || e.end().IsZero() && e.archiveErr != nil {
-			n.Exact = false // the end of the log is unknown
+		n := c.spans.sum(after, to)
+		reachesUnknownEnd := to == e.end() && !redisEndKnown
+		if reachesUnknownEnd || onlyArchiveKnowsEnd {
+			n.Exact = false
 		}
 		return n
 	}
-	t := totals{Bars: make([]int64, len(cuts)-1), Edge: e.edge, EdgeAt: millis(e.edge), Range: sum(window[0], window[1])}
+	t := totals{Bars: make([]int64, len(boundaries)-1), Watermark: e.watermark, WatermarkAt: millis(e.watermark), Range: sum(window[0], window[1])}
 	for i := range t.Bars {
-		n := sum(cuts[i], cuts[i+1])
+		n := sum(boundaries[i], boundaries[i+1])
 		t.Bars[i] = n.N
 		if !n.Exact {
 			t.Bars[i] = -1
 		}
 	}
 	switch {
-	case !e.archived:
-		t.Live = count{e.redis.Length, e.redisErr == nil}
+	case !e.hasArchive:
+		t.Unarchived = count{e.redis.Length, e.redisErr == nil}
 	case e.archiveErr != nil:
-		t.Archived.N = c.blocks.sum(e.begin(), e.edge).N
+		t.Archived.N = c.spans.sum(e.begin(), e.watermark).N
 	default:
-		t.Archived, t.Live = c.blocks.sum(e.begin(), e.edge), sum(e.edge, e.end())
-		t.Live.Exact = t.Live.Exact && !e.end().Less(e.redis.Last)
+		t.Archived, t.Unarchived = c.spans.sum(e.begin(), e.watermark), sum(e.watermark, e.end())
+		t.Unarchived.Exact = t.Unarchived.Exact && !e.end().Less(e.redis.Last)
 	}
 	return t
 }
@@ -176,7 +188,7 @@ func stateOf(errs []error) (state, reason string) {
 	return cmp.Or(state, "done"), ""
 }
 
-// millis returns the time of an id for the page, 0 for the zero ID.
+// millis returns the time of id in Unix milliseconds, or 0 for the zero ID.
 func millis(id evtid.ID) int64 {
 	if id.IsZero() {
 		return 0
@@ -184,28 +196,31 @@ func millis(id evtid.ID) int64 {
 	return id.UnixMilli()
 }
 
-// blockLen is the number of records in a new block, maxBlocks the number of blocks kept of a stream.
-const blockLen, maxBlocks = 1000, 16_000
+// spanRecords is the maximum size of a span that is counted by reading. maxSpans limits the number
+// of spans cached per stream.
+const spanRecords, maxSpans = 1000, 16_000
 
-// errLimit ends a count that has reached the number of records that the page allows.
+// errLimit means that counting stopped at countQuery.limit.
 var errLimit = errors.New("the limit of the count is reached")
 
-// block is the number of records with after < id <= to.
-type block struct {
+// span records that the log contains n records with after < ID <= to.
+type span struct {
 	after, to evtid.ID
 	n         int64
 }
 
-// blocks are the counted parts of a log. They ascend and do not overlap. Records do not change, so
-// a count reads only the holes between blocks, and the blocks that it has to cut.
-type blocks []block
+// spanCache holds the counted spans of a log, in ascending order and without overlap. Because
+// records are immutable, a query only has to count the holes and any span that straddles one of its
+// boundaries.
+type spanCache []span
 
-// readBack yields the records with after < id <= to, newest first.
-type readBack func(after, to evtid.ID) iter.Seq2[evtlog.Record, error]
+// reverseReader yields the records with after < id <= to, newest first.
+type reverseReader func(after, to evtid.ID) iter.Seq2[evtlog.Record, error]
 
-// holeCounter returns the newest blocks of a hole, newest first, also with an error. None spans a
-// cut. Without an error it returns at least one.
-type holeCounter func(hole block, cuts []evtid.ID, limit int64) ([]block, error)
+// holeCounter counts a hole from its newest end and returns the spans newest first. It may cover
+// only part of the hole, but returns at least one span unless it fails. Spans returned with an
+// error are valid. No span straddles a boundary.
+type holeCounter func(hole span, boundaries []evtid.ID, limit int64) ([]span, error)
 
 // count is a number of records. It is a lower bound unless Exact is true.
 type count struct {
@@ -213,15 +228,15 @@ type count struct {
 	Exact bool  `json:"exact"`
 }
 
-// above returns the index of the first block that ends above id.
-func (bs *blocks) above(id evtid.ID) int {
-	return sort.Search(len(*bs), func(i int) bool { return id.Less((*bs)[i].to) })
+// above returns the index of the first span that ends above id.
+func (spans *spanCache) above(id evtid.ID) int {
+	return sort.Search(len(*spans), func(i int) bool { return id.Less((*spans)[i].to) })
 }
 
-// sum adds up the blocks within after < id <= to.
-func (bs *blocks) sum(after, to evtid.ID) count {
+// sum adds up the spans within after < ID <= to. The result is exact if they cover the whole range.
+func (spans *spanCache) sum(after, to evtid.ID) count {
 	c := count{Exact: true}
-	for _, b := range (*bs)[bs.above(after):] {
+	for _, b := range (*spans)[spans.above(after):] {
 		if to.Less(b.to) {
 			break
 		}
@@ -235,37 +250,38 @@ func (bs *blocks) sum(after, to evtid.ID) count {
 	return c
 }
 
-// keep forgets the blocks that are not within after < id <= to.
-func (bs *blocks) keep(after, to evtid.ID) {
-	*bs = slices.DeleteFunc(*bs, func(b block) bool { return b.after.Less(after) || to.Less(b.to) })
+// keep discards the spans that are not entirely within after < ID <= to.
+func (spans *spanCache) keep(after, to evtid.ID) {
+	*spans = slices.DeleteFunc(*spans, func(b span) bool { return b.after.Less(after) || to.Less(b.to) })
 }
 
-// fill counts the records with after < id <= to, newest first, and no further back than limit
-// records. A larger block costs only blockLen of these, because an archive counts it without a read.
-// cuts ascend, and include after and to; no block spans one. After an error, the next call continues.
-func (bs *blocks) fill(countHole holeCounter, cuts []evtid.ID, after, to evtid.ID, limit int64) error {
-	for _, cut := range cuts {
-		if i := bs.above(cut); i < len(*bs) && (*bs)[i].after.Less(cut) {
-			*bs = slices.Delete(*bs, i, i+1)
+// fill counts the holes in after < ID <= to, newest first, and returns errLimit after going back
+// limit records. A span counts as at most spanRecords toward the limit, because the archive counts
+// large spans without reading them. boundaries must ascend and include after and to. Progress is
+// kept after an error, so that the next call continues.
+func (spans *spanCache) fill(countHole holeCounter, boundaries []evtid.ID, after, to evtid.ID, limit int64) error {
+	for _, boundary := range boundaries {
+		if i := spans.above(boundary); i < len(*spans) && (*spans)[i].after.Less(boundary) {
+			*spans = slices.Delete(*spans, i, i+1)
 		}
 	}
 	for high := to; after.Less(high); {
-		i, hole := bs.above(high), block{after: after, to: high}
+		i, hole := spans.above(high), span{after: after, to: high}
 		if i > 0 {
-			hole.after = evtid.Later(hole.after, (*bs)[i-1].to)
+			hole.after = evtid.Later(hole.after, (*spans)[i-1].to)
 		}
 		if hole.after == high {
-			counted := (*bs)[i-1]
+			counted := (*spans)[i-1]
 			high = counted.after
-			limit -= min(counted.n, blockLen)
+			limit -= min(counted.n, spanRecords)
 			continue
 		}
 		if limit <= 0 {
 			return errLimit
 		}
-		found, err := countHole(hole, cuts, limit)
+		found, err := countHole(hole, boundaries, limit)
 		slices.Reverse(found)
-		*bs = slices.Insert(*bs, i, found...)
+		*spans = slices.Insert(*spans, i, found...)
 		if err != nil {
 			return err
 		}
@@ -274,32 +290,33 @@ func (bs *blocks) fill(countHole holeCounter, cuts []evtid.ID, after, to evtid.I
 }
 
 // countHole is the [holeCounter] that reads each record.
-func (read readBack) countHole(hole block, cuts []evtid.ID, limit int64) (found []block, err error) {
-	open, reached := block{to: hole.to}, hole.to
+func (read reverseReader) countHole(hole span, boundaries []evtid.ID, limit int64) (found []span, err error) {
+	open, reached := span{to: hole.to}, hole.to
 	closeAt := func(id evtid.ID) {
 		if id.Less(open.to) {
-			found = append(found, block{id, open.to, open.n})
-			open = block{to: id}
+			found = append(found, span{id, open.to, open.n})
+			open = span{to: id}
 		}
 	}
 	cutDownTo := func(id evtid.ID) {
-		for ; len(cuts) > 0 && !cuts[len(cuts)-1].Less(id); cuts = cuts[:len(cuts)-1] {
-			closeAt(cuts[len(cuts)-1])
+		for ; len(boundaries) > 0 && !boundaries[len(boundaries)-1].Less(id); boundaries = boundaries[:len(boundaries)-1] {
+			closeAt(boundaries[len(boundaries)-1])
 		}
 	}
 	for r, err := range read(hole.after, hole.to) {
-		if err == nil && limit == 0 {
-			err = errLimit
-		}
 		if err != nil {
 			closeAt(reached)
 			return found, err
+		}
+		if limit == 0 {
+			closeAt(reached)
+			return found, errLimit
 		}
 		cutDownTo(r.ID)
 		open.n++
 		limit--
 		reached = r.ID.Prev()
-		if open.n == blockLen {
+		if open.n == spanRecords {
 			closeAt(reached)
 		}
 	}
@@ -308,14 +325,15 @@ func (read readBack) countHole(hole block, cuts []evtid.ID, limit int64) (found 
 	return found, nil
 }
 
-// shrink joins small neighbours if there are too many blocks.
-func (bs *blocks) shrink() {
-	if len(*bs) <= maxBlocks {
+// shrink reduces the cache to maxSpans by merging small adjacent spans and then dropping the
+// oldest.
+func (spans *spanCache) shrink() {
+	if len(*spans) <= maxSpans {
 		return
 	}
-	largest := max(blockLen, 4*bs.sum(evtid.ID{}, evtid.Max).N/maxBlocks)
-	joined := (*bs)[:1]
-	for _, b := range (*bs)[1:] {
+	largest := max(spanRecords, 4*spans.sum(evtid.ID{}, evtid.Max).N/maxSpans)
+	joined := (*spans)[:1]
+	for _, b := range (*spans)[1:] {
 		if last := &joined[len(joined)-1]; last.to == b.after && last.n+b.n <= largest {
 			last.to = b.to
 			last.n += b.n
@@ -323,18 +341,18 @@ func (bs *blocks) shrink() {
 			joined = append(joined, b)
 		}
 	}
-	*bs = joined[max(0, len(joined)-maxBlocks):]
+	*spans = joined[max(0, len(joined)-maxSpans):]
 }
 
 // One request reads at most scanRecords records, and about scanBytes.
 const scanRecords, scanBytes = 100_000, 32 << 20
 
-// scanCounts is the number of times that one request lets the archive count.
+// scanCounts is the maximum number of count queries that one request sends to the archive.
 const scanCounts = 16
 
 var errBudget = errors.New("the request has read its share of the log")
 
-// scan reads a log backward for one request.
+// scan reads a log backward on behalf of one HTTP request, and enforces that request's read budget.
 type scan struct {
 	log            evtlog.Reader // the stream, or one of its keys
 	hasArchive     bool
@@ -347,8 +365,8 @@ func newScan(log *runtime.Stream) *scan {
 	return &scan{log: log, hasArchive: log.Admin().Archive() != nil, records: scanRecords, bytes: scanBytes, counts: scanCounts}
 }
 
-// read yields the records of w, newest first, or ends with errBudget. It notes and skips the
-// records that another attempt would not return.
+// read yields the records of w, newest first, and ends with errBudget when the budget is spent. It
+// skips ranges that a retry could not read either, and describes them in s.gaps.
 func (s *scan) read(ctx context.Context, w evtlog.Window) iter.Seq2[evtlog.Record, error] {
 	w.Reverse = true
 	return func(yield func(evtlog.Record, error) bool) {
@@ -364,15 +382,20 @@ func (s *scan) read(ctx context.Context, w evtlog.Window) iter.Seq2[evtlog.Recor
 			if err == nil {
 				err = s.spend(r)
 			}
-			if !yield(r, err) || err != nil {
+			if err != nil {
+				yield(r, err)
+				return
+			}
+			if !yield(r, nil) {
 				return
 			}
 		}
 	}
 }
 
-// skippable returns the id below the records that err names, and a note for the page. The note is
-// empty unless the records are gone, or the stream was opened without its archive.
+// skippable checks whether err reports records that were removed, or that are in an archive that
+// this process has not configured. If so, it returns the ID at which to continue and a note for the
+// user. Otherwise note is empty.
 func (s *scan) skippable(err error) (below evtid.ID, note string) {
 	if gap, ok := errors.AsType[*evtlog.GapError](err); ok {
 		return gap.After, gap.Error()
@@ -394,43 +417,43 @@ func (s *scan) spend(r evtlog.Record) error {
 	return nil
 }
 
-func (s *scan) between(ctx context.Context) readBack {
+func (s *scan) between(ctx context.Context) reverseReader {
 	return func(after, to evtid.ID) iter.Seq2[evtlog.Record, error] {
 		return s.read(ctx, evtlog.Window{After: after, To: to})
 	}
 }
 
-// counter returns the function that counts for this request. It lets the archive count its records,
-// and reads the others. If the archive is away, Redis may have them.
+// counter returns a holeCounter that asks the archive to count archived records and reads the
+// others. If the archive is unavailable it reads all records, because Redis may still store them.
 func (s *scan) counter(ctx context.Context, log *runtime.Stream, e extents) holeCounter {
 	read := s.between(ctx).countHole
-	if !e.archived || e.archiveErr != nil {
+	if !e.hasArchive || e.archiveErr != nil {
 		return read
 	}
-	return func(hole block, cuts []evtid.ID, limit int64) ([]block, error) {
-		if e.edge.Less(hole.to) {
-			hole.after = evtid.Later(hole.after, e.edge)
-			return read(hole, cuts, limit)
+	return func(hole span, boundaries []evtid.ID, limit int64) ([]span, error) {
+		if e.watermark.Less(hole.to) {
+			hole.after = evtid.Later(hole.after, e.watermark)
+			return read(hole, boundaries, limit)
 		}
-		return s.countArchived(ctx, log, hole, cuts)
+		return s.countArchived(ctx, log, hole, boundaries)
 	}
 }
 
 // countArchived is the [holeCounter] for a hole at or below the watermark.
-func (s *scan) countArchived(ctx context.Context, log *runtime.Stream, hole block, cuts []evtid.ID) (found []block, err error) {
+func (s *scan) countArchived(ctx context.Context, log *runtime.Stream, hole span, boundaries []evtid.ID) (found []span, err error) {
 	if s.counts == 0 {
 		return nil, errBudget
 	}
 	s.counts--
 	within := []evtid.ID{hole.after}
-	for _, cut := range cuts {
-		if hole.after.Less(cut) && cut.Less(hole.to) {
-			within = append(within, cut)
+	for _, boundary := range boundaries {
+		if hole.after.Less(boundary) && boundary.Less(hole.to) {
+			within = append(within, boundary)
 		}
 	}
 	counts, err := log.Admin().Archive().Count(ctx, log.Name(), append(slices.Compact(within), hole.to))
 	for _, c := range counts {
-		found = append(found, block{c.After, c.To, c.Records})
+		found = append(found, span{c.After, c.To, c.Records})
 	}
 	return found, err
 }

@@ -26,7 +26,7 @@ func idOf(n uint64) evtid.ID {
 }
 
 // evenIDs is an endless log with a record at each even id.
-func evenIDs(budget *int) readBack {
+func evenIDs(budget *int) reverseReader {
 	return func(after, to evtid.ID) iter.Seq2[evtlog.Record, error] {
 		return func(yield func(evtlog.Record, error) bool) {
 			for n := to.Snowflake() &^ 1; n > after.Snowflake(); n -= 2 {
@@ -44,17 +44,17 @@ func evenIDs(budget *int) readBack {
 }
 
 func TestBlocksAreExactOrSaySo(t *testing.T) {
-	rnd, bs := rand.New(rand.NewPCG(1, 2)), blocks{}
+	rnd, spans := rand.New(rand.NewPCG(1, 2)), spanCache{}
 	for range 300 {
-		cuts := make([]evtid.ID, 2+rnd.IntN(6))
-		for i := range cuts {
-			cuts[i] = idOf(rnd.Uint64N(100_000))
+		boundaries := make([]evtid.ID, 2+rnd.IntN(6))
+		for i := range boundaries {
+			boundaries[i] = idOf(rnd.Uint64N(100_000))
 		}
-		slices.SortFunc(cuts, evtid.ID.Compare)
+		slices.SortFunc(boundaries, evtid.ID.Compare)
 		budget := rnd.IntN(3000)
-		err := bs.fill(evenIDs(&budget).countHole, cuts, cuts[0], cuts[len(cuts)-1], rnd.Int64N(80_000))
-		for i, to := range cuts[1:] {
-			got, want := bs.sum(cuts[i], to), int64(to.Snowflake()/2-cuts[i].Snowflake()/2)
+		err := spans.fill(evenIDs(&budget).countHole, boundaries, boundaries[0], boundaries[len(boundaries)-1], rnd.Int64N(80_000))
+		for i, to := range boundaries[1:] {
+			got, want := spans.sum(boundaries[i], to), int64(to.Snowflake()/2-boundaries[i].Snowflake()/2)
 			if got.N > want || got.Exact && got.N != want || err == nil && !got.Exact {
 				t.Fatalf("%+v of %d records, %v", got, want, err)
 			}
@@ -63,22 +63,22 @@ func TestBlocksAreExactOrSaySo(t *testing.T) {
 }
 
 func TestCountOfABillionStopsAtItsLimitAndReadsNothingTwice(t *testing.T) {
-	bs, cuts, budget := blocks{}, []evtid.ID{{}, idOf(2e9)}, countLimit+1
+	spans, boundaries, budget := spanCache{}, []evtid.ID{{}, idOf(2e9)}, countLimit+1
 	for range 3 {
-		if err := bs.fill(evenIDs(&budget).countHole, cuts, cuts[0], cuts[1], countLimit); !errors.Is(err, errLimit) || bs.sum(cuts[0], cuts[1]) != (count{N: countLimit}) {
-			t.Fatalf("%+v, %v", bs.sum(cuts[0], cuts[1]), err)
+		if err := spans.fill(evenIDs(&budget).countHole, boundaries, boundaries[0], boundaries[1], countLimit); !errors.Is(err, errLimit) || spans.sum(boundaries[0], boundaries[1]) != (count{N: countLimit}) {
+			t.Fatalf("%+v, %v", spans.sum(boundaries[0], boundaries[1]), err)
 		}
 	}
 }
 
 func TestShrinkKeepsTheSum(t *testing.T) {
-	var bs blocks
-	for i := range uint64(2 * maxBlocks) {
-		bs = append(bs, block{idOf(i), idOf(i + 1), blockLen})
+	var spans spanCache
+	for i := range uint64(2 * maxSpans) {
+		spans = append(spans, span{idOf(i), idOf(i + 1), spanRecords})
 	}
-	bs.shrink()
-	if len(bs) > maxBlocks/2 || bs.sum(idOf(0), idOf(2*maxBlocks)) != (count{2 * maxBlocks * blockLen, true}) {
-		t.Errorf("%d blocks are left", len(bs))
+	spans.shrink()
+	if len(spans) > maxSpans/2 || spans.sum(idOf(0), idOf(2*maxSpans)) != (count{2 * maxSpans * spanRecords, true}) {
+		t.Errorf("%d blocks are left", len(spans))
 	}
 }
 
@@ -88,7 +88,7 @@ func (s site) wantCounts(after, stream string, archived, live int64) {
 	wait.For(s.t, "the counts after "+after, func() bool {
 		var got totals
 		s.get("counts?stream="+stream, &got)
-		return got.State == "done" && got.Archived.N == archived && got.Live == count{live, true}
+		return got.State == "done" && got.Archived.N == archived && got.Unarchived == count{live, true}
 	})
 }
 
@@ -113,7 +113,7 @@ func TestCountsFollowExpiryAndLoss(t *testing.T) {
 	s.redis.Kill()
 	var got totals
 	s.get("counts?stream=cm/feed", &got)
-	if got.Live.Exact || got.Archived.N != 90 || got.State != "failed" {
+	if got.Unarchived.Exact || got.Archived.N != 90 || got.State != "failed" {
 		t.Errorf("without Redis: %+v", got)
 	}
 }
@@ -163,7 +163,7 @@ func TestRangeOfATrimmedStreamWithoutArchive(t *testing.T) {
 		s.redis.Do("XTRIM", s.feed.Name().Key(), "MAXLEN", strconv.FormatInt(keep, 10))
 		var got totals
 		s.get("counts?stream=cm/plain&from=1h&to=2090-01-01T00:00:00Z", &got)
-		if got.Range != (count{keep, true}) || got.Live != got.Range {
+		if got.Range != (count{keep, true}) || got.Unarchived != got.Range {
 			t.Errorf("with %d records: %+v", keep, got)
 		}
 	}
@@ -187,8 +187,8 @@ func TestRangeWithinABarLeavesTheBarCounted(t *testing.T) {
 	t.Parallel()
 	s := serve(t, Options{}, ok)
 	ids := s.append(20)
-	q := countQuery{cuts: []evtid.ID{{}, evtid.Max}, window: evtlog.Window{After: ids[4], To: ids[9]}, limit: countLimit}
-	if got := new(counter).count(t.Context(), s.feed, q); got.Bars[0] != 20 || got.Range != (count{5, true}) || !got.Live.Exact {
+	q := countQuery{boundaries: []evtid.ID{{}, evtid.Max}, window: evtlog.Window{After: ids[4], To: ids[9]}, limit: countLimit}
+	if got := new(counter).count(t.Context(), s.feed, q); got.Bars[0] != 20 || got.Range != (count{5, true}) || !got.Unarchived.Exact {
 		t.Errorf("%+v", got)
 	}
 }
@@ -211,7 +211,7 @@ func TestArchivedRecordsAreCountedWithoutARead(t *testing.T) {
 	_, err := store.Append(t.Context(), "cm/old", evtid.ID{}, archivetest.Records(1, 5000))
 	must(t, err)
 	log := evtlogtest.Open(t, s.rt, runtime.StreamConfig{Name: "cm/old", Archive: store, ReadOnly: true})
-	q := countQuery{cuts: []evtid.ID{{}, archivetest.ID(10), evtid.Max}, window: evtlog.Window{After: archivetest.ID(4), To: archivetest.ID(4000)}, limit: 3 * blockLen}
+	q := countQuery{boundaries: []evtid.ID{{}, archivetest.ID(10), evtid.Max}, window: evtlog.Window{After: archivetest.ID(4), To: archivetest.ID(4000)}, limit: 3 * spanRecords}
 	got := new(counter).count(t.Context(), log, q)
 	if got.State != "done" || !slices.Equal(got.Bars, []int64{10, 4990}) || got.Range != (count{3996, true}) || got.Archived != (count{5000, true}) || store.reads.Load() > 0 {
 		t.Errorf("%+v after %d reads", got, store.reads.Load())
@@ -238,12 +238,12 @@ func TestRecordHiddenByCommitIsCountedOnceArchived(t *testing.T) {
 	log := evtlogtest.Open(t, s.rt, runtime.StreamConfig{Name: "cm/committed", Archive: store, Durability: runtime.Commit})
 	s.redis.Do("XADD", log.Name().Key(), "*", "n", "1")
 	var c counter
-	if got := c.count(t.Context(), log, countQuery{cuts: []evtid.ID{{}}, limit: blockLen}); got.Live.Exact {
+	if got := c.count(t.Context(), log, countQuery{boundaries: []evtid.ID{{}}, limit: spanRecords}); got.Unarchived.Exact {
 		t.Errorf("before the record is archived: %+v", got)
 	}
 	store.writable.Store(true)
 	wait.For(t, "the archiver", func() bool { return log.ArchiveAndTrim(t.Context()) == nil })
-	if got := c.count(t.Context(), log, countQuery{cuts: []evtid.ID{{}}, limit: blockLen}); got.Archived != (count{1, true}) {
+	if got := c.count(t.Context(), log, countQuery{boundaries: []evtid.ID{{}}, limit: spanRecords}); got.Archived != (count{1, true}) {
 		t.Errorf("after the record is archived: %+v", got)
 	}
 }

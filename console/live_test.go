@@ -60,7 +60,7 @@ func TestMarkOf(t *testing.T) {
 
 func TestAskNodes(t *testing.T) {
 	t.Parallel()
-	nodes := askNodes(t.Context(), Options{Nodes: []string{"a", "b", "c"}, NodeStatus: func(_ context.Context, address string) (archive.NodeStatus, error) {
+	nodes := queryNodes(t.Context(), Options{Nodes: []string{"a", "b", "c"}, NodeStatus: func(_ context.Context, address string) (archive.NodeStatus, error) {
 		switch address {
 		case "a":
 			return archive.NodeStatus{Node: "n1", State: "Leader", Applied: 100}, nil
@@ -90,7 +90,7 @@ func TestFeedEndsAfterAMinute(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 61*time.Second)
 		defer cancel()
 		w := httptest.NewRecorder()
-		c.live(w, httptest.NewRequestWithContext(ctx, "GET", "/live?stream=cm/feed", nil))
+		c.serveLive(w, httptest.NewRequestWithContext(ctx, "GET", "/live?stream=cm/feed", nil))
 		if ctx.Err() != nil || !strings.Contains(w.Body.String(), "event: end\n") {
 			t.Errorf("the feed did not end by itself: %q", w.Body)
 		}
@@ -105,8 +105,8 @@ func TestAnIdleStreamIsSampledOnceAMinute(t *testing.T) {
 	now := time.Now().Add(-time.Hour)
 	samplesIn := func(d time.Duration) (n int) {
 		for end := now.Add(d); now.Before(end); now = now.Add(tick) {
-			for _, s := range c.due(now) {
-				s.note(now, runtime.StreamInfo{})
+			for _, s := range c.dueStreams(now) {
+				s.recordSample(now, runtime.StreamInfo{})
 				n++
 			}
 		}

@@ -12,14 +12,18 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
+// This file lists the pending records of a consumer group: those that were delivered but not yet
+// acknowledged. In an ordered group, a failed record blocks the later records of its key.
+
 const (
-	// One request reads pending records until it has pendingScanned of them, or pendingBytes of their fields.
-	pendingScanned, pendingBytes = 20_000, 8 << 20
-	// A group lists up to failedShown failed records, and then up to othersShown of those that wait for none.
-	failedShown, othersShown = 100, 10
+	// One request reads at most this many pending records, and about this many bytes.
+	maxPendingScanned, maxPendingBytes = 20_000, 8 << 20
+	// The list shows up to maxFailedRows failed records, followed by up to maxOtherRows records
+	// that have neither failed nor are blocked.
+	maxFailedRows, maxOtherRows = 100, 10
 )
 
-// pendingList is the pending records of a group as the page gets them.
+// pendingList is the JSON response that lists a group's pending records.
 type pendingList struct {
 	Rows []pendingRow `json:"rows"`
 	// Read counts the pending records that were read, and Failed those of them that have failed. All is
@@ -38,12 +42,12 @@ type pendingRow struct {
 	Error    string   `json:"error"`
 	// Wait is the time until the next try in milliseconds, or 0 if that is due.
 	Wait int64 `json:"wait"`
-	// Behind counts the records of its key that wait for it.
+	// Behind counts the later records of the same key that this record blocks.
 	Behind int `json:"behind"`
 }
 
-// pending serves GET pending?stream=cm/feed&group=notify.
-func (c *console) pending(w http.ResponseWriter, r *http.Request, s *stream) {
+// servePending serves GET pending?stream=cm/feed&group=notify.
+func (c *console) servePending(w http.ResponseWriter, r *http.Request, s *stream) {
 	list, err := listPending(s.log.Group(r.URL.Query().Get("group")).Pending(r.Context()), time.Now())
 	if err != nil {
 		reject(w, http.StatusBadGateway, err)
@@ -52,7 +56,8 @@ func (c *console) pending(w http.ResponseWriter, r *http.Request, s *stream) {
 	replyJSON(w, list)
 }
 
-// listPending puts the failed records first. A record that waits for another one is only counted.
+// listPending builds the list with the failed records first. Blocked records have no rows, and are
+// counted in the row of the record that blocks them.
 func listPending(records iter.Seq2[runtime.PendingRecord, error], now time.Time) (pendingList, error) {
 	list := pendingList{Rows: []pendingRow{}}
 	var others []pendingRow
@@ -62,12 +67,12 @@ func listPending(records iter.Seq2[runtime.PendingRecord, error], now time.Time)
 		switch row := pendingRowOf(p, now); {
 		case row.Failed:
 			list.Failed++
-			if list.Failed <= failedShown {
+			if list.Failed <= maxFailedRows {
 				list.Rows = append(list.Rows, row)
 			}
 		case !p.Behind.IsZero():
 			behind[p.Behind]++
-		case len(others) < othersShown:
+		case len(others) < maxOtherRows:
 			others = append(others, row)
 		}
 		return true
@@ -82,19 +87,20 @@ func listPending(records iter.Seq2[runtime.PendingRecord, error], now time.Time)
 
 func pendingRowOf(p runtime.PendingRecord, now time.Time) pendingRow {
 	return pendingRow{
-		ID: p.ID, Key: text(p.Key()), Type: text(p.Type()), Attempts: p.Attempts,
+		ID: p.ID, Key: displayText(p.Key()), Type: displayText(p.Type()), Attempts: p.Attempts,
 		Failed: !p.FailedAt.IsZero(), Error: p.LastError, Wait: max(p.NextTry.Sub(now).Milliseconds(), 0),
 	}
 }
 
-// scanPending calls visit until it returns false, or the budget of a request is used. all is true at the end of the list.
+// scanPending calls visit for each record until visit returns false or the read budget is spent.
+// all reports whether it reached the end of the records.
 func scanPending(records iter.Seq2[runtime.PendingRecord, error], visit func(runtime.PendingRecord) bool) (all bool, _ error) {
 	read, bytes := 0, 0
 	for p, err := range records {
 		if err != nil {
 			return false, err
 		}
-		if read == pendingScanned || bytes >= pendingBytes || !visit(p) {
+		if read == maxPendingScanned || bytes >= maxPendingBytes || !visit(p) {
 			return false, nil
 		}
 		read++
@@ -103,9 +109,10 @@ func scanPending(records iter.Seq2[runtime.PendingRecord, error], visit func(run
 	return true, nil
 }
 
-// whyPending says why a group has not finished a record. It returns "" if it does not find the record pending.
+// whyPending explains why a group has not finished a record. It returns "" if the record was not
+// found among the pending records.
 func whyPending(ctx context.Context, g *runtime.Group, id evtid.ID) (why string) {
-	_, _ = scanPending(g.Pending(ctx), func(p runtime.PendingRecord) bool { // after an error the caller has a weaker statement
+	_, _ = scanPending(g.Pending(ctx), func(p runtime.PendingRecord) bool { // on error the caller falls back to a less specific text
 		switch {
 		case p.ID != id:
 			return p.Retried || p.ID.Less(id)

@@ -41,7 +41,7 @@ func TestThePendingListLeadsWithFailuresAndSaysWhatItLeavesOut(t *testing.T) {
 	if rows := list.Rows; rows[0].Behind != 497 || rows[0].Wait != 1000 || !rows[1].Failed || rows[2].Failed {
 		t.Errorf("the rows are %+v", rows)
 	}
-	if list, _ := listPending(pendingRecords(pendingScanned+1, now), now); list.All || list.Read != pendingScanned {
+	if list, _ := listPending(pendingRecords(maxPendingScanned+1, now), now); list.All || list.Read != maxPendingScanned {
 		t.Errorf("of a long list %d were read, all: %t", list.Read, list.All)
 	}
 	away := func(yield func(runtime.PendingRecord, error) bool) {
@@ -54,11 +54,11 @@ func TestThePendingListLeadsWithFailuresAndSaysWhatItLeavesOut(t *testing.T) {
 
 func TestRedisCountsThePendingRecordsOfAMember(t *testing.T) {
 	t.Parallel()
-	own := []member{{Name: "member-ordered", Pending: -1}, {Pending: -1}} // the second one stands by
-	if all := membersOf(own, []member{{Name: "member-ordered", Pending: 1}}); all[0].Pending != 1 || all[1].Pending != 0 {
+	own := []consumerStatus{{Name: "member-ordered", Pending: -1}, {Pending: -1}} // the second one stands by
+	if all := mergeConsumers(own, []consumerStatus{{Name: "member-ordered", Pending: 1}}); all[0].Pending != 1 || all[1].Pending != 0 {
 		t.Errorf("the members are %+v", all)
 	}
-	if all := membersOf(own, nil); all[0].Pending != -1 {
+	if all := mergeConsumers(own, nil); all[0].Pending != -1 {
 		t.Errorf("without a reply the members are %+v", all)
 	}
 }

@@ -24,18 +24,17 @@ import (
 )
 
 const (
-	// pageLen is how many records the page shows before it is scrolled.
+	// pageLen is the maximum number of records in one response.
 	pageLen = 40
-	// lettersScanned is how many dead letters are read at most, closed ones included.
-	lettersScanned = 10_000
-	// lettersRead is how many dead letters of a stream are counted, lettersShown how many
-	// a group lists.
-	lettersRead, lettersShown = 1000, 100
-	// brief is how many bytes of a value a list shows.
-	brief = 200
+	// maxDeadLettersScanned limits the dead letters read, including retried and dropped ones.
+	maxDeadLettersScanned = 10_000
+	// Limits on the open dead letters that are counted per stream and listed per group.
+	maxDeadLettersCounted, maxDeadLetterRows = 1000, 100
+	// maxValueBytes is the length at which values are truncated in lists.
+	maxValueBytes = 200
 )
 
-// record is a record as a list shows it.
+// record is the JSON form of one row in a list of records.
 type record struct {
 	ID      evtid.ID    `json:"id"`
 	At      int64       `json:"at"`
@@ -46,22 +45,22 @@ type record struct {
 }
 
 func recordOf(r evtlog.Record) record {
-	return record{ID: r.ID, At: r.ID.UnixMilli(), Writer: r.ID.Node(), Key: text(r.Key()), Type: text(r.Type()), Summary: summary(r)}
+	return record{ID: r.ID, At: r.ID.UnixMilli(), Writer: r.ID.Node(), Key: displayText(r.Key()), Type: displayText(r.Type()), Summary: summary(r)}
 }
 
-// text returns the first bytes of s as text, in hexadecimal if they are not UTF-8.
-func text(s string) string {
+// displayText truncates s for display. It uses hexadecimal if s is not valid UTF-8.
+func displayText(s string) string {
 	if !utf8.ValidString(s) {
-		return "0x" + hex.EncodeToString([]byte(s[:min(len(s), brief/2)]))
+		return "0x" + hex.EncodeToString([]byte(s[:min(len(s), maxValueBytes/2)]))
 	}
-	if len(s) > brief {
-		return strings.ToValidUTF8(s[:brief], "") + "…"
+	if len(s) > maxValueBytes {
+		return strings.ToValidUTF8(s[:maxValueBytes], "") + "…"
 	}
-	return strings.Clone(s) // s may be a part of a large record
+	return strings.Clone(s) // do not keep a large record in memory through a substring
 }
 
-// recordsOf returns the records above an id, newest first as they stand.
-func recordsOf(newest []record, above evtid.ID) (out []record) {
+// recordsAfter returns the rows whose ID is greater than above, in their original order.
+func recordsAfter(newest []record, above evtid.ID) (out []record) {
 	for _, r := range newest {
 		if above.Less(r.ID) {
 			out = append(out, r)
@@ -76,9 +75,9 @@ type page struct {
 	// Read counts the records that were compared with the search. Reached is the time of the oldest.
 	Read    int   `json:"read"`
 	Reached int64 `json:"reached"`
-	// Next is the value of before that continues the list; "" at its end.
+	// Next is the "before" parameter for the next page, or "" at the end of the list.
 	Next string `json:"next"`
-	// Gaps describe the missing records that the page has passed.
+	// Gaps describes the ranges of missing records that were skipped.
 	Gaps []string `json:"gaps,omitempty"`
 }
 
@@ -89,7 +88,12 @@ func readPage(ctx context.Context, scan *scan, w evtlog.Window, find string) (pa
 		if err != nil && p.Read == 0 {
 			return p, err
 		}
-		if err != nil || len(p.Records) == pageLen { // the next request reports an error that stays
+		if err != nil {
+			// Return the partial page. If the error persists, the next request reports it.
+			p.Next = last.String()
+			break
+		}
+		if len(p.Records) == pageLen {
 			p.Next = last.String()
 			break
 		}
@@ -104,13 +108,13 @@ func readPage(ctx context.Context, scan *scan, w evtlog.Window, find string) (pa
 	return p, nil
 }
 
-// records serves stored records:
+// serveRecords serves stored records:
 //
 //	GET records?stream=cm/feed[&from=…&to=…][&key=m7][&before=EVT…][&find=player=mira]
 //
 // from and to are both included, as evtlog replay takes them.
-func (c *console) records(w http.ResponseWriter, r *http.Request, s *stream) {
-	window, err := windowOf(r.URL.Query())
+func (c *console) serveRecords(w http.ResponseWriter, r *http.Request, s *stream) {
+	window, err := parseWindow(r.URL.Query())
 	if err != nil {
 		reject(w, http.StatusBadRequest, err)
 		return
@@ -135,8 +139,8 @@ func notOpen(stream evtlog.StreamName) error {
 	return fmt.Errorf("the program has not opened the stream %q", stream)
 }
 
-// windowOf reads the bounds of a request.
-func windowOf(query url.Values) (w evtlog.Window, err error) {
+// parseWindow parses the from, to and before parameters.
+func parseWindow(query url.Values) (w evtlog.Window, err error) {
 	w, err = timearg.Window(query.Get("from"), query.Get("to"), time.Now())
 	if err != nil {
 		return w, err
@@ -151,8 +155,8 @@ func windowOf(query url.Values) (w evtlog.Window, err error) {
 	return w, w.Check()
 }
 
-// letter is a dead letter as the page gets it.
-type letter struct {
+// deadLetterRow is the JSON form of a dead letter.
+type deadLetterRow struct {
 	ID       evtid.ID `json:"id"`
 	Origin   string   `json:"origin"`
 	Key      string   `json:"key"`
@@ -161,17 +165,17 @@ type letter struct {
 	At       int64    `json:"at"`
 }
 
-// dead serves the newest dead letters of a group: GET dead?stream=cm/feed&group=notify
-func (c *console) dead(w http.ResponseWriter, r *http.Request, s *stream) {
-	open, _, err := openLetters(r.Context(), s.log)
+// serveDeadLetters serves the newest dead letters of a group: GET dead?stream=cm/feed&group=notify
+func (c *console) serveDeadLetters(w http.ResponseWriter, r *http.Request, s *stream) {
+	open, _, err := readOpenDeadLetters(r.Context(), s.log)
 	if err != nil {
 		reject(w, http.StatusBadGateway, err)
 		return
 	}
-	group, letters := r.URL.Query().Get("group"), []letter{}
+	group, letters := r.URL.Query().Get("group"), []deadLetterRow{}
 	for _, l := range open {
-		if l.Group == group && len(letters) < lettersShown {
-			letters = append(letters, letter{l.ID, l.Origin.String(), text(evtlog.Record{Fields: l.Fields}.Key()), text(l.Reason), l.Attempts, l.ID.Time().UnixMilli()})
+		if l.Group == group && len(letters) < maxDeadLetterRows {
+			letters = append(letters, deadLetterRow{l.ID, l.Origin.String(), displayText(evtlog.Record{Fields: l.Fields}.Key()), displayText(l.Reason), l.Attempts, l.ID.Time().UnixMilli()})
 		}
 	}
 	replyJSON(w, letters)
@@ -185,8 +189,9 @@ func replyJSON(w http.ResponseWriter, v any) {
 
 func reject(w http.ResponseWriter, status int, err error) { http.Error(w, err.Error(), status) }
 
-// detail is one whole record, with the tiers that have it and its state in each group.
-type detail struct {
+// recordDetail is the JSON form of a complete record, with the storage tiers that hold the record
+// and its outcome in each consumer group.
+type recordDetail struct {
 	// JSON is the printed record. It is a string because JavaScript would round its numbers.
 	JSON   string      `json:"json"`
 	Key    string      `json:"key"`
@@ -194,8 +199,8 @@ type detail struct {
 	Groups [][2]string `json:"groups"`
 }
 
-// record serves GET record?stream=cm/feed&id=EVT….
-func (c *console) record(w http.ResponseWriter, r *http.Request, s *stream) {
+// serveRecord serves GET record?stream=cm/feed&id=EVT….
+func (c *console) serveRecord(w http.ResponseWriter, r *http.Request, s *stream) {
 	ctx := r.Context()
 	id, err := evtid.Parse(r.URL.Query().Get("id"))
 	if err != nil {
@@ -211,20 +216,21 @@ func (c *console) record(w http.ResponseWriter, r *http.Request, s *stream) {
 		reject(w, http.StatusNotFound, errors.Join(fmt.Errorf("the record %s of %s was not found", id, s.name), err))
 		return
 	}
-	replyJSON(w, detail{
+	replyJSON(w, recordDetail{
 		JSON: string(recordjson.Append(nil, found[0])), Key: found[0].Key(),
-		Kept: measureExtents(ctx, s.log).keptIn(id), Groups: outcomes(ctx, s.log, id),
+		Kept: measureExtents(ctx, s.log).tierNames(id), Groups: outcomes(ctx, s.log, id),
 	})
 }
 
-// outcomes returns each group's name and outcome. It reads the letters last, so that a record that
-// is dead-lettered meanwhile does not pass for handled.
+// outcomes returns the name of each group and what the group did with the record. It reads the dead
+// letters after the positions, so that a record dead-lettered in between is not reported as
+// handled.
 func outcomes(ctx context.Context, log *runtime.Stream, id evtid.ID) (groups [][2]string) {
 	lags, err := log.Admin().Lags(ctx)
 	if err != nil {
 		return [][2]string{{"unknown", err.Error()}}
 	}
-	letters, all := lettersOf(ctx, log, id)
+	letters, all := deadLettersOf(ctx, log, id)
 	for _, lag := range lags {
 		state := outcome(id, lag, letters[lag.Group], all)
 		if lag.Pending > 0 && !id.Less(lag.Oldest) && !lag.Position.Less(id) {
@@ -235,13 +241,16 @@ func outcomes(ctx context.Context, log *runtime.Stream, id evtid.ID) (groups [][
 	return groups
 }
 
-// lettersOf returns the newest dead letter of a record in each group. all is false if there may be more.
-func lettersOf(ctx context.Context, log *runtime.Stream, id evtid.ID) (letters map[string]*runtime.DeadLetter, all bool) {
-	const clockSkew = time.Hour // otherwise a letter is younger than its record
+// deadLettersOf returns the newest dead letter of a record in each group. all is false if there may be more.
+func deadLettersOf(ctx context.Context, log *runtime.Stream, id evtid.ID) (letters map[string]*runtime.DeadLetter, all bool) {
+	const clockSkew = time.Hour // apart from clock skew, a dead letter is newer than its record
 	letters, read := map[string]*runtime.DeadLetter{}, 0
 	for l, err := range log.Admin().DeadLetters(ctx) {
 		read++
-		if err != nil || read > lettersScanned {
+		if err != nil {
+			return letters, false
+		}
+		if read > maxDeadLettersScanned {
 			return letters, false
 		}
 		if l.Origin == id && letters[l.Group] == nil {
@@ -252,19 +261,23 @@ func lettersOf(ctx context.Context, log *runtime.Stream, id evtid.ID) (letters m
 		}
 	}
 	dead, err := log.Dead().Admin().Info(ctx)
-	return letters, err == nil && (log.Admin().Archive() != nil || dead.Appended <= dead.Length)
+	if err != nil {
+		return letters, false
+	}
+	neverTrimmed := dead.Appended <= dead.Length
+	return letters, log.Admin().Archive() != nil || neverTrimmed
 }
 
-// outcome says what a group did with a record. Redis keeps a position and no acknowledgements, so
-// a handled record looks the same as one that the group was moved past.
+// outcome describes what a group did with a record. Redis stores a group's position but not its
+// acknowledgements, so a handled record cannot be distinguished from one that a seek skipped.
 func outcome(id evtid.ID, lag runtime.Lag, letter *runtime.DeadLetter, allLetters bool) string {
 	switch {
 	case letter != nil && letter.Dropped:
-		return "dead letter, dropped: " + text(letter.Reason)
+		return "dead letter, dropped: " + displayText(letter.Reason)
 	case letter != nil && letter.Done():
-		return "dead letter, retried: " + text(letter.Reason)
+		return "dead letter, retried: " + displayText(letter.Reason)
 	case letter != nil:
-		return "dead letter: " + text(letter.Reason)
+		return "dead letter: " + displayText(letter.Reason)
 	case !lag.Exact && lag.Records == 0:
 		return "unknown: " + lag.Why
 	case lag.Position.Less(id) && lag.Delay > 0:
@@ -286,8 +299,9 @@ func outcome(id evtid.ID, lag runtime.Lag, letter *runtime.DeadLetter, allLetter
 // A list shows at most summaryLen values of an event, from its first summaryDepth levels.
 const summaryLen, summaryDepth = 12, 4
 
-// summary returns the names and values that a list shows of a record: values of its event
-// under the paths that find them, then its other fields. The key and the type have columns of their own.
+// summary returns the name-value pairs to display for a record: first the values of its JSON event,
+// named by their search paths, then its other fields. It omits the key and type, which have their
+// own columns.
 func summary(r evtlog.Record) [][2]string {
 	event, fields := recordjson.CutEvent(r.Fields)
 	for _, name := range []string{evtlog.KeyField, evtlog.TypeField} {
@@ -305,7 +319,7 @@ func summary(r evtlog.Record) [][2]string {
 	fields = fields[:min(len(fields), 2*summaryLen)] // room for headers behind the values of an event
 	pairs := make([][2]string, len(fields))
 	for i, f := range fields {
-		pairs[i] = [2]string{text(f.Name), text(f.Value)}
+		pairs[i] = [2]string{displayText(f.Name), displayText(f.Value)}
 	}
 	return pairs
 }
@@ -322,7 +336,7 @@ func appendValues(values []evtlog.Field, prefix string, object gjson.Result, dep
 				return values
 			case nested != (value.IsObject() && depth > 1):
 			case nested:
-				values = appendValues(values, text(path)+".", value, depth-1)
+				values = appendValues(values, displayText(path)+".", value, depth-1)
 			default:
 				values = append(values, evtlog.F(path, valueText(value)))
 			}
@@ -339,8 +353,9 @@ func valueText(value gjson.Result) string {
 	return value.Raw
 }
 
-// matches reports whether a record matches a search. "customer.tier=gold" finds a field of
-// that name, or that path in the event, with that value. Any text finds a field that contains it.
+// matches reports whether a record matches a search. "customer.tier=gold" matches if a field, or a
+// path in the JSON event, has that name and value. A search also matches any substring of a field
+// value, and the record's ID.
 func matches(r evtlog.Record, find string) bool {
 	name, value, exact := strings.Cut(find, "=")
 	for _, f := range r.Fields {
@@ -354,12 +369,12 @@ func matches(r evtlog.Record, find string) bool {
 	return find == "" || r.ID.String() == find
 }
 
-// literal escapes gjson's modifiers and multipaths, with which a short path can build a huge value.
-var literal = strings.NewReplacer(`\\`, `\\`, `\@`, `\@`, `\[`, `\[`, `\{`, `\{`, `@`, `\@`, `[`, `\[`, `{`, `\{`)
+// pathEscaper escapes gjson's modifiers and multipaths, with which a short path can build a huge value.
+var pathEscaper = strings.NewReplacer(`\\`, `\\`, `\@`, `\@`, `\[`, `\[`, `\{`, `\{`, `@`, `\@`, `[`, `\[`, `{`, `\{`)
 
 // hasValue reports whether a gjson path leads to the value, or to an array that has it.
 func hasValue(event, path, value string) bool {
 	equal := func(r gjson.Result) bool { return r.Exists() && valueText(r) == value }
-	found := gjson.Get(event, literal.Replace(path))
+	found := gjson.Get(event, pathEscaper.Replace(path))
 	return equal(found) || found.IsArray() && slices.ContainsFunc(found.Array(), equal)
 }

@@ -40,16 +40,16 @@ func TestSamples(t *testing.T) {
 
 func TestSamplesIsBounded(t *testing.T) {
 	var h samples
-	for i := range int64(3 * kept) {
+	for i := range int64(3 * historyTicks) {
 		h.add(1000+i, i)
 	}
-	if n := len(h.sums); n < kept || n > kept*5/4 {
+	if n := len(h.sums); n < historyTicks || n > historyTicks*5/4 {
 		t.Errorf("%d sums are kept", n)
 	}
-	if got := h.sums[len(h.sums)-1]; got != int64(3*kept-1) || h.last() != int64(1000+3*kept-1) {
+	if got := h.sums[len(h.sums)-1]; got != int64(3*historyTicks-1) || h.last() != int64(1000+3*historyTicks-1) {
 		t.Errorf("the newest is %d at %d", got, h.last())
 	}
-	h.add(h.last()+int64(kept)+5, int64(9*kept))
+	h.add(h.last()+int64(historyTicks)+5, int64(9*historyTicks))
 	if len(h.sums) != 1 {
 		t.Errorf("after a long sleep %d sums are kept", len(h.sums))
 	}
@@ -63,7 +63,7 @@ func TestADelayedGroupIsBehindFromWhenItsRecordWasDue(t *testing.T) {
 		t.Fatal(err)
 	}
 	lag := runtime.Lag{Records: 1, Exact: true, Oldest: oldest, Delay: time.Hour, NotDue: 7}
-	g := groupOf(lag, counts{}, false, nil, group{}, 0)
+	g := groupOf(lag, localGroupStats{}, false, nil, group{}, 0)
 	if g.Oldest != appended.Add(time.Hour).UnixMilli() || g.Lag != 1 || g.NotDue != 7 || g.Delay != 3_600_000 {
 		t.Errorf("the group is %+v", g)
 	}
@@ -75,8 +75,8 @@ func TestAMemberThatSendsOnlyHeartbeatsIsNotDown(t *testing.T) {
 		delay, idle time.Duration
 		down        bool
 	}{{time.Hour, 6 * time.Second, false}, {time.Hour, time.Minute, true}, {0, 6 * time.Second, true}} {
-		others := []member{{Name: "m", State: "silent", Reply: c.idle.Milliseconds()}}
-		if g := groupOf(runtime.Lag{Exact: true, Delay: c.delay}, counts{}, false, others, group{}, 0); g.Down != c.down {
+		others := []consumerStatus{{Name: "m", State: "silent", Reply: c.idle.Milliseconds()}}
+		if g := groupOf(runtime.Lag{Exact: true, Delay: c.delay}, localGroupStats{}, false, others, group{}, 0); g.Down != c.down {
 			t.Errorf("with %+v the group is %+v", c, g)
 		}
 	}

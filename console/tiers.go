@@ -14,33 +14,36 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-// listLen is the number of streams on the screens of tiers and components. A search finds the others.
+// listLen is the maximum number of entries on the tiers and components screens. Users find the
+// others by searching.
 const listLen = 25
 
-// tier is a stream's part of Redis, the archive or the bucket. A number is -1 if it is unknown.
+// tier describes what one storage tier (Redis, the archive or the bucket) holds of a stream. Count
+// and Bytes are -1 if unknown. From and To are in Unix milliseconds.
 type tier struct {
-	// Count is the number of records, or in a bucket of objects. Over is true if it may be too high.
+	// Count is the number of records, or of objects for the bucket. Over is true if Count is an
+	// upper bound.
 	Count int64 `json:"count"`
 	Over  bool  `json:"over"`
-	// Bytes of an archive are those of its file, which all streams share.
+	// Bytes is the storage used. For the archive it is the size of the file that all streams share.
 	Bytes int64  `json:"bytes"`
 	From  int64  `json:"from"`
 	To    int64  `json:"to"`
 	Error string `json:"error,omitempty"`
 }
 
-// streamTiers has nil for a tier that the stream lacks.
+// streamTiers describes the tiers of one stream. A tier that is not configured is nil.
 type streamTiers struct {
 	Stream  evtlog.StreamName `json:"stream"`
 	Redis   *tier             `json:"redis"`
 	Archive *tier             `json:"archive"`
 	Bucket  *tier             `json:"bucket"`
-	// Gaps are the times of the records that a restore has given up.
+	// Gaps lists the time ranges of records that a restore could not recover.
 	Gaps [][2]int64 `json:"gaps,omitempty"`
 }
 
-// tiers serves GET tiers?stream=cm/feed, or GET tiers?find=feed for all names that contain the text.
-func (c *console) tiers(w http.ResponseWriter, r *http.Request) {
+// serveTiers serves GET tiers?stream=cm/feed, or GET tiers?find=feed for all names that contain the text.
+func (c *console) serveTiers(w http.ResponseWriter, r *http.Request) {
 	name, find := r.URL.Query().Get("stream"), r.URL.Query().Get("find")
 	logs := slices.DeleteFunc(c.source.Streams(), func(s *runtime.Stream) bool {
 		return name != "" && string(s.Name()) != name || !strings.Contains(string(s.Name()), find)
@@ -63,19 +66,19 @@ func (c *console) measureTiers(ctx context.Context, log *runtime.Stream) streamT
 			redis.Bytes = bytes
 		}
 	}
-	t := streamTiers{Stream: log.Name(), Redis: redis.unless(e.redisErr)}
-	if e.archived {
-		local := tier{Count: -1, Bytes: -1, From: millis(e.floor.Dropped), To: millis(e.edge)}
-		if listed, bytes, ok := c.listing(log); ok {
+	t := streamTiers{Stream: log.Name(), Redis: redis.orError(e.redisErr)}
+	if e.hasArchive {
+		local := tier{Count: -1, Bytes: -1, From: millis(e.floor.Dropped), To: millis(e.watermark)}
+		if listed, bytes, ok := c.archiveListing(log); ok {
 			local.Count = int64(listed.Records)
 			local.Bytes = bytes
 			local.To = millis(listed.Watermark)
 			local.Over = local.Count > 0 && !e.floor.Dropped.IsZero()
 		}
-		t.Archive = local.unless(e.archiveErr)
+		t.Archive = local.orError(e.archiveErr)
 	}
 	if b := e.bucket; b.Location != "" {
-		t.Bucket = tier{Count: int64(b.Objects), Bytes: b.Bytes, From: millis(b.Oldest), To: millis(b.Last)}.unless(e.bucketErr)
+		t.Bucket = tier{Count: int64(b.Objects), Bytes: b.Bytes, From: millis(b.Oldest), To: millis(b.Last)}.orError(e.bucketErr)
 	}
 	for _, gap := range e.floor.Lost {
 		t.Gaps = append(t.Gaps, [2]int64{millis(gap.First), millis(gap.Last)})
@@ -83,7 +86,7 @@ func (c *console) measureTiers(ctx context.Context, log *runtime.Stream) streamT
 	return t
 }
 
-func (t tier) unless(err error) *tier {
+func (t tier) orError(err error) *tier {
 	if err != nil {
 		return &tier{Count: -1, Bytes: -1, Error: err.Error()}
 	}
@@ -96,8 +99,9 @@ type archiveFile interface {
 	Size() (int64, error)
 }
 
-// listing returns the stream's row in the archive file or at the leader, and the size of that file. ok is false if that is unknown.
-func (c *console) listing(log *runtime.Stream) (listed archive.Stream, bytes int64, ok bool) {
+// archiveListing returns the archive's entry for a stream and the size of the archive file, from
+// the local file or the Raft leader. ok is false if they are unknown.
+func (c *console) archiveListing(log *runtime.Stream) (listed archive.Stream, bytes int64, ok bool) {
 	leader, ok := c.collector.leadingNode()
 	streams, bytes := leader.streams, int64(leader.Disk)
 	if file, isFile := localArchive(log).(archiveFile); isFile {
@@ -114,20 +118,24 @@ func (c *console) listing(log *runtime.Stream) (listed archive.Stream, bytes int
 	return listed, bytes, ok
 }
 
-// extents says which ids each tier has. The values of a tier mean nothing if it has an error.
+// extents describes the range of IDs stored in each tier. A tier's fields are invalid if its error
+// is set.
 type extents struct {
-	redis    runtime.StreamInfo
-	archived bool     // the stream has an archive
-	edge     evtid.ID // its watermark
-	floor    archive.Floor
-	bucket   archive.BucketUsage
-	// readable is the id up to which reads return the records in Redis. With runtime.Commit it can be below redis.Last.
+	redis      runtime.StreamInfo
+	hasArchive bool
+	watermark  evtid.ID // the newest archived ID
+	// floor records up to which ID records were dropped from the archive or deleted everywhere.
+	floor  archive.Floor
+	bucket archive.BucketUsage
+	// readable is the newest ID that readers may see. With runtime.Commit it can be below
+	// redis.Last.
 	readable evtid.ID
 
 	redisErr, readErr, archiveErr, bucketErr error
 }
 
-// measureExtents asks the tiers at the same time, so that a silent one does not hide the others.
+// measureExtents queries the tiers concurrently, so that an unresponsive tier does not hide the
+// others.
 func measureExtents(ctx context.Context, log *runtime.Stream) (e extents) {
 	ctx, cancel := context.WithTimeout(ctx, replyTimeout)
 	defer cancel()
@@ -139,11 +147,11 @@ func measureExtents(ctx context.Context, log *runtime.Stream) (e extents) {
 		}
 	})
 	wg.Go(func() { e.bucket, e.bucketErr = log.Admin().Bucket(ctx) })
-	e.archived = log.Admin().Archive() != nil
-	if e.archived {
+	e.hasArchive = log.Admin().Archive() != nil
+	if e.hasArchive {
 		e.floor, e.archiveErr = localArchive(log).Floor(ctx, log.Name())
 		if e.archiveErr == nil {
-			e.edge, e.archiveErr = log.Admin().Watermark(ctx)
+			e.watermark, e.archiveErr = log.Admin().Watermark(ctx)
 		}
 	}
 	wg.Wait()
@@ -158,10 +166,10 @@ func localArchive(log *runtime.Stream) archive.Archive {
 	return log.Admin().Archive()
 }
 
-// begin returns an id below the oldest record.
+// begin returns the exclusive lower bound of the log's IDs.
 func (e extents) begin() evtid.ID {
 	switch {
-	case e.archived:
+	case e.hasArchive:
 		return e.floor.Deleted
 	case e.redis.First.IsZero():
 		return e.redis.Last
@@ -169,14 +177,16 @@ func (e extents) begin() evtid.ID {
 	return e.redis.First.Prev()
 }
 
-func (e extents) end() evtid.ID { return evtid.Later(evtid.Earlier(e.readable, e.redis.Last), e.edge) }
+func (e extents) end() evtid.ID {
+	return evtid.Later(evtid.Earlier(e.readable, e.redis.Last), e.watermark)
+}
 
 func (e extents) clamp(id evtid.ID) evtid.ID {
 	return evtid.Earlier(evtid.Later(id, e.begin()), e.end())
 }
 
-// keptIn names the tiers that have a record.
-func (e extents) keptIn(id evtid.ID) string {
+// tierNames returns a comma-separated list of the tiers that store the record with the given ID.
+func (e extents) tierNames(id evtid.ID) string {
 	var names []string
 	add := func(name string, has bool, err error) {
 		if err != nil {
@@ -186,7 +196,7 @@ func (e extents) keptIn(id evtid.ID) string {
 		}
 	}
 	add("Redis", e.redis.Length > 0 && !id.Less(e.redis.First), e.redisErr)
-	add("the archive", e.floor.Dropped.Less(id) && !e.edge.Less(id), e.archiveErr)
+	add("the archive", e.floor.Dropped.Less(id) && !e.watermark.Less(id), e.archiveErr)
 	add("the bucket", e.bucket.Location != "" && !evtid.Later(e.bucket.Last, e.floor.Dropped).Less(id), e.bucketErr)
 	return strings.Join(names, ", ")
 }

@@ -1,5 +1,5 @@
-// The console: five screens behind the hash. Each one follows the server while it is
-// shown.
+// Entry point of the console. The URL fragment selects one of five screens, and the visible screen
+// receives live updates from the server.
 import { $, h, put, clock, span, themeButton } from "./lib.js";
 import { connect } from "./log.js";
 import { streamScreen } from "./stream.js";
@@ -27,7 +27,7 @@ function route() {
   connection = connect("", screen.stream, { ...screen.on, server: s => { server = s; notices(); }, lost: (since, why) => { lost = since; reason = why; notices(); } });
 }
 
-// notices says what does not reply, and since when.
+// notices shows which server is unavailable, and since when.
 function notices() {
   const s = $("#server"), { redis = {}, archive = {} } = server, ago = t => span(Date.now() - t);
   const say = (level, text, ...words) => {
@@ -43,14 +43,14 @@ function notices() {
   } else if (redis.since) {
     say("bad", "Redis does not reply", h("b", {}, `Redis has not replied for ${ago(redis.since)}. `), "Appends wait, then fail with an error. Archived records can still be read; the newest are only in Redis.",
       h("div.muted.small.mono", {}, redis.error));
-  } else if (archive.since && Date.now() - archive.since > 3000) { // not for one late reply
+  } else if (archive.since && Date.now() - archive.since > 3000) { // ignore a single slow reply
     say("warn", "The archive does not reply", h("b", {}, `The archive has not replied for ${ago(archive.since)}. `), "Appends still work. Redis keeps every record until the archive has it.",
       h("div.muted.small.mono", {}, archive.error));
   } else say("", "Connected");
 }
 
 $("#theme").append(themeButton());
-$(".skip").onclick = e => { e.preventDefault(); $("#main").focus(); }; // its address names no screen
+$(".skip").onclick = e => { e.preventDefault(); $("#main").focus(); }; // the link's fragment is not a route
 addEventListener("hashchange", () => { route(); $("#main").focus(); });
 addEventListener("keydown", e => {
   if (e.target.matches("input, select, button, a, summary") || e.ctrlKey || e.metaKey || e.altKey) return;

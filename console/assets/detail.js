@@ -1,4 +1,5 @@
-// The panel of one record: where it is kept, what each group did with it, and its JSON as a tree.
+// The detail panel of a record: its storage tiers, its outcome in each group, and its JSON as a
+// tree.
 import { $, h, plural, day, clock, streamLink } from "./lib.js";
 import { ask } from "./log.js";
 
@@ -43,7 +44,7 @@ function parse(json) {
   return stack[0].children[0];
 }
 
-// branch draws a node. Deep or long ones are closed, and drawn when they are opened.
+// branch renders a JSON node. Deep or large nodes start collapsed, and are rendered when expanded.
 function branch({ name, text, children }, depth) {
   const label = name && h("span.muted", {}, `${name.slice(1, -1)}: `), array = text === "[";
   if (!children?.length) return h("div", {}, label, h(text[0] === '"' ? "span" : "b", {}, !children ? text : array ? "[]" : "{}"));

@@ -1,4 +1,5 @@
-// One group: its lane, five figures, its pending records, its dead letters and its members.
+// The screen of one consumer group: its lag, statistics, pending records, dead letters and
+// consumers.
 import { $, h, put, num, span, moment, counted, keyLink, streamLink } from "./lib.js";
 import { Log, act, ask, mayChange } from "./log.js";
 import { pendingList } from "./pending.js";
@@ -49,8 +50,8 @@ export function groupScreen(parts) {
   };
 }
 
-// movePanel says what a move will do before it does it: a dry run at each change of the
-// field.
+// movePanel lets the user move a group's position. It previews the effect with a dry run whenever
+// the input changes.
 function movePanel(stream, group) {
   const to = h("input", { value: "12 min ago", size: 14, oninput: () => look() }), says = h("p.grow", { role: "status" }), go = h("button.primary", { type: "button", disabled: true, onclick: () => look(false) }, "Move");
   let asked = 0;
@@ -71,7 +72,7 @@ function figureList(names) {
   };
 }
 
-// deadLetters lists the records that the group gave up, again whenever they have changed.
+// deadLetters lists a group's dead letters, and reloads the list when they change.
 function deadLetters(stream, group) {
   const none = h("p.note.muted", {}, "A record that fails too often comes here with its reason."), body = h("tbody"), list = table(["Key", "Reason", "#Attempts", "~When", ...mayChange ? ["#"] : []], body);
   const all = h("button", { type: "button", hidden: true, onclick: () => confirmIn(question, "Retry all", { do: "retry-all", stream, group }, () => question.replaceChildren()) }, "Retry all"), question = h("div.note");
@@ -97,7 +98,7 @@ function deadLetters(stream, group) {
   }
 }
 
-// confirmIn says in box what an action will do, and does it at a second click.
+// confirmIn previews an action in box, and performs the action when the user confirms.
 async function confirmIn(box, name, action, cancel) {
   const says = h("p", { role: "status" }), back = h("button", { type: "button", onclick: cancel }, "Cancel");
   const yes = h("button.primary", { type: "button", async onclick() { buttons.remove(); put(says, await act(action).catch(e => e.message)); } }, name), buttons = h("div.row", {}, yes, back);

@@ -1,8 +1,8 @@
 // Small helpers that all pages use.
 export const $ = (selector, root = document) => root.querySelector(selector);
 
-// h("button.primary", {onclick}, "Save") makes an element. No HTML from strings:
-// field values of records are never parsed as markup.
+// h creates an element, as in h("button.primary", {onclick}, "Save"). Strings become text nodes, so
+// record contents are never parsed as HTML.
 export function h(spec, props = {}, ...kids) {
   const [tag, ...classes] = spec.split(".");
   const el = document.createElement(tag || "div");
@@ -14,7 +14,7 @@ export function h(spec, props = {}, ...kids) {
   return el;
 }
 
-// put sets a text only if it has changed, so that nothing is laid out in vain.
+// put sets the text of el. It skips unchanged text to avoid a layout.
 export function put(el, text) { if (el.textContent !== String(text)) el.textContent = text; }
 
 export const num = n => Math.round(n).toLocaleString("en-US");
@@ -31,14 +31,14 @@ export function span(ms) {
 
 export const MINUTE = 60e3, HOUR = 60 * MINUTE, DAY = 24 * HOUR;
 
-// day, clock and moment write a time in the reader's zone. moment leaves out the day if it is today.
+// day, clock and moment format a time in the browser's time zone. moment omits today's date.
 export const zone = t => -new Date(t).getTimezoneOffset() * MINUTE;
 const local = t => new Date(t + zone(t)).toISOString();
 export const day = t => local(t).slice(0, 10);
 export const clock = (t, digits = 0) => local(t).slice(11, digits ? 20 + digits : 19);
 export const moment = (t, digits) => (day(t) === day(Date.now()) ? "" : `${day(t)} `) + clock(t, digits);
 
-// counted writes a count {n, exact}, which may be missing.
+// counted formats a count {n, exact} as a number, a lower bound or "unknown".
 export const counted = c => c?.exact ? num(c.n) : c?.n ? `≥ ${num(c.n)}` : "unknown";
 
 export function bytes(n) {
@@ -48,12 +48,12 @@ export function bytes(n) {
 
 const path = stream => stream.split("/").map(encodeURIComponent).join("/");
 export const streamLink = (stream, query) => `#/s/${path(stream)}?${new URLSearchParams(query)}`.replace(/\?$/, "");
-// keyLink leads to the history of a key, unless the server has cut the key.
+// keyLink links to the history of a key, unless the server truncated the key.
 export const keyLink = (stream, key) => !key ? h("span.muted", {}, "no key") : key.endsWith("…") ? key : h("a", { href: streamLink(stream, { key }), title: "The history of this key" }, key);
 export const groupLink = (stream, group) => `#/g/${path(stream)}/${encodeURIComponent(group)}`;
 
-// renew gives el new children, but keeps the elements whose attributes are the same: a link keeps
-// its focus. The children must have no event handlers.
+// renew replaces the children of el, but reuses elements with unchanged attributes so that a link
+// keeps its focus. The children must have no event handlers.
 export function renew(el, children) {
   while (el.childNodes.length > children.length) el.lastChild.remove();
   children.forEach((child, i) => {

@@ -1,11 +1,12 @@
-// All streams, the archive's nodes, and the components: tables, trouble first.
+// The overview screens for streams, archive nodes and components. Unhealthy entries are listed
+// first.
 import { h, put, num, plural, span, bytes, renew, streamLink } from "./lib.js";
 import { Log, poll } from "./log.js";
 import { TIERS, tierCells } from "./tiers.js";
 import { Timeline, trouble, says } from "./timeline.js";
 import { table } from "./table.js";
 
-// streamsScreen shows the same drawing for each stream, one line high.
+// streamsScreen lists the streams, each with a small traffic chart.
 export function streamsScreen() {
   const body = h("tbody"), search = h("input", { type: "search", placeholder: "Name", "aria-label": "Search streams", oninput: () => sort() });
   const rows = new Map(), count = h("span.muted", { role: "status" }), seen = new Set();
@@ -28,7 +29,7 @@ export function streamsScreen() {
         put(s, rank(r) ? `${r.worst.name}: ${text}` : text); s.className = `state ${level}`;
       }
       put(r.cells[3], r.log.rate === null ? "unknown" : num(r.log.rate)); put(r.cells[4], r.log.redis.count < 0 ? "unknown" : num(r.log.redis.count));
-      if (seen.has(r.tr)) r.mini.strip(r.frame); // what is out of sight is not drawn
+      if (seen.has(r.tr)) r.mini.strip(r.frame); // draw only visible rows
     }
   }
   return {
@@ -48,8 +49,8 @@ export function streamsScreen() {
   };
 }
 
-// searched returns a panel with a list of which the server sends the first part. show draws a reply,
-// and returns the words beside the heading.
+// searched returns a searchable panel for a list that the server truncates. show renders a
+// response, and returns the status text for the heading.
 function searched(heading, path, content, show) {
   const search = h("input", { type: "search", placeholder: "Name", "aria-label": `Search ${path}` }), status = h("span.muted", { role: "status" });
   const el = h("section.panel", {}, h("div.head", {}, h("h1", {}, heading), status, h("span.grow"), search), content);
@@ -86,7 +87,8 @@ export function archiveScreen() {
 
 const LEVELS = { failed: "bad", stopped: "bad", degraded: "warn", starting: "unknown", ready: "ok" };
 
-// componentsScreen shows the tree of actors. Of many parents, only those in trouble are open at first.
+// componentsScreen shows the tree of actors. In a large tree, only unhealthy parents start
+// expanded.
 export function componentsScreen() {
   const tree = h("div.tree");
   const line = (a, state, ...notes) => [h("span.mono.grow", {}, a.name, a.error && h("small", {}, a.error)),

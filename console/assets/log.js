@@ -1,13 +1,14 @@
-// What the server tells of the streams, as server-sent events.
+// Communication with the server: live updates as server-sent events, polling and actions.
 
 const KEEP = 16 * 60e3; // ms of history: a little more than the list of streams shows
 const SILENCE = 75e3; // ms without an event after which a connection is dead, as after a change of network
 
-// Log puts the frames of one stream together. frame() is what the drawing takes.
+// Log accumulates the frames (incremental updates) of one stream. frame() returns the input for a
+// Timeline.
 export class Log {
   constructor(name) { Object.assign(this, { name, sums: [], first: 0, step: 0, marks: [], newest: [], seen: [] }); }
-  // take takes a frame: everything at first, then what is new. Sums that came before are
-  // written again in their place; ticks without a sum get the one before them.
+  // take merges a frame from the server. Overlapping samples are overwritten, and a missing sample
+  // takes the value of the previous one.
   take(f) {
     if (this.step !== f.step) Object.assign(this, { sums: [], step: f.step });
     if (!this.sums.length) this.first = f.first;
@@ -46,15 +47,14 @@ export class Log {
   frame() {
     const { now, step, sums, marks, archive, redis } = this;
     return { now, step, sums, marks, archive, redis, start: this.first * step, groups: this.groups?.map(g => {
-      const late = g.known && g.oldest && g.behind > 2e3; // a moment ago is the record that is being handled
+      const late = g.known && g.oldest && g.behind > 2e3; // a lag of under two seconds is normal processing
       return { ...g, at: late ? g.oldest : now, behind: late ? now - g.oldest : g.behind };
     }) };
   }
 }
 
-// connect follows the server until close() is called on what it returns. on has a
-// function for each kind of event, and lost(since) for a connection that broke: the
-// browser connects again by itself and gets what it missed.
+// connect subscribes to live updates until close() is called on its result. on holds a callback for
+// each event name, and lost(since) for a broken connection. The browser reconnects automatically.
 export function connect(base, stream, on) {
   let source, since = 0, reason, timer;
   const lost = () => { since ||= Date.now(); on.lost?.(since, reason); };
@@ -85,19 +85,21 @@ export function connect(base, stream, on) {
   return { close() { on = {}; clearTimeout(timer); source.close(); } };
 }
 
-// ask fetches an answer, or throws an Error with what the server said.
+// ask fetches a response, or throws an Error with the server's message.
 export async function ask(path, options) {
   const answer = await fetch(path, options);
   if (!answer.ok) throw new Error((await answer.text()).trim() || `HTTP ${answer.status}`);
   return answer.json();
 }
 
-// act carries out an action, and returns what happened in words. mayChange is false in a console that allows none.
+// act performs an action and returns the server's message. mayChange is false in a read-only
+// console.
 export const act = action => ask("act", { method: "POST", headers: { "Content-Type": "application/json" }, body: JSON.stringify(action) }).then(answer => answer.text);
 export const mayChange = "change" in document.body.dataset;
 
-// poll requests path with query() while el is on a visible page, and calls show(reply, query), after
-// an error with null. It rests at least as long as the request took. It returns a function that ends the rest.
+// poll repeatedly requests path with query() while el is visible, and calls show(reply, query).
+// reply is null after an error. Between requests it waits at least as long as the last request
+// took. It returns a function that triggers the next request early.
 export function poll(el, path, query, show, rest = () => 2000) {
   let timer = setTimeout(run), running, again;
   async function run() {

@@ -1,4 +1,4 @@
-// The records that a group has read and not finished, with their errors and an operator's two actions.
+// The list of a group's unacknowledged records, with buttons to retry or dead-letter them.
 import { h, put, num, plural, span, keyLink } from "./lib.js";
 import { act, mayChange, poll } from "./log.js";
 import { table } from "./table.js";
@@ -14,7 +14,8 @@ export function pendingList(stream, group) {
   list.hidden = true;
   return el;
 
-  // A record without an error shows only if the last reply had it too: most are finished in between.
+  // Most records are pending only briefly, so a record without an error is shown only if it was
+  // also in the previous response.
   function show(reply) {
     const rows = reply?.rows.filter(r => r.failed || before.has(r.id)) ?? [];
     before = new Set(reply?.rows.map(r => r.id));
@@ -35,7 +36,7 @@ export function pendingList(stream, group) {
       h("td.n"), h("td.wide.when"), mayChange ? h("td.n.actions", {}, buttons) : null), { key: r.id });
 
     async function run(name) {
-      buttons.forEach(b => { b.disabled = true; }); // two clicks must not make two letters
+      buttons.forEach(b => { b.disabled = true; }); // a double click must not create two dead letters
       const [text, style] = await act({ do: ACTIONS[name], stream, group, record: r.id }).then(text => [text, "muted"], e => [e.message, "banner bad"]);
       put(said, text); said.className = style;
       buttons.forEach(b => { b.disabled = false; });
@@ -54,7 +55,7 @@ function fill(tr, r) {
   return tr;
 }
 
-// noteOf says what the list leaves out. Only a list that was read to its end may say "none".
+// noteOf describes what the list omits. It claims "none" only if all pending records were read.
 function noteOf(reply, rows) {
   if (!reply) return "The pending records are unknown: they could not be read.";
   const shown = rows.filter(r => r.failed).length;

@@ -1,4 +1,5 @@
-// The list below the drawing: the newest records, or those of a range, a key or a search.
+// The record list below the timeline. It shows the newest records, or those of a range, key or
+// search.
 import { $, h, put, num, plural, counted, moment } from "./lib.js";
 import { ask } from "./log.js";
 import { detail, headline } from "./detail.js";
@@ -28,7 +29,7 @@ export function recordList(log, query, onfilter) {
     if (result) load(); else draw();
   }
 
-  // load continues the result. It stops if another one has taken its place.
+  // load fetches more rows. It stops if a new query has replaced the current one.
   async function load() {
     const r = result, rows = r.rows.length + PAGE, read = r.read + SEARCH;
     if (r.loading) return;
@@ -42,7 +43,7 @@ export function recordList(log, query, onfilter) {
     } catch (e) { r.error = e.message; }
     r.loading = false;
     draw();
-    eye.unobserve(end); eye.observe(end); // it may be in view still
+    eye.unobserve(end); eye.observe(end); // fire again if the end of the list is still visible
   }
 
   function draw() {
@@ -54,7 +55,7 @@ export function recordList(log, query, onfilter) {
     end.hidden = !progress.textContent;
     more.hidden = !result || result.done;
     put(more, result?.error ? "Try again" : find ? "Search on" : "Show more");
-    // Rows that stay are the same elements: only what is new is laid out.
+    // Reuse the elements of existing rows, so that only new rows need a layout.
     const old = new Map([...list.children].map(li => [li.key, li]));
     const now = (result?.rows ?? log.newest).map(r => old.get(r.id) ?? Object.assign(row(log.name, r), { key: r.id })), stay = new Set(now);
     for (const li of old.values()) if (!stay.has(li)) li.remove();
@@ -74,7 +75,7 @@ export function recordList(log, query, onfilter) {
   return {
     el, window(w) { range = w; restart(); },
     counted(c) { counts = c; if (result) draw(); else drawTags(); },
-    tick() { // the list stands still under the pointer
+    tick() { // do not update the list under the pointer
       if (result || performance.now() < due || busy()) return;
       if (log.newest.length) due = performance.now() + 450; // the first records show at once
       draw();
@@ -90,7 +91,7 @@ function titleOf({ filter: { from, to, key, find }, rows, done }, counts) {
     + (from ? `, ${moment(Date.parse(from))} to ${moment(Date.parse(to))}` : "");
 }
 
-// progressOf says how far the log was read. Only a read that has reached the end may say "none".
+// progressOf describes how far the log was read. It claims "none" only if the read reached the end.
 function progressOf({ filter, rows, read, reached, done, loading, error }) {
   if (error) return error;
   if (!read) return done ? "No records." : "Reading…";
@@ -99,7 +100,8 @@ function progressOf({ filter, rows, read, reached, done, loading, error }) {
   return `Searched ${plural(read, "record")}, back to ${moment(reached)}. ${loading ? "Searching…" : "Older ones are not searched yet."}`;
 }
 
-// serverFlag names the server as this browser reaches it, and so also behind a proxy. origin has no login.
+// serverFlag returns the --server flag with the URL that this browser uses, which is correct behind
+// a proxy too. Using the URL's origin leaves out any credentials.
 function serverFlag() {
   const { server } = document.body.dataset, url = server && new URL(server, location.href);
   return url ? ` --server ${quote(url.origin + url.pathname.replace(/\/$/, ""))}` : "";

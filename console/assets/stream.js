@@ -1,5 +1,5 @@
-// One stream: the drawing, its tiers, and its records. The address has all that is selected:
-// #/s/cm/feed?from=…&to=…&key=…&find=…
+// The screen of one stream: its timeline, storage tiers and records. The URL stores the selection,
+// as in #/s/cm/feed?from=…&to=…&key=…&find=…
 import { $, h, put, span, day, streamLink, groupLink, MINUTE, HOUR, DAY } from "./lib.js";
 import { Log } from "./log.js";
 import { Timeline } from "./timeline.js";

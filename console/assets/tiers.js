@@ -4,8 +4,8 @@ import { poll } from "./log.js";
 
 export const TIERS = ["Redis", "Archive", "Bucket"];
 
-// tierCells returns the content of one cell for each of TIERS. The page of a stream leaves out the
-// counts, because its drawing has newer ones.
+// tierCells returns the content of one cell for each of TIERS. The stream screen omits the counts,
+// because its timeline shows more recent counts.
 export function tierCells({ redis, archive, bucket, gaps = [] }, withCounts) {
   const cell = (t, unit, size, ...notes) => !t ? [h("span.muted", {}, "none")] : [
     h("b", {}, t.bytes >= 0 ? size(bytes(t.bytes)) : t.count ? "size unknown" : "empty"),

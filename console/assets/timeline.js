@@ -1,13 +1,13 @@
-// The drawing: one time axis for a log. Bars are records; their colour says whether
-// the archive has them. A line below says what Redis keeps. Each group has a lane,
-// and the length of its line is its lag.
+// The timeline of a stream. Bars count records, and their colour shows whether the records are
+// archived. A line below the bars shows the range stored in Redis. Each consumer group has a row,
+// called a lane, with a line whose length is the group's lag.
 //
 //   const t = new Timeline({ stream, span: 15 * 60e3, onselect() {}, oncounts(counts) {}, href: group => url });
 //   parent.append(t.el);  t.update(frame);   // frame: see Log.frame in log.js
 import { h, $, put, num, plural, span, clock, day, moment, zone, counted, calm, MINUTE, HOUR, DAY } from "./lib.js";
 import { poll } from "./log.js";
 
-const LANES = 6; // more groups than this: those that need a look, and one line for the rest
+const LANES = 6; // with more groups, show the least healthy ones and summarize the rest
 const RIGHT = 10; // px that stay free right of "now", for the markers
 
 const ZONES = 400; // px that the two sums above the bars need
@@ -41,8 +41,8 @@ export class Timeline {
     new ResizeObserver(() => { this.width = Math.max(0, this.canvas.clientWidth - RIGHT); }).observe(this.plot);
   }
 
-  // update takes a frame, at most four a second. The drawing runs by itself in between,
-  // no oftener than something moves by half a pixel, and ends when it leaves the page.
+  // update accepts a frame, up to four times a second. Between frames the timeline animates itself,
+  // redrawing at most once per half pixel of movement, until it is removed from the page.
   update(frame) {
     if (frame.now !== this.frame?.now) {
       this.last = this.frame ? this.glide() : frame.now;
@@ -58,8 +58,9 @@ export class Timeline {
     }, () => this.counts?.state === "counting" ? 0 : this.span <= MINUTE && !this.picked ? 400 : 1500);
   }
 
-  // query asks the server to count the bars and the range. Bars stand on multiples of their own
-  // width in time, so that they glide and the server counts each of them once.
+  // query returns the parameters for counting the bars and the selected range. Bars are aligned to
+  // multiples of their width, so that they scroll smoothly and the server counts each bar only
+  // once.
   query() {
     const step = this.step(5), start = Math.max(0, roundDown(this.end - this.span, step));
     return { stream: this.stream, start, step, bars: Math.ceil((this.end - start) / step) + (this.picked ? 0 : 2), more: this.more, ...this.window };
@@ -78,8 +79,8 @@ export class Timeline {
     setTimeout(() => requestAnimationFrame(() => this.run()), wait);
   }
 
-  // The axis runs one frame behind, so that it glides between two of them. While the
-  // records of a range are shown it stands still.
+  // The axis lags by one frame so that it can interpolate between frames. It stops scrolling while
+  // the records of a range are shown.
   glide() {
     const part = calm.matches ? 1 : Math.min(1, (performance.now() - this.arrived) / 250);
     return this.picked?.end ?? this.last + part * (this.frame.now - this.last);
@@ -87,7 +88,7 @@ export class Timeline {
   x(t) { return (t - this.end + this.span) / this.span * this.width; }
   at(x) { return this.end - this.span + Math.min(1, Math.max(0, x / this.width)) * this.span; }
 
-  // ease lets an edge slide to where it is now.
+  // ease animates a boundary toward the time t.
   ease(name, t) {
     const near = Math.abs(t - (this[name] ?? t)) < 500 || calm.matches;
     this.moving ||= !near;
@@ -148,7 +149,7 @@ export class Timeline {
 
     const wide = counts?.step ?? this.span, all = counts?.bars.map((n, i) => [counts.start + i * wide, n]) ?? [[begin, -1]];
     const bars = all.filter(([t, n]) => n > 0 && t < this.end);
-    // A burst must not flatten all else: what is far above the usual is drawn as a cut bar.
+    // Clip outliers, so that one burst does not flatten all other bars.
     const full = bars.map(b => b[1]).filter(Boolean).sort((a, b) => a - b), usual = full[Math.floor(full.length * .95)] ?? 0;
     const most = Math.max(1, Math.min(usual * 1.5, Math.max(...bars.map(b => b[1]))));
     this.top += (most - this.top) * (this.drawn === wide && !calm.matches && !this.picked && most < 2 * this.top ? .15 : 1);
@@ -188,7 +189,7 @@ export class Timeline {
     return inks[token] ??= (this.canvas.style.color = `var(${token})`, getComputedStyle(this.canvas).color);
   }
 
-  // A mark is a tick with a word, if there is room up to the next tick. A click shows the
+  // drawMarks draws each mark as a tick, with its label if there is room. Clicking a mark shows the
   // records around it.
   drawMarks(marks) {
     let free = Infinity;
@@ -216,7 +217,7 @@ export class Timeline {
     if (groups.length > LANES && !this.all) {
       const worst = [...groups].sort((a, b) => trouble(b) - trouble(a) || b.lag - a.lag).slice(0, LANES - 1);
       rest = groups.length - worst.length;
-      // The order of the lanes changes only with their members: nothing jumps under the pointer.
+      // Keep the original order, so that lanes do not jump under the pointer.
       groups = groups.filter(g => worst.includes(g));
     }
     const key = groups.map(g => g.name).join() + rest;
@@ -301,10 +302,10 @@ export class Timeline {
   }
 }
 
-// trouble ranks what an operator has to look at first.
+// trouble ranks a group from 0 (healthy) to 3 (unknown lag).
 export const trouble = g => !g.known ? 3 : g.down ? 2 : g.paused || g.dead || g.missed || g.behind > 10e3 ? 1 : 0;
 
-// says puts the condition of a group into words: [level, text].
+// says describes the condition of a group as [level, text].
 export function says(g) {
   if (!g.known) return ["unknown", `unknown: ${g.why}`];
   const late = g.behind > 2e3 || g.lag && (g.down || g.paused || g.why) ? `${g.why ? "≥ " : ""}${num(g.lag)} behind, ${g.oldest ? (g.why ? "≥ " : "") + span(g.behind) : "age unknown"}` : "up to date";
