@@ -141,7 +141,7 @@ type Report struct {
 	// Entries, Commits and Records were read and found intact. The file is a log of entries. Most
 	// entries are commits, which are compressed runs of records.
 	Entries uint64 `json:"entries"`
-	Blocks  uint64 `json:"commits"`
+	Blocks  uint64 `json:"blocks"`
 	Records uint64 `json:"records"`
 	// Repaired counts the damaged entries that were replaced from another node.
 	Repaired uint64 `json:"repaired"`

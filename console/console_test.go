@@ -400,7 +400,7 @@ func TestActions(t *testing.T) {
 	if status, text := s.post(pause, "X-User", "ada", "Sec-Fetch-Site", "cross-site"); status != http.StatusForbidden || len(asked) != 1 {
 		t.Errorf("from another site: %d %s", status, text)
 	}
-	move := Action{Do: Move, Stream: "cm/feed", Group: "notify", To: "head", DryRun: true}
+	move := Action{Do: Move, Stream: "cm/feed", Group: "notify", To: "oldest", DryRun: true}
 	for _, c := range []struct {
 		action Action
 		status int
@@ -408,7 +408,7 @@ func TestActions(t *testing.T) {
 	}{
 		{pause, http.StatusOK, "Paused"},
 		{move, http.StatusOK, "Repeats 5 records, skips none"},
-		{Action{Do: Move, Stream: "cm/feed", Group: "notify", To: "head"}, http.StatusOK, "Moved. It repeats 5 records"},
+		{Action{Do: Move, Stream: "cm/feed", Group: "notify", To: "oldest"}, http.StatusOK, "Moved. It repeats 5 records"},
 		{Action{Do: Resume, Stream: "cm/feed", Group: "notify"}, http.StatusOK, "Resumed"},
 		{Action{Do: Move, Stream: "cm/feed", Group: "notify", To: "soon"}, http.StatusConflict, "is no position"},
 		{Action{Do: Pause, Stream: "cm/feed", Group: "unknown"}, http.StatusConflict, "unknown"},

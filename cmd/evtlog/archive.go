@@ -31,14 +31,17 @@ type fileFlags struct {
 
 func (f *fileFlags) add(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&f.data, "data", "", dataUsage+", while it is not in use")
-	cmd.Flags().StringVar(&f.file, "file", "", "archive file")
+	cmd.Flags().StringVar(&f.file, "archive", "", "archive file")
 	cmd.Flags().StringVar(&f.nodeDir, "dir", "", "directory of a stopped node")
 	beforeRun(cmd, func() error {
+		if !cmd.Flags().Changed("archive") {
+			f.file = "" // ignore $EVTLOG_ARCHIVE, so that a file is never rewritten unless it is named
+		}
 		switch {
 		case f.data != "":
-			return rejectUnused(cmd, "with --data", "file", "dir")
+			return rejectUnused(cmd, "with --data", "archive", "dir")
 		case f.file != "":
-			return rejectUnused(cmd, "with --file", "dir")
+			return rejectUnused(cmd, "with --archive", "dir")
 		}
 		return nil
 	})
@@ -85,7 +88,7 @@ func (a *app) archiveVerifyCommand() *cobra.Command {
 	)
 	cmd := &cobra.Command{
 		Use: "verify", Short: "Check every byte of an archive", Args: noArgs,
-		Long: "Recomputes each checksum and the chain of hashes: of the file that --data, --file or --dir\n" +
+		Long: "Recomputes each checksum and the chain of hashes: of the file that --data, --archive or --dir\n" +
 			"names, or else of each node in --nodes. A node repairs single entries of its log; other\n" +
 			"damage stops it. Exit code 6 means damage.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -94,7 +97,7 @@ func (a *app) archiveVerifyCommand() *cobra.Command {
 					return a.showVerified(a.verifyNodes(ctx, c, &where))
 				})
 			}
-			if err := rejectUnused(cmd, "with --data, --file or --dir", "nodes", "timeout", "cluster", "tls-cert", "tls-key", "tls-ca"); err != nil {
+			if err := rejectUnused(cmd, "with --data, --archive or --dir", "nodes", "timeout", "cluster", "tls-cert", "tls-key", "tls-ca"); err != nil {
 				return err
 			}
 			if err := file.checkDirectory(cmd.Context(), datadir.Read); err != nil {
@@ -152,7 +155,7 @@ func (a *app) showVerified(views []verifyView, errs []error) error {
 		if errors.Is(errs[i], archive.ErrCorrupt) {
 			v.Damage = state
 		}
-		rows = append(rows, [2]string{v.Where, fmt.Sprintf("%d records in %d commits, %d repaired: %s", v.Records, v.Blocks, v.Repaired, state)})
+		rows = append(rows, [2]string{v.Where, fmt.Sprintf("%d records in %d blocks, %d repaired: %s", v.Records, v.Blocks, v.Repaired, state)})
 	}
 	return errors.Join(a.show(views, rows), errors.Join(errs...))
 }
@@ -171,13 +174,13 @@ func (a *app) archiveCompactCommand() *cobra.Command {
 		yes  bool
 	)
 	cmd := &cobra.Command{
-		Use: "compact --data DIR | --file FILE | --dir DIR", Short: "Shrink an archive file, and remove the bytes of dropped records", Args: noArgs,
+		Use: "compact --data DIR | --archive FILE | --dir DIR", Short: "Shrink an archive file, and remove the bytes of dropped records", Args: noArgs,
 		Long: "Stop the program or node that has the file first, and run this as the same user. It\n" +
 			"writes a new file beside the old one, verifies it, and replaces the old one. It may be\n" +
 			"interrupted and repeated. In a cluster, compact one node at a time.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if file.path() == "" {
-				return usage(errors.New("give one of --data, --file or --dir: a data directory, an archive file, or the directory of a node"))
+				return usage(errors.New("give one of --data, --archive or --dir: a data directory, an archive file, or the directory of a node"))
 			}
 			if err := file.checkDirectory(cmd.Context(), purposeOf(yes)); err != nil {
 				return err

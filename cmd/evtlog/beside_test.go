@@ -180,7 +180,7 @@ func (s *shop) steps(t *testing.T) []step {
 		{"dead ls", "shop/orders --key order-42", letters[1].ID.String(), reads},
 		{"dead retry", "shop/orders --dry-run", "open", reads},
 		{"dead drop", "shop/orders --dry-run", "open", reads},
-		{"group seek", "shop/orders audit --to head --dry-run", "true", reads},
+		{"group seek", "shop/orders audit --to oldest --dry-run", "true", reads},
 		{"group delete", "shop/orders audit --dry-run", "audit", reads},
 		{"erase", "shop/orders order-42 --dry-run", "would erase  4 records", reads},
 		{"stream trim", "shop/orders --keep-last 1 --dry-run", "would trim  3 records", reads},

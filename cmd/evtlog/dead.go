@@ -136,7 +136,7 @@ func (a *app) deadListCommand() *cobra.Command {
 }
 
 func (a *app) showLetters(letters []operation.DeadLetter) error {
-	return a.list(each(letters, viewLetter), "LETTER\tGROUP\tATTEMPTS\tSTATE\tREASON\tRECORD", func(w io.Writer) {
+	return a.list(each(letters, viewLetter), "ID\tGROUP\tATTEMPTS\tSTATE\tREASON\tRECORD", func(w io.Writer) {
 		for _, l := range letters {
 			fmt.Fprintf(w, "%s\t%s\t%d\t%s\t%s\t%s\n", idAndTime(l.ID), l.Group, l.Attempts, viewLetter(l).State, shortened(l.Reason), fieldsText(l.Fields))
 		}

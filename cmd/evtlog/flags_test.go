@@ -33,7 +33,7 @@ func TestFlagsThatCannotBeObeyed(t *testing.T) {
 		"dead retry --yes --id=" + where:                                     "--id",
 		"dead retry --yes --group=" + where:                                  "--group",
 		"dead ls --to=" + where:                                              "--to",
-		"archive verify --file=":                                             "--file",
+		"archive verify --archive=":                                             "--archive",
 		"archive status --nodes=":                                            "--nodes",
 		"archive serve --dir=":                                               "--dir",
 		"replay --tls-cert c" + where:                                        "--tls-cert",
@@ -46,11 +46,11 @@ func TestFlagsThatCannotBeObeyed(t *testing.T) {
 		"archive status --nodes http://h:1":                                  `--nodes "http://h:1"`,
 		"archive status --timeout 0":                                         "--timeout 0s",
 		"archive status --timeout -1s":                                       "--timeout -1s",
-		"archive verify --file d --nodes h:1":                                "--nodes",
-		"archive verify --file d --timeout 1s":                               "--timeout",
+		"archive verify --archive d --nodes h:1":                                "--nodes",
+		"archive verify --archive d --timeout 1s":                               "--timeout",
 		"archive serve --dir d --name a --cluster c --bootstrap --non-voter": "--non-voter",
 		"append --timeout 0" + where:                                         "--timeout 0s",
-		"group seek --to head --dry-run" + where:                             "GROUP is missing",
+		"group seek --to oldest --dry-run" + where:                             "GROUP is missing",
 		"group remove-member --yes" + where + " g":                           "MEMBER is missing",
 		"group remove-member --min-idle 0 --yes" + where + " g m":            "--min-idle 0s",
 		"group remove-member --successor a/b --yes" + where + " g m":         "--successor",
@@ -73,7 +73,7 @@ func TestAbsentFiles(t *testing.T) {
 	absent := filepath.Join(t.TempDir(), "absent")
 	for _, line := range []string{
 		"replay --redis " + srv.URL() + " q/s --archive " + absent,
-		"archive verify --file " + absent,
+		"archive verify --archive " + absent,
 		"archive compact --dir " + absent,
 		"archive compact --dir " + t.TempDir(),
 		"archive status --tls-cert " + absent + " --tls-key k --tls-ca a",
@@ -320,4 +320,9 @@ func TestKeyFlags(t *testing.T) {
 			t.Errorf("%s: exit %d\n%s%s", step.args, code, out, stderr)
 		}
 	}
+}
+
+func TestCompactIgnoresArchiveVariable(t *testing.T) {
+	t.Setenv("EVTLOG_ARCHIVE", damagedArchive(t))
+	wantExit(t, exitUsage, "give one of", "", "archive", "compact", "--yes")
 }

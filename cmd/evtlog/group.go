@@ -76,7 +76,7 @@ type groupView struct {
 	Pending       int64    `json:"pending"`
 	LastDelivered evtid.ID `json:"last_delivered"`
 	// Late is true if the next records of the group have left Redis.
-	Late bool `json:"late"`
+	Late bool `json:"lagging"`
 	// Unattended and Missed are described at [runtime.Lag].
 	Unattended bool         `json:"unattended,omitzero"`
 	Missed     missedView   `json:"missed,omitzero"`
@@ -215,7 +215,7 @@ func (a *app) groupSeekCommand() *cobra.Command {
 		},
 	}
 	a.declareArgs(cmd, &names, "STREAM", "GROUP")
-	cmd.Flags().StringVar(&position, "to", "", "head, end, or "+timearg.Help)
+	cmd.Flags().StringVar(&position, "to", "", "oldest, end, or "+timearg.Help)
 	a.connectionFlags(cmd)
 	a.archive.add(cmd, "count in")
 	confirm(cmd, &yes, "skips or repeats records")
@@ -229,7 +229,7 @@ type seekView struct {
 	From     evtid.ID `json:"from"`
 	To       evtid.ID `json:"to"`
 	Skipped  int64    `json:"skipped"`
-	Repeated int64    `json:"repeated"`
+	Repeated int64    `json:"redelivered"`
 	Exact    bool     `json:"exact"`
 	Pending  int64    `json:"pending"`
 	DryRun   bool     `json:"dry_run"`
@@ -250,7 +250,7 @@ func (a *app) showSeek(group string, r runtime.SeekReport) error {
 		{"from", positionText(v.From)},
 		{"to", positionText(v.To)},
 		{"skipped", fmt.Sprint(atLeast, v.Skipped)},
-		{"delivered again", fmt.Sprint(atLeast, v.Repeated)},
+		{"redelivered", fmt.Sprint(atLeast, v.Repeated)},
 		{"pending, forgotten", fmt.Sprint(v.Pending)},
 		{"dry run", fmt.Sprint(v.DryRun)},
 	})
@@ -259,7 +259,7 @@ func (a *app) showSeek(group string, r runtime.SeekReport) error {
 // positionText formats the position of a group.
 func positionText(id evtid.ID) string {
 	if id.IsZero() {
-		return "head"
+		return "oldest"
 	}
 	return idAndTime(id)
 }

@@ -347,7 +347,7 @@ func TestEachExitCode(t *testing.T) {
 		exitNotFound:    "stream info q/absent",
 		exitUnavailable: "stream ls --redis redis://" + redistest.FreeAddr(t),
 		exitNotAppended: "append q/full",
-		exitIntegrity:   "archive verify --file " + damagedArchive(t),
+		exitIntegrity:   "archive verify --archive " + damagedArchive(t),
 		exitTimeout:     "archive verify --timeout 100ms --nodes " + stopped.Addr,
 		exitInterrupted: "tail q/s",
 	}

@@ -247,11 +247,11 @@ func offline(t *testing.T, a, b servedNode, file string) {
 	if got := streams(t, other.address); len(copied) != 1 || copied[0].Records != 60 || len(got) != 1 || got[0].Records != 60 {
 		t.Errorf("after the copy: %+v, %+v", copied, got)
 	}
-	if code, out, stderr := cli(t, "", "archive", "verify", "--file", file); code != exitOK {
+	if code, out, stderr := cli(t, "", "archive", "verify", "--archive", file); code != exitOK {
 		t.Errorf("verify of the backup: exit %d: %s%s", code, out, stderr)
 	}
 	damage(t, file)
-	if code, _, stderr := cli(t, "", "archive", "verify", "--file", file); code != exitIntegrity {
+	if code, _, stderr := cli(t, "", "archive", "verify", "--archive", file); code != exitIntegrity {
 		t.Errorf("a damaged backup: exit %d: %s", code, stderr)
 	}
 }

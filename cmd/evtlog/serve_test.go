@@ -169,7 +169,7 @@ func TestArchiveCommandsTakeTheDataDirectory(t *testing.T) {
 	wantExit(t, exitOK, "6 records", "", "archive", "verify", "--data", dir)
 	wantExit(t, exitUsage, "give --data", "", "erase", "shop/orders", "ada", "--archive", filepath.Join(dir, "archive.db"), "--bucket", filepath.Join(dir, "history"), "--yes")
 	wantExit(t, exitOK, "", "", "erase", "shop/orders", "ada", "--data", dir, "--yes")
-	wantExit(t, exitUsage, "--file", "", "archive", "compact", "--data", dir, "--file", "other.db", "--yes")
+	wantExit(t, exitUsage, "--archive", "", "archive", "compact", "--data", dir, "--archive", "other.db", "--yes")
 	wantExit(t, exitOK, "compacted", "", "archive", "compact", "--data", dir, "--yes")
 	if err := os.Remove(filepath.Join(dir, "archive.db")); err != nil {
 		t.Fatal(err)

@@ -256,7 +256,7 @@ func DelayText(l runtime.Lag) string {
 
 // MissedText says which records a group has skipped, and how it gets them.
 func MissedText(stream string, l runtime.Lag) string {
-	from := "head"
+	from := "oldest"
 	if !l.MissedAfter.IsZero() {
 		from = l.MissedAfter.String()
 	}

@@ -59,7 +59,7 @@ func (d Duration) String() string { return time.Duration(d).String() }
 func Position(s string, now time.Time) (evtid.ID, error) {
 	s = strings.TrimSpace(s)
 	switch s {
-	case "head":
+	case "oldest":
 		return evtid.ID{}, nil
 	case "end":
 		return evtid.Max, nil
@@ -69,7 +69,7 @@ func Position(s string, now time.Time) (evtid.ID, error) {
 	}
 	t, err := Parse(s, now)
 	if err != nil {
-		return evtid.ID{}, fmt.Errorf("%q is no position: give head, end, %s", s, Help)
+		return evtid.ID{}, fmt.Errorf("%q is no position: give oldest, end, %s", s, Help)
 	}
 	return evtid.Before(t)
 }

@@ -49,7 +49,7 @@ func TestPosition(t *testing.T) {
 	}
 	for text, want := range map[string]evtid.ID{
 		"7d": before(now.AddDate(0, 0, -7)), "1 day 12h": before(now.Add(-36 * time.Hour)), "yesterday": before(now.Add(-36 * time.Hour)),
-		"head": {}, "end": evtid.Max, id.String(): id, id.String() + " (" + now.Format(Layout) + ")": id,
+		"oldest": {}, "end": evtid.Max, id.String(): id, id.String() + " (" + now.Format(Layout) + ")": id,
 		"12 min ago": before(now.Add(-12 * time.Minute)), "90s": before(now.Add(-90 * time.Second)),
 		"5 minutes ago": before(now.Add(-5 * time.Minute)), "1 second ago": before(now.Add(-time.Second)),
 		"2 hours ago": before(now.Add(-2 * time.Hour)), " 2026-05-01T11:00:00Z ": before(now.Add(-time.Hour)),
