@@ -59,7 +59,7 @@ type console struct {
 	collector    *collector
 	index        *template.Template
 	opts         Options
-	reads        httpio.Reads
+	reads        httpio.ReadLimiter
 	deadLetterMu sync.Mutex // serializes actions that create, retry or drop dead letters
 }
 
@@ -78,7 +78,7 @@ func New(rt *runtime.Runtime, opts Options) (http.Handler, error) {
 		return nil, err
 	}
 	src := source{rt}
-	c := &console{source: src, collector: startCollector(src, opts), index: index, opts: opts, reads: httpio.NewReads()}
+	c := &console{source: src, collector: startCollector(src, opts), index: index, opts: opts, reads: httpio.NewReadLimiter()}
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /{$}", c.serveIndex)
 	mux.Handle("GET /assets/", http.FileServerFS(files))
@@ -97,7 +97,7 @@ func New(rt *runtime.Runtime, opts Options) (http.Handler, error) {
 // limitReads wraps a handler that reads the log, limiting its concurrency and its duration.
 func (c *console) limitReads(read http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		leave, err := c.reads.Enter(r.Context())
+		leave, err := c.reads.Acquire(r.Context())
 		if err != nil {
 			reject(w, http.StatusServiceUnavailable, err)
 			return

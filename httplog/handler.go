@@ -153,7 +153,7 @@ type Handler struct {
 	crossOrigin *http.CrossOriginProtection
 	// liveReaders is a semaphore that enforces Options.MaxLive.
 	liveReaders chan struct{}
-	reads       httpio.Reads
+	reads       httpio.ReadLimiter
 	// responseBudget and requestBudget limit the memory used by response and request bodies.
 	responseBudget, requestBudget memoryBudget
 	decoders                      decodeLimiter
@@ -188,7 +188,7 @@ func New(rt *runtime.Runtime, opts Options) (*Handler, error) {
 		opts:        opts,
 		crossOrigin: http.NewCrossOriginProtection(),
 		liveReaders: make(chan struct{}, opts.MaxLive),
-		reads:       httpio.NewReads(),
+		reads:       httpio.NewReadLimiter(),
 		decoders:    newDecodeLimiter(),
 		jsonCache:   newJSONCache(),
 	}

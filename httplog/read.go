@@ -204,7 +204,7 @@ const readTimeout = 15 * time.Second
 func (h *Handler) readPage(q *readRequest) (runtime.Page, error) {
 	ctx, cancel := context.WithTimeout(q.r.Context(), readTimeout)
 	defer cancel()
-	release, err := h.reads.Enter(ctx)
+	release, err := h.reads.Acquire(ctx)
 	if err != nil {
 		return runtime.Page{}, err
 	}
@@ -245,7 +245,7 @@ func (h *Handler) nextLivePage(ctx context.Context, q *readRequest) (runtime.Pag
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(q.r.Context(), readTimeout)
 		defer cancel()
-		release, err := h.reads.Enter(ctx)
+		release, err := h.reads.Acquire(ctx)
 		if err != nil {
 			return runtime.Page{}, errReadTimeout
 		}

@@ -54,7 +54,7 @@ func (a *app) findServer(cmd *cobra.Command) (err error) {
 	if a.archive.data.socketErr != nil {
 		return nil // the command opens the directory itself
 	}
-	a.server = httpclient.Dialing("the process that owns "+string(dir), dir.DialServer)
+	a.server = httpclient.NewWithDialer("the process that owns "+string(dir), dir.DialServer)
 	if cmd.Flags().Changed("redis") || cmd.Flags().Changed("bucket") { // they must be those of the server
 		_, err = datadir.Check(dir, a.archive.data.opts)
 	}

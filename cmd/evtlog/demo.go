@@ -38,7 +38,7 @@ func (a *app) demoCommand() *cobra.Command {
 			if duration < 0 {
 				return usage(fmt.Errorf("--duration %s must not be negative; 0 plays until Ctrl-C", duration))
 			}
-			if !httpio.Loopback(listen) {
+			if !httpio.IsLoopback(listen) {
 				return usage(fmt.Errorf("--listen %q is not a loopback address, and the page has no login; use 127.0.0.1, and ssh -L from another machine", listen))
 			}
 			if headless {

@@ -1,10 +1,11 @@
-// Package adminapi runs the commands of operators inside a running process. An embedded program and
-// "evtlog serve" both serve it on the admin socket of their data directory (socket.go), and "evtlog serve" also
-// mounts operations and backups on its network port.
+// Package adminapi executes commands of the evtlog CLI inside a running process. A data directory
+// is locked by the process that owns it, so the CLI sends its commands to that process over HTTP.
+// Embedded programs and "evtlog serve" listen on the admin socket of their data directory. "evtlog
+// serve" also offers operations and backups on its network port.
 //
-// A command uses the process's own handle of an open stream, so it has that stream's settings and reaches
-// its entities and consumers. Any other stream is opened in a temporary runtime, which the process does not
-// see, and which archives the command's changes before the reply.
+// If the process has a stream open, a command uses that handle, so that it sees the stream's
+// settings, entities and consumers. Any other stream is opened in a temporary runtime that is
+// invisible to the process, and that archives the command's changes before the response is sent.
 package adminapi
 
 import (
@@ -23,12 +24,13 @@ import (
 
 // Config describes the process in which commands run. Runtime, Redis and Logger are required.
 type Config struct {
-	// Runtime contains the open streams of the process, and Redis is how that runtime reaches its Redis.
+	// Runtime is the runtime of the process, and Redis holds its connection settings.
 	Runtime *runtime.Runtime
 	Redis   runtime.Redis
-	// Directory is the data directory that has started Runtime, or nil.
+	// Directory is the data directory on which Runtime runs, or nil.
 	Directory *datadir.Directory
-	// Local is the archive file or the client of the archive nodes, and Archive is Local with its bucket.
+	// Local is the archive file or the client of the archive nodes. Archive combines Local with its
+	// bucket.
 	Local, Archive archive.Archive
 	// File, Nodes and Bucket are the locations of the archive and the bucket.
 	File   string
@@ -58,7 +60,7 @@ type Catalog interface {
 type API struct {
 	cfg        Config
 	operations decoders
-	// stopping ends when Stop is called.
+	// stopping is cancelled by Stop.
 	stopping  context.Context
 	beginStop context.CancelFunc
 	// socket is nil unless ServeSocket has succeeded.
@@ -73,8 +75,9 @@ func New(cfg Config) *API {
 	return a
 }
 
-// Stop cancels the running operations, removes the admin socket, and waits for the socket's requests. It uses at
-// most half of the time of ctx, so that the runtime can stop afterwards. It may be called twice, also concurrently.
+// Stop cancels running operations, removes the admin socket and waits for its requests. It uses at
+// most half of the time remaining in ctx, leaving the rest for stopping the runtime. Stop may be
+// called repeatedly and concurrently.
 func (a *API) Stop(ctx context.Context) {
 	a.beginStop()
 	if a.socket != nil {
@@ -82,9 +85,10 @@ func (a *API) Stop(ctx context.Context) {
 	}
 }
 
-// system returns the process as a sender with a right sees it. Only the highest right reaches the
-// streams that the catalog does not serve. Close the result.
-func (a *API) system(right operation.Right) *operation.System {
+// newSystem returns the environment in which a caller with the given right runs operations. Streams
+// outside the catalog require operation.Remove, the highest right. The caller must close the
+// result.
+func (a *API) newSystem(right operation.Right) *operation.System {
 	sys := &operation.System{Served: a.cfg.Runtime, Start: a.startTemporary, Archive: a.cfg.Archive, Archived: a.ArchivedStreams, Matched: true}
 	if a.cfg.Catalog != nil {
 		sys.Delete = a.cfg.Catalog.Delete
@@ -117,7 +121,8 @@ func (a *API) inCatalog(name evtlog.StreamName) bool {
 	return a.cfg.Catalog != nil && a.cfg.Catalog.Serves(name)
 }
 
-// exposes reports whether a sender with a right may see a stream. Dead letters and positions are exposed with their stream.
+// exposes reports whether a caller with the given right may access a stream. The internal streams
+// for dead letters and group positions follow the rule for their parent stream.
 func (a *API) exposes(right operation.Right, name evtlog.StreamName) bool {
 	return right >= operation.Remove || a.inCatalog(backup.Root(name))
 }

@@ -52,7 +52,7 @@ func startProgram(t *testing.T) program {
 	t.Cleanup(func() { _ = rt.Stop(context.Background()) })
 	api := New(Config{Runtime: rt, Redis: d.Redis(), Directory: d, Local: d.File(), Archive: d.Archive(), Bucket: d.Bucket(), Logger: log})
 	api.ServeSocket()
-	return program{API: api, dir: dir, rt: rt, client: httpclient.Dialing("the program", dir.DialServer)}
+	return program{API: api, dir: dir, rt: rt, client: httpclient.NewWithDialer("the program", dir.DialServer)}
 }
 
 func (p program) open(t *testing.T, cfg runtime.StreamConfig) *runtime.Stream {

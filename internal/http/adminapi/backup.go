@@ -26,14 +26,16 @@ const BackupTimeout = time.Minute
 const (
 	// flushTimeout limits the search for the newest records before a backup, and then the archiving of each stream.
 	flushTimeout = 30 * time.Second
-	// flushSlots is the number of streams that a backup archives at a time. A slow stream continues without its
-	// slot after flushSlotTime, so 1,000 stuck streams delay a backup by about a minute.
-	flushSlots    = 32
-	flushSlotTime = time.Second
+	// flushSlots is the number of streams that a backup archives concurrently. A slow stream gives
+	// up its slot after flushSlotTimeout and continues, so 1,000 stuck streams delay a backup by
+	// only about a minute.
+	flushSlots       = 32
+	flushSlotTimeout = time.Second
 )
 
-// ServeBackup sends a backup of the streams that are exposed to a right. It first archives the records that
-// were acknowledged before the request. The caller checks that the sender may fetch backups.
+// ServeBackup responds with a tar backup of the streams that right may access. It first archives
+// all records that were acknowledged before the request. If that fails for a stream, the backup is
+// still sent and lists what is missing. The caller must check that the client may fetch backups.
 func (a *API) ServeBackup(w http.ResponseWriter, r *http.Request, right operation.Right) {
 	file := filestore.Of(a.cfg.Local)
 	if file == nil {
@@ -44,22 +46,22 @@ func (a *API) ServeBackup(w http.ResponseWriter, r *http.Request, right operatio
 		http.Error(w, err.Error(), http.StatusConflict)
 		return
 	}
-	lacks := a.flush(r.Context(), file, right)
-	if len(lacks) > 0 { // a backup is most needed while something is broken
-		a.cfg.Logger.Warn("the backup lacks acknowledged records", "streams", lacks)
+	omissions := a.flush(r.Context(), file, right)
+	if len(omissions) > 0 { // a backup is most needed while something is broken
+		a.cfg.Logger.Warn("the backup lacks acknowledged records", "streams", omissions)
 	}
 	w.Header().Set("Content-Type", "application/x-tar")
 	w.Header().Set("Cache-Control", "no-store")
 	_ = http.NewResponseController(w).Flush() // or an early failure would look like a lost connection
 	hidden := func(name evtlog.StreamName) bool { return !a.exposes(right, name) }
-	if err := backup.Write(r.Context(), w, file, backup.Contents{Bucket: a.cfg.Bucket, Omit: hidden, Lacks: lacks}); err != nil {
+	if err := backup.Write(r.Context(), w, file, backup.Contents{Bucket: a.cfg.Bucket, Omit: hidden, Lacks: omissions}); err != nil {
 		a.cfg.Logger.Error("the backup failed", "err", err)
 		panic(http.ErrAbortHandler) // or the reply would look complete
 	}
 }
 
-// checkBucketOfBackup returns an error if a backup would lack records. The start of the server has
-// checked only the streams that it serves.
+// checkBucketOfBackup returns an error if a stream has records in a bucket but no bucket is
+// configured. The server checks this at startup, but only for the streams that it serves.
 func (a *API) checkBucketOfBackup(file *filestore.Store, right operation.Right) error {
 	if a.cfg.Bucket != "" {
 		return nil
@@ -73,22 +75,22 @@ func (a *API) checkBucketOfBackup(file *filestore.Store, right operation.Right) 
 	return err
 }
 
-// flush archives the present records, dead letters and positions of all streams that are exposed to a right. It returns a sentence
-// for each stream whose records have not all arrived. A stream that fails takes no time from the others.
-func (a *API) flush(ctx context.Context, file *filestore.Store, right operation.Right) (lacks []string) {
-	streams, lacks := a.findEnds(ctx, file, right)
+// flush archives the current records, dead letters and group positions of the streams that right
+// may access. It returns a message for each stream that could not be archived completely.
+func (a *API) flush(ctx context.Context, file *filestore.Store, right operation.Right) (omissions []string) {
+	streams, omissions := a.findEnds(ctx, file, right)
 	for i, cause := range a.flushStreams(ctx, file, streams) {
 		err := streams[i].checkArchived(ctx, file)
 		switch {
 		case err != nil && cause != nil:
-			lacks = append(lacks, fmt.Sprintf("%v: %v", err, cause))
+			omissions = append(omissions, fmt.Sprintf("%v: %v", err, cause))
 		case err != nil:
-			lacks = append(lacks, err.Error())
+			omissions = append(omissions, err.Error())
 		case cause != nil:
 			a.cfg.Logger.Warn("the backup may lack the newest positions of groups", "stream", streams[i].name, "err", cause)
 		}
 	}
-	return lacks
+	return omissions
 }
 
 // flushStreams flushes several streams at a time, and returns the result for each one.
@@ -101,7 +103,7 @@ func (a *API) flushStreams(ctx context.Context, file *filestore.Store, streams [
 		flushes.Go(func() {
 			freeSlot := sync.OnceFunc(func() { <-slots })
 			defer freeSlot()
-			slow := time.AfterFunc(flushSlotTime, freeSlot)
+			slow := time.AfterFunc(flushSlotTimeout, freeSlot)
 			defer slow.Stop()
 			results[i] = a.flushStream(ctx, file, ends)
 		})
@@ -110,7 +112,7 @@ func (a *API) flushStreams(ctx context.Context, file *filestore.Store, streams [
 	return results
 }
 
-// streamEnds describes a stream and its dead-letter streams in Redis, at the beginning of a backup.
+// streamEnds records where a stream and its dead-letter streams ended in Redis when a backup began.
 type streamEnds struct {
 	name    evtlog.StreamName
 	records runtime.StreamInfo
@@ -118,11 +120,11 @@ type streamEnds struct {
 	deadLetters []runtime.StreamInfo
 }
 
-// checkArchived returns an error unless the file reaches all ends.
+// checkArchived returns an error unless file contains the records up to all ends in e.
 func (e streamEnds) checkArchived(ctx context.Context, file *filestore.Store) error {
 	name := e.name
 	for _, info := range append([]runtime.StreamInfo{e.records}, e.deadLetters...) {
-		if err := checkReaches(ctx, file, name, evtid.Later(info.Newest, info.Archived)); err != nil {
+		if err := checkArchivedThrough(ctx, file, name, evtid.Later(info.Newest, info.Archived)); err != nil {
 			return err
 		}
 		name = name.Dead()
@@ -144,7 +146,7 @@ func readDeadLetterEnds(ctx context.Context, stream *runtime.Stream) (ends []run
 	return ends, nil
 }
 
-func checkReaches(ctx context.Context, file *filestore.Store, name evtlog.StreamName, end evtid.ID) error {
+func checkArchivedThrough(ctx context.Context, file *filestore.Store, name evtlog.StreamName, end evtid.ID) error {
 	w, err := file.Watermark(ctx, name)
 	if err != nil {
 		return fmt.Errorf("%s: %w", name, err)
@@ -155,7 +157,8 @@ func checkReaches(ctx context.Context, file *filestore.Store, name evtlog.Stream
 	return nil
 }
 
-// findEnds returns the ends of the streams of a backup, and a sentence for each one that is unknown.
+// findEnds returns the current ends of the streams to back up, and messages about streams that were
+// omitted or could not be read.
 func (a *API) findEnds(ctx context.Context, file *filestore.Store, right operation.Right) (streams []streamEnds, unknown []string) {
 	ctx, cancel := context.WithTimeout(ctx, flushTimeout)
 	defer cancel()
@@ -168,8 +171,8 @@ func (a *API) findEnds(ctx context.Context, file *filestore.Store, right operati
 	if len(names) < stored {
 		unknown = append(unknown, "streams that this server does not serve were left out; to include them, give --data DIR in place of --server, or set http.tokens and use an admin token")
 	}
-	sys := a.system(operation.Remove)
-	defer func() { _ = sys.Close(ctx) }() // it has only read
+	sys := a.newSystem(operation.Remove)
+	defer func() { _ = sys.Close(ctx) }() // nothing was written
 	for _, name := range names {
 		ends := streamEnds{name: name}
 		err := sys.Visit(ctx, name, func(stream *runtime.Stream) (err error) {
@@ -227,7 +230,8 @@ func (a *API) ownStream(ctx context.Context, name evtlog.StreamName) (*runtime.S
 	return a.cfg.Runtime.Stream(name), nil
 }
 
-// flushStream archives a stream up to its ends, if this process may.
+// flushStream archives a stream up to ends. If this process does not archive the stream,
+// flushStream only checks that nothing is missing.
 func (a *API) flushStream(ctx context.Context, file *filestore.Store, ends streamEnds) error {
 	ctx, cancel := context.WithTimeout(ctx, flushTimeout)
 	defer cancel()
@@ -240,8 +244,11 @@ func (a *API) flushStream(ctx context.Context, file *filestore.Store, ends strea
 	}
 	if a.archives(ends.name) {
 		stream, err := a.ownStream(ctx, ends.name)
-		if stream == nil {
+		if err != nil {
 			return err
+		}
+		if stream == nil {
+			return nil
 		}
 		return ends.archive(ctx, stream)
 	}

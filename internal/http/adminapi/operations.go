@@ -18,14 +18,15 @@ import (
 	"github.com/evtlog/evtlog/internal/storage/tier"
 )
 
-// maxOperationBytes limits a request, which may have many keys to erase.
+// maxOperationBytes limits a request body. It is generous because an erasure may list many keys.
 const maxOperationBytes = 4 << 20
 
-// Sender describes who has sent a request.
+// Sender identifies the client of a request and its permissions.
 type Sender struct {
 	// Name identifies the sender in the log.
 	Name string
-	// Right is the sender's permission, and Denial is the reply to an operation that needs a higher one.
+	// Right is the sender's permission. Denial is the error message for an operation that needs
+	// more.
 	Right  operation.Right
 	Denial string
 }
@@ -67,14 +68,14 @@ func register[O operation.Request, R any](table decoders, run func(O, context.Co
 	table[operation.Name(*new(O))] = func(body io.Reader) (call, error) {
 		var op O
 		in := json.NewDecoder(body)
-		in.DisallowUnknownFields() // an ignored field could widen a change
+		in.DisallowUnknownFields() // ignoring a filter or a dry-run flag would be dangerous
 		err := in.Decode(&op)
 		return call{op, func(ctx context.Context, sys *operation.System) (any, error) { return run(op, ctx, sys) }}, err
 	}
 }
 
 func (table decoders) decode(w http.ResponseWriter, r *http.Request) (call, error) {
-	// A form of another site cannot send this type, even in a browser that names no origin.
+	// Requiring JSON blocks cross-site forms, even from browsers that send no Origin header.
 	if kind, _, _ := mime.ParseMediaType(r.Header.Get("Content-Type")); kind != "application/json" {
 		return call{}, errors.New("its Content-Type is not application/json")
 	}
@@ -89,7 +90,8 @@ func (table decoders) decode(w http.ResponseWriter, r *http.Request) (call, erro
 	return table[name](bytes.NewReader(body))
 }
 
-// ServeOperation serves a POST to [operation.Path].
+// ServeOperation runs the operation in a POST to [operation.Path]. The response is NDJSON: any
+// number of progress lines followed by the outcome, each an [operation.Reply].
 func (a *API) ServeOperation(w http.ResponseWriter, r *http.Request, from Sender) {
 	c, err := a.operations.decode(w, r)
 	if err != nil {
@@ -111,12 +113,13 @@ func (a *API) ServeOperation(w http.ResponseWriter, r *http.Request, from Sender
 	out.send(operation.Reply{Outcome: outcome})
 }
 
-// run runs an operation until it ends, the process stops, or the process needs the operation's stream.
+// run executes an operation. It cancels the operation if the process stops. A change other than a
+// deletion is also cancelled if the process itself opens the stream.
 func (a *API) run(ctx context.Context, c call, right operation.Right) *operation.Outcome {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(a.stopping, cancel)()
-	sys := a.system(right)
+	sys := a.newSystem(right)
 	_, isCheckup := c.Request.(doctor.Checkup)
 	_, isDeletion := c.Request.(operation.DeleteStream)
 	switch {
@@ -129,13 +132,13 @@ func (a *API) run(ctx context.Context, c call, right operation.Right) *operation
 	result, err := c.run(ctx, sys)
 	err = errors.Join(err, sys.Close(ctx))
 	if err != nil && ctx.Err() != nil {
-		err = a.interrupted(err)
+		err = a.interruptedError(err)
 	}
 	return outcomeOf(result, sys.Warnings(), err)
 }
 
-// interrupted explains the error of a cancelled operation to a sender that is still connected.
-func (a *API) interrupted(err error) error {
+// interruptedError wraps the error of a cancelled operation with the reason for the cancellation.
+func (a *API) interruptedError(err error) error {
 	reason := "has opened the stream meanwhile"
 	if a.stopping.Err() != nil {
 		reason = "is stopping"

@@ -26,8 +26,8 @@ type socket struct {
 	server  *http.Server
 	streams *httplog.Handler
 	log     *slog.Logger
-	// removed is closed once the listener is closed, and drained once all requests have ended too.
-	removed, drained chan struct{}
+	// listenerClosed is closed when the listener is, and drained when all requests have ended too.
+	listenerClosed, drained chan struct{}
 }
 
 // ServeSocket serves all commands on the admin socket of [Config.Directory], until the directory's runtime stops.
@@ -52,14 +52,15 @@ func (a *API) listen() error {
 			Handler: a.socketRoutes(), ReadHeaderTimeout: httpio.Timeout,
 			ErrorLog: slog.NewLogLogger(a.cfg.Logger.Handler(), slog.LevelWarn),
 		},
-		streams: streams, log: a.cfg.Logger, removed: make(chan struct{}), drained: make(chan struct{}),
+		streams: streams, log: a.cfg.Logger, listenerClosed: make(chan struct{}), drained: make(chan struct{}),
 	}
 	a.cfg.Directory.OnDrain(a.Stop)
 	go a.socket.serve(listener)
 	return nil
 }
 
-// socketRoutes asks for no token, because whoever can connect could also change the directory's files.
+// socketRoutes returns the handler of the admin socket. It requires no token, because anyone who
+// can connect could also modify the directory's files.
 func (a *API) socketRoutes() http.Handler {
 	owner := Sender{Name: "--data", Right: operation.Remove}
 	mux := http.NewServeMux()
@@ -86,7 +87,7 @@ func (s *socket) serve(listener net.Listener) {
 	if err := s.server.Serve(listener); !errors.Is(err, http.ErrServerClosed) {
 		s.log.Error("the admin socket has failed, so commands with --data will not work until a restart", "err", err)
 	}
-	close(s.removed)
+	close(s.listenerClosed)
 	connections.Wait()
 	close(s.drained)
 }
@@ -104,7 +105,7 @@ func (s *socket) stop(ctx context.Context) {
 	if err := s.server.Shutdown(replies); err != nil {
 		s.log.Warn("commands on the admin socket were disconnected", "err", errors.Join(err, s.server.Close()))
 	}
-	<-s.removed // even after ctx has ended, or the listener could remove the socket of the directory's next owner
+	<-s.listenerClosed // wait even if ctx has ended, because closing later could unlink the next owner's socket
 	select {
 	case <-s.drained:
 	case <-ctx.Done(): // for example, an append waits for a full disk; it fails once the directory is closed

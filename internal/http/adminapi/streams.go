@@ -25,12 +25,14 @@ const maxAppendBytes = 8 << 20
 // streamKey is the context key of a request's stream.
 type streamKey struct{}
 
-// streamOfRequest is an [httplog.Options.Open].
+// streamOfRequest implements [httplog.Options.Open] by returning the stream that serveStream stored
+// in the request's context.
 func streamOfRequest(r *http.Request, _ evtlog.StreamName) (stream *runtime.Stream, created bool, err error) {
 	return r.Context().Value(streamKey{}).(*runtime.Stream), false, nil
 }
 
-// serveAppend acknowledges only archived records, whatever the durability of the stream is.
+// serveAppend appends records and waits until they are archived, regardless of the stream's
+// durability.
 func (a *API) serveAppend(w http.ResponseWriter, r *http.Request) {
 	// The body is read before the stream is locked, so that a suspended client cannot delay the program's Open.
 	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxAppendBytes))
@@ -62,7 +64,8 @@ func (a *API) serveStream(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// withStream calls do with a stream. For a stream of the catalog, the server's configuration applies.
+// withStream opens a stream if necessary and calls do with it. A stream in the catalog is opened
+// with the server's settings.
 func (a *API) withStream(ctx context.Context, name evtlog.StreamName, appends bool, do func(*runtime.Stream)) (err error) {
 	if a.inCatalog(name) {
 		stream, err := a.cfg.Catalog.Open(ctx, name, appends)
@@ -75,7 +78,7 @@ func (a *API) withStream(ctx context.Context, name evtlog.StreamName, appends bo
 		do(stream)
 		return nil
 	}
-	sys := a.system(operation.Remove)
+	sys := a.newSystem(operation.Remove)
 	defer func() { err = errors.Join(err, sys.Close(ctx)) }()
 	if appends {
 		a.lockStreams(sys, nil) // an append is short, and its outcome would be uncertain after an interruption

@@ -1,5 +1,8 @@
-// Package httpclient is the command line's client of "evtlog serve" and of admin sockets. A [Stream] has the methods of
-// runtime.Stream that the commands use. [Client.Run] sends the other commands.
+// Package httpclient is the HTTP client with which the evtlog CLI talks to "evtlog serve" or to the
+// admin socket of a data directory. [Stream] mirrors the read and append methods of runtime.Stream,
+// and [Client.Run] sends administrative operations.
+//
+// The client does not retry writes. If a failed write may have taken effect, the error says so.
 package httpclient
 
 import (
@@ -27,27 +30,30 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-// Client reaches one server.
+// Client sends requests to one server.
 type Client struct {
 	base  *url.URL
 	token string
-	// name stands for the server in errors.
+	// name identifies the server in error messages.
 	name string
 	// transport is nil for the default.
 	transport http.RoundTripper
 }
 
-// New returns a client. It does not connect. token may be empty.
+// New returns a client for the server at the given URL, without connecting. token is sent as a
+// bearer token unless it is empty.
 func New(server, token string) (*Client, error) {
 	base, err := url.Parse(server)
-	if err != nil || base.Scheme != "http" && base.Scheme != "https" || base.Host == "" {
+	isHTTP := err == nil && base.Host != "" && (base.Scheme == "http" || base.Scheme == "https")
+	if !isHTTP {
 		return nil, errors.New("it is not the URL of a server; write it like http://127.0.0.1:4437")
 	}
 	return &Client{base: base, token: token, name: redact.URLs(base.String())}, nil
 }
 
-// Dialing returns a client of the server to which dial connects. name stands for that server in errors.
-func Dialing(name string, dial func(context.Context) (net.Conn, error)) *Client {
+// NewWithDialer returns a client that connects by calling dial. name identifies the server in
+// errors.
+func NewWithDialer(name string, dial func(context.Context) (net.Conn, error)) *Client {
 	return &Client{base: &url.URL{Scheme: "http", Host: "localhost"}, name: name, transport: &http.Transport{
 		DialContext:       func(ctx context.Context, _, _ string) (net.Conn, error) { return dial(ctx) },
 		DisableKeepAlives: true, // a Client has no Close
@@ -61,10 +67,11 @@ type Stream struct {
 	key    string
 }
 
-// Stream returns a handle. key is "" for the whole stream.
+// Stream returns a handle for the records of one key, or for the whole stream if key is empty.
 func (c *Client) Stream(name evtlog.StreamName, key string) *Stream { return &Stream{c, name, key} }
 
-// Backup returns the input of backup.Unpack. Close it.
+// Backup downloads a backup in the format that backup.Unpack reads. The caller must close the
+// result.
 func (c *Client) Backup(ctx context.Context) (io.ReadCloser, error) {
 	res, err := c.do(ctx, request{method: http.MethodGet, path: "backup.tar"})
 	if err != nil {
@@ -98,8 +105,11 @@ func (c *Client) do(ctx context.Context, r request) (*http.Response, error) {
 	if failed, ok := errors.AsType[*url.Error](err); ok {
 		failed.URL = redact.URLs(failed.URL) // net/http keeps the user name, which may be a token
 	}
-	if err != nil || res.StatusCode < http.StatusMultipleChoices {
+	if err != nil {
 		return res, err
+	}
+	if res.StatusCode < http.StatusMultipleChoices {
+		return res, nil
 	}
 	defer res.Body.Close()
 	body, _ := io.ReadAll(io.LimitReader(res.Body, 1<<20))
@@ -126,8 +136,8 @@ func (s *Stream) call(ctx context.Context, r request) (reply, error) {
 	return reply{res.Header, body}, err
 }
 
-// next returns the id after which to continue.
-func (r reply) next() (evtid.ID, error) {
+// nextOffset returns the ID after which the next read continues.
+func (r reply) nextOffset() (evtid.ID, error) {
 	switch text := r.header.Get("Stream-Next-Offset"); text {
 	case "":
 		return evtid.ID{}, errors.New(`the reply has no Stream-Next-Offset; check that the URL is that of "evtlog serve"`)
@@ -138,7 +148,7 @@ func (r reply) next() (evtid.ID, error) {
 	}
 }
 
-func offset(id evtid.ID) string { return cmp.Or(id.String(), "-1") }
+func formatOffset(id evtid.ID) string { return cmp.Or(id.String(), "-1") }
 
 type statusError struct {
 	server string
@@ -164,17 +174,19 @@ func (e *statusError) Unwrap() error {
 	}[e.status]
 }
 
-// maxBody is half of the server's limit, which also counts some bytes for each field.
+// maxBody keeps each request within one atomic append. It is half of that limit, because the server
+// also counts an overhead for each field.
 const maxBody = 512 << 10
 
-// AppendBatch appends up to 500 records in their order. After an error, the last receipt is that of
-// the first record of the failed request.
+// AppendBatch appends up to 500 records in order, using several requests if they are large. If a
+// request fails, the receipts end with one that holds the error, for the first record of that
+// request.
 func (s *Stream) AppendBatch(ctx context.Context, records ...[]evtlog.Field) (receipts []evtlog.Receipt, _ error) {
 	for len(receipts) < len(records) {
 		body, n := encode(records[len(receipts):])
 		last, err := s.post(ctx, body)
 		if err != nil {
-			err = explain(err, n)
+			err = explainAppendError(err, n)
 			return append(receipts, evtlog.Receipt{Err: err}), err
 		}
 		receipts = append(receipts, receiptsThrough(last, n)...)
@@ -188,10 +200,11 @@ func (s *Stream) post(ctx context.Context, array []byte) (evtid.ID, error) {
 	if err != nil {
 		return evtid.ID{}, err
 	}
-	return r.next()
+	return r.nextOffset()
 }
 
-// receiptsThrough returns the receipts of an atomic append, whose ids one writer mints in a row.
+// receiptsThrough reconstructs the receipts of an atomic append of n records from the last ID. This
+// works because the IDs of an atomic append are consecutive.
 func receiptsThrough(last evtid.ID, n int) []evtlog.Receipt {
 	receipts := make([]evtlog.Receipt, n)
 	for i := n - 1; i >= 0; i-- {
@@ -221,15 +234,16 @@ func encode(records [][]evtlog.Field) (array []byte, n int) {
 	return append(array, ']'), n
 }
 
-// explain adds a warning to the error of an append, unless it proves that nothing was written.
-func explain(err error, records int) error {
+// explainAppendError adds a warning that the records may have been appended, unless err rules that
+// out.
+func explainAppendError(err error, records int) error {
 	if provesNoEffect(err) {
 		return err
 	}
 	return fmt.Errorf("%w; the %d records of this request may have been appended: check with replay", err, records)
 }
 
-// provesNoEffect reports whether the server has rejected a request, or has not got it.
+// provesNoEffect reports whether err shows that the server rejected a request or never received it.
 func provesNoEffect(err error) bool {
 	if e, ok := errors.AsType[*statusError](err); ok {
 		return e.status < http.StatusInternalServerError || e.status == http.StatusServiceUnavailable
@@ -238,12 +252,12 @@ func provesNoEffect(err error) bool {
 	return ok && e.Op == "dial"
 }
 
-// pageTimeout is well above the server's long-poll.
+// pageTimeout limits one read. It must exceed the server's long-poll timeout.
 const pageTimeout = time.Minute
 
-// End returns the id after which new records come.
+// End returns the current end of the stream. Records appended later have higher IDs.
 func (s *Stream) End(ctx context.Context) (evtid.ID, error) {
-	_, end, err := s.page(ctx, url.Values{"offset": {"now"}}) // the reply to HEAD would explain no error
+	_, end, err := s.readPage(ctx, url.Values{"offset": {"now"}}) // not HEAD, whose response has no error text
 	return end, err
 }
 
@@ -257,7 +271,7 @@ func (s *Stream) Read(ctx context.Context, w evtlog.Window) iter.Seq2[evtlog.Rec
 		end = evtid.Earlier(end, cmp.Or(w.To, end))
 		var page runtime.Page
 		for after, n := w.After, 0; err == nil && after.Less(end) && !page.UpToDate; {
-			page, after, err = s.page(ctx, url.Values{"offset": {offset(after)}, "to": {end.String()}})
+			page, after, err = s.readPage(ctx, url.Values{"offset": {formatOffset(after)}, "to": {end.String()}})
 			for _, r := range page.Records {
 				n++
 				if !yield(r, nil) || n == w.Limit {
@@ -294,17 +308,18 @@ func (s *Stream) readReverse(ctx context.Context, w evtlog.Window) iter.Seq2[evt
 	}
 }
 
-// FollowPages returns the records after an id as they come, until ctx ends. It yields each error,
-// and continues after a pause, or behind a gap.
+// FollowPages yields the records after the given ID as they arrive, until ctx ends. Errors are
+// yielded but do not end the iteration. It skips past removed records, and retries other errors
+// after a second.
 func (s *Stream) FollowPages(ctx context.Context, after evtid.ID) iter.Seq2[runtime.Page, error] {
 	return func(yield func(runtime.Page, error) bool) {
 		for {
-			page, next, err := s.page(ctx, url.Values{"offset": {offset(after)}, "live": {"long-poll"}})
+			page, next, err := s.readPage(ctx, url.Values{"offset": {formatOffset(after)}, "live": {"long-poll"}})
 			if ctx.Err() != nil || !yield(page, err) {
 				return
 			}
 			if gap, ok := errors.AsType[*statusError](err); ok && gap.status == http.StatusGone {
-				next, err = gap.next()
+				next, err = gap.nextOffset()
 			}
 			if err == nil {
 				after = next
@@ -318,22 +333,26 @@ func (s *Stream) FollowPages(ctx context.Context, after evtid.ID) iter.Seq2[runt
 	}
 }
 
-func (s *Stream) page(ctx context.Context, query url.Values) (page runtime.Page, next evtid.ID, err error) {
+func (s *Stream) readPage(ctx context.Context, query url.Values) (page runtime.Page, next evtid.ID, err error) {
 	ctx, cancel := context.WithTimeout(ctx, pageTimeout)
 	defer cancel()
 	r, err := s.call(ctx, request{method: http.MethodGet, query: query})
-	if err == nil {
-		next, err = r.next()
+	if err != nil {
+		return page, next, err
 	}
-	if err == nil && len(r.body) > 0 {
+	next, err = r.nextOffset()
+	if err != nil {
+		return page, next, err
+	}
+	if len(r.body) > 0 {
 		page.Records, err = recordjson.ParsePage(r.body)
 	}
 	page.UpToDate = r.header.Get("Stream-Up-To-Date") != ""
 	return page, next, err
 }
 
-// Run has the server run an operation, and decodes its result into result, which it may also do if it
-// returns an error. It reports the server's progress to [tier.Progress].
+// Run executes op on the server and decodes the response into result. If the operation fails,
+// result may still hold a partial result. Progress messages are passed to [tier.Progress].
 func (c *Client) Run(ctx context.Context, op operation.Request, result any) (warnings []string, err error) {
 	body, err := json.Marshal(op)
 	if err != nil {
@@ -342,15 +361,15 @@ func (c *Client) Run(ctx context.Context, op operation.Request, result any) (war
 	path, query := strings.TrimPrefix(operation.Path, "/"), url.Values{"name": {operation.Name(op)}}
 	res, err := c.do(ctx, request{method: http.MethodPost, path: path, query: query, body: body})
 	if err != nil {
-		return nil, explainChange(op, err)
+		return nil, explainOperationError(op, err)
 	}
 	defer res.Body.Close()
 	outcome, err := readOutcome(ctx, json.NewDecoder(res.Body))
 	if err != nil {
-		return nil, explainChange(op, fmt.Errorf("read the reply of %s: %w", c.name, err))
+		return nil, explainOperationError(op, fmt.Errorf("read the reply of %s: %w", c.name, err))
 	}
 	if err := json.Unmarshal(outcome.Result, result); err != nil {
-		return nil, explainChange(op, fmt.Errorf("%s has sent an unknown result: %w; use the evtlog of the server's version", c.name, err))
+		return nil, explainOperationError(op, fmt.Errorf("%s has sent an unknown result: %w; use the evtlog of the server's version", c.name, err))
 	}
 	if outcome.Error != "" {
 		return outcome.Warnings, &exitcode.Error{Code: outcome.Code, Err: errors.New(outcome.Error)}
@@ -371,8 +390,8 @@ func readOutcome(ctx context.Context, lines *json.Decoder) (*operation.Outcome, 
 	}
 }
 
-// explainChange adds a warning to the error of a change that the server may have begun.
-func explainChange(op operation.Request, err error) error {
+// explainOperationError adds a warning to the error of a change that the server may have begun.
+func explainOperationError(op operation.Request, err error) error {
 	if op.Needs() == operation.Read || provesNoEffect(err) {
 		return err
 	}

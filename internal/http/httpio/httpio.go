@@ -1,5 +1,6 @@
-// Package httpio has what the HTTP handlers of this module need on an open network: deadlines,
-// a limit on running reads, server-sent events, and a check of the host name.
+// Package httpio provides the building blocks that evtlog's HTTP handlers share for serving
+// untrusted clients: deadlines against slow clients, a limit on concurrent reads, server-sent
+// events, and protection against DNS rebinding.
 package httpio
 
 import (
@@ -19,8 +20,9 @@ import (
 const (
 	// Timeout is how long a client may take to send or accept one chunk of a body.
 	Timeout = 10 * time.Second
-	// chunk is in bytes. A deadline for the whole body would lock out slow mobile networks.
-	chunk = 64 << 10
+	// chunkBytes is the amount of data to which one deadline applies. A single deadline for the
+	// whole body would lock out clients on slow networks.
+	chunkBytes = 64 << 10
 )
 
 // Deadlines disconnects a client that takes longer than timeout for 64 KiB of a request or a
@@ -41,8 +43,8 @@ func Deadlines(next http.Handler, timeout time.Duration) http.Handler {
 	})
 }
 
-// timedWriter has a deadline only during a write: in HTTP/2 a deadline that expires resets the
-// response, even if nothing is being written.
+// timedWriter sets a deadline for each write and clears it afterwards, because in HTTP/2 an expired
+// deadline resets the response even if nothing is being written.
 type timedWriter struct {
 	http.ResponseWriter
 	conn    *http.ResponseController
@@ -57,10 +59,13 @@ func (w *timedWriter) Write(p []byte) (written int, err error) {
 	defer w.clearDeadline()
 	for {
 		w.setDeadline()
-		n, err := w.ResponseWriter.Write(p[written:min(len(p), written+chunk)])
+		n, err := w.ResponseWriter.Write(p[written:min(len(p), written+chunkBytes)])
 		written += n
-		if err != nil || written >= len(p) {
+		if err != nil {
 			return written, err
+		}
+		if written >= len(p) {
+			return written, nil
 		}
 	}
 }
@@ -78,56 +83,57 @@ func (w *timedWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
 // timedBody renews its deadline after each chunk. The server clears it at the end of the body.
 type timedBody struct {
 	io.ReadCloser
-	conn    *http.ResponseController
-	timeout time.Duration
-	// read counts the bytes since the deadline was set.
-	read int
+	conn               *http.ResponseController
+	timeout            time.Duration
+	bytesSinceDeadline int
 }
 
 func (b *timedBody) setDeadline() {
-	b.read = 0
+	b.bytesSinceDeadline = 0
 	_ = b.conn.SetReadDeadline(time.Now().Add(b.timeout))
 }
 
 // Read implements io.Reader.
 func (b *timedBody) Read(p []byte) (int, error) {
 	n, err := b.ReadCloser.Read(p)
-	b.read += n
-	if err == nil && b.read >= chunk {
+	b.bytesSinceDeadline += n
+	if err == nil && b.bytesSinceDeadline >= chunkBytes {
 		b.setDeadline()
 	}
 	return n, err
 }
 
-// Events is a response of server-sent events.
+// Events writes a response of server-sent events.
 //
-// Its retry and comment lines are not followed by an empty line. That would end an event
-// without an id, and some clients would forget their position.
+// Do not follow a retry or comment line with an empty line. The empty line would end an event
+// without an ID, which makes some clients forget their position.
 type Events struct {
 	w http.ResponseWriter
-	// Buffered is set by Send if middleware cannot flush. The client then gets the events only
-	// at the end of the response, so end it as soon as it has something new.
+	// Buffered is set by Send if middleware prevents flushing. The client then receives nothing
+	// until the response ends, so the caller should end the response as soon as it has sent new
+	// data.
 	Buffered bool
 }
 
-// StartEvents begins the response. Unless it ends with ReconnectIn, an EventSource pauses for
-// two to four seconds before it reconnects, so that the clients of a failed server spread out.
+// StartEvents begins an event stream. It sets a random reconnection delay of two to four seconds,
+// so that the clients of a failed server do not all return together. [Events.ReconnectIn] overrides
+// the delay.
 func StartEvents(w http.ResponseWriter) *Events {
 	head := w.Header()
 	head.Set("Content-Type", "text/event-stream")
-	head.Set("Cache-Control", "no-cache, no-store, no-transform") // compression would collect events
+	head.Set("Cache-Control", "no-cache, no-store, no-transform") // compressing proxies buffer events
 	head.Set("X-Accel-Buffering", "no")                           // and so would nginx
 	e := &Events{w: w}
 	e.ReconnectIn(2*time.Second + rand.N(2*time.Second))
 	return e
 }
 
-// ReconnectIn sets the pause between the end of the response and the client's next request.
-func (e *Events) ReconnectIn(pause time.Duration) {
-	fmt.Fprintf(e.w, "retry:%d\n", pause.Milliseconds())
+// ReconnectIn tells the client how long to wait before reconnecting after the response ends.
+func (e *Events) ReconnectIn(delay time.Duration) {
+	fmt.Fprintf(e.w, "retry:%d\n", delay.Milliseconds())
 }
 
-// Send writes and flushes lines. It returns false if the client has gone.
+// Send writes and flushes lines. It returns false if the client has disconnected.
 func (e *Events) Send(lines []byte) bool {
 	if _, err := e.w.Write(lines); err != nil {
 		return false
@@ -138,46 +144,47 @@ func (e *Events) Send(lines []byte) bool {
 }
 
 const (
-	// maxReads is how many requests read the log at once. Each holds a few pages in memory.
+	// maxReads is the number of concurrent reads. Each read holds a few pages in memory.
 	maxReads = 8
-	// stalledRead is the time after which a read no longer counts. It is waiting for a server,
-	// such as an unreachable archive, and must not hold up reads that do not need that server.
-	stalledRead = time.Second
+	// stalledReadTimeout is the time after which a read gives up its slot. Such a read is probably
+	// waiting for an unavailable archive, and must not block reads that only need Redis.
+	stalledReadTimeout = time.Second
 )
 
-// Reads limits the requests that read the log at once.
-type Reads struct{ running chan struct{} }
+// ReadLimiter limits how many requests read the log concurrently, in order to bound memory use.
+type ReadLimiter struct{ running chan struct{} }
 
-// NewReads returns the limit for one handler.
-func NewReads() Reads { return Reads{make(chan struct{}, maxReads)} }
+// NewReadLimiter returns a limiter with maxReads slots.
+func NewReadLimiter() ReadLimiter { return ReadLimiter{make(chan struct{}, maxReads)} }
 
-// Enter waits until a read may begin, or until ctx ends. leave may be called more than once.
-func (r Reads) Enter(ctx context.Context) (leave func(), err error) {
+// Acquire waits for a free slot or for ctx to end. Call leave when the read has finished. Calling
+// leave more than once is harmless.
+func (r ReadLimiter) Acquire(ctx context.Context) (leave func(), err error) {
 	select {
 	case r.running <- struct{}{}:
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
 	release := sync.OnceFunc(func() { <-r.running })
-	stalled := time.AfterFunc(stalledRead, release)
+	stalled := time.AfterFunc(stalledReadTimeout, release)
 	return func() {
 		stalled.Stop()
 		release()
 	}, nil
 }
 
-// Loopback reports whether a host, with or without a port, can only mean this machine.
-func Loopback(address string) bool {
+// IsLoopback reports whether a host, with or without a port, can only mean this machine.
+func IsLoopback(address string) bool {
 	host := (&url.URL{Host: address}).Hostname()
 	return strings.EqualFold(host, "localhost") || net.ParseIP(host).IsLoopback()
 }
 
-// LoopbackOnly rejects requests for any other host, with hint as the next step. A server without
-// a login needs it even on a loopback address: any web page can point its own name at 127.0.0.1
-// (DNS rebinding).
+// LoopbackOnly rejects requests whose Host header is not localhost or a loopback address, and adds
+// hint to the error message. An unauthenticated server needs this check even if it listens on
+// loopback, because any website can point its own name at 127.0.0.1 (DNS rebinding).
 func LoopbackOnly(next http.Handler, hint string) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if !Loopback(r.Host) {
+		if !IsLoopback(r.Host) {
 			http.Error(w, fmt.Sprintf("the host %q is not localhost or a loopback address; %s", r.Host, hint), http.StatusForbidden)
 			return
 		}

@@ -75,22 +75,22 @@ func TestSlowLinksCarryLargeBodies(t *testing.T) {
 
 func TestReadsWaitForRunningOnesButNotForStalledOnes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		reads := NewReads()
+		reads := NewReadLimiter()
 		enter := func(within time.Duration) bool {
 			ctx, cancel := context.WithTimeout(t.Context(), within)
 			defer cancel()
-			leave, err := reads.Enter(ctx)
+			leave, err := reads.Acquire(ctx)
 			if err == nil {
 				t.Cleanup(leave)
 			}
 			return err == nil
 		}
 		for i := range maxReads + 1 {
-			if got := enter(stalledRead / 2); got != (i < maxReads) {
+			if got := enter(stalledReadTimeout / 2); got != (i < maxReads) {
 				t.Errorf("read %d began: %t", i, got)
 			}
 		}
-		if !enter(stalledRead) {
+		if !enter(stalledReadTimeout) {
 			t.Error("stalled reads hold up a new one")
 		}
 	})

@@ -26,41 +26,42 @@ const (
 	openTimeout = 30 * time.Second
 	// existsTimeout limits the check whether an open stream still exists.
 	existsTimeout = 5 * time.Second
-	// listTimeout limits the wait of a start for the streams of archive nodes.
+	// listTimeout limits how long startup waits for the archive to list its streams.
 	listTimeout = 6 * time.Second
 )
 
-// catalog opens the streams of a server, with their consumers: the declared ones at the start, and those of
-// a pattern once they exist.
+// catalog opens the streams of a server and starts their consumers. Declared streams, which the
+// configuration lists by name, are always open. A stream that matches a pattern such as shop/* is
+// opened at startup if it exists, and otherwise on demand.
 //
-// It stores no list. A stream exists if Redis or the archive has it, so restarts, other servers, backups,
-// restores and deletions need no rule of their own.
+// The catalog persists nothing. A stream exists if Redis or the archive contains it, so restarts,
+// restores and changes by other servers need no special handling.
 type catalog struct {
 	cfg      Config
 	declared []evtlog.StreamName // sorted
 	rt       *runtime.Runtime
 	log      *slog.Logger
 	buckets  lifecycle.BucketCheck
-	// pushes has the handler of each of cfg.Consumers.
-	pushes []evtlog.Handler
+	// pushHandlers[i] is the handler for cfg.Consumers[i].
+	pushHandlers []evtlog.Handler
 
-	// locks has a channel for each stream that is being opened or deleted. It is closed afterwards.
+	// locks maps each stream that is being opened or deleted to a channel that is closed on unlock.
 	locks sync.Map
 
 	mu sync.Mutex
-	// served has the streams that requests may use, and nil for each one that is being created or
-	// whose failed creation may have stored it.
+	// served holds the streams that requests may use. A nil entry counts toward MaxStreams for a
+	// stream that is being created, or whose creation failed with an unknown outcome.
 	served map[evtlog.StreamName]*runtime.Stream
 }
 
 func newCatalog(cfg Config, rt *runtime.Runtime, log *slog.Logger) (*catalog, error) {
-	c := &catalog{cfg: cfg, declared: cfg.declared(), rt: rt, log: log, served: map[evtlog.StreamName]*runtime.Stream{}}
+	c := &catalog{cfg: cfg, declared: cfg.declaredStreams(), rt: rt, log: log, served: map[evtlog.StreamName]*runtime.Stream{}}
 	for _, consumer := range cfg.Consumers {
 		push, err := httplog.Push(consumer.Push, consumer.Secret)
 		if err != nil {
 			return nil, err
 		}
-		c.pushes = append(c.pushes, push)
+		c.pushHandlers = append(c.pushHandlers, push)
 	}
 	return c, nil
 }
@@ -68,9 +69,10 @@ func newCatalog(cfg Config, rt *runtime.Runtime, log *slog.Logger) (*catalog, er
 // archiveLister returns the streams of the archive, or none without an archive.
 type archiveLister func(context.Context) ([]archive.Stream, error)
 
-// openAll opens the declared streams, and those of the patterns that exist. The caller starts their consumers.
+// openAll opens the declared streams and all existing streams that match a pattern. The caller must
+// start their consumers.
 func (c *catalog) openAll(ctx context.Context, list archiveLister) (streams []*runtime.Stream, err error) {
-	live, err := c.listRedis(ctx)
+	inRedis, err := c.listRedis(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -78,35 +80,36 @@ func (c *catalog) openAll(ctx context.Context, list archiveLister) (streams []*r
 	if err != nil {
 		return nil, err
 	}
-	for _, name := range append(c.ofPatterns(slices.Concat(live, archived)), c.declared...) {
-		settings, _ := c.cfg.settings(name)
+	for _, name := range append(c.filterPatternStreams(slices.Concat(inRedis, archived)), c.declared...) {
+		settings, _ := c.cfg.streamSettings(name)
 		stream, err := c.open(ctx, settings)
 		if err != nil {
 			return nil, err
 		}
-		lost := !c.isDeclared(name) && !slices.Contains(live, name)
+		lost := !c.isDeclared(name) && !slices.Contains(inRedis, name)
 		if lost && !settings.ReadOnly { // the commands find an empty stream only in Redis
 			if err := stream.Admin().Create(ctx); err != nil {
 				return nil, err
 			}
 		}
-		c.serve(stream)
+		c.markServed(stream)
 		streams = append(streams, stream)
 	}
 	return streams, nil
 }
 
-// ofPatterns returns the streams that a pattern serves. Dead letters and positions stand for their stream.
-func (c *catalog) ofPatterns(found []evtlog.StreamName) []evtlog.StreamName {
+// filterPatternStreams returns the streams in found that are served only through a pattern. It
+// replaces dead-letter and positions streams by their parent stream.
+func (c *catalog) filterPatternStreams(found []evtlog.StreamName) []evtlog.StreamName {
 	return slices.DeleteFunc(backup.Names(found), func(name evtlog.StreamName) bool {
-		_, served := c.cfg.settings(name)
+		_, served := c.cfg.streamSettings(name)
 		return !served || c.isDeclared(name)
 	})
 }
 
-// listRedis returns the streams that Redis has in the queues of the patterns.
+// listRedis returns the streams in Redis whose queue has a pattern.
 func (c *catalog) listRedis(ctx context.Context) (names []evtlog.StreamName, err error) {
-	for _, queue := range c.cfg.queues() {
+	for _, queue := range c.cfg.patternQueues() {
 		found, err := c.rt.List(ctx, queue)
 		if err != nil {
 			return nil, fmt.Errorf("serve: list the streams of %s/*: %w", queue, err)
@@ -116,9 +119,10 @@ func (c *catalog) listRedis(ctx context.Context) (names []evtlog.StreamName, err
 	return names, nil
 }
 
-// listArchive returns the streams that have records in the archive. An outage of nodes is no error.
+// listArchive returns the streams that have records in the archive. It only logs a failure of the
+// archive nodes, so that the server can start during an outage.
 func (c *catalog) listArchive(ctx context.Context, list archiveLister) (names []evtlog.StreamName, err error) {
-	if len(c.cfg.queues()) == 0 {
+	if len(c.cfg.patternQueues()) == 0 {
 		return nil, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, listTimeout)
@@ -139,13 +143,17 @@ func (c *catalog) listArchive(ctx context.Context, list archiveLister) (names []
 	return names, nil
 }
 
-// forRequest is an httplog.Options.Open. Only a POST or a PUT creates a stream.
-func (c *catalog) forRequest(r *http.Request, name evtlog.StreamName) (stream *runtime.Stream, created bool, err error) {
+// openForRequest implements [httplog.Options.Open]. Only a POST or a PUT creates a stream.
+func (c *catalog) openForRequest(r *http.Request, name evtlog.StreamName) (stream *runtime.Stream, created bool, err error) {
 	stream, created, err = c.get(r.Context(), name, r.Method == http.MethodPost || r.Method == http.MethodPut)
-	if stream == nil || created || !asksForExistence(r) || !c.deletedElsewhere(r.Context(), name) {
+	if err != nil {
 		return stream, created, err
 	}
-	if settings, _ := c.cfg.settings(name); r.Method != http.MethodPut || settings.ReadOnly {
+	mustVerify := stream != nil && !created && asksForExistence(r)
+	if !mustVerify || !c.deletedElsewhere(r.Context(), name) {
+		return stream, created, nil
+	}
+	if settings, _ := c.cfg.streamSettings(name); r.Method != http.MethodPut || settings.ReadOnly {
 		return nil, false, nil
 	}
 	if err := stream.Admin().Create(r.Context()); err != nil {
@@ -154,8 +162,8 @@ func (c *catalog) forRequest(r *http.Request, name evtlog.StreamName) (stream *r
 	return stream, true, nil
 }
 
-// asksForExistence reports whether the reply to a request says that its stream exists. Appends and reads
-// from an offset are spared the round trip of a check.
+// asksForExistence reports whether a client may use the response to decide if the stream exists.
+// Only such requests pay for an existence check. Appends and reads from an offset do not.
 func asksForExistence(r *http.Request) bool {
 	if r.Method == http.MethodPost {
 		return false
@@ -182,7 +190,7 @@ func (c *catalog) get(ctx context.Context, name evtlog.StreamName, mayCreate boo
 	if stream := c.lookUp(name); stream != nil {
 		return stream, false, nil
 	}
-	settings, ok := c.cfg.settings(name)
+	settings, ok := c.cfg.streamSettings(name)
 	if !ok {
 		return nil, false, nil
 	}
@@ -222,8 +230,8 @@ func (c *catalog) isDeclared(name evtlog.StreamName) bool {
 	return found
 }
 
-// delete deletes a served stream from all tiers. Requests for it wait meanwhile, so none writes to a
-// stream that is half deleted. A declared stream is then open again, and empty.
+// delete deletes a served stream from all tiers. Requests for the stream wait in the meantime, so
+// that none writes to a half-deleted stream. A declared stream is reopened empty.
 func (c *catalog) delete(ctx context.Context, stream *runtime.Stream) error {
 	name := stream.Name()
 	unlock, err := c.lock(ctx, name)
@@ -241,12 +249,13 @@ func (c *catalog) delete(ctx context.Context, stream *runtime.Stream) error {
 	if !c.isDeclared(name) {
 		return nil
 	}
-	settings, _ := c.cfg.settings(name)
+	settings, _ := c.cfg.streamSettings(name)
 	_, err = c.start(ctx, settings)
 	return err
 }
 
-// create starts a new stream, if the limit allows it. Hold its lock.
+// create creates and starts a stream if MaxStreams allows it. The caller must hold the stream's
+// lock.
 func (c *catalog) create(ctx context.Context, settings Stream) (*runtime.Stream, error) {
 	if err := c.reserve(settings.Name); err != nil {
 		return nil, err
@@ -285,7 +294,7 @@ func (c *catalog) createReserved(ctx context.Context, settings Stream) (*runtime
 	return c.finishStart(ctx, stream)
 }
 
-// start opens a stream with its consumers. Hold its lock.
+// start opens a stream and starts its consumers. The caller must hold the stream's lock.
 func (c *catalog) start(ctx context.Context, settings Stream) (*runtime.Stream, error) {
 	stream, err := c.open(ctx, settings)
 	if err != nil {
@@ -294,22 +303,23 @@ func (c *catalog) start(ctx context.Context, settings Stream) (*runtime.Stream, 
 	return c.finishStart(ctx, stream)
 }
 
-// finishStart serves a stream once its consumers run, so that a group with from_new gets the first record.
+// finishStart starts the consumers and only then makes the stream available to requests, so that a
+// group with from_new receives the first record.
 func (c *catalog) finishStart(ctx context.Context, stream *runtime.Stream) (*runtime.Stream, error) {
 	if err := c.startConsumers(ctx, stream); err != nil {
 		return nil, c.abort(ctx, stream, err)
 	}
-	c.serve(stream)
+	c.markServed(stream)
 	return stream, nil
 }
 
-// open opens a stream in the runtime. After an error it is closed.
+// open opens a stream in the runtime. On error the stream is left closed.
 func (c *catalog) open(ctx context.Context, settings Stream) (*runtime.Stream, error) {
 	stream, err := c.rt.Open(ctx, settings.config(nil))
 	if err != nil {
 		return nil, err
 	}
-	if settings.ReadOnly { // Open has checked the others
+	if settings.ReadOnly { // Runtime.Open checks the bucket only for writable streams
 		if err := c.buckets.Run(ctx, stream.Admin().Archive(), settings.Name); err != nil {
 			return nil, c.abort(ctx, stream, err)
 		}
@@ -320,14 +330,14 @@ func (c *catalog) open(ctx context.Context, settings Stream) (*runtime.Stream, e
 	return stream, nil
 }
 
-// abort closes a stream whose start has failed with err, also if ctx has ended.
+// abort closes a stream that failed to start with err, even if ctx has ended.
 func (c *catalog) abort(ctx context.Context, stream *runtime.Stream, err error) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), openTimeout)
 	defer cancel()
 	return errors.Join(err, stream.Close(ctx))
 }
 
-// lock waits until no other call opens or deletes a stream.
+// lock acquires the lock that serializes opening and deleting the named stream.
 func (c *catalog) lock(ctx context.Context, name evtlog.StreamName) (unlock func(), err error) {
 	mine := make(chan struct{})
 	for {
@@ -356,7 +366,8 @@ func (c *catalog) lookUp(name evtlog.StreamName) *runtime.Stream {
 	return nil
 }
 
-// reserve counts a stream that is about to be created. The limit never keeps an existing stream closed.
+// reserve counts a new stream toward MaxStreams, or fails if the limit has been reached. The limit
+// applies only to creating streams, not to opening existing ones.
 func (c *catalog) reserve(name evtlog.StreamName) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -374,7 +385,7 @@ func (c *catalog) reserve(name evtlog.StreamName) error {
 	return nil
 }
 
-func (c *catalog) serve(stream *runtime.Stream) {
+func (c *catalog) markServed(stream *runtime.Stream) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.served[stream.Name()] = stream

@@ -20,12 +20,12 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-// Config is the file of "evtlog serve". Each key is also a variable of the environment,
-// which wins over the file: http.listen is EVTLOG_HTTP_LISTEN. Lists are written in the
-// variable as in the file, such as EVTLOG_STREAMS='[{name: shop/orders, keep_last: 1000}]'.
+// Config is the YAML configuration of "evtlog serve". An environment variable can override each
+// key, for example EVTLOG_HTTP_LISTEN for http.listen. Lists use YAML syntax, as in
+// EVTLOG_STREAMS='[{name: shop/orders, keep_last: 1000}]'.
 type Config struct {
-	// Data is a directory for the archive file and, by default, the bucket.
-	// It remembers its Redis and its bucket.
+	// Data is the data directory, which holds the archive file and, by default, the bucket. The
+	// directory records which Redis and bucket it was used with.
 	Data      datadir.Dir `yaml:"data"`
 	Redis     Redis       `yaml:"redis"`
 	Streams   []Stream    `yaml:"streams"`
@@ -33,26 +33,28 @@ type Config struct {
 	Archive   Archive     `yaml:"archive"`
 	HTTP      HTTP        `yaml:"http"`
 	Health    Health      `yaml:"health"`
-	// MaxStreams is how many streams the patterns may have before a request creates no more. Default 1000.
+	// MaxStreams stops requests from creating streams once this many are served through patterns.
+	// The default is 1000.
 	MaxStreams int `yaml:"max_streams"`
-	// StopTimeout is how long a stop may take. Default 20s.
+	// StopTimeout limits a graceful shutdown. The default is 20s.
 	StopTimeout timearg.Duration `yaml:"stop_timeout"`
 }
 
-// Redis is the Redis that has the newest records.
+// Redis configures the connection to Redis.
 type Redis struct {
 	// URL is a redis://, rediss:// or unix:// URL. Default redis://127.0.0.1:6379, or with
 	// Config.Data the in-process Redis.
 	URL string `yaml:"url"`
 }
 
-// Stream is one stream that is served, or all streams of a queue.
+// Stream configures one stream, or all streams that match a pattern.
 type Stream struct {
-	// Name is queue/name, such as shop/orders, or the Redis key of an existing stream. A pattern, such as
-	// shop/*, serves each stream of the queue that is not listed by its name, from its first append or PUT.
+	// Name is queue/name, such as shop/orders, or the Redis key of an existing stream. A pattern
+	// such as shop/* covers every stream in that queue that has no entry of its own. Such a stream
+	// is created by its first POST or PUT.
 	Name evtlog.StreamName `yaml:"name"`
-	// KeepLast or KeepFor says which records stay in Redis: a number of newest records, or
-	// those up to an age such as 7d. With neither, all; the in-process Redis keeps at most 1,000.
+	// KeepLast or KeepFor limits the records that stay in Redis, by count or by age (such as 7d).
+	// By default all records stay, except that the in-process Redis keeps at most 1,000.
 	KeepLast int64            `yaml:"keep_last"`
 	KeepFor  timearg.Duration `yaml:"keep_for"`
 	// Durability determines how soon records are archived, and whether an append waits for that. It needs an archive.
@@ -61,30 +63,31 @@ type Stream struct {
 	Expire timearg.Duration `yaml:"expire"`
 	// IdempotencyWindow is how long an Idempotency-Key is remembered. Default 5m.
 	IdempotencyWindow timearg.Duration `yaml:"idempotency_window"`
-	// Strict makes an append that another process has overtaken fail with 409. Without it the record gets a new id.
+	// Strict makes an append fail with 409 if another process has appended a higher ID in the
+	// meantime. By default the record is given a new ID instead.
 	Strict bool `yaml:"strict"`
 	// ReadOnly means that other programs append to and trim the stream.
 	ReadOnly bool `yaml:"read_only"`
 }
 
-func (s Stream) keep() evtlog.Keep {
+func (s Stream) retention() evtlog.Keep {
 	return evtlog.Keep{Last: s.KeepLast, For: time.Duration(s.KeepFor)}
 }
 
-// Archive keeps the records that leave Redis. At most one of File and Nodes is set;
-// with neither, records that leave Redis are gone.
+// Archive configures durable storage for records. At most one of File and Nodes may be set. If
+// neither is set, records that are trimmed from Redis are lost.
 type Archive struct {
 	// File is the path of a local archive. Only one process can use it.
 	File string `yaml:"file"`
 	// Nodes are the addresses of an archive cluster.
 	Nodes []string `yaml:"nodes"`
-	// Token allows appending to the nodes.
+	// Token authenticates this server to the nodes, and must allow appending.
 	Token string `yaml:"token"`
 	// CA, Cert and Key are files for TLS to the nodes.
 	CA   string `yaml:"ca"`
 	Cert string `yaml:"cert"`
 	Key  string `yaml:"key"`
-	// Bucket, UploadEvery and Local are those of history.Config.
+	// Bucket, UploadEvery and Local set the fields of the same names in history.Config.
 	Bucket      string           `yaml:"bucket"`
 	UploadEvery timearg.Duration `yaml:"upload_every"`
 	Local       timearg.Duration `yaml:"local"`
@@ -92,21 +95,21 @@ type Archive struct {
 
 func (a Archive) configured() bool { return a.File != "" || len(a.Nodes) > 0 }
 
-// HTTP is the port for clients.
+// HTTP configures the port that serves clients.
 type HTTP struct {
-	// Listen is host:port. Default 127.0.0.1:4437. Another host needs Tokens.
+	// Listen is host:port, by default 127.0.0.1:4437. A non-loopback address requires Tokens.
 	Listen string `yaml:"listen"`
-	// Cert and Key are files of a certificate. They are read again on SIGHUP.
+	// Cert and Key are the paths of the TLS certificate and its key. They are reloaded on SIGHUP.
 	Cert string `yaml:"cert"`
 	Key  string `yaml:"key"`
-	// Tokens is a file with the rights of each token; see ReadTokens. Read again on SIGHUP.
+	// Tokens is the path of the token file (see [ReadTokens]). It is reloaded on SIGHUP.
 	Tokens string `yaml:"tokens"`
-	// Origins are web pages of other origins that may use the port.
+	// Origins lists the origins that may send cross-origin (CORS) requests.
 	Origins []string `yaml:"origins"`
 	// Console serves the web console at /console/. With Tokens, log in there with any
 	// user name and, as password, a token for all streams. Default false, or with Config.Data true.
 	Console *bool `yaml:"console"`
-	// MaxLive is how many live readers are served at once. Default 10000.
+	// MaxLive limits the concurrent long polls and event streams. The default is 10000.
 	MaxLive int `yaml:"max_live"`
 }
 
@@ -121,7 +124,7 @@ func (h HTTP) scheme() string {
 
 const cleartextWarning = "tokens cross the network in cleartext; set http.cert and http.key, or put a proxy with TLS in front"
 
-func (h HTTP) cleartextTokens() bool { return h.Cert == "" && !httpio.Loopback(h.Listen) }
+func (h HTTP) cleartextTokens() bool { return h.Cert == "" && !httpio.IsLoopback(h.Listen) }
 
 // Health is the port for /livez, /readyz and /metrics, without TLS or tokens.
 type Health struct {
@@ -129,7 +132,8 @@ type Health struct {
 	Listen string `yaml:"listen"`
 }
 
-// Load reads a file, "" for none, and then the environment.
+// Load reads the configuration file at path, unless path is empty, and then applies environment
+// variables and defaults. environ has the signature of [os.LookupEnv].
 func Load(path string, environ func(string) (string, bool)) (Config, error) {
 	var c Config
 	if path != "" {
@@ -141,7 +145,7 @@ func Load(path string, environ func(string) (string, bool)) (Config, error) {
 			return c, &evtlog.ConfigError{Field: path, Reason: err.Error(), Hint: "see examples/serve.yaml for all keys", Err: err}
 		}
 	}
-	if err := fromEnvironment(&c, environ); err != nil {
+	if err := applyEnvironment(&c, environ); err != nil {
 		return c, err
 	}
 	return c.withDefaults(), nil
@@ -172,36 +176,36 @@ func (c Config) validate() error {
 		}
 	}
 	if c.StopTimeout < 0 {
-		return reject("stop_timeout", c.StopTimeout.String(), "it is negative", "leave it out for the default")
+		return configError("stop_timeout", c.StopTimeout.String(), "it is negative", "leave it out for the default")
 	}
 	return nil
 }
 
-func reject(field, value, reason, hint string) error {
+func configError(field, value, reason, hint string) error {
 	return &evtlog.ConfigError{Field: field, Value: value, Reason: reason, Hint: hint}
 }
 
 func (c Config) checkStreams() error {
 	for i, s := range c.Streams {
 		if err := checkSelector(s.Name); err != nil && strings.Contains(string(s.Name), "*") { // the runtime checks names
-			return reject(fmt.Sprintf("streams[%d]", i), string(s.Name), err.Error(), "")
+			return configError(fmt.Sprintf("streams[%d]", i), string(s.Name), err.Error(), "")
 		}
-		if c.hidden(s) {
-			return reject(fmt.Sprintf("streams[%d]", i), string(s.Name), "the server uses this path itself", "choose another name")
+		if c.shadowedByRoute(s) {
+			return configError(fmt.Sprintf("streams[%d]", i), string(s.Name), "the server uses this path itself", "choose another name")
 		}
-		if err := s.keep().Check(); err != nil {
+		if err := s.retention().Check(); err != nil {
 			return &evtlog.ConfigError{Field: fmt.Sprintf("streams[%d]", i), Value: string(s.Name), Reason: err.Error(), Hint: "set keep_last or keep_for, or neither", Err: err}
 		}
 	}
 	switch {
 	case len(c.Streams) == 0:
-		return reject("streams", "", "the list is empty", "name the streams to serve, as in: evtlog serve --data DIR shop/orders")
+		return configError("streams", "", "the list is empty", "name the streams to serve, as in: evtlog serve --data DIR shop/orders")
 	case c.HTTP.hasConsole() && slices.ContainsFunc(c.Streams, func(s Stream) bool { return strings.HasPrefix(string(s.Name), "console/") }):
-		return reject("http.console", "true", "the queue console of the streams has the path of the console", "set it to false")
+		return configError("http.console", "true", "the queue console of the streams has the path of the console", "set it to false")
 	case c.MaxStreams < 0:
-		return reject("max_streams", fmt.Sprint(c.MaxStreams), "it is negative", "leave it out for the default")
-	case c.MaxStreams > 0 && len(c.queues()) == 0:
-		return reject("max_streams", fmt.Sprint(c.MaxStreams), "it limits the streams of patterns, and streams has no pattern", "add one such as shop/*, or leave it out")
+		return configError("max_streams", fmt.Sprint(c.MaxStreams), "it is negative", "leave it out for the default")
+	case c.MaxStreams > 0 && len(c.patternQueues()) == 0:
+		return configError("max_streams", fmt.Sprint(c.MaxStreams), "it limits the streams of patterns, and streams has no pattern", "add one such as shop/*, or leave it out")
 	}
 	return nil
 }
@@ -209,30 +213,30 @@ func (c Config) checkStreams() error {
 func (c Config) checkArchive() error {
 	switch {
 	case c.Data != "" && (c.Archive.File != c.Data.Archive() || len(c.Archive.Nodes) > 0):
-		return reject("data", string(c.Data), "it has an archive of its own", "leave out archive.file and archive.nodes, or data")
+		return configError("data", string(c.Data), "it has an archive of its own", "leave out archive.file and archive.nodes, or data")
 	case c.Archive.File != "" && len(c.Archive.Nodes) > 0:
-		return reject("archive", c.Archive.File, "it has both file and nodes", "leave one of them out")
+		return configError("archive", c.Archive.File, "it has both file and nodes", "leave one of them out")
 	case len(c.Archive.Nodes) == 0 && c.Archive.CA+c.Archive.Cert+c.Archive.Key != "":
-		return reject("archive.nodes", "", "ca, cert and key are for TLS to the nodes", "set it, or leave them out")
+		return configError("archive.nodes", "", "ca, cert and key are for TLS to the nodes", "set it, or leave them out")
 	case c.Archive.Bucket != "" && !c.Archive.configured():
-		return reject("archive.bucket", "", "records reach a bucket through an archive", "set archive.file or archive.nodes")
+		return configError("archive.bucket", "", "records reach a bucket through an archive", "set archive.file or archive.nodes")
 	case c.Archive.Bucket == "" && c.Data == "" && (c.Archive.UploadEvery != 0 || c.Archive.Local != 0):
-		return reject("archive.bucket", "", "upload_every and local need a bucket", "set it, or leave them out")
+		return configError("archive.bucket", "", "upload_every and local need a bucket", "set it, or leave them out")
 	}
 	return nil
 }
 
 func (c Config) checkPorts() error {
 	if err := replicaapi.CheckPaths(c.HTTP.Cert, c.HTTP.Key); err != nil {
-		return reject("http.cert or http.key", "", err.Error(), "")
+		return configError("http.cert or http.key", "", err.Error(), "")
 	}
 	switch {
 	case (c.HTTP.Cert == "") != (c.HTTP.Key == ""):
-		return reject("http.cert", c.HTTP.Cert, "a certificate needs a key, and a key a certificate", "set http.cert and http.key")
-	case c.HTTP.Tokens == "" && !httpio.Loopback(c.HTTP.Listen):
-		return reject("http.listen", c.HTTP.Listen, "each client that reaches this address could read and append", "set http.tokens, or listen on 127.0.0.1")
+		return configError("http.cert", c.HTTP.Cert, "a certificate needs a key, and a key a certificate", "set http.cert and http.key")
+	case c.HTTP.Tokens == "" && !httpio.IsLoopback(c.HTTP.Listen):
+		return configError("http.listen", c.HTTP.Listen, "each client that reaches this address could read and append", "set http.tokens, or listen on 127.0.0.1")
 	case c.Health.Listen == c.HTTP.Listen && !strings.HasSuffix(c.HTTP.Listen, ":0"):
-		return reject("health.listen", c.Health.Listen, "http.listen is the same address", `choose another port, or "off"`)
+		return configError("health.listen", c.Health.Listen, "http.listen is the same address", `choose another port, or "off"`)
 	case c.Health.Listen == "off":
 		return checkListen("http.listen", c.HTTP.Listen)
 	}
@@ -251,10 +255,10 @@ func checkListen(field, address string) error {
 	return nil
 }
 
-// fromEnvironment sets the keys that have a variable. An empty variable is one that is
-// not set. An error does not show the value, which may have a secret.
-func fromEnvironment(c *Config, environ func(string) (string, bool)) error {
-	for _, k := range keys(reflect.ValueOf(c).Elem(), "") {
+// applyEnvironment overrides c with the non-empty environment variables. Its errors omit the
+// values, which may contain secrets.
+func applyEnvironment(c *Config, environ func(string) (string, bool)) error {
+	for _, k := range configKeys(reflect.ValueOf(c).Elem(), "") {
 		text, ok := environ(k.variable())
 		if !ok || text == "" {
 			continue
@@ -271,38 +275,38 @@ func fromEnvironment(c *Config, environ func(string) (string, bool)) error {
 	return nil
 }
 
-// key is one key of the file, such as http.listen.
-type key struct {
+// configKey is one key of the file, such as http.listen.
+type configKey struct {
 	path  string
 	value reflect.Value
 }
 
 // variable returns the name in the environment.
-func (k key) variable() string {
+func (k configKey) variable() string {
 	return "EVTLOG_" + strings.ToUpper(strings.ReplaceAll(k.path, ".", "_"))
 }
 
-// keys lists the keys of a struct. Lists are one key.
-func keys(v reflect.Value, prefix string) (all []key) {
+// configKeys lists the keys of a configuration struct recursively. A list counts as one key.
+func configKeys(v reflect.Value, prefix string) (all []configKey) {
 	for i := range v.NumField() {
 		path := prefix + v.Type().Field(i).Tag.Get("yaml")
 		if field := v.Field(i); field.Kind() == reflect.Struct {
-			all = append(all, keys(field, path+".")...)
+			all = append(all, configKeys(field, path+".")...)
 		} else {
-			all = append(all, key{path, field})
+			all = append(all, configKey{path, field})
 		}
 	}
 	return all
 }
 
-// A pattern, such as shop/*, stands for all streams of one queue. The streams of the configuration, its
-// consumers and the file of tokens take a pattern in place of a name.
+// A pattern such as shop/* matches all streams in one queue, the namespace before the slash. A
+// selector is either a stream name or a pattern. Streams, consumers and tokens are configured with
+// selectors.
 
-// isPattern reports whether a name is a pattern.
 func isPattern(name evtlog.StreamName) bool { return strings.HasSuffix(string(name), "/*") }
 
-// matches reports whether a selector, which is a name or a pattern, stands for a stream. No pattern stands for a dead stream,
-// or for the names . and .., which clients remove from a URL.
+// matches reports whether selector matches stream. A pattern never matches a dead-letter stream, or
+// the names "." and "..", which clients remove from URLs.
 func matches(selector, stream evtlog.StreamName) bool {
 	if !isPattern(selector) || selector.Queue() != stream.Queue() {
 		return selector == stream
@@ -322,17 +326,17 @@ func checkSelector(selector evtlog.StreamName) error {
 	return selector.Check()
 }
 
-// example returns a name that a selector stands for.
-func example(selector evtlog.StreamName) evtlog.StreamName {
+// exampleName returns a stream name that selector matches.
+func exampleName(selector evtlog.StreamName) evtlog.StreamName {
 	if isPattern(selector) {
 		return evtlog.StreamName(selector.Queue() + "/example")
 	}
 	return selector
 }
 
-// settings returns the settings of a stream: those under its name, or else those of its pattern. ok is
-// false if the stream is not served.
-func (c Config) settings(name evtlog.StreamName) (s Stream, ok bool) {
+// streamSettings returns the entry for the named stream, or else that of the matching pattern. ok
+// is false if the stream is not served.
+func (c Config) streamSettings(name evtlog.StreamName) (s Stream, ok bool) {
 	i := slices.IndexFunc(c.Streams, func(s Stream) bool { return s.Name == name })
 	if i < 0 {
 		i = slices.IndexFunc(c.Streams, func(s Stream) bool { return matches(s.Name, name) })
@@ -345,9 +349,9 @@ func (c Config) settings(name evtlog.StreamName) (s Stream, ok bool) {
 	return s, true
 }
 
-// declared returns the streams that the configuration names, as a stream or in a consumer. They are
-// always open.
-func (c Config) declared() (names []evtlog.StreamName) {
+// declaredStreams returns the sorted names, excluding patterns, that appear in Streams or
+// Consumers.
+func (c Config) declaredStreams() (names []evtlog.StreamName) {
 	for _, s := range c.Streams {
 		names = append(names, s.Name)
 	}
@@ -358,8 +362,8 @@ func (c Config) declared() (names []evtlog.StreamName) {
 	return slices.DeleteFunc(slices.Compact(names), isPattern)
 }
 
-// queues returns the queues of the patterns.
-func (c Config) queues() (queues []string) {
+// patternQueues returns the queues of the patterns.
+func (c Config) patternQueues() (queues []string) {
 	for _, s := range c.Streams {
 		if isPattern(s.Name) {
 			queues = append(queues, s.Name.Queue())
@@ -368,8 +372,8 @@ func (c Config) queues() (queues []string) {
 	return queues
 }
 
-// withData fills in the keys that Data stands for.
-func (c Config) withData() Config {
+// withDataDefaults applies the defaults that a data directory implies.
+func (c Config) withDataDefaults() Config {
 	if c.Data == "" {
 		return c
 	}
@@ -385,10 +389,11 @@ func (c Config) dataOptions() datadir.Options {
 // inProcess reports whether the server uses the in-process Redis.
 func (c Config) inProcess() bool { return c.Data != "" && c.Redis.URL == "" }
 
-// config returns the settings for the runtime. Those of a pattern get the name of an example.
+// config converts s to a runtime configuration. A pattern is replaced by an example name, so that
+// its settings can be validated.
 func (s Stream) config(store archive.Archive) runtime.StreamConfig {
 	return runtime.StreamConfig{
-		Name: example(s.Name), ReadOnly: s.ReadOnly, Strict: s.Strict, Archive: store, Durability: runtime.Durability(s.Durability),
-		Retention: s.keep(), Expire: time.Duration(s.Expire), IdempotencyWindow: time.Duration(s.IdempotencyWindow),
+		Name: exampleName(s.Name), ReadOnly: s.ReadOnly, Strict: s.Strict, Archive: store, Durability: runtime.Durability(s.Durability),
+		Retention: s.retention(), Expire: time.Duration(s.Expire), IdempotencyWindow: time.Duration(s.IdempotencyWindow),
 	}
 }

@@ -116,7 +116,7 @@ func TestExample(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, k := range append(keys(reflect.ValueOf(&c).Elem(), ""), keys(reflect.ValueOf(&Stream{}).Elem(), "")...) {
+	for _, k := range append(configKeys(reflect.ValueOf(&c).Elem(), ""), configKeys(reflect.ValueOf(&Stream{}).Elem(), "")...) {
 		if name := k.path[strings.LastIndexByte(k.path, '.')+1:]; !strings.Contains(string(text), name+":") {
 			t.Errorf("%s does not show the key %s", path, k.path)
 		}

@@ -15,9 +15,9 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-// Consumer is a member of a group that pushes its records to a URL.
+// Consumer configures a consumer that delivers the records of a group to a webhook.
 type Consumer struct {
-	// Stream is a stream that is served, or a pattern of Config.Streams: then each of its streams gets the group.
+	// Stream is a served stream, or a pattern from Config.Streams to consume each matching stream.
 	Stream evtlog.StreamName `yaml:"stream"`
 	Group  string            `yaml:"group"`
 	// Push and Secret are the arguments of [httplog.Push].
@@ -25,11 +25,12 @@ type Consumer struct {
 	Secret string `yaml:"secret"`
 	// FromNew begins a new group with the next record, instead of the oldest.
 	FromNew bool `yaml:"from_new"`
-	// Ordered, Workers and MaxDeliveries are those of [runtime.ConsumerConfig].
+	// Ordered, Workers and MaxDeliveries set the fields of the same names in
+	// [runtime.ConsumerConfig].
 	Ordered       bool `yaml:"ordered"`
 	Workers       int  `yaml:"workers"`
 	MaxDeliveries int  `yaml:"max_deliveries"`
-	// Delay is that of [runtime.ConsumerConfig]. An explicit zero is [runtime.NoDelay].
+	// Delay sets [runtime.ConsumerConfig.Delay]. An explicit zero means [runtime.NoDelay].
 	Delay *timearg.Duration `yaml:"delay"`
 }
 
@@ -43,7 +44,7 @@ func (c Consumer) delay() time.Duration {
 	return time.Duration(*c.Delay)
 }
 
-// checkConsumers finds the errors that need no Redis.
+// checkConsumers validates the consumers as far as possible without connecting to Redis.
 func (c Config) checkConsumers() error {
 	for i, consumer := range c.Consumers {
 		if err := c.checkConsumer(consumer); err != nil {
@@ -54,7 +55,7 @@ func (c Config) checkConsumers() error {
 }
 
 func (c Config) checkConsumer(consumer Consumer) error {
-	stream, served := c.settings(consumer.Stream)
+	stream, served := c.streamSettings(consumer.Stream)
 	if !served || checkSelector(consumer.Stream) != nil {
 		return &evtlog.ConfigError{Field: "stream", Value: string(consumer.Stream), Reason: "it is not served", Hint: "add it to streams"}
 	}
@@ -75,7 +76,7 @@ func (c Consumer) check(stream Stream, archived bool) error {
 	if c.Delay != nil && *c.Delay < 0 {
 		return &evtlog.ConfigError{Field: "delay", Value: time.Duration(*c.Delay).String(), Reason: "it must not be negative"}
 	}
-	lifetime := lifecycle.Lifetime{Stream: stream.Name, Retention: stream.keep(), Expire: time.Duration(stream.Expire), Archived: archived}
+	lifetime := lifecycle.Lifetime{Stream: stream.Name, Retention: stream.retention(), Expire: time.Duration(stream.Expire), Archived: archived}
 	if err := lifetime.CheckDelay(c.delay()); err != nil {
 		return err
 	}
@@ -84,7 +85,7 @@ func (c Consumer) check(stream Stream, archived bool) error {
 		return err
 	}
 	// New checks the settings, and starts nothing.
-	_, err = streamconsumer.New(streamconsumer.Config{Stream: example(c.Stream), Group: c.Group, Handler: push, Workers: c.Workers, MaxDeliveries: c.MaxDeliveries, Delay: c.delay()}, nil, nil, nil)
+	_, err = streamconsumer.New(streamconsumer.Config{Stream: exampleName(c.Stream), Group: c.Group, Handler: push, Workers: c.Workers, MaxDeliveries: c.MaxDeliveries, Delay: c.delay()}, nil, nil, nil)
 	return err
 }
 
@@ -94,8 +95,8 @@ func (c *catalog) startConsumers(ctx context.Context, stream *runtime.Stream) er
 		if !matches(consumer.Stream, stream.Name()) {
 			continue
 		}
-		if _, err := stream.Group(consumer.Group).Consume(ctx, c.pushes[i], consumer.config()); err != nil {
-			return fmt.Errorf("serve: consumers[%d]: %w", i, consumer.explain(err))
+		if _, err := stream.Group(consumer.Group).Consume(ctx, c.pushHandlers[i], consumer.config()); err != nil {
+			return fmt.Errorf("serve: consumers[%d]: %w", i, consumer.explainDelayError(err))
 		}
 	}
 	return nil
@@ -109,8 +110,10 @@ func (c Consumer) config() runtime.ConsumerConfig {
 	return cfg
 }
 
-// explain rewords the rejection of a missing delay. The runtime calls that 0s, which here ends a delay.
-func (c Consumer) explain(err error) error {
+// explainDelayError rewords the error for a consumer that omits the delay of a delayed group. The
+// runtime reports the omitted value as 0s, which would mislead because "delay: 0s" in YAML removes
+// the delay.
+func (c Consumer) explainDelayError(err error) error {
 	rejected, ok := errors.AsType[*evtlog.ConfigError](err)
 	if !ok || rejected.Field != "Delay" || c.Delay != nil {
 		return err
@@ -121,7 +124,8 @@ func (c Consumer) explain(err error) error {
 	}
 }
 
-// describe names only the host: the rest of the URL may be a secret.
+// describe summarizes the consumer. It shows only the host of the URL, because the rest may be
+// secret.
 func (c Consumer) describe() string {
 	to, _ := url.Parse(c.Push) // check has accepted it
 	text := fmt.Sprintf("%s goes to %s as the group %s", c.Stream, to.Host, c.Group)

@@ -15,10 +15,10 @@ import (
 	"github.com/evtlog/evtlog/internal/redis/redislog"
 )
 
-// Check validates the configuration and describes in words what Start will do. It
-// reads the files that are named, and connects to nothing.
+// Check validates the configuration and returns a summary for "evtlog serve --check". It reads the
+// files that the configuration refers to, but opens no connections.
 func (c Config) Check() (string, error) {
-	c = c.withData()
+	c = c.withDataDefaults()
 	if err := c.validate(); err != nil {
 		return "", err
 	}
@@ -30,7 +30,7 @@ func (c Config) Check() (string, error) {
 	if err != nil {
 		return "", err
 	}
-	if err := c.checkParts(); err != nil {
+	if err := c.checkComponents(); err != nil {
 		return "", err
 	}
 	if c.Data != "" {
@@ -39,7 +39,7 @@ func (c Config) Check() (string, error) {
 			return "", err
 		}
 	}
-	var b lines
+	var b columnWriter
 	address := c.HTTP.scheme() + "://" + c.HTTP.Listen
 	who := "for all users of this host"
 	if tokens := s.tokens.Load(); tokens != nil {
@@ -67,7 +67,7 @@ func (c Config) describeRedis() (string, error) {
 	return c.Redis.describe()
 }
 
-func (c Config) describeStreams(b *lines) {
+func (c Config) describeStreams(b *columnWriter) {
 	for _, stream := range c.Streams {
 		stream = c.effective(stream)
 		b.add("stream", "%s %s", stream.Name, stream.describe(c.Archive))
@@ -104,8 +104,9 @@ func (c Config) effective(stream Stream) Stream {
 	return stream
 }
 
-// checkParts runs the checks that the runtime, the handler and the archive run at their start.
-func (c Config) checkParts() error {
+// checkComponents runs the validation that the runtime, the handler and the archive perform at
+// startup.
+func (c Config) checkComponents() error {
 	var unopened archive.Archive
 	if c.Archive.configured() {
 		unopened = struct{ archive.Archive }{}
@@ -160,9 +161,10 @@ func (a Archive) describe(how string) string {
 	return ""
 }
 
-// Describe says what the server runs on, what survives a crash, and how clients reach it.
+// Describe returns the startup banner, which lists the server's storage, its crash guarantees and
+// example commands.
 func (s *Server) Describe() string {
-	var b lines
+	var b columnWriter
 	fmt.Fprintf(&b, "serving %s\n\n", s.URL())
 	s.describeRedis(&b)
 	s.cfg.describeStreams(&b)
@@ -171,7 +173,7 @@ func (s *Server) Describe() string {
 		b.add("console", "%s%s", s.URL(), consolePath)
 	}
 	first := s.cfg.Streams[0]
-	first.Name = example(first.Name)
+	first.Name = exampleName(first.Name)
 	if !first.ReadOnly {
 		b.add("append", `curl -d '{"hello":"world"}' %s/%s`, s.URL(), first.Name)
 	}
@@ -185,7 +187,7 @@ func (s *Server) Describe() string {
 	return b.String()
 }
 
-func (s *Server) describeRedis(b *lines) {
+func (s *Server) describeRedis(b *columnWriter) {
 	switch {
 	case s.cfg.inProcess():
 		b.add("redis", "%s", s.directory.DescribeRedis())
@@ -210,9 +212,9 @@ func (s *Server) describeSurvival(weaker string) string {
 	return "every acknowledged record survives: the reply waits for the archive"
 }
 
-// lines is text in two columns.
-type lines struct{ strings.Builder }
+// columnWriter builds text with a label column, and redacts credentials in URLs.
+type columnWriter struct{ strings.Builder }
 
-func (b *lines) add(label, format string, args ...any) {
+func (b *columnWriter) add(label, format string, args ...any) {
 	fmt.Fprintf(b, "%-8s %s\n", label, redact.URLs(fmt.Sprintf(format, args...)))
 }

@@ -25,42 +25,42 @@ import (
 type listener struct {
 	address string
 	server  *http.Server
-	ended   chan struct{}
+	done    chan struct{}
 }
 
-// listenForProbes serves the health port. The port needs no token and names streams, so on a loopback
-// address it checks the host like a public port without tokens.
+// listenForProbes starts serving the health port. The port is unauthenticated and reveals stream
+// names, so on a loopback address it checks the Host header to prevent DNS rebinding.
 func (s *Server) listenForProbes() (*listener, error) {
 	socket, err := net.Listen("tcp", s.cfg.Health.Listen)
 	if err != nil {
 		return nil, err
 	}
 	var handler http.Handler = &s.probes
-	if httpio.Loopback(socket.Addr().String()) {
+	if httpio.IsLoopback(socket.Addr().String()) {
 		handler = httpio.LoopbackOnly(handler, "set health.listen to a network address to serve other names")
 	}
 	return s.serve(socket, handler, nil), nil
 }
 
-// serve serves handler on a socket. nil for secure means cleartext.
-func (s *Server) serve(socket net.Listener, handler http.Handler, secure *tls.Config) *listener {
+// serve starts serving handler on socket in the background. It uses TLS unless tlsConfig is nil.
+func (s *Server) serve(socket net.Listener, handler http.Handler, tlsConfig *tls.Config) *listener {
 	l := &listener{
 		address: socket.Addr().String(),
 		server: &http.Server{
-			Handler: handler, TLSConfig: secure, MaxHeaderBytes: 32 << 10,
+			Handler: handler, TLSConfig: tlsConfig, MaxHeaderBytes: 32 << 10,
 			// The streams and the console replace these timeouts with deadlines of their own.
 			ReadTimeout: httpio.Timeout, WriteTimeout: 3 * httpio.Timeout, IdleTimeout: 2 * time.Minute,
 			// The deadline of one response does not help if the whole connection is stuck.
 			HTTP2: &http.HTTP2Config{WriteByteTimeout: httpio.Timeout},
 		},
-		ended: make(chan struct{}),
+		done: make(chan struct{}),
 	}
 	serve := l.server.Serve
-	if secure != nil {
+	if tlsConfig != nil {
 		serve = func(socket net.Listener) error { return l.server.ServeTLS(socket, "", "") }
 	}
 	go func() {
-		defer close(l.ended)
+		defer close(l.done)
 		if err := serve(socket); !errors.Is(err, http.ErrServerClosed) {
 			s.fail(fmt.Errorf("serve: %s: %w", l.address, err))
 		}
@@ -68,18 +68,18 @@ func (s *Server) serve(socket net.Listener, handler http.Handler, secure *tls.Co
 	return l
 }
 
-// stop lets running requests finish. If ctx ends first, it cuts them off. That is no error: any
-// client can cause it.
+// stop waits for running requests, and disconnects them if ctx ends first. That is logged but is
+// not an error, because any slow client can cause it.
 func (l *listener) stop(ctx context.Context, log *slog.Logger) {
 	if err := l.server.Shutdown(ctx); err != nil {
 		log.Warn("requests were cut off", "address", l.address, "err", errors.Join(err, l.server.Close()))
 	}
-	<-l.ended
+	<-l.done
 }
 
-// probes serves the health port: /livez while the process runs, /readyz while clients
-// are served. A component that is degraded does not make it unready: another process
-// would not do better. /metrics is for Prometheus.
+// probes is the handler of the health port. /livez succeeds while the process runs, /readyz
+// succeeds while clients are served, and /metrics serves Prometheus. A degraded component does not
+// fail /readyz, because another process would face the same outage.
 type probes struct {
 	// rt is nil while the server starts or stops.
 	rt       atomic.Pointer[runtime.Runtime]
@@ -109,13 +109,14 @@ func (p *probes) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case path == "/metrics":
 		p.metrics.ServeHTTP(w, r)
 	default:
-		ready(w, rt)
+		serveReadiness(w, rt)
 	}
 }
 
-// ready names the components that are not ready. The port needs no token, so their errors are left
-// out: they may have the keys of records, addresses and paths. Only a full disk is named.
-func ready(w http.ResponseWriter, rt *runtime.Runtime) {
+// serveReadiness responds to /readyz, listing the components that are not ready. Because the port
+// is unauthenticated, it omits their errors, which may contain record keys, addresses and paths.
+// Only a full disk is disclosed.
+func serveReadiness(w http.ResponseWriter, rt *runtime.Runtime) {
 	health := rt.Health()
 	if health.State != notice.Ready && health.State != notice.Degraded {
 		w.WriteHeader(http.StatusServiceUnavailable)

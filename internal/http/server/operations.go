@@ -15,17 +15,17 @@ import (
 // smallOperationBytes is the size up to which a request takes no more memory than its connection, even when decoded.
 const smallOperationBytes = 2 << 10
 
-// operations returns the handler of [operation.Path].
-func (s *Server) operations() http.Handler {
+// operationsHandler returns the handler of [operation.Path].
+func (s *Server) operationsHandler() http.Handler {
 	serve := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		right, denial := s.secrets.rightOf(r)
 		s.admin.ServeOperation(w, r, adminapi.Sender{Name: r.RemoteAddr, Right: right, Denial: denial})
 	})
-	return http.NewCrossOriginProtection().Handler(s.secrets.guard(httpio.Deadlines(s.limitLarge(serve), httpio.Timeout)))
+	return http.NewCrossOriginProtection().Handler(s.secrets.requireReadAll(httpio.Deadlines(s.limitLarge(serve), httpio.Timeout)))
 }
 
-// backup sends a backup to an administrator.
-func (s *Server) backup(w http.ResponseWriter, r *http.Request) {
+// serveBackup sends a backup to an administrator.
+func (s *Server) serveBackup(w http.ResponseWriter, r *http.Request) {
 	if !s.secrets.isAdmin(r) {
 		http.Error(w, `this token may not fetch a backup: use one that has "admin" in the file of tokens`, http.StatusForbidden)
 		return
@@ -54,9 +54,9 @@ func (s *Server) limitLarge(next http.Handler) http.Handler {
 	})
 }
 
-// rightOf returns the right of a sender that has passed guard, and the reply if that is too low. Without
-// tokens every user of this host reaches the port, and so does each client of a proxy in front of it.
-// They may do what the console does, but remove no records.
+// rightOf returns the right of a request that has passed requireReadAll, and the message for
+// denying operations that need more. Without tokens, any local user or client of a local proxy can
+// reach the port, so requests may change groups but not remove records.
 func (s *secrets) rightOf(r *http.Request) (right operation.Right, denial string) {
 	switch {
 	case s.tokens.Load() == nil:
@@ -88,12 +88,12 @@ func (s *Server) newAdminAPI() *adminapi.API {
 type adminCatalog struct{ *catalog }
 
 func (c adminCatalog) Serves(name evtlog.StreamName) bool {
-	_, served := c.cfg.settings(name)
+	_, served := c.cfg.streamSettings(name)
 	return served
 }
 
 func (c adminCatalog) Archives(name evtlog.StreamName) bool {
-	settings, served := c.cfg.settings(name)
+	settings, served := c.cfg.streamSettings(name)
 	return served && !settings.ReadOnly
 }
 

@@ -39,12 +39,12 @@ func (s *Server) routes() *http.ServeMux {
 	mux := http.NewServeMux()
 	mux.Handle("/", streams)
 	if !s.cfg.HTTP.hasConsole() {
-		mux.HandleFunc("GET "+consolePath+"{$}", consoleIsOff)
+		mux.HandleFunc("GET "+consolePath+"{$}", serveConsoleDisabled)
 		mux.Handle(strings.TrimSuffix(consolePath, "/"), streams) // no redirect: a stream may have this name
 	}
-	mux.HandleFunc("GET /{$}", s.home)
-	mux.Handle("GET "+backupPath, s.secrets.guard(httpio.Deadlines(http.HandlerFunc(s.backup), adminapi.BackupTimeout)))
-	mux.Handle("POST "+operation.Path, s.operations())
+	mux.HandleFunc("GET /{$}", s.serveHome)
+	mux.Handle("GET "+backupPath, s.secrets.requireReadAll(httpio.Deadlines(http.HandlerFunc(s.serveBackup), adminapi.BackupTimeout)))
+	mux.Handle("POST "+operation.Path, s.operationsHandler())
 	mux.HandleFunc("GET "+openAPIPath, func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "application/yaml")
 		_, _ = w.Write(openAPI)
@@ -52,14 +52,16 @@ func (s *Server) routes() *http.ServeMux {
 	return mux
 }
 
-// hidden reports whether another route has the path of a stream.
-func (c Config) hidden(s Stream) bool {
+// shadowedByRoute reports whether the URL path of a stream is taken by one of the server's own
+// routes.
+func (c Config) shadowedByRoute(s Stream) bool {
 	path := "/" + string(s.Name)
 	return path == openAPIPath || path == backupPath || path == operation.Path || c.HTTP.hasConsole() && path+"/" == consolePath
 }
 
-// home leads to the console. It needs no token, so it names no stream.
-func (s *Server) home(w http.ResponseWriter, _ *http.Request) {
+// serveHome redirects to the console if it is enabled. It is unauthenticated, so it lists no
+// streams.
+func (s *Server) serveHome(w http.ResponseWriter, _ *http.Request) {
 	if s.cfg.HTTP.hasConsole() {
 		w.Header().Set("Location", "."+consolePath) // relative, because a proxy may add a prefix
 		w.WriteHeader(http.StatusTemporaryRedirect)
@@ -67,7 +69,7 @@ func (s *Server) home(w http.ResponseWriter, _ *http.Request) {
 	fmt.Fprintf(w, "evtlog: GET or POST /STREAM; see %s. With http.console, the console is at %s.\n", openAPIPath, consolePath)
 }
 
-func consoleIsOff(w http.ResponseWriter, _ *http.Request) {
+func serveConsoleDisabled(w http.ResponseWriter, _ *http.Request) {
 	http.Error(w, "the console is off; start the server with http.console: true, or with EVTLOG_HTTP_CONSOLE=true", http.StatusNotFound)
 }
 
@@ -79,7 +81,7 @@ func (s *Server) consoleOptions() console.Options {
 	return opts
 }
 
-// authorizeAction allows changes in the console.
+// authorizeAction implements [console.Options.Authorize] by allowing only administrators.
 func (s *secrets) authorizeAction(r *http.Request, _ console.Action) error {
 	if !s.isAdmin(r) {
 		return errors.New(`this token may not change groups: log in with one that has "admin" in the file of tokens`)
@@ -87,7 +89,8 @@ func (s *secrets) authorizeAction(r *http.Request, _ console.Action) error {
 	return nil
 }
 
-// newRegistry returns a registry with the metrics of the process and of an archive file, "" for none.
+// newRegistry returns a registry with process metrics and, unless file is empty, the archive file's
+// size.
 func newRegistry(file string) *prometheus.Registry {
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
@@ -103,8 +106,8 @@ func newRegistry(file string) *prometheus.Registry {
 	return registry
 }
 
-// measureDisks adds the disks of the archive file and of a bucket that is a directory.
-func (s *Server) measureDisks() {
+// registerDiskMetrics registers disk space metrics for the archive file and for a local bucket.
+func (s *Server) registerDiskMetrics() {
 	if file := s.cfg.Archive.File; file != "" {
 		s.probes.registry.MustRegister(metrics.NewDisk("archive", filepath.Dir(file)))
 	}
@@ -113,7 +116,8 @@ func (s *Server) measureDisks() {
 	}
 }
 
-// instrument measures the requests to the streams. Live reads are not timed: they wait on purpose.
+// instrument adds request metrics to next. Live reads are excluded from the latency histogram,
+// because they wait by design.
 func (s *Server) instrument(next http.Handler) http.Handler {
 	define := promauto.With(s.probes.registry)
 	next = promhttp.InstrumentHandlerCounter(define.NewCounterVec(prometheus.CounterOpts{
@@ -139,7 +143,7 @@ func (s *Server) instrument(next http.Handler) http.Handler {
 func (s *Server) handler() (http.Handler, error) {
 	var err error
 	s.streams, err = httplog.New(s.rt, httplog.Options{
-		Authorize: s.secrets.authorize, IdempotencyScope: s.secrets.idempotencyScope, Open: s.catalog.forRequest,
+		Authorize: s.secrets.authorize, IdempotencyScope: s.secrets.idempotencyScope, Open: s.catalog.openForRequest,
 		Origins: s.cfg.HTTP.Origins, MaxLive: s.cfg.HTTP.MaxLive, Logger: s.log,
 	})
 	if err != nil {
@@ -152,7 +156,7 @@ func (s *Server) handler() (http.Handler, error) {
 			return nil, err
 		}
 		prefix := strings.TrimSuffix(consolePath, "/")
-		mux.Handle(consolePath, http.StripPrefix(prefix, s.secrets.guard(s.untilStop(page))))
+		mux.Handle(consolePath, http.StripPrefix(prefix, s.secrets.requireReadAll(s.cancelOnStop(page))))
 		mux.HandleFunc(prefix, func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("Location", "."+consolePath) // relative, because a proxy may add a prefix
 			w.WriteHeader(http.StatusTemporaryRedirect)
@@ -161,16 +165,17 @@ func (s *Server) handler() (http.Handler, error) {
 	return mux, nil
 }
 
-// protect adds what only the public port needs.
+// protect wraps the routes of the public port. Without tokens it prevents DNS rebinding, and with
+// tokens it aborts downloads whose token is revoked.
 func (s *Server) protect(routes http.Handler) http.Handler {
 	if s.cfg.HTTP.Tokens == "" {
 		return httpio.LoopbackOnly(routes, "set http.tokens to serve other names")
 	}
-	return s.secrets.untilTokenChanges(routes)
+	return s.secrets.abortOnTokenChange(routes)
 }
 
-// untilStop cancels the requests of a handler when Stop is called.
-func (s *Server) untilStop(next http.Handler) http.Handler {
+// cancelOnStop cancels the requests of a handler when Stop is called.
+func (s *Server) cancelOnStop(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		ctx, cancel := context.WithCancel(r.Context())
 		defer cancel()

@@ -34,14 +34,16 @@ type Server struct {
 	cfg     Config
 	log     *slog.Logger
 	secrets *secrets
-	// archive is the file or the client of the nodes, and store is that with its bucket. Both may be nil.
+	// archive is the archive file or the client of the archive nodes, and store combines it with
+	// the bucket. Both are nil if no archive is configured.
 	archive io.Closer
 	store   archive.Archive
 	rt      *runtime.Runtime
 	catalog *catalog
 	admin   *adminapi.API
 	streams *httplog.Handler
-	// redisHosts describes the Redis of the start, and login holds its newest URL.
+	// redisHosts holds the Redis addresses at startup. login holds the URL with the current
+	// credentials.
 	redisHosts string
 	login      atomic.Pointer[Redis]
 	// directory is nil without Config.Data.
@@ -51,15 +53,15 @@ type Server struct {
 	public, health *listener
 	// failed holds the first reason to exit.
 	failed chan error
-	// stopping ends when Stop is called.
+	// stopping is cancelled by Stop.
 	stopping  context.Context
 	beginStop context.CancelFunc
 }
 
-// Start starts the server as cfg says. It returns once clients are served. If it returns an
-// error, nothing is running.
+// Start starts a server and returns when it is accepting requests. On error, Start stops everything
+// that it has started.
 func Start(ctx context.Context, cfg Config, log *slog.Logger) (*Server, error) {
-	cfg = cfg.withData()
+	cfg = cfg.withDataDefaults()
 	if err := cfg.validate(); err != nil {
 		return nil, err
 	}
@@ -74,7 +76,7 @@ func Start(ctx context.Context, cfg Config, log *slog.Logger) (*Server, error) {
 	return s, nil
 }
 
-// start starts the parts in their order. After an error, Stop ends those that run.
+// start starts the components in dependency order. On error the caller must call Stop.
 func (s *Server) start(ctx context.Context) (err error) {
 	if err := s.secrets.load(); err != nil {
 		return err
@@ -112,14 +114,14 @@ func (s *Server) start(ctx context.Context) (err error) {
 			return errors.Join(err, port.Close())
 		}
 	}
-	s.public = s.serve(port, s.protect(routes), s.secrets.tls())
+	s.public = s.serve(port, s.protect(routes), s.secrets.tlsConfig())
 	if s.directory != nil {
 		s.admin.ServeSocket()
 	}
 	if s.cfg.HTTP.cleartextTokens() {
 		s.log.Warn(cleartextWarning)
 	}
-	s.measureDisks()
+	s.registerDiskMetrics()
 	s.probes.serve(s.rt)
 	return nil
 }
@@ -165,8 +167,9 @@ func (s *Server) openArchive(ctx context.Context) (store archive.Archive, err er
 // URL returns the address for clients.
 func (s *Server) URL() string { return s.cfg.HTTP.scheme() + "://" + s.public.address }
 
-// Failed receives an error if a port is no longer served, or if a component has failed for good.
-// Stop the server then and exit, so that the service manager starts a new process.
+// Failed returns a channel that receives an error if a listener or a component fails permanently.
+// The caller should then stop the server and exit, so that the service manager restarts the
+// process.
 func (s *Server) Failed() <-chan error { return s.failed }
 
 func (s *Server) fail(err error) {
@@ -182,8 +185,7 @@ func (s *Server) observe(e notice.Notice) {
 	}
 }
 
-// Reload reads the certificate and the tokens again. If one of the files is wrong, all
-// stay as they are.
+// Reload reloads the TLS certificate and the tokens. If either is invalid, neither changes.
 func (s *Server) Reload() error { return s.secrets.load() }
 
 // Stop ends live responses, lets running requests finish, and stops the runtime, all
@@ -217,7 +219,7 @@ func (s *Server) Stop(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// openDirectory locks the data directory. The configuration gets the bucket that it remembers.
+// openDirectory opens and locks the data directory, and copies its bucket location into s.cfg.
 func (s *Server) openDirectory(ctx context.Context) (err error) {
 	opts := s.cfg.dataOptions()
 	opts.Logger = s.log
@@ -230,7 +232,7 @@ func (s *Server) openDirectory(ctx context.Context) (err error) {
 	return nil
 }
 
-// open opens the archive, nil if none is configured.
+// open opens the archive. It returns nil if none is configured.
 func (a Archive) open() (archive.Archive, io.Closer, error) {
 	switch {
 	case a.File != "":
@@ -240,11 +242,11 @@ func (a Archive) open() (archive.Archive, io.Closer, error) {
 		}
 		return file, file, nil
 	case len(a.Nodes) > 0:
-		secure, err := client.TLS{Cert: a.Cert, Key: a.Key, CA: a.CA}.Client()
+		tlsConfig, err := client.TLS{Cert: a.Cert, Key: a.Key, CA: a.CA}.Client()
 		if err != nil {
 			return nil, nil, fmt.Errorf("serve: archive: %w", err)
 		}
-		nodes, err := client.New(client.Config{Addresses: a.Nodes, Token: a.Token, TLS: secure})
+		nodes, err := client.New(client.Config{Addresses: a.Nodes, Token: a.Token, TLS: tlsConfig})
 		if err != nil {
 			return nil, nil, fmt.Errorf("serve: archive.nodes: %w", err)
 		}
@@ -253,7 +255,7 @@ func (a Archive) open() (archive.Archive, io.Closer, error) {
 	return nil, nil, nil
 }
 
-// withBucket puts the bucket below an archive, if one is configured.
+// withBucket combines local with the configured bucket. Without a bucket it returns local.
 func (a Archive) withBucket(local archive.Archive) (archive.Archive, error) {
 	if a.Bucket == "" {
 		return local, nil
@@ -269,8 +271,8 @@ func (a Archive) history() history.Config {
 	return history.Config{Bucket: a.Bucket, UploadEvery: time.Duration(a.UploadEvery), Local: time.Duration(a.Local)}
 }
 
-// check returns the errors of open that show without a connection. It does not open a file,
-// which a running server may have locked.
+// check validates the archive settings without connecting. It does not open the archive file, which
+// a running server may have locked.
 func (a Archive) check() error {
 	if a.Bucket != "" && !objectstore.IsURL(a.Bucket) {
 		a.Bucket = nearestExisting(a.Bucket) // opening the bucket itself would create its directory
@@ -285,8 +287,11 @@ func (a Archive) check() error {
 		return nil
 	}
 	_, nodes, err := a.open()
-	if nodes == nil {
+	if err != nil {
 		return err
+	}
+	if nodes == nil {
+		return nil
 	}
 	return nodes.Close()
 }
@@ -300,8 +305,8 @@ func nearestExisting(path string) string {
 	return path
 }
 
-// SetLogin makes new connections to Redis use the login of r. If r is wrong, or names other
-// hosts than the server started with, nothing changes.
+// SetLogin makes new Redis connections use the credentials in r.URL. It returns an error and
+// changes nothing if the URL is invalid or names different hosts than at startup.
 func (s *Server) SetLogin(r Redis) error {
 	if s.cfg.inProcess() {
 		return nil
@@ -317,7 +322,7 @@ func (s *Server) SetLogin(r Redis) error {
 	return nil
 }
 
-// credentials is a redislog.Config.Credentials.
+// credentials returns the current user name and password for Redis.
 func (s *Server) credentials(ctx context.Context) (user, password string, err error) {
 	return redislog.Config{URL: s.login.Load().URL}.Login(ctx)
 }

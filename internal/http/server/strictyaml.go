@@ -1,5 +1,3 @@
-// Package server decodes configuration files. It rejects input that would be ignored, and its
-// errors quote no value, because any value may be a secret in the wrong place.
 package server
 
 import (
@@ -13,7 +11,9 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// decodeYAML decodes one YAML document, or an empty text. An unknown key is an error.
+// decodeYAML strictly decodes one YAML document, which may be empty. It rejects input that would
+// otherwise be ignored, such as unknown keys. Its errors never quote a value, because any value may
+// be a misplaced secret.
 func decodeYAML(text []byte, into any) error {
 	d := yaml.NewDecoder(bytes.NewReader(text))
 	d.KnownFields(true)
@@ -30,7 +30,8 @@ func decodeYAML(text []byte, into any) error {
 		if errors.Is(err, io.EOF) {
 			return nil
 		}
-		if err != nil || next != nil {
+		isEmptyDocument := err == nil && next == nil
+		if !isEmptyDocument {
 			return errors.New("a second document follows ---; join the two")
 		}
 	}
@@ -55,7 +56,7 @@ var (
 	wrongSyntax = regexp.MustCompile(`^yaml: (unknown anchor|anchor|cannot decode|invalid map key)`)
 )
 
-// redactYAMLError does not wrap an error whose text quotes the input.
+// redactYAMLError replaces an error that quotes the input by an error that does not.
 func redactYAMLError(err error) error {
 	if wrongSyntax.MatchString(err.Error()) {
 		return errors.New("a value begins with a character that YAML interprets, such as * or !; put it in quotes")

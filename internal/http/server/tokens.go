@@ -16,25 +16,26 @@ import (
 	"github.com/evtlog/evtlog/httplog"
 )
 
-// tokenCookie is where a browser keeps its token: an EventSource sends no header.
+// tokenCookie is the cookie in which browsers send a token, because an EventSource cannot set
+// headers.
 const tokenCookie = "evtlog_token"
 
-// admin allows backups, and changes by the console or a command, and also reading and appending.
+// admin allows reading, appending, backups, and changes through the console or the CLI.
 const admin httplog.Access = "admin"
 
 // writeOnly allows appending and creating streams, and no reading.
 const writeOnly httplog.Access = "write-only"
 
-// minToken is the shortest token that is accepted.
-const minToken = 16
+const minTokenLength = 16
 
-// Tokens has the rights of each token. The keys are SHA-256 sums, so that the time
-// of a lookup reveals nothing about a token.
+// Tokens maps each token to its permissions. The keys are SHA-256 hashes, so that the timing of a
+// lookup reveals nothing about a token.
 type Tokens map[[sha256.Size]byte]grant
 
 type grant struct {
 	access httplog.Access
-	// streams are the streams and patterns that it is for, none for all.
+	// streams lists the names and patterns to which the token is restricted. Empty means all
+	// streams.
 	streams []evtlog.StreamName
 	// idempotencyScope identifies a write-only token. It is empty for tokens that may read.
 	idempotencyScope string
@@ -43,15 +44,16 @@ type grant struct {
 // readsAll reports whether the token may read every stream.
 func (g grant) readsAll() bool { return len(g.streams) == 0 && g.access != writeOnly }
 
-// ReadTokens reads a file with a line for each token: the token, what it allows, and
-// the streams that it is for, or nothing for all:
+// ReadTokens reads a token file. Each line contains a token, its access level and, optionally, the
+// streams to which it is restricted:
 //
 //	5nQ0b1Yk3m…  append      shop/orders shop/carts
 //	t7LxVe20Hd…  write-only  hooks/*
 //	Zr81pWc0aJ…  read
 //
-// "append" also allows reading, and "write-only" does not. Lines that begin with # are comments. A # elsewhere is an error:
-// ignoring the rest of the line would make "append # shop/orders" a token for all streams.
+// "append" includes reading, "write-only" does not, and "admin" allows everything. Lines that begin
+// with # are comments. A trailing comment is an error, because "append # shop/orders" would
+// silently grant access to all streams.
 func ReadTokens(path string) (Tokens, error) {
 	file, err := os.Open(path)
 	if err != nil {
@@ -73,10 +75,10 @@ func ReadTokens(path string) (Tokens, error) {
 	return tokens, lines.Err()
 }
 
-// add takes the words of a line. Its errors do not show the token.
+// add adds the token from one line of the file. Its errors never contain the token.
 func (t Tokens) add(words []string) error {
-	if len(words[0]) < minToken {
-		return fmt.Errorf("the token is shorter than %d characters; make one with: openssl rand -hex 16", minToken)
+	if len(words[0]) < minTokenLength {
+		return fmt.Errorf("the token is shorter than %d characters; make one with: openssl rand -hex 16", minTokenLength)
 	}
 	if strings.HasPrefix(words[0], "change-this") {
 		return errors.New("the token is the published example; make one with: openssl rand -hex 16")
@@ -112,7 +114,8 @@ func (t Tokens) add(words []string) error {
 	return nil
 }
 
-// find returns the rights of the sender of a request.
+// find looks up the request's token, which may be a bearer token, a basic-auth password or a
+// cookie.
 func (t Tokens) find(r *http.Request) (g grant, known bool) {
 	scheme, token, _ := strings.Cut(r.Header.Get("Authorization"), " ")
 	ok := strings.EqualFold(scheme, "Bearer")
@@ -126,7 +129,7 @@ func (t Tokens) find(r *http.Request) (g grant, known bool) {
 	return g, known
 }
 
-// authorize is an httplog.Options.Authorize.
+// authorize checks that the request's token grants access to stream.
 func (t Tokens) authorize(r *http.Request, stream evtlog.StreamName, access httplog.Access) error {
 	g, known := t.find(r)
 	switch {
@@ -142,14 +145,14 @@ func (t Tokens) authorize(r *http.Request, stream evtlog.StreamName, access http
 	return nil
 }
 
-// secrets are the files that are read again on SIGHUP: the certificate and the tokens.
+// secrets holds the TLS certificate and the tokens, which are reloaded on SIGHUP.
 type secrets struct {
 	cfg         HTTP
 	certificate atomic.Pointer[tls.Certificate]
 	tokens      atomic.Pointer[Tokens]
 }
 
-// load reads the files. If one is wrong, all that was read before stays in use.
+// load reads the certificate and the tokens. On error the previous values of both stay in use.
 func (s *secrets) load() error {
 	var pair *tls.Certificate
 	if s.cfg.Cert != "" {
@@ -172,8 +175,8 @@ func (s *secrets) load() error {
 	return nil
 }
 
-// tls returns nil if there is no certificate.
-func (s *secrets) tls() *tls.Config {
+// tlsConfig returns a configuration that always uses the current certificate, or nil without one.
+func (s *secrets) tlsConfig() *tls.Config {
 	if s.certificate.Load() == nil {
 		return nil
 	}
@@ -183,8 +186,8 @@ func (s *secrets) tls() *tls.Config {
 	}
 }
 
-// authorize is an httplog.Options.Authorize. Without a file of tokens only this host
-// reaches the port, and may do everything.
+// authorize implements [httplog.Options.Authorize]. Without a token file it allows every request,
+// because the server then listens only on a loopback address.
 func (s *secrets) authorize(r *http.Request, stream evtlog.StreamName, access httplog.Access) error {
 	tokens := s.tokens.Load()
 	if tokens == nil {
@@ -193,7 +196,7 @@ func (s *secrets) authorize(r *http.Request, stream evtlog.StreamName, access ht
 	return tokens.authorize(r, stream, access)
 }
 
-// idempotencyScope is an httplog.Options.IdempotencyScope.
+// idempotencyScope implements [httplog.Options.IdempotencyScope].
 func (s *secrets) idempotencyScope(r *http.Request) string {
 	tokens := s.tokens.Load()
 	if tokens == nil {
@@ -203,8 +206,8 @@ func (s *secrets) idempotencyScope(r *http.Request) string {
 	return g.idempotencyScope
 }
 
-// guard serves a page only to clients that may read all streams.
-func (s *secrets) guard(page http.Handler) http.Handler {
+// requireReadAll serves a page only to clients that may read all streams.
+func (s *secrets) requireReadAll(page http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if tokens := s.tokens.Load(); tokens != nil {
 			if g, known := tokens.find(r); !known || !g.readsAll() {
@@ -217,7 +220,7 @@ func (s *secrets) guard(page http.Handler) http.Handler {
 	})
 }
 
-// isAdmin reports whether the sender of a request is an admin. Without tokens, only this host reaches the port.
+// isAdmin reports whether the request has an admin token, or the server uses no tokens.
 func (s *secrets) isAdmin(r *http.Request) bool {
 	tokens := s.tokens.Load()
 	if tokens == nil {
@@ -229,16 +232,16 @@ func (s *secrets) isAdmin(r *http.Request) bool {
 
 var errTokenChanged = errors.New("the token of the request was removed or changed; send the request again with a valid one")
 
-// untilTokenChanges aborts the response to a GET at its first write after its token was removed or
-// changed. A slow client could otherwise keep a download for any time.
-func (s *secrets) untilTokenChanges(next http.Handler) http.Handler {
+// abortOnTokenChange aborts a GET response at the first write after its token is revoked or its
+// permissions change. Otherwise a slow client could keep downloading indefinitely.
+func (s *secrets) abortOnTokenChange(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		first, known := s.tokens.Load().find(r)
 		if !known || r.Method != http.MethodGet {
 			next.ServeHTTP(w, r)
 			return
 		}
-		out := &guardedWriter{ResponseWriter: w, allowed: func() bool {
+		out := &revocableWriter{ResponseWriter: w, allowed: func() bool {
 			now, _ := s.tokens.Load().find(r)
 			return now.access == first.access && slices.Equal(now.streams, first.streams)
 		}}
@@ -249,15 +252,15 @@ func (s *secrets) untilTokenChanges(next http.Handler) http.Handler {
 	})
 }
 
-// guardedWriter fails from the first write that is not allowed.
-type guardedWriter struct {
+// revocableWriter fails all writes once allowed has returned false.
+type revocableWriter struct {
 	http.ResponseWriter
 	allowed func() bool
 	denied  bool
 }
 
 // Write implements io.Writer.
-func (w *guardedWriter) Write(p []byte) (int, error) {
+func (w *revocableWriter) Write(p []byte) (int, error) {
 	w.denied = w.denied || !w.allowed()
 	if w.denied {
 		return 0, errTokenChanged
@@ -266,4 +269,4 @@ func (w *guardedWriter) Write(p []byte) (int, error) {
 }
 
 // Unwrap is called by http.ResponseController.
-func (w *guardedWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
+func (w *revocableWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
