@@ -113,9 +113,6 @@ linters:
       # Programs own the process.
       - path: ^(cmd|examples|bench|integration/chaos|internal/testing/screenshots|internal/testing/stall)/
         linters: [forbidigo]
-      # Errors and values that need no verb are documented as "ErrX: when it occurs".
-      - linters: [revive]
-        text: comment on exported (var|const) .+ should be of the form
       # A test may leave an error it does not test, and makes its own clients.
       - path: _test\.go$
         linters: [errcheck, forbidigo, bodyclose]

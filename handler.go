@@ -6,64 +6,73 @@ import (
 	"time"
 )
 
-// Delivery is one attempt to have a record handled by a member of a group.
+// Delivery is a record that a consumer group passes to a [Handler], with information about the
+// current attempt.
 type Delivery struct {
 	Record
-	// Stream is the stream the record belongs to.
+	// Stream is the name of the stream that contains the record.
 	Stream StreamName
-	// Group is the consumer group.
+	// Group is the name of the consumer group.
 	Group string
-	// Attempts counts the deliveries of this record to the group, this one
-	// included: 1 is the first. It is the server's count, so it also counts
-	// attempts that ended in a crash.
+	// Attempts is the number of times that the record has been delivered to the group, starting at
+	// 1. Redis keeps the count, so it includes attempts during which a consumer crashed.
 	Attempts int
 }
 
-// Handler handles one delivery.
+// Handler processes one record for a consumer group.
 //
-// nil acknowledges the record. An error or a panic leaves it pending: it is delivered again after a
-// back-off, and after the consumer's MaxDeliveries it is moved to the dead stream. The error of
-// [RetryAfter] sets the pause before the next attempt, and that of [Dead] moves the record at once.
-// Deliveries are at-least-once, so make the handler idempotent. Delivery.ID is the key
-// to deduplicate on.
+// Returning nil acknowledges the record. If the handler returns an error or panics, the record
+// stays pending and is redelivered after a backoff. After the consumer's MaxDeliveries attempts,
+// the record is moved to the dead-letter stream. Return [RetryAfter] to choose the delay, or [Dead]
+// to give up immediately.
 //
-// ctx is cancelled, with a cause, when a stop is about to run out of time, when the member has
-// lost the record to another one, or when the program cancels this delivery.
-// By default one call runs at a time. If the consumer has more workers, calls run at the
-// same time, but in an ordered group those of one key one after the other.
+// Records are delivered at least once, so a handler must be idempotent. Use d.ID, which is the same
+// in every attempt, to detect duplicates.
+//
+// ctx is cancelled when a shutdown is about to time out, when another consumer has claimed the
+// record ([ErrNotOwner]), or when the application cancels the delivery. [context.Cause] returns the
+// reason.
+//
+// By default, a consumer makes one call at a time. With more Workers, calls run concurrently,
+// except that an ordered group handles each key's records in sequence.
 type Handler func(ctx context.Context, d Delivery) error
 
-// Start is the position at which a new group begins.
+// Start selects the position at which a new consumer group begins reading. It does not move an
+// existing group.
 type Start uint8
 
 // The values of Start.
 const (
-	// FromOldest delivers all records of the log, archived ones included.
+	// FromOldest delivers every record in the log, including archived records. It is the default.
 	FromOldest Start = iota
-	// FromNew delivers the records that are appended after the group was created. If that skips
-	// records, the member reports notice.GroupStartedAtEnd.
+	// FromNew delivers only the records that are appended after the group is created. If the stream
+	// already contains records, the consumer reports notice.GroupStartedAtEnd.
 	FromNew
 )
 
-// RetryError is the error of a handler that asks for another attempt after
-// a pause. Make one with [RetryAfter].
+// RetryError is an error with which a [Handler] requests redelivery after a specific delay. Use
+// [RetryAfter] to create it.
 type RetryError struct {
-	// After is the pause, counted from the return of the handler. It is never
+	// After is the delay, measured from the time at which the handler returns. It is never
 	// negative.
 	After time.Duration
-	// Err is the reason, nil if the handler gave none.
+	// Err is the reason for the retry. It may be nil.
 	Err error
 }
 
-// RetryAfter makes a handler's result: the record stays pending and is delivered again
-// d from now, instead of after the consumer's back-off. Return it, wrapped or not, if the
-// handler knows when another attempt makes sense, such as after a "too many requests".
-// A d below zero means at once.
+// RetryAfter returns an error that a [Handler] can return, directly or wrapped, to request
+// redelivery after d instead of after the consumer's usual backoff. Use it when the handler knows
+// how long to wait, for example after an HTTP 429 response. A negative d is treated as zero. err is
+// the reason for the retry, and may be nil.
 //
-// RetryAfter is no timer. The attempt counts: after the consumer's MaxDeliveries the record is moved to
-// the dead stream all the same. At MaxWaiting such records, the member reads no new ones. The pause is
-// only kept in memory: after a restart or a takeover, the record may be delivered earlier. For a time-out
-// or a reminder, use [github.com/evtlog/evtlog/runtime.ConsumerConfig.Delay].
+// RetryAfter is not suitable for scheduling work:
+//
+//   - The attempt counts towards MaxDeliveries, after which the record is dead-lettered.
+//   - The consumer stops reading new records while MaxWaiting records are waiting for a retry.
+//   - The delay is kept only in memory, so the record may be redelivered early if the consumer
+//     restarts or another consumer claims the record.
+//
+// For timeouts and reminders, use [github.com/evtlog/evtlog/runtime.ConsumerConfig.Delay].
 func RetryAfter(d time.Duration, err error) error {
 	return &RetryError{After: max(d, 0), Err: err}
 }
@@ -79,17 +88,19 @@ func (e *RetryError) Error() string {
 // Unwrap returns the reason.
 func (e *RetryError) Unwrap() error { return e.Err }
 
-// DeadError is the error of a handler for which no further attempt can help. Make one
-// with [Dead].
+// DeadError is an error with which a [Handler] moves a record to the dead-letter stream without
+// further retries. Use [Dead] to create it.
 type DeadError struct {
 	// Reason is stored with the dead letter.
 	Reason string
 }
 
-// Dead makes a handler's result: the record is moved to the dead stream at once, with
-// this reason, also before the consumer's MaxDeliveries is reached. Return it, wrapped or
-// not, for a record that can never be handled, such as one that does not parse. If it is
-// wrapped, the whole text of the returned error is stored as the reason.
+// Dead returns an error that a [Handler] can return to move the record to the dead-letter stream
+// immediately, without further retries. Use it for a record that can never be processed, such as a
+// malformed event.
+//
+// reason is stored with the dead letter. If the handler wraps the error, the text of the outer
+// error is stored instead.
 func Dead(reason string) error { return &DeadError{Reason: reason} }
 
 // Error implements error.

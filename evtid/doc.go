@@ -1,13 +1,11 @@
-// Package evtid is the identity of an event: the branded EVT id.
+// Package evtid implements the IDs of evtlog's records.
 //
-// One id runs through the whole system. It is the receipt of an append, the
-// deduplication key of a consumer, the bound of a time window and the archive
-// watermark. It has two written forms, which carry the same 63 bits:
+// A record receives its ID when it is appended, and keeps the ID in every storage tier. IDs
+// increase along a stream and contain a timestamp, so they also serve as read positions and as
+// bounds of time ranges.
 //
-//	EVT0KHTOWnGLuC       branded: 3 upper-case letters + 11 base62 digits
-//	1769526697641-0      entry:   the explicit id of the Redis stream entry
-//
-// The bits are a snowflake:
+// An ID is a 63-bit number in the Snowflake layout. The node number identifies the writer, and the
+// sequence number distinguishes the IDs that a writer generates in the same millisecond:
 //
 //	 62            22 21        12 11         0
 //	+----------------+------------+------------+
@@ -15,9 +13,12 @@
 //	| since 2024     | 0..1023    | 0..4095    |
 //	+----------------+------------+------------+
 //
-// The entry form is "<unix ms>-<low 22 bits>". The order of the numbers, the
-// byte order of the branded form and Redis' order of the entry form are the
-// same order: mint order.
+// An ID has two equivalent text forms:
 //
-// The package does no I/O and imports only the standard library.
+//	EVT0KHTOWnGLuC    branded form: a three-letter prefix (the brand) and 11 base62 digits
+//	1769526697641-0   entry form: the Redis entry ID, "<Unix milliseconds>-<low 22 bits>"
+//
+// IDs sort in the same order as numbers, as branded strings and as entries in Redis.
+//
+// The package performs no I/O and imports only the standard library.
 package evtid

@@ -9,25 +9,27 @@ import (
 	"time"
 )
 
-// Layout of an id. The numbers are part of the wire format.
+// These constants define the layout of an ID, and are part of the wire format.
 const (
-	// EpochMillis is the first instant an id can name, in Unix milliseconds:
-	// 2024-01-01T00:00:00Z.
+	// EpochMillis is the earliest timestamp of an ID, 2024-01-01T00:00:00Z, in Unix milliseconds.
 	EpochMillis int64 = 1704067200000
-	// MaxSnowflake is the largest 63-bit payload, 2^63-1.
+	// MaxSnowflake is the largest numeric value of an ID, 2^63-1.
 	MaxSnowflake uint64 = 1<<63 - 1
-	// MaxNode is the largest node number.
+	// MaxNode is the largest node number. The node number identifies the writer that generated an
+	// ID.
 	MaxNode = 1<<nodeBits - 1
-	// MaxSeq is the largest sequence number inside one millisecond of one node.
+	// MaxSeq is the largest sequence number. A writer can generate MaxSeq+1 IDs with the same
+	// timestamp.
 	MaxSeq = 1<<seqBits - 1
-	// maxTail is the largest second half of an entry id: node and sequence, all ones.
+	// maxTail is the largest tail. The tail is the part of a Redis entry ID after the dash, which
+	// contains the node and sequence numbers.
 	maxTail = 1<<tailBits - 1
-	// MaxMillis is the last Unix millisecond an id can name, in the year 2093.
+	// MaxMillis is the latest timestamp of an ID, in Unix milliseconds. It falls in the year 2093.
 	MaxMillis = EpochMillis + maxMS
 
-	// Brand is the namespace of event ids.
+	// Brand is the prefix of a record ID's string form.
 	Brand = "EVT"
-	// Len is the length of a branded id in bytes. It never varies.
+	// Len is the length in bytes of the string form of every non-zero ID.
 	Len = 14
 
 	nodeBits = 10
@@ -37,28 +39,27 @@ const (
 	maxMS    = 1<<41 - 1
 )
 
-// ID names one event. It is a small comparable value: use it as a map key,
-// compare it with ==, pass it by value.
+// ID identifies a record within a stream. IDs are small values that can be compared with == and
+// used as map keys.
 //
-// The zero ID means "no id" (nothing archived yet, read from the start). It
-// orders before every real id and IsZero reports it; it is not the id
-// EVT00000000000, which is the first real one.
+// The zero ID means "no record", and sorts before every other ID. It is distinct from
+// EVT00000000000, the smallest valid ID.
 type ID struct {
-	// n is the snowflake plus one, so that the zero value is free to mean "none".
+	// n is the numeric value plus one, which reserves the zero value for "no record".
 	n uint64
 }
 
-// fromPayload returns the id of a payload that is known to fit.
+// fromPayload returns the ID with the numeric value v, which must not exceed MaxSnowflake.
 func fromPayload(v uint64) ID { return ID{v + 1} }
 
-// pack returns the id of parts that are known to fit.
+// pack assembles an ID from parts that must be in range. ms is relative to EpochMillis.
 func pack(ms, node, seq uint64) ID { return fromPayload(ms<<tailBits | node<<seqBits | seq) }
 
-// Max is the largest id, EVTAzL8n0Y58m7.
+// Max is the largest possible ID, EVTAzL8n0Y58m7.
 var Max = ID{MaxSnowflake + 1}
 
-// FromSnowflake returns the id with the 63-bit payload v.
-// A larger v is [ErrOverflow].
+// FromSnowflake returns the ID with the numeric value v. It is the inverse of [ID.Snowflake], and
+// returns [ErrOverflow] if v exceeds [MaxSnowflake].
 func FromSnowflake(v uint64) (ID, error) {
 	if v > MaxSnowflake {
 		return ID{}, &ParseError{Input: strconv.FormatUint(v, 10), Reason: "the payload is larger than 2^63-1", Err: ErrOverflow}
@@ -66,78 +67,90 @@ func FromSnowflake(v uint64) (ID, error) {
 	return fromPayload(v), nil
 }
 
-// Make returns the id of the given Unix millisecond, node and sequence.
-// A millisecond outside EpochMillis..MaxMillis, a node outside 0..MaxNode or a
-// sequence outside 0..MaxSeq is [ErrOverflow].
+// Make returns the ID with the given timestamp, node number and sequence number. It returns
+// [ErrOverflow] unless unixMilli is in EpochMillis..MaxMillis, node is in 0..MaxNode and seq is in
+// 0..MaxSeq, all inclusive.
 func Make(unixMilli int64, node, seq int) (ID, error) {
-	if unixMilli < EpochMillis || unixMilli > MaxMillis || node < 0 || node > MaxNode || seq < 0 || seq > MaxSeq {
+	validTime := EpochMillis <= unixMilli && unixMilli <= MaxMillis
+	validNode := 0 <= node && node <= MaxNode
+	validSeq := 0 <= seq && seq <= MaxSeq
+	if !validTime || !validNode || !validSeq {
 		in := strconv.FormatInt(unixMilli, 10) + "/" + strconv.Itoa(node) + "/" + strconv.Itoa(seq)
 		return ID{}, &ParseError{Input: in, Reason: "the millisecond, the node or the sequence lies outside an id's range", Err: ErrOverflow}
 	}
 	return pack(uint64(unixMilli-EpochMillis), uint64(node), uint64(seq)), nil
 }
 
-// IsZero reports whether id is the zero ID, "no id".
+// IsZero reports whether id is the zero ID, which means "no record".
 func (id ID) IsZero() bool { return id.n == 0 }
 
-// Compare returns -1, 0 or +1 in mint order; the zero ID comes first.
+// Compare returns -1 if id sorts before other, 0 if they are equal, and +1 otherwise. The zero ID
+// sorts first.
 func (id ID) Compare(other ID) int { return cmp.Compare(id.n, other.n) }
 
-// Less reports whether id was minted before other.
+// Less reports whether id sorts before other.
 func (id ID) Less(other ID) bool { return id.n < other.n }
 
-// Later returns the greater of two ids.
+// Later returns the greater of two IDs.
 func Later(a, b ID) ID { return ID{max(a.n, b.n)} }
 
-// Earlier returns the smaller of two ids. The zero ID is before all others.
+// Earlier returns the smaller of two IDs. The zero ID is smaller than all others.
 func Earlier(a, b ID) ID { return ID{min(a.n, b.n)} }
 
-// Next returns the smallest id above id. Next of the zero ID is the first real
-// id; Next of [Max] is [Max].
+// Next returns the smallest possible ID that is greater than id, whether or not a record has that
+// ID. If id is [Max], Next returns Max.
 func (id ID) Next() ID { return ID{min(id.n+1, Max.n)} }
 
-// Prev returns the largest id below id. Prev of the first real id, and of the
-// zero ID, is the zero ID. It turns an inclusive lower bound into the exclusive
-// one that windows use.
+// Prev returns the largest possible ID that is less than id, or the zero ID if there is none. Use
+// Prev to convert an inclusive lower bound to the exclusive bound that reads expect.
 func (id ID) Prev() ID { return ID{max(id.n, 1) - 1} }
 
-// Snowflake returns the 63-bit payload. It is 0 for the zero ID as well as for
-// the first real id.
+// Snowflake returns the ID's 63-bit numeric value. It returns 0 for both the zero ID and the
+// smallest valid ID.
 func (id ID) Snowflake() uint64 { return max(id.n, 1) - 1 }
 
-// UnixMilli returns the Unix millisecond the id was minted in. It, [ID.Time], [ID.Node]
-// and [ID.Seq] treat the zero ID as the first real one.
+// UnixMilli returns the ID's timestamp in Unix milliseconds. For the zero ID, it returns
+// [EpochMillis].
 func (id ID) UnixMilli() int64 { return int64(id.Snowflake()>>tailBits) + EpochMillis }
 
-// Time returns the instant the id was minted at, in UTC, to the millisecond.
+// Time returns the ID's timestamp in UTC, with millisecond precision. For the zero ID, it returns
+// the start of 2024.
 func (id ID) Time() time.Time { return time.UnixMilli(id.UnixMilli()).UTC() }
 
-// Node returns the number of the node that minted the id, 0..MaxNode.
+// Node returns the number of the writer that generated the ID, from 0 to [MaxNode].
 func (id ID) Node() int { return int(id.Snowflake() >> seqBits & MaxNode) }
 
-// Seq returns the sequence inside the millisecond, 0..MaxSeq.
+// Seq returns the sequence number, from 0 to [MaxSeq], which distinguishes a writer's IDs within
+// one millisecond.
 func (id ID) Seq() int { return int(id.Snowflake() & MaxSeq) }
 
-// Before returns the largest id before the millisecond that t falls in: the exclusive
-// lower bound of a window that includes t. It is the zero ID up to the beginning of 2024,
-// and [Max] after 2093. An instant before 1970 is [ErrBeforeUnixEpoch].
+// Before returns the largest ID whose timestamp is earlier than the millisecond that contains t.
+// Use it as the exclusive lower bound of a range that starts at t.
+//
+// The result is the zero ID if no ID is that early, and [Max] if t is later than [MaxMillis].
+// Before returns [ErrBeforeUnixEpoch] for a time before 1970.
 func Before(t time.Time) (ID, error) {
 	ms, err := unixMillis(t)
-	if err != nil || ms == 0 {
+	if err != nil {
 		return ID{}, err
+	}
+	if ms == 0 {
+		return ID{}, nil
 	}
 	return AtOrBelow(ms-1, maxTail), nil
 }
 
-// Through returns the largest id of the millisecond that t falls in, or else before it: the
-// inclusive upper bound of a window that includes t. Errors are those of [Before].
+// Through returns the largest ID whose timestamp is not later than t, or the zero ID if t is before
+// 2024. Use it as the inclusive upper bound of a range that ends at t. Through returns
+// [ErrBeforeUnixEpoch] for a time before 1970.
 func Through(t time.Time) (ID, error) {
 	ms, err := unixMillis(t)
 	return AtOrBelow(ms, maxTail), err
 }
 
-// AtOrBelow returns the largest id at or below the position "<millis>-<tail>" of a stream,
-// which may lie outside the range that ids can have.
+// AtOrBelow returns the largest ID that does not exceed the Redis entry ID "<millis>-<tail>", or
+// the zero ID if there is none. Unlike [ParseEntry], it accepts entry IDs that an ID cannot
+// represent exactly.
 func AtOrBelow(millis, tail uint64) ID {
 	switch {
 	case millis < uint64(EpochMillis):
@@ -148,37 +161,38 @@ func AtOrBelow(millis, tail uint64) ID {
 	return fromPayload((millis-uint64(EpochMillis))<<tailBits | min(tail, maxTail))
 }
 
-// unixMillis rounds toward minus infinity.
+// unixMillis returns t in Unix milliseconds, rounded down.
 func unixMillis(t time.Time) (uint64, error) {
 	switch {
 	case t.Unix() < 0:
 		return 0, fmt.Errorf("evtid: %w: %s has no position in a stream; use an instant from 1970 on", ErrBeforeUnixEpoch, t.Format(time.RFC3339Nano))
 	case t.Unix() >= math.MaxInt64/1000:
-		return math.MaxInt64, nil // UnixMilli does not reach that far
+		return math.MaxInt64, nil // UnixMilli would overflow
 	}
 	return uint64(t.UnixMilli()), nil
 }
 
-// Why an id was rejected. Branch on them with errors.Is.
+// These errors are returned wrapped, so test for them with [errors.Is].
 var (
-	// ErrMalformed: wrong length, namespace or characters. The input is not an id.
+	// ErrMalformed is returned when the input does not have the length or the characters of an ID.
 	ErrMalformed = errors.New("malformed id")
-	// ErrOverflow: the shape is right but the number does not fit an id.
+	// ErrOverflow is returned when a number or a timestamp is outside the range that an ID can
+	// represent.
 	ErrOverflow = errors.New("id out of range")
-	// ErrWrongKind: a well-formed id of another namespace.
+	// ErrWrongKind is returned when an ID is well formed, but has a prefix other than "EVT".
 	ErrWrongKind = errors.New("id of another kind")
-	// ErrBeforeUnixEpoch: an instant before 1970 has no position in a stream.
+	// ErrBeforeUnixEpoch is returned when a time is before 1970, which a Redis entry ID cannot
+	// express.
 	ErrBeforeUnixEpoch = errors.New("instant before 1970")
 )
 
-// ParseError says which input was rejected and why. It wraps [ErrMalformed],
-// [ErrOverflow] or [ErrWrongKind].
+// ParseError is returned when text or numbers cannot be converted to an ID.
 type ParseError struct {
 	// Input is the rejected text.
 	Input string
-	// Reason says which rule it breaks.
+	// Reason describes why the input is invalid.
 	Reason string
-	// Err is the class.
+	// Err is [ErrMalformed], [ErrOverflow] or [ErrWrongKind].
 	Err error
 }
 
@@ -187,7 +201,7 @@ func (e *ParseError) Error() string {
 	return fmt.Sprintf("evtid: %s %s: %s", e.Err, quote(e.Input), e.Reason)
 }
 
-// quote quotes a rejected text for a message, and shortens it: it may have any length.
+// quote quotes s for an error message, and truncates long input.
 func quote(s string) string {
 	const most = 64
 	if len(s) <= most {
@@ -196,10 +210,11 @@ func quote(s string) string {
 	return fmt.Sprintf("%q… (%d bytes)", s[:most], len(s))
 }
 
-// Unwrap returns the class.
+// Unwrap returns e.Err.
 func (e *ParseError) Unwrap() error { return e.Err }
 
-// NodeError says that a node number is outside 0..MaxNode.
+// NodeError is returned by [Minter.Mint] when the node number is negative or greater than
+// [MaxNode].
 type NodeError struct{ Node int }
 
 // Error implements error.

@@ -9,7 +9,7 @@ import (
 
 const digits = "0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz"
 
-// notDigit marks a byte that is no base62 digit.
+// notDigit marks a byte that is not a base62 digit.
 const notDigit = 0xFF
 
 // digitValue maps a byte to its base62 value, or to notDigit.
@@ -23,30 +23,28 @@ var digitValue = func() (t [256]byte) {
 	return t
 }()
 
-// text is the input of the parsers, which need no conversion between the two types.
+// text lets the parsers accept both strings and byte slices without copying.
 type text interface{ ~string | ~[]byte }
 
-// Parse reads a branded EVT id. It is strict: exactly 14 bytes, upper-case
-// namespace, base62 payload of at most 2^63-1, namespace EVT. The error is a
-// [*ParseError] that wraps [ErrMalformed], [ErrOverflow] or [ErrWrongKind], looked for
-// in this order.
+// Parse parses the string form of an ID, which is "EVT" followed by exactly 11 base62 digits. On
+// failure it returns a [*ParseError] that wraps the first of [ErrMalformed], [ErrOverflow] and
+// [ErrWrongKind] that applies.
 func Parse[T text](s T) (ID, error) { return parseBrand(s, Brand) }
 
-// parseBrand reads a branded id of another namespace (the job of an
-// announcement is a JOB id). Errors are those of Parse.
+// parseBrand is like Parse, but requires the given prefix instead of "EVT".
 func parseBrand[T text](s T, brand string) (ID, error) {
 	v, reason, err := parse(s)
-	if err == nil && string(s[:brandLen]) != brand {
-		reason, err = "the namespace is not "+brand, ErrWrongKind
-	}
 	if err != nil {
 		return ID{}, &ParseError{Input: string(s), Reason: reason, Err: err}
+	}
+	if string(s[:brandLen]) != brand {
+		return ID{}, &ParseError{Input: string(s), Reason: "the namespace is not " + brand, Err: ErrWrongKind}
 	}
 	return fromPayload(v), nil
 }
 
-// ValidBranded reports, as [Parse] does, whether s is a well-formed branded id of
-// any namespace.
+// ValidBranded returns a [*ParseError] unless s is a well-formed ID. Unlike [Parse], it accepts any
+// three upper-case letters as the prefix, as in "JOB0KHTOWnGLuC".
 func ValidBranded[T text](s T) error {
 	if _, reason, err := parse(s); err != nil {
 		return &ParseError{Input: string(s), Reason: reason, Err: err}
@@ -63,7 +61,7 @@ func parse[T text](s T) (v uint64, reason string, err error) {
 			return 0, "it must begin with three letters A-Z", ErrMalformed
 		}
 	}
-	// Ten base62 digits stay below 2^60; only the last step can pass 2^63.
+	// Ten base62 digits stay below 2^60, so only the last digit needs an overflow check.
 	for i := brandLen; i < Len-1; i++ {
 		d := digitValue[s[i]]
 		if d == notDigit {
@@ -81,8 +79,8 @@ func parse[T text](s T) (v uint64, reason string, err error) {
 	return v*62 + uint64(last), "", nil
 }
 
-// AppendTo appends the branded form, 14 bytes, to dst. It does not allocate
-// when dst has room. The zero ID appends nothing.
+// AppendTo appends the 14 bytes of [ID.String] to dst, and returns the extended slice. It appends
+// nothing for the zero ID, and allocates only if dst lacks the capacity.
 func (id ID) AppendTo(dst []byte) []byte {
 	if id.IsZero() {
 		return dst
@@ -93,15 +91,15 @@ func (id ID) AppendTo(dst []byte) []byte {
 	return dst
 }
 
-// String returns the branded form, or "" for the zero ID.
+// String returns the ID in a form such as "EVT0KHTOWnGLuC", or "" for the zero ID.
 func (id ID) String() string {
 	var buf [Len]byte
 	return string(id.AppendTo(buf[:0]))
 }
 
-// AppendEntry appends the entry form, "<unix ms>-<tail>", to dst. It does not
-// allocate when dst has room for 22 bytes, all of which it may write to. The zero
-// ID appends "0-0".
+// AppendEntry appends the Redis entry ID (see [ID.Entry]) to dst, and returns the extended slice.
+// It does not allocate if dst has 22 bytes of spare capacity, and may overwrite all 22 bytes even
+// if the result is shorter.
 func (id ID) AppendEntry(dst []byte) []byte {
 	if id.IsZero() {
 		return append(dst, "0-0"...)
@@ -114,18 +112,18 @@ func (id ID) AppendEntry(dst []byte) []byte {
 	return dst[:n+millisLen+1+putTail(out[millisLen+1:], uint32(id.Snowflake()&maxTail))]
 }
 
-// Entry returns the entry id of the record in Redis, as in XADD and XRANGE.
+// Entry returns the ID in the form that Redis commands such as XRANGE use, for example
+// "1769526697641-0". It returns "0-0" for the zero ID.
 func (id ID) Entry() string {
 	var buf [24]byte
 	return string(id.AppendEntry(buf[:0]))
 }
 
-// ParseEntry reads the entry form. "0-0" is the zero ID. An entry id that no
-// EVT id can have (before 2024, after 2093, second half above maxTail) is
-// [ErrOverflow]: the stream holds an entry that a foreign writer put there under
-// an id of its own making. Anything else that is not two decimal numbers
-// joined by '-' is [ErrMalformed]. Leading zeros are rejected, as Redis never
-// writes them.
+// ParseEntry parses a Redis entry ID, such as "1769526697641-0". It returns the zero ID for "0-0".
+//
+// ParseEntry returns [ErrMalformed] unless s is two decimal numbers without leading zeros, joined
+// by a dash. It returns [ErrOverflow] if the timestamp is outside EpochMillis..MaxMillis or the
+// second number needs more than 22 bits. Only other Redis clients write such entries.
 func ParseEntry[T text](s T) (ID, error) {
 	ms, tail, ok := cutEntry(s)
 	switch {
@@ -164,16 +162,15 @@ func parseDecimal[T text](s T) (v uint64, ok bool) {
 	return v, true
 }
 
-// AppendText implements encoding.TextAppender with the branded form.
+// AppendText implements [encoding.TextAppender], using the same form as [ID.String].
 func (id ID) AppendText(dst []byte) ([]byte, error) { return id.AppendTo(dst), nil }
 
-// MarshalText implements encoding.TextMarshaler with the branded form, so that
-// JSON carries a string: a bare 63-bit number would be rounded by JavaScript.
-// The zero ID is the empty string.
+// MarshalText implements [encoding.TextMarshaler], using the same form as [ID.String]. JSON
+// therefore encodes an ID as a string rather than as a 63-bit number, which JavaScript would round.
 func (id ID) MarshalText() ([]byte, error) { return id.AppendTo(nil), nil }
 
-// UnmarshalText implements encoding.TextUnmarshaler. The empty text is the
-// zero ID; everything else is read as [Parse] does.
+// UnmarshalText implements [encoding.TextUnmarshaler]. It accepts the same input as [Parse], and
+// also decodes empty text as the zero ID.
 func (id *ID) UnmarshalText(b []byte) error {
 	if len(b) == 0 {
 		*id = ID{}
@@ -184,14 +181,15 @@ func (id *ID) UnmarshalText(b []byte) error {
 
 // set stores v unless there is an error.
 func (id *ID) set(v ID, err error) error {
-	if err == nil {
-		*id = v
+	if err != nil {
+		return err
 	}
-	return err
+	*id = v
+	return nil
 }
 
-// UnmarshalJSON reads the string form, or a bare snowflake number as other
-// systems write it. null changes nothing, as everywhere in encoding/json.
+// UnmarshalJSON implements [json.Unmarshaler]. It accepts the ID's string form or, for
+// compatibility with other systems, its numeric value. A JSON null leaves the ID unchanged.
 func (id *ID) UnmarshalJSON(b []byte) error {
 	if string(b) == "null" {
 		return nil
@@ -210,23 +208,24 @@ func (id *ID) UnmarshalJSON(b []byte) error {
 	return id.UnmarshalText([]byte(s))
 }
 
-// Numbers are written in pairs of digits that stand in tables, from parts that
-// fit in 32 bits and do not wait for each other. One digit at a time, each needs
-// the quotient of the one before.
+// The functions below format IDs quickly. Formatting one digit at a time makes each division wait
+// for the previous quotient, so they instead split a number into independent 32-bit parts, and look
+// up two digits at a time in a table.
 
 const (
-	// pair62 is the number of pairs of base62 digits, five62 that of five digits.
+	// pair62 is 62^2, and five62 is 62^5.
 	pair62 = 62 * 62
 	five62 = pair62 * pair62 * 62
 
-	// millisLen is the length of every millisecond of an id in decimal.
+	// millisLen is the number of decimal digits in every ID's timestamp.
 	millisLen = 13
-	// entryRoom is how many bytes AppendEntry may write to: the millisecond, a '-', and
-	// eight digits, although a tail has at most seven.
+	// entryRoom is the number of bytes that AppendEntry may write: the timestamp, a dash, and the
+	// eight bytes that putTail writes.
 	entryRoom = millisLen + 1 + 8
 )
 
-// pairs62 and pairs10 are all two-digit numbers, with the first digit in the lower byte.
+// pairs62 and pairs10 map a number to its two ASCII digits in base 62 and base 10. The first digit
+// is in the low byte.
 var (
 	pairs62 = [pair62]uint16(pairsOf(digits))
 	pairs10 = [100]uint16(pairsOf(digits[:10]))
@@ -242,7 +241,7 @@ func pairsOf(digits string) []uint16 {
 	return table
 }
 
-// putBase62 writes the 11 digits of a payload.
+// putBase62 writes v as 11 base62 digits.
 func putBase62(dst []byte, v uint64) {
 	_ = dst[10]
 	rest := v / five62
@@ -258,7 +257,7 @@ func putFive62(dst []byte, v uint32) {
 	binary.LittleEndian.PutUint16(dst[3:], pairs62[v%pair62])
 }
 
-// putMillis writes the 13 digits of an id's millisecond.
+// putMillis writes ms as 13 decimal digits.
 func putMillis(dst []byte, ms uint64) {
 	_ = dst[millisLen-1]
 	high, low := uint32(ms/1e8), uint32(ms%1e8)
@@ -267,17 +266,17 @@ func putMillis(dst []byte, ms uint64) {
 	binary.LittleEndian.PutUint64(dst[5:], eight10(low))
 }
 
-// putTail writes a number below 100,000,000 without leading zeros and returns
-// how many digits it has. It touches eight bytes.
+// putTail writes v, which must be below 100,000,000, in decimal without leading zeros, and returns
+// the number of digits. It always overwrites eight bytes of dst.
 func putTail(dst []byte, v uint32) int {
 	all := eight10(v)
-	// The last digit stays, also when it is 0.
+	// Count the leading zero digits. Setting bit 56 keeps the last digit even if v is 0.
 	zeros := bits.TrailingZeros64(all^'0'*0x0101010101010101|1<<56) / 8
 	binary.LittleEndian.PutUint64(dst, all>>(8*zeros))
 	return 8 - zeros
 }
 
-// eight10 and four10 are that many digits as they stand in memory.
+// eightDigits returns v as eight ASCII decimal digits, packed in little-endian order.
 func eight10(v uint32) uint64 {
 	return uint64(four10(v/1e4)) | uint64(four10(v%1e4))<<32
 }

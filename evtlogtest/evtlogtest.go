@@ -1,8 +1,9 @@
-// Package evtlogtest helps to test programs that use evtlog: with a runtime on a log in
-// memory, without a Redis, and without sleeping.
+// Package evtlogtest provides utilities for testing applications that use evtlog. Tests run against
+// an in-memory log, so they need no Redis server.
 //
-// To test a handler alone, call it with a [Delivery]. To test the whole way from Append to the
-// handlers, start a runtime with [Start], and wait with [Drain]. [Age] tests delays and expiry.
+// To test a handler in isolation, call it with a [Delivery]. To test the path from an append to its
+// handlers, create a runtime with [Start], and wait for the handlers with [Drain]. To test delayed
+// delivery and expiry without sleeping, use [Age].
 package evtlogtest
 
 import (
@@ -22,20 +23,19 @@ import (
 	"github.com/evtlog/evtlog/runtime/entity"
 )
 
-// timeout is how long Drain and the end of a test wait.
+// timeout bounds Drain, Age and the shutdown at the end of a test.
 const timeout = 10 * time.Second
 
 // synctestYear is the year in which the clock of testing/synctest begins.
 const synctestYear = 2000
 
-// Start starts a runtime on a log of its own in memory, and stops it at the end of the test.
-// cfg.Redis is ignored. The test fails if the runtime does not start, or does not stop
-// within 10 seconds. Without a cfg.Logger, logs such as the errors of handlers go to the output
-// of the test.
+// Start starts a runtime with its own in-memory log, and stops the runtime when the test ends. The
+// test fails if the runtime cannot start, or takes more than 10 seconds to stop. cfg.Redis is
+// ignored. If cfg.Logger is nil, log messages, including handler errors, are written to the test's
+// output.
 //
-// For a program, the log behaves like one in Redis, except for durability and speed. Use a
-// real server for measurements and for tests of failures. Inside [testing/synctest.Test], Start
-// fails the test.
+// The in-memory log behaves like Redis except in durability and speed, so use a real server for
+// benchmarks and failure tests. Start cannot be used inside [testing/synctest.Test].
 func Start(t testing.TB, cfg runtime.Config) *runtime.Runtime {
 	t.Helper()
 	if time.Now().Year() == synctestYear {
@@ -50,7 +50,7 @@ func Start(t testing.TB, cfg runtime.Config) *runtime.Runtime {
 	server.SetClock(clock.Now)
 	cfg.Redis = runtime.Redis{URL: server.URL()}
 	var level slog.LevelVar
-	level.Set(slog.LevelError) // the start warns about the settings of the log in memory
+	level.Set(slog.LevelError) // suppress startup warnings about the in-process Redis's settings
 	defer level.Set(slog.LevelInfo)
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: &level}))
@@ -71,16 +71,20 @@ func Start(t testing.TB, cfg runtime.Config) *runtime.Runtime {
 	return rt
 }
 
-// clocks has the *testclock.Clock of each running *runtime.Runtime of [Start].
+// clocks maps each running *runtime.Runtime created by [Start] to its *testclock.Clock.
 var clocks sync.Map
 
-// Age makes all records of a runtime older by d, without waiting: it moves the clock of the log forward.
-// Later records get ids of that later time, so [evtlog.ID.Time] is then ahead of [time.Now].
+// Age advances the log's clock by d, which makes every existing record older without waiting. rt
+// must have been created by [Start]. Records appended afterwards use the advanced clock, so their
+// [evtlog.ID.Time] is ahead of [time.Now].
 //
-// Age returns once the streams are archived and trimmed, and their old records have expired. Records expire in steps, so pass
-// more than StreamConfig.Expire and a 24th of it. Delayed groups get the records that are due now: call
-// [Drain] to wait for their handlers. Timers keep the real time, such as those of retries, idle entities and
-// idempotency keys.
+// Age returns after the streams have been archived and trimmed, and expired records have been
+// removed. Expiry proceeds in steps, so to be sure that a record expires, pass more than Expire +
+// Expire/24, where Expire is the stream's setting. Delayed consumer groups receive the records that
+// have become due; call [Drain] to wait for their handlers.
+//
+// Age does not affect timers, such as retry backoffs, the idle timeout of entities and the lifetime
+// of idempotency keys.
 func Age(t testing.TB, rt *runtime.Runtime, d time.Duration) {
 	t.Helper()
 	clock, ok := clocks.Load(rt)
@@ -97,7 +101,7 @@ func Age(t testing.TB, rt *runtime.Runtime, d time.Duration) {
 	}
 }
 
-// Open is [runtime.Runtime.Open], and fails the test on an error.
+// Open opens a stream with [runtime.Runtime.Open], and fails the test on an error.
 func Open(t testing.TB, rt *runtime.Runtime, cfg runtime.StreamConfig) *runtime.Stream {
 	t.Helper()
 	s, err := rt.Open(t.Context(), cfg)
@@ -107,7 +111,7 @@ func Open(t testing.TB, rt *runtime.Runtime, cfg runtime.StreamConfig) *runtime.
 	return s
 }
 
-// Consume is [runtime.Group.Consume], and fails the test on an error.
+// Consume starts a consumer with [runtime.Group.Consume], and fails the test on an error.
 func Consume(t testing.TB, g *runtime.Group, handler evtlog.Handler, cfg runtime.ConsumerConfig) *runtime.Consumer {
 	t.Helper()
 	c, err := g.Consume(t.Context(), handler, cfg)
@@ -117,7 +121,7 @@ func Consume(t testing.TB, g *runtime.Group, handler evtlog.Handler, cfg runtime
 	return c
 }
 
-// Entities is [entity.Start], and fails the test on an error.
+// Entities starts a stream's entities with [entity.Start], and fails the test on an error.
 func Entities[S, E any](t testing.TB, stream *runtime.Stream, cfg entity.Config[S, E]) *entity.Entities[S, E] {
 	t.Helper()
 	entities, err := entity.Start(t.Context(), stream, cfg)
@@ -127,11 +131,12 @@ func Entities[S, E any](t testing.TB, stream *runtime.Stream, cfg entity.Config[
 	return entities
 }
 
-// Drain waits until every group of the runtime's consumers has handled all records of its
-// stream, those included that handlers append meanwhile. The test fails if that takes more
-// than 10 seconds, and the message names a group that is behind, with the last error of its
-// handler. A record whose handler fails again and again holds it up until it is dead-lettered:
-// give the consumer a short RetryMin and a small MaxDeliveries.
+// Drain waits until every group with a consumer in rt has handled all the records in its stream,
+// including records that handlers append in the meantime. After 10 seconds, Drain fails the test
+// with the name of an unfinished group and its handler's last error.
+//
+// If a handler keeps failing, Drain waits until the record is dead-lettered. To test that case,
+// configure the consumer with a short RetryMin and a small MaxDeliveries.
 func Drain(t testing.TB, rt *runtime.Runtime) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), timeout)
@@ -141,7 +146,7 @@ func Drain(t testing.TB, rt *runtime.Runtime) {
 	}
 }
 
-// Records returns all records of a stream, the oldest first.
+// Records returns all the records in a stream, oldest first. It fails the test if the read fails.
 func Records(t testing.TB, log *runtime.Stream) []evtlog.Record {
 	t.Helper()
 	var records []evtlog.Record
@@ -154,9 +159,9 @@ func Records(t testing.TB, log *runtime.Stream) []evtlog.Record {
 	return records
 }
 
-// Delivery returns the first delivery of a record with the given fields, for a test that
-// calls a handler itself. Change Attempts, Group or any other field as the test needs it.
-// Each call gives another ID.
+// Delivery returns a delivery with the given fields, for a test that calls a handler directly. The
+// delivery has a unique ID, the group "test" and an Attempts of 1. The test may change any of these
+// fields.
 func Delivery(stream evtlog.StreamName, fields ...evtlog.Field) evtlog.Delivery {
 	return evtlog.Delivery{
 		Record: evtlog.Record{ID: nextID(), Fields: fields},
@@ -164,10 +169,10 @@ func Delivery(stream evtlog.StreamName, fields ...evtlog.Field) evtlog.Delivery 
 	}
 }
 
-// NewArchive returns an empty archive in memory, for [runtime.StreamConfig.Archive].
+// NewArchive returns an empty in-memory archive, for use as [runtime.StreamConfig.Archive].
 func NewArchive() archive.Archive { return archivetest.NewMemory() }
 
-// ids makes the ids of deliveries. It is shared so that no two of them are equal.
+// ids is shared by all calls to Delivery, so that their IDs are unique.
 var ids evtid.Minter
 
 func nextID() evtid.ID {

@@ -12,7 +12,7 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-// shop is a program to be tested: it sends a mail for each order and counts them.
+// shop is the application under test. It records the recipient of each order's confirmation mail.
 type shop struct{ mails []string }
 
 type order struct {
@@ -27,7 +27,7 @@ func (s *shop) mail(_ context.Context, _ evtlog.Delivery, o order) error {
 	return nil
 }
 
-// A handler is a function: call it.
+// A handler is an ordinary function, so a test can call it without a runtime.
 func TestHandlerRefusesOrdersWithoutCustomer(t *testing.T) {
 	t.Parallel()
 	var s shop
@@ -40,7 +40,7 @@ func TestHandlerRefusesOrdersWithoutCustomer(t *testing.T) {
 	}
 }
 
-// Start and Drain test the way from Append to the handler.
+// Start and Drain test the whole path from Append to the handler.
 func TestOrdersAreMailed(t *testing.T) {
 	t.Parallel()
 	var s shop
@@ -56,7 +56,7 @@ func TestOrdersAreMailed(t *testing.T) {
 	}
 }
 
-// An archive in memory shows that a program finds what Redis no longer has.
+// With an in-memory archive, a test can read records that have been trimmed from Redis.
 func TestOldOrdersAreFound(t *testing.T) {
 	t.Parallel()
 	rt := evtlogtest.Start(t, runtime.Config{})
@@ -75,12 +75,12 @@ func TestOldOrdersAreFound(t *testing.T) {
 	}
 }
 
-// A record whose handler always fails ends in the dead stream.
+// A record whose handler always fails is moved to the dead-letter stream.
 func TestBadOrdersAreSetAside(t *testing.T) {
 	t.Parallel()
 	rt := evtlogtest.Start(t, runtime.Config{})
 	orders := evtlogtest.Open(t, rt, runtime.StreamConfig{Name: "shop/orders"})
-	handler := func(context.Context, evtlog.Delivery) error { return errors.New("the mail server is away") }
+	handler := func(context.Context, evtlog.Delivery) error { return errors.New("the mail server is down") }
 	evtlogtest.Consume(t, orders.Group("mail"), handler, runtime.ConsumerConfig{MaxDeliveries: 2, RetryMin: time.Millisecond, RetryMax: time.Millisecond})
 	if _, err := orders.Append(t.Context()); err != nil {
 		t.Fatal(err)

@@ -24,7 +24,8 @@ func TestStateIsANameInJSON(t *testing.T) {
 
 func TestNilObserverIsNotCalled(*testing.T) { notice.Observer(nil).Emit(notice.Trimmed{}) }
 
-// An Observer picks the notices that it needs. Give it to the runtime as runtime.Config.Observer.
+// An Observer uses a type switch to select the notices that it needs. In an application, set it as
+// runtime.Config.Observer.
 func ExampleObserver() {
 	var observer notice.Observer = func(n notice.Notice) {
 		switch n := n.(type) {
