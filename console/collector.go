@@ -149,7 +149,7 @@ func (c *collector) observe(e notice.Notice) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	switch e := e.(type) {
-	case notice.Folded:
+	case notice.Archived:
 		if s := c.streams[e.Stream]; s != nil {
 			s.watermark = e.To
 			s.changedAt = time.Now()

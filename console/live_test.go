@@ -120,7 +120,7 @@ func TestAnIdleStreamIsSampledOnceAMinute(t *testing.T) {
 		t.Errorf("%d samples in a minute with the list open", n)
 	}
 	c.viewers = 0
-	c.observe(notice.Folded{Stream: "cm/feed"})
+	c.observe(notice.Archived{Stream: "cm/feed"})
 	if n := samplesIn(2 * time.Second); n != 1 {
 		t.Errorf("%d samples after a new record", n)
 	}

@@ -43,7 +43,7 @@ func ExampleMinter() {
 	// Another writer, whose clock is 2 ms ahead, has appended to the stream.
 	top, _ := evtid.Make(now+2, 9, 0)
 	var m evtid.Minter
-	m.Rise(top)
+	m.Advance(top)
 	for range 2 {
 		id, _ := m.Mint(now, node)
 		fmt.Println(id.Entry(), top.Less(id))

@@ -203,11 +203,11 @@ func (e *ParseError) Error() string {
 
 // quote quotes s for an error message, and truncates long input.
 func quote(s string) string {
-	const most = 64
-	if len(s) <= most {
+	const maxLen = 64
+	if len(s) <= maxLen {
 		return strconv.Quote(s)
 	}
-	return fmt.Sprintf("%q… (%d bytes)", s[:most], len(s))
+	return fmt.Sprintf("%q… (%d bytes)", s[:maxLen], len(s))
 }
 
 // Unwrap returns e.Err.

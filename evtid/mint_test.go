@@ -35,7 +35,7 @@ func TestBurstCarriesIntoTheNextMillisecond(t *testing.T) {
 	var m evtid.Minter
 	last := evtid.ID{}
 	for i := range burst {
-		same := m.SameRun(noon, evtid.MaxNode)
+		same := m.NextIsConsecutive(noon, evtid.MaxNode)
 		id := mint(t, &m, noon, evtid.MaxNode)
 		if !last.Less(id) || id.Node() != evtid.MaxNode {
 			t.Fatalf("%s after %s", id, last)
@@ -67,9 +67,9 @@ func TestRise(t *testing.T) {
 		top, err := evtid.Make(noon, tt.topNode, tt.topSeq)
 		must(t, top, err)
 		var m evtid.Minter
-		m.Rise(top)
-		m.Rise(top.Prev())
-		m.Rise(evtid.ID{})
+		m.Advance(top)
+		m.Advance(top.Prev())
+		m.Advance(evtid.ID{})
 		if id := mint(t, &m, noon-5_000, node); id.UnixMilli() != noon+tt.later || id.Seq() != tt.wantSeq || id.Node() != node {
 			t.Errorf("%s: after %s comes %s", tt.name, top.Entry(), id.Entry())
 		}
@@ -91,7 +91,7 @@ func TestMintAgainstItsRule(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				m.Rise(top)
+				m.Advance(top)
 				high = evtid.Later(high, top)
 			},
 			"mint": func(t *rapid.T) {
@@ -130,7 +130,7 @@ func TestClockOutsideTheRange(t *testing.T) {
 		}
 	}
 	var m evtid.Minter
-	m.Rise(evtid.Max)
+	m.Advance(evtid.Max)
 	for range 2 {
 		if id, err := m.Mint(noon, evtid.MaxNode); !errors.Is(err, evtid.ErrOverflow) {
 			t.Errorf("above the largest id: %s, %v", id, err)

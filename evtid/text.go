@@ -262,14 +262,14 @@ func putMillis(dst []byte, ms uint64) {
 	_ = dst[millisLen-1]
 	high, low := uint32(ms/1e8), uint32(ms%1e8)
 	dst[0] = '0' + byte(high/1e4)
-	binary.LittleEndian.PutUint32(dst[1:], four10(high%1e4))
-	binary.LittleEndian.PutUint64(dst[5:], eight10(low))
+	binary.LittleEndian.PutUint32(dst[1:], fourDigits(high%1e4))
+	binary.LittleEndian.PutUint64(dst[5:], eightDigits(low))
 }
 
 // putTail writes v, which must be below 100,000,000, in decimal without leading zeros, and returns
 // the number of digits. It always overwrites eight bytes of dst.
 func putTail(dst []byte, v uint32) int {
-	all := eight10(v)
+	all := eightDigits(v)
 	// Count the leading zero digits. Setting bit 56 keeps the last digit even if v is 0.
 	zeros := bits.TrailingZeros64(all^'0'*0x0101010101010101|1<<56) / 8
 	binary.LittleEndian.PutUint64(dst, all>>(8*zeros))
@@ -277,10 +277,10 @@ func putTail(dst []byte, v uint32) int {
 }
 
 // eightDigits returns v as eight ASCII decimal digits, packed in little-endian order.
-func eight10(v uint32) uint64 {
-	return uint64(four10(v/1e4)) | uint64(four10(v%1e4))<<32
+func eightDigits(v uint32) uint64 {
+	return uint64(fourDigits(v/1e4)) | uint64(fourDigits(v%1e4))<<32
 }
 
-func four10(v uint32) uint32 {
+func fourDigits(v uint32) uint32 {
 	return uint32(pairs10[v/100]) | uint32(pairs10[v%100])<<16
 }

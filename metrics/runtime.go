@@ -213,7 +213,7 @@ func (c *noticeCounts) count(e notice.Notice) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	switch e := e.(type) {
-	case notice.Folded:
+	case notice.Archived:
 		s := c.stream(e.Stream)
 		s.archivedBatches++
 		s.archivedRecords += int64(e.Records)

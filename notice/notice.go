@@ -92,7 +92,7 @@ type Restarted struct {
 
 // Archived is reported after a batch of records has been copied from Redis and durably stored in
 // the archive.
-type Folded struct {
+type Archived struct {
 	// Stream is the name of the affected stream.
 	Stream evtlog.StreamName
 	// After (exclusive) and To (inclusive) bound the IDs in the batch. To is the new watermark, the
@@ -337,7 +337,7 @@ func (ServerWarning) notice()      {}
 func (SecondWriter) notice()       {}
 func (StateChanged) notice()       {}
 func (Restarted) notice()          {}
-func (Folded) notice()             {}
+func (Archived) notice()           {}
 func (Trimmed) notice()            {}
 func (Lost) notice()               {}
 func (Drained) notice()            {}

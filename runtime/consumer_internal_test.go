@@ -143,7 +143,7 @@ func TestEveryNoticeHasItsLine(t *testing.T) {
 	var passed int
 	observer := logged(slog.New(slog.NewTextHandler(&text, &slog.HandlerOptions{Level: slog.LevelDebug})), nil, func(notice.Notice) { passed++ })
 	notices := []notice.Notice{
-		notice.SecondWriter{}, notice.StateChanged{}, notice.Restarted{}, notice.Folded{}, notice.Trimmed{}, notice.Lost{}, notice.Drained{},
+		notice.SecondWriter{}, notice.StateChanged{}, notice.Restarted{}, notice.Archived{}, notice.Trimmed{}, notice.Lost{}, notice.Drained{},
 		notice.Reclaimed{}, notice.HandlerFailed{}, notice.DeadLettered{}, notice.GroupRecreated{}, notice.Unbranded{},
 		notice.ServerWarning{}, notice.ServerWarning{Cleared: true}, notice.Rewound{}, notice.GroupRestored{}, notice.PositionsNotStored{}, notice.GroupRepositioned{}, notice.GroupStartedAtEnd{}, notice.ForeignRecord{},
 	}

@@ -55,7 +55,7 @@ func TestPass(t *testing.T) {
 				t.Errorf("%d are left, want %d", got, c.left)
 			}
 			archived := 0
-			for _, f := range events[notice.Folded](w) {
+			for _, f := range events[notice.Archived](w) {
 				archived += f.Records
 			}
 			if archived != c.archived {

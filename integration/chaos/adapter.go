@@ -220,7 +220,7 @@ func eventEntry(e notice.Notice) entry {
 		return entry{What: lost, Stream: streamOf(e.Stream), Group: e.Group, After: e.After, To: e.To, Uncertain: e.Uncertain, Text: e.Reason}
 	case notice.Rewound:
 		return entry{What: rewound, Stream: streamOf(e.Stream), After: e.After, To: e.To}
-	case notice.Folded:
+	case notice.Archived:
 		return entry{What: folded, Stream: streamOf(e.Stream), After: e.After, To: e.To}
 	case notice.Trimmed:
 		return entry{What: trims, Stream: streamOf(e.Stream), To: e.Through, Count: int(e.Removed)}

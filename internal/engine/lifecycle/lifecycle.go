@@ -235,7 +235,7 @@ type firstRecords struct{}
 func (u *FirstUpload) Observer(next notice.Observer) notice.Observer {
 	return func(n notice.Notice) {
 		next.Emit(n)
-		folded, ok := n.(notice.Folded)
+		folded, ok := n.(notice.Archived)
 		if target := u.actor.Load(); ok && folded.After.IsZero() && target != nil {
 			target.Send(firstRecords{})
 		}
