@@ -100,13 +100,13 @@ func (c *console) runAction(ctx context.Context, a Action) (text string, err err
 	switch a.Do {
 	case Pause:
 		if a.DryRun {
-			return "Its members finish the records that they are handling, then pause.", nil
+			return "Its consumers finish the records that they are handling, then pause.", nil
 		}
 		_, err := operation.SetPaused{Stream: a.Stream, Group: a.Group, Paused: true}.Run(ctx, sys)
 		return "Paused.", err
 	case Resume:
 		if a.DryRun {
-			return "Its members continue where they stopped.", nil
+			return "Its consumers continue where they stopped.", nil
 		}
 		_, err := operation.SetPaused{Stream: a.Stream, Group: a.Group}.Run(ctx, sys)
 		return "Resumed.", err
@@ -123,7 +123,7 @@ func (c *console) runAction(ctx context.Context, a Action) (text string, err err
 		return c.retryAll(ctx, sys, a)
 	case RetryNow:
 		if a.DryRun {
-			return "Ends the pause before the record's next attempt.", nil
+			return "Skips the backoff before the record's next attempt.", nil
 		}
 		_, err := operation.RetryNow{Stream: a.Stream, Group: a.Group, Record: a.Record}.Run(ctx, sys)
 		return "Asked for the next attempt of " + a.Record.String() + ".", err
@@ -150,7 +150,7 @@ func (c *console) retryOrDrop(ctx context.Context, sys *operation.System, a Acti
 	case len(letters) == 0:
 		return "", fmt.Errorf("the dead letter %s is gone: it was already retried or dropped", a.DeadLetter)
 	case a.Do == Drop && a.DryRun:
-		return "Takes the letter off this list. The record itself stays in the log.", nil
+		return "Takes the dead letter off this list. The record itself stays in the log.", nil
 	case a.Do == Drop:
 		return "Dropped.", nil
 	case a.DryRun:

@@ -45,7 +45,7 @@ type site struct {
 	feed  *runtime.Stream
 }
 
-func serve(t *testing.T, opts Options, handler evtlog.Handler) site {
+func newSite(t *testing.T, opts Options, handler evtlog.Handler) site {
 	t.Helper()
 	srv := redistest.Start(t)
 	store, err := archivefile.Open(filepath.Join(t.TempDir(), "archive.db"))
@@ -79,7 +79,7 @@ func serve(t *testing.T, opts Options, handler evtlog.Handler) site {
 	return site{Server: web, t: t, redis: srv, rt: rt, feed: rt.Stream("cm/feed")}
 }
 
-func ok(context.Context, evtlog.Delivery) error { return nil }
+func acknowledge(context.Context, evtlog.Delivery) error { return nil }
 
 // append appends n records and returns their ids.
 func (s site) append(n int) (ids []evtid.ID) {
@@ -113,8 +113,8 @@ func (s site) get(path string, into any) (status int, text string) {
 	return res.StatusCode, string(body)
 }
 
-// events returns what the page is sent, by name, until stop is true.
-func (s site) events(path, lastID string, stop func(name, id, data string) bool) {
+// readEvents passes each server-sent event to stop, until stop returns true.
+func (s site) readEvents(path, lastID string, stop func(name, id, data string) bool) {
 	s.t.Helper()
 	ctx, cancel := context.WithTimeout(s.t.Context(), wait.Timeout)
 	defer cancel()
@@ -147,9 +147,9 @@ func (s site) events(path, lastID string, stop func(name, id, data string) bool)
 	s.t.Fatalf("the events of %s ended: %v", path, lines.Err())
 }
 
-func TestRecords(t *testing.T) {
+func TestRecordsArePagedAndSearchedAcrossTiers(t *testing.T) {
 	t.Parallel()
-	s := serve(t, Options{}, ok)
+	s := newSite(t, Options{}, acknowledge)
 	ids := s.append(100)
 	if err := s.feed.ArchiveAndTrim(t.Context()); err != nil {
 		t.Fatal(err)
@@ -201,13 +201,13 @@ func TestRecords(t *testing.T) {
 	}
 }
 
-func TestLiveSendsOnlyWhatIsNewAfterABreak(t *testing.T) {
+func TestLiveUpdatesResumeAfterReconnect(t *testing.T) {
 	t.Parallel()
-	s := serve(t, Options{}, ok)
+	s := newSite(t, Options{}, acknowledge)
 	s.append(5)
 	var last string
 	var f frame
-	s.events("live?stream=cm/feed", "", func(name, id, data string) bool {
+	s.readEvents("live?stream=cm/feed", "", func(name, id, data string) bool {
 		if name != "frame" {
 			return false
 		}
@@ -222,7 +222,7 @@ func TestLiveSendsOnlyWhatIsNewAfterABreak(t *testing.T) {
 		t.Errorf("the group is %+v", g)
 	}
 	s.append(2)
-	s.events("live?stream=cm/feed", last, func(name, _, data string) bool {
+	s.readEvents("live?stream=cm/feed", last, func(name, _, data string) bool {
 		if name != "frame" {
 			return false
 		}
@@ -239,10 +239,10 @@ func TestLiveSendsOnlyWhatIsNewAfterABreak(t *testing.T) {
 
 func TestUnknownLagIsNeverZero(t *testing.T) {
 	t.Parallel()
-	s := serve(t, Options{}, ok)
+	s := newSite(t, Options{}, acknowledge)
 	s.append(5)
 	known := false
-	s.events("live", "", func(name, _, data string) bool {
+	s.readEvents("live", "", func(name, _, data string) bool {
 		if name != "streams" {
 			return false
 		}
@@ -266,17 +266,17 @@ func TestUnknownLagIsNeverZero(t *testing.T) {
 	})
 }
 
-func TestDeadLetters(t *testing.T) {
+func TestDeadLetterIsListedAndRetriedOnce(t *testing.T) {
 	t.Parallel()
 	var failed atomic.Bool
-	s := serve(t, Options{Authorize: func(*http.Request, Action) error { return nil }}, func(context.Context, evtlog.Delivery) error {
+	s := newSite(t, Options{Authorize: func(*http.Request, Action) error { return nil }}, func(context.Context, evtlog.Delivery) error {
 		if failed.Swap(true) {
 			return nil
 		}
 		return evtlog.Dead("no address")
 	})
 	ids := s.append(1)
-	s.events("live?stream=cm/feed", "", func(name, _, data string) bool {
+	s.readEvents("live?stream=cm/feed", "", func(name, _, data string) bool {
 		return name == "frame" && strings.Contains(data, `"dead":1`)
 	})
 	var letters []deadLetterRow
@@ -295,14 +295,14 @@ func TestDeadLetters(t *testing.T) {
 	if status, text := s.post(retry); status != http.StatusConflict || !strings.Contains(text, "is gone") {
 		t.Errorf("a second retry: %d %s", status, text)
 	}
-	s.events("live?stream=cm/feed", "", func(name, _, data string) bool {
+	s.readEvents("live?stream=cm/feed", "", func(name, _, data string) bool {
 		return name == "frame" && strings.Contains(data, `"total":1`) && strings.Contains(data, `"dead":0`)
 	})
 }
 
 func TestPagesLoadNothingFromElsewhere(t *testing.T) {
 	t.Parallel()
-	s := serve(t, Options{}, ok)
+	s := newSite(t, Options{}, acknowledge)
 	res, err := s.Client().Get(s.URL + "/ops/console/")
 	if err != nil {
 		t.Fatal(err)
@@ -318,15 +318,15 @@ func TestPagesLoadNothingFromElsewhere(t *testing.T) {
 	}
 }
 
-func TestNewRefuses(t *testing.T) {
+func TestNewRejectsNilRuntime(t *testing.T) {
 	if _, err := New(nil, Options{}); err == nil {
 		t.Error("a console without a runtime was made")
 	}
 }
 
-func TestARecordThatCannotBeReadIsNotCalledAbsent(t *testing.T) {
+func TestUnreachableRecordIsNotReportedAsMissing(t *testing.T) {
 	t.Parallel()
-	s := serve(t, Options{}, ok)
+	s := newSite(t, Options{}, acknowledge)
 	path := "record?stream=cm/feed&id=" + s.append(1)[0].String()
 	if err := s.feed.ArchiveAndTrim(wait.Context(t)); err != nil {
 		t.Fatal(err)
@@ -379,18 +379,18 @@ func (s site) post(a Action, header ...string) (status int, text string) {
 	return res.StatusCode, string(reply)
 }
 
-func TestActions(t *testing.T) {
+func TestActionsAreAuthorizedAndReportTheirResult(t *testing.T) {
 	t.Parallel()
 	var asked []string
-	s := serve(t, Options{Authorize: func(r *http.Request, a Action) error {
+	s := newSite(t, Options{Authorize: func(r *http.Request, a Action) error {
 		asked = append(asked, a.Do)
 		if r.Header.Get("X-User") != "ada" {
 			return errors.New("log in first")
 		}
 		return nil
-	}}, ok)
+	}}, acknowledge)
 	s.append(5)
-	s.events("live?stream=cm/feed", "", func(name, _, data string) bool {
+	s.readEvents("live?stream=cm/feed", "", func(name, _, data string) bool {
 		return name == "frame" && strings.Contains(data, `"total":5`) && strings.Contains(data, `"lag":0,"known":true`)
 	})
 	pause := Action{Do: Pause, Stream: "cm/feed", Group: "notify"}
@@ -427,7 +427,7 @@ func TestActions(t *testing.T) {
 
 func TestReadOnlyUnlessAuthorized(t *testing.T) {
 	t.Parallel()
-	s := serve(t, Options{}, ok)
+	s := newSite(t, Options{}, acknowledge)
 	if status, text := s.post(Action{Do: Pause, Stream: "cm/feed", Group: "notify"}); status != http.StatusForbidden || !strings.Contains(text, "read only") {
 		t.Errorf("%d %s", status, text)
 	}
@@ -436,13 +436,13 @@ func TestReadOnlyUnlessAuthorized(t *testing.T) {
 	}
 }
 
-func TestStreamThatOpensLaterAndCloses(t *testing.T) {
+func TestConsoleTracksStreamsAsTheyOpenAndClose(t *testing.T) {
 	t.Parallel()
-	s := serve(t, Options{}, ok)
+	s := newSite(t, Options{}, acknowledge)
 	later := evtlogtest.Open(t, s.rt, runtime.StreamConfig{Name: "cm/later"})
-	evtlogtest.Consume(t, later.Group("g"), ok, runtime.ConsumerConfig{})
+	evtlogtest.Consume(t, later.Group("g"), acknowledge, runtime.ConsumerConfig{})
 	s.redis.Do("SADD", redislog.PausedKey(later.Name()), "g") // as another process pauses it
-	s.events("live?stream=cm/later", "", func(_, _, data string) bool { return strings.Contains(data, `"paused":true`) })
+	s.readEvents("live?stream=cm/later", "", func(_, _, data string) bool { return strings.Contains(data, `"paused":true`) })
 	err := later.Close(t.Context())
 	if status, text := s.get("records?stream=cm/later", nil); err != nil || status != http.StatusNotFound {
 		t.Errorf("after Close: %v, %d %s", err, status, text)
@@ -451,7 +451,7 @@ func TestStreamThatOpensLaterAndCloses(t *testing.T) {
 
 func TestMisspeltDryRunChangesNothing(t *testing.T) {
 	t.Parallel()
-	s := serve(t, Options{Authorize: func(*http.Request, Action) error { return nil }}, ok)
+	s := newSite(t, Options{Authorize: func(*http.Request, Action) error { return nil }}, acknowledge)
 	body := `{"do":"pause","stream":"cm/feed","group":"notify","dryrun":true}`
 	res, err := s.Client().Post(s.URL+"/ops/console/act", "application/json", strings.NewReader(body))
 	if err != nil {
@@ -466,12 +466,11 @@ func TestMisspeltDryRunChangesNothing(t *testing.T) {
 // perSecond is how many records a second are appended.
 const perSecond = 5000
 
-// TestPageUnderLoad appends 5,000 records a second while a browser shows the stream. The
-// page must show only a few of them, and must not keep what it has shown.
-func TestPageUnderLoad(t *testing.T) {
+// The test appends 5,000 records per second while a browser displays the stream.
+func TestPageBoundsRowsAndMemoryUnderLoad(t *testing.T) {
 	t.Parallel()
 	tools.Test(t)
-	s := serve(t, Options{}, ok)
+	s := newSite(t, Options{}, acknowledge)
 	ctx, cancel := context.WithCancel(t.Context())
 	var flood sync.WaitGroup
 	defer flood.Wait()

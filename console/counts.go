@@ -427,7 +427,8 @@ func (s *scan) between(ctx context.Context) reverseReader {
 // others. If the archive is unavailable it reads all records, because Redis may still store them.
 func (s *scan) counter(ctx context.Context, log *runtime.Stream, e extents) holeCounter {
 	read := s.between(ctx).countHole
-	if !e.hasArchive || e.archiveErr != nil {
+	archiveAvailable := e.hasArchive && e.archiveErr == nil
+	if !archiveAvailable {
 		return read
 	}
 	return func(hole span, boundaries []evtid.ID, limit int64) ([]span, error) {

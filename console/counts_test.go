@@ -43,7 +43,7 @@ func evenIDs(budget *int) reverseReader {
 	}
 }
 
-func TestBlocksAreExactOrSaySo(t *testing.T) {
+func TestSpanCountsAreExactOrMarkedAsLowerBounds(t *testing.T) {
 	rnd, spans := rand.New(rand.NewPCG(1, 2)), spanCache{}
 	for range 300 {
 		boundaries := make([]evtid.ID, 2+rnd.IntN(6))
@@ -78,7 +78,7 @@ func TestShrinkKeepsTheSum(t *testing.T) {
 	}
 	spans.shrink()
 	if len(spans) > maxSpans/2 || spans.sum(idOf(0), idOf(2*maxSpans)) != (count{2 * maxSpans * spanRecords, true}) {
-		t.Errorf("%d blocks are left", len(spans))
+		t.Errorf("%d spans are left", len(spans))
 	}
 }
 
@@ -101,11 +101,11 @@ func must(t *testing.T, err error) {
 
 func TestCountsFollowExpiryAndLoss(t *testing.T) {
 	t.Parallel()
-	s := serve(t, Options{}, ok)
+	s := newSite(t, Options{}, acknowledge)
 	s.wantCounts("the start", "cm/feed", 0, 0)
 	ids := s.append(100)
 	must(t, s.feed.ArchiveAndTrim(t.Context()))
-	s.wantCounts("a sweep", "cm/feed", 100, 0)
+	s.wantCounts("archiving", "cm/feed", 100, 0)
 	must(t, s.feed.Admin().Archive().Drop(t.Context(), "cm/feed", archive.Floor{Deleted: ids[9]}))
 	s.wantCounts("an expiry", "cm/feed", 90, 0)
 	s.redis.Do("FLUSHALL")
@@ -118,9 +118,9 @@ func TestCountsFollowExpiryAndLoss(t *testing.T) {
 	}
 }
 
-func TestRecordsFromBeforeTheStartAreNotTakenForArchived(t *testing.T) {
+func TestUnarchivedRecordsAreCountedAfterRestart(t *testing.T) {
 	t.Parallel()
-	s := serve(t, Options{}, ok)
+	s := newSite(t, Options{}, acknowledge)
 	store := s.feed.Admin().Archive()
 	s.append(50)
 	must(t, errors.Join(s.feed.ArchiveAndTrim(t.Context()), s.feed.Close(t.Context())))
@@ -133,7 +133,7 @@ func TestRecordsFromBeforeTheStartAreNotTakenForArchived(t *testing.T) {
 
 func TestCountsAndTiersFollowAnErasure(t *testing.T) {
 	t.Parallel()
-	s := serve(t, Options{}, ok)
+	s := newSite(t, Options{}, acknowledge)
 	store, err := history.New(archivetest.NewMemory(), history.Config{Bucket: t.TempDir()})
 	must(t, err)
 	log := evtlogtest.Open(t, s.rt, runtime.StreamConfig{Name: "orders", Archive: store})
@@ -154,9 +154,9 @@ func TestCountsAndTiersFollowAnErasure(t *testing.T) {
 	}
 }
 
-func TestRangeOfATrimmedStreamWithoutArchive(t *testing.T) {
+func TestCountsFollowTrimsWithoutArchive(t *testing.T) {
 	t.Parallel()
-	s := serve(t, Options{}, ok)
+	s := newSite(t, Options{}, acknowledge)
 	s.feed = evtlogtest.Open(t, s.rt, runtime.StreamConfig{Name: "cm/plain"})
 	s.append(20)
 	for _, keep := range []int64{20, 5, 0} {
@@ -171,7 +171,7 @@ func TestRangeOfATrimmedStreamWithoutArchive(t *testing.T) {
 
 func TestSearchSaysHowFarItHasRead(t *testing.T) {
 	t.Parallel()
-	s := serve(t, Options{}, ok)
+	s := newSite(t, Options{}, acknowledge)
 	ids := s.append(30)
 	p, err := readPage(t.Context(), &scan{log: s.feed, records: 10, bytes: scanBytes}, evtlog.Window{}, "n=19")
 	if err != nil || len(p.Records) != 0 || p.Read != 10 || p.Reached != ids[20].UnixMilli() {
@@ -185,7 +185,7 @@ func TestSearchSaysHowFarItHasRead(t *testing.T) {
 
 func TestRangeWithinABarLeavesTheBarCounted(t *testing.T) {
 	t.Parallel()
-	s := serve(t, Options{}, ok)
+	s := newSite(t, Options{}, acknowledge)
 	ids := s.append(20)
 	q := countQuery{boundaries: []evtid.ID{{}, evtid.Max}, window: evtlog.Window{After: ids[4], To: ids[9]}, limit: countLimit}
 	if got := new(counter).count(t.Context(), s.feed, q); got.Bars[0] != 20 || got.Range != (count{5, true}) || !got.Unarchived.Exact {
@@ -193,21 +193,21 @@ func TestRangeWithinABarLeavesTheBarCounted(t *testing.T) {
 	}
 }
 
-// unread is an archive that counts its reads.
-type unread struct {
+// readCountingArchive is an archive that counts its reads.
+type readCountingArchive struct {
 	archive.Archive
 	reads atomic.Int64
 }
 
-func (a *unread) Read(ctx context.Context, stream evtlog.StreamName, r archive.Range) iter.Seq2[evtlog.Record, error] {
+func (a *readCountingArchive) Read(ctx context.Context, stream evtlog.StreamName, r archive.Range) iter.Seq2[evtlog.Record, error] {
 	a.reads.Add(1)
 	return a.Archive.Read(ctx, stream, r)
 }
 
 func TestArchivedRecordsAreCountedWithoutARead(t *testing.T) {
 	t.Parallel()
-	s := serve(t, Options{}, ok)
-	store := &unread{Archive: archivetest.NewMemory()}
+	s := newSite(t, Options{}, acknowledge)
+	store := &readCountingArchive{Archive: archivetest.NewMemory()}
 	_, err := store.Append(t.Context(), "cm/old", evtid.ID{}, archivetest.Records(1, 5000))
 	must(t, err)
 	log := evtlogtest.Open(t, s.rt, runtime.StreamConfig{Name: "cm/old", Archive: store, ReadOnly: true})
@@ -218,13 +218,13 @@ func TestArchivedRecordsAreCountedWithoutARead(t *testing.T) {
 	}
 }
 
-// unwritable is an archive that rejects appends until writable is set.
-type unwritable struct {
+// unwritableArchive is an archive that rejects appends until writable is set.
+type unwritableArchive struct {
 	archive.Archive
 	writable atomic.Bool
 }
 
-func (a *unwritable) Append(ctx context.Context, stream evtlog.StreamName, prev evtid.ID, records []evtlog.Record) (evtid.ID, error) {
+func (a *unwritableArchive) Append(ctx context.Context, stream evtlog.StreamName, prev evtid.ID, records []evtlog.Record) (evtid.ID, error) {
 	if !a.writable.Load() {
 		return evtid.ID{}, errors.New("the disk is full")
 	}
@@ -233,8 +233,8 @@ func (a *unwritable) Append(ctx context.Context, stream evtlog.StreamName, prev 
 
 func TestRecordHiddenByCommitIsCountedOnceArchived(t *testing.T) {
 	t.Parallel()
-	s := serve(t, Options{}, ok)
-	store := &unwritable{Archive: archivetest.NewMemory()}
+	s := newSite(t, Options{}, acknowledge)
+	store := &unwritableArchive{Archive: archivetest.NewMemory()}
 	log := evtlogtest.Open(t, s.rt, runtime.StreamConfig{Name: "cm/committed", Archive: store, Durability: runtime.Commit})
 	s.redis.Do("XADD", log.Name().Key(), "*", "n", "1")
 	var c counter

@@ -13,7 +13,7 @@ import (
 	"github.com/evtlog/evtlog/runtime/embedded"
 )
 
-// A program mounts the console beside its own pages, and says who may change something.
+// This example mounts the console under a prefix, and allows only one user to make changes.
 func Example() {
 	dir, err := os.MkdirTemp("", "events")
 	must(err)

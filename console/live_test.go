@@ -18,7 +18,7 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-func TestTreeOfManyStreamsIsShortAndBeginsWithTrouble(t *testing.T) {
+func TestComponentTreeIsTruncatedAndListsUnhealthyFirst(t *testing.T) {
 	all := []runtime.Component{
 		{Path: "redis/settings", State: notice.Ready},
 		{Path: "stream/q/s999/group/mail/mail-1", State: notice.Degraded, Err: errors.New("timeout")},
@@ -58,7 +58,7 @@ func TestMarkOf(t *testing.T) {
 	}
 }
 
-func TestAskNodes(t *testing.T) {
+func TestQueryNodes(t *testing.T) {
 	t.Parallel()
 	nodes := queryNodes(t.Context(), Options{Nodes: []string{"a", "b", "c"}, NodeStatus: func(_ context.Context, address string) (archive.NodeStatus, error) {
 		switch address {
@@ -80,8 +80,8 @@ func TestAskNodes(t *testing.T) {
 	}
 }
 
-// A page whose access was revoked must not keep its feed.
-func TestFeedEndsAfterAMinute(t *testing.T) {
+// Reconnecting forces a page to authenticate again, so that revoked access takes effect.
+func TestEventStreamEndsAfterAMinute(t *testing.T) {
 	t.Parallel()
 	rt := evtlogtest.Start(t, runtime.Config{})
 	evtlogtest.Open(t, rt, runtime.StreamConfig{Name: "cm/feed"})
@@ -126,7 +126,7 @@ func TestAnIdleStreamIsSampledOnceAMinute(t *testing.T) {
 	}
 }
 
-func TestListsKeepLittleOfALargeRecord(t *testing.T) {
+func TestListsTruncateLargeRecords(t *testing.T) {
 	large := evtlog.Record{Fields: slices.Repeat([]evtlog.Field{evtlog.F("a", strings.Repeat("x", 1000))}, 1000)}
 	if kept := len(fmt.Sprint(recordOf(large))); kept > 10_000 {
 		t.Errorf("a list keeps %d bytes", kept)

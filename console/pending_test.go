@@ -31,7 +31,7 @@ func pendingRecords(n int, now time.Time) func(func(runtime.PendingRecord, error
 	}
 }
 
-func TestThePendingListLeadsWithFailuresAndSaysWhatItLeavesOut(t *testing.T) {
+func TestPendingListShowsFailuresFirstAndReportsTruncation(t *testing.T) {
 	t.Parallel()
 	now := time.Now()
 	list, err := listPending(pendingRecords(500, now), now)
@@ -44,21 +44,21 @@ func TestThePendingListLeadsWithFailuresAndSaysWhatItLeavesOut(t *testing.T) {
 	if list, _ := listPending(pendingRecords(maxPendingScanned+1, now), now); list.All || list.Read != maxPendingScanned {
 		t.Errorf("of a long list %d were read, all: %t", list.Read, list.All)
 	}
-	away := func(yield func(runtime.PendingRecord, error) bool) {
-		yield(runtime.PendingRecord{}, errors.New("away"))
+	failing := func(yield func(runtime.PendingRecord, error) bool) {
+		yield(runtime.PendingRecord{}, errors.New("unavailable"))
 	}
-	if _, err := listPending(away, now); err == nil {
+	if _, err := listPending(failing, now); err == nil {
 		t.Error("an error passes for an empty list")
 	}
 }
 
-func TestRedisCountsThePendingRecordsOfAMember(t *testing.T) {
+func TestConsumerPendingCountComesFromRedis(t *testing.T) {
 	t.Parallel()
 	own := []consumerStatus{{Name: "member-ordered", Pending: -1}, {Pending: -1}} // the second one stands by
 	if all := mergeConsumers(own, []consumerStatus{{Name: "member-ordered", Pending: 1}}); all[0].Pending != 1 || all[1].Pending != 0 {
-		t.Errorf("the members are %+v", all)
+		t.Errorf("the consumers are %+v", all)
 	}
 	if all := mergeConsumers(own, nil); all[0].Pending != -1 {
-		t.Errorf("without a reply the members are %+v", all)
+		t.Errorf("without a reply the consumers are %+v", all)
 	}
 }

@@ -69,7 +69,7 @@ func TestADelayedGroupIsBehindFromWhenItsRecordWasDue(t *testing.T) {
 	}
 }
 
-func TestAMemberThatSendsOnlyHeartbeatsIsNotDown(t *testing.T) {
+func TestDelayedConsumerThatSendsOnlyHeartbeatsIsNotDown(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
 		delay, idle time.Duration

@@ -38,7 +38,7 @@ func TestABodyIsNotDecodedWhileAllSlotsAreTaken(t *testing.T) {
 	large := "[" + strings.Repeat("1,", smallBodyBytes) + "x]"
 	takeAll(s.h.decoders.large)
 	want("a large body", large, "", statusClientClosedRequest)
-	want("a compressed body", packed(large), "gzip", statusClientClosedRequest)
+	want("a compressed body", gzipped(large), "gzip", statusClientClosedRequest)
 	want("a small body beside large ones", "x", "", 400)
 	takeAll(s.h.decoders.small)
 	want("a small body", "x", "", statusClientClosedRequest)

@@ -133,7 +133,7 @@ func (h *Handler) parseAppend(r *http.Request, query url.Values, stream *runtime
 		return nil, err
 	}
 	if q.producer != nil && q.precondition != (evtlog.Precondition{}) {
-		return nil, badRequest("a producer's numbers already guard its batches; send it without Idempotency-Key and if-last")
+		return nil, badRequest("a producer's numbers already deduplicate and order its batches; send it without Idempotency-Key and if-last")
 	}
 	return q, nil
 }

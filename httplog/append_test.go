@@ -42,7 +42,7 @@ func TestAppend(t *testing.T) {
 	}
 }
 
-func TestAnyJSONComesBack(t *testing.T) {
+func TestAnyJSONValueRoundTrips(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, Options{})
 	for body, want := range map[string]string{
@@ -94,9 +94,7 @@ func TestAuthorize(t *testing.T) {
 	s.get("/cm/feed", "Authorization", "x").want(t, "read", 200, "[]")
 }
 
-// TestOtherOrigins: a browser gives pages of other origins nothing, and does not let
-// them append, unless the options name them.
-func TestOtherOrigins(t *testing.T) {
+func TestOnlyListedOriginsAreAllowed(t *testing.T) {
 	t.Parallel()
 	const friend, stranger = "https://game.example.com", "https://evil.example.com"
 	s := newSite(t, Options{Origins: []string{friend}})
@@ -115,7 +113,7 @@ func TestOtherOrigins(t *testing.T) {
 	}
 }
 
-func TestOptions(t *testing.T) {
+func TestNewRejectsInvalidOptions(t *testing.T) {
 	for name, o := range map[string]Options{
 		"Options.Authorize":  {},
 		"Options.MaxLive":    {Authorize: Public, MaxLive: -1},
@@ -129,14 +127,15 @@ func TestOptions(t *testing.T) {
 	}
 }
 
-// overloadedLog ends an append as the publisher does if it has waited until its deadline.
+// overloadedLog fails every append with the error that the publisher returns after a timeout in its
+// queue.
 type overloadedLog struct{ runtime.Log }
 
 func (overloadedLog) Append(context.Context, ...evtlog.Field) (evtlog.ID, error) {
 	return evtlog.ID{}, fmt.Errorf("%w: %w", evtlog.ErrOverloaded, context.DeadlineExceeded)
 }
 
-func TestAnAppendThatTimesOutUnderOverloadIsToBeRepeated(t *testing.T) {
+func TestOverloadedAppendReturnsRetryAfter(t *testing.T) {
 	t.Parallel()
 	h, err := New(nil, Options{Authorize: Public})
 	if err != nil {

@@ -17,7 +17,7 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-func packed(text string) string {
+func gzipped(text string) string {
 	var out bytes.Buffer
 	w := gzip.NewWriter(&out)
 	_, _ = io.WriteString(w, text)
@@ -25,24 +25,24 @@ func packed(text string) string {
 	return out.String()
 }
 
-func TestWhatSendersSend(t *testing.T) {
+func TestBodyFormatsAndEncodingsAreValidated(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, Options{MaxBody: 100_000})
 	const contentType, encoding = "Content-Type", "Content-Encoding"
-	whole := packed(`"cut"`)
+	whole := gzipped(`"cut"`)
 	for name, c := range map[string]struct {
 		body    string
 		headers []string
 		status  int
 		text    string
 	}{
-		"a bomb":              {packed(strings.Repeat(" ", 2<<20) + "1"), []string{encoding, "gzip"}, 413, "unpacked body is too large"},
-		"one byte too many":   {packed(strings.Repeat(" ", 100_000) + "1"), []string{encoding, "gzip"}, 413, "at most 100000"},
+		"a bomb":              {gzipped(strings.Repeat(" ", 2<<20) + "1"), []string{encoding, "gzip"}, 413, "unpacked body is too large"},
+		"one byte too many":   {gzipped(strings.Repeat(" ", 100_000) + "1"), []string{encoding, "gzip"}, 413, "at most 100000"},
 		"gzip that is cut":    {whole[:len(whole)-2], []string{encoding, "gzip"}, 400, "not valid gzip"},
 		"bytes behind gzip":   {whole + "[1]", []string{encoding, "gzip"}, 400, "not valid gzip"},
 		"no gzip":             {`1`, []string{encoding, "gzip"}, 400, "not valid gzip"},
 		"brotli":              {`1`, []string{encoding, "br"}, 415, "br is not supported; send gzip"},
-		"two encodings":       {packed(packed(`1`)), []string{encoding, "gzip, gzip"}, 415, "send gzip"},
+		"two encodings":       {gzipped(gzipped(`1`)), []string{encoding, "gzip, gzip"}, 415, "send gzip"},
 		"text":                {`1`, []string{contentType, "text/plain"}, 415, "application/json, as a type that ends in +json, or as application/x-ndjson"},
 		"no type":             {`1`, []string{contentType, "/"}, 415, "application/json"},
 		"another charset":     {`1`, []string{contentType, "application/json; charset=utf-16"}, 415, "utf-16"},
@@ -60,8 +60,8 @@ func TestWhatSendersSend(t *testing.T) {
 	s.do("POST", "/cm/feed?records", `{}`, "ce-id", "7").want(t, "a CloudEvent as records", 400, "one event")
 	s.wantLength(0)
 
-	s.do("POST", "/cm/feed", packed(strings.Repeat(" ", 99_999)+"1"), encoding, "gzip").want(t, "the limit", 204, "")
-	s.do("POST", "/cm/feed", packed("[2, 3]\r\n\n")+packed(`{"n": 4}`), encoding, "gzip", contentType, ndjsonType).want(t, "lines", 204, "")
+	s.do("POST", "/cm/feed", gzipped(strings.Repeat(" ", 99_999)+"1"), encoding, "gzip").want(t, "the limit", 204, "")
+	s.do("POST", "/cm/feed", gzipped("[2, 3]\r\n\n")+gzipped(`{"n": 4}`), encoding, "gzip", contentType, ndjsonType).want(t, "lines", 204, "")
 	s.do("POST", "/cm/feed?records", `{"key":"a","data":5}`+"\n", contentType, ndjsonType).want(t, "lines of records", 204, "")
 	s.wantEvents("/cm/feed?", `[1,[2,3],{"n":4},5]`)
 	if used := s.h.requestBudget.used.Load(); used != 0 {
@@ -88,9 +88,9 @@ func TestALongBatchIsAppendedInParts(t *testing.T) {
 	s.wantLength(0)
 	first := s.do("POST", "/cm/feed", long, "Idempotency-Key", "1")
 	first.wantHeader(t, "1,200 records", 204, "Idempotent-Replayed", "")
-	repeat := s.do("POST", "/cm/feed", long, "Idempotency-Key", "1")
-	repeat.wantHeader(t, "a repeat", 204, "Idempotent-Replayed", "true")
-	repeat.wantHeader(t, "a repeat", 204, "Stream-Next-Offset", first.next())
+	retry := s.do("POST", "/cm/feed", long, "Idempotency-Key", "1")
+	retry.wantHeader(t, "a retry", 204, "Idempotent-Replayed", "true")
+	retry.wantHeader(t, "a retry", 204, "Stream-Next-Offset", first.next())
 	s.do("POST", "/cm/feed", numbers(0, 1100), "Idempotency-Key", "1").want(t, "another end", 422, "other records")
 	s.wantEvents("/cm/feed?", long)
 
@@ -99,7 +99,7 @@ func TestALongBatchIsAppendedInParts(t *testing.T) {
 	s.wantLength(1202)
 }
 
-func TestARepeatOfALongBatchIsComparedAsAWhole(t *testing.T) {
+func TestRetryOfLargeBatchIsComparedAsAWhole(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, Options{})
 	for i, c := range []struct{ first, second int }{{500, 700}, {1000, 1100}, {700, 500}} {
@@ -111,25 +111,25 @@ func TestARepeatOfALongBatchIsComparedAsAWhole(t *testing.T) {
 		path += "-producer"
 		s.produce(path, 0, 0, first).want(t, "the first batch", 200, "")
 		s.produce(path, 0, 0, second).want(t, "a batch of another length", 403, "nothing was appended")
-		s.produce(path, 0, 0, first).want(t, "a repeat", 204, "")
+		s.produce(path, 0, 0, first).want(t, "a retry", 204, "")
 		s.wantEvents(path, first)
 	}
 	s.redis.Do("DEL", redislog.IdempotencyKey(s.log.Name(), wire.NewIdempotencyTag("2", "a", nil).Hash))
 	s.do("POST", "/cm/feed?key=2", numbers(0, 600), "Idempotency-Key", "a").want(t, "after the first part has expired", 424, `"a"`)
 }
 
-func TestARepeatCompletesABatchThatHasFailedHalfway(t *testing.T) {
+func TestRetryCompletesPartiallyAppendedBatch(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, Options{})
 	secondPart := redislog.IdempotencyKey(s.log.Name(), wire.NewIdempotencyTag("", "1\x001", nil).Hash)
 	s.redis.Do("SET", secondPart, "damaged")
 	s.do("POST", "/cm/feed", numbers(0, 600), "Idempotency-Key", "1").want(t, "a failure", 504, "the first 500 records were appended")
 	s.redis.Do("DEL", secondPart)
-	s.do("POST", "/cm/feed", numbers(0, 600), "Idempotency-Key", "1").wantHeader(t, "the repeat", 204, "Idempotent-Replayed", "")
+	s.do("POST", "/cm/feed", numbers(0, 600), "Idempotency-Key", "1").wantHeader(t, "the retry", 204, "Idempotent-Replayed", "")
 	s.wantEvents("/cm/feed?", numbers(0, 600))
 
 	plain := &appendRequest{r: httptest.NewRequest("POST", "/cm/feed", nil)}
-	err := s.h.partialAppendError(plain, appendResult{lastIDs: s.append(1), records: 500, newRecords: 500}, errors.New("redis at 10.0.0.1 is away"))
+	err := s.h.partialAppendError(plain, appendResult{lastIDs: s.append(1), records: 500, newRecords: 500}, errors.New("redis at 10.0.0.1 is unavailable"))
 	if status, _ := statusOf(err); status != 424 || strings.Contains(publicText(err), "10.0.0.1") {
 		t.Errorf("without a key: %d %v, want a status that no client repeats", status, err)
 	}
@@ -151,7 +151,7 @@ func TestPut(t *testing.T) {
 	s.do("PUT", "/cm/new", "[]", "Content-Type", jsonType).wantHeader(t, "a new stream", 201, "Stream-Next-Offset", firstOffset)
 	s.do("PUT", "/cm/new", "").wantHeader(t, "an existing stream", 200, "Content-Type", jsonType)
 	first := s.do("PUT", "/cm/new", "[1,2]")
-	s.do("PUT", "/cm/new", "[1,2]").wantHeader(t, "a repeat", 200, "Stream-Next-Offset", first.next())
+	s.do("PUT", "/cm/new", "[1,2]").wantHeader(t, "a retry", 200, "Stream-Next-Offset", first.next())
 	s.do("PUT", "/cm/new", "3").want(t, "other records", 409, "with a POST")
 	s.wantEvents("/cm/new?", "[1,2]")
 	s.append(1)

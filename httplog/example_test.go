@@ -14,7 +14,7 @@ import (
 	"github.com/evtlog/evtlog/runtime/embedded"
 )
 
-// A program mounts the handler beside its own pages.
+// This example mounts the handler under a prefix, and appends and reads a record over HTTP.
 func ExampleNew() {
 	dir, err := os.MkdirTemp("", "events")
 	if err != nil {

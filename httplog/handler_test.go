@@ -37,7 +37,8 @@ type site struct {
 	h     *Handler
 	url   string
 	redis *redistest.Server
-	// client is not the default one, whose connections any test server closes at its end.
+	// client is private to the test, because closing any httptest.Server also closes the idle
+	// connections of the default client.
 	client *http.Client
 }
 
@@ -163,7 +164,7 @@ func TestFiftyPostsWithOneIdempotencyKeyToTwoServersAppendOnce(t *testing.T) {
 	}
 }
 
-func TestKeysAndIfLast(t *testing.T) {
+func TestIfLastAppliesPerKey(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, Options{})
 	const ada = "/cm/feed?key=a%20da"
@@ -186,7 +187,7 @@ func TestKeysAndIfLast(t *testing.T) {
 	s.wantLength(5)
 }
 
-func TestBadKeysAndGuardsAppendNothing(t *testing.T) {
+func TestInvalidKeysAndPreconditionsAppendNothing(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, Options{})
 	for _, query := range []string{"key=", "key=a&key=b", "key=%00", "key=a;b", "if-last=", "if-last=now", "if-last=%zz", "wait=1", "wait=archive", "key=a&records"} {
@@ -197,7 +198,7 @@ func TestBadKeysAndGuardsAppendNothing(t *testing.T) {
 	s.wantLength(0)
 }
 
-func TestMisspeltGuardsAppendNothing(t *testing.T) {
+func TestMisspeltPreconditionsAppendNothing(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, Options{})
 	for query, hint := range map[string]string{"if_last=-1": "if-last", "IfLast=-1": "if-last", "Key=a": "parameter key", "idempotency-key=1": "header Idempotency-Key"} {
@@ -210,7 +211,7 @@ func TestMisspeltGuardsAppendNothing(t *testing.T) {
 	s.do("POST", "/cm/feed?api_key=1", `1`).want(t, "a parameter for Authorize", 204, "")
 }
 
-func TestASecondEventOrKeyAppendsNothing(t *testing.T) {
+func TestDuplicateDataOrKeyFieldIsRejected(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, Options{})
 	for _, record := range []string{`{"data":1,"data":2}`, `{"data":1,"fields":{"data":"2"}}`, `{"key":"a","fields":{"key":"b"}}`} {
@@ -235,17 +236,17 @@ func TestParametersThatWouldBeIgnoredAreRejected(t *testing.T) {
 	s.get("/cm/feed?api_key=1").want(t, "a parameter for Authorize", 200, "")
 }
 
-// unreadable is an archive that only takes records.
-type unreadable struct{ archive.Archive }
+// unreadableArchive accepts appends but fails all reads.
+type unreadableArchive struct{ archive.Archive }
 
-func (unreadable) Read(context.Context, evtlog.StreamName, archive.Range) iter.Seq2[evtlog.Record, error] {
-	return func(yield func(evtlog.Record, error) bool) { yield(evtlog.Record{}, errors.New("away")) }
+func (unreadableArchive) Read(context.Context, evtlog.StreamName, archive.Range) iter.Seq2[evtlog.Record, error] {
+	return func(yield func(evtlog.Record, error) bool) { yield(evtlog.Record{}, errors.New("unavailable")) }
 }
 
 func TestWaitForTheArchive(t *testing.T) {
 	t.Parallel()
 	s, store := newSite(t, Options{}), archivetest.NewMemory()
-	for name, a := range map[evtlog.StreamName]archive.Archive{"cm/kept": store, "cm/away": unreadable{store}} {
+	for name, a := range map[evtlog.StreamName]archive.Archive{"cm/kept": store, "cm/unreadable": unreadableArchive{store}} {
 		if _, err := s.rt.Open(t.Context(), runtime.StreamConfig{Name: name, Archive: a, Durability: runtime.Batch(100)}); err != nil {
 			t.Fatal(err)
 		}
@@ -254,7 +255,7 @@ func TestWaitForTheArchive(t *testing.T) {
 	if w, _ := store.Watermark(t.Context(), "cm/kept"); a.status != 204 || w.String() != a.next() {
 		t.Errorf("%d %s, and the archive ends at %s", a.status, a.next(), w)
 	}
-	a = s.do("POST", "/cm/away?wait=archive", `1`)
+	a = s.do("POST", "/cm/unreadable?wait=archive", `1`)
 	a.want(t, "no confirmation", 504, a.next()+" was appended")
 }
 

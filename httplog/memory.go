@@ -31,7 +31,7 @@ const (
 	framingBytes = 512
 )
 
-var errBusy = &statusError{http.StatusServiceUnavailable, errors.New("too many large transfers at once; repeat the request later")}
+var errBusy = &statusError{http.StatusServiceUnavailable, errors.New("too many concurrent large transfers; repeat the request later")}
 
 // memoryBudget limits the total size of the bodies held in memory while they are transferred.
 type memoryBudget struct{ used atomic.Int64 }

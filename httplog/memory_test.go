@@ -13,7 +13,7 @@ func liveRecord(event string) evtlog.Record {
 	return evtlog.Record{Source: evtlog.Live, Fields: []evtlog.Field{evtlog.F(evtlog.DataField, event)}}
 }
 
-func TestSharedJSONDistinguishesRecordsWithOneID(t *testing.T) {
+func TestJSONCacheDistinguishesRecordsWithSameID(t *testing.T) {
 	t.Parallel()
 	shared := newJSONCache()
 	var records []evtlog.Record
@@ -29,7 +29,7 @@ func TestSharedJSONDistinguishesRecordsWithOneID(t *testing.T) {
 	}
 }
 
-func TestSharedJSONKeepsNoRecordInMemory(t *testing.T) {
+func TestJSONCacheKeepsNoRecordInMemory(t *testing.T) {
 	t.Parallel()
 	shared, rec := newJSONCache(), liveRecord(`"erased"`)
 	fields := weak.Make(&rec.Fields[0])

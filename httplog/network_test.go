@@ -22,7 +22,7 @@ import (
 
 const eventsPath = "/cm/feed?offset=-1&live=sse"
 
-// follow returns the lines of a response of server-sent events, behind the first event.
+// follow opens an event stream, and returns its first event and a reader for the rest.
 func follow(t *testing.T, client *http.Client, url string) (first string, rest *bufio.Reader) {
 	t.Helper()
 	resp, err := client.Get(url + eventsPath)
@@ -41,7 +41,7 @@ func follow(t *testing.T, client *http.Client, url string) (first string, rest *
 }
 
 // The response outlasts the handler's write deadline and the server's timeouts.
-func TestQuietEventsHaveAHeartbeatOverHTTP2(t *testing.T) {
+func TestIdleEventStreamSendsHeartbeatOverHTTP2(t *testing.T) {
 	t.Parallel()
 	srv := httptest.NewUnstartedServer(newSite(t, Options{}).h)
 	srv.EnableHTTP2, srv.Config.ReadTimeout, srv.Config.WriteTimeout = true, 10*time.Second, 10*time.Second
@@ -53,7 +53,7 @@ func TestQuietEventsHaveAHeartbeatOverHTTP2(t *testing.T) {
 	}
 }
 
-func TestClientsWaitWhileRedisIsAway(t *testing.T) {
+func TestClientsBackOffWhileRedisIsUnavailable(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, Options{})
 	pausesForSeconds := func(what, events string) {
@@ -88,7 +88,7 @@ func TestUncertainAppendShowsOnlyItsID(t *testing.T) {
 	}
 }
 
-func TestFrozenRedisIsNotUpToDate(t *testing.T) {
+func TestLiveReadFailsWhileRedisHangs(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, Options{LongPollTimeout: 100 * time.Millisecond, EventStreamTimeout: 100 * time.Millisecond})
 	s.append(1)
@@ -155,7 +155,7 @@ func TestHeadersForProxiesAndOtherOrigins(t *testing.T) {
 	s.get("/cm/feed", "If-None-Match", "W/"+page.head.Get("ETag")).want(t, "a weak tag", 304, "")
 }
 
-func TestTinyRecordsFillAPage(t *testing.T) {
+func TestPagesOfTinyRecordsAreBounded(t *testing.T) {
 	t.Parallel()
 	for fields, most := range map[int]int{0: 1000, 100: 400} {
 		s := newSite(t, Options{})

@@ -30,7 +30,7 @@ func (a reply) wantHeader(t *testing.T, what string, status int, name, value str
 	}
 }
 
-// numbers returns a JSON array of the numbers from first up to end, without end.
+// numbers returns a JSON array of the integers in [first, end).
 func numbers(first, end int) string {
 	var all []int
 	for n := first; n < end; n++ {
@@ -67,33 +67,34 @@ func (s *site) openArchived(store archive.Archive) *runtime.Stream {
 	return stream
 }
 
-func TestProducer(t *testing.T) {
+func TestProducerEnforcesEpochAndSequence(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, Options{})
 	const feed = "/cm/feed?"
 	s.produce(feed, 0, 0, `[0,1]`).wantHeader(t, "the first batch", 200, "Producer-Seq", "0")
 	s.produce(feed, 0, 1, `2`).wantHeader(t, "the second batch", 200, "Producer-Seq", "1")
-	s.produce(feed, 0, 0, `[0,1]`).wantHeader(t, "a repeat", 204, "Producer-Seq", "1")
+	s.produce(feed, 0, 0, `[0,1]`).wantHeader(t, "a retry", 204, "Producer-Seq", "1")
 	s.produce(feed, 0, 0, `"other"`).wantHeader(t, "a program that has started again", 403, "Producer-Epoch", "0")
 	s.produce(feed, 0, 4, `"early"`).wantHeader(t, "a gap", 409, "Producer-Expected-Seq", "2")
 	s.produce(feed, 0, 4, `"early"`).wantHeader(t, "the same gap", 409, "Producer-Received-Seq", "4")
 	s.produce(feed, 3, 0, `3`).wantHeader(t, "a new epoch", 200, "Producer-Epoch", "3")
 	s.produce(feed, 0, 2, `"zombie"`).wantHeader(t, "the old epoch", 403, "Producer-Epoch", "3")
-	s.produce(feed, 0, 1, `2`).want(t, "a repeat in the old epoch", 204, "")
+	s.produce(feed, 0, 1, `2`).want(t, "a retry in the old epoch", 204, "")
 	s.produce(feed, 3, 1, `{`).want(t, "a wrong batch", 400, "invalid JSON")
 	s.produce(feed, 3, 1, `4`).want(t, "its number again", 200, "")
 	s.produce(feed+"key=ada", 0, 0, `5`).want(t, "the same name in a key", 200, "")
-	s.produce(feed+"if-last=-1", 3, 2, `6`).want(t, "a guard", 400, "without Idempotency-Key and if-last")
+	s.produce(feed+"if-last=-1", 3, 2, `6`).want(t, "a precondition", 400, "without Idempotency-Key and if-last")
 	s.produce(feed, -1, 0, `6`).want(t, "a negative epoch", 400, "whole numbers")
 	s.produce(feed, 3, 1<<53, `6`).want(t, "a large number", 400, "whole numbers")
 	s.do("POST", feed, `6`, "Producer-Id", "p").want(t, "one header", 400, "missing")
 	s.wantEvents(feed, numbers(0, 6))
 	s.wantEvents(feed+"key=ada", `[5]`)
 	s.redis.Do("DEL", s.log.Name().Key())
-	s.produce(feed, 3, 1, `4`).want(t, "the repeat of a lost batch", 422, "lost or erased")
+	s.produce(feed, 3, 1, `4`).want(t, "the retry of a lost batch", 422, "lost or erased")
 }
 
-// Two clients send each batch at once, to two servers. They repeat it after a 409 as the protocol says.
+// Two clients send all batches concurrently to two servers, and retry after a 409 as the protocol
+// specifies.
 func TestPipelinedBatchesAreStoredOnceAndInOrder(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, Options{})
@@ -135,7 +136,7 @@ func TestAProducerSurvivesALossOfRedis(t *testing.T) {
 	s = newSite(t, Options{}) // with an empty Redis
 	stream := s.openArchived(store)
 	s.produce(kept, 1, 0, `"zombie"`).wantHeader(t, "an earlier epoch", 403, "Producer-Epoch", "2")
-	s.produce(kept, 2, 0, numbers(0, 600)).wantHeader(t, "a repeat", 204, "Producer-Seq", "1")
+	s.produce(kept, 2, 0, numbers(0, 600)).wantHeader(t, "a retry", 204, "Producer-Seq", "1")
 	s.produce(kept, 2, 2, `601`).want(t, "the next batch", 200, "")
 	s.wantEvents(kept, numbers(0, 602))
 
@@ -147,7 +148,8 @@ func TestAProducerSurvivesALossOfRedis(t *testing.T) {
 	}
 }
 
-// The client has a confirmation for the lost batches, so it would repeat the next one without a pause.
+// The lost batches were confirmed, so the client never resends them. If the server kept rejecting
+// the next batch, the client would retry it in a tight loop.
 func TestAProducerContinuesAfterItsNewestBatchesAreLost(t *testing.T) {
 	t.Parallel()
 	s, store := newSite(t, Options{}), archivetest.NewMemory()
@@ -159,7 +161,7 @@ func TestAProducerContinuesAfterItsNewestBatchesAreLost(t *testing.T) {
 	s = newSite(t, Options{}) // batches 1 and 2 were confirmed, and are in neither Redis nor the archive
 	s.openArchived(store)
 	s.produce(kept, 0, 3, `3`).want(t, "the batch after the lost ones", 409, "is missing")
-	s.produce(kept, 0, 3, `3`).want(t, "its repeat", 200, "")
+	s.produce(kept, 0, 3, `3`).want(t, "its retry", 200, "")
 	for range 2 {
 		s.produce(kept, 0, 5, `5`).wantHeader(t, "a gap after that", 409, "Producer-Expected-Seq", "4")
 	}
@@ -171,12 +173,12 @@ func TestAForgottenProducerContinues(t *testing.T) {
 	s := newSite(t, Options{})
 	key := redislog.ProducerKey(s.log.Name(), wire.ProducerHash("", "p"))
 	s.produce("/cm/feed", 0, 70, `0`).wantHeader(t, "an unknown producer", 409, "Producer-Expected-Seq", "69")
-	s.produce("/cm/feed", 0, 70, `0`).want(t, "its repeat", 200, "")
+	s.produce("/cm/feed", 0, 70, `0`).want(t, "its retry", 200, "")
 
 	s.redis.Do("SET", key, "1704067200001-0000000 0.5.0") // as in an old snapshot
 	s.produce("/cm/feed", 0, 3, `"again"`).want(t, "a number that was used long ago", 403, "higher epoch")
 	s.produce("/cm/feed", 0, 71, `1`).wantHeader(t, "an old state", 409, "Producer-Expected-Seq", "70")
-	s.produce("/cm/feed", 0, 71, `1`).want(t, "its repeat", 200, "")
+	s.produce("/cm/feed", 0, 71, `1`).want(t, "its retry", 200, "")
 	s.wantEvents("/cm/feed?", `[0,1]`)
 }
 

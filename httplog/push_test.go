@@ -35,7 +35,7 @@ func ExamplePush() {
 	// Output: shop/orders signed: true
 }
 
-func TestPushFollowsTheStatus(t *testing.T) {
+func TestPushMapsStatusToHandlerResult(t *testing.T) {
 	t.Parallel()
 	for _, tc := range []struct {
 		status           int
@@ -70,7 +70,7 @@ func TestPushFollowsTheStatus(t *testing.T) {
 	}
 }
 
-func TestPushesShareAnIDOnlyIfOneRepeatsTheOther(t *testing.T) {
+func TestWebhookIDIsReusedOnlyForRedelivery(t *testing.T) {
 	t.Parallel()
 	ids := make(chan string, 1)
 	worker := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { ids <- r.Header.Get("Webhook-Id") }))
@@ -84,8 +84,8 @@ func TestPushesShareAnIDOnlyIfOneRepeatsTheOther(t *testing.T) {
 		}
 		return <-ids
 	}
-	first, repeat, stream, group := idOf("orders", "mail"), idOf("orders", "mail"), idOf("payments", "mail"), idOf("orders", "bill")
-	if repeat != first || stream == first || group == first {
-		t.Errorf("first %s, repeated %s, in another stream %s, for another group %s", first, repeat, stream, group)
+	first, retry, stream, group := idOf("orders", "mail"), idOf("orders", "mail"), idOf("payments", "mail"), idOf("orders", "bill")
+	if retry != first || stream == first || group == first {
+		t.Errorf("first %s, repeated %s, in another stream %s, for another group %s", first, retry, stream, group)
 	}
 }

@@ -16,7 +16,7 @@ import (
 	"github.com/evtlog/evtlog/evtid"
 )
 
-func TestCatchUp(t *testing.T) {
+func TestCatchUpReadReturnsRecordsAfterOffset(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, Options{})
 	empty := s.get("/cm/feed")
@@ -58,8 +58,7 @@ func TestCatchUp(t *testing.T) {
 	}
 }
 
-// TestPages reads more than fits into one reply. A full page may be kept by the client.
-func TestPages(t *testing.T) {
+func TestLargeReadIsSplitIntoCacheablePages(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, Options{})
 	body := `{"text":"` + strings.Repeat("x", 300<<10) + `"}`
@@ -85,8 +84,7 @@ func TestPages(t *testing.T) {
 	}
 }
 
-// TestGone checks that each way of reading reports trimmed records, and does not skip them.
-func TestGone(t *testing.T) {
+func TestReadOfTrimmedRecordsReturns410(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, Options{})
 	s.log = s.rt.Stream("cm/short")
@@ -111,7 +109,7 @@ func TestGone(t *testing.T) {
 	s.get("/cm/short?offset=-1").want(t, "from the beginning", 200, `[{"id":"`+ids[7].String()+`"`)
 }
 
-func TestRefusedRequests(t *testing.T) {
+func TestInvalidRequestsAreRejected(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, Options{})
 	for path, want := range map[string]string{
@@ -163,9 +161,8 @@ func TestLongPoll(t *testing.T) {
 	}
 }
 
-// TestEvents reads as an EventSource does: the response ends after a while, and the
-// client comes back with the last id.
-func TestEvents(t *testing.T) {
+// The test reads like an EventSource, which reconnects with Last-Event-ID whenever a response ends.
+func TestEventStreamDeliversEachRecordOnce(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, Options{EventStreamTimeout: 200 * time.Millisecond})
 	ids := s.append(1)
@@ -207,8 +204,7 @@ func TestEvents(t *testing.T) {
 	}
 }
 
-// TestLiveReadersAreLimited: the places are given back, and Drain ends all of them.
-func TestLiveReadersAreLimited(t *testing.T) {
+func TestLiveReadersAreLimitedAndDrained(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, Options{MaxLive: 1})
 	const path = "/cm/feed?offset=now&live=long-poll"
@@ -253,7 +249,7 @@ func (w notifyingWriter) Write(p []byte) (int, error) {
 	return w.ResponseWriter.Write(p)
 }
 
-func TestAWholeReplyBreaksIfALaterPageFails(t *testing.T) {
+func TestMultiPageResponseIsAbortedIfLaterPageFails(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, Options{})
 	s.do("POST", "/cm/feed", numbers(0, 1100))

@@ -46,7 +46,7 @@ evtlog_archive_check_ok{check="leader"} 1
 # HELP evtlog_raft_is_leader 1 if this node leads the cluster.
 # TYPE evtlog_raft_is_leader gauge
 evtlog_raft_is_leader 1
-# HELP evtlog_raft_peer_up 0 if a member does not reply to the leader; only the leader has it.
+# HELP evtlog_raft_peer_up 0 if a member does not reply to the leader; reported only by the leader.
 # TYPE evtlog_raft_peer_up gauge
 evtlog_raft_peer_up{member="a"} 1
 evtlog_raft_peer_up{member="b"} 0

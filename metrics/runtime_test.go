@@ -168,11 +168,12 @@ func TestRuntimeMetrics(t *testing.T) {
 	}
 }
 
-// The servers of tests persist nothing. The runtime reports that before the collector is made.
-func TestWarningsFoundAtTheStart(t *testing.T) {
+// Test Redis servers have persistence disabled. The runtime warns about that before the collector
+// exists.
+func TestStartupWarningsAreReported(t *testing.T) {
 	t.Parallel()
 	want := `
-# HELP evtlog_redis_warnings Settings of Redis that endanger the log.
+# HELP evtlog_redis_warnings Number of unsafe Redis settings detected.
 # TYPE evtlog_redis_warnings gauge
 evtlog_redis_warnings 1
 `
@@ -214,7 +215,7 @@ func emptyRuntime(t *testing.T) *runtime.Runtime {
 	return rt
 }
 
-func TestBucket(t *testing.T) {
+func TestBucketMetricsTrackFailureAndUpload(t *testing.T) {
 	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "bucket")
 	store, _ := history.New(archivetest.NewMemory(), history.Config{Bucket: dir, UploadEvery: 50 * time.Millisecond})
@@ -250,12 +251,12 @@ type hangingArchive struct {
 func (a *hangingArchive) Watermark(ctx context.Context, stream evtlog.StreamName) (evtlog.ID, error) {
 	if a.hangs.Load() {
 		<-a.released
-		return evtlog.ID{}, errors.New("away")
+		return evtlog.ID{}, errors.New("unavailable")
 	}
 	return a.Archive.Watermark(ctx, stream)
 }
 
-func TestAScrapeInAnOutageWaitsForNoArchiveAndKeepsItsSeries(t *testing.T) {
+func TestScrapeDuringOutageDoesNotBlockOrLoseSeries(t *testing.T) {
 	t.Parallel()
 	redis := redistest.Start(t)
 	store := &hangingArchive{Archive: archivetest.NewMemory(), released: make(chan struct{})}

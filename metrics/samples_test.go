@@ -7,9 +7,9 @@ import (
 	"github.com/evtlog/evtlog"
 )
 
-// The streams behind the first maxStreams share a label: their counts are added up, and of
-// their ages the highest is exported.
-func TestStreamsThatShareALabel(t *testing.T) {
+// Streams beyond maxStreams share one label. Their counts are summed, and their maximum age is
+// reported.
+func TestStreamsBeyondLimitAreAggregated(t *testing.T) {
 	var names []evtlog.StreamName
 	for n := range maxStreams {
 		names = append(names, evtlog.StreamName(fmt.Sprint("q/", n)))

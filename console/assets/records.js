@@ -77,7 +77,7 @@ export function recordList(log, query, onfilter) {
     counted(c) { counts = c; if (result) draw(); else drawTags(); },
     tick() { // do not update the list under the pointer
       if (result || performance.now() < due || busy()) return;
-      if (log.newest.length) due = performance.now() + 450; // the first records show at once
+      if (log.newest.length) due = performance.now() + 450; // the first records show immediately
       draw();
     },
   };

@@ -21,7 +21,7 @@ import (
 
 // The span of a handler, and that of a reader of the archive, are in traces of their own. Both
 // link to the span that appended the record.
-func TestTraceThroughHandlerAndArchive(t *testing.T) {
+func TestHandlerAndArchiveReaderLinkToAppendSpan(t *testing.T) {
 	spans := tracetest.NewSpanRecorder()
 	tracer := tracing.Tracer{Provider: sdk.NewTracerProvider(sdk.WithSpanProcessor(spans))}
 	handled := make(chan evtlog.Delivery, 1)
@@ -91,7 +91,7 @@ func TestTraceThroughHandlerAndArchive(t *testing.T) {
 	}
 }
 
-func TestOwnContextIsKept(t *testing.T) {
+func TestAppendKeepsExistingTraceContext(t *testing.T) {
 	tracer := tracing.Tracer{Provider: sdk.NewTracerProvider()}
 	log := &recording{}
 	own := evtlog.F("traceparent", "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01")

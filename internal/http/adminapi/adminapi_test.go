@@ -34,7 +34,7 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// program is what embedded.Start starts, with a client of its admin socket.
+// program mimics a program that has called embedded.Start, and holds a client for its admin socket.
 type program struct {
 	*API
 	dir    datadir.Dir
@@ -184,9 +184,10 @@ func TestProgramOpensAStreamWhileOperatorsAppend(t *testing.T) {
 	}
 }
 
-// Redis gets its idempotency keys back only once. A temporary writer would restore those of the default
-// window instead of the program's, and it would upload a small object for each append.
-func TestTemporaryWriterLeavesUpkeepToTheProgram(t *testing.T) {
+// Idempotency keys are restored to Redis only once, so a temporary writer must not restore them
+// with the default window instead of the program's. It must not upload either, which would create a
+// small object for each append.
+func TestTemporaryWriterNeitherRestoresKeysNorUploads(t *testing.T) {
 	t.Parallel()
 	ctx, p := wait.Context(t), startProgram(t)
 	for range 3 {

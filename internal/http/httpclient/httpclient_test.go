@@ -6,7 +6,7 @@ import (
 	"github.com/evtlog/evtlog/evtid"
 )
 
-func TestReceiptsAreTheMintedIDs(t *testing.T) {
+func TestReceiptsMatchGeneratedIDs(t *testing.T) {
 	t.Parallel()
 	var minter evtid.Minter
 	ids := make([]evtid.ID, evtid.MaxSeq+10) // they carry over into the next millisecond

@@ -73,7 +73,7 @@ func TestSlowLinksCarryLargeBodies(t *testing.T) {
 	})
 }
 
-func TestReadsWaitForRunningOnesButNotForStalledOnes(t *testing.T) {
+func TestReadLimiterFreesSlotsOfStalledReads(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		reads := NewReadLimiter()
 		enter := func(within time.Duration) bool {

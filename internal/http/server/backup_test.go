@@ -31,7 +31,7 @@ import (
 
 const operator = "0123456789abcdef-operator"
 
-func withOperator(t *testing.T) HTTP { return HTTP{Tokens: file(t, operator+" admin")} }
+func withOperator(t *testing.T) HTTP { return HTTP{Tokens: writeTempFile(t, operator+" admin")} }
 
 // request returns the response to a GET once its head has arrived.
 func request(t *testing.T, url, token string) *http.Response {
@@ -53,7 +53,7 @@ func TestABackupAfterAnErasureHasNeitherTheRecordNorItsDeadLetter(t *testing.T) 
 	t.Parallel()
 	ctx, s := wait.Context(t), start(t, Config{Data: datadir.Dir(t.TempDir()), Streams: []Stream{{Name: "a/b"}}})
 	stream := s.rt.Stream("a/b")
-	fields := archivetest.Noise("ada@example.com", 1, 100).Fields // too small to be compressed in a commit
+	fields := archivetest.Noise("ada@example.com", 1, 100).Fields // too small for the archive to compress
 	copies := func() int { return strings.Count(get(t, s.URL()+backupPath), fields[1].Value) }
 	_, appendErr := stream.Key(fields[0].Value).Append(ctx, fields[1])
 	_, err := stream.Group("g").Consume(ctx, func(context.Context, evtlog.Delivery) error { return io.EOF }, runtime.ConsumerConfig{MaxDeliveries: 1})
@@ -92,7 +92,7 @@ func TestABackupWaitsForAStreamAlthoughAnotherOneFails(t *testing.T) {
 	}
 }
 
-func TestABackupThatFailsAtOnceNamesTheNextStep(t *testing.T) {
+func TestEarlyBackupFailurePointsToServerLog(t *testing.T) {
 	t.Parallel()
 	dir := datadir.Dir(t.TempDir())
 	s := start(t, Config{Data: dir, Streams: []Stream{{Name: "a/b"}}})
@@ -108,7 +108,7 @@ func TestABackupThatFailsAtOnceNamesTheNextStep(t *testing.T) {
 func TestABackupNeedsAnAdminTokenForAllStreams(t *testing.T) {
 	t.Parallel()
 	const limited = operator + "-of-one"
-	tokens := file(t, reader+" read\n"+writer+" append\n"+operator+" admin\n"+limited+" append a/b")
+	tokens := writeTempFile(t, reader+" read\n"+writer+" append\n"+operator+" admin\n"+limited+" append a/b")
 	s := start(t, Config{Data: datadir.Dir(t.TempDir()), Streams: []Stream{{Name: "a/b"}}, HTTP: HTTP{Tokens: tokens}})
 	for token, want := range map[string]int{"unknown": 401, limited: 401, reader: 403, writer: 403, operator: 200} {
 		if got := request(t, s.URL()+backupPath, token).StatusCode; got != want {
@@ -117,10 +117,10 @@ func TestABackupNeedsAnAdminTokenForAllStreams(t *testing.T) {
 	}
 }
 
-func TestARemovedTokenLosesItsOpenResponses(t *testing.T) {
+func TestRevokingTokenAbortsOpenResponses(t *testing.T) {
 	t.Parallel()
 	const size = 128 << 20 // more than the buffers of a connection hold
-	dir, tokens := datadir.Dir(t.TempDir()), file(t, reader+" read\n"+writer+" append\n"+operator+" admin")
+	dir, tokens := datadir.Dir(t.TempDir()), writeTempFile(t, reader+" read\n"+writer+" append\n"+operator+" admin")
 	s := start(t, Config{Data: dir, Streams: []Stream{{Name: "a/b"}}, HTTP: HTTP{Tokens: tokens}})
 	large := filepath.Join(dir.History(), segment.Name("other/stream", evtlog.ID{}))
 	if err := errors.Join(os.MkdirAll(filepath.Dir(large), 0o700), os.WriteFile(large, nil, 0o600), os.Truncate(large, size)); err != nil {
@@ -197,7 +197,7 @@ func TestAServerDoesNotStartWithoutTheBucketOfItsOlderRecords(t *testing.T) {
 	start(t, Config{Redis: redis, Archive: Archive{File: file, Bucket: s3.URL}, Streams: []Stream{{Name: "a/b"}}})
 }
 
-func TestABackupHasTheObjectsOfS3(t *testing.T) {
+func TestBackupIncludesS3Objects(t *testing.T) {
 	t.Parallel()
 	s3 := s3test.Start()
 	t.Cleanup(s3.Close)

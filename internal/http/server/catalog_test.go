@@ -81,8 +81,8 @@ func stop(t *testing.T, s *Server) {
 	}
 }
 
-// The stand-in stores nothing, so only the archive can remember the streams.
-func TestStreamsOfAPatternOutlastARestartAndABackup(t *testing.T) {
+// The in-process Redis persists nothing, so the streams must be recovered from the archive.
+func TestPatternStreamsSurviveRestartAndBackup(t *testing.T) {
 	t.Parallel()
 	ctx := wait.Context(t)
 	cfg := Config{Data: datadir.Dir(t.TempDir()), Streams: []Stream{{Name: "shop/*"}}}
@@ -223,7 +223,7 @@ func TestAWriteOnlyTokenReadsNothing(t *testing.T) {
 	const hooks = "0123456789abcdef-hooks"
 	s := start(t, Config{
 		Redis: Redis{URL: redistest.Start(t).URL()}, Streams: []Stream{{Name: "shop/*"}, {Name: "hooks/*"}},
-		HTTP: HTTP{Console: new(true), Tokens: file(t, writer+" write-only\n"+hooks+" write-only hooks/*\n"+reader+" read hooks/*")},
+		HTTP: HTTP{Console: new(true), Tokens: writeTempFile(t, writer+" write-only\n"+hooks+" write-only hooks/*\n"+reader+" read hooks/*")},
 	})
 	for _, c := range []struct {
 		method, path, token string

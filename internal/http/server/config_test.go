@@ -24,7 +24,7 @@ func environment(pairs ...string) func(string) (string, bool) {
 	}
 }
 
-func file(t *testing.T, text string) string {
+func writeTempFile(t *testing.T, text string) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "file")
 	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
@@ -33,9 +33,9 @@ func file(t *testing.T, text string) string {
 	return path
 }
 
-func TestEnvironmentWins(t *testing.T) {
+func TestEnvironmentOverridesFile(t *testing.T) {
 	t.Parallel()
-	path := file(t, "http: {listen: 127.0.0.1:1, max_live: 5}\nstreams: [{name: a/b}]\nstop_timeout: 3s")
+	path := writeTempFile(t, "http: {listen: 127.0.0.1:1, max_live: 5}\nstreams: [{name: a/b}]\nstop_timeout: 3s")
 	c, err := Load(path, environment(
 		"EVTLOG_HTTP_LISTEN", "127.0.0.1:2", "EVTLOG_STREAMS", "[{name: shop/orders, keep_for: 1d}]",
 		"EVTLOG_HTTP_CONSOLE", "true", "EVTLOG_STOP_TIMEOUT", "", "EVTLOG_ARCHIVE_NODES", "[a:1, b:1]",
@@ -53,7 +53,7 @@ func TestEnvironmentWins(t *testing.T) {
 	}
 }
 
-func TestRefusedConfigurations(t *testing.T) {
+func TestInvalidConfigurationsAreRejected(t *testing.T) {
 	t.Parallel()
 	for text, want := range map[string]string{
 		"htpp: {}": "htpp",
@@ -86,7 +86,7 @@ func TestRefusedConfigurations(t *testing.T) {
 		"streams: [{name: console/b}]\nhttp: {console: true}":                        "http.console",
 		"streams: [{name: a/b}]\nhttp: {listen: 'localhost:1', tokens: /no}":         "tokens",
 	} {
-		c, err := Load(file(t, text), environment())
+		c, err := Load(writeTempFile(t, text), environment())
 		if err == nil {
 			_, err = c.Check()
 		}
@@ -101,8 +101,7 @@ func TestRefusedConfigurations(t *testing.T) {
 	}
 }
 
-// TestExample: the file that the manual names is valid, and knows every key.
-func TestExample(t *testing.T) {
+func TestExampleConfigIsValidAndShowsEveryKey(t *testing.T) {
 	const path = "../../../examples/serve.yaml"
 	c, err := Load(path, environment())
 	if err != nil {
@@ -144,7 +143,7 @@ func TestCheckPrintsNoPassword(t *testing.T) {
 func TestCheckWarnsOfTokensWithoutTLS(t *testing.T) {
 	t.Parallel()
 	for listen, want := range map[string]bool{":4437": true, "127.0.0.1:4437": false} {
-		plan, err := Config{HTTP: HTTP{Listen: listen, Tokens: file(t, reader+" read")}, Streams: []Stream{{Name: "a/b"}}}.withDefaults().Check()
+		plan, err := Config{HTTP: HTTP{Listen: listen, Tokens: writeTempFile(t, reader+" read")}, Streams: []Stream{{Name: "a/b"}}}.withDefaults().Check()
 		if err != nil || strings.Contains(plan, "cleartext") != want {
 			t.Errorf("%s: %q, %v", listen, plan, err)
 		}
@@ -154,10 +153,10 @@ func TestCheckWarnsOfTokensWithoutTLS(t *testing.T) {
 func TestErrorsOfTheConfigurationShowNoSecret(t *testing.T) {
 	t.Parallel()
 	const pem = "-----BEGIN PRIVATE KEY-----\nhidden\n-----END PRIVATE KEY-----"
-	cert, _ := certify(t, t.TempDir(), 1)
+	cert, _ := writeCertificate(t, t.TempDir(), 1)
 	check := func(text, want string, variables ...string) {
 		t.Helper()
-		c, err := Load(file(t, text), environment(variables...))
+		c, err := Load(writeTempFile(t, text), environment(variables...))
 		if err == nil {
 			c.Streams = []Stream{{Name: "a/b"}}
 			_, err = c.Check()
@@ -199,7 +198,7 @@ func TestTokensThatWouldGrantOtherRightsAreRejected(t *testing.T) {
 		writer + " admin shop/orders":                    "all streams",
 		writer + " read a/b " + reader + "/hidden+ read": "word 4",
 	} {
-		_, err := ReadTokens(file(t, text))
+		_, err := ReadTokens(writeTempFile(t, text))
 		if err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "0123") {
 			t.Errorf("%q: %v; want %q and no token", text, err, want)
 		}

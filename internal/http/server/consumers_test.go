@@ -46,7 +46,7 @@ func TestConsumersAreChecked(t *testing.T) {
 	}
 }
 
-func TestCheckRejectsADelayThatTheRecordsDoNotOutlast(t *testing.T) {
+func TestCheckRejectsDelayLongerThanRecordLifetime(t *testing.T) {
 	t.Parallel()
 	const hour = timearg.Duration(time.Hour)
 	for _, c := range []struct {

@@ -27,8 +27,8 @@ import (
 	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
-// section returns the first code block under a heading of docs/deploy.md.
-func section(t *testing.T, heading string) string {
+// deployGuideSnippet returns the first code block under a heading of docs/deploy.md.
+func deployGuideSnippet(t *testing.T, heading string) string {
 	t.Helper()
 	text, err := os.ReadFile("../../../docs/deploy.md")
 	if err != nil {
@@ -44,12 +44,11 @@ func section(t *testing.T, heading string) string {
 	return code
 }
 
-// TestRedisUser runs the server as the Redis user of docs/deploy.md. Redis rejects it
-// nothing but the check of the settings.
-func TestRedisUser(t *testing.T) {
+// The server runs with the Redis ACL from docs/deploy.md. Only CONFIG commands may be denied.
+func TestDocumentedRedisACLIsSufficient(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
-	if reply := srv.Do(strings.Fields(section(t, "Redis"))...); !strings.Contains(reply, "OK") {
+	if reply := srv.Do(strings.Fields(deployGuideSnippet(t, "Redis"))...); !strings.Contains(reply, "OK") {
 		t.Fatal(reply)
 	}
 	var log bytes.Buffer
@@ -94,8 +93,7 @@ func TestRedisUser(t *testing.T) {
 	}
 }
 
-// TestCertificates pastes the recipe into a shell.
-func TestCertificates(t *testing.T) {
+func TestDocumentedCertificateCommandsWork(t *testing.T) {
 	t.Parallel()
 	tools.Test(t)
 	dir := t.TempDir()
@@ -105,7 +103,7 @@ func TestCertificates(t *testing.T) {
 	}
 	_, recipe, _ := strings.Cut(string(page), "```sh\n")
 	functions, _, _ := strings.Cut(recipe, "authority nodes-ca")
-	cmd := exec.CommandContext(t.Context(), "sh", "-ec", functions+section(t, "Certificates"))
+	cmd := exec.CommandContext(t.Context(), "sh", "-ec", functions+deployGuideSnippet(t, "Certificates"))
 	cmd.Dir = dir
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
@@ -231,12 +229,12 @@ func TestClientsLeaveTheRuntimeTimeToStop(t *testing.T) {
 	}
 }
 
-// buggyLog plants a bug in the component that trims: it panics at the report of a trim.
-type buggyLog struct{}
+// panickingLog crashes the component that trims, by panicking when a trim is logged.
+type panickingLog struct{}
 
-func (buggyLog) Write(p []byte) (int, error) {
+func (panickingLog) Write(p []byte) (int, error) {
 	if strings.Contains(string(p), "msg=trimmed") {
-		panic("planted")
+		panic("seeded bug")
 	}
 	return len(p), nil
 }
@@ -247,7 +245,7 @@ func TestFailedComponentEndsTheServer(t *testing.T) {
 	s, err := Start(noRestarts, Config{
 		Redis: Redis{URL: redistest.Start(t).URL()}, Streams: []Stream{{Name: "cm/feed", KeepLast: 1}},
 		HTTP: HTTP{Listen: "127.0.0.1:0"}, Health: Health{Listen: "off"},
-	}.withDefaults(), slog.New(slog.NewTextHandler(buggyLog{}, &slog.HandlerOptions{Level: slog.LevelDebug})))
+	}.withDefaults(), slog.New(slog.NewTextHandler(panickingLog{}, &slog.HandlerOptions{Level: slog.LevelDebug})))
 	if err != nil {
 		t.Fatal(err)
 	}

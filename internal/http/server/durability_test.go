@@ -12,7 +12,7 @@ import (
 // configWithStreams returns the configuration of a new data directory. streams is a list in YAML.
 func configWithStreams(t *testing.T, redis, streams string) Config {
 	t.Helper()
-	cfg, err := Load(file(t, fmt.Sprintf("data: %q\nredis: {url: %q}\nstreams: %s", t.TempDir(), redis, streams)), environment())
+	cfg, err := Load(writeTempFile(t, fmt.Sprintf("data: %q\nredis: {url: %q}\nstreams: %s", t.TempDir(), redis, streams)), environment())
 	if err != nil {
 		t.Fatal(err)
 	}

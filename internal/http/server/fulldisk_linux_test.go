@@ -32,7 +32,7 @@ func limitFiles(t *testing.T) (lift func()) {
 	return lift
 }
 
-func TestFullDiskIsNamedAndPasses(t *testing.T) {
+func TestServerReportsFullDiskAndRecovers(t *testing.T) {
 	ctx := wait.Context(t)
 	s := start(t, Config{Data: datadir.Dir(t.TempDir()), Streams: []Stream{{Name: "a/b"}}})
 	stream := s.rt.Stream("a/b")

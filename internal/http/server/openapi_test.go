@@ -30,7 +30,7 @@ func TestOpenAPIDescribesTheHandler(t *testing.T) {
 	t.Parallel()
 	s := start(t, Config{
 		Data: datadir.Dir(t.TempDir()), Streams: []Stream{{Name: "a/b"}, {Name: "new/*"}, {Name: "theirs", ReadOnly: true}},
-		HTTP: HTTP{Tokens: file(t, reader+" read theirs\n"+writer+" append\n"+operator+" admin")},
+		HTTP: HTTP{Tokens: writeTempFile(t, reader+" read theirs\n"+writer+" append\n"+operator+" admin")},
 	})
 	doc, err := openapi3.NewLoader().LoadFromData([]byte(get(t, s.URL()+openAPIPath)))
 	if err == nil {

@@ -15,7 +15,7 @@ func TestReadersRunOneLargeOperationAtATime(t *testing.T) {
 	t.Parallel()
 	s := start(t, Config{
 		Redis: Redis{URL: redistest.Start(t).URL()}, Streams: []Stream{{Name: "a/b"}},
-		HTTP: HTTP{Tokens: file(t, reader+" read\n"+operator+" admin")},
+		HTTP: HTTP{Tokens: writeTempFile(t, reader+" read\n"+operator+" admin")},
 	})
 	const path = operation.Path + "?name=ListStreams"
 	large := "{}" + strings.Repeat(" ", 10_000)

@@ -36,8 +36,8 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// certify writes a certificate with a serial number, and its key.
-func certify(t *testing.T, dir string, serial int64) (cert, key string) {
+// writeCertificate writes a certificate with a serial number, and its key.
+func writeCertificate(t *testing.T, dir string, serial int64) (cert, key string) {
 	t.Helper()
 	private, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -66,13 +66,12 @@ const (
 	writer = "0123456789abcdef-writer"
 )
 
-// TestServe runs the server as a deployment does: with TLS, tokens, an archive, the
-// console and probes. It reloads its files, and a stop ends live readers at once.
-func TestServe(t *testing.T) {
+// The server runs as in production, with TLS, tokens, an archive, the console and probes.
+func TestServerAuthorizesReloadsAndStopsCleanly(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	cert, key := certify(t, dir, 1)
-	tokens := file(t, "# who may do what\n"+reader+" read cm/feed\n"+writer+" append\nthe-operators-token admin\n")
+	cert, key := writeCertificate(t, dir, 1)
+	tokens := writeTempFile(t, "# who may do what\n"+reader+" read cm/feed\n"+writer+" append\nthe-operators-token admin\n")
 	s, err := Start(t.Context(), Config{
 		Redis: Redis{URL: redistest.Start(t).URL()}, Streams: []Stream{{Name: "cm/feed"}, {Name: "cm/other"}},
 		Archive: Archive{File: filepath.Join(dir, "archive")},
@@ -133,7 +132,7 @@ func TestServe(t *testing.T) {
 		t.Errorf("metrics: %v\n%s", err, scrape)
 	}
 
-	certify(t, dir, 2)
+	writeCertificate(t, dir, 2)
 	if err := os.WriteFile(tokens, []byte("short read"), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -169,8 +168,7 @@ func TestServe(t *testing.T) {
 	}
 }
 
-// TestStartFails: nothing is left running.
-func TestStartFails(t *testing.T) {
+func TestFailedStartLeavesNothingRunning(t *testing.T) {
 	t.Parallel()
 	_, err := Start(t.Context(), Config{
 		Redis: Redis{URL: "redis://127.0.0.1:1"}, Streams: []Stream{{Name: "cm/feed"}},
@@ -203,7 +201,7 @@ func get(t *testing.T, url string) string {
 	return string(text)
 }
 
-func TestMetricsAndHome(t *testing.T) {
+func TestServerExportsMetricsAndRedirectsToConsole(t *testing.T) {
 	t.Parallel()
 	s := start(t, Config{Data: datadir.Dir(t.TempDir()), Streams: []Stream{{Name: "a/b"}}})
 	if get(t, s.URL()) != get(t, s.URL()+consolePath) {
@@ -235,7 +233,7 @@ func TestMetricsAndHome(t *testing.T) {
 	want(open + "0")
 }
 
-// Package metrics checks the other names of its files.
+// The remaining metrics in these files are checked by the tests of package metrics.
 func TestTheDashboardNamesMetricsOfTheServer(t *testing.T) {
 	t.Parallel()
 	s := start(t, Config{
@@ -255,7 +253,7 @@ func TestTheDashboardNamesMetricsOfTheServer(t *testing.T) {
 	}
 }
 
-func TestReadOnlyStreamServesLateGroups(t *testing.T) {
+func TestReadOnlyStreamServesLaggingGroups(t *testing.T) {
 	t.Parallel()
 	ctx := wait.Context(t)
 	cfg := Config{Redis: Redis{URL: redistest.Start(t).URL()}, Streams: []Stream{{Name: "a/b", KeepLast: 1}}, Archive: Archive{File: filepath.Join(t.TempDir(), "a")}}

@@ -17,7 +17,7 @@ func startWithSenders(t *testing.T) *Server {
 	t.Helper()
 	return start(t, Config{
 		Redis: Redis{URL: redistest.Start(t).URL()}, Streams: []Stream{{Name: "hooks/*"}},
-		HTTP: HTTP{Tokens: file(t, writer+" append\n"+sender+" write-only\n"+otherSender+" write-only")},
+		HTTP: HTTP{Tokens: writeTempFile(t, writer+" append\n"+sender+" write-only\n"+otherSender+" write-only")},
 	})
 }
 

@@ -21,7 +21,7 @@ import (
 
 // Every metric that the alert rules and the dashboard name is in a scrape of a runtime or of
 // an archive node.
-func TestFilesNameRealMetrics(t *testing.T) {
+func TestAlertsAndDashboardUseExistingMetrics(t *testing.T) {
 	t.Parallel()
 	exported := map[string]bool{}
 	for series := range scrape(t, busyRuntime(t)) {
