@@ -44,7 +44,7 @@ type Action struct {
 	Stream evtlog.StreamName `json:"stream"`
 	// Group is the name of the consumer group.
 	Group string `json:"group"`
-	// To is the new position of Move: "head", "end", an id, an instant in RFC 3339, or
+	// To is the new position of Move: "oldest", "end", an id, an instant in RFC 3339, or
 	// how long ago, as in "12 min ago" or "90s".
 	To string `json:"to,omitempty"`
 	// DeadLetter is the ID of the dead letter (not of the original record) for [Retry] and [Drop].
@@ -96,7 +96,7 @@ func (c *console) authorize(r *http.Request, a Action) error {
 
 // runAction performs an action and returns a message that describes the result to the user.
 func (c *console) runAction(ctx context.Context, a Action) (text string, err error) {
-	sys := &operation.System{Served: c.source.Runtime, Matched: true}
+	sys := &operation.System{Served: c.source.Runtime, StoresMatch: true}
 	switch a.Do {
 	case Pause:
 		if a.DryRun {

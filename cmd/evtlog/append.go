@@ -20,12 +20,13 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-// The lines of one round trip are complete at appendBatch lines or at appendBatchBytes.
+// A batch of input lines is appended in one round trip. The batch is full when it reaches
+// maxBatchLines or maxBatchBytes.
 const (
-	appendBatch      = 256
-	appendBatchBytes = 4 << 20
+	maxBatchLines = 256
+	maxBatchBytes = 4 << 20
 	// readAheadBytes limits the lines that have been read but not appended.
-	readAheadBytes = 2 * appendBatchBytes
+	readAheadBytes = 2 * maxBatchBytes
 )
 
 func (a *app) appendCommand() *cobra.Command {
@@ -47,10 +48,10 @@ func (a *app) appendCommand() *cobra.Command {
 		Example: "  evtlog append shop/orders --key-from customer.id < events.jsonl\n  evtlog replay shop/orders | evtlog append shop/copy --records",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if key != "" && keyFrom != "" {
-				return usage(errors.New("--key and --key-from exclude each other; give one of them"))
+				return usageError(errors.New("--key and --key-from exclude each other; give one of them"))
 			}
 			if keyOptional && keyFrom == "" {
-				return usage(errors.New("--key-optional needs --key-from; give the path of the key"))
+				return usageError(errors.New("--key-optional needs --key-from; give the path of the key"))
 			}
 			parse := recordjson.ParseEvent
 			if records {
@@ -61,33 +62,35 @@ func (a *app) appendCommand() *cobra.Command {
 				return a.appendLines(cmd.Context(), a.server.Stream(names.stream, ""), parse, timeout)
 			}
 			return a.withWriter(cmd.Context(), names.stream, func(s *runtime.Stream) error {
-				return a.appendLines(cmd.Context(), directly(s, ""), parse, timeout)
+				return a.appendLines(cmd.Context(), newDirectLog(s, ""), parse, timeout)
 			})
 		},
 	}
 	a.declareArgs(cmd, &names, "STREAM")
-	keyFlag(cmd, &key, "give each record this key")
+	addKeyFlag(cmd, &key, "give each record this key")
 	cmd.Flags().StringVar(&keyFrom, "key-from", "", "take the key from this `path` in each event, such as customer.id")
 	cmd.Flags().BoolVar(&keyOptional, "key-optional", false, "append an event without a key if the path of --key-from is missing or null")
 	cmd.Flags().BoolVar(&records, "records", false, "the lines are records as replay prints them, not events")
 	cmd.Flags().DurationVar(&timeout, "timeout", 30*time.Second, "how long one append may take")
 	beforeRun(cmd, func() error { return checkPositive("timeout", timeout) })
-	a.connectionFlags(cmd)
-	a.outputFlag(cmd, "id", "id")
+	a.addConnectionFlags(cmd)
+	a.addOutputFlag(cmd, "id", "id")
 	return cmd
 }
 
+// appendLines appends the lines of standard input in batches until the input ends or a line is
+// rejected. The timeout applies to each batch.
 func (a *app) appendLines(ctx context.Context, log eventLog, parse recordjson.Parser, timeout time.Duration) error {
-	out := &itemPrinter{format: a.output, out: bufio.NewWriter(a.out)}
-	room := semaphore.NewWeighted(readAheadBytes)
-	lines := readLines(ctx, a.in, parse, room)
+	out := &itemPrinter{format: a.output, out: bufio.NewWriter(a.stdout)}
+	budget := semaphore.NewWeighted(readAheadBytes)
+	lines := readLines(ctx, a.stdin, parse, budget)
 	for {
 		batch, readErr := nextLines(ctx, lines)
-		if err := a.appendOnce(ctx, log, batch, timeout, out); err != nil {
+		if err := a.appendBatch(ctx, log, batch, timeout, out); err != nil {
 			return errors.Join(err, out.flush(false))
 		}
 		for _, l := range batch {
-			room.Release(l.size())
+			budget.Release(l.size())
 		}
 		last := errors.Is(readErr, io.EOF)
 		if err := out.flush(last); err != nil {
@@ -102,8 +105,8 @@ func (a *app) appendLines(ctx context.Context, log eventLog, parse recordjson.Pa
 	}
 }
 
-// appendOnce appends one batch and prints a receipt for each committed record.
-func (a *app) appendOnce(ctx context.Context, log eventLog, batch []inputLine, timeout time.Duration, out *itemPrinter) error {
+// appendBatch appends one batch and prints the ID of each record, up to the first rejected line.
+func (a *app) appendBatch(ctx context.Context, log eventLog, batch []inputLine, timeout time.Duration, out *itemPrinter) error {
 	if len(batch) == 0 {
 		return nil
 	}
@@ -116,7 +119,7 @@ func (a *app) appendOnce(ctx context.Context, log eventLog, batch []inputLine, t
 	receipts, err := log.AppendBatch(ctx, records...)
 	for i, r := range receipts {
 		if r.Err != nil {
-			return &lineError{line: batch[i].number, err: r.Err, later: kept(batch[i+1:], receipts[i+1:])}
+			return &lineError{line: batch[i].number, err: r.Err, appendedAfter: appendedLines(batch[i+1:], receipts[i+1:])}
 		}
 		if err := printReceipt(out, r.ID); err != nil {
 			return err
@@ -125,8 +128,8 @@ func (a *app) appendOnce(ctx context.Context, log eventLog, batch []inputLine, t
 	return err
 }
 
-// kept returns the numbers of the lines that were committed.
-func kept(batch []inputLine, receipts []evtlog.Receipt) []int {
+// appendedLines returns the numbers of the lines whose receipts report success.
+func appendedLines(batch []inputLine, receipts []evtlog.Receipt) []int {
 	var lines []int
 	for i, r := range receipts {
 		if r.Err == nil {
@@ -139,11 +142,11 @@ func kept(batch []inputLine, receipts []evtlog.Receipt) []int {
 func printReceipt(out *itemPrinter, id evtid.ID) error {
 	switch out.format {
 	case "id":
-		return out.put(id.AppendTo(nil))
+		return out.writeItem(id.AppendTo(nil))
 	case "table":
-		return out.put(fmt.Appendf(nil, "%s  %s", id, localTime(id.Time())))
+		return out.writeItem(fmt.Appendf(nil, "%s  %s", id, localTime(id.Time())))
 	}
-	return out.put(fmt.Appendf(nil, `{"id":"%s"}`, id))
+	return out.writeItem(fmt.Appendf(nil, `{"id":"%s"}`, id))
 }
 
 // inputLine is one parsed line; number counts from 1.
@@ -153,21 +156,23 @@ type inputLine struct {
 	err    error
 }
 
-// size is the part of readAheadBytes that the line uses. An invalid line can be larger than a record.
+// size returns the share of readAheadBytes that the line occupies. The share is capped, because an
+// invalid line could otherwise exceed the whole budget and block forever.
 func (l inputLine) size() int64 { return int64(min(evtlog.Size(l.fields), evtlog.MaxRecordBytes)) }
 
-// readLines parses lines in a goroutine of its own, so that a batch can take the available
-// lines without waiting for more. It acquires the size of each line from room, and the caller releases it.
-func readLines(ctx context.Context, in io.Reader, parse recordjson.Parser, room *semaphore.Weighted) <-chan inputLine {
-	lines := make(chan inputLine, appendBatch)
+// readLines parses the input in a separate goroutine, so that a batch can take the lines that are
+// ready without waiting for more. It stops after the first invalid line. readLines acquires the
+// size of each line from budget, and the caller must release that amount.
+func readLines(ctx context.Context, in io.Reader, parse recordjson.Parser, budget *semaphore.Weighted) <-chan inputLine {
+	lines := make(chan inputLine, maxBatchLines)
 	go func() {
 		defer close(lines)
 		scan := bufio.NewScanner(in)
-		// A byte takes at most six in JSON; the rest is for punctuation.
+		// JSON escapes expand a byte to at most six bytes. The remainder allows for punctuation.
 		scan.Buffer(make([]byte, 0, 64<<10), 8*evtlog.MaxRecordBytes+64<<10)
 		number := 0
 		send := func(l inputLine) bool {
-			if err := room.Acquire(ctx, l.size()); err != nil {
+			if err := budget.Acquire(ctx, l.size()); err != nil {
 				return false
 			}
 			select {
@@ -200,11 +205,13 @@ func readLines(ctx context.Context, in io.Reader, parse recordjson.Parser, room 
 	return lines
 }
 
-// nextLines returns the lines that have been read. If there are none yet, it waits for one until
-// ctx ends, because a person may be typing. The error is io.EOF itself after the last line, a
-// *lineError, or the cause of ctx; lines before it are returned with it.
+// nextLines waits for one line and returns it with the other lines that are ready. It does not wait
+// for a full batch, because a person may be typing.
+//
+// The error is io.EOF after the last line, a *lineError for an invalid line, or the cause of ctx.
+// The lines that precede an error are returned with the error.
 func nextLines(ctx context.Context, lines <-chan inputLine) (batch []inputLine, err error) {
-	for size := 0; len(batch) < appendBatch && size < appendBatchBytes; {
+	for size := 0; len(batch) < maxBatchLines && size < maxBatchBytes; {
 		var l inputLine
 		open := true
 		if len(batch) == 0 {
@@ -234,18 +241,18 @@ func nextLines(ctx context.Context, lines <-chan inputLine) (batch []inputLine, 
 	return batch, nil
 }
 
-// lineError names the input line that was rejected. All lines before it were appended, and
-// so were the lines in later: they follow it, and were sent in the same batch.
+// lineError reports a rejected input line. All earlier lines were appended. appendedAfter lists the
+// later lines of the same batch that were appended too.
 type lineError struct {
-	line  int
-	err   error
-	later []int
+	line          int
+	err           error
+	appendedAfter []int
 }
 
 func (e *lineError) Error() string {
 	text := fmt.Sprintf("line %d: %v; the lines before it were appended", e.line, e.err)
-	if len(e.later) > 0 {
-		text += ", and of those after it " + lineRanges(e.later)
+	if len(e.appendedAfter) > 0 {
+		text += ", and of those after it " + lineRanges(e.appendedAfter)
 	}
 	var uncertain *evtlog.UncertainError
 	if errors.As(e.err, &uncertain) {
@@ -256,7 +263,7 @@ func (e *lineError) Error() string {
 
 func (e *lineError) Unwrap() error { return e.err }
 
-// lineRanges writes ascending line numbers as "4, 7-9".
+// lineRanges formats ascending line numbers as "4, 7-9".
 func lineRanges(lines []int) string {
 	var b strings.Builder
 	for i := 0; i < len(lines); {
@@ -276,14 +283,15 @@ func lineRanges(lines []int) string {
 	return b.String()
 }
 
-// keyPath is the place of the key in an event. If optional is true, an event may have no value there.
+// keyPath locates the record key inside a JSON event (--key-from). If optional is true, an event
+// without a value at the path is appended without a key.
 type keyPath struct {
 	path     string
 	optional bool
 }
 
-// withKey returns a parser that adds a key to each record: the given one, or the value at a path
-// in its event. If both are "", it returns parse.
+// withKey wraps parse so that it adds a key to each record, either the fixed key or the value that
+// from locates in the event. If neither is set, withKey returns parse.
 func withKey(parse recordjson.Parser, key string, from keyPath) recordjson.Parser {
 	if key == "" && from.path == "" {
 		return parse
@@ -304,7 +312,8 @@ func withKey(parse recordjson.Parser, key string, from keyPath) recordjson.Parse
 	}
 }
 
-// addKey gives a record a key, unless key is "". It is an error if the record has another one.
+// addKey prepends a key field, unless key is empty. It returns an error if the record already
+// contains a different key.
 func addKey(fields []evtlog.Field, key string) ([]evtlog.Field, error) {
 	own, has := evtlog.Record{Fields: fields}.Get(evtlog.KeyField)
 	switch {

@@ -17,7 +17,7 @@ func TestLineErrorSaysWhatWasKept(t *testing.T) {
 	batch := []inputLine{{number: 4}, {number: 6}, {number: 7}, {number: 8}, {number: 9}}
 	open := &evtlog.UncertainError{Stream: "q/s", ID: id, Err: io.EOF}
 	receipts := []evtlog.Receipt{{ID: id}, {ID: id, Err: open}, {ID: id}, {ID: id}, {ID: id}}
-	e := &lineError{line: 3, err: open, later: kept(batch, receipts)}
+	e := &lineError{line: 3, err: open, appendedAfter: appendedLines(batch, receipts)}
 	for _, want := range []string{"line 3: ", "; the lines before it were appended, and of those after it 4, 7-9; ", "evtlog replay q/s --from " + id.String() + " --to " + id.String()} {
 		if !strings.Contains(e.Error(), want) {
 			t.Errorf("%q does not say %q", e.Error(), want)

@@ -24,12 +24,13 @@ func (a *app) archiveCommand() *cobra.Command {
 	)
 }
 
-// fileFlags name an archive file that no process has open. At most one of them is set.
+// fileFlags select an archive file for the offline commands "verify" and "compact": by data
+// directory, by path, or by the directory of a node. At most one field is set.
 type fileFlags struct {
 	data, file, nodeDir string
 }
 
-func (f *fileFlags) add(cmd *cobra.Command) {
+func (f *fileFlags) addFlags(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&f.data, "data", "", dataUsage+", while it is not in use")
 	cmd.Flags().StringVar(&f.file, "archive", "", "archive file")
 	cmd.Flags().StringVar(&f.nodeDir, "dir", "", "directory of a stopped node")
@@ -58,7 +59,8 @@ func (f *fileFlags) path() string {
 	return f.file
 }
 
-// checkDirectory checks the directory of --data, if any. It leaves a damaged archive to the command, which describes it.
+// checkDirectory validates the data directory if --data is set. It ignores corruption of the
+// archive file, because the calling command reports the corruption itself.
 func (f *fileFlags) checkDirectory(ctx context.Context, purpose datadir.Purpose) error {
 	if f.data == "" {
 		return nil
@@ -77,7 +79,7 @@ func (f *fileFlags) checkDirectory(ctx context.Context, purpose datadir.Purpose)
 type verifyView struct {
 	Where string `json:"where"`
 	archive.Report
-	// Damage is empty if nothing is damaged.
+	// Damage describes the corruption that was found. It is empty if none was found.
 	Damage string `json:"damage,omitempty"`
 }
 
@@ -93,7 +95,7 @@ func (a *app) archiveVerifyCommand() *cobra.Command {
 			"damage stops it. Exit code 6 means damage.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if file.path() == "" {
-				return where.with(cmd, func(ctx context.Context, c *client.Client) error {
+				return where.withClient(cmd, func(ctx context.Context, c *client.Client) error {
 					return a.showVerified(a.verifyNodes(ctx, c, &where))
 				})
 			}
@@ -107,20 +109,20 @@ func (a *app) archiveVerifyCommand() *cobra.Command {
 			return a.showVerified([]verifyView{{Where: file.path(), Report: report}}, []error{err})
 		},
 	}
-	where.add(cmd, time.Hour)
+	where.addFlags(cmd, time.Hour)
 	cmd.Flags().Lookup("timeout").Usage = "how long each node may take"
-	file.add(cmd)
-	a.outputFlag(cmd, "table")
+	file.addFlags(cmd)
+	a.addOutputFlag(cmd, "table")
 	return cmd
 }
 
-// verifyNodes checks one node after the other.
+// verifyNodes verifies the nodes sequentially, and returns one view and one error per node.
 func (a *app) verifyNodes(ctx context.Context, c *client.Client, where *clusterFlags) ([]verifyView, []error) {
 	views, errs := make([]verifyView, len(where.nodes)), make([]error, len(where.nodes))
-	progress := a.progress()
+	progress := a.startProgress()
 	defer progress.stop()
 	for i, address := range where.nodes {
-		progress.say("node %d of %d, %s, is being checked", i+1, len(where.nodes), address)
+		progress.setStatus("node %d of %d, %s, is being checked", i+1, len(where.nodes), address)
 		views[i].Where = address
 		ctx, cancel := context.WithTimeout(ctx, where.timeout)
 		views[i].Report, errs[i] = c.Verify(ctx, address)
@@ -134,15 +136,15 @@ func (a *app) verifyFile(ctx context.Context, path string) (archive.Report, erro
 	if err != nil {
 		return archive.Report{}, err
 	}
-	progress := a.progress()
+	progress := a.startProgress()
 	defer progress.stop()
-	progress.say("%q is being checked", path)
+	progress.setStatus("%q is being checked", path)
 	r, err := v.Verify(ctx)
 	return r, errors.Join(err, v.Close())
 }
 
-// showVerified prints the results. Damage is part of the result; another error
-// means that something could not be checked.
+// showVerified prints one result per file or node, and returns the errors joined. Corruption is
+// also reported in the Damage field. Any other error means that the verification could not finish.
 func (a *app) showVerified(views []verifyView, errs []error) error {
 	rows := [][2]string{}
 	for i := range views {
@@ -157,7 +159,7 @@ func (a *app) showVerified(views []verifyView, errs []error) error {
 		}
 		rows = append(rows, [2]string{v.Where, fmt.Sprintf("%d records in %d blocks, %d repaired: %s", v.Records, v.Blocks, v.Repaired, state)})
 	}
-	return errors.Join(a.show(views, rows), errors.Join(errs...))
+	return errors.Join(a.printObject(views, rows), errors.Join(errs...))
 }
 
 // compactedView is the result of "archive compact".
@@ -180,7 +182,7 @@ func (a *app) archiveCompactCommand() *cobra.Command {
 			"interrupted and repeated. In a cluster, compact one node at a time.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if file.path() == "" {
-				return usage(errors.New("give one of --data, --archive or --dir: a data directory, an archive file, or the directory of a node"))
+				return usageError(errors.New("give one of --data, --archive or --dir: a data directory, an archive file, or the directory of a node"))
 			}
 			if err := file.checkDirectory(cmd.Context(), purposeOf(yes)); err != nil {
 				return err
@@ -189,24 +191,25 @@ func (a *app) archiveCompactCommand() *cobra.Command {
 			if err := a.compact(cmd.Context(), file.nodeDir, &view); err != nil {
 				return err
 			}
-			return a.show(view, [][2]string{
-				{"state", tense(yes, "compacted", dryRunState)},
+			return a.printObject(view, [][2]string{
+				{"state", outcomeLabel(yes, "compacted", dryRunState)},
 				{"file", view.File},
 				{"before", fmt.Sprint(view.Before, " bytes")},
-				{"after", fmt.Sprint(tense(yes, "", "about "), view.After, " bytes")},
+				{"after", fmt.Sprint(outcomeLabel(yes, "", "about "), view.After, " bytes")},
 			})
 		},
 	}
-	file.add(cmd)
-	confirm(cmd, &yes, "rewrites the file without its dropped records")
-	a.outputFlag(cmd, "table")
+	file.addFlags(cmd)
+	addConfirmFlags(cmd, &yes, "rewrites the file without its dropped records")
+	a.addOutputFlag(cmd, "table")
 	return cmd
 }
 
-// dryRunState is the state in the table of a dry run.
+// dryRunState is the value of the "state" row in the output of a dry run.
 const dryRunState = "dry run, nothing was changed"
 
-// compact compacts view.File, which is in the directory of a node if dir is set, and fills in the sizes.
+// compact compacts view.File and stores its old and new sizes in view. A dry run only estimates the
+// new size. If the file belongs to an archive node, dir is the node's directory.
 func (a *app) compact(ctx context.Context, dir string, view *compactedView) (err error) {
 	info, err := os.Stat(view.File)
 	if err != nil {
@@ -225,12 +228,15 @@ func (a *app) compact(ctx context.Context, dir string, view *compactedView) (err
 		return err
 	}
 	defer func() { err = errors.Join(err, v.Close()) }()
-	progress := a.progress()
+	progress := a.startProgress()
 	defer progress.stop()
-	progress.say("%s: freeing the space of dropped records", view.File)
+	progress.setStatus("%s: freeing the space of dropped records", view.File)
 	view.After, err = v.CompactSize()
-	if err != nil || view.DryRun {
+	if err != nil {
 		return err
+	}
+	if view.DryRun {
+		return nil
 	}
 	if err := v.Compact(ctx, &byteProgress{progress: progress, total: view.After}); err != nil {
 		return err
@@ -243,7 +249,7 @@ func (a *app) compact(ctx context.Context, dir string, view *compactedView) (err
 	return nil
 }
 
-// byteProgress shows how many bytes were written to it.
+// byteProgress is an io.Writer that counts bytes and shows the count on the progress line.
 type byteProgress struct {
 	progress    *progress
 	done, total int64
@@ -252,6 +258,6 @@ type byteProgress struct {
 // Write implements io.Writer.
 func (p *byteProgress) Write(b []byte) (int, error) {
 	p.done += int64(len(b))
-	p.progress.say("copying and verifying: %d of about %d MiB", p.done>>20, p.total>>20)
+	p.progress.setStatus("copying and verifying: %d of about %d MiB", p.done>>20, p.total>>20)
 	return len(b), nil
 }

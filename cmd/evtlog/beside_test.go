@@ -108,7 +108,7 @@ func (s *shop) pending(t *testing.T) (list []pendingView) {
 }
 
 // letters returns the open letters.
-func (s *shop) letters(t *testing.T) (list []letterView) {
+func (s *shop) letters(t *testing.T) (list []deadLetterView) {
 	t.Helper()
 	decode(t, &list, "dead", "ls", "shop/orders", "--data", s.dir)
 	return list

@@ -26,23 +26,33 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-// connectionFlags declares --server and --data. Without them a command goes to --redis. If it can use an
-// archive there, call a.archive.add afterwards.
-func (a *app) connectionFlags(cmd *cobra.Command) {
+// A command reaches its streams in one of three ways:
+//
+//   - Through a running process, over HTTP (--server) or the admin socket of a directory (--data).
+//   - By opening a data directory that no process is using (--data).
+//   - By connecting to Redis (--redis), optionally with an archive (--archive or --nodes) and the
+//     bucket that stores the archive's older records (--bucket).
+//
+// This file makes that choice, so that most commands only build an operation and call execute.
+
+// addConnectionFlags declares --server and --data. If the command can also use an archive next to
+// --redis, call a.archive.addFlags afterwards.
+func (a *app) addConnectionFlags(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&a.serverURL, "server", "", `URL of a running "evtlog serve", such as http://127.0.0.1:4437; its token is $EVTLOG_TOKEN`)
-	a.archive.addData(cmd)
+	a.archive.addDataFlag(cmd)
 	cmd.Flag("data").Usage += "; if a server or program runs on it, the command goes through that process"
 	beforeRun(cmd, func() error { return a.findServer(cmd) })
 }
 
-// findServer sets a.server if the command goes through one. A flag that names Redis, an archive or a
-// directory hides $EVTLOG_SERVER.
+// findServer sets a.server if a running process should execute the command. An explicit flag for
+// Redis, an archive or a directory overrides $EVTLOG_SERVER.
 func (a *app) findServer(cmd *cobra.Command) (err error) {
 	direct := []string{"redis", "archive", "nodes", "bucket", "data"}
-	if cmd.Flags().Changed("server") || a.serverURL != "" && !slices.ContainsFunc(direct, cmd.Flags().Changed) {
+	usesServerVariable := a.serverURL != "" && !slices.ContainsFunc(direct, cmd.Flags().Changed)
+	if cmd.Flags().Changed("server") || usesServerVariable {
 		a.server, err = httpclient.New(a.serverURL, os.Getenv("EVTLOG_TOKEN"))
 		if err != nil {
-			return usage(fmt.Errorf("--server: %w", err))
+			return usageError(fmt.Errorf("--server: %w", err))
 		}
 		return rejectUnused(cmd, "with --server", direct...)
 	}
@@ -55,13 +65,14 @@ func (a *app) findServer(cmd *cobra.Command) (err error) {
 		return nil // the command opens the directory itself
 	}
 	a.server = httpclient.NewWithDialer("the process that owns "+string(dir), dir.DialServer)
-	if cmd.Flags().Changed("redis") || cmd.Flags().Changed("bucket") { // they must be those of the server
+	if cmd.Flags().Changed("redis") || cmd.Flags().Changed("bucket") { // must match the directory's settings
 		_, err = datadir.Check(dir, a.archive.data.opts)
 	}
 	return err
 }
 
-// execute runs an operation: in the server if the command has one, and else in this process.
+// execute sends op to the server if findServer found one, and otherwise runs op in this process. It
+// prints progress and warnings to standard error.
 func execute[R any](ctx context.Context, a *app, op operation.Operation[R]) (result R, err error) {
 	if a.server == nil {
 		err = a.withSystem(ctx, purposeOf(op.Needs() > operation.Read), func(sys *operation.System) error {
@@ -91,7 +102,7 @@ func purposeOf(writes bool) datadir.Purpose {
 
 func (a *app) warn(warnings []string) {
 	for _, text := range warnings {
-		fmt.Fprintln(a.err, text)
+		fmt.Fprintln(a.stderr, text)
 	}
 }
 
@@ -101,13 +112,14 @@ func (a *app) withSystem(ctx context.Context, purpose datadir.Purpose, do func(*
 	if err != nil {
 		return err
 	}
-	sys := a.system(store)
+	sys := a.newSystem(store)
 	return errors.Join(do(sys), a.closeSystem(ctx, sys), release())
 }
 
-// system returns the system of the flags. store is their open archive, or nil.
-func (a *app) system(store archive.Archive) *operation.System {
-	return &operation.System{Start: a.starter(&a.archive), Archive: store, Archived: a.archive.streams, Matched: a.archive.data.open != nil}
+// newSystem returns the operation.System that the flags describe. store is the open archive, or
+// nil.
+func (a *app) newSystem(store archive.Archive) *operation.System {
+	return &operation.System{Start: a.runtimeStarter(&a.archive), Archive: store, ListArchived: a.archive.streams, StoresMatch: a.archive.data.directory != nil}
 }
 
 func (a *app) closeSystem(ctx context.Context, sys *operation.System) error {
@@ -120,7 +132,8 @@ func (a *app) withStream(ctx context.Context, name evtlog.StreamName, do func(*r
 	return a.withSystem(ctx, datadir.Read, func(sys *operation.System) error { return sys.Visit(ctx, name, do) })
 }
 
-// withWriter calls do with a stream to append to. Only in a directory does it archive and trim.
+// withWriter calls do with a writable stream. The command archives and trims the stream only if it
+// has opened a data directory.
 func (a *app) withWriter(ctx context.Context, name evtlog.StreamName, do func(*runtime.Stream) error) error {
 	return a.withSystem(ctx, datadir.Command, func(sys *operation.System) error {
 		rt, err := sys.Runtime(ctx)
@@ -135,24 +148,27 @@ func (a *app) withWriter(ctx context.Context, name evtlog.StreamName, do func(*r
 	})
 }
 
-// starter returns an [operation.System.Start] for the Redis of the open directory, or else that of --redis.
-func (a *app) starter(flags *archiveFlags) func(context.Context, runtime.Config) (*runtime.Runtime, error) {
+// runtimeStarter returns a function for [operation.System.Start]. The runtime uses the Redis of the
+// open data directory, or --redis if no directory is open.
+func (a *app) runtimeStarter(flags *archiveFlags) func(context.Context, runtime.Config) (*runtime.Runtime, error) {
 	return func(ctx context.Context, cfg runtime.Config) (*runtime.Runtime, error) {
 		cfg.Redis = a.redisConfig()
-		if flags.data.open != nil {
-			return flags.data.open.Start(ctx, cfg)
+		if flags.data.directory != nil {
+			return flags.data.directory.Start(ctx, cfg)
 		}
 		rt, err := runtime.Start(ctx, cfg)
 		return rt, a.explainDefaultRedis(err)
 	}
 }
 
-// redisConfig has a client name that operators recognise.
+// redisConfig returns the settings for --redis. The client name identifies the command in CLIENT
+// LIST.
 func (a *app) redisConfig() runtime.Redis {
 	return runtime.Redis{URL: a.redisURL, ClientName: "evtlog-cli"}
 }
 
-// explainDefaultRedis adds the next step if no Redis was named, and none is at the default address.
+// explainDefaultRedis adds advice to err if the user specified no Redis and the default address is
+// unreachable.
 func (a *app) explainDefaultRedis(err error) error {
 	if a.redisURL != "" || !errors.Is(err, evtlog.ErrUnavailable) {
 		return err
@@ -160,7 +176,8 @@ func (a *app) explainDefaultRedis(err error) error {
 	return fmt.Errorf("%w; that is the default address: give --server, --data or --redis, or export EVTLOG_SERVER or EVTLOG_REDIS_URL", err)
 }
 
-// eventLog is a stream in Redis and an archive, or behind a server.
+// eventLog is the part of a stream that append, replay and tail use. Both directLog and the HTTP
+// client implement it.
 type eventLog interface {
 	evtlog.Reader
 	End(ctx context.Context) (evtlog.ID, error)
@@ -168,14 +185,15 @@ type eventLog interface {
 	AppendBatch(ctx context.Context, records ...[]evtlog.Field) ([]evtlog.Receipt, error)
 }
 
-// directLog is an eventLog in Redis and an archive.
+// directLog is an eventLog that accesses Redis and the archive from this process.
 type directLog struct {
 	runtime.Log
 	stream *runtime.Stream
 }
 
-// directly returns the records of a key, or the whole stream if key is "".
-func directly(s *runtime.Stream, key string) directLog {
+// newDirectLog returns a view of the records with the given key, or of the whole stream if key is
+// empty.
+func newDirectLog(s *runtime.Stream, key string) directLog {
 	if key == "" {
 		return directLog{Log: s, stream: s}
 	}
@@ -190,17 +208,18 @@ func (d directLog) FollowPages(ctx context.Context, after evtlog.ID) iter.Seq2[r
 
 const dataUsage = `data directory of "serve --data" or embedded.Start, or a backup`
 
-// dataFlags is --data, with the flags that the directory compares with its settings.
+// dataFlags holds the value of --data, the options for opening that directory, and the outcome.
 type dataFlags struct {
 	dir  datadir.Dir
 	opts datadir.Options
-	// open is nil until the command has opened the directory.
-	open *datadir.Directory
+	// directory is nil until the command has opened the directory.
+	directory *datadir.Directory
 	// socketErr is why the admin socket could not be reached. It is nil for commands that never use the socket.
 	socketErr error
 }
 
-// explain adds the next step if the directory can be neither opened nor reached through its admin socket.
+// explain adds advice to openErr if the directory can be neither opened nor reached through its
+// admin socket.
 func (f dataFlags) explain(openErr error) error {
 	switch {
 	case errors.Is(f.socketErr, fs.ErrPermission):
@@ -212,10 +231,10 @@ func (f dataFlags) explain(openErr error) error {
 	return openErr
 }
 
-// addData declares --data, which stands for the archive, the bucket and the Redis that the
-// directory is served with. The environment does not replace them. It supplies only
-// the login of the user's Redis.
-func (f *archiveFlags) addData(cmd *cobra.Command) {
+// addDataFlag declares --data. A data directory stores which archive, bucket and Redis it uses, so
+// environment variables do not override these. $EVTLOG_REDIS_URL only supplies the credentials of
+// an external Redis.
+func (f *archiveFlags) addDataFlag(cmd *cobra.Command) {
 	cmd.Flags().StringVar((*string)(&f.data.dir), "data", "", dataUsage)
 	beforeRun(cmd, func() error {
 		if f.data.dir == "" {
@@ -237,20 +256,21 @@ func (f *archiveFlags) addData(cmd *cobra.Command) {
 	})
 }
 
-// openDirectory is open for --data.
+// openDirectory opens the data directory of --data and returns its archive.
 func (f *archiveFlags) openDirectory(ctx context.Context, purpose datadir.Purpose) (_ archive.Archive, release func() error, err error) {
 	f.data.opts.Purpose = purpose
 	d, err := datadir.Open(ctx, f.data.dir, f.data.opts)
 	if err != nil {
 		return nil, nil, f.data.explain(err)
 	}
-	f.data.open = d
+	f.data.directory = d
 	f.local = d.File()
 	f.bucket = d.Bucket()
 	return d.Archive(), d.Close, nil
 }
 
-// archiveFlags name the archive of a command: a data directory, or a file or nodes with their bucket.
+// archiveFlags select the archive of a command: a data directory, or an archive file or cluster
+// with an optional bucket.
 type archiveFlags struct {
 	path    string
 	bucket  string
@@ -260,34 +280,37 @@ type archiveFlags struct {
 	local archive.Archive
 }
 
-// add declares the flags. what is the purpose of the archive, for the help text.
-func (f *archiveFlags) add(cmd *cobra.Command, what string) {
+// addFlags declares the archive flags. what completes the help text "archive file to ...".
+func (f *archiveFlags) addFlags(cmd *cobra.Command, what string) {
 	cmd.Flags().StringVar(&f.path, "archive", "", "archive file to "+what)
-	f.cluster.addNodes(cmd, nil)
+	f.cluster.addNodeFlags(cmd, nil)
 	cmd.Flags().StringVar(&f.bucket, "bucket", "", "s3:// URL or directory of the archive's bucket")
 	cmd.Flags().DurationVar(&f.cluster.timeout, "archive-timeout", 30*time.Second, "how long to wait for each reply of the nodes")
 	beforeRun(cmd, func() error { return f.check(cmd) })
 }
 
-// namesArchive reports whether flags or variables name an archive, or a directory.
-func (f *archiveFlags) namesArchive() bool { return f.path != "" || len(f.cluster.nodes) > 0 }
+// isSet reports whether a flag or an environment variable selects an archive or a data directory.
+func (f *archiveFlags) isSet() bool { return f.path != "" || len(f.cluster.nodes) > 0 }
 
 // check rejects flags that contradict each other, and connection flags without --nodes.
 func (f *archiveFlags) check(cmd *cobra.Command) error {
-	bucketAlone := cmd.Name() == "doctor" // no other command has a use for a bucket without an archive
-	if err := rejectUnused(cmd, "without --nodes or --archive", "bucket"); err != nil && !bucketAlone && !f.namesArchive() {
-		return err
+	allowsBucketAlone := cmd.Name() == "doctor"
+	if !allowsBucketAlone && !f.isSet() {
+		if err := rejectUnused(cmd, "without --nodes or --archive", "bucket"); err != nil {
+			return err
+		}
 	}
 	if len(f.cluster.nodes) == 0 {
 		return rejectUnused(cmd, "without --nodes", "archive-timeout", "cluster", "tls-cert", "tls-key", "tls-ca")
 	}
 	if f.path != "" {
-		return usage(errors.New("--archive and --nodes each name an archive: give one of them"))
+		return usageError(errors.New("--archive and --nodes each name an archive: give one of them"))
 	}
 	return f.cluster.check("archive-timeout")
 }
 
-// open opens the archive; it is nil if none is named. Call release unless the error is set.
+// open opens the selected archive with its bucket. It returns a nil archive if the flags select
+// none. On success, the caller must call release.
 func (f *archiveFlags) open(ctx context.Context, purpose datadir.Purpose) (_ archive.Archive, release func() error, err error) {
 	if f.data.dir != "" {
 		return f.openDirectory(ctx, purpose)
@@ -304,7 +327,8 @@ func (f *archiveFlags) open(ctx context.Context, purpose datadir.Purpose) (_ arc
 	return store, release, err
 }
 
-// withBucket puts the bucket below an archive, if one is named. It creates no directory.
+// withBucket wraps local so that older records are read from --bucket. Without that flag it returns
+// local. A bucket that is a directory must already exist.
 func (f *archiveFlags) withBucket(local archive.Archive) (archive.Archive, error) {
 	if f.bucket == "" {
 		return local, nil
@@ -314,12 +338,12 @@ func (f *archiveFlags) withBucket(local archive.Archive) (archive.Archive, error
 	}
 	store, err := history.New(local, history.Config{Bucket: f.bucket})
 	if err != nil {
-		return nil, usage(fmt.Errorf("--bucket: %w", errors.Unwrap(err)))
+		return nil, usageError(fmt.Errorf("--bucket: %w", errors.Unwrap(err)))
 	}
 	return store, nil
 }
 
-// openLocal is open without the bucket.
+// openLocal opens the archive file or connects to the cluster, without attaching the bucket.
 func (f *archiveFlags) openLocal(purpose datadir.Purpose) (_ archive.Archive, release func() error, err error) {
 	release = func() error { return nil }
 	switch {
@@ -348,7 +372,7 @@ func checkOutsideDirectory(path string, purpose datadir.Purpose) error {
 	dir := datadir.Dir(filepath.Dir(path))
 	inDirectory := dir.Archive() == filepath.Clean(path) && !isAbsent(dir.Settings())
 	if inDirectory && purpose != datadir.Read {
-		return usage(fmt.Errorf("%s belongs to a data directory; give --data %s instead of --archive", path, dir))
+		return usageError(fmt.Errorf("%s belongs to a data directory; give --data %s instead of --archive", path, dir))
 	}
 	return nil
 }
@@ -371,13 +395,13 @@ func (f *archiveFlags) streams(ctx context.Context) ([]archive.Stream, error) {
 		streams, err := local.Streams()
 		return withoutPositions(streams), err
 	case *client.Client:
-		nodes, err := f.cluster.ask(ctx, local)
-		return withoutPositions(authority(nodes).Streams), err
+		nodes, err := f.cluster.fetchStatuses(ctx, local)
+		return withoutPositions(mostCurrentStatus(nodes).Streams), err
 	}
 	return nil, nil
 }
 
-// withoutPositions leaves out the streams in which an archive keeps the positions of groups.
+// withoutPositions filters out the internal streams in which an archive stores group positions.
 func withoutPositions(streams []archive.Stream) []archive.Stream {
 	return slices.DeleteFunc(slices.Clone(streams), func(s archive.Stream) bool { return s.Name.IsPositions() })
 }

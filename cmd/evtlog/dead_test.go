@@ -49,10 +49,10 @@ func TestDeadCommands(t *testing.T) {
 		t.Fatal(err)
 	}
 	healed.Store(true)
-	dead := func(line string) []letterView {
+	dead := func(line string) []deadLetterView {
 		t.Helper()
 		code, out, stderr := cli(t, "", append(strings.Fields("dead "+line), "--redis", srv.URL(), "-o", "json")...)
-		var letters []letterView
+		var letters []deadLetterView
 		if err := json.Unmarshal([]byte(out), &letters); err != nil || code != exitOK {
 			t.Fatalf("dead %s: exit %d: %s%s", line, code, out, stderr)
 		}

@@ -36,10 +36,10 @@ func (a *app) demoCommand() *cobra.Command {
 		Args: noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if duration < 0 {
-				return usage(fmt.Errorf("--duration %s must not be negative; 0 plays until Ctrl-C", duration))
+				return usageError(fmt.Errorf("--duration %s must not be negative; 0 plays until Ctrl-C", duration))
 			}
 			if !httpio.IsLoopback(listen) {
-				return usage(fmt.Errorf("--listen %q is not a loopback address, and the page has no login; use 127.0.0.1, and ssh -L from another machine", listen))
+				return usageError(fmt.Errorf("--listen %q is not a loopback address, and the page has no login; use 127.0.0.1, and ssh -L from another machine", listen))
 			}
 			if headless {
 				listen = ""
@@ -52,7 +52,7 @@ func (a *app) demoCommand() *cobra.Command {
 	cmd.Flags().StringVar(&listen, "listen", "127.0.0.1:0", "loopback address of the page; port 0 takes a free one")
 	cmd.Flags().BoolVar(&shown, "until-shown", false, "end once the archive was read and a killed consumer has recovered")
 	_ = cmd.Flags().MarkHidden("until-shown") // for tests
-	a.outputFlag(cmd, "table")
+	a.addOutputFlag(cmd, "table")
 	cmd.AddCommand(a.demoChild("mail", demo.Mail), a.demoChild("writer", demo.Writer), a.demoNodeCommand())
 	return cmd
 }
@@ -69,7 +69,7 @@ func (a *app) demo(cmd *cobra.Command, cfg demo.Config, headless bool) error {
 	ignoreBrokenPipe()
 	ctx, cancel := context.WithCancel(cmd.Context())
 	defer cancel()
-	cfg.Progress = errorWriter{a.err, cancel}
+	cfg.Progress = errorWriter{a.stderr, cancel}
 	if headless {
 		cfg.Progress = io.Discard
 	}
@@ -83,13 +83,13 @@ func (a *app) demo(cmd *cobra.Command, cfg demo.Config, headless bool) error {
 	if err != nil {
 		return err
 	}
-	return atStop(a.show(report, reportRows(report)), report.Err())
+	return joinStopErrors(a.printObject(report, reportRows(report)), report.Err())
 }
 
-// openBrowser opens the page if this is a terminal on a desktop. Errors are ignored: the
-// address of the page is printed as well.
+// openBrowser opens url in a browser if the command runs in a terminal on a desktop. It ignores
+// errors, because the demo also prints the URL.
 func openBrowser(url string) {
-	if info, err := os.Stderr.Stat(); err != nil || info.Mode()&os.ModeCharDevice == 0 {
+	if !isTerminal(os.Stderr) {
 		return
 	}
 	opener := "open"
@@ -118,14 +118,14 @@ func reportRows(r demo.Report) [][2]string {
 	}
 }
 
-// The demonstration runs the commands below as its other processes. Users do not need them.
+// The demo starts the hidden commands below as child processes.
 
 func (a *app) demoChild(name string, run func(ctx context.Context, url, queue string, out io.Writer) error) *cobra.Command {
 	var queue string
 	cmd := &cobra.Command{
 		Use: name, Hidden: true, Args: noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return run(cmd.Context(), os.Getenv("EVTLOG_REDIS_URL"), queue, a.out)
+			return run(cmd.Context(), os.Getenv("EVTLOG_REDIS_URL"), queue, a.stdout)
 		},
 	}
 	cmd.Flags().StringVar(&queue, "queue", "", "queue of the demonstration")
@@ -142,7 +142,7 @@ func (a *app) demoNodeCommand() *cobra.Command {
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			cfg.Peers = strings.FieldsFunc(peers, func(r rune) bool { return r == ',' })
 			cfg.Bootstrap = len(cfg.Peers) == 0
-			return demo.Node(cmd.Context(), cfg, a.out)
+			return demo.Node(cmd.Context(), cfg, a.stdout)
 		},
 	}
 	cmd.Flags().StringVar(&cfg.Dir, "dir", "", "directory of the node")

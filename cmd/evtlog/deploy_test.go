@@ -300,7 +300,7 @@ func checkContainer(t *testing.T, m manifest, c container) {
 			t.Errorf("%s mounts %s, which is no volume", m.Metadata.Name, v.Name)
 		}
 	}
-	a := &app{out: io.Discard, err: io.Discard}
+	a := &app{stdout: io.Discard, stderr: io.Discard}
 	cmd, rest, err := a.command().Find(c.Args)
 	if err == nil {
 		err = cmd.ParseFlags(rest)

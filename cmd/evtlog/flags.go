@@ -23,7 +23,8 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-// beforeRun adds a check that runs before a command does anything.
+// beforeRun registers a check that runs after flag parsing and before the command. Checks run in
+// the order of registration, and the first error stops the command.
 func beforeRun(cmd *cobra.Command, check func() error) {
 	earlier := cmd.PreRunE
 	cmd.PreRunE = func(cmd *cobra.Command, args []string) error {
@@ -36,13 +37,14 @@ func beforeRun(cmd *cobra.Command, check func() error) {
 	}
 }
 
-// rejectEmpty rejects a flag that was given without a value, such as --id=$ID in a script
-// where ID is not set: the command would do more than was meant, such as retry all letters.
+// rejectEmpty rejects flags with an empty value. Otherwise --id=$ID in a script where ID is unset
+// would select every dead letter instead of one.
 func rejectEmpty(cmd *cobra.Command, _ []string) error {
 	for _, f := range collect(cmd.Flags().Visit) {
 		list, isList := f.Value.(interface{ GetSlice() []string })
-		if f.Value.String() == "" || isList && (len(list.GetSlice()) == 0 || slices.Contains(list.GetSlice(), "")) {
-			return usage(fmt.Errorf("--%s is given without a value; leave it out, or see that the variable is set", f.Name))
+		hasEmptyItem := isList && (len(list.GetSlice()) == 0 || slices.Contains(list.GetSlice(), ""))
+		if f.Value.String() == "" || hasEmptyItem {
+			return usageError(fmt.Errorf("--%s is given without a value; leave it out, or see that the variable is set", f.Name))
 		}
 	}
 	return nil
@@ -54,61 +56,62 @@ func collect[F any](visit func(func(F))) (all []F) {
 	return all
 }
 
-// rejectUnused rejects flags that have no effect in this combination. why names the flag that is
-// missing or excludes them.
+// rejectUnused returns a usage error if any of the named flags is on the command line. why
+// completes the message "--flag has no effect ...", for example with "without --nodes".
 func rejectUnused(cmd *cobra.Command, why string, names ...string) error {
 	for _, name := range names {
 		if cmd.Flags().Changed(name) {
-			return usage(fmt.Errorf("--%s has no effect %s; leave one of them out", name, why))
+			return usageError(fmt.Errorf("--%s has no effect %s; leave one of them out", name, why))
 		}
 	}
 	return nil
 }
 
-// checkName checks the name in a flag that may be left out.
+// checkName validates the value of an optional flag with check. An empty value is accepted.
 func checkName(flag, value string, check func(string) error) error {
 	if value == "" {
 		return nil
 	}
 	if err := check(value); err != nil {
-		return usage(fmt.Errorf("--%s: %w", flag, err))
+		return usageError(fmt.Errorf("--%s: %w", flag, err))
 	}
 	return nil
 }
 
 func checkPositive(flag string, d time.Duration) error {
 	if d <= 0 {
-		return usage(fmt.Errorf("--%s %s must be positive", flag, d))
+		return usageError(fmt.Errorf("--%s %s must be positive", flag, d))
 	}
 	return nil
 }
 
-// confirm declares --dry-run and --yes, of which exactly one must be given. effect says what the command does.
-func confirm(cmd *cobra.Command, yes *bool, effect string) {
+// addConfirmFlags declares --dry-run and --yes, and requires exactly one of them. effect describes
+// the command in the error message.
+func addConfirmFlags(cmd *cobra.Command, yes *bool, effect string) {
 	var dryRun bool
 	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "change nothing, and show the effect")
 	cmd.Flags().BoolVar(yes, "yes", false, "do it")
 	beforeRun(cmd, func() error {
 		if dryRun == *yes {
-			return usage(fmt.Errorf("%s %s: give either --yes to do it, or --dry-run to see its effect", cmd.Name(), effect))
+			return usageError(fmt.Errorf("%s %s: give either --yes to do it, or --dry-run to see its effect", cmd.Name(), effect))
 		}
 		return nil
 	})
 }
 
-// requireYes is confirm for a command without a dry run.
+// requireYes declares a mandatory --yes flag for a command that has no dry run.
 func requireYes(cmd *cobra.Command, effect string) {
 	var yes bool
 	cmd.Flags().BoolVar(&yes, "yes", false, "do it")
 	beforeRun(cmd, func() error {
 		if !yes {
-			return usage(fmt.Errorf("%s %s: give --yes to do it", cmd.Name(), effect))
+			return usageError(fmt.Errorf("%s %s: give --yes to do it", cmd.Name(), effect))
 		}
 		return nil
 	})
 }
 
-// parseWindow sets the ends of w from the flags --from and --to.
+// parseWindow sets the bounds of w from the values of --from and --to, and validates w.
 func parseWindow(w *evtlog.Window, from, to string) error {
 	ends, err := timearg.Window(from, to, time.Now())
 	if err != nil {
@@ -118,7 +121,7 @@ func parseWindow(w *evtlog.Window, from, to string) error {
 	return w.Check()
 }
 
-// acceptDays makes all duration flags of cmd and its subcommands use [timearg.ParseDuration].
+// acceptDays makes all duration flags of cmd and its subcommands accept days, such as "7d".
 func acceptDays(cmd *cobra.Command) {
 	for _, f := range collect(cmd.Flags().VisitAll) {
 		if f.Value.Type() == "duration" {
@@ -130,6 +133,7 @@ func acceptDays(cmd *cobra.Command) {
 	}
 }
 
+// durationValue wraps a duration flag so that [timearg.ParseDuration] parses its value.
 type durationValue struct{ flag.Value }
 
 func (durationValue) Type() string { return "duration" }
@@ -142,36 +146,38 @@ func (v durationValue) Set(text string) error {
 	return v.Value.Set(d.String())
 }
 
-// environmentFlags may also come from the environment: --tls-ca is $EVTLOG_TLS_CA.
+// environmentFlags lists the flags that default to an environment variable. For example, --tls-ca
+// defaults to $EVTLOG_TLS_CA.
 var environmentFlags = []string{"redis", "server", "nodes", "cluster", "archive", "bucket", "tls-cert", "tls-key", "tls-ca"}
 
-// readEnvironment fills in the connection flags of a command that were not given. --archive and
-// --nodes both name the archive, so a flag for one hides the variable of the other.
+// readEnvironment sets the connection flags that are absent from the command line from their
+// environment variables. --archive and --nodes are mutually exclusive, so passing either flag
+// disables the other flag's variable.
 func readEnvironment(cmd *cobra.Command) error {
-	rivals := map[string]string{"archive": "nodes", "nodes": "archive"}
+	excludedBy := map[string]string{"archive": "nodes", "nodes": "archive"}
 	for _, name := range environmentFlags {
 		flag := cmd.Flags().Lookup(name)
-		value := os.Getenv(variable(name))
-		if flag == nil || flag.Changed || value == "" || cmd.Flags().Changed(rivals[name]) {
+		value := os.Getenv(envVariable(name))
+		if flag == nil || flag.Changed || value == "" || cmd.Flags().Changed(excludedBy[name]) {
 			continue
 		}
 		if err := flag.Value.Set(value); err != nil {
-			return usage(fmt.Errorf("$%s: %w", variable(name), err))
+			return usageError(fmt.Errorf("$%s: %w", envVariable(name), err))
 		}
 	}
 	return nil
 }
 
-// variable is the environment variable of a connection flag.
-func variable(flag string) string {
+// envVariable returns the name of the environment variable for a connection flag.
+func envVariable(flag string) string {
 	if flag == "redis" {
 		return "EVTLOG_REDIS_URL"
 	}
 	return "EVTLOG_" + strings.ToUpper(strings.ReplaceAll(flag, "-", "_"))
 }
 
-// fieldFlags has the flag that sets each field of a configuration, and the hint to use if the
-// package's own names other fields.
+// fieldFlags maps the Field of an [evtlog.ConfigError] to the flag that sets the field. A non-empty
+// hint replaces a library hint that mentions Go fields.
 var fieldFlags = map[string]struct{ flag, hint string }{
 	"Redis.URL": {flag: "--redis or $EVTLOG_REDIS_URL"},
 	"URL":       {flag: "--redis or $EVTLOG_REDIS_URL"},
@@ -186,11 +192,15 @@ var fieldFlags = map[string]struct{ flag, hint string }{
 	"Listen":    {"--listen", "give --tls-cert, --tls-key and --tls-ca, listen on 127.0.0.1, or give --allow-insecure-network"},
 }
 
-// withFlagNames returns text, which describes err. If err rejects a field that a flag sets, it
-// returns the rejection of that flag instead.
+// withFlagNames rewrites a configuration error so that it names a flag instead of a Go field. text
+// is the message for err, and is returned unchanged if no flag corresponds to the error.
 func withFlagNames(text string, err error) string {
 	e, ok := errors.AsType[*evtlog.ConfigError](err)
-	if !ok || fieldFlags[e.Field].flag == "" || e.Field == "Name" && !errors.Is(e, replicaapi.ErrBadRequest) { // a stream has a Name too
+	if !ok || fieldFlags[e.Field].flag == "" {
+		return text
+	}
+	isStreamName := e.Field == "Name" && !errors.Is(e, replicaapi.ErrBadRequest)
+	if isStreamName { // --name is the name of an archive node
 		return text
 	}
 	renamed := *e
@@ -199,29 +209,29 @@ func withFlagNames(text string, err error) string {
 	return strings.TrimPrefix(renamed.Error(), "evtlog: ")
 }
 
-// completionTimeout is how long Redis or a server may take to list names for the shell.
+// completionTimeout limits how long shell completion waits for Redis or a server.
 const completionTimeout = 2 * time.Second
 
-// arguments are the positional arguments of a command: a stream, for some commands a group, and for
-// some a member of the group or a record.
+// arguments holds the parsed positional arguments of a command. Fields that the command does not
+// declare stay empty.
 type arguments struct {
 	stream        evtlog.StreamName
 	group, member string
 	record        evtlog.ID
 }
 
-// declareArgs declares the positional arguments of a command, such as "STREAM GROUP", and completes them
-// with existing names.
+// declareArgs declares the positional arguments of cmd and their shell completion. Each element of
+// wanted is STREAM, GROUP, MEMBER or RECORD. The parsed values are stored in names.
 func (a *app) declareArgs(cmd *cobra.Command, names *arguments, wanted ...string) {
 	for _, name := range wanted {
 		cmd.Use += " " + name
 	}
 	cmd.Args = func(cmd *cobra.Command, args []string) error {
 		if len(args) > len(wanted) {
-			return usage(fmt.Errorf("%q is one argument too many: %s", args[len(wanted)], cmd.UseLine()))
+			return usageError(fmt.Errorf("%q is one argument too many: %s", args[len(wanted)], cmd.UseLine()))
 		}
 		if len(args) < len(wanted) {
-			return usage(fmt.Errorf("%s is missing: %s", wanted[len(args)], cmd.UseLine()))
+			return usageError(fmt.Errorf("%s is missing: %s", wanted[len(args)], cmd.UseLine()))
 		}
 		return names.parse(args, wanted...)
 	}
@@ -229,11 +239,11 @@ func (a *app) declareArgs(cmd *cobra.Command, names *arguments, wanted ...string
 		if len(args) >= len(wanted) || wanted[len(args)] == "RECORD" {
 			return nil, cobra.ShellCompDirectiveNoFileComp
 		}
-		return a.existing(cmd, args, wanted), cobra.ShellCompDirectiveNoFileComp
+		return a.completeNames(cmd, args, wanted), cobra.ShellCompDirectiveNoFileComp
 	}
 }
 
-// parse reads each argument as wanted says at the same index.
+// parse validates and stores args. wanted[i] is the kind of args[i], such as "STREAM".
 func (n *arguments) parse(args []string, wanted ...string) error {
 	for i, arg := range args {
 		var err error
@@ -251,15 +261,16 @@ func (n *arguments) parse(args []string, wanted ...string) error {
 			err = keyspace.CheckMember(arg)
 		}
 		if err != nil {
-			return usage(err)
+			return usageError(err)
 		}
 	}
 	return nil
 }
 
-// existing lists the streams, or the groups or members that fit the arguments so far. It returns nothing
-// if the reply takes long, because the shell waits. For the same reason it opens no directory and no archive.
-func (a *app) existing(cmd *cobra.Command, args, wanted []string) []string {
+// completeNames returns the streams, groups or consumers that can follow args, for shell
+// completion. Because the user is waiting, it opens no directory or archive and returns nothing
+// after an error or a timeout.
+func (a *app) completeNames(cmd *cobra.Command, args, wanted []string) []string {
 	var given arguments
 	if err := errors.Join(given.parse(args, wanted...), readEnvironment(cmd), a.findServer(cmd)); err != nil {
 		return nil
@@ -268,23 +279,23 @@ func (a *app) existing(cmd *cobra.Command, args, wanted []string) []string {
 		return nil
 	}
 	a.archive = archiveFlags{}
-	a.err = io.Discard
+	a.stderr = io.Discard
 	ctx, cancel := context.WithTimeout(cmd.Root().Context(), completionTimeout)
 	defer cancel()
 	switch len(args) {
 	case 0:
 		streams, _ := execute(ctx, a, operation.ListStreams{})
-		return each(streams, func(s operation.Stream) string { return string(s.Name) })
+		return mapSlice(streams, func(s operation.Stream) string { return string(s.Name) })
 	case 1:
 		groups, _ := execute(ctx, a, operation.ListGroups{Stream: given.stream})
-		return each(groups, func(g operation.Group) string { return g.Group })
+		return mapSlice(groups, func(g operation.Group) string { return g.Group })
 	}
 	group, _ := execute(ctx, a, operation.DescribeGroup{Stream: given.stream, Group: given.group})
-	return each(group.Members, func(m runtime.Member) string { return m.Name })
+	return mapSlice(group.Members, func(m runtime.Member) string { return m.Name })
 }
 
-// keyFlag adds --key.
-func keyFlag(cmd *cobra.Command, key *string, help string) {
+// addKeyFlag declares and validates --key.
+func addKeyFlag(cmd *cobra.Command, key *string, help string) {
 	cmd.Flags().StringVar(key, "key", "", help)
 	beforeRun(cmd, func() error { return checkName("key", *key, evtlog.CheckKey) })
 }

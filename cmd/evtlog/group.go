@@ -24,7 +24,7 @@ func (a *app) groupCommand() *cobra.Command {
 		a.groupSeekCommand(), a.groupRemoveMemberCommand(), a.groupDeleteCommand())
 }
 
-// lagHelp explains the columns about the lag.
+// lagHelp is the help text for the LAG and BEHIND columns.
 const lagHelp = "LAG counts the records that a group has not finished, and BEHIND is the age of the\n" +
 	"oldest. Both are counted from the records themselves; a lower bound is marked\n" +
 	"\"at least\", and a line says why. If part of it was archived and trimmed, --server,\n" +
@@ -40,13 +40,13 @@ func (a *app) groupListCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.showGroups(names.stream, each(groups, viewGroup), groups...)
+			return a.showGroups(names.stream, mapSlice(groups, viewGroup), groups...)
 		},
 	}
 	a.declareArgs(cmd, &names, "STREAM")
-	a.connectionFlags(cmd)
-	a.archive.add(cmd, "count in")
-	a.outputFlag(cmd, "table")
+	a.addConnectionFlags(cmd)
+	a.archive.addFlags(cmd, "count in")
+	a.addOutputFlag(cmd, "table")
 	return cmd
 }
 
@@ -64,9 +64,9 @@ func (a *app) groupInfoCommand() *cobra.Command {
 		},
 	}
 	a.declareArgs(cmd, &names, "STREAM", "GROUP")
-	a.connectionFlags(cmd)
-	a.archive.add(cmd, "count in")
-	a.outputFlag(cmd, "table")
+	a.addConnectionFlags(cmd)
+	a.archive.addFlags(cmd, "count in")
+	a.addOutputFlag(cmd, "table")
 	return cmd
 }
 
@@ -75,8 +75,8 @@ type groupView struct {
 	Group         string   `json:"group"`
 	Pending       int64    `json:"pending"`
 	LastDelivered evtid.ID `json:"last_delivered"`
-	// Late is true if the next records of the group have left Redis.
-	Late bool `json:"lagging"`
+	// Lagging is true if the group's next records have been trimmed from Redis.
+	Lagging bool `json:"lagging"`
 	// Unattended and Missed are described at [runtime.Lag].
 	Unattended bool         `json:"unattended,omitzero"`
 	Missed     missedView   `json:"missed,omitzero"`
@@ -92,7 +92,7 @@ type missedView struct {
 	To    evtid.ID `json:"to"`
 }
 
-// delayView is the delay of a group, and the count of the records that wait for it.
+// delayView describes the delivery delay of a group, and counts the records that are not due yet.
 type delayView struct {
 	MS     int64  `json:"ms"`
 	NotDue int64  `json:"not_due"`
@@ -114,7 +114,7 @@ type memberView struct {
 	IdleMS  int64  `json:"idle_ms"`
 }
 
-// lagView is a [runtime.Lag].
+// lagView is the JSON form of a [runtime.Lag].
 type lagView struct {
 	Records  int64    `json:"records"`
 	BehindMS int64    `json:"behind_ms"`
@@ -127,7 +127,7 @@ type lagView struct {
 func viewGroup(g operation.Group) groupView {
 	l := g.Lag
 	v := groupView{
-		Group: l.Group, Pending: l.Pending, LastDelivered: l.Position, Late: l.Late, Paused: l.Paused, Members: []memberView{},
+		Group: l.Group, Pending: l.Pending, LastDelivered: l.Position, Lagging: l.Late, Paused: l.Paused, Members: []memberView{},
 		Unattended: l.Unattended, Missed: missedView{After: l.MissedAfter, To: l.MissedTo}, Delay: viewDelay(l),
 		Lag: lagView{Records: l.Records, BehindMS: l.Behind.Milliseconds(), Oldest: l.Oldest, Exact: l.Exact, Why: l.Why, Holder: l.Holder},
 	}
@@ -139,8 +139,8 @@ func viewGroup(g operation.Group) groupView {
 
 // showGroups prints v as JSON, or the groups as a table.
 func (a *app) showGroups(stream evtlog.StreamName, v any, groups ...operation.Group) error {
-	err := a.list(v, "GROUP\tLAST DELIVERED\tLAG\tBEHIND\tPENDING\tMEMBERS", func(w io.Writer) {
-		for _, g := range each(groups, viewGroup) {
+	err := a.printList(v, "GROUP\tLAST DELIVERED\tLAG\tBEHIND\tPENDING\tMEMBERS", func(w io.Writer) {
+		for _, g := range mapSlice(groups, viewGroup) {
 			behind := time.Duration(g.Lag.BehindMS) * time.Millisecond
 			lag := fmt.Sprint(g.Lag.Records)
 			if !g.Lag.Exact {
@@ -164,25 +164,26 @@ func (a *app) showGroups(stream evtlog.StreamName, v any, groups ...operation.Gr
 	return err
 }
 
-// explainGroup prints the lines below the table.
+// explainGroup prints the notes about a group that follow the table, such as why its lag is
+// inexact.
 func (a *app) explainGroup(stream string, g operation.Group) {
 	if g.Delay > 0 {
-		fmt.Fprintf(a.out, "%s: %s, and are no part of the lag\n", g.Group, doctor.DelayText(g.Lag))
+		fmt.Fprintf(a.stdout, "%s: %s, and are no part of the lag\n", g.Group, doctor.DelayText(g.Lag))
 	}
 	if g.NotDueWhy != "" {
-		fmt.Fprintf(a.out, "waiting records of %s: %s\n", g.Group, g.NotDueWhy)
+		fmt.Fprintf(a.stdout, "waiting records of %s: %s\n", g.Group, g.NotDueWhy)
 	}
 	if g.Why != "" {
-		fmt.Fprintf(a.out, "lag of %s: %s\n", g.Group, g.Why)
+		fmt.Fprintf(a.stdout, "lag of %s: %s\n", g.Group, g.Why)
 	}
 	if g.Late && !g.HasArchive && (g.NotDueWhy != "" || g.Why != "") {
-		fmt.Fprintf(a.out, "%s: %s\n", g.Group, doctor.CountInArchive)
+		fmt.Fprintf(a.stdout, "%s: %s\n", g.Group, doctor.CountInArchive)
 	}
 	if !g.MissedTo.IsZero() {
-		fmt.Fprintf(a.out, "%s: %s\n", g.Group, doctor.MissedText(stream, g.Lag))
+		fmt.Fprintf(a.stdout, "%s: %s\n", g.Group, doctor.MissedText(stream, g.Lag))
 	}
 	if g.Unattended {
-		fmt.Fprintln(a.out, doctor.UnattendedText(stream, g.Group))
+		fmt.Fprintln(a.stdout, doctor.UnattendedText(stream, g.Group))
 	}
 }
 
@@ -205,7 +206,7 @@ func (a *app) groupSeekCommand() *cobra.Command {
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			to, err := timearg.Position(position, time.Now())
 			if err != nil {
-				return usage(fmt.Errorf("--to %w", err))
+				return usageError(fmt.Errorf("--to %w", err))
 			}
 			report, err := execute(cmd.Context(), a, operation.Seek{Stream: names.stream, Group: names.group, To: to, DryRun: !yes})
 			if err != nil {
@@ -216,41 +217,41 @@ func (a *app) groupSeekCommand() *cobra.Command {
 	}
 	a.declareArgs(cmd, &names, "STREAM", "GROUP")
 	cmd.Flags().StringVar(&position, "to", "", "oldest, end, or "+timearg.Help)
-	a.connectionFlags(cmd)
-	a.archive.add(cmd, "count in")
-	confirm(cmd, &yes, "skips or repeats records")
-	a.outputFlag(cmd, "table")
+	a.addConnectionFlags(cmd)
+	a.archive.addFlags(cmd, "count in")
+	addConfirmFlags(cmd, &yes, "skips or repeats records")
+	a.addOutputFlag(cmd, "table")
 	return cmd
 }
 
 // seekView is the output of "group seek".
 type seekView struct {
-	Group    string   `json:"group"`
-	From     evtid.ID `json:"from"`
-	To       evtid.ID `json:"to"`
-	Skipped  int64    `json:"skipped"`
-	Repeated int64    `json:"redelivered"`
-	Exact    bool     `json:"exact"`
-	Pending  int64    `json:"pending"`
-	DryRun   bool     `json:"dry_run"`
+	Group       string   `json:"group"`
+	From        evtid.ID `json:"from"`
+	To          evtid.ID `json:"to"`
+	Skipped     int64    `json:"skipped"`
+	Redelivered int64    `json:"redelivered"`
+	Exact       bool     `json:"exact"`
+	Pending     int64    `json:"pending"`
+	DryRun      bool     `json:"dry_run"`
 }
 
 func (a *app) showSeek(group string, r runtime.SeekReport) error {
 	v := seekView{
-		Group: group, From: r.From, To: r.Target, Skipped: r.SkippedRecords, Repeated: r.RepeatedRecords,
+		Group: group, From: r.From, To: r.Target, Skipped: r.SkippedRecords, Redelivered: r.RepeatedRecords,
 		Exact: r.Exact, Pending: r.Pending, DryRun: !r.Done,
 	}
 	atLeast := ""
 	if !r.Exact {
 		atLeast = "at least "
-		fmt.Fprintln(a.err, "part of the records was archived and trimmed; to count them as well, "+doctor.CountInArchive)
+		fmt.Fprintln(a.stderr, "part of the records was archived and trimmed; to count them as well, "+doctor.CountInArchive)
 	}
-	return a.show(v, [][2]string{
+	return a.printObject(v, [][2]string{
 		{"group", v.Group},
 		{"from", positionText(v.From)},
 		{"to", positionText(v.To)},
 		{"skipped", fmt.Sprint(atLeast, v.Skipped)},
-		{"redelivered", fmt.Sprint(atLeast, v.Repeated)},
+		{"redelivered", fmt.Sprint(atLeast, v.Redelivered)},
 		{"pending, forgotten", fmt.Sprint(v.Pending)},
 		{"dry run", fmt.Sprint(v.DryRun)},
 	})
@@ -282,14 +283,14 @@ func (a *app) pauseCommand(use, short string, paused bool, long string) *cobra.C
 			if _, err := execute(cmd.Context(), a, operation.SetPaused{Stream: names.stream, Group: names.group, Paused: paused}); err != nil {
 				return err
 			}
-			return a.show(map[string]any{"group": names.group, "paused": paused}, [][2]string{
+			return a.printObject(map[string]any{"group": names.group, "paused": paused}, [][2]string{
 				{"group", names.group}, {"paused", fmt.Sprint(paused)},
 			})
 		},
 	}
 	a.declareArgs(cmd, &names, "STREAM", "GROUP")
-	a.connectionFlags(cmd)
-	a.outputFlag(cmd, "table")
+	a.addConnectionFlags(cmd)
+	a.addOutputFlag(cmd, "table")
 	return cmd
 }
 
@@ -315,7 +316,7 @@ func (a *app) groupRemoveMemberCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.show(map[string]any{"member": names.member, "transferred": moved}, [][2]string{
+			return a.printObject(map[string]any{"member": names.member, "transferred": moved}, [][2]string{
 				{"removed", names.member}, {"records transferred", fmt.Sprint(moved)},
 			})
 		},
@@ -324,8 +325,8 @@ func (a *app) groupRemoveMemberCommand() *cobra.Command {
 	cmd.Flags().StringVar(&successor, "successor", "", "the member that gets the pending records (default: the one active last)")
 	cmd.Flags().DurationVar(&minIdle, "min-idle", 30*time.Second, "how long its pending records must have been idle; give the MinIdle of the group's members")
 	requireYes(cmd, "changes the group")
-	a.connectionFlags(cmd)
-	a.outputFlag(cmd, "table")
+	a.addConnectionFlags(cmd)
+	a.addOutputFlag(cmd, "table")
 	return cmd
 }
 
@@ -347,14 +348,14 @@ func (a *app) groupDeleteCommand() *cobra.Command {
 				return err
 			}
 			if yes {
-				fmt.Fprintf(a.err, "deleted group %s of %s\n", names.group, names.stream)
+				fmt.Fprintf(a.stderr, "deleted group %s of %s\n", names.group, names.stream)
 			}
 			return a.showGroups(names.stream, viewGroup(g), g)
 		},
 	}
 	a.declareArgs(cmd, &names, "STREAM", "GROUP")
-	confirm(cmd, &yes, "removes the group")
-	a.connectionFlags(cmd)
-	a.outputFlag(cmd, "table")
+	addConfirmFlags(cmd, &yes, "removes the group")
+	a.addConnectionFlags(cmd)
+	a.addOutputFlag(cmd, "table")
 	return cmd
 }

@@ -85,7 +85,7 @@ func TestTableShowsEventsWithoutControlCharacters(t *testing.T) {
 func TestDeadLettersArePrintedAsRecords(t *testing.T) {
 	var out strings.Builder
 	letter := operation.DeadLetter{Fields: []evtlog.Field{evtlog.F("data", `{"a":"<b>"}`), evtlog.F("b", "\xff\x00\x80")}}
-	err := (&app{out: &out, output: "jsonl"}).showLetters([]operation.DeadLetter{letter})
+	err := (&app{stdout: &out, output: "jsonl"}).showDeadLetters([]operation.DeadLetter{letter})
 	if err != nil || !strings.Contains(out.String(), `"data":{"a":"<b>"},"fields_base64":[["Yg==","/wCA"]]`) {
 		t.Errorf("%s, %v", &out, err)
 	}
@@ -160,9 +160,9 @@ func randomText(rnd *rand.Rand) string {
 // The publisher rejects a batch that is larger than its queue.
 func TestLongLinesAreSentInSmallBatches(t *testing.T) {
 	t.Parallel()
-	lines := make(chan inputLine, appendBatch)
+	lines := make(chan inputLine, maxBatchLines)
 	long := []evtlog.Field{evtlog.F("data", strings.Repeat("1", 1_000_000))}
-	for range appendBatch {
+	for range maxBatchLines {
 		lines <- inputLine{fields: long}
 	}
 	const queueBytes = 64 << 20 // the default of publisher.Config.MaxQueuedBytes

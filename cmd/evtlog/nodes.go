@@ -30,7 +30,10 @@ import (
 	"github.com/evtlog/evtlog/metrics"
 )
 
-// nodeStopTimeout limits the time for the stop of a node, in which it transfers the leadership.
+// This file contains the "evtlog archive" subcommands that run and manage a replicated archive,
+// which is a Raft cluster of archive nodes.
+
+// nodeStopTimeout limits the shutdown of a node, including the transfer of leadership.
 const nodeStopTimeout = 15 * time.Second
 
 // archiveServeCommand returns the command that runs a node until a signal stops it.
@@ -53,7 +56,7 @@ func (a *app) archiveServeCommand() *cobra.Command {
 		Args: noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if cfg.Bootstrap && cfg.NonVoter {
-				return usage(errors.New("--bootstrap and --non-voter contradict each other: the first node of a cluster has a vote"))
+				return usageError(errors.New("--bootstrap and --non-voter contradict each other: the first node of a cluster has a vote"))
 			}
 			var err error
 			cfg.TLS, err = secure.files()
@@ -74,17 +77,17 @@ func (a *app) archiveServeCommand() *cobra.Command {
 	f.BoolVar(&cfg.NonVoter, "non-voter", false, "hold a copy and serve reads without a vote")
 	f.BoolVar(&cfg.AllowInsecureNetwork, "allow-insecure-network", false, "listen beyond this host without TLS")
 	f.BoolVar(&cfg.Bootstrap, "bootstrap", false, "create the cluster if none of --peers knows it")
-	secure.add(cmd)
+	secure.addFlags(cmd)
 	f.StringVar(&secure.ClientCA, "tls-client-ca", "", "file of the authority that signs the clients' certificates (default: --tls-ca)")
 	return cmd
 }
 
 func (a *app) runNode(ctx context.Context, cfg replica.Config) error {
 	ignoreBrokenPipe()
-	// Operators often send SIGHUP after they renew a certificate. The node reads the file by
-	// itself, and must not end.
+	// Operators often send SIGHUP after renewing a certificate. The node reloads certificates
+	// automatically, so the signal only has to be kept from killing the process.
 	signal.Ignore(syscall.SIGHUP)
-	cfg.Logger = slog.New(slog.NewTextHandler(a.err, nil))
+	cfg.Logger = slog.New(slog.NewTextHandler(a.stderr, nil))
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	cfg.Handlers = map[string]http.Handler{"/metrics": promhttp.HandlerFor(registry, promhttp.HandlerOpts{})}
@@ -93,14 +96,14 @@ func (a *app) runNode(ctx context.Context, cfg replica.Config) error {
 		return err
 	}
 	registry.MustRegister(metrics.NewArchive(func() archive.NodeStatus { return node.Status() }), metrics.NewDisk("archive", cfg.Dir))
-	fmt.Fprintf(a.out, "node %s of cluster %s serves at %s\n", cfg.Name, cfg.Cluster, node.Address())
+	fmt.Fprintf(a.stdout, "node %s of cluster %s serves at %s\n", cfg.Name, cfg.Cluster, node.Address())
 	select {
 	case <-ctx.Done():
 	case <-node.Done():
 	}
 	stopCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), nodeStopTimeout)
 	defer cancel()
-	return atStop(node.Err(), node.Stop(stopCtx))
+	return joinStopErrors(node.Err(), node.Stop(stopCtx))
 }
 
 // clusterFlags are the flags with which a command reaches a replicated archive.
@@ -111,25 +114,25 @@ type clusterFlags struct {
 	tls     tlsFlags
 }
 
-// add declares the flags of a command about the nodes. --timeout is the longest time without
-// progress, so a command that copies much data may take longer.
-func (f *clusterFlags) add(cmd *cobra.Command, timeout time.Duration) {
+// addFlags declares the flags of a command that manages the cluster. --timeout limits the wait for
+// each reply, so the whole command may take longer.
+func (f *clusterFlags) addFlags(cmd *cobra.Command, timeout time.Duration) {
 	cmd.Flags().DurationVar(&f.timeout, "timeout", timeout, "how long to wait for each reply of the nodes")
-	f.addNodes(cmd, []string{"127.0.0.1:7461"})
+	f.addNodeFlags(cmd, []string{"127.0.0.1:7461"})
 	beforeRun(cmd, func() error { return f.check("timeout") })
 }
 
-func (f *clusterFlags) addNodes(cmd *cobra.Command, preset []string) {
-	cmd.Flags().StringSliceVar(&f.nodes, "nodes", preset, "addresses of the archive nodes, comma separated")
+func (f *clusterFlags) addNodeFlags(cmd *cobra.Command, defaultValue []string) {
+	cmd.Flags().StringSliceVar(&f.nodes, "nodes", defaultValue, "addresses of the archive nodes, comma separated")
 	cmd.Flags().StringVar(&f.cluster, "cluster", "", "name of the cluster that the nodes must belong to (default: any)")
-	f.tls.add(cmd)
+	f.tls.addFlags(cmd)
 }
 
-// check checks the flags before a connection is made.
+// check validates the addresses and the timeout. timeoutFlag is the flag name for error messages.
 func (f *clusterFlags) check(timeoutFlag string) error {
 	for _, address := range f.nodes {
 		if replicaapi.CheckHostPort(address) != nil {
-			return usage(fmt.Errorf("--nodes %q is not the host:port of a node", address))
+			return usageError(fmt.Errorf("--nodes %q is not the host:port of a node", address))
 		}
 	}
 	return checkPositive(timeoutFlag, f.timeout)
@@ -141,16 +144,16 @@ func (a *app) nodesCommand(use, short, long string, do func(ctx context.Context,
 	cmd := &cobra.Command{
 		Use: use, Short: short, Long: long, Args: noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return where.with(cmd, func(ctx context.Context, c *client.Client) error { return do(ctx, &where, c) })
+			return where.withClient(cmd, func(ctx context.Context, c *client.Client) error { return do(ctx, &where, c) })
 		},
 	}
-	where.add(cmd, 10*time.Second)
-	a.outputFlag(cmd, "table")
+	where.addFlags(cmd, 10*time.Second)
+	a.addOutputFlag(cmd, "table")
 	return cmd
 }
 
-// with calls do with a client of the nodes.
-func (f *clusterFlags) with(cmd *cobra.Command, do func(ctx context.Context, c *client.Client) error) error {
+// withClient calls do with a client for the cluster, and closes the client afterwards.
+func (f *clusterFlags) withClient(cmd *cobra.Command, do func(ctx context.Context, c *client.Client) error) error {
 	c, err := f.open()
 	if err != nil {
 		return err
@@ -174,45 +177,50 @@ func (f *clusterFlags) open() (*client.Client, error) {
 	})
 }
 
-// The environment variables of the tokens. As flags they would be visible in the list of
-// processes. The admin token also allows everything that the other one does.
+// Tokens are read from the environment, because flags are visible in the process list. The admin
+// token includes all permissions of the ordinary token.
 const (
 	tokenVariable = "EVTLOG_ARCHIVE_TOKEN"
 	adminVariable = "EVTLOG_ARCHIVE_ADMIN_TOKEN"
 )
 
-// tlsFlags name the files of mutual TLS: all three, or none.
+// tlsFlags holds the certificate, key and CA files for mutual TLS. Either all three or none must be
+// set.
 type tlsFlags struct{ client.TLS }
 
-func (f *tlsFlags) add(cmd *cobra.Command) {
+func (f *tlsFlags) addFlags(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&f.Cert, "tls-cert", "", "certificate file (PEM), for mutual TLS")
 	cmd.Flags().StringVar(&f.Key, "tls-key", "", "key file (PEM)")
 	cmd.Flags().StringVar(&f.CA, "tls-ca", "", "file of the authority that signs the nodes' certificates (PEM)")
 }
 
 func (f *tlsFlags) files() (client.TLS, error) {
-	if some := f.Cert + f.Key + f.CA + f.ClientCA; some != "" && (f.Cert == "" || f.Key == "" || f.CA == "") {
-		return client.TLS{}, usage(errors.New("--tls-cert, --tls-key and --tls-ca go together: give all three, or none"))
+	anySet := f.Cert+f.Key+f.CA+f.ClientCA != ""
+	complete := f.Cert != "" && f.Key != "" && f.CA != ""
+	if anySet && !complete {
+		return client.TLS{}, usageError(errors.New("--tls-cert, --tls-key and --tls-ca go together: give all three, or none"))
 	}
 	return f.TLS, nil
 }
 
-// nodeStatus is the reply of one address.
+// nodeStatus is the result of a status request to one address.
 type nodeStatus struct {
 	address string
 	status  archive.NodeStatus
 	err     error
 }
 
-// is reports whether a member of the cluster has given the reply, or has failed to give one.
-func (n nodeStatus) is(m archive.ClusterMember) bool {
+// belongsTo reports whether n is the result for cluster member m. A reply is matched by member ID,
+// and a failed request by address.
+func (n nodeStatus) belongsTo(m archive.ClusterMember) bool {
 	if n.err != nil {
 		return n.address == m.Address
 	}
 	return n.status.Member == m.ID
 }
 
-// noReplyError names an address without a valid reply. Another program may listen there.
+// noReplyError reports that an address returned no valid status, for example because another
+// program listens there. It matches [evtlog.ErrUnavailable].
 type noReplyError struct {
 	address string
 	err     error
@@ -222,8 +230,9 @@ func (e *noReplyError) Error() string { return e.address + ": " + e.err.Error() 
 
 func (e *noReplyError) Unwrap() []error { return []error{e.err, evtlog.ErrUnavailable} }
 
-// ask asks every node that was named. The error is nil if at least one of them replied.
-func (f *clusterFlags) ask(ctx context.Context, c *client.Client) ([]nodeStatus, error) {
+// fetchStatuses requests the status of every node in --nodes. It returns an error only if no node
+// replied.
+func (f *clusterFlags) fetchStatuses(ctx context.Context, c *client.Client) ([]nodeStatus, error) {
 	out := make([]nodeStatus, len(f.nodes))
 	var errs []error
 	for i, address := range f.nodes {
@@ -239,12 +248,13 @@ func (f *clusterFlags) ask(ctx context.Context, c *client.Client) ([]nodeStatus,
 	return out, nil
 }
 
-// authority returns the status of the leader, or else of the member that has applied the
-// most. A node that has no part in the cluster yet knows no members.
-func authority(nodes []nodeStatus) (best archive.NodeStatus) {
+// mostCurrentStatus returns the status of the leader or, if no leader replied, of the member that
+// has applied the most log entries.
+func mostCurrentStatus(nodes []nodeStatus) (best archive.NodeStatus) {
 	for _, n := range nodes {
 		switch st := n.status; {
-		case n.err != nil || len(st.Servers) == 0:
+		case n.err != nil:
+		case len(st.Servers) == 0: // the node has not joined the cluster yet
 		case st.State == replicaapi.Leader:
 			return st
 		case st.Applied >= best.Applied:
@@ -259,23 +269,23 @@ func (a *app) archiveStatusCommand() *cobra.Command {
 		"Asks the nodes in --nodes, and then the other nodes of their cluster. APPLIED and BEHIND\n"+
 			"LEADER count entries of the replicated log.",
 		func(ctx context.Context, where *clusterFlags, c *client.Client) error {
-			nodes, err := where.ask(ctx, c)
+			nodes, err := where.fetchStatuses(ctx, c)
 			if err != nil {
 				return err
 			}
-			return a.showStatus(append(nodes, askOthers(ctx, c, nodes)...))
+			return a.showStatus(append(nodes, fetchOtherStatuses(ctx, c, nodes)...))
 		})
 }
 
-// askOthers asks the members of the cluster that are not among the nodes.
-func askOthers(ctx context.Context, c *client.Client, nodes []nodeStatus) (others []nodeStatus) {
-	for _, m := range authority(nodes).Servers {
-		if slices.ContainsFunc(nodes, func(n nodeStatus) bool { return n.is(m) }) {
+// fetchOtherStatuses requests the status of the cluster members that are missing from nodes.
+func fetchOtherStatuses(ctx context.Context, c *client.Client, nodes []nodeStatus) (others []nodeStatus) {
+	for _, m := range mostCurrentStatus(nodes).Servers {
+		if slices.ContainsFunc(nodes, func(n nodeStatus) bool { return n.belongsTo(m) }) {
 			continue
 		}
 		n := nodeStatus{address: m.Address}
 		n.status, n.err = c.Status(ctx, m.Address)
-		if !n.is(m) {
+		if !n.belongsTo(m) {
 			n.err = fmt.Errorf("%s replies in place of %s", n.status.Member, m.ID)
 		}
 		others = append(others, n)
@@ -286,19 +296,21 @@ func askOthers(ctx context.Context, c *client.Client, nodes []nodeStatus) (other
 // statusView is a node as "archive status" shows it.
 type statusView struct {
 	Address string `json:"address"`
-	// Node is "" for an address that gave no reply and is no member.
+	// Node is the node's name. It is empty if the address did not reply and belongs to no known
+	// member.
 	Node  string `json:"node,omitempty"`
 	Voter bool   `json:"voter"`
-	// BehindLeader is nil if the node or the leader gave no reply.
+	// BehindLeader is the number of applied log entries by which the node trails the leader. It is
+	// nil if either of them did not reply.
 	BehindLeader *uint64             `json:"behind_leader,omitempty"`
 	Error        string              `json:"error,omitempty"`
 	Status       *archive.NodeStatus `json:"status,omitempty"`
 }
 
-// view describes a node. cluster is the result of authority.
+// view returns the output for one node. cluster is the result of mostCurrentStatus.
 func (n nodeStatus) view(cluster archive.NodeStatus) statusView {
 	v := statusView{Address: n.address}
-	if i := slices.IndexFunc(cluster.Servers, n.is); i >= 0 {
+	if i := slices.IndexFunc(cluster.Servers, n.belongsTo); i >= 0 {
 		v.Node = replicaapi.Name(cluster.Servers[i].ID)
 		v.Voter = cluster.Servers[i].Voter
 	}
@@ -316,9 +328,9 @@ func (n nodeStatus) view(cluster archive.NodeStatus) statusView {
 }
 
 func (a *app) showStatus(nodes []nodeStatus) error {
-	cluster := authority(nodes)
-	views := each(nodes, func(n nodeStatus) statusView { return n.view(cluster) })
-	return a.list(views, "NODE\tADDRESS\tVOTER\tSTATE\tTERM\tAPPLIED\tBEHIND LEADER\tFILE\tCHECKS", func(w io.Writer) {
+	cluster := mostCurrentStatus(nodes)
+	views := mapSlice(nodes, func(n nodeStatus) statusView { return n.view(cluster) })
+	return a.printList(views, "NODE\tADDRESS\tVOTER\tSTATE\tTERM\tAPPLIED\tBEHIND LEADER\tFILE\tCHECKS", func(w io.Writer) {
 		for _, v := range views {
 			v.writeRows(w)
 		}
@@ -357,12 +369,12 @@ func (a *app) archiveRemoveCommand() *cobra.Command {
 			"add it again, empty its directory and start it.",
 		func(ctx context.Context, _ *clusterFlags, c *client.Client) error {
 			if node == "" {
-				return usage(errors.New("--node is needed: the name or member id of the node to remove"))
+				return usageError(errors.New("--node is needed: the name or member id of the node to remove"))
 			}
 			if err := c.Remove(ctx, node, force); err != nil {
 				return err
 			}
-			return a.show(map[string]string{"removed": node}, [][2]string{{"removed", node}})
+			return a.printObject(map[string]string{"removed": node}, [][2]string{{"removed", node}})
 		})
 	cmd.Flags().StringVar(&node, "node", "", "name or member id of the node to remove")
 	requireYes(cmd, "takes the node out of the cluster")
@@ -377,7 +389,7 @@ func (a *app) archiveTransferCommand() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return a.show(map[string]string{"leader": replicaapi.Name(leader)}, [][2]string{{"leader", replicaapi.Name(leader)}})
+		return a.printObject(map[string]string{"leader": replicaapi.Name(leader)}, [][2]string{{"leader", replicaapi.Name(leader)}})
 	})
 	cmd.Flags().StringVar(&node, "to", "", "name or member id of the new leader (default: any node that is up to date)")
 	return cmd
@@ -395,7 +407,7 @@ func (a *app) archiveRecoverCommand() *cobra.Command {
 			"are lost. Then start this node as usual, and the others with empty directories.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if cfg.Dir == "" || cfg.Name == "" || cfg.Cluster == "" {
-				return usage(errors.New("--dir, --name and --cluster are needed: they name the node whose files are kept"))
+				return usageError(errors.New("--dir, --name and --cluster are needed: they name the node whose files are kept"))
 			}
 			if err := errors.Join(checkName("name", cfg.Name, keyspace.CheckGroup), checkName("cluster", cfg.Cluster, keyspace.CheckGroup)); err != nil {
 				return err
@@ -413,8 +425,8 @@ func (a *app) archiveRecoverCommand() *cobra.Command {
 	f.StringVar(&cfg.Name, "name", "", "its name")
 	f.StringVar(&cfg.Cluster, "cluster", "", "name of the cluster")
 	f.StringVar(&cfg.Advertise, "advertise", "127.0.0.1:7461", "address where nodes and clients will reach it")
-	confirm(cmd, &yes, "creates the cluster again with this node alone")
-	a.outputFlag(cmd, "table")
+	addConfirmFlags(cmd, &yes, "creates the cluster again with this node alone")
+	a.addOutputFlag(cmd, "table")
 	return cmd
 }
 
@@ -428,8 +440,8 @@ type recoveryView struct {
 }
 
 func (a *app) showRecovery(plan replica.RecoverPlan, yes bool) error {
-	return a.show(recoveryView(plan), [][2]string{
-		{"state", tense(yes, "recovered", dryRunState)},
+	return a.printObject(recoveryView(plan), [][2]string{
+		{"state", outcomeLabel(yes, "recovered", dryRunState)},
 		{"last entry", fmt.Sprint(plan.LastEntry)},
 		{"members before", strings.Join(plan.Before, ", ")},
 		{"member after", plan.After},

@@ -300,7 +300,7 @@ func TestAuthority(t *testing.T) {
 	for want, nodes := range map[string][]nodeStatus{
 		"": {down, waits}, "old": {down, old, waits}, "new": {new, old}, "leader": {new, leader, old},
 	} {
-		if got := authority(nodes); got.Node != want {
+		if got := mostCurrentStatus(nodes); got.Node != want {
 			t.Errorf("%+v: %q, want %q", nodes, got.Node, want)
 		}
 	}

@@ -24,47 +24,48 @@ import (
 	"github.com/evtlog/evtlog/internal/storage/tier"
 )
 
-// outputFlag declares -o. Every command knows table, json (one document) and jsonl (a line for
-// each element of what json prints as a list); commands whose lines are records also know id,
-// which they pass as more.
-func (a *app) outputFlag(cmd *cobra.Command, preset string, more ...string) {
-	formats := append([]string{"table", "json", "jsonl"}, more...)
-	format := cmd.Flags().StringP("output", "o", preset, "output format: "+strings.Join(formats, "|"))
+// addOutputFlag declares -o. Every command supports table, json (one document) and jsonl (one line
+// per list element). Commands that print records pass "id" in extraFormats.
+func (a *app) addOutputFlag(cmd *cobra.Command, defaultValue string, extraFormats ...string) {
+	formats := append([]string{"table", "json", "jsonl"}, extraFormats...)
+	format := cmd.Flags().StringP("output", "o", defaultValue, "output format: "+strings.Join(formats, "|"))
 	beforeRun(cmd, func() error {
 		if !slices.Contains(formats, *format) {
-			return usage(fmt.Errorf("output format %q is unknown here; use one of %s", *format, strings.Join(formats, ", ")))
+			return usageError(fmt.Errorf("output format %q is unknown here; use one of %s", *format, strings.Join(formats, ", ")))
 		}
 		a.output = *format
 		return nil
 	})
 }
 
-// show prints a value as JSON, or its rows as an aligned table.
-func (a *app) show(v any, rows [][2]string) error {
+// printObject prints v as JSON or, in table format, prints rows as aligned label and value pairs.
+func (a *app) printObject(v any, rows [][2]string) error {
 	if a.output != "table" {
-		return a.json(v)
+		return a.printJSON(v)
 	}
-	w := a.table()
+	w := a.newTable()
 	for _, r := range rows {
 		fmt.Fprintf(w, "%s\t%s\n", r[0], r[1])
 	}
 	return w.Flush()
 }
 
-// list prints a value as JSON, or as a table. rows writes the lines below the header.
-func (a *app) list(v any, header string, rows func(w io.Writer)) error {
+// printList prints v as JSON or, in table format, prints header followed by the tab-separated lines
+// that rows writes.
+func (a *app) printList(v any, header string, rows func(w io.Writer)) error {
 	if a.output != "table" {
-		return a.json(v)
+		return a.printJSON(v)
 	}
-	w := a.table()
+	w := a.newTable()
 	fmt.Fprintln(w, header)
 	rows(w)
 	return w.Flush()
 }
 
-// json prints a value as one document, or as lines.
-func (a *app) json(v any) error {
-	enc := json.NewEncoder(a.out)
+// printJSON prints v as an indented document or, in jsonl format, prints one line per slice
+// element.
+func (a *app) printJSON(v any) error {
+	enc := json.NewEncoder(a.stdout)
 	enc.SetEscapeHTML(false)
 	list := reflect.ValueOf(v)
 	switch {
@@ -81,24 +82,24 @@ func (a *app) json(v any) error {
 	return enc.Encode(v)
 }
 
-// itemPrinter writes the items of a list as they come. Only end closes the array of json, so
-// that incomplete output is not valid JSON.
+// itemPrinter prints a list incrementally. In json format the array is closed only by flush(true),
+// so that the output of a failed command is not valid JSON.
 type itemPrinter struct {
 	format string
 	out    *bufio.Writer
-	n      int
+	count  int
 }
 
-// put writes one item, which has no line break.
-func (p *itemPrinter) put(item []byte) error {
+// writeItem buffers one item, which must not contain a line break.
+func (p *itemPrinter) writeItem(item []byte) error {
 	prefix, suffix := "", "\n"
 	if p.format == "json" {
 		prefix, suffix = ",\n", ""
-		if p.n == 0 {
+		if p.count == 0 {
 			prefix = "[\n"
 		}
 	}
-	p.n++
+	p.count++
 	for _, part := range [][]byte{[]byte(prefix), item, []byte(suffix)} {
 		if _, err := p.out.Write(part); err != nil {
 			return err
@@ -120,15 +121,15 @@ func (p *itemPrinter) end() error {
 		return nil
 	}
 	text := "\n]\n"
-	if p.n == 0 {
+	if p.count == 0 {
 		text = "[]\n"
 	}
 	_, err := p.out.WriteString(text)
 	return err
 }
 
-// progressEvery is the time between two updates of the progress line.
-const progressEvery = time.Second
+// progressInterval is the time between two updates of the progress line.
+const progressInterval = time.Second
 
 func isTerminal(w io.Writer) bool {
 	f, ok := w.(*os.File)
@@ -147,9 +148,9 @@ type table struct {
 	out     io.Writer
 }
 
-func (a *app) table() table {
+func (a *app) newTable() table {
 	aligned := &bytes.Buffer{}
-	return table{tabwriter.NewWriter(aligned, 0, 0, 2, ' ', 0), aligned, a.out}
+	return table{tabwriter.NewWriter(aligned, 0, 0, 2, ' ', 0), aligned, a.stdout}
 }
 
 // Flush prints the table.
@@ -166,21 +167,21 @@ func (t table) Flush() error {
 }
 
 var (
-	headers = regexp.MustCompile(`(?m)^[A-Z]+  [A-Z ]+$`)
-	good    = regexp.MustCompile(`  ok\b`)
-	unsure  = regexp.MustCompile(`  (warning|unknown)\b`)
-	bad     = regexp.MustCompile(`  (failed|no reply)\b`)
+	headerPattern  = regexp.MustCompile(`(?m)^[A-Z]+  [A-Z ]+$`)
+	okPattern      = regexp.MustCompile(`  ok\b`)
+	warningPattern = regexp.MustCompile(`  (warning|unknown)\b`)
+	failurePattern = regexp.MustCompile(`  (failed|no reply)\b`)
 )
 
 func coloured(text []byte) []byte {
-	for code, words := range map[string]*regexp.Regexp{"1": headers, "32": good, "33": unsure, "31": bad} {
+	for code, words := range map[string]*regexp.Regexp{"1": headerPattern, "32": okPattern, "33": warningPattern, "31": failurePattern} {
 		text = words.ReplaceAll(text, []byte("\x1b["+code+"m$0\x1b[0m"))
 	}
 	return text
 }
 
-// progress is a line on standard error with the progress of a long command. It is shown only
-// on a terminal.
+// progress is a status line that a long-running command shows on standard error, if that is a
+// terminal.
 type progress struct {
 	mu      sync.Mutex
 	line    string
@@ -188,16 +189,16 @@ type progress struct {
 	running sync.WaitGroup
 }
 
-// progress shows a line from now on until stop is called.
-func (a *app) progress() *progress {
+// startProgress starts showing a status line. The caller must call stop.
+func (a *app) startProgress() *progress {
 	p := &progress{done: make(chan struct{})}
-	if isTerminal(a.err) {
-		p.running.Go(func() { p.show(a.err) })
+	if isTerminal(a.stderr) {
+		p.running.Go(func() { p.show(a.stderr) })
 	}
 	return p
 }
 
-func (p *progress) say(format string, args ...any) {
+func (p *progress) setStatus(format string, args ...any) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.line = fmt.Sprintf(format, args...)
@@ -214,7 +215,7 @@ func (p *progress) show(out io.Writer) {
 	began := time.Now()
 	for {
 		select {
-		case <-time.After(progressEvery):
+		case <-time.After(progressInterval):
 		case <-p.done:
 			fmt.Fprint(out, clear)
 			return
@@ -225,12 +226,13 @@ func (p *progress) show(out io.Writer) {
 	}
 }
 
-// withProgress calls do, and shows a terminal each step that it has finished.
+// withProgress calls do, and shows the steps that do reports through [tier.Progress] on the status
+// line.
 func (a *app) withProgress(ctx context.Context, do func(context.Context) error) error {
-	progress := a.progress()
+	progress := a.startProgress()
 	defer progress.stop()
-	progress.say("working")
-	return do(tier.WithProgress(ctx, func(step string) { progress.say("%s", step) }))
+	progress.setStatus("working")
+	return do(tier.WithProgress(ctx, func(step string) { progress.setStatus("%s", step) }))
 }
 
 func idAndTime(id evtid.ID) string {
@@ -243,16 +245,17 @@ func idAndTime(id evtid.ID) string {
 // localTime formats a time for a table. --from and --to read it in the same zone.
 func localTime(t time.Time) string { return t.Local().Format(timearg.Layout) }
 
-// tense returns the label of a change, or that of its dry run.
-func tense(yes bool, done, planned string) string {
+// outcomeLabel returns done if the change was confirmed with --yes, and planned for a dry run.
+func outcomeLabel(yes bool, done, planned string) string {
 	if yes {
 		return done
 	}
 	return planned
 }
 
-// each applies f to every element. An empty list stays a list in JSON.
-func each[T, U any](list []T, f func(T) U) []U {
+// mapSlice applies f to every element. The result is never nil, so that an empty list is encoded as
+// [] in JSON.
+func mapSlice[T, U any](list []T, f func(T) U) []U {
 	out := make([]U, len(list))
 	for i, v := range list {
 		out[i] = f(v)

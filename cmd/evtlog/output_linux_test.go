@@ -39,12 +39,12 @@ func terminal(t *testing.T) (screen *os.File, shown *bufio.Reader) {
 // Only a terminal gets colours, and none with NO_COLOR.
 func TestColour(t *testing.T) {
 	table := func(a *app) error {
-		return a.list(nil, "CHECK\tSTATE\tDETAIL", func(w io.Writer) { fmt.Fprint(w, "redis\tok\treplies\nrole\tfailed\treplica\n") })
+		return a.printList(nil, "CHECK\tSTATE\tDETAIL", func(w io.Writer) { fmt.Fprint(w, "redis\tok\treplies\nrole\tfailed\treplica\n") })
 	}
 	for _, noColour := range []string{"", "1"} {
 		t.Setenv("NO_COLOR", noColour)
 		screen, shown := terminal(t)
-		a := &app{out: screen, output: "table"}
+		a := &app{stdout: screen, output: "table"}
 		if err := table(a); err != nil {
 			t.Fatal(err)
 		}
@@ -58,7 +58,7 @@ func TestColour(t *testing.T) {
 		}
 	}
 	var out strings.Builder
-	a := &app{out: &out, output: "table"}
+	a := &app{stdout: &out, output: "table"}
 	if err := table(a); err != nil || strings.Contains(out.String(), "\x1b") {
 		t.Errorf("into a file: %q, %v", &out, err)
 	}
@@ -68,11 +68,11 @@ func TestColour(t *testing.T) {
 func TestProgress(t *testing.T) {
 	t.Parallel()
 	screen, shown := terminal(t)
-	a := &app{err: screen}
+	a := &app{stderr: screen}
 	synctest.Test(t, func(*testing.T) {
-		p := a.progress()
-		p.say("%d of %d letters are done", 3, 8)
-		time.Sleep(progressEvery)
+		p := a.startProgress()
+		p.setStatus("%d of %d letters are done", 3, 8)
+		time.Sleep(progressInterval)
 		synctest.Wait()
 		p.stop()
 	})

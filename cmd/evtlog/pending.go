@@ -36,7 +36,7 @@ func (a *app) pendingListCommand() *cobra.Command {
 				return err
 			}
 			if list.Limit < 0 {
-				return usage(fmt.Errorf("--limit %d must not be negative", list.Limit))
+				return usageError(fmt.Errorf("--limit %d must not be negative", list.Limit))
 			}
 			list.Stream = names.stream
 			list.Key = operation.Key(key)
@@ -49,10 +49,10 @@ func (a *app) pendingListCommand() *cobra.Command {
 	}
 	a.declareArgs(cmd, &names, "STREAM")
 	cmd.Flags().StringVar(&list.Group, "group", "", "only the records of this group")
-	keyFlag(cmd, &key, "only the records of this key")
+	addKeyFlag(cmd, &key, "only the records of this key")
 	cmd.Flags().IntVar(&list.Limit, "limit", 100, "largest number of records of each group, oldest first (0: all)")
-	a.connectionFlags(cmd)
-	a.outputFlag(cmd, "table")
+	a.addConnectionFlags(cmd)
+	a.addOutputFlag(cmd, "table")
 	return cmd
 }
 
@@ -78,7 +78,7 @@ func viewPending(p operation.Pending) pendingView {
 }
 
 func (a *app) showPending(records []operation.Pending) error {
-	return a.list(each(records, viewPending), "GROUP\tRECORD\tKEY\tATTEMPTS\tNEXT TRY\tLAST ERROR", func(w io.Writer) {
+	return a.printList(mapSlice(records, viewPending), "GROUP\tRECORD\tKEY\tATTEMPTS\tNEXT TRY\tLAST ERROR", func(w io.Writer) {
 		for _, p := range records {
 			key := evtlog.Record{Fields: p.Fields}.Key()
 			fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%s\t%s\n", p.Group, idAndTime(p.ID), quotedOrDash(key), p.Attempts, nextTryText(p), quotedOrDash(p.LastError))
@@ -86,7 +86,8 @@ func (a *app) showPending(records []operation.Pending) error {
 	})
 }
 
-// quotedOrDash quotes a cell, so that a terminal takes all of it for text.
+// quotedOrDash quotes a table cell so that control characters cannot reach the terminal. An empty
+// cell becomes "-".
 func quotedOrDash(text string) string {
 	if text == "" {
 		return "-"
@@ -117,14 +118,14 @@ func (a *app) pendingRetryCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.show(map[string]any{"group": names.group, "record": record}, [][2]string{
+			return a.printObject(map[string]any{"group": names.group, "record": record}, [][2]string{
 				{"group", names.group}, {"retry requested", idAndTime(record)},
 			})
 		},
 	}
 	a.declareArgs(cmd, &names, "STREAM", "GROUP", "RECORD")
-	a.connectionFlags(cmd)
-	a.outputFlag(cmd, "table")
+	a.addConnectionFlags(cmd)
+	a.addOutputFlag(cmd, "table")
 	return cmd
 }
 
@@ -141,12 +142,12 @@ func (a *app) pendingDeadLetterCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.showLetters([]operation.DeadLetter{letter})
+			return a.showDeadLetters([]operation.DeadLetter{letter})
 		},
 	}
 	a.declareArgs(cmd, &names, "STREAM", "GROUP", "RECORD")
 	requireYes(cmd, "lets the group continue without the record")
-	a.connectionFlags(cmd)
-	a.outputFlag(cmd, "table")
+	a.addConnectionFlags(cmd)
+	a.addOutputFlag(cmd, "table")
 	return cmd
 }

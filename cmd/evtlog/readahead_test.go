@@ -32,7 +32,7 @@ func TestAppendReadsOnlyAFewLargeLinesAhead(t *testing.T) {
 			parsed <- struct{}{}
 			return large, nil
 		}
-		a := &app{in: strings.NewReader(strings.Repeat("1\n", lines)), out: io.Discard}
+		a := &app{stdin: strings.NewReader(strings.Repeat("1\n", lines)), stdout: io.Discard}
 		log, done := gatedLog{open: make(chan struct{})}, make(chan error)
 		go func() { done <- a.appendLines(t.Context(), log, parse, 0) }()
 		synctest.Wait()

@@ -68,7 +68,7 @@ func wantReadOnly(t *testing.T, dir string, commands map[string]string) {
 	wantUnchanged := writeProtect(t, dir)
 	for command, text := range commands {
 		paths := strings.NewReplacer("DIR", dir, "NEW", filepath.Join(t.TempDir(), "new"))
-		wantExit(t, exitOK, text, "", each(strings.Fields(command), paths.Replace)...)
+		wantExit(t, exitOK, text, "", mapSlice(strings.Fields(command), paths.Replace)...)
 		wantUnchanged(command)
 	}
 }
@@ -132,7 +132,7 @@ func TestDirectoryWithRedisFilesIsRejectedAndLeftUnchanged(t *testing.T) {
 		"restore --from DIR --data NEW --yes",
 	} {
 		paths := strings.NewReplacer("DIR", dir, "NEW", filepath.Join(t.TempDir(), "new"))
-		code, _, stderr := cli(t, "", each(strings.Fields(command), paths.Replace)...)
+		code, _, stderr := cli(t, "", mapSlice(strings.Fields(command), paths.Replace)...)
 		if code == exitOK || !strings.Contains(stderr, "append-only files") {
 			t.Errorf("%s: exit %d: %s", command, code, stderr)
 		}

@@ -34,7 +34,7 @@ func (a *app) replayCommand() *cobra.Command {
 		Example: "  evtlog replay shop/orders --from 5m\n  evtlog replay shop/orders --from yesterday --to today --nodes archive-1:7461",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := parseWindow(&w, from, to); err != nil {
-				return usage(err)
+				return usageError(err)
 			}
 			if a.server != nil {
 				return a.replay(cmd.Context(), a.server.Stream(names.stream, key), w)
@@ -43,7 +43,7 @@ func (a *app) replayCommand() *cobra.Command {
 				ignoreBrokenPipe() // "| head" must not leave the directory's temporary files behind
 			}
 			return a.withStream(cmd.Context(), names.stream, func(s *runtime.Stream) error {
-				err := a.replay(cmd.Context(), directly(s, key), w)
+				err := a.replay(cmd.Context(), newDirectLog(s, key), w)
 				missing := errors.Is(err, evtlog.ErrUnreachable) || errors.Is(err, evtlog.ErrGap)
 				if s.Admin().Archive() == nil && missing {
 					return fmt.Errorf("%w; name an archive with --server, --data, --archive or --nodes, or begin later with --from", err)
@@ -57,41 +57,42 @@ func (a *app) replayCommand() *cobra.Command {
 	cmd.Flags().StringVar(&to, "to", "", "last time or id (default: the newest record)")
 	cmd.Flags().IntVar(&w.Limit, "limit", 0, "largest number of records (0: all)")
 	cmd.Flags().BoolVar(&w.Reverse, "reverse", false, "newest first")
-	keyFlag(cmd, &key, "only the records of this key")
-	a.connectionFlags(cmd)
-	a.archive.add(cmd, "read older records from")
-	a.outputFlag(cmd, "jsonl", "id")
+	addKeyFlag(cmd, &key, "only the records of this key")
+	a.addConnectionFlags(cmd)
+	a.archive.addFlags(cmd, "read older records from")
+	a.addOutputFlag(cmd, "jsonl", "id")
 	return cmd
 }
 
 func (a *app) replay(ctx context.Context, s eventLog, w evtlog.Window) error {
 	p := a.recordPrinter()
 	for r, err := range s.Read(ctx, w) {
-		if err == nil {
-			err = p.print(r)
-		}
 		if err != nil {
 			return errors.Join(err, p.flush(false))
 		}
+		if err := p.print(r); err != nil {
+			return errors.Join(err, p.flush(false))
+		}
 	}
-	if d, direct := s.(directLog); direct && p.n == 0 { // a server rejects an unknown name
-		if err := operation.CheckKnown(ctx, d.stream); err != nil {
+	// Distinguish an empty result from a misspelled stream name. A server does this check itself.
+	if d, direct := s.(directLog); direct && p.count == 0 {
+		if err := operation.CheckExists(ctx, d.stream); err != nil {
 			return err
 		}
 	}
 	return p.flush(true)
 }
 
-// recordPrinter writes records in one of the output formats as they come.
+// recordPrinter prints records incrementally in the selected output format.
 type recordPrinter struct {
 	itemPrinter
-	// remote is true for the records of a server, which does not say in which tier they are.
+	// remote is true if the records come from a server, which does not report their storage tier.
 	remote bool
 	buf    []byte
 }
 
 func (a *app) recordPrinter() *recordPrinter {
-	items := itemPrinter{format: a.output, out: bufio.NewWriterSize(a.out, 64<<10)}
+	items := itemPrinter{format: a.output, out: bufio.NewWriterSize(a.stdout, 64<<10)}
 	return &recordPrinter{itemPrinter: items, remote: a.server != nil}
 }
 
@@ -109,10 +110,10 @@ func (p *recordPrinter) print(r evtlog.Record) error {
 	default:
 		p.buf = recordjson.Append(p.buf, r)
 	}
-	return p.put(p.buf)
+	return p.writeItem(p.buf)
 }
 
-// fieldsText returns a record for a table: name="value" for each field, then the JSON event.
+// fieldsText formats a record for a table: name="value" for each field, followed by the JSON event.
 func fieldsText(fields []evtlog.Field) string {
 	event, rest := recordjson.CutEvent(fields)
 	var words []string
@@ -157,36 +158,37 @@ func (a *app) tailCommand() *cobra.Command {
 			w := evtlog.Window{After: evtid.Max}
 			if from != "" {
 				if err := parseWindow(&w, from, ""); err != nil {
-					return usage(err)
+					return usageError(err)
 				}
 			}
 			if a.server != nil {
 				s := a.server.Stream(names.stream, key)
-				end, err := s.End(cmd.Context()) // a server rejects an offset beyond it
+				end, err := s.End(cmd.Context()) // a server rejects offsets beyond the end
 				if err != nil {
 					return err
 				}
 				return a.tail(cmd.Context(), s, evtid.Earlier(w.After, end))
 			}
-			if a.archive.data.dir != "" { // tail would keep the lock, and so keep a server from starting
+			if a.archive.data.dir != "" { // holding the directory's lock would prevent a server from starting
 				return fmt.Errorf(`%w: no server or program answers on the admin socket of %s (%s); start one, or read the records with "evtlog replay"`,
 					evtlog.ErrUnavailable, a.archive.data.dir, a.archive.data.socketErr.Error())
 			}
 			return a.withStream(cmd.Context(), names.stream, func(s *runtime.Stream) error {
-				return a.tail(cmd.Context(), directly(s, key), w.After)
+				return a.tail(cmd.Context(), newDirectLog(s, key), w.After)
 			})
 		},
 	}
 	a.declareArgs(cmd, &names, "STREAM")
 	cmd.Flags().StringVar(&from, "from", "", "begin at "+timearg.Help)
-	keyFlag(cmd, &key, "only the records of this key")
-	a.connectionFlags(cmd)
-	a.archive.add(cmd, "read older records from")
-	a.outputFlag(cmd, "table", "id")
+	addKeyFlag(cmd, &key, "only the records of this key")
+	a.addConnectionFlags(cmd)
+	a.archive.addFlags(cmd, "read older records from")
+	a.addOutputFlag(cmd, "table", "id")
 	return cmd
 }
 
-// tail prints the records after an id, or after the newest one if it is evtid.Max.
+// tail prints the records that follow the ID after until ctx is canceled. If after is evtid.Max,
+// tail prints only new records.
 func (a *app) tail(ctx context.Context, log eventLog, after evtid.ID) (err error) {
 	if after == evtid.Max {
 		after, err = log.End(ctx)
@@ -196,11 +198,13 @@ func (a *app) tail(ctx context.Context, log eventLog, after evtid.ID) (err error
 	}
 	p := a.recordPrinter()
 	for page, err := range log.FollowPages(ctx, after) {
-		if d, direct := log.(directLog); direct && d.stream.Admin().Archive() == nil && errors.Is(err, evtlog.ErrUnreachable) {
+		d, direct := log.(directLog)
+		lacksArchive := direct && d.stream.Admin().Archive() == nil
+		if lacksArchive && errors.Is(err, evtlog.ErrUnreachable) {
 			return errors.Join(fmt.Errorf("%w; name it with --server, --data, --archive or --nodes, or begin later with --from", err), p.flush(true))
 		}
 		if err != nil {
-			fmt.Fprintln(a.err, "evtlog:", err)
+			fmt.Fprintln(a.stderr, "evtlog:", err)
 			continue
 		}
 		for _, r := range page.Records {

@@ -41,25 +41,25 @@ func (a *app) serveCommand() *cobra.Command {
 			load := func() (server.Config, error) { return a.loadServeConfig(cmd, flags, streams) }
 			cfg, err := load()
 			if err != nil {
-				return usage(err)
+				return usageError(err)
 			}
 			plan, err := cfg.Check()
 			if err != nil {
-				return usage(err)
+				return usageError(err)
 			}
 			if check {
-				_, err := fmt.Fprint(a.out, plan)
+				_, err := fmt.Fprint(a.stdout, plan)
 				return err
 			}
 			return a.serve(cmd.Context(), cfg, load)
 		},
 	}
-	flags.add(cmd)
+	flags.addFlags(cmd)
 	cmd.Flags().BoolVar(&check, "check", false, "check the configuration, print what it does, and start nothing")
 	return cmd
 }
 
-// serveFlags are the keys of the configuration that the command line can set.
+// serveFlags holds the server settings that can be given on the command line.
 type serveFlags struct {
 	path, data, listen, health string
 	keepLast                   int64
@@ -67,7 +67,7 @@ type serveFlags struct {
 	durability                 string
 }
 
-func (f *serveFlags) add(cmd *cobra.Command) {
+func (f *serveFlags) addFlags(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&f.data, "data", "", "data directory for the archive and the bucket; it is created")
 	cmd.Flags().StringVar(&f.path, "config", "", "configuration file (YAML)")
 	cmd.Flags().StringVar(&f.listen, "listen", "", "host:port for clients (default 127.0.0.1:4437)")
@@ -103,9 +103,10 @@ func (a *app) loadServeConfig(cmd *cobra.Command, f serveFlags, streams []string
 	return cfg, nil
 }
 
-// reload reads the secrets again. A mistake in the configuration file does not keep a revoked
-// token in use.
-func reload(s *server.Server, load func() (server.Config, error), log *slog.Logger) {
+// reloadSecrets reloads the certificate, the tokens and the Redis credentials after SIGHUP. The
+// tokens are reloaded first and independently, so that an invalid configuration file cannot keep a
+// revoked token valid.
+func reloadSecrets(s *server.Server, load func() (server.Config, error), log *slog.Logger) {
 	if err := s.Reload(); err != nil {
 		log.Error("certificate and tokens stay as they were", "err", err)
 	} else {
@@ -130,7 +131,7 @@ func (a *app) serve(ctx context.Context, cfg server.Config, load func() (server.
 	ballast := make([]byte, ballastBytes())
 	defer goruntime.KeepAlive(ballast)
 	ignoreBrokenPipe()
-	log := slog.New(slog.NewTextHandler(a.err, nil))
+	log := slog.New(slog.NewTextHandler(a.stderr, nil))
 	hangup := make(chan os.Signal, 1)
 	signal.Notify(hangup, syscall.SIGHUP)
 	defer signal.Stop(hangup)
@@ -138,17 +139,17 @@ func (a *app) serve(ctx context.Context, cfg server.Config, load func() (server.
 	if err != nil {
 		return err
 	}
-	fmt.Fprint(a.out, s.Describe())
+	fmt.Fprint(a.stdout, s.Describe())
 	for {
 		select {
 		case <-hangup:
-			reload(s, load, log)
+			reloadSecrets(s, load, log)
 			continue
 		case err = <-s.Failed():
 		case <-ctx.Done():
 		}
 		stop, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Duration(cfg.StopTimeout))
 		defer cancel()
-		return atStop(err, s.Stop(stop))
+		return joinStopErrors(err, s.Stop(stop))
 	}
 }

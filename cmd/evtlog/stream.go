@@ -35,8 +35,8 @@ func (a *app) streamListCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			views := each(streams, viewStream)
-			return a.list(views, "STREAM\tIN REDIS\tNEWEST\tGROUPS", func(w io.Writer) {
+			views := mapSlice(streams, viewStream)
+			return a.printList(views, "STREAM\tIN REDIS\tNEWEST\tGROUPS", func(w io.Writer) {
 				for _, v := range views {
 					fmt.Fprintf(w, "%s\t%d\t%s\t%d\n", v.Stream, v.RedisRecords, idAndTime(v.Newest), v.Groups)
 				}
@@ -44,8 +44,8 @@ func (a *app) streamListCommand() *cobra.Command {
 		},
 	}
 	cmd.Flags().StringVar(&queue, "queue", "", "only the streams of this queue")
-	a.connectionFlags(cmd)
-	a.outputFlag(cmd, "table")
+	a.addConnectionFlags(cmd)
+	a.addOutputFlag(cmd, "table")
 	return cmd
 }
 
@@ -63,9 +63,9 @@ func (a *app) streamInfoCommand() *cobra.Command {
 		},
 	}
 	a.declareArgs(cmd, &names, "STREAM")
-	a.connectionFlags(cmd)
-	a.archive.add(cmd, "count in")
-	a.outputFlag(cmd, "table")
+	a.addConnectionFlags(cmd)
+	a.archive.addFlags(cmd, "count in")
+	a.addOutputFlag(cmd, "table")
 	return cmd
 }
 
@@ -83,7 +83,7 @@ func (a *app) showStream(s operation.Stream) error {
 	case !s.HasArchive && !s.Archived.IsZero():
 		inArchive = "unknown; " + doctor.CountInArchive
 	}
-	return a.show(v, [][2]string{
+	return a.printObject(v, [][2]string{
 		{"stream", string(v.Stream)},
 		{"records in Redis", strconv.FormatInt(v.RedisRecords, 10)},
 		{"records in the archive", inArchive},
@@ -99,7 +99,7 @@ func viewStream(s operation.Stream) streamView {
 	return streamView{Stream: s.Name, RedisRecords: s.Length, Oldest: s.First, Newest: s.Newest, Last: s.Last, Watermark: s.Archived, Groups: s.Groups}
 }
 
-// streamView is a stream as "stream ls" and "stream info" show it. Absent ids are "".
+// streamView is the output of "stream ls" and "stream info". A missing ID is printed as "".
 type streamView struct {
 	Stream       evtlog.StreamName `json:"stream"`
 	RedisRecords int64             `json:"redis_records"`
@@ -112,7 +112,7 @@ type streamView struct {
 	ArchiveRecords uint64 `json:"archive_records,omitempty"`
 }
 
-// trimmedView counts the records that have left Redis.
+// trimmedView is the output of "stream trim".
 type trimmedView struct {
 	Stream  evtlog.StreamName `json:"stream"`
 	Records int64             `json:"records"`
@@ -143,8 +143,8 @@ func (a *app) streamTrimCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.show(trimmedView{Stream: names.stream, Records: trimmed, DryRun: !yes}, [][2]string{
-				{"stream", string(names.stream)}, {tense(yes, "trimmed", "would trim"), fmt.Sprintf("%d records", trimmed)},
+			return a.printObject(trimmedView{Stream: names.stream, Records: trimmed, DryRun: !yes}, [][2]string{
+				{"stream", string(names.stream)}, {outcomeLabel(yes, "trimmed", "would trim"), fmt.Sprintf("%d records", trimmed)},
 			})
 		},
 	}
@@ -152,23 +152,25 @@ func (a *app) streamTrimCommand() *cobra.Command {
 	cmd.Flags().Int64Var(&trim.KeepLast, "keep-last", 0, "number of newest records that stay in Redis")
 	cmd.Flags().DurationVar(&trim.KeepFor, "keep-for", 0, "age up to which records stay in Redis, such as 2h or 7d")
 	cmd.Flags().BoolVar(&trim.NoArchive, "no-archive", false, "the stream has no archive: trimmed records are gone for good")
-	a.connectionFlags(cmd)
-	a.archive.add(cmd, "keep the trimmed records in")
+	a.addConnectionFlags(cmd)
+	a.archive.addFlags(cmd, "keep the trimmed records in")
 	beforeRun(cmd, func() error { return a.checkTrim(cmd, trim) })
-	confirm(cmd, &yes, "cannot be undone")
-	a.outputFlag(cmd, "table")
+	addConfirmFlags(cmd, &yes, "cannot be undone")
+	a.addOutputFlag(cmd, "table")
 	return cmd
 }
 
 func (a *app) checkTrim(cmd *cobra.Command, trim operation.Trim) error {
-	if cmd.Flags().Changed("keep-last") == cmd.Flags().Changed("keep-for") || trim.KeepLast <= 0 && trim.KeepFor <= 0 {
-		return usage(errors.New("give one of --keep-last and --keep-for, with a value above 0"))
+	hasOneLimit := cmd.Flags().Changed("keep-last") != cmd.Flags().Changed("keep-for")
+	isPositive := trim.KeepLast > 0 || trim.KeepFor > 0
+	if !hasOneLimit || !isPositive {
+		return usageError(errors.New("give one of --keep-last and --keep-for, with a value above 0"))
 	}
 	if trim.NoArchive {
 		return rejectUnused(cmd, "with --no-archive", "data", "archive", "nodes", "bucket")
 	}
-	if a.server == nil && !a.archive.namesArchive() {
-		return usage(errors.New("name the stream's archive with --server, --data, --archive or --nodes; if it has none, give --no-archive"))
+	if a.server == nil && !a.archive.isSet() {
+		return usageError(errors.New("name the stream's archive with --server, --data, --archive or --nodes; if it has none, give --no-archive"))
 	}
 	return nil
 }
@@ -193,23 +195,23 @@ func (a *app) streamDeleteCommand() *cobra.Command {
 				return err
 			}
 			if a.server == nil && a.archive.bucket == "" && !v.Watermark.IsZero() {
-				fmt.Fprintln(a.err, "no --bucket was given; if the archive has one, its records stay there until you repeat this with it")
+				fmt.Fprintln(a.stderr, "no --bucket was given; if the archive has one, its records stay there until you repeat this with it")
 			}
-			return a.show(v, [][2]string{
-				{tense(yes, "deleted", "would delete"), string(v.Stream)}, {"records in Redis", fmt.Sprint(v.RedisRecords)}, {"groups", fmt.Sprint(v.Groups)},
+			return a.printObject(v, [][2]string{
+				{outcomeLabel(yes, "deleted", "would delete"), string(v.Stream)}, {"records in Redis", fmt.Sprint(v.RedisRecords)}, {"groups", fmt.Sprint(v.Groups)},
 				{"watermark", idAndTime(v.Watermark)}, {"objects in the bucket", strconv.Itoa(v.Objects)},
 			})
 		},
 	}
 	a.declareArgs(cmd, &names, "STREAM")
-	a.connectionFlags(cmd)
-	a.archive.add(cmd, "delete from")
-	confirm(cmd, &yes, "cannot be undone")
-	a.outputFlag(cmd, "table")
+	a.addConnectionFlags(cmd)
+	a.archive.addFlags(cmd, "delete from")
+	addConfirmFlags(cmd, &yes, "cannot be undone")
+	a.addOutputFlag(cmd, "table")
 	return cmd
 }
 
-// erasedView counts records and dead letters together.
+// erasedView is the output of "erase". Records includes dead letters.
 type erasedView struct {
 	Stream  evtlog.StreamName `json:"stream"`
 	Records int               `json:"records"`
@@ -231,30 +233,30 @@ func (a *app) eraseCommand() *cobra.Command {
 			"  evtlog erase shop/orders customer-7 --nodes archive-1:7461 --bucket s3://events/prod --dry-run",
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) < 2 || slices.Contains(args, "") {
-				return usage(fmt.Errorf("STREAM or KEY is missing: %s", cmd.UseLine()))
+				return usageError(fmt.Errorf("STREAM or KEY is missing: %s", cmd.UseLine()))
 			}
 			return names.parse(args[:1], "STREAM")
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if a.server == nil && a.archive.bucket == "" && a.archive.data.dir == "" {
-				return usage(errors.New("erase needs --server, --data, or --bucket with --nodes or --archive"))
+				return usageError(errors.New("erase needs --server, --data, or --bucket with --nodes or --archive"))
 			}
-			keys := each(slices.Compact(slices.Sorted(slices.Values(args[1:]))), func(key string) operation.Key { return operation.Key(key) })
+			keys := mapSlice(slices.Compact(slices.Sorted(slices.Values(args[1:]))), func(key string) operation.Key { return operation.Key(key) })
 			erased, err := execute(cmd.Context(), a, operation.Erase{Stream: names.stream, Keys: keys, DryRun: !yes})
 			if err != nil {
 				return err
 			}
 			if yes {
-				fmt.Fprintln(a.err, `the bytes can remain in older backups, in Redis's files, and in the archive's until "evtlog archive compact"; see docs/limits.md`)
+				fmt.Fprintln(a.stderr, `the bytes can remain in older backups, in Redis's files, and in the archive's until "evtlog archive compact"; see docs/limits.md`)
 			}
-			return a.show(erasedView{Stream: names.stream, Records: erased, DryRun: !yes}, [][2]string{
-				{"stream", string(names.stream)}, {tense(yes, "erased", "would erase"), fmt.Sprintf("%d records and dead letters", erased)},
+			return a.printObject(erasedView{Stream: names.stream, Records: erased, DryRun: !yes}, [][2]string{
+				{"stream", string(names.stream)}, {outcomeLabel(yes, "erased", "would erase"), fmt.Sprintf("%d records and dead letters", erased)},
 			})
 		},
 	}
-	a.connectionFlags(cmd)
-	a.archive.add(cmd, "erase in")
-	confirm(cmd, &yes, "cannot be undone")
-	a.outputFlag(cmd, "table")
+	a.addConnectionFlags(cmd)
+	a.archive.addFlags(cmd, "erase in")
+	addConfirmFlags(cmd, &yes, "cannot be undone")
+	a.addOutputFlag(cmd, "table")
 	return cmd
 }

@@ -1,6 +1,8 @@
-// Package doctor checks Redis, streams, groups, archive and bucket for "evtlog doctor". doctor.go
-// gathers the facts, and judge.go has the decisions. stream.go has the checks of an adopted stream,
-// of a stuck group and of the bucket.
+// Package doctor implements "evtlog doctor", which checks Redis, streams, consumer groups, the
+// archive and the bucket.
+//
+// Functions named check... gather facts, and functions named diagnose... turn the facts into a
+// [Diagnosis] without I/O. A failed check does not stop the checks that are independent of it.
 package doctor
 
 import (
@@ -19,18 +21,18 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-// Subject is what a [Checkup] checks. Each field but System may have its zero value.
+// Subject is the deployment that a [Checkup] examines. Only System is required.
 type Subject struct {
 	*operation.System
-	// Redis is how the runtime of the System reaches its Redis.
+	// Redis holds the connection settings that the System's runtime uses.
 	Redis runtime.Redis
-	// Local is the archive without its bucket: the File, or a client of the Nodes. If it could not be
-	// opened, OpenErr says why.
+	// Local is the archive without its bucket: either the archive file at the path File, or a
+	// client for the addresses in Nodes. OpenErr is set if the archive could not be opened.
 	Local   archive.Archive
 	File    string
 	Nodes   []string
 	OpenErr error
-	// Bucket is the bucket that has the URL or path BucketName.
+	// Bucket gives access to the bucket, and BucketName is its URL or path.
 	Bucket     *history.Archive
 	BucketName string
 	// BucketReadOnly skips the test write, because the bucket may be part of a backup.
@@ -45,11 +47,13 @@ type Checkup struct {
 	Timeout time.Duration
 }
 
-// Needs implements [operation.Request]. A checkup writes an object to the bucket, and shows addresses and paths.
-func (Checkup) Needs() operation.Right { return operation.Change }
+// Needs implements [operation.Request]. Read permission is not enough, because a checkup writes a
+// test object to the bucket and reveals addresses and paths.
+func (Checkup) Needs() operation.Permission { return operation.Change }
 
-// Run returns a diagnosis for each check, also for one that cannot run. The error wraps those of the failed
-// checks. Run takes an archive or a bucket that does not work out of the subject's System.
+// Run returns one diagnosis per check. The error wraps the errors of all failed checks. If the
+// archive or the bucket is unavailable, Run removes it from subject.System and checks the streams
+// without it.
 func (c Checkup) Run(ctx context.Context, subject Subject) ([]Diagnosis, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
@@ -64,37 +68,37 @@ func (c Checkup) Run(ctx context.Context, subject Subject) ([]Diagnosis, error) 
 		}
 	}
 	if len(errs) > 0 {
-		return list, &failedChecks{of: len(list), errs: errs}
+		return list, &failedChecksError{total: len(list), errs: errs}
 	}
 	return list, nil
 }
 
-// failedChecks counts the failed checks. Their diagnoses have the details.
-type failedChecks struct {
-	of   int
-	errs []error
+// failedChecksError summarizes the failed checks. The details are in their diagnoses.
+type failedChecksError struct {
+	total int
+	errs  []error
 }
 
 // Error implements error.
-func (e *failedChecks) Error() string {
-	return fmt.Sprintf("%d of %d checks failed", len(e.errs), e.of)
+func (e *failedChecksError) Error() string {
+	return fmt.Sprintf("%d of %d checks failed", len(e.errs), e.total)
 }
 
 // Unwrap returns the errors of the failed checks.
-func (e *failedChecks) Unwrap() []error { return e.errs }
+func (e *failedChecksError) Unwrap() []error { return e.errs }
 
 // checkRedis checks Redis and its streams.
 func (c Checkup) checkRedis(ctx context.Context, subject Subject) []Diagnosis {
 	rt, err := subject.Runtime(ctx)
 	if err != nil {
-		return judgeOpen("", err)
+		return diagnoseOpen("", err)
 	}
 	redis, err := redislog.Open(ctx, redislog.Config(subject.Redis))
 	if err != nil {
-		return judgeOpen("", err)
+		return diagnoseOpen("", err)
 	}
 	defer redis.Close()
-	list := judgeOpen(redis.Addr(), nil)
+	list := diagnoseOpen(redis.Addr(), nil)
 	if subject.Redis.URL == redislog.InProcessURL {
 		list = append(list, Diagnosis{Check: "persistence", State: OK, Detail: "appends wait for the archive, except in streams with batch durability, where a crash loses unarchived records"})
 		list = append(list, checkMemory(ctx, redis, rt.Health()))
@@ -102,17 +106,17 @@ func (c Checkup) checkRedis(ctx context.Context, subject Subject) []Diagnosis {
 		list = append(list, checkServers(ctx, redis)...)
 	}
 	list = append(list, c.checkStreams(ctx, subject.System, rt)...)
-	if c.Stream != "" && c.Stream.Adopted() && subject.Reaches(c.Stream) {
+	if c.Stream != "" && c.Stream.Adopted() && subject.CanAccess(c.Stream) {
 		list = append(list, checkAdoption(ctx, redis.Log(c.Stream))...)
 	}
 	return list
 }
 
-// checkArchive checks the nodes or the file.
+// checkArchive checks the archive file, or each node of a replicated archive.
 func (s Subject) checkArchive(ctx context.Context) []Diagnosis {
 	switch {
 	case s.File != "":
-		return []Diagnosis{judgeFile(s.File, s.OpenErr)}
+		return []Diagnosis{diagnoseFile(s.File, s.OpenErr)}
 	case s.OpenErr != nil:
 		return []Diagnosis{failedWith("archive", s.OpenErr)}
 	}
@@ -128,7 +132,7 @@ func (s Subject) checkArchive(ctx context.Context) []Diagnosis {
 	if !slices.ContainsFunc(nodes, func(n node) bool { return n.err == nil }) {
 		s.Archive = nil // the streams are checked without the archive
 	}
-	return judgeNodes(nodes)
+	return diagnoseNodes(nodes)
 }
 
 // checkServers checks Redis, or each master of a cluster.
@@ -138,11 +142,11 @@ func checkServers(ctx context.Context, redis *redislog.Client) (list []Diagnosis
 		return []Diagnosis{{Check: "settings", State: Failed, Detail: err.Error(), Err: err}}
 	}
 	for _, info := range servers {
-		found := judgeServer(info)
+		found := diagnoseServer(info)
 		if ahead, err := redis.Clock(ctx, info.Addr); err != nil {
 			found = append(found, Diagnosis{Check: "clock", State: Unknown, Detail: err.Error()})
 		} else {
-			found = append(found, judgeClock(ahead))
+			found = append(found, diagnoseClock(ahead))
 		}
 		for i := range found {
 			if len(servers) > 1 {
@@ -154,7 +158,7 @@ func checkServers(ctx context.Context, redis *redislog.Client) (list []Diagnosis
 	return list
 }
 
-// checkStreams checks the named stream with its dead stream, or all streams.
+// checkStreams checks c.Stream and its dead-letter stream, or all streams if c.Stream is empty.
 func (c Checkup) checkStreams(ctx context.Context, sys *operation.System, rt *runtime.Runtime) (list []Diagnosis) {
 	names, err := c.streams(ctx, sys, rt)
 	if err != nil {
@@ -181,8 +185,8 @@ func (c Checkup) checkStreams(ctx context.Context, sys *operation.System, rt *ru
 	return list
 }
 
-// streams returns the streams to check. All streams are those in Redis, and those with records in the
-// archive: Redis may have lost them.
+// streams returns the streams to check. Without c.Stream, the result includes streams that exist
+// only in the archive, because Redis may have lost them.
 func (c Checkup) streams(ctx context.Context, sys *operation.System, rt *runtime.Runtime) ([]evtlog.StreamName, error) {
 	if c.Stream != "" {
 		return []evtlog.StreamName{c.Stream, c.Stream.Dead()}, nil
@@ -192,7 +196,7 @@ func (c Checkup) streams(ctx context.Context, sys *operation.System, rt *runtime
 		return nil, err
 	}
 	if sys.Archive != nil {
-		archived, err := sys.Archived(ctx)
+		archived, err := sys.ListArchived(ctx)
 		if err != nil {
 			return nil, err
 		}
@@ -203,31 +207,37 @@ func (c Checkup) streams(ctx context.Context, sys *operation.System, rt *runtime
 		}
 	}
 	slices.Sort(names)
-	return slices.DeleteFunc(slices.Compact(names), func(name evtlog.StreamName) bool { return !sys.Reaches(name) }), nil
+	return slices.DeleteFunc(slices.Compact(names), func(name evtlog.StreamName) bool { return !sys.CanAccess(name) }), nil
 }
 
-// checkStream checks one stream. Only a required one has to exist.
+// checkStream checks one stream and its groups. It skips a stream that is not in Redis, unless
+// required is true.
 func checkStream(ctx context.Context, sys *operation.System, log *runtime.Stream, required bool) ([]Diagnosis, error) {
 	name := log.Name()
-	f := streamFacts{name: name.String(), now: time.Now(), dead: name.IsDead(), archived: sys.Archive != nil}
+	f := streamFacts{name: name.String(), now: time.Now(), isDeadLetterStream: name.IsDead(), hasArchive: sys.Archive != nil}
 	if err := sys.RestoreGroups(ctx, log); err != nil {
 		return nil, err
 	}
 	var err error
 	f.info, err = log.Admin().Info(ctx)
-	if err != nil || !f.info.Exists && !required {
-		return nil, err
-	}
-	if !f.info.Exists && !f.archived {
-		return nil, operation.Absent(name)
-	}
-	later, err := log.Admin().Info(ctx) // Newest is read before Last, so only a second reading proves a removal
 	if err != nil {
 		return nil, err
 	}
-	f.published = later.Archived
+	if !f.info.Exists && !required {
+		return nil, nil
+	}
+	if !f.info.Exists && !f.hasArchive {
+		return nil, operation.StreamNotFound(name)
+	}
+	// Info reads Newest before Last, so a concurrent append can make the last record look removed.
+	// Only a second call proves the removal.
+	later, err := log.Admin().Info(ctx)
+	if err != nil {
+		return nil, err
+	}
+	f.publishedWatermark = later.Archived
 	f.lastRemoved = later.Newest.Less(f.info.Last)
-	if f.archived {
+	if f.hasArchive {
 		f.watermark, err = log.Admin().Watermark(ctx)
 		if err != nil {
 			return nil, err
@@ -241,8 +251,8 @@ func checkStream(ctx context.Context, sys *operation.System, log *runtime.Stream
 	for _, lag := range f.lags {
 		f.pending[lag.Group], err = readPending(ctx, log.Group(lag.Group), lag)
 		if err != nil {
-			return judgeStream(f), err
+			return diagnoseStream(f), err
 		}
 	}
-	return judgeStream(f), nil
+	return diagnoseStream(f), nil
 }

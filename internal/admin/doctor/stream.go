@@ -15,13 +15,18 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-// checkAdoption says what evtlog changes on a stream of other programs. It reads the whole stream.
+// checkAdoption reports what evtlog would change on an adopted stream, which is an existing Redis
+// stream that other clients use. It reads the whole stream to verify that every record can be
+// archived.
 func checkAdoption(ctx context.Context, log *redislog.Log) []Diagnosis {
 	info, infoErr := log.Info(ctx)
 	trimmed, trimErr := log.Trimmed(ctx)
 	groups, groupErr := log.Groups(ctx)
-	if errors.Join(infoErr, trimErr, groupErr) != nil || !info.Exists {
-		return nil // the check of the stream reports it
+	if errors.Join(infoErr, trimErr, groupErr) != nil {
+		return nil // checkStream reports Redis errors
+	}
+	if !info.Exists {
+		return nil
 	}
 	name := log.Stream()
 	list := []Diagnosis{
@@ -39,10 +44,10 @@ func checkAdoption(ctx context.Context, log *redislog.Log) []Diagnosis {
 			Detail: fmt.Sprintf("another program has removed %d records, and may remove new ones before they are archived", removed),
 		})
 	}
-	return append(list, judgeArchivable(log.Unarchivable(ctx, evtid.Max)))
+	return append(list, diagnoseArchivable(log.Unarchivable(ctx, evtid.Max)))
 }
 
-func judgeArchivable(held *redislog.HeldError, err error) Diagnosis {
+func diagnoseArchivable(held *redislog.HeldError, err error) Diagnosis {
 	const check = "archives"
 	switch {
 	case err != nil:
@@ -54,20 +59,22 @@ func judgeArchivable(held *redislog.HeldError, err error) Diagnosis {
 }
 
 const (
-	// pendingScanned is how many pending records of a group are searched for a failed one.
-	pendingScanned = 1000
-	// oldRecord is the age from which the oldest unfinished record of a group is named.
-	oldRecord = time.Minute
+	// maxPendingScanned limits how many pending records of a group are searched for failures.
+	maxPendingScanned = 1000
+	// stuckRecordAge is the lag at which the report starts to name a group's oldest unfinished
+	// record.
+	stuckRecordAge = time.Minute
 )
 
-// pendingFacts are the pending records of a group that can explain why it is stuck. A record that does not
-// exist has the zero ID.
+// pendingFacts summarizes the pending records that can explain why a group is stuck. A zero ID in
+// oldest or failed means that no such record was found.
 type pendingFacts struct {
 	// oldest is the record of [runtime.Lag.Oldest], and failed the first record whose handler has returned an error.
 	oldest, failed runtime.PendingRecord
-	// waiting counts the records that wait for failed, and others those that have failed too.
-	waiting, others int
-	// partial is true if the group has more than pendingScanned pending records.
+	// blockedCount is the number of records that wait behind failed, and otherFailures the number
+	// of further failed records.
+	blockedCount, otherFailures int
+	// partial is true if the group has more than maxPendingScanned pending records.
 	partial bool
 }
 
@@ -80,7 +87,7 @@ func readPending(ctx context.Context, g *runtime.Group, lag runtime.Lag) (f pend
 		if err != nil {
 			return f, err
 		}
-		if read == pendingScanned {
+		if read == maxPendingScanned {
 			f.partial = true
 			break
 		}
@@ -98,15 +105,15 @@ func (f *pendingFacts) add(p runtime.PendingRecord, oldest evtlog.ID) {
 	case !p.FailedAt.IsZero() && f.failed.ID.IsZero():
 		f.failed = p
 	case !p.FailedAt.IsZero():
-		f.others++
+		f.otherFailures++
 	case !p.Behind.IsZero() && p.Behind == f.failed.ID:
-		f.waiting++
+		f.blockedCount++
 	}
 }
 
-// nameStuckRecord adds the record that holds a group back to its diagnosis. An old record that has not failed
-// is no warning, because the group may be working through its history.
-func nameStuckRecord(d Diagnosis, stream string, lag runtime.Lag, f pendingFacts) Diagnosis {
+// addStuckRecord adds the record that blocks a group to the diagnosis d. An old record that has not
+// failed causes no warning, because the group may be working through a backlog.
+func addStuckRecord(d Diagnosis, stream string, lag runtime.Lag, f pendingFacts) Diagnosis {
 	switch {
 	case !f.failed.ID.IsZero():
 		d.State = Warning
@@ -114,7 +121,7 @@ func nameStuckRecord(d Diagnosis, stream string, lag runtime.Lag, f pendingFacts
 		d.Next = fmt.Sprintf(`see "evtlog pending ls %s --group %s"; "pending retry" and "pending dead-letter" release a record`, stream, lag.Group)
 	case lag.Paused:
 		d.Detail += "; it is paused"
-	case lag.Behind < oldRecord:
+	case lag.Behind < stuckRecordAge:
 	case f.oldest.ID.IsZero():
 		d.Detail += fmt.Sprintf("; its next record is %s", lag.Oldest)
 	default:
@@ -129,11 +136,11 @@ func (f pendingFacts) describeFailed() string {
 		atLeast = "at least "
 	}
 	text := fmt.Sprintf("%s is stuck at attempt %d: %q; next try %sZ", recordAndKey(p), p.Attempts, p.LastError, p.NextTry.UTC().Format(timearg.Layout))
-	if f.waiting > 0 {
-		text += fmt.Sprintf("; records that wait for it: %s%d", atLeast, f.waiting)
+	if f.blockedCount > 0 {
+		text += fmt.Sprintf("; records that wait for it: %s%d", atLeast, f.blockedCount)
 	}
-	if f.others > 0 {
-		text += fmt.Sprintf("; other failed records: %s%d", atLeast, f.others)
+	if f.otherFailures > 0 {
+		text += fmt.Sprintf("; other failed records: %s%d", atLeast, f.otherFailures)
 	}
 	return text
 }
@@ -145,7 +152,7 @@ func recordAndKey(p runtime.PendingRecord) string {
 	return fmt.Sprintf("record %s with the key %q", p.ID, p.Key())
 }
 
-// checkBucket probes the bucket. If that fails, the streams are checked without it.
+// checkBucket probes the bucket. If the probe fails, the streams are checked without the bucket.
 func (s Subject) checkBucket(ctx context.Context) []Diagnosis {
 	if s.Bucket == nil {
 		return nil
@@ -162,28 +169,30 @@ func (s Subject) checkBucket(ctx context.Context) []Diagnosis {
 	return []Diagnosis{{Check: "bucket", State: OK, Detail: s.BucketName + " can be written, and has conditional writes"}}
 }
 
-// checkUploads compares the floor of a stream with its bucket.
+// checkUploads verifies that the bucket reaches the records that the archive has dropped, and is
+// not ahead of the archive.
 func checkUploads(ctx context.Context, s *runtime.Stream, arch archive.Archive) ([]Diagnosis, error) {
 	if arch == nil {
 		return nil, nil
 	}
-	// In this order, so that an upload meanwhile looks like no fault.
+	// Read the floor, the bucket and the watermark in this order, so that a concurrent upload
+	// cannot make them look inconsistent.
 	f, err := arch.Floor(ctx, s.Name())
 	if err != nil {
 		return nil, err
 	}
-	u, err := s.Admin().Bucket(ctx)
+	usage, err := s.Admin().Bucket(ctx)
 	if err != nil {
 		return nil, err
 	}
-	w, err := s.Admin().Watermark(ctx)
+	watermark, err := s.Admin().Watermark(ctx)
 	if err != nil {
 		return nil, err
 	}
-	return judgeUploads("bucket "+s.Name().String(), f, u, w), nil
+	return diagnoseUploads("bucket "+s.Name().String(), f, usage, watermark), nil
 }
 
-func judgeUploads(check string, f archive.Floor, u archive.BucketUsage, w evtlog.ID) (list []Diagnosis) {
+func diagnoseUploads(check string, f archive.Floor, usage archive.BucketUsage, watermark evtlog.ID) (list []Diagnosis) {
 	if len(f.Lost) > 0 {
 		var gaps []string
 		for _, gap := range f.Lost {
@@ -192,15 +201,15 @@ func judgeUploads(check string, f archive.Floor, u archive.BucketUsage, w evtlog
 		list = append(list, Diagnosis{Check: check, State: Warning, Detail: "a restore lacked the records " + strings.Join(gaps, ", and "), Next: "let readers continue after them"})
 	}
 	switch dropped := f.NeedsBucket(); {
-	case dropped && u.Location == "":
+	case dropped && usage.Location == "":
 		return append(list, Diagnosis{Check: check, State: Unknown, Detail: "the records up to " + idAndTime(f.Dropped) + " are in a bucket", Next: "check it with --bucket"})
-	case dropped && u.Last.Less(f.Dropped):
-		return append(list, failed(check, fmt.Sprintf("the bucket ends at %q, but the archive has dropped the records up to %s", u.Last, f.Dropped), "name the right bucket"))
-	case w.Less(u.Last):
-		return append(list, failed(check, fmt.Sprintf("the archive ends at %q, and the bucket at %s", w, u.Last), "run evtlog restore"))
-	case u.Objects > 0:
-		return append(list, Diagnosis{Check: check, State: OK, Detail: fmt.Sprintf("%d bytes in %d objects, up to %s, %s behind the archive", u.Bytes, u.Objects, idAndTime(u.Last), w.Time().Sub(u.Last.Time()))})
-	case u.Location != "" && !w.IsZero():
+	case dropped && usage.Last.Less(f.Dropped):
+		return append(list, failed(check, fmt.Sprintf("the bucket ends at %q, but the archive has dropped the records up to %s", usage.Last, f.Dropped), "name the right bucket"))
+	case watermark.Less(usage.Last):
+		return append(list, failed(check, fmt.Sprintf("the archive ends at %q, and the bucket at %s", watermark, usage.Last), "run evtlog restore"))
+	case usage.Objects > 0:
+		return append(list, Diagnosis{Check: check, State: OK, Detail: fmt.Sprintf("%d bytes in %d objects, up to %s, %s behind the archive", usage.Bytes, usage.Objects, idAndTime(usage.Last), watermark.Time().Sub(usage.Last.Time()))})
+	case usage.Location != "" && !watermark.IsZero():
 		return append(list, Diagnosis{Check: check, State: Warning, Detail: "nothing is uploaded", Next: "wait for upload_every, or give the writer this bucket"})
 	}
 	return list

@@ -37,7 +37,7 @@ func TestStuckRecordIsNamed(t *testing.T) {
 		for _, p := range c.pending {
 			facts.add(p, c.lag.Oldest)
 		}
-		d := nameStuckRecord(Diagnosis{State: OK}, "q/s", c.lag, facts)
+		d := addStuckRecord(Diagnosis{State: OK}, "q/s", c.lag, facts)
 		if d.State != c.state || !strings.Contains(d.Detail, c.text) || c.text == "" && d.Detail != "" {
 			t.Errorf("%s: %+v", name, d)
 		}

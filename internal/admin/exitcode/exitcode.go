@@ -1,5 +1,6 @@
-// Package exitcode maps errors to the exit codes of the command line. A server uses it too, so that a
-// command ends with the same code wherever its operation ran.
+// Package exitcode maps errors to the exit codes of the evtlog command. Servers use the same
+// mapping, so that a command exits with the same code whether its operation ran locally or on a
+// server.
 package exitcode
 
 import (
@@ -16,7 +17,7 @@ import (
 	"github.com/evtlog/evtlog/internal/storage/replicaapi"
 )
 
-// The exit codes. They are part of the interface: "evtlog help exit-codes" explains them.
+// Scripts depend on these exit codes. "evtlog help exit-codes" documents them.
 const (
 	OK          = 0
 	Failed      = 1
@@ -29,7 +30,7 @@ const (
 	Interrupted = 130
 )
 
-// Error gives Err an exit code.
+// Error attaches an explicit exit code to an error.
 type Error struct {
 	Code int
 	Err  error
@@ -41,7 +42,8 @@ func (e *Error) Error() string { return e.Err.Error() }
 // Unwrap returns Err.
 func (e *Error) Unwrap() error { return e.Err }
 
-// Of returns the exit code of an error. It never returns Interrupted.
+// Of returns the exit code for err: OK for nil, and Failed for an unrecognized error. Detecting an
+// interruption is left to the caller.
 func Of(err error) int {
 	var (
 		coded     *Error

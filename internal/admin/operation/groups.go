@@ -12,11 +12,12 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-// Group describes a group.
+// Group describes a consumer group's lag and its consumers.
 type Group struct {
 	runtime.Lag
 	Members []runtime.Member
-	// HasArchive is false if the operation saw no archive, and so could not count archived records.
+	// HasArchive reports whether the operation had access to an archive, which is needed to count
+	// trimmed records.
 	HasArchive bool
 }
 
@@ -24,7 +25,7 @@ type Group struct {
 type ListGroups struct{ Stream evtlog.StreamName }
 
 // Needs implements [Request].
-func (ListGroups) Needs() Right { return Read }
+func (ListGroups) Needs() Permission { return Read }
 
 // Run implements [Operation].
 func (op ListGroups) Run(ctx context.Context, sys *System) ([]Group, error) {
@@ -38,37 +39,43 @@ type DescribeGroup struct {
 }
 
 // Needs implements [Request].
-func (DescribeGroup) Needs() Right { return Read }
+func (DescribeGroup) Needs() Permission { return Read }
 
 // Run implements [Operation].
 func (op DescribeGroup) Run(ctx context.Context, sys *System) (Group, error) {
 	return withStream(ctx, sys, op.Stream, func(s *runtime.Stream) (Group, error) { return findGroup(ctx, s, op.Group) })
 }
 
-// ReadLags is [runtime.Admin.Lags]. It checks the archive first if Redis has no group, because Lags then
-// restores the groups from the archive, and may publish its watermark.
+// ReadLags returns the lag of each group. If Redis contains no groups, [runtime.Admin.Lags]
+// restores them from the archive and may publish the archive's watermark, so ReadLags first
+// verifies that the archive is the right one.
 func ReadLags(ctx context.Context, s *runtime.Stream) ([]runtime.Lag, error) {
 	info, err := s.Admin().Info(ctx)
-	if err == nil && info.Groups == 0 {
-		err = s.Admin().CheckArchive(ctx)
-	}
 	if err != nil {
 		return nil, err
+	}
+	if info.Groups == 0 {
+		if err := s.Admin().CheckArchive(ctx); err != nil {
+			return nil, err
+		}
 	}
 	return s.Admin().Lags(ctx)
 }
 
-// knownLags is ReadLags, with an error for a stream that does not exist.
-func knownLags(ctx context.Context, s *runtime.Stream) ([]runtime.Lag, error) {
+// readExistingLags is like ReadLags, but returns an error if the stream does not exist.
+func readExistingLags(ctx context.Context, s *runtime.Stream) ([]runtime.Lag, error) {
 	lags, err := ReadLags(ctx, s)
-	if err == nil && len(lags) == 0 {
-		err = CheckKnown(ctx, s)
+	if err != nil {
+		return lags, err
 	}
-	return lags, err
+	if len(lags) == 0 {
+		return lags, CheckExists(ctx, s)
+	}
+	return lags, nil
 }
 
 func listGroups(ctx context.Context, s *runtime.Stream) ([]Group, error) {
-	lags, err := knownLags(ctx, s)
+	lags, err := readExistingLags(ctx, s)
 	if err != nil {
 		return nil, err
 	}
@@ -83,7 +90,7 @@ func listGroups(ctx context.Context, s *runtime.Stream) ([]Group, error) {
 }
 
 func findGroup(ctx context.Context, s *runtime.Stream, name string) (Group, error) {
-	lags, err := knownLags(ctx, s)
+	lags, err := readExistingLags(ctx, s)
 	if err != nil {
 		return Group{}, err
 	}
@@ -99,7 +106,7 @@ func describeGroup(ctx context.Context, s *runtime.Stream, lag runtime.Lag) (Gro
 	return Group{Lag: lag, Members: members, HasArchive: s.Admin().Archive() != nil}, err
 }
 
-// SetPaused pauses or resumes a group in every process. Its result is Paused.
+// SetPaused pauses or resumes a group in every process, and returns the value of Paused.
 type SetPaused struct {
 	Stream evtlog.StreamName
 	Group  string
@@ -107,7 +114,7 @@ type SetPaused struct {
 }
 
 // Needs implements [Request].
-func (SetPaused) Needs() Right { return Change }
+func (SetPaused) Needs() Permission { return Change }
 
 // Run implements [Operation].
 func (op SetPaused) Run(ctx context.Context, sys *System) (bool, error) {
@@ -119,7 +126,7 @@ func (op SetPaused) Run(ctx context.Context, sys *System) (bool, error) {
 	})
 }
 
-// Seek moves a group, so that it continues after the id To.
+// Seek moves a group so that delivery continues after the ID To.
 type Seek struct {
 	Stream evtlog.StreamName
 	Group  string
@@ -128,7 +135,7 @@ type Seek struct {
 }
 
 // Needs implements [Request].
-func (op Seek) Needs() Right { return Change.unless(op.DryRun) }
+func (op Seek) Needs() Permission { return Change.unlessDryRun(op.DryRun) }
 
 // Run implements [Operation].
 func (op Seek) Run(ctx context.Context, sys *System) (runtime.SeekReport, error) {
@@ -143,7 +150,7 @@ func (op Seek) Run(ctx context.Context, sys *System) (runtime.SeekReport, error)
 	})
 }
 
-// DeleteGroup deletes a group. Its result is the group as it was.
+// DeleteGroup deletes a group and returns its state before the deletion.
 type DeleteGroup struct {
 	Stream evtlog.StreamName
 	Group  string
@@ -151,21 +158,25 @@ type DeleteGroup struct {
 }
 
 // Needs implements [Request].
-func (op DeleteGroup) Needs() Right { return Change.unless(op.DryRun) }
+func (op DeleteGroup) Needs() Permission { return Change.unlessDryRun(op.DryRun) }
 
 // Run implements [Operation].
 func (op DeleteGroup) Run(ctx context.Context, sys *System) (Group, error) {
 	return withStream(ctx, sys, op.Stream, func(s *runtime.Stream) (Group, error) {
 		group, err := findGroup(ctx, s, op.Group)
-		if err != nil || op.DryRun {
+		if err != nil {
 			return group, err
+		}
+		if op.DryRun {
+			return group, nil
 		}
 		return group, s.Group(op.Group).Delete(ctx)
 	})
 }
 
-// RemoveMember is [runtime.Group.RemoveMember]. An empty Successor is the member that was active last.
-// Its result counts the transferred pending records.
+// RemoveMember removes a consumer from a group, transfers its pending records to Successor, and
+// returns their number. An empty Successor selects the most recently active other consumer. See
+// [runtime.Group.RemoveMember].
 type RemoveMember struct {
 	Stream                   evtlog.StreamName
 	Group, Member, Successor string
@@ -173,7 +184,7 @@ type RemoveMember struct {
 }
 
 // Needs implements [Request].
-func (RemoveMember) Needs() Right { return Change }
+func (RemoveMember) Needs() Permission { return Change }
 
 // Run implements [Operation].
 func (op RemoveMember) Run(ctx context.Context, sys *System) (int64, error) {
@@ -193,8 +204,8 @@ func (op RemoveMember) Run(ctx context.Context, sys *System) (int64, error) {
 	})
 }
 
-// chooseSuccessor returns "" if no other member exists. It is an error if the group lacks one of the
-// named members, because the name may be misspelt.
+// chooseSuccessor returns the consumer that receives the pending records, or "" if the group has no
+// other consumer. It returns an error if Member or Successor is not in the group.
 func (op RemoveMember) chooseSuccessor(members []runtime.Member) (string, error) {
 	slices.SortFunc(members, func(a, b runtime.Member) int { return cmp.Compare(a.Idle, b.Idle) })
 	var names []string
@@ -214,7 +225,7 @@ func (op RemoveMember) chooseSuccessor(members []runtime.Member) (string, error)
 	return names[0], nil
 }
 
-// Pending is a [runtime.PendingRecord] of a group.
+// Pending is the JSON-safe form of a [runtime.PendingRecord], with the name of its group.
 type Pending struct {
 	Group             string
 	ID                evtlog.ID
@@ -227,8 +238,8 @@ type Pending struct {
 	Behind            evtlog.ID
 }
 
-// ListPending lists the records that groups have read and not finished, group by group, in the order
-// of [runtime.Group.Pending]. Group, Key and Limit may have their zero value, which selects all records.
+// ListPending lists the records that have been delivered but not acknowledged, group by group, in
+// the order of [runtime.Group.Pending]. Group, Key and Limit are optional filters.
 type ListPending struct {
 	Stream evtlog.StreamName
 	Group  string
@@ -238,7 +249,7 @@ type ListPending struct {
 }
 
 // Needs implements [Request].
-func (ListPending) Needs() Right { return Read }
+func (ListPending) Needs() Permission { return Read }
 
 // Run implements [Operation]. It warns if Limit has left records out.
 func (op ListPending) Run(ctx context.Context, sys *System) ([]Pending, error) {
@@ -265,7 +276,7 @@ func (op ListPending) groups(ctx context.Context, s *runtime.Stream) (names []st
 	if op.Group != "" {
 		return []string{op.Group}, s.Admin().CheckArchive(ctx)
 	}
-	lags, err := knownLags(ctx, s)
+	lags, err := readExistingLags(ctx, s)
 	for _, lag := range lags {
 		names = append(names, lag.Group)
 	}
@@ -290,7 +301,8 @@ func (op ListPending) read(ctx context.Context, g *runtime.Group) (list []Pendin
 	return list, false, nil
 }
 
-// RetryNow is [runtime.Group.RetryNow]. Its result is Record.
+// RetryNow requests the next attempt for a pending record without waiting for its backoff, and
+// returns the record's ID. See [runtime.Group.RetryNow].
 type RetryNow struct {
 	Stream evtlog.StreamName
 	Group  string
@@ -298,14 +310,15 @@ type RetryNow struct {
 }
 
 // Needs implements [Request].
-func (RetryNow) Needs() Right { return Change }
+func (RetryNow) Needs() Permission { return Change }
 
 // Run implements [Operation].
 func (op RetryNow) Run(ctx context.Context, sys *System) (evtlog.ID, error) {
 	return op.Record, sys.Visit(ctx, op.Stream, func(s *runtime.Stream) error { return s.Group(op.Group).RetryNow(ctx, op.Record) })
 }
 
-// DeadLetterNow is [runtime.Group.DeadLetterNow]. Its result is the new letter.
+// DeadLetterNow gives up on a pending record and returns the new dead letter. See
+// [runtime.Group.DeadLetterNow].
 type DeadLetterNow struct {
 	Stream evtlog.StreamName
 	Group  string
@@ -313,7 +326,7 @@ type DeadLetterNow struct {
 }
 
 // Needs implements [Request].
-func (DeadLetterNow) Needs() Right { return Change }
+func (DeadLetterNow) Needs() Permission { return Change }
 
 // Run implements [Operation].
 func (op DeadLetterNow) Run(ctx context.Context, sys *System) (DeadLetter, error) {
@@ -322,6 +335,6 @@ func (op DeadLetterNow) Run(ctx context.Context, sys *System) (DeadLetter, error
 			return DeadLetter{}, err
 		}
 		letter, err := s.Group(op.Group).DeadLetterNow(ctx, op.Record)
-		return letterOf(letter), err
+		return newDeadLetter(letter), err
 	})
 }

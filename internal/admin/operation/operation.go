@@ -1,8 +1,15 @@
-// Package operation has what an operator does to streams, groups and dead letters. Each operation is a
-// struct with its arguments, and a method Run. The console and package adminapi run it on their runtime.
-// The command line runs it on a runtime of its own, or sends it to a server as JSON.
+// Package operation implements the administrative operations on streams, consumer groups and dead
+// letters, so that they behave the same in the console, the admin API and the command line.
 //
-// To add an operation, write its type here, and add it to the table in internal/http/adminapi/operations.go.
+// An operation is a struct that holds its arguments, with a Run method that works on a [System].
+// The command line either runs the operation itself or sends it to a server as JSON, so arguments
+// and results must survive a JSON round trip.
+//
+// A stream is "served" if a long-running server or program already has it open. An operation opens
+// any other stream in a temporary runtime.
+//
+// To add an operation, declare its type here and register it in
+// internal/http/adminapi/operations.go.
 package operation
 
 import (
@@ -23,80 +30,86 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-// ErrNotFound is wrapped by errors about a stream, group, member or letter that does not exist.
+// ErrNotFound is wrapped by errors about a stream, group, consumer or dead letter that does not
+// exist.
 var ErrNotFound = errors.New("not found")
 
-// Right is the permission that an operation needs. A higher right includes the lower ones.
-type Right int
+// Permission is the access level that an operation requires. A higher level includes the lower
+// ones.
+type Permission int
 
 const (
-	// Read changes nothing. It is the right of each dry run.
-	Read Right = iota
-	// Change alters groups and dead letters.
+	// Read allows inspection and dry runs.
+	Read Permission = iota
+	// Change allows modifying groups and dead letters.
 	Change
-	// Remove removes records.
+	// Remove allows trimming, erasing and deleting records.
 	Remove
 )
 
-func (r Right) unless(dryRun bool) Right {
+func (r Permission) unlessDryRun(dryRun bool) Permission {
 	if dryRun {
 		return Read
 	}
 	return r
 }
 
-// Request is an operation, whatever its result is.
+// Request is the part of an [Operation] that does not depend on its result type.
 type Request interface {
-	// Needs returns the right that the caller must have.
-	Needs() Right
+	// Needs returns the permission that the caller must hold.
+	Needs() Permission
 }
 
-// Operation is a Request with the result R. Both must be unchanged by a trip through JSON.
+// Operation is a Request that produces a result of type R. The operation and its result must
+// survive a JSON round trip.
 type Operation[R any] interface {
 	Request
 	Run(ctx context.Context, sys *System) (R, error)
 }
 
-// stopTimeout limits the stop of a runtime that has nothing left to send.
+// stopTimeout limits the shutdown of the temporary runtime, which is idle by then.
 const stopTimeout = 5 * time.Second
 
-// System is the Redis and the archive that one operation works on. Set Served, Start or both.
+// System gives one operation access to Redis and the archive. Set Served, Start or both.
 type System struct {
-	// Served is the runtime of a server or a console. An operation uses its open streams as they are.
+	// Served is the long-running runtime of a server or program. Operations reuse its open streams.
 	Served *runtime.Runtime
-	// Start starts a runtime in which an operation opens the other streams. It sets the Redis of cfg. If
-	// Start is nil, those streams are not found. Otherwise call [System.Close].
+	// Start starts the temporary runtime for streams that are not served, and must fill in
+	// cfg.Redis. If Start is nil, such streams are reported as not found. If Start is set, call
+	// [System.Close] after the operation.
 	Start func(ctx context.Context, cfg runtime.Config) (*runtime.Runtime, error)
-	// MayOpen limits the streams that are opened in the runtime of Start, unless it is nil. They must then
-	// also exist for Served, because even a read leaves keys in Redis.
+	// MayOpen, if set, restricts which streams the temporary runtime may open. These streams must
+	// also exist already, because even a read creates keys in Redis. MayOpen requires Served.
 	MayOpen func(name evtlog.StreamName) bool
-	// Archive is the archive of the other streams, with its bucket. It may be nil.
+	// Archive is the archive, including its bucket, for streams that are not served. It may be nil.
 	Archive archive.Archive
-	// Archived lists the streams of the archive. It may be nil.
-	Archived func(ctx context.Context) ([]archive.Stream, error)
-	// Matched is true if Redis, archive and bucket are known to belong together, as those of a server or a
-	// data directory do. It is false if flags name them.
-	Matched bool
-	// Lock, unless it is nil, is held while a stream is open in the runtime of Start. It keeps Served from opening that stream.
+	// ListArchived lists the streams of the archive. It may be nil.
+	ListArchived func(ctx context.Context) ([]archive.Stream, error)
+	// StoresMatch is true if Redis, the archive and the bucket are known to belong together, as in
+	// a server or a data directory. It is false if the user selected them with separate flags.
+	StoresMatch bool
+	// Lock, if set, acquires a lock that prevents Served from opening the stream while the
+	// temporary runtime has the stream open.
 	Lock func(ctx context.Context, name evtlog.StreamName) (unlock func(), err error)
 	// Delete deletes a served stream. If Delete is nil, served streams cannot be deleted.
 	Delete func(ctx context.Context, s *runtime.Stream) error
 
-	started  *runtime.Runtime
-	warnings warnings
+	temporary *runtime.Runtime
+	warnings  warnings
 }
 
-// Close stops the runtime that Start has started, if any.
+// Close stops the temporary runtime if it was started.
 func (sys *System) Close(ctx context.Context) error {
-	if sys.started == nil {
+	if sys.temporary == nil {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), stopTimeout)
 	defer cancel()
-	return sys.started.Stop(ctx)
+	return sys.temporary.Stop(ctx)
 }
 
-// Runtime returns Served, or else the runtime of Start.
+// Runtime returns Served if it is set. Otherwise it returns the temporary runtime, which is started
+// on first use.
 func (sys *System) Runtime(ctx context.Context) (*runtime.Runtime, error) {
 	if sys.Served != nil {
 		return sys.Served, nil
@@ -105,44 +118,46 @@ func (sys *System) Runtime(ctx context.Context) (*runtime.Runtime, error) {
 }
 
 func (sys *System) start(ctx context.Context) (_ *runtime.Runtime, err error) {
-	if sys.started == nil {
-		sys.started, err = sys.Start(ctx, runtime.Config{Logger: slog.New(slog.DiscardHandler)})
+	if sys.temporary == nil {
+		sys.temporary, err = sys.Start(ctx, runtime.Config{Logger: slog.New(slog.DiscardHandler)})
 	}
-	return sys.started, err
+	return sys.temporary, err
 }
 
-// Reaches reports whether [System.Visit] can open a stream, if it exists.
-func (sys *System) Reaches(name evtlog.StreamName) bool {
-	if source, dead := cutDead(name); dead {
-		return sys.Reaches(source)
+// CanAccess reports whether [System.Visit] is allowed to use the stream. It does not check that the
+// stream exists.
+func (sys *System) CanAccess(name evtlog.StreamName) bool {
+	if source, dead := cutDeadSuffix(name); dead {
+		return sys.CanAccess(source)
 	}
-	return sys.opens(name) || sys.served(name) != nil
+	return sys.canOpen(name) || sys.servedStream(name) != nil
 }
 
-// opens reports whether a stream can be opened in the runtime of Start.
-func (sys *System) opens(name evtlog.StreamName) bool {
+// canOpen reports whether the temporary runtime may open the stream.
+func (sys *System) canOpen(name evtlog.StreamName) bool {
 	return sys.Start != nil && (sys.MayOpen == nil || sys.MayOpen(name))
 }
 
-func (sys *System) served(name evtlog.StreamName) *runtime.Stream {
+func (sys *System) servedStream(name evtlog.StreamName) *runtime.Stream {
 	if sys.Served == nil {
 		return nil
 	}
 	return sys.Served.Stream(name)
 }
 
-func cutDead(name evtlog.StreamName) (source evtlog.StreamName, dead bool) {
+func cutDeadSuffix(name evtlog.StreamName) (source evtlog.StreamName, dead bool) {
 	text, dead := strings.CutSuffix(string(name), ".dead")
 	return evtlog.StreamName(text), dead
 }
 
-// Visit calls do with a stream, which may be a dead stream. If the stream is not served, it is
-// open read-only during the call.
+// Visit calls do with the named stream or dead-letter stream. A stream that is not served is opened
+// read-only for the duration of the call.
 func (sys *System) Visit(ctx context.Context, name evtlog.StreamName, do func(*runtime.Stream) error) error {
 	return sys.visit(ctx, runtime.StreamConfig{Name: name, ReadOnly: true, Archive: sys.Archive}, anyServed, do)
 }
 
-// VisitWriter is [System.Visit] for an append. It opens the stream for writing, unless Served has done so.
+// VisitWriter is like [System.Visit], but opens the stream for writing unless Served has already
+// done so.
 func (sys *System) VisitWriter(ctx context.Context, name evtlog.StreamName, do func(*runtime.Stream) error) error {
 	isWritable := func(s *runtime.Stream) bool { return !s.Admin().ReadOnly() }
 	return sys.visit(ctx, runtime.StreamConfig{Name: name, Archive: sys.Archive}, isWritable, do)
@@ -152,7 +167,7 @@ func anyServed(*runtime.Stream) bool { return true }
 
 // visit calls do with the served stream if that is suitable, and otherwise opens the stream with cfg.
 func (sys *System) visit(ctx context.Context, cfg runtime.StreamConfig, suitable func(*runtime.Stream) bool, do func(*runtime.Stream) error) error {
-	if source, dead := cutDead(cfg.Name); dead {
+	if source, dead := cutDeadSuffix(cfg.Name); dead {
 		cfg.Name = source
 		return sys.visit(ctx, cfg, suitable, func(s *runtime.Stream) error { return do(s.Dead()) })
 	}
@@ -160,20 +175,20 @@ func (sys *System) visit(ctx context.Context, cfg runtime.StreamConfig, suitable
 	if err != nil {
 		return err
 	}
-	if s := sys.served(cfg.Name); s != nil && suitable(s) {
+	if s := sys.servedStream(cfg.Name); s != nil && suitable(s) {
 		unlock()
-		defer sys.Served.Observe(sys.warnings.about(cfg.Name))()
+		defer sys.Served.Observe(sys.warnings.observerFor(cfg.Name))()
 		return do(s)
 	}
 	defer unlock()
-	if err := sys.checkOpens(ctx, cfg.Name); err != nil {
+	if err := sys.checkCanOpen(ctx, cfg.Name); err != nil {
 		return err
 	}
 	rt, err := sys.start(ctx)
 	if err != nil {
 		return err
 	}
-	defer rt.Observe(sys.warnings.about(cfg.Name))()
+	defer rt.Observe(sys.warnings.observerFor(cfg.Name))()
 	s, err := rt.Open(ctx, cfg)
 	if err != nil {
 		return err
@@ -190,28 +205,31 @@ func (sys *System) lock(ctx context.Context, name evtlog.StreamName) (unlock fun
 
 // isServed reports whether Served has opened a stream, or the stream whose dead letters it contains.
 func (sys *System) isServed(name evtlog.StreamName) bool {
-	if source, dead := cutDead(name); dead {
+	if source, dead := cutDeadSuffix(name); dead {
 		return sys.isServed(source)
 	}
-	return sys.served(name) != nil
+	return sys.servedStream(name) != nil
 }
 
-// checkOpens returns an error if a stream may not be opened in the runtime of Start.
-func (sys *System) checkOpens(ctx context.Context, name evtlog.StreamName) error {
-	if !sys.opens(name) {
+// checkCanOpen returns an error if the temporary runtime may not open the stream.
+func (sys *System) checkCanOpen(ctx context.Context, name evtlog.StreamName) error {
+	if !sys.canOpen(name) {
 		return fmt.Errorf("stream %s: %w among the streams that are served; the others need an admin token, or --data", name, ErrNotFound)
 	}
 	if sys.MayOpen == nil {
 		return nil
 	}
 	exists, err := sys.Served.Exists(ctx, name)
-	if err != nil || exists {
+	if err != nil {
 		return err
 	}
-	return Absent(name)
+	if !exists {
+		return StreamNotFound(name)
+	}
+	return nil
 }
 
-// withStream is [System.Visit] for a function with a result.
+// withStream is like [System.Visit], but returns the result of do.
 func withStream[R any](ctx context.Context, sys *System, name evtlog.StreamName, do func(*runtime.Stream) (R, error)) (result R, err error) {
 	err = sys.Visit(ctx, name, func(s *runtime.Stream) (err error) {
 		result, err = do(s)
@@ -220,7 +238,8 @@ func withStream[R any](ctx context.Context, sys *System, name evtlog.StreamName,
 	return result, err
 }
 
-// Warnings returns the warnings for the operator, one sentence each.
+// Warnings returns the warnings that the operation has produced for the operator, one sentence
+// each.
 func (sys *System) Warnings() []string { return sys.warnings.all() }
 
 type warnings struct {
@@ -240,9 +259,9 @@ func (w *warnings) all() []string {
 	return w.texts
 }
 
-// about returns an observer that warns if the archive may lack the change of a group, or if a trim has
-// made a group skip records.
-func (w *warnings) about(stream evtlog.StreamName) notice.Observer {
+// observerFor returns an observer that adds a warning if a group's position could not be archived,
+// or if a group of the stream skips lost records.
+func (w *warnings) observerFor(stream evtlog.StreamName) notice.Observer {
 	return func(e notice.Notice) {
 		if e, ok := e.(notice.PositionsNotStored); ok && e.Stream == stream && e.Group != "" {
 			w.add("group %s of %s: %v", e.Group, e.Stream, e.Err)
@@ -253,32 +272,35 @@ func (w *warnings) about(stream evtlog.StreamName) notice.Observer {
 	}
 }
 
-// Path is where a server takes operations: POST Path?name=NAME, with the operation as JSON. The protocol is
-// for the command line of the same version. A server rejects a field that it does not know.
+// Path is the HTTP endpoint for operations: POST Path?name=NAME with the operation as the JSON
+// body. The protocol is intended for a command line of the same version, and a server rejects
+// unknown fields.
 const Path = "/operation.json"
 
-// Name returns the name of an operation in the protocol, which is that of its type.
+// Name returns the protocol name of an operation, which is the name of its Go type.
 func Name(r Request) string { return reflect.TypeOf(r).Name() }
 
-// Reply is one line of a server's reply. Each line has a Progress, but the last one, which has an Outcome.
+// Reply is one JSON line of a server's response. The last line sets Outcome, and all earlier lines
+// set Progress.
 type Reply struct {
 	Progress string   `json:"progress,omitempty"`
 	Outcome  *Outcome `json:"outcome,omitempty"`
 }
 
-// Outcome is the end of an operation. It may have both a Result and an Error.
+// Outcome is the final result of an operation. A partial failure sets both Result and Error.
 type Outcome struct {
 	Result   json.RawMessage `json:"result"`
 	Warnings []string        `json:"warnings,omitempty"`
 	Error    string          `json:"error,omitempty"`
-	// Code is the exit code of a command that ends with Error.
+	// Code is the exit code that corresponds to Error.
 	Code int `json:"code,omitempty"`
 }
 
-// Key is the key of a record. It is bytes, because a JSON string would change a key that is not UTF-8.
+// Key is a record key. It is a byte slice because a JSON string would corrupt a key that is not
+// valid UTF-8.
 type Key []byte
 
-// Fields are the fields of a record, in a JSON form that keeps all bytes.
+// Fields holds the fields of a record. Its JSON encoding preserves binary values.
 type Fields []evtlog.Field
 
 // MarshalJSON implements json.Marshaler.

@@ -8,17 +8,18 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-// pageRecords is the largest number of records in the result of [ReadPage].
-const pageRecords = 1000
+// maxPageRecords is the largest number of records in the result of [ReadPage].
+const maxPageRecords = 1000
 
-// Record is a record in a form that JSON does not change.
+// Record is a record whose JSON encoding preserves binary field values.
 type Record struct {
 	ID     evtlog.ID
 	Fields Fields
 }
 
-// ReadPage returns the first records of a window, at most 1,000 and about [wire.PageBytes], also if an error follows
-// them. An empty Key selects the whole stream. Unlike the HTTP protocol for streams, ReadPage can read in reverse.
+// ReadPage reads the first records of a window, up to 1,000 records or about [wire.PageBytes]. If
+// the read fails partway, the records read so far are returned with the error. An empty Key selects
+// the whole stream. Unlike the HTTP protocol for streams, ReadPage can read in reverse.
 type ReadPage struct {
 	Stream evtlog.StreamName
 	Key    Key
@@ -26,7 +27,7 @@ type ReadPage struct {
 }
 
 // Needs implements [Request].
-func (ReadPage) Needs() Right { return Read }
+func (ReadPage) Needs() Permission { return Read }
 
 // Run implements [Operation].
 func (op ReadPage) Run(ctx context.Context, sys *System) ([]Record, error) {
@@ -42,12 +43,12 @@ func (op ReadPage) Run(ctx context.Context, sys *System) ([]Record, error) {
 			}
 			page = append(page, Record{ID: r.ID, Fields: r.Fields})
 			size += evtlog.Size(r.Fields)
-			if len(page) == pageRecords || size >= wire.PageBytes {
+			if len(page) == maxPageRecords || size >= wire.PageBytes {
 				break
 			}
 		}
 		if len(page) == 0 && !sys.isServed(op.Stream) {
-			return nil, CheckKnown(ctx, s)
+			return nil, CheckExists(ctx, s)
 		}
 		return page, nil
 	})

@@ -12,7 +12,7 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-// Tiers is a stream in Redis, archive and bucket.
+// Tiers summarizes what Redis, the archive and the bucket store for a stream.
 type Tiers struct {
 	Stream evtlog.StreamName `json:"stream"`
 	// RedisRecords counts the records in Redis, and Objects the objects in the bucket.
@@ -22,7 +22,8 @@ type Tiers struct {
 	Objects      int       `json:"objects"`
 }
 
-// readTiers returns an error if no tier knows the stream or its dead letters.
+// readTiers summarizes the stream. It returns a not-found error if no tier contains the stream or
+// its dead letters.
 func readTiers(ctx context.Context, s *runtime.Stream) (Tiers, error) {
 	info, err := s.Admin().Info(ctx)
 	if err != nil {
@@ -48,14 +49,15 @@ func readTiers(ctx context.Context, s *runtime.Stream) (Tiers, error) {
 	return Tiers{Stream: s.Name(), RedisRecords: info.Length, Groups: info.Groups, Watermark: cmp.Or(w, info.Archived), Objects: stored.Objects}, nil
 }
 
-// DeleteStream is [runtime.Stream.Delete]. Its result is the stream as it was.
+// DeleteStream deletes a stream from all tiers and returns a summary of what they stored. See
+// [runtime.Stream.Delete].
 type DeleteStream struct {
 	Stream evtlog.StreamName
 	DryRun bool
 }
 
 // Needs implements [Request].
-func (op DeleteStream) Needs() Right { return Remove.unless(op.DryRun) }
+func (op DeleteStream) Needs() Permission { return Remove.unlessDryRun(op.DryRun) }
 
 // Run implements [Operation].
 func (op DeleteStream) Run(ctx context.Context, sys *System) (Tiers, error) {
@@ -71,16 +73,19 @@ func (op DeleteStream) Run(ctx context.Context, sys *System) (Tiers, error) {
 		}
 		tiers, err := readTiers(ctx, s)
 		switch {
-		case err != nil || op.DryRun:
+		case err != nil:
 			return tiers, err
-		case s == sys.served(op.Stream):
+		case op.DryRun:
+			return tiers, nil
+		case s == sys.servedStream(op.Stream):
 			return tiers, sys.Delete(ctx, s)
 		}
 		return tiers, s.Delete(ctx)
 	})
 }
 
-// Erase is [runtime.Stream.Erase]. Its result counts records and dead letters together. Give each key once.
+// Erase removes the records and dead letters with the given keys, and returns their total number.
+// Keys must not contain duplicates. See [runtime.Stream.Erase].
 type Erase struct {
 	Stream evtlog.StreamName
 	Keys   []Key
@@ -88,7 +93,7 @@ type Erase struct {
 }
 
 // Needs implements [Request].
-func (op Erase) Needs() Right { return Remove.unless(op.DryRun) }
+func (op Erase) Needs() Permission { return Remove.unlessDryRun(op.DryRun) }
 
 // Run implements [Operation].
 func (op Erase) Run(ctx context.Context, sys *System) (int, error) {
@@ -101,7 +106,7 @@ func (op Erase) Run(ctx context.Context, sys *System) (int, error) {
 		if err != nil {
 			return 0, err
 		}
-		if tiers.Objects == 0 && !sys.Matched {
+		if tiers.Objects == 0 && !sys.StoresMatch {
 			sys.warnings.add("the bucket has no object of %s yet; erase moves records there, so your programs must use the same one", s.Name())
 		}
 		if op.DryRun {
@@ -161,7 +166,8 @@ func countKeys(ctx context.Context, stream *runtime.Stream, keys []string) (tota
 	return total, nil
 }
 
-// countAfter counts the records of a key after an id, also those beyond a stored gap.
+// countAfter counts the records of a key that follow the ID after, skipping over gaps of lost
+// records.
 func countAfter(ctx context.Context, key *runtime.Key, after evtlog.ID) (n int, err error) {
 	for _, err := range key.Read(ctx, evtlog.Window{After: after}) {
 		if gap := tier.AsGap(err); gap != nil {
@@ -176,19 +182,21 @@ func countAfter(ctx context.Context, key *runtime.Key, after evtlog.ID) (n int, 
 	return n, nil
 }
 
-// Trim is [runtime.Stream.Trim]. Its result counts the records that leave Redis.
+// Trim removes older records from Redis and returns their number. See [runtime.Stream.Trim].
 type Trim struct {
 	Stream evtlog.StreamName
-	// One of KeepLast and KeepFor is above 0.
+	// KeepLast and KeepFor select the records that stay, by count or by age. Exactly one must be
+	// positive.
 	KeepLast int64
 	KeepFor  time.Duration
-	// NoArchive confirms that the stream has no archive, so that the trimmed records are gone for good.
+	// NoArchive confirms that the stream has no archive, so that trimming deletes the records
+	// permanently.
 	NoArchive bool
 	DryRun    bool
 }
 
 // Needs implements [Request].
-func (op Trim) Needs() Right { return Remove.unless(op.DryRun) }
+func (op Trim) Needs() Permission { return Remove.unlessDryRun(op.DryRun) }
 
 // Run implements [Operation].
 func (op Trim) Run(ctx context.Context, sys *System) (trimmed int64, err error) {
@@ -214,7 +222,7 @@ func (op Trim) trim(ctx context.Context, sys *System, s *runtime.Stream) (int64,
 		if keep.Last == 0 { // only a count by age reads records
 			sys.prepareCount(ctx, s)
 		}
-		return countDue(ctx, s, keep)
+		return countTrimmable(ctx, s, keep)
 	}
 	trimmed, err := s.Trim(ctx, keep)
 	if err != nil {
@@ -223,7 +231,8 @@ func (op Trim) trim(ctx context.Context, sys *System, s *runtime.Stream) (int64,
 	return trimmed, nil
 }
 
-// checkArchive returns an error if NoArchive contradicts the stream.
+// checkArchive returns an error unless the stream's archive is available, or the stream was never
+// archived and NoArchive confirms this.
 func (op Trim) checkArchive(hasArchive bool, archived evtlog.ID) error {
 	reject := func(reason, hint string) error {
 		return &evtlog.ConfigError{Field: "stream", Value: string(op.Stream), Reason: reason, Hint: hint}
@@ -239,11 +248,15 @@ func (op Trim) checkArchive(hasArchive bool, archived evtlog.ID) error {
 	return nil
 }
 
-// countDue counts the records in Redis that keep does not keep. It takes ages by the clock of this machine.
-func countDue(ctx context.Context, s *runtime.Stream, keep evtlog.Keep) (n int64, err error) {
+// countTrimmable counts the records that a trim with keep would remove. Ages are measured with the
+// local clock.
+func countTrimmable(ctx context.Context, s *runtime.Stream, keep evtlog.Keep) (n int64, err error) {
 	info, err := s.Admin().Info(ctx)
-	if err != nil || info.Length == 0 {
+	if err != nil {
 		return 0, err
+	}
+	if info.Length == 0 {
+		return 0, nil
 	}
 	if keep.Last > 0 {
 		return max(0, info.Length-keep.Last), nil
@@ -253,8 +266,11 @@ func countDue(ctx context.Context, s *runtime.Stream, keep evtlog.Keep) (n int64
 		return 0, nil
 	}
 	to, err := evtid.Before(oldestKept)
-	if err != nil || to.Less(info.First) {
+	if err != nil {
 		return 0, err
+	}
+	if to.Less(info.First) {
+		return 0, nil
 	}
 	for _, err := range s.Read(ctx, evtlog.Window{After: info.First.Prev(), To: to}) {
 		if err != nil {

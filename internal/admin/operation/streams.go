@@ -14,9 +14,10 @@ import (
 type Stream struct {
 	Name evtlog.StreamName
 	runtime.StreamInfo
-	// HasArchive is false if the operation saw no archive.
+	// HasArchive reports whether the operation had access to an archive.
 	HasArchive bool
-	// InArchive is the stream in the archive. Only [DescribeStream] sets it, if the archive has the stream.
+	// InArchive describes the archived part of the stream. Only [DescribeStream] sets it, and only
+	// if the archive contains the stream.
 	InArchive *archive.Stream
 }
 
@@ -24,7 +25,7 @@ type Stream struct {
 type ListStreams struct{ Queue string }
 
 // Needs implements [Request].
-func (ListStreams) Needs() Right { return Read }
+func (ListStreams) Needs() Permission { return Read }
 
 // Run implements [Operation].
 func (op ListStreams) Run(ctx context.Context, sys *System) ([]Stream, error) {
@@ -38,14 +39,14 @@ func (op ListStreams) Run(ctx context.Context, sys *System) ([]Stream, error) {
 	}
 	var streams []Stream
 	for _, name := range names {
-		if !sys.Reaches(name) {
+		if !sys.CanAccess(name) {
 			continue
 		}
 		stream, err := withStream(ctx, sys, name, func(s *runtime.Stream) (Stream, error) { return sys.describe(ctx, s) })
 		if err != nil {
 			return nil, err
 		}
-		if stream.Exists || sys.Matched { // the in-process Redis may lack an archived stream
+		if stream.Exists || sys.StoresMatch { // the in-process Redis may lack an archived stream
 			streams = append(streams, stream)
 		}
 	}
@@ -56,7 +57,7 @@ func (op ListStreams) Run(ctx context.Context, sys *System) ([]Stream, error) {
 type DescribeStream struct{ Stream evtlog.StreamName }
 
 // Needs implements [Request].
-func (DescribeStream) Needs() Right { return Read }
+func (DescribeStream) Needs() Permission { return Read }
 
 // Run implements [Operation].
 func (op DescribeStream) Run(ctx context.Context, sys *System) (Stream, error) {
@@ -65,13 +66,13 @@ func (op DescribeStream) Run(ctx context.Context, sys *System) (Stream, error) {
 		if err != nil {
 			return Stream{}, err
 		}
-		if err := CheckKnown(ctx, s); err != nil {
+		if err := CheckExists(ctx, s); err != nil {
 			return Stream{}, err
 		}
-		if sys.Archived == nil {
+		if sys.ListArchived == nil {
 			return stream, nil
 		}
-		all, err := sys.Archived(ctx)
+		all, err := sys.ListArchived(ctx)
 		if i := slices.IndexFunc(all, func(in archive.Stream) bool { return in.Name == s.Name() }); i >= 0 {
 			stream.InArchive = &all[i]
 		}
@@ -87,48 +88,60 @@ func (sys *System) describe(ctx context.Context, s *runtime.Stream) (Stream, err
 	return Stream{Name: s.Name(), StreamInfo: info, HasArchive: s.Admin().Archive() != nil}, err
 }
 
-// RestoreGroups puts the groups of a stream that is not served back into Redis, so that they can be
-// counted. The in-process Redis of a directory starts empty.
+// RestoreGroups recreates a stream's consumer groups in Redis from the positions in the archive.
+// This is needed because the in-process Redis of a data directory starts empty. It does nothing for
+// served streams, for dead-letter streams, or if the archive may belong to another Redis.
 func (sys *System) RestoreGroups(ctx context.Context, s *runtime.Stream) error {
-	if _, dead := cutDead(s.Name()); dead || !sys.Matched || sys.served(s.Name()) != nil {
+	if _, dead := cutDeadSuffix(s.Name()); dead || !sys.StoresMatch || sys.servedStream(s.Name()) != nil {
 		return nil
 	}
 	_, err := ReadLags(ctx, s)
 	return err
 }
 
-// CheckKnown returns an error if the stream exists neither in Redis nor in the archive: its
-// name may be misspelt.
-func CheckKnown(ctx context.Context, s *runtime.Stream) error {
+// CheckExists returns an error that wraps [ErrNotFound] if the stream exists neither in Redis nor
+// in the archive. Callers use it to distinguish an empty result from a misspelled name.
+func CheckExists(ctx context.Context, s *runtime.Stream) error {
 	info, err := s.Admin().Info(ctx)
-	if err != nil || info.Exists {
+	if err != nil {
 		return err
 	}
-	if w, err := s.Admin().Watermark(ctx); err != nil || !w.IsZero() {
+	if info.Exists {
+		return nil
+	}
+	watermark, err := s.Admin().Watermark(ctx)
+	if err != nil {
 		return err
+	}
+	if !watermark.IsZero() {
+		return nil
 	}
 	return checkCreated(ctx, s)
 }
 
-// checkCreated is [CheckKnown] for a stream without records, which the archive knows by its positions:
-// see [runtime.Admin.Create].
+// checkCreated returns a not-found error unless the archive stores group positions for the stream.
+// These positions are the archive's only trace of an empty stream that [runtime.Admin.Create]
+// created.
 func checkCreated(ctx context.Context, s *runtime.Stream) error {
 	a, positions := s.Admin().Archive(), s.Name().Positions()
 	if a == nil || s.Name().IsDead() {
-		return Absent(s.Name())
+		return StreamNotFound(s.Name())
 	}
 	w, err := a.Watermark(ctx, positions)
 	if err != nil {
 		return err
 	}
 	f, err := a.Floor(ctx, positions)
-	if err != nil || f.HasRecords(w) {
+	if err != nil {
 		return err
 	}
-	return Absent(s.Name())
+	if f.HasRecords(w) {
+		return nil
+	}
+	return StreamNotFound(s.Name())
 }
 
-// Absent returns the error for a stream that does not exist.
-func Absent(stream evtlog.StreamName) error {
+// StreamNotFound returns the error for a stream that does not exist.
+func StreamNotFound(stream evtlog.StreamName) error {
 	return fmt.Errorf("stream %s: %w; it is created by the first append", stream, ErrNotFound)
 }

@@ -88,8 +88,8 @@ func (a *API) Stop(ctx context.Context) {
 // newSystem returns the environment in which a caller with the given right runs operations. Streams
 // outside the catalog require operation.Remove, the highest right. The caller must close the
 // result.
-func (a *API) newSystem(right operation.Right) *operation.System {
-	sys := &operation.System{Served: a.cfg.Runtime, Start: a.startTemporary, Archive: a.cfg.Archive, Archived: a.ArchivedStreams, Matched: true}
+func (a *API) newSystem(right operation.Permission) *operation.System {
+	sys := &operation.System{Served: a.cfg.Runtime, Start: a.startTemporary, Archive: a.cfg.Archive, ListArchived: a.ArchivedStreams, StoresMatch: true}
 	if a.cfg.Catalog != nil {
 		sys.Delete = a.cfg.Catalog.Delete
 	}
@@ -123,7 +123,7 @@ func (a *API) inCatalog(name evtlog.StreamName) bool {
 
 // exposes reports whether a caller with the given right may access a stream. The internal streams
 // for dead letters and group positions follow the rule for their parent stream.
-func (a *API) exposes(right operation.Right, name evtlog.StreamName) bool {
+func (a *API) exposes(right operation.Permission, name evtlog.StreamName) bool {
 	return right >= operation.Remove || a.inCatalog(backup.Root(name))
 }
 

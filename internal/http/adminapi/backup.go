@@ -36,7 +36,7 @@ const (
 // ServeBackup responds with a tar backup of the streams that right may access. It first archives
 // all records that were acknowledged before the request. If that fails for a stream, the backup is
 // still sent and lists what is missing. The caller must check that the client may fetch backups.
-func (a *API) ServeBackup(w http.ResponseWriter, r *http.Request, right operation.Right) {
+func (a *API) ServeBackup(w http.ResponseWriter, r *http.Request, right operation.Permission) {
 	file := filestore.Of(a.cfg.Local)
 	if file == nil {
 		http.Error(w, `this server has no archive file; back up archive nodes with "evtlog backup --nodes"`, http.StatusNotFound)
@@ -62,7 +62,7 @@ func (a *API) ServeBackup(w http.ResponseWriter, r *http.Request, right operatio
 
 // checkBucketOfBackup returns an error if a stream has records in a bucket but no bucket is
 // configured. The server checks this at startup, but only for the streams that it serves.
-func (a *API) checkBucketOfBackup(file *filestore.Store, right operation.Right) error {
+func (a *API) checkBucketOfBackup(file *filestore.Store, right operation.Permission) error {
 	if a.cfg.Bucket != "" {
 		return nil
 	}
@@ -77,7 +77,7 @@ func (a *API) checkBucketOfBackup(file *filestore.Store, right operation.Right) 
 
 // flush archives the current records, dead letters and group positions of the streams that right
 // may access. It returns a message for each stream that could not be archived completely.
-func (a *API) flush(ctx context.Context, file *filestore.Store, right operation.Right) (omissions []string) {
+func (a *API) flush(ctx context.Context, file *filestore.Store, right operation.Permission) (omissions []string) {
 	streams, omissions := a.findEnds(ctx, file, right)
 	for i, cause := range a.flushStreams(ctx, file, streams) {
 		err := streams[i].checkArchived(ctx, file)
@@ -159,7 +159,7 @@ func checkArchivedThrough(ctx context.Context, file *filestore.Store, name evtlo
 
 // findEnds returns the current ends of the streams to back up, and messages about streams that were
 // omitted or could not be read.
-func (a *API) findEnds(ctx context.Context, file *filestore.Store, right operation.Right) (streams []streamEnds, unknown []string) {
+func (a *API) findEnds(ctx context.Context, file *filestore.Store, right operation.Permission) (streams []streamEnds, unknown []string) {
 	ctx, cancel := context.WithTimeout(ctx, flushTimeout)
 	defer cancel()
 	names, err := a.streamsOfBackup(ctx, file)

@@ -27,7 +27,7 @@ type Sender struct {
 	Name string
 	// Right is the sender's permission. Denial is the error message for an operation that needs
 	// more.
-	Right  operation.Right
+	Right  operation.Permission
 	Denial string
 }
 
@@ -115,7 +115,7 @@ func (a *API) ServeOperation(w http.ResponseWriter, r *http.Request, from Sender
 
 // run executes an operation. It cancels the operation if the process stops. A change other than a
 // deletion is also cancelled if the process itself opens the stream.
-func (a *API) run(ctx context.Context, c call, right operation.Right) *operation.Outcome {
+func (a *API) run(ctx context.Context, c call, right operation.Permission) *operation.Outcome {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(a.stopping, cancel)()

@@ -89,7 +89,7 @@ func (a *API) withStream(ctx context.Context, name evtlog.StreamName, appends bo
 	}
 	return sys.Visit(ctx, name, func(stream *runtime.Stream) error {
 		if a.cfg.Runtime.Stream(backup.Root(name)) == nil { // an open stream can be followed before its first record
-			if err := operation.CheckKnown(ctx, stream); err != nil {
+			if err := operation.CheckExists(ctx, stream); err != nil {
 				return err
 			}
 		}

@@ -57,7 +57,7 @@ func (s *Server) limitLarge(next http.Handler) http.Handler {
 // rightOf returns the right of a request that has passed requireReadAll, and the message for
 // denying operations that need more. Without tokens, any local user or client of a local proxy can
 // reach the port, so requests may change groups but not remove records.
-func (s *secrets) rightOf(r *http.Request) (right operation.Right, denial string) {
+func (s *secrets) rightOf(r *http.Request) (right operation.Permission, denial string) {
 	switch {
 	case s.tokens.Load() == nil:
 		return operation.Change, "a server without tokens removes no records for a client of its port; give --data DIR in place of --server, or set http.tokens and use an admin token"

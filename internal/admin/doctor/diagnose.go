@@ -21,12 +21,11 @@ type State string
 // The states of a check.
 const (
 	OK State = "ok"
-	// Warning means that it works now, and can cost records or time later.
+	// Warning means that the component works now, but may cause data loss or delays later.
 	Warning State = "warning"
-	// Failed means that it does not work, or loses records.
+	// Failed means that the component does not work or is losing records.
 	Failed State = "failed"
-	// Unknown means that it could not be checked, because another check failed or the user lacks
-	// a right.
+	// Unknown means that the check could not run, for example because a permission is missing.
 	Unknown State = "unknown"
 )
 
@@ -35,41 +34,41 @@ type Diagnosis struct {
 	Check  string `json:"check"`
 	State  State  `json:"state"`
 	Detail string `json:"detail"`
-	// Next says what to do, "" if nothing is wrong.
+	// Next is the recommended action, if there is one.
 	Next string `json:"next,omitempty"`
-	// Err decides the exit code of a check that failed. It is nil in the reply of a server.
+	// Err determines the exit code of a failed check. It is not included in a server's reply.
 	Err error `json:"-"`
 }
 
-// The clocks of this machine and of Redis should agree: ids have the time of the writer,
-// and windows that of the reader.
+// Thresholds for the clock skew between this machine and Redis. Skew matters because record IDs
+// contain the writer's time, while reads by time use the reader's clock.
 const (
-	clockWarns = time.Second
-	clockFails = time.Minute
+	clockSkewWarning = time.Second
+	clockSkewFailure = time.Minute
 )
 
-// judgeOpen turns the result of opening the connection into diagnoses.
-func judgeOpen(addr string, err error) []Diagnosis {
+// diagnoseOpen turns the result of opening the connection into diagnoses.
+func diagnoseOpen(addr string, err error) []Diagnosis {
 	var (
 		version *redislog.VersionError
-		fence   *redislog.FormatError
+		format  *redislog.FormatError
 	)
-	fine := Diagnosis{Check: "redis", State: OK, Detail: "replies at " + addr}
+	reachable := Diagnosis{Check: "redis", State: OK, Detail: "replies at " + addr}
 	switch {
 	case err == nil:
-		return []Diagnosis{fine, {Check: "wire format", State: OK, Detail: "Redis has the wire format of this version"}}
+		return []Diagnosis{reachable, {Check: "wire format", State: OK, Detail: "Redis has the wire format of this version"}}
 	case errors.As(err, &version):
-		fine.Detail = "replies at " + version.Addr
-		return []Diagnosis{fine, failedWith("version", err)}
-	case errors.As(err, &fence):
-		fine.Detail = "replies at " + fence.Addr
-		return []Diagnosis{fine, failedWith("wire format", err)}
+		reachable.Detail = "replies at " + version.Addr
+		return []Diagnosis{reachable, failedWith("version", err)}
+	case errors.As(err, &format):
+		reachable.Detail = "replies at " + format.Addr
+		return []Diagnosis{reachable, failedWith("wire format", err)}
 	}
 	return []Diagnosis{failedWith("redis", err)}
 }
 
-// judgeServer judges the settings of Redis.
-func judgeServer(i redislog.ServerInfo) []Diagnosis {
+// diagnoseServer evaluates the version, role, persistence and eviction policy of one Redis server.
+func diagnoseServer(i redislog.ServerInfo) []Diagnosis {
 	version := Diagnosis{Check: "version", State: OK, Detail: i.Version}
 	if i.Version == "" {
 		version = Diagnosis{Check: "version", State: Unknown, Detail: "Redis does not report it", Next: "let this user run INFO"}
@@ -83,16 +82,17 @@ func judgeServer(i redislog.ServerInfo) []Diagnosis {
 	case i.Mode != "standalone" && i.Mode != "cluster":
 		role = failed("role", "Redis is in mode "+i.Mode+", which is not supported", "use a single primary")
 	}
-	list := []Diagnosis{version, role, judgePersistence(i), judgeEviction(i)}
-	for _, w := range i.Warnings {
-		if !strings.Contains(w, "maxmemory-policy") && !strings.Contains(w, "nothing is persisted") && version.State == OK && role.State == OK {
-			list = append(list, Diagnosis{Check: "settings", State: Warning, Detail: w})
+	list := []Diagnosis{version, role, diagnosePersistence(i), diagnoseEviction(i)}
+	for _, watermark := range i.Warnings {
+		alreadyReported := strings.Contains(watermark, "maxmemory-policy") || strings.Contains(watermark, "nothing is persisted")
+		if !alreadyReported && version.State == OK && role.State == OK {
+			list = append(list, Diagnosis{Check: "settings", State: Warning, Detail: watermark})
 		}
 	}
 	return list
 }
 
-func judgePersistence(i redislog.ServerInfo) Diagnosis {
+func diagnosePersistence(i redislog.ServerInfo) Diagnosis {
 	const check = "persistence"
 	switch {
 	case i.AppendOnly == "":
@@ -105,7 +105,7 @@ func judgePersistence(i redislog.ServerInfo) Diagnosis {
 	return Diagnosis{Check: check, State: Warning, Detail: "snapshots only (save " + i.Save + "): a restart loses the records appended since the last one", Next: "set appendonly yes"}
 }
 
-func judgeEviction(i redislog.ServerInfo) Diagnosis {
+func diagnoseEviction(i redislog.ServerInfo) Diagnosis {
 	const check, next = "eviction", "set maxmemory-policy noeviction"
 	switch p := i.MaxMemoryPolicy; {
 	case p == "":
@@ -121,79 +121,83 @@ func judgeEviction(i redislog.ServerInfo) Diagnosis {
 	}
 }
 
-// judgeClock compares the clocks. ahead is how far that of Redis is ahead of this one.
-func judgeClock(ahead time.Duration) Diagnosis {
+// diagnoseClock evaluates clock skew. ahead is the Redis clock minus the local clock.
+func diagnoseClock(ahead time.Duration) Diagnosis {
 	d := Diagnosis{Check: "clock", State: OK, Detail: fmt.Sprintf("the clocks are %s apart", ahead.Abs().Round(time.Millisecond))}
-	if ahead.Abs() >= clockWarns {
+	if ahead.Abs() >= clockSkewWarning {
 		d.State = Warning
 		d.Detail = fmt.Sprintf("the clock of Redis is %s ahead of this one", ahead.Round(time.Millisecond))
 		d.Next = "set both by NTP"
 	}
-	if ahead.Abs() >= clockFails {
+	if ahead.Abs() >= clockSkewFailure {
 		return failed(d.Check, d.Detail, d.Next)
 	}
 	return d
 }
 
-// streamFacts has the data on which the diagnosis of one stream is based.
+// streamFacts holds the observations from which one stream is diagnosed.
 type streamFacts struct {
-	name string
-	info runtime.StreamInfo
-	dead bool // a stream of dead letters
-	now  time.Time
-	lags []runtime.Lag
-	// pending has the facts about each group, by its name.
+	name               string
+	info               runtime.StreamInfo
+	isDeadLetterStream bool
+	now                time.Time
+	lags               []runtime.Lag
+	// pending maps each group name to a summary of the group's pending records.
 	pending map[string]pendingFacts
-	// archived is true if the command has an archive, and watermark is its watermark.
-	archived  bool
-	watermark evtid.ID
-	published evtid.ID
-	// lastRemoved is true if the record with the id info.Last has left Redis.
+	// hasArchive reports whether an archive is available. watermark is the ID of the newest record
+	// in that archive, and publishedWatermark is the copy of the watermark that Redis stores.
+	hasArchive         bool
+	watermark          evtid.ID
+	publishedWatermark evtid.ID
+	// lastRemoved is true if the record with the ID info.Last is no longer in Redis.
 	lastRemoved bool
 }
 
-// judgeStream judges one stream and its groups.
-func judgeStream(f streamFacts) []Diagnosis {
+// diagnoseStream evaluates one stream and its groups.
+func diagnoseStream(f streamFacts) []Diagnosis {
 	d := Diagnosis{Check: "stream " + f.name, State: OK, Detail: fmt.Sprintf("%d records in Redis, last %s", f.info.Length, idAndTime(f.info.Last))}
 	switch ahead := f.info.Last.Time().Sub(f.now); {
-	case !f.info.Last.IsZero() && ahead > clockFails:
+	case !f.info.Last.IsZero() && ahead > clockSkewFailure:
 		d = failed(d.Check, fmt.Sprintf("the last id %s is %s ahead of this clock: records appended now are found in windows of that later time", f.info.Last, ahead.Round(time.Second)), "set the clock right")
-	case f.dead && f.info.Length > 0:
+	case f.isDeadLetterStream && f.info.Length > 0:
 		d.State = Warning
 		d.Next = "evtlog dead ls " + strings.TrimSuffix(f.name, ".dead")
 		d.Detail = fmt.Sprintf("%d records about dead letters", f.info.Length)
 	}
 	list := []Diagnosis{d}
-	if f.archived {
-		list = append(list, judgeArchived(f))
+	if f.hasArchive {
+		list = append(list, diagnoseArchived(f))
 	}
 	if f.removedUnarchived() {
 		detail := fmt.Sprintf("records were removed before they were archived: the archive ends at %s, and Redis does not have the last record, %s", idAndTime(f.archivedThrough()), f.info.Last)
 		list = append(list, failed("records "+f.name, detail, useRetention))
 	}
 	for _, l := range f.lags {
-		list = append(list, judgeGroup(f, l))
+		list = append(list, diagnoseGroup(f, l))
 	}
 	return list
 }
 
-// useRetention is the advice if another program removes records.
+// useRetention is the advice for a stream from which another Redis client removes records.
 const useRetention = "use a retention in place of MAXLEN, XTRIM, XDEL, XDELEX and XACKDEL"
 
-func (f streamFacts) archivedThrough() evtid.ID { return evtid.Later(f.watermark, f.published) }
-
-// removedUnarchived reports whether the last id of an archived stream is neither archived nor in Redis.
-func (f streamFacts) removedUnarchived() bool {
-	w := f.archivedThrough()
-	return !w.IsZero() && w.Less(f.info.Last) && f.lastRemoved
+func (f streamFacts) archivedThrough() evtid.ID {
+	return evtid.Later(f.watermark, f.publishedWatermark)
 }
 
-// judgeArchived compares the archive's watermark with the published one.
-func judgeArchived(f streamFacts) Diagnosis {
+// removedUnarchived reports whether the stream's last record was removed from Redis before it was
+// archived.
+func (f streamFacts) removedUnarchived() bool {
+	watermark := f.archivedThrough()
+	return !watermark.IsZero() && watermark.Less(f.info.Last) && f.lastRemoved
+}
+
+// diagnoseArchived compares the archive's watermark with the watermark and the last ID in Redis.
+func diagnoseArchived(f streamFacts) Diagnosis {
 	check := "archived " + f.name
 	switch {
-	case f.watermark.Less(f.published):
-		return failed(check, fmt.Sprintf("the archive ends at %q, and the watermark published in Redis is %s: it is another archive, or an older copy", f.watermark, f.published), "name the right archive, or run evtlog restore")
+	case f.watermark.Less(f.publishedWatermark):
+		return failed(check, fmt.Sprintf("the archive ends at %q, and the watermark published in Redis is %s: it is another archive, or an older copy", f.watermark, f.publishedWatermark), "name the right archive, or run evtlog restore")
 	case f.info.Last.Less(f.watermark):
 		return Diagnosis{Check: check, State: Warning, Detail: fmt.Sprintf("the stream ends at %q, below the watermark %s: it was deleted or set back", f.info.Last, f.watermark), Next: "see that the writer appends above the watermark"}
 	case f.watermark.IsZero() && !f.info.Last.IsZero():
@@ -206,7 +210,9 @@ func judgeArchived(f streamFacts) Diagnosis {
 	return Diagnosis{Check: check, State: OK, Detail: fmt.Sprintf("up to %s, %s behind the last record", idAndTime(f.watermark), behind)}
 }
 
-func judgeGroup(f streamFacts, l runtime.Lag) Diagnosis {
+// diagnoseGroup evaluates one consumer group. Later findings override the state set by earlier
+// ones.
+func diagnoseGroup(f streamFacts, l runtime.Lag) Diagnosis {
 	check := "group " + f.name + "/" + l.Group
 	d := Diagnosis{Check: check, State: OK, Detail: fmt.Sprintf("%d records behind, %d of them pending", l.Records, l.Pending)}
 	if l.Behind > 0 {
@@ -217,7 +223,7 @@ func judgeGroup(f streamFacts, l runtime.Lag) Diagnosis {
 	}
 	if l.Exact && l.NotDueMore {
 		d.Detail += "; " + l.NotDueWhy
-		if l.Late && !f.archived {
+		if l.Late && !f.hasArchive {
 			d.State = Unknown
 			d.Next = CountInArchive
 		}
@@ -226,11 +232,11 @@ func judgeGroup(f streamFacts, l runtime.Lag) Diagnosis {
 		d.State = Unknown
 		d.Detail = "at least " + d.Detail + "; " + l.Why
 	}
-	if l.Late && !f.archived && (l.Delay == 0 || !l.Exact) { // a delayed group may be late for good
+	if l.Late && !f.hasArchive && (l.Delay == 0 || !l.Exact) { // a delayed group may lag permanently
 		d.State = Warning
 		d.Next = CountInArchive
 	}
-	d = nameStuckRecord(d, f.name, l, f.pending[l.Group])
+	d = addStuckRecord(d, f.name, l, f.pending[l.Group])
 	if l.Unattended {
 		d.State = Warning
 		d.Next = UnattendedText(f.name, l.Group)
@@ -242,10 +248,10 @@ func judgeGroup(f streamFacts, l runtime.Lag) Diagnosis {
 	return d
 }
 
-// CountInArchive is the next step if a count lacks archived records.
+// CountInArchive is the advice for a count that is incomplete because no archive was available.
 const CountInArchive = "name the archive with --server, --data, --archive or --nodes"
 
-// DelayText counts the records that wait for the delay of a group.
+// DelayText describes how many records are waiting for a group's delivery delay.
 func DelayText(l runtime.Lag) string {
 	text := fmt.Sprintf("%d records wait for the delay of %s", l.NotDue, l.Delay)
 	if l.NotDueMore {
@@ -254,7 +260,7 @@ func DelayText(l runtime.Lag) string {
 	return text
 }
 
-// MissedText says which records a group has skipped, and how it gets them.
+// MissedText describes the records that a group has skipped, and the command that redelivers them.
 func MissedText(stream string, l runtime.Lag) string {
 	from := "oldest"
 	if !l.MissedAfter.IsZero() {
@@ -264,20 +270,21 @@ func MissedText(stream string, l runtime.Lag) string {
 		"evtlog group seek %[3]s %[4]s --to %[1]s lets an evtlog consumer read them from the archive, and any seek clears this note", from, l.MissedTo, stream, l.Group)
 }
 
-// UnattendedText explains [runtime.Lag.Unattended].
+// UnattendedText returns the warning for a lagging group whose catch-up stream no consumer reads.
+// See [runtime.Lag.Unattended].
 func UnattendedText(stream, group string) string {
 	return (&redislog.UnattendedError{Stream: evtlog.StreamName(stream), Group: group}).Error()
 }
 
-// node is the reply of one node of an archive.
+// node is the result of a status request to one archive node.
 type node struct {
 	address string
 	status  archive.NodeStatus
 	err     error
 }
 
-// judgeNodes judges the replies of the nodes of an archive.
-func judgeNodes(nodes []node) (list []Diagnosis) {
+// diagnoseNodes evaluates each archive node, and whether the cluster has a leader.
+func diagnoseNodes(nodes []node) (list []Diagnosis) {
 	leader := ""
 	for _, n := range nodes {
 		check := "node " + n.address
@@ -302,8 +309,8 @@ func judgeNodes(nodes []node) (list []Diagnosis) {
 	return append(list, Diagnosis{Check: "leader", State: OK, Detail: leader + " leads"})
 }
 
-// judgeFile turns the result of opening a local archive file into a diagnosis.
-func judgeFile(path string, err error) Diagnosis {
+// diagnoseFile turns the result of opening a local archive file into a diagnosis.
+func diagnoseFile(path string, err error) Diagnosis {
 	switch {
 	case err == nil:
 		return Diagnosis{Check: "archive", State: OK, Detail: path + " can be read"}
@@ -321,7 +328,7 @@ func failedWith(check string, err error) Diagnosis {
 	return Diagnosis{Check: check, State: Failed, Detail: err.Error(), Err: err}
 }
 
-// FailingChecks names the checks that a node does not pass, or returns "".
+// FailingChecks describes the failing health checks of an archive node, or returns "" if all pass.
 func FailingChecks(status archive.NodeStatus) string {
 	var failing []string
 	for _, c := range status.Checks {
@@ -332,7 +339,8 @@ func FailingChecks(status archive.NodeStatus) string {
 	return strings.Join(failing, "  ")
 }
 
-// idAndTime names the time zone, because a server may have another one than its operator.
+// idAndTime formats an ID with its time in UTC. The zone is explicit because the server and the
+// operator may be in different zones.
 func idAndTime(id evtid.ID) string {
 	if id.IsZero() {
 		return "-"

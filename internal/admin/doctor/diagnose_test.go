@@ -33,7 +33,7 @@ func TestJudgeOpen(t *testing.T) {
 		"not reached":  {&redislog.ConnError{Op: "connect", Err: errors.New("refused")}, "redis", 1},
 		"not admitted": {&redislog.ServerError{}, "redis", 1},
 	} {
-		list := judgeOpen("a:1", c.err)
+		list := diagnoseOpen("a:1", c.err)
 		if len(list) != c.states || c.err != nil && (stateOf(list, c.check) != Failed || list[len(list)-1].Err == nil) || c.err == nil && stateOf(list, "redis") != OK {
 			t.Errorf("%s: %+v", name, list)
 		}
@@ -63,7 +63,7 @@ func TestJudgeServer(t *testing.T) {
 	} {
 		i := good
 		c.change(&i)
-		list := judgeServer(i)
+		list := diagnoseServer(i)
 		if got := stateOf(list, c.check); got != c.want {
 			t.Errorf("%s: %s, want %s", name, got, c.want)
 		}
@@ -79,7 +79,7 @@ func TestJudgeClock(t *testing.T) {
 	for ahead, want := range map[time.Duration]State{
 		0: OK, 999 * time.Millisecond: OK, time.Second: Warning, -2 * time.Second: Warning, time.Minute: Failed, -time.Hour: Failed,
 	} {
-		if got := judgeClock(ahead); got.State != want {
+		if got := diagnoseClock(ahead); got.State != want {
 			t.Errorf("%s ahead: %+v", ahead, got)
 		}
 	}
@@ -100,11 +100,11 @@ func TestJudgeStream(t *testing.T) {
 	}{
 		"fine":                       {streamFacts{info: info}, "stream q/s", OK},
 		"from the future":            {streamFacts{info: info, now: low.Time().Add(-time.Hour)}, "stream q/s", Failed},
-		"dead letters":               {streamFacts{info: info, dead: true}, "stream q/s", Warning},
-		"archived":                   {streamFacts{info: info, archived: true, watermark: low, published: low}, "archived q/s", OK},
-		"nothing archived":           {streamFacts{info: info, archived: true}, "archived q/s", Warning},
-		"another archive":            {streamFacts{info: info, archived: true, watermark: low, published: high}, "archived q/s", Failed},
-		"set back":                   {streamFacts{info: info, archived: true, watermark: high, published: low}, "archived q/s", Warning},
+		"dead letters":               {streamFacts{info: info, isDeadLetterStream: true}, "stream q/s", Warning},
+		"archived":                   {streamFacts{info: info, hasArchive: true, watermark: low, publishedWatermark: low}, "archived q/s", OK},
+		"nothing archived":           {streamFacts{info: info, hasArchive: true}, "archived q/s", Warning},
+		"another archive":            {streamFacts{info: info, hasArchive: true, watermark: low, publishedWatermark: high}, "archived q/s", Failed},
+		"set back":                   {streamFacts{info: info, hasArchive: true, watermark: high, publishedWatermark: low}, "archived q/s", Warning},
 		"a group":                    {streamFacts{info: info, lags: []runtime.Lag{known}}, "group q/s/g", OK},
 		"a group of unknown lag":     {streamFacts{info: info, lags: []runtime.Lag{{Group: "g", Why: "x"}}}, "group q/s/g", Unknown},
 		"a group that loses records": {streamFacts{info: info, lags: []runtime.Lag{{Group: "g", Exact: true, Late: true}}}, "group q/s/g", Warning},
@@ -113,7 +113,7 @@ func TestJudgeStream(t *testing.T) {
 		if c.f.now.IsZero() {
 			c.f.now = low.Time()
 		}
-		if got := stateOf(judgeStream(c.f), c.check); got != c.want {
+		if got := stateOf(diagnoseStream(c.f), c.check); got != c.want {
 			t.Errorf("%s: %s, want %s", name, got, c.want)
 		}
 	}
@@ -134,15 +134,15 @@ func TestJudgeNodes(t *testing.T) {
 		"no leader":      {[]node{sick}, Failed, Failed},
 		"all are down":   {[]node{down}, Failed, Failed},
 	} {
-		list := judgeNodes(c.nodes)
+		list := diagnoseNodes(c.nodes)
 		if list[0].State != c.first || stateOf(list, "leader") != c.leader || len(list) != len(c.nodes)+1 {
 			t.Errorf("%s: %+v", name, list)
 		}
 	}
-	if d := judgeFile("x", archive.ErrLocked); d.State != Unknown {
+	if d := diagnoseFile("x", archive.ErrLocked); d.State != Unknown {
 		t.Errorf("a file in use: %+v", d)
 	}
-	if d := judgeFile("x", archive.ErrCorrupt); d.State != Failed || !errors.Is(d.Err, archive.ErrCorrupt) {
+	if d := diagnoseFile("x", archive.ErrCorrupt); d.State != Failed || !errors.Is(d.Err, archive.ErrCorrupt) {
 		t.Errorf("a damaged file: %+v", d)
 	}
 }

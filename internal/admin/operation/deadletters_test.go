@@ -13,7 +13,7 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-func TestLettersAreReadWithinALimit(t *testing.T) {
+func TestDeadLetterReadRespectsMemoryLimit(t *testing.T) {
 	t.Parallel()
 	s := evtlogtest.Open(t, evtlogtest.Start(t, runtime.Config{}), runtime.StreamConfig{Name: "q/s"})
 	evtlogtest.Consume(t, s.Group("g"), func(context.Context, evtlog.Delivery) error { return evtlog.Dead("no") }, runtime.ConsumerConfig{})
@@ -34,10 +34,10 @@ func TestLettersAreReadWithinALimit(t *testing.T) {
 	}
 }
 
-func TestLetterKeepsItsBytesInJSON(t *testing.T) {
+func TestDeadLetterSurvivesJSONRoundTrip(t *testing.T) {
 	t.Parallel()
 	for _, fields := range [][]evtlog.Field{nil, {evtlog.F("key", "ada"), evtlog.F("data", `{"n":1.50}`), evtlog.F("b", "\xff\x00")}} {
-		sent := letterOf(runtime.DeadLetter{Group: "g", Attempts: 2, Fields: fields})
+		sent := newDeadLetter(runtime.DeadLetter{Group: "g", Attempts: 2, Fields: fields})
 		text, err := json.Marshal(sent)
 		if err != nil {
 			t.Fatal(err)

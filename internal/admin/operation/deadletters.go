@@ -13,58 +13,61 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-// DeadLetter is a dead letter.
+// DeadLetter is the JSON-safe form of a [runtime.DeadLetter], which describes a record that a
+// consumer group has given up on. A dead letter is "open" until it is retried or dropped.
 type DeadLetter struct {
 	runtime.DeadLetter
-	// Fields are those of DeadLetter, which JSON would change. Read these.
+	// Fields replaces the embedded Fields, whose default JSON encoding would corrupt binary values.
 	Fields Fields
 }
 
-func letterOf(l runtime.DeadLetter) DeadLetter {
+func newDeadLetter(l runtime.DeadLetter) DeadLetter {
 	letter := DeadLetter{DeadLetter: l, Fields: l.Fields}
 	letter.DeadLetter.Fields = nil
 	return letter
 }
 
-// Selection selects dead letters of a stream. A field with its zero value selects all letters.
+// Selection selects dead letters of Stream. All other fields are filters, which are ignored if
+// zero.
 type Selection struct {
 	Stream evtlog.StreamName
 	Group  string
 	Key    Key
 	IDs    []evtlog.ID
-	// After and To bound the ids of the letters, as in an [evtlog.Window].
+	// After (exclusive) and To (inclusive) bound the IDs of the dead letters.
 	After, To evtlog.ID
-	// Limit is the largest number of letters. The newest ones count.
+	// Limit restricts the selection to this many of the newest matches.
 	Limit int
 }
 
-// ListDeadLetters lists open letters, the newest first. With All it also lists the retried and dropped ones.
+// ListDeadLetters lists open dead letters, newest first. If All is set, it includes retried and
+// dropped ones.
 //
-// If older letters are in an archive that the system lacks, the result has the newer ones, and the error
-// wraps [evtlog.ErrUnreachable]. After any other error the result is nil. The same holds for
-// [RetryDeadLetters] and [DropDeadLetters].
+// If older dead letters are in an archive that the System cannot access, Run returns the newer ones
+// with an error that wraps [evtlog.ErrUnreachable]. After any other error the result is nil. The
+// same applies to [RetryDeadLetters] and [DropDeadLetters].
 type ListDeadLetters struct {
 	Selection
 	All bool
 }
 
 // Needs implements [Request].
-func (ListDeadLetters) Needs() Right { return Read }
+func (ListDeadLetters) Needs() Permission { return Read }
 
 // Run implements [Operation].
 func (op ListDeadLetters) Run(ctx context.Context, sys *System) ([]DeadLetter, error) {
 	return op.apply(ctx, sys, op.All, nil)
 }
 
-// RetryDeadLetters gives the records of open letters to their groups again, the oldest first. Its result
-// is those letters.
+// RetryDeadLetters redelivers the records of the selected open dead letters to their groups, oldest
+// first, and returns these dead letters.
 type RetryDeadLetters struct {
 	Selection
 	DryRun bool
 }
 
 // Needs implements [Request].
-func (op RetryDeadLetters) Needs() Right { return Change.unless(op.DryRun) }
+func (op RetryDeadLetters) Needs() Permission { return Change.unlessDryRun(op.DryRun) }
 
 // Run implements [Operation].
 func (op RetryDeadLetters) Run(ctx context.Context, sys *System) ([]DeadLetter, error) {
@@ -74,14 +77,14 @@ func (op RetryDeadLetters) Run(ctx context.Context, sys *System) ([]DeadLetter, 
 	return op.apply(ctx, sys, false, retry)
 }
 
-// DropDeadLetters marks open letters as done. Its result is those letters.
+// DropDeadLetters closes the selected open dead letters without a retry, and returns them.
 type DropDeadLetters struct {
 	Selection
 	DryRun bool
 }
 
 // Needs implements [Request].
-func (op DropDeadLetters) Needs() Right { return Change.unless(op.DryRun) }
+func (op DropDeadLetters) Needs() Permission { return Change.unlessDryRun(op.DryRun) }
 
 // Run implements [Operation].
 func (op DropDeadLetters) Run(ctx context.Context, sys *System) ([]DeadLetter, error) {
@@ -91,8 +94,9 @@ func (op DropDeadLetters) Run(ctx context.Context, sys *System) ([]DeadLetter, e
 	return op.apply(ctx, sys, false, drop)
 }
 
-// letterAction retries or drops letters of one group, and notes that in them.
-type letterAction func(context.Context, *runtime.Group, []runtime.DeadLetter) error
+// deadLetterAction retries or drops dead letters of one group, and updates their state in the
+// slice.
+type deadLetterAction func(context.Context, *runtime.Group, []runtime.DeadLetter) error
 
 func retry(ctx context.Context, g *runtime.Group, letters []runtime.DeadLetter) error {
 	err := g.Retry(ctx, letters...)
@@ -112,13 +116,14 @@ func drop(ctx context.Context, g *runtime.Group, letters []runtime.DeadLetter) e
 	return nil
 }
 
-// apply returns the selected letters after the action, which may be nil. all includes the letters that are done.
-func (sel Selection) apply(ctx context.Context, sys *System, all bool, action letterAction) ([]DeadLetter, error) {
+// apply reads the selected dead letters, applies action unless it is nil, and returns them. If all
+// is true, retried and dropped dead letters are included.
+func (sel Selection) apply(ctx context.Context, sys *System, all bool, action deadLetterAction) ([]DeadLetter, error) {
 	return withStream(ctx, sys, sel.Stream, func(s *runtime.Stream) ([]DeadLetter, error) {
 		if err := sys.RestoreGroups(ctx, s); err != nil {
 			return nil, err
 		}
-		letters, readErr := sel.read(ctx, s, all, sys.maxLetterBytes())
+		letters, readErr := sel.read(ctx, s, all, sys.maxDeadLetterBytes())
 		if s.Admin().Archive() == nil && errors.Is(readErr, evtlog.ErrUnreachable) {
 			readErr = fmt.Errorf("%w: give --server, --data, --nodes or --archive for these older letters", readErr)
 		} else if readErr != nil {
@@ -131,35 +136,42 @@ func (sel Selection) apply(ctx context.Context, sys *System, all bool, action le
 		}
 		result := make([]DeadLetter, len(letters))
 		for i, l := range letters {
-			result[i] = letterOf(l)
+			result[i] = newDeadLetter(l)
 		}
 		return result, readErr
 	})
 }
 
 const (
-	// maxServedLetterBytes limits the letters of one operation in a server, whose archive may have more than its memory.
-	maxServedLetterBytes = 64 << 20
-	// letterOverhead is about the memory of a letter without its fields and its reason.
-	letterOverhead = 256
+	// maxServedDeadLetterBytes limits how much one operation loads into a server, because the
+	// archive may contain more dead letters than fit in memory.
+	maxServedDeadLetterBytes = 64 << 20
+	// deadLetterOverhead estimates the bytes that a dead letter occupies apart from its fields and
+	// reason.
+	deadLetterOverhead = 256
 )
 
-func (sys *System) maxLetterBytes() int {
+func (sys *System) maxDeadLetterBytes() int {
 	if sys.Served == nil {
 		return math.MaxInt
 	}
-	return maxServedLetterBytes
+	return maxServedDeadLetterBytes
 }
 
-// selects reports whether the fields other than After and Limit select a letter.
-func (sel Selection) selects(l runtime.DeadLetter) bool {
-	return (sel.Group == "" || sel.Group == l.Group) && (sel.To.IsZero() || !sel.To.Less(l.ID)) &&
-		(len(sel.Key) == 0 || string(sel.Key) == evtlog.Record{Fields: l.Fields}.Key()) &&
-		(len(sel.IDs) == 0 || slices.Contains(sel.IDs, l.ID))
+// matches reports whether a dead letter passes the filters. The caller applies After and Limit.
+func (sel Selection) matches(l runtime.DeadLetter) bool {
+	groupMatches := sel.Group == "" || sel.Group == l.Group
+	inRange := sel.To.IsZero() || !sel.To.Less(l.ID)
+	keyMatches := len(sel.Key) == 0 || string(sel.Key) == evtlog.Record{Fields: l.Fields}.Key()
+	if !groupMatches || !inRange || !keyMatches {
+		return false
+	}
+	return len(sel.IDs) == 0 || slices.Contains(sel.IDs, l.ID)
 }
 
-// read returns the selected letters, also those before an error. A misspelt stream, group or id is
-// an error, so that it does not pass for one without open letters.
+// read returns the selected dead letters, newest first. After a read error it also returns those
+// found so far. An unknown stream, group or ID is an error, so that a typo does not look like an
+// empty result.
 func (sel Selection) read(ctx context.Context, source *runtime.Stream, all bool, maxBytes int) (letters []runtime.DeadLetter, _ error) {
 	unseen := slices.Clone(sel.IDs)
 	matched := false
@@ -171,7 +183,7 @@ func (sel Selection) read(ctx context.Context, source *runtime.Stream, all bool,
 		if !sel.After.Less(l.ID) {
 			break
 		}
-		if !sel.selects(l) {
+		if !sel.matches(l) {
 			continue
 		}
 		matched = true
@@ -179,12 +191,14 @@ func (sel Selection) read(ctx context.Context, source *runtime.Stream, all bool,
 		if all || !l.Done() {
 			l = withFields(ctx, source, l)
 			letters = append(letters, l)
-			size += letterOverhead + len(l.Reason) + evtlog.Size(l.Fields)
+			size += deadLetterOverhead + len(l.Reason) + evtlog.Size(l.Fields)
 		}
 		if size > maxBytes {
 			return nil, fmt.Errorf("the newest %d selected letters have more than the %d bytes that a server reads at once, so nothing was done; select fewer with --to, --group or --limit", len(letters), maxBytes)
 		}
-		if sel.Limit > 0 && len(letters) == sel.Limit || len(sel.IDs) > 0 && len(unseen) == 0 {
+		reachedLimit := sel.Limit > 0 && len(letters) == sel.Limit
+		foundAllIDs := len(sel.IDs) > 0 && len(unseen) == 0
+		if reachedLimit || foundAllIDs {
 			return letters, nil
 		}
 	}
@@ -199,14 +213,18 @@ func (sel Selection) read(ctx context.Context, source *runtime.Stream, all bool,
 
 // checkNames returns an error if the stream or the group does not exist.
 func (sel Selection) checkNames(ctx context.Context, s *runtime.Stream) error {
-	if err := CheckKnown(ctx, s); err != nil || sel.Group == "" {
+	if err := CheckExists(ctx, s); err != nil {
 		return err
+	}
+	if sel.Group == "" {
+		return nil
 	}
 	_, err := s.Group(sel.Group).Members(ctx)
 	return err
 }
 
-// withFields completes a truncated letter, if its record can be read.
+// withFields fills in the fields of a truncated dead letter from the original record, if that
+// record is still readable.
 func withFields(ctx context.Context, source evtlog.Reader, l runtime.DeadLetter) runtime.DeadLetter {
 	if l.Truncated {
 		for r, err := range source.Read(ctx, evtlog.Window{After: l.Origin.Prev(), To: l.Origin}) {
@@ -217,11 +235,13 @@ func withFields(ctx context.Context, source evtlog.Reader, l runtime.DeadLetter)
 	return l
 }
 
-// lettersPerBatch is how many letters share one wait for the stored position of their group.
-const lettersPerBatch = 100
+// deadLettersPerBatch is the number of dead letters that share one wait for their group's position
+// to be archived.
+const deadLettersPerBatch = 100
 
-// applyInBatches retries or drops letters: group by group, in the order of their records.
-func applyInBatches(ctx context.Context, s *runtime.Stream, letters []runtime.DeadLetter, action letterAction) error {
+// applyInBatches sorts the dead letters by group and original record ID, and applies action to each
+// batch.
+func applyInBatches(ctx context.Context, s *runtime.Stream, letters []runtime.DeadLetter, action deadLetterAction) error {
 	if err := s.Admin().CheckArchive(ctx); err != nil {
 		return err
 	}
@@ -239,10 +259,11 @@ func applyInBatches(ctx context.Context, s *runtime.Stream, letters []runtime.De
 	return nil
 }
 
-// firstBatch returns the first letters, as far as they belong to one group.
+// firstBatch returns the longest prefix that belongs to one group, up to deadLettersPerBatch
+// entries.
 func firstBatch(letters []runtime.DeadLetter) []runtime.DeadLetter {
 	n := 1
-	for n < min(len(letters), lettersPerBatch) && letters[n].Group == letters[0].Group {
+	for n < min(len(letters), deadLettersPerBatch) && letters[n].Group == letters[0].Group {
 		n++
 	}
 	return letters[:n]
