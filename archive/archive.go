@@ -1,9 +1,15 @@
-// Package archive defines [Archive], the durable store into which the runtime copies records
-// before it trims them from Redis.
+// Package archive defines [Archive], the durable store to which the runtime copies records before
+// trimming them from Redis.
 //
-// Package archive/archivefile keeps an archive in a local file, and archive/replica on several nodes.
-// Package archive/history puts a bucket below either of them. Most programs only open one, and give
-// it to runtime.StreamConfig.Archive. They then read through the runtime, which also sees Redis.
+// Package archive/archivefile stores an archive in a local file, and package archive/replica
+// replicates an archive with Raft. Package archive/history extends either with a bucket: long-term
+// storage in S3 or in a directory. Most programs only open an archive and assign it to
+// runtime.StreamConfig.Archive. They then read through the runtime, which also returns the records
+// that are not archived yet.
+//
+// Two boundaries describe each stream. The watermark is the ID of the newest archived record, and
+// the [Floor] marks the old records that the archive no longer stores. Neither ever moves
+// backwards.
 package archive
 
 import (
@@ -16,97 +22,112 @@ import (
 	"github.com/evtlog/evtlog/evtid"
 )
 
-// Archive keeps the records of streams. Each stream begins at its [Floor] and ends at its
-// watermark: the id of the newest record that was appended, or the end of the floor if that is higher.
+// An Archive durably stores the records of any number of streams. For each stream, it holds the
+// records above the stream's [Floor], up to and including the watermark. The watermark is the ID of
+// the newest appended record, or the highest ID in the floor if that is higher.
 //
 // All methods are safe for concurrent use.
 type Archive interface {
-	// Append archives records and moves the stream's watermark from prev to the id
-	// of the last record. It returns the new watermark once the records are
-	// durable.
+	// Append stores records and advances the stream's watermark from prev to the ID of the last
+	// record. It returns the new watermark once the records are durable. The IDs must be ascending
+	// and greater than prev. Batches of up to 4 MiB perform best. Append neither modifies nor
+	// retains the records.
 	//
-	// The records are in ascending order, and all above prev. A run of up to 4 MiB
-	// is best. If the watermark is not prev, the error is a *ConflictError and
-	// nothing was archived. A repeated call (same prev, same records) succeeds
-	// again. Any other error that does not wrap ErrRejected leaves the outcome
-	// open, and a beginning of a long run may have been archived: read Watermark
-	// and continue from there, or repeat the call. The records are not modified or
-	// kept.
+	// If the watermark is not prev, Append stores nothing and returns a [*ConflictError], except
+	// that retrying a call with the same arguments succeeds. Invalid arguments cause [ErrRejected].
+	// After any other error, all records, none, or a prefix may have been stored. Either retry the
+	// call, or call Watermark and continue from there.
 	Append(ctx context.Context, stream evtlog.StreamName, prev evtid.ID, records []evtlog.Record) (evtid.ID, error)
 
-	// Watermark returns the stream's watermark, the zero ID if nothing was
-	// archived. It is at least as new as every Append that returned before the
-	// call.
+	// Watermark returns the stream's watermark, or the zero ID if nothing has been archived. The
+	// result reflects every Append that returned before the call.
 	Watermark(ctx context.Context, stream evtlog.StreamName) (evtid.ID, error)
 
-	// Read returns the records of r in ascending order, or newest first. The sequence ends
-	// after the first error. Records carry evtlog.Archived and belong to the receiver.
-	// Breaking out of the loop releases the resources of the read.
+	// Read yields the records in r, oldest first unless r.Reverse is set. The caller owns the
+	// records, whose Source is evtlog.Archived. The sequence ends after the first error, and
+	// breaking out of the loop releases all resources.
 	//
-	// A range whose After is zero begins at [Floor.Deleted]. Any other read that reaches deleted
-	// records, and every read that reaches [Floor.Lost], ends with a GapError, and no other
-	// read does. A read that needs dropped records ends with a [*FloorError], unless the archive
-	// has their bucket.
+	// If r.After is zero, the range starts after [Floor.Deleted]. A read ends with an
+	// [*evtlog.GapError] exactly when it reaches deleted records or a span in [Floor.Lost]. A read
+	// that needs records that were moved to a bucket ends with a [*FloorError], unless the archive
+	// was opened with that bucket.
 	Read(ctx context.Context, stream evtlog.StreamName, r Range) iter.Seq2[evtlog.Record, error]
 
-	// Drop raises the stream's floor, and never lowers it, so it is safe to repeat. A floor above
-	// the watermark raises the watermark, too. A node that is behind returns the records until it
-	// has caught up. Their space is reused about an hour later.
+	// Drop raises the stream's floor, which removes the records at or below it from the archive.
+	// Drop never lowers a floor, so it is safe to retry. A floor above the watermark also raises
+	// the watermark. A lagging Raft node still returns the records until it has caught up, and
+	// their disk space is reused about an hour later.
 	//
-	// A new span of to.Lost must lie at or below Dropped, or begin right after the watermark.
-	// Otherwise the error is a [*ConflictError], and the floor stays.
+	// Each new span in to.Lost must lie at or below Dropped, or begin immediately after the
+	// watermark. Otherwise Drop returns a [*ConflictError] and leaves the floor unchanged.
 	//
-	// keys are first added to the index of keys, in any order. A restore passes those of the
-	// records that only the bucket has.
+	// Before raising the floor, Drop adds keys, which may be in any order, to the index behind
+	// Spans. A restore uses this to index records that exist only in the bucket.
 	Drop(ctx context.Context, stream evtlog.StreamName, to Floor, keys ...KeySpan) error
 
-	// Count counts the records between 2 to 1,024 ascending ids, without reading them all. It
-	// waits for the last id as a read does for [Range.AtLeast]. Deleted and lost ids have no records.
+	// Count returns a histogram of a stream's records without reading them all. cuts holds the
+	// boundaries of the intervals, as 2 to 1,024 ascending IDs. Count first waits for the watermark
+	// to reach the last boundary, as described for [Range.AtLeast]. Deleted and lost records are
+	// not counted.
 	//
-	// The counts are newest first, begin at the last id, and leave no id out. None reaches across
-	// a cut. There is at least one, but they may end above the first id: then call Count for the
-	// rest. If the first count needs dropped records, the error is that of Read.
+	// The results are contiguous and ordered newest first, starting at the last boundary. No result
+	// crosses a boundary, but an interval may be split into several results. There is always at
+	// least one result. If the results stop short of the first boundary, call Count again for the
+	// remainder. If the first result needs records that were moved to a bucket, Count fails as Read
+	// would.
 	Count(ctx context.Context, stream evtlog.StreamName, cuts []evtid.ID) ([]Count, error)
 
-	// Floor returns the stream's floor. It is at least as new as every Drop that returned before the call.
+	// Floor returns the stream's floor. The result reflects every Drop that returned before the
+	// call.
 	Floor(ctx context.Context, stream evtlog.StreamName) (Floor, error)
 
-	// Spans returns where r.Key has records within r, dropped records included: the first limit
-	// spans in the direction of r. Fewer than limit are all that r has. Otherwise continue with
-	// [Range.Rest]. limit is 1 to [MaxSpans]. A range without a key has no spans.
+	// Spans looks up r.Key in the key index, and returns the ranges of IDs that contain the key's
+	// records, including records that were moved to a bucket. It returns the first limit spans in
+	// the direction of r, where limit is between 1 and [MaxSpans]. If the result is full, use
+	// [Range.Rest] to request more. The result is empty if r.Key is empty.
 	//
-	// The spans lie within r and above [Floor.Deleted], and do not overlap. A span reaches from
-	// the key's first to its last record in one commit, so it may hold other records. Rarely it
-	// has no record of the key, for example after an erasure.
+	// The spans lie within r and above [Floor.Deleted], and do not overlap. A span extends from the
+	// key's first to its last record in one storage block, so it can include records of other keys.
+	// Occasionally a span contains no record of the key at all, for example after an erasure.
 	Spans(ctx context.Context, stream evtlog.StreamName, r Range, limit int) ([]Span, error)
 }
 
-// MaxSpans is the highest limit of [Archive.Spans].
+// MaxSpans is the largest limit that [Archive.Spans] accepts.
 const MaxSpans = 4096
 
-// Count is the number of records with After < id <= To.
+// Count is one interval in the result of [Archive.Count].
 type Count struct {
-	After, To evtid.ID
-	Records   int64
+	// After is the exclusive lower bound of the interval.
+	After evtid.ID
+	// To is the inclusive upper bound of the interval.
+	To evtid.ID
+	// Records is the number of records in the interval.
+	Records int64
 }
 
-// Range selects archived records with After < id <= To.
+// Range selects the archived records with After < ID <= To. The zero Range selects all records of a
+// stream that have not been deleted.
 type Range struct {
+	// After is the exclusive lower bound. Zero starts at the oldest record that has not been
+	// deleted.
 	After evtid.ID
-	// To is the inclusive upper bound; zero means the watermark once AtLeast is reached.
+	// To is the inclusive upper bound. Zero means the newest archived record, determined after
+	// waiting for AtLeast.
 	To evtid.ID
-	// AtLeast is the watermark that the archive must have reached before it is read. A node
-	// that is behind waits for it until the context ends, and then fails with ErrBehind.
-	// Without the wait, a read could skip records. Zero does not wait.
+	// AtLeast delays the read until the archive has stored the stream up to this ID, so that a
+	// lagging Raft node cannot silently omit records. If the context ends first, the read fails
+	// with [ErrBehind]. Zero does not wait.
 	AtLeast evtid.ID
 	// Reverse reads newest first.
 	Reverse bool
-	// Key selects the records with this [evtlog.Record.Key]; "" means all.
+	// Key restricts the read to records with this [evtlog.Record.Key]. An empty Key selects all
+	// records.
 	Key string
 }
 
-// Rest returns the unread part of the range after the records with prev < id <= last
-// were read. done is true if that part is empty.
+// Rest returns the range with which to continue a read of r, after the records with prev < ID <=
+// last have been consumed. A forward read continues after last, and a reverse read continues at
+// prev. done is true if nothing remains.
 func (r Range) Rest(prev, last evtid.ID) (rest Range, done bool) {
 	if r.Reverse {
 		r.To = prev
@@ -116,58 +137,75 @@ func (r Range) Rest(prev, last evtid.ID) (rest Range, done bool) {
 	return r, !r.To.IsZero() && !last.Less(r.To)
 }
 
-// Stream describes the records of one stream in an archive.
+// Stream summarises what an archive stores for one stream.
 type Stream struct {
+	// Name is the name of the stream.
 	Name evtlog.StreamName `json:"name"`
-	// Records counts those above Floor.Dropped, and dropped ones that share a commit with them.
-	Records   uint64   `json:"records"`
+	// Records is the number of records in the archive itself, excluding the bucket. It can be
+	// slightly too high, because a partly dropped storage block is counted in full.
+	Records uint64 `json:"records"`
+	// Watermark is the ID up to which the stream has been archived.
 	Watermark evtid.ID `json:"watermark"`
-	Floor     Floor    `json:"floor,omitzero"`
+	// Floor describes the records that the archive no longer stores.
+	Floor Floor `json:"floor,omitzero"`
 }
 
-// BucketUsage describes the objects that one stream has in a bucket. See package archive/history.
+// BucketUsage describes how much of one stream is stored in a bucket, the long-term storage of
+// package archive/history.
 type BucketUsage struct {
-	// Location is the URL of the bucket, or the directory.
+	// Location is the bucket's URL or directory path.
 	Location string `json:"location"`
-	Objects  int    `json:"objects"`
-	Bytes    int64  `json:"bytes"`
-	// Oldest is the oldest record, and Last the id up to which records were uploaded. Either may be zero.
+	// Objects is the number of the stream's Parquet files.
+	Objects int `json:"objects"`
+	// Bytes is the total size of those files.
+	Bytes int64 `json:"bytes"`
+	// Oldest is the ID of the oldest record in the bucket, or zero if there is none.
 	Oldest evtid.ID `json:"oldest,omitzero"`
-	Last   evtid.ID `json:"last,omitzero"`
+	// Last is the ID up to which the stream has been uploaded, or zero before the first upload.
+	Last evtid.ID `json:"last,omitzero"`
 }
 
-// Report is the result of checking every byte of a file or node.
+// Report is the result of verifying an archive file or a Raft node.
 type Report struct {
-	// Entries, Commits and Records were read and found intact. The file is a log of entries. Most
-	// entries are commits, which are compressed runs of records.
+	// Entries is the number of intact entries in the file's internal log.
 	Entries uint64 `json:"entries"`
-	Blocks  uint64 `json:"blocks"`
+	// Blocks is the number of those entries that hold a block, a compressed batch of records.
+	Blocks uint64 `json:"blocks"`
+	// Records is the number of records in those blocks.
 	Records uint64 `json:"records"`
 	// Repaired counts the damaged entries that were replaced from another node.
 	Repaired uint64 `json:"repaired"`
 }
 
 var (
-	// ErrConflict is wrapped by every *ConflictError.
+	// ErrConflict means that a stream's watermark was not what the caller expected. Use [errors.As]
+	// with a [*ConflictError] to obtain the actual watermark.
 	ErrConflict = errors.New("archive watermark has moved")
-	// ErrRejected is wrapped by the error of an append that can never succeed:
-	// records out of order, not above prev, or too large. Nothing changed.
+	// ErrRejected means that the arguments of a call are invalid, for example because records are
+	// out of order or too large. Nothing has changed, and retrying will not help.
 	ErrRejected = errors.New("append to the archive rejected")
-	// ErrBehind is returned by a read whose archive did not reach Range.AtLeast
-	// before the context ended.
+	// ErrBehind means that the context ended while a read was waiting for the archive to reach
+	// [Range.AtLeast]. The read can be retried.
 	ErrBehind = errors.New("archive is behind")
-	// ErrCorrupt is wrapped if stored bytes do not match their checksum.
+	// ErrCorrupt means that stored data failed a checksum or consistency check. Restore the damaged
+	// file or object from a backup.
 	ErrCorrupt = errors.New("archive is corrupt")
-	// ErrLocked is returned if another process has the archive's file open.
+	// ErrLocked means that an archive file cannot be opened because another process has it open.
+	// Stop that process and try again.
 	ErrLocked = errors.New("archive is locked by another process")
 )
 
-// ConflictError is returned by an Append whose prev is not the watermark, because
-// another caller has archived records. Read Watermark and append what lies above it.
+// ConflictError is returned by [Archive.Append] if prev is not the stream's watermark (the ID of
+// its newest archived record), usually because another process archived records first. Nothing was
+// stored. Retry with only the records above Watermark. [Archive.Drop] also returns it for a
+// misplaced lost span.
 type ConflictError struct {
+	// Stream is the stream that the caller tried to change.
 	Stream evtlog.StreamName
-	// Prev is the watermark that the caller expected, Watermark that of the archive.
-	Prev, Watermark evtid.ID
+	// Prev is the watermark that the caller expected.
+	Prev evtid.ID
+	// Watermark is the actual watermark.
+	Watermark evtid.ID
 }
 
 // Error implements error.
@@ -178,17 +216,23 @@ func (e *ConflictError) Error() string {
 // Unwrap returns [ErrConflict].
 func (e *ConflictError) Unwrap() error { return ErrConflict }
 
-// Floor says which records of a stream an archive does not have. Its ids only rise, and
-// Deleted <= Dropped <= watermark. The zero Floor means that the archive has all records.
+// Floor describes which records of a stream an archive no longer stores, because they were deleted,
+// moved to a bucket (see package archive/history) or lost. The zero Floor means that the archive
+// stores every archived record.
+//
+// Deleted and Dropped never decrease, and Deleted <= Dropped <= the stream's watermark.
 type Floor struct {
-	// Deleted is the id up to which records have expired or were deleted.
+	// Deleted is the ID up to which, inclusively, records have expired or been deleted permanently.
 	Deleted evtid.ID `json:"deleted,omitzero"`
-	// Dropped is the id up to which records have left the archive. Those above Deleted are in a bucket.
+	// Dropped is the ID up to which, inclusively, records have been removed from the archive.
+	// Records with Deleted < ID <= Dropped can still be read from the bucket.
 	Dropped evtid.ID `json:"dropped,omitzero"`
-	// Lost has the gaps that restores have left, in ascending order.
+	// Lost lists, in ascending order, the ranges of IDs whose records were missing when the stream
+	// was restored.
 	Lost []Span `json:"lost,omitempty"`
-	// Owner is a random number that marks the stream's objects in a bucket as this archive's. It is
-	// zero before the first upload or restore. Once it is set, [Archive.Drop] keeps it.
+	// Owner is a random number that is also written into each of the stream's objects in the
+	// bucket, so that objects of another archive can be detected. It is zero until the first upload
+	// or restore, and never changes afterwards.
 	Owner uint64 `json:"-"`
 }
 
@@ -201,23 +245,29 @@ func (f Floor) NeedsBucket() bool { return f.Deleted.Less(f.Dropped) }
 // archived, or if everything up to the watermark has expired or been deleted.
 func (f Floor) HasRecords(watermark evtid.ID) bool { return f.Deleted.Less(watermark) }
 
-// Span is the ids from First to Last, both included.
+// A Span is an inclusive range of record IDs.
 type Span struct {
+	// First is the lowest ID in the span.
 	First evtid.ID `json:"first"`
-	Last  evtid.ID `json:"last"`
+	// Last is the highest ID in the span.
+	Last evtid.ID `json:"last"`
 }
 
-// KeySpan says that a span may have records of Key, which must not be empty. A read of the key
-// searches all of the span, so keep it short.
+// A KeySpan is an entry for an archive's key index, which states that Span may contain records with
+// Key. Keep spans short, because a read by key scans each span completely.
 type KeySpan struct {
+	// Key is the record key. It must not be empty.
 	Key string
 	Span
 }
 
-// FloorError ends a read that has reached records which were moved to a bucket. Read with that
-// bucket.
+// FloorError is returned when a read needs records that were moved to a bucket, but the archive was
+// opened without that bucket. Either add the bucket with history.New, or read only the records
+// after Dropped.
 type FloorError struct {
+	// Stream is the stream that was being read.
 	Stream evtlog.StreamName
+	// Floor is the stream's floor at the time of the read.
 	Floor
 }
 

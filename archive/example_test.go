@@ -12,8 +12,8 @@ import (
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
 )
 
-// Without an archive, a read names the records that were trimmed before it
-// reached them; the caller may continue after them.
+// If a stream has no archive, a read reports trimmed records as a gap. The caller can resume after
+// the gap.
 func Example_gap() {
 	ctx := context.Background()
 	live := new(archivetest.MemoryLive)
@@ -39,7 +39,8 @@ func Example_gap() {
 	// 5 live
 }
 
-// An append changes nothing if the watermark has moved. The error names the present one.
+// An append with an outdated watermark changes nothing. The error contains the current watermark,
+// from which the caller can continue.
 func ExampleConflictError() {
 	ctx := context.Background()
 	stream := evtlog.StreamName("cm/feed")

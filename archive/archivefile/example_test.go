@@ -19,11 +19,11 @@ func ExampleOpen() {
 		log.Fatal(err)
 	}
 	defer os.RemoveAll(dir)
-	v, err := archivefile.Open(filepath.Join(dir, "archive.db"))
+	file, err := archivefile.Open(filepath.Join(dir, "archive.db"))
 	if err != nil {
 		log.Fatal(err)
 	}
-	defer v.Close()
+	defer file.Close()
 
 	ctx := context.Background()
 	id, err := evtid.Parse("EVT0KHTOWnGLuC")
@@ -31,10 +31,10 @@ func ExampleOpen() {
 		log.Fatal(err)
 	}
 	records := []evtlog.Record{{ID: id, Fields: []evtlog.Field{evtlog.F("event", "scored")}}}
-	if _, err := v.Append(ctx, "cm/feed", evtid.ID{}, records); err != nil {
+	if _, err := file.Append(ctx, "cm/feed", evtid.ID{}, records); err != nil {
 		log.Fatal(err)
 	}
-	for rec, err := range v.Read(ctx, "cm/feed", archive.Range{}) {
+	for rec, err := range file.Read(ctx, "cm/feed", archive.Range{}) {
 		if err != nil {
 			log.Fatal(err)
 		}

@@ -16,20 +16,23 @@ import (
 	"github.com/evtlog/evtlog/internal/storage/tier"
 )
 
-// listed is a segment in a listing. It begins after prev.
-type listed struct {
+// A listedSegment is a segment (one Parquet file) as it appears in a bucket listing. Its name
+// reveals that it starts after the ID prev, but only its footer tells where it ends.
+type listedSegment struct {
 	objectstore.Object
 	prev evtid.ID
 }
 
-// opened is a segment whose footer was read. With an empty ETag it does not exist yet.
-type opened struct {
+// An openSegment is a segment whose footer has been read. An empty ETag means that the segment has
+// not been written yet.
+type openSegment struct {
 	objectstore.Object
 	*segment.File
 }
 
-// list returns the newest segments that begin below an id, oldest first. It skips other objects.
-func (a *Archive) list(ctx context.Context, stream evtlog.StreamName, below evtid.ID, limit int) (list []listed, err error) {
+// list returns the newest segments that start before the ID below, ordered oldest first. It stops
+// listing once it has found limit segments, and ignores objects that are not segments.
+func (a *Archive) list(ctx context.Context, stream evtlog.StreamName, below evtid.ID, limit int) (list []listedSegment, err error) {
 	for after, more := segment.Name(stream, below), true; more && len(list) < limit; {
 		objects, err := a.store.List(ctx, segment.Folder(stream), after, limit)
 		if err != nil {
@@ -37,7 +40,7 @@ func (a *Archive) list(ctx context.Context, stream evtlog.StreamName, below evti
 		}
 		for _, o := range objects {
 			if _, prev, ok := segment.ParseName(o.Name); ok {
-				list = append(list, listed{o, prev})
+				list = append(list, listedSegment{o, prev})
 			}
 			after = o.Name
 		}
@@ -47,44 +50,45 @@ func (a *Archive) list(ctx context.Context, stream evtlog.StreamName, below evti
 	return list, nil
 }
 
-func (a *Archive) listAll(ctx context.Context, stream evtlog.StreamName) ([]listed, error) {
+func (a *Archive) listAll(ctx context.Context, stream evtlog.StreamName) ([]listedSegment, error) {
 	return a.list(ctx, stream, evtid.Max, math.MaxInt)
 }
 
 // open reads the footer of a segment. The error wraps [evtlog.ErrUnreachable] if the segment
 // does not belong to the archive with this floor.
-func (a *Archive) open(ctx context.Context, f archive.Floor, o listed) (opened, error) {
-	s, err := a.openAny(ctx, o)
+func (a *Archive) open(ctx context.Context, f archive.Floor, o listedSegment) (openSegment, error) {
+	s, err := a.openAnyOwner(ctx, o)
 	if err != nil {
 		return s, err
 	}
 	return s, checkOwner(s, f)
 }
 
-// openAny is open for a segment of any archive. Only a restore may accept one.
-func (a *Archive) openAny(ctx context.Context, o listed) (opened, error) {
-	f, err := segment.Open(o.Name, o.Size, a.getter(ctx, o.Object))
-	return opened{o.Object, f}, err
+// openAnyOwner is like open, but does not check which archive wrote the segment.
+func (a *Archive) openAnyOwner(ctx context.Context, o listedSegment) (openSegment, error) {
+	f, err := segment.Open(o.Name, o.Size, a.rangeReader(ctx, o.Object))
+	return openSegment{o.Object, f}, err
 }
 
-// openCached is open for readers. An upload does not use it, because it has to see the object itself.
-func (a *Archive) openCached(ctx context.Context, f archive.Floor, o listed) (opened, error) {
+// openCached is like open, but uses the footer cache. Uploads must not use it, because they have to
+// verify the stored object.
+func (a *Archive) openCached(ctx context.Context, f archive.Floor, o listedSegment) (openSegment, error) {
 	file, err := a.footers.get(ctx, o.Object, func() (*segment.File, int, error) {
-		s, err := a.openAny(ctx, o)
+		s, err := a.openAnyOwner(ctx, o)
 		if err != nil {
 			return nil, 0, err
 		}
 		return s.With(nil), s.FooterBytes(), nil
 	})
 	if err != nil {
-		return opened{}, err
+		return openSegment{}, err
 	}
-	s := opened{o.Object, file.With(a.getter(ctx, o.Object))}
+	s := openSegment{o.Object, file.With(a.rangeReader(ctx, o.Object))}
 	return s, checkOwner(s, f)
 }
 
-// getter returns the function with which a segment fetches its bytes.
-func (a *Archive) getter(ctx context.Context, o objectstore.Object) func(offset, n int64) ([]byte, error) {
+// rangeReader returns a function that downloads byte ranges of o.
+func (a *Archive) rangeReader(ctx context.Context, o objectstore.Object) func(offset, n int64) ([]byte, error) {
 	return func(offset, n int64) ([]byte, error) {
 		if n == 0 {
 			return nil, nil
@@ -93,13 +97,13 @@ func (a *Archive) getter(ctx context.Context, o objectstore.Object) func(offset,
 	}
 }
 
-// has reports whether a segment covers an id that it has not deleted.
-func (s opened) has(id evtid.ID) bool {
+// covers reports whether id lies within the segment and has not been deleted from it.
+func (s openSegment) covers(id evtid.ID) bool {
 	return s.Prev.Less(id) && s.Deleted.Less(id) && !s.Last.Less(id)
 }
 
-// clip returns the part of a range that a segment has.
-func (s opened) clip(r archive.Range) archive.Range {
+// clip returns the part of r that the segment covers.
+func (s openSegment) clip(r archive.Range) archive.Range {
 	return overlap(r, evtid.Later(s.Prev, s.Deleted), s.Last)
 }
 
@@ -109,17 +113,22 @@ func overlap(r archive.Range, after, to evtid.ID) archive.Range {
 	return r
 }
 
-// find opens the newest segment that begins below an id. Without one, it returns a closed segment
-// that ends at the zero ID.
-func (a *Archive) find(ctx context.Context, stream evtlog.StreamName, f archive.Floor, id evtid.ID) (opened, error) {
+// find opens the newest segment that starts before id. If there is none, find returns a closed
+// placeholder that ends at the zero ID, so that an upload creates the first segment.
+func (a *Archive) find(ctx context.Context, stream evtlog.StreamName, f archive.Floor, id evtid.ID) (openSegment, error) {
 	list, err := a.list(ctx, stream, id, 1)
-	if err != nil || len(list) == 0 {
-		return opened{File: &segment.File{Footer: segment.Footer{Closed: true}}}, err
+	placeholder := openSegment{File: &segment.File{Footer: segment.Footer{Closed: true}}}
+	if err != nil {
+		return placeholder, err
+	}
+	if len(list) == 0 {
+		return placeholder, nil
 	}
 	return a.open(ctx, f, list[0])
 }
 
-// holeEnd returns the last id before the next segment, for an id that no segment covers.
+// holeEnd returns the last ID of the hole around id, or evtid.Max if no segment follows. A hole is
+// a range of IDs that no segment covers.
 func (a *Archive) holeEnd(ctx context.Context, stream evtlog.StreamName, id evtid.ID) (evtid.ID, error) {
 	list, err := a.listAll(ctx, stream)
 	for _, o := range list {
@@ -130,30 +139,32 @@ func (a *Archive) holeEnd(ctx context.Context, stream evtlog.StreamName, id evti
 	return evtid.Max, err
 }
 
-// missing returns the error for the hole around the id at, as far as it lies within r. before is
-// the end of the segment below at, or the zero ID.
-func (a *Archive) missing(ctx context.Context, stream evtlog.StreamName, r archive.Range, before, at evtid.ID) error {
+// holeError returns an error that describes the hole around the ID at, clipped to r. before is the
+// last ID of the preceding segment, or zero.
+func (a *Archive) holeError(ctx context.Context, stream evtlog.StreamName, r archive.Range, before, at evtid.ID) error {
 	end, err := a.holeEnd(ctx, stream, at)
 	if err != nil {
 		return err
 	}
 	hole := overlap(r, evtid.Earlier(before, at.Prev()), end)
-	return absent(stream, hole.After, hole.To)
+	return missingSegmentError(stream, hole.After, hole.To)
 }
 
-// absent returns the error for dropped records with after < id <= to that no segment has.
-func absent(stream evtlog.StreamName, after, to evtid.ID) error {
+// missingSegmentError reports that the records with after < ID <= to are in neither the archive nor
+// the bucket.
+func missingSegmentError(stream evtlog.StreamName, after, to evtid.ID) error {
 	return &evtlog.UnreachableError{Stream: stream, After: after, To: to,
 		Reason: "their object is not in the bucket; connect the right bucket, put the object back, or accept the loss with evtlog restore"}
 }
 
-// put replaces the version of a segment that was opened.
-func (a *Archive) put(ctx context.Context, s opened, records []evtlog.Record) error {
-	if !a.probed.Load() {
+// put writes records as the new content of s. It fails with objectstore.ErrChanged if the object
+// has changed since it was opened.
+func (a *Archive) put(ctx context.Context, s openSegment, records []evtlog.Record) error {
+	if !a.probePassed.Load() {
 		if err := objectstore.Probe(ctx, a.store); err != nil {
 			return err
 		}
-		a.probed.Store(true)
+		a.probePassed.Store(true)
 	}
 	data, err := segment.Encode(s.Footer, records)
 	if err != nil {
@@ -166,7 +177,8 @@ func (a *Archive) put(ctx context.Context, s opened, records []evtlog.Record) er
 	return nil
 }
 
-// Streams returns the streams that the bucket has, sorted. It lists every object.
+// Streams returns the sorted names of all streams in the bucket. It lists every object, which can
+// be slow in a large bucket.
 func (a *Archive) Streams(ctx context.Context) (streams []evtlog.StreamName, err error) {
 	objects, err := a.store.List(ctx, "", "", math.MaxInt)
 	for _, o := range objects {
@@ -178,31 +190,34 @@ func (a *Archive) Streams(ctx context.Context) (streams []evtlog.StreamName, err
 	return slices.Compact(streams), a.wrap(err)
 }
 
-// Uploaded returns the id up to which the bucket has the records of a stream, or the zero ID. The error wraps
-// [evtlog.ErrUnreachable] if the newest object is another archive's.
+// Uploaded returns the ID up to which, inclusively, a stream has been uploaded to the bucket, or
+// the zero ID before the first upload. The error wraps [evtlog.ErrUnreachable] if the stream's
+// newest object belongs to another archive.
 func (a *Archive) Uploaded(ctx context.Context, stream evtlog.StreamName) (last evtid.ID, err error) {
 	err = a.withFloor(ctx, stream, func(f archive.Floor) error {
 		s, err := a.find(ctx, stream, f, evtid.Max)
-		if err == nil {
-			last = s.Last
+		if err != nil {
+			return err
 		}
-		return err
+		last = s.Last
+		return nil
 	})
 	return last, a.wrap(err)
 }
 
-// timedUsage is a result of Usage, and the time of the call.
-type timedUsage struct {
+// cachedUsage is a result of Usage and the time at which it was last validated.
+type cachedUsage struct {
 	archive.BucketUsage
 	at time.Time
 }
 
-// Usage returns the size and the range of a stream in the bucket. It costs a listing and two small
-// requests. The result is reused for [Config.UploadEvery], and for as long as the stream is idle,
-// unless this process changes the bucket.
+// Usage returns the size and ID range of a stream's objects in the bucket. Measuring costs a
+// listing and usually two small requests, so the result is cached for [Config.UploadEvery], and
+// beyond that while the stream is idle. An upload or erasure through this Archive invalidates the
+// cached result.
 func (a *Archive) Usage(ctx context.Context, stream evtlog.StreamName) (archive.BucketUsage, error) {
 	stored, ok := a.usages.Load(stream)
-	known, _ := stored.(timedUsage)
+	known, _ := stored.(cachedUsage)
 	if time.Since(known.at) < a.cfg.UploadEvery {
 		return known.BucketUsage, nil
 	}
@@ -219,10 +234,11 @@ func (a *Archive) Usage(ctx context.Context, stream evtlog.StreamName) (archive.
 		}
 		return err
 	})
-	if err == nil {
-		a.usages.Store(stream, timedUsage{u, time.Now()})
+	if err != nil {
+		return u, a.wrap(err)
 	}
-	return u, a.wrap(err)
+	a.usages.Store(stream, cachedUsage{u, time.Now()})
+	return u, nil
 }
 
 func (a *Archive) measure(ctx context.Context, stream evtlog.StreamName, f archive.Floor) (archive.BucketUsage, error) {

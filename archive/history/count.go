@@ -14,11 +14,14 @@ import (
 	"github.com/evtlog/evtlog/internal/storage/tier"
 )
 
-// One call of Count covers at most countedSegments, and works on parallelCounts at a time.
-const countedSegments, parallelCounts = 128, 16
+// One call of Count covers at most maxSegmentsPerCount segments, and reads parallelCounts of them
+// concurrently.
+const maxSegmentsPerCount, parallelCounts = 128, 16
 
-// Count implements [archive.Archive]. In the bucket it costs a listing, the footer of each object,
-// and a part of an object for each cut. Its errors are those of [Archive.Read], except for gaps.
+// Count returns the number of records between consecutive IDs in cuts, as specified by
+// [archive.Archive]. Counting in the bucket costs one listing, the footer of each object, and a
+// partial download for each ID in cuts. Count fails like [Archive.Read], except that gaps count as
+// empty.
 func (a *Archive) Count(ctx context.Context, stream evtlog.StreamName, cuts []evtid.ID) ([]archive.Count, error) {
 	counts, err := a.local.Count(ctx, stream, cuts)
 	if _, dropped := errors.AsType[*archive.FloorError](err); !dropped {
@@ -31,7 +34,7 @@ func (a *Archive) Count(ctx context.Context, stream evtlog.StreamName, cuts []ev
 	return counts, a.wrap(err)
 }
 
-// countInBucket is Count for cuts at or below f.Dropped.
+// countInBucket implements Count when all cuts are at or below f.Dropped.
 func (a *Archive) countInBucket(ctx context.Context, stream evtlog.StreamName, f archive.Floor, cuts []evtid.ID) ([]archive.Count, error) {
 	all := archive.Range{After: cuts[0], To: cuts[len(cuts)-1], Reverse: true}
 	f.Dropped = f.Deleted
@@ -42,58 +45,60 @@ func (a *Archive) countInBucket(ctx context.Context, stream evtlog.StreamName, f
 		}
 		return tier.Divide(all.After, all.To, cuts), nil
 	}
-	list, err := a.list(ctx, stream, ids.To, countedSegments)
+	list, err := a.list(ctx, stream, ids.To, maxSegmentsPerCount)
 	if err != nil {
 		return nil, err
 	}
 	if len(list) == 0 {
-		return nil, a.missing(ctx, stream, ids, evtid.ID{}, ids.To)
+		return nil, a.holeError(ctx, stream, ids, evtid.ID{}, ids.To)
 	}
-	visits, _ := visitsOf(list, []archive.Range{ids})
-	counts := make([][]archive.Count, len(visits))
-	errs := make([]error, len(visits))
+	scans, _ := assignRanges(list, []archive.Range{ids})
+	counts := make([][]archive.Count, len(scans))
+	errs := make([]error, len(scans))
 	var group errgroup.Group
 	group.SetLimit(parallelCounts)
-	for i, v := range visits {
+	for i, scan := range scans {
 		group.Go(func() error {
-			counts[i], errs[i] = a.countSegment(ctx, stream, f, v, cuts)
+			counts[i], errs[i] = a.countSegment(ctx, stream, f, scan, cuts)
 			return nil
 		})
 	}
 	_ = group.Wait()
-	// The next call meets the error of an older segment.
+	// Return the counts up to the first failed segment. If that is not the newest segment, the
+	// caller receives its error when it asks for the remainder.
 	if failed := slices.IndexFunc(errs, func(err error) bool { return err != nil }); failed >= 0 {
 		counts = counts[:failed]
 	}
 	return slices.Concat(counts...), errs[0]
 }
 
-// countSegment returns the counts for the ids of a visit, newest first.
-func (a *Archive) countSegment(ctx context.Context, stream evtlog.StreamName, f archive.Floor, v visit, cuts []evtid.ID) ([]archive.Count, error) {
-	ids := v.ids()
-	s, err := a.openVisit(ctx, stream, f, ids, v)
+// countSegment returns the counts for the requested IDs of one segment, newest first.
+func (a *Archive) countSegment(ctx context.Context, stream evtlog.StreamName, f archive.Floor, scan segmentScan, cuts []evtid.ID) ([]archive.Count, error) {
+	ids := scan.ids()
+	s, err := a.openScan(ctx, stream, f, ids, scan)
 	if err != nil {
 		return nil, err
 	}
 	if s.clip(ids) != ids {
-		return nil, absent(stream, ids.After, s.Deleted)
+		return nil, missingSegmentError(stream, ids.After, s.Deleted)
 	}
 	counts := tier.Divide(ids.After, ids.To, cuts)
-	counter := segmentCounter{archive: a, opened: s, stripe: noStripe}
-	return counts, tier.FillCounts(counts, func(id evtid.ID) (int64, error) { return counter.through(ctx, id) })
+	counter := segmentCounter{archive: a, openSegment: s, stripe: noStripe}
+	return counts, tier.FillCounts(counts, func(id evtid.ID) (int64, error) { return counter.countThrough(ctx, id) })
 }
 
 // segmentCounter counts the records of one segment.
 type segmentCounter struct {
 	archive *Archive
-	opened
-	// ids are those of stripe, which was cut last.
+	openSegment
+	// stripe is the index of the most recently fetched stripe, and IDs caches that stripe's IDs.
 	stripe int
 	ids    []evtid.ID
 }
 
-// through returns the number of records at or below an id. It fetches the stripe that the id cuts, if any.
-func (c *segmentCounter) through(ctx context.Context, id evtid.ID) (n int64, err error) {
+// countThrough returns the number of the segment's records at or below id. The footer stores a
+// count per stripe, so only a stripe that id falls inside has to be downloaded.
+func (c *segmentCounter) countThrough(ctx context.Context, id evtid.ID) (n int64, err error) {
 	for i, s := range c.Stripes {
 		if !id.Less(s.Last) {
 			n += int64(s.Records)

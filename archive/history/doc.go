@@ -1,22 +1,26 @@
-// Package history puts a bucket below an archive, so that the archive's disk stops growing. Records
-// are copied to S3 or to a directory as Parquet, which SQL engines can query, and later dropped from
-// the archive. Reads cross both tiers without a gap. docs/history.md is the guide.
+// Package history adds tiered storage to an archive, so that the archive's disk usage stops
+// growing. Records are uploaded as Parquet files to a bucket, which is either in S3 or a directory,
+// and are later dropped from the archive. Reads span both tiers transparently, and SQL engines can
+// query the files directly. See docs/history.md for a guide.
 //
-// Give the result of [New] to runtime.StreamConfig.Archive, in every process that opens the stream.
-// The runtime then uploads by itself.
+// Assign the result of [New] to runtime.StreamConfig.Archive in every process that opens the
+// stream. The runtime then uploads in the background.
 //
 // # How it works
 //
-// A segment is an object with one range of one stream. upload.go writes segments, read.go and count.go
-// read them, and erase.go and restore.go are for operators. Any number of processes may do all of this at
-// once, and crash at any point, because of five rules:
+// Each Parquet file, called a segment, covers a contiguous range of one stream's IDs. The newest
+// segment is rewritten with additional records until it is closed. Any number of processes can work
+// on the bucket concurrently, and can crash at any point, because of five rules:
 //
-//  1. A segment is named by the id at which the one before ends, and every write is conditional. So
-//     segments never overlap, and the listing is the catalogue.
-//  2. The archive drops a record only after its segment was listed, fetched and found intact. The
-//     reply to a write proves nothing: a stalled process can create a deleted name again.
-//  3. The newest segment is never deleted, only emptied. A closed one keeps its end.
-//  4. While the bucket is away, the archive grows.
-//  5. An archive reads and changes only its own segments. A segment that is absent or
-//     another archive's is an error. Only a restore turns it into a gap.
+//   - A segment is named after the ID at which its predecessor ends, and every write is
+//     conditional. Segments therefore never overlap, and listing the bucket is enough to find a
+//     record.
+//   - The archive drops a record only after its segment has been listed, downloaded and verified. A
+//     successful write is not sufficient, because a stalled process can recreate a deleted segment.
+//   - The newest segment is never deleted, only emptied, and the last ID of a closed segment never
+//     changes.
+//   - While the bucket is unavailable, records accumulate in the archive.
+//   - An archive reads and changes only its own segments. A missing segment, or a segment of
+//     another archive, causes an error. Only [Archive.Restore] accepts a missing segment as a
+//     permanent gap.
 package history

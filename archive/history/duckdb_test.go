@@ -15,7 +15,7 @@ import (
 // DuckDB checks a JSON column while it reads it, so one value that it rejects fails every query.
 func TestLongDuckDBReadsEveryEvent(t *testing.T) {
 	long.Test(t)
-	w, dir := newWorld(t), t.TempDir()
+	w, dir := newFixture(t), t.TempDir()
 	w.Archive = must(New(archivetest.NewMemory(), Config{Bucket: dir}))
 	odd := []string{
 		`"hi \ud83d"`, `"\uDE00"`, `{"\ud83d":1}`, `"\ude00\ud83d"`, `"\ud83d\u0041"`, `"\ud83d\ude00"`, `"\\ud83d"`,
@@ -26,8 +26,8 @@ func TestLongDuckDBReadsEveryEvent(t *testing.T) {
 		w.want = append(w.want, evtlog.Record{ID: id(i + 1), Fields: []evtlog.Field{evtlog.F("key", "k3"), evtlog.F("type", "paid"), evtlog.F("data", ` {"total":1,"odd":`+value+"}\n")}})
 	}
 	must(w.Append(w.ctx, stream, evtid.ID{}, w.want))
-	check(w.move(evtid.Max))
-	w.whole()
+	check(w.moveToBucket(evtid.Max))
+	w.checkAll()
 	query := fmt.Sprintf(`SELECT sum((data->>'total')::INT) FROM '%s/%s/*.parquet' WHERE type = 'paid'`, dir, stream)
 	out, err := exec.CommandContext(w.ctx, "duckdb", "-csv", "-noheader", "-c", query).CombinedOutput()
 	if strings.TrimSpace(string(out)) != fmt.Sprint(len(odd)) {

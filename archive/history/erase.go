@@ -12,12 +12,14 @@ import (
 	"github.com/evtlog/evtlog/internal/storage/tier"
 )
 
-// Erase removes the archived records with these keys, and returns their number. It moves all
-// archived records to the bucket, and rewrites the objects that have a key. Without keys it only
-// uploads, and drops nothing. It fails if an object that may have a key is absent, or if the
-// archive has uploaded before and the bucket is empty. After an error, call it again.
+// Erase permanently removes the archived records with the given keys, and returns how many it
+// removed. It does not remove records from Redis, so applications should call runtime.Stream.Erase,
+// which does both.
 //
-// It does not reach Redis. Use runtime.Stream.Erase, which does, and which calls this.
+// Erase moves all of the stream's archived records to the bucket, and then rewrites the objects
+// that contain the keys. Without keys, it only uploads. It fails if an object that may contain a
+// key is missing, or if the bucket is empty although the stream has been uploaded before. After an
+// error, call Erase again to finish the erasure.
 func (a *Archive) Erase(ctx context.Context, stream evtlog.StreamName, keys ...string) (erased int, err error) {
 	w, err := a.Watermark(ctx, stream)
 	if err != nil {
@@ -34,13 +36,15 @@ func (a *Archive) Erase(ctx context.Context, stream evtlog.StreamName, keys ...s
 			return 0, err
 		}
 		if len(found) > 0 {
-			// A file frees only whole commits, and only w is known to be the end of one.
+			// Drop everything up to the watermark, because an archive file frees only whole blocks,
+			// and only the watermark is known to end a block.
 			q.To = w
 			q.Keys[key] = true
 			spans = append(spans, found...)
 		}
 	}
-	// Also without spans: expired records have none, and may still be in the bucket.
+	// Upload even if no key was found. Expired records are not indexed, but may still need to be
+	// purged from the bucket.
 	if err := a.uploadAndDrop(ctx, stream, w, q.To); err != nil {
 		return 0, a.wrap(err)
 	}
@@ -53,28 +57,32 @@ func (a *Archive) Erase(ctx context.Context, stream evtlog.StreamName, keys ...s
 	return erased, a.wrap(err)
 }
 
-// checkNotEmpty returns an error if the bucket may be the wrong one: an erasure would fill it, and leave
-// the records in the right one. The bucket of an owner always has an object, once the first upload is done.
+// checkNotEmpty protects against a misconfigured bucket, where an erasure would appear to succeed
+// while the records survive in the real bucket. After a stream's first upload, the real bucket
+// always contains at least one of its segments.
 func (a *Archive) checkNotEmpty(ctx context.Context, stream evtlog.StreamName) error {
 	f, err := a.Floor(ctx, stream)
 	if err != nil {
 		return err
 	}
-	_, chosenHere := a.chosen.Load(stream)
-	hasDropped := f.NeedsBucket() // the upload then misses these records by itself
+	_, chosenHere := a.ownersChosen.Load(stream)
+	hasDropped := f.NeedsBucket() // in that case the upload itself detects the missing records
 	if f.Owner == 0 || a.isKnownBucket || chosenHere || hasDropped {
 		return nil
 	}
 	list, err := a.list(ctx, stream, evtid.Max, 1)
-	if err != nil || len(list) > 0 {
+	if err != nil {
 		return err
+	}
+	if len(list) > 0 {
+		return nil
 	}
 	return fmt.Errorf("%w: the archive has uploaded %s before, and this bucket has no object of it; "+
 		"give the bucket that your programs use, or if this is the one, let one of them upload first", evtlog.ErrUnreachable, stream)
 }
 
-// removeAll removes the records of a query from the segments that may have ids of the spans. It
-// begins with the newest one, which an upload may soon replace.
+// removeAll removes the records that match q from every segment that overlaps spans. It starts with
+// the newest segment, which a concurrent upload may soon replace.
 func (a *Archive) removeAll(ctx context.Context, stream evtlog.StreamName, f archive.Floor, spans []archive.Span, q segment.Query) (erased int, err error) {
 	list, err := a.listAll(ctx, stream)
 	if err != nil {
@@ -103,23 +111,28 @@ func (a *Archive) removeAll(ctx context.Context, stream evtlog.StreamName, f arc
 	return erased, checkHole(stream, f, spans, evtid.ID{}, end)
 }
 
-// checkHole checks the ids with after < id <= to, which no segment covers. It returns an error if the
-// spans have such an id that should be in the bucket: the missing object could be put back, with the record.
+// checkHole checks the range after < ID <= to, which no segment covers. It fails if a record to be
+// erased should be stored there, because the record would reappear if someone put the missing
+// object back.
 func checkHole(stream evtlog.StreamName, f archive.Floor, spans []archive.Span, after, to evtid.ID) error {
 	hole := archive.Range{After: evtid.Later(after, f.Deleted), To: evtid.Earlier(to, f.Dropped)}
 	for _, part := range tier.Narrow(hole, spans) {
 		if !tier.Covers(f.Lost, part) {
-			return absent(stream, hole.After, hole.To)
+			return missingSegmentError(stream, hole.After, hole.To)
 		}
 	}
 	return nil
 }
 
-// remove rewrites a segment without the records of a query, if it has any, and returns their number.
-func (a *Archive) remove(ctx context.Context, s opened, q segment.Query) (int, error) {
+// remove rewrites a segment without the records that match q, and returns their number. It writes
+// nothing if no record matches.
+func (a *Archive) remove(ctx context.Context, s openSegment, q segment.Query) (int, error) {
 	found, err := s.Read(q)
-	if err != nil || len(found) == 0 {
+	if err != nil {
 		return 0, err
+	}
+	if len(found) == 0 {
+		return 0, nil
 	}
 	records, err := s.Read(segment.Query{To: evtid.Max})
 	if err != nil {

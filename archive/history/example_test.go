@@ -11,7 +11,8 @@ import (
 	"github.com/evtlog/evtlog/evtlogtest"
 )
 
-// A record outlives its archive. examples/history shows the same with a runtime.
+// This example recovers a record from the bucket after its archive was lost. See examples/history
+// for a version that uses the runtime.
 func ExampleArchive_Restore() {
 	ctx := context.Background()
 	dir, _ := os.MkdirTemp("", "bucket")

@@ -23,42 +23,49 @@ import (
 
 // Config configures an [Archive]. Bucket must be set.
 type Config struct {
-	// Bucket is a directory, or a URL: s3://bucket/prefix?endpoint=https://host&region=eu-west-1.
-	// Prefix, endpoint and region are optional; AWS_ENDPOINT_URL and AWS_REGION are their defaults.
-	// Credentials come from the environment, the AWS profile, a web identity, the container or the
-	// instance. The server must have conditional writes. Give each archive a prefix of its own.
+	// Bucket is where the Parquet files are stored: either a directory path, or a URL such as
+	// s3://bucket/prefix?endpoint=https://host&region=eu-west-1. The prefix is optional, but
+	// archives must not share a prefix. The endpoint and region default to AWS_ENDPOINT_URL and
+	// AWS_REGION.
+	//
+	// Credentials come from the environment, the AWS profile, a web identity, or the container's or
+	// instance's role. The S3 server must support conditional writes.
 	Bucket string
-	// UploadEvery is the time between two uploads of a stream. Zero means 10 minutes. The runtime
-	// uploads the first records of a new stream at once.
+	// UploadEvery is the interval at which the runtime uploads each stream. Zero means 10 minutes.
+	// The first records of a new stream are uploaded immediately.
 	UploadEvery time.Duration
-	// Local is the age at which uploaded records leave the archive. Zero means 24 hours.
+	// Local is how long records stay in the underlying archive, measured from the time in their
+	// IDs. Older records are dropped once they have been uploaded, and are then read from the
+	// bucket. Zero means 24 hours.
 	Local time.Duration
 }
 
 const (
-	// segmentBytes is the memory of the records at which a segment is closed.
+	// segmentBytes is the decoded size at which a segment is full.
 	segmentBytes = 32 << 20
-	// parallelStreams is the largest number of streams whose segments are written at the same time. The process
-	// needs memoryPerUpload for each of them, because encoding copies a segment several times.
-	parallelStreams = 4
-	memoryPerUpload = 512 << 20
-	// maxRaces is how often an operation begins again because another process was faster.
-	maxRaces = 50
-	// These limit the memory of all readers together: the records of about 20 stripes, the footers
-	// of about 2,000 full segments, and the row groups that are being decoded.
+	// maxConcurrentUploads limits how many streams are uploaded concurrently. Each upload is
+	// budgeted memoryPerUpload bytes, because encoding copies a segment several times.
+	maxConcurrentUploads = 4
+	memoryPerUpload      = 512 << 20
+	// maxAttempts limits how often an operation is tried when it conflicts with other processes.
+	maxAttempts = 50
+	// Memory limits shared by all readers. They fit about 20 decoded stripes, the footers of about
+	// 2,000 full segments, and the row groups that are being decoded.
 	stripeCacheBytes = 128 << 20
 	footerCacheBytes = 24 << 20
 	decodingBytes    = 32 << 20
-	// These divide the memory of the process. Below 2 GiB, the results replace segmentBytes and stripeCacheBytes.
+	// A segment and the stripe cache may use at most 1/64 and 1/16 of the process's memory. These
+	// limits take effect below 2 GiB.
 	segmentShare     = 64
 	stripeCacheShare = 16
 )
 
-// local is the archive above the bucket.
+// local lets Archive embed the underlying archive without exporting a field.
 type local = archive.Archive
 
-// Archive is an [archive.Archive] that also reads the records in its bucket. Appends never wait for
-// the bucket. It is safe for concurrent use.
+// Archive is an [archive.Archive] that combines an underlying archive, for recent records, with a
+// bucket of Parquet files, for older records. Appends go to the underlying archive and never wait
+// for the bucket. An Archive is safe for concurrent use.
 type Archive struct {
 	local
 	cfg          Config
@@ -66,25 +73,29 @@ type Archive struct {
 	segmentBytes int
 	// isKnownBucket is true if New received a [tier.KnownBucket].
 	isKnownBucket bool
-	// writing has an element for each stream whose segments are being written.
-	writing chan struct{}
-	probed  atomic.Bool
-	// The caches are keyed by the version of an object, and each read lists the objects. So an erasure or
-	// expiry by any process reaches them.
+	// uploadSlots is a semaphore that limits concurrent uploads.
+	uploadSlots chan struct{}
+	// probePassed is true once the store is known to support conditional writes.
+	probePassed atomic.Bool
+	// The caches need no invalidation, even if another process erases or expires records, because
+	// they are keyed by object version and every read lists the current versions.
 	footers *cache[objectstore.Object, *segment.File]
 	stripes *cache[stripeKey, []evtlog.Record]
-	// decoding counts the bytes that readers are decoding.
-	decoding *semaphore.Weighted
-	// uploads has the uploadState of each stream, and usages its last timedUsage.
+	// decodingBudget limits the number of bytes that readers decode concurrently.
+	decodingBudget *semaphore.Weighted
+	// uploads and usages map a stream name to its uploadState and its cachedUsage.
 	uploads, usages sync.Map
-	// chosen has the streams whose owner this process has chosen, at their first upload.
-	chosen sync.Map
+	// ownersChosen is the set of streams for which this process has called chooseOwner.
+	ownersChosen sync.Map
 }
 
 var _ tier.BucketArchive = (*Archive)(nil)
 
-// New puts a bucket below a file or the client of a cluster, which the caller still closes. It
-// sends no request, so it succeeds while the bucket is away; see [Archive.Check].
+// New returns an Archive that extends a, which is an archive file or a Raft client, with the bucket
+// in cfg. The caller remains responsible for closing a.
+//
+// New creates a bucket directory if necessary, but does not contact S3, so it succeeds even if S3
+// is unavailable. Call [Archive.Check] to test the bucket.
 func New(a archive.Archive, cfg Config) (*Archive, error) {
 	if cfg.UploadEvery < 0 || cfg.Local < 0 {
 		return nil, fmt.Errorf("history: UploadEvery is %s and Local is %s; neither may be negative", cfg.UploadEvery, cfg.Local)
@@ -96,32 +107,33 @@ func New(a archive.Archive, cfg Config) (*Archive, error) {
 	cfg.UploadEvery = cmp.Or(cfg.UploadEvery, 10*time.Minute)
 	cfg.Local = cmp.Or(cfg.Local, 24*time.Hour)
 	memory := sysmem.Limit()
-	uploads := min(max(memory/memoryPerUpload, 1), parallelStreams)
+	uploads := min(max(memory/memoryPerUpload, 1), maxConcurrentUploads)
 	known, isKnownBucket := a.(tier.KnownBucket)
 	if isKnownBucket {
 		a = known.Archive
 	}
 	return &Archive{
-		local:         a,
-		cfg:           cfg,
-		store:         store,
-		segmentBytes:  int(min(segmentBytes, memory/segmentShare)),
-		isKnownBucket: isKnownBucket,
-		writing:       make(chan struct{}, uploads),
-		footers:       newCache[objectstore.Object, *segment.File](footerCacheBytes),
-		stripes:       newCache[stripeKey, []evtlog.Record](int(min(stripeCacheBytes, memory/stripeCacheShare))),
-		decoding:      semaphore.NewWeighted(decodingBytes),
+		local:          a,
+		cfg:            cfg,
+		store:          store,
+		segmentBytes:   int(min(segmentBytes, memory/segmentShare)),
+		isKnownBucket:  isKnownBucket,
+		uploadSlots:    make(chan struct{}, uploads),
+		footers:        newCache[objectstore.Object, *segment.File](footerCacheBytes),
+		stripes:        newCache[stripeKey, []evtlog.Record](int(min(stripeCacheBytes, memory/stripeCacheShare))),
+		decodingBudget: semaphore.NewWeighted(decodingBytes),
 	}, nil
 }
 
-// UploadEvery returns the time between two calls of [Archive.Upload] by the runtime.
+// UploadEvery returns the interval at which the runtime calls [Archive.Upload]:
+// [Config.UploadEvery], or its default.
 func (a *Archive) UploadEvery() time.Duration { return a.cfg.UploadEvery }
 
-// Location returns [Config.Bucket].
+// Location returns the bucket's URL or directory path, as given in [Config.Bucket].
 func (a *Archive) Location() string { return a.cfg.Bucket }
 
-// Check writes and deletes a small object, to prove that the credentials work and that the server
-// has conditional writes. The first upload makes the same check.
+// Check verifies that the credentials work and that the bucket supports conditional writes, by
+// writing and deleting a small object. The first upload performs the same check automatically.
 func (a *Archive) Check(ctx context.Context) error { return a.wrap(objectstore.Probe(ctx, a.store)) }
 
 func (a *Archive) wrap(err error) error {
@@ -131,11 +143,11 @@ func (a *Archive) wrap(err error) error {
 	return fmt.Errorf("history: bucket %s: %w", redact.URLs(a.cfg.Bucket), err)
 }
 
-// withFloor calls f with the stream's floor. It calls f again if another process may have caused
-// its error, by changing an object or raising the floor.
+// withFloor calls f with the stream's current floor. If f fails and a concurrent change to an
+// object or to the floor may be the cause, withFloor reloads the floor and retries.
 func (a *Archive) withFloor(ctx context.Context, stream evtlog.StreamName, f func(archive.Floor) error) (failure error) {
 	var before archive.Floor
-	for range maxRaces {
+	for range maxAttempts {
 		now, err := a.Floor(ctx, stream)
 		if err != nil && failure != nil {
 			return failure
@@ -159,41 +171,41 @@ func (a *Archive) withFloor(ctx context.Context, stream evtlog.StreamName, f fun
 // Unwrap returns the archive that was passed to [New].
 func (a *Archive) Unwrap() archive.Archive { return a.local }
 
-// Ping lists one object of the bucket. It returns an error if the bucket is away, absent or denied. It does
-// not use the archive above the bucket.
+// Ping checks that the bucket is readable by listing one object. It returns an error if the bucket
+// is unavailable, does not exist or denies access. Ping does not check the underlying archive.
 func (a *Archive) Ping(ctx context.Context) error {
 	_, err := a.store.List(ctx, "", "", 1)
 	return a.wrap(err)
 }
 
-// Ids do not show which archive has written a segment: two archives can have the same id, and one whose records have
-// expired has passed through every older id. So each segment repeats its [archive.Floor.Owner].
-
-// chooseOwner stores a random owner before the first upload. Another process may be faster, so it
-// returns the error that makes withFloor read the floor again.
+// chooseOwner stores a random [archive.Floor.Owner] before a stream's first upload. Another process
+// may have stored an owner first, so on success chooseOwner returns ErrChanged to make withFloor
+// reload the floor.
 func (a *Archive) chooseOwner(ctx context.Context, stream evtlog.StreamName) error {
-	a.chosen.Store(stream, true)
+	a.ownersChosen.Store(stream, true)
 	if err := a.Drop(ctx, stream, archive.Floor{Owner: rand.Uint64()}); err != nil {
 		return err
 	}
 	return objectstore.ErrChanged
 }
 
-// checkOwner returns an error if another archive has written a segment.
-func checkOwner(s opened, f archive.Floor) error {
+// checkOwner returns an error if the segment was written by another archive. Record IDs cannot
+// reveal this, because two archives can contain the same ID, and an archive cannot check IDs that
+// have expired.
+func checkOwner(s openSegment, f archive.Floor) error {
 	if s.Owner == f.Owner {
 		return nil
 	}
-	next := "connect the right bucket, or choose another prefix; to replace that archive, restore into an empty one"
+	remedy := "connect the right bucket, or choose another prefix; to replace that archive, restore into an empty one"
 	if f.Owner == 0 {
-		next = "choose another prefix; only if that archive is lost and this one replaces it, run evtlog restore"
+		remedy = "choose another prefix; only if that archive is lost and this one replaces it, run evtlog restore"
 	}
-	return &foreignError{name: s.Name, next: next}
+	return &wrongOwnerError{name: s.Name, remedy: remedy}
 }
 
-// foreignError names a segment of another archive, and the next step.
-type foreignError struct{ name, next string }
+// wrongOwnerError reports a segment that belongs to another archive.
+type wrongOwnerError struct{ name, remedy string }
 
-func (e *foreignError) Error() string { return e.name + " is another archive's; " + e.next }
+func (e *wrongOwnerError) Error() string { return e.name + " is another archive's; " + e.remedy }
 
-func (e *foreignError) Unwrap() error { return evtlog.ErrUnreachable }
+func (e *wrongOwnerError) Unwrap() error { return evtlog.ErrUnreachable }

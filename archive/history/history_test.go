@@ -40,11 +40,12 @@ func check(err error) {
 	}
 }
 
-// id is that of the n-th record. Records are a second apart, so that a key has many spans.
+// id returns the ID of the n-th record. Records are one second apart.
 func id(n int) evtid.ID { return archivetest.ID(n * 1000) }
 
-// world is an archive over gofakes3 whose segments hold about 50 records.
-type world struct {
+// A fixture is an Archive on a fake S3 server, with segments of about 50 records. want holds the
+// records that reads should return.
+type fixture struct {
 	*Archive
 	t    *testing.T
 	ctx  context.Context
@@ -52,16 +53,16 @@ type world struct {
 	want []evtlog.Record
 }
 
-func newWorld(t *testing.T) *world {
+func newFixture(t *testing.T) *fixture {
 	t.Parallel()
-	w := &world{t: t, ctx: t.Context(), s3: s3test.Start()}
+	w := &fixture{t: t, ctx: t.Context(), s3: s3test.Start()}
 	t.Cleanup(w.s3.Close)
-	w.Archive = w.over(archivetest.NewMemory())
+	w.Archive = w.newArchive(archivetest.NewMemory())
 	return w
 }
 
-// over returns the archive of another process with the same bucket.
-func (w *world) over(local archive.Archive) *Archive {
+// newArchive returns a new Archive on the same bucket, as another process would open it.
+func (w *fixture) newArchive(local archive.Archive) *Archive {
 	a := must(New(local, Config{Bucket: w.s3.URL, UploadEvery: time.Hour}))
 	a.segmentBytes = 6000
 	return a
@@ -71,7 +72,7 @@ func event(n int) []evtlog.Field {
 	return []evtlog.Field{evtlog.F("key", fmt.Sprint("k", n%13)), evtlog.F("data", fmt.Sprintf(`{"n":%d}`, n))}
 }
 
-func (w *world) add(from, to int) {
+func (w *fixture) add(from, to int) {
 	var records []evtlog.Record
 	for n := from; n <= to; n++ {
 		records = append(records, evtlog.Record{ID: id(n), Fields: event(n)})
@@ -80,14 +81,14 @@ func (w *world) add(from, to int) {
 	w.want = append(w.want, records...)
 }
 
-// move uploads everything, and drops the records through old.
-func (w *world) move(old evtid.ID) error {
+// moveToBucket uploads everything, and drops the records through old.
+func (w *fixture) moveToBucket(old evtid.ID) error {
 	return w.uploadAndDrop(w.ctx, stream, must(w.Watermark(w.ctx, stream)), old)
 }
 
-func (w *world) floor() archive.Floor { return must(w.Floor(w.ctx, stream)) }
+func (w *fixture) floor() archive.Floor { return must(w.Floor(w.ctx, stream)) }
 
-func (w *world) forget(gone func(evtlog.Record) bool) { w.want = slices.DeleteFunc(w.want, gone) }
+func (w *fixture) forget(gone func(evtlog.Record) bool) { w.want = slices.DeleteFunc(w.want, gone) }
 
 func all(records iter.Seq2[evtlog.Record, error]) (got []evtlog.Record, err error) {
 	for r, err := range records {
@@ -99,9 +100,11 @@ func all(records iter.Seq2[evtlog.Record, error]) (got []evtlog.Record, err erro
 	return got, nil
 }
 
-func (w *world) read(r archive.Range) ([]evtlog.Record, error) { return all(w.Read(w.ctx, stream, r)) }
+func (w *fixture) read(r archive.Range) ([]evtlog.Record, error) {
+	return all(w.Read(w.ctx, stream, r))
+}
 
-func (w *world) compare(r archive.Range, got []evtlog.Record, err error) {
+func (w *fixture) compare(r archive.Range, got []evtlog.Record, err error) {
 	w.t.Helper()
 	want := slices.DeleteFunc(slices.Clone(w.want), func(rec evtlog.Record) bool {
 		return !r.After.Less(rec.ID) || !r.To.IsZero() && r.To.Less(rec.ID) || r.Key != "" && rec.Key() != r.Key
@@ -114,8 +117,8 @@ func (w *world) compare(r archive.Range, got []evtlog.Record, err error) {
 	}
 }
 
-// exact reads a range in both directions, whole and by key.
-func (w *world) exact(after, to evtid.ID) {
+// checkRange compares a range with want, in both directions, with and without a key.
+func (w *fixture) checkRange(after, to evtid.ID) {
 	w.t.Helper()
 	for _, r := range []archive.Range{{}, {Reverse: true}, {Key: "k3"}, {Key: "k4", Reverse: true}} {
 		r.After, r.To = after, to
@@ -124,15 +127,15 @@ func (w *world) exact(after, to evtid.ID) {
 	}
 }
 
-func (w *world) whole() {
+func (w *fixture) checkAll() {
 	w.t.Helper()
-	w.exact(evtid.ID{}, evtid.ID{})
+	w.checkRange(evtid.ID{}, evtid.ID{})
 }
 
 // restore replaces the archive by an empty one, and restores it twice.
-func (w *world) restore() {
+func (w *fixture) restore() {
 	w.t.Helper()
-	w.Archive = w.over(archivetest.NewMemory())
+	w.Archive = w.newArchive(archivetest.NewMemory())
 	for range 2 {
 		if n, err := w.Restore(w.ctx, stream); err != nil || n != len(w.want) {
 			w.t.Fatalf("restored %d records, %v; want %d", n, err, len(w.want))
@@ -140,29 +143,30 @@ func (w *world) restore() {
 	}
 }
 
-func (w *world) requests(f func()) int64 {
+func (w *fixture) requests(f func()) int64 {
 	before := w.s3.Requests.Load()
 	f()
 	return w.s3.Requests.Load() - before
 }
 
-func (w *world) fails(err error, text string) {
+func (w *fixture) wantError(err error, text string) {
 	w.t.Helper()
 	if err == nil || !strings.Contains(err.Error(), text) {
 		w.t.Fatalf("error %v; want one with %q", err, text)
 	}
 }
 
-// cold moves a stream to the bucket before each read that can begin, and before each count.
-type cold struct{ *Archive }
+// coldArchive moves all records to the bucket before each count, and before each read that does not
+// have to wait.
+type coldArchive struct{ *Archive }
 
-func (c cold) Count(ctx context.Context, s evtlog.StreamName, cuts []evtid.ID) ([]archive.Count, error) {
+func (c coldArchive) Count(ctx context.Context, s evtlog.StreamName, cuts []evtid.ID) ([]archive.Count, error) {
 	w := must(c.Watermark(ctx, s))
 	check(c.uploadAndDrop(ctx, s, w, w))
 	return c.Archive.Count(ctx, s, cuts)
 }
 
-func (c cold) Read(ctx context.Context, s evtlog.StreamName, r archive.Range) iter.Seq2[evtlog.Record, error] {
+func (c coldArchive) Read(ctx context.Context, s evtlog.StreamName, r archive.Range) iter.Seq2[evtlog.Record, error] {
 	if w, err := c.Watermark(ctx, s); err == nil && !w.Less(r.AtLeast) {
 		check(c.uploadAndDrop(context.WithoutCancel(ctx), s, w, w))
 	}
@@ -170,32 +174,32 @@ func (c cold) Read(ctx context.Context, s evtlog.StreamName, r archive.Range) it
 }
 
 func TestConformanceFromTheBucket(t *testing.T) {
-	w := newWorld(t)
+	w := newFixture(t)
 	w.segmentBytes = 64 << 10
-	archivetest.Conformance(t, func(*testing.T) archive.Archive { return cold{w.Archive} })
+	archivetest.Conformance(t, func(*testing.T) archive.Archive { return coldArchive{w.Archive} })
 }
 
 func TestRangesCrossBucketAndArchive(t *testing.T) {
-	w := newWorld(t)
+	w := newFixture(t)
 	for n := 0; n < 300; n += 30 {
 		w.add(n+1, n+30)
-		check(w.move(id(n*2/3 + 1)))
+		check(w.moveToBucket(id(n*2/3 + 1)))
 	}
 	if f := w.floor(); f.Dropped != id(181) {
 		t.Fatalf("floor %+v", f)
 	}
-	w.whole()
+	w.checkAll()
 	for range 10 {
 		from := 1 + rand.IntN(250)
-		w.exact(id(from), id(from+1+rand.IntN(100)).Prev())
+		w.checkRange(id(from), id(from+1+rand.IntN(100)).Prev())
 	}
 }
 
-func TestRequests(t *testing.T) {
-	w := newWorld(t)
+func TestOperationsMakeFewBucketRequests(t *testing.T) {
+	w := newFixture(t)
 	w.add(1, 200)
 	check(w.Drop(w.ctx, stream, archive.Floor{Deleted: id(1).Next()}))
-	check(w.move(id(150)))
+	check(w.moveToBucket(id(150)))
 	w.cfg.UploadEvery = time.Nanosecond
 	must(w.Usage(w.ctx, stream))
 	for _, c := range []struct {
@@ -205,7 +209,7 @@ func TestRequests(t *testing.T) {
 	}{
 		{"an idle stream whose records age", 0, func() {
 			check(w.Drop(w.ctx, stream, archive.Floor{Deleted: id(2).Prev()}))
-			check(w.move(id(151).Prev()))
+			check(w.moveToBucket(id(151).Prev()))
 		}},
 		{"the usage again", 0, func() { must(w.Usage(w.ctx, stream)) }},
 		{"a new key", 0, func() { must(w.read(archive.Range{Key: "new", Reverse: true})) }},
@@ -218,50 +222,50 @@ func TestRequests(t *testing.T) {
 	}
 }
 
-func TestProcessesRace(t *testing.T) {
-	w := newWorld(t)
+func TestConcurrentUploadsAndErasuresLoseNothing(t *testing.T) {
+	w := newFixture(t)
 	for n := 0; n < 210; n += 70 {
 		w.add(n+1, n+70)
 		var group sync.WaitGroup
 		for range 3 {
-			group.Go(func() { check(w.over(w.local).Upload(w.ctx, stream)) })
+			group.Go(func() { check(w.newArchive(w.local).Upload(w.ctx, stream)) })
 		}
 		must(w.Erase(w.ctx, stream, "k3"))
 		w.forget(func(r evtlog.Record) bool { return r.Key() == "k3" })
-		w.whole()
+		w.checkAll()
 		group.Wait()
 	}
 	w.restore()
-	w.whole()
+	w.checkAll()
 }
 
-// crashing applies each write, and loses its reply.
-type crashing struct{ objectstore.Store }
+// crashingStore performs each write but reports a failure.
+type crashingStore struct{ objectstore.Store }
 
 var errCrash = errors.New("crash")
 
-func (c crashing) Put(ctx context.Context, o objectstore.Object, data []byte) error {
+func (c crashingStore) Put(ctx context.Context, o objectstore.Object, data []byte) error {
 	return errors.Join(errCrash, c.Store.Put(ctx, o, data))
 }
 
-func (c crashing) Delete(ctx context.Context, name string) error {
+func (c crashingStore) Delete(ctx context.Context, name string) error {
 	return errors.Join(errCrash, c.Store.Delete(ctx, name))
 }
 
-func TestACrashAfterEachWrite(t *testing.T) {
-	w := newWorld(t)
+func TestOperationsResumeAfterCrashAtEachWrite(t *testing.T) {
+	w := newFixture(t)
 	repeat := func(do func(*Archive) error) {
 		for crashes := 0; ; crashes++ {
-			a := w.over(w.local)
-			a.store = crashing{a.store}
-			a.probed.Store(true)
+			a := w.newArchive(w.local)
+			a.store = crashingStore{a.store}
+			a.probePassed.Store(true)
 			if err := do(a); err == nil && crashes > 1 {
 				break
 			} else if err == nil || crashes > 20 {
 				t.Fatalf("after %d crashes: %v", crashes, err)
 			}
 		}
-		w.whole()
+		w.checkAll()
 	}
 	w.add(1, 220)
 	repeat(func(a *Archive) error { return a.Upload(w.ctx, stream) })
@@ -276,7 +280,7 @@ func TestACrashAfterEachWrite(t *testing.T) {
 	}
 	w.add(221, 230)
 	check(w.Upload(w.ctx, stream))
-	w.whole()
+	w.checkAll()
 }
 
 func TestNothingIsDroppedWhileTheBucketFails(t *testing.T) {
@@ -291,25 +295,25 @@ func TestNothingIsDroppedWhileTheBucketFails(t *testing.T) {
 		"ignores If-None-Match": ignore("If-None-Match"),
 	} {
 		t.Run(text, func(t *testing.T) {
-			w := newWorld(t)
+			w := newFixture(t)
 			w.add(1, 20)
 			w.s3.Fail(fault)
-			w.fails(w.Upload(w.ctx, stream), text)
+			w.wantError(w.Upload(w.ctx, stream), text)
 			if !w.floor().Dropped.IsZero() {
 				t.Fatal("records were dropped")
 			}
-			w.whole()
+			w.checkAll()
 			w.s3.Fail(nil)
 			check(w.Upload(w.ctx, stream))
 			w.s3.Fail(s3test.Denied)
 			_, err := w.read(archive.Range{})
-			w.fails(err, "check the credentials")
+			w.wantError(err, "check the credentials")
 		})
 	}
 }
 
-// damage flips a bit in the records of the segment with an id.
-func (w *world) damage(id evtid.ID) opened {
+// damage flips a bit in the records of the segment with an ID.
+func (w *fixture) damage(id evtid.ID) openSegment {
 	s := must(w.find(w.ctx, stream, w.floor(), id))
 	data := must(w.store.Get(w.ctx, s.Object, 0, s.Size))
 	data[40] ^= 1
@@ -317,12 +321,12 @@ func (w *world) damage(id evtid.ID) opened {
 	return s
 }
 
-func TestADamagedObjectIsUploadedAgainOnceItIsDeleted(t *testing.T) {
-	w := newWorld(t)
+func TestDamagedObjectIsUploadedAgainAfterDeletion(t *testing.T) {
+	w := newFixture(t)
 	w.add(1, 160)
-	check(w.move(evtid.ID{}))
+	check(w.moveToBucket(evtid.ID{}))
 	s := w.damage(id(75))
-	w.fails(w.Upload(w.ctx, stream), s.Name+" is damaged")
+	w.wantError(w.Upload(w.ctx, stream), s.Name+" is damaged")
 	if f := w.floor(); f.Dropped != s.Prev {
 		t.Fatalf("dropped through %s; the damage begins after %s", f.Dropped, s.Prev)
 	}
@@ -330,14 +334,14 @@ func TestADamagedObjectIsUploadedAgainOnceItIsDeleted(t *testing.T) {
 	must(w.Restore(w.ctx, stream))
 	check(w.Upload(w.ctx, stream))
 	w.restore()
-	w.whole()
+	w.checkAll()
 }
 
-func TestALostObjectBecomesAStoredGap(t *testing.T) {
+func TestRestoreRecordsMissingObjectAsGap(t *testing.T) {
 	t.Parallel()
 	for _, n := range []int{1, 75, 160} {
 		t.Run(fmt.Sprint("record ", n), func(t *testing.T) {
-			w := newWorld(t)
+			w := newFixture(t)
 			w.add(1, 160)
 			check(w.Upload(w.ctx, stream))
 			s := w.damage(id(n))
@@ -367,33 +371,33 @@ func TestALostObjectBecomesAStoredGap(t *testing.T) {
 			w.forget(func(r evtlog.Record) bool { return s.Prev.Less(r.ID) && !s.Last.Less(r.ID) })
 			w.restore()
 			wantGap()
-			w.exact(s.Last, evtid.ID{})
+			w.checkRange(s.Last, evtid.ID{})
 		})
 	}
 }
 
 func TestAnotherArchiveDoesNotWriteIntoTheBucket(t *testing.T) {
-	w := newWorld(t)
+	w := newFixture(t)
 	w.add(1, 20)
 	check(w.Upload(w.ctx, stream))
-	other := w.over(archivetest.NewMemory())
+	other := w.newArchive(archivetest.NewMemory())
 	must(other.Append(w.ctx, stream, evtid.ID{}, archivetest.Records(1, 5)))
-	w.fails(other.Upload(w.ctx, stream), "another prefix")
+	w.wantError(other.Upload(w.ctx, stream), "another prefix")
 	_, err := other.Restore(w.ctx, stream)
-	w.fails(err, "restore into an empty one")
+	w.wantError(err, "restore into an empty one")
 
 	// An empty archive that was started before its restore.
-	w.Archive = w.over(archivetest.NewMemory())
+	w.Archive = w.newArchive(archivetest.NewMemory())
 	w.add(21, 30)
-	w.fails(w.Upload(w.ctx, stream), "evtlog restore")
+	w.wantError(w.Upload(w.ctx, stream), "evtlog restore")
 	must(w.Restore(w.ctx, stream))
 	check(w.Upload(w.ctx, stream))
-	w.whole()
+	w.checkAll()
 
-	w.fails(must(New(w.local, Config{Bucket: t.TempDir()})).Upload(w.ctx, stream), "connect the right bucket")
+	w.wantError(must(New(w.local, Config{Bucket: t.TempDir()})).Upload(w.ctx, stream), "connect the right bucket")
 }
 
-func TestALongNameFitsADirectory(t *testing.T) {
+func TestDirectoryBucketSupportsLongStreamNames(t *testing.T) {
 	t.Parallel()
 	name := evtlog.StreamName(strings.Repeat("я", 64) + "/" + strings.Repeat("A", 100))
 	ctx, dir := t.Context(), t.TempDir()
@@ -413,7 +417,7 @@ func TestALongNameFitsADirectory(t *testing.T) {
 func TestOpenNeedsTheBucketThatHasTheOlderRecords(t *testing.T) {
 	s := newSystem(t)
 	s.coldKeys()
-	other := &world{t: t, ctx: s.ctx, Archive: must(New(archivetest.NewMemory(), Config{Bucket: t.TempDir()}))}
+	other := &fixture{t: t, ctx: s.ctx, Archive: must(New(archivetest.NewMemory(), Config{Bucket: t.TempDir()}))}
 	other.add(1, 170)
 	check(other.Upload(s.ctx, stream))
 	empty := must(New(s.local, Config{Bucket: t.TempDir()}))
@@ -434,69 +438,69 @@ func TestOpenNeedsTheBucketThatHasTheOlderRecords(t *testing.T) {
 	s.append(1)
 	check(s.orders.Close(s.ctx))
 
-	must(empty.Restore(s.ctx, stream)) // the operator gives the records up
-	must(s.process().Open(s.ctx, runtime.StreamConfig{Name: stream, Archive: empty}))
+	must(empty.Restore(s.ctx, stream)) // the operator accepts the loss
+	must(s.startRuntime().Open(s.ctx, runtime.StreamConfig{Name: stream, Archive: empty}))
 }
 
-func TestASecondArchiveChangesNoObject(t *testing.T) {
+func TestSecondArchiveCannotModifyObjects(t *testing.T) {
 	t.Parallel()
-	for name, prepare := range map[string]func(*world){
-		"it has the same ids":      func(*world) {},
-		"its records have expired": func(w *world) { check(w.Drop(w.ctx, stream, archive.Floor{Deleted: id(130)})) },
-		"it had another bucket": func(w *world) {
+	for name, prepare := range map[string]func(*fixture){
+		"it has the same ids":      func(*fixture) {},
+		"its records have expired": func(w *fixture) { check(w.Drop(w.ctx, stream, archive.Floor{Deleted: id(130)})) },
+		"it had another bucket": func(w *fixture) {
 			check(must(New(w.local, Config{Bucket: w.t.TempDir()})).uploadAndDrop(w.ctx, stream, id(140), evtid.ID{}))
 			_, err := w.Restore(w.ctx, stream)
-			w.fails(err, "restore into an empty one")
+			w.wantError(err, "restore into an empty one")
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			w := newWorld(t)
+			w := newFixture(t)
 			w.add(1, 120)
 			check(w.Upload(w.ctx, stream))
-			second := &world{t: t, ctx: w.ctx, Archive: w.over(archivetest.NewMemory())}
+			second := &fixture{t: t, ctx: w.ctx, Archive: w.newArchive(archivetest.NewMemory())}
 			second.add(1, 140)
 			prepare(second)
 			objects, dropped := must(w.listAll(w.ctx, stream)), second.floor().Dropped
 
-			w.fails(second.Upload(w.ctx, stream), "another archive's")
+			w.wantError(second.Upload(w.ctx, stream), "another archive's")
 			_, err := second.Erase(w.ctx, stream, "k3")
-			w.fails(err, "another archive's")
+			w.wantError(err, "another archive's")
 			if !slices.Equal(objects, must(w.listAll(w.ctx, stream))) || second.floor().Dropped != dropped {
 				t.Fatal("objects have changed, or records were dropped")
 			}
 			w.add(121, 125)
 			check(w.Upload(w.ctx, stream))
-			w.whole()
+			w.checkAll()
 		})
 	}
 }
 
 // The archive has dropped nothing yet, so it could fill the wrong bucket.
 func TestErasureRejectsAWrongEmptyBucket(t *testing.T) {
-	w := newWorld(t)
+	w := newFixture(t)
 	w.add(1, 120)
 	check(w.uploadAndDrop(w.ctx, stream, id(120), evtid.ID{}))
 	wrong := must(New(w.local, Config{Bucket: t.TempDir()}))
 	for _, keys := range [][]string{{"k3"}, nil} { // a deletion checks its bucket without keys
 		_, err := wrong.Erase(w.ctx, stream, keys...)
-		w.fails(err, "give the bucket that your programs use")
+		w.wantError(err, "give the bucket that your programs use")
 	}
 	if len(must(wrong.listAll(w.ctx, stream))) > 0 || !w.floor().Dropped.IsZero() {
 		t.Fatal("records have moved to the wrong bucket")
 	}
-	w.whole()
+	w.checkAll()
 
-	check(wrong.Upload(w.ctx, stream)) // the programs have changed to it
+	check(wrong.Upload(w.ctx, stream)) // the application has switched to this bucket
 	if must(wrong.Erase(w.ctx, stream, "k3")) == 0 {
 		t.Error("nothing was erased")
 	}
 }
 
-func TestCompactRemovesARecordErasedFromTheMiddleOfACommit(t *testing.T) {
-	w, path := newWorld(t), filepath.Join(t.TempDir(), "archive.db")
+func TestCompactRemovesErasedRecordThatSharedABlock(t *testing.T) {
+	w, path := newFixture(t), filepath.Join(t.TempDir(), "archive.db")
 	file := must(filestore.Open(path))
 	defer file.Close()
-	w.Archive = w.over(file)
+	w.Archive = w.newArchive(file)
 	w.add(1, 3)
 	inFile := func() bool { return bytes.Contains(must(os.ReadFile(path)), []byte(`{"n":1}`)) }
 	before := inFile()

@@ -5,27 +5,27 @@ import (
 	"errors"
 	"iter"
 	"slices"
-	"sync"
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
-	"github.com/evtlog/evtlog/internal/storage/segment"
 	"github.com/evtlog/evtlog/internal/storage/tier"
 )
 
-// A read of the bucket works in rounds. A round lists the segments that have the next ids,
-// and yields the records of their stripes (stripe.go), while the next ones are fetched.
+// A read uses the underlying archive until that reports dropped records, and fetches those from the
+// bucket in rounds. Each round lists the segments (Parquet files) that contain the next IDs, and
+// yields their records one stripe at a time while later stripes are prefetched. See segment.Stripe.
 
-// spansPerRound is the number of a key's spans that share a listing.
+// spansPerRound is the number of key index spans that one round of a read by key handles.
 const spansPerRound = 1024
 
-// Read implements [archive.Archive]. It asks the archive, and the bucket for the records that the
-// archive has dropped. A damaged object ends it with [archive.ErrCorrupt]. One that is absent or
-// another archive's ends it with [evtlog.ErrUnreachable].
+// Read yields the records in r, as specified by [archive.Archive]. It reads recent records from the
+// underlying archive, and older records from the bucket. The read fails with [archive.ErrCorrupt]
+// if an object is damaged, and with [evtlog.ErrUnreachable] if an object is missing or belongs to
+// another archive.
 func (a *Archive) Read(ctx context.Context, stream evtlog.StreamName, r archive.Range) iter.Seq2[evtlog.Record, error] {
 	return func(yield func(evtlog.Record, error) bool) {
-		read := reading{Archive: a, stream: stream, rest: r, yield: yield}
+		read := reader{Archive: a, stream: stream, rest: r, yield: yield}
 		for !read.done {
 			err := read.fromArchive(ctx)
 			if below, ok := errors.AsType[*archive.FloorError](err); ok {
@@ -39,21 +39,20 @@ func (a *Archive) Read(ctx context.Context, stream evtlog.StreamName, r archive.
 	}
 }
 
-// reading is one call of Read.
-type reading struct {
+// A reader holds the state of one call of Read. rest is the range that remains to be read.
+type reader struct {
 	*Archive
-	stream evtlog.StreamName
-	rest   archive.Range
-	yield  func(evtlog.Record, error) bool
-	done   bool
-	// passed is what the read has got from the bucket so far.
-	passed progress
+	stream   evtlog.StreamName
+	rest     archive.Range
+	yield    func(evtlog.Record, error) bool
+	done     bool
+	progress progress
 }
 
-// advance notes that the records with after < id <= to were read.
-func (r *reading) advance(after, to evtid.ID) { r.rest, r.done = r.rest.Rest(after, to) }
+// advance removes the IDs with after < ID <= to from the remaining range.
+func (r *reader) advance(after, to evtid.ID) { r.rest, r.done = r.rest.Rest(after, to) }
 
-func (r *reading) fromArchive(ctx context.Context) error {
+func (r *reader) fromArchive(ctx context.Context) error {
 	for rec, err := range r.local.Read(ctx, r.stream, r.rest) {
 		if err != nil {
 			return err
@@ -67,8 +66,9 @@ func (r *reading) fromArchive(ctx context.Context) error {
 	return nil
 }
 
-// fromBucket yields the records of one round. The archive has none at or below dropped.
-func (r *reading) fromBucket(ctx context.Context, dropped evtid.ID) error {
+// fromBucket performs one round for the remaining IDs at or below dropped, which have left the
+// underlying archive.
+func (r *reader) fromBucket(ctx context.Context, dropped evtid.ID) error {
 	if r.rest.To.IsZero() {
 		w, err := r.Watermark(ctx, r.stream)
 		if err != nil {
@@ -81,7 +81,7 @@ func (r *reading) fromBucket(ctx context.Context, dropped evtid.ID) error {
 		f.Dropped = f.Deleted
 		ids, end := tier.Clip(r.stream, f, cold)
 		if ids.After.Less(ids.To) {
-			return r.round(ctx, f, ids)
+			return r.readRound(ctx, f, ids)
 		}
 		if end == nil {
 			r.advance(cold.After, evtid.Later(cold.To, f.Deleted))
@@ -90,9 +90,10 @@ func (r *reading) fromBucket(ctx context.Context, dropped evtid.ID) error {
 	})
 }
 
-// round yields the first records of a range that lies in the bucket, and has no gap.
-func (r *reading) round(ctx context.Context, f archive.Floor, ids archive.Range) error {
-	wanted, err := r.wanted(ctx, ids)
+// readRound yields the first records of ids, a range that lies in the bucket and contains no
+// deleted or lost IDs.
+func (r *reader) readRound(ctx context.Context, f archive.Floor, ids archive.Range) error {
+	wanted, err := r.candidateRanges(ctx, ids)
 	if err != nil {
 		return err
 	}
@@ -100,36 +101,39 @@ func (r *reading) round(ctx context.Context, f archive.Floor, ids archive.Range)
 		r.advance(ids.After, ids.To)
 		return nil
 	}
-	visits, err := r.visits(ctx, wanted)
+	scans, err := r.planScans(ctx, wanted)
 	if err != nil {
 		return r.wrap(err)
 	}
 	ahead := newReadAhead(ctx, r.depth)
 	defer ahead.stop()
-	parts := r.parts(ctx, f, ids, prefetch(ahead, each(visits), func(ctx context.Context, v visit) {
-		if v.exists() {
-			_, _ = r.openCached(ctx, f, v.listed)
+	parts := r.parts(ctx, f, ids, prefetch(ahead, each(scans), func(ctx context.Context, scan segmentScan) {
+		if scan.exists() {
+			_, _ = r.openCached(ctx, f, scan.listedSegment)
 		}
 	}))
-	for p, err := range prefetch(ahead, parts, func(ctx context.Context, p part) { _, _ = r.load(ctx, p) }) {
-		if err == nil {
-			err = r.yieldPart(ctx, p)
-		}
-		if err != nil || r.done {
+	for p, err := range prefetch(ahead, parts, func(ctx context.Context, p stripePart) { _, _ = r.loadStripe(ctx, p) }) {
+		if err != nil {
 			return r.wrap(err)
+		}
+		if err := r.yieldPart(ctx, p); err != nil {
+			return r.wrap(err)
+		}
+		if r.done {
+			return nil
 		}
 	}
 	return nil
 }
 
-// wanted returns the first parts of a range that may have its records, in its direction. Many reads
-// want one record, so the first round asks for one.
-func (r *reading) wanted(ctx context.Context, ids archive.Range) ([]archive.Range, error) {
+// candidateRanges returns the next subranges of ids that may contain matching records, in read
+// order. Many reads by key need only one record, so the first round looks up only one span.
+func (r *reader) candidateRanges(ctx context.Context, ids archive.Range) ([]archive.Range, error) {
 	if ids.Key == "" {
 		return []archive.Range{ids}, nil
 	}
 	limit := spansPerRound
-	if r.passed.parts == 0 {
+	if r.progress.parts == 0 {
 		limit = 1
 	}
 	ids.AtLeast = ids.To
@@ -141,45 +145,47 @@ func (r *reading) wanted(ctx context.Context, ids archive.Range) ([]archive.Rang
 	return wanted, err
 }
 
-// visits returns the segments of a round. Without a key a round has one, and so has the first round.
-func (r *reading) visits(ctx context.Context, wanted []archive.Range) ([]visit, error) {
-	if r.rest.Key == "" || r.passed.parts == 0 {
-		return r.visitFirst(ctx, r.stream, wanted[0])
+// planScans returns the segments to read in this round. Only a read by key that is past its first
+// round reads more than one segment per round.
+func (r *reader) planScans(ctx context.Context, wanted []archive.Range) ([]segmentScan, error) {
+	if r.rest.Key == "" || r.progress.parts == 0 {
+		return r.planFirstScan(ctx, r.stream, wanted[0])
 	}
-	return r.visitAll(ctx, r.stream, wanted)
+	return r.planAllScans(ctx, r.stream, wanted)
 }
 
-func (r *reading) depth() int { return r.passed.depth(r.rest.Key != "") }
+func (r *reader) depth() int { return r.progress.depth(r.rest.Key != "") }
 
 // maxListing is the number of objects that S3 lists in one reply.
 const maxListing = 1000
 
-// visit is a segment, and the ids that a read expects in it. Only its footer shows whether it has them.
-type visit struct {
-	// listed is zero if the ids lie below all segments.
-	listed
-	// wanted is not empty, and in the direction of the read.
+// A segmentScan pairs a segment with the IDs that a read expects to find there, judging by the
+// listing. Only the segment's footer can confirm that it covers them.
+type segmentScan struct {
+	// listedSegment is zero if the IDs precede all segments.
+	listedSegment
+	// wanted holds at least one range, in read order.
 	wanted []archive.Range
 }
 
-func (v visit) exists() bool { return v.Name != "" }
+func (scan segmentScan) exists() bool { return scan.Name != "" }
 
-// ids returns the range from the first to the last wanted id.
-func (v visit) ids() archive.Range {
-	ids, last := v.wanted[0], v.wanted[len(v.wanted)-1]
+// ids returns the range from the first to the last wanted ID.
+func (scan segmentScan) ids() archive.Range {
+	ids, last := scan.wanted[0], scan.wanted[len(scan.wanted)-1]
 	ids.After, ids.To = evtid.Earlier(ids.After, last.After), evtid.Later(ids.To, last.To)
 	return ids
 }
 
-// wants reports whether a wanted id lies in a range.
-func (v visit) wants(r archive.Range) bool {
-	return slices.ContainsFunc(v.wanted, func(w archive.Range) bool {
+// wants reports whether any wanted range overlaps r.
+func (scan segmentScan) wants(r archive.Range) bool {
+	return slices.ContainsFunc(scan.wanted, func(w archive.Range) bool {
 		both := overlap(w, r.After, r.To)
 		return both.After.Less(both.To)
 	})
 }
 
-// firstID returns the id with which the read of a range begins.
+// firstID returns the ID with which the read of a range begins.
 func firstID(r archive.Range) evtid.ID {
 	if r.Reverse {
 		return r.To
@@ -187,19 +193,20 @@ func firstID(r archive.Range) evtid.ID {
 	return r.After.Next()
 }
 
-// visitFirst returns the visit for the beginning of a range.
-func (a *Archive) visitFirst(ctx context.Context, stream evtlog.StreamName, wanted archive.Range) ([]visit, error) {
+// planFirstScan returns the scan of the segment in which a read of wanted starts.
+func (a *Archive) planFirstScan(ctx context.Context, stream evtlog.StreamName, wanted archive.Range) ([]segmentScan, error) {
 	list, err := a.list(ctx, stream, firstID(wanted), 1)
-	v := visit{wanted: []archive.Range{wanted}}
+	scan := segmentScan{wanted: []archive.Range{wanted}}
 	if len(list) > 0 {
-		v.listed = list[len(list)-1]
+		scan.listedSegment = list[len(list)-1]
 	}
-	return []visit{v}, err
+	return []segmentScan{scan}, err
 }
 
-// visitAll returns the visits for ranges, which are in the direction of their read. A bucket is
-// listed newest first, and each listing begins at the newest id that still lacks its segment.
-func (a *Archive) visitAll(ctx context.Context, stream evtlog.StreamName, wanted []archive.Range) (visits []visit, err error) {
+// planAllScans returns the scans that cover wanted. Both are in read order. A bucket can only be
+// listed newest first, so each listing starts at the newest ID that has not been assigned to a
+// segment yet.
+func (a *Archive) planAllScans(ctx context.Context, stream evtlog.StreamName, wanted []archive.Range) (scans []segmentScan, err error) {
 	limit := min(16*len(wanted), maxListing)
 	rest := slices.Clone(wanted)
 	slices.SortFunc(rest, func(a, b archive.Range) int { return b.To.Compare(a.To) })
@@ -209,35 +216,37 @@ func (a *Archive) visitAll(ctx context.Context, stream evtlog.StreamName, wanted
 			return nil, err
 		}
 		if len(list) == 0 {
-			list = []listed{{}}
+			list = []listedSegment{{}}
 		}
-		var found []visit
-		found, rest = visitsOf(list, rest)
-		visits = append(visits, found...)
+		var found []segmentScan
+		found, rest = assignRanges(list, rest)
+		scans = append(scans, found...)
 	}
 	if !wanted[0].Reverse {
-		slices.Reverse(visits)
-		for _, v := range visits {
-			slices.Reverse(v.wanted)
+		slices.Reverse(scans)
+		for _, scan := range scans {
+			slices.Reverse(scan.wanted)
 		}
 	}
-	return visits, nil
+	return scans, nil
 }
 
-// visitsOf assigns descending ranges to the segments of a listing, newest first. rest lies below them.
-func visitsOf(list []listed, wanted []archive.Range) (visits []visit, rest []archive.Range) {
+// assignRanges distributes descending ranges over the listed segments, newest first. rest holds the
+// ranges that precede all of these segments.
+func assignRanges(list []listedSegment, wanted []archive.Range) (scans []segmentScan, rest []archive.Range) {
 	for _, o := range slices.Backward(list) {
-		v := visit{listed: o}
-		v.wanted, wanted = cutAbove(wanted, o.prev)
-		if len(v.wanted) > 0 {
-			visits = append(visits, v)
+		scan := segmentScan{listedSegment: o}
+		scan.wanted, wanted = splitAbove(wanted, o.prev)
+		if len(scan.wanted) > 0 {
+			scans = append(scans, scan)
 		}
 	}
-	return visits, wanted
+	return scans, wanted
 }
 
-// cutAbove divides descending ranges at an id. It changes the range that has ids on both sides.
-func cutAbove(ranges []archive.Range, id evtid.ID) (above, rest []archive.Range) {
+// splitAbove splits descending ranges into the parts above id and the rest. A range that straddles
+// id is modified in place.
+func splitAbove(ranges []archive.Range, id evtid.ID) (above, rest []archive.Range) {
 	for len(ranges) > 0 && id.Less(ranges[0].To) {
 		above = append(above, overlap(ranges[0], id, evtid.Max))
 		if ranges[0].After.Less(id) {
@@ -249,106 +258,19 @@ func cutAbove(ranges []archive.Range, id evtid.ID) (above, rest []archive.Range)
 	return above, ranges
 }
 
-// openVisit opens the segment of a visit. If that lacks the first wanted id, the error names the
-// hole, as far as it lies within r.
-func (a *Archive) openVisit(ctx context.Context, stream evtlog.StreamName, f archive.Floor, r archive.Range, v visit) (opened, error) {
-	at := firstID(v.wanted[0])
-	if !v.exists() {
-		return opened{}, a.missing(ctx, stream, r, evtid.ID{}, at)
+// openScan opens the segment of a scan. If the segment does not cover the first wanted ID, the
+// error describes the missing part of r.
+func (a *Archive) openScan(ctx context.Context, stream evtlog.StreamName, f archive.Floor, r archive.Range, scan segmentScan) (openSegment, error) {
+	at := firstID(scan.wanted[0])
+	if !scan.exists() {
+		return openSegment{}, a.holeError(ctx, stream, r, evtid.ID{}, at)
 	}
-	s, err := a.openCached(ctx, f, v.listed)
-	if err == nil && !s.has(at) {
-		err = a.missing(ctx, stream, r, s.Last, at)
+	s, err := a.openCached(ctx, f, scan.listedSegment)
+	if err != nil {
+		return s, err
 	}
-	return s, err
-}
-
-// A read by key fetches at most maxAhead parts early, and about aheadBytes of records.
-const maxAhead, aheadBytes = 32, 8 << 20
-
-// progress is what a read has got from the bucket.
-type progress struct {
-	parts int
-	// bytes is the size of all their records, and largest that of the largest part.
-	bytes, largest int
-}
-
-func (p *progress) add(bytes int) {
-	p.parts++
-	p.bytes += bytes
-	p.largest = max(p.largest, bytes)
-}
-
-// depth returns the number of parts to fetch early. It grows with the read, because most reads
-// stop after one record or one page.
-func (p progress) depth(byKey bool) int {
-	if byKey {
-		return min(4*p.parts, maxAhead, aheadBytes/max(p.largest, 1))
+	if !s.covers(at) {
+		return s, a.holeError(ctx, stream, r, s.Last, at)
 	}
-	return min(p.bytes/segment.StripeBytes, 1)
-}
-
-// readAhead owns the goroutines that fill the caches for one round of a read.
-type readAhead struct {
-	ctx     context.Context
-	cancel  context.CancelFunc
-	depth   func() int
-	running sync.WaitGroup
-}
-
-func newReadAhead(ctx context.Context, depth func() int) *readAhead {
-	ctx, cancel := context.WithCancel(ctx)
-	return &readAhead{ctx: ctx, cancel: cancel, depth: depth}
-}
-
-// stop ends the goroutines, and waits for them.
-func (a *readAhead) stop() {
-	a.cancel()
-	a.running.Wait()
-}
-
-// prefetch yields items, and then their error. It calls fetch on a goroutine for the items that
-// follow within the depth. fetch only fills a cache: the reader meets an error by itself.
-func prefetch[T any](a *readAhead, items iter.Seq2[T, error], fetch func(context.Context, T)) iter.Seq2[T, error] {
-	return func(yield func(T, error) bool) {
-		var queue []T
-		yieldAbove := func(depth func() int) bool {
-			for len(queue) > depth() {
-				item := queue[0]
-				queue = queue[1:]
-				if !yield(item, nil) {
-					return false
-				}
-			}
-			return true
-		}
-		none := func() int { return 0 }
-		for item, err := range items {
-			if err != nil {
-				if yieldAbove(none) {
-					yield(item, err)
-				}
-				return
-			}
-			if a.depth() > 0 {
-				a.running.Go(func() { fetch(a.ctx, item) })
-			}
-			queue = append(queue, item)
-			if !yieldAbove(a.depth) {
-				return
-			}
-		}
-		yieldAbove(none)
-	}
-}
-
-// each yields the elements of a slice, and no error.
-func each[T any](items []T) iter.Seq2[T, error] {
-	return func(yield func(T, error) bool) {
-		for _, item := range items {
-			if !yield(item, nil) {
-				return
-			}
-		}
-	}
+	return s, nil
 }

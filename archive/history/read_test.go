@@ -44,16 +44,16 @@ func (m *meter) Get(ctx context.Context, o objectstore.Object, offset, n int64) 
 	return m.Store.Get(ctx, o, offset, n)
 }
 
-// measure replaces the archive by that of a new process, and returns its meter.
-func (w *world) measure() *meter {
-	w.Archive = w.over(w.local)
+// measure switches to an Archive with empty caches, and returns a meter of its requests.
+func (w *fixture) measure() *meter {
+	w.Archive = w.newArchive(w.local)
 	m := &meter{Store: w.store}
 	w.store = m
 	return m
 }
 
 // addStripes puts records of 32 KiB into the bucket, in segments of two stripes.
-func (w *world) addStripes(stripes int) (perStripe int) {
+func (w *fixture) addStripes(stripes int) (perStripe int) {
 	padding := strings.Repeat("x", 32<<10)
 	perStripe = segment.StripeBytes / len(padding)
 	for n := 1; n <= stripes*perStripe; n++ {
@@ -63,12 +63,12 @@ func (w *world) addStripes(stripes int) (perStripe int) {
 	}
 	must(w.Append(w.ctx, stream, evtid.ID{}, w.want))
 	w.segmentBytes = 2 * segment.StripeBytes
-	check(w.move(evtid.Max))
+	check(w.moveToBucket(evtid.Max))
 	return perStripe
 }
 
 // page reads the n records after the from-th one with a new read, as a client over HTTP does.
-func (w *world) page(from, n int) {
+func (w *fixture) page(from, n int) {
 	w.t.Helper()
 	r, got := archive.Range{After: w.want[from].ID.Prev()}, []evtlog.Record{}
 	for rec, err := range w.Read(w.ctx, stream, r) {
@@ -81,12 +81,12 @@ func (w *world) page(from, n int) {
 	w.compare(r, got, nil)
 }
 
-func TestLongReadersAtEightPlacesFetchEachStripeOnce(t *testing.T) {
+func TestLongInterleavedReadersFetchEachStripeOnce(t *testing.T) {
 	long.Test(t)
-	w := newWorld(t)
+	w := newFixture(t)
 	const readers, pages = 8, 8
 	perStripe := w.addStripes(2 * readers)
-	m, size := w.measure(), must(w.over(w.local).Usage(w.ctx, stream)).Bytes
+	m, size := w.measure(), must(w.newArchive(w.local).Usage(w.ctx, stream)).Bytes
 	for page := range 2 * pages {
 		for reader := range readers {
 			w.page(2*reader*perStripe+page*(perStripe/pages), perStripe/pages)
@@ -98,11 +98,11 @@ func TestLongReadersAtEightPlacesFetchEachStripeOnce(t *testing.T) {
 }
 
 func TestReadsAndCountsCrossStripes(t *testing.T) {
-	w := newWorld(t)
+	w := newFixture(t)
 	perStripe := w.addStripes(3)
 	m := w.measure()
 
-	// Readers of one place share one request for the footer, and one for the stripe.
+	// Readers at the same position share one request for the footer and one for the stripe.
 	var readers sync.WaitGroup
 	for range 8 {
 		readers.Go(func() { w.page(5, 3) })
@@ -128,16 +128,16 @@ func TestReadsAndCountsCrossStripes(t *testing.T) {
 	}
 
 	m = w.measure()
-	w.counts(evtid.ID{}, id(len(w.want)))
+	w.checkCounts(evtid.ID{}, id(len(w.want)))
 	if lists, gets := m.lists.Load(), m.gets.Load(); lists != 1 || gets != 2 {
 		t.Errorf("the total of two objects has cost %d listings and %d GETs", lists, gets)
 	}
-	w.counts(id(3), id(4), id(perStripe-1), id(perStripe), id(perStripe+9), id(2*perStripe+30))
-	w.exact(id(perStripe-20), id(2*perStripe+20))
+	w.checkCounts(id(3), id(4), id(perStripe-1), id(perStripe), id(perStripe+9), id(2*perStripe+30))
+	w.checkRange(id(perStripe-20), id(2*perStripe+20))
 }
 
-// counts compares the counts between cuts with the records.
-func (w *world) counts(cuts ...evtid.ID) {
+// checkCounts compares the counts between cuts with the records.
+func (w *fixture) checkCounts(cuts ...evtid.ID) {
 	w.t.Helper()
 	var ids []evtid.ID
 	for _, r := range w.want {
@@ -148,17 +148,17 @@ func (w *world) counts(cuts ...evtid.ID) {
 	}
 }
 
-func TestCachesObeyAnotherProcess(t *testing.T) {
-	w := newWorld(t)
+func TestCachesReflectChangesByAnotherProcess(t *testing.T) {
+	w := newFixture(t)
 	w.add(1, 200)
-	check(w.move(id(170)))
+	check(w.moveToBucket(id(170)))
 	same := func() {
 		t.Helper()
-		w.whole()
-		w.counts(evtid.ID{}, id(20), id(77).Prev(), id(180), id(200))
+		w.checkAll()
+		w.checkCounts(evtid.ID{}, id(20), id(77).Prev(), id(180), id(200))
 	}
 	same()
-	other := w.over(w.local)
+	other := w.newArchive(w.local)
 	must(other.Erase(w.ctx, stream, "k3"))
 	w.forget(func(r evtlog.Record) bool { return r.Key() == "k3" })
 	same()
@@ -181,36 +181,36 @@ func TestCachesObeyAnotherProcess(t *testing.T) {
 		}
 	}
 	must(w.Restore(w.ctx, stream))
-	w.forget(func(r evtlog.Record) bool { return s.has(r.ID) })
-	w.counts(evtid.ID{}, id(120), id(121), id(200))
+	w.forget(func(r evtlog.Record) bool { return s.covers(r.ID) })
+	w.checkCounts(evtid.ID{}, id(120), id(121), id(200))
 }
 
-func TestAnErasureDuringAReadByKeyRepeatsNoRecord(t *testing.T) {
-	w := newWorld(t)
+func TestErasureDuringReadByKeyCausesNoDuplicates(t *testing.T) {
+	w := newFixture(t)
 	w.add(1, 400)
-	check(w.move(evtid.Max))
+	check(w.moveToBucket(evtid.Max))
 	for _, reverse := range []bool{false, true} {
 		w.measure()
 		r, got := archive.Range{Key: "k4", Reverse: reverse}, []evtlog.Record{}
 		for rec, err := range w.Read(w.ctx, stream, r) {
 			got = append(got, must(rec, err))
 			if len(got) == 6 {
-				must(w.over(w.local).Erase(w.ctx, stream, map[bool]string{false: "k1", true: "k2"}[reverse]))
+				must(w.newArchive(w.local).Erase(w.ctx, stream, map[bool]string{false: "k1", true: "k2"}[reverse]))
 			}
 		}
 		w.compare(r, got, nil)
 	}
 }
 
-func TestAKeyIsListedOnceAndFetchedInParallel(t *testing.T) {
-	w := newWorld(t)
+func TestReadByKeySharesListingsAndFetchesConcurrently(t *testing.T) {
+	w := newFixture(t)
 	const objects = 30
 	w.add(1, objects*40)
-	check(w.move(evtid.Max))
+	check(w.moveToBucket(evtid.Max))
 	list := must(w.listAll(w.ctx, stream))
 	m := w.measure()
 
-	// The last eight objects reply only when all of them have a request.
+	// Block the requests for eight objects until all eight are in flight.
 	var mu sync.Mutex
 	waiting, all := map[string]bool{}, make(chan struct{})
 	for _, o := range list[len(list)-9 : len(list)-1] {
@@ -256,26 +256,26 @@ func TestAKeyIsListedOnceAndFetchedInParallel(t *testing.T) {
 }
 
 func TestSeveralListingsFindTheSegmentsOfAKey(t *testing.T) {
-	w := newWorld(t)
+	w := newFixture(t)
 	w.segmentBytes = 1
 	w.add(1, 80)
-	check(w.move(evtid.Max))
+	check(w.moveToBucket(evtid.Max))
 	for _, reverse := range []bool{false, true} {
 		wanted := []archive.Range{{After: id(2), To: id(4), Reverse: reverse}, {After: id(30), To: id(75), Reverse: reverse}}
 		if reverse {
 			slices.Reverse(wanted)
 		}
-		visits := must(w.visitAll(w.ctx, stream, wanted))
+		scans := must(w.planAllScans(w.ctx, stream, wanted))
 		if reverse {
-			slices.Reverse(visits)
+			slices.Reverse(scans)
 		}
-		if len(visits) != 47 || visits[1].prev != id(3) || visits[2].prev != id(30) || visits[46].ids().To != id(75) {
-			t.Errorf("reverse %t: %d visits: %+v", reverse, len(visits), visits)
+		if len(scans) != 47 || scans[1].prev != id(3) || scans[2].prev != id(30) || scans[46].ids().To != id(75) {
+			t.Errorf("reverse %t: %d scans: %+v", reverse, len(scans), scans)
 		}
 	}
 }
 
-func TestAFastReaderEvictsOnlyItsOwnEntries(t *testing.T) {
+func TestFastReaderEvictsOnlyItsOwnCacheItems(t *testing.T) {
 	t.Parallel()
 	c, loads := newCache[int, int](10), 0
 	get := func(key int) {
@@ -296,7 +296,7 @@ func TestAFastReaderEvictsOnlyItsOwnEntries(t *testing.T) {
 	}
 }
 
-func TestOneReaderTooManyDoesNotSlowAll(t *testing.T) {
+func TestCacheDoesNotThrashWhenSlightlyTooSmall(t *testing.T) {
 	t.Parallel()
 	c, loads := newCache[int, int](20), 0
 	for turn := range 2100 {
@@ -307,7 +307,7 @@ func TestOneReaderTooManyDoesNotSlowAll(t *testing.T) {
 	}
 }
 
-func TestACancelledLoadDoesNotFailTheOtherReaders(t *testing.T) {
+func TestCancelledLoadDoesNotFailOtherReaders(t *testing.T) {
 	t.Parallel()
 	c, got := newCache[int, int](1), make(chan int, 1)
 	_, err := c.get(t.Context(), 1, func() (int, int, error) {

@@ -13,13 +13,15 @@ import (
 	"github.com/evtlog/evtlog/internal/storage/tier"
 )
 
-// Restore makes an empty archive continue a stream where the bucket ends, and returns the number
-// of records in the bucket. They stay there: it reads each object once, to verify it and to rebuild
-// the index of keys. It is safe to repeat, also on an archive that is in use. The archive then owns the
-// objects, and expires them: do not restore from the bucket of an archive that still runs.
+// Restore recovers a stream from the bucket after the underlying archive was lost, and returns the
+// number of records in the bucket. The records stay in the bucket. Restore reads each object once,
+// to verify it and to rebuild the key index, and makes the new archive continue where the bucket
+// ends. It is safe to call again, even while the archive is in use.
 //
-// The range of a missing object is stored as a gap, which reads then name; see [archive.Floor].
-// If Redis has outlived the archive, call runtime.Admin.Reconcile next.
+// The archive takes ownership of the objects and deletes them when they expire, so never restore
+// from a bucket that another running archive uses. The range of a missing object is added to
+// [archive.Floor.Lost], and reads report it as a gap. If Redis still contains the stream, call
+// runtime.Admin.Reconcile next.
 func (a *Archive) Restore(ctx context.Context, stream evtlog.StreamName) (records int, err error) {
 	err = a.withFloor(ctx, stream, func(f archive.Floor) error {
 		list, err := a.listAll(ctx, stream)
@@ -29,7 +31,7 @@ func (a *Archive) Restore(ctx context.Context, stream evtlog.StreamName) (record
 		footers := make([]segment.Footer, len(list))
 		records = 0
 		for i, o := range list {
-			s, err := a.openAny(ctx, o)
+			s, err := a.openAnyOwner(ctx, o)
 			if err != nil {
 				return err
 			}
@@ -37,7 +39,7 @@ func (a *Archive) Restore(ctx context.Context, stream evtlog.StreamName) (record
 			if err := checkOwner(s, f); err != nil {
 				return err
 			}
-			if err := a.index(ctx, stream, s); err != nil {
+			if err := a.indexKeys(ctx, stream, s); err != nil {
 				return err
 			}
 			footers[i] = s.Footer
@@ -55,21 +57,22 @@ func (a *Archive) Restore(ctx context.Context, stream evtlog.StreamName) (record
 	return records, a.wrap(err)
 }
 
-// index enters the keys of a segment into the archive's index.
-func (a *Archive) index(ctx context.Context, stream evtlog.StreamName, s opened) error {
+// indexKeys adds the keys of a segment's records to the archive's key index.
+func (a *Archive) indexKeys(ctx context.Context, stream evtlog.StreamName, s openSegment) error {
 	records, err := s.Read(segment.Query{To: evtid.Max})
 	if err != nil {
 		return err
 	}
 	var keys []archive.KeySpan
-	for some := range slices.Chunk(records, spanRecords) {
+	for some := range slices.Chunk(records, maxRecordsPerSpan) {
 		keys = append(keys, keySpans(some)...)
 	}
 	return a.Drop(ctx, stream, archive.Floor{}, keys...)
 }
 
-// spanRecords limits the records that a restored span of a key reaches over, as a commit does.
-const spanRecords = 256
+// maxRecordsPerSpan keeps the rebuilt spans of the key index short, as the block size does for
+// normal appends.
+const maxRecordsPerSpan = 256
 
 // keySpans returns the span from the first to the last record of each key.
 func keySpans(records []evtlog.Record) (keys []archive.KeySpan) {
@@ -86,25 +89,33 @@ func keySpans(records []evtlog.Record) (keys []archive.KeySpan) {
 	return keys
 }
 
-// restoredEnd returns the Floor.Dropped of an archive that continues a bucket which ends at last.
-// It never hides a record of the archive.
+// restoredEnd returns the Floor.Dropped to set when restoring from a bucket that ends at last. It
+// fails if that floor would hide records of an older or unrelated archive.
 func (a *Archive) restoredEnd(ctx context.Context, stream evtlog.StreamName, f archive.Floor, last evtid.ID) (evtid.ID, error) {
-	if ok, err := a.continues(ctx, stream, f, last); ok || err != nil {
+	ok, err := a.continuesBucket(ctx, stream, f, last)
+	if err != nil {
 		return f.Dropped, err
+	}
+	if ok {
+		return f.Dropped, nil
 	}
 	w, err := a.Watermark(ctx, stream)
 	if err != nil {
 		return last, err
 	}
 	id, err := a.newestLocal(ctx, stream, f, evtid.Earlier(w, last))
-	if err == nil && !id.IsZero() {
-		err = fmt.Errorf("%s ends at %s there, and the archive has %s but not that record: it is an older or another archive; restore into an empty one", stream, last, id)
+	if err != nil {
+		return last, err
 	}
-	return last, err
+	if !id.IsZero() {
+		return last, fmt.Errorf("%s ends at %s there, and the archive has %s but not that record: it is an older or another archive; restore into an empty one", stream, last, id)
+	}
+	return last, nil
 }
 
-// restoredFloor returns the floor of an archive that relies on these segments through f.Dropped.
-// Their gaps, and the ids that none of them covers, are lost.
+// restoredFloor returns the floor of an archive whose records up to f.Dropped are in the given
+// segments. It marks as lost both the gaps recorded in the segments and the IDs that no segment
+// covers.
 func restoredFloor(f archive.Floor, segments []segment.Footer) archive.Floor {
 	to := archive.Floor{Deleted: f.Deleted, Dropped: f.Dropped, Owner: f.Owner}
 	for _, s := range segments {

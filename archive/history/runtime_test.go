@@ -22,21 +22,21 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-// system is a world with Redis and a runtime above it.
+// A system extends fixture with Redis and a runtime.
 type system struct {
-	*world
+	*fixture
 	redis  *redistest.Server
 	rt     *runtime.Runtime
 	orders *runtime.Stream
 }
 
 func newSystem(t *testing.T) *system {
-	s := &system{world: newWorld(t), redis: redistest.Start(t)}
-	s.ctx, s.rt = wait.Context(t), s.process()
+	s := &system{fixture: newFixture(t), redis: redistest.Start(t)}
+	s.ctx, s.rt = wait.Context(t), s.startRuntime()
 	return s
 }
 
-func (s *system) process() *runtime.Runtime {
+func (s *system) startRuntime() *runtime.Runtime {
 	rt := must(runtime.Start(s.t.Context(), runtime.Config{Redis: runtime.Redis{URL: s.redis.URL(), DialTimeout: time.Hour, CommandTimeout: time.Hour}, Logger: slog.New(slog.NewTextHandler(s.t.Output(), nil))}))
 	s.t.Cleanup(func() { rt.Stop(context.Background()) })
 	return rt
@@ -53,16 +53,16 @@ func (s *system) append(n int) {
 	}
 }
 
-// spread leaves 120 records in the bucket, 50 in the archive and 40 in Redis.
-func (s *system) spread() {
+// fillAllTiers leaves 120 records in the bucket, 50 in the archive and 40 in Redis.
+func (s *system) fillAllTiers() {
 	s.openStream()
 	s.append(200)
 	check(s.orders.ArchiveAndTrim(s.ctx))
-	check(s.move(s.want[119].ID))
+	check(s.moveToBucket(s.want[119].ID))
 	s.append(10)
 }
 
-func (s *system) window(after, to evtid.ID) {
+func (s *system) checkWindow(after, to evtid.ID) {
 	s.t.Helper()
 	for _, r := range []archive.Range{{}, {Reverse: true}, {Key: "k3"}, {Key: "k4", Reverse: true}} {
 		r.After, r.To = after, to
@@ -75,7 +75,8 @@ func (s *system) window(after, to evtid.ID) {
 	}
 }
 
-// consume returns the records that a group gets until it has caught up. It dead-letters some keys.
+// consume returns the records delivered to a group until it has caught up. Records with a key in
+// dead become dead letters.
 func (s *system) consume(group string, dead ...string) (got []evtlog.Record) {
 	c := must(s.orders.Group(group).Consume(s.ctx, func(_ context.Context, d evtlog.Delivery) error {
 		got = append(got, d.Record)
@@ -88,8 +89,8 @@ func (s *system) consume(group string, dead ...string) (got []evtlog.Record) {
 	return got
 }
 
-// degraded waits until a component's error has a text.
-func (s *system) degraded(component, text string) {
+// waitDegraded waits until a component is degraded with an error that contains text.
+func (s *system) waitDegraded(component, text string) {
 	wait.For(s.t, component+": "+text, func() bool {
 		for _, c := range s.rt.Health().Components {
 			if c.Path == "stream/"+stream+"/"+component && c.State == notice.Degraded && strings.Contains(c.Err.Error(), text) {
@@ -102,12 +103,12 @@ func (s *system) degraded(component, text string) {
 
 func TestReadersCrossThreeTiers(t *testing.T) {
 	s := newSystem(t)
-	s.spread()
-	s.window(evtid.ID{}, evtid.ID{})
+	s.fillAllTiers()
+	s.checkWindow(evtid.ID{}, evtid.ID{})
 	edges := []int{3, 119, 120, 169, 170, 205}
 	for i, from := range edges {
 		for _, to := range edges[i+1:] {
-			s.window(s.want[from].ID, s.want[to].ID)
+			s.checkWindow(s.want[from].ID, s.want[to].ID)
 		}
 	}
 	var followed []evtlog.Record
@@ -123,15 +124,15 @@ func TestReadersCrossThreeTiers(t *testing.T) {
 	s.compare(archive.Range{}, s.consume("late"), nil)
 }
 
-func TestALateGroupWaitsForAMissingObject(t *testing.T) {
+func TestLaggingGroupWaitsForMissingObject(t *testing.T) {
 	s := newSystem(t)
-	s.spread()
+	s.fillAllTiers()
 	o := must(s.find(s.ctx, stream, s.floor(), s.want[70].ID)).Object
 	data := must(s.store.Get(s.ctx, o, 0, o.Size))
 	check(s.store.Delete(s.ctx, o.Name))
 	got := make(chan []evtlog.Record, 1)
 	go func() { got <- s.consume("late") }()
-	s.degraded("late", "not in the bucket")
+	s.waitDegraded("late", "not in the bucket")
 	o.ETag = ""
 	check(s.store.Put(s.ctx, o, data))
 	s.compare(archive.Range{}, wait.Receive(t, "the group", got), nil)
@@ -147,15 +148,15 @@ func TestArchivingDoesNotWaitForTheBucket(t *testing.T) {
 	wait.For(t, "a request that hangs", func() bool { return s.s3.Requests.Load() > 0 })
 	s.append(100)
 	check(s.orders.ArchiveAndTrim(s.ctx))
-	s.window(evtid.ID{}, evtid.ID{})
+	s.checkWindow(evtid.ID{}, evtid.ID{})
 	release()
-	s.degraded("history", "check the credentials")
+	s.waitDegraded("history", "check the credentials")
 	s.s3.Fail(nil)
 	wait.For(t, "the upload", func() bool { return s.floor().Dropped == s.want[99].ID && s.rt.Health().OK() })
-	s.window(evtid.ID{}, evtid.ID{})
+	s.checkWindow(evtid.ID{}, evtid.ID{})
 }
 
-func TestTheFirstRecordsAreUploadedAtOnce(t *testing.T) {
+func TestFirstRecordsAreUploadedImmediately(t *testing.T) {
 	s := newSystem(t)
 	name := evtlog.StreamName(stream)
 	s.redis.Do("SET", redislog.LeaseKey(name, "history"), "another process", "EX", "3600")
@@ -172,13 +173,13 @@ func TestTheFirstRecordsAreUploadedAtOnce(t *testing.T) {
 	}
 }
 
-func TestTrimsDoNotAskTheBucket(t *testing.T) {
+func TestTrimmingDoesNotNeedBucket(t *testing.T) {
 	s := newSystem(t)
 	for n := 1; n <= 40; n++ {
 		s.redis.Do("XADD", evtlog.StreamName(stream).Key(), id(n).Entry(), "n", "1")
 	}
 	s.openStream()
-	check(errors.Join(s.orders.ArchiveAndTrim(s.ctx), s.move(evtid.Max))) // Redis has records that the archive has dropped
+	check(errors.Join(s.orders.ArchiveAndTrim(s.ctx), s.moveToBucket(evtid.Max))) // Redis has records that the archive has dropped
 	s.s3.Fail(s3test.Denied)
 	for range 3 {
 		s.append(5)
@@ -188,7 +189,7 @@ func TestTrimsDoNotAskTheBucket(t *testing.T) {
 	}
 }
 
-func TestAStreamWithoutAQueue(t *testing.T) {
+func TestStreamWithoutQueueCanBeErasedAndDeleted(t *testing.T) {
 	s := newSystem(t)
 	const name = "Orders:v1"
 	s.redis.Do("SET", name+":count", "of another program")
@@ -196,14 +197,14 @@ func TestAStreamWithoutAQueue(t *testing.T) {
 	s.append(20)
 	must(s.orders.Erase(s.ctx, "k3"))
 	s.forget(func(r evtlog.Record) bool { return r.Key() == "k3" })
-	s.window(evtid.ID{}, evtid.ID{})
+	s.checkWindow(evtid.ID{}, evtid.ID{})
 	check(s.orders.Delete(s.ctx))
 	if streams, keys := must(s.Streams(s.ctx)), s.redis.List("KEYS", "*Orders*"); streams[0] != name || !slices.Equal(keys, []string{name + ":count"}) {
 		t.Fatalf("the bucket has %q, Redis %q", streams, keys)
 	}
 }
 
-func TestExpire(t *testing.T) {
+func TestExpiryReachesEveryTier(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{"with a bucket", "without"} {
 		t.Run(name, func(t *testing.T) {
@@ -225,7 +226,7 @@ func TestExpire(t *testing.T) {
 			cfg.Expire = 24 * time.Hour
 			s.orders = must(s.rt.Open(s.ctx, cfg))
 			wait.For(t, "the expiry", func() bool { return must(s.Floor(s.ctx, stream+".dead")).Deleted == id(2) })
-			s.window(evtid.ID{}, evtid.ID{})
+			s.checkWindow(evtid.ID{}, evtid.ID{})
 			s.compare(archive.Range{}, s.consume("new"), nil)
 			if _, err := all(s.orders.Read(s.ctx, evtlog.Window{After: id(1)})); !errors.Is(err, evtlog.ErrGap) || must(s.orders.Admin().Info(s.ctx)).Length != 5 {
 				t.Fatalf("a read from an expired record: %v; %+v", err, must(s.orders.Admin().Info(s.ctx)))
@@ -239,17 +240,17 @@ func TestExpire(t *testing.T) {
 
 func TestEraseReachesEveryTier(t *testing.T) {
 	s := newSystem(t)
-	s.spread()
+	s.fillAllTiers()
 	s.consume("mail", "k1", "k3", "k4")
 	check(s.orders.ArchiveAndTrim(s.ctx))
-	operator := must(s.process().Open(s.ctx, runtime.StreamConfig{Name: stream, Archive: s.over(s.local), ReadOnly: true}))
+	operator := must(s.startRuntime().Open(s.ctx, runtime.StreamConfig{Name: stream, Archive: s.newArchive(s.local), ReadOnly: true}))
 	for _, want := range []int{2 * (17 + 16), 0} {
 		if n, err := operator.Erase(s.ctx, "k1", "k3", "unknown"); n != want || err != nil { // k1 has the newest record
 			t.Fatalf("erased %d, %v; want %d", n, err, want)
 		}
 	}
 	s.forget(func(r evtlog.Record) bool { return r.Key() == "k1" || r.Key() == "k3" })
-	s.window(evtid.ID{}, evtid.ID{})
+	s.checkWindow(evtid.ID{}, evtid.ID{})
 	s.compare(archive.Range{}, s.consume("late"), nil)
 	if letters := must(all(s.orders.Dead().Read(s.ctx, evtlog.Window{}))); len(letters) != 16 || letters[0].Key() != "k4" {
 		t.Fatalf("dead letters: %#v", letters)
@@ -261,7 +262,7 @@ func TestEraseReachesEveryTier(t *testing.T) {
 	}
 }
 
-func TestEraseReachesRetriedLetters(t *testing.T) {
+func TestEraseReachesRetriedDeadLetters(t *testing.T) {
 	s := newSystem(t)
 	s.openStream()
 	s.append(3)
@@ -278,7 +279,7 @@ func TestEraseReachesRetriedLetters(t *testing.T) {
 	}
 }
 
-func TestRetryRejectsALetterThatWasErasedMeanwhile(t *testing.T) {
+func TestRetryRejectsErasedDeadLetter(t *testing.T) {
 	s := newSystem(t)
 	s.openStream()
 	s.append(3)
@@ -288,15 +289,15 @@ func TestRetryRejectsALetterThatWasErasedMeanwhile(t *testing.T) {
 		letters[l.Origin] = must(l, err)
 	}
 	must(s.orders.Erase(s.ctx, "k1"))
-	s.fails(g.Retry(s.ctx, letters[s.want[1].ID]), "was erased")
-	withoutArchive := must(s.process().Open(s.ctx, runtime.StreamConfig{Name: stream, ReadOnly: true}))
-	s.fails(withoutArchive.Group("mail").Retry(s.ctx, letters[s.want[1].ID]), "archive")
+	s.wantError(g.Retry(s.ctx, letters[s.want[1].ID]), "was erased")
+	withoutArchive := must(s.startRuntime().Open(s.ctx, runtime.StreamConfig{Name: stream, ReadOnly: true}))
+	s.wantError(withoutArchive.Group("mail").Retry(s.ctx, letters[s.want[1].ID]), "archive")
 	check(g.Retry(s.ctx, letters[s.want[0].ID], letters[s.want[2].ID])) // from the bucket, and from Redis
 	s.forget(func(r evtlog.Record) bool { return r.Key() == "k1" })
 	s.compare(archive.Range{}, s.consume("mail"), nil)
 }
 
-func TestAStartUploadsDespiteTheLeaseOfAKilledProcess(t *testing.T) {
+func TestOpenUploadsDespiteStaleLease(t *testing.T) {
 	s := newSystem(t)
 	s.add(1, 5)
 	s.redis.Do("SET", redislog.LeaseKey(evtlog.StreamName(stream), "history"), "a killed process")
@@ -304,16 +305,16 @@ func TestAStartUploadsDespiteTheLeaseOfAKilledProcess(t *testing.T) {
 	wait.For(t, "the upload", func() bool { return s.floor().Dropped == id(5) })
 }
 
-func TestDelete(t *testing.T) {
+func TestDeleteReachesEveryTier(t *testing.T) {
 	s := newSystem(t)
-	s.spread()
+	s.fillAllTiers()
 	s.consume("mail", "k3")
 	check(s.orders.Close(s.ctx))
 	for text, a := range map[string]archive.Archive{"an archive that was not given": nil, "a bucket that was not given": s.local} {
-		s.fails(must(s.rt.Open(s.ctx, runtime.StreamConfig{Name: stream, Archive: a, ReadOnly: true})).Delete(s.ctx), text)
+		s.wantError(must(s.rt.Open(s.ctx, runtime.StreamConfig{Name: stream, Archive: a, ReadOnly: true})).Delete(s.ctx), text)
 	}
 	s.redis.Do("SET", redislog.LeaseKey(s.orders.Name(), "archive"), "another process")
-	s.fails(s.orders.Delete(s.ctx), "another process is archiving")
+	s.wantError(s.orders.Delete(s.ctx), "another process is archiving")
 	s.redis.Do("DEL", redislog.LeaseKey(s.orders.Name(), "archive"))
 	check(errors.Join(s.orders.Delete(s.ctx), s.orders.Delete(s.ctx)))
 	if keys, u := s.redis.List("KEYS", "*orders*"), must(s.Usage(s.ctx, stream)); len(keys) > 0 || u.Objects != 1 || !u.Oldest.IsZero() {
@@ -323,7 +324,7 @@ func TestDelete(t *testing.T) {
 	s.openStream()
 	s.append(5)
 	check(s.orders.ArchiveAndTrim(s.ctx))
-	s.window(evtid.ID{}, evtid.ID{})
+	s.checkWindow(evtid.ID{}, evtid.ID{})
 	s.compare(archive.Range{}, s.consume("mail"), nil)
 	if letters := must(all(s.orders.Dead().Read(s.ctx, evtlog.Window{}))); len(letters) > 0 {
 		t.Fatalf("%d dead letters", len(letters))
@@ -332,7 +333,7 @@ func TestDelete(t *testing.T) {
 
 func TestDeleteRejectsTheWrongBucket(t *testing.T) {
 	s := newSystem(t)
-	other := &world{t: t, ctx: s.ctx, Archive: must(New(archivetest.NewMemory(), Config{Bucket: t.TempDir()}))}
+	other := &fixture{t: t, ctx: s.ctx, Archive: must(New(archivetest.NewMemory(), Config{Bucket: t.TempDir()}))}
 	other.add(1, 20)
 	check(other.Upload(s.ctx, stream))
 	deleteWith := func(bucket string) error {
@@ -342,18 +343,18 @@ func TestDeleteRejectsTheWrongBucket(t *testing.T) {
 	}
 	s.openStream()
 	s.append(5)
-	s.fails(deleteWith(other.cfg.Bucket), "another archive's")
-	check(s.move(evtid.Max))
-	s.fails(deleteWith(other.cfg.Bucket), "connect the right bucket")
-	s.fails(deleteWith(t.TempDir()), "connect the right bucket")
-	other.whole()
-	s.whole()
+	s.wantError(deleteWith(other.cfg.Bucket), "another archive's")
+	check(s.moveToBucket(evtid.Max))
+	s.wantError(deleteWith(other.cfg.Bucket), "connect the right bucket")
+	s.wantError(deleteWith(t.TempDir()), "connect the right bucket")
+	other.checkAll()
+	s.checkAll()
 }
 
-func TestDeleteLeavesAKeyThatIsNoStream(t *testing.T) {
+func TestDeleteKeepsRedisKeyOfAnotherType(t *testing.T) {
 	s := newSystem(t)
 	s.redis.Do("HSET", "users", "ada", "1")
-	s.fails(must(s.rt.Open(s.ctx, runtime.StreamConfig{Name: "users", ReadOnly: true})).Delete(s.ctx), "another type")
+	s.wantError(must(s.rt.Open(s.ctx, runtime.StreamConfig{Name: "users", ReadOnly: true})).Delete(s.ctx), "another type")
 	if keys := s.redis.List("KEYS", "*users*"); !slices.Equal(keys, []string{"users"}) {
 		t.Fatalf("Redis has %q", keys)
 	}
@@ -364,28 +365,29 @@ func TestRestoreWhileRedisSurvives(t *testing.T) {
 	for name, trimmed := range map[string]int{"Redis has the rest": 0, "some were trimmed": 15} {
 		t.Run(name, func(t *testing.T) {
 			s := newSystem(t)
-			s.spread()
+			s.fillAllTiers()
 			s.consume("mail")
 			check(s.orders.Close(s.ctx))
 			check(s.Upload(s.ctx, stream))
-			s.skipBucketCheck() // without its bucket it uploads no more
+			s.skipBucketCheck() // reopen the stream without its bucket, so that uploads stop
 			s.orders = must(s.rt.Open(s.ctx, runtime.StreamConfig{Name: stream, Archive: s.local, Retention: evtlog.KeepLast(30)}))
 			s.append(30 + trimmed)
 			check(errors.Join(s.orders.ArchiveAndTrim(s.ctx), s.orders.Close(s.ctx)))
 
-			s.Archive = s.over(archivetest.NewMemory())
+			s.Archive = s.newArchive(archivetest.NewMemory())
 			s.openStream()
-			s.degraded("archiver", "evtlog restore")
+			s.waitDegraded("archiver", "evtlog restore")
 			for range 2 {
 				must(s.Restore(s.ctx, stream))
 				check(s.orders.Admin().Reconcile(s.ctx))
 			}
 			s.append(40)
-			check(errors.Join(s.orders.ArchiveAndTrim(s.ctx), s.move(evtid.Max)))
+			check(errors.Join(s.orders.ArchiveAndTrim(s.ctx), s.moveToBucket(evtid.Max)))
 			uploaded, lost := s.want[209].ID, s.want[209+trimmed].ID
-			s.window(evtid.ID{}, uploaded)
-			s.window(lost, evtid.ID{})
-			// Its late stream may have been filled with the lost records before the archive was lost.
+			s.checkWindow(evtid.ID{}, uploaded)
+			s.checkWindow(lost, evtid.ID{})
+			// The group's catch-up stream may have received the lost records before the archive was
+			// lost.
 			mailed := slices.DeleteFunc(s.consume("mail"), func(r evtlog.Record) bool { return uploaded.Less(r.ID) && !lost.Less(r.ID) })
 			s.compare(archive.Range{After: lost}, mailed, nil)
 			_, err := all(s.orders.Read(s.ctx, evtlog.Window{}))

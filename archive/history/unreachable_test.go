@@ -26,22 +26,22 @@ func (s *system) coldKeys() {
 	writer := must(s.rt.Open(s.ctx, runtime.StreamConfig{Name: stream, Archive: s.local, Retention: evtlog.Keep{Last: 1, Exact: true}}))
 	check(writer.ArchiveAndTrim(s.ctx))
 	check(writer.Close(s.ctx))
-	check(s.move(evtid.Max))
+	check(s.moveToBucket(evtid.Max))
 }
 
 // withoutObject deletes the object that has a record.
 func (s *system) withoutObject(n int) archive.Archive {
 	check(s.store.Delete(s.ctx, must(s.list(s.ctx, stream, id(n), 1))[0].Name))
-	return s.over(s.local)
+	return s.newArchive(s.local)
 }
 
-// awayAtOpen is an archive that cannot report its floor to [runtime.Runtime.Open].
-type awayAtOpen struct {
+// unavailableAtOpen is an archive that cannot report its floor to [runtime.Runtime.Open].
+type unavailableAtOpen struct {
 	archive.Archive
 	asked atomic.Bool
 }
 
-func (a *awayAtOpen) Floor(ctx context.Context, name evtlog.StreamName) (archive.Floor, error) {
+func (a *unavailableAtOpen) Floor(ctx context.Context, name evtlog.StreamName) (archive.Floor, error) {
 	if !a.asked.Swap(true) {
 		return archive.Floor{}, evtlog.ErrUnavailable
 	}
@@ -50,8 +50,8 @@ func (a *awayAtOpen) Floor(ctx context.Context, name evtlog.StreamName) (archive
 
 // skipBucketCheck lets streams open although their bucket is wrong, as they do during an outage.
 func (s *system) skipBucketCheck() {
-	away := &awayAtOpen{Archive: archivetest.NewMemory()}
-	check(must(s.rt.Open(s.ctx, runtime.StreamConfig{Name: "other/stream", Archive: away})).Close(s.ctx))
+	unavailable := &unavailableAtOpen{Archive: archivetest.NewMemory()}
+	check(must(s.rt.Open(s.ctx, runtime.StreamConfig{Name: "other/stream", Archive: unavailable})).Close(s.ctx))
 }
 
 func (s *system) openUnchecked(a archive.Archive) {
@@ -59,9 +59,9 @@ func (s *system) openUnchecked(a archive.Archive) {
 	s.orders = must(s.rt.Open(s.ctx, runtime.StreamConfig{Name: stream, Archive: a}))
 }
 
-// A record that a process cannot see is an error on every path: no gap, no offset to continue at,
-// no new key, and not the record of another archive.
-func TestARecordOutOfReachIsNeverSkipped(t *testing.T) {
+// Every way of reading must fail for a record that the process cannot reach. It must not report a
+// gap, offer an offset past the record, treat the key as new, or return another archive's record.
+func TestUnreachableRecordIsNeverSkipped(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		record int
@@ -76,7 +76,7 @@ func TestARecordOutOfReachIsNeverSkipped(t *testing.T) {
 			return must(New(s.local, Config{Bucket: strings.Replace(s.s3.URL, "?", "/wrong?", 1)}))
 		}},
 		"another archive's bucket": {75, func(s *system) archive.Archive {
-			other := &world{t: s.t, ctx: s.ctx, Archive: must(New(archivetest.NewMemory(), Config{Bucket: s.t.TempDir()}))}
+			other := &fixture{t: s.t, ctx: s.ctx, Archive: must(New(archivetest.NewMemory(), Config{Bucket: s.t.TempDir()}))}
 			other.add(1, 170)
 			check(other.Upload(s.ctx, stream))
 			return must(New(s.local, Config{Bucket: other.cfg.Bucket}))
@@ -152,10 +152,10 @@ type endOnFlush struct {
 
 func (e endOnFlush) Flush() { e.end() }
 
-func TestALateGroupWaitsForItsOwnBucket(t *testing.T) {
+func TestLaggingGroupWaitsForCorrectBucket(t *testing.T) {
 	s := newSystem(t)
 	s.coldKeys()
-	other := &world{t: t, ctx: s.ctx, Archive: must(New(archivetest.NewMemory(), Config{Bucket: t.TempDir()}))}
+	other := &fixture{t: t, ctx: s.ctx, Archive: must(New(archivetest.NewMemory(), Config{Bucket: t.TempDir()}))}
 	other.add(1, 170)
 	check(other.Upload(s.ctx, stream))
 	s.openUnchecked(must(New(s.local, Config{Bucket: other.cfg.Bucket})))
@@ -163,7 +163,7 @@ func TestALateGroupWaitsForItsOwnBucket(t *testing.T) {
 		t.Errorf("the group got %v", d.Record)
 		return nil
 	}, runtime.ConsumerConfig{}))
-	s.degraded("late", "another archive's")
+	s.waitDegraded("late", "another archive's")
 	check(c.Stop(s.ctx))
 	check(s.orders.Close(s.ctx))
 	s.openStream()
@@ -173,7 +173,7 @@ func TestALateGroupWaitsForItsOwnBucket(t *testing.T) {
 }
 
 func TestEraseAcceptsAStoredGap(t *testing.T) {
-	w := newWorld(t)
+	w := newFixture(t)
 	w.add(1, 160)
 	check(w.Upload(w.ctx, stream))
 	check(w.store.Delete(w.ctx, must(w.list(w.ctx, stream, id(75), 1))[0].Name))

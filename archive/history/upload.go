@@ -15,15 +15,17 @@ import (
 	"github.com/evtlog/evtlog/internal/storage/tier"
 )
 
-// uploadState is the state in which Upload left a stream: the bucket reaches to uploaded, and has no
-// record at or below purged. It only saves requests.
+// uploadState caches the outcome of a stream's last upload, so that an idle stream causes no
+// requests. The bucket extends to the ID uploaded, and contains no record at or below purged.
 type uploadState struct{ uploaded, purged evtid.ID }
 
-// Upload copies the archived records that the bucket lacks, drops those older than [Config.Local]
-// from the archive, and removes expired ones from the bucket. If none of this is due, it sends no
-// request to the bucket. The runtime calls it; call it yourself to upload at once.
+// Upload copies a stream's newly archived records to the bucket, drops records older than
+// [Config.Local] from the underlying archive, and removes expired records from the bucket. If
+// nothing has become due since the previous call, it does not contact the bucket. The runtime calls
+// Upload periodically, so call it yourself only to upload immediately.
 //
-// After an error, the archive has every record that is not safely in the bucket. Call it again.
+// A failed upload loses nothing and can be retried, because records are dropped only after their
+// copy has been verified.
 func (a *Archive) Upload(ctx context.Context, stream evtlog.StreamName) error {
 	old, _ := evtid.Through(time.Now().Add(-a.cfg.Local)) // zero before 1970
 	w, err := a.Watermark(ctx, stream)
@@ -33,11 +35,12 @@ func (a *Archive) Upload(ctx context.Context, stream evtlog.StreamName) error {
 	return a.wrap(a.uploadAndDrop(ctx, stream, w, old))
 }
 
-// uploadAndDrop uploads through the watermark w, and drops through old.
+// uploadAndDrop uploads the records up to the watermark w, purges deleted records from the bucket,
+// and drops the records at or below old from the underlying archive.
 func (a *Archive) uploadAndDrop(ctx context.Context, stream evtlog.StreamName, w, old evtid.ID) error {
 	select {
-	case a.writing <- struct{}{}:
-		defer func() { <-a.writing }()
+	case a.uploadSlots <- struct{}{}:
+		defer func() { <-a.uploadSlots }()
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
@@ -59,7 +62,7 @@ func (a *Archive) uploadAndDrop(ctx context.Context, stream evtlog.StreamName, w
 		if mustPurge {
 			last.purged, err = a.purge(ctx, stream, f)
 		}
-		if err := errors.Join(err, a.drop(ctx, stream, f, due)); err != nil {
+		if err := errors.Join(err, a.dropVerified(ctx, stream, f, due)); err != nil {
 			return err
 		}
 		a.uploads.Store(stream, uploadState{uploaded: w, purged: last.purged})
@@ -67,8 +70,8 @@ func (a *Archive) uploadAndDrop(ctx context.Context, stream evtlog.StreamName, w
 	})
 }
 
-// newestLocal returns the newest id at or below through that the archive itself has, as a record or
-// in a stored gap, or the zero ID. through is at most the watermark.
+// newestLocal returns the highest ID at or below through that the underlying archive either stores
+// or reports as a gap, or zero if there is none. through must not exceed the watermark.
 func (a *Archive) newestLocal(ctx context.Context, stream evtlog.StreamName, f archive.Floor, through evtid.ID) (evtid.ID, error) {
 	if f.Dropped.Less(through) {
 		for r, err := range a.local.Read(ctx, stream, archive.Range{After: f.Dropped, To: through, AtLeast: through, Reverse: true}) {
@@ -81,14 +84,18 @@ func (a *Archive) newestLocal(ctx context.Context, stream evtlog.StreamName, f a
 	return evtid.ID{}, nil
 }
 
-// continues reports whether the archive has passed through last, the end of the bucket.
-func (a *Archive) continues(ctx context.Context, stream evtlog.StreamName, f archive.Floor, last evtid.ID) (bool, error) {
+// continuesBucket reports whether last, the ID at which the bucket ends, is part of the archive's
+// history. If not, the archive is an older copy or has diverged.
+func (a *Archive) continuesBucket(ctx context.Context, stream evtlog.StreamName, f archive.Floor, last evtid.ID) (bool, error) {
 	if !f.Dropped.Less(last) {
 		return true, nil
 	}
 	w, err := a.Watermark(ctx, stream)
-	if err != nil || w.Less(last) {
+	if err != nil {
 		return false, err
+	}
+	if w.Less(last) {
+		return false, nil
 	}
 	id, err := a.newestLocal(ctx, stream, f, last)
 	return id == last, err
@@ -101,7 +108,7 @@ func (a *Archive) uploadThrough(ctx context.Context, stream evtlog.StreamName, f
 		if err != nil {
 			return err
 		}
-		ok, err := a.continues(ctx, stream, f, s.Last)
+		ok, err := a.continuesBucket(ctx, stream, f, s.Last)
 		switch {
 		case err != nil:
 			return err
@@ -118,13 +125,13 @@ func (a *Archive) uploadThrough(ctx context.Context, stream evtlog.StreamName, f
 	}
 }
 
-// extend writes a segment again with more records, at most through to. After a closed one it
-// creates the next.
-func (a *Archive) extend(ctx context.Context, stream evtlog.StreamName, s opened, f archive.Floor, to evtid.ID) (err error) {
+// extend rewrites the segment s with additional records, up to at most the ID to. If s is closed,
+// extend creates the following segment instead.
+func (a *Archive) extend(ctx context.Context, stream evtlog.StreamName, s openSegment, f archive.Floor, to evtid.ID) (err error) {
 	var records []evtlog.Record
 	if s.Closed {
 		footer := segment.Footer{Prev: s.Last, Last: s.Last, Owner: f.Owner}
-		s = opened{objectstore.Object{Name: segment.Name(stream, s.Last)}, &segment.File{Footer: footer}}
+		s = openSegment{objectstore.Object{Name: segment.Name(stream, s.Last)}, &segment.File{Footer: footer}}
 	} else {
 		records, err = s.Read(segment.Query{After: f.Deleted, To: evtid.Max})
 		if err != nil {
@@ -138,18 +145,19 @@ func (a *Archive) extend(ctx context.Context, stream evtlog.StreamName, s opened
 	if err != nil {
 		return err
 	}
-	s.Closed = closes(old, segment.SizeOfAll(added), a.segmentBytes)
+	s.Closed = shouldClose(old, segment.SizeOfAll(added), a.segmentBytes)
 	return a.put(ctx, s, append(records, added...))
 }
 
-// closes reports whether a segment is full, or too large to be written again for so few records. A
-// stream that adds a quarter of a segment at once has large objects without that work.
-func closes(old, added, limit int) bool {
+// shouldClose decides whether a segment that had old bytes and gains added bytes should be closed.
+// That is the case if the segment is full, if rewriting it costs too much for the little that is
+// added, or if the stream is so busy that a single upload already makes a large object.
+func shouldClose(old, added, limit int) bool {
 	return old+added >= limit || old > max(limit/32, 16*added) || added >= limit/4
 }
 
-// collect returns about room bytes of the archive's records above s.Last. It advances s over them,
-// and over stored gaps.
+// collect reads about room bytes of the records after s.Last from the underlying archive. It
+// advances s.Last past those records, and adds any gaps to s.Lost.
 func (a *Archive) collect(ctx context.Context, stream evtlog.StreamName, s *segment.Footer, to evtid.ID, room int) (records []evtlog.Record, err error) {
 	for s.Last.Less(to) {
 		reached := to
@@ -177,18 +185,19 @@ func (a *Archive) collect(ctx context.Context, stream evtlog.StreamName, s *segm
 	return records, nil
 }
 
-// explainDropped returns the error for the records above after, which have left the archive and are
-// not in the bucket. That is their stored gap, if a restore has made one.
+// explainDropped returns the error for an upload that needs the records following after, although
+// the archive has already dropped them. The result is a GapError if a restore has marked the
+// records as lost, and otherwise reports a missing segment.
 func explainDropped(e *archive.FloorError, after evtid.ID) error {
 	if part, gap := tier.Clip(e.Stream, archive.Floor{Lost: e.Lost}, archive.Range{After: after, To: e.Dropped}); part.To == after {
 		return gap
 	}
-	return absent(e.Stream, after, e.Dropped)
+	return missingSegmentError(e.Stream, after, e.Dropped)
 }
 
-// drop raises the archive's floor to an uploaded id, one verified segment at a time. It uploads a
-// missing segment again.
-func (a *Archive) drop(ctx context.Context, stream evtlog.StreamName, f archive.Floor, to evtid.ID) error {
+// dropVerified raises Floor.Dropped to the ID to, one segment at a time, after downloading and
+// verifying each segment's records. If a segment is missing, it is uploaded again.
+func (a *Archive) dropVerified(ctx context.Context, stream evtlog.StreamName, f archive.Floor, to evtid.ID) error {
 	for f.Dropped.Less(to) {
 		s, err := a.find(ctx, stream, f, f.Dropped.Next())
 		if err != nil {
@@ -212,7 +221,7 @@ func (a *Archive) drop(ctx context.Context, stream evtlog.StreamName, f archive.
 }
 
 // fillHole uploads records that are missing between s and the next segment.
-func (a *Archive) fillHole(ctx context.Context, stream evtlog.StreamName, s opened, f archive.Floor) error {
+func (a *Archive) fillHole(ctx context.Context, stream evtlog.StreamName, s openSegment, f archive.Floor) error {
 	end, err := a.holeEnd(ctx, stream, f.Dropped.Next())
 	if err != nil {
 		return err
@@ -223,19 +232,24 @@ func (a *Archive) fillHole(ctx context.Context, stream evtlog.StreamName, s open
 	return a.extend(ctx, stream, s, f, end)
 }
 
-// purge removes the records at or below f.Deleted, and returns an id up to which the bucket has none.
-// It first notes f.Deleted in the segment across it, so that a restore does not miss the older ones.
+// purge removes the records at or below f.Deleted from the bucket, and returns an ID up to which
+// the bucket is now empty. Before deleting older segments, it writes f.Deleted into the segment
+// that straddles that ID, so that a restore does not report the older segments as lost.
 func (a *Archive) purge(ctx context.Context, stream evtlog.StreamName, f archive.Floor) (purged evtid.ID, err error) {
 	deleted := f.Deleted
 	list, err := a.list(ctx, stream, deleted.Next(), math.MaxInt)
-	if err != nil || len(list) == 0 {
+	if err != nil {
 		return deleted, err
+	}
+	if len(list) == 0 {
+		return deleted, nil
 	}
 	s, err := a.open(ctx, f, list[len(list)-1])
 	if err != nil {
 		return purged, err
 	}
-	if s.Deleted.Less(deleted) && (len(list) > 1 || !deleted.Less(s.Oldest)) {
+	hasDataToPurge := len(list) > 1 || !deleted.Less(s.Oldest)
+	if s.Deleted.Less(deleted) && hasDataToPurge {
 		records, err := s.Read(segment.Query{After: deleted, To: evtid.Max})
 		if err != nil {
 			return purged, err
