@@ -19,13 +19,13 @@ import (
 
 const feed evtlog.StreamName = "cm/feed"
 
-func cut(t testing.TB, prev evtid.ID, records []evtlog.Record) []block.Block {
+func mustEncode(t testing.TB, prev evtid.ID, records []evtlog.Record) []block.Block {
 	t.Helper()
-	commits, err := block.Encode(feed, prev, records)
+	blocks, err := block.Encode(feed, prev, records)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return commits
+	return blocks
 }
 
 func same(a, b []evtlog.Record) bool {
@@ -34,11 +34,11 @@ func same(a, b []evtlog.Record) bool {
 	})
 }
 
-// The bytes are on disks and on the wire: they never change.
-func TestLayout(t *testing.T) {
+// This encoding is stored on disk and sent between nodes, so it must never change.
+func TestEncodingMatchesTestVector(t *testing.T) {
 	records := archivetest.Records(1, 2)
 	records[1].Unbranded = true
-	c := cut(t, evtid.ID{}, records)[0]
+	c := mustEncode(t, evtid.ID{}, records)[0]
 	want := "45564301" + "0007" + hex.EncodeToString([]byte("cm/feed")) + // magic, stream
 		"0000000000000000" + "0000000000807001" + "00000002" + // prev, last, count
 		"0000000e" + "0000000000407001" + "00" + "01" + "016e" + "0131" + // n=1
@@ -48,7 +48,7 @@ func TestLayout(t *testing.T) {
 	}
 }
 
-func TestCut(t *testing.T) {
+func TestEncodeSplitsRecordsIntoValidBlocks(t *testing.T) {
 	var records []evtlog.Record
 	for _, r := range archivetest.Records(1, 30) {
 		size := 100 << 10
@@ -57,16 +57,16 @@ func TestCut(t *testing.T) {
 		}
 		records = append(records, evtlog.Record{ID: r.ID, Fields: []evtlog.Field{evtlog.F("", strings.Repeat("x", size))}})
 	}
-	commits := cut(t, evtid.ID{}, records)
+	blocks := mustEncode(t, evtid.ID{}, records)
 	var prev evtid.ID
 	var all []evtlog.Record
-	for i, c := range commits {
-		if c.Prev != prev || len(c.Data) > block.MaxBytes && c.Count > 1 || c.Count > 1 && i < len(commits)-2 && c.Count < 5 && i != 1 {
-			t.Errorf("commit %d: %d records, %d bytes, prev %q", i, c.Count, len(c.Data), c.Prev)
+	for i, c := range blocks {
+		if c.Prev != prev || len(c.Data) > block.MaxBytes && c.Count > 1 || c.Count > 1 && i < len(blocks)-2 && c.Count < 5 && i != 1 {
+			t.Errorf("block %d: %d records, %d bytes, prev %q", i, c.Count, len(c.Data), c.Prev)
 		}
 		back, err := block.Parse(c.Data)
 		if err != nil || back.Check() != nil || back.Stream != feed || back.Last != c.Last || back.Count != c.Count {
-			t.Errorf("commit %d: %v, %v", i, err, back.Check())
+			t.Errorf("block %d: %v, %v", i, err, back.Check())
 		}
 		got, err := back.Records()
 		if err != nil {
@@ -81,7 +81,7 @@ func TestCut(t *testing.T) {
 
 func TestSelect(t *testing.T) {
 	records := archivetest.Records(1, 9)
-	c := cut(t, evtid.ID{}, records)[0]
+	c := mustEncode(t, evtid.ID{}, records)[0]
 	for after := range 11 {
 		for to := after; to < 12; to++ {
 			after, to := archivetest.ID(1+after).Prev(), archivetest.ID(1+to).Prev()
@@ -109,12 +109,12 @@ func TestSelect(t *testing.T) {
 	}
 }
 
-func TestCheckRefuses(t *testing.T) {
-	two := cut(t, evtid.ID{}, archivetest.Records(1, 2))[0].Data
+func TestMalformedBlocksAreRejected(t *testing.T) {
+	two := mustEncode(t, evtid.ID{}, archivetest.Records(1, 2))[0].Data
 	for name, b := range map[string][]byte{
 		"nothing":         nil,
 		"another version": bytes.Replace(two, []byte("EVC\x01"), []byte("EVC\x02"), 1),
-		"hidden keys":     bytes.Replace(cut(t, evtid.ID{}, archivetest.Keyed("k", 1, 2))[0].Data, []byte("EVC\x05"), []byte("EVC\x01"), 1),
+		"hidden keys":     bytes.Replace(mustEncode(t, evtid.ID{}, archivetest.Keyed("k", 1, 2))[0].Data, []byte("EVC\x05"), []byte("EVC\x01"), 1),
 		"a lost end":      two[:len(two)-1],
 		"bytes behind it": append(slices.Clone(two), 0),
 		"a bad stream":    bytes.Replace(two, []byte("cm/feed"), []byte("cm feed"), 1),
@@ -130,9 +130,7 @@ func TestCheckRefuses(t *testing.T) {
 	}
 }
 
-// Any records come back as they were, and any change of the bytes is either rejected
-// or gives other records, but never a panic.
-func TestAnyRecords(t *testing.T) {
+func TestRandomRecordsRoundTripAndDamageNeverPanics(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var records []evtlog.Record
 		for i := range rapid.IntRange(1, 40).Draw(t, "records") {
@@ -143,14 +141,14 @@ func TestAnyRecords(t *testing.T) {
 			}
 			records = append(records, r)
 		}
-		commits, err := block.Encode(feed, evtid.ID{}, records)
-		if err != nil || len(commits) != 1 {
-			t.Fatal(len(commits), err)
+		blocks, err := block.Encode(feed, evtid.ID{}, records)
+		if err != nil || len(blocks) != 1 {
+			t.Fatal(len(blocks), err)
 		}
-		if got, err := commits[0].Records(); err != nil || !same(got, records) {
+		if got, err := blocks[0].Records(); err != nil || !same(got, records) {
 			t.Fatalf("%v, %v", got, err)
 		}
-		b := slices.Clone(commits[0].Data)
+		b := slices.Clone(blocks[0].Data)
 		b[rapid.IntRange(0, len(b)-1).Draw(t, "at")] ^= byte(rapid.IntRange(1, 255).Draw(t, "change"))
 		if c, err := block.Parse(b); err == nil {
 			_ = c.Check()
@@ -161,8 +159,8 @@ func TestAnyRecords(t *testing.T) {
 }
 
 func FuzzParse(f *testing.F) {
-	f.Add(cut(f, evtid.ID{}, archivetest.Records(1, 3))[0].Data)
-	f.Add(cut(f, evtid.ID{}, archivetest.Keyed("k", 1, 99))[0].Data)
+	f.Add(mustEncode(f, evtid.ID{}, archivetest.Records(1, 3))[0].Data)
+	f.Add(mustEncode(f, evtid.ID{}, archivetest.Keyed("k", 1, 99))[0].Data)
 	drops, _ := block.EncodeDrops(feed, archive.Floor{}, nil)
 	f.Add(drops[0])
 	f.Fuzz(func(t *testing.T, b []byte) {
@@ -181,7 +179,7 @@ func FuzzParse(f *testing.F) {
 }
 
 func TestDecompressionIsBounded(t *testing.T) {
-	plain := cut(t, evtid.ID{}, archivetest.Records(1, 1))[0].Data
+	plain := mustEncode(t, evtid.ID{}, archivetest.Records(1, 1))[0].Data
 	bomb := bytes.Replace(plain[:len(plain)-18], []byte("EVC\x01"), []byte("EVC\x03"), 1)
 	// A zstd frame without a stated size, and blocks that each repeat a byte 128 Ki times.
 	bomb = slices.Concat(bomb, []byte("\x28\xb5\x2f\xfd\x00\x38"), bytes.Repeat([]byte("\x02\x00\x10x"), 1000), []byte("\x01\x00\x00"))
@@ -194,14 +192,15 @@ func TestDecompressionIsBounded(t *testing.T) {
 	}
 }
 
-// A node finds the keys in the bytes, and a local archive takes them from Cut.
-func TestCutKnowsTheKeysOfItsBytes(t *testing.T) {
+// A Raft node extracts the keys from the bytes, whereas a local archive uses the keys that Encode
+// cached.
+func TestCachedKeysMatchParsedKeys(t *testing.T) {
 	records := archivetest.Records(1, 400)
 	for i := range records {
 		key := strings.Repeat("k", i%7) // one in seven has no key
 		records[i].Fields = []evtlog.Field{evtlog.F(evtlog.KeyField, key), evtlog.F("pad", strings.Repeat("x", 3000))}
 	}
-	for _, c := range cut(t, evtid.ID{}, records) {
+	for _, c := range mustEncode(t, evtid.ID{}, records) {
 		parsed, err := block.Parse(c.Data)
 		if err != nil {
 			t.Fatal(err)
@@ -209,12 +208,12 @@ func TestCutKnowsTheKeysOfItsBytes(t *testing.T) {
 		want, err := parsed.Keys()
 		got, _ := c.Keys()
 		if err != nil || len(want) == 0 || !slices.Equal(got, want) {
-			t.Errorf("the commit up to %s has the keys %v, and its bytes %v, %v", c.Last, got, want, err)
+			t.Errorf("the block up to %s has the keys %v, and its bytes %v, %v", c.Last, got, want, err)
 		}
 	}
 }
 
-func TestSelectEachKeepsTheOrderOfLargeCommits(t *testing.T) {
+func TestSelectEachKeepsOrderOfLargeBlocks(t *testing.T) {
 	var records, want []evtlog.Record
 	for n := 1; n <= 60; n++ {
 		r := archivetest.Noise([]string{"ada", "bob"}[n%2], n, block.MaxBytes/4)
@@ -224,7 +223,7 @@ func TestSelectEachKeepsTheOrderOfLargeCommits(t *testing.T) {
 		}
 	}
 	var got []evtlog.Record
-	parts := block.SelectEach(cut(t, evtid.ID{}, records), archive.Range{To: evtid.Max, Key: "ada"})
+	parts := block.SelectEach(mustEncode(t, evtid.ID{}, records), archive.Range{To: evtid.Max, Key: "ada"})
 	for r, err := range block.Records(parts, false) {
 		if err != nil {
 			t.Fatal(err)

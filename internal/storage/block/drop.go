@@ -18,14 +18,16 @@ const (
 	ownerSize   = 8
 	hashSize    = 5
 	keySpanSize = hashSize + spanSize
-	// dropKeys is how many keys one drop carries.
-	dropKeys = 8192
+	// maxKeysPerDrop limits the key spans in one encoded drop.
+	maxKeysPerDrop = 8192
 )
 
-// HashBits is the size of a [KeyHash]. Keys with equal hashes only cost each other a search.
+// HashBits is the number of significant bits in a [KeyHash]. A collision only makes a read by key
+// search additional blocks.
 const HashBits = 8 * hashSize
 
-// KeyHash stands for a key in the index, so that the index does not keep an erased key.
+// A KeyHash represents a record key in the key index. The index stores hashes so that it never
+// retains the text of an erased key.
 type KeyHash uint64
 
 // HashKey returns the first [HashBits] of the key's SHA-256.
@@ -34,20 +36,21 @@ func HashKey[T string | []byte](key T) KeyHash {
 	return decodeHash(sum[:])
 }
 
-// decodeHash returns the hash with which b begins. b has at least 8 bytes.
+// decodeHash decodes the hash at the start of b, which must be at least 8 bytes long.
 func decodeHash(b []byte) KeyHash { return KeyHash(binary.BigEndian.Uint64(b) >> (64 - HashBits)) }
 
 func appendHash(dst []byte, hash KeyHash) []byte {
 	return binary.BigEndian.AppendUint64(dst, uint64(hash)<<(64-HashBits))[:len(dst)+hashSize]
 }
 
-// KeySpan says that a span has records of a key.
+// A KeySpan is a range of IDs that contains records whose key has the given hash.
 type KeySpan struct {
 	Hash KeyHash
 	archive.Span
 }
 
-// Drop is the command that raises the floor of a stream and adds to its index of keys.
+// A Drop is the command behind [archive.Archive.Drop]. It raises a stream's floor, so that the
+// archive can discard older records, and adds Keys to the stream's key index.
 type Drop struct {
 	Stream evtlog.StreamName
 	Floor  archive.Floor
@@ -64,8 +67,9 @@ func (d Drop) Encode() []byte {
 	return b
 }
 
-// EncodeDrops encodes the arguments of [archive.Archive.Drop] as drops. The last one has the floor.
-// Errors wrap archive.ErrRejected.
+// EncodeDrops encodes the arguments of [archive.Archive.Drop] as one or more drops. Only the last
+// drop carries the floor, so all keys are indexed before the floor rises. Errors wrap
+// archive.ErrRejected.
 func EncodeDrops(stream evtlog.StreamName, to archive.Floor, keys []archive.KeySpan) (drops [][]byte, err error) {
 	hashed := make([]KeySpan, len(keys))
 	for i, k := range keys {
@@ -83,16 +87,17 @@ func EncodeDrops(stream evtlog.StreamName, to archive.Floor, keys []archive.KeyS
 	return drops, nil
 }
 
-// EncodeKeyDrops encodes drops that only add keys. It sorts the keys by id, because an index grows fastest at its end.
+// EncodeKeyDrops encodes drops that add keys to the index and leave the floor unchanged. It sorts
+// keys in place by ID, because appending to the index is faster than inserting into it.
 func EncodeKeyDrops(stream evtlog.StreamName, keys []KeySpan) (drops [][]byte) {
 	slices.SortFunc(keys, func(a, b KeySpan) int { return a.Last.Compare(b.Last) })
-	for some := range slices.Chunk(keys, dropKeys) {
-		drops = append(drops, Drop{Stream: stream, Keys: some}.Encode())
+	for batch := range slices.Chunk(keys, maxKeysPerDrop) {
+		drops = append(drops, Drop{Stream: stream, Keys: batch}.Encode())
 	}
 	return drops
 }
 
-// IsDrop reports whether data is a drop and not a commit.
+// IsDrop reports whether data is a drop and not a block.
 func IsDrop(data []byte) bool { return bytes.HasPrefix(data, []byte(dropMagic)) }
 
 // ParseDrop decodes and checks a drop. Errors wrap archive.ErrRejected.
@@ -109,13 +114,13 @@ func ParseDrop(data []byte) (Drop, error) {
 		k.Span, ok = decodeSpan(rest[hashSize:])
 		d.Keys = append(d.Keys, k)
 	}
-	if !ok || len(rest) > 0 || !IsDrop(data) || len(data) > maxLoneBytes {
-		return d, fmt.Errorf("archive: drop in %s: %w: each span needs two ids, with First <= Last, and all must fit %d bytes", d.Stream, archive.ErrRejected, maxLoneBytes)
+	if !ok || len(rest) > 0 || !IsDrop(data) || len(data) > maxOversizeBytes {
+		return d, fmt.Errorf("archive: drop in %s: %w: each span needs two ids, with First <= Last, and all must fit %d bytes", d.Stream, archive.ErrRejected, maxOversizeBytes)
 	}
 	return d, nil
 }
 
-// EncodeFloor returns Deleted, Dropped, Owner and the lost spans.
+// EncodeFloor encodes f.Deleted, f.Dropped, f.Owner and f.Lost, in that order.
 func EncodeFloor(f archive.Floor) []byte {
 	return AppendSpans(binary.BigEndian.AppendUint64(appendIDs(nil, f.Deleted, f.Dropped), f.Owner), f.Lost...)
 }
@@ -131,7 +136,7 @@ func DecodeFloor(b []byte) (f archive.Floor, ok bool) {
 	return f, ok
 }
 
-// AppendSpans appends the two ids of each span.
+// AppendSpans appends the two IDs of each span.
 func AppendSpans(dst []byte, spans ...archive.Span) []byte {
 	for _, s := range spans {
 		dst = appendIDs(dst, s.First, s.Last)

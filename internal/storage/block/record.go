@@ -13,8 +13,8 @@ import (
 	"github.com/evtlog/evtlog/evtid"
 )
 
-// Word returns the 8 bytes that stand for an id, as a number: 0 for the zero ID.
-// It keeps the order of ids.
+// Word encodes an ID as an "ID word": 0 for the zero ID, and otherwise the ID's 63-bit payload plus
+// one. Words sort in the same order as their IDs.
 func Word(id evtid.ID) uint64 {
 	if id.IsZero() {
 		return 0
@@ -22,7 +22,7 @@ func Word(id evtid.ID) uint64 {
 	return id.Snowflake() + 1
 }
 
-// ID is the inverse of Word. ok is false if no id has the number.
+// ID is the inverse of [Word]. ok is false if word is out of range.
 func ID(word uint64) (id evtid.ID, ok bool) {
 	if word == 0 {
 		return evtid.ID{}, true
@@ -65,11 +65,12 @@ func appendString(dst []byte, s string) []byte {
 	return append(binary.AppendUvarint(dst, uint64(len(s))), s...)
 }
 
-// groupBytes bounds the memory that neighbouring records share.
+// groupBytes limits a group: adjacent records that are decoded into one shared string. Sharing
+// saves allocations, and the limit bounds the memory that one retained record keeps alive.
 const groupBytes = 16 << 10
 
-// groupSize returns the size of the first records of b that are decoded
-// together; 0 if b does not begin with a whole record.
+// groupSize returns the size in bytes of the first group of records in b, or 0 if b does not begin
+// with a complete record.
 func groupSize(b []byte) int {
 	size := 0
 	for len(b)-size >= recordHeader {
@@ -82,27 +83,28 @@ func groupSize(b []byte) int {
 	return size
 }
 
-// decodeGroup appends the records of s, which share its memory.
+// decodeGroup decodes the records in s and appends them to dst. Their fields are substrings of s.
 func decodeGroup(dst []evtlog.Record, s string) ([]evtlog.Record, error) {
 	var fields []evtlog.Field
 	for len(s) > 0 {
 		size := 4 + int(uint32(s[0])<<24|uint32(s[1])<<16|uint32(s[2])<<8|uint32(s[3]))
 		if size < recordHeader+1 {
-			return nil, invalid("a record is too short")
+			return nil, corruptf("a record is too short")
 		}
 		body := s[4:size]
 		s = s[size:]
 		id, ok := ID(binary.BigEndian.Uint64([]byte(body[:8])))
 		flags := body[8]
 		if !ok || id.IsZero() || flags&^flagUnbranded != 0 {
-			return nil, invalid("a record has no id, or flags of a newer version")
+			return nil, corruptf("a record has no id, or flags of a newer version")
 		}
 		n, body, ok := cutUvarint(body[9:])
 		if !ok || n > uint64(len(body))/2 {
-			return nil, invalid("record %s has no room for its %d fields", id, n)
+			return nil, corruptf("record %s has no room for its %d fields", id, n)
 		}
 		if int(n) > len(fields) {
-			// Room for the other records of the group, if they are like this one.
+			// Allocate for the rest of the group too, assuming that its records resemble this
+			// record.
 			fields = make([]evtlog.Field, max(int(n), min(int(n)*(1+len(s)/size), 1024)))
 		}
 		dst = append(dst, evtlog.Record{})
@@ -118,11 +120,11 @@ func decodeGroup(dst []evtlog.Record, s string) ([]evtlog.Record, error) {
 			r.Fields[i].Name, body, nameOK = cutString(body)
 			r.Fields[i].Value, body, valueOK = cutString(body)
 			if !nameOK || !valueOK {
-				return nil, invalid("field %d of record %s does not fit it", i, id)
+				return nil, corruptf("field %d of record %s does not fit it", i, id)
 			}
 		}
 		if len(body) > 0 {
-			return nil, invalid("bytes follow the last field of record %s", id)
+			return nil, corruptf("bytes follow the last field of record %s", id)
 		}
 	}
 	return dst, nil
@@ -146,17 +148,17 @@ func cutUvarint(s string) (v uint64, rest string, ok bool) {
 	return 0, "", false
 }
 
-// Select returns the part of the commit that r selects. r.To must be set. The part's Count is 0
-// if it has no record.
-func (c Block) Select(r archive.Range) (Block, error) {
-	if r.Key == "" && !c.Prev.Less(r.After) && !r.To.Less(c.Last) {
-		return c, nil
+// Select returns a block that contains only the records matching the bounds and key of r. The
+// result's Count is 0 if no record matches. r.To must not be zero.
+func (b Block) Select(r archive.Range) (Block, error) {
+	if r.Key == "" && !b.Prev.Less(r.After) && !r.To.Less(b.Last) {
+		return b, nil
 	}
 	buf := getBuffer()
 	defer buf.release()
-	part := Block{Stream: c.Stream, Prev: evtid.Later(c.Prev, r.After), form: c.form & formKeyed}
+	part := Block{Stream: b.Stream, Prev: evtid.Later(b.Prev, r.After), form: b.form & formKeyed}
 	body := buf[:0]
-	err := c.scan(func(id evtid.ID, record []byte) bool {
+	err := b.scan(func(id evtid.ID, record []byte) bool {
 		if r.After.Less(id) && !r.To.Less(id) && (r.Key == "" || string(keyOf(record)) == r.Key) {
 			part.Last = id
 			part.Count++
@@ -164,47 +166,48 @@ func (c Block) Select(r archive.Range) (Block, error) {
 		}
 		return id.Less(r.To)
 	})
-	return part.with(body), err
+	return part.withBody(body), err
 }
 
 const (
-	// selectAhead is the number of commits that SelectEach decompresses together, and keeps in memory.
-	selectAhead = 8
-	// parallelBytes is the stored size of these commits from which more cores are worth their start.
-	parallelBytes = 32 << 10
+	// selectBatchSize is the number of blocks that SelectEach processes at a time.
+	selectBatchSize = 8
+	// minParallelBytes is the smallest stored size of a batch that justifies starting goroutines.
+	minParallelBytes = 32 << 10
 )
 
-// SelectEach yields the result of [Block.Select] for each commit, in order. A search for a key
-// decompresses every commit, so it runs on several cores.
-func SelectEach(commits []Block, r archive.Range) iter.Seq2[Block, error] {
+// SelectEach yields the result of [Block.Select] for each block, in order. Filtering by key has to
+// decompress every block, so that case uses several cores.
+func SelectEach(blocks []Block, r archive.Range) iter.Seq2[Block, error] {
 	return func(yield func(Block, error) bool) {
-		for some := range slices.Chunk(commits, selectAhead) {
-			selectEach := selectInTurn
-			if r.Key != "" && storedBytes(some) >= parallelBytes {
+		for batch := range slices.Chunk(blocks, selectBatchSize) {
+			selectEach := selectSequentially
+			if r.Key != "" && storedBytes(batch) >= minParallelBytes {
 				selectEach = selectInParallel
 			}
-			if !selectEach(some, r, yield) {
+			if !selectEach(batch, r, yield) {
 				return
 			}
 		}
 	}
 }
 
-// selectInTurn yields the part of each commit. It returns false if yield has.
-func selectInTurn(commits []Block, r archive.Range, yield func(Block, error) bool) bool {
-	for _, c := range commits {
-		if !yield(c.Select(r)) {
+// selectSequentially yields the matching part of each block. It returns false if yield returned
+// false.
+func selectSequentially(blocks []Block, r archive.Range, yield func(Block, error) bool) bool {
+	for _, b := range blocks {
+		if !yield(b.Select(r)) {
 			return false
 		}
 	}
 	return true
 }
 
-// selectInParallel is selectInTurn, but selects all parts before it yields the first.
-func selectInParallel(commits []Block, r archive.Range, yield func(Block, error) bool) bool {
-	parts := make([]Block, len(commits))
-	errs := make([]error, len(commits))
-	inParallel(len(commits), runtime.GOMAXPROCS(0), func(i int) { parts[i], errs[i] = commits[i].Select(r) })
+// selectInParallel is like selectSequentially, but filters all blocks concurrently before yielding.
+func selectInParallel(blocks []Block, r archive.Range, yield func(Block, error) bool) bool {
+	parts := make([]Block, len(blocks))
+	errs := make([]error, len(blocks))
+	inParallel(len(blocks), runtime.GOMAXPROCS(0), func(i int) { parts[i], errs[i] = blocks[i].Select(r) })
 	for i := range parts {
 		if !yield(parts[i], errs[i]) {
 			return false
@@ -213,34 +216,36 @@ func selectInParallel(commits []Block, r archive.Range, yield func(Block, error)
 	return true
 }
 
-func storedBytes(commits []Block) (n int) {
-	for _, c := range commits {
-		n += len(c.Data)
+func storedBytes(blocks []Block) (n int) {
+	for _, b := range blocks {
+		n += len(b.Data)
 	}
 	return n
 }
 
-// Keys returns the first and last record of each key. It decompresses the commit, unless Cut has made it.
-func (c Block) Keys() ([]KeySpan, error) {
-	if c.form&formKeyed == 0 || c.keys != nil {
-		return c.keys, nil
+// Keys returns, for each key in the block, the span from the key's first record to its last. Keys
+// has to decompress the block unless the block came from [Encode].
+func (b Block) Keys() ([]KeySpan, error) {
+	if b.form&formKeyed == 0 || b.keys != nil {
+		return b.keys, nil
 	}
 	var keys keyList
-	err := c.scan(func(id evtid.ID, record []byte) bool {
+	err := b.scan(func(id evtid.ID, record []byte) bool {
 		keys.add(id, record)
 		return true
 	})
 	return keys.spans, err
 }
 
-// keyList collects the keys of ascending records. The zero value is empty.
+// keyList builds the result of [Block.Keys] from records in ascending order. The zero value is
+// ready to use.
 type keyList struct {
 	spans []KeySpan
-	// index has the position of each key in spans.
+	// index maps a hash to its position in spans.
 	index map[KeyHash]int
 }
 
-// add takes an encoded record.
+// add extends the span of the encoded record's key. It ignores a record without a key.
 func (l *keyList) add(id evtid.ID, record []byte) {
 	key := keyOf(record)
 	if len(key) == 0 {
@@ -258,19 +263,20 @@ func (l *keyList) add(id evtid.ID, record []byte) {
 	l.spans = append(l.spans, KeySpan{hash, archive.Span{First: id, Last: id}})
 }
 
-// scan calls visit with each encoded record until it returns false. The bytes are valid during the call.
-func (c Block) scan(visit func(id evtid.ID, record []byte) bool) error {
+// scan calls visit for each encoded record until visit returns false. visit must not retain the
+// bytes.
+func (b Block) scan(visit func(id evtid.ID, record []byte) bool) error {
 	buf := getBuffer()
 	defer buf.release()
-	c, err := c.unpack(buf)
+	b, err := b.decompress(buf)
 	if err != nil {
 		return err
 	}
-	for rest := c.Data[c.headerSize():]; len(rest) >= recordHeader; {
+	for rest := b.Data[b.headerSize():]; len(rest) >= recordHeader; {
 		size := 4 + int(binary.BigEndian.Uint32(rest))
 		id, ok := ID(binary.BigEndian.Uint64(rest[4:]))
 		if !ok || size < recordHeader || size > len(rest) {
-			return invalid("a record does not fit it")
+			return corruptf("a record does not fit it")
 		}
 		if !visit(id, rest[:size]) {
 			break
@@ -298,7 +304,8 @@ func keyOf(record []byte) []byte {
 	return nil
 }
 
-// cutBytes splits off a length and that many bytes. It returns nothing if they do not fit.
+// cutBytes splits a uvarint-prefixed byte string off the front of b. It returns nil, nil if b is
+// truncated.
 func cutBytes(b []byte) (head, rest []byte) {
 	size, n := binary.Uvarint(b)
 	if n <= 0 || size > uint64(len(b)-n) {

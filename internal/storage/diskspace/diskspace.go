@@ -1,8 +1,10 @@
-// Package diskspace measures the disk of a directory.
+// Package diskspace reports the size and free space of the file system that contains a directory.
 package diskspace
 
-// Space is the room on a disk, in bytes.
+// Space describes the capacity of a file system.
 type Space struct {
-	// Free is what a user without rights may still write.
-	Free, Size uint64
+	// Free is the number of bytes available to an unprivileged user.
+	Free uint64
+	// Size is the total number of bytes.
+	Size uint64
 }

@@ -19,22 +19,21 @@ import (
 	"github.com/evtlog/evtlog/internal/storage/tier"
 )
 
-// Append implements archive.Archive. Appends of several callers that wait at the
-// same time share one transaction and its fsync.
+// Append implements [archive.Archive]. Concurrent appends are committed together in one
+// transaction.
 //
-// Besides the errors that archive.Archive names: ErrFull and ErrMember (nothing
-// was written), ErrFailed and an ended context (the outcome is open), and
-// evtlog.ErrStopped.
-func (v *Store) Append(ctx context.Context, stream evtlog.StreamName, prev evtid.ID, records []evtlog.Record) (evtid.ID, error) {
-	commits, err := block.Encode(stream, prev, records)
+// After [ErrFull] or [ErrMember], nothing was written. After [ErrFailed] or a context error, the
+// records may or may not have been written. A closed Store returns evtlog.ErrStopped.
+func (store *Store) Append(ctx context.Context, stream evtlog.StreamName, prev evtid.ID, records []evtlog.Record) (evtid.ID, error) {
+	blocks, err := block.Encode(stream, prev, records)
 	if err != nil {
 		return evtid.ID{}, err
 	}
-	entries := make([]Entry, len(commits))
-	for i := range commits {
-		entries[i] = Entry{Data: commits[i].Data, parsed: &commits[i]}
+	entries := make([]Entry, len(blocks))
+	for i := range blocks {
+		entries[i] = Entry{Data: blocks[i].Data, parsed: &blocks[i]}
 	}
-	result, err := v.write(ctx, stream, entries...)
+	result, err := store.write(ctx, stream, entries...)
 	switch {
 	case err != nil:
 		return evtid.ID{}, err
@@ -44,14 +43,15 @@ func (v *Store) Append(ctx context.Context, stream evtlog.StreamName, prev evtid
 	return result.Watermark, nil
 }
 
-// write stores and applies commits or drops, up to the first one that is rejected. It numbers their entries.
-func (v *Store) write(ctx context.Context, stream evtlog.StreamName, entries ...Entry) (Result, error) {
+// write assigns sequences to entries, and stores and applies them. It stops at the first rejected
+// entry, and returns the result of the last entry that it processed.
+func (store *Store) write(ctx context.Context, stream evtlog.StreamName, entries ...Entry) (Result, error) {
 	if err := ctx.Err(); err != nil {
 		return Result{}, fmt.Errorf("archive file: write to %s: %w: nothing was written", stream, err)
 	}
 	r := &appendRequest{entries: entries, done: make(chan struct{})}
-	v.appends.add(r)
-	go v.writeAppends(r)
+	store.appends.add(r)
+	go store.writeAppends(r)
 	select {
 	case <-r.done:
 		return r.result, r.err
@@ -60,7 +60,7 @@ func (v *Store) write(ctx context.Context, stream evtlog.StreamName, entries ...
 	}
 }
 
-// appendRequest is one call of write.
+// An appendRequest is a pending call of write. result and err are valid once done is closed.
 type appendRequest struct {
 	entries []Entry
 	result  Result
@@ -68,12 +68,12 @@ type appendRequest struct {
 	done    chan struct{}
 }
 
-// appendQueue has the requests for the next transaction.
+// appendQueue collects concurrent requests for group commit.
 type appendQueue struct {
-	// writing is held by the goroutine that writes.
-	writing sync.Mutex
-	mu      sync.Mutex
-	waiting []*appendRequest
+	// writerMu is held by the goroutine that is draining the queue.
+	writerMu sync.Mutex
+	mu       sync.Mutex
+	waiting  []*appendRequest
 }
 
 func (q *appendQueue) add(r *appendRequest) {
@@ -82,14 +82,14 @@ func (q *appendQueue) add(r *appendRequest) {
 	q.waiting = append(q.waiting, r)
 }
 
-// maxTransaction limits the size of the commits in one transaction.
-const maxTransaction = 8 << 20
+// maxTransactionBytes is the size at which a write transaction stops accepting more data.
+const maxTransactionBytes = 8 << 20
 
 func (q *appendQueue) take() []*appendRequest {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	n, size := 0, 0
-	for ; n < len(q.waiting) && size < maxTransaction; n++ {
+	for ; n < len(q.waiting) && size < maxTransactionBytes; n++ {
 		for _, e := range q.waiting[n].entries {
 			size += len(e.Data)
 		}
@@ -99,19 +99,19 @@ func (q *appendQueue) take() []*appendRequest {
 	return taken
 }
 
-// writeAppends returns once r is written. The first caller writes all waiting requests for
-// the other callers, too.
-func (v *Store) writeAppends(r *appendRequest) {
-	v.appends.writing.Lock()
-	defer v.appends.writing.Unlock()
+// writeAppends commits batches of queued requests until r is done. Another goroutine may already
+// have committed r as part of its own batch.
+func (store *Store) writeAppends(r *appendRequest) {
+	store.appends.writerMu.Lock()
+	defer store.appends.writerMu.Unlock()
 	for {
 		select {
 		case <-r.done:
 			return
 		default:
 		}
-		requests := v.appends.take()
-		err := v.writeRequests(requests)
+		requests := store.appends.take()
+		err := store.writeRequests(requests)
 		for _, r := range requests {
 			r.err = err
 			close(r.done)
@@ -119,17 +119,17 @@ func (v *Store) writeAppends(r *appendRequest) {
 	}
 }
 
-// writeRequests stores and applies the commits of all requests in one transaction.
-func (v *Store) writeRequests(requests []*appendRequest) error {
-	v.mu.Lock()
-	last, member := v.last, v.member
-	v.mu.Unlock()
+// writeRequests stores and applies the blocks of all requests in one transaction.
+func (store *Store) writeRequests(requests []*appendRequest) error {
+	store.mu.Lock()
+	last, member := store.last, store.member
+	store.mu.Unlock()
 	if member != "" {
-		return fmt.Errorf("archive file: %s: %w (%s)", v.path, ErrMember, member)
+		return fmt.Errorf("archive file: %s: %w (%s)", store.path, ErrMember, member)
 	}
 	now := time.Now()
-	return v.update(func(tx *bbolt.Tx) error {
-		a := v.newApplier(tx)
+	return store.update(func(tx *bbolt.Tx) error {
+		a := store.newApplier(tx)
 		for _, r := range requests {
 			var err error
 			last, err = a.writeRequest(r, last, now)
@@ -137,13 +137,13 @@ func (v *Store) writeRequests(requests []*appendRequest) error {
 				return err
 			}
 		}
-		v.endAt(tx, last)
+		store.setLastOnCommit(tx, last)
 		return a.save()
 	})
 }
 
-// writeRequest stores and applies the entries of a request behind the entry last, up to the first
-// one that is rejected. It sets the result of the request, and returns the new end of the log.
+// writeRequest appends and applies the entries of r after the sequence last, stopping at the first
+// rejected entry. It sets r.result and returns the new last sequence.
 func (a *applier) writeRequest(r *appendRequest, last uint64, now time.Time) (uint64, error) {
 	for _, e := range r.entries {
 		e.Sequence = last + 1
@@ -156,7 +156,7 @@ func (a *applier) writeRequest(r *appendRequest, last uint64, now time.Time) (ui
 		}
 		r.result = result
 		if !added {
-			// The commit was rejected, or is in the log already, so it gets no entry.
+			// The command was rejected or had no effect, so do not store it.
 			a.state = before
 			if !result.Accepted {
 				break
@@ -166,7 +166,7 @@ func (a *applier) writeRequest(r *appendRequest, last uint64, now time.Time) (ui
 		if err := putEntry(a.tx, e.Sequence, e.encode()); err != nil {
 			return last, err
 		}
-		if err := a.markSpent(last, e, added); err != nil {
+		if err := a.markUnindexed(last, e, added); err != nil {
 			return last, err
 		}
 		last++
@@ -174,30 +174,31 @@ func (a *applier) writeRequest(r *appendRequest, last uint64, now time.Time) (ui
 	return last, nil
 }
 
-// Result is the outcome of a commit.
+// Result is the outcome of applying a block or a drop.
 type Result struct {
-	// Watermark is the stream's watermark. If the commit was accepted, now or
-	// before, it is the commit's last id.
+	// Watermark is the last ID of an accepted block, even if the block is a duplicate. In all other
+	// cases it is the stream's watermark before the command.
 	Watermark evtid.ID
-	// Accepted is false if Prev was not the watermark. Nothing was archived.
+	// Accepted is false if the command conflicts with the stream's watermark, in which case nothing
+	// has changed.
 	Accepted bool
-	// Duplicate is true if the same commit was accepted before, so that the watermark did not move.
+	// Duplicate is true if the same block was accepted before, so that the watermark did not move.
 	Duplicate bool
 }
 
 // State returns how far the log has been applied.
-func (v *Store) State() State {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	return v.state
+func (store *Store) State() State {
+	store.mu.Lock()
+	defer store.mu.Unlock()
+	return store.state
 }
 
-// Apply enters stored entries in the index, in one transaction, and returns a
-// result for each. Entries at or below State().Sequence are skipped.
-func (v *Store) Apply(entries []Entry) ([]Result, error) {
+// Apply applies entries that [Store.StoreEntries] has stored, in one transaction, and returns one
+// result per entry. Entries that were already applied are skipped and have a zero result.
+func (store *Store) Apply(entries []Entry) ([]Result, error) {
 	results := make([]Result, len(entries))
-	err := v.update(func(tx *bbolt.Tx) error {
-		a := v.newApplier(tx)
+	err := store.update(func(tx *bbolt.Tx) error {
+		a := store.newApplier(tx)
 		for i, e := range entries {
 			if e.Sequence <= a.state.Sequence {
 				continue
@@ -207,7 +208,7 @@ func (v *Store) Apply(entries []Entry) ([]Result, error) {
 			if err != nil {
 				return err
 			}
-			if err := a.markSpent(before, e, added); err != nil {
+			if err := a.markUnindexed(before, e, added); err != nil {
 				return err
 			}
 			results[i] = result
@@ -217,9 +218,9 @@ func (v *Store) Apply(entries []Entry) ([]Result, error) {
 	return results, err
 }
 
-// HasBlock reports whether a commit has been accepted.
-func (v *Store) HasBlock(c block.Block) (held bool, err error) {
-	err = v.view(func(tx *bbolt.Tx) error {
+// HasBlock reports whether the index contains a block with exactly these bytes.
+func (store *Store) HasBlock(c block.Block) (held bool, err error) {
+	err = store.view(func(tx *bbolt.Tx) error {
 		r, found := decodeRow(tableOf(tx, bucketIndex).Get(indexKey(c.Stream, c.Last)))
 		held = found && r.hash == sha256.Sum256(c.Data)
 		return nil
@@ -227,46 +228,47 @@ func (v *Store) HasBlock(c block.Block) (held bool, err error) {
 	return held, err
 }
 
-func (v *Store) notify() {
-	close(v.moved)
-	v.moved = make(chan struct{})
+// notify wakes the callers that wait on Changed. The caller must hold mu.
+func (store *Store) notify() {
+	close(store.changed)
+	store.changed = make(chan struct{})
 }
 
-// Changed returns a channel that is closed when more entries have been applied, or
-// the volume is closed.
-func (v *Store) Changed() <-chan struct{} {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	return v.moved
+// Changed returns a channel that is closed when more entries have been applied or the Store is
+// closed.
+func (store *Store) Changed() <-chan struct{} {
+	store.mu.Lock()
+	defer store.mu.Unlock()
+	return store.changed
 }
 
 // applier applies entries within one transaction.
 type applier struct {
-	v     *Store
+	store *Store
 	index table
 	tx    *bbolt.Tx
 	state State
 }
 
-func (v *Store) newApplier(tx *bbolt.Tx) *applier {
-	a := &applier{v: v, tx: tx, index: tableOf(tx, bucketIndex), state: v.State()}
+func (store *Store) newApplier(tx *bbolt.Tx) *applier {
+	a := &applier{store: store, tx: tx, index: tableOf(tx, bucketIndex), state: store.State()}
 	a.index.fillPages()
 	return a
 }
 
-// save stores the new state. Once it is committed, the calls that wait for it are notified.
+// save writes the new State, and publishes it to waiting readers when the transaction commits.
 func (a *applier) save() error {
 	a.tx.OnCommit(func() {
-		a.v.mu.Lock()
-		defer a.v.mu.Unlock()
-		a.v.state = a.state
-		a.v.notify()
+		a.store.mu.Lock()
+		defer a.store.mu.Unlock()
+		a.store.state = a.state
+		a.store.notify()
 	})
 	return tableOf(a.tx, bucketState).Put(keyApplied, a.state.encode())
 }
 
-// apply applies the next entry. added is true if it holds a commit or drop that was
-// accepted now and not before.
+// apply applies the next entry. added is true if the entry is a block or drop that changed the
+// archive.
 func (a *applier) apply(e Entry) (res Result, added bool, err error) {
 	chains := tableOf(a.tx, bucketChains)
 	for at := (a.state.Sequence/ChainInterval + 1) * ChainInterval; at < e.Sequence; at += ChainInterval {
@@ -274,12 +276,12 @@ func (a *applier) apply(e Entry) (res Result, added bool, err error) {
 			return res, false, err
 		}
 	}
-	a.v.sweeper.owed.Add(int64(entryHeader + len(e.Data) + crcSize))
+	a.store.collector.debtBytes.Add(int64(entryHeader + len(e.Data) + crcSize))
 	switch {
-	case e.isCommit():
-		res, added, err = a.commit(e)
+	case e.isBlock():
+		res, added, err = a.applyBlock(e)
 	case e.Type == TypeCommand:
-		res, added, err = a.drop(e)
+		res, added, err = a.applyDrop(e)
 	case e.Type == TypeMembers:
 		err = tableOf(a.tx, bucketState).Put(keyMembers, withChecksum(keyMembers, append(sequenceKey(e.Sequence), e.Data...)))
 	}
@@ -293,11 +295,12 @@ func (a *applier) apply(e Entry) (res Result, added bool, err error) {
 	return res, added, err
 }
 
-// commit compares the commit's Prev with the watermark and moves it.
-func (a *applier) commit(e Entry) (res Result, added bool, err error) {
-	c, err := e.parseCommit()
+// applyBlock indexes a block if its Prev equals the stream's watermark. Otherwise it reports the
+// block as a duplicate or rejects it.
+func (a *applier) applyBlock(e Entry) (res Result, added bool, err error) {
+	c, err := e.parseBlock()
 	if err != nil {
-		return res, false, a.v.corrupt(e.Sequence, err.Error())
+		return res, false, a.store.corrupt(e.Sequence, err.Error())
 	}
 	s, last, err := boundsOf(a.tx, c.Stream)
 	if err != nil {
@@ -318,56 +321,58 @@ func (a *applier) commit(e Entry) (res Result, added bool, err error) {
 	if err := a.addKeys(s, keys); err != nil {
 		return res, false, err
 	}
-	next := row{sequence: e.Sequence, hash: hash, records: last.records + uint64(c.Count), count: uint32(c.Count)}
+	next := indexRow{sequence: e.Sequence, hash: hash, totalRecords: last.totalRecords + uint64(c.Count), count: uint32(c.Count)}
 	a.state.Chain = nextChain(a.state.Chain, hash)
 	return Result{Watermark: c.Last, Accepted: true}, true, a.index.Put(indexKey(c.Stream, c.Last), next.encode())
 }
 
-// markSpent notes the entries above after, up to e, that have no row in the index. raft does not
-// pass its empty entries to Apply.
-func (a *applier) markSpent(after uint64, e Entry, added bool) error {
+// markUnindexed records which entries in (after, e.Sequence] have no row in the block index, so
+// that garbage collection can find them. The range can span several entries, because Raft does not
+// pass its no-op entries to Apply.
+func (a *applier) markUnindexed(after uint64, e Entry, added bool) error {
 	last := e.Sequence
-	if added && e.isCommit() {
+	if added && e.isBlock() {
 		last--
 	}
 	for sequence := after + 1; sequence <= last; sequence++ {
-		if err := tableOf(a.tx, bucketSpent).Put(sequenceKey(sequence), []byte{}); err != nil {
+		if err := tableOf(a.tx, bucketUnindexed).Put(sequenceKey(sequence), []byte{}); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// boundsOf returns the floor and the watermark of a stream, and its last row.
-func boundsOf(tx *bbolt.Tx, stream evtlog.StreamName) (archive.Stream, row, error) {
+// boundsOf returns a stream's floor and watermark, and the index row of its newest block.
+func boundsOf(tx *bbolt.Tx, stream evtlog.StreamName) (archive.Stream, indexRow, error) {
 	f, err := floorOf(tx, stream)
 	if err != nil {
-		return archive.Stream{}, row{}, err
+		return archive.Stream{}, indexRow{}, err
 	}
-	id, last, err := newest(tableOf(tx, bucketIndex).Cursor(), stream)
+	id, last, err := newestBlock(tableOf(tx, bucketIndex).Cursor(), stream)
 	return archive.Stream{Name: stream, Floor: f, Watermark: evtid.Later(id, tier.FloorEnd(f))}, last, err
 }
 
-// newest returns the last row of a stream and its id.
-func newest(c *cursor, stream evtlog.StreamName) (evtid.ID, row, error) {
+// newestBlock returns the last ID and the index row of a stream's newest block, or zero values if
+// there is none.
+func newestBlock(c *cursor, stream evtlog.StreamName) (evtid.ID, indexRow, error) {
 	prefix := indexPrefix(stream)
 	behind := bytes.Clone(prefix)
 	behind[len(behind)-1] = 1
 	k, b := c.Below(behind)
 	if !bytes.HasPrefix(k, prefix) {
-		return evtid.ID{}, row{}, nil
+		return evtid.ID{}, indexRow{}, nil
 	}
 	return decodeIndex(prefix, k, b)
 }
 
-// Drop implements archive.Archive. Its other errors are those of Append.
-func (v *Store) Drop(ctx context.Context, stream evtlog.StreamName, to archive.Floor, keys ...archive.KeySpan) error {
+// Drop implements [archive.Archive]. It can also return the errors listed for [Store.Append].
+func (store *Store) Drop(ctx context.Context, stream evtlog.StreamName, to archive.Floor, keys ...archive.KeySpan) error {
 	drops, err := block.EncodeDrops(stream, to, keys)
 	if err != nil {
 		return err
 	}
 	for _, data := range drops {
-		result, err := v.write(ctx, stream, Entry{Data: data})
+		result, err := store.write(ctx, stream, Entry{Data: data})
 		if err != nil {
 			return err
 		}
@@ -379,17 +384,17 @@ func (v *Store) Drop(ctx context.Context, stream evtlog.StreamName, to archive.F
 }
 
 // Floor implements archive.Archive.
-func (v *Store) Floor(ctx context.Context, stream evtlog.StreamName) (archive.Floor, error) {
-	s, err := v.WaitForWatermark(ctx, stream, evtid.ID{})
+func (store *Store) Floor(ctx context.Context, stream evtlog.StreamName) (archive.Floor, error) {
+	s, err := store.WaitForWatermark(ctx, stream, evtid.ID{})
 	return s.Floor, err
 }
 
 // Spans implements archive.Archive.
-func (v *Store) Spans(ctx context.Context, stream evtlog.StreamName, r archive.Range, limit int) (spans []archive.Span, err error) {
+func (store *Store) Spans(ctx context.Context, stream evtlog.StreamName, r archive.Range, limit int) (spans []archive.Span, err error) {
 	if err := tier.CheckLimit(limit); err != nil {
 		return nil, err
 	}
-	s, err := v.WaitForWatermark(ctx, stream, r.AtLeast)
+	s, err := store.WaitForWatermark(ctx, stream, r.AtLeast)
 	if err != nil {
 		return nil, err
 	}
@@ -397,7 +402,7 @@ func (v *Store) Spans(ctx context.Context, stream evtlog.StreamName, r archive.R
 		return nil, nil
 	}
 	r.To = cmp.Or(r.To, s.Watermark)
-	err = v.view(func(tx *bbolt.Tx) error {
+	err = store.view(func(tx *bbolt.Tx) error {
 		f, err := floorOf(tx, stream)
 		if err != nil {
 			return err
@@ -411,18 +416,19 @@ func (v *Store) Spans(ctx context.Context, stream evtlog.StreamName, r archive.R
 
 func floorOf(tx *bbolt.Tx, stream evtlog.StreamName) (archive.Floor, error) {
 	b := tableOf(tx, bucketFloors).Get([]byte(stream))
-	f, ok := block.DecodeFloor(checked([]byte(stream), b))
+	f, ok := block.DecodeFloor(stripChecksum([]byte(stream), b))
 	if b != nil && !ok {
 		return f, fmt.Errorf("%w: the floor of %s is damaged", archive.ErrCorrupt, stream)
 	}
 	return f, nil
 }
 
-// drop applies a drop. changed is false if it was rejected or had no effect.
-func (a *applier) drop(e Entry) (res Result, changed bool, err error) {
+// applyDrop raises a floor and indexes the drop's keys. changed is false if the drop was rejected
+// or had no effect.
+func (a *applier) applyDrop(e Entry) (res Result, changed bool, err error) {
 	d, err := block.ParseDrop(e.Data)
 	if err != nil {
-		return res, false, a.v.corrupt(e.Sequence, err.Error())
+		return res, false, a.store.corrupt(e.Sequence, err.Error())
 	}
 	s, _, err := boundsOf(a.tx, d.Stream)
 	if err != nil {
@@ -442,11 +448,12 @@ func (a *applier) drop(e Entry) (res Result, changed bool, err error) {
 	return res, true, tableOf(a.tx, bucketFloors).Put(name, withChecksum(name, value))
 }
 
-// addKeys adds spans to the index of keys. It leaves out deleted ids, whose runs may be half swept.
+// addKeys adds spans to the key index. It omits deleted IDs, because that part of the index may be
+// partly garbage-collected.
 func (a *applier) addKeys(s archive.Stream, keys []block.KeySpan) error {
-	places := placesWithin(placesOf(keys), block.Word(s.Floor.Deleted), math.MaxUint64)
-	if len(places) == 0 {
+	postings := postingsWithin(postingsOf(keys), block.Word(s.Floor.Deleted), math.MaxUint64)
+	if len(postings) == 0 {
 		return nil
 	}
-	return keyIndexOf(a.tx, s.Name).add(places, a.v.runSizes)
+	return keyIndexOf(a.tx, s.Name).add(postings, a.store.runSizes)
 }

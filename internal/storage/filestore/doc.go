@@ -1,20 +1,20 @@
-// Package filestore implements the file of an archive, in the format of bbolt.
+// Package filestore is the storage engine of an archive file. It is built on bbolt, and is used
+// both by package archivefile and by the Raft nodes of package replica.
 //
-// The file is a log of entries, numbered from 1. An entry is one commit (package
-// commit) of any stream. An index leads from a stream and an id to the entry
-// that has the record. A node of package replica keeps raft's log in the same
-// file; an archive of a single process is the same file without raft.
+// The file contains a log of entries, identified by sequence numbers that start at 1. Most entries
+// hold a command from package block: either a block of one stream's records, or a drop, which
+// raises a stream's floor (see [archive.Floor]). Applying an entry updates the floors and two
+// indexes. The block index maps a stream and an ID to the entry that contains the record, and the
+// key index maps a record key to ranges of IDs.
 //
-// Read the package in this order:
+// A local archive stores and applies an entry in one transaction. On a Raft node the log doubles as
+// the Raft log, so records are written only once: Raft calls [Store.StoreEntries] first, and
+// [Store.Apply] after the entries are committed. Garbage collection later deletes the entries below
+// the floors.
 //
-//   - format.go has the rows, and links them so that none can vanish.
-//   - volume.go opens the file and runs transactions.
-//   - log.go stores entries.
-//   - append.go applies commits and drops to the index.
-//   - read.go goes from the index to the records, and keyindex.go is the index of keys.
-//   - sweep.go deletes the entries below the floors, and compacts the file.
-//   - snapshot.go copies the file for a node, and its records for a backup.
-//   - verify.go checks all rows, and bbolt's own structure.
+// The package's invariant is that corruption is reported as an error, and is never mistaken for
+// data or for the absence of data. Entries have checksums, every row is linked to its successor
+// (see table), and bbolt's page structure is checked before the file is opened (see [CheckPages]).
 //
-// docs/formats/archive-file.md describes every byte.
+// docs/formats/archive-file.md specifies the format.
 package filestore

@@ -17,15 +17,14 @@ import (
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
 )
 
-// Only Linux has the child that appends under a limit.
 var _ = addChild("limited", appendUnderALimit)
 
-// fillUp appends until there is no room. Then the volume must say so each time,
-// hold everything, and continue after makeRoom.
-func fillUp(v *Store, makeRoom func() error) error {
+// fillUp appends until the disk is full. The Store must then keep returning ErrFull, keep all
+// records, and accept appends again after makeRoom.
+func fillUp(store *Store, makeRoom func() error) error {
 	next := 1
 	add := func() error {
-		_, err := v.Append(context.Background(), feed, id(next-1), archivetest.Records(next, next+49))
+		_, err := store.Append(context.Background(), feed, id(next-1), archivetest.Records(next, next+49))
 		return err
 	}
 	err := error(nil)
@@ -39,18 +38,17 @@ func fillUp(v *Store, makeRoom func() error) error {
 		}
 		err = add()
 	}
-	if err := holds(v, feed, next-1); err != nil {
+	if err := checkRecords(store, feed, next-1); err != nil {
 		return err
 	}
-	if err := errors.Join(makeRoom(), add(), holds(v, feed, next+49)); err != nil {
+	if err := errors.Join(makeRoom(), add(), checkRecords(store, feed, next+49)); err != nil {
 		return fmt.Errorf("with room again: %w", err)
 	}
-	_, err = v.Verify(context.Background())
+	_, err = store.Verify(context.Background())
 	return err
 }
 
-// appendUnderALimit fills a volume up to a limit on the size of files, which needs
-// no rights to set.
+// appendUnderALimit simulates a full disk with RLIMIT_FSIZE, which requires no privileges.
 func appendUnderALimit(path string) error {
 	signal.Ignore(syscall.SIGXFSZ)
 	var limit syscall.Rlimit
@@ -62,14 +60,14 @@ func appendUnderALimit(path string) error {
 	if err := syscall.Setrlimit(syscall.RLIMIT_FSIZE, &lower); err != nil {
 		return err
 	}
-	v, err := Open(path)
+	store, err := Open(path)
 	if err != nil {
 		return err
 	}
-	return errors.Join(fillUp(v, func() error { return syscall.Setrlimit(syscall.RLIMIT_FSIZE, &limit) }), v.Close())
+	return errors.Join(fillUp(store, func() error { return syscall.Setrlimit(syscall.RLIMIT_FSIZE, &limit) }), store.Close())
 }
 
-func TestFileSizeLimit(t *testing.T) {
+func TestStoreRecoversFromFileSizeLimit(t *testing.T) {
 	t.Parallel()
 	if out, err := startChild("limited", filepath.Join(t.TempDir(), "archive.db")).Output(); err != nil {
 		t.Fatalf("%v: %s", err, out)
@@ -97,9 +95,9 @@ func overtakeFailedCommit(path string) (err error) {
 	if err := syscall.Setrlimit(syscall.RLIMIT_FSIZE, &syscall.Rlimit{Cur: limit, Max: limit}); err != nil {
 		return err
 	}
-	v := &Store{path: path}
+	store := &Store{path: path}
 	write := func(size int) error {
-		return v.update(func(tx *bbolt.Tx) error {
+		return store.update(func(tx *bbolt.Tx) error {
 			bucket, err := tx.CreateBucketIfNotExists([]byte("test"))
 			if err != nil {
 				return err
@@ -110,18 +108,18 @@ func overtakeFailedCommit(path string) (err error) {
 	errSmall := errors.New("bbolt did not report a failed commit")
 	hook := &failedCommitHook{run: func() {
 		errSmall = nil
-		unlocked := v.writeMu.TryLock()
+		unlocked := store.writeMu.TryLock()
 		if unlocked {
-			v.writeMu.Unlock()
+			store.writeMu.Unlock()
 			errSmall = write(1)
 		}
 	}}
 	hook.Logger = slog.NewLogLogger(slog.DiscardHandler, slog.LevelError)
-	v.db, err = bbolt.Open(path, 0o600, &bbolt.Options{Logger: hook})
+	store.db, err = bbolt.Open(path, 0o600, &bbolt.Options{Logger: hook})
 	if err != nil {
 		return err
 	}
-	defer v.db.Close()
+	defer store.db.Close()
 	for range 3 { // leaves free pages for the small write
 		if err := write(1); err != nil {
 			return err
@@ -140,12 +138,12 @@ func TestConcurrentWriteDoesNotMakeFullDiskPermanent(t *testing.T) {
 	}
 }
 
-// On a real full disk, if the system lets the test make a small one.
-func TestFullDisk(t *testing.T) {
+// This test fills a real tmpfs, if it is permitted to mount one.
+func TestStoreRecoversFromFullDisk(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	if err := syscall.Mount("tmpfs", dir, "tmpfs", 0, "size=1280k"); err != nil {
-		// TestFileSizeLimit goes the same way with another error of the system.
+		// TestStoreRecoversFromFileSizeLimit covers the same code with another errno.
 		t.Logf("no right to mount a small disk (%v)", err)
 		return
 	}
@@ -158,11 +156,11 @@ func TestFullDisk(t *testing.T) {
 	if err := os.WriteFile(ballast, make([]byte, 1<<20), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	v, err := Open(filepath.Join(dir, "archive.db"))
+	store, err := Open(filepath.Join(dir, "archive.db"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := errors.Join(fillUp(v, func() error { return os.Remove(ballast) }), v.Close()); err != nil {
+	if err := errors.Join(fillUp(store, func() error { return os.Remove(ballast) }), store.Close()); err != nil {
 		t.Fatal(err)
 	}
 }

@@ -23,158 +23,176 @@ import (
 	"github.com/evtlog/evtlog/internal/storage/block"
 )
 
-// The sweep deletes the rows that the floors have made useless. Each file is swept on its own, in
-// steps: sweepPlan chooses the rows of a step, and the sweeper decides when, and deletes them.
+// Raising a stream's floor only hides records. Garbage collection later deletes their log entries
+// and index rows, so that bbolt can reuse the pages. Every node collects its own file
+// independently. The work is split into bounded steps: a gcPlan selects obsolete rows in a read
+// transaction, and a write transaction then deletes them.
 
 const (
-	// sweepBytes limits the work of one transaction.
-	sweepBytes = 4 << 20
-	// maxFree is the size of the free pages above which the sweep only keeps pace with the appends,
-	// because bbolt writes its whole free list with each transaction. A pause might never end:
-	// the free pages may be too scattered to be used.
-	maxFree = 64 << 20
-	// sweepEvery is the time between two sweeps.
-	sweepEvery = 10 * time.Second
+	// gcStepBytes limits how much one step deletes.
+	gcStepBytes = 4 << 20
+	// maxFreeBytes is the amount of free space above which the collector frees only as much as is
+	// appended, because bbolt rewrites its whole free list in every transaction. The collector
+	// cannot simply wait for the space to be reused, because the free pages may be too fragmented
+	// for that.
+	maxFreeBytes = 64 << 20
+	// gcInterval is the time between two collections.
+	gcInterval = 10 * time.Second
 )
 
-var sweepAge atomic.Int64
+var gcAge atomic.Int64
 
-// SetGCAge replaces the hour for which entries are kept, for all files that this process
-// opens afterwards. It is for test programs.
-func SetGCAge(d time.Duration) { sweepAge.Store(int64(d)) }
+// SetGCAge overrides how long obsolete entries are kept (one hour by default) in all later calls of
+// [Store.RunGC] in this process. It is intended for test programs.
+func SetGCAge(d time.Duration) { gcAge.Store(int64(d)) }
 
-// sweeper is the state of the sweep between two steps.
-type sweeper struct {
-	// pause is locked by a step, and read-locked by Verify and by each Snapshot and Export.
-	pause sync.RWMutex
-	// copied is the Unix time in nanoseconds when a snapshot was last read to its end.
-	copied atomic.Int64
-	// owed is the bytes that were applied minus those that were swept.
-	owed atomic.Int64
-	sweepPosition
+// collector holds the state of garbage collection between steps.
+type collector struct {
+	// mu is write-locked during a step. Verify, Snapshot and Export hold a read lock to suspend
+	// collection.
+	mu sync.RWMutex
+	// lastSnapshotAt is the time, in Unix nanoseconds, at which a snapshot was last read
+	// completely.
+	lastSnapshotAt atomic.Int64
+	// debtBytes is the number of bytes applied minus the number collected. See maxFreeBytes.
+	debtBytes atomic.Int64
+	gcPosition
 }
 
-// RunGC sweeps regularly until ctx ends. It leaves the entries of the last hour, so that a
-// member that was away for less needs no snapshot.
-func (v *Store) RunGC(ctx context.Context, failed func(error)) {
-	age := cmp.Or(time.Duration(sweepAge.Load()), time.Hour)
+// RunGC collects garbage periodically until ctx is done, and passes errors to failed. It keeps the
+// entries of the last hour, so that a Raft member can catch up without a snapshot after a shorter
+// outage.
+func (store *Store) RunGC(ctx context.Context, failed func(error)) {
+	age := cmp.Or(time.Duration(gcAge.Load()), time.Hour)
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-time.After(min(age/4, sweepEvery)):
+		case <-time.After(min(age/4, gcInterval)):
 		}
-		if err := v.CollectGarbage(ctx, time.Now().Add(-age)); err != nil && ctx.Err() == nil && !errors.Is(err, evtlog.ErrStopped) {
-			failed(fmt.Errorf("archive file: sweep %s: %w", v.path, err))
+		err := store.CollectGarbage(ctx, time.Now().Add(-age))
+		stopping := ctx.Err() != nil || errors.Is(err, evtlog.ErrStopped)
+		if err != nil && !stopping {
+			failed(fmt.Errorf("archive file: collect garbage in %s: %w", store.path, err))
 		}
 	}
 }
 
-// CollectGarbage deletes useless entries that were stored before an instant, and the keys of deleted records.
-func (v *Store) CollectGarbage(ctx context.Context, before time.Time) error {
-	for v.freeBytes() <= maxFree || v.sweeper.owed.Load() > 0 {
-		more, err := v.sweepStep(ctx, before)
-		if err != nil || !more {
+// CollectGarbage deletes obsolete entries that were stored before the given time, and the key index
+// rows of deleted records. It may leave work for a later call, for example while a snapshot is
+// open.
+func (store *Store) CollectGarbage(ctx context.Context, before time.Time) error {
+	for store.freeBytes() <= maxFreeBytes || store.collector.debtBytes.Load() > 0 {
+		more, err := store.collectStep(ctx, before)
+		if err != nil {
 			return err
+		}
+		if !more {
+			return nil
 		}
 	}
 	return nil
 }
 
-func (v *Store) freeBytes() int64 {
-	stats := v.db.Stats()
+func (store *Store) freeBytes() int64 {
+	stats := store.db.Stats()
 	return int64(stats.FreePageN+stats.PendingPageN) * int64(os.Getpagesize())
 }
 
-// sweepStep sweeps in one transaction. more is true if it stopped at its limit.
-func (v *Store) sweepStep(ctx context.Context, before time.Time) (more bool, err error) {
-	s := &v.sweeper
-	locked := s.pause.TryLock()
+// collectStep deletes one batch of obsolete rows. more is true if the step used up its budget.
+func (store *Store) collectStep(ctx context.Context, before time.Time) (more bool, err error) {
+	s := &store.collector
+	locked := s.mu.TryLock()
 	if !locked {
 		return false, nil
 	}
-	defer s.pause.Unlock()
-	if s.copied.Load() > before.UnixNano() { // the receiver needs the entries after its snapshot
+	defer s.mu.Unlock()
+	if s.lastSnapshotAt.Load() > before.UnixNano() { // the receiver needs the entries after its snapshot
 		return false, nil
 	}
-	p := &sweepPlan{sweepPosition: &s.sweepPosition, before: before, applied: v.State().Sequence, budget: sweepBytes}
-	err = v.runSweepPlan(ctx, p)
+	p := &gcPlan{gcPosition: &s.gcPosition, before: before, applied: store.State().Sequence, budget: gcStepBytes}
+	err = store.executePlan(ctx, p)
 	if err != nil {
-		s.sweepPosition = sweepPosition{}
+		s.gcPosition = gcPosition{}
 	}
-	owed := s.owed.Add(-p.freed)
-	if owed < -sweepBytes || p.budget > 0 {
-		s.owed.Store(0)
+	owed := s.debtBytes.Add(-p.freedBytes)
+	if owed < -gcStepBytes || p.budget > 0 {
+		s.debtBytes.Store(0)
 	}
 	return p.budget <= 0, err
 }
 
-// runSweepPlan lets a plan choose its rows, and deletes them.
-func (v *Store) runSweepPlan(ctx context.Context, p *sweepPlan) error {
+// executePlan fills p with obsolete rows and deletes them.
+func (store *Store) executePlan(ctx context.Context, p *gcPlan) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	if err := v.view(p.choose); err != nil || len(p.rows) == 0 {
+	if err := store.view(p.choose); err != nil {
 		return err
 	}
-	v.cut.Store(max(v.LastCollected(), p.cut)) // first, so that a hole is never mistaken for damage
-	return v.update(func(tx *bbolt.Tx) error { return v.deleteRows(tx, p.rows) })
+	if len(p.rows) == 0 {
+		return nil
+	}
+	// Publish the boundary before deleting, so that no reader mistakes a missing entry for damage.
+	store.lastCollected.Store(max(store.LastCollected(), p.lastSequence))
+	return store.update(func(tx *bbolt.Tx) error { return store.deleteRows(tx, p.rows) })
 }
 
-func (v *Store) deleteRows(tx *bbolt.Tx, rows []uselessRow) error {
+func (store *Store) deleteRows(tx *bbolt.Tx, rows []obsoleteRow) error {
 	for _, r := range rows {
 		if err := tableOf(tx, r.bucket).Delete(r.key); err != nil {
 			return err
 		}
 	}
-	return tableOf(tx, bucketState).Put(keyCut, sequenceKey(v.LastCollected()))
+	return tableOf(tx, bucketState).Put(keyLastCollected, sequenceKey(store.LastCollected()))
 }
 
 const (
-	// keptChains is how many rows of the bucket "chains" stay.
+	// keptChains is the number of hash chain checkpoints that are retained.
 	keptChains = 1024
-	// rowCost is what a row takes from the budget of a step, besides its bytes.
+	// rowCost is charged to a step's budget for each row, in addition to the size of its value.
 	rowCost = 1 << 10
 )
 
-// sweepPosition says where the next step continues.
-type sweepPosition struct {
-	// turn counts the streams that were visited, so that a large one cannot starve the others.
-	turn int
+// gcPosition records where the next step resumes.
+type gcPosition struct {
+	// streamIndex rotates through the streams, so that a large stream cannot starve the others.
+	streamIndex int
 }
 
-type uselessRow struct{ bucket, key []byte }
+type obsoleteRow struct{ bucket, key []byte }
 
-// sweepPlan chooses the rows of one step, and changes nothing in the file.
-type sweepPlan struct {
-	*sweepPosition
+// A gcPlan selects the rows that one step deletes. It does not modify the file.
+type gcPlan struct {
+	*gcPosition
 	before  time.Time
 	applied uint64
 	budget  int64
 
-	rows []uselessRow
-	// cut is the highest entry among the rows, freed the size of their values.
-	cut   uint64
-	freed int64
+	rows []obsoleteRow
+	// lastSequence is the highest sequence among the selected entries.
+	lastSequence uint64
+	// freedBytes is the total size of the selected values.
+	freedBytes int64
 }
 
-func (p *sweepPlan) choose(tx *bbolt.Tx) error {
+func (p *gcPlan) choose(tx *bbolt.Tx) error {
 	p.chooseChains(tx)
 	streams := streamsIn(tableOf(tx, bucketFloors))
 	if len(streams) == 0 {
-		return nil // the log stays whole, so that Verify can check its chain
+		return nil // without any floor, keep the whole log so that Verify can recompute the hash chain
 	}
-	if err := p.chooseSpent(tx); err != nil {
+	if err := p.chooseUnindexed(tx); err != nil {
 		return err
 	}
 	for left := len(streams); left > 0 && p.budget > 0; left-- {
-		p.turn = (p.turn + 1) % len(streams)
-		stream := streams[p.turn]
+		p.streamIndex = (p.streamIndex + 1) % len(streams)
+		stream := streams[p.streamIndex]
 		f, err := floorOf(tx, stream)
 		if err != nil {
 			return err
 		}
-		if err := p.chooseCommits(tx, stream, f.Dropped); err != nil {
+		if err := p.chooseBlocks(tx, stream, f.Dropped); err != nil {
 			return err
 		}
 		p.chooseKeys(tx, stream, f.Deleted)
@@ -182,8 +200,8 @@ func (p *sweepPlan) choose(tx *bbolt.Tx) error {
 	return nil
 }
 
-// chooseChains chooses all but the newest keptChains chains.
-func (p *sweepPlan) chooseChains(tx *bbolt.Tx) {
+// chooseChains selects all hash chain checkpoints except the newest keptChains.
+func (p *gcPlan) chooseChains(tx *bbolt.Tx) {
 	chains := tableOf(tx, bucketChains).Cursor()
 	for k, b := chains.First(); k != nil && p.budget > 0; k, b = chains.Next() {
 		if binary.BigEndian.Uint64(k)+keptChains*ChainInterval > p.applied {
@@ -193,45 +211,50 @@ func (p *sweepPlan) chooseChains(tx *bbolt.Tx) {
 	}
 }
 
-// chooseSpent chooses the entries that have no row in the index.
-func (p *sweepPlan) chooseSpent(tx *bbolt.Tx) error {
-	spent := tableOf(tx, bucketSpent).Cursor()
-	for k, _ := spent.First(); k != nil && p.due(tx, binary.BigEndian.Uint64(k)); k, _ = spent.Next() {
+// chooseUnindexed selects entries that hold no accepted block, such as drops and Raft's own
+// entries.
+func (p *gcPlan) chooseUnindexed(tx *bbolt.Tx) error {
+	spent := tableOf(tx, bucketUnindexed).Cursor()
+	for k, _ := spent.First(); k != nil && p.canDelete(tx, binary.BigEndian.Uint64(k)); k, _ = spent.Next() {
 		sequence := binary.BigEndian.Uint64(k)
 		c := headerOf(tx, sequence)
 		if r, _ := decodeRow(tableOf(tx, bucketIndex).Get(indexKey(c.Stream, c.Last))); r.sequence == sequence {
 			return errIndex
 		}
-		p.addEntry(tx, sequence, bucketSpent, k)
+		p.addEntry(tx, sequence, bucketUnindexed, k)
 	}
 	return nil
 }
 
-// due reports whether this step may delete an entry. The age is that of the next entry, because
-// raft needs an entry to send its successor.
-func (p *sweepPlan) due(tx *bbolt.Tx, sequence uint64) bool {
+// canDelete reports whether this step may delete an entry. It tests the age of the following entry,
+// because Raft needs an entry in order to replicate its successor.
+func (p *gcPlan) canDelete(tx *bbolt.Tx, sequence uint64) bool {
 	_, next := tableOf(tx, bucketLog).Cursor().Seek(sequenceKey(sequence + 1))
 	return p.budget > 0 && sequence < p.applied && len(next) >= entryHeader && entryTime(next).Before(p.before)
 }
 
-func (p *sweepPlan) chooseCommits(tx *bbolt.Tx, stream evtlog.StreamName, dropped evtid.ID) error {
+// chooseBlocks selects the blocks whose records are all at or below dropped.
+func (p *gcPlan) chooseBlocks(tx *bbolt.Tx, stream evtlog.StreamName, dropped evtid.ID) error {
 	index := tableOf(tx, bucketIndex).Cursor()
 	prefix := indexPrefix(stream)
 	for k, b := index.Seek(prefix); bytes.HasPrefix(k, prefix); k, b = index.Next() {
 		last, r, err := decodeIndex(prefix, k, b)
-		if err != nil || dropped.Less(last) || !p.due(tx, r.sequence) {
+		if err != nil {
 			return err
 		}
+		if dropped.Less(last) || !p.canDelete(tx, r.sequence) {
+			return nil
+		}
 		if c := headerOf(tx, r.sequence); c.Stream != stream || c.Last != last {
-			return errIndex // a damaged row must not lead to the deletion of another commit
+			return errIndex // a damaged row must not lead to the deletion of another block
 		}
 		p.addEntry(tx, r.sequence, bucketIndex, k)
 	}
 	return nil
 }
 
-// chooseKeys chooses the runs that have only deleted records.
-func (p *sweepPlan) chooseKeys(tx *bbolt.Tx, stream evtlog.StreamName, deleted evtid.ID) {
+// chooseKeys selects the sorted runs of the key index that refer only to deleted records.
+func (p *gcPlan) chooseKeys(tx *bbolt.Tx, stream evtlog.StreamName, deleted evtid.ID) {
 	x := keyIndexOf(tx, stream)
 	for k, b := x.cursor.Seek(x.prefix); p.budget > 0; k, b = x.cursor.Next() {
 		if r, _ := x.parse(k, b); r.end == 0 || r.end > block.Word(deleted) {
@@ -241,66 +264,69 @@ func (p *sweepPlan) chooseKeys(tx *bbolt.Tx, stream evtlog.StreamName, deleted e
 	}
 }
 
-// addEntry adds the parts of an entry, and the row that names it.
-func (p *sweepPlan) addEntry(tx *bbolt.Tx, sequence uint64, bucket, key []byte) {
+// addEntry selects all parts of a log entry, and the row in bucket that refers to the entry.
+func (p *gcPlan) addEntry(tx *bbolt.Tx, sequence uint64, bucket, key []byte) {
 	log := tableOf(tx, bucketLog).Cursor()
 	prefix := sequenceKey(sequence)
 	for k, b := log.Seek(prefix); bytes.HasPrefix(k, prefix); k, b = log.Next() {
 		p.add(bucketLog, k, b)
 	}
 	p.add(bucket, key, nil)
-	p.cut = max(p.cut, sequence)
+	p.lastSequence = max(p.lastSequence, sequence)
 }
 
-func (p *sweepPlan) add(bucket, key, value []byte) {
-	p.rows = append(p.rows, uselessRow{bucket: bucket, key: bytes.Clone(key)})
-	p.freed += int64(len(value))
+func (p *gcPlan) add(bucket, key, value []byte) {
+	p.rows = append(p.rows, obsoleteRow{bucket: bucket, key: bytes.Clone(key)})
+	p.freedBytes += int64(len(value))
 	p.budget -= int64(len(value)) + rowCost
 }
 
-// endOfTime is later than every entry, whichever clock has stamped it.
+// endOfTime is later than the time of any entry, even if the writer's clock was wrong.
 var endOfTime = time.Unix(0, math.MaxInt64)
 
 // CompactSize estimates the size of the file after Compact. It changes nothing.
-func (v *Store) CompactSize() (size int64, err error) {
-	p := &sweepPlan{sweepPosition: new(sweepPosition), before: endOfTime, applied: v.State().Sequence, budget: math.MaxInt64}
-	err = v.view(func(tx *bbolt.Tx) error {
+func (store *Store) CompactSize() (size int64, err error) {
+	p := &gcPlan{gcPosition: new(gcPosition), before: endOfTime, applied: store.State().Sequence, budget: math.MaxInt64}
+	err = store.view(func(tx *bbolt.Tx) error {
 		size = tx.Size()
 		return p.choose(tx)
 	})
-	return size - v.freeBytes() - p.freed, err
+	return size - store.freeBytes() - p.freedBytes, err
 }
 
-// Compact sweeps entries of any age, copies the other rows to a new file, verifies that and
-// renames it over the old one. Then it closes the volume, which must not be in use. After an error
-// or a crash the path has a complete archive. The copied bytes are also written to progress.
-func (v *Store) Compact(ctx context.Context, progress io.Writer) error {
-	path, err := filepath.EvalSymlinks(v.path)
+// Compact shrinks the file. It collects garbage of any age, copies the remaining rows to a new
+// file, verifies the copy, renames it over the original and closes the Store. The copied bytes are
+// also written to progress.
+//
+// The Store must not be in use. Even after an error or a crash, the path holds a complete archive.
+func (store *Store) Compact(ctx context.Context, progress io.Writer) error {
+	path, err := filepath.EvalSymlinks(store.path)
 	if err != nil {
 		return err
 	}
 	for more := true; more; {
-		more, err = v.sweepStep(ctx, endOfTime)
+		more, err = store.collectStep(ctx, endOfTime)
 		if err != nil {
 			return err
 		}
 	}
 	temporary := path + ".compact"
 	defer func() { _ = os.Remove(temporary) }()
-	if err := v.copyTo(ctx, temporary, progress); err != nil {
-		if ctx.Err() != nil { // it has closed the snapshot, which has caused err
+	if err := store.copyTo(ctx, temporary, progress); err != nil {
+		if ctx.Err() != nil { // cancellation closed the snapshot, which caused err
 			return ctx.Err()
 		}
 		return err
 	}
-	if runtime.GOOS == "windows" { // it cannot replace an open file; elsewhere the lock must last
-		_ = v.Close()
+	// Windows cannot replace an open file; elsewhere, keep the lock during the rename
+	if runtime.GOOS == "windows" {
+		_ = store.Close()
 	}
-	return errors.Join(Rename(temporary, path), v.Close())
+	return errors.Join(Rename(temporary, path), store.Close())
 }
 
-func (v *Store) copyTo(ctx context.Context, path string, progress io.Writer) (err error) {
-	s, err := v.Snapshot()
+func (store *Store) copyTo(ctx context.Context, path string, progress io.Writer) (err error) {
+	s, err := store.Snapshot()
 	if err != nil {
 		return err
 	}
@@ -311,9 +337,10 @@ func (v *Store) copyTo(ctx context.Context, path string, progress io.Writer) (er
 		return err
 	}
 	defer func() { err = errors.Join(err, to.Close()) }()
-	// A node has confirmed the entries that it has not applied yet, so it must keep them.
-	for sequence := s.State.Sequence + 1; sequence <= v.Last(); sequence++ {
-		e, err := v.Entry(sequence)
+	// A snapshot omits unapplied entries. Copy them too, because the node has acknowledged them to
+	// the Raft leader.
+	for sequence := s.State.Sequence + 1; sequence <= store.Last(); sequence++ {
+		e, err := store.Entry(sequence)
 		if err != nil {
 			return err
 		}

@@ -9,7 +9,7 @@ type Handle interface {
 	underlying() *Store
 }
 
-func (v *Store) underlying() *Store { return v }
+func (store *Store) underlying() *Store { return store }
 
 // Of returns the Store behind an archivefile.File, or nil if a is another kind of archive. The File
 // still owns the Store, so the caller must not close the Store.

@@ -2,7 +2,6 @@ package filestore
 
 import (
 	"bytes"
-	"cmp"
 	"encoding/binary"
 	"iter"
 	"math"
@@ -15,28 +14,37 @@ import (
 	"github.com/evtlog/evtlog/internal/storage/block"
 )
 
-// The index of keys divides the ids of a stream into runs. A run is named by the id word at which it
-// ends, and begins after the run before it. It has all places between these two ids, sorted by hash and
-// id, in rows. So a commit writes only at the end of the index, and a read seeks one row in each run.
+// The key index lets a read by key skip the blocks that do not contain the key. It consists of
+// postings, each of which pairs a key's hash with a range of IDs. IDs appear here as integers (see
+// block.Word).
 //
-// A run that came in a snapshot may also have places below its beginning. They do not count.
+// As in an LSM tree, postings are stored in sorted runs. The runs partition a stream's IDs: each
+// run is identified by the ID at which it ends, and starts after the end of the previous run.
+// Within a run, postings are sorted by hash and ID, and packed into bbolt rows. An append therefore
+// writes only at the end of the index, and a lookup needs one seek per run. Small runs are merged
+// to limit their number.
+//
+// A run that was received in a snapshot can contain postings below its start. Readers ignore those
+// postings.
 
-// runSizes has the numbers of places that shape the index. They are no part of the format.
+// runSizes holds the tuning thresholds of the index, counted in postings. They are not part of the
+// file format.
 type runSizes struct {
-	// row is the size of a full row. The newest run takes new places until it has that many.
+	// row is the capacity of a row. The newest run absorbs new postings until it reaches this size.
 	row int
-	// The newest runs that are each below small are merged once they reach it together. So are
-	// those below large.
+	// small and large define two merge levels. The newest runs that are each below a level are
+	// merged as soon as their combined size reaches that level.
 	small, large int
 }
 
 func defaultRunSizes() runSizes { return runSizes{row: 128, small: 2 << 10, large: 64 << 10} }
 
-// lastRowHash stands in the key of a run's last row. It is above all hashes.
+// lastRowHash replaces the hash in the key of a run's last row. It sorts after every real hash, so
+// a seek never leaves the run.
 const lastRowHash block.KeyHash = 1 << block.HashBits
 
-// rowSuffix is the size of a row's key after the stream: the end of its run, and the hash and the last
-// id of its last place.
+// rowSuffix is the size of a row's key after the stream prefix. The suffix holds the end of the
+// run, followed by the hash and last ID of the row's final posting.
 const rowSuffix = 3 * 8
 
 func runEnd(k []byte) uint64 { return binary.BigEndian.Uint64(k[len(k)-rowSuffix:]) }
@@ -45,14 +53,15 @@ func highestHash(k []byte) block.KeyHash {
 	return block.KeyHash(binary.BigEndian.Uint64(k[len(k)-16:]))
 }
 
-// run describes one run. The zero run stands for none.
-type run struct {
+// A sortedRun describes one run of the index. The zero value means that there is no such run.
+type sortedRun struct {
 	end uint64
-	// size is the number of its places.
+	// size is the number of postings in the run.
 	size int
 }
 
-// keyIndex is the index of one stream's keys within a transaction. Like a table, it panics at damage.
+// keyIndex accesses one stream's key index within a transaction. Like table, it panics if it finds
+// damage.
 type keyIndex struct {
 	rows   table
 	cursor *cursor
@@ -71,23 +80,24 @@ func (x keyIndex) key(end uint64, hash block.KeyHash, last uint64) []byte {
 	return binary.BigEndian.AppendUint64(k, last)
 }
 
-// parse returns the run of a row and its encoded places, or the zero run if the row is not of this stream.
-func (x keyIndex) parse(k, b []byte) (_ run, encoded []byte) {
+// parse returns the run of a row and its encoded postings, or the zero run if the row is not of this stream.
+func (x keyIndex) parse(k, b []byte) (_ sortedRun, encoded []byte) {
 	if !bytes.HasPrefix(k, x.prefix) {
-		return run{}, nil
+		return sortedRun{}, nil
 	}
-	in := numbers{rest: checked(k, b)}
+	in := varintReader{rest: stripChecksum(k, b)}
 	size := in.uvarint()
 	if in.failed || len(k) != len(x.prefix)+rowSuffix {
 		x.rows.fail(k)
 	}
-	return run{end: runEnd(k), size: int(size)}, in.rest
+	return sortedRun{end: runEnd(k), size: int(size)}, in.rest
 }
 
-// decode appends the places with low <= hash <= high of a row, which must be of the run that ends at end.
-func (x keyIndex) decode(dst []place, end uint64, k, b []byte, low, high block.KeyHash) []place {
+// decode appends to dst the postings in the row k, b that have low <= hash <= high. The row must
+// belong to the run that ends at end.
+func (x keyIndex) decode(dst []posting, end uint64, k, b []byte, low, high block.KeyHash) []posting {
 	r, encoded := x.parse(k, b)
-	dst, ok := decodePlaces(dst, end, encoded, low, high)
+	dst, ok := decodePostings(dst, end, encoded, low, high)
 	if !ok || r.end != end {
 		x.rows.fail(k)
 	}
@@ -95,13 +105,13 @@ func (x keyIndex) decode(dst []place, end uint64, k, b []byte, low, high block.K
 }
 
 // runFrom returns the first run that ends at or above id.
-func (x keyIndex) runFrom(id uint64) run {
+func (x keyIndex) runFrom(id uint64) sortedRun {
 	r, _ := x.parse(x.cursor.Seek(x.key(id, 0, 0)))
 	return r
 }
 
 // runBelow returns the last run that ends below id.
-func (x keyIndex) runBelow(id uint64) run {
+func (x keyIndex) runBelow(id uint64) sortedRun {
 	r, _ := x.parse(x.cursor.Below(x.key(id, 0, 0)))
 	return r
 }
@@ -121,7 +131,7 @@ func (x keyIndex) spans(r archive.Range) iter.Seq[archive.Span] {
 	}
 }
 
-// firstSpans returns the first of spans, up to limit.
+// firstSpans returns at most limit results of spans.
 func (x keyIndex) firstSpans(r archive.Range, limit int) (spans []archive.Span) {
 	for s := range x.spans(r) {
 		spans = append(spans, s)
@@ -132,18 +142,18 @@ func (x keyIndex) firstSpans(r archive.Range, limit int) (spans []archive.Span) 
 	return spans
 }
 
-// forward returns the places of a hash with after < id <= to, oldest first.
-func (x keyIndex) forward(hash block.KeyHash, after, to uint64) iter.Seq[place] {
-	return func(yield func(place) bool) {
-		var places []place
+// forward returns the postings of a hash with after < id <= to, oldest first.
+func (x keyIndex) forward(hash block.KeyHash, after, to uint64) iter.Seq[posting] {
+	return func(yield func(posting) bool) {
+		var postings []posting
 		for after < to {
 			end := x.runFrom(after + 1).end
 			if end == 0 {
 				return
 			}
 			for k, b := x.cursor.Seek(x.key(end, hash, after+1)); ; k, b = x.cursor.Next() {
-				places = x.decode(places[:0], end, k, b, hash, hash)
-				for _, p := range places {
+				postings = x.decode(postings[:0], end, k, b, hash, hash)
+				for _, p := range postings {
 					part, ok := p.within(after, to)
 					if p.first > to || ok && !yield(part) {
 						return
@@ -158,10 +168,10 @@ func (x keyIndex) forward(hash block.KeyHash, after, to uint64) iter.Seq[place] 
 	}
 }
 
-// backward is forward with the newest place first.
-func (x keyIndex) backward(hash block.KeyHash, after, to uint64) iter.Seq[place] {
-	return func(yield func(place) bool) {
-		var places []place
+// backward is like forward, but yields the newest posting first.
+func (x keyIndex) backward(hash block.KeyHash, after, to uint64) iter.Seq[posting] {
+	return func(yield func(posting) bool) {
+		var postings []posting
 		end := x.runFrom(to).end
 		if end == 0 {
 			end = x.runBelow(to).end
@@ -169,8 +179,8 @@ func (x keyIndex) backward(hash block.KeyHash, after, to uint64) iter.Seq[place]
 		for after < min(end, to) {
 			begin := max(after, x.runBelow(end).end)
 			for k, b := x.cursor.Seek(x.key(end, hash, to)); ; {
-				places = x.decode(places[:0], end, k, b, hash, hash)
-				for _, p := range slices.Backward(places) {
+				postings = x.decode(postings[:0], end, k, b, hash, hash)
+				for _, p := range slices.Backward(postings) {
 					if part, ok := p.within(begin, to); ok && !yield(part) {
 						return
 					}
@@ -185,55 +195,57 @@ func (x keyIndex) backward(hash block.KeyHash, after, to uint64) iter.Seq[place]
 	}
 }
 
-// load returns the places above after of the run that ends at end, and the keys of its rows.
-func (x keyIndex) load(after, end uint64) (places []place, keys [][]byte) {
+// load reads the run that ends at end. It returns the run's postings, clipped to the IDs above
+// after, and the bbolt keys of its rows.
+func (x keyIndex) load(after, end uint64) (postings []posting, keys [][]byte) {
 	for k, b := x.cursor.Seek(x.key(end, 0, 0)); bytes.HasPrefix(k, x.prefix) && runEnd(k) == end; k, b = x.cursor.Next() {
-		places = x.decode(places, end, k, b, 0, lastRowHash)
+		postings = x.decode(postings, end, k, b, 0, lastRowHash)
 		keys = append(keys, bytes.Clone(k))
 	}
-	return placesWithin(places, after, end), keys
+	return postingsWithin(postings, after, end), keys
 }
 
-// add adds places, in any order. It is safe to repeat: a snapshot may have the places of entries that
-// its receiver applies later.
-func (x keyIndex) add(places []place, sizes runSizes) error {
+// add adds postings, given in any order. It is idempotent, because a snapshot can already contain
+// the postings of entries that the receiving node applies later.
+func (x keyIndex) add(postings []posting, sizes runSizes) error {
 	x.rows.fillPages()
 	newest := x.runBelow(math.MaxUint64)
-	if err := x.insert(placesWithin(places, 0, newest.end), sizes); err != nil {
+	if err := x.insert(postingsWithin(postings, 0, newest.end), sizes); err != nil {
 		return err
 	}
-	return x.extend(placesWithin(places, newest.end, math.MaxUint64), sizes)
+	return x.extend(postingsWithin(postings, newest.end, math.MaxUint64), sizes)
 }
 
-// extend adds places that lie above all runs.
-func (x keyIndex) extend(places []place, sizes runSizes) error {
-	if len(places) == 0 {
+// extend adds postings that lie above all runs.
+func (x keyIndex) extend(postings []posting, sizes runSizes) error {
+	if len(postings) == 0 {
 		return nil
 	}
-	end := slices.Max(lastIDs(places))
-	for _, r := range x.runsToMerge(len(places), sizes) {
+	end := slices.Max(lastIDs(postings))
+	for _, r := range x.runsToMerge(len(postings), sizes) {
 		older, err := x.remove(r.end)
 		if err != nil {
 			return err
 		}
-		places = append(places, older...)
+		postings = append(postings, older...)
 	}
-	return x.write(end, places, sizes)
+	return x.write(end, postings, sizes)
 }
 
-// runsToMerge returns the runs that become one with some new places, newest first.
-func (x keyIndex) runsToMerge(added int, sizes runSizes) []run {
+// runsToMerge returns the existing runs that should be merged with the given number of new
+// postings, newest first.
+func (x keyIndex) runsToMerge(added int, sizes runSizes) []sortedRun {
 	newest := x.runBelow(math.MaxUint64)
-	var merged []run
+	var merged []sortedRun
 	mergedSize := added
 	if newest.end != 0 && newest.size < sizes.row {
-		merged = []run{newest}
+		merged = []sortedRun{newest}
 		mergedSize += newest.size
 	}
 	if mergedSize < sizes.row {
 		return merged
 	}
-	var runs []run
+	var runs []sortedRun
 	next := newest
 	total := added
 	for _, limit := range []int{sizes.small, sizes.large} {
@@ -249,12 +261,13 @@ func (x keyIndex) runsToMerge(added int, sizes runSizes) []run {
 	return merged
 }
 
-// insert adds places to the runs that exist. Only a restore brings such places that are new.
-func (x keyIndex) insert(places []place, sizes runSizes) error {
-	places = slices.DeleteFunc(places, x.has)
-	for len(places) > 0 {
-		lowest := places[0].first
-		for _, p := range places {
+// insert adds postings whose IDs lie within existing runs, by rewriting those runs. Except during a
+// restore, such postings are already present and are skipped.
+func (x keyIndex) insert(postings []posting, sizes runSizes) error {
+	postings = slices.DeleteFunc(postings, x.covers)
+	for len(postings) > 0 {
+		lowest := postings[0].first
+		for _, p := range postings {
 			lowest = min(lowest, p.first)
 		}
 		end := x.runFrom(lowest).end
@@ -262,73 +275,73 @@ func (x keyIndex) insert(places []place, sizes runSizes) error {
 		if err != nil {
 			return err
 		}
-		all = append(all, placesWithin(places, 0, end)...)
-		if err := x.writeDivided(end, all, sizes); err != nil {
+		all = append(all, postingsWithin(postings, 0, end)...)
+		if err := x.writeOrSplit(end, all, sizes); err != nil {
 			return err
 		}
-		places = placesWithin(places, end, math.MaxUint64)
+		postings = postingsWithin(postings, end, math.MaxUint64)
 	}
 	return nil
 }
 
-// has reports whether one place of the index has all ids of p.
-func (x keyIndex) has(p place) bool {
+// covers reports whether a single posting in the index already includes all IDs of p.
+func (x keyIndex) covers(p posting) bool {
 	for found := range x.forward(p.hash, p.first-1, p.last) {
 		return found == p
 	}
 	return false
 }
 
-// remove deletes the run that ends at end, and returns its places.
-func (x keyIndex) remove(end uint64) ([]place, error) {
-	places, keys := x.load(x.runBelow(end).end, end)
+// remove deletes the run that ends at end, and returns its postings.
+func (x keyIndex) remove(end uint64) ([]posting, error) {
+	postings, keys := x.load(x.runBelow(end).end, end)
 	for _, k := range keys {
 		if err := x.rows.Delete(k); err != nil {
 			return nil, err
 		}
 	}
-	return places, nil
+	return postings, nil
 }
 
-// writeDivided is write, but makes two runs of places that are too many for one.
-func (x keyIndex) writeDivided(end uint64, places []place, sizes runSizes) error {
-	if len(places) <= 2*sizes.large {
-		return x.write(end, places, sizes)
+// writeOrSplit is like write, but splits an oversized run in two at its median ID.
+func (x keyIndex) writeOrSplit(end uint64, postings []posting, sizes runSizes) error {
+	if len(postings) <= 2*sizes.large {
+		return x.write(end, postings, sizes)
 	}
-	ids := lastIDs(places)
+	ids := lastIDs(postings)
 	slices.Sort(ids)
 	middle := ids[len(ids)/2]
 	if middle == end {
-		return x.write(end, places, sizes)
+		return x.write(end, postings, sizes)
 	}
-	if err := x.write(middle, placesWithin(places, 0, middle), sizes); err != nil {
+	if err := x.write(middle, postingsWithin(postings, 0, middle), sizes); err != nil {
 		return err
 	}
-	return x.write(end, placesWithin(places, middle, end), sizes)
+	return x.write(end, postingsWithin(postings, middle, end), sizes)
 }
 
 // write writes a new run.
-func (x keyIndex) write(end uint64, places []place, sizes runSizes) error {
-	places = sortPlaces(places)
-	size := uint64(len(places))
-	put := func(k []byte, row []place) error {
-		return x.rows.Put(k, withChecksum(k, appendPlaces(binary.AppendUvarint(nil, size), end, row)))
+func (x keyIndex) write(end uint64, postings []posting, sizes runSizes) error {
+	postings = sortPostings(postings)
+	size := uint64(len(postings))
+	put := func(k []byte, row []posting) error {
+		return x.rows.Put(k, withChecksum(k, appendPostings(binary.AppendUvarint(nil, size), end, row)))
 	}
-	for ; len(places) > sizes.row; places = places[sizes.row:] {
-		last := places[sizes.row-1]
-		if err := put(x.key(end, last.hash, last.last), places[:sizes.row]); err != nil {
+	for ; len(postings) > sizes.row; postings = postings[sizes.row:] {
+		last := postings[sizes.row-1]
+		if err := put(x.key(end, last.hash, last.last), postings[:sizes.row]); err != nil {
 			return err
 		}
 	}
-	return put(x.key(end, lastRowHash, 0), places)
+	return put(x.key(end, lastRowHash, 0), postings)
 }
 
-// walkRuns is walk for the index of keys of all streams. It reads each run in one transaction, and
-// continues with the first run that then ends above it. So it misses no place while runs are merged
-// or divided.
-func (v *Store) walkRuns(visit func(k, b []byte) error, after func() error) error {
+// walkRuns is like walk, but for the key index of all streams. It reads each run in a single
+// transaction, and resumes at the first run that ends later, so it misses no posting even if runs
+// are merged or split concurrently.
+func (store *Store) walkRuns(visit func(k, b []byte) error, after func() error) error {
 	for next := []byte{}; next != nil; {
-		err := v.view(func(tx *bbolt.Tx) (err error) {
+		err := store.view(func(tx *bbolt.Tx) (err error) {
 			next, err = visitRun(tableOf(tx, bucketKeys).Cursor(), next, visit)
 			return err
 		})
@@ -356,143 +369,9 @@ func visitRun(c *cursor, from []byte, visit func(k, b []byte) error) (next []byt
 		}
 	}
 	if !bytes.HasPrefix(k, stream) {
-		// Each commit renames the newest run, so a slow reader would never leave the stream.
+		// That was the stream's newest run, so skip to the next stream. Appends keep moving the end
+		// of the newest run, and a slow reader would otherwise never finish.
 		name = stream
 	}
 	return append(bytes.Clone(name), 0xff), nil
-}
-
-// place is one element of the index of keys: a key has records from first to last, which are id words.
-type place struct {
-	hash        block.KeyHash
-	first, last uint64
-}
-
-func placesOf(keys []block.KeySpan) []place {
-	places := make([]place, len(keys))
-	for i, k := range keys {
-		places[i] = place{k.Hash, block.Word(k.First), block.Word(k.Last)}
-	}
-	return places
-}
-
-func (p place) span() (s archive.Span) {
-	s.First, _ = block.ID(p.first)
-	s.Last, _ = block.ID(p.last)
-	return s
-}
-
-// within returns the part of p with after < id <= to. ok is false if it is empty.
-func (p place) within(after, to uint64) (_ place, ok bool) {
-	p.first, p.last = max(p.first, after+1), min(p.last, to)
-	return p, p.first <= p.last
-}
-
-// placesWithin returns a copy of the parts of places with after < id <= to.
-func placesWithin(places []place, after, to uint64) (parts []place) {
-	for _, p := range places {
-		if part, ok := p.within(after, to); ok {
-			parts = append(parts, part)
-		}
-	}
-	return parts
-}
-
-// sortPlaces sorts places by hash and id, and joins those of one key that overlap. It works in place.
-func sortPlaces(places []place) []place {
-	slices.SortFunc(places, func(a, b place) int {
-		if a.hash != b.hash {
-			return cmp.Compare(a.hash, b.hash)
-		}
-		return cmp.Compare(a.first, b.first)
-	})
-	joined := places[:0]
-	for _, p := range places {
-		if n := len(joined) - 1; n >= 0 && joined[n].hash == p.hash && p.first <= joined[n].last {
-			joined[n].last = max(joined[n].last, p.last)
-		} else {
-			joined = append(joined, p)
-		}
-	}
-	return joined
-}
-
-// lastIDs returns the last id of each place.
-func lastIDs(places []place) []uint64 {
-	ids := make([]uint64, len(places))
-	for i, p := range places {
-		ids[i] = p.last
-	}
-	return ids
-}
-
-// The milliseconds of an id word are above its tail.
-const (
-	tailBits = 22
-	tailMask = 1<<tailBits - 1
-)
-
-// appendPlaces encodes sorted places of the run that ends at end, each as its difference from the one before.
-func appendPlaces(dst []byte, end uint64, places []place) []byte {
-	prev := place{first: end}
-	for _, p := range places {
-		length := p.last - p.first
-		dst = binary.AppendUvarint(dst, uint64(p.hash-prev.hash)<<1|min(length, 1))
-		dst = binary.AppendVarint(dst, int64(p.first>>tailBits)-int64(prev.first>>tailBits))
-		dst = binary.AppendUvarint(dst, (p.first^prev.first)&tailMask)
-		if length > 0 {
-			dst = binary.AppendUvarint(dst, length)
-		}
-		prev = p
-	}
-	return dst
-}
-
-// decodePlaces is the inverse of appendPlaces, for the places with low <= hash <= high. It
-// appends them to dst. ok is false if b ends within a place.
-func decodePlaces(dst []place, end uint64, b []byte, low, high block.KeyHash) (_ []place, ok bool) {
-	in := numbers{rest: b}
-	for p := (place{first: end}); len(in.rest) > 0; {
-		head := in.uvarint()
-		p.hash += block.KeyHash(head >> 1)
-		if p.hash > high {
-			break
-		}
-		p.first += uint64(in.varint()) << tailBits
-		p.first ^= in.uvarint()
-		p.last = p.first
-		if head&1 == 1 {
-			p.last += in.uvarint()
-		}
-		if p.hash >= low {
-			dst = append(dst, p)
-		}
-	}
-	return dst, !in.failed
-}
-
-// numbers reads numbers of variable length. After an invalid one, rest is empty and failed is true.
-type numbers struct {
-	rest   []byte
-	failed bool
-}
-
-func (in *numbers) uvarint() uint64 {
-	v, size := binary.Uvarint(in.rest)
-	in.skip(size)
-	return v
-}
-
-func (in *numbers) varint() int64 {
-	v, size := binary.Varint(in.rest)
-	in.skip(size)
-	return v
-}
-
-func (in *numbers) skip(size int) {
-	if size <= 0 {
-		in.rest, in.failed = nil, true
-		return
-	}
-	in.rest = in.rest[size:]
 }

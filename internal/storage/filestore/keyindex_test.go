@@ -22,19 +22,19 @@ import (
 	"github.com/evtlog/evtlog/internal/testing/long"
 )
 
-// With tinyRuns a few records fill rows, and merge and divide runs.
+// tinyRuns lets a few records fill rows and trigger merges and splits.
 var tinyRuns = runSizes{row: 3, small: 12, large: 40}
 
-// keyModel changes a volume at random, and notes what it must then return.
+// keyModel applies random operations to a Store, and tracks what reads by key must return.
 type keyModel struct {
-	t       *testing.T
-	random  *rand.Rand
-	v       *Store
-	commits map[evtlog.StreamName][][]evtlog.Record
-	// ids has all ids that a stream has used, after the zero ID.
+	t      *testing.T
+	random *rand.Rand
+	store  *Store
+	blocks map[evtlog.StreamName][][]evtlog.Record
+	// ids holds the zero ID followed by every ID that a stream has used.
 	ids map[evtlog.StreamName][]evtid.ID
-	// given has the spans that a key was given: by a commit, or by a restore.
-	given map[streamKey][]archive.Span
+	// expectedSpans holds the spans that blocks and restores have added for each key.
+	expectedSpans map[streamKey][]archive.Span
 }
 
 type streamKey struct {
@@ -44,11 +44,11 @@ type streamKey struct {
 
 func runKeyModel(t *testing.T, seed uint64, steps int) {
 	m := &keyModel{
-		t: t, random: rand.New(rand.NewPCG(seed, 0)), commits: map[evtlog.StreamName][][]evtlog.Record{},
-		ids: map[evtlog.StreamName][]evtid.ID{feed: {{}}, other: {{}}}, given: map[streamKey][]archive.Span{},
+		t: t, random: rand.New(rand.NewPCG(seed, 0)), blocks: map[evtlog.StreamName][][]evtlog.Record{},
+		ids: map[evtlog.StreamName][]evtid.ID{feed: {{}}, other: {{}}}, expectedSpans: map[streamKey][]archive.Span{},
 	}
 	m.use(Open(m.path()))
-	defer func() { must(t, m.v.Close()) }()
+	defer func() { must(t, m.store.Close()) }()
 	for range steps {
 		switch m.random.IntN(40) {
 		case 0:
@@ -56,7 +56,7 @@ func runKeyModel(t *testing.T, seed uint64, steps int) {
 		case 1:
 			m.backup()
 		case 2, 3, 4:
-			must(t, m.v.CollectGarbage(t.Context(), endOfTime))
+			must(t, m.store.CollectGarbage(t.Context(), endOfTime))
 		default:
 			m.change()
 		}
@@ -64,19 +64,19 @@ func runKeyModel(t *testing.T, seed uint64, steps int) {
 			m.compare()
 		}
 	}
-	verify(t, m.v)
+	verify(t, m.store)
 }
 
 func (m *keyModel) path() string { return filepath.Join(m.t.TempDir(), "archive.db") }
 
-// use continues with another volume.
-func (m *keyModel) use(v *Store, err error) {
+// use closes the current Store and switches to another.
+func (m *keyModel) use(store *Store, err error) {
 	must(m.t, err)
-	if m.v != nil {
-		must(m.t, m.v.Close())
+	if m.store != nil {
+		must(m.t, m.store.Close())
 	}
-	v.runSizes, v.db.NoSync, v.db.NoGrowSync = tinyRuns, true, true
-	m.v = v
+	store.runSizes, store.db.NoSync, store.db.NoGrowSync = tinyRuns, true, true
+	m.store = store
 }
 
 func (m *keyModel) stream() evtlog.StreamName {
@@ -130,14 +130,14 @@ func (m *keyModel) append(stream evtlog.StreamName) {
 		}
 		records[i] = evtlog.Record{ID: m.newID(stream), Fields: []evtlog.Field{evtlog.F(name, m.key())}}
 	}
-	_, err := m.v.Append(m.t.Context(), stream, prev, records)
+	_, err := m.store.Append(m.t.Context(), stream, prev, records)
 	must(m.t, err)
-	m.commits[stream] = append(m.commits[stream], records)
-	m.giveCommit(stream, records, prev)
+	m.blocks[stream] = append(m.blocks[stream], records)
+	m.expectBlock(stream, records, prev)
 }
 
-// giveCommit gives each key the span of its records above after.
-func (m *keyModel) giveCommit(stream evtlog.StreamName, records []evtlog.Record, after evtid.ID) {
+// expectBlock records the span of each key among the records above after.
+func (m *keyModel) expectBlock(stream evtlog.StreamName, records []evtlog.Record, after evtid.ID) {
 	spans := map[streamKey]archive.Span{}
 	for _, r := range records {
 		if of := (streamKey{stream, r.Key()}); after.Less(r.ID) {
@@ -145,34 +145,35 @@ func (m *keyModel) giveCommit(stream evtlog.StreamName, records []evtlog.Record,
 		}
 	}
 	for of, span := range spans {
-		m.given[of] = append(m.given[of], span)
+		m.expectedSpans[of] = append(m.expectedSpans[of], span)
 	}
 }
 
-// givenWithin returns the ids of r that its key was given, in ascending spans. r.To must be set.
-func (m *keyModel) givenWithin(stream evtlog.StreamName, r archive.Range) (spans []archive.Span) {
+// expectedWithin returns the expected spans of r.Key within r, in ascending order. r.To must not be
+// zero.
+func (m *keyModel) expectedWithin(stream evtlog.StreamName, r archive.Range) (spans []archive.Span) {
 	r.Reverse = false
-	for _, part := range tier.Narrow(r, tier.Union(slices.Clone(m.given[streamKey{stream, r.Key}]))) {
+	for _, part := range tier.Narrow(r, tier.Union(slices.Clone(m.expectedSpans[streamKey{stream, r.Key}]))) {
 		spans = append(spans, archive.Span{First: part.After.Next(), Last: part.To})
 	}
 	return spans
 }
 
 func (m *keyModel) floor(stream evtlog.StreamName) archive.Floor {
-	f, err := m.v.Floor(m.t.Context(), stream)
+	f, err := m.store.Floor(m.t.Context(), stream)
 	must(m.t, err)
 	return f
 }
 
 func (m *keyModel) drop(stream evtlog.StreamName, to archive.Floor, keys ...archive.KeySpan) {
-	must(m.t, m.v.Drop(m.t.Context(), stream, to, keys...))
+	must(m.t, m.store.Drop(m.t.Context(), stream, to, keys...))
 	for _, k := range keys {
 		of := streamKey{stream, k.Key}
-		m.given[of] = append(m.given[of], k.Span)
+		m.expectedSpans[of] = append(m.expectedSpans[of], k.Span)
 	}
 }
 
-// restoreAbove continues a stream with records that only a bucket has.
+// restoreAbove simulates a restore of records above the watermark.
 func (m *keyModel) restoreAbove(stream evtlog.StreamName) {
 	var keys []archive.KeySpan
 	for range 1 + m.random.IntN(60) {
@@ -184,7 +185,7 @@ func (m *keyModel) restoreAbove(stream evtlog.StreamName) {
 	m.drop(stream, archive.Floor{Dropped: m.lastID(stream)}, keys...)
 }
 
-// restoreWithin adds spans among the ids that the index has already.
+// restoreWithin simulates a restore of records that the index already covers.
 func (m *keyModel) restoreWithin(stream evtlog.StreamName) {
 	ids := m.ids[stream][1:]
 	if len(ids) == 0 {
@@ -200,10 +201,10 @@ func (m *keyModel) restoreWithin(stream evtlog.StreamName) {
 	m.drop(stream, archive.Floor{}, keys...)
 }
 
-// snapshot continues with a copy whose snapshot was read while the volume changed. The copy
-// applies the later entries, as a node does.
+// snapshot reads a snapshot while the Store changes, and switches to the copy. Like a Raft node,
+// the copy then applies the later entries.
 func (m *keyModel) snapshot() {
-	s, err := m.v.Snapshot()
+	s, err := m.store.Snapshot()
 	must(m.t, err)
 	defer s.Close()
 	var head bytes.Buffer
@@ -215,21 +216,21 @@ func (m *keyModel) snapshot() {
 	copied, err := Load(m.path(), io.MultiReader(&head, s))
 	must(m.t, err)
 	var later []Entry
-	for sequence := s.State.Sequence + 1; sequence <= m.v.Last(); sequence++ {
-		e, err := m.v.Entry(sequence)
+	for sequence := s.State.Sequence + 1; sequence <= m.store.Last(); sequence++ {
+		e, err := m.store.Entry(sequence)
 		must(m.t, err)
 		later = append(later, e)
 	}
 	must(m.t, s.Close())
 	m.use(copied, nil)
-	must(m.t, m.v.StoreEntries(later))
-	_, err = m.v.Apply(later)
+	must(m.t, m.store.StoreEntries(later))
+	_, err = m.store.Apply(later)
 	must(m.t, err)
 }
 
-// backup continues with the import of an export.
+// backup switches to a Store that was built with Export and Import.
 func (m *keyModel) backup() {
-	e, err := m.v.Export()
+	e, err := m.store.Export()
 	must(m.t, err)
 	var commands [][]byte
 	err = e.Send(func(command []byte) error {
@@ -240,16 +241,16 @@ func (m *keyModel) backup() {
 	must(m.t, err)
 	m.use(Open(m.path()))
 	if len(commands) > 0 {
-		must(m.t, m.v.Import(m.t.Context(), commands))
+		must(m.t, m.store.Import(m.t.Context(), commands))
 	}
-	// Above the floor, only the commits give spans now.
-	for of := range m.given {
-		m.given[of] = m.givenWithin(of.stream, archive.Range{Key: of.key, To: m.floor(of.stream).Dropped})
+	// Above the floor, Import has rebuilt the index from the blocks alone.
+	for of := range m.expectedSpans {
+		m.expectedSpans[of] = m.expectedWithin(of.stream, archive.Range{Key: of.key, To: m.floor(of.stream).Dropped})
 	}
-	for stream, commits := range m.commits {
+	for stream, blocks := range m.blocks {
 		dropped := m.floor(stream).Dropped
-		for _, records := range commits {
-			m.giveCommit(stream, records, dropped)
+		for _, records := range blocks {
+			m.expectBlock(stream, records, dropped)
 		}
 	}
 }
@@ -266,12 +267,12 @@ func (m *keyModel) compare() {
 	}
 	closed, f := r, m.floor(stream)
 	closed.To = cmp.Or(r.To, m.lastID(stream))
-	spans := m.givenWithin(stream, archive.Range{Key: r.Key, After: evtid.Later(r.After, f.Deleted), To: closed.To})
+	spans := m.expectedWithin(stream, archive.Range{Key: r.Key, After: evtid.Later(r.After, f.Deleted), To: closed.To})
 	m.compareSpans(stream, r, spans)
 
 	parts, wantErr := tier.PlanRead(stream, f, spans, closed)
 	want := m.recordsOf(stream, r, parts)
-	got, gotErr := read(m.v, stream, r)
+	got, gotErr := read(m.store, stream, r)
 	sameIDs := slices.EqualFunc(got, want, func(a, b evtlog.Record) bool { return a.ID == b.ID })
 	if !sameIDs || fmt.Sprint(gotErr) != fmt.Sprint(wantErr) {
 		m.t.Fatalf("%s %+v: %d records and %v, want %d and %v", stream, r, len(got), gotErr, len(want), wantErr)
@@ -280,7 +281,7 @@ func (m *keyModel) compare() {
 
 // recordsOf returns the records of r.Key within the parts of r, in the direction of r.
 func (m *keyModel) recordsOf(stream evtlog.StreamName, r archive.Range, parts []archive.Range) (records []evtlog.Record) {
-	for _, appended := range m.commits[stream] {
+	for _, appended := range m.blocks[stream] {
 		for _, rec := range appended {
 			inPart := func(part archive.Range) bool { return part.After.Less(rec.ID) && !part.To.Less(rec.ID) }
 			if rec.Key() == r.Key && slices.ContainsFunc(parts, inPart) {
@@ -294,13 +295,13 @@ func (m *keyModel) recordsOf(stream evtlog.StreamName, r archive.Range, parts []
 	return records
 }
 
-// compareSpans checks that the spans of r are in order, and have exactly the ids of want.
+// compareSpans checks that the spans of r are in order, and have exactly the IDs of want.
 func (m *keyModel) compareSpans(stream evtlog.StreamName, r archive.Range, want []archive.Span) {
 	ctx := m.t.Context()
-	got, err := tier.AllSpans(ctx, m.v, stream, r)
+	got, err := tier.AllSpans(ctx, m.store, stream, r)
 	must(m.t, err)
 	limit := 1 + m.random.IntN(5)
-	first, err := m.v.Spans(ctx, stream, r, limit)
+	first, err := m.store.Spans(ctx, stream, r, limit)
 	if err != nil || !slices.Equal(first, got[:min(limit, len(got))]) {
 		m.t.Fatalf("%s %+v: the first %d spans are %v, %v; all are %v", stream, r, limit, first, err, got)
 	}
@@ -312,7 +313,7 @@ func (m *keyModel) compareSpans(stream evtlog.StreamName, r archive.Range, want 
 	}
 }
 
-// joinNeighbours joins each span to the one before it, if no id lies between them.
+// joinNeighbours joins each span to the one before it, if no ID lies between them.
 func joinNeighbours(spans []archive.Span) (joined []archive.Span) {
 	for _, s := range spans {
 		if n := len(joined) - 1; n >= 0 && joined[n].Last.Next() == s.First {
@@ -324,7 +325,7 @@ func joinNeighbours(spans []archive.Span) (joined []archive.Span) {
 	return joined
 }
 
-// Reads by key and spans equal those of a model, under appends, drops, sweeps, snapshots, backups and restores.
+// The operations include appends, drops, garbage collection, snapshots, backups and restores.
 func TestKeyIndexAgainstAModel(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(2) {
@@ -342,93 +343,93 @@ func TestLongKeyIndexAgainstAModel(t *testing.T) {
 }
 
 // appendKeyed appends the records numbered from..to in appends of size. They are a millisecond apart.
-func appendKeyed(t *testing.T, v *Store, from, to, size int, key func(n int) string) {
+func appendKeyed(t *testing.T, store *Store, from, to, size int, key func(n int) string) {
 	t.Helper()
-	v.db.NoSync = true
+	store.db.NoSync = true
 	for n := from; n <= to; n += size {
 		records := make([]evtlog.Record, size)
 		for i := range records {
 			records[i] = evtlog.Record{ID: id(n + i), Fields: []evtlog.Field{evtlog.F(evtlog.KeyField, key(n+i))}}
 		}
-		_, err := v.Append(t.Context(), feed, id(n-1), records)
+		_, err := store.Append(t.Context(), feed, id(n-1), records)
 		must(t, err)
 	}
 }
 
-func TestAReadByKeyDecompressesOnlyTheCommitsOfTheKey(t *testing.T) {
+func TestReadByKeySkipsBlocksWithoutTheKey(t *testing.T) {
 	t.Parallel()
-	v := open(t)
-	appendKeyed(t, v, 1, 10_000, 50, func(n int) string { return strconv.Itoa(n % 1000) })
+	store := open(t)
+	appendKeyed(t, store, 1, 10_000, 50, func(n int) string { return strconv.Itoa(n % 1000) })
 	for _, reverse := range []bool{false, true} {
-		commits := 0
-		for c, err := range v.Blocks(t.Context(), feed, archive.Range{Key: "7", Reverse: reverse}) {
+		blocks := 0
+		for c, err := range store.Blocks(t.Context(), feed, archive.Range{Key: "7", Reverse: reverse}) {
 			if err != nil || c.Count != 1 {
-				t.Fatalf("a commit with %d records of the key: %v", c.Count, err)
+				t.Fatalf("a block with %d records of the key: %v", c.Count, err)
 			}
-			commits++
+			blocks++
 		}
-		if commits != 10 {
-			t.Errorf("%d commits, want 10", commits)
+		if blocks != 10 {
+			t.Errorf("%d blocks, want 10", blocks)
 		}
 	}
 }
 
-func TestAKeyInEveryCommitNeedsFewTransactions(t *testing.T) {
+func TestReadOfFrequentKeyUsesFewTransactions(t *testing.T) {
 	t.Parallel()
-	v := open(t)
-	appendKeyed(t, v, 1, 500, 1, func(int) string { return "hot" })
+	store := open(t)
+	appendKeyed(t, store, 1, 500, 1, func(int) string { return "hot" })
 	for _, reverse := range []bool{false, true} {
-		before := v.db.Stats().TxN
-		records, err := read(v, feed, archive.Range{Key: "hot", Reverse: reverse})
-		if used := v.db.Stats().TxN - before; err != nil || len(records) != 500 || used > 5 {
+		before := store.db.Stats().TxN
+		records, err := read(store, feed, archive.Range{Key: "hot", Reverse: reverse})
+		if used := store.db.Stats().TxN - before; err != nil || len(records) != 500 || used > 5 {
 			t.Errorf("%d records in %d transactions: %v", len(records), used, err)
 		}
 	}
 }
 
-// A snapshot must end, although each commit renames the newest run.
+// A snapshot must finish even though every append moves the end of the newest run.
 func TestWalkRunsEndsDuringAppends(t *testing.T) {
 	t.Parallel()
-	v, last := open(t), 0
+	store, last := open(t), 0
 	appendOne := func() error {
 		last++
 		if last > 10 {
 			return errors.New("the walk follows the appends")
 		}
-		appendKeyed(t, v, last, last, 1, strconv.Itoa)
+		appendKeyed(t, store, last, last, 1, strconv.Itoa)
 		return nil
 	}
 	must(t, appendOne())
-	must(t, v.walkRuns(func(_, _ []byte) error { return nil }, appendOne))
+	must(t, store.walkRuns(func(_, _ []byte) error { return nil }, appendOne))
 }
 
-// The log of this test has the figures of docs/operations-archive.md.
+// This test logs the figures that docs/operations-archive.md quotes.
 func TestLongSizeOfTheKeyIndex(t *testing.T) {
 	long.Test(t)
 	t.Parallel()
 	const records = 300_000
 	for _, c := range []struct{ keys, limit int }{{records, 13}, {10_000, 9}, {10, 2}} {
-		v, random := open(t), rand.New(rand.NewPCG(1, 2))
-		appendKeyed(t, v, 1, records, 100, func(int) string { return strconv.Itoa(random.IntN(c.keys)) })
-		must(t, v.Drop(t.Context(), feed, archive.Floor{Dropped: id(records)}))
-		must(t, v.CollectGarbage(t.Context(), endOfTime))
-		size := float64(keyIndexBytes(t, v)) / records
-		t.Logf("%d records in the bucket, random keys of %d, 100 records a commit: %.1f bytes a record", records, c.keys, size)
+		store, random := open(t), rand.New(rand.NewPCG(1, 2))
+		appendKeyed(t, store, 1, records, 100, func(int) string { return strconv.Itoa(random.IntN(c.keys)) })
+		must(t, store.Drop(t.Context(), feed, archive.Floor{Dropped: id(records)}))
+		must(t, store.CollectGarbage(t.Context(), endOfTime))
+		size := float64(keyIndexBytes(t, store)) / records
+		t.Logf("%d records in the bucket, random keys of %d, 100 records a block: %.1f bytes a record", records, c.keys, size)
 		if size > float64(c.limit) {
 			t.Errorf("the index has more than %d bytes a record", c.limit)
 		}
-		must(t, v.Drop(t.Context(), feed, archive.Floor{Deleted: id(records)}))
-		must(t, v.CollectGarbage(t.Context(), endOfTime))
-		if n := rows(t, v, bucketKeys); n > 0 {
+		must(t, store.Drop(t.Context(), feed, archive.Floor{Deleted: id(records)}))
+		must(t, store.CollectGarbage(t.Context(), endOfTime))
+		if n := countRows(t, store, bucketKeys); n > 0 {
 			t.Errorf("%d rows are left after the expiry", n)
 		}
 	}
 }
 
-// keyIndexBytes returns the size of the pages that the index of keys has.
-func keyIndexBytes(t *testing.T, v *Store) (size int) {
+// keyIndexBytes returns the size of the pages that the key index has.
+func keyIndexBytes(t *testing.T, store *Store) (size int) {
 	t.Helper()
-	must(t, v.view(func(tx *bbolt.Tx) error {
+	must(t, store.view(func(tx *bbolt.Tx) error {
 		stats := tx.Bucket(bucketKeys).Stats()
 		size = stats.BranchAlloc + stats.LeafAlloc
 		return nil
@@ -436,15 +437,15 @@ func keyIndexBytes(t *testing.T, v *Store) (size int) {
 	return size
 }
 
-func TestPlacesAtTheEndsOfTheirRanges(t *testing.T) {
+func TestPostingsWithExtremeValuesRoundTrip(t *testing.T) {
 	t.Parallel()
 	top := block.Word(evtid.Max)
-	places := []place{{0, 1, 1}, {0, top, top}, {1, 1, top}, {lastRowHash - 1, tailMask, tailMask + 1}}
-	encoded := appendPlaces(nil, top, places)
-	if got, ok := decodePlaces(nil, top, encoded, 0, lastRowHash); !ok || !slices.Equal(got, places) {
-		t.Errorf("got %v, want %v", got, places)
+	postings := []posting{{0, 1, 1}, {0, top, top}, {1, 1, top}, {lastRowHash - 1, tailMask, tailMask + 1}}
+	encoded := appendPostings(nil, top, postings)
+	if got, ok := decodePostings(nil, top, encoded, 0, lastRowHash); !ok || !slices.Equal(got, postings) {
+		t.Errorf("got %v, want %v", got, postings)
 	}
-	if _, ok := decodePlaces(nil, top, encoded[:len(encoded)-1], 0, lastRowHash); ok {
-		t.Error("a row that ends within a place was accepted")
+	if _, ok := decodePostings(nil, top, encoded[:len(encoded)-1], 0, lastRowHash); ok {
+		t.Error("a row that ends within a posting was accepted")
 	}
 }

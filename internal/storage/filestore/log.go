@@ -16,39 +16,40 @@ import (
 
 const badChecksum = "its checksum does not match"
 
-// ErrNoEntry is returned for a sequence outside the log.
+// ErrNoEntry is returned for a sequence that is outside the log or has been garbage-collected.
 var ErrNoEntry = errors.New("no such entry")
 
 // Last returns the sequence of the newest entry, or 0 if the log is empty.
-func (v *Store) Last() uint64 {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	return v.last
+func (store *Store) Last() uint64 {
+	store.mu.Lock()
+	defer store.mu.Unlock()
+	return store.last
 }
 
-// LastCollected returns the highest sequence that was swept. Above it the log has no holes.
-func (v *Store) LastCollected() uint64 { return v.cut.Load() }
+// LastCollected returns the highest sequence that garbage collection has deleted, or 0. The log is
+// contiguous above that sequence, and may have holes below.
+func (store *Store) LastCollected() uint64 { return store.lastCollected.Load() }
 
-// StoreEntries writes entries behind the log's end, in one transaction. They are not
-// applied yet.
-func (v *Store) StoreEntries(entries []Entry) error {
-	return v.update(func(tx *bbolt.Tx) error {
+// StoreEntries appends entries to the log in one transaction, without applying them. entries must
+// not be empty.
+func (store *Store) StoreEntries(entries []Entry) error {
+	return store.update(func(tx *bbolt.Tx) error {
 		for _, e := range entries {
 			if err := putEntry(tx, e.Sequence, e.encode()); err != nil {
 				return err
 			}
 		}
-		v.endAt(tx, entries[len(entries)-1].Sequence)
+		store.setLastOnCommit(tx, entries[len(entries)-1].Sequence)
 		return nil
 	})
 }
 
-// endAt sets the end of the log once tx is committed.
-func (v *Store) endAt(tx *bbolt.Tx, last uint64) {
+// setLastOnCommit updates the result of Last when tx commits.
+func (store *Store) setLastOnCommit(tx *bbolt.Tx, last uint64) {
 	tx.OnCommit(func() {
-		v.mu.Lock()
-		defer v.mu.Unlock()
-		v.last = last
+		store.mu.Lock()
+		defer store.mu.Unlock()
+		store.last = last
 	})
 }
 
@@ -65,14 +66,14 @@ func putEntry(tx *bbolt.Tx, sequence uint64, b []byte) error {
 	return nil
 }
 
-// Truncate deletes the entries from sequence on. It does not delete an entry
-// that was applied.
-func (v *Store) Truncate(sequence uint64) error {
-	if applied := v.State().Sequence; sequence <= applied {
-		return fmt.Errorf("archive file: %s: entry %d cannot be deleted: the archive holds everything up to %d", v.path, sequence, applied)
+// Truncate deletes the entry with the given sequence and all later entries. It fails if any of them
+// has been applied.
+func (store *Store) Truncate(sequence uint64) error {
+	if applied := store.State().Sequence; sequence <= applied {
+		return fmt.Errorf("archive file: %s: entry %d cannot be deleted: the archive holds everything up to %d", store.path, sequence, applied)
 	}
-	return v.update(func(tx *bbolt.Tx) error {
-		v.endAt(tx, min(v.Last(), sequence-1))
+	return store.update(func(tx *bbolt.Tx) error {
+		store.setLastOnCommit(tx, min(store.Last(), sequence-1))
 		log := tableOf(tx, bucketLog)
 		c := log.Cursor()
 		for k, _ := c.Seek(sequenceKey(sequence)); k != nil; k, _ = c.Seek(sequenceKey(sequence)) {
@@ -84,12 +85,12 @@ func (v *Store) Truncate(sequence uint64) error {
 	})
 }
 
-// Entry returns one entry; it belongs to the caller. The error is ErrNoEntry, or
-// a *CorruptError if the entry is damaged and could not be repaired.
-func (v *Store) Entry(sequence uint64) (Entry, error) {
-	b, err := v.RawEntry(sequence)
+// Entry returns a copy of the entry with the given sequence, or [ErrNoEntry]. If the entry is
+// damaged and cannot be repaired from another node, the error wraps a [*CorruptError].
+func (store *Store) Entry(sequence uint64) (Entry, error) {
+	b, err := store.RawEntry(sequence)
 	if errors.Is(err, archive.ErrCorrupt) {
-		b, err = v.repair(sequence)
+		b, err = store.repair(sequence)
 	}
 	if err != nil {
 		return Entry{}, err
@@ -98,15 +99,15 @@ func (v *Store) Entry(sequence uint64) (Entry, error) {
 	return e, nil
 }
 
-// RawEntry returns the stored bytes of an entry, for another node that repairs its
-// own. It repairs nothing: two nodes with the same damage would ask each other
-// without end. Errors are those of Entry.
-func (v *Store) RawEntry(sequence uint64) ([]byte, error) {
-	if sequence == 0 || sequence > v.Last() {
+// RawEntry returns the stored bytes of an entry, so that another node can repair its copy. Unlike
+// [Store.Entry], it never attempts a repair, because two nodes with the same damage would ask each
+// other forever.
+func (store *Store) RawEntry(sequence uint64) ([]byte, error) {
+	if sequence == 0 || sequence > store.Last() {
 		return nil, ErrNoEntry
 	}
 	var b []byte
-	err := v.view(func(tx *bbolt.Tx) error {
+	err := store.view(func(tx *bbolt.Tx) error {
 		entries := entryCursor{c: tableOf(tx, bucketLog).Cursor()}
 		b = entries.read(nil, sequence)
 		return nil
@@ -114,16 +115,16 @@ func (v *Store) RawEntry(sequence uint64) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	if len(b) == 0 && sequence <= v.LastCollected() {
+	if len(b) == 0 && sequence <= store.LastCollected() {
 		return nil, ErrNoEntry
 	}
 	if _, ok := decodeEntry(sequence, b); !ok {
-		return nil, v.corrupt(sequence, badChecksum)
+		return nil, store.corrupt(sequence, badChecksum)
 	}
 	return b, nil
 }
 
-// entryCursor reads entries, cheaply if they are neighbours.
+// An entryCursor reassembles entries from their parts. Reading consecutive entries needs no seek.
 type entryCursor struct {
 	c *cursor
 	// key and part are the key and value at the position of c.
@@ -131,10 +132,10 @@ type entryCursor struct {
 	parts     [][]byte
 }
 
-// maxEntryBytes is far above the size of any entry.
+// maxEntryBytes is far above the size of any valid entry, so a larger size indicates damage.
 const maxEntryBytes = 16 << 20
 
-// read appends the stored bytes of an entry to dst, none if it is missing.
+// read appends the stored bytes of an entry to dst. It appends nothing if the entry is missing.
 func (e *entryCursor) read(dst []byte, sequence uint64) []byte {
 	want := sequenceKey(sequence)
 	if !bytes.HasPrefix(e.key, want) {
@@ -156,18 +157,18 @@ func (e *entryCursor) read(dst []byte, sequence uint64) []byte {
 	return dst
 }
 
-// RepairWith sets how a damaged entry is replaced: fetch returns what Raw returns
-// for it on another node. Call it before the volume is used.
-func (v *Store) RepairWith(fetch func(sequence uint64) ([]byte, error)) { v.fetch = fetch }
+// RepairWith enables the repair of damaged entries. fetch must return the result of
+// [Store.RawEntry] on another node. Call RepairWith before using the Store.
+func (store *Store) RepairWith(fetch func(sequence uint64) ([]byte, error)) { store.fetchEntry = fetch }
 
-// repair replaces a damaged entry and returns its bytes. It repairs only applied entries,
-// because only these are the same on every node.
-func (v *Store) repair(sequence uint64) ([]byte, error) {
-	damage := v.corrupt(sequence, badChecksum)
-	if v.fetch == nil || sequence > v.State().Sequence {
+// repair overwrites a damaged entry with another node's copy, and returns the new bytes. Only
+// applied entries can be repaired, because later entries may differ between nodes.
+func (store *Store) repair(sequence uint64) ([]byte, error) {
+	damage := store.corrupt(sequence, badChecksum)
+	if store.fetchEntry == nil || sequence > store.State().Sequence {
 		return nil, damage
 	}
-	b, err := v.fetch(sequence)
+	b, err := store.fetchEntry(sequence)
 	if err != nil {
 		return nil, fmt.Errorf("%w; no other node could replace it: %w", damage, err)
 	}
@@ -175,27 +176,27 @@ func (v *Store) repair(sequence uint64) ([]byte, error) {
 	if !ok {
 		return nil, fmt.Errorf("%w; its replacement is damaged, too", damage)
 	}
-	return b, v.update(func(tx *bbolt.Tx) error {
-		if e.isCommit() {
+	return b, store.update(func(tx *bbolt.Tx) error {
+		if e.isBlock() {
 			c, err := block.Parse(e.Data)
 			if err != nil {
 				return err
 			}
 			r, ok := decodeRow(tableOf(tx, bucketIndex).Get(indexKey(c.Stream, c.Last)))
 			if ok && r.sequence == sequence && r.hash != sha256.Sum256(e.Data) {
-				return v.corrupt(sequence, "another node has other records in it")
+				return store.corrupt(sequence, "another node has other records in it")
 			}
 		}
 		return putEntry(tx, sequence, b)
 	})
 }
 
-// LastCommand returns the sequence of the newest commit in the log, applied or
-// not. Once it is applied, readers see all commits of the log.
-func (v *Store) LastCommand() (sequence uint64, err error) {
-	sequence = v.Last()
-	applied := v.State().Sequence
-	err = v.view(func(tx *bbolt.Tx) error {
+// LastCommand returns the sequence that must be applied before readers see every block and drop in
+// the log. That is the newest unapplied command, or else the last applied entry.
+func (store *Store) LastCommand() (sequence uint64, err error) {
+	sequence = store.Last()
+	applied := store.State().Sequence
+	err = store.view(func(tx *bbolt.Tx) error {
 		log := tableOf(tx, bucketLog)
 		for ; sequence > applied; sequence-- {
 			if b := log.Get(partKey(sequence, 0)); len(b) >= entryHeader && b[8] == TypeCommand {
@@ -207,56 +208,59 @@ func (v *Store) LastCommand() (sequence uint64, err error) {
 	return sequence, err
 }
 
-// ChainAt returns the chain up to a sequence divisible by ChainInterval, nil if it has
-// not been applied.
-func (v *Store) ChainAt(sequence uint64) (chain []byte, err error) {
-	err = v.view(func(tx *bbolt.Tx) error {
+// ChainAt returns the checkpoint of [State.Chain] at sequence, which must be a multiple of
+// ChainInterval. It returns nil if the entry has not been applied, or the checkpoint has been
+// garbage-collected.
+func (store *Store) ChainAt(sequence uint64) (chain []byte, err error) {
+	err = store.view(func(tx *bbolt.Tx) error {
 		chain = bytes.Clone(tableOf(tx, bucketChains).Get(sequenceKey(sequence)))
 		return nil
 	})
 	return chain, err
 }
 
-// Members returns the newest configuration of the cluster that was applied, and
-// its sequence, which is 0 if the volume has no configuration.
-func (v *Store) Members() (sequence uint64, configuration []byte, err error) {
-	err = v.view(func(tx *bbolt.Tx) (err error) {
-		sequence, configuration, err = v.membersOf(tx)
+// Members returns the last applied Raft configuration and its sequence, or 0 and nil if there is
+// none.
+func (store *Store) Members() (sequence uint64, configuration []byte, err error) {
+	err = store.view(func(tx *bbolt.Tx) (err error) {
+		sequence, configuration, err = store.membersOf(tx)
 		return err
 	})
 	return sequence, configuration, err
 }
 
-func (v *Store) membersOf(tx *bbolt.Tx) (sequence uint64, configuration []byte, err error) {
-	b, err := v.checkedState(tx, keyMembers)
+func (store *Store) membersOf(tx *bbolt.Tx) (sequence uint64, configuration []byte, err error) {
+	b, err := store.checkedState(tx, keyMembers)
 	if len(b) < 8 {
 		return 0, nil, err
 	}
 	return binary.BigEndian.Uint64(b), bytes.Clone(b[8:]), nil
 }
 
-// checkedState returns a row of the state that has a checksum, or nil if there is no such row.
-func (v *Store) checkedState(tx *bbolt.Tx, key []byte) ([]byte, error) {
+// checkedState reads a checksummed value from the state bucket. It returns nil if the key is
+// absent.
+func (store *Store) checkedState(tx *bbolt.Tx, key []byte) ([]byte, error) {
 	row := tableOf(tx, bucketState).Get(key)
-	value := checked(key, row)
+	value := stripChecksum(key, row)
 	if row != nil && value == nil {
-		return nil, v.corrupt(0, fmt.Sprintf("the row %q fails its checksum", key))
+		return nil, store.corrupt(0, fmt.Sprintf("the row %q fails its checksum", key))
 	}
 	return value, nil
 }
 
-// Identity returns the ids of the cluster and of the member that the file belongs
+// Identity returns the IDs of the cluster and of the member that the file belongs
 // to; both are empty for a local archive.
-func (v *Store) Identity() (cluster, member string) {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	return v.cluster, v.member
+func (store *Store) Identity() (cluster, member string) {
+	store.mu.Lock()
+	defer store.mu.Unlock()
+	return store.cluster, store.member
 }
 
-// Label returns the text that SetLabel has stored, or "". A compaction keeps it, and a backup does not.
-func (v *Store) Label() (label string, err error) {
-	err = v.view(func(tx *bbolt.Tx) error {
-		row, err := v.checkedState(tx, keyLabel)
+// Label returns the text stored by [Store.SetLabel], or "". The label survives compaction, but is
+// not copied into backups.
+func (store *Store) Label() (label string, err error) {
+	err = store.view(func(tx *bbolt.Tx) error {
+		row, err := store.checkedState(tx, keyLabel)
 		label = string(row)
 		return err
 	})
@@ -264,19 +268,20 @@ func (v *Store) Label() (label string, err error) {
 }
 
 // SetLabel stores the text by which a data directory recognises its file.
-func (v *Store) SetLabel(label string) error {
-	return v.update(func(tx *bbolt.Tx) error {
+func (store *Store) SetLabel(label string) error {
+	return store.update(func(tx *bbolt.Tx) error {
 		return tableOf(tx, bucketState).Put(keyLabel, withChecksum(keyLabel, []byte(label)))
 	})
 }
 
-// SetIdentity makes the file one of a cluster's member. Append rejects it then.
-func (v *Store) SetIdentity(cluster, member string) error {
-	return v.update(func(tx *bbolt.Tx) error {
+// SetIdentity marks the file as belonging to a member of a Raft cluster. From then on, Append and
+// Drop fail with [ErrMember].
+func (store *Store) SetIdentity(cluster, member string) error {
+	return store.update(func(tx *bbolt.Tx) error {
 		tx.OnCommit(func() {
-			v.mu.Lock()
-			defer v.mu.Unlock()
-			v.cluster, v.member = cluster, member
+			store.mu.Lock()
+			defer store.mu.Unlock()
+			store.cluster, store.member = cluster, member
 		})
 		state := tableOf(tx, bucketState)
 		if err := state.Put(keyCluster, withChecksum(keyCluster, []byte(cluster))); err != nil {

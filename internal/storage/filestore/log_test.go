@@ -11,41 +11,41 @@ import (
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
 )
 
-// entry returns an entry with the records from..to behind record prev.
+// entry returns an entry that appends the records from..to after the record prev.
 func entry(t *testing.T, sequence uint64, prev, from, to int) Entry {
 	t.Helper()
-	commits, err := block.Encode(feed, id(prev), archivetest.Records(from, to))
-	if err != nil || len(commits) != 1 {
-		t.Fatal(len(commits), err)
+	blocks, err := block.Encode(feed, id(prev), archivetest.Records(from, to))
+	if err != nil || len(blocks) != 1 {
+		t.Fatal(len(blocks), err)
 	}
-	return Entry{Sequence: sequence, Term: 3, Time: time.Unix(0, 7), Data: commits[0].Data}
+	return Entry{Sequence: sequence, Term: 3, Time: time.Unix(0, 7), Data: blocks[0].Data}
 }
 
-func store(t *testing.T, v *Store, entries ...Entry) {
+func storeEntries(t *testing.T, store *Store, entries ...Entry) {
 	t.Helper()
-	if err := v.StoreEntries(entries); err != nil {
+	if err := store.StoreEntries(entries); err != nil {
 		t.Fatal(err)
 	}
 }
 
 // A node stores entries first and applies them once they are committed.
-func TestStoreThenApply(t *testing.T) {
+func TestStoredEntriesBecomeVisibleWhenApplied(t *testing.T) {
 	t.Parallel()
-	v := open(t)
+	store := open(t)
 	entries := []Entry{
 		{Sequence: 1, Term: 1, Type: TypeMembers, Time: time.Unix(0, 0), Data: []byte("members")},
 		entry(t, 2, 0, 1, 10),
 		entry(t, 3, 10, 11, 20),
-		entry(t, 4, 0, 1, 10),   // a repeat
+		entry(t, 4, 0, 1, 10),   // a duplicate
 		entry(t, 5, 10, 15, 30), // lost the race
 		entry(t, 6, 20, 21, 25),
 	}
-	store(t, v, entries...)
-	wantHolds(t, v, feed, 0)
-	if last, err := v.LastCommand(); last != 6 || err != nil {
-		t.Errorf("last commit %d, %v", last, err)
+	storeEntries(t, store, entries...)
+	wantRecords(t, store, feed, 0)
+	if last, err := store.LastCommand(); last != 6 || err != nil {
+		t.Errorf("last block %d, %v", last, err)
 	}
-	results, err := v.Apply(entries[:5])
+	results, err := store.Apply(entries[:5])
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -61,60 +61,59 @@ func TestStoreThenApply(t *testing.T) {
 			t.Errorf("entry %d: %+v, want %+v", i+1, r, want[i])
 		}
 	}
-	// After a restart raft may pass applied entries again.
-	if _, err := v.Apply(entries); err != nil {
+	// After a restart Raft may pass applied entries again.
+	if _, err := store.Apply(entries); err != nil {
 		t.Fatal(err)
 	}
-	wantHolds(t, v, feed, 25)
+	wantRecords(t, store, feed, 25)
 	for i, want := range []bool{false, true, true, true, false, true} {
 		c, err := block.Parse(entries[i].Data)
-		if held, holdsErr := v.HasBlock(c); err == nil && (held != want || holdsErr != nil) {
+		if held, holdsErr := store.HasBlock(c); err == nil && (held != want || holdsErr != nil) {
 			t.Errorf("entry %d is held: %t, %v", i+1, held, holdsErr)
 		}
 	}
-	if at, members, err := v.Members(); at != 1 || string(members) != "members" || err != nil {
+	if at, members, err := store.Members(); at != 1 || string(members) != "members" || err != nil {
 		t.Errorf("members %d %q %v", at, members, err)
 	}
-	e, err := v.Entry(3)
+	e, err := store.Entry(3)
 	if err != nil || e.Term != 3 || !e.Time.Equal(time.Unix(0, 7)) || string(e.Data) != string(entries[2].Data) {
 		t.Errorf("entry 3: %+v, %v", e, err)
 	}
 	for _, outside := range []uint64{0, 7} {
-		_, err := v.Entry(outside)
+		_, err := store.Entry(outside)
 		wantError(t, "an entry outside the log", err, ErrNoEntry)
 	}
 }
 
 // Another leader may replace the end of the log, but no applied entries.
-func TestTruncate(t *testing.T) {
+func TestTruncateDeletesOnlyUnappliedEntries(t *testing.T) {
 	t.Parallel()
 	path := filepath.Join(t.TempDir(), "archive.db")
-	v := openAt(t, path)
-	store(t, v, entry(t, 1, 0, 1, 10), entry(t, 2, 10, 11, 5000), entry(t, 3, 5000, 5001, 5002))
-	if _, err := v.Apply([]Entry{entry(t, 1, 0, 1, 10)}); err != nil {
+	store := openAt(t, path)
+	storeEntries(t, store, entry(t, 1, 0, 1, 10), entry(t, 2, 10, 11, 5000), entry(t, 3, 5000, 5001, 5002))
+	if _, err := store.Apply([]Entry{entry(t, 1, 0, 1, 10)}); err != nil {
 		t.Fatal(err)
 	}
-	if err := v.Truncate(1); err == nil {
+	if err := store.Truncate(1); err == nil {
 		t.Error("an applied entry was deleted")
 	}
-	if err := v.Truncate(2); err != nil {
+	if err := store.Truncate(2); err != nil {
 		t.Fatal(err)
 	}
-	if last := v.Last(); last != 1 {
+	if last := store.Last(); last != 1 {
 		t.Errorf("the log ends at %d", last)
 	}
 	next := entry(t, 2, 10, 11, 12)
-	store(t, v, next)
-	if _, err := v.Apply([]Entry{next}); err != nil {
+	storeEntries(t, store, next)
+	if _, err := store.Apply([]Entry{next}); err != nil {
 		t.Fatal(err)
 	}
-	wantHolds(t, v, feed, 12)
-	verify(t, v)
+	wantRecords(t, store, feed, 12)
+	verify(t, store)
 }
 
-// Two archives of the same commits have the same chains, whatever else is between
-// them in the log.
-func TestChains(t *testing.T) {
+// A local archive and a Raft node reach the same hashes through different write paths.
+func TestSameBlocksProduceSameHashChain(t *testing.T) {
 	t.Parallel()
 	local, node := open(t), open(t)
 	var all []Entry
@@ -126,7 +125,7 @@ func TestChains(t *testing.T) {
 	if err := local.writeRequests(requests); err != nil {
 		t.Fatal(err)
 	}
-	store(t, node, all...)
+	storeEntries(t, node, all...)
 	if _, err := node.Apply(all); err != nil {
 		t.Fatal(err)
 	}

@@ -14,28 +14,28 @@ import (
 
 const benchRecords = 300_000
 
-// filled makes a volume of small records, 1,000 a commit.
+// filled returns a Store with benchRecords small records, 1,000 per block.
 func filled(b *testing.B) *Store {
 	b.Helper()
-	v := openAt(b, filepath.Join(b.TempDir(), "archive.db"))
+	store := openAt(b, filepath.Join(b.TempDir(), "archive.db"))
 	for n := 0; n < benchRecords; n += 1000 {
 		records := archivetest.Records(n+1, n+1000)
 		for i := range records {
 			records[i].Fields = append(records[i].Fields, evtlog.F("event", "scored"), evtlog.F("player", "0123456789abcdef"))
 		}
-		if _, err := v.Append(context.Background(), feed, id(n), records); err != nil {
+		if _, err := store.Append(context.Background(), feed, id(n), records); err != nil {
 			b.Fatal(err)
 		}
 	}
-	return v
+	return store
 }
 
 func BenchmarkScan(b *testing.B) {
-	v := filled(b)
+	store := filled(b)
 	b.ReportAllocs()
 	for b.Loop() {
 		n := 0
-		for _, err := range v.Read(context.Background(), feed, archive.Range{}) {
+		for _, err := range store.Read(context.Background(), feed, archive.Range{}) {
 			n++
 			if err != nil {
 				b.Fatal(err)
@@ -49,11 +49,11 @@ func BenchmarkScan(b *testing.B) {
 }
 
 func BenchmarkWindow(b *testing.B) {
-	v := filled(b)
+	store := filled(b)
 	b.ReportAllocs()
 	for b.Loop() {
 		at := 1 + rand.IntN(benchRecords-100)
-		for _, err := range v.Read(context.Background(), feed, archive.Range{After: id(at), To: id(at + 100)}) {
+		for _, err := range store.Read(context.Background(), feed, archive.Range{After: id(at), To: id(at + 100)}) {
 			if err != nil {
 				b.Fatal(err)
 			}
@@ -62,11 +62,11 @@ func BenchmarkWindow(b *testing.B) {
 }
 
 func BenchmarkAppend(b *testing.B) {
-	v := openAt(b, filepath.Join(b.TempDir(), "archive.db"))
+	store := openAt(b, filepath.Join(b.TempDir(), "archive.db"))
 	w, n := evtid.ID{}, 0
 	for b.Loop() {
 		var err error
-		w, err = v.Append(context.Background(), feed, w, archivetest.Records(n+1, n+1000))
+		w, err = store.Append(context.Background(), feed, w, archivetest.Records(n+1, n+1000))
 		if err != nil {
 			b.Fatal(err)
 		}

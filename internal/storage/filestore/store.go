@@ -24,33 +24,38 @@ import (
 	"github.com/evtlog/evtlog/archive"
 )
 
-// Store is an open file. It implements archive.Archive. All methods are safe
-// for concurrent use; after Close they return evtlog.ErrStopped.
+// Store is an open archive file. It implements [archive.Archive] and is safe for concurrent use.
+// After Close, methods that access the file return evtlog.ErrStopped.
 type Store struct {
 	path string
 	db   *bbolt.DB
-	// writeMu is held until the outcome of a write transaction is known. bbolt releases its own lock when a
-	// commit fails, and gives the same id to the next transaction, which would make the failed one look visible.
+	// writeMu is held until the outcome of a write transaction is known. After a failed commit,
+	// bbolt releases its own lock and reuses the transaction ID, so another writer could make the
+	// failed transaction appear to have succeeded.
 	writeMu sync.Mutex
-	// failure is set once, when the file cannot be used any more.
+	// failure is the error that all transactions return once the Store is closed or has failed.
 	failure atomic.Pointer[error]
-	// stuck is true if bbolt could not undo a transaction and keeps its locks.
-	stuck atomic.Bool
-	// committed is the id of the last committed transaction. A new one with a lower id shows damage.
-	committed atomic.Int64
-	fetch     func(sequence uint64) ([]byte, error)
+	// rollbackFailed is true if bbolt could not roll back a transaction. bbolt then still holds its
+	// locks, so closing the database would hang.
+	rollbackFailed atomic.Bool
+	// lastTxID is the ID of the last committed bbolt transaction. If a later transaction sees an
+	// older ID, the file is damaged.
+	lastTxID atomic.Int64
+	// fetchEntry retrieves an entry from another node. It is nil unless RepairWith was called.
+	fetchEntry func(sequence uint64) ([]byte, error)
 
-	runSizes runSizes
-	appends  appendQueue
-	sweeper  sweeper
-	cut      atomic.Uint64
+	runSizes      runSizes
+	appends       appendQueue
+	collector     collector
+	lastCollected atomic.Uint64
 
+	// mu guards the following fields.
 	mu              sync.Mutex
 	cluster, member string
 	last            uint64
 	state           State
-	// moved is closed and replaced each time that entries were applied.
-	moved chan struct{}
+	// changed is closed and replaced whenever entries have been applied.
+	changed chan struct{}
 }
 
 var _ archive.Archive = (*Store)(nil)
@@ -58,12 +63,12 @@ var _ archive.Archive = (*Store)(nil)
 // lockTimeout is how long Open waits for another process to release the file.
 const lockTimeout = time.Second
 
-// Open opens the file at path, and creates it if it does not exist. Close the volume
-// when you are done.
+// Open opens the archive file at path, creating the file if it does not exist. The caller must
+// close the Store.
 //
-// Errors: archive.ErrLocked if another process has the file open; ErrFormat;
-// *CorruptError, also for an empty file; else one of the operating system. A
-// damaged file is left as it is.
+// The error wraps archive.ErrLocked if another process has the file open, and [ErrFormat] if the
+// file has another format. For a damaged or zero-length file, Open returns a [*CorruptError] and
+// leaves the file unchanged.
 func Open(path string) (*Store, error) { return openStore(path, false) }
 
 // OpenReadOnly opens an existing file without write access, so every change fails. Several readers can
@@ -82,28 +87,29 @@ func openStore(path string, readOnly bool) (*Store, error) {
 	case info.Size() == 0:
 		return nil, &CorruptError{Path: path, Reason: "the file is empty"}
 	}
-	v := &Store{path: path, runSizes: defaultRunSizes(), moved: make(chan struct{})}
-	if err := v.open(readOnly); err != nil {
+	store := &Store{path: path, runSizes: defaultRunSizes(), changed: make(chan struct{})}
+	if err := store.open(readOnly); err != nil {
 		return nil, err
 	}
 	if now, err := os.Stat(path); err == nil && info != nil && !os.SameFile(info, now) {
 		// A compaction replaced the file while this call waited for the lock.
-		_ = v.Close()
+		_ = store.Close()
 		return openStore(path, readOnly)
 	}
-	return v, nil
+	return store, nil
 }
 
 func openBolt(path string) (*bbolt.DB, error) {
 	return bbolt.Open(path, 0o600, &bbolt.Options{Timeout: lockTimeout, FreelistType: bbolt.FreelistMapType})
 }
 
-// openBoltReadOnly loads the list of free pages, which [Store.CompactSize] needs.
+// openBoltReadOnly preloads the free list, because [Store.CompactSize] needs its size.
 func openBoltReadOnly(path string) (*bbolt.DB, error) {
 	return bbolt.Open(path, 0o600, &bbolt.Options{Timeout: lockTimeout, FreelistType: bbolt.FreelistMapType, ReadOnly: true, PreLoadFreelist: true})
 }
 
-// checkFile calls CheckPages while it has the lock of a reader. bbolt reads only the meta pages for that.
+// checkFile runs CheckPages under a shared file lock. Opening the database read-only takes that
+// lock, and is safe on an unchecked file because bbolt reads only the meta pages.
 func checkFile(path string) error {
 	db, err := bbolt.Open(path, 0o600, &bbolt.Options{Timeout: lockTimeout, ReadOnly: true})
 	if err != nil {
@@ -113,64 +119,64 @@ func checkFile(path string) error {
 	return CheckPages(path)
 }
 
-func (v *Store) open(readOnly bool) error {
+func (store *Store) open(readOnly bool) error {
 	open := openBolt
 	if readOnly {
 		open = openBoltReadOnly
 	}
-	err := guard(func() (err error) {
-		if err := checkFile(v.path); err != nil {
+	err := catchDamage(func() (err error) {
+		if err := checkFile(store.path); err != nil {
 			return err
 		}
-		v.db, err = open(v.path)
+		store.db, err = open(store.path)
 		return err
 	})
 	switch {
 	case errors.Is(err, berrors.ErrTimeout):
-		return fmt.Errorf("archive file: %s: %w; stop that process, or if it is evtlog serve, give --server URL to append, tail, replay or backup", v.path, archive.ErrLocked)
+		return fmt.Errorf("archive file: %s: %w; stop that process, or if it is evtlog serve, give --server URL to append, tail, replay or backup", store.path, archive.ErrLocked)
 	case errors.As(err, new(*CorruptError)):
 		return err
 	case IsDamage(err):
-		return v.corrupt(0, err.Error())
+		return store.corrupt(0, err.Error())
 	case err != nil:
-		return fmt.Errorf("archive file: open %s: %w", v.path, err)
+		return fmt.Errorf("archive file: open %s: %w", store.path, err)
 	}
-	if err := v.view(v.load); err != nil {
-		return errors.Join(err, guard(v.db.Close))
+	if err := store.view(store.load); err != nil {
+		return errors.Join(err, catchDamage(store.db.Close))
 	}
 	return nil
 }
 
 // load reads the state of the file into memory.
-func (v *Store) load(tx *bbolt.Tx) error {
-	// Another version may have no links.
+func (store *Store) load(tx *bbolt.Tx) error {
+	// Bypass table for this check, because rows of another format version may not have links.
 	if raw := tx.Bucket(bucketState); raw == nil || !bytes.HasPrefix(raw.Get(keyFormat), format) {
-		return fmt.Errorf("archive file: %s: %w; use the program that wrote it, or another path", v.path, ErrFormat)
+		return fmt.Errorf("archive file: %s: %w; use the program that wrote it, or another path", store.path, ErrFormat)
 	}
-	v.committed.Store(int64(tx.ID()))
+	store.lastTxID.Store(int64(tx.ID()))
 	state := tableOf(tx, bucketState)
-	v.state = decodeState(state.Get(keyApplied))
-	if b := state.Get(keyCut); len(b) == 8 {
-		v.cut.Store(binary.BigEndian.Uint64(b))
+	store.state = decodeState(state.Get(keyApplied))
+	if b := state.Get(keyLastCollected); len(b) == 8 {
+		store.lastCollected.Store(binary.BigEndian.Uint64(b))
 	}
-	cluster, clusterErr := v.checkedState(tx, keyCluster)
-	member, memberErr := v.checkedState(tx, keyMember)
-	_, _, membersErr := v.membersOf(tx)
+	cluster, clusterErr := store.checkedState(tx, keyCluster)
+	member, memberErr := store.checkedState(tx, keyMember)
+	_, _, membersErr := store.membersOf(tx)
 	if err := errors.Join(clusterErr, memberErr, membersErr); err != nil {
 		return err
 	}
-	v.cluster, v.member = string(cluster), string(member)
+	store.cluster, store.member = string(cluster), string(member)
 	if k, _ := tableOf(tx, bucketLog).Cursor().Below(sequenceKey(math.MaxUint64)); len(k) >= 8 {
-		v.last = binary.BigEndian.Uint64(k)
+		store.last = binary.BigEndian.Uint64(k)
 	}
-	if cut := v.LastCollected(); cut > 0 && cut >= v.last {
-		return v.corrupt(v.last, "it is marked as swept, but the last entry never is")
+	if collected := store.LastCollected(); collected > 0 && collected >= store.last {
+		return store.corrupt(store.last, "it is marked as garbage-collected, but the last entry never is")
 	}
 	return nil
 }
 
-// create writes a new file under another name and links it, so that a file at
-// path is complete.
+// create initialises an archive file under a temporary name and then hard-links it to path, so that
+// a crash cannot leave an incomplete file there.
 func create(path string) error {
 	dir, name := filepath.Split(path)
 	tmp, err := os.CreateTemp(filepath.Clean(dir), "."+name+".new-*")
@@ -215,33 +221,34 @@ func syncDir(dir string) error {
 	return errors.Join(d.Sync(), d.Close())
 }
 
-// IsDamage reports whether bbolt rejected a file for its content, and not because
-// the system could not open or read it.
+// IsDamage reports whether err was caused by the content of a bbolt file, rather than by a failure
+// to open or read the file.
 func IsDamage(err error) bool {
 	return errors.Is(err, archive.ErrCorrupt) || errors.Is(err, berrors.ErrInvalid) ||
 		errors.Is(err, berrors.ErrVersionMismatch) || errors.Is(err, berrors.ErrChecksum)
 }
 
 // Path returns the path given to Open.
-func (v *Store) Path() string { return v.path }
+func (store *Store) Path() string { return store.path }
 
 // Close waits for calls in progress and closes the file.
-func (v *Store) Close() error {
-	stopped := fmt.Errorf("archive file: %s: %w", v.path, evtlog.ErrStopped)
-	before := v.failure.Swap(&stopped)
-	if before != nil && errors.Is(*before, evtlog.ErrStopped) || v.stuck.Load() {
+func (store *Store) Close() error {
+	stopped := fmt.Errorf("archive file: %s: %w", store.path, evtlog.ErrStopped)
+	before := store.failure.Swap(&stopped)
+	alreadyClosed := before != nil && errors.Is(*before, evtlog.ErrStopped)
+	if alreadyClosed || store.rollbackFailed.Load() {
 		return nil
 	}
-	v.mu.Lock()
-	v.notify()
-	v.mu.Unlock()
-	return guard(v.db.Close)
+	store.mu.Lock()
+	store.notify()
+	store.mu.Unlock()
+	return catchDamage(store.db.Close)
 }
 
-// guard calls fn and turns a panic into an error. bbolt trusts the bytes of its
-// file: a flipped bit makes it panic, or follow a pointer out of the mapped file,
-// which without SetPanicOnFault would end the process.
-func guard(fn func() error) (err error) {
+// catchDamage calls fn and converts a panic into a damageError. bbolt trusts its file, so a flipped
+// bit can make bbolt panic or access memory outside the mapping. SetPanicOnFault makes such an
+// access recoverable.
+func catchDamage(fn func() error) (err error) {
 	old := debug.SetPanicOnFault(true)
 	defer func() {
 		debug.SetPanicOnFault(old)
@@ -256,77 +263,79 @@ func guard(fn func() error) (err error) {
 	return fn()
 }
 
-// view calls fn with a read transaction. fn must be short: the file cannot grow
-// meanwhile.
-func (v *Store) view(fn func(tx *bbolt.Tx) error) error {
-	if f := v.failure.Load(); f != nil {
+// view runs fn in a read transaction. fn must return quickly, because an open read transaction
+// blocks a writer that needs to remap the growing file.
+func (store *Store) view(fn func(tx *bbolt.Tx) error) error {
+	if f := store.failure.Load(); f != nil {
 		return *f
 	}
-	committed := v.committed.Load()
-	err := guard(func() error {
-		return v.db.View(func(tx *bbolt.Tx) error {
+	committed := store.lastTxID.Load()
+	err := catchDamage(func() error {
+		return store.db.View(func(tx *bbolt.Tx) error {
 			if int64(tx.ID()) < committed {
-				return v.corrupt(0, lostTransaction)
+				return store.corrupt(0, lostTransaction)
 			}
 			return fn(tx)
 		})
 	})
-	return v.withPath(err)
+	return store.withPath(err)
 }
 
-// lostTransaction is the damage if a transaction begins with an older state than the one before.
-const lostTransaction = "the newest meta page is damaged, so the last commit is missing"
+// lostTransaction is the reason reported when bbolt has silently fallen back to an older
+// transaction.
+const lostTransaction = "the newest meta page is damaged, so the last transaction is missing"
 
-// withPath names the file in an error that a table or bbolt has raised for damage.
-func (v *Store) withPath(err error) error {
+// withPath converts a damageError into a CorruptError that names the file. Other errors are
+// unchanged.
+func (store *Store) withPath(err error) error {
 	var raised damageError
 	if errors.As(err, &raised) {
-		return v.corrupt(0, string(raised))
+		return store.corrupt(0, string(raised))
 	}
 	return err
 }
 
-// update calls fn with a write transaction and commits it with one fsync. An
-// error of fn undoes it. If the commit fails, the error wraps ErrFull and nothing
-// has changed, or it wraps ErrFailed.
-func (v *Store) update(fn func(tx *bbolt.Tx) error) error {
-	v.writeMu.Lock()
-	defer v.writeMu.Unlock()
-	if f := v.failure.Load(); f != nil {
+// update runs fn in a write transaction, and commits durably unless fn returns an error. If the
+// commit fails, the error wraps either ErrFull, in which case nothing has changed, or ErrFailed.
+func (store *Store) update(fn func(tx *bbolt.Tx) error) error {
+	store.writeMu.Lock()
+	defer store.writeMu.Unlock()
+	if f := store.failure.Load(); f != nil {
 		return *f
 	}
-	committed := v.committed.Load()
-	tx, err := v.db.Begin(true)
+	committed := store.lastTxID.Load()
+	tx, err := store.db.Begin(true)
 	if err != nil {
-		return fmt.Errorf("archive file: %s: %w", v.path, err)
+		return fmt.Errorf("archive file: %s: %w", store.path, err)
 	}
 	id := tx.ID()
 	if int64(id) <= committed {
-		return errors.Join(v.corrupt(0, lostTransaction), tx.Rollback())
+		return errors.Join(store.corrupt(0, lostTransaction), tx.Rollback())
 	}
-	if err := guard(func() error { return fn(tx) }); err != nil {
-		if undo := guard(tx.Rollback); undo != nil {
-			v.stuck.Store(true)
-			return v.fail(errors.Join(err, undo))
+	if err := catchDamage(func() error { return fn(tx) }); err != nil {
+		if undo := catchDamage(tx.Rollback); undo != nil {
+			store.rollbackFailed.Store(true)
+			return store.fail(errors.Join(err, undo))
 		}
-		return v.withPath(err)
+		return store.withPath(err)
 	}
-	err = guard(tx.Commit)
+	err = catchDamage(tx.Commit)
 	switch {
 	case err == nil:
-		v.committed.Store(int64(id))
+		store.lastTxID.Store(int64(id))
 		return nil
 	case errors.Is(err, archive.ErrCorrupt):
-		v.stuck.Store(guard(tx.Rollback) != nil)
-	case isFull(err) && !v.visible(id):
-		return fmt.Errorf("archive file: %s: %w: %w", v.path, ErrFull, err)
+		store.rollbackFailed.Store(catchDamage(tx.Rollback) != nil)
+	case isDiskFull(err) && !store.isTxVisible(id):
+		return fmt.Errorf("archive file: %s: %w: %w", store.path, ErrFull, err)
 	}
-	return v.fail(err)
+	return store.fail(err)
 }
 
-// visible reports whether readers can see the transaction id. In doubt it returns true.
-func (v *Store) visible(id int) bool {
-	tx, err := v.db.Begin(false)
+// isTxVisible reports whether readers can see the given transaction. It returns true if it cannot
+// tell.
+func (store *Store) isTxVisible(id int) bool {
+	tx, err := store.db.Begin(false)
 	if err != nil {
 		return true
 	}
@@ -334,10 +343,11 @@ func (v *Store) visible(id int) bool {
 	return tx.ID() >= id
 }
 
-func (v *Store) fail(cause error) error {
-	err := fmt.Errorf("archive file: %s: %w: %w; check the disk, then restart the program", v.path, ErrFailed, cause)
-	v.failure.CompareAndSwap(nil, &err)
-	return *v.failure.Load()
+// fail makes the Store permanently unusable, and returns the error that later calls will receive.
+func (store *Store) fail(cause error) error {
+	err := fmt.Errorf("archive file: %s: %w: %w; check the disk, then restart the program", store.path, ErrFailed, cause)
+	store.failure.CompareAndSwap(nil, &err)
+	return *store.failure.Load()
 }
 
 var (
@@ -347,20 +357,18 @@ var (
 	// ErrMember is returned by Append if the file belongs to a node of a cluster.
 	// Append through the cluster.
 	ErrMember = errors.New("the file belongs to a node of an archive cluster")
-	// ErrFull is returned if the disk has no room. Nothing was written. Make room
-	// and repeat the call.
+	// ErrFull is returned if the disk is full. Nothing was written, so free some space and retry.
 	ErrFull = fmt.Errorf("%w for the archive", evtlog.ErrNoSpace)
-	// ErrFailed is returned after a write has failed in a way that leaves its
-	// outcome open. The volume serves nothing more. Check the disk, then restart
-	// the program.
+	// ErrFailed is returned after a write has failed with an unknown outcome. All later reads and
+	// writes fail too. Check the disk, then restart the program.
 	ErrFailed = errors.New("archive file has failed")
 )
 
-// CorruptError names the bytes of a file that do not match their checksum. It wraps
-// archive.ErrCorrupt. Restore the file from a copy.
+// CorruptError describes damage in an archive file. It wraps archive.ErrCorrupt. Restore the file
+// from a backup.
 type CorruptError struct {
 	Path string
-	// Sequence is the damaged entry; 0 if the damage is elsewhere.
+	// Sequence identifies the damaged log entry. It is 0 if the damage is outside the log.
 	Sequence uint64
 	Reason   string
 }
@@ -377,19 +385,19 @@ func (e *CorruptError) Error() string {
 // Unwrap returns archive.ErrCorrupt.
 func (e *CorruptError) Unwrap() error { return archive.ErrCorrupt }
 
-// damageError is damage that was found where the path of the file is not known.
+// damageError reports corruption from code that does not know the file's path. See Store.withPath.
 type damageError string
 
 func (e damageError) Error() string { return fmt.Sprintf("%v: %s", archive.ErrCorrupt, string(e)) }
 func (e damageError) Unwrap() error { return archive.ErrCorrupt }
 
-func (v *Store) corrupt(sequence uint64, reason string) error {
-	return &CorruptError{Path: v.path, Sequence: sequence, Reason: reason}
+func (store *Store) corrupt(sequence uint64, reason string) error {
+	return &CorruptError{Path: store.path, Sequence: sequence, Reason: reason}
 }
 
-// isFull reports whether a write found no room. bbolt turns some of these errors
-// into text.
-func isFull(err error) bool {
+// isDiskFull reports whether a write failed for lack of space. It also matches the error text,
+// because bbolt does not wrap all of these errors.
+func isDiskFull(err error) bool {
 	for _, full := range []syscall.Errno{syscall.ENOSPC, syscall.EDQUOT, syscall.EFBIG} {
 		if errors.Is(err, full) || strings.HasSuffix(err.Error(), full.Error()) {
 			return true

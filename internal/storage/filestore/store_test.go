@@ -28,23 +28,22 @@ import (
 
 func TestConformance(t *testing.T) {
 	t.Parallel()
-	v := open(t)
-	archivetest.Conformance(t, func(*testing.T) archive.Archive { return v })
+	store := open(t)
+	archivetest.Conformance(t, func(*testing.T) archive.Archive { return store })
 }
 
-// What was appended is there after the file was closed and opened again.
-func TestReopen(t *testing.T) {
+func TestRecordsSurviveReopen(t *testing.T) {
 	t.Parallel()
 	path := filepath.Join(t.TempDir(), "archive.db")
 	for round := range 5 {
-		v, err := Open(path)
+		store, err := Open(path)
 		if err != nil {
 			t.Fatal(err)
 		}
-		appendTo(t, v, feed, round*100+1, (round+1)*100)
-		appendTo(t, v, other, round+1, round+1)
-		wantHolds(t, v, feed, (round+1)*100)
-		streams, err := v.Streams()
+		appendTo(t, store, feed, round*100+1, (round+1)*100)
+		appendTo(t, store, other, round+1, round+1)
+		wantRecords(t, store, feed, (round+1)*100)
+		streams, err := store.Streams()
 		want := []archive.Stream{
 			{Name: feed, Records: uint64(round+1) * 100, Watermark: id((round + 1) * 100)},
 			{Name: other, Records: uint64(round + 1), Watermark: id(round + 1)},
@@ -52,46 +51,44 @@ func TestReopen(t *testing.T) {
 		if err != nil || !reflect.DeepEqual(streams, want) {
 			t.Errorf("streams %v, %v; want %v", streams, err, want)
 		}
-		if rep := verify(t, v); rep.Records != uint64(round+1)*101 || rep.Blocks != uint64(round+1)*2 {
+		if rep := verify(t, store); rep.Records != uint64(round+1)*101 || rep.Blocks != uint64(round+1)*2 {
 			t.Errorf("verified %+v", rep)
 		}
-		if err := v.Close(); err != nil {
+		if err := store.Close(); err != nil {
 			t.Fatal(err)
 		}
 	}
 }
 
-// Appends that wait at the same time share a transaction: a hundred of them take
-// far fewer than a hundred.
-func TestAppendsShareATransaction(t *testing.T) {
+func TestConcurrentAppendsShareATransaction(t *testing.T) {
 	t.Parallel()
-	v := open(t)
+	store := open(t)
 	before := 0
 	transactions := func(tx *bbolt.Tx) error {
 		before = tx.ID()
 		return nil
 	}
-	if err := v.view(transactions); err != nil {
+	if err := store.view(transactions); err != nil {
 		t.Fatal(err)
 	}
-	v.appends.writing.Lock() // until all of them wait
+	store.appends.writerMu.Lock() // block the writer until all appends are queued
 	var wg sync.WaitGroup
 	for i := range 100 {
 		wg.Go(func() {
 			stream := feed + evtlog.StreamName(rune('a'+i%26)) + evtlog.StreamName(rune('a'+i/26))
-			if _, err := v.Append(t.Context(), stream, id(0), archivetest.Records(1, 3)); err != nil {
+			if _, err := store.Append(t.Context(), stream, id(0), archivetest.Records(1, 3)); err != nil {
 				t.Error(err)
 			}
 		})
 	}
 	for waiting := 0; waiting < 100; goruntime.Gosched() {
-		v.appends.mu.Lock()
-		waiting = len(v.appends.waiting)
-		v.appends.mu.Unlock()
+		store.appends.mu.Lock()
+		waiting = len(store.appends.waiting)
+		store.appends.mu.Unlock()
 	}
-	v.appends.writing.Unlock()
+	store.appends.writerMu.Unlock()
 	wg.Wait()
-	err := v.view(func(tx *bbolt.Tx) error {
+	err := store.view(func(tx *bbolt.Tx) error {
 		if used := tx.ID() - before; used > 3 {
 			t.Errorf("100 appends took %d transactions", used)
 		}
@@ -102,40 +99,39 @@ func TestAppendsShareATransaction(t *testing.T) {
 	}
 }
 
-// A rejected append leaves nothing in the file, also if it is the last one.
-func TestRefusedAppend(t *testing.T) {
+func TestRejectedAppendLeavesNoEntry(t *testing.T) {
 	t.Parallel()
-	v := open(t)
-	appendTo(t, v, feed, 1, 10)
-	_, err := v.Append(t.Context(), feed, id(5), archivetest.Records(11, 12))
+	store := open(t)
+	appendTo(t, store, feed, 1, 10)
+	_, err := store.Append(t.Context(), feed, id(5), archivetest.Records(11, 12))
 	wantError(t, "append", err, archive.ErrConflict)
-	if rep := verify(t, v); rep.Entries != 1 || v.State().Sequence != v.Last() {
-		t.Errorf("%+v of a log that ends at %d", rep, v.Last())
+	if rep := verify(t, store); rep.Entries != 1 || store.State().Sequence != store.Last() {
+		t.Errorf("%+v of a log that ends at %d", rep, store.Last())
 	}
 }
 
-func TestClose(t *testing.T) {
+func TestClosedStoreReturnsErrStopped(t *testing.T) {
 	t.Parallel()
-	v := openAt(t, filepath.Join(t.TempDir(), "archive.db"))
-	appendTo(t, v, feed, 1, 10)
+	store := openAt(t, filepath.Join(t.TempDir(), "archive.db"))
+	appendTo(t, store, feed, 1, 10)
 	waiting := make(chan error, 1)
 	go func() {
-		for _, err := range v.Read(context.Background(), feed, archive.Range{AtLeast: id(11)}) {
+		for _, err := range store.Read(context.Background(), feed, archive.Range{AtLeast: id(11)}) {
 			waiting <- err
 		}
 	}()
-	if err := errors.Join(v.Close(), v.Close()); err != nil {
+	if err := errors.Join(store.Close(), store.Close()); err != nil {
 		t.Fatal(err)
 	}
-	_, appendErr := v.Append(t.Context(), feed, id(10), archivetest.Records(11, 12))
-	_, watermarkErr := v.Watermark(t.Context(), feed)
+	_, appendErr := store.Append(t.Context(), feed, id(10), archivetest.Records(11, 12))
+	_, watermarkErr := store.Watermark(t.Context(), feed)
 	wantError(t, "append", appendErr, evtlog.ErrStopped)
 	wantError(t, "watermark", watermarkErr, evtlog.ErrStopped)
-	wantError(t, "read", holds(v, feed, 10), evtlog.ErrStopped)
+	wantError(t, "read", checkRecords(store, feed, 10), evtlog.ErrStopped)
 	wantError(t, "read that waits", <-waiting, evtlog.ErrStopped)
 }
 
-func TestOpenRefuses(t *testing.T) {
+func TestOpenRejectsUnusableFilesWithoutChangingThem(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	locked := filepath.Join(dir, "locked.db")
@@ -165,17 +161,16 @@ func TestOpenRefuses(t *testing.T) {
 	}
 }
 
-// A node's file can be read, but not written behind the node's back.
-func TestMembersFile(t *testing.T) {
+func TestRaftMemberFileRejectsDirectAppends(t *testing.T) {
 	t.Parallel()
-	v := open(t)
-	appendTo(t, v, feed, 1, 10)
-	if err := v.SetIdentity("cluster-1", "a-1"); err != nil {
+	store := open(t)
+	appendTo(t, store, feed, 1, 10)
+	if err := store.SetIdentity("cluster-1", "a-1"); err != nil {
 		t.Fatal(err)
 	}
-	_, err := v.Append(t.Context(), feed, id(10), archivetest.Records(11, 12))
+	_, err := store.Append(t.Context(), feed, id(10), archivetest.Records(11, 12))
 	wantError(t, "append", err, ErrMember)
-	wantHolds(t, v, feed, 10)
+	wantRecords(t, store, feed, 10)
 }
 
 const (
@@ -183,11 +178,11 @@ const (
 	other evtlog.StreamName = "cm/other"
 )
 
-// TestMain runs a child if the test binary was started as one, else the tests, and
-// then looks for goroutines left behind.
+// TestMain runs one of children if startChild started this process. Otherwise it runs the tests and
+// checks for leaked goroutines.
 func TestMain(m *testing.M) {
-	if role := os.Getenv("EVTLOG_VOLUME_CHILD"); role != "" {
-		if err := children[role](os.Getenv("EVTLOG_VOLUME_PATH")); err != nil {
+	if role := os.Getenv("EVTLOG_FILESTORE_CHILD"); role != "" {
+		if err := children[role](os.Getenv("EVTLOG_FILESTORE_PATH")); err != nil {
 			fmt.Println("child:", err)
 			os.Exit(1)
 		}
@@ -196,39 +191,39 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-// openAt opens a volume and closes it at the end of the test.
+// openAt opens a Store and closes it at the end of the test.
 func openAt(t testing.TB, path string) *Store {
 	t.Helper()
-	v, err := Open(path)
+	store, err := Open(path)
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		if err := v.Close(); err != nil {
+		if err := store.Close(); err != nil {
 			t.Errorf("close: %v", err)
 		}
 	})
-	return v
+	return store
 }
 
-// open makes a volume that must be sound at the end of the test.
+// open creates a Store that must pass Verify at the end of the test.
 func open(t testing.TB) *Store {
 	t.Helper()
-	v := openAt(t, filepath.Join(t.TempDir(), "archive.db"))
-	t.Cleanup(func() { verify(t, v) })
-	return v
+	store := openAt(t, filepath.Join(t.TempDir(), "archive.db"))
+	t.Cleanup(func() { verify(t, store) })
+	return store
 }
 
-func verify(t testing.TB, v *Store) archive.Report {
+func verify(t testing.TB, store *Store) archive.Report {
 	t.Helper()
-	rep, err := v.Verify(context.Background())
+	rep, err := store.Verify(context.Background())
 	if err != nil {
 		t.Errorf("verify: %v", err)
 	}
 	return rep
 }
 
-// id returns the id of record n, the zero ID for 0.
+// id returns the ID of record n, the zero ID for 0.
 func id(n int) evtid.ID {
 	if n == 0 {
 		return evtid.ID{}
@@ -237,17 +232,17 @@ func id(n int) evtid.ID {
 }
 
 // appendTo appends the records numbered from..to.
-func appendTo(t testing.TB, v *Store, stream evtlog.StreamName, from, to int) {
+func appendTo(t testing.TB, store *Store, stream evtlog.StreamName, from, to int) {
 	t.Helper()
-	w, err := v.Append(t.Context(), stream, id(from-1), archivetest.Records(from, to))
+	w, err := store.Append(t.Context(), stream, id(from-1), archivetest.Records(from, to))
 	if err != nil || w != id(to) {
 		t.Fatalf("append %d..%d: %v %v", from, to, w, err)
 	}
 }
 
 // read returns the records of a range.
-func read(v *Store, stream evtlog.StreamName, r archive.Range) (records []evtlog.Record, err error) {
-	for rec, err := range v.Read(context.Background(), stream, r) {
+func read(store *Store, stream evtlog.StreamName, r archive.Range) (records []evtlog.Record, err error) {
+	for rec, err := range store.Read(context.Background(), stream, r) {
 		if err != nil {
 			return records, err
 		}
@@ -256,9 +251,9 @@ func read(v *Store, stream evtlog.StreamName, r archive.Range) (records []evtlog
 	return records, nil
 }
 
-// holds returns an error unless the stream has exactly the records 1..last.
-func holds(v *Store, stream evtlog.StreamName, last int) error {
-	got, err := read(v, stream, archive.Range{})
+// checkRecords returns an error unless the stream has exactly the records 1..last.
+func checkRecords(store *Store, stream evtlog.StreamName, last int) error {
+	got, err := read(store, stream, archive.Range{})
 	if err != nil {
 		return err
 	}
@@ -271,9 +266,9 @@ func holds(v *Store, stream evtlog.StreamName, last int) error {
 	return nil
 }
 
-func wantHolds(t testing.TB, v *Store, stream evtlog.StreamName, last int) {
+func wantRecords(t testing.TB, store *Store, stream evtlog.StreamName, last int) {
 	t.Helper()
-	if err := holds(v, stream, last); err != nil {
+	if err := checkRecords(store, stream, last); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -285,8 +280,8 @@ func wantError(t testing.TB, what string, err, want error) {
 	}
 }
 
-// children are what the test binary does if it was started as a child.
-var children = map[string]func(path string) error{"append": appendForEver}
+// children maps a role to the function that a child process runs. See startChild.
+var children = map[string]func(path string) error{"append": appendForever}
 
 func addChild(role string, run func(path string) error) bool {
 	children[role] = run
@@ -295,7 +290,7 @@ func addChild(role string, run func(path string) error) bool {
 
 func startChild(role, path string) *exec.Cmd {
 	cmd := exec.Command(os.Args[0])
-	cmd.Env = append(os.Environ(), "EVTLOG_VOLUME_CHILD="+role, "EVTLOG_VOLUME_PATH="+path)
+	cmd.Env = append(os.Environ(), "EVTLOG_FILESTORE_CHILD="+role, "EVTLOG_FILESTORE_PATH="+path)
 	cmd.Stderr = os.Stderr
 	return cmd
 }
@@ -304,10 +299,10 @@ const crashStreams = 3
 
 func crashStream(n int) evtlog.StreamName { return evtlog.StreamName("crash/s" + strconv.Itoa(n)) }
 
-// appendForEver appends to several streams at once, each after its last archived record.
-// It prints "<stream> <record>" after each append that was acknowledged.
-func appendForEver(path string) error {
-	v, err := Open(path)
+// appendForever appends to several streams concurrently, and prints "<stream> <record>" after each
+// acknowledged append.
+func appendForever(path string) error {
+	store, err := Open(path)
 	if err != nil {
 		return err
 	}
@@ -316,10 +311,10 @@ func appendForEver(path string) error {
 	errs := make(chan error)
 	for i := range crashStreams {
 		go func() {
-			w, err := v.Watermark(context.Background(), crashStream(i))
+			w, err := store.Watermark(context.Background(), crashStream(i))
 			for at := number(w.UnixMilli(), w.IsZero()); err == nil; {
 				next := at + 1 + (at+i)%50
-				_, err = v.Append(context.Background(), crashStream(i), id(at), archivetest.Records(at+1, next))
+				_, err = store.Append(context.Background(), crashStream(i), id(at), archivetest.Records(at+1, next))
 				if err == nil {
 					out.Lock()
 					fmt.Println(i, next)
@@ -341,9 +336,8 @@ func number(millis int64, zero bool) int {
 	return int(millis - id(1).UnixMilli() + 1)
 }
 
-// Everything that was acknowledged before a SIGKILL is there after it, and nothing
-// else but what was being written. EVTLOG_KILLS sets the number of kills.
-func TestKilledWriter(t *testing.T) {
+// The environment variable EVTLOG_KILLS sets how often the writer is killed.
+func TestAcknowledgedAppendsSurviveKill(t *testing.T) {
 	t.Parallel()
 	kills := 10
 	if s := os.Getenv("EVTLOG_KILLS"); s != "" {
@@ -376,20 +370,20 @@ func TestKilledWriter(t *testing.T) {
 			}
 		}
 		_ = cmd.Wait()
-		v, err := Open(path)
+		store, err := Open(path)
 		if err != nil {
 			t.Fatal(err)
 		}
 		for i, n := range acked {
-			w, err := v.Watermark(t.Context(), crashStream(i))
+			w, err := store.Watermark(t.Context(), crashStream(i))
 			last := number(w.UnixMilli(), w.IsZero())
 			if err != nil || last < n {
 				t.Fatalf("round %d: stream %d was acknowledged up to %d, has %d: %v", round, i, n, last, err)
 			}
-			wantHolds(t, v, crashStream(i), last)
+			wantRecords(t, store, crashStream(i), last)
 		}
-		verify(t, v)
-		if err := v.Close(); err != nil {
+		verify(t, store)
+		if err := store.Close(); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -16,11 +16,12 @@ import (
 	"github.com/gofrs/flock"
 )
 
-// dir keeps each object in a file. A write takes a lock file and renames.
-type dir string
+// dirStore implements Store with one file per object below a root directory. Writers serialise
+// through a lock file, and replace an object by renaming a temporary file.
+type dirStore string
 
-// etagBytes is the number of a file's last bytes whose hash is its ETag. Each version of a segment has
-// another footer.
+// etagBytes is the number of trailing bytes that are hashed to compute a file's ETag. The tail is
+// sufficient, because every version of a segment has a different footer.
 const etagBytes = 4096
 
 func openDir(root string) (Store, error) {
@@ -28,16 +29,17 @@ func openDir(root string) (Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	return dir(root), os.MkdirAll(root, 0o750)
+	return dirStore(root), os.MkdirAll(root, 0o750)
 }
 
-func (d dir) path(name string) string { return filepath.Join(string(d), filepath.FromSlash(name)) }
+func (d dirStore) path(name string) string { return filepath.Join(string(d), filepath.FromSlash(name)) }
 
-// open returns a file and its version. If it does not exist, the file is nil and the ETag empty.
-func (d dir) open(name string) (*os.File, Object, error) {
+// open opens an object's file and computes its version. For a missing object it returns a nil file
+// and an empty ETag.
+func (d dirStore) open(name string) (*os.File, Object, error) {
 	f, err := os.Open(d.path(name))
 	if err != nil {
-		return nil, Object{}, d.unlessAbsent(err)
+		return nil, Object{}, d.ignoreMissing(err)
 	}
 	info, err := f.Stat()
 	if err != nil {
@@ -48,29 +50,31 @@ func (d dir) open(name string) (*os.File, Object, error) {
 	return f, Object{Name: name, Size: info.Size(), ETag: fmt.Sprintf("%d-%x", info.Size(), sha256.Sum256(tail))}, err
 }
 
-func (d dir) stat(name string) (Object, error) {
+func (d dirStore) stat(name string) (Object, error) {
 	f, o, err := d.open(name)
 	_ = f.Close()
 	return o, err
 }
 
-// unlessAbsent returns nil for a file that does not exist, provided that the store does.
-func (d dir) unlessAbsent(err error) error {
+// ignoreMissing suppresses fs.ErrNotExist, unless the store's root directory itself is missing.
+func (d dirStore) ignoreMissing(err error) error {
 	if errors.Is(err, fs.ErrNotExist) {
 		_, err = os.Stat(string(d))
 	}
 	return err
 }
 
-func (d dir) List(ctx context.Context, folder, after string, limit int) (list []Object, err error) {
+func (d dirStore) List(ctx context.Context, folder, after string, limit int) (list []Object, err error) {
 	err = fs.WalkDir(os.DirFS(string(d)), path.Clean(folder), func(name string, e fs.DirEntry, err error) error {
 		switch {
 		case len(list) == limit:
 			return fs.SkipAll
 		case name == "lost+found":
 			return fs.SkipDir
-		case err != nil || e.IsDir() || name <= after || strings.HasPrefix(e.Name(), "."):
-			return d.unlessAbsent(err)
+		case err != nil:
+			return d.ignoreMissing(err)
+		case e.IsDir() || name <= after || strings.HasPrefix(e.Name(), "."):
+			return nil
 		}
 		o, err := d.stat(name)
 		if o.ETag != "" {
@@ -81,7 +85,7 @@ func (d dir) List(ctx context.Context, folder, after string, limit int) (list []
 	return list, err
 }
 
-func (d dir) Get(_ context.Context, o Object, offset, n int64) ([]byte, error) {
+func (d dirStore) Get(_ context.Context, o Object, offset, n int64) ([]byte, error) {
 	f, found, err := d.open(o.Name)
 	if f != nil {
 		defer f.Close()
@@ -97,7 +101,7 @@ func (d dir) Get(_ context.Context, o Object, offset, n int64) ([]byte, error) {
 	return data, err
 }
 
-func (d dir) Put(ctx context.Context, o Object, data []byte) error {
+func (d dirStore) Put(ctx context.Context, o Object, data []byte) error {
 	return d.change(ctx, o.Name, func() error {
 		found, err := d.stat(o.Name)
 		if err != nil {
@@ -106,7 +110,8 @@ func (d dir) Put(ctx context.Context, o Object, data []byte) error {
 		if found.ETag != o.ETag {
 			return ErrChanged
 		}
-		// The name is fixed, so the next write replaces the remains of a crash.
+		// The temporary file has a fixed name, so the next write overwrites anything that a crash
+		// left behind.
 		part, err := os.OpenFile(d.path(".part"), os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o640)
 		if err != nil {
 			return err
@@ -119,12 +124,12 @@ func (d dir) Put(ctx context.Context, o Object, data []byte) error {
 	})
 }
 
-func (d dir) Delete(ctx context.Context, name string) error {
-	return d.unlessAbsent(d.change(ctx, name, func() error { return os.Remove(d.path(name)) }))
+func (d dirStore) Delete(ctx context.Context, name string) error {
+	return d.ignoreMissing(d.change(ctx, name, func() error { return os.Remove(d.path(name)) }))
 }
 
-// change runs f under the lock, and syncs the directories above name.
-func (d dir) change(ctx context.Context, name string, f func() error) error {
+// change runs f while holding the lock file, and then syncs the parent directories of name.
+func (d dirStore) change(ctx context.Context, name string, f func() error) error {
 	lock := flock.New(d.path(".lock"))
 	if _, err := lock.TryLockContext(ctx, 5*time.Millisecond); err != nil {
 		return err

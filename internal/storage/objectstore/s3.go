@@ -18,13 +18,14 @@ import (
 	"github.com/minio/minio-go/v7/pkg/s3utils"
 )
 
-// requestTimeout ends a transfer that hangs. It allows 32 MiB at 1 Mbit/s.
+// requestTimeout aborts a stalled request. It is long enough to transfer 32 MiB at 1 Mbit/s.
 const requestTimeout = 5 * time.Minute
 
-// idleConnections is the number of requests that a read by key makes at the same time.
+// idleConnections sizes the connection pool for the concurrent requests of one read by key.
 const idleConnections = 64
 
-type s3 struct {
+// s3Store implements Store for the objects below a prefix in an S3 bucket.
+type s3Store struct {
 	core *minio.Core
 	// prefix is empty or ends with a slash.
 	bucket, prefix string
@@ -85,7 +86,8 @@ func parseEndpoint(address string) (*url.URL, error) {
 		return nil, errors.New("the endpoint has a login or parameters; put credentials into AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")
 	}
 	endpoint, err := url.Parse(address)
-	if err != nil || endpoint.Scheme != "http" && endpoint.Scheme != "https" || len(endpoint.Path) > 1 {
+	isHTTP := err == nil && (endpoint.Scheme == "http" || endpoint.Scheme == "https")
+	if !isHTTP || len(endpoint.Path) > 1 {
 		return nil, fmt.Errorf("the endpoint is %q; write https://host or http://host:port", address)
 	}
 	return endpoint, nil
@@ -111,27 +113,28 @@ func openS3(location string) (Store, error) {
 		Region:     at.region,
 		MaxRetries: 3,
 	})
-	return &s3{core: core, bucket: at.bucket, prefix: at.prefix}, err
+	return &s3Store{core: core, bucket: at.bucket, prefix: at.prefix}, err
 }
 
-// explain adds the request and the next step to an error.
-func explain(request, name string, err error) error {
+// wrapS3Error adds the request and a remedy to err, and translates version conflicts into
+// ErrChanged. It returns nil if err is nil.
+func wrapS3Error(request, name string, err error) error {
 	if err == nil {
 		return nil
 	}
-	next := "check the endpoint and the network"
+	remedy := "check the endpoint and the network"
 	switch reply := minio.ToErrorResponse(err); {
 	case reply.Code == "PreconditionFailed", reply.Code == "ConditionalRequestConflict", reply.Code == "NoSuchKey", reply.Code == "InvalidRange":
 		return fmt.Errorf("%s %s: %w", request, name, ErrChanged)
 	case reply.Code == "NoSuchBucket":
-		next = "create the bucket, or correct its name"
+		remedy = "create the bucket, or correct its name"
 	case reply.StatusCode == http.StatusForbidden, reply.StatusCode == http.StatusUnauthorized:
-		next = "check the credentials (AWS_ACCESS_KEY_ID, AWS_PROFILE or the role), and that they may list, get, put and delete"
+		remedy = "check the credentials (AWS_ACCESS_KEY_ID, AWS_PROFILE or the role), and that they may list, get, put and delete"
 	}
-	return fmt.Errorf("%s %s: %w; %s", request, name, err, next)
+	return fmt.Errorf("%s %s: %w; %s", request, name, err, remedy)
 }
 
-func (s *s3) List(ctx context.Context, folder, after string, limit int) (list []Object, err error) {
+func (s *s3Store) List(ctx context.Context, folder, after string, limit int) (list []Object, err error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	opts := minio.ListObjectsOptions{Prefix: s.prefix + folder, MaxKeys: min(limit, 1000), Recursive: true}
@@ -140,17 +143,17 @@ func (s *s3) List(ctx context.Context, folder, after string, limit int) (list []
 	}
 	for o := range s.core.ListObjectsIter(ctx, s.bucket, opts) {
 		if o.Err != nil {
-			return nil, explain("LIST", folder, o.Err)
+			return nil, wrapS3Error("LIST", folder, o.Err)
 		}
 		list = append(list, Object{Name: strings.TrimPrefix(o.Key, s.prefix), ETag: o.ETag, Size: o.Size})
 		if len(list) == limit {
 			break
 		}
 	}
-	return list, explain("LIST", folder, ctx.Err()) // the iterator ends silently with its context
+	return list, wrapS3Error("LIST", folder, ctx.Err()) // the iterator ends silently with its context
 }
 
-func (s *s3) Get(ctx context.Context, o Object, offset, n int64) ([]byte, error) {
+func (s *s3Store) Get(ctx context.Context, o Object, offset, n int64) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	var opts minio.GetObjectOptions
@@ -159,7 +162,7 @@ func (s *s3) Get(ctx context.Context, o Object, offset, n int64) ([]byte, error)
 	}
 	body, info, _, err := s.core.GetObject(ctx, s.bucket, s.prefix+o.Name, opts)
 	if err != nil {
-		return nil, explain("GET", o.Name, err)
+		return nil, wrapS3Error("GET", o.Name, err)
 	}
 	defer body.Close()
 	if info.ETag != o.ETag { // not every server heeds If-Match on a GET
@@ -167,10 +170,10 @@ func (s *s3) Get(ctx context.Context, o Object, offset, n int64) ([]byte, error)
 	}
 	data := make([]byte, n)
 	_, err = io.ReadFull(body, data)
-	return data, explain("GET", o.Name, err)
+	return data, wrapS3Error("GET", o.Name, err)
 }
 
-func (s *s3) Put(ctx context.Context, o Object, data []byte) error {
+func (s *s3Store) Put(ctx context.Context, o Object, data []byte) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	opts := minio.PutObjectOptions{DisableMultipart: true, DisableContentSha256: true, SendContentMd5: true}
@@ -180,11 +183,11 @@ func (s *s3) Put(ctx context.Context, o Object, data []byte) error {
 		opts.SetMatchETag(o.ETag)
 	}
 	_, err := s.core.Client.PutObject(ctx, s.bucket, s.prefix+o.Name, bytes.NewReader(data), int64(len(data)), opts)
-	return explain("PUT", o.Name, err)
+	return wrapS3Error("PUT", o.Name, err)
 }
 
-func (s *s3) Delete(ctx context.Context, name string) error {
+func (s *s3Store) Delete(ctx context.Context, name string) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	return explain("DELETE", name, s.core.RemoveObject(ctx, s.bucket, s.prefix+name, minio.RemoveObjectOptions{}))
+	return wrapS3Error("DELETE", name, s.core.RemoveObject(ctx, s.bucket, s.prefix+name, minio.RemoveObjectOptions{}))
 }

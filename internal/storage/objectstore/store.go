@@ -1,5 +1,6 @@
-// Package objectstore keeps named objects in S3 (s3.go) or in a directory (dir.go). Each read and
-// write names the version that it expects, so processes need no lock to share a store.
+// Package objectstore stores named objects in S3 or in a directory, for package archive/history.
+// Reads and writes are conditional on the object's version (its ETag), so several processes can
+// share a store without further coordination.
 package objectstore
 
 import (
@@ -10,23 +11,27 @@ import (
 	"strings"
 )
 
-// ErrChanged is returned if an object does not have the expected version, or is gone. List it again.
+// ErrChanged is returned if an object was created, replaced or deleted since the caller listed it.
+// List the object again and retry.
 var ErrChanged = errors.New("another process has changed the object")
 
-// Object is one version of an object.
+// Object identifies one version of a stored object.
 type Object struct {
 	Name, ETag string
 	Size       int64
 }
 
-// Store is strongly consistent, and safe for concurrent use.
+// A Store is a collection of objects. Implementations are strongly consistent and safe for
+// concurrent use.
 type Store interface {
-	// List returns the first objects below folder whose names are above after, in order. folder is
-	// empty or ends with a slash.
+	// List returns up to limit objects in folder and its subfolders, in name order, starting after
+	// the name after. folder must be empty or end with a slash.
 	List(ctx context.Context, folder, after string, limit int) ([]Object, error)
-	// Get returns n bytes of exactly that version.
+	// Get returns n bytes of o, starting at offset. It fails with ErrChanged if o is not the
+	// current version.
 	Get(ctx context.Context, o Object, offset, n int64) ([]byte, error)
-	// Put replaces exactly that version. With an empty ETag the name must be free.
+	// Put replaces the version o with data, or creates the object if o.ETag is empty. It fails with
+	// ErrChanged if the stored version differs.
 	Put(ctx context.Context, o Object, data []byte) error
 	// Delete removes an object, if it exists.
 	Delete(ctx context.Context, name string) error
@@ -37,7 +42,8 @@ func IsURL(location string) bool {
 	return strings.Contains(location, "://") || strings.HasPrefix(location, "s3:")
 }
 
-// Open returns the store at an s3:// URL or in a directory, which it creates. It sends no request.
+// Open returns the store at location, which is an s3:// URL or a directory path. It creates a
+// missing directory, but does not contact S3.
 func Open(location string) (Store, error) {
 	scheme, _, isURL := strings.Cut(location, "://")
 	switch {
@@ -53,8 +59,8 @@ func Open(location string) (Store, error) {
 	return openDir(location)
 }
 
-// Probe proves that the store accepts writes and deletions, and rejects a write whose condition is
-// wrong. Some servers ignore conditions. There, two processes could overwrite each other's objects.
+// Probe verifies that the store accepts writes and deletions, and enforces conditional writes. Some
+// S3 servers ignore the conditions, which would let two processes overwrite each other's objects.
 func Probe(ctx context.Context, s Store) (err error) {
 	name := "probe-" + rand.Text()
 	if err := s.Put(ctx, Object{Name: name}, []byte(name)); err != nil {

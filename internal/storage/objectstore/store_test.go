@@ -12,7 +12,7 @@ import (
 	"github.com/evtlog/evtlog/internal/testing/s3test"
 )
 
-func TestOneOfManyWritesWins(t *testing.T) {
+func TestExactlyOneConcurrentPutSucceeds(t *testing.T) {
 	t.Parallel()
 	server := s3test.Start()
 	defer server.Close()
@@ -46,7 +46,7 @@ func TestOneOfManyWritesWins(t *testing.T) {
 	}
 }
 
-func TestADirectoryThatIsGoneIsNotEmpty(t *testing.T) {
+func TestMissingRootDirectoryIsAnError(t *testing.T) {
 	t.Parallel()
 	root := t.TempDir()
 	s, _ := Open(root)
@@ -56,7 +56,7 @@ func TestADirectoryThatIsGoneIsNotEmpty(t *testing.T) {
 	}
 }
 
-func TestWrongLocations(t *testing.T) {
+func TestOpenRejectsInvalidLocationsWithoutLeakingSecrets(t *testing.T) {
 	t.Parallel()
 	for location, want := range map[string]string{
 		"":           "empty",

@@ -13,7 +13,7 @@ import (
 	"github.com/evtlog/evtlog/evtid"
 )
 
-// FirstField is the field in which a continuation record stores the id of its snapshot's first record.
+// FirstField is the field in which a continuation record stores the ID of its snapshot's first record.
 const FirstField = "first"
 
 // Read returns the records of the snapshot that ends with the record last, oldest first. The error wraps

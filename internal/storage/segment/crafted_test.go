@@ -29,7 +29,7 @@ func must[T any](v T, err error) T {
 
 func marshal(v any) []byte { return must(thrift.Marshal(new(thrift.CompactProtocol), v)) }
 
-// parts is a file with one row group, taken apart.
+// parts holds the row group and the metadata of a file with one row group.
 type parts struct {
 	group []byte
 	meta  format.FileMetaData
@@ -44,7 +44,7 @@ func takeApart() (p parts) {
 	return p
 }
 
-// seal returns a file with right checksums.
+// seal assembles a file with valid checksums.
 func seal(group, footer []byte) []byte {
 	footer = append(binary.LittleEndian.AppendUint32(slices.Clone(footer), uint32(len(footer))), "PAR1"...)
 	file := binary.BigEndian.AppendUint32(append([]byte("PAR1"), group...), crc32.ChecksumIEEE(group))
@@ -71,7 +71,7 @@ func series(count int, first, step int64) []byte {
 	return append(data, bytes.Repeat(append(binary.AppendVarint(nil, step), 0), (count+block-2)/block)...)
 }
 
-func TestACraftedFileIsAnError(t *testing.T) {
+func TestCraftedFilesAreRejected(t *testing.T) {
 	t.Parallel()
 	footer := func(change func(*format.FileMetaData)) []byte {
 		p := takeApart()
@@ -120,8 +120,8 @@ func TestACraftedFileIsAnError(t *testing.T) {
 	}
 }
 
-// The changed file has right checksums, so it may have other records. It must not end the process.
-func TestAnyByteMayBeCrafted(t *testing.T) {
+// The modified file has valid checksums, so it may legitimately decode to different records.
+func TestCraftedByteNeverCrashesDecoder(t *testing.T) {
 	t.Parallel()
 	p := takeApart()
 	whole := slices.Concat(p.group, marshal(&p.meta))
@@ -139,7 +139,7 @@ func FuzzPage(f *testing.F) {
 	f.Add(int32(3), false, []byte("\x80\x01\x04\x03\x02\x00\x01\x00\x00\x00\x01\x00\x00\x00abbcc"))
 	f.Fuzz(func(t *testing.T, count int32, prefixed bool, data []byte) {
 		p, n := pageReader{memory: 1 << 20}, 1+int(uint32(count)%10_000)
-		values, err := appendTexts(nil, data, n)
+		values, err := appendStrings(nil, data, n)
 		if prefixed {
 			values, err = p.appendPrefixed(nil, data, n)
 		}

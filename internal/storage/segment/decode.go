@@ -16,15 +16,18 @@ import (
 )
 
 const (
-	// tailBytes is fetched first. It holds the footer of a full segment.
+	// tailBytes is how much Open fetches from the end of a file. It is enough for the footer of a
+	// full segment.
 	tailBytes = 64 << 10
-	// sumsBytes holds the checksums of 255 row groups. A full segment has about 32.
-	sumsBytes = 1024
+	// checksumsBytes is how much Open keeps of the bytes before the footer. It fits the checksums
+	// of 255 row groups, and a full segment has about 32.
+	checksumsBytes = 1024
 	// maxFooterBytes leaves room for more than 10,000 stored gaps.
 	maxFooterBytes = 1 << 20
 )
 
-// Query selects the records with After < id <= To that have one of the Keys, if there are any.
+// A Query selects the records with After < ID <= To. If Keys is not nil, a record's key must also
+// be in Keys.
 type Query struct {
 	After, To evtid.ID
 	Keys      map[string]bool
@@ -35,7 +38,7 @@ func (q Query) Matches(r evtlog.Record) bool {
 	return q.After.Less(r.ID) && !q.To.Less(r.ID) && (q.Keys == nil || q.Keys[r.Key()])
 }
 
-// rowGroup is the part of Parquet's description of a row group that a read needs.
+// rowGroup holds the location and statistics of a Parquet row group.
 type rowGroup struct {
 	extent
 	columns [columnCount]extent
@@ -43,7 +46,7 @@ type rowGroup struct {
 	minID, maxID, minKey, maxKey string
 }
 
-// extent is the bytes of a file with from <= offset < to.
+// An extent is the byte range [from, to) of a file.
 type extent struct{ from, to int64 }
 
 func newRowGroup(g format.RowGroup) rowGroup {
@@ -58,7 +61,7 @@ func newRowGroup(g format.RowGroup) rowGroup {
 	return group
 }
 
-// mayMatch reports whether a row group can have a selected record.
+// mayMatch reports whether, judging by its statistics, a row group can contain a matching record.
 func (q Query) mayMatch(g *rowGroup) bool {
 	if g.maxID <= q.After.String() || g.minID > q.To.String() {
 		return false
@@ -71,17 +74,17 @@ func (q Query) mayMatch(g *rowGroup) bool {
 	return q.Keys == nil
 }
 
-// File is a segment whose footer was read. One goroutine uses it. The errors for damaged bytes
-// wrap [archive.ErrCorrupt].
+// A File is an open segment. It holds the footer, and fetches row groups on demand. Errors caused
+// by damage wrap [archive.ErrCorrupt]. A File is not safe for concurrent use; see [File.With].
 type File struct {
 	Footer
-	name   string
-	groups []rowGroup
-	sums   []byte
-	window window
+	name      string
+	groups    []rowGroup
+	checksums []byte
+	window    window
 }
 
-// window holds the bytes of the last request.
+// A window fetches byte ranges of a file, and caches the most recent range.
 type window struct {
 	get   func(offset, n int64) ([]byte, error)
 	from  int64
@@ -99,7 +102,8 @@ func (w *window) fetch(from, to int64) ([]byte, error) {
 	return w.bytes[from-w.from : to-w.from], nil
 }
 
-// Open reads the footer of a file. get returns n of its bytes.
+// Open reads and validates the footer of the segment with the given object name and size. get must
+// return n bytes of the object, starting at offset.
 func Open(name string, size int64, get func(offset, n int64) ([]byte, error)) (*File, error) {
 	f := &File{name: name, window: window{get: get}}
 	if size < 16 || size > maxBytes {
@@ -113,13 +117,13 @@ func Open(name string, size int64, get func(offset, n int64) ([]byte, error)) (*
 	if n > min(size-8, maxFooterBytes) {
 		return nil, f.damaged("it has no footer")
 	}
-	tail, err = f.window.fetch(max(0, size-n-sumsBytes), size)
+	tail, err = f.window.fetch(max(0, size-n-checksumsBytes), size)
 	if err != nil {
 		return nil, err
 	}
 	footer := tail[len(tail)-int(n):]
-	f.sums = slices.Clone(tail[:len(tail)-int(n)])
-	if !f.intact(0, footer) {
+	f.checksums = slices.Clone(tail[:len(tail)-int(n)])
+	if !f.matchesChecksum(0, footer) {
 		return nil, f.damaged("its footer does not match its checksum")
 	}
 	if err := f.decodeFooter(footer, size-n); err != nil {
@@ -128,7 +132,8 @@ func Open(name string, size int64, get func(offset, n int64) ([]byte, error)) (*
 	return f, nil
 }
 
-// decodeFooter decodes Parquet's footer, which begins at an offset, and ours within it.
+// decodeFooter decodes the Parquet footer, which starts at offset in the file, and the [Footer] in
+// its metadata.
 func (f *File) decodeFooter(footer []byte, offset int64) error {
 	var meta format.FileMetaData
 	if _, err := decodeThrift(footer, &meta); err != nil {
@@ -144,10 +149,10 @@ func (f *File) decodeFooter(footer []byte, offset int64) error {
 	if f.Records < 0 || f.Records > maxRecordsSize/recordBytes {
 		return f.damaged(fmt.Sprintf("it claims %d records", f.Records))
 	}
-	if !inOrder(meta.RowGroups, offset) {
+	if !hasValidOffsets(meta.RowGroups, offset) {
 		return f.damaged("its footer has impossible offsets")
 	}
-	if !f.stripesFit() {
+	if !f.hasValidStripes() {
 		return f.damaged("its stripes do not fit its records")
 	}
 	f.groups = make([]rowGroup, len(meta.RowGroups))
@@ -157,8 +162,9 @@ func (f *File) decodeFooter(footer []byte, offset int64) error {
 	return nil
 }
 
-// stripesFit reports whether the stripes ascend, and have all records.
-func (f Footer) stripesFit() bool {
+// hasValidStripes reports whether the stripes are in ascending order and their counts add up to
+// f.Records.
+func (f Footer) hasValidStripes() bool {
 	left := f.Records
 	for i, s := range f.Stripes {
 		if s.Records <= 0 || s.Records > left || !f.Stripe(i).After.Less(s.Last) {
@@ -169,25 +175,25 @@ func (f Footer) stripesFit() bool {
 	return left == 0
 }
 
-// With returns a copy of f for another goroutine, which fetches its bytes with get. The copy
-// has none of the bytes that f has fetched.
+// With returns a copy of f that fetches bytes with get, for use by another goroutine. The copy
+// shares the parsed footer, but not the cached bytes.
 func (f *File) With(get func(offset, n int64) ([]byte, error)) *File {
-	return &File{Footer: f.Footer, name: f.name, groups: f.groups, sums: f.sums, window: window{get: get}}
+	return &File{Footer: f.Footer, name: f.name, groups: f.groups, checksums: f.checksums, window: window{get: get}}
 }
 
-// FooterBytes is about the memory of the result of [File.With].
+// FooterBytes estimates the memory that f occupies without its cached bytes.
 func (f *File) FooterBytes() int {
-	n := 512 + len(f.name) + len(f.sums) + 16*(len(f.Lost)+len(f.Stripes))
+	n := 512 + len(f.name) + len(f.checksums) + 16*(len(f.Lost)+len(f.Stripes))
 	for _, g := range f.groups {
 		n += 256 + len(g.minID) + len(g.maxID) + len(g.minKey) + len(g.maxKey)
 	}
 	return n
 }
 
-// ReadBytes is about the memory that [File.Read] needs for a query.
+// ReadBytes estimates the memory that [File.Read] needs for q.
 func (f *File) ReadBytes(q Query) int { return len(f.groupsOf(q)) * groupBytes }
 
-// groupsOf returns the indexes of the row groups that can have a selected record.
+// groupsOf returns the indexes of the row groups that may contain records matching q.
 func (f *File) groupsOf(q Query) (indexes []int) {
 	for i := range f.groups {
 		if q.mayMatch(&f.groups[i]) {
@@ -197,8 +203,9 @@ func (f *File) groupsOf(q Query) (indexes []int) {
 	return indexes
 }
 
-// inOrder reports whether the row groups follow each other below end, and contain their columns.
-func inOrder(groups []format.RowGroup, end int64) bool {
+// hasValidOffsets reports whether the row groups lie in order before the offset end, without
+// overlapping, and each column lies within its row group.
+func hasValidOffsets(groups []format.RowGroup, end int64) bool {
 	within := func(offset, size, from, to int64) bool {
 		return from <= offset && offset <= to && 0 <= size && size <= to-offset
 	}
@@ -221,10 +228,11 @@ func (f *File) damaged(why string) error {
 	return fmt.Errorf("%w: the object %s is damaged: %s; put back a good copy, or delete it and run evtlog restore", archive.ErrCorrupt, f.name, why)
 }
 
-// intact compares bytes with a checksum: 0 is that of the footer, 1 that of the first row group.
-func (f *File) intact(sum int, bytes []byte) bool {
-	at := len(f.sums) - 4 - 4*sum
-	return at >= 0 && crc32.ChecksumIEEE(bytes) == binary.BigEndian.Uint32(f.sums[at:])
+// matchesChecksum verifies bytes against the checksum with the index sum. Index 0 belongs to the
+// footer, and index i+1 to row group i.
+func (f *File) matchesChecksum(sum int, bytes []byte) bool {
+	at := len(f.checksums) - 4 - 4*sum
+	return at >= 0 && crc32.ChecksumIEEE(bytes) == binary.BigEndian.Uint32(f.checksums[at:])
 }
 
 // Verify fetches the row groups of a query with one request, and compares their checksums.
@@ -239,7 +247,7 @@ func (f *File) Verify(q Query) error {
 		return err
 	}
 	for _, i := range indexes {
-		if g := f.groups[i]; !f.intact(1+i, bytes[g.from-from:g.to-from]) {
+		if g := f.groups[i]; !f.matchesChecksum(1+i, bytes[g.from-from:g.to-from]) {
 			return f.damaged(fmt.Sprintf("row group %d does not match its checksum", i))
 		}
 	}
@@ -277,7 +285,8 @@ func (f *File) Read(q Query) (records []evtlog.Record, err error) {
 	return records, nil
 }
 
-// sortByID sorts records. It moves each only once, because the garbage collector makes that costly.
+// sortByID sorts records by ID. It computes the permutation first and moves each record only once,
+// because moving pointers is expensive while the garbage collector runs.
 func sortByID(records []evtlog.Record) {
 	ids := make([]uint64, len(records))
 	for i, r := range records {
@@ -286,7 +295,8 @@ func sortByID(records []evtlog.Record) {
 	if slices.IsSorted(ids) {
 		return
 	}
-	// The place i gets the record at from[i]. Each turn of the outer loop follows one cycle of these moves.
+	// Position i receives the record at from[i]. Each iteration of the outer loop applies one cycle
+	// of the permutation.
 	from := ascendingOrder(ids)
 	for start := range records {
 		first, at := records[start], start
@@ -301,8 +311,8 @@ func sortByID(records []evtlog.Record) {
 	}
 }
 
-// ascendingOrder returns the indexes of numbers, that of the lowest first. It is a radix sort, which
-// skips the bytes that are the same in all numbers.
+// ascendingOrder returns the permutation that sorts numbers. It uses a radix sort that skips the
+// byte positions in which all numbers agree.
 func ascendingOrder(numbers []uint64) []int {
 	order, sorted := make([]int, len(numbers)), make([]int, len(numbers))
 	var differing uint64
@@ -314,7 +324,7 @@ func ascendingOrder(numbers []uint64) []int {
 		if byte(differing>>shift) == 0 {
 			continue
 		}
-		var places [256 + 1]int // where the next number with each byte goes
+		var places [256 + 1]int // next output position for each byte value
 		for _, n := range numbers {
 			places[int(byte(n>>shift))+1]++
 		}
@@ -331,7 +341,7 @@ func ascendingOrder(numbers []uint64) []int {
 	return order
 }
 
-// recordsOfStripesIn returns the number of records in the stripes that lie within the ids of a query.
+// recordsOfStripesIn counts the records of the stripes that lie entirely within the ID range of q.
 func (f Footer) recordsOfStripesIn(q Query) (n int) {
 	for i, s := range f.Stripes {
 		if !f.Stripe(i).After.Less(q.After) && !q.To.Less(s.Last) {
@@ -341,7 +351,8 @@ func (f Footer) recordsOfStripesIn(q Query) (n int) {
 	return n
 }
 
-// IDs returns the ascending ids of the i-th stripe, with at most one request. It decodes no other column.
+// IDs returns the record IDs of a stripe in ascending order. It makes at most one request, and
+// decodes only the ID column.
 func (f *File) IDs(stripe int) ([]evtid.ID, error) {
 	q := f.Stripe(stripe)
 	if err := f.Verify(q); err != nil {

@@ -21,35 +21,40 @@ import (
 )
 
 const (
-	// groupBytes is the [Size] of the records of a row group, the smallest part that is read.
+	// groupBytes is the target [Size] of a Parquet row group, the smallest unit that a reader
+	// fetches.
 	groupBytes = 1 << 20
-	// StripeBytes is the [Size] of the records at which a [Stripe] ends.
+	// StripeBytes is the target [Size] of a [Stripe].
 	StripeBytes = 6 * groupBytes
 	// recordBytes is the [Size] of a record without fields.
 	recordBytes = 40
-	// maxRecordsSize limits the [Size] of a segment's records. Decoding them takes at most twice
-	// as much, which is below maxBytes.
+	// maxRecordsSize limits the total [Size] of a segment's records. Decoding needs at most twice
+	// that much memory, so every segment that Encode accepts stays within the decoder's limit,
+	// maxBytes.
 	maxRecordsSize = 48 << 20
-	// maxEncoders limits the row groups that are encoded at a time. Each takes a few times groupBytes.
+	// maxEncoders limits how many row groups are encoded concurrently. Each encoder uses a few
+	// times groupBytes of memory.
 	maxEncoders = 4
-	// footerKey names the Footer in Parquet's metadata. A new format gets a new key.
+	// footerKey is the key of the Footer in Parquet's key-value metadata. A new format version must
+	// use a new key.
 	footerKey = "evtlog.v1"
 )
 
-// packer only keeps encoders for reuse.
-var packer = &zstd.Codec{Level: zstd.SpeedFastest}
+// zstdCodec is shared so that its encoders are reused.
+var zstdCodec = &zstd.Codec{Level: zstd.SpeedFastest}
 
-// Footer describes a segment, which covers the ids with Prev < id <= Last.
+// Footer is evtlog's metadata in a segment. The segment covers the range Prev < ID <= Last.
 type Footer struct {
-	// Lost are the stored gaps among these ids.
+	// Lost lists the ranges within the segment whose records are known to be missing.
 	Lost []archive.Span `json:"lost,omitempty"`
 	Prev evtid.ID       `json:"prev,omitzero"`
 	Last evtid.ID       `json:"last"`
-	// Deleted is the stream's [archive.Floor.Deleted]. The segment has no record at or below it.
+	// Deleted is the stream's [archive.Floor.Deleted] when the segment was last extended or purged.
+	// The segment contains no record at or below that ID.
 	Deleted evtid.ID `json:"deleted,omitzero"`
-	// Owner is the [archive.Floor.Owner] of the archive that has written it.
+	// Owner is the [archive.Floor.Owner] of the archive that wrote the segment.
 	Owner uint64 `json:"owner,string"`
-	// Closed is true once Last never changes.
+	// Closed is true if no more records will be added, so that Last is final.
 	Closed bool `json:"closed"`
 	// Stripes, Oldest and Records are set by [Encode].
 	Stripes []Stripe `json:"stripes,omitempty"`
@@ -57,10 +62,11 @@ type Footer struct {
 	Records int      `json:"records"`
 }
 
-// Stripe is a part of a segment whose rows are sorted by key. Stripes follow each other by id, so
-// a reader that wants all keys in the order of the stream needs only one stripe in memory.
+// A Stripe is a series of row groups that covers a contiguous range of IDs. Within a stripe, rows
+// are sorted by key, so a read by key can skip most row groups. The stripes themselves are in ID
+// order, so a sequential read needs only one stripe in memory.
 type Stripe struct {
-	// Last is its newest record.
+	// Last is the ID of the stripe's newest record.
 	Last    evtid.ID `json:"last"`
 	Records int      `json:"records"`
 }
@@ -73,7 +79,7 @@ func (f Footer) Stripe(i int) Query {
 	return Query{After: f.Stripes[i-1].Last, To: f.Stripes[i].Last}
 }
 
-// Size is about the memory of a decoded record.
+// Size estimates how many bytes of memory a decoded record occupies.
 func Size(r evtlog.Record) int { return recordBytes + 32*len(r.Fields) + evtlog.Size(r.Fields) }
 
 // SizeOfAll is the sum of [Size].
@@ -84,7 +90,7 @@ func SizeOfAll(records []evtlog.Record) (n int) {
 	return n
 }
 
-// Encode returns the file for records, which ascend.
+// Encode returns the content of a segment that holds records, which must be in ascending ID order.
 func Encode(f Footer, records []evtlog.Record) ([]byte, error) {
 	if size := SizeOfAll(records); size > maxRecordsSize {
 		return nil, fmt.Errorf("a segment of %d bytes could not be read again; the limit is %d", size, maxRecordsSize)
@@ -94,17 +100,17 @@ func Encode(f Footer, records []evtlog.Record) ([]byte, error) {
 	if len(records) > 0 {
 		f.Oldest = records[0].ID
 	}
-	f.Stripes = cutStripes(records)
+	f.Stripes = splitStripes(records)
 	footer, err := json.Marshal(f)
 	if err != nil {
 		return nil, err
 	}
 	var out bytes.Buffer
-	w := parquet.NewGenericWriter[any](&out, parquet.SchemaOf(columnsOfFile{}), parquet.KeyValueMetadata(footerKey, string(footer)),
-		parquet.Compression(packer), parquet.PageBufferSize(2*groupBytes), parquet.DataPageStatistics(false),
+	w := parquet.NewGenericWriter[any](&out, parquet.SchemaOf(parquetSchema{}), parquet.KeyValueMetadata(footerKey, string(footer)),
+		parquet.Compression(zstdCodec), parquet.PageBufferSize(2*groupBytes), parquet.DataPageStatistics(false),
 		parquet.SkipPageBounds("data"), parquet.SkipPageBounds("fields", "key_value", "key"), parquet.SkipPageBounds("fields", "key_value", "value"),
 		parquet.SkipPageBounds("raw", "list", "element"), parquet.SkipPageBounds("layout"))
-	if err := writeGroups(w, cutGroups(f.Stripes, records)); err != nil {
+	if err := writeGroups(w, splitRowGroups(f.Stripes, records)); err != nil {
 		return nil, err
 	}
 	if err := w.Close(); err != nil {
@@ -113,8 +119,8 @@ func Encode(f Footer, records []evtlog.Record) ([]byte, error) {
 	return addChecksums(out.Bytes())
 }
 
-// cutStripes divides ascending records into stripes.
-func cutStripes(records []evtlog.Record) (stripes []Stripe) {
+// splitStripes divides ascending records into stripes.
+func splitStripes(records []evtlog.Record) (stripes []Stripe) {
 	count, size := 0, 0
 	for i, r := range records {
 		count++
@@ -127,9 +133,9 @@ func cutStripes(records []evtlog.Record) (stripes []Stripe) {
 	return stripes
 }
 
-// cutGroups returns the records of each row group, in the order of their rows. No group has
-// records of two stripes.
-func cutGroups(stripes []Stripe, records []evtlog.Record) (groups [][]evtlog.Record) {
+// splitRowGroups sorts each stripe's records by key and splits them into row groups. A row group
+// never spans two stripes.
+func splitRowGroups(stripes []Stripe, records []evtlog.Record) (groups [][]evtlog.Record) {
 	for _, s := range stripes {
 		sorted := sortedByKey(records[:s.Records])
 		records = records[s.Records:]
@@ -145,7 +151,8 @@ func cutGroups(stripes []Stripe, records []evtlog.Record) (groups [][]evtlog.Rec
 	return groups
 }
 
-// writeGroups encodes several row groups at a time, because compression is most of the time of an upload.
+// writeGroups encodes row groups concurrently, because compression dominates the time of an upload,
+// and writes them in order.
 func writeGroups(w *parquet.GenericWriter[any], groups [][]evtlog.Record) error {
 	writers := make([]*parquet.ConcurrentRowGroupWriter, min(maxEncoders, runtime.GOMAXPROCS(0)))
 	for some := range slices.Chunk(groups, len(writers)) {
@@ -195,8 +202,8 @@ func sortedByKey(records []evtlog.Record) []evtlog.Record {
 	return sorted
 }
 
-// addChecksums inserts before Parquet's footer a CRC of each row group, last group first, and one of
-// the footer. Other readers skip them.
+// addChecksums inserts CRC-32 checksums immediately before the Parquet footer, where other Parquet
+// readers ignore them: one per row group, last group first, and then one for the footer.
 func addChecksums(file []byte) ([]byte, error) {
 	f, err := parquet.OpenFile(bytes.NewReader(file), int64(len(file)), parquet.SkipPageIndex(true))
 	if err != nil {

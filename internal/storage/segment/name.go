@@ -14,12 +14,13 @@ import (
 const (
 	// noQueue is the folder of the streams whose names have no slash.
 	noQueue = "-/"
-	// A name that has reached longName bytes is continued in a folder below, because file systems
-	// allow 255.
-	longName, continued = 240, "~/"
+	// File systems limit a name to 255 bytes. A folder name that reaches maxFolderBytes therefore
+	// ends with continuationMark, and continues in a subfolder.
+	maxFolderBytes, continuationMark = 240, "~/"
 )
 
-// Folder returns the folder of a stream's segments, "queue/name/". No other stream's lies in it.
+// Folder returns the folder that holds a stream's segments, in the form "queue/name/". It never
+// contains the folder of another stream.
 func Folder(stream evtlog.StreamName) string {
 	name := string(stream)
 	if slash := strings.LastIndexByte(name, '/'); slash >= 0 {
@@ -28,14 +29,14 @@ func Folder(stream evtlog.StreamName) string {
 	return noQueue + escape(name) + "/"
 }
 
-// escape writes a byte as ~ and two hex digits unless it means the same in a URL, in a pattern of
-// SQL and in a file system that ignores case. It cuts a long result into several folders.
+// escape makes s safe for URLs, SQL glob patterns and case-insensitive file systems, by replacing
+// each unsafe byte with ~ and two hex digits. It splits a long result into nested folders.
 func escape(s string) string {
 	var out []byte
-	start := 0 // of the last folder
+	start := 0 // offset of the current folder name in out
 	for _, c := range []byte(s) {
-		if len(out)-start >= longName {
-			out = append(out, continued...)
+		if len(out)-start >= maxFolderBytes {
+			out = append(out, continuationMark...)
 			start = len(out)
 		}
 		if 'a' <= c && c <= 'z' || '0' <= c && c <= '9' || len(out) > start && (c == '.' || c == '_' || c == '-') {
@@ -47,8 +48,9 @@ func escape(s string) string {
 	return string(out)
 }
 
-// Name returns the name of the segment that begins after prev. It inverts the id, so the first
-// name after Name(stream, id) in a listing is that of the segment with id.
+// Name returns the object name of the segment that starts after the ID prev. The ID's bits are
+// inverted, so that listings return the newest segment first. The segment that contains an ID is
+// then simply the first object listed after Name(stream, id).
 func Name(stream evtlog.StreamName, prev evtid.ID) string {
 	return fmt.Sprintf("%s%016x.parquet", Folder(stream), ^block.Word(prev))
 }
@@ -58,7 +60,7 @@ func ParseName(name string) (stream evtlog.StreamName, prev evtid.ID, ok bool) {
 	slash := strings.LastIndexByte(name, '/')
 	word, _ := strconv.ParseUint(strings.TrimSuffix(name[slash+1:], ".parquet"), 16, 64)
 	prev, _ = block.ID(^word)
-	folder := strings.ReplaceAll(strings.TrimPrefix(name[:max(slash, 0)], noQueue), continued, "")
+	folder := strings.ReplaceAll(strings.TrimPrefix(name[:max(slash, 0)], noQueue), continuationMark, "")
 	text, _ := url.PathUnescape(strings.ReplaceAll(folder, "~", "%"))
 	stream = evtlog.StreamName(text)
 	return stream, prev, Name(stream, prev) == name

@@ -13,18 +13,18 @@ import (
 	"github.com/parquet-go/parquet-go/format"
 )
 
-// parquet-go allocates whatever a file claims: the length of a list, the size of a page, the number
-// of its values. A checksum does not help against a file that was crafted, and no program recovers
-// from a failed allocation. So this file decodes the few forms that Encode writes, and checks each
-// number before it uses it.
+// This file decodes Parquet data pages without parquet-go's reader, which allocates as much memory
+// as the lengths and counts in a file demand. A crafted file with valid checksums could therefore
+// crash the process by exhausting its memory. The decoder here supports only the encodings that
+// Encode writes, and validates every size before using it.
 
 const (
-	// maxBytes limits a file, and the memory into which it is decoded.
+	// maxBytes limits both the size of a file and the memory used to decode it.
 	maxBytes = 128 << 20
 	// maxThriftItems limits the fields and list items of a footer or a page header. The footer of a
 	// full segment has about 10,000.
 	maxThriftItems = 1 << 16
-	// valueBytes is the memory of a value beside its text.
+	// valueBytes is the memory overhead of a decoded value: one string header.
 	valueBytes = 16
 )
 
@@ -33,14 +33,14 @@ var (
 	errPage     = errors.New("a page has an unknown form, or sizes that contradict each other")
 )
 
-// allowance is an amount that may still be used.
-type allowance int64
+// A budget is the number of bytes or items that a decoder may still consume.
+type budget int64
 
-func (a *allowance) take(n int64) error {
+func (a *budget) take(n int64) error {
 	if n < 0 || n > int64(*a) {
 		return errTooLarge
 	}
-	*a -= allowance(n)
+	*a -= budget(n)
 	return nil
 }
 
@@ -48,15 +48,16 @@ func (a *allowance) take(n int64) error {
 func decodeThrift(data []byte, v any) (rest []byte, err error) {
 	r := &thriftReader{BytesReader: new(thrift.CompactProtocol).NewReaderFromBytes(data), items: maxThriftItems}
 	if err := thrift.NewDecoder(r).Decode(v); err != nil {
-		return nil, fmt.Errorf("%.200s", err.Error()) // it has the whole path, which may be long
+		return nil, fmt.Errorf("%.200s", err.Error()) // truncated, because the error includes the full field path
 	}
 	return data[r.BytesRead():], nil
 }
 
-// thriftReader limits the fields and list items, and with them the depth. Parquet has no sets or maps.
+// thriftReader limits the total number of fields and list items, which also bounds the nesting
+// depth. It rejects sets and maps, which Parquet does not use.
 type thriftReader struct {
 	thrift.BytesReader
-	items allowance
+	items budget
 }
 
 func (r *thriftReader) ReadField() (thrift.Field, error) {
@@ -77,25 +78,26 @@ func (r *thriftReader) ReadList() (thrift.List, error) {
 func (r *thriftReader) ReadSet() (thrift.Set, error) { return thrift.Set{}, errors.ErrUnsupported }
 func (r *thriftReader) ReadMap() (thrift.Map, error) { return thrift.Map{}, errors.ErrUnsupported }
 
-// Discard lets the decoder skip a text that it does not know.
+// Discard lets the Thrift decoder skip the content of an unknown string field.
 func (r *thriftReader) Discard(n int) (int, error) {
 	return r.BytesReader.(interface{ Discard(int) (int, error) }).Discard(n)
 }
 
-// unpacker never writes beyond the capacity of its destination.
-var unpacker = sync.OnceValue(func() *zstd.Decoder {
+// decompressor never writes beyond the capacity of its destination.
+var decompressor = sync.OnceValue(func() *zstd.Decoder {
 	d, _ := zstd.NewReader(nil, zstd.WithDecoderConcurrency(0), zstd.WithDecoderMaxMemory(maxBytes), zstd.WithDecodeAllCapLimit(true))
 	return d
 })
 
 // pageReader decodes the pages of text columns.
 type pageReader struct {
-	memory allowance
-	// unpacked is reused for each page.
-	unpacked []byte
+	memory budget
+	// buffer is reused for each page.
+	buffer []byte
 }
 
-// appendValues appends the values of a column that are not null. Those of a page share memory.
+// appendValues decodes a column chunk and appends its non-null values. Values from the same page
+// share one allocation.
 func (p *pageReader) appendValues(values []string, chunk []byte) ([]string, error) {
 	for len(chunk) > 0 {
 		var h format.PageHeader
@@ -124,22 +126,22 @@ func (p *pageReader) appendPage(values []string, h *format.PageHeader, page []by
 	if err := p.memory.take(count * valueBytes); err != nil {
 		return nil, err
 	}
-	data, err := p.unpack(h, page)
+	data, err := p.decompress(h, page)
 	if err != nil {
 		return nil, err
 	}
 	switch v2.Encoding {
 	case format.DeltaLengthByteArray:
-		return appendTexts(values, data, int(count))
+		return appendStrings(values, data, int(count))
 	case format.DeltaByteArray:
 		return p.appendPrefixed(values, data, int(count))
 	}
 	return nil, errPage
 }
 
-// unpack returns the encoded values of a page. It skips the levels, which say where the nulls and
-// the ends of lists are: the layout says that, too.
-func (p *pageReader) unpack(h *format.PageHeader, page []byte) ([]byte, error) {
+// decompress returns the encoded values of a page. It skips the repetition and definition levels,
+// because the layout column already tells which values belong to each row.
+func (p *pageReader) decompress(h *format.PageHeader, page []byte) ([]byte, error) {
 	v2 := h.DataPageHeaderV2.V
 	levels := int64(v2.RepetitionLevelsByteLength) + int64(v2.DefinitionLevelsByteLength)
 	if levels < 0 || levels > int64(len(page)) {
@@ -149,15 +151,16 @@ func (p *pageReader) unpack(h *format.PageHeader, page []byte) ([]byte, error) {
 	if err := p.memory.take(size); err != nil {
 		return nil, err
 	}
-	if int64(cap(p.unpacked)) < size {
-		p.unpacked = make([]byte, size)
+	if int64(cap(p.buffer)) < size {
+		p.buffer = make([]byte, size)
 	}
-	return unpacker().DecodeAll(page[levels:], p.unpacked[:0:size])
+	return decompressor().DecodeAll(page[levels:], p.buffer[:0:size])
 }
 
-// appendTexts decodes DELTA_LENGTH_BYTE_ARRAY: the lengths, then the texts.
-func appendTexts(values []string, data []byte, count int) ([]string, error) {
-	lengths, data, err := cutNumbers(data, count)
+// appendStrings decodes DELTA_LENGTH_BYTE_ARRAY, which stores all lengths followed by the
+// concatenated strings.
+func appendStrings(values []string, data []byte, count int) ([]string, error) {
+	lengths, data, err := decodeDeltaPacked(data, count)
 	if err != nil {
 		return nil, err
 	}
@@ -172,13 +175,14 @@ func appendTexts(values []string, data []byte, count int) ([]string, error) {
 	return values, nil
 }
 
-// appendPrefixed decodes DELTA_BYTE_ARRAY: how much each text shares with the one before, then the rests.
+// appendPrefixed decodes DELTA_BYTE_ARRAY, which stores the length of the prefix that each string
+// shares with its predecessor, followed by the suffixes.
 func (p *pageReader) appendPrefixed(values []string, data []byte, count int) ([]string, error) {
-	shared, data, err := cutNumbers(data, count)
+	shared, data, err := decodeDeltaPacked(data, count)
 	if err != nil {
 		return nil, err
 	}
-	values, err = appendTexts(values, data, count)
+	values, err = appendStrings(values, data, count)
 	if err != nil {
 		return nil, err
 	}
@@ -207,56 +211,60 @@ func (p *pageReader) appendPrefixed(values []string, data []byte, count int) ([]
 	return values, nil
 }
 
-// cutNumbers decodes count numbers, at least one, in DELTA_BINARY_PACKED. The first is in the header.
-// Each block has its least difference, a bit width for each of its parts, and these parts.
-func cutNumbers(data []byte, count int) (numbers []int32, rest []byte, err error) {
+// decodeDeltaPacked decodes count integers (at least one) in DELTA_BINARY_PACKED encoding, and
+// returns the remaining data. The header contains the first integer. Each following block contains
+// its minimum delta, the bit width of each miniblock, and the miniblocks.
+func decodeDeltaPacked(data []byte, count int) (numbers []int32, rest []byte, err error) {
 	const maxBlock = 1 << 16
 	c := cursor{rest: data}
-	block, parts, total, number := c.uvarint(), c.uvarint(), c.uvarint(), c.zigzag()
-	if total != uint64(count) || block > maxBlock || parts == 0 || block < parts || block/parts%32 != 0 {
+	block, miniblocks, total, number := c.uvarint(), c.uvarint(), c.uvarint(), c.zigzag()
+	validBlockSize := block <= maxBlock && miniblocks != 0 && block >= miniblocks && block/miniblocks%32 == 0
+	if total != uint64(count) || !validBlockSize {
 		return nil, nil, errPage
 	}
-	perPart := int(block / parts)
+	perMiniblock := int(block / miniblocks)
 	numbers = append(make([]int32, 0, count), number)
-	for len(numbers) < count && !c.short {
-		least := c.zigzag()
-		for _, width := range c.bytes(int(parts)) {
-			n := min(perPart, count-len(numbers))
+	for len(numbers) < count && !c.truncated {
+		minDelta := c.zigzag()
+		for _, width := range c.bytes(int(miniblocks)) {
+			n := min(perMiniblock, count-len(numbers))
 			if n == 0 {
 				break
 			}
-			packed := c.bytes(perPart * int(width) / 8)
-			if c.short || width > 32 {
+			packed := c.bytes(perMiniblock * int(width) / 8)
+			if c.truncated || width > 32 {
 				return nil, nil, errPage
 			}
 			for i := range n {
-				number += least + bitsAt(packed, i, int(width))
+				number += minDelta + bitsAt(packed, i, int(width))
 				numbers = append(numbers, number)
 			}
 		}
 	}
-	if c.short {
+	if c.truncated {
 		return nil, nil, errPage
 	}
 	return numbers, c.rest, nil
 }
 
-// bitsAt returns the i-th number of a width, counted from the lowest bit of the first byte.
+// bitsAt returns the i-th integer of width bits in packed, which is filled from the least
+// significant bit.
 func bitsAt(packed []byte, i, width int) int32 {
 	var word [8]byte
 	copy(word[:], packed[i*width/8:])
 	return int32(binary.LittleEndian.Uint64(word[:]) >> (i * width % 8) & (1<<width - 1))
 }
 
-// cursor reads bytes from the front. If they do not suffice, it sets short and returns zero values.
+// A cursor consumes a byte slice. If too few bytes remain, its methods set truncated and return
+// zero values.
 type cursor struct {
-	rest  []byte
-	short bool
+	rest      []byte
+	truncated bool
 }
 
 func (c *cursor) bytes(n int) []byte {
 	if n > len(c.rest) {
-		c.short = true
+		c.truncated = true
 		return nil
 	}
 	front := c.rest[:n]
@@ -267,7 +275,7 @@ func (c *cursor) bytes(n int) []byte {
 func (c *cursor) uvarint() uint64 {
 	u, n := binary.Uvarint(c.rest)
 	if n <= 0 {
-		c.short = true
+		c.truncated = true
 		return 0
 	}
 	c.rest = c.rest[n:]

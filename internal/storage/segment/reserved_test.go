@@ -7,7 +7,7 @@ import (
 	"github.com/evtlog/evtlog"
 )
 
-func TestTheColumnFieldsHasNoReservedField(t *testing.T) {
+func TestReservedFieldsAreStoredInRawColumn(t *testing.T) {
 	var c columns
 	c.set(evtlog.Record{Fields: []evtlog.Field{evtlog.F("tenant", "eu"), evtlog.F("evtlog_once", "x")}})
 	if !slices.Equal(c[columnName], []string{"tenant"}) || !slices.Equal(c[columnRaw], []string{"evtlog_once", "x"}) {

@@ -1,8 +1,13 @@
-// Package segment is the format of the objects in a bucket: Parquet files, each with one range of
-// one stream. docs/formats/segment.md describes them.
+// Package segment encodes, decodes and names the Parquet files that package archive/history stores
+// in a bucket. Each file, called a segment, holds a contiguous range of one stream's records, one
+// record per row.
 //
-// Read row.go first: it turns a record into a row and back. encode.go writes a file, decode.go
-// reads parts of one, page.go decodes its pages, and name.go names it.
+// The columns are designed for SQL queries, but decoding always restores a record's fields exactly,
+// including their order. Rows are arranged in stripes (see [Stripe]), so that both sequential reads
+// and reads by key can fetch only part of a file. The footer and every row group have a checksum,
+// which is verified before decoding.
+//
+// docs/formats/segment.md specifies the format.
 package segment
 
 import (
@@ -22,7 +27,8 @@ import (
 	"github.com/evtlog/evtlog/internal/codec/wire"
 )
 
-type columnsOfFile struct {
+// parquetSchema defines the columns of a segment.
+type parquetSchema struct {
 	ID     string            `parquet:"id,delta"`
 	Time   int64             `parquet:"time,timestamp(millisecond),delta"`
 	Key    string            `parquet:"key,optional"`
@@ -33,6 +39,7 @@ type columnsOfFile struct {
 	Layout string            `parquet:"layout"`
 }
 
+// Indexes of the leaf columns. The map Fields is stored as columnName and columnValue.
 const (
 	columnID = iota
 	columnTime
@@ -46,20 +53,22 @@ const (
 	columnCount
 )
 
-// The layout has a letter for each field of a record, which names the column that holds it.
+// The layout column holds one letter per field of the record, in the original order. The letter
+// identifies the column that stores the field.
 const (
 	inKey    = 'k'
 	inType   = 't'
 	inData   = 'd'
 	inFields = 'f'
 	inRaw    = 'r'
-	// repaired is a JSON event with a lone surrogate. It is in raw, and data has a copy without that.
+	// repaired marks a JSON event that contains a lone UTF-16 surrogate. The raw column stores the
+	// original, and the data column stores a sanitised copy.
 	repaired = 's'
-	// unbranded stands for no field, but for [evtlog.Record.Unbranded].
+	// unbranded does not describe a field. It records that [evtlog.Record.Unbranded] is set.
 	unbranded = 'u'
 )
 
-// columns has the values of each text column that are not null, of one row or of many.
+// columns holds the non-null values of each string column, for one or more rows.
 type columns [columnCount][]string
 
 func (c *columns) push(column int, value string) { c[column] = append(c[column], value) }
@@ -70,7 +79,7 @@ func (c *columns) pop(column int) string {
 	return value
 }
 
-// set spreads one record over the columns.
+// set replaces the content of c with the fields of one record.
 func (c *columns) set(r evtlog.Record) {
 	for i := range c {
 		c[i] = c[i][:0]
@@ -103,7 +112,7 @@ func (c *columns) set(r evtlog.Record) {
 	c.push(columnLayout, string(layout))
 }
 
-// pushEvent adds a JSON event, and returns its letter.
+// pushEvent adds a JSON event and returns its layout letter.
 func (c *columns) pushEvent(event string) byte {
 	strict := withoutLoneSurrogates(event)
 	c.push(columnData, strict)
@@ -115,8 +124,8 @@ func (c *columns) pushEvent(event string) byte {
 	return repaired
 }
 
-// withoutLoneSurrogates replaces each escape of half a character in valid JSON by that of U+FFFD.
-// Go accepts such an escape, but DuckDB rejects the whole file for it.
+// withoutLoneSurrogates replaces each unpaired surrogate escape in valid JSON with \ufffd. Go
+// accepts such an escape, but it makes DuckDB reject the whole file.
 func withoutLoneSurrogates(event string) string {
 	const size = len(`\ufffd`)
 	var out []byte
@@ -126,10 +135,10 @@ func withoutLoneSurrogates(event string) string {
 			break
 		}
 		at += next
-		switch r := escaped(event[at:]); {
+		switch r := parseUnicodeEscape(event[at:]); {
 		case !utf16.IsSurrogate(r):
 			at += 2
-		case utf16.DecodeRune(r, escaped(event[at+size:])) != utf8.RuneError:
+		case utf16.DecodeRune(r, parseUnicodeEscape(event[at+size:])) != utf8.RuneError:
 			at += 2 * size
 		default:
 			if out == nil {
@@ -144,8 +153,9 @@ func withoutLoneSurrogates(event string) string {
 	return string(out)
 }
 
-// escaped returns the number of the escape \uXXXX with which a part of valid JSON begins, or 0.
-func escaped(text string) rune {
+// parseUnicodeEscape returns the value of the \uXXXX escape at the start of text, or 0 if there is
+// none. text must be a suffix of valid JSON.
+func parseUnicodeEscape(text string) rune {
 	if !strings.HasPrefix(text, `\u`) {
 		return 0
 	}
@@ -153,7 +163,8 @@ func escaped(text string) rune {
 	return rune(n)
 }
 
-// rowBuilder turns records into rows. The writer copies a row, so all rows share their memory.
+// A rowBuilder converts records into Parquet rows. It reuses its buffers, which is safe because the
+// Parquet writer copies each row.
 type rowBuilder struct {
 	columns columns
 	row     parquet.Row
@@ -182,8 +193,9 @@ func (b *rowBuilder) value(text string) parquet.Value {
 	return parquet.ByteArrayValue(b.text[len(b.text)-len(text):])
 }
 
-// fitLayouts reports whether each column has as many values as the layouts name.
-func (c *columns) fitLayouts() bool {
+// matchLayouts reports whether each column contains exactly as many values as the layout letters
+// require.
+func (c *columns) matchLayouts() bool {
 	var letters [256]int
 	for _, layout := range c[columnLayout] {
 		for _, letter := range []byte(layout) {
@@ -199,9 +211,9 @@ func (c *columns) fitLayouts() bool {
 		len(c[columnRaw]) == 2*(letters[inRaw]+letters[repaired])
 }
 
-// appendRecords empties the columns, and appends the records that match.
+// appendRecords consumes the columns, and appends the reassembled records that match q.
 func (c *columns) appendRecords(records []evtlog.Record, q Query) ([]evtlog.Record, error) {
-	if !c.fitLayouts() {
+	if !c.matchLayouts() {
 		return nil, errors.New("its columns do not fit each other")
 	}
 	fields := make([]evtlog.Field, 0, len(c[columnKey])+len(c[columnType])+len(c[columnData])+len(c[columnName])+len(c[columnRaw])/2)

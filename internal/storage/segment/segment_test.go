@@ -53,7 +53,7 @@ func TestSortByIDAgreesWithTheStandardSort(t *testing.T) {
 	})
 }
 
-func TestRecordsComeBackExactly(t *testing.T) {
+func TestRandomRecordsRoundTrip(t *testing.T) {
 	t.Parallel()
 	texts := rapid.SampledFrom([]string{"key", "key", "type", "data", "", "a", "\xff", "\x00", `{"a": 1.0}`, `"\ud83d"`, "null", strings.Repeat("é", 128), strings.Repeat("k", 257)})
 	field := rapid.Custom(func(t *rapid.T) evtlog.Field { return evtlog.F(texts.Draw(t, "name"), texts.Draw(t, "value")) })
@@ -95,7 +95,7 @@ func TestOtherReadersFindTheTypeInAColumn(t *testing.T) {
 	}
 }
 
-func TestAFullSegmentComesBack(t *testing.T) {
+func TestFullSegmentRoundTrips(t *testing.T) {
 	t.Parallel()
 	want := archivetest.Records(1, 3000)
 	for i := range want {
@@ -106,7 +106,7 @@ func TestAFullSegmentComesBack(t *testing.T) {
 	}
 }
 
-func TestAKeyCostsOnlyItsRowGroups(t *testing.T) {
+func TestReadByKeyFetchesOnlyMatchingRowGroups(t *testing.T) {
 	t.Parallel()
 	records := archivetest.Records(1, 400)
 	for i := range records {
@@ -121,7 +121,7 @@ func TestAKeyCostsOnlyItsRowGroups(t *testing.T) {
 	}
 }
 
-func TestDamageIsNamedOrHarmless(t *testing.T) {
+func TestDamageIsReportedOrHarmless(t *testing.T) {
 	t.Parallel()
 	want := archivetest.Records(1, 50)
 	file, _ := Encode(Footer{}, want)
@@ -136,7 +136,7 @@ func TestDamageIsNamedOrHarmless(t *testing.T) {
 	}
 }
 
-func TestTheColumnDataHasOnlyStrictJSON(t *testing.T) {
+func TestDataColumnContainsNoLoneSurrogates(t *testing.T) {
 	t.Parallel()
 	for event, want := range map[string]string{
 		`{"note":"hi \ud83d"}`:   `{"note":"hi \ufffd"}`,
@@ -159,7 +159,7 @@ func TestTheColumnDataHasOnlyStrictJSON(t *testing.T) {
 	}
 }
 
-func TestNames(t *testing.T) {
+func TestNamesAreEscapedAndRoundTrip(t *testing.T) {
 	t.Parallel()
 	for stream, folder := range map[evtlog.StreamName]string{
 		"cm/feed.dead": "cm/feed.dead/",

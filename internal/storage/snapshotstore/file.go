@@ -17,7 +17,7 @@ import (
 	"github.com/evtlog/evtlog/evtid"
 )
 
-// A file consists of the magic, the id of the oldest record, a checksum, the snapshot, and a second checksum.
+// A file consists of the magic, the ID of the oldest record, a checksum, the snapshot, and a second checksum.
 // The first checksum lets erasure and expiry trust the header without reading the whole file.
 const (
 	magic        = "evtsnap1"
@@ -71,7 +71,7 @@ func readSnapshot(path string) ([]byte, error) {
 	return content[headerBytes:], nil
 }
 
-// readFirst returns the id of the oldest record in a snapshot.
+// readFirst returns the ID of the oldest record in a snapshot.
 func readFirst(path string) (evtid.ID, error) {
 	header, err := readVerified(path, headerBytes)
 	if err != nil {
@@ -124,10 +124,13 @@ func replaceFile(path string, content []byte) error {
 }
 
 func removeFolder(folder string) error {
-	err := os.RemoveAll(folder)
-	if err == nil {
-		err = syncFolder(filepath.Dir(folder))
+	if err := os.RemoveAll(folder); err != nil {
+		return ignoreAbsent(err)
 	}
+	return ignoreAbsent(syncFolder(filepath.Dir(folder)))
+}
+
+func ignoreAbsent(err error) error {
 	if isAbsent(err) {
 		return nil
 	}

@@ -38,19 +38,21 @@ type Owner interface {
 	Snapshots() *Store
 }
 
-// fence decides which snapshots of a stream may be written.
+// A fence rejects writes of snapshots that may contain erased, deleted or expired records of a
+// stream.
 type fence struct {
-	// begun and ended count erasures and deletions.
-	begun, ended int
-	// expired is the newest id that has expired.
-	expired evtid.ID
+	// removalsBegun and removalsEnded count erasures and deletions. They differ while a removal is
+	// in progress.
+	removalsBegun, removalsEnded int
+	// expiredThrough is the newest id that has expired.
+	expiredThrough evtid.ID
 }
 
-func (f fence) generation() string { return strconv.Itoa(f.ended) }
+func (f fence) generation() string { return strconv.Itoa(f.removalsEnded) }
 
 func (f fence) admits(generation string, first evtid.ID) bool {
-	removing := f.ended < f.begun
-	return !removing && generation == f.generation() && f.expired.Less(first)
+	removing := f.removalsEnded < f.removalsBegun
+	return !removing && generation == f.generation() && f.expiredThrough.Less(first)
 }
 
 // New returns the store in the folder root, which the first write creates. The store ignores snapshots
@@ -114,8 +116,8 @@ func (s *Store) BeginDelete(stream evtlog.StreamName) (end func(), err error) {
 }
 
 func (s *Store) beginRemoval(stream evtlog.StreamName, remove func() error) (end func(), err error) {
-	s.updateFence(stream, func(f *fence) { f.begun++ })
-	end = func() { s.updateFence(stream, func(f *fence) { f.ended++ }) }
+	s.updateFence(stream, func(f *fence) { f.removalsBegun++ })
+	end = func() { s.updateFence(stream, func(f *fence) { f.removalsEnded++ }) }
 	if err := remove(); err != nil {
 		end()
 		return nil, s.removalError(err)
@@ -126,7 +128,7 @@ func (s *Store) beginRemoval(stream evtlog.StreamName, remove func() error) (end
 // Expire removes the snapshots that contain a record at or below through, and discards later writes of such
 // snapshots. Call it before the records are removed.
 func (s *Store) Expire(ctx context.Context, stream evtlog.StreamName, through evtid.ID) error {
-	s.updateFence(stream, func(f *fence) { f.expired = evtid.Later(f.expired, through) })
+	s.updateFence(stream, func(f *fence) { f.expiredThrough = evtid.Later(f.expiredThrough, through) })
 	err := s.removeMatching(ctx, stream, func(_ string, first evtid.ID) bool { return !through.Less(first) })
 	if err != nil {
 		return s.removalError(err)
@@ -168,11 +170,12 @@ func (s *Store) updateFence(stream evtlog.StreamName, update func(*fence)) {
 // matcher selects snapshots by their file and their oldest record.
 type matcher func(path string, first evtid.ID) bool
 
-// removeMatching also removes every file without a valid header, such as the rest of an interrupted write,
-// because such a file could contain the state of any key.
+// removeMatching removes the stream's snapshots that matches selects. It also removes every file
+// without a valid header, such as the remains of an interrupted write, because such a file could
+// contain the state of any key.
 func (s *Store) removeMatching(ctx context.Context, stream evtlog.StreamName, matches matcher) error {
 	folder := s.folder(stream)
-	entries, err := list(folder)
+	entries, err := readDirNoFollow(folder)
 	if isAbsent(err) {
 		return nil
 	}
@@ -190,8 +193,9 @@ func (s *Store) removeMatching(ctx context.Context, stream evtlog.StreamName, ma
 	return syncFolder(folder) // even if nothing matched, because an earlier call may have failed before its sync
 }
 
-// list does not follow a symbolic link, which could lead to files that are not snapshots.
-func list(folder string) ([]os.DirEntry, error) {
+// readDirNoFollow is like os.ReadDir, but rejects a symbolic link, which could lead to files that
+// are not snapshots.
+func readDirNoFollow(folder string) ([]os.DirEntry, error) {
 	info, err := os.Lstat(folder)
 	if err != nil {
 		return nil, err

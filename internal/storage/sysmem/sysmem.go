@@ -27,8 +27,8 @@ var (
 	ownGroupV1 = regexp.MustCompile(`(?m)^\d+:memory:(/.*)$`)
 )
 
-// memoryOf returns the bytes of memory that this process may use: those of the machine, or the lowest
-// limit of its control groups. root is the root of the file system.
+// memoryOf returns the lowest of the machine's memory and the process's cgroup limits, in bytes. It
+// reads /proc and /sys below root.
 func memoryOf(root fs.FS) int64 {
 	bytes := int64(assumedMemory)
 	if kB, err := strconv.ParseInt(find(root, "proc/meminfo", memTotal), 10, 64); err == nil {
@@ -45,9 +45,9 @@ func memoryOf(root fs.FS) int64 {
 	return bytes
 }
 
-// limitFiles returns the files that may have the memory limit of a control group or of its parents.
+// limitFiles returns the paths that may contain the memory limit of a cgroup or of its ancestors.
 func limitFiles(mount, group, name string) []string {
-	files := []string{path.Join(mount, name)} // of a container
+	files := []string{path.Join(mount, name)} // a container sees its own limit at the mount point
 	for ; len(group) > 1; group = path.Dir(group) {
 		files = append(files, path.Join(mount, group, name))
 	}

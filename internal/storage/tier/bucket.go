@@ -1,5 +1,10 @@
-// Package tier is what the runtime knows of archive/history. Through it, only a program that
-// opens a bucket links Parquet and S3.
+// Package tier contains the logic that all archive implementations share for records that are no
+// longer in the archive: how an [archive.Floor] rises, and which part of a read or count can be
+// served before it reaches deleted, lost or dropped records. A dropped record has moved to the
+// bucket, the storage tier below the archive.
+//
+// The package also defines [BucketArchive], through which the runtime uses archive/history without
+// importing it. As a result, only programs that open a bucket link the Parquet and S3 libraries.
 package tier
 
 import (
@@ -11,7 +16,7 @@ import (
 	"github.com/evtlog/evtlog/evtid"
 )
 
-// BucketArchive is an archive with a bucket below it. history.Archive documents the methods.
+// BucketArchive is implemented by history.Archive, which documents the methods.
 type BucketArchive interface {
 	UploadEvery() time.Duration
 	Location() string
@@ -31,12 +36,12 @@ type KnownBucket struct{ archive.Archive }
 
 type progressKey struct{}
 
-// WithProgress returns a context under which long operations call report after each object.
+// WithProgress returns a context that makes long bucket operations call report after each object.
 func WithProgress(ctx context.Context, report func(step string)) context.Context {
 	return context.WithValue(ctx, progressKey{}, report)
 }
 
-// Progress reports a finished step to the function of [WithProgress], if there is one.
+// Progress reports a finished step to the callback set by [WithProgress], if any.
 func Progress(ctx context.Context, step string) {
 	if report, ok := ctx.Value(progressKey{}).(func(string)); ok {
 		report(step)

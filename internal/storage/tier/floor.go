@@ -1,6 +1,3 @@
-// Package tier has the decisions that all archives share about records they do not have:
-// how a floor rises, where the records of a key are, and which parts of a range a read
-// returns or a count includes.
 package tier
 
 import (
@@ -16,7 +13,8 @@ import (
 	"github.com/evtlog/evtlog/evtid"
 )
 
-// FloorEnd returns the highest id of a floor. The watermark is never below it.
+// FloorEnd returns the highest ID that f marks as dropped or lost. A stream's watermark is never
+// below that ID.
 func FloorEnd(f archive.Floor) evtid.ID {
 	if len(f.Lost) == 0 {
 		return f.Dropped
@@ -24,8 +22,8 @@ func FloorEnd(f archive.Floor) evtid.ID {
 	return evtid.Later(f.Dropped, f.Lost[len(f.Lost)-1].Last)
 }
 
-// RaiseFloor returns f raised to another floor. ok is false if a lost span would hide archived
-// records, or leave ids after the watermark unexplained.
+// RaiseFloor merges the floor to into f, without lowering any boundary. ok is false if a new lost
+// span would hide archived records, or would leave a hole between the watermark and the span.
 func RaiseFloor(f, to archive.Floor, watermark evtid.ID) (_ archive.Floor, ok bool) {
 	f.Owner = cmp.Or(f.Owner, to.Owner)
 	f.Deleted = evtid.Later(f.Deleted, to.Deleted)
@@ -52,8 +50,9 @@ const (
 	reasonLost    = "they were missing when the archive was restored or copied; continue after them"
 )
 
-// PlanRead returns the parts of r that an archive reads, in order, and the error that ends the read
-// after them, if any. r.To must be set. spans are those of r.Key above f.Deleted.
+// PlanRead plans a read from an archive without a bucket. It returns the subranges of r to read, in
+// order, and the error to report after them, if any. If r has a key, spans must hold the key's
+// spans above f.Deleted. r.To must not be zero.
 func PlanRead(stream evtlog.StreamName, f archive.Floor, spans []archive.Span, r archive.Range) (parts []archive.Range, end error) {
 	if r.Key == "" {
 		spans = []archive.Span{between(r.After, r.To)}
@@ -65,8 +64,9 @@ func PlanRead(stream evtlog.StreamName, f archive.Floor, spans []archive.Span, r
 	return Narrow(r, spans), end
 }
 
-// Clip returns r up to the first records that an archive with the floor f lacks, and the error for these.
-// r.To must be set. The part is empty unless part.After < part.To.
+// Clip shortens r so that it stops, in the direction of the read, before the first deleted, dropped
+// or lost ID. end is the GapError or FloorError to report at that point, or nil. The result is
+// empty unless part.After < part.To. r.To must not be zero.
 func Clip(stream evtlog.StreamName, f archive.Floor, r archive.Range) (part archive.Range, end error) {
 	r.After = cmp.Or(r.After, f.Deleted)
 	deleted, dropped := between(evtid.ID{}, f.Deleted), between(f.Deleted, f.Dropped)
@@ -89,7 +89,8 @@ func Clip(stream evtlog.StreamName, f archive.Floor, r archive.Range) (part arch
 	return r, &evtlog.GapError{Stream: stream, After: gap.After, To: gap.To, Reason: reason}
 }
 
-// Narrow returns the parts of r within ascending spans, in the direction of r. r.To must be set.
+// Narrow intersects r with each of the ascending spans, and returns the non-empty results in the
+// direction of r. r.To must not be zero.
 func Narrow(r archive.Range, spans []archive.Span) (parts []archive.Range) {
 	for _, s := range spans {
 		if part := Within(r, s); part.After.Less(part.To) {
@@ -102,7 +103,8 @@ func Narrow(r archive.Range, spans []archive.Span) (parts []archive.Range) {
 	return parts
 }
 
-// Covers reports whether one of the ascending spans has all ids of r, which must not be empty.
+// Covers reports whether a single one of the ascending spans contains all of r. r must not be
+// empty.
 func Covers(spans []archive.Span, r archive.Range) bool {
 	parts := Narrow(r, spans)
 	return len(parts) == 1 && parts[0] == r
@@ -116,7 +118,8 @@ func between(after, to evtid.ID) archive.Span {
 	return archive.Span{First: after.Next(), Last: to}
 }
 
-// Within returns the part of r within s. r.To must be set. The part is empty unless After < To.
+// Within returns the intersection of r and s, which is empty unless After < To. r.To must not be
+// zero.
 func Within(r archive.Range, s archive.Span) archive.Range {
 	r.After, r.To = evtid.Later(r.After, s.First.Prev()), evtid.Earlier(r.To, s.Last)
 	return r
@@ -128,7 +131,8 @@ func AsGap(err error) *evtlog.GapError {
 	return gap
 }
 
-// SkipGaps is a.Read, continued after each gap.
+// SkipGaps is like a.Read, but continues after deleted or lost records instead of yielding a
+// GapError.
 func SkipGaps(ctx context.Context, a archive.Archive, stream evtlog.StreamName, r archive.Range) iter.Seq2[evtlog.Record, error] {
 	return func(yield func(evtlog.Record, error) bool) {
 		for done := false; !done; {
@@ -144,7 +148,8 @@ func SkipGaps(ctx context.Context, a archive.Archive, stream evtlog.StreamName, 
 	}
 }
 
-// CheckLimit returns an error that wraps archive.ErrRejected unless limit suits [archive.Archive.Spans].
+// CheckLimit validates the limit argument of [archive.Archive.Spans]. The error wraps
+// archive.ErrRejected.
 func CheckLimit(limit int) error {
 	if limit < 1 || limit > archive.MaxSpans {
 		return fmt.Errorf("archive: spans: %w: the limit is %d; give 1 to %d", archive.ErrRejected, limit, archive.MaxSpans)
@@ -196,10 +201,11 @@ func above(spans []archive.Span, id evtid.ID) (parts []archive.Span) {
 	return parts
 }
 
-// maxCuts limits the work of one count.
+// maxCuts limits the number of interval boundaries in one call of Count.
 const maxCuts = 1024
 
-// CheckCuts returns an error that wraps archive.ErrRejected unless cuts suit [archive.Archive.Count].
+// CheckCuts validates the interval boundaries passed to [archive.Archive.Count]. The error wraps
+// archive.ErrRejected.
 func CheckCuts(cuts []evtid.ID) error {
 	if len(cuts) < 2 || len(cuts) > maxCuts {
 		return fmt.Errorf("archive: count: %w: it has %d ids; give 2 to %d", archive.ErrRejected, len(cuts), maxCuts)
@@ -212,8 +218,9 @@ func CheckCuts(cuts []evtid.ID) error {
 	return nil
 }
 
-// PlanCount returns the counts that an archive without a bucket fills in: the newest ones that
-// need no dropped record. If the first needs one, the error is an [*archive.FloorError].
+// PlanCount returns the intervals that an archive can count without its bucket, newest first, for
+// [FillCounts] to complete. If even the newest interval needs the bucket, the error is an
+// [*archive.FloorError].
 func PlanCount(stream evtlog.StreamName, f archive.Floor, cuts []evtid.ID) ([]archive.Count, error) {
 	after, to := cuts[0], cuts[len(cuts)-1]
 	switch {
@@ -225,7 +232,8 @@ func PlanCount(stream evtlog.StreamName, f archive.Floor, cuts []evtid.ID) ([]ar
 	return nil, &archive.FloorError{Stream: stream, Floor: f}
 }
 
-// Divide returns a count of zero for the ids between each two cuts, as far as after < id <= to, newest first.
+// Divide returns the intervals between consecutive cuts, clipped to after < ID <= to and ordered
+// newest first. Their Records fields are zero.
 func Divide(after, to evtid.ID, cuts []evtid.ID) (counts []archive.Count) {
 	for i, cut := range slices.Backward(cuts[1:]) {
 		if c := (archive.Count{After: evtid.Later(after, cuts[i]), To: evtid.Earlier(to, cut)}); c.After.Less(c.To) {
@@ -235,8 +243,9 @@ func Divide(after, to evtid.ID, cuts []evtid.ID) (counts []archive.Count) {
 	return counts
 }
 
-// FillCounts sets the records of counts that follow each other, newest first. through returns the number of
-// records up to an id, counted from any fixed beginning.
+// FillCounts sets Records in each of counts, which must be contiguous and ordered newest first.
+// through must return the number of records at or below an ID, counted from any fixed starting
+// point.
 func FillCounts(counts []archive.Count, through func(evtid.ID) (int64, error)) error {
 	high, err := through(counts[0].To)
 	if err != nil {

@@ -1,0 +1,179 @@
+package filestore
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"go.etcd.io/bbolt"
+
+	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/archive"
+	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/storage/block"
+	"github.com/evtlog/evtlog/internal/storage/tier"
+)
+
+// An Export converts an archive file into commands (blocks and drops), from which [Store.Import]
+// builds a backup. Unlike a [Snapshot], an export contains no remains of records below a stream's
+// floor. Garbage collection is suspended until the Export is closed.
+type Export struct {
+	// Omit reports whether Send should skip a stream. If Omit is nil, all streams are sent.
+	Omit func(evtlog.StreamName) bool
+
+	store *Store
+	// floors holds each stream's floor at the start of the export.
+	floors map[evtlog.StreamName]archive.Floor
+}
+
+// Export starts an export, which the caller must close. The export still includes records that move
+// to the history bucket after this call, so the export and a later copy of that bucket together
+// contain every record.
+func (store *Store) Export() (*Export, error) {
+	store.collector.mu.RLock()
+	e := &Export{store: store, floors: map[evtlog.StreamName]archive.Floor{}}
+	streams, err := store.Streams()
+	if err != nil {
+		e.Close()
+		return nil, err
+	}
+	for _, s := range streams {
+		e.floors[s.Name] = s.Floor
+	}
+	return e, nil
+}
+
+// Deleted returns the ID through which the records of a stream were deleted when the export began.
+func (e *Export) Deleted(stream evtlog.StreamName) evtid.ID { return e.floors[stream].Deleted }
+
+// Omits reports whether the export leaves out a stream.
+func (e *Export) Omits(stream evtlog.StreamName) bool { return e.Omit != nil && e.Omit(stream) }
+
+// Close resumes garbage collection. It must be called exactly once.
+func (e *Export) Close() { e.store.collector.mu.RUnlock() }
+
+// Send calls send for each command, up to the streams' current watermarks. send must not retain the
+// bytes.
+func (e *Export) Send(send func(command []byte) error) error {
+	streams, err := e.store.Streams()
+	if err != nil {
+		return err
+	}
+	for _, s := range streams {
+		if e.Omits(s.Name) {
+			continue
+		}
+		s.Floor.Dropped = evtid.Later(s.Floor.Deleted, e.floors[s.Name].Dropped)
+		if err := e.sendStream(s, send); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// sendStream sends a stream's floor, then the keys of its dropped records, and then its blocks and
+// lost spans in ID order.
+func (e *Export) sendStream(s archive.Stream, send func([]byte) error) error {
+	below := s.Floor
+	below.Lost = slices.DeleteFunc(slices.Clone(below.Lost), func(gap archive.Span) bool { return below.Dropped.Less(gap.First) })
+	if err := send(block.Drop{Stream: s.Name, Floor: below}.Encode()); err != nil {
+		return err
+	}
+	if err := e.sendKeys(s, send); err != nil {
+		return err
+	}
+	for r := (archive.Range{After: s.Floor.Dropped, To: s.Watermark}); r.After.Less(r.To); {
+		part, end := tier.Clip(s.Name, s.Floor, r)
+		if err := e.sendBlocks(s.Name, part, send); err != nil {
+			return err
+		}
+		gap := tier.AsGap(end)
+		if gap == nil {
+			return end
+		}
+		lost := archive.Floor{Lost: []archive.Span{{First: gap.After.Next(), Last: gap.To}}}
+		if err := send(block.Drop{Stream: s.Name, Floor: lost}.Encode()); err != nil {
+			return err
+		}
+		r.After = gap.To
+	}
+	return nil
+}
+
+// sendBlocks sends the records in r, even if the floor has risen above them since the export began.
+func (e *Export) sendBlocks(stream evtlog.StreamName, r archive.Range, send func([]byte) error) error {
+	read := &chunk{part: r}
+	for read.part.After.Less(r.To) {
+		read.reset()
+		err := e.store.view(func(tx *bbolt.Tx) error {
+			damaged, err := e.store.newBlockReader(tx, stream).read(read.part, chunkBytes, read)
+			if damaged != 0 {
+				return e.store.corrupt(damaged, badChecksum)
+			}
+			return err
+		})
+		if err != nil {
+			return err
+		}
+		for _, c := range read.blocks {
+			part, err := c.Select(r)
+			if err != nil {
+				return err
+			}
+			if err := send(part.Data); err != nil {
+				return err
+			}
+			read.part.After = c.Last
+		}
+	}
+	return nil
+}
+
+// sendKeys sends the key index of the records that exist only in the history bucket. Import
+// rebuilds the rest of the index from the blocks.
+func (e *Export) sendKeys(s archive.Stream, send func([]byte) error) error {
+	for after, to := block.Word(s.Floor.Deleted), block.Word(s.Floor.Dropped); after < to; {
+		var end uint64
+		var postings []posting
+		err := e.store.view(func(tx *bbolt.Tx) error {
+			x := keyIndexOf(tx, s.Name)
+			end = x.runFrom(after + 1).end
+			postings, _ = x.load(after, end)
+			return nil
+		})
+		if err != nil {
+			return err
+		}
+		if end == 0 {
+			return nil
+		}
+		var keys []block.KeySpan
+		for _, p := range postingsWithin(postings, after, to) {
+			keys = append(keys, block.KeySpan{Hash: p.hash, Span: p.span()})
+		}
+		for _, drop := range block.EncodeKeyDrops(s.Name, keys) {
+			if err := send(drop); err != nil {
+				return err
+			}
+		}
+		after = end
+	}
+	return nil
+}
+
+// Import applies the next commands of an [Export]. After the last call, run [Store.Verify] before
+// relying on the file.
+func (store *Store) Import(ctx context.Context, commands [][]byte) error {
+	entries := make([]Entry, len(commands))
+	for i, data := range commands {
+		entries[i].Data = data
+	}
+	result, err := store.write(ctx, "the imported streams", entries...)
+	if err != nil {
+		return err
+	}
+	if !result.Accepted {
+		return fmt.Errorf("archive file: import into %s: %w: a command does not continue its stream at %q", store.path, archive.ErrCorrupt, result.Watermark)
+	}
+	return nil
+}
