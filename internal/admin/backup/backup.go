@@ -1,12 +1,18 @@
-// Package backup copies archives with their buckets, while they are in use.
+// Package backup copies an archive and its bucket while they are in use.
 //
-// [Plan] and [Copy.Run] copy a stream between any two stores. A restore is such a copy, and [Create]
-// makes a data directory with them. For a running server, [Write] makes a tar stream of its archive
-// file and its bucket, and [Unpack] makes a data directory of that.
+// [Plan] and [Copy.Run] copy one stream between any two stores. A restore is such a copy, and
+// [Create] uses them to build a new data directory. A running server instead sends a tar stream
+// with [Write], which [Unpack] turns into a data directory. docs/formats/archive-file.md describes
+// the tar entries.
 //
-// The bucket always comes first, because an archive cannot continue a bucket that is ahead of it. The
-// archive follows, without the records that were erased, deleted or only in the bucket when the
-// backup began. docs/formats/archive-file.md describes the entries of the tar stream.
+// The bucket stores a stream's older records in Parquet objects called segments. It is always
+// copied before the archive, because an archive cannot continue from a bucket that is ahead of it.
+// The copy of the archive omits records that were erased, deleted or stored only in the bucket when
+// the backup began.
+//
+// A stream's watermark is the ID of its newest archived record. Its floor ([archive.Floor])
+// describes the old end: which records were deleted, which were dropped from the archive after
+// their upload, and which were lost.
 package backup
 
 import (
@@ -31,7 +37,9 @@ import (
 	"github.com/evtlog/evtlog/internal/storage/tier"
 )
 
-// The entries of the tar stream, in their order. The segments lie in bucketEntry, and commandsEntry repeats.
+// Names of the tar entries, in order. bucketEntry is the directory of the segments. Each of the
+// commandsEntry files holds commands that rebuild the archive file. endEntry proves that the backup
+// is complete, and contains the warnings.
 const (
 	bucketEntry   = "history/"
 	commandsEntry = "commands"
@@ -39,10 +47,10 @@ const (
 )
 
 const (
-	// commandsBytes is the size at which an entry of commands is full.
-	commandsBytes = 4 << 20
-	// commandHeader is the length and the CRC32C of a command.
-	commandHeader = 4 + 4
+	// commandsEntryBytes is the size at which a commands entry is flushed.
+	commandsEntryBytes = 4 << 20
+	// commandHeaderBytes is the size of the length and the CRC32C that precede each command.
+	commandHeaderBytes = 4 + 4
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -52,15 +60,16 @@ var ErrLacksRecords = errors.New("the backup may lack acknowledged records")
 
 // Contents describes what [Write] puts into a backup. The zero value is the whole file, without a bucket.
 type Contents struct {
-	// Bucket is as in [Store].
+	// Bucket is an s3:// URL, an existing directory, or "" for no bucket.
 	Bucket string
 	// Omit selects the streams to leave out, with their dead letters and positions. nil omits none.
 	Omit func(evtlog.StreamName) bool
-	// Lacks contains a sentence for each reason why acknowledged records are missing. [Unpack] reports them.
-	Lacks []string
+	// Warnings contains one sentence for each reason why acknowledged records may be missing.
+	// [Unpack] reports them with [ErrLacksRecords].
+	Warnings []string
 }
 
-// Write writes a backup.
+// Write writes a backup of the archive file and its bucket to w as a tar stream.
 func Write(ctx context.Context, w io.Writer, file *filestore.Store, contents Contents) error {
 	export, err := file.Export()
 	if err != nil {
@@ -79,7 +88,7 @@ func Write(ctx context.Context, w io.Writer, file *filestore.Store, contents Con
 	if err := writeArchive(out, export); err != nil {
 		return err
 	}
-	if err := writeEntry(out, endEntry, []byte(strings.Join(contents.Lacks, "\n"))); err != nil {
+	if err := writeEntry(out, endEntry, []byte(strings.Join(contents.Warnings, "\n"))); err != nil {
 		return err
 	}
 	return out.Close()
@@ -127,13 +136,16 @@ func writeArchive(out *tar.Writer, export *filestore.Export) error {
 		commands = binary.BigEndian.AppendUint32(commands, uint32(len(command)))
 		commands = binary.BigEndian.AppendUint32(commands, crc32.Checksum(command, castagnoli))
 		commands = append(commands, command...)
-		if len(commands) < commandsBytes {
+		if len(commands) < commandsEntryBytes {
 			return nil
 		}
 		return flush()
 	})
-	if err != nil || len(commands) == 0 {
+	if err != nil {
 		return err
+	}
+	if len(commands) == 0 {
+		return nil
 	}
 	return flush()
 }
@@ -146,56 +158,57 @@ func writeEntry(out *tar.Writer, name string, content []byte) error {
 	return err
 }
 
-// Unpack creates the data directory dir, which appears once it is complete and verified. It returns
-// the streams; their Records include those in the copied bucket.
-// If the error wraps [ErrLacksRecords], dir exists all the same, and the streams are returned.
+// Unpack creates the data directory dir from the output of [Write]. The directory appears only when
+// it is complete and verified. The record counts of the returned streams include the bucket.
+//
+// If the error wraps [ErrLacksRecords], the directory was still created and the streams are valid.
 func Unpack(ctx context.Context, backup io.Reader, dir string) ([]archive.Stream, error) {
-	var lacks []byte
-	streams, err := create(ctx, dir, func(file *filestore.Store, bucket string) error {
-		in := tar.NewReader(backup)
-		err := extract(ctx, in, file, bucket)
-		if err == nil {
-			lacks, err = io.ReadAll(io.LimitReader(in, commandsBytes))
-		}
+	var warnings []byte
+	streams, err := create(ctx, dir, func(file *filestore.Store, bucket string) (err error) {
+		warnings, err = extract(ctx, tar.NewReader(backup), file, bucket)
 		if err != nil {
 			return fmt.Errorf("the backup is incomplete: %w; see the server's log, and repeat it", err)
 		}
 		return nil
 	})
-	if err == nil && len(lacks) > 0 {
-		err = fmt.Errorf("%s was created, but %w:\n%s", dir, ErrLacksRecords, lacks)
+	if err != nil {
+		return streams, err
 	}
-	return streams, err
+	if len(warnings) > 0 {
+		return streams, fmt.Errorf("%s was created, but %w:\n%s", dir, ErrLacksRecords, warnings)
+	}
+	return streams, nil
 }
 
-// extract reads the entries up to the header of the last one.
-func extract(ctx context.Context, in *tar.Reader, file *filestore.Store, bucket string) error {
+// extract writes the tar entries to the archive file and the bucket directory, and returns the
+// warnings in the final entry.
+func extract(ctx context.Context, in *tar.Reader, file *filestore.Store, bucket string) (warnings []byte, _ error) {
 	for {
 		entry, err := in.Next()
 		if err != nil {
-			return err
+			return nil, err
 		}
 		object, inBucket := strings.CutPrefix(entry.Name, bucketEntry)
 		switch {
 		case entry.Name == endEntry:
-			return nil
+			return io.ReadAll(io.LimitReader(in, commandsEntryBytes))
 		case entry.Name == bucketEntry:
 			err = os.Mkdir(bucket, 0o700)
 		case inBucket && isSegment(object):
 			err = extractSegment(bucket, object, in)
-		case entry.Name == commandsEntry && entry.Size <= 2*commandsBytes:
+		case entry.Name == commandsEntry && entry.Size <= 2*commandsEntryBytes:
 			err = extractCommands(ctx, file, in)
 		default:
 			err = fmt.Errorf("it has the unknown entry %q of %d bytes", entry.Name, entry.Size)
 		}
 		if err != nil {
-			return err
+			return nil, err
 		}
 	}
 }
 
 func extractSegment(bucket, name string, content io.Reader) error {
-	root, err := os.OpenRoot(bucket) // no entry can name a file outside
+	root, err := os.OpenRoot(bucket) // prevents path traversal
 	if err != nil {
 		return err
 	}
@@ -223,26 +236,26 @@ func extractCommands(ctx context.Context, file *filestore.Store, entry io.Reader
 			return fmt.Errorf("%w: a command of the archive fails its checksum", archive.ErrCorrupt)
 		}
 		commands = append(commands, command)
-		rest = rest[commandHeader+len(command):]
+		rest = rest[commandHeaderBytes+len(command):]
 	}
 	return file.Import(ctx, commands)
 }
 
 // firstCommand returns the command at the start of b. ok is false if it is damaged.
 func firstCommand(b []byte) (command []byte, ok bool) {
-	if len(b) < commandHeader {
+	if len(b) < commandHeaderBytes {
 		return nil, false
 	}
 	size, sum := binary.BigEndian.Uint32(b), binary.BigEndian.Uint32(b[4:])
-	if int64(size) > int64(len(b)-commandHeader) {
+	if int64(size) > int64(len(b)-commandHeaderBytes) {
 		return nil, false
 	}
-	command = b[commandHeader:][:size]
+	command = b[commandHeaderBytes:][:size]
 	return command, crc32.Checksum(command, castagnoli) == sum
 }
 
-// Create copies streams of a store into the new data directory dir, which appears once it is
-// complete and verified. It returns the streams; their Records include those in the bucket.
+// Create copies streams from src into the new data directory dir. The directory appears only when
+// it is complete and verified. The record counts of the returned streams include the bucket.
 func Create(ctx context.Context, dir string, src Store, streams []evtlog.StreamName) ([]archive.Stream, error) {
 	return create(ctx, dir, func(file *filestore.Store, bucket string) error {
 		if err := os.Mkdir(bucket, 0o700); err != nil {
@@ -261,8 +274,8 @@ func Create(ctx context.Context, dir string, src Store, streams []evtlog.StreamN
 	})
 }
 
-// Names returns the sorted arguments of [Plan] for the streams of an archive: dead letters and
-// positions go with their stream.
+// Names returns the sorted, distinct names to pass to [Plan] in order to copy the given streams. A
+// dead-letter or positions stream is replaced by its parent, whose plan includes it.
 func Names(streams []evtlog.StreamName) []evtlog.StreamName {
 	var names []evtlog.StreamName
 	for _, s := range streams {
@@ -287,12 +300,12 @@ func parent(stream evtlog.StreamName) evtlog.StreamName {
 	return evtlog.StreamName(strings.TrimSuffix(name, string(evtlog.StreamName("").Dead())))
 }
 
-// create lets fill write a data directory under a temporary name, verifies it, and renames it to dir.
-// It first removes what killed backups have left in the same folder.
+// create calls fill to write a data directory under a temporary name, verifies the result, and
+// renames it to dir. It first removes the remains of killed backups from the parent directory.
 func create(ctx context.Context, dir string, fill func(file *filestore.Store, bucket string) error) ([]archive.Stream, error) {
 	dir = filepath.Clean(dir)
 	removeAbandoned(filepath.Dir(dir))
-	temporary, err := newUnfinished(dir)
+	temporary, err := newStagingDir(dir)
 	if err != nil {
 		return nil, err
 	}
@@ -312,7 +325,7 @@ func create(ctx context.Context, dir string, fill func(file *filestore.Store, bu
 	if err := file.Close(); err != nil {
 		return nil, err
 	}
-	if err := datadir.Finish(part); err != nil {
+	if err := datadir.FinishBackup(part); err != nil {
 		return nil, err
 	}
 	return streams, temporary.rename(dir)
@@ -331,13 +344,13 @@ func verify(ctx context.Context, file *filestore.Store, bucket string) ([]archiv
 	if _, err := os.Stat(bucket); err != nil {
 		return streams, nil //nolint:nilerr // the source had no bucket
 	}
-	both, err := Store{Archive: file, Bucket: bucket}.Joined()
+	tiered, err := Store{Archive: file, Bucket: bucket}.Tiered()
 	if err != nil {
 		return nil, err
 	}
 	for i, s := range streams {
 		streams[i].Records = 0
-		for _, err := range tier.SkipGaps(ctx, both, s.Name, archive.Range{To: s.Watermark}) {
+		for _, err := range tier.SkipGaps(ctx, tiered, s.Name, archive.Range{To: s.Watermark}) {
 			if err != nil {
 				return nil, err
 			}

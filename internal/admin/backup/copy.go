@@ -18,26 +18,27 @@ import (
 const (
 	// batchBytes is about how many bytes of records a copy appends at a time.
 	batchBytes = 2 << 20
-	// recordBytes is about the size of a record without fields.
-	recordBytes = 64
+	// recordOverhead estimates the size of a record apart from its fields, in bytes.
+	recordOverhead = 64
 )
 
-// Copy is the plan for the copy of one stream, with its dead letters and the positions of its groups.
+// Copy is a validated plan for copying one stream, with its dead letters and group positions.
 type Copy struct {
-	records, letters           *streamCopy
-	positions, letterPositions positionsCopy
+	records, deadLetters           *streamCopy
+	positions, deadLetterPositions positionsCopy
 }
 
-// Plan compares a stream in two stores, and writes nothing. The source
-// may be in use. The target may be empty, or have a beginning of the stream, or be ahead of the source.
-// Otherwise the error wraps [ErrOtherData]. It wraps [ErrBucketNeeded] if a record could not be copied.
+// Plan compares a stream in src and dst and prepares a copy, without writing anything. The source
+// may be in use. The target must be empty, contain a prefix of the stream, or be ahead of the
+// source; otherwise the error wraps [ErrConflict]. The error wraps [ErrBucketNeeded] if records are
+// in a bucket that was not provided.
 func Plan(ctx context.Context, dst, src Store, stream evtlog.StreamName) (*Copy, error) {
-	// First, so that no position is above the records and dead letters that are copied.
+	// Read the positions first, so that none points beyond the records that are copied.
 	positions, err := planPositions(ctx, dst, src, stream)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", stream, err)
 	}
-	letterPositions, err := planPositions(ctx, dst, src, stream.Dead())
+	deadLetterPositions, err := planPositions(ctx, dst, src, stream.Dead())
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", stream.Dead(), err)
 	}
@@ -45,44 +46,45 @@ func Plan(ctx context.Context, dst, src Store, stream evtlog.StreamName) (*Copy,
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", stream, err)
 	}
-	letters, err := planStream(ctx, dst, src, stream.Dead())
+	deadLetters, err := planStream(ctx, dst, src, stream.Dead())
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", stream.Dead(), err)
 	}
-	return &Copy{records: records, letters: letters, positions: positions, letterPositions: letterPositions}, nil
+	return &Copy{records: records, deadLetters: deadLetters, positions: positions, deadLetterPositions: deadLetterPositions}, nil
 }
 
 // OmitsDeleted reports whether the newest record or dead letter of the source is not copied, because
 // it has expired or was deleted in the target's bucket.
-func (c *Copy) OmitsDeleted() bool { return c.records.deleted || c.letters.deleted }
+func (c *Copy) OmitsDeleted() bool { return c.records.omitsDeleted || c.deadLetters.omitsDeleted }
 
-// Run copies what the target lacks, and replaces no record and no object. It returns the number of
-// records and of dead letters that the target then has, with its bucket. After an error,
-// plan and run it again.
+// Run copies what the target lacks, without overwriting any record or object. It returns how many
+// records and dead letters the target then contains, including its bucket. To resume after an
+// error, call [Plan] and Run again.
 //
-// If the source does not have the stream, Run restores it from the target's bucket alone. The range
-// of a missing object then becomes a stored gap.
-func (c *Copy) Run(ctx context.Context) (records, letters int, err error) {
+// If the source does not contain the stream, Run restores it from the target's bucket alone. The ID
+// range of a missing object is then stored as a gap.
+func (c *Copy) Run(ctx context.Context) (records, deadLetters int, err error) {
 	records, err = c.records.run(ctx)
 	if err != nil {
 		return 0, 0, fmt.Errorf("%s: %w", c.records.stream, err)
 	}
-	letters, err = c.letters.run(ctx)
+	deadLetters, err = c.deadLetters.run(ctx)
 	if err != nil {
-		return 0, 0, fmt.Errorf("%s: %w", c.letters.stream, err)
+		return 0, 0, fmt.Errorf("%s: %w", c.deadLetters.stream, err)
 	}
-	// Last, so that no group of an interrupted copy is ahead of the records.
+	// Write the positions last, so that an interrupted copy leaves no group ahead of the records.
 	if err := c.positions.run(ctx); err != nil {
 		return 0, 0, fmt.Errorf("%s: the positions of groups: %w", c.records.stream, err)
 	}
-	if err := c.letterPositions.run(ctx); err != nil {
-		return 0, 0, fmt.Errorf("%s: the positions of groups: %w", c.letters.stream, err)
+	if err := c.deadLetterPositions.run(ctx); err != nil {
+		return 0, 0, fmt.Errorf("%s: the positions of groups: %w", c.deadLetters.stream, err)
 	}
-	return records, letters, nil
+	return records, deadLetters, nil
 }
 
-// run copies the objects, lets the archive continue them, and appends the newer records. So the
-// bucket wins where both have an id: it may have outlived the source, and have seen an erasure since.
+// run copies the missing segments, attaches the target's archive to its bucket, and appends the
+// newer records. Where the bucket and the source overlap, the bucket takes precedence, because
+// records may have been erased from it since the backup.
 func (c *streamCopy) run(ctx context.Context) (int, error) {
 	if err := c.copyObjects(ctx); err != nil {
 		return 0, err
@@ -104,12 +106,16 @@ func (c *streamCopy) run(ctx context.Context) (int, error) {
 	return inBucket + copied + newer, err
 }
 
-// countNewer counts the records of the target's archive that are above both its bucket and the source.
+// countNewer counts the records in the target's archive that are newer than both its bucket and the
+// source.
 func (c *streamCopy) countNewer(ctx context.Context) (n int, err error) {
 	target, err := c.dst.bounds(ctx, c.stream)
-	after := evtid.Later(c.source.watermark, target.Dropped)
-	if err != nil || !after.Less(target.watermark) {
+	if err != nil {
 		return 0, err
+	}
+	after := evtid.Later(c.source.watermark, target.Dropped)
+	if !after.Less(target.watermark) {
+		return 0, nil
 	}
 	segments, err := c.dst.segments(ctx, c.stream)
 	if err != nil {
@@ -118,11 +124,14 @@ func (c *streamCopy) countNewer(ctx context.Context) (n int, err error) {
 	for _, s := range segments {
 		after = evtid.Later(after, s.Last)
 	}
-	joined, err := c.dst.Joined()
-	if err != nil || !after.Less(target.watermark) {
+	tiered, err := c.dst.Tiered()
+	if err != nil {
 		return 0, err
 	}
-	for _, err := range tier.SkipGaps(ctx, joined, c.stream, archive.Range{After: after, To: target.watermark}) {
+	if !after.Less(target.watermark) {
+		return 0, nil
+	}
+	for _, err := range tier.SkipGaps(ctx, tiered, c.stream, archive.Range{After: after, To: target.watermark}) {
 		if err != nil {
 			return 0, err
 		}
@@ -131,7 +140,7 @@ func (c *streamCopy) countNewer(ctx context.Context) (n int, err error) {
 	return n, nil
 }
 
-// copyObjects creates the missing objects, oldest first. So an interrupted copy leaves no hole.
+// copyObjects copies the missing segments oldest first, so that an interruption leaves no hole.
 func (c *streamCopy) copyObjects(ctx context.Context) error {
 	if len(c.missing) == 0 || c.dst.dryRun {
 		return nil
@@ -163,14 +172,16 @@ func (c *streamCopy) copyObjects(ctx context.Context) error {
 	return c.checkCopiedObjects(ctx)
 }
 
-// checkCopiedObjects checks the target's bucket, because a restore would store a hole in it as a gap.
+// checkCopiedObjects verifies that the target's bucket is now contiguous, because restoreBucket
+// would record a hole as lost data.
 func (c *streamCopy) checkCopiedObjects(ctx context.Context) error {
 	now, err := c.src.bounds(ctx, c.stream) // an object may have expired meanwhile
 	if err != nil {
 		return err
 	}
 	c.source.Deleted = now.Deleted
-	c.source.watermark = now.watermark // an upload may have passed the old one, and may end inside an atomic append
+	// A copied segment may extend beyond the old watermark, and may end inside an atomic append.
+	c.source.watermark = now.watermark
 	c.missing = nil
 	c.present, err = c.dst.segments(ctx, c.stream)
 	if err != nil {
@@ -179,7 +190,8 @@ func (c *streamCopy) checkCopiedObjects(ctx context.Context) error {
 	return c.checkSegments(c.present)
 }
 
-// restoreBucket lets the target's archive continue its bucket, and returns the records in the bucket.
+// restoreBucket makes the target's archive continue from its bucket, and returns the number of
+// records in the bucket.
 func (c *streamCopy) restoreBucket(ctx context.Context) (int, error) {
 	target := c.dst
 	if len(c.missing) > 0 { // a dry run has not copied them
@@ -188,15 +200,16 @@ func (c *streamCopy) restoreBucket(ctx context.Context) (int, error) {
 	if target.Bucket == "" {
 		return 0, nil
 	}
-	both, err := target.history()
+	tiered, err := target.history()
 	if err != nil {
 		return 0, err
 	}
-	return both.Restore(ctx, c.stream)
+	return tiered.Restore(ctx, c.stream)
 }
 
-// copyRecords appends the source's records above the target's watermark. It returns the number of
-// those above the bucket, so that a repeated copy counts the same.
+// copyRecords appends the source's records that follow the target's watermark. It returns the
+// number of source records that follow the bucket, including those copied earlier, so that a
+// resumed copy reports the same total.
 func (c *streamCopy) copyRecords(ctx context.Context) (int, error) {
 	after := c.source.Deleted
 	for _, s := range slices.Concat(c.present, c.missing) {
@@ -205,7 +218,7 @@ func (c *streamCopy) copyRecords(ctx context.Context) (int, error) {
 	if !after.Less(c.source.watermark) {
 		return 0, nil
 	}
-	src, err := c.src.Joined() // records may move to its bucket meanwhile
+	src, err := c.src.Tiered() // records may move to its bucket meanwhile
 	if err != nil {
 		return 0, err
 	}
@@ -215,7 +228,7 @@ func (c *streamCopy) copyRecords(ctx context.Context) (int, error) {
 		return 0, err
 	}
 	for after.Less(c.source.watermark) {
-		err := out.addAll(ctx, src, archive.Range{After: after, To: c.source.watermark, AtLeast: c.source.watermark})
+		err := out.copyRange(ctx, src, archive.Range{After: after, To: c.source.watermark, AtLeast: c.source.watermark})
 		if err == nil {
 			break
 		}
@@ -231,10 +244,11 @@ func (c *streamCopy) copyRecords(ctx context.Context) (int, error) {
 	if out.watermark.Less(c.source.watermark) {
 		return 0, fmt.Errorf("the copy ends at %q, and the source at %s: records were erased meanwhile; repeat it", out.watermark, c.source.watermark)
 	}
-	return out.seen, nil
+	return out.readCount, nil
 }
 
-// copyGap stores a gap of the source in the target: records that were lost, or have expired meanwhile.
+// copyGap marks a gap of the source in the target, as deleted if the records expired during the
+// copy and as lost otherwise.
 func (c *streamCopy) copyGap(ctx context.Context, out *appender, gap *evtlog.GapError) error {
 	if !out.watermark.Less(gap.To) {
 		return nil
@@ -256,42 +270,43 @@ type appender struct {
 	dst       archive.Archive
 	stream    evtlog.StreamName
 	watermark evtid.ID
-	// seen also counts the records that the archive already had.
-	seen int
+	// readCount is the number of source records read, including those that dst already contained.
+	readCount int
 }
 
-// addAll appends the records of a range that are above the watermark, up to the first error.
-func (a *appender) addAll(ctx context.Context, src archive.Archive, r archive.Range) error {
+// copyRange appends the records in r that follow the watermark. At a gap it flushes the records
+// read so far, and returns the gap as its error.
+func (a *appender) copyRange(ctx context.Context, src archive.Archive, r archive.Range) error {
 	var batch []evtlog.Record
 	size := 0
 	for record, readErr := range src.Read(ctx, a.stream, r) {
 		if tier.AsGap(readErr) != nil {
-			if err := a.add(ctx, batch); err != nil {
+			if err := a.appendBatch(ctx, batch); err != nil {
 				return err
 			}
 		}
 		if readErr != nil {
 			return readErr
 		}
-		a.seen++
+		a.readCount++
 		if !a.watermark.Less(record.ID) {
 			continue
 		}
 		batch = append(batch, record)
-		size += recordBytes + evtlog.Size(record.Fields)
+		size += recordOverhead + evtlog.Size(record.Fields)
 		if size >= batchBytes {
 			n := wire.CompleteLen(a.watermark, batch)
-			if err := a.add(ctx, batch[:n]); err != nil {
+			if err := a.appendBatch(ctx, batch[:n]); err != nil {
 				return err
 			}
 			batch = slices.Delete(batch, 0, n)
 			size = 0
 		}
 	}
-	return a.add(ctx, batch)
+	return a.appendBatch(ctx, batch)
 }
 
-func (a *appender) add(ctx context.Context, batch []evtlog.Record) error {
+func (a *appender) appendBatch(ctx context.Context, batch []evtlog.Record) error {
 	if len(batch) == 0 {
 		return nil
 	}
@@ -300,11 +315,12 @@ func (a *appender) add(ctx context.Context, batch []evtlog.Record) error {
 		return err
 	}
 	a.watermark = w
-	tier.Progress(ctx, fmt.Sprintf("%s: %d records copied", a.stream, a.seen))
+	tier.Progress(ctx, fmt.Sprintf("%s: %d records copied", a.stream, a.readCount))
 	return nil
 }
 
-// positionsCopy is the plan for the positions of a stream's groups. Only their newest snapshot counts.
+// positionsCopy is the plan for copying a stream's group positions. An archive stores positions as
+// snapshots in an internal stream, and only the newest snapshot is copied.
 type positionsCopy struct {
 	dst    archive.Archive
 	stream evtlog.StreamName
@@ -338,16 +354,19 @@ func planPositions(ctx context.Context, dst, src Store, stream evtlog.StreamName
 		return c, err
 	}
 	source, err := src.bounds(ctx, stream)
-	if err == nil && c.prev != last && w.IsZero() && !source.isEmpty() {
-		err = fmt.Errorf("%w: a program has stored its own groups there, which would get all records again", ErrOtherData)
+	if err != nil {
+		return c, err
 	}
-	return c, err
+	if c.prev != last && w.IsZero() && !source.isEmpty() {
+		return c, fmt.Errorf("%w: a program has stored its own groups there, which would get all records again", ErrConflict)
+	}
+	return c, nil
 }
 
-// newestPositions returns the records of the newest snapshot in a positions stream, if there is one. An
-// archive that is in use drops a snapshot once it has a newer one.
+// newestPositions returns the records of the newest snapshot in a positions stream, or nil. It
+// retries after a gap, because a running archive drops a snapshot once a newer one is stored.
 func (s Store) newestPositions(ctx context.Context, positions evtlog.StreamName) ([]evtlog.Record, error) {
-	for range maxRaces {
+	for range maxReadAttempts {
 		b, err := s.bounds(ctx, positions)
 		if err != nil {
 			return nil, err

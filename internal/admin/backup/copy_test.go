@@ -59,7 +59,7 @@ func grown(t *testing.T) data {
 // contents returns the records, the dead letters and the newest positions of a store, also by key.
 func contents(t *testing.T, s backup.Store) (all [][]evtlog.Record) {
 	t.Helper()
-	a, err := s.Joined()
+	a, err := s.Tiered()
 	check(t, err)
 	for _, stream := range []evtlog.StreamName{orders, orders.Dead(), orders.Positions()} {
 		for _, key := range []string{"", "ada", "bob", "eve"} {
@@ -102,9 +102,9 @@ func TestACopyBringsEverythingIntoS3(t *testing.T) {
 	if spans, err := dst.Archive.Spans(ctx, orders, archive.Range{Key: "new"}, 1); len(spans) > 0 || err != nil {
 		t.Errorf("a new key would need the bucket: %v, %v", spans, err)
 	}
-	both, err := history.New(dst.Archive, history.Config{Bucket: s3.URL})
+	tiered, err := history.New(dst.Archive, history.Config{Bucket: s3.URL})
 	check(t, err)
-	if n, err := both.Erase(ctx, orders, "bob"); n != 4 || err != nil {
+	if n, err := tiered.Erase(ctx, orders, "bob"); n != 4 || err != nil {
 		t.Errorf("the copy does not continue its bucket: %d erased, %v", n, err)
 	}
 }
@@ -221,7 +221,7 @@ func TestACopyIntoOtherDataIsRejected(t *testing.T) {
 			t.Parallel()
 			for kind, src := range map[string]data{"without history": plain(t), "with history": grown(t)} {
 				_, err := backup.Plan(t.Context(), fill(open(t, t.TempDir()), src), src.store(), orders)
-				if !errors.Is(err, backup.ErrOtherData) {
+				if !errors.Is(err, backup.ErrConflict) {
 					t.Errorf("a source %s: %v", kind, err)
 				}
 			}
@@ -357,7 +357,7 @@ func TestBucketThatLacksTheNewestRecordWithoutProofIsRejected(t *testing.T) {
 			check(t, err)
 			for _, dst := range []backup.Store{lost.store(), {Archive: archivetest.NewMemory(), Bucket: lost.dir.History()}} {
 				_, err := backup.Plan(t.Context(), dst, saved.store(), orders)
-				if !errors.Is(err, backup.ErrOtherData) {
+				if !errors.Is(err, backup.ErrConflict) {
 					t.Errorf("Plan returned %v", err)
 				}
 			}
@@ -377,7 +377,7 @@ func TestArchiveThatKeepsWhatItsBucketRemovedIsRejected(t *testing.T) {
 		check(t, err)
 		remove(lost)
 		_, err = copyOrders(t.Context(), backup.Store{Archive: dst.file, Bucket: lost.dir.History()}, saved.store())
-		if !errors.Is(err, backup.ErrOtherData) {
+		if !errors.Is(err, backup.ErrConflict) {
 			t.Errorf("%s: the copy returned %v", name, err)
 		}
 	}

@@ -16,30 +16,38 @@ import (
 var (
 	// ErrBucketNeeded is wrapped if records are in a bucket, and a copy was not given that bucket.
 	ErrBucketNeeded = errors.New("a bucket is needed")
-	// ErrOtherData is wrapped if the target has records or groups that the source does not continue.
-	ErrOtherData = errors.New("the target has other data")
+	// ErrConflict is wrapped if the target contains records or groups that diverge from the source.
+	ErrConflict = errors.New("the target has other data")
 )
 
-// streamCopy is the checked plan for the copy of one stream, or of one dead stream.
+// streamCopy is the validated plan for copying the records of one stream or dead-letter stream.
+// Planning verifies that source and target share one history. It compares the newest record in
+// their common range, and their owners, which identify the archive that writes the stream's
+// segments.
 type streamCopy struct {
 	dst, src Store
 	stream   evtlog.StreamName
 	// source and target are the bounds before the copy.
 	source, target bounds
-	// present are the segments of the target's bucket, and missing those that it gets from the source's.
+	// present lists the segments in the target's bucket, and missing lists the segments to copy
+	// there.
 	present, missing []listedSegment
-	// deleted is true if the target's bucket has deleted the newest record that was compared.
-	deleted bool
+	// omitsDeleted is true if the target's bucket has deleted the newest record that was compared.
+	omitsDeleted bool
 }
 
-// planStream reads both sides and writes nothing. It fails unless the target can get every record.
+// planStream compares source and target without writing. It fails unless every record can be
+// copied.
 func planStream(ctx context.Context, dst, src Store, stream evtlog.StreamName) (*streamCopy, error) {
 	c := &streamCopy{dst: dst, src: src, stream: stream}
 	var err error
-	// Before the listing of the bucket, so that the listing has all records below this floor.
+	// Read the floor before listing the bucket, so that the listing covers all dropped records.
 	c.source, err = src.bounds(ctx, stream)
-	if err != nil || c.source.watermark.IsZero() {
+	if err != nil {
 		return c, err
+	}
+	if c.source.watermark.IsZero() {
+		return c, nil
 	}
 	c.target, err = dst.bounds(ctx, stream)
 	if err != nil {
@@ -70,7 +78,8 @@ func (c *streamCopy) planObjects(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	now, err := c.src.bounds(ctx, c.stream) // an upload may have chosen the owner, and an expiry deleted objects
+	// Since the first read, an upload may have set the owner, and expiry may have deleted segments.
+	now, err := c.src.bounds(ctx, c.stream)
 	if err != nil {
 		return err
 	}
@@ -93,7 +102,8 @@ func missingSegments(offered, present []listedSegment, deleted evtid.ID) (missin
 		names[s.Name] = true
 	}
 	for i, s := range offered {
-		newest := i == len(offered)-1 && len(present) == 0 // it notes where an empty stream ends
+		// Even if it has expired, the newest segment records where the stream ends.
+		newest := i == len(offered)-1 && len(present) == 0
 		if !names[s.Name] && (deleted.Less(s.Last) || newest) {
 			missing = append(missing, s)
 		}
@@ -101,6 +111,7 @@ func missingSegments(offered, present []listedSegment, deleted evtid.ID) (missin
 	return missing
 }
 
+// deletedThrough returns the highest of deleted and the Deleted IDs in the segments' footers.
 func deletedThrough(segments []listedSegment, deleted evtid.ID) evtid.ID {
 	for _, s := range segments {
 		deleted = evtid.Later(deleted, s.Deleted)
@@ -108,15 +119,15 @@ func deletedThrough(segments []listedSegment, deleted evtid.ID) evtid.ID {
 	return deleted
 }
 
-// checkSegments returns an error unless the segments are one archive's, follow each other, and have
-// all records that the source or the target has dropped.
+// checkSegments returns an error unless the segments belong to one archive, are contiguous, and
+// cover all records that the source or the target has dropped.
 func (c *streamCopy) checkSegments(segments []listedSegment) error {
 	slices.SortFunc(segments, func(a, b listedSegment) int { return a.Prev.Compare(b.Prev) })
 	deleted := deletedThrough(segments, evtid.Later(c.source.Deleted, c.target.Deleted))
 	var covered evtid.ID
 	for _, s := range segments {
-		if differ(s.Owner, c.source.Owner) || differ(s.Owner, c.target.Owner) || s.Prev.Less(covered) {
-			return fmt.Errorf("%w: the bucket %s has objects of another archive", ErrOtherData, c.dst.Bucket)
+		if ownersDiffer(s.Owner, c.source.Owner) || ownersDiffer(s.Owner, c.target.Owner) || s.Prev.Less(covered) {
+			return fmt.Errorf("%w: the bucket %s has objects of another archive", ErrConflict, c.dst.Bucket)
 		}
 		if err := c.checkHole(evtid.Later(covered, deleted), s.Prev); err != nil {
 			return err
@@ -126,34 +137,35 @@ func (c *streamCopy) checkSegments(segments []listedSegment) error {
 	return c.checkHole(evtid.Later(covered, deleted), evtid.Later(c.source.Dropped, c.target.Dropped))
 }
 
-// differ reports whether two owners are known to be different archives.
-func differ(a, b uint64) bool { return a != 0 && b != 0 && a != b }
+// ownersDiffer reports whether two owners are known to be different archives.
+func ownersDiffer(a, b uint64) bool { return a != 0 && b != 0 && a != b }
 
-// checkHole returns an error if ids with after < id <= to exist, and are not a stored gap.
+// checkHole is called for an ID range (after, to] that no segment covers. It returns an error
+// unless the range is empty or already recorded as lost.
 func (c *streamCopy) checkHole(after, to evtid.ID) error {
 	hole := archive.Range{After: after, To: to}
 	if !after.Less(to) || tier.Covers(c.source.Lost, hole) || tier.Covers(c.target.Lost, hole) {
 		return nil
 	}
 	if slices.ContainsFunc(c.present, func(s listedSegment) bool { return s.Last == after }) && len(c.missing) > 0 {
-		return fmt.Errorf("%w: the bucket %s is an older copy, which ends at %s", ErrOtherData, c.dst.Bucket, after)
+		return fmt.Errorf("%w: the bucket %s is an older copy, which ends at %s", ErrConflict, c.dst.Bucket, after)
 	}
 	return fmt.Errorf("%w: records up to %s were moved to a bucket, and no bucket that was given has them all", ErrBucketNeeded, to)
 }
 
-// compareWithArchive returns an error unless one archive continues the other.
+// compareWithArchive returns an error if the archives of source and target have diverged.
 func (c *streamCopy) compareWithArchive(ctx context.Context) error {
-	if differ(c.source.Owner, c.target.Owner) {
-		return fmt.Errorf("%w: it is a copy of another archive", ErrOtherData)
+	if ownersDiffer(c.source.Owner, c.target.Owner) {
+		return fmt.Errorf("%w: it is a copy of another archive", ErrConflict)
 	}
 	if !c.target.isEmpty() && c.target.Deleted.Less(c.source.Deleted) {
-		return fmt.Errorf("%w: it has records up to %s, which the source has deleted", ErrOtherData, c.source.Deleted)
+		return fmt.Errorf("%w: it has records up to %s, which the source has deleted", ErrConflict, c.source.Deleted)
 	}
 	shared := evtid.Earlier(c.source.watermark, c.target.watermark)
 	if shared.IsZero() {
 		return nil
 	}
-	theirs, err := c.dst.newest(ctx, c.stream, shared)
+	targetRecord, err := c.dst.newest(ctx, c.stream, shared)
 	if errors.Is(err, evtlog.ErrUnreachable) && c.target.Owner == c.source.Owner {
 		return nil // the bucket is yet to be copied
 	}
@@ -163,11 +175,11 @@ func (c *streamCopy) compareWithArchive(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return c.compare(ctx, "its archive", c.target.Owner, theirs, shared)
+	return c.compare(ctx, "its archive", c.target.Owner, targetRecord, shared)
 }
 
-// compareWithBucket returns an error unless the target's bucket has the source's stream. The bucket
-// may have outlived the source, and so be ahead of it.
+// compareWithBucket returns an error if the target's bucket has diverged from the source. The
+// bucket may be ahead of the source, because uploads continue after a backup.
 func (c *streamCopy) compareWithBucket(ctx context.Context) error {
 	if len(c.present) == 0 {
 		return nil
@@ -179,34 +191,35 @@ func (c *streamCopy) compareWithBucket(ctx context.Context) error {
 	last := c.present[len(c.present)-1]
 	shared := evtid.Earlier(c.source.watermark, last.Last)
 	if !c.present[0].Prev.Less(shared) && last.Owner == c.source.Owner && len(c.missing) > 0 {
-		return nil // it lacks the objects that could be compared
+		return nil // the overlapping segments have not been copied yet
 	}
-	theirs, err := b.newest(ctx, c.present, segment.Query{After: deletedThrough(c.present, c.source.Deleted), To: shared})
+	targetRecord, err := b.newest(ctx, c.present, segment.Query{After: deletedThrough(c.present, c.source.Deleted), To: shared})
 	if err != nil {
 		return err
 	}
-	return c.compare(ctx, "the bucket "+c.dst.Bucket, last.Owner, theirs, shared)
+	return c.compare(ctx, "the bucket "+c.dst.Bucket, last.Owner, targetRecord, shared)
 }
 
-// compare checks that theirs, the newest record of the target at or below an id, is that of the
-// source. If the source has it in a bucket that was not given, their owners must be the same.
-func (c *streamCopy) compare(ctx context.Context, where string, owner uint64, theirs evtlog.Record, shared evtid.ID) error {
-	ours, err := c.src.newest(ctx, c.stream, shared)
+// compare checks that targetRecord, the target's newest record up to the ID shared, equals the
+// corresponding source record. If the source record is in an unavailable bucket, equal owners are
+// sufficient. where describes the target in error messages.
+func (c *streamCopy) compare(ctx context.Context, where string, owner uint64, targetRecord evtlog.Record, shared evtid.ID) error {
+	sourceRecord, err := c.src.newest(ctx, c.stream, shared)
 	if errors.Is(err, evtlog.ErrUnreachable) {
 		if owner == c.source.Owner {
 			return nil
 		}
-		return fmt.Errorf("%w: %s has records of another archive", ErrOtherData, where)
+		return fmt.Errorf("%w: %s has records of another archive", ErrConflict, where)
 	}
 	switch {
 	case err != nil:
 		return err
-	case sameRecord(ours, theirs):
+	case sameRecord(sourceRecord, targetRecord):
 		return nil
-	case !theirs.ID.Less(ours.ID):
-		return fmt.Errorf("%w: %s has a record %s that the source does not have", ErrOtherData, where, theirs.ID)
+	case !targetRecord.ID.Less(sourceRecord.ID):
+		return fmt.Errorf("%w: %s has a record %s that the source does not have", ErrConflict, where, targetRecord.ID)
 	}
-	return c.checkDeleted(where, ours.ID)
+	return c.checkDeleted(where, sourceRecord.ID)
 }
 
 func sameRecord(a, b evtlog.Record) bool { return a.ID == b.ID && slices.Equal(a.Fields, b.Fields) }
@@ -217,11 +230,11 @@ func sameRecord(a, b evtlog.Record) bool { return a.ID == b.ID && slices.Equal(a
 func (c *streamCopy) checkDeleted(where string, id evtid.ID) error {
 	isSourcesBucket := len(c.present) > 0 && c.present[0].Owner == c.source.Owner
 	if !isSourcesBucket || deletedThrough(c.present, evtid.ID{}).Less(id) {
-		return fmt.Errorf("%w: %s lacks the record %s, either because the record was erased or because the target never received it", ErrOtherData, where, id)
+		return fmt.Errorf("%w: %s lacks the record %s, either because the record was erased or because the target never received it", ErrConflict, where, id)
 	}
-	if c.target.keeps(id) {
-		return fmt.Errorf("%w: the bucket %s has deleted the records up to %s, but the target's archive has not", ErrOtherData, c.dst.Bucket, id)
+	if c.target.inArchive(id) {
+		return fmt.Errorf("%w: the bucket %s has deleted the records up to %s, but the target's archive has not", ErrConflict, c.dst.Bucket, id)
 	}
-	c.deleted = true
+	c.omitsDeleted = true
 	return nil
 }

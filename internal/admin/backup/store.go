@@ -19,9 +19,10 @@ import (
 	"github.com/evtlog/evtlog/internal/storage/tier"
 )
 
-// Store is the source or the target of a copy: an archive, and the bucket below it.
+// Store is the source or target of a copy: an archive and the bucket that holds its older records.
+// The zero Store is an empty source.
 type Store struct {
-	// Archive has no bucket below it. The zero Store is a source without streams.
+	// Archive is the archive file or cluster, not wrapped with its bucket.
 	Archive archive.Archive
 	// Bucket is an s3:// URL, a directory that exists, or "" for none.
 	Bucket string
@@ -35,8 +36,9 @@ func (s Store) DryRun() Store {
 	return Store{Archive: &dryArchive{Archive: s.Archive}, Bucket: s.Bucket, dryRun: true}
 }
 
-// Joined returns the archive with the bucket below it, if the store has one.
-func (s Store) Joined() (archive.Archive, error) {
+// Tiered returns an archive that reads from both Archive and Bucket. Without a bucket it returns
+// Archive.
+func (s Store) Tiered() (archive.Archive, error) {
 	if s.Bucket == "" {
 		return s.Archive, nil
 	}
@@ -50,7 +52,7 @@ func (s Store) history() (*history.Archive, error) {
 	return history.New(s.Archive, history.Config{Bucket: s.Bucket})
 }
 
-// bounds are the two ends of a stream in an archive.
+// bounds describes both ends of an archived stream: its floor and the ID of its newest record.
 type bounds struct {
 	archive.Floor
 	watermark evtid.ID
@@ -59,8 +61,8 @@ type bounds struct {
 // isEmpty reports whether the stream has no record, in the archive or in its bucket.
 func (b bounds) isEmpty() bool { return !b.HasRecords(b.watermark) }
 
-// keeps reports whether an id is in the range that the archive reads without its bucket.
-func (b bounds) keeps(id evtid.ID) bool {
+// inArchive reports whether id is in the range that the archive can read without its bucket.
+func (b bounds) inArchive(id evtid.ID) bool {
 	return evtid.Later(b.Deleted, b.Dropped).Less(id) && !b.watermark.Less(id)
 }
 
@@ -79,11 +81,11 @@ func (s Store) bounds(ctx context.Context, stream evtlog.StreamName) (bounds, er
 // newest returns the newest record at or below an id, or the zero Record. The error wraps
 // [evtlog.ErrUnreachable] if that record is in a bucket which the store does not have.
 func (s Store) newest(ctx context.Context, stream evtlog.StreamName, to evtid.ID) (evtlog.Record, error) {
-	joined, err := s.Joined()
+	tiered, err := s.Tiered()
 	if err != nil {
 		return evtlog.Record{}, err
 	}
-	for r, err := range tier.SkipGaps(ctx, joined, stream, archive.Range{To: to, AtLeast: to, Reverse: true}) {
+	for r, err := range tier.SkipGaps(ctx, tiered, stream, archive.Range{To: to, AtLeast: to, Reverse: true}) {
 		return r, err
 	}
 	return evtlog.Record{}, nil
@@ -123,32 +125,35 @@ func (d *dryArchive) Drop(ctx context.Context, stream evtlog.StreamName, to arch
 	return errors.Join(floorErr, err)
 }
 
-// maxRaces is how often an object is read again because an upload or an erasure has replaced it.
-const maxRaces = 50
+// maxReadAttempts limits the attempts to read data that is being replaced concurrently, for example
+// by an upload or an erasure.
+const maxReadAttempts = 50
 
 // errExpired is returned for an object that was deleted after it was listed.
 var errExpired = errors.New("the object was deleted")
 
-// objects reads the segments of a bucket while its archive is in use.
-type objects struct {
+// bucketReader reads the segments of a bucket while its archive is in use.
+type bucketReader struct {
 	objectstore.Store
 }
 
-// openBucket creates no directory: an empty one would hide that a disk is not mounted.
-func openBucket(location string) (objects, error) {
+// openBucket opens an existing bucket. It does not create a missing directory, because that would
+// hide an unmounted disk.
+func openBucket(location string) (bucketReader, error) {
 	if !strings.Contains(location, "://") {
 		if _, err := os.Stat(location); err != nil {
-			return objects{}, err
+			return bucketReader{}, err
 		}
 	}
 	store, err := objectstore.Open(location)
-	return objects{store}, err
+	return bucketReader{store}, err
 }
 
-// list returns the segments in a folder, "" for all. A directory can have other files, and they can be secret.
-func (b objects) list(ctx context.Context, folder string) ([]objectstore.Object, error) {
+// list returns the segments in folder, or in the whole bucket if folder is empty. It skips other
+// files, which may be private and must not end up in a backup.
+func (b bucketReader) list(ctx context.Context, folder string) ([]objectstore.Object, error) {
 	list, err := b.List(ctx, folder, "", math.MaxInt)
-	slices.Reverse(list) // the names begin with the newest
+	slices.Reverse(list) // names sort newest first
 	return slices.DeleteFunc(list, func(o objectstore.Object) bool { return !isSegment(o.Name) }), err
 }
 
@@ -157,9 +162,10 @@ func isSegment(name string) bool {
 	return ok
 }
 
-// withLatest calls read with an object, and again with each version that replaces it meanwhile.
-func (b objects) withLatest(ctx context.Context, o objectstore.Object, read func(objectstore.Object) error) error {
-	for range maxRaces {
+// withLatest calls read with o, and retries with the new version if the object has been replaced.
+// It returns errExpired if the object has been deleted.
+func (b bucketReader) withLatest(ctx context.Context, o objectstore.Object, read func(objectstore.Object) error) error {
+	for range maxReadAttempts {
 		if err := read(o); !errors.Is(err, objectstore.ErrChanged) {
 			return err
 		}
@@ -176,7 +182,7 @@ func (b objects) withLatest(ctx context.Context, o objectstore.Object, read func
 	return fmt.Errorf("%s: %w; repeat the command", o.Name, objectstore.ErrChanged)
 }
 
-func (b objects) open(ctx context.Context, o objectstore.Object) (*segment.File, error) {
+func (b bucketReader) open(ctx context.Context, o objectstore.Object) (*segment.File, error) {
 	return segment.Open(o.Name, o.Size, func(offset, n int64) ([]byte, error) { return b.Get(ctx, o, offset, n) })
 }
 
@@ -202,10 +208,11 @@ func (s Store) segments(ctx context.Context, stream evtlog.StreamName) (segments
 	for _, o := range list {
 		err := b.withLatest(ctx, o, func(o objectstore.Object) error {
 			file, err := b.open(ctx, o)
-			if err == nil {
-				segments = append(segments, listedSegment{o, file.Footer})
+			if err != nil {
+				return err
 			}
-			return err
+			segments = append(segments, listedSegment{o, file.Footer})
+			return nil
 		})
 		if err != nil && !errors.Is(err, errExpired) {
 			return nil, fmt.Errorf("bucket %s: %w", s.Bucket, err)
@@ -214,8 +221,9 @@ func (s Store) segments(ctx context.Context, stream evtlog.StreamName) (segments
 	return segments, nil
 }
 
-// newest returns the newest record of a query in ascending segments, or the zero Record.
-func (b objects) newest(ctx context.Context, segments []listedSegment, q segment.Query) (evtlog.Record, error) {
+// newest returns the newest record that matches q, or the zero Record. segments must be sorted
+// oldest first.
+func (b bucketReader) newest(ctx context.Context, segments []listedSegment, q segment.Query) (evtlog.Record, error) {
 	for _, s := range slices.Backward(segments) {
 		if !s.Prev.Less(q.To) {
 			continue
@@ -239,15 +247,18 @@ func (b objects) newest(ctx context.Context, segments []listedSegment, q segment
 	return evtlog.Record{}, nil
 }
 
-// fetch returns the bytes of a segment without the records through deleted. A bucket loses them
-// later than its archive.
-func (b objects) fetch(ctx context.Context, o objectstore.Object, deleted evtid.ID) (data []byte, err error) {
+// fetch downloads a segment and removes the records up to and including the ID deleted. This is
+// needed because a deletion reaches the bucket later than the archive.
+func (b bucketReader) fetch(ctx context.Context, o objectstore.Object, deleted evtid.ID) (data []byte, err error) {
 	err = b.withLatest(ctx, o, func(o objectstore.Object) error {
 		data, err = b.Get(ctx, o, 0, o.Size)
 		return err
 	})
-	if err != nil || deleted.IsZero() {
+	if err != nil {
 		return data, err
+	}
+	if deleted.IsZero() {
+		return data, nil
 	}
 	s, err := segment.Open(o.Name, int64(len(data)), func(offset, n int64) ([]byte, error) { return data[offset:][:n], nil })
 	if err != nil {

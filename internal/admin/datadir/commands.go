@@ -49,18 +49,19 @@ func (d *Directory) Drain(ctx context.Context) {
 type streamLock struct {
 	// interrupt asks the holder to finish early. It is nil if the holder cannot.
 	interrupt func()
-	// urgent is true for the program, which interrupts commands. Commands wait for each other.
-	urgent   bool
+	// preempts is true for the program, which interrupts commands. Commands wait for each other.
+	preempts bool
 	released chan struct{}
 }
 
 // LockStream implements [runtime.Host].
 func (d *Directory) LockStream(ctx context.Context, name evtlog.StreamName) (unlock func(), err error) {
-	return d.acquire(ctx, name, &streamLock{urgent: true})
+	return d.acquire(ctx, name, &streamLock{preempts: true})
 }
 
-// LockForCommand locks a stream for a change in a temporary runtime. If the program opens the stream
-// meanwhile, it calls interrupt, unless that is nil, and waits for unlock.
+// LockForCommand locks a stream so that a command can change it in a temporary runtime. If the
+// program tries to open the stream meanwhile, the program calls interrupt (unless nil) and waits
+// for unlock.
 func (d *Directory) LockForCommand(ctx context.Context, name evtlog.StreamName, interrupt func()) (unlock func(), err error) {
 	return d.acquire(ctx, name, &streamLock{interrupt: interrupt})
 }
@@ -76,7 +77,7 @@ func (d *Directory) acquire(ctx context.Context, name evtlog.StreamName, own *st
 			}, nil
 		}
 		holder := found.(*streamLock)
-		if own.urgent && holder.interrupt != nil {
+		if own.preempts && holder.interrupt != nil {
 			holder.interrupt()
 		}
 		select {

@@ -1,16 +1,20 @@
-// Package datadir opens a data directory. embedded.Start, "evtlog serve --data" and each command with
-// --data use it, so they continue each other's directory.
+// Package datadir manages a data directory, which stores the streams of a single-machine
+// deployment. embedded.Start, "evtlog serve --data" and all commands with --data use this package,
+// so each can open a directory that another has written.
 //
-//	directory.json   how the directory is served
-//	archive.db       the archive; its lock is the lock of the directory
-//	snapshots/       entity snapshots, with the in-process Redis (snapshots.go)
-//	history/         the bucket, unless the settings name another one
-//	external/        markers for streams that are in another archive (external.go)
-//	server/          the admin socket of a running server or program (socket.go)
+//	directory.json   settings: which archive file, Redis and bucket belong together
+//	archive.db       the archive file, whose file lock protects the whole directory
+//	snapshots/       entity snapshots, if the in-process Redis is used
+//	history/         the bucket, unless the settings name another location
+//	external/        markers for streams that are stored in another archive
+//	server/          the admin socket of a running server or program
 //
-// [Open] locks the directory, and checks that its parts belong together (open.go). [Directory.Start]
-// starts its Redis and a runtime (directory.go). Only a restore replaces the archive (restore.go).
-// docs/formats/directory.md has the rules.
+// [Open] locks the directory and checks that its parts belong together. [Directory.Start] then
+// starts a runtime, by default on an in-process, Redis-compatible server.
+//
+// A directory whose archive file is missing or has been replaced is rejected until it is restored,
+// so that streams never silently restart from an empty state. docs/formats/directory.md specifies
+// the rules.
 package datadir
 
 import (
@@ -37,7 +41,7 @@ func (d Dir) Archive() string { return filepath.Join(string(d), "archive.db") }
 // History returns the path of the directory's own bucket.
 func (d Dir) History() string { return filepath.Join(string(d), ownBucket) }
 
-// Settings returns the path of the file that says how the directory is served.
+// Settings returns the path of the settings file, directory.json.
 func (d Dir) Settings() string { return filepath.Join(string(d), "directory.json") }
 
 // checkNoRedisFiles rejects a directory in which an earlier revision of evtlog ran a redis-server.
@@ -56,7 +60,7 @@ func absolute(path string) string {
 	return cmp.Or(result, path)
 }
 
-// realPath returns an absolute path, without links if it exists.
+// realPath returns the absolute form of path, with symbolic links resolved if the path exists.
 func realPath(path string) string {
 	result, _ := filepath.EvalSymlinks(absolute(path))
 	return cmp.Or(result, absolute(path))
@@ -71,7 +75,7 @@ func isAbsent(path string) bool {
 
 const (
 	settingsFormat = 1
-	// inProcessRedis and ownBucket are the settings of a directory that needs nothing outside itself.
+	// inProcessRedis and ownBucket are the setting values of a self-contained directory.
 	inProcessRedis = "private"
 	ownBucket      = "history"
 )
@@ -79,13 +83,15 @@ const (
 // settings is the content of directory.json. The zero value stands for a missing file.
 type settings struct {
 	Format int `json:"format"`
-	// Archive is the label of the archive file.
+	// Archive is a random label that is also stored in the archive file, so that a replaced file is
+	// detected.
 	Archive string `json:"archive"`
-	// Redis is inProcessRedis, or the location of the user's Redis, which has no login.
+	// Redis is inProcessRedis, or the location of an external Redis without credentials.
 	Redis string `json:"redis"`
 	// Bucket is ownBucket, an s3:// URL or an absolute path.
 	Bucket string `json:"bucket"`
-	// Path is the directory that may use a Bucket other than ownBucket. It distinguishes a copy from its original.
+	// Path is the directory's own location, and is set only with an external bucket. It prevents a
+	// copy of the directory from writing to the original's bucket by accident.
 	Path string `json:"path,omitempty"`
 	// Backup is true if the archive is a copy, whose original may still write to its own bucket.
 	Backup bool `json:"backup,omitempty"`
@@ -95,7 +101,7 @@ type settings struct {
 
 func (s settings) exist() bool { return s.Format != 0 }
 
-// orDefault returns the settings of a new directory in place of missing ones.
+// orDefault returns s, or the settings of a new directory if the file is missing.
 func (s settings) orDefault() settings {
 	if s.exist() {
 		return s
@@ -116,7 +122,8 @@ func (d Dir) readSettings() (settings, error) {
 	if s.Format > settingsFormat {
 		return settings{}, fmt.Errorf("%s has the format %d, and this program reads %d; use the program that wrote it", d.Settings(), s.Format, settingsFormat)
 	}
-	if err == nil && (s.Format != settingsFormat || s.Archive == "" || s.Redis == "" || s.Bucket == "") {
+	incomplete := s.Format != settingsFormat || s.Archive == "" || s.Redis == "" || s.Bucket == ""
+	if err == nil && incomplete {
 		err = errors.New(`"format", "archive", "redis" or "bucket" is missing`)
 	}
 	if err != nil {
@@ -125,7 +132,8 @@ func (d Dir) readSettings() (settings, error) {
 	return s, nil
 }
 
-// writeSettings replaces the file durably. Hold the lock of the directory.
+// writeSettings replaces the settings file atomically and durably. The caller must hold the
+// directory's lock.
 func (d Dir) writeSettings(s settings) error {
 	part, err := os.OpenFile(d.Settings()+".part", os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
@@ -133,25 +141,25 @@ func (d Dir) writeSettings(s settings) error {
 	}
 	out := json.NewEncoder(part)
 	out.SetIndent("", "  ")
-	out.SetEscapeHTML(false) // the URL of a bucket has "&"
-	err = out.Encode(s)
-	if err == nil {
-		err = part.Sync()
+	out.SetEscapeHTML(false) // keep "&" in bucket URLs readable
+	if err := out.Encode(s); err != nil {
+		return errors.Join(err, part.Close())
 	}
-	if err := errors.Join(err, part.Close()); err != nil {
+	if err := errors.Join(part.Sync(), part.Close()); err != nil {
 		return err
 	}
 	return filestore.Rename(part.Name(), d.Settings())
 }
 
-// chooseRedis returns the setting for the Redis that opts asks for, and its URL ("" for the in-process Redis). It returns an error if
-// that Redis would continue the archive without the records of the remembered one.
-func (d Dir) chooseRedis(remembered settings, opts Options) (setting, url string, err error) {
+// chooseRedis returns the value for settings.Redis and the URL to connect to, which is empty for
+// the in-process Redis. Only serving and restoring may switch to another Redis. Switching back to
+// the in-process Redis is rejected, because the external Redis may hold unarchived records.
+func (d Dir) chooseRedis(saved settings, opts Options) (setting, url string, err error) {
 	reject := func(reason, hint string) (string, string, error) {
 		return "", "", &evtlog.ConfigError{Field: "Redis.URL", Reason: reason, Hint: hint}
 	}
 	url = opts.Redis
-	if url == "" && remembered.Redis != inProcessRedis {
+	if url == "" && saved.Redis != inProcessRedis {
 		url = opts.DefaultRedis
 	}
 	setting = inProcessRedis
@@ -162,53 +170,53 @@ func (d Dir) chooseRedis(remembered settings, opts Options) (setting, url string
 		}
 	}
 	switch {
-	case setting == remembered.Redis:
+	case setting == saved.Redis:
 		return setting, url, nil
 	case setting == inProcessRedis:
-		return reject(fmt.Sprintf("%s is served with %s, which may have records that are not archived", d, remembered.Redis),
+		return reject(fmt.Sprintf("%s is served with %s, which may have records that are not archived", d, saved.Redis),
 			fmt.Sprintf(`give that URL with its login; to leave that Redis for good, set "redis" to %q in %s`, inProcessRedis, d.Settings()))
-	case opts.Purpose.mayChange() && (opts.Redis != "" || opts.Purpose == Serve):
+	case opts.Purpose.mayConfigure() && (opts.Redis != "" || opts.Purpose == Serve):
 		return setting, url, nil
-	case remembered.Redis == inProcessRedis:
+	case saved.Redis == inProcessRedis:
 		return reject(fmt.Sprintf("%s uses the in-process Redis, and not %s", d, setting), "give no Redis URL")
 	}
-	return reject(fmt.Sprintf("%s is served with %s, and not with %s", d, remembered.Redis, setting), "give that URL with its login")
+	return reject(fmt.Sprintf("%s is served with %s, and not with %s", d, saved.Redis, setting), "give that URL with its login")
 }
 
-// chooseBucket returns the setting for the bucket that opts asks for. Only a server and a restore may
-// choose another one than the remembered bucket.
-func (d Dir) chooseBucket(remembered settings, opts Options) (setting string, err error) {
+// chooseBucket returns the value for settings.Bucket. Only serving and restoring may switch to a
+// bucket other than the saved one.
+func (d Dir) chooseBucket(saved settings, opts Options) (setting string, err error) {
 	asked := opts.History.Bucket
-	if location := cmp.Or(asked, remembered.Bucket); objectstore.IsURL(location) {
+	if location := cmp.Or(asked, saved.Bucket); objectstore.IsURL(location) {
 		// Reject a URL with credentials before it is printed or stored. Opening it sends no request.
 		if _, err := objectstore.Open(location); err != nil {
 			return "", &evtlog.ConfigError{Field: "bucket", Reason: err.Error(), Err: err}
 		}
 	}
 	if asked == "" {
-		if remembered.Bucket != ownBucket && remembered.Path != realPath(string(d)) {
+		if saved.Bucket != ownBucket && saved.Path != realPath(string(d)) {
 			return "", fmt.Errorf(`%s was moved or copied from %s, which is served with the bucket %s; if it was moved, set "path" in %s to %q; `+
-				"to use a copy beside the original, make it with evtlog backup", d, remembered.Path, remembered.Bucket, d.Settings(), realPath(string(d)))
+				"to use a copy beside the original, make it with evtlog backup", d, saved.Path, saved.Bucket, d.Settings(), realPath(string(d)))
 		}
-		return remembered.Bucket, nil
+		return saved.Bucket, nil
 	}
 	switch {
 	case objectstore.IsURL(asked):
 		setting = asked
 	case samePath(asked, d.History()):
 		setting = ownBucket
-	case !objectstore.IsURL(remembered.Bucket) && samePath(asked, d.bucket(remembered)):
-		setting = remembered.Bucket
+	case !objectstore.IsURL(saved.Bucket) && samePath(asked, d.bucket(saved)):
+		setting = saved.Bucket
 	default:
 		setting = absolute(asked)
 	}
-	if setting != remembered.Bucket && !opts.Purpose.mayChange() {
-		return "", &evtlog.ConfigError{Field: "bucket", Value: asked, Reason: fmt.Sprintf("%s is served with the bucket %s", d, d.bucket(remembered)), Hint: "leave it out"}
+	if setting != saved.Bucket && !opts.Purpose.mayConfigure() {
+		return "", &evtlog.ConfigError{Field: "bucket", Value: asked, Reason: fmt.Sprintf("%s is served with the bucket %s", d, d.bucket(saved)), Hint: "leave it out"}
 	}
 	return setting, nil
 }
 
-// bucket returns the location of the bucket of some settings.
+// bucket returns the URL or path of the bucket that s selects.
 func (d Dir) bucket(s settings) string {
 	if s.Bucket == ownBucket {
 		return d.History()
@@ -216,8 +224,8 @@ func (d Dir) bucket(s settings) string {
 	return s.Bucket
 }
 
-// Check returns the bucket that [Open] would use, or the error of options that contradict the
-// directory's settings. It changes nothing, and works while the directory is in use.
+// Check returns the bucket that [Open] would use, or an error if opts contradicts the directory's
+// settings. It changes nothing, and works while the directory is in use.
 func Check(dir Dir, opts Options) (bucket string, err error) {
 	if err := dir.checkNoRedisFiles(); err != nil {
 		return "", err

@@ -16,8 +16,8 @@ func TestChooseRedis(t *testing.T) {
 	dir := Dir(t.TempDir())
 	const mine, url, elsewhere = "redis://db:6379/2", "rediss://ada:secret@db/2", "redis://other:6379/0"
 	for _, c := range []struct {
-		remembered string
-		opts       Options
+		saved string
+		opts  Options
 		// want is the setting, or a part of the error.
 		want string
 	}{
@@ -37,13 +37,13 @@ func TestChooseRedis(t *testing.T) {
 		{mine, Options{DefaultRedis: elsewhere, Purpose: Restore}, "and not with"},
 		{mine, Options{Redis: elsewhere, Purpose: Restore}, elsewhere},
 	} {
-		got, _, err := dir.chooseRedis(settings{Redis: c.remembered}, c.opts)
+		got, _, err := dir.chooseRedis(settings{Redis: c.saved}, c.opts)
 		if err != nil {
 			got = err.Error()
 		}
 		wantsError := strings.Contains(c.want, " ")
 		if wantsError && !strings.Contains(got, c.want) || !wantsError && got != c.want || strings.Contains(got, "secret") {
-			t.Errorf("served with %s, %+v: %q, want %q", c.remembered, c.opts, got, c.want)
+			t.Errorf("served with %s, %+v: %q, want %q", c.saved, c.opts, got, c.want)
 		}
 	}
 }
@@ -55,9 +55,9 @@ func TestChooseBucket(t *testing.T) {
 	s3 := settings{Bucket: "s3://events/prod", Path: realPath(string(dir))}
 	copied := settings{Bucket: s3.Bucket, Path: "/srv/original"}
 	for _, c := range []struct {
-		remembered settings
-		purpose    Purpose
-		asked      string
+		saved   settings
+		purpose Purpose
+		asked   string
 		// want is the setting, or a part of the error.
 		want string
 	}{
@@ -73,7 +73,7 @@ func TestChooseBucket(t *testing.T) {
 		{copied, Command, "", "moved or copied"},
 		{copied, Serve, s3.Bucket, s3.Bucket},
 	} {
-		got, err := dir.chooseBucket(c.remembered, Options{Purpose: c.purpose, History: history.Config{Bucket: c.asked}})
+		got, err := dir.chooseBucket(c.saved, Options{Purpose: c.purpose, History: history.Config{Bucket: c.asked}})
 		if err != nil && strings.Contains(err.Error(), c.want) && strings.Contains(c.want, " ") {
 			continue
 		}

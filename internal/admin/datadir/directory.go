@@ -25,14 +25,14 @@ import (
 type Directory struct {
 	dir  Dir
 	opts Options
-	// remembered is the content of the settings file. bucket and redis are the settings that Open and
-	// Start have chosen.
-	remembered    settings
+	// saved is the content of the settings file. bucket and redis are the values that Open and
+	// Start have chosen, which may not be saved yet.
+	saved         settings
 	bucket, redis string
 
 	file  *archivefile.File
 	store *history.Archive
-	// inProcess is nil until Start, and with the user's Redis.
+	// inProcess is the in-process Redis. It is nil before Start, and with an external Redis.
 	inProcess *memredis.Server
 	// connection is how the runtime reaches its Redis. Start sets it.
 	connection runtime.Redis
@@ -42,11 +42,12 @@ type Directory struct {
 	drain func(context.Context)
 	// snapshots is nil unless Start has chosen to store entity snapshots on disk.
 	snapshots *snapshotstore.Store
-	// primary is the runtime of Start, or nil.
+	// primary is the runtime that Start returned, or nil.
 	primary *runtime.Runtime
-	// setAside is the path of the archive that a restore has replaced, or "".
-	setAside string
-	// scratch is "" or a temporary folder for whatever a read-only purpose has to write.
+	// replacedArchive is the path to which a restore has moved the old archive file, or "".
+	replacedArchive string
+	// scratch is a temporary folder that receives any writes while the directory is open read-only.
+	// It is "" until it is needed.
 	scratch string
 	// emptyHistory is "" or a folder in scratch that replaces a missing history folder. Many tools
 	// omit an empty folder when they copy a backup.
@@ -97,7 +98,7 @@ func (d *Directory) Start(ctx context.Context, cfg runtime.Config) (*runtime.Run
 		return nil, errors.Join(err, d.Close())
 	}
 	d.primary = rt
-	if err := d.remember(ctx, rt); err != nil {
+	if err := d.saveChoices(ctx, rt); err != nil {
 		return nil, errors.Join(err, rt.Stop(context.WithoutCancel(ctx)))
 	}
 	if err := d.openSnapshots(); err != nil {
@@ -107,7 +108,7 @@ func (d *Directory) Start(ctx context.Context, cfg runtime.Config) (*runtime.Run
 }
 
 func (d *Directory) startRuntime(ctx context.Context, cfg runtime.Config) (rt *runtime.Runtime, err error) {
-	d.redis, cfg.Redis.URL, err = d.dir.chooseRedis(d.remembered.orDefault(), d.opts)
+	d.redis, cfg.Redis.URL, err = d.dir.chooseRedis(d.saved.orDefault(), d.opts)
 	if err != nil {
 		return nil, err
 	}
@@ -123,9 +124,10 @@ func (d *Directory) startRuntime(ctx context.Context, cfg runtime.Config) (rt *r
 	return runtime.Start(ctx, cfg)
 }
 
-// remember stores the Redis and the bucket, once that Redis has replied and before a stream uses them.
-func (d *Directory) remember(ctx context.Context, rt *runtime.Runtime) error {
-	leavesInProcess := d.inProcess == nil && d.remembered.Redis == inProcessRedis
+// saveChoices validates the chosen Redis and, when serving, saves the Redis and the bucket in the
+// settings file. Call it after Redis has replied and before any stream is opened.
+func (d *Directory) saveChoices(ctx context.Context, rt *runtime.Runtime) error {
+	leavesInProcess := d.inProcess == nil && d.saved.Redis == inProcessRedis
 	if leavesInProcess && d.opts.Purpose == Serve {
 		if err := d.checkNoSharedStream(ctx, rt); err != nil {
 			return err
@@ -137,12 +139,15 @@ func (d *Directory) remember(ctx context.Context, rt *runtime.Runtime) error {
 	if d.opts.Purpose != Serve {
 		return nil
 	}
-	return d.save(d.chosen())
+	return d.save(d.chosenSettings())
 }
 
+// warnOfOldHistory logs a warning if history/ may still contain records after a move to an external
+// bucket.
 func (d *Directory) warnOfOldHistory(ctx context.Context) {
 	streams, err := d.dir.streamsInHistory(ctx)
-	if err != nil || len(streams) > 0 {
+	knownEmpty := err == nil && len(streams) == 0
+	if !knownEmpty {
 		d.opts.Logger.Warn("the directory has a copy of old records that no erasure reaches; remove it", "copy", d.dir.History(), "bucket", d.Bucket())
 	}
 }
@@ -163,27 +168,30 @@ func (d *Directory) checkNoSharedStream(ctx context.Context, rt *runtime.Runtime
 	}
 }
 
-// sharedStream returns a stream that both the archive and Redis have, or "".
+// sharedStream returns the name of a stream that exists in both the archive and Redis, or "".
 func (d *Directory) sharedStream(ctx context.Context, rt *runtime.Runtime) (evtlog.StreamName, error) {
 	archived, err := d.file.Streams()
-	if err != nil || len(archived) == 0 {
+	if err != nil {
 		return "", err
 	}
-	live, err := rt.List(ctx, "")
+	if len(archived) == 0 {
+		return "", nil
+	}
+	inRedis, err := rt.List(ctx, "")
 	if err != nil {
 		return "", err
 	}
 	for _, s := range archived {
-		if slices.Contains(live, s.Name) {
+		if slices.Contains(inRedis, s.Name) {
 			return s.Name, nil
 		}
 	}
 	return "", nil
 }
 
-// chosen returns the settings with the Redis and the bucket that are in use.
-func (d *Directory) chosen() settings {
-	s := d.remembered
+// chosenSettings returns the settings with the Redis and the bucket that are in use.
+func (d *Directory) chosenSettings() settings {
+	s := d.saved
 	s.Redis = d.redis
 	s.Bucket = d.bucket
 	s.Path = ""
@@ -243,7 +251,7 @@ func InProcessDefaults(cfg runtime.StreamConfig) runtime.StreamConfig {
 	return cfg
 }
 
-// Close stops the in-process Redis, and then unlocks the directory. It may be called twice.
+// Close stops the in-process Redis and then unlocks the directory. It is idempotent.
 func (d *Directory) Close() error { return d.close() }
 
 func (d *Directory) stopAndUnlock() error {

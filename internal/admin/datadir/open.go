@@ -20,37 +20,42 @@ import (
 	"github.com/evtlog/evtlog/internal/storage/tier"
 )
 
-// Purpose says what [Open] may change in a directory.
+// Purpose determines what [Open] may change in a directory.
 type Purpose int
 
 const (
-	// Serve creates a directory, and may move it to the user's Redis or to another bucket.
+	// Serve creates the directory if necessary, and may switch it to an external Redis or another
+	// bucket.
 	Serve Purpose = iota
-	// Command uses a directory as it is served.
+	// Command opens an existing directory for writing, with its saved Redis and bucket.
 	Command
-	// Read is Command for a caller that only reads. It needs no write access, and changes nothing in the directory.
+	// Read is like Command, but changes nothing in the directory and needs no write access.
 	Read
-	// Restore is Serve for a directory whose archive may be lost. End it with [Directory.FinishRestore].
+	// Restore is like Serve, but accepts a missing or outdated archive file. Call
+	// [Directory.FinishRestore] when the restore is complete.
 	Restore
-	// DryRestore is Restore with the guarantees of Read.
+	// DryRestore simulates Restore without changing the directory.
 	DryRestore
 )
 
-// mayChange reports whether a purpose creates a directory, and chooses its Redis and its bucket.
-func (p Purpose) mayChange() bool { return p != Command && p != Read }
+// mayConfigure reports whether the purpose allows creating a directory and choosing its Redis and
+// bucket.
+func (p Purpose) mayConfigure() bool { return p != Command && p != Read }
 
 // readOnly reports whether a purpose must leave the directory unchanged.
 func (p Purpose) readOnly() bool { return p == Read || p == DryRestore }
 
-// Options say how a directory is to be used.
+// Options configures [Open].
 type Options struct {
 	Purpose Purpose
 	// Redis is "" for the in-process Redis, or the URL of the user's own Redis.
 	Redis string
-	// DefaultRedis replaces an empty Redis if the directory is served with the user's Redis. It comes
-	// from the environment, which may be meant for another directory.
+	// DefaultRedis is used if Redis is empty and the directory is already configured for an
+	// external Redis. It never switches a directory away from the in-process Redis, because the
+	// value comes from the environment and may be meant for another deployment.
 	DefaultRedis string
-	// History configures the bucket. An empty Bucket is the remembered one.
+	// History configures the bucket. An empty History.Bucket selects the bucket in the saved
+	// settings.
 	History history.Config
 	// Logger receives the warnings about the directory and its in-process Redis. nil means slog.Default().
 	Logger *slog.Logger
@@ -73,7 +78,7 @@ func Open(ctx context.Context, dir Dir, opts Options) (*Directory, error) {
 	d := &Directory{dir: dir, opts: opts}
 	d.close = sync.OnceValue(d.stopAndUnlock)
 	open := d.open
-	if d.restores() {
+	if d.isRestoring() {
 		open = d.openForRestore
 	}
 	if err := open(ctx); err != nil {
@@ -89,7 +94,7 @@ func (d Dir) checkUser(user int, purpose Purpose) error {
 		return nil
 	}
 	paths := []string{d.Archive(), d.Settings(), d.History()}
-	if purpose != Serve { // a container often gets an empty directory of another user
+	if purpose != Serve { // a container often serves an empty mount that another user owns
 		paths = append(paths, string(d))
 	}
 	for _, path := range paths {
@@ -105,15 +110,15 @@ func (d Dir) checkUser(user int, purpose Purpose) error {
 	return nil
 }
 
-// lostError says why a directory cannot be used before a restore.
-type lostError struct {
+// needsRestoreError reports why a directory cannot be used until it is restored.
+type needsRestoreError struct {
 	dir    Dir
 	reason string
-	// keepsArchive is true if a restore can continue the present archive.
+	// keepsArchive is true if the restore can reuse the existing archive file.
 	keepsArchive bool
 }
 
-func (e *lostError) Error() string {
+func (e *needsRestoreError) Error() string {
 	return fmt.Sprintf("%s cannot be used: %s; put the right file back, or %s", e.dir, e.reason, e.dir.restoreHint())
 }
 
@@ -121,8 +126,8 @@ func (d Dir) restoreHint() string {
 	return fmt.Sprintf(`run "evtlog restore --data %s --yes", with --from if you have a backup`, d)
 }
 
-func (d *Directory) lost(format string, args ...any) error {
-	return &lostError{dir: d.dir, reason: fmt.Sprintf(format, args...)}
+func (d *Directory) needsRestore(format string, args ...any) error {
+	return &needsRestoreError{dir: d.dir, reason: fmt.Sprintf(format, args...)}
 }
 
 func (d *Directory) open(ctx context.Context) error {
@@ -132,28 +137,29 @@ func (d *Directory) open(ctx context.Context) error {
 	if err := d.checkArchive(); err != nil {
 		return err
 	}
-	if !d.remembered.exist() && !d.opts.Purpose.readOnly() {
-		if err := d.adoptArchive(d.remembered.orDefault()); err != nil {
+	if !d.saved.exist() && !d.opts.Purpose.readOnly() {
+		if err := d.adoptArchive(d.saved.orDefault()); err != nil {
 			return err
 		}
 	}
 	if err := d.openBucket(); err != nil {
 		return err
 	}
-	if d.bucket != d.remembered.orDefault().Bucket {
+	if d.bucket != d.saved.orDefault().Bucket {
 		return d.checkNewBucket(ctx)
 	}
 	return d.checkArchiveReachesBucket(ctx)
 }
 
-// lock opens the archive, and reads the settings. It creates the archive only for a new directory.
+// lock opens the archive file, which locks the directory, and reads the settings. It creates the
+// archive file only in a new directory.
 func (d *Directory) lock(ctx context.Context) error {
 	info, err := os.Stat(d.dir.Archive())
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		err = d.checkNew(ctx)
+		err = d.createIfNew(ctx)
 	case err == nil && info.Size() == 0:
-		err = d.lost("%s is empty", d.dir.Archive())
+		err = d.needsRestore("%s is empty", d.dir.Archive())
 	}
 	if err != nil {
 		return err
@@ -161,23 +167,24 @@ func (d *Directory) lock(ctx context.Context) error {
 	if err := d.openFile(d.dir.Archive()); err != nil {
 		return err
 	}
-	d.remembered, err = d.dir.readSettings()
+	d.saved, err = d.dir.readSettings()
 	return err
 }
 
-// checkNew creates a directory that has no archive, unless it has had one.
-func (d *Directory) checkNew(ctx context.Context) error {
+// createIfNew handles a missing archive file. It creates the directory, unless settings or history
+// show that an archive file once existed and was lost.
+func (d *Directory) createIfNew(ctx context.Context) error {
 	if !isAbsent(d.dir.Settings()) {
-		return d.lost("%s is missing", d.dir.Archive())
+		return d.needsRestore("%s is missing", d.dir.Archive())
 	}
 	streams, err := d.dir.streamsInHistory(ctx)
 	if err != nil {
 		return err
 	}
 	if len(streams) > 0 {
-		return d.lost("it has the history of %s, and %s is missing", streams[0], d.dir.Archive())
+		return d.needsRestore("it has the history of %s, and %s is missing", streams[0], d.dir.Archive())
 	}
-	if !d.opts.Purpose.mayChange() {
+	if !d.opts.Purpose.mayConfigure() {
 		return &evtlog.ConfigError{Field: "data", Value: string(d.dir), Reason: "it is not a data directory", Hint: `give the directory of "evtlog serve --data" or embedded.Start, or a backup`}
 	}
 	return os.MkdirAll(string(d.dir), 0o700)
@@ -214,28 +221,33 @@ func (d *Directory) openFile(path string) error {
 	return nil
 }
 
-// checkArchive returns a *lostError unless the archive is the one of the settings, or both are new.
+// checkArchive returns a *needsRestoreError unless the archive file's label matches the settings or
+// the directory is new. It also rejects an unfinished restore.
 func (d *Directory) checkArchive() error {
-	if !d.remembered.exist() {
+	if !d.saved.exist() {
 		streams, err := d.file.Streams()
-		if err != nil || len(streams) == 0 {
+		if err != nil {
 			return err
 		}
-		return d.lost("%s is missing, so its Redis and its bucket are unknown", d.dir.Settings())
+		if len(streams) == 0 {
+			return nil
+		}
+		return d.needsRestore("%s is missing, so its Redis and its bucket are unknown", d.dir.Settings())
 	}
 	label, err := filestore.Of(d.file).Label()
 	switch {
 	case err != nil:
 		return err
-	case label != d.remembered.Archive:
-		return d.lost("%s was replaced by another file", d.dir.Archive())
-	case d.remembered.Restoring && !d.restores():
+	case label != d.saved.Archive:
+		return d.needsRestore("%s was replaced by another file", d.dir.Archive())
+	case d.saved.Restoring && !d.isRestoring():
 		return fmt.Errorf("the restore of %s has not finished; repeat it: %s", d.dir, d.dir.restoreHint())
 	}
 	return nil
 }
 
-// adoptArchive gives the open archive a new label, and stores it with the settings s.
+// adoptArchive ties the open archive file to the directory by writing a new random label to both
+// the file and the settings s.
 func (d *Directory) adoptArchive(s settings) error {
 	s.Archive = rand.Text()
 	if err := filestore.Of(d.file).SetLabel(s.Archive); err != nil {
@@ -245,24 +257,24 @@ func (d *Directory) adoptArchive(s settings) error {
 }
 
 func (d *Directory) save(s settings) error {
-	if s == d.remembered {
+	if s == d.saved {
 		return nil
 	}
 	if err := d.dir.writeSettings(s); err != nil {
 		return fmt.Errorf("store how %s is served: %w", d.dir, err)
 	}
-	d.remembered = s
+	d.saved = s
 	return nil
 }
 
-// openBucket chooses the bucket, and puts it below the archive.
+// openBucket chooses the bucket and combines it with the archive file in d.store.
 func (d *Directory) openBucket() (err error) {
-	d.bucket, err = d.dir.chooseBucket(d.remembered.orDefault(), d.opts)
+	d.bucket, err = d.dir.chooseBucket(d.saved.orDefault(), d.opts)
 	if err != nil {
 		return err
 	}
 	isExternalFolder := d.bucket != ownBucket && !objectstore.IsURL(d.bucket)
-	if isExternalFolder && d.bucket == d.remembered.Bucket && isAbsent(d.bucket) {
+	if isExternalFolder && d.bucket == d.saved.Bucket && isAbsent(d.bucket) {
 		return fmt.Errorf("%s is served with the bucket %s, which is missing; mount it, or serve the directory with its new place as archive.bucket", d.dir, d.bucket)
 	}
 	if d.opts.Purpose.readOnly() && d.bucket == ownBucket && isAbsent(d.dir.History()) {
@@ -274,15 +286,16 @@ func (d *Directory) openBucket() (err error) {
 	cfg := d.opts.History
 	cfg.Bucket = d.Bucket()
 	var local archive.Archive = d.file
-	if d.bucket == d.remembered.orDefault().Bucket {
+	if d.bucket == d.saved.orDefault().Bucket {
 		local = tier.KnownBucket{Archive: local}
 	}
 	d.store, err = history.New(local, cfg)
 	return err
 }
 
-// checkArchiveReachesBucket returns a *lostError if the archive is an older copy of itself, which has
-// the same label. It asks no bucket in S3, because a start must not depend on that.
+// checkArchiveReachesBucket returns a *needsRestoreError if the bucket is ahead of the archive
+// file. This detects an older copy of the file, which carries the correct label. Buckets in S3 are
+// not checked, because startup must not depend on S3.
 func (d *Directory) checkArchiveReachesBucket(ctx context.Context) error {
 	if objectstore.IsURL(d.bucket) {
 		return nil
@@ -305,14 +318,15 @@ func (d *Directory) checkArchiveReachesBucket(ctx context.Context) error {
 			return err
 		}
 		if !w.IsZero() {
-			return d.lost("%s is older than the records of %s in %s", d.dir.Archive(), stream, d.Bucket())
+			return d.needsRestore("%s is older than the records of %s in %s", d.dir.Archive(), stream, d.Bucket())
 		}
-		incomplete = &lostError{dir: d.dir, reason: fmt.Sprintf("%s has the stream %s, and %s does not", d.Bucket(), stream, d.dir.Archive()), keepsArchive: true}
+		incomplete = &needsRestoreError{dir: d.dir, reason: fmt.Sprintf("%s has the stream %s, and %s does not", d.Bucket(), stream, d.dir.Archive()), keepsArchive: true}
 	}
 	return incomplete
 }
 
-// isBehindBucket is for a stream that has objects in the bucket.
+// isBehindBucket reports whether the bucket contains records that the archive file never received.
+// The stream must have objects in the bucket.
 func (d *Directory) isBehindBucket(ctx context.Context, stream evtlog.StreamName) (bool, error) {
 	f, err := d.file.Floor(ctx, stream)
 	if err != nil {
@@ -329,8 +343,8 @@ func (d *Directory) isBehindBucket(ctx context.Context, stream evtlog.StreamName
 	return w.Less(uploaded), err
 }
 
-// checkNewBucket returns an error unless the archive can continue a bucket that it is given for the
-// first time: the bucket has no other records, and all those that have left the archive.
+// checkNewBucket validates a switch to another bucket. The new bucket must contain all records that
+// the archive file has dropped, and none that the file never received.
 func (d *Directory) checkNewBucket(ctx context.Context) error {
 	reject := func(reason, hint string) error {
 		return &evtlog.ConfigError{Field: "bucket", Value: d.Bucket(), Reason: reason, Hint: hint}
@@ -340,7 +354,7 @@ func (d *Directory) checkNewBucket(ctx context.Context) error {
 		return err
 	}
 	restore := fmt.Sprintf(`choose an empty one; only if the archive that wrote it is lost, run "evtlog restore --data %s --bucket BUCKET --yes"`, d.dir)
-	if d.remembered.Backup && len(inBucket) > 0 {
+	if d.saved.Backup && len(inBucket) > 0 {
 		return reject(fmt.Sprintf("%s is a backup, and this may be the bucket of its original", d.dir), restore)
 	}
 	for _, stream := range inBucket {

@@ -7,5 +7,5 @@ import (
 	"syscall"
 )
 
-// ownerOf returns the user id of a file's owner.
+// ownerOf returns the user ID of a file's owner.
 func ownerOf(info fs.FileInfo) int { return int(info.Sys().(*syscall.Stat_t).Uid) }

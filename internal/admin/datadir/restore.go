@@ -11,9 +11,10 @@ import (
 	"github.com/evtlog/evtlog/internal/storage/filestore"
 )
 
-// Finish turns dir into a backup, once the caller has written its archive and its history. The backup uses
-// the in-process Redis and its own bucket. Close the archive first. dir may be renamed afterwards.
-func Finish(dir Dir) error {
+// FinishBackup writes the settings that make dir a self-contained backup, which uses the in-process
+// Redis and its own bucket. The caller must first write the history and the archive file, and close
+// that file. dir may be renamed afterwards.
+func FinishBackup(dir Dir) error {
 	d := &Directory{dir: dir}
 	if err := d.openFile(dir.Archive()); err != nil {
 		return err
@@ -24,10 +25,13 @@ func Finish(dir Dir) error {
 	return errors.Join(err, d.file.Close())
 }
 
-func (d *Directory) restores() bool { return d.opts.Purpose == Restore || d.opts.Purpose == DryRestore }
+func (d *Directory) isRestoring() bool {
+	return d.opts.Purpose == Restore || d.opts.Purpose == DryRestore
+}
 
-// openForRestore keeps an archive that can be served. In place of any other it opens an empty one, and
-// marks the directory, so that it is not served before FinishRestore.
+// openForRestore opens the existing archive file if it is usable, and otherwise replaces it with an
+// empty file. If the file is empty or the settings are missing, the directory is marked so that it
+// cannot be served before FinishRestore.
 func (d *Directory) openForRestore(ctx context.Context) error {
 	usable, err := d.inspectArchive(ctx)
 	if err != nil {
@@ -45,8 +49,8 @@ func (d *Directory) openForRestore(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if len(streams) == 0 || !d.remembered.exist() {
-		s := d.remembered.orDefault()
+	if len(streams) == 0 || !d.saved.exist() {
+		s := d.saved.orDefault()
 		s.Restoring = true
 		if err := d.adoptArchive(s); err != nil {
 			return err
@@ -65,37 +69,53 @@ func (d *Directory) inspectArchive(ctx context.Context) (usable bool, err error)
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		return false, err
 	}
-	d.remembered, err = d.dir.readSettings()
+	d.saved, err = d.dir.readSettings()
 	if err != nil {
 		return false, err
 	}
-	if _, err := Check(d.dir, d.opts); err != nil || d.file == nil {
+	if _, err := Check(d.dir, d.opts); err != nil {
 		return false, err
 	}
-	if !d.remembered.exist() {
+	if d.file == nil {
+		return false, nil
+	}
+	if !d.saved.exist() {
 		return true, nil
 	}
-	err = d.checkArchive()
-	if err == nil && !d.remembered.Restoring && d.opts.History.Bucket == "" {
-		err = d.openBucket()
-		if err == nil {
-			err = d.checkArchiveReachesBucket(ctx)
-		}
-	}
-	if lost, ok := errors.AsType[*lostError](err); ok {
+	err = d.checkReusable(ctx)
+	if lost, ok := errors.AsType[*needsRestoreError](err); ok {
 		return lost.keepsArchive, nil
 	}
 	return err == nil, err
 }
 
-// replaceArchive opens an empty archive. It renames a file that has streams, and deletes no record.
+// checkReusable checks the archive file's label. Unless a restore is in progress or the caller has
+// named a bucket, it also checks that the file is not behind the saved bucket.
+func (d *Directory) checkReusable(ctx context.Context) error {
+	if err := d.checkArchive(); err != nil {
+		return err
+	}
+	if d.saved.Restoring || d.opts.History.Bucket != "" {
+		return nil
+	}
+	if err := d.openBucket(); err != nil {
+		return err
+	}
+	return d.checkArchiveReachesBucket(ctx)
+}
+
+// replaceArchive opens an empty archive file. An old file that contains streams is renamed, so that
+// no record is deleted.
 func (d *Directory) replaceArchive() error {
 	if d.file != nil {
 		streams, err := d.file.Streams()
-		if err != nil || len(streams) == 0 {
+		if err != nil {
 			return err
 		}
-		d.setAside = d.dir.Archive() + ".replaced-" + rand.Text()[:8]
+		if len(streams) == 0 {
+			return nil
+		}
+		d.replacedArchive = d.dir.Archive() + ".replaced-" + rand.Text()[:8]
 		err = d.file.Close()
 		d.file = nil
 		if err != nil {
@@ -114,18 +134,20 @@ func (d *Directory) replaceArchive() error {
 	return d.openFile(d.dir.Archive())
 }
 
-// removeArchive makes room for a new file. A file that is not set aside has no bytes.
+// removeArchive frees the path of the archive file. It renames a file that contains streams, and
+// deletes only a file of zero length.
 func (d *Directory) removeArchive() error {
 	switch {
-	case d.setAside != "":
-		return filestore.Rename(d.dir.Archive(), d.setAside)
+	case d.replacedArchive != "":
+		return filestore.Rename(d.dir.Archive(), d.replacedArchive)
 	case isAbsent(d.dir.Archive()):
 		return nil
 	}
 	return os.Remove(d.dir.Archive())
 }
 
-// openScratchArchive opens a temporary archive. If the directory does not exist, all of it is temporary.
+// openScratchArchive opens a temporary archive file for a dry run. If the data directory does not
+// exist, the scratch folder takes its place.
 func (d *Directory) openScratchArchive() error {
 	path, err := d.scratchPath("archive.db")
 	if err != nil {
@@ -138,23 +160,23 @@ func (d *Directory) openScratchArchive() error {
 	return err
 }
 
-// SetAside returns the new path of an archive file that the restore has replaced, or "".
-func (d *Directory) SetAside() string { return d.setAside }
+// ReplacedArchive returns the new path of an archive file that the restore has replaced, or "".
+func (d *Directory) ReplacedArchive() string { return d.replacedArchive }
 
-// FinishRestore lets the directory be served, with the Redis and the bucket of the restore. Call it
-// after Start, and before the runtime stops.
+// FinishRestore marks the restore as complete and saves its Redis and bucket, so that the directory
+// can be served again. Call it after Start and before the runtime stops.
 func (d *Directory) FinishRestore(ctx context.Context) error {
 	if d.opts.Purpose == DryRestore {
 		return nil
 	}
 	err := d.checkArchiveReachesBucket(ctx)
-	if lost, ok := errors.AsType[*lostError](err); ok && lost.keepsArchive {
+	if lost, ok := errors.AsType[*needsRestoreError](err); ok && lost.keepsArchive {
 		return fmt.Errorf("the selected streams are restored, but %s cannot be used yet: %s; restore the remaining streams", d.dir, lost.reason)
 	}
 	if err != nil {
 		return err
 	}
-	s := d.chosen()
+	s := d.chosenSettings()
 	s.Restoring = false
 	return d.save(s)
 }

@@ -17,18 +17,19 @@ var (
 // Snapshots implements [snapshotstore.Owner]. It returns nil with the user's Redis, and for a read-only purpose.
 func (d *Directory) Snapshots() *snapshotstore.Store { return d.snapshots }
 
-// openSnapshots removes the snapshots that no erasure or expiry would reach, and opens the store if the
-// directory uses the in-process Redis. Call it before a stream is opened.
+// openSnapshots opens the store of entity snapshots if the directory uses the in-process Redis. It
+// removes unused snapshots, because a later erasure or expiry would miss the data in them. Call it
+// before any stream is opened.
 func (d *Directory) openSnapshots() error {
 	if d.opts.Purpose.readOnly() {
 		return nil
 	}
-	store := snapshotstore.New(d.dir.Snapshots(), d.remembered.Archive)
+	store := snapshotstore.New(d.dir.Snapshots(), d.saved.Archive)
 	if !d.Ephemeral() {
 		return store.Prune(nil)
 	}
 	d.snapshots = store
-	if d.restores() { // a restore can apply the erasures and the expiry of a bucket
+	if d.isRestoring() { // a restore can apply the erasures and the expiry of a bucket
 		return store.Prune(nil)
 	}
 	streams, err := d.Streams()

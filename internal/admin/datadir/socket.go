@@ -12,11 +12,13 @@ import (
 
 const (
 	socketName = "server.sock"
-	// maxSocketPath is below the limit of every system.
+	// maxSocketPath is a length in bytes that every supported system accepts for the path of a Unix
+	// socket.
 	maxSocketPath = 100
 )
 
-// socketFolder has the socket of the directory's server. Only its owner can enter it.
+// socketFolder returns the folder that contains the admin socket. Only its owner can enter the
+// folder.
 func (d Dir) socketFolder() string { return absolute(filepath.Join(string(d), "server")) }
 
 // Listen creates the admin socket, through which commands with --data reach the process that owns the directory.
@@ -104,7 +106,8 @@ func (d Dir) ProbeServer() error {
 	return conn.Close()
 }
 
-// shortSocketPath returns a path of the socket in folder that is short enough. It is valid until release is called.
+// shortSocketPath returns a path to the socket in folder, using an alias if the real path exceeds
+// maxSocketPath. The path is valid until release is called.
 func shortSocketPath(folder string) (path string, release func(), err error) {
 	path = filepath.Join(folder, socketName)
 	if len(path) <= maxSocketPath {

@@ -17,8 +17,8 @@ func TestABackupRemovesOnlyWhatKilledBackupsHaveLeft(t *testing.T) {
 		}
 	}
 	folder := t.TempDir()
-	begin := func(name string) *unfinished {
-		u, err := newUnfinished(filepath.Join(folder, name))
+	begin := func(name string) *stagingDir {
+		u, err := newStagingDir(filepath.Join(folder, name))
 		check(err)
 		t.Cleanup(u.discard)
 		check(os.WriteFile(datadir.Dir(u.path).Archive(), []byte("records"), 0o600))
@@ -30,7 +30,7 @@ func TestABackupRemovesOnlyWhatKilledBackupsHaveLeft(t *testing.T) {
 	check(begin("mine").rename(users))
 
 	abandon := func(name string) (datadir.Dir, *filestore.Store) {
-		u, err := newUnfinished(filepath.Join(folder, name))
+		u, err := newStagingDir(filepath.Join(folder, name))
 		check(err)
 		check(u.lock.Close())
 		file, err := filestore.Open(datadir.Dir(u.path).Archive())
