@@ -21,7 +21,7 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-// plainWorker is a member of the group mail:v1 that knows nothing of evtlog.
+// plainWorker is a consumer in the group mail:v1 that uses an ordinary Redis client.
 type plainWorker struct {
 	redis.Conn
 	read int
@@ -76,7 +76,7 @@ func TestServeAdoptsAStreamOfPlainClients(t *testing.T) {
 	}
 	var log strings.Builder
 	public := redistest.FreeAddr(t)
-	cmd, _, _ := program(t, &log, "serve", "--config", path, "--listen", public)
+	cmd, _, _ := startCommand(t, &log, "serve", "--config", path, "--listen", public)
 	waits := func(text string, want bool) {
 		t.Helper()
 		wait.For(t, "a ready server that says "+text, func() bool {
@@ -115,7 +115,7 @@ func TestServeAdoptsAStreamOfPlainClients(t *testing.T) {
 	}
 }
 
-func TestCommandsLeaveAnExistingStreamAlone(t *testing.T) {
+func TestCommandsDoNotModifyAdoptedStream(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t, "--appendonly", "yes")
 	for line := range strings.SplitSeq("XADD orders * n 1; XADD orders MAXLEN 1 * n 2; XGROUP CREATE orders mail:v1 0; XGROUP CREATE orders bill 0;"+
@@ -148,15 +148,15 @@ func TestCommandsLeaveAnExistingStreamAlone(t *testing.T) {
 	}
 }
 
-// foreignWorld is a stream that evtlog archives, and that plain clients write and read.
-type foreignWorld struct {
+// foreignStream is a stream that evtlog archives, and that plain clients write and read.
+type foreignStream struct {
 	*redistest.Server
 	t    *testing.T
 	name evtlog.StreamName
 	log  *runtime.Stream
 }
 
-func newForeignWorld(t *testing.T, name evtlog.StreamName, keep evtlog.Keep) foreignWorld {
+func newForeignStream(t *testing.T, name evtlog.StreamName, keep evtlog.Keep) foreignStream {
 	t.Helper()
 	srv := redistest.Start(t, "--appendonly", "yes")
 	rt, err := fixture.StartForTest(t.Context(), fixture.Process{
@@ -167,11 +167,12 @@ func newForeignWorld(t *testing.T, name evtlog.StreamName, keep evtlog.Keep) for
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = rt.Stop(context.Background()) })
-	return foreignWorld{srv, t, name, rt.Stream(name)}
+	return foreignStream{srv, t, name, rt.Stream(name)}
 }
 
-// add appends n records, runs a Lua script at the same moment, and has the stream archived and trimmed.
-func (w foreignWorld) add(n int, then string) {
+// add appends n records and atomically runs the Lua code in then. It then archives and trims the
+// stream.
+func (w foreignStream) add(n int, then string) {
 	w.t.Helper()
 	script := "local id; for i = 1, ARGV[1] do id = redis.call('XADD', KEYS[1], '*', 'n', i) end " + then + " return 'done'"
 	if reply := w.Do("EVAL", script, "1", w.name.Key(), strconv.Itoa(n)); reply != "done" {
@@ -182,8 +183,8 @@ func (w foreignWorld) add(n int, then string) {
 	}
 }
 
-// says runs a command, and checks its exit code and whether it prints a text.
-func (w foreignWorld) says(line string, code int, text string, want bool) {
+// wantOutput runs a command, and checks its exit code and whether it prints a text.
+func (w foreignStream) wantOutput(line string, code int, text string, want bool) {
 	w.t.Helper()
 	got, out, problems := cli(w.t, "", append(strings.Fields(line), "--redis", w.URL())...)
 	if got != code || strings.Contains(out, text) != want {
@@ -191,39 +192,39 @@ func (w foreignWorld) says(line string, code int, text string, want bool) {
 	}
 }
 
-func TestWhatAForeignGroupHasMissedIsShownUntilASeek(t *testing.T) {
+func TestMissedRecordsAreReportedUntilSeek(t *testing.T) {
 	t.Parallel()
-	w := newForeignWorld(t, "q/s", evtlog.Keep{Last: 5, Exact: true})
+	w := newForeignStream(t, "q/s", evtlog.Keep{Last: 5, Exact: true})
 	w.Do("XGROUP", "CREATE", w.name.Key(), "g", "0", "MKSTREAM")
 	w.add(20, "redis.call('XREADGROUP', 'GROUP', 'g', 'dies', 'COUNT', 3, 'STREAMS', KEYS[1], '>')")
-	w.says("doctor q/s", exitFailed, "has missed records", true)
-	w.says("group info q/s g", exitOK, "has missed records", true)
+	w.wantOutput("doctor q/s", exitFailed, "has missed records", true)
+	w.wantOutput("group info q/s g", exitOK, "has missed records", true)
 	lag, err := w.log.Group("g").Lag(t.Context())
 	if err != nil || lag.Pending != 0 {
 		t.Fatalf("%+v, %v; want no pending entry without a body", lag, err)
 	}
-	w.says("group info q/s g -o json", exitOK, lag.MissedAfter.String(), true)
-	w.says("group seek q/s g --to end --yes", exitOK, "", true)
-	w.says("doctor q/s", exitOK, "has missed records", false)
+	w.wantOutput("group info q/s g -o json", exitOK, lag.MissedAfter.String(), true)
+	w.wantOutput("group seek q/s g --to end --yes", exitOK, "", true)
+	w.wantOutput("doctor q/s", exitOK, "has missed records", false)
 
 	plan, err := w.log.Group("g").Seek(t.Context(), lag.MissedAfter)
 	if err != nil || plan.RepeatedRecords != 20 {
 		t.Fatalf("%+v, %v; want that the note includes the pending records", plan, err)
 	}
-	wait.For(t, "records in the late stream", func() bool { return w.Do("XLEN", w.name.CatchUpStream("g")) == ":15" })
-	w.says("doctor q/s", exitOK, "no member reads its late stream", true)
-	w.says("group info q/s g", exitOK, "no member reads its late stream", true)
-	w.says("group pause q/s g", exitOK, "", true)
-	w.says("doctor q/s", exitOK, "no member reads its late stream", false)
+	wait.For(t, "records in the catch-up stream", func() bool { return w.Do("XLEN", w.name.CatchUpStream("g")) == ":15" })
+	w.wantOutput("doctor q/s", exitOK, "no member reads its late stream", true)
+	w.wantOutput("group info q/s g", exitOK, "no member reads its late stream", true)
+	w.wantOutput("group pause q/s g", exitOK, "", true)
+	w.wantOutput("doctor q/s", exitOK, "no member reads its late stream", false)
 }
 
 func TestDoctorFindsRecordsThatAWorkerDeletesUnarchived(t *testing.T) {
 	t.Parallel()
-	w := newForeignWorld(t, "orders", evtlog.Keep{})
+	w := newForeignStream(t, "orders", evtlog.Keep{})
 	w.Do("XGROUP", "CREATE", "orders", "w", "0", "MKSTREAM")
 	w.add(2, "")
-	w.says("doctor orders", exitOK, "XACKDEL", false)
+	w.wantOutput("doctor orders", exitOK, "XACKDEL", false)
 	w.add(1, `redis.call('XREADGROUP', 'GROUP', 'w', 'm', 'STREAMS', KEYS[1], '>')
 		if redis.pcall('XACKDEL', KEYS[1], 'w', 'ACKED', 'IDS', 1, id).err then redis.call('XDEL', KEYS[1], id) end`)
-	w.says("doctor orders", exitFailed, "removed before they were archived", true)
+	w.wantOutput("doctor orders", exitFailed, "removed before they were archived", true)
 }

@@ -25,12 +25,13 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-// TestLongOutagesPage runs a real Prometheus on metrics/alerts.yaml, with seconds for its minutes. One group is
-// paused throughout, with a record that waits.
+// TestLongOutagesTriggerAlerts runs a real Prometheus with metrics/alerts.yaml, with the durations
+// shortened to seconds. One group stays paused with an unprocessed record.
 //
-// A frozen machine is an outage, and may page. So the test waits for each page, and between them for a
-// stretch in which no page is even pending. A rule that is true for a healthy system allows no such stretch.
-func TestLongOutagesPage(t *testing.T) {
+// A stall of the test machine may legitimately trigger an alert. The test therefore waits for each
+// expected alert, and between outages for a period in which no alert is pending. A rule that fires
+// on a healthy system would prevent such a period.
+func TestLongOutagesTriggerAlerts(t *testing.T) {
 	long.Test(t)
 	t.Parallel()
 	d := deployWithMetrics(t)
@@ -86,8 +87,8 @@ func TestLongOutagesPage(t *testing.T) {
 	wantPage("EvtlogServerDown")
 }
 
-// monitored is a server with Redis, three archive nodes, a bucket and a worker. The server and the nodes are processes.
-type monitored struct {
+// deployment is a server with Redis, three archive nodes, a bucket and a worker. The server and the nodes are processes.
+type deployment struct {
 	t      *testing.T
 	dir    string
 	redis  *redistest.Server
@@ -101,8 +102,8 @@ type monitored struct {
 	nodes          []*child.Process
 }
 
-func deployWithMetrics(t *testing.T) *monitored {
-	d := &monitored{
+func deployWithMetrics(t *testing.T) *deployment {
+	d := &deployment{
 		t: t, dir: t.TempDir(), redis: redistest.Start(t, "--appendonly", "yes"), bucket: s3test.Start(),
 		public: redistest.FreeAddr(t), health: redistest.FreeAddr(t),
 		addresses: []string{redistest.FreeAddr(t), redistest.FreeAddr(t), redistest.FreeAddr(t)},
@@ -130,7 +131,7 @@ health: {listen: %q}
 	return d
 }
 
-func (d *monitored) write(name, text string) (path string) {
+func (d *deployment) write(name, text string) (path string) {
 	path = filepath.Join(d.dir, name)
 	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
 		d.t.Fatal(err)
@@ -138,7 +139,7 @@ func (d *monitored) write(name, text string) (path string) {
 	return path
 }
 
-func (d *monitored) start(cmd *exec.Cmd) *child.Process {
+func (d *deployment) start(cmd *exec.Cmd) *child.Process {
 	d.t.Helper()
 	cmd.Stderr = d.t.Output()
 	p, err := child.Start(cmd, nil)
@@ -149,7 +150,7 @@ func (d *monitored) start(cmd *exec.Cmd) *child.Process {
 	return p
 }
 
-func (d *monitored) startNodes() {
+func (d *deployment) startNodes() {
 	for i, address := range d.addresses {
 		name := fmt.Sprint("node", i)
 		d.nodes = append(d.nodes, d.start(child.Self("archive", "serve", "--name", name, "--cluster", "main", "--bootstrap",
@@ -157,14 +158,14 @@ func (d *monitored) startNodes() {
 	}
 }
 
-func (d *monitored) killNodes() {
+func (d *deployment) killNodes() {
 	for _, node := range d.nodes {
 		node.Kill()
 	}
 	d.nodes = nil
 }
 
-func (d *monitored) post() {
+func (d *deployment) post() {
 	d.t.Helper()
 	client := http.Client{Transport: &http.Transport{DisableKeepAlives: true}} // the end of any test server closes the default client's connections
 	res, err := client.Post("http://"+d.public+"/shop/orders", "application/json", strings.NewReader(`{"n":1}`))
@@ -178,7 +179,7 @@ func (d *monitored) post() {
 }
 
 // pauseGroup returns once the server's member of a group has stopped working.
-func (d *monitored) pauseGroup(group string) {
+func (d *deployment) pauseGroup(group string) {
 	d.t.Helper()
 	readyz := func() string {
 		res, err := http.Get("http://" + d.health + "/readyz")
@@ -224,7 +225,7 @@ func shortenRules(t *testing.T) string {
 	return regexp.MustCompile(`- name: (\S+)\n    rules:\n`).ReplaceAllString(rules, "$0      - {record: evaluated, expr: vector(1), labels: {group: $1}}\n")
 }
 
-func startPrometheus(t *testing.T, d *monitored) prometheusServer {
+func startPrometheus(t *testing.T, d *deployment) prometheusServer {
 	config := d.write("prometheus.yaml", fmt.Sprintf(`
 global: {scrape_interval: 1s, evaluation_interval: 500ms}
 rule_files: [%q]

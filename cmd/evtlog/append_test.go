@@ -9,7 +9,7 @@ import (
 	"github.com/evtlog/evtlog/evtid"
 )
 
-func TestLineErrorSaysWhatWasKept(t *testing.T) {
+func TestLineErrorListsAppendedLines(t *testing.T) {
 	id, err := evtid.Make(evtid.EpochMillis+1, 5, 6)
 	if err != nil {
 		t.Fatal(err)

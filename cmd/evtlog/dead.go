@@ -21,13 +21,13 @@ func (a *app) deadCommand() *cobra.Command {
 		a.deadListCommand(),
 		a.deadActionCommand("retry", "Give the records of dead letters to their group again",
 			"Only the group that failed gets a record, under its original id, the oldest first.\n"+
-				"The log does not change. A record that fails again gets a new letter. Without a flag\n"+
-				"that selects letters, it retries all open letters of the stream.",
+				"The log does not change. A record that fails again gets a new dead letter. Without a flag\n"+
+				"that selects dead letters, it retries all open dead letters of the stream.",
 			func(selection operation.Selection, dry bool) deadLetterOperation {
 				return operation.RetryDeadLetters{Selection: selection, DryRun: dry}
 			}),
 		a.deadActionCommand("drop", "Close dead letters without another attempt",
-			"They stay in the dead stream; \"dead ls --all\" lists them.",
+			"They stay in the dead-letter stream; \"dead ls --all\" lists them.",
 			func(selection operation.Selection, dry bool) deadLetterOperation {
 				return operation.DropDeadLetters{Selection: selection, DryRun: dry}
 			}),
@@ -47,13 +47,13 @@ func (a *app) addSelectionFlags(cmd *cobra.Command, selection *operation.Selecti
 	)
 	a.declareArgs(cmd, &names, "STREAM")
 	a.addConnectionFlags(cmd)
-	a.archive.addFlags(cmd, "read older letters from")
-	cmd.Flags().StringVar(&selection.Group, "group", "", "only the letters of this group")
-	addKeyFlag(cmd, &key, "only the letters of this key")
-	cmd.Flags().StringSliceVar(&ids, "id", nil, "only these letters")
-	cmd.Flags().StringVar(&from, "from", "", "dead-lettered at or after this time, or a letter's id")
-	cmd.Flags().StringVar(&to, "to", "", "dead-lettered at or before this time, or a letter's id")
-	cmd.Flags().IntVar(&selection.Limit, "limit", 0, "largest number of letters, newest first (0: all)")
+	a.archive.addFlags(cmd, "read older dead letters from")
+	cmd.Flags().StringVar(&selection.Group, "group", "", "only the dead letters of this group")
+	addKeyFlag(cmd, &key, "only the dead letters of this key")
+	cmd.Flags().StringSliceVar(&ids, "id", nil, "only these dead letters")
+	cmd.Flags().StringVar(&from, "from", "", "dead-lettered at or after this time, or a dead letter's id")
+	cmd.Flags().StringVar(&to, "to", "", "dead-lettered at or before this time, or a dead letter's id")
+	cmd.Flags().IntVar(&selection.Limit, "limit", 0, "largest number of dead letters, newest first (0: all)")
 	beforeRun(cmd, func() error {
 		if err := checkName("group", selection.Group, keyspace.CheckGroup); err != nil {
 			return err

@@ -17,8 +17,8 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-// Dead letters are listed, tried again beside a program that writes the stream, and
-// dropped, each once.
+// Dead letters can be listed, retried and dropped while a program is using the stream. Each is
+// closed only once.
 func TestDeadCommands(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
@@ -65,8 +65,8 @@ func TestDeadCommands(t *testing.T) {
 	if one := dead("ls q/s --limit 1 --group g"); len(one) != 1 || one[0].ID != letters[0].ID {
 		t.Errorf("limited to one: %+v", one)
 	}
-	if late := dead("ls q/s --from " + letters[1].ID.String()); len(late) != 2 {
-		t.Errorf("from the second: %+v", late)
+	if newer := dead("ls q/s --from " + letters[1].ID.String()); len(newer) != 2 {
+		t.Errorf("from the second: %+v", newer)
 	}
 	if early := dead("ls q/s --to " + letters[1].ID.String()); len(early) != 2 || early[0].ID != letters[1].ID {
 		t.Errorf("up to the second: %+v", early)
@@ -102,9 +102,9 @@ func TestDeadCommands(t *testing.T) {
 	}
 }
 
-// archivedLetters stores four letters of 200 KB, of which the oldest leave Redis. It returns the
-// path of the archive.
-func archivedLetters(t *testing.T, srv *redistest.Server) string {
+// archivedDeadLetters stores four dead letters of 200 KB, so that the oldest are trimmed from
+// Redis. It returns the path of the archive file.
+func archivedDeadLetters(t *testing.T, srv *redistest.Server) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "archive.db")
 	store, err := archivefile.Open(path)
@@ -129,7 +129,7 @@ func archivedLetters(t *testing.T, srv *redistest.Server) string {
 func TestDeadCommandsReadTheArchive(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t, "--maxmemory", "8mb")
-	path := archivedLetters(t, srv)
+	path := archivedDeadLetters(t, srv)
 	dead := func(line string) (letters []json.RawMessage, code int, stderr string) {
 		code, out, stderr := cli(t, "", append(strings.Fields("dead "+line), "--redis", srv.URL(), "-o", "json")...)
 		if err := json.Unmarshal([]byte(out), &letters); err != nil {
@@ -152,7 +152,7 @@ func TestDeadCommandsReadTheArchive(t *testing.T) {
 
 // Each call of Retry waits for a stored position, which takes a second beside a running server.
 // Here no process stores it, so each wait prints a warning.
-func TestDeadRetryWaitsOnceForManyLetters(t *testing.T) {
+func TestDeadRetryWaitsOncePerBatch(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
 	store, err := archivefile.Open(filepath.Join(t.TempDir(), "archive.db"))

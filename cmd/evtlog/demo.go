@@ -32,7 +32,7 @@ func (a *app) demoCommand() *cobra.Command {
 			"the connections to Redis. At the end everything is read back and compared.\n\n" +
 			"Redis is $EVTLOG_REDIS_URL (or --redis), else a private redis-server if one is\n" +
 			"installed, else the in-process Redis. Ctrl-C stops the bots and counts; a second one\n" +
-			"ends at once.",
+			"ends immediately.",
 		Args: noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if duration < 0 {

@@ -22,7 +22,7 @@ import (
 	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
-// compose is what the test needs of a compose file.
+// compose holds the fields of a Compose file that the tests use.
 type compose struct {
 	Services map[string]struct {
 		Command     []string
@@ -53,7 +53,7 @@ func TestComposeCommands(t *testing.T) {
 	if err := yaml.Unmarshal(text, &file); err != nil {
 		t.Fatal(err)
 	}
-	// What containers have apart, this host has under other names.
+	// Map the containers' addresses and paths to local ones.
 	names := []string{"redis://redis:6379", redistest.Start(t).URL(), "/run/secrets/tokens", tokensFile(t)}
 	address := map[string]string{}
 	for name := range file.Services {
@@ -142,7 +142,7 @@ func TestComposeCommands(t *testing.T) {
 	}
 }
 
-// manifest is what the test checks of a Kubernetes object.
+// manifest holds the fields of a Kubernetes object that the tests use.
 type manifest struct {
 	APIVersion string `yaml:"apiVersion"`
 	Kind       string
@@ -209,9 +209,9 @@ func manifests(t *testing.T) (all []manifest) {
 	return all
 }
 
-// TestManifests checks what the Kubernetes manifests say about each other, that the
-// command line takes their arguments, and that their configuration is valid.
-func TestManifests(t *testing.T) {
+// The Kubernetes manifests must agree with each other, and contain valid arguments and
+// configuration.
+func TestKubernetesManifestsAreConsistent(t *testing.T) {
 	t.Parallel()
 	all := manifests(t)
 	services := map[string]manifest{}

@@ -89,7 +89,7 @@ func TestDocumentedCommands(t *testing.T) {
 	}
 }
 
-func TestTheExamplesOfTheHelpAreAccepted(t *testing.T) {
+func TestHelpExamplesAreValid(t *testing.T) {
 	for queue := []*cobra.Command{(&app{}).command()}; len(queue) > 0; queue = append(queue[1:], queue[0].Commands()...) {
 		for _, m := range example.FindAllStringSubmatch(strings.ReplaceAll(queue[0].Example, "\\\n", " "), -1) {
 			if _, err := parseDocumented(m[1]); err != nil {

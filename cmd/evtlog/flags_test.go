@@ -16,16 +16,16 @@ import (
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 )
 
-// fieldName finds what speaks of a field of a Go configuration.
+// fieldName matches the names of Go configuration fields.
 var fieldName = regexp.MustCompile(`\b(?:[A-Z][a-z]+){2,}\b|\b(?:Config|Addresses|Peers|Bootstrap|Rejoin|Dir)\b|\b(?:ID|Cluster|Node) ["=]`)
 
-// Flags that cannot be obeyed are rejected before anything is dialled: nothing
-// listens on port 1.
-func TestFlagsThatCannotBeObeyed(t *testing.T) {
+// Nothing listens on port 1, so a command that tried to connect would fail with a different exit
+// code.
+func TestInvalidFlagsAreRejectedBeforeConnecting(t *testing.T) {
 	t.Setenv("EVTLOG_REDIS_URL", "redis://127.0.0.1:1")
 	const where = " q/s"
 	for line, want := range map[string]string{
-		// A variable of a script that is not set must not widen what a command does.
+		// An unset shell variable must not widen the effect of a command.
 		"replay --redis=" + where:                                            "--redis",
 		"replay --archive=" + where:                                          "--archive",
 		"replay --nodes=" + where:                                            "--nodes",
@@ -33,7 +33,7 @@ func TestFlagsThatCannotBeObeyed(t *testing.T) {
 		"dead retry --yes --id=" + where:                                     "--id",
 		"dead retry --yes --group=" + where:                                  "--group",
 		"dead ls --to=" + where:                                              "--to",
-		"archive verify --archive=":                                             "--archive",
+		"archive verify --archive=":                                          "--archive",
 		"archive status --nodes=":                                            "--nodes",
 		"archive serve --dir=":                                               "--dir",
 		"replay --tls-cert c" + where:                                        "--tls-cert",
@@ -46,11 +46,11 @@ func TestFlagsThatCannotBeObeyed(t *testing.T) {
 		"archive status --nodes http://h:1":                                  `--nodes "http://h:1"`,
 		"archive status --timeout 0":                                         "--timeout 0s",
 		"archive status --timeout -1s":                                       "--timeout -1s",
-		"archive verify --archive d --nodes h:1":                                "--nodes",
-		"archive verify --archive d --timeout 1s":                               "--timeout",
+		"archive verify --archive d --nodes h:1":                             "--nodes",
+		"archive verify --archive d --timeout 1s":                            "--timeout",
 		"archive serve --dir d --name a --cluster c --bootstrap --non-voter": "--non-voter",
 		"append --timeout 0" + where:                                         "--timeout 0s",
-		"group seek --to oldest --dry-run" + where:                             "GROUP is missing",
+		"group seek --to oldest --dry-run" + where:                           "GROUP is missing",
 		"group remove-member --yes" + where + " g":                           "MEMBER is missing",
 		"group remove-member --min-idle 0 --yes" + where + " g m":            "--min-idle 0s",
 		"group remove-member --successor a/b --yes" + where + " g m":         "--successor",
@@ -66,8 +66,7 @@ func TestFlagsThatCannotBeObeyed(t *testing.T) {
 	}
 }
 
-// A file or directory that is not there is a mistake in the command line.
-func TestAbsentFiles(t *testing.T) {
+func TestMissingFileIsUsageError(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
 	absent := filepath.Join(t.TempDir(), "absent")
@@ -85,7 +84,7 @@ func TestAbsentFiles(t *testing.T) {
 	}
 }
 
-// What is rejected is named by its flag, not by a field of a configuration.
+// An error must name the flag, not the Go configuration field.
 func TestErrorsNameFlags(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -113,7 +112,7 @@ func TestErrorsNameFlags(t *testing.T) {
 	}
 }
 
-func TestUnknownFlagNamesTheNextStep(t *testing.T) {
+func TestUnknownFlagErrorIncludesAdvice(t *testing.T) {
 	t.Parallel()
 	o := operator{t: t}
 	o.run("group pause shop/orders mail --yes", false, "needs no confirmation")
@@ -144,7 +143,7 @@ func TestEveryFlagIsRead(t *testing.T) {
 	check((&app{}).command())
 }
 
-// flagSource is what the source of this package says about flags.
+// flagSource holds the flag declarations and uses found in this package's source.
 type flagSource struct {
 	declared map[string]bool
 	// flags names the flag that sets a variable or field of this package.
@@ -169,7 +168,7 @@ func parseSource(t *testing.T) flagSource {
 			files = append(files, file)
 		}
 	}
-	// Imports are not loaded. What they declare stays unknown, and gives errors.
+	// Imports are not loaded, so type errors about imported names are expected.
 	info := &types.Info{Uses: map[*ast.Ident]types.Object{}}
 	conf := types.Config{Error: func(error) {}}
 	_, _ = conf.Check("main", fset, files, info)
@@ -241,8 +240,7 @@ func writeFile(t *testing.T, name, text string) (path string) {
 	return path
 }
 
-// Flags win over the environment.
-func TestConnectionSettings(t *testing.T) {
+func TestFlagsOverrideEnvironment(t *testing.T) {
 	for _, c := range []struct{ line, variable, redis, nodes, archive string }{
 		{"", "", "", "[]", ""},
 		{"", "EVTLOG_REDIS_URL=redis://env:1", "redis://env:1", "[]", ""},
@@ -277,8 +275,7 @@ func TestConnectionSettings(t *testing.T) {
 	}
 }
 
-// A flag wins over the file of "evtlog serve".
-func TestServeRedis(t *testing.T) {
+func TestRedisFlagOverridesConfigFile(t *testing.T) {
 	config := writeFile(t, "serve.yaml", "redis: {url: 'redis://file:1'}\nstreams: [{name: cm/feed}]")
 	for flags, want := range map[string]string{
 		"": " file:1", "--redis redis://:secret@flag:1": " flag:1",

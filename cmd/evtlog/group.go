@@ -219,7 +219,7 @@ func (a *app) groupSeekCommand() *cobra.Command {
 	cmd.Flags().StringVar(&position, "to", "", "oldest, end, or "+timearg.Help)
 	a.addConnectionFlags(cmd)
 	a.archive.addFlags(cmd, "count in")
-	addConfirmFlags(cmd, &yes, "skips or repeats records")
+	addConfirmFlags(cmd, &yes, "skips or redelivers records")
 	a.addOutputFlag(cmd, "table")
 	return cmd
 }

@@ -25,7 +25,7 @@ import (
 // recipeBlock finds the configurations and the commands of docs/growing.md.
 var recipeBlock = regexp.MustCompile("(?s)```(yaml|sh)\n(.*?)```")
 
-// groupWorker notes the ids that are pushed to each path.
+// groupWorker records the IDs that are pushed to each URL path.
 type groupWorker struct {
 	mu  sync.Mutex
 	ids map[string][]string
@@ -56,7 +56,7 @@ type recipe struct {
 	common, storage string
 
 	server dataServer
-	// ids are those of all appends, and lines what replay has printed of them.
+	// ids contains the IDs of all appended records, and lines the output of replay for them.
 	ids   []string
 	lines string
 }
@@ -155,7 +155,8 @@ func (r *recipe) info(group string) (view groupView) {
 	return view
 }
 
-// wantPushed waits until a group has got the newest record, and checks that it got each one once.
+// wantPushed waits until a group has received the newest record, and checks that it received each
+// record exactly once.
 func (r *recipe) wantPushed(group string) {
 	r.t.Helper()
 	wait.For(r.t, "the pushes to "+group, func() bool { return slices.Contains(r.worker.got(group), r.ids[len(r.ids)-1]) })
@@ -164,8 +165,8 @@ func (r *recipe) wantPushed(group string) {
 	}
 }
 
-// use checks that the server has everything of the steps before, and appends more.
-func (r *recipe) use() {
+// verifyAndAppend checks that the data of the earlier steps has survived, and appends more records.
+func (r *recipe) verifyAndAppend() {
 	r.t.Helper()
 	const perStep = 5
 	replay := func(more ...string) string {
@@ -228,9 +229,9 @@ func (r *recipe) copy(line string) {
 	}
 }
 
-// TestTheStepsOfGrowing follows docs/growing.md. A Redis that survives would hide what a restore has
-// left out, so it also does that with a Redis that is wiped before each start.
-func TestTheStepsOfGrowing(t *testing.T) {
+// This test follows docs/growing.md. It also runs with Redis wiped before each start, because data
+// in Redis could hide an incomplete restore.
+func TestMigrationGuidePreservesData(t *testing.T) {
 	long.SkipIfShort(t)
 	t.Parallel()
 	for name, wipe := range map[string]bool{"as on the page": false, "Redis is wiped": true} {
@@ -259,7 +260,7 @@ func followRecipe(t *testing.T, wipe bool) {
 					r.redis.Do("FLUSHALL")
 				}
 				r.serve(line)
-				r.use()
+				r.verifyAndAppend()
 				if step == 2 {
 					r.awaitUpload("events")
 				}
@@ -278,7 +279,7 @@ func followRecipe(t *testing.T, wipe bool) {
 		}
 	}
 	r.serve(serve)
-	r.use()
+	r.verifyAndAppend()
 	r.change("resume", "audit")
 	r.wantPushed("audit")
 }
@@ -290,7 +291,7 @@ func TestABackupContinuesGroupsAndIdempotencyKeys(t *testing.T) {
 	r, _ := newRecipe(t)
 	r.configure("data: events")
 	r.serve(serve)
-	r.use()
+	r.verifyAndAppend()
 	for _, group := range []string{"mail", "audit"} {
 		wait.For(t, "the last acknowledgement", func() bool { return r.info(group).Pending == 0 })
 	}
@@ -299,7 +300,7 @@ func TestABackupContinuesGroupsAndIdempotencyKeys(t *testing.T) {
 
 	r.configure("data: monday")
 	r.serve(serve)
-	r.use()
+	r.verifyAndAppend()
 	r.awaitUpload("monday")
 	r.stop()
 
@@ -309,7 +310,7 @@ func TestABackupContinuesGroupsAndIdempotencyKeys(t *testing.T) {
 		t.Fatal(err)
 	}
 	r.serve(serve)
-	r.use()
+	r.verifyAndAppend()
 	r.change("resume", "audit")
 	r.wantPushed("audit")
 }

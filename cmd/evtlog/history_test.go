@@ -106,7 +106,7 @@ func TestNestedDeadLettersAreErasedAndRestored(t *testing.T) {
 	}
 }
 
-func TestRestoreDoesNotTrustARedisThatBeganAgain(t *testing.T) {
+func TestRestoreDistrustsWatermarkOfNewArchive(t *testing.T) {
 	t.Parallel()
 	redis, file := redistest.Start(t, "--appendonly", "yes"), filepath.Join(t.TempDir(), "archive.db")
 	o := operator{t, []string{"--redis", redis.URL(), "--archive", file, "--bucket", t.TempDir()}}

@@ -91,9 +91,9 @@ func TestDeadLettersArePrintedAsRecords(t *testing.T) {
 	}
 }
 
-// TestManyLines sends 100,000 lines of arbitrary UTF-8 through append and back
+// TestAppendAndReplayPreserveArbitraryUTF8 sends 100,000 lines of arbitrary UTF-8 through append and back
 // through replay.
-func TestManyLines(t *testing.T) {
+func TestAppendAndReplayPreserveArbitraryUTF8(t *testing.T) {
 	long.SkipIfShort(t)
 	t.Parallel()
 	srv := redistest.Start(t)
@@ -171,7 +171,7 @@ func TestLongLinesAreSentInSmallBatches(t *testing.T) {
 	}
 }
 
-func TestAppendRefusals(t *testing.T) {
+func TestAppendRejectsInvalidLines(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
 	where := []string{"append", "--redis", srv.URL(), "q/s"}
@@ -269,7 +269,7 @@ func TestAppendInterrupted(t *testing.T) {
 	}
 }
 
-func TestHelpKeepsThePassword(t *testing.T) {
+func TestHelpDoesNotPrintPassword(t *testing.T) {
 	t.Setenv("EVTLOG_REDIS_URL", "redis://:secret@127.0.0.1:1")
 	for _, args := range [][]string{{"--help"}, {"append", "--help"}, {"replay", "q/s"}} {
 		if _, out, stderr := cli(t, "", args...); strings.Contains(out+stderr, "secret") {
@@ -278,7 +278,7 @@ func TestHelpKeepsThePassword(t *testing.T) {
 	}
 }
 
-func TestInfo(t *testing.T) {
+func TestStreamInfo(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
 	where := []string{"--redis", srv.URL(), "q/s"}
@@ -386,11 +386,11 @@ func damagedArchive(t *testing.T) (path string) {
 	if err := v.Close(); err != nil {
 		t.Fatal(err)
 	}
-	damage(t, path)
+	corruptBlocks(t, path)
 	return path
 }
 
-func TestFirstMistakesNameTheNextStep(t *testing.T) {
+func TestCommonMistakesIncludeAdvice(t *testing.T) {
 	node := redistest.Start(t, "--cluster-enabled", "yes", "--cluster-port", strings.TrimPrefix(redistest.FreeAddr(t), "127.0.0.1:"))
 	trimmed := redistest.Start(t)
 	for range 2 {

@@ -46,7 +46,7 @@ func (a *app) archiveServeCommand() *cobra.Command {
 		Use:   "serve",
 		Short: "Run an archive node",
 		Long: "Runs one node of a replicated archive until SIGINT or SIGTERM; it then transfers\n" +
-			"the leadership. A second signal ends it at once.\n\n" +
+			"the leadership. A second signal ends it immediately.\n\n" +
 			"The first node of a new cluster is given --bootstrap; the others are given --peers,\n" +
 			"through which they join: first without a vote, then with one once they have caught\n" +
 			"up. A changed certificate is used without a restart.\n\n" +

@@ -94,8 +94,8 @@ func awaitVoters(t *testing.T, n int, nodes ...string) {
 	})
 }
 
-// TestClusterCommands founds a cluster, lets two nodes join, archives records, and goes
-// through every command that checks it or changes it.
+// TestClusterCommands bootstraps a cluster of three nodes, archives records, and runs every command
+// that inspects or changes the cluster.
 func TestClusterCommands(t *testing.T) {
 	t.Parallel()
 	a := serveNode(t, []string{"archive", "serve"}, newNode(t, "a"), "--bootstrap")
@@ -116,9 +116,9 @@ func TestClusterCommands(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, n := range []servedNode{a, b, c} { // a follower applies a commit after the reply
+	for _, n := range []servedNode{a, b, c} { // followers apply a block after the leader has replied
 		wait.For(t, "the node to have the records", func() bool {
-			got := streams(t, n.address)
+			got := streamsOnNode(t, n.address)
 			return len(got) == 1 && got[0].Watermark == w
 		})
 	}
@@ -133,10 +133,10 @@ func TestClusterCommands(t *testing.T) {
 	if len(statuses) != 3 || statuses[0].Status == nil || statuses[0].Status.Node != "a" || !strings.HasPrefix(statuses[0].Status.Cluster, "c-") {
 		t.Errorf("archive status: %+v", statuses)
 	}
-	if got := streams(t, a.address); len(got) != 1 || got[0].Records != 50 || got[0].Watermark != w {
+	if got := streamsOnNode(t, a.address); len(got) != 1 || got[0].Records != 50 || got[0].Watermark != w {
 		t.Errorf("archived streams: %+v", got)
 	}
-	joined(t, nodes, w)
+	checkReadsThroughNodes(t, nodes, w)
 	for _, command := range [][]string{{"archive", "status"}, {"archive", "verify"}} {
 		if code, out, stderr := cli(t, "", with(command...)...); code != exitOK || !strings.Contains(out, "\n") {
 			t.Errorf("%v as a table: exit %d: %s%s", command, code, out, stderr)
@@ -170,12 +170,12 @@ func TestClusterCommands(t *testing.T) {
 	}
 	decode(t, &moved, with("archive", "remove", "--node", "c", "--yes", "--force")...)
 
-	t.Run("offline", func(t *testing.T) { offline(t, a, b, filepath.Join(backup, "archive.db")) })
+	t.Run("offline", func(t *testing.T) { checkOfflineCommands(t, a, b, filepath.Join(backup, "archive.db")) })
 }
 
-// joined reads the archived records of a stream that is not in Redis through the
+// checkReadsThroughNodes reads the archived records of a stream that is not in Redis through the
 // nodes, and checks and moves a group of it.
-func joined(t *testing.T, nodes []string, w evtid.ID) {
+func checkReadsThroughNodes(t *testing.T, nodes []string, w evtid.ID) {
 	srv := redistest.Start(t)
 	where := append([]string{"--redis", srv.URL(), "q/s"}, nodes...)
 	code, out, stderr := cli(t, "", append([]string{"replay", "-o", "id"}, where...)...)
@@ -201,16 +201,16 @@ func joined(t *testing.T, nodes []string, w evtid.ID) {
 	}
 }
 
-// streams returns the archived streams as one node has them.
-func streams(t *testing.T, address string) []archive.Stream {
+// streamsOnNode returns the archived streams as one node has them.
+func streamsOnNode(t *testing.T, address string) []archive.Stream {
 	t.Helper()
 	var statuses []statusView
 	decode(t, &statuses, "archive", "status", "--nodes", address)
 	return statuses[0].Status.Streams
 }
 
-// offline stops the nodes and works on their directories.
-func offline(t *testing.T, a, b servedNode, file string) {
+// checkOfflineCommands stops the nodes and works on their directories.
+func checkOfflineCommands(t *testing.T, a, b servedNode, file string) {
 	if code, _, stderr := cli(t, "", "archive", "verify", "--dir", a.dir); code != exitUnavailable {
 		t.Errorf("verify of a directory in use: exit %d: %s", code, stderr)
 	}
@@ -237,27 +237,27 @@ func offline(t *testing.T, a, b servedNode, file string) {
 	}
 	alone := serveNode(t, []string{"archive", "serve"}, a)
 	wait.For(t, "60 records after the recovery", func() bool { // it applies the end of its log once it leads
-		got := streams(t, alone.address)
+		got := streamsOnNode(t, alone.address)
 		return len(got) == 1 && got[0].Records == 60
 	})
 
 	other := serveNode(t, []string{"archive", "serve"}, newNode(t, "x"), "--bootstrap")
 	var copied []restoredView
 	decode(t, &copied, "restore", "--from", file, "--nodes", other.address, "--redis", redistest.Start(t).URL(), "--yes")
-	if got := streams(t, other.address); len(copied) != 1 || copied[0].Records != 60 || len(got) != 1 || got[0].Records != 60 {
+	if got := streamsOnNode(t, other.address); len(copied) != 1 || copied[0].Records != 60 || len(got) != 1 || got[0].Records != 60 {
 		t.Errorf("after the copy: %+v, %+v", copied, got)
 	}
 	if code, out, stderr := cli(t, "", "archive", "verify", "--archive", file); code != exitOK {
 		t.Errorf("verify of the backup: exit %d: %s%s", code, out, stderr)
 	}
-	damage(t, file)
+	corruptBlocks(t, file)
 	if code, _, stderr := cli(t, "", "archive", "verify", "--archive", file); code != exitIntegrity {
 		t.Errorf("a damaged backup: exit %d: %s", code, stderr)
 	}
 }
 
-// damage flips a bit in every commit without keys of an archive file.
-func damage(t *testing.T, path string) {
+// corruptBlocks flips a bit in every block of an archive file that contains no keys.
+func corruptBlocks(t *testing.T, path string) {
 	t.Helper()
 	b, err := os.ReadFile(path)
 	if err != nil {
@@ -266,14 +266,14 @@ func damage(t *testing.T, path string) {
 	damaged := bytes.ReplaceAll(b, []byte("EVC\x03"), []byte("EVB\x03"))
 	damaged = bytes.ReplaceAll(damaged, []byte("EVC\x01"), []byte("EVB\x01")) // too small to be compressed
 	if bytes.Equal(damaged, b) {
-		t.Fatalf("%s has no commits", path)
+		t.Fatalf("%s has no blocks", path)
 	}
 	if err := os.WriteFile(path, damaged, 0o600); err != nil {
 		t.Fatal(err)
 	}
 }
 
-func TestStatusHasTheVoteAndTheDistanceOfEachNode(t *testing.T) {
+func TestStatusShowsVoterAndLagOfEachNode(t *testing.T) {
 	t.Parallel()
 	cluster := archive.NodeStatus{State: replicaapi.Leader, Applied: 9, Servers: []archive.ClusterMember{{ID: "a", Address: "a:1", Voter: true}, {ID: "b", Address: "b:1"}}}
 	for want, n := range map[string]nodeStatus{
@@ -291,7 +291,7 @@ func TestStatusHasTheVoteAndTheDistanceOfEachNode(t *testing.T) {
 	}
 }
 
-func TestAuthority(t *testing.T) {
+func TestMostCurrentStatus(t *testing.T) {
 	status := func(node, state string, applied uint64) nodeStatus {
 		return nodeStatus{status: archive.NodeStatus{Node: node, State: state, Applied: applied, Servers: []archive.ClusterMember{{ID: node}}}}
 	}

@@ -13,8 +13,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// terminal opens a terminal: what is written to screen is read from the other end.
-func terminal(t *testing.T) (screen *os.File, shown *bufio.Reader) {
+// openTerminal opens a pseudo-terminal. Output written to screen can be read from shown.
+func openTerminal(t *testing.T) (screen *os.File, shown *bufio.Reader) {
 	t.Helper()
 	control, err := os.OpenFile("/dev/ptmx", os.O_RDWR|unix.O_NOCTTY, 0)
 	if err != nil {
@@ -37,13 +37,13 @@ func terminal(t *testing.T) (screen *os.File, shown *bufio.Reader) {
 }
 
 // Only a terminal gets colours, and none with NO_COLOR.
-func TestColour(t *testing.T) {
+func TestColourIsUsedOnlyOnTerminal(t *testing.T) {
 	table := func(a *app) error {
 		return a.printList(nil, "CHECK\tSTATE\tDETAIL", func(w io.Writer) { fmt.Fprint(w, "redis\tok\treplies\nrole\tfailed\treplica\n") })
 	}
 	for _, noColour := range []string{"", "1"} {
 		t.Setenv("NO_COLOR", noColour)
-		screen, shown := terminal(t)
+		screen, shown := openTerminal(t)
 		a := &app{stdout: screen, output: "table"}
 		if err := table(a); err != nil {
 			t.Fatal(err)
@@ -64,10 +64,9 @@ func TestColour(t *testing.T) {
 	}
 }
 
-// A long command says at a terminal how far it is, and removes that line at its end.
-func TestProgress(t *testing.T) {
+func TestProgressLineIsShownAndCleared(t *testing.T) {
 	t.Parallel()
-	screen, shown := terminal(t)
+	screen, shown := openTerminal(t)
 	a := &app{stderr: screen}
 	synctest.Test(t, func(*testing.T) {
 		p := a.startProgress()

@@ -33,8 +33,8 @@ func commands(root *cobra.Command) (list []*cobra.Command) {
 	return list
 }
 
-// The three formats are known to every command, and id to those whose lines are records.
-func TestOneSetOfFormats(t *testing.T) {
+// Every command supports table, json and jsonl. Commands that print records also support id.
+func TestEveryCommandSupportsCommonFormats(t *testing.T) {
 	records := []string{"evtlog append", "evtlog replay", "evtlog tail"}
 	list := commands((&app{}).command())
 	if len(list) < 20 {
@@ -51,8 +51,7 @@ func TestOneSetOfFormats(t *testing.T) {
 	}
 }
 
-// json prints one document, jsonl a line for each thing, and id the ids alone, whether
-// there are none, one or two.
+// Each format is checked with zero, one and two items.
 func TestFormats(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
@@ -85,7 +84,7 @@ func TestFormats(t *testing.T) {
 	}
 }
 
-// checkFormat checks n things that were printed, or at one object when n is below 0.
+// checkFormat checks that out contains n items, or a single object if n is negative.
 func checkFormat(t *testing.T, command, format string, code int, out, stderr string, n int) {
 	t.Helper()
 	var list []any
@@ -108,7 +107,7 @@ func checkFormat(t *testing.T, command, format string, code int, out, stderr str
 // servers are the commands that print one line for people and then run until a signal.
 var servers = []string{"serve", "archive serve"}
 
-// Each command prints with -o json what docs/output.schema.json says.
+// The JSON output of each command must match docs/output.schema.json.
 func TestOutputSchema(t *testing.T) {
 	long.SkipIfShort(t)
 	redis := redistest.Start(t, "--appendonly", "yes")
@@ -175,7 +174,7 @@ func TestOutputSchema(t *testing.T) {
 		checkReply(t, c.command, strings.Fields(c.args))
 		done = append(done, c.command)
 	}
-	for _, command := range leaves((&app{}).command()) {
+	for _, command := range leafCommands((&app{}).command()) {
 		if !slices.Contains(done, command) && !slices.Contains(servers, command) {
 			t.Errorf("%q is missing in this test", command)
 		}
@@ -224,8 +223,8 @@ func (w *watchedBuffer) Write(p []byte) (int, error) {
 	return w.Buffer.Write(p)
 }
 
-// leaves lists the commands that do something, by their words behind "evtlog".
-func leaves(cmd *cobra.Command) (all []string) {
+// leafCommands returns the paths of the commands without subcommands, such as "group ls".
+func leafCommands(cmd *cobra.Command) (all []string) {
 	for _, sub := range cmd.Commands() {
 		if sub.Hidden {
 			continue
@@ -233,7 +232,7 @@ func leaves(cmd *cobra.Command) (all []string) {
 		if sub.Runnable() && (!sub.HasSubCommands() || sub.Flags().Lookup("output") != nil) {
 			all = append(all, strings.TrimPrefix(sub.CommandPath(), "evtlog "))
 		}
-		all = append(all, leaves(sub)...)
+		all = append(all, leafCommands(sub)...)
 	}
 	return all
 }

@@ -134,7 +134,7 @@ func (a *app) pendingDeadLetterCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "dead-letter",
 		Short: "Dead-letter a pending record without another attempt, so that its key continues",
-		Long: "Prints the new letter; \"dead retry\" brings its record back. A handler that is working on\n" +
+		Long: "Prints the new dead letter; \"dead retry\" brings its record back. A handler that is working on\n" +
 			"the record is cancelled, but may still finish it.",
 		Example: "  evtlog pending dead-letter shop/orders mail EVT0SxCuMvOgPw --yes",
 		RunE: func(cmd *cobra.Command, _ []string) error {

@@ -241,7 +241,7 @@ func serveFeed(t *testing.T, redis, more string) (url string, stop func()) {
 	if err := os.WriteFile(path, []byte(config), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	cmd, _, _ := program(t, t.Output(), "serve", "--config", path)
+	cmd, _, _ := startCommand(t, t.Output(), "serve", "--config", path)
 	stop = sync.OnceFunc(func() {
 		_ = cmd.Process.Signal(syscall.SIGTERM)
 		if err := cmd.Wait(); err != nil {
@@ -310,7 +310,7 @@ func TestServeReadsANewPasswordOnHangup(t *testing.T) {
 		}
 	}
 	rotate("old")
-	cmd, _, out := program(t, io.Discard, "serve", "--config", path, "--listen", "127.0.0.1:0")
+	cmd, _, out := startCommand(t, io.Discard, "serve", "--config", path, "--listen", "127.0.0.1:0")
 	line, err := out.ReadString('\n')
 	if err != nil {
 		t.Fatal(err)

@@ -19,8 +19,8 @@ import (
 	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
-// program starts the program as a process of its own, and kills it if it hangs.
-func program(t *testing.T, stderr io.Writer, args ...string) (cmd *exec.Cmd, in io.WriteCloser, out *bufio.Reader) {
+// startCommand starts evtlog as a child process, and kills the process if it hangs.
+func startCommand(t *testing.T, stderr io.Writer, args ...string) (cmd *exec.Cmd, in io.WriteCloser, out *bufio.Reader) {
 	t.Helper()
 	cmd = exec.Command(os.Args[0], args...)
 	cmd.Env = append(os.Environ(), "EVTLOG_REDIS_URL=", "TMPDIR="+t.TempDir())
@@ -54,15 +54,14 @@ func brokenPipe(t *testing.T) *os.File {
 	return w
 }
 
-// A second Ctrl-C ends a program that cannot stop in good order, as when the server
-// does not reply.
+// A second Ctrl-C kills a command whose graceful shutdown hangs.
 func TestSecondInterruptKills(t *testing.T) {
 	t.Parallel()
 	if signal.Ignored(os.Interrupt) { // as in a shell's background job; the program would inherit that
 		signal.Notify(make(chan os.Signal, 1), os.Interrupt)
 	}
 	srv := redistest.Start(t)
-	cmd, in, out := program(t, io.Discard, "append", "--redis", srv.URL(), "q/s")
+	cmd, in, out := startCommand(t, io.Discard, "append", "--redis", srv.URL(), "q/s")
 	if _, err := io.WriteString(in, "{\"a\":\"1\"}\n"); err != nil {
 		t.Fatal(err)
 	}
@@ -83,11 +82,10 @@ func TestSecondInterruptKills(t *testing.T) {
 	}
 }
 
-// A node keeps running, and stops in good order, after the reader of its log has ended.
-func TestNodeOutlivesItsLog(t *testing.T) {
+func TestNodeSurvivesClosedStderr(t *testing.T) {
 	t.Parallel()
 	n := newNode(t, "a")
-	cmd, _, out := program(t, brokenPipe(t), "archive", "serve", "--bootstrap", "--dir", n.dir, "--name", n.name, "--cluster", "c", "--listen", n.address)
+	cmd, _, out := startCommand(t, brokenPipe(t), "archive", "serve", "--bootstrap", "--dir", n.dir, "--name", n.name, "--cluster", "c", "--listen", n.address)
 	if line, err := out.ReadString('\n'); err != nil || !strings.Contains(line, "serves at") {
 		t.Fatalf("%q, %v", line, err)
 	}
@@ -96,7 +94,7 @@ func TestNodeOutlivesItsLog(t *testing.T) {
 		decode(t, &nodes, "archive", "status", "--nodes", n.address)
 		return nodes[0].Status.State == "Leader"
 	})
-	// SIGHUP, the reflex after a new certificate, does not end it.
+	// Operators send SIGHUP after renewing a certificate, which must not stop the node.
 	_ = cmd.Process.Signal(syscall.SIGHUP)
 	decode(t, &nodes, "archive", "status", "--nodes", n.address)
 	_ = cmd.Process.Signal(syscall.SIGTERM)
@@ -105,11 +103,10 @@ func TestNodeOutlivesItsLog(t *testing.T) {
 	}
 }
 
-// "evtlog serve" keeps running, and stops in good order, after the reader of its log has ended.
-func TestServeOutlivesItsLog(t *testing.T) {
+func TestServeSurvivesClosedStderr(t *testing.T) {
 	t.Setenv("EVTLOG_STREAMS", "[{name: q/s}]")
 	t.Setenv("EVTLOG_HEALTH_LISTEN", "off")
-	cmd, _, out := program(t, brokenPipe(t), "serve", "--redis", redistest.Start(t).URL(), "--listen", "127.0.0.1:0") // it warns that nothing is persisted
+	cmd, _, out := startCommand(t, brokenPipe(t), "serve", "--redis", redistest.Start(t).URL(), "--listen", "127.0.0.1:0") // it warns that nothing is persisted
 	if line, err := out.ReadString('\n'); err != nil || !strings.HasPrefix(line, "serving http") {
 		t.Fatalf("%q, %v", line, err)
 	}
@@ -119,15 +116,15 @@ func TestServeOutlivesItsLog(t *testing.T) {
 	}
 }
 
-// The demonstration ends and reconciles after the reader of its progress has ended.
-func TestDemoOutlivesItsLog(t *testing.T) {
+// The demo stops and verifies its records after the reader of its progress output has exited.
+func TestDemoStopsCleanlyAfterClosedStderr(t *testing.T) {
 	long.SkipIfShort(t)
 	t.Parallel()
 	r, w, err := os.Pipe()
 	if err != nil {
 		t.Fatal(err)
 	}
-	cmd, _, out := program(t, w, "demo", "-o", "json")
+	cmd, _, out := startCommand(t, w, "demo", "-o", "json")
 	_ = w.Close()
 	for scan := bufio.NewScanner(r); scan.Scan() && !strings.Contains(scan.Text(), "Open"); {
 	}
@@ -145,7 +142,7 @@ func TestDemoOutlivesItsLog(t *testing.T) {
 	}
 }
 
-// Ctrl-C ends the demonstration also while something is broken that only the bots' work ends.
+// Ctrl-C must stop the demo even during a fault that only further traffic would end.
 func TestDemoEndsDuringAFault(t *testing.T) {
 	t.Parallel()
 	r, w, err := os.Pipe()
@@ -153,7 +150,7 @@ func TestDemoEndsDuringAFault(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer r.Close()
-	cmd, _, out := program(t, w, "demo", "-o", "json")
+	cmd, _, out := startCommand(t, w, "demo", "-o", "json")
 	_ = w.Close()
 	lines := bufio.NewScanner(r)
 	url := ""
@@ -177,12 +174,12 @@ func TestDemoEndsDuringAFault(t *testing.T) {
 }
 
 // A signal is the usual end of a server, so it does not explain why the last archiving failed.
-func TestAFailedStopOfServeIsNoInterrupt(t *testing.T) {
+func TestFailedShutdownIsNotReportedAsInterrupt(t *testing.T) {
 	srv := redistest.Start(t)
 	t.Setenv("EVTLOG_STREAMS", "[{name: q/s}]")
 	t.Setenv("EVTLOG_HEALTH_LISTEN", "off")
 	t.Setenv("EVTLOG_ARCHIVE_FILE", filepath.Join(t.TempDir(), "a.db"))
-	cmd, _, out := program(t, t.Output(), "serve", "--redis", srv.URL(), "--listen", "127.0.0.1:0")
+	cmd, _, out := startCommand(t, t.Output(), "serve", "--redis", srv.URL(), "--listen", "127.0.0.1:0")
 	if _, err := out.ReadString('\n'); err != nil {
 		t.Fatal(err)
 	}

@@ -227,7 +227,7 @@ func (a *app) eraseCommand() *cobra.Command {
 		Use:   "erase STREAM KEY...",
 		Short: "Remove the records and dead letters of keys from Redis, archive and bucket",
 		Long: "Moves the stream to the bucket, and rewrites the objects that have the keys: pass many\n" +
-			"keys at once. Without --server or --data, name the bucket that your programs use. It may be\n" +
+			"keys per call. Without --server or --data, name the bucket that your programs use. It may be\n" +
 			"interrupted and repeated. docs/limits.md lists where erased bytes can remain.",
 		Example: "  evtlog erase shop/orders customer-7 --data events --yes\n" +
 			"  evtlog erase shop/orders customer-7 --nodes archive-1:7461 --bucket s3://events/prod --dry-run",

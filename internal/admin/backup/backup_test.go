@@ -36,17 +36,17 @@ func check(t *testing.T, err error) {
 	}
 }
 
-// data is an open data directory.
-type data struct {
+// testDir is an open data directory.
+type testDir struct {
 	*history.Archive
 	t    *testing.T
 	dir  datadir.Dir
 	file *filestore.Store
 }
 
-func open(t *testing.T, dir string) data {
+func open(t *testing.T, dir string) testDir {
 	t.Helper()
-	d := data{t: t, dir: datadir.Dir(dir)}
+	d := testDir{t: t, dir: datadir.Dir(dir)}
 	check(t, os.MkdirAll(d.dir.History(), 0o700))
 	var err error
 	d.file, err = filestore.Open(d.dir.Archive())
@@ -60,10 +60,12 @@ func open(t *testing.T, dir string) data {
 // record returns a record that no compression changes, so that a search finds its body.
 func record(key string, n int) evtlog.Record { return archivetest.Noise(key, n, 100) }
 
-func has(b []byte, n int) bool { return bytes.Contains(b, []byte(record("", n).Fields[1].Value)) }
+func containsRecord(b []byte, n int) bool {
+	return bytes.Contains(b, []byte(record("", n).Fields[1].Value))
+}
 
-// add appends one commit with a record for each key, numbered from first.
-func (d data) add(first int, keys ...string) {
+// add appends one block with a record for each key, numbered from first.
+func (d testDir) add(first int, keys ...string) {
 	d.t.Helper()
 	var records []evtlog.Record
 	for i, key := range keys {
@@ -75,20 +77,20 @@ func (d data) add(first int, keys ...string) {
 	check(d.t, err)
 }
 
-func (d data) erase(key string) {
+func (d testDir) erase(key string) {
 	d.t.Helper()
 	_, err := d.Erase(d.t.Context(), orders, key)
 	check(d.t, err)
 }
 
-func (d data) backUp() []byte {
+func (d testDir) backUp() []byte {
 	d.t.Helper()
 	var b bytes.Buffer
 	check(d.t, backup.Write(d.t.Context(), &b, d.file, backup.Contents{Bucket: d.dir.History()}))
 	return b.Bytes()
 }
 
-func (d data) read(key string) (ids []evtlog.ID) {
+func (d testDir) read(key string) (ids []evtlog.ID) {
 	d.t.Helper()
 	w, err := d.Watermark(d.t.Context(), orders)
 	check(d.t, err)
@@ -100,7 +102,7 @@ func (d data) read(key string) (ids []evtlog.ID) {
 }
 
 // files returns the bytes of all files in the directory.
-func (d data) files() (all []byte) {
+func (d testDir) files() (all []byte) {
 	d.t.Helper()
 	check(d.t, filepath.WalkDir(string(d.dir), func(path string, e fs.DirEntry, err error) error {
 		if err != nil || e.IsDir() {
@@ -113,7 +115,7 @@ func (d data) files() (all []byte) {
 	return all
 }
 
-func restore(t *testing.T, b []byte) data {
+func restore(t *testing.T, b []byte) testDir {
 	t.Helper()
 	dir := filepath.Join(t.TempDir(), "restored")
 	_, err := backup.Unpack(t.Context(), bytes.NewReader(b), dir)
@@ -122,7 +124,7 @@ func restore(t *testing.T, b []byte) data {
 }
 
 // wantSame checks that two directories have the same floor and the same records, also by key.
-func wantSame(t *testing.T, got, want data, keys ...string) {
+func wantSame(t *testing.T, got, want testDir, keys ...string) {
 	t.Helper()
 	for _, key := range append(keys, "") {
 		if g, w := got.read(key), want.read(key); !slices.Equal(g, w) {
@@ -139,16 +141,16 @@ func wantSame(t *testing.T, got, want data, keys ...string) {
 
 func TestABackupHasNoBytesOfRemovedRecords(t *testing.T) {
 	t.Parallel()
-	expire := func(through int) func(data) {
-		return func(d data) { // the bucket still has them until its next upload
+	expire := func(through int) func(testDir) {
+		return func(d testDir) { // the bucket still has them until its next upload
 			check(d.t, d.Drop(d.t.Context(), orders, archive.Floor{Deleted: id(through)}))
 		}
 	}
 	for name, c := range map[string]struct {
-		remove func(data)
+		remove func(testDir)
 		gone   []int
 	}{
-		"erased":                  {func(d data) { d.erase("ada@example.com") }, []int{1, 4}},
+		"erased":                  {func(d testDir) { d.erase("ada@example.com") }, []int{1, 4}},
 		"expired within a commit": {expire(3), []int{1, 2, 3}},
 		"deleted":                 {expire(5), []int{1, 2, 3, 4, 5}},
 	} {
@@ -167,7 +169,7 @@ func TestABackupHasNoBytesOfRemovedRecords(t *testing.T) {
 			wantSame(t, restored, d, "ada@example.com", "bob")
 			for where, content := range map[string][]byte{"the download": b, "the directory": restored.files()} {
 				for n := 1; n <= 6; n++ { // the records that stay prove that the search works
-					if want := !slices.Contains(c.gone, n); has(content, n) != want {
+					if want := !slices.Contains(c.gone, n); containsRecord(content, n) != want {
 						t.Errorf("%s has record %d: %t, want %t", where, n, !want, want)
 					}
 				}
@@ -218,7 +220,7 @@ func TestABackupHasOnlyTheSegmentsOfTheBucket(t *testing.T) {
 	wantSame(t, restore(t, b), d)
 }
 
-func TestABackupDoesNotDelayTheSweep(t *testing.T) {
+func TestBackupDoesNotDelayGarbageCollection(t *testing.T) {
 	t.Parallel()
 	d := open(t, t.TempDir())
 	d.add(1, "ada")
@@ -230,18 +232,18 @@ func TestABackupDoesNotDelayTheSweep(t *testing.T) {
 	report, err := d.file.Verify(t.Context())
 	check(t, err)
 	if report.Blocks != 1 {
-		t.Errorf("%d commits are left, want 1", report.Blocks)
+		t.Errorf("%d blocks are left, want 1", report.Blocks)
 	}
 }
 
-// interrupted is a download that calls do before the header of the entry with the number at.
-type interrupted struct {
+// interruptingWriter is a download that calls do before the header of the entry with the number at.
+type interruptingWriter struct {
 	to          io.Writer
 	do          func()
 	at, entries int
 }
 
-func (w *interrupted) Write(p []byte) (int, error) {
+func (w *interruptingWriter) Write(p []byte) (int, error) {
 	if len(p) == block {
 		if w.entries == w.at {
 			w.do()
@@ -251,8 +253,9 @@ func (w *interrupted) Write(p []byte) (int, error) {
 	return w.to.Write(p)
 }
 
-// The erasure moves records to the bucket after that was copied, and the sweep wants to delete them.
-func TestAnErasureDuringABackupCostsNoOtherRecord(t *testing.T) {
+// The erasure moves records to the bucket after the bucket was copied. Garbage collection must not
+// remove them from the archive file before the backup has read them.
+func TestErasureDuringBackupLosesNoOtherRecord(t *testing.T) {
 	t.Parallel()
 	for at, reached := 0, true; reached; at++ {
 		d := open(t, t.TempDir())
@@ -260,7 +263,7 @@ func TestAnErasureDuringABackupCostsNoOtherRecord(t *testing.T) {
 		check(t, d.Upload(t.Context(), orders))
 		d.add(3, "bob", "ada")
 		var b bytes.Buffer
-		download := &interrupted{to: &b, at: at, do: func() {
+		download := &interruptingWriter{to: &b, at: at, do: func() {
 			d.erase("ada")
 			d.add(5, "eve")
 			check(t, d.file.CollectGarbage(t.Context(), time.Now().Add(time.Hour)))

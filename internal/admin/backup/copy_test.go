@@ -18,7 +18,7 @@ import (
 	"github.com/evtlog/evtlog/internal/testing/s3test"
 )
 
-func (d data) store() backup.Store { return backup.Store{Archive: d.file, Bucket: d.dir.History()} }
+func (d testDir) store() backup.Store { return backup.Store{Archive: d.file, Bucket: d.dir.History()} }
 
 // copyOrders plans and runs a copy, and returns the number of records.
 func copyOrders(ctx context.Context, dst, src backup.Store) (int, error) {
@@ -31,7 +31,7 @@ func copyOrders(ctx context.Context, dst, src backup.Store) (int, error) {
 }
 
 // storePositions appends a record to the positions stream, and drops the one before, as an archiver does.
-func (d data) storePositions(n int) {
+func (d testDir) storePositions(n int) {
 	d.t.Helper()
 	ctx := d.t.Context()
 	prev, err := d.file.Watermark(ctx, orders.Positions())
@@ -41,9 +41,9 @@ func (d data) storePositions(n int) {
 	check(d.t, d.file.Drop(ctx, orders.Positions(), archive.Floor{Deleted: prev}))
 }
 
-// grown returns a directory with an erased record, five in the bucket only, and two in the archive only.
+// newPopulatedDir returns a directory with an erased record, five in the bucket only, and two in the archive only.
 // It has a dead letter and positions.
-func grown(t *testing.T) data {
+func newPopulatedDir(t *testing.T) testDir {
 	d := open(t, t.TempDir())
 	d.add(1, "bob", "ada", "eve")
 	d.add(4, "bob", "eve", "bob")
@@ -83,7 +83,7 @@ func wantContents(t *testing.T, got, want backup.Store) {
 
 func TestACopyBringsEverythingIntoS3(t *testing.T) {
 	t.Parallel()
-	ctx, src, s3 := t.Context(), grown(t), s3test.Start()
+	ctx, src, s3 := t.Context(), newPopulatedDir(t), s3test.Start()
 	defer s3.Close()
 	dst := backup.Store{Archive: open(t, t.TempDir()).file, Bucket: s3.URL}
 	s3.Fail(func(w http.ResponseWriter, r *http.Request) bool {
@@ -109,15 +109,15 @@ func TestACopyBringsEverythingIntoS3(t *testing.T) {
 	}
 }
 
-// failing is an archive whose writes fail once it has accepted a number of them.
-type failing struct {
+// failingArchive is an archive whose writes fail once it has accepted a number of them.
+type failingArchive struct {
 	archive.Archive
 	left *int
 }
 
 var errInterrupted = errors.New("interrupted")
 
-func (f failing) spend() error {
+func (f failingArchive) spend() error {
 	*f.left--
 	if *f.left < 0 {
 		return errInterrupted
@@ -125,27 +125,27 @@ func (f failing) spend() error {
 	return nil
 }
 
-func (f failing) Append(ctx context.Context, stream evtlog.StreamName, prev evtlog.ID, records []evtlog.Record) (evtlog.ID, error) {
+func (f failingArchive) Append(ctx context.Context, stream evtlog.StreamName, prev evtlog.ID, records []evtlog.Record) (evtlog.ID, error) {
 	if err := f.spend(); err != nil {
 		return evtlog.ID{}, err
 	}
 	return f.Archive.Append(ctx, stream, prev, records)
 }
 
-func (f failing) Drop(ctx context.Context, stream evtlog.StreamName, to archive.Floor, keys ...archive.KeySpan) error {
+func (f failingArchive) Drop(ctx context.Context, stream evtlog.StreamName, to archive.Floor, keys ...archive.KeySpan) error {
 	if err := f.spend(); err != nil {
 		return err
 	}
 	return f.Archive.Drop(ctx, stream, to, keys...)
 }
 
-func TestAnInterruptedCopyCanBeRepeated(t *testing.T) {
+func TestInterruptedCopyCanBeResumed(t *testing.T) {
 	t.Parallel()
-	ctx, src := t.Context(), grown(t)
+	ctx, src := t.Context(), newPopulatedDir(t)
 	check(t, src.Drop(ctx, orders, archive.Floor{Deleted: id(1)}))
 	for writes := 0; ; writes++ {
 		dst := backup.Store{Archive: archivetest.NewMemory(), Bucket: t.TempDir()}
-		_, err := copyOrders(ctx, backup.Store{Archive: failing{dst.Archive, new(writes)}, Bucket: dst.Bucket}, src.store())
+		_, err := copyOrders(ctx, backup.Store{Archive: failingArchive{dst.Archive, new(writes)}, Bucket: dst.Bucket}, src.store())
 		if err == nil {
 			return
 		}
@@ -164,13 +164,13 @@ func TestAnInterruptedCopyCanBeRepeated(t *testing.T) {
 
 func TestACopyWithoutTheBucketIsRejected(t *testing.T) {
 	t.Parallel()
-	src := grown(t)
+	src := newPopulatedDir(t)
 	for name, c := range map[string]struct{ from, to string }{
 		"the target has none":       {src.dir.History(), ""},
 		"neither has one":           {"", ""},
 		"the source has none":       {"", t.TempDir()},
 		"the source's is empty":     {t.TempDir(), t.TempDir()},
-		"the source's is another's": {grown(t).dir.History(), t.TempDir()},
+		"the source's is another's": {newPopulatedDir(t).dir.History(), t.TempDir()},
 	} {
 		_, err := backup.Plan(t.Context(), backup.Store{Archive: archivetest.NewMemory(), Bucket: c.to}, backup.Store{Archive: src.file, Bucket: c.from}, orders)
 		if !errors.Is(err, backup.ErrBucketNeeded) {
@@ -184,32 +184,32 @@ func TestACopyWithoutTheBucketIsRejected(t *testing.T) {
 	}
 }
 
-func TestACopyIntoOtherDataIsRejected(t *testing.T) {
+func TestCopyIntoDivergedTargetIsRejected(t *testing.T) {
 	t.Parallel()
-	plain := func(t *testing.T) data {
+	plain := func(t *testing.T) testDir {
 		d := open(t, t.TempDir())
 		d.add(3, "bob", "eve")
 		d.storePositions(11)
 		return d
 	}
-	onlyTheBucket := func(d data) backup.Store {
+	onlyTheBucket := func(d testDir) backup.Store {
 		check(d.t, d.Upload(d.t.Context(), orders))
 		return backup.Store{Archive: archivetest.NewMemory(), Bucket: d.dir.History()}
 	}
-	for name, fill := range map[string]func(dst, src data) backup.Store{
-		"older records":           func(d, _ data) backup.Store { d.add(2, "joe"); return d.store() },
-		"newer records":           func(d, _ data) backup.Store { d.add(20, "joe"); return d.store() },
-		"the same ids":            func(d, _ data) backup.Store { d.add(3, "joe", "joe"); return d.store() },
-		"groups":                  func(d, _ data) backup.Store { d.storePositions(20); return d.store() },
-		"a bucket of older ones":  func(d, _ data) backup.Store { d.add(2, "joe"); return onlyTheBucket(d) },
-		"a bucket of newer ones":  func(d, _ data) backup.Store { d.add(20, "joe"); return onlyTheBucket(d) },
-		"records in their bucket": func(d, _ data) backup.Store { d.add(19, "joe", "ada"); d.erase("ada"); return d.store() },
-		"the stream is deleted": func(d, src data) backup.Store {
+	for name, fill := range map[string]func(dst, src testDir) backup.Store{
+		"older records":           func(d, _ testDir) backup.Store { d.add(2, "joe"); return d.store() },
+		"newer records":           func(d, _ testDir) backup.Store { d.add(20, "joe"); return d.store() },
+		"the same ids":            func(d, _ testDir) backup.Store { d.add(3, "joe", "joe"); return d.store() },
+		"groups":                  func(d, _ testDir) backup.Store { d.storePositions(20); return d.store() },
+		"a bucket of older ones":  func(d, _ testDir) backup.Store { d.add(2, "joe"); return onlyTheBucket(d) },
+		"a bucket of newer ones":  func(d, _ testDir) backup.Store { d.add(20, "joe"); return onlyTheBucket(d) },
+		"records in their bucket": func(d, _ testDir) backup.Store { d.add(19, "joe", "ada"); d.erase("ada"); return d.store() },
+		"the stream is deleted": func(d, src testDir) backup.Store {
 			_, err := copyOrders(d.t.Context(), d.store(), src.store())
 			check(d.t, errors.Join(err, d.Drop(d.t.Context(), orders, archive.Floor{Deleted: id(8)})))
 			return d.store()
 		},
-		"a copy that went another way": func(d, src data) backup.Store {
+		"a copy that went another way": func(d, src testDir) backup.Store {
 			_, err := copyOrders(d.t.Context(), d.store(), src.store())
 			check(d.t, err)
 			d.add(21, "joe")
@@ -219,7 +219,7 @@ func TestACopyIntoOtherDataIsRejected(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			for kind, src := range map[string]data{"without history": plain(t), "with history": grown(t)} {
+			for kind, src := range map[string]testDir{"without history": plain(t), "with history": newPopulatedDir(t)} {
 				_, err := backup.Plan(t.Context(), fill(open(t, t.TempDir()), src), src.store(), orders)
 				if !errors.Is(err, backup.ErrConflict) {
 					t.Errorf("a source %s: %v", kind, err)
@@ -231,7 +231,7 @@ func TestACopyIntoOtherDataIsRejected(t *testing.T) {
 
 func TestABucketThatOutlivedTheBackupKeepsItsErasuresAndItsNewerRecords(t *testing.T) {
 	t.Parallel()
-	ctx, lost, dir := t.Context(), grown(t), filepath.Join(t.TempDir(), "backup")
+	ctx, lost, dir := t.Context(), newPopulatedDir(t), filepath.Join(t.TempDir(), "backup")
 	streams, err := backup.Create(ctx, dir, lost.store(), []evtlog.StreamName{orders.Positions(), orders.Dead()})
 	if err != nil || len(streams) != 2 || streams[0].Records != 7 || streams[1].Records != 1 {
 		t.Fatalf("%+v, %v", streams, err)
@@ -252,7 +252,7 @@ func TestABucketThatOutlivedTheBackupKeepsItsErasuresAndItsNewerRecords(t *testi
 
 func TestACopyMovesOnlyTheBucket(t *testing.T) {
 	t.Parallel()
-	ctx, d, dir := t.Context(), grown(t), filepath.Join(t.TempDir(), "backup")
+	ctx, d, dir := t.Context(), newPopulatedDir(t), filepath.Join(t.TempDir(), "backup")
 	_, err := backup.Create(ctx, dir, d.store(), []evtlog.StreamName{orders})
 	check(t, err)
 	d.add(12, "eve")
@@ -285,7 +285,7 @@ func TestACopyKeepsStoredGapsAndHasNoExpiredBytes(t *testing.T) {
 	_, err := copyOrders(ctx, dst.store(), src.store())
 	check(t, err)
 	wantSame(t, dst, src, "bob", "eve")
-	if files := dst.files(); has(files, 1) || has(files, 2) || !has(files, 8) {
+	if files := dst.files(); containsRecord(files, 1) || containsRecord(files, 2) || !containsRecord(files, 8) {
 		t.Error("the copy has an expired or an erased record")
 	}
 }
@@ -307,15 +307,15 @@ func TestACopyOfManyRecordsContinuesAnOlderOne(t *testing.T) {
 	}
 }
 
-// savedAndLost returns a backup of grown with one more record, which has a key, and the original.
-func savedAndLost(t *testing.T) (saved, lost data) {
-	lost = grown(t)
+// savedAndLost returns a backup of newPopulatedDir with one more record, which has a key, and the original.
+func savedAndLost(t *testing.T) (saved, lost testDir) {
+	lost = newPopulatedDir(t)
 	lost.add(12, "eve")
 	return restore(t, lost.backUp()), lost
 }
 
 // expire removes the records up to id(n) from the archive and from the bucket.
-func (d data) expire(n int) {
+func (d testDir) expire(n int) {
 	d.t.Helper()
 	check(d.t, d.Drop(d.t.Context(), orders, archive.Floor{Deleted: id(n)}))
 	check(d.t, d.Upload(d.t.Context(), orders))
@@ -338,12 +338,12 @@ func TestRecordsThatExpiredInTheBucketStayRemoved(t *testing.T) {
 
 func TestBucketThatLacksTheNewestRecordWithoutProofIsRejected(t *testing.T) {
 	t.Parallel()
-	for name, diverge := range map[string]func(saved, lost data){
-		"the record was erased":   func(_, lost data) { lost.erase("eve") },
-		"a fork with a new key":   func(saved, _ data) { saved.add(20, "new") },
-		"a fork with a known key": func(saved, _ data) { saved.add(20, "bob") },
-		"a fork without a key":    func(saved, _ data) { saved.add(20, "") },
-		"a fork above the expired records": func(saved, lost data) {
+	for name, diverge := range map[string]func(saved, lost testDir){
+		"the record was erased":   func(_, lost testDir) { lost.erase("eve") },
+		"a fork with a new key":   func(saved, _ testDir) { saved.add(20, "new") },
+		"a fork with a known key": func(saved, _ testDir) { saved.add(20, "bob") },
+		"a fork without a key":    func(saved, _ testDir) { saved.add(20, "") },
+		"a fork above the expired records": func(saved, lost testDir) {
 			lost.expire(12)
 			saved.add(20, "new")
 		},
@@ -367,9 +367,9 @@ func TestBucketThatLacksTheNewestRecordWithoutProofIsRejected(t *testing.T) {
 
 func TestArchiveThatKeepsWhatItsBucketRemovedIsRejected(t *testing.T) {
 	t.Parallel()
-	for name, remove := range map[string]func(data){
-		"erased":  func(d data) { d.erase("eve") },
-		"expired": func(d data) { d.expire(12) },
+	for name, remove := range map[string]func(testDir){
+		"erased":  func(d testDir) { d.erase("eve") },
+		"expired": func(d testDir) { d.expire(12) },
 	} {
 		saved, lost := savedAndLost(t)
 		dst := open(t, t.TempDir())

@@ -117,7 +117,7 @@ func TestCommandCreatesNoDirectory(t *testing.T) {
 	}
 }
 
-// Only root can give a file away, so another user checks the decision alone.
+// Only root can change a file's owner, so for other users this test covers only checkUser.
 func TestRootLeavesAnotherUsersDirectoryAlone(t *testing.T) {
 	t.Parallel()
 	dir := withHistory(t)

@@ -11,7 +11,7 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-// stateOf finds one check.
+// stateOf returns the state of the named check, or "" if the check is missing.
 func stateOf(list []Diagnosis, check string) State {
 	for _, d := range list {
 		if d.Check == check {
@@ -21,7 +21,7 @@ func stateOf(list []Diagnosis, check string) State {
 	return ""
 }
 
-func TestJudgeOpen(t *testing.T) {
+func TestDiagnoseOpen(t *testing.T) {
 	for name, c := range map[string]struct {
 		err    error
 		check  string
@@ -40,7 +40,7 @@ func TestJudgeOpen(t *testing.T) {
 	}
 }
 
-func TestJudgeServer(t *testing.T) {
+func TestDiagnoseServer(t *testing.T) {
 	good := redislog.ServerInfo{Version: "7.0.15", Role: "master", Mode: "standalone", AppendOnly: "yes", AppendFsync: "always", MaxMemory: 100, MaxMemoryPolicy: "noeviction"}
 	for name, c := range map[string]struct {
 		change func(i *redislog.ServerInfo)
@@ -75,7 +75,7 @@ func TestJudgeServer(t *testing.T) {
 	}
 }
 
-func TestJudgeClock(t *testing.T) {
+func TestDiagnoseClock(t *testing.T) {
 	for ahead, want := range map[time.Duration]State{
 		0: OK, 999 * time.Millisecond: OK, time.Second: Warning, -2 * time.Second: Warning, time.Minute: Failed, -time.Hour: Failed,
 	} {
@@ -85,7 +85,7 @@ func TestJudgeClock(t *testing.T) {
 	}
 }
 
-func TestJudgeStream(t *testing.T) {
+func TestDiagnoseStream(t *testing.T) {
 	low, err := evtid.Make(1_800_000_000_000, 1, 1)
 	if err != nil {
 		t.Fatal(err)
@@ -119,7 +119,7 @@ func TestJudgeStream(t *testing.T) {
 	}
 }
 
-func TestJudgeNodes(t *testing.T) {
+func TestDiagnoseNodes(t *testing.T) {
 	down := node{address: "a:1", err: errors.New("refused")}
 	leads := node{address: "b:1", status: archive.NodeStatus{Node: "b", State: "Leader"}}
 	follows := node{address: "c:1", status: archive.NodeStatus{Node: "c", State: "Follower", LeaderID: "b"}}

@@ -44,7 +44,7 @@ type shop struct {
 	records []string
 
 	mu sync.Mutex
-	// mailed has the data of each record that the worker has accepted for "mail".
+	// mailed contains the data of each record that the worker has accepted for "mail".
 	mailed []int
 }
 
@@ -75,7 +75,7 @@ func (s *shop) fill(t *testing.T) {
 			return false
 		}
 		pending := s.pending(t)
-		return len(pending) == 2 && pending[0].LastError != "" && len(s.letters(t)) == 2
+		return len(pending) == 2 && pending[0].LastError != "" && len(s.deadLetters(t)) == 2
 	})
 }
 
@@ -107,17 +107,17 @@ func (s *shop) pending(t *testing.T) (list []pendingView) {
 	return list
 }
 
-// letters returns the open letters.
-func (s *shop) letters(t *testing.T) (list []deadLetterView) {
+// deadLetters returns the open dead letters.
+func (s *shop) deadLetters(t *testing.T) (list []deadLetterView) {
 	t.Helper()
 	decode(t, &list, "dead", "ls", "shop/orders", "--data", s.dir)
 	return list
 }
 
-// changingValue finds the members of the output that change by themselves.
+// changingValue matches the JSON fields whose values change over time.
 var changingValue = regexp.MustCompile(`"(idle_ms|behind_ms|attempts|failed_at|next_try)": .*`)
 
-// state returns the records, groups, pending records and letters.
+// state returns the records, groups, pending records and dead letters as text.
 func (s *shop) state(t *testing.T) (state string) {
 	t.Helper()
 	for _, line := range []string{"replay", "group ls", "pending ls", "dead ls --all"} {
@@ -154,7 +154,7 @@ const (
 func (s *shop) steps(t *testing.T) []step {
 	var audit groupView
 	decode(t, &audit, "group", "info", "shop/orders", "audit", "--data", s.dir)
-	letters, stuck := s.letters(t), s.records[1]
+	letters, stuck := s.deadLetters(t), s.records[1]
 	const forNodes, alone = "is for archive nodes", "stop the server"
 	return []step{
 		{"version", "", "evtlog", standsAlone},
@@ -204,7 +204,7 @@ func (s *shop) steps(t *testing.T) []step {
 	}
 }
 
-// run runs a step with the flags that say where. It interrupts tail after its first output.
+// run runs a step with the given connection flags. It interrupts tail after its first output.
 func (c step) run(t *testing.T, where ...string) (code int, output string) {
 	t.Helper()
 	ctx, interrupt := context.WithCancel(wait.Context(t))
@@ -228,7 +228,7 @@ func (c step) check(t *testing.T, where ...string) {
 	}
 }
 
-// checkComplete fails if the program or docs/cli.md has a command that the steps lack, or if the page lacks one.
+// checkComplete checks that both steps and docs/cli.md cover every command.
 func checkComplete(t *testing.T, steps []step) {
 	t.Helper()
 	page, err := os.ReadFile("../../docs/cli.md")
@@ -242,7 +242,7 @@ func checkComplete(t *testing.T, steps []step) {
 		noError(t, err)
 		documented = append(documented, strings.TrimPrefix(cmd.CommandPath(), "evtlog "))
 	}
-	for _, name := range slices.Concat(documented, leaves((&app{}).command())) {
+	for _, name := range slices.Concat(documented, leafCommands((&app{}).command())) {
 		if !slices.ContainsFunc(steps, func(c step) bool { return c.command == name }) {
 			t.Errorf("%q is missing in this test", name)
 		}
@@ -252,17 +252,19 @@ func checkComplete(t *testing.T, steps []step) {
 	}
 }
 
-// checkBeginsAgain checks the stream after the steps: the server has opened it again, with its consumers.
-func (s *shop) checkBeginsAgain(t *testing.T) {
+// checkReopenedAfterDelete checks that the server has reopened the deleted stream and restarted its
+// consumers.
+func (s *shop) checkReopenedAfterDelete(t *testing.T) {
 	t.Helper()
 	wait.For(t, "the push of the record after the deletion", func() bool { return s.hasMailed(7) })
-	if out := wantExit(t, exitOK, "", "", "replay", "shop/orders", "--data", s.dir); strings.Count(out, "\n") != 1 || len(s.letters(t)) > 0 {
+	if out := wantExit(t, exitOK, "", "", "replay", "shop/orders", "--data", s.dir); strings.Count(out, "\n") != 1 || len(s.deadLetters(t)) > 0 {
 		t.Errorf("after the deletion and one append, the stream has %s", out)
 	}
 }
 
-// The server has tokens, and the commands have none. The path is too long for a socket.
-func TestEachCommandBesideAServerByItsDirectory(t *testing.T) {
+// The admin socket must work without a token, even if the directory's path is too long for a
+// socket.
+func TestEveryCommandThroughAdminSocket(t *testing.T) {
 	t.Parallel()
 	s := startShop(t, filepath.Join(t.TempDir(), strings.Repeat("d", 100)), nil)
 	steps := s.steps(t)
@@ -270,13 +272,13 @@ func TestEachCommandBesideAServerByItsDirectory(t *testing.T) {
 	for _, c := range steps {
 		c.check(t, "--data", s.dir)
 	}
-	s.checkBeginsAgain(t)
+	s.checkReopenedAfterDelete(t)
 	if info, err := os.Stat(filepath.Join(s.dir, "server")); err != nil || info.Mode().Perm() != 0o700 {
 		t.Errorf("the folder of the socket: %v, %v", info, err)
 	}
 }
 
-func TestEachCommandBesideAServerByItsURL(t *testing.T) {
+func TestEveryCommandThroughServerURL(t *testing.T) {
 	s := startShop(t, t.TempDir(), nil)
 	steps, before := s.steps(t), s.state(t)
 	for token, allowed := range map[string][]stepKind{
@@ -303,7 +305,7 @@ func TestEachCommandBesideAServerByItsURL(t *testing.T) {
 	for _, c := range steps {
 		c.check(t, "--server", s.url)
 	}
-	s.checkBeginsAgain(t)
+	s.checkReopenedAfterDelete(t)
 }
 
 func TestStuckKeyIsNamedAndReleased(t *testing.T) {
@@ -339,13 +341,13 @@ func TestStuckKeyIsNamedAndReleased(t *testing.T) {
 	wantExit(t, exitNotFound, stuck, "", "pending", "retry", "shop/orders", "mail", stuck, "--data", s.dir)
 }
 
-// The stand-in is empty at each start, so each command must find the stream in the archive, and leave its change there.
-// The killed server has left its socket.
+// The in-process Redis starts empty, so each command must load the stream from the archive and
+// store its change there. The killed server leaves a stale socket behind.
 func TestCommandsOpenADirectoryWithoutAServer(t *testing.T) {
 	t.Setenv("PATH", "")
 	t.Setenv("EVTLOG_REDIS_SERVER", "")
 	s := startShop(t, t.TempDir(), nil)
-	letters := s.letters(t)
+	letters := s.deadLetters(t)
 	noError(t, s.end(syscall.SIGTERM))
 	_ = serveData(t, s.dir, nil).end(syscall.SIGKILL)
 	for _, c := range []step{
@@ -367,8 +369,8 @@ func TestCommandsOpenADirectoryWithoutAServer(t *testing.T) {
 	}
 }
 
-// A server without tokens lets its port do what its console does, and only for the streams that it serves.
-func TestOnlyTheDirectoryRemovesRecordsWithoutTokens(t *testing.T) {
+// Without tokens, the HTTP port allows only the console's operations, and only on served streams.
+func TestRemovalWithoutTokensRequiresAdminSocket(t *testing.T) {
 	t.Parallel()
 	const binaryKey = "ada\xff"
 	dir := t.TempDir()
@@ -465,7 +467,7 @@ func TestCommandsThroughAServerWithoutAnArchive(t *testing.T) {
 	wantExit(t, exitUnavailable, "redis  failed", "", "doctor")
 }
 
-func TestBrokenReplyIsNoSuccess(t *testing.T) {
+func TestTruncatedServerReplyFails(t *testing.T) {
 	t.Parallel()
 	broken := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, `{"progress":"one object"}`) }))
 	defer broken.Close()

@@ -59,7 +59,7 @@ func startShopProgram(t *testing.T, redisURL string) (*shop, *runtime.Runtime) {
 	return s, rt
 }
 
-func TestEachCommandBesideAProgram(t *testing.T) {
+func TestEveryCommandThroughEmbeddedProgram(t *testing.T) {
 	t.Parallel()
 	for name, url := range map[string]string{"in-process Redis": "", "own Redis": redistest.Start(t, "--appendonly", "yes").URL()} {
 		t.Run(name, func(t *testing.T) {
@@ -91,7 +91,7 @@ func TestChangesThroughTheSocketSurviveACleanStop(t *testing.T) {
 			t.Run(fmt.Sprint(owner, " with ", opened), func(t *testing.T) {
 				t.Parallel()
 				s, rt := startShopProgram(t, "")
-				letters := s.letters(t)
+				letters := s.deadLetters(t)
 				noError(t, rt.Stop(wait.Context(t)))
 				stop := startOwner(t, owner, s.dir, opened, t.Output())
 				for _, c := range []step{
@@ -118,7 +118,7 @@ func TestChangesThroughTheSocketSurviveACleanStop(t *testing.T) {
 				if audit, mail := groups[0].Lag.Records, groups[1].Lag.Records; audit != 2 || mail != 0 {
 					t.Errorf("audit lags by %d and mail by %d; want the new and the retried record, and nothing", audit, mail)
 				}
-				if open := s.letters(t); len(open) > 0 {
+				if open := s.deadLetters(t); len(open) > 0 {
 					t.Errorf("dead letters are open again: %v", open)
 				}
 			})
@@ -225,7 +225,7 @@ func TestEraseReachesTheEntitiesOfAProgram(t *testing.T) {
 	noError(t, err)
 }
 
-func TestReplayPrintsTheSameBesideAProgram(t *testing.T) {
+func TestReplayOutputIsSameThroughAdminSocket(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	rt := startProgram(t, dir, "")

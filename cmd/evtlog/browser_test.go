@@ -31,8 +31,7 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-// The pages are tested as people use them: in a real browser, on the demonstration as it
-// is started from a terminal.
+// These tests drive the demo and the console in a real browser.
 
 var (
 	desktop = browser.View{Width: 1280, Height: 900}
@@ -81,16 +80,16 @@ func startDemo(t *testing.T) (url string) {
 	return ""
 }
 
-// reader is a test with a browser.
-type reader struct {
+// browserTest holds the browser and the base URL of a test.
+type browserTest struct {
 	*testing.T
 	browser *browser.Browser
 	url     string
 }
 
-// open opens a page below the demonstration's address. At its end the page must have
-// asked only its own server, and the browser must have had nothing to complain of.
-func (r reader) open(t *testing.T, path string, v browser.View) *browser.Page {
+// open opens the page at path. At cleanup it checks that the page contacted only its own server,
+// and that the browser reported no errors.
+func (r browserTest) open(t *testing.T, path string, v browser.View) *browser.Page {
 	t.Helper()
 	p, err := r.browser.Open(r.url+path, v)
 	if err != nil {
@@ -146,10 +145,10 @@ func press(t *testing.T, p *browser.Page, keys ...string) {
 	}
 }
 
-func newReader(t *testing.T, url string) reader {
+func newBrowserTest(t *testing.T, url string) browserTest {
 	ctx, cancel := context.WithTimeout(t.Context(), 8*time.Minute)
 	t.Cleanup(cancel)
-	r := reader{T: t, url: url}
+	r := browserTest{T: t, url: url}
 	var err error
 	r.browser, err = browser.Start(ctx)
 	if err != nil {
@@ -162,26 +161,26 @@ func newReader(t *testing.T, url string) reader {
 func TestPages(t *testing.T) {
 	t.Parallel()
 	tools.Test(t)
-	r := newReader(t, startDemo(t))
-	t.Run("live", r.live)
-	t.Run("range", r.rangeAcrossTheEdge)
-	t.Run("break", r.breakThings)
-	t.Run("keyboard", r.keyboard)
+	r := newBrowserTest(t, startDemo(t))
+	t.Run("live", r.checkLiveUpdates)
+	t.Run("range", r.checkRangeAcrossTiers)
+	t.Run("break", r.checkFaults)
+	t.Run("keyboard", r.checkKeyboard)
 }
 
 const rows = `document.querySelectorAll(".feed li button").length`
 
-// live: the page shows records, and the next ones without a reload.
-func (r reader) live(t *testing.T) {
+// checkLiveUpdates checks that new records appear without a reload.
+func (r browserTest) checkLiveUpdates(t *testing.T) {
 	p := r.open(t, eval[string](t, r.open(t, "", desktop), `document.querySelector("nav a").getAttribute("href")`), desktop)
 	until(t, p, rows+" > 0")
 	newest := eval[string](t, p, `document.querySelector(".feed .id").textContent`)
 	until(t, p, `document.querySelector(".feed .id").textContent > "`+newest+`"`)
 }
 
-// rangeAcrossTheEdge: a range that is dragged across the archive's edge shows exactly the
-// records that the command below the list prints.
-func (r reader) rangeAcrossTheEdge(t *testing.T) {
+// checkRangeAcrossTiers selects a time range that spans the archive and Redis, and checks that the
+// page lists the same records as the command that it suggests.
+func (r browserTest) checkRangeAcrossTiers(t *testing.T) {
 	p := r.open(t, "console/#/s/cm/feed", desktop)
 	until(t, p, rows+" > 0")
 	eval[bool](t, p, `(s => { s.value = 60000; s.dispatchEvent(new Event("change")); return true })(document.querySelector("select"))`)
@@ -218,7 +217,7 @@ func (r reader) rangeAcrossTheEdge(t *testing.T) {
 
 // connection returns the flags that reach the demonstration's Redis and archive, from the
 // command that the page offers.
-func (r reader) connection(t *testing.T) (flags []string) {
+func (r browserTest) connection(t *testing.T) (flags []string) {
 	t.Helper()
 	p := r.open(t, "", desktop)
 	command := strings.Fields(eval[string](t, p, `document.querySelector(".self code").textContent`))
@@ -237,8 +236,9 @@ const (
 	marks      = `[...document.querySelectorAll(".marks li")].map(l => l.textContent)`
 )
 
-// breakThings: a killed consumer and a new leader show on the time axis, and nothing is lost.
-func (r reader) breakThings(t *testing.T) {
+// checkFaults checks that a killed consumer and a leader change appear on the timeline, and that no
+// record is lost.
+func (r browserTest) checkFaults(t *testing.T) {
 	p := r.open(t, "", desktop)
 	console := r.open(t, "console/#/s/cm/feed", desktop)
 	until(t, p, `document.querySelectorAll("#faults button").length === 6`)
@@ -253,10 +253,10 @@ func (r reader) breakThings(t *testing.T) {
 		until(t, console, fmt.Sprintf("%s > %d", seen, before))
 		until(t, p, fault.ends)
 	}
-	away := latch(t, console, `document.querySelector("#server").textContent === "Redis does not reply"`)
+	redisDown := latch(t, console, `document.querySelector("#server").textContent === "Redis does not reply"`)
 	unknown := latch(t, console, `(all => all.length > 0 && all.every(s => s.textContent.startsWith("unknown")))([...document.querySelectorAll(".lanes .state")])`)
 	press(t, p, "3")
-	until(t, console, away)
+	until(t, console, redisDown)
 	until(t, console, unknown)
 	until(t, p, faultLines+`[2].includes("Redis is back")`)
 	press(t, p, "6")
@@ -266,8 +266,8 @@ func (r reader) breakThings(t *testing.T) {
 	}
 }
 
-// keyboard: the main tasks need no pointer.
-func (r reader) keyboard(t *testing.T) {
+// checkKeyboard checks that the main tasks work without a pointer.
+func (r browserTest) checkKeyboard(t *testing.T) {
 	p := r.open(t, "console/", desktop)
 	until(t, p, `document.querySelectorAll(".list tbody a").length === 1`)
 	press(t, p, "/", "x")
@@ -294,7 +294,7 @@ func (r reader) keyboard(t *testing.T) {
 func TestLongPagesAreAccessible(t *testing.T) {
 	t.Parallel()
 	long.Test(t)
-	r := newReader(t, startDemo(t))
+	r := newBrowserTest(t, startDemo(t))
 	for path, ready := range map[string]string{
 		"":         `document.querySelectorAll("#faults button").length === 6`,
 		"console/": `document.querySelectorAll(".list tbody a").length === 1`, "console/#/s/cm/feed": rows + " > 0",
@@ -352,7 +352,7 @@ func newOldFeed(t *testing.T, n int) oldFeed {
 	rt, err := runtime.Start(t.Context(), runtime.Config{Redis: runtime.Redis{URL: f.redis}})
 	check(nil, err)
 	feed := evtlogtest.Open(t, rt, runtime.StreamConfig{Name: "cm/feed", Archive: store})
-	check(nil, feed.ArchiveAndTrim(t.Context())) // the first pass finds Redis behind the archive, and would rewind the group
+	check(nil, feed.ArchiveAndTrim(t.Context())) // the first cycle finds Redis behind the archive, and would rewind the group
 	check(feed.AppendBatch(t.Context(), slices.Repeat([][]evtlog.Field{{evtlog.F("event", "scored")}}, 22)...))
 	evtlogtest.Consume(t, feed.Group("mail"), func(context.Context, evtlog.Delivery) error { return evtlog.Dead("no address") }, runtime.ConsumerConfig{Start: evtlog.FromNew})
 	check(feed.Append(t.Context(), evtlog.F("key", "m5"), evtlog.F("data", `{"type":"won","prize":{"id":18446744073709551615,"to":["ada","bob"]}}`)))
@@ -372,13 +372,13 @@ func (f oldFeed) replayed(t *testing.T, args ...string) int {
 }
 
 // serve restarts the stream under evtlog serve.
-func (f oldFeed) serve(t *testing.T) reader {
+func (f oldFeed) serve(t *testing.T) browserTest {
 	url, _ := serveFeed(t, f.redis, fmt.Sprintf("archive: {file: %q}\n", f.file))
-	return newReader(t, strings.TrimSuffix(url, "cm/feed"))
+	return newBrowserTest(t, strings.TrimSuffix(url, "cm/feed"))
 }
 
-// shows waits until an element has a text, without the commas in numbers.
-func shows(t *testing.T, p *browser.Page, selector, format string, args ...any) {
+// waitForText waits until an element has a text, without the commas in numbers.
+func waitForText(t *testing.T, p *browser.Page, selector, format string, args ...any) {
 	t.Helper()
 	until(t, p, fmt.Sprintf(`new RegExp(%q).test(document.querySelector(%q)?.textContent.replace(/,(?=\d)/g, ""))`, fmt.Sprintf(format, args...), selector))
 }
@@ -394,7 +394,8 @@ func TestConsoleCountsEqualReplay(t *testing.T) {
 	compareWithReplay(t, 2000)
 }
 
-// The count of archived records is exact at once. The search stops at its limit, and continues at a click.
+// The count of archived records is exact immediately. A search stops at its limit, and continues
+// after a click.
 func TestLongConsoleCountsEqualReplayOfMillions(t *testing.T) {
 	t.Parallel()
 	long.Test(t)
@@ -410,24 +411,24 @@ func compareWithReplay(t *testing.T, n int) {
 	all, ofWeek, ofDay := f.replayed(t), f.replayed(t, "--from", from, "--to", to(7)), f.replayed(t, "--from", from, "--to", to(1))
 
 	p := f.serve(t).open(t, "console/#/s/cm/feed", desktop)
-	shows(t, p, ".zones", "^Archived %dOnly in Redis 0$", all)
-	shows(t, p, ".lanes", ", 1 dead letter$")
+	waitForText(t, p, ".zones", "^Archived %dOnly in Redis 0$", all)
+	waitForText(t, p, ".lanes", ", 1 dead letter$")
 	click(t, p, ".feed button")
-	shows(t, p, "dialog", "maildead letter: no address.*id: 18446744073709551615")
+	waitForText(t, p, "dialog", "maildead letter: no address.*id: 18446744073709551615")
 	click(t, p, "dialog a")
 	until(t, p, `(scrollTo(0, 1e6), `+rows+` === 101)`)
-	shows(t, p, title, "^101 records of m5$")
+	waitForText(t, p, title, "^101 records of m5$")
 
 	eval[string](t, p, `location.hash = "#/s/cm/feed?find=match.n=5"`)
-	shows(t, p, ".progress", "back to .*not searched yet")
+	waitForText(t, p, ".progress", "back to .*not searched yet")
 	until(t, p, `(b => b.hidden || b.click())(document.querySelector(".progress button"))`)
-	shows(t, p, ".progress", "Searched all %d records", all)
-	shows(t, p, title, "^100 records found$")
+	waitForText(t, p, ".progress", "Searched all %d records", all)
+	waitForText(t, p, title, "^100 records found$")
 
 	eval[string](t, p, `location.hash = "#/s/cm/feed?from=`+from+`&to=`+to(7)+`"`)
-	shows(t, p, title, "^%d records, ", ofWeek)
+	waitForText(t, p, title, "^%d records, ", ofWeek)
 	eval[bool](t, p, `(i => { i.value = "`+day.Format(time.DateOnly)+`"; return i.dispatchEvent(new Event("change")) })(document.querySelector("[type=date]"))`)
-	shows(t, p, title, "^%d records, ", ofDay)
+	waitForText(t, p, title, "^%d records, ", ofDay)
 	copied := strings.Fields(eval[string](t, p, `document.querySelector(".command code").textContent`))
 	if out := wantExit(t, exitOK, "", "", copied[1:]...); strings.Count(out, "\n") != ofDay {
 		t.Errorf("the page shows %d records, and its command %v prints %d", ofDay, copied, strings.Count(out, "\n"))
@@ -441,9 +442,9 @@ func compareWithReplay(t *testing.T, n int) {
 	for _, step := range []string{".lanes a", "[aria-label^=Retry]", "td .primary"} {
 		click(t, p, step)
 	}
-	shows(t, p, ".figures", "Dead letters0")
+	waitForText(t, p, ".figures", "Dead letters0")
 	click(t, p, `[href="#/archive"]`)
-	shows(t, p, ".tiers", "(bytes|iB)23 records.*iB for all streams%d records", all)
+	waitForText(t, p, ".tiers", "(bytes|iB)23 records.*iB for all streams%d records", all)
 }
 
 // pressAll presses each button of a screen, also those that appear meanwhile, and chooses each
@@ -485,7 +486,7 @@ const loaded = `document.querySelector(location.hash.startsWith("#/s/") ? "main:
 
 // crawl follows every link from a page on, and presses every button. Of the links that differ only
 // in their query it takes one. It fails unless it has met the wanted buttons.
-func (r reader) crawl(start string, want ...string) {
+func (r browserTest) crawl(start string, want ...string) {
 	seen, pressed := map[string]bool{start: true}, map[string]bool{}
 	for queue := []string{start}; len(queue) > 0; queue = queue[1:] {
 		r.Run(queue[0], func(t *testing.T) {
@@ -524,7 +525,7 @@ var consoleButtons = []string{"Pause", "Resume", "confirm Move", "Zoom in", "Ear
 func TestLongEveryLinkAndButtonOfTheDemo(t *testing.T) {
 	t.Parallel()
 	long.Test(t)
-	newReader(t, startDemo(t)).crawl("", append(consoleButtons, "Wipe Redis", "marks")...)
+	newBrowserTest(t, startDemo(t)).crawl("", append(consoleButtons, "Wipe Redis", "marks")...)
 }
 
 func TestLongEveryLinkAndButtonOfServe(t *testing.T) {
@@ -533,7 +534,8 @@ func TestLongEveryLinkAndButtonOfServe(t *testing.T) {
 	newOldFeed(t, 2000).serve(t).crawl("console/", append(consoleButtons, "Retry all", "all: Cancel", "Retry", "Cancel", "confirm Drop")...)
 }
 
-// frozenWorker is a push worker that refuses the records with the data 0, and asks for an hour's pause.
+// frozenWorker is a push endpoint that rejects records whose data is 0, and asks for a retry in an
+// hour.
 type frozenWorker struct {
 	mu       sync.Mutex
 	thawed   bool
@@ -584,7 +586,7 @@ func TestPagesShowAndReleaseAStuckKey(t *testing.T) {
 	s.send("?key=order-43", "", "1")
 	worker.await(t, 1)
 
-	r := newReader(t, s.url+"/")
+	r := newBrowserTest(t, s.url+"/")
 	p := r.open(t, "console/#/g/shop/orders/mail", desktop)
 	cells := func(panel string) string {
 		return `[...document.querySelectorAll(".` + panel + ` tbody td")].map(td => td.textContent)`
