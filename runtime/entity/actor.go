@@ -11,26 +11,35 @@ import (
 	"github.com/evtlog/evtlog/internal/engine/supervise"
 )
 
-// maxFruitlessReads is how often a turn reads the log in vain after a conflict. Once is normal if Redis
-// has lost the other record meanwhile.
-const maxFruitlessReads = 3
+// This file contains the actor that serves one key. The actor works in turns. In each turn it takes
+// the waiting calls from the key's queue, runs their commands to build a draft (the events and the
+// resulting state), and appends the events on the condition that the key's last record is unchanged.
+// After a conflict, the actor reads the newer records and builds a new draft.
+
+// maxReadsWithoutProgress limits how many times in one turn a read after a conflict may find no new
+// record. One such read is normal if Redis has lost the conflicting record in the meantime.
+const maxReadsWithoutProgress = 3
 
 var (
-	// errStale means that the log has another last record than the state of a draft.
+	// errStale means that the key's last record in the log differs from the one that the draft was
+	// based on.
 	errStale = errors.New("the state is stale")
-	// errVoid means that a draft must be made again, on the same state.
-	errVoid = errors.New("the draft is void")
-	// errGoexit ends a turn whose goroutine the program's code has ended, as t.Fatal does in a test.
-	errGoexit    error = &supervise.PanicError{Value: "runtime.Goexit in decide, Apply or Clone"}
-	errFruitless       = fmt.Errorf("%w: Redis names a last record of the key that reads do not return; run evtlog doctor", evtlog.ErrUnreachable)
+	// errRedraft means that the draft must be rebuilt from the same state, because one of its calls
+	// panicked or was abandoned.
+	errRedraft = errors.New("the draft must be rebuilt")
+	// errGoexit is the result of a turn in which application code called runtime.Goexit, as t.Fatal
+	// does.
+	errGoexit     error = &supervise.PanicError{Value: "runtime.Goexit in decide, Apply or Clone"}
+	errNoProgress       = fmt.Errorf("%w: Redis names a last record of the key that reads do not return; run evtlog doctor", evtlog.ErrUnreachable)
 )
 
-// entity is the actor of one key. Its only message is the key's queue, which has calls.
+// entity is the actor for one key. It receives the key's queue as a message whenever calls are
+// waiting.
 type entity[S, E any] struct {
 	*Entities[S, E]
 	history *history[S, E] // nil until the first turn
-	// panicked is a panic of the program's code in this turn.
-	panicked error
+	// panicErr records a panic of application code during the current turn.
+	panicErr error
 }
 
 // Receive implements [actor.Actor].
@@ -43,7 +52,7 @@ func (e *entity[S, E]) Receive(c actor.Context) {
 	}
 }
 
-// takeTurn answers the first calls of the queue. After a panic, the router then replaces the actor.
+// takeTurn serves the calls at the front of the queue.
 func (e *entity[S, E]) takeTurn(c actor.Context, q *queue[S, E]) {
 	t := e.queues.beginTurn(q, c.Self())
 	if t == nil {
@@ -54,10 +63,12 @@ func (e *entity[S, E]) takeTurn(c actor.Context, q *queue[S, E]) {
 	err = supervise.Catch(func() error { return e.serve(q.key, t) })
 }
 
-// finishTurn gives err to the calls that have no answer, and ends the turn.
+// finishTurn fails the unanswered calls if err is not nil, and schedules another turn if more calls
+// are waiting. If application code panicked, finishTurn panics again so that the router restarts
+// the actor.
 func (e *entity[S, E]) finishTurn(c actor.Context, q *queue[S, E], t *turn[S, E], err error) {
 	if err != nil {
-		e.failRest(q.key, t, err)
+		e.failUnanswered(q.key, t, err)
 	}
 	if _, ok := errors.AsType[*supervise.PanicError](err); ok {
 		e.reportPanic(q.key, err)
@@ -66,18 +77,18 @@ func (e *entity[S, E]) finishTurn(c actor.Context, q *queue[S, E], t *turn[S, E]
 	if more {
 		c.Send(c.Self(), q)
 	}
-	if e.panicked != nil {
-		panic(e.panicked)
+	if e.panicErr != nil {
+		panic(e.panicErr)
 	}
 }
 
 func (e *entity[S, E]) reportPanic(key string, err error) {
-	e.panicked = err
+	e.panicErr = err
 	e.log.Logger().Error("entity panicked, and restarts", "stream", e.log.Name(), "key", key, "error", err, supervise.StackAttr(err))
 }
 
-// serve makes one append for the calls of a turn, and answers those that it has decided. Its error is
-// for all calls that have no answer.
+// serve runs the turn's commands and appends their events, retrying after conflicts. The returned
+// error applies to every call that has not been answered.
 func (e *entity[S, E]) serve(key string, t *turn[S, E]) error {
 	if e.history == nil {
 		e.history = &history[S, E]{Entities: e.Entities, key: key}
@@ -87,9 +98,9 @@ func (e *entity[S, E]) serve(key string, t *turn[S, E]) error {
 	if err != nil {
 		return err
 	}
-	for fruitless := 0; fruitless < maxFruitlessReads; {
+	for readsWithoutProgress := 0; readsWithoutProgress < maxReadsWithoutProgress; {
 		err := e.attempt(t, fresh)
-		if errors.Is(err, errVoid) {
+		if errors.Is(err, errRedraft) {
 			continue
 		}
 		if !errors.Is(err, errStale) {
@@ -100,18 +111,19 @@ func (e *entity[S, E]) serve(key string, t *turn[S, E]) error {
 			return err
 		}
 		if h.last == before {
-			fruitless++
+			readsWithoutProgress++
 		}
 		fresh = true
 		for _, c := range t.calls {
-			c.panicked = nil // it may have come from the stale state
+			c.panicErr = nil // the stale state may have caused the panic, so run the command again
 		}
 	}
-	return errFruitless
+	return errNoProgress
 }
 
-// attempt decides the calls, has the log confirm the result, and answers. fresh is true if the log
-// was read after all calls had arrived.
+// attempt builds one draft, validates it against the log, and answers its calls. fresh is true if
+// the state was read from the log after all the calls arrived, so that it is recent enough for
+// them.
 func (e *entity[S, E]) attempt(t *turn[S, E], fresh bool) error {
 	if t.ctx.Err() != nil {
 		return context.Cause(t.ctx)
@@ -120,20 +132,20 @@ func (e *entity[S, E]) attempt(t *turn[S, E], fresh bool) error {
 	d := &draft[S, E]{cfg: &e.cfg, key: h.key, state: h.state, count: h.count, decisions: make([]decision[S, E], 0, len(t.calls))}
 	if err := d.addAll(t.calls); err != nil {
 		e.reportPanic(h.key, err)
-		return errVoid
+		return errRedraft
 	}
-	var repeated bool
+	var duplicate bool
 	var err error
 	if len(d.records) > 0 {
-		repeated, err = e.write(t, d)
+		duplicate, err = e.write(t, d)
 	} else {
-		repeated, err = e.confirmUnwritten(t, fresh)
+		duplicate, err = e.confirmUnwritten(t, fresh)
 	}
 	if err != nil {
 		return err
 	}
-	if repeated {
-		t.calls[0].answer(result[S, E]{repeated: true})
+	if duplicate {
+		t.calls[0].answer(result[S, E]{duplicate: true})
 		return nil
 	}
 	e.answer(d)
@@ -141,15 +153,16 @@ func (e *entity[S, E]) attempt(t *turn[S, E], fresh bool) error {
 	return nil
 }
 
-// write appends the records of a draft, and makes its state the entity's.
-func (e *entity[S, E]) write(t *turn[S, E], d *draft[S, E]) (repeated bool, err error) {
+// write appends the draft's records and, on success, adopts the draft's state. duplicate is true if
+// the request ID had already been used, in which case nothing is written.
+func (e *entity[S, E]) write(t *turn[S, E], d *draft[S, E]) (duplicate bool, err error) {
 	begun := e.queues.beginWrite(t, d.decisions)
 	if !begun {
-		return false, errVoid
+		return false, errRedraft
 	}
 	h := e.history
-	first := &d.records[0] // the append sets its id
-	id, repeated, err := e.log.Append(t.ctx, h.key, h.last, t.calls[0].requestID, d.records)
+	first := &d.records[0] // Append fills in the ID
+	id, duplicate, err := e.log.Append(t.ctx, h.key, h.last, t.calls[0].requestID, d.records)
 	if errors.Is(err, evtlog.ErrConflict) {
 		e.queues.cancelWrite(t)
 		return false, errStale
@@ -158,13 +171,14 @@ func (e *entity[S, E]) write(t *turn[S, E], d *draft[S, E]) (repeated bool, err 
 		e.answerUncertain(d, err)
 		return false, err
 	}
-	if !repeated {
+	if !duplicate {
 		h.advance(d.state, len(d.records), first.ID, id)
 	}
-	return repeated, nil
+	return duplicate, nil
 }
 
-// answerUncertain answers the calls with events, if an append that has failed may have written them.
+// answerUncertain checks whether the failed append may still have written its records. If so, it
+// returns an UncertainError to each call that contributed events.
 func (e *entity[S, E]) answerUncertain(d *draft[S, E], err error) {
 	if unreplicated, ok := errors.AsType[*evtlog.NotReplicatedError](err); ok {
 		err = &evtlog.UncertainError{Stream: e.log.Name(), ID: unreplicated.ID, Err: err}
@@ -179,18 +193,23 @@ func (e *entity[S, E]) answerUncertain(d *draft[S, E], err error) {
 	}
 }
 
-// confirmUnwritten checks the state of a draft without records. A refusal or a read is only as good as
-// the state that it saw, and decide may refuse only because its request has had its effect.
-func (e *entity[S, E]) confirmUnwritten(t *turn[S, E], fresh bool) (repeated bool, err error) {
+// confirmUnwritten validates a draft that has no records, and therefore no append to detect a
+// conflict. A rejection or a State result is correct only if the state was current and durable. The
+// request ID is looked up too, because a command may reject a retry just because the original
+// request succeeded.
+func (e *entity[S, E]) confirmUnwritten(t *turn[S, E], fresh bool) (duplicate bool, err error) {
 	h := e.history
 	last := h.last
 	if requestID := t.calls[0].requestID; requestID != "" {
-		repeated, last, err = e.log.FindRequest(t.ctx, h.key, requestID)
+		duplicate, last, err = e.log.FindRequest(t.ctx, h.key, requestID)
 	} else if !fresh {
 		last, err = e.log.Last(t.ctx, h.key)
 	}
-	if err != nil || repeated {
-		return repeated, err
+	if err != nil {
+		return duplicate, err
+	}
+	if duplicate {
+		return true, nil
 	}
 	if !fresh && last != h.last {
 		return false, errStale
@@ -198,26 +217,27 @@ func (e *entity[S, E]) confirmUnwritten(t *turn[S, E], fresh bool) (repeated boo
 	return false, h.waitCommitted(t.ctx)
 }
 
-// answer gives each call of a confirmed draft its result. State gets the state after all of them.
+// answer sets the result of each call in a validated draft. State calls receive the state after all
+// of the draft's events.
 func (e *entity[S, E]) answer(d *draft[S, E]) {
 	h := e.history
 	for _, decided := range d.decisions {
 		switch {
-		case decided.fault != nil:
-			decided.call.answer(result[S, E]{err: e.failure(h.key, decided.fault)})
+		case decided.failure != nil:
+			decided.call.answer(result[S, E]{err: e.failure(h.key, decided.failure)})
 		case decided.call.decide != nil:
-			decided.call.answer(result[S, E]{events: decided.events, err: decided.refusal})
+			decided.call.answer(result[S, E]{events: decided.events, err: decided.commandErr})
 		}
 	}
-	for _, decided := range d.decisions { // last, because Clone may panic
+	for _, decided := range d.decisions { // answer State calls last, because Clone may panic
 		if !decided.call.answered {
 			decided.call.answer(result[S, E]{state: new(e.cfg.Clone(h.state)), last: h.last})
 		}
 	}
 }
 
-// failRest answers the calls that have no answer yet. None of them has written anything.
-func (e *entity[S, E]) failRest(key string, t *turn[S, E], cause error) {
+// failUnanswered fails the turn's remaining calls, none of which has written any events.
+func (e *entity[S, E]) failUnanswered(key string, t *turn[S, E], cause error) {
 	err := e.failure(key, cause)
 	for _, c := range t.calls {
 		if !c.answered {

@@ -1,13 +1,16 @@
-// Package entity runs a supervised actor for each key of a stream that is in use, such as a match
-// or an account. The entity keeps the state of its key, and takes one command after the other.
+// Package entity implements event-sourced actors. An entity is a supervised actor that holds the
+// state of one key of a stream, such as a match or an account, and handles one command at a time.
 //
-// You write two functions. Apply changes the state by one event. A decide function gets the state,
-// and returns new events or refuses:
+// You provide two kinds of function. [Config.Apply] updates the state with one event. A command,
+// which you pass to [Entities.Do], inspects the state and returns either new events or an error:
 //
 //	matches, err := entity.Start(ctx, stream, entity.Config[Match, Event]{Apply: (*Match).apply, Types: events})
 //	written, err := matches.Do(ctx, name, func(m Match) ([]Event, error) { return m.guess(player, code) })
 //
-// The log is the truth. An entity rebuilds its state from the records of its key, and appends only
-// if no other record has followed them. So any number of processes may serve the same key, and a crash
-// loses nothing that the stream has. docs/entities.md has the recipes and the limits.
+// An entity is created on first use, and builds its state by replaying the key's records. It
+// appends a command's events only if the key has received no other record in the meantime.
+// Otherwise it reads the newer records and runs the command again. Any number of processes can
+// therefore serve the same key, but commands must not have side effects.
+//
+// See docs/entities.md for recipes and limits.
 package entity

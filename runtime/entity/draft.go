@@ -11,13 +11,15 @@ import (
 	"github.com/evtlog/evtlog/internal/engine/supervise"
 )
 
-// draft is one atomic append, with the calls that were decided for it. It does no I/O, and does not
-// change the entity's state. So a failed or uncertain append leaves nothing to undo.
+// draft accumulates the results of several calls to one entity, so that their events can be written
+// in a single atomic append. A draft performs no I/O and never modifies the entity's state, so
+// there is nothing to roll back if the append fails.
 type draft[S, E any] struct {
 	cfg *Config[S, E]
 	key string
-	// state is the entity's own until the first event, and then a copy. count is the number of events before the draft.
+	// state starts as the entity's state, and is cloned before the first event is applied.
 	state S
+	// count is the number of events that the key had before this draft.
 	count int64
 
 	records   []evtlog.Record
@@ -25,23 +27,27 @@ type draft[S, E any] struct {
 	decisions []decision[S, E]
 }
 
-// decision has the events of a call, or the reason why it has none. It is the answer once the log has confirmed the draft.
+// decision is the provisional result of one call. It is returned to the caller only after the draft
+// has been validated against the log.
 type decision[S, E any] struct {
 	call   *call[S, E]
 	events []E
-	// refusal is the error of decide, and fault any other reason.
-	refusal, fault error
+	// commandErr is the error that the command returned. failure is any other error, such as a
+	// panic or an event that cannot be encoded.
+	commandErr, failure error
 }
 
 func (d decision[S, E]) writes() bool { return len(d.events) > 0 }
 
-// addAll decides calls, each on the state that the earlier ones leave, until the append is full. After a
-// panic it returns that, and the draft is void. The next draft fails the call that has panicked.
+// addAll runs the calls' commands in order until the append is full. Each command sees the effects
+// of the previous ones. If application code panics, addAll marks the responsible call and returns
+// the panic as an error. The caller must then build a new draft, which fails that call without
+// running it.
 func (d *draft[S, E]) addAll(calls []*call[S, E]) error {
 	var current *call[S, E]
 	err := supervise.Catch(func() error {
 		for _, current = range calls {
-			if current.left.Load() {
+			if current.abandoned.Load() {
 				continue
 			}
 			added := d.add(current)
@@ -52,35 +58,36 @@ func (d *draft[S, E]) addAll(calls []*call[S, E]) error {
 		return nil
 	})
 	if err != nil {
-		current.panicked = err
+		current.panicErr = err
 	}
 	return err
 }
 
-// add decides one call. It returns false if its events must wait for the next append.
+// add runs one call's command and records the result. It returns false if the events do not fit
+// into this append.
 func (d *draft[S, E]) add(c *call[S, E]) bool {
-	if c.decide == nil || c.panicked != nil {
-		d.decisions = append(d.decisions, decision[S, E]{call: c, fault: c.panicked})
+	if c.decide == nil || c.panicErr != nil {
+		d.decisions = append(d.decisions, decision[S, E]{call: c, failure: c.panicErr})
 		return true
 	}
-	events, refusal := c.decide(d.cfg.Clone(d.state))
-	if refusal != nil || len(events) == 0 {
-		d.decisions = append(d.decisions, decision[S, E]{call: c, refusal: refusal})
+	events, commandErr := c.decide(d.cfg.Clone(d.state))
+	if commandErr != nil || len(events) == 0 {
+		d.decisions = append(d.decisions, decision[S, E]{call: c, commandErr: commandErr})
 		return true
 	}
 	encoded, bytes, err := d.encode(events)
 	if err != nil {
-		d.decisions = append(d.decisions, decision[S, E]{call: c, fault: err})
+		d.decisions = append(d.decisions, decision[S, E]{call: c, failure: err})
 		return true
 	}
-	if !fits(len(d.records)+len(encoded), d.bytes+bytes) {
+	if !fitsInAppend(len(d.records)+len(encoded), d.bytes+bytes) {
 		return false
 	}
 	if len(d.records) == 0 {
 		d.state = d.cfg.Clone(d.state)
 	}
 	for _, e := range encoded {
-		d.cfg.Apply(&d.state, e.decoded) // before the append: an event on which Apply panics must not enter the log
+		d.cfg.Apply(&d.state, e.decoded) // apply before appending, so that an event that makes Apply panic is never stored
 		d.records = append(d.records, evtlog.Record{Fields: e.fields})
 	}
 	d.bytes += bytes
@@ -88,17 +95,18 @@ func (d *draft[S, E]) add(c *call[S, E]) bool {
 	return true
 }
 
-func fits(records, bytes int) bool {
+func fitsInAppend(records, bytes int) bool {
 	return records <= wire.MaxAtomicRecords && bytes <= evtlog.MaxRecordBytes
 }
 
-// encodedEvent has the fields of an event's record, and the event as a rebuild will decode it from them.
+// encodedEvent holds an event's record fields, and the event decoded back from those fields.
+// Applying the decoded copy guarantees the same state as a later replay.
 type encodedEvent[E any] struct {
 	fields  []evtlog.Field
 	decoded E
 }
 
-// encode encodes the events that would follow the draft's records.
+// encode encodes events, numbering them to follow the records already in the draft.
 func (d *draft[S, E]) encode(events []E) (encoded []encodedEvent[E], bytes int, err error) {
 	encoded = make([]encodedEvent[E], len(events))
 	for i, event := range events {
@@ -114,14 +122,15 @@ func (d *draft[S, E]) encode(events []E) (encoded []encodedEvent[E], bytes int, 
 		encoded[i] = encodedEvent[E]{fields, decoded}
 		bytes += evtlog.Size(fields)
 	}
-	if !fits(len(events), bytes) {
+	if !fitsInAppend(len(events), bytes) {
 		return nil, 0, fmt.Errorf("%w: %d events of %d bytes; a command has up to %d events of %d bytes together, so split it",
 			evtlog.ErrTooLarge, len(events), bytes, wire.MaxAtomicRecords, evtlog.MaxRecordBytes)
 	}
 	return encoded, bytes, nil
 }
 
-// marshal returns the fields of the record of an event, which is number seq of its key.
+// marshal returns the record fields for an event. seq is the event's sequence number within its
+// key.
 func (c *Config[S, E]) marshal(key string, seq int64, event E) ([]evtlog.Field, error) {
 	keyed, numbered := evtlog.F(evtlog.KeyField, key), evtlog.F(seqField, strconv.FormatInt(seq, 10))
 	if c.Types == nil {
@@ -140,14 +149,15 @@ func (c *Config[S, E]) unmarshal(r evtlog.Record) (E, error) {
 	return unmarshalOnlyType[E](r)
 }
 
-// unmarshalOnlyType decodes as [evtlog.Typed] does, which rejects a record that may be of another type.
+// unmarshalOnlyType decodes r with [evtlog.Typed], to reuse its check for records of a different
+// type.
 func unmarshalOnlyType[E any](r evtlog.Record) (event E, err error) {
 	keep := evtlog.Typed(func(_ context.Context, _ evtlog.Delivery, decoded E) error {
 		event = decoded
 		return nil
 	})
 	if dead := keep(context.Background(), evtlog.Delivery{Record: r}); dead != nil {
-		return event, errors.New(dead.Error()) // a handler that returned a DeadError would give up its own record
+		return event, errors.New(dead.Error()) // hide the DeadError, or a handler that passed it on would dead-letter its own record
 	}
 	return event, nil
 }

@@ -16,25 +16,30 @@ import (
 	"github.com/evtlog/evtlog/runtime/internal/entitylog"
 )
 
-// A call enters the queue of its key (queues.go), and notifies the key's actor (actor.go), which the
-// router spawns and stops (router.go). In one turn, the actor decides the waiting calls on a copy of
-// the state (draft.go), and appends their events. history.go and snapshot.go rebuild the state.
+// A call is added to its key's queue (queues.go) and wakes the key's actor (actor.go), which the
+// router spawns and stops (router.go). The actor runs the waiting commands on a copy of the state
+// (draft.go) and appends their events. history.go and snapshot.go rebuild the state from the log.
 
-// Entities are the entities of one stream in this process. They are safe for concurrent use, and end
-// with their stream: after that, calls return [evtlog.ErrStopped].
+// Entities routes calls to the entities of one stream, with one entity per key. S is the type of an
+// entity's state, and E is the type of its events. Create an Entities with [Start].
+//
+// Entities is safe for concurrent use. It stops when its stream is closed, after which calls return
+// [evtlog.ErrStopped].
 type Entities[S, E any] struct {
 	cfg    Config[S, E]
 	log    entitylog.Log
 	queues *queues[S, E]
 	router *supervise.Component
-	// snapshotVersion is Config.Snapshot with the hash of the type S.
+	// snapshotVersion combines Config.Snapshot with a hash of the type S.
 	snapshotVersion string
 }
 
-// Start starts the entities of a stream, which appear as "stream/<name>/entities" in the runtime's health.
-// Call it once for a stream in each process. ctx limits only the call.
+// Start enables entities for a stream. Call it once per stream in each process, and share the
+// result. ctx applies only to the Start call; the entities run until the stream is closed. They
+// appear in the runtime's health report as "stream/<name>/entities".
 //
-// An [*evtlog.ConfigError] names the rejected field. For a ReadOnly stream the error is [evtlog.ErrReadOnlyStream].
+// Start returns an [*evtlog.ConfigError] if cfg is invalid, and [evtlog.ErrReadOnlyStream] if the
+// stream was opened with ReadOnly.
 func Start[S, E any](ctx context.Context, stream *runtime.Stream, cfg Config[S, E]) (*Entities[S, E], error) {
 	state := shapeOf(reflect.TypeFor[S]())
 	if err := cfg.check(state); err != nil {
@@ -59,22 +64,26 @@ func Start[S, E any](ctx context.Context, stream *runtime.Stream, cfg Config[S, 
 	return es, nil
 }
 
-// Do calls decide with a copy of the newest state of a key. It appends the events, all or none, and returns
-// them. They may be up to 500, of 1 MiB together. If decide returns an error, Do returns that same error.
+// Do runs a command on the entity for key. It calls decide with a copy of the current state,
+// atomically appends the events that decide returns, and returns those events. A command may
+// produce up to 500 events with a total size of 1 MiB. If decide returns an error, Do writes
+// nothing and returns that error unchanged.
 //
-// decide must not block, call an entity, or have any effect: it can be called more than once, also with
-// an older state, and after Do has returned. Only a call with the newest state counts. A panic in decide
-// or in Apply is the error of this one call.
+// decide must not block, call an entity or have side effects. It may be called more than once, with
+// an outdated state, and even after Do has returned, but only a result based on the current state
+// is used. A panic in decide or Apply fails only this call.
 //
-// After an [*evtlog.UncertainError] the events may be in the log; use [Entities.DoOnce] if you want to
-// repeat such a call. After any other error, this call has written nothing:
+// After an [*evtlog.UncertainError], the events may have been written. Use [Entities.DoOnce] for
+// commands that you need to retry safely. Any other error means that the call wrote nothing:
 //
-//   - [evtlog.ErrOverloaded]: 1,000 calls wait for the key, or all of Config.MaxActive entities have calls,
-//     or ctx has ended while the append waited for Redis or the archiver.
-//   - [evtlog.ErrGap]: older records of the key have expired or were trimmed, so its state is unknown.
-//   - [evtlog.ErrConflict]: two records of the key have the same number. An ordinary conflict is no error.
-//   - [evtlog.ErrUnknownType]: Config.Types lacks the type of an event, or of a record of the key.
-//   - [evtlog.ErrStopped], the cause of ctx, and the errors of reads and appends.
+//   - [evtlog.ErrOverloaded]: 1,000 calls are already waiting for the key, all Config.MaxActive
+//     entities are busy, or ctx ended while the append was held back by backpressure.
+//   - [evtlog.ErrGap]: some of the key's records have expired or were trimmed, so the state cannot
+//     be rebuilt.
+//   - [evtlog.ErrConflict]: the key's history contains two records with the same sequence number.
+//     (Ordinary conflicts between concurrent writers are retried automatically.)
+//   - [evtlog.ErrUnknownType]: the type of a new or stored event is missing from Config.Types.
+//   - [evtlog.ErrStopped], the cause of ctx's cancellation, or an error from reading or appending.
 func (es *Entities[S, E]) Do(ctx context.Context, key string, decide func(S) ([]E, error)) ([]E, error) {
 	if decide == nil {
 		return nil, es.failure(key, errNoDecide)
@@ -83,14 +92,16 @@ func (es *Entities[S, E]) Do(ctx context.Context, key string, decide func(S) ([]
 	return r.events, r.err
 }
 
-// DoOnce is [Entities.Do] for a request that may be repeated, after any error and in any process. If a call
-// with this key and requestID has written events, DoOnce returns repeated and no events, whatever decide
-// says now. A request that was refused, or had no events, is decided again.
+// DoOnce is like [Entities.Do], but is safe to retry after any error and from any process. If an
+// earlier call with the same key and requestID wrote events, DoOnce writes nothing, and returns no
+// events and duplicate set to true, regardless of what decide returns now. A request whose command
+// returned an error or no events is not remembered, so a retry is treated as a new request.
 //
-// requestID names a request within its key, so the same one with another key is another request. It is an
-// [evtlog.Precondition.IdempotencyKey], and lasts for StreamConfig.IdempotencyWindow, five minutes by default. If the
-// events of the first call were erased since, the error is [evtlog.ErrNotArchived].
-func (es *Entities[S, E]) DoOnce(ctx context.Context, key, requestID string, decide func(S) ([]E, error)) (events []E, repeated bool, err error) {
+// requestID must not be empty, and needs to be unique only within the key. It is used as an
+// [evtlog.Precondition.IdempotencyKey], and is remembered for StreamConfig.IdempotencyWindow (five
+// minutes by default). If the original call's events have since been erased, DoOnce returns
+// [evtlog.ErrNotArchived].
+func (es *Entities[S, E]) DoOnce(ctx context.Context, key, requestID string, decide func(S) ([]E, error)) (events []E, duplicate bool, err error) {
 	if decide == nil {
 		return nil, false, es.failure(key, errNoDecide)
 	}
@@ -98,12 +109,14 @@ func (es *Entities[S, E]) DoOnce(ctx context.Context, key, requestID string, dec
 		return nil, false, es.failure(key, errNoRequestID)
 	}
 	r := es.call(ctx, key, &call[S, E]{decide: decide, requestID: requestID})
-	return r.events, r.repeated, r.err
+	return r.events, r.duplicate, r.err
 }
 
-// State returns a copy of the newest state of a key, and the id of its last record, after which Follow
-// continues. A key without records has the zero S and the zero ID. Errors are those of [Entities.Do], and
-// never uncertain.
+// State returns a copy of the key's current state, and the ID of the key's last record. Pass the ID
+// to Follow to receive subsequent events. For a key without records, State returns the zero S and
+// the zero ID.
+//
+// State returns the same errors as [Entities.Do], except for [*evtlog.UncertainError].
 func (es *Entities[S, E]) State(ctx context.Context, key string) (S, evtlog.ID, error) {
 	r := es.call(ctx, key, &call[S, E]{})
 	if r.err != nil {
@@ -137,11 +150,11 @@ func (es *Entities[S, E]) call(ctx context.Context, key string, c *call[S, E]) r
 	case <-c.done:
 		return c.result
 	case <-ctx.Done():
-		return es.leave(q, c, context.Cause(ctx))
+		return es.abandon(q, c, context.Cause(ctx))
 	}
 }
 
-// notify sends the message that a new call needs, if it needs one.
+// notify wakes the key's actor or asks the router to spawn it. A busy actor needs no message.
 func (es *Entities[S, E]) notify(q *queue[S, E], next notification) {
 	switch {
 	case next.spawn:
@@ -151,10 +164,11 @@ func (es *Entities[S, E]) notify(q *queue[S, E], next notification) {
 	}
 }
 
-// leave returns the result of a call whose context has ended.
-func (es *Entities[S, E]) leave(q *queue[S, E], c *call[S, E], cause error) result[S, E] {
-	writing, interrupted := es.queues.leave(q, c, cause)
-	if writing && interrupted { // the append returns at once, and may know that it has written nothing
+// abandon withdraws a call whose context has ended, and returns its result. The result is uncertain
+// if the call's events are part of an append that continues for other callers.
+func (es *Entities[S, E]) abandon(q *queue[S, E], c *call[S, E], cause error) result[S, E] {
+	writing, interrupted := es.queues.abandon(q, c, cause)
+	if writing && interrupted { // the cancelled append returns promptly, and may prove that nothing was written
 		<-c.done
 	}
 	select {
@@ -172,57 +186,63 @@ func checkKey(key string) error {
 	return evtlog.CheckFields([]evtlog.Field{evtlog.F(evtlog.KeyField, key)})
 }
 
-// failure returns the error of a call that has written nothing.
+// failure wraps cause for a call that has definitely written nothing.
 func (es *Entities[S, E]) failure(key string, cause error) error {
-	if uncertain, ok := errors.AsType[*evtlog.UncertainError](cause); ok { // of another call's events
+	if uncertain, ok := errors.AsType[*evtlog.UncertainError](cause); ok { // the uncertainty concerns another call's events
 		cause = uncertain.Err
 	}
 	return fmt.Errorf("entity: the call for the key %q of %s has written nothing: %w", key, es.log.Name(), cause)
 }
 
 const (
-	defaultIdle      = 10 * time.Minute
-	defaultMaxActive = 10_000
+	defaultIdleTimeout = 10 * time.Minute
+	defaultMaxActive   = 10_000
 )
 
-// Config describes entities with the state S and the events E. The zero value of each field but
-// Apply is its default.
+// Config configures entities with the state type S and the event type E. Apply is always required.
+// Types and Clone are required for some types, and the other fields are optional.
 type Config[S, E any] struct {
-	// Apply changes a state by one event. A key begins with the zero S. Apply must use nothing but its
-	// arguments, because each rebuild calls it again: put times and random numbers into the events.
+	// Apply updates the state with one event, starting from the zero S. Apply must be
+	// deterministic, because it is called again whenever the state is rebuilt. Store timestamps and
+	// random values in the events instead of generating them in Apply.
 	Apply func(*S, E)
-	// Types names the types of the events. It is required if E is an interface. Without it, each
-	// event is an E, and its record has no type. A record that [evtlog.Typed] would reject fails its key.
+	// Types registers the event types, and is required if E is an interface. If Types is nil,
+	// events are stored without a type name and are decoded as E. In that case, calls fail for any
+	// key that contains a record that [evtlog.Typed] would reject.
 	Types evtlog.Types[E]
-	// Clone returns a copy that shares nothing with its argument. It is required if S has a map, a
-	// slice, a pointer or an interface.
+	// Clone returns a deep copy of a state. It is required if S contains a map, a slice, a pointer
+	// or an interface.
 	Clone func(S) S
-	// Snapshot turns snapshots on, and is the version of Apply, such as "1". Change it whenever the same
-	// events would give another state. A change of the type S needs no new version.
+	// Snapshot enables snapshots if it is not empty. Its value is a version label for Apply, such
+	// as "1", and snapshots with a different label are ignored. Change the label whenever Apply
+	// would build a different state from the same events. Changes to the type S are detected
+	// automatically.
 	//
-	// A snapshot is the JSON of a state, of at most 1 MiB. It is stored after every 1,000 events of
-	// a key, so that a rebuild reads only the later ones. A data directory with the in-process Redis stores
-	// snapshots on disk; otherwise they are stored in Redis. All fields of S must be exported.
+	// A snapshot is saved after every 1,000 events of a key, so that a rebuild replays only later
+	// events. It contains the state as JSON, so all fields of S must be exported, and it is limited
+	// to 1 MiB. A data directory with the in-process Redis stores snapshots on disk; otherwise they
+	// are stored in Redis.
 	Snapshot string
 	// Idle is how long an unused entity stays in memory. The default is 10 minutes.
 	Idle time.Duration
-	// MaxActive is how many entities are in memory at most. A further key takes the place of the longest
-	// unused one. If all have calls, its call fails with [evtlog.ErrOverloaded]. The default is 10,000.
-	// evtlog does not measure states, so choose a lower value if they are large.
+	// MaxActive is the maximum number of entities in memory. At the limit, a call for another key
+	// evicts the least recently used entity, or fails with [evtlog.ErrOverloaded] if every entity
+	// is busy. The default is 10,000. evtlog does not measure the size of states, so choose a lower
+	// value if yours are large.
 	MaxActive int
 }
 
-// check returns a [*evtlog.ConfigError] or nil. state is the shape of S.
+// check returns a [*evtlog.ConfigError] if c is invalid. state describes the type S.
 func (c Config[S, E]) check(state shape) error {
 	switch {
 	case c.Apply == nil:
 		return &evtlog.ConfigError{Field: "Apply", Reason: "it is nil", Hint: "give the function that changes a state by an event"}
 	case c.Types == nil && reflect.TypeFor[E]().Kind() == reflect.Interface:
 		return &evtlog.ConfigError{Field: "Types", Reason: "it is nil, and the events are an interface", Hint: "name each type of event"}
-	case c.Clone == nil && state.shared != "":
-		return &evtlog.ConfigError{Field: "Clone", Reason: "it is nil, and copies of the state would share " + state.shared, Hint: "give a function that copies that too"}
-	case c.Snapshot != "" && state.lost != "":
-		return &evtlog.ConfigError{Field: "Snapshot", Value: c.Snapshot, Reason: "JSON would lose " + state.lost, Hint: "use exported fields of concrete types, or add MarshalJSON and UnmarshalJSON"}
+	case c.Clone == nil && state.sharedField != "":
+		return &evtlog.ConfigError{Field: "Clone", Reason: "it is nil, and copies of the state would share " + state.sharedField, Hint: "give a function that copies that too"}
+	case c.Snapshot != "" && state.lostField != "":
+		return &evtlog.ConfigError{Field: "Snapshot", Value: c.Snapshot, Reason: "JSON would lose " + state.lostField, Hint: "use exported fields of concrete types, or add MarshalJSON and UnmarshalJSON"}
 	case c.Idle < 0:
 		return &evtlog.ConfigError{Field: "Idle", Value: c.Idle.String(), Reason: "it must not be negative"}
 	case c.MaxActive < 0:
@@ -234,7 +254,7 @@ func (c Config[S, E]) check(state shape) error {
 }
 
 func (c Config[S, E]) withDefaults() Config[S, E] {
-	c.Idle = cmp.Or(c.Idle, defaultIdle)
+	c.Idle = cmp.Or(c.Idle, defaultIdleTimeout)
 	c.MaxActive = cmp.Or(c.MaxActive, defaultMaxActive)
 	if c.Clone == nil {
 		c.Clone = func(state S) S { return state }

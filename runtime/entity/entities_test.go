@@ -55,7 +55,7 @@ func TestDoWritesNumberedRecords(t *testing.T) {
 	}
 }
 
-func TestABadCallFailsAlone(t *testing.T) {
+func TestFailedCallDoesNotAffectOtherCalls(t *testing.T) {
 	t.Parallel()
 	p := oneProcess(t, config{})
 	_, release := p.hold(t.Context(), "ada", deposit(1))
@@ -85,16 +85,16 @@ func TestABadCallFailsAlone(t *testing.T) {
 	}
 	before := p.applied.Load()
 	p.wantBalance("ada", 7)
-	if rebuilt := p.applied.Load() - before; rebuilt != 7 || p.logged("ada") != (account{7, 7}) {
-		t.Errorf("the restart has applied %d events, and the log gives %v", rebuilt, p.logged("ada"))
+	if rebuilt := p.applied.Load() - before; rebuilt != 7 || p.stateFromLog("ada") != (account{7, 7}) {
+		t.Errorf("the restart has applied %d events, and the log gives %v", rebuilt, p.stateFromLog("ada"))
 	}
 	if line := p.health(); len(line) != 1 || line[0].State != notice.Ready {
 		t.Errorf("health has %+v", line)
 	}
 }
 
-// A test calls Goexit through t.Fatal.
-func TestGoexitInDecideEndsTheCallAndLeavesTheKeyInUse(t *testing.T) {
+// Application tests can trigger Goexit by calling t.Fatal in a command.
+func TestKeyRemainsUsableAfterGoexitInCommand(t *testing.T) {
 	t.Parallel()
 	p := oneProcess(t, config{})
 	p.do("ada", deposit(1))
@@ -126,13 +126,13 @@ func TestWaitingCallsShareAppends(t *testing.T) {
 	for _, result := range results {
 		check(t, wait.Receive(t, "a call", result))
 	}
-	if flushes := p.stream.Admin().Stats().Flushes - before; flushes > 10 || p.logged("ada").Balance != 1001 {
-		t.Errorf("%d flushes have written %v", flushes, p.logged("ada"))
+	if flushes := p.stream.Admin().Stats().Flushes - before; flushes > 10 || p.stateFromLog("ada").Balance != 1001 {
+		t.Errorf("%d flushes have written %v", flushes, p.stateFromLog("ada"))
 	}
 	p.waitForDepth(0)
 }
 
-func TestMaxActiveEvictsTheLongestUnused(t *testing.T) {
+func TestMaxActiveEvictsLeastRecentlyUsed(t *testing.T) {
 	t.Parallel()
 	p := oneProcess(t, config{MaxActive: 2})
 	for _, key := range []string{"a", "b", "a", "c"} {
@@ -151,7 +151,7 @@ func TestMaxActiveEvictsTheLongestUnused(t *testing.T) {
 	}
 }
 
-func TestAnIdleEntityLeavesMemory(t *testing.T) {
+func TestIdleEntityIsEvicted(t *testing.T) {
 	t.Parallel()
 	p := oneProcess(t, config{Idle: time.Nanosecond})
 	p.do("ada", deposit(1))
@@ -161,7 +161,7 @@ func TestAnIdleEntityLeavesMemory(t *testing.T) {
 	})
 }
 
-func TestTwoProcessesKeepTheInvariant(t *testing.T) {
+func TestTwoProcessesNeverOverdrawAnAccount(t *testing.T) {
 	t.Parallel()
 	_, a, b := twoProcesses(t, runtime.StreamConfig{}, config{Idle: time.Nanosecond, MaxActive: 3})
 	var balances [3]atomic.Int64
@@ -192,25 +192,25 @@ func TestTwoProcessesKeepTheInvariant(t *testing.T) {
 		key, want := fmt.Sprint(i), int(balances[i].Load())
 		a.wantBalance(key, want)
 		b.wantBalance(key, want)
-		if got := a.logged(key); got.Balance != want {
+		if got := a.stateFromLog(key); got.Balance != want {
 			t.Errorf("the log gives %v, want %d", got, want)
 		}
 	}
 }
 
-func TestAStaleStateDecidesNothing(t *testing.T) {
+func TestResultsAreNeverBasedOnStaleState(t *testing.T) {
 	t.Parallel()
 	_, a, b := twoProcesses(t, runtime.StreamConfig{}, config{})
 	a.wantBalance("ada", 0)
 	b.do("ada", deposit(5))
-	a.do("ada", withdraw(5)) // a refusal
-	b.wantBalance("ada", 0)  // a read
+	a.do("ada", withdraw(5)) // the stale state would reject this command
+	b.wantBalance("ada", 0)  // the stale state would return 5
 	b.do("ada", deposit(1))
-	a.wantFirst("ada", "r", withdraw(1))
-	_, err := b.Do(t.Context(), "ada", withdraw(1)) // events
+	a.wantWritten("ada", "r", withdraw(1))
+	_, err := b.Do(t.Context(), "ada", withdraw(1)) // the stale state would accept this command
 	wantError(t, err, errNoFunds)
 	b.do("ada", deposit(2))
-	a.do("ada", func(a account) ([]event, error) { return []event{deposited{4 / a.Balance}}, nil }) // a panic
+	a.do("ada", func(a account) ([]event, error) { return []event{deposited{4 / a.Balance}}, nil }) // the stale state would cause a panic
 	b.wantBalance("ada", 4)
 }
 
@@ -242,7 +242,7 @@ func TestDecideAndCallersGetCopies(t *testing.T) {
 	}
 }
 
-func TestApplyGetsTheEventAsARebuildWill(t *testing.T) {
+func TestApplyReceivesEventAfterJSONRoundTrip(t *testing.T) {
 	t.Parallel()
 	type partly struct{ Stored, dropped int }
 	rt := evtlogtest.Start(t, runtime.Config{})
@@ -257,7 +257,7 @@ func TestApplyGetsTheEventAsARebuildWill(t *testing.T) {
 	}
 }
 
-func TestACallerThatLeavesBeforeTheAppendWritesNothing(t *testing.T) {
+func TestCallCancelledBeforeAppendWritesNothing(t *testing.T) {
 	t.Parallel()
 	p := oneProcess(t, config{})
 	ctx, leave := context.WithCancel(t.Context())
@@ -344,7 +344,7 @@ func TestCallsOutliveARestartOfTheRouter(t *testing.T) {
 	p.wantBalance("idle", 1)
 }
 
-func TestProgramsAndHandlersCanCallUntilTheyStop(t *testing.T) {
+func TestTasksAndHandlersCanCallDuringShutdown(t *testing.T) {
 	t.Parallel()
 	_, p, other := twoProcesses(t, runtime.StreamConfig{}, config{})
 	p.do("ada", deposit(1))

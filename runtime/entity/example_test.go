@@ -33,7 +33,7 @@ func (t *Table) apply(e Event) {
 	}
 }
 
-// join returns a command.
+// join returns a command that seats the player, unless the table is full.
 func join(player string) func(Table) ([]Event, error) {
 	return func(t Table) ([]Event, error) {
 		if t.Players == 2 {
@@ -84,7 +84,8 @@ func Example() {
 	// 2 <nil>
 }
 
-// Bob's client has missed the reply, and sends its request again. The table is full by then.
+// Bob's client misses the reply and retries its request. Although the table is full by then, the
+// retry succeeds as a duplicate.
 func ExampleEntities_DoOnce() {
 	ctx := context.Background()
 	stream, stop := openTables(ctx)

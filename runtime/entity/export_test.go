@@ -2,5 +2,5 @@ package entity
 
 import "errors"
 
-// RestartRouter makes the router fail.
+// RestartRouter restarts the router as if it had failed.
 func (es *Entities[S, E]) RestartRouter() { es.router.Restart(errors.New("a test")) }

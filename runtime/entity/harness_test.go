@@ -96,7 +96,7 @@ func wantError(t testing.TB, err, want error) {
 
 func isUncertain(err error) bool { return errors.As(err, new(*evtlog.UncertainError)) }
 
-// process is one runtime with the entities of the accounts.
+// process simulates one application process, with its own runtime and account entities.
 type process struct {
 	*entity.Entities[account, event]
 	t      *testing.T
@@ -172,24 +172,25 @@ func (p *process) stateError(key string) error {
 	return err
 }
 
-func (p *process) wantRepeated(key, requestID string, d decide) {
+func (p *process) wantDuplicate(key, requestID string, d decide) {
 	p.t.Helper()
-	events, repeated, err := p.DoOnce(wait.Context(p.t), key, requestID, d)
-	if events != nil || !repeated || err != nil {
-		p.t.Fatalf("the repeat of %s gives %v, %t, %v", requestID, events, repeated, err)
+	events, duplicate, err := p.DoOnce(wait.Context(p.t), key, requestID, d)
+	if events != nil || !duplicate || err != nil {
+		p.t.Fatalf("the retry of %s gives %v, %t, %v", requestID, events, duplicate, err)
 	}
 }
 
-func (p *process) wantFirst(key, requestID string, d decide) {
+func (p *process) wantWritten(key, requestID string, d decide) {
 	p.t.Helper()
-	events, repeated, err := p.DoOnce(wait.Context(p.t), key, requestID, d)
-	if len(events) == 0 || repeated || err != nil {
-		p.t.Fatalf("the request %s gives %v, %t, %v", requestID, events, repeated, err)
+	events, duplicate, err := p.DoOnce(wait.Context(p.t), key, requestID, d)
+	if len(events) == 0 || duplicate || err != nil {
+		p.t.Fatalf("the request %s gives %v, %t, %v", requestID, events, duplicate, err)
 	}
 }
 
-// logged returns the state that the records of a key give. It checks their numbers, and that the balance is never negative.
-func (p *process) logged(key string) (a account) {
+// stateFromLog rebuilds a key's state directly from its records. It checks their sequence numbers,
+// and that the balance is never negative.
+func (p *process) stateFromLog(key string) (a account) {
 	p.t.Helper()
 	for r, err := range p.stream.Key(key).Read(wait.Context(p.t), evtlog.Window{}) {
 		check(p.t, err)
@@ -203,7 +204,7 @@ func (p *process) logged(key string) (a account) {
 	return a
 }
 
-// health returns the line of the entities.
+// health returns the entities' entries in the runtime's health report.
 func (p *process) health() (lines []runtime.Component) {
 	for _, c := range p.rt.Health().Components {
 		if c.Path == "stream/"+streamName+"/entities" {
@@ -240,7 +241,7 @@ func barrier(t *testing.T) (block func(), reached <-chan struct{}, release func(
 	}, entered, release
 }
 
-// hold keeps the entity of a key in a call of d, until release is called.
+// hold starts a call of d that blocks the key's entity until release is called.
 func (p *process) hold(ctx context.Context, key string, d decide) (result <-chan error, release func()) {
 	p.t.Helper()
 	block, reached, release := barrier(p.t)

@@ -11,62 +11,69 @@ import (
 	"github.com/evtlog/evtlog/runtime/internal/entitylog"
 )
 
-// seqField numbers the records of a key from 1, so that a rebuild notices missing ones.
+// seqField is the record field that numbers a key's events from 1, so that a replay can detect
+// missing events.
 const seqField = "seq"
 
-// errLastIsGone means that the log lacks the last record of a state.
-var errLastIsGone = errors.New("the last record of the state has left the log")
+// errLastRecordMissing means that the last record applied to a state is no longer in the log.
+var errLastRecordMissing = errors.New("the last record of the state has left the log")
 
-// version is the state of a key after count events, from the record first to the record last.
+// version is a key's state after count events. first and last are the IDs of the oldest and the
+// newest of those events.
 type version[S any] struct {
 	state       S
 	count       int64
 	first, last evtlog.ID
 }
 
-// history keeps the state of one key true to the log. The state has only events that were in the log.
-// It is void once its first or its last record has left it.
+// history keeps an entity's in-memory state consistent with the log. Only events that were stored
+// in the log are applied. Records can later disappear through expiry, erasure or data loss in
+// Redis, so history discards and rebuilds the state when it finds that the first or the last record
+// is missing.
 type history[S, E any] struct {
 	*Entities[S, E]
 	key string
 	version[S]
 
-	// complete is true once a read has reached the end of the log, until one fails.
-	complete bool
-	// checked is the newest Removals that the first record is known to have survived.
-	checked entitylog.Removals
-	// committed is a record that is known to be as durable as an append.
-	committed evtlog.ID
-	// snapshotAt is count at the last snapshot.
+	// caughtUp is true if the latest replay reached the end of the log.
+	caughtUp bool
+	// checkedRemovals is the stream's expiry and erasure progress when the first record was last
+	// known to exist.
+	checkedRemovals entitylog.Removals
+	// durableID is the ID of a record that is known to meet the stream's durability setting.
+	durableID evtlog.ID
+	// snapshotAt is the value of count at the last snapshot.
 	snapshotAt int64
 }
 
-// prepare gives a turn a state that was true at some time, and has no removed events. fresh is true if
-// it has read the log to its end.
+// prepare loads the state if necessary, and rebuilds it if it contains events that have expired or
+// been erased. The state may still lack recent events from other processes, unless fresh is true,
+// which means that prepare has just read to the end of the log.
 func (h *history[S, E]) prepare(ctx context.Context) (fresh bool, err error) {
 	removals, err := h.log.Removals(ctx)
 	if err != nil {
 		return false, err
 	}
-	if !h.complete && h.count == 0 {
-		h.checked = entitylog.Removals{Erasures: removals.Erasures} // an earlier erasure has removed the snapshot
+	if !h.caughtUp && h.count == 0 {
+		h.checkedRemovals = entitylog.Removals{Erasures: removals.Erasures} // earlier erasures have already deleted the snapshots that they affect
 		if err := h.loadSnapshot(ctx); err != nil {
 			return false, err
 		}
 	}
-	if mayBeRemoved(h.first, h.checked, removals) {
+	if mayBeRemoved(h.first, h.checkedRemovals, removals) {
 		if err := h.checkFirst(ctx); err != nil {
 			return false, err
 		}
 	}
-	h.checked = removals
-	if h.complete {
+	h.checkedRemovals = removals
+	if h.caughtUp {
 		return false, nil
 	}
 	return true, h.catchUp(ctx)
 }
 
-// mayBeRemoved reports whether a record that has survived the removals before may have left the log by now.
+// mayBeRemoved reports whether the record id may have been erased, expired or trimmed between the
+// two observations before and now.
 func mayBeRemoved(id evtlog.ID, before, now entitylog.Removals) bool {
 	if id.IsZero() || before == now {
 		return false
@@ -74,53 +81,54 @@ func mayBeRemoved(id evtlog.ID, before, now entitylog.Removals) bool {
 	return before.Erasures != now.Erasures || !now.Through.Less(id)
 }
 
-// checkFirst drops the state if the log lacks its first record.
+// checkFirst discards the state if its first record is no longer in the log.
 func (h *history[S, E]) checkFirst(ctx context.Context) error {
 	for _, err := range h.log.Read(ctx, h.key, evtlog.Window{After: h.first.Prev(), To: h.first}) {
 		if tier.AsGap(err) == nil {
 			return err
 		}
 	}
-	h.drop()
+	h.discardState()
 	return nil
 }
 
-func (h *history[S, E]) drop() {
+func (h *history[S, E]) discardState() {
 	h.version = version[S]{}
-	h.complete = false
+	h.caughtUp = false
 	h.snapshotAt = 0
 }
 
-// catchUp applies the records after the last one. It reads that one again, too. If it is gone, because it was
-// erased or Redis has lost it, the state is rebuilt. After an error, the next call continues.
+// catchUp applies the records that follow h.last. It also rereads h.last, and rebuilds the state
+// from the beginning if that record was erased or lost. After an error, the next call resumes where
+// this one stopped.
 func (h *history[S, E]) catchUp(ctx context.Context) error {
 	err := h.replay(ctx)
-	if errors.Is(err, errLastIsGone) {
-		h.drop()
+	if errors.Is(err, errLastRecordMissing) {
+		h.discardState()
 		err = h.replay(ctx)
 	}
-	h.complete = err == nil
+	h.caughtUp = err == nil
 	return err
 }
 
 func (h *history[S, E]) replay(ctx context.Context) error {
-	r := replay[S, E]{cfg: &h.cfg, version: &h.version, lastSeen: h.last.IsZero()}
+	r := replay[S, E]{cfg: &h.cfg, version: &h.version, foundLast: h.last.IsZero()}
 	after := h.last.Prev()
 	if h.last.IsZero() {
-		after = after.Next() // a read from the zero ID would not report a missing beginning
+		after = after.Next() // a read from the zero ID would not report a gap at the start of the stream
 	}
 	err := h.readAfter(ctx, after, &r)
 	for gap := tier.AsGap(err); gap != nil; gap = tier.AsGap(err) {
-		r.gap = gap // the numbers show whether it had records of this key
+		r.gap = gap // later sequence numbers reveal whether the gap contained records of this key
 		err = h.readAfter(ctx, gap.To, &r)
 	}
-	if !r.unproven.IsZero() {
-		h.drop()
+	if !r.unverifiedID.IsZero() {
+		h.discardState()
 	}
 	if err != nil {
 		return err
 	}
-	return r.end()
+	return r.checkComplete()
 }
 
 func (h *history[S, E]) readAfter(ctx context.Context, after evtlog.ID, r *replay[S, E]) error {
@@ -135,47 +143,52 @@ func (h *history[S, E]) readAfter(ctx context.Context, after evtlog.ID, r *repla
 	return nil
 }
 
-// advance takes the state after an append of n records, from first to last.
+// advance adopts the state that results from appending n records, whose IDs range from first to
+// last.
 func (h *history[S, E]) advance(state S, n int, first, last evtlog.ID) {
 	if h.count == 0 {
 		h.first = first
 	}
 	h.state = state
-	h.last, h.committed = last, last
+	h.last, h.durableID = last, last
 	h.count += int64(n)
 }
 
-// waitCommitted returns once the state is as durable as an append. It may have records of another
-// process, or of an uncertain append.
+// waitCommitted waits until the state's last record meets the stream's durability setting. The
+// record may not do so yet if it came from another process, or from an append with an uncertain
+// outcome.
 func (h *history[S, E]) waitCommitted(ctx context.Context) error {
-	if h.last.IsZero() || h.last == h.committed {
+	if h.last.IsZero() || h.last == h.durableID {
 		return nil
 	}
 	if err := h.log.WaitCommitted(ctx, h.last); err != nil {
 		return err
 	}
-	h.committed = h.last
+	h.durableID = h.last
 	return nil
 }
 
-// replay applies the records of one read to a version, and checks that none is missing. It does no I/O.
+// replay applies a sequence of records to a version, and verifies that none is missing. It performs
+// no I/O.
 type replay[S, E any] struct {
 	cfg *Config[S, E]
 	*version[S]
-	// lastSeen is true once the read has returned the version's last record.
-	lastSeen bool
-	// gap is a gap of the stream that no numbered record has followed yet. unproven is a record
-	// without a number after it.
-	gap      *evtlog.GapError
-	unproven evtlog.ID
+	// foundLast is true once the read has returned the version's last record, which must come
+	// first.
+	foundLast bool
+	// gap is a range of removed records that may have included this key. It is cleared when a later
+	// sequence number proves that the key lost nothing.
+	gap *evtlog.GapError
+	// unverifiedID is the ID of a record after gap that has no sequence number, or zero.
+	unverifiedID evtlog.ID
 }
 
 func (r *replay[S, E]) add(record evtlog.Record) error {
-	if !r.lastSeen {
-		r.lastSeen = record.ID == r.last
-		return r.end()
+	if !r.foundLast {
+		r.foundLast = record.ID == r.last
+		return r.checkComplete()
 	}
-	if err := r.checkNumber(record); err != nil {
+	if err := r.checkSequence(record); err != nil {
 		return err
 	}
 	event, err := r.cfg.unmarshal(record)
@@ -191,32 +204,34 @@ func (r *replay[S, E]) add(record evtlog.Record) error {
 	return nil
 }
 
-func (r *replay[S, E]) checkNumber(record evtlog.Record) error {
+func (r *replay[S, E]) checkSequence(record evtlog.Record) error {
 	text, numbered := record.Get(seqField)
 	if !numbered {
 		if r.gap != nil {
-			r.unproven = record.ID
+			r.unverifiedID = record.ID
 		}
 		return nil
 	}
 	seq, err := strconv.ParseInt(text, 10, 64)
+	isNew := err == nil && seq > r.count
 	switch {
-	case err != nil || seq <= r.count:
+	case !isNew:
 		return fmt.Errorf("%w: record %s has the %s %.40q, but is event %d of its key; its writer did not see an earlier one, so use another key, or erase this one if the stream has a bucket", evtlog.ErrConflict, record.ID, seqField, text, r.count+1)
 	case seq > r.count+1:
 		return fmt.Errorf("%w: record %s is event %d of its key, but the log has only %d before it; the others have expired, or were trimmed or erased, so use another key, or erase this one if the stream has a bucket", evtlog.ErrGap, record.ID, seq, r.count)
 	}
-	r.gap, r.unproven = nil, evtlog.ID{}
+	r.gap, r.unverifiedID = nil, evtlog.ID{}
 	return nil
 }
 
-// end returns an error if the records so far do not give a true state.
-func (r *replay[S, E]) end() error {
-	if !r.lastSeen {
-		return errLastIsGone
+// checkComplete returns an error unless the records applied so far are known to be the key's
+// unbroken history.
+func (r *replay[S, E]) checkComplete() error {
+	if !r.foundLast {
+		return errLastRecordMissing
 	}
-	if !r.unproven.IsZero() {
-		return fmt.Errorf("%w: record %s has no field %q, so the key may have had records among those up to %s, which have left the log; use another key, or erase this one if the stream has a bucket", evtlog.ErrGap, r.unproven, seqField, r.gap.To)
+	if !r.unverifiedID.IsZero() {
+		return fmt.Errorf("%w: record %s has no field %q, so the key may have had records among those up to %s, which have left the log; use another key, or erase this one if the stream has a bucket", evtlog.ErrGap, r.unverifiedID, seqField, r.gap.To)
 	}
 	return nil
 }

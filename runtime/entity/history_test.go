@@ -28,10 +28,10 @@ func onTestClock(t *testing.T, stream runtime.StreamConfig, cfg config) *process
 	return startEntities(t, rt, evtlogtest.Open(t, rt, stream), cfg)
 }
 
-// evict makes the one entity of a process with MaxActive 1 leave its memory.
+// evict removes the active entity from memory by using another key. It requires a MaxActive of 1.
 func (p *process) evict() { p.wantBalance("unused", 0) }
 
-// appendPlain appends a deposit without a number, as another program would.
+// appendPlain appends a deposit without a sequence number, as a writer other than an entity would.
 func (p *process) appendPlain(key string) evtlog.ID {
 	p.t.Helper()
 	fields, err := eventTypes.Marshal(deposited{1})
@@ -41,7 +41,7 @@ func (p *process) appendPlain(key string) evtlog.ID {
 	return id
 }
 
-func TestAKeyWithoutItsBeginningIsAnError(t *testing.T) {
+func TestKeyWithMissingFirstRecordsReturnsErrGap(t *testing.T) {
 	t.Parallel()
 	streams := map[string]func() runtime.StreamConfig{
 		"expired": func() runtime.StreamConfig {
@@ -91,7 +91,7 @@ func TestAKeyWithoutItsBeginningIsAnError(t *testing.T) {
 	}
 }
 
-func TestRecordsOfOtherWriters(t *testing.T) {
+func TestOtherWritersRecordsAreAppliedIfValid(t *testing.T) {
 	t.Parallel()
 	p := oneProcess(t, config{})
 	p.appendPlain("ada")
@@ -152,17 +152,17 @@ func TestAnErasedKeyIsNewInEveryProcess(t *testing.T) {
 	b.do("bob", deposit(1))
 	a.erase("ada")
 	a.wantBalance("ada", 0)
-	a.do("ada", deposit(1)) // it has the number of b's last event
+	a.do("ada", deposit(1)) // this event reuses the sequence number of b's last event
 	_, err := b.Do(t.Context(), "ada", withdraw(5))
 	wantError(t, err, errNoFunds)
 	b.wantBalance("ada", 1)
 	a.wantBalance("bob", 1)
-	if got := a.logged("ada"); got != (account{1, 1}) {
+	if got := a.stateFromLog("ada"); got != (account{1, 1}) {
 		t.Error(got)
 	}
 }
 
-func TestALossOfRedisSetsTheStateBackToTheLog(t *testing.T) {
+func TestStateIsRebuiltAfterRedisDataLoss(t *testing.T) {
 	t.Parallel()
 	srv, a, b := twoProcesses(t, runtime.StreamConfig{}, config{})
 	a.do("ada", deposit(5))
@@ -194,12 +194,13 @@ func (a *heldArchive) hold(t *testing.T) (held <-chan struct{}, release func()) 
 	return held, release
 }
 
-// The first event is in neither Redis nor the archive for a moment. A second event number 1 would block the key for good.
-func TestALossOfRedisWhileAnEventIsBeingArchived(t *testing.T) {
+// For a moment, the key's first event is in neither Redis nor the archive. Writing another event
+// with sequence number 1 would make the key permanently unusable.
+func TestRedisDataLossDuringArchivingDoesNotForkHistory(t *testing.T) {
 	t.Parallel()
 	srv, store := redistest.Start(t), &heldArchive{Archive: evtlogtest.NewArchive()}
 	p := startProcess(t, srv.URL(), runtime.StreamConfig{Archive: store, Durability: runtime.Batch(1)}, config{})
-	p.wantFirst("bob", "r1", deposit(1))
+	p.wantWritten("bob", "r1", deposit(1))
 	check(t, p.stream.ArchiveAndTrim(wait.Context(t)))
 	held, release := store.hold(t)
 	p.do("ada", deposit(1))
@@ -211,14 +212,14 @@ func TestALossOfRedisWhileAnEventIsBeingArchived(t *testing.T) {
 	release()
 	check(t, p.stream.ArchiveAndTrim(wait.Context(t)))
 	p.do("ada", deposit(1))
-	p.wantBalance("ada", p.logged("ada").Balance)
+	p.wantBalance("ada", p.stateFromLog("ada").Balance)
 }
 
-func TestWithCommitNoResultRestsOnRecordsThatOnlyRedisHas(t *testing.T) {
+func TestCommitResultsNeverDependOnUnarchivedRecords(t *testing.T) {
 	t.Parallel()
 	store := &heldArchive{Archive: evtlogtest.NewArchive()}
 	_, a, b := twoProcesses(t, runtime.StreamConfig{Archive: store, Durability: runtime.Commit}, config{})
-	a.wantFirst("ada", "r1", deposit(1))
+	a.wantWritten("ada", "r1", deposit(1))
 	held, release := store.hold(t)
 	ctx, leave := context.WithCancel(t.Context())
 	go func() {
@@ -232,7 +233,7 @@ func TestWithCommitNoResultRestsOnRecordsThatOnlyRedisHas(t *testing.T) {
 		for name, call := range map[string]func(context.Context) error{
 			"State":     func(ctx context.Context) error { _, _, err := p.State(ctx, "ada"); return err },
 			"a refusal": func(ctx context.Context) error { _, err := p.Do(ctx, "ada", withdraw(1)); return err },
-			"a repeat":  func(ctx context.Context) error { _, _, err := p.DoOnce(ctx, "ada", "r2", withdraw(1)); return err },
+			"a retry":   func(ctx context.Context) error { _, _, err := p.DoOnce(ctx, "ada", "r2", withdraw(1)); return err },
 		} {
 			ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 			if err := call(ctx); err == nil || errors.Is(err, errNoFunds) {
@@ -242,19 +243,19 @@ func TestWithCommitNoResultRestsOnRecordsThatOnlyRedisHas(t *testing.T) {
 		}
 	}
 	release()
-	b.wantRepeated("ada", "r2", withdraw(1))
+	b.wantDuplicate("ada", "r2", withdraw(1))
 	b.wantBalance("ada", 0)
 }
 
-func TestAnActiveKeyContinuesWhileTheArchiveIsAway(t *testing.T) {
+func TestActiveKeyWorksWhileArchiveIsUnavailable(t *testing.T) {
 	t.Parallel()
 	store := archivetest.NewMemory()
 	p := startProcess(t, redistest.Start(t).URL(), runtime.StreamConfig{Archive: store, Expire: day}, config{})
-	p.wantFirst("ada", "r1", emit(deposited{1}, deposited{1}))
+	p.wantWritten("ada", "r1", emit(deposited{1}, deposited{1}))
 	check(t, p.stream.ArchiveAndTrim(wait.Context(t)))
-	store.SetHook(func(context.Context, archivetest.Step) error { return errors.New("the archive is away") })
+	store.SetHook(func(context.Context, archivetest.Step) error { return errors.New("the archive is down") })
 	defer store.SetHook(nil)
 	p.do("ada", deposit(1))
-	p.wantFirst("ada", "r2", deposit(1))
+	p.wantWritten("ada", "r2", deposit(1))
 	p.wantBalance("ada", 4)
 }

@@ -17,7 +17,7 @@ import (
 	"github.com/evtlog/evtlog/runtime/internal/entitylog"
 )
 
-// maxWaitingCalls is how many calls may wait for one key.
+// maxWaitingCalls is the maximum number of calls that may wait for one key.
 const maxWaitingCalls = 1000
 
 // call is one call of Do, DoOnce or State.
@@ -28,74 +28,78 @@ type call[S, E any] struct {
 	done   chan struct{}
 	result result[S, E]
 
-	// Only the holder of the call uses these: the entity during a turn, and otherwise queues.
+	// The next two fields belong to the entity during a turn, and to queues at other times.
 	answered bool
-	// panicked is the panic of decide or Apply on the entity's current state.
-	panicked error
+	// panicErr is set if the command or Apply panicked on the entity's current state.
+	panicErr error
 
-	// queues.mu guards these.
+	// The remaining fields are guarded by queues.mu.
 	turn *turn[S, E] // nil while the call waits
-	// writing is true while an append has the call's events.
+	// writing is true while the call's events are being appended.
 	writing bool
-	// left is set under queues.mu once the caller has given up. No append takes the call's events after that.
-	left atomic.Bool
+	// abandoned is set when the caller stops waiting, after which no new append may include the
+	// call's events. It may be read without the lock.
+	abandoned atomic.Bool
 }
 
 type result[S, E any] struct {
-	events   []E
-	repeated bool
-	state    *S
-	last     evtlog.ID
-	err      error
+	events    []E
+	duplicate bool
+	state     *S
+	last      evtlog.ID
+	err       error
 }
 
-// answer sets the result. The caller gets it at the end of the turn, so that its next call finds the entity idle.
+// answer sets the call's result. The caller is not woken until the turn ends, so that the caller's
+// next call finds the entity idle.
 func (c *call[S, E]) answer(r result[S, E]) { c.result, c.answered = r, true }
 
-// reject ends a call with an error at once.
+// reject fails the call and wakes the caller immediately.
 func (c *call[S, E]) reject(err error) {
 	c.result.err = err
 	close(c.done)
 }
 
-// queue has the calls of one active key. queues.mu guards it.
+// queue holds the calls for one active key. It is guarded by queues.mu.
 type queue[S, E any] struct {
 	key     string
 	actor   *actor.PID // nil until the router has spawned it
 	waiting []*call[S, E]
 	turn    *turn[S, E] // nil between turns
-	// busy is true from the first call until the actor finds no further one.
+	// busy is true from the arrival of a call until the actor finds the queue empty.
 	busy      bool
-	idle      *list.Element // the place in queues.idle, unless it is busy
+	idle      *list.Element // the queue's element in queues.idle, or nil while busy
 	idleSince time.Time
 }
 
-// turn has the calls that share one append.
+// turn is a batch of calls that an entity serves together, with one atomic append.
 type turn[S, E any] struct {
 	calls []*call[S, E]
-	// ctx ends once all callers have left, or the entities stop.
+	// ctx is cancelled when every caller has stopped waiting, or when the entities shut down.
 	ctx    context.Context
 	cancel context.CancelCauseFunc
 
-	// queues.mu guards these.
-	callers int
-	writing bool
+	// The remaining fields are guarded by queues.mu.
+	callers int  // number of callers that are still waiting
+	writing bool // whether the append has started
 }
 
-// queues has the queues of all active keys. The calls wait here and not in mailboxes, which have no
-// bound. So they outlive a restart of their entity, and a call passes through one actor only.
+// queues holds the call queue of every active key. Calls wait here rather than in actor mailboxes,
+// because mailboxes are unbounded. This also lets calls survive a restart of their entity, and
+// reach the entity without passing through the router.
 type queues[S, E any] struct {
 	maxActive int
-	// calls counts the calls that have not returned. add raises it, and the caller lowers it.
+	// calls is the number of calls in progress. add increments it, and Entities.call decrements it.
 	calls atomic.Int64
 	turns sync.WaitGroup
 
 	mu     sync.Mutex
 	root   *actor.RootContext
 	byKey  map[string]*queue[S, E]
-	idle   list.List // of *queue, the longest unused first
+	idle   list.List // idle *queue values, least recently used first
 	closed bool
-	// accepted and overloaded count the results of add.
+	// accepted and overloaded count the calls that add has queued, and has rejected with
+	// ErrOverloaded.
 	accepted, overloaded int64
 }
 
@@ -111,17 +115,19 @@ func (qs *queues[S, E]) stats() entitylog.Stats {
 	return entitylog.Stats{Active: len(qs.byKey), Waiting: qs.depth(), Accepted: qs.accepted, Overloaded: qs.overloaded}
 }
 
-// notification says which actor must learn of a new call. It is the zero value if the entity is busy.
+// notification tells the caller of add which actor to wake. It is the zero value if the entity is
+// already busy and will find the call by itself.
 type notification struct {
-	// spawn asks the router for an entity, and to stop evicted unless that is nil.
+	// If spawn is true, the router must create the entity, and stop evicted if that is not nil.
 	spawn   bool
 	evicted *actor.PID
-	// actor is the idle entity, and root sends to it.
+	// actor is the idle entity to wake, and root is the context for sending the message.
 	actor *actor.PID
 	root  *actor.RootContext
 }
 
-// add queues a call.
+// add appends c to the key's queue, and creates the queue if necessary. The caller must send the
+// returned notification.
 func (qs *queues[S, E]) add(key string, c *call[S, E]) (q *queue[S, E], next notification, err error) {
 	qs.mu.Lock()
 	defer qs.mu.Unlock()
@@ -150,7 +156,8 @@ func (qs *queues[S, E]) add(key string, c *call[S, E]) (q *queue[S, E], next not
 	return q, next, nil
 }
 
-// activate adds the queue of a key. qs.mu is held.
+// activate creates the queue for a key, evicting an idle key if the limit has been reached. qs.mu
+// must be held.
 func (qs *queues[S, E]) activate(key string) (*queue[S, E], notification, error) {
 	next := notification{spawn: true}
 	if len(qs.byKey) >= qs.maxActive {
@@ -159,7 +166,7 @@ func (qs *queues[S, E]) activate(key string) (*queue[S, E], notification, error)
 		}
 		next.evicted = qs.evictOldest()
 	}
-	key = strings.Clone(key) // the key of a record shares the memory of the whole record
+	key = strings.Clone(key) // a key taken from a record would keep the whole record in memory
 	q := &queue[S, E]{key: key, busy: true}
 	qs.byKey[key] = q
 	return q, next, nil
@@ -167,7 +174,8 @@ func (qs *queues[S, E]) activate(key string) (*queue[S, E], notification, error)
 
 func (qs *queues[S, E]) oldest() *queue[S, E] { return qs.idle.Front().Value.(*queue[S, E]) }
 
-// evictOldest removes the longest unused queue, and returns its actor. qs.mu is held.
+// evictOldest removes the least recently used idle queue, and returns its actor for the router to
+// stop. qs.mu must be held.
 func (qs *queues[S, E]) evictOldest() *actor.PID {
 	q := qs.oldest()
 	qs.idle.Remove(q.idle)
@@ -175,7 +183,7 @@ func (qs *queues[S, E]) evictOldest() *actor.PID {
 	return q.actor
 }
 
-// evictUnused removes the queues that are idle since a time, and returns their actors.
+// evictUnused removes the queues that have not been used after since, and returns their actors.
 func (qs *queues[S, E]) evictUnused(since time.Time) (actors []*actor.PID) {
 	qs.mu.Lock()
 	defer qs.mu.Unlock()
@@ -185,14 +193,15 @@ func (qs *queues[S, E]) evictUnused(since time.Time) (actors []*actor.PID) {
 	return actors
 }
 
-// attach gives a queue its actor.
+// attach records pid as the actor that serves q.
 func (qs *queues[S, E]) attach(q *queue[S, E], pid *actor.PID) {
 	qs.mu.Lock()
 	defer qs.mu.Unlock()
 	q.actor = pid
 }
 
-// restart forgets all actors, which a restart of the router has stopped. It returns the queues that need a new one.
+// restart is called when the router starts or restarts, at which point no entity actor is running.
+// It removes the idle queues, and returns the busy queues, which need new actors.
 func (qs *queues[S, E]) restart(root *actor.RootContext) (busy []*queue[S, E]) {
 	qs.mu.Lock()
 	defer qs.mu.Unlock()
@@ -207,15 +216,16 @@ func (qs *queues[S, E]) restart(root *actor.RootContext) (busy []*queue[S, E]) {
 	return busy
 }
 
-// beginTurn takes the first waiting calls for the actor self, or returns nil.
+// beginTurn moves calls from the front of q into a new turn. It returns nil if there is nothing to
+// do, or if self no longer serves q.
 func (qs *queues[S, E]) beginTurn(q *queue[S, E], self *actor.PID) *turn[S, E] {
 	qs.mu.Lock()
 	defer qs.mu.Unlock()
 	if qs.closed || !q.busy || q.actor != self {
 		return nil
 	}
-	if len(q.waiting) == 0 { // the callers have left
-		qs.rest(q)
+	if len(q.waiting) == 0 { // all calls were abandoned
+		qs.markIdle(q)
 		return nil
 	}
 	n := turnLength(q.waiting)
@@ -230,7 +240,8 @@ func (qs *queues[S, E]) beginTurn(q *queue[S, E], self *actor.PID) *turn[S, E] {
 	return t
 }
 
-// turnLength returns how many of the first calls can share an append, which has only one request id.
+// turnLength returns how many of the leading calls can share an append. A call with a request ID
+// needs its own turn, because an idempotency key applies to a whole append.
 func turnLength[S, E any](calls []*call[S, E]) int {
 	first := slices.IndexFunc(calls, func(c *call[S, E]) bool { return c.requestID != "" })
 	if first < 0 {
@@ -239,8 +250,9 @@ func turnLength[S, E any](calls []*call[S, E]) int {
 	return max(first, 1)
 }
 
-// endTurn ends the answered calls, and puts the others back. more is true if the actor must begin another turn.
-// fail returns the error of a call that has written nothing.
+// endTurn wakes the callers of answered calls, and returns unanswered calls to the front of the
+// queue. It reports whether the actor must take another turn. fail builds the error for calls that
+// are rejected during shutdown.
 func (qs *queues[S, E]) endTurn(q *queue[S, E], fail func(key string, cause error) error) (more bool) {
 	qs.mu.Lock()
 	defer qs.mu.Unlock()
@@ -253,7 +265,7 @@ func (qs *queues[S, E]) endTurn(q *queue[S, E], fail func(key string, cause erro
 			close(c.done)
 		case qs.closed:
 			c.reject(fail(q.key, evtlog.ErrStopped))
-		case !c.left.Load():
+		case !c.abandoned.Load():
 			again = append(again, c)
 		}
 	}
@@ -262,23 +274,23 @@ func (qs *queues[S, E]) endTurn(q *queue[S, E], fail func(key string, cause erro
 		q.waiting = append(again, q.waiting...)
 	}
 	if len(q.waiting) == 0 {
-		qs.rest(q)
+		qs.markIdle(q)
 	}
 	return q.busy
 }
 
-// rest makes a queue idle. qs.mu is held.
-func (qs *queues[S, E]) rest(q *queue[S, E]) {
+// markIdle makes q eligible for eviction. qs.mu must be held.
+func (qs *queues[S, E]) markIdle(q *queue[S, E]) {
 	q.busy, q.waiting = false, nil
 	q.idle, q.idleSince = qs.idle.PushBack(q), time.Now()
 }
 
-// beginWrite marks the calls whose events an append takes. It returns false if one of their callers has
-// left, and so relies on nothing being written.
+// beginWrite marks the calls whose events are about to be appended. It returns false if one of them
+// has been abandoned, because that caller has been told that nothing was written.
 func (qs *queues[S, E]) beginWrite(t *turn[S, E], decisions []decision[S, E]) bool {
 	qs.mu.Lock()
 	defer qs.mu.Unlock()
-	if slices.ContainsFunc(decisions, func(d decision[S, E]) bool { return d.writes() && d.call.left.Load() }) {
+	if slices.ContainsFunc(decisions, func(d decision[S, E]) bool { return d.writes() && d.call.abandoned.Load() }) {
 		return false
 	}
 	for _, d := range decisions {
@@ -301,12 +313,13 @@ func (qs *queues[S, E]) cancelWrite(t *turn[S, E]) {
 	}
 }
 
-// leave withdraws a call. writing is true if an append has its events. interrupted is true if this was
-// the last caller of a turn, whose context has ended now.
-func (qs *queues[S, E]) leave(q *queue[S, E], c *call[S, E], cause error) (writing, interrupted bool) {
+// abandon withdraws a call whose caller has stopped waiting. writing reports whether the call's
+// events are being appended. interrupted reports whether the turn was cancelled because no other
+// caller remains.
+func (qs *queues[S, E]) abandon(q *queue[S, E], c *call[S, E], cause error) (writing, interrupted bool) {
 	qs.mu.Lock()
 	defer qs.mu.Unlock()
-	c.left.Store(true)
+	c.abandoned.Store(true)
 	if c.turn == nil {
 		q.waiting = slices.DeleteFunc(q.waiting, func(other *call[S, E]) bool { return other == c })
 		return false, false
@@ -318,8 +331,8 @@ func (qs *queues[S, E]) leave(q *queue[S, E], c *call[S, E], cause error) (writi
 	return c.writing, c.turn.callers == 0
 }
 
-// close rejects the waiting calls and all later ones, and interrupts the turns that have no append in flight.
-// fail is that of endTurn.
+// close rejects all waiting and future calls, and cancels the turns that have not started their
+// append. fail builds the error for the rejected calls.
 func (qs *queues[S, E]) close(fail func(key string, cause error) error) {
 	qs.mu.Lock()
 	defer qs.mu.Unlock()
@@ -335,7 +348,7 @@ func (qs *queues[S, E]) close(fail func(key string, cause error) error) {
 	}
 }
 
-// interrupt ends the contexts of all turns.
+// interrupt cancels every turn, including those with an append in flight.
 func (qs *queues[S, E]) interrupt() {
 	qs.mu.Lock()
 	defer qs.mu.Unlock()

@@ -10,22 +10,24 @@ import (
 	"github.com/evtlog/evtlog/internal/engine/supervise"
 )
 
-// router is the parent of the entities, and their one line in the runtime's health. It spawns them,
-// restarts them after a panic, and stops those that are idle.
+// router is the parent actor of a stream's entities, and represents them in the runtime's health
+// report. It spawns an entity for each key in use, restarts an entity after a panic, and stops idle
+// entities.
 type router[S, E any] struct {
 	*Entities[S, E]
 	self    *supervise.Self
 	props   *actor.Props
-	workers workers
+	workers workerPool
 }
 
-// activation asks for the entity of a queue. It takes the place of evicted, unless that is nil.
+// activation asks the router to spawn an entity for queue, and to stop evicted if that is not nil.
 type activation[S, E any] struct {
 	queue   *queue[S, E]
 	evicted *actor.PID
 }
 
-type passivate struct{}
+// evictIdle is the periodic message that makes the router stop idle entities.
+type evictIdle struct{}
 
 func (es *Entities[S, E]) newRouter(self *supervise.Self) actor.Actor {
 	r := &router[S, E]{Entities: es, self: self}
@@ -41,18 +43,18 @@ func (r *router[S, E]) Receive(c actor.Context) {
 			r.spawn(c, q)
 		}
 		r.self.Ready()
-		r.self.After(r.cfg.Idle, passivate{})
+		r.self.After(r.cfg.Idle, evictIdle{})
 	case activation[S, E]:
 		if m.evicted != nil {
 			c.Stop(m.evicted)
 		}
 		r.spawn(c, m.queue)
-	case passivate:
+	case evictIdle:
 		for _, pid := range r.queues.evictUnused(time.Now().Add(-r.cfg.Idle)) {
 			c.Stop(pid)
 		}
-		r.workers.dismiss()
-		r.self.After(max(r.cfg.Idle/4, time.Millisecond), passivate{})
+		r.workers.stopIdle()
+		r.self.After(max(r.cfg.Idle/4, time.Millisecond), evictIdle{})
 	case *actor.Restarting:
 		r.workers.close()
 	case *actor.Stopping:
@@ -61,9 +63,10 @@ func (r *router[S, E]) Receive(c actor.Context) {
 	}
 }
 
-// spawn starts the entity of a queue, unless it has one. Only the router sets queue.actor, so it may read it.
+// spawn starts an entity for q unless one exists. It reads q.actor without the lock, because only
+// the router writes that field.
 func (r *router[S, E]) spawn(c actor.Context, q *queue[S, E]) {
-	if q.actor != nil || r.self.Context().Err() != nil { // protoactor would never stop a child that comes during a stop
+	if q.actor != nil || r.self.Context().Err() != nil { // protoactor would never stop a child that is spawned during shutdown
 		return
 	}
 	pid := c.Spawn(r.props)
@@ -71,7 +74,8 @@ func (r *router[S, E]) spawn(c actor.Context, q *queue[S, E]) {
 	c.Send(pid, q)
 }
 
-// finishAppends rejects the waiting calls, and waits for the appends in flight, so that no call ends uncertain.
+// finishAppends rejects the waiting calls, and lets appends in flight finish so that their callers
+// learn the outcome. The appends are cancelled if the shutdown runs out of time.
 func (r *router[S, E]) finishAppends() {
 	r.queues.close(r.failure)
 	defer context.AfterFunc(r.self.WorkContext(), r.queues.interrupt)()
@@ -81,24 +85,25 @@ func (r *router[S, E]) finishAppends() {
 const (
 	// maxIdleWorkers limits the goroutines that wait for work.
 	maxIdleWorkers = 256
-	// throughput is how many messages an actor gets before it yields. It is protoactor's default.
+	// throughput is the number of messages that an actor processes before it yields. The value is
+	// protoactor's default.
 	throughput = 300
 )
 
-// workers is the dispatcher of the entities. protoactor's own starts a goroutine each time that an idle actor gets
-// a message, and the growth of its stack costs a fifth of a call. workers uses the goroutines again.
-// The zero value is ready, and it is safe for concurrent use.
-type workers struct {
+// workerPool is an actor.Dispatcher that reuses goroutines. The default dispatcher starts a
+// goroutine whenever an idle actor receives a message, and growing the new stack costs about a
+// fifth of an entity call. The zero value is ready to use, and is safe for concurrent use.
+type workerPool struct {
 	mu     sync.Mutex
 	idle   []chan func()
 	closed bool
 }
 
 // Throughput implements actor.Dispatcher.
-func (w *workers) Throughput() int { return throughput }
+func (w *workerPool) Throughput() int { return throughput }
 
 // Schedule implements actor.Dispatcher. It never blocks.
-func (w *workers) Schedule(job func()) {
+func (w *workerPool) Schedule(job func()) {
 	if jobs := w.takeIdle(); jobs != nil {
 		jobs <- job
 		return
@@ -106,9 +111,10 @@ func (w *workers) Schedule(job func()) {
 	go w.run(job)
 }
 
-// run does jobs until it is dismissed. A job empties a mailbox, which gets no other job meanwhile. So after
-// runtime.Goexit, another worker continues it.
-func (w *workers) run(job func()) {
+// run executes job, and then further jobs until the pool releases the goroutine. A job drains an
+// actor's mailbox, and protoactor does not schedule that mailbox again until the job finishes. A
+// job that is interrupted by runtime.Goexit is therefore resumed on another goroutine.
+func (w *workerPool) run(job func()) {
 	defer func() {
 		if job != nil {
 			w.Schedule(job)
@@ -127,7 +133,7 @@ func (w *workers) run(job func()) {
 }
 
 // takeIdle returns the channel of an idle worker, or nil.
-func (w *workers) takeIdle() chan func() {
+func (w *workerPool) takeIdle() chan func() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if len(w.idle) == 0 {
@@ -139,8 +145,9 @@ func (w *workers) takeIdle() chan func() {
 	return jobs
 }
 
-// addIdle returns false if the worker is to end.
-func (w *workers) addIdle(jobs chan func()) bool {
+// addIdle registers a worker as idle. It returns false if the pool is closed or full, and the
+// worker must exit.
+func (w *workerPool) addIdle(jobs chan func()) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.closed || len(w.idle) == maxIdleWorkers {
@@ -150,8 +157,8 @@ func (w *workers) addIdle(jobs chan func()) bool {
 	return true
 }
 
-// dismiss ends the idle workers.
-func (w *workers) dismiss() {
+// stopIdle makes all idle workers exit.
+func (w *workerPool) stopIdle() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, jobs := range w.idle {
@@ -160,10 +167,10 @@ func (w *workers) dismiss() {
 	w.idle = nil
 }
 
-// close ends each worker as soon as it is idle. Schedule still works.
-func (w *workers) close() {
+// close makes every worker exit as soon as it is idle. Schedule may still be called.
+func (w *workerPool) close() {
 	w.mu.Lock()
 	w.closed = true
 	w.mu.Unlock()
-	w.dismiss()
+	w.stopIdle()
 }

@@ -18,17 +18,18 @@ import (
 	"github.com/evtlog/evtlog/runtime/internal/entitylog"
 )
 
-// A snapshot is a cache: one Redis string or one file per key. Its loss costs a rebuild, and nothing else. Like the
-// state in memory, it is void once its first or its last record has left the log.
+// A snapshot caches an entity's state in a Redis string or a file, so that a rebuild need not
+// replay every event. Losing a snapshot only makes the next rebuild slower. Like the state in
+// memory, a snapshot becomes invalid when its first or last record is removed from the log.
 const (
 	snapshotEvery    = 1000 // events
-	snapshotLife     = 30 * 24 * time.Hour
+	maxSnapshotTTL   = 30 * 24 * time.Hour
 	maxSnapshotBytes = snapshotstore.MaxBytes
 )
 
 var (
-	errStateChanged = errors.New("JSON does not restore the state exactly; look for omitempty on an empty map or slice, a time that is not in UTC, or two fields with one name")
-	errStateShares  = errors.New("two pointers, slices or maps of the state lead to one part, and JSON would make two of it; keep an index or a name instead")
+	errStateChanged    = errors.New("JSON does not restore the state exactly; look for omitempty on an empty map or slice, a time that is not in UTC, or two fields with one name")
+	errStateHasAliases = errors.New("two pointers, slices or maps of the state lead to one part, and JSON would make two of it; keep an index or a name instead")
 )
 
 // snapshot is the stored form of a version. docs/formats/wire.md describes it.
@@ -40,7 +41,8 @@ type snapshot[S any] struct {
 	State   S         `json:"state"`
 }
 
-// loadSnapshot takes the key's snapshot as the state, if it has one of this version.
+// loadSnapshot initializes the state from the key's snapshot. It ignores a snapshot that is
+// missing, malformed or of a different version.
 func (h *history[S, E]) loadSnapshot(ctx context.Context) error {
 	if h.cfg.Snapshot == "" {
 		return nil
@@ -57,13 +59,17 @@ func (h *history[S, E]) loadSnapshot(ctx context.Context) error {
 
 func decodeSnapshot[S any](data []byte, wanted string) (v version[S], ok bool) {
 	var s snapshot[S]
-	if err := json.Unmarshal(data, &s); err != nil || s.Version != wanted {
+	if err := json.Unmarshal(data, &s); err != nil {
+		return v, false
+	}
+	if s.Version != wanted {
 		return v, false
 	}
 	return version[S]{state: s.State, count: s.Count, first: s.First, last: s.Last}, true
 }
 
-// encodeSnapshot returns the snapshot of v. It fails unless that decodes to the same state.
+// encodeSnapshot encodes v as JSON. It fails if the result is too large, or would not decode to an
+// equivalent state.
 func encodeSnapshot[S any](v version[S], name string) (string, error) {
 	record, err := evtlog.Marshal(snapshot[S]{Version: name, Count: v.count, First: v.first, Last: v.last, State: v.state})
 	if err != nil {
@@ -77,13 +83,14 @@ func encodeSnapshot[S any](v version[S], name string) (string, error) {
 	if !ok || !reflect.DeepEqual(decoded.state, v.state) {
 		return "", errStateChanged
 	}
-	if sharesParts(v.state) {
-		return "", errStateShares
+	if hasAliases(v.state) {
+		return "", errStateHasAliases
 	}
 	return data.Value, nil
 }
 
-// saveSnapshotIfDue stores a snapshot after snapshotEvery events. A failure is only logged.
+// saveSnapshotIfDue saves a snapshot once snapshotEvery events have been applied since the previous
+// one. Failures are logged rather than returned, because snapshots are optional.
 func (h *history[S, E]) saveSnapshotIfDue(ctx context.Context) {
 	if h.cfg.Snapshot == "" || h.count-h.snapshotAt < snapshotEvery {
 		return
@@ -99,32 +106,34 @@ func (h *history[S, E]) saveSnapshotIfDue(ctx context.Context) {
 }
 
 func (h *history[S, E]) saveSnapshot(ctx context.Context) error {
-	life := lifeOfSnapshot(time.Since(h.first.Time()), h.log.Expire())
-	if life < time.Millisecond {
+	ttl := snapshotTTL(time.Since(h.first.Time()), h.log.Expire())
+	if ttl < time.Millisecond {
 		return nil
 	}
 	data, err := encodeSnapshot(h.version, h.snapshotVersion)
 	if err != nil {
 		return err
 	}
-	return h.log.SetSnapshot(ctx, h.key, entitylog.Snapshot{Data: data, First: h.first, Last: h.last, Erasures: h.checked.Erasures, TTL: life})
+	return h.log.SetSnapshot(ctx, h.key, entitylog.Snapshot{Data: data, First: h.first, Last: h.last, Erasures: h.checkedRemovals.Erasures, TTL: ttl})
 }
 
-// lifeOfSnapshot returns how long to keep a snapshot whose first record has an age. It ends before that record expires.
-func lifeOfSnapshot(age, expire time.Duration) time.Duration {
+// snapshotTTL returns how long a snapshot may be kept without outliving its first record. age is
+// the age of that record, and expire is the stream's Expire setting.
+func snapshotTTL(age, expire time.Duration) time.Duration {
 	if expire == 0 {
-		return snapshotLife
+		return maxSnapshotTTL
 	}
-	return min(snapshotLife, expire-max(age, 0))
+	return min(maxSnapshotTTL, expire-max(age, 0))
 }
 
-// shape describes the type of a state.
+// shape describes the properties of a state type that matter for cloning and snapshots.
 type shape struct {
-	// hash changes with the name, the type or the tag of any part.
+	// hash changes whenever the name, type or tag of any nested field changes.
 	hash string
-	// shared names a part that copies of the state share, and lost one that JSON does not restore.
-	// Each is "" if the state has no such part.
-	shared, lost string
+	// sharedField is the path of a field that shallow copies would share, or "" if there is none.
+	sharedField string
+	// lostField is the path of a field that JSON cannot restore, or "" if there is none.
+	lostField string
 }
 
 func shapeOf(t reflect.Type) shape {
@@ -134,7 +143,7 @@ func shapeOf(t reflect.Type) shape {
 	return w.shape
 }
 
-// typeWalk visits all parts of a type.
+// typeWalk computes a shape by visiting a type's fields and elements recursively.
 type typeWalk struct {
 	shape
 	text strings.Builder
@@ -146,14 +155,15 @@ type visit struct {
 	byFields bool
 }
 
-// add visits the part at path. byFields is false inside a type that decodes itself.
+// add visits the type t of the field at path. byFields is false inside a type with a custom
+// unmarshaler, where the field rules of encoding/json do not apply.
 func (w *typeWalk) add(t reflect.Type, path string, byFields bool) {
 	fmt.Fprintln(&w.text, path, t, t.Kind())
-	if w.seen[visit{t, byFields}] || t == reflect.TypeFor[time.Time]() { // its pointer leads to nothing that changes
+	if w.seen[visit{t, byFields}] || t == reflect.TypeFor[time.Time]() { // time.Time is safe to copy despite its pointer
 		return
 	}
 	w.seen[visit{t, byFields}] = true
-	byFields = byFields && !decodesItself(t)
+	byFields = byFields && !hasUnmarshaler(t)
 	switch t.Kind() {
 	case reflect.Struct:
 		for f := range t.Fields() {
@@ -162,12 +172,12 @@ func (w *typeWalk) add(t reflect.Type, path string, byFields bool) {
 	case reflect.Array:
 		w.add(t.Elem(), path, byFields)
 	case reflect.Map, reflect.Slice, reflect.Pointer:
-		w.shared = path
+		w.sharedField = path
 		w.add(t.Elem(), path, byFields)
 	case reflect.Interface, reflect.Func, reflect.Chan:
-		w.shared = path
+		w.sharedField = path
 		if byFields {
-			w.lost = path
+			w.lostField = path
 		}
 	}
 }
@@ -176,23 +186,24 @@ func (w *typeWalk) addField(f reflect.StructField, path string, byFields bool) {
 	promoted := f.Anonymous && f.Type.Kind() == reflect.Struct
 	skipped := !f.IsExported() && !promoted || f.Tag.Get("json") == "-"
 	if byFields && skipped {
-		w.lost = path
+		w.lostField = path
 	}
 	w.text.WriteString(string(f.Tag))
 	w.add(f.Type, path, byFields)
 }
 
-func decodesItself(t reflect.Type) bool {
+func hasUnmarshaler(t reflect.Type) bool {
 	pointer := reflect.PointerTo(t)
 	return pointer.Implements(reflect.TypeFor[json.Unmarshaler]()) || pointer.Implements(reflect.TypeFor[encoding.TextUnmarshaler]())
 }
 
-// span is the memory of a pointer's target, of a slice's elements, or of a map.
+// span is the address range of a pointer's target, a slice's elements or a map.
 type span struct{ from, to uintptr }
 
-// sharesParts reports whether two ways lead to one part of a state, as with a pointer to an element of its
-// slice. JSON makes two parts of that, and a later event would change only one. The state has no cycle.
-func sharesParts(state any) bool {
+// hasAliases reports whether two references in state lead to the same memory, for example a slice
+// and a pointer to one of its elements. JSON would restore two separate copies, and a later event
+// would update only one of them. state must not contain a cycle.
+func hasAliases(state any) bool {
 	spans := addSpans(nil, reflect.ValueOf(state))
 	slices.SortFunc(spans, func(a, b span) int { return cmp.Compare(a.from, b.from) })
 	for i := 1; i < len(spans); i++ {
@@ -203,9 +214,10 @@ func sharesParts(state any) bool {
 	return false
 }
 
-// addSpans adds the memory that v refers to. A type that decodes itself is responsible for its own parts.
+// addSpans appends the address ranges that are reachable from v. It skips types with a custom
+// unmarshaler, which are responsible for restoring their own references.
 func addSpans(spans []span, v reflect.Value) []span {
-	if !v.IsValid() || decodesItself(v.Type()) {
+	if !v.IsValid() || hasUnmarshaler(v.Type()) {
 		return spans
 	}
 	if size := referredBytes(v); size > 0 {
@@ -219,7 +231,7 @@ func addSpans(spans []span, v reflect.Value) []span {
 			spans = addSpans(spans, field)
 		}
 	case reflect.Map, reflect.Slice, reflect.Array:
-		if v.Type().Elem().Kind() <= reflect.Complex128 { // numbers refer to nothing
+		if v.Type().Elem().Kind() <= reflect.Complex128 { // booleans and numbers contain no references
 			return spans
 		}
 		for _, element := range v.Seq2() {

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-func TestNoSnapshotOfAStateWithTwoWaysToOnePart(t *testing.T) {
+func TestSnapshotRejectsAliasedState(t *testing.T) {
 	t.Parallel()
 	type player struct{ Score int }
 	type game struct {

@@ -65,8 +65,8 @@ func TestASnapshotShortensTheRebuild(t *testing.T) {
 		t.Errorf("the snapshot is %s", stored)
 	}
 	ms, _ := strconv.Atoi(strings.TrimPrefix(srv.Do("PTTL", snapshotKey("ada")), ":"))
-	if life := time.Duration(ms) * time.Millisecond; life <= day/2 || life > day {
-		t.Errorf("the snapshot lives for %s", life)
+	if ttl := time.Duration(ms) * time.Millisecond; ttl <= day/2 || ttl > day {
+		t.Errorf("the snapshot lives for %s", ttl)
 	}
 
 	for _, useless := range []string{
@@ -99,7 +99,7 @@ func TestASnapshotOfAnotherTypeIsIgnored(t *testing.T) {
 	}
 }
 
-func TestNoSnapshotOfAStateThatItWouldChangeOrThatIsTooLarge(t *testing.T) {
+func TestSnapshotSkipsLossyOrOversizedState(t *testing.T) {
 	t.Parallel()
 	type notes struct {
 		ByName map[string]string `json:",omitempty"`
@@ -147,10 +147,11 @@ func TestEraseAndDeleteRemoveSnapshots(t *testing.T) {
 	}
 }
 
-// slowAccount is a state whose encoding for a snapshot waits for a test.
+// slowAccount is a state whose MarshalJSON blocks until the test releases it.
 type slowAccount struct{ account }
 
-// encodings has a channel for each encoding that waits.
+// encodings receives a channel from each blocked MarshalJSON call. Closing that channel releases
+// the call.
 var encodings = make(chan chan struct{})
 
 func (a slowAccount) MarshalJSON() ([]byte, error) {
@@ -191,7 +192,8 @@ func TestASnapshotInFlightDoesNotOutliveItsRecords(t *testing.T) {
 	}
 }
 
-// interruptedErasure calls a function once Redis is free of the erased records, and the archive is not yet.
+// interruptedErasure calls during after the records have been erased from Redis, and before they
+// are erased from the archive.
 type interruptedErasure struct {
 	*history.Archive
 	during func()
@@ -204,7 +206,8 @@ func (e *interruptedErasure) Erase(ctx context.Context, stream evtlog.StreamName
 	return e.Archive.Erase(ctx, stream, keys...)
 }
 
-// The last record of the state survives this erasure, so only the first one shows it.
+// The state's last record survives this erasure, so only the check of the first record can detect
+// the erasure.
 func TestACallDuringAnErasureKeepsNoErasedEvents(t *testing.T) {
 	t.Parallel()
 	store := &interruptedErasure{Archive: withBucket(t).(*history.Archive)}
@@ -258,9 +261,9 @@ func TestEntitiesOnACluster(t *testing.T) {
 	owner, _ := cluster.Owner(t, int(keyspace.Slot(snapshotKey("ada"))))
 	for _, key := range []string{"ada", "{bob}"} {
 		p.fill(key, snapshotEvery)
-		p.wantFirst(key, "r1", deposit(1))
+		p.wantWritten(key, "r1", deposit(1))
 		p.wantRebuild(key, snapshotEvery+1, 1)
-		p.wantRepeated(key, "r1", withdraw(1_000_000))
+		p.wantDuplicate(key, "r1", withdraw(1_000_000))
 	}
 	p.erase("ada")
 	if hasSnapshot(owner, "ada") || !hasSnapshot(owner, "{bob}") {

@@ -23,30 +23,31 @@ import (
 	"github.com/evtlog/evtlog/runtime/entity"
 )
 
-// secondThoughts are the results that decide can have for a repeat.
-var secondThoughts = []decide{withdraw(1_000_000), deposit(1), deposit(7), emit(), emit(poison{})}
+// retryCommands cover what a command can do on a retry: fail, return the same events, different
+// events or none, or cause a panic.
+var retryCommands = []decide{withdraw(1_000_000), deposit(1), deposit(7), emit(), emit(poison{})}
 
-func TestARepeatWritesNothing(t *testing.T) {
+func TestDoOnceRetryWritesNothing(t *testing.T) {
 	t.Parallel()
 	_, a, b := twoProcesses(t, runtime.StreamConfig{}, config{})
 	b.wantBalance("ada", 0)
-	a.wantFirst("ada", "r1", deposit(1))
-	for _, d := range secondThoughts {
-		a.wantRepeated("ada", "r1", d)
-		b.wantRepeated("ada", "r1", d)
+	a.wantWritten("ada", "r1", deposit(1))
+	for _, d := range retryCommands {
+		a.wantDuplicate("ada", "r1", d)
+		b.wantDuplicate("ada", "r1", d)
 	}
 	a.wantBalance("ada", 1)
 
-	a.wantFirst("bob", "r1", deposit(1)) // another key has its own requests
-	_, repeated, err := a.DoOnce(t.Context(), "bob", "r2", withdraw(2))
-	if repeated || err != errNoFunds { //nolint:errorlint // it is the same value
-		t.Fatal(repeated, err)
+	a.wantWritten("bob", "r1", deposit(1)) // request IDs are scoped to a key
+	_, duplicate, err := a.DoOnce(t.Context(), "bob", "r2", withdraw(2))
+	if duplicate || err != errNoFunds { //nolint:errorlint // it is the same value
+		t.Fatal(duplicate, err)
 	}
 	b.do("bob", deposit(1))
-	a.wantFirst("bob", "r2", withdraw(2)) // a refusal does not use the id up
+	a.wantWritten("bob", "r2", withdraw(2)) // a rejected request does not consume its ID
 }
 
-func TestARequestHasItsAppendToItself(t *testing.T) {
+func TestDoOnceDoesNotShareItsAppend(t *testing.T) {
 	t.Parallel()
 	p := oneProcess(t, config{})
 	_, release := p.hold(t.Context(), "ada", deposit(1))
@@ -61,26 +62,27 @@ func TestARequestHasItsAppendToItself(t *testing.T) {
 	p.wantBalance("ada", 307)
 }
 
-func TestARepeatAfterAWipeOfRedis(t *testing.T) {
+func TestDoOnceDeduplicatesAfterRedisDataLoss(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
 	p := startProcess(t, srv.URL(), runtime.StreamConfig{Archive: evtlogtest.NewArchive(), Durability: runtime.Commit}, config{})
-	p.wantFirst("ada", "r1", deposit(1))
-	for _, d := range secondThoughts {
+	p.wantWritten("ada", "r1", deposit(1))
+	for _, d := range retryCommands {
 		srv.Do("FLUSHALL")
-		p.wantRepeated("ada", "r1", d)
+		p.wantDuplicate("ada", "r1", d)
 	}
 	p.wantBalance("ada", 1)
 }
 
-func onStandIn() runtime.Config {
+func quietConfig() runtime.Config {
 	return runtime.Config{Logger: slog.New(slog.DiscardHandler)}
 }
 
-// depositUntilKilled is a program with eight callers, which prints the key and the id of each request that succeeds.
+// depositUntilKilled runs in a child process. It makes deposits from eight goroutines, and prints
+// the key and ID of each successful request.
 func depositUntilKilled(dir string) {
 	ctx := context.Background()
-	rt, err := embedded.Start(ctx, dir, onStandIn())
+	rt, err := embedded.Start(ctx, dir, quietConfig())
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -106,7 +108,7 @@ func depositUntilKilled(dir string) {
 	callers.Wait()
 }
 
-func TestARepeatAfterAKillOnTheStandIn(t *testing.T) {
+func TestDoOnceDeduplicatesAfterEmbeddedProcessIsKilled(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	program := exec.CommandContext(wait.Context(t), os.Args[0], "deposit", dir)
@@ -126,13 +128,13 @@ func TestARepeatAfterAKillOnTheStandIn(t *testing.T) {
 		t.Fatalf("the program has ended after %d requests: %v", total, err)
 	}
 
-	rt, err := embedded.Start(wait.Context(t), dir, onStandIn())
+	rt, err := embedded.Start(wait.Context(t), dir, quietConfig())
 	check(t, err)
 	t.Cleanup(func() { _ = rt.Stop(wait.Context(t)) })
 	p := startEntities(t, rt, evtlogtest.Open(t, rt, runtime.StreamConfig{Name: streamName}), config{})
 	for key, n := range succeeded {
 		for request := range n {
-			p.wantRepeated(key, fmt.Sprint(request), secondThoughts[request%len(secondThoughts)])
+			p.wantDuplicate(key, fmt.Sprint(request), retryCommands[request%len(retryCommands)])
 		}
 		_, _, err := p.DoOnce(t.Context(), key, fmt.Sprint(n), deposit(1)) // the one that the kill has interrupted
 		check(t, err)
@@ -152,11 +154,11 @@ func holdReplyOfAppend(t *testing.T, proxy *faultproxy.Proxy) (held <-chan struc
 	return held, release
 }
 
-func TestTheRepeatOfAnUncertainRequest(t *testing.T) {
+func TestDoOnceDeduplicatesAfterUncertainOutcome(t *testing.T) {
 	t.Parallel()
 	proxy := faultproxy.Start(t, redistest.Start(t).Addr)
 	p := startProcess(t, proxy.URL(), runtime.StreamConfig{}, config{})
-	for i, d := range secondThoughts {
+	for i, d := range retryCommands {
 		request := fmt.Sprint(i)
 		held, release := holdReplyOfAppend(t, proxy)
 		ctx, leave := context.WithCancel(t.Context())
@@ -168,7 +170,7 @@ func TestTheRepeatOfAnUncertainRequest(t *testing.T) {
 			t.Fatalf("the error is %v", err)
 		}
 		release()
-		p.wantRepeated("ada", request, d)
+		p.wantDuplicate("ada", request, d)
 		p.wantBalance("ada", i+1)
 	}
 }
@@ -196,10 +198,10 @@ func TestOnlyCallsWithEventsInAnAppendAreUncertain(t *testing.T) {
 	p.wantBalance("ada", 3)
 }
 
-func TestTheRepeatOfAnErasedRequestIsAnError(t *testing.T) {
+func TestRetryOfErasedRequestReturnsErrNotArchived(t *testing.T) {
 	t.Parallel()
 	p := startProcess(t, redistest.Start(t).URL(), runtime.StreamConfig{Archive: withBucket(t)}, config{})
-	p.wantFirst("ada", "r1", deposit(1))
+	p.wantWritten("ada", "r1", deposit(1))
 	_, err := p.stream.Erase(wait.Context(t), "ada")
 	check(t, err)
 	for _, d := range []decide{deposit(1), withdraw(1)} {
