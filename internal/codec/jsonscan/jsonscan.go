@@ -1,10 +1,8 @@
-// Package jsonscan checks JSON, removes its white space and splits it, all in one scan.
+// Package jsonscan validates, compacts and splits JSON in a single pass.
 //
-// It accepts the same texts as encoding/json, which needs several slow scans for that. Like
-// encoding/json it does not check UTF-8. encoding/json/jsontext can replace this package once evtlog
-// requires a Go that has it.
-//
-// The package does no I/O.
+// It accepts the same input as encoding/json, which needs several slower passes for the same work.
+// Like encoding/json, it does not validate UTF-8. encoding/json/jsontext can replace this package
+// once the minimum supported Go version includes it.
 package jsonscan
 
 import (
@@ -30,13 +28,13 @@ func Compact(text string) (value string, ok bool) {
 	return value, s.Done()
 }
 
-// Scanner reads one JSON value, whole or in parts. After invalid input all methods return nothing.
-// Trust their results only once [Scanner.Done] has returned true.
+// Scanner reads one JSON value, either whole or piece by piece. After a syntax error, all methods
+// return zero values. Results are valid only if [Scanner.Done] returns true at the end.
 type Scanner struct {
 	text  string
-	at    int
+	pos   int
 	depth int
-	// spaces counts the bytes of white space before at.
+	// spaces is the number of white space bytes skipped so far.
 	spaces int
 	failed bool
 }
@@ -47,13 +45,13 @@ func New(text string) *Scanner { return &Scanner{text: text} }
 // Done reports whether the scanner has read valid JSON up to the end of the text.
 func (s *Scanner) Done() bool {
 	s.Peek()
-	return !s.failed && s.at == len(s.text)
+	return !s.failed && s.pos == len(s.text)
 }
 
 // Peek returns the first byte of the next value, or 0 at the end of the text.
 func (s *Scanner) Peek() byte {
-	for ; s.at < len(s.text); s.at++ {
-		if c := s.text[s.at]; c > ' ' || !isSpace(c) {
+	for ; s.pos < len(s.text); s.pos++ {
+		if c := s.text[s.pos]; c > ' ' || !isSpace(c) {
 			return c
 		}
 		s.spaces++
@@ -61,21 +59,23 @@ func (s *Scanner) Peek() byte {
 	return 0
 }
 
-// Value reads the next value, and returns it without white space. If it had none, the result is a part of the text.
+// Value reads the next value and returns it in compact form. If the value is already compact, the
+// result is a substring of the input.
 func (s *Scanner) Value() string {
 	s.Peek()
-	start, spaces := s.at, s.spaces
+	start, spaces := s.pos, s.spaces
 	s.skipValue()
 	switch {
 	case s.failed:
 		return ""
 	case s.spaces == spaces:
-		return s.text[start:s.at]
+		return s.text[start:s.pos]
 	}
-	return withoutSpaces(s.text[start:s.at], s.spaces-spaces)
+	return withoutSpaces(s.text[start:s.pos], s.spaces-spaces)
 }
 
-// Elements reads an array. It yields the index of each element, and the loop must read that element.
+// Elements iterates over an array, yielding the index of each element. The loop body must consume
+// the element, for example with Value.
 func (s *Scanner) Elements() iter.Seq[int] {
 	return func(yield func(int) bool) {
 		more := s.open('[', ']')
@@ -85,7 +85,8 @@ func (s *Scanner) Elements() iter.Seq[int] {
 	}
 }
 
-// Members reads an object. It yields each name with its quotes, and the loop must read the value.
+// Members iterates over an object, yielding each name with its quotes. The loop body must consume
+// the member's value.
 func (s *Scanner) Members() iter.Seq[string] {
 	return func(yield func(string) bool) {
 		for more := s.open('{', '}'); more; more = s.next('}') {
@@ -99,7 +100,7 @@ func (s *Scanner) Members() iter.Seq[string] {
 
 func (s *Scanner) fail() {
 	s.failed = true
-	s.at = len(s.text)
+	s.pos = len(s.text)
 }
 
 func (s *Scanner) expect(c byte) {
@@ -107,7 +108,7 @@ func (s *Scanner) expect(c byte) {
 		s.fail()
 		return
 	}
-	s.at++
+	s.pos++
 }
 
 // open reads the bracket of an array or object, and reports whether an item follows.
@@ -126,7 +127,7 @@ func (s *Scanner) open(opening, closing byte) bool {
 // next reads the comma or the bracket after an item, and reports whether another item follows.
 func (s *Scanner) next(closing byte) bool {
 	if s.Peek() == ',' {
-		s.at++
+		s.pos++
 		return true
 	}
 	s.expect(closing)
@@ -140,14 +141,15 @@ func (s *Scanner) name() string {
 		s.fail()
 		return ""
 	}
-	start := s.at
+	start := s.pos
 	s.skipString()
-	name := s.text[start:s.at]
+	name := s.text[start:s.pos]
 	s.expect(':')
 	return name
 }
 
-// skipValue does not recurse, because 10 kB of brackets would grow the goroutine's stack to fifty times that size.
+// skipValue consumes one value. It avoids recursion, because 10 kB of nested brackets would grow
+// the goroutine's stack to fifty times that size.
 func (s *Scanner) skipValue() {
 	closers := make([]byte, 0, 32) // the closing bracket of each open array or object
 	for {
@@ -192,126 +194,128 @@ func (s *Scanner) skipScalar(first byte) {
 	}
 }
 
-// skipToValue reads the name of a member, and its colon. Before that it passes all members of the form
-// "name":"text", without escapes and white space. Most members have that form, and this loop is faster for them.
+// skipToValue advances to the next member value that needs the general scanner. As a fast path, it
+// skips whole members of the common form "name":"text", which contain no escapes or white space.
 func (s *Scanner) skipToValue() {
-	text, at := s.text, s.at
-	for at < len(text) && text[at] == '"' {
-		nameEnd := plainEnd(text, at+1)
+	text, pos := s.text, s.pos
+	for pos < len(text) && text[pos] == '"' {
+		nameEnd := plainEnd(text, pos+1)
 		if !hasPair(text, nameEnd, '"', ':') {
 			break
 		}
 		value := nameEnd + 2
 		if !hasPair(text, value-1, ':', '"') {
-			s.at = value
+			s.pos = value
 			return
 		}
 		valueEnd := plainEnd(text, value+1)
 		if !hasPair(text, valueEnd, '"', ',') {
-			s.at = value
+			s.pos = value
 			return
 		}
-		at = valueEnd + 2
+		pos = valueEnd + 2
 	}
-	s.at = at
+	s.pos = pos
 	s.name()
 }
 
-func hasPair(text string, at int, first, second byte) bool {
-	return at+1 < len(text) && text[at] == first && text[at+1] == second
+func hasPair(text string, pos int, first, second byte) bool {
+	return pos+1 < len(text) && text[pos] == first && text[pos+1] == second
 }
 
 func (s *Scanner) skipWord(word string) {
-	if !strings.HasPrefix(s.text[s.at:], word) {
+	if !strings.HasPrefix(s.text[s.pos:], word) {
 		s.fail()
 		return
 	}
-	s.at += len(word)
+	s.pos += len(word)
 }
 
 func (s *Scanner) skipNumber() {
 	if s.isAt('-') {
-		s.at++
+		s.pos++
 	}
 	if s.isAt('0') {
-		s.at++
+		s.pos++
 	} else {
 		s.skipDigits()
 	}
 	if s.isAt('.') {
-		s.at++
+		s.pos++
 		s.skipDigits()
 	}
 	if s.isAt('e') || s.isAt('E') {
-		s.at++
+		s.pos++
 		if s.isAt('+') || s.isAt('-') {
-			s.at++
+			s.pos++
 		}
 		s.skipDigits()
 	}
 }
 
-func (s *Scanner) isAt(c byte) bool { return s.at < len(s.text) && s.text[s.at] == c }
+func (s *Scanner) isAt(c byte) bool { return s.pos < len(s.text) && s.text[s.pos] == c }
 
 // skipDigits reads one digit or more.
 func (s *Scanner) skipDigits() {
-	start := s.at
-	for s.at < len(s.text) && '0' <= s.text[s.at] && s.text[s.at] <= '9' {
-		s.at++
+	start := s.pos
+	for s.pos < len(s.text) && '0' <= s.text[s.pos] && s.text[s.pos] <= '9' {
+		s.pos++
 	}
-	if s.at == start {
+	if s.pos == start {
 		s.fail()
 	}
 }
 
 func (s *Scanner) skipString() {
-	end, ok := stringEnd(s.text, s.at)
+	end, ok := stringEnd(s.text, s.pos)
 	if !ok {
 		s.fail()
 		return
 	}
-	s.at = end
+	s.pos = end
 }
 
 // stringEnd returns the offset after the string whose opening quote is at start.
 func stringEnd(text string, start int) (end int, ok bool) {
-	for at := start + 1; ; {
-		at = plainEnd(text, at)
-		if at < len(text) && text[at] == '"' {
-			return at + 1, true
+	for pos := start + 1; ; {
+		pos = plainEnd(text, pos)
+		if pos < len(text) && text[pos] == '"' {
+			return pos + 1, true
 		}
-		n := escapeLength(text[at:])
+		n := escapeLength(text[pos:])
 		if n == 0 {
 			return 0, false
 		}
-		at += n
+		pos += n
 	}
 }
 
-// plainEnd returns the offset of the next quote, backslash or control character, or the end of the text.
+// plainEnd returns the offset of the next quote, backslash or control character, or len(text) if
+// there is none.
 //
-// It tests eight bytes at once, as "Bit Twiddling Hacks" (Anderson) does in hasless. The lowest marked
-// byte is exact; higher ones can be marked by its borrow.
-func plainEnd(text string, at int) int {
+// It tests eight bytes at a time with the "hasless" technique from Sean Anderson's Bit Twiddling
+// Hacks. A borrow can cause false matches in higher bytes, but the lowest match is always correct.
+func plainEnd(text string, pos int) int {
 	const ones, highBits = 0x0101010101010101, 0x8080808080808080
-	for ; at+8 <= len(text); at += 8 {
-		b := text[at : at+8]
+	for ; pos+8 <= len(text); pos += 8 {
+		b := text[pos : pos+8]
 		word := uint64(b[0]) | uint64(b[1])<<8 | uint64(b[2])<<16 | uint64(b[3])<<24 |
 			uint64(b[4])<<32 | uint64(b[5])<<40 | uint64(b[6])<<48 | uint64(b[7])<<56
 		controls := word - ones*' '
 		quotes := (word ^ ones*'"') - ones
 		backslashes := (word ^ ones*'\\') - ones
 		if marks := (controls | quotes | backslashes) &^ word & highBits; marks != 0 {
-			return at + bits.TrailingZeros64(marks)/8
+			return pos + bits.TrailingZeros64(marks)/8
 		}
 	}
-	for at < len(text) && text[at] >= ' ' && text[at] != '"' && text[at] != '\\' {
-		at++
+	for pos < len(text) && text[pos] >= ' ' && text[pos] != '"' && text[pos] != '\\' {
+		pos++
 	}
-	return at
+	return pos
 }
 
-// escapeLength returns the bytes of the escape at the beginning of text, or 0 if it has none.
+// escapeLength returns the length of the escape sequence at the start of text, or 0 if there is no
+// valid one.
 func escapeLength(text string) int {
 	switch {
 	case len(text) < 2 || text[0] != '\\':
@@ -326,19 +330,20 @@ func escapeLength(text string) int {
 
 func isSpace(c byte) bool { return c == ' ' || c == '\n' || c == '\t' || c == '\r' }
 
-// withoutSpaces removes so many bytes of white space from between the tokens of a valid value.
+// withoutSpaces removes the white space between the tokens of a valid JSON value. spaces is the
+// number of bytes that will be removed.
 func withoutSpaces(value string, spaces int) string {
 	var out strings.Builder
 	out.Grow(len(value) - spaces)
-	for at := 0; at < len(value); {
-		end := at + 1
-		if value[at] == '"' {
-			end, _ = stringEnd(value, at)
+	for pos := 0; pos < len(value); {
+		end := pos + 1
+		if value[pos] == '"' {
+			end, _ = stringEnd(value, pos)
 		}
-		if !isSpace(value[at]) {
-			out.WriteString(value[at:end])
+		if !isSpace(value[pos]) {
+			out.WriteString(value[pos:end])
 		}
-		at = end
+		pos = end
 	}
 	return out.String()
 }

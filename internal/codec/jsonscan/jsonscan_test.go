@@ -48,20 +48,20 @@ func compareWithEncodingJSON(t *testing.T, text string) {
 	}
 }
 
-func TestEveryChangeOfOneByte(t *testing.T) {
+func TestSingleByteMutationsMatchEncodingJSON(t *testing.T) {
 	t.Parallel()
 	for _, text := range texts {
-		for at := range len(text) {
-			compareWithEncodingJSON(t, text[:at])
-			compareWithEncodingJSON(t, text[:at]+text[at+1:])
+		for pos := range len(text) {
+			compareWithEncodingJSON(t, text[:pos])
+			compareWithEncodingJSON(t, text[:pos]+text[pos+1:])
 			for b := range 256 {
-				compareWithEncodingJSON(t, text[:at]+string([]byte{byte(b)})+text[at+1:])
+				compareWithEncodingJSON(t, text[:pos]+string([]byte{byte(b)})+text[pos+1:])
 			}
 		}
 	}
 }
 
-func TestDepth(t *testing.T) {
+func TestDepthLimitMatchesEncodingJSON(t *testing.T) {
 	t.Parallel()
 	for _, depth := range []int{maxDepth, maxDepth + 1, 100 * maxDepth} {
 		text := strings.Repeat("[", depth) + strings.Repeat("]", depth)

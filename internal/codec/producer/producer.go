@@ -1,10 +1,10 @@
-// Package producer has the rules for the idempotent producers of the Durable Streams protocol, which
-// number their batches. Package httplog applies the rules, and the runtime stores the state.
+// Package producer implements the sequencing rules for idempotent producers in the Durable Streams
+// HTTP protocol. As in Kafka, a producer numbers its batches within an epoch, so that the server
+// can detect duplicate and missing batches. Package httplog applies the rules, and the runtime
+// stores each producer's state. This package performs no I/O.
 //
-// A batch is one or more atomic appends, its parts. Each part has an idempotency key, by which a
-// repeat is recognised. The rules here are for a part that is no repeat.
-//
-// The package does no I/O.
+// A batch is written as one or more atomic appends, called parts. Each part has an idempotency key,
+// which detects retries. [Decide] handles the parts that were not recognized as retries.
 package producer
 
 import (
@@ -15,12 +15,13 @@ import (
 	"github.com/evtlog/evtlog"
 )
 
-// Position is the place of a part among all parts of its producer. Each number counts from 0.
+// Position orders a producer's parts by epoch, by batch number within the epoch (Seq), and by part
+// number within the batch. All three start at 0.
 type Position struct{ Epoch, Seq, Part uint64 }
 
 const positionFormat = "%d.%d.%d"
 
-// String returns the form that Redis and the records store.
+// String returns the form in which a position is stored in Redis and in records.
 func (p Position) String() string { return fmt.Sprintf(positionFormat, p.Epoch, p.Seq, p.Part) }
 
 // ParsePosition is the inverse of [Position.String].
@@ -39,10 +40,12 @@ func (p Position) compare(q Position) int {
 type Part struct {
 	// Producer is the name that the client has chosen.
 	Producer string
-	At       Position
+	// At is the position of this part.
+	At Position
 	// Last is true if the part ends its batch.
 	Last bool
-	// Expected is the [State.Next] that the append requires. nil requires an unknown producer.
+	// Expected is the value that [State.Next] must have for the append to succeed. If it is nil,
+	// the producer must have no stored state.
 	Expected *Position
 }
 
@@ -54,55 +57,62 @@ func (p Part) Next() Position {
 	return Position{Epoch: p.At.Epoch, Seq: p.At.Seq, Part: p.At.Part + 1}
 }
 
-// IdempotencyKey returns the key of the part. No HTTP header can have it, because it has a NUL.
+// IdempotencyKey returns the part's idempotency key. It begins with a NUL byte, so it cannot
+// collide with an idempotency key from an HTTP header.
 func (p Part) IdempotencyKey() string { return "\x00" + p.At.String() + " " + p.Producer }
 
-// State is what Redis knows about a producer.
+// State is a producer's progress, as stored in Redis.
 type State struct {
 	// Next is the position after the last stored part, nil for an unknown producer.
 	Next *Position
-	// Last is the id of the last record of that part.
+	// Last is the ID of the last record that the producer appended.
 	Last evtlog.ID
-	// Recent is true if that record is within the stream's idempotency window, and newer than the last
-	// restore of its keys. Any other state may lack confirmed parts: a restore reads only the window, and
-	// a loss of Redis may have taken the newest records.
+	// Recent reports whether the state is known to be current. That requires Last to be within the
+	// stream's idempotency window, and newer than the last restore of idempotency keys from the
+	// archive. An older state may omit acknowledged parts, because a restore reads only that
+	// window, and Redis may have lost the newest records.
 	Recent bool
 }
 
-// StateError is an append whose [Part.Expected] did not hold. Nothing was written.
+// StateError is returned when a producer is not at [Part.Expected]. It contains the actual state.
+// Nothing was written.
 type StateError struct{ State State }
 
 // Error implements error.
 func (e *StateError) Error() string { return "the producer is not at the expected position" }
 
-// Log is a stream, or one of its keys.
+// Log is the destination of a producer's appends, either a stream or one key of a stream.
 type Log interface {
-	// Append is AppendAtomic for a part. It stores the state of the producer in the same step. If
-	// the part is no repeat and its Expected does not hold, the error is a [*StateError].
-	// rest has the later records of the batch, or is nil. A repeat must have the same ones.
-	Append(ctx context.Context, part Part, records, rest [][]evtlog.Field) (id evtlog.ID, repeated bool, err error)
-	// AppendConditional is Append for a batch that has a guard in place of a producer.
-	AppendConditional(ctx context.Context, guard evtlog.Precondition, records, rest [][]evtlog.Field) (id evtlog.ID, repeated bool, err error)
+	// Append atomically appends the records of one part and updates the producer's state. It
+	// returns a [*StateError] if the part is not a duplicate and the producer is not at
+	// part.Expected.
+	//
+	// rest contains the batch's later records, or is nil. They are not written, but a retry must
+	// supply the same records.
+	Append(ctx context.Context, part Part, records, rest [][]evtlog.Field) (id evtlog.ID, duplicate bool, err error)
+	// AppendConditional is like Append, but checks a precondition instead of a producer's position.
+	AppendConditional(ctx context.Context, precondition evtlog.Precondition, records, rest [][]evtlog.Field) (id evtlog.ID, duplicate bool, err error)
 	// State returns the state of a producer.
 	State(ctx context.Context, producer string) (State, error)
 }
 
-// Verdict says what to do with a part.
+// Verdict is the result of comparing a part's position with the producer's state.
 type Verdict int
 
 const (
-	// Accept means that the part is the next one.
+	// Accept means that the part is next in sequence.
 	Accept Verdict = iota
 	// Behind means that the producer has passed the position, or has begun a later epoch.
 	Behind
 	// Gap means that an earlier part is missing.
 	Gap
-	// Unsure means that an earlier part is missing, or that Redis has forgotten it.
+	// Unsure means that an earlier part appears to be missing, but the stored state may be out of
+	// date.
 	Unsure
 )
 
-// Decide returns the verdict for a part at a position. With Gap and Unsure, missing is the batch
-// that the client has to wait for.
+// Decide returns the verdict for a part at the given position. For Gap and Unsure, missing is the
+// sequence number of the batch that must be stored first.
 func Decide(state State, at Position) (verdict Verdict, missing uint64) {
 	next := Position{Epoch: at.Epoch}
 	if state.Next != nil && state.Next.Epoch >= at.Epoch {

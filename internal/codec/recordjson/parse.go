@@ -18,24 +18,26 @@ import (
 	"github.com/evtlog/evtlog/internal/codec/jsonscan"
 )
 
-// A Parser returns the fields to append for one JSON text: ParseEvent or ParseRecord.
+// A Parser converts one JSON value to the fields of a record. [ParseEvent] and [ParseRecord] are
+// Parsers.
 type Parser func(text []byte) ([]evtlog.Field, error)
 
-// ParseEvent returns any JSON value as the field "data", compact and otherwise unchanged.
+// ParseEvent validates and compacts any JSON value, and returns it as a single "data" field.
 func ParseEvent(text []byte) ([]evtlog.Field, error) {
 	fields, _, err := parse(text, readEvent)
 	return fields, err
 }
 
-// ParseRecord returns the fields of a printed record: key, data, then the others. It
-// ignores id and at, because an append gives the record a new id.
+// ParseRecord parses an object in the format of [Record], and returns the key, the data and the
+// other fields, in that order. It ignores the members id and at, because appending the fields
+// assigns a new ID.
 func ParseRecord(text []byte) ([]evtlog.Field, error) {
 	fields, _, err := parse(text, readFields)
 	return fields, err
 }
 
-// ParseStored is ParseRecord for a record that a server has printed. It accepts any number of fields,
-// because another program may have stored the record.
+// ParseStored is like [ParseRecord], but is meant for records that a server returns. It does not
+// limit the number of fields, because another Redis client may have written the record.
 func ParseStored(text []byte) ([]evtlog.Field, error) {
 	fields, _, err := parse(text, func(s *jsonscan.Scanner) ([]evtlog.Field, error) {
 		fields, _, err := readRecord(s, math.MaxInt)
@@ -44,19 +46,21 @@ func ParseStored(text []byte) ([]evtlog.Field, error) {
 	return fields, err
 }
 
-// ParseEvents is ParseEvent for each element of a JSON array, or else for the one value of the text.
+// ParseEvents applies [ParseEvent] to each element of a JSON array. Any other value is treated as a
+// batch of one.
 func ParseEvents(text []byte) ([][]evtlog.Field, error) { return parseBatch(text, readEvent) }
 
-// ParseRecords is ParseRecord for each element of a JSON array, or else for the one value of the text.
+// ParseRecords applies [ParseRecord] to each element of a JSON array. Any other value is treated as
+// a batch of one.
 func ParseRecords(text []byte) ([][]evtlog.Field, error) { return parseBatch(text, readFields) }
 
-// ParsePage returns the records of a JSON array that a server has printed, with their ids.
+// ParsePage parses a JSON array of records from a server's response, including their IDs.
 func ParsePage(text []byte) ([]evtlog.Record, error) {
 	records, _, err := parse(text, readPage)
 	return records, err
 }
 
-// ParseLines parses each line of a text that is not blank.
+// ParseLines parses newline-delimited JSON, skipping blank lines.
 func ParseLines(text []byte, parse Parser) (batch [][]evtlog.Field, err error) {
 	number := 0
 	for line := range bytes.Lines(text) {
@@ -76,14 +80,16 @@ func ParseLines(text []byte, parse Parser) (batch [][]evtlog.Field, err error) {
 	return batch, nil
 }
 
-// MaxBatch limits the records of one text, and so their memory. A client of the Durable Streams
-// protocol gathers 1 MiB of events, which may be very small.
+// MaxBatch is the maximum number of records in one input, which bounds memory use. The limit is
+// high because a Durable Streams client batches up to 1 MiB of events, however small they are.
 const MaxBatch = 200_000
 
-// ErrLongBatch is returned by ParseEvents, ParseRecords and ParseLines for a text with too many values.
+// ErrLongBatch is returned when the input of ParseEvents, ParseRecords or ParseLines contains more
+// than [MaxBatch] records.
 var ErrLongBatch = fmt.Errorf("the batch has more than %d records; send it in parts", MaxBatch)
 
-// parse scans text once, with read. If the text is not JSON, line is the place of the error, counted from 1.
+// parse calls read to scan text, and checks that the whole text is valid JSON. For invalid JSON or
+// UTF-8, line is the 1-based line number of the error; otherwise it is 0.
 func parse[T any](text []byte, read func(*jsonscan.Scanner) (T, error)) (result T, line int, err error) {
 	text = trimBOM(text)
 	s := jsonscan.New(string(text))
@@ -108,7 +114,7 @@ func parseBatch(text []byte, read fieldsReader) ([][]evtlog.Field, error) {
 	return batch, err
 }
 
-// batch reads each element of an array, or else one value.
+// batch calls read for each element of an array, or once if the next value is not an array.
 func (read fieldsReader) batch(s *jsonscan.Scanner) (batch [][]evtlog.Field, err error) {
 	if s.Peek() != '[' {
 		fields, err := read(s)
@@ -141,7 +147,7 @@ func readPage(s *jsonscan.Scanner) (records []evtlog.Record, err error) {
 		return nil, fmt.Errorf("%.40s is not an array", s.Value())
 	}
 	for range s.Elements() {
-		fields, quotedID, err := readRecord(s, math.MaxInt) // other programs may have stored more fields than evtlog appends
+		fields, quotedID, err := readRecord(s, math.MaxInt) // records from other Redis clients may exceed evtlog.MaxFields
 		if err != nil {
 			return nil, err
 		}
@@ -154,7 +160,8 @@ func readPage(s *jsonscan.Scanner) (records []evtlog.Record, err error) {
 	return records, nil
 }
 
-// readRecord returns the fields of a printed record, and the JSON of its id.
+// readRecord reads an object in the format of [Record], and returns its fields and its still-quoted
+// ID.
 func readRecord(s *jsonscan.Scanner, maxFields int) (fields []evtlog.Field, id string, err error) {
 	var key, data, rest []evtlog.Field
 	err = eachMember(s, func(name string) (err error) {
@@ -165,9 +172,10 @@ func readRecord(s *jsonscan.Scanner, maxFields int) (fields []evtlog.Field, id s
 			s.Value()
 		case evtlog.KeyField:
 			key, err = appendText(key, name, s.Value(), maxFields)
-			if err == nil {
-				err = evtlog.CheckKey(key[0].Value)
+			if err != nil {
+				return err
 			}
+			return evtlog.CheckKey(key[0].Value)
 		case evtlog.DataField:
 			data, err = appendField(data, evtlog.DataField, s.Value(), maxFields)
 		case "fields":
@@ -188,12 +196,13 @@ func readRecord(s *jsonscan.Scanner, maxFields int) (fields []evtlog.Field, id s
 	return slices.Concat(key, data, rest), id, nil
 }
 
-// IsBlank reports whether text has only white space, after a byte order mark or not.
+// IsBlank reports whether text contains only white space, ignoring a leading byte order mark.
 func IsBlank(text []byte) bool { return len(bytes.Trim(trimBOM(text), " \t\r\n")) == 0 }
 
 func trimBOM(text []byte) []byte { return bytes.TrimPrefix(text, []byte("\ufeff")) }
 
-// findInvalid returns the error of a text that is not one JSON value, and its line, counted from 1.
+// findInvalid describes why text is not a single valid JSON value, and returns the 1-based line
+// number of the problem. It returns a nil error for valid input.
 func findInvalid(text []byte) (line int, err error) {
 	if !utf8.Valid(text) {
 		at := firstInvalid(text)
@@ -219,12 +228,13 @@ func firstInvalid(text []byte) (at int) {
 	}
 }
 
-// position returns the line of an offset and its byte in that line, both counted from 1.
+// position converts a byte offset to a 1-based line number and byte column.
 func position(text []byte, at int) (line, column int) {
 	return bytes.Count(text[:at], []byte("\n")) + 1, at - bytes.LastIndexByte(text[:at], '\n')
 }
 
-// eachMember visits the members of a JSON object in their order, repeated names included. visit reads the value.
+// eachMember calls visit for each member of a JSON object in order, including duplicates. visit
+// must consume the member's value.
 func eachMember(s *jsonscan.Scanner, visit func(name string) error) error {
 	if s.Peek() != '{' {
 		return fmt.Errorf("%.40s is not an object", s.Value())
@@ -241,7 +251,7 @@ func eachMember(s *jsonscan.Scanner, visit func(name string) error) error {
 	return nil
 }
 
-// appendText appends the field whose value is a JSON string.
+// appendText decodes value, which must be a JSON string, and appends it as a field.
 func appendText(fields []evtlog.Field, name, value string, maxFields int) ([]evtlog.Field, error) {
 	text, err := unquote(value)
 	if err != nil {
@@ -250,8 +260,8 @@ func appendText(fields []evtlog.Field, name, value string, maxFields int) ([]evt
 	return appendField(fields, name, text, maxFields)
 }
 
-// appendField fails as soon as there are more fields than a record may contain, because a short field
-// takes several times more memory than its text.
+// appendField appends a field, or fails if there are already maxFields. The limit is enforced
+// during parsing, because a short field occupies several times more memory than its JSON text.
 func appendField(fields []evtlog.Field, name, value string, maxFields int) ([]evtlog.Field, error) {
 	if len(fields) == maxFields {
 		return nil, fmt.Errorf("a record has at most %d fields", maxFields)
@@ -259,8 +269,8 @@ func appendField(fields []evtlog.Field, name, value string, maxFields int) ([]ev
 	return append(fields, evtlog.F(name, value)), nil
 }
 
-// unquote returns the text of a valid JSON value that is a string. It is a copy, so that a key
-// in an index does not keep a whole request in memory.
+// unquote decodes a JSON string, and fails for any other JSON value. It always returns a copy, so
+// that a key stored in an index does not keep the whole request in memory.
 func unquote(value string) (text string, err error) {
 	if !strings.HasPrefix(value, `"`) {
 		return "", fmt.Errorf("%.40s is not a string", value)
@@ -319,7 +329,8 @@ func readPair(s *jsonscan.Scanner) (pair [2]string, err error) {
 	return pair, nil
 }
 
-// checkSurrogates rejects a valid JSON string in which encoding/json would put U+FFFD.
+// checkSurrogates rejects a JSON string that contains an unpaired UTF-16 surrogate, which
+// encoding/json would silently replace with U+FFFD.
 func checkSurrogates(quoted string) error {
 	for rest := quoted; rest != ""; {
 		first, after := cutEscape(rest)

@@ -1,7 +1,8 @@
-// Package recordjson is the JSON form of events and records that the command line, HTTP
-// and the console share. docs/formats/json.md describes it.
+// Package recordjson converts records to and from the JSON format that the command line, the HTTP
+// API and the console share. docs/formats/json.md specifies the format.
 //
-// The package does no I/O.
+// An event is the JSON value in a record's "data" field. A record is an object that contains the
+// event together with its ID, key and other fields.
 package recordjson
 
 import (
@@ -19,22 +20,22 @@ import (
 
 const timeLayout = "2006-01-02T15:04:05.000Z07:00"
 
-// Record is a record as it is printed. Embed it to add members, and encode it without
-// escaping HTML, which would change Data.
+// Record is the JSON representation of an [evtlog.Record]. Embed it in a struct to add members.
+// Disable HTML escaping when encoding it, because escaping would alter Data.
 type Record struct {
 	ID evtid.ID `json:"id"`
 	At string   `json:"at"`
-	// Key is [evtlog.Record.Key], if it is text.
+	// Key is the record's key, if the key is valid UTF-8.
 	Key string `json:"key,omitempty"`
-	// Data is the first field "data", if it is JSON.
+	// Data is the value of the first "data" field, if that value is valid JSON.
 	Data json.RawMessage `json:"data,omitempty"`
-	// Fields is an object of the other fields, in their order. A name may repeat.
+	// Fields is an object that contains the remaining fields in order. It may have duplicate names.
 	Fields json.RawMessage `json:"fields,omitempty"`
 	// Binary replaces Fields if a name or value is not UTF-8.
 	Binary [][2][]byte `json:"fields_base64,omitempty"`
 }
 
-// Of returns the printed form of r. It does not modify r's fields.
+// Of returns the JSON representation of r. It does not modify r's fields.
 func Of(r evtlog.Record) Record {
 	key, rest := cutKey(r.Fields)
 	data, rest := CutEvent(rest)
@@ -48,8 +49,8 @@ func Of(r evtlog.Record) Record {
 	return out
 }
 
-// Append appends the printed form of r to dst, without a line break. It writes the bytes that
-// encoding/json writes for Of(r), but scans the event only once.
+// Append appends the JSON encoding of r to dst, without a newline. The output is the same as
+// encoding Of(r) with encoding/json, but Append scans the event only once.
 func Append(dst []byte, r evtlog.Record) []byte {
 	key, rest := cutKey(r.Fields)
 	event, rest := CutEvent(rest)
@@ -68,7 +69,7 @@ func Append(dst []byte, r evtlog.Record) []byte {
 	}
 	switch {
 	case slices.ContainsFunc(rest, isBinary):
-		pairs, _ := json.Marshal(binaryPairs(rest)) // bytes always have a JSON form
+		pairs, _ := json.Marshal(binaryPairs(rest)) // byte slices always encode
 		dst = append(dst, `,"fields_base64":`...)
 		dst = append(dst, pairs...)
 	case len(rest) > 0:
@@ -78,8 +79,8 @@ func Append(dst []byte, r evtlog.Record) []byte {
 	return append(dst, '}')
 }
 
-// CutEvent returns the JSON event of a record without white space, and its other fields. event is "" if the
-// first field "data" is missing or is not JSON.
+// CutEvent splits fields into the compacted JSON event and the remaining fields. If the first
+// "data" field is missing or is not valid JSON, CutEvent returns "" and all the fields.
 func CutEvent(fields []evtlog.Field) (event string, rest []evtlog.Field) {
 	i := indexOf(fields, evtlog.DataField)
 	if i < 0 || !utf8.ValidString(fields[i].Value) {
@@ -92,10 +93,15 @@ func CutEvent(fields []evtlog.Field) (event string, rest []evtlog.Field) {
 	return event, without(fields, i)
 }
 
-// cutKey returns the key of a record, and its other fields. key is "" if it is missing or is not text.
+// cutKey splits fields into the record's key and the remaining fields. If the key is missing,
+// invalid or not UTF-8, cutKey returns "" and all the fields.
 func cutKey(fields []evtlog.Field) (key string, rest []evtlog.Field) {
 	i := indexOf(fields, evtlog.KeyField)
-	if i < 0 || evtlog.CheckKey(fields[i].Value) != nil || !utf8.ValidString(fields[i].Value) {
+	if i < 0 {
+		return "", fields
+	}
+	printable := evtlog.CheckKey(fields[i].Value) == nil && utf8.ValidString(fields[i].Value)
+	if !printable {
 		return "", fields
 	}
 	return fields[i].Value, without(fields, i)
@@ -111,7 +117,7 @@ func appendString(dst []byte, text string) []byte {
 	buf := bytes.NewBuffer(dst)
 	enc := json.NewEncoder(buf)
 	enc.SetEscapeHTML(false)
-	_ = enc.Encode(text) // a string always has a JSON form
+	_ = enc.Encode(text) // strings always encode
 	return bytes.TrimSuffix(buf.Bytes(), []byte("\n"))
 }
 
@@ -121,7 +127,7 @@ func indexOf(fields []evtlog.Field, name string) int {
 	return slices.IndexFunc(fields, func(f evtlog.Field) bool { return f.Name == name })
 }
 
-// without returns all fields but one. It does not modify fields.
+// without returns fields with element i removed. It does not modify fields.
 func without(fields []evtlog.Field, i int) []evtlog.Field {
 	if i == 0 {
 		return fields[1:]

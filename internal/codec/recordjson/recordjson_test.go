@@ -62,7 +62,8 @@ func TestPrintedForm(t *testing.T) {
 	}
 }
 
-// A copy has the same fields. Only key and data may move, and not past a field of their name.
+// A round trip preserves all fields. The key and data fields may move to the front, but fields with
+// the same name keep their order.
 func TestPrintedRecordIsParsedBack(t *testing.T) {
 	text := rapid.OneOf(
 		rapid.SampledFrom([]string{"key", "data", "a", "", "null", `{"a":"<"}`, "\xff", "\"\xff\"", `\ud83d`}),

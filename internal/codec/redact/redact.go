@@ -1,6 +1,4 @@
-// Package redact removes credentials from URLs before they are printed.
-//
-// The package does no I/O.
+// Package redact masks credentials in URLs, so that errors and logs do not reveal them.
 package redact
 
 import (
@@ -11,26 +9,29 @@ import (
 
 const mask = "xxxxx"
 
-// urlPattern matches a scheme and the rest of its word, without the punctuation that ends a quotation or
-// clause. One slash is enough, because a URL that was taken for a path has lost the other.
+// urlPattern matches a URL up to the next white space, excluding trailing punctuation. It accepts a
+// single slash after the scheme, because a URL that was mistaken for a file path has had its
+// slashes collapsed.
 var urlPattern = regexp.MustCompile(`([a-zA-Z][a-zA-Z0-9+.-]+://?)(\S*[^\s"',:;)])`)
 
 // publicParameters are the parameters of Redis and S3 URLs that contain no secret.
 var publicParameters = []string{"ca", "db", "endpoint", "password_file", "region", "server_name"}
 
-// URLs masks the login, the fragment and unknown parameters of each URL in a text, which may be just a URL.
+// URLs returns text with the user information, fragment and unrecognized query parameters of every
+// URL masked.
 //
-// It does not use net/url, because the URLs in errors are often malformed, typically by a special character
-// in the password. In doubt it masks too much. A URL ends at white space, so code that rejects a
-// malformed URL should still avoid quoting it.
+// URLs does not use net/url, because the URLs in error messages are often malformed, typically by a
+// special character in the password. When a URL is ambiguous, URLs masks more rather than less. It
+// cannot handle a password that contains white space, so callers should still avoid quoting a URL
+// that they know to be malformed.
 func URLs(text string) string {
 	return urlPattern.ReplaceAllStringFunc(text, func(url string) string {
 		parts := urlPattern.FindStringSubmatch(url)
-		return parts[1] + afterScheme(parts[2])
+		return parts[1] + maskAfterScheme(parts[2])
 	})
 }
 
-func afterScheme(rest string) string {
+func maskAfterScheme(rest string) string {
 	end := strings.IndexAny(rest+"?", "?#")
 	place, tail := rest[:end], rest[end:]
 	if strings.Contains(tail, "@") { // the password may be on either side of the question mark

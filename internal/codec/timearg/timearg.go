@@ -1,4 +1,5 @@
-// Package timearg reads the times that people write in flags, URLs, configuration files and the console.
+// Package timearg parses the times, durations and stream positions that users enter in flags, URLs,
+// configuration files and the console.
 package timearg
 
 import (
@@ -11,10 +12,10 @@ import (
 	"github.com/evtlog/evtlog/evtid"
 )
 
-// Help explains the values that Window takes, for the help of flags.
+// Help lists the formats that [Window] accepts, for use in help texts and errors.
 const Help = "an id, 2026-01-02 15:04, 2026-01-02T15:04:05Z, a date, now, today, yesterday, or how long ago: 90s, 5m, 2h, 7d"
 
-// Layout is the form in which tables print a time. [Parse] reads it.
+// Layout is the format of times in printed tables. [Parse] accepts it.
 const Layout = "2006-01-02 15:04:05.000"
 
 var (
@@ -24,16 +25,18 @@ var (
 
 	dateAndClock = regexp.MustCompile(`^(\d{4}-\d\d-\d\d) `)
 	clock        = regexp.MustCompile(`^\d\d?:\d\d`)
-	// layouts also accept a fraction after the seconds.
+	// layouts are the accepted formats for absolute times. Package time also allows fractional
+	// seconds in them.
 	layouts = []string{time.DateOnly, "2006-01-02T15:04", "2006-01-02T15:04Z07:00", "2006-01-02T15:04:05", time.RFC3339}
-	// idWithTime is a cell of a table: an id, and its time in parentheses.
+	// idWithTime matches an ID followed by its time in parentheses, as copied from a printed table.
 	idWithTime = regexp.MustCompile(`^(\w+) \(.*\)$`)
 )
 
-// ParseDuration is [time.ParseDuration] with days of 24 hours, and with words: "1d12h", "12 min".
+// ParseDuration is like [time.ParseDuration], but also accepts days of 24 hours and spelled-out
+// units, as in "1d12h" and "12 min".
 func ParseDuration(s string) (time.Duration, error) {
 	text := days.ReplaceAllStringFunc(units.Replace(unit.ReplaceAllString(s, "$1")), func(n string) string {
-		return strings.Repeat(strings.TrimSuffix(n, "d")+"h", 24) // the parts add up
+		return strings.Repeat(strings.TrimSuffix(n, "d")+"h", 24) // time.ParseDuration sums the 24 terms
 	})
 	d, err := time.ParseDuration(text)
 	if err != nil {
@@ -42,7 +45,8 @@ func ParseDuration(s string) (time.Duration, error) {
 	return d, nil
 }
 
-// Duration is a duration in a configuration file.
+// Duration is a [time.Duration] that configuration files can specify in any format that
+// [ParseDuration] accepts.
 type Duration time.Duration
 
 // UnmarshalText calls [ParseDuration].
@@ -52,10 +56,11 @@ func (d *Duration) UnmarshalText(text []byte) error {
 	return err
 }
 
-// String is [time.Duration.String].
+// String formats d like a [time.Duration].
 func (d Duration) String() string { return time.Duration(d).String() }
 
-// Position reads the place to which a group moves, and returns the id after which it continues.
+// Position parses the target of a consumer group's seek, which is "oldest", "end", an ID or a time.
+// It returns the ID after which the group resumes.
 func Position(s string, now time.Time) (evtid.ID, error) {
 	s = strings.TrimSpace(s)
 	switch s {
@@ -74,11 +79,12 @@ func Position(s string, now time.Time) (evtid.ID, error) {
 	return evtid.Before(t)
 }
 
-// parseID reads an id, also with the time that tables print after it.
+// parseID parses an ID, ignoring a time in parentheses after it.
 func parseID(s string) (evtid.ID, error) { return evtid.Parse(idWithTime.ReplaceAllString(s, "$1")) }
 
-// Parse reads a point in time. Dates and days begin at midnight, and a time without a date is today's. A time
-// without a zone is in that of now.
+// Parse parses an absolute time, or a time relative to now such as "5m" or "yesterday". A date
+// without a time means midnight, a time without a date means today, and the default time zone is
+// that of now.
 func Parse(s string, now time.Time) (time.Time, error) {
 	midnight := time.Date(now.Year(), now.Month(), now.Day(), 0, 0, 0, 0, now.Location())
 	switch s {
@@ -104,7 +110,8 @@ func Parse(s string, now time.Time) (time.Time, error) {
 	return time.Time{}, fmt.Errorf("%q is not a time: give %s", s, Help)
 }
 
-// Window reads both ends of a window, which are included. "" leaves an end open.
+// Window parses the inclusive bounds of a window, each of which is an ID or a time. An empty string
+// leaves that end unbounded.
 func Window(from, to string, now time.Time) (w evtlog.Window, err error) {
 	if id, err := parseID(from); err == nil {
 		w.After = id.Prev()
@@ -132,7 +139,7 @@ func Window(from, to string, now time.Time) (w evtlog.Window, err error) {
 		}
 		w.To = until.To
 		if until.After == evtid.Max {
-			w.After = evtid.Max // the window ends before the first possible id
+			w.After = evtid.Max // the window ends before the first possible ID
 		}
 	}
 	return w, w.Check()

@@ -13,26 +13,25 @@ import (
 	"github.com/evtlog/evtlog/evtid"
 )
 
-// The members that tie an announcement to a record of a stream.
+// These JSON members link an announcement (a Pub/Sub message) to the record that was appended with
+// it.
 const (
-	// AnnouncementIDField is the member with the record's own id.
+	// AnnouncementIDField contains the record's ID.
 	AnnouncementIDField = "evt"
-	// AnnouncementPrevField is the member with the id of the record before it.
+	// AnnouncementPrevField contains the ID of the preceding record in the stream.
 	AnnouncementPrevField = "prev"
 )
 
-// AppendAnnouncement appends the payload to dst. It allocates only when dst has no room.
+// AppendAnnouncement appends the JSON encoding of a to dst. It allocates only if dst lacks the
+// capacity.
 //
-// The payload is valid JSON whatever the inputs hold. '"' and '\' are escaped,
-// control characters are escaped, and each byte that is not UTF-8 becomes
-// U+FFFD; this holds for the names of extras as well as for values. Everything
-// else, '/', HTML and letters of any script, is written as it is. Extras may
-// repeat a name, "event" and "job" included: all are written, and readers that
-// take the first member of a name see the announcement's own.
+// The result is valid JSON for any input. In names and values, quotes, backslashes and control
+// characters are escaped, invalid UTF-8 bytes become U+FFFD, and everything else is copied
+// unchanged.
 //
-// The members evt and prev come right after job, and both are written whenever
-// there is an ID, so that an extra of the same name cannot pass for them. The job is not
-// checked here; keyspace.JobKey is the gate in front of it.
+// Extra fields may reuse any name. Readers take the first member with a given name, so the standard
+// members are written first. For the same reason, prev is written whenever a.ID is set, even if
+// a.Prev is zero. The caller must validate a.Job.
 func AppendAnnouncement(dst []byte, a evtlog.Announcement) []byte {
 	dst = append(dst, `{"event":"`...)
 	dst = appendEscaped(dst, a.Event)
@@ -53,8 +52,8 @@ func AppendAnnouncement(dst []byte, a evtlog.Announcement) []byte {
 	return append(dst, '"', '}')
 }
 
-// AppendFields appends a flat JSON object of strings with the fields in their order, duplicates
-// included. Strings are written as in an announcement.
+// AppendFields appends fields to dst as a flat JSON object, preserving their order and any
+// duplicate names. Strings are escaped as in [AppendAnnouncement].
 func AppendFields(dst []byte, fields []evtlog.Field) []byte {
 	dst = append(dst, '{')
 	for i, f := range fields {
@@ -68,8 +67,7 @@ func AppendFields(dst []byte, fields []evtlog.Field) []byte {
 	return append(dst, '}')
 }
 
-// appendEscaped appends the inside of a JSON string. Runs of bytes that need no
-// change are copied in one piece.
+// appendEscaped appends s as the contents of a JSON string, without the surrounding quotes.
 func appendEscaped(dst []byte, s string) []byte {
 	start := 0
 	for i := 0; i < len(s); {
@@ -113,7 +111,7 @@ func appendEscape(dst []byte, c byte) []byte {
 	return append(dst, '\\', 'u', '0', '0', hex[c>>4], hex[c&0xF])
 }
 
-// space is the white space of JSON.
+// space contains the characters that JSON treats as white space.
 const space = " \t\n\r"
 
 var (
@@ -121,8 +119,8 @@ var (
 	control   = regexp.MustCompile(`[\x00-\x1f]`)
 )
 
-// ScanEventName finds the name of an announcement, with its escapes. It does not parse, so it also works for
-// payloads of other programs that are nested, or no JSON at all.
+// ScanEventName returns the value of the first "event" member in payload, without unescaping it. It
+// uses a pattern match, so it also works on nested or malformed payloads from other programs.
 func ScanEventName(payload []byte) (name []byte, ok bool) {
 	if match := eventName.FindSubmatch(payload); match != nil {
 		return match[1], true
@@ -130,20 +128,18 @@ func ScanEventName(payload []byte) (name []byte, ok bool) {
 	return nil, false
 }
 
-// DecodeAnnouncement decodes an announcement: one JSON object whose values are all strings, with a
-// member event. If several members have the same name, the first one counts, and the
-// others stay in Extra. payload is not kept.
+// DecodeAnnouncement decodes a flat JSON object with string values, which must have an event
+// member. If a standard name occurs more than once, the first value is used and the others go into
+// Extra. The result does not reference payload.
 //
-// It also reads what other programs write although it is not JSON: control characters
-// inside of strings stay as they are, and each byte that is not UTF-8 becomes U+FFFD.
+// For compatibility with other programs, strings may contain unescaped control characters, and
+// invalid UTF-8 bytes become U+FFFD. Other programs may also use the names evt and prev for their
+// own purposes, so both are treated as extra fields unless evt is a valid record ID. An invalid
+// prev next to a valid evt is an error, because ignoring it could hide missed records.
 //
-// An evt member that is no EVT id is an ordinary extra, and so is prev without evt,
-// since other programs may use these names as they like. A prev that is no EVT id
-// beside an evt that is one is rejected: it would hide a gap.
-//
-// With an error, the announcement has only the Event that [ScanEventName] finds.
+// On error, the result contains only the Event that [ScanEventName] finds.
 func DecodeAnnouncement(payload []byte) (evtlog.Announcement, error) {
-	a, err := announcement(members(string(payload)))
+	a, err := announcementFromFields(parseFlatObject(string(payload)))
 	if err != nil {
 		name := scanEvent(payload)
 		return evtlog.Announcement{Event: name}, fmt.Errorf("feed: the payload of event %.64q is not an announcement: %w; correct the program that has published it", name, err)
@@ -151,7 +147,8 @@ func DecodeAnnouncement(payload []byte) (evtlog.Announcement, error) {
 	return a, nil
 }
 
-// scanEvent returns the name that Scan finds, or "". It resolves the escapes if they are valid.
+// scanEvent returns the name that ScanEventName finds, unescaped if possible, or "" if there is
+// none.
 func scanEvent(payload []byte) string {
 	scanned, _ := ScanEventName(payload)
 	if name, ok := unquote(`"` + string(scanned) + `"`); ok {
@@ -160,7 +157,7 @@ func scanEvent(payload []byte) string {
 	return string(scanned)
 }
 
-func announcement(rest []evtlog.Field) (a evtlog.Announcement, err error) {
+func announcementFromFields(rest []evtlog.Field) (a evtlog.Announcement, err error) {
 	take := func(name string) (value string, ok bool) {
 		i := slices.IndexFunc(rest, func(f evtlog.Field) bool { return f.Name == name })
 		if i >= 0 {
@@ -190,11 +187,12 @@ func announcement(rest []evtlog.Field) (a evtlog.Announcement, err error) {
 	return a, nil
 }
 
-// members returns the members of a flat object of strings in their order, or nil for any other text.
-func members(s string) []evtlog.Field {
+// parseFlatObject returns the members of a JSON object with string values, in order. It returns nil
+// for any other input.
+func parseFlatObject(s string) []evtlog.Field {
 	fields := make([]evtlog.Field, 0, 8)
-	for before := "{"; ; before = "," {
-		name, rest, nameOK := cutString(s, before)
+	for delimiter := "{"; ; delimiter = "," {
+		name, rest, nameOK := cutString(s, delimiter)
 		value, rest, valueOK := cutString(rest, ":")
 		if !nameOK || !valueOK {
 			return nil
@@ -207,9 +205,10 @@ func members(s string) []evtlog.Field {
 	}
 }
 
-// cutString reads the delimiter before, and the JSON string that follows it.
-func cutString(s, before string) (value, rest string, ok bool) {
-	s, ok = strings.CutPrefix(strings.TrimLeft(s, space), before)
+// cutString consumes the delimiter and the JSON string that follows it, and returns the decoded
+// string.
+func cutString(s, delimiter string) (value, rest string, ok bool) {
+	s, ok = strings.CutPrefix(strings.TrimLeft(s, space), delimiter)
 	s = strings.TrimLeft(s, space)
 	if !ok || !strings.HasPrefix(s, `"`) {
 		return "", "", false

@@ -1,10 +1,3 @@
-// Package wire marks an atomic append by its ids, so that an archive stores all of its records
-// or none. The records in Redis have no other mark.
-//
-// The writer skips an id before the first record, and mints the ids of the append in a row. Plain
-// appends begin each millisecond with the sequence 0, and skip no id. So a record with a higher
-// sequence begins an atomic append if the id before it is unused. A rejected append also leaves an
-// unused id, and the end has no mark. Both only keep more records together than is necessary.
 package wire
 
 import (
@@ -12,18 +5,27 @@ import (
 	"github.com/evtlog/evtlog/evtid"
 )
 
-// The limits of an atomic append. MaxAtomicRecords limits the time for which it blocks the server.
-// MaxBytes includes the field of an idempotency key.
+// The archive must store all the records of an atomic append or none, but Redis does not record which
+// entries were written together. The writer therefore encodes that fact in the IDs: it skips one ID,
+// and then gives the records consecutive IDs.
+//
+// Ordinary appends start each millisecond at sequence number 0 and skip nothing. A record with a
+// nonzero sequence number therefore starts an atomic append if the preceding ID is unused. A rejected
+// append also leaves an unused ID, and the end of an atomic append is not marked. Both ambiguities
+// are harmless, because they only keep more records together than necessary.
 const (
+	// MaxAtomicRecords is the maximum number of records in an atomic append. It bounds the time for
+	// which the append blocks Redis.
 	MaxAtomicRecords = 500
-	MaxAtomicBytes   = evtlog.MaxRecordBytes + MaxIdempotencyTagBytes
+	// MaxAtomicBytes is the maximum total size of an atomic append, including its idempotency tag.
+	MaxAtomicBytes = evtlog.MaxRecordBytes + MaxIdempotencyTagBytes
 )
 
-// MintAtomic sets the ids of the records of an atomic append. Its other arguments and its errors are those
-// of [evtid.Minter.Mint].
+// MintAtomic assigns IDs to records in the pattern that marks them as one atomic append. See
+// [evtid.Minter.Mint] for now, node and the errors.
 func MintAtomic(m *evtid.Minter, now int64, node int, records []evtlog.Record) error {
 	if len(records) > 1 {
-		if err := skip(m, now, node); err != nil {
+		if err := skipID(m, now, node); err != nil {
 			return err
 		}
 	}
@@ -37,24 +39,29 @@ func MintAtomic(m *evtid.Minter, now int64, node int, records []evtlog.Record) e
 	return nil
 }
 
-// skip leaves an id unused. The next id has the same millisecond.
-func skip(m *evtid.Minter, now int64, node int) error {
+// skipID discards an ID. If that ID was the last of its millisecond, skipID discards another, so
+// that the next ID has a nonzero sequence number.
+func skipID(m *evtid.Minter, now int64, node int) error {
 	for {
 		id, err := m.Mint(now, node)
-		if err != nil || id.Seq() < evtid.MaxSeq {
+		if err != nil {
 			return err
+		}
+		if id.Seq() < evtid.MaxSeq {
+			return nil
 		}
 	}
 }
 
-// AtomicLen returns how many of the first records must stay together: at least one. prev is the id of the
-// record before them.
+// AtomicLen returns the number of leading records that may belong to one atomic append, and so must
+// be archived together. The result is at least 1. records must not be empty, and prev is the ID of
+// the record that precedes them.
 func AtomicLen(prev evtid.ID, records []evtlog.Record) int {
-	if !begins(prev, records[0].ID) {
+	if !startsAtomic(prev, records[0].ID) {
 		return 1
 	}
 	n, size := 1, evtlog.Size(records[0].Fields)
-	for n < min(len(records), MaxAtomicRecords) && follows(records[n-1].ID, records[n].ID) {
+	for n < min(len(records), MaxAtomicRecords) && isConsecutive(records[n-1].ID, records[n].ID) {
 		size += evtlog.Size(records[n].Fields)
 		if size > MaxAtomicBytes {
 			break
@@ -64,12 +71,14 @@ func AtomicLen(prev evtid.ID, records []evtlog.Record) int {
 	return n
 }
 
-// CompleteLen returns how many of the records can be archived without the records that follow them. It
-// is positive if they exceed a limit of an atomic append. prev is the id of the record before them.
+// CompleteLen returns the number of leading records that can be archived now. It excludes a
+// trailing atomic append, which may continue in records that have not been read yet. The result is
+// positive whenever records exceeds MaxAtomicRecords or MaxAtomicBytes. prev is the ID of the
+// record that precedes records.
 func CompleteLen(prev evtid.ID, records []evtlog.Record) int {
 	for start := 0; start < len(records); {
 		end := start + AtomicLen(prev, records[start:])
-		if end == len(records) && begins(prev, records[start].ID) {
+		if end == len(records) && startsAtomic(prev, records[start].ID) {
 			return start
 		}
 		prev, start = records[end-1].ID, end
@@ -77,10 +86,10 @@ func CompleteLen(prev evtid.ID, records []evtlog.Record) int {
 	return len(records)
 }
 
-func begins(prev, id evtid.ID) bool { return id.Seq() > 0 && prev != id.Prev() }
+func startsAtomic(prev, id evtid.ID) bool { return id.Seq() > 0 && prev != id.Prev() }
 
-// follows reports whether a writer mints id directly after prev.
-func follows(prev, id evtid.ID) bool {
+// isConsecutive reports whether id is the same writer's next possible ID after prev.
+func isConsecutive(prev, id evtid.ID) bool {
 	if prev.Seq() < evtid.MaxSeq {
 		return id == prev.Next()
 	}

@@ -1,20 +1,22 @@
-// Package wire is the codec of announcements: the payloads that are published
-// on a queue's channel once an outcome has been decided. AppendFields also writes the fields of
-// records as JSON.
+// Package wire implements the data conventions that evtlog's writers, readers and archiver must
+// agree on. It performs no I/O.
 //
-// An announcement is a flat JSON object whose values are all strings. The
-// members event and job come first, then the caller's extras in their order:
+// # Announcements
+//
+// An announcement is a Redis Pub/Sub message, encoded as a flat JSON object with string values. The
+// members event and job come first, followed by the caller's extra fields in order:
 //
 //	{"event":"scored","job":"JOB0KHTOWnGLuC","pct":"83"}
 //
-// The announcement of a record that was appended to a stream also carries the
-// record's id and that of the record before it, so that a subscriber notices
-// missed announcements and reads the records from the stream:
+// An announcement that accompanies an append also contains the IDs of the new record and its
+// predecessor, so that a subscriber can detect missed announcements and read the records from the
+// stream:
 //
 //	{"event":"scored","job":"JOB0KHTOWnGLuC","evt":"EVT0KHTOWnGLuC","prev":"EVT0KHTOWnGLuB","pct":"83"}
 //
-// There are two ways to read one. [ScanEventName] finds only the event's name. [DecodeAnnouncement] parses the
-// whole payload.
+// # Records
 //
-// The package does no I/O.
+// [MintAtomic] marks an atomic append through the pattern of its IDs, so that the archiver can keep
+// its records together. An [IdempotencyTag] is stored in a reserved field, which [HideReserved]
+// removes before users see the record. [PageFull] defines where a page of records from Redis ends.
 package wire

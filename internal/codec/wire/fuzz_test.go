@@ -13,8 +13,7 @@ import (
 	"github.com/evtlog/evtlog/internal/codec/wire"
 )
 
-// valid is what a reader gets back for s: bytes that are not UTF-8 are replaced
-// one by one.
+// valid returns s with each invalid UTF-8 byte replaced by U+FFFD.
 func valid(s string) string { return string([]rune(s)) }
 
 func FuzzEncode(f *testing.F) {
@@ -71,7 +70,7 @@ func FuzzDecode(f *testing.F) {
 	})
 }
 
-// membersOf lists what a says, and counts each.
+// membersOf counts the occurrences of each name-value pair in a.
 func membersOf(a evtlog.Announcement) map[evtlog.Field]int {
 	m := map[evtlog.Field]int{}
 	m[evtlog.F("event", a.Event)]++
@@ -86,7 +85,7 @@ func membersOf(a evtlog.Announcement) map[evtlog.Field]int {
 	return m
 }
 
-// jsonMembers reads the same with encoding/json.
+// jsonMembers is like membersOf, but decodes payload with encoding/json.
 func jsonMembers(t *testing.T, payload []byte) map[evtlog.Field]int {
 	m := map[evtlog.Field]int{}
 	dec := json.NewDecoder(bytes.NewReader(payload))
@@ -111,7 +110,7 @@ func jsonMembers(t *testing.T, payload []byte) map[evtlog.Field]int {
 	}
 }
 
-// sameMembers compares the two. A job or prev that was left out counts as an empty one.
+// sameMembers reports whether a and b are equal, treating a missing job or prev as empty.
 func sameMembers(a, b map[evtlog.Field]int) bool {
 	for _, m := range []map[evtlog.Field]int{a, b} {
 		delete(m, evtlog.F(wire.AnnouncementPrevField, ""))

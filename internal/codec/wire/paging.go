@@ -1,14 +1,17 @@
-// Package wire defines when a page of records from Redis is full. redislog ends its pages by
-// this rule, and its callers use it to distinguish a full page from the last one.
 package wire
 
 import "github.com/evtlog/evtlog"
 
-// PageBytes is the size of a full page, names and values together.
+// PageBytes is the total size of field names and values at which a page of records from Redis is
+// full.
 const PageBytes = 2 << 20
 
-// PageFull reports whether a page of up to n records has reached a limit, so that more records may
-// follow it. A single record never fills a page by its size: readers overlap their pages by one.
+// PageFull reports whether a page that was read with a limit of n records is full, which means that
+// more records may follow. Package redislog ends its pages by this rule, and its callers use the
+// rule to recognize the last page.
+//
+// A single record never fills a page by size alone, because readers overlap consecutive pages by
+// one record and would make no progress.
 func PageFull(page []evtlog.Record, n int) bool {
 	if len(page) >= n {
 		return true

@@ -1,7 +1,3 @@
-// Package wire has the field that evtlog adds to a record, and hides it from readers.
-//
-// Redis, the archive and the bucket store such a field like any other, so copies keep it. Records
-// reach a user through logreader, the buffers of followers, or a consumer. Those three call [HideReserved].
 package wire
 
 import (
@@ -14,10 +10,14 @@ import (
 	"github.com/evtlog/evtlog"
 )
 
-// IsReserved reports whether the name of a field is reserved.
+// IsReserved reports whether f is a field that evtlog added to a record for its own use.
 func IsReserved(f evtlog.Field) bool { return strings.HasPrefix(f.Name, evtlog.ReservedPrefix) }
 
-// HideReserved returns the fields that readers show. It does not modify fields.
+// HideReserved returns fields without the reserved fields, and does not modify its argument.
+//
+// Every storage tier stores reserved fields like any other field, so each path that passes records
+// to users must call HideReserved. These paths are package logreader, the followers' buffers and
+// the consumers.
 func HideReserved(fields []evtlog.Field) []evtlog.Field {
 	switch i := slices.IndexFunc(fields, IsReserved); {
 	case i < 0:
@@ -32,29 +32,34 @@ func HideReserved(fields []evtlog.Field) []evtlog.Field {
 }
 
 const (
-	onceField = evtlog.ReservedPrefix + "once"
-	// hashLen and digestLen count the characters of base64.
+	idempotencyTagField = evtlog.ReservedPrefix + "once"
+	// hashLen and digestLen are lengths in base64 characters.
 	hashLen, digestLen = 24, 16
 
-	// MaxIdempotencyTagBytes is the largest size of [IdempotencyTag.Field]. [evtlog.CheckSize] does not count that many bytes.
+	// MaxIdempotencyTagBytes is the maximum size of [IdempotencyTag.Field]. [evtlog.CheckSize]
+	// exempts a reserved field of this size from the record limit.
 	MaxIdempotencyTagBytes = 128
 )
 
-// IdempotencyTag identifies an append with an idempotency key. Its last record has it as the last field.
+// IdempotencyTag identifies an append that used an idempotency key. It is stored as the last field
+// of the append's last record, so that idempotency keys can be restored from the archive.
 type IdempotencyTag struct {
-	// Hash stands for the idempotency key, and Digest for the records.
+	// Hash is a hash of the idempotency key. Digest also covers the records, to detect reuse of the
+	// key with different content.
 	Hash, Digest string
-	// Producer and Next are set if an idempotent producer has sent the records. Producer is its
-	// [ProducerHash], and Next its position after the append.
+	// Producer and Next are set only for an idempotent producer (see package producer). Producer is
+	// the [ProducerHash], and Next is the producer's position after the append.
 	Producer, Next string
 }
 
-// ProducerHash stands for the name of a producer. key is the scope of the name, "" for the stream.
+// ProducerHash returns a fixed-length hash of a producer's name. key is the record key to which the
+// name is scoped, or "" for the whole stream.
 func ProducerHash(key, name string) string { return shortSum([]byte(key+"\x00"+name), hashLen) }
 
-// NewIdempotencyTag returns the Once of an append. key is the scope of the idempotency key, "" for the stream.
+// NewIdempotencyTag returns the tag for an append of records. key is the record key to which
+// idempotencyKey is scoped, or "" for the whole stream.
 func NewIdempotencyTag(key, idempotencyKey string, records []evtlog.Record) IdempotencyTag {
-	var buf [512]byte // most appends fit, and then allocate nothing here
+	var buf [512]byte // avoids an allocation for most appends
 	text := append(buf[:0], key...)
 	text = append(text, 0)
 	text = append(text, idempotencyKey...)
@@ -62,13 +67,13 @@ func NewIdempotencyTag(key, idempotencyKey string, records []evtlog.Record) Idem
 	for _, r := range records {
 		text = binary.AppendUvarint(text, uint64(len(r.Fields)))
 		for _, f := range r.Fields {
-			text = appendCounted(appendCounted(text, f.Name), f.Value)
+			text = appendLengthPrefixed(appendLengthPrefixed(text, f.Name), f.Value)
 		}
 	}
 	return IdempotencyTag{Hash: hash, Digest: shortSum(text, digestLen)}
 }
 
-func appendCounted(dst []byte, s string) []byte {
+func appendLengthPrefixed(dst []byte, s string) []byte {
 	return append(binary.AppendUvarint(dst, uint64(len(s))), s...)
 }
 
@@ -80,22 +85,22 @@ func shortSum(text []byte, n int) string {
 	return string(encoded[:n])
 }
 
-// Field returns the field that stores o.
-func (o IdempotencyTag) Field() evtlog.Field {
-	value := o.Hash + "." + o.Digest
-	if o.Producer != "" {
-		value += " " + o.Producer + "." + o.Next
+// Field encodes the tag as a reserved record field.
+func (tag IdempotencyTag) Field() evtlog.Field {
+	value := tag.Hash + "." + tag.Digest
+	if tag.Producer != "" {
+		value += " " + tag.Producer + "." + tag.Next
 	}
-	return evtlog.F(onceField, value)
+	return evtlog.F(idempotencyTagField, value)
 }
 
-// ParseIdempotencyTag returns the Once of a stored record. ok is false if the record has no valid one.
-func ParseIdempotencyTag(r evtlog.Record) (o IdempotencyTag, ok bool) {
-	if len(r.Fields) == 0 || r.Fields[len(r.Fields)-1].Name != onceField {
+// ParseIdempotencyTag returns the tag in the last field of r. ok is false if r has no valid tag.
+func ParseIdempotencyTag(r evtlog.Record) (tag IdempotencyTag, ok bool) {
+	if len(r.Fields) == 0 || r.Fields[len(r.Fields)-1].Name != idempotencyTagField {
 		return IdempotencyTag{}, false
 	}
-	once, producer, _ := strings.Cut(r.Fields[len(r.Fields)-1].Value, " ")
-	o.Hash, o.Digest, _ = strings.Cut(once, ".")
-	o.Producer, o.Next, _ = strings.Cut(producer, ".")
-	return o, len(o.Hash) == hashLen && len(o.Digest) == digestLen
+	hashes, producer, _ := strings.Cut(r.Fields[len(r.Fields)-1].Value, " ")
+	tag.Hash, tag.Digest, _ = strings.Cut(hashes, ".")
+	tag.Producer, tag.Next, _ = strings.Cut(producer, ".")
+	return tag, len(tag.Hash) == hashLen && len(tag.Digest) == digestLen
 }

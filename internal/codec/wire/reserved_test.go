@@ -24,25 +24,25 @@ func TestHideRemovesReservedFieldsAndKeepsItsInput(t *testing.T) {
 }
 
 // The value was computed with Python's hashlib, from docs/formats/wire.md.
-func TestOnceHasTheDocumentedFormat(t *testing.T) {
-	once := NewIdempotencyTag("ada", "cart-1", []evtlog.Record{{Fields: []evtlog.Field{evtlog.F("key", "ada"), evtlog.F("data", "1")}}, {}})
-	field := once.Field()
+func TestIdempotencyTagMatchesDocumentedFormat(t *testing.T) {
+	tag := NewIdempotencyTag("ada", "cart-1", []evtlog.Record{{Fields: []evtlog.Field{evtlog.F("key", "ada"), evtlog.F("data", "1")}}, {}})
+	field := tag.Field()
 	if field != evtlog.F("evtlog_once", "XtE-wa12i3rP1ps3CChNNyWL.PqgdfUj5TY5-9_nB") {
 		t.Errorf("got %v", field)
 	}
-	if got, ok := ParseIdempotencyTag(evtlog.Record{Fields: []evtlog.Field{{}, field}}); got != once || !ok {
+	if got, ok := ParseIdempotencyTag(evtlog.Record{Fields: []evtlog.Field{{}, field}}); got != tag || !ok {
 		t.Errorf("it reads as %v, %v", got, ok)
 	}
 }
 
-func TestTheOnceOfAProducerFitsBesideTheLargestRecord(t *testing.T) {
-	once := NewIdempotencyTag("", "1", nil)
-	once.Producer, once.Next = ProducerHash("", "p"), "9007199254740991.9007199254740991.200000"
-	fields := []evtlog.Field{{Value: string(make([]byte, evtlog.MaxRecordBytes))}, once.Field()}
+func TestProducerTagFitsInLargestRecord(t *testing.T) {
+	tag := NewIdempotencyTag("", "1", nil)
+	tag.Producer, tag.Next = ProducerHash("", "p"), "9007199254740991.9007199254740991.200000"
+	fields := []evtlog.Field{{Value: string(make([]byte, evtlog.MaxRecordBytes))}, tag.Field()}
 	if err := evtlog.CheckSize(fields); err != nil || evtlog.Size(fields[1:]) > MaxIdempotencyTagBytes {
 		t.Errorf("the field has %d bytes: %v", evtlog.Size(fields[1:]), err)
 	}
-	if got, ok := ParseIdempotencyTag(evtlog.Record{Fields: fields}); got != once || !ok {
+	if got, ok := ParseIdempotencyTag(evtlog.Record{Fields: fields}); got != tag || !ok {
 		t.Errorf("it reads as %v, %v", got, ok)
 	}
 }

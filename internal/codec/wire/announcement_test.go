@@ -21,7 +21,7 @@ func id(t testing.TB, s string) evtid.ID {
 	return v
 }
 
-func TestEscapes(t *testing.T) {
+func TestAppendAnnouncementEscapesStrings(t *testing.T) {
 	for in, want := range map[string]string{
 		"\b\f\n\r\t": `\b\f\n\r\t`,
 		"\x00\x1f":   `\u0000\u001f`,
@@ -40,10 +40,10 @@ func TestEscapes(t *testing.T) {
 	}
 }
 
-func TestAnnouncementOfARecord(t *testing.T) {
+func TestAnnouncementPreservesRecordIDs(t *testing.T) {
 	a := evtlog.Announcement{
 		Event: "scored", Job: "JOB0KHTOWnGLuC", ID: id(t, "EVT0KHTOWnGLuC"), Prev: id(t, "EVT0KHTOWnGLuB"),
-		// Extras of the reserved names stay extras: they cannot forge the ids.
+		// Extra fields named evt and prev must not override the real IDs.
 		Extra: []evtlog.Field{evtlog.F("evt", "EVT00000000000"), evtlog.F("prev", "EVT00000000000"), evtlog.F("pct", "83")},
 	}
 	for _, prev := range []evtid.ID{a.Prev, {}} {
@@ -63,7 +63,7 @@ func TestAnnouncementOfARecord(t *testing.T) {
 	}
 }
 
-func TestDecodeForeignUseOfTheNames(t *testing.T) {
+func TestDecodeAllowsOtherUsesOfEvtAndPrev(t *testing.T) {
 	for _, tc := range []struct {
 		payload  string
 		id, prev string
@@ -93,7 +93,7 @@ func TestDecodeForeignUseOfTheNames(t *testing.T) {
 	}
 }
 
-func TestDecodeRejects(t *testing.T) {
+func TestDecodeRejectsMalformedPayloads(t *testing.T) {
 	for _, payload := range []string{
 		``,
 		`null`,
@@ -123,8 +123,8 @@ func TestDecodeRejects(t *testing.T) {
 	}
 }
 
-// What another program writes is read as far as it can be, and named in the error otherwise.
-func TestDecodeWhatIsNotJSON(t *testing.T) {
+// Invalid JSON from another program is decoded where possible. Otherwise the error names the event.
+func TestDecodeToleratesControlCharactersAndInvalidUTF8(t *testing.T) {
 	a, err := wire.DecodeAnnouncement([]byte("{\"event\":\"failed\",\"err\":\"a\nb\\n\x00\",\"k\xff\":\"\xe2\x82\\u0041\"}"))
 	if err != nil || a.Event != "failed" || a.Job != "" || !slices.Equal(a.Extra, []evtlog.Field{evtlog.F("err", "a\nb\n\x00"), evtlog.F("k\uFFFD", "\uFFFD\uFFFDA")}) {
 		t.Errorf("%q, %v", a, err)
@@ -146,7 +146,7 @@ func TestDecodeEscapes(t *testing.T) {
 	}
 }
 
-func TestAllocations(t *testing.T) {
+func TestAppendAnnouncementDoesNotAllocate(t *testing.T) {
 	a := evtlog.Announcement{Event: "scored", Job: "JOB0KHTOWnGLuC", ID: evtid.Max, Prev: evtid.Max, Extra: []evtlog.Field{evtlog.F("pct", "8\n3")}}
 	buf := make([]byte, 0, 256)
 	if n := testing.AllocsPerRun(100, func() { wire.AppendAnnouncement(buf, a) }); n != 0 {
