@@ -1,41 +1,44 @@
 # evtlog serve --config examples/serve.yaml
 #
-# Each key is also a variable of the environment, which wins: http.listen is
-# EVTLOG_HTTP_LISTEN. "--check" prints what a file does.
+# Environment variables override the keys in this file. For example, http.listen is overridden by
+# EVTLOG_HTTP_LISTEN. Add --check to see the effect of a configuration without starting the server.
 
 # A directory for the archive and the bucket. Without redis.url, the server uses the in-process Redis.
-# It remembers its Redis and its bucket, and turns the console on unless http.console is false.
+# The directory remembers which Redis and bucket it was used with. Setting data also enables the
+# web console, unless http.console is false.
 data: events
 
 # redis:
-#   # The login is read again on SIGHUP; rediss://user@host?password_file=/path at each connect.
+#   # Credentials are reloaded on SIGHUP. With rediss://user@host?password_file=/path, the password
+#   # is read from the file for each new connection.
 #   url: redis://127.0.0.1:6379
 
 streams:
   - name: shop/orders
-    keep_last: 1000 # newest records that stay in Redis; default: all, but at most 1000 in the in-process Redis
+    keep_last: 1000 # how many records stay in Redis; default: all, but at most 1000 in the in-process Redis
     # keep_for: 24h
     # durability: commit # acknowledge an append only once it is archived; batch:100 archives 100 records at a time
     # expire: 90d # deletes older records from Redis, archive and bucket
     # idempotency_window: 5m # how long an Idempotency-Key is remembered
-    # strict: true # an append that another writer has overtaken gets 409, and no new id
-    # read_only: true # another program appends and trims
-  # - name: hooks/* # each stream of the queue, from its first append or PUT
-# max_streams: 1000 # then requests create no more streams of patterns
+    # strict: true # if another writer appends first, reply 409 instead of retrying with a new ID
+    # read_only: true # only serve reads, and leave appending and trimming to another program
+  # - name: hooks/* # a pattern; a matching stream is created by its first append or PUT
+# max_streams: 1000 # at this limit, requests can no longer create streams that match a pattern
 
-# Groups whose records are POSTed to a worker; see docs/clients.md.
+# Consumer groups that POST each record to an HTTP endpoint; see docs/clients.md.
 # consumers:
-#   - stream: shop/orders # or a pattern of streams: each of its streams gets the group
+#   - stream: shop/orders # or a pattern, which adds the group to every matching stream
 #     group: mail
 #     push: http://127.0.0.1:8080/mail
 #     secret: (signs the requests; make one with "echo whsec_$(openssl rand -base64 32)")
-#     ordered: true # the records of a key go one after the other
-#     workers: 16 # requests at a time; the default is 1
-#     max_deliveries: 10 # then the record is a dead letter; -1 means never
-#     delay: 30m # each record is sent that long after its append; 0s ends a delay
+#     ordered: true # deliver each key's records in sequence
+#     workers: 16 # maximum number of concurrent requests; the default is 1
+#     max_deliveries: 10 # attempts before a record is dead-lettered; -1 means no limit
+#     delay: 30m # deliver each record this long after it was appended; 0s removes an existing delay
 #     from_new: true # a new group skips the existing records
 
-# Where records go before they leave Redis. In place of data: a file, or the nodes of an archive cluster.
+# The archive stores records before they are trimmed from Redis. Instead of a data directory, you can
+# use an archive file or the nodes of an archive cluster.
 # archive:
 #   file: feed.archive
 #   nodes: [archive-0:7461, archive-1:7461, archive-2:7461]
@@ -45,12 +48,12 @@ streams:
 #   key: client.key
 #   bucket: s3://events/prod?region=eu-west-1 # or a directory; see docs/history.md
 #   upload_every: 10m
-#   local: 24h # older records are only in the bucket
+#   local: 24h # how long uploaded records also stay in the archive
 
 http:
   listen: 127.0.0.1:4437
   console: true # http://127.0.0.1:4437/console/
-  # Another host than this one needs tokens. Both files are read again on SIGHUP.
+  # Serving other hosts requires tokens. The tokens and the certificate are reloaded on SIGHUP.
   # tokens: tokens.txt
   # cert: server.pem
   # key: server.key
@@ -58,6 +61,6 @@ http:
   # max_live: 10000
 
 health:
-  listen: 127.0.0.1:4438 # /livez, /readyz and /metrics, without a certificate; "off" for none
+  listen: 127.0.0.1:4438 # serves /livez, /readyz and /metrics without TLS; "off" disables them
 
-stop_timeout: 20s # how long a stop may take; running requests get half of it
+stop_timeout: 20s # time limit for shutdown; requests in progress get half of it to finish

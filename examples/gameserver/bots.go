@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// bot is a player that takes part in the rounds that people open.
+// bot is a computer player. It joins the rounds that human players open.
 type bot struct {
 	game  *game
 	name  string
@@ -16,7 +16,7 @@ type bot struct {
 	score int
 }
 
-// startBots runs each bot as a component of the runtime, which restarts it after an error.
+// startBots runs each bot as a supervised task, which the runtime restarts after an error.
 func startBots(g *game, names []string) error {
 	for _, name := range names {
 		b := &bot{game: g, name: name}
@@ -27,7 +27,7 @@ func startBots(g *game, names []string) error {
 	return nil
 }
 
-// run guesses about as often as a person, until ctx ends.
+// run makes a guess every 4 to 12 seconds until ctx is cancelled.
 func (b *bot) run(ctx context.Context) error {
 	for {
 		select {
@@ -43,7 +43,7 @@ func (b *bot) run(ctx context.Context) error {
 }
 
 func (b *bot) guess(ctx context.Context) error {
-	number, err := b.game.newest(ctx)
+	number, err := b.game.latestRound(ctx)
 	if err != nil {
 		return err
 	}
@@ -56,10 +56,13 @@ func (b *bot) guess(ctx context.Context) error {
 		return err
 	}
 	v, err := b.game.verdict(ctx, b.round, code)
-	if err == nil && v.Score > b.score {
+	if err != nil {
+		return err
+	}
+	if v.Score > b.score {
 		b.best, b.score = code, v.Score
 	}
-	return err
+	return nil
 }
 
 // vary returns a code that differs from the given one in one or two places.

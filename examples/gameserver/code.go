@@ -6,7 +6,8 @@ import (
 	"strings"
 )
 
-// A code is a secret or a guess: codeLength different emojis.
+// A code is a row of codeLength different emojis. A round's secret and the players' guesses are
+// codes.
 const (
 	emojis     = "🍎🍋🍇🍉🍒🥝🍍🥥🌶🌽🍄🥕"
 	codeLength = 6
@@ -28,15 +29,17 @@ func validCode(code string) bool {
 	return len(row) == codeLength
 }
 
-// verdict is the result of a guess. Only its player may see it.
+// verdict is the result of a guess. It is shown only to the player who made the guess.
 type verdict struct {
-	// Off is the distance of each emoji from its place in the secret, or -1 if the secret lacks it.
+	// Off is the distance of each guessed emoji from its position in the secret, or -1 if the
+	// secret does not contain the emoji.
 	Off [codeLength]int `json:"off"`
-	// Score counts 100 for each emoji of the secret, less 20 for each place that it is off.
+	// Score awards 100 points for each emoji that is in the secret, minus 20 for each position that
+	// the emoji is off.
 	Score int `json:"score"`
 }
 
-func judge(secret, code string) (v verdict) {
+func scoreGuess(secret, code string) (v verdict) {
 	for i, emoji := range []rune(code) {
 		place := slices.Index([]rune(secret), emoji)
 		if place < 0 {

@@ -10,7 +10,8 @@ import (
 	"github.com/evtlog/evtlog/runtime/entity"
 )
 
-// game is Codemojex on a runtime. Any number of servers can run it on the same log.
+// game connects the rules in rules.go to evtlog. All state is in the log, so any number of servers
+// can run the same game.
 type game struct {
 	rt      *runtime.Runtime
 	log     *runtime.Stream
@@ -18,9 +19,11 @@ type game struct {
 	inboxes *entity.Entities[message, message] // an actor for each player
 }
 
-// startGame starts a game whose rounds last for length. It ends with rt.
+// startGame opens the game's streams, and starts its entities and consumer groups, which run until
+// rt stops. length is the duration of a round.
 func startGame(ctx context.Context, rt *runtime.Runtime, length time.Duration) (*game, error) {
-	// With Commit, a call returns once its events are on disk. Redis keeps only the newest ones.
+	// With Commit, a command returns after its events are on disk. Redis keeps the newest 1,000
+	// records, and older records are read from the archive.
 	cfg := runtime.StreamConfig{Name: "codemojex/rounds", Durability: runtime.Commit, Retention: evtlog.KeepLast(1000)}
 	log, err := rt.Open(ctx, cfg)
 	if err != nil {
@@ -41,24 +44,26 @@ func startGame(ctx context.Context, rt *runtime.Runtime, length time.Duration) (
 	}
 	g := &game{rt: rt, log: log, rounds: rounds, inboxes: inboxes}
 
-	// These groups never give up on a record, and take over from a dead server after MinIdle.
+	// Both groups retry failed records indefinitely. If a server dies, another server claims its
+	// unacknowledged records after MinIdle.
 	group := runtime.ConsumerConfig{MaxDeliveries: -1, MinIdle: 3 * time.Second}
 	if _, err := log.Group("notify").Consume(ctx, events.Handler(g.notify), group); err != nil {
 		return nil, err
 	}
-	group.Delay = length // the clock of every round; it survives a crash
+	group.Delay = length // delayed delivery acts as a round timer that survives a crash
 	_, err = log.Group("settle").Consume(ctx, events.Handler(g.settle), group)
 	return g, err
 }
 
-// open begins a round, unless it has begun.
+// open starts the named round. It does nothing if the round is already in progress.
 func (g *game) open(ctx context.Context, name string) error {
 	written, err := g.rounds.Do(ctx, name, round.open)
 	g.announce(ctx, name, written...)
 	return err
 }
 
-// guess scores a guess, appends it and announces it. If the player sends it again, it counts once.
+// guess scores, stores and announces a guess. The player and the code form the request ID, so a
+// retried guess counts only once.
 func (g *game) guess(ctx context.Context, name, player, code string) error {
 	written, _, err := g.rounds.DoOnce(ctx, name, player+" "+code, func(r round) ([]event, error) {
 		return r.guess(player, code)
@@ -67,7 +72,8 @@ func (g *game) guess(ctx context.Context, name, player, code string) error {
 	return err
 }
 
-// settle gets each event when it is as old as a round is long. An opening of that age ends its round.
+// settle ends a round when its time is up. Its consumer group delays each event by the duration of
+// a round, so the opened event arrives when the round should end.
 func (g *game) settle(ctx context.Context, d evtlog.Delivery, e event) error {
 	if _, ok := e.(opened); !ok {
 		return nil
@@ -77,7 +83,7 @@ func (g *game) settle(ctx context.Context, d evtlog.Delivery, e event) error {
 	return err
 }
 
-// notify gets each event at once, and sends "you were beaten" to the player who has lost the lead.
+// notify sends a "you were beaten" message to a player who has just lost the lead.
 func (g *game) notify(ctx context.Context, d evtlog.Delivery, e event) error {
 	guess, ok := e.(scored)
 	if !ok || guess.Beats == "" {
@@ -91,7 +97,8 @@ func (g *game) notify(ctx context.Context, d evtlog.Delivery, e event) error {
 	return err
 }
 
-// announce publishes events to the screens, after the verdict. A screen that misses one has the log.
+// announce publishes stored events to the connected browsers. Errors are only logged, because a
+// browser that misses an announcement catches up from the log.
 func (g *game) announce(ctx context.Context, name string, written ...event) {
 	for _, e := range written {
 		if _, err := g.rt.Publish(ctx, "codemojex", e.public(name)); err != nil {

@@ -1,12 +1,14 @@
-// Command gameserver is Codemojex, a game that embeds evtlog. Players race to guess a row of six emojis.
+// Command gameserver runs Codemojex, a multiplayer game built on evtlog, in which players race to
+// guess a row of six emojis.
 //
 //	go run ./examples/gameserver
 //
-// Open http://127.0.0.1:8080/ in two windows, kill the server, start it again, and play on.
+// Open http://127.0.0.1:8080/ in two windows. If you kill and restart the server, the round
+// continues.
 //
-// Read game.go first: it has the entities, the groups and the announcements. rules.go and code.go
-// decide, and do no I/O. read.go reads the log for the screens, web.go has the routes, and bots.go
-// has your rivals. docs/game-server.md explains the design.
+// Start reading at game.go, which sets up the entities, consumer groups and announcements. rules.go
+// and code.go contain the game logic, read.go the queries, web.go the HTTP routes, and bots.go the
+// computer players. docs/game-server.md explains the design.
 package main
 
 import (
@@ -34,7 +36,7 @@ type options struct {
 }
 
 func main() {
-	cache, _ := os.UserCacheDir() // good enough for a trial; give a real game a directory of its own
+	cache, _ := os.UserCacheDir() // fine for a demo; use a permanent directory in production
 	var o options
 	flag.StringVar(&o.addr, "addr", "127.0.0.1:8080", "address to serve HTTP on")
 	flag.StringVar(&o.dir, "data", filepath.Join(cache, "evtlog", "codemojex"), "directory of the log, without -nodes")
@@ -63,7 +65,7 @@ func run(ctx context.Context, o options) error {
 		}
 		return play(ctx, rt, o)
 	}
-	nodes, err := client.New(client.Config{Addresses: list(o.nodes)})
+	nodes, err := client.New(client.Config{Addresses: splitList(o.nodes)})
 	if err != nil {
 		return err
 	}
@@ -75,20 +77,20 @@ func run(ctx context.Context, o options) error {
 	return play(ctx, rt, o)
 }
 
-// play runs the game on either runtime, and then stops the runtime.
+// play serves the game until the process is interrupted, and then stops the runtime.
 func play(ctx context.Context, rt *runtime.Runtime, o options) (err error) {
 	defer func() { err = errors.Join(err, rt.Stop(ctx)) }()
 	g, err := startGame(ctx, rt, o.length)
 	if err != nil {
 		return err
 	}
-	if err := startBots(g, list(o.bots)); err != nil {
+	if err := startBots(g, splitList(o.bots)); err != nil {
 		return err
 	}
 	return serve(ctx, o.addr, site{game: g, length: o.length}.routes())
 }
 
-func list(text string) []string { return strings.Fields(strings.ReplaceAll(text, ",", " ")) }
+func splitList(text string) []string { return strings.Fields(strings.ReplaceAll(text, ",", " ")) }
 
 // serve serves HTTP until Ctrl-C or SIGTERM.
 func serve(ctx context.Context, addr string, handler http.Handler) error {

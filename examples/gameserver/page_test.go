@@ -40,10 +40,10 @@ func enter(t *testing.T, b *browser.Browser, url, name string, view browser.View
 	p := player{Page: page, t: t, name: name}
 	p.run(fmt.Sprintf(`sessionStorage.player = %q`, name))
 	must(t, p.Go(url))
-	p.until(`document.querySelector("#clock").textContent && document.body.dataset.server === "here"`)
+	p.until(`document.querySelector("#clock").textContent && document.body.dataset.server === "up"`)
 	t.Cleanup(func() {
 		for _, fault := range p.Faults() {
-			if !strings.HasPrefix(fault, "Failed to load resource") { // while the server is away
+			if !strings.HasPrefix(fault, "Failed to load resource") { // while the server is down
 				t.Errorf("%s: %s", name, fault)
 			}
 		}
@@ -112,7 +112,8 @@ func TestTwoPlayersPlayOnAfterAKill(t *testing.T) {
 	ada.sees("#guesses b", "240,560")
 	bob.sees("#toast", "You were beaten by ada, with 560")
 
-	// So far the round was an hour long, because a slow machine must not miss its end. Now it ends soon.
+	// The round has been an hour long so far, so that it cannot end early on a slow machine.
+	// Restart with a length that makes it end soon.
 	s.Kill()
 	length := time.Since(began).Round(time.Second) + 3*time.Second
 	s = start(t, append(flags, "-round", length.String())...)
@@ -132,7 +133,7 @@ func TestTwoPlayersPlayOnAfterAKill(t *testing.T) {
 	ada.run(`scrub.value = 0; scrub.oninput()`)
 	ada.sees("#then b", ",")
 
-	// The group may get the opening again after this kill. The round stays as it is.
+	// This kill may cause the opened event to be redelivered, which must not change the round.
 	s.Kill()
 	s = start(t, append(flags, "-round", "1s")...)
 	ada.run(`again.click()`)
@@ -143,7 +144,7 @@ func TestTwoPlayersPlayOnAfterAKill(t *testing.T) {
 	}
 }
 
-func TestTheScreenNeedsOnlyOneOfAnnouncementAndLog(t *testing.T) {
+func TestPageUpdatesFromEitherAnnouncementsOrLog(t *testing.T) {
 	t.Parallel()
 	tools.Test(t)
 	b := startBrowser(t)

@@ -13,11 +13,13 @@ import (
 
 var errStillOpen = errors.New("the round is still open, so its codes are secret; ask again once it is settled")
 
-// roundName returns the key of a round. It has the form of an id, so announcements can name it as their Job.
+// roundName returns the record key of a round. The key consists of three letters and 11 digits,
+// which is the format that Announcement.Job requires.
 func roundName(number int) string { return fmt.Sprintf("GAM%011d", number) }
 
-// newest returns the number of the round that has the newest record, or 1 if the log is empty.
-func (g *game) newest(ctx context.Context) (int, error) {
+// latestRound returns the number of the round to which the newest record belongs, or 1 if the log
+// is empty.
+func (g *game) latestRound(ctx context.Context) (int, error) {
 	for rec, err := range g.log.Read(ctx, evtlog.Window{Reverse: true, Limit: 1}) {
 		if err != nil {
 			return 0, err
@@ -27,13 +29,15 @@ func (g *game) newest(ctx context.Context) (int, error) {
 	return 1, nil
 }
 
-// verdict judges a code that [game.guess] has accepted. So a repeated request gets the first reply again.
+// verdict scores a code that [game.guess] has accepted. The result depends only on the round's
+// secret, so a retried request receives the same reply.
 func (g *game) verdict(ctx context.Context, name, code string) (verdict, error) {
 	r, _, err := g.rounds.State(ctx, name)
-	return judge(r.secret, code), err
+	return scoreGuess(r.secret, code), err
 }
 
-// resume returns the announcements that a screen has missed since the record after.
+// resume lets a browser catch up. It returns the round's events after the given ID, as
+// announcements.
 func (g *game) resume(ctx context.Context, name string, after evtlog.ID) ([]evtlog.Announcement, error) {
 	r, last, err := g.rounds.State(ctx, name)
 	switch {
@@ -67,7 +71,8 @@ type step struct {
 	Event event     `json:"event"`
 }
 
-// replay returns all that happened in a settled round within a window of time, with the codes.
+// replay returns a round's events within window. The events reveal the secret and the guesses, so
+// the round must be over.
 func (g *game) replay(ctx context.Context, name string, window evtlog.Window) ([]step, error) {
 	r, _, err := g.rounds.State(ctx, name)
 	switch {

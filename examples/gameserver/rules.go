@@ -14,7 +14,7 @@ var (
 
 // event is something that has happened in a round.
 type event interface {
-	// public returns the part that every player may know while the round is open.
+	// public returns the part of the event that all players may see while the round is open.
 	public(round string) evtlog.Announcement
 }
 
@@ -28,7 +28,7 @@ type scored struct {
 	Player string `json:"player"`
 	Code   string `json:"code"`
 	Score  int    `json:"score"`
-	Beats  string `json:"beats,omitempty"` // the player who has lost the lead by this guess
+	Beats  string `json:"beats,omitempty"` // the player who lost the lead to this guess
 }
 
 type settled struct {
@@ -44,7 +44,8 @@ type round struct {
 	over   bool
 }
 
-// apply is the only change of a round, during play and after a restart.
+// apply updates the state with one event. evtlog calls it for new events, and for stored events
+// after a restart.
 func (r *round) apply(e event) {
 	switch e := e.(type) {
 	case opened:
@@ -58,7 +59,8 @@ func (r *round) apply(e event) {
 	}
 }
 
-// open, guess and timeOut are the commands of a round. Each returns the events that follow from it.
+// open, guess and timeOut are a round's commands. Each checks the rules against the current state,
+// and returns the events to append.
 
 func (r round) open() ([]event, error) {
 	switch {
@@ -77,7 +79,7 @@ func (r round) guess(player, code string) ([]event, error) {
 	case r.secret == "":
 		return nil, errNoRound
 	}
-	guess := scored{Player: player, Code: code, Score: judge(r.secret, code).Score}
+	guess := scored{Player: player, Code: code, Score: scoreGuess(r.secret, code).Score}
 	if guess.Score > r.best && player != r.leader {
 		guess.Beats = r.leader
 	}
@@ -94,10 +96,10 @@ func (r round) timeOut() ([]event, error) {
 	return []event{settled{Winner: r.leader, Score: r.best}}, nil
 }
 
-// message is a "you were beaten". It is the event of an inbox and also its state, because an inbox
-// shows only its newest message.
+// message tells a player that another player has taken the lead. An inbox keeps only its newest
+// message, so message is both the event type and the state type of the inbox entity.
 type message struct {
-	ID    evtlog.ID `json:"id"` // of the better guess
+	ID    evtlog.ID `json:"id"` // the ID of the guess that took the lead
 	To    string    `json:"to"`
 	Round string    `json:"round"`
 	By    string    `json:"by"`
@@ -106,7 +108,8 @@ type message struct {
 
 func (m *message) replace(newer message) { *m = newer }
 
-// ifNewer is the command that sends m. A group can deliver a guess twice, and the id shows that.
+// ifNewer is the command that puts m into an inbox. A consumer group can deliver a guess twice, so
+// ifNewer compares IDs to ignore duplicates.
 func (m message) ifNewer(inbox message) ([]message, error) {
 	if !inbox.ID.Less(m.ID) {
 		return nil, nil
@@ -114,7 +117,7 @@ func (m message) ifNewer(inbox message) ([]message, error) {
 	return []message{m}, nil
 }
 
-// No announcement has a code: with its score, it would help the other players.
+// Announcements omit the guessed code, because a code and its score would help the other players.
 
 func (opened) public(round string) evtlog.Announcement {
 	return evtlog.Announcement{Event: "opened", Job: round}

@@ -17,14 +17,14 @@ const (
 	secret = "🍎🍋🍇🍉🍒🥝"
 )
 
-func TestJudge(t *testing.T) {
+func TestScoreGuess(t *testing.T) {
 	for code, want := range map[string]verdict{
 		miss:   {Off: [6]int{-1, -1, -1, -1, -1, -1}},
 		far:    {Off: [6]int{5, 3, 1, 1, 3, 5}, Score: 240},
 		near:   {Off: [6]int{1, 1, 0, 0, 0, -1}, Score: 460},
 		secret: {Score: 600},
 	} {
-		if got := judge(secret, code); got != want || !validCode(code) {
+		if got := scoreGuess(secret, code); got != want || !validCode(code) {
 			t.Errorf("%s gets %v, want %v", code, got, want)
 		}
 	}

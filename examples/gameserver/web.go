@@ -25,10 +25,11 @@ var (
 	errBadWindow = errors.New("from and to are not a window; give two times such as 2026-01-31T14:30:00Z, the earlier one first")
 )
 
-// site is the game over HTTP. It does not mount httplog or the console, because the records have the secrets.
+// site serves the game over HTTP. It does not mount httplog or the console, because they would
+// expose the records that contain each round's secret.
 type site struct {
 	game   *game
-	length time.Duration // of a round
+	length time.Duration // the duration of a round
 }
 
 func (s site) routes() http.Handler {
@@ -44,8 +45,9 @@ func (s site) routes() http.Handler {
 	return http.NewCrossOriginProtection().Handler(mux)
 }
 
-// announcements passes on what the servers publish, as server-sent events. It ends if some may be
-// lost: the page then connects again, and resumes from the log.
+// announcements streams the announcements from all servers to a browser as server-sent events. It
+// ends the response if announcements may have been lost, so that the page reconnects and catches up
+// from the log.
 func (s site) announcements(w http.ResponseWriter, r *http.Request) {
 	announcements, err := s.game.rt.Subscribe(r.Context(), "codemojex")
 	if err != nil {
@@ -59,14 +61,14 @@ func (s site) announcements(w http.ResponseWriter, r *http.Request) {
 		if err != nil {
 			return
 		}
-		data, _ := json.Marshal(flat(a)) // a map of strings cannot fail
+		data, _ := json.Marshal(flatten(a)) // a map of strings cannot fail
 		fmt.Fprintf(w, "data: %s\n\n", data)
 		_ = out.Flush()
 	}
 }
 
-// flat returns an announcement as the page reads it.
-func flat(a evtlog.Announcement) map[string]string {
+// flatten converts an announcement to the JSON object that the page expects.
+func flatten(a evtlog.Announcement) map[string]string {
 	members := map[string]string{"event": a.Event, "round": a.Job}
 	for _, field := range a.Extra {
 		members[field.Name] = field.Value
@@ -80,7 +82,7 @@ func flat(a evtlog.Announcement) map[string]string {
 
 // join returns the name of the open round. If the newest round is over, it opens the next one.
 func (s site) join(ctx context.Context, _ *http.Request) (any, error) {
-	number, err := s.game.newest(ctx)
+	number, err := s.game.latestRound(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -114,7 +116,7 @@ func (s site) resume(ctx context.Context, r *http.Request) (any, error) {
 	}
 	missed := []map[string]string{}
 	for _, a := range announcements {
-		missed = append(missed, flat(a))
+		missed = append(missed, flatten(a))
 	}
 	return map[string]any{"missed": missed, "now": time.Now(), "seconds": s.length.Seconds()}, nil
 }
@@ -123,7 +125,7 @@ func (s site) replay(ctx context.Context, r *http.Request) (any, error) {
 	from, errFrom := time.Parse(time.RFC3339, r.FormValue("from"))
 	to, errTo := time.Parse(time.RFC3339, r.FormValue("to"))
 	window, err := evtlog.Between(from, to)
-	if errFrom != nil || errTo != nil || err != nil {
+	if errors.Join(errFrom, errTo, err) != nil {
 		return nil, errBadWindow
 	}
 	return s.game.replay(ctx, r.PathValue("round"), window)
@@ -153,14 +155,14 @@ func fail(w http.ResponseWriter, r *http.Request, err error) {
 	switch {
 	case errors.Is(err, errBadGuess), errors.Is(err, errBadAfter), errors.Is(err, errBadWindow):
 		http.Error(w, err.Error(), http.StatusBadRequest)
-	case errors.Is(err, evtlog.ErrBadField): // the path has a name that cannot be a key
+	case errors.Is(err, evtlog.ErrBadField): // the name in the path is not a valid record key
 		http.Error(w, "the name in the path is too long, or has a NUL; correct it", http.StatusBadRequest)
 	case errors.Is(err, errNoRound):
 		http.Error(w, err.Error(), http.StatusNotFound)
 	case errors.Is(err, errOver), errors.Is(err, errStillOpen):
 		http.Error(w, err.Error(), http.StatusConflict)
 	default:
-		// The text of another error can quote a record, so it stays on the server.
+		// Other errors can quote a record, and thus a secret, so they are not sent to the client.
 		slog.WarnContext(r.Context(), "a request has failed", "path", r.URL.Path, "error", err)
 		http.Error(w, "the log is unavailable; send the same request again", http.StatusServiceUnavailable)
 	}

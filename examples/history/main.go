@@ -1,10 +1,10 @@
-// Command history shows a log that outlives its servers. It appends 100,000 orders, moves them to
-// Parquet files, and erases one customer. Then it loses Redis and the archive, and restores the
-// stream from the Parquet files.
+// Command history demonstrates long-term storage in Parquet files. It appends 100,000 orders,
+// uploads them to a bucket (here a local directory), and erases one customer's orders. It then
+// discards Redis and the archive, and restores the stream from the Parquet files alone.
 //
 //	go run ./examples/history
 //
-// With -bucket the files stay, for DuckDB.
+// Pass -bucket DIR to keep the files, for example to query them with DuckDB.
 package main
 
 import (
@@ -26,14 +26,14 @@ import (
 )
 
 const (
-	stream    = "shop/orders"
-	customers = 1000
-	forgotten = "customer-7" // has asked to be erased
+	stream         = "shop/orders"
+	customers      = 1000
+	erasedCustomer = "customer-7" // the customer who asks to be erased
 )
 
 var (
-	keep   = flag.String("bucket", "", "a new directory in which the Parquet files stay")
-	rounds = flag.Int("rounds", 100, "number of orders of each customer")
+	bucketDir = flag.String("bucket", "", "a new directory in which the Parquet files stay")
+	rounds    = flag.Int("rounds", 100, "number of orders of each customer")
 )
 
 type order struct {
@@ -60,8 +60,8 @@ func run(ctx context.Context) error {
 	defer os.RemoveAll(temporary)
 
 	lost := filepath.Join(temporary, "lost")
-	bucket := cmp.Or(*keep, filepath.Join(temporary, "bucket"))
-	if err := inDirectory(ctx, lost, fillAndErase); err != nil {
+	bucket := cmp.Or(*bucketDir, filepath.Join(temporary, "bucket"))
+	if err := withRuntime(ctx, lost, fillAndErase); err != nil {
 		return err
 	}
 	if err := os.CopyFS(bucket, os.DirFS(filepath.Join(lost, "history"))); err != nil {
@@ -81,12 +81,13 @@ func run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return inDirectory(ctx, filepath.Join(temporary, "new"), func(ctx context.Context, rt *runtime.Runtime) error {
+	return withRuntime(ctx, filepath.Join(temporary, "new"), func(ctx context.Context, rt *runtime.Runtime) error {
 		return restore(ctx, rt, store)
 	})
 }
 
-func inDirectory(ctx context.Context, dir string, step func(context.Context, *runtime.Runtime) error) error {
+// withRuntime starts a runtime in dir, calls step, and stops the runtime.
+func withRuntime(ctx context.Context, dir string, step func(context.Context, *runtime.Runtime) error) error {
 	rt, err := embedded.Start(ctx, dir, runtime.Config{})
 	if err != nil {
 		return err
@@ -115,7 +116,7 @@ func fillAndErase(ctx context.Context, rt *runtime.Runtime) error {
 		}
 	}
 	store := orders.Admin().Archive().(*history.Archive)
-	if err := store.Upload(ctx, stream); err != nil { // now, and not within ten minutes
+	if err := store.Upload(ctx, stream); err != nil { // do not wait for the periodic upload
 		return err
 	}
 	usage, err := orders.Admin().Bucket(ctx)
@@ -124,15 +125,15 @@ func fillAndErase(ctx context.Context, rt *runtime.Runtime) error {
 	}
 	fmt.Printf("moved %d orders to %s: %d bytes of Parquet\n", *rounds*customers, usage.Location, usage.Bytes)
 
-	erased, err := orders.Erase(ctx, forgotten)
+	erased, err := orders.Erase(ctx, erasedCustomer)
 	if err != nil {
 		return err
 	}
-	fmt.Printf("erased the %d orders of %s\n", erased, forgotten)
+	fmt.Printf("erased the %d orders of %s\n", erased, erasedCustomer)
 	return nil
 }
 
-// restore makes an empty archive continue where the Parquet files end, and reads the stream from it.
+// restore initializes an empty archive from the Parquet files, and verifies the stream's contents.
 // To restore a data directory in place, run "evtlog restore --data".
 func restore(ctx context.Context, rt *runtime.Runtime, store *history.Archive) error {
 	if _, err := store.Restore(ctx, stream); err != nil {
@@ -147,7 +148,7 @@ func restore(ctx context.Context, rt *runtime.Runtime, store *history.Archive) e
 		if err != nil {
 			return err
 		}
-		if record.Key() == forgotten {
+		if record.Key() == erasedCustomer {
 			return fmt.Errorf("the erased record %s is back", record.ID)
 		}
 		read++

@@ -94,7 +94,7 @@ func startSeaweedFS(t *testing.T) string {
 	return url
 }
 
-// threeNodes returns an empty archive above the bucket.
+// threeNodes returns an empty three-node archive that uploads to bucket.
 func threeNodes(t *testing.T, bucket string) *history.Archive {
 	peers := []string{redistest.FreeAddr(t), redistest.FreeAddr(t), redistest.FreeAddr(t)}
 	var nodes []*replica.Node

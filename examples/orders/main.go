@@ -1,10 +1,10 @@
-// Command orders is an order service on evtlog. Each request is safe to repeat, two changes of one
-// order cannot overwrite each other, and a table in SQLite follows the log.
+// Command orders is an order service built on evtlog. It demonstrates idempotent requests,
+// optimistic concurrency control, and a SQLite table that a consumer group keeps up to date.
 //
 //	go run ./examples/orders
 //
-// Read orders.go first: it appends the events. projection.go copies them into SQLite, and web.go
-// has the routes. docs/order-service.md has requests to try.
+// Start reading at orders.go, which appends the events. projection.go copies the events into
+// SQLite, and web.go defines the HTTP routes. docs/order-service.md lists requests to try.
 package main
 
 import (
@@ -25,7 +25,7 @@ import (
 )
 
 func main() {
-	cache, _ := os.UserCacheDir() // good enough for a trial; give real orders a directory of their own
+	cache, _ := os.UserCacheDir() // fine for a demo; use a permanent directory in production
 	dir := flag.String("data", filepath.Join(cache, "evtlog", "orders"), "directory of the events and the table")
 	addr := flag.String("addr", "127.0.0.1:8080", "address to serve HTTP on")
 	flag.Parse()

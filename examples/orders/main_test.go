@@ -39,8 +39,8 @@ func change(s exampletest.Server, o order, status, request string) (int, string)
 	return s.Do("POST /orders/"+o.ID, fmt.Sprintf(`{"version":%q,"status":%q}`, o.Version, status), "Idempotency-Key", request)
 }
 
-// atOnce returns the results of ten concurrent calls.
-func atOnce[T any](call func(i int) T) []T {
+// concurrently returns the results of ten concurrent calls.
+func concurrently[T any](call func(i int) T) []T {
 	results := make([]T, 10)
 	var calls sync.WaitGroup
 	for i := range results {
@@ -55,10 +55,10 @@ func awaitTotals(t *testing.T, s exampletest.Server, want string) {
 	wait.For(t, want, func() bool { _, got := s.Do("GET /totals", ""); return strings.TrimSpace(got) == want })
 }
 
-func TestRepeatsAndRacesChangeAnOrderOnce(t *testing.T) {
+func TestRetriesAndRacesChangeAnOrderOnce(t *testing.T) {
 	t.Parallel()
 	s := exampletest.Start(t, t.TempDir(), "-addr", "127.0.0.1:0")
-	placed := slices.Compact(atOnce(func(int) order { return place(t, s, 0) }))
+	placed := slices.Compact(concurrently(func(int) order { return place(t, s, 0) }))
 	if len(placed) != 1 {
 		t.Fatalf("one request has the replies %v", placed)
 	}
@@ -69,10 +69,10 @@ func TestRepeatsAndRacesChangeAnOrderOnce(t *testing.T) {
 		t.Errorf("shipping before payment: %d %s", status, reply)
 	}
 	pay := func(i int) int { status, _ := change(s, placed[0], "paid", fmt.Sprint("pay-", i)); return status }
-	first, again := atOnce(pay), atOnce(pay)
+	first, again := concurrently(pay), concurrently(pay)
 	want := append([]int{http.StatusOK}, slices.Repeat([]int{http.StatusConflict}, 9)...)
 	if !slices.Equal(first, again) || !slices.Equal(slices.Sorted(slices.Values(first)), want) {
-		t.Fatalf("ten payments got %v, and their repeats %v", first, again)
+		t.Fatalf("ten payments got %v, and their retries %v", first, again)
 	}
 	_, paid := change(s, placed[0], "paid", fmt.Sprint("pay-", slices.Index(first, http.StatusOK)))
 	if _, newest := s.Do("GET /orders/"+placed[0].ID, ""); newest != paid {
@@ -85,21 +85,21 @@ func TestOrdersSurviveAKillAndTheLossOfTheTable(t *testing.T) {
 	t.Parallel()
 	dir, args := t.TempDir(), []string{"-addr", "127.0.0.1:0", "-data", "."}
 	s := exampletest.Start(t, dir, args...)
-	placed := atOnce(func(i int) order { return place(t, s, i) })
-	atOnce(func(i int) int { status, _ := change(s, placed[i], "paid", "pay"); return status })
+	placed := concurrently(func(i int) order { return place(t, s, i) })
+	concurrently(func(i int) int { status, _ := change(s, placed[i], "paid", "pay"); return status })
 	for i, lost := range []string{"nothing", "orders.sqlite"} {
 		s.Kill()
 		_ = os.Remove(filepath.Join(dir, lost))
 		s = exampletest.Start(t, dir, args...)
 		if o := place(t, s, 0); o != placed[0] {
-			t.Errorf("a repeat got %+v, and the first request %+v", o, placed[0])
+			t.Errorf("a retry got %+v, and the first request %+v", o, placed[0])
 		}
 		place(t, s, 10+i)
 		awaitTotals(t, s, fmt.Sprintf(`{"paid":{"orders":10,"cents":1000},"placed":{"orders":%d,"cents":%[1]d00}}`, i+1))
 	}
 }
 
-func TestARepeatAfterTheIdempotencyWindowGetsTheNewestVersion(t *testing.T) {
+func TestRetryAfterIdempotencyWindowReturnsLatestVersion(t *testing.T) {
 	t.Parallel()
 	ctx := wait.Context(t)
 	rt, err := embedded.Start(ctx, t.TempDir(), runtime.Config{})

@@ -16,28 +16,30 @@ var (
 	errBadRequest = errors.New("bad request")
 )
 
-// next lists the statuses that may follow a status.
+// next maps each order status to the statuses that may follow it.
 var next = map[string][]string{"placed": {"paid", "cancelled"}, "paid": {"shipped"}}
 
-// event is a change of an order. Only the first one has a customer and a price.
+// event is a change to an order. Only an order's first event contains the customer and the price.
 type event struct {
 	Status   string `json:"status"`
 	Customer string `json:"customer,omitempty"`
 	Cents    int    `json:"cents,omitempty"`
 }
 
-// order is the sum of the events under the key ID, up to the record Version.
+// order is the state that results from an order's events. ID is the key of the order's records, and
+// Version is the ID of the last record applied.
 type order struct {
 	ID      string    `json:"id"`
 	Version evtlog.ID `json:"version"`
 	event
 }
 
-// service keeps nothing in memory: the log decides between concurrent requests.
+// service implements the operations on orders. It needs no locks or cached state, because
+// conditional appends resolve concurrent requests.
 type service struct{ orders *runtime.Stream }
 
-// place creates an order. Its id follows from the request's idempotency key, so a repeat names the
-// same order however late it comes.
+// place creates an order. request is the client's idempotency key. The order's ID is derived from
+// it, so a retry refers to the same order even after evtlog has forgotten the idempotency key.
 func (s service) place(ctx context.Context, request string, e event) (order, error) {
 	if request == "" || e.Customer == "" || e.Cents <= 0 {
 		return order{}, fmt.Errorf("%w: send an Idempotency-Key, a customer, and cents above 0", errBadRequest)
@@ -45,7 +47,7 @@ func (s service) place(ctx context.Context, request string, e event) (order, err
 	id := fmt.Sprintf("%.12x", sha256.Sum256(fmt.Appendf(nil, "%q %q", e.Customer, request)))
 	e.Status = "placed"
 	o, err := s.save(ctx, request, order{ID: id}, e)
-	if conflict, ok := errors.AsType[*evtlog.ConflictError](err); ok { // the idempotency key has expired
+	if conflict, ok := errors.AsType[*evtlog.ConflictError](err); ok { // a retry whose idempotency key has expired
 		if err := s.orders.WaitArchived(ctx, conflict.Last); err != nil {
 			return order{}, err
 		}
@@ -54,8 +56,9 @@ func (s service) place(ctx context.Context, request string, e event) (order, err
 	return o, err
 }
 
-// change gives an order a new status. It decides on the version that the client has seen, so a
-// repeat comes to the same decision. If the order has changed since, the error is a conflict.
+// change sets an order's status. It validates the transition against the version that the client
+// saw, so that a retry reaches the same decision. It returns evtlog.ErrConflict if another request
+// has changed the order since that version.
 func (s service) change(ctx context.Context, request, id string, version evtlog.ID, status string) (order, error) {
 	o, err := s.load(ctx, id, version)
 	if err != nil {
@@ -67,29 +70,31 @@ func (s service) change(ctx context.Context, request, id string, version evtlog.
 	return s.save(ctx, request, o, event{Status: status})
 }
 
-// save appends an event if o is the newest version, unless the request has appended one before.
-// The stream has Commit, so save returns once the event is on disk.
+// save appends e if o is still the order's latest version, and returns the updated order. A retry
+// of the same request appends nothing. The stream uses Commit durability, so save returns after the
+// event is on disk.
 func (s service) save(ctx context.Context, request string, o order, e event) (order, error) {
 	record, err := evtlog.Marshal(e)
 	if err != nil {
 		return o, err
 	}
-	guard := evtlog.Precondition{IfLast: &o.Version, IdempotencyKey: request}
-	version, _, err := s.orders.Key(o.ID).AppendAtomic(ctx, guard, record)
+	precondition := evtlog.Precondition{IfLast: &o.Version, IdempotencyKey: request}
+	version, _, err := s.orders.Key(o.ID).AppendAtomic(ctx, precondition, record)
 	if err != nil {
 		return o, err
 	}
 	return s.load(ctx, o.ID, version)
 }
 
-// load reads an order up to a version. The zero ID means the newest one.
+// load rebuilds an order from its events, up to and including version. The zero ID selects the
+// latest version.
 func (s service) load(ctx context.Context, id string, version evtlog.ID) (order, error) {
 	o := order{ID: id}
 	for rec, err := range s.orders.Key(id).Read(ctx, evtlog.Window{To: version}) {
 		if err != nil {
 			return o, err
 		}
-		if err := rec.Unmarshal(&o.event); err != nil { // sets only the members that the event has
+		if err := rec.Unmarshal(&o.event); err != nil { // overwrites only the fields that the event contains
 			return o, err
 		}
 		o.Version = rec.ID

@@ -17,7 +17,8 @@ import (
 const (
 	schema = `CREATE TABLE IF NOT EXISTS orders (id TEXT PRIMARY KEY, version TEXT, status TEXT, customer TEXT, cents INTEGER)`
 
-	// An event may come twice. Ids sort as text, so the comparison of versions skips the repeat.
+	// An event can be delivered twice. IDs sort correctly as text, so the WHERE clause ignores
+	// duplicates.
 	upsert = `INSERT INTO orders VALUES (?, ?, ?, ?, ?)
 		ON CONFLICT (id) DO UPDATE SET version = excluded.version, status = excluded.status
 		WHERE excluded.version > version`
@@ -26,7 +27,8 @@ const (
 		FROM (SELECT status, count(*) AS n, sum(cents) AS cents FROM orders GROUP BY status ORDER BY status)`
 )
 
-// projection is a table with one row for each order. It is a moment behind the log.
+// projection is a SQLite table with one row per order. It is updated asynchronously, so it lags
+// slightly behind the log.
 type projection struct{ db *sql.DB }
 
 func openProjection(file string) (projection, error) {
@@ -34,7 +36,8 @@ func openProjection(file string) (projection, error) {
 	return projection{db}, err
 }
 
-// follow starts the consumer. It is ordered, because only an order's first event has all columns.
+// follow starts the consumer that updates the table. The group is ordered, because an order's first
+// event must be applied first: it alone contains the customer and the price.
 func (p projection) follow(ctx context.Context, orders *runtime.Stream) error {
 	if _, err := p.db.ExecContext(ctx, schema); err != nil {
 		return err
@@ -44,20 +47,20 @@ func (p projection) follow(ctx context.Context, orders *runtime.Stream) error {
 		return err
 	}
 	group := orders.Group("sqlite")
-	if !hasRows { // the file may be new and the group old, so begin at the first record
+	if !hasRows { // the database may have been deleted, so restart the group from the first record
 		if err := group.Delete(ctx); err != nil && !errors.Is(err, evtlog.ErrNoGroup) {
 			return err
 		}
 	}
 	_, err := group.ConsumeBatches(ctx, p.apply, runtime.ConsumerConfig{
-		Ordered: true, Workers: 500, // the largest batch
-		MaxDeliveries: -1,              // an outage of the database must not skip events
-		MinIdle:       5 * time.Second, // after a crash, the next process continues this soon
+		Ordered: true, Workers: 500, // the maximum batch size
+		MaxDeliveries: -1,              // retry indefinitely, so that a database outage skips no events
+		MinIdle:       5 * time.Second, // how soon the next process takes over after a crash
 	})
 	return err
 }
 
-// apply writes a batch in one transaction. The records are acknowledged after it.
+// apply writes a batch in one transaction. evtlog acknowledges the records after apply returns nil.
 func (p projection) apply(ctx context.Context, batch []evtlog.Delivery) error {
 	tx, err := p.db.BeginTx(ctx, nil)
 	if err != nil {
@@ -76,7 +79,7 @@ func (p projection) apply(ctx context.Context, batch []evtlog.Delivery) error {
 	return tx.Commit()
 }
 
-// totals returns the number and the value of the orders of each status.
+// totals returns the count and the total value of the orders in each status.
 func (p projection) totals(ctx context.Context) (json.RawMessage, error) {
 	var result []byte
 	err := p.db.QueryRowContext(ctx, totals).Scan(&result)

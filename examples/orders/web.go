@@ -22,7 +22,7 @@ func routes(s service, table projection) http.Handler {
 		return s.load(r.Context(), r.PathValue("id"), evtlog.ID{})
 	}))
 	mux.Handle("GET /totals", reply(func(r *http.Request, _ order) (any, error) { return table.totals(r.Context()) }))
-	return http.TimeoutHandler(mux, 30*time.Second, "the log is unavailable; repeat the request")
+	return http.TimeoutHandler(mux, 30*time.Second, "the log is unavailable; retry the request")
 }
 
 // reply calls handle with the body of a POST, and sends its result as JSON, or its error as text.

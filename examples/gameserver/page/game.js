@@ -1,4 +1,5 @@
-// The game. The screen reacts to announcements, and resumes from the log.
+// The game board. It updates from live announcements, and reads the log to catch up on any that it
+// missed.
 import { $, h, put, names, full, me, called, show, minutes, plural } from "./shared.js";
 import { ask, listen } from "./server.js";
 import { replay } from "./replay.js";
@@ -6,9 +7,10 @@ import { replay } from "./replay.js";
 const alphabet = Object.keys(names), keyboard = "qwertyasdfgh";
 const calm = matchMedia("(prefers-reduced-motion: reduce)");
 
-let round; // all that this screen knows about its round
+let round; // the state of the current round, as known to this page
 
-// join enters the open round. Only the replies have the verdicts, so a reload takes them from the session.
+// join enters the open round. The server sends a guess's result only in its reply, so earlier
+// results are restored from sessionStorage after a reload.
 async function join() {
   const name = await ask("POST", "rounds"), saved = JSON.parse(sessionStorage.board ?? "{}");
   round = { name, last: "", best: new Map([[me, 0]]), code: [], guesses: [] };
@@ -21,22 +23,23 @@ async function join() {
   resume();
 }
 
-// react takes an announcement, or its copy from the log. A repeat changes nothing.
+// react applies an announcement, whether it arrived live or was read from the log. Duplicates have
+// no effect.
 function react(a) {
   if (a.round !== round?.name) return;
   if (a.event === "scored") round.best.set(a.player, Math.max(+a.score, round.best.get(a.player) ?? 0));
   if (a.event === "beaten" && a.to === me && +a.score > (round.beaten?.score ?? 0)) round.beaten = { by: a.by, score: +a.score };
-  if (a.event === "settled" && !a.id) resume(); // the log has the time
+  if (a.event === "settled" && !a.id) resume(); // only the stored record contains the end time
   drawRace();
 }
 
-// resume reads the inbox, and the round's records after the last one that this screen has.
+// resume catches up by fetching the player's inbox and the round's records after round.last.
 async function resume() {
   const mine = round;
   if (!mine || mine.settled) return;
   const [log, message] = await Promise.all([ask("GET", `rounds/${mine.name}`, { after: mine.last }), ask("GET", `inboxes/${me}`)]);
   if (mine !== round || round.settled) return;
-  if (!log) return join(); // the server has another log now
+  if (!log) return join(); // the server no longer knows this round
   react({ event: "beaten", ...message });
   for (const a of log.missed) {
     react(a);
@@ -50,7 +53,7 @@ async function resume() {
   if (round.settled) finish();
 }
 
-// ---- your guess
+// Entering a guess.
 
 function press(emoji) { if (round && round.code.length < 6 && !round.code.includes(emoji)) { round.code.push(emoji); drawKeys(); } }
 function undo() { if (round && !round.waiting) { round.code.pop(); drawKeys(); } }
@@ -62,7 +65,7 @@ async function guess() {
   const verdict = await ask("POST", `rounds/${mine.name}/guesses`, { player: me, code });
   if (mine !== round) return;
   round.waiting = false; round.code = []; drawKeys();
-  if (!verdict) return resume(); // too late
+  if (!verdict) return resume(); // the round has ended
   if (round.guesses.some(g => g.code === code)) return;
   place({ code, ...verdict });
   sessionStorage.board = JSON.stringify({ name: round.name, guesses: round.guesses });
@@ -89,7 +92,7 @@ function drawKeys() {
   put($("#guess"), waiting ? "Sending…" : "Guess");
 }
 
-// ---- the race
+// The scoreboard and the clock.
 
 function drawRace() {
   const top = Math.max(...round.best.values()), leaders = [...round.best.keys()].filter(player => top > 0 && round.best.get(player) === top);
@@ -106,7 +109,7 @@ function drawRace() {
     leaders.length > 1 ? `Level at ${top}: the first to get there leads` : leaders[0] === me ? `You lead with ${top}` : top ? `${leaders[0]} leads with ${top}` : "");
 }
 
-// drawClock only shows the time. The server ends the round.
+// drawClock displays the remaining time. The server decides when the round ends.
 function drawClock() {
   const running = round?.ends && !round.settled, left = running ? Math.max(0, round.ends - Date.now()) : 0;
   put($("#clock"), running ? minutes(left + 999) : "");
@@ -114,13 +117,13 @@ function drawClock() {
   $("header").classList.toggle("soon", Boolean(running) && left < 15e3);
 }
 
-// ---- the end, and the round again
+// The result and the replay.
 
 async function finish() {
   const steps = await ask("GET", `rounds/${round.name}/replay`, { from: round.opened, to: round.settled });
   const secret = [...steps[0].event.secret], { winner, score } = steps.at(-1).event, won = winner === me;
   const tries = steps.filter(s => s.type === "scored" && s.event.player === me).length;
-  await new Promise(done => setTimeout(done, calm.matches ? 0 : 900)); // the last tiles turn
+  await new Promise(done => setTimeout(done, calm.matches ? 0 : 900)); // let the tile animation finish
   $("#play").hidden = true; $("#after").hidden = false;
   put($("#result h2"), score === full ? (won ? "You cracked it!" : `${winner} cracked it`) : won ? "You win!" : winner ? `${winner} wins` : "Time is up");
   put($("#result p"), (score === full ? `After ${minutes(Date.parse(round.settled) - Date.parse(round.opened))}. ` : winner ? `Time is up at ${score} of ${full}. ` : "") +

@@ -1,4 +1,4 @@
-// The replay of a round: every guess on a time axis, with a scrubber over its window.
+// The replay of a finished round, which shows every guess on a timeline with a slider.
 import { $, h, put, names, full, me, called, show, minutes } from "./shared.js";
 
 let playing = 0;
@@ -31,7 +31,7 @@ export function replay(steps) {
   $("#run").onclick = run;
 }
 
-// run plays the round five times as fast.
+// run starts or pauses playback, which runs at five times the original speed.
 function run() {
   clearInterval(playing);
   const scrub = $("#scrub"), on = $("#run").textContent === "Play";
