@@ -18,7 +18,7 @@ import (
 
 func recordOf(fields ...evtlog.Field) evtlog.Record { return evtlog.Record{Fields: fields} }
 
-func TestUnmarshalReturnsWhatMarshalTook(t *testing.T) {
+func TestMarshalRoundTrip(t *testing.T) {
 	type customer struct {
 		ID   uint64   `json:"id"`
 		Tags []string `json:"tags"`
@@ -47,7 +47,7 @@ func TestUnmarshalReturnsWhatMarshalTook(t *testing.T) {
 	}
 }
 
-// stamped embeds a type that encodes itself, and overrides its method.
+// stamped embeds a json.Marshaler and overrides its MarshalJSON.
 type stamped struct {
 	time.Time
 	N int
@@ -71,7 +71,7 @@ func TestMarshalFollowsJSONTagsAndMethods(t *testing.T) {
 	}
 }
 
-func TestMarshalRejectsWhatWouldBeLost(t *testing.T) {
+func TestMarshalRejectsLossyValues(t *testing.T) {
 	type timed struct {
 		time.Time
 		N int
@@ -105,7 +105,7 @@ func TestUnmarshalReadsFlatFieldsAsStrings(t *testing.T) {
 	}
 }
 
-func TestUnmarshalRejects(t *testing.T) {
+func TestUnmarshalRejectsInvalidRecords(t *testing.T) {
 	type meta struct{ Trace string }
 	for field, want := range map[evtlog.Field]string{
 		evtlog.F("Trace", "t"):       "embedded pointer to unexported struct",
@@ -148,7 +148,7 @@ func decodes[T any](t *testing.T, fields ...evtlog.Field) bool {
 	return err == nil
 }
 
-// anyObject decodes itself, so it has no members that could be missed.
+// anyObject has a custom unmarshaler, which exempts it from the check for matching fields.
 type anyObject struct{ size int }
 
 func (o *anyObject) UnmarshalJSON(text []byte) error {
@@ -228,7 +228,7 @@ type (
 
 var orderEvents = evtlog.Types[any]{"placed": placed{Items: []string{"of the sample"}}, "paid": paid{}, "refunded": &refunded{Cents: 7}}
 
-func TestTypesReturnAnEventInTheFormOfTheMap(t *testing.T) {
+func TestTypesPreservePointerAndValueTypes(t *testing.T) {
 	for _, event := range []any{placed{}, paid{Cents: 5}, &refunded{Cents: 5}, &refunded{}} {
 		fields, err := orderEvents.Marshal(event)
 		if err != nil {
@@ -244,7 +244,7 @@ func TestTypesReturnAnEventInTheFormOfTheMap(t *testing.T) {
 	}
 }
 
-func TestTypesDoNotMarshalAnEventThatWouldNotComeBack(t *testing.T) {
+func TestTypesMarshalRejectsEventsThatCannotRoundTrip(t *testing.T) {
 	for _, c := range []struct {
 		types evtlog.Types[any]
 		event any
@@ -290,7 +290,7 @@ func TestTypesHandlerSkipsOnlyRecordsThatNameAnotherType(t *testing.T) {
 	}
 }
 
-func TestTypesThatFailTheirCheckMakeNoHandler(t *testing.T) {
+func TestTypesHandlerPanicsOnInvalidTypes(t *testing.T) {
 	for _, types := range []evtlog.Types[any]{nil, {}, {"": paid{}}, {"\xff": paid{}}, {"paid": nil}, {"paid": paid{}, "charged": paid{}}} {
 		if _, rejected := errors.AsType[*evtlog.ConfigError](types.Check()); !rejected {
 			t.Errorf("Check accepts %v", types)

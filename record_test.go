@@ -77,7 +77,7 @@ func TestRecord(t *testing.T) {
 	}
 }
 
-func TestNames(t *testing.T) {
+func TestStreamNameAndSourceStrings(t *testing.T) {
 	for _, pair := range [][2]string{
 		{evtlog.StreamName("cm/feed").String(), "cm/feed"},
 		{evtlog.Live.String(), "live"},
@@ -89,13 +89,13 @@ func TestNames(t *testing.T) {
 	}
 }
 
-func TestErrors(t *testing.T) {
+func TestErrorsWrapAndDescribeTheirCause(t *testing.T) {
 	stream := evtlog.StreamName("cm/feed")
 	at, top := id(t, "EVT0KHTOWnGLuC"), id(t, "EVT0KHTOWneNcj")
 	for _, tc := range []struct {
 		err   error
 		is    error
-		names []string // what the text must tell: the subject, the value, the next step
+		names []string // substrings that the message must contain
 	}{
 		{&evtlog.NotReplicatedError{Stream: stream, ID: at, Want: 2, Got: 1}, evtlog.ErrNotReplicated, []string{"cm/feed", at.String(), "1 of 2", "do not append"}},
 		{&evtlog.NotReplicatedError{Stream: stream, ID: at, Want: 2, Got: -1}, evtlog.ErrNotReplicated, []string{"unknown number of 2"}},

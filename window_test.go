@@ -14,8 +14,8 @@ import (
 
 func date(y int, m time.Month, d int) time.Time { return time.Date(y, m, d, 0, 0, 0, 0, time.UTC) }
 
-// holds says what a reader of w gives.
-func holds(w evtlog.Window, id evtid.ID) bool {
+// contains reports whether id is within w.
+func contains(w evtlog.Window, id evtid.ID) bool {
 	return w.After.Less(id) && (w.To.IsZero() || !w.To.Less(id))
 }
 
@@ -45,10 +45,10 @@ func TestBetweenAndSinceHoldWholeMilliseconds(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got, want := holds(between, id), from.UnixMilli() <= ms && ms <= to.UnixMilli(); got != want {
+		if got, want := contains(between, id), from.UnixMilli() <= ms && ms <= to.UnixMilli(); got != want {
 			t.Errorf("%s is in [%s, %s]: %v, want %v", id.Entry(), from, to, got, want)
 		}
-		if got, want := holds(since, id), from.UnixMilli() <= ms; got != want {
+		if got, want := contains(since, id), from.UnixMilli() <= ms; got != want {
 			t.Errorf("%s is since %s: %v, want %v", id.Entry(), from, got, want)
 		}
 	})
@@ -62,21 +62,21 @@ func TestBetweenOutsideTheYearsOfIDsIsEmpty(t *testing.T) {
 			t.Fatalf("%v: %v, %v", years, err, w.Check())
 		}
 		for _, id := range []evtid.ID{first, id(t, "EVT0KHTOWnGLuC"), evtid.Max} {
-			if holds(w, id) || w.To.IsZero() {
+			if contains(w, id) || w.To.IsZero() {
 				t.Errorf("%v holds %s: %+v", years, id, w)
 			}
 		}
 	}
 	w, err := evtlog.Between(date(1999, 1, 1), date(2300, 1, 1))
-	if err != nil || !holds(w, first) || !holds(w, evtid.Max) {
+	if err != nil || !contains(w, first) || !contains(w, evtid.Max) {
 		t.Errorf("a window around all ids: %+v, %v", w, err)
 	}
-	if w, err := evtlog.Since(date(2200, 1, 1)); err != nil || w.Check() != nil || holds(w, evtid.Max) {
+	if w, err := evtlog.Since(date(2200, 1, 1)); err != nil || w.Check() != nil || contains(w, evtid.Max) {
 		t.Errorf("since after 2093: %+v, %v", w, err)
 	}
 }
 
-func TestBetweenAndSinceRefuse(t *testing.T) {
+func TestBetweenAndSinceRejectInvalidTimes(t *testing.T) {
 	for name, err := range map[string]error{
 		"from before 1970": second(evtlog.Between(date(1969, 1, 1), date(2025, 1, 1))),
 		"both before 1970": second(evtlog.Between(date(1968, 1, 1), date(1969, 1, 1))),

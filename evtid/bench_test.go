@@ -7,8 +7,8 @@ import (
 	"github.com/evtlog/evtlog/evtid"
 )
 
-// work is what an append and a read do with ids for each record.
-func work(t testing.TB) map[string]func() {
+// hotPaths returns the ID operations that appends and reads perform for every record.
+func hotPaths(t testing.TB) map[string]func() {
 	var m evtid.Minter
 	id := parse(t, "EVT0KHTOWnGLuC")
 	buf := make([]byte, 0, 64)
@@ -39,7 +39,7 @@ func check(_ evtid.ID, err error) {
 }
 
 func TestNoAllocations(t *testing.T) {
-	for name, f := range work(t) {
+	for name, f := range hotPaths(t) {
 		if n := testing.AllocsPerRun(1000, f); n != 0 {
 			t.Errorf("%s allocates %v times", name, n)
 		}
@@ -47,7 +47,7 @@ func TestNoAllocations(t *testing.T) {
 }
 
 func Benchmark(b *testing.B) {
-	for name, f := range work(b) {
+	for name, f := range hotPaths(b) {
 		b.Run(name, func(b *testing.B) {
 			b.ReportAllocs()
 			for b.Loop() {

@@ -9,8 +9,9 @@ import (
 	"github.com/evtlog/evtlog/evtid"
 )
 
-// slowly writes both forms one digit at a time.
-func slowly(t *testing.T, id evtid.ID) (branded, entry string) {
+// formatReference is a simple implementation of String and Entry, against which the optimized ones
+// are checked.
+func formatReference(t *testing.T, id evtid.ID) (branded, entry string) {
 	t.Helper()
 	const digits = "0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz"
 	v := id.Snowflake()
@@ -21,9 +22,9 @@ func slowly(t *testing.T, id evtid.ID) (branded, entry string) {
 	return "EVT" + branded, strconv.FormatInt(id.UnixMilli(), 10) + "-" + strconv.FormatUint(id.Snowflake()&evtid.MaxTail, 10)
 }
 
-// Digits in pairs are the same digits, at each length of the tail, at the seams
-// between the parts, and anywhere else.
-func TestDigitsInPairs(t *testing.T) {
+// The inputs are the values around each power of 10 and 62, where the number of digits changes, and
+// random values.
+func TestFormattingMatchesReference(t *testing.T) {
 	seed := rand.Uint64()
 	t.Logf("seed %d", seed)
 	rnd := rand.New(rand.NewPCG(seed, 1))
@@ -44,7 +45,7 @@ func TestDigitsInPairs(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		branded, entry := slowly(t, id)
+		branded, entry := formatReference(t, id)
 		if got := string(id.AppendTo([]byte("x"))); got != "x"+branded {
 			t.Errorf("%d is written %s, want x%s", v, got, branded)
 		}
@@ -54,8 +55,7 @@ func TestDigitsInPairs(t *testing.T) {
 	}
 }
 
-// What stands in front is kept, whether or not there is room behind it.
-func TestAppendEntryKeepsWhatStandsInFront(t *testing.T) {
+func TestAppendEntryPreservesPrefix(t *testing.T) {
 	id := parse(t, "EVT0KHTOWnGLuC")
 	for room := range 40 {
 		dst := append(make([]byte, 0, 3+room), "abc"...)

@@ -29,7 +29,7 @@ func ExampleParseEntry() {
 	id, _ := evtid.ParseEntry("1769526697641-0")
 	fmt.Println(id)
 
-	_, err := evtid.ParseEntry("7-1") // put there by XADD with an id of its own
+	_, err := evtid.ParseEntry("7-1") // an entry ID that another Redis client chose
 	fmt.Println(errors.Is(err, evtid.ErrOverflow), err)
 	// Output:
 	// EVT0KHTOWnGLuC

@@ -8,14 +8,15 @@ import (
 	"github.com/evtlog/evtlog/evtid"
 )
 
-// rejected reports whether err is of the one shape that parsers reply with.
-func rejected(err error, input []byte) bool {
+// isParseError reports whether err is a *ParseError for input that wraps one of the documented
+// errors.
+func isParseError(err error, input []byte) bool {
 	var pe *evtid.ParseError
 	return errors.As(err, &pe) && pe.Input == string(input) &&
 		(errors.Is(err, evtid.ErrMalformed) || errors.Is(err, evtid.ErrOverflow) || errors.Is(err, evtid.ErrWrongKind))
 }
 
-// An id has one written form: what parses is written back byte by byte.
+// FuzzParse checks that any input that parses is formatted back to the same bytes.
 func FuzzParse(f *testing.F) {
 	v := loadIDs(f)
 	for _, valid := range v.Valid {
@@ -30,7 +31,7 @@ func FuzzParse(f *testing.F) {
 			t.Errorf("%q: bytes and string differ: %s %s", in, id, fromString)
 		}
 		if err != nil {
-			if !id.IsZero() || !rejected(err, in) {
+			if !id.IsZero() || !isParseError(err, in) {
 				t.Errorf("%q: %s, %v", in, id, err)
 			}
 			return
@@ -55,7 +56,7 @@ func FuzzParseEntry(f *testing.F) {
 	f.Fuzz(func(t *testing.T, in []byte) {
 		id, err := evtid.ParseEntry(in)
 		if err != nil {
-			if !id.IsZero() || !rejected(err, in) {
+			if !id.IsZero() || !isParseError(err, in) {
 				t.Errorf("%q: %s, %v", in, id, err)
 			}
 			return

@@ -25,7 +25,7 @@ func parse(t testing.TB, s string) evtid.ID {
 	return must(t, id, err)
 }
 
-func TestZeroIsNoID(t *testing.T) {
+func TestZeroIDSortsBeforeSmallestID(t *testing.T) {
 	var zero evtid.ID
 	first := parse(t, "EVT00000000000")
 	if !zero.IsZero() || first.IsZero() || zero == first || !zero.Less(first) || zero.Compare(first) != -1 {
@@ -45,7 +45,7 @@ func TestZeroIsNoID(t *testing.T) {
 	}
 }
 
-func TestMakeAndFromSnowflakeRefuse(t *testing.T) {
+func TestMakeAndFromSnowflakeRejectOverflow(t *testing.T) {
 	for _, in := range []struct {
 		ms        int64
 		node, seq int
@@ -65,7 +65,7 @@ func TestMakeAndFromSnowflakeRefuse(t *testing.T) {
 	}
 }
 
-func TestParseEntryRefuses(t *testing.T) {
+func TestParseEntryRejectsInvalidInput(t *testing.T) {
 	for in, want := range map[string]error{
 		"": evtid.ErrMalformed, "-": evtid.ErrMalformed, "1-": evtid.ErrMalformed, "-1": evtid.ErrMalformed, "1": evtid.ErrMalformed,
 		"1704067200000":         evtid.ErrMalformed,
@@ -153,7 +153,7 @@ func TestBeforeUnixEpoch(t *testing.T) {
 	}
 }
 
-func TestBoundFarFuture(t *testing.T) {
+func TestBeforeReturnsMaxForFarFuture(t *testing.T) {
 	at := time.Unix(math.MaxInt64/1000+1, 0)
 	if id, err := evtid.Before(at); err != nil || id != evtid.Max {
 		t.Errorf("%s, %v", id, err)

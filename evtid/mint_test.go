@@ -11,7 +11,7 @@ import (
 	"github.com/evtlog/evtlog/evtid"
 )
 
-// noon is an instant that the tests start at.
+// noon is an arbitrary clock reading, in Unix milliseconds.
 var noon = time.Date(2025, 6, 11, 12, 0, 0, 0, time.UTC).UnixMilli()
 
 func mint(t testing.TB, m *evtid.Minter, now int64, node int) evtid.ID {
@@ -20,7 +20,7 @@ func mint(t testing.TB, m *evtid.Minter, now int64, node int) evtid.ID {
 	return must(t, id, err)
 }
 
-func TestMintTellsTimeAndNode(t *testing.T) {
+func TestMintEncodesTimeAndNode(t *testing.T) {
 	var m evtid.Minter
 	for seq := range 3 {
 		id := mint(t, &m, noon, 7)
@@ -41,7 +41,7 @@ func TestBurstCarriesIntoTheNextMillisecond(t *testing.T) {
 			t.Fatalf("%s after %s", id, last)
 		}
 		if want := i%(evtid.MaxSeq+1) != 0; same != want {
-			t.Fatalf("id %d is of the run of the one before it: %v, want %v", i, same, want)
+			t.Fatalf("id %d is consecutive: %v, want %v", i, same, want)
 		}
 		last = id
 	}
@@ -50,8 +50,7 @@ func TestBurstCarriesIntoTheNextMillisecond(t *testing.T) {
 	}
 }
 
-// The next id is the first one of this writer above the top, and no greater.
-func TestRise(t *testing.T) {
+func TestMintContinuesDirectlyAfterAdvance(t *testing.T) {
 	const node = 5
 	for _, tt := range []struct {
 		name            string
@@ -62,7 +61,7 @@ func TestRise(t *testing.T) {
 		{name: "a lower number: the same millisecond", topNode: node - 1, topSeq: 17},
 		{name: "a higher number: the next millisecond", topNode: node + 1, later: 1},
 		{name: "its own number: the next sequence", topNode: node, topSeq: 17, wantSeq: 18},
-		{name: "its own number, the run is full", topNode: node, topSeq: evtid.MaxSeq, later: 1},
+		{name: "its own number, the millisecond is full", topNode: node, topSeq: evtid.MaxSeq, later: 1},
 	} {
 		top, err := evtid.Make(noon, tt.topNode, tt.topSeq)
 		must(t, top, err)
@@ -76,9 +75,9 @@ func TestRise(t *testing.T) {
 	}
 }
 
-// Any sequence of clock steps, other writers' ids, changes of the number and
-// mints: every id lies above all former ones and is the smallest that may follow.
-func TestMintAgainstItsRule(t *testing.T) {
+// The test interleaves clock jumps, IDs from other writers, changes of the node number and calls to
+// Mint at random.
+func TestMintReturnsSmallestUsableID(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var m evtid.Minter
 		var high evtid.ID
@@ -86,7 +85,7 @@ func TestMintAgainstItsRule(t *testing.T) {
 		t.Repeat(map[string]func(*rapid.T){
 			"step": func(t *rapid.T) { now += rapid.Int64Range(-50, 50).Draw(t, "by") },
 			"node": func(t *rapid.T) { node = rapid.IntRange(0, 9).Draw(t, "node") },
-			"rise": func(t *rapid.T) {
+			"advance": func(t *rapid.T) {
 				top, err := evtid.Make(now+rapid.Int64Range(-50, 50).Draw(t, "ahead"), rapid.IntRange(0, 9).Draw(t, "top node"), rapid.IntRange(0, evtid.MaxSeq).Draw(t, "top seq"))
 				if err != nil {
 					t.Fatal(err)
@@ -102,7 +101,8 @@ func TestMintAgainstItsRule(t *testing.T) {
 				if !high.Less(id) || id.UnixMilli() < now || id.Node() != node {
 					t.Fatalf("minted %s above %s at %d", id.Entry(), high.Entry(), now)
 				}
-				// The id before it in this writer's own order is taken or lies in the past.
+				// The node's next smaller ID must be unusable, because it is either not above high
+				// or in the past.
 				before := id.Prev()
 				if id.Seq() == 0 {
 					before, _ = evtid.Make(id.UnixMilli()-1, node, evtid.MaxSeq)
@@ -138,7 +138,7 @@ func TestClockOutsideTheRange(t *testing.T) {
 	}
 }
 
-func TestMintRefusesABadNumber(t *testing.T) {
+func TestMintRejectsInvalidNode(t *testing.T) {
 	for _, node := range []int{-1, evtid.MaxNode + 1, math.MinInt, math.MaxInt} {
 		var m evtid.Minter
 		_, err := m.Mint(noon, node)

@@ -13,8 +13,8 @@ import (
 	"github.com/evtlog/evtlog/evtid"
 )
 
-// payloads draws 63-bit numbers that often agree in their upper parts, so that
-// every field of the layout decides some comparison.
+// payloads generates 63-bit numbers that often share their high bits, so that comparisons exercise
+// every field of the layout.
 func payloads() *rapid.Generator[uint64] {
 	return rapid.Custom(func(t *rapid.T) uint64 {
 		near := rapid.SampledFrom([]uint64{0, 1, 1 << 12, 1 << 22, 1 << 40, evtid.MaxSnowflake, 274 << 53}).Draw(t, "near")
@@ -39,7 +39,7 @@ func ids() *rapid.Generator[evtid.ID] {
 	})
 }
 
-// compareEntries orders entry ids as Redis does: two numbers.
+// compareEntries compares entry IDs as Redis does, as pairs of numbers.
 func compareEntries(a, b string) int {
 	split := func(s string) (ms, seq uint64) {
 		left, right, _ := strings.Cut(s, "-")
@@ -52,9 +52,7 @@ func compareEntries(a, b string) int {
 	return cmp.Or(cmp.Compare(ams, bms), cmp.Compare(aseq, bseq))
 }
 
-// The order theorem: the number, the bytes of the branded form and the entry id
-// say the same about any two ids.
-func TestOneOrder(t *testing.T) {
+func TestAllFormsSortIdentically(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		a, b := ids().Draw(t, "a"), ids().Draw(t, "b")
 		want := cmp.Compare(a.Snowflake(), b.Snowflake())
@@ -92,7 +90,7 @@ func TestRoundTrips(t *testing.T) {
 	})
 }
 
-func TestNeighbours(t *testing.T) {
+func TestNextAndPrev(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		id := ids().Draw(t, "id")
 		if next := id.Next(); id == evtid.Max {
@@ -112,7 +110,7 @@ func TestNeighbours(t *testing.T) {
 	})
 }
 
-// No id above the reply is at or below the position, in Redis' order of positions.
+// The result must not exceed the entry ID, and the next ID must exceed it.
 func TestAtOrBelow(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		near := rapid.SampledFrom([]int64{2, evtid.EpochMillis, evtid.MaxMillis, 1 << 60}).Draw(t, "near")
@@ -128,8 +126,7 @@ func TestAtOrBelow(t *testing.T) {
 	})
 }
 
-// A window of one instant holds exactly the ids of its millisecond.
-func TestWindowOfAnInstant(t *testing.T) {
+func TestBeforeAndThroughEncloseOneMillisecond(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		id := ids().Draw(t, "id")
 		at := id.Time().Add(time.Duration(rapid.Int64Range(-2e6, 2e6).Draw(t, "ns")))

@@ -110,7 +110,7 @@ func TestValidVectors(t *testing.T) {
 	}
 }
 
-// checkForms checks every way from and to an event id.
+// checkForms checks every conversion to and from id against the vector.
 func checkForms(t *testing.T, v validVector, id evtid.ID) {
 	t.Helper()
 	if id.String() != v.Branded || id.Entry() != v.Entry {

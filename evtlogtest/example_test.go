@@ -76,7 +76,7 @@ func TestOldOrdersAreFound(t *testing.T) {
 }
 
 // A record whose handler always fails is moved to the dead-letter stream.
-func TestBadOrdersAreSetAside(t *testing.T) {
+func TestFailingOrdersAreDeadLettered(t *testing.T) {
 	t.Parallel()
 	rt := evtlogtest.Start(t, runtime.Config{})
 	orders := evtlogtest.Open(t, rt, runtime.StreamConfig{Name: "shop/orders"})

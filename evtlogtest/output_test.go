@@ -11,7 +11,7 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-// captured is a test whose output is kept.
+// captured is a testing.TB that records its output.
 type captured struct {
 	testing.TB
 	out strings.Builder
@@ -19,7 +19,7 @@ type captured struct {
 
 func (c *captured) Output() io.Writer { return &c.out }
 
-func TestOutputHasTheErrorOfAHandler(t *testing.T) {
+func TestHandlerErrorAppearsInTestOutput(t *testing.T) {
 	t.Parallel()
 	test := &captured{TB: t}
 	rt := evtlogtest.Start(test, runtime.Config{})

@@ -10,7 +10,7 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-// panicking is a test whose Fatal panics with its message.
+// panicking is a testing.TB whose Fatal panics with its message.
 type panicking struct{ testing.TB }
 
 func (panicking) Fatal(args ...any) { panic(fmt.Sprint(args...)) }

@@ -137,7 +137,7 @@ var sourcePlants = map[string]sourcePlant{
 	"no-catch-up": {soundPostings, "runtime/entity/actor.go", "e.queues.cancelWrite(t)", `TEXT
 	if conflict, is := errors.AsType[*evtlog.ConflictError](err); is && ON {
 		h.last = conflict.Last
-		return false, errVoid
+		return false, errRedraft
 	}`},
 	// A request id counts only if decide has events.
 	"declined-repeat": {oneRequest, "runtime/entity/actor.go", `requestID != ""`, "!ON && TEXT"},
