@@ -44,8 +44,8 @@ type Action struct {
 	Stream evtlog.StreamName `json:"stream"`
 	// Group is the name of the consumer group.
 	Group string `json:"group"`
-	// To is the new position of Move: "oldest", "end", an id, an instant in RFC 3339, or
-	// how long ago, as in "12 min ago" or "90s".
+	// To is the new position for [Move]: "oldest", "end", a record ID, a time in RFC 3339 format, or
+	// a time relative to now, such as "12 min ago" or "90s".
 	To string `json:"to,omitempty"`
 	// DeadLetter is the ID of the dead letter (not of the original record) for [Retry] and [Drop].
 	DeadLetter evtlog.ID `json:"letter,omitzero"`
