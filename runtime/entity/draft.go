@@ -71,8 +71,12 @@ func (d *draft[S, E]) add(c *call[S, E]) bool {
 		return true
 	}
 	events, commandErr := c.decide(d.cfg.Clone(d.state))
-	if commandErr != nil || len(events) == 0 {
+	if commandErr != nil {
 		d.decisions = append(d.decisions, decision[S, E]{call: c, commandErr: commandErr})
+		return true
+	}
+	if len(events) == 0 {
+		d.decisions = append(d.decisions, decision[S, E]{call: c})
 		return true
 	}
 	encoded, bytes, err := d.encode(events)
