@@ -13,6 +13,7 @@ import (
 // nonzero sequence number therefore starts an atomic append if the preceding ID is unused. A rejected
 // append also leaves an unused ID, and the end of an atomic append is not marked. Both ambiguities
 // are harmless, because they only keep more records together than necessary.
+
 const (
 	// MaxAtomicRecords is the maximum number of records in an atomic append. It bounds the time for
 	// which the append blocks Redis.
