@@ -13,33 +13,35 @@ import (
 	"github.com/evtlog/evtlog/internal/redis/redislog"
 )
 
-// The messages of the actor. Records are not among them: they wait in the bounded queue.
+// The actor's messages. Records bypass the mailbox and wait in the bounded queue.
 type (
-	// connect is sent by the first append after an idle time, and at the end of a backoff.
+	// connect starts the writer. It is sent by the first append after an idle period, and when a
+	// backoff ends.
 	connect struct{}
-	// connected means that the writer has a connection, and no unresolved append.
+	// connected reports that the writer has connected and resolved all appends whose replies were
+	// lost.
 	connected struct{}
-	// healthChanged has the reason why the publisher is degraded, or nil.
+	// healthChanged carries the writer's current error, or nil if the writer has recovered.
 	healthChanged struct{ err error }
-	// backlogChanged means that the backlog needs checks, or that its health has changed.
+	// backlogChanged reports that the backlog of unarchived records has crossed a threshold.
 	backlogChanged struct{}
-	// backlogChecked means that the checks of the backlog have ended.
+	// backlogChecked reports that the goroutine that monitors the backlog has exited.
 	backlogChecked struct{}
 	// idleTick checks whether the connection is still in use.
 	idleTick struct{}
-	// disconnected means that the writer has closed its idle connection, and has ended.
+	// disconnected reports that the writer has closed its idle connection and exited.
 	disconnected struct{}
-	// probeTick connects a degraded publisher that is idle, to find out whether the fault is gone.
+	// probeTick makes an idle, degraded publisher reconnect to check whether the fault has cleared.
 	probeTick struct{}
-	// failed means that the writer has ended with an error. attempts counts its connections since
-	// the last reply.
-	failed struct {
+	// writerFailed reports that the writer has exited with an error. attempts is the number of
+	// connection attempts since the last reply from Redis.
+	writerFailed struct {
 		err      error
 		attempts int
 	}
 )
 
-// Receive decides when the writer runs. The writer is the one goroutine that has the connection.
+// Receive starts and stops the writer, the goroutine that owns the Redis connection.
 func (a *publisherActor) Receive(ctx actor.Context) {
 	switch m := ctx.Message().(type) {
 	case *actor.Started:
@@ -50,10 +52,10 @@ func (a *publisherActor) Receive(ctx actor.Context) {
 	case connect:
 		a.startWriter()
 	case connected:
-		a.started, a.online = true, true
+		a.hasStarted, a.isConnected = true, true
 		a.checkIdle()
 		a.self.Ready()
-		if a.writerErr == nil { // the backlog outlives a restart
+		if a.writerErr == nil { // a backlog from before a restart may still degrade the publisher
 			a.reportHealth()
 		}
 	case healthChanged:
@@ -63,20 +65,20 @@ func (a *publisherActor) Receive(ctx actor.Context) {
 		a.watchBacklog()
 		a.reportHealth()
 	case backlogChecked:
-		a.watching = false
+		a.isWatchingBacklog = false
 		a.watchBacklog()
 	case idleTick:
 		a.checkIdle()
 	case disconnected:
-		a.online = false
+		a.isConnected = false
 		a.connectOnNextRecord()
-		if a.writer.reported != nil {
+		if a.writer.healthErr != nil {
 			a.self.After(probeInterval, probeTick{})
 		}
 	case probeTick:
-		a.queue.wakeEarly()
-	case failed:
-		a.online = false
+		a.queue.requestRestart()
+	case writerFailed:
+		a.isConnected = false
 		a.retry(m)
 	case *actor.Stopping:
 		a.drain()
@@ -88,57 +90,59 @@ const (
 	idleTimeout = 5 * time.Second
 	// probeInterval is the time between two probeTicks.
 	probeInterval = time.Second
-	// drainTimeout limits the writing during a stop, and lastTimeout the one further connection.
-	// Together they are below the supervisor's timeout, so that every append gets a typed error.
-	drainTimeout = 5 * time.Second
-	lastTimeout  = 3 * time.Second
+	// During a stop, drainTimeout limits how long the running writer may continue, and
+	// finalAttemptTimeout limits one further connection attempt. Their sum is below the
+	// supervisor's stop timeout, so that every waiting append receives a typed error.
+	drainTimeout        = 5 * time.Second
+	finalAttemptTimeout = 3 * time.Second
 )
 
-// backoff is the pause between two connections. It is shorter than the supervisor's, because
-// callers wait.
+// backoff is the delay between connection attempts. It is shorter than the supervisor's restart
+// backoff, because callers are waiting.
 var backoff = supervise.Backoff{Min: 20 * time.Millisecond, Max: 3 * time.Second}
 
-// publisherActor is one incarnation. The queue and the writer's unresolved records belong to the
-// [Publisher], and outlive it.
+// publisherActor holds the state that is reset when the actor restarts. The queue and the writer's
+// unresolved records belong to the [Publisher], so they survive a restart.
 type publisherActor struct {
 	*Publisher
 	self *supervise.Self
-	// work ends if the actor fails, or if a stop takes too long.
-	work   context.Context
-	abort  context.CancelFunc
-	online bool
-	// writerErr is the last healthChanged.
+	// workCtx is cancelled if the actor fails or a stop takes too long.
+	workCtx     context.Context
+	cancelWork  context.CancelFunc
+	isConnected bool
+	// writerErr is the error from the latest healthChanged message.
 	writerErr error
-	// watching is true while a goroutine checks the backlog.
-	watching bool
+	// isWatchingBacklog is true while a goroutine runs backpressure.watch.
+	isWatchingBacklog bool
 }
 
-// Spec returns the actor for a supervisor. It is ready once it has connected. Its start fails if
-// the server rejects it for a reason that only a person can change, such as a wrong password.
-// After the start, an error makes it [notice.Degraded], and it connects again with backoff.
+// Spec returns the specification from which a supervisor starts the actor "publisher". The actor is
+// ready once it has connected to Redis, or immediately with [Config.StartIdle]. A permanent error,
+// such as a wrong password, fails the start. After the start, an error makes the actor
+// [notice.Degraded], and the actor reconnects with backoff.
 //
-// A stop rejects new appends, writes the queued ones, and publishes the announcements. Appends
-// whose outcome is not known by then end with an [*evtlog.UncertainError].
+// When the actor stops, it rejects new appends and sends the queued records and announcements. An
+// append whose outcome is still unknown then returns an [*evtlog.UncertainError].
 func (p *Publisher) Spec() supervise.Spec {
 	return supervise.Spec{
 		Name: "publisher", Stage: supervise.Publishers,
 		New: func(self *supervise.Self) actor.Actor {
 			a := &publisherActor{Publisher: p, self: self}
-			a.work, a.abort = context.WithCancel(self.WorkContext())
+			a.workCtx, a.cancelWork = context.WithCancel(self.WorkContext())
 			return a
 		},
 		Depth: func() int { return p.Stats().Queued },
 	}
 }
 
-// begin connects, also without records: a wrong configuration must fail the start, and a restart may have
-// left records unresolved.
+// begin connects even if no record is queued, because a wrong configuration must fail the start,
+// and a restart may have left records unresolved. Config.StartIdle skips this on the first start.
 func (a *publisherActor) begin() {
-	if a.started || !a.cfg.StartIdle {
+	if a.hasStarted || !a.cfg.StartIdle {
 		a.startWriter()
 		return
 	}
-	a.started = true
+	a.hasStarted = true
 	a.connectOnNextRecord()
 	a.self.Ready()
 }
@@ -149,8 +153,8 @@ func (a *publisherActor) connectOnNextRecord() {
 
 func (a *publisherActor) startWriter() {
 	a.self.Go(func(ctx context.Context) error {
-		if err := a.writer.run(ctx, a.work); err != nil {
-			a.self.Send(failed{err, a.writer.attempts})
+		if err := a.writer.run(ctx, a.workCtx); err != nil {
+			a.self.Send(writerFailed{err, a.writer.connectAttempts})
 		} else {
 			a.self.Send(disconnected{})
 		}
@@ -158,12 +162,13 @@ func (a *publisherActor) startWriter() {
 	})
 }
 
-// watchBacklog starts the checks of the backlog, if it needs them.
+// watchBacklog starts a goroutine that monitors the backlog of unarchived records, if one is
+// needed.
 func (a *publisherActor) watchBacklog() {
-	if a.watching || !a.backpressure.needsCheck() {
+	if a.isWatchingBacklog || !a.backpressure.needsCheck() {
 		return
 	}
-	a.watching = true
+	a.isWatchingBacklog = true
 	a.self.Go(func(ctx context.Context) error {
 		a.backpressure.watch(ctx, func() { a.self.Send(backlogChanged{}) })
 		a.self.Send(backlogChecked{})
@@ -179,23 +184,24 @@ func (a *publisherActor) reportHealth() {
 	a.self.Report(a.backpressure.err())
 }
 
-// checkIdle ends a writer that has had no reply for idleTimeout. So the connection of the start is
-// closed at once, unless records wait.
+// checkIdle asks the writer to exit if it has received no reply for idleTimeout. The connection
+// made at startup is therefore closed immediately, unless records are waiting.
 func (a *publisherActor) checkIdle() {
-	if !a.online {
+	if !a.isConnected {
 		return
 	}
 	left := a.idleTimeout - time.Since(time.Unix(0, a.stats.lastReply.Load()))
 	if left <= 0 {
-		a.queue.dismissWriter()
+		a.queue.requestExit()
 		left = a.idleTimeout
 	}
 	a.self.After(left, idleTick{})
 }
 
-func (a *publisherActor) retry(f failed) {
+// retry restarts the writer after a failure, unless a permanent error occurred during startup.
+func (a *publisherActor) retry(f writerFailed) {
 	switch {
-	case !a.started && redislog.Classify(f.err) == redislog.Terminal:
+	case !a.hasStarted && redislog.Classify(f.err) == redislog.Terminal:
 		err := supervise.Terminal(fmt.Errorf("publisher: %s: %w", a.name, f.err))
 		a.queue.close(err)
 		a.self.Fail(err)
@@ -206,16 +212,16 @@ func (a *publisherActor) retry(f failed) {
 	}
 }
 
-// drain lets the writer finish. If records are left, it connects once more. Then every caller gets
-// a result, also after a panic.
+// drain closes the queue and waits for the writer to finish. If records remain, drain connects once
+// more to send them. Every waiting caller then receives a result, even after a panic.
 func (a *publisherActor) drain() {
 	reason := a.queue.close(evtlog.ErrStopped)
-	defer time.AfterFunc(drainTimeout, a.abort).Stop()
+	defer time.AfterFunc(drainTimeout, a.cancelWork).Stop()
 	a.self.Wait()
-	defer func() { a.self.Fail(a.writer.giveUp(reason)) }()
-	if a.started && (len(a.writer.unresolved) > 0 || a.writer.hasWork()) {
-		ctx, cancel := context.WithTimeout(context.Background(), lastTimeout)
+	defer func() { a.self.Fail(a.writer.failRemaining(reason)) }()
+	if a.hasStarted && (len(a.writer.unresolved) > 0 || a.writer.hasWork()) {
+		ctx, cancel := context.WithTimeout(context.Background(), finalAttemptTimeout)
 		defer cancel()
-		_ = a.writer.run(ctx, ctx) // it has logged the error
+		_ = a.writer.run(ctx, ctx) // run has logged the error
 	}
 }

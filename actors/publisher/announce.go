@@ -11,20 +11,24 @@ import (
 	"github.com/evtlog/evtlog/keyspace"
 )
 
-// The fields of a record that are members of their own in its announcement.
+// An announcement is a JSON message, published through Redis Pub/Sub, that tells subscribers about a
+// new record. The writer encodes the announcement once Redis has accepted the record, and sends it
+// with the next flush. With Config.AwaitArchive, the announcement is held until the record is archived.
+// The record fields that become the Event and the Job of an announcement.
 const (
 	eventField = "event"
 	jobField   = "job"
 )
 
-// Announce appends a record and announces it, as runtime.Stream documents it.
+// Announce appends a record for the named event, and publishes an announcement of the record
+// through Redis Pub/Sub, at most once. It returns the record's ID.
 //
-// The field job, if there is one, is the job that the event is about. If it is not a branded
-// id of any namespace, the error is an [*evtid.ParseError]. Without the field, the
-// announcement has the record's own id as its job.
+// The optional field "job" identifies the job that the event is about, and defaults to the record's
+// own ID. Its value must be a branded ID (see package evtid) of any namespace, or Announce returns
+// an [*evtid.ParseError].
 //
-// event must not be empty, and no field may be named id, event, evt or prev. Otherwise the
-// error is an [*evtlog.FieldError], and nothing is written. Other errors are those of [Publisher.Append].
+// If event is empty, or a field is named "id", "event", "evt" or "prev", Announce writes nothing
+// and returns an [*evtlog.FieldError]. It can also return the errors of [Publisher.Append].
 func (p *Publisher) Announce(ctx context.Context, event string, fields ...evtlog.Field) (evtid.ID, error) {
 	if p.name.Adopted() {
 		return evtid.ID{}, &evtlog.ConfigError{Field: "Name", Value: p.name.String(), Reason: "announcements need a queue; use Append and Follow, or a name such as queue/name"}
@@ -32,26 +36,26 @@ func (p *Publisher) Announce(ctx context.Context, event string, fields ...evtlog
 	if err := checkAnnouncement(event, fields); err != nil {
 		return evtid.ID{}, err
 	}
-	first := append(make([]evtlog.Field, 0, 2), evtlog.F(eventField, event))
+	header := append(make([]evtlog.Field, 0, 2), evtlog.F(eventField, event))
 	if i := slices.IndexFunc(fields, isJob); i >= 0 {
 		if _, err := keyspace.JobKey(p.name.Queue(), fields[i].Value); err != nil {
 			return evtid.ID{}, fmt.Errorf("publisher: announce %s in %s: %w", event, p.name, err)
 		}
-		// The job comes right after the event, as in the records of other programs.
-		first = append(first, fields[i])
+		// Store the job directly after the event, as other clients of this format do.
+		header = append(header, fields[i])
 		fields = slices.Concat(fields[:i], fields[i+1:])
 	}
 	if p.cfg.AwaitArchive == nil {
-		return p.appendOne(ctx, first, fields, nil)
+		return p.appendOne(ctx, header, fields, nil)
 	}
-	return p.announceOnceArchived(ctx, first, fields)
+	return p.announceOnceArchived(ctx, header, fields)
 }
 
 // announceOnceArchived appends a record, and publishes its announcement only if the archive confirms the record.
-func (p *Publisher) announceOnceArchived(ctx context.Context, first, fields []evtlog.Field) (evtid.ID, error) {
+func (p *Publisher) announceOnceArchived(ctx context.Context, header, fields []evtlog.Field) (evtid.ID, error) {
 	held, archived := &heldAnnouncement{}, false
 	defer func() { p.queue.settle(held, archived) }()
-	id, err := p.appendOne(ctx, first, fields, held)
+	id, err := p.appendOne(ctx, header, fields, held)
 	if id.IsZero() {
 		return id, err
 	}
@@ -62,14 +66,15 @@ func (p *Publisher) announceOnceArchived(ctx context.Context, first, fields []ev
 	return id, err
 }
 
-// heldAnnouncement is an announcement that waits for the outcome of its append. The queue's mutex guards it.
+// heldAnnouncement is an announcement that waits for its record to be archived. It is settled once
+// that wait has ended, successfully or not. queue.mu protects the fields.
 type heldAnnouncement struct {
 	payload           []byte
 	settled, archived bool
 }
 
-// hold keeps an announcement until it is settled. The writer calls hold in the order of the stream,
-// which is therefore the order of publication, whichever caller is confirmed first.
+// hold stores an announcement until it is settled. The writer calls hold in stream order, so
+// announcements are published in stream order even if they are settled out of order.
 func (q *queue) hold(h *heldAnnouncement, payload []byte) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -83,15 +88,15 @@ func (q *queue) settle(h *heldAnnouncement, archived bool) {
 	defer q.mu.Unlock()
 	h.settled, h.archived = true, archived
 	if q.hasSettled() {
-		q.summonWriter()
+		q.activateWriter()
 	}
 }
 
-// hasSettled reports whether the oldest held announcement is settled. q.mu is held.
+// hasSettled reports whether the oldest held announcement is settled. The caller must hold q.mu.
 func (q *queue) hasSettled() bool { return len(q.held) > 0 && q.held[0].settled }
 
-// takeSettled removes the oldest held announcements as far as they are settled, and adds those of
-// archived records to into.
+// takeSettled removes the held announcements that precede the first unsettled one, and adds the
+// announcements of archived records to into.
 func (q *queue) takeSettled(into *announcements) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -107,8 +112,8 @@ func (q *queue) takeSettled(into *announcements) {
 
 func isJob(f evtlog.Field) bool { return f.Name == jobField }
 
-// checkAnnouncement rejects a JSON object with two members of one name: readers
-// disagree about which of them counts.
+// checkAnnouncement rejects an empty event, and fields that would duplicate a standard member of
+// the announcement's JSON object. JSON parsers disagree about which duplicate wins.
 func checkAnnouncement(event string, fields []evtlog.Field) error {
 	if event == "" {
 		return &evtlog.FieldError{Name: eventField, Reason: "an announcement needs the name of its event"}
@@ -126,23 +131,23 @@ func checkAnnouncement(event string, fields []evtlog.Field) error {
 	return nil
 }
 
-// announcements are encoded payloads that go out with the next flush. They are sent
-// at most once.
+// announcements buffers the encoded payloads for the next flush. Each payload is sent at most once.
 type announcements struct {
 	buf  []byte
-	ends []int
+	ends []int // the end offset of each payload in buf
 }
 
-// announce encodes the announcement of a committed record. prev is the newest record known before.
+// announce encodes the announcement of a committed record. prev is the newest ID that the writer
+// knew before this record.
 func (w *writer) announce(r *record, prev evtid.ID) {
 	if !prev.Less(r.id) {
-		prev = evtid.ID{} // r was found after a lost reply: the record before it is unknown
+		prev = evtid.ID{} // r was found after a lost reply, so its predecessor is unknown
 	}
 	job := r.id.String()
-	if r.named > 1 {
+	if r.headerLen > 1 {
 		job = r.fields[1].Value
 	}
-	announcement := evtlog.Announcement{Event: r.fields[0].Value, Job: job, ID: r.id, Prev: prev, Extra: r.fields[r.named:]}
+	announcement := evtlog.Announcement{Event: r.fields[0].Value, Job: job, ID: r.id, Prev: prev, Extra: r.fields[r.headerLen:]}
 	if held := r.batch.held; held != nil {
 		w.p.queue.hold(held, wire.AppendAnnouncement(nil, announcement))
 		return
@@ -152,7 +157,7 @@ func (w *writer) announce(r *record, prev evtid.ID) {
 	a.ends = append(a.ends, len(a.buf))
 }
 
-// encode adds all of them to the next flush, and returns how many there were.
+// encode moves all buffered announcements into c's next flush, and returns their number.
 func (a *announcements) encode(c conn) int {
 	const keep = 1 << 20
 	n, begin := len(a.ends), 0
@@ -167,8 +172,8 @@ func (a *announcements) encode(c conn) int {
 	return n
 }
 
-// receiveAnnounced reads the reply to an announcement. A rejection costs only that
-// announcement.
+// receiveAnnounced reads the reply to a PUBLISH. If Redis rejects the command, the announcement is
+// dropped and the connection stays open.
 func (w *writer) receiveAnnounced() error {
 	_, err := w.conn.ReceiveInt()
 	switch {

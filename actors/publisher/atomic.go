@@ -15,61 +15,74 @@ import (
 	"github.com/evtlog/evtlog/internal/redis/redislog"
 )
 
-// An attempt of an atomic append passes through the writer as one record, under the id and the
-// fields of its last one. It is never sent twice, because two copies could get different replies.
-// After a lost reply the writer voids the old connection, and then looks up the id: an attempt
-// that is absent then stays absent, and takes new ids.
+// An atomic append writes several records or none, through a Lua script that also checks
+// preconditions and the idempotency key. One call may need several attempts. The writer treats an
+// attempt as a single record, with the ID and the fields of the attempt's last record.
+//
+// An attempt is never resent, because two copies could receive different replies. After a lost
+// reply, the writer fences the old connection, so that Redis refuses any attempt that still arrives
+// on it, and then looks up the ID. If the ID is absent, the writer retries with new IDs.
 
 const (
-	// maxVoided is how many connections may break during an attempt before it is rejected.
-	maxVoided = 10
-	// movingPause is the time between two attempts while a cluster moves the slot.
-	movingPause = 50 * time.Millisecond
-	// IfLast fails once trims have overtaken maxOvertaken reads of the last id, for overtakenTimeout.
-	maxOvertaken     = 3
-	overtakenTimeout = 3 * time.Second
-	// maxRestores is how often one append has the idempotency keys restored before it is rejected.
+	// maxFencedAttempts is the number of lost connections after which an atomic append is rejected.
+	maxFencedAttempts = 10
+	// slotMigrationDelay is the delay between attempts while Redis Cluster migrates the stream's
+	// slot.
+	slotMigrationDelay = 50 * time.Millisecond
+	// An append with IfLast fails once trims have invalidated maxStaleReads reads of the last ID,
+	// and staleReadTimeout has passed since the first of those reads.
+	maxStaleReads    = 3
+	staleReadTimeout = 3 * time.Second
+	// maxRestores is how often one append may restore the idempotency keys before it is rejected.
 	maxRestores = 5
 )
 
-// Log is the whole log of a stream, in Redis and the archive, for the guards that Redis cannot decide
-// alone. Its methods run in the caller's goroutine, so that other appends do not wait for the archive.
+// Log gives [Publisher.AppendAtomic] access to a stream's complete log, including the archive, for
+// the checks that Redis cannot decide alone. Its methods run in the caller's goroutine, so that
+// other appends do not wait for the archive.
 type Log interface {
-	// Last returns the ID and the Source of the key's newest record. Unless since is zero, known is an
-	// earlier result, for the log up to since.
+	// Last returns the ID and the Source of the newest record with the append's key. If since is
+	// not zero, known is an earlier result that covers the log up to since.
 	Last(ctx context.Context, since evtid.ID, known evtlog.Record) (evtlog.Record, error)
-	// Lost reports whether the record of an append is known to be missing from the log.
+	// Lost reports whether the record that first used an idempotency key is known to be missing
+	// from the log.
 	Lost(ctx context.Context, first redislog.FirstAppend) (bool, error)
-	// KeySource says where the idempotency keys come from after a loss of Redis.
+	// KeySource returns the source from which idempotency keys are restored after Redis loses data.
 	KeySource() redislog.KeySource
-	// RestoreKeys gives Redis the idempotency keys that it has lost. connection is [redislog.Atomic.Connection].
+	// RestoreKeys writes lost idempotency keys back to Redis. connection is
+	// [redislog.Atomic.Connection].
 	RestoreKeys(ctx context.Context, connection string) error
 }
 
-// AppendAtomic appends all records of a or none, as runtime.Stream documents it. a belongs to the
-// publisher from now on.
-func (p *Publisher) AppendAtomic(ctx context.Context, a *redislog.Atomic, log Log) (id evtid.ID, repeated bool, err error) {
+// AppendAtomic appends all records of a or none, and returns the ID of the last record. If an
+// earlier call used the same idempotency key, AppendAtomic writes nothing and returns that call's
+// ID with duplicate set to true. The publisher takes ownership of a. See
+// runtime.Stream.AppendAtomic for the errors.
+func (p *Publisher) AppendAtomic(ctx context.Context, a *redislog.Atomic, log Log) (id evtid.ID, duplicate bool, err error) {
 	cost, err := p.checkAtomic(a.Records)
-	if err == nil && a.IdempotencyKey != "" {
-		cost += addOnce(a)
+	if err != nil {
+		return evtid.ID{}, false, err
+	}
+	if a.IdempotencyKey != "" {
+		cost += addIdempotencyTag(a)
 		a.Source = log.KeySource()
 	}
-	var overtaken overtakenReads
+	var stale staleReads
 	for restores := 0; err == nil; {
 		id, err = p.attempt(ctx, a, cost)
 		if err != nil {
-			return id, !id.IsZero() && isRepeat(a), err
+			return id, !id.IsZero() && isDuplicate(a), err
 		}
 		switch a.Outcome {
 		case redislog.Written:
 			return id, false, nil
 		case redislog.Duplicate:
-			if err := p.confirmFirst(ctx, log, a.First); err != nil {
+			if err := p.checkOriginalExists(ctx, log, a.First); err != nil {
 				return evtid.ID{}, false, err
 			}
-			return id, isRepeat(a), nil
+			return id, isDuplicate(a), nil
 		case redislog.Mismatch:
-			err = rejected(p.name, fmt.Errorf("%w: the first append with the key %.100q is %s; repeat that one exactly, or use a new key", evtlog.ErrIdempotencyMismatch, a.IdempotencyKey, a.First.ID))
+			err = rejectedError(p.name, fmt.Errorf("%w: the first append with the key %.100q is %s; repeat that one exactly, or use a new key", evtlog.ErrIdempotencyMismatch, a.IdempotencyKey, a.First.ID))
 		case redislog.Unrestored:
 			restores++
 			err = p.restoreKeys(ctx, log, a, restores)
@@ -78,46 +91,47 @@ func (p *Publisher) AppendAtomic(ctx context.Context, a *redislog.Atomic, log Lo
 		case redislog.OutOfSequence:
 			err = &producer.StateError{State: a.Producer}
 		case redislog.Verify:
-			err = p.readLast(ctx, log, a, &overtaken)
+			err = p.readLast(ctx, log, a, &stale)
 		case redislog.Partial:
 			err = &evtlog.UncertainError{Stream: p.name, ID: id, Err: errPartial}
 		case redislog.Moving:
-			_ = supervise.Wait(ctx, movingPause) // the next attempt checks ctx
+			_ = supervise.Wait(ctx, slotMigrationDelay) // the next attempt checks ctx
 		case redislog.Behind:
 		}
 	}
 	return evtid.ID{}, false, err
 }
 
-// overtakenReads counts the reads of a last id that were in vain, because a trim meanwhile removed
-// records that were appended after the read had begun.
-type overtakenReads struct {
+// staleReads counts the reads of a key's last ID that had to be repeated, because records were
+// appended and trimmed while the read was running.
+type staleReads struct {
 	count int
 	first time.Time
 }
 
-// readLast sets a.Last after the outcome Verify.
-func (p *Publisher) readLast(ctx context.Context, log Log, a *redislog.Atomic, overtaken *overtakenReads) (err error) {
+// readLast reads the key's newest record into a.Last. It handles the outcome Verify, which means
+// that Redis could not check IfLast alone.
+func (p *Publisher) readLast(ctx context.Context, log Log, a *redislog.Atomic, stale *staleReads) (err error) {
 	if !a.Since.IsZero() {
-		if overtaken.count == 0 {
-			overtaken.first = time.Now()
+		if stale.count == 0 {
+			stale.first = time.Now()
 		}
-		overtaken.count++
+		stale.count++
 	}
-	if overtaken.count >= maxOvertaken && time.Since(overtaken.first) > overtakenTimeout {
-		return rejected(p.name, fmt.Errorf("%w: IfLast has read the last id %d times, and each read took longer than records stay in Redis; keep them there for longer, or check the archive", evtlog.ErrUnavailable, overtaken.count))
+	if stale.count >= maxStaleReads && time.Since(stale.first) > staleReadTimeout {
+		return rejectedError(p.name, fmt.Errorf("%w: IfLast has read the last id %d times, and each read took longer than records stay in Redis; keep them there for longer, or check the archive", evtlog.ErrUnavailable, stale.count))
 	}
 	a.Last, err = log.Last(ctx, a.Since, a.Last)
 	if err != nil {
-		return rejected(p.name, fmt.Errorf("IfLast needs the last id, which could not be read: %w", err))
+		return rejectedError(p.name, fmt.Errorf("IfLast needs the last id, which could not be read: %w", err))
 	}
 	return nil
 }
 
-// checkAtomic applies the limits, and returns the bytes that the queue charges.
+// checkAtomic validates the records, and returns the bytes that the queue charges for them.
 func (p *Publisher) checkAtomic(records []evtlog.Record) (cost int, err error) {
 	if len(records) == 0 {
-		return 0, rejected(p.name, fmt.Errorf("%w: an atomic append needs at least one record", evtlog.ErrBadField))
+		return 0, rejectedError(p.name, fmt.Errorf("%w: an atomic append needs at least one record", evtlog.ErrBadField))
 	}
 	size := 0
 	for i, r := range records {
@@ -125,16 +139,18 @@ func (p *Publisher) checkAtomic(records []evtlog.Record) (cost int, err error) {
 			return 0, fmt.Errorf("record %d of the atomic append: %w", i, err)
 		}
 		size += evtlog.Size(r.Fields)
-		cost += charge(r.Fields)
+		cost += queueCost(r.Fields)
 	}
-	if len(records) > wire.MaxAtomicRecords || size > evtlog.MaxRecordBytes || cost+wire.MaxIdempotencyTagBytes > p.queue.limits.bytes {
-		return 0, rejected(p.name, fmt.Errorf("%w: %d records of %d bytes; an atomic append takes up to %d records of %d bytes together, so split it",
+	exceedsQueue := cost+wire.MaxIdempotencyTagBytes > p.queue.limits.bytes
+	if len(records) > wire.MaxAtomicRecords || size > evtlog.MaxRecordBytes || exceedsQueue {
+		return 0, rejectedError(p.name, fmt.Errorf("%w: %d records of %d bytes; an atomic append takes up to %d records of %d bytes together, so split it",
 			evtlog.ErrTooLarge, len(records), size, wire.MaxAtomicRecords, evtlog.MaxRecordBytes))
 	}
 	return cost, nil
 }
 
-// attempt queues a, and waits for its outcome. After an error the writer may still use a.
+// attempt queues one attempt and waits for its outcome. After an error, the writer may still be
+// using a.
 func (p *Publisher) attempt(ctx context.Context, a *redislog.Atomic, cost int) (evtid.ID, error) {
 	if err := p.reserveMemory(ctx, cost); err != nil {
 		return evtid.ID{}, err
@@ -145,14 +161,14 @@ func (p *Publisher) attempt(ctx context.Context, a *redislog.Atomic, cost int) (
 	}
 	b := p.newBatch()
 	b.records = append(b.records, record{batch: b, fields: a.Records[len(a.Records)-1].Fields, cost: cost, atomic: a})
-	b.cost, b.open = cost, 1
+	b.cost, b.unfinished = cost, 1
 	if err := p.queue.push(b); err != nil {
 		return evtid.ID{}, err
 	}
-	if left := p.wait(ctx, b); left != nil {
-		return evtid.ID{}, left[0].Err
+	if receipts := p.wait(ctx, b); receipts != nil {
+		return evtid.ID{}, receipts[0].Err
 	}
-	defer p.reuse(b)
+	defer p.recycle(b)
 	switch r := &b.records[0]; {
 	case r.err != nil && !errors.Is(r.err, evtlog.ErrNotReplicated):
 		return evtid.ID{}, r.err
@@ -163,52 +179,54 @@ func (p *Publisher) attempt(ctx context.Context, a *redislog.Atomic, cost int) (
 	}
 }
 
-// mintAtomic gives each record its id, and returns the last one. The ids are minted in a row, so
-// that package httpclient can derive the others.
-func (w *writer) mintAtomic(a *redislog.Atomic) (evtid.ID, error) {
-	if err := wire.MintAtomic(&w.minter, w.mintAt.ms, w.mintAt.number, a.Records); err != nil {
+// assignAtomicIDs assigns an ID to each record and returns the last ID. The IDs are consecutive, so
+// that package httpclient can derive all of them from the last.
+func (w *writer) assignAtomicIDs(a *redislog.Atomic) (evtid.ID, error) {
+	if err := wire.MintAtomic(&w.minter, w.idBase.ms, w.idBase.number, a.Records); err != nil {
 		return evtid.ID{}, err
 	}
 	return a.Records[len(a.Records)-1].ID, nil
 }
 
-// finishUnwritten finishes an attempt that its guard has stopped. That is no fault of the publisher.
+// finishUnwritten finishes an attempt whose outcome is not Written, for example because a
+// precondition failed. Such an outcome does not affect the publisher's health.
 func (w *writer) finishUnwritten(r *record, acked int) {
 	var err error
 	if r.atomic.Outcome == redislog.Duplicate {
 		err = w.checkReplicas(r.atomic.First.ID, acked)
 	}
-	if !r.takeBack() { // the caller has left with this id, and may ask Resolve
-		err = &evtlog.RejectedError{Stream: w.p.name, ID: r.id, Err: errGuarded}
+	if !r.clearID() { // the caller was given this ID as uncertain, and may call Resolve
+		err = &evtlog.RejectedError{Stream: w.p.name, ID: r.id, Err: errPreconditionFailed}
 	}
-	w.results.freed += r.cost
+	w.results.freedBytes += r.cost
 	w.p.finish(r, err)
 }
 
-// fenceAttempts voids the connection of the unresolved attempts, if there are any.
+// fenceAttempts fences the previous connection if any atomic append on it is unresolved.
 func (w *writer) fenceAttempts() error {
 	if !slices.ContainsFunc(w.unresolved, func(r *record) bool { return r.atomic != nil }) {
 		return nil
 	}
-	return w.conn.Fence(w.attemptsOn)
+	return w.conn.Fence(w.atomicConnToken)
 }
 
-// requeueVoided gives new ids to an attempt that never arrived.
-func (w *writer) requeueVoided(r *record) {
+// requeueFenced retries, with new IDs, an attempt that did not reach Redis before its connection
+// was fenced.
+func (w *writer) requeueFenced(r *record) {
 	r.atomic.Fenced = append(r.atomic.Fenced, r.id)
-	r.cuts++
-	if r.cuts >= maxVoided || !r.takeBack() {
-		w.reject(r, &evtlog.RejectedError{Stream: w.p.name, ID: r.id, Err: errVoided})
+	r.disconnects++
+	if r.disconnects >= maxFencedAttempts || !r.clearID() {
+		w.reject(r, &evtlog.RejectedError{Stream: w.p.name, ID: r.id, Err: errFenced})
 		return
 	}
 	w.requeued = append(w.requeued, r)
 }
 
-// addOnce stores the idempotency key in the last record, so that the archive gets it. A writer
-// without the archive does that too: another process may archive the stream, now or later. It returns
-// the size of the field.
-func addOnce(a *redislog.Atomic) (size int) {
-	all := append(slices.Clip(a.Records), a.Rest...) // no copy unless there is a rest
+// addIdempotencyTag adds a field that identifies the idempotency key to the last record, so that
+// the key can be restored from the archive. The tag is added even if this process has no archive,
+// because another process may archive the stream. The result is the size of the field in bytes.
+func addIdempotencyTag(a *redislog.Atomic) (size int) {
+	all := append(slices.Clip(a.Records), a.Rest...) // copies only if Rest is not empty
 	a.Tag = wire.NewIdempotencyTag(a.Key, a.IdempotencyKey, all)
 	if a.Part != nil {
 		a.Tag.Producer = wire.ProducerHash(a.Key, a.Part.Producer)
@@ -220,32 +238,35 @@ func addOnce(a *redislog.Atomic) (size int) {
 	return len(field.Name) + len(field.Value)
 }
 
-// isRepeat reports whether an earlier call has written the records of a. An attempt of this call can
-// be the first append too: if its reply and Redis were lost while it was being archived.
-func isRepeat(a *redislog.Atomic) bool {
+// isDuplicate reports whether an earlier call wrote the records of a. The outcome Duplicate alone
+// does not prove that, because an attempt of this call may have reached the archive while its reply
+// and Redis's copy were both lost.
+func isDuplicate(a *redislog.Atomic) bool {
 	return a.Outcome == redislog.Duplicate && !slices.Contains(a.Fenced, a.First.ID)
 }
 
-// confirmFirst returns an error if the record of the first append with an idempotency key is lost.
-// The record is not written again, because an erased one looks the same.
-func (p *Publisher) confirmFirst(ctx context.Context, log Log, first redislog.FirstAppend) error {
+// checkOriginalExists returns an error if the record that first used an idempotency key is missing.
+// The record is not written again, because a lost record cannot be distinguished from an erased
+// record.
+func (p *Publisher) checkOriginalExists(ctx context.Context, log Log, first redislog.FirstAppend) error {
 	lost, err := log.Lost(ctx, first)
 	if err != nil {
 		return fmt.Errorf("publisher: append to %s: its idempotency key was used for %s, which could not be read; repeat it with the same key: %w", p.name, first.ID, err)
 	}
 	if lost {
-		return rejected(p.name, fmt.Errorf("%w: its idempotency key was used for %s, which was lost or erased since; to write it again, use a new key", evtlog.ErrNotArchived, first.ID))
+		return rejectedError(p.name, fmt.Errorf("%w: its idempotency key was used for %s, which was lost or erased since; to write it again, use a new key", evtlog.ErrNotArchived, first.ID))
 	}
 	return nil
 }
 
-// restoreKeys prepares the next attempt after the outcome Unrestored. count includes this outcome.
+// restoreKeys restores the idempotency keys after the outcome Unrestored. count is the number of
+// such outcomes in this call, including the current one.
 func (p *Publisher) restoreKeys(ctx context.Context, log Log, a *redislog.Atomic, count int) error {
 	if count > maxRestores {
-		return rejected(p.name, fmt.Errorf("%w: Redis still lacks idempotency keys after %d restores; check that it is stable and that the archive is the right one, and repeat the append", evtlog.ErrUnavailable, maxRestores))
+		return rejectedError(p.name, fmt.Errorf("%w: Redis still lacks idempotency keys after %d restores; check that it is stable and that the archive is the right one, and repeat the append", evtlog.ErrUnavailable, maxRestores))
 	}
 	if err := log.RestoreKeys(ctx, a.Connection); err != nil {
-		return rejected(p.name, fmt.Errorf("its idempotency key may have been lost with Redis, and the keys could not be restored; repeat it with the same key: %w", err))
+		return rejectedError(p.name, fmt.Errorf("its idempotency key may have been lost with Redis, and the keys could not be restored; repeat it with the same key: %w", err))
 	}
 	a.Source = log.KeySource()
 	return nil

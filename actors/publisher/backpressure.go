@@ -12,23 +12,27 @@ import (
 	"github.com/evtlog/evtlog/internal/engine/supervise"
 )
 
-// Appends can be faster than the archiver, and Redis must keep each record until it is archived. So the
-// writer takes no records from the queue while its backlog is too large. They wait there as they do
-// for a slow server, and a stop sends them.
+// Redis must keep each record until the record is archived, so appends that outpace the archiver
+// would exhaust its memory. The publisher therefore tracks its backlog, the bytes that it has
+// appended but that are not archived yet. While the backlog is too large, the writer takes no
+// records from the queue, except during a stop.
 //
-// The only sign of a working archiver is that the published watermark moves. So the archiver may run in
-// any process, and neither its death nor an archive that hangs can block appends for good.
+// Progress is measured only by the published watermark: the ID of the newest archived record, which
+// the archiver stores in Redis. The archiver can therefore run in any process. If the watermark
+// stops advancing, backpressure is lifted, so that an archive outage does not block appends
+// forever.
 
 const (
 	// checkInterval is the time between two checks of a large backlog.
 	checkInterval = 50 * time.Millisecond
-	// stalledChecks is how many intervals pass between two checks while no archiver works.
-	stalledChecks = 20
-	// lossChecks is how many intervals pass between two checks for a loss while appends wait.
-	lossChecks = 10
+	// stalledIntervalFactor multiplies the interval while archiving is stalled.
+	stalledIntervalFactor = 20
+	// While appends are blocked, one in checksPerLossCheck checks also tests whether Redis has lost
+	// the backlog.
+	checksPerLossCheck = 10
 )
 
-// archiveProgress is what backpressure needs of the live stream. *redislog.Log implements it.
+// archiveProgress is the part of *redislog.Log that backpressure uses.
 type archiveProgress interface {
 	MaxMemory(ctx context.Context) (int64, error)
 	Page(ctx context.Context, after, to evtid.ID, n int) ([]evtlog.Record, evtid.ID, error)
@@ -39,29 +43,29 @@ type archiveProgress interface {
 // backpressure pauses the queue while the backlog is too large. It is safe for concurrent use.
 type backpressure struct {
 	queue *queue
-	// log is nil if appends never wait.
+	// log is nil if backpressure is disabled.
 	log archiveProgress
-	// hasArchive is true if this process has the archive. That of another process is recognised by its
-	// published watermark.
+	// hasArchive is true if this process has opened the archive. Otherwise only a non-zero
+	// published watermark shows that the stream is archived.
 	hasArchive bool
 	interval   time.Duration
 
 	mu      sync.Mutex
 	backlog backlog
-	// current is the pressure after the last change.
-	current pressure
-	// unchecked is true if records were added since the last check.
-	unchecked bool
+	// level caches backlog.pressure() as of the last update.
+	level pressure
+	// hasNewRecords is true if records were added since the last check.
+	hasNewRecords bool
 }
 
-// add counts a committed flush. It reports whether the actor has to act on the new state.
+// add adds a committed flush to the backlog, and reports whether the actor must be notified.
 func (b *backpressure) add(newest evtid.ID, bytes int) (changed bool) {
 	if b.log == nil {
 		return false
 	}
 	return b.update(func() {
 		b.backlog.add(newest, bytes)
-		b.unchecked = true
+		b.hasNewRecords = true
 	})
 }
 
@@ -70,16 +74,17 @@ func (b *backpressure) add(newest evtid.ID, bytes int) (changed bool) {
 func (b *backpressure) update(change func()) (changed bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	before, neededCheck := b.current, b.needsCheckLocked()
+	before, neededCheck := b.level, b.needsCheckLocked()
 	change()
-	b.current = b.backlog.pressure()
-	if (before == blocking) != (b.current == blocking) {
-		b.queue.setPaused(b.current == blocking)
+	b.level = b.backlog.pressure()
+	if (before == blocking) != (b.level == blocking) {
+		b.queue.setPaused(b.level == blocking)
 	}
-	return (before >= behind) != (b.current >= behind) || neededCheck != b.needsCheckLocked()
+	return (before >= behind) != (b.level >= behind) || neededCheck != b.needsCheckLocked()
 }
 
-// needsCheck reports whether watch has work. An idle stream without an archiver needs no check.
+// needsCheck reports whether watch must run. While archiving is stalled, only new records cause a
+// check, so that an idle stream sends no commands.
 func (b *backpressure) needsCheck() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -87,42 +92,43 @@ func (b *backpressure) needsCheck() bool {
 }
 
 func (b *backpressure) needsCheckLocked() bool {
-	return b.current > stalled || b.current == stalled && b.unchecked
+	return b.level > stalled || b.level == stalled && b.hasNewRecords
 }
 
 // err returns the reason why the publisher is degraded, or nil.
 func (b *backpressure) err() error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.current < behind {
+	if b.level < behind {
 		return nil
 	}
 	return fmt.Errorf("%w of %s: appends wait once %d MB are not archived; append more slowly, or give the archive more CPU and a faster disk",
 		errArchiverBehind, b.queue.stream, b.backlog.limit/1e6)
 }
 
-// watch checks the backlog for as long as that is needed, or until ctx ends. It calls changed as add reports it.
-func (b *backpressure) watch(ctx context.Context, changed func()) {
+// watch polls the published watermark until needsCheck is false or ctx ends. It calls onChange
+// whenever the result of needsCheck or err changes.
+func (b *backpressure) watch(ctx context.Context, onChange func()) {
 	b.readLimit(ctx)
 	for checks := 1; b.needsCheck(); checks++ {
-		isNew := b.check(ctx)
-		if checks%lossChecks == 0 && b.pressure() == blocking {
+		stateChanged := b.check(ctx)
+		if checks%checksPerLossCheck == 0 && b.pressure() == blocking {
 			forgotten := b.forgetLost(ctx)
-			isNew = isNew || forgotten
+			stateChanged = stateChanged || forgotten
 		}
-		if isNew {
-			changed()
+		if stateChanged {
+			onChange()
 		}
-		pause := b.interval
+		delay := b.interval
 		switch b.pressure() {
 		case relaxed:
 			return
 		case stalled:
-			pause *= stalledChecks
+			delay *= stalledIntervalFactor
 		default:
-			_ = b.log.RequestArchiving(ctx) // otherwise the archiver begins with its next pass
+			_ = b.log.RequestArchiving(ctx) // if this fails, the archiver's next cycle does the work
 		}
-		if supervise.Wait(ctx, pause) != nil {
+		if supervise.Wait(ctx, delay) != nil {
 			return
 		}
 	}
@@ -131,10 +137,11 @@ func (b *backpressure) watch(ctx context.Context, changed func()) {
 func (b *backpressure) pressure() pressure {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.current
+	return b.level
 }
 
-// readLimit sets the limit of the backlog. After an error it is that of a server without a memory limit.
+// readLimit derives the backlog's limit from Redis's maxmemory. If that cannot be read, the limit
+// is maxBacklog.
 func (b *backpressure) readLimit(ctx context.Context) {
 	maxMemory, _ := b.log.MaxMemory(ctx)
 	b.mu.Lock()
@@ -142,13 +149,13 @@ func (b *backpressure) readLimit(ctx context.Context) {
 	b.backlog.limit = backlogLimit(maxMemory)
 }
 
-// check compares the backlog with the published watermark. Its result is that of update.
+// check removes the archived records from the backlog, and returns the result of update.
 func (b *backpressure) check(ctx context.Context) (changed bool) {
 	published, err := b.log.PublishedWatermark(ctx)
 	return b.update(func() {
-		b.unchecked = false
+		b.hasNewRecords = false
 		switch {
-		case err != nil: // other components report it
+		case err != nil: // counts as no progress; other actors report Redis errors
 			b.backlog.observe(b.backlog.published)
 		case published.IsZero() && !b.hasArchive:
 			b.backlog.removeThrough(evtid.Max)
@@ -158,33 +165,39 @@ func (b *backpressure) check(ctx context.Context) (changed bool) {
 	})
 }
 
-// forgetLost empties the backlog if Redis has none of its records: no watermark would ever reach them.
-// Its result is that of update.
+// forgetLost empties the backlog if Redis has lost all unarchived records, because the watermark
+// would never reach them. It returns the result of update.
 func (b *backpressure) forgetLost(ctx context.Context) (changed bool) {
 	b.mu.Lock()
 	published, newest := b.backlog.published, b.backlog.newest()
 	b.mu.Unlock()
 	page, _, err := b.log.Page(ctx, published, evtid.Max, 1)
-	if err != nil || len(page) > 0 { // other components report an error
+	if err != nil {
+		return false // other actors report Redis errors
+	}
+	if len(page) > 0 {
 		return false
 	}
 	return b.update(func() { b.backlog.removeThrough(newest) })
 }
 
 const (
-	// maxBacklog is the backlog at which appends wait. With the flushes in flight, and the archived
-	// records that wait for the next trim, Redis then has less than 256 MB beside the retention.
+	// maxBacklog is the default backlog, in bytes, at which appends block. Including flushes in
+	// flight and archived records that await the next trim, Redis then stores less than 256 MB
+	// beyond what the retention policy keeps.
 	maxBacklog = 200_000_000
 	// minBacklog is the lowest limit, on a server with little memory.
 	minBacklog = 16_000_000
-	// partBytes is the size up to which flushes are counted together.
+	// partBytes is the size up to which consecutive flushes are merged into one backlogPart.
 	partBytes = 256 << 10
-	// stalledAfter is the number of checks without a new watermark after which the archiver counts as
-	// away. They take ten seconds, which is more than the archiver waits for one reply of the archive.
+	// stalledAfter is the number of checks without a new watermark after which archiving counts as
+	// stalled. These checks take ten seconds, which exceeds the archiver's timeout for one request
+	// to the archive.
 	stalledAfter = 200
 )
 
-// backlogLimit returns the backlog at which appends wait, for the memory limit of the server. Zero is no limit.
+// backlogLimit returns the backlog, in bytes, at which appends block. maxMemory is Redis's memory
+// limit, or zero if Redis has none.
 func backlogLimit(maxMemory int64) int {
 	if maxMemory == 0 {
 		return maxBacklog
@@ -192,19 +205,19 @@ func backlogLimit(maxMemory int64) int {
 	return int(min(max(maxMemory/4, minBacklog), maxBacklog))
 }
 
-// pressure is the effect of a backlog on the appends.
+// pressure describes how the backlog affects appends. The levels are ordered.
 type pressure uint8
 
 const (
-	// relaxed: the backlog is too small to be checked.
+	// relaxed means that the backlog is too small to need monitoring.
 	relaxed pressure = iota
-	// stalled: the backlog is large, but no archiver works. Appends continue.
+	// stalled means that the backlog is large but archiving makes no progress. Appends continue.
 	stalled
-	// rising: the archiver has to work now.
+	// rising means that the publisher asks the archiver to run immediately.
 	rising
-	// behind: the publisher is degraded.
+	// behind means that the publisher also reports itself as degraded.
 	behind
-	// blocking: appends wait.
+	// blocking means that new records also wait in the queue.
 	blocking
 )
 
@@ -213,25 +226,27 @@ const (
 type backlog struct {
 	parts []backlogPart
 	bytes int
-	// limit is the result of backlogLimit. It is zero until the server was asked.
+	// limit is the result of backlogLimit, or zero until readLimit has run.
 	limit int
-	// excess is added to limit after an outage of the archive. It shrinks by half of each archived
-	// byte, so appends continue at half the archiver's speed while it catches up.
+	// excess temporarily raises limit after an archive outage. It shrinks by one byte for every two
+	// archived bytes, so appends continue at half the archiver's speed while the archiver catches
+	// up.
 	excess int
-	// published is the watermark of the last check, and unchanged the number of checks that found it again.
-	published evtid.ID
-	unchanged int
-	// wasBehind is true from half the limit until the backlog is small again, so that health does not flap.
+	// published is the watermark at the last check, and checksWithoutProgress counts the
+	// consecutive checks that found the same watermark.
+	published             evtid.ID
+	checksWithoutProgress int
+	// wasBehind is set at half the limit and cleared only when the backlog is small again, so that
+	// health does not flap.
 	wasBehind bool
 }
 
-// backlogPart is some flushes, up to the record newest.
+// backlogPart stores the newest ID and the total size of consecutive flushes.
 type backlogPart struct {
 	newest evtid.ID
 	bytes  int
 }
 
-// add counts a flush.
 func (b *backlog) add(newest evtid.ID, bytes int) {
 	if len(b.parts) == 0 || b.parts[len(b.parts)-1].bytes >= partBytes {
 		b.parts = append(b.parts, backlogPart{})
@@ -245,20 +260,20 @@ func (b *backlog) add(newest evtid.ID, bytes int) {
 	}
 }
 
-// observe takes the published watermark of a check.
+// observe updates the backlog with the published watermark that a check has read.
 func (b *backlog) observe(published evtid.ID) {
 	if published == b.published {
-		b.unchanged++
+		b.checksWithoutProgress++
 	} else {
-		if b.unchanged >= stalledAfter {
+		if b.checksWithoutProgress >= stalledAfter {
 			b.excess = max(b.bytes-b.limit, 0)
 		}
-		b.published, b.unchanged = published, 0
+		b.published, b.checksWithoutProgress = published, 0
 	}
 	b.removeThrough(published)
 }
 
-// removeThrough removes the records up to an id.
+// removeThrough removes the parts that end at or below id.
 func (b *backlog) removeThrough(id evtid.ID) {
 	n, removed := 0, 0
 	for n < len(b.parts) && !id.Less(b.parts[n].newest) {
@@ -269,7 +284,7 @@ func (b *backlog) removeThrough(id evtid.ID) {
 	b.bytes -= removed
 	b.excess = max(b.excess-removed/2, 0)
 	if b.isSmall() {
-		b.excess, b.unchanged, b.wasBehind = 0, 0, false
+		b.excess, b.checksWithoutProgress, b.wasBehind = 0, 0, false
 	}
 }
 
@@ -287,7 +302,7 @@ func (b *backlog) pressure() pressure {
 	switch {
 	case b.isSmall():
 		return relaxed
-	case b.unchanged >= stalledAfter:
+	case b.checksWithoutProgress >= stalledAfter:
 		return stalled
 	case b.limit > 0 && b.bytes >= b.limit+b.excess, b.limit == 0 && b.bytes >= maxBacklog:
 		return blocking

@@ -1,56 +1,63 @@
-// Package publisher appends records to a stream, from any number of goroutines and
-// processes.
+// Package publisher appends records to a Redis stream on behalf of any number of goroutines.
 //
-// # Where to read
+// Package runtime constructs a [Publisher] for each writable stream, and applications append
+// through runtime.Stream. This package has no compatibility promise.
 //
-// Begin with actor.go. The actor decides when to connect, to disconnect and to drain. Records
-// bypass its mailbox: a call makes a batch and puts it into the queue (queue.go). One goroutine, the
-// writer, takes records from there, mints their ids, sends them, and reads the replies. A lone
-// caller sends its record itself (both in writer.go). outcome.go reports the results to the callers.
-// After a lost connection or a restart, reconnect.go resolves the records in flight. atomic.go adds
-// appends of all records or none, and idempotency keys.
+// # Structure
 //
-// # Idle streams
+// An append call puts its records into a bounded in-memory queue and waits. One goroutine, the
+// writer, takes records from the queue, generates their IDs, sends them to Redis and reads the
+// replies. The actor decides when the writer connects, disconnects and drains the queue. Records
+// never pass through the actor's mailbox, because the mailbox is unbounded.
 //
-// Before its first append, and five seconds after its last one, a publisher has no connection, no
-// goroutine and no timer. The next append connects, and reads the stream's top and the clock.
-// The exception is a degraded one: it connects each second, and probes with an XADD that writes
-// nothing, so that it recovers without an append.
+// The writer sends the queued records in a flush: one network write of at most 256 records and
+// about 1 MiB. Up to four flushes are in flight, and the writer never waits for a flush to fill.
 //
 // # Order
 //
-// Ids are minted at the moment of the write, so the order of the stream is the order
-// of the ids. An append that begins after another one has returned comes behind it.
-// The queued records go out in one flush of at most 256 records and about 1 MiB,
-// up to four of them at a time. There is no timer.
+// The writer generates an ID just before it sends the record, so the order of the IDs is the order
+// of the stream. If an append begins after another append has returned, its record comes later in
+// the stream.
 //
-// # Several writers
-//
-// Any number of processes append to one stream. All of them mint by the clock of the
-// Redis server, each under a number of its own. If another writer has appended above
-// an id in the meantime, the server rejects it. That rejection proves that the record
-// was not written, so it gets a new id, above the top. The records of one AppendBatch
-// keep their order, but records of others may stand between them.
+// Several processes may append to one stream. Each process generates IDs from the clock of the
+// Redis server and its own writer number. Redis accepts only IDs above the stream's top, which is
+// the highest ID appended so far. If another process appends a higher ID first, the record is
+// overtaken and Redis rejects it. The rejection proves that nothing was written, so the writer
+// retries with a new ID. The records of one [Publisher.AppendBatch] keep their order, but other
+// processes' records may be interleaved with them.
 //
 // # Outcomes
 //
-// Each append is committed, rejected, or uncertain with its id. After a lost reply
-// the id is looked up: if the stream or the archive has it with the same fields, the
-// record is committed. If it is absent and something later is there, it was not
-// written and gets a new id. Otherwise the same id is sent again, which can never
-// write twice. A caller whose context ends before that gets an [*evtlog.UncertainError];
-// [Publisher.Resolve] returns the outcome later.
+// Every append is committed, rejected or uncertain, and the publisher never guesses which. If a
+// reply is lost, the writer reconnects and looks up the record's ID:
 //
-// Redis may have lost an absent record that is still on its way to the archive. With
-// [Config.AwaitArchive], a record therefore gets a new id only after the archive has passed the old
-// id without the record. If that does not happen within a few seconds, the append is uncertain.
+//   - If Redis or the archive stores the same fields under the ID, the record is committed.
+//   - If the ID is absent and the stream has advanced past it, the record was not written, and the
+//     writer retries with a new ID.
+//   - Otherwise the writer resends the record under the same ID, which cannot create a duplicate.
+//
+// If the caller's context ends first, the call returns an [*evtlog.UncertainError], and
+// [Publisher.Resolve] reports the outcome later.
+//
+// Redis can lose a record that an archiver has already read and is about to store. If
+// [Config.AwaitArchive] is set, the writer therefore assigns a new ID only after the archive has
+// advanced past the old ID without the record. If that takes more than a few seconds, the append is
+// uncertain.
 //
 // # Memory
 //
-// Records that wait or are in flight, and calls that wait for room, stay within
-// [Config.MaxQueuedBytes] however many there are.
+// [Config.MaxQueuedBytes] limits the memory of queued records, records in flight and calls that
+// wait for room.
 //
-// Redis has to keep each record until it is archived. If 200 MB of this process's records are not
-// archived, further ones wait in the queue for as long as an archiver works (backpressure.go). From half
-// of that, the publisher is degraded.
+// Redis must keep each record until the record is archived, so the publisher applies backpressure.
+// Once 200 MB of its records are unarchived (less if Redis has a low memory limit), new records
+// wait in the queue for as long as archiving makes progress. The publisher reports itself as
+// degraded at half of that limit.
+//
+// # Idle streams
+//
+// Before the first append, and from five seconds after the last append, a publisher uses no
+// connection, goroutine or timer. The next append reconnects. A degraded publisher also reconnects
+// once a second and probes Redis with an XADD that writes nothing, so that its health recovers
+// without an append.
 package publisher

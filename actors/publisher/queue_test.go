@@ -13,7 +13,7 @@ import (
 
 // batchOf makes a batch of records that are charged cost each.
 func batchOf(cost int, records int) *batch {
-	b := &batch{done: make(chan struct{}, 1), records: make([]record, records), open: records, cost: cost * records}
+	b := &batch{done: make(chan struct{}, 1), records: make([]record, records), unfinished: records, cost: cost * records}
 	for i := range b.records {
 		b.records[i] = record{batch: b, cost: cost}
 	}
@@ -34,7 +34,7 @@ func put(ctx context.Context, q *queue, b *batch) error {
 func waiters(q *queue) func(n int) func() bool {
 	return func(n int) func() bool {
 		return func() bool {
-			return q.waiting.Load() == int64(n)
+			return q.waitingCalls.Load() == int64(n)
 		}
 	}
 }

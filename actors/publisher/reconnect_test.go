@@ -37,11 +37,11 @@ func TestDecide(t *testing.T) {
 func TestAim(t *testing.T) {
 	t.Parallel()
 	for overtakes, want := range []int64{0, 0, 2, 4, 8, 16, 16} {
-		if got := aim(overtakes); got != want {
+		if got := clockLead(overtakes); got != want {
 			t.Errorf("after %d rejections in a row ids are minted %d ms ahead, want %d", overtakes, got, want)
 		}
 	}
-	if got := aim(1000); got != maxAim {
+	if got := clockLead(1000); got != maxClockLead {
 		t.Errorf("after many rejections: %d ms", got)
 	}
 }

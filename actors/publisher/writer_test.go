@@ -21,7 +21,7 @@ func asleep(t *testing.T, p *Publisher) {
 	wait.For(t, "the writer sleeps", func() bool {
 		p.queue.mu.Lock()
 		defer p.queue.mu.Unlock()
-		return p.queue.asleep && p.queue.direct
+		return p.queue.writerAsleep && p.queue.allowsDirect
 	})
 }
 
@@ -170,7 +170,7 @@ func TestStopDuringADirectWrite(t *testing.T) {
 	wait.For(t, "the queue is closed", func() bool {
 		p.queue.mu.Lock()
 		defer p.queue.mu.Unlock()
-		return p.queue.closed != nil
+		return p.queue.closeErr != nil
 	})
 	if _, err := p.Append(t.Context(), evtlog.F("n", "2")); !errors.Is(err, evtlog.ErrStopped) {
 		t.Errorf("the next one got %v", err)
@@ -191,9 +191,9 @@ func TestAllowsDirect(t *testing.T) {
 		change func(w *writer, cfg *Config)
 		want   bool
 	}{
-		"after a lone record":   {func(w *writer, _ *Config) { w.largest = 1 }, true},
-		"after several records": {func(w *writer, _ *Config) { w.largest = 2 }, false},
-		"after a rejection":     {func(w *writer, _ *Config) { w.reported = errBroken }, false},
+		"after a lone record":   {func(w *writer, _ *Config) { w.largestFlush = 1 }, true},
+		"after several records": {func(w *writer, _ *Config) { w.largestFlush = 2 }, false},
+		"after a rejection":     {func(w *writer, _ *Config) { w.healthErr = errBroken }, false},
 		"while others overtake": {func(w *writer, _ *Config) { w.overtakes = 1 }, false},
 		"replicas must confirm": {func(_ *writer, cfg *Config) { cfg.Replicas = 1 }, false},
 	} {
