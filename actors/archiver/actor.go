@@ -19,23 +19,24 @@ import (
 	"github.com/evtlog/evtlog/notice"
 )
 
-// The messages of the archiver.
+// The archiver actor's messages.
 type (
-	// tick runs a pass. It comes once in Config.Every, unless the stream is idle.
+	// tick runs a cycle. It arrives at intervals of Config.Every, unless the stream is idle.
 	tick struct{}
-	// appended archives the new records at once. At most one is in the mailbox.
-	appended struct{}
-	// fullPass runs a pass that archives everything, and replies with its error.
-	fullPass struct{ supervise.Request }
+	// archiveRequested archives the new records immediately. The mailbox contains at most one.
+	archiveRequested struct{}
+	// fullCycleRequest runs fullCycle and replies with its error.
+	fullCycleRequest struct{ supervise.Request }
 )
 
-// archiverActor is one incarnation of the archiver.
+// archiverActor runs the archiver's cycles, each of which archives new records and trims Redis. Its
+// state is in the Archiver, and survives a restart of the actor.
 type archiverActor struct {
 	*Archiver
 	self *supervise.Self
 }
 
-// Receive implements [actor.Actor]. The passes run in it, so there is one at a time.
+// Receive implements [actor.Actor]. Cycles run inside Receive, so they never overlap.
 func (a archiverActor) Receive(c actor.Context) {
 	ctx := a.self.Context()
 	switch m := c.Message().(type) {
@@ -43,82 +44,86 @@ func (a archiverActor) Receive(c actor.Context) {
 		a.self.Ready()
 		asleep := a.cfg.Activity.Run(a.self, a.cfg.Every, tick{}, func() error { return a.tick(ctx) })
 		if asleep {
-			a.release(ctx)
+			a.releaseLease(ctx)
 		}
 		a.continueIfBehind()
-	case appended:
-		a.main.received()
+	case archiveRequested:
+		a.main.markReceived()
 		a.archiveNow(ctx)
 	case evictionRequested:
 		a.scheduleEviction()
-	case fullPass:
-		m.Reply(a.fullPass(m.Context))
+	case fullCycleRequest:
+		m.Reply(a.fullCycle(m.Context))
 		a.continueIfBehind()
 	case *actor.Restarting:
-		a.release(ctx)
+		a.releaseLease(ctx)
 	case *actor.Stopping:
-		a.self.Fail(a.flush(a.self.WorkContext(), a.self.WorkDeadline()))
-		a.release(ctx)
+		a.self.Fail(a.flushAtStop(a.self.WorkContext(), a.self.WorkDeadline()))
+		a.releaseLease(ctx)
 	}
 }
 
-// archiveNow archives without a whole pass. After a failure the ticks retry, with a backoff.
+// archiveNow archives new records without the other steps of a cycle. After a failure, it leaves
+// the retries to the regular cycles, which back off.
 func (a archiverActor) archiveNow(ctx context.Context) {
-	if !a.compared || a.stint.behind { // then a tick is due
+	if !a.inSync || a.cycle.hasBacklog { // the next tick does the work
 		return
 	}
 	if err := a.archive(ctx, true); err != nil {
-		if away, ok := errors.AsType[*ArchiveError](err); ok {
-			a.away = away
+		if outage, ok := errors.AsType[*ArchiveError](err); ok {
+			a.outage = outage
 			a.self.Report(err)
 		}
-		a.compared = false
+		a.inSync = false
 		a.self.After(0, tick{})
 	}
-	if a.stint.isFull() {
+	if a.cycle.isFull() {
 		a.self.After(0, tick{})
 	}
 }
 
-// continueIfBehind begins the next pass at once, after the messages in the mailbox.
+// continueIfBehind schedules the next cycle immediately if a backlog remains. Messages that are
+// already in the mailbox are handled first.
 func (a archiverActor) continueIfBehind() {
-	if a.stint.behind {
+	if a.cycle.hasBacklog {
 		a.self.After(0, tick{})
 	}
 }
 
-// Spec returns the actor that archives and trims, called "archiver".
+// Spec returns the specification from which a supervisor starts the actor "archiver", which
+// archives and trims the stream.
 func (a *Archiver) Spec() supervise.Spec {
 	return supervise.Spec{Name: "archiver", Stage: supervise.Archivers, New: func(self *supervise.Self) actor.Actor {
 		a.main.component.Store(self.Component)
 		a.evictions.component.Store(self.Component)
-		if a.cfg.Activity.IsEmpty() { // each later removal is a loss, even before the first pass
-			a.resumed = true
+		if a.cfg.Activity.IsEmpty() { // any later removal is a loss, even before the first cycle
+			a.downtimeChecked = true
 		}
 		return archiverActor{a, self}
 	}}
 }
 
-// Notify counts n appended records, and has them archived once [Config.Batch] have gathered. It
-// never blocks.
+// Notify tells the archiver that this process has appended n records. Once [Config.Batch] records
+// have accumulated, Notify calls [Archiver.Trigger]. It never blocks.
 func (a *Archiver) Notify(n int) {
 	if a.cfg.Batch == 0 {
 		return
 	}
-	gathered := a.gathered.Add(int64(n))
+	gathered := a.appendCount.Add(int64(n))
 	if gathered >= int64(a.cfg.Batch) {
-		a.gathered.Store(0)
+		a.appendCount.Store(0)
 		a.Trigger()
 	}
 }
 
-// Trigger has the new records archived at once, if this process has the lease. It never blocks.
-func (a *Archiver) Trigger() { a.main.notify(appended{}) }
+// Trigger asks the actor to archive new records now instead of in its next cycle. It never blocks,
+// and has no effect if another process holds the stream's archiving lease.
+func (a *Archiver) Trigger() { a.main.notify(archiveRequested{}) }
 
-// Active reports whether this process had the lease at its last check.
-func (a *Archiver) Active() bool { return a.active.Load() }
+// Active reports whether this process held the stream's archiving lease when it last checked.
+func (a *Archiver) Active() bool { return a.holdsLease.Load() }
 
-// Err returns the reason why the running actor fails to archive, or nil.
+// Err returns the reason why the actor is degraded, or nil if the actor is healthy or not running.
 func (a *Archiver) Err() error {
 	c := a.main.component.Load()
 	if c == nil {
@@ -130,18 +135,20 @@ func (a *Archiver) Err() error {
 	return nil
 }
 
-// ArchiveAndTrim has the running actor archive all records that are in the stream now, and trim it. If
-// another process has just ended, ArchiveAndTrim waits until its lease expires.
+// ArchiveAndTrim asks the running actor to archive all records that are currently in Redis and to
+// apply the retention policy, and waits for the result. If another process holds the archiving
+// lease, ArchiveAndTrim waits about six seconds for the lease to expire, and then returns
+// [evtlog.ErrStandby].
 //
-// Errors: [*ArchiveError], [*WatermarkRegressionError], [evtlog.ErrStandby] if another process archives the stream,
-// and those of Redis. It is safe to repeat.
+// It can also return an [*ArchiveError], a [*WatermarkRegressionError] or a Redis error. Retrying
+// is safe.
 func (a *Archiver) ArchiveAndTrim(ctx context.Context) error {
 	for deadline := time.Now().Add(2 * trimming.LeaseTTL); ; {
-		if err := supervise.Ask[fullPass](ctx, a.main.component.Load()); !errors.Is(err, evtlog.ErrStandby) {
+		if err := supervise.Ask[fullCycleRequest](ctx, a.main.component.Load()); !errors.Is(err, evtlog.ErrStandby) {
 			return err
 		}
 		if time.Now().After(deadline) {
-			return fmt.Errorf("archiver: archive and trim %s: %w; its passes archive and trim it", a.cfg.Stream, evtlog.ErrStandby)
+			return fmt.Errorf("archiver: archive and trim %s: %w; that process archives and trims the stream", a.cfg.Stream, evtlog.ErrStandby)
 		}
 		if err := supervise.Wait(ctx, trimming.LeaseTTL/3); err != nil {
 			return err
@@ -149,8 +156,9 @@ func (a *Archiver) ArchiveAndTrim(ctx context.Context) error {
 	}
 }
 
-// fullPass ends with the record that is the newest one now, however fast others follow.
-func (a *Archiver) fullPass(ctx context.Context) error {
+// fullCycle archives and trims until the record that is now the newest is archived. The goal is
+// fixed, so that concurrent appends cannot prolong the call forever.
+func (a *Archiver) fullCycle(ctx context.Context) error {
 	newest, err := a.log.PageBefore(ctx, evtid.ID{}, evtid.Max, 1)
 	if err != nil {
 		return err
@@ -159,43 +167,47 @@ func (a *Archiver) fullPass(ctx context.Context) error {
 	if len(newest) > 0 {
 		goal = newest[0].ID
 	}
-	a.stint = stint{}
-	return a.pass(ctx, goal)
+	a.cycle = cycleState{}
+	return a.runCycle(ctx, goal)
 }
 
-// tick runs a regular pass. The actor may sleep only after a pass of its own has archived
-// everything: the holder of the lease may die.
+// tick runs a regular cycle. It returns nil, which allows the actor to sleep, only if this process
+// has archived everything. A standby process stays awake, because the lease holder may die.
 func (a *Archiver) tick(ctx context.Context) error {
-	err := a.pass(ctx, evtid.ID{})
+	err := a.runCycle(ctx, evtid.ID{})
 	if errors.Is(err, evtlog.ErrStandby) {
-		return a.stillAway(ctx)
+		return a.standbyStatus(ctx)
 	}
-	a.away, _ = errors.AsType[*ArchiveError](err)
-	if a.away != nil {
-		a.release(ctx) // another process may reach the archive
+	a.outage, _ = errors.AsType[*ArchiveError](err)
+	if a.outage != nil {
+		a.releaseLease(ctx) // another process may reach the archive
 	}
-	if err == nil {
-		err = a.point.Outcome()
+	if err != nil {
+		return err
 	}
-	if err == nil && (a.waited > 0 || a.stint.behind) {
+	if err := a.trimFinder.Outcome(); err != nil {
+		return err
+	}
+	if a.deferredCycles > 0 || a.cycle.hasBacklog {
 		return activity.ErrUnfinished
 	}
-	return err
+	return nil
 }
 
-// flushPoll is the time between two checks whether the holder of the lease has archived.
-const flushPoll = 20 * time.Millisecond
+// flushPollInterval is the time between checks of the lease holder's progress.
+const flushPollInterval = 20 * time.Millisecond
 
-// Flush returns once the records that Redis has now are archived. It needs no running actor.
-// If an actor holds the lease, Flush waits for twelve of its passes, and then archives the rest itself.
+// Flush returns once all records that are currently in Redis are archived. It does not need a
+// running actor. If an actor in any process holds the archiving lease, Flush waits up to twelve
+// times [Config.Every] for that actor, and then archives the remaining records itself.
 func (a *Archiver) Flush(ctx context.Context) error {
 	own := a.withOwnState()
 	defer own.lease.Release(ctx)
 	return own.waitUntilArchived(ctx, 12*a.cfg.Every)
 }
 
-// flush archives the records that only Redis has, when the actor stops. It trims nothing.
-func (a *Archiver) flush(ctx context.Context, deadline time.Time) error {
+// flushAtStop archives the remaining records when the actor stops. It trims nothing.
+func (a *Archiver) flushAtStop(ctx context.Context, deadline time.Time) error {
 	if err := a.waitUntilArchived(ctx, min(a.cfg.Every*3/2, time.Until(deadline)/2)); err != nil {
 		return fmt.Errorf("the archiver of %s stopped before it had archived the newest records in redis: %w", a.cfg.Stream, stopCause(ctx, err))
 	}
@@ -205,7 +217,8 @@ func (a *Archiver) flush(ctx context.Context, deadline time.Time) error {
 	return nil
 }
 
-// stopCause returns a timeout in place of err if the time to stop is over, because a stop does not report cancellations.
+// stopCause replaces err with a timeout if ctx has ended, because the supervisor does not report
+// cancellation errors from a stopping actor.
 func stopCause(ctx context.Context, err error) error {
 	if ctx.Err() != nil {
 		return context.DeadlineExceeded
@@ -213,18 +226,25 @@ func stopCause(ctx context.Context, err error) error {
 	return err
 }
 
-// waitUntilArchived gives the holder of the lease some time, and then archives the
-// rest itself.
+// waitUntilArchived gives the lease holder up to wait to archive the records that are now in Redis,
+// and then archives the rest itself.
 func (a *Archiver) waitUntilArchived(ctx context.Context, wait time.Duration) error {
 	newest, err := a.log.PageBefore(ctx, evtid.ID{}, evtid.Max, 1)
-	if err != nil || len(newest) == 0 {
+	if err != nil {
 		return err
 	}
-	// Two processes that archive at once lose nothing, but groups may get a run twice.
+	if len(newest) == 0 {
+		return nil
+	}
+	// Prefer to wait for the lease holder. Concurrent archiving loses nothing, but may cause a
+	// batch to be redelivered.
 	for began := time.Now(); ; {
 		published, err := a.log.PublishedWatermark(ctx)
-		if err != nil || !published.Less(newest[0].ID) {
+		if err != nil {
 			return err
+		}
+		if !published.Less(newest[0].ID) {
+			return nil
 		}
 		held, err := a.lease.Hold(ctx)
 		if err != nil {
@@ -235,7 +255,7 @@ func (a *Archiver) waitUntilArchived(ctx context.Context, wait time.Duration) er
 				return err
 			}
 		}
-		if err := supervise.Wait(ctx, flushPoll); err != nil {
+		if err := supervise.Wait(ctx, flushPollInterval); err != nil {
 			return err
 		}
 	}
@@ -243,13 +263,13 @@ func (a *Archiver) waitUntilArchived(ctx context.Context, wait time.Duration) er
 
 // archiveRest archives the records through goal, with or without the lease.
 func (a *Archiver) archiveRest(ctx context.Context, goal evtid.ID) error {
-	a.flushing = true
-	defer func() { a.flushing = false }()
-	if err := a.compare(ctx); err != nil {
+	a.isFlushing = true
+	defer func() { a.isFlushing = false }()
+	if err := a.syncWatermark(ctx); err != nil {
 		return err
 	}
-	for more := true; more; more = a.stint.behind && a.watermark.Less(goal) {
-		a.stint = stint{}
+	for more := true; more; more = a.cycle.hasBacklog && a.watermark.Less(goal) {
+		a.cycle = cycleState{}
 		if err := a.archive(ctx, true); err != nil {
 			return err
 		}
@@ -257,36 +277,39 @@ func (a *Archiver) archiveRest(ctx context.Context, goal evtid.ID) error {
 	return a.checkHead(ctx)
 }
 
-// archivedElsewhere reports whether err only says that another process has archived since published was read.
+// archivedElsewhere reports whether err only means that another process has archived records since
+// published was read.
 func archivedElsewhere(err error, published evtid.ID) bool {
-	var setBack *WatermarkRegressionError
-	return errors.Is(err, errAgain) || errors.As(err, &setBack) && setBack.Published != published
+	var regression *WatermarkRegressionError
+	return errors.Is(err, errRestartCycle) || errors.As(err, &regression) && regression.Published != published
 }
 
-// unattendedChecks is how many checks, one in Config.Every, a member has to begin reading a late stream.
+// unattendedChecks is the number of Config.Every intervals for which a catch-up stream may have no
+// consumer before the actor is degraded.
 const unattendedChecks = 10
 
-// overtaken means that a trim or a rewind may have made a group late. At most one
-// is in the mailbox.
-type overtaken struct{}
+// groupsMayLag reports that a trim or a rewind may have created a lagging group. The mailbox
+// contains at most one.
+type groupsMayLag struct{}
 
-// due wakes the late actor once a delayed group has a record to read.
-type due struct{}
+// recordDue wakes the catch-up actor when the next record of a group with delayed delivery is due.
+type recordDue struct{}
 
-// lateActor fills the streams of late groups from the archive.
-type lateActor struct {
+// catchUpActor serves lagging groups, whose unread records are no longer in Redis. It copies those
+// records from the archive into each group's catch-up stream.
+type catchUpActor struct {
 	archiver *Archiver
 	self     *supervise.Self
 	lease    *trimming.Lease
 	filler   trimming.Filler
-	// checked is the time of the last checkMembers. unattended has the time since which a group has
-	// had no member in each check.
-	checked    time.Time
-	unattended map[string]time.Time
+	// lastCheck is when checkConsumers last queried Redis. unattendedSince stores, for each lagging
+	// group without a consumer, when the group was first found in that state.
+	lastCheck       time.Time
+	unattendedSince map[string]time.Time
 }
 
 // Receive implements [actor.Actor].
-func (l *lateActor) Receive(c actor.Context) {
+func (l *catchUpActor) Receive(c actor.Context) {
 	ctx, cfg := l.self.Context(), &l.archiver.cfg
 	switch c.Message().(type) {
 	case *actor.Started, tick:
@@ -295,28 +318,29 @@ func (l *lateActor) Receive(c actor.Context) {
 		if asleep {
 			l.lease.Release(ctx)
 		}
-	case overtaken:
-		l.archiver.late.received()
+	case groupsMayLag:
+		l.archiver.catchUp.markReceived()
 		l.self.After(0, tick{})
-	case due:
+	case recordDue:
 		l.self.After(0, tick{})
 	case *actor.Restarting, *actor.Stopping:
 		l.lease.Release(ctx)
 	}
 }
 
-// serve fills the late streams, and sets the timer for the next due record of the delayed groups.
-func (l *lateActor) serve(ctx context.Context) (err error) {
-	if !l.filler.StillRests(ctx) {
+// serve fills the catch-up streams, and schedules a wakeup for the next record that is due in a
+// delayed group.
+func (l *catchUpActor) serve(ctx context.Context) (err error) {
+	if !l.filler.IsStillIdle(ctx) {
 		err = l.fill(ctx)
 	}
-	if rest := l.filler.Rest(); rest > 0 {
-		l.self.After(rest, due{})
+	if idleTime := l.filler.IdleTime(); idleTime > 0 {
+		l.self.After(idleTime, recordDue{})
 	}
 	return err
 }
 
-func (l *lateActor) fill(ctx context.Context) error {
+func (l *catchUpActor) fill(ctx context.Context) error {
 	held, err := l.lease.Hold(ctx)
 	if err != nil {
 		return err
@@ -324,24 +348,29 @@ func (l *lateActor) fill(ctx context.Context) error {
 	if !held {
 		return activity.ErrUnfinished
 	}
-	if late, _, err := l.filler.Pass(ctx); err != nil || !late {
+	anyLagging, _, err := l.filler.FillOnce(ctx)
+	if err != nil {
 		return err
 	}
-	l.self.Report(nil) // Serve does not return while a late group has no member
-	l.unattended = nil
-	if l.filler.Rest() > 0 {
+	if !anyLagging {
+		return nil
+	}
+	l.self.Report(nil) // clear an old error now, because Serve may run indefinitely
+	l.unattendedSince = nil
+	if l.filler.IdleTime() > 0 {
 		return nil
 	}
 	return l.filler.Serve(ctx)
 }
 
-// checkMembers makes the actor degraded while a late group has no member that reads its late stream.
-func (l *lateActor) checkMembers(ctx context.Context) error {
+// checkConsumers reports the actor as degraded while a lagging group has no consumer that reads its
+// catch-up stream.
+func (l *catchUpActor) checkConsumers(ctx context.Context) error {
 	log, cfg := l.archiver.log, &l.archiver.cfg
-	if time.Since(l.checked) < cfg.Every {
+	if time.Since(l.lastCheck) < cfg.Every {
 		return nil
 	}
-	l.checked = time.Now()
+	l.lastCheck = time.Now()
 	groups, err := log.LaggingGroups(ctx)
 	if err != nil {
 		return err
@@ -356,47 +385,49 @@ func (l *lateActor) checkMembers(ctx context.Context) error {
 		if !unattended {
 			continue
 		}
-		since[g.Group] = cmp.Or(l.unattended[g.Group], l.checked)
-		if l.checked.Sub(since[g.Group]) >= unattendedChecks*cfg.Every {
+		since[g.Group] = cmp.Or(l.unattendedSince[g.Group], l.lastCheck)
+		if l.lastCheck.Sub(since[g.Group]) >= unattendedChecks*cfg.Every {
 			reasons = append(reasons, &redislog.UnattendedError{Stream: cfg.Stream, Group: g.Group})
 		}
 	}
-	l.unattended = since
+	l.unattendedSince = since
 	l.self.Report(errors.Join(reasons...))
 	return nil
 }
 
-// CatchUpSpec returns the actor that serves late groups, called "late". It is an actor of its own, so
-// that it also works while a long run is archived, and in processes that only read the archive.
+// CatchUpSpec returns the specification of the actor that copies archived records back into Redis
+// for lagging consumer groups. This actor is separate from the archiver's, so that it keeps working
+// while a large batch is archived, and can run in processes that only read the archive.
 func (a *Archiver) CatchUpSpec() supervise.Spec {
 	return supervise.Spec{Name: "late", Stage: supervise.Archivers, New: func(self *supervise.Self) actor.Actor {
-		a.late.component.Store(self.Component)
-		l := &lateActor{archiver: a, self: self, lease: trimming.NewLease(a.log, "late")}
-		l.filler = trimming.Filler{Log: a.log, Stream: a.cfg.Stream, Archive: a.arch, Budget: a.cfg.Memory, Lost: a.lost, Idle: l.checkMembers}
+		a.catchUp.component.Store(self.Component)
+		l := &catchUpActor{archiver: a, self: self, lease: trimming.NewLease(a.log, "late")}
+		l.filler = trimming.Filler{Log: a.log, Stream: a.cfg.Stream, Archive: a.arch, Budget: a.cfg.Memory, OnLost: a.reportLost, OnIdle: l.checkConsumers}
 		return l
 	}}
 }
 
-func (a *Archiver) notifyLate() { a.late.notify(overtaken{}) }
+func (a *Archiver) notifyCatchUp() { a.catchUp.notify(groupsMayLag{}) }
 
-// address leads to an actor, and keeps at most one notification in its mailbox. It is safe for concurrent use.
-type address struct {
+// notifier sends notifications to an actor, and coalesces them so that the mailbox contains at most
+// one. It is safe for concurrent use.
+type notifier struct {
 	// component is nil before the actor's start.
 	component atomic.Pointer[supervise.Component]
-	notified  atomic.Bool
+	isPending atomic.Bool
 }
 
-// notify sends a message, unless the actor has not started, or has not received the last one.
-func (a *address) notify(message any) {
+// notify sends message, unless the actor has not started or the previous message is still pending.
+func (a *notifier) notify(message any) {
 	c := a.component.Load()
 	if c == nil {
 		return
 	}
-	waiting := a.notified.Swap(true)
+	waiting := a.isPending.Swap(true)
 	if !waiting {
 		c.Send(message)
 	}
 }
 
-// received allows the next notification.
-func (a *address) received() { a.notified.Store(false) }
+// markReceived allows the next notification. The actor calls it when it handles the message.
+func (a *notifier) markReceived() { a.isPending.Store(false) }

@@ -52,7 +52,7 @@ func TestBatchCounts(t *testing.T) {
 	for batches := range 3 {
 		w.append(49)
 		a.Notify(49)
-		if a.main.notified.Load() || len(w.archived()) != 50*batches {
+		if a.main.isPending.Load() || len(w.archived()) != 50*batches {
 			t.Fatalf("batch %d is archived before it is complete", batches)
 		}
 		w.append(1)
@@ -74,7 +74,7 @@ func TestOneOfTwoArchives(t *testing.T) {
 	run(t, second)
 	w.append(10)
 	wait.For(t, "the first one still archives", func() bool { return len(w.archived()) == 20 })
-	if err := supervise.Ask[fullPass](t.Context(), second.main.component.Load()); !errors.Is(err, evtlog.ErrStandby) {
+	if err := supervise.Ask[fullCycleRequest](t.Context(), second.main.component.Load()); !errors.Is(err, evtlog.ErrStandby) {
 		t.Fatalf("both work: %v", err)
 	}
 	stop()

@@ -11,10 +11,11 @@ import (
 type MemoryBudget interface {
 	// NoteProgress is called after records were archived. It must not block.
 	NoteProgress()
-	// ReserveFill reserves bytes for a catch-up stream without waiting, and reports whether it did.
-	// needed means that a consumer cannot continue without the records.
+	// ReserveFill reserves bytes for a lagging group's catch-up stream without waiting, and reports
+	// whether it succeeded. needed means that a consumer cannot continue without the records.
 	ReserveFill(bytes int, needed bool) bool
-	// ReleaseFill ends a reservation, under which written bytes were added to Redis.
+	// ReleaseFill ends a reservation. written is the number of bytes that were actually added to
+	// Redis.
 	ReleaseFill(reserved, written int)
 	// IsConsuming reports whether a group has a running consumer and is not paused.
 	IsConsuming(ctx context.Context, stream evtlog.StreamName, group string) (bool, error)
@@ -23,14 +24,16 @@ type MemoryBudget interface {
 // evictionRequested starts a cycle for [Archiver.Evict]. At most one is in the mailbox.
 type evictionRequested struct{}
 
-// Evict asks the running actor to archive and trim the records through an id, even if the retention
-// policy keeps them. It never blocks. The request applies to one cycle, so repeat it while memory is short.
+// Evict asks the running actor to archive and trim the records up to and including through, even if
+// the retention policy would keep them. It never blocks. The request applies to one cycle, so call
+// Evict again while memory is short.
 func (a *Archiver) Evict(through evtid.ID) {
 	a.evictThrough.Store(&through)
 	a.evictions.notify(evictionRequested{})
 }
 
-// takeEviction returns the id of the open request of [Archiver.Evict], or the zero ID, and ends the request.
+// takeEviction returns and clears the pending request of [Archiver.Evict]. It returns the zero ID
+// if there is none.
 func (a *Archiver) takeEviction() evtid.ID {
 	through := a.evictThrough.Swap(nil)
 	if through == nil {
@@ -41,7 +44,7 @@ func (a *Archiver) takeEviction() evtid.ID {
 
 // scheduleEviction starts the next cycle immediately, unless the actor is backing off after a failure.
 func (a archiverActor) scheduleEviction() {
-	a.evictions.received()
+	a.evictions.markReceived()
 	if a.evictThrough.Load() != nil && a.Err() == nil {
 		a.self.After(0, tick{})
 	}

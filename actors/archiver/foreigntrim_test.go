@@ -58,9 +58,9 @@ func (g reading) read(n int) int {
 
 // missed reads to the end, and returns how many archived records the group did not get.
 func (g reading) missed() int {
-	filler := trimming.Filler{Log: g.log, Stream: feed, Archive: g.arch, Lost: func(l notice.Lost) { g.observe(l) }}
+	filler := trimming.Filler{Log: g.log, Stream: feed, Archive: g.arch, OnLost: func(l notice.Lost) { g.observe(l) }}
 	for more := true; more; {
-		_, progress, err := filler.Pass(g.t.Context())
+		_, progress, err := filler.FillOnce(g.t.Context())
 		g.must(err)
 		more = g.read(1000) > 0 || progress
 	}
@@ -71,7 +71,7 @@ func (g reading) missed() int {
 func (w *world) passOnce(cfg Config, log Log) {
 	w.t.Helper()
 	a := w.archiver(cfg, log)
-	w.must(a.fullPass(w.t.Context()))
+	w.must(a.fullCycle(w.t.Context()))
 	a.lease.Release(w.t.Context())
 }
 
@@ -232,10 +232,10 @@ func TestFailoverBeforeTheWatermarkIsPublished(t *testing.T) {
 				proxy.Retarget(replica.Addr)
 				proxy.CutAll()
 			}}
-			_ = a.fullPass(t.Context()) // it may fail with the cut connection
+			_ = a.fullCycle(t.Context()) // it may fail with the cut connection
 			a.arch = w.arch
 			w.append(5)
-			w.must(a.fullPass(t.Context()))
+			w.must(a.fullCycle(t.Context()))
 			if n := g.missed(); n > 0 || len(w.archived()) != 30 {
 				t.Errorf("the group missed %d of %d archived records", n, len(w.archived()))
 			}
@@ -321,7 +321,7 @@ func TestUnseenRemovalAtEachStep(t *testing.T) {
 				w.reset()
 				w.produce(c.before, "5")
 				a := w.archiver(c.cfg, nil)
-				w.must(a.fullPass(t.Context()))
+				w.must(a.fullCycle(t.Context()))
 				steps = 0
 				a.log = atOne{steppedLog{w.log, func() error {
 					if steps == at {
@@ -330,10 +330,10 @@ func TestUnseenRemovalAtEachStep(t *testing.T) {
 					steps++
 					return nil
 				}}}
-				w.must(a.fullPass(t.Context()))
-				w.must(a.fullPass(t.Context()))
+				w.must(a.fullCycle(t.Context()))
+				w.must(a.fullCycle(t.Context()))
 				a.log = atOne{w.log}
-				w.must(a.fullPass(t.Context()))
+				w.must(a.fullCycle(t.Context()))
 				if n := w.unreported(); n > 0 {
 					t.Errorf("%s; %s at step %d: %d records are gone without a report", name, how, at, n)
 				}
@@ -350,14 +350,14 @@ func TestHarmlessRemovalsAreNotReported(t *testing.T) {
 	w.server.Do("XDEL", feed.Key(), id(18).Entry())
 	a := w.archiver(Config{Keep: evtlog.Keep{For: 1, Exact: true}}, nil)
 	for range 3 {
-		w.must(a.fullPass(t.Context()))
+		w.must(a.fullCycle(t.Context()))
 		w.produce(3, "5")
 	}
 	a.cfg.Keep = evtlog.Keep{}
-	w.must(a.fullPass(t.Context()))
+	w.must(a.fullCycle(t.Context()))
 	w.server.Do("XDEL", feed.Key(), id(w.appended).Entry())
 	w.produce(1, "5")
-	w.must(a.fullPass(t.Context()))
+	w.must(a.fullCycle(t.Context()))
 	if lost := events[notice.Lost](w); len(lost) > 0 {
 		t.Errorf("reported %+v", lost)
 	}

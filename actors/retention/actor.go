@@ -13,22 +13,22 @@ import (
 
 // The messages of the retention actor.
 type (
-	// tick applies the policy if this process holds the lease. It comes once a second, unless
-	// the stream is idle.
+	// tick applies the policy if this process holds the lease. It arrives once a second, unless the
+	// stream is idle.
 	tick struct{}
-	// trimNow applies the policy at once, and replies with the error.
+	// trimNow applies the policy immediately, and replies with the error.
 	trimNow struct{ supervise.Request }
 )
 
-// retentionActor is one incarnation of the actor. It is transient: the supervisor restarts it
-// after a failure, and not after a stop.
+// retentionActor periodically applies the retention policy to a stream without an archive. The
+// supervisor restarts the actor after a failure, but not after a stop.
 type retentionActor struct {
 	*Retention
 	self  *supervise.Self
 	lease *trimming.Lease
 }
 
-// Receive implements [actor.Actor]. The trims run in it, so there is one at a time.
+// Receive implements [actor.Actor]. Trims run inside Receive, so they never overlap.
 func (r retentionActor) Receive(c actor.Context) {
 	ctx := r.self.Context()
 	switch m := c.Message().(type) {
@@ -45,6 +45,8 @@ func (r retentionActor) Receive(c actor.Context) {
 	}
 }
 
+// tick trims if this process holds the lease. It returns activity.ErrUnfinished to keep the actor
+// awake while another process holds the lease or a group is lagging.
 func (r retentionActor) tick(ctx context.Context) error {
 	held, err := r.lease.Hold(ctx)
 	if err != nil {
@@ -56,16 +58,16 @@ func (r retentionActor) tick(ctx context.Context) error {
 	if err := r.trim(ctx); err != nil {
 		return err
 	}
-	if err := r.point.Outcome(); err != nil {
+	if err := r.trimFinder.Outcome(); err != nil {
 		return err
 	}
-	if r.anyLate {
+	if r.anyLagging {
 		return activity.ErrUnfinished
 	}
 	return nil
 }
 
-// Spec returns the actor, called "retention".
+// Spec returns the specification from which a supervisor starts the actor "retention".
 func (r *Retention) Spec() supervise.Spec {
 	return supervise.Spec{Name: "retention", New: func(self *supervise.Self) actor.Actor {
 		r.component.Store(self.Component)
@@ -73,8 +75,8 @@ func (r *Retention) Spec() supervise.Spec {
 	}}
 }
 
-// Trim has the running actor apply the policy now. It fails if another program archives the
-// stream, or with an error of Redis.
+// Trim asks the running actor to apply the retention policy now, and waits for the result. It
+// returns an error if Redis fails or another process archives the stream.
 func (r *Retention) Trim(ctx context.Context) error {
 	return supervise.Ask[trimNow](ctx, r.component.Load())
 }

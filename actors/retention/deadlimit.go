@@ -17,68 +17,79 @@ import (
 )
 
 const (
-	// archiverTimeout is how long letters wait for the archiver to make room: three of its passes.
+	// archiverTimeout is how long a new dead letter waits for the archiver to make room. It covers
+	// three of the archiver's cycles.
 	archiverTimeout = 3 * time.Second
-	// roomPoll is the interval of the checks meanwhile.
-	roomPoll = 20 * time.Millisecond
-	// measurePage is how many letters are read at once.
-	measurePage = 100
+	// roomPollInterval is the time between checks for room during that wait.
+	roomPollInterval = 20 * time.Millisecond
+	// measurePageSize is the number of dead letters that one command reads.
+	measurePageSize = 100
 )
 
-var errNoRoom = errors.New("its letters are not archived yet, so failed records stay pending; check the process that has the archive")
+var errNoRoom = errors.New("its dead letters are not archived yet, so failed records stay pending; check the process that has the archive")
 
-// DeadLimit keeps a dead stream within redislog.Log.MemoryShare, by trimming its oldest letters.
-// If any process archives the source stream, only archived letters are trimmed. Otherwise trimmed
-// letters are reported as [notice.Lost]. It is safe for concurrent use, also in several processes.
+// DeadLimit limits the Redis memory of a dead-letter stream to [redislog.Log.MemoryShare] by
+// trimming the oldest dead letters. If any process archives the source stream, only archived dead
+// letters are trimmed. Otherwise the trimmed dead letters are deleted for good and reported as
+// [notice.Lost].
+//
+// A DeadLimit is safe for concurrent use, and several processes may limit the same stream.
 type DeadLimit struct {
-	// Source is the consumed stream, Dead its dead stream.
-	Source, Dead *redislog.Log
-	// HasArchive is true if this process has the archive. That of another process is recognised
-	// by its published watermark.
+	// Source is the stream whose failed records become dead letters.
+	Source *redislog.Log
+	// Dead is the dead-letter stream of Source.
+	Dead *redislog.Log
+	// HasArchive is true if this process has opened the archive. Archiving by another process is
+	// detected through Redis.
 	HasArchive bool
-	// Observer receives notice.Trimmed and notice.Lost. nil is none.
+	// Observer, if not nil, receives [notice.Trimmed] and [notice.Lost].
 	Observer notice.Observer
 
-	mu      sync.Mutex
-	letters letterSizes
-	// room is how many bytes may be appended before the next pass.
-	room int
-	// fullSince is when a pass first could not make room, zero if the last pass could.
+	mu    sync.Mutex
+	sizes deadLetterSizes
+	// freeBytes is how much may be appended before the stream must be measured again.
+	freeBytes int
+	// fullSince is when enforce first failed to make room, or zero if the stream has room.
 	fullSince time.Time
 }
 
-// Spec returns the component that trims once a second, called "limit". It is [notice.Degraded]
-// while [DeadLimit.Reserve] fails.
+// Spec returns the specification of the actor "limit", which enforces the limit once a second. The
+// actor is [notice.Degraded] while [DeadLimit.Reserve] fails.
 func (d *DeadLimit) Spec(tracker *activity.Tracker) supervise.Spec {
 	return tracker.Periodic("limit", func(ctx context.Context) error {
 		d.mu.Lock()
 		defer d.mu.Unlock()
-		return d.pass(ctx)
+		return d.enforce(ctx)
 	})
 }
 
-// Reserve makes room for a letter of size bytes. It waits for the archiver if necessary. Once
-// the dead stream has been full for three seconds, it fails at once.
+// Reserve makes room for a dead letter of size bytes. If the stream is full of unarchived dead
+// letters, Reserve waits for the archiver. Once the stream has been full for three seconds, Reserve
+// returns an error without waiting.
 func (d *DeadLimit) Reserve(ctx context.Context, size int) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	for pause := time.Duration(0); d.room <= 0; pause = roomPoll {
-		if err := supervise.Wait(ctx, pause); err != nil {
+	for delay := time.Duration(0); d.freeBytes <= 0; delay = roomPollInterval {
+		if err := supervise.Wait(ctx, delay); err != nil {
 			return err
 		}
-		if err := d.pass(ctx); err != nil {
+		if err := d.enforce(ctx); err != nil {
 			return err
 		}
 	}
-	d.room -= size
+	d.freeBytes -= size
 	return nil
 }
 
-// pass measures and trims the dead stream, and sets room.
-func (d *DeadLimit) pass(ctx context.Context) error {
+// enforce measures and trims the dead-letter stream, and updates freeBytes. The caller must hold
+// d.mu.
+func (d *DeadLimit) enforce(ctx context.Context) error {
 	last, err := d.Dead.Last(ctx)
-	if err != nil || d.room > 0 && last == d.letters.newest() {
+	if err != nil {
 		return err
+	}
+	if d.freeBytes > 0 && last == d.sizes.newest() {
+		return nil
 	}
 	limit, err := d.Dead.MemoryShare(ctx)
 	if err != nil {
@@ -90,9 +101,9 @@ func (d *DeadLimit) pass(ctx context.Context) error {
 	if err := d.trim(ctx, limit); err != nil {
 		return err
 	}
-	d.room = d.letters.room(limit)
+	d.freeBytes = d.sizes.room(limit)
 	switch {
-	case d.room > 0:
+	case d.freeBytes > 0:
 		d.fullSince = time.Time{}
 	case d.fullSince.IsZero():
 		d.fullSince = time.Now()
@@ -102,49 +113,55 @@ func (d *DeadLimit) pass(ctx context.Context) error {
 	return nil
 }
 
-// measure reads the letters that are new, and forgets those that have left the stream.
+// measure adds the sizes of new dead letters to d.sizes, and removes those that have left Redis.
 func (d *DeadLimit) measure(ctx context.Context) error {
 	info, err := d.Dead.Info(ctx)
 	if err != nil {
 		return err
 	}
-	d.letters = d.letters.above(info.First.Prev())
-	if int64(len(d.letters)) > info.Length {
-		d.letters = nil // Redis has lost some
+	d.sizes = d.sizes.above(info.First.Prev())
+	if int64(len(d.sizes)) > info.Length {
+		d.sizes = nil // some are missing from Redis, so measure all again
 	}
-	for d.letters.newest().Less(info.Newest) {
-		page, _, err := d.Dead.Page(ctx, d.letters.newest(), info.Newest, measurePage)
-		if err != nil || len(page) == 0 {
+	for d.sizes.newest().Less(info.Newest) {
+		page, _, err := d.Dead.Page(ctx, d.sizes.newest(), info.Newest, measurePageSize)
+		if err != nil {
 			return err
 		}
+		if len(page) == 0 {
+			return nil
+		}
 		for _, r := range page {
-			d.letters = append(d.letters, letterSize{r.ID, evtlog.Size(r.Fields)})
+			d.sizes = append(d.sizes, deadLetterSize{r.ID, evtlog.Size(r.Fields)})
 		}
 	}
 	return nil
 }
 
-// trim removes the oldest letters if the limit is reached.
+// trim removes the oldest dead letters if the limit is reached.
 func (d *DeadLimit) trim(ctx context.Context, limit int) error {
-	through := d.letters.trimPoint(limit)
+	through := d.sizes.trimPoint(limit)
 	if through.IsZero() {
 		return nil
 	}
 	watermark, archived, err := d.watermark(ctx)
+	if err != nil {
+		return err
+	}
 	if archived {
 		through = evtid.Earlier(through, watermark)
 	}
-	if err != nil || through.Less(d.letters[0].id) {
-		return err
+	if through.Less(d.sizes[0].id) {
+		return nil
 	}
-	oldest := d.letters[0].id
+	oldest := d.sizes[0].id
 	res, err := d.Dead.TrimThrough(ctx, through, watermark)
 	var moved *redislog.WatermarkError
 	if errors.As(err, &moved) {
-		return nil // the next pass reads the new watermark
+		return nil // the next call reads the new watermark
 	}
 	if res.Removed > 0 {
-		d.letters = d.letters.above(through)
+		d.sizes = d.sizes.above(through)
 		d.Observer.Emit(notice.Trimmed{Stream: d.Dead.Stream(), Through: res.Through, Removed: res.Removed})
 	}
 	if !archived {
@@ -156,7 +173,8 @@ func (d *DeadLimit) trim(ctx context.Context, limit int) error {
 	return err
 }
 
-// watermark returns the published watermark of the dead stream, and whether it has an archive.
+// watermark returns the ID of the newest archived dead letter, and whether any process archives the
+// stream.
 func (d *DeadLimit) watermark(ctx context.Context) (w evtid.ID, archived bool, err error) {
 	w, err = d.Dead.PublishedWatermark(ctx)
 	if err != nil {
@@ -166,27 +184,28 @@ func (d *DeadLimit) watermark(ctx context.Context) (w evtid.ID, archived bool, e
 	return w, d.HasArchive || !w.IsZero() || !source.IsZero(), err
 }
 
-type letterSize struct {
+type deadLetterSize struct {
 	id    evtid.ID
 	bytes int
 }
 
-// letterSizes lists the records of a dead stream, the oldest first.
-type letterSizes []letterSize
+// deadLetterSizes lists the records of a dead-letter stream, oldest first.
+type deadLetterSizes []deadLetterSize
 
-func (l letterSizes) newest() evtid.ID {
+func (l deadLetterSizes) newest() evtid.ID {
 	if len(l) == 0 {
 		return evtid.ID{}
 	}
 	return l[len(l)-1].id
 }
 
-func (l letterSizes) above(id evtid.ID) letterSizes {
-	return slices.DeleteFunc(l, func(s letterSize) bool { return !id.Less(s.id) })
+func (l deadLetterSizes) above(id evtid.ID) deadLetterSizes {
+	return slices.DeleteFunc(l, func(s deadLetterSize) bool { return !id.Less(s.id) })
 }
 
-// room returns the bytes that remain up to limit. A single letter of any size leaves room.
-func (l letterSizes) room(limit int) int {
+// room returns the bytes that remain below limit. The result is always positive for a single dead
+// letter, which is never trimmed and would otherwise block the stream.
+func (l deadLetterSizes) room(limit int) int {
 	for _, s := range l {
 		limit -= s.bytes
 	}
@@ -196,9 +215,10 @@ func (l letterSizes) room(limit int) int {
 	return limit
 }
 
-// trimPoint returns the newest letter to trim, or the zero ID below the limit. A trim frees a
-// quarter of the limit, so that trims and their reports are rare. The newest letter stays.
-func (l letterSizes) trimPoint(limit int) (through evtid.ID) {
+// trimPoint returns the ID of the newest dead letter to trim, or the zero ID if the stream is below
+// limit. A trim frees a quarter of the limit, so that trims and their notices are rare. The
+// stream's newest dead letter is always kept.
+func (l deadLetterSizes) trimPoint(limit int) (through evtid.ID) {
 	room := l.room(limit)
 	if room > 0 {
 		return through

@@ -1,10 +1,9 @@
-// Package serverclock follows the clock of a Redis server between the moments at
-// which it is read.
+// Package serverclock estimates the time of a Redis server from occasional readings of its clock.
 //
-// All writers of a stream mint ids by this clock, so that none is ahead of the
-// others for long. Between readings it advances with the local monotonic clock, so
-// setting the local clock has no effect. If the server's clock leaps, the new time is
-// used only after the leap has lasted for a while.
+// All processes that append to a stream generate IDs from the server's clock, so that no process
+// stays ahead of the others. Between readings, the estimate advances with the local monotonic
+// clock, so changing the local wall clock has no effect. If the server's clock jumps, the estimate
+// follows only after the jump has persisted for ten seconds.
 package serverclock
 
 import (
@@ -14,29 +13,29 @@ import (
 )
 
 const (
-	// leap is the difference to the expected time from which a reading is a leap.
-	leap = time.Second
-	// timeout is how long a leap must last before the new time is used.
-	timeout = 10 * time.Second
-	// drift is the greatest expected drift between two clocks, as a share of the time that
-	// has passed.
-	drift = 1.0 / 2000
+	// jumpThreshold is how far a reading must differ from the estimate to count as a jump.
+	jumpThreshold = time.Second
+	// jumpTimeout is how long a jump must persist before the new time is accepted.
+	jumpTimeout = 10 * time.Second
+	// maxDrift is the highest expected drift between two clocks, as a fraction of the elapsed time.
+	maxDrift = 1.0 / 2000
 )
 
-// Clock is an estimate of the server's clock. The zero value is the local clock
-// until the first Observe. One goroutine uses it at a time.
+// Clock estimates the server's clock. The zero value returns the local time until the first call of
+// [Clock.Observe]. A Clock is not safe for concurrent use.
 type Clock struct {
-	// Shared is the server's own clock in package evtlogtest, which needs no estimate. It is nil elsewhere.
+	// Shared, if not nil, replaces the estimate. It is set only under package evtlogtest, where the
+	// server and its clients share a clock that the test controls.
 	Shared *testclock.Clock
 
-	// server is the server's time at the local moment read. It is exact to within doubt.
-	server, read time.Time
-	doubt        time.Duration
-	// leapt is the local moment since which all readings were leaps.
-	leapt time.Time
+	// The serverTime's clock showed serverTime at localTime, give or take uncertainty.
+	serverTime, localTime time.Time
+	uncertainty           time.Duration
+	// jumpedAt is the local time at which the current jump was first observed, or zero.
+	jumpedAt time.Time
 }
 
-// Now returns the server's time.
+// Now returns the estimated time of the server.
 func (c *Clock) Now() time.Time {
 	if c.Shared != nil {
 		return c.Shared.Now()
@@ -46,38 +45,40 @@ func (c *Clock) Now() time.Time {
 
 // at returns the server's time at a local moment.
 func (c *Clock) at(local time.Time) time.Time {
-	if c.read.IsZero() {
+	if c.localTime.IsZero() {
 		return local
 	}
-	return c.server.Add(local.Sub(c.read))
+	return c.serverTime.Add(local.Sub(c.localTime))
 }
 
-// Observe adds a reading of the server's clock: server is its time at some moment
-// between sent and received, which are local. The most exact reading is kept: the one
-// with the shortest round trip, unless it is old. A leap of more than a second is
-// ignored until it has lasted for ten. ignored is true for such a reading.
+// Observe adds a reading. server is the time that the server reported for a request that was sent
+// and received at the given local times. The clock keeps the most accurate reading, judged by
+// round-trip time and age.
+//
+// A reading that differs from the estimate by more than a second is ignored until the difference
+// has persisted for ten seconds. Observe returns true for such a reading.
 func (c *Clock) Observe(server, sent, received time.Time) (ignored bool) {
 	if c.Shared != nil {
 		return false
 	}
-	doubt := received.Sub(sent) / 2
-	read := sent.Add(doubt)
+	uncertainty := received.Sub(sent) / 2
+	midpoint := sent.Add(uncertainty)
 	switch {
-	case c.read.IsZero():
-	case c.at(read).Sub(server).Abs() > leap+doubt:
-		if c.leapt.IsZero() {
-			c.leapt = read
+	case c.localTime.IsZero():
+	case c.at(midpoint).Sub(server).Abs() > jumpThreshold+uncertainty:
+		if c.jumpedAt.IsZero() {
+			c.jumpedAt = midpoint
 		}
-		if read.Sub(c.leapt) < timeout {
+		if midpoint.Sub(c.jumpedAt) < jumpTimeout {
 			return true
 		}
 	default:
-		c.leapt = time.Time{}
-		drifted := time.Duration(float64(read.Sub(c.read)) * drift)
-		if doubt > c.doubt+drifted {
+		c.jumpedAt = time.Time{}
+		drifted := time.Duration(float64(midpoint.Sub(c.localTime)) * maxDrift)
+		if uncertainty > c.uncertainty+drifted {
 			return false
 		}
 	}
-	*c = Clock{server: server, read: read, doubt: doubt}
+	*c = Clock{serverTime: server, localTime: midpoint, uncertainty: uncertainty}
 	return false
 }

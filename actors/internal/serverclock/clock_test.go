@@ -62,7 +62,7 @@ func TestALeap(t *testing.T) {
 				believed = time.Duration(s-5) * time.Second
 			}
 		}
-		if believed != timeout || ahead(&c, time.Minute) != by {
+		if believed != jumpTimeout || ahead(&c, time.Minute) != by {
 			t.Errorf("a leap by %s was believed after %s, and is now %s", by, believed, ahead(&c, time.Minute))
 		}
 	}

@@ -7,7 +7,7 @@ import (
 	"github.com/evtlog/evtlog/internal/redis/redislog"
 )
 
-// smallChunkBytes replaces chunkBytes while the budget has no room to fill ahead of the groups.
+// smallChunkBytes replaces chunkBytes while the budget has no room for prefetching.
 const smallChunkBytes = 64 << 10
 
 // Budget limits the memory of all catch-up streams together. archiver.MemoryBudget documents its methods.
@@ -17,8 +17,9 @@ type Budget interface {
 	IsConsuming(ctx context.Context, stream evtlog.StreamName, group string) (bool, error)
 }
 
-// reserve returns the size of a group's next chunk, or 0 if the group has to wait. While memory is short,
-// only a consumer that has read its whole catch-up stream gets more records.
+// reserve reserves memory for the next chunk of a group's catch-up stream, and returns the chunk's
+// size, or 0 if the group must wait. While memory is short, a group receives more records only if
+// it is being consumed and has read its whole catch-up stream.
 func (f *Filler) reserve(ctx context.Context, g redislog.LaggingGroup) (bytes int, err error) {
 	if f.Budget == nil {
 		return chunkBytes, nil
@@ -44,7 +45,7 @@ func (f *Filler) reserve(ctx context.Context, g redislog.LaggingGroup) (bytes in
 	return smallChunkBytes, nil
 }
 
-// release ends a reservation, under which records were added to a catch-up stream.
+// release ends a reservation, and charges the budget for the records that were actually copied.
 func (f *Filler) release(reserved int, records []evtlog.Record) {
 	if f.Budget == nil {
 		return

@@ -11,30 +11,34 @@ import (
 	"github.com/evtlog/evtlog/internal/redis/redislog"
 )
 
-// ordinaryLag is how far a group that holds a trim may be behind before health names it.
+// ordinaryLag is how far behind a group may be while it blocks a trim, before the actor's health
+// reports the group.
 const ordinaryLag = 5 * time.Second
 
-// Finder finds the trim points of one stream. The zero value is ready to use.
+// Finder finds the trim point of one stream, which is the newest ID that the retention policy
+// allows to be trimmed. The zero value is ready to use.
 type Finder struct {
-	// Held is why the last trim ended early, or nil. The caller sets it after each trim.
+	// Held is the reason why the last trim stopped short of its trim point, or nil. The caller must
+	// set Held after each trim.
 	Held *redislog.HeldError
 
-	clock serverclock.Clock
-	last  evtid.ID
+	clock     serverclock.Clock
+	lastPoint evtid.ID
 }
 
-// Find returns the newest record that is due to be trimmed, or the zero ID if fewer than slack
-// records are due. more is true if newer records may be due as well. While the trim is held, Find
-// repeats its result, and so does not count a growing backlog again and again.
-func (f *Finder) Find(ctx context.Context, live Live, keep evtlog.Keep, slack int64) (through evtid.ID, more bool, err error) {
+// Find returns the trim point, or the zero ID if fewer than minRecords records are due. more is
+// true if newer records may also be due. While Held is set, Find returns its previous result, to
+// avoid counting a growing backlog repeatedly.
+func (f *Finder) Find(ctx context.Context, stream StreamReader, keep evtlog.Keep, minRecords int64) (through evtid.ID, more bool, err error) {
 	if f.Held != nil {
-		return f.last, true, nil
+		return f.lastPoint, true, nil
 	}
-	f.last, more, err = find(ctx, live, keep, &f.clock, slack)
-	return f.last, more, err
+	f.lastPoint, more, err = find(ctx, stream, keep, &f.clock, minRecords)
+	return f.lastPoint, more, err
 }
 
-// Outcome returns the result of a pass without errors, for [activity.Tracker.Run].
+// Outcome returns the value that an otherwise successful cycle must return to
+// [activity.Tracker.Run]. The value is nil unless the last trim was blocked.
 func (f *Finder) Outcome() error {
 	switch {
 	case f.Held == nil:

@@ -1,6 +1,3 @@
-// Package trimming elects one of the processes that have declared a stream. It archives and trims
-// the stream, and fills its late streams. Two processes may do this at once without harm; the
-// lease only saves work.
 package trimming
 
 import (
@@ -9,52 +6,54 @@ import (
 	"time"
 )
 
-// LeaseTTL is how long the other processes wait if the holder dies. The holder renews its lease
-// three times as often.
+// LeaseTTL is how long a lease lasts without renewal, and therefore how long other processes wait
+// if the holder dies.
 const LeaseTTL = 3 * time.Second
 
-// LeaseLog keeps leases. *redislog.Log implements it.
+// LeaseLog stores leases in Redis. *redislog.Log implements it.
 type LeaseLog interface {
-	AcquireLease(ctx context.Context, what, owner string, ttl time.Duration) (held bool, err error)
-	ReleaseLease(ctx context.Context, what, owner string) error
+	AcquireLease(ctx context.Context, task, owner string, ttl time.Duration) (held bool, err error)
+	ReleaseLease(ctx context.Context, task, owner string) error
 }
 
-// Lease is one actor's view of a lease. One goroutine uses it.
+// Lease selects one process to perform a task for a stream, such as archiving. A lease only avoids
+// duplicate work, so the task must be safe even if two processes perform it concurrently. A Lease
+// is not safe for concurrent use.
 type Lease struct {
 	log         LeaseLog
-	what, owner string
+	task, owner string
 
-	held  bool
-	asked time.Time // when the server was asked last
+	held      bool
+	checkedAt time.Time // when the last successful request to Redis began
 }
 
-// NewLease returns a lease that is not held yet.
-func NewLease(log LeaseLog, what string) *Lease {
-	return &Lease{log: log, what: what, owner: rand.Text()}
+// NewLease returns a lease for the named task, without acquiring it.
+func NewLease(log LeaseLog, task string) *Lease {
+	return &Lease{log: log, task: task, owner: rand.Text()}
 }
 
-// Hold takes or renews the lease and reports whether this process holds it. It may be called
-// often: it asks the server at most once in a third of TTL.
+// Hold acquires or renews the lease, and reports whether this process holds it. Frequent calls are
+// cheap, because the result is cached for a third of [LeaseTTL].
 func (l *Lease) Hold(ctx context.Context) (held bool, err error) {
-	if time.Since(l.asked) < LeaseTTL/3 {
+	if time.Since(l.checkedAt) < LeaseTTL/3 {
 		return l.held, nil
 	}
 	now := time.Now()
-	held, err = l.log.AcquireLease(ctx, l.what, l.owner, LeaseTTL)
+	held, err = l.log.AcquireLease(ctx, l.task, l.owner, LeaseTTL)
 	if err == nil {
-		l.held, l.asked = held, now
+		l.held, l.checkedAt = held, now
 	}
 	return held, err
 }
 
-// Release lets another process begin at once. It works although ctx has ended. If it fails,
-// the lease ends by itself.
+// Release gives up the lease, so that another process need not wait for it to expire. Release works
+// even if ctx has ended. It ignores errors, because the lease expires anyway.
 func (l *Lease) Release(ctx context.Context) {
 	if !l.held {
 		return
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 	defer cancel()
-	_ = l.log.ReleaseLease(ctx, l.what, l.owner)
-	l.held, l.asked = false, time.Time{}
+	_ = l.log.ReleaseLease(ctx, l.task, l.owner)
+	l.held, l.checkedAt = false, time.Time{}
 }

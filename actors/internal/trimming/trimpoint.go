@@ -1,6 +1,3 @@
-// Package trimming turns a retention policy into the id through which a stream may be
-// trimmed. Streams are never trimmed by a count: a count that was read earlier would also
-// remove what was appended since.
 package trimming
 
 import (
@@ -15,17 +12,19 @@ import (
 	"github.com/evtlog/evtlog/internal/redis/testclock"
 )
 
+// The functions in this file convert a retention policy into a trim point: the newest ID that may be
+// trimmed from Redis. A record is due if the policy no longer keeps it.
 const (
-	// NodeRecords is how many records more than asked a policy may keep if it is not exact:
-	// the default number of records in one node of a stream in Redis.
+	// NodeRecords is the number of records that must be due before an approximate policy trims. It
+	// is the default capacity of one node of a Redis stream.
 	NodeRecords = 100
-	// pageSize is how many records are read at once; maxWalk how many are counted from the
-	// oldest end in one call, so that a long backlog is trimmed in steps.
-	pageSize, maxWalk = 1000, 1 << 16
+	// pageSize is the number of records that one command reads. maxScan limits how many records one
+	// call counts from the oldest end, so that a long backlog is trimmed in steps.
+	pageSize, maxScan = 1000, 1 << 16
 )
 
-// Live is the part of *redislog.Log that Find uses.
-type Live interface {
+// StreamReader is the part of *redislog.Log that is needed to find a trim point.
+type StreamReader interface {
 	Clock() *testclock.Clock
 	Time(ctx context.Context) (time.Time, error)
 	Info(ctx context.Context) (redislog.StreamInfo, error)
@@ -33,88 +32,110 @@ type Live interface {
 	PageBefore(ctx context.Context, after, to evtid.ID, n int) ([]evtlog.Record, error)
 }
 
-// ExactPoint returns the newest record that keep does not keep, or the zero ID. Unlike [Finder.Find] it
-// takes one step, so it reads all records that a count keeps.
-func ExactPoint(ctx context.Context, live Live, keep evtlog.Keep) (evtid.ID, error) {
+// ExactPoint returns the newest ID that the policy keep allows to be trimmed, or the zero ID.
+// Unlike [Finder.Find], it never returns a partial result, so for a count-based policy it reads all
+// records that the policy keeps.
+func ExactPoint(ctx context.Context, stream StreamReader, keep evtlog.Keep) (evtid.ID, error) {
 	if keep.Last == 0 {
-		through, _, err := find(ctx, live, keep, &serverclock.Clock{}, 1)
+		through, _, err := find(ctx, stream, keep, &serverclock.Clock{}, 1)
 		return through, err
 	}
-	info, err := live.Info(ctx)
-	if err != nil || info.Length <= keep.Last {
+	info, err := stream.Info(ctx)
+	if err != nil {
 		return evtid.ID{}, err
 	}
-	return fromNewest(ctx, live, keep.Last+1)
+	if info.Length <= keep.Last {
+		return evtid.ID{}, nil
+	}
+	return nthNewest(ctx, stream, keep.Last+1)
 }
 
-func find(ctx context.Context, live Live, keep evtlog.Keep, clock *serverclock.Clock, slack int64) (through evtid.ID, more bool, err error) {
+func find(ctx context.Context, stream StreamReader, keep evtlog.Keep, clock *serverclock.Clock, minRecords int64) (through evtid.ID, more bool, err error) {
 	if keep.Last > 0 {
-		return byCount(ctx, live, keep.Last, slack)
+		return findByCount(ctx, stream, keep.Last, minRecords)
 	}
 	if keep.For <= 0 {
 		return evtid.ID{}, false, nil
 	}
-	now, err := serverTime(ctx, live, clock)
+	now, err := serverTime(ctx, stream, clock)
 	if err != nil {
 		return evtid.ID{}, false, err
 	}
 	bound, err := evtid.Before(now.Add(-keep.For))
-	if err != nil || bound.IsZero() {
-		return evtid.ID{}, false, nil // the policy begins before the first possible id
+	validBound := err == nil && !bound.IsZero()
+	if !validBound {
+		return evtid.ID{}, false, nil // the retention period begins before the first possible ID
 	}
-	through, err = byTime(ctx, live, bound, slack)
+	through, err = findByTime(ctx, stream, bound, minRecords)
 	return through, false, err
 }
 
-// serverTime returns the time of the clock by which ids are minted. While a jump is in doubt, it
-// returns the earlier of the two times, which keeps more records.
-func serverTime(ctx context.Context, live Live, clock *serverclock.Clock) (time.Time, error) {
-	clock.Shared = live.Clock()
+// serverTime returns the time of the Redis clock, from which IDs are generated. After an
+// unconfirmed clock jump, it returns the earlier of the reported and the estimated time, which
+// keeps more records.
+func serverTime(ctx context.Context, stream StreamReader, clock *serverclock.Clock) (time.Time, error) {
+	clock.Shared = stream.Clock()
 	sent := time.Now()
-	now, err := live.Time(ctx)
-	if err == nil && clock.Observe(now, sent, time.Now()) && clock.Now().Before(now) {
-		now = clock.Now()
+	now, err := stream.Time(ctx)
+	if err != nil {
+		return now, err
 	}
-	return now, err
+	jumped := clock.Observe(now, sent, time.Now())
+	if jumped && clock.Now().Before(now) {
+		return clock.Now(), nil
+	}
+	return now, nil
 }
 
-func byTime(ctx context.Context, live Live, bound evtid.ID, slack int64) (through evtid.ID, err error) {
-	if slack > 1 {
-		due, _, err := live.Page(ctx, evtid.ID{}, bound, int(slack))
-		if err != nil || !wire.PageFull(due, int(slack)) {
+func findByTime(ctx context.Context, stream StreamReader, bound evtid.ID, minRecords int64) (through evtid.ID, err error) {
+	if minRecords > 1 {
+		due, _, err := stream.Page(ctx, evtid.ID{}, bound, int(minRecords))
+		if err != nil {
 			return evtid.ID{}, err
 		}
+		if !wire.PageFull(due, int(minRecords)) {
+			return evtid.ID{}, nil
+		}
 	}
-	newest, err := live.PageBefore(ctx, evtid.ID{}, bound, 1)
-	if err != nil || len(newest) == 0 {
+	newest, err := stream.PageBefore(ctx, evtid.ID{}, bound, 1)
+	if err != nil {
 		return evtid.ID{}, err
+	}
+	if len(newest) == 0 {
+		return evtid.ID{}, nil
 	}
 	return newest[0].ID, nil
 }
 
-// byCount walks over the records that are due, from the oldest, or over those that stay,
-// from the newest, whichever are fewer. An append in between does not matter: the id at
-// which the walk ends was seen, and appends only add records above it.
-func byCount(ctx context.Context, live Live, keep, slack int64) (through evtid.ID, more bool, err error) {
-	info, err := live.Info(ctx)
+// findByCount returns the trim point that leaves keep records. It counts either the due records
+// from the oldest end or the kept records from the newest end, whichever are fewer. Concurrent
+// appends are harmless, because they only add records above the result.
+func findByCount(ctx context.Context, stream StreamReader, keep, minRecords int64) (through evtid.ID, more bool, err error) {
+	info, err := stream.Info(ctx)
+	if err != nil {
+		return evtid.ID{}, false, err
+	}
 	due := info.Length - keep
 	switch {
-	case err != nil || due < slack:
-		return evtid.ID{}, false, err
+	case due < minRecords:
+		return evtid.ID{}, false, nil
 	case keep < due:
-		through, err = fromNewest(ctx, live, keep+1)
+		through, err = nthNewest(ctx, stream, keep+1)
 		return through, false, err
 	}
-	through, err = fromOldest(ctx, live, min(due, maxWalk), keep)
-	return through, due > maxWalk && !through.IsZero(), err
+	through, err = nthOldest(ctx, stream, min(due, maxScan), keep)
+	return through, due > maxScan && !through.IsZero(), err
 }
 
-// fromNewest returns the n-th record from the newest, the zero ID if there are fewer.
-func fromNewest(ctx context.Context, live Live, n int64) (evtid.ID, error) {
+// nthNewest returns the ID of the n-th newest record, or the zero ID if the stream is shorter.
+func nthNewest(ctx context.Context, stream StreamReader, n int64) (evtid.ID, error) {
 	for before := evtid.Max; ; {
-		page, err := live.PageBefore(ctx, evtid.ID{}, before, int(min(n, pageSize)))
-		if err != nil || !wire.PageFull(page, int(min(n, pageSize))) {
+		page, err := stream.PageBefore(ctx, evtid.ID{}, before, int(min(n, pageSize)))
+		if err != nil {
 			return evtid.ID{}, err
+		}
+		if !wire.PageFull(page, int(min(n, pageSize))) {
+			return evtid.ID{}, nil
 		}
 		last := page[len(page)-1].ID
 		n -= int64(len(page))
@@ -125,22 +146,29 @@ func fromNewest(ctx context.Context, live Live, n int64) (evtid.ID, error) {
 	}
 }
 
-// fromOldest returns the n-th record from the oldest, if at least keep records are above it.
-func fromOldest(ctx context.Context, live Live, n, keep int64) (last evtid.ID, err error) {
-	walked := int64(0)
-	for walked < n {
-		page, _, err := live.Page(ctx, last, evtid.Max, int(min(n-walked, pageSize)))
-		if err != nil || len(page) == 0 {
+// nthOldest returns the ID of the n-th oldest record, or the zero ID unless at least keep records
+// follow it.
+func nthOldest(ctx context.Context, stream StreamReader, n, keep int64) (last evtid.ID, err error) {
+	scanned := int64(0)
+	for scanned < n {
+		page, _, err := stream.Page(ctx, last, evtid.Max, int(min(n-scanned, pageSize)))
+		if err != nil {
 			return evtid.ID{}, err
 		}
-		walked += int64(len(page))
+		if len(page) == 0 {
+			return evtid.ID{}, nil
+		}
+		scanned += int64(len(page))
 		last = page[len(page)-1].ID
 	}
-	// Another process may have trimmed meanwhile. At most walked of the remaining
-	// records are at or below last.
-	info, err := live.Info(ctx)
-	if err != nil || info.Length-walked < keep {
+	// Check the length again, because another process may have trimmed during the scan. Only the
+	// scanned records can be at or below last.
+	info, err := stream.Info(ctx)
+	if err != nil {
 		return evtid.ID{}, err
+	}
+	if info.Length-scanned < keep {
+		return evtid.ID{}, nil
 	}
 	return last, nil
 }

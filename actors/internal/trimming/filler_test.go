@@ -73,7 +73,7 @@ func TestNextChunk(t *testing.T) {
 		t.Helper()
 		for progress := true; progress; {
 			var err error
-			_, progress, err = f.Pass(t.Context())
+			_, progress, err = f.FillOnce(t.Context())
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -121,10 +121,10 @@ func TestDeletedRecordsAreReportedOnce(t *testing.T) {
 		}
 		t.Cleanup(func() { member.Close() })
 		var lost []notice.Lost
-		f := &Filler{Log: log, Stream: feed, Archive: arch, Lost: func(l notice.Lost) { lost = append(lost, l) }}
+		f := &Filler{Log: log, Stream: feed, Archive: arch, OnLost: func(l notice.Lost) { lost = append(lost, l) }}
 		read, deleted := 0, all[len(all)-1-left].ID
 		for late := true; late; {
-			late, _, err = f.Pass(t.Context())
+			late, _, err = f.FillOnce(t.Context())
 			records, readErr := member.ReadNew(chunkRecords, 0)
 			if err := errors.Join(err, readErr, arch.Drop(t.Context(), feed, archive.Floor{Deleted: deleted})); err != nil {
 				t.Fatal(err)
@@ -142,8 +142,8 @@ func TestGroupsWaitForTheArchiveThatHasTheirRecords(t *testing.T) {
 	t.Parallel()
 	log, _ := lateGroup(t, records(t, 3))
 	for name, arch := range map[string]archive.Archive{"an empty archive": archivetest.NewMemory(), "no archive": nil} {
-		f := Filler{Log: log, Stream: feed, Archive: arch, Lost: func(l notice.Lost) { t.Errorf("%s: reported %+v", name, l) }}
-		if late, progress, err := f.Pass(t.Context()); !late || progress || err != nil {
+		f := Filler{Log: log, Stream: feed, Archive: arch, OnLost: func(l notice.Lost) { t.Errorf("%s: reported %+v", name, l) }}
+		if late, progress, err := f.FillOnce(t.Context()); !late || progress || err != nil {
 			t.Errorf("%s: late %v, progress %v, %v; want that the group waits", name, late, progress, err)
 		}
 	}
