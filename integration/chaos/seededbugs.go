@@ -36,7 +36,7 @@ type sourcePlant struct {
 
 var sourcePlants = map[string]sourcePlant{
 	// The atomic appends of a lost connection are not voided.
-	"no-void": {single, "actors/publisher/atomic.go", "w.conn.Fence(w.attemptsOn)", `func() error {
+	"no-void": {single, "actors/publisher/atomic.go", "w.conn.Fence(w.atomicConnToken)", `func() error {
 		if ON {
 			return nil
 		}

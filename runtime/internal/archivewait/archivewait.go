@@ -1,7 +1,9 @@
-// Package archivewait lets callers wait until an archive has their records.
+// Package archivewait lets callers wait until specific records have been archived.
 //
-// Only a read proves that: the watermark can pass an id whose record Redis has lost. A read
-// decompresses a whole commit, so the callers that wait for neighbouring ids share one reader.
+// Comparing an ID with the watermark (the newest archived ID) is not enough, because the watermark
+// can advance past a record that Redis lost before it was archived. This package therefore reads
+// each record back from the archive. A read decompresses a whole block, so callers that wait for
+// nearby IDs share one reader.
 package archivewait
 
 import (
@@ -16,29 +18,32 @@ import (
 	"github.com/evtlog/evtlog/internal/storage/tier"
 )
 
-// maxDistance is how far above its position a reader accepts an id. It reads all records in between.
+// maxDistance is how far ahead of a reader's position an ID may be for that reader to handle it.
+// The reader has to read all records in between.
 const maxDistance = time.Second
 
-// Waiters has the callers that wait for records of one stream. Set the exported fields before the
-// first use. It is safe for concurrent use, and has goroutines only while callers wait.
+// Waiters tracks the callers that wait for records of one stream. Set the exported fields before
+// the first use. Waiters is safe for concurrent use, and runs goroutines only while callers are
+// waiting.
 type Waiters struct {
 	Archive archive.Archive
 	Stream  evtlog.StreamName
-	// Request asks the archiver to work at once. It is called before each read.
+	// Request asks the archiver to run immediately. It is called before each read.
 	Request func(context.Context)
 
-	mu      sync.Mutex
-	readers []*reader
-	found   recentIDs
+	mu           sync.Mutex
+	readers      []*reader
+	confirmedIDs recentIDs
 }
 
-// Unconfirmed returns the ids that no recent wait has found in the archive. It saves a consumer from
-// repeating the read that has confirmed an append. The other ids were archived, but may have been erased since.
+// Unconfirmed returns the IDs that no recent read has found in the archive, so that a consumer need
+// not repeat the read that confirmed an append. The omitted IDs were archived, but may have been
+// erased since.
 func (w *Waiters) Unconfirmed(ids []evtid.ID) (rest []evtid.ID) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, id := range ids {
-		if _, found := w.found.search(id); !found {
+		if _, found := w.confirmedIDs.search(id); !found {
 			rest = append(rest, id)
 		}
 	}
@@ -46,13 +51,14 @@ func (w *Waiters) Unconfirmed(ids []evtid.ID) (rest []evtid.ID) {
 }
 
 const (
-	// recentSpan and maxRecent bound a recentIDs. Consumers learn the watermark about once a second, and
-	// do not ask about records below it.
+	// recentSpan and maxRecent limit the age and the number of IDs in a recentIDs. A few seconds
+	// suffice, because consumers learn the watermark about once a second and do not ask about
+	// records below it.
 	recentSpan = 3 * time.Second
 	maxRecent  = 1 << 16
 )
 
-// recentIDs is an ascending set that forgets its oldest ids.
+// recentIDs is a sorted set that discards its oldest IDs.
 type recentIDs []evtid.ID
 
 func (r *recentIDs) search(id evtid.ID) (at int, found bool) {
@@ -75,7 +81,7 @@ func (r *recentIDs) add(id evtid.ID) {
 	*r = ids
 }
 
-// Ticket is the wait for one record.
+// Ticket represents the wait for one record.
 type Ticket struct {
 	ID evtid.ID
 
@@ -84,16 +90,18 @@ type Ticket struct {
 	cancelled bool
 }
 
-// Done is closed once the ticket has its result.
+// Done returns a channel that is closed once [Ticket.Err] is valid.
 func (t *Ticket) Done() <-chan struct{} { return t.done }
 
-// Err returns the result, after Done: nil if the archive has the record, [evtlog.ErrNotArchived] if it
-// has passed the id without the record, or the error of the read.
+// Err returns nil if the archive stores the record, [evtlog.ErrNotArchived] if the archive has
+// advanced past the ID without the record, or the error from reading the archive. Call Err only
+// after Done is closed.
 func (t *Ticket) Err() error { return t.result }
 
-// reader answers tickets in the order of their ids. Waiters.mu guards it.
+// reader is the state of a goroutine that scans the archive and completes tickets in ID order.
+// Waiters.mu protects the fields.
 type reader struct {
-	// position is the lowest id that the running read can still answer.
+	// position is the lowest ID that the current read can still return.
 	position evtid.ID
 	tickets  []*Ticket // ascending
 	stop     context.CancelFunc
@@ -103,7 +111,8 @@ func (r *reader) accepts(id evtid.ID) bool {
 	return !id.Less(r.position) && id.Time().Sub(r.position.Time()) <= maxDistance
 }
 
-// Add begins the wait for a record. Call [Waiters.Cancel] if its result is no longer needed.
+// Add starts waiting for the record with the given ID. Call [Waiters.Cancel] if the result is no
+// longer needed.
 func (w *Waiters) Add(id evtid.ID) *Ticket {
 	t := &Ticket{ID: id, done: make(chan struct{})}
 	w.mu.Lock()
@@ -114,7 +123,8 @@ func (w *Waiters) Add(id evtid.ID) *Ticket {
 	return t
 }
 
-// readerFor returns the oldest reader that accepts id, so that the younger ones end. It starts one if it must.
+// readerFor returns a reader that accepts id, and starts one if necessary. It prefers the oldest
+// reader, so that newer readers run out of tickets and exit. The caller must hold w.mu.
 func (w *Waiters) readerFor(id evtid.ID) *reader {
 	for _, r := range w.readers {
 		if r.accepts(id) {
@@ -128,7 +138,8 @@ func (w *Waiters) readerFor(id evtid.ID) *reader {
 	return r
 }
 
-// Cancel ends the waits of those tickets that have no result yet.
+// Cancel stops waiting for the given tickets. The Done channel of an unfinished ticket is then
+// never closed.
 func (w *Waiters) Cancel(tickets ...*Ticket) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -157,7 +168,7 @@ func (w *Waiters) run(ctx context.Context, r *reader) {
 		}
 		w.Request(ctx)
 		if err := w.read(ctx, r, first); err != nil {
-			w.answerThrough(r, evtid.Max, err)
+			w.completeThrough(r, evtid.Max, err)
 		}
 	}
 }
@@ -173,41 +184,43 @@ func (w *Waiters) beginRead(r *reader) (first evtid.ID, ok bool) {
 	return r.position, true
 }
 
-// read waits until the archive has reached first, and answers the tickets up to its watermark.
+// read waits until the watermark has reached first, and then completes the tickets up to the
+// watermark.
 func (w *Waiters) read(ctx context.Context, r *reader, first evtid.ID) error {
 	for record, err := range tier.SkipGaps(ctx, w.Archive, w.Stream, archive.Range{After: first.Prev(), AtLeast: first}) {
 		if err != nil {
 			return err
 		}
-		w.answerRecord(r, record.ID)
+		w.confirmRecord(r, record.ID)
 		if ctx.Err() != nil { // no ticket is left
 			return nil
 		}
 	}
-	w.answerThrough(r, first, evtlog.ErrNotArchived)
+	w.completeThrough(r, first, evtlog.ErrNotArchived)
 	return nil
 }
 
-// answerRecord answers the tickets up to a record that a read has returned.
-func (w *Waiters) answerRecord(r *reader, id evtid.ID) {
+// confirmRecord completes the tickets for an ID that a read has returned. Tickets for lower IDs
+// fail, because the read has skipped them.
+func (w *Waiters) confirmRecord(r *reader, id evtid.ID) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	r.answer(id.Prev(), evtlog.ErrNotArchived)
-	r.answer(id, nil)
-	w.found.add(id)
+	r.complete(id.Prev(), evtlog.ErrNotArchived)
+	r.complete(id, nil)
+	w.confirmedIDs.add(id)
 	r.position = id.Next()
 	w.stopIfUnused(r)
 }
 
-func (w *Waiters) answerThrough(r *reader, id evtid.ID, result error) {
+func (w *Waiters) completeThrough(r *reader, id evtid.ID, result error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	r.answer(id, result)
+	r.complete(id, result)
 	w.stopIfUnused(r)
 }
 
-// answer gives a result to the tickets up to an id, and removes them.
-func (r *reader) answer(through evtid.ID, result error) {
+// complete sets the result of the tickets at or below through, and removes them.
+func (r *reader) complete(through evtid.ID, result error) {
 	for len(r.tickets) > 0 && !through.Less(r.tickets[0].ID) {
 		r.tickets[0].result = result
 		close(r.tickets[0].done)

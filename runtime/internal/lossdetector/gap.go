@@ -6,38 +6,41 @@ import (
 	"github.com/evtlog/evtlog/evtid"
 )
 
-// gap is a range of lost records: after < id <= to.
-type gap struct{ after, to evtid.ID }
+// idRange contains the IDs with after < id <= to.
+type idRange struct{ after, to evtid.ID }
 
-func (g gap) has(id evtid.ID) bool { return g.after.Less(id) && !g.to.Less(id) }
+func (g idRange) contains(id evtid.ID) bool { return g.after.Less(id) && !g.to.Less(id) }
 
-// neighbourhood is a part of the log, with the nearest records on both sides.
+// neighbourhood describes the surviving records around some possibly lost records, including the
+// nearest survivor on each side.
 type neighbourhood struct {
-	// ids are in the stream or the archive. They ascend.
+	// ids lists the records that were found in Redis or the archive, in ascending order.
 	ids []evtid.ID
-	// trimmed is the newest id that may have been trimmed, if this process has no archive.
-	// Otherwise it is the newest id that the archive has dropped.
-	trimmed evtid.ID
-	// watermark is the archive's, if this process has it.
+	// A missing record at or below removedThrough does not count as lost. With an archive, this is
+	// the newest ID that the archive has dropped. Without an archive, it is the newest ID that
+	// evtlog may have trimmed.
+	removedThrough evtid.ID
+	// watermark is the ID of the newest archived record, or zero if this process has no archive.
 	watermark evtid.ID
 }
 
-// gapAround returns the loss that a record is part of. lost is false if the record is there or
-// was trimmed. newest is the newest record that was in the stream, found are earlier losses. The
-// record is in none of them.
-func (n neighbourhood) gapAround(id, newest evtid.ID, found []gap) (g gap, lost bool) {
-	i, there := slices.BinarySearchFunc(n.ids, id, evtid.ID.Compare)
-	if there || !n.trimmed.Less(id) {
-		return gap{}, false
+// gapAround returns the range of lost IDs that contains id. lost is false if the record still
+// exists or was removed on purpose. The range extends to the nearest surviving records, or to
+// newest if no later record survives. It excludes the ranges in reported, none of which may contain
+// id.
+func (n neighbourhood) gapAround(id, newest evtid.ID, reported []idRange) (g idRange, lost bool) {
+	i, exists := slices.BinarySearchFunc(n.ids, id, evtid.ID.Compare)
+	if exists || !n.removedThrough.Less(id) {
+		return idRange{}, false
 	}
-	g = gap{after: n.trimmed, to: newest}
+	g = idRange{after: n.removedThrough, to: newest}
 	if i > 0 {
 		g.after = evtid.Later(g.after, n.ids[i-1])
 	}
 	if i < len(n.ids) {
 		g.to = n.ids[i].Prev()
 	}
-	for _, f := range found {
+	for _, f := range reported {
 		if f.to.Less(id) {
 			g.after = evtid.Later(g.after, f.to)
 		} else {
@@ -47,17 +50,19 @@ func (n neighbourhood) gapAround(id, newest evtid.ID, found []gap) (g gap, lost 
 	return g, true
 }
 
-// wasTrimmed reports whether a record that has left the stream did so by a trim. trimmed is the
-// newest id that may have been trimmed, rewound the archive's end when Redis last lost records.
-func wasTrimmed(id, trimmed, rewound evtid.ID) bool {
-	return !trimmed.Less(id) && rewound.Less(id)
+// wasTrimmed reports whether a trim by evtlog explains why a record is missing from Redis. trimmed
+// is the newest ID that may have been trimmed, and rewindMark is the watermark at the time when
+// Redis last lost archived records.
+func wasTrimmed(id, trimmed, rewindMark evtid.ID) bool {
+	return !trimmed.Less(id) && rewindMark.Less(id)
 }
 
-// beganAgain reports whether the server's count of added records has grown too little, from before
-// to now, for the known records that were appended meanwhile.
-func beganAgain(before, now int64, meanwhile gap, known []evtid.ID) bool {
+// counterWasReset reports whether the stream's entries-added counter, which went from before to
+// now, has grown by less than the number of known records in the range meanwhile. If so, the stream
+// was deleted or rolled back.
+func counterWasReset(before, now int64, meanwhile idRange, known []evtid.ID) bool {
 	for _, id := range known {
-		if now > 0 && meanwhile.has(id) {
+		if now > 0 && meanwhile.contains(id) {
 			before++
 		}
 	}

@@ -24,28 +24,28 @@ func TestGapAround(t *testing.T) {
 		name    string
 		ids     []int
 		trimmed int
-		found   gap
-		want    gap
+		found   idRange
+		want    idRange
 		lost    bool
 	}{
 		{name: "it is there", ids: []int{3, 5, 7}},
 		{name: "it was trimmed with newer ones", ids: []int{8}, trimmed: 7},
-		{name: "the tail is gone", ids: []int{3}, want: gap{at(3), at(9)}, lost: true},
-		{name: "newer records are there", ids: []int{3, 7}, want: gap{at(3), at(7).Prev()}, lost: true},
-		{name: "nothing is there", want: gap{at(0), at(9)}, lost: true},
-		{name: "all older ones are gone", ids: []int{6}, want: gap{at(0), at(6).Prev()}, lost: true},
-		{name: "older ones were trimmed", ids: []int{6}, trimmed: 4, want: gap{at(4), at(6).Prev()}, lost: true},
-		{name: "behind an earlier loss", ids: []int{2, 8}, found: gap{at(2), at(4)}, want: gap{at(4), at(8).Prev()}, lost: true},
-		{name: "before an earlier loss", ids: []int{2, 8}, found: gap{at(6), at(7)}, want: gap{at(2), at(6)}, lost: true},
+		{name: "the tail is gone", ids: []int{3}, want: idRange{at(3), at(9)}, lost: true},
+		{name: "newer records are there", ids: []int{3, 7}, want: idRange{at(3), at(7).Prev()}, lost: true},
+		{name: "nothing is there", want: idRange{at(0), at(9)}, lost: true},
+		{name: "all older ones are gone", ids: []int{6}, want: idRange{at(0), at(6).Prev()}, lost: true},
+		{name: "older ones were trimmed", ids: []int{6}, trimmed: 4, want: idRange{at(4), at(6).Prev()}, lost: true},
+		{name: "behind an earlier loss", ids: []int{2, 8}, found: idRange{at(2), at(4)}, want: idRange{at(4), at(8).Prev()}, lost: true},
+		{name: "before an earlier loss", ids: []int{2, 8}, found: idRange{at(6), at(7)}, want: idRange{at(2), at(6)}, lost: true},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			n := neighbourhood{trimmed: at(tt.trimmed)}
+			n := neighbourhood{removedThrough: at(tt.trimmed)}
 			for _, id := range tt.ids {
 				n.ids = append(n.ids, at(id))
 			}
-			var found []gap
-			if tt.found != (gap{}) {
-				found = []gap{tt.found}
+			var found []idRange
+			if tt.found != (idRange{}) {
+				found = []idRange{tt.found}
 			}
 			got, lost := n.gapAround(at(5), at(9), found)
 			if got != tt.want || lost != tt.lost {
@@ -72,11 +72,11 @@ func TestSampleIsBoundedAndCoversTheOldestRecords(t *testing.T) {
 		for ms := now - 9_990; ms <= now; ms += 10 {
 			ids = append(ids, idAt(ms))
 		}
-		s = s.with(ids, gap{idAt(now - hour), idAt(now)})
+		s = s.with(ids, idRange{idAt(now - hour), idAt(now)})
 		if len(s) > maxSample {
 			t.Fatalf("it has %d records", len(s))
 		}
-		if _, ok := s.first(gap{idAt(now - hour), idAt(now - hour + 4_000)}); !ok && now > hour {
+		if _, ok := s.first(idRange{idAt(now - hour), idAt(now - hour + 4_000)}); !ok && now > hour {
 			t.Fatalf("at %d ms it has no record of the oldest four seconds", now)
 		}
 	}

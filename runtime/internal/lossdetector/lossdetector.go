@@ -1,13 +1,14 @@
-// Package lossdetector reports records that have disappeared from a stream: a failover
-// or a restart of Redis lost them, or the stream was deleted.
+// Package lossdetector reports records that have disappeared from a stream, for example because
+// Redis restarted or failed over, or because another client trimmed or deleted the stream.
 //
-// A Detector remembers records that were in the stream, and searches for them once a second. A
-// loss reaches from the nearest record below a missing one to the nearest above it. gap.go
-// decides, and lossdetector.go asks Redis and the archive.
+// A [Detector] remembers the IDs of some records that it knows were in Redis, and each check
+// verifies that those records still exist. If a record is in neither Redis nor the archive, and
+// evtlog did not remove it, the Detector reports the whole range between the nearest surviving
+// records.
 //
-// A Detector cannot know everything. Records that other processes appended since its last
-// check may be lost without a trace. Without the archive, it also reports records that were
-// archived or trimmed since its last check.
+// Detection is best effort. A loss can go unnoticed if it affects only records that other processes
+// appended since the previous check. A process without the archive may also report records that
+// were in fact archived or trimmed since the previous check.
 package lossdetector
 
 import (
@@ -27,20 +28,21 @@ import (
 	"github.com/evtlog/evtlog/notice"
 )
 
-// Stream is the live stream that a [Detector] reads. *redislog.Log implements it.
+// Stream is the Redis stream that a [Detector] reads. *redislog.Log implements it.
 type Stream interface {
 	// Page and PageBefore return records with after < id <= to, oldest or newest first. Page
 	// also returns the published watermark, as PublishedWatermark does.
 	Page(ctx context.Context, after, to evtid.ID, n int) ([]evtlog.Record, evtid.ID, error)
 	PageBefore(ctx context.Context, after, to evtid.ID, n int) ([]evtlog.Record, error)
-	// PublishedWatermark returns the newest id that is known to be archived, Rewound what it was
-	// when Redis last lost archived records, Trimmed the newest id that may have been trimmed.
+	// PublishedWatermark returns the ID of the newest archived record, as stored in Redis.
 	PublishedWatermark(ctx context.Context) (evtid.ID, error)
+	// Rewound returns the watermark at the time when Redis last lost archived records.
 	Rewound(ctx context.Context) (evtid.ID, error)
+	// Trimmed returns the newest ID that evtlog may have trimmed.
 	Trimmed(ctx context.Context) (evtid.ID, error)
 	// Info returns the newest record, and the number of all records that were ever appended.
 	Info(ctx context.Context) (redislog.StreamInfo, error)
-	// Groups lists the groups, Pending the unacknowledged records of one.
+	// Groups lists the consumer groups, and Group returns the handle of one group.
 	Groups(ctx context.Context) ([]redislog.GroupInfo, error)
 	Group(name string) *redislog.Group
 	// Restarts returns a number that changes with each start and failover of the server.
@@ -48,93 +50,122 @@ type Stream interface {
 }
 
 const (
-	// maxCommitted bounds the memory for commits while checks fail.
+	// maxCommitted limits committedIDs and archiveGaps, which keep growing while checks fail.
 	maxCommitted = 200_000
-	// maxFound bounds how many losses a Detector remembers, so that it reports none twice.
-	maxFound = 100
-	// maxPage is how many records are read at once.
+	// maxReported is the number of losses that a Detector remembers to avoid duplicate reports.
+	maxReported = 100
+	// maxPage is the highest number of records that one command reads.
 	maxPage = 1000
 )
 
-// errPostponed ends a check that finds a loss above the archive's watermark. An archiver may have
-// read the records before, or an append in flight may get an id among them: both get one second.
+// errPostponed ends the first check that finds a loss above the watermark. The report waits for the
+// next check, because an archiver may have read the records before Redis lost them, or an append in
+// flight may still receive an ID in the range.
 var errPostponed = errors.New("the report is left to the next check")
 
-// Detector watches one stream. One goroutine calls Check; any may call Committed and Folded.
+// Detector detects lost records in one stream. [Detector.Committed] and [Detector.Folded] are safe
+// for concurrent use. The other methods must be called from one goroutine.
 type Detector struct {
 	name     evtlog.StreamName
 	stream   Stream
 	archive  archive.Archive
 	observer notice.Observer
 
-	// last is the newest record of the last check.
-	last evtid.ID
-	// restarts, and the number of records that there ever were, are those of the last check.
-	restarts, added int64
-	// counted is the newest id that added includes. It can be above last, which is read earlier.
-	counted evtid.ID
-	// postponed is true if the last check has found a loss, and left the report to the next one.
+	// prev is the state of the stream at the last completed check.
+	prev streamState
+	// postponed is true if a check has found a loss and left the report to the next check.
 	postponed bool
-	// found are the latest losses.
-	found []gap
-	// earlier are records of earlier checks.
-	earlier sample
-	// safe is the id up to which records were archived or trimmed at the last check, oldest the
-	// first record above it, and rewound the mark of the archiver then.
-	safe, oldest, rewound evtid.ID
-	// released is the result of releasedUpTo for safe.
-	released evtid.ID
+	// reported contains the most recently reported losses.
+	reported []idRange
+	// sample contains IDs that earlier checks knew to be in Redis.
+	sample sample
 
-	commits sync.Mutex
-	// committed are both ends of the flushes since the last check.
-	committed []evtid.ID
-	// passed are the ids in front of each fold since the last check. The archiver has found no record there.
-	passed []gap
+	mu sync.Mutex // protects the fields below
+	// committedIDs contains the IDs passed to Committed that no check has covered yet.
+	committedIDs []evtid.ID
+	// archiveGaps contains, for each recently archived batch, the range between the previous
+	// watermark and the batch's first record. The archiver found no record in these ranges.
+	archiveGaps []idRange
+}
+
+// streamState is what one check observed in Redis, for comparison by the next check. A record is at
+// risk if evtlog has neither archived nor trimmed it, so that its disappearance would be a loss. While
+// records are at risk, the IDs are normally ordered as follows:
+//
+//	releasedThrough <= safeThrough < oldestAtRisk <= newestRecord <= countedThrough
+type streamState struct {
+	// releasedThrough equals safeThrough, unless the stream has no archive and trimmed records are
+	// still pending in a group. Redis keeps the only copies of those records, so releasedThrough
+	// is then just below the oldest of them.
+	releasedThrough evtid.ID
+	// safeThrough is the newest ID that may leave the stream without being lost: the published
+	// watermark or, if nothing is archived, the newest ID that evtlog may have trimmed.
+	safeThrough evtid.ID
+	// oldestAtRisk is the first record above safeThrough, or zero if there is none. A trim by
+	// another client removes this record before any other record at risk.
+	oldestAtRisk evtid.ID
+	// newestRecord is the newest record in Redis. A failover loses this record first.
+	newestRecord evtid.ID
+
+	// entriesAdded is Redis's count of all records ever appended to the stream.
+	entriesAdded int64
+	// countedThrough is the newest ID that entriesAdded includes. It can be above newestRecord,
+	// which is read earlier.
+	countedThrough evtid.ID
+
+	// rewindMark is the result of Stream.Rewound. A change shows that Redis has lost data.
+	rewindMark evtid.ID
+	// restarts is the result of Stream.Restarts.
+	restarts int64
 }
 
 // New returns the Detector of a stream. arch is nil in a process without the archive.
 func New(name evtlog.StreamName, stream Stream, arch archive.Archive, observer notice.Observer) *Detector {
 	return &Detector{
 		name: name, stream: stream, archive: arch, observer: observer,
-		restarts: max(stream.Restarts(), 1), // the first server counts as one
+		prev: streamState{restarts: max(stream.Restarts(), 1)}, // the server's first start counts as 1
 	}
 }
 
-// Committed remembers one end of a flush until the next check. It does not block.
+// Committed records that this process has appended id, so that the next check looks for the record.
+// Call it with the first and the last ID of each group of records that were written together. It
+// does not block.
 func (d *Detector) Committed(id evtid.ID) {
-	d.commits.Lock()
-	defer d.commits.Unlock()
-	if len(d.committed) == maxCommitted {
-		d.committed = d.committed[:maxCommitted-1]
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if len(d.committedIDs) == maxCommitted {
+		d.committedIDs = d.committedIDs[:maxCommitted-1]
 	}
-	d.committed = append(d.committed, id)
+	d.committedIDs = append(d.committedIDs, id)
 }
 
-// Folded notes that the record first has followed the watermark after into the archive. It does not block.
-// A known record between the two is lost, even if a trim by evtlog has passed it since.
+// Folded records that a batch beginning with first was archived directly after the ID after. Any
+// known record between the two IDs is lost, even if evtlog has since trimmed past it. Folded does
+// not block.
 func (d *Detector) Folded(after, first evtid.ID) {
-	d.commits.Lock()
-	defer d.commits.Unlock()
-	if len(d.passed) < maxCommitted {
-		d.passed = append(d.passed, gap{after, first.Prev()})
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if len(d.archiveGaps) < maxCommitted {
+		d.archiveGaps = append(d.archiveGaps, idRange{after, first.Prev()})
 	}
 }
 
-// foldHasPassedAny reports whether a fold has left out one of the ascending records.
-func (d *Detector) foldHasPassedAny(known []evtid.ID) bool {
-	d.commits.Lock()
-	defer d.commits.Unlock()
-	return slices.ContainsFunc(d.passed, func(g gap) bool {
+// archiverSkippedAny reports whether the archiver has skipped any of the known IDs, which must be
+// sorted.
+func (d *Detector) archiverSkippedAny(known []evtid.ID) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return slices.ContainsFunc(d.archiveGaps, func(g idRange) bool {
 		i, _ := slices.BinarySearchFunc(known, g.after.Next(), evtid.ID.Compare)
-		return i < len(known) && g.has(known[i])
+		return i < len(known) && g.contains(known[i])
 	})
 }
 
-// Postponed reports whether the last check has left a report to the next one.
+// Postponed reports whether a suspected loss awaits confirmation by the next [Detector.Check].
 func (d *Detector) Postponed() bool { return d.postponed }
 
-// Check compares the stream with what was in it before, and emits a notice.Lost for the
-// records that are gone. After an error, the next check finds the same loss.
+// Check compares the stream with its state at the previous check, and emits a [notice.Lost] for
+// each range of lost records. If Check fails, the next call still finds the same losses.
 func (d *Detector) Check(ctx context.Context) error {
 	if err := d.check(ctx); err != nil && !errors.Is(err, errPostponed) {
 		return fmt.Errorf("check for lost records in %s: %w", d.name, err)
@@ -143,125 +174,148 @@ func (d *Detector) Check(ctx context.Context) error {
 }
 
 func (d *Detector) check(ctx context.Context) error {
-	// It is read first, so that a record is either known to the next check or still committed.
+	// Read the newest ID first. A record appended after this read stays in committedIDs for the
+	// next check.
 	info, err := d.stream.Info(ctx)
 	if err != nil {
 		return err
 	}
 	restarts := d.stream.Restarts()
-	known := d.known()
-	safe, oldest, rewound, err := d.marks(ctx)
+	known := d.knownIDs()
+	safeThrough, oldestAtRisk, rewindMark, err := d.readMarks(ctx)
 	if err != nil {
 		return err
 	}
-	released, err := d.releasedUpTo(ctx, safe)
+	releasedThrough, err := d.readReleasedThrough(ctx, safeThrough)
 	if err != nil {
 		return err
 	}
-	lost := restarts != d.restarts || rewound != d.rewound || d.markMayRepeat() || beganAgain(d.added, info.EntriesAdded, gap{d.counted, info.Last}, known)
-	if !lost {
-		lost, err = d.missesAny(ctx, known)
+	serverChanged := restarts != d.prev.restarts
+	mayHaveRewound := rewindMark != d.prev.rewindMark || d.rewindMayBeHidden()
+	appended := idRange{d.prev.countedThrough, info.Last}
+	lossSuspected := serverChanged || mayHaveRewound || counterWasReset(d.prev.entriesAdded, info.EntriesAdded, appended, known)
+	if !lossSuspected {
+		lossSuspected, err = d.anyMissing(ctx, known)
 		if err != nil {
 			return err
 		}
 	}
-	lost = lost || d.foldHasPassedAny(known) // after missesAny, which skips what a trim has passed meanwhile
-	if lost && len(known) > 0 {
+	lossSuspected = lossSuspected || d.archiverSkippedAny(known) // must follow anyMissing, which ignores records below a concurrent trim
+	if lossSuspected && len(known) > 0 {
 		if _, err := d.reportLost(ctx, known, known[len(known)-1]); err != nil {
 			return err
 		}
 	}
-	if err := d.checkOldest(ctx, safe, oldest); err != nil {
+	if err := d.checkOldest(ctx, safeThrough, oldestAtRisk); err != nil {
 		return err
 	}
-	d.earlier = d.earlier.with(slices.DeleteFunc(known, d.isFound), gap{safe, info.Newest})
-	d.safe, d.oldest, d.rewound = safe, oldest, rewound
-	d.released = released
+	d.sample = d.sample.with(slices.DeleteFunc(known, d.isReported), idRange{safeThrough, info.Newest})
+	d.prev = streamState{
+		releasedThrough: releasedThrough,
+		safeThrough:     safeThrough,
+		oldestAtRisk:    oldestAtRisk,
+		newestRecord:    info.Newest,
+		entriesAdded:    info.EntriesAdded,
+		countedThrough:  info.Last,
+		rewindMark:      rewindMark,
+		restarts:        restarts,
+	}
 	d.postponed = false
-	d.last = info.Newest
-	d.restarts = restarts
-	d.added, d.counted = info.EntriesAdded, info.Last
-	d.commits.Lock()
-	defer d.commits.Unlock()
-	d.committed = slices.DeleteFunc(d.committed, func(id evtid.ID) bool { return !info.Newest.Less(id) })
-	d.passed = slices.DeleteFunc(d.passed, func(g gap) bool { return !info.Newest.Less(g.to) })
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.committedIDs = slices.DeleteFunc(d.committedIDs, func(id evtid.ID) bool { return !info.Newest.Less(id) })
+	d.archiveGaps = slices.DeleteFunc(d.archiveGaps, func(g idRange) bool { return !info.Newest.Less(g.to) })
 	return nil
 }
 
-// markMayRepeat reports whether nothing was archived between the last rewind and the last check. Another
-// loss then leaves the same mark, and a process without the archive could take it for a trim.
-func (d *Detector) markMayRepeat() bool {
-	return d.archive == nil && !d.rewound.IsZero() && !d.rewound.Less(d.safe)
+// rewindMayBeHidden reports whether a new loss could leave rewindMark unchanged, because nothing
+// was archived between the last rewind and the previous check. A process without the archive could
+// mistake such a loss for a trim.
+func (d *Detector) rewindMayBeHidden() bool {
+	return d.archive == nil && !d.prev.rewindMark.IsZero() && !d.prev.rewindMark.Less(d.prev.safeThrough)
 }
 
-// marks reads the ids that the next check compares with.
-func (d *Detector) marks(ctx context.Context) (safe, oldest, rewound evtid.ID, err error) {
-	safe, err = d.stream.PublishedWatermark(ctx)
-	if err == nil && safe.IsZero() {
-		safe, err = d.stream.Trimmed(ctx)
-	}
+// readMarks reads the current values of the streamState fields with the same names.
+func (d *Detector) readMarks(ctx context.Context) (safeThrough, oldestAtRisk, rewindMark evtid.ID, err error) {
+	safeThrough, err = d.stream.PublishedWatermark(ctx)
 	if err != nil {
-		return safe, oldest, rewound, err
+		return safeThrough, oldestAtRisk, rewindMark, err
 	}
-	page, _, err := d.stream.Page(ctx, safe, evtid.Max, 1)
+	if safeThrough.IsZero() {
+		safeThrough, err = d.stream.Trimmed(ctx)
+		if err != nil {
+			return safeThrough, oldestAtRisk, rewindMark, err
+		}
+	}
+	page, _, err := d.stream.Page(ctx, safeThrough, evtid.Max, 1)
+	if err != nil {
+		return safeThrough, oldestAtRisk, rewindMark, err
+	}
 	if len(page) > 0 {
-		oldest = page[0].ID
+		oldestAtRisk = page[0].ID
 	}
-	if err == nil {
-		rewound, err = d.stream.Rewound(ctx)
-	}
-	return safe, oldest, rewound, err
+	rewindMark, err = d.stream.Rewound(ctx)
+	return safeThrough, oldestAtRisk, rewindMark, err
 }
 
-// checkOldest reports what a foreign trim has removed. now is the first record above safe.
-func (d *Detector) checkOldest(ctx context.Context, safe, now evtid.ID) error {
-	if !d.oldest.IsZero() && d.oldest != now {
-		if err := d.reportIfMissing(ctx, d.oldest, safe); err != nil {
+// checkOldest reports records that another client has trimmed. The arguments are the values that
+// the current check has read.
+func (d *Detector) checkOldest(ctx context.Context, safeThrough, oldestAtRisk evtid.ID) error {
+	if !d.prev.oldestAtRisk.IsZero() && d.prev.oldestAtRisk != oldestAtRisk {
+		if err := d.reportIfMissing(ctx, d.prev.oldestAtRisk, safeThrough); err != nil {
 			return err
 		}
 	}
-	// safe may have passed d.oldest before that trim.
-	if id, ok := d.earlier.first(gap{safe, cmp.Or(now, evtid.Max).Prev()}); ok {
-		return d.reportIfMissing(ctx, id, safe)
+	// The previous oldestAtRisk may have been archived before the foreign trim, so check the sample
+	// too.
+	if id, ok := d.sample.first(idRange{safeThrough, cmp.Or(oldestAtRisk, evtid.Max).Prev()}); ok {
+		return d.reportIfMissing(ctx, id, safeThrough)
 	}
 	return nil
 }
 
-// reportIfMissing reports a record that has disappeared without a trim by evtlog. It may be archived while newer
-// ones are lost, so the known records up to safe are checked with it: the next check has forgotten them.
-func (d *Detector) reportIfMissing(ctx context.Context, id, safe evtid.ID) error {
+// reportIfMissing reports losses if id has left Redis without a trim by evtlog. That record may be
+// archived while newer records are lost, so the sampled IDs up to safeThrough are checked as well,
+// before they are dropped from the sample.
+func (d *Detector) reportIfMissing(ctx context.Context, id, safeThrough evtid.ID) error {
 	ids := []evtid.ID{id}
-	lost, err := d.missesAny(ctx, ids)
-	if err != nil || !lost {
+	lost, err := d.anyMissing(ctx, ids)
+	if err != nil {
 		return err
 	}
-	ids = append(ids, d.earlier.within(gap{id, safe})...)
-	_, err = d.reportLost(ctx, ids, evtid.Later(d.last, id))
+	if !lost {
+		return nil
+	}
+	ids = append(ids, d.sample.within(idRange{id, safeThrough})...)
+	_, err = d.reportLost(ctx, ids, evtid.Later(d.prev.newestRecord, id))
 	return err
 }
 
-// known returns the records that have to be in the log, in order: the newest one of the last check,
-// and those that a writer has named since.
-func (d *Detector) known() []evtid.ID {
-	d.commits.Lock()
-	defer d.commits.Unlock()
-	known := slices.Clone(d.committed)
-	if !d.last.IsZero() {
-		known = append(known, d.last)
+// knownIDs returns the sorted IDs that must be in the log: the newest record at the previous check,
+// and committedIDs.
+func (d *Detector) knownIDs() []evtid.ID {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	known := slices.Clone(d.committedIDs)
+	if !d.prev.newestRecord.IsZero() {
+		known = append(known, d.prev.newestRecord)
 	}
 	slices.SortFunc(known, evtid.ID.Compare)
 	return slices.Compact(known)
 }
 
-// missesAny reports whether records have disappeared without a trim. It is enough to check for the
-// oldest and newest, for the oldest above a trim, and for those up to the last check: they may have been lost before it.
-func (d *Detector) missesAny(ctx context.Context, known []evtid.ID) (bool, error) {
-	passed := evtid.Max // the trim mark, while the last checked record is below it
+// anyMissing reports whether any of the sorted known records has left Redis without a trim by
+// evtlog. Redis loses contiguous ranges, so it suffices to look up the oldest ID, the newest ID,
+// and the first ID above a trim. IDs up to prev.newestRecord are all looked up, because they may
+// have been lost before the previous check.
+func (d *Detector) anyMissing(ctx context.Context, known []evtid.ID) (bool, error) {
+	skipThrough := evtid.Max // lowered to the end of a trim when a lookup finds a trimmed record
 	for i, id := range known {
-		if i > 0 && d.last.Less(id) && i < len(known)-1 && !passed.Less(id) {
+		isInterior := i > 0 && i < len(known)-1
+		if isInterior && d.prev.newestRecord.Less(id) && !skipThrough.Less(id) {
 			continue
 		}
-		passed = evtid.Max
+		skipThrough = evtid.Max
 		at, err := newestUpTo(ctx, d.stream, id)
 		if err != nil {
 			return false, err
@@ -273,34 +327,42 @@ func (d *Detector) missesAny(ctx context.Context, known []evtid.ID) (bool, error
 		if err != nil {
 			return false, err
 		}
-		rewound, err := d.stream.Rewound(ctx)
-		if err != nil || !wasTrimmed(id, trimmed, rewound) {
+		rewindMark, err := d.stream.Rewound(ctx)
+		if err != nil {
 			return true, err
 		}
-		passed = trimmed
+		if !wasTrimmed(id, trimmed, rewindMark) {
+			return true, nil
+		}
+		skipThrough = trimmed
 		if d.archive == nil {
 			continue
 		}
-		if lost, err := d.reportLost(ctx, known[i:i+1], known[len(known)-1]); err != nil || lost {
+		lost, err := d.reportLost(ctx, known[i:i+1], known[len(known)-1])
+		if err != nil {
 			return true, err
+		}
+		if lost {
+			return true, nil
 		}
 	}
 	return false, nil
 }
 
-// reportLost reports those of some records that are lost. They were in the stream, and they ascend.
-// newest is the newest record that was there.
+// reportLost searches Redis and the archive for the sorted ids, all of which were once in Redis,
+// and reports the gap around each missing record. newest is the newest ID that is known to have
+// been in Redis.
 func (d *Detector) reportLost(ctx context.Context, ids []evtid.ID, newest evtid.ID) (lost bool, err error) {
-	near, err := d.read(ctx, ids)
+	near, err := d.readNeighbourhood(ctx, ids)
 	if err != nil {
 		return false, err
 	}
 	for _, id := range slices.Backward(ids) {
-		if d.isFound(id) {
+		if d.isReported(id) {
 			lost = true
 			continue
 		}
-		g, gone := near.gapAround(id, newest, d.found)
+		g, gone := near.gapAround(id, newest, d.reported)
 		if !gone {
 			continue
 		}
@@ -315,29 +377,29 @@ func (d *Detector) reportLost(ctx context.Context, ids []evtid.ID, newest evtid.
 	return lost, nil
 }
 
-func (d *Detector) isFound(id evtid.ID) bool {
-	return slices.ContainsFunc(d.found, func(g gap) bool { return g.has(id) })
+func (d *Detector) isReported(id evtid.ID) bool {
+	return slices.ContainsFunc(d.reported, func(g idRange) bool { return g.contains(id) })
 }
 
-// reportOtherParts reports the parts of the gap around a record that earlier losses have cut off,
-// if it knows that they had a record.
+// reportOtherParts handles a gap around id that earlier reports have split into several parts. It
+// reports each remaining part that contains a sampled ID.
 func (d *Detector) reportOtherParts(near neighbourhood, id, newest evtid.ID) {
 	whole, _ := near.gapAround(id, newest, nil)
-	for id, ok := d.earlier.first(whole); ok; id, ok = d.earlier.first(whole) {
-		part, _ := near.gapAround(id, newest, d.found)
+	for id, ok := d.sample.first(whole); ok; id, ok = d.sample.first(whole) {
+		part, _ := near.gapAround(id, newest, d.reported)
 		d.report(part)
 		whole.after = id
 	}
 }
 
-func (d *Detector) report(g gap) {
-	d.earlier = slices.DeleteFunc(d.earlier, g.has)
-	if g.after == d.safe { // the pending records below it may be gone, too
-		g.after = d.released
+func (d *Detector) report(g idRange) {
+	d.sample = slices.DeleteFunc(d.sample, g.contains)
+	if g.after == d.prev.safeThrough { // trimmed records that were still pending may also be lost
+		g.after = d.prev.releasedThrough
 	}
-	d.found = append(d.found, g)
-	if len(d.found) > maxFound {
-		d.found = slices.Delete(d.found, 0, 1)
+	d.reported = append(d.reported, g)
+	if len(d.reported) > maxReported {
+		d.reported = slices.Delete(d.reported, 0, 1)
 	}
 	d.observer.Emit(notice.Lost{
 		Stream: d.name, After: g.after, To: g.to, Uncertain: d.archive == nil,
@@ -345,11 +407,11 @@ func (d *Detector) report(g gap) {
 	})
 }
 
-// read returns the records of the log from the first of ids to the last, and the nearest
-// records on both sides. It asks the stream first: a record that is trimmed after that is in the archive
-// by then.
-func (d *Detector) read(ctx context.Context, ids []evtid.ID) (near neighbourhood, err error) {
-	if d.archive != nil { // while it is away, nothing can be decided, and the range grows
+// readNeighbourhood returns the surviving records from the first to the last of ids, and the
+// nearest survivor on each side. It reads Redis before the archive, so that a record that is
+// concurrently archived and trimmed is found in at least one of them.
+func (d *Detector) readNeighbourhood(ctx context.Context, ids []evtid.ID) (near neighbourhood, err error) {
+	if d.archive != nil { // fail early during an archive outage, instead of scanning a growing range in vain
 		if _, err := d.archive.Watermark(ctx, d.name); err != nil {
 			return near, err
 		}
@@ -381,20 +443,23 @@ func (d *Detector) read(ctx context.Context, ids []evtid.ID) (near neighbourhood
 		if err != nil {
 			return near, err
 		}
-		near.trimmed = f.Dropped
-	} else { // a later trim explains nothing: it may have passed over the hole
-		near.trimmed = d.safe
+		near.removedThrough = f.Dropped
+	} else { // use the previous check's value, because a later trim may have passed over lost records
+		near.removedThrough = d.prev.safeThrough
 	}
 	slices.SortFunc(near.ids, evtid.ID.Compare)
 	return near, nil
 }
 
-// addArchived adds the records of the archive. The watermark does not tell whether a record is
-// archived: newer ones may have been archived since it was lost.
+// addArchived adds the archived records in and next to [from, to] to near. The records must be
+// read, because the watermark can advance past a lost record.
 func (d *Detector) addArchived(ctx context.Context, from, to evtid.ID, near *neighbourhood) error {
 	watermark, err := d.archive.Watermark(ctx, d.name)
-	if err != nil || watermark.IsZero() {
+	if err != nil {
 		return err
+	}
+	if watermark.IsZero() {
+		return nil
 	}
 	f, err := d.archive.Floor(ctx, d.name)
 	if err != nil {
@@ -424,23 +489,29 @@ func (d *Detector) addArchived(ctx context.Context, from, to evtid.ID, near *nei
 	return nil
 }
 
-// newestUpTo returns the newest record of the stream at or below an id.
+// newestUpTo returns the newest ID in Redis at or below to, or the zero ID.
 func newestUpTo(ctx context.Context, stream Stream, to evtid.ID) (evtid.ID, error) {
 	page, err := stream.PageBefore(ctx, evtid.ID{}, to, 1)
-	if err != nil || len(page) == 0 {
+	if err != nil {
 		return evtid.ID{}, err
+	}
+	if len(page) == 0 {
+		return evtid.ID{}, nil
 	}
 	return page[0].ID, nil
 }
 
-// releasedUpTo returns the id up to which Redis holds the only copy of no record. That is safe,
-// unless a group of a stream without an archive has trimmed records pending.
-func (d *Detector) releasedUpTo(ctx context.Context, safe evtid.ID) (evtid.ID, error) {
-	if d.archive != nil || safe.IsZero() {
-		return safe, nil
+// readReleasedThrough returns the current value of streamState.releasedThrough.
+func (d *Detector) readReleasedThrough(ctx context.Context, safeThrough evtid.ID) (evtid.ID, error) {
+	if d.archive != nil || safeThrough.IsZero() {
+		return safeThrough, nil
 	}
-	if archived, err := d.stream.PublishedWatermark(ctx); err != nil || !archived.IsZero() {
-		return safe, err
+	watermark, err := d.stream.PublishedWatermark(ctx)
+	if err != nil {
+		return safeThrough, err
+	}
+	if !watermark.IsZero() {
+		return safeThrough, nil
 	}
 	groups, err := d.stream.Groups(ctx)
 	for _, g := range groups {
@@ -449,25 +520,26 @@ func (d *Detector) releasedUpTo(ctx context.Context, safe evtid.ID) (evtid.ID, e
 		}
 		oldest, err := d.stream.Group(g.Name).Pending(ctx, evtid.ID{}, 1, "", 0)
 		if err != nil && !errors.Is(err, evtlog.ErrNoGroup) {
-			return safe, err
+			return safeThrough, err
 		}
 		if len(oldest) > 0 && !oldest[0].ID.IsZero() {
-			safe = evtid.Earlier(safe, oldest[0].ID.Prev())
+			safeThrough = evtid.Earlier(safeThrough, oldest[0].ID.Prev())
 		}
 	}
-	return safe, err
+	return safeThrough, err
 }
 
-// maxSample bounds a sample. Above it, a sample keeps fewer records, evenly spread in time.
+// maxSample is the size above which a sample is thinned out evenly over time.
 const maxSample = 4096
 
-// sample has records that earlier checks knew, and that were not archived, trimmed or reported
-// since. They ascend. They prove a loss between the oldest and the newest record of a check.
+// sample is a sorted list of IDs that earlier checks knew, and that have not been archived, trimmed
+// or reported since. It provides evidence of losses between the oldest and the newest record at
+// risk.
 type sample []evtid.ID
 
-// with returns the sample with more records, and with only those in keep.
-func (s sample) with(ids []evtid.ID, keep gap) sample {
-	s = slices.DeleteFunc(append(s, ids...), func(id evtid.ID) bool { return !keep.has(id) })
+// with returns the sample with ids added, restricted to the range keep.
+func (s sample) with(ids []evtid.ID, keep idRange) sample {
+	s = slices.DeleteFunc(append(s, ids...), func(id evtid.ID) bool { return !keep.contains(id) })
 	slices.SortFunc(s, evtid.ID.Compare)
 	s = slices.Compact(s)
 	if len(s) <= maxSample {
@@ -484,13 +556,13 @@ func (s sample) with(ids []evtid.ID, keep gap) sample {
 }
 
 // within returns the records in g.
-func (s sample) within(g gap) []evtid.ID {
-	return slices.DeleteFunc(slices.Clone(s), func(id evtid.ID) bool { return !g.has(id) })
+func (s sample) within(g idRange) []evtid.ID {
+	return slices.DeleteFunc(slices.Clone(s), func(id evtid.ID) bool { return !g.contains(id) })
 }
 
 // first returns the oldest record in g.
-func (s sample) first(g gap) (id evtid.ID, ok bool) {
-	if i := slices.IndexFunc(s, g.has); i >= 0 {
+func (s sample) first(g idRange) (id evtid.ID, ok bool) {
+	if i := slices.IndexFunc(s, g.contains); i >= 0 {
 		return s[i], true
 	}
 	return id, false

@@ -1,9 +1,12 @@
 // Package memorybudget shares the memory of the in-process Redis between all streams of a runtime.
 //
-// Whoever adds records to Redis first reserves their size in the [Budget], and an append that does not fit
-// waits for its turn. The [Evictor] measures Redis and makes room by evicting archived records, which readers
-// and groups then get from the archive. If it cannot make room and the archive makes no progress for ten
-// seconds, appends fail with [evtlog.ErrOutOfMemory] until there is room again.
+// Records occupy memory in main streams, which receive appends, and in catch-up streams, which hold
+// copies of archived records for lagging consumer groups. Code that adds records to either kind
+// first reserves their size in the [Budget]. Appends that do not fit wait in arrival order.
+//
+// The [Evictor] measures Redis and makes room by evicting archived records, which remain readable
+// from the archive. If it cannot make room and archiving makes no progress for ten seconds, appends
+// fail with [evtlog.ErrOutOfMemory] until there is room again.
 package memorybudget
 
 import (
@@ -19,11 +22,11 @@ import (
 // limit is the memory limit of the in-process Redis in bytes. Its methods return the thresholds of the budget.
 type limit int64
 
-// records is the size of all live streams at which appends wait. It is a small part of the limit, because
-// the archivers hold two more copies of a record while they write it.
+// records is the total size of the main streams at which appends wait. It is a small part of the
+// limit, because an archiver holds two more copies of each record that it is writing.
 func (l limit) records() int64 { return int64(l / 4) }
 
-// cache is the size of all live streams above which archived records are evicted.
+// cache is the total size of the main streams above which archived records are evicted.
 func (l limit) cache() int64 { return int64(l / 8) }
 
 // prefetch is the size of all catch-up streams up to which they are filled ahead of their groups.
@@ -45,26 +48,28 @@ func (l limit) largestAppend() int64 { return int64(l / 2) }
 // measureEvery is the number of added bytes after which Redis is measured again.
 func (l limit) measureEvery() int64 { return int64(l / 32) }
 
-// usage is an amount of memory in bytes. total includes the live streams and the catch-up streams.
-type usage struct{ total, live, catchUp int64 }
+// usage is an amount of memory in bytes. total includes the main streams, the catch-up streams and
+// all other data.
+type usage struct{ total, main, catchUp int64 }
 
-func liveUsage(bytes int) usage { return usage{total: int64(bytes), live: int64(bytes)} }
+func mainUsage(bytes int) usage { return usage{total: int64(bytes), main: int64(bytes)} }
 
 func catchUpUsage(bytes int) usage { return usage{total: int64(bytes), catchUp: int64(bytes)} }
 
 func (u usage) plus(v usage) usage {
-	return usage{u.total + v.total, u.live + v.live, u.catchUp + v.catchUp}
+	return usage{u.total + v.total, u.main + v.main, u.catchUp + v.catchUp}
 }
 
 func (u usage) minus(v usage) usage {
-	return usage{u.total - v.total, u.live - v.live, u.catchUp - v.catchUp}
+	return usage{u.total - v.total, u.main - v.main, u.catchUp - v.catchUp}
 }
 
 const (
-	// pollInterval is the pause between two measurements while appends wait.
+	// pollInterval is the time between measurements while appends wait.
 	pollInterval = 10 * time.Millisecond
-	// stalledPolls is the number of measurements without progress after which appends fail. They take longer
-	// than an archiver waits for the archive. A count, unlike a deadline, does not expire while the process is suspended.
+	// stalledPolls is the number of measurements without progress after which appends fail.
+	// Together they take longer than the archiver's timeout for one request. Unlike a deadline, a
+	// count does not expire while the process is suspended.
 	stalledPolls = 1000
 )
 
@@ -75,13 +80,14 @@ type Budget struct {
 	wake chan struct{}
 
 	mu sync.Mutex
-	// measured is the last measurement, added was written since it began, and reserved is about to be written.
+	// The estimated usage is the sum of the last measurement, the bytes added since that
+	// measurement began, and the bytes reserved for writes in progress.
 	measured, added, reserved usage
 	// waiters are in the order of their arrival.
 	waiters []*waiter
-	// idlePolls counts the consecutive measurements that found neither room nor progress.
-	idlePolls int
-	closed    bool
+	// pollsWithoutProgress counts the consecutive measurements that found neither room nor progress.
+	pollsWithoutProgress int
+	closed               bool
 }
 
 // waiter is an append that waits for room. result receives nil once its bytes are reserved.
@@ -103,7 +109,7 @@ func (b *Budget) TryReserve(bytes int) bool {
 	if len(b.waiters) > 0 || !b.fits(bytes) {
 		return false
 	}
-	b.reserved = b.reserved.plus(liveUsage(bytes))
+	b.reserved = b.reserved.plus(mainUsage(bytes))
 	return true
 }
 
@@ -147,13 +153,14 @@ func (b *Budget) withdraw(w *waiter, err error) {
 }
 
 // Release ends the reservation of an append. Its bytes count as written until the next measurement.
-func (b *Budget) Release(bytes int) { b.settle(liveUsage(bytes), liveUsage(bytes)) }
+func (b *Budget) Release(bytes int) { b.settle(mainUsage(bytes), mainUsage(bytes)) }
 
 // Count accounts for a record that was appended without a reservation.
-func (b *Budget) Count(bytes int) { b.settle(usage{}, liveUsage(bytes)) }
+func (b *Budget) Count(bytes int) { b.settle(usage{}, mainUsage(bytes)) }
 
-// ReserveFill reserves room in the catch-up streams without waiting, and reports whether it succeeded. Then
-// the caller must call [Budget.ReleaseFill]. needed means that a consumer cannot continue without the records.
+// ReserveFill reserves room in the catch-up streams without waiting. If it returns true, the caller
+// must call [Budget.ReleaseFill]. needed means that a consumer cannot continue without the records,
+// so the limit on prefetching does not apply.
 func (b *Budget) ReserveFill(bytes int, needed bool) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -168,7 +175,8 @@ func (b *Budget) ReserveFill(bytes int, needed bool) bool {
 	return true
 }
 
-// ReleaseFill ends a reservation of [Budget.ReserveFill], under which written bytes were added to Redis.
+// ReleaseFill ends a reservation made by [Budget.ReserveFill]. written is the number of bytes that
+// were actually added to Redis.
 func (b *Budget) ReleaseFill(reserved, written int) {
 	b.settle(catchUpUsage(reserved), catchUpUsage(written))
 }
@@ -187,7 +195,7 @@ func (b *Budget) settle(reserved, written usage) {
 func (b *Budget) NoteProgress() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.idlePolls = 0
+	b.pollsWithoutProgress = 0
 }
 
 // Close ends all current and future waits with [evtlog.ErrStopped].
@@ -205,7 +213,8 @@ func (b *Budget) requestMeasurement() {
 	}
 }
 
-// beginMeasurement returns the writes that a measurement which begins now will include.
+// beginMeasurement returns the bytes added so far, which the coming measurement will include. Pass
+// the result to endMeasurement.
 func (b *Budget) beginMeasurement() (included usage) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -216,7 +225,7 @@ func (b *Budget) beginMeasurement() (included usage) {
 type pressure struct {
 	// full is true if the next append has to wait, or fails.
 	full bool
-	// cache is the number of bytes that may stay in the live streams.
+	// cache is the number of bytes that may stay in the main streams.
 	cache int64
 	// err is the reason why appends fail, or nil.
 	err error
@@ -226,19 +235,19 @@ type pressure struct {
 func (b *Budget) endMeasurement(measured, included usage) pressure {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	recordsRemoved := measured.live+measured.catchUp < b.measured.live+b.measured.catchUp
+	recordsRemoved := measured.main+measured.catchUp < b.measured.main+b.measured.catchUp
 	b.measured = measured
 	b.added = b.added.minus(included)
 	if recordsRemoved || b.fits(b.nextAppend()) {
-		b.idlePolls = 0
+		b.pollsWithoutProgress = 0
 	} else {
-		b.idlePolls++
+		b.pollsWithoutProgress++
 	}
 	b.serveWaiters()
 
 	next := b.nextAppend()
-	// The cache gives way to the other data, and takes at most half of the room which that data leaves.
-	room := b.limit.totalForAppends() - (measured.total - measured.live) - int64(next)
+	// The main streams may keep at most half of the room that all other data leaves.
+	room := b.limit.totalForAppends() - (measured.total - measured.main) - int64(next)
 	p := pressure{full: !b.fits(next), cache: min(b.limit.cache(), max(room/2, 0))}
 	if b.isStalled() {
 		p.err = b.outOfMemory()
@@ -250,14 +259,15 @@ func (b *Budget) endMeasurement(measured, included usage) pressure {
 
 func (b *Budget) estimate() usage { return b.measured.plus(b.added).plus(b.reserved) }
 
-// fits lets one append exceed the budget for records, so that a large batch does not need an empty Redis.
+// fits reports whether an append may proceed. One append may overshoot limit.records, so that a
+// large batch does not need an empty Redis.
 func (b *Budget) fits(bytes int) bool {
 	used := b.estimate()
-	return used.live < b.limit.records() && used.total+int64(bytes) <= b.limit.totalForAppends()
+	return used.main < b.limit.records() && used.total+int64(bytes) <= b.limit.totalForAppends()
 }
 
-// nextAppend returns the size of the first waiting append. Without one it returns the size of a large
-// record, so that a full Redis is also reported between two failed appends.
+// nextAppend returns the size of the first waiting append. If no append is waiting, it returns the
+// size of a large record, so that Redis is still reported as full between two failed appends.
 func (b *Budget) nextAppend() int {
 	if len(b.waiters) == 0 {
 		return int(min(evtlog.MaxRecordBytes, b.limit.measureEvery()))
@@ -265,9 +275,10 @@ func (b *Budget) nextAppend() int {
 	return b.waiters[0].bytes
 }
 
-func (b *Budget) isStalled() bool { return b.idlePolls >= stalledPolls }
+func (b *Budget) isStalled() bool { return b.pollsWithoutProgress >= stalledPolls }
 
-// serveWaiters gives the waiters their results, up to the first one that has to keep waiting.
+// serveWaiters admits or fails waiting appends in order, until it reaches an append that must keep
+// waiting.
 func (b *Budget) serveWaiters() {
 	for len(b.waiters) > 0 {
 		w := b.waiters[0]
@@ -275,7 +286,7 @@ func (b *Budget) serveWaiters() {
 		case b.closed:
 			w.result <- evtlog.ErrStopped
 		case b.fits(w.bytes):
-			b.reserved = b.reserved.plus(liveUsage(w.bytes))
+			b.reserved = b.reserved.plus(mainUsage(w.bytes))
 			w.result <- nil
 		case b.isStalled():
 			w.result <- b.outOfMemory()
@@ -289,10 +300,10 @@ func (b *Budget) serveWaiters() {
 func (b *Budget) outOfMemory() error {
 	const megabyte = 1e6
 	used := b.measured
-	if used.live > b.limit.cache() {
+	if used.main > b.limit.cache() {
 		return fmt.Errorf("%w: the in-process Redis holds %.1f MB of records that it cannot evict, because archiving makes no progress; check the archive and the free space on its disk",
-			evtlog.ErrOutOfMemory, float64(used.live)/megabyte)
+			evtlog.ErrOutOfMemory, float64(used.main)/megabyte)
 	}
 	return fmt.Errorf("%w: the in-process Redis holds %.1f MB of records that consumers have not finished, and %.1f MB of idempotency keys and other data; check the consumers, shorten IdempotencyWindow, or give the process more memory",
-		evtlog.ErrOutOfMemory, float64(used.catchUp)/megabyte, float64(used.total-used.live-used.catchUp)/megabyte)
+		evtlog.ErrOutOfMemory, float64(used.catchUp)/megabyte, float64(used.total-used.main-used.catchUp)/megabyte)
 }

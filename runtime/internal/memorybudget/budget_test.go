@@ -46,7 +46,7 @@ func TestWritesDuringAMeasurementStayCounted(t *testing.T) {
 
 func TestAppendsFailOnlyWithoutProgress(t *testing.T) {
 	t.Parallel()
-	for advice, used := range map[string]usage{"check the archive": liveUsage(32 * mib), "IdempotencyWindow": {total: 96 * mib}} {
+	for advice, used := range map[string]usage{"check the archive": mainUsage(32 * mib), "IdempotencyWindow": {total: 96 * mib}} {
 		b := New(testLimit)
 		measure(b, used)
 		w := b.enqueue(1)
@@ -76,7 +76,7 @@ func TestAppendsFailOnlyWithoutProgress(t *testing.T) {
 func TestCacheGivesWayToOtherData(t *testing.T) {
 	t.Parallel()
 	b := New(testLimit)
-	p := measure(b, usage{total: 96 * mib, live: 5 * mib})
+	p := measure(b, usage{total: 96 * mib, main: 5 * mib})
 	if p.cache != 2*mib {
 		t.Errorf("the cache may use %d bytes, want %d", p.cache, 2*mib)
 	}
@@ -88,7 +88,7 @@ func TestAppendsThatCanNeverFitDoNotWait(t *testing.T) {
 	if err := b.Reserve(t.Context(), testLimit); !errors.Is(err, evtlog.ErrTooLarge) {
 		t.Errorf("an oversized batch got %v", err)
 	}
-	measure(b, liveUsage(testLimit))
+	measure(b, mainUsage(testLimit))
 	w := b.enqueue(1)
 	b.Close()
 	if err := <-w.result; !errors.Is(err, evtlog.ErrStopped) {

@@ -17,22 +17,24 @@ import (
 )
 
 const (
-	// idleInterval is the pause between two measurements while few records are added.
+	// idleInterval is the time between measurements while few records are added.
 	idleInterval = 5 * time.Second
-	// retryInterval is the pause while appends or evictions fail, and between two evictions from catch-up streams.
+	// retryInterval is the time between measurements while records are being evicted or appends
+	// fail. It is also the minimum time between evictions from catch-up streams.
 	retryInterval = 250 * time.Millisecond
 )
 
-// Streams is what an [Evictor] needs to know about the runtime. Its methods must not block.
+// Streams gives an [Evictor] access to the runtime's open streams. Its methods must not block.
 type Streams interface {
-	// RequestEviction asks the archiver of an open stream to archive and trim the records through an id. It
-	// returns false if the stream is not open for writing.
+	// RequestEviction asks a stream's archiver to archive and trim the records up to and including
+	// through. It returns false if the stream is not open for writing.
 	RequestEviction(stream evtlog.StreamName, through evtid.ID) bool
 	// HasConsumer reports whether a consumer of the group is running.
 	HasConsumer(stream evtlog.StreamName, group string) bool
 }
 
-// Evictor keeps the in-process Redis within a budget. All exported fields but Observer are required.
+// Evictor keeps the in-process Redis within a [Budget] by measuring its memory and removing records
+// that the archive also stores. All exported fields except Observer are required.
 type Evictor struct {
 	*Budget
 	Client  *redislog.Client
@@ -40,8 +42,8 @@ type Evictor struct {
 	// Observer receives notice.Trimmed.
 	Observer notice.Observer
 
-	// catchUpEvicted is the time of the last eviction from the catch-up streams.
-	catchUpEvicted time.Time
+	// lastCatchUpEviction is the time of the last eviction from the catch-up streams.
+	lastCatchUpEviction time.Time
 }
 
 // Spec returns the actor "redis/memory". It is degraded while appends fail for lack of memory.
@@ -58,12 +60,12 @@ func (e *Evictor) Spec() supervise.Spec {
 
 func (e *Evictor) run(ctx context.Context, report func(error)) error {
 	for ctx.Err() == nil {
-		pause, err := e.cycle(ctx)
+		delay, err := e.cycle(ctx)
 		if ctx.Err() == nil {
 			report(err)
 		}
 		select {
-		case <-time.After(pause):
+		case <-time.After(delay):
 		case <-e.wake:
 		case <-ctx.Done():
 		}
@@ -71,14 +73,15 @@ func (e *Evictor) run(ctx context.Context, report func(error)) error {
 	return nil
 }
 
-// cycle measures Redis and evicts records. It returns the pause before the next cycle, and the actor's health.
-func (e *Evictor) cycle(ctx context.Context) (pause time.Duration, err error) {
+// cycle measures Redis and evicts records. It returns the delay before the next cycle, and the
+// error to report as the actor's health.
+func (e *Evictor) cycle(ctx context.Context) (delay time.Duration, err error) {
 	included := e.beginMeasurement()
 	memory, err := e.Client.Memory(ctx)
 	if err != nil {
 		return retryInterval, err
 	}
-	p := e.endMeasurement(usage{total: memory.Used, live: sum(memory.Live), catchUp: sum(memory.CatchUp)}, included)
+	p := e.endMeasurement(usage{total: memory.Used, main: sum(memory.Live), catchUp: sum(memory.CatchUp)}, included)
 	evicted := aboveFairShare(memory.Live, p.cache)
 	errs := []error{p.err}
 	for _, s := range evicted {
@@ -114,7 +117,9 @@ func aboveFairShare(streams []redislog.StreamMemory, cache int64) []redislog.Str
 	return slices.DeleteFunc(slices.Clone(streams), func(s redislog.StreamMemory) bool { return s.Bytes <= share })
 }
 
-// evictOlderHalf leaves the newer half of a live stream to the groups and followers that keep up with it.
+// evictOlderHalf evicts the older half of a main stream, and keeps the newer half for readers that
+// are up to date. If the stream has no running archiver, evictOlderHalf trims the archived records
+// itself.
 func (e *Evictor) evictOlderHalf(ctx context.Context, s redislog.StreamMemory) error {
 	requested := e.Streams.RequestEviction(s.Stream, s.Median)
 	if requested {
@@ -147,7 +152,7 @@ func (e *Evictor) evictOlderHalf(ctx context.Context, s redislog.StreamMemory) e
 // the unread records of groups that are paused or have no consumer.
 func (e *Evictor) evictCatchUp(ctx context.Context, streams []redislog.StreamMemory) error {
 	limit, bytes := e.limit, sum(streams)
-	if bytes < limit.prefetch() || time.Since(e.catchUpEvicted) < retryInterval {
+	if bytes < limit.prefetch() || time.Since(e.lastCatchUpEviction) < retryInterval {
 		return nil
 	}
 	var errs []error
@@ -156,7 +161,7 @@ func (e *Evictor) evictCatchUp(ctx context.Context, streams []redislog.StreamMem
 			errs = append(errs, fmt.Errorf("evict records from the catch-up stream of group %s of %s: %w", s.Group, s.Stream, err))
 		}
 	}
-	e.catchUpEvicted = time.Now()
+	e.lastCatchUpEviction = time.Now()
 	return errors.Join(errs...)
 }
 

@@ -15,14 +15,15 @@ import (
 
 // The messages of the actor.
 type (
-	// tick runs a pass. It comes once a second, unless the stream is idle.
+	// tick runs a cycle. It arrives once a second, unless the stream is idle.
 	tick struct{}
-	// notification runs a pass at once. At most one is in the mailbox.
+	// notification runs a cycle immediately. The mailbox contains at most one.
 	notification struct{}
 )
 
-// Spec returns the actor, called "positions". It stops after the consumers and the archivers, and
-// then stores the positions a last time.
+// Spec returns the specification of the actor "positions", which periodically stores the consumer
+// groups' positions in the archive. The actor stops after the consumers and the archivers, and
+// stores the final positions as it stops.
 func (k *Keeper) Spec() supervise.Spec {
 	return supervise.Spec{Name: "positions", Stage: supervise.Services, New: func(self *supervise.Self) actor.Actor {
 		k.component.Store(self.Component)
@@ -30,10 +31,10 @@ func (k *Keeper) Spec() supervise.Spec {
 			switch c.Message().(type) {
 			case *actor.Started, tick:
 				self.Ready()
-				k.pass(self, unlessOthersDo)
+				k.runCycle(self, storeUnlessOthersDo)
 			case notification:
 				k.notified.Store(false)
-				k.pass(self, always)
+				k.runCycle(self, storeChanges)
 			case *actor.Stopping:
 				k.storeAtStop(self)
 			}
@@ -41,34 +42,43 @@ func (k *Keeper) Spec() supervise.Spec {
 	}}
 }
 
-func (k *Keeper) pass(self *supervise.Self, when mode) {
+func (k *Keeper) runCycle(self *supervise.Self, mode syncMode) {
 	k.cfg.Activity.Run(self, time.Second, tick{}, func() error {
-		if when == unlessOthersDo && k.isUnusedDeadStream(self.Context()) {
+		if mode == storeUnlessOthersDo && k.isUnusedDeadStream(self.Context()) {
 			return nil
 		}
-		got, err := k.store(self.Context(), when)
-		if err == nil && got.busy {
+		got, err := k.store(self.Context(), mode)
+		if err != nil {
+			return err
+		}
+		if got.mayChange {
 			return activity.ErrUnfinished
 		}
-		return err
+		return nil
 	})
 }
 
-// isUnusedDeadStream reports whether neither Redis nor the archive has a trace of this dead stream. Most
-// have none, and their first pass would cost as much as that of their stream.
+// isUnusedDeadStream reports whether the stream is a dead-letter stream with no data in Redis or
+// the archive. Most dead-letter streams are unused, and their first cycle would cost as much as
+// that of a normal stream.
 func (k *Keeper) isUnusedDeadStream(ctx context.Context) bool {
 	if !k.cfg.Stream.IsDead() || !k.cfg.Activity.IsEmpty() {
 		return false
 	}
 	for _, stream := range []evtlog.StreamName{k.cfg.Stream, k.cfg.Stream.Positions()} {
-		if w, err := k.watermark(ctx, stream); err != nil || !w.IsZero() {
+		watermark, err := k.watermark(ctx, stream)
+		if err != nil {
+			return false
+		}
+		if !watermark.IsZero() {
 			return false
 		}
 	}
 	return true
 }
 
-// storeAtStop fails the stop only if Redis ends with the process. Any other Redis keeps the positions.
+// storeAtStop stores the final positions. An error fails the stop only with the in-process Redis,
+// because an external Redis still holds the positions afterwards.
 func (k *Keeper) storeAtStop(self *supervise.Self) {
 	ctx := self.WorkContext()
 	err := k.Store(ctx)
@@ -80,12 +90,12 @@ func (k *Keeper) storeAtStop(self *supervise.Self) {
 		return
 	}
 	if ctx.Err() != nil {
-		err = context.DeadlineExceeded // a stop does not report cancellations
+		err = context.DeadlineExceeded // the supervisor does not report cancellation errors during a stop
 	}
 	self.Fail(fmt.Errorf("the next start may redeliver records of %s: %w", k.cfg.Stream, err))
 }
 
-// Notify has the actor run a pass now. It never blocks.
+// Notify asks the actor to store the positions now. It never blocks.
 func (k *Keeper) Notify() {
 	c := k.component.Load()
 	if c == nil {
@@ -97,5 +107,6 @@ func (k *Keeper) Notify() {
 	}
 }
 
-// Touch keeps the passes running after a change that the live stream does not show. It never blocks.
+// Touch keeps the actor awake after a change that is not visible in the Redis stream itself. It
+// never blocks.
 func (k *Keeper) Touch() { k.cfg.Activity.Touch() }

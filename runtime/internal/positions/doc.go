@@ -1,25 +1,28 @@
-// Package positions stores the positions and pauses of a stream's groups in its archive, and puts
-// them back after Redis has lost them.
+// Package positions stores the positions of a stream's consumer groups in the archive, and restores
+// the groups after Redis has lost them.
 //
 // # Storing
 //
-// About once a second, and at a stop, the [Keeper] reads all groups. If they have
-// changed, it appends a snapshot to the stream [evtlog.StreamName.Positions] of the archive. A
-// position is the id up to which the group has read, and the records below it that are unfinished:
-// pending ones, those of retried letters, and those of dead letters that only Redis has. So a
-// record that fails for an hour does not make the hour come again. Older snapshots are dropped once
-// a minute.
+// About once a second, and when the stream stops, the [Keeper] reads all groups from Redis. If any
+// group has changed, the Keeper appends a snapshot to the archive's stream
+// [evtlog.StreamName.Positions]. Older snapshots are dropped once a minute.
 //
-// # Noticing a loss
+// A position contains the ID up to which the group has read, whether the group is paused, and the
+// unfinished records up to that ID. A record is unfinished if it is pending, if its dead letter is
+// being retried, or if its dead letter is not archived yet. Because these records are listed
+// individually, one record that keeps failing for an hour does not cause the whole hour to be
+// redelivered.
 //
-// Redis gets the id of a snapshot, the stamp, before the archive gets the snapshot. So a Redis with
-// a lower stamp has lost writes: by a wipe, an old snapshot or an old replica. Otherwise Redis is
-// right, so deletions and backward seeks need no rule. Both writes are conditional, so any number of
-// processes may store, without a lease.
+// # Detecting data loss
 //
-// The stamp also names the server that was last compared with the archive. While that server runs,
-// members need no archive to join. After a wipe, a restart or a failover they wait for it.
+// Redis stores a version, which contains the ID of the newest snapshot. The Keeper writes the
+// version to Redis before it writes the snapshot to the archive. If Redis has a lower version than
+// the archive, Redis must therefore have lost writes, and the Keeper restores the groups. Otherwise
+// Redis is authoritative, so deleting a group or seeking backwards needs no special handling. Both
+// writes are conditional, so any number of processes may store snapshots without a lease.
 //
-// keeper.go decides between storing and restoring, snapshot.go has the stored form, restore.go the way
-// back, and actor.go the regular passes.
+// The version also contains an epoch, a random token which shows that the running Redis server has
+// been compared with the archive. While the epoch is valid, consumers can start without the
+// archive. After Redis is wiped, restarts or fails over, the epoch reads as empty, and consumers
+// wait for a new comparison.
 package positions

@@ -20,22 +20,24 @@ import (
 	"github.com/evtlog/evtlog/notice"
 )
 
-// replyTimeout limits the time for a reply of the archive, as that of the archiver does.
+// replyTimeout limits each request to the archive. The archiver uses the same timeout.
 const replyTimeout = 6 * time.Second
 
-// errAgain is returned if another process has stored or restored meanwhile, or Redis has lost writes.
-var errAgain = errors.New("the positions have changed meanwhile")
+// errRetrySync makes sync start over, because Redis or the archive has changed since it was read.
+var errRetrySync = errors.New("the positions have changed meanwhile")
 
 // Config configures a [Keeper]. All fields but Observer must be set.
 type Config struct {
 	Stream  evtlog.StreamName
 	Archive archive.Archive
-	// Log is the live stream, Dead that of its dead letters.
+	// Log is the stream in Redis, and Dead is its dead-letter stream.
 	Log, Dead *redislog.Log
-	// ParseDeadLetter returns the group and the record of a dead letter. ok is false for other records.
+	// ParseDeadLetter returns the group and the original record of a dead letter. ok is false if
+	// the argument is not a dead letter.
 	ParseDeadLetter func(evtlog.Record) (group string, record redislog.Unfinished, ok bool)
-	// Rewind publishes the archive's watermark w in a Redis that has lost it.
-	Rewind func(ctx context.Context, w evtid.ID) error
+	// Rewind stores the watermark, the ID of the newest archived record, in a Redis that has lost
+	// it.
+	Rewind func(ctx context.Context, watermark evtid.ID) error
 	// InProcess is true if Redis loses its data when this process ends.
 	InProcess bool
 	// Activity lets the actor sleep while the stream is idle.
@@ -44,39 +46,43 @@ type Config struct {
 	Observer notice.Observer
 }
 
-// Keeper stores and restores the positions of one stream. Its methods are safe for concurrent use,
-// and need no running actor.
+// Keeper stores the positions of one stream's consumer groups in the archive, and restores them to
+// Redis. Its methods are safe for concurrent use, and do not need a running actor. The package
+// comment explains snapshots, versions and epochs.
 type Keeper struct {
-	cfg       Config
-	component atomic.Pointer[supervise.Component]
-	notified  atomic.Bool // a notification is in the mailbox
-	restored  atomic.Pointer[lastRestore]
+	cfg         Config
+	component   atomic.Pointer[supervise.Component]
+	notified    atomic.Bool // a notification is in the mailbox
+	lastRestore atomic.Pointer[restoreInfo]
 
-	// lock has an element while the fields below are in use.
+	// lock protects the fields below. It is a channel so that waiting for it can be cancelled.
 	lock chan struct{}
 	// newest is the last snapshot that was read or stored.
-	newest  snapshot
-	letters unarchivedLetters
+	newest      snapshot
+	deadLetters unarchivedDeadLetters
 }
 
-// New returns the keeper of cfg.Stream. It sends no command.
+// New returns the Keeper of cfg.Stream. It performs no I/O.
 func New(cfg Config) *Keeper {
-	return &Keeper{cfg: cfg, lock: make(chan struct{}, 1), letters: unarchivedLetters{log: cfg.Dead, parse: cfg.ParseDeadLetter}}
+	return &Keeper{cfg: cfg, lock: make(chan struct{}, 1), deadLetters: unarchivedDeadLetters{log: cfg.Dead, parse: cfg.ParseDeadLetter}}
 }
 
-// Restore puts the groups back if Redis may have lost them. It needs the archive only after a wipe, a
-// restart or a failover of Redis, or if the given group has disappeared. After an error the groups in
-// Redis must not be used.
+// Restore restores the groups from the archive if Redis may have lost them. It reads the archive
+// only if Redis was wiped, restarted or failed over, or if the given group has disappeared. After
+// an error, the caller must not use the groups in Redis.
 func (k *Keeper) Restore(ctx context.Context, group string) error {
-	_, err := k.epoch(ctx, group)
+	_, err := k.ensureEpoch(ctx, group)
 	return err
 }
 
-// epoch is Restore, and returns the epoch of the stamp.
-func (k *Keeper) epoch(ctx context.Context, group string) (string, error) {
-	stamp, err := k.cfg.Log.Group(group).PositionsVersion(ctx)
-	if err != nil || stamp.Epoch != "" {
-		return stamp.Epoch, err
+// ensureEpoch implements Restore, and returns the current epoch.
+func (k *Keeper) ensureEpoch(ctx context.Context, group string) (string, error) {
+	version, err := k.cfg.Log.Group(group).PositionsVersion(ctx)
+	if err != nil {
+		return version.Epoch, err
+	}
+	if version.Epoch != "" {
+		return version.Epoch, nil
 	}
 	got, err := k.sync(ctx, restoreOnly)
 	if err != nil {
@@ -85,39 +91,40 @@ func (k *Keeper) epoch(ctx context.Context, group string) (string, error) {
 	return got.epoch, nil
 }
 
-// Store returns once the archive has the positions that Redis has now. If Redis has lost them, Store
-// restores them instead.
+// Store writes the groups' current positions to the archive, if they have changed. If Redis has
+// lost the positions, Store restores them instead.
 func (k *Keeper) Store(ctx context.Context) error {
-	_, err := k.store(ctx, always)
+	_, err := k.store(ctx, storeChanges)
 	return err
 }
 
-// StoreUnchanged is Store, and appends a snapshot even if the stream has never had a group.
+// StoreUnchanged is like [Keeper.Store], but appends a snapshot even if nothing has changed or the
+// stream has never had a group.
 func (k *Keeper) StoreUnchanged(ctx context.Context) error {
-	_, err := k.store(ctx, alsoUnchanged)
+	_, err := k.store(ctx, storeAlways)
 	return err
 }
 
-func (k *Keeper) store(ctx context.Context, when mode) (result, error) {
-	got, err := k.sync(ctx, when)
+func (k *Keeper) store(ctx context.Context, mode syncMode) (syncResult, error) {
+	got, err := k.sync(ctx, mode)
 	if err != nil {
 		return got, fmt.Errorf("positions: the positions of the groups of %s are not stored in the archive yet: %w", k.cfg.Stream, err)
 	}
 	return got, nil
 }
 
-// Change calls change, which alters a group in Redis, and returns once the archive has the result.
-// It calls change again if Redis may have lost that call.
+// Change calls change, which must modify the group in Redis, and then stores the result in the
+// archive. If Redis may have lost the modification in between, change is called again.
 func (k *Keeper) Change(ctx context.Context, group string, change func() error) error {
 	for {
-		epoch, err := k.epoch(ctx, group)
+		epoch, err := k.ensureEpoch(ctx, group)
 		if err != nil {
 			return err
 		}
 		if err := change(); err != nil {
 			return err
 		}
-		got, err := k.store(ctx, always)
+		got, err := k.store(ctx, storeChanges)
 		if err != nil {
 			return fmt.Errorf("the group %s has changed in redis only, so a loss of redis would undo that until the archive is back: %w", group, err)
 		}
@@ -127,100 +134,106 @@ func (k *Keeper) Change(ctx context.Context, group string, change func() error) 
 	}
 }
 
-// mode says in which case sync stores changed positions.
-type mode uint8
+// syncMode determines when sync stores a snapshot. In every mode, sync restores lost groups.
+type syncMode uint8
 
 const (
-	restoreOnly mode = iota
-	// unlessOthersDo leaves it to a process that has stored since the last call.
-	unlessOthersDo
-	always
-	// alsoUnchanged stores positions that have not changed, too.
-	alsoUnchanged
+	// restoreOnly never stores a snapshot.
+	restoreOnly syncMode = iota
+	// storeUnlessOthersDo stores changed positions, unless another process has stored a snapshot
+	// since the last call.
+	storeUnlessOthersDo
+	// storeChanges stores the positions if they have changed.
+	storeChanges
+	// storeAlways stores the positions even if they have not changed.
+	storeAlways
 )
 
-// result describes a call of sync.
-type result struct {
+// syncResult is the result of sync.
+type syncResult struct {
 	epoch string
-	// busy is true if positions may change although the live stream does not.
-	busy bool
+	// mayChange is true if positions may change without activity in the stream, so the actor must
+	// stay awake.
+	mayChange bool
 }
 
-// sync compares Redis with the archive, and brings the one that is behind up to date.
-func (k *Keeper) sync(ctx context.Context, when mode) (result, error) {
+// sync compares the positions in Redis and in the archive, and updates whichever is out of date.
+func (k *Keeper) sync(ctx context.Context, mode syncMode) (syncResult, error) {
 	select {
 	case k.lock <- struct{}{}:
 		defer func() { <-k.lock }()
 	case <-ctx.Done():
-		return result{}, context.Cause(ctx)
+		return syncResult{}, context.Cause(ctx)
 	}
 	for {
-		got, err := k.trySync(ctx, when)
-		if !errors.Is(err, errAgain) {
+		got, err := k.trySync(ctx, mode)
+		if !errors.Is(err, errRetrySync) {
 			return got, err
 		}
 	}
 }
 
-func (k *Keeper) trySync(ctx context.Context, when mode) (result, error) {
+func (k *Keeper) trySync(ctx context.Context, mode syncMode) (syncResult, error) {
 	known := k.newest.id
-	if err := k.readNewest(ctx); err != nil { // first, because the stamp is never behind it without a loss
-		return result{}, err
+	if err := k.readNewest(ctx); err != nil { // read before Redis, so that a lower version in Redis proves a loss
+		return syncResult{}, err
 	}
-	now, err := k.cfg.Log.Positions(ctx, slices.Collect(maps.Keys(k.newest.Groups)))
+	current, err := k.cfg.Log.Positions(ctx, slices.Collect(maps.Keys(k.newest.Groups)))
 	if err != nil {
-		return result{}, err
+		return syncResult{}, err
 	}
-	if now.Version.Epoch == "" {
+	if current.Version.Epoch == "" {
 		if err := k.rewindIfShorter(ctx); err != nil {
-			return result{}, err
+			return syncResult{}, err
 		}
 	}
 	switch {
-	case now.Version.ID.Less(k.newest.id) || len(now.Lost) > 0:
-		return result{}, again(k.restore(ctx, now))
-	case now.Version.Epoch == "":
-		return k.beginEpoch(ctx, now, when)
-	case when == restoreOnly:
-		return result{epoch: now.Version.Epoch}, nil
-	case when == unlessOthersDo && !known.IsZero() && known != k.newest.id:
-		return result{epoch: now.Version.Epoch, busy: true}, nil
+	case current.Version.ID.Less(k.newest.id) || len(current.Lost) > 0:
+		if err := k.restore(ctx, current); err != nil {
+			return syncResult{}, err
+		}
+		return syncResult{}, errRetrySync
+	case current.Version.Epoch == "":
+		return k.beginEpoch(ctx, current, mode)
+	case mode == restoreOnly:
+		return syncResult{epoch: current.Version.Epoch}, nil
+	case mode == storeUnlessOthersDo && !known.IsZero() && known != k.newest.id:
+		return syncResult{epoch: current.Version.Epoch, mayChange: true}, nil
 	}
-	stored, err := k.storeIfChanged(ctx, now, when)
-	return result{epoch: now.Version.Epoch, busy: stored || now.Lagging}, err
+	stored, err := k.storeIfChanged(ctx, current, mode)
+	return syncResult{epoch: current.Version.Epoch, mayChange: stored || current.Lagging}, err
 }
 
-// beginEpoch notes in the stamp that this server was compared with the archive. The positions are then
-// read again, unless neither has ever had any: then nothing can be lost, and nothing is to be stored.
-func (k *Keeper) beginEpoch(ctx context.Context, now redislog.GroupPositions, when mode) (result, error) {
-	stamp := redislog.PositionsVersion{ID: now.Version.ID, Epoch: rand.Text()}
-	swapped, err := k.cfg.Log.SwapVersion(ctx, now.Version, stamp)
-	noPositions := now.Version.ID.IsZero() && len(now.Groups) == 0
-	if err == nil && swapped && noPositions && when != alsoUnchanged {
-		return result{epoch: stamp.Epoch}, nil
+// beginEpoch stores a new epoch to record that this Redis server has been compared with the
+// archive. It then returns errRetrySync so that the positions are read again, unless there are no
+// positions to store or to lose.
+func (k *Keeper) beginEpoch(ctx context.Context, current redislog.GroupPositions, mode syncMode) (syncResult, error) {
+	version := redislog.PositionsVersion{ID: current.Version.ID, Epoch: rand.Text()}
+	swapped, err := k.cfg.Log.SwapVersion(ctx, current.Version, version)
+	if err != nil {
+		return syncResult{}, err
 	}
-	return result{}, again(err)
+	noPositions := current.Version.ID.IsZero() && len(current.Groups) == 0
+	if swapped && noPositions && mode != storeAlways {
+		return syncResult{epoch: version.Epoch}, nil
+	}
+	return syncResult{}, errRetrySync
 }
 
-// again returns errAgain after a step that has succeeded.
-func again(err error) error {
-	if err == nil {
-		return errAgain
-	}
-	return err
-}
-
-// readNewest renews k.newest, if the archive has another snapshot.
+// readNewest updates k.newest if the archive's newest snapshot has changed.
 func (k *Keeper) readNewest(ctx context.Context) error {
 	id, err := k.watermark(ctx, k.cfg.Stream.Positions())
-	if err != nil || id == k.newest.id {
+	if err != nil {
 		return err
 	}
-	return k.read(ctx, id)
+	if id == k.newest.id {
+		return nil
+	}
+	return k.loadSnapshot(ctx, id)
 }
 
-// read sets k.newest to the snapshot id.
-func (k *Keeper) read(ctx context.Context, id evtid.ID) error {
+// loadSnapshot reads the snapshot with the given ID into k.newest.
+func (k *Keeper) loadSnapshot(ctx context.Context, id evtid.ID) error {
 	if id.IsZero() {
 		k.newest = snapshot{}
 		return nil
@@ -229,7 +242,7 @@ func (k *Keeper) read(ctx context.Context, id evtid.ID) error {
 	defer cancel()
 	records, err := positionlog.Read(ctx, k.cfg.Archive, k.cfg.Stream.Positions(), id)
 	if errors.Is(err, evtlog.ErrGap) {
-		return k.readDropped(ctx, id)
+		return k.handleDroppedSnapshot(ctx, id)
 	}
 	if err != nil {
 		return err
@@ -242,31 +255,35 @@ func (k *Keeper) read(ctx context.Context, id evtid.ID) error {
 	return nil
 }
 
-// readDropped finishes a read of the snapshot id, which was dropped. Either a newer one exists by now, or
-// the stream was deleted.
-func (k *Keeper) readDropped(ctx context.Context, id evtid.ID) error {
+// handleDroppedSnapshot handles a snapshot that the archive has dropped. Either a newer snapshot
+// has replaced it, and sync must start over, or the stream was deleted and has no groups.
+func (k *Keeper) handleDroppedSnapshot(ctx context.Context, id evtid.ID) error {
 	newest, err := k.watermark(ctx, k.cfg.Stream.Positions())
-	if err != nil || newest != id {
-		return again(err)
+	if err != nil {
+		return err
+	}
+	if newest != id {
+		return errRetrySync
 	}
 	k.newest = snapshot{id: id}
 	return nil
 }
 
-// storeIfChanged appends a snapshot, unless the newest one has the same positions.
-func (k *Keeper) storeIfChanged(ctx context.Context, now redislog.GroupPositions, when mode) (stored bool, err error) {
-	if when != alsoUnchanged && k.isStored(now) { // then the groups have no new letter either
+// storeIfChanged appends a snapshot if the positions differ from the newest snapshot, or if mode is
+// storeAlways.
+func (k *Keeper) storeIfChanged(ctx context.Context, current redislog.GroupPositions, mode syncMode) (stored bool, err error) {
+	if mode != storeAlways && k.isStored(current) { // unchanged positions imply that there is no new dead letter
 		return false, nil
 	}
 	head, err := k.cfg.Log.Head(ctx)
 	if err != nil {
 		return false, err
 	}
-	holdBeforeForeignTrim(now, head, k.newest)
-	if err := k.letters.addTo(ctx, now); err != nil {
+	holdBeforeForeignTrim(current, head, k.newest)
+	if err := k.deadLetters.addTo(ctx, current); err != nil {
 		return false, err
 	}
-	if when != alsoUnchanged && k.isStored(now) {
+	if mode != storeAlways && k.isStored(current) {
 		return false, nil
 	}
 	id, err := evtid.Before(time.Now())
@@ -274,63 +291,71 @@ func (k *Keeper) storeIfChanged(ctx context.Context, now redislog.GroupPositions
 		return false, err
 	}
 	prev := k.newest
-	first := evtid.Later(id, now.Version.ID.Next())
-	next := prev.next(first, now.Groups, now.Deleted)
+	first := evtid.Later(id, current.Version.ID.Next())
+	next := prev.next(first, current.Groups, current.Deleted)
 	records, err := next.encode(first)
 	if err != nil {
 		return false, err
 	}
 	next.id = records[len(records)-1].ID
-	if err := k.checkArchive(ctx, now.Published); err != nil {
+	if err := k.checkArchive(ctx, current.Published); err != nil {
 		return false, err
 	}
-	stamp := redislog.PositionsVersion{ID: next.id, Epoch: now.Version.Epoch}
-	swapped, err := k.cfg.Log.SwapVersion(ctx, now.Version, stamp)
-	if err != nil || !swapped {
-		return false, again(err)
+	version := redislog.PositionsVersion{ID: next.id, Epoch: current.Version.Epoch}
+	swapped, err := k.cfg.Log.SwapVersion(ctx, current.Version, version)
+	if err != nil {
+		return false, err
 	}
-	if err := k.append(ctx, prev.id, records); err != nil {
+	if !swapped {
+		return false, errRetrySync
+	}
+	if err := k.appendSnapshot(ctx, prev.id, records); err != nil {
 		return false, err
 	}
 	k.newest = next
-	if now.Version.ID != prev.id {
-		_ = k.cfg.Log.ConfirmSnapshot(ctx, stamp) // without it, ChangeWithoutArchive only warns
+	if current.Version.ID != prev.id {
+		_ = k.cfg.Log.ConfirmSnapshot(ctx, version) // on failure, ChangeWithoutArchive merely reports its change as unconfirmed
 	}
 	return true, nil
 }
 
-// holdBeforeForeignTrim lowers the positions in now.Groups that may have passed a trim by another
-// program. The archiver is about to send these groups back, and a loss of Redis must not prevent that.
-// head was read after now.
-func holdBeforeForeignTrim(now redislog.GroupPositions, head redislog.StreamHead, prev snapshot) {
-	head.Checkpoint = now.Checkpoint // a newer one may have ended the trim that now has passed
+// holdBeforeForeignTrim lowers the positions in current.Groups that may have skipped records
+// trimmed by another Redis client. The archiver is about to rewind these groups, and they must
+// receive the records even if Redis loses its data first. head must have been read after current.
+func holdBeforeForeignTrim(current redislog.GroupPositions, head redislog.StreamHead, prev snapshot) {
+	head.Checkpoint = current.Checkpoint // a newer checkpoint could hide a trim that these positions have skipped
 	if !head.MayHaveForeignTrim() {
 		return
 	}
-	for group, at := range now.Groups {
-		certain := slices.MaxFunc([]evtid.ID{now.InCatchUpStream[group], now.Checkpoint.Groups[group], prev.Groups[group].Read}, evtid.ID.Compare)
-		if head.RemovedBeforeCheckpoint() && !certain.Less(now.Published) { // it can have missed no archived record
+	for group, at := range current.Groups {
+		certain := slices.MaxFunc([]evtid.ID{current.InCatchUpStream[group], current.Checkpoint.Groups[group], prev.Groups[group].Read}, evtid.ID.Compare)
+		if head.RemovedBeforeCheckpoint() && !certain.Less(current.Published) { // the group cannot have missed an archived record
 			continue
 		}
 		if head.Oldest.IsZero() || certain.Less(head.Oldest.Prev()) {
-			now.Groups[group] = at.Before(certain.Next())
+			current.Groups[group] = at.Before(certain.Next())
 		}
 	}
 }
 
-// isStored reports whether the newest snapshot has these positions. A higher stamp is a request, or a
-// snapshot with other positions that may still reach the archive.
-func (k *Keeper) isStored(now redislog.GroupPositions) bool {
-	return now.Version.ID == k.newest.id && k.newest.has(now.Groups)
+// isStored reports whether the newest snapshot has the same version and positions as Redis. A
+// higher version in Redis always requires a new snapshot, because it comes either from
+// requestSnapshot or from a different snapshot that may still reach the archive.
+func (k *Keeper) isStored(current redislog.GroupPositions) bool {
+	return current.Version.ID == k.newest.id && k.newest.matches(current.Groups)
 }
 
-// checkArchive rejects an archive that is not the one in which the stream's records are.
+// checkArchive returns an error if the archive ends below the watermark published in Redis, which
+// means that it is outdated or the wrong archive.
 func (k *Keeper) checkArchive(ctx context.Context, published evtid.ID) error {
-	w, err := k.watermark(ctx, k.cfg.Stream)
-	if err == nil && w.Less(published) {
-		return fmt.Errorf("the archive ends at %q, but records through %s were archived; connect the right archive", w, published)
+	watermark, err := k.watermark(ctx, k.cfg.Stream)
+	if err != nil {
+		return err
 	}
-	return err
+	if watermark.Less(published) {
+		return fmt.Errorf("the archive ends at %q, but records through %s were archived; connect the right archive", watermark, published)
+	}
+	return nil
 }
 
 func (k *Keeper) watermark(ctx context.Context, stream evtlog.StreamName) (evtid.ID, error) {
@@ -339,17 +364,21 @@ func (k *Keeper) watermark(ctx context.Context, stream evtlog.StreamName) (evtid
 	return k.cfg.Archive.Watermark(ctx, stream)
 }
 
-// append appends a snapshot. The first one of a minute drops the older ones.
-func (k *Keeper) append(ctx context.Context, prev evtid.ID, records []evtlog.Record) error {
+// appendSnapshot appends the records of a snapshot to the archive. For the first snapshot of each
+// minute, it also drops the older snapshots.
+func (k *Keeper) appendSnapshot(ctx context.Context, prev evtid.ID, records []evtlog.Record) error {
 	ctx, cancel := context.WithTimeout(ctx, replyTimeout)
 	defer cancel()
 	name := k.cfg.Stream.Positions()
 	_, err := k.cfg.Archive.Append(ctx, name, prev, records)
 	if errors.Is(err, archive.ErrConflict) {
-		return errAgain
+		return errRetrySync
 	}
-	if err != nil || prev.IsZero() || sameMinute(prev, records[0].ID) {
+	if err != nil {
 		return err
+	}
+	if prev.IsZero() || sameMinute(prev, records[0].ID) {
+		return nil
 	}
 	return k.cfg.Archive.Drop(ctx, name, archive.Floor{Deleted: prev})
 }
@@ -358,86 +387,100 @@ func sameMinute(a, b evtid.ID) bool {
 	return a.Time().Truncate(time.Minute).Equal(b.Time().Truncate(time.Minute))
 }
 
-// A process without the archive cannot store a change. It raises the stamp instead, so the next pass of
-// any keeper stores a snapshot, and confirms that in Redis.
+// A process without the archive cannot store a snapshot, so it requests one by incrementing the
+// version in Redis. The next cycle of any Keeper then stores a snapshot and confirms it in Redis.
 
 const (
-	// confirmationTimeout is the time in which a process that archives the stream confirms a change.
-	confirmationTimeout = 3 * time.Second
-	confirmationPoll    = 10 * time.Millisecond
+	// confirmationTimeout is how long to wait for another process to confirm a requested snapshot.
+	confirmationTimeout      = 3 * time.Second
+	confirmationPollInterval = 10 * time.Millisecond
 )
 
-// ChangeWithoutArchive is [Keeper.Change] for a process without the archive. unconfirmed is true if an
-// archive has positions of the stream, and no process has confirmed in time that it has the change, too.
+// ChangeWithoutArchive is like [Keeper.Change] for a process without the archive. unconfirmed is
+// true if the stream's positions are archived but no process confirmed in time that it stored the
+// change. The change would then be undone if Redis lost its data.
 func ChangeWithoutArchive(ctx context.Context, log *redislog.Log, group string, change func() error) (unconfirmed bool, err error) {
 	for {
 		before, err := log.Group(group).PositionsVersion(ctx)
 		if err != nil {
 			return false, err
 		}
-		if err := change(); err != nil || before.ID.IsZero() {
+		if err := change(); err != nil {
 			return false, err
 		}
-		if before.Epoch == "" { // a raised stamp could hide a loss
+		if before.ID.IsZero() { // no snapshot has been stored
+			return false, nil
+		}
+		if before.Epoch == "" { // incrementing an unverified version could hide a loss
 			return true, nil
 		}
-		confirmed, lost, err := requestSnapshot(ctx, log, before.Epoch)
-		if !lost {
+		confirmed, epochEnded, err := requestSnapshot(ctx, log, before.Epoch)
+		if !epochEnded {
 			return !confirmed, err
 		}
 	}
 }
 
-// requestSnapshot waits until the archive has a snapshot that is newer than the call. lost is true if
-// the epoch has ended.
-func requestSnapshot(ctx context.Context, log *redislog.Log, epoch string) (confirmed, lost bool, err error) {
+// requestSnapshot requests a new snapshot, and waits up to confirmationTimeout for another process
+// to store it. If epochEnded is true, Redis may have lost the caller's change.
+func requestSnapshot(ctx context.Context, log *redislog.Log, epoch string) (confirmed, epochEnded bool, err error) {
 	var raised redislog.PositionsVersion
 	for swapped := false; !swapped; {
-		now, err := log.Group("").PositionsVersion(ctx)
-		if err != nil || now.Epoch != epoch {
-			return false, err == nil, err
+		current, err := log.Group("").PositionsVersion(ctx)
+		if err != nil {
+			return false, false, err
 		}
-		raised = redislog.PositionsVersion{ID: now.ID.Next(), Epoch: epoch}
-		swapped, err = log.SwapVersion(ctx, now, raised)
+		if current.Epoch != epoch {
+			return false, true, nil
+		}
+		raised = redislog.PositionsVersion{ID: current.ID.Next(), Epoch: epoch}
+		swapped, err = log.SwapVersion(ctx, current, raised)
 		if err != nil {
 			return false, false, err
 		}
 	}
-	_ = log.RequestArchiving(ctx) // it wakes the keeper of an idle stream; otherwise the wait ends unconfirmed
+	_ = log.RequestArchiving(ctx) // wakes the Keeper of an idle stream; on failure, the wait may time out
 	for deadline := time.Now().Add(confirmationTimeout); time.Now().Before(deadline); {
 		stored, err := log.ConfirmedSnapshot(ctx, epoch)
-		if err != nil || raised.ID.Less(stored) {
-			return err == nil, false, err
+		if err != nil {
+			return false, false, err
 		}
-		if err := supervise.Wait(ctx, confirmationPoll); err != nil {
+		if raised.ID.Less(stored) {
+			return true, false, nil
+		}
+		if err := supervise.Wait(ctx, confirmationPollInterval); err != nil {
 			return false, false, err
 		}
 	}
 	return false, false, nil
 }
 
-// A record can end both the process and its Redis, before any pass has stored its attempt. Without
-// [Keeper.StoreAttempts] it would never become a dead letter.
+// A poison record can crash the process, and with it the in-process Redis, before any cycle has
+// stored the record's delivery count. Without [Keeper.StoreAttempts], the count would never rise,
+// and the record would never become a dead letter.
 
-// countAttemptsFor is the time after a restore in which [Keeper.StoreAttempts] stores. A deadly record
-// comes again within it, because the passes have stored the progress up to that record.
-const countAttemptsFor = 5 * time.Second
+// storeAttemptsWindow is how long [Keeper.StoreAttempts] stays active after a restore. A poison
+// record is redelivered within this time, because the restored position is shortly before that
+// record.
+const storeAttemptsWindow = 5 * time.Second
 
-// lastRestore is the last restore by a keeper.
-type lastRestore struct {
+// restoreInfo describes a Keeper's most recent restore.
+type restoreInfo struct {
 	at time.Time
-	// watermark is the archive's at that time. Newer records have not caused the loss.
+	// watermark was the newest archived ID at the restore. Newer records cannot have caused the
+	// crash.
 	watermark evtid.ID
 }
 
-// StoreAttempts is called before handlers get records whose delivery Redis has counted. first is the
-// oldest of them. Soon after a restore, it stores the positions if that record may have caused the loss.
+// StoreAttempts stores the positions, including delivery counts, if the groups were just restored
+// and the records about to be handled may have caused the crash. Call it after Redis has counted a
+// delivery and before the handlers run. first is the oldest delivered ID.
 func (k *Keeper) StoreAttempts(ctx context.Context, first evtid.ID) {
-	r := k.restored.Load()
-	if r == nil || r.watermark.Less(first) || time.Since(r.at) > countAttemptsFor {
+	r := k.lastRestore.Load()
+	if r == nil || r.watermark.Less(first) || time.Since(r.at) > storeAttemptsWindow {
 		return
 	}
-	if err := k.Store(ctx); err != nil { // the actor reports it, and the next handlers need not wait for the archive
-		k.restored.CompareAndSwap(r, nil)
+	if err := k.Store(ctx); err != nil { // the actor reports archive errors; do not delay further handlers
+		k.lastRestore.CompareAndSwap(r, nil)
 	}
 }

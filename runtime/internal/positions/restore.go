@@ -15,33 +15,39 @@ import (
 	"github.com/evtlog/evtlog/notice"
 )
 
+// This file recreates consumer groups in Redis from the newest snapshot in the archive. A snapshot
+// lists a group's unfinished records, such as pending ones, only by ID, so a restore also reads the
+// fields of those records from the archive.
 const (
-	// bytesPerRestore is the size of unfinished records at which a restore postpones the remaining groups,
-	// because these records are arguments of one script.
+	// bytesPerRestore is the total size of unfinished records at which a restore postpones the
+	// remaining groups, because all the records are passed to a single Lua script.
 	bytesPerRestore = 32 << 20
 	// maxRestoredBytes keeps that script well below the 1 GiB that Redis accepts from a client by default.
 	maxRestoredBytes = bytesPerRestore + 512<<20
 	// recordOverhead is roughly the size of the script's arguments for a record without fields.
 	recordOverhead = 256
-	// nearby is the greatest distance between two unfinished records that one read of the archive returns.
-	nearby = time.Second
-	// recordTimeout limits the time for the next record, which may need a whole object of a bucket.
-	recordTimeout = 5 * time.Minute
+	// maxReadSpan is the longest time range of unfinished records that are fetched in one read of
+	// the archive.
+	maxReadSpan = time.Second
+	// readTimeout limits one read of the archive, which may download a whole object from the
+	// bucket.
+	readTimeout = 5 * time.Minute
 )
 
-// restore puts back the groups that Redis has lost. It does nothing if Redis changes meanwhile.
-// Groups that it postpones count as lost afterwards, so the caller must compare Redis with the archive again.
-func (k *Keeper) restore(ctx context.Context, now redislog.GroupPositions) (err error) {
-	if err := k.read(ctx, k.newest.id); err != nil { // the stream may have been deleted since it was read
+// restore recreates the groups that Redis has lost, unless Redis has changed since current was
+// read. Postponed groups still count as lost afterwards, so the caller must compare Redis with the
+// archive again.
+func (k *Keeper) restore(ctx context.Context, current redislog.GroupPositions) (err error) {
+	if err := k.loadSnapshot(ctx, k.newest.id); err != nil { // the stream may have been deleted since it was read
 		return err
 	}
-	r := planRestore(k.newest, now)
+	r := planRestore(k.newest, current)
 	r.Next.Epoch = rand.Text()
-	w, err := k.watermark(ctx, k.cfg.Stream)
+	watermark, err := k.watermark(ctx, k.cfg.Stream)
 	if err != nil {
 		return err
 	}
-	r.Published, err = k.rewindIfLost(ctx, r.Groups, w)
+	r.Published, err = k.rewindIfLost(ctx, r.Groups, watermark)
 	if err != nil {
 		return err
 	}
@@ -50,7 +56,7 @@ func (k *Keeper) restore(ctx context.Context, now redislog.GroupPositions) (err 
 		return err
 	}
 	r.Postponed = map[string]redislog.Position{}
-	records := unfinishedRecords{archive: k.cfg.Archive, stream: k.cfg.Stream, watermark: w, fields: map[evtid.ID][]evtlog.Field{}}
+	records := unfinishedRecords{archive: k.cfg.Archive, stream: k.cfg.Stream, watermark: watermark, fields: map[evtid.ID][]evtlog.Field{}}
 	for _, group := range slices.Sorted(maps.Keys(r.Groups)) {
 		if records.bytes >= bytesPerRestore {
 			r.Postponed[group] = r.Groups[group]
@@ -65,53 +71,68 @@ func (k *Keeper) restore(ctx context.Context, now redislog.GroupPositions) (err 
 	r.Records = records.fields
 	restored, err := k.cfg.Log.RestorePositions(ctx, r)
 	if restored {
-		k.restored.Store(&lastRestore{at: time.Now(), watermark: w})
+		k.lastRestore.Store(&restoreInfo{at: time.Now(), watermark: watermark})
 		k.reportRestore(r.Groups, records.lost)
 	}
 	return err
 }
 
-// planRestore chooses the groups: all if Redis has lost writes, else those that have disappeared.
-func planRestore(s snapshot, now redislog.GroupPositions) redislog.Restore {
-	r := redislog.Restore{Prev: now.Version, Next: redislog.PositionsVersion{ID: evtid.Later(now.Version.ID, s.id)}, Groups: maps.Clone(s.Groups)}
-	if now.Version.ID.Less(s.id) {
-		r.Delete = s.deletedSince(now.Version.ID)
+// planRestore selects the groups to restore: all groups if Redis has an older version than the
+// snapshot, and otherwise only the groups that have disappeared.
+func planRestore(s snapshot, current redislog.GroupPositions) redislog.Restore {
+	r := redislog.Restore{Prev: current.Version, Next: redislog.PositionsVersion{ID: evtid.Later(current.Version.ID, s.id)}, Groups: maps.Clone(s.Groups)}
+	if current.Version.ID.Less(s.id) {
+		r.Delete = s.deletedSince(current.Version.ID)
 	} else {
-		maps.DeleteFunc(r.Groups, func(group string, _ redislog.Position) bool { return !slices.Contains(now.Lost, group) })
+		maps.DeleteFunc(r.Groups, func(group string, _ redislog.Position) bool { return !slices.Contains(current.Lost, group) })
 	}
 	return r
 }
 
-// rewindIfShorter publishes the archive's watermark if the live stream ends below it. Without a
-// writer no archiver does so, and a new group would find an empty stream.
+// rewindIfShorter calls Config.Rewind if the stream in Redis ends before the archive does. If no
+// process writes to the stream, no archiver would do so, and a new group would find the stream
+// empty.
 func (k *Keeper) rewindIfShorter(ctx context.Context) error {
-	w, err := k.watermark(ctx, k.cfg.Stream) // first, because Redis has a record before the archive has it
-	if err != nil || w.IsZero() {
+	watermark, err := k.watermark(ctx, k.cfg.Stream) // read first, because a record reaches Redis before the archive
+	if err != nil {
 		return err
 	}
+	if watermark.IsZero() {
+		return nil
+	}
 	last, err := k.cfg.Log.Last(ctx)
-	if err != nil || !last.Less(w) {
+	if err != nil {
 		return err
+	}
+	if !last.Less(watermark) {
+		return nil
 	}
 	limited, cancel := context.WithTimeout(ctx, replyTimeout)
 	defer cancel()
 	f, err := k.cfg.Archive.Floor(limited, k.cfg.Stream)
-	if err != nil || !f.HasRecords(w) { // a deleted stream stays out of Redis
+	if err != nil {
 		return err
 	}
-	return k.cfg.Rewind(ctx, w)
+	if !f.HasRecords(watermark) { // do not recreate a deleted stream in Redis
+		return nil
+	}
+	return k.cfg.Rewind(ctx, watermark)
 }
 
-// rewindIfLost returns the published watermark, once Redis knows which records only the archive has.
-// It leaves a watermark alone that covers the groups: an archiver may be about to publish w.
-func (k *Keeper) rewindIfLost(ctx context.Context, groups map[string]redislog.Position, w evtid.ID) (evtid.ID, error) {
+// rewindIfLost calls Config.Rewind if the watermark published in Redis is missing or below a
+// group's position, and returns the resulting published watermark. A published watermark that
+// merely trails the archive is left alone, because an archiver may be about to advance it.
+func (k *Keeper) rewindIfLost(ctx context.Context, groups map[string]redislog.Position, watermark evtid.ID) (evtid.ID, error) {
 	published, err := k.cfg.Log.PublishedWatermark(ctx)
-	if err != nil || !published.Less(w) {
+	if err != nil {
 		return published, err
+	}
+	if !published.Less(watermark) {
+		return published, nil
 	}
 	for _, at := range groups {
 		if published.IsZero() || published.Less(at.Read) {
-			return w, k.cfg.Rewind(ctx, w)
+			return watermark, k.cfg.Rewind(ctx, watermark)
 		}
 	}
 	return published, nil
@@ -125,7 +146,7 @@ func (k *Keeper) reportRestore(groups map[string]redislog.Position, lost []notic
 	for _, l := range lost {
 		k.cfg.Observer.Emit(l)
 	}
-	k.Touch() // a group may be late now
+	k.Touch() // a restored group may be lagging
 }
 
 // unfinishedRecords reads the unfinished records of one restore from the archive.
@@ -139,56 +160,59 @@ type unfinishedRecords struct {
 	lost   []notice.Lost
 }
 
-// load reads the unfinished records of a group. The result lacks those that were erased or have expired.
-// It ends before a record that is not archived yet, or that is too much for one restore.
-func (u *unfinishedRecords) load(ctx context.Context, group string, at redislog.Position) (redislog.Position, error) {
-	rest := at.Unfinished
-	at.Unfinished = nil
+// load reads a group's unfinished records, and returns the position without the records that the
+// archive no longer stores. If a record is not archived yet or would exceed maxRestoredBytes, the
+// position is moved back to before that record.
+func (u *unfinishedRecords) load(ctx context.Context, group string, position redislog.Position) (redislog.Position, error) {
+	rest := position.Unfinished
+	position.Unfinished = nil
 	for len(rest) > 0 {
 		if u.watermark.Less(rest[0].ID) {
-			return at.Before(rest[0].ID), nil
+			return position.Before(rest[0].ID), nil
 		}
-		run := nearbyRecords(rest, u.watermark)
-		rest = rest[len(run):]
-		found, tooMuch, err := u.readRun(ctx, group, run)
+		batch := nearbyRecords(rest, u.watermark)
+		rest = rest[len(batch):]
+		found, stoppedAt, err := u.readBatch(ctx, group, batch)
 		if err != nil {
-			return at, err
+			return position, err
 		}
-		at.Unfinished = append(at.Unfinished, found...)
-		if !tooMuch.IsZero() {
-			return at.Before(tooMuch), nil
+		position.Unfinished = append(position.Unfinished, found...)
+		if !stoppedAt.IsZero() {
+			return position.Before(stoppedAt), nil
 		}
 	}
-	return at, nil
+	return position, nil
 }
 
-// nearbyRecords returns the beginning of a list that one read is to return, with at least one record.
+// nearbyRecords returns the prefix of list to fetch in one read. The prefix contains at least one
+// record.
 func nearbyRecords(list []redislog.Unfinished, watermark evtid.ID) []redislog.Unfinished {
 	n := 1
-	for n < len(list) && !watermark.Less(list[n].ID) && list[n].ID.Time().Sub(list[0].ID.Time()) <= nearby {
+	for n < len(list) && !watermark.Less(list[n].ID) && list[n].ID.Time().Sub(list[0].ID.Time()) <= maxReadSpan {
 		n++
 	}
 	return list[:n]
 }
 
-// readRun returns those of the records that the archive has. tooMuch is the one at which it has stopped, or zero.
-func (u *unfinishedRecords) readRun(ctx context.Context, group string, run []redislog.Unfinished) (found []redislog.Unfinished, tooMuch evtid.ID, err error) {
-	ctx, cancel := context.WithTimeout(ctx, recordTimeout)
+// readBatch loads the fields of the records in batch, and returns the records that it found in the
+// archive. If it reaches maxRestoredBytes, stoppedAt is the first record that it did not load.
+func (u *unfinishedRecords) readBatch(ctx context.Context, group string, batch []redislog.Unfinished) (found []redislog.Unfinished, stoppedAt evtid.ID, err error) {
+	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
-	last := run[len(run)-1].ID
-	for r, err := range u.archive.Read(ctx, u.stream, archive.Range{After: run[0].ID.Prev(), To: last, AtLeast: last}) {
+	last := batch[len(batch)-1].ID
+	for r, err := range u.archive.Read(ctx, u.stream, archive.Range{After: batch[0].ID.Prev(), To: last, AtLeast: last}) {
 		if gap := tier.AsGap(err); gap != nil {
-			run = u.skipGap(group, run, gap)
-			if len(run) == 0 {
+			batch = u.skipGap(group, batch, gap)
+			if len(batch) == 0 {
 				break
 			}
-			more, tooMuch, err := u.readRun(ctx, group, run)
-			return append(found, more...), tooMuch, err
+			more, stoppedAt, err := u.readBatch(ctx, group, batch)
+			return append(found, more...), stoppedAt, err
 		}
 		if err != nil {
 			return nil, evtid.ID{}, err
 		}
-		i, wanted := slices.BinarySearchFunc(run, r.ID, func(u redislog.Unfinished, id evtid.ID) int { return u.ID.Compare(id) })
+		i, wanted := slices.BinarySearchFunc(batch, r.ID, func(u redislog.Unfinished, id evtid.ID) int { return u.ID.Compare(id) })
 		if !wanted {
 			continue
 		}
@@ -197,21 +221,21 @@ func (u *unfinishedRecords) readRun(ctx context.Context, group string, run []red
 			return found, r.ID, nil
 		}
 		u.fields[r.ID] = r.Fields
-		found = append(found, run[i])
+		found = append(found, batch[i])
 	}
 	return found, evtid.ID{}, nil
 }
 
-// skipGap notes the records in a gap as lost, and returns those above it.
-func (u *unfinishedRecords) skipGap(group string, run []redislog.Unfinished, gap *evtlog.GapError) []redislog.Unfinished {
-	for len(run) > 0 && !gap.To.Less(run[0].ID) {
-		if id := run[0].ID; gap.After.Less(id) {
+// skipGap marks the records inside gap as lost, and returns the records above the gap.
+func (u *unfinishedRecords) skipGap(group string, batch []redislog.Unfinished, gap *evtlog.GapError) []redislog.Unfinished {
+	for len(batch) > 0 && !gap.To.Less(batch[0].ID) {
+		if id := batch[0].ID; gap.After.Less(id) {
 			u.lost = append(u.lost, notice.Lost{
 				Stream: u.stream, Group: group, After: id.Prev(), To: id,
 				Reason: "redis has lost it before the group had finished it, and the archive has deleted it",
 			})
 		}
-		run = run[1:]
+		batch = batch[1:]
 	}
-	return run
+	return batch
 }

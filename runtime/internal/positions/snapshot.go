@@ -23,13 +23,14 @@ const (
 	maxDeleted = 100
 )
 
-// snapshot contains the positions of all groups. The zero value is that of an archive without any.
+// snapshot contains the positions of all consumer groups of a stream. It is stored as JSON in one
+// or more records of the archive. The zero value means that no snapshot has been stored.
 type snapshot struct {
-	// id is that of the snapshot's last record in the positions stream.
+	// id is the ID of the snapshot's last record in the positions stream.
 	id     evtid.ID
 	Groups map[string]redislog.Position `json:"groups,omitempty"`
-	// Deleted has, for the groups that were deleted last, the first snapshot without them. An old
-	// copy of Redis still has these groups.
+	// Deleted maps each recently deleted group to the ID of the first snapshot without the group.
+	// If Redis reverts to an older state, a restore uses this map to delete the groups again.
 	Deleted map[string]evtid.ID `json:"deleted,omitempty"`
 }
 
@@ -50,29 +51,30 @@ func (s snapshot) next(id evtid.ID, groups map[string]redislog.Position, deleted
 	return next
 }
 
-// has reports whether the snapshot has exactly these positions.
-func (s snapshot) has(groups map[string]redislog.Position) bool {
+// matches reports whether the snapshot contains exactly these positions.
+func (s snapshot) matches(groups map[string]redislog.Position) bool {
 	return maps.EqualFunc(s.Groups, groups, func(a, b redislog.Position) bool {
 		return a.Read == b.Read && a.Paused == b.Paused && a.DelayMS == b.DelayMS && slices.Equal(a.Unfinished, b.Unfinished)
 	})
 }
 
-// deletedSince returns the groups that a Redis with this stamp may still have. A Redis without a
-// stamp was wiped, so its groups are new.
-func (s snapshot) deletedSince(stamp evtid.ID) (groups []string) {
+// deletedSince returns the groups that were deleted after the given version, and that Redis may
+// therefore still contain. A zero version means that Redis was wiped, so any group in Redis is new.
+func (s snapshot) deletedSince(version evtid.ID) (groups []string) {
 	for group, at := range s.Deleted {
-		if !stamp.IsZero() && stamp.Less(at) {
+		if !version.IsZero() && version.Less(at) {
 			groups = append(groups, group)
 		}
 	}
 	return groups
 }
 
-// encode returns the records of the snapshot, with consecutive ids from first.
+// encode returns the records that store the snapshot, with consecutive IDs starting at first.
 //
-// An append of several records can fail halfway. Therefore each record contains all groups, at positions
-// that end before the unfinished records that are still to be listed. Any prefix of the result is then
-// a valid snapshot, which causes redeliveries but skips nothing.
+// Long lists of unfinished records are split over several records, and appending those can fail
+// halfway. Each record therefore contains all groups, with each position moved back to before the
+// first unfinished record that has not been listed yet. Any prefix of the result is then a valid
+// snapshot, which may cause redeliveries but skips nothing.
 func (s snapshot) encode(first evtid.ID) (records []evtlog.Record, err error) {
 	room, err := s.roomForLists()
 	if err != nil {
@@ -84,7 +86,8 @@ func (s snapshot) encode(first evtid.ID) (records []evtlog.Record, err error) {
 		if err != nil {
 			return nil, err
 		}
-		if len(text) > maxSnapshotBytes || part.unfinished() == 0 && rest.unfinished() > 0 {
+		noProgress := part.countUnfinished() == 0 && rest.countUnfinished() > 0
+		if len(text) > maxSnapshotBytes || noProgress {
 			return nil, fmt.Errorf("the positions of %d groups exceed the %d bytes of a record; delete unused groups", len(s.Groups), maxSnapshotBytes)
 		}
 		fields := []evtlog.Field{evtlog.F(snapshotField, string(text))}
@@ -92,7 +95,7 @@ func (s snapshot) encode(first evtid.ID) (records []evtlog.Record, err error) {
 			fields = append(fields, evtlog.F(positionlog.FirstField, first.String()))
 		}
 		records = append(records, evtlog.Record{ID: id, Fields: fields})
-		if rest.unfinished() == 0 {
+		if rest.countUnfinished() == 0 {
 			return records, nil
 		}
 		s = rest
@@ -110,25 +113,25 @@ func (s snapshot) roomForLists() (int, error) {
 func (s snapshot) split(room int) (part, rest snapshot) {
 	part = snapshot{Groups: maps.Clone(s.Groups), Deleted: s.Deleted}
 	rest = snapshot{Groups: maps.Clone(s.Groups), Deleted: s.Deleted}
-	for group, at := range s.Groups {
+	for group, position := range s.Groups {
 		listed := 0
-		for _, u := range at.Unfinished {
+		for _, u := range position.Unfinished {
 			text, _ := json.Marshal(u) // encode reports the error
 			room -= len(text) + len(",")
 			if room < 0 {
-				part.Groups[group] = at.Before(u.ID)
+				part.Groups[group] = position.Before(u.ID)
 				break
 			}
 			listed++
 		}
-		at.Unfinished = at.Unfinished[listed:]
-		rest.Groups[group] = at
+		position.Unfinished = position.Unfinished[listed:]
+		rest.Groups[group] = position
 	}
 	return part, rest
 }
 
-// unfinished counts the unfinished records of all groups.
-func (s snapshot) unfinished() (n int) {
+// countUnfinished counts the unfinished records of all groups.
+func (s snapshot) countUnfinished() (n int) {
 	for _, at := range s.Groups {
 		n += len(at.Unfinished)
 	}
@@ -152,35 +155,37 @@ func decodeSnapshot(records []evtlog.Record) (s snapshot, err error) {
 	return s, nil
 }
 
-// lettersPerPage is how many dead letters one command reads.
-const lettersPerPage = 1000
+// deadLettersPerPage is how many dead letters one command reads.
+const deadLettersPerPage = 1000
 
-// unarchivedLetters follows the dead letters that only Redis has. Their records count as unfinished,
-// because a loss of Redis would take the letters.
-type unarchivedLetters struct {
+// unarchivedDeadLetters tracks the dead letters that exist only in Redis. Their original records
+// count as unfinished, so that those records are redelivered if Redis loses the dead letters.
+type unarchivedDeadLetters struct {
 	log   *redislog.Log
 	parse func(evtlog.Record) (group string, record redislog.Unfinished, ok bool)
 
-	// list has the letters up to read, as Redis had them in this epoch.
-	list  []letter
-	read  evtid.ID
-	epoch string
+	// list caches the unarchived dead letters up to readThrough. The cache is valid only during
+	// epoch.
+	list        []deadLetter
+	readThrough evtid.ID
+	epoch       string
 }
 
-type letter struct {
+type deadLetter struct {
 	id     evtid.ID
 	group  string
 	record redislog.Unfinished
 }
 
-// addTo adds the records of the letters to now.Groups. A letter is stored before its record is
-// acknowledged, so a read after that of the groups misses none.
-func (u *unarchivedLetters) addTo(ctx context.Context, now redislog.GroupPositions) error {
-	if len(now.Groups) == 0 {
+// addTo marks the original records of the unarchived dead letters as unfinished in current.Groups.
+// A dead letter is written before its record is acknowledged, so reading the dead letters after the
+// groups misses no record.
+func (u *unarchivedDeadLetters) addTo(ctx context.Context, current redislog.GroupPositions) error {
+	if len(current.Groups) == 0 {
 		return nil
 	}
-	if u.epoch != now.Version.Epoch {
-		u.list, u.read, u.epoch = nil, evtid.ID{}, now.Version.Epoch
+	if u.epoch != current.Version.Epoch {
+		u.list, u.readThrough, u.epoch = nil, evtid.ID{}, current.Version.Epoch
 	}
 	if err := u.update(ctx); err != nil {
 		return err
@@ -189,32 +194,33 @@ func (u *unarchivedLetters) addTo(ctx context.Context, now redislog.GroupPositio
 	for _, l := range u.list {
 		records[l.group] = append(records[l.group], l.record)
 	}
-	for group, at := range now.Groups {
-		now.Groups[group] = at.With(records[group]...)
+	for group, at := range current.Groups {
+		current.Groups[group] = at.With(records[group]...)
 	}
 	return nil
 }
 
-// update forgets the letters that are archived by now, and reads the new ones.
-func (u *unarchivedLetters) update(ctx context.Context) error {
+// update removes the dead letters that have been archived from the cache, and adds new dead
+// letters.
+func (u *unarchivedDeadLetters) update(ctx context.Context) error {
 	archived, err := u.log.PublishedWatermark(ctx)
 	if err != nil {
 		return err
 	}
-	u.list = slices.DeleteFunc(u.list, func(l letter) bool { return !archived.Less(l.id) })
-	u.read = evtid.Later(u.read, archived)
+	u.list = slices.DeleteFunc(u.list, func(l deadLetter) bool { return !archived.Less(l.id) })
+	u.readThrough = evtid.Later(u.readThrough, archived)
 	for {
-		page, _, err := u.log.Page(ctx, u.read, evtid.Max, lettersPerPage)
+		page, _, err := u.log.Page(ctx, u.readThrough, evtid.Max, deadLettersPerPage)
 		if err != nil {
 			return err
 		}
 		for _, r := range page {
 			if group, record, ok := u.parse(r); ok {
-				u.list = append(u.list, letter{id: r.ID, group: group, record: record})
+				u.list = append(u.list, deadLetter{id: r.ID, group: group, record: record})
 			}
-			u.read = r.ID
+			u.readThrough = r.ID
 		}
-		if !wire.PageFull(page, lettersPerPage) {
+		if !wire.PageFull(page, deadLettersPerPage) {
 			return nil
 		}
 	}

@@ -57,8 +57,8 @@ func TestALargeSnapshotForgetsNoUnfinishedRecord(t *testing.T) {
 			}
 		}
 	}
-	if len(records) != 3 || !decoded.has(s.Groups) {
-		t.Errorf("%d records list %d unfinished records, want 3 and %d", len(records), decoded.unfinished(), s.unfinished())
+	if len(records) != 3 || !decoded.matches(s.Groups) {
+		t.Errorf("%d records list %d unfinished records, want 3 and %d", len(records), decoded.countUnfinished(), s.countUnfinished())
 	}
 }
 
