@@ -64,7 +64,7 @@ var errCrash = errors.New("crash")
 // sweepOnce runs one incarnation of an archiver that keeps 20 records.
 func sweepOnce(t *testing.T, f *faulty, mayCrash bool) {
 	t.Helper()
-	a := archiver.New(archiver.Config{Stream: streamName, Keep: evtlog.KeepLast(20), Batch: 1, Every: time.Hour}, f, f)
+	a := archiver.New(archiver.Config{Stream: streamName, Keep: evtlog.KeepLast(20), Batch: 1, Interval: time.Hour}, f, f)
 	system := supervise.NewSystem(supervise.Config{Logger: slog.New(slog.DiscardHandler)})
 	if err := system.Start(testContext(t), a.Spec()); err != nil {
 		t.Fatal(err)

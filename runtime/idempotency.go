@@ -78,7 +78,7 @@ func (s *Stream) restoreKeys(ctx context.Context, connection string) error {
 	if restore == nil {
 		return err
 	}
-	if err := s.archiver.WaitForRunsInFlight(ctx); err != nil {
+	if err := s.archiver.WaitForBatchesInFlight(ctx); err != nil {
 		return err
 	}
 	w, err := s.archive.Watermark(ctx, s.name)
@@ -150,7 +150,7 @@ func (g guardLog) Lost(ctx context.Context, first redislog.FirstAppend) (bool, e
 	case archived:
 		return g.erased(ctx, id), nil
 	case s.archive != nil:
-		if err := s.archiver.WaitForRunsInFlight(ctx); err != nil {
+		if err := s.archiver.WaitForBatchesInFlight(ctx); err != nil {
 			return false, err
 		}
 		return g.missing(ctx, id)

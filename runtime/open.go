@@ -84,7 +84,7 @@ func (rt *Runtime) newStream(parent context.Context, cfg StreamConfig, node *sup
 		s.archiver = archiver.New(archiver.Config{
 			Stream: cfg.Name, Keep: cfg.Retention, Batch: cfg.Durability.batch(),
 			Activity: &s.activity, Observer: s.firstUpload.Observer(rt.cfg.Observer), OnPublish: func() { s.positions.Notify() },
-			OnFold: s.losses.Folded, Memory: s.archiverBudget(),
+			OnArchive: s.losses.Archived, Memory: s.archiverBudget(),
 		}, redis, cfg.Archive)
 		s.waiters = &archivewait.Waiters{Archive: cfg.Archive, Stream: cfg.Name, Request: s.requestArchiving}
 		s.positions = s.newPositions()

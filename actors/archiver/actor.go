@@ -21,7 +21,7 @@ import (
 
 // The archiver actor's messages.
 type (
-	// tick runs a cycle. It arrives at intervals of Config.Every, unless the stream is idle.
+	// tick runs a cycle. It arrives at intervals of Config.Interval, unless the stream is idle.
 	tick struct{}
 	// archiveRequested archives the new records immediately. The mailbox contains at most one.
 	archiveRequested struct{}
@@ -42,7 +42,7 @@ func (a archiverActor) Receive(c actor.Context) {
 	switch m := c.Message().(type) {
 	case *actor.Started, tick:
 		a.self.Ready()
-		asleep := a.cfg.Activity.Run(a.self, a.cfg.Every, tick{}, func() error { return a.tick(ctx) })
+		asleep := a.cfg.Activity.Run(a.self, a.cfg.Interval, tick{}, func() error { return a.tick(ctx) })
 		if asleep {
 			a.releaseLease(ctx)
 		}
@@ -199,16 +199,16 @@ const flushPollInterval = 20 * time.Millisecond
 
 // Flush returns once all records that are currently in Redis are archived. It does not need a
 // running actor. If an actor in any process holds the archiving lease, Flush waits up to twelve
-// times [Config.Every] for that actor, and then archives the remaining records itself.
+// times [Config.Interval] for that actor, and then archives the remaining records itself.
 func (a *Archiver) Flush(ctx context.Context) error {
 	own := a.withOwnState()
 	defer own.lease.Release(ctx)
-	return own.waitUntilArchived(ctx, 12*a.cfg.Every)
+	return own.waitUntilArchived(ctx, 12*a.cfg.Interval)
 }
 
 // flushAtStop archives the remaining records when the actor stops. It trims nothing.
 func (a *Archiver) flushAtStop(ctx context.Context, deadline time.Time) error {
-	if err := a.waitUntilArchived(ctx, min(a.cfg.Every*3/2, time.Until(deadline)/2)); err != nil {
+	if err := a.waitUntilArchived(ctx, min(a.cfg.Interval*3/2, time.Until(deadline)/2)); err != nil {
 		return fmt.Errorf("the archiver of %s stopped before it had archived the newest records in redis: %w", a.cfg.Stream, stopCause(ctx, err))
 	}
 	if err := a.checkHeadAtStop(ctx); err != nil {
@@ -284,7 +284,7 @@ func archivedElsewhere(err error, published evtid.ID) bool {
 	return errors.Is(err, errRestartCycle) || errors.As(err, &regression) && regression.Published != published
 }
 
-// unattendedChecks is the number of Config.Every intervals for which a catch-up stream may have no
+// unattendedChecks is the number of Config.Interval intervals for which a catch-up stream may have no
 // consumer before the actor is degraded.
 const unattendedChecks = 10
 
@@ -314,7 +314,7 @@ func (l *catchUpActor) Receive(c actor.Context) {
 	switch c.Message().(type) {
 	case *actor.Started, tick:
 		l.self.Ready()
-		asleep := cfg.Activity.Run(l.self, cfg.Every/5, tick{}, func() error { return l.serve(ctx) })
+		asleep := cfg.Activity.Run(l.self, cfg.Interval/5, tick{}, func() error { return l.serve(ctx) })
 		if asleep {
 			l.lease.Release(ctx)
 		}
@@ -367,7 +367,7 @@ func (l *catchUpActor) fill(ctx context.Context) error {
 // catch-up stream.
 func (l *catchUpActor) checkConsumers(ctx context.Context) error {
 	log, cfg := l.archiver.log, &l.archiver.cfg
-	if time.Since(l.lastCheck) < cfg.Every {
+	if time.Since(l.lastCheck) < cfg.Interval {
 		return nil
 	}
 	l.lastCheck = time.Now()
@@ -386,7 +386,7 @@ func (l *catchUpActor) checkConsumers(ctx context.Context) error {
 			continue
 		}
 		since[g.Group] = cmp.Or(l.unattendedSince[g.Group], l.lastCheck)
-		if l.lastCheck.Sub(since[g.Group]) >= unattendedChecks*cfg.Every {
+		if l.lastCheck.Sub(since[g.Group]) >= unattendedChecks*cfg.Interval {
 			reasons = append(reasons, &redislog.UnattendedError{Stream: cfg.Stream, Group: g.Group})
 		}
 	}

@@ -27,11 +27,10 @@ func run(t *testing.T, a *Archiver) (stop func()) {
 	return stop
 }
 
-// With a batch of one, each record is archived after its append, without waiting for the next pass.
-func TestCommit(t *testing.T) {
+func TestBatchOfOneArchivesEachRecordImmediately(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	a := w.archiver(Config{Batch: 1, Every: time.Hour}, nil)
+	w := newFixture(t)
+	a := w.archiver(Config{Batch: 1, Interval: time.Hour}, nil)
 	run(t, a)
 	for n := 1; n <= 20; n++ {
 		w.append(1)
@@ -40,13 +39,12 @@ func TestCommit(t *testing.T) {
 	}
 }
 
-// The append that completes a batch has it archived, without waiting for the next pass.
-func TestBatchCounts(t *testing.T) {
+func TestFullBatchIsArchivedImmediately(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	a := w.archiver(Config{Batch: 50, Every: time.Hour}, nil)
+	w := newFixture(t)
+	a := w.archiver(Config{Batch: 50, Interval: time.Hour}, nil)
 	run(t, a)
-	if err := a.ArchiveAndTrim(t.Context()); err != nil { // the first pass has ended
+	if err := a.ArchiveAndTrim(t.Context()); err != nil { // waits for the first cycle to end
 		t.Fatal(err)
 	}
 	for batches := range 3 {
@@ -61,12 +59,11 @@ func TestBatchCounts(t *testing.T) {
 	}
 }
 
-// Only one of two processes archives a stream. If it stops, the other one takes over at once;
-// if it crashes, a few seconds later.
-func TestOneOfTwoArchives(t *testing.T) {
+// Only one of two processes archives a stream. When that process stops, the other takes over.
+func TestOnlyLeaseHolderArchives(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	cfg := Config{Batch: 1, Every: 50 * time.Millisecond}
+	w := newFixture(t)
+	cfg := Config{Batch: 1, Interval: 50 * time.Millisecond}
 	first, second := w.archiver(cfg, nil), w.archiver(cfg, nil)
 	stop := run(t, first)
 	w.append(10)
@@ -83,26 +80,26 @@ func TestOneOfTwoArchives(t *testing.T) {
 	w.check()
 }
 
-// A group that was overtaken by a trim is given everything, in order, and ends in the live
-// stream.
-func TestLateGroupIsServed(t *testing.T) {
+// A group whose unread records were trimmed receives all records in order, and then returns to the
+// main stream.
+func TestLaggingGroupCatchesUp(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	const records = 3000
 	w.append(records)
 	if _, err := w.log.Group("g").Create(t.Context(), redislog.Oldest()); err != nil {
 		t.Fatal(err)
 	}
 	run(t, w.archiver(Config{Keep: evtlog.KeepLast(100)}, nil))
-	wait.For(t, "trimmed", func() bool { return len(w.live()) == 100 })
-	member, err := w.log.Group("g").NewReader(t.Context(), "m")
+	wait.For(t, "trimmed", func() bool { return len(w.inRedis()) == 100 })
+	consumer, err := w.log.Group("g").NewReader(t.Context(), "m")
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer member.Close()
+	defer consumer.Close()
 	var last evtid.ID
 	for n := 0; n < records; {
-		records, err := member.ReadNew(100, time.Second)
+		records, err := consumer.ReadNew(100, time.Second)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -112,25 +109,26 @@ func TestLateGroupIsServed(t *testing.T) {
 				t.Fatalf("record %d is %s, after %s", n, e.ID, last)
 			}
 			last = e.ID
-			member.Ack(e.ID)
+			consumer.Ack(e.ID)
 		}
 	}
 	wait.For(t, "the group returned", func() bool {
-		late, err := w.log.LaggingGroups(t.Context())
-		return err == nil && len(late) == 0
+		lagging, err := w.log.LaggingGroups(t.Context())
+		return err == nil && len(lagging) == 0
 	})
 	if got := events[notice.Lost](w); len(got) != 0 {
 		t.Fatalf("%+v", got)
 	}
 }
 
-// A member of evtlog has visited a group and left. The plain members do not know its late stream.
-func TestALateGroupWithoutAMemberIsDegraded(t *testing.T) {
+// evtlog has created the group but runs no consumer, and other Redis clients do not read catch-up
+// streams.
+func TestLaggingGroupWithoutConsumerDegradesHealth(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	g := w.newReading("g")
+	w := newFixture(t)
+	g := w.newCountingGroup("g")
 	w.append(10)
-	a := w.archiver(Config{Keep: evtlog.KeepLast(3), Every: 10 * time.Millisecond}, nil)
+	a := w.archiver(Config{Keep: evtlog.KeepLast(3), Interval: 10 * time.Millisecond}, nil)
 	system := supervise.NewSystem(supervise.Config{})
 	w.must(system.Start(t.Context(), a.Spec(), a.CatchUpSpec()))
 	defer func() { _ = system.Stop(context.Background()) }()
@@ -142,7 +140,7 @@ func TestALateGroupWithoutAMemberIsDegraded(t *testing.T) {
 	}
 	wait.For(t, "a component that names the group", degraded)
 	if g.read(1) != 1 {
-		t.Fatal("the late stream has no record")
+		t.Fatal("the catch-up stream has no record")
 	}
 	wait.For(t, "its recovery", func() bool { return !degraded() })
 }

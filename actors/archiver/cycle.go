@@ -305,7 +305,7 @@ func (a *Archiver) archiveBatch(ctx context.Context, batch redislog.Batch) error
 	if a.cfg.Memory != nil {
 		a.cfg.Memory.NoteProgress()
 	}
-	a.cfg.OnFold(prev, batch.Records[0].ID)
+	a.cfg.OnArchive(prev, batch.Records[0].ID)
 	a.cfg.Observer.Emit(notice.Archived{Stream: a.cfg.Stream, After: prev, To: watermark, Records: len(batch.Records), Took: time.Since(began)})
 	published, err := a.log.Publish(ctx, batch, prev, watermark)
 	if err != nil {
@@ -410,10 +410,10 @@ func (s *steps) replace(step *chan struct{}) {
 	}
 }
 
-// WaitForRunsInFlight waits until every batch that the archiver has already read from Redis has
+// WaitForBatchesInFlight waits until every batch that the archiver has already read from Redis has
 // been archived or has failed. After Redis loses data, the records of such a batch can briefly be
 // missing from both Redis and the archive.
-func (a *Archiver) WaitForRunsInFlight(ctx context.Context) error {
+func (a *Archiver) WaitForBatchesInFlight(ctx context.Context) error {
 	for range 2 { // the batch that this step reads is appended in the next step
 		step := a.steps.current.Load()
 		if step == nil {

@@ -21,28 +21,28 @@ import (
 	"github.com/evtlog/evtlog/notice"
 )
 
-// reading is a group that counts how often it gets each record.
-type reading struct {
-	*world
+// countingGroup is a consumer group that counts the deliveries of each record.
+type countingGroup struct {
+	*fixture
 	name string
 	got  map[evtid.ID]int
 }
 
-func (w *world) must(err error) {
+func (w *fixture) must(err error) {
 	w.t.Helper()
 	if err != nil {
 		w.t.Fatal(err)
 	}
 }
 
-func (w *world) newReading(name string) reading {
+func (w *fixture) newCountingGroup(name string) countingGroup {
 	_, err := w.log.Group(name).Create(w.t.Context(), redislog.Oldest())
 	w.must(err)
-	return reading{w, name, map[evtid.ID]int{}}
+	return countingGroup{w, name, map[evtid.ID]int{}}
 }
 
 // read acknowledges up to n records, and returns their number.
-func (g reading) read(n int) int {
+func (g countingGroup) read(n int) int {
 	r, err := g.log.Group(g.name).NewReader(g.t.Context(), "m")
 	g.must(err)
 	defer r.Close()
@@ -57,7 +57,7 @@ func (g reading) read(n int) int {
 }
 
 // missed reads to the end, and returns how many archived records the group did not get.
-func (g reading) missed() int {
+func (g countingGroup) missed() int {
 	filler := trimming.Filler{Log: g.log, Stream: feed, Archive: g.arch, OnLost: func(l notice.Lost) { g.observe(l) }}
 	for more := true; more; {
 		_, progress, err := filler.FillOnce(g.t.Context())
@@ -67,31 +67,31 @@ func (g reading) missed() int {
 	return len(slices.DeleteFunc(g.archived(), func(id evtid.ID) bool { return g.got[id] > 0 }))
 }
 
-// passOnce makes one pass as a process that starts and ends.
-func (w *world) passOnce(cfg Config, log Log) {
+// cycleOnce runs one full cycle in a new archiver, and releases the lease.
+func (w *fixture) cycleOnce(cfg Config, log Log) {
 	w.t.Helper()
 	a := w.archiver(cfg, log)
 	w.must(a.fullCycle(w.t.Context()))
 	a.lease.Release(w.t.Context())
 }
 
-// Another program trims at each step of a pass in turn. One group passes the hole at once, and one
-// is stopped.
-func TestForeignTrimAtEachStep(t *testing.T) {
+// Another client trims the stream at each step of a cycle in turn. One group immediately reads past
+// the gap, and the other group is stopped.
+func TestGroupsMissNoArchivedRecordAfterForeignTrim(t *testing.T) {
 	long.SkipIfShort(t)
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	for _, cfg := range []Config{{}, {Keep: evtlog.KeepLast(3)}} {
 		for _, keep := range []string{"0", "5", "15"} {
 			for at, steps := 0, 1; at < steps; at++ {
 				w.reset()
-				running, stopped := w.newReading("running"), w.newReading("stopped")
+				running, stopped := w.newCountingGroup("running"), w.newCountingGroup("stopped")
 				w.append(30)
 				running.read(10)
-				w.passOnce(Config{}, nil)
+				w.cycleOnce(Config{}, nil)
 				w.append(10)
 				steps = 0
-				w.passOnce(cfg, steppedLog{w.log, func() error {
+				w.cycleOnce(cfg, steppedLog{w.log, func() error {
 					steps++
 					if steps-1 == at {
 						w.server.Do("XTRIM", feed.Key(), "MAXLEN", keep)
@@ -99,7 +99,7 @@ func TestForeignTrimAtEachStep(t *testing.T) {
 					}
 					return nil
 				}})
-				w.passOnce(cfg, nil)
+				w.cycleOnce(cfg, nil)
 				if r, s := running.missed(), stopped.missed(); r+s > 0 || running.got[id(10)] != 1 {
 					t.Errorf("%+v, MAXLEN %s at step %d: the groups missed %d and %d records; record 10 came %d times", cfg.Keep, keep, at, r, s, running.got[id(10)])
 				}
@@ -109,18 +109,18 @@ func TestForeignTrimAtEachStep(t *testing.T) {
 }
 
 // An operator trims while no process runs. A group that had finished must not get its history again.
-func TestForeignTrimSparesAGroupThatHadReadIt(t *testing.T) {
+func TestForeignTrimDoesNotRewindUpToDateGroup(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	g := w.newReading("g")
+	w := newFixture(t)
+	g := w.newCountingGroup("g")
 	w.server.Do("XGROUP", "CREATE", feed.Key(), "foreign", "0")
 	w.append(500)
 	g.read(500)
-	w.passOnce(Config{}, nil)
+	w.cycleOnce(Config{}, nil)
 	w.server.Do("XTRIM", feed.Key(), "MAXLEN", "100")
 	w.server.Do("CONFIG", "SET", "maxmemory", "1")
-	w.passOnce(Config{}, nil)
-	w.passOnce(Config{}, nil)
+	w.cycleOnce(Config{}, nil)
+	w.cycleOnce(Config{}, nil)
 	w.server.Do("CONFIG", "SET", "maxmemory", "0")
 	if g.missed() > 0 || g.got[id(1)] != 1 || g.got[id(500)] != 1 || len(events[notice.Rewound](w)) > 0 {
 		t.Errorf("the group was moved back: %+v", w.events)
@@ -128,25 +128,25 @@ func TestForeignTrimSparesAGroupThatHadReadIt(t *testing.T) {
 	if lost := events[notice.Lost](w); len(lost) != 1 || lost[0].Group != "foreign" || lost[0].To != id(400) || !lost[0].Uncertain {
 		t.Errorf("reported %+v; want that the foreign group may have missed 400", lost)
 	}
-	if n := w.newReading("new").missed(); n > 0 {
+	if n := w.newCountingGroup("new").missed(); n > 0 {
 		t.Errorf("a new group missed %d records", n)
 	}
 }
 
-// A producer appends with MAXLEN. A busy group that it has overtaken goes back once, not with each pass.
+// A producer appends with MAXLEN. A group that misses records is rewound once, not in every cycle.
 func TestConstantForeignTrimsRewindOnce(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	g := w.newReading("g")
+	w := newFixture(t)
+	g := w.newCountingGroup("g")
 	w.append(100)
-	w.passOnce(Config{}, nil)
+	w.cycleOnce(Config{}, nil)
 	for range 20 {
 		w.append(9)
 		w.server.Do("XTRIM", feed.Key(), "MAXLEN", "100")
 		g.missed()
 		w.append(1)
 		w.server.Do("XREADGROUP", "GROUP", "g", "busy", "STREAMS", feed.Key(), ">")
-		w.passOnce(Config{}, nil)
+		w.cycleOnce(Config{}, nil)
 		w.server.Do("XACK", feed.Key(), "g", id(w.appended).Entry())
 		g.got[id(w.appended)]++
 	}
@@ -155,14 +155,14 @@ func TestConstantForeignTrimsRewindOnce(t *testing.T) {
 	}
 }
 
-// A group passes a foreign trim, and the next pass has to rewind for another reason.
+// A group reads past a foreign trim, and the next cycle has to rewind for another reason.
 func TestRewindDoesNotHideAForeignTrim(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	g := w.newReading("g")
+	w := newFixture(t)
+	g := w.newCountingGroup("g")
 	w.append(30)
 	g.read(10)
-	w.passOnce(Config{}, nil)
+	w.cycleOnce(Config{}, nil)
 	w.append(5)
 	run, err := w.log.ReadBatch(t.Context(), id(30), 5)
 	w.must(err)
@@ -170,18 +170,18 @@ func TestRewindDoesNotHideAForeignTrim(t *testing.T) {
 	w.must(err)
 	w.server.Do("XTRIM", feed.Key(), "MAXLEN", "10")
 	g.read(1000)
-	w.passOnce(Config{}, nil)
+	w.cycleOnce(Config{}, nil)
 	if n := g.missed(); n > 0 || g.got[id(10)] != 1 {
 		t.Errorf("the group missed %d records; record 10 came %d times", n, g.got[id(10)])
 	}
 }
 
 // No archiver runs after the foreign trim, so the trim mark stays where it was.
-func TestReadWithoutTheArchiveNamesAForeignTrim(t *testing.T) {
+func TestReadWithoutArchiveReportsForeignTrim(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	w.append(50)
-	w.passOnce(Config{Keep: evtlog.KeepLast(40)}, nil)
+	w.cycleOnce(Config{Keep: evtlog.KeepLast(40)}, nil)
 	w.server.Do("XTRIM", feed.Key(), "MAXLEN", "10")
 	var last error
 	for _, err := range logreader.New(feed, w.log, nil).Read(t.Context(), evtlog.Window{After: id(20)}) {
@@ -203,22 +203,22 @@ func (a afterAppend) Append(ctx context.Context, stream evtlog.StreamName, prev 
 	return a.Archive.Append(ctx, stream, prev, records)
 }
 
-// A replica that lacks a run becomes the primary while the archive stores that run.
+// A replica that lacks a batch becomes the primary while the archive is storing that batch.
 func TestFailoverBeforeTheWatermarkIsPublished(t *testing.T) {
 	t.Parallel()
 	for name, args := range map[string][]string{"with INFO": nil, "without INFO": {"--rename-command", "INFO", ""}} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			w := &world{t: t, server: redistest.Start(t, append(args, "--repl-diskless-sync-delay", "0")...)}
+			w := &fixture{t: t, server: redistest.Start(t, append(args, "--repl-diskless-sync-delay", "0")...)}
 			replica, proxy := redistest.Start(t, args...), faultproxy.Start(t, w.server.Addr)
 			client, err := redislog.Open(t.Context(), redislog.Config{URL: proxy.URL()})
 			w.must(err)
 			defer client.Close()
 			w.log = client.Log(feed)
 			w.reset()
-			g := w.newReading("g")
+			g := w.newCountingGroup("g")
 			w.append(5)
-			w.passOnce(Config{}, nil)
+			w.cycleOnce(Config{}, nil)
 
 			host, port, _ := net.SplitHostPort(w.server.Addr)
 			replica.Do("REPLICAOF", host, port)
@@ -232,7 +232,7 @@ func TestFailoverBeforeTheWatermarkIsPublished(t *testing.T) {
 				proxy.Retarget(replica.Addr)
 				proxy.CutAll()
 			}}
-			_ = a.fullCycle(t.Context()) // it may fail with the cut connection
+			_ = a.fullCycle(t.Context()) // may fail because of the disconnect
 			a.arch = w.arch
 			w.append(5)
 			w.must(a.fullCycle(t.Context()))
@@ -245,11 +245,11 @@ func TestFailoverBeforeTheWatermarkIsPublished(t *testing.T) {
 
 func TestNotArchived(t *testing.T) {
 	t.Parallel()
-	var live []evtlog.Record
+	var inRedis []evtlog.Record
 	for _, n := range []int{1, 2, 3, 4, 6, 7} {
-		live = append(live, evtlog.Record{ID: id(n)})
+		inRedis = append(inRedis, evtlog.Record{ID: id(n)})
 	}
-	got := notArchived(live, []evtid.ID{id(3), id(5)})
+	got := notArchived(inRedis, []evtid.ID{id(3), id(5)})
 	want := []redislog.Span{{After: id(1).Prev(), To: id(2)}, {After: id(4).Prev(), To: id(4)}, {After: id(6).Prev(), To: id(7)}}
 	if !slices.Equal(got, want) {
 		t.Errorf("%v, want %v", got, want)
@@ -257,7 +257,7 @@ func TestNotArchived(t *testing.T) {
 }
 
 // produce appends n records at one moment, as a plain client with a MAXLEN does.
-func (w *world) produce(n int, maxLen string) {
+func (w *fixture) produce(n int, maxLen string) {
 	words := []string{"EVAL", "for i = 2, #ARGV do redis.call('XADD', KEYS[1], 'MAXLEN', ARGV[1], ARGV[i], 'k', 'v') end", "1", feed.Key(), maxLen}
 	for range n {
 		w.appended++
@@ -267,7 +267,7 @@ func (w *world) produce(n int, maxLen string) {
 }
 
 // unreported counts the records that are neither archived nor in a report.
-func (w *world) unreported() (n int) {
+func (w *fixture) unreported() (n int) {
 	archived, lost := w.archived(), events[notice.Lost](w)
 	for i := 1; i <= w.appended; i++ {
 		named := slices.ContainsFunc(lost, func(l notice.Lost) bool {
@@ -281,7 +281,7 @@ func (w *world) unreported() (n int) {
 }
 
 // remove deletes a record that a worker has finished. It uses XACKDEL if the server has it.
-func (w *world) remove(record evtid.ID) {
+func (w *fixture) remove(record evtid.ID) {
 	w.server.Do("XGROUP", "CREATE", feed.Key(), "workers", "0")
 	w.server.Do("XREADGROUP", "GROUP", "workers", "w", "STREAMS", feed.Key(), ">")
 	reply := w.server.Do("XACKDEL", feed.Key(), "workers", "ACKED", "IDS", "1", record.Entry())
@@ -290,12 +290,12 @@ func (w *world) remove(record evtid.ID) {
 	}
 }
 
-// Another program adds records and removes some at once, at each step of a pass in turn. No loss
-// detector can have seen them.
-func TestUnseenRemovalAtEachStep(t *testing.T) {
+// At each step of a cycle in turn, another client appends records and immediately removes some, so
+// that no loss detector can have seen them.
+func TestUnseenRemovalAtAnyStepIsReported(t *testing.T) {
 	long.SkipIfShort(t)
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	removals := map[string]func(){
 		"MAXLEN 5": func() { w.produce(20, "5") },
 		"MAXLEN 0": func() { w.produce(20, "0") },
@@ -323,7 +323,7 @@ func TestUnseenRemovalAtEachStep(t *testing.T) {
 				a := w.archiver(c.cfg, nil)
 				w.must(a.fullCycle(t.Context()))
 				steps = 0
-				a.log = atOne{steppedLog{w.log, func() error {
+				a.log = fixedClockLog{steppedLog{w.log, func() error {
 					if steps == at {
 						removal()
 					}
@@ -332,7 +332,7 @@ func TestUnseenRemovalAtEachStep(t *testing.T) {
 				}}}
 				w.must(a.fullCycle(t.Context()))
 				w.must(a.fullCycle(t.Context()))
-				a.log = atOne{w.log}
+				a.log = fixedClockLog{w.log}
 				w.must(a.fullCycle(t.Context()))
 				if n := w.unreported(); n > 0 {
 					t.Errorf("%s; %s at step %d: %d records are gone without a report", name, how, at, n)
@@ -342,10 +342,10 @@ func TestUnseenRemovalAtEachStep(t *testing.T) {
 	}
 }
 
-// Records that were removed before the first pass, or after they were archived, are no loss.
+// Removing a record before the first cycle, or after it was archived, is not a loss.
 func TestHarmlessRemovalsAreNotReported(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	w.produce(20, "5")
 	w.server.Do("XDEL", feed.Key(), id(18).Entry())
 	a := w.archiver(Config{Keep: evtlog.Keep{For: 1, Exact: true}}, nil)

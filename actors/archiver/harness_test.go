@@ -25,7 +25,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 const feed = evtlog.StreamName("cm/feed")
 
-// noon is when the records of the tests begin, one a millisecond.
+// noon is the time at which the test records begin. They are one millisecond apart.
 var noon = time.Date(2026, 5, 1, 12, 0, 0, 0, time.UTC)
 
 func id(n int) evtid.ID {
@@ -39,8 +39,8 @@ func id(n int) evtid.ID {
 	return id
 }
 
-// world is a stream on a real server, an archive in memory, and what was ever appended.
-type world struct {
+// fixture contains a stream on a real Redis server, an in-memory archive, and the emitted notices.
+type fixture struct {
 	t      testing.TB
 	server *redistest.Server
 	log    *redislog.Log
@@ -51,15 +51,15 @@ type world struct {
 	events   []notice.Notice
 }
 
-func newWorld(t testing.TB) *world {
+func newFixture(t testing.TB) *fixture {
 	t.Helper()
-	w := &world{t: t, server: redistest.Start(t)}
+	w := &fixture{t: t, server: redistest.Start(t)}
 	w.reset()
 	return w
 }
 
 // reset begins again with an empty server and archive.
-func (w *world) reset() {
+func (w *fixture) reset() {
 	w.t.Helper()
 	w.server.Do("FLUSHALL")
 	w.arch, w.appended, w.events = archivetest.NewMemory(), 0, nil
@@ -74,7 +74,7 @@ func (w *world) reset() {
 }
 
 // append appends the next n records.
-func (w *world) append(n int) {
+func (w *fixture) append(n int) {
 	w.t.Helper()
 	writer, err := w.log.NewWriter(context.Background())
 	if err != nil {
@@ -94,14 +94,14 @@ func (w *world) append(n int) {
 	w.appended += n
 }
 
-func (w *world) observe(e notice.Notice) {
+func (w *fixture) observe(e notice.Notice) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.events = append(w.events, e)
 }
 
 // events returns the events of one type.
-func events[E notice.Notice](w *world) (out []E) {
+func events[E notice.Notice](w *fixture) (out []E) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, e := range w.events {
@@ -112,22 +112,23 @@ func events[E notice.Notice](w *world) (out []E) {
 	return out
 }
 
-// archiver returns an archiver as a process would start it, on log, nil for the world's.
-func (w *world) archiver(cfg Config, log Log) *Archiver {
+// archiver returns a new archiver, as another process would create it. If log is nil, the archiver
+// uses w.log.
+func (w *fixture) archiver(cfg Config, log Log) *Archiver {
 	w.t.Helper()
 	if log == nil {
 		log = w.log
 	}
 	cfg.Stream, cfg.Observer = feed, w.observe
-	return New(cfg, atOne{log}, w.arch)
+	return New(cfg, fixedClockLog{log}, w.arch)
 }
 
-// atOne is a server whose clock stands an hour after noon.
-type atOne struct{ Log }
+// fixedClockLog is a Log whose clock is stopped at one hour after noon.
+type fixedClockLog struct{ Log }
 
-func (atOne) Time(context.Context) (time.Time, error) { return noon.Add(time.Hour), nil }
+func (fixedClockLog) Time(context.Context) (time.Time, error) { return noon.Add(time.Hour), nil }
 
-func (w *world) archived() (ids []evtid.ID) {
+func (w *fixture) archived() (ids []evtid.ID) {
 	w.t.Helper()
 	for r, err := range w.arch.Read(context.Background(), feed, archive.Range{}) {
 		if err != nil {
@@ -138,7 +139,7 @@ func (w *world) archived() (ids []evtid.ID) {
 	return ids
 }
 
-func (w *world) live() (ids []evtid.ID) {
+func (w *fixture) inRedis() (ids []evtid.ID) {
 	w.t.Helper()
 	page, _, err := w.log.Page(context.Background(), evtid.ID{}, evtid.Max, 1_000_000)
 	if err != nil {
@@ -150,16 +151,16 @@ func (w *world) live() (ids []evtid.ID) {
 	return ids
 }
 
-// check fails the test unless each record can be read exactly once, from the archive up to
-// its watermark and live above it, and no trim went beyond the published watermark.
-func (w *world) check() {
+// check fails the test unless the archive and the newer records in Redis together contain every
+// record exactly once, and no trim has passed the published watermark.
+func (w *fixture) check() {
 	w.t.Helper()
-	read, live := w.archived(), w.live()
+	read, inRedis := w.archived(), w.inRedis()
 	watermark := evtid.ID{}
 	if len(read) > 0 {
 		watermark = read[len(read)-1]
 	}
-	for _, id := range live {
+	for _, id := range inRedis {
 		if watermark.Less(id) {
 			read = append(read, id)
 		}
@@ -169,16 +170,16 @@ func (w *world) check() {
 		want[i] = id(i + 1)
 	}
 	if !slices.Equal(read, want) {
-		w.t.Fatalf("%d of %d records can be read; the archive ends at %q, %d are live", len(read), len(want), watermark, len(live))
+		w.t.Fatalf("%d of %d records can be read; the archive ends at %q, %d are in Redis", len(read), len(want), watermark, len(inRedis))
 	}
 	published, err := w.log.PublishedWatermark(context.Background())
-	if err != nil || watermark.Less(published) || len(live) < w.appended && published.Less(id(w.appended-len(live))) {
-		w.t.Fatalf("published %q, archived %q, %d live of %d, %v", published, watermark, len(live), w.appended, err)
+	if err != nil || watermark.Less(published) || len(inRedis) < w.appended && published.Less(id(w.appended-len(inRedis))) {
+		w.t.Fatalf("published %q, archived %q, %d in Redis of %d, %v", published, watermark, len(inRedis), w.appended, err)
 	}
 }
 
-// regularPass is a tick as the supervisor sees it.
-func (a *Archiver) regularPass(ctx context.Context) error {
+// regularCycle runs one tick, and treats activity.ErrUnfinished as success.
+func (a *Archiver) regularCycle(ctx context.Context) error {
 	if err := a.tick(ctx); !errors.Is(err, activity.ErrUnfinished) {
 		return err
 	}

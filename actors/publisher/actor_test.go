@@ -23,10 +23,10 @@ import (
 	"github.com/evtlog/evtlog/notice"
 )
 
-func TestAnIdleWriterHasNoConnection(t *testing.T) {
+func TestIdleWriterClosesItsConnection(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t)
-	b := benchOn(t, client(t, server.URL()), publisher.Config{}, nil)
+	b := newFixture(t, client(t, server.URL()), publisher.Config{}, nil)
 	b.run(t, b.IdleAfter(100*time.Microsecond).Spec())
 	idle := func() bool { return !strings.Contains(server.Do("CLIENT", "LIST"), "writer:") }
 	var l results
@@ -37,7 +37,7 @@ func TestAnIdleWriterHasNoConnection(t *testing.T) {
 		l.append(t, b, fmt.Sprint(i))
 	}
 	l.check(t, stored(t, b.log))
-	if states := seen[notice.StateChanged](&b.journal); len(states) != 2 || b.Stats().Reconnects != 0 {
+	if states := noticesOf[notice.StateChanged](&b.journal); len(states) != 2 || b.Stats().Reconnects != 0 {
 		t.Errorf("waking counts as a fault: %v, %+v", states, b.Stats())
 	}
 	wait.For(t, "the connection to close", idle)
@@ -47,10 +47,10 @@ func TestAnIdleWriterHasNoConnection(t *testing.T) {
 	}
 }
 
-func TestAPanicLosesNoAppend(t *testing.T) {
+func TestPanicLosesNoAppend(t *testing.T) {
 	t.Parallel()
 	var inWriter atomic.Bool
-	b := benchOn(t, client(t, redistest.Start(t).URL()), publisher.Config{OnCommit: func(_, _ evtid.ID, _ int) {
+	b := newFixture(t, client(t, redistest.Start(t).URL()), publisher.Config{OnCommit: func(_, _ evtid.ID, _ int) {
 		if inWriter.Swap(false) {
 			panic("in the writer")
 		}
@@ -80,11 +80,12 @@ func TestAPanicLosesNoAppend(t *testing.T) {
 	l.check(t, stored(t, b.log))
 }
 
-// A load balancer sends nothing to a process that is degraded. So no append may be needed to end that.
-func TestAnIdlePublisherIsDegradedForAsLongAsAppendsWouldFail(t *testing.T) {
+// A load balancer sends no traffic to a degraded process, so the publisher must recover without an
+// append.
+func TestIdlePublisherRecoversWithoutAppend(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t)
-	b := benchOn(t, client(t, server.URL()), publisher.Config{}, nil)
+	b := newFixture(t, client(t, server.URL()), publisher.Config{}, nil)
 	component := b.run(t, b.IdleAfter(10*time.Millisecond).Spec())
 	server.Do("CONFIG", "SET", "maxmemory", "1")
 	if _, err := b.Append(wait.Context(t), evtlog.F("k", "v")); !errors.Is(err, evtlog.ErrOutOfMemory) {
@@ -101,7 +102,7 @@ func TestAnIdlePublisherIsDegradedForAsLongAsAppendsWouldFail(t *testing.T) {
 
 const job = "JOB0KHTOWnGLuC"
 
-func TestStress(t *testing.T) {
+func TestStartStopStress(t *testing.T) {
 	c := client(t, redistest.Start(t).URL())
 	supervisetest.StressRunner(t, func() supervise.Spec {
 		p := publisher.New(publisher.Config{}, c.Log(feedStream(t)), nil)
@@ -109,7 +110,7 @@ func TestStress(t *testing.T) {
 	})
 }
 
-// Appends before the start wait for it; those after the stop are rejected.
+// An append before the start waits for the actor. An append after the stop is rejected.
 func TestAppendBeforeStartAndAfterStop(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t)
@@ -135,8 +136,7 @@ func TestAppendBeforeStartAndAfterStop(t *testing.T) {
 	}
 }
 
-// The same publisher runs again after a stop, any number of times.
-func TestStartAgain(t *testing.T) {
+func TestPublisherCanStartAgainAfterStop(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t)
 	p := publisher.New(publisher.Config{}, client(t, server.URL()).Log(feedStream(t)), nil)
@@ -154,8 +154,8 @@ func TestStartAgain(t *testing.T) {
 	}
 }
 
-// There never was a server: the publisher is degraded, callers wait as long as
-// they like, and the stop is quick and clean.
+// If Redis was never reachable, the publisher is degraded and appends wait. A stop then succeeds
+// and rejects the waiting appends.
 func TestStopBeforeTheServerWasReached(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t)
@@ -185,12 +185,11 @@ func TestStopBeforeTheServerWasReached(t *testing.T) {
 	}
 }
 
-// What was queued before the stop is written, and its announcements are out.
-func TestStopFlushes(t *testing.T) {
+func TestStopSendsQueuedRecordsAndAnnouncements(t *testing.T) {
 	t.Parallel()
 	const calls = 2000
 	server := redistest.Start(t)
-	b := running(t, server, publisher.Config{})
+	b := startWithLongTimeout(t, server, publisher.Config{})
 	sub, err := clientWithTimeout(t, server.URL(), wait.Timeout).Subscribe(wait.Context(t), "cm")
 	if err != nil {
 		t.Fatal(err)
@@ -254,9 +253,9 @@ func TestStopFlushes(t *testing.T) {
 	}
 }
 
-// The server is gone when the stop comes: it ends in time, says how much is
-// uncertain, and every caller gets a typed reply.
-func TestStopWithoutServer(t *testing.T) {
+// If Redis does not respond during a stop, the stop reports the uncertain appends, and every caller
+// receives a typed error.
+func TestStopDuringOutageReportsUncertainAppends(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t)
 	b := start(t, server.URL(), publisher.Config{}, nil)
@@ -279,9 +278,9 @@ func TestStopWithoutServer(t *testing.T) {
 	wg.Wait()
 	uncertain := 0
 	for _, err := range errs {
-		var doubt *evtlog.UncertainError
+		var uncertainErr *evtlog.UncertainError
 		switch {
-		case errors.As(err, &doubt):
+		case errors.As(err, &uncertainErr):
 			uncertain++
 		case !errors.Is(err, evtlog.ErrStopped):
 			t.Errorf("got %v", err)
@@ -292,12 +291,12 @@ func TestStopWithoutServer(t *testing.T) {
 	}
 }
 
-// An announcement goes out at once after its record's verdict, also when nothing
-// follows, and never for a record that was rejected.
+// An announcement is published without waiting for another append. A rejected record is never
+// announced.
 func TestAnnounce(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t)
-	b := running(t, server, publisher.Config{})
+	b := startWithLongTimeout(t, server, publisher.Config{})
 	sub, err := client(t, server.URL()).Subscribe(wait.Context(t), "cm")
 	if err != nil {
 		t.Fatal(err)
@@ -327,8 +326,8 @@ func TestAnnounce(t *testing.T) {
 	}
 }
 
-// A connection lost between verdict and announcement: the record is committed,
-// and what the subscriber misses it sees as a hole in the prev ids.
+// If the connection breaks after a record is written but before it is announced, subscribers can
+// detect the missing announcement through the prev IDs.
 func TestAnnouncementsAcrossALostConnection(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t)
@@ -370,7 +369,7 @@ func TestAnnouncementsAcrossALostConnection(t *testing.T) {
 	}
 }
 
-func TestReplicas(t *testing.T) {
+func TestAppendWaitsForReplicas(t *testing.T) {
 	t.Parallel()
 	primary, replica := redistest.Start(t), redistest.Start(t)
 	proxy := faultproxy.Start(t, primary.Addr)
@@ -393,8 +392,8 @@ func TestReplicas(t *testing.T) {
 	if err != nil || len(receipts) != 2 {
 		t.Errorf("batch with a replica: %v, %v", receipts, err)
 	}
-	// The replies to the append pass, the one to WAIT is lost: the record is
-	// found again, and how many replicas have it is unknown.
+	// Drop only the reply to WAIT. The lookup finds the record, but the number of replicas is
+	// unknown.
 	proxy.Swallow(1, 1)
 	if id, err := b.Append(wait.Context(t), evtlog.F("k", "5")); !errors.As(err, &few) || few.Got != -1 || few.ID != id {
 		t.Errorf("append whose WAIT was lost: %s, %v", id, err)

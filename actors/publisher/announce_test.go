@@ -8,12 +8,12 @@ import (
 	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
-// An announcement names the newest record that this writer knew, also one of another
-// writer.
+// The prev ID of an announcement is the newest ID that the writer knew, even if another process
+// appended that record.
 func TestPrevIsTheNewestKnownRecord(t *testing.T) {
 	t.Parallel()
 	f := &fakeStream{}
-	p := onFake(t, f, Config{})
+	p := newFakePublisher(t, f, Config{})
 	run(t, p)
 	first, err := p.Append(t.Context(), evtlog.F("k", "v"))
 	if err != nil {
@@ -23,7 +23,7 @@ func TestPrevIsTheNewestKnownRecord(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	f.change(func() { f.write(other); f.onFlush = onceBroken(true) })
+	f.withLock(func() { f.write(other); f.onFlush = disconnectOnce(true) })
 	if _, err := p.Announce(t.Context(), "e"); err != nil {
 		t.Fatal(err)
 	}
@@ -36,15 +36,15 @@ func TestPrevIsTheNewestKnownRecord(t *testing.T) {
 }
 
 // After a lost reply the stream's top is the record itself, and the one before it is unknown.
-func TestRecordThatIsFoundAgainIsNotItsOwnPrev(t *testing.T) {
+func TestPrevIsEmptyAfterLostReply(t *testing.T) {
 	t.Parallel()
 	f := &fakeStream{}
-	p := onFake(t, f, Config{})
+	p := newFakePublisher(t, f, Config{})
 	run(t, p)
 	if _, err := p.Append(t.Context(), evtlog.F("k", "v")); err != nil {
 		t.Fatal(err)
 	}
-	f.change(func() { f.onFlush = onceBroken(true) })
+	f.withLock(func() { f.onFlush = disconnectOnce(true) })
 	id, err := p.Announce(t.Context(), "e")
 	if err != nil {
 		t.Fatal(err)

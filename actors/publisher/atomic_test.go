@@ -12,7 +12,8 @@ import (
 	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
-// delayedConn seems to break, while its flush stays in the network.
+// delayedConn reports a broken connection on Flush, but keeps the commands as if they were delayed
+// in the network.
 type delayedConn struct {
 	conn
 	flushed *conn // the connection of the start may close without a flush
@@ -21,7 +22,8 @@ type delayedConn struct {
 func (c delayedConn) Flush() error { *c.flushed = c.conn; return io.ErrUnexpectedEOF }
 func (delayedConn) Close() error   { return nil }
 
-// nextConn lets that flush arrive at the worst moment: after the lookup has not found it.
+// nextConn delivers the delayed commands at the worst moment, just after the lookup has found no
+// record.
 type nextConn struct {
 	conn
 	delayed conn
@@ -33,7 +35,7 @@ func (c nextConn) AppendAtomic(a *redislog.Atomic, newestAtConnect evtid.ID) {
 	c.conn.AppendAtomic(a, newestAtConnect)
 }
 
-func TestAnAttemptThatArrivesAfterItsLookupIsVoid(t *testing.T) {
+func TestDelayedAtomicAppendIsFenced(t *testing.T) {
 	t.Parallel()
 	ctx := wait.Context(t)
 	client, err := redislog.Open(ctx, redislog.Config{URL: redistest.Start(t).URL()})

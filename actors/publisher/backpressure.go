@@ -288,7 +288,7 @@ func (b *backlog) removeThrough(id evtid.ID) {
 	}
 }
 
-// newest returns the id of the newest record, or the zero ID if the backlog is empty.
+// newest returns the ID of the newest record, or the zero ID if the backlog is empty.
 func (b *backlog) newest() evtid.ID {
 	if len(b.parts) == 0 {
 		return evtid.ID{}

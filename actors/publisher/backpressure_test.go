@@ -14,7 +14,7 @@ func TestBacklogLimit(t *testing.T) {
 	}
 }
 
-// Each record has a megabyte, and the limit is 80 of them.
+// Each record is 1 MB, and the limit is 80 MB. appended and archived are running totals.
 func TestPressureFollowsTheBacklog(t *testing.T) {
 	id := func(n int) evtid.ID { return evtid.AtOrBelow(uint64(evtid.EpochMillis)+uint64(n), 0) }
 	b, appended := backlog{limit: 80e6}, 0
@@ -32,9 +32,9 @@ func TestPressureFollowsTheBacklog(t *testing.T) {
 		{"at the limit", 115, 35, 0, blocking},
 		{"a slow archiver", 115, 35, stalledAfter - 1, blocking},
 		{"it makes room", 115, 36, 1, behind},
-		{"it is away", 116, 36, stalledAfter, stalled},
+		{"archiving stalls", 116, 36, stalledAfter, stalled},
 		{"a long outage", 1036, 36, 1, stalled},
-		{"it is back", 1036, 56, 1, behind},
+		{"archiving resumes", 1036, 56, 1, behind},
 		{"appends get half of its progress", 1045, 56, 0, behind},
 		{"and no more", 1046, 56, 0, blocking},
 		{"it has caught up", 1046, 1046, 1, relaxed},

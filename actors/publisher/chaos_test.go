@@ -17,13 +17,13 @@ import (
 	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
-// verdicts are the results that the callers of a storm got, by key.
+// verdicts stores the result that each caller received, by record key.
 type verdicts struct {
-	mu   sync.Mutex
-	told map[string]told
+	mu    sync.Mutex
+	byKey map[string]appendResult
 }
 
-type told struct {
+type appendResult struct {
 	id  evtid.ID
 	err error
 }
@@ -31,24 +31,24 @@ type told struct {
 func (v *verdicts) note(key string, id evtid.ID, err error) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	if v.told == nil {
-		v.told = map[string]told{}
+	if v.byKey == nil {
+		v.byKey = map[string]appendResult{}
 	}
-	v.told[key] = told{id, err}
+	v.byKey[key] = appendResult{id, err}
 }
 
-// Callers that leave at any moment, connections that break before and after the server has
-// executed, rejections, and panics of the writer: each caller gets the true result of its own
-// record, and no record is there twice. Batches are used again all the while, so a reply to
-// a former use would show as the id of another record.
-func TestStorm(t *testing.T) {
+// The test randomly cancels calls, breaks connections, rejects records and panics in the writer.
+// Each caller must receive the true result of its own record, and no record may be duplicated.
+// Batches are pooled, so a result delivered to a recycled batch would appear as another record's
+// ID.
+func TestResultsAreCorrectUnderRandomFaults(t *testing.T) {
 	t.Parallel()
-	t.Run("many callers", func(t *testing.T) { storm(t, 32, 400) })
+	t.Run("many callers", func(t *testing.T) { runChaos(t, 32, 400) })
 	// With two callers most writes are direct.
-	t.Run("two callers", func(t *testing.T) { storm(t, 2, 6_000) })
+	t.Run("two callers", func(t *testing.T) { runChaos(t, 2, 6_000) })
 }
 
-func storm(t *testing.T, callers, each int) {
+func runChaos(t *testing.T, callers, each int) {
 	seed := rand.Uint64()
 	t.Logf("seed %d", seed)
 	var rnd atomic.Uint64
@@ -73,7 +73,7 @@ func storm(t *testing.T, callers, each int) {
 		return nil
 	}
 	f.slow = func() bool { return chance(10) }
-	p := onFake(t, f, Config{OnCommit: func(_, _ evtid.ID, _ int) {
+	p := newFakePublisher(t, f, Config{OnCommit: func(_, _ evtid.ID, _ int) {
 		if chance(100) {
 			panic("in the writer")
 		}
@@ -116,21 +116,21 @@ func storm(t *testing.T, callers, each int) {
 	}
 }
 
-// resolve replaces what is uncertain by its outcome.
+// resolve replaces each uncertain result with the result of Resolve.
 func (v *verdicts) resolve(t *testing.T, p *Publisher) {
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
 	counts := map[string]int{}
-	for key, told := range v.told {
-		var doubt *evtlog.UncertainError
+	for key, told := range v.byKey {
+		var uncertainErr *evtlog.UncertainError
 		switch {
 		case told.err == nil:
 			counts["committed"]++
-		case errors.As(told.err, &doubt):
+		case errors.As(told.err, &uncertainErr):
 			counts["uncertain"]++
-			told.id, told.err = doubt.ID, p.Resolve(ctx, doubt.ID)
-			v.told[key] = told
-			if errors.As(told.err, &doubt) {
+			told.id, told.err = uncertainErr.ID, p.Resolve(ctx, uncertainErr.ID)
+			v.byKey[key] = told
+			if errors.As(told.err, &uncertainErr) {
 				t.Errorf("%s is still uncertain: %v", key, told.err)
 			}
 		case errors.Is(told.err, evtlog.ErrOverloaded):
@@ -142,7 +142,7 @@ func (v *verdicts) resolve(t *testing.T, p *Publisher) {
 	t.Logf("%v", counts)
 	for _, kind := range []string{"committed", "uncertain", "withdrawn", "rejected"} {
 		if counts[kind] == 0 {
-			t.Errorf("the storm had no case of %s: it proves nothing about that", kind)
+			t.Errorf("the test had no case of %s: it proves nothing about that", kind)
 		}
 	}
 }
@@ -151,7 +151,7 @@ func (v *verdicts) check(t *testing.T, records []evtlog.Record) {
 	found := map[string]bool{}
 	for i, r := range records {
 		key := r.Fields[0].Value
-		told := v.told[key]
+		told := v.byKey[key]
 		switch {
 		case found[key]:
 			t.Errorf("%s is there twice", key)
@@ -164,7 +164,7 @@ func (v *verdicts) check(t *testing.T, records []evtlog.Record) {
 		}
 		found[key] = true
 	}
-	for key, told := range v.told {
+	for key, told := range v.byKey {
 		if told.err == nil && !found[key] {
 			t.Errorf("%s is not there; its caller got a commit", key)
 		}
@@ -173,15 +173,16 @@ func (v *verdicts) check(t *testing.T, records []evtlog.Record) {
 
 // The heap stays within the stated bound however many callers push against a
 // stalled server.
-func TestMemoryOverAStalledServer(t *testing.T) {
+func TestMemoryIsBoundedWhileServerIsStalled(t *testing.T) {
 	const callers, limit, body = 30_000, 4 << 20, 16
-	// What the callers take by themselves: a goroutine that waits, and its record.
-	// Twice: the first round also makes goroutines, which are kept for the next.
+	// Measure the memory that the waiting goroutines and their records use without a publisher.
+	// Measure twice, because the first round also allocates goroutines that the Go runtime then
+	// reuses.
 	own := 0
 	for range 2 {
 		never := make(chan struct{})
 		ctx, cancel := context.WithCancel(t.Context())
-		own = grows(t, callers, func(started *atomic.Int64) {
+		own = heapGrowth(t, callers, func(started *atomic.Int64) {
 			record := string(make([]byte, body))
 			started.Add(1)
 			select {
@@ -193,13 +194,13 @@ func TestMemoryOverAStalledServer(t *testing.T) {
 	}
 
 	release := make(chan struct{})
-	p := onFake(t, &fakeStream{onFlush: func() (error, bool) { <-release; return nil, false }}, Config{MaxQueuedBytes: limit})
+	p := newFakePublisher(t, &fakeStream{onFlush: func() (error, bool) { <-release; return nil, false }}, Config{MaxQueuedBytes: limit})
 	stop := run(t, p)
 	room := p.cfg.limits()
 	admitted := room.bytes / (body + 1 + recordOverhead + fieldOverhead)
 	var rejected atomic.Int64
 	ctx, cancel := context.WithCancel(t.Context())
-	grown := grows(t, callers, func(*atomic.Int64) {
+	grown := heapGrowth(t, callers, func(*atomic.Int64) {
 		record := string(make([]byte, body))
 		_, err := p.Append(ctx, evtlog.F("k", record))
 		if errors.Is(err, evtlog.ErrOverloaded) && ctx.Err() == nil {
@@ -225,25 +226,25 @@ func TestMemoryOverAStalledServer(t *testing.T) {
 	}
 }
 
-// grows returns by how much the heap is larger while n goroutines do work, at the
-// moment that ready says so; then it ends them.
-func grows(t *testing.T, n int, work func(started *atomic.Int64), end func(), ready func(started int) bool) int {
+// heapGrowth runs work in n goroutines, and measures the growth of the heap once ready returns
+// true. It then calls end and waits for the goroutines.
+func heapGrowth(t *testing.T, n int, work func(started *atomic.Int64), end func(), ready func(started int) bool) int {
 	var started atomic.Int64
 	var wg sync.WaitGroup
-	before := heap()
+	before := heapInUse()
 	for range n {
 		wg.Go(func() { work(&started) })
 	}
 	wait.For(t, "all callers wait", func() bool { return ready(int(started.Load())) })
-	grown := heap() - before
+	grown := heapInUse() - before
 	end()
 	wg.Wait()
 	return grown
 }
 
-// heap is what is in use after two collections: the first leaves what lies in
-// pools.
-func heap() int {
+// heapInUse returns the heap size after two garbage collections, because pooled objects survive the
+// first.
+func heapInUse() int {
 	runtime.GC()
 	runtime.GC()
 	var m runtime.MemStats

@@ -16,16 +16,16 @@ import (
 	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
-// fakeStream is a stream in memory whose connections break, reject and stall as
-// the test says.
+// fakeStream is an in-memory stream with hooks that let a test break connections, reject records
+// and delay replies.
 type fakeStream struct {
 	mu      sync.Mutex
 	records []evtlog.Record
 	top     evtid.ID
-	// onFlush is called before a flush is executed: an error breaks the connection
-	// before that, after reports that it breaks after.
+	// onFlush is called for each flush. If it returns an error, the connection breaks: after the
+	// commands are executed if after is true, and otherwise before.
 	onFlush func() (err error, after bool)
-	// reject returns the rejection of an append, nil to execute it.
+	// reject returns the error with which to reject an append, or nil to accept the append.
 	reject func(id evtid.ID) error
 	// onDial is called at each connection, with mu held. dials counts them.
 	onDial func()
@@ -47,8 +47,8 @@ func (f *fakeStream) dial(context.Context) (conn, error) {
 	return &fakeConn{f: f}, nil
 }
 
-// change does something to the stream.
-func (f *fakeStream) change(do func()) {
+// withLock calls do while holding f.mu.
+func (f *fakeStream) withLock(do func()) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	do()
@@ -60,7 +60,7 @@ func (f *fakeStream) all() []evtlog.Record {
 	return slices.Clone(f.records)
 }
 
-// write appends a record of another writer. f.mu is held.
+// write appends a record without any check. The caller must hold f.mu.
 func (f *fakeStream) write(id evtid.ID, fields ...evtlog.Field) {
 	f.top, f.records = id, append(f.records, evtlog.Record{ID: id, Fields: fields})
 }
@@ -180,8 +180,8 @@ func (c *fakeConn) Close() error { return nil }
 
 var feedName = evtlog.StreamName("cm/feed")
 
-// onFake makes a publisher on a fake stream.
-func onFake(t testing.TB, f *fakeStream, cfg Config) *Publisher {
+// newFakePublisher returns a publisher that appends to f and never becomes idle.
+func newFakePublisher(t testing.TB, f *fakeStream, cfg Config) *Publisher {
 	t.Helper()
 	return newPublisher(cfg, feedName, f.dial, nil).IdleAfter(Never)
 }

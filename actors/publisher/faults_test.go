@@ -24,16 +24,15 @@ import (
 	"github.com/evtlog/evtlog/notice"
 )
 
-// results are the results that callers got.
+// results records the IDs that appends returned, for comparison with the stream.
 type results struct {
 	mu        sync.Mutex
 	committed map[string]evtid.ID
 	told      int
 }
 
-// append appends one record with this key and notes the reply, which must be a
-// commit.
-func (l *results) append(t testing.TB, b *bench, key string) {
+// append appends a record with the given key, and fails the test unless the append succeeds.
+func (l *results) append(t testing.TB, b *fixture, key string) {
 	t.Helper()
 	id, err := b.Append(wait.Context(t), evtlog.F("k", key))
 	l.mu.Lock()
@@ -74,9 +73,8 @@ func (l *results) check(t testing.TB, records []evtlog.Record) {
 	}
 }
 
-// A proxy swallows the k-th reply: every call still has one verdict, and the
-// stream one record for each.
-func TestEverySwallowedReplyIsSettled(t *testing.T) {
+// A proxy drops the k-th reply. Every call must still succeed and write exactly one record.
+func TestLostReplyCausesNoLossOrDuplicate(t *testing.T) {
 	t.Parallel()
 	const calls = 12
 	server := redistest.Start(t)
@@ -101,13 +99,13 @@ func TestEverySwallowedReplyIsSettled(t *testing.T) {
 	}
 }
 
-// The network breaks at a byte, of what is sent or of what is replied.
-func TestACutAtAnyByteIsSettled(t *testing.T) {
+// The connection breaks after n bytes of the requests or of the replies.
+func TestDisconnectAtAnyByteCausesNoLossOrDuplicate(t *testing.T) {
 	long.SkipIfShort(t)
 	t.Parallel()
 	const calls = 6
 	server := redistest.Start(t)
-	for name, cut := range map[string]func(*faultproxy.Proxy, int){
+	for name, disconnect := range map[string]func(*faultproxy.Proxy, int){
 		"requests": (*faultproxy.Proxy).CutRequests, "replies": (*faultproxy.Proxy).CutReplies,
 	} {
 		// Steps that share no factor with the length of a command or a reply.
@@ -116,7 +114,7 @@ func TestACutAtAnyByteIsSettled(t *testing.T) {
 				server.Do("FLUSHALL")
 				proxy := faultproxy.Start(t, server.Addr)
 				b := start(t, proxy.URL(), publisher.Config{}, nil)
-				cut(proxy, n)
+				disconnect(proxy, n)
 				var l results
 				var wg sync.WaitGroup
 				for i := range calls {
@@ -130,12 +128,12 @@ func TestACutAtAnyByteIsSettled(t *testing.T) {
 	}
 }
 
-// A server that persists is killed under load, again and again.
-func TestKilledServerUnderLoad(t *testing.T) {
+// Redis syncs every write to disk, and is killed repeatedly under load.
+func TestAppendsSurviveRedisCrashes(t *testing.T) {
 	t.Parallel()
 	const callers, kills = 16, 4
 	server := redistest.Start(t, "--appendonly", "yes", "--appendfsync", "always")
-	b := running(t, server, publisher.Config{})
+	b := startWithLongTimeout(t, server, publisher.Config{})
 	var l results
 	var done atomic.Bool
 	var wg sync.WaitGroup
@@ -158,14 +156,14 @@ func TestKilledServerUnderLoad(t *testing.T) {
 	wg.Wait()
 	b.stop(t)
 	l.check(t, stored(t, client(t, server.URL()).Log(feedStream(t))))
-	if lost := seen[notice.Lost](&b.journal); len(lost) != 0 {
+	if lost := noticesOf[notice.Lost](&b.journal); len(lost) != 0 {
 		t.Errorf("losses were reported: %+v", lost)
 	}
 	if s := b.Stats(); s.Reconnects < kills || s.Unresolved != 0 {
 		t.Errorf("stats %+v", s)
 	}
 	var states []notice.State
-	for _, e := range seen[notice.StateChanged](&b.journal) {
+	for _, e := range noticesOf[notice.StateChanged](&b.journal) {
 		if e.Component == "publisher" {
 			states = append(states, e.State)
 		}
@@ -179,7 +177,7 @@ func TestKilledServerUnderLoad(t *testing.T) {
 // order, once there is memory.
 func TestOutOfMemoryAndRecovery(t *testing.T) {
 	server := redistest.Start(t)
-	b := running(t, server, publisher.Config{})
+	b := startWithLongTimeout(t, server, publisher.Config{})
 	var l results
 	l.append(t, b, "before")
 	server.Do("CONFIG", "SET", "maxmemory", "1")
@@ -203,11 +201,11 @@ func TestOutOfMemoryAndRecovery(t *testing.T) {
 	}
 }
 
-// In one flush, the records behind a rejected one are judged by their own replies.
-func TestRecordsBehindARejectedOne(t *testing.T) {
+// A rejection does not abort the flush, so each later record receives its own reply.
+func TestEachRejectedRecordHasItsOwnReceipt(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t)
-	b := running(t, server, publisher.Config{})
+	b := startWithLongTimeout(t, server, publisher.Config{})
 	server.Do("SET", feedStream(t).Key(), "not a stream")
 	receipts, err := b.AppendBatch(wait.Context(t), [][]evtlog.Field{{evtlog.F("k", "1")}, {evtlog.F("k", "2")}}...)
 	if !errors.Is(err, evtlog.ErrWrongType) || !strings.Contains(err.Error(), "2 of 2") {
@@ -224,7 +222,7 @@ func TestRecordsBehindARejectedOne(t *testing.T) {
 	}
 }
 
-func TestAWrongTypeFailsTheStartAtOnce(t *testing.T) {
+func TestWrongKeyTypeFailsStartWithoutRetry(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t)
 	server.Do("SET", feedStream(t).Key(), "not a stream")
@@ -243,12 +241,11 @@ func TestAWrongTypeFailsTheStartAtOnce(t *testing.T) {
 	}
 }
 
-// The primary becomes a replica and another one takes its place behind the same
-// address.
-func TestReadOnlyServer(t *testing.T) {
+// The primary is demoted to a replica, and later promoted again.
+func TestAppendFailsWhileServerIsReplica(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t)
-	b := running(t, server, publisher.Config{})
+	b := startWithLongTimeout(t, server, publisher.Config{})
 	var l results
 	l.append(t, b, "before")
 	server.Do("REPLICAOF", "127.0.0.1", "1")
@@ -259,12 +256,12 @@ func TestReadOnlyServer(t *testing.T) {
 	l.append(t, b, "after")
 }
 
-// A lone caller sends its record itself, and may leave all the same while the server is
-// stalled. The record is resolved by the reply that comes later.
-func TestLeavingAlone(t *testing.T) {
+// A caller that writes directly can still be cancelled while Redis is stalled. The delayed reply
+// then resolves the record.
+func TestCancelledDirectWriteIsUncertain(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t)
-	b := running(t, server, publisher.Config{})
+	b := startWithLongTimeout(t, server, publisher.Config{})
 	if _, err := b.Append(wait.Context(t), evtlog.F("k", "0")); err != nil {
 		t.Fatal(err)
 	}
@@ -276,28 +273,28 @@ func TestLeavingAlone(t *testing.T) {
 	wait.For(t, "the record is sent", func() bool { return b.Stats().Flushes == 2 })
 	cancel()
 	err := wait.Receive(t, "the caller leaves", result)
-	var doubt *evtlog.UncertainError
-	if !errors.As(err, &doubt) || !errors.Is(err, context.Canceled) {
+	var uncertainErr *evtlog.UncertainError
+	if !errors.As(err, &uncertainErr) || !errors.Is(err, context.Canceled) {
 		t.Fatalf("the caller got %v", err)
 	}
 	server.Resume()
-	if err := b.Resolve(wait.Context(t), doubt.ID); err != nil {
+	if err := b.Resolve(wait.Context(t), uncertainErr.ID); err != nil {
 		t.Errorf("resolve: %v", err)
 	}
 	if s := b.Stats(); s.Reconnects != 0 {
 		t.Errorf("the connection was given up: %+v", s)
 	}
-	if got := stored(t, b.log); len(got) != 2 || got[1].ID != doubt.ID {
+	if got := stored(t, b.log); len(got) != 2 || got[1].ID != uncertainErr.ID {
 		t.Errorf("the stream holds %v", got)
 	}
 }
 
 // If a caller's context ends while the server is stalled, its error says whether the record
 // was sent. If it was, it is resolved later.
-func TestLeavingWhileTheServerIsStalled(t *testing.T) {
+func TestCancelledAppendIsUncertainOnlyIfSent(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t)
-	b := running(t, server, publisher.Config{})
+	b := startWithLongTimeout(t, server, publisher.Config{})
 	server.Pause()
 	ctx, leave := context.WithCancel(t.Context())
 	defer leave()
@@ -308,7 +305,7 @@ func TestLeavingWhileTheServerIsStalled(t *testing.T) {
 	for i := range calls {
 		wg.Go(func() { _, errs[i] = b.Append(ctx, fields...) })
 	}
-	wg.Go(func() { copy(errs[calls:], receipts2errors(b.AppendBatch(ctx, fields, fields))) })
+	wg.Go(func() { copy(errs[calls:], receiptErrors(b.AppendBatch(ctx, fields, fields))) })
 	wait.For(t, "some are sent, and the others queued", func() bool {
 		s := b.Stats()
 		return s.Flushes > 0 && s.QueuedBytes == len(errs)*(evtlog.Size(fields)+publisher.PerRecord+publisher.PerField)
@@ -318,11 +315,11 @@ func TestLeavingWhileTheServerIsStalled(t *testing.T) {
 	uncertain, withdrawn := 0, 0
 	var open []evtid.ID
 	for _, err := range errs {
-		var doubt *evtlog.UncertainError
+		var uncertainErr *evtlog.UncertainError
 		switch {
-		case errors.As(err, &doubt):
+		case errors.As(err, &uncertainErr):
 			uncertain++
-			open = append(open, doubt.ID)
+			open = append(open, uncertainErr.ID)
 		case errors.Is(err, evtlog.ErrOverloaded) && errors.Is(err, context.Canceled):
 			withdrawn++
 		default:
@@ -334,8 +331,8 @@ func TestLeavingWhileTheServerIsStalled(t *testing.T) {
 	}
 	short, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
-	var doubt *evtlog.UncertainError
-	if err := b.Resolve(short, open[0]); !errors.As(err, &doubt) {
+	var uncertainErr *evtlog.UncertainError
+	if err := b.Resolve(short, open[0]); !errors.As(err, &uncertainErr) {
 		t.Errorf("resolve while stalled: %v", err)
 	}
 	server.Resume()
@@ -350,23 +347,22 @@ func TestLeavingWhileTheServerIsStalled(t *testing.T) {
 	wait.For(t, "all room is free", func() bool { s := b.Stats(); return s.QueuedBytes == 0 && s.Queued == 0 })
 }
 
-func receipts2errors(receipts []evtlog.Receipt, err error) []error {
+func receiptErrors(receipts []evtlog.Receipt, err error) []error {
 	if receipts == nil {
 		return []error{err, err}
 	}
 	return []error{receipts[0].Err, receipts[1].Err}
 }
 
-// inDoubt runs one append whose reply is swallowed, does meanwhile to the stream
-// what the test wants while the publisher cannot connect, and returns the
-// verdict.
-func inDoubt(t *testing.T, arch archive.Archive, meanwhile func(t *testing.T, server *redistest.Server, b *bench)) (*bench, evtid.ID, error) {
+// appendWithLostReply appends three records, and then a fourth whose reply is dropped. It calls
+// meanwhile before the publisher can reconnect, and returns the result of the fourth append.
+func appendWithLostReply(t *testing.T, arch archive.Archive, meanwhile func(t *testing.T, server *redistest.Server, b *fixture)) (*fixture, evtid.ID, error) {
 	t.Helper()
 	server := redistest.Start(t)
 	proxy := faultproxy.Start(t, server.Addr)
 	b := start(t, proxy.URL(), publisher.Config{}, arch)
 	appendAll(t, b, 3)
-	direct := &bench{Publisher: b.Publisher, log: client(t, server.URL()).Log(feedStream(t))}
+	direct := &fixture{Publisher: b.Publisher, log: client(t, server.URL()).Log(feedStream(t))}
 	proxy.Swallow(0, 1)
 	verdict := make(chan error, 1)
 	var id evtid.ID
@@ -384,8 +380,8 @@ func inDoubt(t *testing.T, arch archive.Archive, meanwhile func(t *testing.T, se
 	return direct, id, err
 }
 
-// archiveAll archives the whole live stream.
-func archiveAll(t *testing.T, arch archive.Archive, b *bench) []evtlog.Record {
+// archiveAll archives all records that are in Redis.
+func archiveAll(t *testing.T, arch archive.Archive, b *fixture) []evtlog.Record {
 	t.Helper()
 	records := stored(t, b.log)
 	name := evtlog.StreamName("cm/feed")
@@ -395,11 +391,11 @@ func archiveAll(t *testing.T, arch archive.Archive, b *bench) []evtlog.Record {
 	return records
 }
 
-func TestARecordThatWasArchivedMeanwhileIsCommitted(t *testing.T) {
+func TestUnresolvedRecordIsFoundInArchive(t *testing.T) {
 	t.Parallel()
 	arch := archivetest.NewMemory()
 	var records []evtlog.Record
-	_, id, err := inDoubt(t, arch, func(t *testing.T, server *redistest.Server, b *bench) {
+	_, id, err := appendWithLostReply(t, arch, func(t *testing.T, server *redistest.Server, b *fixture) {
 		records = archiveAll(t, arch, b)
 		server.Do("XTRIM", feedStream(t).Key(), "MAXLEN", "=", "0")
 	})
@@ -408,11 +404,12 @@ func TestARecordThatWasArchivedMeanwhileIsCommitted(t *testing.T) {
 	}
 }
 
-// The top stays above it, so no command can bring it back: it gets a new id.
-func TestARecordThatIsNowhereIsWrittenAgain(t *testing.T) {
+// The stream has advanced past the ID, so no delayed command can write it, and a retry with a new
+// ID is safe.
+func TestAbsentRecordIsRetriedWithNewID(t *testing.T) {
 	t.Parallel()
 	var lost evtid.ID
-	b, id, err := inDoubt(t, archivetest.NewMemory(), func(t *testing.T, server *redistest.Server, b *bench) {
+	b, id, err := appendWithLostReply(t, archivetest.NewMemory(), func(t *testing.T, server *redistest.Server, b *fixture) {
 		lost = stored(t, b.log)[3].ID
 		server.Do("XDEL", feedStream(t).Key(), lost.Entry())
 	})
@@ -424,24 +421,24 @@ func TestARecordThatIsNowhereIsWrittenAgain(t *testing.T) {
 	}
 }
 
-func TestATrimmedRecordWithoutArchiveStaysUncertain(t *testing.T) {
+func TestTrimmedRecordWithoutArchiveStaysUncertain(t *testing.T) {
 	t.Parallel()
-	b, _, err := inDoubt(t, nil, func(t *testing.T, server *redistest.Server, _ *bench) {
+	b, _, err := appendWithLostReply(t, nil, func(t *testing.T, server *redistest.Server, _ *fixture) {
 		server.Do("XTRIM", feedStream(t).Key(), "MAXLEN", "=", "0")
 	})
-	var doubt *evtlog.UncertainError
-	if !errors.As(err, &doubt) {
+	var uncertainErr *evtlog.UncertainError
+	if !errors.As(err, &uncertainErr) {
 		t.Errorf("trimmed meanwhile: %v", err)
 	}
 	appendAll(t, b, 1)
 }
 
-func TestAnotherRecordHasTheID(t *testing.T) {
+func TestRecordIsRetriedIfAnotherRecordTookItsID(t *testing.T) {
 	t.Parallel()
-	for name, arch := range map[string]archive.Archive{"live": nil, "archived": archivetest.NewMemory()} {
+	for name, arch := range map[string]archive.Archive{"in Redis": nil, "archived": archivetest.NewMemory()} {
 		t.Run(name, func(t *testing.T) {
 			var taken evtid.ID
-			b, id, err := inDoubt(t, arch, func(t *testing.T, server *redistest.Server, b *bench) {
+			b, id, err := appendWithLostReply(t, arch, func(t *testing.T, server *redistest.Server, b *fixture) {
 				records := stored(t, b.log)
 				taken = records[3].ID
 				server.Do("DEL", feedStream(t).Key())
@@ -462,13 +459,12 @@ func TestAnotherRecordHasTheID(t *testing.T) {
 	}
 }
 
-// The stream is deleted before anything else was appended: whether an id is in the
-// log, the archive tells.
+// After the stream is deleted from Redis, the archive alone determines whether an ID was written.
 func TestResolveOfAnArchivedIDWithoutAStream(t *testing.T) {
 	t.Parallel()
 	arch := archivetest.NewMemory()
 	server := redistest.Start(t)
-	b := benchOn(t, client(t, server.URL()), publisher.Config{}, arch)
+	b := newFixture(t, client(t, server.URL()), publisher.Config{}, arch)
 	b.run(t, b.Spec())
 	ids := appendAll(t, b, 2)
 	archiveAll(t, arch, b)
@@ -484,7 +480,7 @@ func TestResolveOfAnArchivedIDWithoutAStream(t *testing.T) {
 	}
 }
 
-// A new writer starts above what is only in the archive, whatever the clock says.
+// A new publisher generates IDs above the newest archived ID, even if the clock is behind that ID.
 func TestTheFirstIDIsAboveTheArchive(t *testing.T) {
 	t.Parallel()
 	arch := archivetest.NewMemory()
@@ -497,20 +493,20 @@ func TestTheFirstIDIsAboveTheArchive(t *testing.T) {
 	if _, err := arch.Append(wait.Context(t), name, evtid.ID{}, []evtlog.Record{{ID: later}}); err != nil {
 		t.Fatal(err)
 	}
-	b := benchOn(t, client(t, server.URL()), publisher.Config{}, arch)
+	b := newFixture(t, client(t, server.URL()), publisher.Config{}, arch)
 	b.run(t, b.Spec())
 	if id := appendAll(t, b, 1)[0]; !later.Less(id) {
 		t.Errorf("%s is not above the archived %s", id, later)
 	}
 }
 
-// While the archive does not reply, appends continue, also in a process that starts
-// meanwhile. A record is uncertain only if it can be nowhere else than in the archive.
-func TestTheArchiveIsAway(t *testing.T) {
+// Appends continue during an archive outage, even in a process that starts during the outage. A
+// record is uncertain only if the archive is needed to find it.
+func TestAppendsContinueDuringArchiveOutage(t *testing.T) {
 	t.Parallel()
 	arch := archivetest.NewMemory()
 	down := func(context.Context, archivetest.Step) error { return errors.New("archive is down") }
-	b, _, err := inDoubt(t, arch, func(t *testing.T, server *redistest.Server, b *bench) {
+	b, _, err := appendWithLostReply(t, arch, func(t *testing.T, server *redistest.Server, b *fixture) {
 		archiveAll(t, arch, b)
 		server.Do("XTRIM", feedStream(t).Key(), "MAXLEN", "=", "0")
 		arch.SetHook(down)

@@ -46,31 +46,31 @@ func clientWithTimeout(t testing.TB, url string, timeout time.Duration) *redislo
 	return c
 }
 
-// fixed is a writer number that needs no reservation.
-type fixed int
+// fixedNumber is a writer number that needs no reservation.
+type fixedNumber int
 
-func (n fixed) Reserve(now int64) (int, int64, bool) { return int(n), now, true }
-func (n fixed) Renew(context.Context) error          { return nil }
+func (n fixedNumber) Reserve(now int64) (int, int64, bool) { return int(n), now, true }
+func (n fixedNumber) Renew(context.Context) error          { return nil }
 
-// bench is one publisher under supervision.
-type bench struct {
+// fixture is a supervised publisher, together with the notices that it has emitted.
+type fixture struct {
 	*publisher.Publisher
 	system *supervise.System
 	log    *redislog.Log
 	journal
 }
 
-// start runs a publisher that takes a reply for lost after a second, until the end of the test.
-func start(t testing.TB, url string, cfg publisher.Config, arch archive.Archive) *bench {
+// start runs a publisher with a one-second command timeout until the test ends.
+func start(t testing.TB, url string, cfg publisher.Config, arch archive.Archive) *fixture {
 	t.Helper()
-	b := benchOn(t, clientWithTimeout(t, url, time.Second), cfg, arch)
+	b := newFixture(t, clientWithTimeout(t, url, time.Second), cfg, arch)
 	b.run(t, b.Spec())
 	return b
 }
 
-func benchOn(t testing.TB, c *redislog.Client, cfg publisher.Config, arch archive.Archive) *bench {
+func newFixture(t testing.TB, c *redislog.Client, cfg publisher.Config, arch archive.Archive) *fixture {
 	t.Helper()
-	b := &bench{}
+	b := &fixture{}
 	cfg.Observer = b.observe
 	b.log = c.Log(feedStream(t))
 	b.Publisher = publisher.New(cfg, b.log, arch).IdleAfter(publisher.Never)
@@ -78,7 +78,7 @@ func benchOn(t testing.TB, c *redislog.Client, cfg publisher.Config, arch archiv
 	return b
 }
 
-func (b *bench) run(t testing.TB, spec supervise.Spec) *supervise.Component {
+func (b *fixture) run(t testing.TB, spec supervise.Spec) *supervise.Component {
 	t.Helper()
 	t.Cleanup(func() { _ = b.system.Stop(wait.Context(t)) })
 	started, err := b.system.Root().Start(wait.Context(t), spec)
@@ -88,22 +88,22 @@ func (b *bench) run(t testing.TB, spec supervise.Spec) *supervise.Component {
 	return started[0]
 }
 
-// running runs a publisher that keeps its connection, however long the server pauses.
-func running(t testing.TB, s *redistest.Server, cfg publisher.Config) *bench {
+// startWithLongTimeout runs a publisher that keeps its connection while a test pauses Redis.
+func startWithLongTimeout(t testing.TB, s *redistest.Server, cfg publisher.Config) *fixture {
 	t.Helper()
-	b := benchOn(t, client(t, s.URL()), cfg, nil)
+	b := newFixture(t, client(t, s.URL()), cfg, nil)
 	b.run(t, b.Spec())
 	return b
 }
 
-func (b *bench) stop(t testing.TB) {
+func (b *fixture) stop(t testing.TB) {
 	t.Helper()
 	if err := b.system.Stop(wait.Context(t)); err != nil {
 		t.Errorf("stop: %v", err)
 	}
 }
 
-// journal keeps the events.
+// journal records notices.
 type journal struct {
 	mu     sync.Mutex
 	events []notice.Notice
@@ -115,8 +115,8 @@ func (j *journal) observe(e notice.Notice) {
 	j.events = append(j.events, e)
 }
 
-// seen returns the events of one type.
-func seen[E notice.Notice](j *journal) []E {
+// noticesOf returns the recorded notices of type E.
+func noticesOf[E notice.Notice](j *journal) []E {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	var out []E
@@ -128,7 +128,7 @@ func seen[E notice.Notice](j *journal) []E {
 	return out
 }
 
-// stored reads the whole live stream.
+// stored returns all records that are in Redis.
 func stored(t testing.TB, log *redislog.Log) []evtlog.Record {
 	t.Helper()
 	var all []evtlog.Record

@@ -19,12 +19,12 @@ import (
 	"github.com/evtlog/evtlog/notice"
 )
 
-// Many callers at once: every receipt is in the stream exactly once, the stream
-// is in id order, and each caller's records are in the order of its calls.
-func TestOrderTheorem(t *testing.T) {
+// With concurrent callers, every record is stored exactly once, the stream is in ID order, and each
+// caller's records are in the order of its calls.
+func TestConcurrentAppendsKeepOrder(t *testing.T) {
 	t.Parallel()
 	const callers, each = 64, 800
-	b := running(t, redistest.Start(t), publisher.Config{Number: fixed(7)})
+	b := startWithLongTimeout(t, redistest.Start(t), publisher.Config{Number: fixedNumber(7)})
 	ctx := wait.Context(t)
 	receipts := make([][]evtid.ID, callers)
 	var wg sync.WaitGroup
@@ -67,7 +67,7 @@ func TestOrderTheorem(t *testing.T) {
 func TestAppendBatchIsContiguous(t *testing.T) {
 	t.Parallel()
 	const callers, rounds, size = 8, 10, 300
-	b := running(t, redistest.Start(t), publisher.Config{})
+	b := startWithLongTimeout(t, redistest.Start(t), publisher.Config{})
 	ctx := wait.Context(t)
 	var wg sync.WaitGroup
 	for c := range callers {
@@ -97,9 +97,9 @@ func TestAppendBatchIsContiguous(t *testing.T) {
 	}
 }
 
-func TestBadRecordsAreRejectedBeforeTheWire(t *testing.T) {
+func TestInvalidRecordsAreRejectedBeforeSending(t *testing.T) {
 	t.Parallel()
-	b := running(t, redistest.Start(t), publisher.Config{MaxQueuedBytes: 2 << 20})
+	b := startWithLongTimeout(t, redistest.Start(t), publisher.Config{MaxQueuedBytes: 2 << 20})
 	ctx := wait.Context(t)
 	big := evtlog.F("k", string(make([]byte, evtlog.MaxRecordBytes)))
 	announce := func(extra string) func() error {
@@ -151,7 +151,7 @@ func TestBadRecordsAreRejectedBeforeTheWire(t *testing.T) {
 	}
 }
 
-func appendAll(t testing.TB, b *bench, n int) (ids []evtid.ID) {
+func appendAll(t testing.TB, b *fixture, n int) (ids []evtid.ID) {
 	t.Helper()
 	for i := range n {
 		id, err := b.Append(wait.Context(t), evtlog.F("n", fmt.Sprint(i)))
@@ -166,18 +166,18 @@ func appendAll(t testing.TB, b *bench, n int) (ids []evtid.ID) {
 	return ids
 }
 
-// Four writers append to one stream, singly and in batches, while their connections
-// are cut: nothing is rejected, missing, doubled, or out of its caller's order.
-func TestSeveralWriters(t *testing.T) {
+// Four publishers append single records and batches to one stream while their connections are
+// broken repeatedly. No record may be rejected, lost, duplicated or reordered.
+func TestCompetingPublishersWriteEachRecordOnceInOrder(t *testing.T) {
 	t.Parallel()
 	const writers, calls, size = 4, 400, 40
 	server := redistest.Start(t)
 	var wg sync.WaitGroup
 	var told sync.Map // "caller.number" to id
-	var all []*bench
+	var all []*fixture
 	for w := range writers {
 		proxy := faultproxy.Start(t, server.Addr)
-		b := start(t, proxy.URL(), publisher.Config{Number: fixed(w + 1)}, nil)
+		b := start(t, proxy.URL(), publisher.Config{Number: fixedNumber(w + 1)}, nil)
 		all = append(all, b)
 		for c := range 3 {
 			wg.Go(func() {
@@ -231,18 +231,18 @@ func TestSeveralWriters(t *testing.T) {
 	overtaken, reports := uint64(0), 0
 	for _, b := range all {
 		overtaken += b.Stats().Overtaken
-		reports = max(reports, len(seen[notice.SecondWriter](&b.journal)))
+		reports = max(reports, len(noticesOf[notice.SecondWriter](&b.journal)))
 	}
 	if overtaken == 0 || reports != 1 {
 		t.Errorf("%d records were overtaken, and a writer reported the others %d times; want some, and once", overtaken, reports)
 	}
 }
 
-// With Strict an overtaken record is rejected, with the top, and the next one is not.
-func TestStrict(t *testing.T) {
+// The error contains the stream's highest ID, and the next append succeeds.
+func TestStrictRejectsOvertakenRecord(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t)
-	b := running(t, server, publisher.Config{Number: fixed(3), Strict: true})
+	b := startWithLongTimeout(t, server, publisher.Config{Number: fixedNumber(3), Strict: true})
 	appendAll(t, b, 1)
 	other, err := evtid.Make(time.Now().Add(30*time.Second).UnixMilli(), 9, 0)
 	if err != nil {
@@ -261,12 +261,12 @@ func TestStrict(t *testing.T) {
 	}
 }
 
-// Appends continue if the top is hours ahead of the clock. Health reports it as a fault until
-// the clock has caught up.
-func TestATopFarAheadOfTheClock(t *testing.T) {
+// Appends continue if the stream's highest ID is hours ahead of the clock, but the publisher
+// reports a fault.
+func TestIDsFarAheadOfClockAreReported(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t)
-	b := running(t, server, publisher.Config{})
+	b := startWithLongTimeout(t, server, publisher.Config{})
 	ahead, err := evtid.Make(time.Now().Add(2*time.Hour).UnixMilli(), 9, 0)
 	if err != nil {
 		t.Fatal(err)
@@ -281,12 +281,11 @@ func TestATopFarAheadOfTheClock(t *testing.T) {
 	})
 }
 
-// The server ends a connection that sends it more than it takes. The record is given
-// up alone; those around it, and those after it, are appended.
-func TestARecordThatTheServerDoesNotTake(t *testing.T) {
+// Redis closes a connection that exceeds its query buffer limit. Only the oversized record fails.
+func TestRecordThatBreaksConnectionDoesNotBlockOthers(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t, "--client-query-buffer-limit", "1mb")
-	b := running(t, server, publisher.Config{})
+	b := startWithLongTimeout(t, server, publisher.Config{})
 	big := evtlog.F("k", strings.Repeat("x", evtlog.MaxRecordBytes-1))
 	receipts, err := b.AppendBatch(wait.Context(t), [][]evtlog.Field{{evtlog.F("k", "1")}, {big}, {evtlog.F("k", "3")}}...)
 	if len(receipts) != 3 || receipts[0].Err != nil || receipts[2].Err != nil {
@@ -306,10 +305,10 @@ func TestARecordThatTheServerDoesNotTake(t *testing.T) {
 	}
 }
 
-func TestResolveOfAnyID(t *testing.T) {
+func TestResolveLooksUpUntrackedIDs(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t)
-	b := running(t, server, publisher.Config{})
+	b := startWithLongTimeout(t, server, publisher.Config{})
 	ids := appendAll(t, b, 2)
 	for ids[0].UnixMilli() == ids[len(ids)-1].UnixMilli() {
 		ids = append(ids, appendAll(t, b, 1)...)
@@ -320,7 +319,7 @@ func TestResolveOfAnyID(t *testing.T) {
 		t.Fatal(err)
 	}
 	var rejected *evtlog.RejectedError
-	var doubt *evtlog.UncertainError
+	var uncertainErr *evtlog.UncertainError
 	if err := b.Resolve(wait.Context(t), evtid.ID{}); err == nil {
 		t.Error("the zero id was resolved")
 	}
@@ -330,23 +329,23 @@ func TestResolveOfAnyID(t *testing.T) {
 	if err := b.Resolve(wait.Context(t), never); !errors.As(err, &rejected) {
 		t.Errorf("an id that was never appended: %v", err)
 	}
-	if err := b.Resolve(wait.Context(t), last.Next()); !errors.As(err, &doubt) {
+	if err := b.Resolve(wait.Context(t), last.Next()); !errors.As(err, &uncertainErr) {
 		t.Errorf("an id above the top: %v", err)
 	}
 	// The record was trimmed, and there is no archive: its outcome can no longer be found out.
 	server.Do("XTRIM", feedStream(t).Key(), "MAXLEN", "=", "0")
-	if err := b.Resolve(wait.Context(t), ids[1]); !errors.As(err, &doubt) {
+	if err := b.Resolve(wait.Context(t), ids[1]); !errors.As(err, &uncertainErr) {
 		t.Errorf("a trimmed id: %v", err)
 	}
 	b.stop(t)
-	if err := b.Resolve(wait.Context(t), ids[1]); !errors.As(err, &doubt) {
+	if err := b.Resolve(wait.Context(t), ids[1]); !errors.As(err, &uncertainErr) {
 		t.Errorf("after the stop: %v", err)
 	}
 }
 
 // An append allocates nothing of its own, because its batch is used again.
 func TestAppendAllocations(t *testing.T) {
-	b := running(t, redistest.Start(t), publisher.Config{})
+	b := startWithLongTimeout(t, redistest.Start(t), publisher.Config{})
 	fields, ctx := benchFields(), t.Context()
 	got := testing.AllocsPerRun(500, func() {
 		if _, err := b.Append(ctx, fields[0], fields[1], fields[2]); err != nil {
@@ -358,10 +357,10 @@ func TestAppendAllocations(t *testing.T) {
 	}
 }
 
-// An AppendBatch uses the storage of an earlier one again. With the race detector,
-// sync.Pool forgets every fourth.
+// AppendBatch reuses pooled storage. The limit allows for the race detector, under which sync.Pool
+// drops a quarter of its items.
 func TestAppendBatchAllocations(t *testing.T) {
-	p := running(t, redistest.Start(t), publisher.Config{})
+	p := startWithLongTimeout(t, redistest.Start(t), publisher.Config{})
 	records := make([][]evtlog.Field, 256)
 	for i := range records {
 		records[i] = benchFields()
@@ -383,7 +382,7 @@ func benchFields() []evtlog.Field {
 func BenchmarkAppend(b *testing.B) {
 	for _, callers := range []int{1, 64, 1024} {
 		b.Run("callers="+strconv.Itoa(callers), func(b *testing.B) {
-			p := running(b, redistest.Start(b), publisher.Config{})
+			p := startWithLongTimeout(b, redistest.Start(b), publisher.Config{})
 			fields := benchFields()
 			ctx := b.Context()
 			b.ReportAllocs()
@@ -404,7 +403,7 @@ func BenchmarkAppend(b *testing.B) {
 func BenchmarkAnnounce(b *testing.B) {
 	for _, callers := range []int{1, 1024} {
 		b.Run("callers="+strconv.Itoa(callers), func(b *testing.B) {
-			p := running(b, redistest.Start(b), publisher.Config{})
+			p := startWithLongTimeout(b, redistest.Start(b), publisher.Config{})
 			fields := benchFields()
 			ctx := b.Context()
 			b.ReportAllocs()
@@ -423,7 +422,7 @@ func BenchmarkAnnounce(b *testing.B) {
 }
 
 func BenchmarkAppendBatch(b *testing.B) {
-	p := running(b, redistest.Start(b), publisher.Config{})
+	p := startWithLongTimeout(b, redistest.Start(b), publisher.Config{})
 	records := make([][]evtlog.Field, 256)
 	for i := range records {
 		records[i] = benchFields()

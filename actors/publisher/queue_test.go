@@ -39,7 +39,7 @@ func waiters(q *queue) func(n int) func() bool {
 	}
 }
 
-func TestQueueGivesBackTheRoomOfThoseWhoLeave(t *testing.T) {
+func TestQueueReleasesRoomOfCancelledCalls(t *testing.T) {
 	t.Parallel()
 	q := newQueue(feedName, limits{100, 10})
 	first := batchOf(100, 1)
@@ -65,7 +65,7 @@ func TestQueueGivesBackTheRoomOfThoseWhoLeave(t *testing.T) {
 	}
 }
 
-func TestQueueLetsOnlySoManyWait(t *testing.T) {
+func TestQueueLimitsWaitingCalls(t *testing.T) {
 	t.Parallel()
 	q := newQueue(feedName, limits{bytes: 100, calls: 3})
 	if err := put(t.Context(), q, batchOf(100, 1)); err != nil {
@@ -120,7 +120,7 @@ func TestQueueTakesABatchInParts(t *testing.T) {
 
 func TestAStopRejectsTheCallsThatWaitForRoom(t *testing.T) {
 	t.Parallel()
-	p := onFake(t, &fakeStream{}, Config{MaxQueuedBytes: 1 << 20})
+	p := newFakePublisher(t, &fakeStream{}, Config{MaxQueuedBytes: 1 << 20})
 	stop := run(t, p)
 	if err := p.queue.admit(t.Context(), p.queue.limits.bytes); err != nil {
 		t.Fatal(err)
@@ -143,8 +143,7 @@ func TestQueueAdmitsInOrder(t *testing.T) {
 	var order []int
 	var mu sync.Mutex
 	var wg sync.WaitGroup
-	// The second would fit beside the first; it must not pass the big one that
-	// came before it, which would then wait for ever.
+	// The small batch would fit, but must not pass the large batch, which could otherwise starve.
 	for i, cost := range []int{90, 10} {
 		wg.Go(func() {
 			if err := put(t.Context(), q, batchOf(cost, 1)); err != nil {

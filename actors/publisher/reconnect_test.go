@@ -21,11 +21,11 @@ func TestDecide(t *testing.T) {
 		{"there, but another record", evidence{Found: true, Passed: true}, notWritten},
 		{"absent above the top", evidence{}, resend},
 		{"absent above the top of an empty stream", evidence{Trimmed: true}, resend},
-		{"absent below the top, an older record is live", evidence{Passed: true}, notWritten},
-		{"absent below the top, all that is live is newer", evidence{Passed: true, Trimmed: true}, askArchive},
+		{"absent below the top, an older record is in Redis", evidence{Passed: true}, notWritten},
+		{"absent below the top, all that is in Redis is newer", evidence{Passed: true, Trimmed: true}, askArchive},
 		{"archived as sent", evidence{Passed: true, Trimmed: true, Archive: same}, committed},
 		{"archived, but another record", evidence{Passed: true, Trimmed: true, Archive: different}, notWritten},
-		{"neither live nor archived", evidence{Passed: true, Trimmed: true, Archive: missing}, notWritten},
+		{"neither in Redis nor archived", evidence{Passed: true, Trimmed: true, Archive: missing}, notWritten},
 		{"trimmed, and no archive", evidence{Passed: true, Trimmed: true, Archive: noArchive}, unknowable},
 	} {
 		if got := decide(tt.e); got != tt.want {
@@ -34,7 +34,7 @@ func TestDecide(t *testing.T) {
 	}
 }
 
-func TestAim(t *testing.T) {
+func TestClockLead(t *testing.T) {
 	t.Parallel()
 	for overtakes, want := range []int64{0, 0, 2, 4, 8, 16, 16} {
 		if got := clockLead(overtakes); got != want {
@@ -46,8 +46,8 @@ func TestAim(t *testing.T) {
 	}
 }
 
-// The server comes back empty while an id is in doubt that the archive has passed. If it were
-// sent again, it would be below the watermark, and readers would skip it.
+// Redis restarts empty while an ID below the archive's watermark is unresolved. If the record were
+// resent under that ID, readers would skip it.
 func TestAnIDBelowTheWatermarkIsNotSentAgain(t *testing.T) {
 	t.Parallel()
 	f, arch := &fakeStream{}, archivetest.NewMemory()
@@ -63,11 +63,11 @@ func TestAnIDBelowTheWatermarkIsNotSentAgain(t *testing.T) {
 		}
 		full, f.records, f.top = false, nil, evtid.ID{}
 	}
-	p := onFake(t, f, Config{OnCommit: restart})
+	p := newFakePublisher(t, f, Config{OnCommit: restart})
 	p.archive = arch
-	// The first flush is lost unsent. Of the second the first record is rejected,
-	// and once the other one is committed and archived the server restarts.
-	f.onFlush = onceBroken(false)
+	// The first flush never arrives. When the flush is resent, its first record is rejected, and
+	// Redis restarts once the second record is committed and archived.
+	f.onFlush = disconnectOnce(false)
 	var first evtid.ID
 	f.reject = func(id evtid.ID) error {
 		if first.IsZero() {
@@ -90,50 +90,50 @@ func TestAnIDBelowTheWatermarkIsNotSentAgain(t *testing.T) {
 	}
 }
 
-// An exhaustive search of a small instance of lost replies: three records, three connections,
-// commands of dead connections that still arrive, memory that runs out and comes back, an
-// archiver that archives and trims at any moment. In every reachable state, the result that a
-// caller got must be true, and stay true.
+// The rest of this file is a model checker for decide. The model has three records and up to three
+// connections. Commands from broken connections may still arrive, Redis may run out of memory, and
+// an archiver may archive and trim at any moment. In every reachable state, each result that a
+// caller has received must be true.
 //
-// If a rule of decide is left out, or the order of the steps is changed, the search must fail.
-// This tests the search itself.
+// To test the checker itself, each of the seededBugs must cause a violation.
 
 const (
 	exploredRecords = 3
 	exploredConns   = 3
 )
 
-// rules switch the lookup of an outcome to a wrong order.
-type rules struct {
-	// absentIsFinal: absent means not written, whatever the top.
+// seededBugs enables deliberate mistakes in the model's writer.
+type seededBugs struct {
+	// absentIsFinal treats an absent record as not written, even above the stream's top.
 	absentIsFinal bool
-	// archiveFirst: the archive is asked before the lookup.
+	// archiveFirst searches the archive before Redis.
 	archiveFirst bool
-	// rejectionIsFinal: a rejection of a copy that was sent again proves that nothing was written.
+	// rejectionIsFinal treats the rejection of a resent copy as proof that nothing was written.
 	rejectionIsFinal bool
-	// noArchiveAsked: below the top means not written.
+	// noArchiveAsked assumes that the archive lacks the record.
 	noArchiveAsked bool
 }
 
-// world is one state. It is comparable.
-type world struct {
-	live, archived [exploredRecords + 1]bool
-	top            int
-	full           bool
-	// conns are the connections so far, the last one the writer's own: the ids
-	// next..last are sent and not executed.
+// modelState is one state of the model. It is comparable, so that it can be a map key.
+type modelState struct {
+	inRedis, archived [exploredRecords + 1]bool
+	top               int
+	full              bool
+	// conns lists the connections so far, of which the writer uses the last. On each connection,
+	// the IDs next..last have been sent but not executed.
 	conns  [exploredConns]struct{ next, last int }
 	nConns int
-	// replies are those of the writer's connection, not read; lost is true when
-	// it has hung up.
+	// replies contains the unread replies on the writer's connection. lost is true once that
+	// connection has broken.
 	replies [exploredRecords + 1]byte
 	lost    bool
-	// at is the record that is being resolved, told has the results that callers got.
-	at   int
-	told [exploredRecords + 1]byte
-	// evidence is what is known about at; looked is true after the lookup.
+	// current is the record that is being resolved, and results contains the results that callers
+	// have received.
+	current int
+	results [exploredRecords + 1]byte
+	// evidence describes the current record. lookedUp is true after the lookup in Redis.
 	evidence evidence
-	checked  bool
+	lookedUp bool
 }
 
 const (
@@ -147,27 +147,27 @@ const (
 	toldNotWritten
 )
 
-// olderLive reports whether a record before id is in the stream.
-func (w world) olderLive(id int) bool {
+// hasOlderInRedis reports whether a record before id is in the stream.
+func (w modelState) hasOlderInRedis(id int) bool {
 	for older := 1; older < id; older++ {
-		if w.live[older] {
+		if w.inRedis[older] {
 			return true
 		}
 	}
 	return false
 }
 
-func (w world) there(id int) bool { return w.live[id] || w.archived[id] }
+func (w modelState) exists(id int) bool { return w.inRedis[id] || w.archived[id] }
 
-// check returns what is wrong with a state.
-func (w world) check() string {
+// check describes the invariant that the state violates, or returns "".
+func (w modelState) check() string {
 	for id := 1; id <= exploredRecords; id++ {
 		switch {
-		case w.live[id] && w.archived[id] && id > w.top:
+		case w.inRedis[id] && w.archived[id] && id > w.top:
 			return "a record is archived and still to come"
-		case w.told[id] == toldCommitted && !w.there(id):
+		case w.results[id] == toldCommitted && !w.exists(id):
 			return fmt.Sprintf("record %d was called committed and is nowhere", id)
-		case w.told[id] == toldNotWritten && w.there(id):
+		case w.results[id] == toldNotWritten && w.exists(id):
 			return fmt.Sprintf("record %d was called not written and is in the log", id)
 		}
 	}
@@ -175,11 +175,11 @@ func (w world) check() string {
 }
 
 // next returns every state that one step leads to.
-func (w world) next(r rules) []world {
+func (w modelState) next(r seededBugs) []modelState {
 	return append(w.environment(), w.writer(r)...)
 }
 
-func (w world) environment() (out []world) {
+func (w modelState) environment() (out []modelState) {
 	for c := range w.nConns {
 		q := w.conns[c]
 		if q.next > q.last {
@@ -197,8 +197,8 @@ func (w world) environment() (out []world) {
 	out = append(out, toggled)
 	archived, trimmed := w, w
 	for id := 1; id <= exploredRecords; id++ {
-		archived.archived[id] = archived.archived[id] || w.live[id]
-		trimmed.live[id] = w.live[id] && !w.archived[id]
+		archived.archived[id] = archived.archived[id] || w.inRedis[id]
+		trimmed.inRedis[id] = w.inRedis[id] && !w.archived[id]
 	}
 	out = append(out, archived, trimmed)
 	if w.nConns > 0 && !w.lost && w.nConns < exploredConns {
@@ -210,7 +210,7 @@ func (w world) environment() (out []world) {
 }
 
 // execute does the oldest command of a connection.
-func (w world) execute(c int) world {
+func (w modelState) execute(c int) modelState {
 	id := w.conns[c].next
 	w.conns[c].next++
 	reply := accepted
@@ -220,7 +220,7 @@ func (w world) execute(c int) world {
 	case id <= w.top:
 		reply = tooSmall
 	default:
-		w.live[id], w.top = true, id
+		w.inRedis[id], w.top = true, id
 	}
 	if c == w.nConns-1 && !w.lost {
 		w.replies[id] = reply
@@ -228,87 +228,87 @@ func (w world) execute(c int) world {
 	return w
 }
 
-func (w world) writer(r rules) []world {
+func (w modelState) writer(r seededBugs) []modelState {
 	switch {
-	case w.at > exploredRecords:
+	case w.current > exploredRecords:
 		return nil
 	case w.nConns == 0:
-		return []world{w.send()}
+		return []modelState{w.send()}
 	case !w.lost:
 		return w.read(r)
 	}
 	return w.resolve(r)
 }
 
-// send opens a connection and sends everything from at on.
-func (w world) send() world {
-	w.conns[w.nConns].next, w.conns[w.nConns].last = w.at, exploredRecords
+// send opens a connection and sends the current record and all later records.
+func (w modelState) send() modelState {
+	w.conns[w.nConns].next, w.conns[w.nConns].last = w.current, exploredRecords
 	w.nConns++
-	w.lost, w.checked, w.evidence = false, false, evidence{}
+	w.lost, w.lookedUp, w.evidence = false, false, evidence{}
 	w.replies = [exploredRecords + 1]byte{}
 	return w
 }
 
-func (w world) read(r rules) []world {
-	switch reply := w.replies[w.at]; {
+func (w modelState) read(r seededBugs) []modelState {
+	switch reply := w.replies[w.current]; {
 	case reply == 0:
 		return nil
 	case reply == accepted:
-		return []world{w.tell(toldCommitted)}
+		return []modelState{w.tell(toldCommitted)}
 	case w.nConns == 1, r.rejectionIsFinal && reply == outOfMemory:
-		return []world{w.tell(toldNotWritten)}
+		return []modelState{w.tell(toldNotWritten)}
 	}
-	// A rejection of a copy: lookup again, on a new connection.
+	// A resent copy was rejected, so look the record up again on a new connection.
 	if w.nConns == exploredConns {
 		return nil
 	}
 	w.lost = true
-	return []world{w}
+	return []modelState{w}
 }
 
-func (w world) tell(what byte) world {
-	w.told[w.at] = what
-	w.at++
-	w.evidence, w.checked = evidence{}, false
+func (w modelState) tell(what byte) modelState {
+	w.results[w.current] = what
+	w.current++
+	w.evidence, w.lookedUp = evidence{}, false
 	return w
 }
 
-// resolve is one question or one decision.
-func (w world) resolve(r rules) []world {
+// resolve performs one lookup or one decision.
+func (w modelState) resolve(r seededBugs) []modelState {
 	if r.archiveFirst && w.evidence.Archive == notAsked {
-		return []world{w.askArchive()}
+		return []modelState{w.askArchive()}
 	}
-	if !w.checked {
-		w.checked = true
-		w.evidence.Found, w.evidence.Same, w.evidence.Passed = w.live[w.at], w.live[w.at], w.top >= w.at
-		w.evidence.Trimmed = !w.olderLive(w.at)
+	if !w.lookedUp {
+		w.lookedUp = true
+		w.evidence.Found, w.evidence.Same, w.evidence.Passed = w.inRedis[w.current], w.inRedis[w.current], w.top >= w.current
+		w.evidence.Trimmed = !w.hasOlderInRedis(w.current)
 		if r.absentIsFinal {
 			w.evidence.Passed = true
 		}
 		if r.noArchiveAsked {
 			w.evidence.Archive = missing
 		}
-		return []world{w}
+		return []modelState{w}
 	}
 	switch decide(w.evidence) {
 	case committed:
-		return []world{w.tell(toldCommitted)}
+		return []modelState{w.tell(toldCommitted)}
 	case notWritten:
-		return []world{w.tell(toldNotWritten)}
+		return []modelState{w.tell(toldNotWritten)}
 	case askArchive:
-		return []world{w.askArchive()}
+		return []modelState{w.askArchive()}
 	case resend:
 		if w.nConns == exploredConns {
 			return nil
 		}
-		return []world{w.send()}
+		return []modelState{w.send()}
 	}
 	return nil
 }
 
-func (w world) askArchive() world {
+func (w modelState) askArchive() modelState {
 	w.evidence.Archive = missing
-	if w.archived[w.at] {
+	if w.archived[w.current] {
 		w.evidence.Archive = same
 	}
 	return w
@@ -316,14 +316,14 @@ func (w world) askArchive() world {
 
 // explore returns the number of states and the first violation, with the states
 // that lead to it.
-func explore(r rules) (states int, fault string, path []world) {
-	first := world{at: 1}
-	from := map[world]world{first: first}
-	for queue := []world{first}; len(queue) > 0; queue = queue[1:] {
+func explore(r seededBugs) (states int, fault string, path []modelState) {
+	first := modelState{current: 1}
+	from := map[modelState]modelState{first: first}
+	for queue := []modelState{first}; len(queue) > 0; queue = queue[1:] {
 		w := queue[0]
 		if fault := w.check(); fault != "" {
 			for ; from[w] != w; w = from[w] {
-				path = append([]world{w}, path...)
+				path = append([]modelState{w}, path...)
 			}
 			return len(from), fault, path
 		}
@@ -339,7 +339,7 @@ func explore(r rules) (states int, fault string, path []world) {
 
 func TestOutcomesAreTrueInEveryReachableState(t *testing.T) {
 	t.Parallel()
-	states, fault, path := explore(rules{})
+	states, fault, path := explore(seededBugs{})
 	if fault != "" {
 		for _, w := range path {
 			t.Logf("%+v", w)
@@ -350,7 +350,7 @@ func TestOutcomesAreTrueInEveryReachableState(t *testing.T) {
 	if states < 10_000 {
 		t.Errorf("only %d states: the instance is too small to say anything", states)
 	}
-	for name, r := range map[string]rules{
+	for name, r := range map[string]seededBugs{
 		"an absent record was not written":                        {absentIsFinal: true},
 		"the archive is asked before the lookup":                  {archiveFirst: true},
 		"a rejected copy proves that nothing was written":         {rejectionIsFinal: true},

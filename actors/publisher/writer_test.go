@@ -15,8 +15,8 @@ import (
 	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
-// asleep waits until the writer allows direct writes.
-func asleep(t *testing.T, p *Publisher) {
+// waitForWriterSleep waits until the writer allows direct writes.
+func waitForWriterSleep(t *testing.T, p *Publisher) {
 	t.Helper()
 	wait.For(t, "the writer sleeps", func() bool {
 		p.queue.mu.Lock()
@@ -28,8 +28,8 @@ func asleep(t *testing.T, p *Publisher) {
 // isDirect reports whether the present flush is a direct write.
 func isDirect() bool { return strings.Contains(string(debug.Stack()), "(*writer).writeDirectly") }
 
-// A lone append is written by its caller. In all cases this caller and the next one get the
-// same results as from the writer.
+// A single caller writes its record directly. Whatever happens to that write, this caller and the
+// next must receive the same results as from the writer goroutine.
 func TestDirectWrite(t *testing.T) {
 	t.Parallel()
 	oom := &redislog.ServerError{Message: "OOM no room"}
@@ -40,17 +40,17 @@ func TestDirectWrite(t *testing.T) {
 	}{
 		"accepted":               {rig: func(*fakeStream) {}},
 		"the reply takes time":   {rig: func(f *fakeStream) { f.slow = func() bool { return true } }},
-		"rejected":               {rig: func(f *fakeStream) { f.reject = onceErr(oom) }, want: oom},
-		"lost before the server": {rig: func(f *fakeStream) { f.onFlush = onceBroken(false) }},
-		"lost after the server":  {rig: func(f *fakeStream) { f.onFlush = onceBroken(true) }},
+		"rejected":               {rig: func(f *fakeStream) { f.reject = rejectOnce(oom) }, want: oom},
+		"lost before the server": {rig: func(f *fakeStream) { f.onFlush = disconnectOnce(false) }},
+		"lost after the server":  {rig: func(f *fakeStream) { f.onFlush = disconnectOnce(true) }},
 		"a panic":                {rig: func(*fakeStream) {}, commit: panicsOnce()},
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := &fakeStream{}
 			var direct atomic.Int64
-			p := onFake(t, f, Config{OnCommit: c.commit})
+			p := newFakePublisher(t, f, Config{OnCommit: c.commit})
 			run(t, p)
-			asleep(t, p)
+			waitForWriterSleep(t, p)
 			c.rig(f)
 			onFlush := f.onFlush
 			f.onFlush = func() (error, bool) {
@@ -91,7 +91,7 @@ func panicsOnce() func(_, _ evtid.ID, _ int) {
 	}
 }
 
-func onceErr(err error) func(evtid.ID) error {
+func rejectOnce(err error) func(evtid.ID) error {
 	var done bool
 	return func(evtid.ID) error {
 		if done {
@@ -102,7 +102,7 @@ func onceErr(err error) func(evtid.ID) error {
 	}
 }
 
-func onceBroken(after bool) func() (error, bool) {
+func disconnectOnce(after bool) func() (error, bool) {
 	var done atomic.Bool
 	return func() (error, bool) {
 		if done.Swap(true) {
@@ -124,9 +124,9 @@ func TestOneDirectWriteAtATime(t *testing.T) {
 		}
 		return nil, false
 	}}
-	p := onFake(t, f, Config{})
+	p := newFakePublisher(t, f, Config{})
 	run(t, p)
-	asleep(t, p)
+	waitForWriterSleep(t, p)
 	var wg sync.WaitGroup
 	for _, n := range []string{"first", "second", "third"} {
 		wg.Go(func() {
@@ -155,14 +155,13 @@ func TestOneDirectWriteAtATime(t *testing.T) {
 	}
 }
 
-// A stop waits for a direct write.
-func TestStopDuringADirectWrite(t *testing.T) {
+func TestStopWaitsForDirectWrite(t *testing.T) {
 	t.Parallel()
 	writing, release := make(chan struct{}), make(chan struct{})
 	f := &fakeStream{onFlush: func() (error, bool) { close(writing); <-release; return nil, false }}
-	p := onFake(t, f, Config{})
+	p := newFakePublisher(t, f, Config{})
 	stop := run(t, p)
-	asleep(t, p)
+	waitForWriterSleep(t, p)
 	told := make(chan error, 1)
 	go func() { _, err := p.Append(t.Context(), evtlog.F("n", "1")); told <- err }()
 	<-writing
@@ -197,7 +196,7 @@ func TestAllowsDirect(t *testing.T) {
 		"while others overtake": {func(w *writer, _ *Config) { w.overtakes = 1 }, false},
 		"replicas must confirm": {func(_ *writer, cfg *Config) { cfg.Replicas = 1 }, false},
 	} {
-		p := onFake(t, &fakeStream{}, Config{})
+		p := newFakePublisher(t, &fakeStream{}, Config{})
 		c.change(&p.writer, &p.cfg)
 		if got := p.writer.allowsDirect(); got != c.want {
 			t.Errorf("%s: %v", name, got)
@@ -205,16 +204,16 @@ func TestAllowsDirect(t *testing.T) {
 	}
 }
 
-// The server's clock is an hour ahead for a moment, also on a new connection: no id
-// is minted by it.
-func TestALeapOfTheServersClock(t *testing.T) {
+// The Redis clock is briefly off by an hour, just as the publisher reconnects. IDs must not follow
+// the jump.
+func TestIDsIgnoreBriefClockJump(t *testing.T) {
 	t.Parallel()
 	f := &fakeStream{}
-	p := onFake(t, f, Config{})
+	p := newFakePublisher(t, f, Config{})
 	run(t, p)
 	for i, ahead := range []time.Duration{0, time.Hour, 0, -time.Hour, 0} {
 		f.ahead.Store(int64(ahead))
-		f.change(func() { f.onFlush = onceBroken(false) })
+		f.withLock(func() { f.onFlush = disconnectOnce(false) })
 		id, err := p.Append(t.Context(), evtlog.F("k", "v"))
 		if off := time.Since(id.Time()).Abs(); err != nil || off > time.Minute {
 			t.Errorf("append %d, %s off the clock: %v", i, off, err)
@@ -225,12 +224,11 @@ func TestALeapOfTheServersClock(t *testing.T) {
 	}
 }
 
-// A writer mints by the server's clock, not by its own.
 func TestIDsFollowTheServersClock(t *testing.T) {
 	t.Parallel()
 	f := &fakeStream{}
 	f.ahead.Store(int64(-3 * time.Hour))
-	p := onFake(t, f, Config{})
+	p := newFakePublisher(t, f, Config{})
 	run(t, p)
 	id, err := p.Append(t.Context(), evtlog.F("k", "v"))
 	if off := f.now().Sub(id.Time()).Abs(); err != nil || off > time.Minute {

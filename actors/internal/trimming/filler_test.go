@@ -30,8 +30,9 @@ func records(t *testing.T, n int) []evtlog.Record {
 	return out
 }
 
-// lateGroup makes a group that has read nothing of a stream that was archived and then lost.
-func lateGroup(t *testing.T, all []evtlog.Record) (*redislog.Log, *archivetest.Memory) {
+// newLaggingGroup creates the group "g", which has read nothing, on a stream whose records exist
+// only in the archive.
+func newLaggingGroup(t *testing.T, all []evtlog.Record) (*redislog.Log, *archivetest.Memory) {
 	t.Helper()
 	client, err := redislog.Open(t.Context(), redislog.Config{URL: redistest.Start(t).URL()})
 	if err != nil {
@@ -52,23 +53,24 @@ func lateGroup(t *testing.T, all []evtlog.Record) (*redislog.Log, *archivetest.M
 	return log, arch
 }
 
-// A late stream holds the chunk that its group reads and the next one, also if several
-// processes fill it.
-func TestNextChunk(t *testing.T) {
+// A catch-up stream contains the chunk that its group is reading and the next chunk, even if
+// several processes fill it.
+func TestFillerStaysOneChunkAhead(t *testing.T) {
 	all := records(t, 5*chunkRecords)
-	log, arch := lateGroup(t, all)
-	member, err := log.Group("g").NewReader(t.Context(), "m")
+	log, arch := newLaggingGroup(t, all)
+	consumer, err := log.Group("g").NewReader(t.Context(), "m")
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer member.Close()
+	defer consumer.Close()
 	read := func(n int) {
 		t.Helper()
-		if records, err := member.ReadNew(n, 0); err != nil || len(records) != n {
+		if records, err := consumer.ReadNew(n, 0); err != nil || len(records) != n {
 			t.Fatalf("%d records, %v; want %d", len(records), err, n)
 		}
 	}
-	// filled lets a filler add what it will, and returns how many records were ever added.
+	// filled runs a filler until it makes no progress, and returns the total number of records
+	// copied so far.
 	filled := func(f *Filler) int {
 		t.Helper()
 		for progress := true; progress; {
@@ -78,12 +80,12 @@ func TestNextChunk(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		late, err := log.LaggingGroups(t.Context())
-		if err != nil || len(late) != 1 {
-			t.Fatalf("%+v, %v", late, err)
+		lagging, err := log.LaggingGroups(t.Context())
+		if err != nil || len(lagging) != 1 {
+			t.Fatalf("%+v, %v", lagging, err)
 		}
 		n := 0
-		for n < len(all) && !late[0].Filled.Less(all[n].ID) {
+		for n < len(all) && !lagging[0].Filled.Less(all[n].ID) {
 			n++
 		}
 		return n
@@ -109,23 +111,23 @@ func TestNextChunk(t *testing.T) {
 	expect("the group was moved back", filled(second), 2)
 }
 
-// Records expire while a late group reads: some of the rest, or all.
+// Some or all of the remaining records expire while a lagging group is reading.
 func TestDeletedRecordsAreReportedOnce(t *testing.T) {
 	t.Parallel()
 	all := records(t, 3*chunkRecords)
 	for _, left := range []int{5, 0} {
-		log, arch := lateGroup(t, all)
-		member, err := log.Group("g").NewReader(t.Context(), "m")
+		log, arch := newLaggingGroup(t, all)
+		consumer, err := log.Group("g").NewReader(t.Context(), "m")
 		if err != nil {
 			t.Fatal(err)
 		}
-		t.Cleanup(func() { member.Close() })
+		t.Cleanup(func() { consumer.Close() })
 		var lost []notice.Lost
 		f := &Filler{Log: log, Stream: feed, Archive: arch, OnLost: func(l notice.Lost) { lost = append(lost, l) }}
 		read, deleted := 0, all[len(all)-1-left].ID
-		for late := true; late; {
-			late, _, err = f.FillOnce(t.Context())
-			records, readErr := member.ReadNew(chunkRecords, 0)
+		for lagging := true; lagging; {
+			lagging, _, err = f.FillOnce(t.Context())
+			records, readErr := consumer.ReadNew(chunkRecords, 0)
 			if err := errors.Join(err, readErr, arch.Drop(t.Context(), feed, archive.Floor{Deleted: deleted})); err != nil {
 				t.Fatal(err)
 			}
@@ -140,11 +142,11 @@ func TestDeletedRecordsAreReportedOnce(t *testing.T) {
 // Another program archives the stream. A process without that archive must not let a group skip records.
 func TestGroupsWaitForTheArchiveThatHasTheirRecords(t *testing.T) {
 	t.Parallel()
-	log, _ := lateGroup(t, records(t, 3))
+	log, _ := newLaggingGroup(t, records(t, 3))
 	for name, arch := range map[string]archive.Archive{"an empty archive": archivetest.NewMemory(), "no archive": nil} {
 		f := Filler{Log: log, Stream: feed, Archive: arch, OnLost: func(l notice.Lost) { t.Errorf("%s: reported %+v", name, l) }}
-		if late, progress, err := f.FillOnce(t.Context()); !late || progress || err != nil {
-			t.Errorf("%s: late %v, progress %v, %v; want that the group waits", name, late, progress, err)
+		if lagging, progress, err := f.FillOnce(t.Context()); !lagging || progress || err != nil {
+			t.Errorf("%s: lagging %v, progress %v, %v; want that the group waits", name, lagging, progress, err)
 		}
 	}
 }

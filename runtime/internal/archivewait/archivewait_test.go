@@ -16,30 +16,31 @@ import (
 
 const stream = "q/s"
 
-// world runs in a bubble, which fails the test if a reader outlives its tickets.
-type world struct {
+// fixture runs in a synctest bubble, which fails the test if a reader goroutine outlives its
+// tickets.
+type fixture struct {
 	*Waiters
 	t     *testing.T
 	store *archivetest.Memory
 	reads atomic.Int64
 }
 
-func inWorld(t *testing.T, test func(w *world)) {
+func withFixture(t *testing.T, test func(w *fixture)) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := &world{t: t, store: archivetest.NewMemory()}
+		w := &fixture{t: t, store: archivetest.NewMemory()}
 		w.Waiters = &Waiters{Archive: w.store, Stream: stream, Request: func(context.Context) { w.reads.Add(1) }}
 		test(w)
 	})
 }
 
-// id returns the id of a millisecond.
+// id returns the ID of a millisecond.
 func id(ms int) evtid.ID {
 	id, _ := evtid.Before(time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC).Add(time.Duration(ms) * time.Millisecond))
 	return id
 }
 
-func (w *world) add(ms ...int) (tickets []*Ticket) {
+func (w *fixture) add(ms ...int) (tickets []*Ticket) {
 	for _, n := range ms {
 		tickets = append(tickets, w.Add(id(n)))
 		synctest.Wait()
@@ -47,7 +48,7 @@ func (w *world) add(ms ...int) (tickets []*Ticket) {
 	return tickets
 }
 
-func (w *world) archive(ms ...int) {
+func (w *fixture) archive(ms ...int) {
 	w.t.Helper()
 	var records []evtlog.Record
 	for _, n := range ms {
@@ -62,7 +63,7 @@ func (w *world) archive(ms ...int) {
 
 var errWaiting = errors.New("still waiting")
 
-func (w *world) want(tickets []*Ticket, results ...error) {
+func (w *fixture) want(tickets []*Ticket, results ...error) {
 	w.t.Helper()
 	for i, t := range tickets {
 		got := errWaiting
@@ -77,21 +78,21 @@ func (w *world) want(tickets []*Ticket, results ...error) {
 	}
 }
 
-func TestWaitersOfOneCommitShareOneRead(t *testing.T) {
-	inWorld(t, func(w *world) {
+func TestWaitersOfOneBlockShareOneRead(t *testing.T) {
+	withFixture(t, func(w *fixture) {
 		tickets := w.add(1, 4, 2, 2, 7, 6)
 		w.archive(1, 2, 3, 4)
 		w.want(tickets, nil, nil, nil, nil, errWaiting, errWaiting)
 		w.archive(5, 6, 7)
 		w.want(tickets[4:], nil, nil)
 		if n := w.reads.Load(); n != 2 {
-			t.Errorf("%d reads for two commits", n)
+			t.Errorf("%d reads for two blocks", n)
 		}
 	})
 }
 
-func TestTheWatermarkIsNoProof(t *testing.T) {
-	inWorld(t, func(w *world) {
+func TestMissingRecordBelowWatermarkIsNotConfirmed(t *testing.T) {
+	withFixture(t, func(w *fixture) {
 		tickets := w.add(1, 2, 3, 4, 5, 6)
 		w.archive(2, 4)
 		w.want(tickets[:4], evtlog.ErrNotArchived, nil, evtlog.ErrNotArchived, nil)
@@ -103,8 +104,8 @@ func TestTheWatermarkIsNoProof(t *testing.T) {
 	})
 }
 
-func TestARecordThatNeverComesDelaysNoOlderOne(t *testing.T) {
-	inWorld(t, func(w *world) {
+func TestUnarchivedRecordDoesNotDelayOlderTickets(t *testing.T) {
+	withFixture(t, func(w *fixture) {
 		tickets := w.add(9, 2)
 		w.archive(1, 2)
 		w.want(tickets, errWaiting, nil)
@@ -112,8 +113,8 @@ func TestARecordThatNeverComesDelaysNoOlderOne(t *testing.T) {
 	})
 }
 
-func TestACancelledTicketLeavesItsReaderToTheOthers(t *testing.T) {
-	inWorld(t, func(w *world) {
+func TestCancelDoesNotAffectOtherTickets(t *testing.T) {
+	withFixture(t, func(w *fixture) {
 		tickets := w.add(1, 2)
 		w.Cancel(tickets[0])
 		w.archive(1, 2)
@@ -122,7 +123,7 @@ func TestACancelledTicketLeavesItsReaderToTheOthers(t *testing.T) {
 }
 
 func TestAReaderDoesNotScanToADistantRecord(t *testing.T) {
-	inWorld(t, func(w *world) {
+	withFixture(t, func(w *fixture) {
 		var read atomic.Int64
 		w.store.SetHook(func(_ context.Context, step archivetest.Step) error {
 			if step == archivetest.BeforeRecord {
@@ -139,17 +140,17 @@ func TestAReaderDoesNotScanToADistantRecord(t *testing.T) {
 	})
 }
 
-func TestAFailedReadIsNoAbsence(t *testing.T) {
-	inWorld(t, func(w *world) {
+func TestReadErrorIsReturnedToWaiters(t *testing.T) {
+	withFixture(t, func(w *fixture) {
 		tickets := w.add(1, 2)
-		away := errors.New("away")
+		errUnavailable := errors.New("unavailable")
 		w.store.SetHook(func(_ context.Context, step archivetest.Step) error {
 			if step == archivetest.BeforeRecord {
-				return away
+				return errUnavailable
 			}
 			return nil
 		})
 		w.archive(1, 2)
-		w.want(tickets, away, away)
+		w.want(tickets, errUnavailable, errUnavailable)
 	})
 }

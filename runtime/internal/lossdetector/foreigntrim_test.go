@@ -8,11 +8,12 @@ import (
 	"github.com/evtlog/evtlog/runtime/internal/lossdetector"
 )
 
-// Between two checks the floor rises past the oldest record, and then another program trims further.
-func TestAForeignTrimAfterTheFloorHasRisen(t *testing.T) {
+// Between two checks, evtlog archives or trims the oldest records, and then another client trims
+// further.
+func TestDetectsForeignTrimAfterOldestRecordsBecameSafe(t *testing.T) {
 	t.Parallel()
 	for _, archived := range []bool{true, false} {
-		w := newWorld(t)
+		w := newFixture(t)
 		if !archived {
 			w.detector = lossdetector.New(feed, w.log, nil, w.observe)
 		}
@@ -40,7 +41,7 @@ func TestAForeignTrimAfterTheFloorHasRisen(t *testing.T) {
 func TestATrimAfterAReportedLossIsNoLoss(t *testing.T) {
 	t.Parallel()
 	for _, lose := range [][]string{{"XTRIM", feed.Key(), "MAXLEN", "1"}, {"DEL", feed.Key()}} {
-		w := newWorld(t)
+		w := newFixture(t)
 		trim := func(through int) {
 			if _, err := w.log.TrimThrough(t.Context(), w.records[through].ID, evtid.ID{}); err != nil {
 				t.Fatal(err)
@@ -61,9 +62,9 @@ func TestATrimAfterAReportedLossIsNoLoss(t *testing.T) {
 }
 
 // Between two checks another program trims archived records and newer ones, and then the archiver passes the hole.
-func TestAForeignTrimThatTheFloorHasPassed(t *testing.T) {
+func TestDetectsForeignTrimBelowWatermark(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	for _, r := range w.records[:10] {
 		w.detector.Committed(r.ID)
 	}
@@ -78,10 +79,10 @@ func TestAForeignTrimThatTheFloorHasPassed(t *testing.T) {
 	}
 }
 
-// After a wipe another writer appends a lower id, and the first trim ends there. It hides only the oldest lost records.
-func TestALossAboveTheFirstTrim(t *testing.T) {
+// After a wipe another writer appends a lower ID, and the first trim ends there. It hides only the oldest lost records.
+func TestDetectsLossAboveFirstTrim(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	w.server.Do("FLUSHALL")
 	w.detector = lossdetector.New(feed, w.log, nil, w.observe)
 	w.check()
@@ -100,11 +101,11 @@ func TestALossAboveTheFirstTrim(t *testing.T) {
 	}
 }
 
-// Between two checks a fold and a trim come before another program's trim, and again after it. Nothing
-// in Redis shows the hole then.
-func TestAForeignTrimBetweenTwoOwnTrims(t *testing.T) {
+// Between two checks, evtlog archives and trims both before and after another client's trim, so
+// that Redis shows no trace of the gap.
+func TestDetectsForeignTrimBetweenOwnTrims(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	w.detector = lossdetector.New(feed, w.log, w.arch, w.observe) // it reads the real trim mark
 	w.archived(0, 10)
 	w.publish(-1, 9)
@@ -113,9 +114,9 @@ func TestAForeignTrimBetweenTwoOwnTrims(t *testing.T) {
 	for _, r := range w.records[10:30] {
 		w.detector.Committed(r.ID)
 	}
-	foldAndTrim := func(watermark, from, to int) {
+	archiveAndTrim := func(watermark, from, to int) {
 		w.archived(from, to)
-		w.detector.Folded(w.records[watermark].ID, w.records[from].ID)
+		w.detector.Archived(w.records[watermark].ID, w.records[from].ID)
 		w.publish(watermark, to-1)
 		last := w.records[to-1].ID
 		if err := w.log.SaveCheckpoint(t.Context(), redislog.Checkpoint{Oldest: w.records[from].ID.Entry()}, last); err != nil {
@@ -125,9 +126,9 @@ func TestAForeignTrimBetweenTwoOwnTrims(t *testing.T) {
 			t.Fatal(result, err)
 		}
 	}
-	foldAndTrim(9, 10, 15)
+	archiveAndTrim(9, 10, 15)
 	w.server.Do("XTRIM", feed.Key(), "MAXLEN", "10")
-	foldAndTrim(14, 20, 25)
+	archiveAndTrim(14, 20, 25)
 	w.check()
 	if len(w.lost) != 1 || w.lost[0].After != w.records[14].ID || w.lost[0].To != w.records[20].ID.Prev() {
 		t.Errorf("reported %+v; want records 15 to 19", w.lost)

@@ -6,7 +6,7 @@ import (
 	"github.com/evtlog/evtlog/evtid"
 )
 
-// at returns the id with a number; 0 is the zero ID.
+// at returns the ID with a number; 0 is the zero ID.
 func at(n int) evtid.ID {
 	if n == 0 {
 		return evtid.ID{}

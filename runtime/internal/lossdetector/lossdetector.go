@@ -63,7 +63,7 @@ const (
 // flight may still receive an ID in the range.
 var errPostponed = errors.New("the report is left to the next check")
 
-// Detector detects lost records in one stream. [Detector.Committed] and [Detector.Folded] are safe
+// Detector detects lost records in one stream. [Detector.Committed] and [Detector.Archived] are safe
 // for concurrent use. The other methods must be called from one goroutine.
 type Detector struct {
 	name     evtlog.StreamName
@@ -139,10 +139,10 @@ func (d *Detector) Committed(id evtid.ID) {
 	d.committedIDs = append(d.committedIDs, id)
 }
 
-// Folded records that a batch beginning with first was archived directly after the ID after. Any
-// known record between the two IDs is lost, even if evtlog has since trimmed past it. Folded does
+// Archived records that a batch beginning with first was archived directly after the ID after. Any
+// known record between the two IDs is lost, even if evtlog has since trimmed past it. Archived does
 // not block.
-func (d *Detector) Folded(after, first evtid.ID) {
+func (d *Detector) Archived(after, first evtid.ID) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if len(d.archiveGaps) < maxCommitted {

@@ -21,8 +21,9 @@ import (
 
 const feed evtlog.StreamName = "cm/feed"
 
-// world is a stream with records 0..9, its archive, and what was reported.
-type world struct {
+// fixture contains a stream that initially stores records 0 to 9, its archive, and the reported
+// losses.
+type fixture struct {
 	t        *testing.T
 	server   *redistest.Server
 	arch     *archivetest.Memory
@@ -35,23 +36,23 @@ type world struct {
 	failovers int64
 }
 
-// trimmed adds the mark of a trim.
-type trimmed struct {
+// stubbedLog lets a test control the results of Trimmed and Restarts.
+type stubbedLog struct {
 	*redislog.Log
-	w *world
+	w *fixture
 }
 
-func (s trimmed) Trimmed(context.Context) (evtid.ID, error) { return s.w.trimmed, nil }
+func (s stubbedLog) Trimmed(context.Context) (evtid.ID, error) { return s.w.trimmed, nil }
 
-func newWorld(t *testing.T) *world {
-	w := &world{t: t, server: redistest.Start(t), arch: archivetest.NewMemory()}
+func newFixture(t *testing.T) *fixture {
+	w := &fixture{t: t, server: redistest.Start(t), arch: archivetest.NewMemory()}
 	client, err := redislog.Open(t.Context(), redislog.Config{URL: w.server.URL()})
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = client.Close() })
 	w.log = client.Log(feed)
-	w.detector = lossdetector.New(feed, trimmed{w.log, w}, w.arch, w.observe)
+	w.detector = lossdetector.New(feed, stubbedLog{w.log, w}, w.arch, w.observe)
 	var minter evtid.Minter
 	for range 50 {
 		id, err := minter.Mint(time.Now().UnixMilli(), 1)
@@ -65,24 +66,24 @@ func newWorld(t *testing.T) *world {
 	return w
 }
 
-func (w *world) observe(e notice.Notice) { w.lost = append(w.lost, e.(notice.Lost)) }
+func (w *fixture) observe(e notice.Notice) { w.lost = append(w.lost, e.(notice.Lost)) }
 
-func (w *world) write(from, to int) {
+func (w *fixture) write(from, to int) {
 	for _, r := range w.records[from:to] {
 		w.server.Do("XADD", feed.Key(), r.ID.Entry(), "id", r.ID.String(), "k", "v")
 	}
 }
 
 // Restarts counts the calls of failover.
-func (s trimmed) Restarts() int64 { return s.Log.Restarts() + s.w.failovers }
+func (s stubbedLog) Restarts() int64 { return s.Log.Restarts() + s.w.failovers }
 
-// failover closes the connections, and later ones count as those to another server.
-func (w *world) failover() {
+// failover simulates a failover by closing all connections and incrementing Restarts.
+func (w *fixture) failover() {
 	w.failovers++
 	w.server.Do("CLIENT", "KILL", "TYPE", "normal")
 }
 
-func (w *world) archived(from, to int) {
+func (w *fixture) archived(from, to int) {
 	prev, err := w.arch.Watermark(w.t.Context(), feed)
 	if err == nil {
 		_, err = w.arch.Append(w.t.Context(), feed, prev, w.records[from:to])
@@ -92,16 +93,16 @@ func (w *world) archived(from, to int) {
 	}
 }
 
-// publish publishes a record as the watermark, from another one.
-func (w *world) publish(prev, to int) {
+// publish advances the published watermark from record prev (-1 for none) to record to.
+func (w *fixture) publish(prev, to int) {
 	w.t.Helper()
 	if ok, err := w.log.Publish(w.t.Context(), redislog.Batch{}, w.idOr0(prev), w.records[to].ID); err != nil || !ok {
 		w.t.Fatal(ok, err)
 	}
 }
 
-// check checks twice: the first check may postpone its report.
-func (w *world) check() {
+// check runs two checks, because the first check may postpone its report.
+func (w *fixture) check() {
 	w.t.Helper()
 	for range 2 {
 		if err := w.detector.Check(w.t.Context()); err != nil {
@@ -110,53 +111,53 @@ func (w *world) check() {
 	}
 }
 
-func (w *world) idOr0(n int) evtid.ID {
+func (w *fixture) idOr0(n int) evtid.ID {
 	if n < 0 {
 		return evtid.ID{}
 	}
 	return w.records[n].ID
 }
 
-func (w *world) upTo(n int) evtid.ID {
+func (w *fixture) upTo(n int) evtid.ID {
 	if n < 0 {
 		return w.records[-n].ID.Prev()
 	}
 	return w.records[n].ID
 }
 
-func TestLook(t *testing.T) {
+func TestCheck(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct {
 		name   string
-		happen func(w *world)
-		// after and to are record numbers of the one loss; none if to is 0. A negative one is
-		// what is just below that record.
+		happen func(w *fixture)
+		// after and to are the record numbers that bound the expected loss. If to is 0, no loss is
+		// expected. A negative to means the ID just below record -to.
 		after, to int
 	}{
-		{name: "nothing", happen: func(*world) {}},
-		{name: "appends", happen: func(w *world) { w.write(10, 12) }},
-		{name: "a trim", happen: func(w *world) {
+		{name: "nothing", happen: func(*fixture) {}},
+		{name: "appends", happen: func(w *fixture) { w.write(10, 12) }},
+		{name: "a trim", happen: func(w *fixture) {
 			w.archived(0, 8)
 			w.server.Do("XTRIM", feed.Key(), "MAXLEN", "2")
 			w.trimmed = w.records[7].ID
 		}},
-		{name: "a trim past all that was known", happen: func(w *world) {
+		{name: "a trim past all that was known", happen: func(w *fixture) {
 			w.write(10, 20)
 			w.archived(0, 15)
 			w.server.Do("XTRIM", feed.Key(), "MAXLEN", "5")
 			w.trimmed = w.records[14].ID
 		}},
-		{name: "the tail is gone", after: 4, to: 9, happen: func(w *world) { w.server.Do("DEL", feed.Key()); w.write(0, 5) }},
-		{name: "the tail is gone, and others append", after: 4, to: -11, happen: func(w *world) {
+		{name: "the tail is gone", after: 4, to: 9, happen: func(w *fixture) { w.server.Do("DEL", feed.Key()); w.write(0, 5) }},
+		{name: "the tail is gone, and others append", after: 4, to: -11, happen: func(w *fixture) {
 			w.server.Do("DEL", feed.Key())
 			w.write(0, 5)
 			w.write(11, 13)
 		}},
-		{name: "deleted, part of it was archived", after: 6, to: 9, happen: func(w *world) { w.archived(0, 7); w.server.Do("FLUSHALL") }},
-		{name: "deleted, all of it was archived", happen: func(w *world) { w.archived(0, 10); w.server.Do("FLUSHALL"); w.write(10, 12) }},
+		{name: "deleted, part of it was archived", after: 6, to: 9, happen: func(w *fixture) { w.archived(0, 7); w.server.Do("FLUSHALL") }},
+		{name: "deleted, all of it was archived", happen: func(w *fixture) { w.archived(0, 10); w.server.Do("FLUSHALL"); w.write(10, 12) }},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			w := newWorld(t)
+			w := newFixture(t)
 			tt.happen(w)
 			for range 3 {
 				w.check()
@@ -172,10 +173,9 @@ func TestLook(t *testing.T) {
 	}
 }
 
-// A writer knows records that no check has seen.
-func TestTheWriterKnowsMore(t *testing.T) {
+func TestDetectsLossOfRecordsThatNoCheckSaw(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	w.write(10, 15)
 	w.server.Do("DEL", feed.Key())
 	w.write(0, 12)
@@ -186,10 +186,10 @@ func TestTheWriterKnowsMore(t *testing.T) {
 	}
 }
 
-// Newer records were archived before the check: the archive has a gap, and says so.
-func TestALossBelowTheWatermark(t *testing.T) {
+// Newer records are archived before the check, so only a read of the archive reveals the loss.
+func TestDetectsLossBelowWatermark(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	w.archived(0, 9)
 	w.server.Do("DEL", feed.Key())
 	w.write(10, 15)
@@ -201,9 +201,9 @@ func TestALossBelowTheWatermark(t *testing.T) {
 }
 
 // The stream is deleted and written again between two checks, and the archive has newer records.
-func TestALossBetweenLooks(t *testing.T) {
+func TestDetectsLossBetweenChecks(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	w.archived(0, 10)
 	for _, r := range w.records[10:15] {
 		w.detector.Committed(r.ID)
@@ -222,11 +222,11 @@ func TestALossBetweenLooks(t *testing.T) {
 	}
 }
 
-// The stream is deleted while another process appends: its next record has an older id than
+// The stream is deleted while another process appends: its next record has an older ID than
 // the one that was lost.
-func TestALossBehindAnOlderID(t *testing.T) {
+func TestDetectsLossFollowedByLowerID(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	w.write(11, 12)
 	w.detector.Committed(w.records[11].ID)
 	w.server.Do("DEL", feed.Key())
@@ -240,11 +240,11 @@ func TestALossBehindAnOlderID(t *testing.T) {
 	}
 }
 
-// After a failover, newer records were appended before the next check. The oldest commits since
-// the last one are there.
-func TestALossBetweenCommits(t *testing.T) {
+// After a failover, the oldest and the newest committed records exist, but records between them are
+// lost.
+func TestDetectsLossBetweenSurvivingRecords(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	for _, r := range w.records[10:14] {
 		w.detector.Committed(r.ID)
 	}
@@ -261,9 +261,9 @@ func TestALossBetweenCommits(t *testing.T) {
 }
 
 // One flush is lost, and many newer ones were archived and trimmed before the check.
-func TestALossAmongArchivedRecords(t *testing.T) {
+func TestDetectsLossAmongArchivedRecords(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	w.write(10, 31)
 	w.archived(0, 31)
 	w.check()
@@ -280,10 +280,10 @@ func TestALossAmongArchivedRecords(t *testing.T) {
 	}
 }
 
-// An append is under way while the newest records are lost. It gets an id among theirs.
-func TestAnAppendDuringALoss(t *testing.T) {
+// An append is under way while the newest records are lost. It gets an ID among theirs.
+func TestReportExcludesAppendInFlight(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	w.server.Do("DEL", feed.Key())
 	w.write(0, 5)
 	if err := w.detector.Check(t.Context()); err != nil {
@@ -297,10 +297,10 @@ func TestAnAppendDuringALoss(t *testing.T) {
 }
 
 // Redis fails over before the first check.
-func TestALossBeforeTheFirstLook(t *testing.T) {
+func TestDetectsLossBeforeFirstCheck(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	d := lossdetector.New(feed, trimmed{w.log, w}, nil, w.observe)
+	w := newFixture(t)
+	d := lossdetector.New(feed, stubbedLog{w.log, w}, nil, w.observe)
 	d.Committed(w.records[11].ID)
 	w.failover()
 	w.write(12, 14)
@@ -314,9 +314,9 @@ func TestALossBeforeTheFirstLook(t *testing.T) {
 }
 
 // Redis loses records twice before the next check.
-func TestTwoLossesBetweenLooks(t *testing.T) {
+func TestDetectsTwoLossesBetweenChecks(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	w.failover()
 	w.write(12, 14) // 10 and 11 are lost, and then 14 and 15
 	w.write(16, 18)
@@ -336,10 +336,10 @@ func TestTwoLossesBetweenLooks(t *testing.T) {
 	}
 }
 
-// The writer names its last record only after the first check that follows a failover.
-func TestALossThatIsNamedLate(t *testing.T) {
+// Committed is called for a lost record only after the first check that follows a failover.
+func TestDetectsLossWhenCommittedIsDelayed(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	w.failover()
 	w.write(11, 14)
 	for range 2 {
@@ -353,9 +353,9 @@ func TestALossThatIsNamedLate(t *testing.T) {
 }
 
 // The first check after a failover comes late: newer records were archived and trimmed.
-func TestALossBeforeATrim(t *testing.T) {
+func TestDetectsLossFollowedByTrim(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	w.archived(0, 10)
 	for _, r := range w.records[10:18] {
 		w.detector.Committed(r.ID)
@@ -373,16 +373,17 @@ func TestALossBeforeATrim(t *testing.T) {
 	}
 }
 
-// Redis comes back without its newest records, and the archiver archives newer ones at once. A
-// process without the archive reports all above the watermark of its last check.
-func TestTheArchiverGoesOn(t *testing.T) {
+// Redis loses its newest records, and newer records are archived immediately. A process without the
+// archive must report all missing records above the watermark of its previous check.
+func TestAdvancingWatermarkDoesNotHideLoss(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct {
 		name string
-		// back are the records that come back, from 0 on.
+		// lost is the command that causes the loss.
 		lost string
+		// back is the number of oldest records that survive.
 		back int
-		// early checks also before the archiver is back, which then trims.
+		// early adds a check before the archiver resumes, and a trim afterwards.
 		early bool
 	}{
 		{name: "the stream was deleted", lost: "DEL " + feed.Key()},
@@ -392,7 +393,7 @@ func TestTheArchiverGoesOn(t *testing.T) {
 		{name: "redis is as it was, and the writer is back first", lost: "FLUSHALL", back: 4, early: true},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			w := newWorld(t)
+			w := newFixture(t)
 			d := lossdetector.New(feed, w.log, nil, w.observe)
 			check := func() {
 				t.Helper()
@@ -436,9 +437,9 @@ func TestTheArchiverGoesOn(t *testing.T) {
 
 // Nothing is archived between the losses, so the archiver leaves the same mark twice. The second stream is
 // soon longer than the first, and a trim passes the hole before the writer's next check.
-func TestASecondLossAtTheSameWatermark(t *testing.T) {
+func TestDetectsSecondLossAtSameWatermark(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	d := lossdetector.New(feed, w.log, nil, w.observe)
 	check := func() {
 		t.Helper()
@@ -475,13 +476,14 @@ func TestASecondLossAtTheSameWatermark(t *testing.T) {
 	}
 }
 
-// overtaken appends between the two round trips of Info, once: the counts are newer than Newest.
-type overtaken struct {
+// racingLog simulates one append between the two round trips of Info, so that the counts are newer
+// than Newest.
+type racingLog struct {
 	*redislog.Log
 	append func()
 }
 
-func (s *overtaken) Info(ctx context.Context) (redislog.StreamInfo, error) {
+func (s *racingLog) Info(ctx context.Context) (redislog.StreamInfo, error) {
 	before, err := s.Log.Info(ctx)
 	if err != nil || s.append == nil {
 		return before, err
@@ -495,8 +497,8 @@ func (s *overtaken) Info(ctx context.Context) (redislog.StreamInfo, error) {
 
 func TestAnAppendDuringACheckIsNoLoss(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
-	stream := &overtaken{Log: w.log}
+	w := newFixture(t)
+	stream := &racingLog{Log: w.log}
 	d := lossdetector.New(feed, stream, nil, w.observe)
 	write := func(n int) {
 		w.write(n, n+1)
@@ -515,11 +517,11 @@ func TestAnAppendDuringACheckIsNoLoss(t *testing.T) {
 	}
 }
 
-// All that the last check saw is archived, and newer records are lost.
-func TestTheNewestWereNotArchived(t *testing.T) {
+// All records that the previous check saw are archived, and newer records are lost.
+func TestDetectsLossOfUnarchivedTail(t *testing.T) {
 	t.Parallel()
 	for _, lose := range []string{"FLUSHALL", "DEL " + feed.Key()} {
-		w := newWorld(t)
+		w := newFixture(t)
 		w.detector = lossdetector.New(feed, w.log, nil, w.observe)
 		w.publish(-1, 2)
 		w.check()
@@ -544,10 +546,10 @@ func TestTheNewestWereNotArchived(t *testing.T) {
 	}
 }
 
-// Redis loses everything twice, and the second time it had fewer records than have come since.
-func TestYoungStreamIsLost(t *testing.T) {
+// Redis is wiped, and the recreated stream outgrows the old stream before the next check.
+func TestDetectsLossWhenRecreatedStreamIsLonger(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	w.archived(0, 10)
 	w.write(10, 12)
 	w.detector.Committed(w.records[11].ID)
@@ -560,10 +562,10 @@ func TestYoungStreamIsLost(t *testing.T) {
 	}
 }
 
-// A check that fails forgets nothing, although the writer has appended more by the next.
-func TestAFailedLook(t *testing.T) {
+// A failed check must keep its evidence, even if more records are appended before the next check.
+func TestFailedCheckDoesNotHideLoss(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	w.write(10, 15)
 	w.server.Do("DEL", feed.Key())
 	w.failover()
@@ -581,15 +583,15 @@ func TestAFailedLook(t *testing.T) {
 }
 
 // Nothing is reported before the archive has replied.
-func TestTheArchiveIsAway(t *testing.T) {
+func TestNothingIsReportedDuringArchiveOutage(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	w.archived(0, 10)
 	w.server.Do("FLUSHALL")
-	away := errors.New("away")
-	w.arch.SetHook(func(context.Context, archivetest.Step) error { return away })
+	errUnavailable := errors.New("unavailable")
+	w.arch.SetHook(func(context.Context, archivetest.Step) error { return errUnavailable })
 	w.write(10, 11)
-	if err := w.detector.Check(t.Context()); !errors.Is(err, away) {
+	if err := w.detector.Check(t.Context()); !errors.Is(err, errUnavailable) {
 		t.Errorf("check without the archive: %v", err)
 	}
 	w.arch.SetHook(nil)
@@ -600,9 +602,9 @@ func TestTheArchiveIsAway(t *testing.T) {
 }
 
 // Newer records are archived and trimmed before a process without the archive checks.
-func TestATrimPassesOverALoss(t *testing.T) {
+func TestTrimDoesNotHideLossFromProcessWithoutArchive(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	w.detector = lossdetector.New(feed, w.log, nil, w.observe)
 	w.publish(-1, 2)
 	w.check()
@@ -621,7 +623,7 @@ func TestATrimPassesOverALoss(t *testing.T) {
 // The archiver has read records, Redis loses them, and the archive stores them after the check.
 func TestRecordsInFlightToTheArchiveAreNotLost(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	w.server.Do("DEL", feed.Key())
 	w.write(10, 12)
 	if err := w.detector.Check(t.Context()); err != nil {
@@ -638,7 +640,7 @@ func TestRecordsInFlightToTheArchiveAreNotLost(t *testing.T) {
 func TestRetentionDoesNotHideALoss(t *testing.T) {
 	t.Parallel()
 	for _, lose := range [][]string{{"XTRIM", feed.Key(), "MAXLEN", "1"}, {"FLUSHALL"}} {
-		w := newWorld(t)
+		w := newFixture(t)
 		trim := func(through int) {
 			if _, err := w.log.TrimThrough(t.Context(), w.records[through].ID, evtid.ID{}); err != nil {
 				t.Fatal(err)
@@ -662,7 +664,7 @@ func TestRetentionDoesNotHideALoss(t *testing.T) {
 
 func TestExpiredRecordsAreNoLoss(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	w.archived(0, 10)
 	if err := w.arch.Drop(t.Context(), feed, archive.Floor{Deleted: w.records[5].ID, Dropped: w.records[9].ID}); err != nil {
 		t.Fatal(err)
@@ -677,7 +679,7 @@ func TestExpiredRecordsAreNoLoss(t *testing.T) {
 // A group keeps its pending records through a trim. Without an archive that is their only copy.
 func TestLossIncludesTrimmedPendingRecords(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	w.detector = lossdetector.New(feed, w.log, nil, w.observe)
 	if _, err := w.log.Group("g").Create(t.Context(), redislog.Oldest()); err != nil {
 		t.Fatal(err)
@@ -696,28 +698,28 @@ func TestLossIncludesTrimmedPendingRecords(t *testing.T) {
 }
 
 // A second loss encloses the first one. No record that the last check has seen is in its other part.
-func TestALossAroundAnEarlierLoss(t *testing.T) {
+func TestDetectsLossEnclosingEarlierLoss(t *testing.T) {
 	t.Parallel()
-	deleted := func(w *world) { w.server.Do("DEL", feed.Key()) }
+	deleted := func(w *fixture) { w.server.Do("DEL", feed.Key()) }
 	for _, tt := range []struct {
 		name   string
 		noArch bool
-		happen func(w *world)
-		// want are the losses after the first, as in TestLook.
+		happen func(w *fixture)
+		// want are the losses after the first, as in TestCheck.
 		want [][2]int
 	}{
-		{name: "a trim, then a deletion", noArch: true, want: [][2]int{{9, 19}, {-1, 6}}, happen: func(w *world) {
+		{name: "a trim, then a deletion", noArch: true, want: [][2]int{{9, 19}, {-1, 6}}, happen: func(w *fixture) {
 			if _, err := w.log.TrimThrough(t.Context(), w.records[2].ID, evtid.ID{}); err != nil {
 				t.Fatal(err)
 			}
 			deleted(w)
 		}},
-		{name: "a fold, then a deletion", want: [][2]int{{9, 19}, {2, 6}}, happen: func(w *world) { w.archived(0, 3); deleted(w) }},
-		{name: "all before it was archived", want: [][2]int{{9, 19}}, happen: func(w *world) { w.archived(0, 7); deleted(w) }},
-		{name: "a foreign trim", want: [][2]int{{9, -15}, {-1, 6}}, happen: func(w *world) { w.server.Do("XTRIM", feed.Key(), "MAXLEN", "5") }},
+		{name: "archiving, then a deletion", want: [][2]int{{9, 19}, {2, 6}}, happen: func(w *fixture) { w.archived(0, 3); deleted(w) }},
+		{name: "all before it was archived", want: [][2]int{{9, 19}}, happen: func(w *fixture) { w.archived(0, 7); deleted(w) }},
+		{name: "a foreign trim", want: [][2]int{{9, -15}, {-1, 6}}, happen: func(w *fixture) { w.server.Do("XTRIM", feed.Key(), "MAXLEN", "5") }},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			w := newWorld(t)
+			w := newFixture(t)
 			if tt.noArch {
 				w.detector = lossdetector.New(feed, w.log, nil, w.observe)
 				w.check()

@@ -73,7 +73,7 @@ func TestAppendsFailOnlyWithoutProgress(t *testing.T) {
 	}
 }
 
-func TestCacheGivesWayToOtherData(t *testing.T) {
+func TestCacheShrinksAsOtherDataGrows(t *testing.T) {
 	t.Parallel()
 	b := New(testLimit)
 	p := measure(b, usage{total: 96 * mib, main: 5 * mib})

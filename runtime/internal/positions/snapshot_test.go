@@ -26,7 +26,7 @@ func ids(t *testing.T, n int) []evtid.ID {
 	return list
 }
 
-func TestALargeSnapshotForgetsNoUnfinishedRecord(t *testing.T) {
+func TestEveryPrefixOfLargeSnapshotIsValid(t *testing.T) {
 	id := ids(t, 2000)
 	var unfinished []redislog.Unfinished
 	for _, id := range id {
