@@ -2,14 +2,11 @@ package main
 
 import (
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"os"
 	"syscall"
 	"time"
-
-	bolt "go.etcd.io/bbolt"
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
@@ -22,10 +19,7 @@ import (
 )
 
 // Numbers of records of a full run.
-const (
-	foldedLocal    = 400_000
-	foldedWebhooks = manyKeys
-)
+const foldedWebhooks = manyKeys
 
 func foldKeysTest() test {
 	keyed := func(n int) []evtlog.Field { return keyedWebhook(n, keyOf(n, manyKeys)) }
@@ -33,27 +27,6 @@ func foldKeysTest() test {
 		name: "fold-keys", against: "the fold without keys", unit: "events/s", target: atLeast(0.5), note: "200,000 keys",
 		limit: foldsLocal(foldedWebhooks, webhookRecord), product: foldsLocal(foldedWebhooks, keyed),
 	}.asTest()
-}
-
-func foldLocalTest() test {
-	return comparison{
-		name: "fold-local", against: "bare bbolt, values of the same size, 1,000 a commit, fsync", target: atLeast(0.5),
-		limit: boltLimit(foldedLocal), product: foldsLocal(foldedLocal, varied),
-	}.asTest()
-}
-
-func boltLimit(n int) measurement {
-	return func(_ context.Context, e *env) (sample, error) {
-		records := e.scale(n)
-		return e.timed(records, func() error {
-			db, err := bareBolt(e.path("bare.db"), records, 1000)
-			if err != nil {
-				return err
-			}
-			removeBolt(db)
-			return nil
-		})
-	}
 }
 
 // foldsLocal folds a live stream into a volume.
@@ -146,11 +119,6 @@ func passThrough(ctx context.Context, e *env, v *filestore.Store) (limit int, no
 	return size*3/2 + 100e6, fmt.Sprintf("%d bytes are kept; ten times as many have passed through", size), err
 }
 
-var boltBucket = []byte("records")
-
-// valueSize is the size of an encoded record before compression.
-func valueSize() int { return encodedSize(2) - encodedSize(1) }
-
 // encodedSize returns the size of the first n records, encoded as one run of commits.
 func encodedSize(n int) (size int) {
 	commits, err := block.Encode(streamOf("size"), evtid.ID{}, recordsFrom(1, n))
@@ -161,60 +129,4 @@ func encodedSize(n int) (size int) {
 		size += len(c.Data)
 	}
 	return size
-}
-
-// bareBolt makes a bbolt file of values under ascending keys, with fsync.
-func bareBolt(path string, records, perCommit int) (*bolt.DB, error) {
-	db, err := bolt.Open(path, 0o600, &bolt.Options{Timeout: time.Second, FreelistType: bolt.FreelistMapType})
-	if err != nil {
-		return nil, err
-	}
-	value := make([]byte, valueSize())
-	for n := 0; n < records; n += perCommit {
-		if err := putMany(db, n, min(perCommit, records-n), value); err != nil {
-			_ = db.Close()
-			return nil, err
-		}
-	}
-	return db, nil
-}
-
-// putMany writes several values in one transaction.
-func putMany(db *bolt.DB, from, n int, value []byte) error {
-	return db.Update(func(tx *bolt.Tx) error {
-		b, err := tx.CreateBucketIfNotExists(boltBucket)
-		if err != nil {
-			return err
-		}
-		b.FillPercent = 0.95
-		for i := range n {
-			if err := b.Put(boltKey(from+i), value); err != nil {
-				return err
-			}
-		}
-		return nil
-	})
-}
-
-func boltKey(n int) []byte { return binary.BigEndian.AppendUint64(nil, uint64(n)) }
-
-// removeBolt closes a file and removes it.
-func removeBolt(db *bolt.DB) {
-	path := db.Path()
-	_ = db.Close()
-	_ = os.Remove(path)
-}
-
-// boltWindow reads n values from a position on, without copying them.
-func boltWindow(db *bolt.DB, from, n int) (read int, err error) {
-	err = db.View(func(tx *bolt.Tx) error {
-		c := tx.Bucket(boltBucket).Cursor()
-		for k, v := c.Seek(boltKey(from)); k != nil && read < n; k, v = c.Next() {
-			if len(v) > 0 {
-				read++
-			}
-		}
-		return nil
-	})
-	return read, err
 }

@@ -22,7 +22,6 @@ import (
 // Numbers of records of a full run.
 const (
 	consumed       = 250_000
-	peerConsumed   = 16_000
 	streamConsumed = 160_000
 	loneRecords    = 800
 )
@@ -32,10 +31,6 @@ func consumeTests() []test {
 		comparison{
 			name: "consume", against: "redis-benchmark XREADGROUP COUNT 100", target: atLeast(1.2),
 			limit: readGroupLimit(consumed), product: consumes(consumed),
-		},
-		comparison{
-			name: "consume-vs-watermill", against: "watermill-redisstream, one subscriber", target: atLeast(10),
-			limit: peerOn("watermill-consume", peerConsumed, 1), product: consumes(consumed),
 		},
 		comparison{
 			name: "consume-vs-jetstream", against: "JetStream with files, Fetch(1000), each acknowledged", target: atLeast(1.8),

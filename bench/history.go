@@ -34,7 +34,8 @@ const (
 	// historyEvery is the time between two events, so that the stream covers almost a day.
 	historyEvery = 40 * time.Millisecond
 	// probedKeys more keys have recordsOfKey records each, evenly spread over the stream.
-	probedKeys = 5
+	probedKeys   = 5
+	recordsOfKey = 100
 	// historyBatch is the number of records of one append to the archive.
 	historyBatch = 1000
 )

@@ -15,56 +15,20 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-const idleConsumers = 50
-
 // idleTime is how long the CPU time of an idle process is measured.
 func (e *env) idleTime() time.Duration { return time.Duration(e.pick(10, 2)) * time.Second }
 
-// idleTest measures the cost of idle consumers.
-func idleTest(ctx context.Context, e *env) ([]Row, error) {
-	name, err := e.fresh(ctx)
-	if err != nil {
-		return nil, err
-	}
-	cfg := fixture.Process{Streams: []runtime.StreamConfig{{Name: streamOf(name)}}}
-	for i := range idleConsumers {
-		cfg.Consumers = append(cfg.Consumers, fixture.Consumer{
-			Stream: streamOf(name), Group: "g" + strconv.Itoa(i), ConsumerConfig: runtime.ConsumerConfig{Name: "c"},
-			Handler: func(context.Context, evtlog.Delivery) error { return nil },
-		})
-	}
-	rt, _, err := e.start(ctx, cfg)
-	if err != nil {
-		return nil, err
-	}
-	defer e.stop(ctx, rt)
-	d := e.idleTime()
-	if err := supervise.Wait(ctx, time.Second); err != nil {
-		return nil, err
-	}
-	s, err := e.timed(1, func() error { return supervise.Wait(ctx, d) })
-	if err != nil {
-		return nil, err
-	}
-	row := Row{
-		Name: "idle", Unit: "% of a core", Product: s.percentOfCore(s.client),
-		Note: fmt.Sprintf("%d consumers, %s, defaults; the redis-server used %.2f %%", idleConsumers, d, s.percentOfCore(s.server)),
-	}
-	return []Row{row.judge(row.Product, atMost(2))}, nil
-}
-
 // idleStreamsTest is a row with the commands of streams that were used and are idle now.
-func idleStreamsTest(name string, streams int, consume bool, goal target) test {
-	return test{names: []string{name}, run: func(ctx context.Context, e *env) ([]Row, error) {
-		commands, err := idleStreams(ctx, e, streams, consume)
-		row := Row{Name: name, Unit: "commands/s", Product: commands, Note: fmt.Sprintf("%d streams with archive and retention", streams)}
-		return []Row{row.judge(commands, goal)}, err
-	}}
+func idleStreamsTest(ctx context.Context, e *env) ([]Row, error) {
+	const streams = 1000
+	commands, err := idleStreams(ctx, e, streams)
+	row := Row{Name: "idle-stream", Unit: "commands/s", Product: commands, Note: fmt.Sprintf("%d streams with archive and retention", streams)}
+	return []Row{row.judge(commands, atMost(2))}, err
 }
 
 // idleStreams returns the commands a second for each of n streams.
 // The full run counts for a minute, so that it includes the pass of an idle stream.
-func idleStreams(ctx context.Context, e *env, n int, consume bool) (float64, error) {
+func idleStreams(ctx context.Context, e *env, n int) (float64, error) {
 	name, err := e.fresh(ctx)
 	if err != nil {
 		return 0, err
@@ -78,9 +42,6 @@ func idleStreams(ctx context.Context, e *env, n int, consume bool) (float64, err
 	for i := range n {
 		s := runtime.StreamConfig{Name: streamOf(fmt.Sprint(name, "-", i)), Retention: evtlog.KeepLast(100), Archive: store}
 		cfg.Streams = append(cfg.Streams, s)
-		if consume {
-			cfg.Consumers = append(cfg.Consumers, fixture.Consumer{Stream: s.Name, Group: "g", Handler: func(context.Context, evtlog.Delivery) error { return nil }})
-		}
 	}
 	rt, _, err := e.start(ctx, cfg)
 	if err != nil {

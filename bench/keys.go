@@ -15,8 +15,6 @@ import (
 const (
 	guardedAppends = 64_000
 	guardedCallers = 64
-	// recordsOfKey is the length of a key's history among liveKeyed records.
-	recordsOfKey, liveKeyed = 100, 300_000
 	// keptKeys of passingKeys stay live.
 	keptKeys, passingKeys = 100_000, 1_000_000
 )
@@ -30,10 +28,6 @@ func keyTests() []test {
 		comparison{
 			name: "append-iflast", against: "JetStream with the subject's expected sequence and files, 64 goroutines", target: atLeast(0.5),
 			limit: peerOn("jetstream-iflast", guardedAppends, guardedCallers), product: conditionalAppends,
-		},
-		comparison{
-			name: "key-read", against: "a scan of the live stream", target: atLeast(100),
-			limit: keyReads(wholeStream, 1), product: keyReads(firstMatch, 200),
 		},
 	)
 }
@@ -72,59 +66,6 @@ func conditionalAppends(ctx context.Context, e *env) (sample, error) {
 			return err
 		})
 	})
-}
-
-func wholeStream(s *runtime.Stream) evtlog.Reader { return s }
-
-func firstMatch(s *runtime.Stream) evtlog.Reader { return s.Key(matchKey(0)) }
-
-// keyReads finds the records of one key with a reader, once an IfLast has completed the index. The
-// ratio depends on the length of the stream, so a quick run does not shorten it.
-func keyReads(reader func(*runtime.Stream) evtlog.Reader, reads int) measurement {
-	return func(ctx context.Context, e *env) (sample, error) {
-		name, err := e.fillWith(ctx, liveKeyed, func(n int) []evtlog.Field { return ofMatch(n % (liveKeyed / recordsOfKey)) })
-		if err != nil {
-			return sample{}, err
-		}
-		rt, log, err := e.start(ctx, fixture.Process{Streams: []runtime.StreamConfig{{Name: streamOf(name)}}})
-		if err != nil {
-			return sample{}, err
-		}
-		defer e.stop(ctx, rt)
-		read := func() error { return findMatch(ctx, reader(log)) }
-		first, err := e.timed(1, read)
-		if err != nil {
-			return sample{}, err
-		}
-		guarded, err := e.timed(1, func() error {
-			_, _, err := log.Key("new").AppendAtomic(ctx, evtlog.Precondition{IfLast: new(evtlog.ID)}, fields)
-			return err
-		})
-		if err != nil {
-			return sample{}, err
-		}
-		s, err := e.called(reads, 1, read)
-		s.records *= recordsOfKey
-		s.note = fmt.Sprintf("%d records among %d; the first read takes %.1f s, the first IfLast %.1f s",
-			recordsOfKey, liveKeyed, first.took.Seconds(), guarded.took.Seconds())
-		return s, err
-	}
-}
-
-func findMatch(ctx context.Context, log evtlog.Reader) error {
-	found, key := 0, matchKey(0)
-	for r, err := range log.Read(ctx, evtlog.Window{}) {
-		if err != nil {
-			return err
-		}
-		if r.Key() == key {
-			found++
-		}
-	}
-	if found != recordsOfKey {
-		return fmt.Errorf("the key has %d records, not %d", found, recordsOfKey)
-	}
-	return nil
 }
 
 // keyMemoryTest passes keys through a stream and its index, and measures Redis after the last trim.

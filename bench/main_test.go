@@ -80,7 +80,7 @@ func TestChoose(t *testing.T) {
 			t.Errorf("-only %s runs %v, want %v", only, first, want)
 		}
 	}
-	if _, err := choose(tests, options{only: "append-1,nonsense"}); err == nil || !strings.Contains(err.Error(), "nonsense") || !strings.Contains(err.Error(), "fold-local") {
+	if _, err := choose(tests, options{only: "append-1,nonsense"}); err == nil || !strings.Contains(err.Error(), "nonsense") || !strings.Contains(err.Error(), "failover") {
 		t.Errorf("an unknown row gave %v", err)
 	}
 }
@@ -128,7 +128,7 @@ func TestShowsWhatWasRecorded(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "run.json")
 	want := Report{Host: Host{CPU: "a CPU", Redis: "7.0.15"}, Rows: []Row{
 		Row{Name: "append-1", Product: 9, Limit: 10}.judge(0.9, atLeast(0.95)),
-		{Name: "window", Error: "no disk"},
+		{Name: "consume", Error: "no disk"},
 	}}
 	if err := writeReport(path, want); err != nil {
 		t.Fatal(err)
@@ -150,7 +150,7 @@ func TestShowsWhatWasRecorded(t *testing.T) {
 			t.Errorf("the table lacks %q:\n%s", part, table)
 		}
 	}
-	if md := shown("md"); !strings.Contains(md, "| append-1 | 0.90 | ≥ 0.95 | NO | 9.0 | 10.0 |") || !strings.Contains(md, "| window | | | failed |") {
+	if md := shown("md"); !strings.Contains(md, "| append-1 | 0.90 | ≥ 0.95 | NO | 9.0 | 10.0 |") || !strings.Contains(md, "| consume | | | failed |") {
 		t.Errorf("the document's table is\n%s", md)
 	}
 	if _, err := readReport(filepath.Join(t.TempDir(), "none.json")); err == nil {

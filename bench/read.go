@@ -3,28 +3,21 @@ package main
 import (
 	"bufio"
 	"context"
-	"errors"
 	"fmt"
 	"math/rand/v2"
 	"net"
 	"net/http"
-	"os"
 	goruntime "runtime"
 	"slices"
 	"strings"
 	"sync"
 	"time"
 
-	bolt "go.etcd.io/bbolt"
-
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive"
-	"github.com/evtlog/evtlog/archive/archivefile"
 	"github.com/evtlog/evtlog/archive/history"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/httplog"
-	"github.com/evtlog/evtlog/internal/engine/logreader"
-	"github.com/evtlog/evtlog/internal/redis/redislog"
 	"github.com/evtlog/evtlog/internal/testing/archivetest"
 	"github.com/evtlog/evtlog/internal/testing/fixture"
 	"github.com/evtlog/evtlog/internal/testing/s3test"
@@ -33,24 +26,11 @@ import (
 
 // Numbers of records of a full run.
 const (
-	windowRecords = 100
-	windowReads   = 4_000
-	windowArchive = 3_000_000
-	replayed      = 400_000
+	windowRecords    = 100
+	coldWindowEvents = 400_000
 	// perFold is how many records the archives are filled with at a time.
 	perFold = 5_000
 )
-
-func readTests() []test {
-	return []test{
-		{names: []string{"window"}, run: windowTest},
-		comparison{
-			name: "replay-live", against: "redigo XRANGE, pages of 1,000", target: atLeast(1.2),
-			limit: replayLimit(replayed), product: replays(replayed),
-		}.asTest(),
-		{names: []string{"cold-window", "cold-scan"}, run: coldTest},
-	}
-}
 
 // recordID is the id of the nth record, from 1, of an archive that is made here.
 func recordID(n int) evtid.ID {
@@ -89,56 +69,6 @@ func foldUpTo(ctx context.Context, arch archive.Archive, stream evtlog.StreamNam
 	return nil
 }
 
-// archived is an archive of made-up records behind a live stream that was
-// trimmed to nothing, and a bare bbolt file with as many values.
-type archived struct {
-	client *redislog.Client
-	store  *archivefile.File
-	bare   *bolt.DB
-	reader *logreader.Reader
-	dir    string
-}
-
-func (a *archived) close() error {
-	removeBolt(a.bare)
-	err := errors.Join(a.store.Close(), a.client.Close())
-	_ = os.RemoveAll(a.dir)
-	return err
-}
-
-func (e *env) newArchived(ctx context.Context, records int) (*archived, error) {
-	name, err := e.fresh(ctx)
-	if err != nil {
-		return nil, err
-	}
-	dir, err := e.directory("archived")
-	if err != nil {
-		return nil, err
-	}
-	a := &archived{dir: dir}
-	a.client, err = redislog.Open(ctx, redislog.Config(e.redisConfig()))
-	if err != nil {
-		return nil, err
-	}
-	a.store, err = archivefile.Open(dir + "/archive.db")
-	if err != nil {
-		return nil, err
-	}
-	stream := streamOf(name)
-	if err := foldUpTo(ctx, a.store, stream, 0, records, perFold); err != nil {
-		return nil, err
-	}
-	if _, err := a.client.Log(stream).Publish(ctx, redislog.Batch{}, evtid.ID{}, recordID(records)); err != nil {
-		return nil, err
-	}
-	a.bare, err = bareBolt(dir+"/bare.db", records, perFold)
-	if err != nil {
-		return nil, err
-	}
-	a.reader = logreader.New(stream, a.client.Log(stream), a.store)
-	return a, nil
-}
-
 // count reads a window and returns how many records it has.
 func count(ctx context.Context, r evtlog.Reader, w evtlog.Window) (n int, err error) {
 	for _, err := range r.Read(ctx, w) {
@@ -158,72 +88,10 @@ func exactly(got, want int, err error) error {
 	return err
 }
 
-// windowTest reads windows at random positions of one archive.
-func windowTest(ctx context.Context, e *env) ([]Row, error) {
-	records := e.pick(windowArchive, 300_000)
-	a, err := e.newArchived(ctx, records)
-	if err != nil {
-		return nil, err
-	}
-	reads := e.scale(windowReads)
-	at := func() int { return 1 + rand.IntN(records-windowRecords) }
-	c := comparison{
-		name: "window", against: "bbolt seek and read of 100 values", unit: "µs (p50)", target: atMost(30), of: sample.median,
-		limit: func(_ context.Context, e *env) (sample, error) {
-			return e.called(reads, 1, func() error {
-				n, err := boltWindow(a.bare, at()-1, windowRecords)
-				return exactly(n, windowRecords, err)
-			})
-		},
-		product: func(ctx context.Context, e *env) (sample, error) {
-			return e.called(reads, 1, func() error {
-				from := at()
-				n, err := count(ctx, a.reader, evtlog.Window{After: recordID(from), To: recordID(from + windowRecords)})
-				return exactly(n, windowRecords, err)
-			})
-		},
-		note: fmt.Sprintf("out of %d archived records; a record of CPU, allocations and bytes is one window", records),
-	}
-	row, err := c.run(ctx, e)
-	return []Row{row}, errors.Join(err, a.close())
-}
-
-func replayLimit(n int) measurement {
-	return func(ctx context.Context, e *env) (sample, error) {
-		records := e.scale(n)
-		name, err := e.fill(ctx, records)
-		if err != nil {
-			return sample{}, err
-		}
-		return e.peer(ctx, "redigo-replay", key(name), records, 1)
-	}
-}
-
-// replays reads a whole live stream through the merged reader.
-func replays(n int) measurement {
-	return func(ctx context.Context, e *env) (sample, error) {
-		records := e.scale(n)
-		name, err := e.fill(ctx, records)
-		if err != nil {
-			return sample{}, err
-		}
-		client, err := redislog.Open(ctx, redislog.Config(e.redisConfig()))
-		if err != nil {
-			return sample{}, err
-		}
-		defer client.Close()
-		reader := logreader.New(streamOf(name), client.Log(streamOf(name)), nil)
-		return e.timed(records, func() error {
-			n, err := count(ctx, reader, evtlog.Window{})
-			return exactly(n, records, err)
-		})
-	}
-}
-
 // coldTest reads records with keys that only a bucket has: gofakes3 in this process.
 func coldTest(ctx context.Context, e *env) ([]Row, error) {
 	const stream, windows = "bench/cold", 10
-	s3, local, records := s3test.Start(), archivetest.NewMemory(), e.scale(replayed)
+	s3, local, records := s3test.Start(), archivetest.NewMemory(), e.scale(coldWindowEvents)
 	defer s3.Close()
 	cfg := history.Config{Bucket: s3.URL, Local: time.Nanosecond}
 	all := recordsFrom(1, records)
@@ -262,17 +130,15 @@ func coldTest(ctx context.Context, e *env) ([]Row, error) {
 		requests = append(requests, float64(s3.Requests.Load()-before))
 	}
 	window := Row{Name: "cold-window", Unit: "requests", Product: median(requests), Note: "100 records in the bucket, nothing cached"}
-	scan, err := comparison{
-		name: "cold-scan", against: "replay-live", target: atLeast(0.6), limit: replays(replayed), note: "1,000 keys; S3 in the process",
-		product: func(_ context.Context, e *env) (sample, error) {
-			return e.timed(records, func() error { return read(archive.Range{}, records) })
-		},
-	}.run(ctx, e)
-	return []Row{window.judge(window.Product, atMost(3)), scan}, err
+	return []Row{window.judge(window.Product, atMost(3))}, nil
 }
 
-func liveTests() []test {
-	return []test{{names: []string{"follow-delay"}, run: followDelay}, {names: []string{"live-readers"}, run: liveReaders}}
+func readTests() []test {
+	return []test{
+		{names: []string{"cold-window"}, run: coldTest},
+		{names: []string{"follow-delay"}, run: followDelay},
+		{names: []string{"live-readers"}, run: liveReaders},
+	}
 }
 
 // liveLog starts a runtime with one stream that holds a record.

@@ -49,8 +49,6 @@ func works() map[string]work {
 		"jetstream-pipeline":   jetstreamPipeline,
 		"jetstream-post":       jetstreamPost,
 		"redigo-endtoend":      redigoEndToEnd,
-		"redigo-replay":        redigoReplay,
-		"watermill-consume":    watermillConsume,
 		"watermill-publish":    watermillPublish,
 	}
 }

@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"fmt"
 	"time"
 
 	"github.com/gomodule/redigo/redis"
@@ -33,12 +32,12 @@ func streamEntries(reply any, err error) ([]entry, error) {
 	if err != nil {
 		return nil, err
 	}
-	return entries(stream[1], nil)
+	return entries(stream[1])
 }
 
 // entries decodes a reply of XRANGE.
-func entries(reply any, err error) ([]entry, error) {
-	items, err := redis.Values(reply, err)
+func entries(reply any) ([]entry, error) {
+	items, err := redis.Values(reply, nil)
 	if err != nil {
 		return nil, err
 	}
@@ -58,33 +57,6 @@ func entries(reply any, err error) ([]entry, error) {
 		}
 	}
 	return out, nil
-}
-
-// redigoReplay reads the whole stream in pages of 1,000.
-func redigoReplay(_ context.Context, j job) (Result, error) {
-	conn, err := redis.Dial("tcp", j.redis)
-	if err != nil {
-		return Result{}, err
-	}
-	defer conn.Close()
-	return timed(j.records, nil, func() error {
-		seen := 0
-		for from := "-"; ; {
-			page, err := entries(conn.Do("XRANGE", j.stream, from, "+", "COUNT", 1000))
-			if err != nil {
-				return err
-			}
-			seen += len(page)
-			if len(page) < 1000 {
-				break
-			}
-			from = "(" + page[len(page)-1].id
-		}
-		if seen != j.records {
-			return fmt.Errorf("read %d of %d records", seen, j.records)
-		}
-		return nil
-	})
 }
 
 // pause is the time between two lone records, after which the reader is blocked again.
