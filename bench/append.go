@@ -15,54 +15,54 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-// Numbers of records of a full run.
+// Workload sizes in records. A quick run reduces the totals (see env.scale).
 const (
-	loneAppends   = 20_000
-	manyAppends   = 256_000
-	limitAppends  = 320_000
-	peerAppends   = 48_000
-	perBatch      = 256
-	announcements = 256_000
+	sequentialAppends = 20_000
+	concurrentAppends = 256_000
+	limitAppends      = 320_000
+	peerAppends       = 48_000
+	appendBatchSize   = 256
+	announcements     = 256_000
 )
 
-func appendTests() []test {
-	return asTests(
+func appendBenchmarks() []benchmark {
+	return asBenchmarks(
 		comparison{
 			name: "append-1", against: "redis-benchmark XADD, pipeline 1", target: atLeast(0.95),
-			limit: xaddLimit(loneAppends, 1), product: appends(loneAppends, 1),
+			limit: xaddLimit(sequentialAppends, 1), product: measureAppends(sequentialAppends, 1),
 		},
 		comparison{
 			name: "append-64", against: "redis-benchmark XADD, pipeline 64", target: atLeast(0.65),
-			limit: xaddLimit(limitAppends, 64), product: appends(manyAppends, 64),
+			limit: xaddLimit(limitAppends, 64), product: measureAppends(concurrentAppends, 64),
 		},
 		comparison{
 			name: "append-batch", against: "redis-benchmark XADD, pipeline 256", target: atLeast(0.95),
-			limit: xaddLimit(limitAppends, 256), product: batches(limitAppends),
+			limit: xaddLimit(limitAppends, 256), product: measureBatchAppends(limitAppends),
 		},
 		comparison{
 			name: "announce-1024", against: "redis-benchmark XADD and PUBLISH, pipeline 256, harmonic sum", target: atLeast(0.85),
-			limit: announceLimit(announcements), product: announces(announcements, 1024),
+			limit: announceLimit(announcements), product: measureAnnouncements(announcements, 1024),
 		},
 		comparison{
 			name: "append-vs-watermill", against: "watermill-redisstream publish, 64 goroutines", target: atLeast(3),
-			limit: peerOn("watermill-publish", peerAppends, 64), product: appends(manyAppends, 64),
+			limit: measurePeer("watermill-publish", peerAppends, 64), product: measureAppends(concurrentAppends, 64),
 		},
 	)
 }
 
-// xaddLimit appends with redis-benchmark.
+// xaddLimit measures n XADD commands that redis-benchmark sends at the given pipeline depth.
 func xaddLimit(n, pipeline int) measurement {
 	return func(ctx context.Context, e *env) (sample, error) {
-		name, err := e.fresh(ctx)
+		name, err := e.resetRedis(ctx)
 		if err != nil {
 			return sample{}, err
 		}
-		return e.benchmark(ctx, e.scale(n), 1, pipeline, xadd(key(name))...)
+		return e.runRedisBenchmark(ctx, e.scale(n), 1, pipeline, xadd(redisKey(name))...)
 	}
 }
 
-// announceLimit is the rate at which both commands of an announcement can be
-// done, one kind after the other.
+// announceLimit estimates how fast Redis can execute n announcements. An announcement consists of
+// an XADD and a PUBLISH, so the two commands are measured separately and their costs are added.
 func announceLimit(n int) measurement {
 	return func(ctx context.Context, e *env) (sample, error) {
 		adds, err := xaddLimit(n, 256)(ctx, e)
@@ -70,26 +70,26 @@ func announceLimit(n int) measurement {
 			return adds, err
 		}
 		// An announcement is about as long as the record.
-		publishes, err := e.benchmark(ctx, e.scale(n), 1, 256, "PUBLISH", "emq:{"+queue+"}:feed", announcement)
+		publishes, err := e.runRedisBenchmark(ctx, e.scale(n), 1, 256, "PUBLISH", "emq:{"+queue+"}:feed", announcement)
 		if err != nil {
 			return publishes, err
 		}
-		per := adds.took.Seconds()/float64(adds.records) + publishes.took.Seconds()/float64(publishes.records)
+		per := adds.elapsed.Seconds()/float64(adds.records) + publishes.elapsed.Seconds()/float64(publishes.records)
 		return sample{
-			records: adds.records, took: seconds(per * float64(adds.records)),
-			client: adds.client + publishes.client, server: adds.server + publishes.server,
+			records: adds.records, elapsed: seconds(per * float64(adds.records)),
+			clientCPU: adds.clientCPU + publishes.clientCPU, serverCPU: adds.serverCPU + publishes.serverCPU,
 		}, nil
 	}
 }
 
-// announcement is the payload that Announce makes of the record.
+// announcement resembles the Pub/Sub message that Announce publishes for smallRecord.
 const announcement = `{"event":"scored","job":"JOB0KHTOWnGLuC","game":"3f1d8c52-6b0e-4f6f-9c55-52a7a1c0a1de",` +
 	`"payload":"0123456789012345678901234567890123456789","evt":"EVT0KHTOWnGLuC","prev":"EVT0KHTOWnGLuB"}`
 
-// onStream runs f on a runtime with one fresh stream and checks at the end how
-// many records it holds.
-func (e *env) onStream(ctx context.Context, f func(log *runtime.Stream) (sample, error)) (sample, error) {
-	name, err := e.fresh(ctx)
+// withStream starts a runtime with one empty stream and calls f. It then verifies that the stream
+// contains as many records as the sample from f reports.
+func (e *env) withStream(ctx context.Context, f func(log *runtime.Stream) (sample, error)) (sample, error) {
+	name, err := e.resetRedis(ctx)
 	if err != nil {
 		return sample{}, err
 	}
@@ -103,35 +103,38 @@ func (e *env) onStream(ctx context.Context, f func(log *runtime.Stream) (sample,
 		return s, err
 	}
 	info, err := log.Admin().Info(ctx)
-	if err == nil && info.Length != int64(s.records) {
-		err = fmt.Errorf("the stream holds %d records after %d were appended", info.Length, s.records)
+	if err != nil {
+		return s, err
 	}
-	return s, err
+	if info.Length != int64(s.records) {
+		return s, fmt.Errorf("the stream holds %d records after %d were appended", info.Length, s.records)
+	}
+	return s, nil
 }
 
-// appends lets callers append, each waiting for its receipt.
-func appends(n, callers int) measurement {
+// measureAppends measures n calls of Append, divided among concurrent callers.
+func measureAppends(n, callers int) measurement {
 	return func(ctx context.Context, e *env) (sample, error) {
-		return e.onStream(ctx, func(log *runtime.Stream) (sample, error) {
-			return e.called(e.scale(n), callers, func() error {
-				_, err := log.Append(ctx, fields...)
+		return e.withStream(ctx, func(log *runtime.Stream) (sample, error) {
+			return e.measureCalls(e.scale(n), callers, func() error {
+				_, err := log.Append(ctx, smallRecord...)
 				return err
 			})
 		})
 	}
 }
 
-// batches lets one caller append batches.
-func batches(n int) measurement {
+// measureBatchAppends measures a single caller that appends n records with AppendBatch.
+func measureBatchAppends(n int) measurement {
 	return func(ctx context.Context, e *env) (sample, error) {
-		batch := make([][]evtlog.Field, perBatch)
+		batch := make([][]evtlog.Field, appendBatchSize)
 		for i := range batch {
-			batch[i] = fields
+			batch[i] = smallRecord
 		}
-		return e.onStream(ctx, func(log *runtime.Stream) (sample, error) {
-			rounds := e.scale(n) / perBatch
+		return e.withStream(ctx, func(log *runtime.Stream) (sample, error) {
+			rounds := e.scale(n) / appendBatchSize
 			latencies := make([]time.Duration, rounds)
-			s, err := e.timed(rounds*perBatch, func() error {
+			s, err := e.measure(rounds*appendBatchSize, func() error {
 				for i := range latencies {
 					start := time.Now()
 					if _, err := log.AppendBatch(ctx, batch...); err != nil {
@@ -146,32 +149,32 @@ func batches(n int) measurement {
 	}
 }
 
-// announces lets callers announce. It returns once everything was published. That is soon
-// after the last receipt, but callers do not wait for it.
-func announces(n, callers int) measurement {
+// measureAnnouncements measures n calls of Announce, divided among concurrent callers. Announce can
+// return before its message is published, so the time includes waiting for the last message.
+func measureAnnouncements(n, callers int) measurement {
 	return func(ctx context.Context, e *env) (sample, error) {
-		return e.onStream(ctx, func(log *runtime.Stream) (sample, error) {
+		return e.withStream(ctx, func(log *runtime.Stream) (sample, error) {
 			start := time.Now()
-			s, err := e.called(e.scale(n), callers, func() error {
-				_, err := log.Announce(ctx, "scored", fields[1:]...)
+			s, err := e.measureCalls(e.scale(n), callers, func() error {
+				_, err := log.Announce(ctx, "scored", smallRecord[1:]...)
 				return err
 			})
 			if err != nil {
 				return s, err
 			}
 			called := time.Since(start)
-			err = until(ctx, "everything is published", func() (bool, error) {
+			err = waitUntil(ctx, "everything is published", func() (bool, error) {
 				return log.Admin().Stats().Announced >= uint64(s.records), nil
 			})
-			s.took += time.Since(start) - called
+			s.elapsed += time.Since(start) - called
 			return s, err
 		})
 	}
 }
 
-// benchmark runs redis-benchmark: n commands from so many clients, each with a
-// pipeline of so many. n is rounded up to whole pipelines, as redis-benchmark does.
-func (e *env) benchmark(ctx context.Context, n, clients, pipeline int, words ...string) (sample, error) {
+// runRedisBenchmark sends the command in words n times, using the given number of clients and
+// pipeline depth. Like redis-benchmark itself, it rounds n up to a multiple of the depth.
+func (e *env) runRedisBenchmark(ctx context.Context, n, clients, pipeline int, words ...string) (sample, error) {
 	n = (n + pipeline - 1) / pipeline * pipeline
 	args := append([]string{
 		"-p", e.port, "-n", strconv.Itoa(n), "-c", strconv.Itoa(clients), "-P", strconv.Itoa(pipeline), "--csv",
@@ -185,14 +188,13 @@ func (e *env) benchmark(ctx context.Context, n, clients, pipeline int, words ...
 		return sample{}, fmt.Errorf("redis-benchmark: %w: %s", err, stderr.String())
 	}
 	s, err := parseBenchmark(string(out), n)
-	s.client, s.server = childrenCPU()-client, e.serverCPU()-server
+	s.clientCPU, s.serverCPU = childrenCPU()-client, e.serverCPU()-server
 	return s, err
 }
 
-// parseBenchmark reads the output of redis-benchmark --csv: a header, and one line
-// with the command, requests per second, and latencies in milliseconds: average, least, p50,
-// p95, p99, most. The command comes first and its quotes are not escaped, so columns are
-// counted from the end.
+// parseBenchmark parses the output of redis-benchmark --csv for n requests. The last line contains
+// the command, the requests per second, and six latencies in milliseconds: mean, minimum, p50, p95,
+// p99 and maximum. Columns are counted from the end because quotes in the command are not escaped.
 func parseBenchmark(out string, n int) (sample, error) {
 	lines := strings.Split(strings.TrimSpace(out), "\n")
 	columns := strings.Split(strings.Trim(lines[len(lines)-1], `"`), `","`)
@@ -208,7 +210,7 @@ func parseBenchmark(out string, n int) (sample, error) {
 	if rate <= 0 {
 		return sample{}, errors.New("redis-benchmark: it was too quick to be measured; use more requests")
 	}
-	s := sample{records: n, took: time.Duration(float64(n) / rate * float64(time.Second))}
+	s := sample{records: n, elapsed: time.Duration(float64(n) / rate * float64(time.Second))}
 	p50, err50 := strconv.ParseFloat(columns[3], 64)
 	p99, err99 := strconv.ParseFloat(columns[5], 64)
 	if err := errors.Join(err50, err99); err != nil {

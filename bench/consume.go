@@ -19,56 +19,57 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-// Numbers of records of a full run.
+// Workload sizes in records. A quick run reduces them (see env.scale).
 const (
-	consumed       = 250_000
-	streamConsumed = 160_000
-	loneRecords    = 800
+	consumeRecords      = 250_000
+	shortConsumeRecords = 160_000
+	endToEndRecords     = 800
 )
 
-func consumeTests() []test {
-	return asTests(
+func consumeBenchmarks() []benchmark {
+	return asBenchmarks(
 		comparison{
 			name: "consume", against: "redis-benchmark XREADGROUP COUNT 100", target: atLeast(1.2),
-			limit: readGroupLimit(consumed), product: consumes(consumed),
+			limit: readGroupLimit(consumeRecords), product: measureConsumer(consumeRecords),
 		},
 		comparison{
 			name: "consume-vs-jetstream", against: "JetStream with files, Fetch(1000), each acknowledged", target: atLeast(1.8),
-			limit: peerOn("jetstream-consume", streamConsumed, 1), product: consumes(consumed),
+			limit: measurePeer("jetstream-consume", shortConsumeRecords, 1), product: measureConsumer(consumeRecords),
 		},
 		comparison{
 			name: "consume-ordered", against: "a group without Ordered; both with 1,000 keys", target: atLeast(0.5),
-			limit: consumesKeys(runtime.ConsumerConfig{}), product: consumesKeys(runtime.ConsumerConfig{Ordered: true}),
+			limit: measureKeyedConsumer(runtime.ConsumerConfig{}), product: measureKeyedConsumer(runtime.ConsumerConfig{Ordered: true}),
 		},
 		comparison{
 			name: "end-to-end", against: "redigo XADD, then a blocked XREADGROUP", unit: "µs (p50)", target: atMost(1.3),
-			of: sample.median, limit: peerOn("redigo-endtoend", loneRecords, 1), product: endToEnd(loneRecords),
+			metric: sample.median, limit: measurePeer("redigo-endtoend", endToEndRecords, 1), product: measureEndToEnd(endToEndRecords),
 		},
 	)
 }
 
-// readGroupLimit reads with redis-benchmark, which acknowledges nothing.
+// readGroupLimit measures redis-benchmark reading n records as a consumer group, without
+// acknowledging them.
 func readGroupLimit(n int) measurement {
 	return func(ctx context.Context, e *env) (sample, error) {
 		name, err := e.fill(ctx, e.scale(n))
 		if err != nil {
 			return sample{}, err
 		}
-		if _, err := e.cli(ctx, "XGROUP", "CREATE", key(name), "g", "0"); err != nil {
+		if _, err := e.redisCLI(ctx, "XGROUP", "CREATE", redisKey(name), "g", "0"); err != nil {
 			return sample{}, err
 		}
 		const count = 100
-		s, err := e.benchmark(ctx, e.scale(n)/count, 1, 1,
-			"XREADGROUP", "GROUP", "g", "c", "COUNT", strconv.Itoa(count), "STREAMS", key(name), ">")
+		s, err := e.runRedisBenchmark(ctx, e.scale(n)/count, 1, 1,
+			"XREADGROUP", "GROUP", "g", "c", "COUNT", strconv.Itoa(count), "STREAMS", redisKey(name), ">")
 		s.records *= count
-		// These are latencies of reads, not of records.
+		// Discard the latencies, because they describe whole reads rather than single records.
 		s.p50, s.p99 = 0, 0
 		return s, err
 	}
 }
 
-// consumes lets one member of a group consume an existing stream.
-func consumes(n int) measurement {
+// measureConsumer measures a single consumer that works through n existing records.
+func measureConsumer(n int) measurement {
 	return func(ctx context.Context, e *env) (sample, error) {
 		records := e.scale(n)
 		name, err := e.fill(ctx, records)
@@ -79,33 +80,34 @@ func consumes(n int) measurement {
 	}
 }
 
-// consumesKeys lets one member consume a stream with 1,000 keys.
-func consumesKeys(member runtime.ConsumerConfig) measurement {
+// measureKeyedConsumer measures a single consumer on an existing stream with 1,000 keys.
+func measureKeyedConsumer(consumer runtime.ConsumerConfig) measurement {
 	return func(ctx context.Context, e *env) (sample, error) {
-		records := e.scale(streamConsumed)
+		records := e.scale(shortConsumeRecords)
 		name, err := e.fillWith(ctx, records, func(i int) []evtlog.Field {
-			return append([]evtlog.Field{evtlog.F(evtlog.KeyField, strconv.Itoa(i%1000))}, varied(i)...)
+			return append([]evtlog.Field{evtlog.F(evtlog.KeyField, strconv.Itoa(i%1000))}, gameEvent(i)...)
 		})
 		if err != nil {
 			return sample{}, err
 		}
-		return e.consumeAll(ctx, name, records, member)
+		return e.consumeAll(ctx, name, records, consumer)
 	}
 }
 
-// consumeAll counts from the start of the member's runtime until all records are acknowledged.
-func (e *env) consumeAll(ctx context.Context, name string, records int, member runtime.ConsumerConfig) (sample, error) {
+// consumeAll measures the time from starting a runtime with one consumer until that consumer has
+// acknowledged the given number of records.
+func (e *env) consumeAll(ctx context.Context, name string, records int, consumer runtime.ConsumerConfig) (sample, error) {
 	cfg := fixture.Process{Redis: e.redisConfig(), Consumers: []fixture.Consumer{{
-		Stream: streamOf(name), Group: "g", ConsumerConfig: member,
+		Stream: streamOf(name), Group: "g", ConsumerConfig: consumer,
 		Handler: func(context.Context, evtlog.Delivery) error { return nil },
 	}}}
 	var rt *runtime.Runtime
-	s, err := e.timed(records, func() (err error) {
+	s, err := e.measure(records, func() (err error) {
 		rt, err = fixture.Start(ctx, cfg)
 		if err != nil {
 			return err
 		}
-		return untilAcknowledged(ctx, rt, records)
+		return waitForAcks(ctx, rt, records)
 	})
 	if rt != nil {
 		err = errors.Join(err, rt.Stop(context.WithoutCancel(ctx)))
@@ -113,12 +115,12 @@ func (e *env) consumeAll(ctx context.Context, name string, records int, member r
 	if err != nil {
 		return s, err
 	}
-	return s, e.nothingPending(ctx, name, records)
+	return s, e.checkNothingPending(ctx, name, records)
 }
 
-// untilAcknowledged waits until the consumers of a runtime have acknowledged so many records together.
-func untilAcknowledged(ctx context.Context, rt *runtime.Runtime, records int) error {
-	return until(ctx, "everything is acknowledged", func() (bool, error) {
+// waitForAcks waits until the consumers of rt have acknowledged the given total of records.
+func waitForAcks(ctx context.Context, rt *runtime.Runtime, records int) error {
+	return waitUntil(ctx, "everything is acknowledged", func() (bool, error) {
 		var acked int64
 		for _, c := range rt.Consumers() {
 			acked += c.Stats().Acked
@@ -127,8 +129,8 @@ func untilAcknowledged(ctx context.Context, rt *runtime.Runtime, records int) er
 	})
 }
 
-// nothingPending checks that the group has read all records and has none pending.
-func (e *env) nothingPending(ctx context.Context, stream string, records int) error {
+// checkNothingPending verifies that the stream has exactly one group, with no pending records.
+func (e *env) checkNothingPending(ctx context.Context, stream string, records int) error {
 	client, err := redislog.Open(ctx, redislog.Config(e.redisConfig()))
 	if err != nil {
 		return err
@@ -144,14 +146,15 @@ func (e *env) nothingPending(ctx context.Context, stream string, records int) er
 	return nil
 }
 
-// lonePause is the pause between two lone records, after which the reader waits at the server
-// again.
-const lonePause = time.Millisecond
+// endToEndInterval separates the appends of measureEndToEnd, so that the consumer is blocked in a
+// read again when the next record arrives.
+const endToEndInterval = time.Millisecond
 
-// endToEnd measures from the append of a lone record to the call of the handler.
-func endToEnd(n int) measurement {
+// measureEndToEnd measures the latency from calling Append until the consumer's handler is called,
+// for n records that are sent one at a time.
+func measureEndToEnd(n int) measurement {
 	return func(ctx context.Context, e *env) (sample, error) {
-		name, err := e.fresh(ctx)
+		name, err := e.resetRedis(ctx)
 		if err != nil {
 			return sample{}, err
 		}
@@ -171,11 +174,11 @@ func endToEnd(n int) measurement {
 		}
 		defer e.stop(ctx, rt)
 		latencies := make([]time.Duration, e.scale(n))
-		s, err := e.timed(len(latencies), func() error {
+		s, err := e.measure(len(latencies), func() error {
 			for i := range latencies {
-				time.Sleep(lonePause)
+				time.Sleep(endToEndInterval)
 				start := time.Now()
-				if _, err := log.Append(ctx, fields...); err != nil {
+				if _, err := log.Append(ctx, smallRecord...); err != nil {
 					return err
 				}
 				select {
@@ -191,25 +194,24 @@ func endToEnd(n int) measurement {
 	}
 }
 
-// lateRecords is the number of records of a full run.
-const lateRecords = 100_000
+const laggingRecords = 100_000
 
-func lateTests() []test {
-	return asTests(
+func laggingGroupBenchmarks() []benchmark {
+	return asBenchmarks(
 		comparison{
-			name: "late-group", against: "the same records while they are live", target: atLeast(0.5),
-			limit: consumes(lateRecords), product: consumesLate(lateRecords),
+			name: "lagging-group", against: "the same records while they are in Redis", target: atLeast(0.5),
+			limit: measureConsumer(laggingRecords), product: measureLaggingConsumer(laggingRecords),
 		},
 		comparison{
 			name: "script-block", unit: "ms", target: atMost(5), product: longestScript,
-			of: func(s sample) float64 { return s.took.Seconds() * 1000 },
+			metric: func(s sample) float64 { return s.elapsed.Seconds() * 1000 },
 		},
 	)
 }
 
-// consumesLate has a member without an archive consume a stream that was archived and
-// trimmed before its group read it. The archive is in another runtime.
-func consumesLate(n int) measurement {
+// measureLaggingConsumer measures a consumer whose n records were archived and trimmed before its
+// group read them. A second runtime owns the archive and copies the records back to Redis.
+func measureLaggingConsumer(n int) measurement {
 	return func(ctx context.Context, e *env) (s sample, err error) {
 		records := e.scale(n)
 		name, err := e.fill(ctx, records)
@@ -228,7 +230,7 @@ func consumesLate(n int) measurement {
 	}
 }
 
-// createGroup creates the group of consumeAll at the head of a stream.
+// createGroup creates the group that consumeAll uses, starting at the oldest record.
 func (e *env) createGroup(ctx context.Context, name string) error {
 	client, err := redislog.Open(ctx, redislog.Config(e.redisConfig()))
 	if err != nil {
@@ -239,10 +241,10 @@ func (e *env) createGroup(ctx context.Context, name string) error {
 	return err
 }
 
-// archiveAndTrim starts a runtime that archives a stream and leaves one record in Redis. It
-// returns once that is done. The runtime gives late groups their records until stop.
+// archiveAndTrim starts a runtime that archives a stream and trims it to one record, and waits for
+// the trim. The runtime keeps serving lagging groups from the archive until the caller calls stop.
 func (e *env) archiveAndTrim(ctx context.Context, name string) (stop func() error, err error) {
-	dir, err := e.directory("late")
+	dir, err := e.makeDir("lagging")
 	if err != nil {
 		return nil, err
 	}
@@ -264,37 +266,37 @@ func (e *env) archiveAndTrim(ctx context.Context, name string) (stop func() erro
 }
 
 const (
-	// crowd is how many groups a stream has when its scripts are timed, and crowdPending how
-	// many records are pending in the first of them.
-	crowd        = 50
-	crowdPending = 10_000
+	// longestScript uses a stream with scriptGroups consumer groups, the first of which has
+	// scriptPending pending records.
+	scriptGroups  = 50
+	scriptPending = 10_000
 )
 
-// longestScript runs the operations that need scripts on a stream with many groups and pending
-// records, and returns the longest script by the server's own clock. That clock also counts
-// the time in which the server waits for a processor, so a busy machine makes scripts long.
+// longestScript measures how long a single Lua script blocks Redis during a seek, a rewind or a
+// trim of a stream with many groups and pending records. Redis reports wall-clock time, so a busy
+// machine inflates the result.
 func longestScript(ctx context.Context, e *env) (sample, error) {
 	s := sample{records: 1}
 	var notes []string
 	for _, work := range []struct {
 		name string
 		run  func(ctx context.Context, e *env, log *redislog.Log) error
-	}{{"seek", seekCrowd}, {"rewind", rewindCrowd}, {"trim and fill", trimCrowd}} {
+	}{{"seek", seekFirstGroup}, {"rewind", rewindAllGroups}, {"trim and fill", trimPastGroups}} {
 		took, err := e.scriptTime(ctx, work.run)
 		if err != nil {
 			return s, fmt.Errorf("%s: %w", work.name, err)
 		}
-		s.took = max(s.took, took)
+		s.elapsed = max(s.elapsed, took)
 		notes = append(notes, fmt.Sprintf("%s %.1f ms", work.name, took.Seconds()*1000))
 	}
-	s.note = fmt.Sprintf("%d groups, %d records pending in one and 100 in each other: %s", crowd, crowdPending, strings.Join(notes, ", "))
+	s.note = fmt.Sprintf("%d groups, %d records pending in one and 100 in each other: %s", scriptGroups, scriptPending, strings.Join(notes, ", "))
 	return s, nil
 }
 
-// scriptTime makes a stream with its crowd of groups, works on it, and returns the time of
-// the longest script.
+// scriptTime calls work on a new stream with many groups, and returns the duration of the longest
+// script in the Redis slow log.
 func (e *env) scriptTime(ctx context.Context, work func(ctx context.Context, e *env, log *redislog.Log) error) (time.Duration, error) {
-	name, err := e.fill(ctx, crowdPending)
+	name, err := e.fill(ctx, scriptPending)
 	if err != nil {
 		return 0, err
 	}
@@ -304,8 +306,8 @@ func (e *env) scriptTime(ctx context.Context, work func(ctx context.Context, e *
 	}
 	defer client.Close()
 	log := client.Log(streamOf(name))
-	for i := range crowd {
-		if err := joinCrowd(ctx, log, i); err != nil {
+	for i := range scriptGroups {
+		if err := createPendingGroup(ctx, log, i); err != nil {
 			return 0, err
 		}
 	}
@@ -335,34 +337,37 @@ func (e *env) scriptTime(ctx context.Context, work func(ctx context.Context, e *
 	return longest, err
 }
 
-// joinCrowd creates a group that has read a part of the stream and acknowledged nothing.
-func joinCrowd(ctx context.Context, log *redislog.Log, i int) error {
+// createPendingGroup creates group number i, and reads records for it without acknowledging them.
+func createPendingGroup(ctx context.Context, log *redislog.Log, i int) error {
 	group, pending := "g"+strconv.Itoa(i), 100
 	if i == 0 {
-		pending = crowdPending
+		pending = scriptPending
 	}
 	if _, err := log.Group(group).Create(ctx, redislog.Oldest()); err != nil {
 		return err
 	}
-	member, err := log.Group(group).NewReader(ctx, "c")
+	reader, err := log.Group(group).NewReader(ctx, "c")
 	if err != nil {
 		return err
 	}
-	defer member.Close()
-	records, err := member.ReadNew(pending, 0)
-	if err == nil && len(records) != pending {
-		err = fmt.Errorf("group %s was given %d records, want %d", group, len(records), pending)
+	defer reader.Close()
+	records, err := reader.ReadNew(pending, 0)
+	if err != nil {
+		return err
 	}
-	return err
+	if len(records) != pending {
+		return fmt.Errorf("group %s was given %d records, want %d", group, len(records), pending)
+	}
+	return nil
 }
 
-func seekCrowd(ctx context.Context, _ *env, log *redislog.Log) error {
+func seekFirstGroup(ctx context.Context, _ *env, log *redislog.Log) error {
 	_, err := log.Group("g0").Seek(ctx, evtid.ID{}, evtid.ID{}, false)
 	return err
 }
 
-// rewindCrowd moves all groups back, as if Redis had lost all archived records.
-func rewindCrowd(ctx context.Context, _ *env, log *redislog.Log) error {
+// rewindAllGroups moves all groups back, as if Redis had lost all archived records.
+func rewindAllGroups(ctx context.Context, _ *env, log *redislog.Log) error {
 	last, err := log.Last(ctx)
 	if err != nil {
 		return err
@@ -371,16 +376,16 @@ func rewindCrowd(ctx context.Context, _ *env, log *redislog.Log) error {
 	return err
 }
 
-// trimCrowd trims the stream under all groups, and waits until a late group has records from
-// the archive.
-func trimCrowd(ctx context.Context, e *env, log *redislog.Log) error {
+// trimPastGroups trims records that the groups still need, and waits until the archiver has copied
+// some of those records into a catch-up stream.
+func trimPastGroups(ctx context.Context, e *env, log *redislog.Log) error {
 	stop, err := e.archiveAndTrim(ctx, log.Stream().Name())
 	if err != nil {
 		return err
 	}
-	err = until(ctx, "a late group has records", func() (bool, error) {
-		late, err := log.LaggingGroups(ctx)
-		return slices.ContainsFunc(late, func(g redislog.LaggingGroup) bool { return g.Read.Less(g.Filled) }), err
+	err = waitUntil(ctx, "a lagging group has records", func() (bool, error) {
+		lagging, err := log.LaggingGroups(ctx)
+		return slices.ContainsFunc(lagging, func(g redislog.LaggingGroup) bool { return g.Read.Less(g.Filled) }), err
 	})
 	return errors.Join(err, stop())
 }

@@ -18,35 +18,35 @@ import (
 const (
 	entityCallers = 64
 	spreadKeys    = 1000
-	// The woken key has the most events after its snapshot that a key can have.
+	// entity-wake measures the worst case, in which the next event would trigger a new snapshot.
 	snapshotEvents, eventsAfterSnapshot = 100_000, 999
 	wakes                               = 9
 	activeEntities                      = 10_000
 )
 
-func entityTests() []test {
+func entityBenchmarks() []benchmark {
 	const byHand = "a mutex for each key and AppendAtomic"
-	return asTests(
+	return asBenchmarks(
 		comparison{
 			name: "entity-hot", against: byHand, unit: "commands/s", target: atLeast(6),
-			limit: commandsByHand(8_000, 1), product: entityCommands(64_000, 1),
+			limit: measureLockedCommands(8_000, 1), product: measureEntityCommands(64_000, 1),
 		},
 		comparison{
 			name: "entity-spread", against: byHand, unit: "commands/s", target: atLeast(0.75),
-			limit: commandsByHand(64_000, spreadKeys), product: entityCommands(64_000, spreadKeys),
+			limit: measureLockedCommands(64_000, spreadKeys), product: measureEntityCommands(64_000, spreadKeys),
 		},
 		comparison{
-			name: "entity-wake", unit: "ms", target: atMost(20), product: entityWakes,
-			of: func(s sample) float64 { return s.p50 / 1000 },
+			name: "entity-wake", unit: "ms", target: atMost(20), product: measureEntityWake,
+			metric: func(s sample) float64 { return s.p50 / 1000 },
 		},
 		comparison{
-			name: "entity-memory", unit: "kB/entity", target: atMost(2), product: entityMemory,
-			of: func(s sample) float64 { return s.per(float64(s.bytes)) / 1000 },
+			name: "entity-memory", unit: "kB/entity", target: atMost(2), product: measureEntityMemory,
+			metric: func(s sample) float64 { return s.perRecord(float64(s.bytes)) / 1000 },
 		},
 	)
 }
 
-// board is the state of a match.
+// board is the entity state of these benchmarks, which simulate a game with one key per match.
 type board struct{ Turn int }
 
 type moved struct {
@@ -72,30 +72,31 @@ func matchKeys(n int) []string {
 	return keys
 }
 
-// inMatches lets callers move in matches, one match after the other. newMove returns the function that moves in
-// a match. The first move of each match is not measured: entity-wake is about that.
-func inMatches(n, matches int, newMove func(context.Context, *runtime.Stream) (func(match int) error, error)) measurement {
+// measureMoves measures n moves, which concurrent callers spread over the matches round-robin.
+// newMove returns the function that makes one move. The first move of each match is an unmeasured
+// warm-up, because the row entity-wake covers the cost of loading an entity.
+func measureMoves(n, matches int, newMove func(context.Context, *runtime.Stream) (func(match int) error, error)) measurement {
 	return func(ctx context.Context, e *env) (measured sample, err error) {
-		_, err = e.onStream(ctx, func(log *runtime.Stream) (sample, error) {
+		_, err = e.withStream(ctx, func(log *runtime.Stream) (sample, error) {
 			moveIn, err := newMove(ctx, log)
 			if err != nil {
 				return sample{}, err
 			}
 			var calls atomic.Int64
 			next := func() error { return moveIn(int(calls.Add(1)) % matches) }
-			if _, err := e.called(matches+entityCallers, entityCallers, next); err != nil {
+			if _, err := e.measureCalls(matches+entityCallers, entityCallers, next); err != nil {
 				return sample{}, err
 			}
-			measured, err = e.called(e.scale(n), entityCallers, next)
+			measured, err = e.measureCalls(e.scale(n), entityCallers, next)
 			return sample{records: int(calls.Load())}, err
 		})
 		return measured, err
 	}
 }
 
-func entityCommands(n, matches int) measurement {
+func measureEntityCommands(n, matches int) measurement {
 	keys := matchKeys(matches)
-	return inMatches(n, matches, func(ctx context.Context, log *runtime.Stream) (func(int) error, error) {
+	return measureMoves(n, matches, func(ctx context.Context, log *runtime.Stream) (func(int) error, error) {
 		boards, err := startBoards(ctx, log, 0)
 		return func(match int) error {
 			_, err := boards.Do(ctx, keys[match], move)
@@ -104,7 +105,9 @@ func entityCommands(n, matches int) measurement {
 	})
 }
 
-// lockedBoard is the least that a program needs in place of an entity. It cannot rebuild its state, or share its key.
+// lockedBoard is the baseline for entities: a state behind a mutex, with a conditional append for
+// each move. Unlike an entity, it can neither rebuild its state nor share its key with other
+// processes.
 type lockedBoard struct {
 	mu sync.Mutex
 	board
@@ -114,7 +117,7 @@ type lockedBoard struct {
 func (b *lockedBoard) move(ctx context.Context, key *runtime.Key) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	events, _ := move(b.board) // it never refuses
+	events, _ := move(b.board) // move never fails
 	record, err := moveTypes.Marshal(events[0])
 	if err != nil {
 		return err
@@ -124,17 +127,18 @@ func (b *lockedBoard) move(ctx context.Context, key *runtime.Key) error {
 	return err
 }
 
-func commandsByHand(n, matches int) measurement {
+func measureLockedCommands(n, matches int) measurement {
 	keys := matchKeys(matches)
-	return inMatches(n, matches, func(ctx context.Context, log *runtime.Stream) (func(int) error, error) {
+	return measureMoves(n, matches, func(ctx context.Context, log *runtime.Stream) (func(int) error, error) {
 		boards := make([]lockedBoard, matches)
 		return func(match int) error { return boards[match].move(ctx, log.Key(keys[match])) }, nil
 	})
 }
 
-// entityWakes measures the first call of a key that is not in memory. Redis and an archive file have its events.
-func entityWakes(ctx context.Context, e *env) (sample, error) {
-	name, err := e.fresh(ctx)
+// measureEntityWake measures the first call to an entity that is not in memory. The entity's events
+// are both in Redis and in an archive file.
+func measureEntityWake(ctx context.Context, e *env) (sample, error) {
+	name, err := e.resetRedis(ctx)
 	if err != nil {
 		return sample{}, err
 	}
@@ -161,7 +165,7 @@ func entityWakes(ctx context.Context, e *env) (sample, error) {
 	}
 	latencies := make([]time.Duration, wakes)
 	for i := range latencies {
-		latencies[i], err = wake(ctx, boards, events)
+		latencies[i], err = timeWake(ctx, boards, events)
 		if err != nil {
 			return sample{}, err
 		}
@@ -170,7 +174,7 @@ func entityWakes(ctx context.Context, e *env) (sample, error) {
 	return s.withLatencies(latencies), nil
 }
 
-// playTurns plays the first match, with many turns in each command.
+// playTurns appends the given number of moves to match 0, using large commands to save time.
 func playTurns(ctx context.Context, boards *entity.Entities[board, any], turns int) error {
 	events := make([]any, turns)
 	for i := range events {
@@ -184,22 +188,27 @@ func playTurns(ctx context.Context, boards *entity.Entities[board, any], turns i
 	return nil
 }
 
-// wake lets another match take the place of the first one, and returns how long the next call of that takes.
-func wake(ctx context.Context, boards *entity.Entities[board, any], turn int) (time.Duration, error) {
+// timeWake evicts match 0 by loading match 1, and returns how long it takes to load match 0 again.
+// The caller must have started boards with a MaxActive of 1.
+func timeWake(ctx context.Context, boards *entity.Entities[board, any], turn int) (time.Duration, error) {
 	if _, _, err := boards.State(ctx, matchKey(1)); err != nil {
 		return 0, err
 	}
 	start := time.Now()
 	b, _, err := boards.State(ctx, matchKey(0))
-	if err == nil && b.Turn != turn {
-		err = fmt.Errorf("the match is at turn %d, not %d", b.Turn, turn)
+	if err != nil {
+		return 0, err
 	}
-	return time.Since(start), err
+	if b.Turn != turn {
+		return 0, fmt.Errorf("the match is at turn %d, not %d", b.Turn, turn)
+	}
+	return time.Since(start), nil
 }
 
-// entityMemory measures the heap and the stacks that active entities keep. Their states have eight bytes.
-func entityMemory(ctx context.Context, e *env) (sample, error) {
-	return e.onStream(ctx, func(log *runtime.Stream) (sample, error) {
+// measureEntityMemory measures the heap and stack memory of active entities. Each state occupies
+// only eight bytes, so the result is the overhead of an entity.
+func measureEntityMemory(ctx context.Context, e *env) (sample, error) {
+	return e.withStream(ctx, func(log *runtime.Stream) (sample, error) {
 		boards, err := startBoards(ctx, log, activeEntities)
 		if err != nil {
 			return sample{}, err
@@ -207,7 +216,7 @@ func entityMemory(ctx context.Context, e *env) (sample, error) {
 		const callers = 16
 		var calls atomic.Int64
 		before := memoryInUse()
-		_, err = e.called(activeEntities, callers, func() error {
+		_, err = e.measureCalls(activeEntities, callers, func() error {
 			_, err := boards.Do(ctx, matchKey(int(calls.Add(1))), move)
 			return err
 		})

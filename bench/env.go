@@ -22,17 +22,17 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-// env is the server and the directory that the tests work with.
+// env is the environment in which benchmarks run: a private redis-server and a temporary directory.
 type env struct {
 	options
 	progress io.Writer
 	dir      string
 	port     string
 	redis    *exec.Cmd
-	// peers and evtlog build their program at the first call, and return its path.
+	// peers and evtlog build the respective binary on first use, and return its path.
 	peers, evtlog func() (string, error)
-	// runs counts the names that unused has returned.
-	runs *atomic.Int64
+	// nameCounter supplies the suffixes for uniqueName.
+	nameCounter *atomic.Int64
 }
 
 func newEnv(ctx context.Context, o options, progress io.Writer) (*env, error) {
@@ -45,7 +45,7 @@ func newEnv(ctx context.Context, o options, progress io.Writer) (*env, error) {
 	if err != nil {
 		return nil, err
 	}
-	e := &env{options: o, progress: progress, dir: dir, runs: new(atomic.Int64)}
+	e := &env{options: o, progress: progress, dir: dir, nameCounter: new(atomic.Int64)}
 	e.peers = sync.OnceValues(func() (string, error) { return buildPeers(ctx, dir) })
 	e.evtlog = sync.OnceValues(func() (string, error) { return buildEvtlog(ctx, dir) })
 	if err := e.startRedis("--appendonly", "no"); err != nil {
@@ -55,9 +55,10 @@ func newEnv(ctx context.Context, o options, progress io.Writer) (*env, error) {
 	return e, nil
 }
 
-// withRedis returns an env with a directory and a Redis of its own. The caller closes it.
+// withRedis returns a copy of e with a separate directory and redis-server, which is started with
+// the given persistence flags. The caller must close the copy.
 func (e *env) withRedis(persistence ...string) (*env, error) {
-	dir, err := e.directory("redis")
+	dir, err := e.makeDir("redis")
 	if err != nil {
 		return nil, err
 	}
@@ -66,7 +67,8 @@ func (e *env) withRedis(persistence ...string) (*env, error) {
 	return &own, own.startRedis(persistence...)
 }
 
-// withSyncedRedis is withRedis with an append-only file. appendfsync is "everysec" or "always".
+// withSyncedRedis is like withRedis, but enables the append-only file. appendfsync is "everysec" or
+// "always".
 func (e *env) withSyncedRedis(appendfsync string) (*env, error) {
 	return e.withRedis("--appendonly", "yes", "--appendfsync", appendfsync)
 }
@@ -106,8 +108,8 @@ func (e *env) redisConfig() runtime.Redis {
 	return runtime.Redis{URL: "redis://127.0.0.1:" + e.port + "/0", ClientName: "evtlog-bench"}
 }
 
-// cli runs one command with redis-cli and returns what it prints.
-func (e *env) cli(ctx context.Context, words ...string) (string, error) {
+// redisCLI runs one command with redis-cli and returns its output.
+func (e *env) redisCLI(ctx context.Context, words ...string) (string, error) {
 	out, err := exec.CommandContext(ctx, "redis-cli", append([]string{"-p", e.port}, words...)...).CombinedOutput()
 	if err != nil {
 		return "", fmt.Errorf("%s: %w: %s", words[0], err, out)
@@ -115,36 +117,37 @@ func (e *env) cli(ctx context.Context, words ...string) (string, error) {
 	return strings.TrimSpace(string(out)), nil
 }
 
-// info returns a number from the server's INFO.
-func (e *env) info(ctx context.Context, name string) (float64, error) {
-	text, err := e.cli(ctx, "INFO")
+// redisInfo returns a numeric field from the output of INFO.
+func (e *env) redisInfo(ctx context.Context, name string) (float64, error) {
+	text, err := e.redisCLI(ctx, "INFO")
 	if err != nil {
 		return 0, err
 	}
-	return strconv.ParseFloat(field(text, name+":"), 64)
+	return strconv.ParseFloat(valueAfter(text, name+":"), 64)
 }
 
-// fresh empties the server and returns a name that was not used before.
-func (e *env) fresh(ctx context.Context) (string, error) {
-	_, err := e.cli(ctx, "FLUSHALL")
-	return e.unused("s"), err
+// resetRedis deletes all data in Redis and returns an unused stream name.
+func (e *env) resetRedis(ctx context.Context) (string, error) {
+	_, err := e.redisCLI(ctx, "FLUSHALL")
+	return e.uniqueName("s"), err
 }
 
-// unused returns a name that was not used before.
-func (e *env) unused(prefix string) string {
-	return prefix + strconv.FormatInt(e.runs.Add(1), 10)
+// uniqueName returns prefix followed by a number that is unique within this run.
+func (e *env) uniqueName(prefix string) string {
+	return prefix + strconv.FormatInt(e.nameCounter.Add(1), 10)
 }
 
-// directory makes a directory that was not there before.
-func (e *env) directory(prefix string) (string, error) {
-	dir := e.path(e.unused(prefix))
+// makeDir creates a uniquely named subdirectory of e.dir.
+func (e *env) makeDir(prefix string) (string, error) {
+	dir := e.path(e.uniqueName(prefix))
 	return dir, os.Mkdir(dir, 0o700)
 }
 
 func (e *env) path(name string) string { return filepath.Join(e.dir, name) }
 
-// scale picks the number of records: a quick run has a sixteenth, in whole
-// thousands, because a peer waits for the rest of its batch of so many.
+// scale returns records unchanged in a full run, and a sixteenth of it with -quick. A reduced count
+// above 1,000 is rounded down to whole thousands, because the JetStream consumer would otherwise
+// wait for the rest of its last batch.
 func (e *env) scale(records int) int {
 	if !e.quick {
 		return records
@@ -156,7 +159,7 @@ func (e *env) scale(records int) int {
 	return max(1, records)
 }
 
-// pick returns the value for a full or for a quick run.
+// pick returns quick if the -quick flag is set, and full otherwise.
 func (e *env) pick(full, quick int) int {
 	if e.quick {
 		return quick
@@ -166,35 +169,36 @@ func (e *env) pick(full, quick int) int {
 
 const queue = "bench"
 
-// streamOf returns the stream of the queue that has a name, and key its key in Redis.
+// streamOf returns the full name of a benchmark stream, and redisKey returns its key in Redis.
 func streamOf(name string) evtlog.StreamName { return evtlog.StreamName(queue + "/" + name) }
-func key(name string) string                 { return streamOf(name).Key() }
+func redisKey(name string) string            { return streamOf(name).Key() }
 
-// fields is the record of the rows that append: with the id field about 120 bytes.
-var fields = []evtlog.Field{
+// smallRecord is the record that the append benchmarks write. With its ID, it occupies about 120
+// bytes.
+var smallRecord = []evtlog.Field{
 	evtlog.F("event", "scored"),
 	evtlog.F("game", "3f1d8c52-6b0e-4f6f-9c55-52a7a1c0a1de"),
 	evtlog.F("payload", "0123456789012345678901234567890123456789"),
 }
 
-// xadd is the same record as words of a command; '*' lets the server choose the
-// id, since redis-benchmark cannot count.
+// xadd returns the command that appends smallRecord to a Redis key. Redis chooses the entry ID,
+// because redis-benchmark cannot generate increasing IDs.
 func xadd(key string) []string {
 	words := []string{"XADD", key, "*", "id", "EVT0KHTOWnGLuC"}
-	for _, f := range fields {
+	for _, f := range smallRecord {
 		words = append(words, f.Name, f.Value)
 	}
 	return words
 }
 
-// fill appends n records to a fresh stream. Limits and peers that read find the
-// same records as the product, made by its own writer.
+// fill empties Redis, appends n records to a new stream, and returns the stream's name. Both sides
+// of a read benchmark use fill, so that they read the same data.
 func (e *env) fill(ctx context.Context, n int) (string, error) {
-	return e.fillWith(ctx, n, varied)
+	return e.fillWith(ctx, n, gameEvent)
 }
 
 func (e *env) fillWith(ctx context.Context, n int, record func(int) []evtlog.Field) (string, error) {
-	name, err := e.fresh(ctx)
+	name, err := e.resetRedis(ctx)
 	if err != nil {
 		return "", err
 	}
@@ -207,7 +211,7 @@ func (e *env) fillStream(ctx context.Context, name string, n int, record func(in
 		return err
 	}
 	defer e.stop(ctx, rt)
-	batch := make([][]evtlog.Field, 10*perBatch)
+	batch := make([][]evtlog.Field, 10*appendBatchSize)
 	for left := n; left > 0; {
 		size := min(left, len(batch))
 		for i := range size {
@@ -221,7 +225,7 @@ func (e *env) fillStream(ctx context.Context, name string, n int, record func(in
 	return nil
 }
 
-// start starts a runtime on the server and returns it with its first stream.
+// start starts a runtime on the Redis of e, and returns the runtime and its first stream.
 func (e *env) start(ctx context.Context, cfg fixture.Process) (*runtime.Runtime, *runtime.Stream, error) {
 	cfg.Redis = e.redisConfig()
 	rt, err := fixture.Start(ctx, cfg)
@@ -231,19 +235,20 @@ func (e *env) start(ctx context.Context, cfg fixture.Process) (*runtime.Runtime,
 	return rt, rt.Stream(cfg.Streams[0].Name), nil
 }
 
-// stop ends a runtime after a measurement. It prints an error, which does not change what was
-// measured.
+// stop stops a runtime after a measurement. An error is only printed, because it does not
+// invalidate the measurement.
 func (e *env) stop(ctx context.Context, rt *runtime.Runtime) {
 	if err := rt.Stop(context.WithoutCancel(ctx)); err != nil {
 		fmt.Fprintln(e.progress, "stop:", err)
 	}
 }
 
-// timeout is how long a measurement waits for a condition.
+// timeout limits each call of waitUntil and the lifetime of each httpConn.
 const timeout = 2 * time.Minute
 
-// until polls a condition until it holds. The error names the condition.
-func until(ctx context.Context, what string, holds func() (bool, error)) error {
+// waitUntil polls holds until it returns true, fails or times out. The argument what describes the
+// condition for the error message.
+func waitUntil(ctx context.Context, what string, holds func() (bool, error)) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	for {

@@ -15,22 +15,22 @@ import (
 	"github.com/evtlog/evtlog/evtid"
 )
 
-// webhookExamples has one real event of GitHub in each line; see testdata/webhooks.js.
+// webhookExamples contains one GitHub webhook payload per line. testdata/webhooks.js generates it.
 //
 //go:embed testdata/webhooks.jsonl
 var webhookExamples string
 
-// webhookVariety is how many events differ. They are more than a commit or a Parquet file holds, so
-// compression sees no repeat.
+// webhookVariety is the number of distinct events. It exceeds the capacity of an archive block and
+// of a Parquet file, so that compression cannot benefit from duplicate events.
 const webhookVariety = 1 << 14
 
-// webhooks returns the events of about 2 kB. They are the same in each run.
+// webhooks returns JSON events of about 2 kB, generated deterministically from webhookExamples.
 var webhooks = sync.OnceValue(func() []string {
 	var templates []template
 	for line := range strings.Lines(webhookExamples) {
 		templates = append(templates, newTemplate(strings.TrimSpace(line)))
 	}
-	r, events := seeded(0), make([]string, webhookVariety)
+	r, events := newRand(0), make([]string, webhookVariety)
 	for i := range events {
 		events[i] = templates[r.IntN(len(templates))].vary(r)
 	}
@@ -59,10 +59,11 @@ func keyedWebhook(n int, key string) []evtlog.Field {
 	return []evtlog.Field{evtlog.F(evtlog.KeyField, key), evtlog.F(evtlog.DataField, webhook(n))}
 }
 
-// keyOf returns the key of record n. All keys are used, in a scattered order. The peers do the same.
+// keyOf returns the key of record n. Multiplying by a prime cycles through all keys in a scattered
+// order. subjectOf in bench/peers must use the same formula.
 func keyOf(n, keys int) string { return "k" + strconv.Itoa(n*7919%keys) }
 
-// writeWebhooks writes the first n events to a file, one in each line.
+// writeWebhooks writes the first n events to a file, one per line.
 func writeWebhooks(path string, n int) error {
 	var lines []byte
 	for i := range n {
@@ -72,20 +73,22 @@ func writeWebhooks(path string, n int) error {
 	return os.WriteFile(path, lines, 0o600)
 }
 
-// template is an example, with the places of the words that differ between real events: those of
-// names and texts, and each word with a digit. The examples all name the same few users, and would compress too well.
+// A template generates events from one example payload by randomizing the words that differ between
+// real events: names, free text and words that contain a digit. The unmodified examples all mention
+// the same few users, and would compress unrealistically well.
 type template struct {
 	text string
-	// places has the offsets in text of each such word.
-	places [][]int
-	// lengths has the length of each such word.
+	// offsets[i] lists the positions in text at which variable word i occurs.
+	offsets [][]int
+	// lengths[i] is the length of variable word i.
 	lengths []int
 }
 
 var (
-	// wordPattern also matches escapes and the names of members, so that no part of them counts as a word.
+	// wordPattern matches a word. It also matches whole escape sequences and JSON member names, so
+	// that their letters are not mistaken for words.
 	wordPattern = regexp.MustCompile(`\\u....|\\.|"\w+":|[A-Za-z0-9]+`)
-	// textPattern matches the strings that are no URLs.
+	// textPattern matches JSON string values other than URLs.
 	textPattern = regexp.MustCompile(`":"((?:[^"\\:]|\\.|:[^/"])*)"`)
 )
 
@@ -99,42 +102,44 @@ func newTemplate(text string) template {
 	t, numbers := template{text: text}, map[string]int{}
 	for _, at := range wordPattern.FindAllStringIndex(text, -1) {
 		word := text[at[0]:at[1]]
-		if !varies(word, inTexts[word]) {
+		if !isVariable(word, inTexts[word]) {
 			continue
 		}
 		if _, known := numbers[word]; !known {
-			numbers[word] = len(t.places)
-			t.places = append(t.places, nil)
+			numbers[word] = len(t.offsets)
+			t.offsets = append(t.offsets, nil)
 			t.lengths = append(t.lengths, len(word))
 		}
-		t.places[numbers[word]] = append(t.places[numbers[word]], at[0])
+		t.offsets[numbers[word]] = append(t.offsets[numbers[word]], at[0])
 	}
 	return t
 }
 
-func varies(word string, inText bool) bool {
+func isVariable(word string, inText bool) bool {
 	if word[0] == '\\' || word[0] == '"' || word == "true" || word == "false" || word == "null" {
 		return false
 	}
 	return inText || strings.ContainsAny(word, "0123456789")
 }
 
-// vary returns the example with random words. A word that recurs, as a login does in URLs, still recurs.
+// vary returns the example with its variable words randomized. All occurrences of a word, such as a
+// login that also appears in URLs, receive the same replacement.
 func (t template) vary(r *rand.Rand) string {
 	event := []byte(t.text)
-	for i, places := range t.places {
-		word := event[places[0] : places[0]+t.lengths[i]]
+	for i, offsets := range t.offsets {
+		word := event[offsets[0] : offsets[0]+t.lengths[i]]
 		for j, c := range word {
 			word[j] = randomLike(c, r)
 		}
-		for _, at := range places[1:] {
+		for _, at := range offsets[1:] {
 			copy(event[at:], word)
 		}
 	}
 	return string(event)
 }
 
-// randomLike returns a random letter or digit of the kind of c. It returns no 0, with which no JSON number may begin.
+// randomLike returns a random lowercase letter, uppercase letter or digit, matching the class of c.
+// It never returns '0', because JSON forbids leading zeros.
 func randomLike(c byte, r *rand.Rand) byte {
 	switch {
 	case c >= 'a':
@@ -145,38 +150,38 @@ func randomLike(c byte, r *rand.Rand) byte {
 	return '1' + byte(r.IntN(9))
 }
 
-// The archive compresses, so its rows need records that differ from each other.
-
-// variety is how many records differ. A commit holds far fewer, so compression sees no repeat.
-const variety = 1 << 15
+// gameEventVariety is the number of distinct game events. An archive block holds far fewer records,
+// so compression cannot benefit from duplicates.
+const gameEventVariety = 1 << 15
 
 var (
-	// varied returns the fields of record n. They have the size of [fields], and name one of 1,000 games.
-	varied = gameEvents("game")
-	// variedKeyed is varied with the game as the key.
-	variedKeyed = gameEvents(evtlog.KeyField)
+	// gameEvent returns the fields of record n, which belongs to one of 1,000 games and is about as
+	// large as smallRecord.
+	gameEvent = gameEvents("game")
+	// keyedGameEvent is like gameEvent, but uses the game as the record's key.
+	keyedGameEvent = gameEvents(evtlog.KeyField)
 )
 
 func gameEvents(gameField string) func(n int) []evtlog.Field {
 	all := sync.OnceValue(func() (all [][]evtlog.Field) {
-		r := seeded(0)
-		for range variety {
+		r := newRand(0)
+		for range gameEventVariety {
 			payload := fmt.Sprintf(`{"player":%d,"x":%d,"y":%d,"hp":%d}`, 10_000+r.IntN(90_000), 100+r.IntN(900), 100+r.IntN(900), 10+r.IntN(90))
 			all = append(all, []evtlog.Field{
-				evtlog.F("event", oneOf(r, "scored", "joined", "missed", "passed", "traded")), evtlog.F(gameField, uuid(seeded(r.IntN(1000)))), evtlog.F("payload", payload),
+				evtlog.F("event", oneOf(r, "scored", "joined", "missed", "passed", "traded")), evtlog.F(gameField, uuid(newRand(r.IntN(1000)))), evtlog.F("payload", payload),
 			})
 		}
 		return all
 	})
-	return func(n int) []evtlog.Field { return all()[n%variety] }
+	return func(n int) []evtlog.Field { return all()[n%gameEventVariety] }
 }
 
 // orderJSON returns event n of a shop with 100,000 customers and 500 products.
 func orderJSON(n int) string {
-	r := seeded(n)
+	r := newRand(n)
 	items, total := make([]string, 1+r.IntN(4)), 0
 	for i := range items {
-		product, quantity := seeded(r.IntN(500)), 1+r.IntN(3)
+		product, quantity := newRand(r.IntN(500)), 1+r.IntN(3)
 		price := 99 + 100*product.IntN(200)
 		total += price * quantity
 		items[i] = fmt.Sprintf(`{"sku":"SKU-%05d","name":"%s %s","quantity":%d,"unit_price":%d}`, product.IntN(100_000),
@@ -188,7 +193,7 @@ func orderJSON(n int) string {
 		r.IntN(100_000), oneOf(r, "DE", "FR", "IT", "ES", "NL"), r.IntN(3) > 0, strings.Join(items, ","), total, oneOf(r, "card", "invoice", "wallet"), oneOf(r, "standard", "express"), r.IntN(100_000))
 }
 
-func seeded(n int) *rand.Rand { return rand.New(rand.NewPCG(uint64(n), 1)) }
+func newRand(n int) *rand.Rand { return rand.New(rand.NewPCG(uint64(n), 1)) }
 
 func oneOf(r *rand.Rand, words ...string) string { return words[r.IntN(len(words))] }
 

@@ -10,7 +10,8 @@ import (
 	"github.com/evtlog/evtlog/internal/storage/block"
 )
 
-// The archive shrinks GitHub's public events to 0.18 of their size. Events that shrink more would flatter it.
+// The archive compresses GitHub's public events to 18% of their size. If the generated events
+// compressed better, the benchmark results would be too optimistic.
 func TestWebhooksAreLikeRealEvents(t *testing.T) {
 	records, size, packed := make([]evtlog.Record, 500), 0, 0
 	for n := range records {
@@ -20,11 +21,11 @@ func TestWebhooksAreLikeRealEvents(t *testing.T) {
 		records[n] = evtlog.Record{ID: recordID(n + 1), Fields: webhookRecord(n)}
 		size += len(webhook(n))
 	}
-	commits, err := block.Encode(servedStream, evtlog.ID{}, records)
+	blocks, err := block.Encode(servedStream, evtlog.ID{}, records)
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, c := range commits {
+	for _, c := range blocks {
 		packed += len(c.Data)
 	}
 	if average := size / len(records); average < 2000 || average > 2500 {

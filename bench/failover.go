@@ -21,25 +21,25 @@ import (
 
 const (
 	clusterID = "bench"
-	// leaderKills is the number of kills of a full run.
+	// leaderKills is the number of failovers that a full run measures.
 	leaderKills = 9
 )
 
-// processes is a replicated archive of three processes, and a client of it that
-// folds one stream.
-type processes struct {
-	members []*member
-	client  *client.Client
-	stream  evtlog.StreamName
-	folded  int
+// A cluster is a replicated archive of three child processes, together with a client that appends
+// to one stream.
+type cluster struct {
+	members     []*member
+	client      *client.Client
+	stream      evtlog.StreamName
+	recordCount int
 }
 
-func (e *env) newProcesses(ctx context.Context) (*processes, error) {
-	dir, err := e.directory("processes")
+func (e *env) startCluster(ctx context.Context) (*cluster, error) {
+	dir, err := e.makeDir("processes")
 	if err != nil {
 		return nil, err
 	}
-	p := &processes{stream: streamOf("failover")}
+	p := &cluster{stream: streamOf("failover")}
 	for i := range 3 {
 		m := &member{name: "n" + strconv.Itoa(i), dir: filepath.Join(dir, strconv.Itoa(i))}
 		m.address, err = freeport.Address()
@@ -53,29 +53,29 @@ func (e *env) newProcesses(ctx context.Context) (*processes, error) {
 		return nil, err
 	}
 	for _, m := range p.members {
-		if err := m.start(p.addressesBut(m)); err != nil {
+		if err := m.start(p.addressesExcept(m)); err != nil {
 			p.close()
 			return nil, err
 		}
 	}
-	if err := p.healthy(ctx); err != nil {
+	if err := p.waitUntilHealthy(ctx); err != nil {
 		p.close()
 		return nil, err
 	}
 	return p, nil
 }
 
-func (p *processes) close() {
+func (p *cluster) close() {
 	for _, m := range p.members {
 		m.Kill()
 	}
 	_ = p.client.Close()
 }
 
-func (p *processes) addresses() []string { return p.addressesBut(nil) }
+func (p *cluster) addresses() []string { return p.addressesExcept(nil) }
 
-// addressesBut returns the addresses of the other nodes.
-func (p *processes) addressesBut(self *member) (out []string) {
+// addressesExcept returns the addresses of all nodes other than self.
+func (p *cluster) addressesExcept(self *member) (out []string) {
 	for _, m := range p.members {
 		if m != self {
 			out = append(out, m.address)
@@ -84,28 +84,29 @@ func (p *processes) addressesBut(self *member) (out []string) {
 	return out
 }
 
-// fold archives the next n records and returns when they are acknowledged.
-func (p *processes) fold(ctx context.Context, n int) error {
-	if err := foldUpTo(ctx, p.client, p.stream, p.folded, p.folded+n, n); err != nil {
+// appendRecords archives the next n records and waits for the acknowledgement.
+func (p *cluster) appendRecords(ctx context.Context, n int) error {
+	if err := extendArchive(ctx, p.client, p.stream, p.recordCount, p.recordCount+n, n); err != nil {
 		return err
 	}
-	p.folded += n
+	p.recordCount += n
 	return nil
 }
 
-// healthy waits until one node leads three voters, and the other two have all its entries.
-func (p *processes) healthy(ctx context.Context) error {
-	return until(ctx, "three nodes vote and keep up", func() (bool, error) {
+// waitUntilHealthy waits until the cluster has one leader and two followers, all of which are
+// voters and have applied the same entries.
+func (p *cluster) waitUntilHealthy(ctx context.Context) error {
+	return waitUntil(ctx, "three nodes vote and keep up", func() (bool, error) {
 		var lead, following int
 		var indexes []uint64
 		for _, m := range p.members {
 			st, err := p.client.Status(ctx, m.address)
 			if err != nil {
-				// It is still starting.
+				// The node is probably still starting.
 				return false, supervise.Wait(ctx, 20*time.Millisecond)
 			}
 			switch {
-			case st.State == "Leader" && voters(st) == len(p.members):
+			case st.State == "Leader" && countVoters(st) == len(p.members):
 				lead++
 			case st.State == "Follower" && st.LeaderID != "":
 				following++
@@ -117,7 +118,7 @@ func (p *processes) healthy(ctx context.Context) error {
 }
 
 // leader returns the member that leads in the newest term.
-func (p *processes) leader(ctx context.Context) (lead *member, err error) {
+func (p *cluster) leader(ctx context.Context) (lead *member, err error) {
 	var term uint64
 	for _, m := range p.members {
 		st, err := p.client.Status(ctx, m.address)
@@ -135,35 +136,36 @@ func (p *processes) leader(ctx context.Context) (lead *member, err error) {
 	return lead, nil
 }
 
-// killLeader kills the leader and returns how long it took until a fold that
-// was begun then was acknowledged.
-func (p *processes) killLeader(ctx context.Context) (time.Duration, error) {
+// killLeader kills the leader and returns the time until the next append is acknowledged. Before
+// returning, it restarts the killed node and waits for that node to catch up.
+func (p *cluster) killLeader(ctx context.Context) (time.Duration, error) {
 	lead, err := p.leader(ctx)
 	if err != nil {
 		return 0, err
 	}
 	start := time.Now()
 	lead.Kill()
-	if err := p.fold(ctx, 1); err != nil {
+	if err := p.appendRecords(ctx, 1); err != nil {
 		return 0, err
 	}
 	took := time.Since(start)
-	if err := lead.start(p.addressesBut(lead)); err != nil {
+	if err := lead.start(p.addressesExcept(lead)); err != nil {
 		return 0, err
 	}
-	return took, p.healthy(ctx)
+	return took, p.waitUntilHealthy(ctx)
 }
 
-// failoverTest kills one leader after the other.
-func failoverTest(ctx context.Context, e *env) ([]Row, error) {
-	p, err := e.newProcesses(ctx)
+// runFailover repeatedly kills the archive's Raft leader, and reports the median time for which
+// appends to the archive were unavailable.
+func runFailover(ctx context.Context, e *env) ([]Row, error) {
+	p, err := e.startCluster(ctx)
 	if err != nil {
 		return nil, err
 	}
 	defer p.close()
 	row := Row{Name: "failover", Unit: "s (p50)"}
 	for range e.pick(leaderKills, 3) {
-		if err := p.fold(ctx, 1); err != nil {
+		if err := p.appendRecords(ctx, 1); err != nil {
 			return nil, err
 		}
 		took, err := p.killLeader(ctx)
@@ -173,11 +175,11 @@ func failoverTest(ctx context.Context, e *env) ([]Row, error) {
 		row.Rounds = append(row.Rounds, took.Seconds())
 	}
 	row.Product = median(row.Rounds)
-	row.Note = fmt.Sprintf("SIGKILL of the leader to the first acknowledged fold, default settings; the longest of %d took %.2f s", len(row.Rounds), slices.Max(row.Rounds))
-	return []Row{row.judge(row.Product, atMost(1.2))}, nil
+	row.Note = fmt.Sprintf("SIGKILL of the leader to the first acknowledged append, default settings; the longest of %d took %.2f s", len(row.Rounds), slices.Max(row.Rounds))
+	return []Row{row.withResult(row.Product, atMost(1.2))}, nil
 }
 
-func voters(st archive.NodeStatus) (n int) {
+func countVoters(st archive.NodeStatus) (n int) {
 	for _, s := range st.Servers {
 		if s.Voter {
 			n++
@@ -186,17 +188,17 @@ func voters(st archive.NodeStatus) (n int) {
 	return n
 }
 
-// commands as first argument make this program a part of a measurement, in a
-// process of its own that can be killed.
-func commands() map[string]func(ctx context.Context, args []string, out io.Writer) error {
+// childCommands returns the subcommands with which this program re-executes itself, so that a
+// server runs in a separate process that can be killed or profiled.
+func childCommands() map[string]func(ctx context.Context, args []string, out io.Writer) error {
 	return map[string]func(ctx context.Context, args []string, out io.Writer) error{
 		"node":  runNode,
 		"serve": runServe,
 	}
 }
 
-// runNode is the body of a process that is one node of a replicated archive,
-// with default settings. args are its directory, name, address and peers.
+// runNode runs one archive node with default settings in a child process. args contains the node's
+// directory, name and address, followed by the addresses of its peers.
 func runNode(ctx context.Context, args []string, _ io.Writer) error {
 	node, err := replica.Start(ctx, replica.Config{
 		Cluster: clusterID, Dir: args[0], Name: args[1], Listen: args[2], Peers: args[3:], Bootstrap: args[1] == "n0",
@@ -213,7 +215,7 @@ func runNode(ctx context.Context, args []string, _ io.Writer) error {
 	return errors.Join(node.Err(), node.Stop(stop))
 }
 
-// member is one node of a cluster of processes.
+// A member is one node of a cluster.
 type member struct {
 	*child.Process
 	name, dir, address string

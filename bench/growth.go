@@ -19,33 +19,32 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-// Point is one size of a growth series.
+// Point is the result of a growth benchmark at one size.
 type Point struct {
-	// X is the size.
+	// X is the size, such as the number of streams.
 	X float64 `json:"x"`
-	// Cost is the time for one unit of work, in microseconds. Memory is the memory that it
-	// keeps, in bytes, or 0 if that is not measured. The row names the unit.
-	Cost   float64 `json:"cost_us"`
+	// Cost is the time for one unit of work, in microseconds. Row.Against describes the unit.
+	Cost float64 `json:"cost_us"`
+	// Memory is the heap or file space per unit of X, in bytes, or 0 if it was not measured.
 	Memory float64 `json:"memory_bytes,omitempty"`
-	// PerSecond is the throughput in records.
+	// PerSecond is the throughput in records or reads per second.
 	PerSecond float64 `json:"per_second,omitempty"`
 }
 
-// tolerated is the exponent up to which cost counts as constant: a unit of work
-// may take 1.6 times as long at a hundred times the size. Caches and trees grow
-// with the logarithm, and the machine is noisy.
-const tolerated = 0.1
+// maxExponent is the highest growth exponent that counts as constant cost. It allows 1.6 times the
+// cost at 100 times the size, which leaves room for logarithmic growth and for noise.
+const maxExponent = 0.1
 
-// exponent is the slope of cost over size on logarithmic axes: 0 when a unit of
-// work costs the same at any size, 1 when it costs in proportion to it. Points
-// without the figure are left out.
-func exponent(points []Point, of func(Point) float64) float64 {
+// exponent returns the least-squares slope of a metric against size on logarithmic axes. The slope
+// is 0 if the metric is constant, and 1 if it is proportional to the size. Points without a
+// positive value are ignored.
+func exponent(points []Point, metric func(Point) float64) float64 {
 	var n, sx, sy, sxx, sxy float64
 	for _, p := range points {
-		if p.X <= 0 || of(p) <= 0 {
+		if p.X <= 0 || metric(p) <= 0 {
 			continue
 		}
-		x, y := math.Log(p.X), math.Log(of(p))
+		x, y := math.Log(p.X), math.Log(metric(p))
 		n++
 		sx += x
 		sy += y
@@ -61,20 +60,21 @@ func exponent(points []Point, of func(Point) float64) float64 {
 func (p Point) cost() float64   { return p.Cost }
 func (p Point) memory() float64 { return p.Memory }
 
-// series is a growth row: one measurement at each of several sizes.
+// A series is a benchmark for the -growth flag. It repeats one measurement at increasing sizes, to
+// show that the cost of a unit of work stays constant.
 type series struct {
 	name string
 	// unit is the unit of work for Cost and Memory.
-	unit         string
-	sizes, large []int
-	point        func(ctx context.Context, e *env, x int) (Point, error)
+	unit              string
+	sizes, largeSizes []int
+	point             func(ctx context.Context, e *env, x int) (Point, error)
 }
 
-func (s series) asTest() test {
-	return test{names: []string{s.name}, run: func(ctx context.Context, e *env) ([]Row, error) {
+func (s series) asBenchmark() benchmark {
+	return benchmark{names: []string{s.name}, run: func(ctx context.Context, e *env) ([]Row, error) {
 		sizes := s.sizes
 		if e.large {
-			sizes = append(sizes, s.large...)
+			sizes = append(sizes, s.largeSizes...)
 		}
 		var points []Point
 		for _, x := range sizes {
@@ -89,48 +89,49 @@ func (s series) asTest() test {
 	}}
 }
 
-// row returns the row, which fails if cost or memory grow faster than the work.
+// row summarizes the points. The row misses its target if the exponent of either time or memory
+// exceeds maxExponent.
 func (s series) row(points []Point) Row {
 	slope, kept := exponent(points, Point.cost), exponent(points, Point.memory)
 	r := Row{Name: s.name, Unit: "exponent", Against: s.unit, Points: points}
 	var costs []string
 	for _, p := range points {
-		at := fmt.Sprintf("%.0f: %s µs", p.X, figure(p.Cost))
+		at := fmt.Sprintf("%.0f: %s µs", p.X, formatNumber(p.Cost))
 		if p.Memory != 0 {
-			at += fmt.Sprintf(" %s B", figure(p.Memory))
+			at += fmt.Sprintf(" %s B", formatNumber(p.Memory))
 		}
 		costs = append(costs, at)
 	}
 	r.Note = fmt.Sprintf("cost grows with the power %.2f, memory %.2f; %s", slope, kept, strings.Join(costs, ", "))
-	return r.judge(max(slope, kept), atMost(tolerated))
+	return r.withResult(max(slope, kept), atMost(maxExponent))
 }
 
-func growthTests() []test {
-	var tests []test
+func growthBenchmarks() []benchmark {
+	var benchmarks []benchmark
 	for _, s := range []series{
 		{
-			name: "grow-streams", unit: "append of one record, 4 callers a stream; heap for each stream", large: []int{10_000},
+			name: "grow-streams", unit: "append of one record, 4 callers a stream; heap for each stream", largeSizes: []int{10_000},
 			sizes: []int{1, 10, 100, 1000}, point: streamsPoint,
 		},
 		{
-			name: "grow-consumers", unit: "consumption of one record by all members; heap for each member", large: []int{1000},
+			name: "grow-consumers", unit: "consumption of one record by all consumers; heap for each consumer", largeSizes: []int{1000},
 			sizes: []int{1, 10, 100}, point: consumersPoint,
 		},
 	} {
-		tests = append(tests, s.asTest())
+		benchmarks = append(benchmarks, s.asBenchmark())
 	}
-	return append(tests, test{names: []string{"grow-archive", "grow-archive-window"}, run: growArchiveTest})
+	return append(benchmarks, benchmark{names: []string{"grow-archive", "grow-archive-window"}, run: runArchiveGrowth})
 }
 
-// grown is how many records are appended or consumed at each size.
-const grown = 100_000
+// growthRecords is the base number of records that are appended or consumed at each size.
+const growthRecords = 100_000
 
 func costOf(s sample, units float64) Point {
-	return Point{Cost: s.took.Seconds() * 1e6 / units, PerSecond: s.perSecond()}
+	return Point{Cost: s.elapsed.Seconds() * 1e6 / units, PerSecond: s.perSecond()}
 }
 
 func streamsPoint(ctx context.Context, e *env, streams int) (Point, error) {
-	if _, err := e.fresh(ctx); err != nil {
+	if _, err := e.resetRedis(ctx); err != nil {
 		return Point{}, err
 	}
 	names := make([]string, streams)
@@ -140,14 +141,14 @@ func streamsPoint(ctx context.Context, e *env, streams int) (Point, error) {
 	return e.appendTo(ctx, names, 4*streams)
 }
 
-// appendTo has callers append to streams in turn, and measures the cost of one
-// record and the heap that each stream keeps.
+// appendTo distributes concurrent callers evenly over the named streams, and measures the time per
+// appended record and the heap per stream.
 func (e *env) appendTo(ctx context.Context, names []string, callers int) (Point, error) {
 	cfg := fixture.Process{Redis: e.redisConfig()}
 	for _, name := range names {
 		cfg.Streams = append(cfg.Streams, runtime.StreamConfig{Name: streamOf(name)})
 	}
-	before := heap()
+	before := heapInUse()
 	rt, err := fixture.Start(ctx, cfg)
 	if err != nil {
 		return Point{}, err
@@ -157,12 +158,12 @@ func (e *env) appendTo(ctx context.Context, names []string, callers int) (Point,
 	for i, name := range names {
 		logs[i] = rt.Stream(streamOf(name))
 	}
-	each := max(grown/callers, 4)
-	s, err := e.timed(each*callers, func() error {
+	each := max(growthRecords/callers, 4)
+	s, err := e.measure(each*callers, func() error {
 		return inParallel(callers, func(caller int) error {
 			log := logs[caller%len(logs)]
 			for range each {
-				if _, err := log.Append(ctx, fields...); err != nil {
+				if _, err := log.Append(ctx, smallRecord...); err != nil {
 					return err
 				}
 			}
@@ -170,43 +171,43 @@ func (e *env) appendTo(ctx context.Context, names []string, callers int) (Point,
 		})
 	})
 	p := costOf(s, float64(s.records))
-	p.Memory = (heap() - before) / float64(len(names))
+	p.Memory = (heapInUse() - before) / float64(len(names))
 	return p, err
 }
 
-func consumersPoint(ctx context.Context, e *env, members int) (Point, error) {
-	name, err := e.fill(ctx, 4*grown)
+func consumersPoint(ctx context.Context, e *env, consumers int) (Point, error) {
+	name, err := e.fill(ctx, 4*growthRecords)
 	if err != nil {
 		return Point{}, err
 	}
 	cfg := fixture.Process{Redis: e.redisConfig()}
-	for i := range members {
+	for i := range consumers {
 		cfg.Consumers = append(cfg.Consumers, fixture.Consumer{
 			Stream: streamOf(name), Group: "g", ConsumerConfig: runtime.ConsumerConfig{Name: "c" + strconv.Itoa(i)},
 			Handler: func(context.Context, evtlog.Delivery) error { return nil },
 		})
 	}
-	before := heap()
+	before := heapInUse()
 	start := time.Now()
 	rt, err := fixture.Start(ctx, cfg)
 	if err != nil {
 		return Point{}, err
 	}
-	err = untilAcknowledged(ctx, rt, 4*grown)
+	err = waitForAcks(ctx, rt, 4*growthRecords)
 	took := time.Since(start)
 	p := Point{
-		Cost: took.Seconds() * 1e6 / (4 * grown), PerSecond: 4 * grown / took.Seconds(),
-		Memory: (heap() - before) / float64(members),
+		Cost: took.Seconds() * 1e6 / (4 * growthRecords), PerSecond: 4 * growthRecords / took.Seconds(),
+		Memory: (heapInUse() - before) / float64(consumers),
 	}
 	if err := errors.Join(err, rt.Stop(context.WithoutCancel(ctx))); err != nil {
 		return p, err
 	}
-	return p, e.nothingPending(ctx, name, 4*grown)
+	return p, e.checkNothingPending(ctx, name, 4*growthRecords)
 }
 
-// heap returns the live heap after two collections, because the first one does not empty
-// pools.
-func heap() float64 {
+// heapInUse returns the size of the reachable heap in bytes. It collects garbage twice, because
+// objects in a sync.Pool survive one collection.
+func heapInUse() float64 {
 	var m goruntime.MemStats
 	goruntime.GC()
 	goruntime.GC()
@@ -214,12 +215,12 @@ func heap() float64 {
 	return float64(m.HeapAlloc)
 }
 
-// grownWindows is how many windows are read at each size.
-const grownWindows = 1000
+// growthWindows is the number of ranges that are read at each archive size.
+const growthWindows = 1000
 
-// growArchiveTest folds into an archive and reads windows of it as it grows.
-func growArchiveTest(ctx context.Context, e *env) ([]Row, error) {
-	dir, err := e.directory("grow")
+// runArchiveGrowth measures appends to an archive file, and short range reads, as the file grows.
+func runArchiveGrowth(ctx context.Context, e *env) ([]Row, error) {
+	dir, err := e.makeDir("grow")
 	if err != nil {
 		return nil, err
 	}
@@ -233,26 +234,26 @@ func growArchiveTest(ctx context.Context, e *env) ([]Row, error) {
 		return nil, errors.Join(err, store.Close())
 	}
 	stream := streamOf("grow")
-	folds := series{name: "grow-archive", unit: "fold of one record, 1,000 at a time; bytes of the file for each record"}
+	writes := series{name: "grow-archive", unit: "archiving of one record, 1,000 at a time; bytes of the file for each record"}
 	windows := series{name: "grow-archive-window", unit: "window of 100 records at random positions"}
-	var folded, read []Point
+	var writePoints, readPoints []Point
 	for i, size := range sizes {
 		have := 0
 		if i > 0 {
 			have = sizes[i-1]
 		}
-		f, w, err := growOnce(ctx, e, store, stream, have, size)
+		f, w, err := growAndMeasure(ctx, e, store, stream, have, size)
 		if err != nil {
 			return nil, errors.Join(err, store.Close())
 		}
-		folded = append(folded, f)
-		read = append(read, w)
+		writePoints = append(writePoints, f)
+		readPoints = append(readPoints, w)
 	}
-	return []Row{folds.row(folded), windows.row(read)}, store.Close()
+	return []Row{writes.row(writePoints), windows.row(readPoints)}, store.Close()
 }
 
-// archiveSizes returns the numbers of records at which an archive is measured. With large, the
-// last one takes up to half of the free disk space.
+// archiveSizes returns the record counts at which the archive is measured. If large is set, it adds
+// every power of ten that is estimated to fit into half of the free disk space.
 func archiveSizes(dir string, large bool) ([]int, error) {
 	sizes := []int{10_000, 100_000, 1_000_000}
 	if !large {
@@ -270,36 +271,37 @@ func archiveSizes(dir string, large bool) ([]int, error) {
 	return sizes, nil
 }
 
-// growOnce brings an archive to a size and measures there.
-func growOnce(ctx context.Context, e *env, store *filestore.Store, stream evtlog.StreamName, have, size int) (fold, window Point, err error) {
+// growAndMeasure extends the archive from have to size records. It measures the last appends, and
+// then range reads at scattered positions.
+func growAndMeasure(ctx context.Context, e *env, store *filestore.Store, stream evtlog.StreamName, have, size int) (write, window Point, err error) {
 	const last = 9_000
-	if err := foldUpTo(ctx, store, stream, have, size-last, 1000); err != nil {
-		return fold, window, err
+	if err := extendArchive(ctx, store, stream, have, size-last, 1000); err != nil {
+		return write, window, err
 	}
-	s, err := e.timed(last, func() error { return foldUpTo(ctx, store, stream, size-last, size, 1000) })
+	s, err := e.measure(last, func() error { return extendArchive(ctx, store, stream, size-last, size, 1000) })
 	if err != nil {
-		return fold, window, err
+		return write, window, err
 	}
-	fold = costOf(s, last)
+	write = costOf(s, last)
 	info, err := os.Stat(store.Path())
 	if err != nil {
-		return fold, window, err
+		return write, window, err
 	}
-	fold.X, fold.Memory = float64(size), float64(info.Size())/float64(size)
-	// The first read of a page costs a page fault at any size, so it is not measured.
+	write.X, write.Memory = float64(size), float64(info.Size())/float64(size)
+	// Read everything once, so that the measurement excludes the page faults of a first access.
 	for _, err := range store.Read(ctx, stream, archive.Range{}) {
 		if err != nil {
-			return fold, window, err
+			return write, window, err
 		}
 	}
 	at := 0
-	s, err = e.called(grownWindows, 1, func() error {
-		// A step that is coprime to the size goes over all of it.
+	s, err = e.measureCalls(growthWindows, 1, func() error {
+		// A large step scatters the reads over the whole archive.
 		at = (at + 7919*31) % (size - windowRecords)
 		return readArchived(ctx, store, stream, at+1)
 	})
 	window = Point{X: float64(size), Cost: s.p50, PerSecond: s.perSecond()}
-	return fold, window, err
+	return write, window, err
 }
 
 func readArchived(ctx context.Context, store *filestore.Store, stream evtlog.StreamName, from int) error {
@@ -310,5 +312,5 @@ func readArchived(ctx context.Context, store *filestore.Store, stream evtlog.Str
 		}
 		n++
 	}
-	return exactly(n, windowRecords, nil)
+	return checkCount(n, windowRecords, nil)
 }

@@ -26,36 +26,40 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-// The stream of the rows that read a long history.
+// Parameters of the stream in a longHistory.
 const (
 	historyStream = queue + "/history"
 	historyEvents = 2_000_000
 	manyKeys      = 200_000
-	// historyEvery is the time between two events, so that the stream covers almost a day.
-	historyEvery = 40 * time.Millisecond
-	// probedKeys more keys have recordsOfKey records each, evenly spread over the stream.
-	probedKeys   = 5
-	recordsOfKey = 100
-	// historyBatch is the number of records of one append to the archive.
+	// historyInterval is the time between event IDs, chosen so that the stream spans almost a day.
+	historyInterval = 40 * time.Millisecond
+	// The benchmarks read probedKeys additional keys. Each of these keys has recordsPerProbedKey
+	// records, spread evenly over the stream.
+	probedKeys          = 5
+	recordsPerProbedKey = 100
+	// historyBatch is the number of records per append to the archive.
 	historyBatch = 1000
 )
 
-// The work of cold-readers. A page has about the size of a reply to a GET.
+// Parameters of the row cold-readers. A page of coldPage records is about as large as a response of
+// the HTTP API.
 const (
 	coldReaders = 8
 	coldEvents  = 32_000
 	coldPage    = 500
 )
 
-// longHistory is a stream that only an archive file and a bucket have.
+// longHistory is a large stream that is written directly to an archive file, bypassing Redis, and
+// is optionally uploaded to a bucket. Rows with "cold" in their names read from the bucket.
 type longHistory struct {
 	events int
 	file   *archivefile.File
 	bucket *distantBucket
 }
 
-// historyTest measures three rows on one stream, because writing it takes minutes.
-func historyTest(ctx context.Context, e *env) ([]Row, error) {
+// runHistory measures the rows key-history, key-history-cold and cold-readers. They share one
+// stream, because writing the stream takes minutes.
+func runHistory(ctx context.Context, e *env) ([]Row, error) {
 	path := e.path("history.db")
 	defer os.Remove(path)
 	file, err := archivefile.Open(path)
@@ -72,29 +76,32 @@ func historyTest(ctx context.Context, e *env) ([]Row, error) {
 		return nil, err
 	}
 	inFile, err := h.readKeys(ctx, e, "key-history", atMost(50), func() (archive.Archive, error) { return file, nil })
-	if err != nil || h.bucket == nil {
+	if err != nil {
 		return []Row{inFile}, err
 	}
-	if err := h.tend(ctx, time.Nanosecond); err != nil {
+	if h.bucket == nil {
+		return []Row{inFile}, nil
+	}
+	if err := h.upload(ctx, time.Nanosecond); err != nil {
 		return nil, err
 	}
-	inBucket, err := h.readKeys(ctx, e, "key-history-cold", atMost(1000), h.uncached)
+	inBucket, err := h.readKeys(ctx, e, "key-history-cold", atMost(1000), h.openUncached)
 	if err != nil {
 		return nil, err
 	}
-	inBucket.Note += fmt.Sprintf("; %d requests for each key", h.bucket.traffic().requests/probedKeys)
-	readers, err := h.readInManyPlaces(ctx, e)
+	inBucket.Note += fmt.Sprintf("; %d requests for each key", h.bucket.takeTraffic().requests/probedKeys)
+	readers, err := h.readConcurrently(ctx, e)
 	return []Row{inFile, inBucket, readers}, err
 }
 
-// historyID returns the id of event n, from 1.
-func historyID(n int) evtid.ID { return recordID(n * int(historyEvery.Milliseconds()) << 22) }
+// historyID returns the ID of event n, counting from 1.
+func historyID(n int) evtid.ID { return recordID(n * int(historyInterval.Milliseconds()) << 22) }
 
 func probedKey(i int) string { return "probed-" + strconv.Itoa(i) }
 
 // key returns the key of event n.
 func (h *longHistory) key(n int) string {
-	stride := h.events / recordsOfKey
+	stride := h.events / recordsPerProbedKey
 	apart := stride / probedKeys
 	if n%stride%apart == 0 {
 		return probedKey(n % stride / apart)
@@ -102,11 +109,12 @@ func (h *longHistory) key(n int) string {
 	return keyOf(n, manyKeys)
 }
 
-// write fills the file, and meanwhile uploads to the bucket. All records stay in the file.
+// write fills the archive file and concurrently uploads it to the bucket. All records also remain
+// in the file.
 func (h *longHistory) write(ctx context.Context) error {
 	const uploads = 10
 	written := make(chan struct{}, uploads)
-	return allOf(ctx,
+	return runJobs(ctx,
 		func(ctx context.Context) error {
 			defer close(written)
 			for part := range uploads {
@@ -120,7 +128,7 @@ func (h *longHistory) write(ctx context.Context) error {
 		func(ctx context.Context) error {
 			const forever = 30 * 365 * 24 * time.Hour
 			for range written {
-				if err := h.tend(ctx, forever); err != nil {
+				if err := h.upload(ctx, forever); err != nil {
 					return err
 				}
 			}
@@ -129,22 +137,29 @@ func (h *longHistory) write(ctx context.Context) error {
 	)
 }
 
-// append archives the events after the first have, through want.
+// append archives the events have+1 through want.
 func (h *longHistory) append(ctx context.Context, have, want int) error {
 	last, err := h.file.Watermark(ctx, historyStream)
-	for have < want && err == nil {
+	if err != nil {
+		return err
+	}
+	for have < want {
 		records := make([]evtlog.Record, min(historyBatch, want-have))
 		for i := range records {
 			have++
 			records[i] = evtlog.Record{ID: historyID(have), Fields: keyedWebhook(have, h.key(have))}
 		}
 		last, err = h.file.Append(ctx, historyStream, last, records)
+		if err != nil {
+			return err
+		}
 	}
-	return err
+	return nil
 }
 
-// tend uploads, and drops the records of an age from the file. It does nothing without a bucket.
-func (h *longHistory) tend(ctx context.Context, age time.Duration) error {
+// upload copies new records to the bucket, and drops records older than age from the file. It does
+// nothing if there is no bucket.
+func (h *longHistory) upload(ctx context.Context, age time.Duration) error {
 	if h.bucket == nil {
 		return nil
 	}
@@ -155,12 +170,12 @@ func (h *longHistory) tend(ctx context.Context, age time.Duration) error {
 	return store.Upload(ctx, historyStream)
 }
 
-// uncached returns an archive that has nothing of the bucket in its memory.
-func (h *longHistory) uncached() (archive.Archive, error) {
+// openUncached opens the file and the bucket as an archive with an empty cache.
+func (h *longHistory) openUncached() (archive.Archive, error) {
 	return history.New(h.file, history.Config{Bucket: h.bucket.url()})
 }
 
-// withReader calls f with the stream in a new runtime.
+// withReader opens the history stream read-only in a new runtime, and passes the stream to f.
 func withReader(ctx context.Context, e *env, open func() (archive.Archive, error), f func(*runtime.Stream) error) error {
 	store, err := open()
 	if err != nil {
@@ -173,16 +188,16 @@ func withReader(ctx context.Context, e *env, open func() (archive.Archive, error
 	return errors.Join(f(log), rt.Stop(context.WithoutCancel(ctx)))
 }
 
-// readKeys returns a row with the median time of the first read of a key.
+// readKeys reads each probed key in a new runtime, and returns a row with the median duration.
 func (h *longHistory) readKeys(ctx context.Context, e *env, name string, goal target, open func() (archive.Archive, error)) (Row, error) {
-	row := Row{Name: name, Unit: "ms", Note: fmt.Sprintf("%d records among %d", recordsOfKey, h.events)}
+	row := Row{Name: name, Unit: "ms", Note: fmt.Sprintf("%d records among %d", recordsPerProbedKey, h.events)}
 	for i := range probedKeys {
 		err := withReader(ctx, e, open, func(log *runtime.Stream) error {
-			s, err := e.timed(1, func() error {
-				n, err := count(ctx, log.Key(probedKey(i)), evtlog.Window{})
-				return exactly(n, recordsOfKey, err)
+			s, err := e.measure(1, func() error {
+				n, err := countWindow(ctx, log.Key(probedKey(i)), evtlog.Window{})
+				return checkCount(n, recordsPerProbedKey, err)
 			})
-			row.Rounds = append(row.Rounds, s.took.Seconds()*1000)
+			row.Rounds = append(row.Rounds, s.elapsed.Seconds()*1000)
 			return err
 		})
 		if err != nil {
@@ -190,33 +205,34 @@ func (h *longHistory) readKeys(ctx context.Context, e *env, name string, goal ta
 		}
 	}
 	row.Product = median(row.Rounds)
-	return row.judge(row.Product, goal), nil
+	return row.withResult(row.Product, goal), nil
 }
 
-// readInManyPlaces lets readers page through different parts of the bucket at the same time.
-func (h *longHistory) readInManyPlaces(ctx context.Context, e *env) (Row, error) {
+// readConcurrently runs several readers that page through different parts of the bucket. The row
+// compares the bytes that they fetch with the size of the objects that contain their records.
+func (h *longHistory) readConcurrently(ctx context.Context, e *env) (Row, error) {
 	events, windows := e.scale(coldEvents), make([]evtlog.Window, coldReaders)
 	for i := range windows {
 		from := 1 + i*h.events/coldReaders
 		windows[i] = evtlog.Window{After: historyID(from), To: historyID(from + events), Limit: coldPage}
 	}
-	h.bucket.traffic() // forgets the earlier requests
-	err := withReader(ctx, e, h.uncached, func(log *runtime.Stream) error {
+	h.bucket.takeTraffic() // reset the counters
+	err := withReader(ctx, e, h.openUncached, func(log *runtime.Stream) error {
 		return inParallel(coldReaders, func(i int) error {
 			n, err := countInPages(ctx, log, windows[i])
-			return exactly(n, events, err)
+			return checkCount(n, events, err)
 		})
 	})
-	t := h.bucket.traffic()
+	t := h.bucket.takeTraffic()
 	row := Row{
 		Name: "cold-readers", Against: "the objects that they cross", Unit: "MB fetched",
 		Product: float64(t.bytes) / 1e6, Limit: float64(t.crossedBytes(windows)) / 1e6,
 		Note: fmt.Sprintf("%d readers of %d records each, in pages of %d; %d requests", coldReaders, events, coldPage, t.requests),
 	}
-	return row.judge(ratio(row.Product, row.Limit), atMost(1.5)), err
+	return row.withResult(ratio(row.Product, row.Limit), atMost(1.5)), err
 }
 
-// countInPages reads a window with one call for each w.Limit records, and returns how many it has.
+// countInPages reads w in pages of w.Limit records, and returns the total number of records.
 func countInPages(ctx context.Context, log *runtime.Stream, w evtlog.Window) (n int, err error) {
 	for w.After.Less(w.To) {
 		before := n
@@ -234,7 +250,7 @@ func countInPages(ctx context.Context, log *runtime.Stream, w evtlog.Window) (n 
 	return n, nil
 }
 
-// bucketDelay is the time that each request to a distantBucket waits.
+// bucketDelay is the simulated network latency of each request to a distantBucket.
 const bucketDelay = 30 * time.Millisecond
 
 // distantBucket is an S3 server in this process, behind a proxy that delays and counts the requests.
@@ -242,19 +258,20 @@ type distantBucket struct {
 	s3    *s3test.Server
 	proxy *httptest.Server
 
-	mu   sync.Mutex
-	seen bucketTraffic
+	mu       sync.Mutex
+	counters bucketTraffic
 }
 
-// bucketTraffic counts the requests to a bucket, and the bytes of the replies with objects.
+// bucketTraffic counts all requests to a bucket, and the bytes downloaded from its Parquet objects.
 type bucketTraffic struct {
 	requests, bytes int64
-	// sizes has the size of each object that was read from, by the id after which it begins.
+	// sizes stores the full size of each object that was read, keyed by the ID that precedes the
+	// object's first record.
 	sizes map[evtid.ID]int64
 }
 
 func startDistantBucket() *distantBucket {
-	b := &distantBucket{s3: s3test.Start(), seen: bucketTraffic{sizes: map[evtid.ID]int64{}}}
+	b := &distantBucket{s3: s3test.Start(), counters: bucketTraffic{sizes: map[evtid.ID]int64{}}}
 	_, address, _ := strings.Cut(b.s3.URL, "http://")
 	b.proxy = httptest.NewServer(&httputil.ReverseProxy{
 		Rewrite: func(r *httputil.ProxyRequest) {
@@ -271,7 +288,7 @@ func (b *distantBucket) close() {
 	b.s3.Close()
 }
 
-// url returns the bucket behind the proxy, and directURL the same bucket without it.
+// url returns the bucket's URL through the proxy. directURL bypasses the proxy.
 func (b *distantBucket) url() string {
 	bucket, _, _ := strings.Cut(b.s3.URL, "http://")
 	return bucket + b.proxy.URL
@@ -282,31 +299,31 @@ func (b *distantBucket) directURL() string { return b.s3.URL }
 func (b *distantBucket) count(reply *http.Response) (err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.seen.requests++
+	b.counters.requests++
 	_, name, _ := strings.Cut(reply.Request.URL.Path, "/"+queue+"/")
 	_, after, isObject := segment.ParseName(queue + "/" + name)
 	if !isObject || reply.Request.Method != http.MethodGet || reply.StatusCode >= http.StatusMultipleChoices {
 		return nil
 	}
 	size := reply.ContentLength
-	b.seen.bytes += size
+	b.counters.bytes += size
 	if _, whole, isPart := strings.Cut(reply.Header.Get("Content-Range"), "/"); isPart {
 		size, err = strconv.ParseInt(whole, 10, 64)
 	}
-	b.seen.sizes[after] = size
+	b.counters.sizes[after] = size
 	return err
 }
 
-// traffic returns the traffic since its last call.
-func (b *distantBucket) traffic() bucketTraffic {
+// takeTraffic returns the traffic counters and resets them.
+func (b *distantBucket) takeTraffic() bucketTraffic {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	seen := b.seen
-	b.seen = bucketTraffic{sizes: map[evtid.ID]int64{}}
+	seen := b.counters
+	b.counters = bucketTraffic{sizes: map[evtid.ID]int64{}}
 	return seen
 }
 
-// crossedBytes returns the size of the objects with records of the windows. Other objects that were read do not count.
+// crossedBytes returns the total size of the objects that overlap at least one of the windows.
 func (t bucketTraffic) crossedBytes(windows []evtlog.Window) (bytes int64) {
 	end := evtid.Max
 	for _, after := range slices.Backward(slices.SortedFunc(maps.Keys(t.sizes), evtid.ID.Compare)) {

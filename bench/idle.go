@@ -15,21 +15,21 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-// idleTime is how long the CPU time of an idle process is measured.
+// idleTime returns the period over which the CPU usage of an idle process is measured.
 func (e *env) idleTime() time.Duration { return time.Duration(e.pick(10, 2)) * time.Second }
 
-// idleStreamsTest is a row with the commands of streams that were used and are idle now.
-func idleStreamsTest(ctx context.Context, e *env) ([]Row, error) {
+// runIdleStreams measures the load on Redis from streams that were written once and then left idle.
+func runIdleStreams(ctx context.Context, e *env) ([]Row, error) {
 	const streams = 1000
-	commands, err := idleStreams(ctx, e, streams)
+	commands, err := idleCommandRate(ctx, e, streams)
 	row := Row{Name: "idle-stream", Unit: "commands/s", Product: commands, Note: fmt.Sprintf("%d streams with archive and retention", streams)}
-	return []Row{row.judge(commands, atMost(2))}, err
+	return []Row{row.withResult(commands, atMost(2))}, err
 }
 
-// idleStreams returns the commands a second for each of n streams.
-// The full run counts for a minute, so that it includes the pass of an idle stream.
-func idleStreams(ctx context.Context, e *env, n int) (float64, error) {
-	name, err := e.fresh(ctx)
+// idleCommandRate opens n streams and returns the Redis commands per second per idle stream. A full
+// run counts for a minute, so that it includes the periodic cycles of idle streams.
+func idleCommandRate(ctx context.Context, e *env, n int) (float64, error) {
+	name, err := e.resetRedis(ctx)
 	if err != nil {
 		return 0, err
 	}
@@ -62,19 +62,21 @@ func idleStreams(ctx context.Context, e *env, n int) (float64, error) {
 	return (after - before) / float64(seconds*n), err
 }
 
-// commandsAfter waits, and returns the number of commands that the server has run since its start.
+// commandsAfter sleeps for the given number of seconds, and then returns the total number of
+// commands that Redis has processed.
 func (e *env) commandsAfter(ctx context.Context, seconds int) (float64, error) {
 	if err := supervise.Wait(ctx, time.Duration(seconds)*time.Second); err != nil {
 		return 0, err
 	}
-	return e.info(ctx, "total_commands_processed")
+	return e.redisInfo(ctx, "total_commands_processed")
 }
 
 const manyStreams = 10_000
 
-// manyStreamsTest opens empty streams with an archive file and a bucket in a directory, one after the other.
-// It lets them settle, and then measures the CPU time of the process.
-func manyStreamsTest(ctx context.Context, e *env) ([]Row, error) {
+// runManyStreams measures how long it takes to open many empty streams sequentially, with an
+// archive file and a local bucket. After the streams have become idle, it measures the process's
+// CPU usage.
+func runManyStreams(ctx context.Context, e *env) ([]Row, error) {
 	e, err := e.withSyncedRedis("everysec")
 	if err != nil {
 		return nil, err
@@ -94,7 +96,7 @@ func manyStreamsTest(ctx context.Context, e *env) ([]Row, error) {
 		cfg.Streams = append(cfg.Streams, runtime.StreamConfig{Name: streamOf(strconv.Itoa(i)), Archive: store})
 	}
 	var rt *runtime.Runtime
-	opening, err := e.timed(len(cfg.Streams), func() (err error) {
+	opening, err := e.measure(len(cfg.Streams), func() (err error) {
 		rt, _, err = e.start(ctx, cfg)
 		return err
 	})
@@ -105,17 +107,17 @@ func manyStreamsTest(ctx context.Context, e *env) ([]Row, error) {
 	if err := supervise.Wait(ctx, e.idleTime()); err != nil {
 		return nil, err
 	}
-	idle, err := e.timed(1, func() error { return supervise.Wait(ctx, e.idleTime()) })
+	idle, err := e.measure(1, func() error { return supervise.Wait(ctx, e.idleTime()) })
 	if err != nil {
 		return nil, err
 	}
 	if state := rt.Health().State; state != notice.Ready {
 		return nil, fmt.Errorf("the runtime with %d idle streams is %s", len(cfg.Streams), state)
 	}
-	open := Row{Name: "many-streams", Unit: "s to open", Product: opening.took.Seconds(), Note: fmt.Sprintf("%d streams", len(cfg.Streams))}
+	open := Row{Name: "many-streams", Unit: "s to open", Product: opening.elapsed.Seconds(), Note: fmt.Sprintf("%d streams", len(cfg.Streams))}
 	cpu := Row{
-		Name: "many-streams-idle", Unit: "% of a core", Product: idle.percentOfCore(idle.client),
-		Note: fmt.Sprintf("the redis-server used %.1f %%", idle.percentOfCore(idle.server)),
+		Name: "many-streams-idle", Unit: "% of a core", Product: idle.percentOfCore(idle.clientCPU),
+		Note: fmt.Sprintf("the redis-server used %.1f %%", idle.percentOfCore(idle.serverCPU)),
 	}
-	return []Row{open.judge(open.Product, atMost(10)), cpu.judge(cpu.Product, atMost(10))}, nil
+	return []Row{open.withResult(open.Product, atMost(10)), cpu.withResult(cpu.Product, atMost(10))}, nil
 }

@@ -13,64 +13,67 @@ import (
 )
 
 const (
-	guardedAppends = 64_000
-	guardedCallers = 64
-	// keptKeys of passingKeys stay live.
-	keptKeys, passingKeys = 100_000, 1_000_000
+	preconditionAppends = 64_000
+	preconditionCallers = 64
+	// runKeyMemory appends totalKeys keys, of which the newest keptKeys stay in Redis.
+	keptKeys, totalKeys = 100_000, 1_000_000
 )
 
-func keyTests() []test {
-	return asTests(
+func keyBenchmarks() []benchmark {
+	return asBenchmarks(
 		comparison{
 			name: "append-idempotent", against: "JetStream with a message id and files, 64 goroutines", target: atLeast(1),
-			limit: peerOn("jetstream-idempotent", guardedAppends, guardedCallers), product: idempotentAppends,
+			limit: measurePeer("jetstream-idempotent", preconditionAppends, preconditionCallers), product: measureIdempotentAppends,
 		},
 		comparison{
 			name: "append-iflast", against: "JetStream with the subject's expected sequence and files, 64 goroutines", target: atLeast(0.5),
-			limit: peerOn("jetstream-iflast", guardedAppends, guardedCallers), product: conditionalAppends,
+			limit: measurePeer("jetstream-iflast", preconditionAppends, preconditionCallers), product: measureConditionalAppends,
 		},
 	)
 }
 
 func matchKey(n int) string { return "match-" + strconv.Itoa(n) }
 
-func ofMatch(n int) []evtlog.Field {
-	return append([]evtlog.Field{evtlog.F(evtlog.KeyField, matchKey(n))}, fields...)
+func matchRecord(n int) []evtlog.Field {
+	return append([]evtlog.Field{evtlog.F(evtlog.KeyField, matchKey(n))}, smallRecord...)
 }
 
-func idempotentAppends(ctx context.Context, e *env) (sample, error) {
+func measureIdempotentAppends(ctx context.Context, e *env) (sample, error) {
 	var n atomic.Int64
-	return e.onStream(ctx, func(log *runtime.Stream) (sample, error) {
-		return e.called(e.scale(guardedAppends), guardedCallers, func() error {
-			_, _, err := log.AppendAtomic(ctx, evtlog.Precondition{IdempotencyKey: strconv.FormatInt(n.Add(1), 10)}, fields)
+	return e.withStream(ctx, func(log *runtime.Stream) (sample, error) {
+		return e.measureCalls(e.scale(preconditionAppends), preconditionCallers, func() error {
+			_, _, err := log.AppendAtomic(ctx, evtlog.Precondition{IdempotencyKey: strconv.FormatInt(n.Add(1), 10)}, smallRecord)
 			return err
 		})
 	})
 }
 
-// conditionalAppends appends to a key for each caller, with IfLast.
-func conditionalAppends(ctx context.Context, e *env) (sample, error) {
+// measureConditionalAppends measures appends with an IfLast precondition. No two callers use the
+// same key concurrently, so the precondition always holds.
+func measureConditionalAppends(ctx context.Context, e *env) (sample, error) {
 	type match struct {
 		key  string
 		last evtlog.ID
 	}
-	free := make(chan match, guardedCallers)
-	for i := range guardedCallers {
+	free := make(chan match, preconditionCallers)
+	for i := range preconditionCallers {
 		free <- match{key: matchKey(i)}
 	}
-	return e.onStream(ctx, func(log *runtime.Stream) (sample, error) {
-		return e.called(e.scale(guardedAppends), guardedCallers, func() error {
+	return e.withStream(ctx, func(log *runtime.Stream) (sample, error) {
+		return e.measureCalls(e.scale(preconditionAppends), preconditionCallers, func() error {
 			m := <-free
-			id, _, err := log.Key(m.key).AppendAtomic(ctx, evtlog.Precondition{IfLast: &m.last}, fields)
+			id, _, err := log.Key(m.key).AppendAtomic(ctx, evtlog.Precondition{IfLast: &m.last}, smallRecord)
 			free <- match{m.key, id}
 			return err
 		})
 	})
 }
 
-// keyMemoryTest passes keys through a stream and its index, and measures Redis after the last trim.
-func keyMemoryTest(ctx context.Context, e *env) ([]Row, error) {
-	name, err := e.fresh(ctx)
+// runKeyMemory appends and indexes many more keys than the stream retains, and measures the memory
+// of Redis after the last trim. The result shows whether trimmed keys are removed from the key
+// index.
+func runKeyMemory(ctx context.Context, e *env) ([]Row, error) {
+	name, err := e.resetRedis(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -79,10 +82,10 @@ func keyMemoryTest(ctx context.Context, e *env) ([]Row, error) {
 		return nil, err
 	}
 	defer e.stop(ctx, rt)
-	keys, batch := e.pick(passingKeys, 2*keptKeys), make([][]evtlog.Field, 1000)
+	keys, batch := e.pick(totalKeys, 2*keptKeys), make([][]evtlog.Field, 1000)
 	for n := 0; n < keys; n += len(batch) {
 		for i := range batch {
-			batch[i] = ofMatch(n + i)
+			batch[i] = matchRecord(n + i)
 		}
 		if _, err := log.AppendBatch(ctx, batch...); err != nil {
 			return nil, err
@@ -95,10 +98,10 @@ func keyMemoryTest(ctx context.Context, e *env) ([]Row, error) {
 		return nil, err
 	}
 	time.Sleep(3 * time.Second) // the index is pruned within a second or two of a trim
-	used, err := e.info(ctx, "used_memory")
+	used, err := e.redisInfo(ctx, "used_memory")
 	row := Row{
 		Name: "key-memory", Unit: "MB in Redis", Product: used / 1e6,
 		Note: fmt.Sprintf("%d keys through KeepLast(%d); used_memory, 3 s after the last append", keys, keptKeys),
 	}
-	return []Row{row.judge(row.Product, atMost(40))}, err
+	return []Row{row.withResult(row.Product, atMost(40))}, err
 }

@@ -61,14 +61,14 @@ func TestParseStat(t *testing.T) {
 	}
 }
 
-func TestChoose(t *testing.T) {
-	tests := catalogue(options{})
+func TestSelectBenchmarks(t *testing.T) {
+	benchmarks := catalogue(options{})
 	for only, want := range map[string][]string{
 		"append-1":          {"append-1"},
 		"consume,append-64": {"append-64", "consume"},
 		"cold-readers":      {"key-history"},
 	} {
-		got, err := choose(tests, options{only: only})
+		got, err := selectBenchmarks(benchmarks, options{only: only})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -80,12 +80,12 @@ func TestChoose(t *testing.T) {
 			t.Errorf("-only %s runs %v, want %v", only, first, want)
 		}
 	}
-	if _, err := choose(tests, options{only: "append-1,nonsense"}); err == nil || !strings.Contains(err.Error(), "nonsense") || !strings.Contains(err.Error(), "failover") {
+	if _, err := selectBenchmarks(benchmarks, options{only: "append-1,nonsense"}); err == nil || !strings.Contains(err.Error(), "nonsense") || !strings.Contains(err.Error(), "failover") {
 		t.Errorf("an unknown row gave %v", err)
 	}
 }
 
-func TestEachRowIsExplainedOnce(t *testing.T) {
+func TestRowNamesAreUniqueAndDocumented(t *testing.T) {
 	page, err := os.ReadFile("../docs/performance.md")
 	if err != nil {
 		t.Fatal(err)
@@ -104,8 +104,8 @@ func TestEachRowIsExplainedOnce(t *testing.T) {
 	}
 }
 
-func TestFailedTestFailsEachOfItsRows(t *testing.T) {
-	rows := test{names: []string{"a", "b"}}.failed(io.ErrUnexpectedEOF)
+func TestFailedBenchmarkFailsAllItsRows(t *testing.T) {
+	rows := benchmark{names: []string{"a", "b"}}.errorRows(io.ErrUnexpectedEOF)
 	err := Report{Rows: append(rows, Row{Name: "c"})}.failure()
 	if len(rows) != 2 || err == nil || err.Error() != "could not measure a, b" {
 		t.Errorf("%+v, %v", rows, err)
@@ -115,7 +115,7 @@ func TestFailedTestFailsEachOfItsRows(t *testing.T) {
 	}
 }
 
-func TestUnknownFlagsAndFormats(t *testing.T) {
+func TestInvalidFlagsAreRejected(t *testing.T) {
 	for _, args := range [][]string{{"-o", "pdf"}, {"-nonsense"}, {"-only", "nonsense"}} {
 		if err := run(context.Background(), args, io.Discard, io.Discard); err == nil {
 			t.Errorf("%v was accepted", args)
@@ -123,11 +123,10 @@ func TestUnknownFlagsAndFormats(t *testing.T) {
 	}
 }
 
-// TestShowsWhatWasRecorded goes the way of a recorded run.
-func TestShowsWhatWasRecorded(t *testing.T) {
+func TestRecordedReportCanBePrinted(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "run.json")
 	want := Report{Host: Host{CPU: "a CPU", Redis: "7.0.15"}, Rows: []Row{
-		Row{Name: "append-1", Product: 9, Limit: 10}.judge(0.9, atLeast(0.95)),
+		Row{Name: "append-1", Product: 9, Limit: 10}.withResult(0.9, atLeast(0.95)),
 		{Name: "consume", Error: "no disk"},
 	}}
 	if err := writeReport(path, want); err != nil {

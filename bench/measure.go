@@ -13,40 +13,42 @@ import (
 	"time"
 )
 
-// rounds is how often product and limit are measured, in turn.
+// rounds is the number of times that each side of a comparison is measured.
 const rounds = 3
 
-// measurement does a piece of work, checks the result, and returns the cost.
+// A measurement runs a workload once, verifies the outcome, and returns the cost.
 type measurement func(ctx context.Context, e *env) (sample, error)
 
-// comparison is a row that compares the product with a limit.
+// A comparison defines a row of the report that compares evtlog (product) with a baseline (limit).
+// [Row] describes the fields that the two types share.
 type comparison struct {
 	name, against, unit string
 	target              target
 	informative         bool
 	limit, product      measurement
-	// of returns the figure to compare; nil compares records per second.
-	of func(sample) float64
-	// note, which may be empty, is added to the product's note.
+	// metric extracts the value to compare from a sample. If it is nil, records per second are
+	// compared.
+	metric func(sample) float64
+	// note is optional text that is appended to the note of evtlog's sample.
 	note string
 }
 
-// asTest makes a test of a comparison.
-func (c comparison) asTest() test {
-	return test{names: []string{c.name}, run: func(ctx context.Context, e *env) ([]Row, error) {
+func (c comparison) asBenchmark() benchmark {
+	return benchmark{names: []string{c.name}, run: func(ctx context.Context, e *env) ([]Row, error) {
 		r, err := c.run(ctx, e)
 		return []Row{r}, err
 	}}
 }
 
-func asTests(comparisons ...comparison) (tests []test) {
+func asBenchmarks(comparisons ...comparison) (benchmarks []benchmark) {
 	for _, c := range comparisons {
-		tests = append(tests, c.asTest())
+		benchmarks = append(benchmarks, c.asBenchmark())
 	}
-	return tests
+	return benchmarks
 }
 
-// run measures limit and product in turn. Without a limit the product's own figure is the ratio.
+// run measures the limit and the product alternately. If there is no limit, the target applies to
+// the product's own value.
 func (c comparison) run(ctx context.Context, e *env) (Row, error) {
 	p := pairing{comparison: c, productSide: &side{measure: c.product}}
 	if c.limit != nil {
@@ -59,18 +61,21 @@ func (c comparison) run(ctx context.Context, e *env) (Row, error) {
 	return rows[0], nil
 }
 
-// side is a measurement that several rows can share.
+// A side wraps a measurement so that it has an identity. Rows that point to the same side share its
+// samples.
 type side struct{ measure measurement }
 
-// pairing is a comparison of two sides, which take the place of its product and limit. limitSide may be nil.
+// A pairing is a comparison whose measurements can be shared with other rows. productSide and
+// limitSide replace the comparison's product and limit. limitSide may be nil.
 type pairing struct {
 	comparison
 	productSide, limitSide *side
 }
 
-// together is a test of several rows. It measures only the sides of the rows that were asked for.
-func together(pairings ...pairing) test {
-	t := test{run: func(ctx context.Context, e *env) ([]Row, error) {
+// combinePairings returns one benchmark for several rows. It measures only the sides that the
+// selected rows need.
+func combinePairings(pairings ...pairing) benchmark {
+	t := benchmark{run: func(ctx context.Context, e *env) ([]Row, error) {
 		return measureInTurn(ctx, e, slices.DeleteFunc(slices.Clone(pairings), func(p pairing) bool { return !e.wants(p.name) }))
 	}}
 	for _, p := range pairings {
@@ -79,11 +84,12 @@ func together(pairings ...pairing) test {
 	return t
 }
 
-// measureInTurn measures each side once in each round, so that a busy machine slows all of them.
+// measureInTurn measures every side once per round and returns a row for each pairing. Alternating
+// between the sides makes background load affect them about equally.
 func measureInTurn(ctx context.Context, e *env, pairings []pairing) (rows []Row, err error) {
 	if e.alone {
 		for i := range pairings {
-			pairings[i] = pairings[i].alone()
+			pairings[i] = pairings[i].withoutLimit()
 		}
 	}
 	samples := map[*side][]sample{}
@@ -102,17 +108,18 @@ func measureInTurn(ctx context.Context, e *env, pairings []pairing) (rows []Row,
 		}
 	}
 	for _, p := range pairings {
-		of := p.of
-		if of == nil {
-			of = sample.perSecond
+		metric := p.metric
+		if metric == nil {
+			metric = sample.perSecond
 		}
-		rows = append(rows, p.row(samples[p.productSide], samples[p.limitSide], of))
+		rows = append(rows, p.row(samples[p.productSide], samples[p.limitSide], metric))
 	}
 	return rows, nil
 }
 
-// alone returns the pairing without its limit, and so without a ratio that could meet the target.
-func (p pairing) alone() pairing {
+// withoutLimit removes the baseline from p, for the -alone flag. A target that applied to the ratio
+// is removed too.
+func (p pairing) withoutLimit() pairing {
 	if p.limitSide != nil {
 		p.limitSide, p.against, p.informative = nil, "", true
 	}
@@ -126,45 +133,45 @@ func (p pairing) describe(s *side) string {
 	return "evtlog in " + p.name
 }
 
-// row returns the row for the measured samples.
-func (c comparison) row(products, limits []sample, of func(sample) float64) Row {
+// row summarizes the samples of all rounds. products[i] and limits[i] belong to the same round.
+func (c comparison) row(products, limits []sample, metric func(sample) float64) Row {
 	r := Row{
-		Name: c.name, Against: c.against, Unit: c.unit, Informative: c.informative, Note: joined(products[0].note, c.note),
-		Product: middle(products, of), P50: middle(products, sample.median), P99: middle(products, func(s sample) float64 { return s.p99 }),
-		Allocs:    middle(products, sample.allocsPerRecord),
-		Bytes:     middle(products, func(s sample) float64 { return s.per(float64(s.bytes)) }),
-		ClientCPU: middle(products, func(s sample) float64 { return s.perMillion(s.client) }),
-		ServerCPU: middle(products, func(s sample) float64 { return s.perMillion(s.server) }),
+		Name: c.name, Against: c.against, Unit: c.unit, Informative: c.informative, Note: joinNotes(products[0].note, c.note),
+		Product: medianOf(products, metric), P50: medianOf(products, sample.median), P99: medianOf(products, func(s sample) float64 { return s.p99 }),
+		Allocs:    medianOf(products, sample.allocsPerRecord),
+		Bytes:     medianOf(products, func(s sample) float64 { return s.perRecord(float64(s.bytes)) }),
+		ClientCPU: medianOf(products, func(s sample) float64 { return s.perMillion(s.clientCPU) }),
+		ServerCPU: medianOf(products, func(s sample) float64 { return s.perMillion(s.serverCPU) }),
 	}
 	if r.Unit == "" {
 		r.Unit = "records/s"
 	}
 	if len(limits) == 0 {
 		for _, s := range products {
-			r.Rounds = append(r.Rounds, of(s))
+			r.Rounds = append(r.Rounds, metric(s))
 		}
-		return r.judge(r.Product, c.target)
+		return r.withResult(r.Product, c.target)
 	}
-	r.Limit, r.LimitP50 = middle(limits, of), middle(limits, sample.median)
-	r.LimitP99 = middle(limits, func(s sample) float64 { return s.p99 })
-	r.LimitClientCPU = middle(limits, func(s sample) float64 { return s.perMillion(s.client) })
-	r.LimitServerCPU = middle(limits, func(s sample) float64 { return s.perMillion(s.server) })
+	r.Limit, r.LimitP50 = medianOf(limits, metric), medianOf(limits, sample.median)
+	r.LimitP99 = medianOf(limits, func(s sample) float64 { return s.p99 })
+	r.LimitClientCPU = medianOf(limits, func(s sample) float64 { return s.perMillion(s.clientCPU) })
+	r.LimitServerCPU = medianOf(limits, func(s sample) float64 { return s.perMillion(s.serverCPU) })
 	for i := range products {
-		r.Rounds = append(r.Rounds, ratio(of(products[i]), of(limits[i])))
+		r.Rounds = append(r.Rounds, ratio(metric(products[i]), metric(limits[i])))
 	}
-	return r.judge(median(r.Rounds), c.target)
+	return r.withResult(median(r.Rounds), c.target)
 }
 
-// middle is the median of one figure of the samples.
-func middle(samples []sample, of func(sample) float64) float64 {
+// medianOf returns the median of a metric over the samples.
+func medianOf(samples []sample, metric func(sample) float64) float64 {
 	var v []float64
 	for _, s := range samples {
-		v = append(v, of(s))
+		v = append(v, metric(s))
 	}
 	return median(v)
 }
 
-func joined(a, b string) string {
+func joinNotes(a, b string) string {
 	switch {
 	case a == "":
 		return b
@@ -174,44 +181,42 @@ func joined(a, b string) string {
 	return a + "; " + b
 }
 
-// sample is one measured piece of work, of the product or of its limit.
+// A sample is the result of running a measurement once.
 type sample struct {
 	records int
-	took    time.Duration
+	elapsed time.Duration
 	// p50 and p99 are latencies of single calls in microseconds.
 	p50, p99 float64
-	// allocs and bytes are those of the whole process.
+	// allocs and bytes count the heap allocations of the whole process.
 	allocs, bytes uint64
-	// client is the CPU time of the process that did the work, server that of the
-	// redis-server meanwhile.
-	client, server time.Duration
-	note           string
+	// clientCPU is the CPU time of the process that ran the workload, and serverCPU is the CPU time
+	// that the servers used during the workload.
+	clientCPU, serverCPU time.Duration
+	note                 string
 }
 
-func (s sample) perSecond() float64 { return ratio(float64(s.records), s.took.Seconds()) }
+func (s sample) perSecond() float64 { return ratio(float64(s.records), s.elapsed.Seconds()) }
 
 func (s sample) median() float64 { return s.p50 }
 
-func (s sample) allocsPerRecord() float64 { return s.per(float64(s.allocs)) }
+func (s sample) allocsPerRecord() float64 { return s.perRecord(float64(s.allocs)) }
 
-// per divides by the number of records.
-func (s sample) per(v float64) float64 {
+func (s sample) perRecord(v float64) float64 {
 	if s.records == 0 {
 		return 0
 	}
 	return v / float64(s.records)
 }
 
-// perMillion is CPU seconds for a million records.
-func (s sample) perMillion(cpu time.Duration) float64 { return s.per(cpu.Seconds()) * 1e6 }
+// perMillion converts cpu to seconds per million records.
+func (s sample) perMillion(cpu time.Duration) float64 { return s.perRecord(cpu.Seconds()) * 1e6 }
 
-// percentOfCore is a CPU time as a share of the time that the work took.
+// percentOfCore returns cpu as a percentage of the sample's elapsed time.
 func (s sample) percentOfCore(cpu time.Duration) float64 {
-	return 100 * cpu.Seconds() / s.took.Seconds()
+	return 100 * cpu.Seconds() / s.elapsed.Seconds()
 }
 
-// percentile returns a latency of a sorted list in microseconds, 0 if the list
-// is empty.
+// percentile returns the pth percentile of sorted in microseconds, or 0 if sorted is empty.
 func percentile(sorted []time.Duration, p int) float64 {
 	if len(sorted) == 0 {
 		return 0
@@ -219,15 +224,16 @@ func percentile(sorted []time.Duration, p int) float64 {
 	return float64(sorted[(len(sorted)-1)*p/100]) / 1e3
 }
 
-// withLatencies adds the latencies of single calls. It sorts the list.
+// withLatencies returns s with the percentiles of latencies, which it sorts in place.
 func (s sample) withLatencies(latencies []time.Duration) sample {
 	slices.Sort(latencies)
 	s.p50, s.p99 = percentile(latencies, 50), percentile(latencies, 99)
 	return s
 }
 
-// timed measures f, which works on the given number of records.
-func (e *env) timed(records int, f func() error) (sample, error) {
+// measure calls f, which processes the given number of records, and returns its elapsed time, CPU
+// time and allocations.
+func (e *env) measure(records int, f func() error) (sample, error) {
 	var before, after runtime.MemStats
 	runtime.GC()
 	runtime.ReadMemStats(&before)
@@ -238,12 +244,13 @@ func (e *env) timed(records int, f func() error) (sample, error) {
 	server = e.serverCPU() - server
 	runtime.ReadMemStats(&after)
 	return sample{
-		records: records, took: took, client: client, server: server,
+		records: records, elapsed: took, clientCPU: client, serverCPU: server,
 		allocs: after.Mallocs - before.Mallocs, bytes: after.TotalAlloc - before.TotalAlloc,
 	}, err
 }
 
-// inParallel runs f for each caller and returns the first error.
+// inParallel calls f in one goroutine per caller, waits for all of them, and returns the first
+// error.
 func inParallel(callers int, f func(caller int) error) error {
 	errs := make(chan error, callers)
 	for i := range callers {
@@ -258,8 +265,9 @@ func inParallel(callers int, f func(caller int) error) error {
 	return first
 }
 
-// shareOut calls f for each number below n, from so many callers at a time. It returns the first error.
-func shareOut(n, callers int, f func(caller, n int) error) error {
+// distribute calls f for each number in [0, n), dividing the numbers among concurrent callers. It
+// returns the first error.
+func distribute(n, callers int, f func(caller, n int) error) error {
 	return inParallel(callers, func(caller int) error {
 		for i := caller; i < n; i += callers {
 			if err := f(caller, i); err != nil {
@@ -270,8 +278,9 @@ func shareOut(n, callers int, f func(caller, n int) error) error {
 	})
 }
 
-// allOf runs jobs at the same time, and waits for all. The first error cancels the others, and is returned.
-func allOf(ctx context.Context, jobs ...func(context.Context) error) error {
+// runJobs runs the jobs concurrently and waits for all of them. If a job fails, runJobs cancels the
+// other jobs and returns that job's error.
+func runJobs(ctx context.Context, jobs ...func(context.Context) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	return inParallel(len(jobs), func(i int) error {
@@ -283,12 +292,12 @@ func allOf(ctx context.Context, jobs ...func(context.Context) error) error {
 	})
 }
 
-// called divides so many calls among the callers, and measures each. The end of a
-// call is the start of the next: one reading of the clock for each.
-func (e *env) called(records, callers int, call func() error) (sample, error) {
+// measureCalls invokes call records/callers times in each of the concurrent callers, and measures
+// every call's latency. To reduce overhead, one clock reading ends a call and starts the next.
+func (e *env) measureCalls(records, callers int, call func() error) (sample, error) {
 	each := records / callers
 	latencies := make([]time.Duration, each*callers)
-	s, err := e.timed(len(latencies), func() error {
+	s, err := e.measure(len(latencies), func() error {
 		return inParallel(callers, func(caller int) error {
 			mine := latencies[caller*each : (caller+1)*each]
 			last := time.Now()
@@ -305,10 +314,10 @@ func (e *env) called(records, callers int, call func() error) (sample, error) {
 	return s.withLatencies(latencies), err
 }
 
-// ownCPU is the CPU time this process has used, user and system.
+// ownCPU returns the user and system CPU time of this process.
 func ownCPU() time.Duration { return usage(syscall.RUSAGE_SELF) }
 
-// childrenCPU is that of all children that were waited for.
+// childrenCPU returns the CPU time of all child processes that have exited and been waited for.
 func childrenCPU() time.Duration { return usage(syscall.RUSAGE_CHILDREN) }
 
 func usage(who int) time.Duration {
@@ -319,8 +328,8 @@ func usage(who int) time.Duration {
 	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }
 
-// serverCPU is the CPU time of the redis-server, to a hundredth of a second, 0
-// if /proc does not have it.
+// serverCPU returns the CPU time of the redis-server with a resolution of 10 ms, or 0 if the time
+// cannot be read from /proc.
 func (e *env) serverCPU() time.Duration {
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", e.redis.Process.Pid))
 	if err != nil {
@@ -336,14 +345,15 @@ func (e *env) serverCPU() time.Duration {
 // tick is the unit of /proc/<pid>/stat on every Linux that Go runs on.
 const tick = time.Second / 100
 
-// parseStat returns user and system time of a /proc/<pid>/stat line. The name of
-// the program, in parentheses, may hold blanks and parentheses itself.
+// parseStat returns the sum of the user and system time in a /proc/<pid>/stat line. The line
+// contains the program's name in parentheses, and that name may itself contain spaces and
+// parentheses.
 func parseStat(line string) (time.Duration, error) {
 	end := strings.LastIndexByte(line, ')')
 	if end < 0 {
 		return 0, fmt.Errorf("no program name in %q", line)
 	}
-	// Behind the name: state is the 3rd field of the line, utime the 14th.
+	// words starts at field 3 of the line. utime and stime are fields 14 and 15.
 	words := strings.Fields(line[end+1:])
 	if len(words) < 13 {
 		return 0, fmt.Errorf("only %d fields behind the name in %q", len(words), line)

@@ -12,10 +12,11 @@ import (
 	"time"
 )
 
-// peersModule is the path of the peers' own module in the repository.
+// peersModule is the directory of the program that runs workloads on peers, which are the systems
+// that evtlog is compared with. The path is relative to the repository's root.
 const peersModule = "bench/peers"
 
-// peerResult is the output of a peer.
+// peerResult is the JSON output of the peers program. It mirrors Result in bench/peers.
 type peerResult struct {
 	Records    int     `json:"records"`
 	Seconds    float64 `json:"seconds"`
@@ -28,14 +29,14 @@ type peerResult struct {
 
 func (r peerResult) sample() sample {
 	return sample{
-		records: r.Records, took: seconds(r.Seconds), p50: r.P50, p99: r.P99,
-		allocs: r.Allocs, bytes: r.Bytes, client: seconds(r.CPUSeconds),
+		records: r.Records, elapsed: seconds(r.Seconds), p50: r.P50, p99: r.P99,
+		allocs: r.Allocs, bytes: r.Bytes, clientCPU: seconds(r.CPUSeconds),
 	}
 }
 
 func seconds(s float64) time.Duration { return time.Duration(s * float64(time.Second)) }
 
-// buildPeers builds the nested module once and returns the program.
+// buildPeers builds the peers program in dir and returns the path of the binary.
 func buildPeers(ctx context.Context, dir string) (string, error) {
 	root, err := moduleRoot(ctx)
 	if err != nil {
@@ -59,9 +60,9 @@ func moduleRoot(ctx context.Context) (string, error) {
 	return string(bytes.TrimSpace(out)), nil
 }
 
-// peer runs a peer and returns its own measurements. stream is the key it works on; its files
-// are gone afterwards.
-func (e *env) peer(ctx context.Context, work, stream string, records, callers int, flags ...string) (sample, error) {
+// runPeer runs a workload in the peers program, and returns the sample that the program reports.
+// Workloads that use Redis write to the Redis key named by stream.
+func (e *env) runPeer(ctx context.Context, work, stream string, records, callers int, flags ...string) (sample, error) {
 	program, err := e.peers()
 	if err != nil {
 		return sample{}, err
@@ -88,25 +89,26 @@ func (e *env) peer(ctx context.Context, work, stream string, records, callers in
 	return r.sample(), nil
 }
 
-// peerOn is a measurement by a peer on an empty server.
-func peerOn(work string, records, callers int) measurement {
+// measurePeer measures a workload of the peers program, after emptying Redis.
+func measurePeer(work string, records, callers int) measurement {
 	return func(ctx context.Context, e *env) (sample, error) {
-		name, err := e.fresh(ctx)
+		name, err := e.resetRedis(ctx)
 		if err != nil {
 			return sample{}, err
 		}
-		return e.peer(ctx, work, name, e.scale(records), callers)
+		return e.runPeer(ctx, work, name, e.scale(records), callers)
 	}
 }
 
-// jetStream is a measurement by JetStream with real events. sync is its sync_interval, or "default".
-func jetStream(work, sync string, events int) measurement {
+// measureJetStream measures a JetStream workload with webhook events. sync sets JetStream's
+// sync_interval, and is "always", "1s" or "default".
+func measureJetStream(work, sync string, events int) measurement {
 	return func(ctx context.Context, e *env) (sample, error) {
 		file := e.path("webhooks.jsonl")
 		if err := writeWebhooks(file, webhookVariety); err != nil {
 			return sample{}, err
 		}
 		defer os.Remove(file)
-		return e.peer(ctx, work, "", e.scale(events), pipelineCallers, "-events", file, "-sync", sync)
+		return e.runPeer(ctx, work, "", e.scale(events), pipelineCallers, "-events", file, "-sync", sync)
 	}
 }

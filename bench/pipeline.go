@@ -16,31 +16,33 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-// The work of the pipeline rows. bench/peers has the same keys and followers.
+// Parameters of the pipeline rows, which run writers, a consumer group, followers (callers of
+// Follow) and the archiver together. bench/peers must use the same numbers of keys and followers.
 const (
 	pipelineEvents    = 64_000
 	pipelineCallers   = 64
 	pipelineKeys      = 10_000
 	pipelineFollowers = 2
-	// keptLive is the retention, and the default of the in-process Redis.
-	keptLive = 1000
+	// keptInRedis is the number of records that the stream's retention policy keeps in Redis.
+	keptInRedis = 1000
 )
 
-func pipelineTest() test {
-	plain, parquet := &side{measure: pipeline(false)}, &side{measure: pipeline(true)}
-	synced := &side{measure: jetStream("jetstream-pipeline", "1s", pipelineEvents)}
-	unsynced := &side{measure: jetStream("jetstream-pipeline", "default", pipelineEvents)}
+func pipelineBenchmark() benchmark {
+	plain, parquet := &side{measure: measurePipeline(false)}, &side{measure: measurePipeline(true)}
+	synced := &side{measure: measureJetStream("jetstream-pipeline", "1s", pipelineEvents)}
+	unsynced := &side{measure: measureJetStream("jetstream-pipeline", "default", pipelineEvents)}
 	const against = "JetStream, both synced each second"
-	return together(
+	return combinePairings(
 		pairing{comparison{name: "pipeline", against: against, unit: "events/s", target: atLeast(1.3)}, plain, synced},
 		pairing{comparison{name: "pipeline-parquet", against: against + "; it makes no Parquet", unit: "events/s", target: atLeast(0.9)}, parquet, synced},
 		pairing{comparison{name: "pipeline-vs-default", against: "JetStream's default, synced each 2 minutes", unit: "events/s", informative: true}, plain, unsynced},
 	)
 }
 
-// pipeline measures appends of real events, until a group, the followers and the archive have all of them,
-// and with parquet also a bucket in a directory.
-func pipeline(parquet bool) measurement {
+// measurePipeline appends webhook events, and measures the time until all events have reached an
+// ordered group, the followers and the archive. If parquet is set, the time also includes uploading
+// the events to a local bucket.
+func measurePipeline(parquet bool) measurement {
 	return func(ctx context.Context, e *env) (sample, error) {
 		e, err := e.withSyncedRedis("everysec")
 		if err != nil {
@@ -67,7 +69,7 @@ func (e *env) runPipeline(ctx context.Context, store archive.Archive) (sample, e
 	name, events := streamOf("pipeline"), e.scale(pipelineEvents)
 	var handled atomic.Int64
 	rt, log, err := e.start(ctx, fixture.Process{
-		Streams: []runtime.StreamConfig{{Name: name, Archive: store, Retention: evtlog.KeepLast(keptLive)}},
+		Streams: []runtime.StreamConfig{{Name: name, Archive: store, Retention: evtlog.KeepLast(keptInRedis)}},
 		Consumers: []fixture.Consumer{{
 			Stream: name, Group: "g", ConsumerConfig: runtime.ConsumerConfig{Ordered: true},
 			Handler: func(context.Context, evtlog.Delivery) error {
@@ -80,32 +82,32 @@ func (e *env) runPipeline(ctx context.Context, store archive.Archive) (sample, e
 		return sample{}, err
 	}
 	defer e.stop(ctx, rt)
-	webhooks() // before the clock starts
+	webhooks() // generate the events before the measurement starts
 	appendAll := func(ctx context.Context) error {
-		err := shareOut(events, pipelineCallers, func(_, n int) error {
+		err := distribute(events, pipelineCallers, func(_, n int) error {
 			_, err := log.Append(ctx, keyedWebhook(n, keyOf(n, pipelineKeys))...)
 			return err
 		})
 		if err != nil {
 			return err
 		}
-		return allOf(ctx, rt.Drain, func(ctx context.Context) error { return archiveAndUpload(ctx, log) })
+		return runJobs(ctx, rt.Drain, func(ctx context.Context) error { return archiveAndUpload(ctx, log) })
 	}
 	jobs := []func(context.Context) error{appendAll}
 	for range pipelineFollowers {
 		jobs = append(jobs, func(ctx context.Context) error { return followAll(ctx, log, events) })
 	}
-	s, err := e.timed(events, func() error { return allOf(ctx, jobs...) })
+	s, err := e.measure(events, func() error { return runJobs(ctx, jobs...) })
 	if err != nil {
 		return s, err
 	}
 	if handled.Load() != int64(events) {
 		return s, fmt.Errorf("the group handled %d records of %d", handled.Load(), events)
 	}
-	return s, errors.Join(archiveHolds(ctx, store, name, events), bucketIsComplete(ctx, log))
+	return s, errors.Join(checkArchiveCount(ctx, store, name, events), checkBucketComplete(ctx, log))
 }
 
-// followAll follows a stream from its start until n records have come.
+// followAll follows a stream from its start until it has received n records.
 func followAll(ctx context.Context, log *runtime.Stream, n int) error {
 	got := 0
 	for _, err := range log.Follow(ctx, evtlog.ID{}) {
@@ -120,7 +122,8 @@ func followAll(ctx context.Context, log *runtime.Stream, n int) error {
 	return fmt.Errorf("a follower got %d records of %d: %w", got, n, ctx.Err())
 }
 
-// archiveAndUpload returns once the archive has all records, and its bucket too if it has one.
+// archiveAndUpload archives all records of the stream, and uploads them if the archive has a
+// bucket.
 func archiveAndUpload(ctx context.Context, log *runtime.Stream) error {
 	if err := log.ArchiveAndTrim(ctx); err != nil {
 		return err
@@ -131,8 +134,8 @@ func archiveAndUpload(ctx context.Context, log *runtime.Stream) error {
 	return nil
 }
 
-// bucketIsComplete returns an error if the stream has a bucket that lacks its last record.
-func bucketIsComplete(ctx context.Context, log *runtime.Stream) error {
+// checkBucketComplete returns an error if the stream has a bucket that lacks its last record.
+func checkBucketComplete(ctx context.Context, log *runtime.Stream) error {
 	withBucket, ok := log.Admin().Archive().(*history.Archive)
 	if !ok {
 		return nil
@@ -142,14 +145,18 @@ func bucketIsComplete(ctx context.Context, log *runtime.Stream) error {
 		return err
 	}
 	uploaded, err := withBucket.Uploaded(ctx, log.Name())
-	if err == nil && uploaded.Less(last) {
+	if err != nil {
+		return err
+	}
+	if uploaded.Less(last) {
 		return fmt.Errorf("the bucket ends at %s, and the stream at %s", uploaded, last)
 	}
-	return err
+	return nil
 }
 
-// archiveHolds returns an error unless an archive has exactly so many records.
-func archiveHolds(ctx context.Context, store archive.Archive, stream evtlog.StreamName, want int) error {
+// checkArchiveCount returns an error unless the archive contains exactly want records of the
+// stream.
+func checkArchiveCount(ctx context.Context, store archive.Archive, stream evtlog.StreamName, want int) error {
 	held := 0
 	for _, err := range store.Read(ctx, stream, archive.Range{}) {
 		if err != nil {
@@ -165,14 +172,16 @@ func archiveHolds(ctx context.Context, store archive.Archive, stream evtlog.Stre
 
 const (
 	overloadSeconds = 60
-	// unarchivedLimit is the size of the records that Redis may hold beside the retention.
+	// unarchivedLimit is the number of bytes of records that Redis may hold beyond the retention
+	// policy.
 	unarchivedLimit = 256e6
-	// peakEvery is the time between two checks of the length in Redis.
-	peakEvery = 50 * time.Millisecond
+	// lengthPollInterval is how often peakLengthUntil reads the stream's length.
+	lengthPollInterval = 50 * time.Millisecond
 )
 
-// overloadTest appends faster than the archiver works, and measures the most records that Redis holds meanwhile.
-func overloadTest(ctx context.Context, e *env) ([]Row, error) {
+// runOverload appends at full speed and measures the peak size of the stream in Redis, which must
+// stay bounded even if the archiver cannot keep up.
+func runOverload(ctx context.Context, e *env) ([]Row, error) {
 	e, err := e.withSyncedRedis("everysec")
 	if err != nil {
 		return nil, err
@@ -184,7 +193,7 @@ func overloadTest(ctx context.Context, e *env) ([]Row, error) {
 	}
 	defer store.Close()
 	rt, log, err := e.start(ctx, fixture.Process{Streams: []runtime.StreamConfig{
-		{Name: streamOf("overload"), Archive: store, Retention: evtlog.KeepLast(keptLive)},
+		{Name: streamOf("overload"), Archive: store, Retention: evtlog.KeepLast(keptInRedis)},
 	}})
 	if err != nil {
 		return nil, err
@@ -193,13 +202,13 @@ func overloadTest(ctx context.Context, e *env) ([]Row, error) {
 	eventBytes, seconds := float64(webhookBytes()), e.scale(overloadSeconds)
 	end := time.Now().Add(time.Duration(seconds) * time.Second)
 	var appended, longest int64
-	err = allOf(ctx,
+	err = runJobs(ctx,
 		func(ctx context.Context) (err error) {
 			appended, err = appendUntil(ctx, log, end)
 			return err
 		},
 		func(ctx context.Context) (err error) {
-			longest, err = longestUntil(ctx, log, end)
+			longest, err = peakLengthUntil(ctx, log, end)
 			return err
 		},
 	)
@@ -209,19 +218,19 @@ func overloadTest(ctx context.Context, e *env) ([]Row, error) {
 	if err := log.ArchiveAndTrim(ctx); err != nil {
 		return nil, err
 	}
-	if err := archiveHolds(ctx, store, log.Name(), int(appended)); err != nil {
+	if err := checkArchiveCount(ctx, store, log.Name(), int(appended)); err != nil {
 		return nil, err
 	}
-	peak, err := e.info(ctx, "used_memory_peak")
+	peak, err := e.redisInfo(ctx, "used_memory_peak")
 	row := Row{
 		Name: "overload", Against: "the retention + 256 MB", Unit: "MB of records in Redis",
-		Product: float64(longest) * eventBytes / 1e6, Limit: (keptLive*eventBytes + unarchivedLimit) / 1e6,
+		Product: float64(longest) * eventBytes / 1e6, Limit: (keptInRedis*eventBytes + unarchivedLimit) / 1e6,
 		Note: fmt.Sprintf("%d events in %d s; the memory of Redis was at most %.0f MB", appended, seconds, peak/1e6),
 	}
-	return []Row{row.judge(ratio(row.Product, row.Limit), atMost(1))}, err
+	return []Row{row.withResult(ratio(row.Product, row.Limit), atMost(1))}, err
 }
 
-// appendUntil lets many callers append at full speed, and returns the number of records.
+// appendUntil appends from concurrent callers until end, and returns the number of records.
 func appendUntil(ctx context.Context, log *runtime.Stream, end time.Time) (int64, error) {
 	var appended atomic.Int64
 	err := inParallel(pipelineCallers, func(int) error {
@@ -236,15 +245,15 @@ func appendUntil(ctx context.Context, log *runtime.Stream, end time.Time) (int64
 	return appended.Load(), err
 }
 
-// longestUntil returns the greatest length of the stream in Redis.
-func longestUntil(ctx context.Context, log *runtime.Stream, end time.Time) (longest int64, err error) {
+// peakLengthUntil polls the number of records in Redis until end, and returns the maximum.
+func peakLengthUntil(ctx context.Context, log *runtime.Stream, end time.Time) (longest int64, err error) {
 	for time.Now().Before(end) {
 		info, err := log.Admin().Info(ctx)
 		if err != nil {
 			return 0, err
 		}
 		longest = max(longest, info.Length)
-		if err := supervise.Wait(ctx, peakEvery); err != nil {
+		if err := supervise.Wait(ctx, lengthPollInterval); err != nil {
 			return 0, err
 		}
 	}

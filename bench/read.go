@@ -24,15 +24,15 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-// Numbers of records of a full run.
+// Workload sizes in records.
 const (
 	windowRecords    = 100
 	coldWindowEvents = 400_000
-	// perFold is how many records the archives are filled with at a time.
-	perFold = 5_000
+	// archiveBatchSize is the number of records per append when an archive is filled directly.
+	archiveBatchSize = 5_000
 )
 
-// recordID is the id of the nth record, from 1, of an archive that is made here.
+// recordID returns the ID of generated record number n, counting from 1.
 func recordID(n int) evtid.ID {
 	base := uint64(time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC).UnixMilli()-evtid.EpochMillis) << 22
 	id, err := evtid.FromSnowflake(base + uint64(n))
@@ -42,23 +42,24 @@ func recordID(n int) evtid.ID {
 	return id
 }
 
-// recordsFrom returns n records, the first of which is the given one.
+// recordsFrom generates n consecutive records, starting with record number first.
 func recordsFrom(first, n int) []evtlog.Record {
 	out := make([]evtlog.Record, n)
 	for i := range out {
-		out[i] = evtlog.Record{ID: recordID(first + i), Fields: varied(first + i)}
+		out[i] = evtlog.Record{ID: recordID(first + i), Fields: gameEvent(first + i)}
 	}
 	return out
 }
 
-// foldUpTo folds records into an archive that holds the first have of them.
-func foldUpTo(ctx context.Context, arch archive.Archive, stream evtlog.StreamName, have, want, each int) error {
+// extendArchive appends the generated records have+1 through want to arch, which must already
+// contain the earlier records.
+func extendArchive(ctx context.Context, arch archive.Archive, stream evtlog.StreamName, have, want, batchSize int) error {
 	prev := evtid.ID{}
 	if have > 0 {
 		prev = recordID(have)
 	}
 	for have < want {
-		n := min(each, want-have)
+		n := min(batchSize, want-have)
 		w, err := arch.Append(ctx, stream, prev, recordsFrom(have+1, n))
 		if err != nil {
 			return err
@@ -69,8 +70,8 @@ func foldUpTo(ctx context.Context, arch archive.Archive, stream evtlog.StreamNam
 	return nil
 }
 
-// count reads a window and returns how many records it has.
-func count(ctx context.Context, r evtlog.Reader, w evtlog.Window) (n int, err error) {
+// countWindow reads w and returns the number of records in it.
+func countWindow(ctx context.Context, r evtlog.Reader, w evtlog.Window) (n int, err error) {
 	for _, err := range r.Read(ctx, w) {
 		if err != nil {
 			return n, err
@@ -80,23 +81,28 @@ func count(ctx context.Context, r evtlog.Reader, w evtlog.Window) (n int, err er
 	return n, nil
 }
 
-// exactly returns err, or else an error unless a read has got all its records.
-func exactly(got, want int, err error) error {
-	if err == nil && got != want {
+// checkCount returns the error of a read, or a new error if the read succeeded but returned the
+// wrong number of records.
+func checkCount(got, want int, err error) error {
+	if err != nil {
+		return err
+	}
+	if got != want {
 		return fmt.Errorf("read %d records of %d", got, want)
 	}
-	return err
+	return nil
 }
 
-// coldTest reads records with keys that only a bucket has: gofakes3 in this process.
-func coldTest(ctx context.Context, e *env) ([]Row, error) {
+// runColdWindow counts the S3 requests that are needed to read a short range of records from the
+// bucket. The S3 server runs in this process.
+func runColdWindow(ctx context.Context, e *env) ([]Row, error) {
 	const stream, windows = "bench/cold", 10
 	s3, local, records := s3test.Start(), archivetest.NewMemory(), e.scale(coldWindowEvents)
 	defer s3.Close()
 	cfg := history.Config{Bucket: s3.URL, Local: time.Nanosecond}
 	all := recordsFrom(1, records)
 	for i := range all {
-		all[i].Fields = variedKeyed(i)
+		all[i].Fields = keyedGameEvent(i)
 	}
 	if _, err := local.Append(ctx, stream, evtid.ID{}, all); err != nil {
 		return nil, err
@@ -118,7 +124,7 @@ func coldTest(ctx context.Context, e *env) ([]Row, error) {
 		for _, err = range store.Read(ctx, stream, r) {
 			n++
 		}
-		return exactly(n, want, err)
+		return checkCount(n, want, err)
 	}
 	var requests []float64
 	for range windows {
@@ -130,33 +136,33 @@ func coldTest(ctx context.Context, e *env) ([]Row, error) {
 		requests = append(requests, float64(s3.Requests.Load()-before))
 	}
 	window := Row{Name: "cold-window", Unit: "requests", Product: median(requests), Note: "100 records in the bucket, nothing cached"}
-	return []Row{window.judge(window.Product, atMost(3))}, nil
+	return []Row{window.withResult(window.Product, atMost(3))}, nil
 }
 
-func readTests() []test {
-	return []test{
-		{names: []string{"cold-window"}, run: coldTest},
-		{names: []string{"follow-delay"}, run: followDelay},
-		{names: []string{"live-readers"}, run: liveReaders},
+func readBenchmarks() []benchmark {
+	return []benchmark{
+		{names: []string{"cold-window"}, run: runColdWindow},
+		{names: []string{"follow-delay"}, run: runFollowDelay},
+		{names: []string{"live-readers"}, run: runLiveReaders},
 	}
 }
 
-// liveLog starts a runtime with one stream that holds a record.
-func liveLog(ctx context.Context, e *env) (*runtime.Runtime, *runtime.Stream, error) {
-	name := streamOf(e.unused("live"))
+// startWithOneRecord starts a runtime with a new stream, and appends one record.
+func startWithOneRecord(ctx context.Context, e *env) (*runtime.Runtime, *runtime.Stream, error) {
+	name := streamOf(e.uniqueName("live"))
 	rt, err := fixture.Start(ctx, fixture.Process{Redis: e.redisConfig(), Streams: []runtime.StreamConfig{{Name: name}}})
 	if err != nil {
 		return nil, nil, err
 	}
-	_, err = rt.Stream(name).Append(ctx, fields...)
+	_, err = rt.Stream(name).Append(ctx, smallRecord...)
 	return rt, rt.Stream(name), err
 }
 
-// followDelay measures how long after the call of Append each of 100 followers has the
-// record.
-func followDelay(ctx context.Context, e *env) ([]Row, error) {
+// runFollowDelay measures the latency from calling Append until each of 100 callers of Follow
+// receives the record.
+func runFollowDelay(ctx context.Context, e *env) ([]Row, error) {
 	const followers, appends = 100, 500
-	rt, log, err := liveLog(ctx, e)
+	rt, log, err := startWithOneRecord(ctx, e)
 	if err != nil {
 		return nil, err
 	}
@@ -189,7 +195,7 @@ func followDelay(ctx context.Context, e *env) ([]Row, error) {
 	for range appends {
 		received.Add(followers)
 		began = time.Now()
-		if _, err := log.Append(ctx, fields...); err != nil {
+		if _, err := log.Append(ctx, smallRecord...); err != nil {
 			return nil, err
 		}
 		received.Wait()
@@ -202,14 +208,14 @@ func followDelay(ctx context.Context, e *env) ([]Row, error) {
 		P50: float64(p50.Microseconds()), P99: float64(all[len(all)*99/100].Microseconds()),
 		Note: fmt.Sprintf("plain appends, each received by %d followers in one process", followers),
 	}
-	return []Row{row.judge(row.Product, atMost(2))}, nil
+	return []Row{row.withResult(row.Product, atMost(2))}, nil
 }
 
-// liveReaders measures the memory of 1,000 readers of server-sent events. The clients
-// are bare sockets that read only at the end, so that they take almost none of it.
-func liveReaders(ctx context.Context, e *env) ([]Row, error) {
+// runLiveReaders measures the server's memory for each of 1,000 readers of server-sent events. The
+// clients run in the same process, so they are bare sockets that add almost no memory.
+func runLiveReaders(ctx context.Context, e *env) ([]Row, error) {
 	const readers = 1000
-	rt, log, err := liveLog(ctx, e)
+	rt, log, err := startWithOneRecord(ctx, e)
 	if err != nil {
 		return nil, err
 	}
@@ -239,7 +245,7 @@ func liveReaders(ctx context.Context, e *env) ([]Row, error) {
 		}
 	}
 	each := float64(memoryInUse()-before) / readers / 1024
-	id, err := log.Append(ctx, fields...)
+	id, err := log.Append(ctx, smallRecord...)
 	if err != nil {
 		return nil, err
 	}
@@ -248,7 +254,7 @@ func liveReaders(ctx context.Context, e *env) ([]Row, error) {
 			return nil, err
 		}
 	}
-	clients, err := e.cli(ctx, "CLIENT", "LIST")
+	clients, err := e.redisCLI(ctx, "CLIENT", "LIST")
 	if err != nil {
 		return nil, err
 	}
@@ -256,10 +262,10 @@ func liveReaders(ctx context.Context, e *env) ([]Row, error) {
 		return nil, fmt.Errorf("the readers share %d connections, want 1", n)
 	}
 	row := Row{Name: "live-readers", Unit: "KiB each", Product: each, Note: "1,000 readers of server-sent events in one process, one connection to Redis for all; heap and stacks"}
-	return []Row{row.judge(each, atMost(64))}, nil
+	return []Row{row.withResult(each, atMost(64))}, nil
 }
 
-// readUntil reads lines until one contains a text.
+// readUntil reads from conn until a line contains text or the connection ends.
 func readUntil(conn net.Conn, text string) error {
 	lines := bufio.NewScanner(conn)
 	for lines.Scan() {
@@ -270,7 +276,7 @@ func readUntil(conn net.Conn, text string) error {
 	return lines.Err()
 }
 
-// memoryInUse returns the bytes of live heap and stacks.
+// memoryInUse returns the size in bytes of the heap and the stacks after a garbage collection.
 func memoryInUse() int64 {
 	goruntime.GC()
 	var m goruntime.MemStats

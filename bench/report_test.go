@@ -11,27 +11,27 @@ import (
 
 func TestMedian(t *testing.T) {
 	for _, c := range []struct {
-		of   []float64
-		want float64
+		metric []float64
+		want   float64
 	}{
 		{nil, 0},
 		{[]float64{7}, 7},
 		{[]float64{9, 1, 5}, 5},
 		{[]float64{9, 1, 5, 6}, 5.5},
 	} {
-		given := append([]float64(nil), c.of...)
-		if got := median(c.of); got != c.want {
-			t.Errorf("median of %v is %v, want %v", c.of, got, c.want)
+		given := append([]float64(nil), c.metric...)
+		if got := median(c.metric); got != c.want {
+			t.Errorf("median of %v is %v, want %v", c.metric, got, c.want)
 		}
 		for i := range given {
-			if given[i] != c.of[i] {
-				t.Errorf("median reordered %v to %v", given, c.of)
+			if given[i] != c.metric[i] {
+				t.Errorf("median reordered %v to %v", given, c.metric)
 			}
 		}
 	}
 }
 
-func TestTargetHasADirection(t *testing.T) {
+func TestTargetIsInclusiveLowerOrUpperBound(t *testing.T) {
 	for _, c := range []struct {
 		target target
 		ratio  float64
@@ -48,22 +48,22 @@ func TestTargetHasADirection(t *testing.T) {
 		{atLeast(0), math.NaN(), false},
 		{atMost(5), math.NaN(), false},
 	} {
-		r := Row{Name: "x"}.judge(c.ratio, c.target)
+		r := Row{Name: "x"}.withResult(c.ratio, c.target)
 		if r.OK != c.want || r.Target != c.target.value || r.AtMost != c.target.atMost {
 			t.Errorf("%v against %+v gave %+v", c.ratio, c.target, r)
 		}
 	}
 }
 
-func TestVerdictWords(t *testing.T) {
+func TestVerdict(t *testing.T) {
 	for _, c := range []struct {
 		row  Row
 		want string
 	}{
 		{Row{Name: "a", Error: "no disk"}, "a failed: no disk"},
 		{Row{Name: "a", Ratio: 2, Informative: true}, "a 2.00"},
-		{Row{Name: "a"}.judge(2, atLeast(1)), "a 2.00, target ≥ 1.00: reached"},
-		{Row{Name: "a"}.judge(2, atMost(1)), "a 2.00, target ≤ 1.00: MISSED"},
+		{Row{Name: "a"}.withResult(2, atLeast(1)), "a 2.00, target ≥ 1.00: reached"},
+		{Row{Name: "a"}.withResult(2, atMost(1)), "a 2.00, target ≤ 1.00: MISSED"},
 	} {
 		if got := c.row.verdict(); got != c.want {
 			t.Errorf("%q, want %q", got, c.want)
@@ -74,13 +74,13 @@ func TestVerdictWords(t *testing.T) {
 func TestComparisonTakesTheMedianOfTheRounds(t *testing.T) {
 	run := func(perSecond ...int) (out []sample) {
 		for _, n := range perSecond {
-			out = append(out, sample{records: n, took: time.Second})
+			out = append(out, sample{records: n, elapsed: time.Second})
 		}
 		return out
 	}
 	c := comparison{name: "x", target: atLeast(0.5)}
-	// The medians of the two sides are 30 and 100, of different rounds; the ratio
-	// is that of rounds that ran back to back.
+	// The medians of the two sides are 30 and 100, but they come from different rounds. The row
+	// must report the median of the per-round ratios (0.6), and not the ratio of the medians (0.3).
 	r := c.row(run(10, 60, 30), run(100, 100, 20), sample.perSecond)
 	if r.Ratio != 0.6 || r.Product != 30 || r.Limit != 100 || !r.OK {
 		t.Errorf("%+v", r)
@@ -106,9 +106,9 @@ func TestPercentiles(t *testing.T) {
 }
 
 func TestPerRecordFigures(t *testing.T) {
-	s := sample{records: 4, took: 2 * time.Second, allocs: 12, client: time.Second}
-	if s.perSecond() != 2 || s.allocsPerRecord() != 3 || s.perMillion(s.client) != 250_000 {
-		t.Errorf("%v/s, %v allocs, %v s per million", s.perSecond(), s.allocsPerRecord(), s.perMillion(s.client))
+	s := sample{records: 4, elapsed: 2 * time.Second, allocs: 12, clientCPU: time.Second}
+	if s.perSecond() != 2 || s.allocsPerRecord() != 3 || s.perMillion(s.clientCPU) != 250_000 {
+		t.Errorf("%v/s, %v allocs, %v s per million", s.perSecond(), s.allocsPerRecord(), s.perMillion(s.clientCPU))
 	}
 	if none := (sample{}); none.allocsPerRecord() != 0 || !math.IsNaN(none.perSecond()) {
 		t.Errorf("of nothing: %v, %v", none.allocsPerRecord(), none.perSecond())
@@ -140,7 +140,7 @@ func TestExponent(t *testing.T) {
 	}
 }
 
-func TestGrowthRowTakesTheWorse(t *testing.T) {
+func TestGrowthRowUsesLargerExponent(t *testing.T) {
 	s := series{name: "grow-x", unit: "one record"}
 	r := s.row([]Point{{X: 10, Cost: 1, Memory: 1}, {X: 1000, Cost: 1, Memory: 100}})
 	if r.OK || math.Abs(r.Ratio-1) > 1e-9 {
@@ -151,16 +151,16 @@ func TestGrowthRowTakesTheWorse(t *testing.T) {
 	}
 }
 
-func TestRowsShareTheirSides(t *testing.T) {
+func TestSharedMeasurementRunsOncePerRound(t *testing.T) {
 	var order string
 	newSide := func(name string, perSecond int) *side {
 		return &side{measure: func(context.Context, *env) (sample, error) {
 			order += name
-			return sample{records: perSecond, took: time.Second}, nil
+			return sample{records: perSecond, elapsed: time.Second}, nil
 		}}
 	}
 	a, b, limit := newSide("a", 10), newSide("b", 30), newSide("L", 20)
-	both := together(pairing{comparison{name: "a"}, a, limit}, pairing{comparison{name: "b"}, b, limit})
+	both := combinePairings(pairing{comparison{name: "a"}, a, limit}, pairing{comparison{name: "b"}, b, limit})
 	for _, c := range []struct {
 		options options
 		order   string
@@ -178,7 +178,7 @@ func TestRowsShareTheirSides(t *testing.T) {
 	}
 }
 
-func TestOnlyCrossedObjectsCount(t *testing.T) {
+func TestCrossedBytesIgnoresObjectsOutsideWindows(t *testing.T) {
 	traffic := bucketTraffic{sizes: map[evtlog.ID]int64{{}: 1, recordID(10): 10, recordID(20): 100, recordID(30): 1000, recordID(40): 10_000}}
 	windows := []evtlog.Window{{After: recordID(10), To: recordID(21)}, {After: recordID(25), To: recordID(30)}}
 	if got := traffic.crossedBytes(windows); got != 110 {

@@ -25,7 +25,7 @@ import (
 // servedStream is the stream of the rows that use "evtlog serve".
 const servedStream = queue + "/served"
 
-// buildEvtlog builds the command, and returns its path.
+// buildEvtlog builds cmd/evtlog in dir and returns the path of the binary.
 func buildEvtlog(ctx context.Context, dir string) (string, error) {
 	program := filepath.Join(dir, "evtlog")
 	out, err := exec.CommandContext(ctx, "go", "build", "-o", program, "github.com/evtlog/evtlog/cmd/evtlog").CombinedOutput()
@@ -35,19 +35,20 @@ func buildEvtlog(ctx context.Context, dir string) (string, error) {
 	return program, nil
 }
 
-// serveConfig has the settings of "evtlog serve" that a row chooses. All others keep their defaults.
+// serveConfig contains the settings of "evtlog serve" that differ between benchmarks.
 type serveConfig struct {
 	data string
 	// redis is a URL, or "" for the in-process Redis.
 	redis string
-	// keepLast is the retention. 0 is the default.
+	// keepLast is the number of records to keep in Redis. Zero selects the server's default.
 	keepLast int
 }
 
-// whileServing runs "evtlog serve", and calls measure with its address. The sample gets the CPU time of
-// all processes that ran meanwhile: the server, and the commands that measure has started.
+// whileServing starts "evtlog serve", calls measure with the server's address, and stops the
+// server. It adds the CPU time of the server, and of any commands that measure ran, to the sample's
+// serverCPU.
 func (e *env) whileServing(ctx context.Context, cfg serveConfig, measure func(address string) (sample, error)) (sample, error) {
-	webhooks() // before the clock starts
+	webhooks() // generate the events before the measurement starts
 	address, err := freeport.Address()
 	if err != nil {
 		return sample{}, err
@@ -64,26 +65,28 @@ func (e *env) whileServing(ctx context.Context, cfg serveConfig, measure func(ad
 		return sample{}, err
 	}
 	defer process.Kill()
-	if err := until(ctx, "evtlog serve replies", func() (bool, error) { return replies(process, address) }); err != nil {
+	if err := waitUntil(ctx, "evtlog serve replies", func() (bool, error) { return isServing(process, address) }); err != nil {
 		return sample{}, err
 	}
 	s, err := measure(address)
 	err = errors.Join(err, process.Stop())
-	s.server += childrenCPU() - before
+	s.serverCPU += childrenCPU() - before
 	return s, err
 }
 
-// serveCommand returns "evtlog serve". That writes no profile, so with -cpuprofile this program takes its place.
+// serveCommand returns the command that runs the server. "evtlog serve" cannot write a CPU profile,
+// so with -cpuprofile the command re-executes this program instead (see runServe).
 func (e *env) serveCommand() (*exec.Cmd, error) {
 	if e.profile != "" {
-		return child.Self("serve", e.profile+e.unused(".serve")), nil
+		return child.Self("serve", e.profile+e.uniqueName(".serve")), nil
 	}
 	program, err := e.evtlog()
 	return exec.Command(program, "serve"), err
 }
 
-// replies reports whether a server replies to a request. It returns an error if its process has ended.
-func replies(process *child.Process, address string) (bool, error) {
+// isServing reports whether the server answers a request. It returns an error if the server has
+// exited.
+func isServing(process *child.Process, address string) (bool, error) {
 	select {
 	case <-process.Ended:
 		return false, errors.Join(errors.New("the process has ended"), process.Err)
@@ -104,8 +107,8 @@ func replies(process *child.Process, address string) (bool, error) {
 	return true, reply.Body.Close()
 }
 
-// runServe is the body of a process that does the work of "evtlog serve" under the profiler. Its argument is
-// the file of the profile.
+// runServe runs the equivalent of "evtlog serve" in a child process, and writes a CPU profile to
+// the file args[0].
 func runServe(ctx context.Context, args []string, _ io.Writer) error {
 	cfg, err := server.Load("", os.LookupEnv)
 	if err != nil {
@@ -115,28 +118,30 @@ func runServe(ctx context.Context, args []string, _ io.Writer) error {
 	if err != nil {
 		return err
 	}
-	err = profiled(args[0], func() error {
+	err = withCPUProfile(args[0], func() error {
 		<-ctx.Done()
 		return nil
 	})
 	return errors.Join(err, s.Stop(context.WithoutCancel(ctx)))
 }
 
-// inDirectory opens the served stream in this process, and calls f with it. No server may have the directory.
-func inDirectory(ctx context.Context, dir string, f func(*runtime.Stream) error) error {
+// inDirectory opens the served stream of a data directory in this process, and passes it to f. The
+// directory must not be in use by a server.
+func inDirectory(ctx context.Context, dir string, f func(*runtime.Stream) error) (err error) {
 	rt, err := embedded.Start(ctx, dir, runtime.Config{})
 	if err != nil {
 		return err
 	}
+	defer func() { err = errors.Join(err, rt.Stop(context.WithoutCancel(ctx))) }()
 	log, err := rt.Open(ctx, runtime.StreamConfig{Name: servedStream})
-	if err == nil {
-		err = f(log)
+	if err != nil {
+		return err
 	}
-	return errors.Join(err, rt.Stop(context.WithoutCancel(ctx)))
+	return f(log)
 }
 
-// httpConn is one connection to the served stream. It has no goroutines, unlike an http.Client, and so leaves
-// more of the machine to the server.
+// httpConn is a minimal HTTP client for the served stream. Unlike http.Client, it starts no
+// goroutines, which leaves more CPU time for the server on the same machine.
 type httpConn struct {
 	net.Conn
 	in      *bufio.Reader
@@ -177,18 +182,19 @@ func (conns httpConns) close() {
 	}
 }
 
-// get sends a GET. The caller reads the body of the reply.
+// get sends a GET request. The caller must read the response body before sending another request.
 func (c *httpConn) get(query string) (*http.Response, error) {
 	c.request = fmt.Appendf(c.request[:0], "GET /%s?%s HTTP/1.1\r\nHost: %s\r\n\r\n", servedStream, query, c.address)
 	return c.send()
 }
 
-// post appends event n with a key and an Idempotency-Key, and returns its offset. more is added to the query.
-func (c *httpConn) post(n int, more string) (offset string, err error) {
+// post appends event n with a record key and an idempotency key, and returns the event's offset.
+// extraQuery must be empty or start with "&".
+func (c *httpConn) post(n int, extraQuery string) (offset string, err error) {
 	event := webhook(n)
 	c.request = fmt.Appendf(c.request[:0],
 		"POST /%s?key=%s%s HTTP/1.1\r\nHost: %s\r\nContent-Type: application/json\r\nIdempotency-Key: event-%d\r\nContent-Length: %d\r\n\r\n%s",
-		servedStream, keyOf(n, pipelineKeys), more, c.address, n, len(event), event)
+		servedStream, keyOf(n, pipelineKeys), extraQuery, c.address, n, len(event), event)
 	reply, err := c.send()
 	if err != nil {
 		return "", err
@@ -196,7 +202,7 @@ func (c *httpConn) post(n int, more string) (offset string, err error) {
 	return reply.Header.Get("Stream-Next-Offset"), reply.Body.Close()
 }
 
-// postAndArchive appends event n, and returns once the archive has it and all records before it.
+// postAndArchive appends event n, and waits until that event and all earlier records are archived.
 func (c *httpConn) postAndArchive(n int) error {
 	_, err := c.post(n, "&wait=archive")
 	return err
@@ -212,11 +218,11 @@ func (c *httpConn) send() (*http.Response, error) {
 	}
 	if reply.StatusCode >= http.StatusMultipleChoices {
 		defer reply.Body.Close()
-		text, _ := io.ReadAll(reply.Body) // the status is enough without it
+		text, _ := io.ReadAll(reply.Body) // on failure, report only the status
 		return nil, fmt.Errorf("evtlog serve replied %s: %s", reply.Status, text)
 	}
 	return reply, nil
 }
 
-// countRecords returns the number of records in a JSON array of them, without the cost of decoding it.
+// countRecords counts the records in a JSON array without decoding the array.
 func countRecords(array []byte) int { return bytes.Count(array, []byte(`{"id":"EVT`)) }

@@ -11,7 +11,7 @@ import (
 	"strings"
 )
 
-// Sizes of a chart in user units.
+// Dimensions, in SVG user units, of the chart that "bench -growth -o svg" draws.
 const (
 	chartWidth = 960
 	lineHeight = 22
@@ -19,7 +19,7 @@ const (
 	captionGap = 18
 )
 
-// Colours that also differ in lightness, for those who see no red and green.
+// The colours also differ in lightness, for readers with red-green colour blindness.
 const (
 	colourMet    = "#2a7f62"
 	colourMissed = "#d1495b"
@@ -33,7 +33,7 @@ type drawing struct{ bytes.Buffer }
 func (d *drawing) open(height int, title string) {
 	fmt.Fprintf(d, `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 %d %d" font-family="sans-serif" font-size="12" fill="%s">`+"\n",
 		chartWidth, height, colourText)
-	fmt.Fprintf(d, "<title>%s</title>\n<rect width=\"%d\" height=\"%d\" fill=\"#ffffff\"/>\n", escaped(title), chartWidth, height)
+	fmt.Fprintf(d, "<title>%s</title>\n<rect width=\"%d\" height=\"%d\" fill=\"#ffffff\"/>\n", escapeXML(title), chartWidth, height)
 	d.text(margin, margin+8, "start", "bold", title)
 }
 
@@ -43,14 +43,14 @@ func (d *drawing) close() []byte {
 }
 
 func (d *drawing) text(x, y float64, anchor, weight, s string) {
-	fmt.Fprintf(d, `<text x="%.1f" y="%.1f" text-anchor="%s" font-weight="%s">%s</text>`+"\n", x, y, anchor, weight, escaped(s))
+	fmt.Fprintf(d, `<text x="%.1f" y="%.1f" text-anchor="%s" font-weight="%s">%s</text>`+"\n", x, y, anchor, weight, escapeXML(s))
 }
 
 func (d *drawing) line(x1, y1, x2, y2 float64, colour string) {
 	fmt.Fprintf(d, `<line x1="%.1f" y1="%.1f" x2="%.1f" y2="%.1f" stroke="%s"/>`+"\n", x1, y1, x2, y2, colour)
 }
 
-func escaped(s string) string {
+func escapeXML(s string) string {
 	var b bytes.Buffer
 	_ = xml.EscapeText(&b, []byte(s))
 	return b.String()
@@ -69,7 +69,7 @@ func (d *drawing) caption(below float64, lines []string) {
 	}
 }
 
-// caption describes the machine and the programs.
+// caption returns lines of text that describe the machine and the software versions.
 func caption(h Host) []string {
 	first := fmt.Sprintf("%s · %s, %d cores · %s · %s · Redis %s · revision %s", h.Date, h.CPU, h.Cores, h.System, h.Go, h.Redis, h.Revision)
 	second := fmt.Sprintf("load average %s before and %s after", h.LoadBefore, h.LoadAfter)
@@ -88,15 +88,16 @@ func caption(h Host) []string {
 	return lines
 }
 
-// Sizes of a panel.
+// Dimensions of a panel, which plots one row.
 const (
 	panelWidth  = 440
 	panelHeight = 190
 	panelInset  = 44
 )
 
-// panels draws cost over size for each growth series, both axes logarithmic.
-func panels(r Report) []byte {
+// drawGrowthChart returns an SVG image with one panel per growth row. Each panel plots cost against
+// size on logarithmic axes.
+func drawGrowthChart(r Report) []byte {
 	rows := slices.DeleteFunc(slices.Clone(r.Rows), func(row Row) bool { return len(row.Points) == 0 })
 	lines := caption(r.Host)
 	bottom := float64(margin + 2*lineHeight + (len(rows)+1)/2*panelHeight)
@@ -110,7 +111,7 @@ func panels(r Report) []byte {
 }
 
 func (d *drawing) panel(r Row, left, top float64) {
-	d.text(left, top, "start", "bold", fmt.Sprintf("%s: exponent %.2f (target %s)", r.Name, r.Ratio, r.bound()))
+	d.text(left, top, "start", "bold", fmt.Sprintf("%s: exponent %.2f (target %s)", r.Name, r.Ratio, r.formatTarget()))
 	width, height := float64(panelWidth-2*panelInset), float64(panelHeight-3*panelInset/2)
 	x0, y0 := left+panelInset, top+12
 	xs, ys := axis(r.Points, func(p Point) float64 { return p.X }), axis(r.Points, Point.cost)
@@ -121,8 +122,8 @@ func (d *drawing) panel(r Row, left, top float64) {
 		x, y := x0+xs.at(p.X)*width, y0+(1-ys.at(p.Cost))*height
 		path = append(path, fmt.Sprintf("%.1f,%.1f", x, y))
 		fmt.Fprintf(d, `<circle cx="%.1f" cy="%.1f" r="3" fill="%s"/>`+"\n", x, y, colour(r))
-		d.text(x, y0+height+14, "middle", "normal", short(p.X))
-		d.text(x, y-7, "middle", "normal", figure(p.Cost)+" µs")
+		d.text(x, y0+height+14, "middle", "normal", formatSize(p.X))
+		d.text(x, y-7, "middle", "normal", formatNumber(p.Cost)+" µs")
 	}
 	fmt.Fprintf(d, `<polyline points="%s" fill="none" stroke="%s" stroke-width="2"/>`+"\n", strings.Join(path, " "), colour(r))
 }
@@ -131,10 +132,10 @@ func (d *drawing) panel(r Row, left, top float64) {
 // does not look like growth.
 type scale struct{ low, high float64 }
 
-func axis(points []Point, of func(Point) float64) scale {
+func axis(points []Point, metric func(Point) float64) scale {
 	s := scale{math.Inf(1), math.Inf(-1)}
 	for _, p := range points {
-		if v := of(p); v > 0 {
+		if v := metric(p); v > 0 {
 			s.low, s.high = min(s.low, math.Log10(v)), max(s.high, math.Log10(v))
 		}
 	}
@@ -144,7 +145,7 @@ func axis(points []Point, of func(Point) float64) scale {
 	return s
 }
 
-// at is the place of a value, from 0 to 1.
+// at returns the position of v on the axis, between 0 and 1.
 func (s scale) at(v float64) float64 {
 	if v <= 0 {
 		return 0
@@ -152,8 +153,8 @@ func (s scale) at(v float64) float64 {
 	return (math.Log10(v) - s.low) / (s.high - s.low)
 }
 
-// short prints a size in few characters.
-func short(v float64) string {
+// formatSize abbreviates a number, for example as "10k" or "2M".
+func formatSize(v float64) string {
 	switch {
 	case v >= 1e6:
 		return fmt.Sprintf("%gM", v/1e6)

@@ -9,8 +9,8 @@ import (
 	"testing"
 )
 
-// elements counts the elements of a document, which has to be well-formed.
-func elements(t *testing.T, svg []byte) map[string]int {
+// countElements counts the elements of svg by name, and fails the test if the XML is malformed.
+func countElements(t *testing.T, svg []byte) map[string]int {
 	t.Helper()
 	found := map[string]int{}
 	for d := xml.NewDecoder(strings.NewReader(string(svg))); ; {
@@ -27,11 +27,11 @@ func elements(t *testing.T, svg []byte) map[string]int {
 	}
 }
 
-func TestPanels(t *testing.T) {
+func TestDrawGrowthChart(t *testing.T) {
 	s := series{name: "grow-x", unit: "one record"}
 	r := Report{Host: Host{CPU: "<A & B>", Peers: map[string]string{"example.com/y/two/v2": "v2.0.1"}}, Rows: []Row{s.row([]Point{{X: 10, Cost: 2}, {X: 1000, Cost: 2.5}, {X: 2e6, Cost: 2.2}}), {Name: "failed", Error: "no disk"}}}
-	svg := panels(r)
-	if found := elements(t, svg); found["circle"] != 3 || found["polyline"] != 1 {
+	svg := drawGrowthChart(r)
+	if found := countElements(t, svg); found["circle"] != 3 || found["polyline"] != 1 {
 		t.Errorf("%v in\n%s", found, svg)
 	}
 	for _, part := range []string{"grow-x", "1k", "2M", "2.5 µs", "&lt;A &amp; B&gt;", "two/v2 v2.0.1"} {
@@ -44,7 +44,7 @@ func TestPanels(t *testing.T) {
 	}
 }
 
-func TestAxisSpansATenfold(t *testing.T) {
+func TestAxisSpansAtLeastFactorOfTen(t *testing.T) {
 	flat := axis([]Point{{Cost: 5}, {Cost: 5}}, Point.cost)
 	if got := flat.at(5); math.Abs(got-0.5) > 1e-9 {
 		t.Errorf("a level line lies at %v", got)

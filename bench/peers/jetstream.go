@@ -22,12 +22,12 @@ import (
 const (
 	streamName = "BENCH"
 	subject    = "bench"
-	// stall is how long the server may take to reply.
-	stall = 30 * time.Second
+	// serverTimeout limits how long the server may take to start or to reply.
+	serverTimeout = 30 * time.Second
 )
 
-// serveNATS is the body of a process that is a nats-server with JetStream. It prints its URL, and runs until
-// its standard input ends.
+// serveNATS runs a NATS server with JetStream in the child process that startNATS creates. It
+// prints the server's URL to out, and returns when standard input is closed.
 func serveNATS(j job, out io.Writer) error {
 	o := &server.Options{Host: "127.0.0.1", Port: server.RANDOM_PORT, NoLog: true, NoSigs: true, JetStream: true, StoreDir: j.dir}
 	switch j.sync {
@@ -45,7 +45,7 @@ func serveNATS(j job, out io.Writer) error {
 	}
 	s.Start()
 	defer s.Shutdown()
-	if !s.ReadyForConnections(stall) {
+	if !s.ReadyForConnections(serverTimeout) {
 		return errors.New("the NATS server did not get ready")
 	}
 	fmt.Fprintln(out, s.ClientURL())
@@ -53,7 +53,7 @@ func serveNATS(j job, out io.Writer) error {
 	return err
 }
 
-// natsProcess is a nats-server in a process of its own, with one file stream.
+// natsProcess is a NATS server in a child process, with one file-backed stream.
 type natsProcess struct {
 	cmd    *exec.Cmd
 	input  io.Closer
@@ -62,7 +62,8 @@ type natsProcess struct {
 	stream jetstream.Stream
 }
 
-// withNATS calls measure with a new server, and checks that its stream has each record afterwards.
+// withNATS calls measure with a new server, and then verifies that the stream contains as many
+// messages as the result reports.
 func withNATS(ctx context.Context, j job, measure func(*natsProcess) (Result, error)) (Result, error) {
 	p, err := startNATS(ctx, j)
 	if err != nil {
@@ -77,10 +78,13 @@ func withNATS(ctx context.Context, j job, measure func(*natsProcess) (Result, er
 		return result, err
 	}
 	info, err := p.stream.Info(ctx)
-	if err == nil && info.State.Msgs != uint64(result.Records) {
-		err = fmt.Errorf("the stream holds %d messages after %d were published", info.State.Msgs, result.Records)
+	if err != nil {
+		return result, err
 	}
-	return result, err
+	if info.State.Msgs != uint64(result.Records) {
+		return result, fmt.Errorf("the stream holds %d messages after %d were published", info.State.Msgs, result.Records)
+	}
+	return result, nil
 }
 
 func startNATS(ctx context.Context, j job) (*natsProcess, error) {
@@ -127,7 +131,7 @@ func (p *natsProcess) connect() (jetstream.JetStream, error) {
 		return nil, err
 	}
 	p.conns = append(p.conns, conn)
-	return jetstream.New(conn, jetstream.WithDefaultTimeout(stall))
+	return jetstream.New(conn, jetstream.WithDefaultTimeout(serverTimeout))
 }
 
 func (p *natsProcess) stop() {
@@ -138,13 +142,13 @@ func (p *natsProcess) stop() {
 	_ = p.cmd.Wait()
 }
 
-// The bench command has the same keys and followers.
+// These values must match pipelineKeys and pipelineFollowers in the bench command.
 const (
 	keys      = 10_000
 	followers = 2
 )
 
-// subjectOf returns the subject of event n, which stands for its key.
+// subjectOf returns the subject of event n. A subject plays the role of a key in evtlog.
 func subjectOf(n int) string { return subject + ".k" + strconv.Itoa(n*7919%keys) }
 
 // readEvents returns the lines of a file.
@@ -153,7 +157,7 @@ func readEvents(path string) ([][]byte, error) {
 	return bytes.Split(bytes.TrimSpace(text), []byte("\n")), err
 }
 
-// jetstreamPost publishes real events with a message id, over one connection for each caller.
+// jetstreamPost measures publishing the events with message IDs, using one connection per caller.
 func jetstreamPost(ctx context.Context, j job) (Result, error) {
 	events, err := readEvents(j.events)
 	if err != nil {
@@ -168,8 +172,8 @@ func jetstreamPost(ctx context.Context, j job) (Result, error) {
 			}
 		}
 		latencies := make([]time.Duration, j.records)
-		return timed(j.records, latencies, func() error {
-			return shareOut(j.records, j.callers, func(caller, n int) error {
+		return measureFunc(j.records, latencies, func() error {
+			return distribute(j.records, j.callers, func(caller, n int) error {
 				start := time.Now()
 				_, err := conns[caller].Publish(ctx, subjectOf(n), events[n%len(events)], jetstream.WithMsgID("event-"+strconv.Itoa(n)))
 				latencies[n] = time.Since(start)
@@ -179,8 +183,8 @@ func jetstreamPost(ctx context.Context, j job) (Result, error) {
 	})
 }
 
-// jetstreamPipeline publishes real events, until a durable consumer has acknowledged each in order, and the
-// followers have all of them.
+// jetstreamPipeline publishes the events, and measures the time until a durable consumer has
+// acknowledged all of them and each follower has received all of them.
 func jetstreamPipeline(ctx context.Context, j job) (Result, error) {
 	events, err := readEvents(j.events)
 	if err != nil {
@@ -200,21 +204,27 @@ func jetstreamPipeline(ctx context.Context, j job) (Result, error) {
 				return Result{}, err
 			}
 		}
-		return timed(j.records, nil, func() error {
-			err := shareOut(j.records, j.callers, func(_, n int) error {
+		return measureFunc(j.records, nil, func() error {
+			err := distribute(j.records, j.callers, func(_, n int) error {
 				_, err := js.Publish(ctx, subjectOf(n), events[n%len(events)])
 				return err
 			})
-			for i := 0; i < cap(finished) && err == nil; i++ {
-				err = <-finished
+			if err != nil {
+				return err
 			}
-			return err
+			for range cap(finished) {
+				if err := <-finished; err != nil {
+					return err
+				}
+			}
+			return nil
 		})
 	})
 }
 
-// startGroup starts a durable consumer with one handler. It sends to finished once the server has the last
-// acknowledgement, or after an error.
+// startGroup starts a durable consumer, the equivalent of a consumer group. The consumer sends nil
+// to finished when the server confirms the last acknowledgement, or an error if an acknowledgement
+// fails.
 func (p *natsProcess) startGroup(ctx context.Context, records int, finished chan<- error) error {
 	js, err := p.connect()
 	if err != nil {
@@ -236,7 +246,8 @@ func (p *natsProcess) startGroup(ctx context.Context, records int, finished chan
 	return err
 }
 
-// startFollower starts an ordered consumer, which acknowledges nothing. It sends to finished after the last record.
+// startFollower starts an ordered consumer, which reads without acknowledging, like evtlog's
+// Follow. The consumer sends nil to finished after the last record.
 func (p *natsProcess) startFollower(ctx context.Context, records int, finished chan<- error) error {
 	js, err := p.connect()
 	if err != nil {
@@ -256,27 +267,29 @@ func (p *natsProcess) startFollower(ctx context.Context, records int, finished c
 	return err
 }
 
-// jetstreamGuarded measures each call of publish. All callers share a connection.
-func jetstreamGuarded(ctx context.Context, j job, publish func(jetstream.JetStream) error) (Result, error) {
+// measurePublishes measures concurrent calls of publish that share one connection to a new server.
+func measurePublishes(ctx context.Context, j job, publish func(jetstream.JetStream) error) (Result, error) {
 	return withNATS(ctx, j, func(p *natsProcess) (Result, error) {
 		js, err := p.connect()
 		if err != nil {
 			return Result{}, err
 		}
-		return called(j.records, j.callers, func() error { return publish(js) })
+		return measureCalls(j.records, j.callers, func() error { return publish(js) })
 	})
 }
 
-// jetstreamIdempotent publishes each message with an id of its own.
+// jetstreamIdempotent publishes each message with a unique ID, the equivalent of an idempotency
+// key.
 func jetstreamIdempotent(ctx context.Context, j job) (Result, error) {
 	var n atomic.Int64
-	return jetstreamGuarded(ctx, j, func(js jetstream.JetStream) error {
+	return measurePublishes(ctx, j, func(js jetstream.JetStream) error {
 		_, err := js.Publish(ctx, subject, payload, jetstream.WithMsgID(strconv.FormatInt(n.Add(1), 10)))
 		return err
 	})
 }
 
-// jetstreamIfLast publishes to a subject for each caller, with its expected last sequence.
+// jetstreamIfLast publishes each message with its subject's expected last sequence number, the
+// equivalent of IfLast. No two callers use the same subject concurrently.
 func jetstreamIfLast(ctx context.Context, j job) (Result, error) {
 	type key struct {
 		subject string
@@ -286,17 +299,19 @@ func jetstreamIfLast(ctx context.Context, j job) (Result, error) {
 	for i := range j.callers {
 		free <- key{subject: subject + "." + strconv.Itoa(i)}
 	}
-	return jetstreamGuarded(ctx, j, func(js jetstream.JetStream) error {
+	return measurePublishes(ctx, j, func(js jetstream.JetStream) error {
 		k := <-free
 		ack, err := js.Publish(ctx, k.subject, payload, jetstream.WithExpectLastSequencePerSubject(k.last))
-		if err == nil {
-			free <- key{k.subject, ack.Sequence}
+		if err != nil {
+			return err
 		}
-		return err
+		free <- key{k.subject, ack.Sequence}
+		return nil
 	})
 }
 
-// jetstreamConsume fetches 1,000 at a time and acknowledges each.
+// jetstreamConsume measures a consumer that fetches existing messages in batches of 1,000 and
+// acknowledges each message.
 func jetstreamConsume(ctx context.Context, j job) (Result, error) {
 	return withNATS(ctx, j, func(p *natsProcess) (Result, error) {
 		js, err := p.connect()
@@ -312,7 +327,7 @@ func jetstreamConsume(ctx context.Context, j job) (Result, error) {
 		if err != nil {
 			return Result{}, err
 		}
-		return timed(j.records, nil, func() error {
+		return measureFunc(j.records, nil, func() error {
 			if err := fetchAll(consumer, j.records); err != nil {
 				return err
 			}
@@ -323,7 +338,7 @@ func jetstreamConsume(ctx context.Context, j job) (Result, error) {
 
 func publishAll(ctx context.Context, js jetstream.JetStream, records int) error {
 	for range records {
-		if _, err := js.PublishAsync(subject, payload, jetstream.WithStallWait(stall)); err != nil {
+		if _, err := js.PublishAsync(subject, payload, jetstream.WithStallWait(serverTimeout)); err != nil {
 			return err
 		}
 	}

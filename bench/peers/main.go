@@ -1,8 +1,8 @@
-// Command peers does the work of one row with another system, and prints what
-// it cost as one JSON object. The bench command builds and runs it; it is a
-// module of its own so that the library's requirements name no peer.
+// Command peers runs one benchmark workload on a system that evtlog is compared with (NATS
+// JetStream, Watermill or plain redigo), and prints the result as a JSON object. The bench command
+// builds and runs it. It is a separate module so that evtlog does not depend on NATS or Watermill.
 //
-//	peers [-redis HOST:PORT] [-dir DIR] [-n RECORDS] [-callers N] [-events FILE] [-sync INTERVAL] WORK
+//	peers [-redis HOST:PORT] [-dir DIR] [-n RECORDS] [-callers N] [-events FILE] [-sync INTERVAL] WORKLOAD
 package main
 
 import (
@@ -24,25 +24,24 @@ import (
 	"time"
 )
 
-// job is what the command line asks for.
+// job holds the command-line flags.
 type job struct {
 	redis   string
 	dir     string
 	stream  string
 	records int
 	callers int
-	// events is a file with a real event in each line.
+	// events is the path of a file with one event per line.
 	events string
 	// sync is how often JetStream syncs its files.
 	sync string
 }
 
-// work is one thing a peer can do. It prepares, measures with timed, and checks
-// that the work was done.
-type work func(ctx context.Context, j job) (Result, error)
+// A workload sets up a system, runs a benchmark on it, and returns the cost without the setup.
+type workload func(ctx context.Context, j job) (Result, error)
 
-func works() map[string]work {
-	return map[string]work{
+func workloads() map[string]workload {
+	return map[string]workload{
 		"jetstream-consume":    jetstreamConsume,
 		"jetstream-idempotent": jetstreamIdempotent,
 		"jetstream-iflast":     jetstreamIfLast,
@@ -82,9 +81,9 @@ func run(ctx context.Context, args []string, out io.Writer) error {
 	case "nats-server":
 		return serveNATS(j, out)
 	}
-	do, ok := works()[flags.Arg(0)]
+	do, ok := workloads()[flags.Arg(0)]
 	if !ok {
-		return fmt.Errorf("work %q is unknown; use one of %s", flags.Arg(0), strings.Join(slices.Sorted(maps.Keys(works())), ", "))
+		return fmt.Errorf("work %q is unknown; use one of %s", flags.Arg(0), strings.Join(slices.Sorted(maps.Keys(workloads())), ", "))
 	}
 	result, err := do(ctx, j)
 	if err != nil {
@@ -93,7 +92,7 @@ func run(ctx context.Context, args []string, out io.Writer) error {
 	return json.NewEncoder(out).Encode(result)
 }
 
-// versions prints the module versions that are linked in, as JSON.
+// versions prints the module versions of the compared systems as JSON.
 func versions(out io.Writer) error {
 	info, ok := debug.ReadBuildInfo()
 	if !ok {
@@ -110,8 +109,8 @@ func versions(out io.Writer) error {
 	return json.NewEncoder(out).Encode(found)
 }
 
-// Result is what a piece of work cost. Allocations, bytes and CPU are those of
-// this whole process while it ran.
+// Result is the cost of a workload. Allocs, Bytes and CPUSeconds cover this whole process, but not
+// the server.
 type Result struct {
 	Records    int     `json:"records"`
 	Seconds    float64 `json:"seconds"`
@@ -122,9 +121,9 @@ type Result struct {
 	CPUSeconds float64 `json:"cpu_seconds"`
 }
 
-// timed measures f, which works on the given number of records and may fill in
-// latencies of single calls.
-func timed(records int, latencies []time.Duration, f func() error) (Result, error) {
+// measureFunc measures f, which processes the given number of records. If latencies is not nil, f
+// must fill it with the durations of the individual calls.
+func measureFunc(records int, latencies []time.Duration, f func() error) (Result, error) {
 	var before, after runtime.MemStats
 	runtime.GC()
 	runtime.ReadMemStats(&before)
@@ -139,7 +138,7 @@ func timed(records int, latencies []time.Duration, f func() error) (Result, erro
 	}, err
 }
 
-// percentile returns a latency of a sorted list in microseconds.
+// percentile returns the pth percentile of sorted in microseconds, or 0 if sorted is empty.
 func percentile(sorted []time.Duration, p int) float64 {
 	if len(sorted) == 0 {
 		return 0
@@ -147,7 +146,7 @@ func percentile(sorted []time.Duration, p int) float64 {
 	return float64(sorted[(len(sorted)-1)*p/100]) / 1e3
 }
 
-// cpuSeconds is the CPU time this process has used, user and system.
+// cpuSeconds returns the user and system CPU time of this process.
 func cpuSeconds() float64 {
 	var u syscall.Rusage
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &u); err != nil {
@@ -156,11 +155,12 @@ func cpuSeconds() float64 {
 	return (time.Duration(u.Utime.Nano()) + time.Duration(u.Stime.Nano())).Seconds()
 }
 
-// called runs call records times, divided among the callers, and measures each.
-func called(records, callers int, call func() error) (Result, error) {
+// measureCalls invokes call records/callers times in each of the concurrent callers, and measures
+// every call's latency.
+func measureCalls(records, callers int, call func() error) (Result, error) {
 	each := records / callers
 	latencies := make([]time.Duration, each*callers)
-	return timed(len(latencies), latencies, func() error {
+	return measureFunc(len(latencies), latencies, func() error {
 		errs := make(chan error, callers)
 		for c := range callers {
 			go func() {
@@ -186,17 +186,17 @@ func called(records, callers int, call func() error) (Result, error) {
 	})
 }
 
-// payload is the record of all rows in one piece, about 120 bytes, for systems
-// that have no fields.
+// payload is a message of about 120 bytes. It replaces the bench command's smallRecord in systems
+// whose messages have no fields.
 var payload = []byte("scored|3f1d8c52-6b0e-4f6f-9c55-52a7a1c0a1de|" + strings.Repeat("0123456789", 4) + "|" + strings.Repeat("x", 32))
 
-// names and values of the record for systems that have fields. The bench command
-// appends the same.
-var names = []string{"event", "game", "payload"}
-var values = []string{"scored", "3f1d8c52-6b0e-4f6f-9c55-52a7a1c0a1de", strings.Repeat("0123456789", 4)}
+// fieldNames and fieldValues must match smallRecord in the bench command.
+var fieldNames = []string{"event", "game", "payload"}
+var fieldValues = []string{"scored", "3f1d8c52-6b0e-4f6f-9c55-52a7a1c0a1de", strings.Repeat("0123456789", 4)}
 
-// shareOut calls f for each number below n, from so many callers at a time. It returns their errors.
-func shareOut(n, callers int, f func(caller, n int) error) error {
+// distribute calls f for each number in [0, n), dividing the numbers among concurrent callers. Each
+// caller stops at its first error, and distribute returns the joined errors.
+func distribute(n, callers int, f func(caller, n int) error) error {
 	errs := make([]error, callers)
 	var all sync.WaitGroup
 	for caller := range callers {

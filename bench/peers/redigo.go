@@ -7,16 +7,16 @@ import (
 	"github.com/gomodule/redigo/redis"
 )
 
-// xadd are the arguments of one append; '*' lets the server choose the id.
+// xadd returns the arguments of an XADD command that lets Redis choose the entry ID.
 func xadd(key string) []any {
 	args := []any{key, "*", "id", "EVT0KHTOWnGLuC"}
-	for i := range names {
-		args = append(args, names[i], values[i])
+	for i := range fieldNames {
+		args = append(args, fieldNames[i], fieldValues[i])
 	}
 	return args
 }
 
-// entry is one record of Redis's reply.
+// entry is a decoded entry of a Redis stream.
 type entry struct {
 	id     string
 	fields []string
@@ -35,7 +35,7 @@ func streamEntries(reply any, err error) ([]entry, error) {
 	return entries(stream[1])
 }
 
-// entries decodes a reply of XRANGE.
+// entries decodes an array of stream entries.
 func entries(reply any) ([]entry, error) {
 	items, err := redis.Values(reply, nil)
 	if err != nil {
@@ -59,11 +59,12 @@ func entries(reply any) ([]entry, error) {
 	return out, nil
 }
 
-// pause is the time between two lone records, after which the reader is blocked again.
-const pause = time.Millisecond
+// appendInterval separates the appends, so that the reader is blocked again when the next one
+// arrives.
+const appendInterval = time.Millisecond
 
-// redigoEndToEnd measures from the append of a lone record to the moment at which
-// a reader that was blocked has decoded it.
+// redigoEndToEnd measures the latency from sending an XADD until a reader that was blocked in
+// XREADGROUP has decoded the entry. It is the baseline for evtlog's latency from append to handler.
 func redigoEndToEnd(_ context.Context, j job) (Result, error) {
 	writer, err := redis.Dial("tcp", j.redis)
 	if err != nil {
@@ -94,9 +95,9 @@ func redigoEndToEnd(_ context.Context, j job) (Result, error) {
 		}
 	}()
 	latencies := make([]time.Duration, j.records)
-	return timed(j.records, latencies, func() error {
+	return measureFunc(j.records, latencies, func() error {
 		for i := range latencies {
-			time.Sleep(pause)
+			time.Sleep(appendInterval)
 			start := time.Now()
 			if _, err := writer.Do("XADD", xadd(j.stream)...); err != nil {
 				return err

@@ -10,26 +10,31 @@ import (
 	"github.com/redis/go-redis/v9"
 )
 
-func goRedis(j job) *redis.Client {
+func newRedisClient(j job) *redis.Client {
 	return redis.NewClient(&redis.Options{Addr: j.redis, PoolSize: max(10, j.callers)})
 }
 
-// watermillPublish publishes from many goroutines, each waiting for its reply.
+// watermillPublish measures concurrent callers that each publish one message at a time to a Redis
+// stream through Watermill.
 func watermillPublish(ctx context.Context, j job) (Result, error) {
-	client := goRedis(j)
+	client := newRedisClient(j)
 	defer client.Close()
 	p, err := redisstream.NewPublisher(redisstream.PublisherConfig{Client: client}, watermill.NopLogger{})
 	if err != nil {
 		return Result{}, err
 	}
-	result, err := called(j.records, j.callers, func() error {
+	result, err := measureCalls(j.records, j.callers, func() error {
 		return p.Publish(j.stream, message.NewMessage(watermill.NewUUID(), payload))
 	})
 	if err != nil {
 		return result, err
 	}
-	if n, err := client.XLen(ctx, j.stream).Result(); err != nil || n != int64(result.Records) {
-		return result, fmt.Errorf("the stream holds %d messages after %d were published: %w", n, result.Records, err)
+	n, err := client.XLen(ctx, j.stream).Result()
+	if err != nil {
+		return result, err
+	}
+	if n != int64(result.Records) {
+		return result, fmt.Errorf("the stream holds %d messages after %d were published", n, result.Records)
 	}
 	return result, nil
 }

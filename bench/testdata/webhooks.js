@@ -3,14 +3,15 @@
 //
 //   NODE_PATH=integration/clients/node_modules node bench/testdata/webhooks.js >bench/testdata/webhooks.jsonl
 //
-// An example repeats the whole repository and organization. GitHub's public feed of events has only their
-// names, and so has this file. It keeps the first example of each kind that has a sender and 1 to 5 kB.
+// The examples embed complete repository and organization objects. This script shortens them to ID,
+// name and URL, as in GitHub's public event feed. For each webhook type, it keeps the first example
+// that has a sender and a size of 1 to 5 kB.
 const brief = (name, value) =>
   ["repository", "repo", "head_repository", "organization"].includes(name) && value?.id
     ? { id: value.id, name: value.full_name ?? value.login ?? value.name, url: value.url }
     : value
 
-// The headers of a delivery, which the examples lack. The bench varies them like all ids.
+// The examples lack the headers of a webhook delivery. The benchmark randomizes these values.
 const headers = {
   delivery: "72d3162e-cc78-11e3-81ab-4c9367dc0958",
   signature: "sha256=d57c68ca6f92289e6987922ff26938930f6e66a2d161ef06abdf1859230aa23c",
