@@ -12,6 +12,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/internal/codec/wire"
+	"github.com/evtlog/evtlog/internal/engine/bridge"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -251,7 +252,7 @@ func (h *Handler) appendPart(q *appendRequest, parts [][][]evtlog.Field, i int) 
 	case i > 0 && precondition.IdempotencyKey != "":
 		precondition.IdempotencyKey += "\x00" + strconv.Itoa(i) // cannot collide: headers contain no NUL
 	}
-	id, duplicate, err = runtime.ProducerLog(q.log).AppendConditional(ctx, precondition, records, rest)
+	id, duplicate, err = bridge.ProducerLog(q.log).AppendConditional(ctx, precondition, records, rest)
 	if precondition != q.precondition && errors.Is(err, evtlog.ErrIdempotencyMismatch) { // report the key as the client sent it
 		err = fmt.Errorf("%w: the key is %.100q; use a new key", evtlog.ErrIdempotencyMismatch, q.precondition.IdempotencyKey)
 	}

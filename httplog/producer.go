@@ -11,6 +11,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/internal/codec/producer"
+	"github.com/evtlog/evtlog/internal/engine/bridge"
 	"github.com/evtlog/evtlog/runtime"
 )
 
@@ -63,7 +64,7 @@ func parseProducer(r *http.Request, log runtime.Log, scope idempotencyScope) (*p
 	if errors.Join(epochErr, seqErr) != nil {
 		return nil, badRequest("Producer-Epoch is %.40q and Producer-Seq %.40q; send whole numbers from 0 to 2^%d-1", epochs[0], seqs[0], producerBits)
 	}
-	return &producerBatch{runtime.ProducerLog(log), batchID{r.URL.Path, keyOf(log), ids[0], epoch, seq, scope}}, nil
+	return &producerBatch{bridge.ProducerLog(log), batchID{r.URL.Path, keyOf(log), ids[0], epoch, seq, scope}}, nil
 }
 
 // part describes part i of a batch that was split into n parts. It assumes the normal case, in

@@ -152,7 +152,7 @@ func TestRuntimeMetrics(t *testing.T) {
 		"evtlog_lost_ranges_total{,cm/feed}":                      0,
 		"evtlog_lost_ranges_total{notify,cm/feed}":                0,
 		"evtlog_actor_restarts_total{consumer}":                   0,
-		"evtlog_actor_restarts_total{program/history}":            1,
+		"evtlog_actor_restarts_total{task/history}":               1,
 		"evtlog_entities_active{cm/counters}":                     1,
 		"evtlog_entity_calls_total{accepted,cm/counters}":         1,
 		"evtlog_scrape_errors{}":                                  0,

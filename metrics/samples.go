@@ -75,7 +75,7 @@ var (
 
 	tierUp       = runtimeMetrics.define(gauge, "tier_up", "1 if Redis, the archive or the bucket has replied to the last ping within 5 seconds, else 0.", "tier")
 	components   = runtimeMetrics.define(gauge, "components", "Components of the runtime by state.", "state")
-	restarts     = runtimeMetrics.define(counter, "actor_restarts_total", "Restarts of components by role; a supervised task has the role program/<name>.", "actor")
+	restarts     = runtimeMetrics.define(counter, "actor_restarts_total", "Restarts of components by role; a supervised task has the role task/<name>.", "actor")
 	warnings     = runtimeMetrics.define(gauge, "redis_warnings", "Number of unsafe Redis settings detected.")
 	scrapeErrors = runtimeMetrics.define(gauge, "scrape_errors", "Reads of streams that have failed. Their series keep the values of the last read that succeeded.")
 )
@@ -160,7 +160,7 @@ func (s *samples) send(ch chan<- prometheus.Metric) {
 // "stream/cm/feed/publisher", and "consumer" for "stream/cm/feed/group/notify/notify-1". A
 // supervised task keeps its whole path.
 func componentRole(component string) string {
-	if strings.HasPrefix(component, "program/") {
+	if strings.HasPrefix(component, "task/") {
 		return component
 	}
 	if parts := strings.Split(component, "/"); len(parts) > 4 && parts[len(parts)-3] == "group" {

@@ -22,14 +22,15 @@ import (
 	"github.com/evtlog/evtlog/runtime/internal/archivewait"
 )
 
-// Last returns the id of the newest record in Redis or the archive, or the zero ID if there is no
-// record. It is the id that [evtlog.Precondition.IfLast] is compared with. Errors are those of [Stream.Read].
-// With [Commit], Last returns the newest archived record.
+// Last returns the ID of the newest record in Redis or the archive, or the zero ID if the stream is
+// empty. Use the result for [evtlog.Precondition.IfLast]. With [Commit], Last considers only
+// archived records. It returns the same errors as [Stream.Read].
 func (s *Stream) Last(ctx context.Context) (evtlog.ID, error) {
 	return s.last(ctx, "")
 }
 
-// lastThrough returns the newest id up to an id. Here and below, the key "" means the whole stream.
+// lastThrough returns the ID of the key's newest record whose ID is at most to. In all unexported
+// methods, an empty key means the whole stream.
 func (s *Stream) lastThrough(ctx context.Context, key string, to evtlog.ID) (evtlog.ID, error) {
 	last, err := s.lastRecordThrough(ctx, key, to)
 	return last.ID, err
@@ -48,17 +49,23 @@ func (s *Stream) lastRecordThrough(ctx context.Context, key string, to evtlog.ID
 	return s.lastRecordThrough(ctx, key, gap.After)
 }
 
-// AppendAtomic appends all records or none, with no other record between them, if the guard holds.
-// It returns the id of the last one. It takes 1 to 500 records, of 1 MiB together. repeated is true
-// if an earlier append with the same IdempotencyKey has written the records, and this one nothing.
+// AppendAtomic appends the records as one unit if the precondition holds, and returns the ID of the
+// last one. Either all records are written, with no other record between them, or none is. A call
+// accepts 1 to 500 records and up to 1 MiB in total.
 //
-// Of all appends with the same IfLast, from any process, at most one succeeds. The others
-// return an [*evtlog.ConflictError]. IfLast needs the archive if the key's newest record is not in
-// Redis. The other errors are those of [Stream.Append]. With an IdempotencyKey it is safe to repeat
-// the call after any error, an [*evtlog.UncertainError] included. The repeat of an append that was
-// lost or erased since returns [evtlog.ErrNotArchived]: to write it again, use a new IdempotencyKey.
-// A repeat with other records returns [evtlog.ErrIdempotencyMismatch]. After a restart, a failover or a
-// wipe of Redis, an append with an IdempotencyKey waits until the keys are restored from the archive.
+// With IfLast, at most one of the appends that name the same ID succeeds, across all processes. The
+// others return an [*evtlog.ConflictError]. The check reads the archive if the newest record is no
+// longer in Redis.
+//
+// With an IdempotencyKey, you can retry the call after any error, including an
+// [*evtlog.UncertainError]. If an earlier call has written the records, the retry writes nothing
+// and returns the original ID with duplicate set to true. A retry with different records returns
+// [evtlog.ErrIdempotencyMismatch]. If the original records have since been lost or erased, a retry
+// returns [evtlog.ErrNotArchived]; use a new IdempotencyKey to write them again. After Redis has
+// restarted, failed over or lost its data, the call waits until the idempotency keys are restored
+// from the archive.
+//
+// All other errors are the same as for [Stream.Append].
 func (s *Stream) AppendAtomic(ctx context.Context, guard evtlog.Precondition, records ...[]evtlog.Field) (id evtlog.ID, repeated bool, err error) {
 	return s.appendAtomic(ctx, "", guard, records)
 }
@@ -70,8 +77,9 @@ func (s *Stream) appendAtomic(ctx context.Context, key string, guard evtlog.Prec
 	return s.sendGuarded(ctx, newAtomic(key, guard, records))
 }
 
-// newAtomic copies its arguments, because the writer may outlive the call of an append. The copies
-// get the key, unless it is "". The records must have passed [Key.checkAll].
+// newAtomic builds an atomic append, and adds the key field to each record unless key is empty. It
+// copies its arguments, because the publisher may still use them after the caller has given up. The
+// records must have passed [Key.checkAll].
 func newAtomic(key string, guard evtlog.Precondition, records [][]evtlog.Field) *redislog.Atomic {
 	if guard.IfLast != nil {
 		guard.IfLast = new(*guard.IfLast)
@@ -94,7 +102,7 @@ func newAtomic(key string, guard evtlog.Precondition, records [][]evtlog.Field) 
 	return a
 }
 
-// sendAtomic gives an atomic append to the writer, and waits as the stream's Durability says.
+// sendAtomic submits an atomic append to the publisher. With Commit, it also waits for the archive.
 func (s *Stream) sendAtomic(ctx context.Context, a *redislog.Atomic, log publisher.Log) (id evtlog.ID, repeated bool, err error) {
 	a.Window = s.idempotencyWindow()
 	id, repeated, err = s.writer.AppendAtomic(ctx, a, log)
@@ -105,8 +113,8 @@ func (s *Stream) sendAtomic(ctx context.Context, a *redislog.Atomic, log publish
 	return id, repeated, err
 }
 
-// sendGuarded is sendAtomic for callers that are told the last id after a conflict. They must be able
-// to read that record before they try again.
+// sendConditional is like sendAtomic, but after a conflict it waits until the conflicting record is
+// readable. The caller needs that record to decide whether to retry.
 func (s *Stream) sendGuarded(ctx context.Context, a *redislog.Atomic) (id evtlog.ID, repeated bool, err error) {
 	id, repeated, err = s.sendAtomic(ctx, a, guardLog{s, a.Key})
 	if conflict, ok := errors.AsType[*evtlog.ConflictError](err); ok {
@@ -117,13 +125,15 @@ func (s *Stream) sendGuarded(ctx context.Context, a *redislog.Atomic) (id evtlog
 	return id, repeated, err
 }
 
-// guardLog implements [publisher.Log].
+// preconditionLog implements [publisher.Log]. The publisher uses it when Redis alone cannot decide
+// a precondition.
 type guardLog struct {
 	stream *Stream
 	key    string
 }
 
-// Last reads only the records above since, if it can: the older ones may be in a slow bucket.
+// Last avoids reading records up to since when possible, because older records may be in a slow
+// bucket.
 func (g guardLog) Last(ctx context.Context, since evtid.ID, known evtlog.Record) (evtlog.Record, error) {
 	s := g.stream
 	survivesLossOfRedis := known.ID.IsZero() || known.Source == evtlog.Archived
@@ -154,11 +164,11 @@ func (s *Stream) first(ctx context.Context, key string, w evtlog.Window) (evtlog
 }
 
 const (
-	// firstWaitCheck is the time after which a waiting caller checks that its record can still
-	// arrive. The time doubles after each check, up to lastWaitCheck.
+	// firstWaitCheck is how long a caller waits for the archive before it checks that Redis has not
+	// lost the record. The interval doubles after each check, up to lastWaitCheck.
 	firstWaitCheck = time.Second
 	lastWaitCheck  = 8 * time.Second
-	// stoppedWaitTimeout limits the last question to the archive after a stop.
+	// stoppedWaitTimeout limits the final watermark lookup after the stream has stopped.
 	stoppedWaitTimeout = time.Second
 )
 
@@ -168,12 +178,14 @@ var (
 	errRemoved   = errors.New("the archive lacks the record, which redis has lost or which was erased or has expired since")
 )
 
-// WaitArchived returns nil once the archive has the record, which then survives the loss of Redis.
-// It asks the archiver, in whichever process, to archive at once. With [Commit], each append does this.
+// WaitArchived waits until the record with the given ID is in the archive, where it survives the
+// loss of Redis. It asks the archiver, which may run in another process, to archive immediately.
+// With [Commit], every append already does this.
 //
-// The error is [evtlog.ErrNotArchived] if the archive has passed the id without the record, and an
-// [*evtlog.ConfigError] if the stream has no archive. After any other error, call it again. Give
-// ctx a deadline: WaitArchived waits for an archive that is away.
+// WaitArchived returns [evtlog.ErrNotArchived] if the archive has moved past the ID without storing
+// the record, and an [*evtlog.ConfigError] if the stream has no archive. After any other error,
+// call it again. Give ctx a deadline, because the call keeps waiting while the archive is
+// unavailable.
 func (s *Stream) WaitArchived(ctx context.Context, id evtlog.ID) error {
 	switch {
 	case s.archive == nil:
@@ -187,7 +199,8 @@ func (s *Stream) WaitArchived(ctx context.Context, id evtlog.ID) error {
 	return nil
 }
 
-// awaitArchive returns the result of an [archivewait.Ticket] for each id, or the reason why the wait has ended.
+// awaitArchive waits for the records to be archived and returns one error per ID, which is nil for
+// an archived record.
 func (s *Stream) awaitArchive(ctx context.Context, ids ...evtid.ID) []error {
 	tickets := make([]*archivewait.Ticket, len(ids))
 	for i, id := range ids {
@@ -204,7 +217,7 @@ func (s *Stream) awaitArchive(ctx context.Context, ids ...evtid.ID) []error {
 	return results
 }
 
-// awaitTicket returns nil once t has its result, and otherwise the reason to give up.
+// awaitTicket waits until t has a result. It returns an error only if it gives up before that.
 func (s *Stream) awaitTicket(ctx context.Context, t *archivewait.Ticket) error {
 	pause := firstWaitCheck
 	check := time.NewTimer(pause)
@@ -232,7 +245,7 @@ func (s *Stream) awaitTicket(ctx context.Context, t *archivewait.Ticket) error {
 	}
 }
 
-// withArchiverError adds the reason why this process fails to archive, if it does.
+// withArchiverError adds the local archiver's current error, if any, to err.
 func (s *Stream) withArchiverError(err error) error {
 	if cause := s.archiver.Err(); cause != nil {
 		return fmt.Errorf("%w: %w", err, cause)
@@ -247,8 +260,9 @@ func (s *Stream) archivedBeforeStop(ctx context.Context, id evtid.ID) bool {
 	return err == nil && !w.Less(id)
 }
 
-// inNeither reports whether Redis has neither the record nor a later one, and the archive has not reached
-// it. On an idle stream it never would. Redis is asked first, because a trim follows the archiving.
+// isMissingEverywhere reports whether both Redis and the archive end before the record. On an idle
+// stream, a wait for such a record would never end. Redis is checked first, so that a record that
+// is archived and trimmed in the meantime is found in the archive.
 func (s *Stream) inNeither(ctx context.Context, id evtid.ID) bool {
 	live, _, err := s.redis.Page(ctx, id.Prev(), evtid.Max, 1)
 	if err != nil || len(live) > 0 {
@@ -258,10 +272,11 @@ func (s *Stream) inNeither(ctx context.Context, id evtid.ID) bool {
 	return err == nil && w.Less(id)
 }
 
-// inRedis reports whether the error of an append says that Redis has the record.
+// acceptedByRedis reports whether an append that returned err has stored its record in Redis.
 func inRedis(err error) bool { return err == nil || errors.Is(err, evtlog.ErrNotReplicated) }
 
-// confirm returns the outcome of an append, given that of the publisher. With [Commit] it waits for the archive.
+// confirm turns the publisher's result into the result of the append. With [Commit], it waits for
+// the archive.
 func (s *Stream) confirm(ctx context.Context, id evtid.ID, err error) error {
 	if s.cfg.Durability != Commit || !inRedis(err) {
 		return err
@@ -272,7 +287,7 @@ func (s *Stream) confirm(ctx context.Context, id evtid.ID, err error) error {
 	return err
 }
 
-// confirmBatch is confirm for the results of AppendBatch. It changes the receipts.
+// confirmBatch is like confirm for the results of AppendBatch. It updates the receipts in place.
 func (s *Stream) confirmBatch(ctx context.Context, receipts []evtlog.Receipt, err error) error {
 	if s.cfg.Durability != Commit {
 		return err
@@ -297,7 +312,8 @@ func (s *Stream) confirmBatch(ctx context.Context, receipts []evtlog.Receipt, er
 	return err
 }
 
-// unconfirmed returns the error of an append whose wait for the archive has failed with result.
+// unconfirmedError converts a failed wait for the archive into the error of an append. The append
+// is rejected only if the record is known to be lost; otherwise its outcome is uncertain.
 func (s *Stream) unconfirmed(ctx context.Context, id evtid.ID, result error) error {
 	if errors.Is(result, evtlog.ErrNotArchived) {
 		f, err := s.archive.Floor(ctx, s.name)
@@ -309,10 +325,11 @@ func (s *Stream) unconfirmed(ctx context.Context, id evtid.ID, result error) err
 	return &evtlog.UncertainError{Stream: s.name, ID: id, Err: fmt.Errorf("redis has accepted it, but the archive has not confirmed it: %w", result)}
 }
 
-// A caller that waits for the archive publishes the stream's name on one channel, to which each
-// archiving process subscribes. If that request is lost, the caller repeats it.
+// Only one process archives a stream at a time. To wake that process, a caller that waits for the
+// archive publishes the stream's name on a Pub/Sub channel. Pub/Sub can lose the request, so the
+// caller sends it again at intervals.
 
-// requestArchiving asks the archiver to work at once, in whichever process it runs.
+// requestArchiving asks the archiver to run immediately, even if it is in another process.
 func (s *Stream) requestArchiving(ctx context.Context) {
 	s.archiveSoon()
 	if !s.archiver.Active() {
@@ -320,15 +337,17 @@ func (s *Stream) requestArchiving(ctx context.Context) {
 	}
 }
 
-// archiveSoon notifies the archiver of this process. A dead stream is ReadOnly, but can have one.
+// archiveSoon wakes this process's archiver. A dead-letter stream can have an archiver although it
+// is read-only.
 func (s *Stream) archiveSoon() {
-	if s.archives() || s.name.IsDead() {
+	if s.archives() || s.role == deadLetterRole {
 		s.activity.Touch()
 		s.archiver.Trigger()
 	}
 }
 
-// archiveRequests has the actor that receives the requests, while this process archives a stream.
+// archiveRequests runs the actor that subscribes to archive requests, for as long as this process
+// archives at least one stream.
 type archiveRequests struct {
 	mu      sync.Mutex
 	streams []*Stream
@@ -345,7 +364,8 @@ func (r *archiveRequests) join(ctx context.Context, s *Stream) (err error) {
 	return err
 }
 
-// leave may be called twice, and without join.
+// leave removes s, and stops the actor if s was the last stream. It does nothing for a stream that
+// has not joined.
 func (r *archiveRequests) leave(ctx context.Context, s *Stream) (err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -368,7 +388,8 @@ func (rt *Runtime) archiveRequestsSpec() supervise.Spec {
 	}}
 }
 
-// receiveArchiveRequests subscribes again after each failure, which only delays the waiting callers.
+// receiveArchiveRequests handles requests until ctx ends. It resubscribes after a failure instead
+// of returning it, because a missed request only delays archiving.
 func (rt *Runtime) receiveArchiveRequests(ctx context.Context) error {
 	var pause time.Duration
 	for attempt := -1; supervise.Wait(ctx, pause) == nil; {
@@ -385,14 +406,11 @@ func (rt *Runtime) receiveArchiveRequests(ctx context.Context) error {
 	return nil
 }
 
-// ProducerLog connects the idempotent producers and the long batches of package httplog to a stream or
-// a key. A program uses [evtlog.Precondition.IdempotencyKey] instead.
-func ProducerLog(log Log) producer.Log { return producerLog{log} }
-
 // producerLog implements [producer.Log], which documents its methods.
 type producerLog struct{ log Log }
 
-// prepare returns the atomic append of one part of a batch.
+// prepare builds the atomic append for one part of a batch. rest contains the records of the later
+// parts.
 func (l producerLog) prepare(guard evtlog.Precondition, records, rest [][]evtlog.Field) (*Stream, *redislog.Atomic, error) {
 	s, key, err := l.log.scope()
 	if err == nil && key != "" {
@@ -440,14 +458,14 @@ func (l producerLog) State(ctx context.Context, name string) (producer.State, er
 	if err != nil {
 		return producer.State{}, err
 	}
-	if err := s.awaitVisible(ctx, state.Last); err != nil { // the client takes the state for a confirmation
+	if err := s.awaitVisible(ctx, state.Last); err != nil { // the client treats the state as an acknowledgement
 		return producer.State{}, fmt.Errorf("runtime: read the state of producer %q in %s: %w", name, s.name, err)
 	}
 	err = s.setRecent(ctx, &state)
 	return state, err
 }
 
-// setRecent sets [producer.State.Recent] by the clock of Redis, which also makes the ids.
+// setRecent sets [producer.State.Recent]. It uses the Redis clock, on which record IDs are based.
 func (s *Stream) setRecent(ctx context.Context, state *producer.State) error {
 	if state.Next == nil {
 		return nil

@@ -63,7 +63,8 @@ func (t *archiveTail) endIfUnused() (ended bool) {
 	return t.live == nil
 }
 
-// tailReader is the goroutine of an archiveTail. It fills live, and takes the end of the stream from inRedis.
+// tailReader is the goroutine of an archiveTail. It copies archived records into live, and watches
+// inRedis to learn where the stream ends in Redis.
 type tailReader struct {
 	stream        *Stream
 	live, inRedis *liveStream

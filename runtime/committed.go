@@ -19,7 +19,9 @@ import (
 
 // hidesUnarchived reports whether the user has opened the stream with Commit. A dead-letter stream has
 // that durability only so that it is archived promptly: its appends do not wait, and it may lack an archive.
-func (s *Stream) hidesUnarchived() bool { return s.cfg.Durability == Commit && !s.name.IsDead() }
+func (s *Stream) hidesUnarchived() bool {
+	return s.cfg.Durability == Commit && s.role != deadLetterRole
+}
 
 // archivedEnd returns the id up to which records are archived. The watermark published in Redis counts
 // too, so that a read from an outdated copy of the archive fails instead of ending early.
@@ -99,7 +101,8 @@ func (s *Stream) awaitVisible(ctx context.Context, id evtid.ID) error {
 	return nil
 }
 
-// waitOfPublisher returns the publisher's Config.AwaitArchive.
+// publisherArchiveWait returns the function with which the publisher waits for the archive, or nil
+// without Commit.
 func (s *Stream) waitOfPublisher() func(context.Context, evtid.ID) error {
 	if !s.hidesUnarchived() {
 		return nil
@@ -107,7 +110,8 @@ func (s *Stream) waitOfPublisher() func(context.Context, evtid.ID) error {
 	return func(ctx context.Context, id evtid.ID) error { return s.confirm(ctx, id, nil) }
 }
 
-// waitOfHandlers returns the argument awaitArchive of streamconsumer.New.
+// handlerArchiveWait returns the function with which a consumer waits for the archive before it
+// calls a handler, or nil if handlers do not wait.
 func (g *Group) waitOfHandlers() func(context.Context, []evtid.ID) (gone, missing []evtid.ID, err error) {
 	if !g.stream.holdsDeliveries {
 		return nil
@@ -115,8 +119,10 @@ func (g *Group) waitOfHandlers() func(context.Context, []evtid.ID) (gone, missin
 	return g.awaitRecords
 }
 
-// awaitRecords looks for each record in the archive. The watermark would prove nothing, because it also
-// passes the ids of records that Redis has lost since the consumer read them.
+// awaitRecords waits until the records are archived. gone lists the records that the archive has
+// passed without storing, and missing lists those that Redis has lost and the archive has not
+// reached. Checking the watermark is not enough, because the watermark also moves past records that
+// Redis has lost.
 func (g *Group) awaitRecords(ctx context.Context, ids []evtid.ID) (gone, missing []evtid.ID, err error) {
 	ids = g.stream.waiters.Unconfirmed(ids)
 	for i, result := range g.stream.awaitArchive(ctx, ids...) {

@@ -13,28 +13,31 @@ import (
 	"github.com/evtlog/evtlog/internal/engine/supervise"
 )
 
-// Consumer is one running member of a group. It is safe for concurrent use.
+// Consumer is a running member of a consumer group. [Group.Consume] starts one. It is safe for
+// concurrent use.
 type Consumer struct {
 	group *Group
 	actor *streamconsumer.Consumer
 	node  *supervise.Component
 }
 
-// Consume starts a member of the group, which calls handler for its share of the records, each at
-// least once. It creates the group if necessary, and returns once the member has joined. ctx limits
-// only the call: the member runs until [Consumer.Stop], or until its stream closes. An
-// [*evtlog.ConfigError] names a rejected field.
+// Consume starts a consumer, which calls handler at least once for each record in its share of the
+// stream. It creates the group if necessary, and returns when the consumer has joined. ctx limits
+// only this call; the consumer runs until [Consumer.Stop] is called or the stream is closed. An
+// invalid configuration returns an [*evtlog.ConfigError].
 //
-// The stream may be ReadOnly and lack its archive: a process that writes or consumes it with the
-// archive fetches trimmed records for all groups.
+// You can consume a read-only stream without its archive. Trimmed records are then fetched by any
+// other process that writes or consumes the stream with the archive.
 //
-// If Redis is new, or has restarted, a member that has the archive joins only once the archive has replied.
+// If Redis is new or has restarted, a consumer with an archive joins only after the archive has
+// replied, because the group's position may have to be restored.
 //
-// With [Commit], creating a group with [evtlog.FromNew] waits until the skipped records are archived, so that
-// a subsequent read returns them. After six seconds, Consume logs a warning and stops waiting.
+// With [Commit], creating a group with [evtlog.FromNew] waits until the skipped records are
+// archived, so that a subsequent read returns them. After six seconds, Consume logs a warning and
+// stops waiting.
 //
-// If the stream has never had a record, its name may be misspelt, and a warning is logged: at once
-// for a ReadOnly stream, else after 30 seconds.
+// If the stream has never had a record, its name may be misspelt, so a warning is logged:
+// immediately for a read-only stream, and otherwise after 30 seconds.
 func (g *Group) Consume(ctx context.Context, handler evtlog.Handler, cfg ConsumerConfig) (*Consumer, error) {
 	return g.consume(ctx, handler, nil, cfg)
 }
@@ -74,7 +77,7 @@ func (g *Group) consume(ctx context.Context, handler evtlog.Handler, batchHandle
 	if startsAtEnd && s.hidesUnarchived() {
 		g.awaitSkipped(ctx)
 	}
-	if s.cfg.ReadOnly {
+	if s.role != writerRole {
 		g.warnIfEmpty(ctx)
 	} else {
 		g.warnIfEmptyAfter(s.rt.firstRecordTimeout)
@@ -82,12 +85,13 @@ func (g *Group) consume(ctx context.Context, handler evtlog.Handler, batchHandle
 	return c, nil
 }
 
-// startWatermarkTimeout is how long an archive that is away delays a new group of [evtlog.FromNew].
+// startWatermarkTimeout limits how long an unavailable archive delays the creation of a group with
+// [evtlog.FromNew].
 const startWatermarkTimeout = 6 * time.Second
 
-// archivedBefore returns the newest archived record if the group is about to be created at the end
-// of the log: an empty Redis does not know that end before the archiver's first pass. If the archive
-// does not reply, it returns the zero ID, and the group may get old records too.
+// archivedBefore returns the archive's watermark if the group is about to be created at the end of
+// the log. An empty Redis does not know where the log ends until the archiver has run. If the
+// archive does not reply, the result is the zero ID, and the group may also receive old records.
 func (g *Group) archivedBefore(ctx context.Context, start evtlog.Start) (archived evtlog.ID, startsAtEnd bool) {
 	s := g.stream
 	if start != evtlog.FromNew || s.archive == nil {
@@ -120,8 +124,8 @@ func (g *Group) awaitSkipped(ctx context.Context) {
 	}
 }
 
-// firstRecordTimeout is how long a process that can write a stream has for the first append,
-// before its consumers warn.
+// firstRecordTimeout is how long a writable stream may stay empty before its consumers log a
+// warning.
 const firstRecordTimeout = 30 * time.Second
 
 // warnIfEmptyAfter calls warnIfEmpty after a delay, unless the stream closes first.
@@ -136,10 +140,11 @@ func (g *Group) warnIfEmptyAfter(delay time.Duration) {
 	})
 }
 
-// warnIfEmpty points at a misspelt name, whose consumer would be healthy and idle for ever.
+// warnIfEmpty logs a warning if the stream has never had a record. Otherwise the consumer of a
+// misspelt stream name would look healthy and stay idle forever.
 func (g *Group) warnIfEmpty(ctx context.Context) {
 	s := g.stream
-	if s.prefix != "" || s.Admin().Stats().Appended > 0 {
+	if s.role == deadLetterRole || s.Admin().Stats().Appended > 0 {
 		return
 	}
 	if info, err := s.Admin().Info(ctx); err == nil && info.Last.IsZero() && info.Archived.IsZero() {
@@ -147,32 +152,31 @@ func (g *Group) warnIfEmpty(ctx context.Context) {
 	}
 }
 
-// ServeLaggingGroups makes this process fetch trimmed records from the archive for all groups of the
-// stream, and store their positions, until it closes. A process that writes or consumes the stream does that anyway: call it on a
-// ReadOnly stream whose groups must catch up while no such process runs. Without an archive it does nothing.
-func (a Admin) ServeLaggingGroups(ctx context.Context) error {
-	s := a.stream
+// serveLaggingGroups starts the actors that fetch trimmed records from the archive for all groups of the
+// stream, and that store the groups' positions. Without an archive it does nothing.
+func (s *Stream) serveLaggingGroups(ctx context.Context) error {
 	if s.archiver == nil {
 		return nil
 	}
 	return s.start(ctx, s.archiver.CatchUpSpec(), s.positions.Spec())
 }
 
-// start starts the member after the components that it needs, and enters it in the runtime.
+// start starts the actors that the consumer depends on and then the consumer, and registers it with
+// the runtime.
 func (c *Consumer) start(ctx context.Context, name string) error {
 	s := c.group.stream
 	if err := s.dead().startWriter(ctx); err != nil {
 		return err
 	}
-	if err := s.Admin().ServeLaggingGroups(ctx); err != nil { // in case no writer runs
+	if err := s.serveLaggingGroups(ctx); err != nil { // in case no writer runs
 		return err
 	}
-	if s.name.IsDead() && s.holdsDeliveries { // the letters of a ReadOnly stream may have no archiver yet
+	if s.role == deadLetterRole && s.holdsDeliveries { // the letters of a ReadOnly stream may have no archiver yet
 		if err := s.start(ctx, s.archiver.Spec()); err != nil {
 			return err
 		}
 	}
-	defer s.activity.Touch() // a new group may be late
+	defer s.activity.Touch() // a new group may need records from the archive
 	spec := c.actor.Spec()
 	spec.Name = s.prefix + "group/" + c.group.name + "/" + name
 	nodes, err := s.node.Start(ctx, spec)
@@ -192,18 +196,18 @@ func (c *Consumer) start(ctx context.Context, name string) error {
 // Group returns the group of the consumer.
 func (c *Consumer) Group() *Group { return c.group }
 
-// Cancel cancels the context of the handler call that works on a record, with the given cause, and
-// reports whether there was one. The handler has to return by itself.
+// Cancel cancels, with the given cause, the context of the handler call that is working on record.
+// It reports whether there was such a call. It does not wait for the handler to return.
 func (c *Consumer) Cancel(record evtlog.ID, cause error) bool { return c.actor.Cancel(record, cause) }
 
-// Restart has the supervisor restart the consumer, and returns at once. The contexts of the running
-// handlers are cancelled. Once they have returned, the consumer begins again with its pending
-// records. [Runtime.Health] counts the restart.
+// Restart asks the supervisor to restart the consumer, and returns immediately. The contexts of
+// running handlers are cancelled. When the handlers have returned, the consumer starts again with
+// its pending records. [Runtime.Health] counts the restart.
 func (c *Consumer) Restart() { c.node.Restart(errors.New("restarted on request")) }
 
-// Stop stops reading, waits for the running handlers as [Runtime.Stop] does, and gives the other
-// records back to the group. The group keeps its position. Stop may be called twice. A handler that
-// stops its own consumer must do so in another goroutine.
+// Stop stops the consumer. It waits for running handlers in the same way as [Runtime.Stop], and
+// releases fetched but unhandled records to the group. The group keeps its position. Stop may be
+// called more than once. A handler that stops its own consumer must do so from another goroutine.
 func (c *Consumer) Stop(ctx context.Context) error {
 	err := c.node.Stop(ctx)
 	rt := c.group.stream.rt
@@ -213,65 +217,67 @@ func (c *Consumer) Stop(ctx context.Context) error {
 	return err
 }
 
-// ConsumerStats are the counters of a [Consumer] since [Group.Consume], over all its restarts.
+// ConsumerStats contains the counters and the current state of a [Consumer]. The counters start at
+// [Group.Consume] and are not reset by restarts.
 type ConsumerStats struct {
 	// Delivered counts calls of the handler.
 	Delivered int64
-	// HandlerTime is the time spent in calls of the handler that have ended.
+	// HandlerTime is the total duration of all completed handler calls.
 	HandlerTime time.Duration
-	// Acked counts records that an acknowledgement of this member ended.
+	// Acked counts the records that this consumer has acknowledged.
 	Acked int64
-	// NotOwned counts acknowledgements that came too late: the record was not
-	// pending any more, because a peer had taken it over and finished it, or the
-	// group was gone.
+	// NotOwned counts acknowledgements of records that were no longer pending, because another
+	// consumer had taken over and finished the record, or the group had been deleted.
 	NotOwned int64
 	// Failed counts handler calls that returned an error or panicked.
 	Failed int64
-	// Retried counts those of these calls after which the record waits for another attempt.
+	// Retried counts the failed calls after which another attempt was scheduled.
 	Retried int64
 	// LastFailure is the error of the last failed call, or nil.
 	LastFailure error
 	// Redelivered counts handler calls with Attempts above 1.
 	Redelivered int64
-	// Drained counts records found pending under the own name after a connect.
+	// Drained counts the records that were still pending under the consumer's own name when it
+	// connected.
 	Drained int64
-	// Reclaimed counts records taken over from peers.
+	// Reclaimed counts the records that were taken over from other consumers.
 	Reclaimed int64
-	// Recovered counts handler calls for records read from the archive, because
-	// a trim had been faster than the group.
+	// Recovered counts handler calls for records that came from the archive because they were
+	// trimmed before the group had read them.
 	Recovered int64
 	// Dead counts records moved to the dead stream.
 	Dead int64
-	// Lost counts ranges that were reported as lost.
+	// Lost counts the ID ranges that were reported with [notice.Lost].
 	Lost int64
 	// Reconnects counts lost connections.
 	Reconnects int64
 
-	// Member is the name under which the consumer is a member now; "" while it has
-	// none, as a standby of an ordered group.
+	// Member is the consumer's current name in the group. It is empty while the consumer has no
+	// name, for example while it stands by in an ordered group.
 	Member string
-	// LastReply is the time of the server's last reply to this member, or zero before the
-	// first one. While Handling is zero, an age above three times ConsumerConfig.Block means that the member
-	// is cut off.
+	// LastReply is when Redis last replied to this consumer, or zero before the first reply. If no
+	// handler is running and LastReply is older than three times [ConsumerConfig.Block], the
+	// consumer is disconnected.
 	LastReply time.Time
-	// Paused is true once the consumer has stopped working because its group is paused.
-	// LastReply grows old meanwhile.
+	// Paused reports whether the consumer has stopped because its group is paused. LastReply does
+	// not advance in that state.
 	Paused bool
-	// Waiting counts failed records that wait for their backoff.
+	// Waiting is the number of failed records that are waiting for a retry.
 	Waiting int
-	// Queued counts records that were read and whose handlers have not begun.
+	// Queued is the number of fetched records that are waiting for a worker.
 	Queued int
-	// Running counts handler calls that run, and Handling is the lowest record among
-	// them, the zero ID if none does.
-	Running  int
+	// Running is the number of handler calls in progress.
+	Running int
+	// Handling is the lowest ID that a handler is working on, or zero if no handler is running.
 	Handling evtlog.ID
 }
 
 // Stats returns the counters of the consumer.
 func (c *Consumer) Stats() ConsumerStats { return ConsumerStats(c.actor.Stats()) }
 
-// NoDelay as [ConsumerConfig.Delay] ends the delay of a group. A Delay of zero does not: a group
-// rejects such a member, so that a forgotten setting cannot handle all waiting records at once.
+// NoDelay is the value of [ConsumerConfig.Delay] that removes the delay from a delayed group. Such
+// a group rejects a Delay of zero, so that a forgotten setting cannot deliver all waiting records
+// early.
 const NoDelay = streamconsumer.NoDelay
 
 // checkDelay returns a [*evtlog.ConfigError] if the stream may remove a record before it is due.
@@ -279,9 +285,11 @@ func (s StreamConfig) checkDelay(delay time.Duration) error {
 	return lifecycle.Lifetime{Stream: s.Name, Retention: s.Retention, Expire: s.Expire, Archived: s.Archive != nil}.CheckDelay(delay)
 }
 
-// caughtUpWithDue is caughtUp for a delayed group. top is the newest record that the group has read.
+// caughtUpWithDue reports whether a delayed group has finished all records that are due. top is the
+// newest record that the group has read.
 func (g *Group) caughtUpWithDue(ctx context.Context, delay time.Duration) (top evtlog.ID, done bool, err error) {
-	// This comes first: a record that is read in between is then pending.
+	// Check the unread records before the pending ones, so that a record that is read in between is
+	// not overlooked.
 	next, err := g.stream.redis.Group(g.name).NextDue(ctx, delay)
 	if errors.Is(err, evtlog.ErrNoGroup) {
 		return top, false, nil // the members create the group again

@@ -1,5 +1,6 @@
-// Package runtime runs evtlog inside your program. Its handles narrow as you go: [Runtime], [Stream],
-// and then [Key], or [Group] and [Consumer].
+// Package runtime runs evtlog inside your program. [Start] connects to Redis, [Runtime.Open] opens
+// a [Stream], and the stream provides a [Key] for the records of one key and a [Group] for
+// consuming. To run without a Redis server, start the runtime with package embedded instead.
 //
 //	rt, err := runtime.Start(ctx, runtime.Config{Redis: runtime.Redis{URL: url}})
 //	orders, err := rt.Open(ctx, runtime.StreamConfig{Name: "shop/orders", Archive: store})
@@ -7,18 +8,23 @@
 //	id, err := orders.Key("ada").Append(ctx, paid...)
 //	c, err := orders.Group("mail").Consume(ctx, mail, runtime.ConsumerConfig{Workers: 8})
 //
-// Every append takes a record as a []evtlog.Field, which [evtlog.Marshal] and [evtlog.Types.Marshal] return.
-// Append and Announce take the fields of one record, AppendAtomic and AppendBatch several records.
+// A record is a []evtlog.Field, which you usually create with [evtlog.Marshal] or
+// [evtlog.Types.Marshal].
 //
-// [Admin], [ReadPage] and [FollowPages] are for tools such as the console and the HTTP handler.
+// # Storage
 //
-// Streams and consumers open and close while the program runs. open.go starts the components of a
-// stream: its publisher, and its archiver or retention. stream.go has Stream and Key, append.go the
-// atomic appends and the waits for the archive, and idempotency.go the restore of idempotency keys.
+// Redis holds the recent records of a stream. If the stream has an archive, every record is copied
+// there before it is trimmed from Redis. The ID of the newest archived record is called the
+// watermark. Reads combine the archive and Redis, and return each record once, in ID order. If
+// records are missing, a read reports an error instead of skipping them.
 //
-// A component that fails is restarted. If it has used up its restarts, Health reports it as
-// Failed, and the others continue.
+// # Supervision
 //
-// The package installs no signal handlers, ends no process and keeps no globals;
-// two runtimes may live in one process.
+// The work of each stream is done by supervised components, such as its publisher, its archiver and
+// its consumers. A component that fails is restarted. If it fails too often, [Runtime.Health]
+// reports it as failed, and the other components continue. You can open and close streams and
+// consumers at any time.
+//
+// The package installs no signal handlers and never exits the process. Several runtimes can run in
+// one process.
 package runtime

@@ -16,16 +16,17 @@ import (
 	"github.com/evtlog/evtlog/runtime/internal/entitylog"
 )
 
-// EntityLog connects package entity to a stream. A program calls entity.Start instead.
-func EntityLog(s *Stream) entitylog.Log {
+func newEntityLog(s *Stream) entitylog.Log {
 	return &entityLog{entitySnapshots: newEntitySnapshots(s), stream: s, reading: make(chan struct{}, 1)}
 }
 
-// EntityStats are the counters of the entities of one stream in this process.
+// EntityStats contains the counters of a stream's entities in this process. See package entity.
 type EntityStats struct {
-	// Active counts the keys that have an entity now, and Waiting the calls that have not returned.
+	// Active is the number of keys whose entity is in memory. Waiting is the number of calls in
+	// progress.
 	Active, Waiting int
-	// Accepted counts the calls that were queued since the start, and Overloaded those that got [evtlog.ErrOverloaded].
+	// Accepted counts the calls that were queued, and Overloaded counts the calls that were
+	// rejected with [evtlog.ErrOverloaded].
 	Accepted, Overloaded int64
 }
 
@@ -43,7 +44,7 @@ type entityLog struct {
 	entitySnapshots
 	stream   *Stream
 	removals atomic.Pointer[stampedRemovals]
-	// reading is the lock of the read of removals, so that the entities share one.
+	// reading is a cancellable lock that lets only one entity at a time refresh removals.
 	reading chan struct{}
 }
 
@@ -78,11 +79,12 @@ func (l *entityLog) Append(ctx context.Context, key string, last evtlog.ID, requ
 	return l.stream.sendAtomic(ctx, a, entityGuard{guardLog{l.stream, key}})
 }
 
-// entityGuard is the [guardLog] of an entity's append.
+// entityPreconditionLog is the [preconditionLog] for the appends of entities.
 type entityGuard struct{ guardLog }
 
-// Last waits for the restore that follows a loss of Redis, and so for the records that this process is still
-// archiving. An append that overlooked one of them would repeat its number, and block the key.
+// Last first waits for the recovery that follows a loss of Redis, which includes the records that
+// this process is still archiving. An append that overlooked such a record would reuse its sequence
+// number and make the key unusable.
 func (g entityGuard) Last(ctx context.Context, since evtid.ID, known evtlog.Record) (evtlog.Record, error) {
 	if g.stream.archive == nil {
 		return g.guardLog.Last(ctx, since, known)
@@ -97,8 +99,9 @@ func (g entityGuard) Last(ctx context.Context, since evtid.ID, known evtlog.Reco
 	return g.guardLog.Last(ctx, since, known)
 }
 
-// FindRequest is an append whose IfLast cannot hold. So it restores the idempotency keys as every append does,
-// and it cannot overtake an uncertain one.
+// FindRequest is implemented as an append whose IfLast can never hold. Like every append, it
+// therefore restores lost idempotency keys and waits for earlier appends whose outcome is
+// uncertain.
 func (l *entityLog) FindRequest(ctx context.Context, key, requestID string) (found bool, last evtlog.ID, err error) {
 	record := evtlog.Record{Fields: []evtlog.Field{evtlog.F(evtlog.KeyField, key)}}
 	_, found, err = l.Append(ctx, key, evtid.Max, requestID, []evtlog.Record{record})
@@ -152,7 +155,8 @@ func (l *entityLog) Removals(ctx context.Context) (entitylog.Removals, error) {
 	return removals, nil
 }
 
-// removedThrough returns [entitylog.Removals.Through]. It does not ask the archive, which may be away.
+// removedThrough returns [entitylog.Removals.Through]. It avoids the archive, which may be
+// unavailable.
 func (l *entityLog) removedThrough(ctx context.Context) (evtid.ID, error) {
 	s := l.stream
 	if s.archive == nil {

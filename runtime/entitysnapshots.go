@@ -13,7 +13,7 @@ const snapshotArchiveTimeout = 5 * time.Second
 
 // snapshotStore returns nil if entity snapshots are stored in Redis.
 func (rt *Runtime) snapshotStore() *snapshotstore.Store {
-	if owner, ok := rt.cfg.Host.(snapshotstore.Owner); ok {
+	if owner, ok := rt.host.(snapshotstore.Owner); ok {
 		return owner.Snapshots()
 	}
 	return nil

@@ -16,19 +16,23 @@ import (
 	"github.com/evtlog/evtlog/runtime/internal/positions"
 )
 
-// Group is a consumer group of a stream. Its members, in any number of processes, share the
-// records. The methods act on the group in Redis, and so on all of its members. Except for Consume,
-// Resume, DeadLetters and Drop, they return [evtlog.ErrNoGroup] if the group does not exist.
+// Group is a consumer group of a stream. Its consumers, also called members, can run in any number
+// of processes and divide the records among themselves. The methods change the group in Redis, so
+// they affect all of its consumers. Except for Consume, Resume, DeadLetters and Drop, they return
+// [evtlog.ErrNoGroup] if the group does not exist.
 //
-// With an archive, the group survives the loss of Redis. Pause, Resume, Seek, Retry, DeadLetterNow and
-// Delete return once the archive has their change. If it is away, their error says whether Redis has the change; the
-// archive then gets it later. A process without the archive may report [notice.PositionsNotStored] instead.
+// If the stream has an archive, the group's state is archived and survives the loss of Redis.
+// Pause, Resume, Seek, Retry, DeadLetterNow and Delete return after their change is archived. If
+// the archive is unavailable, their error states whether the change was applied in Redis, in which
+// case it is archived later. A process without access to the archive may emit
+// [notice.PositionsNotStored] instead.
 type Group struct {
 	stream *Stream
 	name   string
 }
 
-// Group returns the handle of a group. It sends no command: [Group.Consume] creates the group.
+// Group returns the handle of the consumer group with the given name. It does not contact Redis;
+// [Group.Consume] creates the group.
 func (s *Stream) Group(name string) *Group { return &Group{stream: s, name: name} }
 
 // Name returns the name of the group.
@@ -37,20 +41,21 @@ func (g *Group) Name() string { return g.name }
 // Stream returns the stream of the group.
 func (g *Group) Stream() *Stream { return g.stream }
 
-// path names the group among those of all streams.
+// path returns the stream and group names for use in messages.
 func (g *Group) path() string { return string(g.stream.name) + "/" + g.name }
 
-// consumers returns the members in this runtime.
+// consumers returns the group's consumers in this runtime.
 func (g *Group) consumers() []*Consumer {
 	return slices.DeleteFunc(g.stream.rt.Consumers(), func(c *Consumer) bool { return c.group.name != g.name || c.group.stream != g.stream })
 }
 
-// Member is a member of a group as Redis knows it.
+// Member describes a consumer of a group, which may run in any process or may have stopped.
 type Member struct {
+	// Name is the consumer's name. See [ConsumerConfig.Name].
 	Name string
-	// Pending counts the records that were delivered to it and are not acknowledged.
+	// Pending is the number of records that the consumer has fetched but not acknowledged.
 	Pending int64
-	// Idle is the time since its last command, or -1 if that is unknown.
+	// Idle is the time since the consumer's last command, or -1 if that is unknown.
 	Idle time.Duration
 }
 
@@ -67,7 +72,8 @@ func (g *Group) Members(ctx context.Context) ([]Member, error) {
 	return members, nil
 }
 
-// members asks Redis. If Redis lacks the group, it first restores the group from the archive.
+// members lists the group's consumers. If Redis has lost the group, it first restores the group
+// from the archive.
 func (g *Group) members(ctx context.Context) ([]redislog.MemberInfo, error) {
 	members, err := g.stream.redis.Group(g.name).Members(ctx)
 	if !errors.Is(err, evtlog.ErrNoGroup) {
@@ -79,15 +85,16 @@ func (g *Group) members(ctx context.Context) ([]redislog.MemberInfo, error) {
 	return g.stream.redis.Group(g.name).Members(ctx)
 }
 
-// RemoveMember removes a stopped member, gives its pending records to the member successor, and
-// returns their number. It fails if the member has worked on one of them within minIdle.
+// RemoveMember removes the stopped consumer named member from the group, transfers its pending
+// records to the consumer named successor, and returns their number. It fails if member has worked
+// on one of these records within minIdle.
 func (g *Group) RemoveMember(ctx context.Context, member, successor string, minIdle time.Duration) (int64, error) {
 	return g.stream.redis.Group(g.name).RemoveMember(ctx, member, successor, minIdle)
 }
 
-// Delete stops the group's consumers in this runtime, and removes the group with its position, its
-// pending and retried records and its pause. Stop the members in other processes first, because they create
-// the group again.
+// Delete stops the group's consumers in this runtime and removes the group, including its position,
+// its pending and retried records and its paused state. Stop the consumers in other processes
+// first, because they would recreate the group.
 func (g *Group) Delete(ctx context.Context) error {
 	if _, err := g.Members(ctx); err != nil {
 		return err
@@ -100,10 +107,11 @@ func (g *Group) Delete(ctx context.Context) error {
 	return g.change(ctx, func() error { return g.stream.redis.Group(g.name).Delete(ctx) })
 }
 
-// Pause pauses the group in all processes until [Group.Resume], also across their restarts: the
-// members finish the running handler calls and read nothing more. Pause returns once the members in
-// this runtime have stopped. The others follow within about a second. If ctx ends during that wait,
-// the group stays paused. A paused consumer is [notice.Degraded] with [evtlog.ErrPaused].
+// Pause pauses the group in all processes until [Group.Resume] is called, even if the processes
+// restart. The consumers finish their running handler calls and read no more records. Pause returns
+// when the consumers in this runtime have paused; those in other processes follow within about a
+// second. If ctx ends during that wait, the group stays paused. A paused consumer is reported as
+// [notice.Degraded] with [evtlog.ErrPaused].
 func (g *Group) Pause(ctx context.Context) error {
 	if err := g.setPaused(ctx, true); err != nil {
 		return err
@@ -111,7 +119,8 @@ func (g *Group) Pause(ctx context.Context) error {
 	return awaitPaused(ctx, g.consumers())
 }
 
-// Resume ends a pause. Members of a group that is being moved continue after the move.
+// Resume lets a paused group continue in all processes. If a [Group.Seek] is in progress, the
+// consumers continue when it has finished.
 func (g *Group) Resume(ctx context.Context) error {
 	if err := g.setPaused(ctx, false); err != nil {
 		return err
@@ -123,7 +132,7 @@ func (g *Group) setPaused(ctx context.Context, paused bool) error {
 	return g.change(ctx, func() error { return g.stream.redis.Group(g.name).SetPaused(ctx, paused) })
 }
 
-// syncPause has the members check the pause now.
+// syncPause makes the consumers read the group's paused state immediately.
 func syncPause(ctx context.Context, members []*Consumer) error {
 	for _, m := range members {
 		if err := m.actor.SyncPause(ctx); err != nil {
@@ -146,28 +155,31 @@ func awaitPaused(ctx context.Context, members []*Consumer) error {
 	return nil
 }
 
-// SeekReport describes the effects of moving a group.
+// SeekReport describes the effects of [Group.Seek], or the effects that [Group.PlanSeek] predicts.
 type SeekReport struct {
-	// From is the group's position before the move, Target that after it.
+	// From and Target are the group's positions before and after the seek.
 	From, Target evtlog.ID
-	// Pending counts the unacknowledged records, which the group forgets.
+	// Pending is the number of unacknowledged records, which the seek removes from the pending
+	// list.
 	Pending int64
-	// SkippedRecords counts the records that the group had not read and will never get,
-	// RepeatedRecords those that it had read and will get again.
+	// SkippedRecords is the number of unread records that the group will never receive.
+	// RedeliveredRecords is the number of records that it has read and will receive again.
 	SkippedRecords, RepeatedRecords int64
-	// Exact is false if the counts leave out records that were trimmed, and there is no
-	// archive to count them in.
+	// Exact is false if the counts omit records that can no longer be read, for example because
+	// they were trimmed without an archive.
 	Exact bool
-	// Done is false for [Group.PlanSeek].
+	// Done reports whether the group was moved. It is false for [Group.PlanSeek].
 	Done bool
 }
 
-// Seek moves the group: its next record is the first one above after. The zero ID is the head of
-// the log, and an id above the newest record is its end. For an instant, take the field After of
-// [evtlog.Since]. The group forgets its pending records, and the range that it has missed (see [Lag]).
+// Seek moves the group so that it continues with the first record whose ID is greater than after.
+// The zero ID moves it to the oldest record, and an ID beyond the newest record moves it to the
+// end. To seek to a time, pass the field After of the window from [evtlog.Since]. Seek clears the
+// group's pending records and its missed range (see [Lag]).
 //
-// Members in this runtime wait meanwhile. If other processes have members, pause the group first: an
-// acknowledgement that was sent before the move counts after it, too.
+// The consumers in this runtime are paused during the call. If other processes have consumers,
+// pause the group first, because an acknowledgement that they sent before the seek could take
+// effect after it.
 func (g *Group) Seek(ctx context.Context, after evtlog.ID) (SeekReport, error) {
 	if err := g.restore(ctx); err != nil { // first, because members that wait for the archive do not pause
 		return SeekReport{}, err
@@ -238,8 +250,8 @@ func (g *Group) describeSeek(ctx context.Context, plan redislog.SeekPlan) (SeekR
 	return report, errors.Join(skippedErr, repeatedErr)
 }
 
-// count counts the records of a span. If some are gone or out of reach, it continues behind them
-// and sets Exact to false.
+// count counts the records of a span. It skips unreadable ranges, and sets r.Exact to false if
+// there are any.
 func (r *SeekReport) count(ctx context.Context, s *Stream, span redislog.Span) (n int64, err error) {
 	if span.Empty() {
 		return 0, nil
@@ -258,7 +270,8 @@ func (r *SeekReport) count(ctx context.Context, s *Stream, span redislog.Span) (
 	return n, err
 }
 
-// newPositions returns the keeper of the positions of a stream with an archive.
+// newPositions returns the component that stores the groups' positions in the archive and restores
+// them.
 func (s *Stream) newPositions() *positions.Keeper {
 	return positions.New(positions.Config{
 		Stream: s.name, Archive: s.archive, Log: s.redis, Dead: s.rt.client.Log(s.name.Dead()),
@@ -267,7 +280,8 @@ func (s *Stream) newPositions() *positions.Keeper {
 	})
 }
 
-// recordOfLetter leaves the record its last attempt, so that a new letter gets the handler's reason.
+// recordOfLetter returns the pending state to restore for a record if Redis loses its dead letter.
+// The record keeps one attempt, so that the new dead letter again contains the handler's error.
 func recordOfLetter(r evtlog.Record) (group string, record redislog.Unfinished, ok bool) {
 	l, ok := parseDeadLetter(r)
 	return l.Group, redislog.Unfinished{ID: l.Origin, Attempts: max(l.Attempts-1, 0)}, ok
@@ -281,7 +295,8 @@ func (s *Stream) memberPositions() streamconsumer.Positions {
 	return s.positions
 }
 
-// groups lists the groups. If Redis has none, they may be in the archive.
+// groups lists the stream's groups. If Redis has none, it first restores any groups from the
+// archive.
 func (s *Stream) groups(ctx context.Context) ([]redislog.GroupInfo, error) {
 	groups, err := s.redis.Groups(ctx)
 	if err != nil || len(groups) > 0 || s.positions == nil {
@@ -293,7 +308,7 @@ func (s *Stream) groups(ctx context.Context) ([]redislog.GroupInfo, error) {
 	return s.redis.Groups(ctx)
 }
 
-// restore puts the group back if Redis has lost it.
+// restore recreates the group from the archive if Redis has lost it.
 func (g *Group) restore(ctx context.Context) error {
 	if g.stream.positions == nil {
 		return nil
@@ -303,8 +318,8 @@ func (g *Group) restore(ctx context.Context) error {
 
 var errUnconfirmed = errors.New("no process with the archive has confirmed the change; a loss of redis undoes it until such a process has run")
 
-// change calls apply, which alters the group in Redis and is safe to repeat. If the stream is
-// archived, it returns once the archive has the result.
+// change calls apply to modify the group in Redis, and waits until the result is archived if the
+// stream has an archive. apply must be idempotent, because it may be called more than once.
 func (g *Group) change(ctx context.Context, apply func() error) error {
 	s := g.stream
 	if s.positions != nil {
@@ -317,44 +332,52 @@ func (g *Group) change(ctx context.Context, apply func() error) error {
 	return err
 }
 
-// Lag says how far a group is behind, archived records included. The lag that Redis reports is not
-// used, because it is wrong after trims.
+// Lag describes how far a group is behind its stream. Unlike the lag that Redis reports, it
+// includes records that have been trimmed to the archive.
 type Lag struct {
+	// Group is the name of the group.
 	Group string
-	// Records counts the records that the group has not acknowledged: the pending ones, those
-	// that are due and unread, and those of retried dead letters.
+	// Records is the number of records that the group still has to handle: pending records, unread
+	// records that are due, and retried dead letters.
 	Records int64
-	// Oldest is the oldest of the pending and the due records, and Behind its age by this machine's
-	// clock, less Delay. Both are zero if none exists.
+	// Oldest is the ID of the oldest record that is pending, or unread and due. It is zero if there
+	// is none.
 	Oldest evtlog.ID
+	// Behind is the age of Oldest by this machine's clock, minus Delay.
 	Behind time.Duration
-	// Exact is false if Records and Behind are lower bounds. Then Why has the reason.
+	// Exact is false if Records and Behind are only lower bounds.
 	Exact bool
-	Why   string
-	// Delay is the group's [ConsumerConfig.Delay]. NotDue counts the records that wait for it; they
-	// are no part of Records. NotDue is a lower bound if NotDueMore is true. Then NotDueWhy has the reason.
-	Delay      time.Duration
-	NotDue     int64
+	// Why explains why Exact is false.
+	Why string
+	// Delay is the group's [ConsumerConfig.Delay].
+	Delay time.Duration
+	// NotDue is the number of records whose delay has not passed. They are not included in Records.
+	NotDue int64
+	// NotDueMore reports that NotDue is only a lower bound.
 	NotDueMore bool
-	NotDueWhy  string
-	// Pending counts the records that are delivered and not acknowledged. Holder is the member that
-	// has the oldest of them.
+	// NotDueWhy explains why NotDueMore is true.
+	NotDueWhy string
+	// Pending is the number of records that were fetched but not acknowledged.
 	Pending int64
-	Holder  string
-	// Position is the newest record that the group has read.
+	// Holder is the name of the consumer that owns the oldest pending record.
+	Holder string
+	// Position is the ID of the newest record that the group has read.
 	Position evtlog.ID
-	// Late is true if the next records of the group have left Redis, Paused after [Group.Pause].
+	// Lagging reports that the group's next records were trimmed from Redis and must come from the
+	// archive. Paused reports that the group was paused with [Group.Pause].
 	Late, Paused bool
-	// Unattended is true if the group is late, and for 30 seconds no member has asked for the records
-	// that wait for it. Members of other programs that read only the live stream get no record then.
+	// Unattended reports that the group is lagging and no consumer has asked for its archived
+	// records for 30 seconds. Plain Redis clients in the group receive nothing in that state,
+	// because they read only the main stream.
 	Unattended bool
-	// MissedAfter and MissedTo enclose the records that the group has skipped, unread or pending, while
-	// only other programs used it: MissedAfter < id <= MissedTo. The group may have finished some of
-	// them. Records does not count them. Both are zero if it has skipped none since its last [Group.Seek].
+	// MissedAfter (exclusive) and MissedTo (inclusive) delimit the unread or pending records that
+	// the group skipped while only plain Redis clients consumed it. The group may have finished
+	// some of them, and Records does not include them. Both IDs are zero if nothing was skipped
+	// since the last [Group.Seek].
 	MissedAfter, MissedTo evtlog.ID
 }
 
-// Lag returns the group's element of [Admin.Lags].
+// Lag reports how far the group is behind. See [Admin.Lags] for the cost and the accuracy.
 func (g *Group) Lag(ctx context.Context) (Lag, error) {
 	lags, err := g.stream.Admin().Lags(ctx)
 	if i := slices.IndexFunc(lags, func(l Lag) bool { return l.Group == g.name }); i >= 0 {
@@ -366,10 +389,12 @@ func (g *Group) Lag(ctx context.Context) (Lag, error) {
 	return Lag{}, fmt.Errorf("runtime: lag of %s: %w", g.path(), err)
 }
 
-// Lags returns the lag of each group of the stream, sorted by name. Redis counts its records without
-// sending them, and the stream remembers the counts. For each group, one call counts up to 200,000
-// more records in Redis, or 10,000 in the archive. A larger lag is a lower bound, which grows with
-// each call until it is exact. A failure of the archive gives a lower bound too, and no error.
+// Lags returns the lag of every group of the stream, sorted by group name.
+//
+// To limit its cost, one call counts at most 200,000 records in Redis or 10,000 in the archive for
+// each group, and caches the counts for the next call. A larger lag is therefore reported as a
+// lower bound, which grows with each call until it is exact. An unavailable archive also results in
+// a lower bound rather than an error.
 func (a Admin) Lags(ctx context.Context) ([]Lag, error) {
 	s := a.stream
 	// The end of the log is read first, so that records that come and go meanwhile are not counted.
@@ -381,7 +406,7 @@ func (a Admin) Lags(ctx context.Context) ([]Lag, error) {
 	if err != nil {
 		return nil, err
 	}
-	if deadline, ok := ctx.Deadline(); ok { // a silent archive must leave time for the caller's other streams
+	if deadline, ok := ctx.Deadline(); ok { // an unresponsive archive must not use up the time for the caller's other streams
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, time.Until(deadline)/2)
 		defer cancel()
@@ -441,14 +466,17 @@ func (s *Stream) pendingLags(ctx context.Context, last evtid.ID) (lags []Lag, er
 	return lags, nil
 }
 
-// addPending sets the fields of lag about the n pending records of its group.
+// addPending sets Pending, Holder and Oldest for a group with n pending records.
 func (s *Stream) addPending(ctx context.Context, lag *Lag, n int64) error {
 	if n == 0 {
 		return nil
 	}
 	oldest, err := s.redis.Group(lag.Group).Pending(ctx, evtid.ID{}, 1, "", 0)
-	if err != nil || len(oldest) == 0 { // they were acknowledged meanwhile
+	if err != nil {
 		return err
+	}
+	if len(oldest) == 0 { // the records were acknowledged in the meantime
+		return nil
 	}
 	lag.Pending = n
 	lag.Holder, lag.Oldest = oldest[0].Consumer, oldest[0].ID
@@ -474,11 +502,8 @@ func (s *Stream) unattendedGroups(ctx context.Context, groups []redislog.GroupIn
 	return unattended, nil
 }
 
-// A backlog counts the records that groups have not read, page by page. Records do not change, so
-// the count of a full page is kept for as long as a group is behind it.
-
-// countBudget is the number of pages that one call counts for a group. A page that has to be
-// fetched costs fetchCost of them.
+// countBudget is the number of pages that one call may count for a group. A page that Redis cannot
+// count has to be fetched, and costs as much as fetchCost pages.
 const countBudget, fetchCost = 200, 20
 
 var (
@@ -492,12 +517,14 @@ type countedPage struct {
 	redislog.Count
 }
 
-// backlog is one measurement of a stream. It takes over the pages of the one before.
+// backlog is one measurement of the records that a stream's groups have not read. It counts them in
+// pages. Records do not change, so the next measurement reuses the count of each full page that
+// some group has yet to read.
 type backlog struct {
 	stream   *Stream
 	info     redislog.StreamInfo
 	restarts int64
-	trimmed  evtid.ID      // records up to it are out of reach
+	trimmed  evtid.ID      // records up to this ID were trimmed and cannot be counted
 	pages    []countedPage // sorted by after
 }
 
@@ -516,7 +543,8 @@ func (s *Stream) newBacklog(ctx context.Context) (b *backlog, err error) {
 	return b, err
 }
 
-// addUnread completes the lags, and leaves the pages for the next measurement.
+// addUnread adds the unread records to each lag, and saves the counted pages for the next
+// measurement.
 func (b *backlog) addUnread(ctx context.Context, lags []Lag) {
 	var endErr error
 	end := b.info.Last
@@ -545,8 +573,8 @@ func (b *backlog) addUnread(ctx context.Context, lags []Lag) {
 	b.stream.backlog.Store(b)
 }
 
-// countUnread counts the due records up to end that a group has not read. It sets the fields of lag
-// about the others.
+// countUnread counts a group's unread records up to end that are due, and returns the ID of the
+// first. It stores the count of the records that are not due in lag.
 func (b *backlog) countUnread(ctx context.Context, lag *Lag, end evtid.ID) (n int64, first evtid.ID, err error) {
 	if lag.Delay == 0 {
 		return b.countToEnd(ctx, lag.Position, end)
@@ -575,8 +603,8 @@ func (b *backlog) countUnread(ctx context.Context, lag *Lag, end evtid.ID) (n in
 
 func notCounted(err error) string { return "some records are not counted: " + err.Error() }
 
-// dueThrough returns an id that divides the due records of a delayed group from the others. That is the
-// group's position if Redis shows that the next record is not due, so that the archive is not needed.
+// dueThrough returns the ID up to which the records of a delayed group are due. If Redis shows that
+// the next record is not due, the result is the group's position, which avoids reading the archive.
 func (b *backlog) dueThrough(ctx context.Context, lag *Lag) (evtid.ID, error) {
 	next, err := b.stream.redis.Group(lag.Group).NextDue(ctx, lag.Delay)
 	if err == nil && next.Wait > 0 {
@@ -591,8 +619,8 @@ func (b *backlog) search(after evtid.ID) int {
 	return i
 }
 
-// countToEnd counts the records above position. end is that of the log. With an error, n is a lower
-// bound, which includes all live records.
+// countToEnd counts the records from position (exclusive) to the end of the log. After an error, n
+// is a lower bound.
 func (b *backlog) countToEnd(ctx context.Context, position, end evtid.ID) (n int64, first evtid.ID, err error) {
 	if position.Less(b.trimmed) {
 		return b.info.Length, b.info.First, errTrimmed
@@ -604,8 +632,8 @@ func (b *backlog) countToEnd(ctx context.Context, position, end evtid.ID) (n int
 	return n, first, err
 }
 
-// count counts the records with position < id <= end. At least archived of them have left Redis. With
-// an error, n is a lower bound.
+// count counts the records with position < ID <= end. archived is a lower bound on how many of them
+// are no longer in Redis. After an error, n is a lower bound too.
 func (b *backlog) count(ctx context.Context, position, end evtid.ID) (n int64, first evtid.ID, archived int64, err error) {
 	budget := countBudget
 	for after := position; after.Less(end); {

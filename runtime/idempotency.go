@@ -18,9 +18,10 @@ import (
 	"github.com/evtlog/evtlog/internal/storage/tier"
 )
 
-// The last record of an append has its idempotency key in a reserved field, so the archive has the
-// keys. Redis itself knows whether it has got them since its last restart, failover or wipe. Until
-// then it rejects every unknown key, for all processes.
+// This file restores idempotency keys after Redis has lost data. The last record of an append
+// stores its idempotency key in a reserved field, so the keys can be read back from the archive.
+// After a restart, failover or wipe, the append script rejects every unknown idempotency key, from
+// any process, until the restore has finished.
 
 const (
 	defaultIdempotencyWindow = 5 * time.Minute
@@ -28,7 +29,8 @@ const (
 	// for up to peerTimeout.
 	peerPoll    = 50 * time.Millisecond
 	peerTimeout = 5 * time.Second
-	// erasureTimeout limits the read that finds out whether the archived record of a repeat was erased.
+	// erasureTimeout limits the read that checks whether the original record of a duplicate append
+	// was erased.
 	erasureTimeout = 3 * time.Second
 )
 
@@ -36,11 +38,12 @@ func (s *Stream) idempotencyWindow() time.Duration {
 	return cmp.Or(s.cfg.IdempotencyWindow, defaultIdempotencyWindow)
 }
 
-// keyRestores is the state of the restores of one stream in this process.
+// keyRestores coordinates the restores of one stream's idempotency keys within this process.
 type keyRestores struct {
-	// running is the lock of a restore. Its other callers wait, and then find that nothing is left to do.
+	// running is a cancellable lock that allows one restore at a time.
 	running chan struct{}
-	// byPeer is true once Redis has shown that another process has the archive. A wipe removes that sign.
+	// byPeer remembers that another process archives the stream, because Redis forgets that when it
+	// is wiped.
 	byPeer atomic.Bool
 }
 
@@ -55,7 +58,7 @@ func (g guardLog) KeySource() redislog.KeySource {
 	return redislog.NoKeySource
 }
 
-// RestoreKeys implements [publisher.Log]. It is the only way in which Redis gets lost keys back.
+// RestoreKeys implements [publisher.Log].
 func (g guardLog) RestoreKeys(ctx context.Context, connection string) error {
 	s := g.stream
 	if s.archive == nil {
@@ -65,8 +68,8 @@ func (g guardLog) RestoreKeys(ctx context.Context, connection string) error {
 	return s.restoreKeys(ctx, connection)
 }
 
-// restoreKeys reads the idempotency keys that Redis may have lost from the archive. It sends one
-// command if Redis has them.
+// restoreKeys copies the idempotency keys that Redis may have lost from the archive. If no restore
+// is needed, it costs one Redis command.
 func (s *Stream) restoreKeys(ctx context.Context, connection string) error {
 	select {
 	case s.restores.running <- struct{}{}:
@@ -106,7 +109,7 @@ func (s *Stream) waitForRestoreByPeer(ctx context.Context) error {
 			return err
 		}
 		if polls == 0 {
-			_ = s.redis.RequestArchiving(ctx) // if this is lost, the next regular pass restores them
+			_ = s.redis.RequestArchiving(ctx) // if the request is lost, the peer's periodic check restores the keys
 		}
 		if err := supervise.Wait(ctx, peerPoll); err != nil {
 			return err
@@ -116,8 +119,8 @@ func (s *Stream) waitForRestoreByPeer(ctx context.Context) error {
 		evtlog.ErrUnreachable, s.name, peerTimeout, redislog.IdempotencyRestoredKey(s.name))
 }
 
-// keyRestorer returns the actor that restores the keys before an append needs them: the archive may
-// be away by then, or the writer may lack it.
+// keyRestorer returns an actor that restores the idempotency keys before an append needs them. By
+// that time the archive might be unavailable, or the appending process might have no access to it.
 func (s *Stream) keyRestorer() supervise.Spec {
 	return inBackground(s.activity.Periodic("idempotency", func(ctx context.Context) error {
 		if err := s.restoreKeys(ctx, ""); err != nil {
@@ -127,7 +130,8 @@ func (s *Stream) keyRestorer() supervise.Spec {
 	}))
 }
 
-// inBackground returns an actor that is ready at once, so that Open does not wait for the archive.
+// inBackground makes an actor report that it is ready as soon as it starts, so that Open does not
+// wait for its work.
 func inBackground(spec supervise.Spec) supervise.Spec {
 	return supervise.Spec{Name: spec.Name, New: func(self *supervise.Self) actor.Actor {
 		self.Ready()
@@ -135,8 +139,8 @@ func inBackground(spec supervise.Spec) supervise.Spec {
 	}}
 }
 
-// Lost implements [publisher.Log]. It needs the archive only for a record that has left Redis, and is
-// not known to be archived. Retention and expiry are no loss.
+// Lost implements [publisher.Log]. It reports whether the original record of a duplicate append was
+// lost or erased. A record that retention or expiry has removed does not count as lost.
 func (g guardLog) Lost(ctx context.Context, first redislog.FirstAppend) (bool, error) {
 	s, id := g.stream, first.ID
 	live, published, err := s.redis.Page(ctx, id.Prev(), id, 1)
@@ -155,14 +159,14 @@ func (g guardLog) Lost(ctx context.Context, first redislog.FirstAppend) (bool, e
 		}
 		return g.missing(ctx, id)
 	case published.IsZero():
-		last, err := s.redis.Last(ctx) // a trim leaves it as it is
+		last, err := s.redis.Last(ctx) // trimming does not lower the last ID
 		return last.Less(id), err
 	}
 	return published.Less(id), nil
 }
 
-// erased reports whether a record that was archived is known to be gone. Without a reply of the
-// archive, the repeat gets the answer that it would have got before the erasure.
+// wasErased reports whether an archived record is known to be gone. If the archive does not reply,
+// it returns false, so that the duplicate gets the same answer as before the erasure.
 func (g guardLog) erased(ctx context.Context, id evtid.ID) bool {
 	if g.stream.archive == nil {
 		return false

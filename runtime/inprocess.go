@@ -6,7 +6,7 @@ import (
 )
 
 // inProcess reports whether the runtime uses the in-process Redis, whose data ends with the runtime.
-func (rt *Runtime) inProcess() bool { return rt.cfg.Host != nil && rt.cfg.Host.Ephemeral() }
+func (rt *Runtime) inProcess() bool { return rt.host != nil && rt.host.Ephemeral() }
 
 // acknowledgesFromMemory reports whether an acknowledged record can exist only in this process's memory.
 func (s *Stream) acknowledgesFromMemory() bool {

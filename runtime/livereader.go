@@ -23,16 +23,17 @@ const (
 	liveBlock = 10 * time.Second
 	// liveRetry is the time between two checks of a stream that Redis rejects.
 	liveRetry = time.Second
-	// liveLinger is how long a stream without followers is still read, because an HTTP client
-	// that polls will soon follow it again.
+	// liveLinger is how long a stream is still read after its last follower has left, because
+	// polling HTTP clients return soon.
 	liveLinger = 30 * time.Second
 	// livePage is how many records are read at once.
 	livePage = 200
 )
 
-// liveReader reads the new records of the followed streams, once for all followers of the
-// process. It waits for all streams on one connection, and adds new records to the
-// liveStreams. It runs while there are followers.
+// liveReader reads new records from Redis on behalf of all followers in the process, so that the
+// load on Redis does not grow with their number. One goroutine waits for appends to all followed
+// streams on a single connection, and adds the records to each stream's liveStream buffer. The
+// goroutine runs only while there are followers.
 type liveReader struct {
 	budget *liveBudget
 	client *redislog.Client
@@ -44,7 +45,8 @@ type liveReader struct {
 	mu      sync.Mutex
 	streams map[evtlog.StreamName]*followed
 	running bool
-	// interrupt ends the wait for the streams known so far.
+	// interrupt cancels the blocking read, so that it can be restarted with a newly followed
+	// stream.
 	interrupt context.CancelFunc
 }
 
@@ -57,27 +59,29 @@ const (
 	readEnd
 )
 
-// followed is a stream that has followers, or had some within liveLinger.
+// followedStream is the reader's state for a stream that has followers, or had some within
+// liveLinger.
 type followed struct {
 	*liveStream
 	mode   liveMode
 	redis  *redislog.Log
 	copies *staleness.Source
-	// seen is the Redis id after which the live reader waits. It is above top if the
-	// newest record is one that no EVT id can name.
+	// lastEntry is the Redis entry ID after which the reader waits. It is greater than top if
+	// another client has written an entry whose ID cannot be represented as a record ID.
 	seen string
-	// checked is when the end of the stream was last looked up, and restarts the count of Restarts then.
+	// checkedAt is when the end of the stream was last looked up, and restarts is the Redis restart
+	// count at that time.
 	checked  time.Time
 	restarts int64
 	// rejected is when Redis last rejected a check.
 	rejected time.Time
-	// followers and left, when the last one left, are guarded by liveReader.mu.
+	// liveReader.mu guards followers and lastLeftAt.
 	followers int
 	left      time.Time
 }
 
-// liveReaders are the live readers of a process: one, or one for each queue in a Redis
-// Cluster, where the queues live on different servers.
+// liveReaders holds the live readers of a runtime. There is one for a single Redis server, and one
+// per queue in a Redis Cluster, where queues can be on different servers.
 type liveReaders struct {
 	budget liveBudget
 	client *redislog.Client
@@ -106,7 +110,7 @@ func (r *liveReaders) join(redis *redislog.Log, mode liveMode) (s *liveStream, l
 	return reader.join(redis, mode)
 }
 
-// wait waits until all live readers have ended. End ctx before.
+// wait waits until all live readers have ended. Cancel r.ctx first.
 func (r *liveReaders) wait() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -139,7 +143,7 @@ func (r *liveReader) join(redis *redislog.Log, mode liveMode) (s *liveStream, le
 	}
 }
 
-// wait waits until the live reader has ended. End ctx before.
+// wait waits until the live reader has ended. Cancel r.ctx first.
 func (r *liveReader) wait() {
 	// The lock ensures that no call of join is between its check of ctx and done.Go.
 	r.mu.Lock()
@@ -243,8 +247,9 @@ func (r *liveReader) readable(all []*followed) (streams []*followed, block time.
 	return streams, block, nil
 }
 
-// take returns the streams to read, and a context that ends when one is added. If
-// there are none, or the runtime ends, the live reader is no longer running.
+// activeStreams drops unused streams and returns the others, with a context that is cancelled when
+// a stream is added. If no stream is left or the runtime has stopped, it marks the reader as
+// stopped and returns nil.
 func (r *liveReader) take() (joined context.Context, streams []*followed) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -271,9 +276,9 @@ func (r *liveReader) fail(err error) {
 	}
 }
 
-// check looks up the end of the stream every liveBlock, and after each restart of Redis, which may
-// then lack records. If the end is below what was read, the stream was deleted. In both cases the
-// live reader begins at the end, and followers read the log.
+// check resets the buffer if records may have disappeared: after a restart of Redis, or if the
+// stream now ends before the last buffered record because it was deleted. Followers then read from
+// the log. Normally check contacts Redis only once per liveBlock.
 func (s *followed) check(ctx context.Context) error {
 	if !s.restarted() && s.err == nil && time.Since(s.checked) < liveBlock {
 		return nil
@@ -310,7 +315,7 @@ func (s *followed) read(ctx context.Context, appended string) error {
 			return err
 		}
 		if s.restarted() {
-			return nil // check begins at the end
+			return nil // the next check resets the buffer
 		}
 		more = wire.PageFull(page, livePage)
 		whole, err := s.continues(ctx, page, published)
@@ -334,7 +339,7 @@ func (s *followed) read(ctx context.Context, appended string) error {
 	return nil
 }
 
-// skipToEnd begins again at the end of the stream.
+// skipToEnd resets the buffer to the current end of the stream.
 func (s *followed) skipToEnd(ctx context.Context) error {
 	last, err := s.redis.Last(ctx)
 	if err != nil {
@@ -347,12 +352,14 @@ func (s *followed) skipToEnd(ctx context.Context) error {
 	return nil
 }
 
-// continues reports whether a page that was read from top on lacks no record above top.
+// isContiguous reports whether page, which was read from s.top (inclusive), continues the buffer
+// without a gap. published is the watermark in Redis.
 func (s *followed) continues(ctx context.Context, page []evtlog.Record, published evtid.ID) (bool, error) {
 	if len(page) == 0 || page[0].ID != s.top {
 		return published == s.top && !s.top.IsZero(), nil // top was the last record that was archived and trimmed
 	}
-	// While the record at top is there, nothing above it was trimmed or deleted. But it may be lost.
+	// Redis still holds the record at top, so no later record was trimmed. It may, however, have
+	// lost later records that the archive contains.
 	if !s.top.Less(published) {
 		return true, nil
 	}
@@ -368,8 +375,9 @@ const (
 	keyShare = 16
 )
 
-// liveStream holds the newest records of one stream for all its followers. The live
-// reader or an archiveTail fills it; a follower that is behind it, or whose next record is stale, reads the log.
+// liveStream buffers the newest records of a stream, or of one key, for all of its followers. A
+// liveReader or an archiveTail fills it. A follower reads from the log instead if it is behind the
+// buffer, or if its next record is stale and so may have been erased.
 //
 // Only the goroutine that fills a liveStream changes top and err, so this goroutine reads them
 // without the lock.
@@ -378,49 +386,48 @@ type liveStream struct {
 	charge liveCharge
 
 	mu sync.Mutex
-	// records is everything that Redis had above base. top is the newest id that was read, or the
-	// end of the stream when the live reader began.
+	// records contains every record with base < ID <= top.
 	base, top evtid.ID
 	records   []evtlog.Record
 	bytes     int
-	// stamps has the stamp of each record.
+	// tokens contains the freshness token of each record.
 	stamps []staleness.Token
-	// begun counts the calls of begin.
+	// generation counts the calls of reset.
 	begun int
-	// quietAfter and quietTo enclose ids without a record of the key, which the live reader had
-	// passed before it began again.
+	// In the buffer of a key, the range quietAfter < ID <= quietTo is known to contain no record of
+	// that key. It survives a reset.
 	quietAfter, quietTo evtid.ID
-	// err is the reason why the live reader cannot read now.
+	// err is the reason why the buffer cannot currently be filled.
 	err     error
 	changed chan struct{}
-	// share divides the limits.
+	// share is the divisor that is applied to liveRecords and liveBytes.
 	share int
-	// keys has a child for each followed key, so that a record wakes only the followers of its key.
-	// The parent's mu guards the map and the followers of each child.
+	// keys contains a child buffer for each followed key, so that a record wakes only the followers
+	// of its key. The parent's mu guards the map and each child's followers.
 	keys      map[string]*liveStream
 	followers int
 }
 
-// liveView has the records of a liveStream above the cursor of a follower.
+// liveView is a snapshot of a liveStream from a follower's cursor onwards.
 type liveView struct {
 	// running is false until the live reader has found the stream in Redis. A stream that Redis lacks
 	// may have records in the archive.
 	running bool
-	// top is that of the liveStream.
+	// top is the ID at which the buffer ends.
 	top evtid.ID
-	// begun is that of the liveStream. If it has changed, records may have disappeared.
+	// generation changes when the buffer is reset, which means that records may have disappeared.
 	begun int
-	// covered reports whether records is everything above the cursor, up to a moment
-	// ago. If not, the follower must read the log.
+	// covered reports whether records contains every record between the cursor and top. If not, the
+	// follower must read from the log.
 	covered bool
 	// quietTo is an id up to which the live reader has found no record above the cursor.
 	quietTo evtid.ID
 	// records are shared by all followers and must not be modified.
 	records []evtlog.Record
-	// stamp is that of the oldest of them.
+	// token is the freshness token of the oldest record.
 	stamp staleness.Token
 	err   error
-	// changed is closed when there is something new.
+	// changed is closed when the buffer receives records, is reset or fails.
 	changed <-chan struct{}
 }
 
@@ -480,7 +487,7 @@ func (s *liveStream) above(cursor evtid.ID) liveView {
 	return v
 }
 
-// begin drops all records. The next one to be added is the first above top.
+// reset empties the buffer, which continues with the first record after top.
 func (s *liveStream) begin(top evtid.ID) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -506,7 +513,7 @@ func (s *liveStream) evict() {
 	s.budget.update(s)
 }
 
-// markQuiet notes that the key has no record between top and an id that its parent has reached.
+// markQuiet records that the key has no record between s.top and to.
 func (s *liveStream) markQuiet(to evtid.ID) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -563,8 +570,8 @@ func (s *liveStream) store(records []evtlog.Record, stamp staleness.Token) {
 	s.notify()
 }
 
-// forget drops the older half. It copies the rest, because followers may still read
-// the old array.
+// dropOldest shrinks the buffer to half of its limits. It copies the remaining records, because
+// followers may still be reading the old array.
 func (s *liveStream) forget() {
 	n := 0
 	for len(s.records)-n > liveRecords/s.share/2 || s.bytes > liveBytes/s.share/2 {

@@ -18,7 +18,7 @@ func (rt *Runtime) startMemoryBudget(ctx context.Context) error {
 	if rt.cfg.Redis.URL != redislog.InProcessURL {
 		return nil
 	}
-	if host := rt.cfg.Host; host != nil && host.Temporary() {
+	if host := rt.host; host != nil && host.Temporary() {
 		rt.memory = host.Primary().memory
 		rt.consumerMemory = host.Primary().consumerMemory
 		return nil
@@ -40,7 +40,7 @@ func (rt *Runtime) startMemoryBudget(ctx context.Context) error {
 // publisherBudget returns [publisher.Config.Memory]. Dead letters never wait for memory, because storing
 // one frees the pending record that it copies.
 func (s *Stream) publisherBudget() publisher.MemoryBudget {
-	if s.rt.memory == nil || s.name.IsDead() {
+	if s.rt.memory == nil || s.role == deadLetterRole {
 		return nil
 	}
 	return s.rt.memory

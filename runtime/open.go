@@ -22,15 +22,17 @@ import (
 	"github.com/evtlog/evtlog/runtime/internal/lossdetector"
 )
 
-// Open starts the components of a stream, and returns its handle once they are ready. Any number of
-// processes may open one stream, each of them once. ctx limits only the call: the stream is open
-// until [Stream.Close] or [Runtime.Stop].
+// Open opens a stream and returns its handle when its components are ready. Any number of runtimes
+// may open the same stream, but each runtime only once at a time. ctx limits only this call; the
+// stream stays open until [Stream.Close] or [Runtime.Stop].
 //
-// After an error nothing of the stream runs. An [*evtlog.ConfigError] names the rejected field. The
-// error wraps [evtlog.ErrUnreachable] if the stream is not ReadOnly, has older records in a bucket, and
-// its archive was not given that bucket. An outage of the archive or the bucket is no error.
+// If Open fails, it leaves nothing running. An invalid configuration returns an
+// [*evtlog.ConfigError]. Opening a stream for writing returns [evtlog.ErrUnreachable] if its older
+// records are in a bucket that the archive was not configured with. A temporary outage of the
+// archive or the bucket does not make Open fail.
 //
-// In a data directory, Open waits if an operator's command is appending to the stream or deleting it.
+// In a data directory, Open waits if an operator's command is appending to the stream or deleting
+// it.
 func (rt *Runtime) Open(ctx context.Context, cfg StreamConfig) (*Stream, error) {
 	if cfg.Archive == nil {
 		cfg.Archive = rt.cfg.Archive
@@ -38,13 +40,13 @@ func (rt *Runtime) Open(ctx context.Context, cfg StreamConfig) (*Stream, error) 
 	if err := cfg.Check(); err != nil {
 		return nil, err
 	}
-	if rt.cfg.Host != nil {
-		unlock, err := rt.cfg.Host.LockStream(ctx, cfg.Name)
+	if rt.host != nil {
+		unlock, err := rt.host.LockStream(ctx, cfg.Name)
 		if err != nil {
 			return nil, fmt.Errorf("runtime: open %s: %w", cfg.Name, err)
 		}
 		defer unlock()
-		cfg, err = rt.cfg.Host.Configure(ctx, cfg)
+		cfg, err = rt.host.Configure(ctx, cfg)
 		if err != nil {
 			return nil, fmt.Errorf("runtime: open %s: %w", cfg.Name, err)
 		}
@@ -66,15 +68,17 @@ func (rt *Runtime) Open(ctx context.Context, cfg StreamConfig) (*Stream, error) 
 	return s, nil
 }
 
-// newStream returns a handle without components, which ends with parent at the latest.
+// newStream creates a stream without starting its actors. The stream ends when parent does, unless
+// it is closed earlier.
 func (rt *Runtime) newStream(parent context.Context, cfg StreamConfig, node *supervise.Component) *Stream {
 	redis := rt.client.Log(cfg.Name)
 	s := &Stream{
-		rt: rt, cfg: cfg, node: node, name: cfg.Name, redis: redis, archive: cfg.Archive,
-		reader: logreader.New(cfg.Name, redis, cfg.Archive), live: rt.live,
-		losses:  lossdetector.New(cfg.Name, redis, cfg.Archive, rt.cfg.Observer),
-		started: map[string]bool{}, starting: make(chan struct{}, 1),
-		restores: keyRestores{running: make(chan struct{}, 1)},
+		rt: rt, cfg: cfg, name: cfg.Name, role: cfg.role(), redis: redis,
+		streamArchive: streamArchive{archive: cfg.Archive},
+		reader:        logreader.New(cfg.Name, redis, cfg.Archive), live: rt.live,
+		losses:       lossdetector.New(cfg.Name, redis, cfg.Archive, rt.cfg.Observer),
+		streamActors: streamActors{node: node, started: map[string]bool{}, starting: make(chan struct{}, 1)},
+		restores:     keyRestores{running: make(chan struct{}, 1)},
 	}
 	s.ended, s.end = context.WithCancel(parent)
 	s.holdsDeliveries = s.hidesUnarchived()
@@ -92,7 +96,7 @@ func (rt *Runtime) newStream(parent context.Context, cfg StreamConfig, node *sup
 	return s
 }
 
-// open starts the components, and enters the stream in the runtime.
+// open starts the stream's actors and registers the stream with the runtime.
 func (s *Stream) open(ctx context.Context) error {
 	if err := s.checkAdoption(ctx); err != nil {
 		return err
@@ -102,23 +106,15 @@ func (s *Stream) open(ctx context.Context) error {
 			return err
 		}
 	}
-	monitor := &activity.Monitor{Log: s.redis, Tracker: &s.activity, KeepFor: s.cfg.Retention.For, Prune: !s.cfg.ReadOnly}
-	specs := []supervise.Spec{monitor.Spec(), s.lossDetector()}
+	monitor := &activity.Monitor{Log: s.redis, Tracker: &s.activity, KeepFor: s.cfg.Retention.For, Prune: s.role == writerRole}
 	s.beginMonitoring(ctx, monitor)
-	if s.archive != nil {
-		specs = append(specs, s.readPreparer())
-	}
-	if !s.cfg.ReadOnly {
+	if s.role == writerRole {
 		if err := s.startWriter(ctx); err != nil {
 			return err
 		}
 		s.expireAtOpen(ctx)
-		specs = slices.Concat(s.trimmers(), s.upkeepSpecs(), specs)
 	}
-	if s.archives() && !s.rt.isTemporary() {
-		specs = append(specs, s.keyRestorer())
-	}
-	if err := s.start(ctx, specs...); err != nil {
+	if err := s.start(ctx, s.backgroundActors(monitor)...); err != nil {
 		return err
 	}
 	if s.archives() {
@@ -135,7 +131,23 @@ func (s *Stream) open(ctx context.Context) error {
 	return nil
 }
 
-func (rt *Runtime) isTemporary() bool { return rt.cfg.Host != nil && rt.cfg.Host.Temporary() }
+// backgroundActors returns the actors that Open starts after the publisher, in start order.
+func (s *Stream) backgroundActors(monitor *activity.Monitor) []supervise.Spec {
+	var specs []supervise.Spec
+	if s.role == writerRole {
+		specs = slices.Concat(s.trimmers(), s.upkeepSpecs())
+	}
+	specs = append(specs, monitor.Spec(), s.lossDetector())
+	if s.archive != nil {
+		specs = append(specs, s.readPreparer())
+	}
+	if s.archives() && !s.rt.isTemporary() {
+		specs = append(specs, s.keyRestorer())
+	}
+	return specs
+}
+
+func (rt *Runtime) isTemporary() bool { return rt.host != nil && rt.host.Temporary() }
 
 // upkeepSpecs returns the actors that expire and upload the stream.
 func (s *Stream) upkeepSpecs() []supervise.Spec {
@@ -171,7 +183,8 @@ func (s *Stream) restoreAndExpire(ctx context.Context, expire time.Duration) err
 	if !due {
 		return nil
 	}
-	// Expiry ends at the watermark in Redis, which an empty Redis gets together with its groups.
+	// Expiry ends at the watermark published in Redis. If Redis is empty, Restore publishes it
+	// again.
 	if err := s.positions.Restore(ctx, ""); err != nil {
 		return err
 	}
@@ -191,9 +204,10 @@ func (s *Stream) checkAdoption(ctx context.Context) error {
 }
 
 // archives reports whether this process archives the stream.
-func (s *Stream) archives() bool { return s.archive != nil && !s.cfg.ReadOnly }
+func (s *Stream) archives() bool { return s.archive != nil && s.role == writerRole }
 
-// trimmers returns the archiver or the retention of a stream, or neither.
+// trimmers returns the actors that trim the stream, and sets s.trimNow. The archiver trims a stream
+// with an archive, and the retention actor trims a stream without one.
 func (s *Stream) trimmers() []supervise.Spec {
 	switch {
 	case s.archive != nil:
@@ -217,8 +231,9 @@ func (s *Stream) lossDetector() supervise.Spec {
 	return s.activity.AsleepIfEmpty(spec)
 }
 
-// readPreparer returns the actor that makes an empty read at the start and after each restart of
-// Redis. The first read after a restart needs the archive, which may be away when a caller reads.
+// readPreparer returns an actor that makes an empty read at the start and after each restart of
+// Redis. The first read after a restart needs the archive. Making that read early lets users read
+// from Redis even if the archive becomes unavailable later.
 func (s *Stream) readPreparer() supervise.Spec {
 	prepared := int64(-1)
 	spec := s.activity.Periodic("reader", func(ctx context.Context) error {
@@ -235,7 +250,7 @@ func (s *Stream) readPreparer() supervise.Spec {
 	return inBackground(spec)
 }
 
-// startWriter starts the publisher, unless it runs.
+// startWriter starts the stream's publisher unless it is already running.
 func (s *Stream) startWriter(ctx context.Context) error {
 	number, err := s.rt.writerNumber(ctx)
 	if err != nil {
@@ -251,7 +266,7 @@ func (s *Stream) startWriter(ctx context.Context) error {
 }
 
 func (s *Stream) committed(oldest, newest evtid.ID, n int) {
-	s.losses.Committed(oldest) // a deletion can fall into a flush
+	s.losses.Committed(oldest) // the stream may have been deleted in the middle of the flush
 	s.losses.Committed(newest)
 	s.activity.Touch()
 	if s.archiver != nil {
@@ -259,12 +274,13 @@ func (s *Stream) committed(oldest, newest evtid.ID, n int) {
 	}
 }
 
-// start starts those of the components that the stream does not have yet: all of them, or none.
+// start starts the given actors, skipping those that are already running. If one fails to start, it
+// stops the others that this call started.
 func (s *Stream) start(ctx context.Context, specs ...supervise.Spec) error {
 	select {
 	case s.starting <- struct{}{}:
 		defer func() { <-s.starting }()
-	case <-ctx.Done(): // another call may wait for Redis without end
+	case <-ctx.Done(): // the holder of the lock may wait for Redis indefinitely
 		return context.Cause(ctx)
 	}
 	var missing []supervise.Spec
@@ -283,7 +299,7 @@ func (s *Stream) start(ctx context.Context, specs ...supervise.Spec) error {
 	return nil
 }
 
-// abort stops components after a failed start, also if ctx has ended.
+// abort stops components after a failed start, even if ctx has ended.
 func abort(ctx context.Context, components ...*supervise.Component) (err error) {
 	for _, c := range components {
 		err = errors.Join(err, c.Stop(context.WithoutCancel(ctx)))
@@ -291,11 +307,12 @@ func abort(ctx context.Context, components ...*supervise.Component) (err error) 
 	return err
 }
 
-// Close does for one stream what [Runtime.Stop] does for all: it stops the consumers, sends the
-// accepted appends, archives the rest, and ends the followers. Records and groups stay, and the
-// stream can be opened again. Close may be called twice. It does nothing for a dead stream.
+// Close stops the stream's consumers, completes the accepted appends, archives the remaining
+// records and ends the followers. It uses ctx in the same way as [Runtime.Stop]. Records and groups
+// are kept, and the stream can be opened again. Close may be called more than once. It does nothing
+// for a dead-letter stream, which closes with its parent.
 func (s *Stream) Close(ctx context.Context) error {
-	if s.prefix != "" {
+	if s.role == deadLetterRole {
 		return nil
 	}
 	err := errors.Join(s.node.Stop(ctx), s.finalFlush(), s.rt.archiveRequests.leave(ctx, s))
@@ -309,11 +326,13 @@ func (s *Stream) Close(ctx context.Context) error {
 	return err
 }
 
-// fewStreams is the number of open streams up to which a new one counts as active, as after a change. The five
-// seconds until it is idle cost several hundred commands.
+// maxActiveAtOpen is the number of open streams from which new streams start in the idle state. An
+// active stream takes five seconds and several hundred Redis commands to become idle, which is too
+// expensive for thousands of streams.
 const fewStreams = 100
 
-// beginMonitoring enters the stream in the idle monitor. Call it before the stream's actors start.
+// beginMonitoring registers the stream with the idle monitor. Call it before the stream's actors
+// start.
 func (s *Stream) beginMonitoring(ctx context.Context, monitor *activity.Monitor) {
 	if s.rt.idle.Streams() < fewStreams {
 		s.activity.Touch()
@@ -323,15 +342,16 @@ func (s *Stream) beginMonitoring(ctx context.Context, monitor *activity.Monitor)
 	s.rt.idle.Add(s.ended, monitor)
 }
 
-// beginIdle lets the actors sleep after their first pass, and those of a blank stream without one. The
-// monitor knows the state from before, so each later change wakes them.
+// beginIdle starts the stream in the idle state. Its actors sleep after their first cycle, or
+// immediately if the stream is empty. The monitor reads the stream's state before they start, so
+// that any later change wakes them.
 func (s *Stream) beginIdle(ctx context.Context, monitor *activity.Monitor) {
 	blank, deadBlank, err := s.redis.Empty(ctx)
 	if err != nil { // the actors report it
 		s.activity.Touch()
 		return
 	}
-	if deadBlank && !s.cfg.ReadOnly {
+	if deadBlank && s.role == writerRole {
 		s.Dead().activity.MarkEmpty()
 	}
 	if blank {
@@ -341,9 +361,9 @@ func (s *Stream) beginIdle(ctx context.Context, monitor *activity.Monitor) {
 	monitor.ReadState(ctx)
 }
 
-// Exists reports whether Redis or [Config.Archive] has a stream, which need not be open. A stream exists
-// from its first record, its first group or [Admin.Create], until [Stream.Delete]. Exists changes nothing.
-// If it cannot reach Redis, or an archive that may have the stream, it returns an error and never false alone.
+// Exists reports whether a stream exists in Redis or in [Config.Archive], whether or not it is
+// open. A stream is created by its first record, its first group or [Admin.Create], and removed by
+// [Stream.Delete]. If Redis or a required archive is unavailable, Exists returns an error.
 func (rt *Runtime) Exists(ctx context.Context, name evtlog.StreamName) (bool, error) {
 	if err := name.Check(); err != nil {
 		return false, err
@@ -367,9 +387,10 @@ func (rt *Runtime) Exists(ctx context.Context, name evtlog.StreamName) (bool, er
 	return false, nil
 }
 
-// Create makes the stream exist without a record: see [Runtime.Exists]. An append needs no Create. With an
-// archive, the stream then outlasts a loss of Redis and the expiry of all its records, and backups have it.
-// Create is safe to repeat. It returns [evtlog.ErrReadOnlyStream] for a ReadOnly stream.
+// Create creates an empty stream, so that [Runtime.Exists] reports it. You do not need Create
+// before appending. With an archive, the stream is then included in backups, and continues to exist
+// after a loss of Redis or the expiry of all its records. Create succeeds if the stream already
+// exists. It returns [evtlog.ErrReadOnlyStream] for a read-only stream.
 func (a Admin) Create(ctx context.Context) error {
 	if err := a.stream.create(ctx); err != nil {
 		return fmt.Errorf("runtime: create %s: %w", a.stream.name, err)
@@ -377,9 +398,10 @@ func (a Admin) Create(ctx context.Context) error {
 	return nil
 }
 
-// create marks the stream in its archive with a snapshot of positions, which does not expire.
+// create records the stream's existence in the archive by storing a snapshot of group positions,
+// which never expires.
 func (s *Stream) create(ctx context.Context) error {
-	if s.cfg.ReadOnly {
+	if s.role != writerRole {
 		return evtlog.ErrReadOnlyStream
 	}
 	if s.archive == nil {
@@ -395,8 +417,11 @@ func (s *Stream) create(ctx context.Context) error {
 		}
 	}
 	archived, err := hasRecords(ctx, s.archive, s.name)
-	if err != nil || archived { // then the archiver puts the stream back into a Redis that has lost it
+	if err != nil {
 		return err
+	}
+	if archived { // the archiver recreates such a stream if Redis has lost it
+		return nil
 	}
 	return s.redis.Create(ctx)
 }
@@ -411,8 +436,8 @@ func hasRecords(ctx context.Context, a archive.Archive, stream evtlog.StreamName
 	return f.HasRecords(w), err
 }
 
-// deadStream holds the dead letters of a stream. Most never have one, so its actors sleep after
-// their first pass.
+// deadStream is the dead-letter stream of a stream. Most streams never have a dead letter, so its
+// actors sleep after their first cycle.
 type deadStream struct {
 	log     *Stream
 	limit   *retention.DeadLimit
@@ -422,12 +447,14 @@ type deadStream struct {
 	writerArchives bool
 }
 
-// Dead returns the stream of the dead letters as plain records, to read, follow or consume. It has
-// the archive of s, and closes with s. [Admin.DeadLetters] decodes its records.
+// Dead returns the stream's dead-letter stream, which you can read, follow and consume like any
+// read-only stream. It uses the same archive as s and closes with s. Use [Admin.DeadLetters] to
+// list its records in decoded form.
 func (s *Stream) Dead() *Stream { return s.dead().log }
 
 func (s *Stream) newDeadStream() *deadStream {
-	// The actors of s expire the letters. Here Expire only limits the delay of a group.
+	// The actors of s expire the dead letters. Expire is copied only so that Consume can validate a
+	// group's delay.
 	cfg := StreamConfig{Name: s.name.Dead(), ReadOnly: true, Archive: s.archive, Durability: Commit, Expire: s.cfg.Expire}
 	log := s.rt.newStream(s.ended, cfg, s.node)
 	log.prefix = s.prefix + "dead/"
@@ -437,7 +464,7 @@ func (s *Stream) newDeadStream() *deadStream {
 		limit:   &retention.DeadLimit{Source: s.redis, Dead: log.redis, HasArchive: s.archive != nil, Observer: s.rt.cfg.Observer},
 		monitor: (&activity.Monitor{Log: log.redis, Tracker: &log.activity, Source: &s.activity, Prune: true}).Spec(),
 
-		writerArchives: s.archive != nil && (s.rt.cfg.Host != nil || s.name.IsDead()),
+		writerArchives: s.archive != nil && (s.rt.host != nil || s.role == deadLetterRole),
 	}
 }
 
@@ -447,7 +474,7 @@ func (d *deadStream) start(ctx context.Context, specs ...supervise.Spec) error {
 	return d.log.start(ctx, append(specs, d.monitor, tracker.AsleepIfEmpty(d.limit.Spec(tracker)))...)
 }
 
-// startWriter is for the processes that store, retry or drop letters.
+// startWriter starts the actors that are needed to store, retry or drop dead letters.
 func (d *deadStream) startWriter(ctx context.Context) error {
 	if err := d.log.name.Check(); err != nil { // each level of nesting makes the name longer
 		return fmt.Errorf("its dead letters could not be archived or erased: %w", err)

@@ -16,7 +16,6 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/evtlog/evtlog"
-	"github.com/evtlog/evtlog/actors/publisher"
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/evtlogtest"
@@ -202,7 +201,7 @@ func TestReadOnlyStream(t *testing.T) {
 	if w, err := log.Admin().Watermark(ctx); err != nil || w != ids[19] {
 		t.Errorf("watermark %s, %v", w, err)
 	}
-	if s := log.Admin().Stats(); s != (publisher.Stats{}) {
+	if s := log.Admin().Stats(); s != (runtime.AppendStats{}) {
 		t.Errorf("it counts %+v", s)
 	}
 	if lags, err := reader.Stream(sq).Admin().Lags(ctx); err != nil || len(lags) != 0 {

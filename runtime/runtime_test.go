@@ -383,7 +383,7 @@ func mustGo(t *testing.T, rt *runtime.Runtime, name string, run func(context.Con
 // program returns the component of a program. Its Path is "" if Health does not list it.
 func program(rt *runtime.Runtime, name string) runtime.Component {
 	for _, c := range rt.Health().Components {
-		if c.Path == "program/"+name {
+		if c.Path == "task/"+name {
 			return c
 		}
 	}
@@ -524,7 +524,7 @@ func TestProgramsStopFirstAndStopReturnsTheirErrors(t *testing.T) {
 		return io.ErrUnexpectedEOF
 	})
 	wait.Receive(t, "the program", running)
-	if err := rt.Stop(bounded(t)); !errors.Is(err, io.ErrUnexpectedEOF) || !strings.Contains(err.Error(), "program/farewell") {
+	if err := rt.Stop(bounded(t)); !errors.Is(err, io.ErrUnexpectedEOF) || !strings.Contains(err.Error(), "task/farewell") {
 		t.Errorf("stop: %v", err)
 	}
 }
@@ -542,7 +542,7 @@ func TestStopNamesAProgramThatIgnoresItsContext(t *testing.T) {
 	wait.Receive(t, "the program", running)
 	ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
 	defer cancel()
-	if err := rt.Stop(ctx); err == nil || !strings.Contains(err.Error(), "program/deaf") {
+	if err := rt.Stop(ctx); err == nil || !strings.Contains(err.Error(), "task/deaf") {
 		t.Errorf("stop: %v", err)
 	}
 	wait.For(t, "the other components to stop", func() bool {
@@ -632,7 +632,7 @@ func TestHealthRecoversWhileAGroupStaysLate(t *testing.T) {
 	rt := start(t, fixture.Process{
 		Redis: runtime.Redis{URL: srv.URL()}, Streams: []runtime.StreamConfig{{Name: sq, Archive: store}},
 		Observer: func(e notice.Notice) {
-			if s, ok := e.(notice.StateChanged); ok && s.Component == "stream/q/s/late" && s.State == notice.Degraded {
+			if s, ok := e.(notice.StateChanged); ok && s.Component == "stream/q/s/catchup" && s.State == notice.Degraded {
 				degraded.Store(true)
 			}
 		},

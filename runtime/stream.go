@@ -24,45 +24,34 @@ import (
 	"github.com/evtlog/evtlog/runtime/internal/positions"
 )
 
-// Stream appends to one stream, reads it and trims it. [Runtime.Open] returns it. It is safe for
-// concurrent use. After [Stream.Close], appends and Follow return [evtlog.ErrStopped]; reads work
-// until the runtime stops.
+// Stream is the handle of an open stream, with which you append, read and consume records. Get one
+// from [Runtime.Open]. It is safe for concurrent use. After [Stream.Close], appends and Follow
+// return [evtlog.ErrStopped], while reads work until the runtime stops.
 type Stream struct {
-	rt      *Runtime
-	cfg     StreamConfig
-	name    evtlog.StreamName
-	redis   *redislog.Log
-	archive archive.Archive
-	reader  *logreader.Reader
-	live    *liveReaders
-	backlog atomic.Pointer[backlog] // the last measurement of Lags
-	dead    func() *deadStream
-	ended   context.Context // done once the stream is closed
-	end     context.CancelFunc
+	rt    *Runtime
+	cfg   StreamConfig
+	name  evtlog.StreamName
+	role  streamRole
+	redis *redislog.Log
+	dead  func() *deadStream // creates the dead-letter stream on first use
+	ended context.Context    // done once the stream is closed
+	end   context.CancelFunc
 
-	// node is the parent of the components. A dead stream shares that of its stream, and puts
-	// prefix before their names.
-	node     *supervise.Component
-	prefix   string
-	starting chan struct{} // the lock of started
-	started  map[string]bool
+	streamActors
+	streamArchive
 
+	// These fields serve appends. writer is nil until startWriter has been called.
 	newWriter sync.Once
 	writer    *publisher.Publisher
-	archiver  *archiver.Archiver   // nil without an archive
-	waiters   *archivewait.Waiters // nil without an archive
-	positions *positions.Keeper    // nil without an archive
-	losses    *lossdetector.Detector
-	trimNow   func(ctx context.Context) error // nil if nothing trims the stream
-	activity  activity.Tracker
 	restores  keyRestores
 
-	firstUpload lifecycle.FirstUpload
+	// These fields serve reads and followers.
+	reader *logreader.Reader
+	live   *liveReaders
 
-	// holdsDeliveries is true if handlers receive only archived records.
-	holdsDeliveries bool
-	// tail serves the followers if the stream hides unarchived records.
-	tail archiveTail
+	losses  *lossdetector.Detector
+	trimNow func(ctx context.Context) error // nil if nothing trims the stream
+	backlog atomic.Pointer[backlog]         // the last measurement of Lags
 
 	// entityStats is nil until the entities of the stream have started.
 	entityStats atomic.Pointer[func() entitylog.Stats]
@@ -71,9 +60,57 @@ type Stream struct {
 	finalFlush func() error
 }
 
+// streamRole determines what a runtime may do with a stream, and which actors it starts.
+type streamRole int
+
+const (
+	// writerRole appends, archives, trims and expires.
+	writerRole streamRole = iota
+	// readerRole reads and consumes a stream that other processes write.
+	readerRole
+	// deadLetterRole is read-only for users. The runtime appends to the stream and closes it with its parent.
+	deadLetterRole
+)
+
+func (s StreamConfig) role() streamRole {
+	switch {
+	case s.Name.IsDead():
+		return deadLetterRole
+	case s.ReadOnly:
+		return readerRole
+	}
+	return writerRole
+}
+
+// streamActors tracks the running actors of a stream.
+type streamActors struct {
+	// node is the parent of the actors in the supervision tree. A dead-letter stream shares the node of
+	// its parent stream, and prepends prefix to the names of its actors.
+	node   *supervise.Component
+	prefix string
+	// started contains the names of the running actors. starting is its cancellable lock.
+	started  map[string]bool
+	starting chan struct{}
+	// activity lets the actors sleep while the stream is idle.
+	activity activity.Tracker
+}
+
+// streamArchive contains the parts of a stream that need an archive. Without one, it is the zero value.
+type streamArchive struct {
+	archive     archive.Archive
+	archiver    *archiver.Archiver
+	waiters     *archivewait.Waiters
+	positions   *positions.Keeper
+	firstUpload lifecycle.FirstUpload
+	// holdsDeliveries is true if handlers receive only archived records.
+	holdsDeliveries bool
+	// tail serves the followers if the stream hides unarchived records.
+	tail archiveTail
+}
+
 // writable returns an error if this runtime does not write the stream.
 func (s *Stream) writable(what string) error {
-	if !s.cfg.ReadOnly {
+	if s.role == writerRole {
 		return nil
 	}
 	return fmt.Errorf("runtime: %s: %w: append in the process that writes %s, or open it without ReadOnly", what, evtlog.ErrReadOnlyStream, s.name)
@@ -82,25 +119,28 @@ func (s *Stream) writable(what string) error {
 // Name returns the stream's name.
 func (s *Stream) Name() evtlog.StreamName { return s.name }
 
-// Append appends one record and returns its id, the receipt. Spread a record of [evtlog.Marshal], as in
-// Append(ctx, paid...). The fields keep their order. None may be called "id", and at most one "data" or
-// "key": see [evtlog.CheckFields].
+// Append appends one record and returns its ID. To append the result of [evtlog.Marshal], write
+// Append(ctx, fields...). The fields keep their order. No field may be named "id", and "data" and
+// "key" may each occur only once; see [evtlog.CheckFields].
 //
-// A nil error means committed: Redis has the record, and with [Commit] the archive has it, too.
-// So does an [*evtlog.NotReplicatedError], which
-// only [StreamConfig.Replicas] asks for: do not append the record again. An
-// [*evtlog.UncertainError] means that the outcome is not known yet: call [Stream.Resolve].
-// Any other error means that nothing was written: [*evtlog.RejectedError],
-// [*evtlog.NonMonotonicError], [*evtlog.FieldError], [*evtlog.TooLargeError],
-// [evtlog.ErrOverloaded], [evtlog.ErrStopped], [evtlog.ErrReadOnlyStream].
+// The error tells you whether the record was written:
 //
-// An append waits while Redis is slower than the callers. It also waits while 200 MB of this process's
-// records for the stream are not archived, unless the archive is away. [evtlog.ErrOverloaded] means that ctx
-// ended meanwhile, or, at once, that too many callers wait. Slow down, or append several records
-// with one [Stream.AppendBatch].
+//   - nil: the record is in Redis, and with [Commit] also in the archive.
+//   - [*evtlog.NotReplicatedError]: the record was written, but fewer than [StreamConfig.Replicas]
+//     replicas confirmed it. Do not append it again.
+//   - [*evtlog.UncertainError]: the outcome is not known yet. Call [Stream.Resolve].
+//   - Any other error: nothing was written. Examples are [*evtlog.RejectedError],
+//     [*evtlog.NonMonotonicError], [*evtlog.FieldError], [*evtlog.TooLargeError],
+//     [evtlog.ErrOverloaded], [evtlog.ErrStopped] and [evtlog.ErrReadOnlyStream].
 //
-// With the in-process Redis, an append also waits while the memory budget of all streams is used up. If no
-// record is archived or evicted for ten seconds, the error is [evtlog.ErrOutOfMemory], and nothing was written.
+// Append applies backpressure. It waits while Redis is slower than the callers, and while a working
+// archive is 200 MB behind this process's appends to the stream. It returns [evtlog.ErrOverloaded]
+// if ctx ends during that wait, or immediately if too many callers are waiting. In that case, slow
+// down or use [Stream.AppendBatch].
+//
+// With the in-process Redis, an append also waits while the memory budget of all streams is used
+// up. If no record is archived or evicted for ten seconds, the error is [evtlog.ErrOutOfMemory],
+// and nothing was written.
 func (s *Stream) Append(ctx context.Context, fields ...evtlog.Field) (evtlog.ID, error) {
 	if err := s.writable("append"); err != nil {
 		return evtid.ID{}, err
@@ -109,11 +149,13 @@ func (s *Stream) Append(ctx context.Context, fields ...evtlog.Field) (evtlog.ID,
 	return id, s.confirm(ctx, id, err)
 }
 
-// AppendBatch appends records in their order, in as few round trips as it can.
-// It is not atomic: each record has its own receipt, in the order given, and
-// the error is non-nil when any of them was not committed. A record that [Stream.Append]
-// would reject, and a batch of more than 64 MiB ([*evtlog.TooLargeError]), reject
-// the whole of it before anything is sent: there are no receipts then.
+// AppendBatch appends several records in order, using as few round trips as possible. It is not
+// atomic; use [Stream.AppendAtomic] for that. It returns one receipt per record, and an error if
+// any record was not committed. The errors in the receipts have the same meaning as for
+// [Stream.Append].
+//
+// If a record is invalid, or the batch exceeds 64 MiB ([*evtlog.TooLargeError]), nothing is sent
+// and no receipts are returned.
 func (s *Stream) AppendBatch(ctx context.Context, records ...[]evtlog.Field) ([]evtlog.Receipt, error) {
 	if err := s.writable("append"); err != nil {
 		return nil, err
@@ -122,11 +164,14 @@ func (s *Stream) AppendBatch(ctx context.Context, records ...[]evtlog.Field) ([]
 	return receipts, s.confirmBatch(ctx, receipts, err)
 }
 
-// Announce appends a record with the field event and then fields, and publishes the
-// same on the queue's channel once it is committed, together with its id ("evt") and
-// the id before it ("prev"). The receipt does not wait for that, and a subscriber may
-// miss it. The field job, if there is one, is the branded id of the object that the event is
-// about. Without it, the record's own id is used. Errors are those of [Stream.Append].
+// Announce appends a record and, once it is committed, publishes it to the subscribers of the
+// stream's queue (see [Runtime.Subscribe]). The record consists of a field "event" with the value
+// event, followed by fields. The announcement also carries the IDs of the record and of its
+// predecessor. Announce does not wait for the publication, and subscribers may miss it.
+//
+// An optional field "job" identifies the object that the event is about, and must pass
+// [evtid.ValidBranded]. It defaults to the record's own ID. Announce returns the same errors as
+// [Stream.Append].
 func (s *Stream) Announce(ctx context.Context, event string, fields ...evtlog.Field) (evtlog.ID, error) {
 	if err := s.writable("announce"); err != nil {
 		return evtid.ID{}, err
@@ -134,10 +179,10 @@ func (s *Stream) Announce(ctx context.Context, event string, fields ...evtlog.Fi
 	return s.writer.Announce(ctx, event, fields...)
 }
 
-// Resolve returns the outcome of an uncertain append: nil if the record is in
-// the log, a [*evtlog.RejectedError] if it is not and will not be, an
-// [*evtlog.UncertainError] if that is still unknown when ctx ends. The zero ID,
-// which names no append, is an [*evtid.ParseError].
+// Resolve determines the outcome of an append that returned an [*evtlog.UncertainError]; pass the
+// ID from that error. It returns nil if the record was written, an [*evtlog.RejectedError] if the
+// record was not written and never will be, and another UncertainError if ctx ends before the
+// outcome is known. The zero ID is rejected with an [*evtid.ParseError].
 func (s *Stream) Resolve(ctx context.Context, id evtlog.ID) error {
 	if err := s.writable("resolve"); err != nil {
 		return err
@@ -146,17 +191,19 @@ func (s *Stream) Resolve(ctx context.Context, id evtlog.ID) error {
 	return s.confirm(ctx, id, err)
 }
 
-// Read returns the records of w, from the archive and the live stream as one.
-// With [Commit], the read ends at the newest archived record. It implements [evtlog.Reader].
+// Read returns the records in the window w, combining the archive and Redis without gaps or
+// duplicates. The zero Window selects all records. With [Commit], the read ends at the newest
+// archived record. See [evtlog.Reader] for the errors.
 func (s *Stream) Read(ctx context.Context, w evtlog.Window) iter.Seq2[evtlog.Record, error] {
 	return s.read(ctx, "", w)
 }
 
-// ArchiveAndTrim does now what the stream otherwise does about once a second. With an archive, it archives
-// all records, applies the retention, and stores the positions of the groups. Without one, it applies the
-// retention. If another process archives, the error is [evtlog.ErrStandby].
+// ArchiveAndTrim immediately does the work that otherwise runs about once a second. It archives all
+// records, applies the retention and stores the positions of the groups. Without an archive, it
+// only applies the retention. It returns [evtlog.ErrStandby] if another process is currently the
+// stream's archiver.
 func (s *Stream) ArchiveAndTrim(ctx context.Context) error {
-	if s.trimNow == nil { // a dead stream is ReadOnly, but the writer of its stream trims it
+	if s.trimNow == nil { // a dead-letter stream can be trimmed although it is read-only
 		return s.writable("archive and trim")
 	}
 	if err := s.trimNow(ctx); err != nil || s.positions == nil {
@@ -165,22 +212,26 @@ func (s *Stream) ArchiveAndTrim(ctx context.Context) error {
 	return s.positions.Store(ctx)
 }
 
-// Key appends and reads the records of a stream that have one key, such as those of a match or an
-// order. It cannot reach other keys or groups. [Stream.Key] returns it. It is safe for concurrent use.
+// Key appends and reads the records of one key within a stream, such as one match or one order. It
+// gives no access to other keys or to groups. Get a Key from [Stream.Key]. It is safe for
+// concurrent use.
 //
-// Its appends add the field [evtlog.KeyField]. They reject a record that names another key.
+// Its appends add the field [evtlog.KeyField], and reject a record that contains a different key.
 type Key struct {
 	stream *Stream
 	name   string
 }
 
-// Key returns the handle of a key. It sends no command, and a key needs no declaration.
+// Key returns the handle for the records with the given key. It does not contact Redis, and keys
+// need not be created.
 //
-// A key has 1 to 256 bytes, and no NUL. With any other key, "" included, appends return
-// [evtlog.ErrBadField] and reads [evtlog.ErrBadWindow]. docs/keys.md has the costs.
+// A valid key has 1 to 256 bytes and contains no NUL byte. With an invalid key, appends return
+// [evtlog.ErrBadField] and reads return [evtlog.ErrBadWindow]. See docs/keys.md for the cost of
+// reading by key.
 func (s *Stream) Key(key string) *Key { return &Key{stream: s, name: key} }
 
-// Log is a [*Stream] or a [*Key], for code that works with either. Stream documents the methods.
+// Log is implemented by [*Stream] and [*Key], so that code can work with either. See [Stream] for
+// the documentation of the methods.
 type Log interface {
 	Append(ctx context.Context, fields ...evtlog.Field) (evtlog.ID, error)
 	Announce(ctx context.Context, event string, fields ...evtlog.Field) (evtlog.ID, error)
@@ -210,7 +261,7 @@ func (k *Key) scope() (s *Stream, key string, err error) {
 // Name returns the key.
 func (k *Key) Name() string { return k.name }
 
-// Append is [Stream.Append] for a record of the key.
+// Append appends one record with this key and returns its ID. See [Stream.Append] for the errors.
 func (k *Key) Append(ctx context.Context, fields ...evtlog.Field) (evtlog.ID, error) {
 	if err := k.check(fields); err != nil {
 		return evtlog.ID{}, err
@@ -218,8 +269,9 @@ func (k *Key) Append(ctx context.Context, fields ...evtlog.Field) (evtlog.ID, er
 	return k.stream.Append(ctx, k.addTo(fields)...)
 }
 
-// Announce is [Stream.Announce] for a record of the key. All subscribers of the queue get the
-// announcement, and its Prev can be a record of another key.
+// Announce appends a record with this key and announces it, as [Stream.Announce] does. All
+// subscribers of the queue receive the announcement, and its Prev may refer to a record of another
+// key.
 func (k *Key) Announce(ctx context.Context, event string, fields ...evtlog.Field) (evtlog.ID, error) {
 	if err := k.check(fields); err != nil {
 		return evtlog.ID{}, err
@@ -227,7 +279,8 @@ func (k *Key) Announce(ctx context.Context, event string, fields ...evtlog.Field
 	return k.stream.Announce(ctx, event, k.addTo(fields)...)
 }
 
-// AppendBatch is [Stream.AppendBatch] for records of the key.
+// AppendBatch appends several records with this key. See [Stream.AppendBatch] for the receipts and
+// errors.
 func (k *Key) AppendBatch(ctx context.Context, records ...[]evtlog.Field) ([]evtlog.Receipt, error) {
 	if err := k.checkAll(records); err != nil {
 		return nil, err
@@ -239,8 +292,9 @@ func (k *Key) AppendBatch(ctx context.Context, records ...[]evtlog.Field) ([]evt
 	return k.stream.AppendBatch(ctx, keyed...)
 }
 
-// AppendAtomic is [Stream.AppendAtomic] for records of the key. The guard is about this key alone:
-// IfLast is compared with [Key.Last], and other keys may use the same IdempotencyKey.
+// AppendAtomic appends records with this key as one unit, as [Stream.AppendAtomic] does. The
+// precondition applies only to this key: IfLast is compared with [Key.Last], and other keys may use
+// the same IdempotencyKey.
 func (k *Key) AppendAtomic(ctx context.Context, guard evtlog.Precondition, records ...[]evtlog.Field) (id evtlog.ID, repeated bool, err error) {
 	if err := k.checkAll(records); err != nil {
 		return evtlog.ID{}, false, err
@@ -248,15 +302,16 @@ func (k *Key) AppendAtomic(ctx context.Context, guard evtlog.Precondition, recor
 	return k.stream.appendAtomic(ctx, k.name, guard, records)
 }
 
-// Resolve is [Stream.Resolve], for the id of an uncertain append to the key.
+// Resolve determines the outcome of an uncertain append. It is the same as [Stream.Resolve].
 func (k *Key) Resolve(ctx context.Context, id evtlog.ID) error { return k.stream.Resolve(ctx, id) }
 
-// WaitArchived is [Stream.WaitArchived], for the id of an append to the key.
+// WaitArchived waits until a record is in the archive. It is the same as [Stream.WaitArchived].
 func (k *Key) WaitArchived(ctx context.Context, id evtlog.ID) error {
 	return k.stream.WaitArchived(ctx, id)
 }
 
-// Read is [Stream.Read] for the records of the key. The Limit of w counts only those.
+// Read returns the records of this key in the window w, as [Stream.Read] does. Only these records
+// count towards w.Limit.
 func (k *Key) Read(ctx context.Context, w evtlog.Window) iter.Seq2[evtlog.Record, error] {
 	s, key, err := k.scope()
 	if err != nil {
@@ -265,7 +320,8 @@ func (k *Key) Read(ctx context.Context, w evtlog.Window) iter.Seq2[evtlog.Record
 	return s.read(ctx, key, w)
 }
 
-// Follow is [Stream.Follow] for the records of the key. An invalid key ends the sequence.
+// Follow yields the stored and future records of this key, as [Stream.Follow] does. If the key is
+// invalid, it yields one error and ends.
 func (k *Key) Follow(ctx context.Context, after evtlog.ID) iter.Seq2[evtlog.Record, error] {
 	return func(yield func(evtlog.Record, error) bool) { follow(ctx, k, after, recordReceiver(yield)) }
 }
@@ -328,7 +384,7 @@ func footprint(r evtlog.Record) int { return evtlog.Size(r.Fields) + fieldBytes*
 
 func pageFull(records, bytes int) bool { return records >= pageRecords || bytes >= pageBytes }
 
-// Page is a run of records in the order of the log.
+// Page is a batch of consecutive records, as returned by [ReadPage] and [FollowPages].
 type Page struct {
 	// Records may be shared with other readers: do not modify their fields.
 	Records []evtlog.Record
@@ -336,13 +392,14 @@ type Page struct {
 	UpToDate bool
 }
 
-// ReadPage returns the records of a stream or a key after an id, at most 1,000 and about 1 MiB. Call it again
-// with the id of the last record until UpToDate is set. The zero ID is the beginning:
-// the oldest record that is kept.
+// ReadPage returns the next records of a stream or key whose IDs are greater than after, up to
+// 1,000 records or about 1 MiB. The zero ID starts at the oldest available record. Call ReadPage
+// again with the ID of the last record until [Page.UpToDate] is true.
 //
-// If records after the id are gone for good, the error is an [*evtlog.GapError]. If the log ends
-// below the id, it is a [*evtlog.BeyondEndError]. Both say where to continue. If the records are in
-// an archive or a bucket that this runtime cannot see, the error wraps [evtlog.ErrUnreachable].
+// It returns an [*evtlog.GapError] if the next records were permanently removed, and an
+// [*evtlog.BeyondEndError] if the log ends before after. Both errors contain the ID from which to
+// continue. If the records are in an archive or bucket that this runtime was not given, the error
+// wraps [evtlog.ErrUnreachable].
 func ReadPage(ctx context.Context, log Log, after evtlog.ID) (page Page, err error) {
 	s, key, err := log.scope()
 	if err != nil {
@@ -389,7 +446,7 @@ func (s *Stream) pages(ctx context.Context, key string, after evtid.ID) iter.Seq
 	}
 }
 
-// pageLength returns how many records make a page: as few as fill it, or all.
+// pageLength returns how many of the records belong in the next page.
 func pageLength(records []evtlog.Record) int {
 	size := 0
 	for i, r := range records {

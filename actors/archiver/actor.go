@@ -399,7 +399,7 @@ func (l *catchUpActor) checkConsumers(ctx context.Context) error {
 // for lagging consumer groups. This actor is separate from the archiver's, so that it keeps working
 // while a large batch is archived, and can run in processes that only read the archive.
 func (a *Archiver) CatchUpSpec() supervise.Spec {
-	return supervise.Spec{Name: "late", Stage: supervise.Archivers, New: func(self *supervise.Self) actor.Actor {
+	return supervise.Spec{Name: "catchup", Stage: supervise.Archivers, New: func(self *supervise.Self) actor.Actor {
 		a.catchUp.component.Store(self.Component)
 		l := &catchUpActor{archiver: a, self: self, lease: trimming.NewLease(a.log, "late")}
 		l.filler = trimming.Filler{Log: a.log, Stream: a.cfg.Stream, Archive: a.arch, Budget: a.cfg.Memory, OnLost: a.reportLost, OnIdle: l.checkConsumers}

@@ -132,7 +132,7 @@ func TestLaggingGroupWaitsForMissingObject(t *testing.T) {
 	check(s.store.Delete(s.ctx, o.Name))
 	got := make(chan []evtlog.Record, 1)
 	go func() { got <- s.consume("late") }()
-	s.waitDegraded("late", "not in the bucket")
+	s.waitDegraded("catchup", "not in the bucket")
 	o.ETag = ""
 	check(s.store.Put(s.ctx, o, data))
 	s.compare(archive.Range{}, wait.Receive(t, "the group", got), nil)

@@ -163,7 +163,7 @@ func TestLaggingGroupWaitsForCorrectBucket(t *testing.T) {
 		t.Errorf("the group got %v", d.Record)
 		return nil
 	}, runtime.ConsumerConfig{}))
-	s.waitDegraded("late", "another archive's")
+	s.waitDegraded("catchup", "another archive's")
 	check(c.Stop(s.ctx))
 	check(s.orders.Close(s.ctx))
 	s.openStream()

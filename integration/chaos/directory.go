@@ -56,7 +56,7 @@ var directoryEdits = []sourceEdit{
 		return redisMemoryLimit()
 	}()`, lowMemoryEnv, lowMemoryBytes)},
 	// The worker receives the archive file, to inspect it and to attach a bucket with short upload intervals.
-	{"internal/admin/datadir/directory.go", "cfg.Host = d", "cfg.Host = d; ctx.Value((*archivefile.File)(nil)).(func(*archivefile.File))(d.file)"},
+	{"internal/admin/datadir/directory.go", "cfg.Archive = d.store", "cfg.Archive = d.store; ctx.Value((*archivefile.File)(nil)).(func(*archivefile.File))(d.file)"},
 	// Most accounts receive only a few dozen events, including all accounts that are erased.
 	{"runtime/entity/snapshot.go", "= 1000 // events", "= 10"},
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/internal/codec/producer"
+	"github.com/evtlog/evtlog/internal/engine/bridge"
 	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/runtime"
 )
@@ -142,7 +143,7 @@ func TestIfLastCountsUnarchivedRecords(t *testing.T) {
 func TestProducerStateWaitsForTheArchive(t *testing.T) {
 	t.Parallel()
 	b := openBank(t)
-	log := runtime.ProducerLog(b.Stream)
+	log := bridge.ProducerLog(b.Stream)
 	id := b.stallAndGiveUp(func(ctx context.Context) error {
 		_, _, err := log.Append(ctx, producer.Part{Producer: "till", Last: true}, [][]evtlog.Field{{payment}}, nil)
 		return err

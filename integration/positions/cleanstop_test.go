@@ -16,6 +16,7 @@ import (
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/evtid"
 	"github.com/evtlog/evtlog/internal/admin/backup"
+	"github.com/evtlog/evtlog/internal/engine/bridge"
 	"github.com/evtlog/evtlog/internal/testing/long"
 	"github.com/evtlog/evtlog/internal/testing/wait"
 	"github.com/evtlog/evtlog/runtime"
@@ -163,7 +164,9 @@ func TestABackupKeepsTheGroupsOfTheDeadLetterStream(t *testing.T) {
 }
 
 // volatileHost is the host of a Redis that ends with the process.
-type volatileHost struct{ runtime.Host }
+type volatileHost struct {
+	bridge.Host[*runtime.Runtime, runtime.StreamConfig]
+}
 
 func (volatileHost) LockStream(context.Context, evtlog.StreamName) (func(), error) {
 	return func() {}, nil
@@ -180,11 +183,12 @@ func (volatileHost) Close() error    { return nil }
 
 func TestAStopFailsIfItLosesThePositions(t *testing.T) {
 	w := newWorld(t)
-	rt, err := runtime.Start(w.ctx, runtime.Config{
-		Redis: runtime.Redis{URL: w.url}, Host: volatileHost{}, Logger: slog.New(slog.DiscardHandler),
+	started, err := bridge.StartOnHost(w.ctx, runtime.Config{
+		Redis: runtime.Redis{URL: w.url}, Logger: slog.New(slog.DiscardHandler),
 		Archive: &faultyArchive{Archive: w.store, rejects: name.Positions()},
-	})
+	}, volatileHost{})
 	must(t, err)
+	rt := started.(*runtime.Runtime)
 	t.Cleanup(func() { _ = rt.Stop(context.Background()) })
 	stream, err := rt.Open(w.ctx, runtime.StreamConfig{Name: name})
 	must(t, err)

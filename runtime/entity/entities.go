@@ -11,6 +11,7 @@ import (
 	"github.com/asynkron/protoactor-go/actor"
 
 	"github.com/evtlog/evtlog"
+	"github.com/evtlog/evtlog/internal/engine/bridge"
 	"github.com/evtlog/evtlog/internal/engine/supervise"
 	"github.com/evtlog/evtlog/runtime"
 	"github.com/evtlog/evtlog/runtime/internal/entitylog"
@@ -47,7 +48,7 @@ func Start[S, E any](ctx context.Context, stream *runtime.Stream, cfg Config[S, 
 	}
 	cfg = cfg.withDefaults()
 	es := &Entities[S, E]{
-		cfg: cfg, log: runtime.EntityLog(stream), queues: newQueues[S, E](cfg.MaxActive),
+		cfg: cfg, log: bridge.EntityLog(stream).(entitylog.Log), queues: newQueues[S, E](cfg.MaxActive),
 		snapshotVersion: cfg.Snapshot + " " + state.hash,
 	}
 	router, err := es.log.Start(ctx, supervise.Spec{

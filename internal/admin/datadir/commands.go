@@ -15,11 +15,10 @@ import (
 // StartTemporary starts a second runtime on the directory's Redis. Stopping that runtime leaves the directory open.
 func (d *Directory) StartTemporary(ctx context.Context, cfg runtime.Config) (*runtime.Runtime, error) {
 	cfg.Redis = d.Redis()
-	cfg.Host = temporaryHost{d}
-	return runtime.Start(ctx, cfg)
+	return startRuntime(ctx, cfg, temporaryHost{d})
 }
 
-// temporaryHost is the [runtime.Host] of a temporary runtime.
+// temporaryHost is the [bridge.Host] of a temporary runtime.
 type temporaryHost struct{ *Directory }
 
 func (temporaryHost) Temporary() bool       { return true }
@@ -31,14 +30,14 @@ func (temporaryHost) LockStream(context.Context, evtlog.StreamName) (func(), err
 	return func() {}, nil
 }
 
-// Temporary implements [runtime.Host].
+// Temporary implements [bridge.Host].
 func (d *Directory) Temporary() bool { return false }
 
 // OnDrain sets the function that ends the commands when the runtime stops. Call it before anything
 // can stop the runtime. drain must tolerate repeated and concurrent calls.
 func (d *Directory) OnDrain(drain func(context.Context)) { d.drain = drain }
 
-// Drain implements [runtime.Host].
+// Drain implements [bridge.Host].
 func (d *Directory) Drain(ctx context.Context) {
 	if d.drain != nil {
 		d.drain(ctx)
@@ -54,7 +53,7 @@ type streamLock struct {
 	released chan struct{}
 }
 
-// LockStream implements [runtime.Host].
+// LockStream implements [bridge.Host].
 func (d *Directory) LockStream(ctx context.Context, name evtlog.StreamName) (unlock func(), err error) {
 	return d.acquire(ctx, name, &streamLock{preempts: true})
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/evtlog/evtlog"
 	"github.com/evtlog/evtlog/archive/archivefile"
 	"github.com/evtlog/evtlog/archive/history"
+	"github.com/evtlog/evtlog/internal/engine/bridge"
 	"github.com/evtlog/evtlog/internal/redis/memredis"
 	"github.com/evtlog/evtlog/internal/redis/redislog"
 	"github.com/evtlog/evtlog/internal/storage/snapshotstore"
@@ -21,7 +22,7 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-// Directory is an open data directory, and the [runtime.Host] of its runtime.
+// Directory is an open data directory, and the [bridge.Host] of its runtime.
 type Directory struct {
 	dir  Dir
 	opts Options
@@ -120,8 +121,7 @@ func (d *Directory) startRuntime(ctx context.Context, cfg runtime.Config) (rt *r
 	}
 	d.connection = cfg.Redis
 	cfg.Archive = d.store
-	cfg.Host = d
-	return runtime.Start(ctx, cfg)
+	return startRuntime(ctx, cfg, d)
 }
 
 // saveChoices validates the chosen Redis and, when serving, saves the Redis and the bucket in the
@@ -201,10 +201,10 @@ func (d *Directory) chosenSettings() settings {
 	return s
 }
 
-// Primary implements [runtime.Host].
+// Primary implements [bridge.Host].
 func (d *Directory) Primary() *runtime.Runtime { return d.primary }
 
-// Configure implements [runtime.Host].
+// Configure implements [bridge.Host].
 func (d *Directory) Configure(ctx context.Context, cfg runtime.StreamConfig) (runtime.StreamConfig, error) {
 	if d.inProcess != nil {
 		cfg = InProcessDefaults(cfg)
@@ -212,10 +212,10 @@ func (d *Directory) Configure(ctx context.Context, cfg runtime.StreamConfig) (ru
 	return cfg, d.checkStreamArchive(ctx, cfg)
 }
 
-// Ephemeral implements [runtime.Host]. It is true for the in-process Redis.
+// Ephemeral implements [bridge.Host]. It is true for the in-process Redis.
 func (d *Directory) Ephemeral() bool { return d.inProcess != nil }
 
-// Streams implements [runtime.Host].
+// Streams implements [bridge.Host].
 func (d *Directory) Streams() (names []evtlog.StreamName, err error) {
 	if d.inProcess == nil {
 		return nil, nil
@@ -268,3 +268,8 @@ func (d *Directory) stopAndUnlock() error {
 // redisMemoryLimit returns the number of bytes that the in-process Redis may store: a quarter of the memory
 // that this process may use. The garbage collector doubles the heap, and the other half is left to the program.
 func redisMemoryLimit() int64 { return sysmem.Limit() / 4 }
+
+func startRuntime(ctx context.Context, cfg runtime.Config, host bridge.Host[*runtime.Runtime, runtime.StreamConfig]) (*runtime.Runtime, error) {
+	rt, err := bridge.StartOnHost(ctx, cfg, host)
+	return rt.(*runtime.Runtime), err
+}

@@ -15,6 +15,7 @@ import (
 	"github.com/evtlog/evtlog/archive"
 	"github.com/evtlog/evtlog/httplog"
 	"github.com/evtlog/evtlog/internal/admin/backup"
+	"github.com/evtlog/evtlog/internal/engine/bridge"
 	"github.com/evtlog/evtlog/internal/engine/lifecycle"
 	"github.com/evtlog/evtlog/runtime"
 )
@@ -324,7 +325,7 @@ func (c *catalog) open(ctx context.Context, settings Stream) (*runtime.Stream, e
 			return nil, c.abort(ctx, stream, err)
 		}
 	}
-	if err := stream.Admin().ServeLaggingGroups(ctx); err != nil {
+	if err := bridge.ServeLaggingGroups(ctx, stream); err != nil {
 		return nil, c.abort(ctx, stream, err)
 	}
 	return stream, nil

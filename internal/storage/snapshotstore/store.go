@@ -32,7 +32,7 @@ type Store struct {
 	fences map[evtlog.StreamName]fence
 }
 
-// Owner is implemented by a runtime.Host that can store snapshots on disk.
+// Owner is implemented by a bridge.Host that can store snapshots on disk.
 type Owner interface {
 	// Snapshots returns nil if snapshots are stored in Redis.
 	Snapshots() *Store

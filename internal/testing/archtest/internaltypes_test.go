@@ -33,8 +33,8 @@ func mayHideType(file, fault string) bool {
 	if strings.HasSuffix(fault, "is an alias") {
 		return path.Dir(file) == "." // ID and StreamName, of public packages
 	}
-	// The runtime alone constructs the actors, package entity alone calls EntityLog, and httplog ProducerLog.
-	return strings.HasPrefix(file, "actors/") || strings.HasPrefix(fault, "EntityLog names") || strings.HasPrefix(fault, "ProducerLog names")
+	// Only package runtime constructs the actors, so they are not part of the public API.
+	return strings.HasPrefix(file, "actors/")
 }
 
 func TestHiddenTypesAreFound(t *testing.T) {

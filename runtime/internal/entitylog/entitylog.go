@@ -1,4 +1,6 @@
-// Package entitylog declares what package runtime/entity needs of a stream. Package runtime implements it.
+// Package entitylog defines the interface through which package runtime/entity uses a stream.
+// Package runtime implements it. The interface gives entities access to supervision, snapshots and
+// unarchived records, which the public API does not expose.
 package entitylog
 
 import (
@@ -11,30 +13,34 @@ import (
 	"github.com/evtlog/evtlog/internal/engine/supervise"
 )
 
-// Log is a stream, as its entities use it. It is safe for concurrent use.
+// Log is the view of a stream that its entities use. It is safe for concurrent use.
 type Log interface {
 	Name() evtlog.StreamName
 	Logger() *slog.Logger
-	// Expire is StreamConfig.Expire.
+	// Expire returns the age at which records are deleted, or zero if they never expire.
 	Expire() time.Duration
-	// Start starts the router of the entities, whose counters stats returns. It fails if the stream is ReadOnly.
+	// Start starts the actor that routes calls to the entities, and registers stats as the source
+	// of their counters. It fails if the stream is read-only.
 	Start(ctx context.Context, spec supervise.Spec, stats func() Stats) (*supervise.Component, error)
 
-	// Append is an atomic append to a key whose newest record is last. The records have the field of
-	// the key, and belong to the log from now on. requestID is an idempotency key, or "". A known one
-	// is a repeat, whatever its records are.
+	// Append appends records atomically if the key's newest record is still last. The records must
+	// contain the key field, and the caller must not use them afterwards. requestID is an optional
+	// idempotency key. If it was used before, the append is a duplicate even if its records differ.
 	Append(ctx context.Context, key string, last evtlog.ID, requestID string, records []evtlog.Record) (id evtlog.ID, repeated bool, err error)
-	// FindRequest reports whether Append would be a repeat, and writes nothing. If not, last is the newest
-	// id of the key. It waits for the earlier appends of this process.
+	// FindRequest reports whether requestID was used before, without writing anything. If it was
+	// not, last is the ID of the key's newest record. FindRequest waits for the earlier appends of
+	// this process.
 	FindRequest(ctx context.Context, key, requestID string) (found bool, last evtlog.ID, err error)
-	// WaitCommitted returns once a record is as durable as an append makes it.
+	// WaitCommitted waits until a record is archived if the stream uses Commit, and otherwise
+	// returns immediately.
 	WaitCommitted(ctx context.Context, id evtlog.ID) error
 
 	// Last returns the newest id of a key, or the zero ID.
 	Last(ctx context.Context, key string) (evtlog.ID, error)
 	// Read returns the records of a key in a window.
 	Read(ctx context.Context, key string, w evtlog.Window) iter.Seq2[evtlog.Record, error]
-	// Removals is stale by the rule of package staleness at most.
+	// Removals reports which records may have been removed. The result is cached for as long as
+	// package staleness allows.
 	Removals(ctx context.Context) (Removals, error)
 
 	Snapshots
@@ -44,30 +50,33 @@ type Log interface {
 type Snapshots interface {
 	// Snapshot returns the snapshot of a key, or nil.
 	Snapshot(ctx context.Context, key string) ([]byte, error)
-	// SetSnapshot stores the snapshot of a key, unless the count of erasures has changed.
+	// SetSnapshot stores the snapshot of a key, unless an erasure has happened since s.Erasures was
+	// read.
 	SetSnapshot(ctx context.Context, key string, s Snapshot) error
 }
 
 // Snapshot is the encoded state of a key.
 type Snapshot struct {
 	Data string
-	// First and Last are the oldest and the newest record in the state.
+	// First and Last are the IDs of the oldest and the newest record that were applied to the
+	// state.
 	First, Last evtlog.ID
-	// Erasures is the newest [Removals.Erasures] that the state is known to have survived.
+	// Erasures is the value of [Removals.Erasures] at which the state was last known to be valid.
 	Erasures string
-	// TTL is how long Redis keeps the snapshot. A data directory keeps it for as long as the record First.
+	// TTL is how long Redis keeps the snapshot. A data directory instead keeps it until the record
+	// First expires.
 	TTL time.Duration
 }
 
-// Stats is runtime.EntityStats, which documents its fields.
+// Stats has the same fields as runtime.EntityStats, which documents them.
 type Stats struct {
 	Active, Waiting      int
 	Accepted, Overloaded int64
 }
 
-// Removals says whether records may have left the log.
+// Removals tells an entity whether its state may depend on records that no longer exist.
 type Removals struct {
-	// Erasures changes at the end of each erasure.
+	// Erasures is an opaque version that changes at the end of each erasure.
 	Erasures string
 	// Through is the newest id that may have expired, or may have been trimmed without an archive.
 	Through evtlog.ID

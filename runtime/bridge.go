@@ -1,0 +1,27 @@
+package runtime
+
+import (
+	"context"
+
+	"github.com/evtlog/evtlog/internal/codec/producer"
+	"github.com/evtlog/evtlog/internal/engine/bridge"
+)
+
+// init provides the functions of package bridge, which documents them.
+func init() {
+	bridge.StartOnHost = func(ctx context.Context, config, owner any) (any, error) {
+		return startOnHost(ctx, config.(Config), owner.(host))
+	}
+	bridge.EntityLog = func(stream any) any {
+		return newEntityLog(stream.(*Stream))
+	}
+	bridge.ProducerLog = func(log any) producer.Log {
+		return producerLog{log.(Log)}
+	}
+	bridge.ServeLaggingGroups = func(ctx context.Context, stream any) error {
+		return stream.(*Stream).serveLaggingGroups(ctx)
+	}
+	bridge.Pings = func(rt any) map[string]func(context.Context) error {
+		return rt.(*Runtime).pings()
+	}
+}
