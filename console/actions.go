@@ -209,7 +209,7 @@ func describeMove(r runtime.SeekReport) string {
 	if r.Done {
 		repeats, skips = "Moved. It repeats", "and skips"
 	}
-	text := fmt.Sprintf("%s %s, %s %s.", repeats, formatRecordCount(r.RepeatedRecords), skips, formatRecordCount(r.SkippedRecords))
+	text := fmt.Sprintf("%s %s, %s %s.", repeats, formatRecordCount(r.RedeliveredRecords), skips, formatRecordCount(r.SkippedRecords))
 	if !r.Exact {
 		text += " There may be more: part of them was trimmed and is in no archive."
 	}

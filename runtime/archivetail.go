@@ -24,10 +24,10 @@ const tailTimeout = time.Second
 // Redis only signals when to read. Archive nodes serve a limited number of reads, so an idle stream
 // must not keep one open. The zero value is ready, and is safe for concurrent use.
 type archiveTail struct {
-	mu        sync.Mutex
-	live      *liveStream // nil unless a tailReader runs
-	followers int
-	left      time.Time // when the last follower left
+	mu         sync.Mutex
+	live       *liveStream // nil unless a tailReader runs
+	followers  int
+	lastLeftAt time.Time // when the last follower left
 }
 
 // join adds a follower of s. The caller runs leave when it is done.
@@ -49,7 +49,7 @@ func (t *archiveTail) join(s *Stream) (live *liveStream, leave func()) {
 		t.mu.Lock()
 		defer t.mu.Unlock()
 		t.followers--
-		t.left = time.Now()
+		t.lastLeftAt = time.Now()
 	}
 }
 
@@ -57,7 +57,7 @@ func (t *archiveTail) join(s *Stream) (live *liveStream, leave func()) {
 func (t *archiveTail) endIfUnused() (ended bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.followers == 0 && time.Since(t.left) > liveLinger {
+	if t.followers == 0 && time.Since(t.lastLeftAt) > liveLinger {
 		t.live = nil
 	}
 	return t.live == nil
@@ -91,7 +91,7 @@ func (r tailReader) run(ctx context.Context) {
 
 // advance reads the archive if Redis has newer records, and otherwise waits for an append.
 func (r tailReader) advance(ctx context.Context) error {
-	view := r.inRedis.above(evtid.Max)
+	view := r.inRedis.viewAfter(evtid.Max)
 	if view.err != nil {
 		r.live.fail(view.err)
 	} else if r.live.err != nil {
@@ -120,7 +120,7 @@ func (r tailReader) read(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, tailTimeout)
 	defer cancel()
 	s := r.stream
-	stamp := s.rt.copies.Token()
+	token := s.rt.copies.Token()
 	var page []evtlog.Record
 	size := 0
 	for rec, err := range s.archive.Read(ctx, s.name, archive.Range{After: r.live.top, AtLeast: r.live.top.Next()}) {
@@ -132,12 +132,12 @@ func (r tailReader) read(ctx context.Context) {
 		page = append(page, rec)
 		size += footprint(rec)
 		if pageFull(len(page), size) {
-			r.live.add(page, stamp)
+			r.live.add(page, token)
 			page, size = page[:0], 0
 		}
 	}
 	if len(page) > 0 {
-		r.live.add(page, stamp)
+		r.live.add(page, token)
 	}
 }
 
@@ -149,7 +149,7 @@ func (r tailReader) skipToWatermark(ctx context.Context) error {
 		return fmt.Errorf("runtime: follow %s: read the archive's watermark: %w", s.name, err)
 	}
 	if r.live.top.Less(w) {
-		r.live.begin(w)
+		r.live.reset(w)
 	}
 	return nil
 }

@@ -92,7 +92,7 @@ func (s *Stream) awaitVisible(ctx context.Context, id evtid.ID) error {
 		return nil
 	}
 	err = s.awaitArchive(ctx, id)[0]
-	if errors.Is(err, evtlog.ErrNotArchived) || errors.Is(err, errInNeither) {
+	if errors.Is(err, evtlog.ErrNotArchived) || errors.Is(err, errMissingEverywhere) {
 		return fmt.Errorf("%w: it has lost record %s before the record was archived; try again", evtlog.ErrUnavailable, id)
 	}
 	if err != nil {
@@ -103,7 +103,7 @@ func (s *Stream) awaitVisible(ctx context.Context, id evtid.ID) error {
 
 // publisherArchiveWait returns the function with which the publisher waits for the archive, or nil
 // without Commit.
-func (s *Stream) waitOfPublisher() func(context.Context, evtid.ID) error {
+func (s *Stream) publisherArchiveWait() func(context.Context, evtid.ID) error {
 	if !s.hidesUnarchived() {
 		return nil
 	}
@@ -112,7 +112,7 @@ func (s *Stream) waitOfPublisher() func(context.Context, evtid.ID) error {
 
 // handlerArchiveWait returns the function with which a consumer waits for the archive before it
 // calls a handler, or nil if handlers do not wait.
-func (g *Group) waitOfHandlers() func(context.Context, []evtid.ID) (gone, missing []evtid.ID, err error) {
+func (g *Group) handlerArchiveWait() func(context.Context, []evtid.ID) (gone, missing []evtid.ID, err error) {
 	if !g.stream.holdsDeliveries {
 		return nil
 	}
@@ -129,7 +129,7 @@ func (g *Group) awaitRecords(ctx context.Context, ids []evtid.ID) (gone, missing
 		switch {
 		case errors.Is(result, evtlog.ErrNotArchived):
 			gone = append(gone, ids[i])
-		case errors.Is(result, errInNeither):
+		case errors.Is(result, errMissingEverywhere):
 			missing = append(missing, ids[i])
 		case result != nil:
 			return nil, nil, result

@@ -63,7 +63,7 @@ func (g *Group) consume(ctx context.Context, handler evtlog.Handler, batchHandle
 		Name: cfg.Name, Start: cfg.Start, Workers: cfg.Workers, Ordered: cfg.Ordered, FetchSize: cfg.FetchSize, Block: cfg.Block,
 		Delay: cfg.Delay, MinIdle: cfg.MinIdle, MaxDeliveries: cfg.MaxDeliveries, MaxWaiting: cfg.MaxWaiting,
 		RetryMin: cfg.RetryMin, RetryMax: cfg.RetryMax, Archived: archived, Positions: s.memberPositions(), Memory: s.rt.consumerMemory,
-	}, s.redis, s.dead().append, g.waitOfHandlers())
+	}, s.redis, s.dead().append, g.handlerArchiveWait())
 	if err != nil {
 		return nil, err
 	}

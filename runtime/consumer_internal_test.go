@@ -93,8 +93,8 @@ func TestNextAttempt(t *testing.T) {
 	}{
 		{what: "the first was rejected", attempt: -1, want: 0},
 		{what: "rejected again", attempt: 3, pause: time.Second, want: 4},
-		{what: "confirmed and ended", attempt: 3, pause: time.Millisecond, stood: heldFor, want: 4},
-		{what: "it stood", attempt: 3, pause: time.Millisecond, stood: heldFor + 1, want: 0},
+		{what: "confirmed and ended", attempt: 3, pause: time.Millisecond, stood: minStableConnection, want: 4},
+		{what: "it stood", attempt: 3, pause: time.Millisecond, stood: minStableConnection + 1, want: 0},
 		{what: "it stood shorter than it was waited for", attempt: 3, pause: time.Second, stood: time.Second, want: 4},
 		{what: "it stood longer", attempt: 3, pause: time.Second, stood: 3 * time.Second, want: 0},
 	} {
@@ -129,7 +129,7 @@ func TestWorstState(t *testing.T) {
 // the components.
 func TestObserverPanicIsContained(t *testing.T) {
 	var text strings.Builder
-	observer := guarded(slog.New(slog.NewTextHandler(&text, nil)), func(notice.Notice) { panic("of the program") })
+	observer := withRecovery(slog.New(slog.NewTextHandler(&text, nil)), func(notice.Notice) { panic("of the program") })
 	observer(notice.Drained{Member: "n"})
 	if got := text.String(); !strings.Contains(got, "observer panicked") || !strings.Contains(got, "of the program") {
 		t.Errorf("logged %q", got)
@@ -141,7 +141,7 @@ func TestObserverPanicIsContained(t *testing.T) {
 func TestEveryNoticeHasItsLine(t *testing.T) {
 	var text strings.Builder
 	var passed int
-	observer := logged(slog.New(slog.NewTextHandler(&text, &slog.HandlerOptions{Level: slog.LevelDebug})), nil, func(notice.Notice) { passed++ })
+	observer := withLogging(slog.New(slog.NewTextHandler(&text, &slog.HandlerOptions{Level: slog.LevelDebug})), nil, func(notice.Notice) { passed++ })
 	notices := []notice.Notice{
 		notice.SecondWriter{}, notice.StateChanged{}, notice.Restarted{}, notice.Archived{}, notice.Trimmed{}, notice.Lost{}, notice.Drained{},
 		notice.Reclaimed{}, notice.HandlerFailed{}, notice.DeadLettered{}, notice.GroupRecreated{}, notice.Unbranded{},
@@ -171,7 +171,7 @@ func TestEveryNoticeHasItsLine(t *testing.T) {
 
 func TestRecordsOfOtherProgramsStayOutOfTheDefaultLog(t *testing.T) {
 	var text strings.Builder
-	observer := logged(slog.New(slog.NewTextHandler(&text, nil)), nil, nil)
+	observer := withLogging(slog.New(slog.NewTextHandler(&text, nil)), nil, nil)
 	observer(notice.Unbranded{})
 	observer(notice.Unbranded{Stored: "order-1"})
 	if text.Len() > 0 {
@@ -183,7 +183,7 @@ func TestRecordsOfOtherProgramsStayOutOfTheDefaultLog(t *testing.T) {
 func TestDeadLetterLineHasTheID(t *testing.T) {
 	t.Parallel()
 	var text strings.Builder
-	logged(slog.New(slog.NewTextHandler(&text, nil)), nil, nil)(notice.DeadLettered{ID: at(1)})
+	withLogging(slog.New(slog.NewTextHandler(&text, nil)), nil, nil)(notice.DeadLettered{ID: at(1)})
 	if want := " id=" + at(1).String(); !strings.Contains(text.String(), want) {
 		t.Errorf("%q lacks %q", &text, want)
 	}
@@ -221,9 +221,9 @@ func TestLagOfRealGroups(t *testing.T) {
 	if err != nil || len(lags) != 2 {
 		t.Fatalf("lags = %+v, %v", lags, err)
 	}
-	late, stuck := lags[0], lags[1]
-	if !late.Exact || late.Records != 4 || late.Oldest != ids[0] || late.Pending != 0 || late.Holder != "" {
-		t.Errorf("late = %+v", late)
+	lagging, stuck := lags[0], lags[1]
+	if !lagging.Exact || lagging.Records != 4 || lagging.Oldest != ids[0] || lagging.Pending != 0 || lagging.Holder != "" {
+		t.Errorf("late = %+v", lagging)
 	}
 	if !stuck.Exact || stuck.Records != 4 || stuck.Oldest != ids[0] || stuck.Pending != 4 || stuck.Holder != "m" || stuck.Behind <= 0 {
 		t.Errorf("stuck = %+v", stuck)
@@ -240,9 +240,9 @@ func TestLagOfRealGroups(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	late = lags[0]
-	if !late.Exact || late.Late || late.Records == 0 || late.Oldest == ids[0] {
-		t.Errorf("late after a trim = %+v", late)
+	lagging = lags[0]
+	if !lagging.Exact || lagging.Lagging || lagging.Records == 0 || lagging.Oldest == ids[0] {
+		t.Errorf("late after a trim = %+v", lagging)
 	}
 }
 

@@ -43,17 +43,17 @@ func (a Admin) Entities() (stats EntityStats, ok bool) {
 type entityLog struct {
 	entitySnapshots
 	stream   *Stream
-	removals atomic.Pointer[stampedRemovals]
+	removals atomic.Pointer[cachedRemovals]
 	// reading is a cancellable lock that lets only one entity at a time refresh removals.
 	reading chan struct{}
 }
 
-type stampedRemovals struct {
+type cachedRemovals struct {
 	entitylog.Removals
-	stamp staleness.Token
+	token staleness.Token
 }
 
-func (r *stampedRemovals) fresh() bool { return r != nil && r.stamp.Fresh() }
+func (r *cachedRemovals) fresh() bool { return r != nil && r.token.Fresh() }
 
 func (l *entityLog) Name() evtlog.StreamName { return l.stream.name }
 
@@ -62,7 +62,7 @@ func (l *entityLog) Logger() *slog.Logger { return l.stream.rt.cfg.Logger }
 func (l *entityLog) Expire() time.Duration { return l.stream.cfg.Expire }
 
 func (l *entityLog) Start(ctx context.Context, spec supervise.Spec, stats func() entitylog.Stats) (*supervise.Component, error) {
-	if err := l.stream.writable("entities"); err != nil {
+	if err := l.stream.checkWritable("entities"); err != nil {
 		return nil, err
 	}
 	started, err := l.stream.node.Start(ctx, spec)
@@ -73,21 +73,21 @@ func (l *entityLog) Start(ctx context.Context, spec supervise.Spec, stats func()
 	return started[0], nil
 }
 
-func (l *entityLog) Append(ctx context.Context, key string, last evtlog.ID, requestID string, records []evtlog.Record) (id evtlog.ID, repeated bool, err error) {
-	guard := evtlog.Precondition{IfLast: &last, IdempotencyKey: requestID}
-	a := &redislog.Atomic{Precondition: guard, Key: key, Records: records, AnyRecords: true}
-	return l.stream.sendAtomic(ctx, a, entityGuard{guardLog{l.stream, key}})
+func (l *entityLog) Append(ctx context.Context, key string, last evtlog.ID, requestID string, records []evtlog.Record) (id evtlog.ID, duplicate bool, err error) {
+	precondition := evtlog.Precondition{IfLast: &last, IdempotencyKey: requestID}
+	a := &redislog.Atomic{Precondition: precondition, Key: key, Records: records, AnyRecords: true}
+	return l.stream.sendAtomic(ctx, a, entityPreconditionLog{preconditionLog{l.stream, key}})
 }
 
 // entityPreconditionLog is the [preconditionLog] for the appends of entities.
-type entityGuard struct{ guardLog }
+type entityPreconditionLog struct{ preconditionLog }
 
 // Last first waits for the recovery that follows a loss of Redis, which includes the records that
 // this process is still archiving. An append that overlooked such a record would reuse its sequence
 // number and make the key unusable.
-func (g entityGuard) Last(ctx context.Context, since evtid.ID, known evtlog.Record) (evtlog.Record, error) {
+func (g entityPreconditionLog) Last(ctx context.Context, since evtid.ID, known evtlog.Record) (evtlog.Record, error) {
 	if g.stream.archive == nil {
-		return g.guardLog.Last(ctx, since, known)
+		return g.preconditionLog.Last(ctx, since, known)
 	}
 	restored, err := g.stream.redis.KeysRestored(ctx)
 	if err == nil && !restored {
@@ -96,7 +96,7 @@ func (g entityGuard) Last(ctx context.Context, since evtid.ID, known evtlog.Reco
 	if err != nil {
 		return evtlog.Record{}, err
 	}
-	return g.guardLog.Last(ctx, since, known)
+	return g.preconditionLog.Last(ctx, since, known)
 }
 
 // FindRequest is implemented as an append whose IfLast can never hold. Like every append, it
@@ -141,7 +141,7 @@ func (l *entityLog) Removals(ctx context.Context) (entitylog.Removals, error) {
 	if known := l.removals.Load(); known.fresh() {
 		return known.Removals, nil
 	}
-	stamp := l.stream.rt.copies.Token()
+	token := l.stream.rt.copies.Token()
 	erasures, err := l.erasures(ctx)
 	if err != nil {
 		return entitylog.Removals{}, err
@@ -151,7 +151,7 @@ func (l *entityLog) Removals(ctx context.Context) (entitylog.Removals, error) {
 		return entitylog.Removals{}, err
 	}
 	removals := entitylog.Removals{Erasures: erasures, Through: through}
-	l.removals.Store(&stampedRemovals{removals, stamp.Renewed()})
+	l.removals.Store(&cachedRemovals{removals, token.Renewed()})
 	return removals, nil
 }
 

@@ -89,7 +89,7 @@ func TestPauseSeekResume(t *testing.T) {
 		t.Fatal(err)
 	}
 	dry, err := rt.Stream(sq).Group("g").PlanSeek(ctx, ids[3])
-	if err != nil || dry.RepeatedRecords != 16 || dry.SkippedRecords != 0 || !dry.Exact || dry.Done {
+	if err != nil || dry.RedeliveredRecords != 16 || dry.SkippedRecords != 0 || !dry.Exact || dry.Done {
 		t.Fatalf("dry run: %+v, %v; want 16 repeated", dry, err)
 	}
 	if err := rt.Stream(sq).Group("g").Pause(ctx); err != nil {
@@ -97,7 +97,7 @@ func TestPauseSeekResume(t *testing.T) {
 	}
 	wait.For(t, "health reports the pause", func() bool { return rt.Health().State == notice.Degraded })
 	done, err := rt.Stream(sq).Group("g").Seek(ctx, ids[3])
-	if err != nil || done.RepeatedRecords != 16 || !done.Done {
+	if err != nil || done.RedeliveredRecords != 16 || !done.Done {
 		t.Fatalf("Seek: %+v, %v", done, err)
 	}
 	if s := rt.Consumers()[0].Stats(); !s.Paused || l.count() != 20 {
@@ -137,7 +137,7 @@ func TestSeekToTheEnds(t *testing.T) {
 		t.Fatal(err)
 	}
 	r, err := rt.Stream(sq).Group("g").PlanSeek(ctx, ids[0].Prev())
-	if err != nil || r.RepeatedRecords != 10 {
+	if err != nil || r.RedeliveredRecords != 10 {
 		t.Errorf("to the first record: %+v, %v", r, err)
 	}
 	r, err = rt.Stream(sq).Group("g").Seek(ctx, evtid.Max)
@@ -145,7 +145,7 @@ func TestSeekToTheEnds(t *testing.T) {
 		t.Errorf("to the future: %+v, %v; want the end", r, err)
 	}
 	r, err = rt.Stream(sq).Group("g").PlanSeek(ctx, evtid.ID{})
-	if err != nil || r.RepeatedRecords != 10 {
+	if err != nil || r.RedeliveredRecords != 10 {
 		t.Errorf("to the head: %+v, %v", r, err)
 	}
 	_, err = rt.Stream(sq).Group("none").PlanSeek(ctx, evtid.ID{})
@@ -371,7 +371,7 @@ func TestSeekToTheHead(t *testing.T) {
 	var l recorder
 	rt := consumes(t, srv, arch, &l, 20)
 	r, err := rt.Stream(sq).Group("g").Seek(bounded(t), evtid.ID{})
-	if err != nil || r.RepeatedRecords != 20 || !r.Exact {
+	if err != nil || r.RedeliveredRecords != 20 || !r.Exact {
 		t.Fatalf("Seek: %+v, %v; want 20 repeated", r, err)
 	}
 	wait.For(t, "all are handled again", func() bool { return l.count() == 40 })
@@ -456,7 +456,7 @@ func TestSeekToTheHeadWithoutTheArchive(t *testing.T) {
 			seek = g.PlanSeek
 		}
 		r, err := seek(bounded(t), evtid.ID{})
-		if err != nil || r.RepeatedRecords != 5 || r.Exact || r.Done == dry {
+		if err != nil || r.RedeliveredRecords != 5 || r.Exact || r.Done == dry {
 			t.Errorf("dry %v: %+v, %v; want 5 repeated or more", dry, r, err)
 		}
 	}

@@ -48,7 +48,7 @@ type keyRestores struct {
 }
 
 // KeySource implements [publisher.Log].
-func (g guardLog) KeySource() redislog.KeySource {
+func (g preconditionLog) KeySource() redislog.KeySource {
 	switch {
 	case g.stream.archive != nil:
 		return redislog.KeysFromArchive
@@ -59,7 +59,7 @@ func (g guardLog) KeySource() redislog.KeySource {
 }
 
 // RestoreKeys implements [publisher.Log].
-func (g guardLog) RestoreKeys(ctx context.Context, connection string) error {
+func (g preconditionLog) RestoreKeys(ctx context.Context, connection string) error {
 	s := g.stream
 	if s.archive == nil {
 		return s.waitForRestoreByPeer(ctx)
@@ -105,8 +105,12 @@ func (s *Stream) restoreKeys(ctx context.Context, connection string) error {
 func (s *Stream) waitForRestoreByPeer(ctx context.Context) error {
 	s.restores.byPeer.Store(true)
 	for polls := range int(peerTimeout / peerPoll) {
-		if restored, err := s.redis.KeysRestored(ctx); restored || err != nil {
+		restored, err := s.redis.KeysRestored(ctx)
+		if err != nil {
 			return err
+		}
+		if restored {
+			return nil
 		}
 		if polls == 0 {
 			_ = s.redis.RequestArchiving(ctx) // if the request is lost, the peer's periodic check restores the keys
@@ -141,23 +145,26 @@ func inBackground(spec supervise.Spec) supervise.Spec {
 
 // Lost implements [publisher.Log]. It reports whether the original record of a duplicate append was
 // lost or erased. A record that retention or expiry has removed does not count as lost.
-func (g guardLog) Lost(ctx context.Context, first redislog.FirstAppend) (bool, error) {
+func (g preconditionLog) Lost(ctx context.Context, first redislog.FirstAppend) (bool, error) {
 	s, id := g.stream, first.ID
 	live, published, err := s.redis.Page(ctx, id.Prev(), id, 1)
-	if err != nil || len(live) > 0 {
+	if err != nil {
 		return false, err
+	}
+	if len(live) > 0 {
+		return false, nil
 	}
 	archived, err := s.redis.WasArchived(ctx, first)
 	switch {
 	case err != nil:
 		return false, err
 	case archived:
-		return g.erased(ctx, id), nil
+		return g.wasErased(ctx, id), nil
 	case s.archive != nil:
 		if err := s.archiver.WaitForBatchesInFlight(ctx); err != nil {
 			return false, err
 		}
-		return g.missing(ctx, id)
+		return g.isMissing(ctx, id)
 	case published.IsZero():
 		last, err := s.redis.Last(ctx) // trimming does not lower the last ID
 		return last.Less(id), err
@@ -167,23 +174,23 @@ func (g guardLog) Lost(ctx context.Context, first redislog.FirstAppend) (bool, e
 
 // wasErased reports whether an archived record is known to be gone. If the archive does not reply,
 // it returns false, so that the duplicate gets the same answer as before the erasure.
-func (g guardLog) erased(ctx context.Context, id evtid.ID) bool {
+func (g preconditionLog) wasErased(ctx context.Context, id evtid.ID) bool {
 	if g.stream.archive == nil {
 		return false
 	}
 	ctx, cancel := context.WithTimeout(ctx, erasureTimeout)
 	defer cancel()
-	missing, err := g.missing(ctx, id)
+	missing, err := g.isMissing(ctx, id)
 	return missing && err == nil
 }
 
-// missing reports whether the log lacks a record that has not expired.
-func (g guardLog) missing(ctx context.Context, id evtid.ID) (bool, error) {
+// isMissing reports whether the log lacks a record that has not expired.
+func (g preconditionLog) isMissing(ctx context.Context, id evtid.ID) (bool, error) {
 	s := g.stream
 	if err := s.reader.CatchUp(ctx, id); err != nil {
 		return false, err
 	}
-	found, err := s.first(ctx, g.key, evtlog.Window{After: id.Prev(), To: id})
+	found, err := s.firstRecord(ctx, g.key, evtlog.Window{After: id.Prev(), To: id})
 	if tier.AsGap(err) == nil {
 		return found.ID.IsZero(), err
 	}

@@ -43,7 +43,7 @@ type liveReader struct {
 	done sync.WaitGroup
 
 	mu      sync.Mutex
-	streams map[evtlog.StreamName]*followed
+	streams map[evtlog.StreamName]*followedStream
 	running bool
 	// interrupt cancels the blocking read, so that it can be restarted with a newly followed
 	// stream.
@@ -61,23 +61,23 @@ const (
 
 // followedStream is the reader's state for a stream that has followers, or had some within
 // liveLinger.
-type followed struct {
+type followedStream struct {
 	*liveStream
 	mode   liveMode
 	redis  *redislog.Log
 	copies *staleness.Source
 	// lastEntry is the Redis entry ID after which the reader waits. It is greater than top if
 	// another client has written an entry whose ID cannot be represented as a record ID.
-	seen string
+	lastEntry string
 	// checkedAt is when the end of the stream was last looked up, and restarts is the Redis restart
 	// count at that time.
-	checked  time.Time
-	restarts int64
-	// rejected is when Redis last rejected a check.
-	rejected time.Time
+	checkedAt time.Time
+	restarts  int64
+	// rejectedAt is when Redis last rejected a check.
+	rejectedAt time.Time
 	// liveReader.mu guards followers and lastLeftAt.
-	followers int
-	left      time.Time
+	followers  int
+	lastLeftAt time.Time
 }
 
 // liveReaders holds the live readers of a runtime. There is one for a single Redis server, and one
@@ -104,7 +104,7 @@ func (r *liveReaders) join(redis *redislog.Log, mode liveMode) (s *liveStream, l
 	group := r.client.WatchGroup(redis.Stream())
 	reader := r.byGroup[group]
 	if reader == nil {
-		reader = &liveReader{budget: &r.budget, client: r.client, copies: r.copies, ctx: r.ctx, streams: map[evtlog.StreamName]*followed{}, interrupt: func() {}}
+		reader = &liveReader{budget: &r.budget, client: r.client, copies: r.copies, ctx: r.ctx, streams: map[evtlog.StreamName]*followedStream{}, interrupt: func() {}}
 		r.byGroup[group] = reader
 	}
 	return reader.join(redis, mode)
@@ -126,7 +126,7 @@ func (r *liveReader) join(redis *redislog.Log, mode liveMode) (s *liveStream, le
 	name := redis.Stream()
 	f := r.streams[name]
 	if f == nil || f.mode != mode { // the stream may have been reopened with another durability
-		f = &followed{liveStream: newLiveStream(r.budget), redis: redis, mode: mode, copies: r.copies}
+		f = &followedStream{liveStream: newLiveStream(r.budget), redis: redis, mode: mode, copies: r.copies}
 		r.streams[name] = f
 		r.interrupt()
 	}
@@ -139,7 +139,7 @@ func (r *liveReader) join(redis *redislog.Log, mode liveMode) (s *liveStream, le
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		f.followers--
-		f.left = time.Now()
+		f.lastLeftAt = time.Now()
 	}
 }
 
@@ -178,7 +178,7 @@ var errJoined = errors.New("a stream was added")
 func (r *liveReader) serve() error {
 	var w *redislog.Watcher
 	for {
-		joined, streams := r.take()
+		joined, streams := r.activeStreams()
 		if len(streams) == 0 {
 			return nil
 		}
@@ -196,7 +196,7 @@ func (r *liveReader) serve() error {
 		}
 		watched := make([]redislog.Watched, len(streams))
 		for i, s := range streams {
-			watched[i] = redislog.Watched{Log: s.redis, After: s.seen}
+			watched[i] = redislog.Watched{Log: s.redis, After: s.lastEntry}
 		}
 		if joined.Err() != nil {
 			continue
@@ -221,10 +221,10 @@ func (r *liveReader) serve() error {
 
 // readable checks the streams, and returns those that can be read and how long to wait for them.
 // If Redis rejects one stream, for example a key of another type, only its followers get the error.
-func (r *liveReader) readable(all []*followed) (streams []*followed, block time.Duration, err error) {
+func (r *liveReader) readable(all []*followedStream) (streams []*followedStream, block time.Duration, err error) {
 	block = liveBlock
 	for _, s := range all {
-		if s.err != nil && time.Since(s.rejected) < liveRetry {
+		if s.err != nil && time.Since(s.rejectedAt) < liveRetry {
 			block = liveRetry
 			err = s.err
 			continue
@@ -235,7 +235,7 @@ func (r *liveReader) readable(all []*followed) (streams []*followed, block time.
 			streams = append(streams, s)
 		case class == redislog.Terminal || class == redislog.Caller:
 			block = liveRetry
-			s.rejected = time.Now()
+			s.rejectedAt = time.Now()
 			s.fail(err)
 		default:
 			return nil, 0, err
@@ -250,12 +250,12 @@ func (r *liveReader) readable(all []*followed) (streams []*followed, block time.
 // activeStreams drops unused streams and returns the others, with a context that is cancelled when
 // a stream is added. If no stream is left or the runtime has stopped, it marks the reader as
 // stopped and returns nil.
-func (r *liveReader) take() (joined context.Context, streams []*followed) {
+func (r *liveReader) activeStreams() (joined context.Context, streams []*followedStream) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.interrupt()
 	for name, f := range r.streams {
-		if f.followers == 0 && time.Since(f.left) > liveLinger {
+		if f.followers == 0 && time.Since(f.lastLeftAt) > liveLinger {
 			f.evict()
 			delete(r.streams, name)
 		}
@@ -279,8 +279,8 @@ func (r *liveReader) fail(err error) {
 // check resets the buffer if records may have disappeared: after a restart of Redis, or if the
 // stream now ends before the last buffered record because it was deleted. Followers then read from
 // the log. Normally check contacts Redis only once per liveBlock.
-func (s *followed) check(ctx context.Context) error {
-	if !s.restarted() && s.err == nil && time.Since(s.checked) < liveBlock {
+func (s *followedStream) check(ctx context.Context) error {
+	if !s.restarted() && s.err == nil && time.Since(s.checkedAt) < liveBlock {
 		return nil
 	}
 	restarts := s.redis.Restarts()
@@ -288,28 +288,28 @@ func (s *followed) check(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	first := s.checked.IsZero()
-	s.checked = time.Now()
+	first := s.checkedAt.IsZero()
+	s.checkedAt = time.Now()
 	if first || s.restarted() || last.Less(s.top) {
 		s.restarts = restarts
-		s.begin(last)
-		s.seen = last.Entry()
+		s.reset(last)
+		s.lastEntry = last.Entry()
 	}
 	s.resume()
 	return nil
 }
 
-func (s *followed) restarted() bool { return s.redis.Restarts() != s.restarts }
+func (s *followedStream) restarted() bool { return s.redis.Restarts() != s.restarts }
 
 // read adds the records that were appended above top. appended is the Redis id that the
 // watcher has reported.
-func (s *followed) read(ctx context.Context, appended string) error {
-	s.seen = appended
+func (s *followedStream) read(ctx context.Context, appended string) error {
+	s.lastEntry = appended
 	if s.mode == readEnd {
 		return s.skipToEnd(ctx)
 	}
 	for more := true; more; {
-		stamp := s.copies.Token()
+		token := s.copies.Token()
 		page, published, err := s.redis.Page(ctx, s.top.Prev(), evtid.Max, livePage)
 		if err != nil {
 			return err
@@ -318,7 +318,7 @@ func (s *followed) read(ctx context.Context, appended string) error {
 			return nil // the next check resets the buffer
 		}
 		more = wire.PageFull(page, livePage)
-		whole, err := s.continues(ctx, page, published)
+		whole, err := s.isContiguous(ctx, page, published)
 		if err != nil {
 			return err
 		}
@@ -332,29 +332,29 @@ func (s *followed) read(ctx context.Context, appended string) error {
 			page[i].Fields = wire.HideReserved(page[i].Fields)
 		}
 		if len(page) > 0 {
-			s.add(page, stamp)
-			s.seen = s.top.Entry()
+			s.add(page, token)
+			s.lastEntry = s.top.Entry()
 		}
 	}
 	return nil
 }
 
 // skipToEnd resets the buffer to the current end of the stream.
-func (s *followed) skipToEnd(ctx context.Context) error {
+func (s *followedStream) skipToEnd(ctx context.Context) error {
 	last, err := s.redis.Last(ctx)
 	if err != nil {
 		return err
 	}
-	s.begin(last)
-	if end := last.Entry(); redislog.LessEntry(s.seen, end) {
-		s.seen = end
+	s.reset(last)
+	if end := last.Entry(); redislog.LessEntry(s.lastEntry, end) {
+		s.lastEntry = end
 	}
 	return nil
 }
 
 // isContiguous reports whether page, which was read from s.top (inclusive), continues the buffer
 // without a gap. published is the watermark in Redis.
-func (s *followed) continues(ctx context.Context, page []evtlog.Record, published evtid.ID) (bool, error) {
+func (s *followedStream) isContiguous(ctx context.Context, page []evtlog.Record, published evtid.ID) (bool, error) {
 	if len(page) == 0 || page[0].ID != s.top {
 		return published == s.top && !s.top.IsZero(), nil // top was the last record that was archived and trimmed
 	}
@@ -365,225 +365,4 @@ func (s *followed) continues(ctx context.Context, page []evtlog.Record, publishe
 	}
 	hole, err := s.redis.Hole(ctx)
 	return !s.top.Less(hole), err
-}
-
-const (
-	// liveRecords and liveBytes limit the records of one stream that are kept for its followers.
-	liveRecords = 4096
-	liveBytes   = 4 << 20
-	// keyShare divides both limits for the followers of one key.
-	keyShare = 16
-)
-
-// liveStream buffers the newest records of a stream, or of one key, for all of its followers. A
-// liveReader or an archiveTail fills it. A follower reads from the log instead if it is behind the
-// buffer, or if its next record is stale and so may have been erased.
-//
-// Only the goroutine that fills a liveStream changes top and err, so this goroutine reads them
-// without the lock.
-type liveStream struct {
-	budget *liveBudget
-	charge liveCharge
-
-	mu sync.Mutex
-	// records contains every record with base < ID <= top.
-	base, top evtid.ID
-	records   []evtlog.Record
-	bytes     int
-	// tokens contains the freshness token of each record.
-	stamps []staleness.Token
-	// generation counts the calls of reset.
-	begun int
-	// In the buffer of a key, the range quietAfter < ID <= quietTo is known to contain no record of
-	// that key. It survives a reset.
-	quietAfter, quietTo evtid.ID
-	// err is the reason why the buffer cannot currently be filled.
-	err     error
-	changed chan struct{}
-	// share is the divisor that is applied to liveRecords and liveBytes.
-	share int
-	// keys contains a child buffer for each followed key, so that a record wakes only the followers
-	// of its key. The parent's mu guards the map and each child's followers.
-	keys      map[string]*liveStream
-	followers int
-}
-
-// liveView is a snapshot of a liveStream from a follower's cursor onwards.
-type liveView struct {
-	// running is false until the live reader has found the stream in Redis. A stream that Redis lacks
-	// may have records in the archive.
-	running bool
-	// top is the ID at which the buffer ends.
-	top evtid.ID
-	// generation changes when the buffer is reset, which means that records may have disappeared.
-	begun int
-	// covered reports whether records contains every record between the cursor and top. If not, the
-	// follower must read from the log.
-	covered bool
-	// quietTo is an id up to which the live reader has found no record above the cursor.
-	quietTo evtid.ID
-	// records are shared by all followers and must not be modified.
-	records []evtlog.Record
-	// token is the freshness token of the oldest record.
-	stamp staleness.Token
-	err   error
-	// changed is closed when the buffer receives records, is reset or fails.
-	changed <-chan struct{}
-}
-
-func newLiveStream(budget *liveBudget) *liveStream {
-	return &liveStream{budget: budget, changed: make(chan struct{}), share: 1, keys: map[string]*liveStream{}}
-}
-
-// joinKey adds a follower of one key. The caller runs leave when it is done.
-func (s *liveStream) joinKey(key string) (child *liveStream, leave func()) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	child = s.keys[key]
-	if child == nil {
-		child = &liveStream{budget: s.budget, changed: make(chan struct{}), share: keyShare, base: s.base, err: s.err}
-		for i := range s.records { // an HTTP client joins again after each page
-			if s.records[i].Key() == key {
-				child.store(s.records[i:i+1], s.stamps[i])
-			}
-		}
-		child.top = s.top
-		s.keys[key] = child
-	}
-	child.followers++
-	return child, func() {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		child.followers--
-		if child.followers == 0 {
-			child.evict()
-			delete(s.keys, key)
-		}
-	}
-}
-
-func (s *liveStream) above(cursor evtid.ID) liveView {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	v := liveView{running: !s.top.IsZero(), top: s.top, begun: s.begun, err: s.err, changed: s.changed}
-	if !cursor.Less(s.quietAfter) {
-		v.quietTo = s.quietTo
-	}
-	if !v.running || cursor.Less(s.base) || s.top.Less(cursor) {
-		return v
-	}
-	i, found := slices.BinarySearchFunc(s.records, cursor, func(r evtlog.Record, id evtid.ID) int { return r.ID.Compare(id) })
-	if found {
-		i++
-	}
-	switch {
-	case i == len(s.records):
-		v.covered = true
-	case s.stamps[i].Fresh():
-		v.covered, v.records, v.stamp = true, slices.Clip(s.records[i:]), s.stamps[i]
-	default:
-		v.quietTo = s.records[i].ID.Prev()
-	}
-	return v
-}
-
-// reset empties the buffer, which continues with the first record after top.
-func (s *liveStream) begin(top evtid.ID) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for _, child := range s.keys {
-		child.markQuiet(s.top)
-		child.begin(top)
-	}
-	s.begun++
-	s.base, s.top = top, top
-	s.records, s.stamps, s.bytes = nil, nil, 0
-	s.budget.update(s)
-	s.notify()
-}
-
-// evict drops the buffered records. A follower that has not received them reads the log.
-func (s *liveStream) evict() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if n := len(s.records); n > 0 {
-		s.base = s.records[n-1].ID
-	}
-	s.records, s.stamps, s.bytes = nil, nil, 0
-	s.budget.update(s)
-}
-
-// markQuiet records that the key has no record between s.top and to.
-func (s *liveStream) markQuiet(to evtid.ID) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.top.Less(to) {
-		s.quietAfter, s.quietTo = s.top, to
-	}
-}
-
-// fail sets the error that followers yield until resume is called.
-func (s *liveStream) fail(err error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.err = err
-	for _, child := range s.keys {
-		child.fail(err)
-	}
-	s.notify()
-}
-
-func (s *liveStream) resume() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.err = nil
-	for _, child := range s.keys {
-		child.resume()
-	}
-}
-
-// add appends records that follow the newest one without a gap.
-func (s *liveStream) add(records []evtlog.Record, stamp staleness.Token) {
-	s.store(records, stamp)
-	s.budget.enforce()
-}
-
-// store is add without eviction, so the caller may hold the lock of the parent.
-func (s *liveStream) store(records []evtlog.Record, stamp staleness.Token) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for _, r := range records {
-		s.bytes += footprint(r)
-		s.stamps = append(s.stamps, stamp)
-	}
-	for i := 0; i < len(records) && len(s.keys) > 0; i++ {
-		if child := s.keys[records[i].Key()]; child != nil {
-			child.store(records[i:i+1], stamp)
-		}
-	}
-	s.records = append(s.records, records...)
-	s.top = records[len(records)-1].ID
-	if len(s.records) > liveRecords/s.share || s.bytes > liveBytes/s.share {
-		s.forget()
-	}
-	s.budget.update(s)
-	s.notify()
-}
-
-// dropOldest shrinks the buffer to half of its limits. It copies the remaining records, because
-// followers may still be reading the old array.
-func (s *liveStream) forget() {
-	n := 0
-	for len(s.records)-n > liveRecords/s.share/2 || s.bytes > liveBytes/s.share/2 {
-		s.bytes -= footprint(s.records[n])
-		s.base = s.records[n].ID
-		n++
-	}
-	s.records = slices.Clone(s.records[n:])
-	s.stamps = slices.Delete(s.stamps, 0, n)
-}
-
-func (s *liveStream) notify() {
-	close(s.changed)
-	s.changed = make(chan struct{})
 }

@@ -39,10 +39,10 @@ func TestLiveStreamCovers(t *testing.T) { synctest.Test(t, liveStreamCovers) }
 
 func liveStreamCovers(t *testing.T) {
 	s := newLiveStream(new(liveBudget))
-	if v := s.above(at(5)); v.running || v.covered {
+	if v := s.viewAfter(at(5)); v.running || v.covered {
 		t.Errorf("before it began: %+v", v)
 	}
-	s.begin(at(5))
+	s.reset(at(5))
 	s.add(liveRecordsOf(6, 9, "x"), new(staleness.Source).Token())
 	for _, c := range []struct {
 		cursor  uint64
@@ -55,7 +55,7 @@ func liveStreamCovers(t *testing.T) {
 		{cursor: 9, covered: true},
 		{cursor: 10},
 	} {
-		v := s.above(at(c.cursor))
+		v := s.viewAfter(at(c.cursor))
 		if v.covered != c.covered || len(v.records) != c.records || v.top != at(9) {
 			t.Errorf("above %d: covered %t, %d records, top %s", c.cursor, v.covered, len(v.records), v.top)
 		}
@@ -64,20 +64,20 @@ func liveStreamCovers(t *testing.T) {
 
 func TestLiveStreamKnowsWhereAKeyHasNoRecords(t *testing.T) {
 	s := newLiveStream(new(liveBudget))
-	s.begin(at(5))
+	s.reset(at(5))
 	child, leave := s.joinKey("ada")
 	defer leave()
 	s.add(liveRecordsOf(6, 8, "x"), staleness.Token{})
 	s.add([]evtlog.Record{{ID: at(9), Fields: []evtlog.Field{evtlog.F(evtlog.KeyField, "ada")}}}, staleness.Token{})
-	if v := child.above(at(5)); v.covered || v.quietTo != at(9).Prev() {
+	if v := child.viewAfter(at(5)); v.covered || v.quietTo != at(9).Prev() {
 		t.Errorf("below a stale record: %+v", v)
 	}
 	s.add(liveRecordsOf(10, 12, "x"), staleness.Token{})
-	s.begin(at(20))
-	if v := child.above(at(9)); v.quietTo != at(12) {
+	s.reset(at(20))
+	if v := child.viewAfter(at(9)); v.quietTo != at(12) {
 		t.Errorf("after the key's last record: %+v", v)
 	}
-	if v := child.above(at(5)); !v.quietTo.IsZero() {
+	if v := child.viewAfter(at(5)); !v.quietTo.IsZero() {
 		t.Errorf("before the key's last record: %+v", v)
 	}
 }
@@ -85,11 +85,11 @@ func TestLiveStreamKnowsWhereAKeyHasNoRecords(t *testing.T) {
 func TestLiveStreamNotifies(t *testing.T) {
 	s := newLiveStream(new(liveBudget))
 	for what, change := range map[string]func(){
-		"begin": func() { s.begin(at(1)) },
+		"begin": func() { s.reset(at(1)) },
 		"add":   func() { s.add(liveRecordsOf(2, 2, "x"), new(staleness.Source).Token()) },
 		"fail":  func() { s.fail(errors.New("away")) },
 	} {
-		v := s.above(at(1))
+		v := s.viewAfter(at(1))
 		if changed(v) {
 			t.Errorf("%s: notified before", what)
 		}
@@ -98,11 +98,11 @@ func TestLiveStreamNotifies(t *testing.T) {
 			t.Errorf("%s: not notified", what)
 		}
 	}
-	if v := s.above(at(1)); v.err == nil {
+	if v := s.viewAfter(at(1)); v.err == nil {
 		t.Error("the failure is forgotten")
 	}
 	s.resume()
-	if s.above(at(1)).err != nil {
+	if s.viewAfter(at(1)).err != nil {
 		t.Error("the failure is remembered")
 	}
 }
@@ -114,22 +114,22 @@ func TestLiveStreamForgets(t *testing.T) { synctest.Test(t, liveStreamForgets) }
 func liveStreamForgets(t *testing.T) {
 	for what, value := range map[string]string{"many": "x", "large": strings.Repeat("x", 64<<10)} {
 		s := newLiveStream(new(liveBudget))
-		s.begin(at(0))
-		held := s.above(at(0))
+		s.reset(at(0))
+		held := s.viewAfter(at(0))
 		const records = liveRecords + 1
 		for n := uint64(1); n <= records; n++ {
 			s.add(liveRecordsOf(n, n, value), new(staleness.Source).Token())
 			if n == 3 {
-				held = s.above(at(0))
+				held = s.viewAfter(at(0))
 			}
 			if len(s.records) > liveRecords || s.bytes > liveBytes || s.bytes != len(s.records)*(fieldBytes+1+len(value)) {
 				t.Fatalf("%s: %d records, %d bytes", what, len(s.records), s.bytes)
 			}
 		}
-		if s.above(at(0)).covered {
+		if s.viewAfter(at(0)).covered {
 			t.Errorf("%s: nothing was forgotten", what)
 		}
-		if v := s.above(s.base); !v.covered || len(v.records) != len(s.records) || v.records[0].ID != s.base.Next() {
+		if v := s.viewAfter(s.base); !v.covered || len(v.records) != len(s.records) || v.records[0].ID != s.base.Next() {
 			t.Errorf("%s: above the base %s are %d of %d records", what, s.base, len(v.records), len(s.records))
 		}
 		if len(held.records) != 3 || held.records[0].ID != at(1) || held.records[2].ID != at(3) {
@@ -140,14 +140,14 @@ func liveStreamForgets(t *testing.T) {
 
 // liveReaderAtOne returns a live reader of a stream that has read record 1, and a function that
 // writes a record.
-func liveReaderAtOne(t *testing.T, srv *redistest.Server) (s *followed, write func(n uint64)) {
+func liveReaderAtOne(t *testing.T, srv *redistest.Server) (s *followedStream, write func(n uint64)) {
 	client, err := redislog.Open(t.Context(), redislog.Config{URL: srv.URL()})
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = client.Close() })
 	log := client.Log("cm/feed")
-	s = &followed{liveStream: newLiveStream(new(liveBudget)), redis: log, copies: new(staleness.Source)}
+	s = &followedStream{liveStream: newLiveStream(new(liveBudget)), redis: log, copies: new(staleness.Source)}
 	write = func(n uint64) { srv.Do("XADD", log.Stream().Key(), at(n).Entry(), "id", at(n).String()) }
 	write(1)
 	for range 2 { // the first command makes a connection
@@ -170,14 +170,14 @@ func TestLiveReaderAfterADeletion(t *testing.T) {
 	if err := s.read(t.Context(), at(9).Entry()); err != nil {
 		t.Fatal(err)
 	}
-	if v := s.above(at(1)); v.covered || v.top != at(9) {
+	if v := s.viewAfter(at(1)); v.covered || v.top != at(9) {
 		t.Errorf("above 1 the live reader has %d records, up to %s", len(v.records), v.top)
 	}
 	write(10)
 	if err := s.read(t.Context(), at(10).Entry()); err != nil {
 		t.Fatal(err)
 	}
-	if v := s.above(at(9)); !v.covered || len(v.records) != 1 {
+	if v := s.viewAfter(at(9)); !v.covered || len(v.records) != 1 {
 		t.Errorf("above 9 the live reader has %d records, want 1", len(v.records))
 	}
 }
@@ -200,7 +200,7 @@ func TestLiveReaderAfterAReconnect(t *testing.T) {
 			t.Log(err) // the connection was closed
 		}
 	}
-	if v := s.above(at(2)); v.covered || v.top != at(9) {
+	if v := s.viewAfter(at(2)); v.covered || v.top != at(9) {
 		t.Errorf("above 2 the live reader has %d records, up to %s", len(v.records), v.top)
 	}
 }
@@ -414,7 +414,7 @@ func TestFollowAfterAFailover(t *testing.T) {
 		switch len(got) {
 		case 1:
 			live, leave := log.live.join(log.redis, readRecords)
-			wait.For(t, "the live reader", func() bool { return live.above(ids[0]).running })
+			wait.For(t, "the live reader", func() bool { return live.viewAfter(ids[0]).running })
 			leave()
 			write(append(ids[1:3:3], lost...)...)
 		case 5:

@@ -55,7 +55,7 @@ func (rt *Runtime) Open(ctx context.Context, cfg StreamConfig) (*Stream, error) 
 	if errors.Is(err, evtlog.ErrStopped) {
 		return nil, fmt.Errorf("runtime: open %s: %w", cfg.Name, err)
 	} else if err != nil {
-		return nil, bad("Name", cfg.Name, "the stream is open in this runtime; use Runtime.Stream, or close it first")
+		return nil, configError("Name", cfg.Name, "the stream is open in this runtime; use Runtime.Stream, or close it first")
 	}
 	s := rt.newStream(rt.ended, cfg, nodes[0])
 	if err := s.open(ctx); err != nil {
@@ -198,7 +198,7 @@ func (s *Stream) checkAdoption(ctx context.Context) error {
 	}
 	old, err := s.redis.Unarchivable(ctx, evtid.ID{})
 	if old != nil {
-		return bad("Name", s.name, old.Error())
+		return configError("Name", s.name, old.Error())
 	}
 	return err
 }
@@ -223,8 +223,11 @@ func (s *Stream) trimmers() []supervise.Spec {
 
 func (s *Stream) lossDetector() supervise.Spec {
 	spec := s.activity.Periodic("lossdetector", func(ctx context.Context) error {
-		if err := s.losses.Check(ctx); err != nil || !s.losses.Postponed() {
+		if err := s.losses.Check(ctx); err != nil {
 			return err
+		}
+		if !s.losses.Postponed() {
+			return nil
 		}
 		return activity.ErrUnfinished
 	})
@@ -259,13 +262,13 @@ func (s *Stream) startWriter(ctx context.Context) error {
 	s.newWriter.Do(func() {
 		s.writer = publisher.New(publisher.Config{
 			Number: number, Strict: s.cfg.Strict, Replicas: s.cfg.Replicas, StartIdle: s.activity.IsEmpty(), Memory: s.publisherBudget(),
-			OnCommit: s.committed, AwaitArchive: s.waitOfPublisher(), Observer: s.rt.cfg.Observer, Logger: s.rt.cfg.Logger,
+			OnCommit: s.onCommit, AwaitArchive: s.publisherArchiveWait(), Observer: s.rt.cfg.Observer, Logger: s.rt.cfg.Logger,
 		}, s.redis, s.archive)
 	})
 	return s.start(ctx, s.writer.Spec())
 }
 
-func (s *Stream) committed(oldest, newest evtid.ID, n int) {
+func (s *Stream) onCommit(oldest, newest evtid.ID, n int) {
 	s.losses.Committed(oldest) // the stream may have been deleted in the middle of the flush
 	s.losses.Committed(newest)
 	s.activity.Touch()
@@ -329,12 +332,12 @@ func (s *Stream) Close(ctx context.Context) error {
 // maxActiveAtOpen is the number of open streams from which new streams start in the idle state. An
 // active stream takes five seconds and several hundred Redis commands to become idle, which is too
 // expensive for thousands of streams.
-const fewStreams = 100
+const maxActiveAtOpen = 100
 
 // beginMonitoring registers the stream with the idle monitor. Call it before the stream's actors
 // start.
 func (s *Stream) beginMonitoring(ctx context.Context, monitor *activity.Monitor) {
-	if s.rt.idle.Streams() < fewStreams {
+	if s.rt.idle.Streams() < maxActiveAtOpen {
 		s.activity.Touch()
 	} else {
 		s.beginIdle(ctx, monitor)
@@ -346,15 +349,15 @@ func (s *Stream) beginMonitoring(ctx context.Context, monitor *activity.Monitor)
 // immediately if the stream is empty. The monitor reads the stream's state before they start, so
 // that any later change wakes them.
 func (s *Stream) beginIdle(ctx context.Context, monitor *activity.Monitor) {
-	blank, deadBlank, err := s.redis.Empty(ctx)
+	empty, deadEmpty, err := s.redis.Empty(ctx)
 	if err != nil { // the actors report it
 		s.activity.Touch()
 		return
 	}
-	if deadBlank && s.role == writerRole {
+	if deadEmpty && s.role == writerRole {
 		s.Dead().activity.MarkEmpty()
 	}
-	if blank {
+	if empty {
 		s.activity.MarkEmpty()
 		return
 	}
@@ -429,73 +432,12 @@ func (s *Stream) create(ctx context.Context) error {
 // hasRecords reports whether an archive or its bucket has records of a stream.
 func hasRecords(ctx context.Context, a archive.Archive, stream evtlog.StreamName) (bool, error) {
 	w, err := a.Watermark(ctx, stream)
-	if err != nil || w.IsZero() {
+	if err != nil {
 		return false, err
+	}
+	if w.IsZero() {
+		return false, nil
 	}
 	f, err := a.Floor(ctx, stream)
 	return f.HasRecords(w), err
-}
-
-// deadStream is the dead-letter stream of a stream. Most streams never have a dead letter, so its
-// actors sleep after their first cycle.
-type deadStream struct {
-	log     *Stream
-	limit   *retention.DeadLimit
-	monitor supervise.Spec
-	// writerArchives is true if whoever stores a dead letter must also archive it. That is so in a data directory,
-	// whose archive no other process has, and for nested dead letters, for which opening a stream starts no archiver.
-	writerArchives bool
-}
-
-// Dead returns the stream's dead-letter stream, which you can read, follow and consume like any
-// read-only stream. It uses the same archive as s and closes with s. Use [Admin.DeadLetters] to
-// list its records in decoded form.
-func (s *Stream) Dead() *Stream { return s.dead().log }
-
-func (s *Stream) newDeadStream() *deadStream {
-	// The actors of s expire the dead letters. Expire is copied only so that Consume can validate a
-	// group's delay.
-	cfg := StreamConfig{Name: s.name.Dead(), ReadOnly: true, Archive: s.archive, Durability: Commit, Expire: s.cfg.Expire}
-	log := s.rt.newStream(s.ended, cfg, s.node)
-	log.prefix = s.prefix + "dead/"
-	log.holdsDeliveries = s.holdsDeliveries || s.rt.inProcess()
-	return &deadStream{
-		log:     log,
-		limit:   &retention.DeadLimit{Source: s.redis, Dead: log.redis, HasArchive: s.archive != nil, Observer: s.rt.cfg.Observer},
-		monitor: (&activity.Monitor{Log: log.redis, Tracker: &log.activity, Source: &s.activity, Prune: true}).Spec(),
-
-		writerArchives: s.archive != nil && (s.rt.host != nil || s.role == deadLetterRole),
-	}
-}
-
-// start starts the given actors, and those that every user of the dead stream needs.
-func (d *deadStream) start(ctx context.Context, specs ...supervise.Spec) error {
-	tracker := &d.log.activity
-	return d.log.start(ctx, append(specs, d.monitor, tracker.AsleepIfEmpty(d.limit.Spec(tracker)))...)
-}
-
-// startWriter starts the actors that are needed to store, retry or drop dead letters.
-func (d *deadStream) startWriter(ctx context.Context) error {
-	if err := d.log.name.Check(); err != nil { // each level of nesting makes the name longer
-		return fmt.Errorf("its dead letters could not be archived or erased: %w", err)
-	}
-	if err := d.log.startWriter(ctx); err != nil {
-		return err
-	}
-	specs := []supervise.Spec{d.log.lossDetector()}
-	if d.writerArchives {
-		specs = append(specs, d.log.archiver.Spec())
-	}
-	return d.start(ctx, specs...)
-}
-
-// append stores a dead letter, if there is room for it.
-func (d *deadStream) append(ctx context.Context, fields ...evtlog.Field) (evtid.ID, error) {
-	if err := d.limit.Reserve(ctx, evtlog.Size(fields)); err != nil {
-		return evtid.ID{}, err
-	}
-	if budget := d.log.rt.memory; budget != nil {
-		defer budget.Count(evtlog.Size(fields))
-	}
-	return d.log.writer.Append(ctx, fields...)
 }

@@ -37,14 +37,14 @@ func TestSettingsChanged(t *testing.T) {
 }
 
 // fastSettings is the component at a fast pace.
-func fastSettings(t *testing.T, srv *redistest.Server, observer notice.Observer) *settings {
+func fastSettings(t *testing.T, srv *redistest.Server, observer notice.Observer) *settingsChecker {
 	t.Helper()
 	client, err := redislog.Open(t.Context(), redislog.Config{URL: srv.URL()})
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = client.Close() })
-	return &settings{servers: client.Servers, every: 5 * time.Millisecond, observer: observer, log: slog.New(slog.DiscardHandler)}
+	return &settingsChecker{servers: client.Servers, interval: 5 * time.Millisecond, observer: observer, log: slog.New(slog.DiscardHandler)}
 }
 
 // The eviction policy is changed while everything runs: it is reported once, and
@@ -106,7 +106,7 @@ func TestSettingsAreSilentOnAStop(t *testing.T) {
 	t.Parallel()
 	var text strings.Builder
 	looking := make(chan struct{})
-	s := &settings{every: time.Hour, log: slog.New(slog.NewTextHandler(&text, nil)), servers: func(ctx context.Context) ([]redislog.ServerInfo, error) {
+	s := &settingsChecker{interval: time.Hour, log: slog.New(slog.NewTextHandler(&text, nil)), servers: func(ctx context.Context) ([]redislog.ServerInfo, error) {
 		close(looking)
 		<-ctx.Done()
 		return nil, &redislog.ConnError{Op: "info", Err: context.Cause(ctx)}

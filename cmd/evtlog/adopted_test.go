@@ -208,7 +208,7 @@ func TestMissedRecordsAreReportedUntilSeek(t *testing.T) {
 	w.wantOutput("doctor q/s", exitOK, "has missed records", false)
 
 	plan, err := w.log.Group("g").Seek(t.Context(), lag.MissedAfter)
-	if err != nil || plan.RepeatedRecords != 20 {
+	if err != nil || plan.RedeliveredRecords != 20 {
 		t.Fatalf("%+v, %v; want that the note includes the pending records", plan, err)
 	}
 	wait.For(t, "records in the catch-up stream", func() bool { return w.Do("XLEN", w.name.CatchUpStream("g")) == ":15" })

@@ -127,7 +127,7 @@ type lagView struct {
 func viewGroup(g operation.Group) groupView {
 	l := g.Lag
 	v := groupView{
-		Group: l.Group, Pending: l.Pending, LastDelivered: l.Position, Lagging: l.Late, Paused: l.Paused, Members: []memberView{},
+		Group: l.Group, Pending: l.Pending, LastDelivered: l.Position, Lagging: l.Lagging, Paused: l.Paused, Members: []memberView{},
 		Unattended: l.Unattended, Missed: missedView{After: l.MissedAfter, To: l.MissedTo}, Delay: viewDelay(l),
 		Lag: lagView{Records: l.Records, BehindMS: l.Behind.Milliseconds(), Oldest: l.Oldest, Exact: l.Exact, Why: l.Why, Holder: l.Holder},
 	}
@@ -176,7 +176,7 @@ func (a *app) explainGroup(stream string, g operation.Group) {
 	if g.Why != "" {
 		fmt.Fprintf(a.stdout, "lag of %s: %s\n", g.Group, g.Why)
 	}
-	if g.Late && !g.HasArchive && (g.NotDueWhy != "" || g.Why != "") {
+	if g.Lagging && !g.HasArchive && (g.NotDueWhy != "" || g.Why != "") {
 		fmt.Fprintf(a.stdout, "%s: %s\n", g.Group, doctor.CountInArchive)
 	}
 	if !g.MissedTo.IsZero() {
@@ -238,7 +238,7 @@ type seekView struct {
 
 func (a *app) showSeek(group string, r runtime.SeekReport) error {
 	v := seekView{
-		Group: group, From: r.From, To: r.Target, Skipped: r.SkippedRecords, Redelivered: r.RepeatedRecords,
+		Group: group, From: r.From, To: r.Target, Skipped: r.SkippedRecords, Redelivered: r.RedeliveredRecords,
 		Exact: r.Exact, Pending: r.Pending, DryRun: !r.Done,
 	}
 	atLeast := ""

@@ -223,7 +223,7 @@ func diagnoseGroup(f streamFacts, l runtime.Lag) Diagnosis {
 	}
 	if l.Exact && l.NotDueMore {
 		d.Detail += "; " + l.NotDueWhy
-		if l.Late && !f.hasArchive {
+		if l.Lagging && !f.hasArchive {
 			d.State = Unknown
 			d.Next = CountInArchive
 		}
@@ -232,7 +232,7 @@ func diagnoseGroup(f streamFacts, l runtime.Lag) Diagnosis {
 		d.State = Unknown
 		d.Detail = "at least " + d.Detail + "; " + l.Why
 	}
-	if l.Late && !f.hasArchive && (l.Delay == 0 || !l.Exact) { // a delayed group may lag permanently
+	if l.Lagging && !f.hasArchive && (l.Delay == 0 || !l.Exact) { // a delayed group may lag permanently
 		d.State = Warning
 		d.Next = CountInArchive
 	}

@@ -107,7 +107,7 @@ func TestDiagnoseStream(t *testing.T) {
 		"set back":                   {streamFacts{info: info, hasArchive: true, watermark: high, publishedWatermark: low}, "archived q/s", Warning},
 		"a group":                    {streamFacts{info: info, lags: []runtime.Lag{known}}, "group q/s/g", OK},
 		"a group of unknown lag":     {streamFacts{info: info, lags: []runtime.Lag{{Group: "g", Why: "x"}}}, "group q/s/g", Unknown},
-		"a group that loses records": {streamFacts{info: info, lags: []runtime.Lag{{Group: "g", Exact: true, Late: true}}}, "group q/s/g", Warning},
+		"a group that loses records": {streamFacts{info: info, lags: []runtime.Lag{{Group: "g", Exact: true, Lagging: true}}}, "group q/s/g", Warning},
 	} {
 		c.f.name = "q/s"
 		if c.f.now.IsZero() {

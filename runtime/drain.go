@@ -1,0 +1,134 @@
+package runtime
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/evtlog/evtlog/evtid"
+	"github.com/evtlog/evtlog/internal/engine/supervise"
+)
+
+// drainPoll is the time between two checks of the groups while draining.
+const drainPoll = 20 * time.Millisecond
+
+// Drain waits until every group with a consumer in this runtime has acknowledged all records of its
+// stream, except records whose [ConsumerConfig.Delay] has not passed. It also waits for records
+// that handlers append during the call, so stop other appends first. If ctx ends, the error names a
+// group that is behind. Drain does not wait for the archive; call [Stream.ArchiveAndTrim] for that.
+func (rt *Runtime) Drain(ctx context.Context) error { return drain(ctx, rt.Consumers) }
+
+// Drain waits until the consumer's group has acknowledged all due records. See [Runtime.Drain] for
+// details.
+func (c *Consumer) Drain(ctx context.Context) error {
+	return drain(ctx, func() []*Consumer { return []*Consumer{c} })
+}
+
+// drainSet lists the consumers whose groups Drain waits for.
+type drainSet []*Consumer
+
+func drain(ctx context.Context, consumers func() []*Consumer) error {
+	for {
+		d := drainSet(consumers())
+		behind, err := d.unfinishedGroup(ctx)
+		if err != nil {
+			return fmt.Errorf("runtime: drain: group %s: %w%s", behind, err, d.lastFailure(behind))
+		}
+		if behind == "" {
+			return nil
+		}
+		if err := supervise.Wait(ctx, drainPoll); err != nil {
+			return fmt.Errorf("runtime: drain: group %s is behind: %w%s", behind, err, d.lastFailure(behind))
+		}
+	}
+}
+
+// lastFailure returns an error message suffix with the last handler error of a group, or "" if
+// there is none.
+func (d drainSet) lastFailure(group string) string {
+	for _, m := range d {
+		if err := m.actor.Stats().LastFailure; err != nil && m.group.path() == group {
+			return "; the last error of its handler: " + err.Error()
+		}
+	}
+	return ""
+}
+
+// unfinishedGroup returns the path of a group that has records left, or "" if all groups have
+// finished. It checks every group twice, because a handler may append to a stream that has already
+// been checked. If both checks find the groups finished at the same IDs, they were all finished at
+// the same moment.
+func (d drainSet) unfinishedGroup(ctx context.Context) (string, error) {
+	first, behind, err := d.checkGroups(ctx)
+	if err != nil {
+		return behind, err
+	}
+	if behind != "" {
+		return behind, nil
+	}
+	second, behind, err := d.checkGroups(ctx)
+	if err != nil {
+		return behind, err
+	}
+	if behind != "" {
+		return behind, nil
+	}
+	for i, m := range d {
+		if first[i] != second[i] {
+			return m.group.path(), nil
+		}
+	}
+	return "", nil
+}
+
+// checkGroups returns the last ID of each consumer's stream, or the path of the first unfinished
+// group.
+func (d drainSet) checkGroups(ctx context.Context) (tops []evtid.ID, behind string, err error) {
+	for _, m := range d {
+		top, done, err := m.caughtUp(ctx)
+		if err != nil {
+			return nil, m.group.path(), err
+		}
+		if !done {
+			return nil, m.group.path(), nil
+		}
+		tops = append(tops, top)
+	}
+	return tops, "", nil
+}
+
+// caughtUp reports whether the consumer's group has acknowledged all due records. top is the ID of
+// the newest due record.
+func (c *Consumer) caughtUp(ctx context.Context) (top evtid.ID, done bool, err error) {
+	if delay := c.actor.Delay(); delay > 0 {
+		return c.group.caughtUpWithDue(ctx, delay)
+	}
+	// The top is read first, so that the call does not wait for records that are appended later.
+	top, err = c.group.stream.redis.Last(ctx)
+	if err != nil {
+		return top, false, err
+	}
+	_, done, err = c.group.finishedThrough(ctx, top)
+	return top, done, err
+}
+
+// finishedThrough returns the group's position, and whether the group has read all records up to top
+// and has none left to finish.
+func (g *Group) finishedThrough(ctx context.Context, top evtid.ID) (position evtid.ID, done bool, err error) {
+	groups, err := g.stream.redis.Groups(ctx)
+	if err != nil {
+		return position, false, err
+	}
+	for _, info := range groups {
+		if info.Name == g.name && finished(top, info.LastDelivered, info.Pending) {
+			signals, err := g.stream.redis.Group(g.name).Signals(ctx)
+			return info.LastDelivered, !signals.Redrive, err
+		}
+	}
+	return position, false, nil
+}
+
+// finished reports whether a group has handled everything.
+func finished(top, delivered evtid.ID, pending int64) bool {
+	return pending == 0 && !delivered.Less(top)
+}

@@ -1,0 +1,121 @@
+package runtime
+
+import (
+	"context"
+	"log/slog"
+	"slices"
+	"sync"
+
+	"github.com/evtlog/evtlog/internal/engine/supervise"
+	"github.com/evtlog/evtlog/notice"
+)
+
+// Observe registers an additional observer, which receives every notice until stop is called. The
+// rules of [notice.Observer] apply. A notice that is being emitted when stop returns may still
+// reach o.
+func (rt *Runtime) Observe(o notice.Observer) (stop func()) {
+	return rt.observers.add(withRecovery(rt.cfg.Logger, o))
+}
+
+// observers passes each notice to all observers.
+type observers struct {
+	mu  sync.RWMutex
+	all []*notice.Observer
+}
+
+func (s *observers) add(o notice.Observer) (remove func()) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.all = append(slices.Clone(s.all), &o)
+	return func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.all = slices.DeleteFunc(slices.Clone(s.all), func(other *notice.Observer) bool { return other == &o })
+	}
+}
+
+func (s *observers) emit(e notice.Notice) {
+	s.mu.RLock()
+	all := s.all
+	s.mu.RUnlock()
+	for _, o := range all {
+		o.Emit(e)
+	}
+}
+
+// withLogging returns an observer that logs each notice and passes it to next. It does not log the
+// three kinds of notices that the components log themselves.
+func withLogging(log *slog.Logger, host host, next notice.Observer) notice.Observer {
+	return func(e notice.Notice) {
+		switch e.(type) {
+		case notice.SecondWriter, notice.StateChanged, notice.Restarted:
+		default:
+			level, msg, attrs := logLine(e)
+			if _, rewound := e.(notice.Rewound); rewound && host != nil && host.Ephemeral() {
+				level = slog.LevelDebug // the in-process Redis is empty at every start
+			}
+			log.Log(context.Background(), level, msg, attrs...)
+		}
+		next.Emit(e)
+	}
+}
+
+// withRecovery returns an observer that recovers and logs a panic in next. Otherwise the panic
+// would crash the component that emitted the notice, and the other observers would miss the notice.
+func withRecovery(log *slog.Logger, next notice.Observer) notice.Observer {
+	return func(e notice.Notice) {
+		defer func() {
+			if v := recover(); v != nil {
+				log.Error("observer panicked", "notice", e, "panic", v)
+			}
+		}()
+		next.Emit(e)
+	}
+}
+
+// logLine returns the log line of a notice. It leaves out the fields of records, which may be
+// large or confidential.
+func logLine(e notice.Notice) (level slog.Level, msg string, attrs []any) {
+	switch e := e.(type) {
+	case notice.Archived:
+		return slog.LevelDebug, "archived", []any{"stream", e.Stream, "records", e.Records, "watermark", e.To, "took", e.Took}
+	case notice.Trimmed:
+		return slog.LevelDebug, "trimmed", []any{"stream", e.Stream, "through", e.Through, "removed", e.Removed}
+	case notice.Lost:
+		msg = "records lost"
+		if e.Uncertain {
+			msg = "records may be lost"
+		}
+		return slog.LevelError, msg, []any{"stream", e.Stream, "group", e.Group, "after", e.After, "to", e.To, "reason", e.Reason}
+	case notice.Rewound:
+		return slog.LevelWarn, "redis may lack archived records, groups get them from the archive", []any{"stream", e.Stream, "after", e.After, "to", e.To}
+	case notice.Drained:
+		return slog.LevelDebug, "own pending records drained", []any{"stream", e.Stream, "group", e.Group, "member", e.Member, "records", e.Records}
+	case notice.Reclaimed:
+		return slog.LevelInfo, "records of dead peers taken over", []any{"stream", e.Stream, "group", e.Group, "member", e.Member, "records", e.Records}
+	case notice.HandlerFailed:
+		return slog.LevelWarn, "handler failed", []any{"stream", e.Stream, "group", e.Group, "id", e.ID, "attempts", e.Attempts, "err", e.Err, supervise.StackAttr(e.Err)}
+	case notice.DeadLettered:
+		return slog.LevelError, "record moved to the dead stream", []any{"stream", e.Stream, "group", e.Group, "id", e.ID, "redis_id", e.Entry, "attempts", e.Attempts, "reason", e.Reason}
+	case notice.GroupStartedAtEnd:
+		return slog.LevelWarn, "group was created at the end of the log; if it existed before, move it back with a seek", []any{"stream", e.Stream, "group", e.Group, "after", e.After}
+	case notice.GroupRecreated:
+		return slog.LevelWarn, "group had been deleted and was created again", []any{"stream", e.Stream, "group", e.Group, "at", e.At}
+	case notice.GroupRestored:
+		return slog.LevelInfo, "group was restored from the archive", []any{"stream", e.Stream, "group", e.Group, "after", e.After, "unfinished", e.Unfinished, "paused", e.Paused}
+	case notice.PositionsNotStored:
+		return slog.LevelWarn, "the newest positions of groups may be only in redis", []any{"stream", e.Stream, "group", e.Group, "err", e.Err}
+	case notice.GroupRepositioned:
+		return slog.LevelWarn, "group was ahead of its stream and was moved back", []any{"stream", e.Stream, "group", e.Group, "from", e.From, "to", e.To}
+	case notice.ForeignRecord:
+		return slog.LevelWarn, "record of another program was skipped", []any{"stream", e.Stream, "group", e.Group, "redis_id", e.Entry}
+	case notice.ServerWarning:
+		if e.Cleared {
+			return slog.LevelInfo, "setting of redis was corrected", []any{"warning", e.Warning}
+		}
+		return slog.LevelWarn, "setting of redis", []any{"warning", e.Warning}
+	case notice.Unbranded: // happens for every record that another client adds with XADD
+		return slog.LevelDebug, "record without its id", []any{"stream", e.Stream, "id", e.ID, "stored", e.Stored}
+	}
+	return slog.LevelInfo, "notice", []any{"notice", e}
+}

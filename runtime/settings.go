@@ -1,0 +1,90 @@
+package runtime
+
+import (
+	"context"
+	"log/slog"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/evtlog/evtlog/internal/engine/supervise"
+	"github.com/evtlog/evtlog/internal/redis/redislog"
+	"github.com/evtlog/evtlog/notice"
+)
+
+// settingsCheckInterval is the time between two checks of the Redis settings, which operators can
+// change at any time.
+const settingsCheckInterval = time.Minute
+
+// settingsChecker watches for Redis settings that can lose records, such as an eviction policy. It
+// emits one notice when it finds such a setting, and another when the setting has been corrected.
+type settingsChecker struct {
+	servers  func(ctx context.Context) ([]redislog.ServerInfo, error)
+	interval time.Duration
+	observer notice.Observer
+	log      *slog.Logger
+
+	mu sync.Mutex
+	// warnings contains the warnings that were reported. It survives a restart of the actor.
+	warnings []string
+}
+
+func (s *settingsChecker) spec() supervise.Spec {
+	return supervise.Periodic("redis/settings", s.interval, func(ctx context.Context) error {
+		s.check(ctx)
+		return nil
+	})
+}
+
+// check reads the settings once. It only logs an error, because other components already report an
+// unavailable server, and some hosted servers hide their settings.
+func (s *settingsChecker) check(ctx context.Context) {
+	servers, err := s.servers(ctx)
+	if err != nil {
+		if ctx.Err() == nil {
+			s.log.Warn("the settings of redis could not be read", "err", err)
+		}
+		return
+	}
+	var warnings []string
+	for _, info := range servers {
+		for _, w := range info.Warnings {
+			if len(servers) > 1 {
+				w = info.Addr + ": " + w
+			}
+			warnings = append(warnings, w)
+		}
+	}
+	s.mu.Lock()
+	before := s.warnings
+	s.warnings = warnings
+	s.mu.Unlock()
+	for _, e := range settingsChanged(before, warnings) {
+		s.observer.Emit(e)
+	}
+}
+
+// ServerWarnings returns a message for each Redis setting that could lose records, as of the last
+// check. The settings are checked once a minute, and each change is also reported with
+// [notice.ServerWarning].
+func (rt *Runtime) ServerWarnings() []string {
+	rt.settings.mu.Lock()
+	defer rt.settings.mu.Unlock()
+	return slices.Clone(rt.settings.warnings)
+}
+
+// settingsChanged returns a notice for each warning that has appeared or disappeared between two
+// checks.
+func settingsChanged(before, now []string) (notices []notice.ServerWarning) {
+	for _, w := range before {
+		if !slices.Contains(now, w) {
+			notices = append(notices, notice.ServerWarning{Warning: w, Cleared: true})
+		}
+	}
+	for _, w := range now {
+		if !slices.Contains(before, w) {
+			notices = append(notices, notice.ServerWarning{Warning: w})
+		}
+	}
+	return notices
+}
