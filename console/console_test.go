@@ -81,7 +81,7 @@ func newSite(t *testing.T, opts Options, handler evtlog.Handler) site {
 
 func acknowledge(context.Context, evtlog.Delivery) error { return nil }
 
-// append appends n records and returns their ids.
+// append appends n records and returns their IDs.
 func (s site) append(n int) (ids []evtid.ID) {
 	s.t.Helper()
 	for i := range n {

@@ -25,7 +25,7 @@ func idOf(n uint64) evtid.ID {
 	return id
 }
 
-// evenIDs is an endless log with a record at each even id.
+// evenIDs is an endless log with a record at each even ID.
 func evenIDs(budget *int) reverseReader {
 	return func(after, to evtid.ID) iter.Seq2[evtlog.Record, error] {
 		return func(yield func(evtlog.Record, error) bool) {

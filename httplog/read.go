@@ -316,14 +316,14 @@ func nextOffset(after evtid.ID, page runtime.Page) evtid.ID {
 // firstOffset represents the zero ID in responses. It is the offset of an empty stream.
 const firstOffset = "EVT00000000000"
 
-// position is where a read begins: after an id, or at the end of the log.
+// position is where a read begins: after an ID, or at the end of the log.
 type position struct {
 	after evtid.ID
 	end   bool
 }
 
 // parseOffset reads an offset as a client sends it: "-1" or nothing for the beginning,
-// "now" for the end, or an id.
+// "now" for the end, or an ID.
 func parseOffset(s string) (position, error) {
 	switch s {
 	case "", "-1", firstOffset:

@@ -13,7 +13,7 @@ import (
 )
 
 // With Commit, the log that users see is the archive. A record that only Redis stores may be lost, and
-// its writer then appends it again under another id, so nobody may act on such a record.
+// its writer then appends it again under another ID, so nobody may act on such a record.
 //
 // Stream.reader still includes unarchived records, because preconditions and lags depend on them.
 
@@ -23,7 +23,7 @@ func (s *Stream) hidesUnarchived() bool {
 	return s.cfg.Durability == Commit && s.role != deadLetterRole
 }
 
-// archivedEnd returns the id up to which records are archived. The watermark published in Redis counts
+// archivedEnd returns the ID up to which records are archived. The watermark published in Redis counts
 // too, so that a read from an outdated copy of the archive fails instead of ending early.
 func (s *Stream) archivedEnd(ctx context.Context) (evtid.ID, error) {
 	published, err := s.redis.PublishedWatermark(ctx)
@@ -64,7 +64,7 @@ func (s *Stream) archivedPart(ctx context.Context, w evtlog.Window) (evtlog.Wind
 	return w, err
 }
 
-// last returns the id of the newest record that users may see, or the zero ID.
+// last returns the ID of the newest record that users may see, or the zero ID.
 func (s *Stream) last(ctx context.Context, key string) (evtid.ID, error) {
 	if !s.hidesUnarchived() {
 		return s.lastThrough(ctx, key, evtid.Max)

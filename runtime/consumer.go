@@ -245,7 +245,7 @@ type ConsumerStats struct {
 	// Recovered counts handler calls for records that came from the archive because they were
 	// trimmed before the group had read them.
 	Recovered int64
-	// Dead counts records moved to the dead stream.
+	// Dead counts records moved to the dead-letter stream.
 	Dead int64
 	// Lost counts the ID ranges that were reported with [notice.Lost].
 	Lost int64

@@ -43,7 +43,7 @@ func (s *Stream) newDeadStream() *deadStream {
 	}
 }
 
-// start starts the given actors, and those that every user of the dead stream needs.
+// start starts the given actors, and those that every user of the dead-letter stream needs.
 func (d *deadStream) start(ctx context.Context, specs ...supervise.Spec) error {
 	tracker := &d.log.activity
 	return d.log.start(ctx, append(specs, d.monitor, tracker.AsleepIfEmpty(d.limit.Spec(tracker)))...)

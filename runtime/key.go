@@ -123,7 +123,7 @@ func (k *Key) Follow(ctx context.Context, after evtlog.ID) iter.Seq2[evtlog.Reco
 	return func(yield func(evtlog.Record, error) bool) { follow(ctx, k, after, recordReceiver(yield)) }
 }
 
-// Last returns the id of the key's newest record, or the zero ID if it has no record. Errors are those
+// Last returns the ID of the key's newest record, or the zero ID if it has no record. Errors are those
 // of [Key.Read].
 func (k *Key) Last(ctx context.Context) (evtlog.ID, error) {
 	s, key, err := k.scope()

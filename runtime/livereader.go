@@ -301,7 +301,7 @@ func (s *followedStream) check(ctx context.Context) error {
 
 func (s *followedStream) restarted() bool { return s.redis.Restarts() != s.restarts }
 
-// read adds the records that were appended above top. appended is the Redis id that the
+// read adds the records that were appended above top. appended is the Redis ID that the
 // watcher has reported.
 func (s *followedStream) read(ctx context.Context, appended string) error {
 	s.lastEntry = appended

@@ -73,7 +73,7 @@ func withRecovery(log *slog.Logger, next notice.Observer) notice.Observer {
 	}
 }
 
-// logLine returns the log line of a notice. It leaves out the fields of records, which may be
+// logLine returns the log line of a notice. It omits the fields of records, which may be
 // large or confidential.
 func logLine(e notice.Notice) (level slog.Level, msg string, attrs []any) {
 	switch e := e.(type) {

@@ -96,7 +96,7 @@ func (rt *Runtime) removeAgedRecords(ctx context.Context) error {
 func (s *Stream) removeAgedRecords(ctx context.Context) error {
 	defer s.invalidateCopies()
 	for _, part := range []*Stream{s, s.Dead()} {
-		if err := part.ArchiveAndTrim(ctx); err != nil && !errors.Is(err, evtlog.ErrReadOnlyStream) { // a dead stream that nothing trims
+		if err := part.ArchiveAndTrim(ctx); err != nil && !errors.Is(err, evtlog.ErrReadOnlyStream) { // a dead-letter stream that nothing trims
 			return err
 		}
 	}

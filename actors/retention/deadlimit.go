@@ -30,7 +30,7 @@ var errNoRoom = errors.New("its dead letters are not archived yet, so failed rec
 
 // DeadLimit limits the Redis memory of a dead-letter stream to [redislog.Log.MemoryShare] by
 // trimming the oldest dead letters. If any process archives the source stream, only archived dead
-// letters are trimmed. Otherwise the trimmed dead letters are deleted for good and reported as
+// letters are trimmed. Otherwise the trimmed dead letters are deleted permanently and reported as
 // [notice.Lost].
 //
 // A DeadLimit is safe for concurrent use, and several processes may limit the same stream.

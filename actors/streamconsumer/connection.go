@@ -14,7 +14,7 @@ const cleanupTimeout = 5 * time.Second
 // connection is the member's private connection, with the state that passes from one connection to the next.
 type connection struct {
 	count  *counters
-	reader groupReader // the last one, also after its end
+	reader groupReader // the last one, even after its end
 	// maxBytes is the server's limit for the records that wait for another attempt.
 	maxBytes int
 

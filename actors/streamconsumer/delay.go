@@ -102,7 +102,7 @@ type dueSchedule struct {
 	readAt time.Time
 	// clockAdvanced is closed if package evtlogtest has advanced the clock since the last read.
 	clockAdvanced <-chan struct{}
-	// unfilledSince is the time since which the group has awaited its late stream, or zero.
+	// unfilledSince is the time since which the group has awaited its catch-up stream, or zero.
 	unfilledSince time.Time
 	heartbeatAt   time.Time
 }
@@ -158,7 +158,7 @@ func (m *member) readDue(delay time.Duration) error {
 	m.due.read(delay, next, time.Now())
 	m.reads.receivedSync(len(records) == size)
 	if next.AwaitsFill() {
-		m.cfg.Positions.Touch() // wakes the actor that fills the late stream
+		m.cfg.Positions.Touch() // wakes the actor that fills the catch-up stream
 	}
 	if len(records) == 0 {
 		return nil

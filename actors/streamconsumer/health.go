@@ -19,7 +19,7 @@ type cause uint8
 
 const (
 	causeLimit      cause = iota // failed records, or the order, keep it from reading new ones
-	causeLagging                 // no process fills its late stream
+	causeLagging                 // no process fills its catch-up stream
 	causeSuspects                // it holds back records that may have crashed a process
 	causeUnarchived              // the records that it has read wait for the archive
 	causes

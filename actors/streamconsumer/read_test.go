@@ -94,7 +94,7 @@ func TestStopWhileReadingAhead(t *testing.T) {
 	}
 }
 
-// After a crash, at most three batches are redelivered, also if the handler is quick: the one
+// After a crash, at most three batches are redelivered, even if the handler is quick: the one
 // that is being handled and two prefetched ones.
 func TestReadingAheadIsBounded(t *testing.T) {
 	t.Parallel()

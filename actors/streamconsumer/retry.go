@@ -24,7 +24,7 @@ type retryItem struct {
 	first time.Time // when this process saw it fail first
 }
 
-// put schedules a record, also if it is scheduled already.
+// put schedules a record, even if it is scheduled already.
 func (r *retries) put(id evtid.ID, bytes int, now, due time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

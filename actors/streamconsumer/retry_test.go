@@ -90,7 +90,7 @@ func parseTime(v string) (time.Time, bool) {
 	return at, err == nil && strings.HasSuffix(v, "Z")
 }
 
-// A failed record is not read again before its backoff is over, also if other records are
+// A failed record is not read again before its backoff is over, even if other records are
 // handled meanwhile. A record that waits does not make the loop spin.
 func TestBackoffIsKeptWithoutSpinning(t *testing.T) {
 	t.Parallel()
@@ -153,7 +153,7 @@ func TestPanicIsContained(t *testing.T) {
 	}
 }
 
-// A short outage of the handler uses up one attempt for each call, on the stand-in too.
+// A short outage of the handler uses up one attempt for each call, on the in-process Redis too.
 func TestAttemptsOnInProcessRedis(t *testing.T) {
 	t.Parallel()
 	server, err := memredis.Start()
@@ -182,7 +182,7 @@ func TestAttemptsOnInProcessRedis(t *testing.T) {
 	}
 }
 
-// As long as the dead stream takes nothing, the record stays pending.
+// As long as the dead-letter stream takes nothing, the record stays pending.
 func TestDeadStreamDown(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
@@ -264,8 +264,8 @@ func TestUnbrandedRecordsAreHandledAndReported(t *testing.T) {
 	}
 }
 
-// A record at a position that no id has cannot be delivered. It goes to the
-// dead stream with its fields and is acknowledged, new or found pending.
+// A record at a position that no ID has cannot be delivered. It goes to the
+// dead-letter stream with its fields and is acknowledged, new or found pending.
 func TestForeignPositionsAreReportedAndSkipped(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
@@ -316,7 +316,7 @@ func TestWaitingRecordIsNotOfferedByANewConnection(t *testing.T) {
 	}
 }
 
-// Dead moves a record at its first attempt, also when attempts have no limit.
+// Dead moves a record at its first attempt, even when attempts have no limit.
 func TestDeadReplyNeedsNoFurtherAttempt(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)

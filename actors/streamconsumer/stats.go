@@ -34,7 +34,7 @@ type Stats struct {
 	Reclaimed int64
 	// Recovered counts handler calls for records from the catch-up stream.
 	Recovered int64
-	// Dead counts records moved to the dead stream.
+	// Dead counts records moved to the dead-letter stream.
 	Dead int64
 	// Lost counts ranges that were reported as lost.
 	Lost int64
@@ -55,7 +55,7 @@ type Stats struct {
 	Waiting int
 	// Queued counts records that were read and whose handlers have not begun.
 	Queued int
-	// Running counts handler calls that run, and Handling is the lowest id among
+	// Running counts handler calls that run, and Handling is the lowest ID among
 	// them, or the zero ID.
 	Running  int
 	Handling evtid.ID

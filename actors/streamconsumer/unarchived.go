@@ -49,7 +49,7 @@ func (q *unarchivedQueue) clear() {
 	q.waiting, q.err = nil, nil
 }
 
-// noteWatermark lets the records up to an id pass without a wait.
+// noteWatermark lets the records up to an ID pass without a wait.
 func (p *workers) noteWatermark(id evtid.ID) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

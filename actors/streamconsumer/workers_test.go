@@ -242,7 +242,7 @@ func TestRenewalCoversEveryWorker(t *testing.T) {
 }
 
 // Failures of several workers: each is tried again, the deadly ones end in the
-// dead stream, the others are acknowledged, and nothing is handled twice at a time.
+// dead-letter stream, the others are acknowledged, and nothing is handled twice at a time.
 func TestWorkersRetryAndDeadLetter(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)

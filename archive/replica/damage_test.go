@@ -233,7 +233,7 @@ func TestDamagedNodeDoesNotStart(t *testing.T) {
 	}
 }
 
-// A node that restarts its raft after another fault may find the damage only then.
+// A node that restarts its Raft after another fault may find the damage only then.
 func TestDamageFoundAtARestartEndsTheNode(t *testing.T) {
 	t.Parallel()
 	n := startCluster(t, 1)[0]

@@ -52,7 +52,7 @@ type peerWatch struct {
 	elections    atomic.Uint64
 }
 
-// watchPeers observes the raft of a member until m.ctx ends.
+// watchPeers observes the Raft of a member until m.ctx ends.
 func (s *server) watchPeers(m *member) {
 	events := make(chan raft.Observation, 64)
 	observer := raft.NewObserver(events, false, nil)

@@ -329,7 +329,7 @@ func caughtUp(st archive.NodeStatus, committed uint64) bool {
 	return st.Applied > 0 && st.Applied+maxLagEntries >= committed
 }
 
-// findMember returns the member with an id, or the only one with that name. The
+// findMember returns the member with an ID, or the only one with that name. The
 // error wraps replicaapi.ErrMembership.
 func findMember(servers []raft.Server, id string) (found raft.Server, err error) {
 	n := 0

@@ -19,7 +19,7 @@ import (
 	"github.com/evtlog/evtlog/internal/storage/tier"
 )
 
-// enqueueTimeout limits how long a block waits to be taken by raft.
+// enqueueTimeout limits how long a block waits to be taken by Raft.
 const enqueueTimeout = 2 * time.Second
 
 // append replicates the blocks of one append, one Raft entry each, and returns the new watermark.

@@ -44,7 +44,7 @@ func (s raftFiles) List() ([]*raft.SnapshotMeta, error) {
 	}}, nil
 }
 
-// Snapshot implements raft.FSM. raftConfig keeps raft from calling it.
+// Snapshot implements raft.FSM. raftConfig keeps Raft from calling it.
 func (s raftFiles) Snapshot() (raft.FSMSnapshot, error) { return nil, raft.ErrNothingNewToSnapshot }
 
 // Open implements raft.SnapshotStore.

@@ -14,10 +14,10 @@ import (
 	"github.com/evtlog/evtlog/internal/storage/filestore"
 )
 
-// maxStableValue is more than the bytes of any term, address or id in raft.db.
+// maxStableValue is more than the bytes of any term, address or ID in raft.db.
 const maxStableValue = 1024
 
-// stableKeys are all keys of raft.db: those of raft 1.7.3, and keyMemberID.
+// stableKeys are all keys of raft.db: those of Raft 1.7.3, and keyMemberID.
 var stableKeys = []string{"CurrentTerm", "LastVoteTerm", "LastVoteCand", string(keyMemberID)}
 
 // openStable opens raft.db, which stores Raft's term and vote. bbolt has no checksums for data

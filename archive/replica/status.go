@@ -18,7 +18,7 @@ import (
 	pb "github.com/evtlog/evtlog/internal/storage/replicapb"
 )
 
-// clusterID returns the id of the node's cluster, "" while it has none.
+// clusterID returns the ID of the node's cluster, "" while it has none.
 func (n *Node) clusterID() string {
 	if m := n.current.Load(); m != nil {
 		return m.cluster

@@ -61,7 +61,7 @@ func hasAlarm(n *Node, alarm error) bool {
 	return strings.Contains(strings.Join(n.alarms.list(), "\n"), alarm.Error())
 }
 
-// raft's pipeline can block for ever after a follower has rejected a request (hashicorp/raft 612).
+// Raft's pipeline can block forever after a follower has rejected a request (hashicorp/raft 612).
 func TestReplicationIsNotPipelined(t *testing.T) {
 	t.Parallel()
 	n := startNode(t, Config{Name: "a", Bootstrap: true})

@@ -21,7 +21,7 @@ var markdownCode = regexp.MustCompile("(?s)```.*?```|`[^`]+`")
 // example finds a command line in the help.
 var example = regexp.MustCompile("(?:^|\\s)evtlog ([a-z][^\n#|<>]*)")
 
-// leftOut finds a flag whose value is left out on purpose.
+// leftOut finds a flag whose value is omitted on purpose.
 var leftOut = regexp.MustCompile(`(--[a-z-]+) …`)
 
 // parseDocumented returns the command of a line, or the error with which it rejects the line

@@ -129,7 +129,7 @@ func (r *recipe) serve(line string) {
 	r.server = r.start(line, "evtlog replay")
 }
 
-// post appends the order with a number, and returns its id.
+// post appends the order with a number, and returns its ID.
 func (r *recipe) post(n int) string {
 	r.t.Helper()
 	req, err := http.NewRequestWithContext(wait.Context(r.t), http.MethodPost, fmt.Sprintf("%s/shop/orders?key=k%d", r.server.url, n%3), strings.NewReader(fmt.Sprint(n)))

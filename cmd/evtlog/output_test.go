@@ -33,7 +33,7 @@ func commands(root *cobra.Command) (list []*cobra.Command) {
 	return list
 }
 
-// Every command supports table, json and jsonl. Commands that print records also support id.
+// Every command supports table, json and jsonl. Commands that print records also support ID.
 func TestEveryCommandSupportsCommonFormats(t *testing.T) {
 	records := []string{"evtlog append", "evtlog replay", "evtlog tail"}
 	list := commands((&app{}).command())
@@ -113,7 +113,7 @@ func TestOutputSchema(t *testing.T) {
 	redis := redistest.Start(t, "--appendonly", "yes")
 	t.Setenv("EVTLOG_REDIS_URL", redis.URL())
 	a := serveNode(t, []string{"archive", "serve"}, newNode(t, "a"), "--bootstrap")
-	// A single voter leads for good. With two, a busy machine causes elections, which doctor reports.
+	// A single voter leads permanently. With two, a busy machine causes elections, which doctor reports.
 	serveNode(t, []string{"archive", "serve"}, newNode(t, "b"), "--peers", a.address, "--non-voter")
 	t.Setenv("EVTLOG_NODES", a.address)
 	wait.For(t, "the second node", func() bool {

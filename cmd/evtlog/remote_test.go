@@ -40,7 +40,7 @@ type shop struct {
 	dataServer
 	dir string
 	env []string
-	// records are the ids of order-1, order-42, order-42 and order-2.
+	// records are the IDs of order-1, order-42, order-42 and order-2.
 	records []string
 
 	mu sync.Mutex

@@ -101,7 +101,7 @@ function progressOf({ filter, rows, read, reached, done, loading, error }) {
 }
 
 // serverFlag returns the --server flag with the URL that this browser uses, which is correct behind
-// a proxy too. Using the URL's origin leaves out any credentials.
+// a proxy too. Using the URL's origin omits any credentials.
 function serverFlag() {
   const { server } = document.body.dataset, url = server && new URL(server, location.href);
   return url ? ` --server ${quote(url.origin + url.pathname.replace(/\/$/, ""))}` : "";

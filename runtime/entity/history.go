@@ -72,7 +72,7 @@ func (h *history[S, E]) prepare(ctx context.Context) (fresh bool, err error) {
 	return true, h.catchUp(ctx)
 }
 
-// mayBeRemoved reports whether the record id may have been erased, expired or trimmed between the
+// mayBeRemoved reports whether the record ID may have been erased, expired or trimmed between the
 // two observations before and now.
 func mayBeRemoved(id evtlog.ID, before, now entitylog.Removals) bool {
 	if id.IsZero() || before == now {

@@ -78,7 +78,7 @@ func (s Store) bounds(ctx context.Context, stream evtlog.StreamName) (bounds, er
 	return bounds{f, w}, err
 }
 
-// newest returns the newest record at or below an id, or the zero Record. The error wraps
+// newest returns the newest record at or below an ID, or the zero Record. The error wraps
 // [evtlog.ErrUnreachable] if that record is in a bucket which the store does not have.
 func (s Store) newest(ctx context.Context, stream evtlog.StreamName, to evtid.ID) (evtlog.Record, error) {
 	tiered, err := s.Tiered()

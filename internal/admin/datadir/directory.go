@@ -26,7 +26,7 @@ import (
 type Directory struct {
 	dir  Dir
 	opts Options
-	// saved is the content of the settings file. bucket and redis are the values that Open and
+	// saved is the content of the settings file. bucket and Redis are the values that Open and
 	// Start have chosen, which may not be saved yet.
 	saved         settings
 	bucket, redis string

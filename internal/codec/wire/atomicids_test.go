@@ -23,7 +23,7 @@ func plain(t *testing.T, m *evtid.Minter, n int) []evtlog.Record {
 	return records
 }
 
-// The atomic append begins at the start of a millisecond, within it, and around its last id.
+// The atomic append begins at the start of a millisecond, within it, and around its last ID.
 func TestOnlyAnAtomicAppendIsKeptTogether(t *testing.T) {
 	for _, before := range []int{0, 1, evtid.MaxSeq - 9, evtid.MaxSeq - 1, evtid.MaxSeq, evtid.MaxSeq + 1} {
 		var m evtid.Minter

@@ -45,13 +45,13 @@ func (p Proof) Bound() (bound evtid.ID, ok bool) {
 
 // PageFacts is the state of a forward read after it has fetched a page from Redis.
 type PageFacts struct {
-	// Cursor is the id up to which the window was yielded, inclusive.
+	// Cursor is the ID up to which the window was yielded, inclusive.
 	Cursor evtid.ID
 	// To is the inclusive end of the window. It is never the zero ID.
 	To evtid.ID
 	// Full reports whether the page reached its size limit, so that more records may follow.
 	Full bool
-	// Last is the id of the page's last record, zero if the page is empty.
+	// Last is the ID of the page's last record, zero if the page is empty.
 	Last evtid.ID
 	// Proof was read after the page.
 	Proof Proof
@@ -78,7 +78,7 @@ func DecidePage(f PageFacts) Step {
 type BelowFacts struct {
 	// After is the exclusive lower bound of the window.
 	After evtid.ID
-	// High is the id above which everything was yielded.
+	// High is the ID above which everything was yielded.
 	High evtid.ID
 	// Proof was read after the last page from Redis.
 	Proof Proof
@@ -103,7 +103,7 @@ func DecideBelow(f BelowFacts) Step {
 type redisOnlyFacts struct {
 	// cursor and to are those of PageFacts.
 	cursor, to evtid.ID
-	// first is the id of the page's first record above the cursor, zero if the page
+	// first is the ID of the page's first record above the cursor, zero if the page
 	// has no such record.
 	first evtid.ID
 	// cursorFound is true if the record at the cursor was still in Redis. Trims remove the oldest

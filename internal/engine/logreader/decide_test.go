@@ -7,7 +7,7 @@ import (
 	"github.com/evtlog/evtlog/evtid"
 )
 
-// at returns the n-th id; at(0) is the zero ID.
+// at returns the n-th ID; at(0) is the zero ID.
 func at(n uint64) evtid.ID {
 	if n == 0 {
 		return evtid.ID{}

@@ -29,7 +29,7 @@ type archiveRead struct {
 	// watermarkChecked is true once the archive is known to contain rest. The timeout then no
 	// longer applies.
 	watermarkChecked bool
-	// newest is the highest id that was yielded, zero at first.
+	// newest is the highest ID that was yielded, zero at first.
 	newest evtid.ID
 	// unreachable is the error that ends the read once the rest was yielded.
 	unreachable error
@@ -111,7 +111,7 @@ func (r *archiveRead) attempt() error {
 	return r.wrap("archive", r.position(), failure)
 }
 
-// position returns the id up to which the range was read.
+// position returns the ID up to which the range was read.
 func (r *archiveRead) position() evtid.ID {
 	if r.rest.Reverse {
 		return r.rest.To

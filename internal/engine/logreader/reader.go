@@ -114,7 +114,7 @@ func (r *Reader) resolveEnd(ctx context.Context, to evtid.ID) (evtid.ID, error) 
 	return r.End(ctx)
 }
 
-// WholeAbove returns the id above which the live stream has lost no archived record at a restart.
+// WholeAbove returns the ID above which the live stream has lost no archived record at a restart.
 // It asks the archive once after each restart of Redis, and otherwise sends no request.
 func (r *Reader) WholeAbove(ctx context.Context) (evtid.ID, error) {
 	_, err := r.askAfterRestart(ctx)
@@ -283,7 +283,7 @@ type Live interface {
 	// which records and the published watermark may be missing.
 	Restarts() int64
 
-	// Removed returns an id above which no record has left the stream, the zero ID
+	// Removed returns an ID above which no record has left the stream, the zero ID
 	// if none ever has. It may be higher than the newest record that was removed.
 	Removed(ctx context.Context) (evtid.ID, error)
 

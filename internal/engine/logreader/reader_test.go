@@ -63,7 +63,7 @@ func (w *world) reader(page int) *logreader.Reader {
 	return r
 }
 
-// number returns the id of record n, the zero ID for 0.
+// number returns the ID of record n, the zero ID for 0.
 func number(n int) evtid.ID {
 	if n == 0 {
 		return evtid.ID{}

@@ -128,7 +128,7 @@ func TestRecordArrivingAtTimeoutIsYielded(t *testing.T) {
 			}
 		})
 	}
-	// The late record is the first id of all: nothing is left below it.
+	// The late record is the first ID of all: nothing is left below it.
 	synctest.Test(t, func(t *testing.T) {
 		w := &world{t: t, arch: archivetest.NewMemory()}
 		only := []evtlog.Record{{ID: evtid.ID{}.Next(), Fields: archivetest.Records(1, 1)[0].Fields}}

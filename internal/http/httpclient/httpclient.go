@@ -194,7 +194,7 @@ func (s *Stream) AppendBatch(ctx context.Context, records ...[]evtlog.Field) (re
 	return receipts, nil
 }
 
-// post appends an array of records, and returns the id of the last one.
+// post appends an array of records, and returns the ID of the last one.
 func (s *Stream) post(ctx context.Context, array []byte) (evtid.ID, error) {
 	r, err := s.call(ctx, request{method: http.MethodPost, query: url.Values{"records": {""}}, body: array})
 	if err != nil {

@@ -67,7 +67,7 @@ func (s *secrets) rightOf(r *http.Request) (right operation.Permission, denial s
 	return operation.Read, `this token may not change anything; use one that has "admin" in the file of tokens`
 }
 
-// redis returns the Redis that the server runs on.
+// Redis returns the Redis that the server runs on.
 func (s *Server) redis() runtime.Redis {
 	if s.cfg.inProcess() {
 		return s.directory.Redis()

@@ -57,7 +57,7 @@ func (g grant) readsAll() bool { return len(g.streams) == 0 && g.access != write
 func ReadTokens(path string) (Tokens, error) {
 	file, err := os.Open(path)
 	if err != nil {
-		// The path is left out, because a token may stand in its place.
+		// The path is omitted, because a token may stand in its place.
 		return nil, fmt.Errorf("serve: http.tokens: %w; give the path of a file of tokens", errors.Unwrap(err))
 	}
 	defer file.Close()

@@ -104,7 +104,7 @@ func readFiles(t *testing.T, patterns ...string) map[string]string {
 	return files
 }
 
-// These cases cover what the random sequences do not reach: corners of the Lua language and the largest ids.
+// These cases cover what the random sequences do not reach: corners of the Lua language and the largest IDs.
 func TestScriptsAndTransactionsReplyAsInRedis(t *testing.T) {
 	t.Parallel()
 	const top = "18446744073709551615-18446744073709551615"

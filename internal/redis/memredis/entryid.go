@@ -8,7 +8,7 @@ import (
 
 const errInvalidID errorReply = "ERR Invalid stream ID specified as stream command argument"
 
-// entryID is the id of a stream entry.
+// entryID is the ID of a stream entry.
 type entryID struct{ ms, seq uint64 }
 
 var maxID = entryID{math.MaxUint64, math.MaxUint64}
@@ -23,7 +23,7 @@ func (id entryID) String() string {
 	return string(strconv.AppendUint(append(text, '-'), id.seq, 10))
 }
 
-// next returns the id after id, which must not be maxID.
+// next returns the ID after id, which must not be maxID.
 func (id entryID) next() entryID {
 	if id.seq == math.MaxUint64 {
 		return entryID{id.ms + 1, 0}
@@ -31,7 +31,7 @@ func (id entryID) next() entryID {
 	return entryID{id.ms, id.seq + 1}
 }
 
-// previous returns the id before id, which must not be zero.
+// previous returns the ID before id, which must not be zero.
 func (id entryID) previous() entryID {
 	if id.seq == 0 {
 		return entryID{id.ms - 1, math.MaxUint64}
@@ -72,7 +72,7 @@ func (a *arguments) ids(options ...string) []entryID {
 	return ids
 }
 
-// bound reads one end of a range: -, +, an id, or ( and an id.
+// bound reads one end of a range: -, +, an ID, or ( and an ID.
 func (a *arguments) bound(missingSeq uint64) (id entryID, exclusive bool) {
 	word := a.word()
 	switch word {
@@ -85,7 +85,7 @@ func (a *arguments) bound(missingSeq uint64) (id entryID, exclusive bool) {
 	return a.parseID(word, missingSeq), exclusive
 }
 
-// low reads the lower end of a range, and returns the first id in the range.
+// low reads the lower end of a range, and returns the first ID in the range.
 func (a *arguments) low() entryID {
 	id, exclusive := a.bound(0)
 	if !exclusive {
@@ -97,7 +97,7 @@ func (a *arguments) low() entryID {
 	return id.next()
 }
 
-// high reads the upper end of a range, and returns the last id in the range.
+// high reads the upper end of a range, and returns the last ID in the range.
 func (a *arguments) high() entryID {
 	id, exclusive := a.bound(math.MaxUint64)
 	if !exclusive {

@@ -13,7 +13,7 @@ import (
 type group struct {
 	db     *database
 	stream *stream
-	// position is the last delivered id.
+	// position is the last delivered ID.
 	position  entryID
 	pending   pendingList
 	consumers map[string]*consumer
@@ -180,7 +180,7 @@ func xAck(c *client, a *arguments) (any, error) {
 
 const errGroupWithoutKey errorReply = "ERR The XGROUP subcommand requires the key to exist."
 
-// groupPosition reads an id or $, and returns the position that it means in a stream.
+// groupPosition reads an ID or $, and returns the position that it means in a stream.
 func (a *arguments) groupPosition() func(*stream) entryID {
 	if a.option("$") {
 		return func(s *stream) entryID { return s.last }

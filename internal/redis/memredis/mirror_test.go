@@ -15,7 +15,7 @@ import (
 	"github.com/evtlog/evtlog/internal/redis/memredis"
 )
 
-// Scripts store the server's time and replication id, which are never equal on two servers. These Lua
+// Scripts store the server's time and replication ID, which are never equal on two servers. These Lua
 // expressions read both from Redis keys instead, which also lets a sequence advance the clock and
 // simulate a restart.
 const (
@@ -37,7 +37,7 @@ func (m *mirror) dial(context.Context, string, string) (net.Conn, error) {
 	return &mirrorConn{mirror: m}, nil
 }
 
-// rewrite makes a command independent of the real time and replication id.
+// rewrite makes a command independent of the real time and replication ID.
 func (m *mirror) rewrite(words []string) []string {
 	switch {
 	case words[0] == "TIME":

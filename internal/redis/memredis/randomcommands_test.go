@@ -49,7 +49,7 @@ var templates = []string{
 	"XADD %S %NEXT f %V", "XADD %S %NEXT f %V g %V", "XADD %S %NEXT f %V", "XADD %S %NEXT f %V", "XADD %S %ID f v", "XADD %S 3-* f v",
 	"XADD %S NOMKSTREAM %NEXT f v", "XADD %S MAXLEN %N %NEXT f v", "XADD %S MINID %ID %NEXT f v", "XADD %S 0-0 f v", "XADD %S %NEXT f v g",
 	"XADD %S NOMKSTREAM 0-0 f v",
-	// XSETID only raises the id, as in evtlog. Redis versions disagree on how far it can be lowered.
+	// XSETID only raises the ID, as in evtlog. Redis versions disagree on how far it can be lowered.
 	"XTRIM %S MAXLEN %N", "XTRIM %S MINID %ID", "XDEL %S %ID %ID", "XSETID %S %NEXT", "XLEN %S",
 	"XRANGE %S %BOUND %BOUND", "XRANGE %S %BOUND + COUNT %N", "XREVRANGE %S %BOUND %BOUND", "XREVRANGE %S %BOUND - COUNT %N",
 	"XREAD COUNT %N STREAMS %S %S %ID %ID", "XINFO STREAM %S", "XINFO STREAM %S FULL COUNT 1", "XINFO GROUPS %S", "XINFO CONSUMERS %S %G",
@@ -104,7 +104,7 @@ var choices = map[string][]string{
 	"%MINIDLE": {"0", "3600000"}, "%IDLE": {"0", "7200000"},
 }
 
-// generator makes random commands. Their ids are near the newest one, so that they meet entries.
+// generator makes random commands. Their IDs are near the newest one, so that they meet entries.
 type generator struct {
 	*rand.Rand
 	newest int

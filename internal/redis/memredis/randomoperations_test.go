@@ -127,13 +127,14 @@ func (w *workload) storeClock() {
 	)
 }
 
-// restartServer changes the simulated replication id.
+// restartServer changes the simulated replication ID.
 func (w *workload) restartServer() {
 	w.do("SET", "test:replication", fmt.Sprintf("role:master\r\nmaster_replid:%x\r\n", w.Uint64()))
 	w.storeClock()
 }
 
-// newID advances the clock and allocates an id. Sequence numbers differ in length, because scripts compare ids as text.
+// newID advances the clock and allocates an ID. Sequence numbers differ in length, because scripts
+// compare IDs as text.
 func (w *workload) newID() evtid.ID {
 	w.now = w.now.Add(time.Duration(w.IntN(1500)) * time.Microsecond)
 	id := evtid.AtOrBelow(uint64(w.now.UnixMilli()), pick[uint64](w.Rand, 0, 9, 4096, 4194303))
@@ -220,7 +221,7 @@ func (w *workload) newAtomic() *redislog.Atomic {
 	return a
 }
 
-// lastID returns the newest id of a key among the recent records, or that of the stream if key is "".
+// lastID returns the newest ID of a key among the recent records, or that of the stream if key is "".
 func (w *workload) lastID(key string) evtid.ID {
 	page, _ := w.log.PageBefore(w.ctx, evtid.ID{}, evtid.Max, 10)
 	for _, r := range page {

@@ -47,7 +47,7 @@ func newInterpreter() *interpreter {
 }
 
 // withLargeNumbers extends the tonumber of gopher-lua, which returns nil for an integer of 2^63 or
-// more. Either part of an entry id can be that large.
+// more. Either part of an entry ID can be that large.
 func withLargeNumbers(toNumber lua.LGFunction) lua.LGFunction {
 	return func(state *lua.LState) int {
 		text, isString := state.Get(1).(lua.LString)

@@ -15,7 +15,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// start starts a stand-in on a unix socket, whose buffers are small.
+// start starts an in-process Redis on a unix socket, whose buffers are small.
 func start(t *testing.T) *memredis.Server {
 	t.Helper()
 	server, err := memredis.Start()

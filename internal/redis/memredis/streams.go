@@ -14,7 +14,8 @@ const noLimit = math.MaxInt64
 
 type stream struct {
 	entries *btree.BTreeG[entry]
-	// last is the newest id that was added, and maxDeleted the newest that XDEL has removed. A trim changes neither.
+	// last is the newest ID that was added, and maxDeleted the newest that XDEL has removed. A trim
+	// changes neither.
 	last, maxDeleted entryID
 	added            int64
 	// bytes is the sum of the sizes of the entries.
@@ -59,7 +60,7 @@ func (s *stream) between(low, high entryID, d direction, count int64) (found []e
 	return found
 }
 
-// after returns up to count entries above an id.
+// after returns up to count entries above an ID.
 func (s *stream) after(id entryID, count int64) []entry {
 	if id == maxID {
 		return nil
@@ -124,7 +125,7 @@ func (s *stream) trim(t trimOptions) (removed int64) {
 	return removed
 }
 
-// newID returns the id of a new entry. wanted is "*", "ms-*" or an id.
+// newID returns the ID of a new entry. wanted is "*", "ms-*" or an ID.
 func newID(wanted string, last entryID, now int64) (entryID, error) {
 	msText, nextSeq := strings.CutSuffix(wanted, "-*")
 	id, ok := parseID(msText, 0)

@@ -90,8 +90,8 @@ type Atomic struct {
 	Connection string
 	// Last is the newest record of Key in the whole log, read after the outcome Verify.
 	Last evtlog.Record
-	// Since is set with the outcome Verify. Unless it is zero, an archived Last is still right for the log up to
-	// this id, so only newer records have to be read.
+	// Since is set with the outcome Verify. Unless it is zero, an archived Last is still right for
+	// the log up to this ID, so only newer records have to be read.
 	Since evtid.ID
 
 	// verifiedThrough is the end of the stream in the last Verify reply. It is valid only on the

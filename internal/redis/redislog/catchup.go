@@ -35,10 +35,10 @@ import (
 // LaggingGroup is a group whose next records have left the live stream.
 type LaggingGroup struct {
 	Group string
-	// Read is the newest record that the group has read, Filled the newest one of its late
+	// Read is the newest record that the group has read, Filled the newest one of its catch-up
 	// stream. The records above Filled, up to Trimmed, have to come from the archive.
 	Read, Filled, Trimmed evtid.ID
-	// Delay is the stored delay of the group. If Wait is above zero, the next record is in the late
+	// Delay is the stored delay of the group. If Wait is above zero, the next record is in the catch-up
 	// stream, and is due after that time.
 	Delay, Wait time.Duration
 	// newest is Filled as an entry ID, which may belong to a foreign entry.
@@ -71,7 +71,7 @@ func (l *Log) LaggingGroups(ctx context.Context) (lagging []LaggingGroup, err er
 	return lagging, l.addWaits(ctx, lagging)
 }
 
-// describeLagging reads the late streams of groups, in one round trip.
+// describeLagging reads the catch-up streams of groups, in one round trip.
 func (l *Log) describeLagging(s *session, groups []GroupInfo) (lagging []LaggingGroup, err error) {
 	if len(groups) == 0 {
 		return nil, nil
@@ -134,7 +134,7 @@ func (l *Log) addWaits(ctx context.Context, lagging []LaggingGroup) error {
 	return nil
 }
 
-// read sets the fields from the server's replies about the late stream and its group. It sets
+// read sets the fields from the server's replies about the catch-up stream and its group. It sets
 // nothing if one of them is missing.
 func (g *LaggingGroup) read(groups, stream any) error {
 	list, err := groupsOf(groups)

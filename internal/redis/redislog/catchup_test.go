@@ -23,7 +23,7 @@ func trim(t *testing.T, l *Log, through int) TrimResult {
 	return res
 }
 
-// onlyLaggingGroup returns the one group that is late.
+// onlyLaggingGroup returns the one group that is lagging.
 func onlyLaggingGroup(t *testing.T, l *Log) LaggingGroup {
 	t.Helper()
 	catchUp, err := l.LaggingGroups(t.Context())
@@ -34,7 +34,7 @@ func onlyLaggingGroup(t *testing.T, l *Log) LaggingGroup {
 }
 
 // A group that a trim overtakes keeps what is pending, with its owner, is given the
-// rest from its late stream, in order, and then returns to the live one.
+// rest from its catch-up stream, in order, and then returns to the live one.
 func TestLaggingGroupCatchesUpAndReturns(t *testing.T) {
 	t.Parallel()
 	_, l := realLog(t)
@@ -126,7 +126,7 @@ func TestTrimInSteps(t *testing.T) {
 	}
 }
 
-// A group that no member of this program ever joined has no late stream: it skips what is
+// A group that no member of this program ever joined has no catch-up stream: it skips what is
 // trimmed, and the trim says so, once. When one joins, it is not skipped again.
 func TestForeignGroupSkipsTrimmedRecords(t *testing.T) {
 	t.Parallel()
@@ -280,7 +280,7 @@ func TestStaleFillChangesNothing(t *testing.T) {
 	}
 }
 
-// The late stream may end at a position that no id can name, and records may have more fields
+// The catch-up stream may end at a position that no ID can name, and records may have more fields
 // than a script could add.
 func TestFillHandlesForeignIDsAndWideRecords(t *testing.T) {
 	t.Parallel()

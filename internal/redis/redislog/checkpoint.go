@@ -15,7 +15,7 @@ import (
 type Checkpoint struct {
 	// Trimmed is the trim mark: groups get the records up to it from the archive.
 	Trimmed evtid.ID `json:"trimmed,omitzero"`
-	// Oldest is the entry id of the oldest live record, "" for an empty stream.
+	// Oldest is the entry ID of the oldest live record, "" for an empty stream.
 	// Each trim by evtlog renews it, so its absence shows a trim by another program.
 	Oldest string `json:"oldest"`
 	// NextEntry is set for an empty stream: 1 plus the number of entries that it ever had.
@@ -55,7 +55,7 @@ func (h StreamHead) RemovedSinceEmpty() bool {
 }
 
 // RemovedBeforeCheckpoint reports whether entries have left a stream that has no checkpoint yet. That is
-// also true after a wipe, because [Log.Compare] adds and removes an entry to raise the stream's last id.
+// also true after a wipe, because [Log.Compare] adds and removes an entry to raise the stream's last ID.
 func (h StreamHead) RemovedBeforeCheckpoint() bool {
 	return h.Checkpoint.Oldest == "" && h.Checkpoint.NextEntry == 0 && h.Removed > 0
 }

@@ -176,7 +176,7 @@ func (l *Log) retriedCopies(ctx context.Context, matches func(Redrive) bool) (co
 }
 
 // RemoveCopies deletes copies and their failure notes, and signals the group's consumers to discard
-// what they have fetched of them. The records must have left the archive. It is safe to repeat.
+// what they have fetched of them. The records must have left the archive. It is safe to retry.
 func (l *Log) RemoveCopies(ctx context.Context, c Copies) error {
 	for _, item := range c.items {
 		if err := l.Group(c.Group).RemoveRedrive(ctx, item); err != nil {

@@ -18,13 +18,13 @@ const (
 	FieldAttempts = "dead_attempts"
 	// FieldGroup is the group that dead-lettered it.
 	FieldGroup = "dead_group"
-	// FieldOrigin is the id of the record in the original stream.
+	// FieldOrigin is the ID of the record in the original stream.
 	FieldOrigin = "dead_origin"
 	// FieldFirst is the time of the first failure that the last consumer observed, and FieldLast is
 	// the time when the dead letter was written. Both are in RFC 3339 format and UTC.
 	FieldFirst = "dead_first"
 	FieldLast  = "dead_last"
-	// FieldTruncated is "true" if the record's own fields were left out, because
+	// FieldTruncated is "true" if the record's own fields were omitted, because
 	// with them the dead letter would have too many bytes or fields.
 	FieldTruncated = "dead_truncated"
 )
@@ -99,7 +99,7 @@ func NameInRecord(name string) string {
 	return name
 }
 
-// isPrefixedID reports whether name is id, dead_id, dead_dead_id and so on.
+// isPrefixedID reports whether name is ID, dead_id, dead_dead_id and so on.
 func isPrefixedID(name string) bool {
 	for strings.HasPrefix(name, escapePrefix) {
 		name = name[len(escapePrefix):]

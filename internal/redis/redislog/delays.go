@@ -23,7 +23,7 @@ import (
 // delayInfix must match scripts/delays.lua.
 const delayInfix = ":delay:"
 
-// maxWait limits the time until an entry is due. Another program can write an id of the far future.
+// maxWait limits the time until an entry is due. Another program can write an ID of the far future.
 const maxWait = 100 * 365 * 24 * time.Hour
 
 // delaysOf returns the delays among the elements of sets, by group.
@@ -63,7 +63,7 @@ type NextDue struct {
 	live, catchUp string
 }
 
-// Lagging reports whether the group reads its late stream.
+// Lagging reports whether the group reads its catch-up stream.
 func (n NextDue) Lagging() bool { return n.live == laggingPosition }
 
 // AwaitsFill reports whether the group is lagging and has read its whole catch-up stream, so that
@@ -136,7 +136,7 @@ func (g *GroupReader) Heartbeat() error {
 	return err
 }
 
-// DueThrough returns the newest id that is due after a delay, by the server's clock.
+// DueThrough returns the newest ID that is due after a delay, by the server's clock.
 func (l *Log) DueThrough(ctx context.Context, delay time.Duration) (evtid.ID, error) {
 	now, err := l.Time(ctx)
 	if err != nil {

@@ -224,7 +224,7 @@ func (g *GroupReader) Unconfirmed() (ids []evtid.ID, raw []string) {
 // FlushAcks sends the queued acknowledgements and waits for the reply. No read may
 // be outstanding.
 func (g *GroupReader) FlushAcks() error {
-	for g.QueuedAcks() > 0 { // receiveAcks may queue them again, for the late stream
+	for g.QueuedAcks() > 0 { // receiveAcks may queue them again, for the catch-up stream
 		sent := g.sendAcks()
 		g.reads = append(g.reads, sentRead{acks: sent})
 		if err := g.conn.Flush(); err != nil {

@@ -267,7 +267,7 @@ func TestReceiveInOrder(t *testing.T) {
 	}
 }
 
-// Acknowledgements follow an entry that a trim has moved to the late stream.
+// Acknowledgements follow an entry that a trim has moved to the catch-up stream.
 func TestAcksFollowATrim(t *testing.T) {
 	t.Parallel()
 	_, l := realLog(t)

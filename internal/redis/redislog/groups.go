@@ -33,8 +33,8 @@ type GroupInfo struct {
 	// Consumers counts the members that have ever read. Pending counts the unacknowledged entries
 	// in both the live stream and the catch-up stream.
 	Consumers, Pending int64
-	// LastDelivered is the group's position: the newest id that was delivered to it, rounded
-	// down if no EVT id has it.
+	// LastDelivered is the group's position: the newest ID that was delivered to it, rounded
+	// down if no record ID has it.
 	LastDelivered evtid.ID
 	// Lagging is true if the group's next records were trimmed from the live stream, so that it
 	// reads them from its catch-up stream.
@@ -200,14 +200,14 @@ func (g *Group) Create(ctx context.Context, at StartAt) (created bool, err error
 
 // GroupState is the result of [Group.Check].
 type GroupState struct {
-	// Finished is an id up to which the group has finished all records of the stream.
+	// Finished is an ID up to which the group has finished all records of the stream.
 	Finished evtid.ID
 	// Archived is the published watermark. The group can still get records above it from the archive,
 	// if Redis loses them.
 	Archived evtid.ID
 	// BeganNew is the newest record when the group was created, if it was created with [NewAbove].
 	BeganNew evtid.ID
-	// Lagging is true if the group reads its late stream.
+	// Lagging is true if the group reads its catch-up stream.
 	Lagging bool
 	// Pending is true if the group has pending entries.
 	Pending bool
@@ -445,7 +445,7 @@ func (g *Group) Seek(ctx context.Context, target, archived evtid.ID, dryRun bool
 	if err != nil {
 		return SeekPlan{}, err
 	}
-	if g.log.stream.Adopted() && !info.HasCatchUp { // the move would give it a late stream, and trims would stop waiting
+	if g.log.stream.Adopted() && !info.HasCatchUp { // the move would give it a catch-up stream, and trims would stop waiting
 		return SeekPlan{}, badArgument("Seek", "group", "only other programs use "+g.name+"; move it with XGROUP SETID")
 	}
 	top, err := g.log.end(ctx)
@@ -478,7 +478,7 @@ func (g *Group) SeekBack(ctx context.Context, target evtid.ID) (ok bool, err err
 	return query(ctx, g.log, "seek back "+g.name, cmd, redis.Bool)
 }
 
-// end returns the newest id that the stream ever had, also if the stream was deleted after
+// end returns the newest ID that the stream ever had, even if the stream was deleted after
 // a trim.
 func (l *Log) end(ctx context.Context) (end evtid.ID, err error) {
 	err = l.with(ctx, "newest id", func(s *session) error {

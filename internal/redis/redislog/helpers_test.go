@@ -55,10 +55,10 @@ func stream(t testing.TB, queue, name string) keyspace.StreamName {
 	return s
 }
 
-// baseMillis is 2025-05-01T09:00:00Z, where the ids of the tests begin.
+// baseMillis is 2025-05-01T09:00:00Z, where the IDs of the tests begin.
 const baseMillis = 1746090000000
 
-// at is the id of node 1 in the n-th millisecond.
+// at is the ID of node 1 in the n-th millisecond.
 func at(n int) evtid.ID {
 	id, err := evtid.Make(baseMillis+int64(n), 1, 0)
 	if err != nil {

@@ -116,13 +116,13 @@ func (l *Log) KeysRestoredThrough(ctx context.Context) (evtid.ID, error) {
 // KeyRestore is one restore of the idempotency keys of a stream. One goroutine uses it. Several
 // processes may restore at the same time.
 type KeyRestore struct {
-	// After is the id above which Redis may lack keys that have not expired.
+	// After is the ID above which Redis may lack keys that have not expired.
 	After evtid.ID
 
 	log           *Log
 	server, epoch string
 	window        time.Duration
-	// now is the time of Redis, whose clock makes the ids and expires the keys.
+	// now is the time of Redis, whose clock makes the IDs and expires the keys.
 	now time.Time
 	// keys and args are those of the next call of once_add.lua.
 	keys      []string
@@ -134,7 +134,7 @@ type KeyRestore struct {
 const restoreStep = 500
 
 // BeginKeyRestore returns nil if Redis has the idempotency keys of the archive for the last window.
-// connection is [Atomic.Connection], or "". It identifies a server that does not report its id.
+// connection is [Atomic.Connection], or "". It identifies a server that does not report its ID.
 func (l *Log) BeginKeyRestore(ctx context.Context, connection string, window time.Duration) (*KeyRestore, error) {
 	cmd := eval(onceBeginScript, []string{IdempotencyRestoredKey(l.stream), l.stream.Archived()}, connection, millis(window), rand.Text())
 	reply, err := query(ctx, l, "restore idempotency keys", cmd, redis.Values)
@@ -169,7 +169,7 @@ func (r *KeyRestore) Add(ctx context.Context, record evtlog.Record) error {
 	if !ok {
 		return nil
 	}
-	age := max(0, r.now.Sub(record.ID.Time())) // an id can be ahead of the clock
+	age := max(0, r.now.Sub(record.ID.Time())) // an ID can be ahead of the clock
 	r.keys = append(r.keys, IdempotencyKey(r.log.stream, tag.Hash))
 	r.args = append(r.args, record.ID.Entry()+" "+tag.Digest+restoredSuffix, millis(r.window-age))
 	if tag.Producer != "" {

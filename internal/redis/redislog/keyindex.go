@@ -287,7 +287,7 @@ func (k *keySearch) readDense(ctx context.Context, p *indexPage, ids []evtid.ID)
 	return taken == len(ids), err
 }
 
-// readSingly reads the record of each id with a command of its own, in pipelines that fit the page.
+// readSingly reads the record of each ID with a command of its own, in pipelines that fit the page.
 func (p *indexPage) readSingly(s *session, stream string) error {
 	for p.lacksRecords() {
 		count := min(len(p.ids), countFor(wire.PageBytes-p.bytes, p.largest))

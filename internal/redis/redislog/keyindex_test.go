@@ -50,7 +50,7 @@ func withMixedKey(n int) []evtlog.Field {
 	return []evtlog.Field{evtlog.F(evtlog.KeyField, mixedKey(n))}
 }
 
-// mixedIDs returns the ids of a key among the records first..last.
+// mixedIDs returns the IDs of a key among the records first..last.
 func mixedIDs(key string, first, last int) (ids []evtid.ID) {
 	for n := first; n <= last; n++ {
 		if mixedKey(n) == key {
@@ -60,7 +60,7 @@ func mixedIDs(key string, first, last int) (ids []evtid.ID) {
 	return ids
 }
 
-// readKey reads the pages of a window, and returns the ids in ascending order.
+// readKey reads the pages of a window, and returns the IDs in ascending order.
 func readKey(t *testing.T, l *Log, key string, w evtlog.Window) (ids []evtid.ID) {
 	t.Helper()
 	for {

@@ -37,8 +37,8 @@ type PendingEntry struct {
 }
 
 // Pending lists up to n pending entries with id > after, in the order of their
-// ids. consumer "" means all members. Entries that were delivered less than minIdle ago
-// are left out. If the group does not exist, the error is [evtlog.ErrNoGroup].
+// IDs. consumer "" means all members. Entries that were delivered less than minIdle ago
+// are omitted. If the group does not exist, the error is [evtlog.ErrNoGroup].
 func (g *Group) Pending(ctx context.Context, after evtid.ID, n int, consumer string, minIdle time.Duration) (entries []PendingEntry, err error) {
 	cmd, err := g.pendingCommand(after, n, consumer, minIdle)
 	if err != nil {
@@ -51,7 +51,7 @@ func (g *Group) Pending(ctx context.Context, after evtid.ID, n int, consumer str
 	return entries[:min(n, len(entries))], err
 }
 
-// pending lists the pending entries of both streams. Those of the late stream are older.
+// pending lists the pending entries of both streams. Those of the catch-up stream are older.
 func (g *Group) pending(s *session, cmd command) (entries []PendingEntry, err error) {
 	catchUp := append(command{cmd[0], g.log.stream.CatchUpStream(g.name)}, cmd[2:]...)
 	replies, err := s.pipeline(catchUp, cmd)
@@ -110,7 +110,7 @@ func pendingOf(reply any, catchUp bool) ([]PendingEntry, error) {
 	return entries, nil
 }
 
-// millis is a duration in whole milliseconds, at least one: 0 means "for ever"
+// millis is a duration in whole milliseconds, at least one: 0 means "forever"
 // to BLOCK and "any" to IDLE.
 func millis(d time.Duration) int64 { return max(d.Milliseconds(), 1) }
 
@@ -245,7 +245,7 @@ func (g *Group) ClaimIdle(ctx context.Context, member string, minIdle time.Durat
 	return claimed, deleted, err
 }
 
-// claimedOf reads "[cursor, ids, deleted ids]".
+// claimedOf reads "[cursor, IDs, deleted IDs]".
 func claimedOf(reply any, cursor *string, catchUp bool) (claimed, deleted []PendingEntry, err error) {
 	var taken, gone any
 	if err := scan(reply, cursor, &taken, &gone); err != nil {
@@ -259,7 +259,7 @@ func claimedOf(reply any, cursor *string, catchUp bool) (claimed, deleted []Pend
 	return claimed, deleted, err
 }
 
-// entriesOf reads a list of entry ids.
+// entriesOf reads a list of entry IDs.
 func entriesOf(reply any, catchUp bool) (entries []PendingEntry, err error) {
 	ids, err := stringsOf(reply)
 	for _, text := range ids {

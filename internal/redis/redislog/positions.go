@@ -66,7 +66,7 @@ type GroupPositions struct {
 	Version PositionsVersion
 	// Published is the published watermark. Read is not above it, except after a seek or a start at the end.
 	Published evtid.ID
-	// Groups leaves out the groups that only other programs use.
+	// Groups omits the groups that only other programs use.
 	Groups map[string]Position
 	// Lost lists the stored groups that have disappeared from the live stream without
 	// [Group.Delete]. Deleted lists the other stored groups that no longer exist.
@@ -294,7 +294,8 @@ func (l *Log) ConfirmSnapshot(ctx context.Context, s PositionsVersion) error {
 	return l.exec(ctx, "confirm positions", command{"HSET", PositionsVersionKey(l.stream), "stored", s.ID.String() + s.Epoch}, nil)
 }
 
-// ConfirmedSnapshot returns the id of the last [Log.ConfirmSnapshot], or the zero ID if that had another epoch.
+// ConfirmedSnapshot returns the ID of the last [Log.ConfirmSnapshot], or the zero ID if that had
+// another epoch.
 func (l *Log) ConfirmedSnapshot(ctx context.Context, epoch string) (id evtid.ID, err error) {
 	err = l.exec(ctx, "confirmed positions", command{"HGET", PositionsVersionKey(l.stream), "stored"}, func(reply any) error {
 		text, _ := redis.String(reply, nil)

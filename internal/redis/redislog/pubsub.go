@@ -27,7 +27,7 @@ func (c *Client) Publish(ctx context.Context, queue string, payload []byte) (rec
 //
 // The server drops announcements while the connection is down, and if the
 // receiver is too slow. So a subscriber compares the Prev of each announcement with
-// the last id that it saw, and reads missed records from the log.
+// the last ID that it saw, and reads missed records from the log.
 type Subscription = redisconn.Subscription
 
 // Subscribe returns after the server has confirmed the subscription. It receives

@@ -18,9 +18,9 @@ import (
 // foreign entries.
 const firstEntry = "1704067200000-0"
 
-// Last returns the stream's last-generated-id: the newest id that was ever
+// Last returns the stream's last-generated-id: the newest ID that was ever
 // appended, trimmed or not. It is the zero ID if the stream does not exist. An
-// entry id that no EVT id can have is rounded down to the largest id below it.
+// entry ID that no record ID can have is rounded down to the largest ID below it.
 func (l *Log) Last(ctx context.Context) (evtid.ID, error) {
 	info, err := l.counters(ctx)
 	return info.Last, err

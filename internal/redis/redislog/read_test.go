@@ -112,7 +112,7 @@ func TestPageRejectsArguments(t *testing.T) {
 	}
 }
 
-// Entries that no EVT id can name are passed over by readers, however many there are, and
+// Entries that no record ID can name are passed over by readers, however many there are, and
 // given to the archiver, which reports them.
 func TestForeignEntriesArePassedOver(t *testing.T) {
 	t.Parallel()
@@ -429,7 +429,7 @@ func TestWatcherEndsWithItsContext(t *testing.T) {
 	}
 }
 
-// TestWatcherPassesForeignEntries: an entry at a position that no id can have wakes a
+// TestWatcherPassesForeignEntries: an entry at a position that no ID can have wakes a
 // wait once.
 func TestWatcherPassesForeignEntries(t *testing.T) {
 	t.Parallel()

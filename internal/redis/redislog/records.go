@@ -28,8 +28,8 @@ type Entry struct {
 	Stored string
 }
 
-// idAtOrBelow returns the largest EVT id at or below an entry id, or the zero ID
-// if the entry id is below all of them. It accepts the short forms of Redis ("5", "0").
+// idAtOrBelow returns the largest record ID at or below an entry ID, or the zero ID
+// if the entry ID is below all of them. It accepts the short forms of Redis ("5", "0").
 func idAtOrBelow(entry string) (evtid.ID, error) {
 	ms, tail, ok := cutPosition(entry)
 	if !ok {
@@ -38,7 +38,7 @@ func idAtOrBelow(entry string) (evtid.ID, error) {
 	return evtid.AtOrBelow(ms, tail), nil
 }
 
-// LessEntry compares two entry ids as the server writes them. "" is below all.
+// LessEntry compares two entry IDs as the server writes them. "" is below all.
 func LessEntry(a, b string) bool {
 	aMillis, aSeq, _ := cutPosition(a)
 	bMillis, bSeq, ok := cutPosition(b)
@@ -75,7 +75,7 @@ func appendRecord(out []byte, head []string, id evtid.ID, fields []evtlog.Field)
 	return appendEntry(out, id, fields)
 }
 
-// appendEntry appends the words of an XADD from the id on.
+// appendEntry appends the words of an XADD from the ID on.
 func appendEntry(out []byte, id evtid.ID, fields []evtlog.Field) []byte {
 	var buf [24]byte
 	out = appendBulk(out, id.AppendEntry(buf[:0]))

@@ -193,7 +193,7 @@ func (l *Log) RedriveCounts(ctx context.Context) (map[string]int64, error) {
 	return counts, err
 }
 
-// packRecord encodes the id, then each name and value behind its length.
+// packRecord encodes the ID, then each name and value behind its length.
 func packRecord(r evtlog.Record) []byte {
 	b := r.ID.AppendTo(nil)
 	for _, f := range r.Fields {

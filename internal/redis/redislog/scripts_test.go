@@ -17,7 +17,7 @@ import (
 type scriptTest struct {
 	name string
 	// setup is a list of commands, separated by ';'. FILL 1 9 appends the records 1 to 9,
-	// GROUP g 3 creates a group at 3 with a late stream, READ g m 2 gives m two entries.
+	// GROUP g 3 creates a group at 3 with a catch-up stream, READ g m 2 gives m two entries.
 	setup string
 	// call are the arguments of the script.
 	call string
@@ -58,7 +58,7 @@ func runScripts(t *testing.T, script *redis.Script, keys []string, tests []scrip
 
 var shortID = regexp.MustCompile(`^[0-9]+$`)
 
-// longID makes an entry id of a number.
+// longID makes an entry ID of a number.
 func longID(word string) string {
 	if shortID.MatchString(word) {
 		return word + "-0"

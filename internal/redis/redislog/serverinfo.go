@@ -50,7 +50,7 @@ type ServerInfo struct {
 	// Version is such as "7.0.15" or "Valkey 9.1.0", Mode "standalone" or "cluster",
 	// Role "master" or "slave".
 	Version, Mode, Role string
-	// InProcess is true for the stand-in, which has no version.
+	// InProcess is true for the in-process Redis, which has no version.
 	InProcess bool
 	// Replicas is the number of connected replicas.
 	Replicas int64

@@ -17,9 +17,9 @@ type StreamInfo struct {
 	Length int64
 	// First and Newest are the oldest and newest live entry, zero if the stream is
 	// empty. Last is the last-generated-id, which stays when its entry is trimmed. A
-	// position that no EVT id can have is rounded down.
+	// position that no record ID can have is rounded down.
 	First, Newest, Last evtid.ID
-	// Deleted is the newest id that XDEL, XDELEX or XACKDEL has removed. Trims do not count.
+	// Deleted is the newest ID that XDEL, XDELEX or XACKDEL has removed. Trims do not count.
 	Deleted evtid.ID
 	// Groups is the number of consumer groups.
 	Groups int64
@@ -101,7 +101,7 @@ func (l *Log) Create(ctx context.Context) error {
 }
 
 // Delete removes the stream with its groups and all keys that belong to it: the
-// published watermark, the trim mark, the late streams, the leases. Do not use
+// published watermark, the trim mark, the catch-up streams, the leases. Do not use
 // it to trim: records that are not archived are lost. Stop the stream's writers
 // and consumers first, because they create the keys again.
 func (l *Log) Delete(ctx context.Context) error {
@@ -124,8 +124,9 @@ func (l *Log) Delete(ctx context.Context) error {
 	return l.deleteSnapshots(ctx, addr) // removes snapshots that were stored during the scan
 }
 
-// Delete removes a group with its pending entries, failure notes, late stream, redrive queue, pause
-// and delay. It does nothing if the group does not exist. Stop its members first, because they create it again.
+// Delete removes a group with its pending entries, failure notes, catch-up stream, redrive queue,
+// pause and delay. It does nothing if the group does not exist. Stop its members first, because
+// they create it again.
 func (g *Group) Delete(ctx context.Context) error {
 	if err := keyspace.CheckGroup(g.name); err != nil {
 		return err
@@ -253,7 +254,7 @@ func (l *Log) WholeAbove(ctx context.Context) (id evtid.ID, known bool, err erro
 	return evtid.Earlier(rewound, published), true, nil
 }
 
-// holeMarks returns the two ids at which a hole can end. A new watermark moves the rewound mark to the
+// holeMarks returns the two IDs at which a hole can end. A new watermark moves the rewound mark to the
 // old one if Redis lacks that record, so the watermark is read first.
 func (l *Log) holeMarks(ctx context.Context) (published, rewound evtid.ID, err error) {
 	err = l.with(ctx, "find lost records of", func(s *session) error {
@@ -303,7 +304,7 @@ func removedOf(info StreamInfo, mark, published evtid.ID) evtid.ID {
 	return removed
 }
 
-// belowOldest returns the highest id that a removed record can have had.
+// belowOldest returns the highest ID that a removed record can have had.
 func belowOldest(info StreamInfo) evtid.ID {
 	if info.Length == 0 {
 		return info.Last
@@ -314,5 +315,5 @@ func belowOldest(info StreamInfo) evtid.ID {
 // Span selects After < id <= To.
 type Span struct{ After, To evtid.ID }
 
-// Empty reports whether no id lies in the span.
+// Empty reports whether no ID lies in the span.
 func (r Span) Empty() bool { return !r.After.Less(r.To) }

@@ -177,7 +177,7 @@ func (s *Summary) addCounter(reply []byte) {
 	s.counters = crc64.Update(s.counters, crc64.MakeTable(crc64.ECMA), reply)
 }
 
-// scanPosition scans an entry id. A foreign position is rounded down.
+// scanPosition scans an entry ID. A foreign position is rounded down.
 func scanPosition(in *redisconn.Scanner) evtid.ID {
 	id, err := idAtOrBelow(string(in.Bytes()))
 	if err != nil {

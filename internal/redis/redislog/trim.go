@@ -21,7 +21,7 @@ type TrimResult struct {
 	Through evtid.ID
 	// Removed counts the entries removed.
 	Removed int64
-	// Skipped are the groups that skip trimmed records, because they have no late stream:
+	// Skipped are the groups that skip trimmed records, because they have no catch-up stream:
 	// only other programs use them.
 	Skipped []SkippedGroup
 	// Held is why the trim of an adopted stream ended early, or nil.
@@ -219,7 +219,7 @@ func (r *TrimResult) skip(s SkippedGroup) {
 	r.Skipped[i].Pending += s.Pending
 }
 
-// textOf returns an id as it is stored in the watermark's key, "" for the zero ID.
+// textOf returns an ID as it is stored in the watermark's key, "" for the zero ID.
 func textOf(id evtid.ID) string {
 	if id.IsZero() {
 		return ""
@@ -232,10 +232,10 @@ func textOf(id evtid.ID) string {
 // an entry that cannot be archived.
 type HeldError struct {
 	Stream evtlog.StreamName
-	// Through is the id up to which the stream may be trimmed. It may be zero.
+	// Through is the ID up to which the stream may be trimmed. It may be zero.
 	Through evtid.ID
 	// Group is the group that has not finished the record Oldest. If it is "", the archive cannot
-	// take the entry with the id Entry.
+	// take the entry with the ID Entry.
 	Group  string
 	Oldest evtid.ID
 	Entry  string
@@ -276,8 +276,8 @@ func (l *Log) findObstacle(ctx context.Context, through evtid.ID, archived, wait
 	return group, nil
 }
 
-// slowestForeignGroup returns nil if the groups without a late stream have finished all records
-// through an id.
+// slowestForeignGroup returns nil if the groups without a catch-up stream have finished all records
+// through an ID.
 func (l *Log) slowestForeignGroup(ctx context.Context, through evtid.ID) (*HeldError, error) {
 	groups, err := l.Groups(ctx)
 	if err != nil {
@@ -327,7 +327,7 @@ func (l *Log) finishedThrough(ctx context.Context, g GroupInfo) (evtid.ID, error
 	return evtid.Earlier(g.LastDelivered, pending[0].ID.Prev()), nil
 }
 
-// Unarchivable scans the live stream through an id for the oldest entry that no archive can take,
+// Unarchivable scans the live stream through an ID for the oldest entry that no archive can take,
 // and returns nil if it finds none. With the zero ID it checks only for entries from before 2024.
 func (l *Log) Unarchivable(ctx context.Context, through evtid.ID) (*HeldError, error) {
 	var oldest string
@@ -356,7 +356,7 @@ func (l *Log) Unarchivable(ctx context.Context, through evtid.ID) (*HeldError, e
 	return &HeldError{Stream: l.stream, Through: at.Prev(), Entry: oldest}, err
 }
 
-// unarchivable returns the id of the oldest entry that no archive can take, or "".
+// unarchivable returns the ID of the oldest entry that no archive can take, or "".
 func (p *rangePage) unarchivable() (entry string) {
 	if len(p.foreign) > 0 {
 		entry = p.foreign[0].Raw

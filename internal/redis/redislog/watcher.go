@@ -20,7 +20,7 @@ type Watcher struct{ conn *redisconn.Conn }
 // Watched is one stream of a wait.
 type Watched struct {
 	Log *Log
-	// After is the entry id above which an entry counts; "" is the beginning. Wait
+	// After is the entry ID above which an entry counts; "" is the beginning. Wait
 	// moves it to the first entry above it.
 	After string
 	// Appended is set by Wait: it reports whether there was such an entry.
@@ -68,7 +68,7 @@ func (w *Watcher) Wait(ctx context.Context, streams []Watched, block time.Durati
 	})
 }
 
-// scanWait scans the pairs of a key and its entries. Streams without an entry are left out. It discards
+// scanWait scans the pairs of a key and its entries. Streams without an entry are omitted. It discards
 // each body as it arrives, because the reply can contain a large record of every stream.
 func scanWait(in *redisconn.Scanner, streams []Watched) {
 	for pairs := in.Length('*'); pairs > 0 && in.Err() == nil; pairs-- {

@@ -47,8 +47,8 @@ func rewoundOf(reply any) (evtid.ID, error) {
 	return idAtOrBelow(string(position))
 }
 
-// Trimmed returns the id up to which evtlog has trimmed the stream, or the zero ID if it never
-// has. Records up to that id may be missing.
+// Trimmed returns the ID up to which evtlog has trimmed the stream, or the zero ID if it never
+// has. Records up to that ID may be missing.
 func (l *Log) Trimmed(ctx context.Context) (through evtid.ID, err error) {
 	err = l.exec(ctx, "trimmed", command{"XREVRANGE", TrimMarkKey(l.stream), "+", "-", "COUNT", 1}, func(reply any) error {
 		through, _, _, err = firstID(reply)
@@ -156,7 +156,7 @@ type Batch struct {
 	More bool
 	// Deleted is that of [StreamInfo], read after the records.
 	Deleted evtid.ID
-	// server is the replication id of the server, which changes with each start and each
+	// server is the replication ID of the server, which changes with each start and each
 	// failover. It is "" if the server does not report one.
 	server string
 }

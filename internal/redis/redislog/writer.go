@@ -94,7 +94,7 @@ func (w *Writer) ReceiveAppend(id evtid.ID) error {
 func (w *Writer) ReceiveInt() (int64, error) { return receiveAs(w.conn, redis.Int64) }
 
 // Probe returns the error that an append would get now, such as [evtlog.ErrOutOfMemory], and writes
-// nothing: the server rejects the id 0-0, after its other checks. No reply may be outstanding.
+// nothing: the server rejects the ID 0-0, after its other checks. No reply may be outstanding.
 func (w *Writer) Probe() error {
 	_, err := w.conn.Do("XADD", w.log.stream.Key(), "NOMKSTREAM", "0-0", evtlog.IDField, "")
 	if errors.Is(err, evtlog.ErrNonMonotonic) {
@@ -106,7 +106,7 @@ func (w *Writer) Probe() error {
 // Close closes the connection. It may be called twice, and by any goroutine.
 func (w *Writer) Close() error { return w.conn.Close() }
 
-// Lookup is the state of a stream, and of some of its ids, at one moment.
+// Lookup is the state of a stream, and of some of its IDs, at one moment.
 type Lookup struct {
 	// Time is the server's clock.
 	Time time.Time
@@ -116,8 +116,8 @@ type Lookup struct {
 	Top, First evtid.ID
 	// Trimmed is the result of [Log.Trimmed].
 	Trimmed evtid.ID
-	// Found has one record for each id of the call, in that order. It is the zero Record
-	// if the stream has no entry with that id.
+	// Found has one record for each ID of the call, in that order. It is the zero Record
+	// if the stream has no entry with that ID.
 	Found []evtlog.Record
 }
 

@@ -173,7 +173,7 @@ func TestWaitLongerThanCommandTimeout(t *testing.T) {
 	}
 }
 
-// TestWriterChecksTheReceipt: a reply that is not the id's is never taken.
+// TestWriterChecksTheReceipt: a reply that is not the ID's is never taken.
 func TestWriterChecksTheReceipt(t *testing.T) {
 	t.Parallel()
 	for name, reply := range map[string]string{

@@ -46,7 +46,7 @@ func (store *Store) Export() (*Export, error) {
 // Deleted returns the ID through which the records of a stream were deleted when the export began.
 func (e *Export) Deleted(stream evtlog.StreamName) evtid.ID { return e.floors[stream].Deleted }
 
-// Omits reports whether the export leaves out a stream.
+// Omits reports whether the export omits a stream.
 func (e *Export) Omits(stream evtlog.StreamName) bool { return e.Omit != nil && e.Omit(stream) }
 
 // Close resumes garbage collection. It must be called exactly once.

@@ -18,7 +18,7 @@ const randomLen = 10
 // NewID returns a unique ID for a cluster or member, consisting of its name and a random suffix.
 func NewID(name string) string { return name + "-" + strings.ToLower(rand.Text()[:randomLen]) }
 
-// SameCluster reports whether a and b can mean the same cluster. Each is the id
+// SameCluster reports whether a and b can mean the same cluster. Each is the ID
 // of a cluster ("prod-x2k4m7qa5b"), its configured name ("prod"), or "" for any.
 func SameCluster(a, b string) bool {
 	return a == "" || b == "" || a == b || Name(a) == b || a == Name(b)

@@ -50,7 +50,7 @@ var ErrUncertain = errors.New("outcome of the append is unknown")
 
 // NotLeaderError is the reply of a node that does not lead. Nothing was done.
 type NotLeaderError struct {
-	// LeaderID is the member id of the leader, and LeaderAddress its "host:port".
+	// LeaderID is the member ID of the leader, and LeaderAddress its "host:port".
 	// Both are empty if the node knows no leader.
 	LeaderID, LeaderAddress string
 }

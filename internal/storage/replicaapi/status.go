@@ -39,7 +39,7 @@ func StatusFromWire(m *pb.StatusResponse) archive.NodeStatus {
 		st.Checks = append(st.Checks, archive.NodeCheck{Name: c.GetName(), OK: c.GetOk(), Required: c.GetRequired(), Detail: c.GetDetail()})
 	}
 	for _, s := range m.GetStreams() {
-		// An id that does not parse is shown as none.
+		// An ID that does not parse is shown as none.
 		w, _ := IDFromWire(s.GetWatermark())
 		f, _ := block.DecodeFloor(s.GetFloor())
 		st.Streams = append(st.Streams, archive.Stream{Name: evtlog.StreamName(s.GetName()), Records: s.GetRecords(), Watermark: w, Floor: f})

@@ -42,7 +42,7 @@ func (q Query) Matches(r evtlog.Record) bool {
 type rowGroup struct {
 	extent
 	columns [columnCount]extent
-	// The lowest and highest values of the columns id and key.
+	// The lowest and highest values of the columns ID and key.
 	minID, maxID, minKey, maxKey string
 }
 

@@ -186,7 +186,7 @@ func encodeGroup(group *parquet.ConcurrentRowGroupWriter, records []evtlog.Recor
 	return group.Flush()
 }
 
-// sortedByKey returns a copy of ascending records, sorted by key and then by id.
+// sortedByKey returns a copy of ascending records, sorted by key and then by ID.
 func sortedByKey(records []evtlog.Record) []evtlog.Record {
 	order := make([]int, len(records))
 	keys := make([]string, len(records))

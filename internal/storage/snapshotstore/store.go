@@ -44,7 +44,7 @@ type fence struct {
 	// removalsBegun and removalsEnded count erasures and deletions. They differ while a removal is
 	// in progress.
 	removalsBegun, removalsEnded int
-	// expiredThrough is the newest id that has expired.
+	// expiredThrough is the newest ID that has expired.
 	expiredThrough evtid.ID
 }
 

@@ -173,7 +173,7 @@ func (w *Waiters) run(ctx context.Context, r *reader) {
 	}
 }
 
-// beginRead moves r to its lowest ticket, and returns that id. ok is false if r has no tickets.
+// beginRead moves r to its lowest ticket, and returns that ID. ok is false if r has no tickets.
 func (w *Waiters) beginRead(r *reader) (first evtid.ID, ok bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

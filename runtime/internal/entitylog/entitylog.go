@@ -35,7 +35,7 @@ type Log interface {
 	// returns immediately.
 	WaitCommitted(ctx context.Context, id evtlog.ID) error
 
-	// Last returns the newest id of a key, or the zero ID.
+	// Last returns the newest ID of a key, or the zero ID.
 	Last(ctx context.Context, key string) (evtlog.ID, error)
 	// Read returns the records of a key in a window.
 	Read(ctx context.Context, key string, w evtlog.Window) iter.Seq2[evtlog.Record, error]
@@ -78,6 +78,6 @@ type Stats struct {
 type Removals struct {
 	// Erasures is an opaque version that changes at the end of each erasure.
 	Erasures string
-	// Through is the newest id that may have expired, or may have been trimmed without an archive.
+	// Through is the newest ID that may have expired, or may have been trimmed without an archive.
 	Through evtlog.ID
 }

@@ -15,7 +15,7 @@
 -- A condition is the expected position. After a VERIFY reply, it is followed by the position in
 -- that reply and by the key's last position, which the caller has read from the whole log.
 --
--- Reply: for each append, 'WRITTEN', 'DUPLICATE value', 'CONFLICT id', 'VERIFY id', 'UNRESTORED',
+-- Reply: for each append, 'WRITTEN', 'DUPLICATE value', 'CONFLICT ID', 'VERIFY ID', 'UNRESTORED',
 -- 'BEHIND', 'PRODUCER state', 'PARTIAL', or an error text, which proves that nothing was written.
 local call, pcall_redis, ARGV = redis.call, redis.pcall, ARGV
 local window, source = ARGV[#ARGV - 1], ARGV[#ARGV]
@@ -25,9 +25,9 @@ if marks[1] then return {err = 'VOID the connection was given up'} end
 -- Redis contains every record above whole_above, and top is the newest position. Both are read
 -- lazily by the first condition. cursor and complete describe the key index.
 local whole_above, top, cursor, complete
--- The same two positions without the connection's newest id, which would hide a deletion of the stream.
+-- The same two positions without the connection's newest ID, which would hide a deletion of the stream.
 local stream_start, stream_end
--- What this call has written: the newest id, members for the index, ids by key, values of idempotency keys.
+-- What this call has written: the newest ID, members for the index, IDs by key, values of idempotency keys.
 local newest, members, by_key, by_once = nil, {}, {}, {}
 
 local function later(a, b) return b and a < b and b or a end
@@ -91,7 +91,7 @@ local function check_producer(producer, step)
   if state:sub(23) ~= step:match('^%S*') then return 'PRODUCER ' .. state end
 end
 
--- move_producer stores the position of a producer after the record id. It returns nil or the error.
+-- move_producer stores the position of a producer after the record ID. It returns nil or the error.
 local function move_producer(producer, step, id)
   local next_position, life = step:match(' (%S+) (%S+)')
   return pcall_redis('SET', producer, position(id) .. ' ' .. next_position, 'PX', life).err

@@ -1,7 +1,7 @@
 -- XAUTOCLAIM on the live stream, except for entries that another program has trimmed. XAUTOCLAIM
 -- would drop them; they stay pending until the archiver has searched the archive for them.
 --
--- KEYS: live stream, late stream
+-- KEYS: live stream, catch-up stream
 -- ARGV: group, member, idle time in ms, cursor, count
 -- Reply: that of XAUTOCLAIM
 local live, group, from = KEYS[1], ARGV[1], ARGV[4]

@@ -1,8 +1,8 @@
 -- Counts the first entries of a range without sending them. It changes nothing.
 --
 -- KEYS: the stream
--- ARGV: the entry id after which to count, the last one to count, a number of entries, and of bytes
--- Reply: the count, the first and the last id, and 1 if one of the two numbers was reached. The count
+-- ARGV: the entry ID after which to count, the last one to count, a number of entries, and of bytes
+-- Reply: the count, the first and the last ID, and 1 if one of the two numbers was reached. The count
 -- is 0 if a trim may have removed the beginning of the range.
 local n, bytes, first, last = 0, 0, nil, ARGV[1]
 local more = #redis.call('XRANGE', KEYS[1], '-', last, 'COUNT', 1) > 0

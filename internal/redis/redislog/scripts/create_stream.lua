@@ -1,4 +1,4 @@
--- Creates an empty stream, unless its key exists. Only XGROUP does that without using an id.
+-- Creates an empty stream, unless its key exists. Only XGROUP does that without using an ID.
 --
 -- KEYS: the stream
 -- Reply: 0

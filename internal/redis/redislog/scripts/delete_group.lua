@@ -1,6 +1,6 @@
 -- Deletes a group with everything that belongs to it.
 --
--- KEYS: live stream, late stream, where the group began, set of paused groups, those of redrive.lua,
+-- KEYS: live stream, catch-up stream, where the group began, set of paused groups, those of redrive.lua,
 -- what the group has missed, set of delays
 -- ARGV: group, and as in redrive.lua
 redis.pcall('XGROUP', 'DESTROY', KEYS[1], ARGV[1]) -- fails if the stream does not exist

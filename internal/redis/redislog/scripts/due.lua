@@ -1,10 +1,10 @@
--- XREADGROUP for the new entries that are due: the time of their id is at least the delay ago, by the
+-- XREADGROUP for the new entries that are due: the time of their ID is at least the delay ago, by the
 -- server's clock. The others stay unread.
 --
--- KEYS: live stream, late stream
+-- KEYS: live stream, catch-up stream
 -- ARGV: group, member, the delay in ms, count. A count of 0 reads nothing.
 -- Reply: the reply of XREADGROUP; the ms until the next unread entry is due, or '' if none exists;
--- the positions of the group in the live stream and in the late one
+-- the positions of the group in the live stream and in the catch-up stream
 local group, member, delay, count = ARGV[1], ARGV[2], tonumber(ARGV[3]), tonumber(ARGV[4])
 
 local function position_in(key)
@@ -23,7 +23,7 @@ local due_through = tonumber(time[1]) * 1000 + math.floor(tonumber(time[2]) / 10
 local due_id = string.format('%.0f', math.max(due_through, 0))
 
 local read, wait = {}, ''
-for i = 2, 1, -1 do -- the entries of the late stream are older
+for i = 2, 1, -1 do -- the entries of the catch-up stream are older
   local key = KEYS[i]
   local due = count > 0 and redis.call('XRANGE', key, '(' .. positions[i], due_id, 'COUNT', count) or {}
   if #due > 0 then

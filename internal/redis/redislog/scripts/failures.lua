@@ -1,14 +1,14 @@
 -- Changes the failure notes of a group, and the requests of operators about its pending records.
 --
--- KEYS: live stream, late stream, hash of the notes, set of the signals about them, redrive queue, its bodies
+-- KEYS: live stream, catch-up stream, hash of the notes, set of the signals about them, redrive queue, its bodies
 -- ARGV: group, and one of
---   'note', member, then for each record: id, entry id, pause in ms or '' to remove its note, error text
+--   'note', member, then for each record: id, entry ID, pause in ms or '' to remove its note, error text
 --                                        Reply: how many of the failed records are not the member's
---   'prune', a text that replaces the error texts or '', then for each record: id, entry id
---   'retry', id, entry id                Reply: 0 if the record is not pending
---   'release', id, entry id, a token
---   'remove', a token, then for each record to delete from the catch-up stream: id, entry id
---   'lease', id, entry id, the Redis key of a lease, its length in ms
+--   'prune', a text that replaces the error texts or '', then for each record: id, entry ID
+--   'retry', id, entry ID                Reply: 0 if the record is not pending
+--   'release', id, entry ID, a token
+--   'remove', a token, then for each record to delete from the catch-up stream: id, entry ID
+--   'lease', id, entry ID, the Redis key of a lease, its length in ms
 --                                        Reply: 0 if the record is not pending
 local notes, signals, group, op = KEYS[3], KEYS[4], ARGV[1], ARGV[2]
 redis.call('HDEL', notes, '') -- a first write exempts the script from maxmemory

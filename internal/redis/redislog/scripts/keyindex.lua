@@ -60,7 +60,7 @@ local function update()
       local key, size = key_and_size(entry[2])
       local p = key and position(entry[1])
       bytes = bytes + size + 64 * #entry[2]
-      if p and p >= '1704067200000-0000000' and p <= '3903090455551-4194303' and p:sub(15) <= '4194303' then -- an EVT id
+      if p and p >= '1704067200000-0000000' and p <= '3903090455551-4194303' and p:sub(15) <= '4194303' then -- a record ID
         members[#members + 1], members[#members + 2] = '0', key .. '\0' .. p
       end
     end

@@ -1,8 +1,8 @@
--- Moves pending entries that another program has trimmed, and that the archive lacks, to the late
+-- Moves pending entries that another program has trimmed, and that the archive lacks, to the catch-up
 -- stream. There they have the mark of a lost body, which the member reports.
 --
--- KEYS: live stream, late stream, watermark
--- ARGV: group, the newest id to move, the archive's watermark
+-- KEYS: live stream, catch-up stream, watermark
+-- ARGV: group, the newest ID to move, the archive's watermark
 -- Reply: 1 if it must be called again
 local live, catchup, group = KEYS[1], KEYS[2], ARGV[1]
 if redis.call('GET', KEYS[3]) ~= ARGV[3] or not position_of(live, group) then return 0 end

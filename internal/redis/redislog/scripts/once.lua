@@ -2,9 +2,9 @@
 --
 -- The hash once:restored has the state of the restores:
 --   epoch        a random word, which a wipe removes
---   through      the archive's watermark at the last restore, an entry id
+--   through      the archive's watermark at the last restore, an entry ID
 --   window       the ms of history that the last restore has covered
---   skipped      the last watermark that was published without its record, an entry id: Redis may lack records up to it
+--   skipped      the last watermark that was published without its record, an entry ID: Redis may lack records up to it
 --   server:<id>  exists for each server that had a restore; restores counts them
 
 local function entry_below(a, b)

@@ -2,8 +2,8 @@
 --
 -- KEYS: once:restored, watermark
 -- ARGV: the fallback of server_id, the window in ms, a random word
--- Reply: nothing if Redis has the keys. Otherwise the server, the epoch, and two ids up to which Redis
--- has the keys: an entry id, and a published watermark or ''
+-- Reply: nothing if Redis has the keys. Otherwise the server, the epoch, and two IDs up to which Redis
+-- has the keys: an entry ID, and a published watermark or ''
 local restored, server = KEYS[1], server_id(ARGV[1])
 local complete, through, passed = restore_state(restored, server, ARGV[2])
 if complete then return {} end

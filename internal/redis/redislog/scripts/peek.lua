@@ -1,9 +1,9 @@
 -- Reads the pending entries of a group from both streams at one moment, so that a trim cannot
 -- hide one. It counts no delivery, and ends after 1 MiB.
 --
--- KEYS: live stream, late stream unless only other programs use the group
--- ARGV: group, first id, last id, count
--- Reply: for each entry its member, its deliveries, 1 if it is in the late stream, and the entry
+-- KEYS: live stream, catch-up stream unless only other programs use the group
+-- ARGV: group, first ID, last ID, count
+-- Reply: for each entry its member, its deliveries, 1 if it is in the catch-up stream, and the entry
 local reply, bytes = {}, 0
 for i = #KEYS, 1, -1 do
   for _, p in ipairs(redis.call('XPENDING', KEYS[i], ARGV[1], ARGV[2], ARGV[3], ARGV[4]) or {}) do

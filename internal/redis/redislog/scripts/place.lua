@@ -20,7 +20,7 @@ end
 if ARGV[3] == 'back' then
   local at = position_of(live, group)
   local is_lagging = at == LAGGING_POSITION
-  -- Up to the newest id of its late stream, a group that is not late has read everything.
+  -- Up to the newest ID of its catch-up stream, a group that is not lagging has read everything.
   if at then at = is_lagging and position_of(catchup, group) or later(at, last_id(catchup)) end
   if not at then return 0 end
   local above = less(position, at)

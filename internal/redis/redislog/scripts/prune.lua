@@ -1,6 +1,6 @@
--- Removes from a late stream the entries that its group has acknowledged.
+-- Removes from a catch-up stream the entries that its group has acknowledged.
 --
--- KEYS: live stream, late stream
+-- KEYS: live stream, catch-up stream
 -- ARGV: group
 remove_finished(KEYS[2], ARGV[1])
 return 1

@@ -2,16 +2,16 @@
 -- and the server is still the one that the archived records were read from.
 --
 -- KEYS: live stream, trim mark, watermark, rewind mark, once:restored, once:archived
--- ARGV: the watermark before ('' for none) and its entry id, the new one, the server's
--- replication id ('' if it does not tell), which changes with each start and each failover,
--- the entry id of the newest of the records, and the ids of those with an idempotency key
+-- ARGV: the watermark before ('' for none) and its entry ID, the new one, the server's
+-- replication ID ('' if it does not tell), which changes with each start and each failover,
+-- the entry ID of the newest of the records, and the IDs of those with an idempotency key
 -- Reply: 1 if it was published
 local live, trimmed, watermark, rewound = KEYS[1], KEYS[2], KEYS[3], KEYS[4]
 local known, archived, new, server = ARGV[1], ARGV[2], ARGV[3], ARGV[4]
 if (redis.call('GET', watermark) or '') ~= known then return 0 end
 local info = server ~= '' and redis.pcall('INFO', 'replication')
 if type(info) == 'string' then
-  -- A promoted replica shows the old id too, as master_replid2.
+  -- A promoted replica shows the old ID too, as master_replid2.
   if not info:find('master_replid:' .. server, 1, true) then return 0 end
 elseif newest_through(live, ARGV[5]) ~= ARGV[5] then
   return 0 -- Without INFO the newest record is the evidence.

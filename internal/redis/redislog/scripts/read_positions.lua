@@ -1,16 +1,16 @@
--- Reads the version, and the positions of the groups that have a late stream. It stops once it has
+-- Reads the version, and the positions of the groups that have a catch-up stream. It stops once it has
 -- listed a number of rows, so that it takes a few milliseconds. The next call continues there.
 --
--- KEYS: live stream, version, watermark, set of paused groups, set of the groups that have retried letters,
+-- KEYS: live stream, version, watermark, set of paused groups, set of the groups that have retried dead letters,
 -- checkpoint, set of delays
--- ARGV: prefix of the names of late streams, and of redrive queues; the suffix of a group with retried
+-- ARGV: prefix of the names of catch-up streams, and of redrive queues; the suffix of a group with retried dead
 -- letters; the number of rows; the number of groups that the archive has, and their names. To continue,
--- for each group to read: its name, and the entry id and record id at which its lists begin.
--- Reply: the version's id and epoch; the watermark or ''; the archive's groups that have only their late
+-- for each group to read: its name, and the entry ID and record ID at which its lists begin.
+-- Reply: the version's ID and epoch; the watermark or ''; the archive's groups that have only their catch-up
 -- stream; those that have nothing; a list of the groups; the checkpoint or ''; the names of the groups
 -- that were not reached.
--- A group is its name; its position in the live stream, or '' if it is late; the id up to which it has
--- read its late stream; 1 if it is paused; its delay in ms; the length at which a list was cut; its rows
+-- A group is its name; its position in the live stream, or '' if it is late; the ID up to which it has
+-- read its catch-up stream; 1 if it is paused; its delay in ms; the length at which a list was cut; its rows
 -- of XPENDING in both streams; the items of its redrive queue.
 local live, catchup_prefix, redrive_prefix, redrive_suffix = KEYS[1], ARGV[1], ARGV[2], ARGV[3]
 local rows_left, last_stored = tonumber(ARGV[4]), 5 + ARGV[5]

@@ -1,6 +1,6 @@
 -- Removes a member from a group. What is pending for it goes to its successor.
 --
--- KEYS: live stream, late stream
+-- KEYS: live stream, catch-up stream
 -- ARGV: group, member, successor ('' for none), how many ms an entry must have been idle to be
 -- moved; so a member at work keeps its entries, and is not removed
 -- Reply: entries moved; 1 if it must be called again; entries that are still pending

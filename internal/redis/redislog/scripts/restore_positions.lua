@@ -1,14 +1,14 @@
 -- Puts groups where the archive has them, whether they exist or not. Their unfinished records
--- become pending entries of their late streams.
+-- become pending entries of their catch-up streams.
 --
 -- KEYS: live stream, version, watermark, set of paused groups, trim mark, rewind mark, count of
--- erasures, set of the groups that have retried letters, set of delays
--- ARGV: the version's id and epoch before, and afterwards; a watermark that must have been published
--- ('' for none), and its entry id; the count of erasures before the records were read; the prefixes
--- of the names of late streams, of where a group began, of redrive queues and of their bodies; the
--- suffix of a group with retried letters; the number of groups to delete, and their names.
+-- erasures, set of the groups that have retried dead letters, set of delays
+-- ARGV: the version's ID and epoch before, and afterwards; a watermark that must have been published
+-- ('' for none), and its entry ID; the count of erasures before the records were read; the prefixes
+-- of the names of catch-up streams, of where a group began, of redrive queues and of their bodies; the
+-- suffix of a group with retried dead letters; the number of groups to delete, and their names.
 -- Then, for each group: name, position, 1 if it is paused, its delay in ms, the number of its unfinished records,
--- and for each of them: entry id, member, deliveries, the number of its words, and these words.
+-- and for each of them: entry ID, member, deliveries, the number of its words, and these words.
 -- The position '' postpones a group: it keeps only an empty catch-up stream, which marks it as lost.
 -- Reply: 0 if another process was faster, or Redis has lost writes again
 local live, paused, trimmed, delays = KEYS[1], KEYS[4], KEYS[5], KEYS[9]
@@ -21,7 +21,7 @@ local old_id, old_epoch, new_id, new_epoch = take(), take(), take(), take()
 local watermark, watermark_entry, erasures = take(), take(), take()
 local catchup_prefix, began_prefix, redrive_prefix, bodies_prefix, redrive_suffix = take(), take(), take(), take(), take()
 
--- text_less compares two record ids byte by byte. The operator < would follow the server's locale.
+-- text_less compares two record IDs byte by byte. The operator < would follow the server's locale.
 local function text_less(a, b)
   for i = 1, #b do
     if a:byte(i) ~= b:byte(i) then return (a:byte(i) or 0) < b:byte(i) end

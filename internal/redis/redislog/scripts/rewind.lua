@@ -2,12 +2,12 @@
 -- may have forgotten the records in between. The groups get them from the archive.
 --
 -- KEYS: live stream, trim mark, watermark, rewind mark, once:restored
--- ARGV: the watermark that Redis knows ('' for none) and its entry id, the archive's
--- watermark and its entry id, prefix of the names of late streams, prefix for note_missed; then
+-- ARGV: the watermark that Redis knows ('' for none) and its entry ID, the archive's
+-- watermark and its entry ID, prefix of the names of catch-up streams, prefix for note_missed; then
 -- pairs of a group and a position up to which it has missed nothing. After a foreign trim both
--- watermarks are the same, and the entry ids are those of the trimmed range.
+-- watermarks are the same, and the entry IDs are those of the trimmed range.
 -- Reply: 1 if it must be called again, 2 if a group went back after a foreign trim, 3 if
--- another watermark is published, or 0; then the groups without a late stream, if the records are missing: they skip them
+-- another watermark is published, or 0; then the groups without a catch-up stream, if the records are missing: they skip them
 local live, trimmed, prefix = KEYS[1], KEYS[2], ARGV[5]
 local known, archived = ARGV[2], ARGV[4]
 if (redis.call('GET', KEYS[3]) or '') ~= ARGV[1] then return {3} end
@@ -25,7 +25,7 @@ for _, g in ipairs(groups_of(live)) do
   elseif g.position ~= LAGGING_POSITION then
     local unfinished = trimmed_pending(live, catchup, g.name)
     if unfinished and not less(sure, unfinished) then sure = before(unfinished) end
-    -- Up to the newest id of its late stream the group has read everything.
+    -- Up to the newest ID of its catch-up stream the group has read everything.
     local back = later(earlier(sure, g.position), last_id(catchup))
     if less(back, archived) then
       moves = moves - move_pending(live, catchup, g.name, back, moves)
@@ -45,7 +45,7 @@ redis.pcall('XADD', trimmed, 'MAXLEN', 1, archived, 't', '') -- rejected if it i
 redis.call('SET', KEYS[3], ARGV[3])
 if ARGV[1] ~= ARGV[3] then redis.call('HSET', KEYS[5], 'skipped', archived) end -- see once.lua
 redis.call('SET', KEYS[4], later(redis.call('GET', KEYS[4]) or archived, archived))
--- From now on the server rejects ids that the archive has passed.
+-- From now on the server rejects IDs that the archive has passed.
 if not less(last_id(live), archived) then return reply end
 if redis.call('XLEN', live) == 0 then
   redis.call('XADD', live, 'MAXLEN', 0, archived, 'x', '')

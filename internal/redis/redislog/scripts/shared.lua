@@ -5,14 +5,14 @@
 -- at the memory limit.
 redis.pcall('XTRIM', KEYS[1], 'MINID', '0-1')
 
--- LAGGING_POSITION is the position in the live stream of a group that reads its late stream. It is
--- above every id, so XREADGROUP gives the group nothing from the live stream.
+-- LAGGING_POSITION is the position in the live stream of a group that reads its catch-up stream. It is
+-- above every ID, so XREADGROUP gives the group nothing from the live stream.
 local LAGGING_POSITION = '9223372036854775807-0'
 
 -- MAX_MOVES is how many pending entries one call moves, so that it takes a few milliseconds.
 local MAX_MOVES = 50
 
--- less compares two ids. "5" is short for "5-0".
+-- less compares two IDs. "5" is short for "5-0".
 local function less(a, b)
   if a == b then return false end
   local i, j = a:find('-', 1, true), b:find('-', 1, true)
@@ -26,7 +26,7 @@ local function later(a, b) return less(a, b) and b or a end
 
 local function earlier(a, b) return less(a, b) and a or b end
 
--- before returns the newest record id below an entry id.
+-- before returns the newest record ID below an entry ID.
 local function before(id)
   local ms, seq = id:match('(%d+)-(%d+)')
   if seq == '0' then return string.format('%.0f-4194303', ms - 1) end
@@ -67,7 +67,7 @@ end
 -- or replaced it, the group counts as one of another program, and other groups are not affected.
 local function is_catchup_stream(key, group) return pending_of(key, group) ~= false end
 
--- last_id returns the newest id that a stream ever had.
+-- last_id returns the newest ID that a stream ever had.
 local function last_id(key)
   local info = redis.call('EXISTS', key) == 1 and redis.call('XINFO', 'STREAM', key) or {}
   for i = 1, #info, 2 do
@@ -76,14 +76,14 @@ local function last_id(key)
   return '0-0'
 end
 
--- newest_through returns the newest id at or below an id that is in the stream, or 0-0.
+-- newest_through returns the newest ID at or below an ID that is in the stream, or 0-0.
 -- It looks forward first: an XREVRANGE that begins below the oldest entry visits the whole stream.
 local function newest_through(key, id)
   if id ~= '+' and #redis.call('XRANGE', key, '-', id, 'COUNT', 1) == 0 then return '0-0' end
   return (redis.call('XREVRANGE', key, id, '-', 'COUNT', 1)[1] or {'0-0'})[1]
 end
 
--- has_above reports whether the stream has an entry above an id.
+-- has_above reports whether the stream has an entry above an ID.
 local function has_above(key, id)
   return #redis.call('XRANGE', key, '(' .. id, '+', 'COUNT', 1) > 0
 end
@@ -93,7 +93,7 @@ local function was_removed(live, trimmed, id)
   return less(newest_through(trimmed, '+'), id) and newest_through(live, id) ~= id
 end
 
--- trim_below removes all entries below an id, and returns their number. It is the only exact
+-- trim_below removes all entries below an ID, and returns their number. It is the only exact
 -- trim by id, and always names an entry that exists. At another id, XTRIM can leave a node that
 -- has deleted entries only, and Redis 8 cannot load a snapshot with one (redis issue 15808).
 local function trim_below(key, id)
@@ -111,7 +111,7 @@ local function mark_lost(live, trimmed, rewound, archived)
   end
 end
 
--- note_missed widens the range of records that a group without a late stream has skipped. The
+-- note_missed widens the range of records that a group without a catch-up stream has skipped. The
 -- prefix of its key is '' on an adopted stream, where no seek could clear it.
 local function note_missed(prefix, group, after, to)
   if prefix == '' then return end
@@ -126,7 +126,7 @@ local function recreate_group(key, group, position)
   redis.call('XGROUP', 'CREATE', key, group, position, 'MKSTREAM')
 end
 
--- mark_read notes in the late stream that the group has read everything up to an id.
+-- mark_read notes in the catch-up stream that the group has read everything up to an ID.
 local function mark_read(catchup, group, id)
   local last = last_id(catchup)
   if less(last, id) then
@@ -137,7 +137,7 @@ local function mark_read(catchup, group, id)
 end
 
 -- trimmed_pending returns the oldest pending entry of a group in the live stream, if another
--- program has trimmed it, and the late stream can still take it. Otherwise it returns nil.
+-- program has trimmed it, and the catch-up stream can still take it. Otherwise it returns nil.
 local function trimmed_pending(live, catchup, group)
   local id = redis.call('XPENDING', live, group)[2]
   if id and newest_through(live, id) == '0-0' and less(last_id(catchup), id) then return id end
@@ -161,7 +161,7 @@ local function remove_finished(catchup, group)
   end
 end
 
--- move_pending moves up to n entries that are pending at or below an id to the late
+-- move_pending moves up to n entries that are pending at or below an ID to the catch-up
 -- stream, with owner, idle time and delivery count. It returns how many it moved.
 local function move_pending(live, catchup, group, through, n)
   local moved = 0

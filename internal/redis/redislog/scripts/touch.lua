@@ -1,8 +1,8 @@
 -- Sets the idle time of entries that a member still owns.
 --
--- KEYS: live stream, late stream
--- ARGV: group, member, idle time in ms, deliveries to take back (-1 counts one), ids
--- Reply: the ids that the member owns
+-- KEYS: live stream, catch-up stream
+-- ARGV: group, member, idle time in ms, deliveries to take back (-1 counts one), IDs
+-- Reply: the IDs that the member owns
 local owned = {}
 for i = 5, #ARGV do
   local id = ARGV[i]

@@ -53,7 +53,7 @@ for _, g in ipairs(groups) do
   end
 end
 
--- A group without a late stream skips what it has not finished. Its pending entries are
+-- A group without a catch-up stream skips what it has not finished. Its pending entries are
 -- acknowledged: without their bodies, a member would ask for them without end.
 local MAX_ACKS = 1000
 for _, g in ipairs(groups) do

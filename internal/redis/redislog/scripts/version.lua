@@ -1,7 +1,7 @@
 -- Helpers for the version of the groups' positions, which is a hash at KEYS[2]. This file is
 -- prepended to the scripts that use it.
 
--- read_version returns the version's id, or '0-0', and its epoch. The epoch is '' if another server has written it.
+-- read_version returns the version's ID, or '0-0', and its epoch. The epoch is '' if another server has written it.
 local function read_version()
   local version = redis.call('HMGET', KEYS[2], 'id', 'epoch', 'server')
   local same_server = version[3] and version[3] == server_id('')
