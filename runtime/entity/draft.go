@@ -66,8 +66,12 @@ func (d *draft[S, E]) addAll(calls []*call[S, E]) error {
 // add runs one call's command and records the result. It returns false if the events do not fit
 // into this append.
 func (d *draft[S, E]) add(c *call[S, E]) bool {
-	if c.decide == nil || c.panicErr != nil {
+	if c.panicErr != nil {
 		d.decisions = append(d.decisions, decision[S, E]{call: c, failure: c.panicErr})
+		return true
+	}
+	if c.decide == nil {
+		d.decisions = append(d.decisions, decision[S, E]{call: c})
 		return true
 	}
 	events, commandErr := c.decide(d.cfg.Clone(d.state))

@@ -29,7 +29,7 @@ func ParseEvent(text []byte) ([]evtlog.Field, error) {
 }
 
 // ParseRecord parses an object in the format of [Record], and returns the key, the data and the
-// other fields, in that order. It ignores the members ID and at, because appending the fields
+// other fields, in that order. It ignores the members "id" and "at", because appending the fields
 // assigns a new ID.
 func ParseRecord(text []byte) ([]evtlog.Field, error) {
 	fields, _, err := parse(text, readFields)

@@ -142,7 +142,7 @@ func DecodeAnnouncement(payload []byte) (evtlog.Announcement, error) {
 	a, err := announcementFromFields(parseFlatObject(string(payload)))
 	if err != nil {
 		name := scanEvent(payload)
-		return evtlog.Announcement{Event: name}, fmt.Errorf("feed: the payload of event %.64q is not an announcement: %w; correct the program that has published it", name, err)
+		return evtlog.Announcement{Event: name}, fmt.Errorf("evtlog: the payload of event %.64q is not an announcement: %w; correct the program that has published it", name, err)
 	}
 	return a, nil
 }

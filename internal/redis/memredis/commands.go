@@ -62,7 +62,7 @@ func parseCommand(words []string, tables ...map[string]handler) (command, error)
 			}
 		}
 	}
-	return command{}, errorReply(fmt.Sprintf("ERR unknown command '%.64s': the stand-in has only the commands that evtlog needs", words[0]))
+	return command{}, errorReply(fmt.Sprintf("ERR unknown command '%.64s': the in-process Redis has only the commands that evtlog needs", words[0]))
 }
 
 // call runs the command. The reply can be an errorReply or a *blockedRead.

@@ -21,7 +21,7 @@ func TestNoScriptReadsAVariableThatTheSameStatementHasAssigned(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, line := range readsAfterAssignments(t, string(source)) {
-			t.Errorf("%s:%d: the stand-in would read the new value; use two statements", path, line)
+			t.Errorf("%s:%d: the in-process Redis would read the new value; use two statements", path, line)
 		}
 	}
 	if len(paths) == 0 || len(readsAfterAssignments(t, "local function f(a, b) a, b = b, a + 1 end")) != 1 {

@@ -328,7 +328,7 @@ func appendForever(path string) error {
 	return <-errs
 }
 
-// number is the inverse of ID.
+// number is the inverse of id.
 func number(millis int64, zero bool) int {
 	if zero {
 		return 0

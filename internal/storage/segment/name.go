@@ -50,7 +50,7 @@ func escape(s string) string {
 
 // Name returns the object name of the segment that starts after the ID prev. The ID's bits are
 // inverted, so that listings return the newest segment first. The segment that contains an ID is
-// then simply the first object listed after Name(stream, ID).
+// then simply the first object listed after Name(stream, id).
 func Name(stream evtlog.StreamName, prev evtid.ID) string {
 	return fmt.Sprintf("%s%016x.parquet", Folder(stream), ^block.Word(prev))
 }
