@@ -90,8 +90,8 @@ type Atomic struct {
 	Connection string
 	// Last is the newest record of Key in the whole log, read after the outcome Verify.
 	Last evtlog.Record
-	// Since is set with the outcome Verify. Unless it is zero, an archived Last is still right for
-	// the log up to this ID, so only newer records have to be read.
+	// Since is set with the outcome Verify. If it is not zero, the log has already been searched up
+	// to this ID. Provided that Last is archived, only newer records need to be read.
 	Since evtid.ID
 
 	// verifiedThrough is the end of the stream in the last Verify reply. It is valid only on the
@@ -120,7 +120,7 @@ type atomicCalls struct {
 	replies []string
 	// rejection is set if the server has rejected that call as a whole.
 	rejection error
-	// loaded is true if the server has the script.
+	// loaded is true if the script is in the server's cache, so that EVALSHA can be used.
 	loaded bool
 }
 
@@ -214,8 +214,8 @@ func (w *Writer) endAtomic() {
 	c.appends, c.records = 0, 0
 }
 
-// ReceiveAtomic reads the reply to the oldest outstanding command, an AppendAtomic of a, and sets
-// its outcome. Errors are those of [Writer.ReceiveAppend].
+// ReceiveAtomic reads the next reply, which must belong to the AppendAtomic call for a, and sets
+// a.Outcome. It returns the same errors as [Writer.ReceiveAppend].
 func (w *Writer) ReceiveAtomic(a *Atomic) error {
 	reply, err := w.nextAtomicReply()
 	if err != nil {

@@ -35,15 +35,16 @@ import (
 // LaggingGroup is a group whose next records have left the live stream.
 type LaggingGroup struct {
 	Group string
-	// Read is the newest record that the group has read, Filled the newest one of its catch-up
-	// stream. The records above Filled, up to Trimmed, have to come from the archive.
+	// Read is the ID of the newest record that the group has read, and Filled is the newest ID in
+	// its catch-up stream. The records after Filled and up to Trimmed must still be copied from the
+	// archive.
 	Read, Filled, Trimmed evtid.ID
 	// Delay is the stored delay of the group. If Wait is above zero, the next record is in the catch-up
 	// stream, and is due after that time.
 	Delay, Wait time.Duration
 	// newest is Filled as an entry ID, which may belong to a foreign entry.
 	newest string
-	// erasures is the count of erasures, or "".
+	// erasures is the value of the erasure counter when the group was listed, or "".
 	erasures string
 }
 

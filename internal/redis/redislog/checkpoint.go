@@ -9,19 +9,21 @@ import (
 	"github.com/evtlog/evtlog/evtid"
 )
 
-// Checkpoint describes an archived stream at a moment when no other program had removed records
-// from it. After a foreign trim it says how far back each group has to go. It is stored in Redis,
-// so it outlives the process, and goes back in time with the stream.
+// Checkpoint describes an archived stream at a moment when no other Redis client had trimmed it. If
+// another client trims the stream later, the checkpoint tells how far each group must be moved
+// back. It is stored in Redis, so it survives a restart of the process and is rolled back together
+// with the stream.
 type Checkpoint struct {
 	// Trimmed is the trim mark: groups get the records up to it from the archive.
 	Trimmed evtid.ID `json:"trimmed,omitzero"`
-	// Oldest is the entry ID of the oldest live record, "" for an empty stream.
-	// Each trim by evtlog renews it, so its absence shows a trim by another program.
+	// Oldest is the ID of the oldest entry in Redis, or "" for an empty stream. evtlog updates it
+	// with every trim, so if that entry is missing, another client has trimmed it.
 	Oldest string `json:"oldest"`
-	// NextEntry is set for an empty stream: 1 plus the number of entries that it ever had.
+	// NextEntry is set only for an empty stream. It is one more than the number of entries ever
+	// added.
 	NextEntry int64 `json:"next_entry,omitzero"`
-	// Groups has, by name, a position up to which the group has missed nothing. For other groups
-	// that position is Trimmed.
+	// Groups maps each group's name to a position up to which it has missed nothing. The default is
+	// Trimmed.
 	Groups map[string]evtid.ID `json:"groups,omitempty"`
 }
 
@@ -29,10 +31,10 @@ type Checkpoint struct {
 type StreamHead struct {
 	// Oldest is the oldest live record, the zero ID for an empty stream.
 	Oldest evtid.ID
-	// OldestUnbranded is true if another program has appended it.
+	// OldestUnbranded is true if the oldest record was appended by another Redis client.
 	OldestUnbranded bool
-	// Empty, Last, Deleted and Removed are read together, after Oldest. Empty is true if the stream
-	// has no entry. Last and Deleted are those of [StreamInfo].
+	// Empty reports whether the stream has no entries. Last and Deleted are described at
+	// [StreamInfo]. These fields and Removed are read atomically, after Oldest.
 	Empty         bool
 	Last, Deleted evtid.ID
 	// Removed counts the entries that have left the stream.
@@ -65,8 +67,8 @@ func (h StreamHead) MayHaveForeignTrim() bool {
 	return h.RemovedBeforeCheckpoint() || h.OldestRemoved() || h.RemovedSinceEmpty()
 }
 
-// Head reads the old end of the stream. The marks are read after the oldest record, so they cover
-// each trim by evtlog that Oldest shows.
+// Head describes the oldest part of the stream. It reads the trim mark after the oldest record, so
+// that a concurrent trim by evtlog is not mistaken for a trim by another client.
 func (l *Log) Head(ctx context.Context) (h StreamHead, err error) {
 	oldest, _, err := l.Page(ctx, evtid.ID{}, evtid.Max, 1)
 	if err != nil {
@@ -104,7 +106,7 @@ func (l *Log) checkpoint(ctx context.Context) (c Checkpoint, err error) {
 func checkpointOf(reply any) (c Checkpoint) {
 	text, _ := redis.Bytes(reply, nil)
 	if json.Unmarshal(text, &c) != nil {
-		return Checkpoint{} // safe: groups go back further
+		return Checkpoint{} // without a checkpoint, groups are merely moved back further
 	}
 	return c
 }
@@ -120,10 +122,10 @@ func (l *Log) SaveCheckpoint(ctx context.Context, c Checkpoint, w evtid.ID) erro
 	return l.exec(ctx, "save checkpoint", eval(checkpointScript, keys, textOf(w), string(text)), nil)
 }
 
-// AdoptTrim lets the groups read a span from the archive that another program has trimmed. Each
-// group goes back to its position in c. skipped are the groups that only other programs use, and
-// that may have missed records. moved is true if a group went back. AdoptTrim does nothing
-// unless w is the published watermark.
+// AdoptTrim handles a trim by another Redis client. It moves each group back to its position in c,
+// so that the group receives the trimmed span from the archive, and reports in moved whether any
+// group was affected. skipped lists the groups of other clients, which may have missed records.
+// AdoptTrim does nothing unless w is the published watermark.
 func (l *Log) AdoptTrim(ctx context.Context, span Span, w evtid.ID, c Checkpoint) (skipped []string, moved bool, err error) {
 	err = l.with(ctx, "adopt trim", func(s *session) (err error) {
 		var state rewindState

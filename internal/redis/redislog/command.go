@@ -87,7 +87,7 @@ func receiveAs[T any](s *session, convert func(any, error) (T, error)) (value T,
 	return value, nil
 }
 
-// with runs f by the rules of [redisconn.Client.With].
+// with calls f with a pooled connection to the server that owns key. See [redisconn.Client.With].
 func (c *Client) with(ctx context.Context, key, op string, f func(*session) error) error {
 	return c.conns.With(ctx, key, op, func(conn *redisconn.Conn) error { return f(&session{conn}) })
 }

@@ -103,8 +103,9 @@ func (l *Log) MatchingCopies(ctx context.Context, matches func(evtlog.Record) bo
 	return append(inStreams, retried...), err
 }
 
-// ExpiredCopies is [Log.MatchingCopies] for the records up to one ID, and for the retried dead letters
-// up to another. A dead letter expires by its own age, which is less than that of its record.
+// ExpiredCopies returns the groups' copies of records with IDs up to records, and the retried dead
+// letters with IDs up to deadLetters. There are two limits because a dead letter expires by its own
+// age, not by the age of its record.
 func (l *Log) ExpiredCopies(ctx context.Context, records, deadLetters evtid.ID) ([]Copies, error) {
 	infos, err := l.Groups(ctx)
 	if err != nil {

@@ -99,7 +99,7 @@ func NameInRecord(name string) string {
 	return name
 }
 
-// isPrefixedID reports whether name is ID, dead_id, dead_dead_id and so on.
+// isPrefixedID reports whether name is "id", "dead_id", "dead_dead_id" and so on.
 func isPrefixedID(name string) bool {
 	for strings.HasPrefix(name, escapePrefix) {
 		name = name[len(escapePrefix):]

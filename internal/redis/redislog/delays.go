@@ -23,10 +23,11 @@ import (
 // delayInfix must match scripts/delays.lua.
 const delayInfix = ":delay:"
 
-// maxWait limits the time until an entry is due. Another program can write an ID of the far future.
+// maxWait caps the time until an entry is due, because another client can write an ID that lies far
+// in the future.
 const maxWait = 100 * 365 * 24 * time.Hour
 
-// delaysOf returns the delays among the elements of sets, by group.
+// delaysOf extracts the delay of each group from set elements, and ignores other elements.
 func delaysOf(elements []string) map[string]time.Duration {
 	delays := map[string]time.Duration{}
 	for _, element := range elements {
@@ -44,8 +45,8 @@ func (l *Log) Delays(ctx context.Context) (map[string]time.Duration, error) {
 	return delaysOf(elements), err
 }
 
-// SetDelay stores the delay of the group, in whole milliseconds, and reports whether that was a change.
-// Without replace, a stored delay stays. The group need not exist yet.
+// SetDelay stores the group's delay in whole milliseconds, and reports whether it has changed. An
+// existing delay is overwritten only if replace is true. The group need not exist yet.
 func (g *Group) SetDelay(ctx context.Context, delay time.Duration, replace bool) (changed bool, err error) {
 	if err := keyspace.CheckGroup(g.name); err != nil {
 		return false, err
@@ -115,8 +116,8 @@ func (g *GroupReader) ReadDue(count int, delay time.Duration) (entries []Entry, 
 	return entries, next, err
 }
 
-// AwaitEntry waits as long as block for an entry above the positions of next, and reports whether one
-// exists. The entry stays unread. No read may be outstanding.
+// AwaitEntry waits up to block for an entry after the positions in next, and reports whether there
+// is one. It does not deliver the entry. No read may be outstanding.
 func (g *GroupReader) AwaitEntry(next NextDue, block time.Duration) (exists bool, err error) {
 	cmd := command{"XREAD", "BLOCK", millis(block), "COUNT", 1, "STREAMS", g.live, g.catchUp, next.live, next.catchUp}
 	if err := g.sendRead(cmd, block); err != nil {

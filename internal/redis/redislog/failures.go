@@ -209,13 +209,15 @@ func (g *Group) ReleasePending(ctx context.Context, id, letter evtid.ID) error {
 type PendingSignals struct {
 	// HasNotes is true if the group has failure notes or requests.
 	HasNotes bool
-	// Retry has the records of [Group.RequestRetry].
+	// Retry lists the records for which [Group.RequestRetry] was called.
 	Retry []evtid.ID
-	// Released changes with each [Group.ReleasePending] and [Log.RemoveCopies].
+	// Released is a token that changes whenever [Group.ReleasePending] or [Log.RemoveCopies] takes
+	// records away from the members.
 	Released string
 }
 
-// pendingSignalsOf picks the signals of a group from the elements of sets.
+// pendingSignalsOf extracts one group's signals from the set elements that [Group.Signals] has
+// read.
 func pendingSignalsOf(elements []string, group string) PendingSignals {
 	s := PendingSignals{HasNotes: slices.Contains(elements, group+failuresSuffix)}
 	for _, element := range elements {

@@ -126,8 +126,8 @@ func (g *GroupReader) receive(scan func(*redisconn.Scanner)) ([]Entry, error) {
 	g.conn.ResetDeadline()
 	g.conn.Block = 0
 	if err := g.receiveAcks(read.acks); err != nil {
-		// The read after them may have delivered entries. After a new connection, the
-		// member reads its pending entries.
+		// The read that followed may have delivered entries. Close the connection, so that the
+		// member reconnects and finds them in its pending list.
 		return nil, g.conn.Fail(err)
 	}
 	g.reads = append(g.reads[:0], g.reads[1:]...)
@@ -203,9 +203,8 @@ func (g *GroupReader) QueuedAcks() int { return g.acks.live.len() + g.acks.catch
 // use.
 func (g *GroupReader) Acked() int64 { return g.acked.Load() }
 
-// LostAcks returns how many acknowledgements found no pending entry: another member
-// had claimed and acknowledged it, or the group was made again. It is safe for
-// concurrent use.
+// LostAcks returns how many acknowledgements found no pending entry, because another member had
+// finished the entry or the group had been recreated. It is safe for concurrent use.
 func (g *GroupReader) LostAcks() int64 { return g.missed.Load() }
 
 // Unconfirmed returns the acknowledgements that were queued or sent and not

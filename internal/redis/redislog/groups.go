@@ -33,8 +33,8 @@ type GroupInfo struct {
 	// Consumers counts the members that have ever read. Pending counts the unacknowledged entries
 	// in both the live stream and the catch-up stream.
 	Consumers, Pending int64
-	// LastDelivered is the group's position: the newest ID that was delivered to it, rounded
-	// down if no record ID has it.
+	// LastDelivered is the group's position, which is the newest ID that was delivered to it. The
+	// ID of a foreign entry is rounded down to a record ID.
 	LastDelivered evtid.ID
 	// Lagging is true if the group's next records were trimmed from the live stream, so that it
 	// reads them from its catch-up stream.
@@ -202,8 +202,8 @@ func (g *Group) Create(ctx context.Context, at StartAt) (created bool, err error
 type GroupState struct {
 	// Finished is an ID up to which the group has finished all records of the stream.
 	Finished evtid.ID
-	// Archived is the published watermark. The group can still get records above it from the archive,
-	// if Redis loses them.
+	// Archived is the published watermark. If Redis loses newer records, the group may still
+	// receive them from the archive.
 	Archived evtid.ID
 	// BeganNew is the newest record when the group was created, if it was created with [NewAbove].
 	BeganNew evtid.ID
@@ -223,7 +223,7 @@ type GroupState struct {
 // last is an ID up to which the group is known to have read. If it is zero, a repair may cause
 // redeliveries. Check returns [evtlog.ErrNoGroup] if the group does not exist.
 func (g *Group) Check(ctx context.Context, last evtid.ID) (state GroupState, err error) {
-	archived, err := g.log.PublishedWatermark(ctx) // first, because it rises
+	archived, err := g.log.PublishedWatermark(ctx) // read first, so that it is not newer than the group's state
 	if err != nil {
 		return state, err
 	}
@@ -420,14 +420,14 @@ func (l *Log) PausedGroups(ctx context.Context) (groups []string, err error) {
 // SeekPlan describes the effects of [Group.Seek].
 type SeekPlan struct {
 	Group string
-	// From is the position of the group before the move, Target the one after it: the next
-	// record of the group is the first one above Target.
+	// From and Target are the group's positions before and after the move. The group continues with
+	// the first record after Target.
 	From, Target evtid.ID
-	// Skipped are the records that the group had not read and will never get. Repeated are
-	// those that it had read and will get again. One of them is empty.
+	// Skipped is the range of unread records that the group will never receive. Repeated is the
+	// range that will be redelivered. At least one of the two is empty.
 	Skipped, Repeated Span
-	// Pending counts the entries that are delivered and not acknowledged. The group
-	// forgets them: those above Target are delivered again, the others are not.
+	// Pending is the number of unacknowledged entries. The move clears the pending list, so only
+	// the entries after Target are redelivered.
 	Pending int64
 }
 

@@ -25,7 +25,7 @@ var (
 	onceAddScript    = script("once_add")
 )
 
-// KeySource says where the idempotency keys of a writer come from after a loss of Redis.
+// KeySource specifies who restores a stream's idempotency keys after Redis has lost data.
 type KeySource string
 
 const (
@@ -43,7 +43,8 @@ const restoredSuffix = " archived"
 // FirstAppend is the first append with an idempotency key.
 type FirstAppend struct {
 	ID evtid.ID
-	// digest is that of its records. restored is true if the key was read from the archive.
+	// digest is a hash of the append's records. restored is true if the key was read from the
+	// archive.
 	digest   string
 	restored bool
 }
@@ -122,7 +123,7 @@ type KeyRestore struct {
 	log           *Log
 	server, epoch string
 	window        time.Duration
-	// now is the time of Redis, whose clock makes the IDs and expires the keys.
+	// now is the time on the Redis clock, which determines both record IDs and the expiry of keys.
 	now time.Time
 	// keys and args are those of the next call of once_add.lua.
 	keys      []string
@@ -133,8 +134,9 @@ type KeyRestore struct {
 // restoreStep is how many keys one call adds, so that it takes about two milliseconds.
 const restoreStep = 500
 
-// BeginKeyRestore returns nil if Redis has the idempotency keys of the archive for the last window.
-// connection is [Atomic.Connection], or "". It identifies a server that does not report its ID.
+// BeginKeyRestore starts restoring the idempotency keys that were used within window. It returns
+// nil if Redis already holds them. connection is [Atomic.Connection] or "", and identifies a server
+// that hides its replication ID.
 func (l *Log) BeginKeyRestore(ctx context.Context, connection string, window time.Duration) (*KeyRestore, error) {
 	cmd := eval(onceBeginScript, []string{IdempotencyRestoredKey(l.stream), l.stream.Archived()}, connection, millis(window), rand.Text())
 	reply, err := query(ctx, l, "restore idempotency keys", cmd, redis.Values)
@@ -162,8 +164,8 @@ func (l *Log) BeginKeyRestore(ctx context.Context, connection string, window tim
 	return r, nil
 }
 
-// Add restores the idempotency key of an archived record and the state of its producer, if it has them.
-// The records must come in their order.
+// Add restores the idempotency key and the producer state that an archived record carries, if any.
+// Call it in ID order.
 func (r *KeyRestore) Add(ctx context.Context, record evtlog.Record) error {
 	tag, ok := wire.ParseIdempotencyTag(record)
 	if !ok {
@@ -193,8 +195,9 @@ func (r *KeyRestore) flush(ctx context.Context) error {
 	return r.producers.flush(ctx, r.log)
 }
 
-// Finish declares that Add has got all records above After, up to the archive's watermark w. It has
-// no effect if Redis was lost again meanwhile: the next use of a key then asks for another restore.
+// Finish records that all archived records from After to the watermark w were passed to Add. If
+// Redis has lost data again in the meantime, Finish has no effect, and the next idempotent append
+// triggers another restore.
 func (r *KeyRestore) Finish(ctx context.Context, w evtid.ID) error {
 	if err := r.flush(ctx); err != nil {
 		return err

@@ -30,10 +30,11 @@ const (
 	denseRatio = 5
 )
 
-// KeyPage is [Log.Page] or [Log.PageBefore] for the records of a key. w.To and w.Limit must be set.
+// KeyPage returns one page of a key's records, and the published watermark. w.To and w.Limit must
+// be set.
 //
-// With skipArchived it returns no records if the watermark is above w.After. That is for a caller
-// that then reads the archive.
+// If skipArchived is true and the watermark is greater than w.After, KeyPage returns no records,
+// because the caller will read them from the archive.
 func (l *Log) KeyPage(ctx context.Context, key string, w evtlog.Window, skipArchived bool) (records []evtlog.Record, watermark evtid.ID, err error) {
 	for mayScan := true; ; mayScan = false {
 		search := keySearch{log: l, key: key, window: w, skipArchived: skipArchived, mayScan: mayScan, rest: w}
@@ -154,7 +155,7 @@ func (k *keySearch) checkComplete(ctx context.Context) (bool, error) {
 	return len(page) == 1, err
 }
 
-// indexPage is the part of a key's page that the index reaches.
+// indexPage contains the records of a key that were found through the index.
 type indexPage struct {
 	rangePage
 	// ids are those of the records that are still to be read, in the order of the page.
@@ -244,7 +245,7 @@ func (p *indexPage) scan(in *redisconn.Scanner, key string) {
 	}
 }
 
-// lacksRecords reports whether the page has ids, and room for their records.
+// lacksRecords reports whether there are still records to fetch and the page has room for them.
 func (p *indexPage) lacksRecords() bool { return len(p.ids) > 0 && p.bytes < wire.PageBytes }
 
 // readIDs fetches the records for p.ids. It reads whole ranges while the records are close

@@ -18,7 +18,7 @@ import (
 // the count to 2^63-1, and one more delivery makes it negative.
 const maxAttempts = 100_000_000
 
-// OrderedMember is the name of the working member of an ordered group.
+// OrderedMember is the name that the active consumer of an ordered group uses.
 const OrderedMember = "member-ordered"
 
 // PendingEntry is one entry that was delivered and not acknowledged.
@@ -208,8 +208,9 @@ func (g *Group) CountDelivery(ctx context.Context, member string, id evtid.ID) (
 // ClaimCursor is the position of a scan for idle pending entries. The zero value starts at the
 // oldest entry, and the scan wraps around at the end.
 type ClaimCursor struct {
-	// KeepTrimmed leaves entries pending that another program has trimmed from the live stream.
-	// Set it if the stream is archived: the archiver delivers them again, or calls MarkGone.
+	// KeepTrimmed prevents Redis from dropping pending entries that another client has trimmed. Set
+	// it if the stream is archived, because the archiver then redelivers those entries or calls
+	// MarkGone.
 	KeepTrimmed   bool
 	live, catchUp string
 }
@@ -297,6 +298,8 @@ func (g *Group) Release(ctx context.Context, member string, ids []evtid.ID, idle
 	return err
 }
 
+// touch sets the idle time of the entries that member still owns, and returns their IDs. It
+// subtracts uncounted from each delivery count, so -1 counts one more delivery.
 func (g *Group) touch(ctx context.Context, op, member string, ids []evtid.ID, idle time.Duration, uncounted int) (owned []evtid.ID, err error) {
 	if len(ids) == 0 {
 		return nil, nil

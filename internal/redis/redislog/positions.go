@@ -25,7 +25,8 @@ type Position struct {
 	Unfinished []Unfinished `json:"unfinished,omitempty"`
 }
 
-// Unfinished is a record that a group has read and must get again.
+// Unfinished is a record that a group has read but not acknowledged. It is redelivered after a
+// restore.
 type Unfinished struct {
 	ID evtid.ID `json:"id"`
 	// Attempts counts its deliveries.
@@ -34,14 +35,15 @@ type Unfinished struct {
 	Member string `json:"member,omitempty"`
 }
 
-// Before returns the position at which the group has not read id and the records above it.
+// Before returns a copy of p that is moved back, if necessary, so that id and all later records are
+// unread.
 func (p Position) Before(id evtid.ID) Position {
 	p.Read = evtid.Earlier(p.Read, id.Prev())
 	return p.With()
 }
 
-// With returns the position with more unfinished records. It ignores those that are above Read, or
-// are listed already.
+// With returns a copy of p with the given unfinished records added. It also sorts the list, and
+// removes duplicates and records after Read. Call it without arguments to do only that.
 func (p Position) With(more ...Unfinished) Position {
 	all := slices.Concat(p.Unfinished, more)
 	all = slices.DeleteFunc(all, func(u Unfinished) bool { return p.Read.Less(u.ID) })
@@ -64,7 +66,8 @@ type PositionsVersion struct {
 // GroupPositions is the result of [Log.Positions].
 type GroupPositions struct {
 	Version PositionsVersion
-	// Published is the published watermark. Read is not above it, except after a seek or a start at the end.
+	// Published is the archive's watermark as published in Redis. A group's Read exceeds it only
+	// after a seek, or if the group was created at the end of the stream.
 	Published evtid.ID
 	// Groups omits the groups that only other programs use.
 	Groups map[string]Position
@@ -74,7 +77,7 @@ type GroupPositions struct {
 	// Lagging is true if any group without a delay is lagging. Delayed groups are ignored, because
 	// they may lag permanently.
 	Lagging bool
-	// Checkpoint is not newer than any of the positions.
+	// Checkpoint is the stream's checkpoint, read together with the first page of positions.
 	Checkpoint Checkpoint
 	// InCatchUpStream maps each group to its position in its catch-up stream.
 	InCatchUpStream map[string]evtid.ID
@@ -134,7 +137,7 @@ type positionPart struct {
 	fullRead evtid.ID
 }
 
-// add adds the groups of a page, and returns those that need another one.
+// add merges a page into p, and returns the groups that need another page.
 func (p *GroupPositions) add(page positionsPage) (incomplete []string) {
 	p.Published = evtid.Later(p.Published, page.Published)
 	for _, part := range page.parts {
@@ -263,9 +266,10 @@ func (p *positionPart) addRetried(items []string, limit int) error {
 	return nil
 }
 
+// cutAt lowers Read to the end of a truncated list, because later records may be unfinished too.
 func (p *positionPart) cutAt(last evtid.ID) { p.Read = evtid.Earlier(p.Read, last) }
 
-// versionOf decodes the first two words of a reply.
+// versionOf decodes the version from the first two elements of a reply.
 func versionOf(reply any, _ error) (s PositionsVersion, err error) {
 	var id string
 	if err := scan(reply, &id, &s.Epoch); err != nil {
@@ -305,7 +309,9 @@ func (l *Log) ConfirmedSnapshot(ctx context.Context, epoch string) (id evtid.ID,
 	return id, err
 }
 
-// Erasures returns the count of erasures for [Restore] and [Log.SetSnapshot], as Redis writes it.
+// Erasures returns the stream's erasure counter as an opaque string. Pass it to
+// [Log.RestorePositions] or [Log.SetSnapshot], which refuse to write if an erasure has happened in
+// the meantime.
 func (l *Log) Erasures(ctx context.Context) (count string, err error) {
 	err = l.exec(ctx, "count of erasures", command{"GET", ErasuresKey(l.stream)}, func(reply any) error {
 		count, _ = redis.String(reply, nil)
@@ -318,15 +324,16 @@ func (l *Log) Erasures(ctx context.Context) (count string, err error) {
 type Restore struct {
 	// The restore changes the version from Prev to Next.
 	Prev, Next PositionsVersion
-	// Published is a watermark that was published since the loss.
+	// Published is a watermark that was published after the data loss. If the watermark in Redis is
+	// lower, Redis has lost data again.
 	Published evtid.ID
 	// Erasures is the result of [Log.Erasures] before Records were read.
 	Erasures string
 	// Delete names the groups to remove.
 	Delete []string
 	Groups map[string]Position
-	// Postponed contains the groups that are left to a later restore. They get their pause and their
-	// delay, and are listed in [GroupPositions.Lost] until then.
+	// Postponed contains the groups whose positions will be restored later. Only their paused state
+	// and delay are restored now, and [GroupPositions.Lost] lists them until then.
 	Postponed map[string]Position
 	// Records has the fields of each unfinished record of Groups.
 	Records map[evtid.ID][]evtlog.Field

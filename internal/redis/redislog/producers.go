@@ -17,7 +17,8 @@ const producerTTL = 7 * 24 * time.Hour
 
 var producerAddScript = script("producer_add")
 
-// Producer returns the state of the producer with a hash of [wire.ProducerHash]. Recent is not set.
+// Producer returns the state of an idempotent producer, identified by its [wire.ProducerHash]. It
+// does not set the field Recent.
 func (l *Log) Producer(ctx context.Context, hash string) (producer.State, error) {
 	values, err := query(ctx, l, "state of a producer", command{"MGET", ProducerKey(l.stream, hash)}, redis.Strings)
 	if err != nil {
@@ -51,7 +52,7 @@ func (a *Atomic) producerStep() string {
 	return expected + " " + a.Tag.Next + " " + strconv.FormatInt(millis(producerTTL), 10)
 }
 
-// restoredProducers has the newest value of each producer's key that a restore has read and not yet sent.
+// restoredProducers buffers the producer states that a restore has yet to write, by Redis key.
 type restoredProducers map[string]string
 
 func (p restoredProducers) flush(ctx context.Context, l *Log) error {

@@ -39,7 +39,8 @@ func (c *Client) Subscribe(ctx context.Context, queue string) (*Subscription, er
 	return c.conns.Subscribe(ctx, keyspace.Events(queue), "feed:"+queue)
 }
 
-// RequestArchiving asks the archivers of the stream, in all processes, to archive at once.
+// RequestArchiving asks the stream's archiver, which may run in any process, to archive
+// immediately.
 func (l *Log) RequestArchiving(ctx context.Context) error {
 	return l.exec(ctx, "request archiving of", command{"PUBLISH", keyspace.ArchiveChannel, string(l.stream)}, nil)
 }

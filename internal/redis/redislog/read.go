@@ -54,8 +54,7 @@ func (l *Log) Page(ctx context.Context, after, to evtid.ID, n int) (page []evtlo
 	return got.records, watermark, err
 }
 
-// PageBefore returns up to n records with after < id <= to, newest first. Errors
-// and bounds are those of Page.
+// PageBefore is like [Log.Page], but returns the newest records of the range first.
 func (l *Log) PageBefore(ctx context.Context, after, to evtid.ID, n int) (page []evtlog.Record, err error) {
 	if n <= 0 {
 		return nil, badArgument("PageBefore", "n", "it must be positive")
@@ -75,8 +74,9 @@ func lowerBound(after evtid.ID) string {
 // XRANGE can limit only the number of entries, not their size. A page is therefore read in steps,
 // each with a COUNT that is estimated from the sizes seen so far. Small records need only one step.
 const (
-	// maxCount limits the COUNT of an estimate, and maxGrowth its rise from step to step. A reader's
-	// page, 1,000 records and one of overlap, must fit into one step.
+	// maxCount is the largest COUNT of a step, and maxGrowth is the largest factor by which it
+	// grows between steps. maxCount must fit a reader's page of 1,000 records plus one record of
+	// overlap.
 	maxCount, maxGrowth = 1024, 32
 	// maxPageBytes is the size at which a reply is abandoned by closing the connection. This
 	// happens when large records unexpectedly follow small ones.
@@ -116,7 +116,7 @@ type rangePage struct {
 	catchUp bool
 }
 
-// readRange returns a page that is full by [wire.PageFull], or has all records of the range.
+// readRange reads until the range ends or the page is full according to [wire.PageFull].
 func (l *Log) readRange(ctx context.Context, q rangeQuery) (page rangePage, err error) {
 	count := min(q.n, maxCount, countFor(wire.PageBytes, cmp.Or(int(l.largestEntry.Load()), evtlog.MaxRecordBytes)))
 	for {
@@ -142,7 +142,8 @@ func countFor(room, size int) int { return max(room, 0)/max(size, 1) + 1 }
 
 func (p *rangePage) entries() int { return len(p.records) + len(p.foreign) }
 
-// read takes steps until the page is full or the range ends. count is that of the first step.
+// read issues range commands until the page is full or the range ends. count is the COUNT of the
+// first command.
 func (p *rangePage) read(s *session, key string, q rangeQuery, count int) error {
 	if q.command == "XREVRANGE" && q.from != evtid.Max.Entry() {
 		// Skip an empty range, because an XREVRANGE that starts below the oldest entry scans the whole stream.

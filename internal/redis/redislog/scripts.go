@@ -10,8 +10,8 @@ import (
 //go:embed scripts/*.lua
 var scriptFiles embed.FS
 
-// The server runs each script atomically. The head of each file describes its keys, arguments
-// and reply.
+// Redis runs each script atomically. The comment at the top of each file describes its keys,
+// arguments and reply.
 var (
 	trimScript         = groupScript("trim")
 	rewindScript       = groupScript("rewind")
@@ -75,7 +75,7 @@ func eval(script *redis.Script, keys []string, args ...any) command {
 	return append(cmd, args...)
 }
 
-// groupKeys are the keys of the scripts about one group.
+// groupKeys returns the Redis keys that most group scripts take.
 func (l *Log) groupKeys(group string) []string {
 	return []string{l.stream.Key(), l.stream.CatchUpStream(group), TrimMarkKey(l.stream)}
 }
@@ -84,7 +84,7 @@ func (l *Log) placeKeys(group string) []string {
 	return append(l.groupKeys(group), RewindMarkKey(l.stream), GroupStartKey(l.stream, group), MissedKey(l.stream, group))
 }
 
-// memberKeys are the two streams that a member reads.
+// memberKeys returns the Redis keys of the two streams that a group's members read.
 func (l *Log) memberKeys(group string) []string {
 	return []string{l.stream.Key(), l.stream.CatchUpStream(group)}
 }

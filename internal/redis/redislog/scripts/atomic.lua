@@ -25,9 +25,11 @@ if marks[1] then return {err = 'VOID the connection was given up'} end
 -- Redis contains every record above whole_above, and top is the newest position. Both are read
 -- lazily by the first condition. cursor and complete describe the key index.
 local whole_above, top, cursor, complete
--- The same two positions without the connection's newest ID, which would hide a deletion of the stream.
+-- stream_start and stream_end are like whole_above and top, but ignore the connection's newest ID,
+-- which would hide a deletion of the stream.
 local stream_start, stream_end
--- What this call has written: the newest ID, members for the index, IDs by key, values of idempotency keys.
+-- These variables track the writes of this call: the newest ID, the new index members, the newest
+-- position of each record key, and the value of each idempotency key.
 local newest, members, by_key, by_once = nil, {}, {}, {}
 
 local function later(a, b) return b and a < b and b or a end

@@ -1,4 +1,5 @@
--- Saves the checkpoint, unless another watermark is published: then it describes other data.
+-- Saves the checkpoint that detects trims by other clients (see checkpoint.go). It does nothing if
+-- the published watermark has changed, because the checkpoint would then be outdated.
 --
 -- KEYS: live stream, watermark, checkpoint
 -- ARGV: the watermark ('' for none), the checkpoint

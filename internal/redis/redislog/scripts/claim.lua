@@ -1,5 +1,6 @@
--- XAUTOCLAIM on the live stream, except for entries that another program has trimmed. XAUTOCLAIM
--- would drop them; they stay pending until the archiver has searched the archive for them.
+-- Claims idle pending entries like XAUTOCLAIM, but skips entries that another client has trimmed.
+-- XAUTOCLAIM would drop those entries, whereas they must stay pending until the archiver has looked
+-- for them in the archive.
 --
 -- KEYS: live stream, catch-up stream
 -- ARGV: group, member, idle time in ms, cursor, count

@@ -1,5 +1,6 @@
--- Counts an erasure, so that records which were read from the archive before it are rejected.
+-- Increments the erasure counter. Scripts that copy archived records into Redis check the counter,
+-- and reject records that were read before the erasure.
 --
 -- KEYS: live stream, count of erasures
-redis.pcall('XTRIM', KEYS[1], 'MINID', '0-1') -- a first write exempts the script from maxmemory
+redis.pcall('XTRIM', KEYS[1], 'MINID', '0-1') -- after one write, Redis lets a script continue at maxmemory
 return redis.call('INCR', KEYS[2])

@@ -13,7 +13,7 @@ end
 local function store_delay(delays, group, ms)
   local old, new = stored_delay(delays, group), ms and group .. ':delay:' .. ms
   if old == new then return false end
-  redis.call('SREM', delays, old or '') -- a first write exempts the script from maxmemory
+  redis.call('SREM', delays, old or '') -- after one write, Redis lets a script continue at maxmemory
   if new then redis.call('SADD', delays, new) end
   return true
 end

@@ -1,5 +1,5 @@
--- XREADGROUP for the new entries that are due: the time of their ID is at least the delay ago, by the
--- server's clock. The others stay unread.
+-- Reads new entries for a delayed group like XREADGROUP, but only those that are due. An entry is
+-- due when the time in its ID plus the delay has passed on the Redis clock.
 --
 -- KEYS: live stream, catch-up stream
 -- ARGV: group, member, the delay in ms, count. A count of 0 reads nothing.

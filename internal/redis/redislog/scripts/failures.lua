@@ -1,4 +1,5 @@
--- Changes the failure notes of a group, and the requests of operators about its pending records.
+-- Maintains a group's failure notes, which store the last error of each record that awaits a retry,
+-- and the requests of operators about those records. See failures.go.
 --
 -- KEYS: live stream, catch-up stream, hash of the notes, set of the signals about them, redrive queue, its bodies
 -- ARGV: group, and one of
@@ -11,7 +12,7 @@
 --   'lease', id, entry ID, the Redis key of a lease, its length in ms
 --                                        Reply: 0 if the record is not pending
 local notes, signals, group, op = KEYS[3], KEYS[4], ARGV[1], ARGV[2]
-redis.call('HDEL', notes, '') -- a first write exempts the script from maxmemory
+redis.call('HDEL', notes, '') -- after one write, Redis lets a script continue at maxmemory
 local time = redis.call('TIME')
 local now = tonumber(time[1]) * 1000 + math.floor(tonumber(time[2]) / 1000)
 

@@ -1,4 +1,5 @@
--- Removes the members of trimmed records from a sample of the index.
+-- Shrinks the key index (see keyindex.lua). It takes a random sample of the index, and removes the
+-- elements whose records have been trimmed.
 --
 -- KEYS: live stream, index
 -- Reply: 1 if it must be called again, because more than a fifth of the sample was trimmed

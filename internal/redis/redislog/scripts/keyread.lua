@@ -6,7 +6,7 @@
 -- Reply: the first records as from XRANGE; the index members of the remaining records,
 -- concatenated; and the cursor if the index does not cover the range yet, or ''. After the error
 -- BEHIND, call again.
-redis.pcall('XTRIM', live, 'MINID', '0-1') -- a first write exempts the script from maxmemory
+redis.pcall('XTRIM', live, 'MINID', '0-1') -- after one write, Redis lets a script continue at maxmemory
 local prefix, after, to, room = ARGV[1] .. '\0', ARGV[2], ARGV[3], tonumber(ARGV[5])
 local reverse, here = ARGV[6] == '1', tonumber(ARGV[7])
 local cursor, complete = update()

@@ -12,6 +12,6 @@ if held and holder ~= owner then
   if holder_ms and redis.call('PTTL', lease) > tonumber(holder_ms) then redis.call('PEXPIRE', lease, holder_ms) end
   return 0
 end
-redis.call('DEL', lease) -- a first write exempts the script from maxmemory
+redis.call('DEL', lease) -- after one write, Redis lets a script continue at maxmemory
 if ms ~= '0' then redis.call('SET', lease, value, 'PX', ms) end
 return 1

@@ -1,5 +1,5 @@
--- Moves pending entries that another program has trimmed, and that the archive lacks, to the catch-up
--- stream. There they have the mark of a lost body, which the member reports.
+-- Handles pending entries that another client has trimmed before they were archived. It moves them
+-- to the group's catch-up stream with a placeholder body, so that their consumer reports the loss.
 --
 -- KEYS: live stream, catch-up stream, watermark
 -- ARGV: group, the newest ID to move, the archive's watermark

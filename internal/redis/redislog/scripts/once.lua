@@ -1,7 +1,7 @@
 -- Functions about restored idempotency keys. This file is prepended to the scripts that use it.
 --
 -- The hash once:restored has the state of the restores:
---   epoch        a random word, which a wipe removes
+--   epoch        a random token, which a wipe removes
 --   through      the archive's watermark at the last restore, an entry ID
 --   window       the ms of history that the last restore has covered
 --   skipped      the last watermark that was published without its record, an entry ID: Redis may lack records up to it

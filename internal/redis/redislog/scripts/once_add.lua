@@ -1,4 +1,5 @@
--- Adds idempotency keys from the archive. A key that Redis has for another append stays.
+-- Restores idempotency keys from the archive. It does not overwrite a key that Redis holds for a
+-- different append.
 --
 -- KEYS: the idempotency keys
 -- ARGV: for each key its value, and the ms to keep it

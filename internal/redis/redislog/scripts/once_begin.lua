@@ -1,7 +1,7 @@
 -- Begins a restore of idempotency keys, if one is needed.
 --
 -- KEYS: once:restored, watermark
--- ARGV: the fallback of server_id, the window in ms, a random word
+-- ARGV: the fallback of server_id, the window in ms, a random token
 -- Reply: nothing if Redis has the keys. Otherwise the server, the epoch, and two IDs up to which Redis
 -- has the keys: an entry ID, and a published watermark or ''
 local restored, server = KEYS[1], server_id(ARGV[1])

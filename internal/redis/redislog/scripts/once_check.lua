@@ -1,4 +1,5 @@
--- Says whether Redis has the idempotency keys that a process with the archive restores.
+-- Reports whether the idempotency keys have been restored from the archive on this server (see
+-- once.lua).
 --
 -- KEYS: once:restored
 -- Reply: 1 if it has them

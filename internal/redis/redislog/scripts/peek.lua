@@ -1,5 +1,6 @@
--- Reads the pending entries of a group from both streams at one moment, so that a trim cannot
--- hide one. It counts no delivery, and ends after 1 MiB.
+-- Reads a group's pending entries without counting a delivery. It reads the live stream and the
+-- catch-up stream atomically, so that it cannot miss an entry that a trim moves between them. It
+-- stops after 1 MiB.
 --
 -- KEYS: live stream, catch-up stream unless only other programs use the group
 -- ARGV: group, first ID, last ID, count

@@ -1,4 +1,5 @@
--- Adds states of producers from the archive. A state that Redis has from a later record stays.
+-- Restores the states of idempotent producers from the archive. It does not overwrite a newer
+-- state.
 --
 -- KEYS: the states
 -- ARGV: the ms to keep them, then the value of each. A value begins with the position of its record

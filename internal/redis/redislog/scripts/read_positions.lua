@@ -1,5 +1,6 @@
--- Reads the version, and the positions of the groups that have a catch-up stream. It stops once it has
--- listed a number of rows, so that it takes a few milliseconds. The next call continues there.
+-- Reads the positions of evtlog's consumer groups, so that they can be archived (see positions.go).
+-- To block Redis for only a few milliseconds, it stops after a given number of rows, and the next
+-- call continues from there.
 --
 -- KEYS: live stream, version, watermark, set of paused groups, set of the groups that have retried dead letters,
 -- checkpoint, set of delays
@@ -9,7 +10,7 @@
 -- Reply: the version's ID and epoch; the watermark or ''; the archive's groups that have only their catch-up
 -- stream; those that have nothing; a list of the groups; the checkpoint or ''; the names of the groups
 -- that were not reached.
--- A group is its name; its position in the live stream, or '' if it is late; the ID up to which it has
+-- A group is its name; its position in the live stream, or '' if it is lagging; the ID up to which it has
 -- read its catch-up stream; 1 if it is paused; its delay in ms; the length at which a list was cut; its rows
 -- of XPENDING in both streams; the items of its redrive queue.
 local live, catchup_prefix, redrive_prefix, redrive_suffix = KEYS[1], ARGV[1], ARGV[2], ARGV[3]

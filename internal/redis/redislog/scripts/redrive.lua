@@ -1,4 +1,6 @@
--- Changes one item in the redrive queue of a group.
+-- Changes one item of a group's redrive queue, which holds the dead letters that an operator has
+-- asked to retry. An item is the record's ID followed by the dead letter's ID. 'add' queues the
+-- item, 'count' records a delivery attempt, and 'remove' deletes it.
 --
 -- KEYS: sorted set of the items; hash of their bodies, their attempts and the sum of their bytes;
 -- set of the groups that have items; lease of the member that handles them
@@ -20,7 +22,7 @@ if op == 'add' then
 elseif op == 'count' then
   local holder = (redis.call('GET', lease) or ''):match('^(.*) %d+$') -- see lease.lua
   if size == 0 or holder ~= ARGV[4] then return 0 end
-  redis.call('HDEL', bodies, '') -- a first write exempts the script from maxmemory
+  redis.call('HDEL', bodies, '') -- after one write, Redis lets a script continue at maxmemory
   redis.call('HINCRBY', bodies, item .. ':attempts', 1)
 else
   redis.call('ZREM', queue, item)

@@ -1,4 +1,4 @@
--- Removes a member from a group. What is pending for it goes to its successor.
+-- Removes a consumer from a group, after transferring its pending entries to a successor.
 --
 -- KEYS: live stream, catch-up stream
 -- ARGV: group, member, successor ('' for none), how many ms an entry must have been idle to be

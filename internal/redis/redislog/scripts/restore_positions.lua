@@ -1,5 +1,5 @@
--- Puts groups where the archive has them, whether they exist or not. Their unfinished records
--- become pending entries of their catch-up streams.
+-- Recreates consumer groups at their archived positions after Redis has lost data. Each group's
+-- unfinished records become pending entries of its catch-up stream.
 --
 -- KEYS: live stream, version, watermark, set of paused groups, trim mark, rewind mark, count of
 -- erasures, set of the groups that have retried dead letters, set of delays

@@ -1,5 +1,5 @@
--- Sends groups back to the watermark that Redis knows, if the archive's is higher: Redis
--- may have forgotten the records in between. The groups get them from the archive.
+-- Moves consumer groups back if the archive's watermark is ahead of the watermark in Redis. Redis
+-- may have lost the records in between, so the groups must receive them from the archive.
 --
 -- KEYS: live stream, trim mark, watermark, rewind mark, once:restored
 -- ARGV: the watermark that Redis knows ('' for none) and its entry ID, the archive's

@@ -1,4 +1,5 @@
--- Removes the snapshots of entities, and counts an erasure, so that snapshot_set.lua rejects those in flight.
+-- Deletes entity snapshots and increments the erasure counter, so that snapshot_set.lua rejects
+-- snapshots that were computed before the erasure.
 --
 -- KEYS: erasures, the snapshots
 -- Reply: the count of erasures

@@ -1,4 +1,4 @@
--- Replaces the version, unless it has changed.
+-- Compares and swaps the version of the groups' positions (see version.lua).
 --
 -- KEYS: live stream, version
 -- ARGV: id and epoch before, id and epoch afterwards

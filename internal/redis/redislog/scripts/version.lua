@@ -9,7 +9,7 @@ local function read_version()
 end
 
 local function write_version(id, epoch)
-  redis.call('HDEL', KEYS[2], '') -- a first write exempts the script from maxmemory
+  redis.call('HDEL', KEYS[2], '') -- after one write, Redis lets a script continue at maxmemory
   redis.call('HSET', KEYS[2], 'id', id, 'epoch', epoch, 'server', server_id(''))
 end
 

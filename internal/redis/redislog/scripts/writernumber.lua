@@ -9,7 +9,7 @@
 -- The lease covers a range of IDs rather than a period of time. A process that stalls can therefore
 -- still send the IDs that it generated earlier.
 local set, count = KEYS[1], tonumber(ARGV[1])
-redis.call('ZREM', set, '') -- a first write exempts the script from maxmemory
+redis.call('ZREM', set, '') -- after one write, Redis lets a script continue at maxmemory
 local time = redis.call('TIME')
 local now = time[1] * 1000 + math.floor(time[2] / 1000)
 local last = string.format('%.0f', now + ARGV[2])
