@@ -96,7 +96,7 @@ func logLine(e notice.Notice) (level slog.Level, msg string, attrs []any) {
 	case notice.HandlerFailed:
 		return slog.LevelWarn, "handler failed", []any{"stream", e.Stream, "group", e.Group, "id", e.ID, "attempts", e.Attempts, "err", e.Err, supervise.StackAttr(e.Err)}
 	case notice.DeadLettered:
-		return slog.LevelError, "record moved to the dead stream", []any{"stream", e.Stream, "group", e.Group, "id", e.ID, "redis_id", e.Entry, "attempts", e.Attempts, "reason", e.Reason}
+		return slog.LevelError, "record moved to the dead-letter stream", []any{"stream", e.Stream, "group", e.Group, "id", e.ID, "redis_id", e.Entry, "attempts", e.Attempts, "reason", e.Reason}
 	case notice.GroupStartedAtEnd:
 		return slog.LevelWarn, "group was created at the end of the log; if it existed before, move it back with a seek", []any{"stream", e.Stream, "group", e.Group, "after", e.After}
 	case notice.GroupRecreated:

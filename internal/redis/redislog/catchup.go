@@ -51,7 +51,7 @@ type LaggingGroup struct {
 // LaggingGroups lists the lagging groups. It omits a group whose catch-up stream was deleted, until
 // a member recreates that stream.
 func (l *Log) LaggingGroups(ctx context.Context) (lagging []LaggingGroup, err error) {
-	err = l.with(ctx, "late groups", func(s *session) error {
+	err = l.with(ctx, "lagging groups", func(s *session) error {
 		reply, err := s.do(command{"XINFO", "GROUPS", l.stream.Key()})
 		if err != nil {
 			return err
@@ -191,7 +191,7 @@ type UnattendedError struct {
 
 // Error implements error.
 func (e *UnattendedError) Error() string {
-	return fmt.Sprintf("the group %q of %s is late, and no member reads its late stream; members that read only the live stream get no records, not even new ones; "+
+	return fmt.Sprintf("the group %q of %s is lagging, and no member reads its catch-up stream; members that read only the live stream get no records, not even new ones; "+
 		"run an evtlog consumer in the group, or give the group back to other programs as docs/consumers.md describes", e.Group, e.Stream)
 }
 

@@ -28,7 +28,7 @@ func onlyLaggingGroup(t *testing.T, l *Log) LaggingGroup {
 	t.Helper()
 	catchUp, err := l.LaggingGroups(t.Context())
 	if err != nil || len(catchUp) != 1 {
-		t.Fatalf("late groups: %+v, %v", catchUp, err)
+		t.Fatalf("lagging groups: %+v, %v", catchUp, err)
 	}
 	return catchUp[0]
 }
@@ -52,7 +52,7 @@ func TestLaggingGroupCatchesUpAndReturns(t *testing.T) {
 		t.Fatalf("%+v", res)
 	}
 	if entries, err := quick.ReadNew(10, 0); err != nil || len(entries) != 0 {
-		t.Fatalf("a late group was given %v, %v", entries, err)
+		t.Fatalf("a lagging group was given %v, %v", entries, err)
 	}
 	catchUp := onlyLaggingGroup(t, l)
 	if catchUp != (LaggingGroup{Group: "g", Read: at(2), Filled: at(2), Trimmed: at(6), newest: at(2).Entry()}) {
@@ -179,7 +179,7 @@ func TestMissedRecordsStayNoted(t *testing.T) {
 	}
 	wantMissed(Span{})
 	if g, err := l.Group("g").Info(t.Context()); err != nil || g.HasCatchUp {
-		t.Errorf("%+v, %v; with a late stream, the next trim would stop its members", g, err)
+		t.Errorf("%+v, %v; with a catch-up stream, the next trim would stop its members", g, err)
 	}
 
 	srv.Do("XTRIM", l.stream.Key(), "MAXLEN", "0")
@@ -252,10 +252,10 @@ func TestStaleFillChangesNothing(t *testing.T) {
 				t.Fatal(err)
 			}
 		},
-		"the late stream has no group": func(_ *testing.T, srv *redistest.Server, l *Log, _ LaggingGroup) {
+		"the catch-up stream has no group": func(_ *testing.T, srv *redistest.Server, l *Log, _ LaggingGroup) {
 			srv.Do("XGROUP", "DESTROY", l.stream.CatchUpStream("g"), "g")
 		},
-		"the late stream is gone": func(_ *testing.T, srv *redistest.Server, l *Log, _ LaggingGroup) {
+		"the catch-up stream is gone": func(_ *testing.T, srv *redistest.Server, l *Log, _ LaggingGroup) {
 			srv.Do("DEL", l.stream.CatchUpStream("g"))
 		},
 	} {

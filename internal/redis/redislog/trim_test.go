@@ -128,7 +128,7 @@ func TestTrimsLeaveNoEmptyNode(t *testing.T) {
 		script           *redis.Script
 		call, key, nodes string
 	}{
-		"a late stream ends with a deleted entry": {
+		"a catch-up stream ends with a deleted entry": {
 			"GROUP g " + laggingPosition + "; XADD S:late:g 1-0 n 1; XADD S:late:g 2-0 x y; XDEL S:late:g 2-0; XGROUP SETID S:late:g g 2-0",
 			pruneScript, "2 S S:late:g g", "S:late:g", "0",
 		},
