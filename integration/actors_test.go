@@ -21,7 +21,9 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-// bug is a logger and a source of credentials. It panics once, if it is called by its package.
+// panicInjector makes one actor panic once. It serves as the runtime's log handler and as its
+// source of Redis credentials, because actors call both on their own goroutines. Once armed, it
+// panics when the package of the chosen actor appears on the call stack.
 type bug struct {
 	slog.Handler
 	in    string
@@ -38,7 +40,7 @@ func (b *bug) Enabled(context.Context, slog.Level) bool {
 }
 
 func (b *bug) credentials(ctx context.Context) (user, password string, err error) {
-	if b.in != "archiver" { // the late filler and the dead stream's archiver, of the same package, may dial too
+	if b.in != "archiver" { // other actors of package archiver also dial, and must not be hit
 		b.Enabled(ctx, 0)
 	}
 	return "", "", nil
@@ -68,7 +70,7 @@ func TestPanicInEachActor(t *testing.T) {
 				if round == 1 {
 					b.armed.Store(true)
 					if pkg == "publisher" || pkg == "streamconsumer" {
-						srv.Do("CLIENT", "KILL", "TYPE", "normal") // they ask for credentials again
+						srv.Do("CLIENT", "KILL", "TYPE", "normal") // reconnecting calls the credentials function
 					}
 				}
 				appendLoop(ctx, t, s, 4, 50, got, nil)
@@ -95,7 +97,7 @@ func TestPanicInEachActor(t *testing.T) {
 	}
 }
 
-// consoleShows waits until the console's tree of actors matches.
+// waitForConsoleComponents waits until the console's list of components matches pattern.
 func consoleShows(t *testing.T, rt *runtime.Runtime, pattern string) {
 	t.Helper()
 	pages, err := console.New(rt, console.Options{})
@@ -109,8 +111,8 @@ func consoleShows(t *testing.T, rt *runtime.Runtime, pattern string) {
 	})
 }
 
-// The actors of an idle stream sleep. What another program does to the stream wakes them, without
-// the pass that they make after sixty checks.
+// The actors of an idle stream sleep, and run a routine cycle only after 60 checks of the stream. A
+// change by another Redis client must wake them well before that cycle.
 func TestIdleStreamWakes(t *testing.T) {
 	t.Parallel()
 	ctx, srv, store := wait.Context(t), redistest.Start(t), openArchiveFile(t)

@@ -16,7 +16,7 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-// sweepTo sweeps a stream, and checks how many entries stay in Redis.
+// archiveAndExpectLength archives and trims a stream, and checks how many entries remain in Redis.
 func sweepTo(t *testing.T, s *runtime.Stream, want int64) {
 	t.Helper()
 	swept := s.ArchiveAndTrim(t.Context())
@@ -37,6 +37,8 @@ func healthSays(t *testing.T, rt *runtime.Runtime, text string) {
 	})
 }
 
+// An adopted stream is a Redis stream that is opened under its plain Redis key, such as "orders".
+// Other Redis clients may have written entries to it that evtlog cannot archive.
 func TestAdoptedStreamKeepsEntriesThatCannotBeArchived(t *testing.T) {
 	t.Parallel()
 	srv, ctx := redistest.Start(t), testContext(t)
@@ -77,7 +79,7 @@ func TestRetentionOfAnAdoptedStreamWaitsForOtherPrograms(t *testing.T) {
 	}
 	srv.Do("XGROUP", "CREATE", "orders", "mail", "0")
 	srv.Do("XREADGROUP", "GROUP", "mail", "w", "COUNT", "4", "STREAMS", "orders", ">")
-	srv.Do("XTRIM", "orders", "MAXLEN", "5") // the first entry stays pending, and must hold nothing
+	srv.Do("XTRIM", "orders", "MAXLEN", "5") // the trimmed entry stays pending, but must not block retention
 	rt := start(t, fixture.Process{Redis: runtime.Redis{URL: srv.URL()}, Streams: []runtime.StreamConfig{{Name: "orders", Retention: evtlog.Keep{Last: 1, Exact: true}}}})
 	orders := rt.Stream("orders")
 	srv.Do("XACK", "orders", "mail", "1730000000000-1", "1730000000000-3")

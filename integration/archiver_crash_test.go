@@ -18,9 +18,9 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-// TestArchiveBeforeTrim stops the archiver between each two of its steps, while four callers
-// append all the time, and starts another one. At all times, each acknowledged record can be
-// read exactly once.
+// This test simulates a crash of the archiver after each of its steps, with appends between the
+// steps, and then starts a new archiver. Both after the crash and after the recovery, a read must
+// return every acknowledged record exactly once.
 func TestArchiveBeforeTrim(t *testing.T) {
 	t.Parallel()
 	for _, step := range []string{
@@ -36,11 +36,11 @@ func TestArchiveBeforeTrim(t *testing.T) {
 			got := newReceipts()
 			for range 3 {
 				appendLoop(testContext(t), t, log, 4, 50, got, nil)
-				// The first archiver is stopped at the step, with appends in the middle of
-				// each step. The second one completes.
+				// The first archiver crashes at the step, and the second archiver completes the
+				// cycle.
 				between := func() { appendLoop(testContext(t), t, log, 4, 5, got, nil) }
 				f := &faulty{Log: live, Archive: store, crashAt: step, between: between}
-				srv.Do("DEL", redislog.LeaseKey(streamName, "archive")) // the lease of the one before has ended
+				srv.Do("DEL", redislog.LeaseKey(streamName, "archive")) // simulates the expiry of the previous archiver's lease
 				sweepOnce(t, f, true)
 				got.check(t, collect(t, reader, evtlog.Window{}), false)
 				f.crashAt = ""
@@ -61,7 +61,8 @@ func TestArchiveBeforeTrim(t *testing.T) {
 
 var errCrash = errors.New("crash")
 
-// sweepOnce runs one incarnation of an archiver that keeps 20 records.
+// runArchiverCycle starts a new archiver that keeps 20 records in Redis, runs one cycle and stops
+// it.
 func sweepOnce(t *testing.T, f *faulty, mayCrash bool) {
 	t.Helper()
 	a := archiver.New(archiver.Config{Stream: streamName, Keep: evtlog.KeepLast(20), Batch: 1, Interval: time.Hour}, f, f)
@@ -79,8 +80,8 @@ func sweepOnce(t *testing.T, f *faulty, mayCrash bool) {
 	}
 }
 
-// faulty passes all calls on, until it fails at one step. After that all calls fail, as after
-// a crash.
+// crashInjector wraps Redis and the archive. It forwards the archiver's calls until the step
+// crashAt, and fails that step and all later ones, as if the process had crashed.
 type faulty struct {
 	*redislog.Log
 	archive.Archive
@@ -89,7 +90,7 @@ type faulty struct {
 	dead    bool
 }
 
-// Count is that of the archive. The live stream has a method of that name too.
+// Count selects the archive's method, because both embedded types declare a Count.
 func (f *faulty) Count(ctx context.Context, s evtlog.StreamName, cuts []evtid.ID) ([]archive.Count, error) {
 	return f.Archive.Count(ctx, s, cuts)
 }

@@ -15,8 +15,7 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-// TestRefusedInput gives a running stream input that must be rejected: each gets
-// its typed error, which names the value, and nothing is written.
+// Each invalid input must return its typed error, with the offending value in the message.
 func TestRefusedInput(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
@@ -57,8 +56,7 @@ func TestRefusedInput(t *testing.T) {
 	}
 }
 
-// TestRefusedStart gives Start what it must reject, with the field or the server
-// named.
+// Each error must name the field, server or stream that caused it, and must not reveal a password.
 func TestRefusedStart(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)

@@ -37,7 +37,7 @@ func drainAll(t *testing.T, rt *runtime.Runtime) {
 	}
 }
 
-// deadOrigins returns the records that have a dead letter.
+// deadOrigins returns the IDs of the records that were dead-lettered.
 func deadOrigins(t *testing.T, rt *runtime.Runtime) map[evtid.ID]bool {
 	t.Helper()
 	origins := map[evtid.ID]bool{}
@@ -100,7 +100,8 @@ func TestDeadLettersOutliveRedis(t *testing.T) {
 	}
 }
 
-// The consumer has no archive. It trims no letter that the other process has not archived.
+// The consumer's process has no archive, so it must keep each dead letter in Redis until the
+// writer's process has archived it.
 func TestDeadLettersWaitForTheArchiveOfAnotherProcess(t *testing.T) {
 	t.Parallel()
 	srv, stream := smallServer(t), runtime.StreamConfig{Archive: openArchiveFile(t)}
@@ -202,7 +203,8 @@ func TestOneWaitingRecordKeepsNoOthersInRedis(t *testing.T) {
 	wait.For(t, "the others are handled", func() bool { return consumer.Consumers()[0].Stats().Acked == 1000 })
 }
 
-// Each trim moves pending entries to the late stream, also of a group that never becomes late.
+// Each trim moves a group's pending entries to its catch-up stream, even if the group never lags.
+// The acknowledged entries must not accumulate there.
 func TestFinishedEntriesLeaveTheLateStream(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)

@@ -11,9 +11,8 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-// TestFlushedStreamIsHandledFromTheArchive empties the server under a consumer
-// that is behind, when everything is archived: what it had not been given, and
-// what a group that is made only now has never seen, comes from the archive.
+// Redis is flushed after all records were archived. Both a slow group and a group that is created
+// after the flush must receive the missing records from the archive.
 func TestFlushedStreamIsHandledFromTheArchive(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)

@@ -18,7 +18,7 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-// consumerConfig is a member of group g on q/s that does not own the stream.
+// consumerConfig returns the configuration of a process that only consumes q/s, in the group "g".
 func consumerConfig(srv *redistest.Server, member string, h evtlog.Handler) fixture.Process {
 	return fixture.Process{
 		Redis: runtime.Redis{URL: srv.URL()}, Node: 2,
@@ -29,7 +29,7 @@ func consumerConfig(srv *redistest.Server, member string, h evtlog.Handler) fixt
 	}
 }
 
-// log of deliveries, in order.
+// deliveries is a handler that stores its deliveries in order.
 type deliveries struct {
 	mu  sync.Mutex
 	all []evtlog.Delivery
@@ -78,8 +78,8 @@ func appendN(t *testing.T, log *runtime.Stream, n int) []evtid.ID {
 	return ids
 }
 
-// crashed leaves n entries pending under a member that never comes back, of a group that
-// members of this program joined.
+// simulateCrashedConsumer creates the group "g" as evtlog would, and leaves n entries pending for a
+// consumer that is not running.
 func crashed(t *testing.T, srv *redistest.Server, member string, n int) {
 	t.Helper()
 	if _, err := client(t, srv).Group("g").Create(testContext(t), redislog.Oldest()); err != nil {
@@ -88,7 +88,8 @@ func crashed(t *testing.T, srv *redistest.Server, member string, n int) {
 	srv.Do("XREADGROUP", "GROUP", "g", member, "COUNT", fmt.Sprint(n), "STREAMS", key, ">")
 }
 
-// agePending makes pending entries of a member two hours idle, so that other members take them over.
+// agePending sets the idle time of pending entries to two hours, so that other consumers claim
+// them.
 func agePending(srv *redistest.Server, member string, ids []evtid.ID) {
 	for _, id := range ids {
 		srv.Do("XCLAIM", key, "g", member, "0", id.Entry(), "IDLE", fmt.Sprint(2*time.Hour.Milliseconds()), "JUSTID")
@@ -169,7 +170,7 @@ func TestTrimmedPendingEntryComesFromTheArchive(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
 	store := openArchiveFile(t)
-	writer, log := oneStream(t, srv, runtime.StreamConfig{}) // it trims nothing before the members have read
+	writer, log := oneStream(t, srv, runtime.StreamConfig{}) // no retention yet, because the consumers must read first
 	ids := appendN(t, log, 20)
 	stop(t, writer)
 	crashed(t, srv, "m1", 5)

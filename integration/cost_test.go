@@ -19,9 +19,9 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-// TestOutageCostsLittle takes the server away under a writer, a trimmer,
-// consumers and a follower. They dial seldom, keep nothing, come back with
-// the server, and tell each change of their state once.
+// This test kills Redis while a publisher, retention, consumers and a follower are running. They
+// must back off between dials, keep their memory bounded, recover when Redis returns, and report
+// each state change once.
 func TestOutageCostsLittle(t *testing.T) {
 	const consumers = 10
 	down, long := soak(t, 5*time.Second)
@@ -73,7 +73,7 @@ func TestOutageCostsLittle(t *testing.T) {
 	t.Logf("down for %s: %.2f dials per second and component (%d components), heap grew by %d KiB", down, rate, components, grown>>10)
 	most := 5.0
 	if long {
-		most = 2 // the pauses have grown by then
+		most = 2 // a soak test gives the backoff time to grow
 	}
 	if rate > most {
 		t.Errorf("%.2f dials per second and component", rate)
@@ -90,7 +90,7 @@ func TestOutageCostsLittle(t *testing.T) {
 	watch.check(t)
 }
 
-// leaves counts the components that are no branches of the tree.
+// countLeafComponents counts the components that have no children in the supervision tree.
 func leaves(h runtime.Health) (n int) {
 	for i, c := range h.Components {
 		if i+1 == len(h.Components) || !strings.HasPrefix(h.Components[i+1].Path, c.Path+"/") {
@@ -114,7 +114,7 @@ func (w *stateWatch) observe(e notice.Notice) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if c.State == notice.Ready && len(w.changes[c.Component]) == 0 {
-		return // its start, which may be told after the reset
+		return // the notice of the initial start may arrive after reset
 	}
 	if w.changes == nil {
 		w.changes = map[string][]notice.State{}
@@ -139,7 +139,7 @@ func (w *stateWatch) allReady() bool {
 	return true
 }
 
-// check expects one outage: degraded and ready again, each once.
+// check verifies that each affected component reported Degraded and then Ready, once each.
 func (w *stateWatch) check(t *testing.T) {
 	t.Helper()
 	wait.For(t, "the events, which follow the change of health", w.allReady)

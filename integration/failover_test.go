@@ -19,8 +19,8 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-// failover is a primary and its replica behind one address, and a runtime that
-// writes and consumes there.
+// failover contains a Redis primary, its replica, and a runtime that appends and consumes through a
+// proxy. The test simulates a failover by pointing the proxy at the replica.
 type failover struct {
 	t                *testing.T
 	primary, replica *redistest.Server
@@ -37,7 +37,7 @@ func newFailover(t *testing.T, s runtime.StreamConfig) *failover {
 	f := &failover{t: t, primary: redistest.Start(t), replica: redistest.Start(t), handled: map[evtid.ID]int{}}
 	host, port, _ := strings.Cut(f.primary.Addr, ":")
 	f.replica.Do("REPLICAOF", host, port)
-	// The link is up to a second earlier than the primary sends new writes.
+	// The link can be up for a second before the primary forwards writes, so also wait for a probe.
 	wait.For(t, "the replica has synchronised", func() bool {
 		return strings.Contains(f.replica.Do("INFO", "replication"), "master_link_status:up")
 	})
@@ -80,7 +80,7 @@ func (f *failover) append(n int) (ids []evtid.ID) {
 	return ids
 }
 
-// replicated waits until the replica has everything.
+// waitForReplica waits until the replica stores the record last.
 func (f *failover) replicated(last evtid.ID) {
 	f.t.Helper()
 	wait.For(f.t, "the replica has caught up", func() bool {
@@ -88,10 +88,10 @@ func (f *failover) replicated(last evtid.ID) {
 	})
 }
 
-// part ends the replication. The primary still replies to its clients.
+// stopReplication detaches the replica, while the primary continues to serve its clients.
 func (f *failover) part() { f.replica.Do("REPLICAOF", "NO", "ONE") }
 
-// promote lets clients find the replica where the primary was.
+// promote disconnects all clients and routes their new connections to the replica.
 func (f *failover) promote() {
 	f.proxy.Retarget(f.replica.Addr)
 	f.proxy.CutAll()
@@ -103,9 +103,9 @@ func (f *failover) handledAll(ids []evtid.ID) bool {
 	return !slices.ContainsFunc(ids, func(id evtid.ID) bool { return f.handled[id] == 0 })
 }
 
-// TestFailoverThrowsRecordsAway: the old primary acknowledges records that the
-// new one never had. They are reported as lost, in one range that holds them and
-// nothing else, and what is appended next goes above them and reaches the group.
+// The old primary acknowledges records that never reach the replica. After the failover, exactly
+// those records must be reported as one lost range. Later appends must get higher IDs and reach the
+// group.
 func TestFailoverThrowsRecordsAway(t *testing.T) {
 	t.Parallel()
 	f := newFailover(t, runtime.StreamConfig{})
@@ -131,8 +131,7 @@ func TestFailoverThrowsRecordsAway(t *testing.T) {
 	}
 }
 
-// TestFailoverWithReplicas: a writer that waits for a replica is not told that a
-// record is committed which only the old primary has.
+// With StreamConfig.Replicas, an append that only the primary has stored must return an error.
 func TestFailoverWithReplicas(t *testing.T) {
 	t.Parallel()
 	f := newFailover(t, runtime.StreamConfig{Replicas: 1})

@@ -24,21 +24,20 @@ import (
 
 const (
 	followRate = 500
-	// stallBytes are appended while the receiver stands still, at least. That is far more than the
-	// buffers of the archive and of the live reader, which may fill in the same time.
+	// stallBytes is the minimum amount that is appended while the follower is stalled. It far
+	// exceeds the buffers of the archive and the live reader, which may also fill during that time.
 	stallBytes = 32 << 20
 	followJob  = "JOB00000000001"
-	// fieldLast marks the last record there will be.
+	// fieldLast marks the final record of the test.
 	fieldLast = "last"
 )
 
-// followBody makes a record large enough for a buffer of them to be seen.
+// followBody makes records large enough that buffering them visibly grows the heap.
 var followBody = strings.Repeat("x", 16<<10)
 
-// TestFollowEqualsTheLog follows a stream whose connections are all cut every second
-// or so, with a receiver that stands still for long in the middle. What it is given is
-// the log: every record, once, in order. While it stands still nothing piles up for it,
-// and records are archived and trimmed as before.
+// This test follows a stream while all connections are closed about once a second, and stalls the
+// follower for several seconds. The follower must receive every record once and in order. The stall
+// must neither accumulate records in memory nor hold up archiving.
 func TestFollowEqualsTheLog(t *testing.T) {
 	long.SkipIfShort(t)
 	limit, long := soak(t, 8*time.Second)
@@ -90,8 +89,8 @@ func TestFollowEqualsTheLog(t *testing.T) {
 	}
 }
 
-// followed is a stream that is written, archived and followed through one faulty
-// network.
+// followedStream is a stream that is written, archived and followed through a fault-injecting
+// proxy.
 type followed struct {
 	t     *testing.T
 	rnd   *rand.Rand
@@ -119,7 +118,7 @@ func newFollowed(t *testing.T) *followed {
 	return f
 }
 
-// append announces nine records of ten, and appends the tenth without a word.
+// append writes records at followRate until ctx is done. Every tenth record has no announcement.
 func (f *followed) append(ctx context.Context) {
 	tick := time.NewTicker(time.Second / followRate)
 	defer tick.Stop()
@@ -149,7 +148,7 @@ func (f *followed) append(ctx context.Context) {
 	}
 }
 
-// cut cuts every connection at random moments.
+// disconnectRandomly closes all connections at random intervals until ctx is done.
 func (f *followed) cut(ctx context.Context) {
 	for {
 		select {
@@ -168,15 +167,15 @@ func (f *followed) count() int {
 	return len(f.ids)
 }
 
-// standStill is a receiver that takes nothing for a while. What is appended
-// meanwhile must not be in memory afterwards, and must have been archived.
+// stallFollower blocks for at least d. It checks that the records appended meanwhile are archived
+// and do not stay in memory.
 func (f *followed) standStill(d time.Duration) {
 	appended, heap := f.count(), heapInUse()
 	wait.Pace(d)
 	wait.For(f.t, "enough appends", func() bool { return (f.count()-appended)*len(followBody) >= stallBytes })
 	bytes := int64(f.count()-appended) * int64(len(followBody))
 	grown := heapInUse() - heap
-	for range 10 { // what the archiver reads comes and goes
+	for range 10 { // take the minimum, because the archiver's batches briefly use memory too
 		wait.Pace(20 * time.Millisecond)
 		grown = min(grown, heapInUse()-heap)
 	}
@@ -193,7 +192,7 @@ func (f *followed) standStill(d time.Duration) {
 	})
 }
 
-// heapInUse is what is reachable now.
+// heapInUse returns the size of the heap after a garbage collection, in bytes.
 func heapInUse() int64 {
 	goruntime.GC()
 	var m goruntime.MemStats

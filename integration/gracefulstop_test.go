@@ -37,7 +37,8 @@ func stopDuring(t *testing.T, interrupt bool) *redistest.Server {
 	appendAndArchive(t, rt.Stream(streamName), 1, "first")
 	began <- rt.Stream(streamName)
 	if interrupt {
-		// A cancelled stop interrupts the handler as the end of its time does, and continues until its deadline.
+		// Cancelling Stop's context interrupts the handler, as the end of its grace period would.
+		// The stop itself continues until the context's deadline.
 		ctx, cancel := context.WithCancel(wait.Context(t))
 		cancel()
 		_ = rt.Consumers()[0].Stop(ctx)

@@ -1,5 +1,11 @@
-// Package integration tests the whole system on real parts: a redis-server that
-// each test starts itself, archives in real files, processes that are killed.
+// Package integration tests evtlog as a whole, with real Redis servers, archive files and
+// processes. The tests inject faults such as crashes, failovers and disconnects, and check that
+// every acknowledged record is either readable or reported as lost. The package also verifies the
+// code in the README and the manual.
+//
+// Each test starts its own servers, and most use the stream q/s and the group "g". A test that must
+// kill a process runs the test binary again as a consumer or a writer; see TestMain. The
+// subdirectories contain the tests of individual features.
 package integration
 
 import (
@@ -44,7 +50,7 @@ const (
 
 var streamName = evtlog.StreamName(queue + "/" + name)
 
-// testContext ends when the test has run for too long.
+// testContext returns a context that is cancelled after three minutes or at the end of the test.
 func testContext(t *testing.T) context.Context {
 	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Minute)
 	t.Cleanup(cancel)
@@ -58,8 +64,8 @@ func random(t *testing.T) *rand.Rand {
 	return rand.New(rand.NewPCG(seed, 1))
 }
 
-// start starts a runtime and stops it at the end of the test, which fails when
-// it does not stop cleanly.
+// start starts a runtime. At the end of the test it stops the runtime, and fails the test if Stop
+// returns an error.
 func start(t *testing.T, cfg fixture.Process) *runtime.Runtime {
 	t.Helper()
 	rt, err := fixture.StartForTest(testContext(t), cfg)
@@ -77,7 +83,7 @@ func stop(t *testing.T, rt *runtime.Runtime) {
 	}
 }
 
-// oneStream is a runtime on a fresh server with the given stream, called q/s.
+// startWithStream starts a runtime on srv, and opens the stream q/s with the configuration s.
 func oneStream(t *testing.T, srv *redistest.Server, s runtime.StreamConfig) (*runtime.Runtime, *runtime.Stream) {
 	t.Helper()
 	s.Name = streamName
@@ -85,8 +91,8 @@ func oneStream(t *testing.T, srv *redistest.Server, s runtime.StreamConfig) (*ru
 	return rt, rt.Stream(streamName)
 }
 
-// openArchiveFile opens an archive in a file of the test, and verifies its chain at
-// the end.
+// openArchiveFile opens a temporary archive file, and verifies its integrity at the end of the
+// test.
 func openArchiveFile(t *testing.T) *archivefile.File {
 	t.Helper()
 	store, err := archivefile.Open(filepath.Join(t.TempDir(), "archive.db"))
@@ -104,7 +110,7 @@ func openArchiveFile(t *testing.T) *archivefile.File {
 	return store
 }
 
-// client opens a connection of the test's own.
+// openRedisLog returns direct access to the stream q/s in Redis, without a runtime.
 func client(t *testing.T, srv *redistest.Server) *redislog.Log {
 	t.Helper()
 	c, err := redislog.Open(testContext(t), redislog.Config{URL: srv.URL()})
@@ -128,7 +134,7 @@ func collect(t *testing.T, r evtlog.Reader, w evtlog.Window) []evtlog.Record {
 	return out
 }
 
-// receipts is the set of ids that appends were acknowledged with.
+// receipts maps the ID of each acknowledged append to the value that was appended.
 type receipts struct {
 	mu  sync.Mutex
 	ids map[evtid.ID]string
@@ -136,7 +142,7 @@ type receipts struct {
 
 func newReceipts() *receipts { return &receipts{ids: map[evtid.ID]string{}} }
 
-// add keeps one receipt together with the value that was appended.
+// add stores a receipt, and fails the test if another append received the same ID.
 func (r *receipts) add(t *testing.T, id evtid.ID, value string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -152,9 +158,8 @@ func (r *receipts) len() int {
 	return len(r.ids)
 }
 
-// check compares a complete read with the receipts: each is there once, with
-// its own value, and ids ascend. Extra ids are records whose receipt was not
-// learned; allowed says whether there may be any.
+// check verifies that records are in ascending order and contain every acknowledged append with its
+// value. If extraAllowed is true, records may also contain appends that were never acknowledged.
 func (r *receipts) check(t *testing.T, records []evtlog.Record, extraAllowed bool) {
 	t.Helper()
 	r.mu.Lock()
@@ -184,9 +189,9 @@ func (r *receipts) check(t *testing.T, records []evtlog.Record, extraAllowed boo
 	}
 }
 
-// appendLoop appends from several callers until ctx ends or each has made n
-// appends (0: no limit), and keeps the receipts. Appends that were rejected or
-// are uncertain are passed to failed, which may be nil: then they fail the test.
+// appendLoop appends from several goroutines until ctx is done or each has made n appends, and
+// stores the receipts in got. An n of 0 means no limit. Errors are passed to failed, or fail the
+// test if failed is nil.
 func appendLoop(ctx context.Context, t *testing.T, log *runtime.Stream, callers, n int, got *receipts, failed func(err error)) {
 	var wg sync.WaitGroup
 	for caller := range callers {

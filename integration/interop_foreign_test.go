@@ -18,8 +18,8 @@ import (
 	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
-// plain is a connection that speaks RESP word by word, as another program in
-// another language does. It uses nothing of the library.
+// rawClient is a minimal client for the Redis protocol. It shares no code with evtlog, so that it
+// can represent a program in another language.
 type plain struct {
 	conn net.Conn
 	r    *bufio.Reader
@@ -55,7 +55,7 @@ func (p *plain) do(words ...string) (any, error) {
 	return p.read()
 }
 
-// must is do for the goroutine of a test.
+// must calls do and fails the test on an error. Call it only from the test's goroutine.
 func (p *plain) must(t *testing.T, words ...string) any {
 	t.Helper()
 	reply, err := p.do(words...)
@@ -132,10 +132,10 @@ func ofOneStream(reply any) []foreignEntry {
 	return entriesOf(streams[0].([]any)[1])
 }
 
-// foreignMember is a group member that sends what the reference implementation
-// sends: it drains its pending list, claims from the very beginning on each beat,
-// and asks for each entry's state before it acknowledges it, one by one. It
-// renews nothing.
+// foreignConsumer sends the same commands as a consumer of EchoMQ, the reference implementation. It
+// first drains its pending entries. Each poll then claims idle entries from the start of the
+// pending list and reads new ones. It acknowledges entries individually, and never resets their
+// idle time while it works.
 type foreignMember struct {
 	*plain
 	key, group, name, start string
@@ -144,7 +144,7 @@ type foreignMember struct {
 	handle                  func(e foreignEntry)
 }
 
-// begin creates the group and drains the own pending list.
+// begin creates the group and drains the consumer's own pending entries.
 func (m *foreignMember) begin() error {
 	_, err := m.do("XGROUP", "CREATE", m.key, m.group, m.start, "MKSTREAM")
 	var no rejection
@@ -163,7 +163,7 @@ func (m *foreignMember) begin() error {
 	}
 }
 
-// beat claims, reads and works once.
+// poll handles one batch of claimed entries and one batch of new entries.
 func (m *foreignMember) beat() error {
 	reply, err := m.do("XAUTOCLAIM", m.key, m.group, m.name, strconv.Itoa(m.minIdleMS), "0", "COUNT", strconv.Itoa(m.count))
 	if err != nil {
@@ -192,7 +192,7 @@ func (m *foreignMember) work(entries []foreignEntry) error {
 	return nil
 }
 
-// goldenOp is one operation of the reference implementation.
+// goldenOp is a recorded operation of EchoMQ, with the Redis commands that it sent.
 type goldenOp struct {
 	Op    string
 	Input struct {
@@ -207,7 +207,8 @@ type goldenOp struct {
 	Commands [][]string
 }
 
-// golden returns the operations by name, and the version fence.
+// golden loads testdata/wire.json. It returns the operations by name, and the Redis key and value
+// with which EchoMQ marks its format version.
 func golden(t *testing.T) (ops map[string]goldenOp, fence [2]string) {
 	t.Helper()
 	raw, err := os.ReadFile("testdata/wire.json")
@@ -244,8 +245,8 @@ func decoded(t *testing.T, s string) string {
 	return string(b)
 }
 
-// TestForeignMemberIsTheReference holds the foreign member of these tests to the
-// commands that the reference implementation sent.
+// The interoperability tests are meaningful only if foreignConsumer behaves like EchoMQ, so this
+// test compares its commands with the recorded ones.
 func TestForeignMemberIsTheReference(t *testing.T) {
 	t.Parallel()
 	ops, _ := golden(t)

@@ -10,8 +10,9 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-// A client that follows docs/formats/wire.md needs neither evtlog nor the archive. It is away
-// while most records leave Redis, and then gets all of them in order.
+// A Redis client that follows docs/formats/wire.md needs neither the evtlog library nor access to
+// the archive. Here most records are trimmed before the client reads, and it still receives all of
+// them in order.
 func TestAPlainClientGetsTrimmedRecordsFromItsLateStream(t *testing.T) {
 	t.Parallel()
 	const records, kept, late = 5000, 100, key + ":late:g"

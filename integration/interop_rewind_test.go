@@ -16,10 +16,8 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-// TestRewoundGroupIsGivenEverythingAgain: a server that comes back with an older
-// state of a group, as after a failover, or an operator, sets its position back.
-// Everything above it is delivered again, in order and under the same ids, and
-// nothing is skipped.
+// A failover or an operator can move a group's position back. Every record after the new position
+// must then be redelivered in order, with its original ID.
 func TestRewoundGroupIsGivenEverythingAgain(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
@@ -39,9 +37,8 @@ func TestRewoundGroupIsGivenEverythingAgain(t *testing.T) {
 	}
 }
 
-// TestTrimmedStreamSurvivesReloads: after hard trims, and with a stream that was
-// trimmed to nothing, a snapshot and a rewritten append-only file are loaded
-// again, and every record, the group and the order of ids are as they were.
+// Redis reloads a heavily or completely trimmed stream from a snapshot or a rewritten append-only
+// file. The records and the group must survive, and new IDs must continue to increase.
 func TestTrimmedStreamSurvivesReloads(t *testing.T) {
 	long.SkipIfShort(t)
 	t.Parallel()

@@ -28,7 +28,11 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-// recorder counts how often each entry was handled, by our members and by foreign ones.
+// The tests in this file share streams and groups with EchoMQ, the reference implementation of the
+// Redis data format. "Ours" is an evtlog consumer, and "theirs" is a foreignConsumer, which sends
+// the same commands as EchoMQ.
+
+// recorder counts how often evtlog consumers and foreign consumers handled each entry.
 type recorder struct {
 	mu   sync.Mutex
 	ours map[string]int // by entry id
@@ -73,8 +77,7 @@ func (l *recorder) check(t *testing.T, ids []evtid.ID) {
 	t.Logf("of %d entries ours handled %d, theirs %d, %d were handled more than once", len(ids), len(l.ours), len(l.them), twice)
 }
 
-// foreign starts a foreign member of group g on q/s that works until the
-// returned function is called.
+// startForeignConsumer runs a foreignConsumer on q/s until stop is called.
 func foreign(t *testing.T, srv *redistest.Server, group, name string, minIdle time.Duration, handle func(foreignEntry)) (stop func()) {
 	t.Helper()
 	m := &foreignMember{
@@ -105,7 +108,7 @@ func foreign(t *testing.T, srv *redistest.Server, group, name string, minIdle ti
 	})
 }
 
-// hardTrimmed is q/s with an archive and a small hot window.
+// startTrimmedStream opens q/s with an archive and a retention of hot records.
 func hardTrimmed(t *testing.T, srv *redistest.Server, hot int64) (*runtime.Stream, archive.Archive) {
 	t.Helper()
 	store := openArchiveFile(t)
@@ -113,7 +116,7 @@ func hardTrimmed(t *testing.T, srv *redistest.Server, hot int64) (*runtime.Strea
 	return log, store
 }
 
-// sweeping archives and trims all the time, until the returned function is called.
+// archiveRepeatedly calls ArchiveAndTrim at the given interval until stop is called.
 func sweeping(t *testing.T, log *runtime.Stream, every time.Duration) (stop func()) {
 	t.Helper()
 	var wg sync.WaitGroup
@@ -153,7 +156,8 @@ func appendSlowly(t *testing.T, log *runtime.Stream, n int) (ids []evtid.ID) {
 	return ids
 }
 
-// member starts our member of a group. It works on the archive too.
+// startRecordedConsumer starts an evtlog consumer that reports its deliveries and losses to l. arch
+// may be nil.
 func member(t *testing.T, srv *redistest.Server, group string, arch archive.Archive, minIdle time.Duration, l *recorder, handle func(d evtlog.Delivery)) {
 	t.Helper()
 	cfg := consumerConfig(srv, "ours", func(_ context.Context, d evtlog.Delivery) error {
@@ -169,7 +173,7 @@ func member(t *testing.T, srv *redistest.Server, group string, arch archive.Arch
 	start(t, cfg)
 }
 
-// finished waits until a group has handled and acknowledged its stream.
+// waitUntilCaughtUp waits until the group has acknowledged every record of the stream.
 func finished(t *testing.T, srv *redistest.Server, group string) {
 	t.Helper()
 	log := client(t, srv)
@@ -185,10 +189,9 @@ func finished(t *testing.T, srv *redistest.Server, group string) {
 	}
 }
 
-// TestForeignMemberSharesAGroup lets a member of the reference and one of ours
-// work in one group, while an archiver trims all the time. Theirs is slower than
-// MinIdle now and then, and renews nothing; a third one reads and is never seen
-// again.
+// An evtlog consumer and a foreign consumer share a group while the stream is continuously trimmed.
+// The foreign consumer once takes longer than MinIdle, and a third consumer disconnects with
+// pending entries. Every record must still be handled.
 func TestForeignMemberSharesAGroup(t *testing.T) {
 	long.SkipIfShort(t)
 	t.Parallel()
@@ -235,9 +238,9 @@ func TestForeignMemberSharesAGroup(t *testing.T) {
 	}
 }
 
-// TestForeignMemberTakesOverFromOurs and leaves alone what ours still works on,
-// although it claims from the very beginning on each beat. Theirs claims only
-// what the test has made an hour old, so a stall is no reason for a takeover.
+// A foreign consumer must claim the entries of a crashed evtlog consumer, but not an entry that a
+// running evtlog consumer is handling. It claims only entries whose idle time the test has set to
+// an hour, so that a slow machine cannot cause a takeover.
 func TestForeignMemberTakesOverFromOurs(t *testing.T) {
 	t.Parallel()
 	const minIdle = 300 * time.Millisecond
@@ -246,7 +249,7 @@ func TestForeignMemberTakesOverFromOurs(t *testing.T) {
 	ids := appendN(t, log, 5)
 	l := newRecorder()
 
-	// A member of ours dies with three pending entries.
+	// The first evtlog consumer crashes with three pending entries.
 	redis := client(t, srv)
 	if _, err := redis.Group("g").Create(testContext(t), redislog.Oldest()); err != nil {
 		t.Fatal(err)
@@ -260,7 +263,7 @@ func TestForeignMemberTakesOverFromOurs(t *testing.T) {
 	}
 	_ = reader.Close()
 
-	// One of ours that works on the fourth for much longer than MinIdle.
+	// The second evtlog consumer handles the fourth entry for much longer than MinIdle.
 	begun, release := make(chan struct{}), make(chan struct{})
 	var once sync.Once
 	cfg := consumerConfig(srv, "ours", func(_ context.Context, d evtlog.Delivery) error {
@@ -314,8 +317,8 @@ func TestForeignMemberTakesOverFromOurs(t *testing.T) {
 	}
 }
 
-// withEvents starts one stream that is archived and trimmed to so many records, and collects
-// its events.
+// startObservedStream is like startTrimmedStream, but also returns a function that lists the
+// runtime's notices.
 func withEvents(t *testing.T, srv *redistest.Server, hot int64) (*runtime.Stream, func() []notice.Notice) {
 	t.Helper()
 	var mu sync.Mutex
@@ -336,8 +339,8 @@ func withEvents(t *testing.T, srv *redistest.Server, hot int64) (*runtime.Stream
 	}
 }
 
-// A group that only other programs use reads on as with the original: it skips what is trimmed
-// before it read it. That is reported once.
+// A group with only foreign consumers behaves as in EchoMQ, and skips records that are trimmed
+// before it reads them. evtlog reports each skipped range once.
 func TestForeignGroupThatIsLate(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
@@ -369,7 +372,8 @@ func TestForeignGroupThatIsLate(t *testing.T) {
 	}
 }
 
-// A plain member gives up on an entry with XNACK FATAL. Older servers get that count from XCLAIM.
+// A foreign consumer gives up on an entry with XNACK FATAL, which sets the maximum delivery count.
+// On servers without XNACK, the test sets that count with XCLAIM.
 func TestAFatalEntryBecomesADeadLetter(t *testing.T) {
 	t.Parallel()
 	redistest.Needs(t, redistest.Administration)
@@ -409,11 +413,9 @@ func TestAFatalEntryBecomesADeadLetter(t *testing.T) {
 	}
 }
 
-// TestForeignWriter writes entries as the reference does, and in ways that it
-// does not: without an id, with a wrong one, with one that stands elsewhere, with
-// bytes that are no text, and at the first and last position of a millisecond.
-// All of them are archived, trimmed, handled by both kinds of members, and read
-// back as they were written.
+// Another client writes entries in EchoMQ's format and in irregular forms: with a missing, wrong or
+// misplaced "id" field, with binary values, and with the lowest and highest sequence numbers.
+// evtlog must archive, trim, deliver and read back all of them unchanged.
 func TestForeignWriter(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
@@ -443,7 +445,7 @@ func TestForeignWriter(t *testing.T) {
 		}
 		w := written{unbranded: true}
 		switch n % 6 {
-		case 0: // as the reference
+		case 0: // EchoMQ's format
 			w.fields, w.unbranded = []string{"n", fmt.Sprint(n)}, false
 		case 1:
 			w.fields = []string{"n", fmt.Sprint(n)}
@@ -478,15 +480,15 @@ func TestForeignWriter(t *testing.T) {
 	}
 	stop()
 
-	// The next id of our writer is above theirs.
+	// evtlog's next ID must be above those of the foreign writer.
 	id, err := log.Append(testContext(t), evtlog.F("n", "300"))
 	if err != nil || !ids[299].Less(id) {
 		t.Errorf("append behind a foreign writer: %s, %v", id, err)
 	}
 }
 
-// written is what is to be read of a foreign entry: all its fields but a leading
-// id that agrees with the position.
+// expectedRecord is the result of reading a foreign entry. It contains all fields except a leading
+// "id" field that matches the entry ID.
 type written struct {
 	fields    []string
 	unbranded bool
@@ -508,8 +510,8 @@ func checkForeign(t *testing.T, want map[evtid.ID]written, got []evtlog.Record, 
 	}
 }
 
-// An entry that no EVT id can name, because another program chose its position, is reported
-// with its fields and stops nothing.
+// Another client can choose an entry ID that has no corresponding record ID. Such an entry is
+// reported with its fields, and blocks neither archiving nor trimming.
 func TestForeignPositionIsPassedOver(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
@@ -533,8 +535,8 @@ func TestForeignPositionIsPassedOver(t *testing.T) {
 	}
 }
 
-// TestForeignReaderOfTheWatermark compares the published watermark with the archive and the
-// live stream: what is below it is archived, and nothing above it was trimmed.
+// Another client reads the watermark that evtlog publishes in Redis. At all times, the records up
+// to that watermark must be archived, and no record above it may be trimmed.
 func TestForeignReaderOfTheWatermark(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
@@ -600,7 +602,7 @@ func TestForeignReaderOfTheWatermark(t *testing.T) {
 	if err := log.ArchiveAndTrim(testContext(t)); err != nil {
 		t.Fatal(err)
 	}
-	// The merged read of the reference.
+	// Read as EchoMQ does: the archive up to the watermark, and then Redis.
 	w := watermark()
 	var joined []evtid.ID
 	for rec, err := range store.Read(testContext(t), streamName, archive.Range{To: w}) {
@@ -623,8 +625,8 @@ func TestForeignReaderOfTheWatermark(t *testing.T) {
 	}
 }
 
-// TestAnnouncementsBothWays: what ours announces a foreign subscriber reads byte
-// for byte, and the other way round.
+// evtlog must publish announcements in EchoMQ's exact format, and parse those that EchoMQ
+// publishes.
 func TestAnnouncementsBothWays(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
@@ -707,8 +709,8 @@ func TestAnnouncementsBothWays(t *testing.T) {
 	}
 }
 
-// TestFenceIsShared sets the format key as the reference does, and lets our runtime set it:
-// both accept it.
+// evtlog must accept EchoMQ's format version key, write the same value on an empty server, and
+// reject a different version.
 func TestFenceIsShared(t *testing.T) {
 	t.Parallel()
 	_, fence := golden(t)
@@ -726,8 +728,6 @@ func TestFenceIsShared(t *testing.T) {
 	}
 }
 
-// TestOurGroupIsOrdinary lets a foreign member continue with a group that ours made, where
-// ours left off.
 func TestOurGroupIsOrdinary(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)

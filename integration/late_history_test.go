@@ -15,8 +15,8 @@ import (
 	"github.com/evtlog/evtlog/notice"
 )
 
-// history is what member processes said: which record was handled by whom and
-// when, and what was given up.
+// history collects the reports of consumer processes (see consumer_process_test.go): which process
+// handled which record at what time, and which records were lost.
 type history struct {
 	minIdle time.Duration
 
@@ -30,22 +30,22 @@ type history struct {
 type groupHistory struct {
 	runs    map[evtid.ID][]*run
 	handled map[evtid.ID]bool
-	// lost is what was reported, by members and by the process that trims.
+	// lost contains the ranges that the consumers or the trimming process reported as lost.
 	lost []span
 }
 
-// run is one call of a handler. Times are Unix nanoseconds; all processes are on
-// one machine.
+// handlerCall is one call of a handler. Its times are Unix nanoseconds, which are comparable
+// because all processes run on one machine.
 type run struct {
 	by         *memberProcess
-	begin, end int64 // end 0: nothing was heard of it
+	begin, end int64 // end is 0 if the process never reported the end
 	archived   bool
 }
 
-// span selects after < id <= to.
+// span is the range of IDs in (after, to].
 type span struct{ after, to evtid.ID }
 
-// pause is a time in which a process or Redis did not run.
+// stall is a period during which a process or Redis did not run, in Unix nanoseconds.
 type pause struct{ from, to int64 }
 
 func newHistory(minIdle time.Duration, groups ...string) *history {
@@ -59,7 +59,7 @@ func newHistory(minIdle time.Duration, groups ...string) *history {
 	return h
 }
 
-// hear takes one line of a member process.
+// recordLine adds one output line of a consumer process to the history.
 func (h *history) hear(p *memberProcess, words []string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -103,7 +103,7 @@ func (h *history) note(p *memberProcess, words []string) error {
 	return err
 }
 
-// find returns the run that began then, and adds it if it is new.
+// find returns the call that p started at begin, and adds the call if it is new.
 func (g *groupHistory) find(id evtid.ID, p *memberProcess, begin int64) *run {
 	for _, r := range g.runs[id] {
 		if r.by == p && r.begin == begin {
@@ -115,8 +115,8 @@ func (g *groupHistory) find(id evtid.ID, p *memberProcess, begin int64) *run {
 	return r
 }
 
-// noteAlive sees that a process had no reply from Redis for so long that it
-// cannot be said to have renewed what it holds.
+// recordHeartbeat records a stall if the previous heartbeat is more than a third of MinIdle old.
+// During a stall, the process may have failed to renew its pending entries.
 func (h *history) noteAlive(p *memberProcess, text string) error {
 	at, err := strconv.ParseInt(text, 10, 64)
 	if last, ok := h.pulse[p]; ok && time.Duration(at-last) > h.minIdle/3 {
@@ -126,7 +126,7 @@ func (h *history) noteAlive(p *memberProcess, text string) error {
 	return err
 }
 
-// trimmed takes what the trimmer says that a group lost.
+// observeLoss records the Lost notices of the process that trims the stream.
 func (h *history) trimmed(e notice.Notice) {
 	l, ok := e.(notice.Lost)
 	if !ok {
@@ -147,16 +147,16 @@ func (h *history) handledBy(group string) int {
 	return len(h.groups[group].handled)
 }
 
-// figures are what a history comes down to for one group.
+// groupSummary contains the totals of one group's history.
 type figures struct {
 	runs, again, recovered int
 	lost, lostAndHandled   int
 	overlaps, froze        int
 }
 
-// check compares the history of a group with what was appended: every record was
-// handled, or lies in a range that was reported as lost (which needs lossy), and
-// no record was handled by two live members at a time.
+// check verifies that the group handled every appended record, and that no two running consumers
+// handled a record concurrently. If lossy is true, a record may be reported as lost instead of
+// being handled.
 func (h *history) check(t *testing.T, group string, appended []evtid.ID, lossy bool) figures {
 	t.Helper()
 	h.mu.Lock()
@@ -223,7 +223,7 @@ func (h *history) checkRuns(t *testing.T, group string, id evtid.ID, runs []*run
 	}
 }
 
-// until is when a run ended, at the latest with its process.
+// until returns the time at which the call returned or its process was killed.
 func (r *run) until() int64 {
 	switch {
 	case r.end != 0:
@@ -234,11 +234,11 @@ func (r *run) until() int64 {
 	return math.MaxInt64
 }
 
-// wasFrozen reports whether a process stood still in the time in which it should
-// have renewed what it held at the given moment.
+// wasStalled reports whether p stalled during the MinIdle before at. If so, another consumer was
+// entitled to claim its entries.
 func (h *history) wasFrozen(p *memberProcess, at int64) bool {
 	pauses := h.frozen[p]
-	if last := h.pulse[p]; time.Duration(p.killed-last) > h.minIdle/3 { // no beat ends this pause
+	if last := h.pulse[p]; time.Duration(p.killed-last) > h.minIdle/3 { // the process was killed during a stall
 		pauses = append(slices.Clip(pauses), pause{last, p.killed})
 	}
 	return slices.ContainsFunc(pauses, func(x pause) bool {

@@ -21,21 +21,18 @@ import (
 )
 
 const (
-	// lateRate is how many records per second are appended, hotWindow how many
-	// stay live.
+	// appendsPerSecond is the load of the tests, and recordsInRedis is the stream's retention.
 	lateRate  = 5000
 	hotWindow = 1000
-	// lateIdle is how long a silent member keeps its entries.
+	// killTestMinIdle is the time after which the entries of a killed consumer can be claimed.
 	lateIdle = time.Second
 )
 
 var lateGroups = []string{"g1", "g2"}
 
-// TestLateGroupsReadTheArchive kills three processes, each a member of two
-// groups, at random moments, while the archiver keeps only a thousand records
-// live: less than what comes while a member starts. Each group handles every
-// record all the same, nothing stays pending, and no record is handled by two
-// live members at a time.
+// This test kills three consumer processes at random while Redis keeps only 1,000 records, so the
+// groups fall behind the trim. Both groups must still handle every record, leave nothing pending,
+// and never run a record in two running consumers concurrently.
 func TestLateGroupsReadTheArchive(t *testing.T) {
 	long.SkipIfShort(t)
 	t.Parallel()
@@ -54,8 +51,8 @@ func TestLateGroupsReadTheArchive(t *testing.T) {
 	}
 }
 
-// TestLateGroupsLoseWhatTheyAreTold does the same without an archive. What a
-// group did not handle is exactly what its members and the trimmer reported.
+// Without an archive, a group that falls behind the trim loses records. Every record that a group
+// did not handle must be reported as lost.
 func TestLateGroupsLoseWhatTheyAreTold(t *testing.T) {
 	long.SkipIfShort(t)
 	t.Parallel()
@@ -68,9 +65,8 @@ func TestLateGroupsLoseWhatTheyAreTold(t *testing.T) {
 		if f.lost == 0 {
 			t.Errorf("group %s lost nothing; the test has shown nothing", g)
 		}
-		// What a process had handled and not acknowledged when it was killed is
-		// reported if it is trimmed then: three batches at most. What a live member works
-		// on is not.
+		// A record can be both handled and reported as lost if its process was killed before the
+		// acknowledgement. Each kill explains at most three batches of such records.
 		if most := 3 * lateCount * d.kills; f.lostAndHandled > most {
 			t.Errorf("group %s: %d records were reported as lost and handled, more than the %d that %d kills explain", g, f.lostAndHandled, most, d.kills)
 		}
@@ -95,10 +91,9 @@ func startNode(t *testing.T) *replica.Node {
 	return node
 }
 
-// lateCount is how many entries a member reads at once.
 const lateCount = 100
 
-// drill is one run of three member processes under fire.
+// killTest runs three consumer processes under load, and kills them at random.
 type drill struct {
 	t       *testing.T
 	rnd     *rand.Rand
@@ -165,7 +160,7 @@ func (d *drill) run() {
 	}
 }
 
-// append keeps to the rate, however late it is.
+// append writes appendsPerSecond records a second on average, catching up after any delay.
 func (d *drill) append(ctx context.Context) {
 	began := time.Now()
 	tick := time.NewTicker(10 * time.Millisecond)
@@ -191,7 +186,8 @@ func (d *drill) appendBatch(n int) {
 	}
 }
 
-// overtake makes both groups late, which the random kills may not have done on a slow machine.
+// forceLag trims past both groups, because on a slow machine the random kills may not cause any
+// lag.
 func (d *drill) overtake() {
 	for i := range d.members {
 		d.kill(i)
@@ -211,8 +207,8 @@ func (d *drill) kill(i int) {
 	}
 }
 
-// lateRecord is record n: now and then one whose handler takes longer than an
-// entry may lie idle.
+// killTestRecord returns the fields of record n. One record in 5,000 makes its handler run for
+// longer than MinIdle.
 func lateRecord(n int) []evtlog.Field {
 	fields := []evtlog.Field{evtlog.F("v", fmt.Sprint(n))}
 	switch {
@@ -224,8 +220,8 @@ func lateRecord(n int) []evtlog.Field {
 	return fields
 }
 
-// killSome kills a member every now and then. Most come back at once, some stay
-// away for a while.
+// killSome kills consumers at random intervals. Two thirds restart immediately, and the others
+// restart in the next round.
 func (d *drill) killSome(ctx context.Context) {
 	for {
 		select {
@@ -246,7 +242,7 @@ func (d *drill) killSome(ctx context.Context) {
 	}
 }
 
-// revive starts a killed member under its name.
+// restartIfKilled restarts consumer i under its previous name.
 func (d *drill) revive(i int) {
 	if m := d.members[i]; m.killed != 0 {
 		d.members[i] = startMember(d.t, m.cfg, d.history.hear)

@@ -18,7 +18,7 @@ import (
 // goCode finds the blocks of Go in a document.
 var goCode = regexp.MustCompile("(?s)```go\n(.*?)\n```")
 
-// surroundings is what the fragments in the documents take for granted.
+// fragmentPrelude declares the imports, types and variables that the documented fragments assume.
 const surroundings = `package main
 
 import (
@@ -71,7 +71,7 @@ var (
 func main() {}
 `
 
-// TestDocumentedCode compiles the fragments of Go in the README, in the manual and in the root's documentation.
+// TestDocumentedCode compiles the Go fragments of the README, the manual and the root doc.go.
 func TestDocumentedCode(t *testing.T) {
 	long.SkipIfShort(t)
 	t.Parallel()
@@ -123,8 +123,8 @@ func fragmentsOfTour(t *testing.T) (fragments []string) {
 	return fragments
 }
 
-// statements makes a fragment complete: it may be a value or the fields of one, and "…"
-// stands for what is left out.
+// statements turns a documented fragment into statements that compile. A fragment may be a bare
+// value or a list of ConsumerConfig fields, may omit code with "…", and may leave variables unused.
 func statements(fragment string) string {
 	fragment = strings.NewReplacer("{ … }", "{ _, _ = rec, err }", "\n…\n", "\n_ = err\n").Replace(fragment)
 	fragment = regexp.MustCompile(`(?m)^runtime\.`).ReplaceAllString(fragment, "_ = $0")

@@ -17,7 +17,7 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-// crowd is a runtime with so many streams that further ones are idle from the start.
+// crowdedRuntime has opened so many streams that the actors of any further stream start asleep.
 type crowd struct {
 	t     *testing.T
 	srv   *redistest.Server
@@ -90,7 +90,7 @@ func TestStreamsThatAreIdleFromTheStartMissNothing(t *testing.T) {
 	wait.For(t, "the report of the loss", c.lost.Load)
 	wait.For(t, "the trim", func() bool { return lengthOf(c.srv, old.Key()) == 1 })
 
-	// After a wipe, the stream is blank in Redis only.
+	// After FLUSHALL the stream is empty in Redis, but the archive still stores its record.
 	if err := c.rt.Stream(own).Close(ctx); err != nil {
 		t.Fatal(err)
 	}

@@ -13,10 +13,9 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-// TestTerminateDuringAHandler sends SIGTERM to a process whose handler is in the
-// middle of two seconds of work that it does not break off. The process ends by
-// itself, what it handled is acknowledged, and its successor is given the rest
-// and nothing of that.
+// A process receives SIGTERM during a two-second handler that ignores its context. The process must
+// acknowledge the handled records and exit cleanly, so that its successor receives only the
+// remaining records.
 func TestTerminateDuringAHandler(t *testing.T) {
 	t.Parallel()
 	const records, slow = 10, 4

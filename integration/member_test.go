@@ -22,11 +22,10 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-// memberEnv holds the memberConfig of a re-executed test binary, which then is
-// a program with consumers and not a test.
+// consumerEnv names an environment variable. If the variable contains a consumerProcessConfig as
+// JSON, the test binary runs consumers instead of tests. This gives a test a real process to kill.
 const memberEnv = "EVTLOG_TEST_MEMBER"
 
-// memberConfig is the configuration of a member process.
 type memberConfig struct {
 	URL     string
 	Name    string
@@ -37,31 +36,31 @@ type memberConfig struct {
 	Count   int
 }
 
-// The fields that tell a member's handler what to do with a record.
+// These record fields control the handler of a consumer process.
 const (
 	// fieldWork is how long the handler takes.
 	fieldWork = "work"
-	// fieldDeaf is set when it does not obey its context.
+	// fieldIgnoreCancel makes the handler ignore the cancellation of its context.
 	fieldDeaf = "deaf"
 )
 
-// What a member process says on its standard output, one line each.
+// A consumer process reports to the test through lines on its standard output, which begin with
+// these words. Times are Unix nanoseconds.
 const (
 	sayReady = "ready"
-	// sayBegin GROUP ID NANOS SOURCE, before a handler that takes its time.
+	// "begin GROUP ID BEGIN SOURCE" reports that a slow handler has started.
 	sayBegin = "begin"
-	// sayEnd GROUP ID BEGIN END SOURCE: handled; the handler returns nil next.
+	// "end GROUP ID BEGIN END SOURCE" reports that a handler is about to return nil.
 	sayEnd = "end"
-	// sayCut GROUP ID BEGIN END SOURCE: the handler obeyed its context.
-	sayCut = "cut"
-	// sayLost GROUP AFTER TO, an notice.Lost.
+	// "cancelled GROUP ID BEGIN END SOURCE" reports that a handler was cancelled.
+	sayCut = "cancelled"
+	// "lost GROUP AFTER TO" reports a notice.Lost.
 	sayLost = "lost"
-	// sayAlive NANOS comes on a beat, from which the parent sees whether the
-	// process could reach Redis.
+	// "alive TIME" is a heartbeat, which shows that the process can reach Redis.
 	sayAlive = "alive"
 )
 
-// runMember is the body of a member process.
+// runConsumerProcess is the main function of a consumer process.
 func runMember(text string) {
 	if err := serveMember(text); err != nil {
 		fmt.Fprintln(os.Stderr, "member:", err)
@@ -112,8 +111,7 @@ func (m *memberProgram) runtimeConfig() fixture.Process {
 	return rc
 }
 
-// say writes one line with one system call: what was said before a SIGKILL
-// reaches the parent.
+// report writes a line with a single unbuffered write, so that a later SIGKILL cannot lose it.
 func (m *memberProgram) say(words ...any) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -150,7 +148,7 @@ func (m *memberProgram) handle(ctx context.Context, d evtlog.Delivery) error {
 	return nil
 }
 
-// beat says at each tick that Redis has replied to the process, until ctx ends.
+// sendHeartbeats queries Redis periodically and reports each success, until ctx is done.
 func (m *memberProgram) beat(ctx context.Context, probe *redislog.Log) {
 	tick := time.NewTicker(m.cfg.MinIdle / 20)
 	defer tick.Stop()
@@ -166,20 +164,20 @@ func (m *memberProgram) beat(ctx context.Context, probe *redislog.Log) {
 	}
 }
 
-// memberProcess is one run of a member process.
+// consumerProcess is the test's handle for a child process that runs consumers.
 type memberProcess struct {
 	t     *testing.T
 	cfg   memberConfig
 	cmd   *exec.Cmd
 	ready chan struct{}
 	ended chan struct{}
-	err   error // why it ended, once ended is closed
-	// killed is when SIGKILL was about to be sent, in Unix nanoseconds.
+	err   error // the exit error, valid once ended is closed
+	// killedAt is the time just before SIGKILL was sent, in Unix nanoseconds, or 0.
 	killed int64
 }
 
-// startMember starts a member process and calls tell with each of its lines,
-// from one goroutine. It does not wait for it to be ready.
+// startConsumerProcess starts a consumer process without waiting until it is ready. A single
+// goroutine calls onLine for each line of output.
 func startMember(t *testing.T, cfg memberConfig, tell func(p *memberProcess, words []string)) *memberProcess {
 	t.Helper()
 	text, err := json.Marshal(cfg)
@@ -237,10 +235,10 @@ func (p *memberProcess) kill() {
 	<-p.ended
 }
 
-// terminate sends SIGTERM and waits for the end, which must be a clean one.
+// terminate sends SIGTERM, and fails the test unless the process exits successfully.
 func (p *memberProcess) terminate() {
 	p.t.Helper()
-	p.awaitReady() // a signal during the start ends it with an error
+	p.awaitReady() // a signal during startup would make the process fail
 	_ = p.cmd.Process.Signal(syscall.SIGTERM)
 	wait.Receive(p.t, "the end of member "+p.cfg.Name, p.ended)
 	if p.err != nil {

@@ -224,7 +224,7 @@ func TestRunningAndSlowGroupsReceiveEvictedRecords(t *testing.T) {
 	finishSlow(ids)
 }
 
-// One chunk for each of these groups would fill Redis.
+// Redis would be full if the catch-up stream of each group stored one chunk of archived records.
 func TestInactiveGroupsDoNotBlockAppends(t *testing.T) {
 	t.Parallel()
 	for name, paused := range map[string]bool{"paused": true, "without a consumer": false} {
@@ -260,7 +260,8 @@ func TestInactiveGroupsDoNotBlockAppends(t *testing.T) {
 	}
 }
 
-// The failed records that each of these groups may keep on its own would together fill Redis.
+// Each group stays within its own limit for failed records, but together those limits exceed the
+// memory of Redis.
 func TestFailingGroupsDoNotBlockAppends(t *testing.T) {
 	t.Parallel()
 	for name, ordered := range map[string]bool{"ordered": true, "unordered": false} {

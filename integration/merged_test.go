@@ -17,10 +17,9 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-// TestMergedReadEqualsOracle reads 10,000 random windows, forward and backward,
-// while records are appended, archived and trimmed all the time. A window whose
-// upper end was appended before the read began holds exactly the records that
-// were appended into it.
+// This test reads 10,000 random windows in both directions while records are continuously appended,
+// archived and trimmed. Each window ends at an acknowledged record, so the expected result is known
+// exactly.
 func TestMergedReadEqualsOracle(t *testing.T) {
 	long.SkipIfShort(t)
 	t.Parallel()
@@ -45,8 +44,8 @@ func TestMergedReadEqualsOracle(t *testing.T) {
 			oracle.add(id)
 		}
 	})
-	// The regular pass runs once a second. Further calls of ArchiveAndTrim make archiving and trims
-	// more frequent, and leave some live records between two of them.
+	// The archiver normally runs once a second. Extra cycles move the boundary between the archive
+	// and Redis more often.
 	defer sweeping(t, log, 10*time.Millisecond)()
 	wait.For(t, "records above and below the seam", func() bool {
 		w, err := log.Admin().Watermark(ctx)
@@ -82,7 +81,7 @@ func TestMergedReadEqualsOracle(t *testing.T) {
 	}
 }
 
-// oracle is what was appended, in order.
+// oracle stores the IDs of all acknowledged appends in order.
 type oracle struct {
 	mu  sync.Mutex
 	ids []evtid.ID
@@ -100,8 +99,8 @@ func (o *oracle) len() int {
 	return len(o.ids)
 }
 
-// window picks a random window of up to 600 records that ends at one that is
-// acknowledged, near the newest as often as not, and tells what it holds.
+// window returns a random window of up to 600 records, and the IDs that a read must return. At
+// least half of the windows end among the newest 400 records.
 func (o *oracle) window(rnd *rand.Rand) (evtlog.Window, []evtid.ID) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -128,7 +127,8 @@ func (o *oracle) window(rnd *rand.Rand) (evtlog.Window, []evtid.ID) {
 	return w, want
 }
 
-// compare reads a window and says where its records came from.
+// compare checks that reading w returns want, and counts the records from the archive and from
+// Redis.
 func compare(ctx context.Context, log *runtime.Stream, w evtlog.Window, want []evtid.ID) (archived, live int, err error) {
 	i := 0
 	for r, err := range log.Read(ctx, w) {

@@ -45,7 +45,8 @@ func TestUnservedGroupSaysThatItWaitsForTheArchive(t *testing.T) {
 	})
 }
 
-// The member meets the entries without bodies before the archiver does.
+// Another client trims pending entries, and the consumer notices the missing bodies before any
+// archiver does.
 func TestPendingEntriesOfAForeignTrimComeFromTheArchive(t *testing.T) {
 	t.Parallel()
 	for owner, keep := range map[string]string{"m": "2", "dead-peer": "0"} {
@@ -93,7 +94,7 @@ func TestPendingEntryThatNoArchiveHasIsReported(t *testing.T) {
 		return errors.New("not now")
 	}}, lost.observe)
 	drainAll(t, consumer)
-	writer, log = oneStream(t, srv, stream) // its checkpoint has the position of the group
+	writer, log = oneStream(t, srv, stream) // the archiver's checkpoint stores the group's position
 	appendAndArchive(t, log, 0, "")
 	stop(t, writer)
 	plain := start(t, fixture.Process{Redis: runtime.Redis{URL: srv.URL()}, Streams: []runtime.StreamConfig{{Name: streamName}}})

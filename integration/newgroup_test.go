@@ -16,7 +16,7 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-// reports keeps the events of one type.
+// reports collects the notices of type E.
 type reports[E notice.Notice] struct {
 	mu   sync.Mutex
 	list []E
@@ -70,7 +70,7 @@ func TestGroupThatSkipsArchivedRecordsIsReported(t *testing.T) {
 		stop(t, startConsumer(t, srv, fixture.Consumer{ConsumerConfig: runtime.ConsumerConfig{Start: evtlog.FromNew}}, started.observe))
 	}
 	join()             // the log is empty
-	srv.Do("FLUSHALL") // before an archive has the group
+	srv.Do("FLUSHALL") // removes the group before an archive stores its position
 	_, log := oneStream(t, srv, runtime.StreamConfig{Archive: openArchiveFile(t)})
 	ids := appendAndArchive(t, log, 20, "x")
 	srv.Do("FLUSHALL")
@@ -103,7 +103,8 @@ func TestGroupOfFromNewOnAnEmptyRedisSkipsTheArchive(t *testing.T) {
 	consume(log, "new")
 	consume(log, "movedback")
 	stop(t, reader)
-	// A member that has outlived the loss does one of these, as it comes before or after a new member.
+	// A consumer that survives the loss recreates its group, or moves the group back if a new
+	// consumer has already created it. Simulate both cases.
 	redis := client(t, srv)
 	if _, err := redis.Group("recreated").Create(t.Context(), redislog.AfterID(old[1], old[1])); err != nil {
 		t.Fatal(err)

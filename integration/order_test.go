@@ -16,9 +16,8 @@ func TestLongOrderTheorem(t *testing.T) {
 	checkOrder(t, 200_000)
 }
 
-// checkOrder appends n records from 64 callers: the order of the
-// stream is the order of the ids, every receipt is there once, and each caller's
-// own receipts ascend.
+// checkOrder appends about n records from 64 goroutines, and checks that a read returns each
+// acknowledged record once, in ascending order of ID.
 func checkOrder(t *testing.T, n int) {
 	t.Parallel()
 	callers, each := 64, n/64

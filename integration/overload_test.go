@@ -26,17 +26,18 @@ import (
 
 var halfMB = evtlog.F("v", strings.Repeat("x", 500_000))
 
-// overloaded is a process whose appends wait. The archiver of another process works, but has not
-// reached its records.
+// overloaded is a runtime whose appends are blocked by backpressure. A simulated archiver in
+// another process makes progress, but never reaches this runtime's records.
 type overloaded struct {
 	srv    *redistest.Server
 	rt     *runtime.Runtime
 	stream *runtime.Stream
-	// endArchiver ends the other process.
+	// endArchiver stops the simulated archiver and releases its lease.
 	endArchiver func()
 }
 
-// overloadRecords is the number of halfMB at which appends wait on a server with 60 MB.
+// overloadRecords is the number of halfMB records that causes backpressure with a maxmemory of 60
+// MB.
 const overloadRecords = 32
 
 func startOverloaded(t *testing.T, hasArchive bool) overloaded {
@@ -50,7 +51,7 @@ func startOverloaded(t *testing.T, hasArchive bool) overloaded {
 	o.rt, o.stream = oneStream(t, o.srv, cfg)
 	t.Cleanup(o.endArchiver) // before the runtime stops
 	for n := 1; n <= overloadRecords; n++ {
-		if n == overloadRecords/2+2 { // an append at a time, until the process knows the limit
+		if n == overloadRecords/2+2 { // let the runtime learn the memory limit before appending more
 			wait.For(t, "the limit to be read", func() bool { return strings.Contains(o.srv.Do("INFO", "commandstats"), "cmdstat_publish") })
 		}
 		if n == overloadRecords {
@@ -64,7 +65,8 @@ func startOverloaded(t *testing.T, hasArchive bool) overloaded {
 	return o
 }
 
-// archiveOldRecords holds the archiver's lease, and archives one record from long ago after the other.
+// archiveOldRecords simulates an archiver that is far behind. It holds the lease and archives one
+// very old record every 50 ms until end is called.
 func archiveOldRecords(t *testing.T, srv *redistest.Server, store archive.Archive) (end func()) {
 	var ended atomic.Bool
 	var working sync.WaitGroup
@@ -94,7 +96,7 @@ func archiveOldRecords(t *testing.T, srv *redistest.Server, store archive.Archiv
 	return end
 }
 
-// begin calls an append, and returns once it waits in the queue.
+// begin starts an append in the background, and returns once the append is queued.
 func (o overloaded) begin(ctx context.Context, t *testing.T, call func(context.Context) error) <-chan error {
 	t.Helper()
 	result := make(chan error, 1)
@@ -179,7 +181,7 @@ func TestLongAppendsContinueOnceTheArchiverHasEnded(t *testing.T) {
 	}
 }
 
-// troubledArchive calls before in front of each append.
+// hookedArchive runs the function before ahead of each append, and fails the append with its error.
 type troubledArchive struct {
 	archive.Archive
 	before func() error

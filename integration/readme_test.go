@@ -51,7 +51,7 @@ func parseReadme(text string) (readme, error) {
 	}
 	for _, m := range fencedBlock.FindAllStringSubmatch(text, -1) {
 		language, block := m[1], m[2]
-		known := language == "text" // the picture
+		known := language == "text" // the diagram
 		for beginning, field := range byBeginning {
 			if strings.HasPrefix(block, beginning) {
 				*field = block
@@ -104,9 +104,10 @@ func TestReadmeHasNoUntestedCommand(t *testing.T) {
 	}
 }
 
-// shell returns a shell that runs a block in the clone, which is a fresh one in CI. Each program
-// that "go run" starts there gets flags, an empty PATH, and an empty working directory, so that it
-// cannot rely on any file. A copy of the clone would prove no more, and be compiled a second time.
+// shell returns a command that runs a README block in the root of the repository. Each program that
+// "go run" starts receives flags, an empty PATH and an empty working directory, so that it cannot
+// depend on local files. The repository is not copied, because a copy would be compiled again and
+// CI already uses a fresh clone.
 func shell(t *testing.T, block, flags string) *exec.Cmd {
 	t.Helper()
 	home := t.TempDir()
@@ -130,7 +131,7 @@ func printedBy(t *testing.T, cmd *exec.Cmd) string {
 	return string(out)
 }
 
-// serveUntilCleanup starts the server of a shell, and waits until it has a page at url.
+// serveUntilCleanup runs a server command until the test ends, and waits until url returns 200.
 func serveUntilCleanup(t *testing.T, cmd *exec.Cmd, url string) {
 	t.Helper()
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}

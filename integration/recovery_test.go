@@ -23,7 +23,8 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-// lockedArchive rejects appends while it is locked, as nodes do that have another token.
+// lockedArchive rejects appends while it is locked, like archive nodes that expect a different
+// token.
 type lockedArchive struct {
 	archive.Archive
 	locked atomic.Bool
@@ -41,7 +42,7 @@ type fullRuntime struct {
 	*runtime.Runtime
 	srv   *redistest.Server
 	store *lockedArchive
-	// handled and followed have ids as keys.
+	// handled and followed are sets of record IDs.
 	handled, followed sync.Map
 }
 
@@ -67,7 +68,7 @@ func startFullRuntime(t *testing.T) *fullRuntime {
 	return f
 }
 
-// works appends a record, and waits until it has arrived everywhere.
+// expectWorking appends a record, and waits until it is handled, followed and archived.
 func (f *fullRuntime) works(t *testing.T) {
 	t.Helper()
 	id := appendN(t, f.Stream(streamName), 1)[0]
@@ -79,7 +80,8 @@ func (f *fullRuntime) works(t *testing.T) {
 	})
 }
 
-// awaitDegraded appends until a component with the given part in its path is degraded for a reason.
+// awaitDegraded appends until a component whose path contains part is degraded with the error
+// reason.
 func (f *fullRuntime) awaitDegraded(t *testing.T, part string, reason error) {
 	t.Helper()
 	wait.For(t, part+" is degraded: "+reason.Error(), func() bool {

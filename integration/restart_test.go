@@ -15,10 +15,9 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-// TestServerRestartUnderLoad kills redis-server three times while 16 callers
-// append and the archiver archives and trims. The server syncs each write, so every
-// receipt that was given is readable afterwards, none is doubled, and what was
-// uncertain can be settled.
+// This test kills Redis three times while 16 goroutines append and the archiver runs. Redis syncs
+// every write, so each acknowledged record must be readable afterwards, and Resolve must decide
+// each uncertain append.
 func TestServerRestartUnderLoad(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t, "--appendonly", "yes", "--appendfsync", "always")
@@ -62,13 +61,12 @@ func TestServerRestartUnderLoad(t *testing.T) {
 		t.Error(err)
 	}
 	t.Logf("%d receipts, %d uncertain", got.len(), len(uncertain))
-	// Calls that ctx cut off may have been written without a receipt.
+	// Appends that were cancelled at the end may have been written without a receipt.
 	got.check(t, collect(t, log, evtlog.Window{}), true)
 }
 
-// TestUncertainAppendsAreSettled gives each append 30 ms while the server is
-// killed and frozen under it. Whatever is uncertain then gets a final reply,
-// and the reply is the truth: committed is readable, rejected is not.
+// Appends time out after 30 ms while Redis is repeatedly killed and frozen. Resolve must then
+// decide each uncertain append correctly: a record is readable if and only if Resolve returns nil.
 func TestUncertainAppendsAreSettled(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t, "--appendonly", "yes", "--appendfsync", "always")

@@ -22,7 +22,7 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-// failovers is what callers, a group and the runtime's events say about one stream.
+// loadHistory collects the append results, deliveries and loss reports of one stream.
 type failovers struct {
 	mu       sync.Mutex
 	acked    map[evtid.ID]string
@@ -31,8 +31,8 @@ type failovers struct {
 	rejected []error
 }
 
-// startLoad appends to a stream from several callers, and consumes, until the returned function is
-// called. An append outlasts any failover.
+// startLoad appends from eight goroutines until the returned function is called, and consumes the
+// stream. The append timeout is long enough to outlast a failover.
 func startLoad(t *testing.T, url string, streamName evtlog.StreamName) (*failovers, *runtime.Stream, func()) {
 	t.Helper()
 	l := &failovers{acked: map[evtid.ID]string{}, handled: map[evtid.ID]int{}}
@@ -103,16 +103,16 @@ func (l *failovers) count() int {
 	return len(l.acked)
 }
 
-// flowing waits until appends are acknowledged again.
+// waitForProgress waits until more than 100 further appends are acknowledged.
 func (l *failovers) flowing(t *testing.T, after string) {
 	t.Helper()
 	before := l.count()
 	wait.For(t, "appends succeed after "+after, func() bool { return l.count() > before+100 })
 }
 
-// judge compares what was said with the stream: every acknowledged record is there once and
-// was handled, or is in a range that was reported as lost. Replication is asynchronous: a
-// master that is frozen or killed may have had more than its replica. The callers must have ended.
+// verify checks that every acknowledged record was either stored once and handled, or reported as
+// lost. Losses are possible because Redis replicates asynchronously. Stop the load before calling
+// verify.
 func (l *failovers) judge(t *testing.T, log *runtime.Stream) {
 	t.Helper()
 	found, values := map[evtid.ID]string{}, map[string]int{}
@@ -141,7 +141,7 @@ func (l *failovers) judge(t *testing.T, log *runtime.Stream) {
 	for id, value := range l.acked {
 		if found[id] != value {
 			gone++
-			// Losses are looked for once a second.
+			// The loss detector runs once a second.
 			wait.For(t, fmt.Sprintf("a Lost event for %s (%q), which was acknowledged and is missing", id, value), func() bool { return l.reported(id) })
 		}
 	}
@@ -159,7 +159,7 @@ func (l *failovers) reported(id evtid.ID) bool {
 	return false
 }
 
-// replicated returns an offset out of INFO replication, or 0 if it has none.
+// replicationOffset returns a field of INFO replication, or 0 if the field is missing.
 func replicated(s *redistest.Server, field string) int {
 	_, after, _ := strings.Cut(s.Do("INFO", "replication"), field+":")
 	digits, _, _ := strings.Cut(after, "\r")
@@ -170,9 +170,9 @@ func replicated(s *redistest.Server, field string) int {
 func TestCluster(t *testing.T) {
 	long.SkipIfShort(t)
 	t.Parallel()
-	c := redistest.StartCluster(t, 3) // one master of two has no majority to elect a replica
+	c := redistest.StartCluster(t, 3) // with two masters, the survivor would lack the majority to promote a replica
 	l, log, stopLoad := startLoad(t, c.URL(), streamName)
-	adopted, adoptedLog, stopAdopted := startLoad(t, c.URL(), queue) // this key has the slot of the queue
+	adopted, adoptedLog, stopAdopted := startLoad(t, c.URL(), queue) // this Redis key hashes to the same slot as q/s
 	defer stopAdopted()
 	defer stopLoad()
 	slot := int(keyspace.Slot(key))
@@ -212,7 +212,7 @@ func TestCluster(t *testing.T) {
 	l.flowing(t, "a planned failover")
 	replaced(owner)
 
-	// A frozen master is replaced, and comes back when it is no longer wanted.
+	// Freeze the master until it has been replaced, and then let it resume.
 	c.SetNodeTimeout(time.Second)
 	owner, _ = c.Owner(t, slot)
 	owner.Pause()
@@ -231,8 +231,8 @@ func TestCluster(t *testing.T) {
 	l.judge(t, log)
 }
 
-// TestClusterFollowers follows streams of two slots, which live on different masters, until
-// both are on one. Each follower is given every record of its stream, once and in order.
+// The streams belong to two hash slots on different masters, and one slot then moves to the other
+// master. Each follower must receive every record of its stream once and in order.
 func TestClusterFollowers(t *testing.T) {
 	long.SkipIfShort(t)
 	t.Parallel()
@@ -251,7 +251,7 @@ func TestClusterFollowers(t *testing.T) {
 		followed[s.Name] = ids
 		go func() {
 			for rec, err := range rt.Stream(s.Name).Follow(ctx, evtid.ID{}) {
-				if err == nil { // else it tries again
+				if err == nil { // Follow retries after an error
 					ids <- rec.ID
 				}
 			}

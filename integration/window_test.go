@@ -13,8 +13,8 @@ import (
 	"github.com/evtlog/evtlog/internal/testing/redistest"
 )
 
-// TestWindowEdges puts records at chosen instants, several into the same
-// millisecond, archives the older ones, and reads windows across the seam.
+// This test reads time windows whose bounds fall on or next to records, several of which share a
+// millisecond. The results must not depend on which records are archived or trimmed.
 func TestWindowEdges(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
@@ -80,7 +80,7 @@ func TestWindowEdges(t *testing.T) {
 	}
 	check("all live")
 
-	// The seam inside a millisecond, then between milliseconds.
+	// Place the watermark between two records of the same millisecond.
 	var archived evtid.ID
 	for _, upTo := range []int{3, 6} {
 		records, _, err := log.Page(ctx, archived, all[upTo-1], 100)

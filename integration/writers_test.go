@@ -23,21 +23,22 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-// writerEnv holds the writerConfig of a re-executed test binary, which then is a
-// program that appends and not a test.
+// writerEnv names an environment variable. If the variable contains a writerConfig as JSON, the
+// test binary appends records instead of running tests.
 const writerEnv = "EVTLOG_TEST_WRITER"
 
-// writerConfig is the configuration of a writer process, writerReport its last line.
+// writerConfig is the configuration of a writer process.
 type writerConfig struct {
 	URL, Name string
 	For       time.Duration
 }
 
+// writerReport is the result that a writer process prints before it exits.
 type writerReport struct {
-	// Appended is the number of records of each caller, which numbers them from 0.
+	// Appended counts the records of each caller. A caller numbers its records from 0.
 	Appended map[string]int
 	Errors   []string
-	// Longest is the longest call.
+	// Longest is the duration of the slowest append.
 	Longest   time.Duration
 	Overtaken uint64
 }
@@ -47,8 +48,8 @@ const (
 	recordsABatch = 40
 )
 
-// runWriter is the body of a writer process: three callers append singly, one in
-// batches. Every append must succeed, however long it takes.
+// runWriter is the main function of a writer process. Three goroutines append single records, and
+// one appends batches. Every append must succeed, however long it takes.
 func runWriter(text string) {
 	var cfg writerConfig
 	must := func(err error) {
@@ -59,7 +60,7 @@ func runWriter(text string) {
 	}
 	must(json.Unmarshal([]byte(text), &cfg))
 	ctx := context.Background()
-	rt, err := fixture.Start(ctx, fixture.Process{ // a swallowed reply needs the usual timeout
+	rt, err := fixture.Start(ctx, fixture.Process{ // the default timeouts are needed to notice a dropped reply
 		Redis: runtime.Redis{URL: cfg.URL}, Streams: []runtime.StreamConfig{{Name: streamName}},
 	})
 	must(err)
@@ -113,22 +114,24 @@ func (w *writerProgram) loop(caller string, size int) {
 	w.report.Appended[caller] = n
 }
 
-// TestFourWriterProcesses append to one stream while their connections are cut, replies
-// are lost and processes are frozen. Nothing is rejected, missing or doubled, each
-// caller's records are in its order, and each process has a number of its own.
+// Four processes append to one stream while the test closes connections, drops replies and freezes
+// processes. No record may be rejected, lost or duplicated. Each caller's records must stay in
+// order, and no two processes may use the same node number in their IDs.
 func TestFourWriterProcesses(t *testing.T) {
 	t.Parallel()
 	const processes = 4
 	limit, _ := soak(t, 3*time.Second)
 	srv := redistest.Start(t)
-	// An unanswered append below a stream's oldest entry stays uncertain: it may have been trimmed.
+	// Start with an old entry. An unanswered append whose ID is below the oldest entry would remain
+	// uncertain, because it might have been trimmed.
 	srv.Do("XADD", key, "1750000000000-0", "caller", "none")
 	random := random(t)
 	reports := make([]writerReport, processes)
 	var proxies []*faultproxy.Proxy
 	var programs []*os.Process
 	var wg sync.WaitGroup
-	// All begin together: one that has ended would pass its number on to one that starts late.
+	// Start all writers together, because a late writer could reuse the node number of a finished
+	// one.
 	gate, begin, err := os.Pipe()
 	if err != nil {
 		t.Fatal(err)
@@ -173,7 +176,7 @@ func TestFourWriterProcesses(t *testing.T) {
 	checkWriters(t, srv, reports)
 }
 
-// disturb does one random harm.
+// injectRandomFault disrupts the connections of one writer, or briefly freezes its process.
 func disturb(random *rand.Rand, proxy *faultproxy.Proxy, program *os.Process) {
 	switch random.IntN(6) {
 	case 0, 1:
@@ -231,8 +234,8 @@ func checkWriters(t *testing.T, srv *redistest.Server, reports []writerReport) {
 	t.Logf("%d records, %d of them overtaken; the longest call took %s; numbers %v", len(records), overtaken, longest, numbers)
 }
 
-// TestRollingRestart replaces one of two runtimes after the other while callers append
-// through both, as a load balancer does. No append fails.
+// Two runtimes are replaced in turn while callers alternate between them, as behind a load
+// balancer.
 func TestRollingRestart(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
@@ -269,7 +272,7 @@ func TestRollingRestart(t *testing.T) {
 		before := got.len()
 		wait.For(t, "500 more appends succeed", func() bool { return got.len() > before+500 })
 		old := slots[round%2].Swap(launch())
-		old.requests.Lock() // all requests that it has taken get replies
+		old.requests.Lock() // waits for the requests in flight
 		old.gone = true
 		old.requests.Unlock()
 		stop(t, old.rt)
@@ -290,7 +293,8 @@ type instance struct {
 	gone     bool
 }
 
-// acquire sends a request to the instance that serves now.
+// acquire returns the current instance of a slot. The caller must call requests.RUnlock when its
+// request is done.
 func acquire(slot *atomic.Pointer[instance]) *instance {
 	for {
 		in := slot.Load()

@@ -60,7 +60,7 @@ func wantWholeLog(t *testing.T, s *Stream, want []evtid.ID) {
 	}
 }
 
-// forbidLosses fails the test if the runtime reports a loss, or takes a trim for that of another program.
+// forbidLosses fails the test if the runtime reports a Lost or Rewound notice.
 func forbidLosses(t *testing.T, rt *Runtime) {
 	rt.observers.add(func(e notice.Notice) {
 		switch e.(type) {
@@ -136,7 +136,8 @@ func TestTrimRemovesNothingThatTheArchiveLacks(t *testing.T) {
 	}
 }
 
-// The other archive has a stream of the same name with a newer record, as that of a staging system may.
+// The wrong archive, such as that of a staging system, contains a stream with the same name and a
+// newer record.
 func TestTrimRejectsTheArchiveOfAnotherLog(t *testing.T) {
 	t.Parallel()
 	srv, rt, writer := withStream(t, StreamConfig{})
@@ -352,7 +353,8 @@ func TestPageOfLargeRecordsFetchesLittle(t *testing.T) {
 	}
 }
 
-// A page that is full by its size is not taken for the end of the stream.
+// A page that reaches its byte limit contains fewer records than requested, which must not be
+// mistaken for the end of the stream.
 func TestMixedSizesAreReadAndTrimmedCompletely(t *testing.T) {
 	t.Parallel()
 	for name, s := range map[string]StreamConfig{

@@ -15,7 +15,7 @@ import (
 	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
-// waysToAppend return the id of the newest record that they append.
+// appendMethods contains a function for each append API. Each returns the ID of its last record.
 var waysToAppend = map[string]func(context.Context, *Stream) (evtid.ID, error){
 	"Append":   func(ctx context.Context, s *Stream) (evtid.ID, error) { return s.Append(ctx, evtlog.F("n", "1")) },
 	"Announce": func(ctx context.Context, s *Stream) (evtid.ID, error) { return s.Announce(ctx, "paid") },
@@ -124,7 +124,8 @@ func TestCommitIsUncertainWhileTheArchiveIsAway(t *testing.T) {
 	}
 }
 
-// The context has no deadline, and no later record makes the archive pass the lost one.
+// The append must return even though its context has no deadline and no later record moves the
+// watermark past the lost record.
 func TestCommitDoesNotHangIfRedisLosesTheRecord(t *testing.T) {
 	t.Parallel()
 	store := archivetest.NewMemory()
@@ -140,7 +141,8 @@ func TestCommitDoesNotHangIfRedisLosesTheRecord(t *testing.T) {
 	}
 }
 
-// The archive can still store a run after Redis has lost its record and has got a later one.
+// A batch in flight can still reach the archive after Redis has lost the record and accepted a
+// later one, so Resolve cannot decide from Redis alone.
 func TestResolveWithCommitWaitsForARunInFlight(t *testing.T) {
 	t.Parallel()
 	store := archivetest.NewMemory()
@@ -216,7 +218,7 @@ func TestStopReportsRecordsThatAreNotArchived(t *testing.T) {
 	}
 }
 
-// askedArchive calls asked after each reply with a watermark.
+// askedArchive calls asked after each call of Watermark.
 type askedArchive struct {
 	archive.Archive
 	asked func()

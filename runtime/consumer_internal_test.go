@@ -57,7 +57,7 @@ func TestConsumerWarnsIfAWritableStreamStaysEmpty(t *testing.T) {
 	}
 }
 
-// at returns the nth id of a made-up stream; 0 is no id.
+// nthID returns the nth ID after the zero ID.
 func at(n uint64) evtid.ID {
 	var id evtid.ID
 	for range n {
@@ -125,8 +125,7 @@ func TestWorstState(t *testing.T) {
 	}
 }
 
-// TestObserverPanicIsContained: the program's observer runs in the goroutines of
-// the components.
+// The user's observer runs on the goroutines of the components, so its panic must not propagate.
 func TestObserverPanicIsContained(t *testing.T) {
 	var text strings.Builder
 	observer := withRecovery(slog.New(slog.NewTextHandler(&text, nil)), func(notice.Notice) { panic("of the program") })
@@ -136,8 +135,8 @@ func TestObserverPanicIsContained(t *testing.T) {
 	}
 }
 
-// TestEveryNoticeHasItsLine logs each kind of notice that package notice declares, except for the
-// three that components log themselves. None may have the line of an unknown notice.
+// Every notice type must have its own log message rather than the fallback for unknown notices. The
+// exceptions are three types that the components log themselves.
 func TestEveryNoticeHasItsLine(t *testing.T) {
 	var text strings.Builder
 	var passed int
@@ -189,8 +188,8 @@ func TestDeadLetterLineHasTheID(t *testing.T) {
 	}
 }
 
-// The lag of a group counts pending and unread records. Without an archive, a group whose
-// next records were trimmed continues with the live ones.
+// The lag of a group counts pending and unread records. Without an archive, records that were
+// trimmed no longer count.
 func TestLagOfRealGroups(t *testing.T) {
 	t.Parallel()
 	ctx := wait.Context(t)
@@ -246,7 +245,8 @@ func TestLagOfRealGroups(t *testing.T) {
 	}
 }
 
-// A group whose position is above the newest record would miss the next ones: the lag says so.
+// A group whose position is above the newest record would skip future records, so Lag must report
+// the problem.
 func TestLagOfAGroupAhead(t *testing.T) {
 	t.Parallel()
 	srv, _, log := withStream(t, StreamConfig{})
@@ -282,7 +282,8 @@ func TestLargeLagIsNotFetched(t *testing.T) {
 	}
 }
 
-// An alert on the lag must not clear because the backlog has left Redis, or the archive is away.
+// An alert on the lag must not clear merely because the backlog was trimmed from Redis or the
+// archive is unavailable.
 func TestLagOutlivesTrimAndArchive(t *testing.T) {
 	t.Parallel()
 	store := archivetest.NewMemory()

@@ -18,8 +18,7 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-// Members without a name, with several workers each, share the work; after a
-// restart they have the same names.
+// Consumers without a configured name lease one, and reuse the same names after a restart.
 func TestConsumersWithoutANameShareTheWork(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
@@ -59,8 +58,8 @@ func TestConsumersWithoutANameShareTheWork(t *testing.T) {
 	}
 }
 
-// A stop, as on SIGTERM, that comes while a handler takes its time: the entry is
-// acknowledged, and not delivered again.
+// Stop must wait for a slow handler and acknowledge its record, so that the record is not
+// redelivered.
 func TestStopWhileAHandlerTakesItsTime(t *testing.T) {
 	t.Parallel()
 	for name, workers := range map[string]int{"one worker": 1, "three workers": 3} {
@@ -72,7 +71,7 @@ func TestStopWhileAHandlerTakesItsTime(t *testing.T) {
 				Redis: runtime.Redis{URL: srv.URL()}, Streams: []runtime.StreamConfig{{Name: "q/s"}},
 				Consumers: []fixture.Consumer{{
 					Stream: "q/s", Group: "g", ConsumerConfig: runtime.ConsumerConfig{Name: "m", Workers: workers, MinIdle: 600 * time.Millisecond},
-					// shorter than the handler
+					// The handler runs for longer than MinIdle.
 					Handler: func(ctx context.Context, d evtlog.Delivery) error {
 						began <- struct{}{}
 						wait.Pace(1500 * time.Millisecond)
@@ -132,8 +131,8 @@ func TestOrderedTakeoverAndSeekOnTheEmbeddedRedis(t *testing.T) {
 	}
 }
 
-// watched is a connection that calls a function before it sends a command which
-// contains some bytes.
+// commandHookConn is a connection that calls beforeWrite before it sends data that contains
+// pattern.
 type watched struct {
 	net.Conn
 	words []byte
@@ -147,8 +146,8 @@ func (w watched) Write(b []byte) (int, error) {
 	return w.Conn.Write(b)
 }
 
-// A handler that is at work while its own group is not checked yet appends to a
-// stream that was checked already: the drain waits for that record, too.
+// Drain checks one group after another. If a handler appends to a stream that Drain has already
+// checked, Drain must wait for the new record too.
 func TestDrainLooksAgainAtWhatItHasSeen(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
@@ -159,7 +158,7 @@ func TestDrainLooksAgainAtWhatItHasSeen(t *testing.T) {
 	made := writer.Stream("q/made")
 	running, release, accept := make(chan struct{}), make(chan struct{}), make(chan struct{})
 	live := liveLog(t, srv)
-	// The group of q/s is asked for: its handler ends now, and its work is done.
+	// When Drain queries the group of q/s, let that group's handler append and finish first.
 	finish := sync.OnceFunc(func() {
 		close(release)
 		wait.For(t, "q/s is done", func() bool { done, err := fixture.CaughtUp(bounded(t), live, "work"); return done && err == nil })

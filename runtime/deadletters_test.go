@@ -60,7 +60,7 @@ func TestRetryIsSafeToRepeatAndCountsAsLag(t *testing.T) {
 	addLetter(t, rt, ids[0])
 	addLetter(t, rt, ids[1])
 	open := deadLetters(t, rt)
-	if err := errors.Join(g.Retry(t.Context(), open[0]), g.Retry(t.Context(), open...)); err != nil { // as if the first mark was lost
+	if err := errors.Join(g.Retry(t.Context(), open[0]), g.Retry(t.Context(), open...)); err != nil { // the second call simulates a retry whose marker was lost
 		t.Fatal(err)
 	}
 	if done := deadLetters(t, rt)[0]; !done.Retried || g.Retry(t.Context(), done) == nil {
@@ -82,7 +82,7 @@ func TestRetryIsSafeToRepeatAndCountsAsLag(t *testing.T) {
 			t.Errorf("got %+v, want %s", d, id)
 		}
 	}
-	// After the last item, the member takes the lease once more, and finds the queue empty.
+	// The consumer removes the retry queue's keys only after it finds the queue empty.
 	wait.For(t, "no key of the queue is left", func() bool {
 		return !strings.Contains(srv.Do("EVAL", "return table.concat(redis.call('KEYS', '*'))", "0"), "redriv")
 	})
@@ -108,7 +108,8 @@ func TestRetriedRecordsAreBoundedAndGoWithTheirGroup(t *testing.T) {
 	}
 }
 
-// A truncated letter whose record is gone cannot be retried, but dropped.
+// A truncated dead letter needs the original record for a retry. Without the record, it can only be
+// dropped.
 func TestRetryOfALetterWithoutItsRecord(t *testing.T) {
 	t.Parallel()
 	_, rt, log := withStream(t, StreamConfig{})
@@ -126,7 +127,8 @@ func TestRetryOfALetterWithoutItsRecord(t *testing.T) {
 	}
 }
 
-// Another program may write fields that an append rejects, and fields with the names of a letter's own.
+// Another Redis client may write fields that Append would reject, or whose names collide with the
+// metadata of a dead letter.
 func TestRetriedRecordKeepsItsFields(t *testing.T) {
 	t.Parallel()
 	srv, rt, log := withStream(t, StreamConfig{})
@@ -162,7 +164,7 @@ func TestRetriedRecordKeepsItsFields(t *testing.T) {
 	}
 }
 
-// A server's backup archives the dead stream, so that it has the newest letters.
+// A server's backup relies on this call to include the newest dead letters.
 func TestArchiveAndTrimCoversTheDeadStreamOfAWriter(t *testing.T) {
 	t.Parallel()
 	_, rt, log := withStream(t, StreamConfig{Archive: archivetest.NewMemory()})

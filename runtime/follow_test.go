@@ -20,8 +20,8 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-// TestFollow reads a backlog from archive and live stream, learns that it is up to
-// date, and reads what is appended after it while connections are cut.
+// The follower reads a backlog from the archive and Redis, reports that it is up to date, and then
+// receives new records across disconnects.
 func TestFollow(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
@@ -39,7 +39,7 @@ func TestFollow(t *testing.T) {
 	next, caughtUp := skip, 0
 	for page, err := range runtime.FollowPages(ctx, log, want[skip-1]) {
 		if errors.Is(err, evtlog.ErrUnavailable) {
-			continue // the cut
+			continue // caused by CLIENT KILL below
 		}
 		if err != nil {
 			t.Fatal(err)
@@ -69,7 +69,7 @@ func TestFollow(t *testing.T) {
 	}
 }
 
-// keepsThree is a stream that keeps three records and has no archive.
+// openStreamKeepingThree opens a stream that retains three records and has no archive.
 func keepsThree(t *testing.T) *runtime.Stream {
 	t.Helper()
 	rt := start(t, fixture.Process{
@@ -108,8 +108,8 @@ func TestIfLastWithoutTheArchiveNamesTheNextStep(t *testing.T) {
 	}
 }
 
-// TestFollowNamesAGap follows from a record behind which others were trimmed. Follow,
-// ReadPage and Read say the same.
+// The records after the cursor were trimmed. Follow, ReadPage and Read must all report the same
+// gap.
 func TestFollowNamesAGap(t *testing.T) {
 	t.Parallel()
 	log := keepsThree(t)
@@ -152,8 +152,8 @@ func TestFollowNamesAGap(t *testing.T) {
 	}
 }
 
-// TestFollowNamesAGapOfASlowReceiver appends more than is kept in memory while the
-// receiver holds a record, and trims it. The gap begins at the record that came last.
+// While the follower is blocked, the test appends more records than the runtime buffers, and trims
+// them. The reported gap must start after the last record that the follower received.
 func TestFollowNamesAGapOfASlowReceiver(t *testing.T) {
 	t.Parallel()
 	log := keepsThree(t)
@@ -210,7 +210,6 @@ func TestFollowEnds(t *testing.T) {
 	}
 }
 
-// TestFollowOverAnOutage kills the server under a follower.
 func TestFollowOverAnOutage(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t, "--appendonly", "yes", "--appendfsync", "always")
@@ -244,8 +243,7 @@ func TestFollowOverAnOutage(t *testing.T) {
 	}
 }
 
-// TestFollowAcrossAnExactTrim trims all records that the receiver has got from a
-// stream with a published watermark: nothing is missing, so no gap is reported.
+// Each trim removes only records that the follower has already received, so no gap may be reported.
 func TestFollowAcrossAnExactTrim(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
@@ -274,8 +272,8 @@ func TestFollowAcrossAnExactTrim(t *testing.T) {
 	}
 }
 
-// TestFollowersShareAConnection follows three streams with many followers, which join
-// while the live reader waits for the others. Each is given every record.
+// Followers of three streams join while the live reader is already waiting for other streams. Each
+// follower must receive every record.
 func TestFollowersShareAConnection(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
@@ -328,7 +326,7 @@ func TestFollowersShareAConnection(t *testing.T) {
 	}
 }
 
-// TestFollowDoesNotHammer cuts every connection for two seconds, and until the follower has dialled twice.
+// The proxy keeps closing all connections for at least two seconds and two dials.
 func TestFollowDoesNotHammer(t *testing.T) {
 	t.Parallel()
 	proxy := faultproxy.Start(t, redistest.Start(t).Addr)
@@ -341,7 +339,7 @@ func TestFollowDoesNotHammer(t *testing.T) {
 			proxy.CutAll()
 		}
 	}()
-	for range rt.Stream("q/s").Follow(ctx, evtid.ID{}) { // errors
+	for range rt.Stream("q/s").Follow(ctx, evtid.ID{}) { // yields only errors
 	}
 	seconds := time.Since(began).Seconds()
 	if n := proxy.Accepted() - before; n < 2 || float64(n) > 40*seconds {
@@ -349,13 +347,13 @@ func TestFollowDoesNotHammer(t *testing.T) {
 	}
 }
 
-// subscribers is the server's reply to how many connections subscribe to the
-// queue's channel, in its own form.
+// subscribers returns the number of subscribers to the queue's channel as a raw reply, such as
+// ":1".
 func subscribers(srv *redistest.Server, queue string) string {
 	return srv.Do("PUBLISH", "emq:{"+queue+"}:events", "x")
 }
 
-// TestSubscriptionsEndWithTheRuntime ranges under a context that never ends.
+// The subscriptions use a context that is never cancelled, so only Stop can end them.
 func TestSubscriptionsEndWithTheRuntime(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
@@ -393,7 +391,7 @@ func TestSubscriptionsEndWithTheRuntime(t *testing.T) {
 	wait.For(t, "the end of both subscriptions, with and without a loop over it", func() bool { return subscribers(srv, "q") == ":0" })
 }
 
-// A subscription without a loop over it is closed when its context ends.
+// Cancelling the context must close a subscription even if the caller never iterates over it.
 func TestSubscriptionWithoutALoopEndsWithItsContext(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)

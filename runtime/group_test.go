@@ -49,7 +49,8 @@ func (l *recorder) count() int {
 	return len(l.order)
 }
 
-// archived starts a runtime whose stream keeps the last few of n records live.
+// startWithArchivedRecords starts a runtime with one consumer and appends n records. The stream has
+// an archive and a retention of five records.
 func archived(t *testing.T, n int, h evtlog.Handler) (*runtime.Runtime, *runtime.Stream, []evtid.ID) {
 	t.Helper()
 	srv := redistest.Start(t)
@@ -157,8 +158,8 @@ func TestSeekToTheEnds(t *testing.T) {
 	}
 }
 
-// A group that is deleted after a seek is created again at the position of the seek, and not
-// at the one that its members had reached before.
+// If a group is deleted after a seek, its consumer must recreate it at the target of the seek
+// rather than at the consumer's earlier position.
 func TestGroupDeletedAfterASeekIsCreatedThere(t *testing.T) {
 	t.Parallel()
 	var l recorder
@@ -203,8 +204,8 @@ func TestGroupDeletedAfterASeekIsCreatedThere(t *testing.T) {
 	}
 }
 
-// seeking moves a group to the head of the log and calls a function once while its members
-// are paused for that.
+// seekWithHook moves a group to the start of the log, and calls meanwhile once while the seek has
+// paused the group's consumers.
 func seeking(t *testing.T, meanwhile func(rt *runtime.Runtime)) *runtime.Runtime {
 	t.Helper()
 	srv, arch, _ := wroteAndStopped(t, 3)
@@ -240,8 +241,7 @@ func TestPauseDuringASeekOutlivesIt(t *testing.T) {
 	wait.For(t, "the member works again", func() bool { return rt.Health().OK() })
 }
 
-// The members stay paused until the seek has ended, also if Resume is called or another seek
-// ends meanwhile.
+// Consumers stay paused until the seek ends, even if Resume is called or another seek ends first.
 func TestMembersStayPausedDuringASeek(t *testing.T) {
 	t.Parallel()
 	rt := seeking(t, func(rt *runtime.Runtime) {
@@ -261,7 +261,8 @@ func TestMembersStayPausedDuringASeek(t *testing.T) {
 	wait.For(t, "the member works again", func() bool { return rt.Health().OK() && !rt.Consumers()[0].Stats().Paused })
 }
 
-// atWork starts a runtime with a member whose handler runs until the test ends.
+// startWithBlockedHandler starts a runtime with a consumer whose handler blocks until the test
+// ends.
 func atWork(t *testing.T) *runtime.Runtime {
 	t.Helper()
 	running, release := make(chan struct{}), make(chan struct{})
@@ -300,7 +301,7 @@ func TestResumeEndsAPauseThatWaits(t *testing.T) {
 	}
 }
 
-// A pause that is set in Redis holds in every process, and ends the same way.
+// The paused flag is stored in Redis, so a consumer must follow a change made by any process.
 func TestPauseEverywhere(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
@@ -324,9 +325,8 @@ func TestPauseEverywhere(t *testing.T) {
 	}
 }
 
-// wroteAndStopped returns a server and an archive after a writer has appended n records and
-// stopped. All records are archived, the newest five are live, and no writer runs that would
-// publish the watermark again.
+// writeAndStop appends and archives n records, trims Redis to the newest five, and stops the
+// writer. No process remains that could publish the watermark again.
 func wroteAndStopped(t *testing.T, n int) (*redistest.Server, *archivetest.Memory, []evtid.ID) {
 	t.Helper()
 	srv, arch := redistest.Start(t), archivetest.NewMemory()
@@ -347,7 +347,8 @@ func wroteAndStopped(t *testing.T, n int) (*redistest.Server, *archivetest.Memor
 	return srv, arch, ids
 }
 
-// consumes starts a runtime that has one member, and waits until it is done.
+// startAndConsume starts a read-only runtime with one consumer, and waits until it has handled n
+// records.
 func consumes(t *testing.T, srv *redistest.Server, arch *archivetest.Memory, l *recorder, n int) *runtime.Runtime {
 	t.Helper()
 	rt := start(t, fixture.Process{
@@ -386,14 +387,14 @@ func TestLagOfAGroupThatIsGone(t *testing.T) {
 	if err := rt.Stream(sq).Group("g").Pause(bounded(t)); err != nil {
 		t.Fatal(err)
 	}
-	srv.Do("DEL", sq.Key()) // the pause stays, or the member would create the group again
+	srv.Do("DEL", sq.Key()) // keeps the paused flag, so that the consumer does not recreate the group
 	lags, err := rt.Stream(sq).Admin().Lags(bounded(t))
 	if err != nil || len(lags) != 1 || lags[0].Exact || !strings.Contains(lags[0].Why, "does not exist") {
 		t.Errorf("%+v, %v", lags, err)
 	}
 }
 
-// liveLog is the stream q/s without a runtime.
+// openRedisLog returns direct access to the stream q/s in Redis, without a runtime.
 func liveLog(t *testing.T, srv *redistest.Server) *redislog.Log {
 	t.Helper()
 	client, err := redislog.Open(bounded(t), redislog.Config{URL: srv.URL()})
@@ -442,8 +443,8 @@ func TestLagCountsWhatOnlyTheArchiveHas(t *testing.T) {
 	}
 }
 
-// Without the archive a group can be moved, too. The report counts the live records, and is
-// not exact.
+// A process without the archive can also move a group. Its report counts only the records in Redis,
+// and is marked as inexact.
 func TestSeekToTheHeadWithoutTheArchive(t *testing.T) {
 	t.Parallel()
 	srv, arch, _ := wroteAndStopped(t, 20)

@@ -34,7 +34,7 @@ func changed(v liveView) bool {
 	}
 }
 
-// TestLiveStreamCovers begins at 5 and reads 6 to 9.
+// The buffer starts after record 5 and contains records 6 to 9, so it can serve the cursors 5 to 9.
 func TestLiveStreamCovers(t *testing.T) { synctest.Test(t, liveStreamCovers) }
 
 func liveStreamCovers(t *testing.T) {
@@ -107,8 +107,8 @@ func TestLiveStreamNotifies(t *testing.T) {
 	}
 }
 
-// TestLiveStreamForgets fills it by number and by size. Followers that hold records
-// keep them, and one that falls behind is sent to the log.
+// The buffer evicts old records at its limits for count and size. Slices that followers already
+// hold must stay intact, and a follower whose cursor was evicted must read the log instead.
 func TestLiveStreamForgets(t *testing.T) { synctest.Test(t, liveStreamForgets) }
 
 func liveStreamForgets(t *testing.T) {
@@ -158,8 +158,8 @@ func liveReaderAtOne(t *testing.T, srv *redistest.Server) (s *followedStream, wr
 	return s, write
 }
 
-// TestLiveReaderAfterADeletion: a stream is deleted that had a record which the live reader had
-// not read yet, and gets newer ones. The followers have to read the log.
+// The stream is deleted before the live reader has read record 2, and then receives newer records.
+// The buffer cannot prove that it is complete, so followers must read the log.
 func TestLiveReaderAfterADeletion(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
@@ -182,8 +182,8 @@ func TestLiveReaderAfterADeletion(t *testing.T) {
 	}
 }
 
-// TestLiveReaderAfterAReconnect: Redis comes back without records that the live reader had
-// not read yet, and has newer ones. The followers have to read the log.
+// The live reader reconnects to what appears to be a different server, which may have lost records.
+// Followers must therefore read the log instead of the buffer.
 func TestLiveReaderAfterAReconnect(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t, "--enable-debug-command", "yes")
@@ -192,7 +192,7 @@ func TestLiveReaderAfterAReconnect(t *testing.T) {
 	if err := s.read(t.Context(), at(2).Entry()); err != nil || s.top != at(2) {
 		t.Fatalf("read up to %s, %v", s.top, err)
 	}
-	srv.Do("DEBUG", "CHANGE-REPL-ID") // as another server
+	srv.Do("DEBUG", "CHANGE-REPL-ID") // makes Redis look like a different server
 	srv.Do("CLIENT", "KILL", "TYPE", "normal")
 	write(9)
 	for range 3 {
@@ -227,7 +227,7 @@ func TestBeyondEnd(t *testing.T) {
 	}
 }
 
-// withStream starts a runtime with one stream, with or without an archive.
+// startWithStream starts a Redis server and a runtime, and opens s as q/s.
 func withStream(t *testing.T, s StreamConfig) (*redistest.Server, *Runtime, *Stream) {
 	t.Helper()
 	srv := redistest.Start(t)
@@ -296,7 +296,7 @@ func TestFollowBeyondTheEnd(t *testing.T) {
 	}
 }
 
-// A cursor that is above the newest record is reported at once, with the end of the log.
+// A cursor above the newest record immediately causes an error that contains the end of the log.
 func TestFollowNamesTheNewEnd(t *testing.T) {
 	t.Parallel()
 	_, _, log := withStream(t, StreamConfig{})
@@ -332,8 +332,8 @@ func TestFollowFromAnArchivedCursor(t *testing.T) {
 	}
 }
 
-// The cursor of a record that another process has just appended is not beyond the
-// end, however soon it is followed.
+// A follower that starts at a record which another process has just appended must not receive a
+// BeyondEndError.
 func TestFollowRightBehindAnAppend(t *testing.T) {
 	t.Parallel()
 	srv, _, log := withStream(t, StreamConfig{})
@@ -371,8 +371,9 @@ func TestFollowEndsQuietlyWithTheRuntime(t *testing.T) {
 	}
 }
 
-// TestFollowAfterAFailover: the new primary lacks the last two of five records, and has a new
-// one, whose id lies between theirs. The follower gets it after an error.
+// After a failover, the new primary lacks the last two of five records and stores a new record
+// whose ID lies between theirs. The follower must receive one BeyondEndError and then the new
+// record.
 func TestFollowAfterAFailover(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t, "--enable-debug-command", "yes")
@@ -423,7 +424,7 @@ func TestFollowAfterAFailover(t *testing.T) {
 				redis.call('DEL', KEYS[1])
 				for _, e in ipairs(all) do redis.call('XADD', KEYS[1], e[1], unpack(e[2])) end
 				redis.call('XADD', KEYS[1], ARGV[1], 'id', ARGV[2])`, "1", log.Name().Key(), appended.Entry(), appended.String())
-			srv.Do("DEBUG", "CHANGE-REPL-ID") // as another server
+			srv.Do("DEBUG", "CHANGE-REPL-ID") // makes Redis look like a different server
 			srv.Do("CLIENT", "KILL", "TYPE", "normal")
 		}
 	}

@@ -35,7 +35,8 @@ func readOnly(t *testing.T, srv *redistest.Server, store archive.Archive) *runti
 	}).Stream(sq)
 }
 
-// useOnce opens a stream, has one record handled, and closes the stream during further appends.
+// useOnce opens a stream, waits until a consumer has handled a record, and closes the stream while
+// appends may still be running.
 func useOnce(ctx context.Context, rt *runtime.Runtime, cfg runtime.StreamConfig, stopConsumer bool) error {
 	s, err := rt.Open(ctx, cfg)
 	if err != nil {
@@ -212,8 +213,7 @@ func TestReadOnlyStream(t *testing.T) {
 	}
 }
 
-// A member of a group on a stream that is only read here gets what was trimmed from
-// the stream's archive.
+// A consumer must receive trimmed records from the archive even if no writer is running.
 func TestReadOnlyStreamLendsItsArchive(t *testing.T) {
 	t.Parallel()
 	srv, arch, _ := wroteAndStopped(t, 20)
@@ -228,7 +228,7 @@ func TestReadOnlyStreamLendsItsArchive(t *testing.T) {
 	wait.For(t, "all are handled", func() bool { return l.count() == 20 })
 }
 
-// drained ranges over a sequence and returns its error.
+// firstError iterates over seq and returns its first error, or nil.
 func drained[T any](seq iter.Seq2[T, error]) (err error) {
 	for _, err = range seq {
 		if err != nil {
@@ -238,7 +238,6 @@ func drained[T any](seq iter.Seq2[T, error]) (err error) {
 	return err
 }
 
-// Whatever is asked of a runtime that was stopped, the reply says so.
 func TestStoppedIsSaid(t *testing.T) {
 	t.Parallel()
 	rt, log, ids := archived(t, 3, func(context.Context, evtlog.Delivery) error { return nil })

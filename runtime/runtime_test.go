@@ -79,7 +79,7 @@ func TestAnnounceIsSeenLiveAndKept(t *testing.T) {
 			break
 		}
 		if len(got) == 3 {
-			// Not earlier: a receipt does not wait for its publication.
+			// Publish only now, because Announce can return before its announcement is published.
 			if _, err := rt.Publish(ctx, "q", evtlog.Announcement{Event: "over", Job: job}); err != nil {
 				t.Fatal(err)
 			}
@@ -279,8 +279,7 @@ func TestCancelReachesTheHandler(t *testing.T) {
 	}
 }
 
-// TestEachChangeIsReportedOnce stops the server under an idle runtime and
-// starts it again.
+// Redis is killed and restarted. No component may report the same state twice in a row.
 func TestEachChangeIsReportedOnce(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t)
@@ -380,7 +379,8 @@ func mustGo(t *testing.T, rt *runtime.Runtime, name string, run func(context.Con
 	}
 }
 
-// program returns the component of a program. Its Path is "" if Health does not list it.
+// taskComponent returns the component of a supervised task, or the zero value if Health does not
+// list it.
 func program(rt *runtime.Runtime, name string) runtime.Component {
 	for _, c := range rt.Health().Components {
 		if c.Path == "task/"+name {
@@ -405,7 +405,7 @@ func TestAProgramIsRestartedAfterAnErrorAPanicAndGoexit(t *testing.T) {
 	mustGo(t, rt, "relay", func(ctx context.Context) error {
 		contexts = append(contexts, ctx)
 		switch len(contexts) {
-		case 1, 2, 3: // errors use up no restarts
+		case 1, 2, 3: // errors do not count towards MaxRestarts
 			return io.EOF
 		case 4:
 			panic("a bug")
@@ -550,8 +550,8 @@ func TestStopNamesAProgramThatIgnoresItsContext(t *testing.T) {
 	})
 }
 
-// defaultLog lets a handler get one record, and returns the output of the default logger and the
-// error of a Drain that gives up.
+// defaultLog delivers one record to handler. It returns the output of the default logger, and the
+// error of a Drain whose context is already cancelled.
 func defaultLog(t *testing.T, handler evtlog.Handler) (string, error) {
 	t.Helper()
 	var out strings.Builder

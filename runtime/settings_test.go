@@ -36,7 +36,7 @@ func TestSettingsChanged(t *testing.T) {
 	}
 }
 
-// fastSettings is the component at a fast pace.
+// fastSettings returns a component that checks the server's settings every 5 ms.
 func fastSettings(t *testing.T, srv *redistest.Server, observer notice.Observer) *settingsChecker {
 	t.Helper()
 	client, err := redislog.Open(t.Context(), redislog.Config{URL: srv.URL()})
@@ -47,8 +47,8 @@ func fastSettings(t *testing.T, srv *redistest.Server, observer notice.Observer)
 	return &settingsChecker{servers: client.Servers, interval: 5 * time.Millisecond, observer: observer, log: slog.New(slog.DiscardHandler)}
 }
 
-// The eviction policy is changed while everything runs: it is reported once, and
-// once more when it is set right.
+// An unsafe eviction policy that is set at run time is reported once, and once more when it is
+// corrected.
 func TestEvictionPolicyIsLookedAtAgain(t *testing.T) {
 	t.Parallel()
 	srv := redistest.Start(t, "--maxmemory", "100mb")
@@ -101,7 +101,7 @@ func TestPolicyWithoutConfig(t *testing.T) {
 	}
 }
 
-// A check that a stop breaks off is not a server that does not tell.
+// A check that is interrupted by Stop must not be logged as a failure to read the settings.
 func TestSettingsAreSilentOnAStop(t *testing.T) {
 	t.Parallel()
 	var text strings.Builder

@@ -18,8 +18,8 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-// fullArchive holds the appends to the stream q/s until free has ended. It calls held for each.
-// An append passes if its last record has the field "fits".
+// fullArchive blocks appends to the stream q/s until free is done, and calls held for each blocked
+// append. An append is not blocked if its last record contains the field "fits".
 type fullArchive struct {
 	archive.Archive
 	free context.Context
@@ -44,7 +44,7 @@ type heldStream struct {
 	t       *testing.T
 	rt      *runtime.Runtime
 	server  *redistest.Server
-	holding context.Context // ends with the first append that is held
+	holding context.Context // done once the archive has blocked an append
 	release func()
 	handled chan evtlog.Delivery
 	batched bool // consume uses ConsumeBatches
@@ -77,7 +77,7 @@ func (h *heldStream) check(err error) {
 	}
 }
 
-// add returns the id of a new record once Redis has it.
+// add starts an append, and returns the record's ID as soon as Redis stores the record.
 func (h *heldStream) add() (id evtlog.ID) {
 	h.t.Helper()
 	before, err := h.Admin().Info(h.t.Context())
@@ -139,7 +139,8 @@ func (h *heldStream) expectFirstAttempts(ids ...evtlog.ID) {
 	}
 }
 
-// A crash would take the record back, and the client's repeat would be handled under another id.
+// If a handler ran before its record was archived, a crash could lose the record. The client's
+// retry would then be handled a second time under a different ID.
 func TestHandlerWaitsForTheArchiveWithCommit(t *testing.T) {
 	t.Parallel()
 	for name, cfg := range map[string]runtime.ConsumerConfig{

@@ -1,4 +1,6 @@
-// Package clients runs the snippets of docs/clients.md against a real server.
+// Package clients tests evtlog from other languages and tools. It runs the snippets of
+// docs/clients.md in a browser, Node.js, Python and curl against a real server, so that the
+// documented code is known to work. "scripts/test.sh --tools" installs the required programs.
 package clients
 
 import (
@@ -33,8 +35,8 @@ const (
 	cuts    = 3
 )
 
-// snippet returns the code under a heading of the page, with the address of the server
-// that it is to use in place of the one on the page.
+// snippet returns the first code block under a heading of docs/clients.md, with the server address
+// replaced by url.
 func snippet(t *testing.T, heading, url string) string {
 	t.Helper()
 	text, err := os.ReadFile("../../docs/clients.md")
@@ -59,8 +61,8 @@ func needs(t *testing.T, tool string) {
 	}
 }
 
-// site is a server with the stream shop/orders. Each client has a proxy in front of it,
-// which cuts it off.
+// site is an HTTP server for the stream shop/orders. Each client connects through its own proxy, so
+// that the test can disconnect it.
 type site struct {
 	log     *runtime.Stream
 	address string
@@ -86,14 +88,14 @@ func newSite(t *testing.T, origins ...string) *site {
 	return &site{log: rt.Stream("shop/orders"), address: srv.Listener.Addr().String()}
 }
 
-// url returns the address of the server for one client.
+// url starts a proxy for one client, and returns the proxy's URL.
 func (s *site) url(t *testing.T) string {
 	proxy := faultproxy.StartRaw(t, s.address)
 	s.proxies = append(s.proxies, proxy)
 	return "http://" + proxy.Addr
 }
 
-// appendAll appends the records, and cuts each client off three times meanwhile, in the
+// appendAll appends the test's records. Meanwhile it disconnects each client three times in the
 // middle of a reply.
 func (s *site) appendAll(t *testing.T) (ids []evtid.ID) {
 	t.Helper()
@@ -111,19 +113,19 @@ func (s *site) appendAll(t *testing.T) (ids []evtid.ID) {
 		}
 		if n > 0 && n%(records/(cuts+1)) == 0 {
 			for _, proxy := range s.proxies {
-				proxy.CutReplies(1000) // the headers take less, a batch of records more
+				proxy.CutReplies(1000) // 1,000 bytes are more than the headers and less than a batch
 			}
 		}
 	}
 	return ids
 }
 
-// client is a program that prints the id of each record that it reads.
+// client collects the output of an external program that prints the ID of each record it reads.
 type client struct {
 	name string
 	mu   sync.Mutex
 	ids  []string
-	// ended is closed when the program has ended, and problems has what it said.
+	// ended is closed when the program exits. After that, stderr is safe to read.
 	ended    chan struct{}
 	problems bytes.Buffer
 }
@@ -134,7 +136,7 @@ func newClient(name string) *client {
 	return &client{name: name, ended: make(chan struct{})}
 }
 
-// took notes the first id of each line.
+// collectIDs stores the first record ID of each line.
 func (c *client) took(lines string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -195,7 +197,7 @@ var npmInstall = sync.OnceValues(func() ([]byte, error) {
 	return exec.Command("sh", "-c", "npm ls || npm ci --no-audit --no-fund").CombinedOutput()
 })
 
-// modules installs what package.json names, once for all runs.
+// installNodeModules installs the dependencies in package.json unless they are already present.
 func modules(t *testing.T) {
 	t.Helper()
 	needs(t, "npm")
@@ -204,7 +206,8 @@ func modules(t *testing.T) {
 	}
 }
 
-// javaScript runs the snippet where Node finds the modules.
+// javaScript runs a snippet with Node.js. The script is written to this directory so that Node.js
+// finds node_modules.
 func javaScript(t *testing.T, heading, url string) *client {
 	modules(t)
 	file, err := os.CreateTemp(".", "snippet-*.tmp.mjs")
@@ -228,15 +231,14 @@ func python(t *testing.T, url string) *client {
 	return c
 }
 
-// page serves the snippet for browsers on an origin of its own. What the page logs is
-// sent back to it.
+// page serves the browser snippet on its own origin, and receives the snippet's console output.
 type page struct {
 	client *client
 	// html is guarded by client.mu.
 	html string
 }
 
-// reporting sends what the page logs to the server of the page, in order.
+// logForwardingScript posts the output of console.log to the page's server, in order.
 const reporting = `<!doctype html><script>
 let lines = [], sending = false
 const send = async () => {
@@ -263,9 +265,8 @@ func (p *page) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	fmt.Fprint(w, reporting, p.html)
 }
 
-// TestClientsReadEverything runs the snippets for browsers, JavaScript and Python while
-// 10,000 records are appended and each client is cut off three times. Each prints every
-// record, once and in order.
+// This test runs the browser, JavaScript and Python snippets while it appends 10,000 records and
+// disconnects each client three times. Each client must print every record once and in order.
 func TestClientsReadEverything(t *testing.T) {
 	t.Parallel()
 	tools.Test(t)
@@ -304,8 +305,8 @@ func TestCurl(t *testing.T) {
 	}
 }
 
-// The snippet for a consumer group is given everything, although records are trimmed
-// before it has read them.
+// The consumer group snippet must receive every record, even if the record is trimmed from Redis
+// before the snippet reads it.
 func TestConsumerGroup(t *testing.T) {
 	t.Parallel()
 	tools.Test(t)
@@ -331,7 +332,7 @@ func TestConsumerGroup(t *testing.T) {
 		}
 	}
 	member := javaScript(t, "Consumer group", strings.TrimSuffix(srv.URL(), "/0"))
-	appendSome(1) // too few for a trim, which must not come before the member has created its group
+	appendSome(1) // too few records for a trim, which must wait until the snippet has created its group
 	member.await(t, len(want))
 	appendSome(200)
 	member.await(t, len(want))

@@ -20,9 +20,9 @@ type result struct {
 	FailureMessages  []string
 }
 
-// TestConformance runs the public suite of the Durable Streams protocol against the command serve: as it
-// is, and with the bodies translated by testdata/conformance/translate.js. Each failure must belong to a
-// feature that docs/clients.md lists, with the right count.
+// TestConformance runs the public test suite of the Durable Streams protocol against "evtlog serve"
+// twice: unchanged, and with the bodies translated by testdata/conformance/translate.js. Each
+// failure must be explained by an unsupported feature, and the counts must match docs/clients.md.
 func TestConformance(t *testing.T) {
 	p := buildProgram(t)
 	plain, translated := runSuite(t, p, false), runSuite(t, p, true)
@@ -61,7 +61,8 @@ func (r result) message() string {
 	return message
 }
 
-// features has the beginning of each row in the manual, with a pattern for the name and the message of a failure.
+// features lists the unsupported features. name is the start of a table row in docs/clients.md, and
+// pattern matches the name or message of a test that fails for lack of the feature.
 var features = []struct{ name, pattern string }{
 	{"need forks", `^Fork`},
 	{"need a stream to be closed", `^Stream Closure`},
@@ -91,7 +92,7 @@ func runSuite(t *testing.T, p program, translate bool) (results []result) {
 	const script = `npm ls >/dev/null || npm ci --no-audit --no-fund; npx vitest run --testTimeout=30000 --reporter=json --outputFile="$0"`
 	suite := exec.CommandContext(t.Context(), "sh", "-c", script, report)
 	suite.Dir, suite.Env = "testdata/conformance", append(os.Environ(), "SERVER="+s.url(), fmt.Sprint("TRANSLATE=", translate))
-	out, _ := suite.CombinedOutput() // it fails if any test does
+	out, _ := suite.CombinedOutput() // the suite exits with an error if any test fails, which is expected
 	text, err := os.ReadFile(report)
 	if err != nil {
 		t.Fatalf("%v\n%s", err, out)

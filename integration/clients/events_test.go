@@ -22,14 +22,14 @@ import (
 	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
-// awkwardEvents are changed by a program that decodes and encodes them.
+// awkwardEvents are JSON values that are easily altered by decoding and encoding them again.
 var awkwardEvents = []string{
 	`null`, `[]`, `[1,[2]]`, `""`, `-0.10e+400`, `{"b":1,"a":null,"b":"null"}`, `"\ud83d\u00e9\/"`, "\"\u2028\ufffd\"",
 	`"` + strings.Repeat("long ", 100_000) + `"`,
 	`{"id":"o-1","type":"paid","customer":{"tier":"gold","note":"<b>a, \"b\": {c}</b>"},"n":18446744073709551615,"none":[]}`,
 }
 
-// webhooks returns GitHub's examples of its events, as JavaScript writes them.
+// webhooks returns GitHub's example webhook payloads, encoded by JSON.stringify.
 func webhooks(t *testing.T) []string {
 	t.Helper()
 	modules(t)
@@ -42,7 +42,7 @@ func webhooks(t *testing.T) []string {
 	return events
 }
 
-// program is the evtlog binary in a folder of its own, with a Redis.
+// program is an evtlog binary in a temporary directory, together with its Redis server.
 type program struct {
 	t     *testing.T
 	dir   string
@@ -109,7 +109,7 @@ func fetch(t *testing.T, method, url, body string) (http.Header, []byte) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	request.Close = true // the end of any test server closes the idle connections of this client
+	request.Close = true // closing any httptest server also closes this client's idle connections
 	reply, err := http.DefaultClient.Do(request)
 	if err != nil {
 		t.Fatal(err)
@@ -142,7 +142,7 @@ func readPages(t *testing.T, url string) string {
 	}
 }
 
-// wantEvents compares the member data of each line with its event, byte for byte.
+// wantEvents compares the "data" property of each output line with its event, byte for byte.
 func wantEvents(t *testing.T, what, output string, events []string) {
 	t.Helper()
 	lines := slices.Collect(strings.Lines(output))

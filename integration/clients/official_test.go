@@ -19,7 +19,7 @@ import (
 	"github.com/evtlog/evtlog/internal/testing/wait"
 )
 
-// serveProcess is the command serve, which a test can stop and start at one address.
+// serveProcess is an "evtlog serve" process that a test can restart at the same address.
 type serveProcess struct {
 	t *testing.T
 	program

@@ -30,8 +30,8 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-// nginxConfig changes no default but those that need root: it is one process, with its files in
-// one directory.
+// nginxConfig keeps nginx close to its defaults. To work without root, nginx runs as a single
+// process and stores all of its files in one directory.
 const nginxConfig = `daemon off; master_process off; pid pid; error_log error.log;
 events {}
 http {
@@ -44,11 +44,12 @@ http {
 	}
 }`
 
-// startNginx returns the URL of a proxy that has the streams at /streams, and the pages at /.
+// startNginx starts a reverse proxy that forwards /streams/ to streams and all other paths to
+// pages. It returns the proxy's URL.
 func startNginx(t *testing.T, streams, pages string) string {
 	t.Helper()
 	path, _ := exec.LookPath("nginx")
-	path = cmp.Or(path, "/usr/sbin/nginx") // only root has it on PATH
+	path = cmp.Or(path, "/usr/sbin/nginx") // /usr/sbin is often missing from a user's PATH
 	needs(t, path)
 	dir, address := t.TempDir(), redistest.FreeAddr(t)
 	if err := os.WriteFile(filepath.Join(dir, "conf"), fmt.Appendf(nil, nginxConfig, address, streams, pages), 0o600); err != nil {
@@ -163,7 +164,7 @@ func wantExactly(t *testing.T, ids []string, clients ...*client) {
 	}
 }
 
-// eventStreams counts the lines that are about a request for server-sent events.
+// eventStreams counts the requests for server-sent events that lines mention.
 func eventStreams(lines []string) int { return strings.Count(strings.Join(lines, " "), "live=sse") }
 
 // Each outage lasts until the pages have tried to reconnect during it.
@@ -200,7 +201,8 @@ func TestClientsSurviveRestartsBehindNginx(t *testing.T) {
 	wantExactly(t, ids, clients...)
 }
 
-// phone keeps the page's errors, and has wake, which lets the page's longest timer expire.
+// sleepingPhoneScript records the page's console errors and defines wake, which immediately fires
+// the page's latest timer of more than a minute.
 const phone = `<script>
 const errors = [], realTimeout = setTimeout
 let wake
@@ -223,7 +225,8 @@ func (w lossyWriter) Write(p []byte) (int, error) {
 	return w.ResponseWriter.Write(p)
 }
 
-// A phone sleeps, its connection dies without a sign, and records are trimmed meanwhile.
+// This test simulates a phone that sleeps. Its connection stops delivering data without being
+// closed, and records are trimmed before the phone wakes up.
 func TestPageReportsRecordsTrimmedWhileItSlept(t *testing.T) {
 	t.Parallel()
 	tools.Test(t)
@@ -245,7 +248,7 @@ func TestPageReportsRecordsTrimmedWhileItSlept(t *testing.T) {
 	wantExactly(t, ids, p.client)
 
 	asleep.Store(true)
-	d.stop() // or else it would still have the trimmed records in memory
+	d.stop() // a running server would still buffer the trimmed records in memory
 	ids = append(ids, d.append(10)[7:]...)
 	if err := d.log.ArchiveAndTrim(t.Context()); err != nil {
 		t.Fatal(err)

@@ -1,5 +1,8 @@
 // Package committed tests that a stream with runtime.Commit exposes only archived records, and that
-// a loss of Redis duplicates no append.
+// data loss in Redis never duplicates an append.
+//
+// The tests stall a write to the archive, so that a payment exists only in Redis. They then check
+// what readers and writers observe before and after the write succeeds or fails.
 package committed
 
 import (
@@ -75,8 +78,8 @@ type bank struct {
 	proxy   *faultproxy.Proxy
 	archive *stallingArchive
 	first   evtlog.ID
-	// credited contains the ids of the payments that a handler has received. Like every handler, it
-	// has to ignore a redelivery under the same id.
+	// credited contains the IDs of the payments that the handler has received. It is a set because
+	// an idempotent handler ignores a redelivery of the same ID.
 	credited sync.Map
 }
 
@@ -130,7 +133,8 @@ func (b *bank) stall(ctx context.Context, call func(context.Context) error) (evt
 	return wait.Receive(b.t, "the write to the archive", b.archive.stalled), result
 }
 
-// stallAndGiveUp is stall for a client that stops waiting.
+// stallAndGiveUp calls stall and then cancels the append, whose outcome must be uncertain. It
+// returns the ID of the record, which remains unarchived.
 func (b *bank) stallAndGiveUp(call func(context.Context) error) evtlog.ID {
 	b.t.Helper()
 	ctx, giveUp := context.WithCancel(b.t.Context())
@@ -162,7 +166,7 @@ func (b *bank) expectWait(id evtlog.ID, call func(context.Context) error) {
 	b.check(wait.Receive(b.t, "the result", result))
 }
 
-// appendAbove appends a record as another program would.
+// appendAbove writes a record with an ID above id directly to Redis, as another client would.
 func (b *bank) appendAbove(id evtlog.ID) evtlog.ID {
 	b.t.Helper()
 	above, err := evtid.Before(id.Time().Add(2 * time.Millisecond))

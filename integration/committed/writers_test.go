@@ -48,7 +48,8 @@ func TestRetriedPaymentIsCreditedOnce(t *testing.T) {
 	}
 }
 
-// withholdReceipts keeps the replies to appends from the publisher. cut then breaks all connections.
+// withholdReceipts blocks Redis's replies to appends, so that the publisher cannot learn the
+// outcome. The returned function closes all connections.
 func (b *bank) withholdReceipts() (cut func()) {
 	done := make(chan struct{})
 	b.proxy.Rewrite(func(reply []byte) []byte {
@@ -139,7 +140,8 @@ func TestIfLastCountsUnarchivedRecords(t *testing.T) {
 	}
 }
 
-// An HTTP producer takes its state for the confirmation of all earlier batches.
+// An HTTP producer treats its stored state as confirmation of all its earlier batches, so the state
+// must not include an unarchived batch.
 func TestProducerStateWaitsForTheArchive(t *testing.T) {
 	t.Parallel()
 	b := openBank(t)

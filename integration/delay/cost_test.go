@@ -15,7 +15,8 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-// monitored is a connection that counts the monitor's checks of the stream, one a second.
+// checkCountingConn counts the runtime's checks of the stream, which happen once a second. The test
+// uses the count as its clock.
 type monitored struct {
 	net.Conn
 	checks *atomic.Int64
@@ -28,13 +29,15 @@ func (c monitored) Write(p []byte) (int, error) {
 	return c.Conn.Write(p)
 }
 
-// The test counts for 60 checks, which include the one pass of an idle stream. The commands in scripts count, too.
-// A stream may cost 2 commands a second, and 5 with a member.
+// A stream may cost 2 Redis commands a second, or 5 with a running consumer, including commands
+// inside scripts. The test measures for 60 checks, so that it covers one routine cycle of an idle
+// stream.
 func TestLongADelayedGroupCostsNoMoreThanAnIdleOne(t *testing.T) {
 	long.Test(t)
 	t.Parallel()
 	for title, c := range map[string]struct {
-		// delays are those of the streams, in turn. After the long one the group is late, and after the short one nothing waits.
+		// delays are assigned to the streams in rotation. With the long delay the group lags behind
+		// the trim, and with the short delay it finishes all records.
 		delays  []time.Duration
 		running bool
 		limit   float64
@@ -51,7 +54,7 @@ func TestLongADelayedGroupCostsNoMoreThanAnIdleOne(t *testing.T) {
 				return monitored{conn, &checks}, err
 			}
 			p := w.start(evtlog.KeepLast(1))
-			const streams = 50 // so that the commands of the process count little
+			const streams = 50 // amortizes the commands that are sent once per process
 			all := []*runtime.Stream{p.stream}
 			for i := range streams - 1 {
 				other, err := p.rt.Open(w.ctx, runtime.StreamConfig{Name: evtlog.StreamName("shop/" + strconv.Itoa(i)), Archive: w.store, Retention: evtlog.KeepLast(1)})

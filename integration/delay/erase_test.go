@@ -71,7 +71,8 @@ func TestARunningMemberContinuesAfterAnErasure(t *testing.T) {
 	h.await(first, soon)
 }
 
-// A process that only reads cannot know that its delay is above Expire.
+// Consume normally rejects a delay above Expire, but it cannot do so if only another process sets
+// Expire. Records can then expire before they are due.
 func TestExpiryRemovesRecordsThatWait(t *testing.T) {
 	t.Parallel()
 	for title, handled := range map[string]int{"before the first record": 0, "later": 2} {

@@ -12,7 +12,7 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-// expectRejected checks that Consume rejects a delay with a text.
+// expectRejected checks that Consume rejects delay with a ConfigError that contains text.
 func expectRejected(t *testing.T, p *process, delay time.Duration, text string) {
 	t.Helper()
 	_, err := p.group.Consume(p.ctx, p.handler(day).handle, runtime.ConsumerConfig{Delay: delay})
@@ -21,7 +21,8 @@ func expectRejected(t *testing.T, p *process, delay time.Duration, text string) 
 	}
 }
 
-// awaitDisagreement waits until a member of the process says that another one has set a delay.
+// awaitDisagreement waits until a consumer of p is degraded because another consumer has changed
+// the group's delay to delay.
 func awaitDisagreement(p *process, delay time.Duration) {
 	wait.For(p.t, "a degraded member", func() bool {
 		for _, c := range p.rt.Health().Components {
@@ -72,7 +73,7 @@ func TestANewReleaseChangesTheDelay(t *testing.T) {
 	awaitDisagreement(old, day)
 	wait.For(t, "the health of the new release", func() bool { return next.rt.Health().OK() })
 
-	old.rt.Consumers()[0].Restart() // that is no new start
+	old.rt.Consumers()[0].Restart() // a supervised restart must not store the old delay again
 	wait.For(t, "the restart", func() bool {
 		for _, c := range old.rt.Health().Components {
 			if c.Restarts > 0 && c.Err != nil && strings.Contains(c.Err.Error(), "has set") {
@@ -88,7 +89,7 @@ func TestARunningMemberWithoutADelayFollowsANewOne(t *testing.T) {
 	w := newWorld(t)
 	old, h := w.start(evtlog.Keep{}), w.handler(day)
 	old.consume(h, 0)
-	must(t, old.group.Pause(w.ctx)) // so that no read of it is under way
+	must(t, old.group.Pause(w.ctx)) // ensures that no read is in flight when the delay changes
 	must(t, w.start(evtlog.Keep{}).consume(w.handler(day), day).Stop(w.ctx))
 	must(t, old.group.Resume(w.ctx))
 	awaitDisagreement(old, day)
@@ -123,7 +124,8 @@ func TestOnlyNoDelayOrDeleteEndsADelay(t *testing.T) {
 	h.await(waiting)
 }
 
-// The stream remembers the counts of pages of 1,000 records, and the due records end inside one.
+// The lag is computed from cached counts of 1,000-record pages. In this test, the boundary between
+// due and waiting records falls inside a page.
 func TestTheLagDividesDueRecordsFromTheOthers(t *testing.T) {
 	inEachPlace(t, func(t *testing.T, w *world, keep evtlog.Keep) {
 		p := w.start(keep)

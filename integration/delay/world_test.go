@@ -1,4 +1,6 @@
-// Package delay_test checks groups with a delay. Records with old ids take the place of waiting.
+// Package delay_test tests consumer groups with ConsumerConfig.Delay, which handle a record only
+// after it has reached a given age. A record's age follows from its ID, so the tests write records
+// with backdated IDs instead of waiting.
 package delay_test
 
 import (
@@ -27,11 +29,12 @@ import (
 const (
 	name evtlog.StreamName = "shop/orders"
 	day                    = 24 * time.Hour
-	// short is a delay that a test waits for.
+	// short is a delay that is short enough to wait for in real time.
 	short = 200 * time.Millisecond
 )
 
-// world is a Redis and an archive with a bucket, which outlive the processes of a test.
+// testEnv contains the Redis server, the archive and the bucket that the runtimes of one test
+// share.
 type world struct {
 	t     *testing.T
 	ctx   context.Context
@@ -58,10 +61,11 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// addScript appends an entry for each triple of entry id, text id and key.
+// addScript appends one entry for every three arguments: Redis entry ID, record ID and key.
 const addScript = `for i = 1, #ARGV, 3 do redis.call('XADD', KEYS[1], ARGV[i], 'id', ARGV[i + 1], 'key', ARGV[i + 2]) end return 1`
 
-// add appends n records of an age, with the keys "0" to "9" in turn. Older records come first.
+// add appends n records of the given age, with the keys "0" to "9" in rotation. IDs must increase,
+// so a test must add its oldest records first.
 func (w *world) add(age time.Duration, n int) (ids []evtid.ID) {
 	id, err := evtid.Before(time.Now().Add(-age))
 	must(w.t, err)
@@ -75,7 +79,7 @@ func (w *world) add(age time.Duration, n int) (ids []evtid.ID) {
 	return ids
 }
 
-// process is one runtime with the stream.
+// process is a runtime that has opened the stream. It represents one process of an application.
 type process struct {
 	*world
 	rt     *runtime.Runtime
@@ -86,7 +90,7 @@ type process struct {
 	lost []notice.Lost
 }
 
-// start starts a writer with the archive. keep is the zero value, or makes the group late.
+// start starts a process that archives the stream and trims it to keep.
 func (w *world) start(keep evtlog.Keep) *process {
 	return w.open(runtime.StreamConfig{Archive: w.store, Retention: keep})
 }
@@ -105,10 +109,11 @@ func (w *world) open(cfg runtime.StreamConfig) *process {
 	return p
 }
 
-// places are the retentions that let records wait in Redis, and in the archive.
+// retentionByTier contains one retention under which records wait in Redis, and one under which
+// they are trimmed and wait in the archive.
 var places = map[string]evtlog.Keep{"live": {}, "late": evtlog.KeepLast(1)}
 
-// inEachPlace runs a test with each of the places.
+// inEachTier runs test once for each entry of retentionByTier.
 func inEachPlace(t *testing.T, test func(t *testing.T, w *world, keep evtlog.Keep)) {
 	t.Parallel()
 	for place, keep := range places {
@@ -135,7 +140,8 @@ func (p *process) stop()  { must(p.t, p.rt.Stop(p.ctx)) }
 func (p *process) sweep() { must(p.t, p.stream.ArchiveAndTrim(p.ctx)) }
 func (p *process) drain() { must(p.t, p.rt.Drain(p.ctx)) }
 
-// consume starts a member. A failed record waits for an hour, and a pause begins soon.
+// consume starts a consumer with a retry backoff of an hour. Its short Block lets Pause return
+// quickly.
 func (p *process) consume(h *handler, delay time.Duration) *runtime.Consumer {
 	p.t.Helper()
 	c, err := p.group.Consume(p.ctx, h.handle, runtime.ConsumerConfig{Delay: delay, MinIdle: time.Hour, RetryMin: time.Hour, Block: 50 * time.Millisecond})
@@ -159,14 +165,14 @@ func (p *process) expectWaiting(n int, delay time.Duration) {
 	}
 }
 
-// inLateStream reports whether the late stream has a copy of a record.
+// inCatchUpStream reports whether the group's catch-up stream contains a copy of the record.
 func (w *world) inLateStream(id evtid.ID) bool {
 	const count = `return tostring(#redis.call('XRANGE', KEYS[1], ARGV[1], ARGV[1]))`
 	return w.redis.Do("EVAL", count, "1", name.CatchUpStream("g"), id.Entry()) == "1"
 }
 
-// handler notes its deliveries, and fails the test if one comes before delay. It returns the error that
-// errs has for a record, once.
+// handler stores its deliveries, and fails the test if a record is younger than delay. If errs
+// contains an error for a record, the handler returns that error once.
 type handler struct {
 	t     *testing.T
 	delay time.Duration
@@ -196,7 +202,7 @@ func (h *handler) all() []evtlog.Delivery {
 	return slices.Clone(h.deliveries)
 }
 
-// got returns the delivered ids in ascending order, with repeats.
+// got returns the delivered IDs in ascending order, including redeliveries.
 func (h *handler) got() (ids []evtid.ID) {
 	for _, d := range h.all() {
 		ids = append(ids, d.ID)
@@ -205,7 +211,7 @@ func (h *handler) got() (ids []evtid.ID) {
 	return ids
 }
 
-// await waits for these records, and checks that no other one and no repeat has come.
+// await waits for the listed records, and fails the test if there was any additional delivery.
 func (h *handler) await(lists ...[]evtid.ID) {
 	h.t.Helper()
 	want := slices.SortedFunc(slices.Values(slices.Concat(lists...)), evtid.ID.Compare)
@@ -215,7 +221,7 @@ func (h *handler) await(lists ...[]evtid.ID) {
 	}
 }
 
-// expectFirstAttempts checks that waiting has used no attempt.
+// expectFirstAttempts checks that waiting for the delay did not count as a delivery attempt.
 func (h *handler) expectFirstAttempts() {
 	h.t.Helper()
 	for _, d := range h.all() {

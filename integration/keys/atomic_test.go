@@ -55,7 +55,7 @@ func TestAnIdempotencyKeyEndsWithItsWindow(t *testing.T) {
 		wait.For(t, "a second record", func() bool {
 			_, _, err := s.AppendAtomic(wait.Context(t), evtlog.Precondition{IdempotencyKey: "x"}, event)
 			check(t, err)
-			return s.Admin().Stats().Appended >= 2 // it may lag behind the reply, and then skip 2
+			return s.Admin().Stats().Appended >= 2 // the counter can lag behind the reply, and then jump past 2
 		})
 	})
 }
@@ -138,7 +138,7 @@ func TestAnOvertakenAppendGetsNewIDsUnlessItIsStrict(t *testing.T) {
 	wantRecords(t, s.Key("a"), id.Prev(), id)
 }
 
-// WAIT covers only the writes of its own connection, and the repeat comes on another one.
+// Redis's WAIT covers only the writes of its own connection, but the retry uses a new connection.
 func TestARepeatWaitsForReplicasLikeTheFirstAppend(t *testing.T) {
 	t.Parallel()
 	ctx, srv := wait.Context(t), redistest.Start(t)

@@ -70,7 +70,7 @@ func (s *shop) losses() []notice.Lost {
 	return slices.Clone(s.lost)
 }
 
-// putOld starts a stream with a record of ada from 2024.
+// putOld writes a record for ada with an ID from 2024. It must be the stream's first record.
 func (s *shop) putOld(stream evtlog.StreamName, fields ...string) evtlog.ID {
 	id, err := evtid.ParseEntry("1710000000000-1")
 	check(s.t, err)
@@ -130,7 +130,7 @@ func (s *shop) wantReport(r removal, id evtlog.ID) {
 	}
 }
 
-// consume starts a consumer of the group "g" that notes the key of each delivery.
+// consume starts a consumer of the group "g" that stores the key of each delivery in handled.
 func (s *shop) consume(stream *runtime.Stream, ordered bool, handle func(key string) error) *runtime.Consumer {
 	c, err := stream.Group("g").Consume(s.ctx, func(_ context.Context, d evtlog.Delivery) error {
 		s.mu.Lock()

@@ -25,11 +25,11 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-// race has writers that compete for three keys. Each appends pairs of records that name their
-// request and the id that they expect before them.
+// race runs writers that compete for three keys with IfLast. Each atomic append writes two records,
+// which contain the name of the request and the expected previous ID of the key.
 type race struct {
 	wins     atomic.Int64
-	requests sync.Map // the ids of the acknowledged ones
+	requests sync.Map // maps each acknowledged request to its ID
 	over     atomic.Bool
 	writers  sync.WaitGroup
 }
@@ -78,7 +78,8 @@ func (r *race) progress(t *testing.T) {
 	wait.For(t, "more appends", func() bool { return r.wins.Load() >= goal })
 }
 
-// verify checks that the log has exactly the acknowledged pairs, and that no key has forked.
+// verify checks that the log contains exactly the acknowledged pairs, and that each pair directly
+// follows the record of its key that the writer expected.
 func (r *race) verify(t *testing.T, s *runtime.Stream) {
 	t.Helper()
 	r.progress(t)
@@ -124,7 +125,7 @@ func TestRaceWithCutConnectionsAndTrims(t *testing.T) {
 	cfg := runtime.StreamConfig{Archive: archivetest.NewMemory(), Retention: evtlog.Keep{Last: 3, Exact: true}}
 	s := open(t, srv.URL(), cfg)
 	r := startRace(t, open(t, proxy.URL(), cfg), open(t, proxy.URL(), cfg))
-	// The archiver, of whichever process, trims once a second.
+	// The archiver trims once a second. Inject faults until the oldest record has changed twice.
 	for firsts := map[evtlog.ID]bool{}; len(firsts) < 3; {
 		for _, fault := range []func(){
 			func() { proxy.CutReplies(rand.N(100)) },
@@ -160,7 +161,7 @@ func TestRaceThroughASlotMoveAndAFailover(t *testing.T) {
 	r.verify(t, s)
 }
 
-// The foreign lease keeps the archiver from marking the loss in Redis.
+// The test holds the archiver's lease, so that no archiver can record the loss in Redis.
 func TestIfLastHoldsAfterRedisForgetsArchivedRecords(t *testing.T) {
 	t.Parallel()
 	for fault, forget := range map[string]func(*redistest.Server){
@@ -198,8 +199,8 @@ func TestIfLastDoesNotGuessWithoutTheArchive(t *testing.T) {
 	wantRecords(t, s, trimmed, live, after(t, without.Key("b"), live))
 }
 
-// notingEnds is an archive that notes where each commit ends. A backup or a crash can
-// find an archive at any of these ids.
+// blockEndRecorder is an archive that stores the last ID of each block. After a crash, or in a
+// backup, an archive can end at any of these IDs.
 type notingEnds struct {
 	archive.Archive
 	ends sync.Map
@@ -226,7 +227,7 @@ func TestAnArchiveNeverEndsInsideAnAtomicAppend(t *testing.T) {
 		array := slices.Repeat([][]evtlog.Field{{evtlog.F("data", strings.Repeat("x", 1500))}}, 300)
 		var whole sync.Map
 		var clients sync.WaitGroup
-		for range 6 { // more than one run of the archiver
+		for range 6 { // enough data for more than one batch of the archiver
 			clients.Go(func() {
 				id, _, err := writer.AppendAtomic(ctx, evtlog.Precondition{}, array...)
 				wantError(t, err, nil)

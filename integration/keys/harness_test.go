@@ -1,4 +1,6 @@
-// Package keys_test tests keys and atomic appends through the public API.
+// Package keys_test tests the features that are built on record keys: reading by key, atomic
+// appends with preconditions, idempotency keys and erasure. Many tests check that these features
+// remain correct after a trim or after Redis has lost data.
 package keys_test
 
 import (
@@ -58,7 +60,7 @@ func open(t *testing.T, url string, cfg runtime.StreamConfig) *runtime.Stream {
 	return s
 }
 
-// onBoth runs a test on Redis and on the stand-in.
+// onBothServers runs test against redis-server and against the in-process Redis.
 func onBoth(t *testing.T, test func(t *testing.T, url string)) {
 	t.Run("redis", func(t *testing.T) {
 		t.Parallel()
@@ -73,7 +75,7 @@ func onBoth(t *testing.T, test func(t *testing.T, url string)) {
 	})
 }
 
-// add appends n plain records.
+// add appends n records without a precondition, and returns their IDs.
 func add(t *testing.T, s runtime.Log, n int) (ids []evtlog.ID) {
 	t.Helper()
 	receipts, err := s.AppendBatch(wait.Context(t), slices.Repeat([][]evtlog.Field{event}, n)...)
@@ -93,7 +95,7 @@ func read(t *testing.T, s runtime.Log, w evtlog.Window) (ids []evtlog.ID) {
 	return ids
 }
 
-// wantRecords reads in both directions, and calls Last.
+// wantRecords checks that a forward read, a reverse read and Last all agree with want.
 func wantRecords(t *testing.T, s runtime.Log, want ...evtlog.ID) {
 	t.Helper()
 	forward, backward := read(t, s, evtlog.Window{}), read(t, s, evtlog.Window{Reverse: true})

@@ -34,17 +34,20 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-// The keys of these tests last for an hour, so that no freeze ends them.
+// archivedIn returns a stream configuration that uses store. Idempotency keys last for an hour, so
+// that they cannot expire on a slow machine.
 func archivedIn(store archive.Archive) runtime.StreamConfig {
 	return runtime.StreamConfig{Archive: store, IdempotencyWindow: time.Hour}
 }
 
-// send appends two records for a request. Each request has a key of its own, which must be new.
+// send appends two records, with request as both the idempotency key and the record key. Its IfLast
+// requires that the record key has no records yet.
 func send(ctx context.Context, s *runtime.Stream, request string) (id evtlog.ID, repeated bool, err error) {
 	return s.Key(request).AppendAtomic(ctx, evtlog.Precondition{IdempotencyKey: request, IfLast: &none}, event, event)
 }
 
-// sendOnce is send without IfLast, which needs the archive for itself.
+// sendWithoutIfLast appends one record with only an idempotency key. It omits IfLast because that
+// precondition can itself require the archive.
 func sendOnce(ctx context.Context, s *runtime.Stream, request string) (id evtlog.ID, repeated bool, err error) {
 	return s.AppendAtomic(ctx, evtlog.Precondition{IdempotencyKey: request}, event)
 }
@@ -69,7 +72,8 @@ func (send sender) wantRepeat(t *testing.T, s *runtime.Stream, request string, f
 
 var withIfLast, plain sender = send, sendOnce
 
-// post returns the status, the offset and the header Idempotent-Replayed.
+// post appends over HTTP with request as the idempotency key. It returns the status, the next
+// offset and the Idempotent-Replayed header, separated by spaces.
 func (p process) post(request, body string) string {
 	p.t.Helper()
 	r, err := http.NewRequestWithContext(wait.Context(p.t), http.MethodPost, p.url, strings.NewReader(body))
@@ -81,7 +85,7 @@ func (p process) post(request, body string) string {
 	return strings.TrimSpace(fmt.Sprint(reply.StatusCode, " ", reply.Header.Get("Stream-Next-Offset"), " ", reply.Header.Get("Idempotent-Replayed")))
 }
 
-// archiveAll waits until the archive has the stream, and Redis has published that.
+// archiveAll archives all records and publishes the new watermark in Redis.
 func archiveAll(t *testing.T, s *runtime.Stream) {
 	t.Helper()
 	check(t, s.ArchiveAndTrim(wait.Context(t)))
@@ -97,7 +101,8 @@ var errAway = errors.New("the archive is away")
 
 func away(context.Context, archivetest.Step) error { return errAway }
 
-// lossyRedis is a Redis that can lose writes. keep sets the point to which lose takes it back.
+// lossyRedis is a Redis server that can lose writes. keep saves the current state if the kind of
+// loss preserves any, and lose reverts the server to that state.
 type lossyRedis struct {
 	url        string
 	keep, lose func()
@@ -128,7 +133,7 @@ var losses = map[string]func(t *testing.T) lossyRedis{
 			primary.Do("SET", "copied", "yes")
 			wait.For(t, "the replica", func() bool { return follower.Do("EXISTS", "copied") == ":1" })
 			follower.Do("REPLICAOF", "NO", "ONE")
-			follower.Do("DEL", redislog.LeaseKey(name, "archive")) // saves the wait for its expiry
+			follower.Do("DEL", redislog.LeaseKey(name, "archive")) // avoids waiting for the lease to expire
 		}, lose: func() {
 			proxy.Retarget(follower.Addr)
 			primary.Kill()
@@ -149,7 +154,7 @@ func withSnapshot(srv *redistest.Server) lossyRedis {
 	return lossyRedis{url: srv.URL(), keep: func() { srv.Do("SAVE") }, lose: func() {
 		srv.Kill()
 		srv.Restart()
-		srv.Do("DEL", redislog.LeaseKey(name, "archive")) // saves the wait for its expiry
+		srv.Do("DEL", redislog.LeaseKey(name, "archive")) // avoids waiting for the lease to expire
 	}}
 }
 
@@ -237,7 +242,7 @@ func TestKeysComeBackFromEachKindOfArchive(t *testing.T) {
 			store, err := history.New(hot, history.Config{Bucket: t.TempDir()})
 			check(t, err)
 			return store, func() archive.Archive {
-				_, err := store.Erase(wait.Context(t), name) // uploads
+				_, err := store.Erase(wait.Context(t), name) // an erasure without keys only uploads to the bucket
 				check(t, err)
 				w, err := hot.Watermark(wait.Context(t), name)
 				check(t, err)
@@ -281,7 +286,7 @@ func openFile(t *testing.T, path string) *filestore.Store {
 	return file
 }
 
-// largestRecord has the most fields and the most bytes that an append may have.
+// largestRecord returns a record with the maximum number of fields and bytes.
 func largestRecord() []evtlog.Field {
 	fields := slices.Repeat(event, evtlog.MaxFields)
 	fields[0].Value += strings.Repeat("x", evtlog.MaxRecordBytes-evtlog.Size(fields))
@@ -318,7 +323,7 @@ func TestAnOutageOfTheArchiveAloneRejectsNoAppendWithAKey(t *testing.T) {
 	})
 }
 
-// The watermark has passed the record, and so says nothing about it.
+// The watermark has passed the lost record, so only the archive can tell whether the record exists.
 func TestTheRepeatOfALostAppendDoesNotSucceedWhileTheArchiveIsAway(t *testing.T) {
 	t.Parallel()
 	ctx, srv, store := wait.Context(t), redistest.Start(t), archivetest.NewMemory()
@@ -368,7 +373,8 @@ func TestAWriterWithoutTheArchiveDoublesNothing(t *testing.T) {
 	}
 }
 
-// gate holds the first append to an archive until open is called.
+// blockArchiveAppends blocks appends to store until open is called. reached is closed when the
+// first append arrives.
 func gate(t *testing.T, store *archivetest.Memory) (reached <-chan struct{}, open func()) {
 	entered, opened := make(chan struct{}), make(chan struct{})
 	enter := sync.OnceFunc(func() { close(entered) })
@@ -384,7 +390,8 @@ func gate(t *testing.T, store *archivetest.Memory) (reached <-chan struct{}, ope
 	return entered, open
 }
 
-// patient is an archive whose appends outlast the archiver's timeout, so that a freeze does not end them.
+// uncancellableArchive ignores the archiver's timeout, so that a blocked append survives on a slow
+// machine.
 type patient struct{ *archivetest.Memory }
 
 func (p patient) Append(ctx context.Context, stream evtlog.StreamName, prev evtid.ID, records []evtlog.Record) (evtid.ID, error) {
@@ -412,7 +419,8 @@ func TestARecordThatIsBeingArchivedDuringTheLossIsNotDoubled(t *testing.T) {
 	wantRecords(t, s, older, id)
 }
 
-// The writer finds its attempt neither in Redis nor in the archive, and sends it again.
+// The publisher finds its first attempt neither in Redis nor in the archive, and sends it again.
+// The caller appended only once, so the result must not be marked as a duplicate.
 func TestAnAppendIsNoRepeatOfItsOwnAttempt(t *testing.T) {
 	t.Parallel()
 	srv, store := redistest.Start(t), archivetest.NewMemory()
@@ -435,8 +443,9 @@ func TestAnAppendIsNoRepeatOfItsOwnAttempt(t *testing.T) {
 	wantRecords(t, s, older, id)
 }
 
-// After a loss, Redis gets the watermark back that the archive has at that moment. It stays too low
-// from the end of a run in flight until the archiver's next pass.
+// After a loss, the archive's current watermark is published in Redis again. If a batch that was in
+// flight then reaches the archive, the published watermark is too low until the archiver's next
+// cycle.
 func TestARepeatIsNotCalledLostWhileThePublishedWatermarkIsTooLow(t *testing.T) {
 	t.Parallel()
 	ctx, srv, store := wait.Context(t), redistest.Start(t), archivetest.NewMemory()
@@ -474,7 +483,8 @@ func TestARecordThatIsBeingArchivedDuringADeletionIsNotCalledLost(t *testing.T) 
 	wantRecords(t, s, older, id)
 }
 
-// A process cannot wait for the archiver of another one. It learns of the record once its watermark is published.
+// A process cannot wait for a batch that another process is archiving. It restores the idempotency
+// keys of that batch once the new watermark is published.
 func TestKeysOfRecordsThatReachTheArchiveAfterARestoreComeBackToo(t *testing.T) {
 	t.Parallel()
 	ctx, srv, store := wait.Context(t), redistest.Start(t), archivetest.NewMemory()
@@ -488,7 +498,8 @@ func TestKeysOfRecordsThatReachTheArchiveAfterARestoreComeBackToo(t *testing.T) 
 	srv.Do("SET", redislog.LeaseKey(name, "archive"), "another process")
 	second := open(t, srv.URL(), archivedIn(store))
 	plain.first(t, second, "restores the keys")
-	// With the old watermark back, the first archiver can publish its run without a rewind.
+	// Once the old watermark is restored, the first archiver can publish its batch without a
+	// rewind.
 	wait.For(t, "the old watermark", func() bool {
 		info, err := second.Admin().Info(ctx)
 		return err == nil && !info.Archived.IsZero()
@@ -502,7 +513,7 @@ func TestKeysOfRecordsThatReachTheArchiveAfterARestoreComeBackToo(t *testing.T) 
 	plain.wantRepeat(t, second, "request", id)
 }
 
-// stored returns the record of sendOnce for a time.
+// taggedRecord returns the record that sendWithoutIfLast would have stored at the given time.
 func stored(t *testing.T, request string, at time.Time) evtlog.Record {
 	t.Helper()
 	id, err := evtid.Make(at.UnixMilli(), 0, 0)

@@ -14,7 +14,7 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-// keyed returns the records with the ids from to to, all with one key.
+// keyed returns archivetest.Records(from, to) with key added to each record.
 func keyed(key string, from, to int) []evtlog.Record {
 	records := archivetest.Records(from, to)
 	for i := range records {
@@ -23,7 +23,8 @@ func keyed(key string, from, to int) []evtlog.Record {
 	return records
 }
 
-// archiveAhead is an archive whose watermark is above the published one, while no archiver runs.
+// archiveAhead describes the contents of Redis and of an archive whose watermark has reached or
+// passed the watermark in Redis. No archiver runs that could reconcile the two.
 type archiveAhead struct {
 	archived, live [][]evtlog.Record
 	// published and expired are numbers for archivetest.ID, or 0.

@@ -144,8 +144,8 @@ func TestEraseAndDeleteLeaveNoKeyInRedis(t *testing.T) {
 	}
 }
 
-// The batch never fills, so only the requests make the archiver work before its ten seconds are
-// over. Twenty such waits would outlast the context.
+// The batch never fills, so the archiver would wait ten seconds for each record unless WaitArchived
+// wakes it. Twenty such waits would exceed the test's deadline.
 func TestWaitArchivedHurriesTheArchiverOfAnotherProcess(t *testing.T) {
 	t.Parallel()
 	onBoth(t, func(t *testing.T, url string) {

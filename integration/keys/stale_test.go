@@ -29,7 +29,7 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-// process has the stream open, and serves it over HTTP and in a console.
+// process is a runtime that serves the stream through the HTTP API and the console.
 type process struct {
 	*runtime.Stream
 	t            *testing.T
@@ -92,7 +92,7 @@ func (p process) get(url string) string {
 	return string(body)
 }
 
-// events returns an event stream through the first line that has the text last.
+// events reads server-sent events up to and including the first line that contains last.
 func (p process) events(url, last string) string {
 	p.t.Helper()
 	reply := p.request(http.MethodGet, url, nil)
@@ -112,7 +112,8 @@ func linesThrough(t *testing.T, r *bufio.Reader, last string) (lines []string) {
 	}
 }
 
-// printed returns the values of a sequence as text, through the first one that ends it.
+// printed formats the values of seq, up to and including the first value for which ends returns
+// true. If ends is nil, it formats all values.
 func printed[T any](t *testing.T, seq iter.Seq2[T, error], ends func(T) bool) (text string) {
 	t.Helper()
 	for value, err := range seq {
@@ -134,8 +135,8 @@ func put(t *testing.T, s *runtime.Stream, key string) evtlog.ID {
 	return id
 }
 
-// follow starts a follower that lasts as long as the test. The function that it returns waits until
-// the follower has got an id, so the process then has the new records in memory.
+// follow starts a follower that runs until the test ends. The returned function advances the
+// follower to an ID, after which the process buffers the new records in memory.
 func (p process) follow() (reached func(evtlog.ID)) {
 	next, stop := iter.Pull2(p.Follow(wait.Context(p.t), none))
 	p.t.Cleanup(stop)
@@ -167,8 +168,8 @@ func (p process) buffer(srv *redistest.Server, writer *runtime.Stream) (reached 
 	return reached, last
 }
 
-// ways returns each way of reading the records after an id through last, as text. id is a record of
-// the key ada.
+// readMethods returns a function for every API that can read the records in (after, last]. Each
+// function returns its result as text. id must identify a record of the key "ada".
 func (p process) ways(after, id, last evtlog.ID) map[string]func() string {
 	t, ctx, ada := p.t, wait.Context(p.t), p.Key("ada")
 	from, query := p.url+"?offset="+after.String(), "?stream="+string(name)
@@ -199,7 +200,8 @@ func (p process) ways(after, id, last evtlog.ID) map[string]func() string {
 	}
 }
 
-// consume returns the records that a group gets until it has caught up. Those of ada become dead letters.
+// consume drains a group and returns the delivered IDs as text. It dead-letters the records of
+// "ada".
 func (p process) consume(group string) (got string) {
 	ctx := wait.Context(p.t)
 	consumer, err := p.Group(group).Consume(ctx, func(_ context.Context, d evtlog.Delivery) error {
@@ -272,7 +274,7 @@ func TestNoWayOfReadingReturnsAnErasedRecord(t *testing.T) {
 	for way, read := range there.ways(after, id, last) {
 		wait.For(t, way+" in another process loses the record", func() bool { return !has(read) })
 	}
-	for _, page := range pages { // they were open all the time, and remove the row
+	for _, page := range pages { // console pages that stayed open must remove the erased row
 		linesThrough(t, page, fmt.Sprintf(`"kept":["%s","%s"`, last, before))
 	}
 }
@@ -380,7 +382,8 @@ func TestHeadReturnsTheIDForIfLastAfterAnErasure(t *testing.T) {
 	}
 }
 
-// The late stream is filled with records that were read before the erasure, and arrive after it.
+// Records are read from the archive before the erasure, but are written to the catch-up stream
+// after it.
 func TestALateGroupDoesNotGetARecordThatWasErasedDuringItsFill(t *testing.T) {
 	t.Parallel()
 	ctx, store := wait.Context(t), &pausedRead{Archive: withBucket(t), reached: make(chan struct{}), resume: make(chan struct{})}
@@ -400,7 +403,8 @@ func TestALateGroupDoesNotGetARecordThatWasErasedDuringItsFill(t *testing.T) {
 	}
 }
 
-// pausedRead pauses the first read from the beginning that yields a record, after that record.
+// pausedRead is an archive that blocks once, when a read from the start of the stream has fetched
+// the record whose ID is in after. It closes reached and waits for resume.
 type pausedRead struct {
 	archive.Archive
 	after           atomic.Pointer[evtlog.ID]
@@ -516,7 +520,8 @@ func TestTheRepeatOfAnAppendToADeletedKeyOfRedisIsAnError(t *testing.T) {
 	wantError(t, err, evtlog.ErrNotArchived)
 }
 
-// slowByKey calls during in each read by key, as if that took a long time.
+// slowByKey is an archive that calls during before each read by key, so that a test can simulate
+// events that happen during a slow read.
 type slowByKey struct {
 	archive.Archive
 	during func(archive.Range)
@@ -529,8 +534,8 @@ func (s *slowByKey) Read(ctx context.Context, stream evtlog.StreamName, r archiv
 	return s.Archive.Read(ctx, stream, r)
 }
 
-// coldKey returns a key whose last record has left Redis, and a function that appends other records
-// and trims all that Redis had before.
+// coldKey returns a key whose last record was trimmed from Redis. overtake appends unrelated
+// records and trims all earlier ones.
 func coldKey(t *testing.T, store *slowByKey) (key *runtime.Key, last evtlog.ID, overtake func()) {
 	s := open(t, redistest.Start(t).URL(), runtime.StreamConfig{Archive: store, Retention: evtlog.Keep{Last: 1, Exact: true}})
 	overtake = func() {
@@ -580,7 +585,7 @@ func TestIfLastEndsIfTrimsOvertakeEveryRead(t *testing.T) {
 	}
 }
 
-// following is a loop over Follow that moves only when the test asks for a record.
+// manualFollower is a follower that advances only when the test asks for a record.
 type following struct {
 	t    *testing.T
 	pull func() (evtlog.Record, error, bool)
@@ -609,7 +614,7 @@ func waitForLiveReader(t *testing.T, srv *redistest.Server) {
 	wait.For(t, "the live reader", func() bool { return strings.Contains(srv.Do("CLIENT", "LIST"), "flags=b") })
 }
 
-// restartWhole restarts Redis without a loss, and waits until a runtime that follows has noticed it.
+// restartWithoutLoss saves and restarts Redis, and waits until a live reader has reconnected.
 func restartWhole(t *testing.T, srv *redistest.Server) {
 	t.Helper()
 	srv.Do("SAVE")

@@ -45,8 +45,8 @@ func TestAnAppendWhoseIdempotencyKeyIsNotStoredLeavesNoRecord(t *testing.T) {
 	}
 }
 
-// failAfterWriting replaces the next reply of an atomic append that was written by an error. It calls
-// meanwhile before that.
+// failAfterWriting replaces the next successful reply to an atomic append with an error. It calls
+// meanwhile before it forwards the error.
 func failAfterWriting(t *testing.T, proxy *faultproxy.Proxy, meanwhile func()) {
 	var failed atomic.Bool
 	proxy.Rewrite(func(reply []byte) []byte {

@@ -14,7 +14,8 @@ import (
 
 var ordered = runtime.ConsumerConfig{Ordered: true}
 
-// The operator retries a record in vain, dead-letters it, retries its letter in vain, and at last with success.
+// The operator retries a failing record, dead-letters it, and retries the dead letter. After the
+// cause of the failure is removed, a final retry succeeds.
 func TestAnOperatorMovesARecordThatAnotherRuntimeHas(t *testing.T) {
 	t.Parallel()
 	for title, c := range map[string]struct {

@@ -1,5 +1,6 @@
-// Package pending_test checks the pending list, and the actions of an operator on one record. Pauses
-// and renewals take an hour, so only an action can move a failed record.
+// Package pending_test tests Group.Pending and the actions that an operator can take on a pending
+// record, RetryNow and DeadLetterNow. The retry backoff and MinIdle are set to an hour, so that
+// only such an action can move a failed record.
 package pending_test
 
 import (
@@ -26,22 +27,23 @@ import (
 
 const name evtlog.StreamName = "shop/orders"
 
-// world is a Redis, an archive with a bucket, and two runtimes: the worker's and the operator's.
+// testEnv contains two runtimes that share Redis, an archive and a bucket. The worker's runtime
+// runs the consumers, and the operator's runtime inspects and changes the group.
 type world struct {
 	t     *testing.T
 	ctx   context.Context
 	redis *redistest.Server
 	store archive.Archive
 
-	stream *runtime.Stream // the worker's
-	group  *runtime.Group  // the operator's
+	stream *runtime.Stream // in the worker's runtime
+	group  *runtime.Group  // in the operator's runtime
 	last   evtid.ID
 
 	mu     sync.Mutex
 	frozen map[evtid.ID]bool
 	hangs  map[evtid.ID]bool
 	calls  []evtid.ID
-	causes []error // of the contexts of the handlers that hung
+	causes []error // why each hanging handler was cancelled
 }
 
 func newWorld(t *testing.T, keep evtlog.Keep) *world {
@@ -83,7 +85,7 @@ func (w *world) add(key string) evtid.ID {
 	return w.last
 }
 
-// addFrozen appends a record that the handler refuses.
+// addFrozen appends a record for which the handler fails with "the account is frozen".
 func (w *world) addFrozen(key string) evtid.ID {
 	w.set(w.frozen, w.last.Next(), true)
 	return w.add(key)
@@ -148,7 +150,8 @@ func (w *world) pending() (list []runtime.PendingRecord) {
 	return list
 }
 
-// awaitFailure waits until the list shows that an attempt has failed, and that a pause follows.
+// awaitFailure waits until Pending shows that the given attempt has failed and the record is in
+// backoff.
 func (w *world) awaitFailure(id evtid.ID, attempts int) (found runtime.PendingRecord) {
 	w.t.Helper()
 	wait.For(w.t, "the failure in the list", func() bool {
@@ -162,7 +165,7 @@ func (w *world) awaitFailure(id evtid.ID, attempts int) (found runtime.PendingRe
 	return found
 }
 
-// awaitPending waits until the list has just these records.
+// awaitPending waits until exactly the records in want are pending.
 func (w *world) awaitPending(want ...evtid.ID) {
 	w.t.Helper()
 	wait.For(w.t, "the pending records", func() bool {
@@ -170,7 +173,7 @@ func (w *world) awaitPending(want ...evtid.ID) {
 	})
 }
 
-// notes returns what Redis has about failures and requests for a retry.
+// failureState returns the failure details and retry requests that Redis stores for the group.
 func (w *world) notes() []string {
 	notes := w.redis.List("HKEYS", name.Prefix()+"failures:g")
 	signals := w.redis.List("SMEMBERS", name.Prefix()+"failing")

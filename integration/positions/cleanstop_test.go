@@ -70,7 +70,8 @@ func (p *process) addForKey(key string, n, size int) (ids []evtid.ID) {
 	return ids
 }
 
-// finishOnly starts a member that leaves the records of unfinished pending, and waits until it has handled those of done.
+// finishOnly starts a consumer that leaves the records in unfinished pending, and waits until it
+// has handled the records in done.
 func finishOnly(p *process, g *runtime.Group, cfg runtime.ConsumerConfig, unfinished, done []evtid.ID) {
 	h := &handler{errs: map[evtid.ID]error{}}
 	for _, id := range unfinished {

@@ -49,7 +49,8 @@ func TestSnapshotsOfEarlierMinutesAreDropped(t *testing.T) {
 	}
 }
 
-// monitored is a connection that counts the monitor's checks of the stream, one a second.
+// checkCountingConn counts the runtime's checks of the stream, which happen once a second. The test
+// uses the count as its clock.
 type monitored struct {
 	net.Conn
 	checks *atomic.Int64
@@ -62,7 +63,7 @@ func (c monitored) Write(p []byte) (int, error) {
 	return c.Conn.Write(p)
 }
 
-// useWithGroups leaves a stream with two groups that have finished its record.
+// useWithGroups appends and archives one record, and lets two groups acknowledge it.
 func useWithGroups(p *process, stream *runtime.Stream) {
 	_, err := stream.Append(p.ctx, evtlog.F("n", "1"))
 	must(p.t, err)
@@ -75,7 +76,8 @@ func useWithGroups(p *process, stream *runtime.Stream) {
 	must(p.t, stream.ArchiveAndTrim(p.ctx))
 }
 
-// The test counts for 60 checks, which include the one pass of an idle stream. The commands in scripts count, too.
+// The test counts Redis commands, including those inside scripts. It measures for 60 checks, so
+// that it covers one routine cycle of an idle stream.
 func TestLongIdleStreamWithGroupsCostsLittle(t *testing.T) {
 	long.Test(t)
 	w := newWorld(t)
@@ -92,7 +94,7 @@ func TestLongIdleStreamWithGroupsCostsLittle(t *testing.T) {
 		}
 	}
 	p := w.start()
-	const streams = 50 // so that the commands of the process count little
+	const streams = 50 // amortizes the commands that are sent once per process
 	useWithGroups(p, p.stream)
 	for i := range streams - 1 {
 		other, err := p.rt.Open(w.ctx, runtime.StreamConfig{Name: evtlog.StreamName("shop/" + strconv.Itoa(i)), Archive: p.archive})

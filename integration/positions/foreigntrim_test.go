@@ -21,7 +21,8 @@ func TestAStoredPositionDoesNotPassATrimByAnotherProgram(t *testing.T) {
 	passTrimAndWipe(w, unread)
 }
 
-// The archiver was killed between its first fold after a wipe and its first checkpoint.
+// This test simulates an archiver that was killed after a wipe, between its first batch and its
+// first checkpoint.
 func TestAStoredPositionDoesNotPassATrimBeforeTheFirstCheckpoint(t *testing.T) {
 	w := newWorld(t)
 	writer, _ := finished(w, 5)
@@ -35,8 +36,8 @@ func TestAStoredPositionDoesNotPassATrimBeforeTheFirstCheckpoint(t *testing.T) {
 	passTrimAndWipe(w, unread)
 }
 
-// passTrimAndWipe trims the first 5 of 15 unread records, and lets the group pass them while no archiver runs.
-// It expects all of them after a wipe.
+// passTrimAndWipe trims the first 5 of 15 unread records, and lets the group skip them while no
+// archiver runs. After a wipe, the group must receive all 15 records.
 func passTrimAndWipe(w *world, unread []evtlog.ID) {
 	w.redis.Do("XTRIM", name.Key(), "MAXLEN", "10")
 	reader, h := w.startWith(&faultyArchive{Archive: w.store}, true), &handler{}

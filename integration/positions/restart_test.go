@@ -15,8 +15,8 @@ import (
 
 var plain runtime.ConsumerConfig
 
-// threeRestarts stops a process as soon as its handler has had 50 records, so only the stop can store
-// the last position.
+// threeRestarts checks that three restarts with an empty Redis cause no redelivery. The first stop
+// immediately follows the last delivery, so that the stop itself must store the final position.
 func threeRestarts(w *world, cfg runtime.ConsumerConfig, deadLetters bool, wipe func()) {
 	p := w.start()
 	if cfg.Start == evtlog.FromNew {
@@ -71,7 +71,8 @@ func TestNothingComesAgainAfterACleanStop(t *testing.T) {
 	}
 }
 
-// finished returns a process whose group has finished n records, and has no member.
+// startCaughtUp returns a process whose group has acknowledged n records and has no running
+// consumer.
 func finished(w *world, n int) (*process, []evtid.ID) {
 	p := w.start()
 	ids := p.add(n)
@@ -82,8 +83,8 @@ func finished(w *world, n int) (*process, []evtid.ID) {
 	return p, ids
 }
 
-// afterEachLoss runs a test with a wipe, and with a snapshot from before the change. The process
-// crashes right after the change.
+// afterEachLoss calls change, crashes the process, makes Redis lose data, and calls check with a
+// new process. It runs once with an empty Redis and once with a snapshot from before the change.
 func afterEachLoss(t *testing.T, change, check func(p *process, ids []evtid.ID)) {
 	t.Parallel()
 	for kind, lose := range map[string]func(*world){"wipe": (*world).wipe, "old snapshot": (*world).comeBack} {
@@ -145,7 +146,8 @@ func TestAResumeStays(t *testing.T) {
 	}, func(p *process, _ []evtid.ID) { p.expect(plain) })
 }
 
-// failing moves the group to the head, and lets a member handle all records, with err for the second.
+// replayWithFailure redelivers all records to a consumer whose handler returns err for the second
+// record.
 func failing(p *process, ids []evtid.ID, err error) {
 	seek(p, evtid.ID{})
 	h := &handler{errs: map[evtid.ID]error{ids[1]: err}}

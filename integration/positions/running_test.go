@@ -18,7 +18,7 @@ import (
 	"github.com/evtlog/evtlog/runtime"
 )
 
-// underLoad appends archived records until stop is called, which returns them.
+// startLoad appends continuously until stop is called. stop returns the acknowledged IDs.
 func (p *process) underLoad() (stop func() []evtid.ID) {
 	ctx, cancel := context.WithCancel(p.ctx)
 	done := make(chan []evtid.ID)
@@ -37,7 +37,8 @@ func (p *process) underLoad() (stop func() []evtid.ID) {
 	}
 }
 
-// storedOnce returns a record that the group had finished when the positions were stored by a regular pass.
+// waitForStoredProgress waits for a new delivery, and then until the position in the archive covers
+// that record. It returns the record's ID.
 func (p *process) storedOnce(h *handler) evtid.ID {
 	before := len(h.got())
 	wait.For(p.t, "a delivery", func() bool { return len(h.got()) > before })
@@ -49,8 +50,8 @@ func (p *process) storedOnce(h *handler) evtid.ID {
 	return id
 }
 
-// losses are the ways to lose Redis under running processes. Each fixes the state with which Redis
-// comes back, and returns the loss.
+// losses lists the ways in which Redis can lose data while processes run. prepare saves the state
+// that survives, and lose reverts Redis to that state.
 var losses = map[string]func(w *world) (prepare, lose func()){
 	"FLUSHALL":     func(w *world) (prepare, lose func()) { return func() {}, w.wipe },
 	"old snapshot": func(w *world) (prepare, lose func()) { return w.save, w.comeBack },

@@ -1,4 +1,6 @@
-// Package positions_test takes Redis away from groups, and checks what they get afterwards.
+// Package positions_test tests that consumer groups survive data loss in Redis. evtlog stores each
+// group's position in the archive. The tests wipe Redis or revert it to an older state, and then
+// check which records the restored group receives.
 package positions_test
 
 import (
@@ -30,7 +32,7 @@ import (
 
 const name evtlog.StreamName = "shop/orders"
 
-// world is a Redis and an archive, which outlive the processes of a test.
+// testEnv contains the Redis server and the archive that the runtimes of one test share.
 type world struct {
 	t     *testing.T
 	ctx   context.Context
@@ -63,7 +65,7 @@ func must(t *testing.T, err error) {
 
 func (w *world) wipe() { w.redis.Do("FLUSHALL") }
 
-// save makes the snapshot with which comeBack restarts Redis.
+// save writes the snapshot that restartFromSnapshot loads.
 func (w *world) save() { w.redis.Do("SAVE") }
 
 func (w *world) comeBack() {
@@ -75,7 +77,7 @@ func (w *world) comeBack() {
 func (w *world) stored() redislog.Position {
 	var snapshot struct{ Groups map[string]redislog.Position }
 	for r, err := range w.store.Read(w.ctx, name.Positions(), archive.Range{Reverse: true}) {
-		if errors.Is(err, evtlog.ErrGap) { // a newer one has replaced it
+		if errors.Is(err, evtlog.ErrGap) { // a newer snapshot replaced this one during the read
 			return w.stored()
 		}
 		must(w.t, err)
@@ -85,7 +87,7 @@ func (w *world) stored() redislog.Position {
 	return snapshot.Groups["g"]
 }
 
-// process is one runtime with the stream.
+// process is a runtime that has opened the stream. It represents one process of an application.
 type process struct {
 	*world
 	rt      *runtime.Runtime
@@ -140,7 +142,8 @@ func eventsOf[E notice.Notice](p *process) (found []E) {
 
 func (p *process) stop() { must(p.t, p.rt.Stop(p.ctx)) }
 
-// crash ends the process, and lets nothing more reach the archive. The caller takes Redis away.
+// crash stops the process without letting it write to the archive. The stop still reaches Redis, so
+// the caller must then wipe or revert Redis.
 func (p *process) crash() {
 	p.archive.away.Store(true)
 	_ = p.rt.Stop(p.ctx) // it fails if records are not archived
@@ -160,7 +163,7 @@ func (p *process) add(n int) (ids []evtid.ID) {
 	return ids
 }
 
-// sweep archives the records, and stores the positions.
+// archiveAndTrim archives the records and stores the positions of the groups.
 func (p *process) sweep() { must(p.t, p.stream.ArchiveAndTrim(p.ctx)) }
 
 func (p *process) group() *runtime.Group { return p.stream.Group("g") }
@@ -177,13 +180,15 @@ func (p *process) consume(h *handler, cfg runtime.ConsumerConfig) *runtime.Consu
 	return c
 }
 
-// withTimers lets a failed record wait for the next process, and a pause begin soon.
+// withTimers sets a backoff so long that only the next process retries a failed record, and a short
+// Block so that Pause returns quickly.
 func withTimers(cfg runtime.ConsumerConfig) runtime.ConsumerConfig {
 	cfg.MinIdle, cfg.RetryMin, cfg.Block = time.Hour, time.Hour, 100*time.Millisecond
 	return cfg
 }
 
-// catchUp returns once the group has finished all records, also those that only the archive has.
+// catchUp appends a marker record, waits until the group has handled it and all earlier records,
+// and returns the marker's ID.
 func (p *process) catchUp(h *handler) (last evtid.ID) {
 	p.sweep()
 	last = p.add(1)[0]
@@ -192,7 +197,7 @@ func (p *process) catchUp(h *handler) (last evtid.ID) {
 	return last
 }
 
-// expect starts a member, and checks that it gets exactly these records.
+// expect starts a consumer, and checks that it receives exactly the records in want.
 func (p *process) expect(cfg runtime.ConsumerConfig, want ...evtid.ID) *handler {
 	p.t.Helper()
 	h := &handler{}
@@ -202,7 +207,7 @@ func (p *process) expect(cfg runtime.ConsumerConfig, want ...evtid.ID) *handler 
 	return h
 }
 
-// handler notes its deliveries. It returns the error that errs has for a record.
+// handler stores its deliveries, and returns the record's entry in errs as the result.
 type handler struct {
 	errs map[evtid.ID]error
 
@@ -230,7 +235,7 @@ func (h *handler) got() (ids []evtid.ID) {
 	return ids
 }
 
-// has reports whether the handler has had all of the records.
+// has reports whether all of the records were delivered.
 func (h *handler) has(ids []evtid.ID) bool {
 	got := map[evtid.ID]bool{}
 	for _, id := range h.got() {
@@ -252,7 +257,7 @@ var (
 	errAway  = errors.New("the archive is away")
 )
 
-// faultyArchive is an archive that one process can lose.
+// faultyArchive wraps the shared archive, so that a test can make it fail for a single process.
 type faultyArchive struct {
 	archive.Archive
 	away atomic.Bool

@@ -36,7 +36,7 @@ func must[T any](value T, err error) T {
 	return value
 }
 
-// shop has the table of docs/outbox.md, a Redis and an archive.
+// shop contains a database with the outbox table of docs/outbox.md, a Redis server and an archive.
 type shop struct {
 	t       *testing.T
 	db      *sql.DB
@@ -55,7 +55,7 @@ func newShop(t *testing.T) *shop {
 
 func (s *shop) exec(query string, args ...any) { must(s.db.ExecContext(s.t.Context(), query, args...)) }
 
-// insert commits the rows with the numbers from to to.
+// insert commits one row for each number in [from, to].
 func (s *shop) insert(from, to int) {
 	s.exec(`WITH RECURSIVE numbers(n) AS (SELECT ?1 UNION ALL SELECT n + 1 FROM numbers WHERE n < ?2)
 		INSERT INTO outbox SELECT n, 'ada', 'paid', '{"Cents":' || n || '}' FROM numbers`, from, to)
@@ -80,7 +80,7 @@ func (s *shop) startRelay() (*runtime.Runtime, *runtime.Stream) {
 	return rt, stream
 }
 
-// wantEachOnce waits for an empty table, and then wants the events of the rows 1 to n in the log.
+// wantEachOnce waits until the outbox is empty, and checks that the log contains n distinct events.
 func (s *shop) wantEachOnce(stream *runtime.Stream, n int) {
 	s.t.Helper()
 	wait.For(s.t, "an empty table", func() bool { return s.rows() == 0 })
@@ -112,7 +112,8 @@ func TestARelayThatIsCutOffBeforeItDeletesItsRowsSendsNoneTwice(t *testing.T) {
 	_ = first.Stop(wait.Context(t)) // it may return the relay's error
 	s.redis.Do("FLUSHALL")
 
-	// The next batch would be another one: it has grown, and a transaction with a lower number has committed late.
+	// Make the next batch differ from the interrupted one: add newer rows, and a row with a lower
+	// number whose transaction committed late.
 	s.insert(1, 1)
 	s.insert(61, 250)
 	s.exec(`DROP TRIGGER cut`)

@@ -1,5 +1,5 @@
-// Package recipes tests the functions that the manual gives its readers to copy. This file has them
-// letter for letter; integration.TestDocumentedCode fails if a page differs.
+// Package recipes tests the functions that the manual offers for copying. This file contains exact
+// copies of them, and integration.TestDocumentedCode fails if a page differs.
 package recipes
 
 import (

@@ -11,8 +11,8 @@ import (
 	"github.com/evtlog/evtlog/runtime/embedded"
 )
 
-// A program runs twice in one directory. The second run has both records, and its group gets only
-// the new one.
+// This example starts a runtime twice in the same directory, as if a program were restarted. The
+// second run can read both records, and its consumer group resumes with the new record.
 func Example() {
 	dir, err := os.MkdirTemp("", "events")
 	if err != nil {

@@ -37,7 +37,7 @@ func TestLongTwoGigabytesPassThrough512MiB(t *testing.T) {
 	}
 }
 
-// The regular upload would begin only after ten minutes.
+// The test calls Upload itself, because the periodic upload starts only after ten minutes.
 func TestLongUploadsUnderLoadFitInto512MiB(t *testing.T) {
 	long.Test(t)
 	runWith512MiB(t, func(t *testing.T) {
@@ -62,7 +62,7 @@ func TestLongUploadsUnderLoadFitInto512MiB(t *testing.T) {
 	})
 }
 
-// runWith512MiB runs the body of a test in a child process with that GOMEMLIMIT.
+// runWith512MiB runs body in a child process with GOMEMLIMIT=512MiB.
 func runWith512MiB(t *testing.T, body func(*testing.T)) {
 	if os.Getenv("EVTLOG_TEST_MEMORY_CHILD") != "" {
 		body(t)

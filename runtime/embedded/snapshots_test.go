@@ -128,7 +128,8 @@ func wantSnapshots(t *testing.T, dir string, want int) {
 	}
 }
 
-// dirWithSnapshot returns a stopped directory in which "ada" has 1,000 events.
+// dirWithSnapshot returns an unused data directory with 1,000 events and a snapshot of the entity
+// "ada".
 func dirWithSnapshot(t *testing.T) string {
 	t.Helper()
 	dir := t.TempDir()
@@ -172,7 +173,8 @@ func TestRestartReplaysOnlyTheEventsAfterTheSnapshot(t *testing.T) {
 	}
 }
 
-// countAndCrash is a program that kills itself after a snapshot, long before its batch is due to be archived.
+// countAndCrash runs in a child process. It kills the process after a snapshot, long before the
+// batch would normally be archived.
 func countAndCrash(dir string) {
 	must := func(err error) {
 		if err != nil {

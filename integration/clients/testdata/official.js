@@ -32,7 +32,7 @@ async function produce(name, options, batch) {
   return errors
 }
 
-// The client joins concurrent appends. The second half begins while the server is down.
+// The client batches concurrent appends. The second half of the events is sent during a restart.
 await Promise.all(events("plain", 0, 600).map((event) => orders.append(event)))
 await restart("stop")
 await Promise.all(events("plain", 600, 1200).map((event) => orders.append(event)))
@@ -47,7 +47,7 @@ assert.equal(kills, 2)
 // With its defaults, the producer sends a little more than 1 MiB.
 assert.deepEqual(await produce("large", { fetch }, events("large", 0, 600, "x".repeat(2000))), [])
 
-// Programs that start again under one name, also after a restart of the server.
+// A producer restarts several times under the same name, once across a restart of the server.
 assert.deepEqual(await produce("epochs", {}, events("epochs", 0, 1)), [])
 await restart("stop")
 assert.deepEqual(await produce("epochs", {}, events("epochs", 9, 10)), ["StaleEpochError"])
@@ -56,7 +56,7 @@ assert.deepEqual(await produce("epochs", { epoch: 5, maxBatchBytes: 1 }, events(
 assert.deepEqual(await produce("epochs", { epoch: 4 }, events("epochs", 9, 10)), ["StaleEpochError"])
 assert.deepEqual(await produce("epochs", { autoClaim: true }, events("epochs", 4, 5)), [])
 
-// The client would repeat a 5xx forever.
+// Unsupported requests must return a 4xx status, because the client retries a 5xx forever.
 await assert.rejects(orders.append("1", { seq: "1" }), { status: 400 })
 await assert.rejects(orders.close(), { status: 400 })
 await assert.rejects(orders.delete(), { status: 405 })

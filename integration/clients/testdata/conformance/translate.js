@@ -1,11 +1,12 @@
-// Most tests of the suite append text or bytes, and expect a read to return only that. translating wraps
-// fetch so that they reach their subject: it sends such a body as a JSON string in base64, and takes each
-// event out of its record. It changes no status, no offset, and no header but those that describe the body.
+// Most conformance tests append text or bytes and expect to read back exactly that, whereas evtlog
+// accepts JSON events and returns them inside records. translating wraps fetch to hide this
+// difference: it sends such a body as a base64 JSON string, and unwraps the events in each reply.
+// It leaves statuses and offsets unchanged, and changes only the headers that describe the body.
 const json = "application/json"
 const mediaOf = (headers) => headers.get("Content-Type")?.split(";")[0].trim().toLowerCase()
 
 export function translating(fetch) {
-  const types = new Map() // of the streams, by their paths
+  const types = new Map() // the content type of each stream, by path
   return async (url, options) => {
     const request = new Request(url, { ...options, duplex: "half" })
     const path = new URL(request.url).pathname, headers = new Headers(request.headers)
